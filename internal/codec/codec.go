@@ -28,7 +28,7 @@ func Default[V any]() Codec[V] {
 	case *string:
 		return any(Text{}).(Codec[V])
 	}
-	return JSON[V]{loose: holdsInterface(reflect.TypeFor[V](), nil), fast: decodesAlike(reflect.TypeFor[V](), map[reflect.Type]bool{})}
+	return JSON[V]{loose: holdsInterface(reflect.TypeFor[V](), nil), fast: compile(reflect.TypeFor[V]())}
 }
 
 // Bytes stores a []byte as it is.
@@ -53,8 +53,8 @@ func (Text) Decode(data []byte) (string, error) { return string(data), nil }
 // changed in silence: numbers that land in an interface are json.Number, not float64 (which rounds
 // ids above 2^53), and a string that is not valid UTF-8 is refused, not repaired.
 type JSON[V any] struct {
-	loose bool // V can hold interfaces
-	fast  bool // see decodesAlike
+	loose bool         // V can hold interfaces
+	fast  *fastDecoder // nil if V has no fast path
 }
 
 var errInvalidUTF8 = errors.New("JSON cannot store a string that is not valid UTF-8; use another codec")
@@ -68,17 +68,21 @@ func (JSON[V]) Append(dst []byte, v V) ([]byte, error) {
 	if replacedUTF8(out) {
 		return dst, errInvalidUTF8
 	}
+	if dst == nil {
+		return out, nil
+	}
 	return append(dst, out...), nil
 }
 
 // Decode reads JSON.
-func (j JSON[V]) Decode(data []byte) (V, error) {
-	if j.fast {
-		if v := new(V); decodeFast(data, v) == nil {
-			return *v, nil
-		}
+func (j JSON[V]) Decode(data []byte) (v V, err error) {
+	if j.fast != nil && j.fast.read(data, func(pointer reflect.Value) { v = *(*V)(pointer.UnsafePointer()) }) {
+		return v, nil
 	}
-	var v V
+	return j.decodeStandard(data)
+}
+
+func (j JSON[V]) decodeStandard(data []byte) (v V, err error) {
 	if !j.loose {
 		err := json.Unmarshal(data, &v)
 		return v, err

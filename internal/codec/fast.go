@@ -1,44 +1,169 @@
 package codec
 
 import (
+	"encoding"
 	"encoding/json"
 	"reflect"
-	"regexp"
-
-	jsonv2 "github.com/go-json-experiment/json"
-	jsonv1 "github.com/go-json-experiment/json/v1"
+	"sync"
+	"time"
+	"unsafe"
 )
 
-// Legacy errors would need a second pass over the input. encoding/json decides after any error instead.
-var fastOptions = jsonv2.JoinOptions(jsonv1.DefaultOptionsV1(), jsonv1.ReportErrorsWithLegacySemantics(false))
+// A cache decodes only what encoding/json wrote for the same type, so the position of every token is
+// known in advance: there is no whitespace, and struct fields are in declaration order. The fast path
+// accepts that form alone. It leaves all other input, and so every error, to encoding/json.
 
-func decodeFast(data []byte, v any) error { return jsonv2.Unmarshal(data, v, fastOptions) }
+// A decodeFunc reads one value into v, which must be addressable and zero. It returns the rest of
+// the input, or nil if it does not accept the value.
+type decodeFunc func(data []byte, v reflect.Value, s *scratch) (rest []byte)
 
-var ordinaryTag = regexp.MustCompile(`^[\w-]*(,omitempty|,omitzero)*$`)
+// maxNesting keeps the fast path below the nesting limit of encoding/json.
+const maxNesting = 200
 
-// decodesAlike reports whether decodeFast reads a type as encoding/json does. It does not know
-// json.Number, and it honors methods and tag options that the encoder ignores.
-func decodesAlike(t reflect.Type, seen map[reflect.Type]bool) bool {
-	if seen[t] {
-		return true
+// fastDecoder is the fast path for one type.
+type fastDecoder struct {
+	t        reflect.Type
+	decode   decodeFunc
+	reusable bool      // no method can retain a pointer into scratch.value
+	pool     sync.Pool // of *scratch
+}
+
+// compile returns the fast path for a type, or nil if it has none.
+func compile(t reflect.Type) *fastDecoder {
+	c := compiler{decoders: map[reflect.Type]*decodeFunc{}}
+	if decode := c.decoder(t); !c.unsupported {
+		return &fastDecoder{t: t, decode: decode, reusable: !c.callsMethods}
 	}
-	seen[t] = true
-	if t == reflect.TypeFor[json.Number]() || reflect.PointerTo(t).Implements(reflect.TypeFor[jsonv2.UnmarshalerFrom]()) {
-		return false
+	return nil
+}
+
+// read calls use with a pointer to the decoded value, which is valid only during that call. It reports
+// false instead if the fast path does not accept the data.
+func (d *fastDecoder) read(data []byte, use func(pointer reflect.Value)) (ok bool) {
+	s, pooled := d.pool.Get().(*scratch)
+	if !pooled {
+		s = new(scratch)
+	}
+	if !s.value.IsValid() {
+		s.value = reflect.New(d.t)
+	}
+	v := s.value.Elem()
+	if rest := d.decode(data, v, s); rest != nil && len(rest) == 0 {
+		use(s.value)
+		ok = true
+	}
+	if d.reusable {
+		v.SetZero()
+	} else {
+		s.value = reflect.Value{}
+	}
+	s.block, s.expected, s.copied = nil, s.copied, 0
+	d.pool.Put(s)
+	return ok
+}
+
+// scratch is the state of one call of read.
+type scratch struct {
+	value reflect.Value // a pointer to a zero value
+	depth int           // of recursive types
+
+	// Short strings share blocks, which saves allocations and work for the garbage collector.
+	block    []byte
+	copied   int // bytes of short strings so far
+	expected int // the same for the previous value
+}
+
+// maxBlock limits the memory that a block can waste, and that one retained string can pin.
+const maxBlock = 256
+
+// copyString returns text as a string. unread is the length of the input after it.
+func (s *scratch) copyString(text []byte, unread int) string {
+	if len(text) == 0 || len(text) > maxBlock/2 {
+		return string(text)
+	}
+	if len(text) > cap(s.block)-len(s.block) {
+		size := max(len(text), min(s.expected-s.copied, len(text)+unread, maxBlock))
+		s.block = make([]byte, 0, (size+15)&^15)
+	}
+	s.block, s.copied = append(s.block, text...), s.copied+len(text)
+	return unsafe.String(&s.block[len(s.block)-len(text)], len(text)) // these bytes are never written again
+}
+
+type compiler struct {
+	decoders     map[reflect.Type]*decodeFunc
+	unsupported  bool
+	callsMethods bool // of the application
+}
+
+func (c *compiler) decoder(t reflect.Type) decodeFunc {
+	decode := c.decoders[t]
+	if decode == nil {
+		decode = new(decodeFunc)
+		c.decoders[t] = decode
+		*decode = c.build(t)
+	}
+	if *decode != nil {
+		return *decode
+	}
+	return func(data []byte, v reflect.Value, s *scratch) []byte { // t is recursive
+		if s.depth == maxNesting {
+			return nil
+		}
+		s.depth++
+		defer func() { s.depth-- }()
+		return (*decode)(data, v, s)
+	}
+}
+
+func (c *compiler) build(t reflect.Type) decodeFunc {
+	switch pointer := reflect.PointerTo(t); {
+	case t == reflect.TypeFor[json.Number]():
+		return c.reject()
+	case t.Name() == "" && t.Kind() == reflect.Struct && hasCustomEncoding(t), t.Name() != "" && t.Kind() == reflect.Pointer:
+		return c.reject() // whether encoding/json finds the methods depends on where the type is used
+	case t == reflect.TypeFor[time.Time]():
+		return decodeTime
+	case t == reflect.TypeFor[[]string]():
+		return nullable(decodeStrings)
+	case pointer.Implements(reflect.TypeFor[json.Unmarshaler]()):
+		c.callsMethods = true
+		return decodeUnmarshaler
+	case pointer.Implements(reflect.TypeFor[encoding.TextUnmarshaler]()):
+		c.callsMethods = true
+		return nullable(decodeTextUnmarshaler)
 	}
 	switch t.Kind() {
-	case reflect.Interface:
-		return false
+	case reflect.Pointer:
+		return nullable(c.pointerDecoder(t))
+	case reflect.Slice:
+		return nullable(c.sliceDecoder(t))
+	case reflect.Array:
+		return c.arrayDecoder(t)
 	case reflect.Map:
-		return !reflect.PointerTo(t.Key()).Implements(reflect.TypeFor[json.Unmarshaler]()) && decodesAlike(t.Key(), seen) && decodesAlike(t.Elem(), seen)
-	case reflect.Pointer, reflect.Slice, reflect.Array:
-		return decodesAlike(t.Elem(), seen)
+		return nullable(c.mapDecoder(t))
 	case reflect.Struct:
-		for field := range t.Fields() {
-			if (field.IsExported() || field.Anonymous) && !(ordinaryTag.MatchString(field.Tag.Get("json")) && decodesAlike(field.Type, seen)) {
-				return false
-			}
-		}
+		return c.structDecoder(t)
 	}
-	return true
+	return c.scalarDecoder(t.Kind())
+}
+
+func (c *compiler) scalarDecoder(kind reflect.Kind) decodeFunc {
+	switch {
+	case kind == reflect.Bool:
+		return decodeBool
+	case kind == reflect.String:
+		return decodeString
+	case kind >= reflect.Int && kind <= reflect.Int64:
+		return decodeInt
+	case kind >= reflect.Uint && kind <= reflect.Uintptr:
+		return decodeUint
+	case kind == reflect.Float32 || kind == reflect.Float64:
+		return decodeFloat
+	}
+	return c.reject()
+}
+
+func (c *compiler) reject() decodeFunc {
+	c.unsupported = true
+	return nil
 }

@@ -8,25 +8,47 @@ import (
 	"net/netip"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	"pgregory.net/rapid"
 )
 
-type Base struct{ A, B int8 }
+type (
+	Base    struct{ A, B int8 }
+	private struct{ C string }
+	Stamp   struct{ time.Time }
+	textKey string
+	named   *netip.Addr
+	list    struct{ Next *list }
 
-var leafTypes = []any{
-	false, int8(0), int64(0), uint64(0), float32(0), 0.0, "", []byte(nil), [2]byte{}, time.Time{}, time.Second, netip.Addr{},
-	json.RawMessage(nil), json.Number(""), big.Int{}, sql.NullString{}, struct {
+	// verbatim records the input of UnmarshalJSON.
+	verbatim struct{ Text string }
+
+	shadowing struct {
 		*Base
 		A string
+		private
+	}
+)
+
+func (v *verbatim) UnmarshalJSON(data []byte) error { v.Text = string(data); return nil }
+func (k *textKey) UnmarshalText(data []byte) error  { *k = textKey("<" + string(data)); return nil }
+
+var leafTypes = []any{
+	false, int8(0), int64(0), uint8(0), uint64(0), float32(0), 0.0, "", []byte(nil), [2]byte{}, []string(nil), time.Time{}, time.Second, netip.Addr{},
+	json.RawMessage(nil), json.Number(""), big.Int{}, sql.NullString{}, shadowing{}, Stamp{}, struct{ time.Time }{}, named(nil), verbatim{}, textKey(""), list{},
+	struct{ *private }{}, struct {
+		Base `json:"A"`
 	}{},
 }
 
 var literals = []string{
-	`null`, `true`, `0`, `-0`, `1`, `-129`, `1.0`, `1e3`, `0.1`, `1e39`, `9007199254740993`, `18446744073709551615`, `""`, `"1"`, `"AQI="`, `"\ud800<\u00e9"`, "\"\xff\"",
-	`"2026-01-02T03:04:05.6Z"`, `"2026-01-02T3:04:05,1+05:30"`, `"::1"`, `[]`, `[1, 2, 3]`, `{}`, `{"a": "x", "B": 1}`, `{"String": "x", "valid": true}`, `{`, `1 1`,
+	`null`, `true`, `false`, `0`, `-0`, `1`, `01`, `-129`, `1.0`, `1.`, `1e3`, `0.1`, `1e39`, `9007199254740993`, `-9223372036854775808`, `9223372036854775808`,
+	`-9223372036854775809`, `18446744073709551615`, `18446744073709551616`, `""`, `"1"`, `"AQI="`, `"\ud800<\u00e9"`, `"\ud83d\ude00"`, `"é\n\/\u003c and more"`, `"\x"`,
+	"\"\xff\"", "\"a long line\n\"", `"2026-01-02T03:04:05.6Z"`, `"2026-01-02T3:04:05,1+05:30"`, `"::1"`, `[]`, `[1,2]`, `[1, 2, 3]`, `[1,]`, `["a",""]`, `["a",null]`, `{}`,
+	`{"a": "x", "B": 1}`, `{"B":1,"A":"x","C":"y"}`, `{"A":1,"B":2}`, `{"A":{"A":1}}`, `{"C":"y"}`, `{"String":"x","Valid":true}`, `{"Next":{"Next":null}}`, `{`, `1 1`,
 }
 
 // typeAndJSON draws a type and a document that usually fits it.
@@ -43,36 +65,119 @@ func typeAndJSON(t *rapid.T, depth int) (reflect.Type, string) {
 	case 2:
 		return reflect.PointerTo(elem), text
 	case 3:
-		return reflect.SliceOf(elem), "[" + text + ", null]"
+		return reflect.SliceOf(elem), "[" + text + pick("", ",null", ","+text) + "]"
 	case 4:
-		return reflect.ArrayOf(2, elem), "[" + text + "]"
+		return reflect.ArrayOf(2, elem), "[" + text + pick("", ","+text, ","+text) + "]"
 	case 5:
-		key := reflect.TypeOf(rapid.SampledFrom([]any{"", 0, netip.Addr{}}).Draw(t, "key"))
-		return reflect.MapOf(key, elem), fmt.Sprintf("{%q: %s}", pick("1", "::1", "", "+1"), text)
+		key := reflect.TypeOf(rapid.SampledFrom([]any{"", 0, uint8(0), netip.Addr{}, textKey("")}).Draw(t, "key"))
+		return reflect.MapOf(key, elem), fmt.Sprintf("{%q:%s}", pick("1", "::1", "", "+1"), text)
 	}
 	field := func(name string) reflect.StructField {
 		return reflect.StructField{Name: name, Type: elem, Tag: reflect.StructTag(`json:"` + pick("", "ab", "a_b,omitempty", ",omitzero", "-", "1", ",string", ",inline") + `"`)}
 	}
 	names := []string{"Ab", "AB", "ab", "a_b", "1", "other"}
-	return reflect.StructOf([]reflect.StructField{field("Ab"), field("AB")}), fmt.Sprintf("{%q: %s, %q: %s}", pick(names...), text, pick(names...), pick(text, "null"))
+	return reflect.StructOf([]reflect.StructField{field("Ab"), field("AB")}), fmt.Sprintf("{%q:%s,%q:%s}", pick("Ab", pick(names...)), text, pick("AB", pick(names...)), pick(text, "null"))
 }
 
-func TestDecodeFast_MatchesEncodingJSON(t *testing.T) {
+// compare checks that encoding/json agrees if the fast path accepts a document, and reports whether it does.
+func compare(t rapid.TB, d *fastDecoder, data []byte) bool {
+	return d != nil && d.read(data, func(got reflect.Value) {
+		want := reflect.New(d.t).Interface()
+		if err := json.Unmarshal(data, want); err != nil || !reflect.DeepEqual(got.Interface(), want) {
+			t.Fatalf("%v from %s: got %#v, want %#v, %v", d.t, data, got.Interface(), want, err)
+		}
+	})
+}
+
+func TestFastDecoder_MatchesEncodingJSON(t *testing.T) {
 	compared := 0
 	rapid.Check(t, func(t *rapid.T) {
 		for range 20 {
 			typ, text := typeAndJSON(t, 3)
-			got, want := reflect.New(typ).Interface(), reflect.New(typ).Interface()
-			if !decodesAlike(typ, map[reflect.Type]bool{}) || decodeFast([]byte(text), got) != nil {
-				continue // left to encoding/json
+			d, damaged := compile(typ), []byte(text)
+			if compare(t, d, []byte(text)) {
+				compared++
 			}
-			compared++
-			if err := json.Unmarshal([]byte(text), want); err != nil || !reflect.DeepEqual(got, want) {
-				t.Fatalf("%s: got %#v, want %#v, %v", text, got, want, err)
-			}
+			at := rapid.IntRange(0, len(text)-1).Draw(t, "offset")
+			compare(t, d, damaged[:at])
+			damaged[at] = rapid.SampledFrom([]byte("\"\\,:{}[]0-e. \x00\x80")).Draw(t, "byte")
+			compare(t, d, damaged)
 		}
 	})
 	if compared < 200 {
 		t.Errorf("only %d documents took the fast path", compared)
 	}
+}
+
+func TestFastDecoder_AllLeaves(t *testing.T) {
+	for _, leaf := range leafTypes {
+		d, inSlice := compile(reflect.TypeOf(leaf)), compile(reflect.SliceOf(reflect.TypeOf(leaf)))
+		for _, text := range literals {
+			compare(t, d, []byte(text))
+			compare(t, inSlice, []byte("["+text+"]"))
+		}
+	}
+}
+
+type row struct {
+	Base
+	ID      uint64 `json:"id"`
+	Name    string `json:"name,omitempty"`
+	Price   *float64
+	Labels  []string
+	Blob    []byte
+	Counts  map[int16][2]int32
+	Parts   []sql.NullString `json:",omitzero"`
+	Skipped int              `json:"-"`
+}
+
+func TestFastDecoder_AcceptsEncoderOutput(t *testing.T) {
+	d := compile(reflect.TypeFor[row]())
+	rapid.Check(t, func(t *rapid.T) {
+		data, err := json.Marshal(rapid.Make[row]().Draw(t, "row"))
+		if err != nil || !compare(t, d, data) {
+			t.Fatalf("%s was left to encoding/json: %v", data, err)
+		}
+	})
+}
+
+func TestDecode_ValuesShareNoMemoryWithInputOrLaterValues(t *testing.T) {
+	c := Default[row]()
+	var rows []row
+	for i := range 50 {
+		data := fmt.Appendf(nil, `{"name":"n%d","Labels":["l%[1]d"]}`, i)
+		r, _ := c.Decode(data)
+		clear(data)
+		rows = append(rows, r)
+	}
+	for i, r := range rows {
+		if want := (row{Name: fmt.Sprint("n", i), Labels: []string{fmt.Sprint("l", i)}}); !reflect.DeepEqual(r, want) {
+			t.Errorf("got %+v, want %+v", r, want)
+		}
+	}
+}
+
+func TestDecode_DeepNestingFallsBack(t *testing.T) {
+	for depth, valid := range map[int]bool{2 * maxNesting: true, 20_000: false} {
+		data := strings.Repeat(`{"Next":`, depth) + "null" + strings.Repeat("}", depth)
+		if v, err := Default[list]().Decode([]byte(data)); (err == nil) != valid || valid && v.Next == nil {
+			t.Errorf("depth %d: %v", depth, err)
+		}
+	}
+}
+
+func FuzzFastDecoder(f *testing.F) {
+	decoders := []*fastDecoder{compile(reflect.TypeFor[row]()), compile(reflect.TypeFor[map[string][]verbatim]())}
+	for _, leaf := range leafTypes {
+		decoders = append(decoders, compile(reflect.TypeOf(leaf)))
+	}
+	for _, text := range literals {
+		f.Add([]byte(text))
+	}
+	f.Add([]byte(`{"A":1,"B":2,"id":3,"name":"a","Price":1.5,"Labels":["b"],"Blob":"AQI=","Counts":{"-1":[1,2]},"Parts":[{"String":"c","Valid":true}]}`))
+	f.Fuzz(func(t *testing.T, data []byte) {
+		for _, d := range decoders {
+			compare(t, d, data)
+		}
+	})
 }

@@ -46,9 +46,8 @@ var testOnly = []string{"internal/dev/redistest", "internal/dev/telemetrytest", 
 var coreModules = []string{
 	"github.com/cespare/xxhash/v2",
 	"github.com/dgraph-io/ristretto/v2",
-	"github.com/dunglas/httpsfv",         // structured header fields, without dependencies of its own
-	"github.com/go-json-experiment/json", // the basis of encoding/json/v2; decodes more than twice as fast
-	"github.com/klauspost/compress",      // Zstandard, for Policy.CompressAbove: half the bytes of S2, many times the speed of compress/flate
+	"github.com/dunglas/httpsfv",    // structured header fields, without dependencies of its own
+	"github.com/klauspost/compress", // Zstandard, for Policy.CompressAbove: half the bytes of S2, many times the speed of compress/flate
 	"github.com/redis/go-redis/v9",
 	"github.com/sony/gobreaker/v2",
 	"go.opentelemetry.io/otel",

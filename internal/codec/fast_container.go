@@ -1,0 +1,86 @@
+package codec
+
+import (
+	"encoding"
+	"reflect"
+)
+
+func (c *compiler) pointerDecoder(t reflect.Type) decodeFunc {
+	elem := c.decoder(t.Elem())
+	return func(data []byte, v reflect.Value, s *scratch) []byte {
+		v.Set(reflect.New(t.Elem()))
+		return elem(data, v.Elem(), s)
+	}
+}
+
+func (c *compiler) sliceDecoder(t reflect.Type) decodeFunc {
+	elem, empty, kind := c.decoder(t.Elem()), reflect.MakeSlice(t, 0, 0), t.Elem().Kind()
+	// Counting the elements first saves reallocations, but would scan nested values repeatedly.
+	count := kind <= reflect.Float64
+	return func(data []byte, v reflect.Value, s *scratch) []byte {
+		if kind == reflect.Uint8 && startsWith(data, '"') {
+			return decodeBase64(data, v, s)
+		}
+		if v.Set(empty); count {
+			n, _ := skipValue(data, 0)
+			v.Grow(n)
+		}
+		data = cut(data, "[")
+		for n := 0; data != nil && !startsWith(data, ']'); n++ {
+			v.Grow(1)
+			v.SetLen(n + 1)
+			data = elem(separator(data, n), v.Index(n), s)
+		}
+		return cut(data, "]")
+	}
+}
+
+func (c *compiler) arrayDecoder(t reflect.Type) decodeFunc {
+	elem := c.decoder(t.Elem())
+	return func(data []byte, v reflect.Value, s *scratch) []byte {
+		data = cut(data, "[")
+		for n := 0; data != nil && n < v.Len(); n++ {
+			data = elem(separator(data, n), v.Index(n), s)
+		}
+		return cut(data, "]")
+	}
+}
+
+func (c *compiler) mapDecoder(t reflect.Type) decodeFunc {
+	decodeKey, decodeElem := c.keyDecoder(t.Key()), c.decoder(t.Elem())
+	return func(data []byte, v reflect.Value, s *scratch) []byte {
+		v.Set(reflect.MakeMap(t))
+		key, elem := reflect.New(t.Key()).Elem(), reflect.New(t.Elem()).Elem()
+		data = cut(data, "{")
+		for n := 0; data != nil && !startsWith(data, '}'); n++ {
+			if data = separator(data, n); !startsWith(data, '"') {
+				return nil
+			}
+			key.SetZero()
+			elem.SetZero()
+			if data = decodeElem(cut(decodeKey(data, key, s), ":"), elem, s); data != nil {
+				v.SetMapIndex(key, elem)
+			}
+		}
+		return cut(data, "}")
+	}
+}
+
+func (c *compiler) keyDecoder(t reflect.Type) decodeFunc {
+	switch kind := t.Kind(); {
+	case reflect.PointerTo(t).Implements(reflect.TypeFor[encoding.TextUnmarshaler]()):
+		return c.decoder(t)
+	case kind == reflect.String:
+		return decodeString
+	case kind >= reflect.Int && kind <= reflect.Uintptr:
+		return quoted(c.scalarDecoder(kind))
+	}
+	return c.reject()
+}
+
+// quoted reads a number or boolean that is enclosed in quotes.
+func quoted(decode decodeFunc) decodeFunc {
+	return func(data []byte, v reflect.Value, s *scratch) []byte {
+		return cut(decode(cut(data, `"`), v, s), `"`)
+	}
+}
