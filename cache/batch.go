@@ -2,6 +2,7 @@ package cache
 
 import (
 	"context"
+	"math/bits"
 	"slices"
 	"time"
 	"unsafe"
@@ -13,48 +14,81 @@ import (
 // maxGuess bounds what is allocated for the keys of a batch before their lengths are known.
 const maxGuess = 64 << 10
 
-// fromLocalMany answers what it can of a batch from the local tier, and returns a flight for each
-// other key, once, and the keys that are to be refreshed. Keys that cannot be encoded get their
-// errors.
+// smallBatch is the number of keys up to which a batch keeps its working memory on the stack.
+const smallBatch = 128
+
+// fromLocalMany serves the keys that the local tier holds. It returns one flight for each other
+// distinct key, and the keys that are due for a refresh. Keys that cannot be encoded go into failed.
 func (c *Cache[K, V]) fromLocalMany(ctx context.Context, keys []K, useLocal bool, values map[K]V, failed map[K]error) (wanted []*flight[K, V], due []K) {
-	seen := newKeySet[K](len(keys))
-	var physical []byte // of all keys, which are allocated together
-	var ends []int
+	hashes, positions := c.hashDistinct(keys, make([]uint64, 0, smallBatch), make([]int32, 0, smallBatch), failed)
 	now := c.client.clock.Checked()
+	if useLocal && c.local != nil {
+		c.local.Prefetch(hashes)
+		missing := positions[:0]
+		for i, at := range positions {
+			key := keys[at]
+			e := c.local.GetAt(hashes[i], key, now)
+			if e == nil {
+				missing = append(missing, at)
+				continue
+			}
+			if c.loader != nil && refreshDue(e, c.refreshes, hashes[i], c.client.clock) {
+				due = append(due, key)
+			}
+			if !e.Negative {
+				values[key], _ = c.deliver(ctx, e.Value, nil)
+			}
+		}
+		c.local.CountHits(len(positions) - len(missing))
+		positions = missing
+	}
+	return c.newFlights(keys, positions, failed), due
+}
+
+// hashDistinct appends the hash and position of each distinct key. It uses an open-addressing table,
+// which is cheaper than a map because the hashes are needed anyway.
+func (c *Cache[K, V]) hashDistinct(keys []K, hashes []uint64, positions []int32, failed map[K]error) ([]uint64, []int32) {
+	size := 1 << bits.Len(uint(2*len(keys)))
+	slots := slices.Grow(make([]int32, 0, 4*smallBatch), size)[:size] // a position plus one; mostly 0
 	for at, key := range keys {
 		hash, ok := c.keys.Hash(key)
-		if ok && !seen.add(hash, key) {
-			continue
-		}
-		if ok && useLocal && c.local != nil {
-			if e := c.local.GetAt(hash, key, now); e != nil {
-				if c.loader != nil && refreshDue(e, c.refreshes, hash, c.client.clock) {
-					due = append(due, key)
-				}
-				if !e.Negative {
-					values[key], _ = c.deliver(ctx, e.Value, nil)
-				}
+		if !ok {
+			if _, _, err := c.keys.Physical(key); err != nil {
+				failed[key] = err
 				continue
 			}
 		}
-		var err error
-		if physical, hash, err = c.keys.AppendPhysical(physical, key); err != nil {
-			failed[key] = err
+		i := int(hash) & (size - 1)
+		for slots[i] != 0 && keys[slots[i]-1] != key {
+			i = (i + 1) & (size - 1)
+		}
+		if slots[i] == 0 {
+			slots[i], hashes, positions = int32(at+1), append(hashes, hash), append(positions, int32(at))
+		}
+	}
+	return hashes, positions
+}
+
+// newFlights begins a flight for the key at each position. Their physical keys share one allocation.
+func (c *Cache[K, V]) newFlights(keys []K, positions []int32, failed map[K]error) []*flight[K, V] {
+	wanted := make([]*flight[K, V], 0, len(positions))
+	var physical []byte
+	for i, at := range positions {
+		from := len(physical)
+		longer, hash, err := c.keys.AppendPhysical(physical, keys[at])
+		if err != nil {
+			failed[keys[at]] = err
 			continue
 		}
-		if wanted == nil {
-			left := len(keys) - at
-			wanted, ends = make([]*flight[K, V], 0, left), make([]int, 0, left)
-			physical = slices.Grow(physical, min((left-1)*len(physical), maxGuess)) // the others may be as long as the first one
+		if physical = longer; from == 0 { // the others are probably about as long
+			physical = slices.Grow(physical, min((len(positions)-i-1)*(len(physical)+2), maxGuess))
 		}
-		wanted, ends = append(wanted, c.newFlight(key, hash)), append(ends, len(physical))
+		f := c.newFlight(keys[at], hash)
+		f.physical = unsafe.String(&physical[from], len(physical)-from) // later appends do not change these bytes
+		f.begin(c)
+		wanted = append(wanted, f)
 	}
-	text, from := unsafe.String(unsafe.SliceData(physical), len(physical)), 0 // nobody changes it any more
-	for i, f := range wanted {
-		f.physical, from = text[from:ends[i]], ends[i]
-		f.begin(c) // here, since the processor then fetches the generations of many keys at once
-	}
-	return wanted, due
+	return wanted
 }
 
 // distinct returns each key once.
@@ -82,7 +116,7 @@ type batch[K comparable, V any] struct {
 // that are new are the caller's to lead. end must be called when the answers were read.
 func (c *Cache[K, V]) joinAll(wanted []*flight[K, V]) *batch[K, V] {
 	own := new(loadGroup).addCaller()
-	b := &batch[K, V]{all: make([]*flight[K, V], 0, len(wanted)), own: own, loads: []*loadGroup{own}}
+	b := &batch[K, V]{all: make([]*flight[K, V], 0, len(wanted)), started: make([]*flight[K, V], 0, len(wanted)), own: own, loads: []*loadGroup{own}}
 	for _, mine := range wanted {
 		mine.load = own
 		f, others, waiting := c.flights.join(mine, c.client.clock)
@@ -116,35 +150,6 @@ func (c *Cache[K, V]) end(b *batch[K, V]) {
 	b.own.values.Release()
 	for _, f := range b.started {
 		c.reuse(f)
-	}
-}
-
-// keySet is a set of keys whose hashes are known, cheaper than a map.
-type keySet[K comparable] struct {
-	keys  []K
-	slots []int32 // one more than the place in keys; more than half of them are 0, so a search soon ends
-}
-
-func newKeySet[K comparable](most int) *keySet[K] {
-	size := 4
-	for size <= 2*most {
-		size *= 2
-	}
-	return &keySet[K]{keys: make([]K, 0, most), slots: make([]int32, size)}
-}
-
-// add reports whether a key is new, and adds it then.
-func (s *keySet[K]) add(hash uint64, key K) bool {
-	mask := uint64(len(s.slots) - 1)
-	for at := hash & mask; ; at = (at + 1) & mask {
-		switch slot := s.slots[at]; {
-		case slot == 0:
-			s.keys = append(s.keys, key)
-			s.slots[at] = int32(len(s.keys))
-			return true
-		case s.keys[slot-1] == key:
-			return false
-		}
 	}
 }
 
@@ -228,6 +233,15 @@ func (c *Cache[K, V]) getFlights(ctx context.Context, wanted []*flight[K, V], be
 		c.getFlights(ctx, wanted, nil, arrived, needs, values, failed)
 	}
 	return b.own
+}
+
+// withError adds a key's error to a map that is allocated on first use.
+func withError[K comparable](failed map[K]error, key K, err error) map[K]error {
+	if failed == nil {
+		failed = map[K]error{}
+	}
+	failed[key] = err
+	return failed
 }
 
 // batchError wraps the errors of single keys, if there are any.

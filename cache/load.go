@@ -47,7 +47,7 @@ func (c *Cache[K, V]) load(l *loadGroup, attempts []*attempt[K, V], loader Loade
 	var fills []*loadedEntry[K, V]
 	var refused []remote.HeldLease
 	answers, overtaken := make([]answer[V], len(attempts)), false
-	now := c.client.clock.Now()
+	now, bus := c.client.clock.Now(), c.client.link.BusState()
 	l.fills.Add(1) // before any caller has its answer
 	defer l.fills.Done()
 	for i, a := range attempts {
@@ -72,7 +72,7 @@ func (c *Cache[K, V]) load(l *loadGroup, attempts []*attempt[K, V], loader Loade
 			fills = append(fills, f)
 		}
 		if !ans.stale {
-			ans.end = now + int64(c.localTTL(c.policy.TTL, a.withoutRedis()))
+			ans.end = now + int64(c.localTTL(c.policy.TTL, bus, a.withoutRedis()))
 			if a.expires != 0 && ans.describesRow() {
 				ans.end, ans.expires = min(ans.end, a.expires), a.expires
 			}

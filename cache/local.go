@@ -30,8 +30,8 @@ func (c *Cache[K, V]) storeLocal(f *flight[K, V], e *local.Entry[K, V], now int6
 	}
 	// An entry expires one tick early, as a margin against outliving its copy in Redis.
 	redisEnd := now + int64(ttl)
-	ttl = c.localTTL(ttl, f.withoutRedis)
 	bus := c.client.link.BusState()
+	ttl = c.localTTL(ttl, bus, f.withoutRedis)
 	if bus == remote.BusDisabled && f.Epoch != 0 { // an InvalidateAll elsewhere may have been made since the epoch was read
 		ttl = min(ttl, c.policy.LocalTTL-time.Duration(now-c.validity.Epochs.ReadAt()))
 	}
@@ -82,12 +82,13 @@ func (c *Cache[K, V]) putNewest(hash uint64, e *local.Entry[K, V], cost, now int
 	}
 }
 
-// localTTL is how long the local tier may keep what Redis keeps for ttl. While nobody tells what others
-// invalidate, Redis is asked again after a heartbeat, unless it does not answer.
-func (c *Cache[K, V]) localTTL(ttl time.Duration, withoutRedis bool) time.Duration {
+// localTTL returns the local lifetime of an entry that Redis keeps for ttl. While the bus is down,
+// invalidations can be missed, so the entry expires after one heartbeat, or after Config.DegradedTTL if
+// Redis is unavailable too.
+func (c *Cache[K, V]) localTTL(ttl time.Duration, bus remote.BusState, withoutRedis bool) time.Duration {
 	ttl = min(ttl, max(0, c.policy.LocalTTL))
 	switch {
-	case c.client.link.BusState() != remote.BusDown:
+	case bus != remote.BusDown:
 	case withoutRedis:
 		ttl = min(ttl, c.client.config.DegradedTTL)
 	default:

@@ -5,7 +5,7 @@ package local
 import "testing"
 
 // The race detector makes a sync.Pool forget on purpose, and with it ristretto what is read often:
-// make test runs this without it.
+// make test-long runs this without it.
 
 // TestC12_AFloodOfUnknownKeysLeavesHotKeysIn the local tier: twelve thousand random keys a second
 // beside five hundred keys that are each read four times a second. So six unknown keys come for
@@ -53,25 +53,5 @@ func TestC12_AFloodOfUnknownKeysLeavesHotKeysIn(t *testing.T) {
 				t.Errorf("of the hot keys' reads %.3f are hits, want %.2f", ratio, flood.least)
 			}
 		})
-	}
-}
-
-func TestANotFoundTakesThePlaceOfAValueAndTheReverse(t *testing.T) {
-	l := newTestTier(t, 100, 0)
-	defer l.Close()
-	h := testHash(1)
-	for n := range 6 {
-		e := l.testEntry(h, 1, n)
-		e.Negative = n%2 == 1
-		if !l.Put(h, e, 1) {
-			t.Fatal("it was refused")
-		}
-		if got := l.Get(h, 1); got != e {
-			t.Errorf("after the fill of %d the tier gives %+v", n, got)
-		}
-	}
-	l.Drop(h, 1)
-	if got := l.Get(h, 1); got != nil {
-		t.Errorf("after drop: %+v", got)
 	}
 }

@@ -7,15 +7,29 @@ type node[K comparable, V any] struct {
 	hash  uint64
 	entry atomic.Pointer[Entry[K, V]] // nil once it is removed
 	chain atomic.Pointer[node[K, V]]
-	hits  atomic.Uint32 // since the window or the sweep last passed it, up to about countedHits
+	used  atomic.Uint32 // the time of its last use; see recency
 
 	// The remaining fields are guarded by Tier.mu.
+	checked      uint32 // the value of used when the window or the sweep last passed it
 	inWindow     bool
-	reused       bool  // it has had a hit, or was evicted recently
+	reused       bool  // it is likely to be read again, so it is offered to ristretto
 	rewritten    bool  // its entry has changed since it left the window
 	cost         int64 // bytes, raised to the minimum that enforces the entry limit
 	bytes        int64
 	older, newer *node[K, V] // in the window
+}
+
+// touch records a use, and reports whether it is the first in the current period.
+func (n *node[K, V]) touch(r *recency) bool {
+	end := r.periodEnd.Load()
+	return n.used.Load() != end && n.used.Swap(end) != end
+}
+
+// takeHit reports whether the node has been read since the previous call.
+func (n *node[K, V]) takeHit() bool {
+	last := n.checked
+	n.checked = n.used.Load()
+	return n.checked != last
 }
 
 // index is a chained hash table with lock-free readers and one writer at a time. It never grows,

@@ -20,8 +20,8 @@ type store[K comparable, V any] struct {
 	index index[K, V]
 	main  *ristretto.Cache[uint64, *node[K, V]]
 	// absent holds small negative entries, one per slot, so that a flood of unknown keys evicts no values.
-	absent []atomic.Pointer[Entry[K, V]]
-	_      [64]byte // keeps the fields that readers use off the writers' cache line
+	absent  []atomic.Pointer[Entry[K, V]]
+	recency recency // its padding keeps the fields above off the writers' cache line
 
 	window                      window[K, V]
 	ghosts                      ghosts
@@ -29,6 +29,7 @@ type store[K comparable, V any] struct {
 	bytes                       int64
 	count                       int
 	cursor                      uint64 // of the sweep through the index
+	sweepBacklog                int    // steps
 	dead                        func(hash uint64, e *Entry[K, V]) bool
 
 	exitMu sync.Mutex
@@ -48,16 +49,13 @@ const (
 	// minCounters keeps a small tier from resetting its frequency counters too often.
 	minCounters = 1 << 12
 	// One part in transitShare is reserved for entries that await ristretto's decision.
-	transitShare = 32
-	// sparingPasses of the sweep halve countedHits to 0. Later passes ignore hits, which readers could
-	// otherwise renew forever.
-	sparingPasses = 4
+	transitShare = 64
 )
 
 func newStore[K comparable, V any](entries, maxCost int64, dead func(uint64, *Entry[K, V]) bool) (s *store[K, V], err error) {
 	slots := 1 << bits.Len64(uint64(entries+entries/4))
 	s = &store[K, V]{
-		index: make(index[K, V], slots), ghosts: ghosts{slots: make([]ghost, 2*slots)}, maxCost: maxCost, dead: dead,
+		index: make(index[K, V], slots), ghosts: make(ghosts, 2*slots), maxCost: maxCost, dead: dead,
 		absent: make([]atomic.Pointer[Entry[K, V]], max(64, min(entries, maxCost/MinEntryBytes)/absentShare)),
 	}
 	s.main, err = ristretto.NewCache(&ristretto.Config[uint64, *node[K, V]]{
@@ -91,19 +89,22 @@ func (s *store[K, V]) resizeWindow(target int64) {
 
 // put stores an entry whose cost is at most maxCost.
 func (s *store[K, V]) put(hash uint64, e *Entry[K, V], bytes, cost int64) {
-	s.main.Get(hash) // records the access
 	old := s.index.find(hash)
 	if old != nil && cost <= old.cost && cost > old.cost-old.cost/4 {
 		old.entry.Store(e)
 		s.bytes, old.bytes = s.bytes+bytes-old.bytes, bytes
 		old.reused, old.rewritten = true, true
+		if old.touch(&s.recency) {
+			s.main.Get(hash)
+		}
 		return
 	}
-	from, age, evicted := s.ghosts.take(hash)
-	if evicted && age <= s.count/4 {
-		s.resizeWindow(s.windowTarget + [...]int64{windowRegion: cost, mainRegion: -cost}[from])
+	s.recency.advance(s.count)
+	n := &node[K, V]{hash: hash, cost: cost, bytes: bytes, checked: s.recency.now, reused: s.readmit(hash, cost) || old != nil}
+	if n.reused {
+		s.main.Get(hash) // records the access
 	}
-	n := &node[K, V]{hash: hash, cost: cost, bytes: bytes, reused: evicted || old != nil}
+	n.used.Store(n.checked)
 	n.entry.Store(e)
 	s.index.add(n)
 	s.window.push(n)
@@ -113,12 +114,35 @@ func (s *store[K, V]) put(hash uint64, e *Entry[K, V], bytes, cost int64) {
 		s.offer(o)
 	}
 	if s.cost+2*s.maxCost/transitShare > s.maxCost-cost {
-		s.sweep(false, false)
-		s.sweep(false, false)
+		s.reclaim()
 	}
 	if s.cost > s.maxCost {
 		s.makeRoom(n)
 	}
+}
+
+// readmit reports whether a key that was evicted earlier has returned soon enough to be worth a place in
+// the main region. It also adapts the window, as in ARC (Megiddo and Modha, FAST 2003): a miss on a key
+// that a region has just evicted would have been a hit if that region were slightly larger.
+//
+// The fractions were chosen on the traces in docs/benchmarks.md.
+func (s *store[K, V]) readmit(hash uint64, cost int64) bool {
+	g, ok := s.ghosts.take(hash)
+	if !ok {
+		return false
+	}
+	switch distance := s.recency.since(g.used); {
+	case g.from == mainRegion:
+		if distance <= s.count/4 {
+			s.resizeWindow(s.windowTarget - cost)
+		}
+	case distance >= s.recency.cold/2: // the main region makes better use of the space
+		s.resizeWindow(s.windowTarget - cost/4)
+		return false
+	case distance <= s.window.count+s.count/8:
+		s.resizeWindow(s.windowTarget + cost)
+	}
+	return true
 }
 
 func (s *store[K, V]) mainHasRoom(n *node[K, V]) bool {
@@ -135,9 +159,7 @@ func (s *store[K, V]) makeRoom(keep *node[K, V]) {
 			s.main.Wait()
 			s.applyExits()
 			// ristretto shrinks only when it admits an entry.
-			for most, swept := min(s.mainTarget(), s.maxCost-keep.cost), 0; s.cost-s.window.cost > most; swept++ {
-				s.sweep(true, swept >= sparingPasses*len(s.index))
-			}
+			s.shrinkMain(min(s.mainTarget(), s.maxCost-keep.cost))
 		}
 	}
 }
@@ -146,17 +168,16 @@ func (s *store[K, V]) makeRoom(keep *node[K, V]) {
 func (s *store[K, V]) trimWindow(keep *node[K, V]) {
 	for chances := s.count; s.window.cost > max(s.windowTarget, keep.cost); chances-- {
 		switch n := s.window.oldest; {
-		case n == keep || chances > 0 && n.hits.Swap(0) > 0:
+		case n == keep || chances > 0 && n.takeHit():
 			n.reused = n.reused || n != keep
 			s.window.remove(n)
 			s.window.push(n)
+		case !n.reused && !s.mainHasRoom(n): // a key that was read once is not worth the cost of an offer
+			s.evict(n, windowRegion)
 		case s.dead(n.hash, n.entry.Load()):
 			s.unlink(n)
-		case n.reused || s.mainHasRoom(n):
+		default:
 			s.offer(n)
-		default: // a key that was read once is not worth the cost of an offer
-			s.ghosts.add(n.hash, windowRegion)
-			s.unlink(n)
 		}
 	}
 }
@@ -179,30 +200,20 @@ func (s *store[K, V]) applyExits() {
 				s.window.push(n)
 				continue
 			}
-			s.ghosts.add(n.hash, x.from)
-			s.unlink(n)
+			s.evict(n, x.from)
 		}
 	}
 	clear(s.spare)
 }
 
-// sweep removes the dead entries of the main region from one bucket, because ristretto would retain them
-// for their past frequency. With force, it also removes those without recent hits.
-// With ignoreHits as well, it spares none.
-func (s *store[K, V]) sweep(force, ignoreHits bool) {
-	s.cursor++
-	for n := s.index.bucket(s.cursor).Load(); n != nil; n = n.chain.Load() {
-		switch hits := n.hits.Load(); {
-		case n.inWindow:
-		case s.dead(n.hash, n.entry.Load()):
-			s.delete(n)
-		case force && (hits == 0 || ignoreHits):
-			s.ghosts.add(n.hash, mainRegion)
-			s.delete(n)
-		case hits > 0:
-			n.hits.Store(hits / 2)
-		}
+// evict unlinks a node and remembers its key.
+func (s *store[K, V]) evict(n *node[K, V], from region) {
+	if from == mainRegion {
+		s.ghosts.add(n.hash, from, s.recency.now)
+	} else {
+		s.ghosts.add(n.hash, from, n.used.Load())
 	}
+	s.unlink(n)
 }
 
 // delete removes a node, which may be nil.

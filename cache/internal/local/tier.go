@@ -1,7 +1,6 @@
 package local
 
 import (
-	"math"
 	"sync"
 	"sync/atomic"
 	"unsafe"
@@ -67,19 +66,17 @@ func (l *Tier[K, V]) reader() *reader {
 	return &l.readers[stack*0x9e3779b97f4a7c15>>(64-readerBits)]
 }
 
-// ristretto learns of an entry's first countedHits hits, and then of one in hitSample.
-const countedHits, hitSample = 8, 17
-
-// sampled selects one in hitSample consecutive numbers, evenly for any cycle of keys.
-func sampled(n uint64) bool { return uint32(n)*0x9e3779b1 < math.MaxUint32/hitSample }
-
 // Get returns the entry of a key if it may be served.
 func (l *Tier[K, V]) Get(hash uint64, key K) *Entry[K, V] {
-	return l.GetAt(hash, key, l.clock.Checked())
+	e := l.GetAt(hash, key, l.clock.Checked())
+	if e != nil {
+		l.CountHits(1)
+	}
+	return e
 }
 
-// GetAt is Get for a batch, which calls Clock.Checked once. That must come first, because detecting a
-// pause changes the stamps.
+// GetAt is Get for a batch, which calls Clock.Checked and CountHits once. Clock.Checked must come first,
+// because detecting a pause changes the stamps.
 func (l *Tier[K, V]) GetAt(hash uint64, key K, now int64) *Entry[K, V] {
 	s := l.store.Load()
 	if s == nil {
@@ -89,19 +86,48 @@ func (l *Tier[K, V]) GetAt(hash uint64, key K, now int64) *Entry[K, V] {
 	if e == nil || e.Expires <= now || !l.stamps.Fresh(e.Stamp, hash) || e.Key != key || !e.tagsValid() {
 		return nil
 	}
-	r := l.reader()
-	record := sampled(r.hits.Add(1))
-	if n != nil && n.hits.Load() < countedHits {
-		n.hits.Add(1)
-		record = true
+	if n != nil && n.touch(&s.recency) {
+		l.record(s, hash)
 	}
-	if record && r.recording.TryLock() {
+	return e
+}
+
+// record reports an access to ristretto. Each entry does so at most once per period.
+func (l *Tier[K, V]) record(s *store[K, V], hash uint64) {
+	if r := l.reader(); r.recording.TryLock() {
+		defer r.recording.Unlock()
 		if !l.closed.Load() {
 			s.main.Get(hash)
 		}
-		r.recording.Unlock()
 	}
-	return e
+}
+
+// CountHits counts entries that GetAt has served.
+func (l *Tier[K, V]) CountHits(n int) { l.reader().hits.Add(uint64(n)) }
+
+// Prefetch loads the memory that GetAt will read for a batch. Its loops have independent iterations, so
+// the CPU overlaps their cache misses.
+func (l *Tier[K, V]) Prefetch(hashes []uint64) {
+	s := l.store.Load()
+	if s == nil {
+		return
+	}
+	for _, hash := range hashes {
+		l.stamps.Keys.Current(hash)
+		s.index.bucket(hash).Load()
+	}
+	for _, hash := range hashes {
+		if n := s.index.bucket(hash).Load(); n != nil {
+			n.used.Load()
+		}
+	}
+	for _, hash := range hashes {
+		if n := s.index.find(hash); n != nil {
+			if e := n.entry.Load(); e != nil {
+				atomic.LoadUint32(&e.StaleTicks) // the compiler would remove a plain load
+			}
+		}
+	}
 }
 
 // find returns the entry that may belong to a hash. A small negative entry has no node.
@@ -128,7 +154,11 @@ func (l *Tier[K, V]) GetAfterWrites(hash uint64, key K) *Entry[K, V] {
 	now := l.clock.Checked()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.GetAt(hash, key, now)
+	e := l.GetAt(hash, key, now)
+	if e != nil {
+		l.CountHits(1)
+	}
+	return e
 }
 
 // Stale returns a value that may be served stale. With unverified, that includes one whose invalidation

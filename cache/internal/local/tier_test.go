@@ -3,6 +3,7 @@ package local
 import (
 	"cmp"
 	"fmt"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -52,7 +53,7 @@ func TestFillIsVisibleAndTheLaterOneWins(t *testing.T) {
 
 func TestWarmUpKeepsAllThatFits(t *testing.T) {
 	redistest.Slow(t)
-	const n = 100_000
+	const n = 40_000 // more than ristretto's write buffer
 	l := newTestTier(t, 2*n, 0)
 	defer l.Close()
 	var wg sync.WaitGroup
@@ -195,6 +196,8 @@ func TestCloseBesideEverything(t *testing.T) {
 					}
 					if i == round%100 {
 						started <- struct{}{}
+					} else if i > 100 && i%16 == 0 {
+						runtime.Gosched() // otherwise Close waits for the time slices of all eight
 					}
 				}
 			})
@@ -208,6 +211,26 @@ func TestCloseBesideEverything(t *testing.T) {
 		}
 		stop.Store(true)
 		wg.Wait()
+	}
+}
+
+func TestPut_NegativeEntryAndValueReplaceEachOther(t *testing.T) {
+	l := newTestTier(t, 100, 0)
+	defer l.Close()
+	h := testHash(1)
+	for n := range 6 {
+		e := l.testEntry(h, 1, n)
+		e.Negative = n%2 == 1
+		if !l.Put(h, e, 1) {
+			t.Fatal("it was refused")
+		}
+		if got := l.Get(h, 1); got != e {
+			t.Errorf("after the fill of %d the tier gives %+v", n, got)
+		}
+	}
+	l.Drop(h, 1)
+	if got := l.Get(h, 1); got != nil {
+		t.Errorf("after drop: %+v", got)
 	}
 }
 

@@ -5,6 +5,7 @@ package local
 type window[K comparable, V any] struct {
 	oldest, newest *node[K, V]
 	cost           int64
+	count          int
 }
 
 func (w *window[K, V]) push(n *node[K, V]) {
@@ -15,7 +16,7 @@ func (w *window[K, V]) push(n *node[K, V]) {
 		w.newest.newer = n
 	}
 	w.newest = n
-	w.cost += n.cost
+	w.cost, w.count = w.cost+n.cost, w.count+1
 }
 
 func (w *window[K, V]) remove(n *node[K, V]) {
@@ -30,21 +31,17 @@ func (w *window[K, V]) remove(n *node[K, V]) {
 		n.newer.older = n.older
 	}
 	n.inWindow, n.older, n.newer = false, nil, nil
-	w.cost -= n.cost
+	w.cost, w.count = w.cost-n.cost, w.count-1
 }
 
-// ghosts remembers evicted keys to size the window, as in ARC (Megiddo and Modha, FAST 2003): a miss
-// on a key that a region has just evicted would have been a hit if that region were slightly larger.
-// Keys that share a slot replace each other.
-type ghosts struct {
-	slots     []ghost
-	evictions [2]uint32 // by region
-}
+// ghosts remembers evicted keys, to decide their admission and the size of the window when they
+// return. Keys that share a slot replace each other.
+type ghosts []ghost
 
 type ghost struct {
 	fingerprint uint16
 	from        region
-	eviction    uint32
+	used        uint32 // the time of its last use, or of its eviction from the main region
 }
 
 type region uint8
@@ -54,22 +51,20 @@ const (
 	mainRegion
 )
 
-func (g *ghosts) slot(hash uint64) (slot *ghost, fingerprint uint16) {
-	return &g.slots[hash&uint64(len(g.slots)-1)], uint16(hash>>48) | 1
+func (g ghosts) slot(hash uint64) (slot *ghost, fingerprint uint16) {
+	return &g[hash&uint64(len(g)-1)], uint16(hash>>48) | 1
 }
 
-func (g *ghosts) add(hash uint64, from region) {
-	g.evictions[from]++
+func (g ghosts) add(hash uint64, from region, used uint32) {
 	slot, fingerprint := g.slot(hash)
-	*slot = ghost{fingerprint, from, g.evictions[from]}
+	*slot = ghost{fingerprint, from, used}
 }
 
-// take returns the region that evicted a key, and the number of that region's evictions since.
-func (g *ghosts) take(hash uint64) (from region, age int, ok bool) {
+func (g ghosts) take(hash uint64) (ghost, bool) {
 	slot, fingerprint := g.slot(hash)
 	if slot.fingerprint != fingerprint {
-		return 0, 0, false
+		return ghost{}, false
 	}
 	slot.fingerprint = 0
-	return slot.from, int(g.evictions[slot.from] - slot.eviction), true
+	return *slot, true
 }

@@ -34,7 +34,7 @@ func TestWindow_ChangeDuringMove(t *testing.T) {
 				}
 			}()
 			l.Put(hash, l.testEntry(hash, key, 1), 1)
-			const reads = 10 * hitSample
+			const reads = 100
 			for range reads {
 				if e := l.Get(hash, key); e == nil || e.Value != 1 {
 					t.Fatalf("%+v", e)
@@ -59,24 +59,6 @@ func TestWindow_ChangeDuringMove(t *testing.T) {
 				t.Errorf("%d is served, want %d", got, end.want)
 			}
 		})
-	}
-}
-
-// TestOfKeysThatAreReadInTurnEachIsSampled: else the store would drop those that it never sees read.
-func TestOfKeysThatAreReadInTurnEachIsSampled(t *testing.T) {
-	const rounds = 100 * hitSample
-	for keys := 1; keys <= 300; keys++ {
-		times := make([]int, keys)
-		for n := range rounds * keys {
-			if sampled(uint64(n + 1)) {
-				times[n%keys]++
-			}
-		}
-		for key, n := range times {
-			if n < 50 || n > 200 {
-				t.Fatalf("of %d keys in turn, key %d was sampled %d times in %d reads, want about 100", keys, key, n, rounds)
-			}
-		}
 	}
 }
 
@@ -108,6 +90,44 @@ func TestStore_DeadEntriesMakeRoom(t *testing.T) {
 		}
 		if hits < 11_000 {
 			t.Errorf("%s: %d hits, where an empty tier has 12,400", name, hits)
+		}
+	}
+}
+
+// With LRU, a loop over more keys than fit has no hits. The best policy keeps a fixed subset.
+func TestStore_LoopKeepsASubset(t *testing.T) {
+	const capacity, cost = 200, 1000
+	for _, entries := range []int64{capacity, 20 * capacity} { // the second is bounded by bytes, so its index is sparse
+		for _, keys := range []int{220, 280, 600} {
+			l, hits := newTestTier(t, entries, capacity*cost), 0
+			for n := range 40 * keys {
+				if key := n % keys; l.Get(testHash(key), key) == nil {
+					l.Put(testHash(key), l.testEntry(testHash(key), key, key), cost)
+				} else if n >= 30*keys {
+					hits++
+				}
+			}
+			l.Close()
+			if hits < 10*capacity*85/100 {
+				t.Errorf("%d entries, %d keys: %d hits per loop, want almost %d", entries, keys, hits/10, capacity)
+			}
+		}
+	}
+}
+
+// The protection against loops must not keep out a new working set.
+func TestStore_LoopOverNewKeysIsAdmitted(t *testing.T) {
+	l := newTestTier(t, 500, 0)
+	defer l.Close()
+	for phase := range 3 {
+		hits := 0
+		for n := range 30 * 400 {
+			if hit := read(l, 1000*phase+n%400); n >= 20*400 {
+				hits += hit
+			}
+		}
+		if hits < 10*400*9/10 {
+			t.Errorf("phase %d: %d hits in the last %d reads", phase, hits, 10*400)
 		}
 	}
 }

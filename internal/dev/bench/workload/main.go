@@ -31,7 +31,7 @@ func main() {
 	names := flag.String("peers", "tuned,naive,nearside", "peers, the reference first; NAME@BINARY runs another build")
 	reps := flag.Int("reps", 5, "interleaved repetitions")
 	child := flag.String("child", "", "internal: run one peer against this Redis")
-	traces := flag.String("traces", "", "measure hit ratios instead: a list of PATH:CAPACITY; the paths zipf, recent and loop are generated")
+	traces := flag.String("traces", "", "measure hit ratios instead: a list of PATH:CAPACITY; the paths zipf, recent, loop, scan and shift are generated")
 	flag.Parse()
 	if *child != "" {
 		if peers[*names] == nil || scenarios[*rows].callers == 0 {

@@ -31,8 +31,8 @@ func hitRatios(addr string, specs []string) {
 	}
 }
 
-// readTrace reads big-endian 32-bit ids from an xz file. "zipf" and "recent" are generated: in the
-// second, as with orders or sessions, a new row is read about ten times and then forgotten.
+// readTrace reads big-endian 32-bit ids from an xz file, or generates one of the traces that
+// docs/benchmarks.md describes.
 func readTrace(name string) (ids []int64) {
 	r := rand.New(rand.NewPCG(1, 2))
 	switch name {
@@ -47,6 +47,18 @@ func readTrace(name string) (ids []int64) {
 	case "loop":
 		for i := range int64(maxAccesses) {
 			ids = append(ids, i%7000)
+		}
+	case "scan":
+		for i := range int64(maxAccesses) {
+			if i/10_000%2 == 0 {
+				ids = append(ids, scenario{}.pick(r))
+			} else {
+				ids = append(ids, rowCount+i)
+			}
+		}
+	case "shift":
+		for i := range int64(maxAccesses) {
+			ids = append(ids, scenario{}.pick(r)+i/50_000*rowCount)
 		}
 	default:
 		for raw := must(exec.Command("xz", "-dc", name).Output()); len(raw) >= 4 && len(ids) < maxAccesses; raw = raw[4:] {
