@@ -20,18 +20,21 @@ func (c *Cache[K, V]) Invalidate(ctx context.Context, keys ...K) error {
 	if c.closed.Load() {
 		return wrap("invalidate %s: %w", c.name, ErrClosed)
 	}
-	failed := map[K]error{}
-	var drops []target[K]
-	for _, key := range distinct(keys) {
+	if len(keys) > 1 {
+		keys = distinct(keys)
+	}
+	var failed map[K]error
+	targets := make([]target[K], 0, 1) // on the stack for a single key
+	for _, key := range keys {
 		t, err := c.target(key)
 		if err != nil {
-			failed[key] = err
+			failed = withError(failed, key, err)
 			continue
 		}
-		drops = append(drops, t)
+		targets = append(targets, t)
 	}
-	for key, err := range c.invalidate(ctx, drops) {
-		failed[key] = err
+	for key, err := range c.invalidate(ctx, targets) {
+		failed = withError(failed, key, err)
 	}
 	return c.batchError("invalidate", failed)
 }
@@ -65,10 +68,10 @@ func (c *Cache[K, V]) invalidate(ctx context.Context, targets []target[K]) map[K
 	for i, t := range targets {
 		physical[i] = t.physical
 	}
-	failed := map[K]error{}
+	var failed map[K]error
 	for i, err := range c.client.submit(ctx, c.pending, physical) {
 		if err != nil {
-			failed[targets[i].key] = err
+			failed = withError(failed, targets[i].key, err)
 		}
 	}
 	return failed

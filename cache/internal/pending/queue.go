@@ -60,9 +60,10 @@ type Queue struct {
 	nonEmpty atomic.Bool // written under mu
 	recent   recentWrites
 
-	groupMu sync.Mutex
-	sending int         // guarded by groupMu; submissions in flight
-	waiting *submission // guarded by groupMu; the one that further calls can join
+	groupMu   sync.Mutex
+	sending   int         // guarded by groupMu; the weight of the submissions in flight
+	lastGroup int         // guarded by groupMu; the number of keys in the latest group
+	waiting   *submission // guarded by groupMu; the one that further calls can join
 
 	mu       sync.Mutex
 	keys     map[string]record // guarded by mu

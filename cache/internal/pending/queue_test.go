@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 	"strconv"
 	"testing"
 	"testing/synctest"
@@ -99,4 +100,36 @@ func TestSubmit_GroupCommit(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestSubmit_LargeGroupIsSentAlone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		target := gatedTarget{make(chan []string, 9), make(chan []error)}
+		q := New(&Runtime{Redis: new(coalesce.Collector), Clock: servertime.NewClock(), Sends: new(group.Group)}, target, "test", time.Hour)
+		submit := func(n int) {
+			go q.Submit(t.Context(), slices.Repeat([]string{"key"}, n))
+			synctest.Wait()
+		}
+		began := time.Now()
+		submit(smallGroup + 1)
+		<-target.batches
+		submit(1)
+		submit(2)
+		if len(target.batches) != 0 {
+			t.Error("a second group overlaps the large one")
+		}
+		target.results <- nil
+		if batch := <-target.batches; len(batch) != 3 {
+			t.Errorf("the next group has %d keys, want 3", len(batch))
+		}
+		target.results <- nil
+		synctest.Wait()
+		submit(1)
+		<-target.batches
+		target.results <- nil
+		synctest.Wait()
+		if waited := time.Since(began); waited != 0 {
+			t.Errorf("a group waited %v for the timer", waited)
+		}
+	})
 }

@@ -2,9 +2,9 @@ package pending
 
 import (
 	"context"
-	"runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-nearside/nearside/internal/coalesce"
@@ -29,6 +29,7 @@ func (q *Queue) Submit(ctx context.Context, keys []string) []error {
 	q.target.Evict(keys)
 	s, from := q.join(keys, sequence)
 	to := from + max(1, len(keys))
+	defer q.release(s)
 	if from == 0 {
 		background := detach.Borrow(ctx)
 		defer background.Release()
@@ -49,12 +50,23 @@ func (q *Queue) Submit(ctx context.Context, keys []string) []error {
 	}
 }
 
-// Group commit: while maxSending submissions are in flight, further calls share the next one, and so
-// one script call and one message. It waits for at most maxGroupDelay, in case the others hang.
+// Group commit: calls that cannot be sent yet share the next submission, and so one script call and one
+// message. A second submission may overlap a small one, which keeps the latency low under light load.
+// Under heavy load, one large group is cheaper than two, because Redis writes each message to every
+// subscriber. A group waits for at most maxGroupDelay, in case the others hang.
 const (
 	maxSending    = 2
+	smallGroup    = 4 // keys
 	maxGroupDelay = 10 * time.Millisecond
 )
+
+// weight is the part of maxSending that a submission occupies while it is in flight.
+func (s *submission) weight() int {
+	if len(s.keys) > smallGroup && s.turn != nil {
+		return maxSending
+	}
+	return 1
+}
 
 // join returns the submission for some keys and their position in it. The caller at position 0 runs it.
 func (q *Queue) join(keys []string, sequence uint64) (s *submission, from int) {
@@ -64,10 +76,12 @@ func (q *Queue) join(keys []string, sequence uint64) (s *submission, from int) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		from = len(s.keys)
+		s.users.Add(1)
 		s.keys, s.results, s.sequence = append(s.keys, keys...), append(s.results, make([]error, len(keys))...), max(s.sequence, sequence)
 		return s, from
 	}
 	s = &submission{queue: q, keys: keys, sequence: sequence, results: make([]error, max(1, len(keys))), done: make(chan struct{})}
+	s.users.Store(2) // the caller and the sender
 	if len(keys) == 0 || len(keys) >= coalesce.MaxBatch {
 		q.sending++
 		return s, 0
@@ -76,6 +90,8 @@ func (q *Queue) join(keys []string, sequence uint64) (s *submission, from int) {
 	q.waiting, s.turn = s, make(chan struct{})
 	if q.sending < maxSending {
 		q.startWaitingLocked()
+	} else { // it will probably grow as large as the previous group
+		s.keys, s.results = slices.Grow(s.keys, q.lastGroup), slices.Grow(s.results, q.lastGroup)
 	}
 	return s, 0
 }
@@ -83,8 +99,8 @@ func (q *Queue) join(keys []string, sequence uint64) (s *submission, from int) {
 func (q *Queue) startWaitingLocked() {
 	if q.waiting != nil {
 		close(q.waiting.turn)
-		q.waiting = nil
-		q.sending++
+		q.sending += q.waiting.weight()
+		q.waiting, q.lastGroup = nil, len(q.waiting.keys)
 	}
 }
 
@@ -98,14 +114,19 @@ func (q *Queue) start(s *submission) {
 }
 
 func (q *Queue) finish(s *submission) {
+	close(s.done)
+	q.release(s)
+}
+
+// release lets the next group start once s is finished and its callers have their results. Those that
+// invalidate again immediately can then join that group instead of splitting the load into several.
+func (q *Queue) release(s *submission) {
+	if s.users.Add(-1) > 0 {
+		return
+	}
 	q.groupMu.Lock()
 	defer q.groupMu.Unlock()
-	if close(s.done); q.waiting != nil {
-		q.groupMu.Unlock()
-		runtime.Gosched() // lets the callers of s join the next group
-		q.groupMu.Lock()
-	}
-	if q.sending--; q.sending < maxSending {
+	if q.sending -= s.weight(); q.sending < maxSending {
 		q.startWaitingLocked()
 	}
 }
@@ -122,6 +143,7 @@ func (s *submission) run(ctx context.Context) {
 type submission struct {
 	queue      *Queue
 	turn, done chan struct{}
+	users      atomic.Int32 // see Queue.release
 
 	// Until it starts, join changes these under mu.
 	keys     []string
