@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -35,6 +34,12 @@ type call struct {
 	returned       atomic.Bool           // the charge was given back
 	unsure         atomic.Pointer[error] // why that may not have happened; nil if it has
 	next           *call                 // of the same AllowAll
+
+	single struct { // saves a call with one limit three allocations
+		limit  [1]Limit
+		bucket [1]bucket
+		reply  [5]int64
+	}
 }
 
 // prepare validates a request and copies it, because refunds, cached refusals and local limits use
@@ -46,13 +51,14 @@ func (l *Limiter) prepare(r Request, peek bool) (*call, error) {
 	case r.Cost < 1:
 		return nil, option.Refuse("the cost", r.Cost, "must be at least 1")
 	}
-	c := &call{key: l.key(r.ID), cost: r.Cost, peek: peek, limits: slices.Clone(r.Limits)}
+	c := &call{key: l.key(r.ID), cost: r.Cost, peek: peek}
+	c.limits = append(c.single.limit[:0], r.Limits...)
 	for i := range c.limits {
 		c.limits[i] = c.limits[i].complete()
 		c.limits[i].Name = strings.Clone(c.limits[i].Name)
 	}
 	var err error
-	if c.buckets, err = bucketsOf(c.limits); err != nil {
+	if c.buckets, err = appendBuckets(c.single.bucket[:0], c.limits); err != nil {
 		return nil, err
 	}
 	for _, limit := range c.limits {
@@ -129,30 +135,25 @@ func (l *Limiter) decide(ctx context.Context, calls []*call) error {
 	return nil
 }
 
-// script makes the call of the script.
+// script returns the command for a call. lua/batch.lua describes its argument.
 func (c *call) script(ctx context.Context) *rediscall.Command {
-	args := append(make([]string, 0, 10), strconv.FormatInt(c.cost, 10), c.peeks(), "", "")
-	for i := range c.buckets {
-		texts := c.buckets[i].texts()
-		args = append(args, texts[:]...)
-		if kind := c.buckets[0].kind; len(c.buckets) == 1 && (kind == kindBucket || kind == kindWindow) && c.settles == nil {
-			args[2], args[3] = strings.Join(texts[:], ",")+",", strconv.FormatInt(c.cost*c.buckets[0].each(), 10)
-		}
+	mode, receipt := "", ""
+	if c.peek {
+		mode = "peek"
 	}
 	if c.settles != nil {
-		args[3] = c.settles.receipt()
-		if c.cost > 0 {
-			args[1] = "force"
+		if receipt = c.settles.receipt(); c.cost > 0 {
+			mode = "force"
 		}
 	}
-	return allowScript.Command(ctx, c.key, args...)
-}
-
-func (c *call) peeks() string {
-	if c.peek {
-		return "peek"
+	request := strconv.AppendInt(make([]byte, 0, 128), c.cost, 10)
+	for _, part := range [...]string{";", mode, ";", receipt, ";"} {
+		request = append(request, part...)
 	}
-	return ""
+	for i := range c.buckets {
+		request = c.buckets[i].appendTo(request)
+	}
+	return allowScript.Command(ctx, c.key, string(request))
 }
 
 // receipt returns the numbers from the reply to a charge that the script needs to correct it.
@@ -172,14 +173,36 @@ func (c *call) numbers() (n int) {
 	return n
 }
 
-// read records what a script has answered.
+// parseReply returns the reply in the form that lua/allow.lua describes.
+func (c *call) parseReply() ([]int64, error) {
+	values, err := c.command.Slice()
+	if err != nil {
+		return nil, err
+	}
+	reply := c.single.reply[:0]
+	for _, value := range values[min(1, len(values)):] { // the first is the length
+		if n, ok := value.(int64); ok {
+			reply = append(reply, n)
+		}
+	}
+	if len(reply) == 3 { // the short form of lua/batch.lua
+		allowed, debt := int64(1), reply[0]
+		if debt < 0 {
+			allowed, debt = 0, -1-debt
+		}
+		reply = append(reply[:0], allowed, debt, reply[1], reply[2], 0)
+	}
+	if len(reply) != 1+c.numbers()+2 {
+		return nil, fmt.Errorf("unexpected script reply %v", values)
+	}
+	return reply, nil
+}
+
+// read sets the result from the reply to the script.
 func (c *call) read() error {
-	reply, err := c.command.Int64Slice()
-	switch {
-	case err != nil:
+	reply, err := c.parseReply()
+	if err != nil {
 		return err
-	case len(reply) != 1+c.numbers()+2:
-		return fmt.Errorf("the script answered %v", reply)
 	}
 	c.result = Result{Allowed: reply[0] == 1, Source: SourceRedis, Limits: make([]State, len(c.limits))}
 	c.reply = reply

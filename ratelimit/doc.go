@@ -26,7 +26,8 @@
 //
 // With the default namespace, a Redis user needs:
 //
-//	ACL SETUSER app on >secret ~nearside:r:* -@all +get +set +del +time +eval +evalsha
+//	ACL SETUSER app on >secret ~nearside:r:* -@all +get +set +del +time +info +eval +evalsha
 //
+// INFO is optional. Without it, concurrent decisions cannot share a script call, which costs throughput.
 // Redis Cluster clients need further permissions, which the manual lists.
 package ratelimit

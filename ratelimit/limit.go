@@ -113,18 +113,18 @@ const strictTicks = 60
 // bucket checks a limit and computes its bucket.
 func (l Limit) bucket() (b bucket, err error) {
 	l = l.complete()
-	field := "the limit " + l.String()
+	field := func() string { return "the limit " + l.String() } // formatted only for an error
 	switch {
 	case l.Count < 1:
-		return b, option.Refuse(field, "without requests", "the count must be at least 1")
+		return b, option.Refuse(field(), "without requests", "the count must be at least 1")
 	case l.Period < time.Millisecond || l.Period > maxPeriod:
-		return b, option.Refuse("the period of "+field, l.Period, "must be 1ms to 87600h")
+		return b, option.Refuse("the period of "+field(), l.Period, "must be 1ms to 87600h")
 	case l.Capacity < 0:
-		return b, option.Refuse("the capacity of "+field, l.Capacity, "must be at least 1, or 0 to use the count")
+		return b, option.Refuse("the capacity of "+field(), l.Capacity, "must be at least 1, or 0 to use the count")
 	case l.FixedWindow && l.StrictWindow:
-		return b, option.Refuse(field, "both a fixed and a strict window", "use Fixed or Strict")
+		return b, option.Refuse(field(), "both a fixed and a strict window", "use Fixed or Strict")
 	case l.window() && l.Capacity != 0 && l.Capacity != l.Count:
-		return b, option.Refuse("the capacity of "+field, l.Capacity, "Burst applies only to token buckets")
+		return b, option.Refuse("the capacity of "+field(), l.Capacity, "Burst applies only to token buckets")
 	case strings.ContainsFunc(l.Name, func(r rune) bool { return r < '!' || r > '~' || strings.ContainsRune(`,;"\%`, r) }) || len(l.Name) > 64:
 		return b, option.Refuse("the name of a limit", strconv.Quote(l.Name), `must be at most 64 visible ASCII characters, excluding , ; " \ %`)
 	}
@@ -137,7 +137,7 @@ func (l Limit) bucket() (b bucket, err error) {
 	}
 	if l.StrictWindow {
 		if l.Count >= maxExact {
-			return b, option.Refuse(field, "too large for exact arithmetic", "use a smaller count")
+			return b, option.Refuse(field(), "too large for exact arithmetic", "use a smaller count")
 		}
 		b.kind, b.n, b.u, b.capacity = kindStrict, 1, strictTicks+1, l.Count
 		b.unit = (l.Period.Microseconds() + strictTicks - 1) / strictTicks
@@ -159,12 +159,12 @@ func (l Limit) bucket() (b bucket, err error) {
 		if l.capacity() < maxExact/b.u && b.n < maxExact/1000 {
 			b.capacity = l.capacity() * b.u
 			if float64(b.capacity)/float64(b.n)*float64(b.unit) > maxPeriod.Seconds()*1e6 {
-				return b, option.Refuse("the capacity of "+field, l.capacity(), "the bucket must refill within ten years")
+				return b, option.Refuse("the capacity of "+field(), l.capacity(), "the bucket must refill within ten years")
 			}
 			return b, nil
 		}
 	}
-	return b, option.Refuse(field, "too large for exact arithmetic", "use a smaller or rounder count")
+	return b, option.Refuse(field(), "too large for exact arithmetic", "use a smaller or rounder count")
 }
 
 // noName is the slot of limits without a name. None holds it.
@@ -189,13 +189,14 @@ func (b *bucket) each() int64 {
 	return 1
 }
 
-// texts are what the scripts get of a bucket.
-func (b *bucket) texts() (texts [6]string) {
-	texts[0], texts[1] = b.slot, b.kind
-	for i, n := range [4]int64{b.unit, b.n, b.u, b.capacity} {
-		texts[2+i] = strconv.FormatInt(n, 10)
+// appendTo appends the form in which the script receives and stores a limit.
+func (b *bucket) appendTo(dst []byte) []byte {
+	dst = append(append(dst, b.slot...), ',')
+	dst = append(append(dst, b.kind...), ',')
+	for _, n := range [...]int64{b.unit, b.n, b.u, b.capacity} {
+		dst = append(strconv.AppendInt(dst, n, 10), ',')
 	}
-	return texts
+	return dst
 }
 
 // numbers are how many numbers the script answers for a limit.

@@ -25,10 +25,10 @@ import (
 //go:embed lua/allow.lua
 var allowLua string
 
-//go:embed lua/simple.lua
-var simpleLua string
+//go:embed lua/batch.lua
+var batchLua string
 
-var allowScript = rediscall.NewScript("allow", simpleLua+allowLua)
+var allowScript = rediscall.NewScript("allow", allowLua+batchLua).Mergeable()
 
 // Limiter is a distributed rate limiter. Create one per process for each kind of operation. It is safe
 // for concurrent use.
@@ -66,6 +66,7 @@ func New(rdb redis.UniversalClient, name string, options Options) (*Limiter, err
 		calls: coalesce.New(rdb, options.Budget), refusals: refusals{byKey: map[refusalKey]refusal{}},
 		turns: perkey.New(newTurn), waits: newLocals(0), outage: outage.Tracker{Grace: time.Second},
 	}
+	l.calls.MergeScripts(l.prefix)
 	l.open, l.shut = context.WithCancel(context.Background())
 	if err := l.observe(); err != nil {
 		return nil, fmt.Errorf("ratelimit: %w", err)

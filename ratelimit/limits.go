@@ -20,15 +20,14 @@ const (
 
 // CheckLimits returns an error if the limits cannot be used together in one call.
 func CheckLimits(limits ...Limit) error {
-	_, err := bucketsOf(limits)
+	_, err := appendBuckets(nil, limits)
 	return err
 }
 
-func bucketsOf(limits []Limit) ([]bucket, error) {
+func appendBuckets(buckets []bucket, limits []Limit) ([]bucket, error) {
 	if len(limits) == 0 || len(limits) > maxLimits {
 		return nil, option.Refuse("the number of limits", len(limits), fmt.Sprintf("must be 1 to %d", maxLimits))
 	}
-	buckets := make([]bucket, 0, len(limits))
 	for _, limit := range limits {
 		b, err := limit.bucket()
 		if err != nil {

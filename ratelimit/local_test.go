@@ -8,7 +8,7 @@ import (
 
 func decideLocally(t *testing.T, m *locals, limits ...Limit) *call {
 	t.Helper()
-	buckets, err := bucketsOf(limits)
+	buckets, err := appendBuckets(nil, limits)
 	if err != nil {
 		t.Fatal(err)
 	}

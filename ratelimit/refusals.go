@@ -19,6 +19,7 @@ const (
 // refusals are what Redis has just refused. So a flood from one identity costs Redis nothing.
 type refusals struct {
 	resets atomic.Uint64 // what was asked before a reset says nothing after it
+	used   atomic.Bool   // false only if byKey is empty; written under mu
 
 	mu    sync.Mutex
 	byKey map[refusalKey]refusal // guarded by mu
@@ -41,6 +42,9 @@ type refusal struct {
 
 // answer answers a call if Redis has just refused the same.
 func (m *refusals) answer(c *call, now time.Time) bool {
+	if !m.used.Load() {
+		return false
+	}
 	m.mu.Lock()
 	r, ok := m.byKey[c.refusalKey()]
 	m.mu.Unlock()
@@ -63,8 +67,12 @@ func (m *refusals) answer(c *call, now time.Time) bool {
 
 // learn records what Redis has decided on a call that was made after so many resets.
 func (m *refusals) learn(c *call, now time.Time, resets uint64) {
+	if c.result.Allowed && !m.used.Load() {
+		return
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	defer func() { m.used.Store(len(m.byKey) > 0) }()
 	switch {
 	case c.peek, resets != m.resets.Load():
 	case c.result.Allowed:

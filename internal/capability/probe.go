@@ -74,17 +74,25 @@ type verdict struct {
 // Safe reports whether all keys are known to be on one server. It probes again after a minute, because
 // shards can be added. The error is that of the round trip.
 func (m *MultiKey) Safe(ctx context.Context, do Sender, prefix string) (bool, error) {
-	if m.rejected.Load() {
-		return false, nil
-	}
-	if last := m.last.Load(); last != nil && time.Since(last.at) < time.Minute {
-		return last.safe, nil
+	if safe, known := m.Known(); known {
+		return safe, nil
 	}
 	report, err := Probe(ctx, do, prefix, "")
 	if err == nil {
 		m.last.Store(&verdict{report.Servers == 1, time.Now()})
 	}
 	return report.Servers == 1, err
+}
+
+// Known returns the result of Safe if that needs no probe.
+func (m *MultiKey) Known() (safe, known bool) {
+	if m.rejected.Load() {
+		return false, true
+	}
+	if last := m.last.Load(); last != nil && time.Since(last.at) < time.Minute {
+		return last.safe, true
+	}
+	return false, false
 }
 
 // Observe learns from the error of a multi-key command.

@@ -41,6 +41,7 @@ type queue struct {
 	breaker  *breaker
 	failed   func(error) // hears what came of a probe; may be nil
 	mget     atomic.Bool // whether all keys are the node's, so that GETs can travel as one MGET
+	merger   *merger     // nil if script calls are never merged
 	large    large
 	pace     *pace       // of all queues of the collector
 	size     Sizer       // for calls that bring no estimate

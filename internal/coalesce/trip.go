@@ -100,7 +100,7 @@ func (q *queue) trip(runner *rediscall.Runner, calls []*call) (err, found error)
 		weight += q.weight(c)
 	}
 	began := time.Now()
-	err = runner.Send(ctx, cmds)
+	err = q.send(ctx, runner, cmds)
 	if err == nil && len(gets) < keys && rediscall.Apart(gets[0].Err()) { // one address serves many slots
 		q.mget.Store(false)
 		gets = q.gets(calls, keys)

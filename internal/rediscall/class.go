@@ -147,8 +147,11 @@ func Classify(err error) Class {
 // Unknown reports whether a command with this error may have run all the same: no reply of its own
 // came back, and it is not certain that it was not sent.
 func Unknown(err error) bool {
-	var never *unsent
-	return onlyTransport(err) != nil && !errors.As(err, &never) && !errors.Is(err, ErrBreakerOpen) && !errors.Is(err, ErrTooLarge)
+	if onlyTransport(err) == nil {
+		return false
+	}
+	_, never := errors.AsType[*unsent](err)
+	return !never && !errors.Is(err, ErrBreakerOpen) && !errors.Is(err, ErrTooLarge)
 }
 
 // DialFailed reports whether no connection could be established, so that nothing was sent.

@@ -111,6 +111,7 @@ type Script struct {
 	sha        string
 	keys       int
 	repeatable bool
+	mergeable  bool
 }
 
 // NewScript makes a script that takes one key from its source. The name is for people.
@@ -144,25 +145,37 @@ func (s *Script) call(ctx context.Context, keys int, first, rest []string) *Comm
 	return s.spell(ctx, "evalsha", &s.sha, keys, first, rest)
 }
 
-// fewTexts is how many texts a call has without further allocations: those of the largest script, a
-// key and eleven arguments.
-const fewTexts = 12
-
-// spell makes a command. Its parts are allocated in one piece, and the arguments given by reference.
+// spell makes a command. A short one is allocated in one piece, and the arguments are passed by
+// reference, which saves an allocation for each.
 func (s *Script) spell(ctx context.Context, name any, what *string, keys int, first, rest []string) *Command {
-	c := &struct {
-		Command
-		texts [fewTexts]string
-		args  [3 + fewTexts]any
-	}{}
-	texts := append(append(c.texts[:0], first...), rest...)
-	all := append(c.args[:0], name, what, keys)
+	var c *Command
+	var texts []string
+	var all []any
+	switch n := len(first) + len(rest); {
+	case n <= 2: // a rate limit
+		room := new(struct {
+			Command
+			texts [2]string
+			args  [3 + 2]any
+		})
+		c, texts, all = &room.Command, room.texts[:0], room.args[:0]
+	case n <= 8: // a fill or a lock
+		room := new(struct {
+			Command
+			texts [8]string
+			args  [3 + 8]any
+		})
+		c, texts, all = &room.Command, room.texts[:0], room.args[:0]
+	default:
+		c, texts, all = new(Command), make([]string, 0, n), make([]any, 0, 3+n)
+	}
+	texts, all = append(append(texts, first...), rest...), append(all, name, what, keys)
 	for i := range texts {
 		all = append(all, &texts[i])
 	}
-	c.Cmd, c.script, c.keys, c.Command.texts = redis.NewCmd(ctx, all...), s, keys, texts
+	c.Cmd, c.script, c.keys, c.texts = redis.NewCmd(ctx, all...), s, keys, texts
 	c.SetFirstKeyPos(3)
-	return &c.Command
+	return c
 }
 
 // spellOut replaces arguments that were given by reference by their texts, for hooks that show

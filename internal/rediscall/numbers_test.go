@@ -13,7 +13,7 @@ import (
 // 900000000 as 9e+08, which no command takes for a time.
 func TestScriptsGiveTimesAsTexts(t *testing.T) {
 	times := regexp.MustCompile(`(?:'PX', |'PEXPIRE', KEYS\[\d\], )(.*)`)
-	text := regexp.MustCompile(`^(ARGV\[\d+\]|string\.format\('%\.0f', .+\)|digits\(.+\))\)`)
+	text := regexp.MustCompile(`^(ARGV\[\d+\]|(string\.)?format\('%(\.0f|d)', .+\)|digits\(.+\))\)`)
 	found := 0
 	err := filepath.WalkDir("../..", func(path string, _ fs.DirEntry, err error) error {
 		if err != nil || filepath.Ext(path) != ".lua" {

@@ -1,11 +1,8 @@
--- Applies all limits of one identity: either all are charged, or none. simple.lua precedes this file and defines stored and now.
+-- decide applies all limits of one identity: either all are charged, or none. It writes at most once, as its last step.
 --
--- KEYS[1]  the state: "slot,kind,unit,n,u,capacity,at,debt[,seen];" for each limit in use, then "!total;" if a bucket has had refunds.
+-- stored   the state: "slot,kind,unit,n,u,capacity,at,debt[,seen];" for each limit in use, then "!total;" if a bucket has had refunds.
 --          seen is when a call last named the limit, if that was before at. A strict window's debt is "age:count.age:count".
--- ARGV     1 the cost; negative for a refund  2 'peek' to charge nothing, 'force' to charge regardless of the limits, or ''
---          3 the entry's prefix if simple.lua applies, or ''  4 the cost in that entry's units; for a refund or 'force', these numbers from
---          the reply to the charge: time, total of refunds, and each limit's debt
---          then for each limit: slot, kind, unit, n, u, capacity
+-- request  see batch.lua
 -- Returns  {1 if allowed; for each limit its debt and the time left in its window, and for a strict one the times until the cost fits and
 --          until it is empty; the time; the total of refunds}
 --
@@ -17,223 +14,228 @@
 --
 -- Entries in one group are versions of one limit, such as for different plans, and are charged together. A named limit's group is its slot.
 -- Unnamed limits have the slot % and are each their own group.
-local cost, peek, force = tonumber(ARGV[1]), ARGV[2] == 'peek', ARGV[2] == 'force'
-local floor, ceil, max, min = math.floor, math.ceil, math.max, math.min
-local maxUnnamed, maxVersions = 32, 16
-local skew = 60 -- seconds for which a calendar period is retained for processes whose clocks are behind
-local refunded = tonumber(string.match(stored or '', '!(%d+);$') or 0)
-local changed, receipt = false, {}
-if force or cost < 0 then
-  for number in string.gmatch(ARGV[4], '%d+') do receipt[#receipt + 1] = tonumber(number) end
-end
-
-local function entry(id, slot, kind, unit, n, u, capacity)
-  local e = {group = slot == '%' and id or slot, kind = kind, unit = tonumber(unit), n = tonumber(n), u = tonumber(u), capacity = tonumber(capacity), debt = 0}
-  e.unnamed, e.each, e.now = slot == '%', kind == 'b' and e.u or 1, floor(now / e.unit)
-  e.at, e.seen = e.now, e.now
-  if kind == 's' then e.log = {} end -- {age, count}, newest first
-  if kind == 'c' then e.group = e.group .. ',' .. n .. ',' .. u end
-  return e
-end
-
--- left returns the time until a request of the given age, in units, leaves a window.
-local function left(e, age) return (e.now - age + e.u) * e.unit - now end
-
--- charge adds to a limit's debt, up to its capacity. A forced charge can overdraw a bucket. A sliding window drops its oldest requests.
-local function charge(e, owed, age)
-  local over = max(0, e.debt + owed - e.capacity)
-  e.debt = min(e.debt + owed, force and e.kind == 'b' and min(10 * e.capacity, 2^53 - 1) or max(e.debt, e.capacity))
-  if not e.log then return end
-  table.insert(e.log, 1, {age or 0, owed})
-  while over > 0 do
-    local oldest = e.log[#e.log]
-    local gone = min(over, oldest[2])
-    oldest[2], over = oldest[2] - gone, over - gone
-    if oldest[2] == 0 then table.remove(e.log) end
+local function decide(key, stored, request, now)
+  local cost, peek, force = request.cost, request.mode == 'peek', request.mode == 'force'
+  local floor, ceil, max, min = math.floor, math.ceil, math.max, math.min
+  local maxUnnamed, maxVersions = 32, 16
+  local skew = 60 -- seconds for which a calendar period is retained for processes whose clocks are behind
+  local refunded = tonumber(string.match(stored or '', '!(%d+);$') or 0)
+  local changed, receipt = false, {}
+  if force or cost < 0 then
+    for number in string.gmatch(request.receipt, '%d+') do receipt[#receipt + 1] = tonumber(number) end
   end
-end
 
--- refund removes the part of a charge that still counts. level is a bucket's debt after that charge, less all refunds since.
-local function refund(e, owed, chargedAt, level)
-  local age = max(0, e.now - floor(chargedAt / e.unit))
-  if e.log then
-    for i = #e.log, 1, -1 do
-      local part = e.log[i]
-      if part[1] == age then
-        local gone = min(owed, part[2])
-        part[2], owed, e.debt = part[2] - gone, owed - gone, e.debt - gone
-        if part[2] == 0 then table.remove(e.log, i) end
+  local fields = {}
+  for field in string.gmatch(request.limits, '[^,]+') do fields[#fields + 1] = field end
+
+  local function entry(id, slot, kind, unit, n, u, capacity)
+    local e = {group = slot == '%' and id or slot, kind = kind, unit = tonumber(unit), n = tonumber(n), u = tonumber(u), capacity = tonumber(capacity), debt = 0}
+    e.unnamed, e.each, e.now = slot == '%', kind == 'b' and e.u or 1, floor(now / e.unit)
+    e.at, e.seen = e.now, e.now
+    if kind == 's' then e.log = {} end -- {age, count}, newest first
+    if kind == 'c' then e.group = e.group .. ',' .. n .. ',' .. u end
+    return e
+  end
+
+  -- left returns the time until a request of the given age, in units, leaves a window.
+  local function left(e, age) return (e.now - age + e.u) * e.unit - now end
+
+  -- charge adds to a limit's debt, up to its capacity. A forced charge can overdraw a bucket. A sliding window drops its oldest requests.
+  local function charge(e, owed, age)
+    local over = max(0, e.debt + owed - e.capacity)
+    e.debt = min(e.debt + owed, force and e.kind == 'b' and min(10 * e.capacity, 2^53 - 1) or max(e.debt, e.capacity))
+    if not e.log then return end
+    table.insert(e.log, 1, {age or 0, owed})
+    while over > 0 do
+      local oldest = e.log[#e.log]
+      local gone = min(over, oldest[2])
+      oldest[2], over = oldest[2] - gone, over - gone
+      if oldest[2] == 0 then table.remove(e.log) end
+    end
+  end
+
+  -- refund removes the part of a charge that still counts. level is a bucket's debt after that charge, less all refunds since.
+  local function refund(e, owed, chargedAt, level)
+    local age = max(0, e.now - floor(chargedAt / e.unit))
+    if e.log then
+      for i = #e.log, 1, -1 do
+        local part = e.log[i]
+        if part[1] == age then
+          local gone = min(owed, part[2])
+          part[2], owed, e.debt = part[2] - gone, owed - gone, e.debt - gone
+          if part[2] == 0 then table.remove(e.log, i) end
+        end
+      end
+    elseif e.kind == 'b' then
+      -- Without the charge, the debt would now be lower by at most its minimum since then. This is a lower bound of that minimum.
+      e.debt = max(0, e.debt - max(0, min(owed, max(owed, level) - age * e.n)))
+    elseif e.kind == 'c' or e.at * e.unit <= chargedAt then
+      e.debt = max(0, e.debt - owed)
+    end
+  end
+
+  local entries = {}
+  for id, slot, kind, unit, n, u, capacity, at, debt, seen in
+    string.gmatch(stored or '', '(([^,;]+),(%l),(%d+),(%d+),(%d+),(%d+),)(%d+),([%d:.]+),?(%d*);') do
+    local e = entry(id, slot, kind, unit, n, u, capacity)
+    e.at, e.debt = tonumber(at), tonumber(debt) or 0
+    e.seen = tonumber(seen) or e.at
+    local passed = e.now - e.at
+    if passed < 0 then -- the clock was set back, so time continues from here
+      passed, e.at, e.seen, changed = 0, e.now, e.now, true
+    end
+    if e.log then
+      for age, count in string.gmatch(debt, '(%d+):(%d+)') do
+        age, count = age + passed, tonumber(count)
+        if age < e.u then
+          e.log[#e.log + 1] = {age, count}
+          e.debt = e.debt + count
+        end
+      end
+      e.at = e.now
+    elseif kind == 'b' then
+      e.at, e.debt = e.now, max(0, e.debt - passed * e.n)
+    elseif kind == 'c' then
+      e.at = e.now
+    elseif passed >= e.u then
+      e.at, e.debt = e.now, 0
+    end
+    entries[id] = e
+  end
+
+  -- sameDeadline finds the entry for an unnamed fixed window whose period was computed from a deadline, as with time.Until.
+  local function sameDeadline(e)
+    local deadline, found = (receipt[1] or now) + e.u, nil -- a correction repeats the period of its charge
+    for id, old in pairs(entries) do
+      if old.unnamed and old.kind == 'w' and old.debt > 0 and old.capacity == e.capacity and old.u > 1e7
+        and (old.u % 1000 ~= 0 or e.u % 1000 ~= 0) and math.abs(old.at + old.u - deadline) < 5e6 then
+        if found then -- an older release stored one entry per call
+          charge(found, old.debt)
+          entries[id], changed = nil, true
+        end
+        found = found or old
       end
     end
-  elseif e.kind == 'b' then
-    -- Without the charge, the debt would now be lower by at most its minimum since then. This is a lower bound of that minimum.
-    e.debt = max(0, e.debt - max(0, min(owed, max(owed, level) - age * e.n)))
-  elseif e.kind == 'c' or e.at * e.unit <= chargedAt then
-    e.debt = max(0, e.debt - owed)
+    return found
   end
-end
 
-local entries = {}
-for id, slot, kind, unit, n, u, capacity, at, debt, seen in
-  string.gmatch(stored or '', '(([^,;]+),(%l),(%d+),(%d+),(%d+),(%d+),)(%d+),([%d:.]+),?(%d*);') do
-  local e = entry(id, slot, kind, unit, n, u, capacity)
-  e.at, e.debt = tonumber(at), tonumber(debt) or 0
-  e.seen = tonumber(seen) or e.at
-  local passed = e.now - e.at
-  if passed < 0 then -- the clock was set back, so time continues from here
-    passed, e.at, e.seen, changed = 0, e.now, e.now, true
-  end
-  if e.log then
-    for age, count in string.gmatch(debt, '(%d+):(%d+)') do
-      age, count = age + passed, tonumber(count)
-      if age < e.u then
-        e.log[#e.log + 1] = {age, count}
-        e.debt = e.debt + count
+  -- lookup returns the entry of the limit at fields[i], and creates it if necessary.
+  local function lookup(i, slot, used)
+    local id = slot .. ',' .. table.concat(fields, ',', i + 1, i + 5) .. ','
+    if entries[id] then return entries[id] end
+    local e = entry(id, slot, unpack(fields, i + 1, i + 5))
+    if e.unnamed then
+      local same = e.kind == 'w' and sameDeadline(e)
+      if same then return same end
+      -- So many unnamed limits are one limit with changing numbers. Further ones share a slot, which starts with their total.
+      local shared, active, ids, total = '%' .. e.kind, false, {}, 0
+      for other, old in pairs(entries) do
+        if old.debt > 0 and old.unnamed and old.kind == e.kind then ids[#ids + 1], total = other, total + old.debt / old.each end
+        active = active or old.debt > 0 and string.sub(old.group, 1, 2) == shared
+      end
+      for k = maxUnnamed + 1, #ids do entries[ids[k]] = nil end
+      if active or #ids >= maxUnnamed then return lookup(i, shared, active and 0 or ceil(total * e.each)) end
+    end
+    local twin = {debt = 0} -- the fullest version that is a window of the same kind and period
+    for _, old in pairs(entries) do -- requests made under other numbers still count
+      if old.group == e.group then
+        used = max(used, ceil(old.debt / old.each * e.each))
+        if e.kind ~= 'b' and old.kind == e.kind and old.unit == e.unit and old.u == e.u and old.debt > twin.debt then twin = old end
       end
     end
-    e.at = e.now
-  elseif kind == 'b' then
-    e.at, e.debt = e.now, max(0, e.debt - passed * e.n)
-  elseif kind == 'c' then
-    e.at = e.now
-  elseif passed >= e.u then
-    e.at, e.debt = e.now, 0
+    changed = changed or used > 0
+    if used > 0 and twin.debt == used then -- they keep their age, or a window whose count keeps changing would never end
+      local log = twin.log or {{0, used}}
+      for k = #log, 1, -1 do charge(e, log[k][2], log[k][1]) end
+      e.at = twin.at
+    elseif used > 0 then
+      charge(e, used)
+    end
+    entries[id] = e
+    return e
   end
-  entries[id] = e
-end
 
--- sameDeadline finds the entry for an unnamed fixed window whose period was computed from a deadline, as with time.Until.
-local function sameDeadline(e)
-  local deadline, found = (receipt[1] or now) + e.u, nil -- a correction repeats the period of its charge
-  for id, old in pairs(entries) do
-    if old.unnamed and old.kind == 'w' and old.debt > 0 and old.capacity == e.capacity and old.u > 1e7
-      and (old.u % 1000 ~= 0 or e.u % 1000 ~= 0) and math.abs(old.at + old.u - deadline) < 5e6 then
-      if found then -- an older release stored one entry per call
-        charge(found, old.debt)
-        entries[id], changed = nil, true
+  local passes, limits, groups = true, {}, {}
+  for i = 1, #fields, 6 do
+    local e = lookup(i, fields[i], 0)
+    limits[#limits + 1] = e
+    e.seen, e.index, groups[e.group] = e.now, #limits, true
+    passes = passes and (force or cost < 0 or e.debt + cost * e.each <= e.capacity)
+  end
+  if passes and not peek then
+    local bucket = false
+    for _, e in pairs(entries) do
+      if groups[e.group] and cost > 0 then
+        charge(e, cost * e.each)
+      elseif groups[e.group] then
+        local since = refunded - receipt[2]
+        refund(e, -cost * e.each, receipt[1], e.index and since >= 0 and receipt[2 + e.index] - since * e.each or 0)
+        bucket = bucket or e.kind == 'b'
       end
-      found = found or old
     end
+    if bucket then refunded = (refunded - cost) % 2^52 end
+    changed = true
   end
-  return found
-end
 
--- lookup returns the entry of the limit at ARGV[i], and creates it if necessary.
-local function lookup(i, slot, used)
-  local id = slot .. ',' .. table.concat(ARGV, ',', i + 1, i + 5) .. ','
-  if entries[id] then return entries[id] end
-  local e = entry(id, slot, unpack(ARGV, i + 1, i + 5))
-  if e.unnamed then
-    local same = e.kind == 'w' and sameDeadline(e)
-    if same then return same end
-    -- So many unnamed limits are one limit with changing numbers. Further ones share a slot, which starts with their total.
-    local shared, active, ids, total = '%' .. e.kind, false, {}, 0
-    for other, old in pairs(entries) do
-      if old.debt > 0 and old.unnamed and old.kind == e.kind then ids[#ids + 1], total = other, total + old.debt / old.each end
-      active = active or old.debt > 0 and string.sub(old.group, 1, 2) == shared
-    end
-    for k = maxUnnamed + 1, #ids do entries[ids[k]] = nil end
-    if active or #ids >= maxUnnamed then return lookup(i, shared, active and 0 or ceil(total * e.each)) end
-  end
-  local twin = {debt = 0} -- the fullest version that is a window of the same kind and period
-  for _, old in pairs(entries) do -- requests made under other numbers still count
-    if old.group == e.group then
-      used = max(used, ceil(old.debt / old.each * e.each))
-      if e.kind ~= 'b' and old.kind == e.kind and old.unit == e.unit and old.u == e.u and old.debt > twin.debt then twin = old end
+  local answer = {passes and 1 or 0}
+  for _, e in ipairs(limits) do
+    answer[#answer + 1] = e.debt
+    answer[#answer + 1] = e.kind == 'w' and left(e, e.now - e.at) or e.kind == 'c' and max(1e4, left(e, e.now - e.n)) or 0
+    if e.log then
+      local first, over, retry = #answer, e.debt + cost - e.capacity, 0
+      for i = #e.log, 1, -1 do -- oldest first
+        if over > 0 then retry = left(e, e.log[i][1]) end
+        over = over - e.log[i][2]
+      end
+      answer[first], answer[first + 1], answer[first + 2] = 0, retry, 0
+      if e.debt > 0 then answer[first], answer[first + 2] = left(e, e.log[#e.log][1]), left(e, e.log[1][1]) end
     end
   end
-  changed = changed or used > 0
-  if used > 0 and twin.debt == used then -- they keep their age, or a window whose count keeps changing would never end
-    local log = twin.log or {{0, used}}
-    for k = #log, 1, -1 do charge(e, log[k][2], log[k][1]) end
-    e.at = twin.at
-  elseif used > 0 then
-    charge(e, used)
-  end
-  entries[id] = e
-  return e
-end
+  answer[#answer + 1] = now
+  answer[#answer + 1] = refunded
+  if not changed then return answer end
 
-local passes, limits, groups = true, {}, {}
-for i = 5, #ARGV, 6 do
-  local e = lookup(i, ARGV[i], 0)
-  limits[#limits + 1] = e
-  e.seen, e.index, groups[e.group] = e.now, #limits, true
-  passes = passes and (force or cost < 0 or e.debt + cost * e.each <= e.capacity)
-end
-if passes and not peek then
-  local bucket = false
-  for _, e in pairs(entries) do
-    if groups[e.group] and cost > 0 then
-      charge(e, cost * e.each)
-    elseif groups[e.group] then
-      local since = refunded - receipt[2]
-      refund(e, -cost * e.each, receipt[1], e.index and since >= 0 and receipt[2 + e.index] - since * e.each or 0)
-      bucket = bucket or e.kind == 'b'
+  local function encodeLog(log) -- merges parts of equal age
+    local parts, sum = {}, 0
+    for i, part in ipairs(log) do
+      sum = sum + part[2]
+      if not log[i + 1] or log[i + 1][1] ~= part[1] then
+        parts[#parts + 1] = string.format('%d:%d', part[1], sum)
+        sum = 0
+      end
+    end
+    return table.concat(parts, '.')
+  end
+
+  -- An entry is dropped when no call has named it for a full refill, or when its group has enough newer versions.
+  local texts, life = {}, 0
+  for id, e in pairs(entries) do
+    local newer = 0
+    for otherID, other in pairs(e.unnamed and {} or entries) do
+      local ahead = other.seen * other.unit - e.seen * e.unit
+      if other.group == e.group and not e.index and (ahead > 0 or ahead == 0 and otherID > id) then newer = newer + 1 end
+    end
+    local idle, lasts = e.u, 0
+    if e.kind == 'b' then
+      idle, lasts = ceil(e.capacity / e.n), e.debt / e.n * e.unit
+      if refunded > 0 then life = max(life, e.capacity / e.n * e.unit) end -- the total must outlive all refundable charges
+    elseif e.kind == 'c' then
+      idle = max(0, e.n + e.u - e.seen) + skew
+      lasts = (e.seen + idle - e.now) * e.unit
+    elseif e.debt > 0 then
+      lasts = left(e, e.log and e.log[1][1] or e.now - e.at)
+    end
+    if e.debt > 0 and newer < maxVersions and (e.now - e.seen <= idle or e.kind == 'b' and newer == 0) then -- an overdraft takes longer
+      local seen = e.seen < e.at and string.format(',%d', e.seen) or ''
+      texts[#texts + 1] = id .. string.format('%d,', e.at) .. (e.log and encodeLog(e.log) or string.format('%d', e.debt)) .. seen .. ';'
+      life = max(life, lasts)
     end
   end
-  if bucket then refunded = (refunded - cost) % 2^52 end
-  changed = true
-end
-
-local answer = {passes and 1 or 0}
-for _, e in ipairs(limits) do
-  answer[#answer + 1] = e.debt
-  answer[#answer + 1] = e.kind == 'w' and left(e, e.now - e.at) or e.kind == 'c' and max(1e4, left(e, e.now - e.n)) or 0
-  if e.log then
-    local first, over, retry = #answer, e.debt + cost - e.capacity, 0
-    for i = #e.log, 1, -1 do -- oldest first
-      if over > 0 then retry = left(e, e.log[i][1]) end
-      over = over - e.log[i][2]
-    end
-    answer[first], answer[first + 1], answer[first + 2] = 0, retry, 0
-    if e.debt > 0 then answer[first], answer[first + 2] = left(e, e.log[#e.log][1]), left(e, e.log[1][1]) end
+  if refunded > 0 then texts[#texts + 1] = string.format('!%d;', refunded) end
+  if #texts > 0 then
+    redis.call('SET', key, table.concat(texts), 'PX', string.format('%.0f', floor(life / 1000) + 2))
+  elseif stored then
+    redis.call('DEL', key)
   end
+  return answer
 end
-answer[#answer + 1] = now
-answer[#answer + 1] = refunded
-if not changed then return answer end
-
-local function encodeLog(log) -- merges parts of equal age
-  local parts, sum = {}, 0
-  for i, part in ipairs(log) do
-    sum = sum + part[2]
-    if not log[i + 1] or log[i + 1][1] ~= part[1] then
-      parts[#parts + 1] = string.format('%d:%d', part[1], sum)
-      sum = 0
-    end
-  end
-  return table.concat(parts, '.')
-end
-
--- An entry is dropped when no call has named it for a full refill, or when its group has enough newer versions.
-local texts, life = {}, 0
-for id, e in pairs(entries) do
-  local newer = 0
-  for otherID, other in pairs(e.unnamed and {} or entries) do
-    local ahead = other.seen * other.unit - e.seen * e.unit
-    if other.group == e.group and not e.index and (ahead > 0 or ahead == 0 and otherID > id) then newer = newer + 1 end
-  end
-  local idle, lasts = e.u, 0
-  if e.kind == 'b' then
-    idle, lasts = ceil(e.capacity / e.n), e.debt / e.n * e.unit
-    if refunded > 0 then life = max(life, e.capacity / e.n * e.unit) end -- the total must outlive all refundable charges
-  elseif e.kind == 'c' then
-    idle = max(0, e.n + e.u - e.seen) + skew
-    lasts = (e.seen + idle - e.now) * e.unit
-  elseif e.debt > 0 then
-    lasts = left(e, e.log and e.log[1][1] or e.now - e.at)
-  end
-  if e.debt > 0 and newer < maxVersions and (e.now - e.seen <= idle or e.kind == 'b' and newer == 0) then -- an overdraft takes longer
-    local seen = e.seen < e.at and string.format(',%d', e.seen) or ''
-    texts[#texts + 1] = id .. string.format('%d,', e.at) .. (e.log and encodeLog(e.log) or string.format('%d', e.debt)) .. seen .. ';'
-    life = max(life, lasts)
-  end
-end
-if refunded > 0 then texts[#texts + 1] = string.format('!%d;', refunded) end
-if #texts > 0 then
-  redis.call('SET', KEYS[1], table.concat(texts), 'PX', string.format('%.0f', floor(life / 1000) + 2))
-elseif stored then
-  redis.call('DEL', KEYS[1])
-end
-return answer

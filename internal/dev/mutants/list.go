@@ -160,7 +160,7 @@ var mutants = []mutant{
 	},
 	{
 		name:  "a landed flight that answers until its fill has ended",
-		edits: []edit{{"cache/load.go", "ans.end = now + int64(c.localTTL(c.policy.TTL, a.withoutRedis()))", "ans.end = now + int64(c.policy.TTL)"}},
+		edits: []edit{{"cache/load.go", "ans.end = now + int64(c.localTTL(c.policy.TTL, bus, a.withoutRedis()))", "ans.end = now + int64(c.policy.TTL)"}},
 		test:  "TestALandedFlightAnswersNobodyLater$",
 	},
 	{
@@ -230,8 +230,23 @@ var mutants = []mutant{
 	},
 	{
 		name:  "a refusal that is charged",
-		edits: []edit{{"ratelimit/lua/simple.lua", "local charged = passes == 1 and ARGV[2] == ''", "local charged = ARGV[2] == ''"}},
+		edits: []edit{{"ratelimit/lua/batch.lua", "if passes and r.mode == '' then", "if r.mode == '' then"}},
 		test:  "TestTheLimitsAreExact$", in: "./ratelimit",
+	},
+	{
+		name:  "merge: decisions are merged behind a sharding proxy",
+		edits: []edit{{"internal/coalesce/merge.go", "	if safe {", "	if safe || known {"}},
+		test:  "TestMergedDecisions$", in: "./ratelimit",
+	},
+	{
+		name:  "merge: one denied key fails the other decisions",
+		edits: []edit{{"internal/rediscall/merge.go", " || Classify(err) == Denied", ""}},
+		test:  "TestMergedDecisions_OneKeyFails", in: "./ratelimit",
+	},
+	{
+		name:  "codec: the fast path reuses a block of strings",
+		edits: []edit{{"internal/codec/fast.go", "s.block, s.expected, s.copied = nil,", "s.block, s.expected, s.copied = s.block[:0],"}},
+		test:  "TestDecode_ValuesShareNoMemory", in: "./internal/codec",
 	},
 	{
 		name:  "a feed that moves on before Redis has confirmed",
@@ -275,7 +290,7 @@ var mutants = []mutant{
 	},
 	{
 		name:  "a local tier that keeps longer than Redis",
-		edits: []edit{{"cache/local.go", "	ttl = c.localTTL(ttl, f.withoutRedis)\n", "	ttl = c.localTTL(c.policy.TTL, f.withoutRedis)\n"}},
+		edits: []edit{{"cache/local.go", "	ttl = c.localTTL(ttl, bus, f.withoutRedis)\n", "	ttl = c.localTTL(c.policy.TTL, bus, f.withoutRedis)\n"}},
 		test:  "TestRule9",
 	},
 	{
@@ -290,7 +305,7 @@ var mutants = []mutant{
 	},
 	{
 		name:  "a call of the limiter that is charged again",
-		edits: []edit{{"ratelimit/limiter.go", "simpleLua+allowLua)", "simpleLua+allowLua).Repeatable()"}},
+		edits: []edit{{"ratelimit/limiter.go", "allowLua+batchLua)", "allowLua+batchLua).Repeatable()"}},
 		test:  "TestT14", in: "./ratelimit",
 	},
 	{
