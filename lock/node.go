@@ -232,7 +232,7 @@ func (n *node) send(ctx context.Context, script *rediscall.Script, p place, args
 		server, isTime := reply[3].(int64)
 		ok = isWord && isFence && isLeft && isTime
 		a.outcome, a.fence, a.left = words[word], uint64(fence), time.Duration(left)*time.Millisecond
-		if a.time = server; ok {
+		if a.time = server; ok && server != 0 {
 			clock := n.clock(p)
 			clock.Observe(server, clock.At(a.sent), clock.Now())
 		}

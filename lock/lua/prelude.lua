@@ -4,13 +4,19 @@
 -- Times are microseconds of the server's clock.
 local late, hour = 10000000, 3600000
 
+local time, timeText
 local function now()
   local t = redis.call('TIME')
-  return t[1] * 1000000 + t[2]
+  time, timeText = t[1] * 1000000 + t[2], t[1] .. string.sub('00000' .. t[2], -6)
+  return time
 end
 
--- Numbers of more than 14 digits lose some of them when Lua makes them a text by itself.
-local function digits(n) return string.format('%.0f', tonumber(n)) end
+-- Lua's own conversion keeps only 14 digits, %d overflows on a 32-bit server, and %.0f is slow.
+local function digits(n)
+  if n == time then return timeText end
+  n = n + 0
+  return string.format(n < 2147483648 and '%d' or '%.0f', n)
+end
 
 local function format(owner, fence, ttl, state)
   return owner .. ' ' .. digits(fence) .. ' ' .. digits(ttl) .. ' ' .. state

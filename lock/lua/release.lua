@@ -2,8 +2,7 @@
 -- KEYS     see prelude.lua; KEYS[3] receives the result
 -- ARGV     1 the owner  2 a channel  3 a message  4 the result, or ''  5 its TTL, ms
 --          6 for a job, the record that the result replaces; the result is then stored even if the lock was lost
--- Returns  {outcome, fence, 0, the time, any error of PUBLISH}
-local t = now()
+-- Returns  {outcome, fence, 0, the time or 0, any error of PUBLISH}
 local stored = redis.pcall('GET', KEYS[1])
 local owner, fence, _, state = read(stored or '')
 if ARGV[6] ~= '' then
@@ -11,8 +10,9 @@ if ARGV[6] ~= '' then
   local record = redis.call('GET', KEYS[3])
   if record == ARGV[6] or not record and owner == ARGV[1] then redis.call('SET', KEYS[3], ARGV[4], 'PX', ARGV[5]) end
 end
-if not stored then return {'missing', rejectInTransit(t, ARGV[1]), 0, t} end
 if owner ~= ARGV[1] then
+  local t = now()
+  if not stored then return {'missing', rejectInTransit(t, ARGV[1]), 0, t} end
   rejectInTransit(t, ARGV[1]) -- the holder may release before the acquire arrives
   return {'taken', fence, 0, t}
 end
@@ -20,4 +20,4 @@ if ARGV[4] ~= '' and ARGV[6] == '' then redis.pcall('SET', KEYS[3], ARGV[4], 'PX
 redis.call('DEL', KEYS[1])
 redis.call('PEXPIRE', KEYS[2], digits(late / 1000))
 local published = state == 'awaited' and redis.pcall('PUBLISH', ARGV[2], ARGV[3])
-return {'held', fence, 0, t, type(published) == 'table' and published.err or ''}
+return {'held', fence, 0, 0, type(published) == 'table' and published.err or ''}
