@@ -12,7 +12,7 @@ import (
 )
 
 // The race detector makes a sync.Pool forget on purpose, so allocations are counted without it;
-// make test runs both.
+// make test-long runs this file.
 
 // TestLocalHitAllocatesNothing: a hit in this process costs no allocation and no command, whatever
 // the key's type.

@@ -16,6 +16,7 @@ func TestACacheForEachTenant(t *testing.T) {
 	w.put("a", v1)
 	i := w.instance(t, beating(soonBeat))
 	used := func() int64 {
+		i.client.Idle(t) // a pending fill retains its cache
 		runtime.GC()
 		runtime.GC()
 		var m runtime.MemStats

@@ -1,6 +1,7 @@
 package cache_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -85,6 +86,7 @@ func open(t *testing.T, rdb redis.UniversalClient, config cache.Config) *cache.C
 
 func mustNew[K comparable, V any](t *testing.T, client *cache.Client, name string, loader cache.Loader[K, V], policy cache.Policy, hooks ...cache.Hooks[K, V]) *cache.Cache[K, V] {
 	t.Helper()
+	policy.LocalEntries = cmp.Or(policy.LocalEntries, testEntries)
 	c, err := cache.New(client, name, loader, policy, hooks...)
 	if err != nil {
 		t.Fatal(err)

@@ -1,6 +1,7 @@
 package cache_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,6 +31,10 @@ const (
 // patience is how long a test waits for what must happen. Budgets that are not what a test is about
 // are as long, so that a busy machine does not look like a failing Redis.
 const patience = 15 * time.Second
+
+// testEntries replaces the default of Policy.LocalEntries, whose tables are slow to allocate and clear
+// under the race detector.
+const testEntries = 10_000
 
 // world is one Redis, one source and the name under which instances find one another.
 type world struct {
@@ -135,6 +140,7 @@ func openInstance(t testing.TB, rdb *redis.Client, s setup) *instance {
 	if s.once {
 		i.client.RetryEvery(time.Hour)
 	}
+	s.policy.LocalEntries = cmp.Or(s.policy.LocalEntries, testEntries)
 	if i.Cache, err = cache.New(i.client, "users", s.loader, s.policy, s.hooks); err != nil {
 		i.client.Close()
 		t.Fatal(err)

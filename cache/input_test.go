@@ -113,7 +113,9 @@ func TestPolicyDefaultsCanBeReadBack(t *testing.T) {
 		t.Errorf("%d loads at most, want 256", got)
 	}
 	given := cache.Policy{TTL: time.Hour}
-	got := mustNew(t, client, "user", loadText[int], given).Policy()
+	users, err := cache.New(client, "user", loadText[int], given)
+	mustDo(t, err)
+	got := users.Policy()
 	want := cache.Policy{
 		TTL: time.Hour, LocalTTL: time.Minute, NegativeTTL: 30 * time.Second, Jitter: 0.1, LoadTimeout: 10 * time.Second,
 		LeaseTTL: 3 * time.Second, LeaseWait: 10 * time.Second, LocalBytes: 64 << 20, LocalEntries: 100_000, MaxValueBytes: 512 << 20, CompressAbove: cache.Off,

@@ -19,6 +19,7 @@ func TestTheLogTellsOfARedisThatFails(t *testing.T) {
 		return func() bool {
 			_ = a.Invalidate(t.Context(), "k") // which may not be confirmed now
 			a.mustGet(t, "k", v1)
+			a.client.Idle(t) // otherwise the next Invalidate can cancel the fill
 			return log.Count(text) == 1
 		}
 	}

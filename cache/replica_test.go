@@ -81,6 +81,7 @@ func TestReplicaLag_LoaderChoosesThePrimary(t *testing.T) {
 				})
 				mustDo(t, i.rdb.ZAdd(t.Context(), i.client.TagsKey(), redis.Z{Score: 1, Member: "floor"}).Err()) // a new set counts as an invalidation
 				i.mustGet(t, "k", oldRow)
+				i.client.Idle(t) // the first load holds the lease until its value is stored
 				mustDo(t, invalidate(t.Context(), i))
 				i.mustGet(t, "k", newRow)
 				i.client.Idle(t)
