@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"runtime"
+	"runtime/debug"
 	"strings"
 	"testing"
 	"time"
@@ -108,6 +109,7 @@ func TestAHugeTransaction(t *testing.T) {
 	w.postgres.SQL(t, "CREATE TABLE big AS SELECT n AS id FROM generate_series(1, 250000) n")
 	p.get(t, 1)
 	before := f.Stats().Whole
+	defer debug.SetGCPercent(debug.SetGCPercent(20)) // otherwise uncollected garbage grows with what other tests left on the heap
 	var memory runtime.MemStats
 	runtime.GC()
 	runtime.ReadMemStats(&memory)

@@ -4,6 +4,7 @@ package pgproc
 import (
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"net"
 	"os"
 	"os/exec"
@@ -13,6 +14,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -43,7 +45,8 @@ func Install() string {
 	return "sudo apt-get install postgresql"
 }
 
-// New makes a cluster and starts its server, with settings such as "wal_level=logical".
+// New starts a server with an empty cluster and settings such as "wal_level=logical". All clusters of
+// one process are copies of the first, so they have the same system identifier.
 func New(settings ...string) (*Server, error) { return start(nil, settings) }
 
 // Standby starts a streaming replica of s.
@@ -51,7 +54,7 @@ func (s *Server) Standby(settings ...string) (*Server, error) { return start(s, 
 
 func start(primary *Server, settings []string) (*Server, error) {
 	s := &Server{}
-	for _, setting := range append(settings, "fsync=off", "full_page_writes=off") {
+	for _, setting := range append(settings, "fsync=off", "full_page_writes=off", "shared_buffers=16MB") {
 		s.settings = append(s.settings, "-c", setting)
 	}
 	err := s.create(primary)
@@ -91,12 +94,15 @@ func (s *Server) create(primary *Server) (err error) {
 		return err
 	}
 	s.URL = fmt.Sprintf("postgres://postgres@127.0.0.1:%d/postgres?sslmode=disable&connect_timeout=5", s.port)
-	create := s.command("initdb", "-D", s.dir+"/data", "-U", "postgres", "--auth=trust", "--no-sync", "--encoding=UTF8", "--locale=C")
-	if primary != nil {
-		create = s.command("pg_basebackup", "-D", s.DataDir(), "-d", primary.URL, "--write-recovery-conf", "--checkpoint=fast", "--no-sync")
+	if primary == nil {
+		return s.initData()
 	}
-	if out, err := create.CombinedOutput(); err != nil {
-		return fmt.Errorf("%s: %w: %s", filepath.Base(create.Path), err, out)
+	return s.run("pg_basebackup", "-D", s.DataDir(), "-d", primary.URL, "--write-recovery-conf", "--checkpoint=fast", "--no-sync")
+}
+
+func (s *Server) run(name string, args ...string) error {
+	if out, err := s.command(name, args...).CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: %w: %s", name, err, out)
 	}
 	return nil
 }
@@ -128,13 +134,25 @@ func unprivileged() (*syscall.Credential, error) {
 	return nil, fmt.Errorf("there is no user postgres and no user nobody to run PostgreSQL as")
 }
 
-func freePort() (int, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return 0, err
+// Ports lie between those of package redistest and the ephemeral ones, which any outgoing connection
+// could take while a server is starting or stopped. They are used in sequence, so that the servers of
+// one process never collide.
+const firstPort, ports = 30000, 2768
+
+var (
+	portOffset = rand.IntN(ports)
+	portsUsed  atomic.Int32
+)
+
+func freePort() (port int, err error) {
+	for range ports {
+		port = firstPort + (portOffset+int(portsUsed.Add(1)))%ports
+		var l net.Listener
+		if l, err = net.Listen("tcp", fmt.Sprint("127.0.0.1:", port)); err == nil {
+			return port, l.Close()
+		}
 	}
-	defer l.Close()
-	return l.Addr().(*net.TCPAddr).Port, nil
+	return 0, err
 }
 
 func (s *Server) command(name string, args ...string) *exec.Cmd {
