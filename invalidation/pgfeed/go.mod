@@ -6,7 +6,7 @@ replace github.com/go-nearside/nearside => ../..
 
 require (
 	github.com/alicebob/miniredis/v2 v2.40.0
-	github.com/go-nearside/nearside v0.0.0-20261225112545-04dde4863c0a
+	github.com/go-nearside/nearside v0.0.0-20261225192050-d8eb3b0c43ce
 	github.com/jackc/pglogrepl v0.0.0-20251213150135-2e8d0df862c1
 	github.com/jackc/pgx/v5 v5.12.0
 	github.com/redis/go-redis/v9 v9.24.1
@@ -17,7 +17,6 @@ require (
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
 	github.com/dgraph-io/ristretto/v2 v2.4.2 // indirect
 	github.com/dustin/go-humanize v1.0.1 // indirect
-	github.com/go-json-experiment/json v1.27.2 // indirect
 	github.com/go-logr/logr v1.4.4 // indirect
 	github.com/go-logr/stdr v1.2.2 // indirect
 	github.com/jackc/pgio v1.0.0 // indirect
