@@ -100,7 +100,7 @@ func TestGetCachedNeverLoads(t *testing.T) {
 	first.mustGet(t, "a", v1)
 	_, _ = first.Get(t.Context(), "missing")
 	first.client.Idle(t) // Get returns before its value is stored
-	for range 2 { // from Redis, then from the local tier
+	for range 2 {        // from Redis, then from the local tier
 		if v, err := second.GetCached(t.Context(), "a"); v != v1 || err != nil {
 			t.Errorf("a value that another process has loaded: %q, %v", v, err)
 		}
