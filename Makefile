@@ -1,5 +1,3 @@
-# Every target covers every module of the repository: each folder with a go.mod.
-
 # Workspaces would hide what a module lacks in its own go.mod.
 export GOWORK = off
 
@@ -23,14 +21,15 @@ SEED ?=
 .PHONY: help test test-long test-all lint bench bench-paths gobench mutants proof fmt vet
 
 help:
-	@echo 'make test   tests every library package against real Redis and PostgreSQL; SERVER=/path/to/valkey-server selects the server'
-	@echo 'make test-all  adds make test-long: fault matrices, histories, mixed releases, frameworks, examples and newer servers'
-	@echo 'make lint   runs gofmt, go vet, staticcheck and go mod tidy, and checks compatibility with the releases'
-	@echo 'make mutants  injects bugs one by one and checks that the tests catch each'
-	@echo 'make proof  runs the randomized fault-injection tests; MINUTES=30 SEED=n'
-	@echo 'make bench  compares workloads with hand-written caches; ARGS="-rows a,b -reps n" or ARGS="-traces /path/trace.xz:1000"'
+	@echo 'make test         tests every library package with the race detector on real Redis and PostgreSQL; SERVER=/path/to/valkey-server selects the server'
+	@echo 'make test-long    runs fault matrices, histories, mixed releases, allocation tests, frameworks, examples and newer servers'
+	@echo 'make test-all     runs both; all three install missing servers if that needs no password'
+	@echo 'make lint         runs gofmt, go vet, staticcheck and go mod tidy, and checks compatibility with the releases'
+	@echo 'make mutants      injects bugs one by one and checks that the tests catch each'
+	@echo 'make proof        runs the randomized fault-injection tests; MINUTES=30 SEED=n'
+	@echo 'make bench        compares workloads with hand-written caches; ARGS="-rows a,b -reps n" or ARGS="-traces /path/trace.xz:1000"'
 	@echo 'make bench-paths  measures single paths, locks, limits and fleets; ARGS="-rows regexp -times n -seconds s -peers -json file"'
-	@echo 'make gobench  the benchmarks of go test; BENCH=regexp picks, COUNT=n repeats, TIMEOUT=10m bounds a package'
+	@echo 'make gobench      runs the benchmarks of go test; BENCH=regexp picks, COUNT=n repeats, TIMEOUT=10m bounds a package'
 
 test:
 	@.ci/servers .ci/test quick

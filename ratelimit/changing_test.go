@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/ratelimit"
 )
 
@@ -47,6 +48,19 @@ func TestSettle_AfterTheLimitChanged(t *testing.T) {
 					t.Errorf("%s: %d remaining, %v; want %d", name, got, err, 97-actual)
 				}
 			})
+		}
+	}
+}
+
+func TestAllow_RestoresTheTTL(t *testing.T) {
+	rdb, hourly := redistest.Shared(t).Client(t), ratelimit.PerHour(9)
+	l := newLimiter(t, rdb, ample)
+	for id, limit := range map[string]ratelimit.Limit{"bucket": hourly, "fixed": hourly.Fixed(), "strict": hourly.Strict()} {
+		allow(t, l, id, 1, limit)
+		rdb.Persist(t.Context(), l.Key(id))
+		allow(t, l, id, 1, limit)
+		if ttl := rdb.PTTL(t.Context(), l.Key(id)).Val(); ttl < time.Minute {
+			t.Errorf("%s: the TTL is %v", id, ttl)
 		}
 	}
 }

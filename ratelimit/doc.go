@@ -29,5 +29,6 @@
 //	ACL SETUSER app on >secret ~nearside:r:* -@all +get +set +del +time +info +eval +evalsha
 //
 // INFO is optional. Without it, concurrent decisions cannot share a script call, which costs throughput.
+// The limiter does not log that, but ACL LOG shows up to 24 denials per limiter and minute.
 // Redis Cluster clients need further permissions, which the manual lists.
 package ratelimit

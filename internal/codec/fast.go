@@ -12,12 +12,14 @@ import (
 // A cache decodes only what encoding/json wrote for the same type, so the position of every token is
 // known in advance: there is no whitespace, and struct fields are in declaration order. The fast path
 // accepts that form alone. It leaves all other input, and so every error, to encoding/json.
+// It does not validate a document first, so an unmarshal method can be called for a valid part of a
+// damaged document, or again by encoding/json.
 
 // A decodeFunc reads one value into v, which must be addressable and zero. It returns the rest of
 // the input, or nil if it does not accept the value.
 type decodeFunc func(data []byte, v reflect.Value, s *scratch) (rest []byte)
 
-// maxNesting keeps the fast path below the nesting limit of encoding/json.
+// maxNesting bounds the stack that recursive types and skipped values can use.
 const maxNesting = 200
 
 // fastDecoder is the fast path for one type.

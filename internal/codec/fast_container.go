@@ -48,6 +48,7 @@ func (c *compiler) arrayDecoder(t reflect.Type) decodeFunc {
 
 func (c *compiler) mapDecoder(t reflect.Type) decodeFunc {
 	decodeKey, decodeElem := c.keyDecoder(t.Key()), c.decoder(t.Elem())
+	textKey := hasCustomEncoding(t.Key())
 	return func(data []byte, v reflect.Value, s *scratch) []byte {
 		v.Set(reflect.MakeMap(t))
 		key, elem := reflect.New(t.Key()).Elem(), reflect.New(t.Elem()).Elem()
@@ -56,7 +57,9 @@ func (c *compiler) mapDecoder(t reflect.Type) decodeFunc {
 			if data = separator(data, n); !startsWith(data, '"') {
 				return nil
 			}
-			key.SetZero()
+			if textKey { // UnmarshalText may retain its receiver
+				key = reflect.New(t.Key()).Elem()
+			}
 			elem.SetZero()
 			if data = decodeElem(cut(decodeKey(data, key, s), ":"), elem, s); data != nil {
 				v.SetMapIndex(key, elem)

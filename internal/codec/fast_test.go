@@ -157,6 +157,30 @@ func TestDecode_ValuesShareNoMemoryWithInputOrLaterValues(t *testing.T) {
 	}
 }
 
+type selfKey struct {
+	n    int
+	self *int
+}
+
+func (k *selfKey) UnmarshalText(text []byte) error { k.n, k.self = len(text), &k.n; return nil }
+
+func TestDecode_MethodRetainsItsReceiver(t *testing.T) {
+	keys, err := Default[map[selfKey]int]().Decode([]byte(`{"a":1,"bb":2}`))
+	if err != nil || len(keys) != 2 {
+		t.Fatal(keys, err)
+	}
+	c := Default[selfKey]()
+	for _, text := range []string{"ccc", "dddd"} {
+		key, _ := c.Decode([]byte(`"` + text + `"`))
+		keys[key] = len(text)
+	}
+	for key, want := range keys {
+		if *key.self != want {
+			t.Errorf("got %d, want %d", *key.self, want)
+		}
+	}
+}
+
 func TestDecode_DeepNestingFallsBack(t *testing.T) {
 	for depth, valid := range map[int]bool{2 * maxNesting: true, 20_000: false} {
 		data := strings.Repeat(`{"Next":`, depth) + "null" + strings.Repeat("}", depth)

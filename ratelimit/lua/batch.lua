@@ -42,13 +42,8 @@ local function simple(key, stored, r)
   local passes = debt + owed <= r.capacity
   if passes and r.mode == '' then
     debt = debt + owed
-    local state = format('%s%d,%d;', r.limits, at, debt)
-    if r.kind == 'w' and debt > owed then
-      call('SET', key, state, 'KEEPTTL') -- the window's end has not changed
-    else
-      local life = r.kind == 'w' and left or debt / r.n * r.unit
-      call('SET', key, state, 'PX', format('%d', floor(life / 1000) + 2))
-    end
+    local life = r.kind == 'w' and left or debt / r.n * r.unit
+    call('SET', key, format('%s%d,%d;', r.limits, at, debt), 'PX', format('%d', floor(life / 1000) + 2))
   end
   reply[length + 1], reply[length + 2], reply[length + 3], reply[length + 4] = 3, passes and debt or -1 - debt, left, now
   length = length + 4
