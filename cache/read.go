@@ -2,6 +2,7 @@ package cache
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/local"
@@ -153,48 +154,66 @@ func (c *Cache[K, V]) lead(ctx context.Context, l *loadGroup, started []*flight[
 			c.failAll(started, callerEnded())
 		}
 	}()
-	ask, rest := started, []*attempt[K, V](nil)
-	if c.pending.Any() || c.client.Local() || len(started) > 0 && started[0].need.since != 0 {
-		ask = nil
-		for _, f := range started {
-			switch {
-			case c.client.Local():
-				if c.completeFromProcess(f) {
-					c.flights.remove(f)
-				} else {
-					rest = append(rest, &attempt[K, V]{flight: f, reading: remote.Lookup{State: remote.StateMiss}})
-				}
-			case c.pending.Has(f.physical):
-				rest = append(rest, &attempt[K, V]{flight: f, why: WhyBypassed})
-			case f.need.unverified:
-				rest = append(rest, &attempt[K, V]{flight: f})
-			default:
-				ask = append(ask, f)
-			}
-		}
-	}
+	ask, rest := c.selectForRedis(started)
 	var due []K
-	handle := func(i int, found *remote.Lookup) {
-		if !c.completeFromRead(ask[i], found, true) {
-			rest = append(rest, &attempt[K, V]{flight: ask[i], reading: *found})
-		} else if ask[i].due {
-			due = append(due, ask[i].key)
-		}
-	}
 	if len(ask) == 1 && l == &ask[0].alone && ask[0].Epoch != 0 { // the fast path of Get
 		var found remote.Lookup
 		c.readOne(ctx, ask[0], &found)
-		handle(0, &found)
+		rest, due = c.useLookup(ask[0], &found, rest, due)
 	} else {
-		answered := c.read(ctx, ask, handle)
-		for _, f := range ask[answered:] {
-			rest = append(rest, &attempt[K, V]{flight: f})
-		}
+		rest, due = c.readBatch(ctx, ask, rest)
 	}
 	c.refresh(ctx, due, loader)
 	c.continueAsync(ctx, l, rest, loader)
 	safe = true
 	return len(rest) == 0
+}
+
+// selectForRedis returns the flights to read from Redis, and an attempt for each other one that has no
+// answer yet.
+func (c *Cache[K, V]) selectForRedis(started []*flight[K, V]) (ask []*flight[K, V], rest []*attempt[K, V]) {
+	if !c.pending.Any() && !c.client.Local() && (len(started) == 0 || started[0].need.since == 0) {
+		return started, nil
+	}
+	for _, f := range started {
+		switch {
+		case c.client.Local():
+			if c.completeFromProcess(f) {
+				c.flights.remove(f)
+			} else {
+				rest = append(rest, &attempt[K, V]{flight: f, reading: remote.Lookup{State: remote.StateMiss}})
+			}
+		case c.pending.Has(f.physical):
+			rest = append(rest, &attempt[K, V]{flight: f, why: WhyBypassed})
+		case f.need.unverified:
+			rest = append(rest, &attempt[K, V]{flight: f})
+		default:
+			ask = append(ask, f)
+		}
+	}
+	return ask, rest
+}
+
+// readBatch reads flights from Redis and appends the unanswered ones to rest. It is separate from lead
+// so that its closure does not move the variables of a single Get to the heap.
+func (c *Cache[K, V]) readBatch(ctx context.Context, ask []*flight[K, V], rest []*attempt[K, V]) (_ []*attempt[K, V], due []K) {
+	flights := slices.Clone(ask) // likewise for the slice of a single Get
+	answered := c.read(ctx, flights, func(i int, found *remote.Lookup) { rest, due = c.useLookup(flights[i], found, rest, due) })
+	for _, f := range flights[answered:] {
+		rest = append(rest, &attempt[K, V]{flight: f})
+	}
+	return rest, due
+}
+
+// useLookup completes a flight with a lookup, or appends it to rest. It appends the key to due if the
+// value needs a refresh.
+func (c *Cache[K, V]) useLookup(f *flight[K, V], found *remote.Lookup, rest []*attempt[K, V], due []K) ([]*attempt[K, V], []K) {
+	if !c.completeFromRead(f, found, true) {
+		rest = append(rest, &attempt[K, V]{flight: f, reading: *found})
+	} else if f.due {
+		due = append(due, f.key)
+	}
+	return rest, due
 }
 
 // continueAsync lets flights that a first look at Redis did not answer go on in a goroutine.
