@@ -59,7 +59,7 @@ func (d *fastDecoder) read(data []byte, use func(pointer reflect.Value)) (ok boo
 	} else {
 		s.value = reflect.Value{}
 	}
-	s.block, s.expected, s.copied = nil, s.copied, 0
+	s.block, s.expected, s.copied = nil, min(s.copied, s.expected+maxRise), 0
 	d.pool.Put(s)
 	return ok
 }
@@ -72,11 +72,16 @@ type scratch struct {
 	// Short strings share blocks, which saves allocations and work for the garbage collector.
 	block    []byte
 	copied   int // bytes of short strings so far
-	expected int // the same for the previous value
+	expected int // the estimated total for this value
 }
 
-// maxBlock limits the memory that a block can waste, and that one retained string can pin.
-const maxBlock = 256
+const (
+	// maxBlock limits the memory that one retained string can pin.
+	maxBlock = 256
+	// maxRise limits how fast the estimate grows. It falls immediately, so this is also the average
+	// number of bytes per value that overestimates can waste.
+	maxRise = 16
+)
 
 // copyString returns text as a string. unread is the length of the input after it.
 func (s *scratch) copyString(text []byte, unread int) string {
