@@ -37,6 +37,7 @@ func TestLocalBytes_BoundsTheHeap_Long(t *testing.T) {
 			w, size := newWorldOn(t, redistest.Start(t)), 0
 			i := w.instance(t, func(s *setup) {
 				s.policy.LocalBytes, s.policy.CompressAbove, s.local = limit, c.compress, c.compress == 0
+				s.policy.LocalEntries = 100_000 // the default
 				s.loader = func(_ context.Context, keys []string) (map[string]string, error) {
 					if size == 0 {
 						return nil, nil

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -23,9 +24,11 @@ func TestHistory_Long(t *testing.T) {
 	chaos, rdb := server.Chaos(t, seed), server.Client(t)
 	var duplicated atomic.Int64
 	chaos.OnCopy = func(args []any, duplicate bool) {
-		if duplicate && len(args) > 4 {
-			cost, _ := strconv.ParseInt(fmt.Sprint(args[4]), 10, 64)
-			duplicated.Add(max(0, -cost))
+		for _, arg := range args {
+			if cost, _, isRequest := strings.Cut(fmt.Sprint(arg), ";"); duplicate && isRequest { // see lua/batch.lua
+				n, _ := strconv.ParseInt(cost, 10, 64)
+				duplicated.Add(max(0, -n))
+			}
 		}
 	}
 	rdb.AddHook(chaos)
