@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
@@ -72,5 +73,22 @@ func TestACallersEndAtAnyPoint(t *testing.T) {
 				i.mustGet(t, "k1", v0)
 			})
 		}
+	}
+}
+
+// unsignaled reports its cancellation only through Err. That imitates a caller that is descheduled
+// until a reply has arrived too.
+type unsignaled struct{ context.Context }
+
+func (unsignaled) Done() <-chan struct{} { return nil }
+
+func TestSet_CanceledBeforeAConfirmedDelete(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	i := newWorld(t).instance(t, func(s *setup) {
+		s.hooks.Tags = func(_, _ string) []string { cancel(); return nil } // runs between the lease and the fill
+	})
+	if err := i.Set(unsignaled{ctx}, "k", v0); !errors.Is(err, cache.ErrNotKept) || !errors.Is(err, context.Canceled) {
+		t.Errorf("got %v, want ErrNotKept and context.Canceled", err)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -85,6 +86,8 @@ func (c *Cache[K, V]) setPart(ctx context.Context, targets []target[K], values m
 	for _, t := range drops {
 		if err := errors.Join(failed[t.key], unconfirmed[t.key]); err != nil {
 			failed[t.key] = err
+		} else if err := ctx.Err(); err != nil {
+			failed[t.key] = fmt.Errorf("%w: %w", ErrNotKept, err)
 		} else {
 			failed[t.key] = ErrNotKept
 		}
