@@ -6,10 +6,16 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// TestAServerThatWasReplacedAndLivesOn: an old process goes on with it, a new one finds the new server, and
-// soon both use that.
+// An old process stays connected to the replaced server and a new one reaches its successor. Both must
+// end up on the successor.
 func TestAServerThatWasReplacedAndLivesOn(t *testing.T) {
 	redistest.Slow(t)
+	t.Run("all connections stay", func(t *testing.T) { testReplacedServer(t, false) })
+	t.Run("the subscription reconnects", func(t *testing.T) { testReplacedServer(t, true) })
+}
+
+func testReplacedServer(t *testing.T, reconnect bool) {
+	t.Parallel()
 	before, after := redistest.Start(t), redistest.Start(t)
 	w := newWorldOn(t, before)
 	address := redistest.NewProxy(t, before.Addr())
@@ -18,6 +24,9 @@ func TestAServerThatWasReplacedAndLivesOn(t *testing.T) {
 	old.awaitLive(t)
 	old.awaitLocal(t, "k", v1)
 	address.Lead(after.Addr())
+	if reconnect {
+		before.KillClients(t, "pubsub")
+	}
 	young := w.instance(t, beating(soonBeat), through(address))
 	young.awaitLive(t)
 	w.change(t, young, "k", v2)

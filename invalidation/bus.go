@@ -58,6 +58,7 @@ type Bus struct {
 	closing sync.Once
 
 	live       atomic.Bool
+	unheard    atomic.Bool  // a confirmed subscription has ended without receiving any heartbeat
 	replaced   atomic.Bool  // another server answers, and nobody was told yet
 	heard      atomic.Int64 // when the newest heartbeat that came back was sent, in nanoseconds since opened
 	anonymous  atomic.Bool  // the server does not identify itself, so any reconnect may be a failover

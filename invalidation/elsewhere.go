@@ -8,14 +8,14 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// Where a server is replaced by another one at the same address, and lives on, connections stay with the old
-// one for as long as they are used. Then old processes and new ones do not hear each other, and each bus
-// hears itself. So a bus looks now and then where a new connection leads.
+// If a server is replaced at the same address but keeps running, existing connections stay with it. Old
+// and new processes then miss each other's messages, although each receives its own heartbeats. A bus
+// therefore checks periodically which server a new connection reaches.
 
-// lookAfter is how many heartbeats pass between two looks: each costs Redis a connection.
+// lookAfter is the number of heartbeats between checks, each of which costs Redis a connection.
 const lookAfter = 60
 
-// watchServer looks for another server until the bus ends.
+// watchServer checks for a replaced server until the bus is closed.
 func (b *Bus) watchServer(rdb *redis.Client) {
 	ticker := time.NewTicker(lookAfter * b.config.Heartbeat)
 	defer ticker.Stop()
@@ -29,6 +29,10 @@ func (b *Bus) watchServer(rdb *redis.Client) {
 			b.calls.Renew()
 			b.replaced.Store(true)
 			b.loop.Doubt(CauseNewServer, errors.New("invalidation: new connections reach a different server"))
+		} else if !b.live.Load() && b.unheard.Load() {
+			// The subscription may have reconnected to the new server while heartbeats still go to the old
+			// one. The first heartbeat on a new connection then detects the change.
+			b.calls.Renew()
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 // lost, subscribed and received are called by the loop, one at a time.
 
 func (b *Bus) lost(cause string, err error) {
+	b.unheard.Store(cause == CauseSilence && !b.live.Load())
 	b.mu.Lock()
 	switch {
 	case cause == CauseSilence || cause == CauseUnconfirmed:
