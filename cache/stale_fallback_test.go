@@ -78,7 +78,7 @@ func TestFallbackStaleWithoutTheBus(t *testing.T) {
 	t.Parallel()
 	for _, fallback := range []cache.Fallback{cache.FallbackStale, cache.FallbackError, cache.FallbackLoader} {
 		server := redistest.Start(t)
-		client := open(t, server.Client(t), cache.Config{Heartbeat: soonBeat, ReadBudget: patience, WriteBudget: patience})
+		client := open(t, server.Client(t), cache.Config{Heartbeat: rareBeat, ReadBudget: patience, WriteBudget: patience}) // a late heartbeat would discard the fills
 		m := newMoody("one")
 		policy := cache.Policy{TTL: time.Hour, StaleTTL: time.Hour, Fallback: fallback}
 		c := mustNew(t, client, "row", m.load, policy)

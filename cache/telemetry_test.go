@@ -206,7 +206,7 @@ func TestAWrongNumberOnAPageCanBeExplained(t *testing.T) {
 	r := telemetrytest.New(t)
 	server := redistest.Start(t)
 	w := newWorldOn(t, server)
-	i := w.instance(t, told(r), beating(soonBeat), func(s *setup) {
+	i := w.instance(t, told(r), beating(rareBeat), func(s *setup) {
 		s.policy.TTL, s.policy.LocalTTL, s.policy.StaleTTL, s.policy.Jitter = 100*time.Millisecond, 50*time.Millisecond, time.Minute, cache.Off
 	})
 	i.awaitLive(t)
