@@ -160,7 +160,7 @@ var mutants = []mutant{
 	},
 	{
 		name:  "a landed flight that answers until its fill has ended",
-		edits: []edit{{"cache/load.go", "ans.end = now + int64(c.localTTL(c.policy.TTL, bus, a.withoutRedis()))", "ans.end = now + int64(c.policy.TTL)"}},
+		edits: []edit{{"cache/load.go", "ans.end = now + int64(c.localTTL(c.policy.TTL, bus, a.withoutRedis()))", "ans.end, _ = now+int64(c.policy.TTL), bus"}},
 		test:  "TestALandedFlightAnswersNobodyLater$",
 	},
 	{
