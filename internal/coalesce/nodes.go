@@ -281,10 +281,19 @@ func moved(err error) bool {
 	return err != nil && err != redis.Nil && (redis.HasErrorPrefix(err, "MOVED") || redis.HasErrorPrefix(err, "ASK"))
 }
 
-// doubt lets the client look for its nodes again if an error says that it may have the wrong ones.
+// doubt makes the client reload the slot map if an error suggests that the map is outdated. That
+// includes errors of calls that were never sent: a dead master refuses connections instead of
+// redirecting, and go-redis on its own reloads only once a minute.
 func (n *nodes) doubt(ctx context.Context, err error) {
-	if rediscall.Unknown(err) || rediscall.Classify(err) == rediscall.ReadOnly {
+	if err == nil || err == redis.Nil {
+		return
+	}
+	class, cause := rediscall.Classify(err), evidence(err)
+	failed := cause != nil && cause != errNoEvidence && err != rediscall.ErrWaited || rediscall.Unknown(err) || class == rediscall.ReadOnly
+	if failed {
 		n.failed.Store(true)
+	}
+	if failed || class == rediscall.ClusterDown || errors.Is(err, rediscall.ErrConnecting) {
 		n.cluster.ReloadState(ctx)
 	}
 }
