@@ -153,6 +153,27 @@ func TestAFlightWithoutRedisRunsOnceAProcess(t *testing.T) {
 	}
 }
 
+// Without the release, other processes would wait for the lock's TTL.
+func TestFlightReleasesLockAfterAcquireTimeout(t *testing.T) {
+	server := redistest.Start(t)
+	locker := newLocker(t, server.Client(t), lock.Options{TTL: time.Hour})
+	f := newFlight(t, locker)
+	other := newFlight(t, newLocker(t, server.Client(t), lock.Options{Budget: 10 * time.Second}))
+	mustRelease(t, mustAcquire(t, locker, "warm"))
+	server.Pause(t)
+	if _, err := f.Do(t.Context(), "report", func(context.Context) (report, error) { return report{1}, nil }); err != nil {
+		t.Fatal(err)
+	}
+	if n := locker.Releasing(); n != 1 {
+		t.Errorf("%d releases are pending, want 1", n)
+	}
+	server.Resume(t)
+	got, err := other.Do(withTimeout(t, 10*time.Second), "report", func(context.Context) (report, error) { return report{2}, nil })
+	if got.Rows != 2 || err != nil {
+		t.Errorf("Do in another process = %+v, %v; want its own result", got, err)
+	}
+}
+
 // TestAFlightEndsWithItsLastCaller, and not with its first.
 func TestAFlightEndsWithItsLastCaller(t *testing.T) {
 	f := newFlight(t, newLocker(t, redistest.Shared(t).Client(t), lock.Options{}))

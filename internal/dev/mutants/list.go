@@ -111,9 +111,14 @@ var mutants = []mutant{
 		test: "TestWhatIsLoadedWithoutRedisIsKeptAWhile$",
 	},
 	{
-		name:  "the bus down, and the local tier keeps as ever",
+		name:  "local TTL is not shortened while the bus is down",
 		edits: []edit{{"cache/local.go", "		ttl = min(ttl, c.client.config.Heartbeat)\n", ""}},
-		test:  "TestWhatIsKeptWhileTheBusDoesNotHearEndsSoon$",
+		test:  "TestBus_EntryExpiresAfterOneHeartbeatWhileUnsubscribed$",
+	},
+	{
+		name:  "slot map is reloaded only after a call that was sent",
+		edits: []edit{{"internal/coalesce/nodes.go", "if failed || class == rediscall.ClusterDown || errors.Is(err, rediscall.ErrConnecting) {", "if rediscall.Unknown(err) {"}},
+		test:  "TestSlotMapIsReloadedWhileBreakerIsOpen$", in: "./internal/coalesce",
 	},
 	{
 		name:  "an unknown clock calls all fresh",
@@ -329,9 +334,9 @@ var mutants = []mutant{
 		test:  "TestHistory_Long/single", in: "./lock", flags: longHistory,
 	},
 	{
-		name:  "lock history: Flight leaks an unconfirmed lock",
+		name:  "Flight leaks an unconfirmed lock",
 		edits: []edit{{"lock/flight.go", "if errors.Is(err, ErrUnknown) {", "if false {"}},
-		test:  "TestHistory_Long/single", in: "./lock", flags: longHistory,
+		test:  "TestFlightReleasesLockAfterAcquireTimeout$", in: "./lock",
 	},
 	{
 		name:  "lock history: Free removes any holder",
