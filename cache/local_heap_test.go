@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
@@ -14,13 +15,6 @@ import (
 
 func TestLocalBytes_BoundsTheHeap_Long(t *testing.T) {
 	redistest.Slow(t)
-	heap := func() float64 {
-		runtime.GC()
-		runtime.GC()
-		var m runtime.MemStats
-		runtime.ReadMemStats(&m)
-		return float64(m.HeapAlloc)
-	}
 	for name, c := range map[string]struct {
 		keys, keyBytes, tags int
 		sizes                []int // of the values in each round; 0 for a missing row
@@ -33,10 +27,9 @@ func TestLocalBytes_BoundsTheHeap_Long(t *testing.T) {
 		"long missing keys": {keys: 30_000, keyBytes: cache.MaxKeyBytes, sizes: []int{0}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			const limit = 16 << 20
 			w, size := newWorldOn(t, redistest.Start(t)), 0
 			i := w.instance(t, func(s *setup) {
-				s.policy.LocalBytes, s.policy.CompressAbove, s.local = limit, c.compress, c.compress == 0
+				s.policy.LocalBytes, s.policy.CompressAbove, s.local = heapLimit, c.compress, c.compress == 0
 				s.policy.LocalEntries = 100_000 // the default
 				s.loader = func(_ context.Context, keys []string) (map[string]string, error) {
 					if size == 0 {
@@ -55,12 +48,67 @@ func TestLocalBytes_BoundsTheHeap_Long(t *testing.T) {
 				}
 				i.client.Idle(t)
 			}
-			full := heap()
+			full := liveHeap()
 			mustDo(t, i.Close())
-			ratio := (full - heap()) / limit
-			if t.Logf("the tier held %.2f times LocalBytes", ratio); ratio > 1.5 || ratio < 0.5 {
-				t.Fail()
-			}
+			checkHeap(t, full-liveHeap())
 		})
+	}
+}
+
+// The JSON decoder allocates the strings of a value in shared blocks, whose unused part the size
+// estimate cannot see.
+func TestLocalBytes_BoundsTheHeapOfDecodedStructs_Long(t *testing.T) {
+	redistest.Slow(t)
+	type row struct {
+		Name   string
+		Labels []string
+	}
+	long := slices.Repeat([]string{strings.Repeat("x", 60)}, 8)
+	for name, labels := range map[string]func(id int) []string{
+		"uniform":        func(int) []string { return long },
+		"tiny":           func(int) []string { return []string{"a"} },
+		"alternating":    func(id int) []string { return long[:id%2*len(long)] },
+		"awkward length": func(int) []string { return slices.Repeat([]string{strings.Repeat("x", 86)}, 5) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			client := open(t, redistest.Start(t).Client(t), cache.Config{ReadBudget: patience, WriteBudget: patience})
+			rows := mustNew(t, client, "row", func(_ context.Context, ids []int) (map[int]row, error) {
+				found := make(map[int]row, len(ids))
+				for _, id := range ids {
+					found[id] = row{"n", labels(id)}
+				}
+				return found, nil
+			}, cache.Policy{TTL: time.Hour, LocalTTL: time.Hour, LocalBytes: heapLimit, LocalEntries: 100_000})
+			ids := make([]int, 500)
+			for first := 0; first < 60_000; first += len(ids) {
+				for i := range ids {
+					ids[i] = first + i
+				}
+				_, err := rows.GetMany(t.Context(), ids)
+				mustDo(t, err)
+			}
+			client.Idle(t)
+			full := liveHeap()
+			mustDo(t, rows.Close())
+			checkHeap(t, full-liveHeap())
+		})
+	}
+}
+
+const heapLimit = 16 << 20
+
+func liveHeap() float64 {
+	runtime.GC()
+	runtime.GC()
+	var m runtime.MemStats
+	runtime.ReadMemStats(&m)
+	return float64(m.HeapAlloc)
+}
+
+func checkHeap(t *testing.T, held float64) {
+	t.Helper()
+	ratio := held / heapLimit
+	if t.Logf("the tier held %.2f times LocalBytes", ratio); ratio > 1.5 || ratio < 0.5 {
+		t.Fail()
 	}
 }

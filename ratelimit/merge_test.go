@@ -137,3 +137,25 @@ func TestMergedDecisions_LostReplyIsChargedOnce(t *testing.T) {
 		}
 	}
 }
+
+func TestMergedDecisions_SentinelFailover(t *testing.T) {
+	redistest.Slow(t)
+	sentinel := redistest.StartSentinel(t)
+	l := probed(t, sentinel.Client(t), ample)
+	requests := mixedRequests("id")[:50]
+	allowMany(t, l, requests)
+	sentinel.Replica().CatchUp(t)
+	sentinel.KillMaster(t)
+
+	master := sentinel.Master()
+	eventually(t, "the new master runs merged calls", func() bool {
+		var results []ratelimit.Result
+		commands := master.Commands(t, func() { results = allowMany(t, l, mixedRequests(time.Now().String())[:8]) })
+		return results[0].Err == nil && commands["eval"]+commands["evalsha"] == 1
+	})
+	for i, r := range allowMany(t, l, requests) {
+		if r.Err != nil || !r.Allowed || r.Remaining != 0 {
+			t.Errorf("request %d does not continue from the replicated state: %+v", i, r)
+		}
+	}
+}

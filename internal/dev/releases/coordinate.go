@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/go-nearside/nearside/lock"
 	"github.com/go-nearside/nearside/ratelimit"
@@ -14,7 +16,7 @@ import (
 
 // This file needs release c8a2be9 or later.
 
-func init() { coordinate = runJobAndLimits }
+func init() { coordinate, exhaust = runJobAndLimits, exhaustLimits }
 
 // runJobAndLimits prints whether a job ran, and the remaining quota of three limits after one request
 // and one refunded request.
@@ -38,5 +40,44 @@ func runJobAndLimits(ctx context.Context, rdb *redis.Client) error {
 		err = errors.Join(err, first, second, limiter.GiveBack(ctx, refunded))
 		fmt.Print(" ", kept.Remaining)
 	}
+	return err
+}
+
+// The limits of exhaustLimits: each identity has one, with the given capacity.
+const sharedIdentities, sharedCapacity = 12, 1000
+
+// exhaustLimits waits for a second process, sends requests until every identity is denied, and prints
+// how many were allowed.
+func exhaustLimits(ctx context.Context, rdb *redis.Client) error {
+	limiter, err := ratelimit.New(rdb, "shared", ratelimit.Options{Budget: 30 * time.Second})
+	if err != nil {
+		return err
+	}
+	defer limiter.Close()
+	if rdb.Incr(ctx, "started").Val() == 1 {
+		err = rdb.BLPop(ctx, time.Minute, "go").Err()
+	} else {
+		err = rdb.LPush(ctx, "go", 1).Err()
+	}
+	if err != nil {
+		return err
+	}
+	slow := ratelimit.Per(sharedCapacity, 2400*time.Hour)
+	var allowed atomic.Int64
+	var callers errgroup.Group
+	for caller := range 4 * sharedIdentities {
+		id := caller % sharedIdentities
+		callers.Go(func() error {
+			for {
+				r, err := limiter.Allow(ctx, fmt.Sprint(id), []ratelimit.Limit{slow, slow.Fixed(), slow.Strict()}[id%3])
+				if err = errors.Join(err, r.Err); err != nil || !r.Allowed {
+					return err
+				}
+				allowed.Add(1)
+			}
+		})
+	}
+	err = callers.Wait()
+	fmt.Print(allowed.Load())
 	return err
 }

@@ -287,4 +287,24 @@ func TestRollingDeploy_JobsAndLimits_Long(t *testing.T) {
 			}
 		}
 	}
+
+	t.Run("merged and single decisions share limits", func(t *testing.T) {
+		server := redistest.Start(t)
+		var allowed [2]int
+		var both sync.WaitGroup
+		for i, cmd := range []*exec.Cmd{today(), exec.Command(released)} {
+			cmd.Args = append(cmd.Args, "exhaust", "-redis", server.Addr())
+			both.Go(func() {
+				out, err := cmd.CombinedOutput()
+				if _, scan := fmt.Sscan(string(out), &allowed[i]); err != nil || scan != nil {
+					t.Errorf("process %d: %q, %v", i, out, err)
+				}
+			})
+		}
+		both.Wait()
+		t.Logf("allowed by each process: %v", allowed)
+		if got, want := allowed[0]+allowed[1], sharedIdentities*sharedCapacity; got != want {
+			t.Errorf("%d requests were allowed, want %d", got, want)
+		}
+	})
 }

@@ -5,6 +5,7 @@
 //	releases write  -redis ADDR                stores one entry of each kind, and prints all of them as JSON
 //	releases member -redis ADDR -source ADDR   reads keys again and again, and does what it is told by its input
 //	releases coordinate -redis ADDR            runs a job and uses rate limits
+//	releases exhaust -redis ADDR               uses up shared rate limits with many concurrent callers
 //
 // What "write" printed on a released commit is in testdata, under the name of that commit. The set
 // named unreleased includes the formats added since.
@@ -28,12 +29,14 @@ func main() {
 	}
 }
 
-// coordinate is replaced by coordinate.go, which older releases cannot compile.
-var coordinate = func(context.Context, *redis.Client) error { return errors.ErrUnsupported }
+// coordinate and exhaust are replaced by coordinate.go, which older releases cannot compile.
+var coordinate, exhaust = unsupported, unsupported
+
+func unsupported(context.Context, *redis.Client) error { return errors.ErrUnsupported }
 
 func run() error {
 	if len(os.Args) < 2 {
-		return errors.New("usage: releases write|member|coordinate [flags]")
+		return errors.New("usage: releases write|member|coordinate|exhaust [flags]")
 	}
 	flags := flag.NewFlagSet(os.Args[1], flag.ContinueOnError)
 	server := flags.String("redis", "127.0.0.1:6379", "address of Redis")
@@ -54,6 +57,8 @@ func run() error {
 		return out.Encode(stored)
 	case "coordinate":
 		return coordinate(context.Background(), rdb)
+	case "exhaust":
+		return exhaust(context.Background(), rdb)
 	case "member":
 		db := redis.NewClient(&redis.Options{Addr: *source})
 		defer db.Close()
