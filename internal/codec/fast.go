@@ -89,6 +89,10 @@ func (s *scratch) copyString(text []byte, unread int) string {
 		return string(text)
 	}
 	if len(text) > cap(s.block)-len(s.block) {
+		if len(text) > maxBlock/4 { // starting a new block could waste up to half of the current one
+			s.copied += len(text)
+			return string(text)
+		}
 		size := max(len(text), min(s.expected-s.copied, len(text)+unread, maxBlock))
 		s.block = make([]byte, 0, (size+15)&^15)
 	}

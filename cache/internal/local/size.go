@@ -2,30 +2,38 @@ package local
 
 import (
 	"math"
+	"math/bits"
 	"reflect"
 	"sync/atomic"
 	"unsafe"
 )
 
-// Sizes estimates the heap that the entries of a cache retain. Large values are measured. Of the small
-// ones, only a sample is, and its ratio of decoded to encoded size applies to the others.
+// Sizes estimates the heap that the entries of a cache retain. Large values are measured. Small ones
+// are sampled, and the sample's ratio of decoded to encoded size applies to the others. While samples
+// contradict that ratio, every value is measured.
 type Sizes struct {
-	entry   int64 // of each entry, without its key's bytes and what its value points to
-	fills   atomic.Uint64
-	decoded atomic.Uint64 // running sums of what was walked, halved now and then so that the newest count most
-	encoded atomic.Uint64
+	entry        int64 // of each entry, without its key's bytes and what its value points to
+	fills        atomic.Uint64
+	measureUntil atomic.Uint64 // the last fill that is measured regardless of sampling
+	decoded      atomic.Uint64 // running sums of the measured values; see forgetAbove
+	encoded      atomic.Uint64
 }
 
 const (
-	sampleFirst = 16 // values that are walked at the start
+	sampleFirst = 16 // values that are measured at the start
 	sampleEvery = 64
+	// measureAfterChange is how many values are measured after one that the ratio misjudged.
+	measureAfterChange = 512
+
+	// goldenRatio is a fraction of 2^64 whose multiples spread samples evenly over any periodic pattern.
+	goldenRatio = 0x9e3779b97f4a7c15
 
 	// storeOverhead is the size of a node and of its records in ristretto.
 	storeOverhead = 184
 	// sampleBelow is the encoded size from which every value is measured.
 	sampleBelow = 1024
-	// forgetAbove bounds the sums.
-	forgetAbove = 1 << 24
+	// forgetAbove is the encoded total at which both sums are halved, so that recent values count most.
+	forgetAbove = 1 << 16
 )
 
 func NewSizes[K comparable, V any]() *Sizes {
@@ -36,25 +44,41 @@ func NewSizes[K comparable, V any]() *Sizes {
 // uncompressed length of the value, or 0 if unknown.
 func (s *Sizes) Of(value reflect.Value, key, encoded int) int64 {
 	if encoded == 0 || encoded >= sampleBelow {
-		return s.entry + int64(key) + Retained(value)
-	}
-	n := s.fills.Add(1)
-	if n <= sampleFirst || n%sampleEvery == 0 {
-		s.learn(Retained(value), encoded)
+		return s.entry + int64(key) + measure(value, encoded)
 	}
 	ratio := 1.0
 	if e := s.encoded.Load(); e > 0 {
 		ratio = float64(s.decoded.Load()) / float64(e)
 	}
-	return s.entry + int64(key) + int64(ratio*float64(encoded))
+	estimate, n := int64(ratio*float64(encoded)), s.fills.Add(1)
+	if n > max(sampleFirst, s.measureUntil.Load()) && n*goldenRatio > math.MaxUint64/sampleEvery {
+		return s.entry + int64(key) + estimate
+	}
+	measured := measure(value, encoded)
+	s.learn(measured, encoded)
+	if max(measured-estimate, estimate-measured) > (s.entry+measured)/4 && n > 1 { // the first value has no ratio
+		s.measureUntil.Store(n + measureAfterChange)
+	}
+	return s.entry + int64(key) + measured
 }
 
 // Retained estimates the bytes that a value points to.
 func Retained(value reflect.Value) int64 { return newWalker().beyond(value, sampleMost) }
 
+// measure is like Retained for a value whose encoded size is known. That size is the minimum if the
+// walk was partial, because a skipped element may hold most of the data.
+func measure(value reflect.Value, encoded int) int64 {
+	w := newWalker()
+	size := w.beyond(value, sampleMost)
+	if w.sampled || w.left < 0 {
+		return max(size, int64(encoded))
+	}
+	return size
+}
+
 func (s *Sizes) learn(decoded int64, encoded int) {
 	s.decoded.Add(uint64(decoded))
-	if s.encoded.Add(uint64(max(1, encoded))) > forgetAbove { // fills beside this one may be counted by half: it is an estimate
+	if s.encoded.Add(uint64(max(1, encoded))) > forgetAbove { // races with other fills, which only skews the estimate
 		s.decoded.Store(s.decoded.Load() / 2)
 		s.encoded.Store(s.encoded.Load() / 2)
 	}
@@ -71,8 +95,9 @@ const (
 
 // walker adds up what a value points to.
 type walker struct {
-	seen map[unsafe.Pointer]struct{}
-	left int
+	seen    map[unsafe.Pointer]struct{}
+	left    int
+	sampled bool // elements of a container were skipped
 }
 
 func newWalker() *walker { return &walker{seen: map[unsafe.Pointer]struct{}{}, left: walkMost} }
@@ -145,8 +170,11 @@ func (w *walker) elements(v reflect.Value, sample int) int64 {
 	looked := min(n, max(2, sample))
 	var sum int64
 	for i := range looked {
-		sum += w.beyond(v.Index(i*n/looked), sample/2)
+		from, to := i*n/looked, (i+1)*n/looked
+		offset, _ := bits.Mul64(uint64(i)*goldenRatio, uint64(to-from))
+		sum += w.beyond(v.Index(from+int(offset)), sample/2)
 	}
+	w.sampled = w.sampled || looked < n
 	return sum * int64(n) / int64(looked)
 }
 
@@ -170,6 +198,7 @@ func (w *walker) table(v reflect.Value, sample int) int64 {
 	for iter := v.MapRange(); looked < max(2, sample) && iter.Next(); looked++ {
 		sum += w.beyond(iter.Key(), sample/2) + w.beyond(iter.Value(), sample/2)
 	}
+	w.sampled = w.sampled || looked < n
 	return size + sum*int64(n)/int64(looked)
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"reflect"
 	"runtime"
+	"strings"
 	"testing"
 	"time"
 
@@ -123,6 +124,73 @@ func TestASizeIsBoundedInTime(t *testing.T) {
 		}
 		if name == "a large table" && (size < 3_000_000 || size > 12_000_000) {
 			t.Errorf("%s: %d bytes", name, size)
+		}
+	}
+}
+
+// Two values of equal encoded size can differ twentyfold once decoded, so one ratio does not fit both.
+func TestSizes_MixedShapes(t *testing.T) {
+	const encoded, fills, window = 900, 40_000, 4000
+	text, objects := []any{strings.Repeat("x", encoded)}, make([]any, encoded/3)
+	for i := range objects {
+		objects[i] = map[string]any{}
+	}
+	for name, large := range map[string]func(n int) bool{
+		"even":       func(n int) bool { return n%2 == 0 },
+		"odd":        func(n int) bool { return n%2 == 1 },
+		"every 16th": func(n int) bool { return n%16 == 5 },
+		"growing":    func(n int) bool { return n >= fills-window },
+		"shrinking":  func(n int) bool { return n < fills-2*window },
+	} {
+		t.Run(name, func(t *testing.T) {
+			sizes := NewSizes[int, []any]()
+			values := map[bool]reflect.Value{false: reflect.ValueOf(text), true: reflect.ValueOf(objects)}
+			exact := map[bool]int64{false: sizes.Of(values[false], 0, 0), true: sizes.Of(values[true], 0, 0)}
+			var got, want int64
+			for n := range fills {
+				if size := sizes.Of(values[large(n)], 0, encoded); n >= fills-window {
+					got, want = got+size, want+exact[large(n)]
+				}
+			}
+			if ratio := float64(got) / float64(want); ratio < 0.9 || ratio > 1.1 {
+				t.Errorf("the last %d values are estimated at %.2f times their size", window, ratio)
+			}
+		})
+	}
+}
+
+func TestSizes_UniformValuesAreRarelyMeasured(t *testing.T) {
+	sizes, value := NewSizes[int, sizedRow](), reflect.ValueOf(sizedRow{Name: "name", Email: "somebody@example.org"})
+	for range 2 * measureAfterChange {
+		sizes.Of(value, 0, 100)
+	}
+	before := sizes.encoded.Load()
+	for range 100 * sampleEvery {
+		sizes.Of(value, 0, 100)
+	}
+	if measured := (sizes.encoded.Load() - before) / 100; measured < 90 || measured > 110 {
+		t.Errorf("%d of %d values were measured, want about 100", measured, 100*sampleEvery)
+	}
+}
+
+// Only some elements of a long slice are visited, and they need not be typical.
+func TestSizes_UnevenElements(t *testing.T) {
+	oneHuge := make([]string, 1000)
+	oneHuge[1] = strings.Repeat("x", 1<<20)
+	everyOther := make([]*[100]int64, 128)
+	for i := 1; i < len(everyOther); i += 2 {
+		everyOther[i] = new([100]int64)
+	}
+	for name, c := range map[string]struct {
+		value         reflect.Value
+		encoded, heap int
+	}{
+		"one huge string": {reflect.ValueOf(oneHuge), 1 << 20, 1 << 20},
+		"every other":     {reflect.ValueOf(everyOther), 64 * 200, 64 * 896},
+	} {
+		size := NewSizes[int, int]().Of(c.value, 0, c.encoded)
+		if ratio := float64(size) / float64(c.heap); ratio < 0.8 || ratio > 1.25 {
+			t.Errorf("%s: estimated at %.2f times its size", name, ratio)
 		}
 	}
 }
