@@ -20,6 +20,7 @@
 // but for those that insist, and one read a second tries whether it is back.
 //
 // Each node of a cluster has a queue of its own: a node that is silent holds up its own keys only.
+// Its failures, including those of probes, make the client reload the slot map.
 //
 // # Concurrency
 //

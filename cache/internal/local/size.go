@@ -20,10 +20,10 @@ type Sizes struct {
 }
 
 const (
-	sampleFirst = 16 // values that are measured at the start
 	sampleEvery = 64
-	// measureAfterChange is how many values are measured after one that the ratio misjudged.
-	measureAfterChange = 512
+	// measureRun is how many values are measured at the start, and after one that the ratio misjudged.
+	// It is long enough to contain the next of a rare kind.
+	measureRun = 2048
 
 	// goldenRatio is a fraction of 2^64 whose multiples spread samples evenly over any periodic pattern.
 	goldenRatio = 0x9e3779b97f4a7c15
@@ -51,13 +51,13 @@ func (s *Sizes) Of(value reflect.Value, key, encoded int) int64 {
 		ratio = float64(s.decoded.Load()) / float64(e)
 	}
 	estimate, n := int64(ratio*float64(encoded)), s.fills.Add(1)
-	if n > max(sampleFirst, s.measureUntil.Load()) && n*goldenRatio > math.MaxUint64/sampleEvery {
+	if n > max(measureRun, s.measureUntil.Load()) && n*goldenRatio > math.MaxUint64/sampleEvery {
 		return s.entry + int64(key) + estimate
 	}
 	measured := measure(value, encoded)
 	s.learn(measured, encoded)
-	if max(measured-estimate, estimate-measured) > (s.entry+measured)/4 && n > 1 { // the first value has no ratio
-		s.measureUntil.Store(n + measureAfterChange)
+	if max(measured-estimate, estimate-measured) > (s.entry+measured)/4 {
+		s.measureUntil.Store(n + measureRun)
 	}
 	return s.entry + int64(key) + measured
 }

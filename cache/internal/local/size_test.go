@@ -139,6 +139,7 @@ func TestSizes_MixedShapes(t *testing.T) {
 		"even":       func(n int) bool { return n%2 == 0 },
 		"odd":        func(n int) bool { return n%2 == 1 },
 		"every 16th": func(n int) bool { return n%16 == 5 },
+		"rare":       func(n int) bool { return n%500 == 99 },
 		"growing":    func(n int) bool { return n >= fills-window },
 		"shrinking":  func(n int) bool { return n < fills-2*window },
 	} {
@@ -161,7 +162,7 @@ func TestSizes_MixedShapes(t *testing.T) {
 
 func TestSizes_UniformValuesAreRarelyMeasured(t *testing.T) {
 	sizes, value := NewSizes[int, sizedRow](), reflect.ValueOf(sizedRow{Name: "name", Email: "somebody@example.org"})
-	for range 2 * measureAfterChange {
+	for range 2 * measureRun {
 		sizes.Of(value, 0, 100)
 	}
 	before := sizes.encoded.Load()
