@@ -51,3 +51,14 @@ func TestSlotMapIsReloadedWhileBreakerIsOpen(t *testing.T) {
 		})
 	}
 }
+
+func TestSlotMapReloadSurvivesAnUnreachableNode(t *testing.T) {
+	redistest.Slow(t)
+	takeover := redistest.StartTakeover(t)
+	c := open(t, takeover.Client, 300*time.Millisecond)
+	answered := func() bool { _, err := c.Get(t.Context(), "k"); return err == redis.Nil }
+	until(t, "a call is answered", answered)
+	takeover.Fail(t, true)
+	takeover.Promote()
+	until(t, "the new master answers", answered)
+}

@@ -118,7 +118,7 @@ func (n *nodes) getMany(ctx context.Context, keys []string, each int64, reads []
 		}
 		began := time.Now()
 		err := p.queue.getMany(ctx, own, each, answers)
-		n.doubt(ctx, err)
+		n.noteError(err)
 		var gone []string
 		var goneAt []int
 		for i, at := range p.at {
@@ -127,7 +127,7 @@ func (n *nodes) getMany(ctx context.Context, keys []string, each int64, reads []
 				continue
 			}
 			reads[at] = answers[i]
-			n.doubt(ctx, answers[i].Err)
+			n.noteError(answers[i].Err)
 			if moved(answers[i].Err) {
 				gone, goneAt = append(gone, own[i]), append(goneAt, at)
 			}
@@ -175,7 +175,7 @@ func (n *nodes) get(ctx context.Context, key string) (string, error) {
 	if n.known.Load() {
 		began := time.Now()
 		value, err := n.queue(ctx, key).get(ctx, key)
-		n.doubt(ctx, err)
+		n.noteError(err)
 		if !moved(err) {
 			return value, err
 		}
@@ -221,7 +221,7 @@ func (n *nodes) queue(ctx context.Context, key string) *queue {
 		n.queues = map[*redis.Client]*queue{}
 	}
 	q = newQueue(client, n.every.budget, n.breakers.of(client, client), n.every.pace, false)
-	q.failed = func(err error) { n.doubt(context.Background(), err) }
+	q.failed = n.noteError
 	n.queues[client] = q
 	if n.failed.Load() {
 		n.breakers.noteReplaced()
@@ -234,12 +234,12 @@ func (n *nodes) queue(ctx context.Context, key string) *queue {
 func (n *nodes) send(ctx context.Context, q *queue, cmds []*rediscall.Command, insist bool) error {
 	began := time.Now()
 	if err := q.do(ctx, cmds, insist); err != nil {
-		n.doubt(ctx, err)
+		n.noteError(err)
 		return err
 	}
 	var gone, again []*rediscall.Command
 	for _, cmd := range cmds {
-		n.doubt(ctx, cmd.Err())
+		n.noteError(cmd.Err())
 		if moved(cmd.Err()) {
 			gone, again = append(gone, cmd), append(again, cmd.Copy(ctx))
 		}
@@ -281,19 +281,15 @@ func moved(err error) bool {
 	return err != nil && err != redis.Nil && (redis.HasErrorPrefix(err, "MOVED") || redis.HasErrorPrefix(err, "ASK"))
 }
 
-// doubt makes the client reload the slot map if an error suggests that the map is outdated. That
-// includes errors of calls that were never sent: a dead master refuses connections instead of
-// redirecting, and go-redis on its own reloads only once a minute.
-func (n *nodes) doubt(ctx context.Context, err error) {
+// noteError reloads the slot map if an error of a node suggests a failover.
+func (n *nodes) noteError(err error) {
 	if err == nil || err == redis.Nil {
 		return
 	}
-	class, cause := rediscall.Classify(err), evidence(err)
-	failed := cause != nil && cause != errNoEvidence && err != rediscall.ErrWaited || rediscall.Unknown(err) || class == rediscall.ReadOnly
-	if failed {
+	// A connection that is still being made is no failure, and would make a new client suspect its nodes.
+	if cause := evidence(err); cause != nil && cause != errNoEvidence && err != rediscall.ErrWaited ||
+		rediscall.Unknown(err) || rediscall.Classify(err) == rediscall.ReadOnly {
 		n.failed.Store(true)
 	}
-	if failed || class == rediscall.ClusterDown || errors.Is(err, rediscall.ErrConnecting) {
-		n.cluster.ReloadState(ctx)
-	}
+	n.every.runner.ReloadSlotsAfter(err)
 }

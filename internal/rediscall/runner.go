@@ -23,7 +23,8 @@ const maxAbandoned = 256
 type Runner struct {
 	rdb     redis.UniversalClient // where there are no lines: hooks of the client may look at the commands
 	lines   *lines                // of a redis.Client
-	shared  bool                  // the lines are another runner's
+	slots   *reloader             // of a redis.ClusterClient
+	shared  bool                  // lines and slots are another runner's
 	repeats int                   // how often what a closed connection has swallowed is sent again
 	budget  time.Duration
 
@@ -42,6 +43,7 @@ func NewRunner(rdb redis.UniversalClient, budget time.Duration) *Runner {
 	case *redis.Client:
 		r.lines, r.repeats = newLines(client, budget), 1 // over a line that is known to be good
 	case *redis.ClusterClient:
+		r.slots = newReloader(client)
 		r.repeats = 3 // its pools may have more that were closed
 	}
 	return r
@@ -50,7 +52,7 @@ func NewRunner(rdb redis.UniversalClient, budget time.Duration) *Runner {
 // With makes a runner with another budget. It has the same connections, and ends before this one
 // does.
 func (r *Runner) With(budget time.Duration) *Runner {
-	return &Runner{rdb: r.rdb, lines: r.lines, shared: true, repeats: r.repeats, budget: budget}
+	return &Runner{rdb: r.rdb, lines: r.lines, slots: r.slots, shared: true, repeats: r.repeats, budget: budget}
 }
 
 // Warm begins to make a connection, before a command needs it.
@@ -106,9 +108,14 @@ func (r *Runner) Do(ctx context.Context, cmds ...*Command) error {
 	defer timer.Stop()
 	select {
 	case err := <-call.done:
+		r.ReloadSlotsAfter(err)
+		for i := 0; err == nil && i < len(cmds); i++ {
+			r.ReloadSlotsAfter(cmds[i].Err())
+		}
 		return err
 	case <-timer.C:
 		r.abandon(call)
+		r.ReloadSlotsAfter(ErrBudget)
 		return ErrBudget
 	case <-ctx.Done():
 		r.abandon(call)
@@ -168,6 +175,9 @@ func (r *Runner) Close(d time.Duration) (left int) {
 	left = r.calls.Close(d)
 	if r.lines != nil && !r.shared {
 		left += r.lines.close(max(0, time.Until(deadline)))
+	}
+	if r.slots != nil && !r.shared {
+		r.slots.close(max(0, time.Until(deadline)))
 	}
 	return left
 }

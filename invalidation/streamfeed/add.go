@@ -37,7 +37,7 @@ func Add(ctx context.Context, rdb redis.UniversalClient, stream string, length i
 	if pipe.Len() == 0 {
 		return nil
 	}
-	if _, err := pipe.Exec(ctx); err != nil {
+	if err := execute(ctx, rdb, pipe); err != nil {
 		return fmt.Errorf("streamfeed: add to %s: %w", stream, err)
 	}
 	return nil

@@ -71,7 +71,8 @@ func (s *source) Stream(ctx context.Context, to *feed.Sink) error {
 	defer func() { s.reconnected = true }()
 	var began int64 // by the clock of the server
 	for ctx.Err() == nil {
-		r, err := s.read(ctx, group)
+		var r reading
+		err := s.call(ctx, func(ctx context.Context) (err error) { r, err = s.read(ctx, group); return err })
 		if err != nil {
 			return explain(err)
 		}
@@ -87,7 +88,10 @@ func (s *source) Stream(ctx context.Context, to *feed.Sink) error {
 				return err
 			}
 			// Only now: if this process dies before, the next one finds the same gap.
-			if err := resumeScript.Run(ctx, s.rdb, []string{s.stream}, group, r.last, r.added, r.server).Err(); err != nil {
+			resume := func(ctx context.Context) error {
+				return resumeScript.Run(ctx, s.rdb, []string{s.stream}, group, r.last, r.added, r.server).Err()
+			}
+			if err := s.call(ctx, resume); err != nil {
 				return explain(err)
 			}
 			s.reconnected = false
@@ -101,7 +105,7 @@ func (s *source) Stream(ctx context.Context, to *feed.Sink) error {
 				return err
 			}
 			whole := context.WithoutCancel(ctx) // else the next reader would begin with what is done
-			if err := s.rdb.XAck(whole, s.stream, group, r.ids()...).Err(); err != nil {
+			if err := s.call(whole, func(ctx context.Context) error { return s.rdb.XAck(ctx, s.stream, group, r.ids()...).Err() }); err != nil {
 				return explain(err)
 			}
 		}
@@ -118,7 +122,7 @@ func (s *source) wait(ctx context.Context, group string) {
 	if s.noScriptInfo {
 		cmd = noRetry{cmd}
 	}
-	if err := s.rdb.Process(ctx, cmd); err != nil && !errors.Is(err, redis.Nil) {
+	if err := s.call(ctx, func(ctx context.Context) error { return s.rdb.Process(ctx, cmd) }); err != nil && !errors.Is(err, redis.Nil) {
 		s.reconnected = s.reconnected || rediscall.Unknown(err)
 		retry.Sleep(ctx.Done(), waits/10)
 	}

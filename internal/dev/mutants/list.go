@@ -117,7 +117,7 @@ var mutants = []mutant{
 	},
 	{
 		name:  "slot map is reloaded only after a call that was sent",
-		edits: []edit{{"internal/coalesce/nodes.go", "if failed || class == rediscall.ClusterDown || errors.Is(err, rediscall.ErrConnecting) {", "if rediscall.Unknown(err) {"}},
+		edits: []edit{{"internal/rediscall/slots.go", "r.slots != nil && SuggestsFailover(err)", "r.slots != nil && Unknown(err)"}},
 		test:  "TestSlotMapIsReloadedWhileBreakerIsOpen$", in: "./internal/coalesce",
 	},
 	{

@@ -1,0 +1,24 @@
+package invalidation_test
+
+import (
+	"testing"
+
+	"github.com/go-nearside/nearside/internal/dev/feedtest"
+	"github.com/go-nearside/nearside/internal/dev/redistest"
+)
+
+// Nothing else uses the client, so only the heartbeats can discover the new master.
+func TestIdleBusFollowsClusterFailover(t *testing.T) {
+	redistest.Slow(t)
+	for name, unreachable := range map[string]bool{"connection refused": false, "unreachable": true} {
+		t.Run(name, func(t *testing.T) {
+			takeover := redistest.StartTakeover(t)
+			bus := openBus(t, takeover.Client, "shop")
+			feedtest.Eventually(t, "the bus is live", bus.Live)
+			takeover.Fail(t, unreachable)
+			feedtest.Eventually(t, "the bus is down", func() bool { return !bus.Live() })
+			takeover.Promote()
+			feedtest.Eventually(t, "the bus is live on the new master", bus.Live)
+		})
+	}
+}
