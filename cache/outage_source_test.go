@@ -194,8 +194,14 @@ func TestC18_AnEmptyRedisBringsNoHerd(t *testing.T) {
 	}
 	for _, what := range []string{"at first", "empty"} {
 		if what == "empty" {
+			before := map[*instance]uint32{}
+			for _, i := range instances {
+				before[i] = i.Generation()
+			}
 			server.RestartEmpty(t)
 			for _, i := range instances {
+				// Until then, it takes leases under the lost epoch, which other instances must override.
+				eventually(t, "the restart is noticed", func() bool { return i.Generation() != before[i] })
 				eventually(t, "a bus that hears", func() bool { return i.live() && i.client.Stats().OpenBreakers == 0 })
 				i.client.DropLocal()
 			}
