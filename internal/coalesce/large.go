@@ -21,6 +21,9 @@ const (
 	muchBytes = 256 << 10
 	// mostLarge bounds the keys that are remembered.
 	mostLarge = 1000
+	// maxQuestions bounds the open questions. A large value also delays the round trips next to its own,
+	// and any of them can time out first.
+	maxQuestions = 4
 	// lengthBudget is the least time that a server has to tell lengths: it may be busy with the
 	// large value that was asked for before, and nobody waits.
 	lengthBudget = time.Second
@@ -35,7 +38,7 @@ type large struct {
 
 	mu     sync.Mutex
 	until  map[string]time.Time // guarded by mu
-	asking *question            // guarded by mu; nil if lengths are not being asked for
+	asking []*question          // guarded by mu; the open questions
 }
 
 // question is for the lengths of what a trip could not read. While it is open, nobody reads those keys:
@@ -45,53 +48,73 @@ type question struct {
 	ended chan struct{}
 }
 
-// ask begins a question, unless one is open.
+// ask opens a question. It returns nil if open ones cover all the keys, or too many are open.
 func (l *large) ask(keys []string) *question {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.asking != nil {
+	uncovered := func(key string) bool {
+		return !slices.ContainsFunc(l.asking, func(q *question) bool { return q.has(key) })
+	}
+	if len(l.asking) == maxQuestions || !slices.ContainsFunc(keys, uncovered) {
 		return nil
 	}
 	q := &question{keys: make(map[string]struct{}, len(keys)), ended: make(chan struct{})}
 	for _, key := range keys {
 		q.keys[key] = struct{}{}
 	}
-	l.asking = q
+	l.asking = append(l.asking, q)
 	l.some.Store(true)
 	return q
 }
 
-// answered ends the open question.
-func (l *large) answered() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	close(l.asking.ended)
-	l.asking = nil
-	l.some.Store(len(l.until) > 0)
+func (q *question) has(key string) bool {
+	_, ok := q.keys[key]
+	return ok
 }
 
-// await waits while one of some keys is asked about, for as long as ctx lives and at most for the budget.
-// A node that does not tell lengths within that is failing.
+// answered closes a question.
+func (l *large) answered(q *question) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	close(q.ended)
+	l.asking = slices.DeleteFunc(l.asking, func(open *question) bool { return open == q })
+	l.some.Store(len(l.until) > 0 || len(l.asking) > 0)
+}
+
+// about returns the open questions that contain any of the keys.
+func (l *large) about(keys []string) (open []*question) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, q := range l.asking {
+		if slices.ContainsFunc(keys, q.has) {
+			open = append(open, q)
+		}
+	}
+	return open
+}
+
+// await waits for the open questions about any of the keys, until ctx or the budget ends. A node that
+// does not report lengths within the budget is failing.
 func (q *queue) await(ctx context.Context, keys []string) error {
-	q.large.mu.Lock()
-	open := q.large.asking
-	q.large.mu.Unlock()
-	if open == nil || !slices.ContainsFunc(keys, func(key string) bool { _, asked := open.keys[key]; return asked }) {
+	open := q.large.about(keys)
+	if len(open) == 0 {
 		return nil
 	}
 	watch := q.breaker.watch()
 	timer := time.NewTimer(q.budget)
 	defer timer.Stop()
 	defer func() { watch.end(errNoEvidence) }()
-	select {
-	case <-open.ended:
-		return nil
-	case <-timer.C:
-		watch.end(rediscall.ErrBudget)
-		return rediscall.ErrBudget
-	case <-ctx.Done():
-		return ctx.Err()
+	for _, question := range open {
+		select {
+		case <-question.ended:
+		case <-timer.C:
+			watch.end(rediscall.ErrBudget)
+			return rediscall.ErrBudget
+		case <-ctx.Done():
+			return ctx.Err()
+		}
 	}
+	return nil
 }
 
 // has reports whether a key is not to be read now.
@@ -104,7 +127,7 @@ func (l *large) has(key string) bool {
 	until, ok := l.until[key]
 	if ok && time.Now().After(until) {
 		delete(l.until, key)
-		l.some.Store(len(l.until) > 0 || l.asking != nil)
+		l.some.Store(len(l.until) > 0 || len(l.asking) > 0)
 		return false
 	}
 	return ok
@@ -125,14 +148,14 @@ func (l *large) add(key string) {
 	}
 }
 
-// checkLarge asks for the lengths of what a trip could not read in time. Only one such question is
-// under way.
+// checkLarge asks for the lengths of what a trip could not read in time.
 func (q *queue) checkLarge(keys []string) {
-	if len(keys) == 0 || q.large.ask(keys) == nil {
+	question := q.large.ask(keys)
+	if question == nil {
 		return
 	}
 	if !q.group.Go(func() {
-		defer q.large.answered()
+		defer q.large.answered(question)
 		lengths, err := q.lengths(keys)
 		if err != nil {
 			return
@@ -149,7 +172,7 @@ func (q *queue) checkLarge(keys []string) {
 			watch.end(nil)
 		}
 	}) {
-		q.large.answered()
+		q.large.answered(question)
 	}
 }
 
