@@ -36,7 +36,7 @@ func TestGetMany_LargeValuesNextToSmallReads(t *testing.T) {
 	for call := range 3 {
 		before := w.loads()
 		if rows, err := large.GetMany(t.Context(), keys); len(rows) != len(keys) || err != nil || call > 0 && w.loads() != before {
-			t.Errorf("call %d: %d values, %d loads, %v; Redis errors %v", call+1, len(rows), w.loads()-before, err, large.client.Stats().RedisErrors)
+			t.Errorf("call %d: %d values, %d loads, %v\nclient: %+v\ncache: %+v", call+1, len(rows), w.loads()-before, err, large.client.Stats(), large.Stats())
 		}
 	}
 }

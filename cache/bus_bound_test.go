@@ -78,7 +78,7 @@ func TestBus_LostMessageIsDetectedWithinThreeHeartbeats(t *testing.T) {
 }
 
 // Fake time is required: on a busy machine, pause detection would also discard the entry.
-func TestBus_EntryExpiresAfterOneHeartbeatWhileUnsubscribed(t *testing.T) {
+func TestBus_EntryExpiresAfterOneHeartbeatWhileDown(t *testing.T) {
 	const heartbeat = 500 * time.Millisecond
 	inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, _ func() *cache.Client) {
 		db := &source{rows: map[string]string{"k": v1}}

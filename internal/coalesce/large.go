@@ -21,9 +21,9 @@ const (
 	muchBytes = 256 << 10
 	// mostLarge bounds the keys that are remembered.
 	mostLarge = 1000
-	// maxQuestions bounds the open questions. A large value also delays the round trips next to its own,
+	// maxProbes bounds the concurrent length probes. A large value also delays the round trips next to its own,
 	// and any of them can time out first.
-	maxQuestions = 4
+	maxProbes = 4
 	// lengthBudget is the least time that a server has to tell lengths: it may be busy with the
 	// large value that was asked for before, and nobody waits.
 	lengthBudget = time.Second
@@ -38,54 +38,54 @@ type large struct {
 
 	mu     sync.Mutex
 	until  map[string]time.Time // guarded by mu
-	asking []*question          // guarded by mu; the open questions
+	probes []*lengthProbe       // guarded by mu
 }
 
-// question is for the lengths of what a trip could not read. While it is open, nobody reads those keys:
-// each such trip would fail, and others with it.
-type question struct {
+// lengthProbe is a request for the value lengths of a round trip that timed out. Reads of its keys wait
+// for it, because they would time out again and fail the other calls in their round trip.
+type lengthProbe struct {
 	keys  map[string]struct{}
 	ended chan struct{}
 }
 
-// ask opens a question. It returns nil if open ones cover all the keys, or too many are open.
-func (l *large) ask(keys []string) *question {
+// startProbe registers a probe. It returns nil if running ones cover all the keys, or too many are running.
+func (l *large) startProbe(keys []string) *lengthProbe {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	uncovered := func(key string) bool {
-		return !slices.ContainsFunc(l.asking, func(q *question) bool { return q.has(key) })
+		return !slices.ContainsFunc(l.probes, func(q *lengthProbe) bool { return q.has(key) })
 	}
-	if len(l.asking) == maxQuestions || !slices.ContainsFunc(keys, uncovered) {
+	if len(l.probes) == maxProbes || !slices.ContainsFunc(keys, uncovered) {
 		return nil
 	}
-	q := &question{keys: make(map[string]struct{}, len(keys)), ended: make(chan struct{})}
+	q := &lengthProbe{keys: make(map[string]struct{}, len(keys)), ended: make(chan struct{})}
 	for _, key := range keys {
 		q.keys[key] = struct{}{}
 	}
-	l.asking = append(l.asking, q)
+	l.probes = append(l.probes, q)
 	l.some.Store(true)
 	return q
 }
 
-func (q *question) has(key string) bool {
-	_, ok := q.keys[key]
+func (p *lengthProbe) has(key string) bool {
+	_, ok := p.keys[key]
 	return ok
 }
 
-// answered closes a question.
-func (l *large) answered(q *question) {
+// endProbe releases the reads that wait for a probe.
+func (l *large) endProbe(q *lengthProbe) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	close(q.ended)
-	l.asking = slices.DeleteFunc(l.asking, func(open *question) bool { return open == q })
-	l.some.Store(len(l.until) > 0 || len(l.asking) > 0)
+	l.probes = slices.DeleteFunc(l.probes, func(open *lengthProbe) bool { return open == q })
+	l.some.Store(len(l.until) > 0 || len(l.probes) > 0)
 }
 
-// about returns the open questions that contain any of the keys.
-func (l *large) about(keys []string) (open []*question) {
+// probesFor returns the running probes that contain any of the keys.
+func (l *large) probesFor(keys []string) (open []*lengthProbe) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, q := range l.asking {
+	for _, q := range l.probes {
 		if slices.ContainsFunc(keys, q.has) {
 			open = append(open, q)
 		}
@@ -93,10 +93,10 @@ func (l *large) about(keys []string) (open []*question) {
 	return open
 }
 
-// await waits for the open questions about any of the keys, until ctx or the budget ends. A node that
+// await waits for the running probes of any of the keys, until ctx or the budget ends. A node that
 // does not report lengths within the budget is failing.
 func (q *queue) await(ctx context.Context, keys []string) error {
-	open := q.large.about(keys)
+	open := q.large.probesFor(keys)
 	if len(open) == 0 {
 		return nil
 	}
@@ -104,9 +104,9 @@ func (q *queue) await(ctx context.Context, keys []string) error {
 	timer := time.NewTimer(q.budget)
 	defer timer.Stop()
 	defer func() { watch.end(errNoEvidence) }()
-	for _, question := range open {
+	for _, probe := range open {
 		select {
-		case <-question.ended:
+		case <-probe.ended:
 		case <-timer.C:
 			watch.end(rediscall.ErrBudget)
 			return rediscall.ErrBudget
@@ -127,7 +127,7 @@ func (l *large) has(key string) bool {
 	until, ok := l.until[key]
 	if ok && time.Now().After(until) {
 		delete(l.until, key)
-		l.some.Store(len(l.until) > 0 || len(l.asking) > 0)
+		l.some.Store(len(l.until) > 0 || len(l.probes) > 0)
 		return false
 	}
 	return ok
@@ -150,12 +150,12 @@ func (l *large) add(key string) {
 
 // checkLarge asks for the lengths of what a trip could not read in time.
 func (q *queue) checkLarge(keys []string) {
-	question := q.large.ask(keys)
-	if question == nil {
+	probe := q.large.startProbe(keys)
+	if probe == nil {
 		return
 	}
 	if !q.group.Go(func() {
-		defer q.large.answered(question)
+		defer q.large.endProbe(probe)
 		lengths, err := q.lengths(keys)
 		if err != nil {
 			return
@@ -172,7 +172,7 @@ func (q *queue) checkLarge(keys []string) {
 			watch.end(nil)
 		}
 	}) {
-		q.large.answered(question)
+		q.large.endProbe(probe)
 	}
 }
 

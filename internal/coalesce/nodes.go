@@ -281,12 +281,12 @@ func moved(err error) bool {
 	return err != nil && err != redis.Nil && (redis.HasErrorPrefix(err, "MOVED") || redis.HasErrorPrefix(err, "ASK"))
 }
 
-// noteError reloads the slot map if an error of a node suggests a failover.
+// noteError records that a node failed, and reloads the slot map if the error suggests a failover.
 func (n *nodes) noteError(err error) {
 	if err == nil || err == redis.Nil {
 		return
 	}
-	// A connection that is still being made is no failure, and would make a new client suspect its nodes.
+	// This is narrower than the condition for a reload: a pending handshake is not a failure.
 	if cause := evidence(err); cause != nil && cause != errNoEvidence && err != rediscall.ErrWaited ||
 		rediscall.Unknown(err) || rediscall.Classify(err) == rediscall.ReadOnly {
 		n.failed.Store(true)

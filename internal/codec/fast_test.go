@@ -205,3 +205,17 @@ func FuzzFastDecoder(f *testing.F) {
 		}
 	})
 }
+
+func TestCopyString_LongStringKeepsCurrentBlock(t *testing.T) {
+	s, long := scratch{expected: 4 * maxBlock}, []byte(strings.Repeat("x", maxBlock/3+1))
+	s.copyString([]byte("short"), 4*maxBlock)
+	first := &s.block[0]
+	for range 3 { // the third does not fit
+		if got := s.copyString(long, 4*maxBlock); got != string(long) {
+			t.Fatalf("copyString = %q, want %q", got, long)
+		}
+	}
+	if &s.block[0] != first {
+		t.Error("a block was abandoned with a third of it unused")
+	}
+}

@@ -37,12 +37,14 @@ func execute(ctx context.Context, rdb redis.UniversalClient, pipe redis.Pipeline
 	cluster, ok := rdb.(*redis.ClusterClient)
 	if deadline, limited := ctx.Deadline(); ok && limited {
 		// A dead master can use up the whole deadline, so the reload must start before the failure.
+		reloadCtx, cancel := context.WithCancel(ctx)
 		reloaded := make(chan struct{})
 		timer := time.AfterFunc(time.Until(deadline)/2, func() {
 			defer close(reloaded)
-			rediscall.ReloadSlots(ctx, cluster)
+			rediscall.ReloadSlots(reloadCtx, cluster)
 		})
 		defer func() {
+			cancel() // a slow but successful call must not wait for the reload
 			if !timer.Stop() {
 				<-reloaded
 			}

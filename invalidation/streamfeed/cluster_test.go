@@ -2,11 +2,15 @@ package streamfeed_test
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/redis/go-redis/v9"
+
 	"github.com/go-nearside/nearside/internal/dev/feedtest"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
+	"github.com/go-nearside/nearside/internal/slot"
 	"github.com/go-nearside/nearside/invalidation/streamfeed"
 )
 
@@ -47,5 +51,33 @@ func TestAddFollowsClusterFailover(t *testing.T) {
 			takeover.Promote()
 			feedtest.Eventually(t, "the new master accepts a change", added)
 		})
+	}
+}
+
+func TestSlowAddDoesNotWaitForSlotMapReload(t *testing.T) {
+	redistest.Slow(t)
+	server := redistest.Start(t)
+	var stall atomic.Bool
+	rdb := redis.NewClusterClient(&redis.ClusterOptions{
+		ReadTimeout: time.Minute,
+		ClusterSlots: func(ctx context.Context) ([]redis.ClusterSlot, error) {
+			if stall.Load() { // the reload has started, so let the command finish
+				server.Resume(t)
+				<-ctx.Done()
+				return nil, ctx.Err()
+			}
+			return []redis.ClusterSlot{{End: slot.Count - 1, Nodes: []redis.ClusterNode{{Addr: server.Addr()}}}}, nil
+		},
+	})
+	defer rdb.Close()
+	mustDo(t, streamfeed.Add(t.Context(), rdb, "changes", 0, streamfeed.Change{Table: "t"}))
+
+	server.Pause(t)
+	stall.Store(true)
+	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Second)
+	defer cancel()
+	mustDo(t, streamfeed.Add(ctx, rdb, "changes", 0, streamfeed.Change{Table: "t"}))
+	if ctx.Err() != nil {
+		t.Error("Add succeeded, but returned only at its deadline")
 	}
 }

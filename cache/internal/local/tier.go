@@ -63,7 +63,7 @@ func New[K comparable, V any](entries, bytes int64, clock *servertime.Clock, s S
 func (l *Tier[K, V]) reader() *reader {
 	var here byte
 	stack := uint64(uintptr(unsafe.Pointer(&here)) >> 11) // the smallest stack has 2 KB
-	return &l.readers[stack*0x9e3779b97f4a7c15>>(64-readerBits)]
+	return &l.readers[stack*goldenRatio>>(64-readerBits)]
 }
 
 // Get returns the entry of a key if it may be served.

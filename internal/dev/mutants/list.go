@@ -113,7 +113,7 @@ var mutants = []mutant{
 	{
 		name:  "local TTL is not shortened while the bus is down",
 		edits: []edit{{"cache/local.go", "		ttl = min(ttl, c.client.config.Heartbeat)\n", ""}},
-		test:  "TestBus_EntryExpiresAfterOneHeartbeatWhileUnsubscribed$",
+		test:  "TestBus_EntryExpiresAfterOneHeartbeatWhileDown$",
 	},
 	{
 		name:  "slot map is reloaded only after a call that was sent",
