@@ -275,19 +275,33 @@ func TestARollingDeploy_Long(t *testing.T) {
 
 func TestRollingDeploy_JobsAndLimits_Long(t *testing.T) {
 	redistest.Slow(t)
-	released := build(t, "c8a2be9", t.TempDir(), "main.go", "write.go", "member.go", "coordinate.go")
+	t.Run("c8a2be9", func(t *testing.T) {
+		shareJobsAndLimits(t, build(t, "c8a2be9", t.TempDir(), "main.go", "write.go", "member.go", "coordinate.go"))
+	})
+	t.Run("da6c672", func(t *testing.T) {
+		released := build(t, "da6c672", t.TempDir(), "main.go", "write.go", "member.go", "coordinate.go", "calendar.go")
+		shareJobsAndLimits(t, released)
+		takeTurns(t, released, "schedule", func(turn int) string { return fmt.Sprint(turn == 0, 9-turn) })
+	})
+}
+
+// takeTurns runs a command alternately with today's code and a release, in both orders.
+func takeTurns(t *testing.T, released, command string, want func(turn int) string) {
+	t.Helper()
 	for first := range 2 {
 		server := redistest.Start(t)
 		for turn := range 4 {
 			cmd := []*exec.Cmd{today(), exec.Command(released)}[(first+turn)%2]
-			cmd.Args = append(cmd.Args, "coordinate", "-redis", server.Addr())
-			out, err := cmd.CombinedOutput()
-			if want := fmt.Sprint(turn == 0, 9-turn, 9-turn, 9-turn); string(out) != want || err != nil {
-				t.Errorf("order %d, turn %d: %q, %v; want %q", first, turn, out, err, want)
+			cmd.Args = append(cmd.Args, command, "-redis", server.Addr())
+			if out, err := cmd.CombinedOutput(); string(out) != want(turn) || err != nil {
+				t.Errorf("%s, order %d, turn %d: %q, %v; want %q", command, first, turn, out, err, want(turn))
 			}
 		}
 	}
+}
 
+func shareJobsAndLimits(t *testing.T, released string) {
+	takeTurns(t, released, "coordinate", func(turn int) string { return fmt.Sprint(turn == 0, 9-turn, 9-turn, 9-turn) })
 	t.Run("merged and single decisions share limits", func(t *testing.T) {
 		server := redistest.Start(t)
 		var allowed [2]int

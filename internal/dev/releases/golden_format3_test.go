@@ -14,7 +14,7 @@ import (
 )
 
 func TestGolden_Once(t *testing.T) {
-	for _, release := range []string{"c8a2be9", "unreleased"} {
+	for _, release := range []string{"c8a2be9", "da6c672"} {
 		t.Run(release, func(t *testing.T) { testGoldenOnce(t, golden(t)[release]) })
 	}
 }
@@ -47,7 +47,12 @@ func TestGolden_StrictLimit(t *testing.T) {
 }
 
 func TestGolden_FeedCheckpoint(t *testing.T) {
-	set := golden(t)["c8a2be9"]
+	for _, release := range []string{"c8a2be9", "da6c672"} {
+		t.Run(release, func(t *testing.T) { testGoldenCheckpoint(t, golden(t)[release]) })
+	}
+}
+
+func testGoldenCheckpoint(t *testing.T, set map[string][]byte) {
 	// A checkpoint expires after a year. Move its two expiry times so that the test does not.
 	for _, offset := range []int{16, 24} {
 		binary.BigEndian.PutUint64(set["golden:c:feed shop:followed"][offset:], uint64(time.Now().Add(time.Hour).UnixMicro()))

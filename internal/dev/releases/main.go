@@ -5,6 +5,7 @@
 //	releases write  -redis ADDR                stores one entry of each kind, and prints all of them as JSON
 //	releases member -redis ADDR -source ADDR   reads keys again and again, and does what it is told by its input
 //	releases coordinate -redis ADDR            runs a job and uses rate limits
+//	releases schedule -redis ADDR              runs the job of a period and uses a calendar quota
 //	releases exhaust -redis ADDR               uses up shared rate limits with many concurrent callers
 //
 // What "write" printed on a released commit is in testdata, under the name of that commit. The set
@@ -29,14 +30,14 @@ func main() {
 	}
 }
 
-// coordinate and exhaust are replaced by coordinate.go, which older releases cannot compile.
-var coordinate, exhaust = unsupported, unsupported
+// These commands are replaced by coordinate.go and calendar.go, which older releases cannot compile.
+var coordinate, exhaust, schedule = unsupported, unsupported, unsupported
 
 func unsupported(context.Context, *redis.Client) error { return errors.ErrUnsupported }
 
 func run() error {
 	if len(os.Args) < 2 {
-		return errors.New("usage: releases write|member|coordinate|exhaust [flags]")
+		return errors.New("usage: releases write|member|coordinate|schedule|exhaust [flags]")
 	}
 	flags := flag.NewFlagSet(os.Args[1], flag.ContinueOnError)
 	server := flags.String("redis", "127.0.0.1:6379", "address of Redis")
@@ -57,6 +58,8 @@ func run() error {
 		return out.Encode(stored)
 	case "coordinate":
 		return coordinate(context.Background(), rdb)
+	case "schedule":
+		return schedule(context.Background(), rdb)
 	case "exhaust":
 		return exhaust(context.Background(), rdb)
 	case "member":
