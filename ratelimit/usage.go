@@ -13,6 +13,10 @@ type usage struct {
 	end  time.Time // of a calendar period
 	log  []logged  // the parts of used in a sliding window, oldest first
 
+	// Of a bucket since it was last full: the first charge that was refunded, and the total withheld from refunds.
+	firstRefunded time.Time
+	withheld      float64
+
 	here           float64   // this process's recent use, decaying exponentially
 	since, counted time.Time // the first and last call included in here
 }
@@ -37,7 +41,9 @@ func (u *usage) advance(l Limit, now time.Time) {
 			u.used += part.cost
 		}
 	case !l.FixedWindow:
-		u.used, u.at = max(0, u.used-refill(l, passed)), now
+		if u.used, u.at = max(0, u.used-refill(l, passed)), now; u.used == 0 {
+			u.withheld = 0
+		}
 	case passed >= l.Period || u.used == 0:
 		u.used, u.at = 0, now
 	}
@@ -86,7 +92,12 @@ func (u *usage) refund(l Limit, cost float64, charged, now time.Time) {
 		cost = min(cost, u.log[i].cost)
 		u.log[i].cost -= cost
 	case !l.FixedWindow:
-		cost = max(0, cost-refill(l, now.Sub(charged)))
+		// Overlapping charges share one refill, which is withheld only once.
+		if u.withheld == 0 || charged.Before(u.firstRefunded) {
+			u.firstRefunded = charged
+		}
+		withheld := max(0, min(cost, refill(l, now.Sub(charged)), refill(l, now.Sub(u.firstRefunded))-u.withheld))
+		cost, u.withheld = cost-withheld, u.withheld+withheld
 	case charged.Before(u.at):
 		return
 	}

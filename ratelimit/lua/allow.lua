@@ -2,6 +2,7 @@
 --
 -- stored   the state: "slot,kind,unit,n,u,capacity,at,debt[,seen];" for each limit in use, then "!total;" if a bucket has had refunds.
 --          seen is when a call last named the limit, if that was before at. A strict window's debt is "age:count.age:count".
+--          A bucket's entry can be followed by "~id=from=withheld;", with slashes for the commas of its id; see refund. Older releases drop it.
 -- request  see batch.lua
 -- Returns  {1 if allowed; for each limit its debt and the time left in its window, and for a strict one the times until the cost fits and
 --          until it is empty; the time; the total of refunds}
@@ -68,7 +69,11 @@ local function decide(key, stored, request, now)
       end
     elseif e.kind == 'b' then
       -- Without the charge, the debt would now be lower by at most its minimum since then. This is a lower bound of that minimum.
-      e.debt = max(0, e.debt - max(0, min(owed, max(owed, level) - age * e.n)))
+      local withheld = owed - max(0, min(owed, max(owed, level) - age * e.n))
+      -- Overlapping charges share one refill, so all refunds together withhold at most the refill since the first of their charges.
+      e.from, e.withheld = min(e.from or e.now, e.now - age), e.withheld or 0
+      withheld = min(withheld, max(0, (e.now - e.from) * e.n - e.withheld))
+      e.debt, e.withheld = max(0, e.debt - owed + withheld), e.withheld + withheld
     elseif e.kind == 'c' or e.at * e.unit <= chargedAt then
       e.debt = max(0, e.debt - owed)
     end
@@ -101,6 +106,12 @@ local function decide(key, stored, request, now)
       e.at, e.debt = e.now, 0
     end
     entries[id] = e
+  end
+
+  for name, from, withheld in string.gmatch(stored or '', '~([^;]*)=(%d+)=(%d+);') do
+    for id, e in pairs(entries) do
+      if e.debt > 0 and not changed and string.gsub(id, ',', '/') == name then e.from, e.withheld = tonumber(from), tonumber(withheld) end
+    end
   end
 
   -- sameDeadline finds the entry for an unnamed fixed window whose period was computed from a deadline, as with time.Until.
@@ -228,6 +239,9 @@ local function decide(key, stored, request, now)
     if e.debt > 0 and newer < maxVersions and (e.now - e.seen <= idle or e.kind == 'b' and newer == 0) then -- an overdraft takes longer
       local seen = e.seen < e.at and string.format(',%d', e.seen) or ''
       texts[#texts + 1] = id .. string.format('%d,', e.at) .. (e.log and encodeLog(e.log) or string.format('%d', e.debt)) .. seen .. ';'
+      if e.withheld and e.withheld > 0 and e.withheld < 2^52 then
+        texts[#texts + 1] = '~' .. string.gsub(id, ',', '/') .. string.format('=%d=%d;', e.from, e.withheld)
+      end
       life = max(life, lasts)
     end
   end
