@@ -3,6 +3,7 @@ package coalesce
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -80,7 +81,8 @@ func (q *queue) free(c *call) {
 	q.calls.Put(c)
 }
 
-// trip makes the trip of some calls. It also returns what that says about Redis.
+// trip sends the calls in one round trip. found is its outcome for the circuit breaker. A timeout, even of
+// only some commands, reduces the size of later trips and starts a length probe.
 func (q *queue) trip(runner *rediscall.Runner, calls []*call) (err, found error) {
 	var cmds []*rediscall.Command
 	keys := 0
@@ -117,22 +119,41 @@ func (q *queue) trip(runner *rediscall.Runner, calls []*call) (err, found error)
 	if report := q.breaker.all.trip; report != nil {
 		report(took, size, err)
 	}
+	late := isTimeout(err) || err == nil && slices.ContainsFunc(cmds, func(c *rediscall.Command) bool { return isTimeout(c.Err()) })
+	if late {
+		q.pace.late(weight)
+		q.checkLarge(appendKeysRead(nil, calls...))
+	}
 	if err != nil {
-		if rediscall.Classify(err) == rediscall.Timeout {
-			q.pace.late(weight)
-		}
 		return err, outcome(err, nil)
 	}
 	if keys > 0 {
 		got := q.answer(calls, keys, gets)
-		q.size.observe(got, int64(keys))
+		if !late {
+			q.size.observe(got, int64(keys))
+		}
 		weight = max(weight, got)
 	}
-	if weight >= leastBytes {
+	if weight >= leastBytes && !late {
 		shortest := runner.Trip()
 		q.pace.carried(weight, took-shortest, q.budget-shortest)
 	}
 	return nil, outcome(nil, cmds)
+}
+
+func isTimeout(err error) bool { return rediscall.Classify(err) == rediscall.Timeout }
+
+// appendKeysRead appends the keys whose values the calls read, including those of explicit GET commands.
+func appendKeysRead(keys []string, calls ...*call) []string {
+	for _, c := range calls {
+		keys = append(keys, c.keys...)
+		for _, cmd := range c.cmds {
+			if cmd.Args()[0] == "get" {
+				keys = append(keys, cmd.Key())
+			}
+		}
+	}
+	return keys
 }
 
 // gets makes the commands that read n keys: one MGET, where the keys are of one node. Keys are

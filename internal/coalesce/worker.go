@@ -28,9 +28,6 @@ func (q *queue) employ() {
 func (q *queue) work(w *worker) {
 	for q.take(w) {
 		err, found := q.trip(q.runner, w.calls)
-		if rediscall.Classify(err) == rediscall.Timeout {
-			q.checkLarge(slices.Clone(w.keys))
-		}
 		q.mu.Lock()
 		w.watch.end(found) // before its callers go on
 		q.mu.Unlock()
@@ -58,7 +55,7 @@ func (q *queue) take(w *worker) bool {
 				break
 			}
 			if c.taken.CompareAndSwap(false, true) {
-				w.calls, w.keys = append(w.calls, c), append(w.keys, c.keys...)
+				w.calls, w.keys = append(w.calls, c), appendKeysRead(w.keys, c)
 				commands, bytes = commands+c.size(), bytes+weight
 			}
 		}

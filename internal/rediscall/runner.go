@@ -142,14 +142,19 @@ func (r *Runner) abandon(c *call) {
 	}
 }
 
-// Send is Do in the calling goroutine, for callers that wait elsewhere: where the client gives no clone
-// with time-outs of its own, it may take longer than the budget. ctx should have no deadline.
+// Send is Do in the calling goroutine. With a client other than a *redis.Client, it may take longer than
+// the budget. ctx must have no deadline, because any expired deadline is reported as ErrBudget.
 func (r *Runner) Send(ctx context.Context, cmds []*Command) error {
 	ctx, cancel := context.WithTimeout(ctx, r.budget)
 	defer cancel()
 	err := r.send(ctx, cmds)
 	if errors.Is(err, context.DeadlineExceeded) {
-		err = ErrBudget // ctx has no deadline but ours
+		return ErrBudget
+	}
+	for _, c := range cmds { // a pipeline may have been answered in part
+		if errors.Is(c.Err(), context.DeadlineExceeded) {
+			c.SetErr(ErrBudget)
+		}
 	}
 	return err
 }
