@@ -49,9 +49,8 @@ func (Text) Append(dst []byte, v string) ([]byte, error) { return append(dst, v.
 // Decode returns data as a string.
 func (Text) Decode(data []byte) (string, error) { return string(data), nil }
 
-// JSON stores a value as encoding/json does, with two differences, both so that a value is never
-// changed in silence: numbers that land in an interface are json.Number, not float64 (which rounds
-// ids above 2^53), and a string that is not valid UTF-8 is refused, not repaired.
+// JSON is encoding/json with two differences that prevent silent changes: numbers in interfaces are
+// decoded as json.Number, because float64 rounds IDs above 2^53, and invalid UTF-8 is an error.
 type JSON[V any] struct {
 	loose bool         // V can hold interfaces
 	fast  *fastDecoder // nil if V has no fast path
@@ -65,7 +64,7 @@ func (JSON[V]) Append(dst []byte, v V) ([]byte, error) {
 	if err != nil {
 		return dst, err
 	}
-	if replacedUTF8(out) {
+	if hasReplacementEscape(out) && hasInvalidUTF8(reflect.ValueOf(v), false, 0) {
 		return dst, errInvalidUTF8
 	}
 	if dst == nil {
@@ -96,26 +95,6 @@ func (j JSON[V]) decodeStandard(data []byte) (v V, err error) {
 		return v, errors.New("bytes after the JSON value")
 	}
 	return v, nil
-}
-
-// replacedUTF8 reports whether encoding/json put a replacement character in place of invalid bytes:
-// it writes that as the escape \ufffd, while a replacement character of the input stands in the
-// output as itself.
-func replacedUTF8(out []byte) bool {
-	for {
-		i := bytes.Index(out, []byte(`\ufffd`))
-		if i < 0 {
-			return false
-		}
-		backslashes := 1
-		for i-backslashes >= 0 && out[i-backslashes] == '\\' {
-			backslashes++
-		}
-		if backslashes%2 == 1 {
-			return true
-		}
-		out = out[i+1:]
-	}
 }
 
 // holdsInterface reports whether a value of type t may hold an interface, in which numbers would lose

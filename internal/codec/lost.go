@@ -19,6 +19,9 @@ const (
 // Losses detects data that does not survive a codec round trip. The zero value is ready to use, and
 // its methods are safe for concurrent use.
 type Losses[V any] struct {
+	// Ignored lists paths that are not reported, along with everything below them.
+	Ignored []string
+
 	mu    sync.Mutex
 	paths []string // guarded by mu
 }
@@ -26,8 +29,8 @@ type Losses[V any] struct {
 // Compare returns the paths, such as ".Rows[].Name", of the non-zero parts of before that are
 // missing or different in after. Each path is returned only the first time it is found.
 func (l *Losses[V]) Compare(before, after V) (added []string) {
-	var c comparison
-	// An IsZero method may panic, which must not fail the read.
+	c := comparison{ignored: l.Ignored}
+	// An IsZero or Equal method may panic, which must not fail the read.
 	guard.Run(func() error {
 		c.compare(reflect.ValueOf(&before).Elem(), reflect.ValueOf(&after).Elem(), make([]string, 0, 8), true)
 		return nil
@@ -53,12 +56,20 @@ func (l *Losses[V]) Paths() []string {
 }
 
 type comparison struct {
+	ignored []string
+	reports int // including repeated and ignored paths
 	lost    []string
 	tooDeep int // how often maxDepth was reached
 }
 
 func (c *comparison) report(path []string) {
-	if text := cmp.Or(strings.Join(path, ""), wholeValue); len(c.lost) < maxPaths && !slices.Contains(c.lost, text) {
+	c.reports++
+	text := cmp.Or(strings.Join(path, ""), wholeValue)
+	ignored := slices.ContainsFunc(c.ignored, func(prefix string) bool {
+		rest, ok := strings.CutPrefix(text, prefix)
+		return ok && (rest == "" || rest[0] == '.' || rest[0] == '[')
+	})
+	if !ignored && len(c.lost) < maxPaths && !slices.Contains(c.lost, text) {
 		c.lost = append(c.lost, text)
 	}
 }
@@ -72,10 +83,8 @@ func (c *comparison) compare(before, after reflect.Value, path []string, exact b
 	}
 	kind := before.Kind()
 	if kind == reflect.Struct {
-		if s := describe(before.Type()); !s.opaque {
-			for _, f := range s.fields {
-				c.compare(before.Field(f.index), after.Field(f.index), append(path, f.path), exact && !s.custom)
-			}
+		if s := describe(before.Type()); !s.opaque || s.equal != nil && before.CanInterface() {
+			c.compareStruct(s, before, after, path, exact)
 			return
 		}
 	}
@@ -93,15 +102,17 @@ func (c *comparison) compare(before, after reflect.Value, path []string, exact b
 			c.compare(before.Elem(), after.Elem(), append(path, ""), exact)
 		}
 	case reflect.Interface:
-		// JSON does not record dynamic types. Numbers and lists keep their contents, but a struct
-		// comes back as a map.
 		if before.Elem().Type() == after.Elem().Type() {
 			c.compare(before.Elem(), after.Elem(), path, exact)
-		} else if holdsStruct(before.Elem(), 0) {
+		} else if !sameContent(before.Elem(), after.Elem(), 0) {
 			c.report(path)
 		}
 	case reflect.Slice, reflect.Array:
-		if before.Type().Elem().Kind() == reflect.Uint8 { // raw JSON may be reformatted
+		if before.Type().Elem().Kind() == reflect.Uint8 {
+			// Types such as json.RawMessage may be reformatted.
+			if exact && !equalBytes(before, after) && !hasCustomEncoding(before.Type()) {
+				c.report(path)
+			}
 			return
 		}
 		if after.Len() < before.Len() {
@@ -128,21 +139,18 @@ func (c *comparison) compare(before, after reflect.Value, path []string, exact b
 	}
 }
 
-// holdsStruct reports whether v is or contains a struct that is encoded field by field.
-func holdsStruct(v reflect.Value, depth int) bool {
-	switch v.Kind() {
-	case reflect.Struct:
-		return !describe(v.Type()).opaque
-	case reflect.Pointer, reflect.Interface:
-		return depth < maxDepth && holdsStruct(v.Elem(), depth+1)
-	case reflect.Slice, reflect.Array, reflect.Map:
-		for _, element := range v.Seq2() {
-			if depth < maxDepth && holdsStruct(element, depth+1) {
-				return true
-			}
+// compareStruct compares two structs. A type's own notion of equality replaces the comparison of its
+// unexported fields, which can differ between equal values.
+func (c *comparison) compareStruct(s *structInfo, before, after reflect.Value, path []string, exact bool) {
+	asked, reports := s.equal != nil && before.CanInterface(), c.reports
+	for _, f := range s.fields {
+		if f.exported || !asked {
+			c.compare(before.Field(f.index), after.Field(f.index), append(path, f.path), exact && !s.custom)
 		}
 	}
-	return false
+	if asked && c.reports == reports && !s.equal(before, after) && (exact || empty(after)) {
+		c.report(path)
+	}
 }
 
 // empty reports whether a value holds no data. Many codecs turn empty slices and maps into nil.
@@ -173,11 +181,14 @@ type structInfo struct {
 	custom bool // the type has a custom encoding
 	opaque bool // and no exported or embedded fields, like time.Time
 	fields []fieldInfo
+	// equal calls the Equal or Cmp method of a type with a custom encoding. It is nil if there is none.
+	equal func(a, b reflect.Value) bool
 }
 
 type fieldInfo struct {
-	index int
-	path  string
+	index    int
+	path     string
+	exported bool
 }
 
 var structInfos sync.Map // reflect.Type to *structInfo
@@ -187,7 +198,9 @@ func describe(t reflect.Type) *structInfo {
 		return s.(*structInfo)
 	}
 	s := &structInfo{custom: hasCustomEncoding(t)}
-	s.opaque = s.custom
+	if s.opaque = s.custom; s.custom {
+		s.equal = equalMethod(t)
+	}
 	_, protobuf := reflect.PointerTo(t).MethodByName("ProtoMessage")
 	for f := range t.Fields() {
 		s.opaque = s.opaque && !f.IsExported() && !f.Anonymous
@@ -195,7 +208,7 @@ func describe(t reflect.Type) *structInfo {
 		case f.Name == "_", f.Tag.Get("nearside") == "transient", pkg == "sync", pkg == "sync/atomic":
 		case protobuf && (f.Name == "state" || f.Name == "sizeCache" || f.Name == "XXX_sizecache"):
 		default:
-			s.fields = append(s.fields, fieldInfo{f.Index[0], "." + f.Name})
+			s.fields = append(s.fields, fieldInfo{f.Index[0], "." + f.Name, f.IsExported()})
 		}
 	}
 	structInfos.Store(t, s)

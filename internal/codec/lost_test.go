@@ -2,6 +2,7 @@ package codec
 
 import (
 	"encoding/json"
+	"math"
 	"math/big"
 	"strings"
 	"testing"
@@ -40,7 +41,16 @@ func TestLosses_ReportsFieldPaths(t *testing.T) {
 	check("a map value", "[].Left", after(t, map[string]*mixed{"a": {Left: "y"}}))
 	check("a struct in an interface", ".Any", after(t, mixed{Any: mixed{ID: 1}}))
 	check("structs in a list in an interface", "[]", after(t, map[string]any{"rows": []mixed{{Left: "y"}}}))
-	check("scalars in an interface", "", after(t, []any{1, 0, "", now, []string{"a"}, (*int)(nil)}))
+	check("scalars in an interface", "", after(t, []any{1, 0, "", time.Second, []string{"a"}, map[string]int{"a": 1}, (*int)(nil)}))
+	for name, changed := range map[string]any{
+		"bytes": []byte("abc"), "a time": now, "a pointer to a time": &now, "times": []time.Time{now}, "raw JSON": json.RawMessage(`{"a":1}`),
+		"integer keys": map[int]string{1: "a"}, "nested bytes": map[string][]byte{"a": {1}}, "a big number": big.NewInt(7),
+	} {
+		check(name+" in an interface", "[]", after(t, map[string]any{"k": changed}))
+	}
+	check("a time with a zone offset in seconds", ".At", after(t, mixed{At: now.In(time.FixedZone("", 61))}))
+	check("a value that is normalized", "", after(t, quantity{amount: 1000, scale: -3, Unit: "m"}))
+	check("a value that is rounded", wholeValue, after(t, quantity{amount: 1500, scale: -3, Unit: "m"}))
 	check("a redacted value", wholeValue, after(t, secret("hunter2")))
 	check("raw JSON", "", after(t, json.RawMessage(`{ "a": 1 }`)))
 	check("a big number", "", after(t, []*big.Int{big.NewInt(0), big.NewInt(7)}))
@@ -68,6 +78,60 @@ func after[V any](t *testing.T, v V) string {
 		t.Fatal(err)
 	}
 	return strings.Join(new(Losses[V]).Compare(v, back), " ")
+}
+
+// quantity is stored as a whole number, so that equal values can have different fields.
+type quantity struct {
+	amount, scale int
+	Unit          string
+}
+
+func (q quantity) value() float64               { return float64(q.amount) * math.Pow10(q.scale) }
+func (q quantity) Equal(other quantity) bool    { return q.value() == other.value() }
+func (q quantity) MarshalJSON() ([]byte, error) { return json.Marshal(int(q.value())) }
+
+func (q *quantity) UnmarshalJSON(data []byte) error {
+	q.Unit = "m"
+	return json.Unmarshal(data, &q.amount)
+}
+
+func TestLosses_IgnoredPaths(t *testing.T) {
+	type inner struct{ A, B int }
+	type outer struct {
+		Row  inner
+		Rows []inner
+	}
+	losses := Losses[outer]{Ignored: []string{".Row", ".Rows[].A"}}
+	if got := losses.Compare(outer{inner{1, 1}, []inner{{1, 1}}}, outer{Rows: []inner{{}}}); len(got) != 1 || got[0] != ".Rows[].B" {
+		t.Errorf("reported %q, want .Rows[].B", got)
+	}
+}
+
+// hiddenText encodes its unexported text as a JSON string.
+type hiddenText struct{ text []byte }
+
+func (q hiddenText) MarshalJSON() ([]byte, error) { return json.Marshal(string(q.text)) }
+
+func TestJSON_RejectsOnlyInvalidUTF8(t *testing.T) {
+	type embedded struct{ Text string }
+	type row struct {
+		*embedded
+		Raw     json.RawMessage
+		Bytes   []byte
+		Skipped string `json:"-"`
+		At      time.Time
+		Any     any
+	}
+	valid := row{Raw: json.RawMessage(`"\ufffd"`), Bytes: []byte{0xff}, Skipped: "\xff", At: time.Now()}
+	if _, err := Default[row]().Append(nil, valid); err != nil {
+		t.Errorf("valid JSON was rejected: %v", err)
+	}
+	for _, invalid := range []any{"\xff", []string{"\xff"}, map[string]int{"\xff": 1}, hiddenText{[]byte{0xff}}, row{embedded: &embedded{"\xff"}}} {
+		valid.Any = invalid
+		if _, err := Default[row]().Append(nil, valid); err != errInvalidUTF8 {
+			t.Errorf("%#v: %v", invalid, err)
+		}
+	}
 }
 
 type secret string
