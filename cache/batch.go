@@ -28,7 +28,7 @@ func (c *Cache[K, V]) fromLocalMany(ctx context.Context, keys []K, useLocal bool
 		for i, at := range positions {
 			key := keys[at]
 			e := c.local.GetAt(hashes[i], key, now)
-			if e == nil {
+			if e == nil || retriesStale(ctx, e) {
 				missing = append(missing, at)
 				continue
 			}
@@ -41,6 +41,9 @@ func (c *Cache[K, V]) fromLocalMany(ctx context.Context, keys []K, useLocal bool
 		}
 		c.local.CountHits(len(positions) - len(missing))
 		positions = missing
+	}
+	if len(positions) > 0 {
+		c.client.awaitStartup(ctx)
 	}
 	return c.newFlights(keys, positions, failed), due
 }
@@ -114,12 +117,12 @@ type batch[K comparable, V any] struct {
 
 // joinAll makes sure that each of some distinct keys has a flight, and returns all, in order. Those
 // that are new are the caller's to lead. end must be called when the answers were read.
-func (c *Cache[K, V]) joinAll(wanted []*flight[K, V]) *batch[K, V] {
+func (c *Cache[K, V]) joinAll(wanted []*flight[K, V], arrived arrival) *batch[K, V] {
 	own := new(loadGroup).addCaller()
 	b := &batch[K, V]{all: make([]*flight[K, V], 0, len(wanted)), started: make([]*flight[K, V], 0, len(wanted)), own: own, loads: []*loadGroup{own}}
 	for _, mine := range wanted {
 		mine.load = own
-		f, others, waiting := c.flights.join(mine, c.client.clock)
+		f, others, waiting := c.flights.join(mine, arrived, c.client.clock)
 		b.all = append(b.all, f)
 		switch {
 		case !others:
@@ -205,7 +208,7 @@ func (c *Cache[K, V]) getFlights(ctx context.Context, wanted []*flight[K, V], be
 			needs[f.key] = next
 		}
 	}
-	b := c.joinAll(wanted)
+	b := c.joinAll(wanted, arrived)
 	defer c.end(b)
 	for _, l := range b.loads[1:] {
 		l.joinedFrom(ctx, c.client.limiter)
@@ -216,15 +219,12 @@ func (c *Cache[K, V]) getFlights(ctx context.Context, wanted []*flight[K, V], be
 	var failure error
 	defer func() { b.own.traced().End(kindOf(failure)) }()
 	for _, f := range b.all {
-		switch a := c.wait(ctx, f, f.load != b.own); {
-		case f.load != b.own && c.mustRepeat(ctx, f, &a, joined, arrived, needs[f.key]):
+		a, done := c.awaitAnswer(ctx, f, f.load != b.own, c.loader, joined, arrived, needs[f.key])
+		if !done {
 			late = append(late, f.key)
-		case a.err == nil:
-			values[f.key], _ = c.deliver(ctx, a.value, nil)
-		case a.err != ErrNotFound:
-			failed[f.key], failure = a.err, a.err
-			if ctx.Err() != nil {
-				b.leave() // at once: the load in the background would begin one trip after another until the last key is told
+		} else if err := c.collect(ctx, f.key, a, values, failed); err != nil {
+			if failure = err; ctx.Err() != nil {
+				b.leave() // stops the background load now, instead of after the last key
 			}
 		}
 	}
@@ -233,6 +233,19 @@ func (c *Cache[K, V]) getFlights(ctx context.Context, wanted []*flight[K, V], be
 		c.getFlights(ctx, wanted, nil, arrived, needs, values, failed)
 	}
 	return b.own
+}
+
+// collect adds an answer to the results of a batch, and returns the error if its key failed.
+func (c *Cache[K, V]) collect(ctx context.Context, key K, a answer[V], values map[K]V, failed map[K]error) error {
+	switch a.err {
+	case nil:
+		values[key], _ = c.deliver(ctx, a.value, nil)
+	case ErrNotFound:
+	default:
+		failed[key] = a.err
+		return a.err
+	}
+	return nil
 }
 
 // withError adds a key's error to a map that is allocated on first use.

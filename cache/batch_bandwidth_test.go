@@ -40,3 +40,21 @@ func TestGetMany_LargeValuesNextToSmallReads(t *testing.T) {
 		}
 	}
 }
+
+func TestConsistent_LargeTaggedValueIsDetected(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	w := newWorldOn(t, redistest.Start(t))
+	large, oneTag := strings.Repeat("x", 4<<20), func(s *setup) { s.hooks.Tags = func(string, string) []string { return []string{"tag"} } }
+	w.put("k", large)
+	mustDo(t, w.instance(t, oneTag).Set(t.Context(), "k", large))
+	proxy := redistest.NewProxy(t, w.server.Addr())
+	proxy.Speed(20e6)
+	i := w.instance(t, through(proxy), oneTag, func(s *setup) { s.config.ReadBudget = 300 * time.Millisecond })
+	eventually(t, "the value is no longer requested", func() bool {
+		if v, err := i.Get(cache.Consistent(t.Context()), "k"); v != large || err != nil {
+			t.Fatalf("%d bytes, %v", len(v), err)
+		}
+		return i.client.Stats().RedisErrors["too_large"] > 0
+	})
+}

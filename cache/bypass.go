@@ -2,7 +2,6 @@ package cache
 
 import (
 	"context"
-	"slices"
 
 	"github.com/go-nearside/nearside/cache/internal/mode"
 )
@@ -27,14 +26,14 @@ func (c *Cache[K, V]) loadOnly(ctx context.Context, keys []K, loader Loader[K, V
 		return out
 	}
 	outer := enclosingLoad(ctx)
-	if slices.ContainsFunc(keys, func(key K) bool { return c.isLoading(outer, key) }) {
+	if _, alone := c.isLoading(outer, keys[0]); alone { // callers pass such keys singly
 		out.err = ErrNested
 		return out
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.policy.LoadTimeout)
 	defer cancel()
 	c.stats.missed.Add(uint64(len(keys)))
-	c.runLoader(ctx, &loadScope{Context: ctx, cache: c, keys: keys, recent: true, outer: outer}, keys, loader, func(result loaded[K, V]) { out = result })
+	c.runLoader(ctx, &loadScope{Context: ctx, cache: c, keys: keys, recent: true, outer: outer, inTx: mode.Of(ctx).Tx.Open()}, keys, loader, func(result loaded[K, V]) { out = result })
 	return out
 }
 
@@ -46,12 +45,19 @@ func (c *Cache[K, V]) getBypassed(ctx context.Context, op string, key K, loader 
 		}
 		return answer[V]{err: ErrNotCached}
 	}
+	a := c.loadOne(ctx, key, loader)
+	if a.err != nil && a.err != ErrNotFound {
+		return answer[V]{err: opError(op, c.name, key, a.err)}
+	}
+	return a
+}
+
+// loadOne is loadOnly for one key.
+func (c *Cache[K, V]) loadOne(ctx context.Context, key K, loader Loader[K, V]) answer[V] {
 	began := c.client.clock.Now()
 	out := c.loadOnly(ctx, []K{key}, loader)
 	a := c.answerOf(key, &out)
-	if a.loaded = began; a.err != nil && a.err != ErrNotFound {
-		return answer[V]{err: opError(op, c.name, key, a.err)}
-	}
+	a.loaded = began
 	return a
 }
 
@@ -78,15 +84,20 @@ func (c *Cache[K, V]) getManyBypassed(ctx context.Context, keys []K, values map[
 		}
 		return
 	}
-	keys = distinct(keys)
-	out := c.loadOnly(ctx, keys, c.loader)
-	for _, key := range keys {
-		a := c.answerOf(key, &out)
-		switch {
-		case a.err == nil:
-			values[key], _ = c.deliver(ctx, a.value, nil)
-		case a.err != ErrNotFound:
-			failed[key] = a.err
+	var batch []K
+	outer := enclosingLoad(ctx)
+	for _, key := range distinct(keys) {
+		if loading, _ := c.isLoading(outer, key); loading { // see refuseNested
+			c.collect(ctx, key, c.loadOne(ctx, key, c.loader), values, failed)
+		} else {
+			batch = append(batch, key)
 		}
+	}
+	if len(batch) == 0 {
+		return
+	}
+	out := c.loadOnly(ctx, batch, c.loader)
+	for _, key := range batch {
+		c.collect(ctx, key, c.answerOf(key, &out), values, failed)
 	}
 }

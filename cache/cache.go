@@ -47,9 +47,11 @@ type Cache[K comparable, V any] struct {
 	times       times
 	loadTime    movingAverage // of successful loads
 	hedges      bool          // Policy.LeaseWait has its default
+	retryAfter  time.Duration // Policy.RetryAfter, limited by the LocalTTL that was configured
 	notFound    notFoundRules[K, V]
 	codecHealth codecHealth[V]
 	warned      atomic.Int64 // when a codec or hook failure was last logged
+	warnedTx    atomic.Bool  // about a load that stalls inside InTx
 
 	unsubscribe func() // from the bus; nil if there is none
 	closed      atomic.Bool
@@ -97,10 +99,11 @@ func build[K comparable, V any](client *Client, name string, loader Loader[K, V]
 	if err != nil {
 		return nil, err
 	}
+	retryAfter := min(policy.RetryAfter, max(0, policy.LocalTTL))
 	if client.Local() {
 		policy.LocalTTL = policy.TTL // the local tier stands in for Redis too
 	}
-	c := &Cache[K, V]{hedges: hedges, client: client, name: name, policy: policy, loader: loader, flights: new(flights[K, V]), sizes: local.NewSizes[K, V]()}
+	c := &Cache[K, V]{hedges: hedges, retryAfter: retryAfter, client: client, name: name, policy: policy, loader: loader, flights: new(flights[K, V]), sizes: local.NewSizes[K, V]()}
 	if len(hooks) == 1 {
 		c.hooks = hooks[0]
 	}
@@ -110,6 +113,12 @@ func build[K comparable, V any](client *Client, name string, loader Loader[K, V]
 	if c.codec = c.hooks.Codec; c.codec == nil {
 		c.codec = codec.Default[V]()
 		c.codecHealth.unsupported = codec.UnsupportedByJSON(reflect.TypeFor[V]())
+	}
+	for _, path := range c.hooks.Transient {
+		if path == "" {
+			return nil, option.Refuse("a path in Hooks.Transient", `""`, `must be a path as it is logged, such as ".Spec.Limit"`)
+		}
+		c.codecHealth.losses.Ignored = append(c.codecHealth.losses.Ignored, strings.Clone(path))
 	}
 	shape := remote.ShapeNameOf(reflect.TypeFor[V]())
 	if named, ok := c.codec.(*codec.Named[V]); ok {
@@ -126,7 +135,8 @@ func build[K comparable, V any](client *Client, name string, loader Loader[K, V]
 	}
 	c.validity = validity.NewScope(client.link, client.generations, tags, max(0, policy.LocalTTL)/10)
 	mayBeStored := max(policy.TTL, policy.NegativeTTL) + max(0, policy.StaleTTL) + policy.LoadTimeout + client.config.WriteBudget
-	c.pending = pending.New(client.delivery, validity.KeyTarget{Scope: c.validity, Hash: c.keys.HashEncoded}, name, mayBeStored)
+	c.pending = pending.New(client.delivery, validity.KeyTarget{Scope: c.validity, EvictKey: c.evictEncoded}, name, mayBeStored)
+	c.pending.OnlyCopy = loader == nil
 	if policy.RefreshAfter != Off {
 		c.refreshes = &refreshes{after: policy.RefreshAfter, pause: policy.RetryAfter}
 	}
@@ -143,6 +153,7 @@ func build[K comparable, V any](client *Client, name string, loader Loader[K, V]
 			entries = min(entries, max(1, policy.LocalBytes/local.MinEntryBytes))
 		}
 		c.local = local.New[K, V](entries, policy.LocalBytes, client.clock, c.validity.Stamps)
+		c.local.OnlyCopy = client.Local()
 	}
 	return c, nil
 }
@@ -158,7 +169,7 @@ func (c *Cache[K, V]) listener() invalidation.Handler {
 		Inline: true, // what this process has heard holds for each Get that begins after it
 		Keys: func(encoded []string) {
 			for _, key := range encoded {
-				c.client.generations.Bump(c.keys.HashEncoded(key))
+				c.evictEncoded(key)
 				c.waiters.wake(key)
 			}
 			c.stats.received.Add(uint64(len(encoded)))
@@ -320,8 +331,9 @@ func (c *Cache[K, V]) Update(ctx context.Context, key K, write func(context.Cont
 // Invalidate or Update instead, because Set cannot tell whether its value is still current.
 //
 // ErrNotKept and ErrCodec mean that the value was not stored; the previous entry is removed unless it
-// has a higher version. After ErrUnconfirmed, the previous entry may remain in Redis, and this process
-// bypasses Redis for the key. After ErrUnpublished, the value is stored but other processes were not
+// has a higher version. After ErrUnconfirmed, Redis may hold either value until the removal is confirmed,
+// and this process serves neither. In a cache without a loader, a Set that failed never replaces or removes
+// the value of a later one. After ErrUnpublished, the value is stored but other processes were not
 // notified.
 //
 // Under [Bypass], Set invalidates the key instead of storing the value.

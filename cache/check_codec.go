@@ -9,7 +9,7 @@ import (
 	"github.com/go-nearside/nearside/internal/codec"
 )
 
-const lossRemedy = "cache a type that the codec preserves, set Hooks.Codec, or tag the field `nearside:\"transient\"` if the loss is intended"
+const lossRemedy = "cache a type that the codec preserves, set Hooks.Codec, or, if the loss is intended, tag the field `nearside:\"transient\"` or add its path to Hooks.Transient"
 
 // reportFailureFor is how long Check reports a value that could not be encoded.
 const reportFailureFor = 10 * time.Minute

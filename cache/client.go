@@ -51,6 +51,9 @@ type Client struct {
 	tags        *validity.Tags
 	delivery    *pending.Runtime
 
+	starting   atomic.Bool // until subscribed is closed; see startup.go
+	subscribed chan struct{}
+
 	closed  atomic.Bool
 	closing chan struct{} // closed when Close begins
 	work    *group.Pool   // flights, fills, writes
@@ -99,7 +102,8 @@ func Open(rdb redis.UniversalClient, config Config) (*Client, error) {
 
 // OpenLocal returns a Client without Redis, for development, tests and single-process deployments.
 // Its caches have the same API, but store values only in this process, for Policy.TTL regardless of
-// LocalTTL. Invalidations do not reach other clients, and Bus returns nil.
+// LocalTTL, and within Policy.LocalEntries and LocalBytes. Invalidations do not reach other clients, and Bus
+// returns nil.
 func OpenLocal(config Config) (*Client, error) {
 	config, err := config.withDefaults()
 	if err != nil {
@@ -130,7 +134,7 @@ func open(rdb redis.UniversalClient, config Config) (_ *Client, err error) {
 	c.telemetry = telemetry.Open(config.Telemetry, scopeName)
 	var offline *remote.Offline
 	if c.Local() {
-		offline = new(remote.Offline)
+		offline = remote.NewOffline()
 	} else {
 		c.read = coalesce.New(rdb, config.ReadBudget)
 		c.read.Watch(c.watchTrips())
@@ -164,6 +168,9 @@ func open(rdb redis.UniversalClient, config Config) (_ *Client, err error) {
 	if c.bus != nil {
 		c.bus.Subscribe(remote.TagsName, invalidation.Handler{Inline: true, Keys: c.tags.Receive, Gap: c.onGap})
 		c.clock.OnResume(config.Heartbeat, c.markUnverified) // a paused process has unread messages
+		c.subscribed = make(chan struct{})
+		c.starting.Store(true)
+		c.ticking.Go(c.watchStartup)
 	}
 	c.ticking.Go(func() { c.clock.Run(c.closing) })
 	if cluster {

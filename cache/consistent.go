@@ -59,7 +59,23 @@ type freshness struct {
 	lease      remote.Token // the lease that the probe found
 	unverified bool         // the probe failed; such reads have separate flights, which skip Redis
 	repeated   bool         // an ordinary flight has already proved useless
+	direct     bool         // only a load that began at since or later will do; such flights skip both tiers
+	fill       uint64       // unless 0, only an entry with this fill id will do, and a load stores one; see index_lookup.go
 }
+
+// whyDirect marks the attempts of direct reads.
+const whyDirect Why = "direct"
+
+// direct returns the freshness of a read from the source. Unlike under Bypass, its load is shared with
+// concurrent direct reads and counts toward Config.MaxLoads.
+func (c *Cache[K, V]) direct() freshness { return freshness{since: c.client.clock.Now(), direct: true} }
+
+// sameKind reports whether two reads can share a flight at all.
+func (need *freshness) sameKind(other *freshness) bool {
+	return need.unverified == other.unverified && need.direct == other.direct && need.fill == other.fill
+}
+
+func (need *freshness) acceptsFill(fill uint64) bool { return need.fill == 0 || need.fill == fill }
 
 // loadStart records the conditions under which a flight called the loader.
 type loadStart struct {
@@ -84,7 +100,7 @@ func (f *flight[K, V]) worthJoining(need *freshness) bool {
 		return false
 	}
 	// Without Redis, waiting for the running load and sharing the next one protects the database.
-	return need.unverified || !f.loading.Load() || need.acceptsLoad(&f.start)
+	return need.unverified || need.direct || !f.loading.Load() || need.acceptsLoad(&f.start)
 }
 
 // satisfies reports whether an answer from f is fresh enough.

@@ -47,8 +47,8 @@ var (
 	// moving fast enough. Respond with 503 or an equivalent status.
 	ErrOverloaded = loadlimit.ErrOverloaded
 
-	// ErrNested means that a loader requested a key from its own batch, which would deadlock. Read that
-	// row from the source instead.
+	// ErrNested means that loading a key requires that same key, directly or through other loaders. Read one
+	// row of the cycle from the source instead.
 	ErrNested = errors.New("cache: loader requested a key that it is loading; read the row from the source")
 
 	// ErrUnavailable means that Redis is unavailable and Policy.Fallback forbids calling the loader.

@@ -1,8 +1,10 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"math/rand/v2"
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/local"
@@ -10,13 +12,14 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/validity"
 )
 
-// What a load found out goes into the tiers: Redis first, under the lease, then the local tier.
+// A loaded value is stored in Redis under its lease, and then locally.
 
 // loadedEntry is a loaded value, or the absence of one, on its way into the tiers.
 type loadedEntry[K comparable, V any] struct {
 	remote.FrameWrite
 	flight *flight[K, V]
 	entry  *local.Entry[K, V]
+	cost   int64 // of entry
 }
 
 // storeLocalOnly keeps what Redis did not take, or was not given, in this process alone and for a
@@ -25,26 +28,28 @@ type loadedEntry[K comparable, V any] struct {
 func (c *Cache[K, V]) storeLocalOnly(f *loadedEntry[K, V]) {
 	now := c.client.clock.Now()
 	f.flight.withoutRedis = true
-	c.storeLocal(f.flight, f.entry, now, min(f.TTL, c.client.config.DegradedTTL), staleEnd(now, &f.FrameWrite), f.Frame.PlainSize())
+	c.storeLocal(f.flight, f.entry, now, min(f.TTL, c.client.config.DegradedTTL), staleEnd(now, &f.FrameWrite), f.cost)
 }
 
 // encodeResult returns the entry to store for a loaded answer, or nil. Storing requires a lease,
 // unless Redis is unavailable and the entry stays local. It updates the answer with the decoded
 // value and its tags, or with a stale value if the load failed.
 func (c *Cache[K, V]) encodeResult(a *attempt[K, V], ans *answer[V], tagsBefore validity.TagStamp) *loadedEntry[K, V] {
+	if absent(ans.err) {
+		ans.err = ErrNotFound
+	}
 	granted := a.reading.State == remote.StateGranted
 	if granted && c.superseded(a.flight) {
 		// Superseded: kept nowhere. Redis would refuse it too, unless the delete was lost.
 		c.redis.FillsRefused.Add(1)
 		granted = false
 	}
-	granted = granted || a.withoutRedis()
+	granted = !c.distrustRefresh(a, ans) && (granted || a.withoutRedis())
 	var enc encoded[V]
 	var ttl time.Duration
 	kind := remote.KindValue
 	switch {
-	case absent(ans.err):
-		ans.err = ErrNotFound
+	case ans.err == ErrNotFound:
 		c.stats.loadedKeys.Add(1)
 		kind, ttl = remote.KindNegative, c.policy.NegativeTTL
 		if ttl == Off && (c.policy.StaleTTL != Off || a.why == whyRefresh) {
@@ -94,6 +99,11 @@ func (c *Cache[K, V]) encodeResult(a *attempt[K, V], ans *answer[V], tagsBefore 
 		f.Expires, f.Stale = a.expires, 0
 	}
 	f.Frame.Beside, f.Frame.Tags = a.beside, tagsBefore.Number
+	f.Frame.Fill = cmp.Or(a.need.fill, f.Frame.Fill, rand.Uint64()) // without Redis, there is no lease to take it from
+	f.entry.Fill, f.cost = f.Frame.Fill, c.cost(a.flight, f.entry, &f.Frame)
+	if a.staleReading != nil {
+		f.Replaces = c.invalidVersion(a.key, &a.staleReading.Frame, &a.Snapshot)
+	}
 	return f
 }
 
@@ -140,7 +150,7 @@ func (c *Cache[K, V]) fill(ctx context.Context, fills []*loadedEntry[K, V]) {
 		for _, f := range fills[from:to] {
 			switch f.Err {
 			case nil:
-				c.storeLocal(f.flight, f.entry, now, f.TTL, staleEnd(now, &f.FrameWrite), f.Frame.PlainSize())
+				c.storeLocal(f.flight, f.entry, now, f.TTL, staleEnd(now, &f.FrameWrite), f.cost)
 			case remote.ErrLeaseVoid: // somebody wrote or invalidated it: this speaks against the value, and no lease stands
 			case remote.ErrOlder:
 				left = append(left, f.Held())

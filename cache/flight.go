@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/go-nearside/nearside/cache/internal/local"
+	"github.com/go-nearside/nearside/cache/internal/remote"
 	"github.com/go-nearside/nearside/cache/internal/validity"
 	"github.com/go-nearside/nearside/internal/servertime"
 )
@@ -25,10 +26,13 @@ type flight[K comparable, V any] struct {
 	withoutRedis bool // its value was loaded in the place of a Redis that did not answer, or could not keep it
 
 	need    freshness // of the call that started it
-	began   int64     // set only for consistent reads
+	began   int64     // set only for consistent reads, and while the bus is not live
 	start   loadStart // written before loading
 	loading atomic.Bool
 	expires int64 // the latest expiry under Policy.ReplicaLag, or 0
+
+	leased func() bool   // of a write under OpenLocal; see local.Tier.Replace
+	cutoff remote.Cutoff // of the key's pending delete, if a probe reads Redis despite it
 
 	completing atomic.Bool   // the first answer counts
 	completed  atomic.Bool   // the answer stands
@@ -85,9 +89,11 @@ type answer[V any] struct {
 	err     error // ErrNotFound included
 	tier    Tier
 	why     Why
-	stale   bool  // it is stale
-	end     int64 // until when callers that come later may get it, on the client's clock
-	loaded  int64 // when the load of the value began, on the client's clock; 0 if that is not known
+	stale   bool            // it is stale
+	end     int64           // until when callers that come later may get it, on the client's clock
+	loaded  int64           // when the load of the value began, on the client's clock; 0 if that is not known
+	fill    uint64          // see local.Entry.Fill; 0 if the answer is not stored
+	filled  <-chan struct{} // closed once a load's fills have ended; set only while the bus is not live
 	tags    local.Tags
 	expires int64 // see flight.expires
 
@@ -120,7 +126,7 @@ func (t *flights[K, V]) shard(hash uint64) *flightShard[K, V] { return &t.shards
 // join returns the flight of a key that is not older than mine, or makes mine the flight of the
 // key. It reports whether the flight is another's; the caller is then a waiter of that flight's
 // load, unless the flight was done already.
-func (t *flights[K, V]) join(mine *flight[K, V], clock *servertime.Clock) (f *flight[K, V], others, waiting bool) {
+func (t *flights[K, V]) join(mine *flight[K, V], arrived arrival, clock *servertime.Clock) (f *flight[K, V], others, waiting bool) {
 	shard := t.shard(mine.hash)
 	shard.mu.Lock()
 	defer shard.mu.Unlock()
@@ -139,7 +145,7 @@ func (t *flights[K, V]) join(mine *flight[K, V], clock *servertime.Clock) (f *fl
 		}
 		shard.remove(f)
 	}
-	if mine.need.since != 0 {
+	if mine.need.since != 0 || arrived.maxAge >= 0 {
 		mine.began = clock.Now()
 	}
 	mine.next, shard.first = shard.first, mine
@@ -161,7 +167,7 @@ func (t *flights[K, V]) answered(mine *flight[K, V], clock *servertime.Clock) (a
 // find returns the flight with the key of another.
 func (s *flightShard[K, V]) find(like *flight[K, V]) *flight[K, V] {
 	for f := s.first; f != nil; f = f.next {
-		if f.hash == like.hash && f.key == like.key && f.need.unverified == like.need.unverified {
+		if f.hash == like.hash && f.key == like.key && f.need.sameKind(&like.need) {
 			return f
 		}
 	}
@@ -247,8 +253,12 @@ func (c *Cache[K, V]) wait(ctx context.Context, f *flight[K, V], others bool) an
 	if f.completed.Load() { // an answer that is there counts, whatever else has ended
 		return f.answer
 	}
-	if others && c.isLoading(enclosingLoad(ctx), f.key) {
-		return answer[V]{err: ErrNested}
+	if others {
+		end, ok := enclosingLoad(ctx).beginWait(f.load)
+		if !ok {
+			return answer[V]{err: errWouldDeadlock}
+		}
+		defer end()
 	}
 	select {
 	case <-f.done:

@@ -13,7 +13,7 @@ var ErrNotCached = errors.New("cache: not cached")
 // and under [Bypass].
 func (c *Cache[K, V]) GetCached(ctx context.Context, key K) (V, error) {
 	if hash, ok := c.keys.Hash(key); ok && c.local != nil && !c.client.skipsLocal(ctx) {
-		if e := c.local.Get(hash, key); e != nil {
+		if e := c.local.Get(hash, key); e != nil && !retriesStale(ctx, e) {
 			return c.deliver(ctx, e.Value, absence(e.Negative))
 		}
 	}

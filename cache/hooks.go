@@ -1,12 +1,14 @@
 package cache
 
 import (
+	"context"
 	"math"
 	"reflect"
 	"time"
 	"unsafe"
 
 	"github.com/go-nearside/nearside/cache/internal/local"
+	"github.com/go-nearside/nearside/cache/internal/remote"
 	"github.com/go-nearside/nearside/cache/internal/validity"
 	"github.com/go-nearside/nearside/internal/codec"
 	"github.com/go-nearside/nearside/internal/guard"
@@ -24,7 +26,7 @@ import (
 // seconds. A struct that embeds time.Time encodes as only that time, so use a named field.
 //
 // With any codec, each field that loses data in a round trip is logged once and reported by
-// [Client.Check]. Tag a field `nearside:"transient"` if the loss is intended.
+// [Client.Check]. If the loss is intended, tag the field `nearside:"transient"` or set [Hooks].Transient.
 type Codec[V any] = codec.Codec[V]
 
 // NewCodec returns a codec for a library's Marshal and Unmarshal functions:
@@ -82,6 +84,16 @@ type Hooks[K comparable, V any] struct {
 	// Without it, an error that wraps sql.ErrNoRows (as pgx.ErrNoRows does) is returned to the caller
 	// and removes any stale value, but is not cached.
 	NotFound func(error) bool
+
+	// BackgroundContext adds the values that the loader needs, such as a tenant, to the context of a load that
+	// has no caller, as in refresh-ahead. It derives them from the key, so each key is loaded by a separate
+	// call. Only the values of the result are used. Default: the context has no values.
+	BackgroundContext func(ctx context.Context, key K) context.Context
+
+	// Transient lists the paths whose loss in the codec is intended, as they are logged: ".Spec.Limit" or
+	// ".Rows[].Name". Each covers everything below it. Use it for types whose fields you cannot tag.
+	// Default: none.
+	Transient []string
 }
 
 // keepFor is how long a value is kept, before jitter; 0 if it is not.
@@ -129,18 +141,27 @@ func (c *Cache[K, V]) staleFor(ttl time.Duration) time.Duration {
 	return time.Duration(float64(c.policy.StaleTTL) * (float64(ttl) / float64(c.policy.TTL)))
 }
 
-// cost is what an entry takes of the local tier. A Cost hook that panics makes it too large to
-// keep.
-func (c *Cache[K, V]) cost(f *flight[K, V], e *local.Entry[K, V], size int) int64 {
+// cost returns the size of an entry in the local tier. It must be called before any caller has the value,
+// whose type may initialize fields lazily. A Cost hook that panics makes the entry too large to keep.
+func (c *Cache[K, V]) cost(f *flight[K, V], e *local.Entry[K, V], frame *remote.Frame) int64 {
+	if c.local == nil {
+		return 0
+	}
 	if c.hooks.Cost == nil || e.Negative {
 		key := max(0, len(f.physical)-len(c.redis.Prefix))
 		if c.hooks.Key != nil { // the encoding may be a digest
-			key = int(local.Retained(reflect.ValueOf(&e.Key).Elem()))
+			key = int(local.Retained(reflect.ValueOf(f.key)))
 		}
 		if e.Tags != nil {
 			key += int(unsafe.Sizeof(validity.Tagged{})) + 8*e.Tags.Len()
 		}
-		return c.sizes.Of(reflect.ValueOf(&e.Value).Elem(), key, size)
+		return c.sizes.Of(reflect.ValueOf(&e.Value).Elem(), key, frame.PlainSize(), func() reflect.Value {
+			again, err := c.decode(frame)
+			if err != nil {
+				return reflect.Value{}
+			}
+			return reflect.ValueOf(&again).Elem()
+		})
 	}
 	cost := int64(math.MaxInt64)
 	guard.Run(func() error { cost = c.hooks.Cost(e.Value); return nil }, func(error) {})

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"reflect"
 
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/internal/option"
@@ -14,8 +13,8 @@ import (
 // key. Usually the database ignores case, and [IndexHooks].Normalize is missing.
 var ErrIndexMismatch = errors.New("cache: the row found has a different secondary key; set IndexHooks.Normalize if the lookup ignores case")
 
-// Index finds the rows of a cache by a second unique key of type S. It stores only primary keys and
-// verifies the row on every read, so invalidating the row is sufficient.
+// Index finds the rows of a cache by a second unique key of type S. It stores only primary keys, and
+// repeats its query whenever the row has been loaded or written, so invalidating the row is sufficient.
 type Index[S, K comparable, V any] struct {
 	rows      *Cache[K, V]
 	ids       *Cache[S, K]
@@ -61,6 +60,7 @@ func NewIndex[S, K comparable, V any](rows *Cache[K, V], name string, find func(
 	}
 	policy := rows.policy
 	policy.NegativeTTL, policy.ReplicaLag = Off, Off
+	policy.RefreshAfter = Off // a refresh of the row renews its entry
 	if rows.hedges {
 		policy.LeaseWait = 0
 	}
@@ -69,63 +69,6 @@ func NewIndex[S, K comparable, V any](rows *Cache[K, V], name string, find func(
 		return nil, err
 	}
 	return &Index[S, K, V]{rows: rows, ids: ids, keyOf: keyOf, normalize: h.Normalize}, nil
-}
-
-// indexAttempts allows for rows that change between the two reads of a lookup.
-const indexAttempts = 5
-
-// Get returns the row with a secondary key, and never a row with another one. Its errors are those of
-// [Cache.Get], and ErrIndexMismatch.
-func (x *Index[S, K, V]) Get(ctx context.Context, key S) (V, error) {
-	var zero V
-	key = x.normalize(key)
-	for attempt := 1; ; attempt++ {
-		id, err := x.find(ctx, key)
-		if err != nil {
-			return x.rows.deliver(ctx, zero, err)
-		}
-		row, err := x.rows.Get(ctx, id)
-		if err == nil && reflect.TypeFor[V]().Kind() == reflect.Pointer && any(row) == any(zero) { // some loaders return nil for a deleted row
-			_, err = x.rows.deliver(ctx, zero, ErrNotFound)
-		}
-		switch {
-		case err == nil && x.normalize(x.keyOf(row)) == key:
-			return row, nil
-		case err != nil && !isMissing(err):
-			return zero, err
-		case attempt == 1 && !bypasses(ctx): // the mapping or the local row is out of date
-			if t, err := x.ids.target(key); err == nil {
-				x.ids.pending.Submit(ctx, []string{t.physical}) // a failure is retried
-			}
-			ctx = Consistent(ctx)
-		case err != nil && bypasses(ctx):
-			return zero, err
-		case attempt == indexAttempts:
-			return zero, opError("get", x.ids.name, key, ErrIndexMismatch)
-		default: // the writer has not invalidated the row yet
-			ctx = Bypass(ctx)
-		}
-	}
-}
-
-// find returns the primary key. Inserts do not invalidate the index, so an absence counts only if its
-// query began after this call.
-func (x *Index[S, K, V]) find(ctx context.Context, key S) (K, error) {
-	if e := x.ids.fromLocal(ctx, key, nil); e != nil && !e.Negative {
-		return e.Value, nil
-	}
-	began := x.ids.client.clock.Now()
-	for range 2 {
-		if a := x.ids.get(ctx, "get", key, x.ids.loader); !isMissing(a.err) || a.tier == TierLoader && a.loaded >= began || bypasses(ctx) {
-			return a.value, a.err
-		}
-	}
-	return x.ids.Get(Bypass(ctx), key)
-}
-
-func isMissing(err error) bool {
-	_, possibly := errors.AsType[possiblyAbsentError](err)
-	return possibly || err == ErrNotFound
 }
 
 // Close closes the index, but not its cache. Closing the client closes both.

@@ -1,6 +1,10 @@
 package cache
 
-import "context"
+import (
+	"context"
+
+	"github.com/go-nearside/nearside/cache/internal/remote"
+)
 
 // Invalidate removes keys from Redis and from the local tiers of all processes. Call it after the
 // commit, even one that returned an error, because it may have been applied. Other processes are
@@ -60,6 +64,11 @@ func (c *Cache[K, V]) InvalidateAll(ctx context.Context) error {
 
 // invalidate invalidates keys and returns the errors of those that failed.
 func (c *Cache[K, V]) invalidate(ctx context.Context, targets []target[K]) map[K]error {
+	return c.invalidateBefore(ctx, targets, nil)
+}
+
+// invalidateBefore is like invalidate, with a cutoff for each key. Cutoffs are not used inside InTx.
+func (c *Cache[K, V]) invalidateBefore(ctx context.Context, targets []target[K], cutoffs []remote.Cutoff) map[K]error {
 	if len(targets) == 0 { // Submit would invalidate everything
 		return nil
 	}
@@ -68,8 +77,14 @@ func (c *Cache[K, V]) invalidate(ctx context.Context, targets []target[K]) map[K
 	for i, t := range targets {
 		physical[i] = t.physical
 	}
+	var results []error
+	if cutoffs == nil {
+		results = c.client.submit(ctx, c.pending, physical)
+	} else {
+		results = c.pending.SubmitBefore(ctx, physical, cutoffs)
+	}
 	var failed map[K]error
-	for i, err := range c.client.submit(ctx, c.pending, physical) {
+	for i, err := range results {
 		if err != nil {
 			failed = withError(failed, targets[i].key, err)
 		}

@@ -194,8 +194,7 @@ func TestWhoLeavesIsNotCountedAsDegraded(t *testing.T) {
 	}
 }
 
-// TestALoaderThatAsksForItsOwnKeyLearnsItAtOnce: alone, in a batch, and by way of another cache.
-func TestALoaderThatAsksForItsOwnKeyLearnsItAtOnce(t *testing.T) {
+func TestNested_OwnKeyFailsAndSiblingSucceeds(t *testing.T) {
 	w := newWorld(t)
 	var a *instance
 	var other *cache.Cache[string, string]
@@ -224,8 +223,8 @@ func TestALoaderThatAsksForItsOwnKeyLearnsItAtOnce(t *testing.T) {
 		}
 	}
 	found, err := a.GetMany(t.Context(), []string{"sibling", "wanted"})
-	if !errors.Is(err, cache.ErrNested) || found["wanted"] != v1 {
-		t.Errorf("a batch of which one key needs another: %q, %v; want that other one, and ErrNested", found, err)
+	if err != nil || found["wanted"] != v1 || found["sibling"] != v1 {
+		t.Errorf("a batch in which one key needs another: %q, %v", found, err)
 	}
 	if took := time.Since(began); took > 2*time.Second {
 		t.Errorf("all of it took %v", took)

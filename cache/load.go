@@ -2,7 +2,6 @@ package cache
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"runtime/pprof"
 	"time"
@@ -36,7 +35,7 @@ func (c *Cache[K, V]) load(l *loadGroup, attempts []*attempt[K, V], loader Loade
 	nested := markLoading(attempts, began)
 	defer c.serveStaleAfterSoftTimeout(l, attempts)()
 	ctx, span := c.startLoad(l, attempts[0].why, len(keys))
-	scope := &loadScope{mode: nested, recent: c.capByMarkers(ctx, attempts)}
+	scope := &loadScope{mode: nested, recent: attempts[0].need.direct || c.capByMarkers(ctx, attempts)}
 	out := c.callLoader(ctx, l, scope, keys, loader)
 	// Tags are known only now. A loader that chose the replica gets a second call.
 	if c.capByTags(ctx, attempts, &out, began) && !scope.recent && scope.askedRecent.Load() {
@@ -50,13 +49,21 @@ func (c *Cache[K, V]) load(l *loadGroup, attempts []*attempt[K, V], loader Loade
 	now, bus := c.client.clock.Now(), c.client.link.BusState()
 	l.fills.Add(1) // before any caller has its answer
 	defer l.fills.Done()
+	var filled chan struct{}
+	if bus != remote.BusLive {
+		filled = make(chan struct{})
+		defer close(filled)
+	}
 	for i, a := range attempts {
 		ans := &answers[i]
-		*ans = answer[V]{tier: TierLoader, why: a.why, loaded: began, tagSequence: tagsBefore.Sequence}
+		*ans = answer[V]{tier: TierLoader, why: a.why, loaded: began, tagSequence: tagsBefore.Sequence, filled: filled}
 		ans.value, ans.err = out.of(a.key)
 		f := c.encodeResult(a, ans, tagsBefore)
-		if f != nil && f.entry.Negative && (out.foreign > 0 || out.incomplete) {
+		if f != nil && f.entry.Negative && out.foreign > 0 {
 			f = nil // the row may exist
+		}
+		if f != nil {
+			ans.fill = f.Frame.Fill
 		}
 		if f == nil && ans.tags != nil && !ans.tags.Valid() {
 			c.churn.record(a.hash, now+max(int64(time.Second), now-began))
@@ -65,7 +72,7 @@ func (c *Cache[K, V]) load(l *loadGroup, attempts []*attempt[K, V], loader Loade
 		overtaken = overtaken || f == nil && a.expires != 0
 		switch {
 		case f == nil:
-			refused = c.discard(a, ans.describesRow() && !ans.stale, refused)
+			refused = c.discard(a, ans.describesRow() && !ans.stale && !a.need.direct, refused)
 		case a.withoutRedis():
 			c.storeLocalOnly(f)
 		default:
@@ -98,7 +105,7 @@ func (c *Cache[K, V]) load(l *loadGroup, attempts []*attempt[K, V], loader Loade
 // result describes the row, older entries are removed, because they must not be served stale.
 func (c *Cache[K, V]) discard(a *attempt[K, V], describesRow bool, release []remote.HeldLease) []remote.HeldLease {
 	if describesRow && c.local != nil && !c.superseded(a.flight) { // otherwise the entry may be newer
-		c.local.Drop(a.hash, a.key)
+		c.local.Drop(a.hash)
 	}
 	if a.reading.State != remote.StateGranted {
 		return release
@@ -107,7 +114,7 @@ func (c *Cache[K, V]) discard(a *attempt[K, V], describesRow bool, release []rem
 	if held.Clear = describesRow; held.Clear {
 		held.Cleared = func() {
 			if !c.superseded(a.flight) { // a concurrent read may have fetched the old entry
-				c.client.generations.Bump(a.hash)
+				c.evict(a.hash)
 			}
 		}
 	}
@@ -162,8 +169,6 @@ type loaded[K comparable, V any] struct {
 	failed  map[K]error // of single keys
 	err     error       // of all keys
 	foreign int         // rows, and errors of single keys, that nobody asked for
-
-	incomplete bool // keys missing from values may have rows
 }
 
 // of returns the answer for one key.
@@ -200,6 +205,7 @@ func (c *Cache[K, V]) callLoader(ctx context.Context, l *loadGroup, scope *loadS
 		}
 	}
 	scope.Context, scope.cache, scope.keys, scope.limiter, scope.outer = detach.WithValues(ctx, l.caller), c, keys, c.client.limiter, l.outer
+	scope.group, scope.inTx = l, l.inTx
 	done := make(chan loaded[K, V], 1)
 	started := !c.client.closed.Load() && c.client.loaders.Go(func() { // when the client closes, all slots come free
 		if leave != nil {
@@ -238,6 +244,9 @@ func (c *Cache[K, V]) runLoader(ctx context.Context, scope *loadScope, keys []K,
 	defer mode.Loaders.Add(-1)
 	c.stats.loaderCalls.Add(1)
 	c.stats.loads.Add(uint64(len(keys)))
+	if scope.inTx && !c.warnedTx.Load() {
+		defer c.warnIfStalled().Stop()
+	}
 	var out loaded[K, V]
 	began := time.Now()
 	guard.Run(func() error { out = c.notFound.load(scope, keys, loader); return nil }, func(panicked error) {
@@ -264,21 +273,6 @@ func (e *loadTimeout) Error() string {
 }
 
 func (e *loadTimeout) Unwrap() error { return e.cause }
-
-// mustRepeat reports whether a caller that joined another caller's flight has to read again,
-// because the answer may have been invalid or expired when the caller arrived, or because the load
-// timed out well before the caller's own LoadTimeout.
-func (c *Cache[K, V]) mustRepeat(ctx context.Context, f *flight[K, V], a *answer[V], joined time.Time, arrived arrival, need freshness) bool {
-	if !f.satisfies(&need, a) || a.expires != 0 && arrived.at > max(a.expires, a.loaded) {
-		return true
-	}
-	if !a.validFor(arrived.tagSequence) {
-		c.flights.remove(f) // it stays joinable while its value is being stored
-		return true
-	}
-	_, timedOut := errors.AsType[*loadTimeout](a.err)
-	return timedOut && ctx.Err() == nil && time.Since(joined) < c.policy.LoadTimeout*9/10
-}
 
 // splitKeyErrors takes apart what a loader returned: a *KeyErrors beside values speaks of single
 // keys, any other error, one that wraps a *KeyErrors too, of all.

@@ -8,6 +8,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/go-nearside/nearside/cache/internal/loadlimit"
+	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/internal/detach"
 	"github.com/go-nearside/nearside/internal/telemetry"
 )
@@ -30,6 +31,8 @@ type loadGroup struct {
 	release func() // gives back the slot that the load has from its start; nil if it has none, or the loader has it
 
 	priority loadlimit.Priority
+	waitsFor map[*loadGroup]int // guarded by waitGraph; the number of its loaders' waits for each other load
+	inTx     bool               // the call that started it is inside InTx
 }
 
 // takeSlot hands the slot of a load to its loader, which gives it back when it ends. Only a refresh
@@ -58,6 +61,7 @@ func (l *loadGroup) addCaller() *loadGroup {
 // returns to the application.
 func (l *loadGroup) begin(ctx context.Context) {
 	l.caller, l.outer, l.values = ctx, enclosingLoad(ctx), detach.Borrow(ctx)
+	l.inTx = mode.Of(ctx).Tx.Open()
 	l.ctx, l.cancel = context.WithCancel(l.values)
 }
 

@@ -1,15 +1,33 @@
 package cache
 
 import (
+	"context"
 	"math"
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/local"
+	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/cache/internal/remote"
 	"github.com/go-nearside/nearside/internal/servertime"
 )
 
-// What may go into the local tier, and for how long. The tier itself is package local.
+// This file decides what the local tier stores, and for how long. The tier itself is package local.
+
+// evict invalidates a key in this process, and returns its new generation.
+func (c *Cache[K, V]) evict(hash uint64) uint32 {
+	if c.local == nil {
+		return c.client.generations.Bump(hash)
+	}
+	return c.local.Invalidate(hash)
+}
+
+func (c *Cache[K, V]) evictEncoded(key string) { c.evict(c.keys.HashEncoded(key)) }
+
+// retriesStale reports whether a read must ignore a local entry that is being served stale. With Redis,
+// consistent reads skip the local tier and so retry the loader; this does the same for OpenLocal.
+func retriesStale[K comparable, V any](ctx context.Context, e *local.Entry[K, V]) bool {
+	return e.StaleReason != 0 && mode.Of(ctx).Consistent
+}
 
 // absence is how a caller learns that there is no such row.
 func absence(negative bool) error {
@@ -20,15 +38,18 @@ func absence(negative bool) error {
 }
 
 // storeLocal puts an entry into the local tier for at most ttl from now on, unless an invalidation
-// came in between. Until end it may be served stale.
-func (c *Cache[K, V]) storeLocal(f *flight[K, V], e *local.Entry[K, V], now int64, ttl time.Duration, end int64, size int) (kept, older bool) {
+// came in between. It may be served stale until end. older reports that a higher version is stored.
+func (c *Cache[K, V]) storeLocal(f *flight[K, V], e *local.Entry[K, V], now int64, ttl time.Duration, end, cost int64) (kept, older bool) {
 	if c.local == nil || c.ended() {
 		return false, false
 	}
 	if f.expires != 0 && e.StaleReason == 0 {
 		ttl = min(ttl, time.Duration(f.expires-now))
 	}
-	// An entry expires one tick early, as a margin against outliving its copy in Redis.
+	margin := servertime.Tick // so that the entry never outlives its copy in Redis
+	if c.client.Local() {
+		margin = 0
+	}
 	redisEnd := now + int64(ttl)
 	bus := c.client.link.BusState()
 	ttl = c.localTTL(ttl, bus, f.withoutRedis)
@@ -38,13 +59,13 @@ func (c *Cache[K, V]) storeLocal(f *flight[K, V], e *local.Entry[K, V], now int6
 	if bus != remote.BusLive && c.policy.Fallback != FallbackStale {
 		end = 0 // nobody tells what others invalidate, so nothing local is served stale
 	}
-	if !c.validity.Fresh(f.Stamp, f.hash) && !e.Written {
+	if !c.validity.Fresh(f.Stamp, f.hash) && f.leased == nil {
 		c.stats.localOvertaken.Add(1)
 		return false, false
 	}
-	if ttl = max(0, ttl-servertime.Tick); ttl == 0 && end <= now+int64(servertime.Tick) {
+	if ttl = max(0, ttl-margin); ttl == 0 && end <= now+int64(margin) {
 		if e.StaleReason == 0 {
-			c.local.Drop(f.hash, f.key) // what is not kept leaves nothing older behind
+			c.local.Drop(f.hash) // what is not kept leaves nothing older behind
 		}
 		return false, false
 	}
@@ -53,7 +74,7 @@ func (c *Cache[K, V]) storeLocal(f *flight[K, V], e *local.Entry[K, V], now int6
 	if !e.Negative && e.StaleReason == 0 {
 		e.Refresh = c.refreshes.share(e.Loaded, redisEnd, e.Expires)
 	}
-	kept, older = c.putNewest(f.hash, e, c.cost(f, e, size), now)
+	kept, older = c.putNewest(f, e, cost, now)
 	switch {
 	case kept:
 		c.stats.localFills.Add(1)
@@ -65,27 +86,40 @@ func (c *Cache[K, V]) storeLocal(f *flight[K, V], e *local.Entry[K, V], now int6
 	return kept, older
 }
 
-// putNewest puts an entry into the local tier, unless one with a higher version is there that has
-// not expired, be it void or not.
-func (c *Cache[K, V]) putNewest(hash uint64, e *local.Entry[K, V], cost, now int64) (kept, older bool) {
-	if c.hooks.Version == nil || e.Negative {
-		return c.local.Put(hash, e, cost), false
+// putNewest puts an entry into the local tier, unless a higher version is stored.
+func (c *Cache[K, V]) putNewest(f *flight[K, V], e *local.Entry[K, V], cost, now int64) (kept, older bool) {
+	var version uint64
+	if !e.Negative {
+		version = c.version(e.Value)
 	}
-	for version := c.version(e.Value); ; {
-		last := c.local.Last(hash)
-		if last != nil && last.Key == e.Key && last.End() > now && version != 0 && c.version(last.Value) > version { // the hook runs without a lock
+	if version == 0 && f.leased == nil {
+		return c.local.Put(f.hash, e, cost), false
+	}
+	for {
+		last := c.local.Last(f.hash)
+		if version != 0 && last != nil && last.Key == e.Key && c.protected(last, now) && c.version(last.Value) > version { // the hook runs without a lock
 			return false, true
 		}
-		if kept, changed := c.local.Replace(hash, last, e, cost); !changed {
+		if kept, changed := c.local.Replace(f.hash, last, e, cost, f.leased); !changed {
 			return kept, false
 		}
 	}
+}
+
+// protected reports whether a local entry's version prevents its replacement by a lower one. A copy is
+// protected even after an invalidation, because the next read goes to Redis anyway. The only copy is
+// protected until it is invalidated, like an entry in Redis.
+func (c *Cache[K, V]) protected(e *local.Entry[K, V], now int64) bool {
+	return e.End() > now && (!c.client.Local() || c.local.Current(e) && (e.Tags == nil || e.Tags.Valid()))
 }
 
 // localTTL returns the local lifetime of an entry that Redis keeps for ttl. While the bus is down,
 // invalidations can be missed, so the entry expires after one heartbeat, or after Config.DegradedTTL if
 // Redis is unavailable too.
 func (c *Cache[K, V]) localTTL(ttl time.Duration, bus remote.BusState, withoutRedis bool) time.Duration {
+	if c.client.Local() {
+		return ttl
+	}
 	ttl = min(ttl, max(0, c.policy.LocalTTL))
 	switch {
 	case bus != remote.BusDown:

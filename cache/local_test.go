@@ -49,7 +49,7 @@ func TestRule11_RefreshTakesItsGenerationFirst(t *testing.T) {
 	for began := time.Now(); mu.TryLock() || time.Since(began) < 100*time.Millisecond; time.Sleep(time.Millisecond) {
 		// it has long come to the lock by then
 	}
-	client.generations.Bump(hash)
+	c.evict(hash)
 	mu.Unlock()
 	<-done
 	if e := c.local.Get(hash, "k"); e != nil {

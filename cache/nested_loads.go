@@ -16,7 +16,7 @@ import (
 //   - a load that a slot holder waits for skips the queue (joinedFrom);
 //   - neither waits for another process's lease, because that process may be waiting for this one.
 //
-// A loader that reads a key it is loading would wait for itself, so it gets ErrNested.
+// Loads that would wait for each other, or for themselves, are handled in deadlock.go.
 
 type enclosingKey struct{}
 
@@ -26,9 +26,11 @@ type loadScope struct {
 	cache   member
 	keys    any                // the []K being loaded
 	limiter *loadlimit.Limiter // whose slot the load holds; nil under Bypass
+	group   *loadGroup         // that other callers may wait for; nil if the load is not shared
 	outer   *loadScope
 	mode    *mode.Mode // nil under Bypass, which keeps the mode of the caller
 	recent  bool       // the result of RecentlyInvalidated
+	inTx    bool       // the load was started inside InTx
 
 	askedRecent    atomic.Bool
 	ended          atomic.Bool
@@ -62,18 +64,18 @@ func (s *loadScope) holdsSlot(limiter *loadlimit.Limiter) bool {
 	return false
 }
 
-// isLoading reports whether s or a load around it is loading key.
-func (c *Cache[K, V]) isLoading(s *loadScope, key K) bool {
-	for ; s != nil; s = s.outer {
+// isLoading reports whether s or a load around it is loading key, and whether one of them loads nothing else.
+func (c *Cache[K, V]) isLoading(s *loadScope, key K) (loading, alone bool) {
+	for ; s != nil && !alone; s = s.outer {
 		if s.cache == member(c) && !s.ended.Load() && slices.Contains(s.keys.([]K), key) {
-			return true
+			loading, alone = true, len(s.keys.([]K)) == 1
 		}
 	}
-	return false
+	return loading, alone
 }
 
-// refuseNested fails the keys that an enclosing load is loading. It returns the others in the same
-// slice.
+// refuseNested leaves the keys that an enclosing load is loading to loadSeparately, because loading them as a
+// batch could recurse forever. It returns the others in the same slice.
 func (c *Cache[K, V]) refuseNested(l *loadGroup, attempts []*attempt[K, V]) (others []*attempt[K, V]) {
 	if l.outer == nil {
 		return attempts
@@ -81,13 +83,13 @@ func (c *Cache[K, V]) refuseNested(l *loadGroup, attempts []*attempt[K, V]) (oth
 	var nested []*attempt[K, V]
 	others = attempts[:0]
 	for _, a := range attempts {
-		if c.isLoading(l.outer, a.key) {
+		if loading, _ := c.isLoading(l.outer, a.key); loading {
 			nested = append(nested, a)
 		} else {
 			others = append(others, a)
 		}
 	}
-	c.failAll(flightsOf(nested), ErrNested)
+	c.failAll(flightsOf(nested), errWouldDeadlock)
 	c.redis.AbandonLeases(l.ctx, c.granted(nested))
 	return others
 }

@@ -64,26 +64,13 @@ func (r *notFoundRules[K, V]) load(scope *loadScope, keys []K, loader Loader[K, 
 	return out
 }
 
-// loadIndividually repeats a batch key by key. If the first few keys are all missing, the loader
-// probably means that the whole batch is. The remaining keys are then reported as missing without
-// thousands of calls, but their absence is not cached.
-func (r *notFoundRules[K, V]) loadIndividually(scope *loadScope, keys []K, loader Loader[K, V]) loaded[K, V] {
-	out := loaded[K, V]{values: map[K]V{}, failed: map[K]error{}}
-	load := func(keys []K) {
-		values, failed, _ := splitKeyErrors(loadEach(scope, keys, func(_ context.Context, key K) (V, error) {
-			one := r.load(scope, []K{key}, loader)
-			return one.of(key)
-		}))
-		maps.Copy(out.values, values)
-		maps.Copy(out.failed, failed)
-	}
-	sample := min(len(keys), singleConcurrency)
-	load(keys[:sample])
-	if len(out.values)+len(out.failed) == 0 && !scope.nestedNotFound.Load() {
-		out.incomplete = sample < len(keys)
-	} else {
-		load(keys[sample:])
-	}
+// loadIndividually repeats a batch key by key. No sample can stand for the rest, because the error may mean
+// that one row is missing or that all are.
+func (r *notFoundRules[K, V]) loadIndividually(scope *loadScope, keys []K, loader Loader[K, V]) (out loaded[K, V]) {
+	out.values, out.failed, _ = splitKeyErrors(loadEach(scope, keys, func(_ context.Context, key K) (V, error) {
+		one := r.load(scope, []K{key}, loader)
+		return one.of(key)
+	}))
 	return out
 }
 

@@ -79,12 +79,41 @@ func TestNotFound_BatchStopsAtFirstMissingRow(t *testing.T) {
 	}
 }
 
-func TestNotFound_EmptyBatchHasBoundedCost(t *testing.T) {
+func TestNotFound_EmptyBatchIsRepeatedOnceAndCached(t *testing.T) {
 	w := newWorld(t)
 	w.fail(cache.ErrNotFound)
-	if rows, err := w.instance(t).GetMany(t.Context(), bulk("k", 1000)); len(rows) != 0 || err != nil || w.loads() != 17 {
-		t.Errorf("GetMany = %v, %v after %d loads, want 17", rows, err, w.loads())
+	i := w.instance(t)
+	for range 2 {
+		if rows, err := i.GetMany(t.Context(), bulk("k", 1000)); len(rows) != 0 || err != nil || w.loads() != 1001 {
+			t.Errorf("GetMany = %v, %v after %d loads, want 1001", rows, err, w.loads())
+		}
+		i.client.Idle(t)
 	}
+}
+
+func TestNotFound_RowAfterManyMissingKeys(t *testing.T) {
+	inBothModes(t, func(t *testing.T, w *world, open opener) {
+		w.put("row", v1)
+		i := open(func(s *setup) {
+			s.loader = func(ctx context.Context, keys []string) (map[string]string, error) {
+				rows, err := w.load(ctx, keys)
+				if err == nil && len(rows) < len(keys) {
+					return nil, cache.ErrNotFound
+				}
+				return rows, err
+			}
+		})
+		load := w.hold(t)
+		batch := start(func() (map[string]string, error) { return i.GetMany(t.Context(), append(bulk("missing", 40), "row")) })
+		load.await(t, "the batch")
+		joined := i.startGet(t.Context(), "row")
+		eventually(t, "the Get joins the batch", func() bool { return i.Stats().Joined == 1 })
+		load.open()
+		(<-joined).must(t, v1)
+		if got := <-batch; len(got.value) != 1 || got.value["row"] != v1 || got.err != nil {
+			t.Errorf("GetMany = %v", got)
+		}
+	})
 }
 
 func TestNotFound_ForwardedInKeyErrors(t *testing.T) {

@@ -91,8 +91,9 @@ type Policy struct {
 	SoftTimeout time.Duration
 
 	// RefreshAfter enables refresh-ahead: the first read after this fraction of the TTL starts one
-	// background reload across all processes. The reload's context carries no values. In a cache without a
-	// loader, that one Fetch runs its function before returning the cached value. It requires a local
+	// background reload across all processes. The reload's context has only the values from
+	// [Hooks].BackgroundContext. If it finds no row, the entry is removed and the next read loads it. In a cache
+	// without a loader, that one Fetch runs its function before returning the cached value. It requires a local
 	// tier.
 	//
 	// Default: Off. Range: a fraction, such as 0.8.

@@ -28,8 +28,9 @@ func (c *Cache[K, V]) probe(ctx context.Context, flights []*flight[K, V], consis
 		if loader != nil {
 			f.load = &f.alone // allows refresh-ahead
 		}
-		if !c.pending.Has(f.physical) {
-			ask = append(ask, f)
+		// A replayed delete spares later writes, so Redis can be asked whether it has one.
+		if pending, cutoff := c.pending.Newest(f.physical); pending == 0 || cutoff.Exact() {
+			f.cutoff, ask = cutoff, append(ask, f)
 		}
 	}
 	if len(ask) > 0 {
@@ -52,8 +53,9 @@ func (c *Cache[K, V]) probe(ctx context.Context, flights []*flight[K, V], consis
 // completeFromProcess completes a flight with a value that was being stored when the local tier missed.
 func (c *Cache[K, V]) completeFromProcess(f *flight[K, V]) bool {
 	a, ok := c.flights.answered(f, c.client.clock)
+	ok = ok && !c.tooOld(f, &a, c.arrive())
 	if !ok && c.client.Local() {
-		if e := c.local.GetAfterWrites(f.hash, f.key); e != nil {
+		if e := c.local.GetAfterWrites(f.hash, f.key); e != nil && e.StaleReason == 0 && f.need.acceptsFill(e.Fill) {
 			a, ok = localAnswer(e), true
 		}
 	}
@@ -79,6 +81,9 @@ func (c *Cache[K, V]) probeRedis(ctx context.Context, ask []*flight[K, V], consi
 	}
 	c.readWith(ctx, fetch, ask, func(i int, found *remote.Lookup) {
 		f := ask[i]
+		if f.cutoff.Exact() && found.State == remote.StateFound && !f.cutoff.Spares(&found.Frame) {
+			*found = remote.Lookup{}
+		}
 		if c.completeFromRead(f, found, true) && f.due {
 			due = append(due, f.key)
 		}

@@ -47,32 +47,26 @@ func (c *Cache[K, V]) fromLocal(ctx context.Context, key K, fetch func(context.C
 		return nil
 	}
 	e := c.local.Get(hash, key)
-	if e != nil && e.Refresh != 0 && (c.loader != nil || fetch != nil) && refreshDue(e, c.refreshes, hash, c.client.clock) {
+	if e == nil || retriesStale(ctx, e) {
+		return nil
+	}
+	if e.Refresh != 0 && (c.loader != nil || fetch != nil) && refreshDue(e, c.refreshes, hash, c.client.clock) {
 		c.refresh(ctx, []K{key}, fetchLoader[K](fetch))
 	}
 	return e
 }
 
 func localAnswer[K comparable, V any](e *local.Entry[K, V]) answer[V] {
-	return answer[V]{value: e.Value, err: absence(e.Negative), tier: TierLocal, why: staleReasons[e.StaleReason], stale: e.StaleReason > 0, loaded: e.Loaded}
-}
-
-// arrival is the state when a call began, which decides whether it may use a shared answer.
-type arrival struct {
-	tagSequence uint64
-	at          int64 // only with Policy.ReplicaLag
-}
-
-func (c *Cache[K, V]) arrive() arrival {
-	arrived := arrival{tagSequence: c.validity.TagStamp().Sequence}
-	if c.policy.ReplicaLag > 0 {
-		arrived.at = c.client.clock.Now()
-	}
-	return arrived
+	return answer[V]{value: e.Value, err: absence(e.Negative), tier: TierLocal, why: staleReasons[e.StaleReason], stale: e.StaleReason > 0, loaded: e.Loaded, fill: e.Fill}
 }
 
 // get reads a key that the local tier did not serve. loader may be nil.
-func (c *Cache[K, V]) get(ctx context.Context, op string, key K, loader Loader[K, V]) (a answer[V]) {
+func (c *Cache[K, V]) get(ctx context.Context, op string, key K, loader Loader[K, V]) answer[V] {
+	return c.getFresh(ctx, op, key, loader, freshness{})
+}
+
+// getFresh is get for an answer that meets need. If need is zero, the mode of ctx decides.
+func (c *Cache[K, V]) getFresh(ctx context.Context, op string, key K, loader Loader[K, V], need freshness) (a answer[V]) {
 	m := mode.Of(ctx)
 	if m.Bypasses() {
 		return c.getBypassed(ctx, op, key, loader)
@@ -81,7 +75,7 @@ func (c *Cache[K, V]) get(ctx context.Context, op string, key K, loader Loader[K
 	if err != nil {
 		return answer[V]{err: opError(op, c.name, key, err)}
 	}
-	var need freshness
+	c.client.awaitStartup(ctx)
 	done := false
 	newFlight := func() *flight[K, V] {
 		f := c.newFlight(key, hash)
@@ -89,7 +83,7 @@ func (c *Cache[K, V]) get(ctx context.Context, op string, key K, loader Loader[K
 		f.physical, f.need = physical, need
 		return f
 	}
-	if consistent := c.client.consistent(m); consistent || loader == nil {
+	if consistent := c.client.consistent(m); consistent && need == (freshness{}) || loader == nil {
 		f := newFlight()
 		c.probe(ctx, []*flight[K, V]{f}, consistent, loader)
 		a, done, need = f.answer, f.completed.Load(), f.need
@@ -110,7 +104,7 @@ func (c *Cache[K, V]) tryGet(ctx context.Context, mine *flight[K, V], loader Loa
 	}
 	need := mine.need
 	mine.load = mine.alone.addCaller()
-	f, others, waiting := c.flights.join(mine, c.client.clock)
+	f, others, waiting := c.flights.join(mine, arrived, c.client.clock)
 	switch {
 	case !others:
 		if c.lead(ctx, f.load, []*flight[K, V]{f}, loader) {
@@ -129,15 +123,11 @@ func (c *Cache[K, V]) tryGet(ctx context.Context, mine *flight[K, V], loader Loa
 		c.reuse(mine)
 		c.stats.joined.Add(1)
 	}
-	joined := time.Now()
-	a := c.wait(ctx, f, others)
-	if others && c.mustRepeat(ctx, f, &a, joined, arrived, need) {
-		return a, false
-	}
-	if others && f.completed.Load() {
+	a, done := c.awaitAnswer(ctx, f, others, loader, time.Now(), arrived, need)
+	if done && others && f.completed.Load() {
 		telemetry.Link(ctx, f.load.traced().Context())
 	}
-	return a, true
+	return a, done
 }
 
 // lead reads the flights that a caller started from Redis, in the caller's goroutine. Those that
@@ -177,6 +167,8 @@ func (c *Cache[K, V]) selectForRedis(started []*flight[K, V]) (ask []*flight[K, 
 	}
 	for _, f := range started {
 		switch {
+		case f.need.direct:
+			rest = append(rest, &attempt[K, V]{flight: f, why: whyDirect})
 		case c.client.Local():
 			if c.completeFromProcess(f) {
 				c.flights.remove(f)
@@ -246,7 +238,7 @@ func (c *Cache[K, V]) runFlights(l *loadGroup, started []*attempt[K, V], loader 
 	asked := started[:0]
 	for _, a := range started {
 		switch {
-		case a.why == WhyBypassed:
+		case a.why == WhyBypassed, a.why == whyDirect:
 			bypassed = append(bypassed, a)
 		case a.reading.State == remote.StateUnasked:
 			unasked = append(unasked, a)
@@ -362,6 +354,10 @@ func (c *Cache[K, V]) completeFromRead(flight *flight[K, V], r *remote.Lookup, c
 		return false
 	}
 	f := &r.Frame
+	if !flight.need.acceptsFill(f.Fill) {
+		*r = remote.Lookup{State: remote.StateMiss, Reject: remote.Digest(r.Raw)}
+		return false
+	}
 	a, verdict, err := c.verify(flight.key, f, &flight.Snapshot)
 	switch verdict {
 	case validity.Unknown:
@@ -383,8 +379,8 @@ func (c *Cache[K, V]) completeFromRead(flight *flight[K, V], r *remote.Lookup, c
 		c.recordAge(&a)
 	}
 	if c.local != nil {
-		e := &local.Entry[K, V]{Value: a.value, Negative: f.Kind == remote.KindNegative, Loaded: a.loaded, Tags: a.tags}
-		c.storeLocal(flight, e, r.ServerTime.Now, ttl, c.redisEnd(r), f.PlainSize())
+		e := &local.Entry[K, V]{Value: a.value, Negative: f.Kind == remote.KindNegative, Loaded: a.loaded, Tags: a.tags, Fill: f.Fill}
+		c.storeLocal(flight, e, r.ServerTime.Now, ttl, c.redisEnd(r), c.cost(flight, e, f))
 		// GetCached has no load, and must not claim a refresh that it will not start.
 		flight.due = flight.load != nil && refreshDue(e, c.refreshes, flight.hash, c.client.clock)
 	}

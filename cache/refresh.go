@@ -14,14 +14,13 @@ import (
 	"github.com/go-nearside/nearside/internal/servertime"
 )
 
-// Refresh ahead: the first reader of a value that is old enough starts its load in the background,
-// while all go on with what there is.
+// Refresh-ahead: the first read of a value that is old enough reloads it in the background, while callers keep
+// receiving the cached value.
 //
-//	hit, old enough -> claim, one in RetryAfter -> lease on the existing value, one for all processes -> loader -> fill
+//	hit, old enough -> claim, once per RetryAfter -> lease on the existing value, one for all processes -> loader -> fill
 //
-// A refresh is a flight that nobody can join: a caller that misses has one of its own, and who hits
-// does not wait. It takes a slot only where one is free, and its context has no values of
-// anybody's.
+// A refresh is a flight that cannot be joined: a caller that misses starts its own. It runs only if a load
+// slot is free. For its context, see refresh_context.go.
 
 const (
 	// claimSlots is how many keys can have claims of their own; two that share one are refreshed
@@ -41,6 +40,7 @@ type refreshes struct {
 	pause   time.Duration            // between two tries of a key, at most
 	claims  [claimSlots]atomic.Int64 // when the next try may begin, on the client's clock
 	running atomic.Int64
+	doubts  refreshDoubts
 }
 
 // share returns Entry.Refresh for a value that was loaded at one time, expires in Redis at another,
@@ -103,7 +103,7 @@ func (c *Cache[K, V]) refresh(ctx context.Context, keys []K, fetch Loader[K, V])
 		c.client.limiter.Release()
 		c.refreshes.running.Add(-1)
 	}
-	loader, caller, done := c.loader, context.Background(), make(chan struct{})
+	loader, caller, done := c.backgroundLoader(), context.Background(), make(chan struct{})
 	if loader == nil {
 		loader, caller = fetch, ctx
 	}

@@ -8,11 +8,11 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/cache/internal/remote"
 )
 
-// set puts values into both tiers, and deletes what it cannot put there. It returns the errors of
-// single keys.
+// set stores values in both tiers, and deletes the keys for which that fails. It returns the errors by key.
 func (c *Cache[K, V]) set(ctx context.Context, values map[K]V) map[K]error {
 	failed := map[K]error{}
 	var targets []target[K]
@@ -36,9 +36,10 @@ func (c *Cache[K, V]) set(ctx context.Context, values map[K]V) map[K]error {
 const maxSetRounds = 32
 
 // setPart sets as many keys as can have their leases renewed in time. Unless this is the last round,
-// it returns the keys to repeat because a concurrent Set may have stored a lower version.
+// it returns the keys to repeat, because their leases were lost or a concurrent Set may have stored a lower
+// version.
 func (c *Cache[K, V]) setPart(ctx context.Context, targets []target[K], values map[K]V, failed map[K]error, last bool) (repeat []target[K]) {
-	if bypasses(ctx) && !c.ended() { // the transaction may still roll back
+	if mode.Of(ctx).Uncommitted() && !c.ended() { // the transaction may still roll back
 		maps.Copy(failed, c.invalidate(ctx, targets))
 		return nil
 	}
@@ -67,22 +68,23 @@ func (c *Cache[K, V]) setPart(ctx context.Context, targets []target[K], values m
 		}
 	}
 	c.fillWritten(ctx, encoded)
-	var drops []target[K]
+	var drops []*writeOp[K, V]
 	for _, w := range writes {
 		if w.unpublished != nil {
 			failed[w.key] = w.unpublished
 		}
 		switch {
-		case w.older:
+		case w.result == writeOlder:
 			failed[w.key] = ErrNotKept
-		case w.filled, w.overtaken && c.hooks.Version == nil:
-		case w.overtaken && !last:
+		case w.result == writeStored, w.result == writeSuperseded && c.hooks.Version == nil:
+		case w.result != writeFailed && w.lastWins && !last:
+			delete(failed, w.key)
 			repeat = append(repeat, w.target)
 		default:
-			drops = append(drops, w.target)
+			drops = append(drops, w)
 		}
 	}
-	unconfirmed := c.invalidate(ctx, drops)
+	unconfirmed := c.removeUnwritten(ctx, drops)
 	for _, t := range drops {
 		if err := errors.Join(failed[t.key], unconfirmed[t.key]); err != nil {
 			failed[t.key] = err
@@ -93,4 +95,22 @@ func (c *Cache[K, V]) setPart(ctx context.Context, targets []target[K], values m
 		}
 	}
 	return repeat
+}
+
+// removeUnwritten deletes the keys of failed Sets. If their values would have been the only copies, the deletes
+// spare the values of later Sets, however late they arrive.
+func (c *Cache[K, V]) removeUnwritten(ctx context.Context, writes []*writeOp[K, V]) map[K]error {
+	targets, cutoffs := make([]target[K], len(writes)), make([]remote.Cutoff, len(writes))
+	for i, w := range writes {
+		switch targets[i] = w.target; {
+		case !w.lastWins:
+		case w.lease.State == remote.StateGranted:
+			cutoffs[i].Server = w.lease.At
+		case w.began.Known:
+			cutoffs[i].Server = w.began.Latest
+		default:
+			cutoffs[i].Local = w.began.Now
+		}
+	}
+	return c.invalidateBefore(ctx, targets, cutoffs)
 }

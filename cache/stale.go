@@ -12,12 +12,10 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/validity"
 )
 
-// Stale values: what was the answer until its TTL ended serves on, for StaleTTL at most, where the
-// loader gives none. It is looked for in Redis, which keeps it for that long, and in the local
-// tier, which forgets it only when it needs the room.
+// Stale-if-error serves an expired value for at most StaleTTL when the loader fails. The value comes from
+// Redis, which retains it for that long, or from the local tier, which retains it while there is room.
 //
-// What was invalidated is never served stale: Redis has deleted it, and here the key's generation
-// has moved.
+// An invalidated value is never served stale: Redis has deleted it, and its local entry is marked.
 
 // staleReasons are the reasons of entries, by their index.
 var staleReasons = [...]Why{WhyHit, WhyFailed, WhyTimeout, WhyOverloaded, WhySlow, WhyRedis}
@@ -54,19 +52,19 @@ func (c *Cache[K, V]) redisEnd(r *remote.Lookup) int64 {
 // serveStale returns the last value of a key in the place of an answer that cannot be had, and
 // keeps it for RetryAfter.
 func (c *Cache[K, V]) serveStale(a *attempt[K, V], why Why) (stale answer[V], ok bool) {
-	if c.policy.StaleTTL == Off || a.why == whyRefresh || c.superseded(a.flight) {
+	if c.policy.StaleTTL == Off || a.why == whyRefresh || a.need.direct || c.superseded(a.flight) {
 		return stale, false
 	}
 	now, unverified := c.client.clock.Now(), false
-	if a.staleReading != nil && c.validity.Fresh(a.Stamp, a.hash) {
+	if a.staleReading != nil && a.need.acceptsFill(a.staleReading.Frame.Fill) && c.validity.Fresh(a.Stamp, a.hash) {
 		stale, ok = c.staleFromRedis(a.flight, a.staleReading, now)
 	}
 	// Without a live bus, the local copy may have been invalidated, so Redis takes precedence.
 	if bus := c.client.link.BusState(); c.local != nil && a.need.since == 0 && (bus == remote.BusLive || a.withoutRedis()) {
 		last := c.local.Stale(a.hash, a.key, c.policy.Fallback == FallbackStale && bus == remote.BusDown)
-		if last != nil && (!ok || last.Loaded > stale.loaded) {
-			stale = answer[V]{value: last.Value, tier: TierLocal, loaded: last.Loaded, end: last.End(), tags: last.Tags, tagSequence: a.Tags.Sequence}
-			ok, unverified = true, !c.validity.Fresh(last.Stamp, a.hash)
+		if last != nil && a.need.acceptsFill(last.Fill) && (!ok || last.Loaded > stale.loaded) {
+			stale = answer[V]{value: last.Value, tier: TierLocal, fill: last.Fill, loaded: last.Loaded, end: last.End(), tags: last.Tags, tagSequence: a.Tags.Sequence}
+			ok, unverified = true, !c.local.Current(last)
 		}
 	}
 	if !ok {
@@ -78,9 +76,15 @@ func (c *Cache[K, V]) serveStale(a *attempt[K, V], why Why) (stale answer[V], ok
 		c.stats.stale[reason].Add(1)
 		c.recordAge(&stale)
 	}
-	if why != WhySlow && !unverified { // a slow load goes on; what is unverified is not to be trusted the more for having been served
-		e := &local.Entry[K, V]{Value: stale.value, Loaded: stale.loaded, StaleReason: uint8(reason), Tags: stale.tags}
-		c.storeLocal(a.flight, e, now, min(c.policy.RetryAfter, time.Duration(stale.end-now)), stale.end, 0)
+	if why != WhySlow && !unverified && c.local != nil { // a slow load continues, and serving a value does not verify it
+		e := &local.Entry[K, V]{Value: stale.value, Loaded: stale.loaded, StaleReason: uint8(reason), Tags: stale.tags, Fill: stale.fill}
+		var cost int64
+		if stale.tier == TierRedis {
+			cost = c.cost(a.flight, e, &a.staleReading.Frame)
+		} else if cost = c.local.Cost(a.hash); cost == 0 { // callers have this value, so it cannot be measured again
+			return stale, true
+		}
+		c.storeLocal(a.flight, e, now, min(c.retryAfter, time.Duration(stale.end-now)), stale.end, cost)
 	}
 	return stale, true
 }

@@ -3,6 +3,9 @@ package cache
 import (
 	"context"
 	"sync"
+	"time"
+
+	"go.opentelemetry.io/otel/trace"
 
 	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/cache/internal/pending"
@@ -15,7 +18,7 @@ import (
 //	ctx, finish := cache.InTx(ctx)
 //	defer finish()
 //
-// Until then, reads in all caches behave as under [Bypass]. Invalidations are collected, and Set,
+// Until then, reads in all caches behave as under [Bypass]; see [OutsideTx] for exceptions. Invalidations are collected, and Set,
 // SetMany and Update count as invalidations, so nothing uncommitted is ever stored. More than
 // 100 000 keys of one cache become an InvalidateAll, and as many tags an InvalidateAllTags.
 //
@@ -24,12 +27,57 @@ import (
 // A nested scope sends its invalidations when it finishes, and the outer scope sends them again.
 func InTx(ctx context.Context) (_ context.Context, finish func() error) {
 	outer := mode.Of(ctx)
-	tx := new(mode.Tx)
+	tx := &mode.Tx{Before: ctx}
 	if outer.Tx.Open() {
-		tx.Outer = outer.Tx
+		tx.Outer, tx.Before = outer.Tx, outer.Tx.Before
 	}
 	background := mode.With(detach.Trace(ctx), func(m *mode.Mode) { m.Session = outer.Session })
-	return mode.With(ctx, func(m *mode.Mode) { m.Tx = tx }), sync.OnceValue(func() error { return tx.Finish(background) })
+	return mode.With(ctx, func(m *mode.Mode) { m.Tx, m.OutsideTx = tx, false }), sync.OnceValue(func() error { return tx.Finish(background) })
+}
+
+// OutsideTx returns a context whose reads use the cache normally although ctx is inside [InTx]. Use it for
+// data that the transaction does not change, such as settings. Otherwise each such read calls the loader,
+// and transactions that hold all connections of a pool deadlock if that loader needs another one.
+//
+// The context has the deadline, cancellation and span of ctx, but only the values from before the outermost
+// InTx, so a loader cannot find the transaction there and cache uncommitted rows. Writes and invalidations
+// still wait for finish. Outside InTx, it returns ctx.
+func OutsideTx(ctx context.Context) context.Context {
+	tx := mode.Of(ctx).Tx
+	if !tx.Open() {
+		return ctx
+	}
+	outside := trace.ContextWithSpan(&beforeTx{ctx, context.WithoutCancel(tx.Before)}, trace.SpanFromContext(ctx))
+	return mode.With(outside, func(m *mode.Mode) { m.OutsideTx = true })
+}
+
+// beforeTx is a context whose values, except those of this package, come from another one.
+type beforeTx struct {
+	context.Context
+	values context.Context
+}
+
+func (c *beforeTx) Value(key any) any {
+	if key == (mode.Key{}) || key == (enclosingKey{}) {
+		return c.Context.Value(key)
+	}
+	return c.values.Value(key)
+}
+
+// txStall is how long a load inside InTx may take before its likely cause is logged.
+const txStall = time.Second
+
+// warnIfStalled logs a warning, once per cache, unless the timer is stopped in time.
+func (c *Cache[K, V]) warnIfStalled() *time.Timer {
+	after := min(txStall, c.policy.LoadTimeout/2)
+	return time.AfterFunc(after, func() {
+		c.client.work.Go(func() {
+			if !c.warnedTx.Swap(true) {
+				c.client.log.Warn("nearside: a load inside InTx has stalled, probably because transactions hold all connections of the pool; "+
+					"let the loader use the transaction, read with cache.OutsideTx, or read before the transaction begins", "cache", c.name, "after", after.String())
+			}
+		})
+	})
 }
 
 // submit sends an invalidation, or leaves it to the transaction of ctx. No keys means everything.

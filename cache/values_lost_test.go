@@ -1,7 +1,9 @@
 package cache_test
 
 import (
+	"errors"
 	"log/slog"
+	"strings"
 	"testing"
 	"time"
 
@@ -31,5 +33,22 @@ func TestWhatTheCodecDropsIsLoggedOnce(t *testing.T) {
 	}
 	if n := log.Count("loses part"); n != 1 {
 		t.Errorf("%d lines about lost fields", n)
+	}
+}
+
+func TestCodec_TransientPathsAreNotReported(t *testing.T) {
+	type row struct {
+		Extra  map[string]any
+		hidden int
+	}
+	client := openLocal(t)
+	load, _ := counting(row{map[string]any{"bytes": []byte("abc")}, 1})
+	c := mustNew(t, client, "row", load, cache.Policy{TTL: time.Minute}, cache.Hooks[string, row]{Transient: []string{".hidden"}})
+	_, err := c.Get(t.Context(), "k")
+	if found := client.Check(t.Context()); len(found) != 1 || !strings.Contains(found[0].What, ".Extra[]") || err != nil {
+		t.Errorf("Check = %v, %v", found, err)
+	}
+	if _, err := cache.New(client, "bad", load, cache.Policy{TTL: time.Minute}, cache.Hooks[string, row]{Transient: []string{""}}); !errors.As(err, new(*cache.ConfigError)) {
+		t.Errorf("an empty path gave %v", err)
 	}
 }

@@ -13,7 +13,7 @@ import (
 
 // verify decodes a frame and checks its tags. err is the codec's error, if any.
 func (c *Cache[K, V]) verify(key K, f *remote.Frame, snapshot *validity.Snapshot) (a answer[V], verdict validity.Verdict, err error) {
-	a = answer[V]{tier: TierRedis, why: WhyHit, err: absence(f.Kind == remote.KindNegative), tagSequence: snapshot.Tags.Sequence}
+	a = answer[V]{tier: TierRedis, why: WhyHit, fill: f.Fill, err: absence(f.Kind == remote.KindNegative), tagSequence: snapshot.Tags.Sequence}
 	if a.value, err = c.decode(f); err != nil {
 		return a, validity.Invalid, err
 	}
@@ -21,6 +21,17 @@ func (c *Cache[K, V]) verify(key K, f *remote.Frame, snapshot *validity.Snapshot
 		verdict = validity.Unknown
 	}
 	return a, verdict, nil
+}
+
+// invalidVersion returns the version of a frame that one of its tags has invalidated, or 0. The fill script
+// cannot check tags, so it would protect that version.
+func (c *Cache[K, V]) invalidVersion(key K, f *remote.Frame, snapshot *validity.Snapshot) uint64 {
+	if c.hooks.Tags != nil && f.Version != 0 {
+		if _, verdict, _ := c.verify(key, f, snapshot); verdict == validity.Invalid {
+			return f.Version
+		}
+	}
+	return 0
 }
 
 // checkTags returns the tags of a value whose load began at the given stamp, and their verdict. The

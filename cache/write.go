@@ -5,12 +5,14 @@ import (
 	"errors"
 
 	"github.com/go-nearside/nearside/cache/internal/local"
+	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/cache/internal/remote"
 	"github.com/go-nearside/nearside/cache/internal/validity"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
-// The flow of a write through the tiers: Redis first, local last, and the local generation moves
-// before and after.
+// A write takes the key's lease, stores the value in Redis and then locally. The key is evicted in this
+// process before and after.
 
 // target is a key that is written or dropped.
 type target[K comparable] struct {
@@ -24,32 +26,44 @@ func (c *Cache[K, V]) target(key K) (target[K], error) {
 	return target[K]{c.keys.Clone(key), hash, physical}, err
 }
 
-// writeOp is a write under way, with what was taken before it began.
+// writeOp is a write in flight.
 type writeOp[K comparable, V any] struct {
 	target[K]
 	lease remote.Lookup
 	validity.Snapshot
 	sequence uint64 // confirms only what was pending before
-	began    int64
+	began    servertime.Reading
+	lastWins bool // a Set without a loader or without Redis; it leaves a value even if it races with another
 
 	value       encoded[V] // once it has committed
 	tagged      local.Tags
-	filled      bool  // Redis has it
-	older       bool  // Redis has one with a higher version, which stays
-	lastWins    bool  // a Set without a loader or without Redis; it leaves a value even if it races with another
-	overtaken   bool  // with lastWins: a concurrent write or invalidation came later
-	unpublished error // Redis has it, and the others do not know
+	result      writeResult
+	unpublished error // the value is stored, but other processes were not notified
 }
 
-// beginWrites takes the right to fill some keys, which voids that of all others.
+type writeResult uint8
+
+const (
+	writeFailed writeResult = iota // not stored, or the outcome is unknown
+	writeStored
+	writeOlder      // a higher version is stored
+	writeSuperseded // a concurrent write that began later is stored
+	writeRefused    // the lease was lost, for example to an invalidation
+)
+
+// beginWrites takes the leases of keys, which revokes all other leases on them.
 func (c *Cache[K, V]) beginWrites(ctx context.Context, targets []target[K], lastWins bool) []*writeOp[K, V] {
+	c.client.awaitStartup(ctx)
 	snapshot, known := c.validity.Fetch(ctx)
-	writes := make([]*writeOp[K, V], len(targets))
+	writes, began := make([]*writeOp[K, V], len(targets)), c.client.clock.Reading()
 	for i, t := range targets {
-		if !lastWins || !c.client.Local() { // otherwise the local entry is the only copy
+		if c.client.Local() { // as in Redis, a fresh value stays readable until it is replaced
 			snapshot.Stamp.Key = c.client.generations.Bump(t.hash)
+			c.local.DropStale(t.hash)
+		} else {
+			snapshot.Stamp.Key = c.evict(t.hash)
 		}
-		writes[i] = &writeOp[K, V]{target: t, lastWins: lastWins, Snapshot: snapshot, sequence: c.pending.Next(), began: c.client.clock.Now()}
+		writes[i] = &writeOp[K, V]{target: t, lastWins: lastWins, Snapshot: snapshot, sequence: c.pending.Next(), began: began}
 	}
 	if !known {
 		return writes
@@ -79,7 +93,7 @@ func (c *Cache[K, V]) write(ctx context.Context, key K, writer func(context.Cont
 	}
 	w := &writeOp[K, V]{target: t}
 	defer c.client.extendSession(ctx)
-	bypassed := bypasses(ctx)
+	bypassed := mode.Of(ctx).Uncommitted()
 	if !bypassed {
 		w = c.beginWrites(ctx, []target[K]{t}, false)[0]
 	}
@@ -91,7 +105,7 @@ func (c *Cache[K, V]) write(ctx context.Context, key K, writer func(context.Cont
 	committed := false
 	defer func() {
 		renewal.Stop()
-		if w.filled || w.older {
+		if w.result == writeStored || w.result == writeOlder {
 			return
 		}
 		unconfirmed := c.invalidate(ctx, []target[K]{t})[key]
@@ -115,8 +129,7 @@ func (c *Cache[K, V]) write(ctx context.Context, key K, writer func(context.Cont
 	return w.value.value, w.unpublished
 }
 
-// fillWritten puts written values into Redis and then into the local tier, and notes which of them
-// Redis has.
+// fillWritten stores written values in both tiers, and sets the result of each write.
 func (c *Cache[K, V]) fillWritten(ctx context.Context, writes []*writeOp[K, V]) {
 	var granted []*writeOp[K, V]
 	var fills []*remote.FrameWrite
@@ -133,49 +146,94 @@ func (c *Cache[K, V]) fillWritten(ctx context.Context, writes []*writeOp[K, V]) 
 			continue
 		}
 		f := c.frameWrite(remote.KindValue, &w.value, ttl, &w.lease, w.Epoch, w.physical)
-		f.Frame.Tags, f.AnyWriter, w.tagged = w.Tags.Number, w.lastWins, tags
+		if f.Frame.Tags, w.tagged = w.Tags.Number, tags; w.lastWins {
+			f.Overlap = c.client.config.WriteBudget // a fill that has timed out is refused
+		}
 		granted, fills = append(granted, w), append(fills, &f)
 	}
 	if len(granted) == 0 || !c.markWritten(ctx, granted) {
 		return
 	}
-	if c.client.Local() && granted[0].lastWins {
+	if c.client.Local() {
 		for i, w := range granted {
-			w.filled, w.older = c.storeWritten(w, fills[i], c.client.clock.Now())
+			w.result = c.storeOnlyCopy(w, fills[i])
 		}
 		return
 	}
 	for _, w := range granted {
-		c.client.generations.Bump(w.hash)
+		c.evict(w.hash)
 	}
 	now := c.client.clock.Now()
 	c.redis.Fill(ctx, fills, remote.PublishAlways, func(int, int) {})
 	for i, f := range fills {
-		w := granted[i]
-		if w.older = f.Err == remote.ErrOlder; w.older {
-			c.redis.AbandonLeases(ctx, []remote.HeldLease{f.Held()})
+		if f.Err == remote.ErrOlder && c.hooks.Tags != nil {
+			c.replaceInvalidVersion(ctx, granted[i], f)
 		}
-		if w.overtaken = w.lastWins && f.Err == remote.ErrLeaseVoid; w.overtaken {
-			c.client.generations.Bump(w.hash)
+		c.finishWrite(ctx, granted[i], f, now)
+	}
+}
+
+// replaceInvalidVersion repeats a fill if the higher version that refused it was invalidated by a tag.
+func (c *Cache[K, V]) replaceInvalidVersion(ctx context.Context, w *writeOp[K, V], f *remote.FrameWrite) {
+	found, err := c.redis.Look(ctx, w.physical, w.Epoch)
+	if err != nil || !found.Usable {
+		return
+	}
+	stored := &attempt[K, V]{flight: w.flight(), reading: remote.Lookup{State: remote.StateFound, Frame: found.Frame}}
+	c.resolveTags(ctx, stored)
+	if f.Replaces = c.invalidVersion(w.key, &stored.reading.Frame, &w.Snapshot); f.Replaces != 0 {
+		c.redis.Fill(ctx, []*remote.FrameWrite{f}, remote.PublishAlways, func(int, int) {})
+	}
+}
+
+// finishWrite records the outcome of a fill that was sent at now, and stores the value locally.
+func (c *Cache[K, V]) finishWrite(ctx context.Context, w *writeOp[K, V], f *remote.FrameWrite, now int64) {
+	after := c.evict(w.hash) // a concurrent read may have fetched the previous value
+	switch {
+	case f.Err == remote.ErrOlder:
+		w.result = writeOlder
+		c.redis.AbandonLeases(ctx, []remote.HeldLease{f.Held()})
+	case f.Err == remote.ErrSuperseded:
+		w.result = writeSuperseded
+	case f.Err == remote.ErrLeaseVoid:
+		w.result = writeRefused
+	case f.Err == nil, errors.Is(f.Err, ErrUnpublished):
+		c.pending.Confirm(w.physical, w.sequence, f.Frame.LoadedAt-1) // a replay spares this value
+		if w.result, w.unpublished = writeStored, f.Err; c.validity.Epochs.Local.Void(w.Stamp.Local) {
+			w.result = writeRefused
 		}
-		if f.Err != nil && !errors.Is(f.Err, ErrUnpublished) {
-			continue
-		}
-		w.filled, w.unpublished = !c.validity.Epochs.Local.Void(w.Stamp.Local), f.Err
-		// A read of Redis from before the fill holds an older generation than this one. If it is not the
-		// second after the first, somebody else wrote or invalidated the key meanwhile: then the
-		// value stays out of the local tier.
-		after := c.client.generations.Bump(w.hash)
-		c.pending.Confirm(w.physical, w.sequence)
-		if after == w.Stamp.Key+2 {
+		if after == w.Stamp.Key+2 { // otherwise the key was also written or invalidated by another call
 			w.Stamp.Key = after
-			c.storeWritten(w, f, now)
+			c.storeWritten(w, w.flight(), f, now)
 		}
 	}
 }
 
-func (c *Cache[K, V]) storeWritten(w *writeOp[K, V], f *remote.FrameWrite, now int64) (kept, older bool) {
-	e := &local.Entry[K, V]{Value: w.value.value, Loaded: w.began, Tags: w.tagged, Written: w.lastWins && c.client.Local()}
-	own := &flight[K, V]{key: w.key, physical: w.physical, hash: w.hash, Snapshot: w.Snapshot}
-	return c.storeLocal(own, e, now, f.TTL, staleEnd(now, f), f.Frame.PlainSize())
+// storeOnlyCopy stores a written value under OpenLocal.
+func (c *Cache[K, V]) storeOnlyCopy(w *writeOp[K, V], f *remote.FrameWrite) writeResult {
+	defer c.redis.Release(context.Background(), []remote.HeldLease{f.Held()})
+	own, refused := w.flight(), false
+	own.leased = func() bool {
+		refused = c.validity.Epochs.Local.Void(w.Stamp.Local) || !w.lastWins && !c.client.link.Offline.Holds(f.Held())
+		return !refused
+	}
+	switch kept, older := c.storeWritten(w, own, f, c.client.clock.Now()); {
+	case kept:
+		return writeStored
+	case older:
+		return writeOlder
+	case refused:
+		return writeRefused
+	}
+	return writeFailed
+}
+
+// flight returns an unregistered flight, for the functions that writes share with reads.
+func (w *writeOp[K, V]) flight() *flight[K, V] {
+	return &flight[K, V]{key: w.key, physical: w.physical, hash: w.hash, Snapshot: w.Snapshot}
+}
+
+func (c *Cache[K, V]) storeWritten(w *writeOp[K, V], own *flight[K, V], f *remote.FrameWrite, now int64) (kept, older bool) {
+	e := &local.Entry[K, V]{Value: w.value.value, Loaded: w.began.Now, Tags: w.tagged, Fill: f.Frame.Fill}
+	return c.storeLocal(own, e, now, f.TTL, staleEnd(now, f), c.cost(own, e, &f.Frame))
 }

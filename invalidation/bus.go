@@ -42,20 +42,21 @@ type Handler struct {
 
 // Bus delivers invalidations between processes through Redis pub/sub.
 type Bus struct {
-	config  Config
-	id      publisher
-	channel string // of all
-	own     string // of this bus
-	rights  string // the pattern of all channels, as access lists need it
-	calls   *rediscall.Runner
-	loop    *subscribe.Loop
-	out     *outbox
-	work    group.Group
-	tellers group.Group // run the handlers
-	opened  time.Time
-	stop    chan struct{}
-	beatNow chan struct{} // asks for a heartbeat now; holds one
-	closing sync.Once
+	config    Config
+	id        publisher
+	channel   string // of all
+	own       string // of this bus
+	rights    string // the pattern of all channels, as access lists need it
+	oneServer bool   // the client is a *redis.Client
+	calls     *rediscall.Runner
+	loop      *subscribe.Loop
+	out       *outbox
+	work      group.Group
+	tellers   group.Group // run the handlers
+	opened    time.Time
+	stop      chan struct{}
+	beatNow   chan struct{} // asks for a heartbeat now; holds one
+	closing   sync.Once
 
 	live       atomic.Bool
 	unheard    atomic.Bool  // a confirmed subscription has ended without receiving any heartbeat
@@ -104,6 +105,8 @@ func Open(rdb redis.UniversalClient, config Config) (*Bus, error) {
 		out:   newOutbox(), in: newInbox(config.Heartbeat), opened: time.Now(), stop: make(chan struct{}), beatNow: make(chan struct{}, 1),
 		health: Health{Gaps: map[string]uint64{}, Since: time.Now()},
 	}
+	single, oneServer := rdb.(*redis.Client)
+	b.oneServer = oneServer
 	b.calls.Warm()
 	b.loop = subscribe.Start(rdb, subscribe.Config{
 		Channels: []string{b.channel, b.own}, Silence: config.Silence,
@@ -111,7 +114,7 @@ func Open(rdb redis.UniversalClient, config Config) (*Bus, error) {
 	})
 	b.work.Go(func() { b.beat(number, sure) })
 	b.work.Go(b.announce)
-	if single, ok := rdb.(*redis.Client); ok {
+	if oneServer {
 		b.work.Go(func() { b.watchServer(single) })
 	}
 	return b, nil

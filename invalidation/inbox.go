@@ -7,14 +7,18 @@ import "time"
 type inbox struct {
 	from  map[publisher]*heard
 	young time.Time // until then, the last number of a publisher covers what came before the subscription, and no more
+	// Until joining, a publisher's numbers below the first one received count as sent before the subscription.
+	// It is set only for a single server, which delivers every later message.
+	joining time.Time
 }
 
 // heard is what came from one publisher.
 type heard struct {
-	known bool                // whether base is known yet
-	base  uint64              // all up to this came, or its lack was reported
-	above map[uint64]struct{} // what came above base
-	when  time.Time
+	known  bool                // whether base is known yet
+	base   uint64              // all up to this came, or its lack was reported
+	above  map[uint64]struct{} // what came above base
+	when   time.Time
+	lowest uint64 // the lowest number received, or 0
 }
 
 const (
@@ -56,6 +60,9 @@ func (i *inbox) receive(from publisher, number uint64, now time.Time) bool {
 	if h == nil || len(h.above) >= maxAbove {
 		return false
 	}
+	if h.lowest == 0 || number < h.lowest {
+		h.lowest = number
+	}
 	switch {
 	case h.known && number == h.base+1:
 		h.base++
@@ -81,6 +88,9 @@ func (i *inbox) missing(m *message, now time.Time) bool {
 				delete(h.above, number)
 			}
 		}
+	}
+	if now.Before(i.joining) {
+		h.base = max(h.base, min(m.number, h.lowest-1)) // without any, the subtraction wraps around
 	}
 	missing := false
 	for ; h.base < m.number; h.base++ {

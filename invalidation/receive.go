@@ -34,8 +34,11 @@ func (b *Bus) subscribed() {
 	if b.replaced.Swap(false) || b.subscribedBefore && b.anonymous.Load() {
 		b.gap(CauseNewServer)
 	}
+	if b.in = newInbox(b.config.Heartbeat); b.oneServer && !b.subscribedBefore {
+		// A message is announced within two heartbeats. A gap for it would discard the warm-up of a new process.
+		b.in.joining = time.Now().Add(5 * b.config.Heartbeat / 2)
+	}
 	b.subscribedBefore = true
-	b.in = newInbox(b.config.Heartbeat)
 	select {
 	case b.beatNow <- struct{}{}: // the first heartbeat will tell whether anything comes
 	default:

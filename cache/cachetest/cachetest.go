@@ -161,7 +161,8 @@ type conn struct {
 
 func (c *conn) Write(b []byte) (int, error) {
 	if bytes.Contains(b, []byte("\r\nsubscribe\r\n")) && !c.subscribe() {
-		_ = c.Conn.Close()
+		// The error appears on the next read, because go-redis hides a failed SUBSCRIBE until a timeout.
+		return len(b), c.Conn.Close()
 	}
 	return c.Conn.Write(b)
 }

@@ -2,7 +2,7 @@
 //
 //	Tier    serves entries until they expire or their stamps are outdated
 //	store   bounds the entries, with an admission window in front of ristretto
-//	Stamps  detect invalidations since a read or write began
+//	Stamps  detect invalidations while a read or write is in flight
 //	Sizes   estimate the heap that an entry retains
 //
 // Package cache decides which entries to store, and for how long.

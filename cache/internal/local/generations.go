@@ -2,12 +2,11 @@ package local
 
 import "sync/atomic"
 
-// generationSlots is the number of generations. A key shares its own with about one in 260 000
-// others, which are then dropped with it.
 const generationSlots = 1 << 18
 
-// Generations are the local generations of all keys of a client, found by the hash of the physical
-// key. Whatever was read, or is being read, under an older generation is void. They only move up.
+// Generations count the invalidations of a client's keys, by hash. They stop work in flight: a read or load
+// that began under an older generation is neither shared nor stored. Keys share counters, so a collision can
+// skip a fill. Stored entries do not depend on them; see Tier.Invalidate.
 type Generations struct {
 	slots [generationSlots]atomic.Uint32
 }
@@ -17,7 +16,7 @@ func (s *Generations) slot(hash uint64) *atomic.Uint32 { return &s.slots[hash>>4
 // Current returns the generation of a key. It must be taken before Redis or the source is read.
 func (s *Generations) Current(hash uint64) uint32 { return s.slot(hash).Load() }
 
-// Bump makes void all that was read of a key so far, and returns the new generation.
+// Bump advances the generation of a key and returns the new one.
 func (s *Generations) Bump(hash uint64) uint32 { return s.slot(hash).Add(1) }
 
 // Tags are the tags of an entry.

@@ -2,7 +2,6 @@ package local
 
 import (
 	"math"
-	"math/bits"
 	"reflect"
 	"sync/atomic"
 	"unsafe"
@@ -17,6 +16,8 @@ type Sizes struct {
 	measureUntil atomic.Uint64 // the last fill that is measured regardless of sampling
 	decoded      atomic.Uint64 // running sums of the measured values; see forgetAbove
 	encoded      atomic.Uint64
+	walks        atomic.Uint64
+	ownerships   ownerships
 }
 
 const (
@@ -41,10 +42,13 @@ func NewSizes[K comparable, V any]() *Sizes {
 }
 
 // Of estimates the size of an entry. key is the size of its key and tags, and encoded is the
-// uncompressed length of the value, or 0 if unknown.
-func (s *Sizes) Of(value reflect.Value, key, encoded int) int64 {
+// uncompressed length of the value, or 0 if unknown. No other goroutine may have the value yet.
+//
+// decodeAgain returns a second copy of the value, or the zero Value if that fails; see shared.go. If it is
+// nil, the value is assumed to own all its memory.
+func (s *Sizes) Of(value reflect.Value, key, encoded int, decodeAgain func() reflect.Value) int64 {
 	if encoded == 0 || encoded >= sampleBelow {
-		return s.entry + int64(key) + measure(value, encoded)
+		return s.entry + int64(key) + s.measure(value, encoded, decodeAgain)
 	}
 	ratio := 1.0
 	if e := s.encoded.Load(); e > 0 {
@@ -54,7 +58,7 @@ func (s *Sizes) Of(value reflect.Value, key, encoded int) int64 {
 	if n > max(measureRun, s.measureUntil.Load()) && n*goldenRatio > math.MaxUint64/sampleEvery {
 		return s.entry + int64(key) + estimate
 	}
-	measured := measure(value, encoded)
+	measured := s.measure(value, encoded, decodeAgain)
 	s.learn(measured, encoded)
 	if max(measured-estimate, estimate-measured) > (s.entry+measured)/4 {
 		s.measureUntil.Store(n + measureRun)
@@ -63,13 +67,20 @@ func (s *Sizes) Of(value reflect.Value, key, encoded int) int64 {
 }
 
 // Retained estimates the bytes that a value points to.
-func Retained(value reflect.Value) int64 { return newWalker().beyond(value, sampleMost) }
+func Retained(value reflect.Value) int64 {
+	return newWalker(new(ownerships), true).beyond(value, reflect.Value{}, sampleMost)
+}
 
 // measure is like Retained for a value whose encoded size is known. That size is the minimum if the
 // walk was partial, because a skipped element may hold most of the data.
-func measure(value reflect.Value, encoded int) int64 {
-	w := newWalker()
-	size := w.beyond(value, sampleMost)
+func (s *Sizes) measure(value reflect.Value, encoded int, decodeAgain func() reflect.Value) int64 {
+	w := newWalker(&s.ownerships, decodeAgain == nil)
+	size := w.beyond(value, reflect.Value{}, sampleMost)
+	if decodeAgain != nil && (w.undecided || w.references && s.walks.Add(1)%sampleEvery == 0) {
+		twin := decodeAgain()
+		w = newWalker(&s.ownerships, true)
+		size = w.beyond(value, twin, sampleMost)
+	}
 	if w.sampled || w.left < 0 {
 		return max(size, int64(encoded))
 	}
@@ -82,147 +93,4 @@ func (s *Sizes) learn(decoded int64, encoded int) {
 		s.decoded.Store(s.decoded.Load() / 2)
 		s.encoded.Store(s.encoded.Load() / 2)
 	}
-}
-
-const (
-	// walkMost bounds the parts of a value that are looked at: a walk takes less than a
-	// millisecond.
-	walkMost = 4096
-	// sampleMost is how many elements of a container are looked at, of one inside of it half as
-	// many, and so on.
-	sampleMost = 64
-)
-
-// walker adds up what a value points to.
-type walker struct {
-	seen    map[unsafe.Pointer]struct{}
-	left    int
-	sampled bool // elements of a container were skipped
-}
-
-func newWalker() *walker { return &walker{seen: map[unsafe.Pointer]struct{}{}, left: walkMost} }
-
-// beyond returns the bytes that a value refers to, without its own.
-func (w *walker) beyond(v reflect.Value, sample int) int64 {
-	if w.left--; w.left < 0 || !v.IsValid() {
-		return 0
-	}
-	switch v.Kind() {
-	case reflect.String:
-		return roundUp(int64(v.Len()))
-	case reflect.Pointer:
-		if v.IsNil() || !w.first(v.UnsafePointer()) {
-			return 0
-		}
-		return roundUp(int64(v.Type().Elem().Size())) + w.beyond(v.Elem(), sample)
-	case reflect.Interface:
-		if v.IsNil() {
-			return 0
-		}
-		return boxed(v.Elem()) + w.beyond(v.Elem(), sample)
-	case reflect.Slice:
-		if v.IsNil() || !w.first(v.UnsafePointer()) {
-			return 0
-		}
-		return roundUp(int64(v.Cap())*int64(v.Type().Elem().Size())) + w.elements(v, sample)
-	case reflect.Array:
-		return w.elements(v, sample)
-	case reflect.Struct:
-		var sum int64
-		for i := range v.NumField() {
-			if refers(v.Field(i).Kind()) {
-				sum += w.beyond(v.Field(i), sample)
-			}
-		}
-		return sum
-	case reflect.Map:
-		if v.IsNil() || !w.first(v.UnsafePointer()) {
-			return 0
-		}
-		return w.table(v, sample)
-	}
-	return 0
-}
-
-// refers reports whether values of a kind may point to others.
-func refers(kind reflect.Kind) bool {
-	switch kind {
-	case reflect.String, reflect.Pointer, reflect.Interface, reflect.Slice, reflect.Array, reflect.Struct, reflect.Map:
-		return true
-	}
-	return false
-}
-
-// first reports whether something is seen for the first time: so shared parts count once, and cycles
-// end.
-func (w *walker) first(at unsafe.Pointer) bool {
-	_, again := w.seen[at]
-	w.seen[at] = struct{}{}
-	return !again
-}
-
-// elements returns what the elements of a slice or an array refer to, from some of them.
-func (w *walker) elements(v reflect.Value, sample int) int64 {
-	n := v.Len()
-	if n == 0 || !refers(v.Type().Elem().Kind()) {
-		return 0
-	}
-	looked := min(n, max(2, sample))
-	var sum int64
-	for i := range looked {
-		from, to := i*n/looked, (i+1)*n/looked
-		offset, _ := bits.Mul64(uint64(i)*goldenRatio, uint64(to-from))
-		sum += w.beyond(v.Index(from+int(offset)), sample/2)
-	}
-	w.sampled = w.sampled || looked < n
-	return sum * int64(n) / int64(looked)
-}
-
-// table returns the size of a map with all that it refers to: groups of eight slots, at most seven
-// eighths full.
-func (w *walker) table(v reflect.Value, sample int) int64 {
-	const header, slots = 48, 8
-	t, n := v.Type(), v.Len()
-	if n == 0 {
-		return header
-	}
-	groups := 1
-	for n > slots && groups*slots*7/8 < n {
-		groups *= 2
-	}
-	size := header + roundUp(int64(groups)*(slots+slots*int64(t.Key().Size()+t.Elem().Size())))
-	if !refers(t.Key().Kind()) && !refers(t.Elem().Kind()) {
-		return size
-	}
-	looked, sum := 0, int64(0)
-	for iter := v.MapRange(); looked < max(2, sample) && iter.Next(); looked++ {
-		sum += w.beyond(iter.Key(), sample/2) + w.beyond(iter.Value(), sample/2)
-	}
-	w.sampled = w.sampled || looked < n
-	return size + sum*int64(n)/int64(looked)
-}
-
-// boxed is what an interface takes for the value in it.
-func boxed(v reflect.Value) int64 {
-	switch v.Kind() {
-	case reflect.Pointer, reflect.Map, reflect.Chan, reflect.Func, reflect.UnsafePointer, reflect.Bool:
-		return 0
-	}
-	return roundUp(int64(v.Type().Size()))
-}
-
-// roundUp is about what the allocator takes for a number of bytes.
-func roundUp(n int64) int64 {
-	switch {
-	case n <= 0:
-		return 0
-	case n <= 8:
-		return 8
-	case n <= 512:
-		return (n + 15) &^ 15
-	case n <= 32<<10:
-		step := int64(1) << (uint(math.Ilogb(float64(n))) - 3)
-		return (n + step - 1) / step * step
-	}
-	return (n + 8191) &^ 8191
 }

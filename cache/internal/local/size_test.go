@@ -90,7 +90,7 @@ func compareHeap[V any](t *testing.T, n int, value func(n int) V) {
 			t.Fatal(err)
 		}
 		entries[i] = e
-		estimate += s.Of(reflect.ValueOf(&e.Value).Elem(), len(e.Key), len(raw)) - storeOverhead
+		estimate += s.Of(reflect.ValueOf(&e.Value).Elem(), len(e.Key), len(raw), nil) - storeOverhead
 	}
 	took := heap() - before
 	if ratio := float64(took) / float64(estimate); ratio > 1.5 || ratio < 1/1.5 {
@@ -117,8 +117,8 @@ func TestASizeIsBoundedInTime(t *testing.T) {
 		"deep slices": [][][][]string{{{{"a", "b"}}}},
 		"nothing":     (*sizedTree)(nil),
 	} {
-		w := newWalker()
-		size := w.beyond(reflect.ValueOf(v), sampleMost)
+		w := newWalker(new(ownerships), true)
+		size := w.beyond(reflect.ValueOf(v), reflect.Value{}, sampleMost)
 		if w.left < walkMost-walkMost/2 {
 			t.Errorf("%s: %d parts were looked at", name, walkMost-w.left)
 		}
@@ -146,10 +146,10 @@ func TestSizes_MixedShapes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			sizes := NewSizes[int, []any]()
 			values := map[bool]reflect.Value{false: reflect.ValueOf(text), true: reflect.ValueOf(objects)}
-			exact := map[bool]int64{false: sizes.Of(values[false], 0, 0), true: sizes.Of(values[true], 0, 0)}
+			exact := map[bool]int64{false: sizes.Of(values[false], 0, 0, nil), true: sizes.Of(values[true], 0, 0, nil)}
 			var got, want int64
 			for n := range fills {
-				if size := sizes.Of(values[large(n)], 0, encoded); n >= fills-window {
+				if size := sizes.Of(values[large(n)], 0, encoded, nil); n >= fills-window {
 					got, want = got+size, want+exact[large(n)]
 				}
 			}
@@ -163,11 +163,11 @@ func TestSizes_MixedShapes(t *testing.T) {
 func TestSizes_UniformValuesAreRarelyMeasured(t *testing.T) {
 	sizes, value := NewSizes[int, sizedRow](), reflect.ValueOf(sizedRow{Name: "name", Email: "somebody@example.org"})
 	for range 2 * measureRun {
-		sizes.Of(value, 0, 100)
+		sizes.Of(value, 0, 100, nil)
 	}
 	before := sizes.encoded.Load()
 	for range 100 * sampleEvery {
-		sizes.Of(value, 0, 100)
+		sizes.Of(value, 0, 100, nil)
 	}
 	if measured := (sizes.encoded.Load() - before) / 100; measured < 90 || measured > 110 {
 		t.Errorf("%d of %d values were measured, want about 100", measured, 100*sampleEvery)
@@ -189,7 +189,7 @@ func TestSizes_UnevenElements(t *testing.T) {
 		"one huge string": {reflect.ValueOf(oneHuge), 1 << 20, 1 << 20},
 		"every other":     {reflect.ValueOf(everyOther), 64 * 200, 64 * 896},
 	} {
-		size := NewSizes[int, int]().Of(c.value, 0, c.encoded)
+		size := NewSizes[int, int]().Of(c.value, 0, c.encoded, nil)
 		if ratio := float64(size) / float64(c.heap); ratio < 0.8 || ratio > 1.25 {
 			t.Errorf("%s: estimated at %.2f times its size", name, ratio)
 		}

@@ -3,7 +3,6 @@ package local
 import (
 	"math/bits"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/dgraph-io/ristretto/v2"
@@ -17,11 +16,10 @@ import (
 //
 // All methods but onExit require Tier.mu.
 type store[K comparable, V any] struct {
-	index index[K, V]
-	main  *ristretto.Cache[uint64, *node[K, V]]
-	// absent holds small negative entries, one per slot, so that a flood of unknown keys evicts no values.
-	absent  []atomic.Pointer[Entry[K, V]]
-	recency recency // its padding keeps the fields above off the writers' cache line
+	index     index[K, V]
+	main      *ristretto.Cache[uint64, *node[K, V]]
+	negatives negatives[K, V]
+	recency   recency // its padding keeps the fields above off the writers' cache line
 
 	window                      window[K, V]
 	ghosts                      ghosts
@@ -30,7 +28,8 @@ type store[K comparable, V any] struct {
 	count                       int
 	cursor                      uint64 // of the sweep through the index
 	sweepBacklog                int    // steps
-	dead                        func(hash uint64, e *Entry[K, V]) bool
+	dead                        func(*Entry[K, V]) bool
+	valuePurge, negativePurge   purgeSchedule
 
 	exitMu sync.Mutex
 	exits  []exit[K, V] // guarded by exitMu
@@ -45,18 +44,19 @@ type exit[K comparable, V any] struct {
 
 const (
 	MinEntryBytes = 256 // about the smallest cost of an entry
-	absentShare   = 8   // entries per slot for a negative entry
+	negativeShare = 8   // the limit of entries divided by that of negative entries
 	// minCounters keeps a small tier from resetting its frequency counters too often.
 	minCounters = 1 << 12
 	// One part in transitShare is reserved for entries that await ristretto's decision.
 	transitShare = 64
 )
 
-func newStore[K comparable, V any](entries, maxCost int64, dead func(uint64, *Entry[K, V]) bool) (s *store[K, V], err error) {
+func newStore[K comparable, V any](entries, maxCost int64, dead func(*Entry[K, V]) bool) (s *store[K, V], err error) {
 	slots := 1 << bits.Len64(uint64(entries+entries/4))
+	negativeLimit := max(64, min(entries, maxCost/MinEntryBytes)/negativeShare)
 	s = &store[K, V]{
 		index: make(index[K, V], slots), ghosts: make(ghosts, 2*slots), maxCost: maxCost, dead: dead,
-		absent: make([]atomic.Pointer[Entry[K, V]], max(64, min(entries, maxCost/MinEntryBytes)/absentShare)),
+		negatives: negatives[K, V]{index: make(index[K, V], 1<<bits.Len64(uint64(negativeLimit))), limit: int(negativeLimit)},
 	}
 	s.main, err = ristretto.NewCache(&ristretto.Config[uint64, *node[K, V]]{
 		OnEvict:            func(item *ristretto.Item[*node[K, V]]) { s.onExit(item.Value, mainRegion) },
@@ -174,7 +174,7 @@ func (s *store[K, V]) trimWindow(keep *node[K, V]) {
 			s.window.push(n)
 		case !n.reused && !s.mainHasRoom(n): // a key that was read once is not worth the cost of an offer
 			s.evict(n, windowRegion)
-		case s.dead(n.hash, n.entry.Load()):
+		case s.dead(n.entry.Load()):
 			s.unlink(n)
 		default:
 			s.offer(n)
@@ -214,6 +214,12 @@ func (s *store[K, V]) evict(n *node[K, V], from region) {
 		s.ghosts.add(n.hash, from, n.used.Load())
 	}
 	s.unlink(n)
+}
+
+// drop removes the value or negative entry with a hash.
+func (s *store[K, V]) drop(hash uint64) {
+	s.delete(s.index.find(hash))
+	s.negatives.delete(s.negatives.index.find(hash))
 }
 
 // delete removes a node, which may be nil.

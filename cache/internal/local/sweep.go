@@ -1,5 +1,7 @@
 package local
 
+import "time"
+
 // The sweep walks through the index. It removes the dead entries of the main region, which ristretto
 // would retain for their past frequency, and samples the idle time of the live ones.
 
@@ -20,7 +22,7 @@ func (s *store[K, V]) reclaim() {
 		for n := s.nextBucket(); n != nil; n = n.chain.Load() {
 			switch {
 			case n.inWindow:
-			case s.dead(n.hash, n.entry.Load()):
+			case s.dead(n.entry.Load()):
 				s.delete(n)
 			default:
 				s.recency.sample(n.used.Load())
@@ -35,7 +37,7 @@ func (s *store[K, V]) reclaim() {
 func (s *store[K, V]) shrinkMain(limit int64) {
 	for start := s.cursor; s.cost-s.window.cost > limit; {
 		for n := s.nextBucket(); n != nil; n = n.chain.Load() {
-			if !n.inWindow && (s.dead(n.hash, n.entry.Load()) || !n.takeHit() || s.cursor-start > uint64(len(s.index))) {
+			if !n.inWindow && (s.dead(n.entry.Load()) || !n.takeHit() || s.cursor-start > uint64(len(s.index))) {
 				s.evict(n, mainRegion)
 				s.main.Del(n.hash)
 			}
@@ -52,4 +54,40 @@ func (s *store[K, V]) nextBucket() *node[K, V] {
 		}
 	}
 	return nil
+}
+
+// purgeSchedule limits the cost of complete passes over a store that stays full of live entries.
+type purgeSchedule struct {
+	next  int64 // on the client's clock
+	added int64 // since the last pass
+}
+
+// due records an addition to a store with the given usage, and reports whether a pass must precede it.
+func (p *purgeSchedule) due(added, used, limit, now int64) bool {
+	if p.added += added; used+added <= limit || p.added < limit/32 && now < p.next {
+		return false
+	}
+	p.added, p.next = 0, now+int64(time.Second)
+	return true
+}
+
+// purgeIfFull removes all dead entries if a new one would otherwise cause an eviction. The gradual sweep is
+// not enough for a tier that holds the only copies.
+func (s *store[K, V]) purgeIfFull(negative bool, cost, now int64) {
+	if negative && s.negativePurge.due(1, int64(s.negatives.count), int64(s.negatives.limit), now) {
+		s.purge(s.negatives.index, s.negatives.delete)
+	}
+	if (!negative || cost > 2*MinEntryBytes) && s.valuePurge.due(cost, s.cost, s.maxCost, now) {
+		s.purge(s.index, s.delete)
+	}
+}
+
+func (s *store[K, V]) purge(x index[K, V], remove func(*node[K, V])) {
+	for i := range x {
+		for n := x[i].Load(); n != nil; n = n.chain.Load() {
+			if s.dead(n.entry.Load()) {
+				remove(n)
+			}
+		}
+	}
 }

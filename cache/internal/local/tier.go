@@ -8,19 +8,20 @@ import (
 	"github.com/go-nearside/nearside/internal/servertime"
 )
 
-// Entry is the cached state of a key. It is immutable once stored.
+// Entry is the cached state of a key. Its exported fields are immutable once it is stored.
 type Entry[K comparable, V any] struct {
-	Expires     int64  // on the client's clock
-	Stamp       Stamp  // from before Redis was read
-	StaleTicks  uint32 // how long it may be served stale after Expires
-	Negative    bool   // the row does not exist
-	Written     bool   // storing it invalidates the key and sets Stamp.Key, in one step
-	StaleReason uint8  // not 0 if it is being served stale; defined by package cache
-	Refresh     uint16 // the fraction of its local life, in 65 536ths, after which to refresh it; 0 for never
-	Tags        Tags   // nil if it has none
+	Expires     int64       // on the client's clock
+	Stamp       Stamp       // from before Redis was read
+	StaleTicks  uint32      // how long it may be served stale after Expires
+	Negative    bool        // the row does not exist
+	StaleReason uint8       // not 0 if it is being served stale; defined by package cache
+	Refresh     uint16      // the fraction of its local life, in 65 536ths, after which to refresh it; 0 for never
+	invalidated atomic.Bool // by its key
+	Tags        Tags        // nil if it has none
 	Key         K
 	Value       V
-	Loaded      int64 // when its load began, on the client's clock; 0 if unknown
+	Loaded      int64  // when its load began, on the client's clock; 0 if unknown
+	Fill        uint64 // identifies the load or write that produced it, in all processes
 }
 
 func (e *Entry[K, V]) tagsValid() bool { return e.Tags == nil || e.Tags.Valid() }
@@ -36,6 +37,8 @@ type Tier[K comparable, V any] struct {
 	clock  *servertime.Clock
 
 	entries, maxCost, minCost int64
+	// OnlyCopy is set before use if there is no Redis. The tier then removes all dead entries before it evicts a live one.
+	OnlyCopy bool
 
 	closed  atomic.Bool
 	_       [64]byte
@@ -83,7 +86,7 @@ func (l *Tier[K, V]) GetAt(hash uint64, key K, now int64) *Entry[K, V] {
 		return nil
 	}
 	n, e := s.find(hash)
-	if e == nil || e.Expires <= now || !l.stamps.Fresh(e.Stamp, hash) || e.Key != key || !e.tagsValid() {
+	if e == nil || e.Expires <= now || !l.Current(e) || e.Key != key || !e.tagsValid() {
 		return nil
 	}
 	if n != nil && n.touch(&s.recency) {
@@ -113,7 +116,6 @@ func (l *Tier[K, V]) Prefetch(hashes []uint64) {
 		return
 	}
 	for _, hash := range hashes {
-		l.stamps.Keys.Current(hash)
 		s.index.bucket(hash).Load()
 	}
 	for _, hash := range hashes {
@@ -130,23 +132,37 @@ func (l *Tier[K, V]) Prefetch(hashes []uint64) {
 	}
 }
 
-// find returns the entry that may belong to a hash. A small negative entry has no node.
+// find returns the entry that may belong to a hash, and its node unless it is a small negative entry.
 func (s *store[K, V]) find(hash uint64) (*node[K, V], *Entry[K, V]) {
 	if n := s.index.find(hash); n != nil {
 		return n, n.entry.Load()
 	}
-	return nil, s.absentSlot(hash).Load()
-}
-
-func (s *store[K, V]) absentSlot(hash uint64) *atomic.Pointer[Entry[K, V]] {
-	return &s.absent[(hash>>8)%uint64(len(s.absent))]
-}
-
-func (s *store[K, V]) forgetAbsent(hash uint64, key K) {
-	slot := s.absentSlot(hash)
-	if e := slot.Load(); e != nil && e.Key == key {
-		slot.Store(nil)
+	if n := s.negatives.index.find(hash); n != nil {
+		return nil, n.entry.Load()
 	}
+	return nil, nil
+}
+
+// Current reports whether neither an entry's key nor its cache has been invalidated, and no invalidation can
+// have been missed.
+func (l *Tier[K, V]) Current(e *Entry[K, V]) bool {
+	return !e.invalidated.Load() && e.Stamp.Local == l.stamps.All.Now()
+}
+
+// void reports whether an entry's key or cache is known to have been invalidated.
+func (l *Tier[K, V]) void(e *Entry[K, V]) bool {
+	return e.invalidated.Load() || l.stamps.All.Void(e.Stamp.Local)
+}
+
+// Invalidate invalidates the entry with a hash, stops the work in flight for it, and returns its new
+// generation. The entry keeps its place, because the key will probably be stored again.
+func (l *Tier[K, V]) Invalidate(hash uint64) (generation uint32) {
+	l.mu.Lock() // a concurrent Put either sees the generation or has stored its entry
+	defer l.mu.Unlock()
+	if e := l.peek(hash); e != nil {
+		e.invalidated.Store(true)
+	}
+	return l.stamps.Keys.Bump(hash)
 }
 
 // GetAfterWrites is like Get, but waits for a concurrent Put.
@@ -166,7 +182,7 @@ func (l *Tier[K, V]) GetAfterWrites(hash uint64, key K) *Entry[K, V] {
 func (l *Tier[K, V]) Stale(hash uint64, key K, unverified bool) *Entry[K, V] {
 	switch e := l.Last(hash); {
 	case e == nil || e.Key != key || !e.tagsValid():
-	case unverified && l.stamps.Void(e.Stamp, hash), !unverified && !l.stamps.Fresh(e.Stamp, hash):
+	case unverified && l.void(e), !unverified && !l.Current(e):
 	case e.End() > l.clock.Now():
 		return e
 	}
@@ -174,8 +190,8 @@ func (l *Tier[K, V]) Stale(hash uint64, key K, unverified bool) *Entry[K, V] {
 }
 
 // dead reports whether an entry can never be served again.
-func (l *Tier[K, V]) dead(hash uint64, e *Entry[K, V]) bool {
-	return e.End() <= l.clock.Coarse.Load() || !e.tagsValid() || !l.stamps.Fresh(e.Stamp, hash) && (e.StaleTicks == 0 || l.stamps.Void(e.Stamp, hash))
+func (l *Tier[K, V]) dead(e *Entry[K, V]) bool {
+	return e.End() <= l.clock.Coarse.Load() || !e.tagsValid() || !l.Current(e) && (e.StaleTicks == 0 || l.void(e))
 }
 
 // Put stores an entry. It reports false if the entry is too large or already invalid, or the tier is closed.
@@ -186,11 +202,22 @@ func (l *Tier[K, V]) Put(hash uint64, e *Entry[K, V], cost int64) bool {
 }
 
 // Replace is like Put, unless the result of Last has changed.
-func (l *Tier[K, V]) Replace(hash uint64, last, e *Entry[K, V], cost int64) (kept, changed bool) {
+//
+// A write of the only copy passes leased, which replaces the check of the key's generation so that a
+// collision cannot lose the value. It runs under the tier's lock. Storing the entry then stops all loads of
+// the key that are in flight.
+func (l *Tier[K, V]) Replace(hash uint64, last, e *Entry[K, V], cost int64, leased func() bool) (kept, changed bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.Last(hash) != last {
 		return false, true
+	}
+	if leased != nil {
+		if !leased() {
+			return false, false
+		}
+		e.Stamp.Key = l.stamps.Keys.Bump(hash)
+		return l.storeLocked(hash, e, cost), false
 	}
 	return l.putLocked(hash, e, cost), false
 }
@@ -211,6 +238,11 @@ func (l *Tier[K, V]) peek(hash uint64) (e *Entry[K, V]) {
 }
 
 func (l *Tier[K, V]) putLocked(hash uint64, e *Entry[K, V], cost int64) bool {
+	// An entry that was invalidated on its way here must not replace its successor.
+	return l.stamps.Fresh(e.Stamp, hash) && l.storeLocked(hash, e, cost)
+}
+
+func (l *Tier[K, V]) storeLocked(hash uint64, e *Entry[K, V], cost int64) bool {
 	s := l.store.Load()
 	if l.closed.Load() {
 		return false
@@ -221,33 +253,51 @@ func (l *Tier[K, V]) putLocked(hash uint64, e *Entry[K, V], cost int64) bool {
 		}
 		l.store.Store(s)
 	}
-	if e.Written {
-		e.Stamp.Key = l.stamps.Keys.Bump(hash)
-	} else if !l.stamps.Fresh(e.Stamp, hash) {
-		return false // e was invalidated on its way here, and must not replace its successor
+	if l.OnlyCopy {
+		s.purgeIfFull(e.Negative, min(max(cost, l.minCost), l.maxCost), l.clock.Coarse.Load())
 	}
-	s.forgetAbsent(hash, e.Key)
 	switch {
 	case e.Negative && cost <= 2*MinEntryBytes:
-		s.absentSlot(hash).Store(e)
+		s.negatives.put(hash, e)
 		s.delete(s.index.find(hash))
 	case cost > l.maxCost:
-		s.delete(s.index.find(hash))
+		s.drop(hash)
 		return false
 	default:
 		s.put(hash, e, cost, max(cost, l.minCost))
+		s.negatives.delete(s.negatives.index.find(hash))
 	}
 	return true
 }
 
-// Drop removes the entry of a key.
-func (l *Tier[K, V]) Drop(hash uint64, key K) {
+// Drop removes the entry with a hash.
+func (l *Tier[K, V]) Drop(hash uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if s := l.store.Load(); s != nil {
-		s.delete(s.index.find(hash))
-		s.forgetAbsent(hash, key)
+		s.drop(hash)
 	}
+}
+
+// DropStale removes the entry with a hash if it could only be served stale.
+func (l *Tier[K, V]) DropStale(hash uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if e := l.peek(hash); e != nil && (e.StaleReason != 0 || e.Expires <= l.clock.Now()) {
+		l.store.Load().drop(hash)
+	}
+}
+
+// Cost returns the cost with which the value of a hash was stored, or 0 if there is none.
+func (l *Tier[K, V]) Cost(hash uint64) int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if s := l.store.Load(); s != nil {
+		if n := s.index.find(hash); n != nil {
+			return n.bytes
+		}
+	}
+	return 0
 }
 
 // Close drops all entries and joins ristretto's goroutines.
@@ -275,7 +325,7 @@ func (l *Tier[K, V]) Hits() (n uint64) {
 // Look returns the entry of a hash for inspection, and whether it has been invalidated.
 func (l *Tier[K, V]) Look(hash uint64) (e *Entry[K, V], void bool) {
 	e = l.peek(hash)
-	return e, e != nil && !(l.stamps.Fresh(e.Stamp, hash) && e.tagsValid())
+	return e, e != nil && !(l.Current(e) && e.tagsValid())
 }
 
 // Bytes returns the total cost of the entries.

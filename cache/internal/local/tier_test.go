@@ -82,7 +82,7 @@ func TestDropIsOneIncrement(t *testing.T) {
 	h := testHash(1)
 	before := l.testEntry(h, 1, 1)
 	l.Put(h, before, 1)
-	l.stamps.Keys.Bump(h)
+	l.Invalidate(h)
 	if e := l.Get(h, 1); e != nil {
 		t.Fatalf("an invalidated key answers %+v", e)
 	}
@@ -192,7 +192,7 @@ func TestCloseBesideEverything(t *testing.T) {
 					case 1:
 						l.Get(h, key)
 					case 2:
-						l.stamps.Keys.Bump(h)
+						l.Invalidate(h)
 					}
 					if i == round%100 {
 						started <- struct{}{}
@@ -228,7 +228,7 @@ func TestPut_NegativeEntryAndValueReplaceEachOther(t *testing.T) {
 			t.Errorf("after the fill of %d the tier gives %+v", n, got)
 		}
 	}
-	l.Drop(h, 1)
+	l.Drop(h)
 	if got := l.Get(h, 1); got != nil {
 		t.Errorf("after drop: %+v", got)
 	}

@@ -17,8 +17,8 @@ func TestWindow_ChangeDuringMove(t *testing.T) {
 		"a later one replaces it":  {func(l *Tier[int, int]) { l.Put(hash, l.testEntry(hash, key, 2), 1) }, 2},
 		"a larger one replaces it": {func(l *Tier[int, int]) { l.Put(hash, l.testEntry(hash, key, 2), 1<<20) }, 2},
 		"a later one is refused":   {func(l *Tier[int, int]) { l.Put(hash, l.testEntry(hash, key, 2), l.maxCost+1) }, 0},
-		"it is dropped":            {func(l *Tier[int, int]) { l.Drop(hash, key) }, 0},
-		"it is invalidated":        {func(l *Tier[int, int]) { l.stamps.Keys.Bump(hash) }, 0},
+		"it is dropped":            {func(l *Tier[int, int]) { l.Drop(hash) }, 0},
+		"it is invalidated":        {func(l *Tier[int, int]) { l.Invalidate(hash) }, 0},
 		"all is suspect":           {func(l *Tier[int, int]) { l.stamps.All.Move() }, 0},
 		"it expires":               {func(l *Tier[int, int]) { l.Last(hash).Expires = l.clock.Now() }, 0},
 		"another key has its hash": {func(l *Tier[int, int]) {
@@ -145,7 +145,7 @@ func TestStore_MatchesAMapWithinItsBound(t *testing.T) {
 			l.Put(hash, model[key], 10_000/(1+random.Int64N(300)))
 		case op == 4:
 			delete(model, key)
-			l.Drop(hash, key)
+			l.Drop(hash)
 		}
 		if e := l.Get(hash, key); e != model[key] && (e != nil || op < 4) || l.Bytes() > 10_000 {
 			t.Fatalf("step %d: got %v, want %v; %d bytes", n, e, model[key], l.Bytes())

@@ -12,6 +12,7 @@ import (
 type Mode struct {
 	Bypass     bool
 	Consistent bool
+	OutsideTx  bool     // reads ignore Tx
 	Tx         *Tx      // the innermost scope, or nil
 	Session    *Session // may be nil
 }
@@ -50,8 +51,11 @@ func With(ctx context.Context, change func(*Mode)) context.Context {
 	return context.WithValue(ctx, Key{}, &m)
 }
 
-// Bypasses reports whether calls must not use the cache.
-func (m *Mode) Bypasses() bool { return m.Bypass || m.Tx.Open() }
+// Bypasses reports whether reads must not use the cache.
+func (m *Mode) Bypasses() bool { return m.Bypass || !m.OutsideTx && m.Tx.Open() }
+
+// Uncommitted reports whether writes must invalidate instead of storing their values.
+func (m *Mode) Uncommitted() bool { return m.Bypass || m.Tx.Open() }
 
 // Session holds the time until which one client's reads must be consistent.
 type Session struct{ until atomic.Int64 }

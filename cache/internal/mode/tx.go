@@ -15,6 +15,8 @@ import (
 // Tx collects the invalidations of a database transaction.
 type Tx struct {
 	Outer *Tx
+	// Before has the context values from before the outermost scope began.
+	Before context.Context
 
 	finished atomic.Bool // written under mu
 	mu       sync.Mutex

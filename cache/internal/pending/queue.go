@@ -30,8 +30,9 @@ type Target interface {
 	// Evict invalidates keys in this process.
 	Evict(keys []string)
 	// Send invalidates one batch in Redis, and then evicts the confirmed keys, which may have been
-	// read again in the meantime. It returns either one result per key or one for the whole batch.
-	Send(ctx context.Context, do remote.Sender, keys []string) (perKey []error, err error)
+	// read again in the meantime. cutoffs is nil or has one element per key, or one for everything.
+	// It returns either one outcome per key or one for the whole batch.
+	Send(ctx context.Context, do remote.Sender, keys []string, cutoffs []remote.Cutoff) (perKey []remote.Outcome, batch remote.Outcome)
 }
 
 // Runtime is shared by the queues of one client.
@@ -48,6 +49,9 @@ type Runtime struct {
 type Queue struct {
 	// MaxKeys limits the unconfirmed keys. More are replaced by an invalidation of everything.
 	MaxKeys int
+	// OnlyCopy is set before use if the target's values cannot be reloaded. A retry then spares the values that
+	// were written after its call, as a replay always does.
+	OnlyCopy bool
 	// Counters of keys whose first attempt failed, of successful retries, and of overflows.
 	Failed, Retried, Overflows atomic.Uint64
 

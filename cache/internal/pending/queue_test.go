@@ -21,9 +21,9 @@ type slowTarget struct{}
 
 func (slowTarget) Evict([]string) {}
 
-func (slowTarget) Send(context.Context, remote.Sender, []string) ([]error, error) {
+func (slowTarget) Send(context.Context, remote.Sender, []string, []remote.Cutoff) ([]remote.Outcome, remote.Outcome) {
 	time.Sleep(time.Second)
-	return nil, nil
+	return nil, remote.Outcome{}
 }
 
 func TestSubmit_CanceledMidway(t *testing.T) {
@@ -54,9 +54,12 @@ type gatedTarget struct {
 
 func (gatedTarget) Evict([]string) {}
 
-func (g gatedTarget) Send(_ context.Context, _ remote.Sender, keys []string) ([]error, error) {
+func (g gatedTarget) Send(_ context.Context, _ remote.Sender, keys []string, _ []remote.Cutoff) (perKey []remote.Outcome, _ remote.Outcome) {
 	g.batches <- keys
-	return <-g.results, nil
+	for _, err := range <-g.results {
+		perKey = append(perKey, remote.Outcome{Err: err})
+	}
+	return perKey, remote.Outcome{}
 }
 
 func TestSubmit_GroupCommit(t *testing.T) {

@@ -1,8 +1,11 @@
 package pending
 
 import (
+	"slices"
 	"sync"
 	"time"
+
+	"github.com/go-nearside/nearside/cache/internal/remote"
 )
 
 const (
@@ -10,58 +13,58 @@ const (
 	recentFor = time.Minute // longer than a failover plus replication lag
 )
 
+// everything is the key under which an invalidation of everything is replayed. Unlike an unconfirmed one, it
+// does not stop reads from Redis or cover later writes, because this process already knows its effect.
+const everything = ""
+
 // recentWrites holds the keys of recently confirmed writes, which a failover can undo because
 // replication is asynchronous. The zero value is ready to use.
 type recentWrites struct {
 	mu   sync.Mutex
 	ring []recentWrite // guarded by mu
 	next int           // guarded by mu; the oldest, once the ring is full
-	all  int64         // guarded by mu; when an InvalidateAll was last confirmed, 0 if none was
+	all  recentWrite   // guarded by mu; the last invalidation of everything, if any
 }
 
 type recentWrite struct {
 	physical string
 	at       int64 // on the client's clock
+	cutoff   int64 // see remote.Outcome.At
 }
 
-func (r *recentWrites) add(physical string, now int64) {
+func (r *recentWrites) add(w recentWrite) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	w := recentWrite{physical, now}
-	if len(r.ring) < maxRecent {
+	switch {
+	case w.physical == everything:
+		r.all = recentWrite{everything, w.at, max(w.cutoff, r.all.cutoff)}
+	case len(r.ring) < maxRecent:
 		r.ring = append(r.ring, w)
-		return
+	default:
+		r.ring[r.next] = w
+		r.next = (r.next + 1) % maxRecent
 	}
-	r.ring[r.next] = w
-	r.next = (r.next + 1) % maxRecent
 }
 
-func (r *recentWrites) addAll(now int64) {
+// take empties the list and returns the latest cutoff of each recent key.
+func (r *recentWrites) take(now int64) map[string]int64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.all = now
-}
-
-// take empties the list. It returns the recent keys and whether everything was invalidated
-// recently.
-func (r *recentWrites) take(now int64) (physical []string, all bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, w := range r.ring {
-		if now-w.at < int64(recentFor) {
-			physical = append(physical, w.physical)
+	cutoffs := map[string]int64{}
+	for _, w := range slices.Concat(r.ring[r.next:], r.ring[:r.next], []recentWrite{r.all}) {
+		// The cutoff of a Set precedes its value by a microsecond, so it can tie with an earlier delete.
+		if w.at != 0 && now-w.at < int64(recentFor) && w.cutoff >= cutoffs[w.physical]-1 {
+			cutoffs[w.physical] = w.cutoff
 		}
 	}
-	all = r.all != 0 && now-r.all < int64(recentFor)
-	r.ring, r.next, r.all = nil, 0, 0
-	return physical, all
+	r.ring, r.next, r.all = nil, 0, recentWrite{}
+	return cutoffs
 }
 
-// Replay marks recently confirmed writes as unconfirmed, so that they are sent to a new server.
+// Replay sends the recently confirmed writes to a new server, as deletes of whatever is older than they are.
 func (q *Queue) Replay() {
-	if keys, all := q.recent.take(q.rt.Clock.Now()); all {
-		q.remember(q.Next(), nil)
-	} else if len(keys) > 0 {
-		q.remember(q.Next(), keys)
+	sequence := q.Next()
+	for key, cutoff := range q.recent.take(q.rt.Clock.Now()) {
+		q.remember(sequence, remote.Cutoff{Server: cutoff}, key)
 	}
 }

@@ -10,12 +10,12 @@ import (
 )
 
 // remember records unconfirmed keys and makes sure that they are retried.
-func (q *Queue) remember(sequence uint64, keys []string) {
+func (q *Queue) remember(sequence uint64, cutoff remote.Cutoff, keys ...string) {
 	var start, overflow bool
 	if len(keys) == 0 {
 		start = q.addAll(sequence)
 	} else {
-		start, overflow = q.add(sequence, keys...)
+		start, overflow = q.add(sequence, cutoff, keys...)
 	}
 	if overflow {
 		q.Overflows.Add(1)
@@ -50,31 +50,43 @@ func (q *Queue) Flush(ctx context.Context, d time.Duration) (left int) {
 // retry resends the unconfirmed invalidations and returns how many are left. It stops after a batch
 // in which Redis confirmed nothing.
 func (q *Queue) retry(ctx context.Context, do remote.Sender) (left int) {
-	keys, sequences, all := q.list()
+	keys, records, all := q.list()
 	if left = len(keys); all != 0 {
-		if _, err := q.target.Send(ctx, do, nil); !Confirmed(err) {
+		_, outcome := q.target.Send(ctx, do, nil, nil)
+		if !Confirmed(outcome.Err) {
 			return left + 1
 		}
 		q.Retried.Add(1)
-		q.confirmAll(all)
+		q.confirmAll(all, outcome.At)
 	}
-	coalesce.InBatches(len(keys), func(from, to int) error {
+	cutoffs := make([]remote.Cutoff, len(keys))
+	for i, r := range records {
+		cutoffs[i] = r.cutoff
+	}
+	// send sends the given keys as those from an index on.
+	send := func(from, to int, sent []string) error {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		perKey, err := q.target.Send(ctx, do, keys[from:to])
+		perKey, outcome := q.target.Send(ctx, do, sent, cutoffs[from:to])
 		stop := ErrUnconfirmed
 		for i := from; i < to; i++ {
 			if perKey != nil {
-				err = perKey[i-from]
+				outcome = perKey[i-from]
 			}
-			if Confirmed(err) {
+			if Confirmed(outcome.Err) {
 				q.Retried.Add(1)
-				q.Confirm(keys[i], sequences[i])
+				q.Confirm(keys[i], records[i].sequence, outcome.At)
 				left, stop = left-1, nil
 			}
 		}
 		return stop
-	})
+	}
+	first := 0
+	if len(keys) > 0 && keys[0] == everything {
+		first = 1
+		_ = send(0, 1, nil) // on a cluster, the keys may be on nodes that work
+	}
+	coalesce.InBatches(len(keys)-first, func(from, to int) error { return send(first+from, first+to, keys[first+from:first+to]) })
 	return left
 }

@@ -1,12 +1,14 @@
 package pending
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/remote"
 	"github.com/go-nearside/nearside/internal/coalesce"
 	"github.com/go-nearside/nearside/internal/detach"
 	"github.com/go-nearside/nearside/internal/retry"
@@ -16,8 +18,14 @@ import (
 // takes ownership of the slice. If ctx is done first, delivery continues in the background, and the
 // keys without a reply count as unconfirmed until then.
 func (q *Queue) Submit(ctx context.Context, keys []string) []error {
+	return q.SubmitBefore(ctx, keys, nil)
+}
+
+// SubmitBefore is like Submit, but spares the values that were written after each key's cutoff.
+func (q *Queue) SubmitBefore(ctx context.Context, keys []string, cutoffs []remote.Cutoff) []error {
 	if q.rt.Redis == nil {
-		_, err := q.target.Send(ctx, nil, keys)
+		_, outcome := q.target.Send(ctx, nil, keys, nil)
+		err := outcome.Err
 		select {
 		case <-q.rt.Closing:
 			err = ErrClosed
@@ -27,7 +35,7 @@ func (q *Queue) Submit(ctx context.Context, keys []string) []error {
 	}
 	sequence := q.Next()
 	q.target.Evict(keys)
-	s, from := q.join(keys, sequence)
+	s, from := q.join(keys, cutoffs, sequence)
 	to := from + max(1, len(keys))
 	defer q.release(s)
 	if from == 0 {
@@ -36,7 +44,7 @@ func (q *Queue) Submit(ctx context.Context, keys []string) []error {
 		if !q.rt.Sends.Go(func() { s.run(background) }) {
 			q.start(s)
 			s.mu.Lock()
-			s.settle(0, len(s.results), nil, ErrClosed)
+			s.settle(0, len(s.results), nil, remote.Outcome{Err: ErrClosed})
 			s.answered = len(s.results)
 			s.mu.Unlock()
 			q.finish(s)
@@ -69,7 +77,12 @@ func (s *submission) weight() int {
 }
 
 // join returns the submission for some keys and their position in it. The caller at position 0 runs it.
-func (q *Queue) join(keys []string, sequence uint64) (s *submission, from int) {
+func (q *Queue) join(keys []string, cutoffs []remote.Cutoff, sequence uint64) (s *submission, from int) {
+	called := remote.Unlimited
+	if q.OnlyCopy {
+		now := q.rt.Clock.Reading()
+		called = remote.Cutoff{Server: now.Latest, Local: now.Now}
+	}
 	q.groupMu.Lock()
 	defer q.groupMu.Unlock()
 	if s = q.waiting; s != nil && len(keys) > 0 && len(s.keys)+len(keys) <= coalesce.MaxBatch {
@@ -77,10 +90,13 @@ func (q *Queue) join(keys []string, sequence uint64) (s *submission, from int) {
 		defer s.mu.Unlock()
 		from = len(s.keys)
 		s.users.Add(1)
+		if s.called = s.called.Later(called); cutoffs != nil || s.cutoffs != nil {
+			s.cutoffs = append(padded(s.cutoffs, from), padded(cutoffs, len(keys))...)
+		}
 		s.keys, s.results, s.sequence = append(s.keys, keys...), append(s.results, make([]error, len(keys))...), max(s.sequence, sequence)
 		return s, from
 	}
-	s = &submission{queue: q, keys: keys, sequence: sequence, results: make([]error, max(1, len(keys))), done: make(chan struct{})}
+	s = &submission{queue: q, keys: keys, cutoffs: cutoffs, called: called, sequence: sequence, results: make([]error, max(1, len(keys))), done: make(chan struct{})}
 	s.users.Store(2) // the caller and the sender
 	if len(keys) == 0 || len(keys) >= coalesce.MaxBatch {
 		q.sending++
@@ -94,6 +110,14 @@ func (q *Queue) join(keys []string, sequence uint64) (s *submission, from int) {
 		s.keys, s.results = slices.Grow(s.keys, q.lastGroup), slices.Grow(s.results, q.lastGroup)
 	}
 	return s, 0
+}
+
+// padded returns n zero cutoffs in place of nil.
+func padded(cutoffs []remote.Cutoff, n int) []remote.Cutoff {
+	if cutoffs == nil {
+		return make([]remote.Cutoff, n)
+	}
+	return cutoffs
 }
 
 func (q *Queue) startWaitingLocked() {
@@ -147,6 +171,8 @@ type submission struct {
 
 	// Until it starts, join changes these under mu.
 	keys     []string
+	cutoffs  []remote.Cutoff // nil, or one per key
+	called   remote.Cutoff   // of the latest call, for retrying a key without a cutoff
 	sequence uint64
 
 	mu       sync.Mutex
@@ -157,13 +183,17 @@ type submission struct {
 func (s *submission) send(ctx context.Context) {
 	q := s.queue
 	coalesce.InBatches(len(s.results), func(from, to int) (stop error) {
-		perKey, err := q.target.Send(ctx, q.rt.Redis.Insist, s.keys[from:min(to, len(s.keys))])
-		if !Confirmed(err) { // each further batch would only wait for another timeout
-			to, stop = len(s.results), err
+		var cutoffs []remote.Cutoff
+		if s.cutoffs != nil {
+			cutoffs = s.cutoffs[from:to]
+		}
+		perKey, outcome := q.target.Send(ctx, q.rt.Redis.Insist, s.keys[from:min(to, len(s.keys))], cutoffs)
+		if !Confirmed(outcome.Err) { // each further batch would only wait for another timeout
+			to, stop = len(s.results), outcome.Err
 		}
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		q.Failed.Add(uint64(s.settle(from, to, perKey, err)))
+		q.Failed.Add(uint64(s.settle(from, to, perKey, outcome)))
 		s.answered = to
 		return stop
 	})
@@ -173,33 +203,35 @@ func (s *submission) send(ctx context.Context) {
 func (s *submission) abandon(from, to int, cause error) []error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.settle(max(from, s.answered), to, nil, cause)
+	s.settle(max(from, s.answered), to, nil, remote.Outcome{Err: cause})
 	return slices.Clone(s.results[from:to])
 }
 
 // settle records a range of results and returns the number of unconfirmed keys. s.mu must be held.
-func (s *submission) settle(from, to int, perKey []error, err error) int {
+func (s *submission) settle(from, to int, perKey []remote.Outcome, outcome remote.Outcome) int {
 	var unconfirmed []string
-	failed := false
+	q, failed := s.queue, false
 	for i := from; i < to; i++ {
 		if perKey != nil {
-			err = perKey[i-from]
+			outcome = perKey[i-from]
 		}
-		switch s.results[i] = err; {
-		case !Confirmed(err):
-			s.results[i], failed = unconfirmedError{err}, true
-			if len(s.keys) > 0 {
-				unconfirmed = append(unconfirmed, s.keys[i])
+		switch s.results[i] = outcome.Err; {
+		case !Confirmed(outcome.Err):
+			s.results[i], failed = unconfirmedError{outcome.Err}, true
+			cutoff, key := s.called, s.keys[min(i, len(s.keys)):min(i+1, len(s.keys))] // no key means everything
+			if s.cutoffs != nil {
+				cutoff = cmp.Or(s.cutoffs[i], cutoff)
 			}
+			q.remember(s.sequence, cutoff, key...)
+			unconfirmed = append(unconfirmed, key...)
 		case len(s.keys) == 0:
-			s.queue.confirmAll(s.sequence)
+			q.confirmAll(s.sequence, outcome.At)
 		default:
-			s.queue.Confirm(s.keys[i], s.sequence)
+			q.Confirm(s.keys[i], s.sequence, outcome.At)
 		}
 	}
 	if failed {
-		s.queue.remember(s.sequence, unconfirmed)
-		s.queue.target.Evict(unconfirmed) // after remember, which stops further reads from Redis
+		q.target.Evict(unconfirmed) // after remember, which stops further reads from Redis
 	}
 	return len(unconfirmed)
 }

@@ -1,6 +1,10 @@
 package pending
 
-import "maps"
+import (
+	"maps"
+
+	"github.com/go-nearside/nearside/cache/internal/remote"
+)
 
 // maxUnconfirmed is the default of Queue.MaxKeys.
 const maxUnconfirmed = 100_000
@@ -9,6 +13,7 @@ const maxUnconfirmed = 100_000
 type record struct {
 	sequence uint64 // of the last write that was not confirmed
 	until    int64
+	cutoff   remote.Cutoff
 }
 
 // Next returns the sequence number for a write that is about to be sent. Its confirmation covers
@@ -20,7 +25,7 @@ func (q *Queue) Sequence() uint64 { return q.sequence.Load() }
 
 // add records unconfirmed keys. It reports whether the caller must start the retry loop, and
 // whether the keys overflowed into an invalidation of everything.
-func (q *Queue) add(sequence uint64, physical ...string) (begin, overflow bool) {
+func (q *Queue) add(sequence uint64, cutoff remote.Cutoff, physical ...string) (begin, overflow bool) {
 	if len(physical) == 0 {
 		return false, false
 	}
@@ -38,7 +43,8 @@ func (q *Queue) add(sequence uint64, physical ...string) (begin, overflow bool) 
 		if q.keys == nil {
 			q.keys = make(map[string]record)
 		}
-		q.keys[key] = record{sequence: max(sequence, q.keys[key].sequence), until: now + int64(q.retention)}
+		old := q.keys[key]
+		q.keys[key] = record{sequence: max(sequence, old.sequence), until: now + int64(q.retention), cutoff: cutoff.Later(old.cutoff)}
 	}
 	return q.beginLocked(), false
 }
@@ -81,9 +87,9 @@ func (q *Queue) sweep(now int64) {
 }
 
 // Confirm records that Redis confirmed a write or invalidation of a key. A newer unconfirmed
-// invalidation remains.
-func (q *Queue) Confirm(physical string, sequence uint64) {
-	q.recent.add(physical, q.rt.Clock.Now())
+// invalidation remains. After a failover, the key is deleted unless it was written after cutoff.
+func (q *Queue) Confirm(physical string, sequence uint64, cutoff int64) {
+	q.recent.add(recentWrite{physical, q.rt.Clock.Now(), cutoff})
 	if !q.nonEmpty.Load() {
 		return
 	}
@@ -96,8 +102,8 @@ func (q *Queue) Confirm(physical string, sequence uint64) {
 }
 
 // confirmAll is Confirm for an invalidation of everything.
-func (q *Queue) confirmAll(sequence uint64) {
-	q.recent.addAll(q.rt.Clock.Now())
+func (q *Queue) confirmAll(sequence uint64, cutoff int64) {
+	q.recent.add(recentWrite{everything, q.rt.Clock.Now(), cutoff})
 	if !q.nonEmpty.Load() {
 		return
 	}
@@ -121,12 +127,15 @@ func (q *Queue) updateLocked(now int64) { q.nonEmpty.Store(len(q.keys) > 0 || q.
 func (q *Queue) Any() bool { return q.nonEmpty.Load() }
 
 // Has reports whether a key has an unconfirmed invalidation, so that Redis must not be read for it.
-func (q *Queue) Has(physical string) bool { return q.Newest(physical) > 0 }
+func (q *Queue) Has(physical string) bool {
+	sequence, _ := q.Newest(physical)
+	return sequence > 0
+}
 
-// Newest returns the sequence number of a key's latest unconfirmed invalidation, or 0.
-func (q *Queue) Newest(physical string) (sequence uint64) {
+// Newest returns the sequence number and cutoff of a key's latest unconfirmed invalidation, or 0.
+func (q *Queue) Newest(physical string) (sequence uint64, cutoff remote.Cutoff) {
 	if !q.nonEmpty.Load() {
-		return 0
+		return 0, cutoff
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -134,30 +143,35 @@ func (q *Queue) Newest(physical string) (sequence uint64) {
 	d, ok := q.keys[physical]
 	if ok && d.until <= now {
 		delete(q.keys, physical)
-		d.sequence = 0
+		d = record{}
 	}
 	q.updateLocked(now)
 	if q.all.until > now {
-		return max(d.sequence, q.all.sequence)
+		return max(d.sequence, q.all.sequence), cutoff
 	}
-	return d.sequence
+	return d.sequence, d.cutoff
 }
 
-// list returns the unconfirmed keys with their sequence numbers, and the number of an unconfirmed
-// invalidation of everything, or 0.
-func (q *Queue) list() (keys []string, sequences []uint64, all uint64) {
+// list returns the unconfirmed keys with their records, starting with everything if that is replayed. all is
+// the sequence number of an unconfirmed invalidation of everything, or 0.
+func (q *Queue) list() (keys []string, records []record, all uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	now := q.rt.Clock.Now()
 	q.sweep(now)
+	if d, ok := q.keys[everything]; ok {
+		keys, records = append(keys, everything), append(records, d)
+	}
 	for key, d := range q.keys {
-		keys, sequences = append(keys, key), append(sequences, d.sequence)
+		if key != everything {
+			keys, records = append(keys, key), append(records, d)
+		}
 	}
 	if q.all.until > now {
 		all = q.all.sequence
 	}
 	q.updateLocked(now)
-	return keys, sequences, all
+	return keys, records, all
 }
 
 // AllPending reports whether an invalidation of everything is unconfirmed.

@@ -10,6 +10,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/go-nearside/nearside/cache/internal/remote"
 	"github.com/go-nearside/nearside/internal/servertime"
 )
 
@@ -41,7 +42,7 @@ func areRemembered(t *testing.T, q *Queue, want int) {
 
 func TestNothingIsPendingAtFirst(t *testing.T) {
 	pendingScene(t, func(t *testing.T, q *Queue) {
-		q.Confirm("a", q.Next())
+		q.Confirm("a", q.Next(), 0)
 		arePending(t, q, false, "a", "")
 		areRemembered(t, q, 0)
 	})
@@ -51,15 +52,15 @@ func TestNothingIsPendingAtFirst(t *testing.T) {
 func TestRecordsAreSettledByTheirOwnOrALaterWrite(t *testing.T) {
 	pendingScene(t, func(t *testing.T, q *Queue) {
 		earlier, own, later := q.Next(), q.Next(), q.Next()
-		q.add(own, "own")
-		q.add(own, "later")
-		q.add(own, "earlier")
+		q.add(own, remote.Cutoff{}, "own")
+		q.add(own, remote.Cutoff{}, "later")
+		q.add(own, remote.Cutoff{}, "earlier")
 		arePending(t, q, true, "own", "later", "earlier")
 		arePending(t, q, false, "other")
-		q.Confirm("other", later)
-		q.Confirm("earlier", earlier)
-		q.Confirm("own", own)
-		q.Confirm("later", later)
+		q.Confirm("other", later, 0)
+		q.Confirm("earlier", earlier, 0)
+		q.Confirm("own", own, 0)
+		q.Confirm("later", later, 0)
 		arePending(t, q, true, "earlier")
 		arePending(t, q, false, "own", "later", "other")
 		areRemembered(t, q, 1)
@@ -71,15 +72,15 @@ func TestRecordsAreSettledByTheirOwnOrALaterWrite(t *testing.T) {
 func TestTheNewerRecordCounts(t *testing.T) {
 	pendingScene(t, func(t *testing.T, q *Queue) {
 		older, middle, newer := q.Next(), q.Next(), q.Next()
-		q.add(older, "rising")
-		q.add(newer, "rising")
-		q.add(newer, "falling")
-		q.add(older, "falling")
+		q.add(older, remote.Cutoff{}, "rising")
+		q.add(newer, remote.Cutoff{}, "rising")
+		q.add(newer, remote.Cutoff{}, "falling")
+		q.add(older, remote.Cutoff{}, "falling")
 		areRemembered(t, q, 2)
 		for _, key := range []string{"rising", "falling"} {
-			q.Confirm(key, middle)
+			q.Confirm(key, middle, 0)
 			arePending(t, q, true, key)
-			q.Confirm(key, newer)
+			q.Confirm(key, newer, 0)
 			arePending(t, q, false, key)
 		}
 	})
@@ -87,13 +88,13 @@ func TestTheNewerRecordCounts(t *testing.T) {
 
 func TestRecordsExpire(t *testing.T) {
 	pendingScene(t, func(t *testing.T, q *Queue) {
-		q.add(q.Next(), "a")
+		q.add(q.Next(), remote.Cutoff{}, "a")
 		time.Sleep(30 * time.Second)
-		q.add(q.Next(), "b")
-		q.add(q.Next(), "again")
+		q.add(q.Next(), remote.Cutoff{}, "b")
+		q.add(q.Next(), remote.Cutoff{}, "again")
 		time.Sleep(30*time.Second - 1)
 		arePending(t, q, true, "a", "b", "again")
-		q.add(q.Next(), "again")
+		q.add(q.Next(), remote.Cutoff{}, "again")
 		time.Sleep(time.Nanosecond)
 		arePending(t, q, false, "a")
 		arePending(t, q, true, "b", "again")
@@ -114,7 +115,7 @@ func addAllThatIsRemembered(t *testing.T, q *Queue) (keys []string) {
 	t.Helper()
 	for i := range maxUnconfirmed {
 		keys = append(keys, strconv.Itoa(i))
-		q.add(q.Next(), keys[i])
+		q.add(q.Next(), remote.Cutoff{}, keys[i])
 	}
 	areRemembered(t, q, maxUnconfirmed)
 	arePending(t, q, true, keys...)
@@ -128,29 +129,29 @@ func TestTooManyPendingDeletesVoidTheWholeName(t *testing.T) {
 	pendingScene(t, func(t *testing.T, q *Queue) {
 		keys := addAllThatIsRemembered(t, q)
 		time.Sleep(time.Second)
-		if _, over := q.add(q.Next(), keys[0]); over {
+		if _, over := q.add(q.Next(), remote.Cutoff{}, keys[0]); over {
 			t.Error("a key that is known finds no room")
 		}
 		arePending(t, q, false, "other")
 		areRemembered(t, q, maxUnconfirmed)
 
 		newest := q.Next()
-		if _, over := q.add(newest, "one more"); !over {
+		if _, over := q.add(newest, remote.Cutoff{}, "one more"); !over {
 			t.Error("it was not told that all is pending")
 		}
 		areRemembered(t, q, 0)
 		arePending(t, q, true, "one more", "other", keys[0])
 		for _, key := range append(keys, "one more", "other") {
-			q.Confirm(key, q.Next())
+			q.Confirm(key, q.Next(), 0)
 		}
-		q.confirmAll(newest - 1)
+		q.confirmAll(newest-1, 0)
 		arePending(t, q, true, "one more", "other", keys[0]) // one key confirmed is not all
 		if _, _, all := q.list(); all != newest {
 			t.Errorf("all is pending since write %d, want %d", all, newest)
 		}
 
 		time.Sleep(30 * time.Second)
-		if _, over := q.add(q.Next(), "later"); over { // it starts again
+		if _, over := q.add(q.Next(), remote.Cutoff{}, "later"); over { // it starts again
 			t.Error("an overflow is told of twice")
 		}
 		time.Sleep(time.Minute - 1)
@@ -166,19 +167,19 @@ func TestTooManyPendingDeletesVoidTheWholeName(t *testing.T) {
 // One that settles all settles what was pending before it, and nothing newer.
 func TestAllIsSettledAtOnce(t *testing.T) {
 	pendingScene(t, func(t *testing.T, q *Queue) {
-		q.add(q.Next(), "a", "b")
+		q.add(q.Next(), remote.Cutoff{}, "a", "b")
 		q.addAll(q.Next())
 		sequence := q.Next()
-		q.add(q.Next(), "a")
-		q.confirmAll(sequence)
+		q.add(q.Next(), remote.Cutoff{}, "a")
+		q.confirmAll(sequence, 0)
 		arePending(t, q, true, "a", "other") // a newer delete is a part of what all add
-		q.confirmAll(q.Next())
+		q.confirmAll(q.Next(), 0)
 		arePending(t, q, false, "a", "b", "other")
 
-		q.add(q.Next(), "older")
+		q.add(q.Next(), remote.Cutoff{}, "older")
 		sequence = q.Next()
-		q.add(q.Next(), "newer")
-		q.confirmAll(sequence)
+		q.add(q.Next(), remote.Cutoff{}, "newer")
+		q.confirmAll(sequence, 0)
 		arePending(t, q, true, "newer")
 		arePending(t, q, false, "older", "other")
 	})
@@ -191,11 +192,11 @@ func TestABatchThatIsTooMuchIsPendingForTheWholeName(t *testing.T) {
 		for i := range keys {
 			keys[i] = strconv.Itoa(i)
 		}
-		q.add(q.Next())
+		q.add(q.Next(), remote.Cutoff{})
 		arePending(t, q, false, keys[0])
-		q.add(q.Next(), keys[:maxUnconfirmed]...)
+		q.add(q.Next(), remote.Cutoff{}, keys[:maxUnconfirmed]...)
 		arePending(t, q, false, keys[maxUnconfirmed:]...)
-		q.add(q.Next(), keys[maxUnconfirmed-1:]...)
+		q.add(q.Next(), remote.Cutoff{}, keys[maxUnconfirmed-1:]...)
 		arePending(t, q, true, keys...)
 		arePending(t, q, true, "other")
 		areRemembered(t, q, 0)
@@ -207,7 +208,7 @@ func TestExpiredPendingDeletesMakeRoom(t *testing.T) {
 	pendingScene(t, func(t *testing.T, q *Queue) {
 		addAllThatIsRemembered(t, q)
 		time.Sleep(time.Minute)
-		q.add(q.Next(), "one more")
+		q.add(q.Next(), remote.Cutoff{}, "one more")
 		arePending(t, q, true, "one more")
 		arePending(t, q, false, "other", "0")
 		areRemembered(t, q, 1)
@@ -251,13 +252,13 @@ func TestRecordsAgainstATable(t *testing.T) {
 				d, pending := table[step.key]
 				switch {
 				case step.add:
-					q.add(step.sequence, step.key)
-					table[step.key] = record{max(d.sequence, step.sequence), now + int64(time.Minute)}
+					q.add(step.sequence, remote.Cutoff{}, step.key)
+					table[step.key] = record{sequence: max(d.sequence, step.sequence), until: now + int64(time.Minute)}
 				case pending && d.sequence <= step.sequence:
 					delete(table, step.key)
 					fallthrough
 				default:
-					q.Confirm(step.key, step.sequence)
+					q.Confirm(step.key, step.sequence, 0)
 				}
 				for _, key := range []string{"a", "b", "c"} {
 					if _, want := table[key]; q.Has(key) != want {
@@ -287,16 +288,16 @@ func TestRecordsBesideOneAnother(t *testing.T) {
 				mu.Lock()
 				numbers[sequence] = true
 				mu.Unlock()
-				q.add(sequence, "shared")
-				q.add(sequence, own)
+				q.add(sequence, remote.Cutoff{}, "shared")
+				q.add(sequence, remote.Cutoff{}, own)
 				if !q.Has(own) {
 					t.Error("what is pending is not remembered")
 				}
-				q.Confirm(own, sequence)
+				q.Confirm(own, sequence, 0)
 				if q.Has(own) {
 					t.Error("what was settled is remembered")
 				}
-				q.Confirm("shared", sequence)
+				q.Confirm("shared", sequence, 0)
 				q.Len()
 			}
 		})
@@ -305,7 +306,7 @@ func TestRecordsBesideOneAnother(t *testing.T) {
 	if len(numbers) != callers*rounds || q.Next() != callers*rounds+1 {
 		t.Errorf("%d writes have %d numbers", callers*rounds, len(numbers))
 	}
-	q.Confirm("shared", q.Next())
+	q.Confirm("shared", q.Next(), 0)
 	if areRemembered(t, q, 0); q.nonEmpty.Load() {
 		t.Error("something is pending in the end")
 	}

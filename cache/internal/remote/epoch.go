@@ -8,17 +8,17 @@ import (
 	"github.com/go-nearside/nearside/invalidation"
 )
 
-// The modes of the script that knows the epoch.
+// The modes of lua/epoch.lua.
 const (
-	EpochRead = "read" // says which one there is
-	EpochAll  = "all"  // begins a new one
+	EpochRead    = "read"    // returns the epoch, and creates it if there is none
+	EpochAll     = "all"     // starts a new epoch
+	EpochRestore = "restore" // raises the epoch to the highest one seen, which leaves later entries valid
 )
 
-// Begin begins an epoch of the name, or reads the one that there is. It is 0 if Redis is too full
-// for one.
+// Begin runs lua/epoch.lua and returns the resulting epoch, or 0 if Redis is too full to store it.
 func (r *Tier) Begin(ctx context.Context, do Sender, mode string) (epoch uint64, err error) {
 	var m invalidation.Outgoing
-	if mode == EpochAll && r.link.Bus != nil {
+	if mode != EpochRead && r.link.Bus != nil {
 		m = r.link.Bus.PrepareAll(r.Name)
 	}
 	command := epochScript.Command(ctx, r.EpochKey, mode, strconv.FormatUint(r.epochs.Seen(), 10), m.Channel, m.Payload)

@@ -82,11 +82,18 @@ type Token [16]byte
 func newToken(mode LeaseMode) (t Token) {
 	binary.LittleEndian.PutUint64(t[:8], rand.Uint64())
 	binary.LittleEndian.PutUint64(t[8:], rand.Uint64())
-	if t[0] &^= 0x80; mode == LeaseToWrite {
+	t[0] &^= 0x80
+	t[8] &^= 0x80 // never writtenMark
+	if mode == LeaseToWrite {
 		t[0] |= 0x80
+		binary.BigEndian.PutUint16(t[8:], writtenMark)
 	}
 	return t
 }
+
+// writtenMark is the first two bytes of the fill id of a value from Set or Update; see Cutoff. Releases up to
+// da6c672 use random ids, which later releases treat as loaded.
+const writtenMark = 0xff<<8 | 'W'
 
 // text returns the bytes of a token, without an allocation where there is none.
 func (t Token) text() string {

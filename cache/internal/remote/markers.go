@@ -22,9 +22,7 @@ func (r *Tier) Mark(ctx context.Context, do Sender, physical []string) (perKey [
 		return perKey, nil
 	}
 	if r.link.Offline != nil {
-		for _, key := range physical {
-			r.link.Offline.invalidatedAt(key).Store(r.link.Clock.Now())
-		}
+		r.link.Offline.mark(physical, r.link.Clock.Now(), r.ReplicaLag)
 		return perKey, nil
 	}
 	commands := make([]*rediscall.Command, len(physical))
@@ -49,7 +47,7 @@ func (r *Tier) MarkedUntil(ctx context.Context, physical []string) []int64 {
 	until := slices.Repeat([]int64{now + lag}, len(physical))
 	if r.link.Offline != nil {
 		for i, key := range physical {
-			until[i] = r.link.Offline.markedUntil(key, lag, now)
+			until[i] = r.link.Offline.markedUntil(key, now)
 		}
 		return until
 	}
@@ -77,23 +75,13 @@ func (r *Tier) MarkedUntil(ctx context.Context, physical []string) []int64 {
 	return until
 }
 
-func (o *Offline) markedUntil(name string, lag, began int64) int64 {
-	if at := o.invalidatedAt(name).Load(); at != 0 && at+lag > began {
-		return at + lag
-	}
-	return 0
-}
-
 // MarkedUntil is like Tier.MarkedUntil for tags, as of the time at which a load began. It also returns
 // the result that applies to all tags.
 func (g *Tags) MarkedUntil(ctx context.Context, seen uint64, hashes []uint64, lag time.Duration, began int64) (byTag map[uint64]int64, all int64) {
-	byTag = map[uint64]int64{}
 	if offline := g.Link.Offline; offline != nil {
-		for _, hash := range hashes {
-			byTag[hash] = offline.markedUntil(TagMember(hash), int64(lag), began)
-		}
-		return byTag, offline.markedUntil(g.Key, int64(lag), began)
+		return offline.tagsMarkedUntil(hashes, lag, began)
 	}
+	byTag = map[uint64]int64{}
 	coalesce.InBatches(max(1, len(hashes)), func(from, to int) error {
 		sent := g.Link.Clock.Now()
 		found, err := g.Lookup(ctx, seen, hashes[from:min(to, len(hashes))])

@@ -1,59 +1,134 @@
 package remote
 
 import (
+	"maps"
+	"slices"
 	"sync"
-	"sync/atomic"
-
-	"github.com/cespare/xxhash/v2"
+	"time"
 )
 
-// Offline stands in for Redis in a single process. It stores no values and grants leases freely,
-// because flights already share loads and generations already reject outdated results.
+// Offline replaces Redis in a single process. It stores no values, and tracks only the leases of writes and
+// refreshes, because flights already share loads and generations already reject outdated results.
 type Offline struct {
-	refreshing sync.Map // Token by key
-	tagNumber  atomic.Uint64
-	// invalidated holds the time of the last invalidation by hash, for Policy.ReplicaLag. A collision
-	// only makes an entry expire early.
-	invalidated [1 << 14]atomic.Int64
+	mu     sync.Mutex
+	leases map[string]Token // guarded by mu; by key
+
+	markers map[string]int64 // guarded by mu; when each lag marker expires, on the client's clock
+	sweepAt int              // guarded by mu; the number of markers at which the expired ones are removed
+
+	tags  map[uint64]offlineTag // guarded by mu; the latest invalidation by hash
+	last  uint64                // guarded by mu; the highest tag number
+	floor offlineTag            // guarded by mu
 }
 
-func (o *Offline) invalidatedAt(name string) *atomic.Int64 {
-	return &o.invalidated[xxhash.Sum64String(name)%uint64(len(o.invalidated))]
+type offlineTag struct {
+	number uint64
+	at     int64 // on the client's clock
+}
+
+// NewOffline returns an empty Offline.
+func NewOffline() *Offline {
+	return &Offline{leases: map[string]Token{}, markers: map[string]int64{}, tags: map[uint64]offlineTag{}}
 }
 
 func (o *Offline) lease(mode LeaseMode, wanted []WantedLease) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
 	for _, w := range wanted {
-		*w.Reading = Lookup{State: StateGranted, Lease: newToken(mode)}
-		if mode == LeaseToRefresh {
-			if _, running := o.refreshing.LoadOrStore(w.Key, w.Reading.Lease); running {
-				*w.Reading = Lookup{State: StateLeased}
+		switch held, ok := o.leases[w.Key]; {
+		case mode != LeaseToWrite && held.writers():
+			*w.Reading = Lookup{State: StateWriting}
+		case mode == LeaseToRefresh && ok:
+			*w.Reading = Lookup{State: StateLeased}
+		default:
+			if *w.Reading = (Lookup{State: StateGranted, Lease: newToken(mode)}); mode != LeaseToRead {
+				o.leases[w.Key] = w.Reading.Lease
 			}
 		}
 	}
 }
 
+// Holds reports whether the lease of a write has been neither replaced nor deleted.
+func (o *Offline) Holds(h HeldLease) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.leases[h.Key] == h.Lease
+}
+
 func (o *Offline) release(held ...HeldLease) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
 	for _, h := range held {
-		o.refreshing.CompareAndDelete(h.Key, h.Lease)
+		if o.leases[h.Key] == h.Lease {
+			delete(o.leases, h.Key)
+		}
 	}
 }
 
-// invalidateOffline numbers tag invalidations. The floor follows in steps, which bounds the number of
-// tags to remember.
-func (g *Tags) invalidateOffline(members []string) TagChanges {
-	offline, now, kept := g.Link.Offline, g.Link.Clock.Now(), uint64(g.Kept)
+func (o *Offline) remove(keys []string) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, key := range keys {
+		delete(o.leases, key)
+	}
+}
+
+func (o *Offline) mark(keys []string, now int64, lag time.Duration) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, key := range keys {
+		o.markers[key] = now + int64(lag)
+	}
+	if len(o.markers) >= o.sweepAt {
+		maps.DeleteFunc(o.markers, func(_ string, until int64) bool { return until <= now })
+		o.sweepAt = max(1024, 2*len(o.markers))
+	}
+}
+
+// markedUntil returns when the marker of a key expires, or 0 if it has none.
+func (o *Offline) markedUntil(key string, now int64) int64 {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if until := o.markers[key]; until > now {
+		return until
+	}
+	return 0
+}
+
+// invalidateTags follows lua/tags.lua: beyond kept distinct tags, the oldest give way to a higher floor.
+func (o *Offline) invalidateTags(members []string, kept int, now int64) TagChanges {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.last++
+	out, latest := TagChanges{Number: o.last, Tags: make(map[uint64]uint64, len(members))}, offlineTag{o.last, now}
 	for _, member := range members {
-		offline.invalidatedAt(member).Store(now)
+		o.tags[TagHash(member)], out.Tags[TagHash(member)] = latest, o.last
 	}
 	if len(members) == 0 {
-		offline.invalidatedAt(g.Key).Store(now)
-		number := offline.tagNumber.Add(1)
-		return TagChanges{Number: number, Floor: number}
+		o.floor = latest
+		clear(o.tags)
+	} else if over := len(o.tags) - kept; over > 0 {
+		oldest := slices.SortedFunc(maps.Values(o.tags), func(a, b offlineTag) int { return int(a.number - b.number) })
+		o.floor = oldest[over-1+kept/16]
+		maps.DeleteFunc(o.tags, func(_ uint64, tag offlineTag) bool { return tag.number <= o.floor.number })
 	}
-	out := TagChanges{Number: offline.tagNumber.Add(uint64(len(members))), Tags: make(map[uint64]uint64, len(members))}
-	out.Floor = (max(1, out.Number/kept) - 1) * kept
-	for _, member := range members {
-		out.Tags[TagHash(member)] = out.Number
-	}
+	out.Floor = o.floor.number
 	return out
+}
+
+// tagsMarkedUntil implements Tags.MarkedUntil.
+func (o *Offline) tagsMarkedUntil(hashes []uint64, lag time.Duration, began int64) (byTag map[uint64]int64, all int64) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	until := func(tag offlineTag) int64 {
+		if tag.at != 0 && tag.at+int64(lag) > began {
+			return tag.at + int64(lag)
+		}
+		return 0
+	}
+	byTag = make(map[uint64]int64, len(hashes))
+	for _, hash := range hashes {
+		byTag[hash] = until(o.tags[hash])
+	}
+	return byTag, until(o.floor)
 }

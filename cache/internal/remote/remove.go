@@ -9,12 +9,23 @@ import (
 	"github.com/go-nearside/nearside/invalidation"
 )
 
-// Remove deletes one batch of keys, including their leases, and publishes the invalidation. It
-// returns a result per key, or the error of the round trip. ErrUnpublished means that the key was
-// deleted but other processes were not notified.
-func (r *Tier) Remove(ctx context.Context, do Sender, physical []string) (perKey []error, err error) {
-	if perKey, err = r.Mark(ctx, do, physical); err != nil || r.link.Offline != nil {
-		return perKey, err
+// Remove deletes one batch of keys, including their leases, and publishes the invalidation. cutoffs is nil or
+// has one element per key. It returns an outcome per key, or the error of the round trip. ErrUnpublished
+// means that the key was deleted but other processes were not notified.
+func (r *Tier) Remove(ctx context.Context, do Sender, physical []string, cutoffs []Cutoff) (perKey []Outcome, err error) {
+	perKey = make([]Outcome, len(physical))
+	if r.ReplicaLag > 0 {
+		marked, err := r.Mark(ctx, do, physical)
+		if err != nil {
+			return nil, err
+		}
+		for i := range perKey {
+			perKey[i].Err = marked[i]
+		}
+	}
+	if r.link.Offline != nil {
+		r.link.Offline.remove(physical)
+		return perKey, nil
 	}
 	split := alone
 	if len(physical) > 1 && r.link.Single {
@@ -25,21 +36,26 @@ func (r *Tier) Remove(ctx context.Context, do Sender, physical []string) (perKey
 			split = inOneMessage
 		}
 	}
-	if err := r.removeTrip(ctx, do, physical, perKey, split); err != nil {
+	if err := r.removeTrip(ctx, do, physical, cutoffs, perKey, split); err != nil {
 		return nil, err
 	}
 	return perKey, nil
 }
 
-// removeTrip removes as many keys as go in a trip; last returns the end of those that one command deletes.
-func (r *Tier) removeTrip(ctx context.Context, do Sender, physical []string, errs []error, last func(physical []string, from int) int) error {
+// removeTrip deletes keys in one round trip. last returns the end of the keys that share a command.
+func (r *Tier) removeTrip(ctx context.Context, do Sender, physical []string, cutoffs []Cutoff, outcomes []Outcome, last func(physical []string, from int) int) error {
 	var commands []*rediscall.Command
 	var messages []invalidation.Outgoing
 	var ends []int // of the keys of each command
+	now := r.link.Clock.Now()
 	for from := 0; from < len(physical); {
 		to := last(physical, from)
 		m := r.message(PublishAlways, physical[from:to]...)
-		commands = append(commands, deleteScript.CommandOf(ctx, physical[from:to], m.Channel, m.Payload))
+		args := []string{m.Channel, m.Payload}
+		for i := from; i < to && cutoffs != nil; i++ {
+			args = cutoffs[i].appendArgs(args, now)
+		}
+		commands = append(commands, deleteScript.CommandOf(ctx, physical[from:to], args...))
 		messages, ends, from = append(messages, m), append(ends, to), to
 	}
 	sent, err := r.link.send(ctx, do, commands, messages)
@@ -50,16 +66,20 @@ func (r *Tier) removeTrip(ctx context.Context, do Sender, physical []string, err
 		for _, c := range commands {
 			r.link.MultiKey.Observe(c.Err())
 		}
-		return r.removeTrip(ctx, do, physical, errs, alone)
+		return r.removeTrip(ctx, do, physical, cutoffs, outcomes, alone)
 	}
 	from := 0
 	for i, c := range commands {
 		reply, err := r.link.reply(c, sent, 2)
+		var ran int64
 		if err == nil {
-			err = r.published(reply)
+			ran, err = reply[1].(int64), r.published(reply)
 		}
 		for ; from < ends[i]; from++ {
-			errs[from] = cmp.Or(errs[from], err)
+			outcomes[from] = Outcome{Err: cmp.Or(outcomes[from].Err, err), At: ran}
+			if cutoffs != nil {
+				outcomes[from].At = cutoffs[from].applied(now, ran)
+			}
 		}
 	}
 	return nil

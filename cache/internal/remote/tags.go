@@ -49,7 +49,7 @@ func TagHash(member string) uint64 { return binary.BigEndian.Uint64([]byte(membe
 // seen is the highest number that the caller knows. After ErrUnpublished, the result is valid.
 func (g *Tags) Invalidate(ctx context.Context, do Sender, seen uint64, members []string) (out TagChanges, err error) {
 	if g.Link.Offline != nil {
-		return g.invalidateOffline(members), nil
+		return g.Link.Offline.invalidateTags(members, g.Kept, g.Link.Clock.Now()), nil
 	}
 	args := append([]string{"void", strconv.FormatUint(seen, 10), strconv.Itoa(g.Kept), "", ""}, members...)
 	var m invalidation.Outgoing

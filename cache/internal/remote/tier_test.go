@@ -134,7 +134,7 @@ func TestADeleteVoidsTheLease(t *testing.T) {
 	tier := newTier(t, nil)
 	for name, void := range map[string]func(key string){
 		"a delete": func(key string) {
-			if perKey, err := tier.Remove(t.Context(), tier.link.Write.Do, []string{tier.Prefix + key}); err != nil || perKey[0] != nil {
+			if perKey, err := tier.Remove(t.Context(), tier.link.Write.Do, []string{tier.Prefix + key}, nil); err != nil || perKey[0].Err != nil {
 				t.Error(err)
 			}
 		},

@@ -4,37 +4,38 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"strconv"
 	"time"
 
 	"github.com/go-nearside/nearside/internal/rediscall"
 	"github.com/go-nearside/nearside/invalidation"
 )
 
-// What a fill can come to.
+// The reasons for which a fill is refused.
 var (
-	ErrLeaseVoid = errors.New("the lease is no longer valid")
-	ErrOlder     = errors.New("a higher version is stored") // and the lease still stands
+	ErrLeaseVoid  = errors.New("the lease is no longer valid")
+	ErrOlder      = errors.New("a higher version is stored") // the lease is still held
+	ErrSuperseded = errors.New("a later write is stored")    // only with FrameWrite.Overlap
 )
 
 var ErrUnpublished = errors.New("cache: failed to publish invalidation")
 
-// FrameWrite is a frame on its way into Redis, and what came of it.
+// FrameWrite is a frame to store in Redis, and the result.
 type FrameWrite struct {
 	Frame Frame
 	TTL   time.Duration
-	Stale time.Duration // for how long after its TTL it may be served stale
+	Stale time.Duration // how long after its TTL it may be served stale
 	// Expires limits the TTL to a time on the client's clock, unless it is 0.
 	Expires int64
-	// AnyWriter accepts the lease of a concurrent writer too, so that one of the two succeeds.
-	AnyWriter bool
-	Err       error // not nil: the write has failed, or may have; if it wraps ErrUnpublished, it has not, but the other processes were not told
-}
-
-func (f *FrameWrite) token() string {
-	if f.AnyWriter {
-		return ""
-	}
-	return f.Frame.Lease.text()
+	// Overlap lets concurrent writes succeed in the order of their leases. For this long after its own lease,
+	// the frame is also stored under the lease of a later writer, who keeps that lease and replaces the value.
+	// A frame that arrives late therefore never replaces a later one.
+	Overlap time.Duration
+	// Replaces is the version of a stored value that is invalid, and so does not protect itself.
+	Replaces uint64
+	// Err means that the write failed or may have failed. If it wraps ErrUnpublished, the frame is stored but
+	// other processes were not notified.
+	Err error
 }
 
 // Held returns the lease under which a frame is written.
@@ -92,6 +93,7 @@ func (r *Tier) fillTrip(ctx context.Context, fills []*FrameWrite, why PublishMod
 		}
 		f.Frame.schema, f.Frame.shape, f.Frame.tagged = r.Schema, r.shape, r.Tagged
 		f.Frame.short = short && f.Frame.Beside == 0 && !r.Tagged
+		exact := exact && f.Overlap == 0 // only the timed script supports it
 		if !exact || why == PublishAlways {
 			messages[i] = r.message(why, f.Frame.Key)
 		}
@@ -117,6 +119,10 @@ func (r *Tier) fillTrip(ctx context.Context, fills []*FrameWrite, why PublishMod
 			r.FillsRefused.Add(1)
 			f.Err = ErrLeaseVoid
 			continue
+		case outcome == fillSuperseded:
+			r.FillsRefused.Add(1)
+			f.Err = ErrSuperseded
+			continue
 		case outcome == fillOlder:
 			r.OldVersions.Add(1)
 			f.Err = ErrOlder
@@ -124,6 +130,7 @@ func (r *Tier) fillTrip(ctx context.Context, fills []*FrameWrite, why PublishMod
 		case outcome == fillAwaited && why == PublishIfAwaited:
 			awaited = append(awaited, f.Frame.Key)
 		}
+		f.Err = nil
 		r.Fills.Add(1)
 		if err := r.published(reply); why == PublishAlways {
 			f.Err = err
@@ -139,6 +146,7 @@ const (
 	fillWritten
 	fillAwaited // written, and somebody waits for it who was not told
 	fillOlder   // refused: a higher version is stored, and the lease stands
+	fillSuperseded
 )
 
 // fillReply reads the reply to a fill: its outcome alone, or the reply of a script that tells more.
@@ -175,26 +183,29 @@ func (r *Tier) wake(ctx context.Context, physical []string) {
 
 // fillCommand makes the command that writes a frame with its times, at a time of the server's clock.
 func (r *Tier) fillCommand(ctx context.Context, f *FrameWrite, now int64, m invalidation.Outgoing) *rediscall.Command {
+	f.Frame.LoadedAt = min(f.Frame.LoadedAt, now)
 	frame := f.Frame
-	frame.LoadedAt = min(frame.LoadedAt, now)
 	frame.FreshUntil = now + f.TTL.Microseconds()
 	frame.Expires = frame.FreshUntil + f.Stale.Microseconds()
 	frame.Lease = Token{}
 	text := frame.text()
-	return fillScript.Command(ctx, frame.Key, f.token(), text, rediscall.Millis(f.TTL+f.Stale), m.Channel, m.Payload, versionOf(&frame))
+	return fillScript.Command(ctx, frame.Key, f.Frame.Lease.text(), text, rediscall.Millis(f.TTL+f.Stale), m.Channel, m.Payload, f.version())
 }
 
 // fillTimedCommand makes the command that writes a frame and puts in its times.
 func (r *Tier) fillTimedCommand(ctx context.Context, f *FrameWrite, m invalidation.Outgoing, why PublishMode) *rediscall.Command {
-	text := f.Frame.text()
-	return fillTimedScript.Command(ctx, f.Frame.Key, f.token(), text[:offFresh], rediscall.Millis(f.TTL), text[offShape:offLease], text[offKeyLen:],
-		m.Channel, m.Payload, string(why), rediscall.Millis(f.Stale), versionOf(&f.Frame))
+	text, overlap := f.Frame.text(), ""
+	if f.Overlap > 0 {
+		overlap = strconv.FormatInt(f.Overlap.Microseconds(), 10)
+	}
+	return fillTimedScript.Command(ctx, f.Frame.Key, f.Frame.Lease.text(), text[:offFresh], rediscall.Millis(f.TTL), text[offShape:offLease], text[offKeyLen:],
+		m.Channel, m.Payload, string(why), rediscall.Millis(f.Stale), f.version(), overlap)
 }
 
-// versionOf returns a frame's version as the scripts get it: "" if it has none, and replaces any.
-func versionOf(f *Frame) string {
-	if f.Version == 0 {
+// version returns the highest version that the frame replaces, as a script argument. "" means any.
+func (f *FrameWrite) version() string {
+	if f.Frame.Version == 0 {
 		return ""
 	}
-	return string(binary.BigEndian.AppendUint64(nil, f.Version))
+	return string(binary.BigEndian.AppendUint64(nil, max(f.Frame.Version, f.Replaces)))
 }

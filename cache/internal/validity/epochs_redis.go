@@ -13,16 +13,16 @@ import (
 	"github.com/go-nearside/nearside/internal/rediscall"
 )
 
-// Advance starts a new epoch in Redis and publishes it. It then invalidates local entries, because
+// Advance starts or restores an epoch in Redis and publishes it. It then invalidates local entries, because
 // reads during the call may have seen the old epoch.
-func (e *Epochs) Advance(ctx context.Context, do remote.Sender) error {
+func (e *Epochs) Advance(ctx context.Context, do remote.Sender, mode string) (epoch uint64, err error) {
 	marked, err := e.Redis.Mark(ctx, do, []string{e.Redis.EpochKey})
 	if err != nil || e.link.Offline != nil {
 		e.Invalidate()
-		return err
+		return 0, err
 	}
 	since, at := e.Local.Now(), e.link.Clock.Now()
-	epoch, err := e.Redis.Begin(ctx, do, remote.EpochAll)
+	epoch, err = e.Redis.Begin(ctx, do, mode)
 	if pending.Confirmed(err) && !e.Redis.CopyEpoch(ctx, do, epoch) {
 		err = errors.New("not confirmed by a majority of nodes")
 	}
@@ -30,7 +30,7 @@ func (e *Epochs) Advance(ctx context.Context, do remote.Sender) error {
 	if err == nil && epoch != 0 {
 		e.started(epoch, at, since)
 	}
-	return cmp.Or(marked[0], err)
+	return epoch, cmp.Or(marked[0], err)
 }
 
 // Fetch is like Current, but reads the epoch if necessary. It reports false if that fails.

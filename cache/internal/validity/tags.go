@@ -91,13 +91,52 @@ func (t *Tags) Evict(members []string) {
 	t.Pending.Next()
 }
 
-// Send implements pending.Target.
-func (t *Tags) Send(ctx context.Context, do remote.Sender, members []string) ([]error, error) {
+// Send implements pending.Target. A replayed invalidation is skipped if Redis still has it, because a new
+// number would also invalidate the values stored since.
+func (t *Tags) Send(ctx context.Context, do remote.Sender, members []string, cutoffs []remote.Cutoff) ([]remote.Outcome, remote.Outcome) {
+	if !slices.ContainsFunc(cutoffs, remote.Cutoff.Exact) {
+		return nil, t.invalidate(ctx, do, members)
+	}
+	hashes := make([]uint64, len(members))
+	for i, member := range members {
+		hashes[i] = remote.TagHash(member)
+	}
+	stored, err := t.Redis.Lookup(ctx, t.stamp().Number, hashes)
+	if err != nil {
+		return nil, remote.Outcome{Err: err}
+	}
+	if len(members) == 0 {
+		if stored.Floor < uint64(cutoffs[0].Server) {
+			return nil, t.invalidate(ctx, do, nil)
+		}
+		return nil, remote.Outcome{At: cutoffs[0].Server}
+	}
+	perKey := make([]remote.Outcome, len(members))
+	var lost []string
+	for i, cutoff := range cutoffs {
+		if cutoff.Exact() && max(stored.Floor, stored.Tags[hashes[i]]) >= uint64(cutoff.Server) {
+			perKey[i].At = cutoff.Server
+		} else {
+			lost = append(lost, members[i])
+		}
+	}
+	if len(lost) > 0 {
+		outcome := t.invalidate(ctx, do, lost)
+		for i := range perKey {
+			if perKey[i].At == 0 {
+				perKey[i] = outcome
+			}
+		}
+	}
+	return perKey, remote.Outcome{}
+}
+
+func (t *Tags) invalidate(ctx context.Context, do remote.Sender, members []string) remote.Outcome {
 	changes, err := t.Redis.Invalidate(ctx, do, t.stamp().Number, members)
 	if pending.Confirmed(err) {
 		t.apply(&changes)
 	}
-	return nil, err
+	return remote.Outcome{Err: err, At: int64(changes.Number)}
 }
 
 // Receive handles a message from the bus.
@@ -188,5 +227,8 @@ func (t *Tags) invalidatedLocked(hashes []uint64, number uint64) bool {
 
 // unconfirmed reports whether an unconfirmed invalidation after sequence affects one of the tags.
 func (t *Tags) unconfirmed(hashes []uint64, sequence uint64) bool {
-	return t.Pending.Any() && slices.ContainsFunc(hashes, func(hash uint64) bool { return t.Pending.Newest(remote.TagMember(hash)) > sequence })
+	return t.Pending.Any() && slices.ContainsFunc(hashes, func(hash uint64) bool {
+		newest, cutoff := t.Pending.Newest(remote.TagMember(hash))
+		return newest > sequence && !cutoff.Exact() // a replayed invalidation is already in recent
+	})
 }

@@ -4,14 +4,14 @@ var mutants = []mutant{
 	{
 		name: "fill without a lease",
 		edits: []edit{
-			{"cache/internal/remote/lua/fill.lua", "if string.sub(held, 68, 83) == ARGV[1] or", "if true or"},
+			{"cache/internal/remote/lua/fill.lua", "if string.sub(held, 68, 83) == ARGV[1] then", "if true then"},
 			{"cache/internal/remote/lua/fill_timed.lua", "if not holds(ARGV[1]) then", "if false then"},
 		},
 	},
 	{
 		name: "fill the local tier without a generation",
 		edits: []edit{{
-			"cache/local.go", "if !c.validity.Fresh(f.Stamp, f.hash) && !e.Written {", "if f.Stamp = c.validity.Now(f.hash); false {",
+			"cache/local.go", "if !c.validity.Fresh(f.Stamp, f.hash) && f.leased == nil {", "if f.Stamp = c.validity.Now(f.hash); false {",
 		}},
 	},
 	{
@@ -30,7 +30,7 @@ var mutants = []mutant{
 	},
 	{
 		name:  "a gap that leaves captured generations standing",
-		edits: []edit{{"cache/local.go", "if !c.validity.Fresh(f.Stamp, f.hash) && !e.Written {", "if f.Stamp.Local = c.validity.Epochs.Local.Now(); !c.validity.Fresh(f.Stamp, f.hash) {"}},
+		edits: []edit{{"cache/local.go", "if !c.validity.Fresh(f.Stamp, f.hash) && f.leased == nil {", "if f.Stamp.Local = c.validity.Epochs.Local.Now(); !c.validity.Fresh(f.Stamp, f.hash) {"}},
 		test:  "TestRule5_GapInvalidatesReadsInFlight$",
 	},
 	{
@@ -54,7 +54,7 @@ var mutants = []mutant{
 	{
 		name: "message before delete",
 		edits: []edit{{
-			"cache/internal/remote/remove.go", "		commands = append(commands, deleteScript.CommandOf(ctx, physical[from:to], m.Channel, m.Payload))\n",
+			"cache/internal/remote/remove.go", "		commands = append(commands, deleteScript.CommandOf(ctx, physical[from:to], args...))\n",
 			"		_ = r.link.Write.Do(ctx, rediscall.NewCommand(ctx, \"publish\", m.Channel, m.Payload))\n" +
 				"		commands = append(commands, deleteScript.CommandOf(ctx, physical[from:to], \"\", \"\"))\n",
 		}},
@@ -82,24 +82,24 @@ var mutants = []mutant{
 	},
 	{
 		name:  "a message that voids no flight and no entry",
-		edits: []edit{{"cache/cache.go", "				c.client.generations.Bump(c.keys.HashEncoded(key))\n", ""}},
+		edits: []edit{{"cache/cache.go", "				c.evictEncoded(key)\n", ""}},
 	},
 	{
 		name:  "a message that voids nothing, on a cluster",
-		edits: []edit{{"cache/cache.go", "				c.client.generations.Bump(c.keys.HashEncoded(key))\n", ""}},
+		edits: []edit{{"cache/cache.go", "				c.evictEncoded(key)\n", ""}},
 		on:    "cluster",
 	},
 	{
 		name:  "a batch that leaves keys out",
-		edits: []edit{{"cache/batch.go", "			late = append(late, f.key)\n		case a.err == nil:\n", "			late = append(late, f.key)\n		case a.tier == TierRedis:\n		case a.err == nil:\n"}},
+		edits: []edit{{"cache/batch.go", "		} else if err := c.collect(", "		} else if a.tier == TierRedis {\n		} else if err := c.collect("}},
 	},
 	{
 		name:  "an unconfirmed delete is forgotten",
-		edits: []edit{{"cache/internal/pending/unconfirmed.go", "return q.Newest(physical) > 0", "return false"}},
+		edits: []edit{{"cache/internal/pending/unconfirmed.go", "return sequence > 0", "return sequence < 0"}},
 	},
 	{
 		name:  "a rejected entry leaves the old one",
-		edits: []edit{{"cache/internal/local/tier.go", "s.delete(s.index.find(hash))\n\t\treturn false", "return false"}},
+		edits: []edit{{"cache/internal/local/tier.go", "s.drop(hash)\n\t\treturn false", "return false"}},
 		test:  "TestWindow_ChangeDuringMove", in: "./cache/internal/local",
 	},
 	{
@@ -127,12 +127,12 @@ var mutants = []mutant{
 	},
 	{
 		name:  "a closed client keeps what ends beside Close",
-		edits: []edit{{"cache/local.go", "if c.local == nil || c.ended() {", "if c.local == nil {"}, {"cache/local.go", "if !c.validity.Fresh(f.Stamp, f.hash) && !e.Written {", "if f.Stamp.Local = c.validity.Epochs.Local.Now(); !c.validity.Fresh(f.Stamp, f.hash) {"}},
+		edits: []edit{{"cache/local.go", "if c.local == nil || c.ended() {", "if c.local == nil {"}, {"cache/local.go", "if !c.validity.Fresh(f.Stamp, f.hash) && f.leased == nil {", "if f.Stamp.Local = c.validity.Epochs.Local.Now(); !c.validity.Fresh(f.Stamp, f.hash) {"}},
 		test:  "TestAClosedClientKeepsNothing$",
 	},
 	{
 		name:  "a failover that nobody makes good",
-		edits: []edit{{"cache/internal/pending/replay.go", "len(keys) > 0 {", "false {"}},
+		edits: []edit{{"cache/internal/pending/replay.go", "range q.recent.take(q.rt.Clock.Now()) {", "range map[string]int64{} {"}},
 		test:  "TestAFailoverThatUndoesADelete/Invalidate$",
 	},
 	{
@@ -385,8 +385,48 @@ var mutants = []mutant{
 	},
 	{
 		name:  "consistency: a late caller shares a load from the replica",
-		edits: []edit{{"cache/load.go", "a.expires != 0 && arrived.at", "false && arrived.at"}},
+		edits: []edit{{"cache/shared_answer.go", "a.expires != 0 && arrived.at", "false && arrived.at"}},
 		test:  "TestReplicaLag_EntryExpires",
+	},
+	{
+		name:  "only copy: a delayed delete removes later values",
+		edits: []edit{{"cache/internal/remote/lua/delete.lua", "if not (cutoff and writtenAfter(header(key), cutoff)) then", "if true then"}},
+		test:  "TestReplay_SparesValues",
+	},
+	{
+		name:  "only copy: a replay spares earlier values",
+		edits: []edit{{"cache/internal/remote/lua/prelude.lua", " and read64(head, 9) > time", ""}},
+		test:  "TestReplay_RemovesValues",
+	},
+	{
+		name:  "only copy: a late fill takes the lease of a later Set",
+		edits: []edit{{"cache/internal/remote/lua/fill_timed.lua", "lease = string.sub(head, 73, 96)", "if true then redis.call('SET', KEYS[1], string.sub(ARGV[2], 1, 8) .. write64(t) .. write64(t + 1e9) .. write64(t + 1e9) .. ARGV[4] .. lease .. ARGV[5]) return {1, t, ''} end"}},
+		test:  "TestRule13_",
+	},
+	{
+		name:  "only copy: live entries are evicted before dead ones",
+		edits: []edit{{"cache/cache.go", "c.local.OnlyCopy = client.Local()", ""}},
+		test:  "TestOpenLocal_DeadEntries",
+	},
+	{
+		name:  "index: a mapping is not confirmed for a new version of its row",
+		edits: []edit{{"cache/index_lookup.go", "(row.fill == 0 || row.fill != id.fill)", "row.fill == 0"}},
+		test:  "TestIndex_SoftDelete",
+	},
+	{
+		name:  "refresh: an empty result is stored",
+		edits: []edit{{"cache/refresh_context.go", "\treturn nothing\n", "\treturn false\n"}},
+		test:  "TestRefresh_NeverHides",
+	},
+	{
+		name:  "a late caller shares a slow load while the bus is down",
+		edits: []edit{{"cache/shared_answer.go", "need.since == 0 && c.tooOld(f, a, arrived)", "false"}},
+		test:  "TestBusDown_LateRead",
+	},
+	{
+		name:  "nested: waits between loads are not recorded",
+		edits: []edit{{"cache/deadlock.go", "\t\tl.waitsFor[other]++\n", ""}},
+		test:  "TestNested_FetchClosures",
 	},
 }
 

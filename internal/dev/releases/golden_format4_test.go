@@ -73,7 +73,7 @@ func TestGolden_OncePer(t *testing.T) {
 }
 
 func TestGolden_Quotas(t *testing.T) {
-	for _, release := range []string{"da6c672"} {
+	for _, release := range []string{"da6c672", "unreleased"} {
 		set := golden(t)[release]
 		// Move the stored period to the current month, so that the test does not expire.
 		const key = "golden:r:limits:calendar"

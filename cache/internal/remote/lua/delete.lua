@@ -1,7 +1,16 @@
--- Deletes keys, and any lease in them, and tells the others.
+-- Deletes keys, including their leases, and publishes the invalidation.
 -- KEYS     the keys
--- ARGV     1 channel of the bus  2 the message
+-- ARGV     1 the bus channel  2 the message
+--          3... optionally a cutoff for each key: a time and an age in microseconds. Without a time, the key is always deleted. See cutoff.go.
 -- Returns  {1, time, '' or why the message was not published}
 local t = now()
-redis.call('UNLINK', unpack(KEYS))
+if #ARGV == 2 then
+  redis.call('UNLINK', unpack(KEYS))
+else
+  for i, key in ipairs(KEYS) do
+    local cutoff, age = tonumber(ARGV[2 * i + 1]), tonumber(ARGV[2 * i + 2])
+    if age then cutoff = math.max(cutoff, t - age) end
+    if not (cutoff and writtenAfter(header(key), cutoff)) then redis.call('UNLINK', key) end
+  end
+end
 return {1, t, publish(ARGV[1], ARGV[2])}

@@ -1,6 +1,6 @@
 -- Says which epoch a name has, and begins a new one if there is none, or if all keys of the name become void.
 -- KEYS[1]  where the epoch stands
--- ARGV     1 'read', or 'all' (void all)  2 the highest epoch that the caller knows of  3 channel of the bus, or ''  4 the message
+-- ARGV     1 'read', 'all' (invalidate everything) or 'restore' (undo a failover's loss of the highest epoch)  2 the highest epoch that the caller knows of  3 channel of the bus, or ''  4 the message
 -- Returns  {the epoch, or 0 if Redis is too full to hold one: then none is stored; time; '' or why the message was not published}
 local t = now()
 local current = redis.pcall('GET', KEYS[1])
@@ -14,15 +14,17 @@ if current and current > 2^53 then current = nil end
 if ARGV[1] == 'read' and current then return {current, t, ''} end
 local epoch = math.max((current or 0) + 1, tonumber(ARGV[2]) + 1, t)
 -- A multiple of 256 says that nothing was invalidated before it, as far as is known: format 1 entries, which have no epoch, are valid.
-if ARGV[1] == 'read' and absent and ARGV[2] == '0' then
+if ARGV[1] == 'restore' and current then
+  epoch = math.max(current, tonumber(ARGV[2]))
+elseif ARGV[1] == 'read' and absent and ARGV[2] == '0' then
   epoch = epoch + 256 - epoch % 256
 elseif epoch % 256 == 0 then
   epoch = epoch + 1
 end
-local set = redis.pcall('SET', KEYS[1], string.format('%.0f', epoch))
+local set = epoch ~= current and redis.pcall('SET', KEYS[1], string.format('%.0f', epoch))
 if type(set) == 'table' and set.err then
   if not string.find(set.err, 'OOM', 1, true) then return set end
   epoch = 0
   redis.call('UNLINK', KEYS[1])
 end
-return {epoch, t, ARGV[1] == 'all' and publish(ARGV[3], ARGV[4]) or ''}
+return {epoch, t, ARGV[1] ~= 'read' and publish(ARGV[3], ARGV[4]) or ''}

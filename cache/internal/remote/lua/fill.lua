@@ -1,7 +1,7 @@
 -- Writes a frame, only while the caller's lease stands. The frame has no lease any more. This is the most frequent script by far, so it does
 -- without the prelude and without TIME: the caller knows this server's clock. Where it does not, fill_timed.lua does the same: keep the two alike.
 -- KEYS[1]  the key
--- ARGV     1 token, or '' for that of any writer  2 the frame  3 how long the key lives, ms  4 channel of the bus, or ''  5 a message to publish in any case, since it has a number
+-- ARGV     1 token  2 the frame  3 how long the key lives, ms  4 channel of the bus, or ''  5 a message to publish in any case, since it has a number
 --          6 the frame's version, or '' if it has none
 -- Returns  0 refused, 1 written, 2 written, and somebody waits for it, or 3 refused, since a higher version is stored: the lease still stands;
 --          {that, 0, why} if the message was not published
@@ -11,7 +11,7 @@ if type(held) == 'table' then
   held = ''
 end
 local outcome = 0
-if string.sub(held, 68, 83) == ARGV[1] or ARGV[1] == '' and (string.byte(held, 68) or 0) >= 128 then
+if string.sub(held, 68, 83) == ARGV[1] then
   outcome = string.byte(held) >= 2 and 2 or 1
   if ARGV[6] ~= '' then
     -- With a short header the key is in the place of the version, and that is in the place of beside.

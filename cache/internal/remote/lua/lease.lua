@@ -29,7 +29,12 @@ if framed then
   short, framed = header == 104 and not tagged, tagged and header == 120 or not tagged and (header == 104 or header == 112)
   first = short and string.sub(current, 49, 72) == string.rep('\0', 24)
 end
-if framed and ARGV[6] ~= '' and redis.sha1hex(current) == ARGV[6] then framed = false end
+if framed and ARGV[6] ~= '' and redis.sha1hex(current) == ARGV[6] then
+  -- A writer is about to replace the unusable value, and must keep its lease.
+  local ends = read64(current, 89)
+  if string.byte(current, 73) >= 128 and ends > t and ends <= t + ttl * 1000 then return {WRITING, t, repaired} end
+  framed = false
+end
 
 if magic and string.byte(current, 4) > 50 then return {NEWER, t, repaired} end -- a newer format
 

@@ -33,7 +33,19 @@ end
 local function holds(token)
   local held = redis.pcall('GETRANGE', KEYS[1], 72, 87)
   if type(held) == 'table' and not string.find(held.err, 'WRONGTYPE', 1, true) then error(held) end
-  return held == token or token == '' and type(held) == 'string' and (string.byte(held) or 0) >= 128
+  return held == token
+end
+
+-- Returns a frame's header up to its lease expiry, or nil if the key holds no frame.
+local function header(key)
+  local head = redis.pcall('GETRANGE', key, 0, 95)
+  if type(head) == 'table' and not string.find(head.err, 'WRONGTYPE', 1, true) then error(head) end
+  return type(head) == 'string' and #head == 96 and string.sub(head, 1, 3) == '\159NS' and head or nil
+end
+
+-- Whether a header, which may be nil, is that of a value whose Set or Update began after a time.
+local function writtenAfter(head, time)
+  return head and string.sub(head, 5, 5) == 'v' and string.sub(head, 49, 50) == '\255W' and read64(head, 9) > time
 end
 
 -- Whether somebody waits for the lease in KEYS[1]: one alone, or one on a value that is not fresh.

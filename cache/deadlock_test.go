@@ -1,0 +1,136 @@
+package cache_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/cache/cachetest"
+)
+
+// inFakeTimeInBothModes runs a test in a bubble with the in-memory Redis, and with OpenLocal.
+func inFakeTimeInBothModes(t *testing.T, test func(t *testing.T, client *cache.Client)) {
+	t.Run("Redis", func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) { test(t, cachetest.NewRedis(t).Open(cache.Config{})) })
+	})
+	t.Run("OpenLocal", func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(t, openLocal(t)) }) })
+}
+
+// together runs the calls concurrently, and requires them to end long before LoadTimeout.
+func together(t *testing.T, calls ...func()) {
+	t.Helper()
+	began := time.Now()
+	var all sync.WaitGroup
+	for _, call := range calls {
+		all.Go(call)
+	}
+	if all.Wait(); time.Since(began) > 100*time.Millisecond {
+		t.Errorf("the calls took %v", time.Since(began))
+	}
+}
+
+// newPaths returns a cache whose value is the path from a row to its root.
+func newPaths(t *testing.T, client *cache.Client, parents map[int]int) (paths *cache.Cache[int, string]) {
+	paths = mustNew(t, client, "path", func(ctx context.Context, keys []int) (map[int]string, error) {
+		time.Sleep(time.Millisecond)
+		var needed []int
+		for _, key := range keys {
+			if parent, ok := parents[key]; ok {
+				needed = append(needed, parent)
+			}
+		}
+		above, err := paths.GetMany(ctx, needed)
+		rows := map[int]string{}
+		for _, key := range keys {
+			rows[key] = fmt.Sprint(key, above[parents[key]])
+		}
+		return rows, err
+	}, cache.Policy{TTL: time.Hour})
+	return paths
+}
+
+func TestNested_BatchesThatNeedEachOther(t *testing.T) {
+	for name, c := range map[string]struct {
+		parents map[int]int
+		batches [][]int
+		want    []string // or nil for a cycle
+	}{
+		"two batches":         {map[int]int{1: 2, 4: 3}, [][]int{{1, 3}, {2, 4}}, []string{"map[1:12 3:3]", "map[2:2 4:43]"}},
+		"three batches":       {map[int]int{1: 4, 3: 6, 5: 2}, [][]int{{1, 2}, {3, 4}, {5, 6}}, []string{"map[1:14 2:2]", "map[3:36 4:4]", "map[5:52 6:6]"}},
+		"one batch":           {map[int]int{3: 2, 2: 1}, [][]int{{1, 2, 3}}, []string{"map[1:1 2:21 3:321]"}},
+		"a cycle":             {map[int]int{1: 2, 2: 1}, [][]int{{1}, {2}}, nil},
+		"a cycle in a batch":  {map[int]int{1: 2, 2: 1}, [][]int{{1, 2}}, nil},
+		"a cycle and batches": {map[int]int{1: 2, 2: 1}, [][]int{{1, 3}, {2, 4}}, nil},
+	} {
+		for _, bypass := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, ", bypass ", bypass), func(t *testing.T) {
+				inFakeTimeInBothModes(t, func(t *testing.T, client *cache.Client) {
+					paths, ctx := newPaths(t, client, c.parents), t.Context()
+					if bypass {
+						ctx = cache.Bypass(ctx)
+					}
+					var calls []func()
+					for i, batch := range c.batches {
+						calls = append(calls, func() {
+							if rows, err := paths.GetMany(ctx, batch); c.want == nil {
+								mustBe(t, err, cache.ErrNested)
+							} else if fmt.Sprint(rows) != c.want[i] || err != nil {
+								t.Errorf("GetMany(%v) = %v, %v", batch, rows, err)
+							}
+						})
+					}
+					together(t, calls...)
+				})
+			})
+		}
+	}
+}
+
+func TestNested_FetchClosuresThatReadEachOther(t *testing.T) {
+	for _, cycle := range []bool{false, true} {
+		inFakeTimeInBothModes(t, func(t *testing.T, client *cache.Client) {
+			c := mustNew[int, int](t, client, "fetched", nil, cache.Policy{TTL: time.Hour})
+			var fetch func(ctx context.Context, key int, inner bool) (int, error)
+			fetch = func(ctx context.Context, key int, inner bool) (int, error) {
+				return c.Fetch(ctx, key, func(ctx context.Context) (_ int, err error) {
+					if time.Sleep(time.Millisecond); cycle || !inner {
+						_, err = fetch(ctx, 1-key, true)
+					}
+					return key, err
+				})
+			}
+			read := func(key int) func() {
+				return func() {
+					if v, err := fetch(t.Context(), key, false); errors.Is(err, cache.ErrNested) != cycle || !cycle && (v != key || err != nil) {
+						t.Errorf("cycle %v: Fetch(%d) = %v, %v", cycle, key, v, err)
+					}
+				}
+			}
+			together(t, read(0), read(1))
+		})
+	}
+}
+
+func TestNested_LoadersShareALoadWithoutACycle(t *testing.T) {
+	inFakeTimeInBothModes(t, func(t *testing.T, client *cache.Client) {
+		parents := map[int]int{}
+		for _, key := range numbers(1, 21) {
+			parents[key] = 100
+		}
+		paths := newPaths(t, client, parents)
+		var calls []func()
+		for key := range parents {
+			calls = append(calls, func() {
+				(<-start(func() (string, error) { return paths.Get(t.Context(), key) })).must(t, fmt.Sprint(key, "100"))
+			})
+		}
+		if together(t, calls...); paths.Stats().Loads != 21 {
+			t.Errorf("%d loads of 21 keys", paths.Stats().Loads)
+		}
+	})
+}

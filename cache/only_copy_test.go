@@ -1,0 +1,295 @@
+package cache_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/cache/cachetest"
+	"github.com/go-nearside/nearside/internal/dev/redistest"
+)
+
+// Without a loader, an entry is the only copy of its value.
+
+func numbers(from, to int) (keys []int) {
+	for n := from; n < to; n++ {
+		keys = append(keys, n)
+	}
+	return keys
+}
+
+func setAll(t *testing.T, c *cache.Cache[int, int], keys []int) {
+	t.Helper()
+	values := make(map[int]int, len(keys))
+	for _, key := range keys {
+		values[key] = key
+	}
+	mustDo(t, c.SetMany(t.Context(), values))
+}
+
+func mustRetain(t *testing.T, c *cache.Cache[int, int], keys []int) {
+	t.Helper()
+	if values, err := c.GetMany(t.Context(), keys); len(values) != len(keys) || err != nil {
+		t.Errorf("%d of %d values remain: %v", len(values), len(keys), err)
+	}
+}
+
+func TestOpenLocal_RetainsValuesBelowItsLimits(t *testing.T) {
+	redistest.Slow(t)
+	client, policy := openLocal(t), cache.Policy{TTL: time.Hour, LocalEntries: 100_000}
+	c, other := mustNew[int, int](t, client, "kept", nil, policy), mustNew[int, int](t, client, "other", nil, policy)
+	kept := numbers(0, 50_000)
+	setAll(t, c, kept)
+	mustRetain(t, c, kept)
+	mustDo(t, errors.Join(other.Invalidate(t.Context(), kept...), c.Invalidate(t.Context(), numbers(50_000, 100_000)...)))
+	mustRetain(t, c, kept)
+}
+
+func TestOpenLocal_DeadEntriesMakeRoomFirst(t *testing.T) {
+	dying := numbers(1000, 2000)
+	for name, kill := range map[string]func(context.Context, *cache.Cache[int, int]) error{
+		"expired":     func(context.Context, *cache.Cache[int, int]) error { time.Sleep(time.Minute); return nil },
+		"invalidated": func(ctx context.Context, c *cache.Cache[int, int]) error { return c.Invalidate(ctx, dying...) },
+		"by a tag": func(ctx context.Context, c *cache.Cache[int, int]) error {
+			return c.Client().InvalidateTags(ctx, "true")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				dies := func(key int) bool { return key >= 1000 && key < 2000 }
+				c := mustNew(t, openLocal(t), "kept", nil, cache.Policy{TTL: time.Hour, LocalEntries: 2000}, cache.Hooks[int, int]{
+					Tags: func(key, _ int) []string { return []string{fmt.Sprint(dies(key))} },
+					TTLFor: func(key, _ int) time.Duration {
+						return map[bool]time.Duration{true: time.Second, false: time.Hour}[dies(key)]
+					},
+				})
+				setAll(t, c, dying)
+				setAll(t, c, numbers(0, 1000))
+				mustDo(t, kill(t.Context(), c))
+				setAll(t, c, numbers(2000, 3000))
+				mustRetain(t, c, slices.Concat(numbers(0, 1000), numbers(2000, 3000)))
+			})
+		})
+	}
+}
+
+func TestOpenLocal_UnrelatedInvalidationsHaveNoEffect(t *testing.T) {
+	client, ctx := openLocal(t), t.Context()
+	client.KeepTags(100)
+	c := mustNew(t, client, "kept", cache.Single(func(ctx context.Context, key int) (bool, error) {
+		if key < 0 {
+			return false, cache.ErrNotFound
+		}
+		return cache.RecentlyInvalidated(ctx), nil
+	}), cache.Policy{TTL: time.Hour, NegativeTTL: time.Hour, ReplicaLag: time.Hour}, cache.Hooks[int, bool]{Tags: func(int, bool) []string { return []string{"kept"} }})
+	read := func() {
+		t.Helper()
+		rows, err := c.GetMany(ctx, numbers(-500, 500))
+		for key, recent := range rows {
+			if recent {
+				t.Fatalf("key %d counts as recently invalidated", key)
+			}
+		}
+		if client.Idle(t); c.Stats().Loads != 1000 || err != nil {
+			t.Fatalf("%d loads of 1000 keys: %v", c.Stats().Loads, err)
+		}
+	}
+	mustDo(t, c.Invalidate(ctx, numbers(1000, 20_000)...))
+	read()
+	for range 300 {
+		mustDo(t, client.InvalidateTags(ctx, "other"))
+	}
+	read()
+}
+
+// The invalidations during each Update advance most generation counters.
+func TestOpenLocal_UpdateSurvivesGenerationCollisions(t *testing.T) {
+	client := openLocal(t)
+	c, other := mustNew[int, int](t, client, "kept", nil, cache.Policy{TTL: time.Hour}), mustNew[int, int](t, client, "other", nil, cache.Policy{TTL: time.Hour})
+	var update func(key int) (int, error)
+	update = func(key int) (int, error) {
+		if key == 100 {
+			return 0, other.Invalidate(t.Context(), numbers(0, 50_000)...)
+		}
+		return c.Update(t.Context(), key, func(context.Context) (int, error) { return update(key + 1) })
+	}
+	_, err := update(0)
+	mustDo(t, err)
+	mustRetain(t, c, numbers(0, 100))
+}
+
+func TestInvalidate_LeavesOtherCachesInOtherProcesses_Long(t *testing.T) {
+	w := newWorldOn(t, redistest.Start(t))
+	writer, reader := w.instance(t, beating(rareBeat)), w.instance(t, beating(rareBeat))
+	writer.awaitLive(t)
+	reader.awaitLive(t)
+	policy, keys := cache.Policy{TTL: time.Hour, LocalTTL: time.Hour, LocalEntries: 20_000}, numbers(0, 10_000)
+	kept, busy := mustNew(t, reader.client, "kept", loadText[int], policy), mustNew(t, reader.client, "busy", loadText[int], policy)
+	_, err := kept.GetMany(t.Context(), keys)
+	mustDo(t, err)
+	reader.client.Idle(t)
+	invalidated := mustNew(t, writer.client, "busy", loadText[int], policy)
+	for batch := range slices.Chunk(numbers(0, 1_000_000), 10_000) {
+		mustDo(t, invalidated.Invalidate(t.Context(), batch...))
+		eventually(t, "the messages", func() bool { return busy.Stats().Received == invalidated.Stats().Invalidated })
+	}
+	if _, err := kept.GetMany(t.Context(), keys); kept.Stats().LocalHits != 10_000 || err != nil {
+		t.Errorf("%d of 10,000 local entries remain: %v", kept.Stats().LocalHits, err)
+	}
+}
+
+// aFill matches the script call that stores a value.
+func aFill(value string) func(context.Context, redis.Cmder) bool {
+	return func(_ context.Context, cmd redis.Cmder) bool {
+		return slices.ContainsFunc(cmd.Args(), func(arg any) bool {
+			text, _ := arg.(string)
+			return len(text) > len(value) && text[len(text)-len(value):] == value
+		})
+	}
+}
+
+func TestRule13_FailedSetNeverReplacesALaterOne(t *testing.T) {
+	// Each case holds a command of the first Set until that has failed, and releases it relative to the second.
+	for _, late := range []string{"lease", "fill", "delete"} {
+		for _, when := range []string{"during", "after"} {
+			t.Run(late+" arrives "+when, func(t *testing.T) {
+				w := newWorldOn(t, redistest.Start(t))
+				a, b := w.instance(t, withoutLoader, valved, once), w.instance(t, withoutLoader, valved)
+				mustDo(t, errors.Join(a.Set(t.Context(), "k", v0), a.Invalidate(t.Context(), "other")))
+				teachFills(t, w.server)
+				ctx, cancel := context.WithCancel(t.Context())
+				match := map[string]func(context.Context, redis.Cmder) bool{"lease": aScript, "fill": aFill(v1), "delete": aFill(v1)}[late]
+				held := a.valve.before(t, match)
+				first := start(func() (string, error) { return "", a.Set(ctx, "k", v1) })
+				held.await(t, "the command of the first Set")
+				if late == "delete" {
+					defer held.open()
+					held = a.valve.before(t, a.deleteOf(t, "k"))
+				}
+				cancel()
+				if held.await(t, "the late command"); (<-first).err == nil {
+					t.Fatal("the first Set succeeded")
+				}
+				if late != "delete" {
+					eventually(t, "the first Set has removed the key", func() bool { return w.raw(t, a, "k") == "" })
+				}
+				arrive := func() {
+					answered := a.valve.after(t, func(ctx context.Context, cmd redis.Cmder) bool {
+						return late == "delete" && a.deleteOf(t, "k")(ctx, cmd) || late == "fill" && match(ctx, cmd) || late == "lease" && holds(cmd, "write")
+					})
+					held.open()
+					answered.await(t, "the reply to the late command")
+					answered.open()
+				}
+				fill := b.valve.before(t, aFill(v2))
+				second := start(func() (string, error) { return "", b.Set(t.Context(), "k", v2) })
+				fill.await(t, "the second fill")
+				if when == "during" {
+					arrive()
+				}
+				fill.open()
+				if (<-second).must(t, ""); when == "after" {
+					arrive()
+				}
+				w.holds(t, a, "k", v2)
+			})
+		}
+	}
+}
+
+func TestNoLoader_RetrySparesOnlyLaterValues(t *testing.T) {
+	w := newWorld(t)
+	proxy := redistest.NewProxy(t, w.server.Addr())
+	cut, healthy := w.instance(t, withoutLoader, through(proxy)), w.instance(t, withoutLoader)
+	mustDo(t, cut.SetMany(t.Context(), map[string]string{"invalidated": v0, "set": v0, "invalidated and set": v0, "set twice": v0}))
+	proxy.Refuse(true)
+	proxy.Cut()
+	mustBe(t, cut.Invalidate(t.Context(), "invalidated", "invalidated and set"), cache.ErrUnconfirmed)
+	mustBe(t, cut.SetMany(t.Context(), map[string]string{"set": v1, "set twice": v1}), cache.ErrUnconfirmed)
+	mustDo(t, healthy.SetMany(t.Context(), map[string]string{"invalidated and set": v2, "set twice": v2}))
+	proxy.Refuse(false)
+	cut.awaitSettled(t)
+	for key, want := range map[string]string{"invalidated": "", "set": "", "invalidated and set": v2, "set twice": v2} {
+		if got, _ := cut.Get(t.Context(), key); got != want {
+			t.Errorf("%s = %q, want %q", key, got, want)
+		}
+	}
+}
+
+// The in-memory server does not identify itself, so each new subscription counts as a failover.
+func TestReplay_SparesValuesAfterEveryKindOfInvalidation(t *testing.T) {
+	for name, invalidate := range invalidationScopes {
+		for _, loader := range []cache.Loader[string, string]{nil, loadText[string]} {
+			t.Run(fmt.Sprint(name, ", loader ", loader != nil), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					server := cachetest.NewRedis(t)
+					open := func() *instance {
+						s := setup{policy: cache.Policy{TTL: time.Hour}}
+						tagged(&s)
+						client := server.Open(cache.Config{})
+						return &instance{Cache: mustNew(t, client, "users", loader, s.policy, s.hooks), client: client}
+					}
+					a, b := open(), open()
+					mustDo(t, invalidate(t.Context(), a))
+					time.Sleep(time.Millisecond)
+					mustDo(t, b.Set(t.Context(), "k", oldRow))
+					for range 2 {
+						server.Mute()
+						time.Sleep(time.Second)
+						server.Unmute()
+						for range 40 { // also while the replay is pending
+							if time.Sleep(100 * time.Millisecond); loader == nil {
+								a.mustGet(t, "k", oldRow)
+								b.mustGet(t, "k", oldRow)
+							}
+						}
+					}
+					if b.Stats().Retried != 2 {
+						t.Errorf("%d replays, want 2", b.Stats().Retried)
+					}
+					open().mustGet(t, "k", oldRow)
+				})
+			})
+		}
+	}
+}
+
+func TestReplay_CleanSentinelFailoverKeepsValues(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	s := redistest.StartSentinel(t)
+	p := newPair(t, sentinelOf(s, time.Second), mode{local: true, bus: true}, withoutLoader)
+	keys := bulk("k", 100)
+	for _, key := range keys {
+		mustDo(t, p.a.Set(t.Context(), key, v1))
+	}
+	s.Replica().CatchUp(t)
+	s.Failover(t)
+	eventually(t, "the replay", func() bool { return p.a.Stats().Retried >= 100 })
+	if values, err := p.open(t, new(door), 0).GetMany(t.Context(), keys); len(values) != 100 || err != nil {
+		t.Errorf("%d of 100 values remain: %v", len(values), err)
+	}
+}
+
+func TestReplay_RemovesValuesThatAFailoverRestored(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	w := newWorldOn(t, redistest.Start(t))
+	i := w.instance(t, withoutLoader, beating(100*time.Millisecond))
+	mustDo(t, i.SetMany(t.Context(), map[string]string{"kept": v0, "replaced": v0, "invalidated": v0}))
+	mustDo(t, w.server.Admin().Save(t.Context()).Err())
+	mustDo(t, errors.Join(i.Set(t.Context(), "replaced", v1), i.Invalidate(t.Context(), "invalidated")))
+	w.server.Kill(t)
+	w.server.StartAgain(t)
+	eventually(t, "the replay", func() bool { return i.Stats().Retried >= 3 })
+	if values, err := w.instance(t, withoutLoader).GetMany(t.Context(), []string{"kept", "replaced", "invalidated"}); len(values) != 1 || values["kept"] != v0 || err != nil {
+		t.Errorf("GetMany = %v, %v", values, err)
+	}
+}
