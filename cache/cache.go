@@ -48,6 +48,7 @@ type Cache[K comparable, V any] struct {
 	loadTime    movingAverage // of successful loads
 	hedges      bool          // Policy.LeaseWait has its default
 	retryAfter  time.Duration // Policy.RetryAfter, limited by the LocalTTL that was configured
+	isIndex     bool          // it holds the entries of an Index; set before use
 	notFound    notFoundRules[K, V]
 	codecHealth codecHealth[V]
 	warned      atomic.Int64 // when a codec or hook failure was last logged

@@ -60,7 +60,7 @@ type freshness struct {
 	unverified bool         // the probe failed; such reads have separate flights, which skip Redis
 	repeated   bool         // an ordinary flight has already proved useless
 	direct     bool         // only a load that began at since or later will do; such flights skip both tiers
-	fill       uint64       // unless 0, only an entry with this fill id will do, and a load stores one; see index_lookup.go
+	origin     uint64       // unless 0, only an entry with this origin will do, and a load stores one; see index_lookup.go
 }
 
 // whyDirect marks the attempts of direct reads.
@@ -72,10 +72,12 @@ func (c *Cache[K, V]) direct() freshness { return freshness{since: c.client.cloc
 
 // sameKind reports whether two reads can share a flight at all.
 func (need *freshness) sameKind(other *freshness) bool {
-	return need.unverified == other.unverified && need.direct == other.direct && need.fill == other.fill
+	return need.unverified == other.unverified && need.direct == other.direct && need.origin == other.origin
 }
 
-func (need *freshness) acceptsFill(fill uint64) bool { return need.fill == 0 || need.fill == fill }
+func (need *freshness) acceptsOrigin(origin uint64) bool {
+	return need.origin == 0 || need.origin == origin
+}
 
 // loadStart records the conditions under which a flight called the loader.
 type loadStart struct {

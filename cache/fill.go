@@ -99,12 +99,26 @@ func (c *Cache[K, V]) encodeResult(a *attempt[K, V], ans *answer[V], tagsBefore 
 		f.Expires, f.Stale = a.expires, 0
 	}
 	f.Frame.Beside, f.Frame.Tags = a.beside, tagsBefore.Number
-	f.Frame.Fill = cmp.Or(a.need.fill, f.Frame.Fill, rand.Uint64()) // without Redis, there is no lease to take it from
-	f.entry.Fill, f.cost = f.Frame.Fill, c.cost(a.flight, f.entry, &f.Frame)
+	f.Frame.Fill = cmp.Or(a.need.origin, c.inheritedOrigin(a, ans.loaded), f.Frame.Fill, rand.Uint64()) // without Redis, there is no lease
+	f.entry.Origin, f.cost = f.Frame.Origin(), c.cost(a.flight, f.entry, &f.Frame)
 	if a.staleReading != nil {
 		f.Replaces = c.invalidVersion(a.key, &a.staleReading.Frame, &a.Snapshot)
 	}
 	return f
+}
+
+// inheritedOrigin returns the origin of the entry that a load replaces, if that was not invalidated. Index
+// entries then stay valid across refreshes. Redis cannot tell whether a tag was invalidated.
+func (c *Cache[K, V]) inheritedOrigin(a *attempt[K, V], began int64) uint64 {
+	if c.hooks.Tags != nil {
+		return 0
+	}
+	if c.client.Local() {
+		if last := c.local.Last(a.hash); last != nil && c.local.Current(last) && last.End() > began {
+			return last.Origin
+		}
+	}
+	return a.reading.Origin
 }
 
 // frameWrite makes what goes into Redis of a value, or of "not found", under the lease of a lookup. Without a

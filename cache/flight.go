@@ -92,8 +92,8 @@ type answer[V any] struct {
 	stale   bool            // it is stale
 	end     int64           // until when callers that come later may get it, on the client's clock
 	loaded  int64           // when the load of the value began, on the client's clock; 0 if that is not known
-	fill    uint64          // see local.Entry.Fill; 0 if the answer is not stored
-	filled  <-chan struct{} // closed once a load's fills have ended; set only while the bus is not live
+	origin  uint64          // see remote.Frame.Origin; 0 if the answer is not stored
+	filled  <-chan struct{} // closed once a load's fills have ended; set only for an index, or while the bus is not live
 	tags    local.Tags
 	expires int64 // see flight.expires
 

@@ -14,7 +14,7 @@ import (
 var ErrIndexMismatch = errors.New("cache: the row found has a different secondary key; set IndexHooks.Normalize if the lookup ignores case")
 
 // Index finds the rows of a cache by a second unique key of type S. It stores only primary keys, and
-// repeats its query whenever the row has been loaded or written, so invalidating the row is sufficient.
+// repeats its query whenever the row has been invalidated or written, so invalidating the row is sufficient.
 type Index[S, K comparable, V any] struct {
 	rows      *Cache[K, V]
 	ids       *Cache[S, K]
@@ -28,6 +28,8 @@ type IndexHooks[S comparable] struct {
 	Normalize func(S) S
 	// Key is like [Hooks].Key.
 	Key func(dst []byte, key S) ([]byte, error)
+	// BackgroundContext is like [Hooks].BackgroundContext, for refreshes that call find.
+	BackgroundContext func(ctx context.Context, key S) context.Context
 }
 
 // NewIndex creates an index on a cache that has a loader. find queries the primary key for a secondary
@@ -60,14 +62,16 @@ func NewIndex[S, K comparable, V any](rows *Cache[K, V], name string, find func(
 	}
 	policy := rows.policy
 	policy.NegativeTTL, policy.ReplicaLag = Off, Off
-	policy.RefreshAfter = Off // a refresh of the row renews its entry
 	if rows.hedges {
 		policy.LeaseWait = 0
 	}
-	ids, err := New(rows.client, rows.name+"/"+name, Single(find), policy, Hooks[S, K]{Key: h.Key, NotFound: rows.hooks.NotFound, Codec: keys.NewCodec(rows.keys)})
+	ids, err := New(rows.client, rows.name+"/"+name, Single(find), policy, Hooks[S, K]{
+		Key: h.Key, BackgroundContext: h.BackgroundContext, NotFound: rows.hooks.NotFound, Codec: keys.NewCodec(rows.keys),
+	})
 	if err != nil {
 		return nil, err
 	}
+	ids.isIndex = true
 	return &Index[S, K, V]{rows: rows, ids: ids, keyOf: keyOf, normalize: h.Normalize}, nil
 }
 

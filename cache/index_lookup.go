@@ -10,8 +10,8 @@ import (
 // verify it: under a partial unique index, a soft-deleted row keeps a key that another row has taken.
 //
 // An entry is therefore confirmed for one version of the row, by running find after that version was read.
-// It is then stored with the fill id of the row's entry, and is valid while the two ids are equal. Any
-// invalidation of the row changes its fill id, so writers need not know about the index.
+// It is then stored with the origin of the row's entry (see remote.Frame.Origin), and is valid while the two
+// are equal. Any invalidation of the row changes its origin, so writers need not know about the index.
 
 const (
 	// cachedAttempts is how often a lookup uses the caches before it reads from the source.
@@ -36,9 +36,10 @@ func (x *Index[S, K, V]) Get(ctx context.Context, key S) (V, error) {
 		if row.err != nil && !isMissing(row.err) {
 			return row.value, row.err
 		}
-		if !direct && (row.fill == 0 || row.fill != id.fill) {
+		if !direct && (row.origin == 0 || row.origin != id.origin) {
+			id.awaitFill(ctx) // otherwise the confirmation would find its lease
 			before := id.value
-			if id = x.confirm(ctx, key, row.fill); id.err != nil || id.value != before {
+			if id = x.confirm(ctx, key, row.origin); id.err != nil || id.value != before {
 				if direct = attempt >= cachedAttempts; direct && id.err == nil {
 					id = x.find(ctx, key, x.ids.direct())
 				}
@@ -73,13 +74,13 @@ func (x *Index[S, K, V]) row(ctx context.Context, id K, direct bool) (a answer[V
 	return a
 }
 
-// confirm returns the primary key as of a time after the row with the given fill id was read. A row that
-// was not stored has no id.
-func (x *Index[S, K, V]) confirm(ctx context.Context, key S, fill uint64) answer[K] {
-	if fill == 0 {
+// confirm returns the primary key as of a time after the row with the given origin was read. A row that
+// was not stored has none.
+func (x *Index[S, K, V]) confirm(ctx context.Context, key S, origin uint64) answer[K] {
+	if origin == 0 {
 		return x.find(ctx, key, x.ids.direct())
 	}
-	return x.find(ctx, key, freshness{fill: fill})
+	return x.find(ctx, key, freshness{origin: origin})
 }
 
 // find reads the primary key from Redis or the source. Inserts do not invalidate the index, so an absence

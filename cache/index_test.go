@@ -3,6 +3,7 @@ package cache_test
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -224,6 +225,47 @@ func TestIndex_UnknownKeyRespectsMaxLoads(t *testing.T) {
 		}
 		if together(t, calls...); most.Load() > 4 || queries.Load() > 4 {
 			t.Errorf("%d queries, %d at once", queries.Load(), most.Load())
+		}
+	})
+}
+
+func TestIndex_RefreshedRowIsServedWhileTheDatabaseIsDown(t *testing.T) {
+	inFakeTimeInBothModes(t, func(t *testing.T, client *cache.Client) {
+		var down atomic.Bool
+		check := func() error { return map[bool]error{true: errors.New("database is down")}[down.Load()] }
+		rows := mustNew(t, client, "account", cache.Single(func(context.Context, int) (string, error) { return "ada", check() }), cache.Resilient(10*time.Second))
+		byName, err := cache.NewIndex(rows, "name", func(context.Context, string) (int, error) { return 1, check() }, strings.Clone)
+		mustDo(t, err)
+		mustDo(t, rows.Set(t.Context(), 1, "ada"))
+		_, err = byName.Get(t.Context(), "ada")
+		mustDo(t, err)
+		for range 60 {
+			time.Sleep(500 * time.Millisecond)
+			_, err := rows.Get(t.Context(), 1)
+			mustDo(t, err)
+		}
+		down.Store(true)
+		if got, err := byName.Get(t.Context(), "ada"); got != "ada" || err != nil || rows.Stats().Refreshes == 0 {
+			t.Errorf("Get = %q, %v after %d refreshes", got, err, rows.Stats().Refreshes)
+		}
+	})
+}
+
+func TestIndex_RefreshUsesBackgroundContext(t *testing.T) {
+	inFakeTimeInBothModes(t, func(t *testing.T, client *cache.Client) {
+		rows := mustNew(t, client, "account", loadText[int], cache.Resilient(10*time.Second))
+		withTenant := func(ctx context.Context, _ int) context.Context { return context.WithValue(ctx, tenantKey{}, "acme") }
+		index, err := cache.NewIndex(rows, "n", func(ctx context.Context, _ int) (int, error) {
+			if ctx.Value(tenantKey{}) == nil {
+				return 0, cache.ErrNotFound
+			}
+			return 1, nil
+		}, func(string) int { return 7 }, cache.IndexHooks[int]{BackgroundContext: withTenant})
+		mustDo(t, err)
+		for n, ctx := 0, withTenant(t.Context(), 7); n < 200; n, ctx = n+1, t.Context() { // only the first read has a tenant
+			_, err := index.Get(ctx, 7)
+			mustDo(t, err)
+			time.Sleep(250 * time.Millisecond)
 		}
 	})
 }

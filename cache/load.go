@@ -50,7 +50,7 @@ func (c *Cache[K, V]) load(l *loadGroup, attempts []*attempt[K, V], loader Loade
 	l.fills.Add(1) // before any caller has its answer
 	defer l.fills.Done()
 	var filled chan struct{}
-	if bus != remote.BusLive {
+	if bus != remote.BusLive || c.isIndex {
 		filled = make(chan struct{})
 		defer close(filled)
 	}
@@ -63,7 +63,7 @@ func (c *Cache[K, V]) load(l *loadGroup, attempts []*attempt[K, V], loader Loade
 			f = nil // the row may exist
 		}
 		if f != nil {
-			ans.fill = f.Frame.Fill
+			ans.origin = f.entry.Origin
 		}
 		if f == nil && ans.tags != nil && !ans.tags.Valid() {
 			c.churn.record(a.hash, now+max(int64(time.Second), now-began))

@@ -55,7 +55,7 @@ func (c *Cache[K, V]) completeFromProcess(f *flight[K, V]) bool {
 	a, ok := c.flights.answered(f, c.client.clock)
 	ok = ok && !c.tooOld(f, &a, c.arrive())
 	if !ok && c.client.Local() {
-		if e := c.local.GetAfterWrites(f.hash, f.key); e != nil && e.StaleReason == 0 && f.need.acceptsFill(e.Fill) {
+		if e := c.local.GetAfterWrites(f.hash, f.key); e != nil && e.StaleReason == 0 && f.need.acceptsOrigin(e.Origin) {
 			a, ok = localAnswer(e), true
 		}
 	}

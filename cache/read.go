@@ -57,7 +57,7 @@ func (c *Cache[K, V]) fromLocal(ctx context.Context, key K, fetch func(context.C
 }
 
 func localAnswer[K comparable, V any](e *local.Entry[K, V]) answer[V] {
-	return answer[V]{value: e.Value, err: absence(e.Negative), tier: TierLocal, why: staleReasons[e.StaleReason], stale: e.StaleReason > 0, loaded: e.Loaded, fill: e.Fill}
+	return answer[V]{value: e.Value, err: absence(e.Negative), tier: TierLocal, why: staleReasons[e.StaleReason], stale: e.StaleReason > 0, loaded: e.Loaded, origin: e.Origin}
 }
 
 // get reads a key that the local tier did not serve. loader may be nil.
@@ -354,7 +354,7 @@ func (c *Cache[K, V]) completeFromRead(flight *flight[K, V], r *remote.Lookup, c
 		return false
 	}
 	f := &r.Frame
-	if !flight.need.acceptsFill(f.Fill) {
+	if !flight.need.acceptsOrigin(f.Origin()) {
 		*r = remote.Lookup{State: remote.StateMiss, Reject: remote.Digest(r.Raw)}
 		return false
 	}
@@ -379,7 +379,7 @@ func (c *Cache[K, V]) completeFromRead(flight *flight[K, V], r *remote.Lookup, c
 		c.recordAge(&a)
 	}
 	if c.local != nil {
-		e := &local.Entry[K, V]{Value: a.value, Negative: f.Kind == remote.KindNegative, Loaded: a.loaded, Tags: a.tags, Fill: f.Fill}
+		e := &local.Entry[K, V]{Value: a.value, Negative: f.Kind == remote.KindNegative, Loaded: a.loaded, Tags: a.tags, Origin: f.Origin()}
 		c.storeLocal(flight, e, r.ServerTime.Now, ttl, c.redisEnd(r), c.cost(flight, e, f))
 		// GetCached has no load, and must not claim a refresh that it will not start.
 		flight.due = flight.load != nil && refreshDue(e, c.refreshes, flight.hash, c.client.clock)

@@ -57,17 +57,22 @@ func (c *Cache[K, V]) mustRepeat(ctx context.Context, f *flight[K, V], a *answer
 		return true
 	}
 	if need.since == 0 && c.tooOld(f, a, arrived) {
-		if a.filled != nil { // the repeated read then finds the value in Redis, unless it was invalidated
-			select {
-			case <-a.filled:
-			case <-ctx.Done():
-			}
-		}
+		a.awaitFill(ctx) // the repeated read then finds the value in Redis, unless it was invalidated
 		c.flights.remove(f)
 		return true
 	}
 	_, timedOut := errors.AsType[*loadTimeout](a.err)
 	return timedOut && ctx.Err() == nil && time.Since(joined) < c.policy.LoadTimeout*9/10
+}
+
+// awaitFill waits until the load that produced an answer has stored it, if the answer supports that.
+func (a *answer[V]) awaitFill(ctx context.Context) {
+	if a.filled != nil {
+		select {
+		case <-a.filled:
+		case <-ctx.Done():
+		}
+	}
 }
 
 // tooOld reports whether an answer was last known to be valid more than maxAge before a caller arrived.

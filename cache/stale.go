@@ -56,14 +56,14 @@ func (c *Cache[K, V]) serveStale(a *attempt[K, V], why Why) (stale answer[V], ok
 		return stale, false
 	}
 	now, unverified := c.client.clock.Now(), false
-	if a.staleReading != nil && a.need.acceptsFill(a.staleReading.Frame.Fill) && c.validity.Fresh(a.Stamp, a.hash) {
+	if a.staleReading != nil && a.need.acceptsOrigin(a.staleReading.Frame.Origin()) && c.validity.Fresh(a.Stamp, a.hash) {
 		stale, ok = c.staleFromRedis(a.flight, a.staleReading, now)
 	}
 	// Without a live bus, the local copy may have been invalidated, so Redis takes precedence.
 	if bus := c.client.link.BusState(); c.local != nil && a.need.since == 0 && (bus == remote.BusLive || a.withoutRedis()) {
 		last := c.local.Stale(a.hash, a.key, c.policy.Fallback == FallbackStale && bus == remote.BusDown)
-		if last != nil && a.need.acceptsFill(last.Fill) && (!ok || last.Loaded > stale.loaded) {
-			stale = answer[V]{value: last.Value, tier: TierLocal, fill: last.Fill, loaded: last.Loaded, end: last.End(), tags: last.Tags, tagSequence: a.Tags.Sequence}
+		if last != nil && a.need.acceptsOrigin(last.Origin) && (!ok || last.Loaded > stale.loaded) {
+			stale = answer[V]{value: last.Value, tier: TierLocal, origin: last.Origin, loaded: last.Loaded, end: last.End(), tags: last.Tags, tagSequence: a.Tags.Sequence}
 			ok, unverified = true, !c.local.Current(last)
 		}
 	}
@@ -77,7 +77,7 @@ func (c *Cache[K, V]) serveStale(a *attempt[K, V], why Why) (stale answer[V], ok
 		c.recordAge(&stale)
 	}
 	if why != WhySlow && !unverified && c.local != nil { // a slow load continues, and serving a value does not verify it
-		e := &local.Entry[K, V]{Value: stale.value, Loaded: stale.loaded, StaleReason: uint8(reason), Tags: stale.tags, Fill: stale.fill}
+		e := &local.Entry[K, V]{Value: stale.value, Loaded: stale.loaded, StaleReason: uint8(reason), Tags: stale.tags, Origin: stale.origin}
 		var cost int64
 		if stale.tier == TierRedis {
 			cost = c.cost(a.flight, e, &a.staleReading.Frame)

@@ -13,7 +13,7 @@ import (
 
 // verify decodes a frame and checks its tags. err is the codec's error, if any.
 func (c *Cache[K, V]) verify(key K, f *remote.Frame, snapshot *validity.Snapshot) (a answer[V], verdict validity.Verdict, err error) {
-	a = answer[V]{tier: TierRedis, why: WhyHit, fill: f.Fill, err: absence(f.Kind == remote.KindNegative), tagSequence: snapshot.Tags.Sequence}
+	a = answer[V]{tier: TierRedis, why: WhyHit, origin: f.Origin(), err: absence(f.Kind == remote.KindNegative), tagSequence: snapshot.Tags.Sequence}
 	if a.value, err = c.decode(f); err != nil {
 		return a, validity.Invalid, err
 	}

@@ -234,6 +234,6 @@ func (w *writeOp[K, V]) flight() *flight[K, V] {
 }
 
 func (c *Cache[K, V]) storeWritten(w *writeOp[K, V], own *flight[K, V], f *remote.FrameWrite, now int64) (kept, older bool) {
-	e := &local.Entry[K, V]{Value: w.value.value, Loaded: w.began.Now, Tags: w.tagged, Fill: f.Frame.Fill}
+	e := &local.Entry[K, V]{Value: w.value.value, Loaded: w.began.Now, Tags: w.tagged, Origin: f.Frame.Origin()}
 	return c.storeLocal(own, e, now, f.TTL, staleEnd(now, f), c.cost(own, e, &f.Frame))
 }

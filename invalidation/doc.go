@@ -20,7 +20,7 @@
 // Health.Lag. A loss is reported as a gap within Config.Silence, or within two heartbeats plus
 // Config.Budget if a single message was lost between cluster nodes. A bus does not receive its own
 // messages. With a single server, a message that was never published is not reported during the first
-// three heartbeats after Open unless an earlier one of its publisher has arrived, because it cannot be told
+// three heartbeats of the first subscription unless an earlier one of its publisher has arrived, because it cannot be told
 // from a message that preceded the subscription.
 //
 // While Live is false, cache nothing or use a short TTL. Do not cache the result of a read that started

@@ -234,7 +234,7 @@ func TestWhoCannotLeaveIsDirect(t *testing.T) {
 			if took := time.Since(began); took != cmp.Or(takes, budget) {
 				t.Errorf("it took %v", took)
 			}
-			if n := c.Trips(); n != 1 {
+			if n := c.CallTrips(); n != 1 {
 				t.Errorf("%d trips", n)
 			}
 		})

@@ -37,7 +37,10 @@ func (r *recentWrites) add(w recentWrite) {
 	defer r.mu.Unlock()
 	switch {
 	case w.physical == everything:
-		r.all = recentWrite{everything, w.at, max(w.cutoff, r.all.cutoff)}
+		if w.cutoff != 0 { // otherwise Redis was too full to record it, and the replay is unconditional
+			w.cutoff = max(w.cutoff, r.all.cutoff)
+		}
+		r.all = w
 	case len(r.ring) < maxRecent:
 		r.ring = append(r.ring, w)
 	default:

@@ -11,7 +11,7 @@ import (
 // payload. Numbers are big-endian, times are microseconds of the Redis server's clock. The scripts
 // in lua/ know the offsets of what they touch.
 //
-//	 0  3  magic            48  8  fill id: that of the lease under which it was filled
+//	 0  3  magic            48  8  fill id: that of its lease, or an inherited one; see Origin
 //	 3  1  format           56  8  beside: fill id of the newer release's entry that it belongs to, see newer_release.go; 0: none
 //	 4  1  kind             64  8  epoch of the name
 //	 5  1  flags            72 16  lease token
@@ -94,6 +94,13 @@ func newToken(mode LeaseMode) (t Token) {
 // writtenMark is the first two bytes of the fill id of a value from Set or Update; see Cutoff. Releases up to
 // da6c672 use random ids, which later releases treat as loaded.
 const writtenMark = 0xff<<8 | 'W'
+
+// writtenBit is the first bit of writtenMark within a fill id.
+const writtenBit = 1 << 63
+
+// Origin identifies the write or load with which a key's entry began. It changes with every write and
+// invalidation. A reload of an entry that is still stored may keep it.
+func (f *Frame) Origin() uint64 { return f.Fill &^ writtenBit }
 
 // text returns the bytes of a token, without an allocation where there is none.
 func (t Token) text() string {

@@ -2,6 +2,7 @@ package remote
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"strconv"
 	"sync"
@@ -258,6 +259,9 @@ func (r *Tier) leaseReply(w *WantedLease, c *rediscall.Command, sent int64) {
 	switch outcome := reply[0].(int64); {
 	case outcome == outcomeGranted:
 		w.Reading.State, w.Reading.Lease, w.Reading.At, w.Reading.Asked = StateGranted, w.token, reply[1].(int64), sent
+		if id, _ := reply[len(reply)-1].(string); len(id) == 8 {
+			w.Reading.Origin = binary.BigEndian.Uint64([]byte(id)) &^ writtenBit
+		}
 	case outcome == outcomeNewer:
 		w.Reading.State = StateNewer
 	case outcome == outcomeWriting:

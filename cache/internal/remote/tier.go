@@ -139,6 +139,7 @@ type Lookup struct {
 	At         int64              // of StateGranted: the earliest time of the server at which that can have been; it becomes Frame.LoadedAt
 	Lease      Token              // of StateGranted
 	Asked      int64              // of StateGranted: when the lease was asked for, on the client's clock
+	Origin     uint64             // of StateGranted: the Frame.Origin of the value under the lease, or 0
 	shared     bool               // of StateGranted: see ShareLeases
 	Reject     string             // of StateMiss: the digest of the stored bytes, which cannot be used
 	Newer      uint64             // of StateNewer: the id of that entry; 0 if nothing may be kept beside it

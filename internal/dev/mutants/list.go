@@ -410,7 +410,7 @@ var mutants = []mutant{
 	},
 	{
 		name:  "index: a mapping is not confirmed for a new version of its row",
-		edits: []edit{{"cache/index_lookup.go", "(row.fill == 0 || row.fill != id.fill)", "row.fill == 0"}},
+		edits: []edit{{"cache/index_lookup.go", "(row.origin == 0 || row.origin != id.origin)", "row.origin == 0"}},
 		test:  "TestIndex_SoftDelete",
 	},
 	{

@@ -6,7 +6,7 @@
 --          6 sha1 of the bytes that the caller could not use, or ''  7 a lease frame's header up to its token
 --          8 the rest of that frame  9 any byte but 0 if who misses will wait, and wants to be woken
 --          10 the part of its TTL after which a value is refreshed  11 how far clocks may be apart, microseconds
--- Returns  {outcome, time, 1 if something that is not a string was removed, the frame if the outcome is FOUND}
+-- Returns  {outcome, time, 1 if something that is not a string was removed, the frame if FOUND, or the fill id of a value that stays if GRANTED}
 local GRANTED, FOUND, LEASED, NEWER, WRITING = 1, 2, 3, 4, 5
 local token, earlier, ttl, schema = ARGV[1], ARGV[2], tonumber(ARGV[3]), tonumber(ARGV[4])
 local t = now()
@@ -84,7 +84,7 @@ if stands then
   redis.call('SETRANGE', KEYS[1], 72, lease)
   if flags >= 2 then redis.call('SETRANGE', KEYS[1], 5, string.char(flags - 2)) end
   if redis.call('PTTL', KEYS[1]) < ttl then redis.call('PEXPIRE', KEYS[1], ARGV[3]) end
-else
-  redis.call('SET', KEYS[1], ARGV[7] .. lease .. ARGV[8], 'PX', ARGV[3])
+  return {GRANTED, t, repaired, string.sub(current, 49, 56)}
 end
+redis.call('SET', KEYS[1], ARGV[7] .. lease .. ARGV[8], 'PX', ARGV[3])
 return {GRANTED, t, repaired}
