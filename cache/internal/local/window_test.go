@@ -3,6 +3,7 @@ package local
 import (
 	"math/rand/v2"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -116,7 +117,9 @@ func TestStore_LoopKeepsASubset(t *testing.T) {
 }
 
 // The protection against loops must not keep out a new working set.
-func TestStore_LoopOverNewKeysIsAdmitted(t *testing.T) {
+func TestStore_LoopOverNewKeysIsAdmitted(t *testing.T) { synctest.Test(t, testLoopOverNewKeys) }
+
+func testLoopOverNewKeys(t *testing.T) {
 	l := newTestTier(t, 500, 0)
 	defer l.Close()
 	for phase := range 3 {
@@ -124,6 +127,9 @@ func TestStore_LoopOverNewKeysIsAdmitted(t *testing.T) {
 		for n := range 30 * 400 {
 			if hit := read(l, 1000*phase+n%400); n >= 20*400 {
 				hits += hit
+			}
+			if n%32 == 0 {
+				synctest.Wait() // ristretto drops the accesses that arrive while its goroutine is behind
 			}
 		}
 		if hits < 10*400*9/10 {
