@@ -88,7 +88,7 @@ func (c *Cache[K, V]) getManyBypassed(ctx context.Context, keys []K, values map[
 	outer := enclosingLoad(ctx)
 	for _, key := range distinct(keys) {
 		if loading, _ := c.isLoading(outer, key); loading { // see refuseNested
-			c.collect(ctx, key, c.loadOne(ctx, key, c.loader), values, failed)
+			c.collect(ctx, key, c.loadSeparately(ctx, key, c.loader), values, failed)
 		} else {
 			batch = append(batch, key)
 		}

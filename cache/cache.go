@@ -154,7 +154,9 @@ func build[K comparable, V any](client *Client, name string, loader Loader[K, V]
 			entries = min(entries, max(1, policy.LocalBytes/local.MinEntryBytes))
 		}
 		c.local = local.New[K, V](entries, policy.LocalBytes, client.clock, c.validity.Stamps)
-		c.local.OnlyCopy = client.Local()
+		if client.Local() {
+			c.local.HoldOnlyCopies()
+		}
 	}
 	return c, nil
 }

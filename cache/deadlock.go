@@ -65,16 +65,37 @@ func (l *loadGroup) reaches(targets, visited map[*loadGroup]bool) bool {
 	return false
 }
 
+// separateKey identifies the result of a separate load in loadScope.separate.
+type separateKey[K comparable] struct {
+	cache    member
+	key      K
+	bypassed bool
+}
+
 // loadSeparately loads a key for one loader, in that loader's goroutine and slot. The result is not stored,
-// because the load that could not be awaited will store the key.
+// because the load that could not be awaited will store the key. It is only remembered by the nearest shared
+// load, which began before it, so that rows with common ancestors do not cause exponential work.
 func (c *Cache[K, V]) loadSeparately(ctx context.Context, key K, loader Loader[K, V]) answer[V] {
+	owner, id := enclosingLoad(ctx), separateKey[K]{c, c.keys.Clone(key), bypasses(ctx)}
+	for owner.group == nil && owner.outer != nil {
+		owner = owner.outer
+	}
+	if known, ok := owner.separate.Load(id); ok && !owner.ended.Load() {
+		return known.(answer[V])
+	}
 	a := c.loadOne(ctx, key, loader)
-	if a.err == nil {
+	if a.err == nil && !id.bypassed {
 		if enc, err := c.encode(a.value); err != nil {
 			c.notEncoded(&a, err)
 		} else {
 			a.value = enc.value
 		}
+	}
+	if a.describesRow() {
+		owner.separate.Store(id, a)
+	} else if errors.Is(a.err, ErrNested) {
+		a.err = ErrNested // the errors of all paths through a cycle would grow exponentially
+		owner.separate.Store(id, a)
 	}
 	return a
 }

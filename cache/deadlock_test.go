@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -131,6 +133,56 @@ func TestNested_LoadersShareALoadWithoutACycle(t *testing.T) {
 		}
 		if together(t, calls...); paths.Stats().Loads != 21 {
 			t.Errorf("%d loads of 21 keys", paths.Stats().Loads)
+		}
+	})
+}
+
+func TestNested_OneBatchLoadsEachKeyAtMostTwice(t *testing.T) {
+	for _, cycle := range []bool{false, true} {
+		inFakeTimeInBothModes(t, func(t *testing.T, client *cache.Client) {
+			var c *cache.Cache[int, string]
+			c = mustNew(t, client, "graph", func(ctx context.Context, keys []int) (map[int]string, error) {
+				needed := numbers(0, slices.Max(keys)) // every earlier key
+				if cycle {
+					needed = numbers(0, 30)
+				}
+				if _, err := c.GetMany(ctx, needed); err != nil {
+					return nil, err
+				}
+				return loadText(ctx, keys)
+			}, cache.Policy{TTL: time.Hour})
+			if _, err := c.GetMany(t.Context(), numbers(0, 30)); errors.Is(err, cache.ErrNested) != cycle || !cycle && err != nil || c.Stats().Loads > 60 {
+				t.Errorf("cycle %v: %d loads of 30 keys, %v", cycle, c.Stats().Loads, err)
+			}
+		})
+	}
+}
+
+// countingContext counts the lookups of one key that reach it.
+type countingContext struct {
+	context.Context
+	lookups atomic.Int64
+}
+
+func (c *countingContext) Value(key any) any {
+	if key == (tenantKey{}) {
+		c.lookups.Add(1)
+	}
+	return c.Context.Value(key)
+}
+
+func TestNested_ContextLookupIsLinearInDepth(t *testing.T) {
+	inFakeTimeInBothModes(t, func(t *testing.T, client *cache.Client) {
+		var c *cache.Cache[int, bool]
+		c = mustNew(t, client, "chain", cache.Single(func(ctx context.Context, depth int) (bool, error) {
+			if depth == 0 {
+				return ctx.Value(tenantKey{}) != nil, nil
+			}
+			return c.Get(ctx, depth-1)
+		}), cache.Policy{TTL: time.Hour})
+		ctx := &countingContext{Context: t.Context()}
+		if _, err := c.Get(ctx, 12); err != nil || ctx.lookups.Load() != 1 {
+			t.Errorf("one lookup searched the caller's context %d times: %v", ctx.lookups.Load(), err)
 		}
 	})
 }

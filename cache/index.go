@@ -10,7 +10,8 @@ import (
 )
 
 // ErrIndexMismatch reports that an index's lookup repeatedly led to a row with a different secondary
-// key. Usually the database ignores case, and [IndexHooks].Normalize is missing.
+// key, or that the key kept moving between rows. Usually the database ignores case, and
+// [IndexHooks].Normalize is missing.
 var ErrIndexMismatch = errors.New("cache: the row found has a different secondary key; set IndexHooks.Normalize if the lookup ignores case")
 
 // Index finds the rows of a cache by a second unique key of type S. It stores only primary keys, and

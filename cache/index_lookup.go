@@ -32,26 +32,24 @@ func (x *Index[S, K, V]) Get(ctx context.Context, key S) (V, error) {
 	}
 	direct := bypasses(ctx)
 	for attempt := 1; id.err == nil; attempt++ {
+		if attempt > indexAttempts {
+			var zero V
+			return zero, opError("get", x.ids.name, key, ErrIndexMismatch)
+		}
 		row := x.row(ctx, id.value, direct)
 		if row.err != nil && !isMissing(row.err) {
 			return row.value, row.err
 		}
-		if !direct && (row.origin == 0 || row.origin != id.origin) {
+		if !bypasses(ctx) && (row.origin == 0 || row.origin != id.origin) {
 			id.awaitFill(ctx) // otherwise the confirmation would find its lease
 			before := id.value
 			if id = x.confirm(ctx, key, row.origin); id.err != nil || id.value != before {
-				if direct = attempt >= cachedAttempts; direct && id.err == nil {
-					id = x.find(ctx, key, x.ids.direct())
-				}
+				direct = direct || attempt >= cachedAttempts
 				continue
 			}
 		}
-		switch {
-		case row.err == nil && x.normalize(x.keyOf(row.value)) == key, row.err != nil && direct:
+		if row.err == nil && x.normalize(x.keyOf(row.value)) == key || row.err != nil && direct {
 			return x.rows.deliver(ctx, row.value, row.err)
-		case attempt >= indexAttempts:
-			var zero V
-			return zero, opError("get", x.ids.name, key, ErrIndexMismatch)
 		}
 		direct, id = true, x.find(ctx, key, x.ids.direct()) // the writer has not invalidated the row yet
 	}

@@ -163,11 +163,11 @@ func TestIndex_SoftDeleteBetweenTheQueryAndTheRow(t *testing.T) {
 	inBothModes(t, func(t *testing.T, _ *world, open opener) {
 		var db accounts
 		db.active.Store(1)
-		db.delay = func() { db.active.Store(2) }
+		db.delay = func() { db.active.Store(min(db.active.Load()+1, 5)) } // until the lookup reads from the source
 		_, byEmail := db.open(t, open().client, cache.Policy{TTL: time.Hour})
 		for range 2 {
-			if row, err := byEmail.Get(t.Context(), 7); row[0] != 2 || err != nil {
-				t.Errorf("Get = %v, %v; want row 2", row, err)
+			if row, err := byEmail.Get(t.Context(), 7); row[0] != 5 || err != nil {
+				t.Errorf("Get = %v, %v; want row 5", row, err)
 			}
 		}
 	})

@@ -8,7 +8,6 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/cache/internal/remote"
-	"github.com/go-nearside/nearside/internal/detach"
 	"github.com/go-nearside/nearside/internal/guard"
 )
 
@@ -204,7 +203,7 @@ func (c *Cache[K, V]) callLoader(ctx context.Context, l *loadGroup, scope *loadS
 			leave = c.client.limiter.Release
 		}
 	}
-	scope.Context, scope.cache, scope.keys, scope.limiter, scope.outer = detach.WithValues(ctx, l.caller), c, keys, c.client.limiter, l.outer
+	scope.Context, scope.cache, scope.keys, scope.limiter, scope.outer = l.values.Retain(ctx, l.caller), c, keys, c.client.limiter, l.outer
 	scope.group, scope.inTx = l, l.inTx
 	done := make(chan loaded[K, V], 1)
 	started := !c.client.closed.Load() && c.client.loaders.Go(func() { // when the client closes, all slots come free

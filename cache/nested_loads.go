@@ -3,6 +3,7 @@ package cache
 import (
 	"context"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/go-nearside/nearside/cache/internal/loadlimit"
@@ -35,6 +36,7 @@ type loadScope struct {
 	askedRecent    atomic.Bool
 	ended          atomic.Bool
 	nestedNotFound atomic.Bool // a read by the loader returned ErrNotFound
+	separate       sync.Map    // answers by separateKey; see loadSeparately
 }
 
 // Value answers this package's own keys without consulting the caller's context.

@@ -50,6 +50,8 @@ func TestOpenLocal_RetainsValuesBelowItsLimits(t *testing.T) {
 	mustRetain(t, c, kept)
 	mustDo(t, errors.Join(other.Invalidate(t.Context(), kept...), c.Invalidate(t.Context(), numbers(50_000, 100_000)...)))
 	mustRetain(t, c, kept)
+	setAll(t, c, numbers(50_000, 100_000))
+	mustRetain(t, c, numbers(0, 100_000))
 }
 
 func TestOpenLocal_DeadEntriesMakeRoomFirst(t *testing.T) {
@@ -292,4 +294,86 @@ func TestReplay_RemovesValuesThatAFailoverRestored(t *testing.T) {
 	if values, err := w.instance(t, withoutLoader).GetMany(t.Context(), []string{"kept", "replaced", "invalidated"}); len(values) != 1 || values["kept"] != v0 || err != nil {
 		t.Errorf("GetMany = %v, %v", values, err)
 	}
+}
+
+func TestNoLoader_WriteAfterAnInvalidationWhoseMessageHasNotArrived(t *testing.T) {
+	for name, invalidate := range invalidationScopes {
+		t.Run(name, func(t *testing.T) {
+			w, ctx := newWorld(t), t.Context()
+			writer, other := w.instance(t, withoutLoader, tagged), w.instance(t, withoutLoader, tagged) // without a bus
+			mustDo(t, errors.Join(writer.Set(ctx, "k", oldRow), invalidate(ctx, other), writer.Set(ctx, "k", oldRow)))
+			(<-other.startGet(cache.Consistent(ctx), "k")).must(t, oldRow)
+			mustDo(t, invalidate(ctx, other))
+			_, err := writer.Update(ctx, "k", func(context.Context) (string, error) { return oldRow, nil })
+			mustDo(t, err)
+			(<-other.startGet(cache.Consistent(ctx), "k")).must(t, oldRow)
+		})
+	}
+}
+
+func TestSet_RejectedValueRemovesOnlyEarlierOnes(t *testing.T) {
+	inBothModes(t, func(t *testing.T, _ *world, open opener) {
+		hook := newGate(t)
+		i := open(withoutLoader, func(s *setup) {
+			s.hooks.TTLFor = func(_, value string) time.Duration {
+				if value == v1 {
+					_ = hook.pass(t.Context())
+				}
+				return map[string]time.Duration{v2: time.Hour}[value]
+			}
+		})
+		first := start(func() (string, error) { return "", i.Set(t.Context(), "k", v1) })
+		hook.await(t, "the first Set")
+		mustDo(t, i.Set(t.Context(), "k", v2))
+		hook.open()
+		mustBe(t, (<-first).err, cache.ErrNotKept)
+		i.mustGet(t, "k", v2)
+		mustBe(t, i.Set(t.Context(), "k", v3), cache.ErrNotKept)
+		mustBe(t, (<-i.startGet(t.Context(), "k")).err, cache.ErrNotCached)
+	})
+}
+
+// A proxy that retries commands can deliver the lease and the fill of a Set again.
+func TestSet_DuplicatedCommandsDoNotReplaceALaterValue(t *testing.T) {
+	w, ctx := newWorld(t), t.Context()
+	i := w.instance(t, withoutLoader, valved)
+	mustDo(t, i.Set(ctx, "other", v0)) // loads the scripts
+	var sent [][]any
+	record := i.valve.after(t, func(ctx context.Context, cmd redis.Cmder) bool {
+		if holds(cmd, i.PhysicalKey(t, "k")) {
+			sent = append(sent, slices.Clone(cmd.Args()))
+		}
+		return len(sent) == 2
+	})
+	record.open()
+	mustDo(t, errors.Join(i.Set(ctx, "k", v1), i.Set(ctx, "k", v2)))
+	if len(sent) != 2 {
+		t.Fatalf("%d commands were recorded", len(sent))
+	}
+	for _, command := range sent {
+		mustDo(t, w.server.Admin().Do(ctx, command...).Err())
+	}
+	w.holds(t, i, "k", v2)
+}
+
+func TestSet_LateFillDoesNotUndoAnInvalidation(t *testing.T) {
+	w := newWorldOn(t, redistest.Start(t))
+	a, b := w.instance(t, withoutLoader, valved), w.instance(t, withoutLoader, valved)
+	teachFills(t, w.server)
+	ctx, cancel := context.WithCancel(t.Context())
+	late, answered, fill := a.valve.before(t, aFill(v1)), a.valve.after(t, aFill(v1)), b.valve.before(t, aFill(v2))
+	first := start(func() (string, error) { return "", a.Set(ctx, "k", v1) })
+	late.await(t, "the first fill")
+	cancel()
+	mustBe(t, (<-first).err, context.Canceled)
+	a.client.Idle(t)
+	mustDo(t, b.Invalidate(t.Context(), "k"))
+	second := start(func() (string, error) { return "", b.Set(t.Context(), "k", v2) })
+	fill.await(t, "the second fill")
+	late.open()
+	answered.await(t, "the reply to the first fill")
+	answered.open()
+	w.lacks(t, a, "k", v1)
+	fill.open()
+	(<-second).must(t, "")
 }

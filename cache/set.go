@@ -100,6 +100,16 @@ func (c *Cache[K, V]) setPart(ctx context.Context, targets []target[K], values m
 // removeUnwritten deletes the keys of failed Sets. If their values would have been the only copies, the deletes
 // spare the values of later Sets, however late they arrive.
 func (c *Cache[K, V]) removeUnwritten(ctx context.Context, writes []*writeOp[K, V]) map[K]error {
+	if c.client.Local() {
+		c.markWritten(ctx, writes)
+		c.stats.invalidated.Add(uint64(len(writes)))
+		for _, w := range writes {
+			held := w.lease.Held(w.physical)
+			c.local.InvalidateIf(w.hash, func() bool { return c.client.link.Offline.Holds(held) })
+			c.redis.Release(ctx, []remote.HeldLease{held})
+		}
+		return nil
+	}
 	targets, cutoffs := make([]target[K], len(writes)), make([]remote.Cutoff, len(writes))
 	for i, w := range writes {
 		switch targets[i] = w.target; {

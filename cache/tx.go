@@ -74,7 +74,7 @@ func (c *Cache[K, V]) warnIfStalled() *time.Timer {
 		c.client.work.Go(func() {
 			if !c.warnedTx.Swap(true) {
 				c.client.log.Warn("nearside: a load inside InTx has stalled, probably because transactions hold all connections of the pool; "+
-					"let the loader use the transaction, read with cache.OutsideTx, or read before the transaction begins", "cache", c.name, "after", after.String())
+					"let the loader use the transaction, read a warm cache with cache.OutsideTx, or read before the transaction begins", "cache", c.name, "after", after.String())
 			}
 		})
 	})

@@ -48,13 +48,17 @@ const (
 	writeStored
 	writeOlder      // a higher version is stored
 	writeSuperseded // a concurrent write that began later is stored
-	writeRefused    // the lease was lost, for example to an invalidation
+	writeRefused    // an invalidation came in between, or the lease was lost
 )
 
 // beginWrites takes the leases of keys, which revokes all other leases on them.
 func (c *Cache[K, V]) beginWrites(ctx context.Context, targets []target[K], lastWins bool) []*writeOp[K, V] {
 	c.client.awaitStartup(ctx)
-	snapshot, known := c.validity.Fetch(ctx)
+	fetch := c.validity.Fetch
+	if c.loader == nil { // with an outdated epoch or tag number, the only copy would be invalid from the start
+		fetch = c.validity.FetchLatest
+	}
+	snapshot, known := fetch(ctx)
 	writes, began := make([]*writeOp[K, V], len(targets)), c.client.clock.Reading()
 	for i, t := range targets {
 		if c.client.Local() { // as in Redis, a fresh value stays readable until it is replaced
@@ -143,6 +147,9 @@ func (c *Cache[K, V]) fillWritten(ctx context.Context, writes []*writeOp[K, V]) 
 		}
 		tags, verdict := c.checkTags(w.key, w.value.value, w.Tags)
 		if verdict != validity.Valid {
+			if tags != nil && verdict == validity.Invalid && c.loader == nil {
+				w.result = writeRefused
+			}
 			continue
 		}
 		f := c.frameWrite(remote.KindValue, &w.value, ttl, &w.lease, w.Epoch, w.physical)

@@ -57,16 +57,29 @@ func (b *Borrowed) Release() {
 
 // WithValues returns ctx extended by the values of caller. It is only for application code, such as
 // a loader, that is documented to see those values.
-func WithValues(ctx, caller context.Context) context.Context { return &withValues{ctx, caller} }
+func WithValues(ctx, caller context.Context) context.Context { return &withValues{ctx, caller, nil} }
+
+// Retain is WithValues for a ctx that derives from b, which has borrowed the values of caller. It searches caller
+// only after Release, because searching it twice would take exponential time in nested calls.
+func (b *Borrowed) Retain(ctx, caller context.Context) context.Context {
+	return &withValues{ctx, caller, b}
+}
 
 type withValues struct {
 	context.Context
-	caller context.Context
+	caller   context.Context
+	borrowed *Borrowed // may be nil
 }
 
 func (c *withValues) Value(key any) any {
-	if v := c.Context.Value(key); v != nil {
+	if v := c.Context.Value(key); v != nil || c.borrowed != nil && !c.borrowed.released() {
 		return v
 	}
 	return c.caller.Value(key)
+}
+
+func (b *Borrowed) released() bool {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	return b.caller == nil
 }

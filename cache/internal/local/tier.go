@@ -37,8 +37,7 @@ type Tier[K comparable, V any] struct {
 	clock  *servertime.Clock
 
 	entries, maxCost, minCost int64
-	// OnlyCopy is set before use if there is no Redis. The tier then removes all dead entries before it evicts a live one.
-	OnlyCopy bool
+	onlyCopies                bool
 
 	closed  atomic.Bool
 	_       [64]byte
@@ -59,6 +58,12 @@ type reader struct {
 func New[K comparable, V any](entries, bytes int64, clock *servertime.Clock, s Stamps) *Tier[K, V] {
 	minCost := bytes/(entries+1) + 1 // the lowest cost at which one more entry does not fit
 	return &Tier[K, V]{stamps: s, clock: clock, entries: entries, maxCost: bytes, minCost: minCost}
+}
+
+// HoldOnlyCopies must be called before use if there is no Redis. The tier then removes all dead entries before
+// it evicts a live one, and rounds its limit of entries up instead of down.
+func (l *Tier[K, V]) HoldOnlyCopies() {
+	l.onlyCopies, l.minCost = true, max(1, l.maxCost/l.entries)
 }
 
 // reader selects counters by the address of the goroutine's stack, so that goroutines reading the same
@@ -159,6 +164,20 @@ func (l *Tier[K, V]) void(e *Entry[K, V]) bool {
 func (l *Tier[K, V]) Invalidate(hash uint64) (generation uint32) {
 	l.mu.Lock() // a concurrent Put either sees the generation or has stored its entry
 	defer l.mu.Unlock()
+	return l.invalidateLocked(hash)
+}
+
+// InvalidateIf is Invalidate for a failed write, unless a later one has taken its lease. leased runs under the
+// tier's lock.
+func (l *Tier[K, V]) InvalidateIf(hash uint64, leased func() bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if leased() {
+		l.invalidateLocked(hash)
+	}
+}
+
+func (l *Tier[K, V]) invalidateLocked(hash uint64) uint32 {
 	if e := l.peek(hash); e != nil {
 		e.invalidated.Store(true)
 	}
@@ -253,7 +272,7 @@ func (l *Tier[K, V]) storeLocked(hash uint64, e *Entry[K, V], cost int64) bool {
 		}
 		l.store.Store(s)
 	}
-	if l.OnlyCopy {
+	if l.onlyCopies {
 		s.purgeIfFull(e.Negative, min(max(cost, l.minCost), l.maxCost), l.clock.Coarse.Load())
 	}
 	switch {

@@ -23,7 +23,8 @@ import (
 //	       served stale
 //	32 16  shape of the value, see shape.go
 //
-// A lease frame has the holder's lease TTL, in microseconds, in the place of fresh until.
+// A lease frame has the holder's lease TTL, in microseconds, in the place of fresh until. That of a writer has, in
+// the place of loaded at, the time since which writers have held the lease without interruption.
 //
 // In a cache that has tags the format is 2, and the header has 120 bytes: after the version comes the number of the last
 // invalidation of tags that was known before the load. The tags follow from the value. Older releases take such an entry

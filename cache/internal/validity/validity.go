@@ -9,6 +9,8 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/cache/internal/remote"
+	"github.com/go-nearside/nearside/internal/coalesce"
+	"github.com/go-nearside/nearside/internal/rediscall"
 )
 
 // Snapshot is the invalidation state at the start of a read or write. It is taken before anything
@@ -47,6 +49,27 @@ func (s *Scope) Snapshot(hash uint64) (now Snapshot) {
 // Redis if necessary. It reports false if the epoch is unavailable.
 func (s *Scope) Fetch(ctx context.Context) (now Snapshot, ok bool) {
 	now.Stamp.Local, now.Epoch, ok = s.Epochs.Fetch(ctx)
+	now.TagsSynced = ok && s.SyncTags(ctx)
+	now.Tags = s.TagStamp()
+	return now, ok
+}
+
+// FetchLatest is like Fetch, but always asks Redis. The state then includes every confirmed invalidation, even
+// if its message has not arrived.
+func (s *Scope) FetchLatest(ctx context.Context) (now Snapshot, ok bool) {
+	link := s.Epochs.link
+	if link.Offline != nil {
+		return s.Fetch(ctx)
+	}
+	since, _ := s.Epochs.Current()
+	at, get := link.Clock.Now(), rediscall.NewCommand(ctx, "get", s.Epochs.Redis.EpochKey)
+	var reply coalesce.Read
+	if s.tags != nil && s.tags.CatchUp(ctx, get) == nil {
+		reply.Value, reply.Err = get.Text()
+	} else {
+		reply.Value, reply.Err = link.Read.Get(ctx, s.Epochs.Redis.EpochKey)
+	}
+	now.Stamp.Local, now.Epoch, ok = s.Epochs.FromReply(ctx, &reply, at, since)
 	now.TagsSynced = ok && s.SyncTags(ctx)
 	now.Tags = s.TagStamp()
 	return now, ok

@@ -405,7 +405,7 @@ var mutants = []mutant{
 	},
 	{
 		name:  "only copy: live entries are evicted before dead ones",
-		edits: []edit{{"cache/cache.go", "c.local.OnlyCopy = client.Local()", ""}},
+		edits: []edit{{"cache/internal/local/tier.go", "if l.onlyCopies {", "if false {"}},
 		test:  "TestOpenLocal_DeadEntries",
 	},
 	{

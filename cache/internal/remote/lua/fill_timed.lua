@@ -9,9 +9,11 @@
 local t = now()
 local function refuse(outcome) return {outcome, t, ARGV[8] == 'tell' and publish(ARGV[6], ARGV[7]) or ''} end
 local lease = string.rep('\0', 24)
+local head, began = ARGV[11] ~= '' and header(KEYS[1]), read64(ARGV[2], 9)
+if writtenAfter(head, began) then return refuse(4) end
+-- The key was deleted or loaded since this writer's lease. A duplicate of the lease command may have restored the token.
+if head and read64(head, 9) > began then return refuse(0) end
 if not holds(ARGV[1]) then
-  local head, began = ARGV[11] ~= '' and header(KEYS[1]), read64(ARGV[2], 9)
-  if writtenAfter(head, began) then return refuse(4) end
   if not head or string.byte(head, 73) < 128 or t - began >= tonumber(ARGV[11]) then return refuse(0) end
   lease = string.sub(head, 73, 96) -- the later writer keeps its lease, and so replaces this value
 end
@@ -26,8 +28,8 @@ if ARGV[10] ~= '' then
 end
 local tell = ARGV[8] == 'tell' or awaited()
 local ttl, stale = tonumber(ARGV[3]), tonumber(ARGV[9])
-local head = ARGV[2]
-if read64(head, 9) > t then head = string.sub(head, 1, 8) .. write64(t) end -- the caller's estimate of this clock was ahead
+head = ARGV[2]
+if began > t then head = string.sub(head, 1, 8) .. write64(t) end -- the caller's estimate of this clock was ahead
 local ends = write64(t + ttl * 1000) .. write64(t + (ttl + stale) * 1000)
 redis.call('SET', KEYS[1], head .. ends .. ARGV[4] .. lease .. ARGV[5], 'PX', string.format('%.0f', ttl + stale))
 return {1, t, tell and publish(ARGV[6], ARGV[7]) or ''}

@@ -86,5 +86,10 @@ if stands then
   if redis.call('PTTL', KEYS[1]) < ttl then redis.call('PEXPIRE', KEYS[1], ARGV[3]) end
   return {GRANTED, t, repaired, string.sub(current, 49, 56)}
 end
-redis.call('SET', KEYS[1], ARGV[7] .. lease .. ARGV[8], 'PX', ARGV[3])
+local head = ARGV[7]
+if ARGV[5] == 'write' then -- in place of a load time: since when writers have held the lease without a delete in between
+  local continued = framed and string.sub(current, 5, 5) == 'l' and string.byte(current, 73) >= 128
+  head = string.sub(head, 1, 8) .. (continued and string.sub(current, 9, 16) or write64(t)) .. string.sub(head, 17)
+end
+redis.call('SET', KEYS[1], head .. lease .. ARGV[8], 'PX', ARGV[3])
 return {GRANTED, t, repaired}
