@@ -88,8 +88,9 @@ func overrun(t *testing.T, server *redistest.Server, fault func(*redistest.Proxy
 	mend()
 	<-ended
 	for _, a := range attempts {
-		if rediscall.Classify(a.err) != rediscall.Timeout || !rediscall.Unknown(a.err) {
-			t.Errorf("%s: got %v, want a time-out, and unknown", a.name, a.err)
+		// The wait for a connection ends at the same time as the caller's timer, and knows that nothing was sent.
+		if rediscall.Classify(a.err) != rediscall.Timeout || rediscall.Unknown(a.err) == errors.Is(a.err, rediscall.ErrConnecting) {
+			t.Errorf("%s: got %v, want a timeout whose outcome is unknown unless it was still connecting", a.name, a.err)
 		}
 		within(t, a.name+": Do returned", a.took, a.least, short+room)
 		noneStuck(t, a.runner)
