@@ -219,7 +219,7 @@ func runCalls(t *testing.T, seed uint64, local bool) (log []string) {
 		case "fetch":
 			result, err = c.Fetch(callCtx, key, func(ctx context.Context) (item, error) { return db.load(ctx, key) })
 		case "index":
-			if byName != nil {
+			if byName != nil && policy.RefreshAfter == 0 { // a refresh would race with the rest of the lookup
 				result, err = byName.Get(callCtx, name)
 			}
 		case "set":

@@ -399,9 +399,9 @@ var mutants = []mutant{
 		test:  "TestReplay_RemovesValues",
 	},
 	{
-		name:  "only copy: a late fill takes the lease of a later Set",
-		edits: []edit{{"cache/internal/remote/lua/fill_timed.lua", "lease = string.sub(head, 73, 96)", "if true then redis.call('SET', KEYS[1], string.sub(ARGV[2], 1, 8) .. write64(t) .. write64(t + 1e9) .. write64(t + 1e9) .. ARGV[4] .. lease .. ARGV[5]) return {1, t, ''} end"}},
-		test:  "TestRule13_",
+		name:  "only copy: a late fill undoes an invalidation",
+		edits: []edit{{"cache/internal/remote/lua/fill_timed.lua", "if head and read64(head, 9) > began then return refuse(0) end", ""}},
+		test:  "TestSet_LateFill",
 	},
 	{
 		name:  "only copy: live entries are evicted before dead ones",
