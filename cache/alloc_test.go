@@ -14,9 +14,9 @@ import (
 // The race detector makes a sync.Pool forget on purpose, so allocations are counted without it;
 // make test-long runs this file.
 
-// TestLocalHitAllocatesNothing: a hit in this process costs no allocation and no command, whatever
+// TestGet_LocalHitAllocatesNothing: a hit in this process costs no allocation and no command, whatever
 // the key's type.
-func TestLocalHitAllocatesNothing(t *testing.T) {
+func TestGet_LocalHitAllocatesNothing(t *testing.T) {
 	server := redistest.Shared(t)
 	client := open(t, server.Client(t), cache.Config{Namespace: server.Prefix(t)})
 	ints := mustNew(t, client, "int", loadText[int], cache.Policy{TTL: time.Hour})

@@ -23,7 +23,7 @@ func holdsKey(t testing.TB, i *instance, key string) func(context.Context, redis
 	return func(_ context.Context, cmd redis.Cmder) bool { return holds(cmd, physical) }
 }
 
-func TestABatchOutlivesTheLossOfItsScripts(t *testing.T) {
+func TestBatch_SurvivesScriptFlush(t *testing.T) {
 	redistest.Slow(t)
 	w := newWorldOn(t, redistest.Start(t)) // of its own: it loses the scripts of all
 	i, elsewhere, ctx := w.instance(t, valved), w.instance(t), t.Context()
@@ -111,7 +111,7 @@ func TestABatchOutlivesTheLossOfItsScripts(t *testing.T) {
 	}
 }
 
-func TestABatchSpansTheSlotsOfACluster(t *testing.T) {
+func TestBatch_SpansClusterSlots(t *testing.T) {
 	redistest.Slow(t)
 	p := newPair(t, cluster(t), mode{local: true})
 	keys, nodes, want := batchNames(1, 600), map[*redistest.Server]bool{}, map[string]string{}
@@ -151,7 +151,7 @@ func TestABatchSpansTheSlotsOfACluster(t *testing.T) {
 	}
 }
 
-func TestAWrongTypeSpoilsNoNeighbour(t *testing.T) {
+func TestBatch_WrongTypeAffectsOnlyItsKey(t *testing.T) {
 	w, ctx, keys := newWorld(t), t.Context(), batchNames(1, 100)
 	i, want := w.instance(t, localTTL(cache.Off)), map[string]string{}
 	for _, key := range keys {
@@ -201,7 +201,7 @@ func TestAWrongTypeSpoilsNoNeighbour(t *testing.T) {
 	}
 }
 
-func TestManyKeysGoInBoundedTripsThatCanBeLeft(t *testing.T) {
+func TestBatch_RoundTripsAreBoundedAndCancelable(t *testing.T) {
 	redistest.Slow(t)
 	const many, part = 10_000, 500
 	w, keys := newWorld(t), batchNames(1, 10_000)

@@ -13,7 +13,7 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-func TestC64_OneKeysFailureIsItsOwn(t *testing.T) {
+func TestGetMany_ErrorAffectsOnlyItsKey(t *testing.T) {
 	namespace, ctx, policy := newNamespace(t), t.Context(), cache.Policy{TTL: time.Minute}
 	keys := batchNames(1, 10)
 	five, rest := keys[4], slices.Delete(slices.Clone(keys), 4, 5)
@@ -76,7 +76,7 @@ func TestC64_OneKeysFailureIsItsOwn(t *testing.T) {
 		return existing(t, down.PhysicalKey(t, "cold"), down.PhysicalKey(t, "cold too")) == 0
 	})
 }
-func TestP14_KeysOfABatchDoNotHangTogether(t *testing.T) {
+func TestGetMany_KeysCompleteIndependently(t *testing.T) {
 	t.Run("a database that is down fails the followers too", func(t *testing.T) {
 		gate := newGate(t)
 		rows := newCache(t, openPeer(t, newNamespace(t)), func(ctx context.Context, _ []string) (map[string]record, error) {
@@ -146,7 +146,7 @@ func TestP14_KeysOfABatchDoNotHangTogether(t *testing.T) {
 	})
 }
 
-func TestLoadersThatAnswerSomethingElse(t *testing.T) {
+func TestGetMany_UnexpectedLoaderResults(t *testing.T) {
 	keys := []string{"a", "b", "c"}
 	row := func(key string) record { return record{key, 1} }
 	type answer = map[string]record

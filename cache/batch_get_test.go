@@ -13,7 +13,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-func TestC55_MissingKeySpoilsNoNeighbour(t *testing.T) {
+func TestGetMany_MissingKeyDoesNotFailOthers(t *testing.T) {
 	keys := make([]string, 10)
 	for i := range keys {
 		keys[i] = fmt.Sprintf("k%d", i+1)
@@ -104,7 +104,7 @@ func TestC55_MissingKeySpoilsNoNeighbour(t *testing.T) {
 	})
 }
 
-func TestC57_KeyTwiceInOneBatch(t *testing.T) {
+func TestGetMany_DuplicateKeyIsLoadedOnce(t *testing.T) {
 	keys := []string{"a", "b", "a", "c", "b", "a"}
 	server := redistest.Start(t) // of its own: all that it sees is counted
 	// strict fails on duplicates, and counts the keys.
@@ -181,7 +181,7 @@ func TestC57_KeyTwiceInOneBatch(t *testing.T) {
 	}
 }
 
-func TestC60_EmptyBatchAsksNobody(t *testing.T) {
+func TestBatch_EmptyBatchMakesNoCalls(t *testing.T) {
 	server := redistest.Start(t) // of its own: all that it sees is counted
 	in, source, ctx := openPeerOn(t, server, server.Prefix(t)), newRecords("a", "b"), t.Context()
 	rows := newCache(t, in, source.load, cache.Policy{TTL: time.Minute})
@@ -212,7 +212,7 @@ func TestC60_EmptyBatchAsksNobody(t *testing.T) {
 	}
 }
 
-func TestSetMany(t *testing.T) {
+func TestSetMany_FillsBothTiersInFewRoundTrips(t *testing.T) {
 	server := redistest.Start(t)
 	namespace := server.Prefix(t)
 	a := open(t, server.Client(t), cache.Config{Namespace: namespace, ReadBudget: patience, WriteBudget: patience})
@@ -258,8 +258,8 @@ func TestSetMany(t *testing.T) {
 	}
 }
 
-// TestSetManyOfABrokenRedis: what Redis did not take is deleted, or pending.
-func TestSetManyOfABrokenRedis(t *testing.T) {
+// TestSetMany_FailedWritesAreDeletedOrPending: what Redis did not take is deleted, or pending.
+func TestSetMany_FailedWritesAreDeletedOrPending(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	server := redistest.Start(t)

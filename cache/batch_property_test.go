@@ -234,9 +234,9 @@ func (w *batchWorld) settle(ctx context.Context) error {
 	return nil
 }
 
-// TestAnyBatchIsWhatSingleGetsCouldHaveReturned: whatever tiers hold its keys, whatever is
+// TestGetMany_MatchesSingleGets: whatever tiers hold its keys, whatever is
 // invalidated and breaks beside it.
-func TestAnyBatchIsWhatSingleGetsCouldHaveReturned(t *testing.T) {
+func TestGetMany_MatchesSingleGets(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Shared(t)
 	proxy := redistest.NewProxy(t, server.Addr())

@@ -20,7 +20,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-func TestC65_CancellingABatchHarmsNoOtherCaller(t *testing.T) {
+func TestGetMany_CancellationDoesNotFailOtherCallers(t *testing.T) {
 	const n, at = 700, 650 // the key that another caller wants is in the second round trip
 	keys := batchNames(1, n)
 	for name, hold := range map[string]func(t *testing.T, w *world, i *instance) *gate{
@@ -96,9 +96,9 @@ func TestC65_CancellingABatchHarmsNoOtherCaller(t *testing.T) {
 	})
 }
 
-// TestC67_NoBatchIsSentTwice: the client of go-redis gives up before our budget ends, and would
+// TestBatch_IsNotResentAfterATimeout: the client of go-redis gives up before our budget ends, and would
 // send again by its own defaults.
-func TestC67_NoBatchIsSentTwice(t *testing.T) {
+func TestBatch_IsNotResentAfterATimeout(t *testing.T) {
 	server, ctx, keys := redistest.Start(t), t.Context(), batchNames(1, 10)
 	rdb := server.Client(t, func(o *redis.Options) { o.ReadTimeout = 200 * time.Millisecond })
 	hidden := struct{ redis.UniversalClient }{rdb} // no clone with time-outs and retries of its own can be made of it
@@ -171,7 +171,7 @@ func (c *cutConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-func TestC68_ACutBatchKeepsTheRepliesItHas(t *testing.T) {
+func TestBatch_BrokenConnectionKeepsReceivedReplies(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	const size, part = 10 << 10, 500 // keys in a round trip

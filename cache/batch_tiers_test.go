@@ -82,7 +82,7 @@ func permutations(n int) (all [][]int) {
 	return all
 }
 
-func TestC59_AnyOrderOfAnyTiersIsComplete(t *testing.T) {
+func TestGetMany_CompleteForAnyKeyOrderAndTier(t *testing.T) {
 	redistest.Slow(t)
 	namespace, ctx := newNamespace(t), t.Context()
 	policy := cache.Policy{TTL: time.Hour, LocalTTL: time.Hour, NegativeTTL: time.Hour, LocalEntries: 10_000}
@@ -135,7 +135,7 @@ func TestC59_AnyOrderOfAnyTiersIsComplete(t *testing.T) {
 	}
 }
 
-func TestC61_BatchWritesHaveATTL(t *testing.T) {
+func TestBatch_EveryEntryHasATTL(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	server := redistest.Start(t) // of its own: its connections are killed
@@ -211,7 +211,7 @@ func TestC61_BatchWritesHaveATTL(t *testing.T) {
 	}
 }
 
-func TestC63_OverlappingBatchesShareTheirKeys(t *testing.T) {
+func TestGetMany_OverlappingBatchesShareLoads(t *testing.T) {
 	redistest.Slow(t)
 	w, ctx := newWorld(t), t.Context()
 	var mu sync.Mutex

@@ -18,7 +18,7 @@ import (
 	"github.com/go-nearside/nearside/invalidation"
 )
 
-func TestC41_AStalledConsumerLosesNothingInSilence(t *testing.T) {
+func TestBus_StalledSubscriberDetectsLostMessages(t *testing.T) {
 	redistest.Slow(t)
 	for name, before := range map[string]func(t *testing.T, server *redistest.Server, channel string){
 		"a stall": func(*testing.T, *redistest.Server, string) {},
@@ -82,7 +82,7 @@ func (e *elsewhere) Subscribe(ctx context.Context, channels ...string) *redis.Pu
 	return e.subscriber.Load().Subscribe(ctx, channels...)
 }
 
-func TestC45_ADemotedMasterDeceivesNobody(t *testing.T) {
+func TestBus_DeleteOnADemotedPrimaryIsRetried(t *testing.T) {
 	redistest.Slow(t)
 	replicate := func(t *testing.T, replica, master *redistest.Server) {
 		t.Helper()
@@ -144,7 +144,7 @@ func at(server *redistest.Server) func(*setup) {
 	return func(s *setup) { s.redis.Addr = server.Addr() }
 }
 
-func TestC46_NothingIsToldBeforeTheDeleteIsDone(t *testing.T) {
+func TestBus_PublishFollowsTheDelete(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.instance(t, beating(soonBeat), valved), w.instance(t, beating(rareBeat))
 	w.put("k", v1)
@@ -170,7 +170,7 @@ func TestC46_NothingIsToldBeforeTheDeleteIsDone(t *testing.T) {
 	}
 }
 
-func TestC52_ManyKeysGoInPartsOfBoundedSize(t *testing.T) {
+func TestBus_LargeInvalidationIsSplit(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	const many, part = 5000, 500

@@ -8,7 +8,7 @@ import (
 
 // An old process stays connected to the replaced server and a new one reaches its successor. Both must
 // end up on the successor.
-func TestAServerThatWasReplacedAndLivesOn(t *testing.T) {
+func TestBus_LeavesAReplacedServerThatStillRuns(t *testing.T) {
 	redistest.Slow(t)
 	t.Run("all connections stay", func(t *testing.T) { testReplacedServer(t, false) })
 	t.Run("the subscription reconnects", func(t *testing.T) { testReplacedServer(t, true) })

@@ -21,7 +21,7 @@ func (w *world) deafenable(t testing.TB, beat time.Duration, change ...func(*set
 	return w.instance(t, append([]func(*setup){through(proxy), beating(beat)}, change...)...), proxy
 }
 
-func TestC38_WhatWasInvalidatedDuringAReconnectIsNotServed(t *testing.T) {
+func TestBus_InvalidationDuringReconnectTakesEffect(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
 	a, b := w.instance(t, beating(soonBeat)), w.instance(t, beating(soonBeat))
 	value := func(n int) string { return fmt.Sprintf("value-%d", n) }
@@ -51,7 +51,7 @@ func TestC38_WhatWasInvalidatedDuringAReconnectIsNotServed(t *testing.T) {
 	})
 }
 
-func TestC39_AConnectionThatIsOpenAndDeadIsReplaced(t *testing.T) {
+func TestBus_HalfOpenConnectionIsReplaced(t *testing.T) {
 	w := newWorld(t)
 	a := w.instance(t, beating(soonBeat))
 	b, proxy := w.deafenable(t, soonBeat)
@@ -72,7 +72,7 @@ func TestC39_AConnectionThatIsOpenAndDeadIsReplaced(t *testing.T) {
 	b.awaitValue(t, "k", v3)
 }
 
-func TestP7_WhatWasInvalidatedInAGapIsNotServed(t *testing.T) {
+func TestBus_InvalidationDuringAGapTakesEffect(t *testing.T) {
 	w := newWorld(t)
 	a := w.instance(t, beating(soonBeat))
 	b, proxy := w.deafenable(t, soonBeat)
@@ -94,7 +94,7 @@ func TestP7_WhatWasInvalidatedInAGapIsNotServed(t *testing.T) {
 	b.mustGet(t, "k", v1) // what was kept during the loss is void with the new subscription
 }
 
-func TestP8_AHalfOpenSubscriptionServesNothingOldForLong(t *testing.T) {
+func TestBus_HalfOpenSubscriptionBoundsStaleness(t *testing.T) {
 	t.Run("the beat that stays out ends it", func(t *testing.T) {
 		w := newWorld(t)
 		a := w.instance(t, beating(soonBeat))
@@ -126,7 +126,7 @@ func TestP8_AHalfOpenSubscriptionServesNothingOldForLong(t *testing.T) {
 	})
 }
 
-func TestC42_WhatWasReadBeforeTheSubscriptionIsNotServedAfterIt(t *testing.T) {
+func TestBus_SubscriptionDiscardsEarlierEntries(t *testing.T) {
 	t.Run("kept before it was confirmed", func(t *testing.T) {
 		w := newWorld(t)
 		a := w.instance(t, beating(soonBeat))
@@ -206,7 +206,7 @@ func loadAcrossAGap(t *testing.T) (a *instance, load *gate, answer <-chan answer
 	return a, load, answer
 }
 
-func TestAGapDisownsFlights(t *testing.T) {
+func TestBus_GapDetachesFlights(t *testing.T) {
 	a, load, first := loadAcrossAGap(t)
 	second := a.startGet(t.Context(), "k")
 	eventually(t, "the second caller has a flight of its own, which waits for the lease of the first",
@@ -225,9 +225,9 @@ func TestRule5_GapInvalidatesReadsInFlight(t *testing.T) {
 	a.mustGetFrom(t, "k", v1, cache.TierLocal)
 }
 
-// TestWhileRedisAnswersItIsAsked: the bus hears nothing, and what was read of Redis counts for a heartbeat.
+// TestBus_ReadsUseRedisWhileDown: the bus hears nothing, and what was read of Redis counts for a heartbeat.
 // Only what was loaded without Redis lives for DegradedTTL.
-func TestWhileRedisAnswersItIsAsked(t *testing.T) {
+func TestBus_ReadsUseRedisWhileDown(t *testing.T) {
 	w := newWorld(t)
 	a := w.instance(t, beating(soonBeat))
 	b, proxy := w.deafenable(t, soonBeat)

@@ -13,7 +13,7 @@ import (
 
 // A read that begins 4 s after an invalidation must not get the result of an older load, although the process
 // has received no message. Without an invalidation, it must still share that load.
-func TestBusDown_LateReadOfASlowLoad(t *testing.T) {
+func TestBus_LateReadOfASlowLoadWhileDown(t *testing.T) {
 	for name, c := range map[string]struct {
 		config cache.Config
 		policy cache.Policy

@@ -34,7 +34,7 @@ func calls(t testing.TB, server *redistest.Server, command string) (n int) {
 // published counts the messages that were published on a server.
 func published(t testing.TB, server *redistest.Server) int { return calls(t, server, "publish") }
 
-func TestTheEndOfALoadIsPublishedOnceIfSomebodyWaits(t *testing.T) {
+func TestBus_LoadCompletionIsPublishedOnceForWaiters(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
 	a, b, c := w.instance(t, beating(rareBeat)), w.instance(t, beating(rareBeat)), w.instance(t, beating(rareBeat))
 	eventually(t, "the first beats", func() bool { return published(t, w.server) == 3 })
@@ -63,9 +63,9 @@ func TestTheEndOfALoadIsPublishedOnceIfSomebodyWaits(t *testing.T) {
 	}
 }
 
-// TestTheBusWakesWhoWaits: after a wait of seconds the next look by a timer is up to a tenth of a
+// TestBus_WakesLeaseWaiters: after a wait of seconds the next look by a timer is up to a tenth of a
 // second away.
-func TestTheBusWakesWhoWaits(t *testing.T) {
+func TestBus_WakesLeaseWaiters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := miniredis.NewMiniRedis()
 		server.ClockTTL(true)
@@ -95,7 +95,7 @@ func TestTheBusWakesWhoWaits(t *testing.T) {
 	})
 }
 
-func TestWhatIsKeptWhileTheBusDoesNotHearEndsSoon(t *testing.T) {
+func TestBus_EntriesExpireEarlyWhileDown(t *testing.T) {
 	redistest.Slow(t)
 	w := newWorld(t)
 	live := w.instance(t, beating(rareBeat))
@@ -119,7 +119,7 @@ func TestWhatIsKeptWhileTheBusDoesNotHearEndsSoon(t *testing.T) {
 	proxy.Heal()
 }
 
-func TestWhoMayNotPublishIsToldThatTheOthersWereNot(t *testing.T) {
+func TestBus_DeniedPublishReturnsErrUnpublished(t *testing.T) {
 	server := redistest.Start(t)
 	mustDo(t, server.Admin().Do(t.Context(), "acl", "setuser", "mute", "on", ">x", "~*", "+@all", "resetchannels").Err())
 	w := newWorldOn(t, server)
@@ -164,9 +164,9 @@ func TestWhoMayNotPublishIsToldThatTheOthersWereNot(t *testing.T) {
 	}
 }
 
-// TestTheBusCostsByTheNumberOfProcesses: n processes receive n beats in the time of one, and n
+// TestBus_TrafficScalesWithProcessCount: n processes receive n beats in the time of one, and n
 // times what one of them publishes.
-func TestTheBusCostsByTheNumberOfProcesses(t *testing.T) {
+func TestBus_TrafficScalesWithProcessCount(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	const n = 50
@@ -228,8 +228,8 @@ func TestTheBusCostsByTheNumberOfProcesses(t *testing.T) {
 	}
 }
 
-// TestCommandsOnTheBus: what calls send to Redis, exactly, while a bus is on.
-func TestCommandsOnTheBus(t *testing.T) {
+// TestBus_ExactCommandsPerCall: what calls send to Redis, exactly, while a bus is on.
+func TestBus_ExactCommandsPerCall(t *testing.T) {
 	server := redistest.Start(t) // of its own: the server's view counts all clients
 	a := open(t, server.Client(t, countedClient), cache.Config{
 		Namespace: server.Prefix(t), Heartbeat: rareBeat, ReadBudget: patience, WriteBudget: patience,
@@ -274,9 +274,9 @@ func TestCommandsOnTheBus(t *testing.T) {
 	expect("a set", 2, 1, map[string]int{"evalsha": 2}, func() error { return users.Set(ctx, 1, "new") })
 }
 
-// TestAValueBesideErrUnpublishedIsACopy: it is kept, so the caller gets one of its own where
+// TestBus_ValueReturnedWithErrUnpublishedIsCloned: it is kept, so the caller gets one of its own where
 // Hooks.Clone makes it.
-func TestAValueBesideErrUnpublishedIsACopy(t *testing.T) {
+func TestBus_ValueReturnedWithErrUnpublishedIsCloned(t *testing.T) {
 	server := redistest.Start(t)
 	mustDo(t, server.Admin().Do(t.Context(), "acl", "setuser", "mute", "on", ">x", "~*", "+@all", "resetchannels").Err())
 	client := open(t, server.Client(t, func(o *redis.Options) { o.Username, o.Password = "mute", "x" }), cache.Config{

@@ -13,9 +13,9 @@ import (
 
 type txKey struct{}
 
-// TestReadsInsideATransactionAreTheirOwn: a loader that takes the transaction from its context sees what that
+// TestBypass_TransactionReadsAreIsolated: a loader that takes the transaction from its context sees what that
 // has written, and nobody else does.
-func TestReadsInsideATransactionAreTheirOwn(t *testing.T) {
+func TestBypass_TransactionReadsAreIsolated(t *testing.T) {
 	w := newWorld(t)
 	var atOnce, most atomic.Int32
 	i := w.instance(t, func(s *setup) {
@@ -65,7 +65,7 @@ func TestReadsInsideATransactionAreTheirOwn(t *testing.T) {
 	}
 }
 
-func TestErrorsPastTheCache(t *testing.T) {
+func TestBypass_ReturnsLoaderErrorsAndPanics(t *testing.T) {
 	w := newWorld(t)
 	refused := errors.New("refused")
 	i := w.instance(t, func(s *setup) {
@@ -90,7 +90,7 @@ func TestErrorsPastTheCache(t *testing.T) {
 	}
 }
 
-func TestGetCachedNeverLoads(t *testing.T) {
+func TestGetCached_NeverLoads(t *testing.T) {
 	w := newWorld(t)
 	w.put("a", v1)
 	first, second := w.instance(t), w.instance(t)
@@ -122,7 +122,7 @@ func TestGetCachedNeverLoads(t *testing.T) {
 	}
 }
 
-func TestALoaderOutsideTheCacheDoesNotAskForItsOwnKey(t *testing.T) {
+func TestBypass_LoaderReadingItsOwnKeyGetsErrNested(t *testing.T) {
 	w := newWorld(t)
 	var i *instance
 	i = w.instance(t, func(s *setup) {
@@ -135,8 +135,8 @@ func TestALoaderOutsideTheCacheDoesNotAskForItsOwnKey(t *testing.T) {
 	}
 }
 
-// TestGetCachedSeesWhatWasJustLoaded, also before it is in a tier.
-func TestGetCachedSeesWhatWasJustLoaded(t *testing.T) {
+// TestGetCached_SeesALoadBeforeItsFill, also before it is in a tier.
+func TestGetCached_SeesALoadBeforeItsFill(t *testing.T) {
 	w := newWorld(t)
 	i := w.instance(t)
 	for n := range 300 {
@@ -149,8 +149,8 @@ func TestGetCachedSeesWhatWasJustLoaded(t *testing.T) {
 	}
 }
 
-// TestANilContext is a fault of the caller, who can recover from it.
-func TestANilContext(t *testing.T) {
+// TestInput_NilContextIsRecoverable is a fault of the caller, who can recover from it.
+func TestInput_NilContextIsRecoverable(t *testing.T) {
 	i := newWorld(t).instance(t)
 	for name, call := range map[string]func(context.Context) error{
 		"Invalidate":    func(ctx context.Context) error { return i.Invalidate(ctx, "a") },
@@ -168,8 +168,8 @@ func TestANilContext(t *testing.T) {
 	}
 }
 
-// TestGetCachedGivesNothingStale, also while a Get that got a stale value has its load under way.
-func TestGetCachedGivesNothingStale(t *testing.T) {
+// TestGetCached_NeverReturnsStaleValues, also while a Get that got a stale value has its load under way.
+func TestGetCached_NeverReturnsStaleValues(t *testing.T) {
 	w := newWorld(t)
 	i := w.instance(t, func(s *setup) {
 		s.policy = cache.Policy{TTL: 10 * time.Millisecond, StaleTTL: time.Hour, SoftTimeout: time.Millisecond}

@@ -13,8 +13,8 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// TestCheckFindsWhatIsWrong, and nothing where all is well.
-func TestCheckFindsWhatIsWrong(t *testing.T) {
+// TestCheck_ReportsOnlyRealProblems, and nothing where all is well.
+func TestCheck_ReportsOnlyRealProblems(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	config := cache.Config{Heartbeat: 30 * time.Millisecond, ReadBudget: time.Second, WriteBudget: time.Second}
@@ -119,8 +119,8 @@ func texts(found []cache.Finding) string {
 	return strings.Join(all, "\n")
 }
 
-// TestCheckFindsADatabaseAtItsLimit, with the figures.
-func TestCheckFindsADatabaseAtItsLimit(t *testing.T) {
+// TestCheck_ReportsASaturatedDatabase, with the figures.
+func TestCheck_ReportsASaturatedDatabase(t *testing.T) {
 	w := newWorld(t)
 	a := w.instance(t, func(s *setup) { s.config.MaxLoads = 1 })
 	w.put("k", v1)
@@ -137,7 +137,7 @@ func TestCheckFindsADatabaseAtItsLimit(t *testing.T) {
 	}
 }
 
-func TestCheckLooksForWhatWasAdded(t *testing.T) {
+func TestCheck_RunsAddedChecks(t *testing.T) {
 	c := open(t, redistest.Shared(t).Client(t), cache.Config{ReadBudget: time.Second, WriteBudget: time.Second})
 	remove := c.AddCheck(func(context.Context) []cache.Finding { return []cache.Finding{{What: "mine"}} })
 	removePanic := c.AddCheck(func(context.Context) []cache.Finding { panic("boom") })

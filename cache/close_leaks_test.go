@@ -18,7 +18,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-func TestC116_CloseLeavesNothingBehind(t *testing.T) {
+func TestClose_LeaksNoGoroutinesOrConnections(t *testing.T) {
 	redistest.Slow(t)
 	w := newWorld(t)
 	name := "c116-" + strings.Trim(w.namespace, ":")
@@ -161,7 +161,7 @@ func noneLeft(t *testing.T, before goleak.Option) {
 	}
 }
 
-func TestC117_RedisClientStaysTheCallers(t *testing.T) {
+func TestClose_LeavesTheRedisClientOpen(t *testing.T) {
 	redistest.Slow(t)
 	t.Run("the cache closes first", func(t *testing.T) {
 		w := newWorld(t)

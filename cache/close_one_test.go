@@ -10,8 +10,8 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// TestACacheForEachTenant: one that holds nothing takes next to no memory, and one that is closed none.
-func TestACacheForEachTenant(t *testing.T) {
+// TestClose_PerTenantCachesReleaseMemory: one that holds nothing takes next to no memory, and one that is closed none.
+func TestClose_PerTenantCachesReleaseMemory(t *testing.T) {
 	w := newWorld(t)
 	w.put("a", v1)
 	i := w.instance(t, beating(soonBeat))

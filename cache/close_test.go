@@ -35,7 +35,7 @@ func watched(d time.Duration, what string, f func()) {
 	f()
 }
 
-func TestC115_CallsBesideCloseReturnAValueOrErrClosed_Long(t *testing.T) {
+func TestClose_ConcurrentCallsReturnAValueOrErrClosed_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	rounds := 500
@@ -134,7 +134,7 @@ func closeBesideCalls(t *testing.T, w *world, rdb *redis.Client) {
 	}
 }
 
-func TestC115_CloseFromALoaderReturns(t *testing.T) {
+func TestClose_ReturnsWhenCalledFromALoader(t *testing.T) {
 	redistest.Slow(t)
 	w := newWorld(t)
 	rdb := w.server.Client(t)
@@ -158,8 +158,8 @@ func TestC115_CloseFromALoaderReturns(t *testing.T) {
 	})
 }
 
-// TestCloseIsBounded, also where a writer hangs, Redis hangs, and a delete is pending.
-func TestCloseIsBounded(t *testing.T) {
+// TestClose_DurationIsBounded, also where a writer hangs, Redis hangs, and a delete is pending.
+func TestClose_DurationIsBounded(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w := newWorldOn(t, redistest.Start(t))

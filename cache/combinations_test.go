@@ -82,7 +82,7 @@ var readPaths = map[string]readPath{
 	}},
 }
 
-// combination is one case of TestCombinations.
+// combination is one case of TestInvalidate_HoldsOnEveryReadPath.
 type combination struct {
 	*world
 	t          *testing.T
@@ -163,7 +163,7 @@ var conditions = map[string]func(*combination) *instance{
 
 // No read path returns an invalidated value, under any condition. A new feature adds an entry to one
 // of the three tables.
-func TestCombinations(t *testing.T) {
+func TestInvalidate_HoldsOnEveryReadPath(t *testing.T) {
 	for scope, invalidate := range invalidationScopes {
 		for name, path := range readPaths {
 			for condition, apply := range conditions {

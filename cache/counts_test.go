@@ -15,8 +15,8 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// TestCommandsPerGet: what a Get sends to Redis, exactly.
-func TestCommandsPerGet(t *testing.T) {
+// TestGet_ExactCommands: what a Get sends to Redis, exactly.
+func TestGet_ExactCommands(t *testing.T) {
 	server := redistest.Start(t) // of its own: the server's view counts all clients
 	a := open(t, server.Client(t, countedClient), cache.Config{Namespace: server.Prefix(t)})
 	users := mustNew(t, a, "user", loadText[int], cache.Policy{TTL: time.Hour})

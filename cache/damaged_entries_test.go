@@ -48,7 +48,7 @@ func rawValue(t *testing.T, rows *cache.Cache[string, record], key string) strin
 	return raw
 }
 
-func TestC14_EntryThatCannotBeReadIsReplaced(t *testing.T) {
+func TestFormat_UnreadableEntryIsReplaced(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	t.Run("Bytes", caseBadBytes)
@@ -173,10 +173,10 @@ func caseBadLength(t *testing.T) {
 	}
 }
 
-// TestDamagedHeader_Long flips each bit of the header alone. Whatever it was, one load repairs it, if
+// TestFormat_DamagedHeaderIsRepaired_Long flips each bit of the header alone. Whatever it was, one load repairs it, if
 // one is needed at all. But for schema and format: an entry that seems to belong to a newer release
 // is left alone.
-func TestDamagedHeader_Long(t *testing.T) {
+func TestFormat_DamagedHeaderIsRepaired_Long(t *testing.T) {
 	redistest.Slow(t)
 	namespace, source, ctx := newNamespace(t), newRecords("k"), t.Context()
 	policy := cache.Policy{TTL: 10 * time.Minute, LocalTTL: cache.Off}

@@ -10,9 +10,9 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// TestACallersEndAtAnyPoint: whenever the context of a call ends, the call returns an error that says
+// TestContext_CancellationAtAnyPoint: whenever the context of a call ends, the call returns an error that says
 // so, or an answer, and the next call finds all in order.
-func TestACallersEndAtAnyPoint(t *testing.T) {
+func TestContext_CancellationAtAnyPoint(t *testing.T) {
 	redistest.Slow(t)
 	calls := map[string]func(context.Context, *instance, string) error{
 		"Get":       func(ctx context.Context, i *instance, key string) error { _, err := i.Get(ctx, key); return err },

@@ -30,8 +30,8 @@ func (p *pair) forgotten(t *testing.T, master *redistest.Server, key, old, want 
 	}
 }
 
-// TestAFailoverThatUndoesADelete: the replica that is promoted had not heard of it.
-func TestAFailoverThatUndoesADelete(t *testing.T) {
+// TestReplay_FailoverThatLosesADelete: the replica that is promoted had not heard of it.
+func TestReplay_FailoverThatLosesADelete(t *testing.T) {
 	redistest.Slow(t)
 	for name, invalidate := range map[string]func(*instance) error{
 		"Invalidate":    func(i *instance) error { return i.Invalidate(context.Background(), "k") },
@@ -72,8 +72,8 @@ func (p *pair) newcomer(t *testing.T, key, want string) {
 	})
 }
 
-// TestAClusterNodeThatReturnsWithLess than was confirmed: what it brings back is deleted once more.
-func TestAClusterNodeThatReturnsWithLess(t *testing.T) {
+// TestReplay_ClusterNodeRestartsFromASnapshot than was confirmed: what it brings back is deleted once more.
+func TestReplay_ClusterNodeRestartsFromASnapshot(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	c := redistest.StartCluster(t, "--cluster-require-full-coverage", "no")

@@ -26,7 +26,7 @@ func keeping(s *setup) { s.config.DegradedTTL = time.Hour }
 // strict lets nobody answer in Redis' place.
 func strict(s *setup) { s.policy.Fallback = cache.FallbackError }
 
-func TestFallbackErrorSparesTheSource(t *testing.T) {
+func TestFallback_ErrorDoesNotCallTheLoader(t *testing.T) {
 	redistest.Slow(t)
 	w := newWorld(t)
 	a, proxy, away := w.cutOff(t, strict, once)
@@ -92,7 +92,7 @@ func TestFallbackErrorSparesTheSource(t *testing.T) {
 }
 
 // A read that works and a lease that does not are no answer either.
-func TestFallbackErrorWithoutALease(t *testing.T) {
+func TestFallback_ErrorWhenOnlyTheLeaseFails(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
 	a := w.instance(t, strict)
 	w.put("k", v1)
@@ -106,7 +106,7 @@ func TestFallbackErrorWithoutALease(t *testing.T) {
 	a.mustGetFrom(t, "k", v1, cache.TierLoader)
 }
 
-func TestWhatIsLoadedWithoutRedisIsKeptAWhile(t *testing.T) {
+func TestFallback_DegradedEntryIsKeptBriefly(t *testing.T) {
 	redistest.Slow(t)
 	// askOften asks 100 times for a key that the source has and one that it lacks, and tells how
 	// often the loader was called.
@@ -212,7 +212,7 @@ func TestWhatIsLoadedWithoutRedisIsKeptAWhile(t *testing.T) {
 
 // What is kept without Redis is void by what voids any local entry.
 
-func TestAnInvalidateVoidsWhatWasLoadedWithoutRedis(t *testing.T) {
+func TestFallback_InvalidateRemovesDegradedEntries(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	t.Run("kept before", func(t *testing.T) {
@@ -275,7 +275,7 @@ func (w *world) readless(t testing.TB) *instance {
 	return i
 }
 
-func TestTheBusVoidsWhatWasLoadedWithoutRedis(t *testing.T) {
+func TestFallback_BusRemovesDegradedEntries(t *testing.T) {
 	t.Run("kept before", func(t *testing.T) {
 		w := newWorld(t)
 		a, b := w.instance(t, beating(rareBeat)), w.readless(t)

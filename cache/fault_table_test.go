@@ -48,7 +48,7 @@ func newSickRedis(t testing.TB, on, coverage string, budgets [2]time.Duration) *
 	case "cluster":
 		w.cluster = redistest.StartCluster(t, "--cluster-require-full-coverage", coverage)
 		// With a dead node that holds the epoch, Redis is of no use to the whole cache: see
-		// TestTheNodeOfTheEpochIsDead.
+		// TestInvalidateAll_EpochNodeIsDown.
 		for n := 0; w.cluster.NodeFor(cache.EpochKey(w.namespace, "users")) == w.cluster.Nodes()[0]; n++ {
 			w.namespace = fmt.Sprint("faultyRedis-", n)
 		}
@@ -161,8 +161,8 @@ func (f *fault) row() string {
 	return strings.TrimRight(fmt.Sprintf("%-46s %-8s %-15s %-38s %s", f.name, f.reads, f.writes, f.counted, f.breaker), " ")
 }
 
-// TestTheTableOfTheDocIsTheFaultMatrix: the package comment says what TestFaultMatrix_Long shows.
-func TestTheTableOfTheDocIsTheFaultMatrix(t *testing.T) {
+// TestFaultMatrix_MatchesTheDocumentation: the package comment says what TestFaultMatrix_EveryFaultAndCall_Long shows.
+func TestFaultMatrix_MatchesTheDocumentation(t *testing.T) {
 	head := fault{name: "what happens to Redis", reads: "Get", writes: "writes", counted: "counted as", breaker: "breaker"}
 	table := head.row() + "\n"
 	for _, f := range faults {
@@ -175,9 +175,9 @@ func TestTheTableOfTheDocIsTheFaultMatrix(t *testing.T) {
 	}
 }
 
-// TestFaultMatrix_Long is the fault matrix: each fault, on each kind of Redis on which it can happen, and
+// TestFaultMatrix_EveryFaultAndCall_Long is the fault matrix: each fault, on each kind of Redis on which it can happen, and
 // each call.
-func TestFaultMatrix_Long(t *testing.T) {
+func TestFaultMatrix_EveryFaultAndCall_Long(t *testing.T) {
 	for _, f := range faults {
 		for _, on := range strings.Fields(f.on) {
 			t.Run(f.name+", "+on, func(t *testing.T) {

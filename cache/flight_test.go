@@ -13,7 +13,7 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-func TestC05_FirstCallersCancelDoesNotFailOthers(t *testing.T) {
+func TestGet_FirstCallerCancellationDoesNotFailOthers(t *testing.T) {
 	type traceKey struct{}
 	policy := cache.Policy{TTL: time.Minute}
 
@@ -131,7 +131,7 @@ func TestC05_FirstCallersCancelDoesNotFailOthers(t *testing.T) {
 	})
 }
 
-func TestC06_WaiterLeavesAtItsOwnDeadline(t *testing.T) {
+func TestGet_WaiterLeavesAtItsOwnDeadline(t *testing.T) {
 	in := openPeer(t, newNamespace(t))
 	source := newRecords("a", "hit")
 	rows := newCache(t, in, source.load, cache.Policy{TTL: time.Minute})
@@ -192,9 +192,9 @@ func TestC06_WaiterLeavesAtItsOwnDeadline(t *testing.T) {
 	}
 }
 
-// TestAFlightThatOthersKnowIsNotReused: flights are used again for other keys, but only those that
+// TestGet_SharedFlightIsNotReused: flights are used again for other keys, but only those that
 // nobody else can look at.
-func TestAFlightThatOthersKnowIsNotReused(t *testing.T) {
+func TestGet_SharedFlightIsNotReused(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second) // a reused flight may never wake its waiters
 	defer cancel()
 	w := newWorld(t)
@@ -255,9 +255,9 @@ func (c *onceCodec) Decode(data []byte) (string, error) {
 	return string(data), nil
 }
 
-// TestWhoBreaksOffLeavesNobodyWaiting: the goroutine that reads Redis for others too is its
+// TestGet_AbortedReaderReleasesWaiters: the goroutine that reads Redis for others too is its
 // caller's own, and can end there.
-func TestWhoBreaksOffLeavesNobodyWaiting(t *testing.T) {
+func TestGet_AbortedReaderReleasesWaiters(t *testing.T) {
 	reads := map[string]func(t *testing.T, rows *cache.Cache[string, string]){
 		"Get":     func(t *testing.T, rows *cache.Cache[string, string]) { _, _ = rows.Get(t.Context(), "k") },
 		"GetMany": func(t *testing.T, rows *cache.Cache[string, string]) { _, _ = rows.GetMany(t.Context(), []string{"k"}) },

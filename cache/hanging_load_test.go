@@ -11,9 +11,9 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// TestAProcessThatHangsHoldsUpNobodyForLong: its load goes on and on, and others that know how long such a
+// TestHedge_HungProcessDelaysOthersBriefly: its load goes on and on, and others that know how long such a
 // load takes make their own.
-func TestAProcessThatHangsHoldsUpNobodyForLong(t *testing.T) {
+func TestHedge_HungProcessDelaysOthersBriefly(t *testing.T) {
 	redistest.Slow(t)
 	w := newWorld(t)
 	hangs := newGate(t)
@@ -36,8 +36,8 @@ func TestAProcessThatHangsHoldsUpNobodyForLong(t *testing.T) {
 	receive(t, "the end of the load that hung", first)
 }
 
-// TestWhoJoinsLateHasItsOwnTime: the load that it joined times out, and the next one answers.
-func TestWhoJoinsLateHasItsOwnTime(t *testing.T) {
+// TestGet_LateJoinerHasItsOwnLoadTimeout: the load that it joined times out, and the next one answers.
+func TestGet_LateJoinerHasItsOwnLoadTimeout(t *testing.T) {
 	redistest.Slow(t)
 	const limit = 2 * time.Second
 	reads := map[string]func(context.Context, *instance) (string, error){

@@ -28,7 +28,7 @@ func refused(t *testing.T, err error, field string) {
 	}
 }
 
-func TestOpenRefuses(t *testing.T) {
+func TestInput_OpenRejectsInvalidArguments(t *testing.T) {
 	rdb := redistest.Shared(t).Client(t)
 	ring := redis.NewRing(&redis.RingOptions{Addrs: map[string]string{"a": "127.0.0.1:1"}})
 	defer ring.Close()
@@ -52,7 +52,7 @@ func TestOpenRefuses(t *testing.T) {
 	}
 }
 
-func TestNewRefuses(t *testing.T) {
+func TestInput_NewRejectsInvalidArguments(t *testing.T) {
 	client := open(t, redistest.Shared(t).Client(t), cache.Config{})
 	minute := cache.Policy{TTL: time.Minute}
 	try := func(client *cache.Client, name string, loader cache.Loader[int, string], policy cache.Policy, hooks ...cache.Hooks[int, string]) error {
@@ -104,7 +104,7 @@ func TestNewRefuses(t *testing.T) {
 	}
 }
 
-func TestPolicyDefaultsCanBeReadBack(t *testing.T) {
+func TestPolicy_DefaultsAreReported(t *testing.T) {
 	client := open(t, redistest.Shared(t).Client(t), cache.Config{})
 	if got, want := client.Config().ReadBudget, 100*time.Millisecond; got != want {
 		t.Errorf("read budget %v, want %v", got, want)
@@ -130,7 +130,7 @@ func TestPolicyDefaultsCanBeReadBack(t *testing.T) {
 	}
 }
 
-func TestBadKeysAreRefusedByEveryCall(t *testing.T) {
+func TestInput_EveryCallRejectsInvalidKeys(t *testing.T) {
 	client := open(t, redistest.Shared(t).Client(t), cache.Config{Namespace: t.Name()})
 	users := mustNew(t, client, "user", loadText[string], cache.Policy{TTL: time.Minute})
 	ctx := context.Background()
@@ -176,7 +176,7 @@ func TestBadKeysAreRefusedByEveryCall(t *testing.T) {
 	}
 }
 
-func TestNilFunctionsAreRefused(t *testing.T) {
+func TestInput_NilFunctionsAreRejected(t *testing.T) {
 	client := open(t, redistest.Shared(t).Client(t), cache.Config{Namespace: t.Name()})
 	users := mustNew(t, client, "user", loadText[int], cache.Policy{TTL: time.Minute})
 	_, err := users.Fetch(context.Background(), 1, nil)
@@ -189,7 +189,7 @@ func TestNilFunctionsAreRefused(t *testing.T) {
 	}
 }
 
-func TestEverythingAfterCloseIsErrClosed(t *testing.T) {
+func TestClose_LaterCallsReturnErrClosed(t *testing.T) {
 	client := open(t, redistest.Shared(t).Client(t), cache.Config{Namespace: t.Name()})
 	users := mustNew(t, client, "user", loadText[int], cache.Policy{TTL: time.Minute})
 	ctx := context.Background()

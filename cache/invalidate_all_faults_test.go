@@ -15,7 +15,7 @@ import (
 
 // An InvalidateAll that Redis does not confirm is pending: this process does without Redis for all
 // keys, until a later try is confirmed.
-func TestAnUnconfirmedInvalidateAll(t *testing.T) {
+func TestInvalidateAll_BypassesRedisUntilConfirmed(t *testing.T) {
 	w := newWorld(t)
 	a, proxy, away := w.cutOff(t)
 	b := w.instance(t)
@@ -68,8 +68,8 @@ func TestAnUnconfirmedInvalidateAll(t *testing.T) {
 	}
 }
 
-// TestC51_ALostEpochMakesNothingValidAgain: what was void stays void when Redis loses what says so.
-func TestC51_ALostEpochMakesNothingValidAgain(t *testing.T) {
+// TestInvalidateAll_LostEpochRevivesNoEntries: what was void stays void when Redis loses what says so.
+func TestInvalidateAll_LostEpochRevivesNoEntries(t *testing.T) {
 	redistest.Slow(t)
 	// generations leaves entries of three of them in Redis, and in the local tiers.
 	generations := func(t *testing.T, w *world, all ...*instance) (keys []string) {
@@ -192,7 +192,7 @@ func TestC51_ALostEpochMakesNothingValidAgain(t *testing.T) {
 }
 
 // A stale value the epoch's place and is none is replaced.
-func TestSomethingElseInTheEpochsPlace(t *testing.T) {
+func TestInvalidateAll_CorruptEpochIsReplaced(t *testing.T) {
 	for name, spoil := range map[string]func(*redis.Client, string) error{
 		"a list":       func(c *redis.Client, key string) error { return c.LPush(t.Context(), key, "x").Err() },
 		"no number":    func(c *redis.Client, key string) error { return c.Set(t.Context(), key, "many", 0).Err() },
@@ -229,8 +229,8 @@ func TestSomethingElseInTheEpochsPlace(t *testing.T) {
 	}
 }
 
-// TestInvalidateAllOfAFullRedis: where there is no room for an epoch, nobody uses Redis.
-func TestInvalidateAllOfAFullRedis(t *testing.T) {
+// TestInvalidateAll_RedisOutOfMemory: where there is no room for an epoch, nobody uses Redis.
+func TestInvalidateAll_RedisOutOfMemory(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
 	a, b := w.instance(t, localTTL(cache.Off)), w.instance(t, localTTL(cache.Off))
 	w.put("k", v1)
@@ -256,9 +256,9 @@ func TestInvalidateAllOfAFullRedis(t *testing.T) {
 	}
 }
 
-// TestTheNodeOfTheEpochIsDead: the other nodes say what is void, and the keys there are used. No
+// TestInvalidateAll_EpochNodeIsDown: the other nodes say what is void, and the keys there are used. No
 // InvalidateAll is confirmed.
-func TestTheNodeOfTheEpochIsDead(t *testing.T) {
+func TestInvalidateAll_EpochNodeIsDown(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	c := redistest.StartCluster(t, "--cluster-require-full-coverage", "no")
@@ -289,8 +289,8 @@ func TestTheNodeOfTheEpochIsDead(t *testing.T) {
 	})
 }
 
-// TestWhatIsDroppedByHandIsNoticed, though no message tells of it: everything, or the counter of one cache.
-func TestWhatIsDroppedByHandIsNoticed(t *testing.T) {
+// TestInvalidateAll_ManualDeletionIsDetected, though no message tells of it: everything, or the counter of one cache.
+func TestInvalidateAll_ManualDeletionIsDetected(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w := newWorldOn(t, redistest.Start(t))

@@ -14,8 +14,8 @@ import (
 // Where the other process has no bus, it learns of an InvalidateAll from Redis, and what it kept
 // ends within its LocalTTL.
 
-// TestInvalidateAllIsOneCommand: however many keys there are. Those of other caches stay.
-func TestInvalidateAllIsOneCommand(t *testing.T) {
+// TestInvalidateAll_SendsOneCommand: however many keys there are. Those of other caches stay.
+func TestInvalidateAll_SendsOneCommand(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
 	a := w.instance(t)
 	other := mustNew(t, a.client, "users:", w.load, cache.Policy{TTL: time.Hour})
@@ -63,9 +63,9 @@ func TestInvalidateAllIsOneCommand(t *testing.T) {
 	}
 }
 
-// TestWhatWasInvalidatedIsLoadedOnce by all processes together, also by those that learn of it as they read,
+// TestInvalidateAll_KeysAreReloadedOnce by all processes together, also by those that learn of it as they read,
 // and what is written then stays.
-func TestWhatWasInvalidatedIsLoadedOnce(t *testing.T) {
+func TestInvalidateAll_KeysAreReloadedOnce(t *testing.T) {
 	for name, changes := range map[string][]func(*setup){"with a bus": {beating(rareBeat)}, "without": {localTTL(time.Millisecond)}} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
@@ -109,7 +109,7 @@ func TestWhatWasInvalidatedIsLoadedOnce(t *testing.T) {
 }
 
 // Keys that nobody has read since are void too, for a process that is new.
-func TestANewProcessKnowsWhatIsVoid(t *testing.T) {
+func TestInvalidateAll_AppliesToNewProcesses(t *testing.T) {
 	w := newWorld(t)
 	a := w.instance(t)
 	w.put("k", v1)
@@ -125,7 +125,7 @@ func TestANewProcessKnowsWhatIsVoid(t *testing.T) {
 	a.mustGetFrom(t, "k", v2, cache.TierRedis)
 }
 
-func TestC34_LoadOvertakenByInvalidateAllIsKeptNowhere(t *testing.T) {
+func TestInvalidateAll_OvertakenLoadIsNotCached(t *testing.T) {
 	for name, read := range readers {
 		for _, by := range []string{"here", "elsewhere"} {
 			for _, bus := range []bool{true, false} {
@@ -179,7 +179,7 @@ func (i *instance) mustLack(t *testing.T, key string) {
 }
 
 // A refresh that began before is kept nowhere either.
-func TestARefreshOvertakenByInvalidateAll(t *testing.T) {
+func TestInvalidateAll_OvertakenRefreshIsNotCached(t *testing.T) {
 	w := newWorld(t)
 	a := w.instance(t, func(s *setup) {
 		s.policy = cache.Policy{TTL: time.Hour, LocalTTL: time.Hour, Jitter: cache.Off, RefreshAfter: 1e-9}
@@ -202,7 +202,7 @@ func TestARefreshOvertakenByInvalidateAll(t *testing.T) {
 
 // A write that began before has committed before: what it fills may not be served, and the key is
 // deleted.
-func TestWritesOvertakenByInvalidateAll(t *testing.T) {
+func TestInvalidateAll_OvertakenWriteIsNotServed(t *testing.T) {
 	for _, by := range []string{"here", "elsewhere"} {
 		t.Run(by, func(t *testing.T) {
 			w := newWorld(t)
@@ -231,8 +231,8 @@ func TestWritesOvertakenByInvalidateAll(t *testing.T) {
 	}
 }
 
-// TestInvalidateAllReachesOtherProcesses, whatever happens to its message.
-func TestInvalidateAllReachesOtherProcesses(t *testing.T) {
+// TestInvalidateAll_ReachesOtherProcesses, whatever happens to its message.
+func TestInvalidateAll_ReachesOtherProcesses(t *testing.T) {
 	scene := func(t *testing.T, a, b *instance, w *world, learn func()) {
 		t.Helper()
 		w.put("k", v1)
@@ -307,7 +307,7 @@ func TestInvalidateAllReachesOtherProcesses(t *testing.T) {
 }
 
 // What an InvalidateAll has made void is never served stale.
-func TestNothingStandsInAfterInvalidateAll(t *testing.T) {
+func TestInvalidateAll_LeavesNoStaleValues(t *testing.T) {
 	for _, fallback := range []cache.Fallback{cache.FallbackLoader, cache.FallbackStale} {
 		t.Run(string(fallback), func(t *testing.T) {
 			w := newWorldOn(t, redistest.Start(t))

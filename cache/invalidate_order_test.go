@@ -11,7 +11,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-func TestC46_RedisForgetsBeforeAnybodyRefillsFromIt(t *testing.T) {
+func TestInvalidate_DeletesFromRedisBeforeLocalRefill(t *testing.T) {
 	for name, ttl := range map[string]time.Duration{"no local tier": cache.Off, "a short one": 20 * time.Millisecond} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
@@ -79,7 +79,7 @@ func TestC46_RedisForgetsBeforeAnybodyRefillsFromIt(t *testing.T) {
 	}
 }
 
-func TestC48_SetInvalidateSetLeavesTheLastValueEverywhere(t *testing.T) {
+func TestInvalidate_BetweenSetsLeavesTheLastValue(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	rounds := 1000
@@ -150,7 +150,7 @@ func TestC48_SetInvalidateSetLeavesTheLastValueEverywhere(t *testing.T) {
 	}
 }
 
-func TestC54_WriterReadsItsOwnWrite(t *testing.T) {
+func TestInvalidate_WriterReadsItsOwnWrite(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	rounds := 4000

@@ -21,7 +21,7 @@ var readers = map[string]func(context.Context, *instance, string) (string, error
 	},
 }
 
-func TestC34_LoadOvertakenByInvalidateIsKeptNowhere(t *testing.T) {
+func TestInvalidate_OvertakenLoadIsNotCached(t *testing.T) {
 	for name, read := range readers {
 		for _, between := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s, invalidated here, read between %v", name, between), func(t *testing.T) {
@@ -84,7 +84,7 @@ func TestC34_LoadOvertakenByInvalidateIsKeptNowhere(t *testing.T) {
 	})
 }
 
-func TestC35_InvalidateBetweenRedisReadAndLocalFillIsNotLost(t *testing.T) {
+func TestInvalidate_BetweenRedisReadAndLocalFill(t *testing.T) {
 	t.Run("the reply is on its way", func(t *testing.T) {
 		w := newWorld(t)
 		a, b := w.instance(t, valved), w.instance(t)
@@ -132,7 +132,7 @@ func TestC35_InvalidateBetweenRedisReadAndLocalFillIsNotLost(t *testing.T) {
 	})
 }
 
-func TestC37_CallersAfterInvalidateShareANewLoad(t *testing.T) {
+func TestInvalidate_LaterCallersShareANewLoad(t *testing.T) {
 	w := newWorld(t)
 	a := w.instance(t)
 	w.put("k", v1)

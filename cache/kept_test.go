@@ -16,9 +16,9 @@ import (
 
 // What is kept, what is not, and what that leaves behind.
 
-// TestALandedFlightAnswersNobodyLater than the local tier could: its fill is held, and another
+// TestGet_CompletedFlightExpiresWithLocalTTL than the local tier could: its fill is held, and another
 // process invalidates.
-func TestALandedFlightAnswersNobodyLater(t *testing.T) {
+func TestGet_CompletedFlightExpiresWithLocalTTL(t *testing.T) {
 	for name, local := range map[string]time.Duration{"no local tier": cache.Off, "a short one": 50 * time.Millisecond} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
@@ -41,8 +41,8 @@ func TestALandedFlightAnswersNobodyLater(t *testing.T) {
 	}
 }
 
-// TestWhatIsTooLargeLeavesNothingOlderBehind, in either tier.
-func TestWhatIsTooLargeLeavesNothingOlderBehind(t *testing.T) {
+// TestLargeValue_OversizedValueRemovesTheOlderOne, in either tier.
+func TestLargeValue_OversizedValueRemovesTheOlderOne(t *testing.T) {
 	redistest.Slow(t)
 	small, large := strings.Repeat("s", 10), strings.Repeat("l", 50_000)
 	for name, limit := range map[string]func(*cache.Policy){
@@ -85,9 +85,9 @@ func TestWhatIsTooLargeLeavesNothingOlderBehind(t *testing.T) {
 	}
 }
 
-// TestAShortNotFoundEndsWhatCouldBeServedStale: its own entry is too short-lived for the local
+// TestNotFound_ShortLivedEntryRemovesTheStaleValue: its own entry is too short-lived for the local
 // tier.
-func TestAShortNotFoundEndsWhatCouldBeServedStale(t *testing.T) {
+func TestNotFound_ShortLivedEntryRemovesTheStaleValue(t *testing.T) {
 	w := newWorld(t)
 	var away atomic.Bool
 	i := w.instance(t, beating(soonBeat), func(s *setup) {
@@ -115,8 +115,8 @@ func TestAShortNotFoundEndsWhatCouldBeServedStale(t *testing.T) {
 	}
 }
 
-// TestALargeBatchKeepsWhatItLoads_Long: its leases live shorter than all its round trips take.
-func TestALargeBatchKeepsWhatItLoads_Long(t *testing.T) {
+// TestBatch_LargeBatchOutlastsItsLeaseTTL_Long: its leases live shorter than all its round trips take.
+func TestBatch_LargeBatchOutlastsItsLeaseTTL_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	const n = 20_000 // the leases of all at once take 40 trips, and that is longer than they live
@@ -154,9 +154,9 @@ func TestALargeBatchKeepsWhatItLoads_Long(t *testing.T) {
 	mustDo(t, i.SetMany(t.Context(), values))
 }
 
-// TestARefreshKeepsItsPlaceWhileItsLoaderRuns: a loader that does not heed its context is a load
+// TestRefresh_HoldsItsSlotUntilTheLoaderReturns: a loader that does not heed its context is a load
 // until it returns.
-func TestARefreshKeepsItsPlaceWhileItsLoaderRuns(t *testing.T) {
+func TestRefresh_HoldsItsSlotUntilTheLoaderReturns(t *testing.T) {
 	w := newWorld(t)
 	var running, most atomic.Int64
 	var hang atomic.Bool
@@ -193,8 +193,8 @@ func TestARefreshKeepsItsPlaceWhileItsLoaderRuns(t *testing.T) {
 	eventually(t, "the slot comes free", func() bool { return i.client.Stats().LoadsRunning == 0 && i.RefreshesRunning() == 0 })
 }
 
-// TestOneLargeValueDoesNotTakeRedisAway from all: reading it takes longer than the budget.
-func TestOneLargeValueDoesNotTakeRedisAway(t *testing.T) {
+// TestLargeValue_SlowReadDoesNotOpenTheCircuitBreaker from all: reading it takes longer than the budget.
+func TestLargeValue_SlowReadDoesNotOpenTheCircuitBreaker(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Start(t)
 	w := newWorldOn(t, server)
@@ -249,9 +249,9 @@ func TestOneLargeValueDoesNotTakeRedisAway(t *testing.T) {
 	}
 }
 
-// TestAValueThatCannotBeWrittenInTimeIsLeftAlone: each try to fill it would hold up all others. Larger
+// TestLargeValue_SlowFillIsNotRepeated: each try to fill it would hold up all others. Larger
 // ones than 1 MiB are kept where they pass.
-func TestAValueThatCannotBeWrittenInTimeIsLeftAlone(t *testing.T) {
+func TestLargeValue_SlowFillIsNotRepeated(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Start(t)
 	proxy := redistest.NewProxy(t, server.Addr())

@@ -14,7 +14,7 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-func TestC29_DifferentKeysNeverMeet(t *testing.T) {
+func TestKeys_DistinctKeysNeverCollide(t *testing.T) {
 	t.Run("NamesAndKeys", caseNamesAndKeys)
 	t.Run("BadKeys", caseBadKeys)
 	t.Run("KeyHook", caseKeyHook)

@@ -10,8 +10,8 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// TestALoadHasTheProfilerLabelsOfItsCaller, also in a goroutine that has worked for another one.
-func TestALoadHasTheProfilerLabelsOfItsCaller(t *testing.T) {
+// TestLoader_InheritsProfilerLabels, also in a goroutine that has worked for another one.
+func TestLoader_InheritsProfilerLabels(t *testing.T) {
 	w := newWorld(t)
 	var profile strings.Builder
 	i := w.instance(t, func(s *setup) {

@@ -16,9 +16,9 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// TestALeaseDoesNotHangOnTheEstimateOfTheClock: the server's clock was set, or a node of a cluster
+// TestLease_IndependentOfTheClockEstimate: the server's clock was set, or a node of a cluster
 // has another.
-func TestALeaseDoesNotHangOnTheEstimateOfTheClock(t *testing.T) {
+func TestLease_IndependentOfTheClockEstimate(t *testing.T) {
 	for _, shift := range []time.Duration{-10 * time.Minute, 10 * time.Minute} {
 		t.Run(shift.String(), func(t *testing.T) {
 			w := newWorld(t)
@@ -54,8 +54,8 @@ func TestALeaseDoesNotHangOnTheEstimateOfTheClock(t *testing.T) {
 	}
 }
 
-// TestNumbersInLua: what the scripts read and write are the numbers of the frame, up to 2^53.
-func TestNumbersInLua(t *testing.T) {
+// TestFormat_LuaPreservesLargeIntegers: what the scripts read and write are the numbers of the frame, up to 2^53.
+func TestFormat_LuaPreservesLargeIntegers(t *testing.T) {
 	w := newWorld(t)
 	prelude, err := os.ReadFile("internal/remote/lua/prelude.lua")
 	mustDo(t, err)
@@ -106,9 +106,9 @@ func (k *keeper) keep(cmds ...redis.Cmder) {
 	k.cmds = append(k.cmds, cmds...)
 }
 
-// TestHooksSeeWhatIsSent, where the client is one whose hooks run: texts and not references, in
+// TestTransport_HooksSeeStableArguments, where the client is one whose hooks run: texts and not references, in
 // commands that stay as they are.
-func TestHooksSeeWhatIsSent(t *testing.T) {
+func TestTransport_HooksSeeStableArguments(t *testing.T) {
 	w := newWorld(t)
 	hook := &keeper{}
 	rdb := w.server.Client(t)

@@ -278,7 +278,7 @@ func TestRule3_LostRepliesToScripts(t *testing.T) {
 	}
 }
 
-func TestRule3_DelayedAcquireLetsNothingOldIn(t *testing.T) {
+func TestRule3_DelayedAcquireAdmitsNoStaleValue(t *testing.T) {
 	redistest.Slow(t)
 	w := newWorld(t)
 	slow := redistest.NewProxy(t, w.server.Addr())
@@ -326,9 +326,9 @@ func TestRule3_DelayedAcquireLetsNothingOldIn(t *testing.T) {
 	teacher.mustGet(t, "k", v2)
 }
 
-// TestALeaseIsGivenBackOnceRedisTakesItAgain: it refuses all writes when a load fails, and others need not
+// TestLease_ReleasedOnceRedisAcceptsWrites: it refuses all writes when a load fails, and others need not
 // wait for the end of the lease.
-func TestALeaseIsGivenBackOnceRedisTakesItAgain(t *testing.T) {
+func TestLease_ReleasedOnceRedisAcceptsWrites(t *testing.T) {
 	for name, refusal := range map[string][3]string{
 		"too few replicas": {"min-replicas-to-write", "1", "0"},
 		"out of memory":    {"maxmemory", "1", "0"},

@@ -37,9 +37,9 @@ func dialFake(t *testing.T, server *miniredis.Miniredis) *redis.Client {
 	return rdb
 }
 
-// TestLeaseIsRenewedWhileItsLoadRuns: a load that takes three times as long as the lease still runs
+// TestLease_RenewedDuringTheLoad: a load that takes three times as long as the lease still runs
 // once for two processes.
-func TestLeaseIsRenewedWhileItsLoadRuns(t *testing.T) {
+func TestLease_RenewedDuringTheLoad(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
 		policy := cache.Policy{TTL: time.Hour, LeaseTTL: 3 * time.Second, LoadTimeout: 20 * time.Second, LeaseWait: 20 * time.Second} // no hedging
 		slow := func(ctx context.Context, keys []int) (map[int]string, error) {
@@ -70,8 +70,8 @@ func TestLeaseIsRenewedWhileItsLoadRuns(t *testing.T) {
 	})
 }
 
-// TestAWriteKeepsItsLeaseBesideClose: the writer's lease is renewed while the write goes on.
-func TestAWriteKeepsItsLeaseBesideClose(t *testing.T) {
+// TestLease_RenewedForAWriteDuringClose: the writer's lease is renewed while the write goes on.
+func TestLease_RenewedForAWriteDuringClose(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, dial func() *cache.Client) {
 		client := dial()
 		rows := mustNew(t, client, "user", loadText[int], cache.Policy{TTL: time.Hour, LeaseTTL: 300 * time.Millisecond})
@@ -90,9 +90,9 @@ func TestAWriteKeepsItsLeaseBesideClose(t *testing.T) {
 	})
 }
 
-// TestLeaseOfADeadHolderEnds: the holder is gone without a word; the next one loads when its lease
+// TestLease_ExpiresAfterItsHolderDies: the holder is gone without a word; the next one loads when its lease
 // is over, and fills.
-func TestLeaseOfADeadHolderEnds(t *testing.T) {
+func TestLease_ExpiresAfterItsHolderDies(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, dial func() *cache.Client) {
 		policy := cache.Policy{TTL: time.Hour, LeaseTTL: 3 * time.Second, LeaseWait: 10 * time.Second} // no hedging
 		ctx, cancel := context.WithCancel(t.Context())
@@ -117,9 +117,9 @@ func TestLeaseOfADeadHolderEnds(t *testing.T) {
 	})
 }
 
-// TestALostFillHoldsUpNobody: neither its value nor its lease came to Redis' end. Here the value is
+// TestLease_ReleasedAfterALostFill: neither its value nor its lease came to Redis' end. Here the value is
 // kept for a while, and the lease is given back as soon as Redis answers again.
-func TestALostFillHoldsUpNobody(t *testing.T) {
+func TestLease_ReleasedAfterALostFill(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, dial func() *cache.Client) {
 		policy := cache.Policy{TTL: time.Hour, LeaseTTL: 10 * time.Second}
 		client := dial()
@@ -145,8 +145,8 @@ func TestALostFillHoldsUpNobody(t *testing.T) {
 	})
 }
 
-// TestLeaseWaitEnds: who waited for LeaseWait loads for itself, and fills nothing.
-func TestLeaseWaitEnds(t *testing.T) {
+// TestLease_WaiterLoadsAfterLeaseWait: who waited for LeaseWait loads for itself, and fills nothing.
+func TestLease_WaiterLoadsAfterLeaseWait(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
 		hung := make(chan struct{})
 		holder := mustNew(t, dial(), "user", func(ctx context.Context, keys []int) (map[int]string, error) {
@@ -168,8 +168,8 @@ func TestLeaseWaitEnds(t *testing.T) {
 	})
 }
 
-// TestTimesOfAnEntry: an hour in Redis, a minute here, half a minute of "not found".
-func TestTimesOfAnEntry(t *testing.T) {
+// TestTTL_AppliesPerTierAndEntryKind: an hour in Redis, a minute here, half a minute of "not found".
+func TestTTL_AppliesPerTierAndEntryKind(t *testing.T) {
 	redistest.Slow(t)
 	inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, dial func() *cache.Client) {
 		began := time.Now()
@@ -211,7 +211,7 @@ func TestTimesOfAnEntry(t *testing.T) {
 
 // TestC36: processes that are stopped between their load and their fill. The bound is none: a fill
 // of any age is refused, since its lease is gone.
-func TestC36_StoppedProcessCannotFillWhatWasInvalidated(t *testing.T) {
+func TestLease_PausedProcessCannotFillAfterInvalidate(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	// What happens while the process stands.

@@ -32,7 +32,7 @@ func (i *instance) startGetMany(ctx context.Context, keys []string) <-chan answe
 	})
 }
 
-func TestABatchOfSingleTakesOnePlaceForEachKey(t *testing.T) {
+func TestMaxLoads_SingleTakesOneSlotPerKey(t *testing.T) {
 	for slots, most := range map[int]int{1: 1, 3: 3, 256: 16} {
 		t.Run(fmt.Sprint(slots), func(t *testing.T) {
 			w, loads := newWorld(t), newCrowd(t)
@@ -76,7 +76,7 @@ func TestABatchOfSingleTakesOnePlaceForEachKey(t *testing.T) {
 	}
 }
 
-func TestAFullClientAnswersWhatItHas(t *testing.T) {
+func TestMaxLoads_OverloadedClientServesCachedValues(t *testing.T) {
 	w, loads := newWorld(t), newCrowd(t)
 	a := w.instance(t, loads.bounded(1))
 	mustDo(t, a.Set(t.Context(), "here", v0))
@@ -110,7 +110,7 @@ func TestAFullClientAnswersWhatItHas(t *testing.T) {
 	a.mustGet(t, "z", v1)
 }
 
-func TestALoaderOfFetchTakesAPlace(t *testing.T) {
+func TestMaxLoads_FetchTakesASlot(t *testing.T) {
 	w, loads := newWorld(t), newCrowd(t)
 	a := w.instance(t, loads.bounded(1))
 	gate := newGate(t)
@@ -152,7 +152,7 @@ func TestRule12_SlotIsHeldUntilTheLoaderReturns(t *testing.T) {
 	a.mustGet(t, "other", v1)
 }
 
-func TestALoaderThatBreaksOffGivesItsPlaceBack(t *testing.T) {
+func TestMaxLoads_AbortedLoaderReleasesItsSlot(t *testing.T) {
 	loader := cache.Single(func(_ context.Context, key string) (string, error) {
 		switch key[0] {
 		case 'p':

@@ -12,9 +12,9 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// TestALoadDoesNotWaitForALeaseThatWaitsForIt: a gap of the bus comes between, so the load that
+// TestNested_NoDeadlockWithAQueuedLeaseHolder: a gap of the bus comes between, so the load that
 // waits for a slot cannot be joined, and has the lease.
-func TestALoadDoesNotWaitForALeaseThatWaitsForIt(t *testing.T) {
+func TestNested_NoDeadlockWithAQueuedLeaseHolder(t *testing.T) {
 	w := newWorld(t)
 	var a *instance
 	in, goOn := make(chan struct{}), make(chan struct{})
@@ -44,9 +44,9 @@ func TestALoadDoesNotWaitForALeaseThatWaitsForIt(t *testing.T) {
 	receive(t, "y", y)
 }
 
-// TestTwoProcessesDoNotWaitForEachOther: each is full with a load that asks for a key whose lease
+// TestNested_NoDeadlockBetweenSaturatedProcesses: each is full with a load that asks for a key whose lease
 // the other has, and queues with.
-func TestTwoProcessesDoNotWaitForEachOther(t *testing.T) {
+func TestNested_NoDeadlockBetweenSaturatedProcesses(t *testing.T) {
 	w := newWorld(t)
 	var a, b *instance
 	aIn, bIn := make(chan struct{}), make(chan struct{})
@@ -86,9 +86,9 @@ func TestTwoProcessesDoNotWaitForEachOther(t *testing.T) {
 	}
 }
 
-// TestALoadGoesUnderItsPlaceThroughAnotherClient: a loader asks another client, whose loader asks
+// TestNested_SlotIsReusedThroughAnotherClient: a loader asks another client, whose loader asks
 // the first.
-func TestALoadGoesUnderItsPlaceThroughAnotherClient(t *testing.T) {
+func TestNested_SlotIsReusedThroughAnotherClient(t *testing.T) {
 	w1, w2 := newWorld(t), newWorld(t)
 	one := func(s *setup) { s.config.MaxLoads = 1; s.policy.LoadTimeout = 3 * time.Second }
 	var c1, c2 *instance
@@ -110,8 +110,8 @@ func TestALoadGoesUnderItsPlaceThroughAnotherClient(t *testing.T) {
 	}
 }
 
-// TestTheContextOfALoadThatEndedHoldsNoSlot: loads that are begun on it wait like others.
-func TestTheContextOfALoadThatEndedHoldsNoSlot(t *testing.T) {
+// TestMaxLoads_ContextOfAFinishedLoadHoldsNoSlot: loads that are begun on it wait like others.
+func TestMaxLoads_ContextOfAFinishedLoadHoldsNoSlot(t *testing.T) {
 	w := newWorld(t)
 	var a *instance
 	var running, most atomic.Int64
@@ -149,8 +149,8 @@ func TestTheContextOfALoadThatEndedHoldsNoSlot(t *testing.T) {
 	}
 }
 
-// TestABatchBySingleEndsWithItsCaller: also where the function heeds no context.
-func TestABatchBySingleEndsWithItsCaller(t *testing.T) {
+// TestMaxLoads_SingleBatchStopsOnCancellation: also where the function heeds no context.
+func TestMaxLoads_SingleBatchStopsOnCancellation(t *testing.T) {
 	w := newWorld(t)
 	var calls atomic.Int64
 	a := w.instance(t, func(s *setup) {
@@ -171,8 +171,8 @@ func TestABatchBySingleEndsWithItsCaller(t *testing.T) {
 	}
 }
 
-// TestWhoLeavesIsNotCountedAsDegraded: while Redis is well, nothing is.
-func TestWhoLeavesIsNotCountedAsDegraded(t *testing.T) {
+// TestStats_CancellationIsNotCountedAsDegraded: while Redis is well, nothing is.
+func TestStats_CancellationIsNotCountedAsDegraded(t *testing.T) {
 	for _, fb := range []cache.Fallback{cache.FallbackLoader, cache.FallbackError} {
 		w := newWorld(t)
 		a := w.instance(t, valved, func(s *setup) { s.policy.Fallback = fb })

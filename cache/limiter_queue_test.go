@@ -36,7 +36,7 @@ func nested(t *testing.T) (w *world, outer *instance, inner *cache.Cache[string,
 }
 
 // A load that a load asks for goes under its slot: else each would wait for the other.
-func TestALoadInsideALoadDoesNotWaitForItsPlace(t *testing.T) {
+func TestNested_LoadReusesTheOuterSlot(t *testing.T) {
 	t.Run("alone", func(t *testing.T) {
 		_, outer, _, gate := nested(t)
 		got := outer.startGet(t.Context(), "k")
@@ -93,7 +93,7 @@ func TestALoadInsideALoadDoesNotWaitForItsPlace(t *testing.T) {
 }
 
 // Two clients do not share slots: a load inside a load of another client waits as any other.
-func TestTwoClientsHaveTheirOwnPlaces(t *testing.T) {
+func TestMaxLoads_ClientsHaveSeparateSlots(t *testing.T) {
 	w, loads := newWorld(t), newCrowd(t)
 	b := w.instance(t, loads.bounded(1))
 	first := b.startGet(t.Context(), "first")
@@ -114,7 +114,7 @@ func TestTwoClientsHaveTheirOwnPlaces(t *testing.T) {
 	}
 }
 
-func TestCloseEndsTheQueue(t *testing.T) {
+func TestMaxLoads_CloseFailsQueuedLoads(t *testing.T) {
 	w, loads := newWorld(t), newCrowd(t)
 	a := w.instance(t, loads.bounded(1))
 	answers := a.crowdIn(t)
@@ -137,7 +137,7 @@ func TestCloseEndsTheQueue(t *testing.T) {
 
 // Who shares the flight of a load that is refused is refused too, and nobody elsewhere waits for
 // it.
-func TestARefusedLoadTellsAllAndGivesItsLeaseBack(t *testing.T) {
+func TestMaxLoads_RejectedLoadFailsWaitersAndReleasesItsLease(t *testing.T) {
 	w, loads := newWorld(t), newCrowd(t)
 	long := func(s *setup) { s.policy.LeaseTTL = time.Minute }
 	a := w.instance(t, loads.bounded(1), valved, long)

@@ -164,7 +164,7 @@ func TestRule8_LoadsAreBoundedAndWaitInOrder(t *testing.T) {
 	a.mustGet(t, "one too many", v1) // a refusal is not kept
 }
 
-func TestWhoLeavesTheQueueMakesPlace(t *testing.T) {
+func TestMaxLoads_CanceledCallerLeavesTheQueue(t *testing.T) {
 	w, loads := newWorld(t), newCrowd(t)
 	a := w.instance(t, loads.bounded(1))
 	ctx, cancel := context.WithCancel(t.Context())
@@ -196,7 +196,7 @@ func TestWhoLeavesTheQueueMakesPlace(t *testing.T) {
 }
 
 // Overloaded is to wake somebody up: a caller that has enough of waiting is no overload.
-func TestWhoLeavesTheQueueIsNotCountedAsRefused(t *testing.T) {
+func TestMaxLoads_CancellationIsNotCountedAsOverload(t *testing.T) {
 	w, loads := newWorld(t), newCrowd(t)
 	a := w.instance(t, loads.bounded(1))
 	first := a.startGet(t.Context(), "first")
@@ -215,7 +215,7 @@ func TestWhoLeavesTheQueueIsNotCountedAsRefused(t *testing.T) {
 }
 
 // What waits for a slot waits for LoadTimeout at most. The caches of a client share its slots.
-func TestNoSlotWithinLoadTimeout(t *testing.T) {
+func TestMaxLoads_WaitEndsAtLoadTimeout(t *testing.T) {
 	w, loads := newWorld(t), newCrowd(t)
 	a := w.instance(t, loads.bounded(1))
 	called := false

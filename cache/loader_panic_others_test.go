@@ -171,9 +171,9 @@ func caseTypedNil(t *testing.T) {
 	worksAgain(t, in, rows)
 }
 
-// TestAnErrorUnderAForeignKeyIsNoAbsence: it may be the error of a key that was asked for, in
+// TestNotFound_NotInferredFromAnErrorForAnotherKey: it may be the error of a key that was asked for, in
 // another spelling.
-func TestAnErrorUnderAForeignKeyIsNoAbsence(t *testing.T) {
+func TestNotFound_NotInferredFromAnErrorForAnotherKey(t *testing.T) {
 	w := newWorld(t)
 	calls := 0
 	rows := mustNew(t, w.instance(t).client, "foreign", func(context.Context, []int) (map[int]string, error) {

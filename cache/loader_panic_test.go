@@ -110,7 +110,7 @@ func worksAgain(t *testing.T, in *peer, rows *cache.Cache[string, record]) {
 	}
 }
 
-func TestC08_PanicReachesAllCallersAndWedgesNothing(t *testing.T) {
+func TestLoader_PanicReachesAllCallersAndFreesTheKey(t *testing.T) {
 	t.Run("Loader", func(t *testing.T) {
 		in, rows, source := panicking(t, func() { blowUp("boom") })
 		twenty(t, rows, func(a answer[record]) { isBoom(t, a.err) })

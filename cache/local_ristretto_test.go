@@ -12,7 +12,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-func TestC01_NewerSetReplacesAFillThatIsStillQueued(t *testing.T) {
+func TestSet_ReplacesAQueuedLocalFill(t *testing.T) {
 	redistest.Slow(t)
 	for flooded, rounds := range map[bool]int{false: 400, true: 100} {
 		t.Run(fmt.Sprintf("flooded=%v", flooded), func(t *testing.T) {
@@ -99,7 +99,7 @@ func caseFlood(t *testing.T, rows *cache.Cache[string, record]) (stop func()) {
 	}
 }
 
-func TestC02_NoGetAfterInvalidateReturnedServesWhatItDropped(t *testing.T) {
+func TestInvalidate_TakesEffectLocallyBeforeItReturns(t *testing.T) {
 	redistest.Slow(t)
 	const workers, keysEach, rounds = 4, 25, 400
 	in, source := openPeer(t, newNamespace(t)), newRecords()

@@ -57,8 +57,8 @@ func TestRule11_RefreshTakesItsGenerationFirst(t *testing.T) {
 	}
 }
 
-// TestAClosedClientKeepsNothing: what ends beside Close does not revive its local tier.
-func TestAClosedClientKeepsNothing(t *testing.T) {
+// TestClose_ConcurrentUpdateDoesNotFillTheLocalTier: what ends beside Close does not revive its local tier.
+func TestClose_ConcurrentUpdateDoesNotFillTheLocalTier(t *testing.T) {
 	server := redistest.Shared(t)
 	client, err := Open(server.Client(t), Config{Namespace: server.Prefix(t), Heartbeat: Off})
 	if err != nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// TestKeysAsPeopleTypeThem: at night nobody is told "dropped" for a key that cannot be.
-func TestKeysAsPeopleTypeThem(t *testing.T) {
+// TestKeys_TypedTextIsParsedOrRejected: at night nobody is told "dropped" for a key that cannot be.
+func TestKeys_TypedTextIsParsedOrRejected(t *testing.T) {
 	w := newWorld(t)
 	i := w.instance(t)
 	numbers, err := cache.New(i.client, "numbers", cache.Single(func(context.Context, int16) (string, error) { return v1, nil }), cache.Policy{TTL: time.Minute})

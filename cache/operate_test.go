@@ -14,8 +14,8 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// TestCommandsOfTheOperatingPage: Redis takes each command that docs/deploy.md shows.
-func TestCommandsOfTheOperatingPage(t *testing.T) {
+// TestDocs_DeploymentCommandsAreValid: Redis takes each command that docs/deploy.md shows.
+func TestDocs_DeploymentCommandsAreValid(t *testing.T) {
 	page, err := os.ReadFile("../docs/deploy.md")
 	mustDo(t, err)
 	server, commands := redistest.Start(t), 0
@@ -36,9 +36,9 @@ func TestCommandsOfTheOperatingPage(t *testing.T) {
 	}
 }
 
-// TestRightsOfTheOperatingPage: a user with the rights for all packages has those that each package
+// TestPermissions_DeploymentGuideCoversAllPackages: a user with the rights for all packages has those that each package
 // asks for, and they are enough on a cluster.
-func TestRightsOfTheOperatingPage(t *testing.T) {
+func TestPermissions_DeploymentGuideCoversAllPackages(t *testing.T) {
 	page, err := os.ReadFile("../docs/deploy.md")
 	mustDo(t, err)
 	line := regexp.MustCompile("(?m)^ACL SETUSER .*$").FindString(string(page))

@@ -17,7 +17,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-func TestP10_OnlyTheLoaderFailsAGet(t *testing.T) {
+func TestOutage_OnlyLoaderErrorsFailAGet(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	// answers checks that all reads are answered as if there were no Redis, and returns the
@@ -128,7 +128,7 @@ func TestP10_OnlyTheLoaderFailsAGet(t *testing.T) {
 	}
 }
 
-func TestP13_LoadSurvivesWhoStartedIt(t *testing.T) {
+func TestGet_LoadOutlivesItsFirstCaller(t *testing.T) {
 	t.Run("its context is cancelled", func(t *testing.T) {
 		w := newWorld(t)
 		i := w.instance(t)

@@ -123,9 +123,9 @@ func (s *scarce) spared(t *testing.T) {
 	}
 }
 
-// TestAnOutageOfTenSeconds_Long at 500 requests a second, with a database that bears 20 loads of 20 ms
+// TestOutage_DatabaseLoadStaysBounded_Long at 500 requests a second, with a database that bears 20 loads of 20 ms
 // at once.
-func TestAnOutageOfTenSeconds_Long(t *testing.T) {
+func TestOutage_DatabaseLoadStaysBounded_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	server := redistest.Start(t)
@@ -171,7 +171,7 @@ func openScarce(t testing.TB, rdb redis.UniversalClient, db *scarce, loads int, 
 
 // TestC18: ten instances lose all they have at once. The bound of each is its share of what the
 // database bears.
-func TestC18_AnEmptyRedisBringsNoHerd(t *testing.T) {
+func TestOutage_EmptyRedisCausesNoStampede(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	server := redistest.Start(t)

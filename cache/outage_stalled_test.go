@@ -17,8 +17,8 @@ import (
 )
 
 // TestC19: who holds the lease of a load dies, or is gone and its lease stands for ever. That a
-// slow load keeps its lease is TestLeaseIsRenewedWhileItsLoadRuns.
-func TestC19_AnotherTakesOverFromAHolderThatDied(t *testing.T) {
+// slow load keeps its lease is TestLease_RenewedDuringTheLoad.
+func TestLease_TakenOverFromADeadHolder(t *testing.T) {
 	redistest.Slow(t)
 	for name, forEver := range map[string]bool{"its lease ends": false, "its lease has no TTL": true} {
 		t.Run(name, func(t *testing.T) {
@@ -51,7 +51,7 @@ func TestC19_AnotherTakesOverFromAHolderThatDied(t *testing.T) {
 }
 
 // TestC20: a Redis that stalls costs some budgets, and then nothing until it goes on.
-func TestC20_P9_AStalledRedisCostsNothingForLong(t *testing.T) {
+func TestOutage_StalledRedisOpensTheCircuitBreaker(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w := newWorldOn(t, redistest.Start(t))
@@ -102,7 +102,7 @@ func TestC20_P9_AStalledRedisCostsNothingForLong(t *testing.T) {
 
 // TestC21: a call under way is left when the caller's context ends, and its connection gives nobody
 // another's answer.
-func TestC21_ACallersEndEndsTheWaitForRedis(t *testing.T) {
+func TestContext_CancellationEndsTheWaitForRedis(t *testing.T) {
 	redistest.Slow(t)
 	for _, heeds := range []bool{false, true} {
 		t.Run(fmt.Sprintf("ContextTimeoutEnabled %v", heeds), func(t *testing.T) {
@@ -146,7 +146,7 @@ func TestC21_ACallersEndEndsTheWaitForRedis(t *testing.T) {
 }
 
 // TestC23: out of memory, Redis refuses what needs more, and deletes.
-func TestC23_AFullRedisFailsNoReader(t *testing.T) {
+func TestOutage_RedisOutOfMemoryFailsNoReads(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
 	a, b := w.instance(t, beating(soonBeat)), w.instance(t, beating(soonBeat))
 	keys := []string{"0", "1", "2", "3", "4", "5", "6", "7", "8", "9"}
@@ -185,7 +185,7 @@ func TestC23_AFullRedisFailsNoReader(t *testing.T) {
 }
 
 // TestC120: what a Redis that swallows everything costs in goroutines and connections.
-func TestC120_GoroutinesDoNotPileUp(t *testing.T) {
+func TestOutage_GoroutineCountIsBounded(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Start(t)
 	proxy := redistest.NewProxy(t, server.Addr())
@@ -215,7 +215,7 @@ func TestC120_GoroutinesDoNotPileUp(t *testing.T) {
 
 // TestC122: the address leads to another server, and the open connections to the old one, which is
 // now its replica.
-func TestC122_AfterAFailoverByAddressWritesSucceed(t *testing.T) {
+func TestOutage_WritesResumeAfterAFailoverByAddress(t *testing.T) {
 	old, heir := redistest.Start(t), redistest.Start(t)
 	var at atomic.Pointer[redistest.Server]
 	at.Store(old)

@@ -13,7 +13,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-func TestRule6_NilIsAnAnswerAndTheRestIsAFault(t *testing.T) {
+func TestRule6_OnlyANilReplyIsAMiss(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	t.Run("a miss is no error", func(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 
 // No TTL is lengthened, none is shortened by more than its part, and none falls below what Redis
 // can count.
-func TestJitterStaysInItsBounds(t *testing.T) {
+func TestJitter_StaysWithinBounds(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		p := Policy{Jitter: rapid.Float64Range(1e-9, 0.5).Draw(t, "jitter")}
 		ttl := time.Duration(rapid.OneOf(
@@ -24,7 +24,7 @@ func TestJitterStaysInItsBounds(t *testing.T) {
 	})
 }
 
-func TestJitterNeverShortensBelowAMillisecond(t *testing.T) {
+func TestJitter_NeverShortensBelowAMillisecond(t *testing.T) {
 	p := Policy{Jitter: 0.5}
 	for range 100 {
 		if got := p.jittered(minTTL); got != minTTL {
@@ -33,7 +33,7 @@ func TestJitterNeverShortensBelowAMillisecond(t *testing.T) {
 	}
 }
 
-func TestJitterOff(t *testing.T) {
+func TestJitter_CanBeDisabled(t *testing.T) {
 	p, err := Policy{TTL: time.Hour, Jitter: Off}.withDefaults()
 	if err != nil {
 		t.Fatal(err)
@@ -46,7 +46,7 @@ func TestJitterOff(t *testing.T) {
 }
 
 // What was filled together expires spread over the whole part, evenly.
-func TestC27_JitterSpreads(t *testing.T) {
+func TestJitter_SpreadsExpiryEvenly(t *testing.T) {
 	p, err := Policy{TTL: time.Hour}.withDefaults() // a tenth: 6 minutes
 	if err != nil {
 		t.Fatal(err)

@@ -39,7 +39,7 @@ var changes = map[string]func(context.Context, *world, *instance, string, string
 	},
 }
 
-func TestP1_FillOfAnOvertakenLoadIsRefusedByRedis(t *testing.T) {
+func TestLease_RedisRejectsTheFillOfAnOvertakenLoad(t *testing.T) {
 	overtake := func(t *testing.T, w *world, change func(writer *instance)) {
 		r, writer := w.instance(t), w.instance(t)
 		w.put("k", v1)
@@ -72,7 +72,7 @@ func TestP1_FillOfAnOvertakenLoadIsRefusedByRedis(t *testing.T) {
 	})
 }
 
-func TestP2_LeasesOfOneProcessAreNotTakenForOneAnother(t *testing.T) {
+func TestLease_TokensDifferWithinAProcess(t *testing.T) {
 	// Two loads of one key, in one process or in one cache, each under a lease of its own. The
 	// first ends first.
 	check := func(t *testing.T, w *world, a, b *instance, forget func()) {
@@ -110,7 +110,7 @@ func TestP2_LeasesOfOneProcessAreNotTakenForOneAnother(t *testing.T) {
 	})
 }
 
-func TestP3_NothingReadBeforeAnInvalidationIsKeptAfterIt(t *testing.T) {
+func TestInvalidate_EarlierReadsAreNotCached(t *testing.T) {
 	// What is on its way to the local tier when its key is changed, by the command whose reply is
 	// still out.
 	for name, change := range changes {
@@ -149,7 +149,7 @@ func TestP3_NothingReadBeforeAnInvalidationIsKeptAfterIt(t *testing.T) {
 	}
 }
 
-func TestP4_RefillInTheMiddleOfAWriteDoesNotSurviveIt(t *testing.T) {
+func TestInvalidate_DiscardsAConcurrentLocalRefill(t *testing.T) {
 	for name, commands := range map[string]int{"Invalidate": 1, "Update": 2, "Set": 2} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
@@ -178,7 +178,7 @@ func TestP4_RefillInTheMiddleOfAWriteDoesNotSurviveIt(t *testing.T) {
 	}
 }
 
-func TestP5_ReadAfterInvalidateDoesNotJoinAnOldFlight(t *testing.T) {
+func TestInvalidate_LaterReadDoesNotJoinAnOldFlight(t *testing.T) {
 	late := map[string]func(context.Context, *instance) (string, error){
 		"Fetch": func(ctx context.Context, i *instance) (string, error) {
 			return i.Fetch(ctx, "k", func(context.Context) (string, error) { return v2, nil })
@@ -211,7 +211,7 @@ func TestP5_ReadAfterInvalidateDoesNotJoinAnOldFlight(t *testing.T) {
 	}
 }
 
-func TestP6_NotFoundObeysTheSameRulesAsAValue(t *testing.T) {
+func TestNotFound_OvertakenResultIsNotCached(t *testing.T) {
 	for name, change := range changes {
 		for _, here := range []bool{true, false} {
 			t.Run(name+map[bool]string{true: " here", false: " elsewhere"}[here], func(t *testing.T) {
@@ -245,7 +245,7 @@ func TestP6_NotFoundObeysTheSameRulesAsAValue(t *testing.T) {
 	})
 }
 
-func TestP15_PromotedValueLivesNoLongerThanInRedis(t *testing.T) {
+func TestTTL_LocalEntryNeverOutlivesRedis(t *testing.T) {
 	w := newWorld(t)
 	short := func(s *setup) { s.policy.TTL, s.policy.Jitter = 600*time.Millisecond, cache.Off }
 	a, b := w.instance(t, short), w.instance(t, localTTL(time.Minute))

@@ -43,8 +43,8 @@ func aMerged(_ context.Context, cmd redis.Cmder) bool {
 	return cmd.Name() == "set" && holds(cmd, "get")
 }
 
-// TestAMissThatWasExpectedTakesItsLeaseAtOnce, and a hit makes the next read a plain one.
-func TestAMissThatWasExpectedTakesItsLeaseAtOnce(t *testing.T) {
+// TestMergedRead_ExpectedMissTakesTheLease, and a hit makes the next read a plain one.
+func TestMergedRead_ExpectedMissTakesTheLease(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
 	i := w.instance(t, always)
 	teachFills(t, w.server)
@@ -100,9 +100,9 @@ func (c *endsWithAReply) Err() error {
 	return nil
 }
 
-// TestAReadThatTookALeaseGivesItBack if its caller leaves, before the reply or with it, or if the
+// TestMergedRead_AbandonedLeaseIsReleased if its caller leaves, before the reply or with it, or if the
 // reply is lost: nobody waits for it.
-func TestAReadThatTookALeaseGivesItBack(t *testing.T) {
+func TestMergedRead_AbandonedLeaseIsReleased(t *testing.T) {
 	w := newWorld(t)
 	next := w.instance(t, always)
 	free := func(key string) {
@@ -149,8 +149,8 @@ func TestAReadThatTookALeaseGivesItBack(t *testing.T) {
 	free("lost")
 }
 
-// TestARedisThatRefusesTheMergedReadIsReadPlainly: one that is full refuses SET, and not GET.
-func TestARedisThatRefusesTheMergedReadIsReadPlainly(t *testing.T) {
+// TestMergedRead_FallsBackToGETWhenRejected: one that is full refuses SET, and not GET.
+func TestMergedRead_FallsBackToGETWhenRejected(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
 	i := w.instance(t, always, exactCounts)
 	mustDo(t, i.Set(t.Context(), "k", v2))
@@ -171,8 +171,8 @@ func TestARedisThatRefusesTheMergedReadIsReadPlainly(t *testing.T) {
 	}
 }
 
-// TestAMergedReadHeedsTheLeaseOfAnother process: it waits for the value.
-func TestAMergedReadHeedsTheLeaseOfAnother(t *testing.T) {
+// TestMergedRead_WaitsForAnotherLeaseHolder process: it waits for the value.
+func TestMergedRead_WaitsForAnotherLeaseHolder(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.instance(t), w.instance(t)
 	for n := range 20 {

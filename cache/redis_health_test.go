@@ -7,8 +7,8 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// TestTheLogTellsOfARedisThatFails: one line when reads stop using it, and one when they use it again.
-func TestTheLogTellsOfARedisThatFails(t *testing.T) {
+// TestOutage_FailureAndRecoveryAreLogged: one line when reads stop using it, and one when they use it again.
+func TestOutage_FailureAndRecoveryAreLogged(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w := newWorldOn(t, redistest.Start(t))

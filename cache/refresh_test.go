@@ -18,7 +18,7 @@ var ahead = cache.Policy{TTL: time.Minute, Jitter: cache.Off, RefreshAfter: 0.8,
 
 // TestC26: a hot key under steady reads of three processes is loaded once in its time, and no
 // reader waits for it.
-func TestC26_OneRefreshForAllProcesses(t *testing.T) {
+func TestRefresh_RunsOnceAcrossProcesses(t *testing.T) {
 	t.Run("plain", func(t *testing.T) { oneRefreshForAll(t, cache.Hooks[int, string]{}) })
 	t.Run("with tags", func(t *testing.T) {
 		oneRefreshForAll(t, cache.Hooks[int, string]{Tags: func(int, string) []string { return []string{"a tag"} }})
@@ -86,7 +86,7 @@ func due(t *testing.T, dial func() *cache.Client, policy cache.Policy, keys ...i
 	return client, c, m
 }
 
-func TestRefresh(t *testing.T) {
+func TestRefresh_EdgeCases(t *testing.T) {
 	redistest.Slow(t)
 	t.Run("one that fails keeps what there is", func(t *testing.T) {
 		inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
@@ -201,8 +201,8 @@ func TestRefresh(t *testing.T) {
 	})
 }
 
-// TestResilient: its preset is a valid policy, at any TTL that is.
-func TestResilient(t *testing.T) {
+// TestPolicy_ResilientPresetIsValid: its preset is a valid policy, at any TTL that is.
+func TestPolicy_ResilientPresetIsValid(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
 		client := dial()
 		for name, ttl := range map[string]time.Duration{"second": time.Second, "day": 24 * time.Hour} {
@@ -214,8 +214,8 @@ func TestResilient(t *testing.T) {
 	})
 }
 
-// TestARefreshThatFindsNothingRemovesTheValue: also if "not found" is not kept.
-func TestARefreshThatFindsNothingRemovesTheValue(t *testing.T) {
+// TestRefresh_NotFoundRemovesTheValue: also if "not found" is not kept.
+func TestRefresh_NotFoundRemovesTheValue(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
 		policy := ahead
 		policy.NegativeTTL = cache.Off
@@ -232,8 +232,8 @@ func TestARefreshThatFindsNothingRemovesTheValue(t *testing.T) {
 	})
 }
 
-// TestRefreshesKeepUpWithAnyRhythm: a long RetryAfter, or a short TTL, makes nobody wait.
-func TestRefreshesKeepUpWithAnyRhythm(t *testing.T) {
+// TestRefresh_KeepsUpWithAnyTTLAndRetryAfter: a long RetryAfter, or a short TTL, makes nobody wait.
+func TestRefresh_KeepsUpWithAnyTTLAndRetryAfter(t *testing.T) {
 	for _, p := range []cache.Policy{
 		{TTL: 500 * time.Millisecond, RefreshAfter: 0.8},
 		{TTL: time.Second, RefreshAfter: 0.8},
@@ -266,8 +266,8 @@ func TestRefreshesKeepUpWithAnyRhythm(t *testing.T) {
 	}
 }
 
-// TestRefreshesTakeNoSlotFromUsers: they give way where no slot is free.
-func TestRefreshesTakeNoSlotFromUsers(t *testing.T) {
+// TestRefresh_YieldsSlotsToForegroundLoads: they give way where no slot is free.
+func TestRefresh_YieldsSlotsToForegroundLoads(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, _ func() *cache.Client) {
 		client := open(t, dialFake(t, server), cache.Config{MaxLoads: 1})
 		m := newMoody("one")
@@ -291,8 +291,8 @@ func TestRefreshesTakeNoSlotFromUsers(t *testing.T) {
 	})
 }
 
-// TestABatchFromRedisIsRefreshedByOneLoad: its local entries have ended.
-func TestABatchFromRedisIsRefreshedByOneLoad(t *testing.T) {
+// TestRefresh_BatchFromRedisUsesOneLoad: its local entries have ended.
+func TestRefresh_BatchFromRedisUsesOneLoad(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, dial func() *cache.Client) {
 		policy := ahead
 		policy.LocalTTL = time.Second

@@ -19,8 +19,8 @@ import (
 
 var errDatabase = errors.New("the database is away")
 
-// TestKeyErrorsReadTheSameEachTime, and say how many they do not show.
-func TestKeyErrorsReadTheSameEachTime(t *testing.T) {
+// TestErrors_KeyErrorsMessageIsDeterministic, and say how many they do not show.
+func TestErrors_KeyErrorsMessageIsDeterministic(t *testing.T) {
 	failed := &cache.KeyErrors[int]{ByKey: map[int]error{}}
 	for key := range 5 {
 		failed.ByKey[key] = errors.New("locked")
@@ -32,9 +32,9 @@ func TestKeyErrorsReadTheSameEachTime(t *testing.T) {
 	}
 }
 
-// TestAWrappedKeyErrorsFailsAllKeys: a loader that passes on the error of another cache's GetMany
+// TestGetMany_WrappedKeyErrorsFailsAllKeys: a loader that passes on the error of another cache's GetMany
 // knows nothing of any key.
-func TestAWrappedKeyErrorsFailsAllKeys(t *testing.T) {
+func TestGetMany_WrappedKeyErrorsFailsAllKeys(t *testing.T) {
 	client := open(t, redistest.Shared(t).Client(t), cache.Config{Namespace: newNamespace(t)})
 	users := mustNew(t, client, "user", func(_ context.Context, keys []string) (map[string]string, error) {
 		return map[string]string{"a": "row"}, &cache.KeyErrors[string]{ByKey: map[string]error{"b": errDatabase}}
@@ -56,8 +56,8 @@ func TestAWrappedKeyErrorsFailsAllKeys(t *testing.T) {
 	}
 }
 
-// TestAPanicIsNeverNotFound, whatever its value wraps.
-func TestAPanicIsNeverNotFound(t *testing.T) {
+// TestNotFound_NotInferredFromAPanic, whatever its value wraps.
+func TestNotFound_NotInferredFromAPanic(t *testing.T) {
 	client := open(t, redistest.Shared(t).Client(t), cache.Config{Namespace: newNamespace(t)})
 	boom := func() { panic(fmt.Errorf("must: %w", cache.ErrNotFound)) }
 	many := mustNew(t, client, "many", func(context.Context, []int) (map[int]string, error) { boom(); return nil, nil },
@@ -75,9 +75,9 @@ func TestAPanicIsNeverNotFound(t *testing.T) {
 	}
 }
 
-// TestAnUpdateDoesNotSettleANewerDelete: the source holds 2 since before Invalidate was called, and
+// TestUpdate_DoesNotSettleANewerDelete: the source holds 2 since before Invalidate was called, and
 // its delete is lost; an Update that committed 1 before that fills later.
-func TestAnUpdateDoesNotSettleANewerDelete(t *testing.T) {
+func TestUpdate_DoesNotSettleANewerDelete(t *testing.T) {
 	server := redistest.Shared(t)
 	proxy := redistest.NewProxy(t, server.Addr())
 	rdb := server.Client(t, func(o *redis.Options) { o.Addr = proxy.Addr() })
@@ -114,9 +114,9 @@ func TestAnUpdateDoesNotSettleANewerDelete(t *testing.T) {
 	proxy.DelayMatching(cache.DeleteDigest(), 0)
 }
 
-// TestInvalidateHoldsWhileTheClientCloses: a loader that does not heed its context keeps Close
+// TestInvalidate_TakesEffectDuringClose: a loader that does not heed its context keeps Close
 // waiting.
-func TestInvalidateHoldsWhileTheClientCloses(t *testing.T) {
+func TestInvalidate_TakesEffectDuringClose(t *testing.T) {
 	redistest.Slow(t)
 	client, err := cache.Open(redistest.Shared(t).Client(t), cache.Config{Namespace: newNamespace(t)})
 	if err != nil {
@@ -152,9 +152,9 @@ func TestInvalidateHoldsWhileTheClientCloses(t *testing.T) {
 	close(stuck)
 }
 
-// TestNobodyWaitsForAWrite: a reader of a key that is being written, in the write itself or
+// TestUpdate_DoesNotBlockReaders: a reader of a key that is being written, in the write itself or
 // elsewhere, loads, and keeps nothing.
-func TestNobodyWaitsForAWrite(t *testing.T) {
+func TestUpdate_DoesNotBlockReaders(t *testing.T) {
 	namespace := newNamespace(t)
 	rdb := redistest.Shared(t).Client(t)
 	here := mustNew(t, open(t, rdb, cache.Config{Namespace: namespace}), "row", loadText[int], cache.Policy{TTL: time.Minute})
@@ -177,9 +177,9 @@ func TestNobodyWaitsForAWrite(t *testing.T) {
 	}
 }
 
-// TestABatchWaitsForAnotherProcessAsOne: the keys that another process loads cost one command a key
+// TestGetMany_PollsForeignLeasesTogether: the keys that another process loads cost one command a key
 // and look, and no load.
-func TestABatchWaitsForAnotherProcessAsOne(t *testing.T) {
+func TestGetMany_PollsForeignLeasesTogether(t *testing.T) {
 	const n = 2000
 	namespace := newNamespace(t)
 	rdb := redistest.Shared(t).Client(t)
@@ -212,8 +212,8 @@ func TestABatchWaitsForAnotherProcessAsOne(t *testing.T) {
 	}
 }
 
-// TestAKeyThatIsNotEqualToItselfIsRefused: no map would ever give it back.
-func TestAKeyThatIsNotEqualToItselfIsRefused(t *testing.T) {
+// TestKeys_NaNIsRejected: no map would ever give it back.
+func TestKeys_NaNIsRejected(t *testing.T) {
 	type point struct{ X float64 }
 	client := open(t, redistest.Shared(t).Client(t), cache.Config{Namespace: newNamespace(t)})
 	points := mustNew(t, client, "point", loadText[point], cache.Policy{TTL: time.Minute}, cache.Hooks[point, string]{
@@ -227,8 +227,8 @@ func TestAKeyThatIsNotEqualToItselfIsRefused(t *testing.T) {
 	}
 }
 
-// TestACostHookThatPanicsHarmsNobody: the value is served, and not kept here.
-func TestACostHookThatPanicsHarmsNobody(t *testing.T) {
+// TestHooks_CostPanicDoesNotFailTheRead: the value is served, and not kept here.
+func TestHooks_CostPanicDoesNotFailTheRead(t *testing.T) {
 	client := open(t, redistest.Shared(t).Client(t), cache.Config{Namespace: newNamespace(t)})
 	rows := mustNew(t, client, "row", loadText[int], cache.Policy{TTL: time.Minute}, cache.Hooks[int, string]{
 		Cost: func(string) int64 { panic("boom") },
@@ -242,9 +242,9 @@ func TestACostHookThatPanicsHarmsNobody(t *testing.T) {
 	}
 }
 
-// TestAServerClockThatWasSetForwardIsNoticed: a frame from the future says so, and the script tells
+// TestServerClock_ForwardStepIsDetected: a frame from the future says so, and the script tells
 // the time.
-func TestAServerClockThatWasSetForwardIsNoticed(t *testing.T) {
+func TestServerClock_ForwardStepIsDetected(t *testing.T) {
 	namespace := newNamespace(t)
 	rdb := redistest.Shared(t).Client(t)
 	filler, late := open(t, rdb, cache.Config{Namespace: namespace}), open(t, rdb, cache.Config{Namespace: namespace})

@@ -27,9 +27,9 @@ type caseOrder struct {
 	Total float64
 }
 
-// TestC17_OneNameTwoTypes: two services that share a namespace and a name never read each other's
+// TestSchema_DifferentTypesNeverShareValues: two services that share a namespace and a name never read each other's
 // values.
-func TestC17_OneNameTwoTypes(t *testing.T) {
+func TestSchema_DifferentTypesNeverShareValues(t *testing.T) {
 	namespace, server := newNamespace(t), redistest.Shared(t)
 	var log redistest.Log
 	logger := slog.New(slog.NewTextHandler(&log, nil))
@@ -82,9 +82,9 @@ func newRelease(t *testing.T, namespace string, schema uint16, loads *atomic.Int
 	return r
 }
 
-// TestC15_TwoReleasesSideBySide: once the newer release has filled a key, the older one loads it
+// TestSchema_TwoReleasesCoexist: once the newer release has filled a key, the older one loads it
 // once for all its processes; and each voids what the other has.
-func TestC15_TwoReleasesSideBySide(t *testing.T) {
+func TestSchema_TwoReleasesCoexist(t *testing.T) {
 	namespace := newNamespace(t)
 	var oldLoads, newLoads atomic.Int64
 	var row atomic.Value
@@ -139,9 +139,9 @@ func TestC15_TwoReleasesSideBySide(t *testing.T) {
 	round(v1, 5) // who has not heard of it loads once more
 }
 
-// TestAnEntryBesideAWriteOfTheNewerReleaseIsNotKept: what the older release loads while the newer
+// TestSchema_LoadDuringANewerWriteIsNotCached: what the older release loads while the newer
 // one writes may be from before the commit.
-func TestAnEntryBesideAWriteOfTheNewerReleaseIsNotKept(t *testing.T) {
+func TestSchema_LoadDuringANewerWriteIsNotCached(t *testing.T) {
 	namespace := newNamespace(t)
 	var oldLoads, newLoads atomic.Int64
 	var row atomic.Value
@@ -161,8 +161,8 @@ func TestAnEntryBesideAWriteOfTheNewerReleaseIsNotKept(t *testing.T) {
 	}
 }
 
-// TestAnEntryOfANewerFormatIsLeftAlone, and loaded once beside it.
-func TestAnEntryOfANewerFormatIsLeftAlone(t *testing.T) {
+// TestFormat_NewerEntryIsNotOverwritten, and loaded once beside it.
+func TestFormat_NewerEntryIsNotOverwritten(t *testing.T) {
 	namespace := newNamespace(t)
 	var loads atomic.Int64
 	var row atomic.Value

@@ -13,7 +13,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-func TestARetryClearsNoNewerDelete(t *testing.T) {
+func TestRetry_DoesNotSettleANewerDelete(t *testing.T) {
 	redistest.Slow(t)
 	w := newWorld(t)
 	a := w.instance(t, valved, forgetful)
@@ -46,7 +46,7 @@ func TestARetryClearsNoNewerDelete(t *testing.T) {
 	awaitRetries(t, 0)
 }
 
-func TestARetryBesideAConfirmedSet(t *testing.T) {
+func TestRetry_ConcurrentWithAConfirmedSet(t *testing.T) {
 	redistest.Slow(t)
 	w := newWorld(t)
 	a, b := w.instance(t, valved), w.instance(t)
@@ -80,7 +80,7 @@ func TestARetryBesideAConfirmedSet(t *testing.T) {
 
 // What is too much to be remembered is pending for all keys: the whole cache does without Redis, until
 // all are void there.
-func TestTooManyLostDeletes(t *testing.T) {
+func TestRetry_OverflowInvalidatesTheWholeCache(t *testing.T) {
 	w := newWorld(t)
 	a, proxy, away := w.cutOff(t)
 	const remembered = 1200
@@ -114,7 +114,7 @@ func TestTooManyLostDeletes(t *testing.T) {
 }
 
 // A Close that waits for a writer waits quietly, whatever is pending.
-func TestCloseWaitsQuietly(t *testing.T) {
+func TestClose_DoesNotSpinWhileWaiting(t *testing.T) {
 	redistest.Slow(t)
 	w := newWorld(t)
 	a, _, away := w.cutOff(t, once)
@@ -148,7 +148,7 @@ func goroutinesMade() uint64 {
 }
 
 // A writer that hangs does not take from Close the time for what is pending.
-func TestCloseTriesOnceMoreBesideAWriterThatHangs(t *testing.T) {
+func TestClose_RetriesPendingDeletesDespiteAHungWriter(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w, gate := newWorld(t), newGate(t)
@@ -173,7 +173,7 @@ func TestCloseTriesOnceMoreBesideAWriterThatHangs(t *testing.T) {
 }
 
 // That the others could not be told is nothing that another try would mend.
-func TestARetryThatMayNotPublishIsTheLast(t *testing.T) {
+func TestRetry_StopsWhenPublishIsDenied(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
 	mustDo(t, w.server.Admin().Do(t.Context(), "acl", "setuser", "mute", "on", ">x", "~*", "+@all", "resetchannels").Err())
 	s := setup{config: cache.Config{Namespace: w.namespace, ReadBudget: patience, WriteBudget: patience}, loader: w.load, valved: true}
@@ -197,7 +197,7 @@ func TestARetryThatMayNotPublishIsTheLast(t *testing.T) {
 }
 
 // Reads leave a failing Redis alone. Deletes do not.
-func TestP11_NoBreakerHoldsDeletesBack(t *testing.T) {
+func TestInvalidate_IgnoresTheCircuitBreaker(t *testing.T) {
 	w := newWorld(t)
 	a, proxy, away := w.cutOff(t, once, keeping)
 	mustDo(t, a.Set(t.Context(), "k", v1))

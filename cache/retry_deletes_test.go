@@ -59,7 +59,7 @@ func (w *world) cutOff(t testing.TB, change ...func(*setup)) (i *instance, proxy
 	return w.instance(t, append(change, through(proxy))...), proxy, func() { proxy.Refuse(true); proxy.Cut() }
 }
 
-func TestC49_P12_ADeleteThatRedisMissedIsDoneWhenItIsBack(t *testing.T) {
+func TestRetry_MissedDeleteSucceedsAfterRecovery(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
 	quick := func(s *setup) { s.redis.DialerRetries = 1; hasty(s) }
 	a, b := w.instance(t, beating(soonBeat), quick), w.instance(t, beating(soonBeat), quick)
@@ -103,7 +103,7 @@ func TestC49_P12_ADeleteThatRedisMissedIsDoneWhenItIsBack(t *testing.T) {
 	}
 }
 
-func TestCloseTriesOnceMore(t *testing.T) {
+func TestClose_RetriesPendingDeletes(t *testing.T) {
 	redistest.Slow(t)
 	t.Run("Redis is back, from its dump", func(t *testing.T) {
 		w := newWorldOn(t, redistest.Start(t))
@@ -159,7 +159,7 @@ func TestCloseTriesOnceMore(t *testing.T) {
 	})
 }
 
-func TestADeleteOfManyKeysIsTriedAgainInPartsUntilAllAreConfirmed(t *testing.T) {
+func TestRetry_LargeDeleteIsRetriedInParts(t *testing.T) {
 	w := newWorld(t)
 	a, proxy, away := w.cutOff(t)
 	keys, rows, physical := bulk("key", 1200), map[string]string{}, []string(nil)
@@ -190,7 +190,7 @@ func TestADeleteOfManyKeysIsTriedAgainInPartsUntilAllAreConfirmed(t *testing.T) 
 	}
 }
 
-func TestOnlyWhoOwesTriesAgain(t *testing.T) {
+func TestRetry_GoroutineRunsOnlyWhileDeletesArePending(t *testing.T) {
 	redistest.Slow(t)
 	w := newWorld(t)
 	a, proxy, away := w.cutOff(t)

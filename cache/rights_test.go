@@ -16,9 +16,9 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// TestTheRightsInTheDocAreEnough: a Redis user as the package comment makes one is never refused
+// TestPermissions_DocumentedSetIsSufficient: a Redis user as the package comment makes one is never refused
 // anything.
-func TestTheRightsInTheDocAreEnough(t *testing.T) {
+func TestPermissions_DocumentedSetIsSufficient(t *testing.T) {
 	doc, err := os.ReadFile("doc.go")
 	mustDo(t, err)
 	_, rest, found := strings.Cut(string(doc), "//	ACL SETUSER app ")
@@ -73,10 +73,10 @@ func rightsClient(t *testing.T, server *redistest.Server) *cache.Client {
 	return open(t, rdb, cache.Config{Heartbeat: 30 * time.Millisecond, ReadBudget: patience, WriteBudget: patience})
 }
 
-// TestRefusedInvalidationsDoNotStopTheHeartbeat: while Redis is read-only a thousand keys are
+// TestBus_RejectedInvalidationsDoNotStopTheHeartbeat: while Redis is read-only a thousand keys are
 // invalidated in vain, and the bus has to take back the numbers of their messages. It hears all the
 // same, as soon as Redis takes writes again.
-func TestRefusedInvalidationsDoNotStopTheHeartbeat(t *testing.T) {
+func TestBus_RejectedInvalidationsDoNotStopTheHeartbeat(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	const beat = 100 * time.Millisecond
@@ -114,8 +114,8 @@ func TestRefusedInvalidationsDoNotStopTheHeartbeat(t *testing.T) {
 	eventually(t, "all is deleted", func() bool { return i.Stats().UnconfirmedKeys == 0 })
 }
 
-// TestARefusedPasswordIsNotHammered: back ends throttle who authenticates in vain again and again.
-func TestARefusedPasswordIsNotHammered(t *testing.T) {
+// TestPermissions_FailedAuthenticationBacksOff: back ends throttle who authenticates in vain again and again.
+func TestPermissions_FailedAuthenticationBacksOff(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	server := redistest.Start(t)
@@ -146,10 +146,10 @@ var neededCommands = []string{
 	"hello", "client",
 }
 
-// TestNoCommandIsMissedInSilence_Long: Redis, its access list or a proxy does not let one of the
+// TestPermissions_EveryDeniedCommandIsReported_Long: Redis, its access list or a proxy does not let one of the
 // commands pass. No call takes long, and if anything does not work, the log and the counters say
 // so.
-func TestNoCommandIsMissedInSilence_Long(t *testing.T) {
+func TestPermissions_EveryDeniedCommandIsReported_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	for _, command := range neededCommands {
@@ -240,8 +240,8 @@ func playWithout(t *testing.T, rdb *redis.Client) {
 	}
 }
 
-// TestARefusedKeyLeavesTheOthers: what Invalidate deletes by one command does not stand or fall together.
-func TestARefusedKeyLeavesTheOthers(t *testing.T) {
+// TestPermissions_DeniedKeyDoesNotBlockOtherDeletes: what Invalidate deletes by one command does not stand or fall together.
+func TestPermissions_DeniedKeyDoesNotBlockOtherDeletes(t *testing.T) {
 	server := redistest.Start(t)
 	const probeKeys = "~*:c:users:[A-Z2-7]*" // without them, the client assumes that Redis is sharded
 	mustDo(t, server.Admin().Do(t.Context(), "acl", "setuser", "app", "on", ">s", probeKeys, "~*:c:users:eu-*", "~*:c:users", "&*", "+@all").Err())

@@ -14,7 +14,7 @@ import (
 // The rules of the flows, by their numbers. Rule 5 is tested by what is about the bus, rule 8 by
 // what is about overload.
 
-func TestRule1_RedisFirstLocalLastAndTheGenerationMovesBeforeAndAfter(t *testing.T) {
+func TestRule1_GenerationAdvancesBeforeAndAfterTheRedisWrite(t *testing.T) {
 	for name, commands := range map[string]int{"Invalidate": 1, "Update": 2, "Set": 2} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
@@ -126,7 +126,7 @@ func TestRule2_GenerationIsTakenBeforeRedisIsRead(t *testing.T) {
 	})
 }
 
-func TestRule4_InvalidateDisownsTheFlight(t *testing.T) {
+func TestRule4_InvalidateDetachesTheFlight(t *testing.T) {
 	t.Run("later callers start a new one", func(t *testing.T) {
 		w := newWorld(t)
 		a := w.instance(t)

@@ -37,8 +37,8 @@ func TestRule10_UnknownServerTimeIsNotGuessed(t *testing.T) {
 	}
 }
 
-// TestC03_NothingOutlivesItsTTLWhileTheClockIsUnknown in the local tier.
-func TestC03_NothingOutlivesItsTTLWhileTheClockIsUnknown(t *testing.T) {
+// TestServerClock_TTLHoldsWhileUnknown in the local tier.
+func TestServerClock_TTLHoldsWhileUnknown(t *testing.T) {
 	redistest.Slow(t)
 	w := newWorld(t)
 	const ttl = time.Second
@@ -66,9 +66,9 @@ func TestC03_NothingOutlivesItsTTLWhileTheClockIsUnknown(t *testing.T) {
 	}
 }
 
-// TestALeaseFromBeforeTheClockWasSetBackHoldsUpNobody: Redis prolongs what it keeps by the step, so
+// TestServerClock_BackwardStepDoesNotExtendALease: Redis prolongs what it keeps by the step, so
 // the lease of a dead holder would live for as long.
-func TestALeaseFromBeforeTheClockWasSetBackHoldsUpNobody(t *testing.T) {
+func TestServerClock_BackwardStepDoesNotExtendALease(t *testing.T) {
 	const leaseTTL = 300 * time.Millisecond
 	w := newWorld(t)
 	i := w.instance(t, func(s *setup) { s.policy.LeaseTTL = leaseTTL })

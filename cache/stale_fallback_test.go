@@ -13,8 +13,8 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// TestSoftTimeout: who waits goes on with the stale value, and the load goes on and fills.
-func TestSoftTimeout(t *testing.T) {
+// TestStale_SoftTimeoutServesWhileTheLoadContinues: who waits goes on with the stale value, and the load goes on and fills.
+func TestStale_SoftTimeoutServesWhileTheLoadContinues(t *testing.T) {
 	soft := func(p *cache.Policy) { p.SoftTimeout = 100 * time.Millisecond }
 	inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
 		client, c, m := staleNow(t, dial, soft)
@@ -71,9 +71,9 @@ func TestSoftTimeout(t *testing.T) {
 	})
 }
 
-// TestFallbackStaleWithoutTheBus: with Redis the bus is gone, and with it the trust in what is
+// TestFallback_StaleWhileTheBusIsDown: with Redis the bus is gone, and with it the trust in what is
 // local; by choice it is stale.
-func TestFallbackStaleWithoutTheBus(t *testing.T) {
+func TestFallback_StaleWhileTheBusIsDown(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	for _, fallback := range []cache.Fallback{cache.FallbackStale, cache.FallbackError, cache.FallbackLoader} {
@@ -107,8 +107,8 @@ func TestFallbackStaleWithoutTheBus(t *testing.T) {
 	}
 }
 
-// TestFallbackStale: with Redis away, what this process has is served stale, and the source is spared.
-func TestFallbackStale(t *testing.T) {
+// TestFallback_StaleDoesNotCallTheLoader: with Redis away, what this process has is served stale, and the source is spared.
+func TestFallback_StaleDoesNotCallTheLoader(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, dial func() *cache.Client) {
 		client, c, m := staleNow(t, dial, func(p *cache.Policy) { p.Fallback = cache.FallbackStale })
 		m.works()
@@ -124,8 +124,8 @@ func TestFallbackStale(t *testing.T) {
 	})
 }
 
-// TestWhoWentOnWithAStaleValueLeavesNoFlight: it waited for another process' load.
-func TestWhoWentOnWithAStaleValueLeavesNoFlight(t *testing.T) {
+// TestStale_ServedWaiterLeavesNoFlight: it waited for another process' load.
+func TestStale_ServedWaiterLeavesNoFlight(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
@@ -144,8 +144,8 @@ func TestWhoWentOnWithAStaleValueLeavesNoFlight(t *testing.T) {
 	})
 }
 
-// TestASlowLoadDoesNotProlongAStaleValue: who comes after its end waits.
-func TestASlowLoadDoesNotProlongAStaleValue(t *testing.T) {
+// TestStale_SlowLoadDoesNotExtendStaleTTL: who comes after its end waits.
+func TestStale_SlowLoadDoesNotExtendStaleTTL(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
 		began := time.Now()
 		_, c, m := staleNow(t, dial, func(p *cache.Policy) { p.SoftTimeout = 100 * time.Millisecond; p.LoadTimeout = 10 * time.Second })
@@ -161,8 +161,8 @@ func TestASlowLoadDoesNotProlongAStaleValue(t *testing.T) {
 	})
 }
 
-// TestNothingLocalStandsInWithoutABus: nobody tells what others invalidate.
-func TestNothingLocalStandsInWithoutABus(t *testing.T) {
+// TestStale_LocalValueRequiresABus: nobody tells what others invalidate.
+func TestStale_LocalValueRequiresABus(t *testing.T) {
 	for _, foreign := range []string{"other's Invalidate", "DEL"} {
 		t.Run(foreign, func(t *testing.T) {
 			inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, dial func() *cache.Client) {
@@ -193,8 +193,8 @@ func TestNothingLocalStandsInWithoutABus(t *testing.T) {
 	}
 }
 
-// TestNotFoundIsTheLastAnswerAlsoIfItIsNotKept: the value before it is gone.
-func TestNotFoundIsTheLastAnswerAlsoIfItIsNotKept(t *testing.T) {
+// TestStale_UncachedNotFoundRemovesTheValue: the value before it is gone.
+func TestStale_UncachedNotFoundRemovesTheValue(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
 		client, c, m := staleNow(t, dial, func(p *cache.Policy) { p.NegativeTTL = cache.Off })
 		m.fails(cache.ErrNotFound)
@@ -210,8 +210,8 @@ func TestNotFoundIsTheLastAnswerAlsoIfItIsNotKept(t *testing.T) {
 	})
 }
 
-// TestALoadTakenOverGoesOnBehind: those who waited left with a stale value.
-func TestALoadTakenOverGoesOnBehind(t *testing.T) {
+// TestStale_TakenOverLoadContinuesInTheBackground: those who waited left with a stale value.
+func TestStale_TakenOverLoadContinuesInTheBackground(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
 		soft := func(p *cache.Policy) { p.SoftTimeout = 100 * time.Millisecond }
 		_, c, m := staleNow(t, dial, soft) // fails
@@ -251,8 +251,8 @@ func TestALoadTakenOverGoesOnBehind(t *testing.T) {
 	})
 }
 
-// TestWhatRedisHasLostStandsInForNobody: it was invalidated while one waited.
-func TestWhatRedisHasLostStandsInForNobody(t *testing.T) {
+// TestStale_ValueDeletedFromRedisIsNotServed: it was invalidated while one waited.
+func TestStale_ValueDeletedFromRedisIsNotServed(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, dial func() *cache.Client) {
 		_, c, m := staleNow(t, dial, func(p *cache.Policy) { p.LocalTTL = cache.Off })
 		second := dial()

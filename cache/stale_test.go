@@ -65,7 +65,7 @@ func asks(t *testing.T, c *cache.Cache[int, string], m *moody, key int, want str
 
 // TestC24: a value is served stale until its end, is tried anew at most once in RetryAfter, and serving
 // it prolongs nothing.
-func TestC24_StaleValuesEnd(t *testing.T) {
+func TestStale_ValueExpiresAtStaleTTL(t *testing.T) {
 	for name, localTTL := range map[string]time.Duration{"default": 0, "a short local TTL": time.Second, "no local tier": cache.Off} {
 		t.Run(name, func(t *testing.T) {
 			inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
@@ -140,7 +140,7 @@ func staleNow(t *testing.T, dial func() *cache.Client, change func(*cache.Policy
 	return client, c, m
 }
 
-func TestWhatWasInvalidatedNeverStandsIn(t *testing.T) {
+func TestStale_InvalidatedValueIsNotServed(t *testing.T) {
 	for name, invalidate := range map[string]func(t *testing.T, c, other *cache.Cache[int, string]){
 		"here": func(t *testing.T, c, _ *cache.Cache[int, string]) { mustDo(t, c.Invalidate(t.Context(), 1)) },
 		"by a failed Update": func(t *testing.T, c, _ *cache.Cache[int, string]) {
@@ -180,8 +180,8 @@ func TestWhatWasInvalidatedNeverStandsIn(t *testing.T) {
 	}
 }
 
-// TestAnInvalidationDuringTheLoadKeepsItFromStandingIn: the value was read before.
-func TestAnInvalidationDuringTheLoadKeepsItFromStandingIn(t *testing.T) {
+// TestStale_ValueInvalidatedDuringTheLoadIsNotServed: the value was read before.
+func TestStale_ValueInvalidatedDuringTheLoadIsNotServed(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
 		_, c, m := staleNow(t, dial, nil)
 		m.takes.Store(int64(time.Second))
@@ -198,7 +198,7 @@ func TestAnInvalidationDuringTheLoadKeepsItFromStandingIn(t *testing.T) {
 	})
 }
 
-func TestReasonsOfStaleAnswers(t *testing.T) {
+func TestStale_DependsOnTheKindOfFailure(t *testing.T) {
 	t.Run("not found is an answer", func(t *testing.T) {
 		inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
 			_, c, m := staleNow(t, dial, nil)

@@ -31,7 +31,7 @@ func allTold(t *testing.T, instances ...*instance) {
 	}
 }
 
-func TestInvalidateTagsDropsWhatHasThem(t *testing.T) {
+func TestTags_InvalidationRemovesTaggedEntries(t *testing.T) {
 	for name, bus := range map[string][]func(*setup){"with a bus": {tagged, beating(rareBeat)}, "without": {tagged, localTTL(time.Millisecond)}} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
@@ -72,7 +72,7 @@ func TestInvalidateTagsDropsWhatHasThem(t *testing.T) {
 	}
 }
 
-func TestALoadOvertakenByInvalidateTagsIsNotKept(t *testing.T) {
+func TestTags_OvertakenLoadIsNotCached(t *testing.T) {
 	for _, by := range []string{"here", "elsewhere"} {
 		t.Run(by, func(t *testing.T) {
 			w := newWorld(t)
@@ -100,8 +100,8 @@ func TestALoadOvertakenByInvalidateTagsIsNotKept(t *testing.T) {
 	}
 }
 
-// TestTagsAfterAGap that has swallowed what others invalidated, and in a process that is new.
-func TestTagsAfterAGap(t *testing.T) {
+// TestTags_InvalidationDuringAGapTakesEffect that has swallowed what others invalidated, and in a process that is new.
+func TestTags_InvalidationDuringAGapTakesEffect(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.instance(t, tagged), w.instance(t, tagged, beating(rareBeat)) // a has no bus: it tells nobody
 	allTold(t, b)
@@ -122,8 +122,8 @@ func TestTagsAfterAGap(t *testing.T) {
 	c.mustGetFrom(t, "2", "two|blue", cache.TierRedis)
 }
 
-// TestTagsOfWhoTellsNobody: a process without a bus, or whose messages Redis refuses, invalidates for the others all the same.
-func TestTagsOfWhoTellsNobody(t *testing.T) {
+// TestTags_UnpublishedInvalidationTakesEffect: a process without a bus, or whose messages Redis refuses, invalidates for the others all the same.
+func TestTags_UnpublishedInvalidationTakesEffect(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.instance(t, tagged), w.instance(t, tagged, beating(soonBeat))
 	allTold(t, b)
@@ -140,8 +140,8 @@ func TestTagsOfWhoTellsNobody(t *testing.T) {
 	eventually(t, "without the list all that has tags is void", func() bool { v, err := b.Get(t.Context(), "2"); return v == "TWO|blue" && err == nil })
 }
 
-// TestTagsOfAFullRedis are invalidated all the same, and with them all others.
-func TestTagsOfAFullRedis(t *testing.T) {
+// TestTags_RedisOutOfMemory are invalidated all the same, and with them all others.
+func TestTags_RedisOutOfMemory(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
 	a, b := w.instance(t, tagged, beating(soonBeat)), w.instance(t, tagged, beating(soonBeat))
 	allTold(t, a, b)
@@ -157,8 +157,8 @@ func TestTagsOfAFullRedis(t *testing.T) {
 	w.server.Config(t, "maxmemory", "0")
 }
 
-// TestMoreTagsThanAreRemembered while Redis does not answer: then all that has tags is dropped once it does.
-func TestMoreTagsThanAreRemembered(t *testing.T) {
+// TestTags_PendingOverflowInvalidatesAllTags while Redis does not answer: then all that has tags is dropped once it does.
+func TestTags_PendingOverflowInvalidatesAllTags(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
 	quick := func(s *setup) { s.config.ReadBudget, s.config.WriteBudget = 200*time.Millisecond, 200*time.Millisecond }
 	a, b := w.instance(t, tagged, quick, beating(soonBeat)), w.instance(t, tagged, quick, beating(soonBeat))
@@ -182,8 +182,8 @@ func TestMoreTagsThanAreRemembered(t *testing.T) {
 	eventually(t, "nothing is left to try", func() bool { return a.client.Stats().UnconfirmedTags == 0 && !a.client.TagsPending() })
 }
 
-// TestWhatHasNoUsableTagsIsNotKept: the hook panics, or gives tags that cannot be.
-func TestWhatHasNoUsableTagsIsNotKept(t *testing.T) {
+// TestTags_ValueWithInvalidTagsIsNotCached: the hook panics, or gives tags that cannot be.
+func TestTags_ValueWithInvalidTagsIsNotCached(t *testing.T) {
 	for name, tags := range map[string]func(string, string) []string{
 		"panic":    func(string, string) []string { panic("the hook") },
 		"too many": func(string, string) []string { return make([]string, cache.MaxTags+1) },
@@ -202,8 +202,8 @@ func TestWhatHasNoUsableTagsIsNotKept(t *testing.T) {
 	}
 }
 
-// TestLostTags are noticed: what was invalidated does not become valid.
-func TestLostTags(t *testing.T) {
+// TestTags_LostSetRevivesNoEntries are noticed: what was invalidated does not become valid.
+func TestTags_LostSetRevivesNoEntries(t *testing.T) {
 	for name, lose := range map[string]func(t *testing.T, w *world, key string){
 		"deleted": func(t *testing.T, w *world, key string) {
 			mustDo(t, w.server.Admin().Del(t.Context(), key).Err())
@@ -231,7 +231,7 @@ func TestLostTags(t *testing.T) {
 	}
 }
 
-func TestInvalidateAllTags(t *testing.T) {
+func TestTags_InvalidateAllTagsReachesEveryProcess(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.instance(t, tagged, beating(rareBeat)), w.instance(t, tagged, beating(rareBeat))
 	allTold(t, a, b)
@@ -252,7 +252,7 @@ func TestInvalidateAllTags(t *testing.T) {
 	}
 }
 
-func TestTagsThatRedisDidNotConfirm(t *testing.T) {
+func TestTags_UnconfirmedInvalidationIsRetried(t *testing.T) {
 	for name, invalidate := range map[string]func(context.Context, *cache.Client) error{
 		"one": func(ctx context.Context, c *cache.Client) error { return c.InvalidateTags(ctx, "red") },
 		"all": func(ctx context.Context, c *cache.Client) error { return c.InvalidateAllTags(ctx) },
@@ -282,7 +282,7 @@ func testUnconfirmedTags(t *testing.T, invalidate func(context.Context, *cache.C
 	eventually(t, "the other one knows", func() bool { v, err := b.Get(t.Context(), "1"); return v == "new|red" && err == nil })
 }
 
-func TestNothingStaleThatTagsHaveDropped(t *testing.T) {
+func TestTags_InvalidatedValueIsNotServedStale(t *testing.T) {
 	for name, local := range map[string]time.Duration{"here": 10 * time.Millisecond, "in Redis": cache.Off} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
@@ -303,7 +303,7 @@ func TestNothingStaleThatTagsHaveDropped(t *testing.T) {
 	}
 }
 
-func TestTheOldestTagsAreForgotten(t *testing.T) {
+func TestTags_OldestAreTrimmed(t *testing.T) {
 	w := newWorld(t)
 	a := w.instance(t, tagged, localTTL(time.Millisecond))
 	a.client.KeepTags(64)
@@ -327,7 +327,7 @@ func TestTheOldestTagsAreForgotten(t *testing.T) {
 	b.mustGet(t, "2", "TWO|blue") // older than all that is remembered
 }
 
-func TestInputOfInvalidateTags(t *testing.T) {
+func TestTags_ArgumentsAreValidated(t *testing.T) {
 	w := newWorld(t)
 	a := w.instance(t, tagged)
 	for want, tags := range map[string][]string{
@@ -357,9 +357,9 @@ func TestInputOfInvalidateTags(t *testing.T) {
 	}
 }
 
-// TestTagsCostNoTrips: a process that hears the others asks for nothing more than without tags, and an invalidation is one
+// TestTags_AddNoRoundTrips: a process that hears the others asks for nothing more than without tags, and an invalidation is one
 // command, however many entries have the tag.
-func TestTagsCostNoTrips(t *testing.T) {
+func TestTags_AddNoRoundTrips(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
 	a := w.instance(t, tagged, exactCounts, beating(rareBeat))
 	allTold(t, a)

@@ -36,8 +36,8 @@ func attributesOf(s tracetest.SpanStub) string {
 	return strings.Join(texts, " ")
 }
 
-// TestC110_AMissIsNoError, neither in the metrics nor in a trace.
-func TestC110_AMissIsNoError(t *testing.T) {
+// TestTelemetry_MissIsNotAnError, neither in the metrics nor in a trace.
+func TestTelemetry_MissIsNotAnError(t *testing.T) {
 	r := telemetrytest.New(t)
 	w := newWorldOn(t, redistest.Start(t))
 	i := w.instance(t, told(r))
@@ -90,9 +90,9 @@ func TestC110_AMissIsNoError(t *testing.T) {
 	})
 }
 
-// TestC114_WorkOfOthersIsLinked: a refresh is a trace of its own, and who joins a load has a link
+// TestTelemetry_BackgroundAndSharedWorkIsLinked: a refresh is a trace of its own, and who joins a load has a link
 // to it.
-func TestC114_WorkOfOthersIsLinked(t *testing.T) {
+func TestTelemetry_BackgroundAndSharedWorkIsLinked(t *testing.T) {
 	r := telemetrytest.New(t)
 	w := newWorld(t)
 	i := w.instance(t, told(r), func(s *setup) { s.policy.TTL, s.policy.RefreshAfter, s.policy.Jitter = 2*time.Second, 0.05, cache.Off })
@@ -140,8 +140,8 @@ func (i *instance) mustGetCtx(t testing.TB, ctx context.Context, key, want strin
 	}
 }
 
-// TestC112_NoSecretIsTold: neither keys nor values nor addresses, and nothing that is long.
-func TestC112_NoSecretIsTold(t *testing.T) {
+// TestTelemetry_OmitsKeysValuesAndAddresses: neither keys nor values nor addresses, and nothing that is long.
+func TestTelemetry_OmitsKeysValuesAndAddresses(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	r := telemetrytest.New(t)
@@ -175,8 +175,8 @@ func TestC112_NoSecretIsTold(t *testing.T) {
 	}
 }
 
-// TestSeriesAreFew, however many keys there are, and gone after Close.
-func TestSeriesAreFew(t *testing.T) {
+// TestTelemetry_CardinalityIsBounded, however many keys there are, and gone after Close.
+func TestTelemetry_CardinalityIsBounded(t *testing.T) {
 	redistest.Slow(t)
 	r := telemetrytest.New(t)
 	w := newWorld(t)
@@ -200,9 +200,9 @@ func TestSeriesAreFew(t *testing.T) {
 	}
 }
 
-// TestAWrongNumberOnAPageCanBeExplained from the telemetry alone: which tier gave it, how old it
+// TestTelemetry_ExplainsAStaleRead from the telemetry alone: which tier gave it, how old it
 // was, and whether an invalidation was missed.
-func TestAWrongNumberOnAPageCanBeExplained(t *testing.T) {
+func TestTelemetry_ExplainsAStaleRead(t *testing.T) {
 	r := telemetrytest.New(t)
 	server := redistest.Start(t)
 	w := newWorldOn(t, server)
@@ -242,8 +242,8 @@ func TestAWrongNumberOnAPageCanBeExplained(t *testing.T) {
 	}
 }
 
-// TestCountersNeverFall: Prometheus would take that for a restart.
-func TestCountersNeverFall(t *testing.T) {
+// TestTelemetry_CountersAreMonotonic: Prometheus would take that for a restart.
+func TestTelemetry_CountersAreMonotonic(t *testing.T) {
 	r := telemetrytest.New(t)
 	w := newWorld(t)
 	i := w.instance(t, told(r))
@@ -266,8 +266,8 @@ func TestCountersNeverFall(t *testing.T) {
 	}
 }
 
-// TestATracerThatRecordsNothingHidesNothing: the loader sees the span of the request.
-func TestATracerThatRecordsNothingHidesNothing(t *testing.T) {
+// TestTelemetry_NonRecordingTracerKeepsTheParentSpan: the loader sees the span of the request.
+func TestTelemetry_NonRecordingTracerKeepsTheParentSpan(t *testing.T) {
 	r := telemetrytest.New(t)
 	ctx, span := request(r, "request")
 	defer span.End()
@@ -285,8 +285,8 @@ func TestATracerThatRecordsNothingHidesNothing(t *testing.T) {
 	}
 }
 
-// TestTwoClientsHaveTheirOwnGauges, by the names of their Providers.
-func TestTwoClientsHaveTheirOwnGauges(t *testing.T) {
+// TestTelemetry_ClientsHaveSeparateGauges, by the names of their Providers.
+func TestTelemetry_ClientsHaveSeparateGauges(t *testing.T) {
 	r := telemetrytest.New(t)
 	w := newWorld(t)
 	named := func(name string) func(*setup) { return func(s *setup) { s.config.Telemetry.Name = name } }

@@ -11,7 +11,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// behaviours is what TestBehaviour_Long runs: each opens a pair of its own.
+// behaviours is what TestTopology_SameBehaviorEverywhere_Long runs: each opens a pair of its own.
 var behaviours = []struct {
 	name           string
 	test           func(*testing.T, *topology, mode)

@@ -9,9 +9,9 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// TestNoKeyDependsOnTheNodeOfTheEpoch: a process that starts while that is dead finds what the other nodes
+// TestTopology_ReadsDoNotDependOnTheEpochNode: a process that starts while that is dead finds what the other nodes
 // hold, and serves nothing that an InvalidateAll has voided.
-func TestNoKeyDependsOnTheNodeOfTheEpoch(t *testing.T) {
+func TestTopology_ReadsDoNotDependOnTheEpochNode(t *testing.T) {
 	redistest.Slow(t)
 	cluster := redistest.StartCluster(t, "--cluster-require-full-coverage", "no")
 	config := cache.Config{Namespace: "ns", Heartbeat: soonBeat, ReadBudget: time.Second, WriteBudget: time.Second}

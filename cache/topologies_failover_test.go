@@ -12,9 +12,9 @@ import (
 	"github.com/go-nearside/nearside/invalidation"
 )
 
-// TestTopologyFaults_Long: what Sentinel and a cluster do when a node goes. The tests wait most of their
+// TestTopology_NodeFailures_Long: what Sentinel and a cluster do when a node goes. The tests wait most of their
 // time, so they run side by side; each has servers of its own.
-func TestTopologyFaults_Long(t *testing.T) {
+func TestTopology_NodeFailures_Long(t *testing.T) {
 	for name, test := range map[string]func(*testing.T){
 		"sentinel, a failover": func(t *testing.T) {
 			failover(t, func(s *redistest.Sentinel) { s.Failover(t) })
@@ -109,7 +109,7 @@ func deadNode(t *testing.T, coverage string, withBus bool) {
 	// The braces put the common channel and those of the instances on one node, which is then
 	// known. Keys are not moved by them.
 	namespace, dead := "", (*redistest.Server)(nil)
-	for dead == nil || dead == c.NodeFor(cache.EpochKey(namespace, "users")) { // else see TestTheNodeOfTheEpochIsDead
+	for dead == nil || dead == c.NodeFor(cache.EpochKey(namespace, "users")) { // else see TestInvalidateAll_EpochNodeIsDown
 		namespace = "{" + strings.TrimSuffix(c.Nodes()[0].Prefix(t), ":") + "}"
 		if dead = c.NodeFor(namespace); !withBus {
 			dead = c.Nodes()[(slices.Index(c.Nodes(), dead)+1)%len(c.Nodes())]

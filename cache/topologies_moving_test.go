@@ -15,9 +15,9 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// TestASlotThatMovesIsUsedAllTheTime, by a user with the rights that the documentation names: nothing is
+// TestTopology_MigratingSlotStaysAvailable, by a user with the rights that the documentation names: nothing is
 // refused, unconfirmed or old.
-func TestASlotThatMovesIsUsedAllTheTime(t *testing.T) {
+func TestTopology_MigratingSlotStaysAvailable(t *testing.T) {
 	redistest.Slow(t)
 	cluster := redistest.StartCluster(t)
 	page, err := os.ReadFile("../docs/deploy.md")

@@ -229,9 +229,9 @@ func (p *pair) changes(t testing.TB, i *instance, key, value string) {
 	mustDo(t, i.Invalidate(t.Context(), key))
 }
 
-// TestBehaviour_Long: the cache does the same on every topology, with and without a local tier and a
+// TestTopology_SameBehaviorEverywhere_Long: the cache does the same on every topology, with and without a local tier and a
 // bus.
-func TestBehaviour_Long(t *testing.T) {
+func TestTopology_SameBehaviorEverywhere_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	onOff := func(name string, on bool) string {

@@ -11,7 +11,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-func TestC04_NoTTLMakesAnImmortalEntry(t *testing.T) {
+func TestTTL_EveryEntryExpires(t *testing.T) {
 	redistest.Slow(t)
 	t.Run("Refused", caseTTLRefused)
 	t.Run("Tiny", caseTTLTiny)
@@ -209,7 +209,7 @@ func caseTTLLocalEndsWithRedis(t *testing.T) {
 	}
 }
 
-func TestRule9_TTLIsTheBackstop(t *testing.T) {
+func TestRule9_TTLBoundsStaleness(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w := newWorld(t)

@@ -31,9 +31,9 @@ func grantFirstRights(t *testing.T, server *redistest.Server, more ...any) {
 	mustDo(t, server.Admin().Do(t.Context(), append(args, more...)...).Err())
 }
 
-// TestTheRightsOf778e61aAreEnough, also beside a newer schema, where what the older one keeps is at a
+// TestUpgrade_FirstReleasePermissionsAreSufficient, also beside a newer schema, where what the older one keeps is at a
 // place that those rights do not cover.
-func TestTheRightsOf778e61aAreEnough(t *testing.T) {
+func TestUpgrade_FirstReleasePermissionsAreSufficient(t *testing.T) {
 	server := redistest.Start(t)
 	grantFirstRights(t, server)
 	var loads atomic.Int64
@@ -65,8 +65,8 @@ func TestTheRightsOf778e61aAreEnough(t *testing.T) {
 	mustDo(t, rowsA.InvalidateAll(t.Context()))
 }
 
-// TestTheRightsOf778e61aOnACluster: they do not cover the copies of an epoch, and all else works.
-func TestTheRightsOf778e61aOnACluster(t *testing.T) {
+// TestUpgrade_FirstReleasePermissionsOnACluster: they do not cover the copies of an epoch, and all else works.
+func TestUpgrade_FirstReleasePermissionsOnACluster(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	cluster := redistest.StartCluster(t)
@@ -89,8 +89,8 @@ func TestTheRightsOf778e61aOnACluster(t *testing.T) {
 	}
 }
 
-// TestStatsOf778e61a: what it counted under a name is still there.
-func TestStatsOf778e61a(t *testing.T) {
+// TestUpgrade_FirstReleaseStatsAreKept: what it counted under a name is still there.
+func TestUpgrade_FirstReleaseStatsAreKept(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
 	i := w.instance(t, func(s *setup) { s.config.ReadBudget = 50 * time.Millisecond })
 	stats := func() cache.ClientStats { return i.client.Stats() }
@@ -115,8 +115,8 @@ func TestStatsOf778e61a(t *testing.T) {
 	}
 }
 
-// TestErrorsSayCacheOnce, whatever they wrap.
-func TestErrorsSayCacheOnce(t *testing.T) {
+// TestErrors_PrefixAppearsOnce, whatever they wrap.
+func TestErrors_PrefixAppearsOnce(t *testing.T) {
 	w := newWorld(t)
 	i := w.instance(t)
 	mustDo(t, i.client.Close())

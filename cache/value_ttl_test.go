@@ -20,8 +20,8 @@ var byValue = cache.Hooks[int, string]{TTLFor: func(_ int, v string) time.Durati
 	return d
 }}
 
-// TestValuesLiveAsLongAsTheySay, in both tiers, and are served stale in proportion.
-func TestValuesLiveAsLongAsTheySay(t *testing.T) {
+// TestValueTTL_AppliesToBothTiers, in both tiers, and are served stale in proportion.
+func TestValueTTL_AppliesToBothTiers(t *testing.T) {
 	for _, tier := range []cache.Tier{cache.TierLocal, cache.TierRedis} {
 		inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
 			m := newMoody("6s")
@@ -49,8 +49,8 @@ func TestValuesLiveAsLongAsTheySay(t *testing.T) {
 	}
 }
 
-// TestAValueThatIsNotToBeKept leaves nothing older behind, whoever brings it.
-func TestAValueThatIsNotToBeKept(t *testing.T) {
+// TestValueTTL_UncacheableValueRemovesTheOlderOne leaves nothing older behind, whoever brings it.
+func TestValueTTL_UncacheableValueRemovesTheOlderOne(t *testing.T) {
 	for _, row := range []string{"0s", "-5m", "panic"} {
 		inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, dial func() *cache.Client) {
 			m, client := newMoody("1s"), dial()
@@ -82,8 +82,8 @@ func TestAValueThatIsNotToBeKept(t *testing.T) {
 	}
 }
 
-// TestNoValueOutlivesThePolicy: its TTL bounds what an invalidation missed.
-func TestNoValueOutlivesThePolicy(t *testing.T) {
+// TestValueTTL_CappedByThePolicy: its TTL bounds what an invalidation missed.
+func TestValueTTL_CappedByThePolicy(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, dial func() *cache.Client) {
 		m, client := newMoody("87600h"), dial()
 		c := mustNew(t, client, "row", m.load, cache.Policy{TTL: time.Minute}, byValue)
@@ -95,8 +95,8 @@ func TestNoValueOutlivesThePolicy(t *testing.T) {
 	})
 }
 
-// TestAShortValueIsRefreshedInTime: RefreshAfter is a part of the value's own TTL.
-func TestAShortValueIsRefreshedInTime(t *testing.T) {
+// TestValueTTL_ScalesRefreshAfter: RefreshAfter is a part of the value's own TTL.
+func TestValueTTL_ScalesRefreshAfter(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
 		m, client := newMoody("10s"), dial()
 		c := mustNew(t, client, "row", m.load, cache.Policy{TTL: time.Hour, RefreshAfter: 0.5, Jitter: cache.Off}, byValue)
@@ -113,8 +113,8 @@ func TestAShortValueIsRefreshedInTime(t *testing.T) {
 	})
 }
 
-// TestLargeValuesAreCompressed in Redis, and read by whoever has no such option.
-func TestLargeValuesAreCompressed(t *testing.T) {
+// TestLargeValue_IsCompressedInRedis in Redis, and read by whoever has no such option.
+func TestLargeValue_IsCompressedInRedis(t *testing.T) {
 	w := newWorld(t)
 	large, noise := strings.Repeat("all work and no play ", 1000), ""
 	for n := range 1000 {

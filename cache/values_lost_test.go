@@ -11,8 +11,8 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// TestWhatTheCodecDropsIsLoggedOnce: a struct that embeds a time.Time is, to encoding/json, that time.
-func TestWhatTheCodecDropsIsLoggedOnce(t *testing.T) {
+// TestCodec_DroppedFieldsAreLoggedOnce: a struct that embeds a time.Time is, to encoding/json, that time.
+func TestCodec_DroppedFieldsAreLoggedOnce(t *testing.T) {
 	type order struct {
 		time.Time
 		Total int

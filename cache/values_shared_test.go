@@ -35,7 +35,7 @@ func (b *box) scribble() {
 	b.Map["b"]++
 }
 
-func TestC13_ChangingAnObjectChangesNothingInTheCache(t *testing.T) {
+func TestValues_MutationDoesNotAffectTheCache(t *testing.T) {
 	t.Run("Clone/pointer", ownCopies(newBox, (*box).clone, (*box).scribble))
 	t.Run("Clone/bytes", ownCopies(
 		func() []byte { return []byte("abc")[:3:3] },

@@ -79,7 +79,7 @@ func throughTheTiers[V any](value V, want V) func(*testing.T) {
 func sameValue[V any](value V) func(*testing.T) { return throughTheTiers(value, value) }
 
 // Each type costs seconds of compilation, so one stands for those that take the same way.
-func TestC11_EmptyValuesAreValues(t *testing.T) {
+func TestValues_EmptyValuesAreCached(t *testing.T) {
 	redistest.Slow(t)
 	t.Run("string", sameValue(""))
 	t.Run("int", sameValue(int64(0)))
@@ -145,7 +145,7 @@ func caseExpiring(t *testing.T) {
 	}
 }
 
-func TestC16_NoValueChangesOnItsWayThroughTheCache(t *testing.T) {
+func TestValues_RoundTripUnchanged(t *testing.T) {
 	const id = 4244637855813302974 // float64 would make it 4244637855813303296
 	type user struct {
 		ID     int64

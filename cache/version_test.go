@@ -28,8 +28,8 @@ var byNumber = cache.Hooks[int, string]{Version: func(v string) uint64 {
 
 func version(n uint64) string { return fmt.Sprint("version ", n) }
 
-// TestALaggingSourcePutsNoOldRowBack over a newer one that is due for a refresh, or served stale.
-func TestALaggingSourcePutsNoOldRowBack(t *testing.T) {
+// TestVersion_LaggingSourceDoesNotRestoreAnOldRow over a newer one that is due for a refresh, or served stale.
+func TestVersion_LaggingSourceDoesNotRestoreAnOldRow(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
 		m := newMoody(version(1))
 		policy := cache.Policy{TTL: time.Minute, Jitter: cache.Off, RefreshAfter: 0.5, StaleTTL: time.Minute}
@@ -54,8 +54,8 @@ func TestALaggingSourcePutsNoOldRowBack(t *testing.T) {
 	})
 }
 
-// TestVersionsNeverFall: whatever is written by whom and in which order, neither tier goes back.
-func TestVersionsNeverFall(t *testing.T) {
+// TestVersion_NeverDecreases: whatever is written by whom and in which order, neither tier goes back.
+func TestVersion_NeverDecreases(t *testing.T) {
 	server := redistest.Shared(t)
 	const base = 1 << 62 // more than a number in Lua holds exactly
 	next, key, namespace := uint64(base), 0, server.Prefix(t)
@@ -106,8 +106,8 @@ func lazily(row func() string) cache.Loader[int, string] {
 	return cache.Single(func(context.Context, int) (string, error) { return row(), nil })
 }
 
-// TestTheLocalTierTakesNoOlderVersion: Redis has forgotten the newer one, and takes what comes.
-func TestTheLocalTierTakesNoOlderVersion(t *testing.T) {
+// TestVersion_LocalTierRejectsAnOlderVersion: Redis has forgotten the newer one, and takes what comes.
+func TestVersion_LocalTierRejectsAnOlderVersion(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, dial func() *cache.Client) {
 		m, client := newMoody(version(1)), dial()
 		c := mustNew(t, client, "row", m.load, cache.Policy{TTL: time.Hour, LocalTTL: time.Minute}, byNumber)

@@ -38,7 +38,7 @@ func mustGet(t *testing.T, users *cache.Cache[int, string], key int, want string
 	}
 }
 
-func TestTwoProcesses(t *testing.T) {
+func TestRedis_SharedByTwoClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server, rows := cachetest.NewRedis(t), cachetest.NewSource(table)
 		_, a := open(t, server, rows)
@@ -70,7 +70,7 @@ type lines struct{ atomic.Int64 }
 
 func (l *lines) Printf(context.Context, string, ...any) { l.Add(1) }
 
-func TestTheSwitches(t *testing.T) {
+func TestRedis_MuteAndDownInjectFaults(t *testing.T) {
 	logged := new(lines)
 	redis.SetLogger(logged)
 	synctest.Test(t, func(t *testing.T) {
@@ -115,8 +115,8 @@ func TestTheSwitches(t *testing.T) {
 	})
 }
 
-// TestInRealTime: a table test needs no bubble.
-func TestInRealTime(t *testing.T) {
+// TestRedis_WorksInRealTime: a table test needs no bubble.
+func TestRedis_WorksInRealTime(t *testing.T) {
 	for name, want := range map[string]error{"there": nil, "not there": cache.ErrNotFound} {
 		t.Run(name, func(t *testing.T) {
 			rows := cachetest.NewSource(map[string]int{"there": 1})

@@ -97,7 +97,7 @@ func (s *service) key(t *testing.T, options inspect.Options, query string) (k ke
 	return k
 }
 
-func TestWhereAKeyIs(t *testing.T) { synctest.Test(t, whereAKeyIs) }
+func TestPage_ShowsTheTiersOfAKey(t *testing.T) { synctest.Test(t, whereAKeyIs) }
 
 func whereAKeyIs(t *testing.T) {
 	redis := cachetest.NewRedis(t)
@@ -137,7 +137,7 @@ func whereAKeyIs(t *testing.T) {
 	redis.Up()
 }
 
-func TestDropping(t *testing.T) { synctest.Test(t, dropping) }
+func TestDropButton_InvalidatesOnlyWhenAllowed(t *testing.T) { synctest.Test(t, dropping) }
 
 func dropping(t *testing.T) {
 	redis := cachetest.NewRedis(t)
@@ -189,7 +189,7 @@ func dropping(t *testing.T) {
 	}
 }
 
-func TestThePageIsForPeople(t *testing.T) { synctest.Test(t, thePageIsForPeople) }
+func TestPage_RendersEscapedHTML(t *testing.T) { synctest.Test(t, thePageIsForPeople) }
 
 func thePageIsForPeople(t *testing.T) {
 	s := newService(t, cachetest.NewRedis(t), cachetest.NewSource(map[int64]product{7: {hostile}}))

@@ -81,7 +81,7 @@ func keyRecutOf(t *rapid.T, p keyPlace) keyPlace {
 	return rapid.SampledFrom(readings).Draw(t, "reading")
 }
 
-func TestPhysicalKeysNeverCollide(t *testing.T) {
+func TestPhysical_KeysNeverCollide(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		a := keyPlace{keyParts.Draw(t, "namespace"), keyParts.Draw(t, "name"), keyParts.Draw(t, "key")}
 		var b keyPlace
@@ -109,7 +109,7 @@ func TestPhysicalKeysNeverCollide(t *testing.T) {
 	})
 }
 
-func TestANameGivesNoHashTag(t *testing.T) {
+func TestPhysical_NamesCannotFormAHashTag(t *testing.T) {
 	k := keysOf[string](t, "{n}", "{u:s}er%")
 	if physical, _, err := k.Physical("k"); physical != "%7Bn%7D:c:%7Bu%3As%7Der%25:k" || err != nil {
 		t.Errorf("got %q, %v", physical, err)
@@ -168,7 +168,7 @@ func keyIntegersEncode[K interface {
 	})
 }
 
-func TestIntegersOfAllWidthsAndSigns(t *testing.T) {
+func TestEncoder_IntegersOfAllWidthsAndSigns(t *testing.T) {
 	keyIntegersEncode[int](t, math.MinInt, -1, math.MaxInt)
 	keyIntegersEncode[int8](t, math.MinInt8, -1, math.MaxInt8)
 	keyIntegersEncode[int16](t, math.MinInt16, -1, math.MaxInt16)
@@ -185,7 +185,7 @@ func TestIntegersOfAllWidthsAndSigns(t *testing.T) {
 	keyIntegersEncode[keyUint64](t, math.MaxUint64)
 }
 
-func TestStringsAreTheirBytes(t *testing.T) {
+func TestEncoder_StringsAreUnchanged(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		key := keyParts.Filter(func(s string) bool { return s != "" }).Draw(t, "key")
 		keyEncodes(t, key, key)
@@ -193,7 +193,7 @@ func TestStringsAreTheirBytes(t *testing.T) {
 	})
 }
 
-func TestTextMarshalersAreTheirText(t *testing.T) {
+func TestMarshalText_ResultIsTheKey(t *testing.T) {
 	at := time.Date(2026, 1, 2, 3, 4, 5, 6, time.FixedZone("", 3600))
 	keyEncodes(t, at, "2026-01-02T03:04:05.000000006+01:00")
 	keyEncodes(t, &at, "2026-01-02T03:04:05.000000006+01:00")
@@ -214,7 +214,7 @@ func keyIsBad[K comparable](t *testing.T, key K, reason error) {
 	}
 }
 
-func TestKeysWithoutATextAreRefused(t *testing.T) {
+func TestEncoder_RejectsKeysWithoutAnEncoding(t *testing.T) {
 	keyIsBad[*time.Time](t, nil, errNilKey)
 	keyIsBad[*keyMoney](t, nil, errNilKey)
 	keyIsBad(t, keyBroken("k"), errKeyBroken)
@@ -248,7 +248,7 @@ func keyTypeIsRefused[K comparable](t *testing.T) {
 }
 
 // What has no text that is one in all processes needs a hook.
-func TestKeyTypesWithoutATextAreRefused(t *testing.T) {
+func TestEncoder_RejectsTypesWithoutAnEncoding(t *testing.T) {
 	keyTypeIsRefused[bool](t)
 	keyTypeIsRefused[float64](t)
 	keyTypeIsRefused[complex128](t)
@@ -261,7 +261,7 @@ func TestKeyTypesWithoutATextAreRefused(t *testing.T) {
 
 // An interface may hold what cannot be compared, and two of its types may have one text: no hook
 // helps.
-func TestInterfaceKeysAreRefused(t *testing.T) {
+func TestEncoder_RejectsInterfaceKeys(t *testing.T) {
 	var refused *option.Error
 	if _, err := New[any]("ns", "name", func(dst []byte, _ any) ([]byte, error) { return dst, nil }); !errors.As(err, &refused) {
 		t.Errorf("any: %v", err)
@@ -272,7 +272,7 @@ func TestInterfaceKeysAreRefused(t *testing.T) {
 }
 
 // A key that is not equal to itself would be found by nobody, and fill the tiers.
-func TestKeysThatHoldNaNAreRefused(t *testing.T) {
+func TestEncoder_RejectsNaN(t *testing.T) {
 	type point struct{ X, Y float64 }
 	k, err := New("ns", "name", func(dst []byte, key point) ([]byte, error) { return fmt.Append(dst, key.X, " ", key.Y), nil })
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 )
 
 // What a hook returns need not stand in what it was lent, and stays its own.
-func TestAHookThatKeepsItsBytes(t *testing.T) {
+func TestHook_MayReturnItsOwnBuffer(t *testing.T) {
 	own := map[int][]byte{}
 	for key, text := range map[int]string{1: "one", 2: "another"} {
 		own[key] = append(make([]byte, 0, 128), text...) // with room that would invite others to write here
@@ -37,7 +37,7 @@ func TestAHookThatKeepsItsBytes(t *testing.T) {
 	}
 }
 
-func TestAHookIsAskedForEveryKey(t *testing.T) {
+func TestHook_IsCalledForEveryKey(t *testing.T) {
 	hook := func(dst []byte, key int) ([]byte, error) {
 		if key < 0 {
 			return dst, errKeyBroken
@@ -64,7 +64,7 @@ func TestAHookIsAskedForEveryKey(t *testing.T) {
 
 // The hash says where a key's generation is, in this process and in every other: it must come from
 // nothing but the bytes.
-func TestHashesDifferByNameAndByNothingElse(t *testing.T) {
+func TestHash_DependsOnlyOnNameAndKey(t *testing.T) {
 	hash := func(k *Encoder[int]) uint64 { h, _ := k.Hash(42); return h }
 	one := hash(keysOf[int](t, "ns", "user"))
 	if again := hash(keysOf[int](t, "ns", "user")); again != one {
@@ -90,7 +90,7 @@ func TestHashesDifferByNameAndByNothingElse(t *testing.T) {
 }
 
 // Keys are encoded in buffers that many share. Here, each waits half way for the others.
-func TestHashesBesideOneAnother(t *testing.T) {
+func TestHash_ConcurrentCallsUseSeparateBuffers(t *testing.T) {
 	k, err := New("ns", "name", func(dst []byte, key string) ([]byte, error) {
 		dst = append(dst, key[:len(key)/2]...)
 		runtime.Gosched()

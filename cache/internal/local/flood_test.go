@@ -7,10 +7,10 @@ import "testing"
 // The race detector makes a sync.Pool forget on purpose, and with it ristretto what is read often:
 // make test-long runs this without it.
 
-// TestC12_AFloodOfUnknownKeysLeavesHotKeysIn the local tier: twelve thousand random keys a second
+// TestTier_NegativeEntriesDoNotEvictHotKeys the local tier: twelve thousand random keys a second
 // beside five hundred keys that are each read four times a second. So six unknown keys come for
 // each read of a hot one.
-func TestC12_AFloodOfUnknownKeysLeavesHotKeysIn(t *testing.T) {
+func TestTier_NegativeEntriesDoNotEvictHotKeys(t *testing.T) {
 	for name, flood := range map[string]struct {
 		negative bool
 		least    float64

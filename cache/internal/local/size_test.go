@@ -25,9 +25,9 @@ type sizedTree struct {
 	Value int
 }
 
-// TestLocalBytesIsAboutTheHeap_Long for values of very different shapes: the estimate is compared with
+// TestSizes_EstimateMatchesTheHeap_Long for values of very different shapes: the estimate is compared with
 // what the collector says.
-func TestLocalBytesIsAboutTheHeap_Long(t *testing.T) {
+func TestSizes_EstimateMatchesTheHeap_Long(t *testing.T) {
 	redistest.Slow(t)
 	zone := time.FixedZone("", 5*3600+1800)
 	row := func(n int, at time.Time) sizedRow {
@@ -101,8 +101,8 @@ func compareHeap[V any](t *testing.T, n int, value func(n int) V) {
 	runtime.KeepAlive(entries)
 }
 
-// TestASizeIsBoundedInTime: cycles end, and a huge value is looked at in parts.
-func TestASizeIsBoundedInTime(t *testing.T) {
+// TestSizes_MeasurementTimeIsBounded: cycles end, and a huge value is looked at in parts.
+func TestSizes_MeasurementTimeIsBounded(t *testing.T) {
 	ring := &sizedTree{Value: 1}
 	ring.Next = ring
 	for name, v := range map[string]any{

@@ -27,7 +27,7 @@ func (l *Tier[K, V]) testEntry(hash uint64, key K, value V) *Entry[K, V] {
 	return &Entry[K, V]{Key: key, Value: value, Stamp: l.stamps.Now(hash), Expires: int64(time.Hour)}
 }
 
-func TestFillIsVisibleAndTheLaterOneWins(t *testing.T) {
+func TestPut_IsVisibleAndTheLaterValueWins(t *testing.T) {
 	redistest.Slow(t)
 	l := newTestTier(t, 0, 0)
 	defer l.Close()
@@ -51,7 +51,7 @@ func TestFillIsVisibleAndTheLaterOneWins(t *testing.T) {
 	wg.Wait()
 }
 
-func TestWarmUpKeepsAllThatFits(t *testing.T) {
+func TestTier_WarmUpKeepsAllEntriesThatFit(t *testing.T) {
 	redistest.Slow(t)
 	const n = 40_000 // more than ristretto's write buffer
 	l := newTestTier(t, 2*n, 0)
@@ -76,7 +76,7 @@ func TestWarmUpKeepsAllThatFits(t *testing.T) {
 	}
 }
 
-func TestDropIsOneIncrement(t *testing.T) {
+func TestTier_InvalidateRejectsEarlierFills(t *testing.T) {
 	l := newTestTier(t, 0, 0)
 	defer l.Close()
 	h := testHash(1)
@@ -95,7 +95,7 @@ func TestDropIsOneIncrement(t *testing.T) {
 	}
 }
 
-func TestMakesAllSuspectAtOnce(t *testing.T) {
+func TestTier_GlobalGenerationHidesAllEntries(t *testing.T) {
 	l := newTestTier(t, 0, 0)
 	defer l.Close()
 	for key := range 1000 {
@@ -109,7 +109,7 @@ func TestMakesAllSuspectAtOnce(t *testing.T) {
 	}
 }
 
-func TestChecksTheKeyItself(t *testing.T) {
+func TestTier_ComparesKeysOnHashCollision(t *testing.T) {
 	l := newTestTier(t, 0, 0)
 	defer l.Close()
 	h := testHash(1)
@@ -119,7 +119,7 @@ func TestChecksTheKeyItself(t *testing.T) {
 	}
 }
 
-func TestExpires(t *testing.T) { synctest.Test(t, testExpires) }
+func TestTier_EntriesExpire(t *testing.T) { synctest.Test(t, testExpires) }
 
 func testExpires(t *testing.T) {
 	l := newTestTier(t, 0, 0)
@@ -138,7 +138,7 @@ func testExpires(t *testing.T) {
 	}
 }
 
-func TestIsBounded(t *testing.T) {
+func TestTier_SizeIsBounded(t *testing.T) {
 	for _, test := range []struct {
 		name           string
 		entries, bytes int64
@@ -174,7 +174,7 @@ func TestIsBounded(t *testing.T) {
 	})
 }
 
-func TestCloseBesideEverything(t *testing.T) {
+func TestTier_CloseDuringConcurrentCalls(t *testing.T) {
 	redistest.Slow(t)
 	for round := range 200 {
 		l := newTestTier(t, 1000, 0)

@@ -40,7 +40,7 @@ func areRemembered(t *testing.T, q *Queue, want int) {
 	}
 }
 
-func TestNothingIsPendingAtFirst(t *testing.T) {
+func TestUnconfirmed_InitiallyEmpty(t *testing.T) {
 	pendingScene(t, func(t *testing.T, q *Queue) {
 		q.Confirm("a", q.Next(), 0)
 		arePending(t, q, false, "a", "")
@@ -49,7 +49,7 @@ func TestNothingIsPendingAtFirst(t *testing.T) {
 }
 
 // A confirmation clears only what was sent before it, and of no other key.
-func TestRecordsAreSettledByTheirOwnOrALaterWrite(t *testing.T) {
+func TestUnconfirmed_SettledByTheSameOrALaterWrite(t *testing.T) {
 	pendingScene(t, func(t *testing.T, q *Queue) {
 		earlier, own, later := q.Next(), q.Next(), q.Next()
 		q.add(own, remote.Cutoff{}, "own")
@@ -69,7 +69,7 @@ func TestRecordsAreSettledByTheirOwnOrALaterWrite(t *testing.T) {
 
 // Of two writes of one key that were not confirmed the newer one counts, in whatever order they are
 // told.
-func TestTheNewerRecordCounts(t *testing.T) {
+func TestUnconfirmed_NewerRecordWins(t *testing.T) {
 	pendingScene(t, func(t *testing.T, q *Queue) {
 		older, middle, newer := q.Next(), q.Next(), q.Next()
 		q.add(older, remote.Cutoff{}, "rising")
@@ -86,7 +86,7 @@ func TestTheNewerRecordCounts(t *testing.T) {
 	})
 }
 
-func TestRecordsExpire(t *testing.T) {
+func TestUnconfirmed_RecordsExpire(t *testing.T) {
 	pendingScene(t, func(t *testing.T, q *Queue) {
 		q.add(q.Next(), remote.Cutoff{}, "a")
 		time.Sleep(30 * time.Second)
@@ -125,7 +125,7 @@ func addAllThatIsRemembered(t *testing.T, q *Queue) (keys []string) {
 
 // What is too much to be remembered is pending for the whole name, as one delete: until that is
 // confirmed, or nothing of that time can be in Redis any more.
-func TestTooManyPendingDeletesVoidTheWholeName(t *testing.T) {
+func TestUnconfirmed_OverflowCoversTheWholeCache(t *testing.T) {
 	pendingScene(t, func(t *testing.T, q *Queue) {
 		keys := addAllThatIsRemembered(t, q)
 		time.Sleep(time.Second)
@@ -165,7 +165,7 @@ func TestTooManyPendingDeletesVoidTheWholeName(t *testing.T) {
 }
 
 // One that settles all settles what was pending before it, and nothing newer.
-func TestAllIsSettledAtOnce(t *testing.T) {
+func TestUnconfirmed_SettlingAllSparesNewerRecords(t *testing.T) {
 	pendingScene(t, func(t *testing.T, q *Queue) {
 		q.add(q.Next(), remote.Cutoff{}, "a", "b")
 		q.addAll(q.Next())
@@ -186,7 +186,7 @@ func TestAllIsSettledAtOnce(t *testing.T) {
 }
 
 // Of a batch, what is not remembered key by key is pending all the same.
-func TestABatchThatIsTooMuchIsPendingForTheWholeName(t *testing.T) {
+func TestUnconfirmed_OversizedBatchCoversTheWholeCache(t *testing.T) {
 	pendingScene(t, func(t *testing.T, q *Queue) {
 		keys := make([]string, maxUnconfirmed+2)
 		for i := range keys {
@@ -204,7 +204,7 @@ func TestABatchThatIsTooMuchIsPendingForTheWholeName(t *testing.T) {
 }
 
 // What has expired takes nobody's place.
-func TestExpiredPendingDeletesMakeRoom(t *testing.T) {
+func TestUnconfirmed_ExpiredRecordsMakeRoom(t *testing.T) {
 	pendingScene(t, func(t *testing.T, q *Queue) {
 		addAllThatIsRemembered(t, q)
 		time.Sleep(time.Minute)
@@ -224,7 +224,7 @@ type debtStep struct {
 }
 
 // Beside each step a table of all that is pending says the same.
-func TestRecordsAgainstATable(t *testing.T) {
+func TestUnconfirmed_MatchesAModel(t *testing.T) {
 	steps := rapid.SliceOfN(rapid.Custom(func(t *rapid.T) debtStep {
 		return debtStep{
 			add: rapid.Bool().Draw(t, "add"), key: rapid.SampledFrom([]string{"a", "b", "c"}).Draw(t, "key"),
@@ -274,7 +274,7 @@ func TestRecordsAgainstATable(t *testing.T) {
 	})
 }
 
-func TestRecordsBesideOneAnother(t *testing.T) {
+func TestUnconfirmed_ConcurrentUse(t *testing.T) {
 	q := New(&Runtime{Clock: servertime.NewClock()}, nil, "test", time.Hour)
 	var mu sync.Mutex
 	numbers := map[uint64]bool{}

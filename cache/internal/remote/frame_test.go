@@ -15,7 +15,7 @@ func sampleFrame() Frame {
 	}
 }
 
-func TestFrameRoundTrip(t *testing.T) {
+func TestFrame_RoundTrip(t *testing.T) {
 	for _, change := range []func(*Frame){
 		func(f *Frame) {},
 		func(f *Frame) { f.Payload = "" },
@@ -43,7 +43,7 @@ func TestFrameRoundTrip(t *testing.T) {
 	}
 }
 
-func TestFrameRefusesForeignBytes(t *testing.T) {
+func TestFrame_RejectsForeignBytes(t *testing.T) {
 	f := sampleFrame()
 	good := string(f.appendTo(nil))
 	change := func(at int, b byte) string { return good[:at] + string([]byte{b}) + good[at+1:] }

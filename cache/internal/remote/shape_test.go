@@ -13,7 +13,7 @@ type pair[A, B any] struct {
 	Second B
 }
 
-func TestShapesNameTypes(t *testing.T) {
+func TestShape_NamesTypes(t *testing.T) {
 	type User struct{ ID int }
 	for want, v := range map[string]any{
 		"User":            User{},

@@ -103,8 +103,8 @@ func (t *testTier) is(found Lookup, want State, what string) Lookup {
 	return found
 }
 
-// TestALeaseFromMissToValue: what each script writes is what Go reads at the same offsets.
-func TestALeaseFromMissToValue(t *testing.T) { withShortHeaders(t, testMissToValue) }
+// TestScripts_LeaseAndFillMatchTheFrameLayout: what each script writes is what Go reads at the same offsets.
+func TestScripts_LeaseAndFillMatchTheFrameLayout(t *testing.T) { withShortHeaders(t, testMissToValue) }
 
 func testMissToValue(t *testing.T, short bool) {
 	tier := newTier(t, nil).writeShort(short)
@@ -129,8 +129,8 @@ func testMissToValue(t *testing.T, short bool) {
 	}
 }
 
-// TestADeleteVoidsTheLease, and so does a writer; a load that was under way is refused then.
-func TestADeleteVoidsTheLease(t *testing.T) {
+// TestScripts_DeleteRevokesTheLease, and so does a writer; a load that was under way is refused then.
+func TestScripts_DeleteRevokesTheLease(t *testing.T) {
 	tier := newTier(t, nil)
 	for name, void := range map[string]func(key string){
 		"a delete": func(key string) {
@@ -153,8 +153,8 @@ func TestADeleteVoidsTheLease(t *testing.T) {
 	}
 }
 
-// TestAnExpiredValueKeepsItsLeaseInside: it stays readable while another process loads.
-func TestAnExpiredValueKeepsItsLeaseInside(t *testing.T) { withShortHeaders(t, testExpiredValue) }
+// TestScripts_ExpiredValueEmbedsItsLease: it stays readable while another process loads.
+func TestScripts_ExpiredValueEmbedsItsLease(t *testing.T) { withShortHeaders(t, testExpiredValue) }
 
 func testExpiredValue(t *testing.T, short bool) {
 	tier := newTier(t, func(s *Settings) { s.RefreshAfter = 1e-9 }).writeShort(short)
@@ -174,8 +174,8 @@ func testExpiredValue(t *testing.T, short bool) {
 	}
 }
 
-// TestBothFillScriptsAreAlike: the one that is given the times, and the one that finds them out.
-func TestBothFillScriptsAreAlike(t *testing.T) { withShortHeaders(t, testFillScripts) }
+// TestScripts_BothFillsAreEquivalent: the one that is given the times, and the one that finds them out.
+func TestScripts_BothFillsAreEquivalent(t *testing.T) { withShortHeaders(t, testFillScripts) }
 
 func testFillScripts(t *testing.T, short bool) {
 	version := int64(offVersion)
