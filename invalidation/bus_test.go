@@ -81,7 +81,7 @@ func openBus(t *testing.T, rdb redis.UniversalClient, namespace string) *invalid
 	return bus
 }
 
-func TestPublishReachesTheOthersAndNotOneself(t *testing.T) {
+func TestPublish_ReachesOnlyOtherBuses(t *testing.T) {
 	server := redistest.Shared(t)
 	namespace := server.Prefix(t)
 	a, b := openBus(t, server.Client(t), namespace), openBus(t, server.Client(t), namespace)
@@ -102,7 +102,7 @@ func TestPublishReachesTheOthersAndNotOneself(t *testing.T) {
 	}
 }
 
-func TestAGapIsKnownWithinTheSilence(t *testing.T) {
+func TestGap_DetectedWithinSilenceTimeout(t *testing.T) {
 	server := redistest.Start(t)
 	proxy := redistest.NewProxy(t, server.Addr())
 	proxy.Only("subscribe")
@@ -151,7 +151,7 @@ func TestAGapIsKnownWithinTheSilence(t *testing.T) {
 	}
 }
 
-func TestWhatComesOverTheChannel(t *testing.T) {
+func TestBus_HandlesMalformedNewerAndMissingMessages(t *testing.T) {
 	server := redistest.Shared(t)
 	bus := openBus(t, server.Client(t), server.Prefix(t))
 	l := listen(t, bus, "user")
@@ -177,7 +177,7 @@ func TestWhatComesOverTheChannel(t *testing.T) {
 	l.await(t, "a heartbeat", func(_, _ []string) bool { return !bus.Health().LastBeat.IsZero() && bus.Health().Lag > 0 })
 }
 
-func TestARestartedServerIsAGap(t *testing.T) {
+func TestGap_ReportedAfterServerRestart(t *testing.T) {
 	server := redistest.Start(t)
 	bus := openBus(t, server.Client(t), "restart")
 	l := listen(t, bus, "user")
@@ -188,7 +188,7 @@ func TestARestartedServerIsAGap(t *testing.T) {
 	l.await(t, "a live subscription", func(_, _ []string) bool { return bus.Live() })
 }
 
-func TestMissingRightsAreSaid(t *testing.T) {
+func TestBus_ReportsMissingPermissions(t *testing.T) {
 	server := redistest.Start(t)
 	if err := server.Admin().Do(t.Context(), "acl", "setuser", "silent", "on", ">x", "~*", "+@all", "resetchannels").Err(); err != nil {
 		t.Fatal(err)
@@ -211,7 +211,7 @@ func TestMissingRightsAreSaid(t *testing.T) {
 	}
 }
 
-func TestOpenRefuses(t *testing.T) {
+func TestBus_RejectsInvalidArguments(t *testing.T) {
 	rdb := redistest.Shared(t).Client(t)
 	var none *redis.Client
 	if _, err := invalidation.Open(none, invalidation.Config{}); err == nil {
@@ -230,9 +230,8 @@ func TestOpenRefuses(t *testing.T) {
 	}
 }
 
-// TestAQuietBusCostsByTheNumberOfProcesses: the heartbeats of n buses are n messages to n
-// receivers, not n times n.
-func TestAQuietBusCostsByTheNumberOfProcesses(t *testing.T) {
+// TestBus_HeartbeatCostIsLinear checks that the heartbeats of n buses cause n deliveries rather than n*n.
+func TestBus_HeartbeatCostIsLinear(t *testing.T) {
 	const n = 10
 	server := redistest.Start(t)
 	rdb := server.Client(t, func(o *redis.Options) { o.PoolSize = 2 * n })
@@ -260,9 +259,9 @@ func TestAQuietBusCostsByTheNumberOfProcesses(t *testing.T) {
 	}
 }
 
-// TestAHiddenDatabase: the channel carries the number of the database; a client that hides it must
-// not seem to hear.
-func TestAHiddenDatabase(t *testing.T) {
+// TestBus_NotLiveWithHiddenDatabase checks that a bus does not report itself live if its client hides the
+// database number, which is part of the channel's name.
+func TestBus_NotLiveWithHiddenDatabase(t *testing.T) {
 	server := redistest.Shared(t)
 	for number, hears := range map[int]bool{0: true, 1: false} {
 		rdb := server.Client(t, func(o *redis.Options) { o.DB = number })
@@ -275,7 +274,7 @@ func TestAHiddenDatabase(t *testing.T) {
 	}
 }
 
-func TestCloseIsAGap(t *testing.T) {
+func TestGap_ReportedOnClose(t *testing.T) {
 	server := redistest.Shared(t)
 	bus := openBus(t, server.Client(t), server.Prefix(t))
 	l := listen(t, bus, "user")
@@ -296,15 +295,16 @@ func TestCloseIsAGap(t *testing.T) {
 	}
 }
 
-func TestANilBusHearsNothing(t *testing.T) {
+func TestBus_NilReceivesNothing(t *testing.T) {
 	var bus *invalidation.Bus
 	if err := bus.Close(); bus.Live() || bus.Health().Live || bus.Health().Problem == nil || err != nil {
 		t.Errorf("%+v, %v", bus.Health(), err)
 	}
 }
 
-// TestAPublishThatIsNotSentCostsNobodyAGap: its context has ended, so it takes no number.
-func TestAPublishThatIsNotSentCostsNobodyAGap(t *testing.T) {
+// TestPublish_CanceledCallCausesNoGap checks that a call whose context has already ended consumes no sequence
+// number.
+func TestPublish_CanceledCallCausesNoGap(t *testing.T) {
 	server := redistest.Shared(t)
 	namespace := server.Prefix(t)
 	a, b := openBus(t, server.Client(t), namespace), openBus(t, server.Client(t), namespace)

@@ -8,7 +8,7 @@ import (
 )
 
 // Nothing else uses the client, so only the heartbeats can discover the new master.
-func TestIdleBusFollowsClusterFailover(t *testing.T) {
+func TestBus_FollowsClusterFailoverWhileIdle(t *testing.T) {
 	redistest.Slow(t)
 	for name, unreachable := range map[string]bool{"connection refused": false, "unreachable": true} {
 		t.Run(name, func(t *testing.T) {

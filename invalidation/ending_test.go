@@ -8,9 +8,9 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// TestACallersEndAtAnyPoint: whenever the context of a call ends, the call returns an error that says
-// so, or has published.
-func TestACallersEndAtAnyPoint(t *testing.T) {
+// TestPublish_CanceledAtAnyPoint checks that a call either publishes or returns its context's error, whenever
+// that context ends.
+func TestPublish_CanceledAtAnyPoint(t *testing.T) {
 	server := redistest.Shared(t)
 	bus := openBus(t, server.Client(t), server.Prefix(t))
 	for name, call := range map[string]func(context.Context) error{

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func TestMessageRoundTrip(t *testing.T) {
+func TestMessage_RoundTrips(t *testing.T) {
 	from := newPublisher()
 	for _, want := range []message{
 		{kind: keysMessage, from: from, number: 1<<64 - 1, name: "user", keys: []string{"a", "", "\x00\xff", strings.Repeat("x", 1000)}},
@@ -21,7 +21,7 @@ func TestMessageRoundTrip(t *testing.T) {
 	}
 }
 
-func TestStrangeMessages(t *testing.T) {
+func TestMessage_RejectsMalformedInput(t *testing.T) {
 	m := message{kind: keysMessage, name: "user", keys: []string{"a"}}
 	good := string(m.append(nil))
 	for payload, want := range map[string]error{
@@ -55,9 +55,7 @@ func FuzzParseMessage(f *testing.F) {
 	})
 }
 
-// TestNumbers: what one outbox tells, an inbox finds missing or not, whatever the order in which
-// messages come.
-func TestNumbers(t *testing.T) {
+func TestInbox_DetectsMissingMessagesInAnyOrder(t *testing.T) {
 	now := time.Now()
 	from := newPublisher()
 	last := func(n, first uint64) *message {
@@ -91,7 +89,7 @@ func TestNumbers(t *testing.T) {
 	}
 }
 
-func TestAnOutboxTellsOfWhatIsDoneAndOnceMore(t *testing.T) {
+func TestOutbox_AnnouncesCompletedMessagesTwice(t *testing.T) {
 	o := newOutbox()
 	tell := func(want, wantFirst uint64) {
 		t.Helper()
@@ -134,9 +132,9 @@ func TestAnOutboxTellsOfWhatIsDoneAndOnceMore(t *testing.T) {
 	}
 }
 
-// TestAYoungInbox: what a busy publisher tells in the first heartbeat is of before the
-// subscription.
-func TestAYoungInbox(t *testing.T) {
+// TestInbox_IgnoresMessagesBeforeSubscription checks that the sequence numbers announced during the first
+// heartbeat are treated as preceding the subscription.
+func TestInbox_IgnoresMessagesBeforeSubscription(t *testing.T) {
 	now := time.Now()
 	from := newPublisher()
 	in := newInbox(time.Hour)

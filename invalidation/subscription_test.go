@@ -12,9 +12,10 @@ import (
 	"github.com/go-nearside/nearside/invalidation"
 )
 
-// TestC40_AHandlerThatBlocksHoldsUpNobody: neither the watch for silence, nor other handlers, nor
-// Close for long.
-func TestC40_AHandlerThatBlocksHoldsUpNobody(t *testing.T) {
+// TestHandler_BlockingDoesNotDelayOthers checks that a blocked handler delays neither other handlers nor the
+// detection of silence, and delays Close only briefly. Each handler has its own queue and gets a gap if that
+// queue overflows.
+func TestHandler_BlockingDoesNotDelayOthers(t *testing.T) {
 	server := redistest.Start(t)
 	proxy := redistest.NewProxy(t, server.Addr())
 	bus := openBus(t, server.Client(t, func(o *redis.Options) { o.Addr = proxy.Addr() }), "c40")
@@ -43,8 +44,9 @@ func TestC40_AHandlerThatBlocksHoldsUpNobody(t *testing.T) {
 	l.await(t, "a live bus again", live)
 }
 
-// TestAHandlerThatIsBehindHasAGap of its own, and hears what comes after it.
-func TestAHandlerThatIsBehindHasAGap(t *testing.T) {
+// TestHandler_OverflowCausesOwnGap checks that only the handler that falls behind gets a gap, and that it
+// receives later messages.
+func TestHandler_OverflowCausesOwnGap(t *testing.T) {
 	server := redistest.Shared(t)
 	namespace := server.Prefix(t)
 	bus, other := openBus(t, server.Client(t), namespace), openBus(t, server.Client(t), namespace)
@@ -97,8 +99,9 @@ func TestAHandlerThatIsBehindHasAGap(t *testing.T) {
 	}
 }
 
-// TestAHandlerMayPanicAndCallBack: the first is a gap of its own, the second nobody's deadlock.
-func TestAHandlerMayPanicAndCallBack(t *testing.T) {
+// TestHandler_MayPanicOrCallBus checks that a panic causes a gap for that handler only, and that calling the
+// bus from a handler does not deadlock.
+func TestHandler_MayPanicOrCallBus(t *testing.T) {
 	server := redistest.Shared(t)
 	namespace := server.Prefix(t)
 	bus, other := openBus(t, server.Client(t), namespace), openBus(t, server.Client(t), namespace)

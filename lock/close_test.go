@@ -13,9 +13,8 @@ import (
 	"github.com/go-nearside/nearside/lock"
 )
 
-// TestASlowRedisHidesNoLoss: the answers take longer than a call waits before it is sent another
-// way.
-func TestASlowRedisHidesNoLoss(t *testing.T) {
+// Replies take longer than a call waits before it is sent on another connection.
+func TestRenewal_DetectsLossOnSlowRedis(t *testing.T) {
 	server := redistest.Shared(t)
 	proxy := redistest.NewProxy(t, server.Addr())
 	a := newLocker(t, server.Client(t, through(proxy)), lock.Options{RenewEvery: lock.Off})
@@ -30,8 +29,9 @@ func TestASlowRedisHidesNoLoss(t *testing.T) {
 	mustRelease(t, other)
 }
 
-// TestCloseBesideAnAcquireLeavesNothing, and says that the locker is closed.
-func TestCloseBesideAnAcquireLeavesNothing(t *testing.T) {
+// TestClose_DuringAcquireLeavesNoLock checks that an acquire that races with Close leaves no lock and reports
+// that the locker is closed.
+func TestClose_DuringAcquireLeavesNoLock(t *testing.T) {
 	server := redistest.Shared(t)
 	proxy := redistest.NewProxy(t, server.Addr())
 	proxy.Delay(redistest.ToClient, 100*time.Millisecond)
@@ -52,8 +52,9 @@ func TestCloseBesideAnAcquireLeavesNothing(t *testing.T) {
 	}
 }
 
-// TestAHolderThatDoesNotHearOfClose is told when it releases: another may have had the lock since.
-func TestAHolderThatDoesNotHearOfClose(t *testing.T) {
+// TestClose_IsReportedByLaterRelease checks that a holder that ignores Close learns of it from Release,
+// because another owner may have held the lock since.
+func TestClose_IsReportedByLaterRelease(t *testing.T) {
 	server := redistest.Shared(t)
 	l, other := newLocker(t, server.Client(t), lock.Options{}), newLocker(t, server.Client(t), lock.Options{})
 	is(t, l.Do(t.Context(), "job", func(context.Context, *lock.Lease) error {
@@ -63,8 +64,8 @@ func TestAHolderThatDoesNotHearOfClose(t *testing.T) {
 	}), lock.ErrClosed)
 }
 
-// TestAFlightAfterAnotherRunsAnew: what was written in between must be seen.
-func TestAFlightAfterAnotherRunsAnew(t *testing.T) {
+// A call must see writes made after the previous flight ended.
+func TestFlight_LaterCallRunsAgain(t *testing.T) {
 	server := redistest.Shared(t)
 	flights := []*lock.Flight[int]{}
 	for range 2 {
@@ -87,7 +88,7 @@ type panicky struct{ N int }
 
 func (panicky) MarshalJSON() ([]byte, error) { panic("a fault of the user's") }
 
-func TestAFlightSurvivesWhatItIsGiven(t *testing.T) {
+func TestFlight_SurvivesCodecPanicAndLostLock(t *testing.T) {
 	server := redistest.Start(t)
 	source := func(context.Context, string) (uint64, error) { panic("never called for a flight") }
 	f, err := lock.NewFlight[panicky](newLocker(t, server.Client(t), lock.Options{FenceSource: source}))
@@ -108,7 +109,7 @@ func TestAFlightSurvivesWhatItIsGiven(t *testing.T) {
 	}
 }
 
-func TestAFenceSourceThatFails(t *testing.T) {
+func TestFence_SourceFailureFailsAcquire(t *testing.T) {
 	server := redistest.Shared(t)
 	mood := "panic"
 	failure := errors.New("no such sequence")
@@ -144,9 +145,9 @@ func TestAFenceSourceThatFails(t *testing.T) {
 	}
 }
 
-// TestWhoWaitsBehindAnotherIsToldTheTruth: that Redis gives no answer, and not that somebody has
-// the lock.
-func TestWhoWaitsBehindAnotherIsToldTheTruth(t *testing.T) {
+// TestWait_QueuedWaiterReportsOutage checks that a queued waiter reports that Redis is unavailable rather than
+// that the lock is held.
+func TestWait_QueuedWaiterReportsOutage(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Start(t)
 	l := newLocker(t, server.Client(t), lock.Options{Budget: 50 * time.Millisecond})
@@ -165,9 +166,8 @@ func TestWhoWaitsBehindAnotherIsToldTheTruth(t *testing.T) {
 	is(t, <-first, lock.ErrUnknown)
 }
 
-// TestALateAcquireTakesNothing: it comes when its caller has long given up, and after another has
-// had the lock.
-func TestALateAcquireTakesNothing(t *testing.T) {
+// The command arrives long after its caller gave up, and after another owner has held the lock.
+func TestAcquire_LateCommandTakesNoLock(t *testing.T) {
 	server := redistest.Shared(t)
 	proxy := redistest.NewProxy(t, server.Addr())
 	a := newLocker(t, server.Client(t, through(proxy)), lock.Options{TTL: 5 * time.Second, Budget: 100 * time.Millisecond})
@@ -185,9 +185,9 @@ func TestALateAcquireTakesNothing(t *testing.T) {
 	}
 }
 
-// TestAfterAnOutageAllHaveTheirLocks: what the lost calls of a waiter have taken is the waiter's
-// own.
-func TestAfterAnOutageAllHaveTheirLocks(t *testing.T) {
+// TestWait_AcquiresAfterOutage checks that a waiter recognizes as its own a lock taken by one of its
+// unanswered attempts.
+func TestWait_AcquiresAfterOutage(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Start(t)
 	l := newLocker(t, server.Client(t), lock.Options{TTL: time.Minute, Budget: 100 * time.Millisecond})

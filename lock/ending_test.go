@@ -11,9 +11,9 @@ import (
 	"github.com/go-nearside/nearside/lock"
 )
 
-// TestACallersEndAtAnyPoint: whenever the context of a call ends, the call returns an error that says
-// so, or has done its work, and the lock is free soon.
-func TestACallersEndAtAnyPoint(t *testing.T) {
+// TestContext_CanceledAtAnyPoint checks that a call either completes or returns its context's error, whenever
+// that context ends, and that the lock is soon free.
+func TestContext_CanceledAtAnyPoint(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Shared(t)
 	l := newLocker(t, server.Client(t), lock.Options{TTL: time.Minute})

@@ -21,9 +21,10 @@ func through(p *redistest.Proxy) func(*redis.Options) {
 	return func(o *redis.Options) { o.Addr = p.Addr() }
 }
 
-// TestS1_C72_ALostReplyOfTheAcquire is no other owner: the same call, sent again, finds what the
-// first one took.
-func TestS1_C72_ALostReplyOfTheAcquire(t *testing.T) {
+// TestAcquire_RetryAfterLostReplyKeepsLock checks that a retried acquire recognizes the lock that its first
+// attempt took, with the same fence. A repeated SET NX would report the caller's own lock as held by another
+// owner.
+func TestAcquire_RetryAfterLostReplyKeepsLock(t *testing.T) {
 	for name, keepOpen := range map[string]bool{"connection cut": false, "connection silent": true} {
 		t.Run(name, func(t *testing.T) {
 			server := redistest.Shared(t)
@@ -44,9 +45,9 @@ func TestS1_C72_ALostReplyOfTheAcquire(t *testing.T) {
 	}
 }
 
-// TestC71_WhatATimedOutAcquireTookIsReleased soon, though Redis took the lock after the caller had
-// given up.
-func TestC71_WhatATimedOutAcquireTookIsReleased(t *testing.T) {
+// TestAcquire_TimedOutAttemptIsReleased checks that a lock that Redis grants after the acquire timed out is
+// promptly released in the background, instead of blocking others until its TTL.
+func TestAcquire_TimedOutAttemptIsReleased(t *testing.T) {
 	server := redistest.Start(t)
 	a := newLocker(t, server.Client(t), lock.Options{TTL: 30 * time.Second})
 	b := newLocker(t, server.Client(t), lock.Options{TTL: 30 * time.Second})
@@ -78,8 +79,8 @@ func TestC71_WhatATimedOutAcquireTookIsReleased(t *testing.T) {
 	}
 }
 
-// TestARefusedConnectionIsNoUnknownOutcome: nothing was sent.
-func TestARefusedConnectionIsNoUnknownOutcome(t *testing.T) {
+// No command was sent, so the lock cannot have been taken.
+func TestAcquire_RefusedConnectionHasKnownOutcome(t *testing.T) {
 	server := redistest.Start(t)
 	l := newLocker(t, server.Client(t), lock.Options{Budget: 3 * time.Second})
 	server.Kill(t)
@@ -94,9 +95,9 @@ func TestARefusedConnectionIsNoUnknownOutcome(t *testing.T) {
 	t.Logf("taken after %v", time.Since(began))
 }
 
-// TestS6_C74_AnEndedRequestReleasesItsLock, and a request that ends while it holds one does not
-// lose it.
-func TestS6_C74_AnEndedRequestReleasesItsLock(t *testing.T) {
+// TestRelease_WorksWithCanceledContext checks that Release does not depend on the request's context, so a
+// deferred release works after the request has ended. The end of the request does not end the lease either.
+func TestRelease_WorksWithCanceledContext(t *testing.T) {
 	type trace struct{} // a key of the request's values
 	l := newLocker(t, redistest.Shared(t).Client(t), lock.Options{TTL: 300 * time.Millisecond})
 	ctx, cancel := context.WithCancel(context.WithValue(t.Context(), trace{}, 7))
@@ -122,8 +123,9 @@ func TestS6_C74_AnEndedRequestReleasesItsLock(t *testing.T) {
 	mustRelease(t, next)
 }
 
-// TestC73_S12_ALateReleaseHarmsNobody: the lock has ended, and perhaps another owner has it.
-func TestC73_S12_ALateReleaseHarmsNobody(t *testing.T) {
+// TestRelease_AfterExpirySparesNextOwner checks that releasing an expired lease does nothing and reports the
+// loss. Each acquire has its own lease, so an old handle cannot delete the next owner's lock.
+func TestRelease_AfterExpirySparesNextOwner(t *testing.T) {
 	server := redistest.Shared(t)
 	a := newLocker(t, server.Client(t), lock.Options{TTL: 100 * time.Millisecond, RenewEvery: lock.Off})
 	b := newLocker(t, server.Client(t), lock.Options{})
@@ -157,8 +159,9 @@ func TestC73_S12_ALateReleaseHarmsNobody(t *testing.T) {
 	})
 }
 
-// TestC75_NoRenewalOutlivesARelease: the key stays away, and the next owner's lock is not touched.
-func TestC75_NoRenewalOutlivesARelease(t *testing.T) {
+// TestRenewal_CannotUndoRelease checks that a renewal in flight during a release neither restores the lock nor
+// modifies the next owner's.
+func TestRenewal_CannotUndoRelease(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Shared(t)
 	proxy := redistest.NewProxy(t, server.Addr())
@@ -208,8 +211,9 @@ func TestC75_NoRenewalOutlivesARelease(t *testing.T) {
 	}
 }
 
-// TestC77_AnAbandonedAcquireLeavesNothing: whoever got an error holds no lock.
-func TestC77_AnAbandonedAcquireLeavesNothing(t *testing.T) {
+// TestAcquire_AbandonedCallLeavesNoLock checks that a caller that gets an error holds no lock. An abandoned
+// acquire must not leave a lock that is renewed forever.
+func TestAcquire_AbandonedCallLeavesNoLock(t *testing.T) {
 	server := redistest.Shared(t)
 	l := newLocker(t, server.Client(t, func(o *redis.Options) { o.PoolSize = 50 }), lock.Options{TTL: 30 * time.Second})
 	var all sync.WaitGroup
@@ -243,8 +247,9 @@ func TestC77_AnAbandonedAcquireLeavesNothing(t *testing.T) {
 	}
 }
 
-// TestS3_C78_TheHolderKnowsBeforeTheNextOwner that its lock is gone, whatever keeps it from Redis.
-func TestS3_C78_TheHolderKnowsBeforeTheNextOwner(t *testing.T) {
+// TestLease_EndsBeforeNextOwnerAcquires checks that the context of a holder that is cut off from Redis, even
+// silently, ends before another process can acquire the lock.
+func TestLease_EndsBeforeNextOwnerAcquires(t *testing.T) {
 	redistest.Slow(t)
 	const ttl = 600 * time.Millisecond
 	server := redistest.Start(t)

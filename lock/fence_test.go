@@ -15,8 +15,9 @@ import (
 	"github.com/go-nearside/nearside/lock"
 )
 
-// TestS15_C83_TheFenceRises whatever Redis has lost.
-func TestS15_C83_TheFenceRises(t *testing.T) {
+// TestFence_IncreasesAfterDataLoss checks that fencing tokens never decrease or restart when Redis loses data,
+// because they increase with the server's time.
+func TestFence_IncreasesAfterDataLoss(t *testing.T) {
 	server := redistest.Start(t)
 	l := newLocker(t, server.Client(t), lock.Options{TTL: time.Minute})
 	lockKey, fenceKey, _ := l.Keys("job")
@@ -55,8 +56,8 @@ func TestS15_C83_TheFenceRises(t *testing.T) {
 	}
 }
 
-// TestALockThatLostItsTTLHeals: it would keep everybody out for ever.
-func TestALockThatLostItsTTLHeals(t *testing.T) {
+// A lock without a TTL would block every caller forever.
+func TestAcquire_RestoresMissingTTL(t *testing.T) {
 	server := redistest.Shared(t)
 	l := newLocker(t, server.Client(t), lock.Options{TTL: 300 * time.Millisecond, RenewEvery: lock.Off})
 	for name, spoil := range map[string]func(key string){
@@ -76,7 +77,7 @@ func TestALockThatLostItsTTLHeals(t *testing.T) {
 	}
 }
 
-func TestAFenceSourceMintsTheTokens(t *testing.T) {
+func TestFence_SourceSuppliesTokens(t *testing.T) {
 	server := redistest.Shared(t)
 	number, failure := uint64(0), error(nil)
 	l := newLocker(t, server.Client(t), lock.Options{FenceSource: func(_ context.Context, name string) (uint64, error) {
@@ -109,8 +110,9 @@ var strangeNames = []string{
 	"a:fence", "{a}:fence",
 }
 
-// TestC90_AnyNameWorksOnACluster: the keys of a lock share a slot, and no two locks a key.
-func TestC90_AnyNameWorksOnACluster(t *testing.T) {
+// TestAcquire_AnyNameWorksOnCluster checks that the keys of a lock share a slot even if its name contains
+// braces, and that no two locks share a key.
+func TestAcquire_AnyNameWorksOnCluster(t *testing.T) {
 	redistest.Slow(t)
 	cluster := redistest.SharedCluster(t)
 	rdb := cluster.Client(t)
@@ -136,8 +138,9 @@ func TestC90_AnyNameWorksOnACluster(t *testing.T) {
 	}
 }
 
-// TestS8_AnOwnerIsComparedWhole, and not by its beginning.
-func TestS8_AnOwnerIsComparedWhole(t *testing.T) {
+// TestLease_OwnerIsComparedInFull checks that an owner token is not mistaken for another of which it is a
+// prefix.
+func TestLease_OwnerIsComparedInFull(t *testing.T) {
 	server := redistest.Shared(t)
 	l := newLocker(t, server.Client(t), lock.Options{TTL: 200 * time.Millisecond})
 	lease := mustAcquire(t, l, "job")
@@ -153,9 +156,9 @@ func TestS8_AnOwnerIsComparedWhole(t *testing.T) {
 	}
 }
 
-// TestC87_AFailoverThatLosesTheLock ends the lease within one renewal, and the next fence is
-// higher.
-func TestC87_AFailoverThatLosesTheLock(t *testing.T) {
+// TestLease_EndsWhenFailoverLosesLock checks that the holder learns at its next renewal that a failover lost
+// its lock. Two processes may hold the lock until then, so the next fence must be higher.
+func TestLease_EndsWhenFailoverLosesLock(t *testing.T) {
 	master := redistest.Start(t)
 	replica := master.Replica(t)
 	options := lock.Options{Namespace: "c87", TTL: 900 * time.Millisecond}

@@ -27,8 +27,9 @@ func newFlight(t testing.TB, l *lock.Locker) *lock.Flight[report] {
 	return f
 }
 
-// TestS16_ManyProcessesLoadOnce, and those who wait have the result a hop later.
-func TestS16_ManyProcessesLoadOnce(t *testing.T) {
+// TestFlight_RunsOnceAcrossProcesses checks that one of many concurrent processes runs the function and the
+// others receive its result one hop later, instead of taking turns to run it.
+func TestFlight_RunsOnceAcrossProcesses(t *testing.T) {
 	server := redistest.Shared(t)
 	const processes, each, load = 64, 3, 100 * time.Millisecond
 	var runs atomic.Int64
@@ -85,8 +86,7 @@ func TestS16_ManyProcessesLoadOnce(t *testing.T) {
 	}
 }
 
-// TestAFlightThatFailsFreesTheOthers: one of them runs the function anew.
-func TestAFlightThatFailsFreesTheOthers(t *testing.T) {
+func TestFlight_WaiterTakesOverAfterFailure(t *testing.T) {
 	server := redistest.Shared(t)
 	failure := errors.New("no report")
 	for name, fail := range map[string]func() (report, error){
@@ -128,8 +128,7 @@ func TestAFlightThatFailsFreesTheOthers(t *testing.T) {
 	}
 }
 
-// TestAFlightWithoutRedisRunsOnceAProcess.
-func TestAFlightWithoutRedisRunsOnceAProcess(t *testing.T) {
+func TestFlight_RunsOncePerProcessWithoutRedis(t *testing.T) {
 	server := redistest.Start(t)
 	f := newFlight(t, newLocker(t, server.Client(t), lock.Options{Budget: 50 * time.Millisecond}))
 	server.Pause(t)
@@ -154,7 +153,7 @@ func TestAFlightWithoutRedisRunsOnceAProcess(t *testing.T) {
 }
 
 // Without the release, other processes would wait for the lock's TTL.
-func TestFlightReleasesLockAfterAcquireTimeout(t *testing.T) {
+func TestFlight_ReleasesLockAfterAcquireTimeout(t *testing.T) {
 	server := redistest.Start(t)
 	locker := newLocker(t, server.Client(t), lock.Options{TTL: time.Hour})
 	f := newFlight(t, locker)
@@ -174,8 +173,9 @@ func TestFlightReleasesLockAfterAcquireTimeout(t *testing.T) {
 	}
 }
 
-// TestAFlightEndsWithItsLastCaller, and not with its first.
-func TestAFlightEndsWithItsLastCaller(t *testing.T) {
+// TestFlight_EndsWithLastCaller checks that the function is canceled when the last caller leaves, not the
+// first.
+func TestFlight_EndsWithLastCaller(t *testing.T) {
 	f := newFlight(t, newLocker(t, redistest.Shared(t).Client(t), lock.Options{}))
 	begun, ended := make(chan struct{}), make(chan struct{})
 	run := func(ctx context.Context) (report, error) {
@@ -203,7 +203,9 @@ func TestAFlightEndsWithItsLastCaller(t *testing.T) {
 	<-ended
 }
 
-func TestC81_WhatIsRefused(t *testing.T) {
+// TestInput_InvalidValuesAreRejected checks that invalid options and arguments are rejected, including a
+// renewal interval too long to keep a lock alive for its TTL.
+func TestInput_InvalidValuesAreRejected(t *testing.T) {
 	rdb := redistest.Shared(t).Client(t)
 	three := []redis.UniversalClient{rdb, redistest.Shared(t).Client(t), redistest.Shared(t).Client(t)}
 	var none *redis.Client

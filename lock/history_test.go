@@ -117,9 +117,9 @@ func heldLocks(t *testing.T, server *redistest.Server) []string {
 	return held
 }
 
-// TestHistory_Long checks mutual exclusion, rising fences, one run per period and the absence of
-// orphaned locks while commands are delayed, dropped, duplicated and reordered.
-func TestHistory_Long(t *testing.T) {
+// TestHistory_MeetsGuarantees_Long checks mutual exclusion, rising fences, one run per period and the absence
+// of orphaned locks while commands are delayed, dropped, duplicated and reordered.
+func TestHistory_MeetsGuarantees_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Run("single", func(t *testing.T) {
 		t.Parallel()

@@ -70,9 +70,9 @@ func (c *copier) again(t *testing.T, admin *redis.Client) (n int) {
 	return len(c.sent)
 }
 
-// TestALateCopyTakesNothing: neither while the next owner is the last one, nor after others had their
-// turn, nor when all is forgotten.
-func TestALateCopyTakesNothing(t *testing.T) {
+// TestAcquire_DelayedDuplicateTakesNoLock checks that a delayed duplicate of an acquire has no effect after
+// one later owner, after several, or after the lock's records have expired.
+func TestAcquire_DelayedDuplicateTakesNoLock(t *testing.T) {
 	server := redistest.Shared(t)
 	copies := new(copier)
 	rdb := server.Client(t)
@@ -106,8 +106,8 @@ func TestALateCopyTakesNothing(t *testing.T) {
 	free("after it was forgotten")
 }
 
-// TestANameCostsLittle: what is remembered of a lock that was released lives for ten seconds.
-func TestANameCostsLittle(t *testing.T) {
+// TestRelease_RecordsExpire checks that the records of a released lock expire after ten seconds.
+func TestRelease_RecordsExpire(t *testing.T) {
 	server := redistest.Start(t)
 	l := newLocker(t, server.Client(t), lock.Options{TTL: time.Hour})
 	for n := range 100 {

@@ -9,7 +9,7 @@ import (
 	"github.com/go-nearside/nearside/lock"
 )
 
-func TestALeaseFromBeginToEnd(t *testing.T) {
+func TestLease_Lifecycle(t *testing.T) {
 	server := redistest.Shared(t)
 	a, b := newLocker(t, server.Client(t), lock.Options{}), newLocker(t, server.Client(t), lock.Options{})
 	began := time.Now()
@@ -41,8 +41,8 @@ func TestALeaseFromBeginToEnd(t *testing.T) {
 	mustRelease(t, nil)
 }
 
-// TestTheTimeCountsFromTheCall, and not from its answer: Redis took the lock somewhere in between.
-func TestTheTimeCountsFromTheCall(t *testing.T) {
+// Redis takes the lock at an unknown moment between the request and the reply.
+func TestLease_ValidityCountsFromRequest(t *testing.T) {
 	server := redistest.Shared(t)
 	proxy := redistest.NewProxy(t, server.Addr())
 	const ttl = time.Second

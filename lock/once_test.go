@@ -14,8 +14,9 @@ import (
 	"github.com/go-nearside/nearside/lock"
 )
 
-// TestOnceAPeriod: three processes whose clocks differ do the work of each period once.
-func TestOnceAPeriod(t *testing.T) {
+// TestOnce_RunsOncePerPeriod checks that three processes with different clocks run the work once in each
+// period.
+func TestOnce_RunsOncePerPeriod(t *testing.T) {
 	server := redistest.Shared(t)
 	const period, periods = 500 * time.Millisecond, 4
 	var runs, told atomic.Int64
@@ -42,8 +43,9 @@ func TestOnceAPeriod(t *testing.T) {
 	}
 }
 
-// TestOnceIsTakenOver from a run that failed, and from a process that died.
-func TestOnceIsTakenOver(t *testing.T) {
+// TestOnce_IsTakenOverAfterFailure checks that another process takes over from a failed run and from a process
+// that died.
+func TestOnce_IsTakenOverAfterFailure(t *testing.T) {
 	server := redistest.Shared(t)
 	a, b := newLocker(t, server.Client(t), lock.Options{TTL: 200 * time.Millisecond}), newLocker(t, server.Client(t), lock.Options{TTL: 200 * time.Millisecond})
 	work := func(err error) func(context.Context, *lock.Lease) error {
@@ -79,8 +81,7 @@ func TestOnceIsTakenOver(t *testing.T) {
 	<-ended
 }
 
-// TestOnceWithoutRedis says that nobody can know.
-func TestOnceWithoutRedis(t *testing.T) {
+func TestOnce_ReportsRedisOutage(t *testing.T) {
 	server := redistest.Start(t)
 	l := newLocker(t, server.Client(t), lock.Options{TTL: time.Minute, Budget: 100 * time.Millisecond})
 	ran, err := l.Once(t.Context(), "job", time.Hour, func(context.Context, *lock.Lease) error { server.Pause(t); return nil })
@@ -95,8 +96,8 @@ func TestOnceWithoutRedis(t *testing.T) {
 	}
 }
 
-// TestOnceOutlastsAHiccup right after it has the lock.
-func TestOnceOutlastsAHiccup(t *testing.T) {
+// The outage begins right after the lock is acquired.
+func TestOnce_SurvivesBriefOutage(t *testing.T) {
 	server := redistest.Start(t)
 	proxy := redistest.NewProxy(t, server.Addr())
 	rdb := redis.NewClient(&redis.Options{Addr: proxy.Addr()})
@@ -125,8 +126,9 @@ func TestOnceOutlastsAHiccup(t *testing.T) {
 	}
 }
 
-// TestOnceOfAFullRedis: what cannot be noted is said, and noted once there is room.
-func TestOnceOfAFullRedis(t *testing.T) {
+// TestOnce_RecordsRunAfterOutOfMemory checks that Once reports a run that a full Redis cannot record, and
+// records it when memory is available.
+func TestOnce_RecordsRunAfterOutOfMemory(t *testing.T) {
 	server := redistest.Start(t)
 	l, other := newLocker(t, server.Client(t), lock.Options{}), newLocker(t, server.Client(t), lock.Options{})
 	memory := func(n string) { mustNil(t, server.Admin().ConfigSet(t.Context(), "maxmemory", n).Err()) }
@@ -141,8 +143,9 @@ func TestOnceOfAFullRedis(t *testing.T) {
 	}
 }
 
-// TestOnceBelongsToThePeriodOfItsCall, however long the work takes, and however late the lock came.
-func TestOnceBelongsToThePeriodOfItsCall(t *testing.T) {
+// TestOnce_RunBelongsToPeriodOfCall checks that a run counts for the period of its call, however long the work
+// or the wait for the lock takes.
+func TestOnce_RunBelongsToPeriodOfCall(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Shared(t)
 	a, b := newLocker(t, server.Client(t), lock.Options{}), newLocker(t, server.Client(t), lock.Options{})
@@ -182,8 +185,9 @@ func TestOnceBelongsToThePeriodOfItsCall(t *testing.T) {
 	}
 }
 
-// TestALateRunDoesNotCostTheNext: a run that failed is made good late in its period, and the next period has its own.
-func TestALateRunDoesNotCostTheNext(t *testing.T) {
+// TestOnce_LateRunDoesNotSkipNextPeriod checks that the next period still runs after a failed run is repeated
+// late in its own period.
+func TestOnce_LateRunDoesNotSkipNextPeriod(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Shared(t)
 	a, b := newLocker(t, server.Client(t), lock.Options{}), newLocker(t, server.Client(t), lock.Options{})
@@ -208,8 +212,7 @@ func TestALateRunDoesNotCostTheNext(t *testing.T) {
 	}
 }
 
-// TestAnOperatorSeesARunOfOnce, and can end it.
-func TestAnOperatorSeesARunOfOnce(t *testing.T) {
+func TestOnce_RunCanBeInspectedAndFreed(t *testing.T) {
 	l := newLocker(t, redistest.Shared(t).Client(t), lock.Options{TTL: 300 * time.Millisecond})
 	ran, err := l.Once(t.Context(), "job", time.Hour, func(ctx context.Context, lease *lock.Lease) error {
 		if s, err := l.Look(ctx, "job"); !s.Held || s.Fence != lease.Fence() || err != nil {

@@ -11,8 +11,8 @@ import (
 	"github.com/go-nearside/nearside/lock"
 )
 
-// TestLookAndFree, on one Redis and on three.
-func TestLookAndFree(t *testing.T) {
+// TestFree_RemovesLockReportedByLook checks that Look and Free work on one server and on three.
+func TestFree_RemovesLockReportedByLook(t *testing.T) {
 	redlock, err := lock.NewRedlock([]redis.UniversalClient{
 		redistest.Start(t).Client(t), redistest.Start(t).Client(t), redistest.Start(t).Client(t),
 	}, lock.Options{TTL: 900 * time.Millisecond}) // younger servers have no vote
@@ -52,8 +52,7 @@ func TestLookAndFree(t *testing.T) {
 	}
 }
 
-// TestATTLForOneLock.
-func TestATTLForOneLock(t *testing.T) {
+func TestLease_TTLCanBeSetPerLock(t *testing.T) {
 	l := newLocker(t, redistest.Shared(t).Client(t), lock.Options{RenewEvery: lock.Off})
 	short, err := l.TryAcquireTTL(t.Context(), "short", 50*time.Millisecond)
 	mustNil(t, err)
@@ -70,8 +69,9 @@ func TestATTLForOneLock(t *testing.T) {
 	}
 }
 
-// TestNobodyWaitsForItself: a call inside of the same lock, or of the same flight, says so at once.
-func TestNobodyWaitsForItself(t *testing.T) {
+// TestWait_ReentrantCallFailsImmediately checks that a nested call for the same lock or flight fails
+// immediately instead of deadlocking.
+func TestWait_ReentrantCallFailsImmediately(t *testing.T) {
 	l := newLocker(t, redistest.Shared(t).Client(t), lock.Options{})
 	f, err := lock.NewFlight[string](l)
 	mustNil(t, err)

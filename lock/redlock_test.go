@@ -77,8 +77,10 @@ func (s *servers) free(t *testing.T, l *lock.Locker, name string) bool {
 	return true
 }
 
-// TestS4_S5_ASlowServerHoldsUpNobody, and keeps no lock that was released before it took it.
-func TestS4_S5_ASlowServerHoldsUpNobody(t *testing.T) {
+// TestRedlock_SlowServerDelaysNoCall checks that a majority decides without waiting for a hung server. Each
+// release follows the acquire on its server, so the slow server does not keep a lock that was already
+// released.
+func TestRedlock_SlowServerDelaysNoCall(t *testing.T) {
 	redistest.Slow(t)
 	const ttl = 2500 * time.Millisecond // long, so that scheduling delays are small next to the injected ones
 	s := startServers(t, 3, ttl)
@@ -112,7 +114,7 @@ func TestS4_S5_ASlowServerHoldsUpNobody(t *testing.T) {
 	}
 }
 
-func TestAMajorityDecides(t *testing.T) {
+func TestRedlock_RequiresMajority(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	const ttl = 400 * time.Millisecond
@@ -146,9 +148,9 @@ func TestAMajorityDecides(t *testing.T) {
 	}
 }
 
-// TestC129_ServersRestartedOneByOne_Long do not end a lock: a server that has lost it gets it back, and
-// has no vote for a TTL.
-func TestC129_ServersRestartedOneByOne_Long(t *testing.T) {
+// TestRedlock_SurvivesRollingRestart_Long checks that restarting the servers one by one does not end a lock.
+// Renewals restore the lock on a server that lost it, and that server has no vote for one TTL.
+func TestRedlock_SurvivesRollingRestart_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	const ttl = 2 * time.Second // a busy machine must not miss all renewals of it
@@ -188,8 +190,9 @@ func TestC129_ServersRestartedOneByOne_Long(t *testing.T) {
 	mustRelease(t, lease)
 }
 
-// TestTwoRestartsAtOnceGiveNobodyTheLock while its holder may still trust it.
-func TestTwoRestartsAtOnceGiveNobodyTheLock(t *testing.T) {
+// TestRedlock_StaysExclusiveAfterMajorityRestart checks that no other caller gets the lock after two
+// simultaneous restarts while its holder may still rely on it.
+func TestRedlock_StaysExclusiveAfterMajorityRestart(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	const ttl = time.Second
@@ -214,8 +217,9 @@ func TestTwoRestartsAtOnceGiveNobodyTheLock(t *testing.T) {
 	mustRelease(t, next)
 }
 
-// TestManyContendForARedlock: votes are split, and in the end all have had it, one at a time.
-func TestManyContendForARedlock(t *testing.T) {
+// TestRedlock_ResolvesSplitVotes checks that every contender eventually holds the lock, one at a time, despite
+// split votes.
+func TestRedlock_ResolvesSplitVotes(t *testing.T) {
 	redistest.Slow(t)
 	const ttl = 500 * time.Millisecond
 	s := startServers(t, 5, ttl)

@@ -12,8 +12,9 @@ import (
 	"github.com/go-nearside/nearside/lock"
 )
 
-// TestAReleaseThatRedisRefusesIsTriedAgain until it is done, and not only one without an answer.
-func TestAReleaseThatRedisRefusesIsTriedAgain(t *testing.T) {
+// TestRelease_RetriesAfterErrorReply checks that a release is retried after an error reply as well as after a
+// missing one.
+func TestRelease_RetriesAfterErrorReply(t *testing.T) {
 	server := redistest.Start(t)
 	l, other := newLocker(t, server.Client(t), lock.Options{TTL: time.Hour}), newLocker(t, server.Client(t), lock.Options{})
 	lease := mustAcquire(t, l, "job")
@@ -23,8 +24,9 @@ func TestAReleaseThatRedisRefusesIsTriedAgain(t *testing.T) {
 	mustRelease(t, mustAcquire(t, other, "job"))
 }
 
-// TestManyReleasesInABlackHole are all made when Redis is back, and none waits for its TTL.
-func TestManyReleasesInABlackHole(t *testing.T) {
+// TestRelease_BacklogCompletesAfterOutage checks that all pending releases complete when Redis returns, so
+// that no lock waits for its TTL.
+func TestRelease_BacklogCompletesAfterOutage(t *testing.T) {
 	redistest.Slow(t)
 	const locks = 3000
 	server := redistest.Start(t)
@@ -57,8 +59,9 @@ func TestManyReleasesInABlackHole(t *testing.T) {
 	}
 }
 
-// TestASlowFenceSourceDoesNotCostTheLease: the time that it took counts for the first renewal.
-func TestASlowFenceSourceDoesNotCostTheLease(t *testing.T) {
+// TestFence_SlowSourceDoesNotLoseLease checks that the time spent in the fence source counts toward the first
+// renewal.
+func TestFence_SlowSourceDoesNotLoseLease(t *testing.T) {
 	const ttl = time.Second
 	l := newLocker(t, redistest.Shared(t).Client(t), lock.Options{TTL: ttl, FenceSource: func(context.Context, string) (uint64, error) {
 		time.Sleep(ttl * 7 / 10)
@@ -69,8 +72,7 @@ func TestASlowFenceSourceDoesNotCostTheLease(t *testing.T) {
 	mustRelease(t, lease)
 }
 
-// TestAnOverwrittenLockIsLostAtTheNextRenewal.
-func TestAnOverwrittenLockIsLostAtTheNextRenewal(t *testing.T) {
+func TestRenewal_DetectsOverwrittenLock(t *testing.T) {
 	server := redistest.Shared(t)
 	l := newLocker(t, server.Client(t), lock.Options{TTL: time.Minute, RenewEvery: 50 * time.Millisecond})
 	for name, overwrite := range map[string]func(key string) error{

@@ -21,15 +21,16 @@ func deleteKey(server *redistest.Server) func(*testing.T, *redistest.Proxy, *loc
 	}
 }
 
-// TestC80_NoRenewalCreatesALock that has ended, though the name is free.
-func TestC80_NoRenewalCreatesALock(t *testing.T) {
+// TestRenewal_NeverRecreatesLock checks that a renewal does not recreate an expired lock even though its name
+// is free, and that the holder learns of the loss.
+func TestRenewal_NeverRecreatesLock(t *testing.T) {
 	server := redistest.Shared(t)
 	l := newLocker(t, server.Client(t), lock.Options{TTL: 200 * time.Millisecond, RenewEvery: 40 * time.Millisecond})
 	key, _, _ := l.Keys("job")
 	for name, meanwhile := range map[string]func(){
 		"nobody took it": func() {},
 		"somebody had it": func() {
-			other := newLocker(t, server.Client(t), lock.Options{Namespace: "TestC80_NoRenewalCreatesALock"})
+			other := newLocker(t, server.Client(t), lock.Options{Namespace: "TestRenewal_NeverRecreatesLock"})
 			mustRelease(t, mustAcquire(t, other, "job"))
 		},
 	} {
@@ -46,8 +47,8 @@ func TestC80_NoRenewalCreatesALock(t *testing.T) {
 	}
 }
 
-// TestRedisWithoutRoomKeepsItsLocks: renewals and releases need no memory.
-func TestRedisWithoutRoomKeepsItsLocks(t *testing.T) {
+// TestRenewal_WorksWhenOutOfMemory checks that renewals and releases succeed on a full Redis.
+func TestRenewal_WorksWhenOutOfMemory(t *testing.T) {
 	server := redistest.Start(t)
 	l := newLocker(t, server.Client(t), lock.Options{TTL: 300 * time.Millisecond})
 	lease := mustAcquire(t, l, "job")
@@ -58,8 +59,7 @@ func TestRedisWithoutRoomKeepsItsLocks(t *testing.T) {
 	mustRelease(t, lease)
 }
 
-// TestWhatDoesNotPassByItself is said at once, and not waited for.
-func TestWhatDoesNotPassByItself(t *testing.T) {
+func TestAcquire_PermanentErrorFailsImmediately(t *testing.T) {
 	server := redistest.Start(t)
 	l := newLocker(t, server.Client(t), lock.Options{})
 	key, _, _ := l.Keys("strange")

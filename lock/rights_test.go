@@ -11,8 +11,9 @@ import (
 	"github.com/go-nearside/nearside/lock"
 )
 
-// TestTheDocumentedRightsAreEnough for all that a Locker does.
-func TestTheDocumentedRightsAreEnough(t *testing.T) {
+// TestPermissions_DocumentedSetSuffices checks that the documented permissions cover every operation of a
+// Locker.
+func TestPermissions_DocumentedSetSuffices(t *testing.T) {
 	doc, err := os.ReadFile("doc.go")
 	if err != nil {
 		t.Fatal(err)

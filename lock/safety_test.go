@@ -131,7 +131,7 @@ func (w *worker) stop() {
 	<-w.ended
 }
 
-func TestSafety_Long(t *testing.T) {
+func TestSafety_HoldsUnderFaults_Long(t *testing.T) {
 	redistest.Slow(t)
 	hold := func() { time.Sleep(workerTTL/3 + rand.N(2*workerTTL)) }
 	t.Run("one server", func(t *testing.T) {
@@ -217,8 +217,8 @@ func safety(t *testing.T, where string, alone bool, faults []func()) {
 	}
 }
 
-// TestTheHistoryOfALockIsLinearizable: each answer is one that a single lock could have given.
-func TestTheHistoryOfALockIsLinearizable(t *testing.T) {
+// TestHistory_IsLinearizable checks that every result is one that a single lock could have given.
+func TestHistory_IsLinearizable(t *testing.T) {
 	server := redistest.Shared(t)
 	proxy := redistest.NewProxy(t, server.Addr())
 	proxy.Delay(redistest.ToClient, time.Millisecond) // so that calls overlap

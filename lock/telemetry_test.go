@@ -16,9 +16,9 @@ import (
 	"github.com/go-nearside/nearside/lock"
 )
 
-// TestWhatALockTells: the span of its wait, the span of its hold with the work inside, and the
-// counts. That it is busy is no error.
-func TestWhatALockTells(t *testing.T) {
+// TestTelemetry_RecordsSpansAndCounts checks that a lock records a span for the wait, a span around the work,
+// and its counts. A busy lock is not an error.
+func TestTelemetry_RecordsSpansAndCounts(t *testing.T) {
 	r := telemetrytest.New(t)
 	server := redistest.Shared(t)
 	l := newLocker(t, server.Client(t), lock.Options{Telemetry: r.Providers, TTL: time.Second, RenewEvery: lock.Off})

@@ -15,8 +15,9 @@ import (
 	"github.com/go-nearside/nearside/lock"
 )
 
-// TestS9_C84_AMissedMessageCostsASecond at most, whatever kept it away.
-func TestS9_C84_AMissedMessageCostsASecond(t *testing.T) {
+// TestWait_PollsAfterMissedMessage checks that a waiter that misses the release message, for any reason, polls
+// within about a second instead of blocking on a free lock.
+func TestWait_PollsAfterMissedMessage(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Start(t)
 	proxy := redistest.NewProxy(t, server.Addr())
@@ -60,8 +61,9 @@ func TestS9_C84_AMissedMessageCostsASecond(t *testing.T) {
 	}
 }
 
-// TestC86_WaitingCostsRedisLittle: one goroutine of a process asks for a name, and that rarely.
-func TestC86_WaitingCostsRedisLittle(t *testing.T) {
+// TestWait_SendsFewCommands checks that waiters do not overload Redis: one goroutine per process polls for a
+// name, about once a second.
+func TestWait_SendsFewCommands(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Start(t)
 	holder := newLocker(t, server.Client(t), lock.Options{Namespace: "c86", TTL: time.Minute})
@@ -107,8 +109,7 @@ func mustNil(t testing.TB, err error) {
 	}
 }
 
-// TestTheGoroutinesOfAProcessWaitInOrder.
-func TestTheGoroutinesOfAProcessWaitInOrder(t *testing.T) {
+func TestWait_IsFIFOWithinProcess(t *testing.T) {
 	l := newLocker(t, redistest.Shared(t).Client(t), lock.Options{})
 	lease := mustAcquire(t, l, "job")
 	got := make(chan int, 20)
@@ -129,8 +130,8 @@ func TestTheGoroutinesOfAProcessWaitInOrder(t *testing.T) {
 	}
 }
 
-// TestS10_NobodyStarves: eight processes contend, and each gets its share.
-func TestS10_NobodyStarves(t *testing.T) {
+// TestWait_StarvesNoProcess checks that each of eight contending processes gets a share of the lock.
+func TestWait_StarvesNoProcess(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Shared(t)
 	const processes, d = 8, 3 * time.Second
@@ -167,9 +168,9 @@ func TestS10_NobodyStarves(t *testing.T) {
 	}
 }
 
-// TestC88_WithoutTheLockNothingRuns: Do calls its function only under the lock, and says when that
-// was lost.
-func TestC88_WithoutTheLockNothingRuns(t *testing.T) {
+// TestDo_RunsOnlyWithLock checks that Do does not run its function when the wait ends without the lock, and
+// that it reports a lock lost during the run.
+func TestDo_RunsOnlyWithLock(t *testing.T) {
 	server := redistest.Shared(t)
 	a, b := newLocker(t, server.Client(t), lock.Options{}), newLocker(t, server.Client(t), lock.Options{TTL: 100 * time.Millisecond})
 	lease := mustAcquire(t, a, "job")
@@ -226,8 +227,9 @@ func TestC88_WithoutTheLockNothingRuns(t *testing.T) {
 	}
 }
 
-// TestC119_CloseReleasesWhatIsHeld: the next process need not wait for a TTL.
-func TestC119_CloseReleasesWhatIsHeld(t *testing.T) {
+// TestClose_ReleasesHeldLocks checks that locks do not outlive an orderly shutdown, so the next process need
+// not wait for their TTL.
+func TestClose_ReleasesHeldLocks(t *testing.T) {
 	server := redistest.Shared(t)
 	rdb := server.Client(t, func(o *redis.Options) { o.PoolSize = 30 })
 	namespace := fmt.Sprint(t.Name(), time.Now().UnixNano())

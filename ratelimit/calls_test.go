@@ -13,8 +13,9 @@ import (
 	"github.com/go-nearside/nearside/ratelimit"
 )
 
-// TestC131_PeekWritesNothing, and moves no window.
-func TestC131_PeekWritesNothing(t *testing.T) {
+// TestPeek_WritesNothing checks that inspecting a limit writes nothing to Redis, so it neither starts nor
+// moves a window.
+func TestPeek_WritesNothing(t *testing.T) {
 	server := redistest.Start(t)
 	l := newLimiter(t, server.Client(t), ample)
 	const length = 1500 * time.Millisecond
@@ -45,9 +46,10 @@ func TestC131_PeekWritesNothing(t *testing.T) {
 	}
 }
 
-// TestC103_C109_T4_T7_HowManyPassInAPeriod, as the documentation says: a bucket lets its capacity
-// pass and then its rate; a window up to twice its count round its end.
-func TestC103_C109_T4_T7_HowManyPassInAPeriod(t *testing.T) {
+// TestLimit_AdmitsDocumentedCountPerPeriod checks that each kind of limit admits the documented number of
+// requests, including in periods shorter than a second. The default token bucket admits its capacity and then
+// its rate in any interval. Only a fixed window admits up to twice its count around its boundary.
+func TestLimit_AdmitsDocumentedCountPerPeriod(t *testing.T) {
 	redistest.Slow(t)
 	l := newLimiter(t, redistest.Shared(t).Client(t), ample)
 	for name, test := range map[string]struct {
@@ -72,7 +74,7 @@ func TestC103_C109_T4_T7_HowManyPassInAPeriod(t *testing.T) {
 	}
 }
 
-func TestWaitAndReset(t *testing.T) {
+func TestWait_PacesCallsUntilReset(t *testing.T) {
 	l := newLimiter(t, redistest.Shared(t).Client(t), ample)
 	limit := ratelimit.PerSecond(20).Burst(1)
 	began := time.Now()
@@ -99,7 +101,7 @@ func TestWaitAndReset(t *testing.T) {
 	}
 }
 
-func TestAllowMany(t *testing.T) {
+func TestAllowMany_DecidesEachRequest(t *testing.T) {
 	server := redistest.Start(t)
 	l := newLimiter(t, server.Client(t), ample)
 	var requests []ratelimit.Request
@@ -125,8 +127,9 @@ func TestAllowMany(t *testing.T) {
 	}
 }
 
-// TestFailuresAloneAreCounted: each guess is charged before it is looked at, and a right one is given back.
-func TestFailuresAloneAreCounted(t *testing.T) {
+// TestGiveBack_CountsOnlyFailedAttempts checks that only failures count if each attempt is charged in advance
+// and a successful one is refunded.
+func TestGiveBack_CountsOnlyFailedAttempts(t *testing.T) {
 	l := newLimiter(t, redistest.Shared(t).Client(t), ample)
 	attempts, daily := ratelimit.PerHour(5).Named("attempts"), ratelimit.PerHour(50).Fixed().Named("daily")
 	for i, limits := range [][]ratelimit.Limit{{attempts}, {daily, attempts}, {attempts.Strict()}} {
@@ -161,9 +164,9 @@ func TestFailuresAloneAreCounted(t *testing.T) {
 	}
 }
 
-// TestGiveBackAfterItsRequest: the end of a request does not keep it from happening, and what may not have happened is said
-// each time.
-func TestGiveBackAfterItsRequest(t *testing.T) {
+// TestGiveBack_WorksWithCanceledContext checks that a refund works after its request has ended, and that an
+// uncertain outcome is reported on every call.
+func TestGiveBack_WorksWithCanceledContext(t *testing.T) {
 	server := redistest.Start(t)
 	l := newLimiter(t, server.Client(t), ratelimit.Options{Budget: 200 * time.Millisecond})
 	charge := func() ratelimit.Result {

@@ -10,9 +10,9 @@ import (
 	"github.com/go-nearside/nearside/ratelimit"
 )
 
-// TestACallersEndAtAnyPoint: whenever the context of a call ends, the call returns an error that says
-// so, or an answer.
-func TestACallersEndAtAnyPoint(t *testing.T) {
+// TestContext_CanceledAtAnyPoint checks that a call returns either a decision or its context's error, whenever
+// that context ends.
+func TestContext_CanceledAtAnyPoint(t *testing.T) {
 	l := newLimiter(t, redistest.Shared(t).Client(t), ample)
 	limit := ratelimit.PerMinute(5)
 	for name, call := range map[string]func(context.Context, string) error{

@@ -76,8 +76,9 @@ func (m *model) remaining() int64 {
 	return new(big.Int).Div(left.Num(), left.Denom()).Int64()
 }
 
-// TestTheLimitsAreExact: any calls at any times get the answers of the model, to the microsecond.
-func TestTheLimitsAreExact(t *testing.T) {
+// TestLimit_MatchesModel checks that arbitrary calls at arbitrary times get the model's results, to the
+// microsecond.
+func TestLimit_MatchesModel(t *testing.T) {
 	redistest.Slow(t)
 	rapid.Check(t, func(rt *rapid.T) {
 		var models []*model
@@ -173,9 +174,10 @@ func dialFake(t *testing.T) *redis.Client {
 	return rdb
 }
 
-// TestC102_ARealRedisCountsExactlyToo: its Lua numbers are not those of the fake one. A request
-// takes so long to be paid back that none is meanwhile.
-func TestC102_ARealRedisCountsExactlyToo(t *testing.T) {
+// TestLimit_IsExactOnRealRedis checks that the scripts lose no digits in a real Redis, whose Lua numbers
+// differ from the in-memory server's. They must use only integers that Lua represents exactly. The refill is
+// so slow that none occurs during the test.
+func TestLimit_IsExactOnRealRedis(t *testing.T) {
 	redistest.Slow(t)
 	l := newLimiter(t, redistest.Shared(t).Client(t), ratelimit.Options{Budget: time.Second})
 	wrong := 0

@@ -11,9 +11,9 @@ import (
 	"github.com/go-nearside/nearside/ratelimit"
 )
 
-// TestAFarRedisDecides with the default budget, which has room for one round trip and not for the making
-// of a connection.
-func TestAFarRedisDecides(t *testing.T) {
+// TestAllow_WorksWithDistantRedis checks that Redis decides when the default budget allows one round trip but
+// not the setup of a connection.
+func TestAllow_WorksWithDistantRedis(t *testing.T) {
 	server := redistest.Shared(t)
 	proxy := redistest.NewProxy(t, server.Addr())
 	proxy.Delay(redistest.ToServer, 10*time.Millisecond)

@@ -14,10 +14,10 @@ import (
 	"github.com/go-nearside/nearside/ratelimit"
 )
 
-// TestHistory_Long checks that no call over-admits while commands are delayed, dropped, duplicated
-// and reordered. The limiter never resends a refund, but it cannot recognize one that the network
+// TestHistory_MeetsGuarantees_Long checks that no call over-admits while commands are delayed, dropped,
+// duplicated and reordered. The limiter never resends a refund, but it cannot recognize one that the network
 // duplicated, so the test allows for exactly those.
-func TestHistory_Long(t *testing.T) {
+func TestHistory_MeetsGuarantees_Long(t *testing.T) {
 	redistest.Slow(t)
 	seed, rounds := redistest.ChaosRun(t)
 	server := redistest.Start(t)

@@ -20,8 +20,10 @@ import (
 
 var ample = ratelimit.Options{Budget: 2 * time.Second}
 
-// TestC107_T5_ManyCallersGetExactlyTheCapacity, from several processes, with one limit or two.
-func TestC107_T5_ManyCallersGetExactlyTheCapacity(t *testing.T) {
+// TestAllow_ConcurrentCallersGetExactCapacity checks that concurrent callers in several processes each get a
+// decision rather than an error, and that exactly the capacity is admitted, with one limit or two. One script
+// checks and charges, so no two calls see the same count.
+func TestAllow_ConcurrentCallersGetExactCapacity(t *testing.T) {
 	server := redistest.Shared(t)
 	var limiters []*ratelimit.Limiter
 	for range 4 {
@@ -56,8 +58,9 @@ func TestC107_T5_ManyCallersGetExactlyTheCapacity(t *testing.T) {
 	}
 }
 
-// TestT8_C96_ARefusalConsumesNothing, of any limit of the call.
-func TestT8_C96_ARefusalConsumesNothing(t *testing.T) {
+// TestAllow_RejectionConsumesNothing checks that a rejected call consumes none of its limits. Otherwise, a
+// client that keeps retrying would never be admitted again.
+func TestAllow_RejectionConsumesNothing(t *testing.T) {
 	l := newLimiter(t, redistest.Shared(t).Client(t), ample)
 	wide, narrow := ratelimit.PerHour(10).Named("wide"), ratelimit.PerHour(3).Named("narrow")
 	if r := allow(t, l, "id", 2, wide, narrow); !r.Allowed || r.Limit.Name != "narrow" || r.Remaining != 1 {
@@ -73,8 +76,9 @@ func TestT8_C96_ARefusalConsumesNothing(t *testing.T) {
 	}
 }
 
-// TestC97_T1_C130_TheCostMayBeTheWholeCapacity, and not more.
-func TestC97_T1_C130_TheCostMayBeTheWholeCapacity(t *testing.T) {
+// TestAllow_CostMayEqualCapacity checks that a cost equal to the capacity is admitted when all of it is free.
+// A higher cost fails immediately with ErrNeverFits, because a retry time would make the caller retry forever.
+func TestAllow_CostMayEqualCapacity(t *testing.T) {
 	l := newLimiter(t, redistest.Shared(t).Client(t), ample)
 	for name, limits := range map[string][]ratelimit.Limit{
 		"bucket":       {ratelimit.PerSecond(100).Burst(20)},
@@ -101,8 +105,9 @@ func TestC97_T1_C130_TheCostMayBeTheWholeCapacity(t *testing.T) {
 	}
 }
 
-// TestC98_T18_BadInputIsRefused, and changes nothing.
-func TestC98_T18_BadInputIsRefused(t *testing.T) {
+// TestAllow_RejectsInvalidInput checks that invalid input is an error and changes nothing. In particular, a
+// negative cost must not raise the quota.
+func TestAllow_RejectsInvalidInput(t *testing.T) {
 	server := redistest.Shared(t)
 	l := newLimiter(t, server.Client(t), ample)
 	good := ratelimit.PerHour(5)
@@ -143,8 +148,7 @@ func TestC98_T18_BadInputIsRefused(t *testing.T) {
 	}
 }
 
-// TestHostileIdentitiesHaveLimitsOfTheirOwn.
-func TestHostileIdentitiesHaveLimitsOfTheirOwn(t *testing.T) {
+func TestAllow_IdentitiesNeverCollide(t *testing.T) {
 	redistest.Slow(t)
 	l := newLimiter(t, redistest.SharedCluster(t).Client(t), ample)
 	once := ratelimit.PerHour(1)
@@ -159,8 +163,9 @@ func TestHostileIdentitiesHaveLimitsOfTheirOwn(t *testing.T) {
 	}
 }
 
-// TestC100_AChangedLimitHoldsAtOnce, and what was used under the old one counts.
-func TestC100_AChangedLimitHoldsAtOnce(t *testing.T) {
+// TestLimit_ChangeAppliesImmediately checks that a changed limit applies immediately without locking clients
+// out, and that usage under the old limit still counts.
+func TestLimit_ChangeAppliesImmediately(t *testing.T) {
 	l := newLimiter(t, redistest.Shared(t).Client(t), ample)
 	old := ratelimit.Per(10, 10*time.Second).Named("plan")
 	used := func(id string) {
@@ -227,8 +232,9 @@ func TestC100_AChangedLimitHoldsAtOnce(t *testing.T) {
 	})
 }
 
-// TestTwoPlacesAreTwoLimits: 20 searches do not lock the login, though neither limit has a name.
-func TestTwoPlacesAreTwoLimits(t *testing.T) {
+// TestLimit_UnnamedLimitsAreIndependent checks that 20 searches do not block a login although neither limit
+// has a name.
+func TestLimit_UnnamedLimitsAreIndependent(t *testing.T) {
 	l := newLimiter(t, redistest.Shared(t).Client(t), ample)
 	search, login := ratelimit.PerSecond(100), ratelimit.PerMinute(5)
 	allow(t, l, "ada", 100, search)
@@ -245,8 +251,10 @@ func TestTwoPlacesAreTwoLimits(t *testing.T) {
 	}
 }
 
-// TestC91_T3_T11_StateThatWasSpoiltHeals: a key without a TTL, or with something else in it.
-func TestC91_T3_T11_StateThatWasSpoiltHeals(t *testing.T) {
+// TestAllow_RepairsCorruptState checks that the next call repairs a key that has no TTL or invalid content,
+// which could otherwise lock a client out forever. After the server's clock is set back, a client waits for at
+// most one refill.
+func TestAllow_RepairsCorruptState(t *testing.T) {
 	server := redistest.Shared(t)
 	l := newLimiter(t, server.Client(t), ample)
 	limit := ratelimit.Per(2, 200*time.Millisecond)
@@ -289,8 +297,9 @@ func eventually(t testing.TB, what string, ok func() bool) {
 	}
 }
 
-// TestAllowAll: a user and an address, of which each can refuse, and the other is not charged then.
-func TestAllowAll(t *testing.T) {
+// TestAllowAll_RejectionChargesNoIdentity checks that either a user's or an address's limit can reject a call,
+// and that the other is then not charged.
+func TestAllowAll_RejectionChargesNoIdentity(t *testing.T) {
 	for name, server := range map[string]redis.UniversalClient{"standalone": redistest.Shared(t).Client(t), "cluster": redistest.SharedCluster(t).Client(t)} {
 		t.Run(name, func(t *testing.T) {
 			l := newLimiter(t, server, ample)
@@ -336,8 +345,9 @@ func TestAllowAll(t *testing.T) {
 	}
 }
 
-// TestAllowAllChargesWhatItLetsPass, also while remembered refusals end.
-func TestAllowAllChargesWhatItLetsPass(t *testing.T) {
+// TestAllowAll_ChargesEveryAdmittedCall checks that every admitted call is charged, even while cached
+// rejections expire.
+func TestAllowAll_ChargesEveryAdmittedCall(t *testing.T) {
 	redistest.Slow(t)
 	l := newLimiter(t, redistest.Shared(t).Client(t), ample)
 	narrow, wide := ratelimit.Per(1, 20*time.Millisecond), ratelimit.PerHour(1_000_000).Fixed()
@@ -364,8 +374,7 @@ func TestAllowAllChargesWhatItLetsPass(t *testing.T) {
 	}
 }
 
-// TestAllowAllOfACallerThatLeaves charges nobody.
-func TestAllowAllOfACallerThatLeaves(t *testing.T) {
+func TestAllowAll_CanceledCallChargesNothing(t *testing.T) {
 	server := redistest.Start(t)
 	proxy := redistest.NewProxy(t, server.Addr())
 	rdb := redis.NewClient(&redis.Options{Addr: proxy.Addr()})

@@ -42,7 +42,7 @@ func probed(t *testing.T, rdb *redis.Client, options ratelimit.Options) *ratelim
 	return l
 }
 
-func TestMergedDecisions(t *testing.T) {
+func TestMergedDecisions_ShareScripts(t *testing.T) {
 	for name, c := range map[string]struct {
 		profile redistest.Profile
 		acl     string

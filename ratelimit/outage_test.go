@@ -19,8 +19,9 @@ import (
 
 const budget = 50 * time.Millisecond
 
-// TestC94_T15_ThePolicyDecides within the budget, whatever befalls Redis.
-func TestC94_T15_ThePolicyDecides(t *testing.T) {
+// TestOutage_PolicyDecidesWithinBudget checks that the configured failure policy decides within the budget
+// when Redis is down or hung, so that the outcome is defined and no decision takes seconds.
+func TestOutage_PolicyDecidesWithinBudget(t *testing.T) {
 	redistest.Slow(t)
 	command := func(args ...any) func(t *testing.T, s *redistest.Server) {
 		return func(t *testing.T, s *redistest.Server) {
@@ -85,8 +86,9 @@ func TestC94_T15_ThePolicyDecides(t *testing.T) {
 	}
 }
 
-// TestT14_ALostReplyIsChargedOnce, and the policy decides.
-func TestT14_ALostReplyIsChargedOnce(t *testing.T) {
+// TestOutage_LostReplyIsChargedOnce checks that a call whose reply is lost is not resent and charged twice.
+// The failure policy decides it.
+func TestOutage_LostReplyIsChargedOnce(t *testing.T) {
 	server := redistest.Shared(t)
 	proxy := redistest.NewProxy(t, server.Addr())
 	l := newLimiter(t, server.Client(t, func(o *redis.Options) { o.Addr = proxy.Addr() }), ratelimit.Options{Budget: 200 * time.Millisecond, OnFailure: ratelimit.FailClosed})
@@ -104,8 +106,9 @@ func TestT14_ALostReplyIsChargedOnce(t *testing.T) {
 	}
 }
 
-// TestC105_ScriptFlushUnderLoad costs no error and no wrong decision.
-func TestC105_ScriptFlushUnderLoad(t *testing.T) {
+// TestOutage_ScriptFlushCausesNoErrors checks that calls reload the script after SCRIPT FLUSH, without an
+// error or a wrong decision.
+func TestOutage_ScriptFlushCausesNoErrors(t *testing.T) {
 	server := redistest.Start(t)
 	l := newLimiter(t, server.Client(t), ample)
 	var allowed atomic.Int64
@@ -138,9 +141,9 @@ func TestC105_ScriptFlushUnderLoad(t *testing.T) {
 	}
 }
 
-// TestC106_AfterAFailoverTheNewMasterDecides: connections to the old one, which is read-only now,
-// are given up.
-func TestC106_AfterAFailoverTheNewMasterDecides(t *testing.T) {
+// TestOutage_NewPrimaryDecidesAfterFailover checks that the limiter drops its connections to a demoted,
+// read-only primary, so that the new primary decides without a restart of the process.
+func TestOutage_NewPrimaryDecidesAfterFailover(t *testing.T) {
 	old, master := redistest.Start(t), redistest.Start(t)
 	var address atomic.Value
 	address.Store(old.Addr())
@@ -158,8 +161,8 @@ func TestC106_AfterAFailoverTheNewMasterDecides(t *testing.T) {
 	}
 }
 
-// TestAFloodIsRefusedWithoutRedis: what was just refused is known.
-func TestAFloodIsRefusedWithoutRedis(t *testing.T) {
+// TestAllow_RepeatedRejectionSkipsRedis checks that a recent rejection is repeated without a call to Redis.
+func TestAllow_RepeatedRejectionSkipsRedis(t *testing.T) {
 	server := redistest.Start(t)
 	l := newLimiter(t, server.Client(t), ample)
 	limit := ratelimit.PerMinute(10)
@@ -180,7 +183,7 @@ func TestAFloodIsRefusedWithoutRedis(t *testing.T) {
 	}
 }
 
-func TestTheCallersContext(t *testing.T) {
+func TestContext_CancellationAndCloseEndCalls(t *testing.T) {
 	server := redistest.Start(t)
 	l := newLimiter(t, server.Client(t), ratelimit.Options{Budget: time.Second})
 	ctx, cancel := context.WithCancel(t.Context())
@@ -206,8 +209,9 @@ func TestTheCallersContext(t *testing.T) {
 	}
 }
 
-// TestFailLocalCountsEachLimit of an identity, and a window from its first request on.
-func TestFailLocalCountsEachLimit(t *testing.T) {
+// TestFailLocal_CountsEachLimit checks that each limit of an identity is counted locally, and that a window
+// starts at its first request.
+func TestFailLocal_CountsEachLimit(t *testing.T) {
 	server := redistest.Start(t)
 	l := newLimiter(t, server.Client(t), ratelimit.Options{Budget: budget, OnFailure: ratelimit.FailLocal(0.5)})
 	server.Kill(t)
@@ -227,8 +231,8 @@ func TestFailLocalCountsEachLimit(t *testing.T) {
 	}
 }
 
-// TestARedisThatIsFullStillAnswersLooks: they must not wipe out what was counted here.
-func TestARedisThatIsFullStillAnswersLooks(t *testing.T) {
+// A full Redis still answers Peek, which must not reset the local counts.
+func TestFailLocal_PeekOnFullRedisKeepsLocalCounts(t *testing.T) {
 	server := redistest.Start(t)
 	l := newLimiter(t, server.Client(t), ratelimit.Options{Budget: time.Second, OnFailure: ratelimit.FailLocal(0.5)})
 	limit := ratelimit.PerHour(10)
@@ -250,8 +254,8 @@ func TestARedisThatIsFullStillAnswersLooks(t *testing.T) {
 	}
 }
 
-// TestWhoWaitsAsksInTurn: the others of the process would all be refused.
-func TestWhoWaitsAsksInTurn(t *testing.T) {
+// If all waiters of a process queried Redis together, all but one would be rejected.
+func TestWait_QueriesRedisInTurn(t *testing.T) {
 	server := redistest.Start(t)
 	l := newLimiter(t, server.Client(t), ample)
 	var all sync.WaitGroup
@@ -270,8 +274,7 @@ func TestWhoWaitsAsksInTurn(t *testing.T) {
 	}
 }
 
-// TestCloseEndsAWait, and says so.
-func TestCloseEndsAWait(t *testing.T) {
+func TestWait_EndsOnClose(t *testing.T) {
 	l := newLimiter(t, redistest.Shared(t).Client(t), ample)
 	limit := ratelimit.PerHour(1)
 	allow(t, l, "id", 1, limit)

@@ -13,9 +13,10 @@ import (
 	"github.com/go-nearside/nearside/ratelimit"
 )
 
-// TestNoPeriodEverHasMoreThanAStrictWindowSays, wherever it begins. What is refused passes exactly at
-// RetryAfter, which is a sixtieth of the period later than it could at most.
-func TestNoPeriodEverHasMoreThanAStrictWindowSays(t *testing.T) {
+// TestStrict_NoIntervalExceedsLimit checks that no interval of one period exceeds the limit, wherever it
+// starts. A rejected call is admitted exactly at RetryAfter, which is at most a sixtieth of the period later
+// than necessary.
+func TestStrict_NoIntervalExceedsLimit(t *testing.T) {
 	redistest.Slow(t)
 	rapid.Check(t, func(rt *rapid.T) {
 		count := rapid.Int64Range(1, 20).Draw(rt, "count")
@@ -88,8 +89,9 @@ func TestNoPeriodEverHasMoreThanAStrictWindowSays(t *testing.T) {
 	})
 }
 
-// TestAStrictWindowIsALimitLikeOthers: exact for many callers, one of several, given back, and changed into another.
-func TestAStrictWindowIsALimitLikeOthers(t *testing.T) {
+// TestStrict_SupportsCommonOperations checks that a strict window is exact for concurrent callers, combines
+// with other limits, supports refunds and can be changed to another kind.
+func TestStrict_SupportsCommonOperations(t *testing.T) {
 	server := redistest.Shared(t)
 	l := newLimiter(t, server.Client(t), ample)
 	strict := ratelimit.PerHour(5).Strict().Named("attempts")
@@ -140,8 +142,7 @@ func TestAStrictWindowIsALimitLikeOthers(t *testing.T) {
 	}
 }
 
-// TestAStrictWindowIsStrictWithoutRedis.
-func TestAStrictWindowIsStrictWithoutRedis(t *testing.T) {
+func TestStrict_HoldsWithoutRedis(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rdb := dialFake(t)
 		l := newLimiter(t, rdb, ratelimit.Options{OnFailure: ratelimit.FailLocal(1)})
@@ -170,8 +171,9 @@ func TestAStrictWindowIsStrictWithoutRedis(t *testing.T) {
 	})
 }
 
-// TestAStrictWindowStaysStrict where its numbers change to and fro, and where what is given back was charged a while ago.
-func TestAStrictWindowStaysStrict(t *testing.T) {
+// TestStrict_HoldsAcrossChangesAndRefunds checks that the limit holds when its numbers change back and forth,
+// and when an old charge is refunded.
+func TestStrict_HoldsAcrossChangesAndRefunds(t *testing.T) {
 	const period = time.Minute
 	small, large := ratelimit.Per(5, period).Strict().Named("x"), ratelimit.Per(10, period).Strict().Named("x")
 	for name, use := range map[string]func(t *testing.T, try func(ratelimit.Limit, int) ratelimit.Result, back func(ratelimit.Result)){

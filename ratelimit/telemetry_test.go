@@ -11,9 +11,9 @@ import (
 	"github.com/go-nearside/nearside/ratelimit"
 )
 
-// TestWhatALimiterTells: a span where Redis was asked, and each decision by who took it. A refusal
-// is no error.
-func TestWhatALimiterTells(t *testing.T) {
+// TestTelemetry_RecordsSpansAndDecisions checks that a call to Redis records a span, and that each decision is
+// counted by its source. A rejection is not an error.
+func TestTelemetry_RecordsSpansAndDecisions(t *testing.T) {
 	r := telemetrytest.New(t)
 	server := redistest.Start(t)
 	options := ample

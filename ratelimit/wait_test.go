@@ -14,9 +14,9 @@ import (
 	"github.com/go-nearside/nearside/ratelimit"
 )
 
-// TestWaitKeepsToTheLimitWithoutRedis, though all other calls pass then: who waits keeps to a limit of
-// somebody else.
-func TestWaitKeepsToTheLimitWithoutRedis(t *testing.T) {
+// TestWait_EnforcesLimitWithoutRedis checks that Wait enforces the limit during an outage even though other
+// calls are admitted, because it usually protects another service's limit.
+func TestWait_EnforcesLimitWithoutRedis(t *testing.T) {
 	redistest.Slow(t)
 	for name, limit := range map[string]ratelimit.Limit{"spaced": ratelimit.PerSecond(20).Burst(1), "strict": ratelimit.PerSecond(20).Strict()} {
 		t.Run(name, func(t *testing.T) {
@@ -53,8 +53,9 @@ func TestWaitKeepsToTheLimitWithoutRedis(t *testing.T) {
 	}
 }
 
-// TestWhoWaitsForAnotherLimitWaitsForNobody, and who has no time for the first one learns it at once.
-func TestWhoWaitsForAnotherLimitWaitsForNobody(t *testing.T) {
+// TestWait_DifferentLimitsDoNotBlockEachOther checks that waiters for different limits are independent, and
+// that a waiter whose deadline is too near fails immediately.
+func TestWait_DifferentLimitsDoNotBlockEachOther(t *testing.T) {
 	l := newLimiter(t, redistest.Shared(t).Client(t), ample)
 	slow, free := ratelimit.PerHour(1).Named("slow"), ratelimit.PerHour(1).Named("free")
 	allow(t, l, "id", 1, slow)
@@ -80,8 +81,7 @@ func TestWhoWaitsForAnotherLimitWaitsForNobody(t *testing.T) {
 	}
 }
 
-// TestTheLogSaysWhenRedisStopsDeciding, and when it decides again: once each.
-func TestTheLogSaysWhenRedisStopsDeciding(t *testing.T) {
+func TestOutage_StartAndEndAreLoggedOnce(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Start(t)
 	var log redistest.Log

@@ -12,7 +12,7 @@ import (
 
 func TestMain(m *testing.M) { redistest.Run(m) }
 
-func TestAccounts(t *testing.T) {
+func TestAccounts_LookupsFollowWrites(t *testing.T) {
 	for redisURL, databaseURL := range map[string]string{"": "", "redis://" + redistest.Start(t).Addr(): pgtest.Start(t).URL} {
 		err := run(redisURL, databaseURL, func(handler http.Handler) error {
 			for _, step := range []struct {

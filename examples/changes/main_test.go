@@ -10,7 +10,7 @@ import (
 
 func TestMain(m *testing.M) { redistest.Run(m) }
 
-func TestWhatIsMissed(t *testing.T) {
+func TestExample_ReportsMissedChangesPerTransport(t *testing.T) {
 	var out bytes.Buffer
 	if err := run(t.Context(), &out); err != nil {
 		t.Fatalf("%v\nafter:\n%s", err, &out)

@@ -13,9 +13,9 @@ import (
 
 func TestMain(m *testing.M) { redistest.Run(m) }
 
-// TestTheStatementsOfTheDocs runs the SQL that the documentation of package lock gives, with a new
+// TestFencing_DocumentedStatementsWork runs the SQL that the documentation of package lock gives, with a new
 // fence, with the same one again, and with an old one.
-func TestTheStatementsOfTheDocs(t *testing.T) {
+func TestFencing_DocumentedStatementsWork(t *testing.T) {
 	doc, err := os.ReadFile("../../lock/doc.go")
 	if err != nil {
 		t.Fatal(err)
@@ -78,7 +78,7 @@ func TestTheStatementsOfTheDocs(t *testing.T) {
 	}
 }
 
-func TestTheFenceDecides(t *testing.T) {
+func TestFencing_RejectsStaleHolder(t *testing.T) {
 	for name, with := range map[string]func() (redis, database string){
 		"embedded": func() (string, string) { return "", "" },
 		"servers":  func() (string, string) { return "redis://" + redistest.Shared(t).Addr(), pgtest.Start(t).URL },

@@ -9,7 +9,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func TestTheFairClientDoesNotStarve(t *testing.T) {
+func TestFlood_FairClientIsNotStarved(t *testing.T) {
 	var out bytes.Buffer
 	if err := run(t.Context(), &out); err != nil {
 		t.Fatalf("%v\nafter:\n%s", err, &out)

@@ -16,7 +16,7 @@ func TestMain(m *testing.M) {
 	redistest.Run(m)
 }
 
-func TestTheLeadIsHandedOver(t *testing.T) {
+func TestLeader_HandsOverLeadership(t *testing.T) {
 	for name, url := range map[string]string{"embedded": "", "server": "redis://" + redistest.Shared(t).Addr()} {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv("REDIS_URL", url)

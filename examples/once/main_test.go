@@ -17,8 +17,8 @@ func TestMain(m *testing.M) {
 	redistest.Run(m)
 }
 
-// TestTheJobRunsOnceARound. On a busy machine a round may begin so late that it counts as the next one.
-func TestTheJobRunsOnceARound(t *testing.T) {
+// On a busy machine, a round may start so late that it counts as the next one.
+func TestJob_RunsOncePerRound(t *testing.T) {
 	t.Setenv("REDIS_URL", "redis://"+redistest.Shared(t).Addr())
 	var out bytes.Buffer
 	err := run(t.Context(), &out)

@@ -18,7 +18,7 @@ func TestMain(m *testing.M) {
 	redistest.Run(m)
 }
 
-func TestOutline(t *testing.T) {
+func TestRun_PrintsEveryPhase(t *testing.T) {
 	t.Run("embedded", func(t *testing.T) { outline(t, true, (&embedded{}).phases()) })
 	t.Run("server", func(t *testing.T) { outline(t, false, (&server{}).phases()) })
 }
@@ -67,8 +67,9 @@ func outline(t *testing.T, embedded bool, phases []phase) {
 	nothingLeft(t)
 }
 
-// TestEndsEarly, also while Redis hangs or is away.
-func TestEndsEarly(t *testing.T) {
+// TestRun_StopsEarly checks that the program can be stopped early, including while Redis is unresponsive or
+// down.
+func TestRun_StopsEarly(t *testing.T) {
 	for _, after := range []string{"healthy", "resumed"} {
 		t.Run("after "+after, func(t *testing.T) {
 			t.Setenv("TMPDIR", t.TempDir())
@@ -109,7 +110,7 @@ func nothingLeft(t *testing.T) {
 	}
 }
 
-func TestAMissingServerIsExplained(t *testing.T) {
+func TestRun_ExplainsMissingServer(t *testing.T) {
 	t.Setenv("PATH", "")
 	_, err := run(t.Context(), options{phase: time.Second, rate: 1}, t.Output())
 	if err == nil || !strings.Contains(err.Error(), "install") || !strings.Contains(err.Error(), "-embedded") {
@@ -117,7 +118,7 @@ func TestAMissingServerIsExplained(t *testing.T) {
 	}
 }
 
-func TestBadOptionsAreRefused(t *testing.T) {
+func TestRun_RejectsInvalidOptions(t *testing.T) {
 	for _, o := range []options{{phase: time.Millisecond, rate: 1}, {phase: time.Hour, rate: 1}, {phase: time.Second}, {phase: time.Second, rate: 1e6}} {
 		if _, err := run(t.Context(), o, t.Output()); err == nil {
 			t.Errorf("%+v: no error", o)

@@ -87,8 +87,8 @@ func total(t *testing.T, page context.Context, side, name string) float64 {
 
 const sum = `(side, column) => [...document.querySelectorAll('#side-' + side + ' tbody tr')].reduce((n, row) => n + Number(row.children[column].textContent), 0)`
 
-// TestEachSwitch is clicked, and the numbers say what it does.
-func TestEachSwitch(t *testing.T) {
+// TestPage_SwitchesAffectFigures checks that each switch has the expected effect on the displayed figures.
+func TestPage_SwitchesAffectFigures(t *testing.T) {
 	page := open(t)
 	click := func(name, value string) {
 		t.Helper()
@@ -130,9 +130,9 @@ func TestEachSwitch(t *testing.T) {
 	until(t, page, "the limiter refuses", `/[1-9]\d* denied/.test(document.querySelector('#limiter').textContent)`)
 }
 
-// TestThePageIsForEverybody: each control has a name and can be reached by keys, and the page shows
-// itself in the dark. PLAYGROUND_PICTURES is a folder for pictures to look at.
-func TestThePageIsForEverybody(t *testing.T) {
+// TestPage_IsAccessible checks that each control has a name and is reachable by keyboard, and that the page
+// supports dark mode. Set PLAYGROUND_PICTURES to a directory to save screenshots.
+func TestPage_IsAccessible(t *testing.T) {
 	page := open(t)
 	var unnamed int
 	do(t, page, chromedp.Evaluate(`[...document.querySelectorAll('input, button')].filter(e => !(e.labels?.length && e.labels[0].textContent.trim() || e.textContent.trim())).length`, &unnamed))
@@ -164,7 +164,7 @@ func TestThePageIsForEverybody(t *testing.T) {
 	}
 }
 
-func TestNoLineCrossesAnEventLabel(t *testing.T) {
+func TestPage_LinesDoNotCrossEventLabels(t *testing.T) {
 	page := open(t)
 	for i, s := range [][2]string{{"redis", "slow"}, {"bus", "cut"}, {"database", "slow"}, {"redis", "ok"}, {"bus", "ok"}} {
 		do(t, page, chromedp.Click(`input[name="`+s[0]+`"][value="`+s[1]+`"]`))

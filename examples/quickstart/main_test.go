@@ -15,7 +15,7 @@ func TestMain(m *testing.M) {
 	redistest.Run(m)
 }
 
-func TestSteps(t *testing.T) {
+func TestSteps_AllSucceed(t *testing.T) {
 	t.Run("embedded", func(t *testing.T) { steps(t, "") })
 	t.Run("server", func(t *testing.T) { steps(t, "redis://"+redistest.Shared(t).Addr()) })
 }
@@ -33,8 +33,8 @@ func steps(t *testing.T, url string) {
 	}
 }
 
-// What did not happen must not be told.
-func TestAStepThatIsNotSeenFails(t *testing.T) {
+// TestSteps_UnobservedStepFails checks that the program does not report a step that did not happen.
+func TestSteps_UnobservedStepFails(t *testing.T) {
 	t.Setenv("REDIS_URL", "redis://127.0.0.1:1")
 	err := run(t.Context(), t.Output())
 	if err == nil || !strings.Contains(err.Error(), "the bus of instance a is connected: expected true, saw false") {

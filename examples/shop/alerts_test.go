@@ -21,8 +21,9 @@ import (
 
 const alertsFile = "../../metrics/alerts.yml"
 
-// TestEachAlertFires: a real Prometheus reads a real shop, and a locker, while Redis, the database and a lock fail.
-func TestEachAlertFires(t *testing.T) {
+// TestTelemetry_EveryAlertFires checks that each alert fires in a real Prometheus that scrapes the shop and a
+// locker while Redis, the database and a lock fail.
+func TestTelemetry_EveryAlertFires(t *testing.T) {
 	if out, err := exec.CommandContext(t.Context(), "promtool", "check", "rules", "--lint=all", "--lint-fatal", alertsFile).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}

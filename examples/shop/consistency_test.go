@@ -49,7 +49,7 @@ func startProcess(t *testing.T, env []string, args ...string) string {
 	return line.Addr
 }
 
-func TestReadYourWrites(t *testing.T) {
+func TestConsistency_ReadYourWrites(t *testing.T) {
 	servers := realServers(t)
 	// By default, a standby that has been behind for 30 s cancels queries that conflict with replay.
 	standby := servers.postgres.Standby(t, "recovery_min_apply_delay=200ms", "max_standby_streaming_delay=-1")

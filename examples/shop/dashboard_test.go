@@ -9,8 +9,9 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// TestTheDashboardShowsSomething: each of its queries has an answer, once the shop has been asked.
-func TestTheDashboardShowsSomething(t *testing.T) {
+// TestTelemetry_DashboardQueriesReturnData checks that every dashboard query returns data once the shop has
+// served requests.
+func TestTelemetry_DashboardQueriesReturnData(t *testing.T) {
 	text, err := os.ReadFile("../../metrics/dashboard.json")
 	if err != nil {
 		t.Fatal(err)

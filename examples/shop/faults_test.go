@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-func TestAWriteIsSeenOnTheOtherInstance(t *testing.T) {
+func TestConsistency_WriteReachesOtherInstance(t *testing.T) {
 	servers := realServers(t)
 	a, b := servers.start(t), servers.start(t)
 	for id := int64(1); id <= 10; id++ {
@@ -28,7 +28,7 @@ func TestAWriteIsSeenOnTheOtherInstance(t *testing.T) {
 	}
 }
 
-func TestRedisStopped(t *testing.T) {
+func TestOutage_RedisStopped(t *testing.T) {
 	servers := realServers(t)
 	a := servers.start(t)
 	for id := int64(1); id <= 5; id++ {
@@ -55,7 +55,7 @@ func TestRedisStopped(t *testing.T) {
 	}
 }
 
-func TestDatabaseStopped(t *testing.T) {
+func TestOutage_DatabaseStopped(t *testing.T) {
 	servers := realServers(t)
 	a := servers.start(t)
 	a.awaitBus(t, true)
@@ -91,9 +91,9 @@ func TestDatabaseStopped(t *testing.T) {
 	})
 }
 
-// TestDatabaseOverloaded: while the database answers nobody, as many loads wait as may; the
-// requests beyond are told to come later.
-func TestDatabaseOverloaded(t *testing.T) {
+// TestOutage_DatabaseOverloaded checks that the number of waiting loads is limited while the database is
+// unresponsive, and that further requests are asked to retry later.
+func TestOutage_DatabaseOverloaded(t *testing.T) {
 	servers := realServers(t)
 	a := servers.start(t)
 	a.awaitBus(t, true)
@@ -130,9 +130,9 @@ func TestDatabaseOverloaded(t *testing.T) {
 	}
 }
 
-// TestLoad: no instance answers with less than what it acknowledged, under a load of reads, batches
-// and writes on two instances.
-func TestLoad(t *testing.T) {
+// TestConsistency_HoldsUnderLoad checks that no instance returns a value older than a write that it
+// acknowledged, under concurrent reads, batches and writes on two instances.
+func TestConsistency_HoldsUnderLoad(t *testing.T) {
 	servers := realServers(t)
 	const products, workers, requests = 10, 4, 400
 	var all sync.WaitGroup
@@ -215,14 +215,14 @@ func (s *servers) stopBeside(t *testing.T, a *shop, method, path, body string) {
 	}
 }
 
-func TestStopWaitsForRequests(t *testing.T) {
+func TestShutdown_WaitsForRequests(t *testing.T) {
 	servers := realServers(t)
 	servers.stopBeside(t, servers.start(t), "GET", "/products/1", "")
 }
 
-// TestAClientThatHasFinishedSending still reads: net/http ends its context, and it must not get an
-// empty success for that.
-func TestAClientThatHasFinishedSending(t *testing.T) {
+// TestHTTP_HalfClosedClientGetsNoEmptySuccess checks that a client that closes its sending side does not get
+// an empty success. net/http cancels the request's context although the client is still reading.
+func TestHTTP_HalfClosedClientGetsNoEmptySuccess(t *testing.T) {
 	servers := realServers(t)
 	s := servers.start(t)
 	release := servers.lock(t)
@@ -244,9 +244,9 @@ func TestAClientThatHasFinishedSending(t *testing.T) {
 	}
 }
 
-// TestAStopComesBetweenNoCommitAndItsInvalidation: a write that is under way when the service is
-// told to stop ends whole.
-func TestAStopComesBetweenNoCommitAndItsInvalidation(t *testing.T) {
+// TestShutdown_CompletesCommitAndInvalidation checks that a write in progress during shutdown both commits and
+// invalidates.
+func TestShutdown_CompletesCommitAndInvalidation(t *testing.T) {
 	servers := realServers(t)
 	a, b := servers.start(t), servers.start(t)
 	b.awaitBus(t, true)
@@ -255,9 +255,9 @@ func TestAStopComesBetweenNoCommitAndItsInvalidation(t *testing.T) {
 	eventually(t, "the other instance has it", func() bool { p, _ := b.get(t, 1); return p.Cents == 777 })
 }
 
-// TestAFullPoolIsNoSickDatabase: queries that wait for a lock take every connection, and what is
-// cached is answered.
-func TestAFullPoolIsNoSickDatabase(t *testing.T) {
+// TestOutage_ExhaustedPoolStillServesCache checks that cached values are served while queries that wait for a
+// lock hold every database connection.
+func TestOutage_ExhaustedPoolStillServesCache(t *testing.T) {
 	servers := realServers(t)
 	a := servers.start(t)
 	a.awaitBus(t, true)
@@ -278,7 +278,7 @@ func TestAFullPoolIsNoSickDatabase(t *testing.T) {
 	waiting.Wait()
 }
 
-func TestATagIsOfTheContent(t *testing.T) {
+func TestHTTP_ETagDependsOnContent(t *testing.T) {
 	p := Product{ID: 1, Name: "a", Cents: 1, Version: 2} // a database that was restored counts anew
 	for _, other := range []Product{{2, "a", 1, 2, ""}, {1, "b", 1, 2, ""}, {1, "a", 2, 2, ""}, {1, "a", 1, 3, ""}, {1, "a", 1, 2, "b"}} {
 		if tagOf(p) == tagOf(other) {

@@ -8,8 +8,9 @@ import (
 	"testing"
 )
 
-// TestWhatOthersChange in the database is in all instances soon.
-func TestWhatOthersChange(t *testing.T) {
+// TestFeed_PropagatesExternalChanges checks that a change that another program makes in the database reaches
+// every instance promptly.
+func TestFeed_PropagatesExternalChanges(t *testing.T) {
 	servers := realServers(t)
 	a, b := servers.startFed(t), servers.startFed(t)
 	toys := func(s *shop) string { return s.must(t, "GET", "/products?category=toys", "").body }
@@ -29,7 +30,7 @@ func TestWhatOthersChange(t *testing.T) {
 	}
 }
 
-func TestAFeedNeedsAPostgreSQL(t *testing.T) {
+func TestFeed_RequiresPostgreSQL(t *testing.T) {
 	err := run(context.Background(), config{addr: "127.0.0.1:0", operators: "127.0.0.1:0", feed: true, log: slog.New(slog.NewTextHandler(io.Discard, nil))}, nil)
 	if err == nil || !strings.Contains(err.Error(), "-feed requires a PostgreSQL DATABASE_URL") {
 		t.Errorf("err = %v", err)

@@ -7,8 +7,9 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// TestAClientHasOneQuotaOnAllInstances, and health checks need none.
-func TestAClientHasOneQuotaOnAllInstances(t *testing.T) {
+// TestHTTP_QuotaIsSharedByInstances checks that a client has one quota across all instances, and that health
+// checks are exempt.
+func TestHTTP_QuotaIsSharedByInstances(t *testing.T) {
 	url := "redis://" + redistest.Shared(t).Addr()
 	a, b := startLimited(t, url, "", 5), startLimited(t, url, "", 5)
 	refused := 0

@@ -196,7 +196,7 @@ func eventually(t *testing.T, what string, ok func() bool) {
 	}
 }
 
-func TestRoutes(t *testing.T) {
+func TestHTTP_ServesRoutes(t *testing.T) {
 	t.Run("embedded", func(t *testing.T) { routes(t, start(t, "", "")) })
 	t.Run("servers", func(t *testing.T) { routes(t, realServers(t).start(t)) })
 }
@@ -275,7 +275,7 @@ func categories(t *testing.T, s *shop) {
 	}
 }
 
-func TestBadInput(t *testing.T) {
+func TestHTTP_RejectsInvalidInput(t *testing.T) {
 	s := start(t, "", "")
 	for _, test := range []struct {
 		method, path, body string

@@ -11,9 +11,9 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// TestPrometheusReadsTheShop: a real one, whose queries use the names that docs/metrics.md gives, as
-// Prometheus writes them.
-func TestPrometheusReadsTheShop(t *testing.T) {
+// TestTelemetry_PrometheusScrapesDocumentedMetrics checks that a real Prometheus finds the metrics under the
+// Prometheus form of the names in docs/metrics.md.
+func TestTelemetry_PrometheusScrapesDocumentedMetrics(t *testing.T) {
 	s := start(t, "redis://"+redistest.Start(t).Addr(), "")
 	ask := startPrometheus(t, "", s.inside)
 	for range 10 {
@@ -31,8 +31,9 @@ func TestPrometheusReadsTheShop(t *testing.T) {
 	}
 }
 
-// TestTracesGoToACollector: a request, and what nearside did for it.
-func TestTracesGoToACollector(t *testing.T) {
+// TestTelemetry_TracesReachCollector checks that a collector receives the span of a request and the library's
+// spans for it.
+func TestTelemetry_TracesReachCollector(t *testing.T) {
 	var mu sync.Mutex
 	var sent []byte // guarded by mu
 	collector := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {

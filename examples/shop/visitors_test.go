@@ -48,9 +48,10 @@ func (s *servers) awaitBlocked(t *testing.T, want int) {
 	})
 }
 
-// TestC125_NobodyGetsWhatIsAnothers: answers hold nothing of a request but the id that was asked
-// for, say for whom they are, and no error is ever to be kept.
-func TestC125_NobodyGetsWhatIsAnothers(t *testing.T) {
+// TestHTTP_ResponsesDoNotLeakBetweenVisitors checks that one visitor's response is never served to another.
+// The shop caches rows rather than responses, so a response contains nothing from a request except the
+// requested ID. Responses also state their cache scope, and errors are never cacheable.
+func TestHTTP_ResponsesDoNotLeakBetweenVisitors(t *testing.T) {
 	s := start(t, "", "")
 	var bodies []string
 	for _, test := range []struct {
@@ -90,9 +91,10 @@ func TestC125_NobodyGetsWhatIsAnothers(t *testing.T) {
 	}
 }
 
-// TestC127_WhoLeavesTakesNobodysLoadAlong: the load that a client began goes on for another who
-// waits for it; when the last has left it ends, and nobody later hears of that.
-func TestC127_WhoLeavesTakesNobodysLoadAlong(t *testing.T) {
+// TestHTTP_SharedLoadSurvivesDisconnect checks that a load continues for the remaining visitors when the
+// visitor that started it disconnects. The load ends when the last one leaves, and later visitors do not see
+// that cancellation.
+func TestHTTP_SharedLoadSurvivesDisconnect(t *testing.T) {
 	servers := realServers(t)
 	s := servers.start(t)
 	s.awaitBus(t, true)

@@ -10,8 +10,9 @@ import (
 	"go.uber.org/goleak"
 )
 
-// TestEachStepHelps: what the program claims, as far as it does not hang on the speed of the machine.
-func TestEachStepHelps(t *testing.T) {
+// TestSteps_EachImprovesOnThePrevious checks that the program's claims hold, except those that depend on the
+// machine's speed.
+func TestSteps_EachImprovesOnThePrevious(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	logging.Disable()
 	all, err := run(context.Background(), io.Discard, time.Second)

@@ -103,8 +103,9 @@ func TestBreaker_OpensAndRecovers(t *testing.T) {
 	}
 }
 
-// TestASlowRedisIsNotFailing: it keeps its callers beyond directTimeout, and some leave.
-func TestASlowRedisIsNotFailing(t *testing.T) {
+// TestBreaker_IgnoresSlowRedis checks that the breaker stays closed when replies take longer than
+// directTimeout and some callers give up.
+func TestBreaker_IgnoresSlowRedis(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Start(t)
 	proxy := redistest.NewProxy(t, server.Addr())
@@ -125,8 +126,7 @@ func TestASlowRedisIsNotFailing(t *testing.T) {
 	}
 }
 
-// TestAClientThatIsClosedIsNotFailing: nobody can ask it any more.
-func TestAClientThatIsClosedIsNotFailing(t *testing.T) {
+func TestBreaker_IgnoresClosedClient(t *testing.T) {
 	server := redistest.Shared(t)
 	for _, clone := range []bool{true, false} {
 		rdb := server.Client(t)
@@ -145,8 +145,9 @@ func TestAClientThatIsClosedIsNotFailing(t *testing.T) {
 	}
 }
 
-// TestOneSilentNodeIsFailing, and the others are asked as before.
-func TestOneSilentNodeIsFailing(t *testing.T) {
+// TestBreaker_OpensPerNode checks that the breaker of an unresponsive node opens while the other nodes remain
+// in use.
+func TestBreaker_OpensPerNode(t *testing.T) {
 	redistest.Slow(t)
 	cluster := redistest.StartCluster(t, "--cluster-require-full-coverage", "no")
 	c := open(t, cluster.Client(t), time.Second)
@@ -199,9 +200,9 @@ func TestOneSilentNodeIsFailing(t *testing.T) {
 	breakersOpen(t, c, 0, "all nodes are well")
 }
 
-// TestKeysOfADeadNodeAreFoundElsewhere: the slots of a node are given to another while its breaker
-// is open.
-func TestKeysOfADeadNodeAreFoundElsewhere(t *testing.T) {
+// TestCluster_FollowsSlotsOfDeadNode checks that keys are found after a node's slots move to another node
+// while its circuit breaker is open.
+func TestCluster_FollowsSlotsOfDeadNode(t *testing.T) {
 	redistest.Slow(t)
 	cluster := redistest.StartCluster(t, "--cluster-require-full-coverage", "no")
 	c := open(t, cluster.Client(t), 300*time.Millisecond)

@@ -20,9 +20,9 @@ import (
 	"github.com/go-nearside/nearside/internal/rediscall"
 )
 
-// TestTripsThatHangCount when their budget has ended, those too for which all workers were busy,
-// and who called has left.
-func TestTripsThatHangCount(t *testing.T) {
+// TestBreaker_CountsHungRoundTrips checks that a hung round trip counts as a failure when its budget ends,
+// even if all workers were busy and its caller has left.
+func TestBreaker_CountsHungRoundTrips(t *testing.T) {
 	for name, way := range ways {
 		t.Run(name, func(t *testing.T) {
 			play(t, func(t *testing.T, c *coalesce.Collector, p *puppet) {
@@ -42,9 +42,9 @@ func TestTripsThatHangCount(t *testing.T) {
 	}
 }
 
-// TestAProbeThatHangsIsNotTheLast: also one that waited for a worker, and is never given back by
-// go-redis.
-func TestAProbeThatHangsIsNotTheLast(t *testing.T) {
+// TestBreaker_ProbesAgainAfterHungProbe checks that probing continues after a probe hangs, including one that
+// waited for a worker and that go-redis never returns.
+func TestBreaker_ProbesAgainAfterHungProbe(t *testing.T) {
 	play(t, func(t *testing.T, c *coalesce.Collector, p *puppet) {
 		release := p.hang()
 		defer release()
@@ -77,8 +77,9 @@ func TestAProbeThatHangsIsNotTheLast(t *testing.T) {
 	})
 }
 
-// TestACallersEndSaysNothing: many leave before a slow Redis answers.
-func TestACallersEndSaysNothing(t *testing.T) {
+// TestBreaker_IgnoresCanceledCallers checks that the breaker stays closed when many callers leave before a
+// slow Redis replies.
+func TestBreaker_IgnoresCanceledCallers(t *testing.T) {
 	play(t, func(t *testing.T, c *coalesce.Collector, p *puppet) { leave(t, c, p.hang()) })
 	synctest.Test(t, func(t *testing.T) { // a cluster that is not known yet
 		p := new(puppet)
@@ -166,8 +167,7 @@ func dial(t *testing.T, d dialer, budget time.Duration, f func(*testing.T, *coal
 	})
 }
 
-// TestDirectReadsCounts: reads on it that fail.
-func TestDirectReadsCounts(t *testing.T) {
+func TestBreaker_CountsFailedDirectReads(t *testing.T) {
 	refuse := func(context.Context, string, string) (net.Conn, error) {
 		return nil, &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
 	}
@@ -185,9 +185,9 @@ func TestDirectReadsCounts(t *testing.T) {
 	})
 }
 
-// TestDirectTimeoutIsNoBudget: that a read has ended directly says nothing of Redis, only
-// what came of it after that.
-func TestDirectTimeoutIsNoBudget(t *testing.T) {
+// TestBreaker_IgnoresDirectTimeout checks that the timeout of a direct read is not a failure. Only the outcome
+// of the following attempt counts.
+func TestBreaker_IgnoresDirectTimeout(t *testing.T) {
 	const budget = 200 * time.Millisecond
 	read := func(t *testing.T, c *coalesce.Collector, class rediscall.Class, times int) {
 		t.Helper()
@@ -214,9 +214,9 @@ func TestDirectTimeoutIsNoBudget(t *testing.T) {
 	})
 }
 
-// TestWhoCannotLeaveIsDirect, and never sent twice: a caller whose context has no end waits for the
-// budget, and for no longer.
-func TestWhoCannotLeaveIsDirect(t *testing.T) {
+// TestDirect_UncancelableReadIsSentOnce checks that a read whose context cannot be canceled is sent directly
+// and only once, and waits no longer than the budget.
+func TestDirect_UncancelableReadIsSentOnce(t *testing.T) {
 	const budget = 200 * time.Millisecond
 	for takes, class := range map[time.Duration]rediscall.Class{0: rediscall.Timeout, 30 * time.Millisecond: rediscall.OK} {
 		dial(t, slow(takes), budget, func(t *testing.T, c *coalesce.Collector) {
@@ -241,7 +241,7 @@ func TestWhoCannotLeaveIsDirect(t *testing.T) {
 	}
 }
 
-func TestCloseBesideAProbe(t *testing.T) {
+func TestClose_DuringProbe(t *testing.T) {
 	play(t, func(t *testing.T, c *coalesce.Collector, p *puppet) {
 		fail(t, c, p, get, 5)
 		time.Sleep(time.Second + 1)
@@ -281,8 +281,9 @@ func TestCloseBesideAProbe(t *testing.T) {
 	}
 }
 
-// TestTheBreakerHearsOfATripFirst: who was told of the fifth failure is refused.
-func TestTheBreakerHearsOfATripFirst(t *testing.T) {
+// TestBreaker_OpensBeforeCallerReturns checks that the next call of a caller that received the fifth failure
+// is rejected.
+func TestBreaker_OpensBeforeCallerReturns(t *testing.T) {
 	p := new(puppet)
 	p.say(io.EOF)
 	rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"})

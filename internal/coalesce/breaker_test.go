@@ -52,7 +52,7 @@ func refused(t *testing.T, c *coalesce.Collector, p *puppet) {
 	}
 }
 
-func TestABreakerOpensAfterFiveFailuresInARow(t *testing.T) {
+func TestBreaker_OpensAfterFiveConsecutiveFailures(t *testing.T) {
 	for name, way := range ways {
 		t.Run(name, func(t *testing.T) {
 			play(t, func(t *testing.T, c *coalesce.Collector, p *puppet) {
@@ -73,7 +73,7 @@ func TestABreakerOpensAfterFiveFailuresInARow(t *testing.T) {
 	}
 }
 
-func TestWhoInsistsIsSentAlways(t *testing.T) {
+func TestBreaker_NeverBlocksInsist(t *testing.T) {
 	play(t, func(t *testing.T, c *coalesce.Collector, p *puppet) {
 		fail(t, c, p, insist, 5)
 		breakersOpen(t, c, 1, "after five")
@@ -95,9 +95,9 @@ func TestWhoInsistsIsSentAlways(t *testing.T) {
 	})
 }
 
-// TestAnOpenBreakerProbes one key in a second, and only if somebody calls, who does not wait for
-// it.
-func TestAnOpenBreakerProbes(t *testing.T) {
+// TestBreaker_ProbesOncePerSecond checks that an open breaker probes one key per second, only when there is a
+// call, and without delaying that call.
+func TestBreaker_ProbesOncePerSecond(t *testing.T) {
 	play(t, func(t *testing.T, c *coalesce.Collector, p *puppet) {
 		fail(t, c, p, do, 5)
 		crowd := func(key, probe string) {
@@ -168,7 +168,7 @@ const (
 	nothing = "nothing"
 )
 
-func TestWhatAnErrorSays(t *testing.T) {
+func TestBreaker_ClassifiesErrors(t *testing.T) {
 	for err, says := range map[error]string{
 		reply("LOADING Redis is loading the dataset in memory"):                                         failing,
 		reply("BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE."): failing,
@@ -223,8 +223,7 @@ func TestWhatAnErrorSays(t *testing.T) {
 	}
 }
 
-// TestASickReplyBesideAnswersCounts: one command of a trip is enough.
-func TestASickReplyBesideAnswersCounts(t *testing.T) {
+func TestBreaker_CountsOneFailedReplyInPipeline(t *testing.T) {
 	play(t, func(t *testing.T, c *coalesce.Collector, p *puppet) {
 		p.say(reply("LOADING Redis is loading the dataset in memory"))
 		p.last = true
@@ -238,7 +237,7 @@ func TestASickReplyBesideAnswersCounts(t *testing.T) {
 	})
 }
 
-func TestCollectorsOfAClientShareABreaker(t *testing.T) {
+func TestBreaker_IsSharedPerClient(t *testing.T) {
 	play(t, func(t *testing.T, c *coalesce.Collector, p *puppet) {
 		other := c.With(time.Second)
 		defer other.Close(time.Minute)
@@ -258,8 +257,9 @@ func TestCollectorsOfAClientShareABreaker(t *testing.T) {
 	})
 }
 
-// TestATripFromBeforeDoesNotCount: it began before the breaker opened and closed again.
-func TestATripFromBeforeDoesNotCount(t *testing.T) {
+// TestBreaker_IgnoresEarlierRoundTrip checks that a round trip does not count if it began before the breaker
+// opened and closed again.
+func TestBreaker_IgnoresEarlierRoundTrip(t *testing.T) {
 	play(t, func(t *testing.T, c *coalesce.Collector, p *puppet) {
 		p.say(io.EOF)
 		release := p.hang()

@@ -14,8 +14,9 @@ import (
 	"github.com/go-nearside/nearside/internal/rediscall"
 )
 
-// TestCloseWaitsForCallsToAnUnknownCluster: they go past the queues, and hang in go-redis after their budget.
-func TestCloseWaitsForCallsToAnUnknownCluster(t *testing.T) {
+// TestClose_WaitsForCallsToUndiscoveredCluster checks that Close waits for calls made before the cluster's
+// nodes are known. They bypass the queues and block in go-redis beyond their budget.
+func TestClose_WaitsForCallsToUndiscoveredCluster(t *testing.T) {
 	silent, err := net.Listen("tcp", "127.0.0.1:0") // takes connections, and never answers
 	if err != nil {
 		t.Fatal(err)

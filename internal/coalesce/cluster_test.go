@@ -14,8 +14,9 @@ import (
 	"github.com/go-nearside/nearside/internal/rediscall"
 )
 
-// TestALargeBatchOfAClusterHasItsWholeBudget: its replies take longer than a direct read may.
-func TestALargeBatchOfAClusterHasItsWholeBudget(t *testing.T) {
+// TestCluster_LargeBatchGetsFullBudget checks that a batch succeeds although its replies take longer than a
+// direct read may.
+func TestCluster_LargeBatchGetsFullBudget(t *testing.T) {
 	redistest.Slow(t)
 	rdb := redistest.StartCluster(t).Client(t)
 	c := open(t, rdb, ample)
@@ -40,8 +41,9 @@ func TestALargeBatchOfAClusterHasItsWholeBudget(t *testing.T) {
 	}
 }
 
-// TestKeysOnTheirWayToAnotherNodeAreFound, while the slot moves (ASK) and after it has (MOVED).
-func TestKeysOnTheirWayToAnotherNodeAreFound(t *testing.T) {
+// TestCluster_FindsMigratingKeys checks that keys are found during a slot migration (ASK) and after it
+// (MOVED).
+func TestCluster_FindsMigratingKeys(t *testing.T) {
 	redistest.Slow(t)
 	cluster := redistest.StartCluster(t)
 	rdb := cluster.Client(t)

@@ -95,9 +95,9 @@ func until(t testing.TB, what string, ok func() bool) {
 	}
 }
 
-// TestWhatWaitsGoesTogether: reads that wait behind hanging trips go in one, each gets its own
-// answer, and the kinds of answer are those of GET.
-func TestWhatWaitsGoesTogether(t *testing.T) {
+// TestCollector_BatchesQueuedReads checks that reads queued behind hung round trips are sent together, and
+// that each gets the reply that GET would give.
+func TestCollector_BatchesQueuedReads(t *testing.T) {
 	server := redistest.Start(t)
 	proxy := redistest.NewProxy(t, server.Addr())
 	c := open(t, server.Client(t, func(o *redis.Options) { o.Addr = proxy.Addr() }), ample)
@@ -124,8 +124,7 @@ func TestWhatWaitsGoesTogether(t *testing.T) {
 	}
 }
 
-// TestWhoMayNotMGETIsServedByGET: an access list that allows GET alone.
-func TestWhoMayNotMGETIsServedByGET(t *testing.T) {
+func TestCollector_FallsBackToGETWithoutMGETPermission(t *testing.T) {
 	server := redistest.Start(t)
 	if err := server.Admin().Do(t.Context(), "acl", "setuser", "plain", "on", ">x", "~*", "+@all", "-mget").Err(); err != nil {
 		t.Fatal(err)
@@ -146,9 +145,9 @@ func TestWhoMayNotMGETIsServedByGET(t *testing.T) {
 	}
 }
 
-// TestWaitersObeyTheirOwnContext: who waits leaves when its context ends, and what was given up is
-// not sent.
-func TestWaitersObeyTheirOwnContext(t *testing.T) {
+// TestCollector_WaiterLeavesWithItsContext checks that a waiter returns when its context ends, and that its
+// command is then not sent.
+func TestCollector_WaiterLeavesWithItsContext(t *testing.T) {
 	server := redistest.Start(t)
 	proxy := redistest.NewProxy(t, server.Addr())
 	c := open(t, server.Client(t, func(o *redis.Options) { o.Addr = proxy.Addr() }), ample)
@@ -174,9 +173,9 @@ func TestWaitersObeyTheirOwnContext(t *testing.T) {
 	}
 }
 
-// TestADeadConnectionStopsNobodyElse: while two trips hang for their whole budget, later calls go
-// on others.
-func TestADeadConnectionStopsNobodyElse(t *testing.T) {
+// TestCollector_DeadConnectionDoesNotBlockOthers checks that later calls use other connections while two round
+// trips hang for their whole budget.
+func TestCollector_DeadConnectionDoesNotBlockOthers(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Start(t)
 	proxy := redistest.NewProxy(t, server.Addr())
@@ -200,8 +199,7 @@ func TestADeadConnectionStopsNobodyElse(t *testing.T) {
 	stuck.Wait()
 }
 
-// TestANodeThatIsSilentHoldsUpItsOwnKeysOnly.
-func TestANodeThatIsSilentHoldsUpItsOwnKeysOnly(t *testing.T) {
+func TestCluster_UnresponsiveNodeDelaysOnlyItsKeys(t *testing.T) {
 	redistest.Slow(t)
 	cluster := redistest.StartCluster(t)
 	rdb := cluster.Client(t)
@@ -254,8 +252,9 @@ func TestANodeThatIsSilentHoldsUpItsOwnKeysOnly(t *testing.T) {
 	}
 }
 
-// TestAClosedCollectorRefuses, and Close may come at any time.
-func TestAClosedCollectorRefuses(t *testing.T) {
+// TestClose_RejectsLaterCalls checks that a closed collector rejects calls, and that Close is safe at any
+// time.
+func TestClose_RejectsLaterCalls(t *testing.T) {
 	server := redistest.Shared(t)
 	ctx := context.Background()
 	for range 20 {

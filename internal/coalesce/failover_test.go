@@ -13,7 +13,7 @@ import (
 )
 
 // A failover can complete long after the breaker opened, so every failed probe must reload the slot map.
-func TestSlotMapIsReloadedWhileBreakerIsOpen(t *testing.T) {
+func TestCluster_SlotMapIsReloadedWhileBreakerIsOpen(t *testing.T) {
 	redistest.Slow(t)
 	for name, fail := range map[string]func(*testing.T, *redistest.Server){
 		"connection refused": func(t *testing.T, s *redistest.Server) { s.Kill(t) },
@@ -52,7 +52,7 @@ func TestSlotMapIsReloadedWhileBreakerIsOpen(t *testing.T) {
 	}
 }
 
-func TestSlotMapReloadSurvivesAnUnreachableNode(t *testing.T) {
+func TestCluster_SlotMapReloadSurvivesUnreachableNode(t *testing.T) {
 	redistest.Slow(t)
 	takeover := redistest.StartTakeover(t)
 	c := open(t, takeover.Client, 300*time.Millisecond)

@@ -36,9 +36,9 @@ func newHung() (redis.UniversalClient, hung) {
 	return struct{ redis.UniversalClient }{rdb}, h
 }
 
-// TestABudgetIsExact, for who is on a trip that hangs and for who waits behind it, also once the
-// collector is closed.
-func TestABudgetIsExact(t *testing.T) {
+// TestBudget_IsExact checks that a call ends exactly at its budget, whether it is in a hung round trip or
+// queued behind one, and also after Close.
+func TestBudget_IsExact(t *testing.T) {
 	for _, budget := range []time.Duration{time.Millisecond, 20 * time.Millisecond, 100 * time.Millisecond, 7 * time.Second} {
 		for _, closing := range []bool{false, true} {
 			synctest.Test(t, func(t *testing.T) {
@@ -73,8 +73,9 @@ func TestABudgetIsExact(t *testing.T) {
 	}
 }
 
-// TestWhatWasNotSentHadNoEffect: once all trips hang, a call is not sent, and its error says so.
-func TestWhatWasNotSentHadNoEffect(t *testing.T) {
+// TestBudget_UnsentCallReportsNoEffect checks that a call is not sent while all round trips hang, and that its
+// error says so.
+func TestBudget_UnsentCallReportsNoEffect(t *testing.T) {
 	play(t, func(t *testing.T, c *coalesce.Collector, p *puppet) {
 		release := p.hang()
 		var calls sync.WaitGroup

@@ -14,9 +14,9 @@ import (
 	"github.com/go-nearside/nearside/internal/rediscall"
 )
 
-// TestALargeValueIsFoundOutAtOnce: beside busy callers too, one time-out is enough, and none of them
-// has more than that one.
-func TestALargeValueIsFoundOutAtOnce(t *testing.T) {
+// TestLarge_DetectedAfterOneTimeout checks that one timeout is enough to detect a large value, and that no
+// concurrent caller suffers more than that one.
+func TestLarge_DetectedAfterOneTimeout(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Start(t)
 	proxy := redistest.NewProxy(t, server.Addr())

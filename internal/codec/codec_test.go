@@ -88,7 +88,7 @@ func same[V any](t *testing.T, v V, text string) {
 	}
 }
 
-func TestValuesComeBack(t *testing.T) {
+func TestCodec_RoundTripsValues(t *testing.T) {
 	const bytes = "a\x00\xff\"\\\ufffd"
 	same(t, []byte(bytes), bytes)
 	same(t, bytes, bytes)
@@ -116,9 +116,9 @@ func TestValuesComeBack(t *testing.T) {
 	}
 }
 
-// Nothing and nothing in it are two values. Only a nil []byte does not come back: its encoding is
-// that of an empty one.
-func TestNilAndEmptyAreToldApart(t *testing.T) {
+// TestCodec_DistinguishesNilFromEmpty checks that nil and empty values stay distinct. The exception is a nil
+// []byte, which is encoded like an empty one.
+func TestCodec_DistinguishesNilFromEmpty(t *testing.T) {
 	same[[]int](t, nil, "null")
 	same(t, []int{}, "[]")
 	same[map[string]int](t, nil, "null")
@@ -137,7 +137,7 @@ func TestNilAndEmptyAreToldApart(t *testing.T) {
 // big are numbers that a float64 cannot hold.
 var big = []json.Number{"4244637855813302974", "18446744073709551615", "-9223372036854775807", "9007199254740993", "0.10000000000000000001"}
 
-func TestNumbersKeepTheirDigitsAtAnyDepth(t *testing.T) {
+func TestCodec_PreservesDigitsAtAnyDepth(t *testing.T) {
 	for _, n := range big {
 		same[any](t, n, n.String())
 		same(t, []any{n, []any{n}}, "")
@@ -167,7 +167,7 @@ func TestNumbersKeepTheirDigitsAtAnyDepth(t *testing.T) {
 	}
 }
 
-func TestRecursiveTypes(t *testing.T) {
+func TestCodec_SupportsRecursiveTypes(t *testing.T) {
 	type list struct {
 		Next *list
 		V    int
@@ -183,7 +183,7 @@ func TestRecursiveTypes(t *testing.T) {
 	codec.Default[cycleB]()
 }
 
-func TestWhatJSONCannotHoldIsRefused(t *testing.T) {
+func TestJSON_RejectsUnsupportedValues(t *testing.T) {
 	refuse(t, math.NaN())
 	refuse(t, math.Inf(-1))
 	refuse[any](t, math.NaN())
@@ -211,8 +211,8 @@ func refuse[V any](t *testing.T, v V) {
 	}
 }
 
-// encoding/json would put U+FFFD in the place of what is not UTF-8, in silence.
-func TestInvalidUTF8IsRefusedAndNothingElse(t *testing.T) {
+// encoding/json would silently replace invalid UTF-8 with U+FFFD.
+func TestCodec_RejectsInvalidUTF8(t *testing.T) {
 	for _, bad := range []string{"\xff", "a\xc3", "\xed\xa0\x80", "\\\xff", `\\` + "\xff", `\ufffd` + "\xff", "\ufffd\xff", "\xff" + `\ufffd`} {
 		refuse(t, text(bad))
 		refuse[any](t, bad)
@@ -231,7 +231,7 @@ func TestInvalidUTF8IsRefusedAndNothingElse(t *testing.T) {
 	}
 }
 
-func TestForeignBytesAreRefused(t *testing.T) {
+func TestDecode_RejectsMalformedInput(t *testing.T) {
 	for _, foreign := range []string{
 		"", " ", "nonsense", "{", "[1", `{"Name":"a"`, `{"Name":"a"} {}`, `{"Name":"a"}}`, `{"Name":"a"},`, "{}x", "{}\x00", "null null", "\xff", "{}\xff",
 	} {

@@ -24,7 +24,7 @@ func after(t *testing.T, what string, began time.Time, want time.Duration) {
 	}
 }
 
-func TestWaitEndsWithTheLastGoroutine(t *testing.T) {
+func TestGroup_WaitEndsWithLastGoroutine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var g group.Group
 		began := time.Now()
@@ -58,7 +58,7 @@ func TestWaitEndsWithTheLastGoroutine(t *testing.T) {
 	})
 }
 
-func TestCloseIsBounded(t *testing.T) {
+func TestGroup_CloseIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var g group.Group
 		began := time.Now()
@@ -85,7 +85,7 @@ func TestCloseIsBounded(t *testing.T) {
 	})
 }
 
-func TestAClosedGroupRefuses(t *testing.T) {
+func TestGroup_RejectsWorkAfterClose(t *testing.T) {
 	var g group.Group
 	if left := g.Close(0); left != 0 {
 		t.Errorf("an empty group has %d left", left)
@@ -101,8 +101,8 @@ func TestAClosedGroupRefuses(t *testing.T) {
 	}
 }
 
-// A group that is closing, and still has goroutines, refuses too: Close would never end else.
-func TestAClosingGroupRefuses(t *testing.T) {
+// Close might never return if a closing group accepted new goroutines.
+func TestGroup_RejectsWorkDuringClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var g group.Group
 		end := make(chan struct{})
@@ -128,7 +128,7 @@ func TestAClosingGroupRefuses(t *testing.T) {
 }
 
 // Close from inside waits for all others, and counts the caller, which cannot end before.
-func TestCloseFromInside(t *testing.T) {
+func TestGroup_CloseFromMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var g group.Group
 		began := time.Now()
@@ -147,7 +147,7 @@ func TestCloseFromInside(t *testing.T) {
 	})
 }
 
-func TestEnterCountsTheCaller(t *testing.T) {
+func TestGroup_EnterCountsCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var g group.Group
 		for range 2 {
@@ -168,7 +168,7 @@ func TestEnterCountsTheCaller(t *testing.T) {
 	})
 }
 
-func TestAGoexitLeavesTheGroup(t *testing.T) {
+func TestGroup_GoexitLeavesGroup(t *testing.T) {
 	var g group.Group
 	g.Go(runtime.Goexit)
 	if left := g.Close(time.Minute); left != 0 {
@@ -176,8 +176,9 @@ func TestAGoexitLeavesTheGroup(t *testing.T) {
 	}
 }
 
-// Whatever Go beside Close took has ended when Close returns, and has run once.
-func TestGoBesideClose(t *testing.T) {
+// TestGroup_GoConcurrentWithClose checks that every function that Go accepts has run exactly once when Close
+// returns.
+func TestGroup_GoConcurrentWithClose(t *testing.T) {
 	const rounds, callers = 300, 8
 	for round := range rounds {
 		var g group.Group

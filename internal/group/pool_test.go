@@ -20,7 +20,7 @@ func goroutine() string {
 	return strings.Fields(string(b[:runtime.Stack(b, false)]))[1]
 }
 
-func TestAPoolReusesItsGoroutines(t *testing.T) {
+func TestPool_ReusesGoroutines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := group.NewPool(2)
 		var seen sync.Map
@@ -58,8 +58,9 @@ func TestAPoolReusesItsGoroutines(t *testing.T) {
 	})
 }
 
-// TestAPoolOutlivesWhatItRuns: a function may end its goroutine, outlive Close, and set labels.
-func TestAPoolOutlivesWhatItRuns(t *testing.T) {
+// TestPool_SurvivesMisbehavingFunctions checks that a function may exit its goroutine, outlive Close or set
+// profiler labels.
+func TestPool_SurvivesMisbehavingFunctions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := group.NewPool(1)
 		p.Go(runtime.Goexit)
@@ -84,7 +85,7 @@ func TestAPoolOutlivesWhatItRuns(t *testing.T) {
 	})
 }
 
-func TestAPoolClosesBesideGo(t *testing.T) {
+func TestPool_GoConcurrentWithClose(t *testing.T) {
 	for range 200 {
 		p := group.NewPool(4)
 		var started, ran atomic.Int64

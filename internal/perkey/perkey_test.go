@@ -2,7 +2,7 @@ package perkey
 
 import "testing"
 
-func TestAValueLivesAsLongAsItIsUsed(t *testing.T) {
+func TestValue_LivesWhileInUse(t *testing.T) {
 	made := 0
 	m := New(func() *int { made++; return new(int) })
 	first, leaveFirst := m.Enter("k")

@@ -14,9 +14,9 @@ import (
 	"github.com/go-nearside/nearside/internal/rediscall"
 )
 
-// Whatever the client waits for, be it a dial, a handshake, a connection, a reply or the next
-// attempt, the caller waits for no longer than the budget.
-func TestDoEndsWithItsBudget(t *testing.T) {
+// TestBudget_BoundsEveryWait checks that a caller waits no longer than the budget for a dial, a handshake, a
+// pooled connection, a reply or a retry.
+func TestBudget_BoundsEveryWait(t *testing.T) {
 	server := redistest.Start(t)
 	t.Run("paused", func(t *testing.T) {
 		overrun(t, server, func(*redistest.Proxy) func() {
@@ -114,9 +114,9 @@ func pick(first bool, a, b string) string {
 	return b
 }
 
-// What a caller left is counted while it is stuck, and not longer; it is sent, and runs when the
-// server goes on.
-func TestAbandonedCallsAreCounted(t *testing.T) {
+// TestBudget_AbandonedCallsAreCounted checks that an abandoned call is counted only while it is stuck, and
+// that it runs when the server resumes.
+func TestBudget_AbandonedCallsAreCounted(t *testing.T) {
 	server := redistest.Start(t)
 	rdb := server.Client(t, func(o *redis.Options) { o.PoolSize, o.ReadTimeout = 3, time.Minute })
 	redistest.ExhaustPool(t, rdb)()
@@ -134,9 +134,9 @@ func TestAbandonedCallsAreCounted(t *testing.T) {
 	eventually(t, "a reply", func() bool { return r.Do(background, rediscall.NewCommand(background, "ping")) == nil })
 }
 
-// A redis.Client gives a clone with time-outs of its own: there nothing stays stuck, however
-// patient the client is.
-func TestSocketsEndWithTheBudget(t *testing.T) {
+// TestBudget_BoundsSocketOperations checks that no call stays stuck on a redis.Client with long timeouts,
+// because the runner uses a clone with its own.
+func TestBudget_BoundsSocketOperations(t *testing.T) {
 	server := redistest.Start(t)
 	patient := func(o *redis.Options) { o.ReadTimeout, o.WriteTimeout = time.Hour, time.Hour }
 	for _, warm := range []bool{true, false} {
@@ -165,7 +165,7 @@ func TestSocketsEndWithTheBudget(t *testing.T) {
 	}
 }
 
-func TestACallersContextEndsItsWait(t *testing.T) {
+func TestDo_ReturnsWhenContextEnds(t *testing.T) {
 	server := redistest.Shared(t)
 	proxy, via := through(t, server)
 	rdb := server.Client(t, via)
@@ -234,7 +234,7 @@ func left(t testing.TB, err, want error) {
 	}
 }
 
-func TestAnExhaustedPool(t *testing.T) {
+func TestDo_FailsOnExhaustedPool(t *testing.T) {
 	server := redistest.Shared(t)
 	for _, shape := range shapes {
 		t.Run(shape.name, func(t *testing.T) {
@@ -263,7 +263,7 @@ func TestAnExhaustedPool(t *testing.T) {
 	}
 }
 
-func TestAClosedClient(t *testing.T) {
+func TestDo_FailsOnClosedClient(t *testing.T) {
 	server := redistest.Shared(t)
 	for _, clone := range []bool{true, false} {
 		for _, shape := range shapes {

@@ -78,7 +78,7 @@ var failures = []failure{
 	{"none of them", rediscall.Other, shared, func(*testing.T, *redistest.Server) error { return errors.New("odd") }},
 }
 
-func TestClassify(t *testing.T) {
+func TestClass_MatchesRealErrors(t *testing.T) {
 	redistest.Slow(t)
 	seen := map[rediscall.Class]bool{}
 	for _, f := range failures {
@@ -118,7 +118,7 @@ func TestClassify(t *testing.T) {
 	}
 }
 
-func TestClassesHaveNamesOfTheirOwn(t *testing.T) {
+func TestClass_NamesAreDistinct(t *testing.T) {
 	seen := map[string]bool{}
 	for class := range rediscall.NumClasses {
 		name := class.String()

@@ -27,9 +27,9 @@ func distant(t testing.TB, server *redistest.Server, trip time.Duration) (*redis
 	}
 }
 
-// TestABudgetIsNoBoundForAConnection: where a round trip fits into the budget, and the making of a
-// connection does not, each command is answered once there is one.
-func TestABudgetIsNoBoundForAConnection(t *testing.T) {
+// TestConnection_SetupMayExceedBudget checks that commands succeed once a connection exists, if a round trip
+// fits into the budget but connecting does not.
+func TestConnection_SetupMayExceedBudget(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Shared(t)
 	for _, shape := range shapes {
@@ -62,8 +62,9 @@ func TestABudgetIsNoBoundForAConnection(t *testing.T) {
 	}
 }
 
-// TestAConnectionMayTakeTheBudget: who waits for longer than usual gets an answer from a server that is very far.
-func TestAConnectionMayTakeTheBudget(t *testing.T) {
+// TestConnection_SetupMayUseLongBudget checks that a call with a long budget gets a reply from a very distant
+// server.
+func TestConnection_SetupMayUseLongBudget(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Shared(t)
 	_, far := distant(t, server, 400*time.Millisecond)
@@ -73,8 +74,9 @@ func TestAConnectionMayTakeTheBudget(t *testing.T) {
 	}
 }
 
-// TestASmallPoolIsNotKept: the application has connections of it, and Redis answers both though it is far.
-func TestASmallPoolIsNotKept(t *testing.T) {
+// TestConnection_SmallPoolIsShared checks that the application and the runner can both use a small pool of
+// connections to a distant server.
+func TestConnection_SmallPoolIsShared(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Shared(t)
 	_, far := distant(t, server, 30*time.Millisecond)
@@ -99,9 +101,9 @@ func TestASmallPoolIsNotKept(t *testing.T) {
 	}
 }
 
-// TestConnectionsThatWereClosedWhileIdle_Long cost nobody an answer, and no command runs twice: under TLS,
-// go-redis does not notice before it has sent one.
-func TestConnectionsThatWereClosedWhileIdle_Long(t *testing.T) {
+// TestConnection_ClosedWhileIdleIsReplaced_Long checks that connections closed while idle neither fail a call
+// nor run a command twice. With TLS, go-redis notices only after it has sent a command.
+func TestConnection_ClosedWhileIdleIsReplaced_Long(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Shared(t)
 	for _, protocol := range []int{2, 3} {
@@ -162,8 +164,9 @@ func crowdPool(rdb *redis.Client) {
 	}
 }
 
-// TestAReplyThatBreaksOff is no answer, wherever it does: what came before it is.
-func TestAReplyThatBreaksOff(t *testing.T) {
+// TestConnection_TruncatedReplyIsAnError checks that a reply truncated at any point is an error, and that the
+// replies before it are kept.
+func TestConnection_TruncatedReplyIsAnError(t *testing.T) {
 	const whole = "$2\r\nv0\r\n"
 	for _, broken := range []string{"", "$", "$5", "$5\r\n", "$5\r\nhe", "$0\r\n", "$0\r\n\r", "*2\r\n", "*2\r\n$1\r\na\r\n", "*0", "%1\r\n$1\r\na\r\n", ":1", "+O"} {
 		t.Run(broken, func(t *testing.T) {

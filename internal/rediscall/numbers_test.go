@@ -9,9 +9,8 @@ import (
 	"testing"
 )
 
-// TestScriptsGiveTimesAsTexts: where a script gives a command a number, Redis 7.2.0 to 7.2.4 write
-// 900000000 as 9e+08, which no command takes for a time.
-func TestScriptsGiveTimesAsTexts(t *testing.T) {
+// Redis 7.2.0 to 7.2.4 format the Lua number 900000000 as 9e+08, which no command accepts as a time.
+func TestScript_PassesTimesAsStrings(t *testing.T) {
 	times := regexp.MustCompile(`(?:'PX', |'PEXPIRE', KEYS\[\d\], )(.*)`)
 	text := regexp.MustCompile(`^(ARGV\[\d+\]|(string\.)?format\('%(\.0f|d)', .+\)|digits\(.+\))\)`)
 	found := 0

@@ -29,8 +29,8 @@ var clients = map[string]func(testing.TB, *redistest.Server, func(*redis.Options
 	},
 }
 
-// A script whose reply was lost did run. It must not run again, whatever the client is set to.
-func TestALostReplyRunsTheScriptOnce(t *testing.T) {
+// A script whose reply was lost has run. It must not run again, whatever the client's retry options are.
+func TestLostReply_ScriptRunsOnce(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Shared(t)
 	for name, client := range clients {
@@ -51,8 +51,8 @@ func TestALostReplyRunsTheScriptOnce(t *testing.T) {
 	}
 }
 
-// A ClusterClient repeats what fails by a loop of its own.
-func TestALostReplyOfAClusterRunsTheScriptOnce(t *testing.T) {
+// A ClusterClient has its own retry loop.
+func TestLostReply_ScriptRunsOnceOnCluster(t *testing.T) {
 	redistest.Slow(t)
 	server := startCluster(t)
 	proxy, _ := through(t, server)
@@ -115,9 +115,9 @@ func lose(
 	holds(t, server, "2", keys...)
 }
 
-// Of a pipeline that was cut in the middle nothing is sent again, and nothing passes for an answer
-// that is none.
-func TestAPipelineThatIsCutInTheMiddle(t *testing.T) {
+// TestLostReply_InterruptedPipelineIsNotResent checks that no command of an interrupted pipeline is sent
+// again, and that a missing reply is not reported as a result.
+func TestLostReply_InterruptedPipelineIsNotResent(t *testing.T) {
 	server := redistest.Shared(t)
 	r := newRunner(t, server.Client(t), ample)
 	prefix := server.Prefix(t)
@@ -146,7 +146,7 @@ func TestAPipelineThatIsCutInTheMiddle(t *testing.T) {
 	}
 }
 
-func TestUnknown(t *testing.T) {
+func TestUnknown_ExcludesRepliesAndSuccess(t *testing.T) {
 	server := redistest.Shared(t)
 	rdb := server.Client(t)
 	if rediscall.Unknown(nil) {

@@ -11,9 +11,9 @@ import (
 	"github.com/go-nearside/nearside/internal/rediscall"
 )
 
-// Where a new connection is refused by an error reply (a password that was changed, a database that
-// is not there, a hook of the user's), nothing was sent: no command may pass for answered.
-func TestARefusedConnectionAnswersNothing(t *testing.T) {
+// TestConnection_RejectedHandshakeFailsEveryCommand checks that no command appears answered when a new
+// connection is rejected, for example by a changed password, a missing database or a user's hook.
+func TestConnection_RejectedHandshakeFailsEveryCommand(t *testing.T) {
 	server := redistest.Shared(t)
 	for name, test := range map[string]struct {
 		option func(*redis.Options)
@@ -65,7 +65,7 @@ func refuseByRedis(ctx context.Context, conn *redis.Conn) error {
 	return conn.Eval(ctx, "return redis.error_reply('WRONGTYPE odd')", nil).Err()
 }
 
-func TestNothingToDo(t *testing.T) {
+func TestDo_AcceptsNoCommands(t *testing.T) {
 	r := newRunner(t, redistest.Shared(t).Client(t), ample)
 	if err := r.Do(background); err != nil {
 		t.Error(err)

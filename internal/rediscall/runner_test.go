@@ -31,9 +31,9 @@ func (d puppet) Process(ctx context.Context, cmd redis.Cmder) error {
 	return err
 }
 
-// The end of a caller's context is not that of its call: what was given to the client ends with the
-// budget, and may still do its work for whoever counts on it.
-func TestACallOutlivesItsCaller(t *testing.T) {
+// TestDo_CallOutlivesCaller checks that a call that was handed to the client continues until its budget ends,
+// even if the caller's context ends first.
+func TestDo_CallOutlivesCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := newPuppet()
 		r := rediscall.NewRunner(client, time.Second)
@@ -60,9 +60,9 @@ func TestACallOutlivesItsCaller(t *testing.T) {
 	})
 }
 
-// A call whose context ran out first, be it by a blink, has run out of the budget: that is not its
-// caller's doing.
-func TestTheBudgetsContextIsNotTheCallers(t *testing.T) {
+// TestBudget_TimeoutIsNotAttributedToCaller checks that a call whose own context expires first, however
+// narrowly, reports an exceeded budget rather than a canceled caller.
+func TestBudget_TimeoutIsNotAttributedToCaller(t *testing.T) {
 	client := newPuppet()
 	r := newRunner(t, client, ample)
 	c := start(background, r, rediscall.NewCommand(background, "ping"))
@@ -74,8 +74,8 @@ func TestTheBudgetsContextIsNotTheCallers(t *testing.T) {
 	}
 }
 
-// In a bubble all times are exact.
-func TestDoAndCloseKeepTheirTimes(t *testing.T) {
+// Fake time makes the durations exact.
+func TestBudget_DoAndCloseEndOnTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := newPuppet()
 		r := rediscall.NewRunner(client, time.Second)
@@ -129,7 +129,7 @@ func TestDoAndCloseKeepTheirTimes(t *testing.T) {
 // maxAbandoned is how many stuck calls a runner stands.
 const maxAbandoned = 256
 
-func TestStuckCallsAreBounded(t *testing.T) {
+func TestDo_LimitsStuckCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := newPuppet()
 		r := rediscall.NewRunner(client, time.Second)

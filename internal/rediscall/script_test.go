@@ -19,9 +19,9 @@ func trips(r *rediscall.Runner, f func()) uint64 {
 	return r.Trips() - before
 }
 
-// What a server does not know is sent again with its source: once, and only that, wherever it
-// stands in a pipeline.
-func TestUnknownScriptsAreSentAgainAndNothingElse(t *testing.T) {
+// TestScript_OnlyUnknownScriptsAreResent checks that a script that the server lacks is resent once with its
+// source, at any position in a pipeline, and that no other command is resent.
+func TestScript_OnlyUnknownScriptsAreResent(t *testing.T) {
 	server := redistest.Shared(t)
 	r := newRunner(t, server.Client(t), ample)
 	prefix := server.Prefix(t)
@@ -71,7 +71,7 @@ func TestUnknownScriptsAreSentAgainAndNothingElse(t *testing.T) {
 	counted("3", map[string]int{"eval": 3, "evalsha": 6}, 2)
 }
 
-func TestAnUnknownScriptAloneIsSentAgain(t *testing.T) {
+func TestScript_SingleUnknownScriptIsResent(t *testing.T) {
 	server := redistest.Shared(t)
 	r := newRunner(t, server.Client(t), ample)
 	key := server.Prefix(t) + "k"
@@ -91,8 +91,9 @@ func TestAnUnknownScriptAloneIsSentAgain(t *testing.T) {
 	holds(t, server, "3", key)
 }
 
-// A client of several nodes teaches each of them, however the calls of one script are spread.
-func TestEachNodeIsTaughtItsScripts(t *testing.T) {
+// TestScript_IsLoadedOnEveryNode checks that each node receives a script's source, however the calls are
+// distributed.
+func TestScript_IsLoadedOnEveryNode(t *testing.T) {
 	nodes := map[string]*redistest.Server{"a": redistest.Shared(t), "b": redistest.Start(t), "c": redistest.Start(t)}
 	addrs := map[string]string{}
 	for name, node := range nodes {
@@ -126,7 +127,7 @@ func TestEachNodeIsTaughtItsScripts(t *testing.T) {
 
 // The source is sent with the same key and arguments as the digest, and its reply, be it an error
 // or nothing, is the command's.
-func TestAScriptSentAgainIsTheSameCall(t *testing.T) {
+func TestScript_ResendKeepsArgumentsAndReply(t *testing.T) {
 	server := redistest.Shared(t)
 	r := newRunner(t, server.Client(t), ample)
 	key := server.Prefix(t) + "k {1} \r\n\x00\xff"
@@ -155,8 +156,9 @@ func TestAScriptSentAgainIsTheSameCall(t *testing.T) {
 	}
 }
 
-// If the second trip is lost, nothing is known of any command, and still none ran twice.
-func TestALostSecondTripRunsNothingTwice(t *testing.T) {
+// TestScript_LostResendRunsNothingTwice checks that every outcome is unknown if the second round trip is lost,
+// and that no command runs twice.
+func TestScript_LostResendRunsNothingTwice(t *testing.T) {
 	server := redistest.Shared(t)
 	proxy, via := through(t, server)
 	r := newRunner(t, server.Client(t, via), ample)

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestBackoff(t *testing.T) {
+func TestBackoff_GrowsWithJitter(t *testing.T) {
 	b := Backoff{Min: 100, Max: 500}
 	for range 100 {
 		for _, limit := range []time.Duration{100, 200, 400, 500, 500} {

@@ -22,21 +22,22 @@ func clockKnows(t *testing.T, c *Clock, at, lower, upper int64) {
 	}
 }
 
-func TestClockKnowsNothingBeforeTheFirstWord(t *testing.T) {
+func TestClock_UnknownBeforeFirstSample(t *testing.T) {
 	if earliest, latest, ok := NewClock().serverNow(); ok || earliest != 0 || latest != 0 {
 		t.Errorf("a new clock says %d, %d, %v", earliest, latest, ok)
 	}
 }
 
-// The server's word was true at some moment between the sending and the receiving.
-func TestClockTakesAWordForTheWholeTrip(t *testing.T) {
+// The server read its clock at some moment between the request and the reply.
+func TestClock_SampleSpansRoundTrip(t *testing.T) {
 	c := NewClock()
 	c.Observe(1_000_000, 10*clockMilli, 30*clockMilli)
 	clockKnows(t, c, 30*clockMilli, 1_000_000_000-30*clockMilli, 1_000_001_000-10*clockMilli)
 }
 
-// Words that agree narrow the estimate from both sides; a word that says less takes nothing away.
-func TestClockNarrows(t *testing.T) {
+// TestClock_SamplesNarrowBounds checks that consistent samples narrow the estimate from both sides, and that a
+// less precise sample does not widen it.
+func TestClock_SamplesNarrowBounds(t *testing.T) {
 	const server, offset = 1_000_000, 1_000_000_000
 	c := NewClock()
 	c.Observe(server, -20*clockMilli, 30*clockMilli)
@@ -50,8 +51,9 @@ func TestClockNarrows(t *testing.T) {
 	clockKnows(t, c, time.Hour.Nanoseconds(), lower-aged, upper+aged)
 }
 
-// What is known ages by the drift of two clocks, on both sides, and not backwards.
-func TestClockAges(t *testing.T) {
+// TestClock_BoundsWidenWithDrift checks that the estimate widens on both sides by the possible drift as time
+// advances.
+func TestClock_BoundsWidenWithDrift(t *testing.T) {
 	e := estimate{at: 100 * clockMilli, Lower: -7, Upper: 9}
 	for later, slack := range map[int64]int64{0: 0, drift: 1, time.Second.Nanoseconds(): 200_000, time.Hour.Nanoseconds(): 720 * clockMilli} {
 		now := e.at + later
@@ -77,9 +79,9 @@ func TestClockAges(t *testing.T) {
 	})
 }
 
-// If a word contradicts what is known, however little, a clock was set or the server is another
-// one: the newer word counts.
-func TestClockBelievesTheNewerOfTwoContradictions(t *testing.T) {
+// A sample that contradicts the estimate, however slightly, means that a clock was set or the server was
+// replaced.
+func TestClock_NewerSampleWinsConflict(t *testing.T) {
 	const sent, received = 40 * clockMilli, 41 * clockMilli
 	for name, server := range map[string]int64{"before": 998_998, "behind": 1_001_002, "long before": 1, "long behind": 1 << 50} {
 		t.Run(name, func(t *testing.T) {
@@ -169,9 +171,9 @@ func clockBubble(t *testing.T, check *rapid.T, scene func() error) {
 	}
 }
 
-// Whatever the offset, the drift and the delays, and however unequal the two ways are: the server's
-// time lies in the bracket.
-func TestClockBracketsTheServersTime(t *testing.T) {
+// TestClock_BoundsContainServerTime checks that the bounds contain the server's time for any offset, drift and
+// asymmetric delays.
+func TestClock_BoundsContainServerTime(t *testing.T) {
 	rapid.Check(t, func(check *rapid.T) {
 		base := rapid.Int64Range(int64(time.Hour), 1<<61).Draw(check, "offset")
 		tempo, trips := clockTempos.Draw(check, "tempo"), clockTrips.Draw(check, "trips")
@@ -196,9 +198,9 @@ func TestClockBracketsTheServersTime(t *testing.T) {
 	})
 }
 
-// A server whose clock was set, or another server, is believed at its next word, if the step can be
-// told from the delays.
-func TestClockBelievesAStepAtTheNextWord(t *testing.T) {
+// TestClock_FollowsStepAtNextSample checks that a clock step or a new server is detected at the next sample if
+// the step exceeds the delays.
+func TestClock_FollowsStepAtNextSample(t *testing.T) {
 	rapid.Check(t, func(check *rapid.T) {
 		tempo, trips := clockTempos.Draw(check, "tempo"), clockTrips.Draw(check, "trips")
 		next := clockTrip{there: clockDelays.Draw(check, "there"), back: clockDelays.Draw(check, "back")}
@@ -230,8 +232,8 @@ func TestClockBelievesAStepAtTheNextWord(t *testing.T) {
 	})
 }
 
-// Words that come in together, and in any order, leave the clock with the truth.
-func TestClockBesideItself(t *testing.T) {
+// TestClock_AcceptsConcurrentSamples checks that concurrent samples in any order leave a correct estimate.
+func TestClock_AcceptsConcurrentSamples(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &clockServer{ours: NewClock(), base: int64(time.Hour), tempo: 100}
 		done := make(chan struct{})
@@ -253,7 +255,7 @@ func TestClockBesideItself(t *testing.T) {
 	})
 }
 
-func TestCoarseClockFollows(t *testing.T) {
+func TestCoarseClock_FollowsRealTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := NewClock()
 		stop, ended := make(chan struct{}), make(chan struct{})
@@ -279,8 +281,9 @@ func (c *Clock) serverNow() (earliest, latest int64, ok bool) {
 	return m.Earliest, m.Latest, m.Known
 }
 
-// TestAStandstillIsNoticed by the first tick after it, once.
-func TestAStandstillIsNoticed(t *testing.T) {
+// TestCoarseClock_ReportsPauseOnce checks that the first tick after a process pause reports it, and no later
+// tick does.
+func TestCoarseClock_ReportsPauseOnce(t *testing.T) {
 	c, stop, noticed := NewClock(), make(chan struct{}), make(chan struct{}, 10)
 	ended := make(chan struct{})
 	c.OnResume(time.Hour, func() { noticed <- struct{}{} })

@@ -9,8 +9,7 @@ import (
 
 func TestMain(m *testing.M) { redistest.Run(m) }
 
-// TestOf compares with what a server says.
-func TestOf(t *testing.T) {
+func TestOf_MatchesClusterKeyslot(t *testing.T) {
 	admin := redistest.Start(t, "--cluster-enabled", "yes").Admin()
 	for _, key := range []string{"", "a", "foo", "123456789", "{user}:1", "{}x", "x{}y{z}", "{", "}", "a{b", "a}b{c}d", "{{x}}", "\xff\x00\x80", "nearside:c:user:42"} {
 		if want, err := admin.ClusterKeySlot(t.Context(), key).Result(); err != nil || slot.Of(key) != int(want) {

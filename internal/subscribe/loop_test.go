@@ -30,9 +30,8 @@ func start(t *testing.T, rdb *redis.Client, silence time.Duration, live func()) 
 	return l, lost
 }
 
-// TestAHeartbeatCountsFromWhenItWasSent: heartbeats that come, and are old, do not hold off the
-// silence.
-func TestAHeartbeatCountsFromWhenItWasSent(t *testing.T) {
+// TestHeartbeat_CountsFromSendTime checks that delayed heartbeats do not postpone the silence timeout.
+func TestHeartbeat_CountsFromSendTime(t *testing.T) {
 	live := make(chan struct{}, 100)
 	l, lost := start(t, redistest.Shared(t).Client(t), 400*time.Millisecond, func() { live <- struct{}{} })
 	<-live
@@ -54,9 +53,9 @@ func TestAHeartbeatCountsFromWhenItWasSent(t *testing.T) {
 	}
 }
 
-// TestAConnectionThatBringsNothingIsNotMadeAnewAtOnce: one that is confirmed and then breaks,
-// without a heartbeat, again and again.
-func TestAConnectionThatBringsNothingIsNotMadeAnewAtOnce(t *testing.T) {
+// TestReconnect_BacksOffWithoutHeartbeat checks that the loop backs off when connections are repeatedly
+// confirmed and then break before any heartbeat.
+func TestReconnect_BacksOffWithoutHeartbeat(t *testing.T) {
 	proxy := redistest.NewProxy(t, redistest.Shared(t).Addr())
 	var lives atomic.Int64
 	began := time.Now()

@@ -103,7 +103,7 @@ func once(done chan<- error, fill func(*feed.Batch)) stream {
 	}
 }
 
-func TestWhatABatchInvalidates(t *testing.T) {
+func TestBatch_InvalidatesAffectedEntries(t *testing.T) {
 	for name, test := range map[string]struct {
 		fill func(*feed.Batch)
 		tags bool    // and not keys
@@ -157,8 +157,9 @@ func TestWhatABatchInvalidates(t *testing.T) {
 	}
 }
 
-// TestBatchesThatAreTooMuchTogether are counted and logged, as one is.
-func TestBatchesThatAreTooMuchTogether(t *testing.T) {
+// TestBatch_CombinedOverflowIsReported checks that batches that exceed the limit together are counted and
+// logged like one oversized batch.
+func TestBatch_CombinedOverflowIsReported(t *testing.T) {
 	w := newWorld(t, redistest.Shared(t))
 	w.stale(t, 1)
 	w.change()
@@ -185,8 +186,8 @@ func TestBatchesThatAreTooMuchTogether(t *testing.T) {
 	}
 }
 
-// TestABatchWaitsForRedis: the source may forget its changes only then.
-func TestABatchWaitsForRedis(t *testing.T) {
+// A source may discard its changes only after Redis has confirmed their invalidation.
+func TestBatch_WaitsForRedis(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Start(t)
 	w := newWorld(t, server)
@@ -212,7 +213,7 @@ func TestABatchWaitsForRedis(t *testing.T) {
 	feedtest.Eventually(t, "the other process has the new row", func() bool { return len(other.stale(t, 1)) == 0 })
 }
 
-func TestRunReportsWhatIsWrong(t *testing.T) {
+func TestRun_ReportsInvalidConfiguration(t *testing.T) {
 	w := newWorld(t, redistest.Shared(t))
 	never := stream(func(context.Context, *feed.Sink) error { t.Error("the source was asked"); return nil })
 	for name, test := range map[string]struct {
@@ -240,8 +241,7 @@ func TestRunReportsWhatIsWrong(t *testing.T) {
 	}
 }
 
-// TestASourceThatFails is tried again, and somebody learns of it.
-func TestASourceThatFails(t *testing.T) {
+func TestRun_RetriesAndReportsFailedSource(t *testing.T) {
 	w := newWorld(t, redistest.Shared(t))
 	var calls atomic.Int64
 	mended := make(chan bool)
@@ -278,7 +278,7 @@ func TestASourceThatFails(t *testing.T) {
 	}
 }
 
-func TestAWrongSetupEndsRun(t *testing.T) {
+func TestRun_EndsOnSetupError(t *testing.T) {
 	w := newWorld(t, redistest.Shared(t))
 	f := w.feed(t, func(context.Context, *feed.Sink) error { return fmt.Errorf("%w: set it up", feed.ErrSetup) })
 	feed.Keys(f, "t", w.rows, byID)
@@ -290,8 +290,7 @@ func TestAWrongSetupEndsRun(t *testing.T) {
 	}
 }
 
-// TestAClosedCacheEndsRun, since nothing can be invalidated any more.
-func TestAClosedCacheEndsRun(t *testing.T) {
+func TestRun_EndsWhenCacheIsClosed(t *testing.T) {
 	w := newWorld(t, redistest.Shared(t))
 	f := w.feed(t, func(ctx context.Context, to *feed.Sink) error {
 		batch := to.Batch()

@@ -66,7 +66,7 @@ func TestBatch_KeysBeforeTags(t *testing.T) {
 	}
 }
 
-func TestErrSkip(t *testing.T) {
+func TestKeys_ErrSkipIgnoresOnlyNullRows(t *testing.T) {
 	w := newWorld(t, redistest.Shared(t))
 	f, sink := startSink(t, func(f *feed.Feed) {
 		feed.Keys(f, "rows", w.rows, func(r feed.Row) (int64, error) {

@@ -31,7 +31,7 @@ func envelope(op, before, after, source string) string {
 }
 
 // Each case lists the entries that its last record invalidates: 1 and 2 by ID, a and b by email.
-func TestDecoder(t *testing.T) {
+func TestDecoder_MapsRecordsToEntries(t *testing.T) {
 	const row, null = `{"id":1,"email":"a"}`, "null"
 	const decimalID = `{"fields":[{"field":"after","fields":[{"field":"id","name":"org.apache.kafka.connect.data.Decimal","parameters":{"scale":"2"}}]}]}`
 	insert := envelope("c", null, row, "")

@@ -109,7 +109,7 @@ func (w *world) settled(t *testing.T, f *kafkafeed.Feed) {
 	feedtest.Eventually(t, "a record came", func() bool { return f.Stats().Rows > 0 })
 }
 
-func TestWhatDebeziumSays(t *testing.T) {
+func TestFeed_AppliesDebeziumEvents(t *testing.T) {
 	w := newWorld(t)
 	f, _ := w.run(t)
 	w.settled(t, f)
@@ -162,8 +162,9 @@ func TestWhatDebeziumSays(t *testing.T) {
 	}
 }
 
-// TestWhatANewFeedReads begins where the last one has ended, unless that is gone.
-func TestWhatANewFeedReads(t *testing.T) {
+// TestOffset_ResumesFromLastCommit checks that a new feed continues where the previous one stopped, unless
+// those records are gone.
+func TestOffset_ResumesFromLastCommit(t *testing.T) {
 	redistest.Slow(t)
 	w := newWorld(t)
 	f, stop := w.run(t)
@@ -194,7 +195,7 @@ func TestWhatANewFeedReads(t *testing.T) {
 	}
 }
 
-func TestKafkaAway(t *testing.T) {
+func TestFeed_ReportsKafkaOutage(t *testing.T) {
 	redistest.Slow(t)
 	w := newWorld(t)
 	f, _ := w.run(t)
@@ -203,8 +204,9 @@ func TestKafkaAway(t *testing.T) {
 	feedtest.Eventually(t, "the feed knows", func() bool { return f.Stats().Problem != nil })
 }
 
-// TestCaughtUp: nothing is old any more of what had changed before the feed began, though changes keep coming.
-func TestCaughtUp(t *testing.T) {
+// TestCaughtUp_CoversEarlierChanges checks that all changes made before the feed started are invalidated once
+// it has caught up, even while changes keep arriving.
+func TestCaughtUp_CoversEarlierChanges(t *testing.T) {
 	w := newWorld(t)
 	f, stop := w.run(t)
 	w.settled(t, f)
@@ -222,7 +224,7 @@ func TestCaughtUp(t *testing.T) {
 	}
 }
 
-func TestInput(t *testing.T) {
+func TestNew_RejectsInvalidInput(t *testing.T) {
 	var wrong *cache.ConfigError
 	_, err := kafkafeed.New(kafkafeed.Config{})
 	for _, field := range []string{"Brokers", "Topics", "Group"} {

@@ -180,10 +180,10 @@ func TestRestore_FromDiskSnapshot(t *testing.T) {
 	}
 }
 
-var seed = flag.Uint64("pgfeed.seed", 1, "seed of TestRandomDDLAndDML_Long")
+var seed = flag.Uint64("pgfeed.seed", 1, "seed of TestDDL_RandomStatementsConverge_Long")
 
 // Every statement must succeed, and the cache must converge after each, across restarts of the feed.
-func TestRandomDDLAndDML_Long(t *testing.T) {
+func TestDDL_RandomStatementsConverge_Long(t *testing.T) {
 	t.Parallel()
 	// # is the ID of a product, which has its own child table, and @ is a new name.
 	for name, kind := range map[string]struct{ schema, create, attach, detach string }{

@@ -34,8 +34,9 @@ func (p *process) more(t *testing.T, name, from string) (c *cache.Cache[int64, s
 	}
 }
 
-// TestWhatTheLogDoesNotTell is invalidated all the same: the table has changed its shape, its name, its partitions, or its publication.
-func TestWhatTheLogDoesNotTell(t *testing.T) {
+// TestDDL_TableChangesInvalidate checks that a change to a table's columns, name, partitions or publication
+// invalidates although the WAL stream does not report it.
+func TestDDL_TableChangesInvalidate(t *testing.T) {
 	redistest.Slow(t)
 	const swap = "BEGIN; ALTER TABLE products RENAME TO x; ALTER TABLE spare RENAME TO products; ALTER TABLE x RENAME TO spare; COMMIT"
 	const spare = "CREATE TABLE spare (LIKE products INCLUDING ALL); INSERT INTO spare SELECT id, 'new' FROM products"
@@ -85,8 +86,8 @@ func TestWhatTheLogDoesNotTell(t *testing.T) {
 	}
 }
 
-// TestATransactionThatIsOpenWhileATableIsPublished is not in the log.
-func TestATransactionThatIsOpenWhileATableIsPublished(t *testing.T) {
+// The stream omits the changes of a transaction that was open while its table was published.
+func TestSetup_CoversTransactionOpenDuringPublish(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w := newWorld(t)
@@ -114,8 +115,9 @@ func TestATransactionThatIsOpenWhileATableIsPublished(t *testing.T) {
 	feedtest.Eventually(t, "the new row is there", func() bool { return order(1) == "new" })
 }
 
-// TestOneTableForTwoCaches, by two names, and by a column that is not its key.
-func TestOneTableForTwoCaches(t *testing.T) {
+// TestKeys_OneTableFeedsTwoCaches checks that one table can feed two caches, under two names and by a column
+// other than its key.
+func TestKeys_OneTableFeedsTwoCaches(t *testing.T) {
 	w := newWorld(t)
 	w.postgres.SQL(t, "ALTER TABLE products ADD slug BIGINT; UPDATE products SET slug = id + 1000")
 	p := w.process(t)
@@ -138,8 +140,9 @@ func TestOneTableForTwoCaches(t *testing.T) {
 	}
 }
 
-// TestReleasesSideBySide: the one that knows more reads the slot, whichever began first, and what the other one has left out is invalidated.
-func TestReleasesSideBySide(t *testing.T) {
+// TestSlot_ReadByReleaseWithMoreTables checks that the release that follows more tables reads the slot,
+// whichever started first, and that changes skipped by the other are invalidated.
+func TestSlot_ReadByReleaseWithMoreTables(t *testing.T) {
 	redistest.Slow(t)
 	for _, older := range []bool{true, false} {
 		t.Run(fmt.Sprint("the one that knows less is older: ", older), func(t *testing.T) {
@@ -180,8 +183,7 @@ func TestReleasesSideBySide(t *testing.T) {
 	}
 }
 
-// TestTwoServicesWithOneSlot by mistake: somebody learns of it.
-func TestTwoServicesWithOneSlot(t *testing.T) {
+func TestSlot_SharingByTwoServicesIsReported(t *testing.T) {
 	redistest.Slow(t)
 	w := newWorld(t)
 	t.Cleanup(pgfeed.SetStarted(time.Now().Add(-time.Hour))) // before the feed begins, and after its end // else it would take the slot
@@ -201,8 +203,9 @@ func TestTwoServicesWithOneSlot(t *testing.T) {
 	})
 }
 
-// TestAReaderThatCannotReachRedis_Long leaves the slot to one that can.
-func TestAReaderThatCannotReachRedis_Long(t *testing.T) {
+// TestSlot_HandedOverWhenRedisIsUnreachable_Long checks that an instance that cannot reach Redis leaves the
+// slot to one that can.
+func TestSlot_HandedOverWhenRedisIsUnreachable_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w := newWorld(t)
@@ -227,8 +230,9 @@ func TestAReaderThatCannotReachRedis_Long(t *testing.T) {
 	feedtest.Eventually(t, "the other one does it", func() bool { return p.get(t, 1) == "new" })
 }
 
-// TestACacheInARedisThatIsAway keeps none waiting that is in another one.
-func TestACacheInARedisThatIsAway(t *testing.T) {
+// TestRun_RedisOutageDoesNotDelayOtherCaches checks that an outage of one Redis does not delay the caches in
+// another.
+func TestRun_RedisOutageDoesNotDelayOtherCaches(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w := newWorld(t)
@@ -254,8 +258,9 @@ func TestACacheInARedisThatIsAway(t *testing.T) {
 	feedtest.Eventually(t, "the other one has it too", func() bool { return q.get(t, 1) == "newer" })
 }
 
-// TestCaughtUp: nothing is old any more of what had changed before the feed began, though changes keep coming.
-func TestCaughtUp(t *testing.T) {
+// TestCaughtUp_CoversEarlierChanges checks that all changes made before the feed started are invalidated once
+// it has caught up, even while changes keep arriving.
+func TestCaughtUp_CoversEarlierChanges(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w := newWorld(t)
@@ -275,8 +280,8 @@ func TestCaughtUp(t *testing.T) {
 	}
 }
 
-// TestASlotThatSomebodyMoves has skipped changes.
-func TestASlotThatSomebodyMoves(t *testing.T) {
+// A slot that another program advances has skipped changes.
+func TestGap_SlotAdvancedExternally(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	for name, move := range map[string]string{
@@ -303,8 +308,8 @@ func TestASlotThatSomebodyMoves(t *testing.T) {
 	}
 }
 
-// TestWhatCostsNoInvalidateAll is what happens in each database all the time.
-func TestWhatCostsNoInvalidateAll(t *testing.T) {
+// TestGap_NotCausedByRoutineActivity checks that routine database activity causes no InvalidateAll.
+func TestGap_NotCausedByRoutineActivity(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w := newWorld(t)

@@ -16,8 +16,7 @@ import (
 	"github.com/go-nearside/nearside/invalidation/pgfeed"
 )
 
-// TestWhatIsNotKnownInvalidatesAll: changes that the feed cannot read any more.
-func TestWhatIsNotKnownInvalidatesAll(t *testing.T) {
+func TestGap_UnreadableChangesInvalidateAll(t *testing.T) {
 	redistest.Slow(t)
 	for name, test := range map[string]struct {
 		settings  []string
@@ -66,8 +65,9 @@ func TestWhatIsNotKnownInvalidatesAll(t *testing.T) {
 	}
 }
 
-// TestAChangeThatNobodySeesYet has to wait: a commit is in the log before others see it, here for as long as a standby is missing.
-func TestAChangeThatNobodySeesYet(t *testing.T) {
+// A commit is in the WAL before other sessions can see it, here for as long as a synchronous standby is
+// missing.
+func TestRun_WaitsUntilCommitIsVisible(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w := newWorld(t)
@@ -101,8 +101,9 @@ func TestAChangeThatNobodySeesYet(t *testing.T) {
 	feedtest.Eventually(t, "the new row is there", func() bool { return p.get(t, 1) == "new" })
 }
 
-// TestAHugeTransaction takes little memory, and one InvalidateAll. The memory is that of the process, so no other test runs beside it.
-func TestAHugeTransaction(t *testing.T) {
+// TestRun_HugeTransactionUsesBoundedMemory checks that a huge transaction needs little memory and one
+// InvalidateAll. It measures the whole process, so it does not run in parallel.
+func TestRun_HugeTransactionUsesBoundedMemory(t *testing.T) {
 	redistest.Slow(t)
 	w := newWorld(t)
 	p, f, _ := w.fed(t)
@@ -129,8 +130,9 @@ func TestAHugeTransaction(t *testing.T) {
 	}
 }
 
-// TestTheSlotWaitsForRedis, also across the death of the feeder.
-func TestTheSlotWaitsForRedis(t *testing.T) {
+// TestSlot_WaitsForRedis checks that the slot does not advance before Redis confirms, even if the feed's
+// process dies.
+func TestSlot_WaitsForRedis(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w := newWorld(t)
@@ -152,8 +154,7 @@ func TestTheSlotWaitsForRedis(t *testing.T) {
 	feedtest.Eventually(t, "nothing lags", func() bool { return f.Stats().Lag < time.Second })
 }
 
-// TestPostgreSQLDies, and the feed goes on.
-func TestPostgreSQLDies(t *testing.T) {
+func TestRun_SurvivesPostgreSQLCrash(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w := newWorld(t)
@@ -196,8 +197,8 @@ func TestRun_RetriesDeniedReplication(t *testing.T) {
 	reads(t, f)
 }
 
-// TestTheSlotFollowsTheLog also where nobody changes a table of the feed any more: else the log would grow.
-func TestTheSlotFollowsTheLog(t *testing.T) {
+// The WAL would grow without limit if the slot advanced only for the feed's own tables.
+func TestSlot_AdvancesWhileTablesAreIdle(t *testing.T) {
 	w := newWorld(t)
 	p, _, _ := w.fed(t)
 	w.postgres.SQL(t, "CREATE TABLE other (id BIGINT)")

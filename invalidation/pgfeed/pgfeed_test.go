@@ -16,8 +16,8 @@ import (
 	"github.com/go-nearside/nearside/invalidation/pgfeed"
 )
 
-// TestWhatChangesIsInvalidated in all processes, whatever it was that changed it.
-func TestWhatChangesIsInvalidated(t *testing.T) {
+// TestRun_InvalidatesEveryKindOfChange checks that every kind of change is invalidated in all processes.
+func TestRun_InvalidatesEveryKindOfChange(t *testing.T) {
 	w := newWorld(t)
 	a, f, _ := w.fed(t)
 	b := w.process(t)
@@ -52,7 +52,7 @@ func TestWhatChangesIsInvalidated(t *testing.T) {
 	}
 }
 
-func TestNamesOfTables(t *testing.T) {
+func TestSetup_ResolvesTableNames(t *testing.T) {
 	w := newWorld(t)
 	w.postgres.SQL(t, `CREATE SCHEMA shop; CREATE TABLE shop."Big Table" (id BIGINT PRIMARY KEY);
 		CREATE TABLE parts (id BIGINT PRIMARY KEY) PARTITION BY RANGE (id); CREATE TABLE parts_1 PARTITION OF parts FOR VALUES FROM (0) TO (100);
@@ -78,7 +78,7 @@ func TestNamesOfTables(t *testing.T) {
 	}
 }
 
-func TestSetupThatIsWrong(t *testing.T) {
+func TestSetup_ErrorsGiveWorkingRemedies(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w := newWorld(t, "max_replication_slots=1")
@@ -137,8 +137,9 @@ func TestSetupThatIsWrong(t *testing.T) {
 	try(replica.postgres.URL, "products", "ALTER SYSTEM SET wal_level = 'logical'")
 }
 
-// TestAnySlotThatNewAccepts works, and so does the URL of a pool.
-func TestAnySlotThatNewAccepts(t *testing.T) {
+// TestNew_AcceptedSlotNamesAndURLsWork checks that every slot name that New accepts works, as does a
+// connection pool's URL.
+func TestNew_AcceptedSlotNamesAndURLsWork(t *testing.T) {
 	w := newWorld(t)
 	p := w.process(t)
 	for _, slot := range []string{"user", "2fa"} { // words of SQL, and no names
@@ -156,7 +157,7 @@ func TestAnySlotThatNewAccepts(t *testing.T) {
 	}
 }
 
-func TestInput(t *testing.T) {
+func TestNew_RejectsInvalidInput(t *testing.T) {
 	var wrong *cache.ConfigError
 	_, err := pgfeed.New(pgfeed.Config{Slot: "My Shop"})
 	if !errors.As(err, &wrong) || !strings.Contains(err.Error(), "Config.Slot") || !strings.Contains(err.Error(), "Config.ConnString") {

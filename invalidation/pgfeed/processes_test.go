@@ -85,8 +85,9 @@ func (w *world) start(t *testing.T, args ...string) *exec.Cmd {
 // kills is how many processes die in each test.
 var kills = flag.Int("pgfeed.kills", 25, "how many processes die in each test")
 
-// TestAWriterThatDiesAfterItsCommit: the others have its row within a second as a rule, and not after the TTL of an hour.
-func TestAWriterThatDiesAfterItsCommit(t *testing.T) {
+// TestCrash_WriterAfterCommit checks that other processes usually see the row within a second, rather than
+// after the one-hour TTL.
+func TestCrash_WriterAfterCommit(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w := newWorld(t)
@@ -106,8 +107,9 @@ func TestAWriterThatDiesAfterItsCommit(t *testing.T) {
 	t.Logf("%d writers died; the others had the new row after %v at most", *kills, longest)
 }
 
-// TestAFeederThatDies in the middle of its work leaves nothing behind that is old.
-func TestAFeederThatDies(t *testing.T) {
+// TestCrash_FeedLeavesNoStaleEntries checks that no stale entry remains when the feed's process dies in the
+// middle of its work.
+func TestCrash_FeedLeavesNoStaleEntries(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w := newWorld(t)

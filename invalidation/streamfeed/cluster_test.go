@@ -16,7 +16,7 @@ import (
 
 var masterFaults = map[string]bool{"connection refused": false, "unreachable": true}
 
-func TestFeedFollowsClusterFailover(t *testing.T) {
+func TestRun_FollowsClusterFailover(t *testing.T) {
 	redistest.Slow(t)
 	for name, unreachable := range masterFaults {
 		t.Run(name, func(t *testing.T) {
@@ -35,7 +35,7 @@ func TestFeedFollowsClusterFailover(t *testing.T) {
 	}
 }
 
-func TestAddFollowsClusterFailover(t *testing.T) {
+func TestAdd_FollowsClusterFailover(t *testing.T) {
 	redistest.Slow(t)
 	for name, unreachable := range masterFaults {
 		t.Run(name, func(t *testing.T) {
@@ -54,7 +54,7 @@ func TestAddFollowsClusterFailover(t *testing.T) {
 	}
 }
 
-func TestSlowAddDoesNotWaitForSlotMapReload(t *testing.T) {
+func TestAdd_DoesNotWaitForSlotMapReload(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Start(t)
 	var stall atomic.Bool

@@ -92,7 +92,7 @@ func (w *world) settled(t *testing.T, f *feed.Feed) {
 	})
 }
 
-func TestChangesArrive(t *testing.T) {
+func TestRun_DeliversChanges(t *testing.T) {
 	w := newWorld(t, redistest.Shared(t))
 	a, b := w.process(t), w.process(t)
 	f, _ := w.run(t, a)
@@ -114,8 +114,8 @@ func TestChangesArrive(t *testing.T) {
 	}
 }
 
-// TestWhatIsAGap invalidates all, since entries may be missing.
-func TestWhatIsAGap(t *testing.T) {
+// TestGap_InvalidatesAll checks that the whole cache is invalidated whenever stream entries may be missing.
+func TestGap_InvalidatesAll(t *testing.T) {
 	redistest.Slow(t)
 	for name, lose := range map[string]func(t *testing.T, w *world){
 		"trimmed": func(t *testing.T, w *world) {
@@ -191,8 +191,8 @@ func (w *world) dies(t *testing.T) []redis.XInfoGroup {
 	return groups
 }
 
-// TestAGapThatDiesWithItsFinder: an entry was trimmed that a dead worker had read, and so dies the one that finds out.
-func TestAGapThatDiesWithItsFinder(t *testing.T) {
+// An entry that a dead worker had read is trimmed, and the worker that detects this dies too.
+func TestGap_SurvivesCrashOfDetectingWorker(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w := newWorld(t, redistest.Start(t))
@@ -222,8 +222,7 @@ func TestAGapThatDiesWithItsFinder(t *testing.T) {
 	feedtest.Eventually(t, "the new row is there", func() bool { return p.get(t, 1) == 1 })
 }
 
-// TestADeadWorkersEntries are taken by another one.
-func TestADeadWorkersEntries(t *testing.T) {
+func TestRun_ClaimsEntriesOfDeadWorker(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w := newWorld(t, redistest.Shared(t))
@@ -254,7 +253,7 @@ func TestADeadWorkersEntries(t *testing.T) {
 	})
 }
 
-func TestInput(t *testing.T) {
+func TestInput_IsValidated(t *testing.T) {
 	w := newWorld(t, redistest.Shared(t))
 	var wrong *cache.ConfigError
 	if _, err := streamfeed.New(nil, streamfeed.Config{}); !errors.As(err, &wrong) || !strings.Contains(err.Error(), "Config.Stream") || !strings.Contains(err.Error(), "Config.Group") {

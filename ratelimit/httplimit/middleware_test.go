@@ -70,8 +70,9 @@ func get(t *testing.T, url string, fields ...string) (*http.Response, string) {
 
 func limits(l ...ratelimit.Limit) httplimit.Options { return httplimit.Options{Limits: l} }
 
-// TestWhatTheClientSees, read by a parser of structured fields that knows nothing of this package.
-func TestWhatTheClientSees(t *testing.T) {
+// TestHeaders_AreValidStructuredFields checks that an independent parser of structured fields reads the
+// response headers correctly.
+func TestHeaders_AreValidStructuredFields(t *testing.T) {
 	url := serve(t, redistest.Shared(t), ratelimit.FailOpen, limits(ratelimit.PerMinute(60).Burst(2).Named("burst"), ratelimit.PerHour(100).Named("hourly")))
 	read := func(r *http.Response, field string) (names []string, params []map[string]int64) {
 		list, err := httpsfv.UnmarshalList(r.Header.Values(field))
@@ -118,8 +119,9 @@ func TestWhatTheClientSees(t *testing.T) {
 	}
 }
 
-// TestC126_WhoHeedsRetryAfterGetsThrough, each time.
-func TestC126_WhoHeedsRetryAfterGetsThrough(t *testing.T) {
+// TestHeaders_RetryAfterIsSufficient checks that every 429 response has a usable Retry-After: a client that
+// waits that long is admitted.
+func TestHeaders_RetryAfterIsSufficient(t *testing.T) {
 	redistest.Slow(t)
 	url := serve(t, redistest.Shared(t), ratelimit.FailOpen, limits(ratelimit.PerSecond(3).Burst(1)))
 	for range 4 {
@@ -135,8 +137,9 @@ func TestC126_WhoHeedsRetryAfterGetsThrough(t *testing.T) {
 	}
 }
 
-// TestC123_NoHeaderOfTheClientsPicksItsQuota.
-func TestC123_NoHeaderOfTheClientsPicksItsQuota(t *testing.T) {
+// TestAddress_IgnoresUntrustedHeaders checks that a client cannot select its quota with a header. Only headers
+// from trusted proxies are used.
+func TestAddress_IgnoresUntrustedHeaders(t *testing.T) {
 	server := redistest.Shared(t)
 	five := ratelimit.PerHour(5)
 	url := serve(t, server, ratelimit.FailOpen, limits(five))
@@ -152,7 +155,7 @@ func TestC123_NoHeaderOfTheClientsPicksItsQuota(t *testing.T) {
 	}
 }
 
-func TestWhoAClientIs(t *testing.T) {
+func TestMiddleware_IdentifiesClients(t *testing.T) {
 	local := []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8"), netip.MustParsePrefix("10.0.0.0/8")}
 	once := ratelimit.PerHour(1)
 	for name, test := range map[string]struct {
@@ -189,7 +192,7 @@ func TestWhoAClientIs(t *testing.T) {
 
 func key(r *http.Request) string { return r.Header.Get("X-Key") }
 
-func TestCostLimitAndSkipByRequest(t *testing.T) {
+func TestMiddleware_CostLimitAndSkipPerRequest(t *testing.T) {
 	url := serve(t, redistest.Shared(t), ratelimit.FailOpen, httplimit.Options{
 		Limits: []ratelimit.Limit{ratelimit.PerHour(4)},
 		LimitsFor: func(r *http.Request) []ratelimit.Limit {
@@ -218,8 +221,9 @@ func TestCostLimitAndSkipByRequest(t *testing.T) {
 	}
 }
 
-// TestARedisThatIsAway opens the door, or closes it with 503; and no answer tells of the server.
-func TestARedisThatIsAway(t *testing.T) {
+// TestMiddleware_FollowsPolicyDuringOutage checks that requests are admitted or get 503 during an outage, and
+// that no response reveals the server.
+func TestMiddleware_FollowsPolicyDuringOutage(t *testing.T) {
 	redistest.Slow(t)
 	for want, policy := range map[int]ratelimit.Policy{200: ratelimit.FailOpen, 503: ratelimit.FailClosed, 429: ratelimit.FailLocal(0.5)} {
 		server := redistest.Start(t)
@@ -234,7 +238,7 @@ func TestARedisThatIsAway(t *testing.T) {
 	}
 }
 
-func TestNewRefuses(t *testing.T) {
+func TestNew_RejectsInvalidArguments(t *testing.T) {
 	limiter, err := ratelimit.New(redistest.Shared(t).Client(t), "x", ratelimit.Options{})
 	if err != nil {
 		t.Fatal(err)
@@ -255,8 +259,9 @@ func TestNewRefuses(t *testing.T) {
 	}
 }
 
-// TestAddress is what a handler may use to name a client by more than its address.
-func TestAddress(t *testing.T) {
+// TestAddress_IsAvailableToHandlers checks that a handler can combine the client's address with other data to
+// identify it.
+func TestAddress_IsAvailableToHandlers(t *testing.T) {
 	proxies := httplimit.Options{TrustedProxies: []netip.Prefix{netip.MustParsePrefix("::ffff:10.0.0.0/104")}, Limits: []ratelimit.Limit{ratelimit.PerSecond(1)}}
 	standard := proxies
 	standard.ProxyHeader = "forwarded"
@@ -302,8 +307,8 @@ func TestAddress(t *testing.T) {
 	}
 }
 
-// TestAHiddenClientIsReported, once: all that come through a proxy share a quota, and nothing else tells.
-func TestAHiddenClientIsReported(t *testing.T) {
+// All clients behind an untrusted proxy share one quota, and the report is the only sign of it.
+func TestAddress_UntrustedProxyIsReportedOnce(t *testing.T) {
 	var log strings.Builder
 	o := limits(ratelimit.PerSecond(1000))
 	o.Logger = slog.New(slog.NewTextHandler(&log, nil))
@@ -330,8 +335,9 @@ func TestAHiddenClientIsReported(t *testing.T) {
 	}
 }
 
-// TestTwoMiddlewaresAreBothSeen, and a handler can refuse by itself, with an answer of its own or ours.
-func TestTwoMiddlewaresAreBothSeen(t *testing.T) {
+// TestMiddleware_NestedLimitsAreBothReported checks that nested middlewares both appear in the headers, and
+// that a handler can reject a request with its own response or the default one.
+func TestMiddleware_NestedLimitsAreBothReported(t *testing.T) {
 	l, err := ratelimit.New(redistest.Shared(t).Client(t), t.Name(), ratelimit.Options{Budget: 5 * time.Second})
 	if err != nil {
 		t.Fatal(err)

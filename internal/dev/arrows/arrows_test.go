@@ -185,7 +185,7 @@ func readPackages() (pkgs []pkg, err error) {
 	return pkgs, err
 }
 
-func TestImports(t *testing.T) {
+func TestImports_FollowTheRules(t *testing.T) {
 	pkgs, err := readPackages()
 	if err != nil {
 		t.Fatal(err)
@@ -198,7 +198,7 @@ func TestImports(t *testing.T) {
 	}
 }
 
-func TestRequirements(t *testing.T) {
+func TestRequirements_AreAllowed(t *testing.T) {
 	out, err := exec.Command("go", "mod", "edit", "-json", filepath.Join(root, "go.mod")).Output()
 	if err != nil {
 		t.Fatal(err)
@@ -212,7 +212,7 @@ func TestRequirements(t *testing.T) {
 	}
 }
 
-func TestTopLevel(t *testing.T) {
+func TestTopLevel_HasOnlyAllowedNames(t *testing.T) {
 	entries, err := os.ReadDir(root)
 	if err != nil {
 		t.Fatal(err)
@@ -228,7 +228,7 @@ func TestTopLevel(t *testing.T) {
 
 // The checks themselves must bite.
 
-func TestWrongArrowsAreFound(t *testing.T) {
+func TestImports_ViolationsAreDetected(t *testing.T) {
 	tests := []struct {
 		from, to string
 		ok       bool
@@ -277,7 +277,7 @@ func TestWrongArrowsAreFound(t *testing.T) {
 	}
 }
 
-func TestWrongRequirementsAreFound(t *testing.T) {
+func TestRequirements_ViolationsAreDetected(t *testing.T) {
 	var m goMod
 	err := json.Unmarshal([]byte(`{
 		"Require": [
@@ -297,7 +297,7 @@ func TestWrongRequirementsAreFound(t *testing.T) {
 	}
 }
 
-func TestStrayNamesAreFound(t *testing.T) {
+func TestTopLevel_ViolationsAreDetected(t *testing.T) {
 	names := append([]string{".git", ".ci", "cache.test", "cpu.prof", "cover.out", "go.work", "util", "main.go", "pkg"}, topLevel...)
 	want := []string{"util", "main.go", "pkg"}
 	if got := strayNames(names); !reflect.DeepEqual(got, want) {

@@ -19,8 +19,9 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// TestEveryRow measures each row with each subject, far too shortly to mean anything.
-func TestEveryRow(t *testing.T) {
+// TestRows_RunWithEverySubject checks that every row runs with every subject. The runs are too short to
+// measure anything.
+func TestRows_RunWithEverySubject(t *testing.T) {
 	var out, raw bytes.Buffer
 	lines, err := run(&out, options{times: 1, seconds: 0.01, peers: true, raw: &raw})
 	t.Log("\n" + out.String())
@@ -82,7 +83,7 @@ func checkRaw(t *testing.T, raw *bytes.Buffer, lines []line) {
 	}
 }
 
-func TestVerdict(t *testing.T) {
+func TestVerdict_ComparesFiguresWithTargets(t *testing.T) {
 	b := bar{Most: 0.85, CPU: 0.5, Extra: 1}
 	for name, c := range map[string]struct {
 		bar  bar
@@ -107,7 +108,7 @@ func TestVerdict(t *testing.T) {
 	}
 }
 
-func TestTheFastestPeer(t *testing.T) {
+func TestPeers_FastestIsSelected(t *testing.T) {
 	ours := line{subject: subject{name: "nearside"}, ratio: figures{0.8, 0.9}}
 	slow := line{subject: peer("slow", nil), ratio: figures{0.95, 1}}
 	fast := line{subject: peer("fast", nil), ratio: figures{0.5, 0.6}}

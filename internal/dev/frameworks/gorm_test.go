@@ -20,7 +20,7 @@ type User struct {
 	PasswordHash string `json:"-"`
 }
 
-func TestGORM(t *testing.T) {
+func TestGORM_WorksAsLoader(t *testing.T) {
 	db, err := gorm.Open(postgres.Open(pgtest.Start(t).URL), &gorm.Config{Logger: logger.Discard})
 	must(t, err)
 	pool, err := db.DB()

@@ -42,7 +42,7 @@ func moveOutbox(ctx context.Context, db *sql.DB, rdb redis.UniversalClient) erro
 	return tx.Commit() // if this fails, the changes are sent again, which is harmless
 }
 
-func TestOutbox(t *testing.T) {
+func TestOutbox_RelaysChangeToStream(t *testing.T) {
 	postgres, server := pgtest.Start(t), redistest.Start(t)
 	postgres.SQL(t, "CREATE TABLE outbox (n BIGSERIAL PRIMARY KEY, product_id BIGINT NOT NULL); INSERT INTO outbox (product_id) VALUES (42)")
 	db, err := sql.Open("pgx", postgres.URL)

@@ -14,7 +14,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/pgtest"
 )
 
-func TestPgx(t *testing.T) {
+func TestPgx_WorksAsLoader(t *testing.T) {
 	server := pgtest.Start(t)
 	server.SQL(t, "CREATE TABLE users AS SELECT id, 'Ada' AS name FROM generate_series(0, 100) id")
 	config, err := pgxpool.ParseConfig(server.URL)

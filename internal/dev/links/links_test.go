@@ -103,9 +103,10 @@ func aNodeOfACluster(t testing.TB) redis.UniversalClient {
 	return server.Client(t)
 }
 
-// TestLinks_Long: where one round trip fits into the budgets, Redis answers everything. No read goes to the
-// loader, no delete is unconfirmed, no breaker opens, and no limit is decided without Redis.
-func TestLinks_Long(t *testing.T) {
+// TestSlowLink_DefaultTimeoutsSuffice_Long checks that Redis serves every call if one round trip fits into the
+// budgets. No read reaches the loader, no delete is unconfirmed, no circuit breaker opens, and no limit is
+// decided without Redis.
+func TestSlowLink_DefaultTimeoutsSuffice_Long(t *testing.T) {
 	redistest.Slow(t)
 	for topology, dial := range topologies {
 		for _, l := range links {

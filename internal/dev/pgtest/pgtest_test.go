@@ -2,7 +2,7 @@ package pgtest
 
 import "testing"
 
-func TestServer(t *testing.T) {
+func TestServer_KeepsCommitsAcrossRestart(t *testing.T) {
 	s := Start(t, "wal_level=logical")
 	if level := s.SQL(t, "SHOW wal_level"); level != "logical" {
 		t.Errorf("wal_level is %s", level)

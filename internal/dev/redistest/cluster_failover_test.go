@@ -8,7 +8,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-func TestClusterFailover(t *testing.T) {
+func TestCluster_FailsOverAndBack(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	c := redistest.StartCluster(t, "--cluster-replica-no-failover", "yes")

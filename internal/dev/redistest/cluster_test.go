@@ -22,7 +22,7 @@ func keyOn(c *redistest.Cluster, node *redistest.Server, prefix string) string {
 	}
 }
 
-func TestSharedClusterIsOneAndWhole(t *testing.T) {
+func TestCluster_SharedInstanceCannotBeKilled(t *testing.T) {
 	redistest.Slow(t)
 	c := redistest.SharedCluster(t)
 	if again := redistest.SharedCluster(t); again != c {
@@ -42,7 +42,7 @@ func TestSharedClusterIsOneAndWhole(t *testing.T) {
 	}
 }
 
-func TestClusterClientIsQuiet(t *testing.T) {
+func TestCluster_ClientSendsNoBackgroundCommands(t *testing.T) {
 	c := redistest.SharedCluster(t)
 	rdb := c.Client(t, func(o *redis.ClusterOptions) { o.PoolSize = 1 })
 	if got := rdb.Options().PoolSize; got != 1 {
@@ -60,7 +60,7 @@ func TestClusterClientIsQuiet(t *testing.T) {
 	}
 }
 
-func TestNodeForAgreesWithTheServer(t *testing.T) {
+func TestCluster_NodeForMatchesServer(t *testing.T) {
 	c := redistest.SharedCluster(t)
 	shards, err := c.Nodes()[0].Admin().ClusterShards(ctx).Result()
 	if err != nil {
@@ -87,7 +87,7 @@ func TestNodeForAgreesWithTheServer(t *testing.T) {
 	}
 }
 
-func TestClusterWithADeadNode(t *testing.T) {
+func TestCluster_SurvivesDeadNode(t *testing.T) {
 	t.Parallel()
 	t.Run("full coverage required", func(t *testing.T) {
 		t.Parallel()
@@ -131,7 +131,7 @@ func TestClusterWithADeadNode(t *testing.T) {
 	})
 }
 
-func TestClusterFailsClearly(t *testing.T) {
+func TestCluster_ReportsMisuse(t *testing.T) {
 	c := redistest.SharedCluster(t)
 	restore := redistest.ShortenPatience(20 * time.Millisecond)
 	f := new(fakeTB)

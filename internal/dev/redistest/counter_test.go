@@ -18,7 +18,7 @@ func wantCounts(t *testing.T, got, want map[string]int) {
 	}
 }
 
-func TestCounter(t *testing.T) {
+func TestCounter_CountsCommandsAndRoundTrips(t *testing.T) {
 	server := redistest.Shared(t)
 	key := server.Prefix(t) + "k"
 	// A database of its own and an identity make the handshake as long as it gets.
@@ -63,7 +63,7 @@ func TestCounter(t *testing.T) {
 	}
 }
 
-func TestCommands(t *testing.T) {
+func TestCommands_CountsOnTheServer(t *testing.T) {
 	server := redistest.Start(t)
 	key := server.Prefix(t) + "k"
 	rdb := server.Client(t, func(o *redis.Options) { o.DB = 2 }) // no connection yet: its handshake falls into the count
@@ -100,9 +100,9 @@ func TestCommands(t *testing.T) {
 	wantCounts(t, got, map[string]int{"incr": 2000})
 }
 
-// The hook counts what was asked, the server what came: a reply lost on the way makes go-redis send
-// again.
-func TestCommandsSeesRetries(t *testing.T) {
+// The hook counts the commands issued and the server those received. They differ when a lost reply makes
+// go-redis retry.
+func TestCommands_IncludesRetries(t *testing.T) {
 	server := redistest.Start(t)
 	proxy := redistest.NewProxy(t, server.Addr())
 	rdb := server.Client(t, func(o *redis.Options) { o.Addr = proxy.Addr() })
@@ -118,7 +118,7 @@ func TestCommandsSeesRetries(t *testing.T) {
 	wantCounts(t, counter.Snapshot().Commands, map[string]int{"incr": 1})
 }
 
-func TestCommandsSurvivesATestThatEnds(t *testing.T) {
+func TestCommands_SurvivesFailedTest(t *testing.T) {
 	server := redistest.Shared(t)
 	f := new(fakeTB)
 	f.run(func() { server.Commands(f, func() { f.Fatalf("on purpose") }) })

@@ -67,13 +67,13 @@ const child = "REDISTEST_CHILD"
 
 func runChild(t *testing.T, part string) (output string, err error) {
 	t.Helper()
-	cmd := exec.Command(os.Args[0], "-test.run=^TestChild$", "-test.v")
+	cmd := exec.Command(os.Args[0], "-test.run=^TestRun_ChildProcess$", "-test.v")
 	cmd.Env = append(os.Environ(), child+"="+part)
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }
 
-func TestChild(t *testing.T) {
+func TestRun_ChildProcess(t *testing.T) {
 	switch os.Getenv(child) {
 	case "":
 		t.Skip("a part of other tests, which run it in a process of its own")
@@ -90,14 +90,14 @@ func TestChild(t *testing.T) {
 	}
 }
 
-func TestRunPassesAndStopsTheSharedServer(t *testing.T) {
+func TestRun_StopsSharedServer(t *testing.T) {
 	redistest.Slow(t)
 	if out, err := runChild(t, "uses"); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
 }
 
-func TestRunFailsOnALeak(t *testing.T) {
+func TestRun_FailsOnGoroutineLeak(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	out, err := runChild(t, "leaks")

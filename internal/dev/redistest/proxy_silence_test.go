@@ -11,7 +11,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-func TestFreeze(t *testing.T) {
+func TestProxy_FreezeHoldsTraffic(t *testing.T) {
 	for name, dir := range map[string]redistest.Direction{"requests": redistest.ToServer, "replies": redistest.ToClient} {
 		t.Run(name, func(t *testing.T) {
 			proxy, rdb, server := through(t)
@@ -39,9 +39,9 @@ func TestFreeze(t *testing.T) {
 	}
 }
 
-// The server hears of a client's end only after what the client sent before, and only when the way
-// is free.
-func TestFreezeHoldsTheEnd(t *testing.T) {
+// TestProxy_FreezeDelaysDisconnect checks that the server sees a client's disconnect only after its earlier
+// data, and only once the proxy is unfrozen.
+func TestProxy_FreezeDelaysDisconnect(t *testing.T) {
 	proxy, rdb, server := through(t)
 	mustPing(t, rdb)
 	key := server.Prefix(t) + "k"
@@ -60,7 +60,7 @@ func TestFreezeHoldsTheEnd(t *testing.T) {
 	eventually(t, "the late command", func() bool { return server.Admin().Get(ctx, key).Val() == "1" })
 }
 
-func TestBlackHole(t *testing.T) {
+func TestProxy_BlackHoleDropsTraffic(t *testing.T) {
 	proxy, rdb, server := through(t)
 	key := server.Prefix(t) + "k"
 	idle, err := net.Dial("tcp", proxy.Addr()) // loses nothing
@@ -95,7 +95,7 @@ func TestBlackHole(t *testing.T) {
 	}
 }
 
-func TestBlackHoleSwallowsPushes(t *testing.T) {
+func TestProxy_BlackHoleDropsPushes(t *testing.T) {
 	proxy, rdb, server := through(t)
 	channel := server.Prefix(t) + "c"
 	sub := rdb.Subscribe(ctx, channel)
@@ -114,7 +114,7 @@ func TestBlackHoleSwallowsPushes(t *testing.T) {
 	}
 }
 
-func TestDropReply(t *testing.T) {
+func TestProxy_DropReplyStillRunsCommand(t *testing.T) {
 	for name, keepOpen := range map[string]bool{"and cut": false, "and keep open": true} {
 		t.Run(name, func(t *testing.T) {
 			proxy, rdb, server := through(t)
@@ -141,7 +141,7 @@ func TestDropReply(t *testing.T) {
 	}
 }
 
-func TestDropReplyKeepOpenSwallowsAllOfIt(t *testing.T) {
+func TestProxy_DropReplyKeepOpenDropsWholeReply(t *testing.T) {
 	proxy, _, server := through(t)
 	key := server.Prefix(t) + "k"
 	const size = 4 << 20 // many pieces
@@ -166,7 +166,7 @@ func TestDropReplyKeepOpenSwallowsAllOfIt(t *testing.T) {
 	}
 }
 
-func TestDropReplyCanBeTakenBack(t *testing.T) {
+func TestProxy_DropReplyCanBeCanceled(t *testing.T) {
 	proxy, rdb, _ := through(t)
 	proxy.DropReply(1, "ping", false)
 	proxy.DropReply(0, "", false)
@@ -176,7 +176,7 @@ func TestDropReplyCanBeTakenBack(t *testing.T) {
 	}
 }
 
-func TestOnlyNarrowsFaults(t *testing.T) {
+func TestProxy_OnlyRestrictsFaults(t *testing.T) {
 	proxy, rdb, server := through(t)
 	channel := server.Prefix(t) + "c"
 	proxy.Only("subscribe")
@@ -213,7 +213,7 @@ func TestOnlyNarrowsFaults(t *testing.T) {
 	}
 }
 
-func TestAwaitFailsInsteadOfWaitingForEver(t *testing.T) {
+func TestProxy_AwaitTimesOut(t *testing.T) {
 	defer redistest.ShortenPatience(20 * time.Millisecond)()
 	proxy := redistest.NewProxy(t, "127.0.0.1:1")
 	f := new(fakeTB)
@@ -223,9 +223,9 @@ func TestAwaitFailsInsteadOfWaitingForEver(t *testing.T) {
 	}
 }
 
-// All faults turned at once, beside traffic: for the race detector, and for the end of the test,
-// which has to join it all.
-func TestProxyFaultsTurnBesideTraffic(t *testing.T) {
+// TestProxy_FaultsChangeDuringTraffic checks that switching all faults during traffic causes no data race and
+// leaves no goroutine.
+func TestProxy_FaultsChangeDuringTraffic(t *testing.T) {
 	proxy, rdb, server := through(t)
 	key := server.Prefix(t) + "k"
 	stop := make(chan struct{})

@@ -44,7 +44,7 @@ func mustPing(t *testing.T, rdb *redis.Client) {
 	}
 }
 
-func TestProxyPassesBytesAndCounts(t *testing.T) {
+func TestProxy_ForwardsAndCountsBytes(t *testing.T) {
 	proxy, rdb, server := through(t)
 	key := server.Prefix(t) + "k"
 	big := strings.Repeat("0123456789abcdef", 1<<16)
@@ -76,7 +76,7 @@ func TestProxyPassesBytesAndCounts(t *testing.T) {
 	proxy.Await(t, "the end of all connections", func(s redistest.Stats) bool { return s.Live == 0 })
 }
 
-func TestProxyTellsBothSidesOfAnEnd(t *testing.T) {
+func TestProxy_PropagatesDisconnects(t *testing.T) {
 	server := redistest.Start(t)
 	proxy := redistest.NewProxy(t, server.Addr())
 	conn, err := net.Dial("tcp", proxy.Addr())
@@ -102,7 +102,7 @@ func TestProxyTellsBothSidesOfAnEnd(t *testing.T) {
 	}
 }
 
-func TestDelay(t *testing.T) {
+func TestProxy_DelayPostponesTraffic(t *testing.T) {
 	const d = 80 * time.Millisecond
 	for name, dir := range map[string]redistest.Direction{"requests": redistest.ToServer, "replies": redistest.ToClient} {
 		t.Run(name, func(t *testing.T) {
@@ -136,7 +136,7 @@ func TestDelay(t *testing.T) {
 
 // A stream arrives late by the delay as a whole, not by the delay for each of its pieces, and in
 // order.
-func TestDelayKeepsRateAndOrder(t *testing.T) {
+func TestProxy_DelayKeepsRateAndOrder(t *testing.T) {
 	const d, pieces = 100 * time.Millisecond, 50
 	echo := echoServer(t)
 	proxy := redistest.NewProxy(t, echo)
@@ -196,7 +196,7 @@ func echoServer(t *testing.T) string {
 	return listener.Addr().String()
 }
 
-func TestDelayMatching(t *testing.T) {
+func TestProxy_DelayMatchingAffectsOnlyMatches(t *testing.T) {
 	proxy, rdb, server := through(t)
 	mustPing(t, rdb)
 	key := server.Prefix(t) + "k"
@@ -218,7 +218,7 @@ func TestDelayMatching(t *testing.T) {
 	wantAbsent(t, server, key)
 }
 
-func TestDelayMatchingHoldsWhatFollows(t *testing.T) {
+func TestProxy_DelayMatchingHoldsLaterData(t *testing.T) {
 	proxy := redistest.NewProxy(t, echoServer(t))
 	conn, err := net.Dial("tcp", proxy.Addr())
 	if err != nil {
@@ -254,7 +254,7 @@ func TestDelayMatchingHoldsWhatFollows(t *testing.T) {
 	send("y", func(s redistest.Stats) bool { return s.Passed[redistest.ToServer] == 6 })
 }
 
-func TestCut(t *testing.T) {
+func TestProxy_CutClosesConnections(t *testing.T) {
 	proxy, rdb, _ := through(t)
 	mustPing(t, rdb)
 	proxy.Freeze(redistest.ToClient)
@@ -277,7 +277,7 @@ func TestCut(t *testing.T) {
 	}
 }
 
-func TestRefuse(t *testing.T) {
+func TestProxy_RefuseRejectsNewConnections(t *testing.T) {
 	proxy, rdb, server := through(t)
 	mustPing(t, rdb)
 	proxy.Refuse(true)

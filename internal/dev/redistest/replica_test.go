@@ -10,7 +10,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-func TestReplicaHasTheDataAndFollows(t *testing.T) {
+func TestReplica_FollowsPrimary(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	master := redistest.Start(t)
@@ -28,7 +28,7 @@ func TestReplicaHasTheDataAndFollows(t *testing.T) {
 	wantValue(t, second, "after", "v")
 }
 
-func TestReplicaSurvivesRestarts(t *testing.T) {
+func TestReplica_SurvivesRestarts(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	master := redistest.Start(t)
@@ -43,7 +43,7 @@ func TestReplicaSurvivesRestarts(t *testing.T) {
 	wantAbsent(t, replica, "k")
 }
 
-func TestReplicationCutAndHealed(t *testing.T) {
+func TestReplica_RecoversFromPartition(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	master := redistest.Start(t)
@@ -57,7 +57,7 @@ func TestReplicationCutAndHealed(t *testing.T) {
 	wantValue(t, replica, "k", "new")
 }
 
-func TestReplicaMethodsFailClearly(t *testing.T) {
+func TestReplica_ReportsMisuse(t *testing.T) {
 	server := redistest.Shared(t)
 	replica := server.Replica(t)
 	for _, c := range []struct {

@@ -23,7 +23,7 @@ func wantRoles(t *testing.T, s *redistest.Sentinel, master, replica *redistest.S
 	})
 }
 
-func TestSentinelFailover(t *testing.T) {
+func TestSentinel_FailsOver(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	s := redistest.StartSentinel(t)
@@ -57,7 +57,7 @@ func TestSentinelFailover(t *testing.T) {
 	wantRoles(t, s, a, b, rdb)
 }
 
-func TestSentinelKillMaster(t *testing.T) {
+func TestSentinel_ReplacesKilledMaster(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	s := redistest.StartSentinel(t)
@@ -77,7 +77,7 @@ func TestSentinelKillMaster(t *testing.T) {
 	wantValue(t, a, "kept", "v")
 }
 
-func TestSentinelReplacesAPausedMaster(t *testing.T) {
+func TestSentinel_ReplacesPausedMaster(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	s := redistest.StartSentinel(t)
@@ -91,7 +91,7 @@ func TestSentinelReplacesAPausedMaster(t *testing.T) {
 	a.CatchUp(t) // Sentinel has made it a replica
 }
 
-func TestSentinelFailsClearly(t *testing.T) {
+func TestSentinel_ReportsMisuse(t *testing.T) {
 	s := redistest.StartSentinel(t)
 	defer redistest.ShortenPatience(20 * time.Millisecond)()
 	f := new(fakeTB)

@@ -52,7 +52,7 @@ func refuses(addr string) bool {
 	return errors.Is(err, syscall.ECONNREFUSED)
 }
 
-func TestSharedIsOneAndStartAnother(t *testing.T) {
+func TestServer_SharedIsReusedAndStartIsNew(t *testing.T) {
 	shared := redistest.Shared(t)
 	if again := redistest.Shared(t); again != shared {
 		t.Error("Shared gave two servers")
@@ -70,7 +70,7 @@ func TestSharedIsOneAndStartAnother(t *testing.T) {
 	}
 }
 
-func TestSharedRefusesToBeEnded(t *testing.T) {
+func TestServer_SharedCannotBeStopped(t *testing.T) {
 	server := redistest.Shared(t)
 	for name, end := range map[string]func(testing.TB){
 		"Kill": server.Kill, "Stop": server.Stop, "RestartEmpty": server.RestartEmpty, "StartAgain": server.StartAgain,
@@ -86,7 +86,7 @@ func TestSharedRefusesToBeEnded(t *testing.T) {
 	}
 }
 
-func TestPrefix(t *testing.T) {
+func TestServer_PrefixIsolatesTests(t *testing.T) {
 	server := redistest.Shared(t)
 	t.Run("odd {name} ü", func(t *testing.T) {
 		a, b := server.Prefix(t), server.Prefix(t)
@@ -99,7 +99,7 @@ func TestPrefix(t *testing.T) {
 	})
 }
 
-func TestKillStopAndStartAgain(t *testing.T) {
+func TestServer_RestartsAtSameAddress(t *testing.T) {
 	server := redistest.Start(t)
 	addr := server.Addr()
 	for name, end := range map[string]func(testing.TB){"kill": server.Kill, "stop": server.Stop} {
@@ -126,7 +126,7 @@ func TestKillStopAndStartAgain(t *testing.T) {
 	wantAbsent(t, server, "saved")
 }
 
-func TestPauseHoldsCommandsAndResumeRunsThem(t *testing.T) {
+func TestServer_PauseHoldsCommandsUntilResume(t *testing.T) {
 	server := redistest.Start(t)
 	rdb := server.Client(t, func(o *redis.Options) { o.ReadTimeout, o.MaxRetries = 50*time.Millisecond, -1 })
 	if err := rdb.Ping(ctx).Err(); err != nil {
@@ -148,7 +148,7 @@ func TestPauseHoldsCommandsAndResumeRunsThem(t *testing.T) {
 	wantAbsent(t, server, "n")
 }
 
-func TestPauseEndsWithTheTest(t *testing.T) {
+func TestServer_PauseEndsWithTest(t *testing.T) {
 	server := redistest.Shared(t)
 	t.Run("paused", func(t *testing.T) { server.Pause(t) })
 	if err := server.Admin().Ping(ctx).Err(); err != nil {
@@ -156,7 +156,7 @@ func TestPauseEndsWithTheTest(t *testing.T) {
 	}
 }
 
-func TestConfigEndsWithTheTest(t *testing.T) {
+func TestServer_ConfigEndsWithTest(t *testing.T) {
 	server := redistest.Shared(t)
 	key := server.Prefix(t) + "k"
 	t.Run("full", func(t *testing.T) {
@@ -168,7 +168,7 @@ func TestConfigEndsWithTheTest(t *testing.T) {
 	mustSet(t, server, key, "v")
 }
 
-func TestKillClients(t *testing.T) {
+func TestServer_KillClientsDisconnects(t *testing.T) {
 	server := redistest.Shared(t)
 	rdb := server.Client(t)
 	sub := rdb.Subscribe(ctx, server.Prefix(t)+"c")
@@ -197,7 +197,7 @@ func TestKillClients(t *testing.T) {
 }
 
 // The dial breaker of go-redis must not keep the Admin client from a server that is back.
-func TestAdminSurvivesManyFailedDials(t *testing.T) {
+func TestServer_AdminSurvivesFailedDials(t *testing.T) {
 	server := redistest.Start(t)
 	server.Kill(t)
 	for range 200 {
@@ -211,7 +211,7 @@ func TestAdminSurvivesManyFailedDials(t *testing.T) {
 	}
 }
 
-func TestLoading(t *testing.T) {
+func TestServer_LoadingRejectsCommands(t *testing.T) {
 	server := redistest.Start(t)
 	mustSet(t, server, "k", "v")
 	finish := server.Loading(t)
@@ -229,7 +229,7 @@ func TestLoading(t *testing.T) {
 	}
 }
 
-func TestExhaustPool(t *testing.T) {
+func TestExhaustPool_BlocksCommands(t *testing.T) {
 	server := redistest.Shared(t)
 	rdb := server.Client(t, func(o *redis.Options) {
 		o.PoolSize, o.PipelinePoolSize, o.PoolTimeout, o.MaxRetries = 3, 2, 10*time.Millisecond, -1
@@ -255,7 +255,7 @@ func TestExhaustPool(t *testing.T) {
 	}
 }
 
-func TestMissingAndOldServersFail(t *testing.T) {
+func TestServer_MissingOrOldBinaryFails(t *testing.T) {
 	old := t.TempDir()
 	script := "#!/bin/sh\necho 'Redis server v=6.2.14 sha=00000000:0 malloc=libc bits=64 build=0'\n"
 	if err := os.WriteFile(filepath.Join(old, "redis-server"), []byte(script), 0o700); err != nil {
@@ -273,7 +273,7 @@ func TestMissingAndOldServersFail(t *testing.T) {
 	}
 }
 
-func TestOutputIsShownWhenTheTestFailed(t *testing.T) {
+func TestServer_OutputIsShownOnFailure(t *testing.T) {
 	f := new(fakeTB)
 	if out := f.run(func() { redistest.Start(f) }); out != "" {
 		t.Errorf("a passed test printed %q", out)
@@ -292,7 +292,7 @@ func TestOutputIsShownWhenTheTestFailed(t *testing.T) {
 	}
 }
 
-func TestTakenPortsAreNotUsed(t *testing.T) {
+func TestServer_SkipsPortsInUse(t *testing.T) {
 	redistest.Slow(t)
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -313,7 +313,7 @@ func TestTakenPortsAreNotUsed(t *testing.T) {
 	}
 }
 
-func TestServerDiesWithItsTestProcess(t *testing.T) {
+func TestServer_ExitsWithTestProcess(t *testing.T) {
 	out, _ := runChild(t, "dies")
 	said := regexp.MustCompile(`address=(\S+) dir=(\S+)`).FindStringSubmatch(out)
 	if said == nil {

@@ -223,9 +223,9 @@ func (f *fleet) deploy(from, to string) (loads float64) {
 	return loads * (memberTTL.Seconds() + untilRead) / memberKeys
 }
 
-// TestARollingDeploy_Long: while a service moves from a released commit to today's code, and back, the
-// database is hardly asked more than by a service of one release.
-func TestARollingDeploy_Long(t *testing.T) {
+// TestRollingDeploy_AddsFewLoads_Long checks that a service that moves from a release to the current code and
+// back loads hardly more than a service that runs one release.
+func TestRollingDeploy_AddsFewLoads_Long(t *testing.T) {
 	redistest.Slow(t)
 	sets := golden(t)
 	delete(sets, "unreleased")

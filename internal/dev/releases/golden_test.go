@@ -112,8 +112,9 @@ func expect[V any](t *testing.T, c *cache.Cache[string, V], values map[string]V)
 	}
 }
 
-// TestWhatReleasesHaveStoredIsRead, as what it is, and without a load.
-func TestWhatReleasesHaveStoredIsRead(t *testing.T) {
+// TestGolden_ReleasedEntriesAreReadable checks that entries stored by each release are read correctly and
+// without a load.
+func TestGolden_ReleasedEntriesAreReadable(t *testing.T) {
 	for release, set := range golden(t) {
 		t.Run(release, func(t *testing.T) {
 			rdb := restore(t, set)
@@ -216,8 +217,9 @@ func readNewer(t *testing.T, client *cache.Client, rdb *redis.Client) {
 	}
 }
 
-// TestEntriesOf778e61aEndWithAnInvalidateAll, though they have no epoch.
-func TestEntriesOf778e61aEndWithAnInvalidateAll(t *testing.T) {
+// TestGolden_FirstReleaseEntriesObeyInvalidateAll checks that InvalidateAll invalidates the entries of 778e61a
+// although they have no epoch.
+func TestGolden_FirstReleaseEntriesObeyInvalidateAll(t *testing.T) {
 	rdb := restore(t, golden(t)["778e61a"])
 	for i, want := range []error{nil, errLoaded, errLoaded} { // before it, after it, and in a process that comes later
 		client, err := open(rdb)
@@ -241,9 +243,9 @@ func TestEntriesOf778e61aEndWithAnInvalidateAll(t *testing.T) {
 	}
 }
 
-// TestEachFormatHasItsSet: whoever changes what is stored writes a set first, so that later releases
-// are held to it.
-func TestEachFormatHasItsSet(t *testing.T) {
+// TestGolden_CoversEveryFormat checks that each storage format has a golden set, so that later releases must
+// keep reading it.
+func TestGolden_CoversEveryFormat(t *testing.T) {
 	known := map[string]string{}
 	for release, set := range golden(t) {
 		for _, raw := range set {
@@ -275,9 +277,9 @@ func formOf(raw string) string {
 	return numbers.ReplaceAllString(owners.ReplaceAllString(raw, "owner"), "0")
 }
 
-// TestEntriesOf778e61aStayVoidWhereTheEpochIsLost: a process that was there notices, and begins another one
-// before a new process finds none.
-func TestEntriesOf778e61aStayVoidWhereTheEpochIsLost(t *testing.T) {
+// TestGolden_FirstReleaseEntriesStayInvalidAfterEpochLoss checks that a running process notices a lost epoch
+// and starts a new one before a new process can accept the entries of 778e61a.
+func TestGolden_FirstReleaseEntriesStayInvalidAfterEpochLoss(t *testing.T) {
 	redistest.Slow(t)
 	rdb := restore(t, golden(t)["778e61a"])
 	there, err := cache.Open(rdb, cache.Config{Namespace: namespace})

@@ -20,7 +20,7 @@ func TestPeers_ReturnTheRequestedRows(t *testing.T) {
 	}
 }
 
-func TestLRUHits(t *testing.T) {
+func TestLRU_CountsHits(t *testing.T) {
 	if hits := lruHits([]int64{1, 2, 1, 3, 1, 2}, 2); hits != 2 {
 		t.Errorf("got %v hits, want 2", hits)
 	}
