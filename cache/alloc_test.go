@@ -11,11 +11,9 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// The race detector makes a sync.Pool forget on purpose, so allocations are counted without it;
-// make test-long runs this file.
+// The race detector makes sync.Pool drop items at random, so allocations are counted without it.
 
-// TestGet_LocalHitAllocatesNothing: a hit in this process costs no allocation and no command, whatever
-// the key's type.
+// A local hit needs no allocation and no command, for any key type.
 func TestGet_LocalHitAllocatesNothing(t *testing.T) {
 	server := redistest.Shared(t)
 	client := open(t, server.Client(t), cache.Config{Namespace: server.Prefix(t)})

@@ -13,6 +13,8 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
+// An error for one key must not fail the whole batch. The error names that key, and the other values are
+// returned and cached.
 func TestGetMany_ErrorAffectsOnlyItsKey(t *testing.T) {
 	namespace, ctx, policy := newNamespace(t), t.Context(), cache.Policy{TTL: time.Minute}
 	keys := batchNames(1, 10)
@@ -76,6 +78,7 @@ func TestGetMany_ErrorAffectsOnlyItsKey(t *testing.T) {
 		return existing(t, down.PhysicalKey(t, "cold"), down.PhysicalKey(t, "cold too")) == 0
 	})
 }
+// The keys of a batch must not fail one another, so each has its own flight and its own error.
 func TestGetMany_KeysCompleteIndependently(t *testing.T) {
 	t.Run("a database that is down fails the followers too", func(t *testing.T) {
 		gate := newGate(t)

@@ -13,6 +13,8 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
+// A key that is missing from the cache must not fail the batch. The loader is asked for the missing keys
+// only.
 func TestGetMany_MissingKeyDoesNotFailOthers(t *testing.T) {
 	keys := make([]string, 10)
 	for i := range keys {
@@ -104,6 +106,7 @@ func TestGetMany_MissingKeyDoesNotFailOthers(t *testing.T) {
 	})
 }
 
+// Duplicate keys can confuse a loader, so a key that appears twice in a batch is requested once.
 func TestGetMany_DuplicateKeyIsLoadedOnce(t *testing.T) {
 	keys := []string{"a", "b", "a", "c", "b", "a"}
 	server := redistest.Start(t) // of its own: all that it sees is counted
@@ -181,6 +184,7 @@ func TestGetMany_DuplicateKeyIsLoadedOnce(t *testing.T) {
 	}
 }
 
+// Redis rejects a command without keys, so an empty batch must reach neither Redis nor the loader.
 func TestBatch_EmptyBatchMakesNoCalls(t *testing.T) {
 	server := redistest.Start(t) // of its own: all that it sees is counted
 	in, source, ctx := openPeerOn(t, server, server.Prefix(t)), newRecords("a", "b"), t.Context()
@@ -258,7 +262,7 @@ func TestSetMany_FillsBothTiersInFewRoundTrips(t *testing.T) {
 	}
 }
 
-// TestSetMany_FailedWritesAreDeletedOrPending: what Redis did not take is deleted, or pending.
+// Each key that Redis did not accept is deleted, or its delete is pending.
 func TestSetMany_FailedWritesAreDeletedOrPending(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()

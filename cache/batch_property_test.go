@@ -234,8 +234,8 @@ func (w *batchWorld) settle(ctx context.Context) error {
 	return nil
 }
 
-// TestGetMany_MatchesSingleGets: whatever tiers hold its keys, whatever is
-// invalidated and breaks beside it.
+// A batch returns what single Gets could have returned, for any placement of its keys in the tiers and any
+// concurrent invalidations and faults.
 func TestGetMany_MatchesSingleGets(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Shared(t)

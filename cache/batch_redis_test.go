@@ -20,6 +20,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
+// Callers that wait for one key of a batch must still get their value when the batch's own caller cancels it.
 func TestGetMany_CancellationDoesNotFailOtherCallers(t *testing.T) {
 	const n, at = 700, 650 // the key that another caller wants is in the second round trip
 	keys := batchNames(1, n)
@@ -96,8 +97,8 @@ func TestGetMany_CancellationDoesNotFailOtherCallers(t *testing.T) {
 	})
 }
 
-// TestBatch_IsNotResentAfterATimeout: the client of go-redis gives up before our budget ends, and would
-// send again by its own defaults.
+// By default, go-redis resends a whole pipeline after a timeout. Here its timeout is shorter than the
+// cache's, and no command that writes may be sent twice.
 func TestBatch_IsNotResentAfterATimeout(t *testing.T) {
 	server, ctx, keys := redistest.Start(t), t.Context(), batchNames(1, 10)
 	rdb := server.Client(t, func(o *redis.Options) { o.ReadTimeout = 200 * time.Millisecond })
@@ -171,6 +172,7 @@ func (c *cutConn) Read(b []byte) (int, error) {
 	return n, err
 }
 
+// When a connection breaks in the middle of a batch, the replies that have already arrived are used.
 func TestBatch_BrokenConnectionKeepsReceivedReplies(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()

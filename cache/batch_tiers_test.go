@@ -82,6 +82,8 @@ func permutations(n int) (all [][]int) {
 	return all
 }
 
+// The result of a batch must not depend on the order of its keys or on the tiers that hold them. The map
+// contains the values that were found, and the error names the keys that failed.
 func TestGetMany_CompleteForAnyKeyOrderAndTier(t *testing.T) {
 	redistest.Slow(t)
 	namespace, ctx := newNamespace(t), t.Context()
@@ -135,6 +137,7 @@ func TestGetMany_CompleteForAnyKeyOrderAndTier(t *testing.T) {
 	}
 }
 
+// Entries that are written in a batch could otherwise stay in Redis forever, so each must have its own TTL.
 func TestBatch_EveryEntryHasATTL(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
@@ -211,6 +214,7 @@ func TestBatch_EveryEntryHasATTL(t *testing.T) {
 	}
 }
 
+// Two concurrent batches must not load their common keys twice, and sharing those loads must not deadlock.
 func TestGetMany_OverlappingBatchesShareLoads(t *testing.T) {
 	redistest.Slow(t)
 	w, ctx := newWorld(t), t.Context()

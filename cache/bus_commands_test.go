@@ -18,6 +18,8 @@ import (
 	"github.com/go-nearside/nearside/invalidation"
 )
 
+// A client library can drop messages silently when its channel is full. The bus must either deliver a message
+// or report a gap.
 func TestBus_StalledSubscriberDetectsLostMessages(t *testing.T) {
 	redistest.Slow(t)
 	for name, before := range map[string]func(t *testing.T, server *redistest.Server, channel string){
@@ -82,6 +84,8 @@ func (e *elsewhere) Subscribe(ctx context.Context, channels ...string) *redis.Pu
 	return e.subscriber.Load().Subscribe(ctx, channels...)
 }
 
+// A demoted primary accepts a message that no subscriber of the new primary receives. The message must fail
+// together with its delete, which is then retried.
 func TestBus_DeleteOnADemotedPrimaryIsRetried(t *testing.T) {
 	redistest.Slow(t)
 	replicate := func(t *testing.T, replica, master *redistest.Server) {
@@ -144,6 +148,8 @@ func at(server *redistest.Server) func(*setup) {
 	return func(s *setup) { s.redis.Addr = server.Addr() }
 }
 
+// If the message preceded the delete, a subscriber could read the old value from Redis again. One script
+// therefore deletes and then publishes.
 func TestBus_PublishFollowsTheDelete(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.instance(t, beating(soonBeat), valved), w.instance(t, beating(rareBeat))
@@ -170,6 +176,7 @@ func TestBus_PublishFollowsTheDelete(t *testing.T) {
 	}
 }
 
+// Thousands of keys in one command would block Redis, so they are sent in parts of bounded size.
 func TestBus_LargeInvalidationIsSplit(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()

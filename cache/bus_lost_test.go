@@ -21,6 +21,7 @@ func (w *world) deafenable(t testing.TB, beat time.Duration, change ...func(*set
 	return w.instance(t, append([]func(*setup){through(proxy), beating(beat)}, change...)...), proxy
 }
 
+// Messages are lost while a subscriber reconnects, so its earlier local entries must not be served afterward.
 func TestBus_InvalidationDuringReconnectTakesEffect(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
 	a, b := w.instance(t, beating(soonBeat)), w.instance(t, beating(soonBeat))
@@ -51,6 +52,8 @@ func TestBus_InvalidationDuringReconnectTakesEffect(t *testing.T) {
 	})
 }
 
+// A subscription can be dead while its connection stays open. Heartbeats must detect that within three
+// intervals.
 func TestBus_HalfOpenConnectionIsReplaced(t *testing.T) {
 	w := newWorld(t)
 	a := w.instance(t, beating(soonBeat))
@@ -72,6 +75,7 @@ func TestBus_HalfOpenConnectionIsReplaced(t *testing.T) {
 	b.awaitValue(t, "k", v3)
 }
 
+// A disconnected subscriber can miss any invalidation, so a gap invalidates all of its local entries.
 func TestBus_InvalidationDuringAGapTakesEffect(t *testing.T) {
 	w := newWorld(t)
 	a := w.instance(t, beating(soonBeat))
@@ -94,6 +98,7 @@ func TestBus_InvalidationDuringAGapTakesEffect(t *testing.T) {
 	b.mustGet(t, "k", v1) // what was kept during the loss is void with the new subscription
 }
 
+// With a half-open subscription, a process could serve old values indefinitely. Heartbeats bound that time.
 func TestBus_HalfOpenSubscriptionBoundsStaleness(t *testing.T) {
 	t.Run("the beat that stays out ends it", func(t *testing.T) {
 		w := newWorld(t)
@@ -126,6 +131,8 @@ func TestBus_HalfOpenSubscriptionBoundsStaleness(t *testing.T) {
 	})
 }
 
+// A value that was read before the subscription was confirmed may have missed its invalidation, so it must
+// not be served after the confirmation.
 func TestBus_SubscriptionDiscardsEarlierEntries(t *testing.T) {
 	t.Run("kept before it was confirmed", func(t *testing.T) {
 		w := newWorld(t)
@@ -225,8 +232,8 @@ func TestRule5_GapInvalidatesReadsInFlight(t *testing.T) {
 	a.mustGetFrom(t, "k", v1, cache.TierLocal)
 }
 
-// TestBus_ReadsUseRedisWhileDown: the bus hears nothing, and what was read of Redis counts for a heartbeat.
-// Only what was loaded without Redis lives for DegradedTTL.
+// While the bus is down, a value from Redis stays local for one heartbeat. DegradedTTL applies only to values
+// that were loaded without Redis.
 func TestBus_ReadsUseRedisWhileDown(t *testing.T) {
 	w := newWorld(t)
 	a := w.instance(t, beating(soonBeat))

@@ -63,8 +63,7 @@ func TestBus_LoadCompletionIsPublishedOnceForWaiters(t *testing.T) {
 	}
 }
 
-// TestBus_WakesLeaseWaiters: after a wait of seconds the next look by a timer is up to a tenth of a
-// second away.
+// After a wait of several seconds, the next poll can be 100 ms away, so a message must wake the waiter.
 func TestBus_WakesLeaseWaiters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := miniredis.NewMiniRedis()
@@ -164,8 +163,7 @@ func TestBus_DeniedPublishReturnsErrUnpublished(t *testing.T) {
 	}
 }
 
-// TestBus_TrafficScalesWithProcessCount: n processes receive n beats in the time of one, and n
-// times what one of them publishes.
+// Each of n processes receives n heartbeats per interval, and every message that one of them publishes.
 func TestBus_TrafficScalesWithProcessCount(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
@@ -228,7 +226,7 @@ func TestBus_TrafficScalesWithProcessCount(t *testing.T) {
 	}
 }
 
-// TestBus_ExactCommandsPerCall: what calls send to Redis, exactly, while a bus is on.
+// The test lists the exact commands that each call sends while the bus is enabled.
 func TestBus_ExactCommandsPerCall(t *testing.T) {
 	server := redistest.Start(t) // of its own: the server's view counts all clients
 	a := open(t, server.Client(t, countedClient), cache.Config{
@@ -274,8 +272,7 @@ func TestBus_ExactCommandsPerCall(t *testing.T) {
 	expect("a set", 2, 1, map[string]int{"evalsha": 2}, func() error { return users.Set(ctx, 1, "new") })
 }
 
-// TestBus_ValueReturnedWithErrUnpublishedIsCloned: it is kept, so the caller gets one of its own where
-// Hooks.Clone makes it.
+// The value is cached despite the error, so the caller must get a copy from Hooks.Clone.
 func TestBus_ValueReturnedWithErrUnpublishedIsCloned(t *testing.T) {
 	server := redistest.Start(t)
 	mustDo(t, server.Admin().Do(t.Context(), "acl", "setuser", "mute", "on", ">x", "~*", "+@all", "resetchannels").Err())

@@ -13,8 +13,7 @@ import (
 
 type txKey struct{}
 
-// TestBypass_TransactionReadsAreIsolated: a loader that takes the transaction from its context sees what that
-// has written, and nobody else does.
+// A loader that takes the transaction from its context sees its uncommitted writes, and other callers do not.
 func TestBypass_TransactionReadsAreIsolated(t *testing.T) {
 	w := newWorld(t)
 	var atOnce, most atomic.Int32
@@ -135,7 +134,7 @@ func TestBypass_LoaderReadingItsOwnKeyGetsErrNested(t *testing.T) {
 	}
 }
 
-// TestGetCached_SeesALoadBeforeItsFill, also before it is in a tier.
+// A value that has just been loaded is visible even before either tier holds it.
 func TestGetCached_SeesALoadBeforeItsFill(t *testing.T) {
 	w := newWorld(t)
 	i := w.instance(t)
@@ -149,7 +148,7 @@ func TestGetCached_SeesALoadBeforeItsFill(t *testing.T) {
 	}
 }
 
-// TestInput_NilContextIsRecoverable is a fault of the caller, who can recover from it.
+// A nil context is the caller's mistake, and the caller can recover from it.
 func TestInput_NilContextIsRecoverable(t *testing.T) {
 	i := newWorld(t).instance(t)
 	for name, call := range map[string]func(context.Context) error{
@@ -168,7 +167,7 @@ func TestInput_NilContextIsRecoverable(t *testing.T) {
 	}
 }
 
-// TestGetCached_NeverReturnsStaleValues, also while a Get that got a stale value has its load under way.
+// This also holds while the load of a Get that returned a stale value is still running.
 func TestGetCached_NeverReturnsStaleValues(t *testing.T) {
 	w := newWorld(t)
 	i := w.instance(t, func(s *setup) {

@@ -13,7 +13,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// TestCheck_ReportsOnlyRealProblems, and nothing where all is well.
+// Check reports each problem, and nothing for a healthy client.
 func TestCheck_ReportsOnlyRealProblems(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
@@ -119,7 +119,7 @@ func texts(found []cache.Finding) string {
 	return strings.Join(all, "\n")
 }
 
-// TestCheck_ReportsASaturatedDatabase, with the figures.
+// The finding includes the measured figures.
 func TestCheck_ReportsASaturatedDatabase(t *testing.T) {
 	w := newWorld(t)
 	a := w.instance(t, func(s *setup) { s.config.MaxLoads = 1 })

@@ -18,6 +18,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
+// No goroutine or connection that the client started may remain after Close.
 func TestClose_LeaksNoGoroutinesOrConnections(t *testing.T) {
 	redistest.Slow(t)
 	w := newWorld(t)
@@ -161,6 +162,7 @@ func noneLeft(t *testing.T, before goleak.Option) {
 	}
 }
 
+// The Redis client belongs to the application, which may still use it after it has closed the cache.
 func TestClose_LeavesTheRedisClientOpen(t *testing.T) {
 	redistest.Slow(t)
 	t.Run("the cache closes first", func(t *testing.T) {

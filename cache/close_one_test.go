@@ -10,7 +10,7 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// TestClose_PerTenantCachesReleaseMemory: one that holds nothing takes next to no memory, and one that is closed none.
+// An empty cache uses almost no memory, and a closed one uses none.
 func TestClose_PerTenantCachesReleaseMemory(t *testing.T) {
 	w := newWorld(t)
 	w.put("a", v1)

@@ -35,6 +35,7 @@ func watched(d time.Duration, what string, f func()) {
 	f()
 }
 
+// Calls that race with Close must not panic. Each returns a value or ErrClosed.
 func TestClose_ConcurrentCallsReturnAValueOrErrClosed_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
@@ -134,6 +135,7 @@ func closeBesideCalls(t *testing.T, w *world, rdb *redis.Client) {
 	}
 }
 
+// Close waits for running loaders, but must neither hang nor panic when one of them calls it.
 func TestClose_ReturnsWhenCalledFromALoader(t *testing.T) {
 	redistest.Slow(t)
 	w := newWorld(t)
@@ -158,7 +160,7 @@ func TestClose_ReturnsWhenCalledFromALoader(t *testing.T) {
 	})
 }
 
-// TestClose_DurationIsBounded, also where a writer hangs, Redis hangs, and a delete is pending.
+// Close returns in time even if a writer hangs, Redis hangs and a delete is pending.
 func TestClose_DurationIsBounded(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()

@@ -15,7 +15,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// TestGet_ExactCommands: what a Get sends to Redis, exactly.
+// The test lists the exact commands that a Get sends to Redis.
 func TestGet_ExactCommands(t *testing.T) {
 	server := redistest.Start(t) // of its own: the server's view counts all clients
 	a := open(t, server.Client(t, countedClient), cache.Config{Namespace: server.Prefix(t)})

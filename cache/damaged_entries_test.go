@@ -48,6 +48,8 @@ func rawValue(t *testing.T, rows *cache.Cache[string, record], key string) strin
 	return raw
 }
 
+// An unreadable entry must not fail every request until it expires. The loader supplies the value, which
+// replaces the entry.
 func TestFormat_UnreadableEntryIsReplaced(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()

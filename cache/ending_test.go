@@ -10,8 +10,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// TestContext_CancellationAtAnyPoint: whenever the context of a call ends, the call returns an error that says
-// so, or an answer, and the next call finds all in order.
+// Whenever its context ends, a call returns either that error or a result, and the next call is unaffected.
 func TestContext_CancellationAtAnyPoint(t *testing.T) {
 	redistest.Slow(t)
 	calls := map[string]func(context.Context, *instance, string) error{

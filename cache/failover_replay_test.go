@@ -30,7 +30,7 @@ func (p *pair) forgotten(t *testing.T, master *redistest.Server, key, old, want 
 	}
 }
 
-// TestReplay_FailoverThatLosesADelete: the replica that is promoted had not heard of it.
+// The promoted replica had not received the delete.
 func TestReplay_FailoverThatLosesADelete(t *testing.T) {
 	redistest.Slow(t)
 	for name, invalidate := range map[string]func(*instance) error{
@@ -72,7 +72,7 @@ func (p *pair) newcomer(t *testing.T, key, want string) {
 	})
 }
 
-// TestReplay_ClusterNodeRestartsFromASnapshot than was confirmed: what it brings back is deleted once more.
+// A node restarts without some confirmed deletes. The entries that it restores are deleted again.
 func TestReplay_ClusterNodeRestartsFromASnapshot(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()

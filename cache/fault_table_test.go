@@ -161,7 +161,7 @@ func (f *fault) row() string {
 	return strings.TrimRight(fmt.Sprintf("%-46s %-8s %-15s %-38s %s", f.name, f.reads, f.writes, f.counted, f.breaker), " ")
 }
 
-// TestFaultMatrix_MatchesTheDocumentation: the package comment says what TestFaultMatrix_EveryFaultAndCall_Long shows.
+// The documented table must state what TestFaultMatrix_EveryFaultAndCall_Long verifies.
 func TestFaultMatrix_MatchesTheDocumentation(t *testing.T) {
 	head := fault{name: "what happens to Redis", reads: "Get", writes: "writes", counted: "counted as", breaker: "breaker"}
 	table := head.row() + "\n"

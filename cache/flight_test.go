@@ -13,6 +13,8 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
+// When the caller that started a shared load is canceled, only that caller gets the error. The load continues
+// for the others and is not repeated.
 func TestGet_FirstCallerCancellationDoesNotFailOthers(t *testing.T) {
 	type traceKey struct{}
 	policy := cache.Policy{TTL: time.Minute}
@@ -131,6 +133,7 @@ func TestGet_FirstCallerCancellationDoesNotFailOthers(t *testing.T) {
 	})
 }
 
+// A caller with a short deadline must not have to wait for another caller's slow load.
 func TestGet_WaiterLeavesAtItsOwnDeadline(t *testing.T) {
 	in := openPeer(t, newNamespace(t))
 	source := newRecords("a", "hit")
@@ -192,8 +195,7 @@ func TestGet_WaiterLeavesAtItsOwnDeadline(t *testing.T) {
 	}
 }
 
-// TestGet_SharedFlightIsNotReused: flights are used again for other keys, but only those that
-// nobody else can look at.
+// Flights are pooled, but one that another caller can still see must not be reused.
 func TestGet_SharedFlightIsNotReused(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second) // a reused flight may never wake its waiters
 	defer cancel()
@@ -255,8 +257,7 @@ func (c *onceCodec) Decode(data []byte) (string, error) {
 	return string(data), nil
 }
 
-// TestGet_AbortedReaderReleasesWaiters: the goroutine that reads Redis for others too is its
-// caller's own, and can end there.
+// A caller reads Redis for its waiters in its own goroutine, which a codec can end with runtime.Goexit.
 func TestGet_AbortedReaderReleasesWaiters(t *testing.T) {
 	reads := map[string]func(t *testing.T, rows *cache.Cache[string, string]){
 		"Get":     func(t *testing.T, rows *cache.Cache[string, string]) { _, _ = rows.Get(t.Context(), "k") },

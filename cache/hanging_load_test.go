@@ -11,8 +11,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// TestHedge_HungProcessDelaysOthersBriefly: its load goes on and on, and others that know how long such a
-// load takes make their own.
+// One process's load never ends. Processes that know the usual load time start their own.
 func TestHedge_HungProcessDelaysOthersBriefly(t *testing.T) {
 	redistest.Slow(t)
 	w := newWorld(t)
@@ -36,7 +35,7 @@ func TestHedge_HungProcessDelaysOthersBriefly(t *testing.T) {
 	receive(t, "the end of the load that hung", first)
 }
 
-// TestGet_LateJoinerHasItsOwnLoadTimeout: the load that it joined times out, and the next one answers.
+// The load that the caller joined times out, and the next load supplies its value.
 func TestGet_LateJoinerHasItsOwnLoadTimeout(t *testing.T) {
 	redistest.Slow(t)
 	const limit = 2 * time.Second

@@ -68,7 +68,8 @@ func TestInvalidateAll_BypassesRedisUntilConfirmed(t *testing.T) {
 	}
 }
 
-// TestInvalidateAll_LostEpochRevivesNoEntries: what was void stays void when Redis loses what says so.
+// If a lost epoch restarted at an earlier number, invalidated entries would become valid again. It restarts
+// from the server's time, and so never repeats.
 func TestInvalidateAll_LostEpochRevivesNoEntries(t *testing.T) {
 	redistest.Slow(t)
 	// generations leaves entries of three of them in Redis, and in the local tiers.
@@ -229,7 +230,7 @@ func TestInvalidateAll_CorruptEpochIsReplaced(t *testing.T) {
 	}
 }
 
-// TestInvalidateAll_RedisOutOfMemory: where there is no room for an epoch, nobody uses Redis.
+// If Redis has no room for an epoch, no process uses Redis for the cache.
 func TestInvalidateAll_RedisOutOfMemory(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
 	a, b := w.instance(t, localTTL(cache.Off)), w.instance(t, localTTL(cache.Off))
@@ -256,8 +257,7 @@ func TestInvalidateAll_RedisOutOfMemory(t *testing.T) {
 	}
 }
 
-// TestInvalidateAll_EpochNodeIsDown: the other nodes say what is void, and the keys there are used. No
-// InvalidateAll is confirmed.
+// The other nodes hold copies of the epoch, so their keys remain in use. No InvalidateAll is confirmed.
 func TestInvalidateAll_EpochNodeIsDown(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
@@ -289,7 +289,7 @@ func TestInvalidateAll_EpochNodeIsDown(t *testing.T) {
 	})
 }
 
-// TestInvalidateAll_ManualDeletionIsDetected, though no message tells of it: everything, or the counter of one cache.
+// An operator deletes all keys, or the epoch of one cache, and no message announces it.
 func TestInvalidateAll_ManualDeletionIsDetected(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()

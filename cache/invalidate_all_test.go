@@ -14,7 +14,7 @@ import (
 // Where the other process has no bus, it learns of an InvalidateAll from Redis, and what it kept
 // ends within its LocalTTL.
 
-// TestInvalidateAll_SendsOneCommand: however many keys there are. Those of other caches stay.
+// The cost is independent of the number of keys, and other caches keep their entries.
 func TestInvalidateAll_SendsOneCommand(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
 	a := w.instance(t)
@@ -63,8 +63,8 @@ func TestInvalidateAll_SendsOneCommand(t *testing.T) {
 	}
 }
 
-// TestInvalidateAll_KeysAreReloadedOnce by all processes together, also by those that learn of it as they read,
-// and what is written then stays.
+// All processes share one load per key, including those that learn of the invalidation while they read. The
+// new entries stay valid.
 func TestInvalidateAll_KeysAreReloadedOnce(t *testing.T) {
 	for name, changes := range map[string][]func(*setup){"with a bus": {beating(rareBeat)}, "without": {localTTL(time.Millisecond)}} {
 		t.Run(name, func(t *testing.T) {
@@ -125,6 +125,8 @@ func TestInvalidateAll_AppliesToNewProcesses(t *testing.T) {
 	a.mustGetFrom(t, "k", v2, cache.TierRedis)
 }
 
+// A load that began before InvalidateAll must not restore the old value. Its waiters may receive that value,
+// but neither tier stores it.
 func TestInvalidateAll_OvertakenLoadIsNotCached(t *testing.T) {
 	for name, read := range readers {
 		for _, by := range []string{"here", "elsewhere"} {
@@ -231,7 +233,7 @@ func TestInvalidateAll_OvertakenWriteIsNotServed(t *testing.T) {
 	}
 }
 
-// TestInvalidateAll_ReachesOtherProcesses, whatever happens to its message.
+// The invalidation takes effect whether or not its message arrives.
 func TestInvalidateAll_ReachesOtherProcesses(t *testing.T) {
 	scene := func(t *testing.T, a, b *instance, w *world, learn func()) {
 		t.Helper()

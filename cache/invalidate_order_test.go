@@ -11,6 +11,8 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
+// Another process can refill its local tier from Redis until the delete arrives. Invalidate must not return
+// before then, so that the old value cannot be read from Redis afterward.
 func TestInvalidate_DeletesFromRedisBeforeLocalRefill(t *testing.T) {
 	for name, ttl := range map[string]time.Duration{"no local tier": cache.Off, "a short one": 20 * time.Millisecond} {
 		t.Run(name, func(t *testing.T) {
@@ -79,6 +81,7 @@ func TestInvalidate_DeletesFromRedisBeforeLocalRefill(t *testing.T) {
 	}
 }
 
+// A late message must not overwrite newer state, so messages carry keys and no values.
 func TestInvalidate_BetweenSetsLeavesTheLastValue(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
@@ -150,6 +153,7 @@ func TestInvalidate_BetweenSetsLeavesTheLastValue(t *testing.T) {
 	}
 }
 
+// A Get that follows a write in the same process must not return the old value.
 func TestInvalidate_WriterReadsItsOwnWrite(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()

@@ -21,6 +21,8 @@ var readers = map[string]func(context.Context, *instance, string) (string, error
 	},
 }
 
+// A load that began before Invalidate must not restore the old value. Its waiters may receive that value, but
+// neither tier stores it.
 func TestInvalidate_OvertakenLoadIsNotCached(t *testing.T) {
 	for name, read := range readers {
 		for _, between := range []bool{false, true} {
@@ -84,6 +86,8 @@ func TestInvalidate_OvertakenLoadIsNotCached(t *testing.T) {
 	})
 }
 
+// If Invalidate runs after a value was read from Redis but before it is stored locally, the local tier must
+// not serve that value.
 func TestInvalidate_BetweenRedisReadAndLocalFill(t *testing.T) {
 	t.Run("the reply is on its way", func(t *testing.T) {
 		w := newWorld(t)
@@ -132,6 +136,8 @@ func TestInvalidate_BetweenRedisReadAndLocalFill(t *testing.T) {
 	})
 }
 
+// A caller that arrives after Invalidate must not join the earlier load. It starts a new one, which later
+// callers share.
 func TestInvalidate_LaterCallersShareANewLoad(t *testing.T) {
 	w := newWorld(t)
 	a := w.instance(t)

@@ -16,8 +16,8 @@ import (
 
 // What is kept, what is not, and what that leaves behind.
 
-// TestGet_CompletedFlightExpiresWithLocalTTL than the local tier could: its fill is held, and another
-// process invalidates.
+// A flight whose fill is delayed must not serve its value for longer than the local tier could, because
+// another process may have invalidated it.
 func TestGet_CompletedFlightExpiresWithLocalTTL(t *testing.T) {
 	for name, local := range map[string]time.Duration{"no local tier": cache.Off, "a short one": 50 * time.Millisecond} {
 		t.Run(name, func(t *testing.T) {
@@ -41,7 +41,7 @@ func TestGet_CompletedFlightExpiresWithLocalTTL(t *testing.T) {
 	}
 }
 
-// TestLargeValue_OversizedValueRemovesTheOlderOne, in either tier.
+// A value that is too large to store must not leave its predecessor in either tier.
 func TestLargeValue_OversizedValueRemovesTheOlderOne(t *testing.T) {
 	redistest.Slow(t)
 	small, large := strings.Repeat("s", 10), strings.Repeat("l", 50_000)
@@ -85,8 +85,7 @@ func TestLargeValue_OversizedValueRemovesTheOlderOne(t *testing.T) {
 	}
 }
 
-// TestNotFound_ShortLivedEntryRemovesTheStaleValue: its own entry is too short-lived for the local
-// tier.
+// The negative entry is too short-lived for the local tier, but must still remove the previous value.
 func TestNotFound_ShortLivedEntryRemovesTheStaleValue(t *testing.T) {
 	w := newWorld(t)
 	var away atomic.Bool
@@ -115,7 +114,7 @@ func TestNotFound_ShortLivedEntryRemovesTheStaleValue(t *testing.T) {
 	}
 }
 
-// TestBatch_LargeBatchOutlastsItsLeaseTTL_Long: its leases live shorter than all its round trips take.
+// The batch's round trips take longer than LeaseTTL, and its values must still be cached.
 func TestBatch_LargeBatchOutlastsItsLeaseTTL_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
@@ -154,8 +153,7 @@ func TestBatch_LargeBatchOutlastsItsLeaseTTL_Long(t *testing.T) {
 	mustDo(t, i.SetMany(t.Context(), values))
 }
 
-// TestRefresh_HoldsItsSlotUntilTheLoaderReturns: a loader that does not heed its context is a load
-// until it returns.
+// A loader that ignores its context counts as a running load until it returns.
 func TestRefresh_HoldsItsSlotUntilTheLoaderReturns(t *testing.T) {
 	w := newWorld(t)
 	var running, most atomic.Int64
@@ -193,7 +191,7 @@ func TestRefresh_HoldsItsSlotUntilTheLoaderReturns(t *testing.T) {
 	eventually(t, "the slot comes free", func() bool { return i.client.Stats().LoadsRunning == 0 && i.RefreshesRunning() == 0 })
 }
 
-// TestLargeValue_SlowReadDoesNotOpenTheCircuitBreaker from all: reading it takes longer than the budget.
+// Reading one value takes longer than ReadBudget. Other keys must still be served from Redis.
 func TestLargeValue_SlowReadDoesNotOpenTheCircuitBreaker(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Start(t)
@@ -249,8 +247,8 @@ func TestLargeValue_SlowReadDoesNotOpenTheCircuitBreaker(t *testing.T) {
 	}
 }
 
-// TestLargeValue_SlowFillIsNotRepeated: each try to fill it would hold up all others. Larger
-// ones than 1 MiB are kept where they pass.
+// Each attempt to write the value would delay all other commands. Values above 1 MiB are still cached if the
+// link is fast enough.
 func TestLargeValue_SlowFillIsNotRepeated(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Start(t)

@@ -15,7 +15,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// The parts of TestC29 about keys that clash in a hook or in their hash.
+// The parts of TestKeys_DistinctKeysNeverCollide about keys that clash in a hook or in their hash.
 
 // caseKeyHook: a hook that gives back a slice of its own, and does not append, mixes no caches up
 // and gets nothing overwritten.

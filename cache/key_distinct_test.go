@@ -14,6 +14,7 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
+// Two different pairs of cache name and key must never map to one Redis key, whatever bytes they contain.
 func TestKeys_DistinctKeysNeverCollide(t *testing.T) {
 	t.Run("NamesAndKeys", caseNamesAndKeys)
 	t.Run("BadKeys", caseBadKeys)

@@ -10,7 +10,7 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// TestLoader_InheritsProfilerLabels, also in a goroutine that has worked for another one.
+// A load has its caller's labels, even in a goroutine that previously worked for another caller.
 func TestLoader_InheritsProfilerLabels(t *testing.T) {
 	w := newWorld(t)
 	var profile strings.Builder

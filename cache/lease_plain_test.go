@@ -16,8 +16,7 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// TestLease_IndependentOfTheClockEstimate: the server's clock was set, or a node of a cluster
-// has another.
+// The estimate is wrong if the server's clock was changed, or if cluster nodes disagree.
 func TestLease_IndependentOfTheClockEstimate(t *testing.T) {
 	for _, shift := range []time.Duration{-10 * time.Minute, 10 * time.Minute} {
 		t.Run(shift.String(), func(t *testing.T) {
@@ -54,7 +53,7 @@ func TestLease_IndependentOfTheClockEstimate(t *testing.T) {
 	}
 }
 
-// TestFormat_LuaPreservesLargeIntegers: what the scripts read and write are the numbers of the frame, up to 2^53.
+// The scripts read and write the numbers in a frame exactly, up to 2^53.
 func TestFormat_LuaPreservesLargeIntegers(t *testing.T) {
 	w := newWorld(t)
 	prelude, err := os.ReadFile("internal/remote/lua/prelude.lua")
@@ -106,8 +105,7 @@ func (k *keeper) keep(cmds ...redis.Cmder) {
 	k.cmds = append(k.cmds, cmds...)
 }
 
-// TestTransport_HooksSeeStableArguments, where the client is one whose hooks run: texts and not references, in
-// commands that stay as they are.
+// The hooks of a wrapped client see strings rather than pointers, in commands that are not modified later.
 func TestTransport_HooksSeeStableArguments(t *testing.T) {
 	w := newWorld(t)
 	hook := &keeper{}

@@ -326,8 +326,8 @@ func TestRule3_DelayedAcquireAdmitsNoStaleValue(t *testing.T) {
 	teacher.mustGet(t, "k", v2)
 }
 
-// TestLease_ReleasedOnceRedisAcceptsWrites: it refuses all writes when a load fails, and others need not
-// wait for the end of the lease.
+// Redis rejects all writes when a load fails. Once it recovers, other processes need not wait for the lease
+// to expire.
 func TestLease_ReleasedOnceRedisAcceptsWrites(t *testing.T) {
 	for name, refusal := range map[string][3]string{
 		"too few replicas": {"min-replicas-to-write", "1", "0"},

@@ -37,8 +37,7 @@ func dialFake(t *testing.T, server *miniredis.Miniredis) *redis.Client {
 	return rdb
 }
 
-// TestLease_RenewedDuringTheLoad: a load that takes three times as long as the lease still runs
-// once for two processes.
+// A load that takes three times LeaseTTL still runs once for two processes.
 func TestLease_RenewedDuringTheLoad(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
 		policy := cache.Policy{TTL: time.Hour, LeaseTTL: 3 * time.Second, LoadTimeout: 20 * time.Second, LeaseWait: 20 * time.Second} // no hedging
@@ -70,7 +69,7 @@ func TestLease_RenewedDuringTheLoad(t *testing.T) {
 	})
 }
 
-// TestLease_RenewedForAWriteDuringClose: the writer's lease is renewed while the write goes on.
+// A writer's lease is renewed for as long as the write runs.
 func TestLease_RenewedForAWriteDuringClose(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, dial func() *cache.Client) {
 		client := dial()
@@ -90,8 +89,7 @@ func TestLease_RenewedForAWriteDuringClose(t *testing.T) {
 	})
 }
 
-// TestLease_ExpiresAfterItsHolderDies: the holder is gone without a word; the next one loads when its lease
-// is over, and fills.
+// The holder disappears without releasing the lease. The next caller loads and fills once it expires.
 func TestLease_ExpiresAfterItsHolderDies(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, dial func() *cache.Client) {
 		policy := cache.Policy{TTL: time.Hour, LeaseTTL: 3 * time.Second, LeaseWait: 10 * time.Second} // no hedging
@@ -117,8 +115,8 @@ func TestLease_ExpiresAfterItsHolderDies(t *testing.T) {
 	})
 }
 
-// TestLease_ReleasedAfterALostFill: neither its value nor its lease came to Redis' end. Here the value is
-// kept for a while, and the lease is given back as soon as Redis answers again.
+// The fill never reaches Redis. The value is kept locally for a while, and the lease is released as soon as
+// Redis recovers.
 func TestLease_ReleasedAfterALostFill(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, dial func() *cache.Client) {
 		policy := cache.Policy{TTL: time.Hour, LeaseTTL: 10 * time.Second}
@@ -145,7 +143,7 @@ func TestLease_ReleasedAfterALostFill(t *testing.T) {
 	})
 }
 
-// TestLease_WaiterLoadsAfterLeaseWait: who waited for LeaseWait loads for itself, and fills nothing.
+// A caller that has waited for LeaseWait loads the value itself, and does not fill Redis.
 func TestLease_WaiterLoadsAfterLeaseWait(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
 		hung := make(chan struct{})
@@ -168,7 +166,7 @@ func TestLease_WaiterLoadsAfterLeaseWait(t *testing.T) {
 	})
 }
 
-// TestTTL_AppliesPerTierAndEntryKind: an hour in Redis, a minute here, half a minute of "not found".
+// A value lives for an hour in Redis and a minute locally, and a negative entry for 30 seconds.
 func TestTTL_AppliesPerTierAndEntryKind(t *testing.T) {
 	redistest.Slow(t)
 	inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, dial func() *cache.Client) {
@@ -209,8 +207,8 @@ func TestTTL_AppliesPerTierAndEntryKind(t *testing.T) {
 	})
 }
 
-// TestC36: processes that are stopped between their load and their fill. The bound is none: a fill
-// of any age is refused, since its lease is gone.
+// A process that is paused between its load and its fill could write an old value after another process has
+// deleted the key. Redis rejects that fill after a pause of any length, because the delete removed the lease.
 func TestLease_PausedProcessCannotFillAfterInvalidate(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
@@ -254,13 +252,13 @@ func TestLease_PausedProcessCannotFillAfterInvalidate(t *testing.T) {
 			p1.tell(t, "open")
 			p1.goOn(t)
 			p1.hear(t, "got "+v1)
-			p1.tell(t, "settle") // no message has reached P1: it may give v1 until it hears that Redis refused it
+			p1.tell(t, "settle") // no message has reached p1: it may give v1 until it hears that Redis refused it
 			p1.hear(t, "settled")
 			p1.tell(t, "get k")
-			if line := receive(t, "an answer of P1", p1.lines); line == "loaded" {
+			if line := receive(t, "an answer of the paused process", p1.lines); line == "loaded" {
 				p1.hear(t, "got "+v2)
 			} else if line != "got "+v2 {
-				t.Errorf("P1 %s after it was continued, want %s", line, v2)
+				t.Errorf("the paused process %s after it was continued, want %s", line, v2)
 			}
 			p1.tell(t, "close")
 			p1.hear(t, "closed")

@@ -12,8 +12,8 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// TestNested_NoDeadlockWithAQueuedLeaseHolder: a gap of the bus comes between, so the load that
-// waits for a slot cannot be joined, and has the lease.
+// After a bus gap, a nested read cannot join the load that holds the key's lease and is queued for the outer
+// load's slot.
 func TestNested_NoDeadlockWithAQueuedLeaseHolder(t *testing.T) {
 	w := newWorld(t)
 	var a *instance
@@ -44,8 +44,8 @@ func TestNested_NoDeadlockWithAQueuedLeaseHolder(t *testing.T) {
 	receive(t, "y", y)
 }
 
-// TestNested_NoDeadlockBetweenSaturatedProcesses: each is full with a load that asks for a key whose lease
-// the other has, and queues with.
+// In each process, the only slot is held by a load that reads a key whose lease belongs to a queued load in
+// the other process.
 func TestNested_NoDeadlockBetweenSaturatedProcesses(t *testing.T) {
 	w := newWorld(t)
 	var a, b *instance
@@ -86,8 +86,7 @@ func TestNested_NoDeadlockBetweenSaturatedProcesses(t *testing.T) {
 	}
 }
 
-// TestNested_SlotIsReusedThroughAnotherClient: a loader asks another client, whose loader asks
-// the first.
+// A loader calls a second client, whose loader calls the first.
 func TestNested_SlotIsReusedThroughAnotherClient(t *testing.T) {
 	w1, w2 := newWorld(t), newWorld(t)
 	one := func(s *setup) { s.config.MaxLoads = 1; s.policy.LoadTimeout = 3 * time.Second }
@@ -110,7 +109,7 @@ func TestNested_SlotIsReusedThroughAnotherClient(t *testing.T) {
 	}
 }
 
-// TestMaxLoads_ContextOfAFinishedLoadHoldsNoSlot: loads that are begun on it wait like others.
+// Loads that start from the context of a finished load queue like any others.
 func TestMaxLoads_ContextOfAFinishedLoadHoldsNoSlot(t *testing.T) {
 	w := newWorld(t)
 	var a *instance
@@ -149,7 +148,7 @@ func TestMaxLoads_ContextOfAFinishedLoadHoldsNoSlot(t *testing.T) {
 	}
 }
 
-// TestMaxLoads_SingleBatchStopsOnCancellation: also where the function heeds no context.
+// The batch stops even if the function ignores its context.
 func TestMaxLoads_SingleBatchStopsOnCancellation(t *testing.T) {
 	w := newWorld(t)
 	var calls atomic.Int64
@@ -171,7 +170,7 @@ func TestMaxLoads_SingleBatchStopsOnCancellation(t *testing.T) {
 	}
 }
 
-// TestStats_CancellationIsNotCountedAsDegraded: while Redis is well, nothing is.
+// No read counts as degraded while Redis is healthy.
 func TestStats_CancellationIsNotCountedAsDegraded(t *testing.T) {
 	for _, fb := range []cache.Fallback{cache.FallbackLoader, cache.FallbackError} {
 		w := newWorld(t)

@@ -12,7 +12,7 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// The parts of TestC08 about batches, writes and strange errors.
+// The parts of TestLoader_PanicReachesAllCallersAndFreesTheKey about batches, writes and unusual errors.
 
 func casePanicInABatch(t *testing.T) {
 	keys := []string{"a", "b", "c"}
@@ -171,8 +171,7 @@ func caseTypedNil(t *testing.T) {
 	worksAgain(t, in, rows)
 }
 
-// TestNotFound_NotInferredFromAnErrorForAnotherKey: it may be the error of a key that was asked for, in
-// another spelling.
+// The error may belong to a requested key that the loader spelled differently.
 func TestNotFound_NotInferredFromAnErrorForAnotherKey(t *testing.T) {
 	w := newWorld(t)
 	calls := 0

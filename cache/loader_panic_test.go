@@ -110,6 +110,8 @@ func worksAgain(t *testing.T, in *peer, rows *cache.Cache[string, record]) {
 	}
 }
 
+// A panic in a loader must neither end the process nor block the key. Every waiter gets a PanicError, and the
+// next call loads again.
 func TestLoader_PanicReachesAllCallersAndFreesTheKey(t *testing.T) {
 	t.Run("Loader", func(t *testing.T) {
 		in, rows, source := panicking(t, func() { blowUp("boom") })
@@ -161,7 +163,7 @@ func TestLoader_PanicReachesAllCallersAndFreesTheKey(t *testing.T) {
 }
 
 // casePanicOverRedis: a panic while bytes from Redis are decoded is an entry that cannot be read,
-// so the loader answers (C14).
+// so the loader answers.
 func casePanicOverRedis(t *testing.T) {
 	codec := &boomCodec{}
 	in, rows, source := panicking(t, func() {}, cache.Hooks[string, record]{Codec: codec})

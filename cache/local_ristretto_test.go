@@ -12,6 +12,8 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
+// Ristretto applies writes asynchronously, and can keep a fill instead of a value that was set right after
+// it. The local tier must serve the newer value or none.
 func TestSet_ReplacesAQueuedLocalFill(t *testing.T) {
 	redistest.Slow(t)
 	for flooded, rounds := range map[bool]int{false: 400, true: 100} {
@@ -99,6 +101,8 @@ func caseFlood(t *testing.T, rows *cache.Cache[string, record]) (stop func()) {
 	}
 }
 
+// The local tier must not serve the old value to any Get that begins after Invalidate has returned, not even
+// briefly.
 func TestInvalidate_TakesEffectLocallyBeforeItReturns(t *testing.T) {
 	redistest.Slow(t)
 	const workers, keysEach, rounds = 4, 25, 400

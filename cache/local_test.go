@@ -57,7 +57,7 @@ func TestRule11_RefreshTakesItsGenerationFirst(t *testing.T) {
 	}
 }
 
-// TestClose_ConcurrentUpdateDoesNotFillTheLocalTier: what ends beside Close does not revive its local tier.
+// A write that finishes during Close must not repopulate the local tier.
 func TestClose_ConcurrentUpdateDoesNotFillTheLocalTier(t *testing.T) {
 	server := redistest.Shared(t)
 	client, err := Open(server.Client(t), Config{Namespace: server.Prefix(t), Heartbeat: Off})

@@ -11,7 +11,7 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// TestKeys_TypedTextIsParsedOrRejected: at night nobody is told "dropped" for a key that cannot be.
+// An operator who mistypes a key must get an error instead of a confirmation.
 func TestKeys_TypedTextIsParsedOrRejected(t *testing.T) {
 	w := newWorld(t)
 	i := w.instance(t)

@@ -10,7 +10,9 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-func TestC10_NotFoundEndsWhenTheRowIsCreated(t *testing.T) {
+// A negative entry must not hide a row that is created later. Invalidate removes it, and it expires after
+// NegativeTTL.
+func TestNotFound_EndsWhenTheRowIsCreated(t *testing.T) {
 	const key = "k"
 	policy := cache.Policy{TTL: 10 * time.Minute, NegativeTTL: 30 * time.Second}
 
@@ -129,7 +131,9 @@ func TestC10_NotFoundEndsWhenTheRowIsCreated(t *testing.T) {
 	})
 }
 
-func TestC32_OnlyNotFoundIsCached(t *testing.T) {
+// Caching a loader's error would prolong a failure of the source, so ErrNotFound is the only error that is
+// cached.
+func TestNotFound_OtherErrorsAreNotCached(t *testing.T) {
 	ordinary := errors.New("connection reset by the database")
 	for name, c := range map[string]struct {
 		value map[string]record

@@ -14,7 +14,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// TestDocs_DeploymentCommandsAreValid: Redis takes each command that docs/deploy.md shows.
+// Redis accepts each command that docs/deploy.md shows.
 func TestDocs_DeploymentCommandsAreValid(t *testing.T) {
 	page, err := os.ReadFile("../docs/deploy.md")
 	mustDo(t, err)
@@ -36,8 +36,7 @@ func TestDocs_DeploymentCommandsAreValid(t *testing.T) {
 	}
 }
 
-// TestPermissions_DeploymentGuideCoversAllPackages: a user with the rights for all packages has those that each package
-// asks for, and they are enough on a cluster.
+// The combined permissions include those that each package requires, and are sufficient on a cluster.
 func TestPermissions_DeploymentGuideCoversAllPackages(t *testing.T) {
 	page, err := os.ReadFile("../docs/deploy.md")
 	mustDo(t, err)

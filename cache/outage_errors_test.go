@@ -17,6 +17,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
+// A Redis error must not reach the caller while the source is healthy.
 func TestOutage_OnlyLoaderErrorsFailAGet(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
@@ -128,6 +129,7 @@ func TestOutage_OnlyLoaderErrorsFailAGet(t *testing.T) {
 	}
 }
 
+// A load belongs to all of its waiters, so they must not hang when the caller that started it leaves.
 func TestGet_LoadOutlivesItsFirstCaller(t *testing.T) {
 	t.Run("its context is cancelled", func(t *testing.T) {
 		w := newWorld(t)

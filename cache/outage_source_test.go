@@ -123,8 +123,8 @@ func (s *scarce) spared(t *testing.T) {
 	}
 }
 
-// TestOutage_DatabaseLoadStaysBounded_Long at 500 requests a second, with a database that bears 20 loads of 20 ms
-// at once.
+// Redis is down for ten seconds at 500 requests per second. The database sustains 20 concurrent loads of 20
+// ms each.
 func TestOutage_DatabaseLoadStaysBounded_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
@@ -169,8 +169,8 @@ func openScarce(t testing.TB, rdb redis.UniversalClient, db *scarce, loads int, 
 	return i
 }
 
-// TestC18: ten instances lose all they have at once. The bound of each is its share of what the
-// database bears.
+// When Redis restarts empty, ten instances could load everything at once. Each key must be loaded once, and
+// each instance stays within MaxLoads, which is its share of the database's capacity.
 func TestOutage_EmptyRedisCausesNoStampede(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()

@@ -16,8 +16,8 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// TestC19: who holds the lease of a load dies, or is gone and its lease stands for ever. That a
-// slow load keeps its lease is TestLease_RenewedDuringTheLoad.
+// Another process must take over when the holder of a lease dies, even if the lease never expires.
+// TestLease_RenewedDuringTheLoad checks that a slow loader keeps its lease and runs once.
 func TestLease_TakenOverFromADeadHolder(t *testing.T) {
 	redistest.Slow(t)
 	for name, forEver := range map[string]bool{"its lease ends": false, "its lease has no TTL": true} {
@@ -50,7 +50,8 @@ func TestLease_TakenOverFromADeadHolder(t *testing.T) {
 	}
 }
 
-// TestC20: a Redis that stalls costs some budgets, and then nothing until it goes on.
+// A stalled Redis must not make every read take seconds. The loader starts after ReadBudget at first, and
+// immediately once the circuit breaker is open.
 func TestOutage_StalledRedisOpensTheCircuitBreaker(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
@@ -100,8 +101,8 @@ func TestOutage_StalledRedisOpensTheCircuitBreaker(t *testing.T) {
 	fresh.mustGetFrom(t, "written", v2, cache.TierRedis)
 }
 
-// TestC21: a call under way is left when the caller's context ends, and its connection gives nobody
-// another's answer.
+// A caller that waits for Redis returns as soon as its context is done. The abandoned reply must not be
+// delivered to another call.
 func TestContext_CancellationEndsTheWaitForRedis(t *testing.T) {
 	redistest.Slow(t)
 	for _, heeds := range []bool{false, true} {
@@ -145,7 +146,8 @@ func TestContext_CancellationEndsTheWaitForRedis(t *testing.T) {
 	}
 }
 
-// TestC23: out of memory, Redis refuses what needs more, and deletes.
+// A Redis that is out of memory still reads and deletes, but rejects fills. The caller gets the loader's
+// value, and the failure is only counted.
 func TestOutage_RedisOutOfMemoryFailsNoReads(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
 	a, b := w.instance(t, beating(soonBeat)), w.instance(t, beating(soonBeat))
@@ -184,7 +186,7 @@ func TestOutage_RedisOutOfMemoryFailsNoReads(t *testing.T) {
 	b.awaitValue(t, "2", v2)
 }
 
-// TestC120: what a Redis that swallows everything costs in goroutines and connections.
+// Goroutines and connections must not accumulate while Redis accepts commands and never replies.
 func TestOutage_GoroutineCountIsBounded(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Start(t)
@@ -213,8 +215,8 @@ func TestOutage_GoroutineCountIsBounded(t *testing.T) {
 	}
 }
 
-// TestC122: the address leads to another server, and the open connections to the old one, which is
-// now its replica.
+// After this failover, the address leads to the new primary, but open connections lead to the old one, which
+// rejects writes as a replica. Those connections must be replaced.
 func TestOutage_WritesResumeAfterAFailoverByAddress(t *testing.T) {
 	old, heir := redistest.Start(t), redistest.Start(t)
 	var at atomic.Pointer[redistest.Server]

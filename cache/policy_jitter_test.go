@@ -45,7 +45,8 @@ func TestJitter_CanBeDisabled(t *testing.T) {
 	}
 }
 
-// What was filled together expires spread over the whole part, evenly.
+// Keys that are filled together must not expire together. Each TTL is shortened by a random fraction, evenly
+// distributed over the configured range.
 func TestJitter_SpreadsExpiryEvenly(t *testing.T) {
 	p, err := Policy{TTL: time.Hour}.withDefaults() // a tenth: 6 minutes
 	if err != nil {

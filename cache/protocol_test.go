@@ -39,6 +39,8 @@ var changes = map[string]func(context.Context, *world, *instance, string, string
 	},
 }
 
+// A slow reader must not write an old value to Redis. A fill requires a lease, which any write or delete
+// revokes.
 func TestLease_RedisRejectsTheFillOfAnOvertakenLoad(t *testing.T) {
 	overtake := func(t *testing.T, w *world, change func(writer *instance)) {
 		r, writer := w.instance(t), w.instance(t)
@@ -72,6 +74,7 @@ func TestLease_RedisRejectsTheFillOfAnOvertakenLoad(t *testing.T) {
 	})
 }
 
+// Two loads in one process must not be mistaken for each other, so each attempt has its own token.
 func TestLease_TokensDifferWithinAProcess(t *testing.T) {
 	// Two loads of one key, in one process or in one cache, each under a lease of its own. The
 	// first ends first.
@@ -110,6 +113,8 @@ func TestLease_TokensDifferWithinAProcess(t *testing.T) {
 	})
 }
 
+// A value that was read before an invalidation must not be stored after it. The generation is taken before
+// the read and compared before the local fill.
 func TestInvalidate_EarlierReadsAreNotCached(t *testing.T) {
 	// What is on its way to the local tier when its key is changed, by the command whose reply is
 	// still out.
@@ -149,6 +154,8 @@ func TestInvalidate_EarlierReadsAreNotCached(t *testing.T) {
 	}
 }
 
+// A reader can refill the local tier while a delete or write is in flight, so the generation advances both
+// before and after it.
 func TestInvalidate_DiscardsAConcurrentLocalRefill(t *testing.T) {
 	for name, commands := range map[string]int{"Invalidate": 1, "Update": 2, "Set": 2} {
 		t.Run(name, func(t *testing.T) {
@@ -178,6 +185,8 @@ func TestInvalidate_DiscardsAConcurrentLocalRefill(t *testing.T) {
 	}
 }
 
+// A read that joined a flight from before the invalidation would get the old value, so Invalidate detaches
+// the flight.
 func TestInvalidate_LaterReadDoesNotJoinAnOldFlight(t *testing.T) {
 	late := map[string]func(context.Context, *instance) (string, error){
 		"Fetch": func(ctx context.Context, i *instance) (string, error) {
@@ -211,6 +220,8 @@ func TestInvalidate_LaterReadDoesNotJoinAnOldFlight(t *testing.T) {
 	}
 }
 
+// A negative entry must not be stored after the row was created. It is subject to the same leases and
+// generations as a value.
 func TestNotFound_OvertakenResultIsNotCached(t *testing.T) {
 	for name, change := range changes {
 		for _, here := range []bool{true, false} {
@@ -245,6 +256,8 @@ func TestNotFound_OvertakenResultIsNotCached(t *testing.T) {
 	})
 }
 
+// A value that is read from Redis expires locally no later than in Redis, even if the reader's own TTL and
+// LocalTTL are longer.
 func TestTTL_LocalEntryNeverOutlivesRedis(t *testing.T) {
 	w := newWorld(t)
 	short := func(s *setup) { s.policy.TTL, s.policy.Jitter = 600*time.Millisecond, cache.Off }

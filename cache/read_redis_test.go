@@ -43,7 +43,8 @@ func aMerged(_ context.Context, cmd redis.Cmder) bool {
 	return cmd.Name() == "set" && holds(cmd, "get")
 }
 
-// TestMergedRead_ExpectedMissTakesTheLease, and a hit makes the next read a plain one.
+// A read that is expected to miss takes its lease in the same command. After a hit, the next read is a plain
+// one.
 func TestMergedRead_ExpectedMissTakesTheLease(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
 	i := w.instance(t, always)
@@ -100,8 +101,8 @@ func (c *endsWithAReply) Err() error {
 	return nil
 }
 
-// TestMergedRead_AbandonedLeaseIsReleased if its caller leaves, before the reply or with it, or if the
-// reply is lost: nobody waits for it.
+// The lease is released if the caller is canceled before or with the reply, or if the reply is lost, so that
+// no other caller waits for it.
 func TestMergedRead_AbandonedLeaseIsReleased(t *testing.T) {
 	w := newWorld(t)
 	next := w.instance(t, always)
@@ -149,7 +150,7 @@ func TestMergedRead_AbandonedLeaseIsReleased(t *testing.T) {
 	free("lost")
 }
 
-// TestMergedRead_FallsBackToGETWhenRejected: one that is full refuses SET, and not GET.
+// A Redis that is out of memory rejects SET but accepts GET.
 func TestMergedRead_FallsBackToGETWhenRejected(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
 	i := w.instance(t, always, exactCounts)
@@ -171,7 +172,7 @@ func TestMergedRead_FallsBackToGETWhenRejected(t *testing.T) {
 	}
 }
 
-// TestMergedRead_WaitsForAnotherLeaseHolder process: it waits for the value.
+// A read that finds another process's lease waits for that process's value.
 func TestMergedRead_WaitsForAnotherLeaseHolder(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.instance(t), w.instance(t)

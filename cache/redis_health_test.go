@@ -7,7 +7,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// TestOutage_FailureAndRecoveryAreLogged: one line when reads stop using it, and one when they use it again.
+// One line is logged when reads stop using Redis, and one when they resume.
 func TestOutage_FailureAndRecoveryAreLogged(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()

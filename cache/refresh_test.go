@@ -16,8 +16,8 @@ import (
 // ahead is a policy without jitter that refreshes after 48 of 60 s.
 var ahead = cache.Policy{TTL: time.Minute, Jitter: cache.Off, RefreshAfter: 0.8, RetryAfter: 2 * time.Second, LoadTimeout: 5 * time.Second}
 
-// TestC26: a hot key under steady reads of three processes is loaded once in its time, and no
-// reader waits for it.
+// Hits on an aging value must not each start a refresh. Three processes read a hot key continuously; it is
+// loaded once per period, and no reader waits.
 func TestRefresh_RunsOnceAcrossProcesses(t *testing.T) {
 	t.Run("plain", func(t *testing.T) { oneRefreshForAll(t, cache.Hooks[int, string]{}) })
 	t.Run("with tags", func(t *testing.T) {
@@ -201,7 +201,7 @@ func TestRefresh_EdgeCases(t *testing.T) {
 	})
 }
 
-// TestPolicy_ResilientPresetIsValid: its preset is a valid policy, at any TTL that is.
+// The preset is a valid policy for every valid TTL.
 func TestPolicy_ResilientPresetIsValid(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
 		client := dial()
@@ -214,7 +214,7 @@ func TestPolicy_ResilientPresetIsValid(t *testing.T) {
 	})
 }
 
-// TestRefresh_NotFoundRemovesTheValue: also if "not found" is not kept.
+// The value is removed even if negative caching is disabled.
 func TestRefresh_NotFoundRemovesTheValue(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
 		policy := ahead
@@ -232,7 +232,7 @@ func TestRefresh_NotFoundRemovesTheValue(t *testing.T) {
 	})
 }
 
-// TestRefresh_KeepsUpWithAnyTTLAndRetryAfter: a long RetryAfter, or a short TTL, makes nobody wait.
+// Neither a long RetryAfter nor a short TTL makes a caller wait.
 func TestRefresh_KeepsUpWithAnyTTLAndRetryAfter(t *testing.T) {
 	for _, p := range []cache.Policy{
 		{TTL: 500 * time.Millisecond, RefreshAfter: 0.8},
@@ -266,7 +266,7 @@ func TestRefresh_KeepsUpWithAnyTTLAndRetryAfter(t *testing.T) {
 	}
 }
 
-// TestRefresh_YieldsSlotsToForegroundLoads: they give way where no slot is free.
+// A refresh is skipped if no slot is free.
 func TestRefresh_YieldsSlotsToForegroundLoads(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, _ func() *cache.Client) {
 		client := open(t, dialFake(t, server), cache.Config{MaxLoads: 1})
@@ -291,7 +291,7 @@ func TestRefresh_YieldsSlotsToForegroundLoads(t *testing.T) {
 	})
 }
 
-// TestRefresh_BatchFromRedisUsesOneLoad: its local entries have ended.
+// The batch's local entries have expired, so its values come from Redis.
 func TestRefresh_BatchFromRedisUsesOneLoad(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, dial func() *cache.Client) {
 		policy := ahead

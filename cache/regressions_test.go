@@ -19,7 +19,7 @@ import (
 
 var errDatabase = errors.New("the database is away")
 
-// TestErrors_KeyErrorsMessageIsDeterministic, and say how many they do not show.
+// The message is the same each time, and states how many errors it omits.
 func TestErrors_KeyErrorsMessageIsDeterministic(t *testing.T) {
 	failed := &cache.KeyErrors[int]{ByKey: map[int]error{}}
 	for key := range 5 {
@@ -32,8 +32,7 @@ func TestErrors_KeyErrorsMessageIsDeterministic(t *testing.T) {
 	}
 }
 
-// TestGetMany_WrappedKeyErrorsFailsAllKeys: a loader that passes on the error of another cache's GetMany
-// knows nothing of any key.
+// A loader that forwards the error of another cache's GetMany has no result for any of its own keys.
 func TestGetMany_WrappedKeyErrorsFailsAllKeys(t *testing.T) {
 	client := open(t, redistest.Shared(t).Client(t), cache.Config{Namespace: newNamespace(t)})
 	users := mustNew(t, client, "user", func(_ context.Context, keys []string) (map[string]string, error) {
@@ -56,7 +55,7 @@ func TestGetMany_WrappedKeyErrorsFailsAllKeys(t *testing.T) {
 	}
 }
 
-// TestNotFound_NotInferredFromAPanic, whatever its value wraps.
+// A panic is an error even if its value wraps ErrNotFound.
 func TestNotFound_NotInferredFromAPanic(t *testing.T) {
 	client := open(t, redistest.Shared(t).Client(t), cache.Config{Namespace: newNamespace(t)})
 	boom := func() { panic(fmt.Errorf("must: %w", cache.ErrNotFound)) }
@@ -75,8 +74,8 @@ func TestNotFound_NotInferredFromAPanic(t *testing.T) {
 	}
 }
 
-// TestUpdate_DoesNotSettleANewerDelete: the source holds 2 since before Invalidate was called, and
-// its delete is lost; an Update that committed 1 before that fills later.
+// An Update commits 1. The row then changes to 2, and that invalidation's delete is lost. The Update's late
+// fill must not confirm the delete.
 func TestUpdate_DoesNotSettleANewerDelete(t *testing.T) {
 	server := redistest.Shared(t)
 	proxy := redistest.NewProxy(t, server.Addr())
@@ -114,8 +113,7 @@ func TestUpdate_DoesNotSettleANewerDelete(t *testing.T) {
 	proxy.DelayMatching(cache.DeleteDigest(), 0)
 }
 
-// TestInvalidate_TakesEffectDuringClose: a loader that does not heed its context keeps Close
-// waiting.
+// A loader that ignores its context keeps Close waiting in the meantime.
 func TestInvalidate_TakesEffectDuringClose(t *testing.T) {
 	redistest.Slow(t)
 	client, err := cache.Open(redistest.Shared(t).Client(t), cache.Config{Namespace: newNamespace(t)})
@@ -152,8 +150,8 @@ func TestInvalidate_TakesEffectDuringClose(t *testing.T) {
 	close(stuck)
 }
 
-// TestUpdate_DoesNotBlockReaders: a reader of a key that is being written, in the write itself or
-// elsewhere, loads, and keeps nothing.
+// A reader of a key that is being written, inside the write or elsewhere, loads the value and does not cache
+// it.
 func TestUpdate_DoesNotBlockReaders(t *testing.T) {
 	namespace := newNamespace(t)
 	rdb := redistest.Shared(t).Client(t)
@@ -177,8 +175,7 @@ func TestUpdate_DoesNotBlockReaders(t *testing.T) {
 	}
 }
 
-// TestGetMany_PollsForeignLeasesTogether: the keys that another process loads cost one command a key
-// and look, and no load.
+// Keys that another process is loading cost one command per key and poll, and no load.
 func TestGetMany_PollsForeignLeasesTogether(t *testing.T) {
 	const n = 2000
 	namespace := newNamespace(t)
@@ -212,7 +209,7 @@ func TestGetMany_PollsForeignLeasesTogether(t *testing.T) {
 	}
 }
 
-// TestKeys_NaNIsRejected: no map would ever give it back.
+// A key that is not equal to itself could never be found in a map.
 func TestKeys_NaNIsRejected(t *testing.T) {
 	type point struct{ X float64 }
 	client := open(t, redistest.Shared(t).Client(t), cache.Config{Namespace: newNamespace(t)})
@@ -227,7 +224,7 @@ func TestKeys_NaNIsRejected(t *testing.T) {
 	}
 }
 
-// TestHooks_CostPanicDoesNotFailTheRead: the value is served, and not kept here.
+// The value is served, but not stored locally.
 func TestHooks_CostPanicDoesNotFailTheRead(t *testing.T) {
 	client := open(t, redistest.Shared(t).Client(t), cache.Config{Namespace: newNamespace(t)})
 	rows := mustNew(t, client, "row", loadText[int], cache.Policy{TTL: time.Minute}, cache.Hooks[int, string]{
@@ -242,8 +239,7 @@ func TestHooks_CostPanicDoesNotFailTheRead(t *testing.T) {
 	}
 }
 
-// TestServerClock_ForwardStepIsDetected: a frame from the future says so, and the script tells
-// the time.
+// A frame from the future reveals the step, and the lease script supplies the new time.
 func TestServerClock_ForwardStepIsDetected(t *testing.T) {
 	namespace := newNamespace(t)
 	rdb := redistest.Shared(t).Client(t)

@@ -27,8 +27,8 @@ type caseOrder struct {
 	Total float64
 }
 
-// TestSchema_DifferentTypesNeverShareValues: two services that share a namespace and a name never read each other's
-// values.
+// Two services that share a namespace and a cache name must not read each other's values. An entry of another
+// type is a miss, which is counted and logged once.
 func TestSchema_DifferentTypesNeverShareValues(t *testing.T) {
 	namespace, server := newNamespace(t), redistest.Shared(t)
 	var log redistest.Log
@@ -82,8 +82,9 @@ func newRelease(t *testing.T, namespace string, schema uint16, loads *atomic.Int
 	return r
 }
 
-// TestSchema_TwoReleasesCoexist: once the newer release has filled a key, the older one loads it
-// once for all its processes; and each voids what the other has.
+// Two releases must not overwrite each other's entries indefinitely. Once the newer one has filled a key, the
+// older one loads it once for all of its processes and keeps its own entry. An invalidation by either removes
+// both.
 func TestSchema_TwoReleasesCoexist(t *testing.T) {
 	namespace := newNamespace(t)
 	var oldLoads, newLoads atomic.Int64
@@ -139,8 +140,7 @@ func TestSchema_TwoReleasesCoexist(t *testing.T) {
 	round(v1, 5) // who has not heard of it loads once more
 }
 
-// TestSchema_LoadDuringANewerWriteIsNotCached: what the older release loads while the newer
-// one writes may be from before the commit.
+// A value that the older release loads while the newer one writes may predate the commit.
 func TestSchema_LoadDuringANewerWriteIsNotCached(t *testing.T) {
 	namespace := newNamespace(t)
 	var oldLoads, newLoads atomic.Int64
@@ -161,7 +161,7 @@ func TestSchema_LoadDuringANewerWriteIsNotCached(t *testing.T) {
 	}
 }
 
-// TestFormat_NewerEntryIsNotOverwritten, and loaded once beside it.
+// The key is loaded once and stored in a companion entry instead.
 func TestFormat_NewerEntryIsNotOverwritten(t *testing.T) {
 	namespace := newNamespace(t)
 	var loads atomic.Int64

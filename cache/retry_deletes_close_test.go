@@ -196,7 +196,7 @@ func TestRetry_StopsWhenPublishIsDenied(t *testing.T) {
 	awaitRetries(t, 0)
 }
 
-// Reads leave a failing Redis alone. Deletes do not.
+// An open circuit breaker stops reads, but must not discard deletes. They are always sent.
 func TestInvalidate_IgnoresTheCircuitBreaker(t *testing.T) {
 	w := newWorld(t)
 	a, proxy, away := w.cutOff(t, once, keeping)

@@ -59,6 +59,8 @@ func (w *world) cutOff(t testing.TB, change ...func(*setup)) (i *instance, proxy
 	return w.instance(t, append(change, through(proxy))...), proxy, func() { proxy.Refuse(true); proxy.Cut() }
 }
 
+// If Redis is down when a row changes, it can return with the old value. The caller gets ErrUnconfirmed
+// instead of success, the delete is retried, and until then this process bypasses Redis for the key.
 func TestRetry_MissedDeleteSucceedsAfterRecovery(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
 	quick := func(s *setup) { s.redis.DialerRetries = 1; hasty(s) }

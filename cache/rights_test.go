@@ -16,8 +16,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// TestPermissions_DocumentedSetIsSufficient: a Redis user as the package comment makes one is never refused
-// anything.
+// A Redis user with the documented permissions is never denied a command.
 func TestPermissions_DocumentedSetIsSufficient(t *testing.T) {
 	doc, err := os.ReadFile("doc.go")
 	mustDo(t, err)
@@ -73,9 +72,8 @@ func rightsClient(t *testing.T, server *redistest.Server) *cache.Client {
 	return open(t, rdb, cache.Config{Heartbeat: 30 * time.Millisecond, ReadBudget: patience, WriteBudget: patience})
 }
 
-// TestBus_RejectedInvalidationsDoNotStopTheHeartbeat: while Redis is read-only a thousand keys are
-// invalidated in vain, and the bus has to take back the numbers of their messages. It hears all the
-// same, as soon as Redis takes writes again.
+// A thousand invalidations fail while Redis is read-only, and the bus must withdraw their sequence numbers.
+// It must be live again as soon as Redis accepts writes.
 func TestBus_RejectedInvalidationsDoNotStopTheHeartbeat(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
@@ -114,7 +112,7 @@ func TestBus_RejectedInvalidationsDoNotStopTheHeartbeat(t *testing.T) {
 	eventually(t, "all is deleted", func() bool { return i.Stats().UnconfirmedKeys == 0 })
 }
 
-// TestPermissions_FailedAuthenticationBacksOff: back ends throttle who authenticates in vain again and again.
+// Servers throttle clients that fail to authenticate repeatedly.
 func TestPermissions_FailedAuthenticationBacksOff(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
@@ -146,9 +144,8 @@ var neededCommands = []string{
 	"hello", "client",
 }
 
-// TestPermissions_EveryDeniedCommandIsReported_Long: Redis, its access list or a proxy does not let one of the
-// commands pass. No call takes long, and if anything does not work, the log and the counters say
-// so.
+// Redis, its ACL or a proxy blocks one command at a time. No call may be slow, and the log and the counters
+// must report any loss of function.
 func TestPermissions_EveryDeniedCommandIsReported_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
@@ -240,7 +237,7 @@ func playWithout(t *testing.T, rdb *redis.Client) {
 	}
 }
 
-// TestPermissions_DeniedKeyDoesNotBlockOtherDeletes: what Invalidate deletes by one command does not stand or fall together.
+// Keys that Invalidate deletes with one command must not all fail because one is denied.
 func TestPermissions_DeniedKeyDoesNotBlockOtherDeletes(t *testing.T) {
 	server := redistest.Start(t)
 	const probeKeys = "~*:c:users:[A-Z2-7]*" // without them, the client assumes that Redis is sharded

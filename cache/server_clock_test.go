@@ -9,9 +9,8 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// TestRule10_UnknownServerTimeIsNotGuessed: the dials of a new process are refused round
-// Open, so it does not learn the server's time, and what it then finds is past its TTL and stands
-// there to be served stale.
+// A new process cannot connect during Open, and so does not learn the server's time. It then finds an expired
+// entry that is retained only to be served stale.
 func TestRule10_UnknownServerTimeIsNotGuessed(t *testing.T) {
 	const ttl = 300 * time.Millisecond
 	stale := func(s *setup) { s.policy.TTL, s.policy.StaleTTL, s.policy.Jitter = ttl, 10*time.Second, cache.Off }
@@ -37,7 +36,8 @@ func TestRule10_UnknownServerTimeIsNotGuessed(t *testing.T) {
 	}
 }
 
-// TestServerClock_TTLHoldsWhileUnknown in the local tier.
+// While the server's clock is unknown, an expired entry could be mistaken for a fresh one. Redis is asked
+// instead, and no local entry outlives its TTL.
 func TestServerClock_TTLHoldsWhileUnknown(t *testing.T) {
 	redistest.Slow(t)
 	w := newWorld(t)
@@ -66,8 +66,8 @@ func TestServerClock_TTLHoldsWhileUnknown(t *testing.T) {
 	}
 }
 
-// TestServerClock_BackwardStepDoesNotExtendALease: Redis prolongs what it keeps by the step, so
-// the lease of a dead holder would live for as long.
+// A backward step extends every TTL in Redis, so the lease of a dead holder would block others for that much
+// longer.
 func TestServerClock_BackwardStepDoesNotExtendALease(t *testing.T) {
 	const leaseTTL = 300 * time.Millisecond
 	w := newWorld(t)

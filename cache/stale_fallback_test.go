@@ -13,7 +13,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// TestStale_SoftTimeoutServesWhileTheLoadContinues: who waits goes on with the stale value, and the load goes on and fills.
+// The waiter returns the stale value, and the load continues and fills the cache.
 func TestStale_SoftTimeoutServesWhileTheLoadContinues(t *testing.T) {
 	soft := func(p *cache.Policy) { p.SoftTimeout = 100 * time.Millisecond }
 	inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
@@ -71,8 +71,7 @@ func TestStale_SoftTimeoutServesWhileTheLoadContinues(t *testing.T) {
 	})
 }
 
-// TestFallback_StaleWhileTheBusIsDown: with Redis the bus is gone, and with it the trust in what is
-// local; by choice it is stale.
+// Without Redis there is no bus, so local entries are unverified. FallbackStale serves them as stale.
 func TestFallback_StaleWhileTheBusIsDown(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
@@ -107,7 +106,7 @@ func TestFallback_StaleWhileTheBusIsDown(t *testing.T) {
 	}
 }
 
-// TestFallback_StaleDoesNotCallTheLoader: with Redis away, what this process has is served stale, and the source is spared.
+// While Redis is down, local entries are served stale to protect the source.
 func TestFallback_StaleDoesNotCallTheLoader(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, dial func() *cache.Client) {
 		client, c, m := staleNow(t, dial, func(p *cache.Policy) { p.Fallback = cache.FallbackStale })
@@ -124,7 +123,7 @@ func TestFallback_StaleDoesNotCallTheLoader(t *testing.T) {
 	})
 }
 
-// TestStale_ServedWaiterLeavesNoFlight: it waited for another process' load.
+// The caller was waiting for another process's load when it returned the stale value.
 func TestStale_ServedWaiterLeavesNoFlight(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
@@ -144,7 +143,7 @@ func TestStale_ServedWaiterLeavesNoFlight(t *testing.T) {
 	})
 }
 
-// TestStale_SlowLoadDoesNotExtendStaleTTL: who comes after its end waits.
+// A caller that arrives after the stale value has expired waits for the load.
 func TestStale_SlowLoadDoesNotExtendStaleTTL(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
 		began := time.Now()
@@ -161,7 +160,7 @@ func TestStale_SlowLoadDoesNotExtendStaleTTL(t *testing.T) {
 	})
 }
 
-// TestStale_LocalValueRequiresABus: nobody tells what others invalidate.
+// Without a bus, a process does not learn of invalidations elsewhere.
 func TestStale_LocalValueRequiresABus(t *testing.T) {
 	for _, foreign := range []string{"other's Invalidate", "DEL"} {
 		t.Run(foreign, func(t *testing.T) {
@@ -193,7 +192,7 @@ func TestStale_LocalValueRequiresABus(t *testing.T) {
 	}
 }
 
-// TestStale_UncachedNotFoundRemovesTheValue: the value before it is gone.
+// The previous value is removed even if negative caching is disabled.
 func TestStale_UncachedNotFoundRemovesTheValue(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
 		client, c, m := staleNow(t, dial, func(p *cache.Policy) { p.NegativeTTL = cache.Off })
@@ -210,7 +209,7 @@ func TestStale_UncachedNotFoundRemovesTheValue(t *testing.T) {
 	})
 }
 
-// TestStale_TakenOverLoadContinuesInTheBackground: those who waited left with a stale value.
+// The load continues although its waiters have returned a stale value.
 func TestStale_TakenOverLoadContinuesInTheBackground(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
 		soft := func(p *cache.Policy) { p.SoftTimeout = 100 * time.Millisecond }
@@ -251,7 +250,7 @@ func TestStale_TakenOverLoadContinuesInTheBackground(t *testing.T) {
 	})
 }
 
-// TestStale_ValueDeletedFromRedisIsNotServed: it was invalidated while one waited.
+// The value is invalidated while the caller waits.
 func TestStale_ValueDeletedFromRedisIsNotServed(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, dial func() *cache.Client) {
 		_, c, m := staleNow(t, dial, func(p *cache.Policy) { p.LocalTTL = cache.Off })

@@ -63,8 +63,8 @@ func asks(t *testing.T, c *cache.Cache[int, string], m *moody, key int, want str
 	}
 }
 
-// TestC24: a value is served stale until its end, is tried anew at most once in RetryAfter, and serving
-// it prolongs nothing.
+// A stale value must not be served indefinitely while the source fails. It expires after StaleTTL however
+// often it is served, and the loader is retried at most once per RetryAfter.
 func TestStale_ValueExpiresAtStaleTTL(t *testing.T) {
 	for name, localTTL := range map[string]time.Duration{"default": 0, "a short local TTL": time.Second, "no local tier": cache.Off} {
 		t.Run(name, func(t *testing.T) {
@@ -180,7 +180,7 @@ func TestStale_InvalidatedValueIsNotServed(t *testing.T) {
 	}
 }
 
-// TestStale_ValueInvalidatedDuringTheLoadIsNotServed: the value was read before.
+// The stale value was read before the invalidation.
 func TestStale_ValueInvalidatedDuringTheLoadIsNotServed(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
 		_, c, m := staleNow(t, dial, nil)

@@ -100,7 +100,7 @@ func TestTags_OvertakenLoadIsNotCached(t *testing.T) {
 	}
 }
 
-// TestTags_InvalidationDuringAGapTakesEffect that has swallowed what others invalidated, and in a process that is new.
+// An invalidation applies to a process that missed its message, and to one that started later.
 func TestTags_InvalidationDuringAGapTakesEffect(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.instance(t, tagged), w.instance(t, tagged, beating(rareBeat)) // a has no bus: it tells nobody
@@ -122,7 +122,7 @@ func TestTags_InvalidationDuringAGapTakesEffect(t *testing.T) {
 	c.mustGetFrom(t, "2", "two|blue", cache.TierRedis)
 }
 
-// TestTags_UnpublishedInvalidationTakesEffect: a process without a bus, or whose messages Redis refuses, invalidates for the others all the same.
+// An invalidation applies to other processes even if the sender has no bus, or Redis rejects its messages.
 func TestTags_UnpublishedInvalidationTakesEffect(t *testing.T) {
 	w := newWorld(t)
 	a, b := w.instance(t, tagged), w.instance(t, tagged, beating(soonBeat))
@@ -140,7 +140,7 @@ func TestTags_UnpublishedInvalidationTakesEffect(t *testing.T) {
 	eventually(t, "without the list all that has tags is void", func() bool { v, err := b.Get(t.Context(), "2"); return v == "TWO|blue" && err == nil })
 }
 
-// TestTags_RedisOutOfMemory are invalidated all the same, and with them all others.
+// If Redis has no room to record a tag, the invalidation still takes effect, and applies to all tags.
 func TestTags_RedisOutOfMemory(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
 	a, b := w.instance(t, tagged, beating(soonBeat)), w.instance(t, tagged, beating(soonBeat))
@@ -157,7 +157,7 @@ func TestTags_RedisOutOfMemory(t *testing.T) {
 	w.server.Config(t, "maxmemory", "0")
 }
 
-// TestTags_PendingOverflowInvalidatesAllTags while Redis does not answer: then all that has tags is dropped once it does.
+// If too many tags are invalidated during an outage, all tagged entries are invalidated once Redis recovers.
 func TestTags_PendingOverflowInvalidatesAllTags(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
 	quick := func(s *setup) { s.config.ReadBudget, s.config.WriteBudget = 200*time.Millisecond, 200*time.Millisecond }
@@ -182,7 +182,7 @@ func TestTags_PendingOverflowInvalidatesAllTags(t *testing.T) {
 	eventually(t, "nothing is left to try", func() bool { return a.client.Stats().UnconfirmedTags == 0 && !a.client.TagsPending() })
 }
 
-// TestTags_ValueWithInvalidTagsIsNotCached: the hook panics, or gives tags that cannot be.
+// The hook panics or returns invalid tags.
 func TestTags_ValueWithInvalidTagsIsNotCached(t *testing.T) {
 	for name, tags := range map[string]func(string, string) []string{
 		"panic":    func(string, string) []string { panic("the hook") },
@@ -202,7 +202,7 @@ func TestTags_ValueWithInvalidTagsIsNotCached(t *testing.T) {
 	}
 }
 
-// TestTags_LostSetRevivesNoEntries are noticed: what was invalidated does not become valid.
+// The loss of the tag set is detected, so invalidated entries do not become valid again.
 func TestTags_LostSetRevivesNoEntries(t *testing.T) {
 	for name, lose := range map[string]func(t *testing.T, w *world, key string){
 		"deleted": func(t *testing.T, w *world, key string) {
@@ -357,8 +357,7 @@ func TestTags_ArgumentsAreValidated(t *testing.T) {
 	}
 }
 
-// TestTags_AddNoRoundTrips: a process that hears the others asks for nothing more than without tags, and an invalidation is one
-// command, however many entries have the tag.
+// With a live bus, tags add no commands to a read. An invalidation is one command for any number of entries.
 func TestTags_AddNoRoundTrips(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
 	a := w.instance(t, tagged, exactCounts, beating(rareBeat))

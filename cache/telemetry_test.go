@@ -36,7 +36,7 @@ func attributesOf(s tracetest.SpanStub) string {
 	return strings.Join(texts, " ")
 }
 
-// TestTelemetry_MissIsNotAnError, neither in the metrics nor in a trace.
+// A miss is a normal outcome, and must not appear as a Redis error in metrics or traces.
 func TestTelemetry_MissIsNotAnError(t *testing.T) {
 	r := telemetrytest.New(t)
 	w := newWorldOn(t, redistest.Start(t))
@@ -90,8 +90,8 @@ func TestTelemetry_MissIsNotAnError(t *testing.T) {
 	})
 }
 
-// TestTelemetry_BackgroundAndSharedWorkIsLinked: a refresh is a trace of its own, and who joins a load has a link
-// to it.
+// Background work must not be a child of a request that has ended. A refresh has its own trace with a link,
+// and a caller that joins a load links to it.
 func TestTelemetry_BackgroundAndSharedWorkIsLinked(t *testing.T) {
 	r := telemetrytest.New(t)
 	w := newWorld(t)
@@ -140,7 +140,7 @@ func (i *instance) mustGetCtx(t testing.TB, ctx context.Context, key, want strin
 	}
 }
 
-// TestTelemetry_OmitsKeysValuesAndAddresses: neither keys nor values nor addresses, and nothing that is long.
+// Keys, values and addresses can contain secrets, so telemetry includes none of them, nor any long text.
 func TestTelemetry_OmitsKeysValuesAndAddresses(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
@@ -175,7 +175,7 @@ func TestTelemetry_OmitsKeysValuesAndAddresses(t *testing.T) {
 	}
 }
 
-// TestTelemetry_CardinalityIsBounded, however many keys there are, and gone after Close.
+// The number of series is independent of the number of keys, and Close removes them.
 func TestTelemetry_CardinalityIsBounded(t *testing.T) {
 	redistest.Slow(t)
 	r := telemetrytest.New(t)
@@ -200,8 +200,7 @@ func TestTelemetry_CardinalityIsBounded(t *testing.T) {
 	}
 }
 
-// TestTelemetry_ExplainsAStaleRead from the telemetry alone: which tier gave it, how old it
-// was, and whether an invalidation was missed.
+// Telemetry alone shows which tier served a value, how old it was, and whether an invalidation was missed.
 func TestTelemetry_ExplainsAStaleRead(t *testing.T) {
 	r := telemetrytest.New(t)
 	server := redistest.Start(t)
@@ -242,7 +241,7 @@ func TestTelemetry_ExplainsAStaleRead(t *testing.T) {
 	}
 }
 
-// TestTelemetry_CountersAreMonotonic: Prometheus would take that for a restart.
+// Prometheus would interpret a decrease as a restart.
 func TestTelemetry_CountersAreMonotonic(t *testing.T) {
 	r := telemetrytest.New(t)
 	w := newWorld(t)
@@ -266,7 +265,7 @@ func TestTelemetry_CountersAreMonotonic(t *testing.T) {
 	}
 }
 
-// TestTelemetry_NonRecordingTracerKeepsTheParentSpan: the loader sees the span of the request.
+// The loader must still see the request's span.
 func TestTelemetry_NonRecordingTracerKeepsTheParentSpan(t *testing.T) {
 	r := telemetrytest.New(t)
 	ctx, span := request(r, "request")
@@ -285,7 +284,7 @@ func TestTelemetry_NonRecordingTracerKeepsTheParentSpan(t *testing.T) {
 	}
 }
 
-// TestTelemetry_ClientsHaveSeparateGauges, by the names of their Providers.
+// The names of their providers distinguish the clients.
 func TestTelemetry_ClientsHaveSeparateGauges(t *testing.T) {
 	r := telemetrytest.New(t)
 	w := newWorld(t)

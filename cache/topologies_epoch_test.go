@@ -9,8 +9,8 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// TestTopology_ReadsDoNotDependOnTheEpochNode: a process that starts while that is dead finds what the other nodes
-// hold, and serves nothing that an InvalidateAll has voided.
+// A process that starts while that node is down uses the entries on the other nodes, except those that
+// InvalidateAll has invalidated.
 func TestTopology_ReadsDoNotDependOnTheEpochNode(t *testing.T) {
 	redistest.Slow(t)
 	cluster := redistest.StartCluster(t, "--cluster-require-full-coverage", "no")

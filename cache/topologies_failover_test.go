@@ -12,8 +12,8 @@ import (
 	"github.com/go-nearside/nearside/invalidation"
 )
 
-// TestTopology_NodeFailures_Long: what Sentinel and a cluster do when a node goes. The tests wait most of their
-// time, so they run side by side; each has servers of its own.
+// Sentinel and Cluster each lose a node. The subtests mostly wait, so they run in parallel on separate
+// servers.
 func TestTopology_NodeFailures_Long(t *testing.T) {
 	for name, test := range map[string]func(*testing.T){
 		"sentinel, a failover": func(t *testing.T) {

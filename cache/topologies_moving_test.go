@@ -15,8 +15,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// TestTopology_MigratingSlotStaysAvailable, by a user with the rights that the documentation names: nothing is
-// refused, unconfirmed or old.
+// With the documented permissions, no call is rejected, unconfirmed or stale during the migration.
 func TestTopology_MigratingSlotStaysAvailable(t *testing.T) {
 	redistest.Slow(t)
 	cluster := redistest.StartCluster(t)

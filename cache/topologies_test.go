@@ -229,8 +229,7 @@ func (p *pair) changes(t testing.TB, i *instance, key, value string) {
 	mustDo(t, i.Invalidate(t.Context(), key))
 }
 
-// TestTopology_SameBehaviorEverywhere_Long: the cache does the same on every topology, with and without a local tier and a
-// bus.
+// The cache behaves identically on every topology, with and without a local tier and a bus.
 func TestTopology_SameBehaviorEverywhere_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()

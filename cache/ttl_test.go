@@ -11,6 +11,8 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
+// A TTL that is zero, negative or below a millisecond could create an entry that never expires. Every entry
+// has a TTL, and an invalid one is rejected with the name of its field.
 func TestTTL_EveryEntryExpires(t *testing.T) {
 	redistest.Slow(t)
 	t.Run("Refused", caseTTLRefused)

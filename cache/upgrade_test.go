@@ -31,8 +31,7 @@ func grantFirstRights(t *testing.T, server *redistest.Server, more ...any) {
 	mustDo(t, server.Admin().Do(t.Context(), append(args, more...)...).Err())
 }
 
-// TestUpgrade_FirstReleasePermissionsAreSufficient, also beside a newer schema, where what the older one keeps is at a
-// place that those rights do not cover.
+// This also holds next to a newer schema, although those permissions do not cover the companion entries.
 func TestUpgrade_FirstReleasePermissionsAreSufficient(t *testing.T) {
 	server := redistest.Start(t)
 	grantFirstRights(t, server)
@@ -65,7 +64,7 @@ func TestUpgrade_FirstReleasePermissionsAreSufficient(t *testing.T) {
 	mustDo(t, rowsA.InvalidateAll(t.Context()))
 }
 
-// TestUpgrade_FirstReleasePermissionsOnACluster: they do not cover the copies of an epoch, and all else works.
+// Those permissions do not cover the copies of an epoch, but everything else works.
 func TestUpgrade_FirstReleasePermissionsOnACluster(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
@@ -89,7 +88,7 @@ func TestUpgrade_FirstReleasePermissionsOnACluster(t *testing.T) {
 	}
 }
 
-// TestUpgrade_FirstReleaseStatsAreKept: what it counted under a name is still there.
+// Every counter of the first release still exists under its name.
 func TestUpgrade_FirstReleaseStatsAreKept(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
 	i := w.instance(t, func(s *setup) { s.config.ReadBudget = 50 * time.Millisecond })
@@ -115,7 +114,7 @@ func TestUpgrade_FirstReleaseStatsAreKept(t *testing.T) {
 	}
 }
 
-// TestErrors_PrefixAppearsOnce, whatever they wrap.
+// A message contains "cache: " once, whichever errors it wraps.
 func TestErrors_PrefixAppearsOnce(t *testing.T) {
 	w := newWorld(t)
 	i := w.instance(t)

@@ -20,7 +20,7 @@ var byValue = cache.Hooks[int, string]{TTLFor: func(_ int, v string) time.Durati
 	return d
 }}
 
-// TestValueTTL_AppliesToBothTiers, in both tiers, and are served stale in proportion.
+// A value's own TTL applies in both tiers, and scales the time for which it can be served stale.
 func TestValueTTL_AppliesToBothTiers(t *testing.T) {
 	for _, tier := range []cache.Tier{cache.TierLocal, cache.TierRedis} {
 		inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
@@ -49,7 +49,7 @@ func TestValueTTL_AppliesToBothTiers(t *testing.T) {
 	}
 }
 
-// TestValueTTL_UncacheableValueRemovesTheOlderOne leaves nothing older behind, whoever brings it.
+// A value that must not be cached removes its predecessor, whether it was loaded or written.
 func TestValueTTL_UncacheableValueRemovesTheOlderOne(t *testing.T) {
 	for _, row := range []string{"0s", "-5m", "panic"} {
 		inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, dial func() *cache.Client) {
@@ -82,7 +82,7 @@ func TestValueTTL_UncacheableValueRemovesTheOlderOne(t *testing.T) {
 	}
 }
 
-// TestValueTTL_CappedByThePolicy: its TTL bounds what an invalidation missed.
+// Policy.TTL bounds the staleness after a missed invalidation, so no value may exceed it.
 func TestValueTTL_CappedByThePolicy(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, dial func() *cache.Client) {
 		m, client := newMoody("87600h"), dial()
@@ -95,7 +95,7 @@ func TestValueTTL_CappedByThePolicy(t *testing.T) {
 	})
 }
 
-// TestValueTTL_ScalesRefreshAfter: RefreshAfter is a part of the value's own TTL.
+// RefreshAfter is a fraction of the value's own TTL.
 func TestValueTTL_ScalesRefreshAfter(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
 		m, client := newMoody("10s"), dial()
@@ -113,7 +113,7 @@ func TestValueTTL_ScalesRefreshAfter(t *testing.T) {
 	})
 }
 
-// TestLargeValue_IsCompressedInRedis in Redis, and read by whoever has no such option.
+// A process without the compression option can still read the value.
 func TestLargeValue_IsCompressedInRedis(t *testing.T) {
 	w := newWorld(t)
 	large, noise := strings.Repeat("all work and no play ", 1000), ""

@@ -11,7 +11,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// TestCodec_DroppedFieldsAreLoggedOnce: a struct that embeds a time.Time is, to encoding/json, that time.
+// For example, encoding/json encodes a struct that embeds a time.Time as only that time.
 func TestCodec_DroppedFieldsAreLoggedOnce(t *testing.T) {
 	type order struct {
 		time.Time

@@ -35,6 +35,8 @@ func (b *box) scribble() {
 	b.Map["b"]++
 }
 
+// A caller that modifies a returned object could change it for all other callers. Values are therefore
+// read-only, or copied by Hooks.Clone.
 func TestValues_MutationDoesNotAffectTheCache(t *testing.T) {
 	t.Run("Clone/pointer", ownCopies(newBox, (*box).clone, (*box).scribble))
 	t.Run("Clone/bytes", ownCopies(

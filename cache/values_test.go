@@ -78,7 +78,8 @@ func throughTheTiers[V any](value V, want V) func(*testing.T) {
 // sameValue is caseThroughTheTiers for a value that comes back as it is.
 func sameValue[V any](value V) func(*testing.T) { return throughTheTiers(value, value) }
 
-// Each type costs seconds of compilation, so one stands for those that take the same way.
+// An empty string, nil or zero must not be mistaken for a miss in either tier. Each type takes seconds to
+// compile, so one type represents all that share a code path.
 func TestValues_EmptyValuesAreCached(t *testing.T) {
 	redistest.Slow(t)
 	t.Run("string", sameValue(""))
@@ -145,6 +146,8 @@ func caseExpiring(t *testing.T) {
 	}
 }
 
+// Encoding can alter a value, for example by rounding a 64-bit ID. A cache hit must return the same value as
+// the first call.
 func TestValues_RoundTripUnchanged(t *testing.T) {
 	const id = 4244637855813302974 // float64 would make it 4244637855813303296
 	type user struct {

@@ -28,7 +28,7 @@ var byNumber = cache.Hooks[int, string]{Version: func(v string) uint64 {
 
 func version(n uint64) string { return fmt.Sprint("version ", n) }
 
-// TestVersion_LaggingSourceDoesNotRestoreAnOldRow over a newer one that is due for a refresh, or served stale.
+// An old row must not replace a newer one that is due for a refresh or is being served stale.
 func TestVersion_LaggingSourceDoesNotRestoreAnOldRow(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
 		m := newMoody(version(1))
@@ -54,7 +54,7 @@ func TestVersion_LaggingSourceDoesNotRestoreAnOldRow(t *testing.T) {
 	})
 }
 
-// TestVersion_NeverDecreases: whatever is written by whom and in which order, neither tier goes back.
+// Neither tier returns to a lower version, for any order of writers.
 func TestVersion_NeverDecreases(t *testing.T) {
 	server := redistest.Shared(t)
 	const base = 1 << 62 // more than a number in Lua holds exactly
@@ -106,7 +106,7 @@ func lazily(row func() string) cache.Loader[int, string] {
 	return cache.Single(func(context.Context, int) (string, error) { return row(), nil })
 }
 
-// TestVersion_LocalTierRejectsAnOlderVersion: Redis has forgotten the newer one, and takes what comes.
+// Redis has lost the newer version, and so accepts any.
 func TestVersion_LocalTierRejectsAnOlderVersion(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, dial func() *cache.Client) {
 		m, client := newMoody(version(1)), dial()

@@ -115,7 +115,7 @@ func TestRedis_MuteAndDownInjectFaults(t *testing.T) {
 	})
 }
 
-// TestRedis_WorksInRealTime: a table test needs no bubble.
+// The in-memory Redis does not require a synctest bubble.
 func TestRedis_WorksInRealTime(t *testing.T) {
 	for name, want := range map[string]error{"there": nil, "not there": cache.ErrNotFound} {
 		t.Run(name, func(t *testing.T) {

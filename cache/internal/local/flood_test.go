@@ -4,12 +4,11 @@ package local
 
 import "testing"
 
-// The race detector makes a sync.Pool forget on purpose, and with it ristretto what is read often:
-// make test-long runs this without it.
+// The race detector makes sync.Pool drop items at random, and ristretto then loses access counts.
 
-// TestTier_NegativeEntriesDoNotEvictHotKeys the local tier: twelve thousand random keys a second
-// beside five hundred keys that are each read four times a second. So six unknown keys come for
-// each read of a hot one.
+// A flood of unknown keys must not evict the hot ones, so negative entries have their own share of the tier.
+// The test models 12,000 random keys per second and 500 hot keys that are each read four times per second,
+// which is six unknown keys per hot read.
 func TestTier_NegativeEntriesDoNotEvictHotKeys(t *testing.T) {
 	for name, flood := range map[string]struct {
 		negative bool

@@ -25,8 +25,7 @@ type sizedTree struct {
 	Value int
 }
 
-// TestSizes_EstimateMatchesTheHeap_Long for values of very different shapes: the estimate is compared with
-// what the collector says.
+// The estimate is compared with the garbage collector's figure, for values of very different shapes.
 func TestSizes_EstimateMatchesTheHeap_Long(t *testing.T) {
 	redistest.Slow(t)
 	zone := time.FixedZone("", 5*3600+1800)
@@ -101,7 +100,7 @@ func compareHeap[V any](t *testing.T, n int, value func(n int) V) {
 	runtime.KeepAlive(entries)
 }
 
-// TestSizes_MeasurementTimeIsBounded: cycles end, and a huge value is looked at in parts.
+// Cycles terminate, and a huge value is only sampled.
 func TestSizes_MeasurementTimeIsBounded(t *testing.T) {
 	ring := &sizedTree{Value: 1}
 	ring.Next = ring

@@ -103,7 +103,7 @@ func (t *testTier) is(found Lookup, want State, what string) Lookup {
 	return found
 }
 
-// TestScripts_LeaseAndFillMatchTheFrameLayout: what each script writes is what Go reads at the same offsets.
+// Go reads each field at the offset at which the scripts write it.
 func TestScripts_LeaseAndFillMatchTheFrameLayout(t *testing.T) { withShortHeaders(t, testMissToValue) }
 
 func testMissToValue(t *testing.T, short bool) {
@@ -129,7 +129,7 @@ func testMissToValue(t *testing.T, short bool) {
 	}
 }
 
-// TestScripts_DeleteRevokesTheLease, and so does a writer; a load that was under way is refused then.
+// A delete or a writer revokes the lease, so the fill of a running load is rejected.
 func TestScripts_DeleteRevokesTheLease(t *testing.T) {
 	tier := newTier(t, nil)
 	for name, void := range map[string]func(key string){
@@ -153,7 +153,7 @@ func TestScripts_DeleteRevokesTheLease(t *testing.T) {
 	}
 }
 
-// TestScripts_ExpiredValueEmbedsItsLease: it stays readable while another process loads.
+// The lease is stored inside the value, which stays readable while another process loads.
 func TestScripts_ExpiredValueEmbedsItsLease(t *testing.T) { withShortHeaders(t, testExpiredValue) }
 
 func testExpiredValue(t *testing.T, short bool) {
@@ -174,7 +174,7 @@ func testExpiredValue(t *testing.T, short bool) {
 	}
 }
 
-// TestScripts_BothFillsAreEquivalent: the one that is given the times, and the one that finds them out.
+// One script receives the timestamps as arguments, and the other computes them.
 func TestScripts_BothFillsAreEquivalent(t *testing.T) { withShortHeaders(t, testFillScripts) }
 
 func testFillScripts(t *testing.T, short bool) {
