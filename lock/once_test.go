@@ -6,10 +6,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/go-nearside/nearside/cache/cachetest"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/lock"
 )
@@ -17,68 +19,72 @@ import (
 // TestOnce_RunsOncePerPeriod checks that three processes with different clocks run the work once in each
 // period.
 func TestOnce_RunsOncePerPeriod(t *testing.T) {
-	server := redistest.Shared(t)
-	const period, periods = 500 * time.Millisecond, 4
-	var runs, told atomic.Int64
-	var all sync.WaitGroup
-	begin := time.Now()
-	for i := range 3 {
-		l := newLocker(t, server.Client(t), lock.Options{})
-		all.Go(func() {
-			for tick := range periods {
-				time.Sleep(time.Until(begin.Add(time.Duration(tick)*period + time.Duration(i)*15*time.Millisecond))) // as its clock says
-				ran, err := l.Once(t.Context(), "invoices", period, func(_ context.Context, lease *lock.Lease) error {
-					runs.Add(1)
-					return lease.Err()
-				})
-				if mustNil(t, err); !ran {
-					told.Add(1)
+	synctest.Test(t, func(t *testing.T) {
+		server := cachetest.NewRedis(t)
+		const period, periods = 500 * time.Millisecond, 4
+		var runs, skipped atomic.Int64
+		var all sync.WaitGroup
+		begin := time.Now()
+		for i := range 3 {
+			l := newLocker(t, server.Client(), lock.Options{})
+			all.Go(func() {
+				for tick := range periods {
+					time.Sleep(time.Until(begin.Add(time.Duration(tick)*period + time.Duration(i)*15*time.Millisecond))) // clock skew
+					ran, err := l.Once(t.Context(), "invoices", period, func(_ context.Context, lease *lock.Lease) error {
+						runs.Add(1)
+						return lease.Err()
+					})
+					if mustNil(t, err); !ran {
+						skipped.Add(1)
+					}
 				}
-			}
-		})
-	}
-	all.Wait()
-	if runs.Load() != periods || told.Load() != 2*periods {
-		t.Errorf("%d runs in %d periods, and %d were told", runs.Load(), periods, told.Load())
-	}
+			})
+		}
+		all.Wait()
+		if runs.Load() != periods || skipped.Load() != 2*periods {
+			t.Errorf("%d runs in %d periods, and %d calls were skipped", runs.Load(), periods, skipped.Load())
+		}
+	})
 }
 
 // TestOnce_IsTakenOverAfterFailure checks that another process takes over from a failed run and from a process
 // that died.
 func TestOnce_IsTakenOverAfterFailure(t *testing.T) {
-	server := redistest.Shared(t)
-	a, b := newLocker(t, server.Client(t), lock.Options{TTL: 200 * time.Millisecond}), newLocker(t, server.Client(t), lock.Options{TTL: 200 * time.Millisecond})
-	work := func(err error) func(context.Context, *lock.Lease) error {
-		return func(context.Context, *lock.Lease) error { return err }
-	}
-	once := func(l *lock.Locker, name string, work func(context.Context, *lock.Lease) error, ran bool, want error) {
-		t.Helper()
-		if got, err := l.Once(t.Context(), name, time.Hour, work); got != ran || !errors.Is(err, want) {
-			t.Errorf("%s: %v, %v; want %v, %v", name, got, err, ran, want)
+	synctest.Test(t, func(t *testing.T) {
+		server := cachetest.NewRedis(t)
+		a, b := newLocker(t, server.Client(), lock.Options{TTL: 200 * time.Millisecond}), newLocker(t, server.Client(), lock.Options{TTL: 200 * time.Millisecond})
+		work := func(err error) func(context.Context, *lock.Lease) error {
+			return func(context.Context, *lock.Lease) error { return err }
 		}
-	}
-	failure := errors.New("no paper")
-	once(a, "fails", work(failure), true, failure)
-	once(b, "fails", work(nil), true, nil)
-	once(a, "fails", work(nil), false, nil)
+		once := func(l *lock.Locker, name string, work func(context.Context, *lock.Lease) error, ran bool, want error) {
+			t.Helper()
+			if got, err := l.Once(t.Context(), name, time.Hour, work); got != ran || !errors.Is(err, want) {
+				t.Errorf("%s: %v, %v; want %v, %v", name, got, err, ran, want)
+			}
+		}
+		failure := errors.New("no paper")
+		once(a, "fails", work(failure), true, failure)
+		once(b, "fails", work(nil), true, nil)
+		once(a, "fails", work(nil), false, nil)
 
-	began, die := make(chan struct{}), make(chan struct{})
-	ended := make(chan struct{})
-	go func() {
-		defer close(ended)
-		_, err := a.Once(t.Context(), "dies", time.Hour, func(ctx context.Context, _ *lock.Lease) error {
-			close(began)
-			<-die
-			return ctx.Err()
-		})
-		is(t, err, lock.ErrLost)
-	}()
-	<-began
-	key, _, _ := a.OnceKeys("dies")
-	server.Admin().Del(t.Context(), key) // which ends as it does for one that is dead
-	once(b, "dies", work(nil), true, nil)
-	close(die)
-	<-ended
+		began, die := make(chan struct{}), make(chan struct{})
+		ended := make(chan struct{})
+		go func() {
+			defer close(ended)
+			_, err := a.Once(t.Context(), "dies", time.Hour, func(ctx context.Context, _ *lock.Lease) error {
+				close(began)
+				<-die
+				return ctx.Err()
+			})
+			is(t, err, lock.ErrLost)
+		}()
+		<-began
+		key, _, _ := a.OnceKeys("dies")
+		server.Client().Del(t.Context(), key) // as if the holder had died and its lock expired
+		once(b, "dies", work(nil), true, nil)
+		close(die)
+		<-ended
+	})
 }
 
 func TestOnce_ReportsRedisOutage(t *testing.T) {
@@ -146,9 +152,6 @@ func TestOnce_RecordsRunAfterOutOfMemory(t *testing.T) {
 // TestOnce_RunBelongsToPeriodOfCall checks that a run counts for the period of its call, however long the work
 // or the wait for the lock takes.
 func TestOnce_RunBelongsToPeriodOfCall(t *testing.T) {
-	redistest.Slow(t)
-	server := redistest.Shared(t)
-	a, b := newLocker(t, server.Client(t), lock.Options{}), newLocker(t, server.Client(t), lock.Options{})
 	const period = time.Second
 	for name, first := range map[string]struct {
 		takes time.Duration
@@ -159,28 +162,31 @@ func TestOnce_RunBelongsToPeriodOfCall(t *testing.T) {
 		"a failure, and its repeat":  {period / 2, errors.New("no paper"), 2},
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			var runs atomic.Int64
-			work := func(context.Context, *lock.Lease) error {
-				if runs.Add(1) == 1 {
-					time.Sleep(first.takes)
-					return first.fails
+			synctest.Test(t, func(t *testing.T) {
+				server := cachetest.NewRedis(t)
+				a, b := newLocker(t, server.Client(), lock.Options{}), newLocker(t, server.Client(), lock.Options{})
+				var runs atomic.Int64
+				work := func(context.Context, *lock.Lease) error {
+					if runs.Add(1) == 1 {
+						time.Sleep(first.takes)
+						return first.fails
+					}
+					return nil
 				}
-				return nil
-			}
-			began := time.Now()
-			var both sync.WaitGroup
-			for _, l := range []*lock.Locker{a, b} {
-				both.Go(func() { _, _ = l.Once(t.Context(), name, period, work) }) // one of them may fail
-			}
-			both.Wait()
-			if n := runs.Load(); n != first.runs {
-				t.Errorf("the work of one period ran %d times, want %d", n, first.runs)
-			}
-			time.Sleep(time.Until(began.Add(period)))
-			if ran, err := b.Once(t.Context(), name, period, work); !ran || err != nil {
-				t.Errorf("the next period was skipped: %v, %v", ran, err)
-			}
+				began := time.Now()
+				var both sync.WaitGroup
+				for _, l := range []*lock.Locker{a, b} {
+					both.Go(func() { _, _ = l.Once(t.Context(), name, period, work) }) // one of them may fail
+				}
+				both.Wait()
+				if n := runs.Load(); n != first.runs {
+					t.Errorf("the work of one period ran %d times, want %d", n, first.runs)
+				}
+				time.Sleep(time.Until(began.Add(period)))
+				if ran, err := b.Once(t.Context(), name, period, work); !ran || err != nil {
+					t.Errorf("the next period was skipped: %v, %v", ran, err)
+				}
+			})
 		})
 	}
 }
@@ -188,28 +194,27 @@ func TestOnce_RunBelongsToPeriodOfCall(t *testing.T) {
 // TestOnce_LateRunDoesNotSkipNextPeriod checks that the next period still runs after a failed run is repeated
 // late in its own period.
 func TestOnce_LateRunDoesNotSkipNextPeriod(t *testing.T) {
-	redistest.Slow(t)
-	server := redistest.Shared(t)
-	a, b := newLocker(t, server.Client(t), lock.Options{}), newLocker(t, server.Client(t), lock.Options{})
-	const period = 3 * time.Second
-	began := time.Now()
-	for i, call := range []struct {
-		at   time.Duration
-		by   *lock.Locker
-		work error
-		runs bool
-	}{
-		{0, a, errors.New("no paper"), true}, {period / 2, b, nil, true}, {period * 7 / 10, a, nil, false}, {period, a, nil, true}, {period + 20*time.Millisecond, b, nil, false},
-	} {
-		time.Sleep(time.Until(began.Add(call.at)))
-		ran, err := call.by.Once(t.Context(), "nightly", period, func(context.Context, *lock.Lease) error { return call.work })
-		if i == 0 {
-			began = time.Now() // the period starts when Redis receives the first call
+	synctest.Test(t, func(t *testing.T) {
+		server := cachetest.NewRedis(t)
+		a, b := newLocker(t, server.Client(), lock.Options{}), newLocker(t, server.Client(), lock.Options{})
+		const period = 3 * time.Second
+		const next = period + time.Microsecond // the estimate of the server's clock is rounded up
+		began := time.Now()
+		for i, call := range []struct {
+			at   time.Duration
+			by   *lock.Locker
+			work error
+			runs bool
+		}{
+			{0, a, errors.New("no paper"), true}, {period / 2, b, nil, true}, {period * 7 / 10, a, nil, false}, {next, a, nil, true}, {period + 20*time.Millisecond, b, nil, false},
+		} {
+			time.Sleep(time.Until(began.Add(call.at)))
+			ran, err := call.by.Once(t.Context(), "nightly", period, func(context.Context, *lock.Lease) error { return call.work })
+			if ran != call.runs || !errors.Is(err, call.work) {
+				t.Errorf("call %d: %v, %v", i, ran, err)
+			}
 		}
-		if ran != call.runs || !errors.Is(err, call.work) {
-			t.Errorf("call %d: %v, %v", i, ran, err)
-		}
-	}
+	})
 }
 
 func TestOnce_RunCanBeInspectedAndFreed(t *testing.T) {

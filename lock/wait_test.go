@@ -1,16 +1,20 @@
 package lock_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/go-nearside/nearside/cache/cachetest"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/lock"
 )
@@ -18,46 +22,105 @@ import (
 // TestWait_PollsAfterMissedMessage checks that a waiter that misses the release message, for any reason, polls
 // within about a second instead of blocking on a free lock.
 func TestWait_PollsAfterMissedMessage(t *testing.T) {
-	redistest.Slow(t)
-	server := redistest.Start(t)
-	proxy := redistest.NewProxy(t, server.Addr())
-	proxy.Only("subscribe")
-	const ttl = 1500 * time.Millisecond
-	a := newLocker(t, server.Client(t), lock.Options{Namespace: "c84", TTL: ttl})
-	b := newLocker(t, server.Client(t, through(proxy)), lock.Options{Namespace: "c84", TTL: ttl})
-	for name, free := range map[string]func(*lock.Lease){
-		"released":            func(lease *lock.Lease) { mustRelease(t, lease) },
-		"subscription killed": func(lease *lock.Lease) { server.KillClients(t, "pubsub"); mustRelease(t, lease) },
-		"subscription silent": func(lease *lock.Lease) { proxy.BlackHole(); mustRelease(t, lease) },
-		"deleted by hand":     func(*lock.Lease) { deleteKey(server)(t, nil, a) },
-		"its holder is dead": func(*lock.Lease) {
-			key, _, _ := a.Keys("job")
-			server.Admin().PExpire(t.Context(), key, 300*time.Millisecond)
-			time.Sleep(300 * time.Millisecond)
-		},
+	const poll = 1050 * time.Millisecond // the longest interval between attempts, including jitter
+	type world struct {
+		server *cachetest.Redis
+		silent *atomic.Bool // whether the waiter's subscription drops its input
+		lease  *lock.Lease
+		key    string
+	}
+	for name, c := range map[string]struct {
+		free   func(*testing.T, world)
+		within time.Duration
+	}{
+		"released": {func(t *testing.T, w world) { mustRelease(t, w.lease) }, 0},
+		"subscription killed": {func(t *testing.T, w world) {
+			w.server.Mute()
+			mustRelease(t, w.lease)
+			w.server.Unmute()
+		}, poll},
+		"subscription rejected": {func(t *testing.T, w world) {
+			w.server.Mute()
+			mustRelease(t, w.lease)
+		}, poll},
+		"subscription silent": {func(t *testing.T, w world) {
+			w.silent.Store(true)
+			mustRelease(t, w.lease)
+		}, poll},
+		"deleted": {func(t *testing.T, w world) {
+			mustNil(t, w.server.Client().Del(t.Context(), w.key).Err())
+		}, poll},
+		"expired": {func(t *testing.T, w world) {
+			const left = 300 * time.Millisecond // ends before the first renewal
+			mustNil(t, w.server.Client().PExpire(t.Context(), w.key, left).Err())
+			time.Sleep(left)
+		}, poll},
 	} {
 		t.Run(name, func(t *testing.T) {
-			lease := mustAcquire(t, a, "job")
-			taken := make(chan time.Time, 1)
-			go func() {
-				next, err := b.Acquire(withTimeout(t, 10*time.Second), "job")
-				taken <- time.Now()
-				if err != nil {
-					t.Error(err)
+			synctest.Test(t, func(t *testing.T) {
+				w := world{server: cachetest.NewRedis(t), silent: new(atomic.Bool)}
+				options := lock.Options{TTL: 1500 * time.Millisecond}
+				holder, waiter := newLocker(t, w.server.Client(), options), newLocker(t, silenceable(t, w.server, w.silent), options)
+				w.lease = mustAcquire(t, holder, "job")
+				w.key, _, _ = holder.Keys("job")
+				taken := make(chan time.Time, 1)
+				go func() {
+					next, err := waiter.Acquire(withTimeout(t, 10*time.Second), "job")
+					at := time.Now()
+					if mustNil(t, err); err == nil {
+						mustNil(t, next.Release(t.Context()))
+					}
+					taken <- at
+				}()
+				synctest.Wait()
+				if n := waiter.Stats().Waiting; n != 1 {
+					t.Errorf("%d callers are waiting, want 1", n)
 				}
-				_ = next.Release(t.Context())
-			}()
-			eventually(t, "the other waits", func() bool { return b.Stats().Waiting == 1 })
-			free(lease)
-			began := time.Now()
-			if took := (<-taken).Sub(began); took > 1200*time.Millisecond {
-				t.Errorf("the lock was free for %v", took)
-			} else {
-				t.Logf("after %v", took)
-			}
-			proxy.Heal()
-			_ = lease.Release(t.Context())
+				time.Sleep(10 * time.Millisecond) // Redis rejects an attempt made at the same instant as a busy reply
+				c.free(t, w)
+				freed := time.Now()
+				if took := (<-taken).Sub(freed); took > c.within {
+					t.Errorf("the lock was free for %v, want at most %v", took, c.within)
+				}
+				_ = w.lease.Release(t.Context())
+			})
 		})
+	}
+}
+
+// silenceable returns a client whose subscriptions stay open but receive nothing while silent is set.
+func silenceable(t *testing.T, server *cachetest.Redis, silent *atomic.Bool) *redis.Client {
+	base := server.Client().Options()
+	rdb := redis.NewClient(&redis.Options{Addr: base.Addr, Dialer: func(ctx context.Context, network, addr string) (net.Conn, error) {
+		conn, err := base.Dialer(ctx, network, addr)
+		if err != nil {
+			return nil, err
+		}
+		return &silenceableConn{Conn: conn, silent: silent}, nil
+	}})
+	t.Cleanup(func() { _ = rdb.Close() })
+	return rdb
+}
+
+type silenceableConn struct {
+	net.Conn
+	silent     *atomic.Bool
+	subscribed atomic.Bool
+}
+
+func (c *silenceableConn) Write(b []byte) (int, error) {
+	if bytes.Contains(b, []byte("\r\nsubscribe\r\n")) {
+		c.subscribed.Store(true)
+	}
+	return c.Conn.Write(b)
+}
+
+func (c *silenceableConn) Read(b []byte) (int, error) {
+	for {
+		n, err := c.Conn.Read(b)
+		if err != nil || !c.subscribed.Load() || !c.silent.Load() {
+			return n, err
+		}
 	}
 }
 
@@ -230,52 +293,54 @@ func TestDo_RunsOnlyWithLock(t *testing.T) {
 // TestClose_ReleasesHeldLocks checks that locks do not outlive an orderly shutdown, so the next process need
 // not wait for their TTL.
 func TestClose_ReleasesHeldLocks(t *testing.T) {
-	server := redistest.Shared(t)
-	rdb := server.Client(t, func(o *redis.Options) { o.PoolSize = 30 })
-	namespace := fmt.Sprint(t.Name(), time.Now().UnixNano())
-	old, err := lock.New(rdb, lock.Options{Namespace: namespace, TTL: time.Minute})
-	if err != nil {
-		t.Fatal(err)
-	}
-	next := newLocker(t, server.Client(t), lock.Options{Namespace: namespace, TTL: time.Minute})
-	const n = 20
-	var polite atomic.Int64
-	for i := range n {
-		lease := mustAcquire(t, old, fmt.Sprint(i))
-		if i%2 == 0 { // half of them end their work, the others do not listen
-			go func() {
-				<-lease.Context().Done()
-				is(t, lease.Err(), lock.ErrClosed)
-				polite.Add(1)
-				_ = lease.Release(t.Context())
-			}()
-		}
-	}
-	waits := make(chan error, 1)
-	go func() {
-		_, err := old.Acquire(t.Context(), "0")
-		waits <- err
-	}()
-	eventually(t, "somebody waits", func() bool { return old.Stats().Waiting == 1 })
-	began := time.Now()
-	for range 2 {
-		if err := old.Close(); err != nil {
-			t.Error(err)
-		}
-	}
-	is(t, <-waits, lock.ErrClosed)
-	for i := range n {
-		lease, err := next.TryAcquire(t.Context(), fmt.Sprint(i))
+	synctest.Test(t, func(t *testing.T) {
+		server := cachetest.NewRedis(t)
+		rdb := server.Client()
+		const namespace = "close"
+		old, err := lock.New(rdb, lock.Options{Namespace: namespace, TTL: time.Minute})
 		if err != nil {
 			t.Fatal(err)
 		}
-		mustRelease(t, lease)
-	}
-	if took := time.Since(began); took > time.Second || polite.Load() != n/2 {
-		t.Errorf("%d locks were free after %v; %d holders were told in time", n, took, polite.Load())
-	}
-	for _, acquire := range []func(context.Context, string) (*lock.Lease, error){old.Acquire, old.TryAcquire} {
-		_, err = acquire(t.Context(), "0")
-		is(t, err, lock.ErrClosed)
-	}
+		next := newLocker(t, server.Client(), lock.Options{Namespace: namespace, TTL: time.Minute})
+		const n = 20
+		var polite atomic.Int64
+		for i := range n {
+			lease := mustAcquire(t, old, fmt.Sprint(i))
+			if i%2 == 0 { // half of them end their work, the others do not listen
+				go func() {
+					<-lease.Context().Done()
+					is(t, lease.Err(), lock.ErrClosed)
+					polite.Add(1)
+					_ = lease.Release(t.Context())
+				}()
+			}
+		}
+		waits := make(chan error, 1)
+		go func() {
+			_, err := old.Acquire(t.Context(), "0")
+			waits <- err
+		}()
+		eventually(t, "a caller waits", func() bool { return old.Stats().Waiting == 1 })
+		began := time.Now()
+		for range 2 {
+			if err := old.Close(); err != nil {
+				t.Error(err)
+			}
+		}
+		is(t, <-waits, lock.ErrClosed)
+		for i := range n {
+			lease, err := next.TryAcquire(t.Context(), fmt.Sprint(i))
+			if err != nil {
+				t.Fatal(err)
+			}
+			mustRelease(t, lease)
+		}
+		if took := time.Since(began); took > time.Second || polite.Load() != n/2 {
+			t.Errorf("%d locks were free after %v; %d holders were told in time", n, took, polite.Load())
+		}
+		for _, acquire := range []func(context.Context, string) (*lock.Lease, error){old.Acquire, old.TryAcquire} {
+			_, err = acquire(t.Context(), "0")
+			is(t, err, lock.ErrClosed)
+		}
+	})
 }

@@ -4,13 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/go-nearside/nearside/cache/cachetest"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/ratelimit"
 )
@@ -183,30 +186,48 @@ func TestAllow_RepeatedRejectionSkipsRedis(t *testing.T) {
 	}
 }
 
+// pausedConn delivers no replies until resume is closed.
+type pausedConn struct {
+	net.Conn
+	resume <-chan struct{}
+}
+
+func (c pausedConn) Read(b []byte) (int, error) {
+	<-c.resume
+	return c.Conn.Read(b)
+}
+
 func TestContext_CancellationAndCloseEndCalls(t *testing.T) {
-	server := redistest.Start(t)
-	l := newLimiter(t, server.Client(t), ratelimit.Options{Budget: time.Second})
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	if _, err := l.Allow(ctx, "id", ratelimit.PerHour(1)); !errors.Is(err, context.Canceled) {
-		t.Error(err)
-	}
-	server.Pause(t)
-	ctx, cancel = context.WithTimeout(t.Context(), 50*time.Millisecond)
-	defer cancel()
-	began := time.Now()
-	if _, err := l.Allow(ctx, "id", ratelimit.PerHour(1)); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) > 500*time.Millisecond {
-		t.Errorf("%v after %v", err, time.Since(began))
-	}
-	server.Resume(t)
-	for range 2 {
-		if err := l.Close(); err != nil {
+	synctest.Test(t, func(t *testing.T) {
+		base, resume := cachetest.NewRedis(t).Client().Options(), make(chan struct{})
+		rdb := redis.NewClient(&redis.Options{Addr: base.Addr, Dialer: func(ctx context.Context, network, addr string) (net.Conn, error) {
+			conn, err := base.Dialer(ctx, network, addr)
+			return pausedConn{conn, resume}, err
+		}})
+		t.Cleanup(func() { _ = rdb.Close() })
+		l := newLimiter(t, rdb, ratelimit.Options{Budget: time.Second})
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		if _, err := l.Allow(ctx, "id", ratelimit.PerHour(1)); !errors.Is(err, context.Canceled) {
 			t.Error(err)
 		}
-	}
-	if _, err := l.Allow(t.Context(), "id", ratelimit.PerHour(1)); !errors.Is(err, ratelimit.ErrClosed) {
-		t.Error(err)
-	}
+		const timeout = 50 * time.Millisecond
+		ctx, cancel = context.WithTimeout(t.Context(), timeout)
+		defer cancel()
+		began := time.Now()
+		if _, err := l.Allow(ctx, "id", ratelimit.PerHour(1)); !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != timeout {
+			t.Errorf("%v after %v", err, time.Since(began))
+		}
+		close(resume)
+		for range 2 {
+			if err := l.Close(); err != nil {
+				t.Error(err)
+			}
+		}
+		if _, err := l.Allow(t.Context(), "id", ratelimit.PerHour(1)); !errors.Is(err, ratelimit.ErrClosed) {
+			t.Error(err)
+		}
+	})
 }
 
 // TestFailLocal_CountsEachLimit checks that each limit of an identity is counted locally, and that a window
