@@ -203,73 +203,78 @@ func TestBatch_WrongTypeAffectsOnlyItsKey(t *testing.T) {
 
 func TestBatch_RoundTripsAreBoundedAndCancelable(t *testing.T) {
 	redistest.Slow(t)
-	const many, part = 10_000, 500
-	w, keys := newWorld(t), batchNames(1, 10_000)
-	for _, key := range keys {
-		w.put(key, v1)
-	}
-	// A machine so slow that leases must be renewed meanwhile would count more.
-	i := w.instance(t, valved, localTTL(cache.Off), func(s *setup) { s.policy.LeaseTTL = 10 * time.Minute })
-	w.warmUp(t, i)
-	trips := func(what string, want int, f func() error) {
-		t.Helper()
-		i.client.Idle(t)
-		before := i.client.Stats().RoundTrips
-		mustDo(t, f())
-		i.client.Idle(t)
-		if n := int(i.client.Stats().RoundTrips - before); n != want {
-			t.Errorf("%s: %d keys went in %d round trips, want %d", what, many, n, want)
+	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
+		const many, part = 10_000, 500
+		w, keys := newWorld(t), batchNames(1, 10_000)
+		for _, key := range keys {
+			w.put(key, v1)
 		}
-	}
-	get := func(ctx context.Context) (map[string]string, error) {
-		return i.GetMany(ctx, slices.Concat(keys, keys[:100], keys[:1]))
-	}
-	mustGet := func() error {
-		got, err := get(t.Context())
-		if len(got) != many || got[keys[many-1]] != v1 {
-			err = errors.Join(err, fmt.Errorf("%d rows", len(got)))
+		// A machine so slow that leases must be renewed meanwhile would count more.
+		i := w.instance(t, valved, localTTL(cache.Off), func(s *setup) { s.policy.LeaseTTL = 10 * time.Minute })
+		w.warmUp(t, i)
+		i.ProbeShards(t)
+		i.valve.expireDirect.Store(true)
+		made := func() uint64 { return i.client.Stats().RoundTrips - i.valve.expired.Load() }
+		trips := func(what string, want int, f func() error) {
+			t.Helper()
+			i.client.Idle(t)
+			before := made()
+			mustDo(t, f())
+			i.client.Idle(t)
+			if n := int(made() - before); n != want {
+				t.Errorf("%s: %d keys went in %d round trips, want %d", what, many, n, want)
+			}
 		}
-		return err
-	}
-	trips("a cold GetMany", 3*many/part, mustGet)
-	trips("a GetMany from Redis", many/part, mustGet)
-	trips("an Invalidate", many/part, func() error { return i.Invalidate(t.Context(), slices.Concat(keys, keys)...) })
-	if n := w.loads(); n != 3 { // one for each 5 000 keys, and the one that warmed up
-		t.Errorf("%d calls of the loader", n)
-	}
-	mustDo(t, mustGet())
-	i.client.Idle(t)
+		get := func(ctx context.Context) (map[string]string, error) {
+			return i.GetMany(ctx, slices.Concat(keys, keys[:100], keys[:1]))
+		}
+		mustGet := func() error {
+			got, err := get(t.Context())
+			if len(got) != many || got[keys[many-1]] != v1 {
+				err = errors.Join(err, fmt.Errorf("%d rows", len(got)))
+			}
+			return err
+		}
+		trips("a cold GetMany", 3*many/part, mustGet)
+		trips("a GetMany from Redis", many/part, mustGet)
+		trips("an Invalidate", many/part, func() error { return i.Invalidate(t.Context(), slices.Concat(keys, keys)...) })
+		if n := w.loads(); n != 3 { // one for each 5 000 keys, and the one that warmed up
+			t.Errorf("%d calls of the loader", n)
+		}
+		mustDo(t, mustGet())
+		i.client.Idle(t)
 
-	before := i.client.Stats().RoundTrips
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	second := i.valve.before(t, holdsKey(t, i, keys[part]))
-	left := start(func() (map[string]string, error) { return get(ctx) })
-	second.await(t, "the second round trip")
-	cancel()
-	if a := receive(t, "a call returns", left); !errors.Is(a.err, context.Canceled) {
-		t.Errorf("a GetMany that was left: %d rows, %v", len(a.value), a.err)
-	}
-	second.open()
-	i.client.Idle(t)
-	if n := i.client.Stats().RoundTrips - before; n > 4 { // one or two may have begun
-		t.Errorf("%d round trips, though nobody waits since the second", n)
-	}
+		before := made()
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		second := i.valve.before(t, holdsKey(t, i, keys[part]))
+		left := start(func() (map[string]string, error) { return get(ctx) })
+		second.await(t, "the second round trip")
+		cancel()
+		if a := receive(t, "a call returns", left); !errors.Is(a.err, context.Canceled) {
+			t.Errorf("a GetMany that was left: %d rows, %v", len(a.value), a.err)
+		}
+		second.open()
+		i.client.Idle(t)
+		if n := made() - before; n > 4 { // one or two may have begun
+			t.Errorf("%d round trips, though nobody waits since the second", n)
+		}
 
-	ctx, cancel = context.WithCancel(t.Context())
-	defer cancel()
-	second = i.valve.before(t, holdsKey(t, i, keys[part]))
-	dropped := start(func() (struct{}, error) { return struct{}{}, i.Invalidate(ctx, keys...) })
-	second.await(t, "the second round trip")
-	cancel()
-	var failed *cache.KeyErrors[string]
-	if a := receive(t, "a call returns", dropped); !errors.Is(a.err, cache.ErrUnconfirmed) || !errors.As(a.err, &failed) || len(failed.ByKey) != many-part { // the first batch was confirmed
-		t.Errorf("an Invalidate that was left: %.200v", a.err)
-	}
-	second.open() // it goes on behind
-	i.client.Idle(t)
-	if n := i.Stats().UnconfirmedKeys; n != 0 {
-		t.Errorf("%d keys are not known to be deleted", n)
-	}
-	w.lacks(t, i, keys[many-1], v1)
+		ctx, cancel = context.WithCancel(t.Context())
+		defer cancel()
+		second = i.valve.before(t, holdsKey(t, i, keys[part]))
+		dropped := start(func() (struct{}, error) { return struct{}{}, i.Invalidate(ctx, keys...) })
+		second.await(t, "the second round trip")
+		cancel()
+		var failed *cache.KeyErrors[string]
+		if a := receive(t, "a call returns", dropped); !errors.Is(a.err, cache.ErrUnconfirmed) || !errors.As(a.err, &failed) || len(failed.ByKey) != many-part { // the first batch was confirmed
+			t.Errorf("an Invalidate that was left: %.200v", a.err)
+		}
+		second.open() // it goes on behind
+		i.client.Idle(t)
+		if n := i.Stats().UnconfirmedKeys; n != 0 {
+			t.Errorf("%d keys are not known to be deleted", n)
+		}
+		w.lacks(t, i, keys[many-1], v1)
+	})
 }

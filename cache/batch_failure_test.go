@@ -78,6 +78,7 @@ func TestGetMany_ErrorAffectsOnlyItsKey(t *testing.T) {
 		return existing(t, down.PhysicalKey(t, "cold"), down.PhysicalKey(t, "cold too")) == 0
 	})
 }
+
 // The keys of a batch must not fail one another, so each has its own flight and its own error.
 func TestGetMany_KeysCompleteIndependently(t *testing.T) {
 	t.Run("a database that is down fails the followers too", func(t *testing.T) {

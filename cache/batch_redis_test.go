@@ -22,78 +22,81 @@ import (
 
 // Callers that wait for one key of a batch must still get their value when the batch's own caller cancels it.
 func TestGetMany_CancellationDoesNotFailOtherCallers(t *testing.T) {
-	const n, at = 700, 650 // the key that another caller wants is in the second round trip
-	keys := batchNames(1, n)
-	for name, hold := range map[string]func(t *testing.T, w *world, i *instance) *gate{
-		"in the load":       func(t *testing.T, w *world, _ *instance) *gate { return w.source.hold(t) },
-		"in the first trip": func(t *testing.T, _ *world, i *instance) *gate { return i.valve.after(t, aRead).gate },
-		"between the trips of the read": func(t *testing.T, _ *world, i *instance) *gate {
-			return i.valve.before(t, func(_ context.Context, cmd redis.Cmder) bool {
-				return aRead(context.Background(), cmd) && holds(cmd, i.PhysicalKey(t, keys[at]))
-			}).gate
-		},
-		"between the trips of the leases": func(t *testing.T, _ *world, i *instance) *gate {
-			return i.valve.before(t, func(_ context.Context, cmd redis.Cmder) bool {
-				return aScript(context.Background(), cmd) && holds(cmd, i.PhysicalKey(t, keys[at]))
-			}).gate
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			w := newWorld(t)
-			i := w.instance(t, valved)
-			w.warmUp(t, i)
-			for _, key := range keys {
-				w.put(key, v1)
-			}
-			before := i.Stats()
-			gate := hold(t, w, i)
+	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
+		const n, at = 700, 650 // the key that another caller wants is in the second round trip
+		keys := batchNames(1, n)
+		for name, hold := range map[string]func(t *testing.T, w *world, i *instance) *gate{
+			"in the load":       func(t *testing.T, w *world, _ *instance) *gate { return w.source.hold(t) },
+			"in the first trip": func(t *testing.T, _ *world, i *instance) *gate { return i.valve.after(t, aRead).gate },
+			"between the trips of the read": func(t *testing.T, _ *world, i *instance) *gate {
+				return i.valve.before(t, func(_ context.Context, cmd redis.Cmder) bool {
+					return aRead(context.Background(), cmd) && holds(cmd, i.PhysicalKey(t, keys[at]))
+				}).gate
+			},
+			"between the trips of the leases": func(t *testing.T, _ *world, i *instance) *gate {
+				return i.valve.before(t, func(_ context.Context, cmd redis.Cmder) bool {
+					return aScript(context.Background(), cmd) && holds(cmd, i.PhysicalKey(t, keys[at]))
+				}).gate
+			},
+		} {
+			t.Run(name, func(t *testing.T) {
+				w := newWorld(t)
+				i := w.instance(t, valved)
+				i.valve.expireDirect.Store(true)
+				w.warmUp(t, i)
+				for _, key := range keys {
+					w.put(key, v1)
+				}
+				before := i.Stats()
+				gate := hold(t, w, i)
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				batch := start(func() (map[string]string, error) { return i.GetMany(ctx, keys) })
+				gate.await(t, "the batch")
+				one := i.startGet(t.Context(), keys[at])
+				batchJoined(t, i.Cache, before.Joined+1)
+				cancel()
+				if a := receive(t, "a call returns", batch); !errors.Is(a.err, context.Canceled) { // while all is held
+					t.Errorf("the caller that was cancelled got %d rows, %v", len(a.value), a.err)
+				}
+				gate.open()
+				receive(t, "the caller that was not", one).must(t, v1)
+				i.client.Idle(t)
+				s := i.Stats()
+				if loads := s.Loads - before.Loads; loads != n {
+					t.Errorf("%d loads for %d keys", loads, n)
+				}
+				if fills := s.Fills - before.Fills; fills != n {
+					t.Errorf("%d of %d keys that were loaded are kept", fills, n)
+				}
+			})
+		}
+		t.Run("between the calls of Single", func(t *testing.T) {
+			in, source := openPeer(t, newNamespace(t)), newRecords(keys...)
+			rows := newCache(t, in, cache.Single(func(ctx context.Context, key string) (record, error) {
+				all, err := source.load(ctx, []string{key})
+				return all[key], err
+			}), cache.Policy{TTL: time.Minute})
+			open := source.hold(t)
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
-			batch := start(func() (map[string]string, error) { return i.GetMany(ctx, keys) })
-			gate.await(t, "the batch")
-			one := i.startGet(t.Context(), keys[at])
-			batchJoined(t, i.Cache, before.Joined+1)
+			batch := start(func() (map[string]record, error) { return rows.GetMany(ctx, keys[:40]) })
+			eventually(t, "16 calls are under way", func() bool { return source.calls() == 16 })
+			one := start(func() (record, error) { return rows.Get(t.Context(), keys[39]) })
+			batchJoined(t, rows, 1)
 			cancel()
-			if a := receive(t, "a call returns", batch); !errors.Is(a.err, context.Canceled) { // while all is held
+			if a := receive(t, "a call returns", batch); !errors.Is(a.err, context.Canceled) {
 				t.Errorf("the caller that was cancelled got %d rows, %v", len(a.value), a.err)
 			}
-			gate.open()
-			receive(t, "the caller that was not", one).must(t, v1)
-			i.client.Idle(t)
-			s := i.Stats()
-			if loads := s.Loads - before.Loads; loads != n {
-				t.Errorf("%d loads for %d keys", loads, n)
+			open()
+			if a := receive(t, "a call returns", one); a.err != nil || a.value != (record{keys[39], 1}) {
+				t.Errorf("the caller that was not got %v", a)
 			}
-			if fills := s.Fills - before.Fills; fills != n {
-				t.Errorf("%d of %d keys that were loaded are kept", fills, n)
+			in.Idle(t)
+			if asked := source.asked(); !slices.Equal(asked, keys[:40]) {
+				t.Errorf("the source was asked for %q, want each key once", asked)
 			}
 		})
-	}
-	t.Run("between the calls of Single", func(t *testing.T) {
-		in, source := openPeer(t, newNamespace(t)), newRecords(keys...)
-		rows := newCache(t, in, cache.Single(func(ctx context.Context, key string) (record, error) {
-			all, err := source.load(ctx, []string{key})
-			return all[key], err
-		}), cache.Policy{TTL: time.Minute})
-		open := source.hold(t)
-		ctx, cancel := context.WithCancel(t.Context())
-		defer cancel()
-		batch := start(func() (map[string]record, error) { return rows.GetMany(ctx, keys[:40]) })
-		eventually(t, "16 calls are under way", func() bool { return source.calls() == 16 })
-		one := start(func() (record, error) { return rows.Get(t.Context(), keys[39]) })
-		batchJoined(t, rows, 1)
-		cancel()
-		if a := receive(t, "a call returns", batch); !errors.Is(a.err, context.Canceled) {
-			t.Errorf("the caller that was cancelled got %d rows, %v", len(a.value), a.err)
-		}
-		open()
-		if a := receive(t, "a call returns", one); a.err != nil || a.value != (record{keys[39], 1}) {
-			t.Errorf("the caller that was not got %v", a)
-		}
-		in.Idle(t)
-		if asked := source.asked(); !slices.Equal(asked, keys[:40]) {
-			t.Errorf("the source was asked for %q, want each key once", asked)
-		}
 	})
 }
 

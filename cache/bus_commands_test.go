@@ -151,29 +151,30 @@ func at(server *redistest.Server) func(*setup) {
 // If the message preceded the delete, a subscriber could read the old value from Redis again. One script
 // therefore deletes and then publishes.
 func TestBus_PublishFollowsTheDelete(t *testing.T) {
-	w := newWorld(t)
-	a, b := w.instance(t, beating(soonBeat), valved), w.instance(t, beating(rareBeat))
-	w.put("k", v1)
-	b.awaitLive(t)
-	b.awaitLocal(t, "k", v1)
-	ctx, ours := mark(t.Context())
-	request := a.valve.before(t, func(ctx context.Context, cmd redis.Cmder) bool { return ours(ctx, cmd) && cmd.Name() != "publish" })
-	w.put("k", v2)
-	invalidated := a.startInvalidate(ctx, "k")
-	request.await(t, "the delete")
-	for range 100 { // so that B would fill from the dying copy, if it had been told
-		b.mustGet(t, "k", v1)
-		time.Sleep(100 * time.Microsecond)
-	}
-	if told := b.Stats().Received; told != 0 {
-		t.Errorf("B was told of %d keys while the delete was on its way", told)
-	}
-	request.open()
-	mustDo(t, receive(t, "Invalidate", invalidated).err)
-	b.awaitValue(t, "k", v2)
-	for range 100 {
-		b.mustGet(t, "k", v2)
-	}
+	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
+		w := newWorld(t)
+		a, b := w.instance(t, beating(soonBeat), valved), w.instance(t, beating(rareBeat))
+		w.put("k", v1)
+		b.awaitLive(t)
+		b.awaitLocal(t, "k", v1)
+		request := a.valve.before(t, a.deleteOf(t, "k"))
+		w.put("k", v2)
+		invalidated := a.startInvalidate(t.Context(), "k")
+		request.await(t, "the delete")
+		for range 100 { // so that B would fill from the dying copy, if it had been told
+			b.mustGet(t, "k", v1)
+			time.Sleep(100 * time.Microsecond)
+		}
+		if told := b.Stats().Received; told != 0 {
+			t.Errorf("B was told of %d keys while the delete was on its way", told)
+		}
+		request.open()
+		mustDo(t, receive(t, "Invalidate", invalidated).err)
+		b.awaitValue(t, "k", v2)
+		for range 100 {
+			b.mustGet(t, "k", v2)
+		}
+	})
 }
 
 // Thousands of keys in one command would block Redis, so they are sent in parts of bounded size.

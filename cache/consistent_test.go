@@ -67,7 +67,7 @@ func TestConsistent_SeesInvalidationsWithoutAMessage(t *testing.T) {
 func TestConsistent_SharesLoadsAndCostsOneRoundTrip(t *testing.T) {
 	for _, option := range []func(*setup){tagged, func(*setup) {}} {
 		w, ctx := newWorld(t), cache.Consistent(t.Context())
-		i := w.instance(t, option, valved, beating(rareBeat)) // a wrapped client never repeats a slow read
+		i := w.instance(t, option, wrapped, beating(rareBeat)) // a wrapped client never repeats a slow read
 		i.awaitLive(t)
 		w.put("k", oldRow)
 		load, _ := w.startHeld(t, i, "k")

@@ -1,6 +1,8 @@
 package cache
 
 import (
+	"context"
+	"sync"
 	"testing"
 	"time"
 
@@ -77,6 +79,19 @@ func (c *Client) ForgetServerClock() { c.clock.Doubt() }
 
 // RefreshesRunning returns how many refreshes run.
 func (c *Cache[K, V]) RefreshesRunning() int { return int(c.refreshes.running.Load()) }
+
+// Reload runs the refresh of a key in the calling goroutine. It calls begun when it has encoded the key
+// and creates its flight. The cache must be idle.
+func (c *Cache[K, V]) Reload(ctx context.Context, key K, begun func()) {
+	c.flightPool = sync.Pool{New: func() any {
+		c.flightPool.New = nil
+		begun()
+		return nil
+	}}
+	l := new(loadGroup).addCaller()
+	l.begin(ctx)
+	c.reload([]K{key}, l, c.loader)
+}
 
 // FillScripts are the scripts of which one fills, as the server gets them.
 var FillScripts = []string{remote.FillLua, remote.PreludeLua + remote.FillTimedLua}

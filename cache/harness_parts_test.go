@@ -2,13 +2,12 @@ package cache_test
 
 import (
 	"context"
-	"crypto/rand"
+	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
-
-	"go.opentelemetry.io/otel/trace"
 
 	"github.com/redis/go-redis/v9"
 
@@ -118,12 +117,31 @@ func (g *gate) pass(ctx context.Context) error {
 	}
 }
 
-// valve is a hook of go-redis that holds commands back: before they are sent, or when their reply
-// has come and nobody has seen it yet. So the order of what happens in Redis and in the process is
-// the test's.
+// valve is a go-redis hook that holds commands, either before they are sent or before their reply is
+// returned. A test can thus order the events in Redis and in the process.
+//
+// With a plain *redis.Client, hooks do not receive the caller's context, so commands are matched by
+// their name and arguments.
 type valve struct {
 	mu    sync.Mutex
 	holds []*holdup // guarded by mu
+
+	// A direct read runs in its caller's goroutine, where only a short socket deadline can interrupt it.
+	// A hook has no such deadline, so a test that cancels a held read sets expireDirect. Direct reads then
+	// time out, and the valve holds their queued repetitions.
+	expireDirect atomic.Bool
+	expired      atomic.Uint64 // the number of such reads
+}
+
+// expires waits for the deadline of a direct read, if those are to time out.
+func (v *valve) expires(ctx context.Context, cmd redis.Cmder) bool {
+	deadline, ok := ctx.Deadline()
+	if !v.expireDirect.Load() || !ok || time.Until(deadline) > time.Second || !aRead(ctx, cmd) {
+		return false
+	}
+	v.expired.Add(1)
+	<-ctx.Done()
+	return true
 }
 
 // holdup is a gate for the first command that matches.
@@ -164,7 +182,7 @@ func (v *valve) pass(ctx context.Context, after bool, cmds ...redis.Cmder) {
 	v.mu.Lock()
 	at := slices.IndexFunc(v.holds, func(h *holdup) bool {
 		return h.after == after && slices.ContainsFunc(cmds, func(cmd redis.Cmder) bool {
-			return h.match(ctx, cmd) && !(after && redis.HasErrorPrefix(cmd.Err(), "NOSCRIPT"))
+			return (!after || executed(cmd)) && h.match(ctx, cmd)
 		})
 	})
 	if at < 0 {
@@ -177,14 +195,25 @@ func (v *valve) pass(ctx context.Context, after bool, cmds ...redis.Cmder) {
 	_ = h.pass(context.WithoutCancel(ctx))
 }
 
+// executed reports whether a command has its final reply. The cache repeats a command whose script was
+// unknown, and a direct read that timed out.
+func executed(cmd redis.Cmder) bool {
+	var reply redis.Error
+	return cmd.Err() == nil || errors.As(cmd.Err(), &reply) && !redis.HasErrorPrefix(reply, "NOSCRIPT")
+}
+
 // DialHook does nothing.
 func (v *valve) DialHook(next redis.DialHook) redis.DialHook { return next }
 
 // ProcessHook holds single commands.
 func (v *valve) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 	return func(ctx context.Context, cmd redis.Cmder) error {
+		if v.expires(ctx, cmd) {
+			return ctx.Err()
+		}
 		v.pass(ctx, false, cmd)
 		err := next(ctx, cmd)
+		cmd.SetErr(err) // go-redis sets it only after the hooks
 		v.pass(ctx, true, cmd)
 		return err
 	}
@@ -210,26 +239,32 @@ func aScript(_ context.Context, cmd redis.Cmder) bool {
 	return cmd.Name() == "evalsha" || cmd.Name() == "eval" || cmd.Name() == "set"
 }
 
-// holds reports whether a text is among the arguments of a command, where it can stand by reference
-// too.
-func holds(cmd redis.Cmder, text string) bool {
-	return slices.ContainsFunc(cmd.Args(), func(arg any) bool {
-		if at, ok := arg.(*string); ok {
-			return *at == text
+// stringArgs returns the string arguments of a command. A plain client's commands pass some by reference.
+func stringArgs(cmd redis.Cmder) (all []string) {
+	for _, arg := range cmd.Args() {
+		switch arg := arg.(type) {
+		case string:
+			all = append(all, arg)
+		case *string:
+			all = append(all, *arg)
 		}
-		return arg == text
-	})
+	}
+	return all
 }
 
-// mark returns a context and a matcher for the commands sent on its behalf. The marker is a trace
-// ID, because background work retains no other value.
-func mark(ctx context.Context) (context.Context, func(context.Context, redis.Cmder) bool) {
-	var id trace.TraceID
-	rand.Read(id[:])
-	ctx = trace.ContextWithSpanContext(ctx, trace.NewSpanContext(trace.SpanContextConfig{TraceID: id, SpanID: trace.SpanID{1}}))
-	return ctx, func(ctx context.Context, _ redis.Cmder) bool {
-		return trace.SpanContextFromContext(ctx).TraceID() == id
-	}
+// holds reports whether a text is among the arguments of a command.
+func holds(cmd redis.Cmder, text string) bool { return slices.Contains(stringArgs(cmd), text) }
+
+// scriptOn matches the leases, fills and deletes of a key.
+func (i *instance) scriptOn(t testing.TB, key string) func(context.Context, redis.Cmder) bool {
+	physical := i.PhysicalKey(t, key)
+	return func(ctx context.Context, cmd redis.Cmder) bool { return aScript(ctx, cmd) && holds(cmd, physical) }
+}
+
+// deleteOf matches the deletes of a key.
+func (i *instance) deleteOf(t testing.TB, key string) func(context.Context, redis.Cmder) bool {
+	physical, digest := i.PhysicalKey(t, key), cache.DeleteDigest()
+	return func(_ context.Context, cmd redis.Cmder) bool { return holds(cmd, digest) && holds(cmd, physical) }
 }
 
 const (

@@ -11,11 +11,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/cache/cachetest"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
@@ -40,7 +42,15 @@ const testEntries = 10_000
 type world struct {
 	*source
 	server    *redistest.Server
+	fake      *cachetest.Redis // replaces server in fake time
 	namespace string
+}
+
+// inFakeWorld runs a test in fake time, with an in-memory Redis.
+func inFakeWorld(t *testing.T, test func(t *testing.T, w *world)) {
+	synctest.Test(t, func(t *testing.T) {
+		test(t, &world{source: &source{rows: map[string]string{}}, fake: cachetest.NewRedis(t), namespace: "test"})
+	})
 }
 
 func newWorld(t testing.TB) *world {
@@ -62,14 +72,15 @@ type instance struct {
 
 // setup is what an instance is made of.
 type setup struct {
-	redis  redis.Options // what stands here is put into the options of its Redis client: Addr, Dialer, DialerRetries, ClientName
-	config cache.Config
-	policy cache.Policy
-	loader cache.Loader[string, string]
-	hooks  cache.Hooks[string, string]
-	valved bool
-	local  bool // use OpenLocal
-	once   bool // what Redis does not confirm is not tried again
+	redis   redis.Options // what stands here is put into the options of its Redis client: Addr, Dialer, DialerRetries, ClientName
+	config  cache.Config
+	policy  cache.Policy
+	loader  cache.Loader[string, string]
+	hooks   cache.Hooks[string, string]
+	valved  bool
+	wrapped bool // hide the type of the Redis client
+	local   bool // use OpenLocal
+	once    bool // what Redis does not confirm is not tried again
 }
 
 // instance makes an instance with a Redis client of its own. Its budgets are long, its local tier
@@ -84,13 +95,7 @@ func (w *world) instance(t testing.TB, change ...func(*setup)) *instance {
 	for _, c := range change {
 		c(&s)
 	}
-	rdb := w.server.Client(t, func(o *redis.Options) {
-		o.Dialer, o.DialerRetries, o.ClientName, o.ReadTimeout = s.redis.Dialer, s.redis.DialerRetries, s.redis.ClientName, patience
-		if s.redis.Addr != "" {
-			o.Addr = s.redis.Addr
-		}
-	})
-	i := openInstance(t, rdb, s)
+	i := openInstance(t, w.dial(t, &s.redis), s)
 	t.Cleanup(func() {
 		checked := i.client.Closed() // by the test itself
 		if err := i.client.Close(); !checked && !onlyUnconfirmed(err) && !t.Failed() {
@@ -98,6 +103,17 @@ func (w *world) instance(t testing.TB, change ...func(*setup)) *instance {
 		}
 	})
 	return i
+}
+
+// dial returns a new Redis client. The options apply only to a real server.
+func (w *world) dial(t testing.TB, with *redis.Options) *redis.Client {
+	if w.fake != nil {
+		return w.fake.Client()
+	}
+	return w.server.Client(t, func(o *redis.Options) {
+		o.Dialer, o.DialerRetries, o.ClientName, o.ReadTimeout = with.Dialer, with.DialerRetries, with.ClientName, patience
+		o.Addr = cmp.Or(with.Addr, o.Addr)
+	})
 }
 
 // onlyUnconfirmed reports whether Close failed for no reason other than unconfirmed invalidations,
@@ -120,12 +136,13 @@ func openInstance(t testing.TB, rdb *redis.Client, s setup) *instance {
 		s.config.Heartbeat = cache.Off
 	}
 	i := &instance{rdb: rdb}
-	var universal redis.UniversalClient = rdb
 	if s.valved {
 		i.valve = &valve{}
 		t.Cleanup(i.valve.releaseAll)
 		rdb.AddHook(i.valve)
-		// The clones that a cache makes of a *redis.Client have no hooks: hide what it is.
+	}
+	var universal redis.UniversalClient = rdb
+	if s.wrapped {
 		universal = struct{ redis.UniversalClient }{rdb}
 	}
 	var err error
@@ -153,6 +170,17 @@ func localTTL(d time.Duration) func(*setup) { return func(s *setup) { s.policy.L
 
 // valved gives an instance a valve.
 func valved(s *setup) { s.valved = true }
+
+// wrapped hides the type of an instance's Redis client. The cache then uses its generic transport,
+// without direct calls, MGET, its own connections or multi-key scripts.
+func wrapped(s *setup) { s.wrapped = true }
+
+// onBothTransports runs a test with a plain and with a wrapped *redis.Client. The test's second
+// argument selects the transport and adds a valve.
+func onBothTransports(t *testing.T, test func(t *testing.T, valved func(*setup))) {
+	t.Run("plain", func(t *testing.T) { test(t, valved) })
+	t.Run("wrapped", func(t *testing.T) { test(t, func(s *setup) { s.valved, s.wrapped = true, true }) })
+}
 
 // forgetful makes an instance keep nothing of what it loads without Redis.
 func forgetful(s *setup) { s.config.DegradedTTL = time.Millisecond }

@@ -14,71 +14,72 @@ import (
 // Another process can refill its local tier from Redis until the delete arrives. Invalidate must not return
 // before then, so that the old value cannot be read from Redis afterward.
 func TestInvalidate_DeletesFromRedisBeforeLocalRefill(t *testing.T) {
-	for name, ttl := range map[string]time.Duration{"no local tier": cache.Off, "a short one": 20 * time.Millisecond} {
-		t.Run(name, func(t *testing.T) {
-			w := newWorld(t)
-			a, b := w.instance(t, valved), w.instance(t, localTTL(ttl))
-			mustDo(t, a.Set(t.Context(), "k", v1))
+	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
+		for name, ttl := range map[string]time.Duration{"no local tier": cache.Off, "a short one": 20 * time.Millisecond} {
+			t.Run(name, func(t *testing.T) {
+				w := newWorld(t)
+				a, b := w.instance(t, valved), w.instance(t, localTTL(ttl))
+				mustDo(t, a.Set(t.Context(), "k", v1))
 
-			type seen struct {
-				began time.Time
-				value string
-			}
-			var mu sync.Mutex
-			var all []seen
-			count := func() int { mu.Lock(); defer mu.Unlock(); return len(all) }
-			stop, stopped := make(chan struct{}), make(chan struct{})
-			go func() {
-				defer close(stopped)
-				for {
-					began := time.Now()
-					v, err := b.Get(context.Background(), "k")
-					if err != nil {
-						t.Errorf("B: %v", err)
+				type seen struct {
+					began time.Time
+					value string
+				}
+				var mu sync.Mutex
+				var all []seen
+				count := func() int { mu.Lock(); defer mu.Unlock(); return len(all) }
+				stop, stopped := make(chan struct{}), make(chan struct{})
+				go func() {
+					defer close(stopped)
+					for {
+						began := time.Now()
+						v, err := b.Get(context.Background(), "k")
+						if err != nil {
+							t.Errorf("B: %v", err)
+						}
+						mu.Lock()
+						all = append(all, seen{began, v})
+						mu.Unlock()
+						select {
+						case <-stop:
+							return
+						case <-time.After(time.Millisecond / 2):
+						}
 					}
-					mu.Lock()
-					all = append(all, seen{began, v})
-					mu.Unlock()
-					select {
-					case <-stop:
-						return
-					case <-time.After(time.Millisecond / 2):
+				}()
+				defer func() { <-stopped }()
+				defer close(stop)
+
+				w.put("k", v2)
+				request := a.valve.before(t, a.deleteOf(t, "k"))
+				invalidated := a.startInvalidate(t.Context(), "k")
+				request.await(t, "the delete")
+				refills := b.Stats().RedisHits
+				eventually(t, "B refills from Redis while the delete is on its way", func() bool { return b.Stats().RedisHits >= refills+3 })
+				select {
+				case <-invalidated:
+					t.Fatal("Invalidate returned before Redis had deleted")
+				default:
+				}
+				request.open()
+				mustDo(t, receive(t, "Invalidate", invalidated).err)
+				limit := time.Now()
+				if ttl != cache.Off {
+					limit = limit.Add(250 * time.Millisecond)
+				}
+				eventually(t, "the time is over", func() bool { return time.Now().After(limit) })
+				before := count()
+				eventually(t, "B reads on", func() bool { return count() >= before+100 })
+				mu.Lock()
+				defer mu.Unlock()
+				for _, s := range all {
+					if s.began.After(limit) && s.value != v2 {
+						t.Fatalf("B read %q %v after the limit", s.value, s.began.Sub(limit))
 					}
 				}
-			}()
-			defer func() { <-stopped }()
-			defer close(stop)
-
-			w.put("k", v2)
-			ctx, ours := mark(t.Context())
-			request := a.valve.before(t, ours)
-			invalidated := a.startInvalidate(ctx, "k")
-			request.await(t, "the delete")
-			refills := b.Stats().RedisHits
-			eventually(t, "B refills from Redis while the delete is on its way", func() bool { return b.Stats().RedisHits >= refills+3 })
-			select {
-			case <-invalidated:
-				t.Fatal("Invalidate returned before Redis had deleted")
-			default:
-			}
-			request.open()
-			mustDo(t, receive(t, "Invalidate", invalidated).err)
-			limit := time.Now()
-			if ttl != cache.Off {
-				limit = limit.Add(250 * time.Millisecond)
-			}
-			eventually(t, "the time is over", func() bool { return time.Now().After(limit) })
-			before := count()
-			eventually(t, "B reads on", func() bool { return count() >= before+100 })
-			mu.Lock()
-			defer mu.Unlock()
-			for _, s := range all {
-				if s.began.After(limit) && s.value != v2 {
-					t.Fatalf("B read %q %v after the limit", s.value, s.began.Sub(limit))
-				}
-			}
-		})
-	}
+			})
+		}
+	})
 }
 
 // A late message must not overwrite newer state, so messages carry keys and no values.

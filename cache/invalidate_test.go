@@ -89,50 +89,51 @@ func TestInvalidate_OvertakenLoadIsNotCached(t *testing.T) {
 // If Invalidate runs after a value was read from Redis but before it is stored locally, the local tier must
 // not serve that value.
 func TestInvalidate_BetweenRedisReadAndLocalFill(t *testing.T) {
-	t.Run("the reply is on its way", func(t *testing.T) {
-		w := newWorld(t)
-		a, b := w.instance(t, valved), w.instance(t)
-		mustDo(t, b.Set(t.Context(), "k", v1))
-		reply := a.valve.after(t, aRead)
-		first := a.startGet(t.Context(), "k")
-		reply.await(t, "the reply of Redis")
-		w.put("k", v2)
-		mustDo(t, a.Invalidate(t.Context(), "k"))
-		reply.open()
-		receive(t, "the first caller", first).oneOf(t, v1, v2)
-		a.client.Idle(t)
-		a.mustGet(t, "k", v2)
-	})
-	t.Run("read while the delete is on its way", func(t *testing.T) {
-		w := newWorld(t)
-		a := w.instance(t, valved)
-		mustDo(t, a.Set(t.Context(), "k", v1))
-		w.put("k", v2)
-		ctx, ours := mark(t.Context())
-		request := a.valve.before(t, ours)
-		invalidated := a.startInvalidate(ctx, "k")
-		request.await(t, "the delete")
-		a.mustGet(t, "k", v1) // from Redis: the write is not done yet
-		request.open()
-		mustDo(t, receive(t, "Invalidate", invalidated).err)
-		a.mustGet(t, "k", v2)
-	})
-	t.Run("the reply is on its way to another process", func(t *testing.T) {
-		w := newWorld(t)
-		a, b := w.instance(t), w.instance(t, valved, localTTL(100*time.Millisecond))
-		mustDo(t, a.Set(t.Context(), "k", v1))
-		reply := b.valve.after(t, aRead)
-		first := b.startGet(t.Context(), "k")
-		reply.await(t, "the reply of Redis")
-		w.put("k", v2)
-		mustDo(t, a.Invalidate(t.Context(), "k"))
-		reply.open()
-		receive(t, "the first caller", first).oneOf(t, v1, v2)
-		a.mustGet(t, "k", v2)
-		if !within(2*time.Second, func() bool { v, err := b.Get(t.Context(), "k"); return v == v2 && err == nil }) {
-			t.Error("B serves what A invalidated far longer than its LocalTTL")
-		}
-		b.mustGet(t, "k", v2)
+	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
+		t.Run("the reply is on its way", func(t *testing.T) {
+			w := newWorld(t)
+			a, b := w.instance(t, valved), w.instance(t)
+			mustDo(t, b.Set(t.Context(), "k", v1))
+			reply := a.valve.after(t, aRead)
+			first := a.startGet(t.Context(), "k")
+			reply.await(t, "the reply of Redis")
+			w.put("k", v2)
+			mustDo(t, a.Invalidate(t.Context(), "k"))
+			reply.open()
+			receive(t, "the first caller", first).oneOf(t, v1, v2)
+			a.client.Idle(t)
+			a.mustGet(t, "k", v2)
+		})
+		t.Run("read while the delete is on its way", func(t *testing.T) {
+			w := newWorld(t)
+			a := w.instance(t, valved)
+			mustDo(t, a.Set(t.Context(), "k", v1))
+			w.put("k", v2)
+			request := a.valve.before(t, a.deleteOf(t, "k"))
+			invalidated := a.startInvalidate(t.Context(), "k")
+			request.await(t, "the delete")
+			a.mustGet(t, "k", v1) // from Redis: the write is not done yet
+			request.open()
+			mustDo(t, receive(t, "Invalidate", invalidated).err)
+			a.mustGet(t, "k", v2)
+		})
+		t.Run("the reply is on its way to another process", func(t *testing.T) {
+			w := newWorld(t)
+			a, b := w.instance(t), w.instance(t, valved, localTTL(100*time.Millisecond))
+			mustDo(t, a.Set(t.Context(), "k", v1))
+			reply := b.valve.after(t, aRead)
+			first := b.startGet(t.Context(), "k")
+			reply.await(t, "the reply of Redis")
+			w.put("k", v2)
+			mustDo(t, a.Invalidate(t.Context(), "k"))
+			reply.open()
+			receive(t, "the first caller", first).oneOf(t, v1, v2)
+			a.mustGet(t, "k", v2)
+			if !within(2*time.Second, func() bool { v, err := b.Get(t.Context(), "k"); return v == v2 && err == nil }) {
+				t.Error("B serves what A invalidated far longer than its LocalTTL")
+			}
+			b.mustGet(t, "k", v2)
+		})
 	})
 }
 

@@ -19,26 +19,28 @@ import (
 // A flight whose fill is delayed must not serve its value for longer than the local tier could, because
 // another process may have invalidated it.
 func TestGet_CompletedFlightExpiresWithLocalTTL(t *testing.T) {
-	for name, local := range map[string]time.Duration{"no local tier": cache.Off, "a short one": 50 * time.Millisecond} {
-		t.Run(name, func(t *testing.T) {
-			w := newWorld(t)
-			a, b := w.instance(t, valved, localTTL(local)), w.instance(t)
-			w.warmUp(t, a)
-			w.put("k", v1)
-			held, first := w.startHeld(t, a, "k")
-			fill := a.valve.before(t, aScript)
-			held.open()
-			receive(t, "the answer", first).must(t, v1)
-			fill.await(t, "the fill")
-			w.change(t, b, "k", v2)
-			if local != cache.Off {
-				time.Sleep(local) // as long as another process may be served what was invalidated
-			}
-			second := a.startGet(t.Context(), "k")
-			fill.open()
-			receive(t, "the second answer", second).must(t, v2)
-		})
-	}
+	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
+		for name, local := range map[string]time.Duration{"no local tier": cache.Off, "a short one": 50 * time.Millisecond} {
+			t.Run(name, func(t *testing.T) {
+				w := newWorld(t)
+				a, b := w.instance(t, valved, localTTL(local)), w.instance(t)
+				w.warmUp(t, a)
+				w.put("k", v1)
+				held, first := w.startHeld(t, a, "k")
+				fill := a.valve.before(t, aScript)
+				held.open()
+				receive(t, "the answer", first).must(t, v1)
+				fill.await(t, "the fill")
+				w.change(t, b, "k", v2)
+				if local != cache.Off {
+					time.Sleep(local) // as long as another process may be served what was invalidated
+				}
+				second := a.startGet(t.Context(), "k")
+				fill.open()
+				receive(t, "the second answer", second).must(t, v2)
+			})
+		}
+	})
 }
 
 // A value that is too large to store must not leave its predecessor in either tier.

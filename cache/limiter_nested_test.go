@@ -15,98 +15,102 @@ import (
 // After a bus gap, a nested read cannot join the load that holds the key's lease and is queued for the outer
 // load's slot.
 func TestNested_NoDeadlockWithAQueuedLeaseHolder(t *testing.T) {
-	w := newWorld(t)
-	var a *instance
-	in, goOn := make(chan struct{}), make(chan struct{})
-	a = w.instance(t, func(s *setup) {
-		s.config.MaxLoads = 1
-		s.policy.LoadTimeout = 3 * time.Second
-		s.loader = cache.Single(func(ctx context.Context, key string) (string, error) {
-			if key != "root" {
-				return v1, nil
-			}
-			close(in)
-			<-goOn
-			return a.Get(ctx, "y")
+	inFakeWorld(t, func(t *testing.T, w *world) {
+		var a *instance
+		in, goOn := make(chan struct{}), make(chan struct{})
+		a = w.instance(t, func(s *setup) {
+			s.config.MaxLoads = 1
+			s.policy.LoadTimeout = 3 * time.Second
+			s.loader = cache.Single(func(ctx context.Context, key string) (string, error) {
+				if key != "root" {
+					return v1, nil
+				}
+				close(in)
+				<-goOn
+				return a.Get(ctx, "y")
+			})
 		})
+		root := a.startGet(t.Context(), "root")
+		<-in
+		y := a.startGet(t.Context(), "y")
+		a.awaitLoads(t, 1, 1)
+		a.client.DropLocal() // as a gap of the bus does
+		began := time.Now()
+		close(goOn)
+		got := receive(t, "root", root)
+		if got.err != nil || time.Since(began) > 0 {
+			t.Errorf("root after %v: %q, %v", time.Since(began), got.value, got.err)
+		}
+		receive(t, "y", y)
 	})
-	root := a.startGet(t.Context(), "root")
-	<-in
-	y := a.startGet(t.Context(), "y")
-	a.awaitLoads(t, 1, 1)
-	a.client.DropLocal() // as a gap of the bus does
-	began := time.Now()
-	close(goOn)
-	got := receive(t, "root", root)
-	if got.err != nil || time.Since(began) > time.Second {
-		t.Errorf("root after %v: %q, %v", time.Since(began), got.value, got.err)
-	}
-	receive(t, "y", y)
 }
 
 // In each process, the only slot is held by a load that reads a key whose lease belongs to a queued load in
 // the other process.
 func TestNested_NoDeadlockBetweenSaturatedProcesses(t *testing.T) {
-	w := newWorld(t)
-	var a, b *instance
-	aIn, bIn := make(chan struct{}), make(chan struct{})
-	goOn := make(chan struct{})
-	mk := func(self **instance, in chan struct{}, root, inner string) *instance {
-		return w.instance(t, beating(soonBeat), func(s *setup) {
-			s.config.MaxLoads = 1
-			s.policy.LoadTimeout = 4 * time.Second
-			s.loader = cache.Single(func(ctx context.Context, key string) (string, error) {
-				if key != root {
-					return v1, nil
-				}
-				close(in)
-				<-goOn
-				return (*self).Get(ctx, inner)
+	inFakeWorld(t, func(t *testing.T, w *world) {
+		var a, b *instance
+		aIn, bIn := make(chan struct{}), make(chan struct{})
+		goOn := make(chan struct{})
+		mk := func(self **instance, in chan struct{}, root, inner string) *instance {
+			return w.instance(t, beating(soonBeat), func(s *setup) {
+				s.config.MaxLoads = 1
+				s.policy.LoadTimeout = 4 * time.Second
+				s.loader = cache.Single(func(ctx context.Context, key string) (string, error) {
+					if key != root {
+						return v1, nil
+					}
+					close(in)
+					<-goOn
+					return (*self).Get(ctx, inner)
+				})
 			})
-		})
-	}
-	a = mk(&a, aIn, "root-a", "x")
-	b = mk(&b, bIn, "root-b", "y")
-	ra, rb := a.startGet(t.Context(), "root-a"), b.startGet(t.Context(), "root-b")
-	<-aIn
-	<-bIn
-	y, x := a.startGet(t.Context(), "y"), b.startGet(t.Context(), "x") // leases taken, queued
-	a.awaitLoads(t, 1, 1)
-	b.awaitLoads(t, 1, 1)
-	began := time.Now()
-	close(goOn)
-	for name, c := range map[string]<-chan answer[string]{"root-a": ra, "root-b": rb, "x": x, "y": y} {
-		got := receive(t, name, c)
-		if got.err != nil || got.value != v1 {
-			t.Errorf("%s after %v: %q, %v", name, time.Since(began), got.value, got.err)
 		}
-	}
-	if took := time.Since(began); took > time.Second {
-		t.Errorf("took %v", took)
-	}
+		a = mk(&a, aIn, "root-a", "x")
+		b = mk(&b, bIn, "root-b", "y")
+		ra, rb := a.startGet(t.Context(), "root-a"), b.startGet(t.Context(), "root-b")
+		<-aIn
+		<-bIn
+		y, x := a.startGet(t.Context(), "y"), b.startGet(t.Context(), "x") // leases taken, queued
+		a.awaitLoads(t, 1, 1)
+		b.awaitLoads(t, 1, 1)
+		began := time.Now()
+		close(goOn)
+		for name, c := range map[string]<-chan answer[string]{"root-a": ra, "root-b": rb, "x": x, "y": y} {
+			got := receive(t, name, c)
+			if got.err != nil || got.value != v1 {
+				t.Errorf("%s after %v: %q, %v", name, time.Since(began), got.value, got.err)
+			}
+		}
+		if took := time.Since(began); took > 0 {
+			t.Errorf("took %v", took)
+		}
+	})
 }
 
 // A loader calls a second client, whose loader calls the first.
 func TestNested_SlotIsReusedThroughAnotherClient(t *testing.T) {
-	w1, w2 := newWorld(t), newWorld(t)
-	one := func(s *setup) { s.config.MaxLoads = 1; s.policy.LoadTimeout = 3 * time.Second }
-	var c1, c2 *instance
-	c1 = w1.instance(t, one, func(s *setup) {
-		s.loader = cache.Single(func(ctx context.Context, key string) (string, error) {
-			if key == "leaf" {
-				return v1, nil
-			}
-			return c2.Get(ctx, "mid")
+	inFakeWorld(t, func(t *testing.T, w *world) {
+		one := func(s *setup) { s.config.MaxLoads = 1; s.policy.LoadTimeout = 3 * time.Second }
+		var c1, c2 *instance
+		c1 = w.instance(t, one, func(s *setup) {
+			s.loader = cache.Single(func(ctx context.Context, key string) (string, error) {
+				if key == "leaf" {
+					return v1, nil
+				}
+				return c2.Get(ctx, "mid")
+			})
 		})
+		c2 = w.instance(t, one, func(s *setup) {
+			s.config.Namespace = "other"
+			s.loader = cache.Single(func(ctx context.Context, key string) (string, error) { return c1.Get(ctx, "leaf") })
+		})
+		began := time.Now()
+		v, err := c1.Get(t.Context(), "root")
+		if v != v1 || err != nil || time.Since(began) > 0 {
+			t.Errorf("after %v: %q, %v", time.Since(began), v, err)
+		}
 	})
-	c2 = w2.instance(t, one, func(s *setup) {
-		s.loader = cache.Single(func(ctx context.Context, key string) (string, error) { return c1.Get(ctx, "leaf") })
-	})
-	began := time.Now()
-	v, err := c1.Get(t.Context(), "root")
-	if v != v1 || err != nil || time.Since(began) > time.Second {
-		t.Errorf("after %v: %q, %v", time.Since(began), v, err)
-	}
 }
 
 // Loads that start from the context of a finished load queue like any others.
@@ -172,63 +176,66 @@ func TestMaxLoads_SingleBatchStopsOnCancellation(t *testing.T) {
 
 // No read counts as degraded while Redis is healthy.
 func TestStats_CancellationIsNotCountedAsDegraded(t *testing.T) {
-	for _, fb := range []cache.Fallback{cache.FallbackLoader, cache.FallbackError} {
-		w := newWorld(t)
-		a := w.instance(t, valved, func(s *setup) { s.policy.Fallback = fb })
-		w.warmUp(t, a)
-		for i := range 20 {
-			ctx, cancel := context.WithCancel(t.Context())
-			h := a.valve.before(t, aScript)
-			got := a.startGet(ctx, fmt.Sprint("k", i))
-			h.await(t, "lease")
-			cancel()
-			<-got
-			h.open()
-			a.client.Idle(t)
+	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
+		for _, fb := range []cache.Fallback{cache.FallbackLoader, cache.FallbackError} {
+			w := newWorld(t)
+			a := w.instance(t, valved, func(s *setup) { s.policy.Fallback = fb })
+			w.warmUp(t, a)
+			for i := range 20 {
+				ctx, cancel := context.WithCancel(t.Context())
+				h := a.valve.before(t, aScript)
+				got := a.startGet(ctx, fmt.Sprint("k", i))
+				h.await(t, "lease")
+				cancel()
+				<-got
+				h.open()
+				a.client.Idle(t)
+			}
+			s := a.Stats()
+			if s.Degraded+s.Unavailable > 0 {
+				t.Errorf("%s: degraded %d unavailable %d while Redis is well", fb, s.Degraded, s.Unavailable)
+			}
 		}
-		s := a.Stats()
-		if s.Degraded+s.Unavailable > 0 {
-			t.Errorf("%s: degraded %d unavailable %d while Redis is well", fb, s.Degraded, s.Unavailable)
-		}
-	}
+	})
 }
 
 func TestNested_OwnKeyFailsAndSiblingSucceeds(t *testing.T) {
-	w := newWorld(t)
-	var a *instance
-	var other *cache.Cache[string, string]
-	a = w.instance(t, func(s *setup) {
-		s.loader = cache.Single(func(ctx context.Context, key string) (string, error) {
-			switch key {
-			case "itself":
-				return a.Get(ctx, key)
-			case "sibling":
-				found, err := a.GetMany(ctx, []string{"wanted"})
-				return found["wanted"], err
-			case "roundabout":
-				return other.Get(ctx, key)
-			}
-			return v1, nil
+	inFakeWorld(t, func(t *testing.T, w *world) {
+		var a *instance
+		var other *cache.Cache[string, string]
+		a = w.instance(t, func(s *setup) {
+			s.loader = cache.Single(func(ctx context.Context, key string) (string, error) {
+				switch key {
+				case "itself":
+					return a.Get(ctx, key)
+				case "sibling":
+					found, err := a.GetMany(ctx, []string{"wanted"})
+					return found["wanted"], err
+				case "roundabout":
+					return other.Get(ctx, key)
+				}
+				return v1, nil
+			})
 		})
-	})
-	other, err := cache.New(a.client, "other", cache.Single(func(ctx context.Context, key string) (string, error) { return a.Get(ctx, key) }), cache.Policy{TTL: time.Minute})
-	if err != nil {
-		t.Fatal(err)
-	}
-	began := time.Now()
-	for _, key := range []string{"itself", "roundabout"} {
-		if _, err := a.Get(t.Context(), key); !errors.Is(err, cache.ErrNested) {
-			t.Errorf("%s: %v, want ErrNested", key, err)
+		other, err := cache.New(a.client, "other", cache.Single(func(ctx context.Context, key string) (string, error) { return a.Get(ctx, key) }), cache.Policy{TTL: time.Minute})
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
-	found, err := a.GetMany(t.Context(), []string{"sibling", "wanted"})
-	if err != nil || found["wanted"] != v1 || found["sibling"] != v1 {
-		t.Errorf("a batch in which one key needs another: %q, %v", found, err)
-	}
-	if took := time.Since(began); took > 2*time.Second {
-		t.Errorf("all of it took %v", took)
-	}
-	if v, err := a.Get(t.Context(), "wanted"); v != v1 || err != nil {
-		t.Errorf("afterwards: %q, %v", v, err)
-	}
+		began := time.Now()
+		for _, key := range []string{"itself", "roundabout"} {
+			if _, err := a.Get(t.Context(), key); !errors.Is(err, cache.ErrNested) {
+				t.Errorf("%s: %v, want ErrNested", key, err)
+			}
+		}
+		found, err := a.GetMany(t.Context(), []string{"sibling", "wanted"})
+		if err != nil || found["wanted"] != v1 || found["sibling"] != v1 {
+			t.Errorf("a batch in which one key needs another: %q, %v", found, err)
+		}
+		if took := time.Since(began); took > 0 {
+			t.Errorf("all of it took %v", took)
+		}
+		if v, err := a.Get(t.Context(), "wanted"); v != v1 || err != nil {
+			t.Errorf("afterwards: %q, %v", v, err)
+		}
+	})
 }

@@ -7,8 +7,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/redis/go-redis/v9"
-
 	"github.com/go-nearside/nearside/cache"
 )
 
@@ -138,34 +136,35 @@ func TestMaxLoads_CloseFailsQueuedLoads(t *testing.T) {
 // Who shares the flight of a load that is refused is refused too, and nobody elsewhere waits for
 // it.
 func TestMaxLoads_RejectedLoadFailsWaitersAndReleasesItsLease(t *testing.T) {
-	w, loads := newWorld(t), newCrowd(t)
-	long := func(s *setup) { s.policy.LeaseTTL = time.Minute }
-	a := w.instance(t, loads.bounded(1), valved, long)
-	b := w.instance(t, long)
-	w.warmUp(t, b)
-	w.put("k", v1)
-	answers := a.crowdIn(t)
-	ctx, ours := mark(t.Context())
-	lease := a.valve.after(t, func(ctx context.Context, cmd redis.Cmder) bool { return ours(ctx, cmd) && aScript(ctx, cmd) })
-	leader := a.startGet(ctx, "k")
-	lease.await(t, "the lease")
-	if w.raw(t, a, "k") == "" {
-		t.Fatal("no lease stands in Redis: this test shows nothing")
-	}
-	joined := a.Stats().Joined
-	follower := a.startGet(t.Context(), "k")
-	eventually(t, "one that joins", func() bool { return a.Stats().Joined > joined })
-	lease.open()
-	isOverloaded(t, "the leader", receive(t, "the leader", leader).err)
-	isOverloaded(t, "who joined", receive(t, "who joined", follower).err)
-	if r, err := b.GetResult(t.Context(), "k"); r.Value != v1 || r.Why != cache.WhyMiss || err != nil {
-		t.Errorf("another instance gets %+v, %v; want a load under a lease of its own", r, err)
-	}
-	if n := a.client.Stats().Overloaded; n != 1 {
-		t.Errorf("%d loads were refused, want 1", n)
-	}
-	loads.open()
-	for _, got := range answers {
-		receive(t, "the crowd", got).must(t, v1)
-	}
+	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
+		w, loads := newWorld(t), newCrowd(t)
+		long := func(s *setup) { s.policy.LeaseTTL = time.Minute }
+		a := w.instance(t, loads.bounded(1), valved, long)
+		b := w.instance(t, long)
+		w.warmUp(t, b)
+		w.put("k", v1)
+		answers := a.crowdIn(t)
+		lease := a.valve.after(t, a.scriptOn(t, "k"))
+		leader := a.startGet(t.Context(), "k")
+		lease.await(t, "the lease")
+		if w.raw(t, a, "k") == "" {
+			t.Fatal("no lease stands in Redis: this test shows nothing")
+		}
+		joined := a.Stats().Joined
+		follower := a.startGet(t.Context(), "k")
+		eventually(t, "one that joins", func() bool { return a.Stats().Joined > joined })
+		lease.open()
+		isOverloaded(t, "the leader", receive(t, "the leader", leader).err)
+		isOverloaded(t, "who joined", receive(t, "who joined", follower).err)
+		if r, err := b.GetResult(t.Context(), "k"); r.Value != v1 || r.Why != cache.WhyMiss || err != nil {
+			t.Errorf("another instance gets %+v, %v; want a load under a lease of its own", r, err)
+		}
+		if n := a.client.Stats().Overloaded; n != 1 {
+			t.Errorf("%d loads were refused, want 1", n)
+		}
+		loads.open()
+		for _, got := range answers {
+			receive(t, "the crowd", got).must(t, v1)
+		}
+	})
 }

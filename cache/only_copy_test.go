@@ -150,60 +150,61 @@ func TestInvalidate_LeavesOtherCachesInOtherProcesses_Long(t *testing.T) {
 // aFill matches the script call that stores a value.
 func aFill(value string) func(context.Context, redis.Cmder) bool {
 	return func(_ context.Context, cmd redis.Cmder) bool {
-		return slices.ContainsFunc(cmd.Args(), func(arg any) bool {
-			text, _ := arg.(string)
+		return slices.ContainsFunc(stringArgs(cmd), func(text string) bool {
 			return len(text) > len(value) && text[len(text)-len(value):] == value
 		})
 	}
 }
 
 func TestRule13_FailedSetNeverReplacesALaterOne(t *testing.T) {
-	// Each case holds a command of the first Set until that has failed, and releases it relative to the second.
-	for _, late := range []string{"lease", "fill", "delete"} {
-		for _, when := range []string{"during", "after"} {
-			t.Run(late+" arrives "+when, func(t *testing.T) {
-				w := newWorldOn(t, redistest.Start(t))
-				a, b := w.instance(t, withoutLoader, valved, once), w.instance(t, withoutLoader, valved)
-				mustDo(t, errors.Join(a.Set(t.Context(), "k", v0), a.Invalidate(t.Context(), "other")))
-				teachFills(t, w.server)
-				ctx, cancel := context.WithCancel(t.Context())
-				match := map[string]func(context.Context, redis.Cmder) bool{"lease": aScript, "fill": aFill(v1), "delete": aFill(v1)}[late]
-				held := a.valve.before(t, match)
-				first := start(func() (string, error) { return "", a.Set(ctx, "k", v1) })
-				held.await(t, "the command of the first Set")
-				if late == "delete" {
-					defer held.open()
-					held = a.valve.before(t, a.deleteOf(t, "k"))
-				}
-				cancel()
-				if held.await(t, "the late command"); (<-first).err == nil {
-					t.Fatal("the first Set succeeded")
-				}
-				if late != "delete" {
-					eventually(t, "the first Set has removed the key", func() bool { return w.raw(t, a, "k") == "" })
-				}
-				arrive := func() {
-					answered := a.valve.after(t, func(ctx context.Context, cmd redis.Cmder) bool {
-						return late == "delete" && a.deleteOf(t, "k")(ctx, cmd) || late == "fill" && match(ctx, cmd) || late == "lease" && holds(cmd, "write")
-					})
-					held.open()
-					answered.await(t, "the reply to the late command")
-					answered.open()
-				}
-				fill := b.valve.before(t, aFill(v2))
-				second := start(func() (string, error) { return "", b.Set(t.Context(), "k", v2) })
-				fill.await(t, "the second fill")
-				if when == "during" {
-					arrive()
-				}
-				fill.open()
-				if (<-second).must(t, ""); when == "after" {
-					arrive()
-				}
-				w.holds(t, a, "k", v2)
-			})
+	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
+		// Each case holds a command of the first Set until that has failed, and releases it relative to the second.
+		for _, late := range []string{"lease", "fill", "delete"} {
+			for _, when := range []string{"during", "after"} {
+				t.Run(late+" arrives "+when, func(t *testing.T) {
+					w := newWorldOn(t, redistest.Start(t))
+					a, b := w.instance(t, withoutLoader, valved, once), w.instance(t, withoutLoader, valved)
+					mustDo(t, errors.Join(a.Set(t.Context(), "k", v0), a.Invalidate(t.Context(), "other")))
+					teachFills(t, w.server)
+					ctx, cancel := context.WithCancel(t.Context())
+					match := map[string]func(context.Context, redis.Cmder) bool{"lease": aScript, "fill": aFill(v1), "delete": aFill(v1)}[late]
+					held := a.valve.before(t, match)
+					first := start(func() (string, error) { return "", a.Set(ctx, "k", v1) })
+					held.await(t, "the command of the first Set")
+					if late == "delete" {
+						defer held.open()
+						held = a.valve.before(t, a.deleteOf(t, "k"))
+					}
+					cancel()
+					if held.await(t, "the late command"); (<-first).err == nil {
+						t.Fatal("the first Set succeeded")
+					}
+					if late != "delete" {
+						eventually(t, "the first Set has removed the key", func() bool { return w.raw(t, a, "k") == "" })
+					}
+					arrive := func() {
+						answered := a.valve.after(t, func(ctx context.Context, cmd redis.Cmder) bool {
+							return late == "delete" && a.deleteOf(t, "k")(ctx, cmd) || late == "fill" && match(ctx, cmd) || late == "lease" && holds(cmd, "write")
+						})
+						held.open()
+						answered.await(t, "the reply to the late command")
+						answered.open()
+					}
+					fill := b.valve.before(t, aFill(v2))
+					second := start(func() (string, error) { return "", b.Set(t.Context(), "k", v2) })
+					fill.await(t, "the second fill")
+					if when == "during" {
+						arrive()
+					}
+					fill.open()
+					if (<-second).must(t, ""); when == "after" {
+						arrive()
+					}
+					w.holds(t, a, "k", v2)
+				})
+			}
 		}
-	}
+	})
 }
 
 func TestNoLoader_RetrySparesOnlyLaterValues(t *testing.T) {
@@ -335,45 +336,49 @@ func TestSet_RejectedValueRemovesOnlyEarlierOnes(t *testing.T) {
 
 // A proxy that retries commands can deliver the lease and the fill of a Set again.
 func TestSet_DuplicatedCommandsDoNotReplaceALaterValue(t *testing.T) {
-	w, ctx := newWorld(t), t.Context()
-	i := w.instance(t, withoutLoader, valved)
-	mustDo(t, i.Set(ctx, "other", v0)) // loads the scripts
-	var sent [][]any
-	record := i.valve.after(t, func(ctx context.Context, cmd redis.Cmder) bool {
-		if holds(cmd, i.PhysicalKey(t, "k")) {
-			sent = append(sent, slices.Clone(cmd.Args()))
+	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
+		w, ctx := newWorld(t), t.Context()
+		i := w.instance(t, withoutLoader, valved)
+		mustDo(t, i.Set(ctx, "other", v0)) // loads the scripts
+		var sent [][]any
+		record := i.valve.after(t, func(ctx context.Context, cmd redis.Cmder) bool {
+			if holds(cmd, i.PhysicalKey(t, "k")) {
+				sent = append(sent, slices.Clone(cmd.Args()))
+			}
+			return len(sent) == 2
+		})
+		record.open()
+		mustDo(t, errors.Join(i.Set(ctx, "k", v1), i.Set(ctx, "k", v2)))
+		if len(sent) != 2 {
+			t.Fatalf("%d commands were recorded", len(sent))
 		}
-		return len(sent) == 2
+		for _, command := range sent {
+			mustDo(t, w.server.Admin().Do(ctx, command...).Err())
+		}
+		w.holds(t, i, "k", v2)
 	})
-	record.open()
-	mustDo(t, errors.Join(i.Set(ctx, "k", v1), i.Set(ctx, "k", v2)))
-	if len(sent) != 2 {
-		t.Fatalf("%d commands were recorded", len(sent))
-	}
-	for _, command := range sent {
-		mustDo(t, w.server.Admin().Do(ctx, command...).Err())
-	}
-	w.holds(t, i, "k", v2)
 }
 
 func TestSet_LateFillDoesNotUndoAnInvalidation(t *testing.T) {
-	w := newWorldOn(t, redistest.Start(t))
-	a, b := w.instance(t, withoutLoader, valved), w.instance(t, withoutLoader, valved)
-	teachFills(t, w.server)
-	ctx, cancel := context.WithCancel(t.Context())
-	late, answered, fill := a.valve.before(t, aFill(v1)), a.valve.after(t, aFill(v1)), b.valve.before(t, aFill(v2))
-	first := start(func() (string, error) { return "", a.Set(ctx, "k", v1) })
-	late.await(t, "the first fill")
-	cancel()
-	mustBe(t, (<-first).err, context.Canceled)
-	a.client.Idle(t)
-	mustDo(t, b.Invalidate(t.Context(), "k"))
-	second := start(func() (string, error) { return "", b.Set(t.Context(), "k", v2) })
-	fill.await(t, "the second fill")
-	late.open()
-	answered.await(t, "the reply to the first fill")
-	answered.open()
-	w.lacks(t, a, "k", v1)
-	fill.open()
-	(<-second).must(t, "")
+	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
+		w := newWorldOn(t, redistest.Start(t))
+		a, b := w.instance(t, withoutLoader, valved), w.instance(t, withoutLoader, valved)
+		teachFills(t, w.server)
+		ctx, cancel := context.WithCancel(t.Context())
+		late, answered, fill := a.valve.before(t, aFill(v1)), a.valve.after(t, aFill(v1)), b.valve.before(t, aFill(v2))
+		first := start(func() (string, error) { return "", a.Set(ctx, "k", v1) })
+		late.await(t, "the first fill")
+		cancel()
+		mustBe(t, (<-first).err, context.Canceled)
+		a.client.Idle(t)
+		mustDo(t, b.Invalidate(t.Context(), "k"))
+		second := start(func() (string, error) { return "", b.Set(t.Context(), "k", v2) })
+		fill.await(t, "the second fill")
+		late.open()
+		answered.await(t, "the reply to the first fill")
+		answered.open()
+		w.lacks(t, a, "k", v1)
+		fill.open()
+		(<-second).must(t, "")
+	})
 }

@@ -52,7 +52,7 @@ func TestRule6_OnlyANilReplyIsAMiss(t *testing.T) {
 		t.Run("a Redis that hangs costs its budget, "+kind, func(t *testing.T) {
 			const budget = 50 * time.Millisecond
 			w := newWorldOn(t, redistest.Start(t))
-			a := w.instance(t, forgetful, func(s *setup) { s.config.ReadBudget, s.config.WriteBudget, s.valved = budget, budget, hidden })
+			a := w.instance(t, forgetful, func(s *setup) { s.config.ReadBudget, s.config.WriteBudget, s.wrapped = budget, budget, hidden })
 			w.put("k", v1)
 			mustDo(t, a.rdb.Ping(t.Context()).Err())
 			a.client.Idle(t) // what Open asks Redis for in the background counts for the breaker too
@@ -142,10 +142,9 @@ func unconfirmedDelete(t *testing.T, w *world) (*redistest.Proxy, *instance) {
 // when the hold-up is opened.
 func (i *instance) unconfirmed(t *testing.T, key string) *holdup {
 	t.Helper()
-	ctx, ours := mark(t.Context())
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	request := i.valve.before(t, ours)
+	request := i.valve.before(t, i.deleteOf(t, key))
 	invalidated := i.startInvalidate(ctx, key)
 	request.await(t, "the delete")
 	cancel()

@@ -3,6 +3,7 @@ package cache_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"time"
 
@@ -116,73 +117,77 @@ func TestLease_TokensDifferWithinAProcess(t *testing.T) {
 // A value that was read before an invalidation must not be stored after it. The generation is taken before
 // the read and compared before the local fill.
 func TestInvalidate_EarlierReadsAreNotCached(t *testing.T) {
-	// What is on its way to the local tier when its key is changed, by the command whose reply is
-	// still out.
-	for name, change := range changes {
-		t.Run(name+" beside a read", func(t *testing.T) {
-			w := newWorld(t)
-			a, b := w.instance(t), w.instance(t, valved)
-			w.put("k", v1)
-			mustDo(t, a.Set(t.Context(), "k", v1))
-			reply := b.valve.after(t, aRead)
-			first := b.startGet(t.Context(), "k")
-			reply.await(t, "the reply with the old value")
-			mustDo(t, change(t.Context(), w, b, "k", v2))
-			reply.open()
-			receive(t, "the first caller", first).oneOf(t, v1, v2)
-			b.client.Idle(t)
-			b.mustGet(t, "k", v2)
-		})
-		t.Run(name+" beside a fill", func(t *testing.T) {
-			w := newWorld(t)
-			b := w.instance(t, valved)
-			w.warmUp(t, b)
-			w.put("k", v1)
-			gate, first := w.startHeld(t, b, "k")
-			reply := b.valve.after(t, aScript)
-			gate.open()
-			reply.await(t, "the reply to the fill")
-			w.holds(t, b, "k", v1) // Redis took it: the old value is on its way to the local tier alone
-			receive(t, "the first caller", first).must(t, v1)
-			mustDo(t, change(t.Context(), w, b, "k", v2))
-			b.mustGet(t, "k", v2)
-			reply.open()
-			b.client.Idle(t)
-			b.mustGet(t, "k", v2)
-			w.lacks(t, b, "k", v1)
-		})
-	}
+	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
+		// What is on its way to the local tier when its key is changed, by the command whose reply is
+		// still out.
+		for name, change := range changes {
+			t.Run(name+" beside a read", func(t *testing.T) {
+				w := newWorld(t)
+				a, b := w.instance(t), w.instance(t, valved)
+				w.put("k", v1)
+				mustDo(t, a.Set(t.Context(), "k", v1))
+				reply := b.valve.after(t, aRead)
+				first := b.startGet(t.Context(), "k")
+				reply.await(t, "the reply with the old value")
+				mustDo(t, change(t.Context(), w, b, "k", v2))
+				reply.open()
+				receive(t, "the first caller", first).oneOf(t, v1, v2)
+				b.client.Idle(t)
+				b.mustGet(t, "k", v2)
+			})
+			t.Run(name+" beside a fill", func(t *testing.T) {
+				w := newWorld(t)
+				b := w.instance(t, valved)
+				w.warmUp(t, b)
+				w.put("k", v1)
+				gate, first := w.startHeld(t, b, "k")
+				reply := b.valve.after(t, aScript)
+				gate.open()
+				reply.await(t, "the reply to the fill")
+				w.holds(t, b, "k", v1) // Redis took it: the old value is on its way to the local tier alone
+				receive(t, "the first caller", first).must(t, v1)
+				mustDo(t, change(t.Context(), w, b, "k", v2))
+				b.mustGet(t, "k", v2)
+				reply.open()
+				b.client.Idle(t)
+				b.mustGet(t, "k", v2)
+				w.lacks(t, b, "k", v1)
+			})
+		}
+	})
 }
 
 // A reader can refill the local tier while a delete or write is in flight, so the generation advances both
 // before and after it.
 func TestInvalidate_DiscardsAConcurrentLocalRefill(t *testing.T) {
-	for name, commands := range map[string]int{"Invalidate": 1, "Update": 2, "Set": 2} {
-		t.Run(name, func(t *testing.T) {
-			w := newWorld(t)
-			n := w.instance(t, valved)
-			w.put("k", v1)
-			mustDo(t, n.Set(t.Context(), "k", v1))
-			n.mustGetFrom(t, "k", v1, cache.TierLocal)
-			ctx, ours := mark(t.Context())
-			var last *holdup
-			for range commands { // the last one is held, those before it go through
-				if last != nil {
-					last.open()
+	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
+		for name, commands := range map[string]int{"Invalidate": 1, "Update": 2, "Set": 2} {
+			t.Run(name, func(t *testing.T) {
+				w := newWorld(t)
+				n := w.instance(t, valved)
+				w.put("k", v1)
+				mustDo(t, n.Set(t.Context(), "k", v1))
+				n.mustGetFrom(t, "k", v1, cache.TierLocal)
+				write := n.scriptOn(t, "k")
+				var last *holdup
+				for range commands { // the last one is held, those before it go through
+					if last != nil {
+						last.open()
+					}
+					last = n.valve.before(t, write)
 				}
-				last = n.valve.before(t, ours)
-			}
-			written := start(func() (string, error) { return "", changes[name](ctx, w, n, "k", v2) })
-			last.await(t, "the last command of the write")
-			n.mustGetFrom(t, "k", v1, cache.TierRedis) // what Redis holds until then is in the local tier again
-			last.open()
-			mustDo(t, receive(t, "the write", written).err)
-			n.mustGet(t, "k", v2)
-			n.client.Idle(t)
-			n.mustGet(t, "k", v2)
-			w.lacks(t, n, "k", v1)
-		})
-	}
+				written := start(func() (string, error) { return "", changes[name](t.Context(), w, n, "k", v2) })
+				last.await(t, "the last command of the write")
+				n.mustGetFrom(t, "k", v1, cache.TierRedis) // what Redis holds until then is in the local tier again
+				last.open()
+				mustDo(t, receive(t, "the write", written).err)
+				n.mustGet(t, "k", v2)
+				n.client.Idle(t)
+				n.mustGet(t, "k", v2)
+				w.lacks(t, n, "k", v1)
+			})
+		}
+	})
 }
 
 // A read that joined a flight from before the invalidation would get the old value, so Invalidate detaches
@@ -259,16 +264,19 @@ func TestNotFound_OvertakenResultIsNotCached(t *testing.T) {
 // A value that is read from Redis expires locally no later than in Redis, even if the reader's own TTL and
 // LocalTTL are longer.
 func TestTTL_LocalEntryNeverOutlivesRedis(t *testing.T) {
-	w := newWorld(t)
-	short := func(s *setup) { s.policy.TTL, s.policy.Jitter = 600*time.Millisecond, cache.Off }
-	a, b := w.instance(t, short), w.instance(t, localTTL(time.Minute))
-	w.put("k", v1)
-	mustDo(t, a.Set(t.Context(), "k", v1))
-	b.mustGetFrom(t, "k", v1, cache.TierRedis)
-	b.mustGetFrom(t, "k", v1, cache.TierLocal)
-	w.put("k", v2) // and nobody is told
-	w.awaitNoLease(t, a, "k")
-	if !within(time.Second, func() bool { v, err := b.Get(t.Context(), "k"); return v == v2 && err == nil }) {
-		t.Error("the local tier serves what Redis has dropped")
+	const ttl = 600 * time.Millisecond
+	for _, age := range []time.Duration{0, ttl / 2} {
+		t.Run(fmt.Sprint("read after ", age), func(t *testing.T) {
+			inFakeWorld(t, func(t *testing.T, w *world) {
+				a := w.instance(t, func(s *setup) { s.policy.TTL, s.policy.Jitter = ttl, cache.Off })
+				b := w.instance(t, localTTL(time.Minute))
+				mustDo(t, a.Set(t.Context(), "k", v1))
+				time.Sleep(age)
+				b.mustGetFrom(t, "k", v1, cache.TierRedis)
+				w.put("k", v2) // without an invalidation
+				b.mustExpireWithRedis(t, "k", v1)
+				b.mustGet(t, "k", v2)
+			})
+		})
 	}
 }

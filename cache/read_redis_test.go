@@ -104,50 +104,52 @@ func (c *endsWithAReply) Err() error {
 // The lease is released if the caller is canceled before or with the reply, or if the reply is lost, so that
 // no other caller waits for it.
 func TestMergedRead_AbandonedLeaseIsReleased(t *testing.T) {
-	w := newWorld(t)
-	next := w.instance(t, always)
-	free := func(key string) {
-		t.Helper()
-		next.mustGet(t, key, v1)
-		if s := next.Stats(); s.LeaseWaits > 0 {
-			t.Errorf("%s: somebody waits for a lease that nobody holds", key)
+	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
+		w := newWorld(t)
+		next := w.instance(t, always)
+		free := func(key string) {
+			t.Helper()
+			next.mustGet(t, key, v1)
+			if s := next.Stats(); s.LeaseWaits > 0 {
+				t.Errorf("%s: somebody waits for a lease that nobody holds", key)
+			}
 		}
-	}
 
-	a := w.instance(t, always, valved)
-	manyMisses(t, a)
-	ctx, cancel := context.WithCancel(t.Context())
-	taken := a.valve.after(t, aMerged)
-	left := a.startGet(ctx, "left before")
-	taken.await(t, "the reply")
-	cancel()
-	<-left
-	taken.open()
-	a.client.Idle(t)
-	free("left before")
+		a := w.instance(t, always, valved)
+		manyMisses(t, a)
+		ctx, cancel := context.WithCancel(t.Context())
+		taken := a.valve.after(t, aMerged)
+		left := a.startGet(ctx, "left before")
+		taken.await(t, "the reply")
+		cancel()
+		<-left
+		taken.open()
+		a.client.Idle(t)
+		free("left before")
 
-	spy := &eavesdropper{}
-	b := w.instance(t, always, func(s *setup) { s.redis.Dialer = spy.dial })
-	manyMisses(t, b)
-	with := &endsWithAReply{Context: t.Context()}
-	leave := func() { with.ended.Store(true) }
-	spy.call.Store(&leave)
-	if _, err := b.Get(with, "left with it"); err != nil && !errors.Is(err, context.Canceled) { // an answer that is there counts
-		t.Errorf("a caller that left: %v", err)
-	}
-	b.client.Idle(t)
-	if s := b.Stats(); s.LeaseWaits > 0 {
-		t.Error("it waits for its own lease")
-	}
-	free("left with it")
+		spy := &eavesdropper{}
+		b := w.instance(t, always, func(s *setup) { s.redis.Dialer = spy.dial })
+		manyMisses(t, b)
+		with := &endsWithAReply{Context: t.Context()}
+		leave := func() { with.ended.Store(true) }
+		spy.call.Store(&leave)
+		if _, err := b.Get(with, "left with it"); err != nil && !errors.Is(err, context.Canceled) { // an answer that is there counts
+			t.Errorf("a caller that left: %v", err)
+		}
+		b.client.Idle(t)
+		if s := b.Stats(); s.LeaseWaits > 0 {
+			t.Error("it waits for its own lease")
+		}
+		free("left with it")
 
-	proxy := redistest.NewProxy(t, w.server.Addr())
-	c := w.instance(t, always, through(proxy), func(s *setup) { s.config.ReadBudget = 300 * time.Millisecond })
-	manyMisses(t, c)
-	proxy.DropReply(1, c.PhysicalKey(t, "lost"), true)
-	c.mustGet(t, "lost", v1)
-	c.client.Idle(t)
-	free("lost")
+		proxy := redistest.NewProxy(t, w.server.Addr())
+		c := w.instance(t, always, through(proxy), func(s *setup) { s.config.ReadBudget = 300 * time.Millisecond })
+		manyMisses(t, c)
+		proxy.DropReply(1, c.PhysicalKey(t, "lost"), true)
+		c.mustGet(t, "lost", v1)
+		c.client.Idle(t)
+		free("lost")
+	})
 }
 
 // A Redis that is out of memory rejects SET but accepts GET.

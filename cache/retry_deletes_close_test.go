@@ -15,67 +15,71 @@ import (
 
 func TestRetry_DoesNotSettleANewerDelete(t *testing.T) {
 	redistest.Slow(t)
-	w := newWorld(t)
-	a := w.instance(t, valved, forgetful)
-	w.warmUp(t, a)
-	mustDo(t, a.Set(t.Context(), "k", v1))
-	w.put("k", v2)
-	first := a.unconfirmed(t, "k")
-	retry := a.valve.before(t, a.deleteOf(t, "k"))
-	retry.await(t, "the retry")
-	second := a.unconfirmed(t, "k")
-	next := a.valve.before(t, a.deleteOf(t, "k"))
-	retry.open()
-	eventually(t, "the retry is confirmed", func() bool { return a.Stats().Retried == 1 })
-	mustDo(t, w.instance(t).Set(t.Context(), "k", v1)) // what the second delete has to remove
-	if n := a.Stats().UnconfirmedKeys; n != 1 {
-		t.Errorf("%d keys are pending, want 1", n)
-	}
-	for range 3 {
-		a.mustGetFrom(t, "k", v2, cache.TierLoader)
-	}
-	next.await(t, "the next retry")
-	next.open()
-	a.awaitSettled(t)
-	w.lacks(t, a, "k", v1)
-	a.mustGet(t, "k", v2)
-	first.open()
-	second.open()
-	a.client.Idle(t)
-	a.mustGet(t, "k", v2)
-	awaitRetries(t, 0)
+	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
+		w := newWorld(t)
+		a := w.instance(t, valved, forgetful)
+		w.warmUp(t, a)
+		mustDo(t, a.Set(t.Context(), "k", v1))
+		w.put("k", v2)
+		first := a.unconfirmed(t, "k")
+		retry := a.valve.before(t, a.deleteOf(t, "k"))
+		retry.await(t, "the retry")
+		second := a.unconfirmed(t, "k")
+		next := a.valve.before(t, a.deleteOf(t, "k"))
+		retry.open()
+		eventually(t, "the retry is confirmed", func() bool { return a.Stats().Retried == 1 })
+		mustDo(t, w.instance(t).Set(t.Context(), "k", v1)) // what the second delete has to remove
+		if n := a.Stats().UnconfirmedKeys; n != 1 {
+			t.Errorf("%d keys are pending, want 1", n)
+		}
+		for range 3 {
+			a.mustGetFrom(t, "k", v2, cache.TierLoader)
+		}
+		next.await(t, "the next retry")
+		next.open()
+		a.awaitSettled(t)
+		w.lacks(t, a, "k", v1)
+		a.mustGet(t, "k", v2)
+		first.open()
+		second.open()
+		a.client.Idle(t)
+		a.mustGet(t, "k", v2)
+		awaitRetries(t, 0)
+	})
 }
 
 func TestRetry_ConcurrentWithAConfirmedSet(t *testing.T) {
 	redistest.Slow(t)
-	w := newWorld(t)
-	a, b := w.instance(t, valved), w.instance(t)
-	w.warmUp(t, a)
-	mustDo(t, a.Set(t.Context(), "k", v1))
-	w.put("k", v2)
-	first := a.unconfirmed(t, "k")
-	retry := a.valve.before(t, a.deleteOf(t, "k"))
-	retry.await(t, "the retry")
-	w.put("k", v3)
-	mustDo(t, a.Set(t.Context(), "k", v3))
-	if n := a.Stats().UnconfirmedKeys; n != 0 {
-		t.Errorf("%d keys are pending after a confirmed Set", n)
-	}
-	a.mustGetFrom(t, "k", v3, cache.TierLocal)
-	b.mustGetFrom(t, "k", v3, cache.TierRedis)
-	retry.open()
-	first.open()
-	awaitRetries(t, 0)
-	a.client.Idle(t)
-	a.mustGet(t, "k", v3)
-	a.client.DropLocal()
-	b.client.DropLocal()
-	a.mustGet(t, "k", v3)
-	b.mustGet(t, "k", v3)
-	if n := a.Stats().UnconfirmedKeys; n != 0 {
-		t.Errorf("%d keys are pending in the end", n)
-	}
-	w.lacks(t, a, "k", v1)
+	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
+		w := newWorld(t)
+		a, b := w.instance(t, valved), w.instance(t)
+		w.warmUp(t, a)
+		mustDo(t, a.Set(t.Context(), "k", v1))
+		w.put("k", v2)
+		first := a.unconfirmed(t, "k")
+		retry := a.valve.before(t, a.deleteOf(t, "k"))
+		retry.await(t, "the retry")
+		w.put("k", v3)
+		mustDo(t, a.Set(t.Context(), "k", v3))
+		if n := a.Stats().UnconfirmedKeys; n != 0 {
+			t.Errorf("%d keys are pending after a confirmed Set", n)
+		}
+		a.mustGetFrom(t, "k", v3, cache.TierLocal)
+		b.mustGetFrom(t, "k", v3, cache.TierRedis)
+		retry.open()
+		first.open()
+		awaitRetries(t, 0)
+		a.client.Idle(t)
+		a.mustGet(t, "k", v3)
+		a.client.DropLocal()
+		b.client.DropLocal()
+		a.mustGet(t, "k", v3)
+		b.mustGet(t, "k", v3)
+		if n := a.Stats().UnconfirmedKeys; n != 0 {
+			t.Errorf("%d keys are pending in the end", n)
+		}
+		w.lacks(t, a, "k", v1)
+	})
 }
 
 // What is too much to be remembered is pending for all keys: the whole cache does without Redis, until
@@ -174,26 +178,29 @@ func TestClose_RetriesPendingDeletesDespiteAHungWriter(t *testing.T) {
 
 // That the others could not be told is nothing that another try would mend.
 func TestRetry_StopsWhenPublishIsDenied(t *testing.T) {
-	w := newWorldOn(t, redistest.Start(t))
-	mustDo(t, w.server.Admin().Do(t.Context(), "acl", "setuser", "mute", "on", ">x", "~*", "+@all", "resetchannels").Err())
-	s := setup{config: cache.Config{Namespace: w.namespace, ReadBudget: patience, WriteBudget: patience}, loader: w.load, valved: true}
-	beating(rareBeat)(&s)
-	mute := openInstance(t, w.server.Client(t, func(o *redis.Options) { o.Username, o.Password = "mute", "x" }), s)
-	t.Cleanup(func() { mustDo(t, mute.client.Close()) })
-	w.put("k", v1)
-	mute.mustGet(t, "k", v1)
-	mute.client.Idle(t)
-	w.holds(t, mute, "k", v1)
-	w.put("k", v2)
-	request := mute.unconfirmed(t, "k")
-	mute.awaitSettled(t)
-	w.lacks(t, mute, "k", v1)
-	mute.mustGet(t, "k", v2)
-	if s := mute.Stats(); s.Retried != 1 || s.Unpublished == 0 {
-		t.Errorf("%d deletes were retried, %d messages refused; want 1 and some", s.Retried, s.Unpublished)
-	}
-	request.open()
-	awaitRetries(t, 0)
+	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
+		w := newWorldOn(t, redistest.Start(t))
+		mustDo(t, w.server.Admin().Do(t.Context(), "acl", "setuser", "mute", "on", ">x", "~*", "+@all", "resetchannels").Err())
+		s := setup{config: cache.Config{Namespace: w.namespace, ReadBudget: patience, WriteBudget: patience}, loader: w.load}
+		valved(&s)
+		beating(rareBeat)(&s)
+		mute := openInstance(t, w.server.Client(t, func(o *redis.Options) { o.Username, o.Password = "mute", "x" }), s)
+		t.Cleanup(func() { mustDo(t, mute.client.Close()) })
+		w.put("k", v1)
+		mute.mustGet(t, "k", v1)
+		mute.client.Idle(t)
+		w.holds(t, mute, "k", v1)
+		w.put("k", v2)
+		request := mute.unconfirmed(t, "k")
+		mute.awaitSettled(t)
+		w.lacks(t, mute, "k", v1)
+		mute.mustGet(t, "k", v2)
+		if s := mute.Stats(); s.Retried != 1 || s.Unpublished == 0 {
+			t.Errorf("%d deletes were retried, %d messages refused; want 1 and some", s.Retried, s.Unpublished)
+		}
+		request.open()
+		awaitRetries(t, 0)
+	})
 }
 
 // An open circuit breaker stops reads, but must not discard deletes. They are always sent.

@@ -1,15 +1,12 @@
 package cache_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"runtime"
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
@@ -44,12 +41,6 @@ func retries() (n int) {
 func awaitRetries(t testing.TB, want int) {
 	t.Helper()
 	eventually(t, fmt.Sprintf("%d goroutines that try again", want), func() bool { return retries() == want })
-}
-
-// deleteOf matches the deletes of a key.
-func (i *instance) deleteOf(t testing.TB, key string) func(context.Context, redis.Cmder) bool {
-	physical := i.PhysicalKey(t, key)
-	return func(ctx context.Context, cmd redis.Cmder) bool { return aScript(ctx, cmd) && holds(cmd, physical) }
 }
 
 // cutOff makes an instance behind a proxy, and what takes Redis away from it.

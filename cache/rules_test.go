@@ -15,114 +15,118 @@ import (
 // what is about overload.
 
 func TestRule1_GenerationAdvancesBeforeAndAfterTheRedisWrite(t *testing.T) {
-	for name, commands := range map[string]int{"Invalidate": 1, "Update": 2, "Set": 2} {
-		t.Run(name, func(t *testing.T) {
-			w := newWorld(t)
-			a := w.instance(t, valved)
-			w.put("k", v1)
-			mustDo(t, a.Set(t.Context(), "k", v1))
-			a.mustGetFrom(t, "k", v1, cache.TierLocal)
-			ctx, ours := mark(t.Context())
-			first := a.valve.before(t, ours)
-			last := first
-			if commands > 1 {
-				last = a.valve.before(t, ours)
-			}
-			written := start(func() (string, error) { return "", changes[name](ctx, w, a, "k", v2) })
-			first.await(t, "the first command of the write")
-			a.mustGetFrom(t, "k", v1, cache.TierRedis) // before: what was local is void already
-			if last != first {
-				first.open()
-				last.await(t, "the last command of the write")
-			}
-			a.mustGet(t, "k", v1) // and again what Redis holds
-			select {
-			case got := <-written:
-				t.Fatalf("the write returned %v before Redis had it", got.err)
-			default:
-			}
-			last.open()
-			mustDo(t, receive(t, "the write", written).err)
-			a.mustGet(t, "k", v2) // after: what was read meanwhile is void too
-		})
-	}
-	t.Run("nothing is local that Redis has not", func(t *testing.T) {
-		w := newWorld(t)
-		a := w.instance(t, valved)
-		w.warmUp(t, a)
-		w.put("k", v1)
-		before := a.Stats().LocalFills
-		gate, reader := w.startHeld(t, a, "k")
-		request := a.valve.before(t, aScript)
-		gate.open()
-		request.await(t, "the fill")
-		receive(t, "the reader", reader).must(t, v1)
-		if n := a.Stats().LocalFills; n != before {
-			t.Errorf("%d local fills before the one of Redis", n-before)
+	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
+		for name, commands := range map[string]int{"Invalidate": 1, "Update": 2, "Set": 2} {
+			t.Run(name, func(t *testing.T) {
+				w := newWorld(t)
+				a := w.instance(t, valved)
+				w.put("k", v1)
+				mustDo(t, a.Set(t.Context(), "k", v1))
+				a.mustGetFrom(t, "k", v1, cache.TierLocal)
+				write := a.scriptOn(t, "k")
+				first := a.valve.before(t, write)
+				last := first
+				if commands > 1 {
+					last = a.valve.before(t, write)
+				}
+				written := start(func() (string, error) { return "", changes[name](t.Context(), w, a, "k", v2) })
+				first.await(t, "the first command of the write")
+				a.mustGetFrom(t, "k", v1, cache.TierRedis) // before: what was local is void already
+				if last != first {
+					first.open()
+					last.await(t, "the last command of the write")
+				}
+				a.mustGet(t, "k", v1) // and again what Redis holds
+				select {
+				case got := <-written:
+					t.Fatalf("the write returned %v before Redis had it", got.err)
+				default:
+				}
+				last.open()
+				mustDo(t, receive(t, "the write", written).err)
+				a.mustGet(t, "k", v2) // after: what was read meanwhile is void too
+			})
 		}
-		request.open()
-		a.client.Idle(t)
-		w.holds(t, a, "k", v1)
-		a.mustGetFrom(t, "k", v1, cache.TierLocal)
-	})
-}
-
-func TestRule2_GenerationIsTakenBeforeRedisIsRead(t *testing.T) {
-	held := map[string]func(t *testing.T, w *world, a *instance) (hold *holdup, reader <-chan answer[string]){
-		"a Redis hit": func(t *testing.T, w *world, a *instance) (*holdup, <-chan answer[string]) {
-			mustDo(t, w.instance(t).Set(t.Context(), "k", v1))
-			hold := a.valve.after(t, aRead)
-			return hold, a.startGet(t.Context(), "k")
-		},
-		"a batch": func(t *testing.T, w *world, a *instance) (*holdup, <-chan answer[string]) {
-			mustDo(t, w.instance(t).Set(t.Context(), "k", v1))
-			hold := a.valve.after(t, aRead)
-			return hold, start(func() (string, error) { return readers["GetMany"](t.Context(), a, "k") })
-		},
-		"a value that the lease script found": func(t *testing.T, w *world, a *instance) (*holdup, <-chan answer[string]) {
-			request, hold := a.valve.before(t, aScript), a.valve.after(t, func(_ context.Context, cmd redis.Cmder) bool { return cmd.Name() == evalsha })
-			reader := a.startGet(t.Context(), "k")
-			request.await(t, "the acquire")
-			mustDo(t, w.instance(t).Set(t.Context(), "k", v1))
-			request.open()
-			return hold, reader
-		},
-		"the late end of a load": func(t *testing.T, w *world, a *instance) (*holdup, <-chan answer[string]) {
-			gate, reader := w.startHeld(t, a, "k")
-			hold := a.valve.after(t, aScript)
-			gate.open()
-			return hold, reader
-		},
-	}
-	for name, stop := range held {
-		t.Run(name, func(t *testing.T) {
+		t.Run("nothing is local that Redis has not", func(t *testing.T) {
 			w := newWorld(t)
 			a := w.instance(t, valved)
 			w.warmUp(t, a)
 			w.put("k", v1)
-			hold, reader := stop(t, w, a)
-			hold.await(t, "the reply of Redis")
-			w.holds(t, a, "k", v1)
-			w.put("k", v2)
-			mustDo(t, a.Invalidate(t.Context(), "k"))
-			hold.open()
-			receive(t, "the reader", reader).oneOf(t, v1, v2)
-			a.client.Idle(t)
-			if n := a.Stats().LocalOvertaken; n != 1 {
-				t.Errorf("%d local fills were superseded, want 1", n)
+			before := a.Stats().LocalFills
+			gate, reader := w.startHeld(t, a, "k")
+			request := a.valve.before(t, aScript)
+			gate.open()
+			request.await(t, "the fill")
+			receive(t, "the reader", reader).must(t, v1)
+			if n := a.Stats().LocalFills; n != before {
+				t.Errorf("%d local fills before the one of Redis", n-before)
 			}
-			a.mustGet(t, "k", v2)
+			request.open()
+			a.client.Idle(t)
+			w.holds(t, a, "k", v1)
+			a.mustGetFrom(t, "k", v1, cache.TierLocal)
 		})
-	}
-	t.Run("and nothing is lost without an invalidation", func(t *testing.T) {
-		w := newWorld(t)
-		a := w.instance(t)
-		w.put("k", v1)
-		a.mustGet(t, "k", v1)
-		a.client.Idle(t)
-		a.mustGetFrom(t, "k", v1, cache.TierLocal)
-		mustDo(t, a.Invalidate(t.Context(), "other"))
-		a.mustGetFrom(t, "k", v1, cache.TierLocal)
+	})
+}
+
+func TestRule2_GenerationIsTakenBeforeRedisIsRead(t *testing.T) {
+	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
+		held := map[string]func(t *testing.T, w *world, a *instance) (hold *holdup, reader <-chan answer[string]){
+			"a Redis hit": func(t *testing.T, w *world, a *instance) (*holdup, <-chan answer[string]) {
+				mustDo(t, w.instance(t).Set(t.Context(), "k", v1))
+				hold := a.valve.after(t, aRead)
+				return hold, a.startGet(t.Context(), "k")
+			},
+			"a batch": func(t *testing.T, w *world, a *instance) (*holdup, <-chan answer[string]) {
+				mustDo(t, w.instance(t).Set(t.Context(), "k", v1))
+				hold := a.valve.after(t, aRead)
+				return hold, start(func() (string, error) { return readers["GetMany"](t.Context(), a, "k") })
+			},
+			"a value that the lease script found": func(t *testing.T, w *world, a *instance) (*holdup, <-chan answer[string]) {
+				request, hold := a.valve.before(t, aScript), a.valve.after(t, func(_ context.Context, cmd redis.Cmder) bool { return cmd.Name() == evalsha })
+				reader := a.startGet(t.Context(), "k")
+				request.await(t, "the acquire")
+				mustDo(t, w.instance(t).Set(t.Context(), "k", v1))
+				request.open()
+				return hold, reader
+			},
+			"the late end of a load": func(t *testing.T, w *world, a *instance) (*holdup, <-chan answer[string]) {
+				gate, reader := w.startHeld(t, a, "k")
+				hold := a.valve.after(t, aScript)
+				gate.open()
+				return hold, reader
+			},
+		}
+		for name, stop := range held {
+			t.Run(name, func(t *testing.T) {
+				w := newWorld(t)
+				a := w.instance(t, valved)
+				w.warmUp(t, a)
+				w.put("k", v1)
+				hold, reader := stop(t, w, a)
+				hold.await(t, "the reply of Redis")
+				w.holds(t, a, "k", v1)
+				w.put("k", v2)
+				mustDo(t, a.Invalidate(t.Context(), "k"))
+				hold.open()
+				receive(t, "the reader", reader).oneOf(t, v1, v2)
+				a.client.Idle(t)
+				if n := a.Stats().LocalOvertaken; n != 1 {
+					t.Errorf("%d local fills were superseded, want 1", n)
+				}
+				a.mustGet(t, "k", v2)
+			})
+		}
+		t.Run("and nothing is lost without an invalidation", func(t *testing.T) {
+			w := newWorld(t)
+			a := w.instance(t)
+			w.put("k", v1)
+			a.mustGet(t, "k", v1)
+			a.client.Idle(t)
+			a.mustGetFrom(t, "k", v1, cache.TierLocal)
+			mustDo(t, a.Invalidate(t.Context(), "other"))
+			a.mustGetFrom(t, "k", v1, cache.TierLocal)
+		})
 	})
 }
 
@@ -186,4 +190,29 @@ func TestRule4_InvalidateDetachesTheFlight(t *testing.T) {
 		a.client.Idle(t)
 		a.mustGetFrom(t, "k", v1, cache.TierLocal)
 	})
+}
+
+// An Invalidate whose delete does not reach Redis runs just before a refresh takes its generation. A
+// refresh that had already checked the pending deletes would store the old value from Redis under the
+// new generation.
+func TestRule11_RefreshTakesItsGenerationFirst(t *testing.T) {
+	w := newWorld(t)
+	a := w.instance(t, valved, once, func(s *setup) { s.policy.RefreshAfter = 0.9 })
+	mustDo(t, a.Set(t.Context(), "k", v1))
+	a.client.Idle(t)
+	fills := a.Stats().LocalFills
+	var request *holdup
+	a.Reload(t.Context(), "k", func() {
+		w.put("k", v2)
+		request = a.unconfirmed(t, "k")
+	})
+	if request == nil {
+		t.Fatal("the refresh created no flight")
+	}
+	w.holds(t, a, "k", v1)
+	if n := a.Stats().LocalFills - fills; n != 0 {
+		t.Errorf("the refresh stored %d local entries, want 0", n)
+	}
+	a.mustGetFrom(t, "k", v2, cache.TierLoader)
+	request.open()
 }

@@ -1,17 +1,20 @@
 package cache_test
 
 import (
+	"bytes"
+	"context"
 	"errors"
 	"fmt"
+	"net"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/alicebob/miniredis/v2"
+	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/cache"
-	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
 func TestStartup_WarmUpStaysInTheLocalTier(t *testing.T) {
@@ -54,18 +57,35 @@ func TestStartup_WarmUpStaysInTheLocalTier(t *testing.T) {
 }
 
 func TestStartup_ReadWaitsForASlowSubscription(t *testing.T) {
-	w := newWorld(t)
-	proxy := redistest.NewProxy(t, w.server.Addr())
-	proxy.DelayMatching("subscribe", 50*time.Millisecond)
-	i := w.instance(t, through(proxy), beating(rareBeat))
-	keys := bulk("k", 200)
-	for range 2 {
-		_, err := i.GetMany(t.Context(), keys)
-		mustDo(t, err)
-		i.awaitLive(t)
-		i.client.Idle(t)
-	}
-	if hits := i.Stats().LocalHits; hits != 200 {
-		t.Errorf("%d of 200 keys stayed", hits)
-	}
+	const delay = 50 * time.Millisecond
+	inFakeWorld(t, func(t *testing.T, w *world) {
+		dial := w.fake.Client().Options().Dialer
+		slow := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1", Dialer: func(ctx context.Context, network, addr string) (net.Conn, error) {
+			conn, err := dial(ctx, network, addr)
+			return lossyConn{conn, func(data []byte) (drop bool) {
+				if bytes.Contains(data, []byte("\r\nsubscribe\r\n")) {
+					time.Sleep(delay)
+				}
+				return false
+			}}, err
+		}})
+		defer slow.Close()
+		s := setup{config: cache.Config{ReadBudget: patience, WriteBudget: patience}, loader: w.load}
+		beating(rareBeat)(&s)
+		began := time.Now()
+		i := openInstance(t, slow, s)
+		defer i.client.Close()
+		keys := bulk("k", 200)
+		for range 2 {
+			_, err := i.GetMany(t.Context(), keys)
+			mustDo(t, err)
+			synctest.Wait()
+		}
+		if took := time.Since(began); took < delay || took > delay+time.Millisecond { // the wait polls every millisecond
+			t.Errorf("the reads took %v, want the %v of the subscription", took, delay)
+		}
+		if hits := i.Stats().LocalHits; hits != 200 {
+			t.Errorf("%d of 200 keys stayed", hits)
+		}
+	})
 }

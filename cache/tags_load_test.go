@@ -186,32 +186,36 @@ func TestTags_UnrelatedInvalidationsKeepLocalEntries(t *testing.T) {
 }
 
 func TestTags_FirstSyncOvertakenBySecond(t *testing.T) {
-	w := newWorld(t)
-	w.put("a", oldRow)
-	w.put("b", oldRow)
-	i := w.instance(t, tagged, valved, beating(rareBeat))
-	i.awaitLive(t)
-	sync := i.valve.after(t, func(_ context.Context, cmd redis.Cmder) bool { return holds(cmd, i.client.TagsKey()) })
-	first := i.startGet(t.Context(), "a")
-	sync.await(t, "the first sync")
-	i.client.MissAnything()
-	i.mustGet(t, "b", oldRow)
-	sync.open()
-	receive(t, "the first read", first).must(t, oldRow)
+	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
+		w := newWorld(t)
+		w.put("a", oldRow)
+		w.put("b", oldRow)
+		i := w.instance(t, tagged, valved, beating(rareBeat))
+		i.awaitLive(t)
+		sync := i.valve.after(t, func(_ context.Context, cmd redis.Cmder) bool { return holds(cmd, i.client.TagsKey()) })
+		first := i.startGet(t.Context(), "a")
+		sync.await(t, "the first sync")
+		i.client.MissAnything()
+		i.mustGet(t, "b", oldRow)
+		sync.open()
+		receive(t, "the first read", first).must(t, oldRow)
+	})
 }
 
 // An entry appears between the read and the lease, and its tag is already invalidated.
 func TestTags_RejectedEntryIsNotARedisFailure(t *testing.T) {
-	w := newWorld(t)
-	w.put("k", newRow)
-	i := w.instance(t, tagged, valved, func(s *setup) { s.policy.Fallback = cache.FallbackError })
-	read := i.valve.after(t, aRead)
-	result := i.startGet(t.Context(), "k")
-	read.await(t, "the read")
-	mustDo(t, w.instance(t, tagged).Set(t.Context(), "k", oldRow))
-	mustDo(t, i.client.InvalidateTags(t.Context(), "red"))
-	read.open()
-	receive(t, "the result", result).must(t, newRow)
+	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
+		w := newWorld(t)
+		w.put("k", newRow)
+		i := w.instance(t, tagged, valved, func(s *setup) { s.policy.Fallback = cache.FallbackError })
+		read := i.valve.after(t, aRead)
+		result := i.startGet(t.Context(), "k")
+		read.await(t, "the read")
+		mustDo(t, w.instance(t, tagged).Set(t.Context(), "k", oldRow))
+		mustDo(t, i.client.InvalidateTags(t.Context(), "red"))
+		read.open()
+		receive(t, "the result", result).must(t, newRow)
+	})
 }
 
 func TestTags_BacklogWithoutBusKeepsLocalEntries(t *testing.T) {

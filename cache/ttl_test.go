@@ -1,14 +1,15 @@
 package cache_test
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // A TTL that is zero, negative or below a millisecond could create an entry that never expires. Every entry
@@ -211,117 +212,114 @@ func caseTTLLocalEndsWithRedis(t *testing.T) {
 	}
 }
 
+// pttl returns the time for which Redis keeps a key. It is negative for a missing key.
+func (i *instance) pttl(t *testing.T, key string) time.Duration {
+	t.Helper()
+	d, err := i.rdb.PTTL(t.Context(), i.PhysicalKey(t, key)).Result()
+	mustDo(t, err)
+	return d
+}
+
+// mustExpireWithRedis advances fake time to the expiry of a key in Redis. The local tier must serve the
+// value until its safety margin of one clock tick begins, and no longer once Redis has dropped the key.
+func (i *instance) mustExpireWithRedis(t *testing.T, key, value string) {
+	t.Helper()
+	const margin = servertime.Tick + 2*time.Millisecond // one for rounding in Redis, and one for assumed clock drift
+	time.Sleep(i.pttl(t, key) - margin)
+	i.mustGetFrom(t, key, value, cache.TierLocal)
+	time.Sleep(margin)
+	if d := i.pttl(t, key); d >= 0 {
+		t.Fatalf("Redis keeps %q for another %v", key, d)
+	}
+	r, err := i.GetResult(t.Context(), key)
+	if r.Tier != cache.TierLoader || err != nil {
+		t.Errorf("GetResult(%q) = %q from %v, %v when Redis drops the key; want a load", key, r.Value, r.Tier, err)
+	}
+}
+
 func TestRule9_TTLBoundsStaleness(t *testing.T) {
-	redistest.Slow(t)
-	t.Parallel()
-	w := newWorld(t)
-	pttl := func(i *instance, key string) time.Duration {
-		d, err := w.server.Admin().PTTL(context.Background(), i.PhysicalKey(t, key)).Result()
-		mustDo(t, err)
-		return d
+	const ttl = time.Minute
+	run := func(name string, test func(t *testing.T, w *world)) {
+		t.Run(name, func(t *testing.T) { inFakeWorld(t, test) })
 	}
-	keys := make([]string, 100)
-	for n := range keys {
-		keys[n] = fmt.Sprintf("k%d", n)
-		w.put(keys[n], v1)
-	}
-	const ttl, room = time.Minute, 20 * time.Second // room for a busy machine: only what is far too short shows
-	t.Run("jittered downwards", func(t *testing.T) {
-		for what, jitter := range map[string]float64{"the default": 0, "half": 0.5, "off": cache.Off} {
-			name := "jitter " + what
-			a := w.instance(t, func(s *setup) {
-				s.policy = cache.Policy{TTL: ttl, Jitter: jitter}
-				s.config.Namespace += name
-			})
-			m, err := a.GetMany(t.Context(), keys)
-			if len(m) != len(keys) || err != nil {
+	for name, jitter := range map[string]float64{"default": 0, "half": 0.5, "off": cache.Off} {
+		run("jitter only shortens, "+name, func(t *testing.T, w *world) {
+			a := w.instance(t, func(s *setup) { s.policy = cache.Policy{TTL: ttl, Jitter: jitter} })
+			keys := bulk("k", 100)
+			for _, key := range keys {
+				w.put(key, v1)
+			}
+			if m, err := a.GetMany(t.Context(), keys); len(m) != len(keys) || err != nil {
 				t.Fatal(len(m), err)
 			}
-			a.client.Idle(t)
+			synctest.Wait()
 			least, most := ttl, time.Duration(0)
 			for _, key := range keys {
-				d := pttl(a, key)
+				d := a.pttl(t, key)
 				least, most = min(least, d), max(most, d)
 			}
-			low := ttl - time.Duration(max(0, a.Policy().Jitter)*float64(ttl)) - room
-			if most > ttl || least < low {
-				t.Errorf("%s: from %v to %v, want %v to %v", name, least, most, low, ttl)
+			width := time.Duration(max(0, a.Policy().Jitter) * float64(ttl))
+			if most > ttl || least < ttl-width || most-least < width/2 {
+				t.Errorf("TTLs from %v to %v, want them spread over most of %v to %v", least, most, ttl-width, ttl)
 			}
-			spread := most - least // over hundred keys: most of the width
-			switch width := time.Duration(a.Policy().Jitter * float64(ttl)); {
-			case jitter == cache.Off && spread > room/4:
-				t.Errorf("%s: spread over %v", name, spread)
-			case jitter != cache.Off && spread < width/2:
-				t.Errorf("%s: spread over %v of %v", name, spread, width)
-			}
-		}
-	})
-	t.Run("counted from the write", func(t *testing.T) {
-		a := w.instance(t, localTTL(cache.Off))
-		for name, change := range changes {
-			mustDo(t, change(t.Context(), w, a, name, v1))
-			a.mustGet(t, name, v1)
-			a.client.Idle(t)
-			mustDo(t, w.server.Admin().PExpire(t.Context(), a.PhysicalKey(t, name), ttl).Err())
+		})
+	}
+	for name, change := range changes {
+		run("reads do not extend it after "+name, func(t *testing.T, w *world) {
+			a := w.instance(t, localTTL(cache.Off))
+			mustDo(t, change(t.Context(), w, a, "k", v1))
+			a.mustGet(t, "k", v1)
+			synctest.Wait()
+			want := a.pttl(t, "k") - 5*time.Second
 			for range 5 {
-				a.mustGetFrom(t, name, v1, cache.TierRedis)
+				time.Sleep(time.Second)
+				a.mustGetFrom(t, "k", v1, cache.TierRedis)
 			}
-			if d := pttl(a, name); d <= 0 || d > ttl {
-				t.Errorf("%s: reads made it live for %v", name, d)
+			if d := a.pttl(t, "k"); d != want {
+				t.Errorf("the TTL is %v after five reads, want %v", d, want)
 			}
-		}
-	})
-	t.Run("not found has its own", func(t *testing.T) {
+		})
+	}
+	run("a negative entry has its own", func(t *testing.T, w *world) {
 		a := w.instance(t, func(s *setup) { s.policy.NegativeTTL, s.policy.Jitter = 20*time.Second, cache.Off })
 		if _, err := a.Get(t.Context(), "none"); !errors.Is(err, cache.ErrNotFound) {
 			t.Error(err)
 		}
-		a.client.Idle(t)
-		if d := pttl(a, "none"); d <= 0 || d > 20*time.Second {
-			t.Errorf("it lives for %v", d)
+		synctest.Wait()
+		if d := a.pttl(t, "none"); d != 20*time.Second {
+			t.Errorf("the TTL is %v, want 20s", d)
 		}
 	})
-	t.Run("local never outlives Redis", func(t *testing.T) {
-		policy := cache.Policy{TTL: 1500 * time.Millisecond, Jitter: 0.5} // local would like to keep for the whole TTL
-		filler := w.instance(t, func(s *setup) { s.policy = policy })
-		reader := w.instance(t, func(s *setup) { s.policy.TTL, s.policy.LocalTTL = time.Hour, time.Hour })
-		keys := keys[:20]
-		for _, i := range []*instance{filler, reader} {
-			if m, err := i.GetMany(t.Context(), keys); len(m) != len(keys) || err != nil {
-				t.Fatal(len(m), err)
+	// Each function stores a key in Redis, and returns the instance that holds a local copy.
+	for name, store := range map[string]func(t *testing.T, filler, reader *instance, key string) *instance{
+		"loaded": func(t *testing.T, filler, _ *instance, key string) *instance {
+			filler.mustGetFrom(t, key, v1, cache.TierLoader)
+			return filler
+		},
+		"written": func(t *testing.T, filler, _ *instance, key string) *instance {
+			mustDo(t, filler.Set(t.Context(), key, v1))
+			return filler
+		},
+		"read in a batch": func(t *testing.T, filler, reader *instance, key string) *instance {
+			filler.mustGetFrom(t, key, v1, cache.TierLoader)
+			synctest.Wait()
+			_, err := reader.GetMany(t.Context(), []string{key, "none"})
+			mustDo(t, err)
+			return reader
+		},
+	} {
+		run("local never outlives Redis, "+name, func(t *testing.T, w *world) {
+			// With a bus, only the jittered expiry in Redis limits the local entries.
+			filler := w.instance(t, beating(time.Second), func(s *setup) { s.policy = cache.Policy{TTL: 1500 * time.Millisecond, Jitter: 0.5} })
+			reader := w.instance(t, beating(time.Second))
+			filler.awaitLive(t)
+			reader.awaitLive(t)
+			for _, key := range bulk("k", 20) {
+				w.put(key, v1)
+				holder := store(t, filler, reader, key)
+				synctest.Wait()
+				holder.mustExpireWithRedis(t, key, v1)
 			}
-			i.client.Idle(t)
-		}
-		for _, key := range keys {
-			mustDo(t, filler.Set(t.Context(), key+" written", v1))
-		}
-		gone := func(key string) bool { return pttl(filler, key) < 0 }
-		for left := len(keys); left > 0; {
-			for n, key := range keys {
-				if key == "" || !gone(key) || !gone(key+" written") {
-					continue
-				}
-				left--
-				keys[n] = ""
-				for _, i := range []*instance{filler, reader} {
-					if !within(300*time.Millisecond, func() bool { return !isLocal(t, i, key) }) {
-						t.Errorf("%s stands in the local tier and not in Redis", key)
-					}
-				}
-				if !within(300*time.Millisecond, func() bool { return !isLocal(t, filler, key+" written") }) {
-					t.Errorf("%s stands in the local tier and not in Redis", key+" written")
-				}
-			}
-		}
-	})
-}
-
-// isLocal reports whether the local tier answers a key.
-func isLocal(t *testing.T, i *instance, key string) bool {
-	t.Helper()
-	r, err := i.GetResult(t.Context(), key)
-	if err != nil && !errors.Is(err, cache.ErrNotFound) {
-		t.Fatal(err)
+		})
 	}
-	return r.Tier == cache.TierLocal
 }
