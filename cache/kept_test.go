@@ -32,10 +32,15 @@ func TestGet_CompletedFlightExpiresWithLocalTTL(t *testing.T) {
 				receive(t, "the answer", first).must(t, v1)
 				fill.await(t, "the fill")
 				w.change(t, b, "k", v2)
+				loads := w.loads()
 				if local != cache.Off {
 					time.Sleep(local) // as long as another process may be served what was invalidated
 				}
 				second := a.startGet(t.Context(), "k")
+				eventually(t, "the second read loads or joins", func() bool { return w.loads() > loads || a.Stats().Joined > 0 })
+				if a.Stats().Joined > 0 {
+					t.Error("the second read joined the expired flight")
+				}
 				fill.open()
 				receive(t, "the second answer", second).must(t, v2)
 			})
