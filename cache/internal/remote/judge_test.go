@@ -137,8 +137,12 @@ func compareWithLeaseScript(t *testing.T, tier *testTier) {
 		if err := tier.link.Read.Do(ctx, command); err != nil {
 			t.Fatal(err)
 		}
-		if reply, err := command.Slice(); err != nil || reply[0] != want {
-			t.Errorf("%s: the script returned %v, %v; want outcome %d for verdict %d", c.name, reply, err, want, v)
+		reply, err := command.Slice()
+		if err != nil {
+			t.Fatalf("%s: %v", c.name, err)
+		}
+		if reply[0] != want {
+			t.Errorf("%s: the script's outcome is %v, want %d for verdict %d", c.name, reply[0], want, v)
 		}
 	}
 	if len(seen) != int(isBroken)+1 {
