@@ -142,7 +142,7 @@ func build[K comparable, V any](client *Client, name string, loader Loader[K, V]
 		c.refreshes = &refreshes{after: policy.RefreshAfter, pause: policy.RetryAfter}
 	}
 	c.redis = remote.New(client.link, &c.validity.Epochs, remote.Settings{
-		Name: name, Layout: c.keys.Layout, ShapeName: shape, Schema: policy.Schema, Tagged: c.hooks.Tags != nil,
+		Name: name, Layout: c.keys.Layout, ShapeName: shape, Schema: policy.Schema, Tagged: c.hooks.Tags != nil, OnlyCopies: loader == nil,
 		LeaseTTL: policy.LeaseTTL, RefreshAfter: policy.RefreshAfter, ReplicaLag: policy.ReplicaLag,
 		WakesByLeases: policy.LeaseWait != Off && client.bus != nil,
 	})

@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -219,8 +220,11 @@ func (c *Client) forget(name string) {
 	delete(c.caches, name)
 }
 
+// members returns the caches, sorted by name.
 func (c *Client) members() []member {
 	c.mu.Lock()
-	defer c.mu.Unlock()
-	return slices.Collect(maps.Values(c.caches))
+	all := slices.Collect(maps.Values(c.caches))
+	c.mu.Unlock()
+	slices.SortFunc(all, func(a, b member) int { return cmp.Compare(a.Name(), b.Name()) })
+	return all
 }

@@ -61,9 +61,11 @@ func (c *Cache[K, V]) encodeResult(a *attempt[K, V], ans *answer[V], tagsBefore 
 		granted = false
 	case ans.err != nil:
 		c.stats.loadErrors.Add(1)
-		if stale, ok := c.serveStale(a, whyFailed(ans.err)); ok {
-			*ans = stale
-			return nil
+		if !c.abandonedEarly(a, ans.loaded) {
+			if stale, ok := c.serveStale(a, whyFailed(ans.err)); ok {
+				*ans = stale
+				return nil
+			}
 		}
 		var zero V
 		ans.value = zero

@@ -78,7 +78,11 @@ func (c *Cache[K, V]) load(l *loadGroup, attempts []*attempt[K, V], loader Loade
 			fills = append(fills, f)
 		}
 		if !ans.stale {
-			ans.end = now + int64(c.localTTL(c.policy.TTL, bus, a.withoutRedis()))
+			ttl := c.policy.TTL
+			if f != nil {
+				ttl = f.TTL
+			}
+			ans.end = now + int64(c.localTTL(ttl, bus, a.withoutRedis()))
 			if a.expires != 0 && ans.describesRow() {
 				ans.end, ans.expires = min(ans.end, a.expires), a.expires
 			}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/local"
@@ -37,7 +36,6 @@ func (c *Client) Caches() []Untyped {
 	for _, cache := range c.members() {
 		all = append(all, cache)
 	}
-	slices.SortFunc(all, func(a, b Untyped) int { return cmp.Compare(a.Name(), b.Name()) })
 	return all
 }
 

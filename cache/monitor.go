@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/pending"
 	"github.com/go-nearside/nearside/cache/internal/validity"
 	"github.com/go-nearside/nearside/internal/retry"
@@ -20,9 +21,18 @@ func (c *Client) monitor() {
 	ticks, ticksPerPoll := 0, max(2, int(4*c.config.Heartbeat/monitorInterval))
 	for range retry.Every(c.closing, monitorInterval) {
 		c.logOutages(&health)
+		c.probeIfDown()
 		if ticks++; ticks%ticksPerPoll == 0 && c.bus != nil {
 			c.poll(context.Background())
 		}
+	}
+}
+
+// probeIfDown lets an open circuit breaker close while the process is idle. A breaker probes Redis only when it
+// rejects a call, so the first read after an outage would otherwise fall back however late it came.
+func (c *Client) probeIfDown() {
+	if c.read.OpenBreakers() > 0 {
+		_, _ = c.read.Get(context.Background(), keys.NewLayout(c.config.Namespace, keys.CanaryName).EpochKey) // only the probe matters
 	}
 }
 

@@ -3,12 +3,12 @@ package cache
 import (
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/go-nearside/nearside/internal/option"
+	"github.com/go-nearside/nearside/internal/retry"
 )
 
 // Off disables an option whose documentation allows it. Zero selects the default instead.
@@ -225,12 +225,12 @@ func (p Policy) withDefaults() (Policy, error) {
 	return p, err
 }
 
-// jittered shortens a TTL by a random part.
+// jittered shortens a TTL by a random fraction of up to Jitter.
 func (p Policy) jittered(ttl time.Duration) time.Duration {
 	if p.Jitter == Off {
 		return ttl
 	}
-	return max(minTTL, ttl-time.Duration(rand.Float64()*p.Jitter*float64(ttl)))
+	return max(minTTL, retry.Shorten(ttl, p.Jitter))
 }
 
 // Resilient returns a policy for hot values where a stale result is better than an error. It enables

@@ -34,7 +34,11 @@ func (c *Cache[K, V]) probe(ctx context.Context, flights []*flight[K, V], consis
 		}
 	}
 	if len(ask) > 0 {
-		c.refresh(ctx, c.probeRedis(ctx, ask, consistent), loader)
+		due, untimed := c.probeRedis(ctx, ask, consistent)
+		if len(untimed) > 0 && loader == nil { // with a loader, the lease script checks the expiry
+			c.probeRedis(ctx, untimed, consistent)
+		}
+		c.refresh(ctx, due, loader)
 	}
 	for _, f := range flights {
 		switch {
@@ -65,10 +69,11 @@ func (c *Cache[K, V]) completeFromProcess(f *flight[K, V]) bool {
 	return ok
 }
 
-// probeRedis returns the keys that are due for a refresh.
-func (c *Cache[K, V]) probeRedis(ctx context.Context, ask []*flight[K, V], consistent bool) (due []K) {
+// probeRedis returns the keys that are due for a refresh, and the flights whose values may be fresh but could not be
+// checked, because a failover made the server's time unknown during the read.
+func (c *Cache[K, V]) probeRedis(ctx context.Context, ask []*flight[K, V], consistent bool) (due []K, untimed []*flight[K, V]) {
 	if !c.client.clock.Reading().Known && rediscall.Unknown(c.client.readServerTime(ctx)) { // expiry is in server time
-		return nil
+		return nil, nil
 	}
 	fetch := c.redis.Read
 	if consistent {
@@ -84,6 +89,9 @@ func (c *Cache[K, V]) probeRedis(ctx context.Context, ask []*flight[K, V], consi
 		if f.cutoff.Exact() && found.State == remote.StateFound && !f.cutoff.Spares(&found.Frame) {
 			*found = remote.Lookup{}
 		}
+		if found.Stale && !found.ServerTime.Known {
+			untimed = append(untimed, f)
+		}
 		if c.completeFromRead(f, found, true) && f.due {
 			due = append(due, f.key)
 		}
@@ -91,7 +99,7 @@ func (c *Cache[K, V]) probeRedis(ctx context.Context, ask []*flight[K, V], consi
 			f.need.lease = found.Frame.Lease
 		}
 	})
-	return due
+	return due, untimed
 }
 
 // fetchWithTags reads the latest tag invalidations before it passes on any entry. A single entry and

@@ -31,6 +31,15 @@ func whyFailed(err error) Why {
 	return WhyFailed
 }
 
+// minSlowLoad is the shortest time after which a canceled load counts as evidence of a slow source.
+const minSlowLoad = 100 * time.Millisecond
+
+// abandonedEarly reports whether all callers left a load before it had taken unusually long. Its failure says
+// nothing about the source, so later callers must not be served stale values because of it.
+func (c *Cache[K, V]) abandonedEarly(a *attempt[K, V], began int64) bool {
+	return a.load.ctx.Err() != nil && c.client.clock.Now()-began < max(int64(minSlowLoad), 2*c.loadTime.nanos.Load())
+}
+
 // staleEnd is when what is filled now may no longer be served stale; 0 if it never may.
 func staleEnd(now int64, f *remote.FrameWrite) int64 {
 	if f.Stale == 0 {

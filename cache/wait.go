@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/remote"
+	"github.com/go-nearside/nearside/internal/retry"
 )
 
 // Waiters for another process's load are notified through pub/sub. Messages can be lost, so they also
@@ -15,6 +16,8 @@ import (
 const (
 	minPoll = 2 * time.Millisecond
 	maxPoll = 100 * time.Millisecond
+	// pollJitter keeps waiters that began together from polling in lockstep.
+	pollJitter = 0.1
 )
 
 // awaitOtherProcess waits for keys that other processes are loading. A key is loaded here if its
@@ -29,7 +32,7 @@ func (c *Cache[K, V]) awaitOtherProcess(l *loadGroup, waiting []*attempt[K, V], 
 	began := time.Now()
 	timeout := time.NewTimer(c.policy.LeaseWait)
 	defer timeout.Stop()
-	poll := time.NewTimer(minPoll)
+	poll := time.NewTimer(retry.Shorten(minPoll, pollJitter))
 	defer poll.Stop()
 	urgent := l.priority.Context()
 	var soft <-chan time.Time
@@ -52,7 +55,7 @@ func (c *Cache[K, V]) awaitOtherProcess(l *loadGroup, waiting []*attempt[K, V], 
 			}
 		case <-poll.C:
 			again = waiting
-			poll.Reset(max(minPoll, min(maxPoll, time.Since(began)/10)))
+			poll.Reset(retry.Shorten(max(minPoll, min(maxPoll, time.Since(began)/10)), pollJitter))
 		case <-urgent.Done(): // the holder of the lease may be waiting for the slot of this caller
 			c.load(l, waiting, loader)
 			return

@@ -241,13 +241,17 @@ func (b *Bus) beat(database int, sure bool) {
 	}
 }
 
-// announce tells the others of the last number, once a heartbeat.
+// announce publishes the last sequence number once per heartbeat. It runs between two heartbeats, so that it does
+// not compete with them for a connection.
 func (b *Bus) announce() {
-	ticker := time.NewTicker(b.config.Heartbeat)
+	ticker := time.NewTicker(b.config.Heartbeat / 2)
 	defer ticker.Stop()
-	for {
+	for first := true; ; first = false {
 		select {
 		case <-ticker.C:
+			if first {
+				ticker.Reset(b.config.Heartbeat)
+			}
 			b.sendLast(b.out.announce())
 		case <-b.stop:
 			b.sendLast(b.out.announceAll())

@@ -22,4 +22,4 @@
 //	limit.allow                 a rate limit decision sent to Redis
 package metrics
 
-//go:generate go test -run TestThePageOfInstrumentsIsCurrent -update .
+//go:generate go test -run TestInstruments_PageIsCurrent -update .

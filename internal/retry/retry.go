@@ -4,7 +4,6 @@ package retry
 
 import (
 	"iter"
-	"math/rand/v2"
 	"time"
 )
 
@@ -47,7 +46,7 @@ type Backoff struct {
 // Next returns the next delay.
 func (b *Backoff) Next() time.Duration {
 	b.last = min(max(b.Min, 2*b.last), b.Max)
-	return b.last - rand.N(b.last/4+1)
+	return Shorten(b.last, 0.25)
 }
 
 // Sleep waits for the next delay. It reports false if done is closed first.

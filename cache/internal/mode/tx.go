@@ -20,7 +20,7 @@ type Tx struct {
 
 	finished atomic.Bool // written under mu
 	mu       sync.Mutex
-	targets  map[*pending.Queue]*target // guarded by mu
+	targets  []*target // guarded by mu; in order of first use
 }
 
 // Target describes a cache or tag set.
@@ -58,14 +58,11 @@ func (t *Tx) Collect(to Target, keys []string) bool {
 	if t.finished.Load() {
 		return false
 	}
-	if t.targets == nil {
-		t.targets = map[*pending.Queue]*target{}
+	i := slices.IndexFunc(t.targets, func(set *target) bool { return set.Queue == to.Queue })
+	if i < 0 {
+		i, t.targets = len(t.targets), append(t.targets, &target{Target: to, keys: map[string]struct{}{}})
 	}
-	set := t.targets[to.Queue]
-	if set == nil {
-		set = &target{Target: to, keys: map[string]struct{}{}}
-		t.targets[to.Queue] = set
-	}
+	set := t.targets[i]
 	if set.keys != nil {
 		for _, key := range keys {
 			set.keys[key] = struct{}{}

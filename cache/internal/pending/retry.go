@@ -28,7 +28,8 @@ func (q *Queue) remember(sequence uint64, cutoff remote.Cutoff, keys ...string) 
 }
 
 func (q *Queue) retryLoop() {
-	for range retry.Every(q.rt.Closing, q.rt.RetryInterval) {
+	// A failover starts the loops of all queues in all processes together, so their intervals differ slightly.
+	for range retry.Every(q.rt.Closing, retry.Shorten(q.rt.RetryInterval, 0.02)) {
 		// Do respects the circuit breaker, because failed dials delay go-redis's recovery.
 		q.retry(context.Background(), q.rt.Redis.Do)
 		if !q.keepRetrying() {

@@ -66,6 +66,13 @@ func (r *Tier) clocksApart() int64 {
 	return 0
 }
 
+// MayReviveEntries reports whether an epoch that replaces a lost one may make invalidated format 1 entries valid
+// again. The remedy is an InvalidateAll, which would destroy the values set since the loss. A cache that holds only
+// copies therefore needs evidence that such entries exist.
+func (r *Tier) MayReviveEntries(epoch uint64) bool {
+	return KnowsNoEarlier(epoch) && (!r.OnlyCopies || r.link.first.wrote.Load() != 0)
+}
+
 // KnowsNoEarlier reports whether an epoch was begun by a process that knew of none before it.
 func KnowsNoEarlier(epoch uint64) bool { return epoch%firstEpochs == 0 }
 

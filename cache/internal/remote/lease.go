@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -27,6 +28,8 @@ type HeldLease struct {
 	Cleared func() // called once Redis has; may be nil
 
 	shared bool // see ShareLeases
+	// inTransit means that the caller stopped waiting for the request, which may still arrive after the release.
+	inTransit bool
 }
 
 func (h *HeldLease) cleared() {
@@ -65,18 +68,24 @@ func (r *Tier) Lease(ctx context.Context, mode LeaseMode, wanted []WantedLease) 
 	}
 	var lost []HeldLease
 	coalesce.InBatches(len(wanted), func(from, to int) error {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
 		all := make([]*WantedLease, to-from)
 		for i := range all {
 			all[i] = &wanted[from+i]
 		}
 		unknown, occupied := r.leaseTrip(ctx, mode, all)
 		for _, w := range unknown {
-			lost = append(lost, HeldLease{Key: w.Key, Lease: w.token})
+			lost = append(lost, unansweredLease(ctx, w))
 			w.earlier = w.token
+		}
+		if err := ctx.Err(); err != nil {
+			return err
 		}
 		unknown, _ = r.leaseTrip(ctx, mode, append(unknown, occupied...))
 		for _, w := range unknown {
-			lost = append(lost, HeldLease{Key: w.Key, Lease: w.token})
+			lost = append(lost, unansweredLease(ctx, w))
 		}
 		if len(unknown) > 0 {
 			return errLeaseUnknown
@@ -87,6 +96,11 @@ func (r *Tier) Lease(ctx context.Context, mode LeaseMode, wanted []WantedLease) 
 }
 
 var errLeaseUnknown = errors.New("a lease may or may not have been taken")
+
+// unansweredLease returns the lease that a request without a reply may have taken.
+func unansweredLease(ctx context.Context, w *WantedLease) HeldLease {
+	return HeldLease{Key: w.Key, Lease: w.token, inTransit: ctx.Err() != nil}
+}
 
 // leaseTrip asks once, and returns those whose outcome is unknown, and those where something stands
 // after all.
@@ -162,8 +176,8 @@ func (r *Tier) leaseCommand(ctx context.Context, mode LeaseMode, w *WantedLease)
 		w.Reject, text[:offLease], text[offKeyLen:], flags, r.refreshAfter, strconv.FormatInt(r.clocksApart(), 10))
 }
 
-// AbandonLeases gives leases back in the background. What Redis does not confirm is tried again
-// while the leases live: others would wait for them.
+// AbandonLeases releases leases in the background. Unconfirmed releases are retried until the leases expire,
+// because other processes would wait for them.
 func (r *Tier) AbandonLeases(ctx context.Context, held []HeldLease) {
 	if len(held) == 0 {
 		return
@@ -177,9 +191,22 @@ func (r *Tier) AbandonLeases(ctx context.Context, held []HeldLease) {
 	})
 }
 
+// transitPauses are the waits between the releases of a lease whose request may be in transit.
+var transitPauses = [...]time.Duration{2 * time.Millisecond, 8 * time.Millisecond, 32 * time.Millisecond, 128 * time.Millisecond}
+
 // releaseUntil retries releases until they are confirmed or the leases have expired.
 func (r *Tier) releaseUntil(ctx context.Context, end time.Time, held []HeldLease) {
-	for range retry.Every(r.link.Closing, r.LeaseTTL/10) {
+	for attempt := 0; ; attempt++ {
+		pause := r.LeaseTTL / 10
+		if attempt < len(transitPauses) && slices.ContainsFunc(held, func(h HeldLease) bool { return h.inTransit }) {
+			pause = transitPauses[attempt]
+		}
+		for i := range held {
+			held[i].inTransit = held[i].inTransit && attempt < len(transitPauses)-1
+		}
+		if !retry.Sleep(r.link.Closing, pause) {
+			return
+		}
 		if held = r.Release(ctx, held); len(held) == 0 || time.Now().After(end) {
 			return
 		}
@@ -192,7 +219,7 @@ const (
 	releaseClear = "clear" // nothing stays
 )
 
-// Release releases leases and returns those for which Redis did not confirm it.
+// Release releases leases and returns those for which Redis did not confirm it, or that may not have arrived yet.
 func (r *Tier) Release(ctx context.Context, held []HeldLease) (left []HeldLease) {
 	if r.link.Offline != nil {
 		r.link.Offline.release(held...)
@@ -220,6 +247,8 @@ func (r *Tier) Release(ctx context.Context, held []HeldLease) (left []HeldLease)
 		answered = to
 		for i, c := range commands {
 			switch class := rediscall.Classify(c.Err()); {
+			case class == rediscall.OK && held[from+i].inTransit && !released(c):
+				left = append(left, held[from+i])
 			case class == rediscall.OK:
 				held[from+i].cleared()
 			case class == rediscall.Denied, class == rediscall.Reply: // the script cannot run, and may never: a delete voids the lease too
@@ -238,6 +267,12 @@ func (r *Tier) Release(ctx context.Context, held []HeldLease) (left []HeldLease)
 		return nil
 	})
 	return append(left, held[answered:]...)
+}
+
+// released reports whether the release script found its lease.
+func released(c *rediscall.Command) bool {
+	reply, _ := c.Val().([]any)
+	return len(reply) > 0 && reply[0] == int64(1)
 }
 
 // The outcomes of the lease script.

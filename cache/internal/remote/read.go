@@ -95,7 +95,7 @@ func (r *Tier) ReadOrLease(ctx context.Context, out *Lookup, physical string, ep
 		return false
 	}
 	if rediscall.Unknown(err) {
-		r.AbandonLeases(ctx, []HeldLease{{Key: physical, Lease: w.token}})
+		r.AbandonLeases(ctx, []HeldLease{unansweredLease(ctx, &w)})
 	}
 	r.ReadReply(out, stored, err, physical, epoch, 0)
 	return true

@@ -128,7 +128,7 @@ func (g *Tags) read(ctx context.Context, along []*rediscall.Command, mode string
 	out.Tags = map[uint64]uint64{}
 	for pairs := reply[4:]; len(pairs) >= 2; pairs, n = pairs[2:], n+1 {
 		member, _ := pairs[0].(string)
-		if number, _ := pairs[1].(int64); len(member) == 8 { // not the floor
+		if number, _ := pairs[1].(int64); len(member) == 8 { // not "floor" or "seen"
 			out.Tags[TagHash(member)] = uint64(number)
 		}
 	}

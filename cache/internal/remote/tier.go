@@ -72,6 +72,7 @@ type Settings struct {
 	ShapeName     string
 	Schema        uint16
 	Tagged        bool          // the values may have tags
+	OnlyCopies    bool          // the values cannot be reloaded
 	ReplicaLag    time.Duration // 0 or less if there are no markers
 	LeaseTTL      time.Duration
 	RefreshAfter  float64 // the part of its TTL after which a value is refreshed

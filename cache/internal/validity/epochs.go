@@ -29,6 +29,8 @@ type Epochs struct {
 
 	mu      sync.Mutex
 	highest uint64 // guarded by mu; the highest epoch ever seen
+	// The generations after raisedFrom, up to raisedTo, were started only by the discovery of higher epochs.
+	raisedFrom, raisedTo uint32 // guarded by mu
 }
 
 // Current returns the local generation and the cached epoch, which is 0 if it must be read.
@@ -76,25 +78,33 @@ func (e *Epochs) Met(epoch uint64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if epoch > e.highest {
-		e.highest = epoch
-		e.invalidateLocked()
+		e.raiseLocked(epoch)
 	}
 }
 
+// raiseLocked records a higher epoch, whose message is on its way, lost or already handled.
+func (e *Epochs) raiseLocked(epoch uint64) {
+	if e.Local.Now() != e.raisedTo {
+		e.raisedFrom = e.Local.Now()
+	}
+	e.invalidateLocked()
+	e.highest, e.raisedTo = epoch, e.Local.Now()
+}
+
 // observe records an epoch that was requested at time at, under the local generation since. It
-// returns the generation and epoch that the request should continue with. If only this epoch
-// advanced the generation, that is the new one, because later reads already take the epoch into
-// account.
+// returns the generation and epoch that the request should continue with. If only the discovery
+// of epochs advanced the generation, by this request or a concurrent one, that is the new one, because
+// the request continues with the highest epoch.
 func (e *Epochs) observe(epoch uint64, at int64, since uint32) (now uint32, highest uint64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	unmoved := since == e.Local.Now()
+	now = e.Local.Now()
+	unmoved := since == now || now == e.raisedTo && since-e.raisedFrom < e.raisedTo-e.raisedFrom
 	nothingMissed := unmoved && e.cacheable()
-	if epoch > e.highest {
-		if e.highest != 0 {
-			e.invalidateLocked() // all was invalidated, and the message is on its way or lost
-		}
+	if e.highest == 0 {
 		e.highest = epoch
+	} else if epoch > e.highest {
+		e.raiseLocked(epoch)
 	}
 	if nothingMissed {
 		e.readAt.Store(at)
@@ -103,7 +113,7 @@ func (e *Epochs) observe(epoch uint64, at int64, since uint32) (now uint32, high
 	if unmoved {
 		since = e.Local.Now()
 	}
-	return since, e.highest // never less than what was seen: the key may have been lost, and the server's clock set back
+	return since, e.highest // the stored epoch can be lower if it was lost and the server's clock went back
 }
 
 // started records an epoch created by this process, whose Invalidate advanced the generation from

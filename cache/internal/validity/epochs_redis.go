@@ -63,10 +63,16 @@ func (e *Epochs) FromReply(ctx context.Context, reply *coalesce.Read, at int64, 
 			return since, 0, false
 		}
 	}
-	if seen := e.Seen(); seen != 0 && epoch > seen && remote.KnowsNoEarlier(epoch) {
+	if seen := e.Seen(); seen != 0 && epoch > seen && e.Redis.MayReviveEntries(epoch) {
 		// The epoch was lost, and recreated by a process that was unaware of the old one.
 		if epoch, err = e.Redis.Begin(ctx, e.link.Read.Do, remote.EpochAll); !pending.Confirmed(err) || epoch == 0 {
 			return since, 0, false
+		}
+	} else if epoch < seen && since == e.Local.Now() {
+		// A failover has lost the newest epoch. Processes that never saw it would keep storing entries that this
+		// one rejects. A failure is left to the next poll.
+		if restored, err := e.Redis.Begin(ctx, e.link.Read.Do, remote.EpochRestore); pending.Confirmed(err) {
+			epoch = max(epoch, restored)
 		}
 	}
 	e.Redis.KeepCopies(epoch)
@@ -74,22 +80,27 @@ func (e *Epochs) FromReply(ctx context.Context, reply *coalesce.Read, at int64, 
 	return since, epoch, true
 }
 
-// PollEpochs detects epochs that were deleted, evicted or advanced without a message. Reading them
+// PollEpochs detects epochs that were deleted, evicted, set back or advanced without a message. Reading them
 // also protects them from LRU eviction.
 func PollEpochs(ctx context.Context, link *remote.Link, caches []*Epochs) {
 	caches = slices.DeleteFunc(caches, func(e *Epochs) bool { return e.Seen() == 0 })
-	keys, seen := make([]string, len(caches)), make([]uint64, len(caches))
+	keys, seen, since := make([]string, len(caches)), make([]uint64, len(caches)), make([]uint32, len(caches))
 	for i, e := range caches {
-		keys[i], seen[i] = e.Redis.EpochKey, e.Seen()
+		keys[i], since[i], seen[i] = e.Redis.EpochKey, e.Local.Now(), e.Seen()
 	}
+	at := link.Clock.Now()
 	// A failure is left to the next poll.
 	_, _ = link.Read.ReadAll(ctx, keys, new(coalesce.Sizer), func(i int, reply *coalesce.Read) {
 		switch rediscall.Classify(reply.Err) {
 		case rediscall.OK, rediscall.Nil, rediscall.WrongType:
 			epoch, err := strconv.ParseUint(reply.Value, 10, 64)
-			if e := caches[i]; (err != nil || epoch > seen[i]) && e.Seen() == seen[i] {
+			switch e := caches[i]; {
+			case e.Seen() != seen[i] || epoch == seen[i]:
+			case err != nil || epoch == 0 || epoch > remote.MaxEpoch:
 				e.Invalidate()
 				e.Fetch(ctx) // recreates a lost epoch before a process that never saw it does
+			default:
+				e.FromReply(ctx, reply, at, since[i])
 			}
 		}
 	}, func() {})

@@ -62,6 +62,7 @@ var testModules = []string{
 	"go.opentelemetry.io/otel/sdk/metric",
 	"github.com/alicebob/miniredis/v2",
 	"github.com/anishathalye/porcupine",
+	"github.com/yuin/gopher-lua", // the interpreter of miniredis, which the simulation reuses between scripts
 	"go.uber.org/goleak",
 	"pgregory.net/rapid",
 }

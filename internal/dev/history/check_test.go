@@ -18,9 +18,9 @@ type checker struct {
 	bound time.Duration // after it everybody must have learned of an invalidation that Redis confirmed
 	rows  map[string]*row
 
-	stale staleness
-	era   atomic.Int64 // odd while Redis may lose what it has confirmed
-	wrong atomic.Int64
+	answers atomic.Int64
+	era     atomic.Int64 // odd while Redis may lose what it has confirmed
+	wrong   atomic.Int64
 }
 
 // row is a row of the database.
@@ -29,13 +29,9 @@ type row struct {
 
 	mu        sync.Mutex
 	versions  int              // guarded by mu; that were committed
-	committed [recent]int64    // guarded by mu; when version i+1 was, at i%recent, in nanoseconds
 	floors    map[string]floor // guarded by mu; by instance
 	confirmed []confirmation   // guarded by mu; what Redis confirmed, each with the highest version so far
 }
-
-// recent is of how many versions it is known when they were committed.
-const recent = 1 << 13
 
 // floor is the least version that an instance may answer with.
 type floor struct {
@@ -70,18 +66,8 @@ func (r *row) version() int {
 func (r *row) commits() (version int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.committed[r.versions%recent] = time.Now().UnixNano()
 	r.versions++
 	return r.versions
-}
-
-// age is how long a version had not been the newest at a moment, as far as that is known. r.mu is held.
-func (r *row) age(version int, at time.Time) time.Duration {
-	if version <= 0 || version >= r.versions {
-		return 0
-	}
-	next := max(version, r.versions-recent)
-	return max(0, time.Duration(at.UnixNano()-r.committed[next%recent]))
 }
 
 // now is the era. What began in another one than it ended in proves nothing.
@@ -159,7 +145,6 @@ func (r *row) inRedisLocked(at time.Time) (version int) {
 type question struct {
 	era      int64
 	instance string
-	state    state
 	key      string
 	begun    time.Time
 	floor    floor // the least version that may be answered
@@ -167,10 +152,7 @@ type question struct {
 
 // ask begins a read of an instance.
 func (c *checker) ask(in instance, key string) question {
-	q := question{era: c.now(), instance: in.name(), state: in.state(), key: key, begun: time.Now()}
-	if isFed(key) {
-		q.state = fed
-	}
+	q := question{era: c.now(), instance: in.name(), key: key, begun: time.Now()}
 	r := c.rows[key]
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -183,7 +165,7 @@ func (c *checker) ask(in instance, key string) question {
 
 // askRedis begins a look into Redis itself.
 func (c *checker) askRedis(key string) question {
-	q := question{era: c.now(), instance: "Redis", state: redisItself, key: key, begun: time.Now()}
+	q := question{era: c.now(), instance: "Redis", key: key, begun: time.Now()}
 	q.floor = floor{c.rows[key].inRedis(q.begun), "had confirmed that", q.begun}
 	return q
 }
@@ -194,7 +176,7 @@ func (c *checker) answer(q question, value string) {
 	version, err := strconv.Atoi(text)
 	r := c.rows[q.key]
 	r.mu.Lock()
-	newest, age := r.versions, r.age(version, q.begun)
+	newest := r.versions
 	r.mu.Unlock()
 	same := c.now() == q.era && q.era%2 == 0
 	switch {
@@ -205,10 +187,7 @@ func (c *checker) answer(q question, value string) {
 	case same && version < q.floor.version:
 		c.report(q, "version %d of %q, and not %d or a newer one: it %s, %v before", version, q.key, q.floor.version, q.floor.why, q.begun.Sub(q.floor.since))
 	}
-	if !same {
-		age = 0
-	}
-	c.stale.add(q.state, age)
+	c.answers.Add(1)
 }
 
 // failed records that a read returned an error, which is one too many: the database never fails.

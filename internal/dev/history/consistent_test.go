@@ -58,7 +58,7 @@ func (w *world) readConsistently(ctx context.Context, n *nested, plain, nestedKe
 		}
 		key := keys[random.IntN(len(keys))]
 		q := w.check.askRedis(key)
-		q.instance, q.state = "a consistent read of "+n.name(), consistent
+		q.instance = "a consistent read of " + n.name()
 		if v, err := get(cache.Consistent(ctx), key); err == nil {
 			w.check.answer(q, v)
 		} else if ctx.Err() == nil {

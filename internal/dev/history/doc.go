@@ -1,18 +1,13 @@
-// Package history is only a test: several processes with a cache each use one Redis and one
-// database, Redis and the connections to it fail in every way, and each answer is held against what
-// a correct cache could have answered.
+// Package history tests package cache on real Redis servers, in real time and in several processes, while it
+// injects faults. It covers what package simulation cannot: Sentinel, Cluster, real signals, parallel goroutines
+// and older releases. It checks only that values are right and fresh.
 //
-//	workers (history) -> instances (play) -> cache -> Redis, through proxies and under faults (faults)
-//	each answer -> check: which version may this instance return now?
+//	workers (history_test.go) -> instances (play_test.go) -> cache -> proxies and faults (faults_test.go) -> Redis
 //
-// Some rows are written by those who invalidate nothing, and a feed does it for them (feed).
+// Row versions only rise, so each guarantee is a floor: the lowest version that a later read of an instance may
+// return (check_test.go). Floors rise with the instance's own invalidations, with the messages and gaps that it
+// receives, and with time. Some rows are invalidated only by a feed (feed_test.go).
 //
-// Versions of a row only rise, so a promise of the cache is a floor: the least version that an
-// instance may return in a Get that begins after. Floors come from what the instance itself
-// invalidated, from what another one invalidated once this one was told, from each gap that its bus
-// declared, and, for all instances, from time: what was invalidated so long ago that neither
-// message nor gap may still be out.
-//
-// make proof runs for as long as you say, with many more reads, processes that are killed, and one of an older release:
-// see proof_test.go. With -history.seed the workers and the faults choose as they did before; the scheduler does not.
+// make proof runs longer, kills processes and adds one of the last release (proof_test.go). -history.seed repeats
+// the random choices, but not the timing.
 package history

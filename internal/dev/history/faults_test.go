@@ -194,7 +194,7 @@ func (w *world) inject(t testing.TB, times, answers int) (seen map[string]int) {
 				time.Sleep(found)
 			}
 		}
-		done = seen[names[0]] >= times && w.check.stale.count() >= int64(answers) && !time.Now().Before(end)
+		done = seen[names[0]] >= times && w.check.answers.Load() >= int64(answers) && !time.Now().Before(end)
 	}
 	return seen
 }

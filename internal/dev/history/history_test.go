@@ -17,7 +17,6 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/internal/dev/redistest"
-	"github.com/go-nearside/nearside/invalidation"
 )
 
 var (
@@ -40,7 +39,7 @@ type world struct {
 	commits   atomic.Int64
 }
 
-func TestHistory_Long(t *testing.T) {
+func TestHistory_MeetsGuarantees_Long(t *testing.T) {
 	redistest.Slow(t)
 	if *seed == 0 {
 		*seed = uint64(time.Now().UnixNano())
@@ -52,14 +51,14 @@ func TestHistory_Long(t *testing.T) {
 	}{{"standalone", standalone}, {"Sentinel", sentinel}, {"cluster", cluster}} {
 		t.Run(kind.name, func(t *testing.T) {
 			check := history(t, kind.start, *faults)
-			answers += check.stale.count()
+			answers += check.answers.Load()
 			wrong += check.wrong.Load()
 		})
 	}
 	t.Logf("%d answers in all, %d of them wrong", answers, wrong)
 }
 
-func TestRestrictedServers_Long(t *testing.T) {
+func TestHistory_RestrictedServers_Long(t *testing.T) {
 	redistest.Slow(t)
 	*seed = cmp.Or(*seed, rand.Uint64())
 	for name, profile := range map[string]redistest.Profile{
@@ -68,50 +67,6 @@ func TestRestrictedServers_Long(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			history(t, func(t testing.TB) *topology { return restricted(t, profile) }, max(1, *faults/4))
 		})
-	}
-}
-
-// TestNoGapsWithoutFaults: whatever many writers do to one another, nobody loses its local tier
-// for it.
-func TestNoGapsWithoutFaults(t *testing.T) {
-	redistest.Slow(t)
-	w := &world{topology: standalone(t), namespace: "good", source: database{redistest.Shared(t).Client(t)}}
-	for i := range 4 { // so few that writers meet
-		w.keys = append(w.keys, fmt.Sprintf("good-%d", i))
-	}
-	w.check = newChecker(t, bound, w.keys)
-	for _, key := range w.keys {
-		w.commit(t.Context(), key)
-	}
-	var instances []*local
-	for i := range 3 {
-		instances = append(instances, w.openLocal(t, strconv.Itoa(i), w.topology.client(t), true))
-	}
-	for _, in := range instances {
-		eventually(t, "the bus hears", in.client.Bus().Live)
-	}
-	var working sync.WaitGroup
-	for i := range len(instances) * workersOf {
-		in, random := instances[i/workersOf], rand.New(rand.NewPCG(*seed, uint64(i)))
-		working.Go(func() {
-			for range 300 {
-				if key := w.keys[random.IntN(len(w.keys))]; random.IntN(2) == 0 {
-					w.update(t.Context(), in, key)
-				} else {
-					w.get(t.Context(), in, key)
-				}
-			}
-		})
-	}
-	working.Wait()
-	for _, in := range instances {
-		from := in.client.Bus().Health().LastBeat // what was published last is told within some heartbeats
-		eventually(t, "some heartbeats", func() bool { return in.client.Bus().Health().LastBeat.Sub(from) > 5*heartbeat })
-		gaps, refused := in.client.Bus().Health().Gaps, in.rows.Stats().FillsRefused
-		heard := gaps[invalidation.CauseSilence]+gaps[invalidation.CauseError] == 0 // else messages were really missed
-		if heard && gaps[invalidation.CauseMissing] > 0 || gaps[invalidation.CauseOverflow] > 0 || refused == 0 {
-			t.Errorf("%s: gaps %v; %d fills were refused", in.label, gaps, refused)
-		}
 	}
 }
 
@@ -200,8 +155,7 @@ func history(t *testing.T, start func(testing.TB) *topology, faults int) *checke
 	seen := w.inject(t, faults, *ops)
 	stop()
 	working.Wait()
-	t.Logf("%v: %d writes, %d answers, %d of them wrong; faults %v", time.Since(began).Round(time.Second), w.commits.Load(), w.check.stale.count(), w.check.wrong.Load(), seen)
-	t.Log("\n" + w.check.stale.String())
+	t.Logf("%v: %d writes, %d answers, %d of them wrong; faults %v", time.Since(began).Round(time.Second), w.commits.Load(), w.check.answers.Load(), w.check.wrong.Load(), seen)
 	for _, in := range instances {
 		if l, ok := in.(*local); ok && *lasting == 0 {
 			t.Logf("%s: gaps %v, %+v; all at once: %+v; by tag: %+v", l.label, l.client.Bus().Health().Gaps, l.rows.Stats(), l.all.Stats(), l.tagged.Stats())

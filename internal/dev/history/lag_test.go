@@ -102,9 +102,9 @@ func BenchmarkLag(b *testing.B) {
 	b.ReportMetric(0, "ns/op")
 }
 
-// TestAStoppedReader: a process that stands still costs Redis a bounded buffer and nobody else
-// anything; when it goes on, it does not serve what it slept through.
-func TestAStoppedReader(t *testing.T) {
+// A stopped process costs Redis a bounded buffer and does not delay other processes. When it resumes, it does not
+// serve the values that were invalidated meanwhile.
+func TestPausedProcess_ServesNoInvalidatedValues(t *testing.T) {
 	redistest.Slow(t)
 	top := standalone(t)
 	server := top.server

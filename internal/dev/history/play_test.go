@@ -170,7 +170,6 @@ func physical(namespace, key string) string { return epoch(namespace, key) + ":"
 // instance is a cache as one process has it.
 type instance interface {
 	name() string
-	state() state
 	get(ctx context.Context, key string) (string, error)
 	getMany(ctx context.Context, keys []string) (map[string]string, error)
 	update(ctx context.Context, key string, commit func() (string, int, error)) (version int, err error)
@@ -220,13 +219,6 @@ func (w *world) openLocal(t testing.TB, label string, rdb redis.UniversalClient,
 }
 
 func (l *local) name() string { return l.label }
-
-func (l *local) state() state {
-	if l.client.Bus().Live() {
-		return hears
-	}
-	return deaf
-}
 
 func (l *local) get(ctx context.Context, key string) (string, error) { return l.of(key).Get(ctx, key) }
 

@@ -207,8 +207,6 @@ func (m *member) call(format string, args ...any) (string, error) {
 
 func (m *member) name() string { return m.label }
 
-func (m *member) state() state { return elsewhere }
-
 func (m *member) get(_ context.Context, key string) (string, error) { return m.call("get %s", key) }
 
 // getMany asks for one after the other.

@@ -8,18 +8,17 @@ import (
 	"testing"
 )
 
-// TestMutantsFitTheCode: each edit finds its text, so that the list does not rot between two runs
-// of make mutants.
-func TestMutantsFitTheCode(t *testing.T) {
+// Each edit must still apply and each test must exist, because CI does not run the mutants themselves.
+func TestMutants_MatchTheCode(t *testing.T) {
 	t.Chdir("../../..")
 	names := map[string]bool{}
 	for _, m := range mutants {
 		if names[m.name] {
-			t.Errorf("%s: twice", m.name)
+			t.Errorf("%s: duplicate name", m.name)
 		}
 		names[m.name] = true
-		if name, _, _ := strings.Cut(strings.TrimSuffix(m.test, "$"), "/"); name != "" {
-			if exec.Command("grep", "-rqE", "--include=*_test.go", "^func .*("+name+")", filepath.Join(m.by, cmp.Or(m.in, "cache"))).Run() != nil {
+		if name, _, _ := strings.Cut(strings.NewReplacer("^", "", "$", "").Replace(m.test), "/"); name != "" {
+			if exec.Command("grep", "-rqE", "--include=*_test.go", "^func .*("+name+")", filepath.Join(m.module, cmp.Or(m.in, "cache"))).Run() != nil {
 				t.Errorf("%s: test %s does not exist", m.name, name)
 			}
 		}

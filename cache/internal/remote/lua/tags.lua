@@ -35,8 +35,11 @@ else
 end
 
 if ARGV[1] ~= 'void' then
+  local newest = room and tonumber(redis.call('ZRANGE', KEYS[1], 0, 0, 'REV', 'WITHSCORES')[2])
+  -- A failover has lost the highest number. Other processes would store entries with a lower one, which the caller may reject.
+  if room and newest < seen then newest, room = seen, add(seen, 'seen') end
   if not room then return {0, t, '', 0} end
-  local out = {tonumber(redis.call('ZRANGE', KEYS[1], 0, 0, 'REV', 'WITHSCORES')[2]), t, '', floor}
+  local out = {newest, t, '', floor}
   if ARGV[1] == 'lookup' then
     for i = 4, #ARGV do
       local number = redis.call('ZSCORE', KEYS[1], ARGV[i]) -- existing ACLs do not include ZMSCORE

@@ -1,0 +1,122 @@
+package main
+
+// otherMutants are bugs in locks, rate limits, feeds and shared packages.
+var otherMutants = []mutant{
+	{
+		name:  "slot map is reloaded only after a call that was sent",
+		edits: []edit{{"internal/rediscall/slots.go", "r.slots != nil && SuggestsFailover(err)", "r.slots != nil && Unknown(err)"}},
+		test:  "TestCluster_SlotMapIsReloadedWhileBreakerIsOpen$", in: "./internal/coalesce",
+	},
+	{
+		name:  "a slow handler blocks the bus",
+		edits: []edit{{"invalidation/subscription.go", "if s.handler.Inline {", "if true {"}},
+		test:  "TestHandler_BlockingDoesNotDelayOthers$", in: "./invalidation",
+	},
+	{
+		name:  "any client may release a lock",
+		edits: []edit{{"lock/lua/release.lua", "return {'taken', fence, 0, t}", ""}},
+		test:  "TestRelease_AfterExpirySparesNextOwner$", in: "./lock",
+	},
+	{
+		name:  "a lock's lease is timed from the reply",
+		edits: []edit{{"lock/node.go", "	if err == nil {\n		err = command.Err()\n", "	a.sent = time.Now()\n	if err == nil {\n		err = command.Err()\n"}},
+		test:  "TestLease_ValidityCountsFromRequest$", in: "./lock",
+	},
+	{
+		name:  "a fence that is only a counter",
+		edits: []edit{{"lock/lua/acquire.lua", "fence = math.max(fence + 1, t)", "fence = fence + 1"}},
+		test:  "TestFence_IncreasesAfterDataLoss$", in: "./lock",
+	},
+	{
+		name:  "a watchdog that creates the lock again",
+		edits: []edit{{"lock/lua/renew.lua", "if not stored then return {'missing', 0, 0, t} end", "if not stored then redis.call('SET', KEYS[1], format(ARGV[1], 1, ARGV[2], 'held'), 'PX', ARGV[2]) return {'held', 0, 0, t} end"}},
+		test:  "TestRenewal_NeverRecreatesLock$", in: "./lock",
+	},
+	{
+		name:  "a late copy that takes a lock",
+		edits: []edit{{"lock/lua/acquire.lua", "if sent > t or t - sent >= late or at >= sent then return {'late', fence, 0, t} end\n", ""}},
+		test:  "TestAcquire_DelayedDuplicateTakesNoLock$", in: "./lock",
+	},
+	{
+		name:  "a strict window that forgets too early",
+		edits: []edit{{"ratelimit/limit.go", "strictTicks+1, l.Count", "strictTicks, l.Count"}},
+		test:  "TestStrict_NoIntervalExceedsLimit$", in: "./ratelimit",
+	},
+	{
+		name:  "a refusal that is charged",
+		edits: []edit{{"ratelimit/lua/batch.lua", "if passes and r.mode == '' then", "if r.mode == '' then"}},
+		test:  "TestLimit_MatchesModel$", in: "./ratelimit",
+	},
+	{
+		name:  "merge: decisions are merged behind a sharding proxy",
+		edits: []edit{{"internal/coalesce/merge.go", "	if safe {", "	if safe || known {"}},
+		test:  "TestMergedDecisions_ShareScripts$", in: "./ratelimit",
+	},
+	{
+		name:  "merge: one denied key fails the other decisions",
+		edits: []edit{{"internal/rediscall/merge.go", " || Classify(err) == Denied", ""}},
+		test:  "TestMergedDecisions_OneKeyFails", in: "./ratelimit",
+	},
+	{
+		name:  "codec: the fast path reuses a block of strings",
+		edits: []edit{{"internal/codec/fast.go", "s.block, s.expected, s.copied = nil,", "s.block, s.expected, s.copied = s.block[:0],"}},
+		test:  "TestDecode_ValuesShareNoMemory", in: "./internal/codec",
+	},
+	{
+		name:  "a feed that moves on before Redis has confirmed",
+		edits: []edit{{"invalidation/feed/drops.go", "errors.Is(err, cache.ErrUnconfirmed) || ", ""}},
+		test:  "TestBatch_WaitsForRedis$", in: "./invalidation/feed",
+	},
+	{
+		name:  "a change is invalidated before it is visible",
+		edits: []edit{{"invalidation/pgfeed/invalidate.go", "r.awaitVisible(ctx, append(all.ids, more.ids...))", "r.awaitVisible(ctx, nil)"}},
+		test:  "TestRun_WaitsUntilCommitIsVisible$", in: ".", module: "invalidation/pgfeed",
+	},
+	{
+		name:  "a slot that is confirmed while a batch is under way",
+		edits: []edit{{"invalidation/pgfeed/reader.go", "if !r.busy.Load() {", "if true {"}},
+		test:  "TestRun_WaitsUntilCommitIsVisible$", in: ".", module: "invalidation/pgfeed",
+	},
+	{
+		name:  "a slot's checkpoints are ignored",
+		edits: []edit{{"invalidation/pgfeed/follow.go", "len(late) > 0", "false"}},
+		test:  "TestGap_UnreadableChangesInvalidateAll/the_publication_was_made_anew$", in: ".", module: "invalidation/pgfeed",
+	},
+	{
+		name:  "a table that counts as followed while old transactions are open",
+		edits: []edit{{"invalidation/pgfeed/follow.go", "oldest >= since", "oldest+since > 0"}},
+		test:  "TestSetup_CoversTransactionOpenDuringPublish$", in: ".", module: "invalidation/pgfeed",
+	},
+	{
+		name:  "a stream that was trimmed and has no gap",
+		edits: []edit{{"invalidation/streamfeed/lua/read.lua", "removed > group['entries-read'] or ", ""}},
+		test:  "TestGap_InvalidatesAll$", in: "./invalidation/streamfeed",
+	},
+	{
+		name:  "a lock's holder outlives its lease",
+		edits: []edit{{"lock/lease.go", "return p.ttl - p.ttl/100 - 2*time.Millisecond", "return p.ttl + 200*time.Millisecond"}},
+		test:  "TestLease_EndsBeforeNextOwnerAcquires$", in: "./lock",
+	},
+	{
+		name:  "a call of the limiter that is charged again",
+		edits: []edit{{"ratelimit/limiter.go", "allowLua+batchLua)", "allowLua+batchLua).Repeatable()"}},
+		test:  "TestOutage_LostReplyIsChargedOnce$", in: "./ratelimit",
+	},
+	{
+		name:  "lock history: a release that finds another holder does not reject its acquire",
+		edits: []edit{{"lock/lua/release.lua", "rejectInTransit(t, ARGV[1]) --", "--"}, {"lock/lua/acquire.lua", "rejectInTransit(t) --", "--"}},
+		test:  "TestHistory_MeetsGuarantees_Long/single", in: "./lock", flags: longHistory,
+	},
+	{
+		name:  "Flight leaks an unconfirmed lock",
+		edits: []edit{{"lock/flight.go", "if errors.Is(err, ErrUnknown) {", "if false {"}},
+		test:  "TestFlight_ReleasesLockAfterAcquireTimeout$", in: "./lock",
+	},
+	{
+		name:  "lock history: Free removes any holder",
+		edits: []edit{{"lock/lua/free.lua", "if owner and not", "if false and not"}},
+		test:  "TestHistory_MeetsGuarantees_Long/single", in: "./lock", flags: longHistory,
+	},
+}
+
+var longHistory = []string{"-chaos.rounds=1000"}

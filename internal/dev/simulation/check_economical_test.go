@@ -1,0 +1,86 @@
+package simulation
+
+import (
+	"slices"
+	"time"
+
+	"github.com/go-nearside/nearside/cache"
+)
+
+// Economical: loads respect MaxLoads, and a key is not loaded again without a reason.
+
+func (lc *loaderCall) needsSlot() bool {
+	return lc.call == nil || !lc.call.bypasses() && lc.call.mode != nested
+}
+
+// checkLoadLimit counts the loader calls of each process. Bypassed loads are exempt, and a nested one runs in the
+// slot of its caller.
+func (k *checker) checkLoadLimit() {
+	running := map[*process][]*loaderCall{}
+	for _, lc := range k.loaderCalls {
+		if !lc.needsSlot() || lc.process.dead() {
+			continue
+		}
+		p := lc.process
+		running[p] = slices.DeleteFunc(running[p], func(other *loaderCall) bool { return other.end <= lc.start })
+		if len(running[p]) < k.config.MaxLoads {
+			if !k.awaitedByLoader(lc) { // otherwise it may have no slot
+				running[p] = append(running[p], lc)
+			}
+		} else if !k.excuse(limitExceptions, &suspect{checker: k, loaderCall: lc}) {
+			k.fail("Economical: MaxLoads", span{lc.start, lc.start}, "%s at %s: a load began while %d were running", p.name, seconds(lc.start), len(running[p]))
+		}
+	}
+}
+
+// awaitedByLoader reports whether a loader may have waited for one of the keys of the call that caused a load.
+func (k *checker) awaitedByLoader(lc *loaderCall) bool {
+	return lc.call != nil && slices.ContainsFunc(k.calls, func(c *call) bool {
+		return c.process == lc.process && c.mode == nested && c.cache == lc.call.cache && c.overlaps(span{lc.call.start, lc.start})
+	})
+}
+
+// checkRepeatedLoads requires that a load which began after the last invalidation is the last one in any process,
+// until its entry expires. An invalidation therefore causes one load, plus those of calls that it overlaps.
+func (k *checker) checkRepeatedLoads() {
+	type entry struct {
+		cache  cacheName
+		key    int
+		schema uint16
+	}
+	last := map[entry]*origin{}
+	for _, o := range k.origins {
+		// An index lookup reads the database directly when it has found an outdated row.
+		if !o.loaded || o.call != nil && (o.call.bypasses() || o.call.action == lookup) {
+			continue
+		}
+		id := entry{o.cache, o.key, o.process.schema}
+		if first := last[id]; first != nil && k.suffices(first, o) && !k.excuse(loadExceptions, &suspect{checker: k, origin: o, earlier: first}) {
+			k.fail("Economical: repeated load", span{first.start, o.start}, "%s at %s: loaded %s %d, although %s had loaded it at %s",
+				o.process.name, seconds(o.start), o.cache, o.key, first.process.name, seconds(first.start))
+		}
+		last[id] = o
+	}
+}
+
+// suffices reports whether the result of a load should have served the callers of a later one.
+func (k *checker) suffices(first, second *origin) bool {
+	if first.call == nil || first.failed || first.call.err != nil && !first.absent || first.call.timeout > 0 {
+		return false
+	}
+	life := k.shortestLife(k.policy.TTL)
+	if first.absent {
+		life = k.shortestLife(k.policy.NegativeTTL)
+	} else if k.policy.RefreshAfter != cache.Off {
+		life = time.Duration(float64(life) * k.policy.RefreshAfter)
+	}
+	const tick = 10 * time.Millisecond // of the library's clock
+	// A load may wait for its slot long after its call has decided on it.
+	began := min(first.call.start, second.start)
+	if second.call != nil {
+		began = min(began, second.call.start)
+	}
+	since := span{began - k.notice() - max(0, k.policy.ReplicaLag), second.start}
+	return second.start < first.call.start+life-tick && k.healthy(since) && !k.writesDuring(first.cache, first.key, since, anyCall) &&
+		!k.writesDuring(other, anyKey, since, anyCall)
+}

@@ -1,0 +1,61 @@
+package simulation
+
+import (
+	"slices"
+	"time"
+)
+
+// Retained: a value that was set stays until it expires or is invalidated.
+
+// checkRetained checks a read that found nothing in the cache.
+func (k *checker) checkRetained(c *call, key int) {
+	if c.cache != values || c.bypasses() {
+		return
+	}
+	for _, o := range slices.Backward(k.origins) {
+		if o.cache != values || o.key != key || o.end > c.start || o.call.err != nil {
+			continue
+		}
+		// Any concurrent or later call may have removed the value, except a Set that stored another one.
+		replaced := k.writesDuring(values, key, span{o.start, c.end}, func(other *call) bool {
+			return other != o.call && (other.err != nil || other.action != set && other.action != setMany && other.action != update) && k.mayAffect(other, o, c)
+		})
+		if !replaced && c.end < k.earliestExpiry(o, c) && !k.excuse(lossExceptions, &suspect{checker: k, call: c, key: key, origin: o}) {
+			k.failCall("Retained", c, "found no value for key %d, although %s wrote %v at %s", key, o.process.name, o, seconds(o.end))
+		}
+		return
+	}
+}
+
+// mayAffect reports whether a call can remove the value of an origin or of a write that competes with it. Only a
+// tag can rule that out.
+func (k *checker) mayAffect(c *call, o *origin, read *call) bool {
+	return c.action != invalidateTags || slices.ContainsFunc(k.competing(o, read), func(other *origin) bool {
+		return c.tags[0] == tagOf(values, other.value.Group)
+	})
+}
+
+// competing returns an origin and the others whose values a read may find in its place.
+func (k *checker) competing(o *origin, read *call) (all []*origin) {
+	for _, other := range k.origins {
+		if other.cache == o.cache && other.key == o.key && other.overlaps(span{o.start, read.end}) {
+			all = append(all, other)
+		}
+	}
+	return all
+}
+
+// earliestExpiry returns the first time at which the value of an origin, or one that competes with it, may expire.
+func (k *checker) earliestExpiry(o *origin, read *call) time.Duration {
+	start := o.start
+	for _, other := range k.competing(o, read) {
+		start = min(start, other.start)
+	}
+	return start + k.shortestLife(k.policy.TTL)
+}
+
+// shortestLife returns how long an entry with a TTL is certainly fresh. A process knows the server's clock only
+// within a round trip.
+func (k *checker) shortestLife(ttl time.Duration) time.Duration {
+	return time.Duration(float64(ttl)*(1-max(0, k.policy.Jitter))) - 2*k.config.roundTrip() - time.Millisecond
+}

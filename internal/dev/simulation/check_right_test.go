@@ -1,0 +1,138 @@
+package simulation
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/go-nearside/nearside/cache"
+)
+
+// Right: a value belongs to its key, "not found" was true during the allowed window, and an error has a cause.
+
+// checkResult checks the result of a read for one key, and passes it on to Fresh or Retained.
+func (k *checker) checkResult(c *call, r result) {
+	loaderless := c.cache == values || c.action == getCached
+	switch {
+	case r.err == nil:
+		k.checkValue(c, r)
+	case loaderless && (r.err == errOmitted || errors.Is(r.err, cache.ErrNotCached)):
+		k.checkRetained(c, r.key)
+	case r.err != errOmitted && !errors.Is(r.err, cache.ErrNotFound):
+		if !k.explained(c, r.err) {
+			k.failCall("Right: unexplained error", c, "failed without a cause: %v", r.err)
+		}
+	case c.action == lookup:
+		k.checkUnknownEmail(c, r.key)
+	default:
+		k.checkAbsence(c, r)
+	}
+}
+
+func (k *checker) checkValue(c *call, r result) {
+	o := k.originOf(r.value)
+	switch {
+	case o == nil || o.cache != c.cache || o.absent || o.failed:
+		k.failCall("Right: foreign value", c, "returned %+v, which was never loaded or written for this cache", r.value)
+	case o.uncommitted:
+		k.failCall("Right: uncommitted value", c, "returned %v, which a transaction had not committed", o)
+	case c.action == lookup && r.value.Email != r.key, c.action != lookup && o.key != r.key:
+		k.failCall("Right: wrong key", c, "returned %v for key %d", o, r.key)
+	case c.action == lookup:
+		k.checkOwner(c, r, o)
+	default:
+		k.report(c, r, k.staleness(c, r, o, o.parts))
+	}
+}
+
+// checkOwner treats a row that no longer has its email as a value from when it last had it.
+func (k *checker) checkOwner(c *call, r result, o *origin) {
+	owner, ok := k.db.latest(o.key, c.end, func(version row) bool { return version.owns(r.key) })
+	if !ok {
+		k.failCall("Right: wrong key", c, "returned %v, which never owned that email", o)
+		return
+	}
+	parts := o.parts
+	if owner.version < parts[0].version {
+		parts = []part{{owner, o}}
+	}
+	k.report(c, r, k.staleness(c, r, o, parts))
+}
+
+// checkAbsence accepts "not found" if any load that found no row could still be served.
+func (k *checker) checkAbsence(c *call, r result) {
+	var newest *verdict
+	for _, o := range slices.Backward(k.origins) {
+		if o.absent && o.cache == c.cache && o.key == r.key && o.start < c.end {
+			v := k.staleness(c, r, o, o.parts)
+			if v.rule == "" {
+				k.report(c, r, v)
+				return
+			}
+			if newest == nil {
+				newest = &v
+			}
+		}
+	}
+	switch {
+	case newest != nil:
+		k.report(c, r, verdict{rule: "Right: outdated absence", text: newest.text})
+	case k.db.row(r.key, c.start).exists:
+		k.failCall("Right: invented absence", c, "did not find key %d, although no load has missed it", r.key)
+	}
+}
+
+// checkUnknownEmail requires that the email had no owner at some time during the call, because failed lookups are
+// not cached.
+func (k *checker) checkUnknownEmail(c *call, email int) {
+	times := []row{{committed: c.start}}
+	for _, versions := range k.db.versions {
+		times = append(times, versions...)
+	}
+	for _, r := range times {
+		if _, owned := k.db.owner(email, r.committed); !owned && c.overlaps(span{r.committed, r.committed}) {
+			return
+		}
+	}
+	if !k.excuse(lookupExceptions, &suspect{checker: k, call: c, key: email}) {
+		k.failCall("Right: hidden row", c, "found no row, although the email had one throughout")
+	}
+}
+
+// explained reports whether a fault or the call's own timeout accounts for the error of a read.
+func (k *checker) explained(c *call, err error) bool {
+	during := func(actions ...action) bool {
+		return k.faultDuring(c.span, func(f *step) bool { return f.is(actions...) })
+	}
+	switch {
+	case errors.Is(err, errDatabase):
+		return during(failingQuery)
+	case errors.Is(err, cache.ErrUnavailable):
+		replaying := k.faultDuring(c.span, func(f *step) bool { return f.loss > 0 })
+		return k.policy.Fallback == cache.FallbackError && (k.redisFailed(c) || replaying)
+	case errors.Is(err, cache.ErrIndexMismatch):
+		return k.excuse(mismatchExceptions, &suspect{checker: k, call: c})
+	case errors.Is(err, cache.ErrOverloaded) && k.timeSaturated(span{c.start - time.Millisecond, c.end}) > 0:
+		return true
+	case errors.Is(err, context.DeadlineExceeded) && c.timeout > 0 && c.length() >= c.timeout:
+		return true
+	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
+		return c.canceled || k.timedOut(c)
+	}
+	return false
+}
+
+// timedOut reports whether a load that the call may have shared took all of LoadTimeout.
+func (k *checker) timedOut(c *call) bool {
+	return !k.healthy(c.span) && c.length() >= k.policy.LoadTimeout*9/10
+}
+
+// redisFailed reports whether a call may have found Redis unavailable. A pending invalidation makes reads bypass
+// Redis until its retry, so earlier errors count too.
+func (k *checker) redisFailed(c *call) bool {
+	return !k.connected(c.process, c.span) && c.process.sawErrors(span{c.start - recovery, c.end}) ||
+		slices.ContainsFunc(k.calls, func(other *call) bool { // its context ended before Redis replied
+			return other.process == c.process && !other.confirmed() && c.overlaps(span{other.end, other.end + writeTrips*k.config.roundTrip()})
+		})
+}

@@ -1,0 +1,326 @@
+package simulation
+
+import (
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/go-nearside/nearside/cache"
+)
+
+// exception is a documented case in which a guarantee does not hold. docs/verification.md lists the same names.
+// Remove an exception when the library no longer needs it, and do not add one to make a failing seed pass.
+type exception struct {
+	name    string
+	applies func(*suspect) bool
+}
+
+// suspect is a violation unless an exception applies. Each invariant sets the fields that it has.
+type suspect struct {
+	*checker
+	call   *call
+	mode   readMode // in which the call is judged
+	key    int
+	result result
+
+	origin       *origin
+	part         part
+	invalidation *invalidation
+	earlier      *origin // the load that should have sufficed
+	loaderCall   *loaderCall
+}
+
+func (s *suspect) firstException(exceptions []exception) (name string) {
+	for _, e := range exceptions {
+		if e.applies(s) {
+			return e.name
+		}
+	}
+	return ""
+}
+
+// excuse reports whether an exception applies, and counts it.
+func (k *checker) excuse(exceptions []exception, s *suspect) bool {
+	name := s.firstException(exceptions)
+	if name != "" {
+		k.excused[name]++
+	}
+	return name != ""
+}
+
+// allExceptions returns the names of all exceptions.
+func allExceptions() (names []string) {
+	for _, e := range slices.Concat(staleExceptions, expiryExceptions, lookupExceptions, mismatchExceptions, lossExceptions,
+		writeExceptions, slowExceptions, budgetExceptions, limitExceptions, loadExceptions) {
+		names = append(names, e.name)
+	}
+	return slices.Compact(slices.Sorted(slices.Values(names)))
+}
+
+// staleExceptions allow a value that was invalidated.
+var staleExceptions = append(slices.Clip(ordinaryExceptions),
+	exception{"session during an outage", func(s *suspect) bool { return s.mode == inSession && s.redisFailed(s.call) && s.allowedIfOrdinary() }},
+	exception{"key of the loader's own batch", func(s *suspect) bool {
+		o := s.origin
+		return s.mode == nested && s.call.cache == tree && o.process == s.call.process && o.call != nil && o.call.mode == nested &&
+			slices.ContainsFunc(s.loaderCalls, func(lc *loaderCall) bool {
+				return lc.process == o.process && lc.start < o.start && s.loadEndOf(lc) >= s.call.end
+			})
+	}},
+	exception{"nested read during an outage", func(s *suspect) bool {
+		return s.mode == nested && s.redisFailed(s.call) && s.allowedIfOrdinary()
+	}},
+)
+
+var ordinaryExceptions = []exception{
+	{"unconfirmed invalidation", func(s *suspect) bool {
+		c := s.invalidation.call
+		return !c.confirmed() && c.process != s.call.process && !s.overdue(s.recovered(c.process, c.end))
+	}},
+	{"invalidation lost in a failover", func(s *suspect) bool {
+		at, lost := s.replayed(s.invalidation.call, s.call.end)
+		return lost && !s.overdue(at)
+	}},
+	{"value loaded during an outage", func(s *suspect) bool {
+		o := s.origin
+		return s.usesLocalTier() && o.loaded && o.process == s.call.process && s.call.start <= s.degradedUntil(o) && s.call.process != s.invalidation.call.process
+	}},
+	{"FallbackStale", func(s *suspect) bool {
+		return s.policy.Fallback == cache.FallbackStale && s.usesLocalTier() && s.mayBeStale() && !s.connected(s.call.process, s.call.span) &&
+			s.call.process != s.invalidation.call.process
+	}},
+	{"Set after an invalidation", func(s *suspect) bool {
+		o := s.part.readBy
+		return o != nil && o.cache == rows && !o.loaded && o.call.action == set && s.stored(o) > s.invalidation.row.committed
+	}},
+	{"lagging replica", func(s *suspect) bool {
+		return s.readLaggingReplica() && s.config.Replica == alwaysReplica && s.call.start <= s.origin.end+s.policy.ReplicaLag
+	}},
+	{"lost lag marker", func(s *suspect) bool {
+		marked := span{s.invalidation.row.committed, s.invalidation.call.end}
+		return s.readLaggingReplica() && slices.ContainsFunc(s.faults, func(f *step) bool {
+			return f.losesData() && f.lossSpan().overlaps(marked) && f.at < s.part.readBy.end
+		})
+	}},
+	{"nested entry built from a replica", func(s *suspect) bool {
+		return s.readLaggingReplica() && s.config.Replica == alwaysReplica && s.part.readBy != s.origin
+	}},
+	{"nested entry after a late invalidation", func(s *suspect) bool {
+		return s.part.readBy != s.origin && slices.ContainsFunc(s.invalidation.inner, func(c *call) bool {
+			_, lost := s.replayed(c, s.call.end)
+			return lost || !c.confirmed()
+		})
+	}},
+}
+
+// allowedIfOrdinary reports whether an ordinary read could return the suspect's value.
+func (s *suspect) allowedIfOrdinary() bool {
+	relaxed := *s
+	relaxed.mode = ordinary
+	return !relaxed.overdue(s.invalidation.call.end) || relaxed.firstException(ordinaryExceptions) != ""
+}
+
+// usesLocalTier reports whether the suspect's mode allows a value from the local tier, as far as its invalidation
+// is concerned.
+func (s *suspect) usesLocalTier() bool {
+	return s.mode == ordinary || s.mode == inSession && !s.ownSession()
+}
+
+// mayBeStale reports whether the result is marked as stale, or comes from a call that cannot tell.
+func (s *suspect) mayBeStale() bool { return s.result.stale || s.call.action != getResult }
+
+// replayed reports whether Redis lost the effect of a call before a time, and when the caller's process has
+// repeated it.
+func (k *checker) replayed(c *call, before time.Duration) (at time.Duration, lost bool) {
+	if at = c.end; !c.confirmed() {
+		at = k.recovered(c.process, at)
+	}
+	for _, f := range k.faults {
+		if f.loss > 0 && f.loss != everything && f.at < before && f.lossSpan().overlaps(span{c.start, at}) {
+			if at, lost = max(at, k.recovered(c.process, f.end())), true; !k.config.hasBus() {
+				at = everything // only the bus notices a new server
+			}
+		}
+	}
+	return at, lost
+}
+
+// degradedUntil returns until when a loaded value that did not reach Redis may be served, or 0 if it did.
+func (k *checker) degradedUntil(o *origin) time.Duration {
+	began, end := o.start, k.loadEnd(o)
+	if o.call != nil {
+		began = o.call.start
+	}
+	if end == everything || !k.connected(o.process, span{began, end + writeBudget}) && o.process.sawErrors(span{began - recovery, end + writeBudget}) {
+		return end + writeBudget + degradedTTL
+	}
+	return 0
+}
+
+// readLaggingReplica reports whether the outdated row came from the replica after its successor was committed.
+func (s *suspect) readLaggingReplica() bool {
+	o := s.part.readBy
+	return o != nil && o.replica && o.end > s.invalidation.row.committed
+}
+
+// expiryExceptions allow a value beyond its TTL.
+var expiryExceptions = []exception{
+	{"stale-if-error", func(s *suspect) bool {
+		o := s.origin
+		return s.policy.StaleTTL > 0 && !o.absent && s.mayBeStale() && s.call.start <= s.expiry(o)+s.policy.StaleTTL &&
+			(!s.healthy(s.call.span) || s.timeSaturated(span{s.call.start - s.policy.RetryAfter, s.call.end}) > 0)
+	}},
+}
+
+// lookupExceptions allow an index lookup to miss a row.
+var lookupExceptions = []exception{laggingLookup}
+
+var laggingLookup = exception{"lagging replica", func(s *suspect) bool {
+	return s.call.action == lookup && s.config.Replica == alwaysReplica && s.commitsDuring(span{s.call.start - s.policy.ReplicaLag, s.call.end}) > 0
+}}
+
+// mismatchExceptions allow ErrIndexMismatch.
+var mismatchExceptions = append(slices.Clip(lookupExceptions),
+	exception{"email that keeps moving", func(s *suspect) bool { return s.commitsDuring(s.call.span) >= 3 }},
+)
+
+func (k *checker) commitsDuring(during span) (n int) {
+	for _, r := range slices.Concat(k.db.versions...) {
+		if during.overlaps(span{r.committed, r.committed}) {
+			n++
+		}
+	}
+	return n
+}
+
+// lossExceptions allow a read to miss a value that was set.
+var lossExceptions = []exception{
+	{"Redis is unavailable", func(s *suspect) bool { return s.redisFailed(s.call) }},
+	{"Redis lost the value", func(s *suspect) bool {
+		return slices.ContainsFunc(s.faults, func(f *step) bool {
+			return f.losesData() && f.at < s.call.end && f.lossSpan().overlaps(span{s.origin.start, s.origin.end})
+		})
+	}},
+	{"Set after a lost epoch or tag number", func(s *suspect) bool {
+		return slices.ContainsFunc(s.faults, func(f *step) bool {
+			restored := f.end()
+			for _, p := range s.processes {
+				restored = max(restored, s.recovered(p, f.end()))
+			}
+			return f.loss > 0 && f.loss != everything && f.at < s.origin.end && (s.origin.start < restored || !s.config.hasBus()) &&
+				(s.writesDuring(values, s.key, f.lossSpan(), func(c *call) bool { return c.is(invalidateAll, invalidateTags) }) ||
+					slices.ContainsFunc(s.faults, func(earlier *step) bool { return earlier.losesData() && earlier.at < f.at }))
+		})
+	}},
+	{"Update that lost its lease", func(s *suspect) bool {
+		return slices.ContainsFunc(s.competing(s.origin, s.call), func(o *origin) bool {
+			return o.call.action == update && (!s.connected(o.process, o.span) || s.faultDuring(o.span, (*step).losesData) ||
+				s.writesDuring(values, s.key, span{0, o.end}, func(c *call) bool { return c != o.call && s.lastEffect(c) > o.start }))
+		})
+	}},
+	{"invalidation that arrives late", func(s *suspect) bool {
+		return s.writesDuring(values, s.key, span{0, s.origin.start}, func(c *call) bool {
+			at, lost := s.replayed(c, s.call.end)
+			removes := c.action != set && c.action != setMany
+			return removes && (!c.confirmed() || lost && c.action == invalidateTags) && at > s.origin.start
+		})
+	}},
+}
+
+// lastEffect returns until when the commands of a call may reach Redis, and its message the other processes.
+func (k *checker) lastEffect(c *call) time.Duration {
+	if c.err == nil && k.connected(c.process, c.span) {
+		return c.end + k.config.MaxDelay
+	}
+	return min(k.recovered(c.process, c.end), max(c.end+recovery, k.lastFault()))
+}
+
+// writeExceptions allow a write to fail although Redis works.
+var writeExceptions = []exception{
+	{"Set overlaps another write", func(s *suspect) bool {
+		return s.call.cache == rows && errors.Is(s.call.err, cache.ErrNotKept) && (s.config.TwoSchemas || s.config.Versions || s.keyWasWritten())
+	}},
+}
+
+// keyWasWritten reports whether another call wrote or invalidated something that the suspect's call needs.
+func (s *suspect) keyWasWritten() bool {
+	during := span{s.call.start - s.notice(), s.call.end}
+	return slices.ContainsFunc(s.call.keys, func(key int) bool {
+		if s.call.cache == tree || s.call.cache == pages || s.call.action == lookup {
+			key = anyKey
+		}
+		isOther := func(c *call) bool { return c != s.call }
+		return s.writesDuring(s.call.cache, key, during, isOther) || s.call.cache == pages && s.writesDuring(rows, key, during, isOther)
+	})
+}
+
+var hotKey = exception{"key written during the call", (*suspect).keyWasWritten}
+
+// slowExceptions allow a call to take longer than its round trips and loads.
+var slowExceptions = []exception{hotKey, laggingLookup}
+
+// budgetExceptions allow a read to take longer than its read budgets.
+var budgetExceptions = []exception{
+	{"wait for another process's load", func(s *suspect) bool {
+		return slices.ContainsFunc(s.leasesSeen, func(seen leaseSeen) bool {
+			return seen.process == s.call.process && s.call.overlaps(span{seen.at, seen.at + 2*readBudget}) &&
+				slices.ContainsFunc(s.call.keys, func(key int) bool { return strings.HasSuffix(seen.key, ":"+strconv.Itoa(key)) })
+		})
+	}},
+	hotKey,
+}
+
+// limitExceptions allow a load beyond MaxLoads.
+var limitExceptions = []exception{
+	{"load that a loader waits for", func(s *suspect) bool { return s.awaitedByLoader(s.loaderCall) }},
+}
+
+// loadExceptions allow a second load of a key.
+var loadExceptions = []exception{
+	{"read that does not wait for a lease", func(s *suspect) bool {
+		impatient := s.config.Policy.LeaseWait != 0
+		return slices.ContainsFunc([]*origin{s.earlier, s.origin}, func(o *origin) bool {
+			return o.call != nil && (impatient || o.call.mode == nested || s.awaitedByLoader(&loaderCall{o.span, o.process, o.call})) && s.overlapsOtherRead(o)
+		})
+	}},
+	{"tag invalidated during a recent load", func(s *suspect) bool {
+		return slices.ContainsFunc([]*origin{s.earlier, s.origin}, func(o *origin) bool { return s.tagChurn(o) && s.overlapsOtherRead(o) })
+	}},
+	{"new tag set", func(s *suspect) bool {
+		return s.config.tagged(s.origin.cache) && s.policy.ReplicaLag > 0 && slices.ContainsFunc(s.tagSets, func(created time.Duration) bool {
+			return s.earlier.call.overlaps(span{created, created + s.policy.ReplicaLag + s.config.roundTrip()})
+		})
+	}},
+	{"two schemas", func(s *suspect) bool {
+		o := s.origin
+		return slices.ContainsFunc(s.calls, func(c *call) bool { // the newer schema replaces the entry, and may refresh its own
+			return c.cache == o.cache && c.concerns(o.key) && c.process.schema > o.process.schema &&
+				c.overlaps(span{s.earlier.call.start - s.policy.TTL - max(0, s.policy.NegativeTTL), o.end})
+		})
+	}},
+	{"lost epoch without a bus", func(s *suspect) bool {
+		return !s.config.hasBus() && slices.ContainsFunc(s.faults, func(f *step) bool { return f.losesData() && f.at < s.origin.start })
+	}},
+}
+
+// tagChurn reports whether a process had stopped waiting for leases, because a tag had made its last load useless.
+func (k *checker) tagChurn(o *origin) bool {
+	return o.call != nil && slices.ContainsFunc(k.origins, func(last *origin) bool {
+		if !last.loaded || last.process != o.process || last.cache != o.cache || last.key != o.key || last.start >= o.start {
+			return false
+		}
+		end := k.loadEnd(last)
+		return o.call.start < end+max(time.Second, end-last.start)+k.config.roundTrip() && k.config.tagged(o.cache) &&
+			k.writesDuring(o.cache, o.key, span{last.start - recovery, end}, func(c *call) bool { return c.is(invalidateTags, finishTx) })
+	})
+}
+
+// overlapsOtherRead reports whether another call may have held the key's lease when the call of a load asked for it.
+func (k *checker) overlapsOtherRead(o *origin) bool {
+	return slices.ContainsFunc(k.calls, func(c *call) bool {
+		return c != o.call && c.cache == o.cache && c.concerns(o.key) &&
+			span{c.start, c.end + fillTrips*k.config.roundTrip()}.overlaps(span{o.call.start, o.start})
+	})
+}

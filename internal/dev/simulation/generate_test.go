@@ -1,0 +1,262 @@
+package simulation
+
+import (
+	"math"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/go-nearside/nearside/cache"
+)
+
+const (
+	stepsPerRun = 200
+	emails      = 3
+	groups      = 2
+	// firstUnknownKey and the keys after it never have a row.
+	firstUnknownKey = 10
+)
+
+// generator makes scenarios. Each enables a random subset of the features, calls and faults and uses very few
+// keys, so that rare interleavings become common (Groce et al., "Swarm Testing", ISSTA 2012).
+type generator struct {
+	*rand.Rand
+	config config
+	steps  []step
+	now    time.Duration
+
+	modes          []readMode
+	vias           []action
+	faults         []action
+	serverDownTill time.Duration
+}
+
+func generate(seed uint64) scenario {
+	g := &generator{Rand: rand.New(rand.NewPCG(seed, 0))}
+	g.chooseConfig()
+	g.modes = append(subset(g, ordinary, consistent, inSession, bypass), ordinary, ordinary)
+	g.vias = subset(g, invalidate, invalidate, update, invalidateAll, invalidateTags)
+	for range pick(g, 1, 2, 4, 8) {
+		fault := pick(g, cut, partition, stall, mute, mute, slow, flaky, flaky, pause, kill, restart, failover, failover, flush, evict, slowQueries, failingQuery)
+		if g.config.OpenLocal {
+			fault = pick(g, slowQueries, failingQuery)
+		}
+		g.faults = append(g.faults, fault)
+	}
+	faultRate, writeRate := pick(g, 0, 0.01, 0.02, 0.02, 0.04), pick(g, 0.1, 0.3, 0.5)
+	for len(g.steps) < stepsPerRun {
+		g.advance()
+		switch {
+		case g.chance(faultRate):
+			g.addFault()
+		case g.chance(0.004), g.config.OpenLocal && g.chance(0.004):
+			g.addSweep()
+		case g.chance(writeRate):
+			g.addWrite(pick(g, g.config.Caches...))
+		case g.chance(0.08):
+			g.addBurst(pick(g, g.config.Caches...))
+		default:
+			g.add(g.read(pick(g, g.config.Caches...)))
+		}
+	}
+	return scenario{seed: seed, config: g.config, steps: g.steps}
+}
+
+func pick[T any](g *generator, choices ...T) T { return choices[g.IntN(len(choices))] }
+
+// subset returns about half of the choices, and at least one.
+func subset[T any](g *generator, choices ...T) (some []T) {
+	for _, choice := range choices {
+		if g.chance(0.5) {
+			some = append(some, choice)
+		}
+	}
+	if len(some) == 0 {
+		return []T{pick(g, choices...)}
+	}
+	return some
+}
+
+func (g *generator) chance(p float64) bool { return g.Float64() < p }
+
+// between returns a duration whose logarithm is uniform, because races occur at every scale.
+func (g *generator) between(low, high time.Duration) time.Duration {
+	return time.Duration(float64(low) * math.Pow(float64(high)/float64(low), g.Float64()))
+}
+
+func (g *generator) chooseConfig() {
+	const ms = time.Millisecond
+	c := &g.config
+	*c = config{
+		Processes: pick(g, 2, 2, 3), Keys: pick(g, 2, 3, 4),
+		Caches: slices.Clone(pick(g,
+			[]cacheName{rows}, []cacheName{rows}, []cacheName{values}, []cacheName{values}, []cacheName{tree}, []cacheName{fetched},
+			[]cacheName{rows, pages}, []cacheName{rows, pages, tree, fetched, values})),
+		Heartbeat: pick(g, 500*ms, 500*ms, 500*ms, 100*ms, cache.Off), MaxLoads: pick(g, 1, 2, 4, 256, 256),
+		Loader: pick(g, batchLoader, singleLoader, strictLoader), Tags: g.chance(0.4), Versions: g.chance(0.3), TwoSchemas: g.chance(0.15),
+		MaxDelay: pick(g, ms/4, 2*ms, 2*ms, 8*ms), MaxQuery: pick(g, 2*ms, 20*ms, 20*ms), TLS: g.chance(0.2), Anonymous: g.chance(0.2),
+	}
+	c.Index = slices.Contains(c.Caches, rows) && g.chance(0.5)
+	if g.chance(0.15) {
+		c.OpenLocal, c.Processes, c.TwoSchemas, c.TLS, c.Anonymous = true, 1, false, false, false
+	}
+	if slices.Contains(c.Caches, tree) {
+		c.Keys = 4
+		order := g.Perm(c.Keys)
+		c.Parents = slices.Repeat([]int{noParent}, c.Keys)
+		for i, key := range order[1:] {
+			if g.chance(0.7) {
+				c.Parents[key] = order[g.IntN(i+1)]
+			}
+		}
+	}
+	p := &c.Policy
+	p.TTL, p.Jitter = pick(g, time.Second, 6*time.Second, time.Minute, time.Minute), pick(g, 0, 0.5, cache.Off)
+	p.LocalTTL, p.NegativeTTL = pick(g, 0, 0, 0, 400*ms, cache.Off), pick(g, 0, 0, 200*ms, cache.Off)
+	p.LeaseTTL, p.LeaseWait = pick(g, 0, 0, 600*ms), pick(g, 0, 0, 0, 0, 50*ms, cache.Off)
+	p.Fallback = pick(g, "", "", "", cache.FallbackError)
+	if g.chance(0.3) {
+		p.StaleTTL, p.SoftTimeout, p.Fallback = 10*time.Second, pick(g, 0, 300*ms), pick(g, p.Fallback, p.Fallback, cache.FallbackStale)
+	}
+	if p.LocalTTL != cache.Off && g.chance(0.3) {
+		p.RefreshAfter = pick(g, 0.1, 0.8)
+	}
+	if g.chance(0.2) {
+		c.Replica, p.ReplicaLag = pick(g, alwaysReplica, unlessRecent), pick(g, 50*ms, 700*ms)
+	}
+}
+
+// advance moves to the time of the next step. Most steps overlap, and some wait for timers and TTLs.
+func (g *generator) advance() {
+	switch {
+	case g.chance(0.02):
+		g.now += g.between(500*time.Millisecond, 6*time.Second)
+	case g.chance(0.25):
+		g.now += g.between(20*time.Millisecond, 500*time.Millisecond)
+	default:
+		g.now += g.between(50*time.Microsecond, 20*time.Millisecond)
+	}
+}
+
+func (g *generator) add(s step) {
+	s.at = g.now
+	g.steps = append(g.steps, s)
+}
+
+func (g *generator) process() int { return g.IntN(g.config.Processes) }
+func (g *generator) key() int     { return g.IntN(g.config.Keys) }
+
+func (g *generator) someKeys() []int { return g.Perm(g.config.Keys)[:1+g.IntN(g.config.Keys)] }
+
+func (g *generator) timeout() time.Duration {
+	if g.chance(0.05) {
+		return g.between(200*time.Microsecond, 300*time.Millisecond)
+	}
+	return 0
+}
+
+func (g *generator) read(name cacheName) step {
+	s := step{process: g.process(), cache: name, keys: []int{g.key()}, mode: pick(g, g.modes...), timeout: g.timeout()}
+	s.action = pick(g, get, getResult, getResult, getMany, getMany, getCached)
+	switch {
+	case name == fetched:
+		s.action = pick(g, fetch, fetch, fetch, getCached)
+	case name == rows && g.config.Index && g.chance(0.5):
+		s.action, s.keys = lookup, []int{g.IntN(emails)}
+	case name == rows && g.chance(0.1):
+		s.action = fetch
+	case s.action == getMany:
+		s.keys = g.someKeys()
+		if name == rows && g.chance(0.1) { // more than cache.Single loads at once
+			first := firstUnknownKey + 20*g.IntN(4)
+			for key := range 17 {
+				s.keys = slices.Insert(s.keys, 0, first+key)
+			}
+		}
+	}
+	return s
+}
+
+// addBurst adds reads that all overlap. Half of the bursts repeat one read.
+func (g *generator) addBurst(name cacheName) {
+	s, same, spread := g.read(name), g.chance(0.5), g.between(20*time.Microsecond, 5*time.Millisecond)
+	for range 2 + g.IntN(8) {
+		g.add(s)
+		g.now += g.between(time.Microsecond, spread)
+		if !same {
+			s = g.read(name)
+		} else if g.chance(0.3) {
+			s.process = g.process()
+		}
+	}
+}
+
+func (g *generator) addWrite(name cacheName) {
+	s := step{process: g.process(), keys: []int{g.key()}, email: g.IntN(emails), group: g.IntN(groups), via: pick(g, g.vias...)}
+	if s.via == invalidateTags && !g.config.Tags || s.via == invalidateAll && g.chance(0.5) {
+		s.via = invalidate
+	}
+	if slices.Contains(g.modes, inSession) && g.chance(0.5) {
+		s.mode = inSession
+	}
+	if g.chance(0.2) {
+		s.duration = g.between(time.Millisecond, 300*time.Millisecond)
+	}
+	s.timeout, s.change = g.timeout(), pick(g, put, put, put, softDelete, remove)
+	switch {
+	case name == values:
+		s.cache, s.action = values, pick(g, set, set, set, setMany, s.via)
+		if s.is(setMany, invalidate) {
+			s.keys = g.someKeys()
+		}
+	case name == rows && g.chance(0.05):
+		s.cache, s.action = rows, warm
+	case g.chance(0.2):
+		s.action, s.reversed = transaction, g.chance(0.5)
+		if g.chance(0.2) {
+			s.change = rollback
+		}
+	default:
+		s.action = write
+	}
+	g.add(s)
+}
+
+// addSweep adds enough invalidations to exceed a batch. Without Redis they are cheap, so there are enough to
+// collide with the other keys in the table of generations.
+func (g *generator) addSweep() {
+	amount := 600
+	if g.config.OpenLocal {
+		amount = 40_000
+	}
+	g.add(step{action: sweep, process: g.process(), cache: other, amount: amount})
+}
+
+func (g *generator) addFault() {
+	s := step{action: pick(g, g.faults...), process: g.process(), duration: g.between(pick(g, 100*time.Millisecond, 2*time.Second), 8*time.Second)}
+	if s.affectsServer() || s.affectsDatabase() || s.affectsNetwork() && g.chance(0.3) {
+		s.process = allProcesses
+	}
+	switch s.action {
+	case cut, flush:
+		s.duration = 0
+	case evict:
+		s.duration, s.amount = 0, g.IntN(1000)
+	case slow:
+		s.amount, s.duration = pick(g, 45, 90, 90, 150), g.between(time.Second, 8*time.Second)
+	case restart, failover:
+		if g.now < g.serverDownTill {
+			return
+		}
+		s.duration, s.loss = g.between(time.Millisecond, 3*time.Second), pick(g, 0, g.between(5*time.Millisecond, 5*time.Second))
+		if s.action == restart && g.chance(0.5) {
+			s.loss = everything
+		}
+		g.serverDownTill = g.now + s.duration + time.Millisecond
+	}
+	g.add(s)
+	if s.affectsNetwork() && s.duration > 0 && g.chance(0.3) { // an outage overloads the database
+		g.now += time.Microsecond
+		g.add(step{action: pick(g, slowQueries, slowQueries, failingQuery), process: allProcesses, duration: s.duration})
+	}
+}

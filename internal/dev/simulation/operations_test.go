@@ -1,0 +1,337 @@
+package simulation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/cache/session"
+)
+
+// perform runs a step that is not a fault.
+func (p *process) perform(s *step) {
+	w, ctx := p.w, context.Background()
+	var made []*invalidation
+	switch s.mode {
+	case consistent:
+		ctx = cache.Consistent(ctx)
+	case bypass:
+		ctx = cache.Bypass(ctx)
+	case inSession:
+		w.locked(func() { ctx = session.Resume(ctx, w.token) })
+		defer w.locked(func() {
+			w.token = max(w.token, session.Token(ctx))
+			for _, inv := range made {
+				inv.inSessionAt = w.now()
+			}
+		})
+	}
+	switch {
+	case s.action == write:
+		made = p.write(ctx, s)
+	case s.action == transaction:
+		made = p.transact(ctx, s)
+	case s.action == warm:
+		p.warm(ctx, s)
+	case s.action == sweep:
+		p.sweep(ctx, s)
+	case s.is(set, setMany, update, invalidate, invalidateAll, invalidateTags):
+		made = p.writeValues(ctx, s)
+	default:
+		p.read(ctx, s)
+	}
+	w.locked(func() { w.invalidations = append(w.invalidations, made...) })
+}
+
+// record runs one call of the library and adds it to the history.
+func (p *process) record(ctx context.Context, c call, run func(context.Context, *call) error) *call {
+	w := p.w
+	p.yield()
+	c.span, c.process = span{w.now(), everything}, p
+	p.sample()
+	w.locked(func() { w.calls = append(w.calls, &c) })
+	if c.timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, c.timeout)
+		defer cancel()
+	}
+	err := run(context.WithValue(ctx, callKey{}, &c), &c)
+	p.sample()
+	w.locked(func() {
+		c.end, c.err, c.canceled = w.now(), err, c.timeout == 0 && ctx.Err() != nil
+		for _, o := range c.written {
+			o.span, o.call = c.span, &c
+		}
+	})
+	return &c
+}
+
+func (p *process) read(ctx context.Context, s *step) *call {
+	return p.record(ctx, call{action: s.action, cache: s.cache, keys: s.keys, mode: s.mode, timeout: s.timeout}, func(ctx context.Context, c *call) error {
+		from, r := p.caches[s.cache], result{key: s.keys[0]}
+		switch s.action {
+		case get:
+			r.value, r.err = from.Get(ctx, r.key)
+		case getCached:
+			r.value, r.err = from.GetCached(ctx, r.key)
+		case lookup:
+			r.value, r.err = p.index.Get(ctx, r.key)
+		case fetch:
+			key := r.key
+			r.value, r.err = from.Fetch(ctx, key, func(ctx context.Context) (value, error) { return p.loadOne(ctx, s.cache, key) })
+		case getResult:
+			full, err := from.GetResult(ctx, r.key)
+			r.value, r.tier, r.stale, r.err = full.Value, full.Tier, full.Stale, err
+		case getMany:
+			found, err := from.GetMany(ctx, s.keys)
+			failed, _ := errors.AsType[*cache.KeyErrors[int]](err)
+			for _, key := range s.keys {
+				v, ok := found[key]
+				if r = (result{key: key, value: v}); failed != nil && failed.ByKey[key] != nil {
+					r.err = failed.ByKey[key]
+				} else if !ok {
+					r.err = errOmitted
+				}
+				c.results = append(c.results, r)
+			}
+			return err
+		}
+		c.results = []result{r}
+		return r.err
+	})
+}
+
+// readOf returns the usual read of one key.
+func readOf(name cacheName, key int, mode readMode) *step {
+	s := &step{action: getResult, cache: name, keys: []int{key}, mode: mode}
+	if name == fetched {
+		s.action = fetch
+	}
+	return s
+}
+
+// invalidate calls Invalidate, InvalidateAll or InvalidateTags.
+func (p *process) invalidate(ctx context.Context, c call) *call {
+	return p.record(ctx, c, func(ctx context.Context, c *call) error {
+		switch c.action {
+		case invalidateAll:
+			return p.caches[c.cache].InvalidateAll(ctx)
+		case invalidateTags:
+			return p.client.InvalidateTags(ctx, c.tags...)
+		}
+		return p.caches[c.cache].Invalidate(ctx, c.keys...)
+	})
+}
+
+// commit applies the change of a step. It reports false if the process was killed.
+func (p *process) commit(s *step) (before, after row, ok bool) {
+	w := p.w
+	p.yield()
+	w.locked(func() {
+		if ok = !p.dead(); ok {
+			before, after = w.db.commit(s, w.now())
+			w.events = append(w.events, event{w.now(), p.name, fmt.Sprintf("commits row %d v%d: %s, email %d, group %d", after.id, after.version, s.change, after.email, after.group)})
+		}
+	})
+	return before, after, ok
+}
+
+// update calls Update with a function that commits the step's change.
+func (p *process) update(ctx context.Context, s *step, name cacheName) (c *call, before, after row, ok bool) {
+	c = p.record(ctx, call{action: update, cache: name, keys: s.keys, timeout: s.timeout, inCallback: s.duration}, func(ctx context.Context, c *call) error {
+		_, err := p.caches[name].Update(ctx, s.keys[0], func(context.Context) (value, error) {
+			time.Sleep(s.duration / 2)
+			if before, after, ok = p.commit(s); !ok {
+				return value{}, errDatabase
+			}
+			time.Sleep(s.duration / 2)
+			return p.newValue(c, s.keys[0], func(o *origin) { o.setRow(after) }), nil
+		})
+		return err
+	})
+	return c, before, after, ok
+}
+
+// newValue returns a value for a call to write.
+func (p *process) newValue(c *call, key int, fill func(*origin)) value {
+	p.w.mu.Lock()
+	defer p.w.mu.Unlock()
+	o := p.newOrigin(c.cache, key, c)
+	fill(o)
+	c.written = append(c.written, o)
+	return o.value
+}
+
+// affected returns the invalidations that a changed row needs, inner ones first, and the calls that make them.
+func (c *config) affected(s *step, before, after row) (needed []*invalidation) {
+	add := func(name cacheName, keys ...int) {
+		inv := &invalidation{cache: name, keys: keys, row: after, call: &call{action: invalidate, cache: name, keys: keys, timeout: s.timeout}}
+		if s.via == invalidateTags && (c.tagged(name) || name == pages) { // a page is only as fresh as its rows
+			inv.tag = before.tag()
+		}
+		switch {
+		case s.via == invalidateTags && c.tagged(name):
+			inv.call = &call{action: invalidateTags, tags: []string{inv.tag}, timeout: s.timeout}
+		case s.via == invalidateAll && name != tree:
+			inv.call.action, inv.call.keys = invalidateAll, nil
+		}
+		needed = append(needed, inv)
+	}
+	for _, name := range c.Caches {
+		switch id := s.keys[0]; name {
+		case rows, fetched:
+			add(name, id)
+		case pages:
+			add(name, id, (id+c.Keys-1)%c.Keys)
+		case tree:
+			for _, key := range c.descendants(id) {
+				add(name, key)
+			}
+		}
+	}
+	return needed
+}
+
+// write changes a row and then invalidates each cache, as the manual prescribes.
+func (p *process) write(ctx context.Context, s *step) []*invalidation {
+	var updated *call
+	var before, after row
+	var ok bool
+	if first := p.w.config.Caches[0]; s.via == update && s.change != remove && first != tree {
+		updated, before, after, ok = p.update(ctx, s, first)
+	} else if before, after, ok = p.commit(s); ok {
+		time.Sleep(s.duration)
+	}
+	if !ok {
+		return nil
+	}
+	needed := p.w.config.affected(s, before, after)
+	for i, inv := range needed {
+		if i == 0 && updated != nil {
+			inv.call = updated
+		} else {
+			inv.call = p.invalidate(ctx, *inv.call)
+		}
+	}
+	return linkInner(needed)
+}
+
+// linkInner sets invalidation.inner.
+func linkInner(all []*invalidation) []*invalidation {
+	for i, outer := range all {
+		for _, inner := range all[:i] {
+			if outer.cache == pages && inner.cache == rows || outer.cache == tree && inner.cache == tree {
+				outer.inner = append(outer.inner, inner.call)
+			}
+		}
+	}
+	return all
+}
+
+// transact is write inside InTx. It reads the row and invalidates before the commit, in any order. The cache tree
+// is invalidated afterwards, because its keys need an order.
+func (p *process) transact(ctx context.Context, s *step) []*invalidation {
+	w, id := p.w, s.keys[0]
+	txCtx, finish := cache.InTx(ctx)
+	var read row
+	w.locked(func() { read = w.db.row(id, w.now()) })
+	collected := slices.DeleteFunc(w.config.affected(s, read, row{}), func(inv *invalidation) bool { return inv.cache == tree })
+	if s.reversed {
+		slices.Reverse(collected)
+	}
+	for _, inv := range collected {
+		c := *inv.call
+		if c.mode, c.timeout = inTx, 0; s.via != update || inv.cache == pages {
+			p.invalidate(txCtx, c)
+			continue
+		}
+		c.action = set
+		p.record(txCtx, c, func(ctx context.Context, c *call) error {
+			return p.caches[c.cache].Set(ctx, id, p.newValue(c, id, func(o *origin) { o.uncommitted = true }))
+		})
+	}
+	p.read(txCtx, readOf(w.config.Caches[0], id, inTx))
+	time.Sleep(s.duration)
+	var after row
+	if s.change != rollback {
+		_, after, _ = p.commit(s)
+	}
+	finished := p.record(ctx, call{action: finishTx}, func(context.Context, *call) error { return finish() })
+	needed := w.config.affected(s, read, after) // after a rollback, no version is outdated
+	for _, inv := range needed {
+		if inv.cache != tree {
+			inv.call = finished
+		} else {
+			inv.call = p.invalidate(ctx, *inv.call)
+		}
+	}
+	return linkInner(needed)
+}
+
+// warm stores a row that may have changed since it was read.
+func (p *process) warm(ctx context.Context, s *step) {
+	var r row
+	if p.w.query(ctx, p, s.keys[0], false, func(asOf time.Duration) { r = p.w.db.row(s.keys[0], asOf) }) != nil || !r.exists {
+		return
+	}
+	p.record(ctx, call{action: set, cache: rows, keys: s.keys}, func(ctx context.Context, c *call) error {
+		return p.caches[rows].Set(ctx, r.id, p.newValue(c, r.id, func(o *origin) { o.setRow(r) }))
+	})
+}
+
+func (p *process) sweep(ctx context.Context, s *step) {
+	keys := make([]int, s.amount)
+	for i := range keys {
+		keys[i] = int(s.at) + i
+	}
+	p.invalidate(ctx, call{action: invalidate, cache: other, keys: keys})
+}
+
+// writeValues sets or invalidates keys of the cache values.
+func (p *process) writeValues(ctx context.Context, s *step) []*invalidation {
+	into, c := p.caches[values], call{action: s.action, cache: values, keys: s.keys, timeout: s.timeout}
+	inv := &invalidation{cache: values, keys: s.keys}
+	newValue := func(c *call, key int) value { return p.newValue(c, key, func(o *origin) { o.value.Group = s.group }) }
+	switch s.action {
+	case set:
+		inv.call = p.record(ctx, c, func(ctx context.Context, c *call) error { return into.Set(ctx, s.keys[0], newValue(c, s.keys[0])) })
+	case setMany:
+		inv.call = p.record(ctx, c, func(ctx context.Context, c *call) error {
+			all := map[int]value{}
+			for _, key := range s.keys {
+				all[key] = newValue(c, key)
+			}
+			return into.SetMany(ctx, all)
+		})
+	case update:
+		c.inCallback = s.duration
+		inv.call = p.record(ctx, c, func(ctx context.Context, c *call) error {
+			_, err := into.Update(ctx, s.keys[0], func(context.Context) (value, error) {
+				time.Sleep(s.duration)
+				return newValue(c, s.keys[0]), nil
+			})
+			return err
+		})
+	case invalidateTags:
+		inv.tag = tagOf(values, s.group)
+		c.cache, c.tags = "", []string{inv.tag}
+		fallthrough
+	case invalidateAll:
+		c.keys, inv.keys = nil, p.w.config.allKeys()
+		fallthrough
+	default:
+		inv.call = p.invalidate(ctx, c)
+	}
+	return []*invalidation{inv}
+}
+
+func (c *config) allKeys() []int {
+	keys := make([]int, c.Keys)
+	for i := range keys {
+		keys[i] = i
+	}
+	return keys
+}

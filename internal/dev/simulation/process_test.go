@@ -1,0 +1,150 @@
+package simulation
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/maintnotifications"
+
+	"github.com/go-nearside/nearside/cache"
+)
+
+// process is one instance of the application, from its start until it is killed.
+type process struct {
+	w      *world
+	slot   int // the number by which steps refer to it and its successors
+	name   string
+	schema uint16
+
+	rdb    *redis.Client
+	client *cache.Client
+	caches map[cacheName]*cache.Cache[int, value]
+	index  *cache.Index[int, int, value]
+
+	// These are guarded by world.mu.
+	life   span // end is everything until it is killed
+	conns  []*conn
+	errors []errorCount
+}
+
+// errorCount is the number of Redis errors that a process had counted at a time.
+type errorCount struct {
+	at    time.Duration
+	count uint64
+}
+
+func (p *process) dead() bool { return p.life.end != everything }
+
+// startProcess opens a client and its caches.
+func (w *world) startProcess(slot, restarts int) *process {
+	c := &w.config
+	p := &process{
+		w: w, slot: slot, name: fmt.Sprintf("p%d%s", slot, strings.Repeat("'", restarts)),
+		life: span{w.now(), everything}, caches: map[cacheName]*cache.Cache[int, value]{},
+	}
+	if c.TwoSchemas {
+		p.schema = uint16(slot % 2)
+	}
+	config := cache.Config{Heartbeat: c.Heartbeat, MaxLoads: c.MaxLoads, Logger: slog.New(slog.DiscardHandler)}
+	if c.hasBus() {
+		config.Heartbeat -= 38 // keeps heartbeats from coinciding with the library's other timers
+	}
+	if c.OpenLocal {
+		p.client = must1(cache.OpenLocal(config))
+	} else {
+		options := &redis.Options{
+			Addr: "127.0.0.1:1", PoolSize: 20, DialerRetries: 1, ReadBufferSize: 4096, WriteBufferSize: 4096,
+			Dialer: func(ctx context.Context, _, _ string) (net.Conn, error) { return w.dial(ctx, p) },
+			// This part of the handshake holds a mutex, and waiting for a mutex stops fake time.
+			MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled},
+		}
+		if c.TLS {
+			options.TLSConfig = new(tls.Config) // the Dialer does not apply it, but the library sees it
+		}
+		p.rdb = redis.NewClient(options)
+		p.client = must1(cache.Open(p.rdb, config))
+	}
+	for _, name := range append(slices.Clone(c.Caches), other) {
+		p.caches[name] = p.openCache(name)
+	}
+	if c.Index {
+		p.index = must1(cache.NewIndex(p.caches[rows], "email", p.findByEmail, func(v value) int { return v.Email }))
+	}
+	return p
+}
+
+func (p *process) openCache(name cacheName) *cache.Cache[int, value] {
+	c := &p.w.config
+	policy, hooks := c.Policy, cache.Hooks[int, value]{}
+	policy.LocalEntries = 1000 // room for all keys, in tables that are quick to allocate
+	if name == values || name == other {
+		policy.ReplicaLag = 0
+	} else {
+		policy.Schema = p.schema
+	}
+	if c.Versions && (name == rows || name == fetched) {
+		hooks.Version = func(v value) uint64 { return v.Version }
+	}
+	if c.tagged(name) {
+		hooks.Tags = func(_ int, v value) []string { return []string{tagOf(name, v.Group)} }
+	}
+	var loader cache.Loader[int, value]
+	switch {
+	case name != rows && name != pages && name != tree:
+	case c.Loader == singleLoader:
+		loader = cache.Single(func(ctx context.Context, key int) (value, error) { return p.loadOne(ctx, name, key) })
+	default:
+		loader = func(ctx context.Context, keys []int) (map[int]value, error) { return p.load(ctx, name, keys) }
+	}
+	return must1(cache.New(p.client, string(name), loader, policy, hooks))
+}
+
+func (c *config) tagged(name cacheName) bool {
+	return c.Tags && (name == rows || name == fetched || name == values)
+}
+
+// tagOf returns the tag of a value. A missing row is in group 0. The caches of rows share their tags.
+func tagOf(name cacheName, group int) string {
+	if name == values {
+		return fmt.Sprintf("value-group:%d", group)
+	}
+	return fmt.Sprintf("group:%d", group)
+}
+
+func (p *process) close() error {
+	err := p.client.Close()
+	if p.rdb != nil {
+		err = errors.Join(err, p.rdb.Close())
+	}
+	return err
+}
+
+// sample records the number of Redis errors.
+func (p *process) sample() {
+	var count uint64
+	for _, n := range p.client.Stats().RedisErrors {
+		count += n
+	}
+	p.w.locked(func() { p.errors = append(p.errors, errorCount{p.w.now(), count}) })
+}
+
+// sawErrors reports whether the process may have counted a Redis error during a span.
+func (p *process) sawErrors(during span) bool {
+	var before, after uint64
+	for _, e := range p.errors {
+		if after = e.count; e.at < during.start {
+			before = e.count
+		} else if e.at > during.end {
+			break
+		}
+	}
+	return after > before
+}

@@ -1,0 +1,247 @@
+package simulation
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/go-nearside/nearside/cache"
+)
+
+// scenario is the complete input of a run. Any subset of its steps is a valid scenario, which makes it easy to
+// shrink.
+type scenario struct {
+	seed   uint64
+	config config
+	steps  []step // in order of time
+}
+
+// cacheName identifies one of the caches that each process opens.
+type cacheName string
+
+const (
+	rows    cacheName = "rows"    // database rows, with a loader and possibly an index
+	fetched cacheName = "fetched" // database rows, read with Fetch and no loader
+	pages   cacheName = "pages"   // lists built from the cache rows
+	tree    cacheName = "tree"    // rows built from their parents in the same cache
+	values  cacheName = "values"  // values that exist only in the cache
+	other   cacheName = "other"   // receives only invalidations
+)
+
+// loaderStyle is how a loader reports missing rows.
+type loaderStyle string
+
+const (
+	batchLoader  loaderStyle = "batch"  // omits them from the map
+	singleLoader loaderStyle = "single" // cache.Single
+	strictLoader loaderStyle = "strict" // returns ErrNotFound for the whole batch
+)
+
+// replicaUse is when loaders read the lagging replica.
+type replicaUse string
+
+const (
+	alwaysReplica replicaUse = "always"
+	unlessRecent  replicaUse = "unless recently invalidated"
+)
+
+// config holds the choices that apply to a whole run. The fields are exported so that they can be printed.
+type config struct {
+	Processes int
+	OpenLocal bool
+	Caches    []cacheName
+	Keys      int
+	Parents   []int // of each key in the cache tree, or noParent
+
+	Heartbeat time.Duration
+	MaxLoads  int
+	Policy    cache.Policy
+
+	Loader     loaderStyle
+	Tags       bool
+	Index      bool
+	Versions   bool
+	TwoSchemas bool
+	Replica    replicaUse
+
+	MaxDelay  time.Duration // of a message in one direction, without faults
+	MaxQuery  time.Duration // of the database, without faults
+	TLS       bool          // the client cannot detect that an idle connection was closed
+	Anonymous bool          // scripts cannot call INFO, so any reconnect looks like a failover
+}
+
+const noParent = -1
+
+// The timeouts are the library's defaults.
+const (
+	readBudget  = 100 * time.Millisecond
+	writeBudget = 250 * time.Millisecond
+	degradedTTL = 5 * time.Second
+)
+
+func (c *config) hasBus() bool             { return c.Heartbeat != cache.Off && !c.OpenLocal }
+func (c *config) roundTrip() time.Duration { return 2 * c.MaxDelay }
+
+// page returns the rows that a page lists. Neighboring pages overlap.
+func (c *config) page(key int) []int { return []int{key, (key + 1) % c.Keys} }
+
+// descendants returns a key of the cache tree and all keys that are built from it, parents first.
+func (c *config) descendants(key int) []int {
+	keys := []int{key}
+	for i := 0; i < len(keys); i++ {
+		for child, parent := range c.Parents {
+			if parent == keys[i] {
+				keys = append(keys, child)
+			}
+		}
+	}
+	return keys
+}
+
+func (c config) String() string { return nonZeroFields(reflect.ValueOf(c)) }
+
+func nonZeroFields(v reflect.Value) string {
+	var parts []string
+	for field, value := range v.Fields() {
+		switch {
+		case value.IsZero():
+		case value.Kind() == reflect.Struct:
+			parts = append(parts, nonZeroFields(value))
+		case value.Kind() == reflect.Bool:
+			parts = append(parts, field.Name)
+		case value.CanInt() && value.Int() == cache.Off, value.CanFloat() && value.Float() == cache.Off:
+			parts = append(parts, field.Name+"=Off")
+		default:
+			parts = append(parts, fmt.Sprintf("%s=%v", field.Name, value))
+		}
+	}
+	return strings.Join(parts, " ")
+}
+
+// action is what a step does.
+type action string
+
+// Calls of the library.
+const (
+	get            action = "Get"
+	getResult      action = "GetResult"
+	getMany        action = "GetMany"
+	getCached      action = "GetCached"
+	fetch          action = "Fetch"
+	lookup         action = "Index.Get"
+	set            action = "Set"
+	setMany        action = "SetMany"
+	update         action = "Update"
+	invalidate     action = "Invalidate"
+	invalidateAll  action = "InvalidateAll"
+	invalidateTags action = "InvalidateTags"
+	finishTx       action = "finish"
+)
+
+// Sequences of calls.
+const (
+	write       action = "write"       // changes a row and invalidates what is built from it
+	transaction action = "transaction" // does the same inside InTx
+	warm        action = "warm"        // reads a row from the database and passes it to Set
+	sweep       action = "sweep"       // invalidates many keys of an unrelated cache
+)
+
+// Faults. Each lasts for step.duration.
+const (
+	cut          action = "connections reset"
+	partition    action = "network drops all packets"
+	stall        action = "network delays all packets"
+	mute         action = "subscription receives nothing"
+	slow         action = "network is slow"
+	flaky        action = "network loses replies and delays requests"
+	pause        action = "process paused"
+	kill         action = "process killed"
+	restart      action = "Redis restarts"
+	failover     action = "Redis fails over"
+	flush        action = "Redis is flushed"
+	evict        action = "Redis evicts a key"
+	slowQueries  action = "database is slow"
+	failingQuery action = "database fails"
+)
+
+// readMode is the context of a read.
+type readMode string
+
+const (
+	ordinary   readMode = ""
+	consistent readMode = "Consistent"
+	inSession  readMode = "session"
+	bypass     readMode = "Bypass"
+	inTx       readMode = "InTx"
+	nested     readMode = "in a loader"
+)
+
+// change is what a write does to its row.
+type change string
+
+const (
+	put        change = "put"
+	softDelete change = "soft-delete" // the row keeps its email, but another row may take it
+	remove     change = "delete"
+	rollback   change = "rollback"
+)
+
+// allProcesses is the process of a fault that affects each of them.
+const allProcesses = -1
+
+// everything is the loss of a server that comes back empty.
+const everything = time.Duration(1 << 62)
+
+// step is a call, a sequence of calls or a fault. Steps start at fixed times and run concurrently.
+type step struct {
+	at      time.Duration
+	action  action
+	process int
+
+	cache   cacheName
+	keys    []int
+	mode    readMode
+	timeout time.Duration // of the context, or 0
+
+	change       change
+	email, group int
+	via          action // the call with which a write invalidates
+	reversed     bool   // a transaction invalidates outer caches first
+
+	duration time.Duration // of a fault, or of the function that Update calls
+	loss     time.Duration // the age of the data with which a server comes back
+	amount   int           // the size of a sweep, the delay of a slow network in percent of readBudget, or the key to evict
+}
+
+func (s *step) end() time.Duration { return s.at + s.duration }
+
+func (s *step) isFault() bool {
+	return s.affectsNetwork() || s.affectsServer() || s.affectsDatabase() || s.action == pause || s.action == kill
+}
+
+func (s *step) affectsNetwork() bool  { return s.is(cut, partition, stall, mute, slow, flaky) }
+func (s *step) affectsServer() bool   { return s.is(restart, failover, flush, evict) }
+func (s *step) affectsDatabase() bool { return s.is(slowQueries, failingQuery) }
+
+func (s *step) affects(slot int) bool { return s.process == allProcesses || s.process == slot }
+
+func (s *step) is(actions ...action) bool { return slices.Contains(actions, s.action) }
+
+// describeFault returns the line of a fault in a history.
+func (s *step) describeFault() string {
+	text := string(s.action)
+	if s.duration > 0 {
+		text += fmt.Sprintf(" for %v", s.duration.Round(time.Millisecond))
+	}
+	switch {
+	case s.loss == everything:
+		text += ", and loses all data"
+	case s.loss > 0:
+		text += fmt.Sprintf(", and loses the last %v", s.loss.Round(time.Millisecond))
+	case s.action == slow:
+		text += fmt.Sprintf(", with round trips of %d%% of ReadBudget", s.amount)
+	}
+	return text
+}
