@@ -3,7 +3,7 @@ export GOWORK = off
 
 # The most that the tests, or the benchmarks, of one package may take.
 export TIMEOUT ?= 10m
-# Flags for make bench and make bench-paths.
+# Flags for make bench, make bench-paths and make simulate.
 ARGS ?=
 # A server to run the tests on, such as /usr/bin/valkey-server; the default is redis-server.
 SERVER ?=
@@ -14,11 +14,13 @@ COUNT ?= 1
 
 STATICCHECK = go tool -modfile="$(CURDIR)/internal/dev/tools/go.mod" staticcheck
 
-# How long make proof takes, and the seed that a run before has printed.
+# How long make simulate runs, in seconds, and make proof, in minutes.
+FOR ?= 60
 MINUTES ?= 30
+# The seed of an earlier run of either.
 SEED ?=
 
-.PHONY: help test test-long test-all lint bench bench-paths gobench mutants proof fmt vet
+.PHONY: help test test-long test-all lint bench bench-paths gobench mutants simulate proof fmt vet
 
 help:
 	@echo 'make test         tests every library package with the race detector on real Redis and PostgreSQL; SERVER=/path/to/valkey-server selects the server'
@@ -26,7 +28,8 @@ help:
 	@echo 'make test-all     runs both; all three install missing servers if that needs no password'
 	@echo 'make lint         runs gofmt, go vet, staticcheck and go mod tidy, and checks compatibility with the releases'
 	@echo 'make mutants      injects bugs one by one and checks that the tests catch each'
-	@echo 'make proof        runs the randomized fault-injection tests; MINUTES=30 SEED=n'
+	@echo 'make simulate     checks the guarantees of the cache in fake time on new seeds; FOR=seconds, or SEED=n to replay one'
+	@echo 'make proof        injects faults into real standalone, Sentinel and Cluster servers; MINUTES=30 SEED=n'
 	@echo 'make bench        compares workloads with hand-written caches; ARGS="-rows a,b -reps n" or ARGS="-traces /path/trace.xz:1000"'
 	@echo 'make bench-paths  measures single paths, locks, limits and fleets; ARGS="-rows regexp -times n -seconds s -peers -json file"'
 	@echo 'make gobench      runs the benchmarks of go test; BENCH=regexp picks, COUNT=n repeats, TIMEOUT=10m bounds a package'
@@ -57,6 +60,9 @@ gobench:
 
 mutants:
 	@.ci/servers go run ./internal/dev/mutants
+
+simulate:
+	@.ci/simulate "$(FOR)" "$(SEED)" $(value ARGS)
 
 proof:
 	@.ci/servers .ci/proof "$(MINUTES)" $(SEED)

@@ -254,6 +254,16 @@ var cacheMutants = []mutant{
 		test:  "TestBus_LateReadOfASlowLoadWhileDown$",
 	},
 	{
+		name:  "the lease script rejects entries with a newer epoch",
+		edits: []edit{{"cache/internal/remote/lua/lease.lua", "read64(current, 65) >= epoch and", "read64(current, 65) == epoch and"}},
+		test:  "TestJudge_", in: "./cache/internal/remote",
+	},
+	{
+		name:  "a local entry outlives its Redis expiry",
+		edits: []edit{{"cache/local.go", "f.key, f.Stamp, now+int64(ttl)", "f.key, f.Stamp, now+int64(ttl+200*time.Millisecond)"}},
+		test:  "TestRule9",
+	},
+	{
 		name:  "nested: waits between loads are not recorded",
 		edits: []edit{{"cache/deadlock.go", "\t\tl.waitsFor[other]++\n", ""}},
 		test:  "TestNested_FetchClosures",

@@ -14,9 +14,9 @@ func TestRunner_CountsOnlyFailuresThatTheBugCauses(t *testing.T) {
 		"m.go":   "package m\n\n// a comment\nconst answer = 42\n",
 		"m_test.go": `package m
 import "testing"
-func TestAnswer(t *testing.T)  { t.Run("sub", func(t *testing.T) { if answer != 42 { t.Error("wrong answer") } }) }
-func TestBroken(t *testing.T)  { t.Error("no server") }
-func TestSkipped(t *testing.T) { t.Skip() }`,
+func TestAnswer_Is42(t *testing.T)  { t.Run("sub", func(t *testing.T) { if answer != 42 { t.Error("wrong answer") } }) }
+func TestServer_IsMissing(t *testing.T)  { t.Error("no server") }
+func TestServer_IsSkipped(t *testing.T) { t.Skip() }`,
 	} {
 		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
@@ -27,13 +27,13 @@ func TestSkipped(t *testing.T) { t.Skip() }`,
 		test, old, new string
 		want           error
 	}{
-		{"TestAnswer", "42", "41", nil},
-		{"TestAnswer", "a comment", "another comment", errSurvived},
-		{"TestAnswer", "42", "undefined", errNoVerdict},
-		{"TestBroken", "a comment", "another comment", errBaseline},
-		{"TestSkipped", "42", "41", errBaseline},
-		{"TestMissing", "42", "41", errBaseline},
-		{"TestAnswer/missing", "42", "41", errBaseline},
+		{"TestAnswer_Is42", "42", "41", nil},
+		{"TestAnswer_Is42", "a comment", "another comment", errSurvived},
+		{"TestAnswer_Is42", "42", "undefined", errNoVerdict},
+		{"TestServer_IsMissing", "a comment", "another comment", errBaseline},
+		{"TestServer_IsSkipped", "42", "41", errBaseline},
+		{"TestAnswer_DoesNotExist", "42", "41", errBaseline},
+		{"TestAnswer_Is42/missing", "42", "41", errBaseline},
 	} {
 		finding, err := r.find(mutant{test: tc.test, in: ".", edits: []edit{{"m.go", tc.old, tc.new}}})
 		if !errors.Is(err, tc.want) || err == nil && !strings.Contains(finding, "wrong answer") {

@@ -14,7 +14,8 @@ import (
 // converge reads every key in every process, which the other invariants check, and then looks for leftovers.
 func (w *world) converge() {
 	w.locked(func() { w.finalReads = w.now() })
-	time.Sleep(500 * time.Millisecond) // for the last fills and releases
+	background := 500*time.Millisecond + 2*w.config.MaxQuery // for refreshes, fills and releases
+	time.Sleep(background)
 	w.checkLeases()
 	for slot := range w.config.Processes {
 		p := w.process(slot)
@@ -24,7 +25,7 @@ func (w *world) converge() {
 			}
 		}
 	}
-	time.Sleep(500 * time.Millisecond) // for the fills
+	time.Sleep(background)
 	w.checkLeases()
 	for slot := range w.config.Processes {
 		w.checkIdle(w.process(slot))

@@ -77,6 +77,9 @@ func (k *checker) healthyLimit(c *call) time.Duration {
 	if k.config.Loader != batchLoader { // the batch that the call shares may need three rounds of single loads
 		loads *= 3
 	}
+	if k.config.Tags && k.config.Replica == unlessRecent { // a loader that chose the replica may be called again
+		loads *= 2
+	}
 	limit := time.Duration(levels) * (readTrips*trip + time.Duration(loads)*k.config.MaxQuery)
 	const minPoll = 2 * time.Millisecond // a waiter without a bus polls at a tenth of the time it has waited
 	return (limit+k.timeSaturated(c.span))*11/10 + minPoll

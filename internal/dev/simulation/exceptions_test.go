@@ -170,7 +170,7 @@ var expiryExceptions = []exception{
 	{"stale-if-error", func(s *suspect) bool {
 		o := s.origin
 		return s.policy.StaleTTL > 0 && !o.absent && s.mayBeStale() && s.call.start <= s.expiry(o)+s.policy.StaleTTL &&
-			(!s.healthy(s.call.span) || s.timeSaturated(span{s.call.start - s.policy.RetryAfter, s.call.end}) > 0)
+			(!s.healthy(s.call.span) || s.config.MaxQuery > time.Second || s.timeSaturated(span{s.call.start - s.policy.RetryAfter, s.call.end}) > 0)
 	}},
 }
 
@@ -284,6 +284,16 @@ var loadExceptions = []exception{
 		return slices.ContainsFunc([]*origin{s.earlier, s.origin}, func(o *origin) bool {
 			return o.call != nil && (impatient || o.call.mode == nested || s.awaitedByLoader(&loaderCall{o.span, o.process, o.call})) && s.overlapsOtherRead(o)
 		})
+	}},
+	{"slow load", func(s *suspect) bool { // one waiter repeats it
+		const minHedgeDelay = 500 * time.Millisecond
+		first := s.earlier
+		for _, o := range s.origins {
+			if o.loaded && o.cache == first.cache && o.key == first.key && o.start < first.start && o.end > first.start && o.call != nil && s.suffices(o, s.origin) {
+				return false
+			}
+		}
+		return s.origin.start >= first.call.start+minHedgeDelay && s.origin.start < s.stored(first)
 	}},
 	{"tag invalidated during a recent load", func(s *suspect) bool {
 		return slices.ContainsFunc([]*origin{s.earlier, s.origin}, func(o *origin) bool { return s.tagChurn(o) && s.overlapsOtherRead(o) })

@@ -38,8 +38,13 @@ func generate(seed uint64) scenario {
 	g.vias = subset(g, invalidate, invalidate, update, invalidateAll, invalidateTags)
 	for range pick(g, 1, 2, 4, 8) {
 		fault := pick(g, cut, partition, stall, mute, mute, slow, flaky, flaky, pause, kill, restart, failover, failover, flush, evict, slowQueries, failingQuery)
-		if g.config.OpenLocal {
+		switch {
+		case g.config.OpenLocal:
 			fault = pick(g, slowQueries, failingQuery)
+		case g.config.Caches[0] == values && g.chance(0.5): // late and repeated commands are what loses values
+			fault = pick(g, flaky, flaky, flaky, failover)
+		case g.config.MaxQuery > time.Second && g.chance(0.5): // a slow load can outlast the bound for a lost message
+			fault = mute
 		}
 		g.faults = append(g.faults, fault)
 	}
@@ -97,6 +102,9 @@ func (g *generator) chooseConfig() {
 		MaxDelay: pick(g, ms/4, 2*ms, 2*ms, 8*ms), MaxQuery: pick(g, 2*ms, 20*ms, 20*ms), TLS: g.chance(0.2), Anonymous: g.chance(0.2),
 	}
 	c.Index = slices.Contains(c.Caches, rows) && g.chance(0.5)
+	if len(c.Caches) == 1 && c.Caches[0] != tree && c.Caches[0] != values && g.chance(0.2) { // loads are hedged and renew their leases
+		c.MaxQuery, c.MaxLoads, c.Index, c.Loader = 3*time.Second, 256, false, batchLoader
+	}
 	if g.chance(0.15) {
 		c.OpenLocal, c.Processes, c.TwoSchemas, c.TLS, c.Anonymous = true, 1, false, false, false
 	}

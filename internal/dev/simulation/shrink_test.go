@@ -50,7 +50,7 @@ func shrink(t *testing.T, f *failure, runs int) *failure {
 		if runs--; runs < 0 {
 			return false
 		}
-		smaller := firstFailure(check(run(t, s)), f.rule)
+		smaller := firstFailure(check(runWatched(t, s)), f.rule)
 		if smaller != nil {
 			f = smaller
 		}

@@ -5,8 +5,10 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"regexp"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -16,12 +18,13 @@ import (
 )
 
 var (
-	firstSeed  = flag.Uint64("simulation.seed", 1, "the first seed")
-	seedCount  = flag.Int("simulation.seeds", defaultSeeds, "the number of consecutive seeds")
-	duration   = flag.Duration("simulation.for", 0, "run seeds for this long instead")
-	shrinkRuns = flag.Int("simulation.shrink", 500, "the most runs to spend on shrinking a failure")
-	keepGoing  = flag.Bool("simulation.continue", false, "continue after a failing seed")
-	trace      = flag.Bool("simulation.trace", false, "include Redis commands in the history of a failure")
+	firstSeed      = flag.Uint64("simulation.seed", 1, "the first seed")
+	seedCount      = flag.Int("simulation.seeds", defaultSeeds, "the number of consecutive seeds")
+	duration       = flag.Duration("simulation.for", 0, "run seeds for this long instead")
+	shrinkRuns     = flag.Int("simulation.shrink", 500, "the most runs to spend on shrinking a failure")
+	keepGoing      = flag.Bool("simulation.continue", false, "continue after a failing seed")
+	showExceptions = flag.Bool("simulation.exceptions", false, "print how often each exception applied")
+	trace          = flag.Bool("simulation.trace", false, "include Redis commands in the history of a failure")
 )
 
 const defaultSeeds = 100
@@ -39,16 +42,19 @@ func TestMain(m *testing.M) {
 }
 
 func TestSimulation_MeetsGuarantees(t *testing.T) {
+	if *seedCount < 1 || *duration < 0 {
+		t.Fatal("-simulation.seeds and -simulation.for must be positive")
+	}
 	began, runs, calls, excused := time.Now(), 0, 0, map[string]int{}
 	more := func() bool {
 		if *duration > 0 {
-			return time.Since(began) < *duration
+			return runs == 0 || time.Since(began) < *duration
 		}
 		return runs < *seedCount
 	}
 	for seed := *firstSeed; more() && (*keepGoing || !t.Failed()); seed++ {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
-			k := check(run(t, generate(seed)))
+			k := check(runWatched(t, generate(seed)))
 			runs, calls = runs+1, calls+len(k.calls)
 			for name, n := range k.excused {
 				excused[name] += n
@@ -59,9 +65,39 @@ func TestSimulation_MeetsGuarantees(t *testing.T) {
 		})
 	}
 	t.Logf("checked %d calls in %d seeds from %d on, %.0f calls per second", calls, runs, *firstSeed, float64(calls)/time.Since(began).Seconds())
-	for _, name := range allExceptions() {
-		t.Logf("exception %-42s %d", name, excused[name])
+	if *showExceptions {
+		for _, name := range allExceptions() {
+			t.Logf("%8d %s", excused[name], name)
+		}
 	}
+}
+
+// The manual must list exactly the exceptions that the checker makes.
+func TestExceptions_AreDocumented(t *testing.T) {
+	page, err := os.ReadFile("../../../docs/verification.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var documented []string
+	for _, match := range regexp.MustCompile(`\*"([^"]+)"\*`).FindAllStringSubmatch(string(page), -1) {
+		documented = append(documented, match[1])
+	}
+	if slices.Sort(documented); !slices.Equal(documented, allExceptions()) {
+		t.Errorf("docs/verification.md lists\n%q\nbut the checker has\n%q", documented, allExceptions())
+	}
+}
+
+// stallLimit is the real time after which a run counts as stalled. Fake time stops while a goroutine spins or waits
+// for a mutex.
+const stallLimit = 2 * time.Minute
+
+// runWatched is run, but ends the process with all stacks if the run stalls.
+func runWatched(t *testing.T, s scenario) *world {
+	defer time.AfterFunc(stallLimit, func() {
+		debug.SetTraceback("all")
+		panic(fmt.Sprintf("seed %d has stalled: a goroutine is spinning or waiting for a mutex", s.seed))
+	}).Stop()
+	return run(t, s)
 }
 
 // maxLines limits the history of a failure that could not be shrunk.

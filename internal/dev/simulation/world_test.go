@@ -73,7 +73,7 @@ func (w *world) unclean(format string, args ...any) {
 }
 
 // hangLimit is how long after the last fault a call counts as hung.
-const hangLimit = time.Minute
+const hangLimit = 2 * time.Minute
 
 // run runs a scenario in fake time.
 func run(t *testing.T, s scenario) (w *world) {
