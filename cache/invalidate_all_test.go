@@ -5,7 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
@@ -348,6 +351,35 @@ func TestInvalidateAll_LeavesNoStaleValues(t *testing.T) {
 					t.Errorf("while Redis is away: %q, %v; want the loader's error", v, err)
 				}
 			}
+		})
+	}
+}
+
+// The first read after an InvalidateAll learns the new epoch, which invalidates the local tier again. That must not
+// discard the load of a concurrent read that has the same epoch.
+func TestInvalidateAll_ConcurrentFirstReadsKeepTheirLoads(t *testing.T) {
+	for name, discover := range map[string]func(*testing.T, *instance){
+		"another read": func(t *testing.T, i *instance) { i.mustGet(t, "other", v0) },
+		"the poll":     func(*testing.T, *instance) { time.Sleep(2500 * time.Millisecond) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inFakeWorld(t, func(t *testing.T, w *world) {
+				writer, i := w.instance(t, beating(100*time.Millisecond)), w.instance(t, beating(100*time.Millisecond), valved)
+				w.put("k", v1)
+				w.put("other", v0)
+				i.mustGet(t, "other", v0)
+				mustDo(t, writer.InvalidateAll(t.Context()))
+				synctest.Wait()
+				physical := i.PhysicalKey(t, "k")
+				reply := i.valve.after(t, func(ctx context.Context, cmd redis.Cmder) bool { return aRead(ctx, cmd) && holds(cmd, physical) })
+				read := i.startGet(t.Context(), "k")
+				reply.await(t, "the read")
+				discover(t, i)
+				reply.open()
+				receive(t, "the result", read).must(t, v1)
+				synctest.Wait()
+				i.mustGetFrom(t, "k", v1, cache.TierLocal)
+			})
 		})
 	}
 }

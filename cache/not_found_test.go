@@ -192,3 +192,20 @@ func TestNotFound_OtherErrorsAreNotCached(t *testing.T) {
 		})
 	}
 }
+
+// A load's result is shared with later callers until it is stored, but not beyond its own TTL.
+func TestNotFound_IsNotSharedBeyondNegativeTTLDuringItsFill(t *testing.T) {
+	inFakeWorld(t, func(t *testing.T, w *world) {
+		i := w.instance(t, valved, beating(rareBeat), func(s *setup) { s.policy.NegativeTTL = 50 * time.Millisecond })
+		load, first := w.startHeld(t, i, "k")
+		fill := i.valve.after(t, i.scriptOn(t, "k"))
+		load.open()
+		if a := receive(t, "the first result", first); a.err != cache.ErrNotFound {
+			t.Fatalf("got %v, want ErrNotFound", a)
+		}
+		fill.await(t, "the fill")
+		w.put("k", v1)
+		time.Sleep(51 * time.Millisecond)
+		i.mustGet(t, "k", v1)
+	})
+}

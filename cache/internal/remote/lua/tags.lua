@@ -1,5 +1,6 @@
 -- Reads and records tag invalidations. One sorted set maps each tag's hash to the number of its latest invalidation. Entries older than the
--- member 'floor' are invalid regardless of their tags, so losing, evicting or trimming the set never revives an entry.
+-- member 'floor' are invalid regardless of their tags, so losing, evicting or trimming the set never revives an entry. The member 'seen' only
+-- raises the highest number.
 -- KEYS[1]  the set
 -- ARGV     1 the mode  2 the highest number that the caller knows  3 how many tags to retain
 --          'read':   4 the first number to return  5 the maximum number of tags
