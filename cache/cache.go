@@ -46,6 +46,7 @@ type Cache[K comparable, V any] struct {
 	stats       counters
 	times       times
 	loadTime    movingAverage // of successful loads
+	abandoned   atomic.Bool   // the callers of the last load left before it ended
 	hedges      bool          // Policy.LeaseWait has its default
 	retryAfter  time.Duration // Policy.RetryAfter, limited by the LocalTTL that was configured
 	isIndex     bool          // it holds the entries of an Index; set before use

@@ -32,23 +32,29 @@ func TestCancel_LeaseThatArrivesAfterItsReleaseIsRemoved(t *testing.T) {
 	})
 }
 
-// A client that disconnects says nothing about the database, unless its load was unusually slow.
-func TestCancel_OnlyASlowLoadMakesLaterReadsStale(t *testing.T) {
-	for after, want := range map[time.Duration]string{99 * time.Millisecond: v2, 100 * time.Millisecond: v1} {
+// A client that disconnects says nothing about the database, unless its load was unusually slow or it is not the only one.
+func TestCancel_OnlySlowOrRepeatedLoadsMakeLaterReadsStale(t *testing.T) {
+	for _, tc := range []struct {
+		after time.Duration
+		reads int
+		want  string
+	}{{99 * time.Millisecond, 1, v2}, {100 * time.Millisecond, 1, v1}, {time.Millisecond, 2, v1}} {
 		inFakeWorld(t, func(t *testing.T, w *world) {
 			i := w.instance(t, beating(rareBeat), func(s *setup) { s.policy = cache.Policy{TTL: time.Second, StaleTTL: time.Hour} })
 			w.put("k", v1)
 			i.mustGet(t, "k", v1)
 			time.Sleep(2 * time.Second)
 			w.put("k", v2)
-			w.hold(t)
-			ctx, cancel := context.WithTimeout(t.Context(), after)
-			defer cancel()
-			if _, err := i.Get(ctx, "k"); !errors.Is(err, context.DeadlineExceeded) {
-				t.Fatalf("the canceled read returned %v", err)
+			for range tc.reads {
+				w.hold(t)
+				ctx, cancel := context.WithTimeout(t.Context(), tc.after)
+				defer cancel()
+				if _, err := i.Get(ctx, "k"); !errors.Is(err, context.DeadlineExceeded) {
+					t.Fatalf("the canceled read returned %v", err)
+				}
+				synctest.Wait()
 			}
-			synctest.Wait()
-			i.mustGet(t, "k", want)
+			i.mustGet(t, "k", tc.want)
 		})
 	}
 }

@@ -61,7 +61,7 @@ func (c *Cache[K, V]) encodeResult(a *attempt[K, V], ans *answer[V], tagsBefore 
 		granted = false
 	case ans.err != nil:
 		c.stats.loadErrors.Add(1)
-		if !c.abandonedEarly(a, ans.loaded) {
+		if !a.abandoned {
 			if stale, ok := c.serveStale(a, whyFailed(ans.err)); ok {
 				*ans = stale
 				return nil

@@ -53,7 +53,9 @@ func (c *Cache[K, V]) load(l *loadGroup, attempts []*attempt[K, V], loader Loade
 		filled = make(chan struct{})
 		defer close(filled)
 	}
+	abandoned := c.abandonedEarly(l, began, out.err)
 	for i, a := range attempts {
+		a.abandoned = abandoned
 		ans := &answers[i]
 		*ans = answer[V]{tier: TierLoader, why: a.why, loaded: began, tagSequence: tagsBefore.Sequence, filled: filled}
 		ans.value, ans.err = out.of(a.key)

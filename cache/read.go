@@ -25,6 +25,7 @@ type attempt[K comparable, V any] struct {
 	staleReading *remote.Lookup // a value in Redis that may be served stale, if there was one
 	overdue      bool           // it has waited for longer than a lease lives unless it is renewed: ask the script whether the holder lives
 	hedge        bool           // the lease holder is slow, so try to share its lease
+	abandoned    bool           // see abandonedEarly
 	waiter       waiter         // woken when it is worth looking at Redis again
 }
 

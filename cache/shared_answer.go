@@ -82,7 +82,8 @@ func (c *Cache[K, V]) tooOld(f *flight[K, V], a *answer[V], arrived arrival) boo
 	case arrived.maxAge < 0 || !a.describesRow() || a.why == WhyRedis || a.why == WhyBypassed:
 		return false
 	case a.stale:
-		return c.policy.Fallback != FallbackStale && arrived.at-f.began > int64(arrived.maxAge)
+		unverifiedAllowed := c.policy.Fallback == FallbackStale && c.client.link.BusState() == remote.BusDown
+		return !unverifiedAllowed && arrived.at-f.began > int64(arrived.maxAge)
 	}
 	return a.tier == TierLoader && arrived.at-a.loaded > int64(arrived.maxAge)
 }

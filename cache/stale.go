@@ -35,9 +35,16 @@ func whyFailed(err error) Why {
 const minSlowLoad = 100 * time.Millisecond
 
 // abandonedEarly reports whether all callers left a load before it had taken unusually long. Its failure says
-// nothing about the source, so later callers must not be served stale values because of it.
-func (c *Cache[K, V]) abandonedEarly(a *attempt[K, V], began int64) bool {
-	return a.load.ctx.Err() != nil && c.client.clock.Now()-began < max(int64(minSlowLoad), 2*c.loadTime.nanos.Load())
+// nothing about the source, so later callers must not be served stale values because of it. A second such load in a
+// row does count, because callers with short deadlines never wait longer.
+func (c *Cache[K, V]) abandonedEarly(l *loadGroup, began int64, err error) bool {
+	if err == nil && c.abandoned.Load() {
+		c.abandoned.Store(false)
+	}
+	if err == nil || l.ctx.Err() == nil {
+		return false
+	}
+	return !c.abandoned.Swap(true) && c.client.clock.Now()-began < max(int64(minSlowLoad), 2*c.loadTime.nanos.Load())
 }
 
 // staleEnd is when what is filled now may no longer be served stale; 0 if it never may.

@@ -274,3 +274,23 @@ func TestStale_ValueDeletedFromRedisIsNotServed(t *testing.T) {
 		}
 	})
 }
+
+// FallbackStale may serve an invalidated value only during an outage. Without a bus, a stale answer that is shared
+// while its load continues has the usual bound.
+func TestFallbackStale_KeepsLocalTTLWithoutABus(t *testing.T) {
+	inFakeWorld(t, func(t *testing.T, w *world) {
+		stale := func(s *setup) {
+			s.policy = cache.Policy{TTL: time.Second, LocalTTL: 100 * time.Millisecond, StaleTTL: time.Hour, SoftTimeout: 10 * time.Millisecond, Fallback: cache.FallbackStale}
+		}
+		writer, i := w.instance(t, stale), w.instance(t, stale)
+		w.put("k", v1)
+		i.mustGet(t, "k", v1)
+		time.Sleep(2 * time.Second)
+		slow := w.hold(t)
+		defer slow.open()
+		i.mustGet(t, "k", v1)
+		w.change(t, writer, "k", v2)
+		time.Sleep(100 * time.Millisecond)
+		i.mustGet(t, "k", v2)
+	})
+}

@@ -55,7 +55,7 @@ func (s *Scope) Fetch(ctx context.Context) (now Snapshot, ok bool) {
 }
 
 // FetchLatest is like Fetch, but always asks Redis. The state then includes every confirmed invalidation, even
-// if its message has not arrived.
+// if its message has not arrived. It reports false if the epoch or the tags are unavailable.
 func (s *Scope) FetchLatest(ctx context.Context) (now Snapshot, ok bool) {
 	link := s.Epochs.link
 	if link.Offline != nil {
@@ -64,12 +64,14 @@ func (s *Scope) FetchLatest(ctx context.Context) (now Snapshot, ok bool) {
 	since, _ := s.Epochs.Current()
 	at, get := link.Clock.Now(), rediscall.NewCommand(ctx, "get", s.Epochs.Redis.EpochKey)
 	var reply coalesce.Read
-	if s.tags != nil && s.tags.CatchUp(ctx, get) == nil {
+	caughtUp := s.tags != nil && s.tags.CatchUp(ctx, get) == nil
+	if caughtUp {
 		reply.Value, reply.Err = get.Text()
 	} else {
 		reply.Value, reply.Err = link.Read.Get(ctx, s.Epochs.Redis.EpochKey)
 	}
 	now.Stamp.Local, now.Epoch, ok = s.Epochs.FromReply(ctx, &reply, at, since)
+	ok = ok && (s.tags == nil || caughtUp || s.tags.CatchUp(ctx) == nil)
 	now.TagsSynced = ok && s.SyncTags(ctx)
 	now.Tags = s.TagStamp()
 	return now, ok

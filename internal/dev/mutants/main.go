@@ -24,6 +24,10 @@ func main() {
 	pick := flag.String("run", "", "run only the mutants whose name matches")
 	verbose := flag.Bool("v", false, "print the output of the tests")
 	flag.Parse()
+	if flag.NArg() > 0 {
+		flag.Usage()
+		os.Exit(2)
+	}
 	if err := run(*pick, *verbose); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)

@@ -56,17 +56,33 @@ func (k *checker) checkRepeatedLoads() {
 		}
 		id := entry{o.cache, o.key, o.process.schema}
 		if first := last[id]; first != nil && k.suffices(first, o) && !k.excuse(loadExceptions, &suspect{checker: k, origin: o, earlier: first}) {
-			k.fail("Economical: repeated load", span{first.start, o.start}, "%s at %s: loaded %s %d, although %s had loaded it at %s",
+			k.fail("Economical: repeated load", span{first.call.start, o.start}, "%s at %s: loaded %s %d, although %s had loaded it at %s",
 				o.process.name, seconds(o.start), o.cache, o.key, first.process.name, seconds(first.start))
 		}
 		last[id] = o
 	}
 }
 
+// runningAt returns the other shared loads of a key that were running when one began.
+func (k *checker) runningAt(load *origin) (others []*origin) {
+	for _, o := range k.origins {
+		if o.loaded && o.cache == load.cache && o.key == load.key && o.start < load.start && o.end > load.start && (o.call == nil || !o.call.bypasses()) {
+			others = append(others, o)
+		}
+	}
+	return others
+}
+
 // suffices reports whether the result of a load should have served the callers of a later one.
 func (k *checker) suffices(first, second *origin) bool {
-	if first.call == nil || first.failed || first.call.err != nil && !first.absent || first.call.timeout > 0 {
-		return false
+	// The first load may have shared the lease of an earlier one. A load may also wait for its slot long after its
+	// call has decided on it.
+	began := second.start
+	for _, o := range append(k.runningAt(first), first) {
+		if o.call == nil || o.failed || o.call.canceled || o.call.err != nil && !o.absent || o.call.timeout > 0 {
+			return false
+		}
+		began = min(began, o.call.start)
 	}
 	life := k.shortestLife(k.policy.TTL)
 	if first.absent {
@@ -75,12 +91,11 @@ func (k *checker) suffices(first, second *origin) bool {
 		life = time.Duration(float64(life) * k.policy.RefreshAfter)
 	}
 	const tick = 10 * time.Millisecond // of the library's clock
-	// A load may wait for its slot long after its call has decided on it.
-	began := min(first.call.start, second.start)
 	if second.call != nil {
 		began = min(began, second.call.start)
 	}
 	since := span{began - k.notice() - max(0, k.policy.ReplicaLag), second.start}
-	return second.start < first.call.start+life-tick && k.healthy(since) && !k.writesDuring(first.cache, first.key, since, anyCall) &&
-		!k.writesDuring(other, anyKey, since, anyCall)
+	return second.start < first.call.start+life-tick && k.healthy(since) && !k.writesDuring(first.cache, first.key, span{0, since.end}, func(c *call) bool {
+		return c.end >= since.start || !c.confirmed() && k.lastEffect(c) >= since.start
+	})
 }

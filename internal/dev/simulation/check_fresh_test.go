@@ -95,7 +95,8 @@ func (s *suspect) overdue(applied time.Duration) bool {
 	switch {
 	case c.process == inv.call.process, s.mode == consistent, s.mode == nested, s.ownSession():
 	case !s.config.hasBus():
-		if bound = max(0, s.policy.LocalTTL); inv.tag != "" {
+		bound = max(0, s.policy.LocalTTL) + s.redisRead(c.process, span{inv.call.start, c.start})
+		if inv.tag != "" {
 			bound += tagSyncInterval
 		}
 	case s.connected(c.process, span{inv.call.start, min(c.start, applied+s.config.MaxDelay)}):
@@ -104,6 +105,14 @@ func (s *suspect) overdue(applied time.Duration) bool {
 		bound = 3 * s.config.Heartbeat
 	}
 	return applied != everything && c.start > applied+bound
+}
+
+// redisRead returns how long a read from Redis can take, including the lookup of its tags.
+func (k *checker) redisRead(p *process, during span) time.Duration {
+	if k.connected(p, during) {
+		return fillTrips * k.config.roundTrip()
+	}
+	return 3 * readBudget
 }
 
 // loadEnd returns when the last key of an origin's batch was loaded.
@@ -132,7 +141,7 @@ func (k *checker) stored(o *origin) time.Duration {
 		return at
 	}
 	if !k.connected(o.process, span{o.start, at + fillTrips*k.config.roundTrip()}) { // the network may deliver the fill late
-		return min(k.recovered(o.process, at), max(at, k.lastFault()))
+		return min(k.recovered(o.process, at), max(at+startup, k.lastFault()))
 	}
 	if o.loaded {
 		at += fillTrips * k.config.roundTrip()

@@ -24,7 +24,7 @@ func (k *checker) checkPrompt(c *call) {
 	switch {
 	case c.end == everything:
 		k.failCall("Prompt: hang", c, "never returned")
-	case c.timeout > 0 && c.action != update && c.length() > c.timeout+deadlineSlack && !k.paused(c):
+	case c.timeout > 0 && c.length()-c.inCallback > c.timeout+deadlineSlack && !k.paused(c):
 		k.failCall("Prompt: deadline", c, "took %v", c.length())
 	case k.healthy(c.span):
 		k.checkHealthyCall(c)
@@ -63,6 +63,9 @@ func (k *checker) healthyLimit(c *call) time.Duration {
 		return writeTrips*trip + groupCommit
 	}
 	levels, loads := 1, loadsPerLevel
+	if c.mode != ordinary { // it may first join a load that turns out to be too old
+		loads++
+	}
 	switch {
 	case c.cache == pages:
 		levels = 2

@@ -21,7 +21,7 @@ func (k *checker) checkResult(c *call, r result) {
 		k.checkRetained(c, r.key)
 	case r.err != errOmitted && !errors.Is(r.err, cache.ErrNotFound):
 		if !k.explained(c, r.err) {
-			k.failCall("Right: unexplained error", c, "failed without a cause: %v", r.err)
+			k.failCall("Right: unexplained error", c, "returned an error that its policy and the faults do not allow: %v", r.err)
 		}
 	case c.action == lookup:
 		k.checkUnknownEmail(c, r.key)

@@ -61,18 +61,21 @@ func allExceptions() (names []string) {
 
 // staleExceptions allow a value that was invalidated.
 var staleExceptions = append(slices.Clip(ordinaryExceptions),
-	exception{"session during an outage", func(s *suspect) bool { return s.mode == inSession && s.redisFailed(s.call) && s.allowedIfOrdinary() }},
-	exception{"key of the loader's own batch", func(s *suspect) bool {
-		o := s.origin
-		return s.mode == nested && s.call.cache == tree && o.process == s.call.process && o.call != nil && o.call.mode == nested &&
-			slices.ContainsFunc(s.loaderCalls, func(lc *loaderCall) bool {
-				return lc.process == o.process && lc.start < o.start && s.loadEndOf(lc) >= s.call.end
-			})
-	}},
+	exception{"session during an outage", func(s *suspect) bool { return s.mode == inSession && s.call.breakerOpen && s.allowedIfOrdinary() }},
+	ownBatch,
 	exception{"nested read during an outage", func(s *suspect) bool {
 		return s.mode == nested && s.redisFailed(s.call) && s.allowedIfOrdinary()
 	}},
 )
+
+// ownBatch allows the loaders of one batch to share a key that the batch needs and contains.
+var ownBatch = exception{"key of the loader's own batch", func(s *suspect) bool {
+	o := s.origin
+	return s.mode == nested && s.call.cache == tree && o.process == s.call.process && o.call != nil && o.call.mode == nested &&
+		slices.ContainsFunc(s.loaderCalls, func(lc *loaderCall) bool {
+			return lc.process == o.process && lc.start < o.start && s.loadEndOf(lc) >= s.call.end
+		})
+}}
 
 var ordinaryExceptions = []exception{
 	{"unconfirmed invalidation", func(s *suspect) bool {
@@ -93,10 +96,11 @@ var ordinaryExceptions = []exception{
 	}},
 	{"Set after an invalidation", func(s *suspect) bool {
 		o := s.part.readBy
-		return o != nil && o.cache == rows && !o.loaded && o.call.action == set && s.stored(o) > s.invalidation.row.committed
+		first := append(slices.Clip(s.invalidation.inner), s.invalidation.call)[0]
+		return o != nil && o.cache == rows && !o.loaded && o.call.action == set && s.stored(o) > first.start
 	}},
 	{"lagging replica", func(s *suspect) bool {
-		return s.readLaggingReplica() && s.config.Replica == alwaysReplica && s.call.start <= s.origin.end+s.policy.ReplicaLag
+		return s.readLaggingReplica() && s.config.Replica == alwaysReplica && s.call.start <= s.lagEnd(s.origin)
 	}},
 	{"lost lag marker", func(s *suspect) bool {
 		marked := span{s.invalidation.row.committed, s.invalidation.call.end}
@@ -159,6 +163,26 @@ func (k *checker) degradedUntil(o *origin) time.Duration {
 	return 0
 }
 
+// lagEnd returns until when the result of a load may be served if a lag marker applies to it.
+func (k *checker) lagEnd(o *origin) time.Duration {
+	lag := k.policy.ReplicaLag
+	if !k.healthy(span{o.start - lag, o.end}) { // every key then counts as recently invalidated, and retries renew markers
+		return o.end + lag
+	}
+	end := o.start // callers that arrived before the load may share it
+	for _, c := range k.calls {
+		if c.start < k.loadEnd(o)+fillTrips*k.config.roundTrip() && k.mayRemove(c, o.cache, o.key) {
+			end = max(end, k.lastEffect(c)+lag)
+		}
+	}
+	for _, created := range k.tagSets {
+		if created < o.end+writeBudget && k.config.tagged(o.cache) {
+			end = max(end, created+lag)
+		}
+	}
+	return end
+}
+
 // readLaggingReplica reports whether the outdated row came from the replica after its successor was committed.
 func (s *suspect) readLaggingReplica() bool {
 	o := s.part.readBy
@@ -167,11 +191,23 @@ func (s *suspect) readLaggingReplica() bool {
 
 // expiryExceptions allow a value beyond its TTL.
 var expiryExceptions = []exception{
+	ownBatch,
 	{"stale-if-error", func(s *suspect) bool {
 		o := s.origin
 		return s.policy.StaleTTL > 0 && !o.absent && s.mayBeStale() && s.call.start <= s.expiry(o)+s.policy.StaleTTL &&
-			(!s.healthy(s.call.span) || s.config.MaxQuery > time.Second || s.timeSaturated(span{s.call.start - s.policy.RetryAfter, s.call.end}) > 0)
+			(!s.healthy(s.call.span) || s.repeatedlyAbandoned() || s.config.MaxQuery > time.Second || s.timeSaturated(span{s.call.start - s.policy.RetryAfter, s.call.end}) > 0)
 	}},
+}
+
+// repeatedlyAbandoned reports whether the process may have taken two canceled reads for a failing database.
+func (s *suspect) repeatedlyAbandoned() bool {
+	var abandoned []*call
+	for _, c := range s.calls {
+		if c.process == s.call.process && c.cache == s.call.cache && c.isRead() && c.end < s.call.end && (c.canceled || c.timeout > 0 && c.length() >= c.timeout) {
+			abandoned = append(abandoned, c)
+		}
+	}
+	return len(abandoned) >= 2 && slices.ContainsFunc(abandoned, func(c *call) bool { return s.call.start < c.end+s.policy.RetryAfter+writeBudget })
 }
 
 // lookupExceptions allow an index lookup to miss a row.
@@ -200,7 +236,8 @@ var lossExceptions = []exception{
 	{"Redis is unavailable", func(s *suspect) bool { return s.redisFailed(s.call) }},
 	{"Redis lost the value", func(s *suspect) bool {
 		return slices.ContainsFunc(s.faults, func(f *step) bool {
-			return f.losesData() && f.at < s.call.end && f.lossSpan().overlaps(span{s.origin.start, s.origin.end})
+			needed := []string{"nearside:c:values:" + strconv.Itoa(s.key), "nearside:c:values", "nearside:s:tags"}
+			return f.losesData() && f.at < s.call.end && f.lossSpan().overlaps(s.origin.span) && (f.action != evict || slices.Contains(needed, s.evicted[f]))
 		})
 	}},
 	{"Set after a lost epoch or tag number", func(s *suspect) bool {
@@ -223,8 +260,10 @@ var lossExceptions = []exception{
 	{"invalidation that arrives late", func(s *suspect) bool {
 		return s.writesDuring(values, s.key, span{0, s.origin.start}, func(c *call) bool {
 			at, lost := s.replayed(c, s.call.end)
-			removes := c.action != set && c.action != setMany
-			return removes && (!c.confirmed() || lost && c.action == invalidateTags) && at > s.origin.start
+			// The retry of a key spares later values, so only its first command can remove one.
+			delayed := c.timeout > 0 || s.faultDuring(c.span, func(f *step) bool { return f.affects(c.process.slot) && f.is(stall, slow, flaky, pause) })
+			late := !c.confirmed() && (c.is(invalidateAll, invalidateTags) || c.is(invalidate, update) && delayed) || lost && c.action == invalidateTags
+			return late && at > s.origin.start
 		})
 	}},
 }
@@ -239,8 +278,13 @@ func (k *checker) lastEffect(c *call) time.Duration {
 
 // writeExceptions allow a write to fail although Redis works.
 var writeExceptions = []exception{
-	{"Set overlaps another write", func(s *suspect) bool {
-		return s.call.cache == rows && errors.Is(s.call.err, cache.ErrNotKept) && (s.config.TwoSchemas || s.config.Versions || s.keyWasWritten())
+	{"superseded Set", func(s *suspect) bool {
+		c := s.call
+		if c.cache != rows || !errors.Is(c.err, cache.ErrNotKept) {
+			return false
+		}
+		newerVersion := s.config.Versions && c.written[0].value.Version < s.db.row(c.keys[0], c.end).version
+		return newerVersion || s.config.TwoSchemas && c.process.schema == 0 || s.keyWasWritten()
 	}},
 }
 
@@ -256,7 +300,10 @@ func (s *suspect) keyWasWritten() bool {
 	})
 }
 
-var hotKey = exception{"key written during the call", (*suspect).keyWasWritten}
+// hotKey applies to the calls that start again when they lose a race.
+var hotKey = exception{"key written during the call", func(s *suspect) bool {
+	return (s.call.isRead() || s.call.is(set, setMany)) && s.keyWasWritten()
+}}
 
 // slowExceptions allow a call to take longer than its round trips and loads.
 var slowExceptions = []exception{hotKey, laggingLookup}
@@ -288,12 +335,8 @@ var loadExceptions = []exception{
 	{"slow load", func(s *suspect) bool { // one waiter repeats it
 		const minHedgeDelay = 500 * time.Millisecond
 		first := s.earlier
-		for _, o := range s.origins {
-			if o.loaded && o.cache == first.cache && o.key == first.key && o.start < first.start && o.end > first.start && o.call != nil && s.suffices(o, s.origin) {
-				return false
-			}
-		}
-		return s.origin.start >= first.call.start+minHedgeDelay && s.origin.start < s.stored(first)
+		third := slices.ContainsFunc(s.runningAt(first), func(o *origin) bool { return o.end > s.origin.start })
+		return !third && s.origin.start >= first.call.start+minHedgeDelay && s.origin.start < s.stored(first)
 	}},
 	{"tag invalidated during a recent load", func(s *suspect) bool {
 		return slices.ContainsFunc([]*origin{s.earlier, s.origin}, func(o *origin) bool { return s.tagChurn(o) && s.overlapsOtherRead(o) })
@@ -302,6 +345,9 @@ var loadExceptions = []exception{
 		return s.config.tagged(s.origin.cache) && s.policy.ReplicaLag > 0 && slices.ContainsFunc(s.tagSets, func(created time.Duration) bool {
 			return s.earlier.call.overlaps(span{created, created + s.policy.ReplicaLag + s.config.roundTrip()})
 		})
+	}},
+	{"collision of generations", func(s *suspect) bool { // it discards a load that is in flight
+		return s.writesDuring(other, anyKey, span{s.earlier.call.start - s.notice(), s.stored(s.earlier)}, anyCall)
 	}},
 	{"two schemas", func(s *suspect) bool {
 		o := s.origin
@@ -329,7 +375,10 @@ func (k *checker) tagChurn(o *origin) bool {
 
 // overlapsOtherRead reports whether another call may have held the key's lease when the call of a load asked for it.
 func (k *checker) overlapsOtherRead(o *origin) bool {
-	return slices.ContainsFunc(k.calls, func(c *call) bool {
+	outlivesItsCall := func(other *origin) bool {
+		return other != o && other.loaded && other.cache == o.cache && other.key == o.key && other.start < o.start && k.stored(other) > o.call.start
+	}
+	return slices.ContainsFunc(k.origins, outlivesItsCall) || slices.ContainsFunc(k.calls, func(c *call) bool {
 		return c != o.call && c.cache == o.cache && c.concerns(o.key) &&
 			span{c.start, c.end + fillTrips*k.config.roundTrip()}.overlaps(span{o.call.start, o.start})
 	})

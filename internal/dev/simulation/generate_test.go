@@ -124,7 +124,7 @@ func (g *generator) chooseConfig() {
 	p.LeaseTTL, p.LeaseWait = pick(g, 0, 0, 600*ms), pick(g, 0, 0, 0, 0, 50*ms, cache.Off)
 	p.Fallback = pick(g, "", "", "", cache.FallbackError)
 	if g.chance(0.3) {
-		p.StaleTTL, p.SoftTimeout, p.Fallback = 10*time.Second, pick(g, 0, 300*ms), pick(g, p.Fallback, p.Fallback, cache.FallbackStale)
+		p.StaleTTL, p.SoftTimeout, p.Fallback = pick(g, time.Second, 10*time.Second), pick(g, 0, 300*ms), pick(g, p.Fallback, p.Fallback, cache.FallbackStale)
 	}
 	if p.LocalTTL != cache.Off && g.chance(0.3) {
 		p.RefreshAfter = pick(g, 0.1, 0.8)

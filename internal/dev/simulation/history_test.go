@@ -42,11 +42,12 @@ type call struct {
 	timeout time.Duration
 	tags    []string // of InvalidateTags
 
-	canceled   bool          // it is a nested read whose loader's context ended
-	inCallback time.Duration // the time spent in the function of Update
-	err        error
-	results    []result  // of a read
-	written    []*origin // by Set or Update
+	breakerOpen bool          // at its start or end
+	canceled    bool          // it is a nested read whose loader's context ended
+	inCallback  time.Duration // the time spent in the function of Update
+	err         error
+	results     []result  // of a read
+	written     []*origin // by Set or Update
 }
 
 func (c *call) is(actions ...action) bool { return slices.Contains(actions, c.action) }
@@ -205,10 +206,13 @@ func (h *history) originOf(v value) *origin {
 }
 
 // lines returns the history up to the end of a violation, with one line per call, load, commit and fault. The final
-// reads cannot be shrunk, so those before the violation are left out.
+// reads cannot be shrunk, so only their loads are shown before the violation.
 func (h *history) lines(violation span) []string {
 	events := slices.Clone(h.events)
 	for _, c := range h.calls {
+		if h.finalReads != 0 && h.finalReads < c.start && c.start < violation.start && !*trace {
+			continue
+		}
 		outcomes := map[string]bool{}
 		for _, r := range c.results {
 			outcomes[h.describe(r)] = true
@@ -239,7 +243,7 @@ func (h *history) lines(violation span) []string {
 	slices.SortStableFunc(events, func(a, b event) int { return cmp.Compare(a.at, b.at) })
 	var lines []string
 	for _, e := range events {
-		if e.at <= violation.end && (h.finalReads == 0 || e.at < h.finalReads || e.at >= violation.start || *trace) {
+		if e.at <= violation.end {
 			lines = append(lines, fmt.Sprintf("%8s %-5s %s", seconds(e.at), e.who, e.text))
 		}
 	}

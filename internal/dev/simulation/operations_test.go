@@ -51,7 +51,7 @@ func (p *process) record(ctx context.Context, c call, run func(context.Context, 
 	w := p.w
 	p.yield()
 	c.span, c.process = span{w.now(), everything}, p
-	p.sample()
+	c.breakerOpen = p.sample()
 	w.locked(func() { w.calls = append(w.calls, &c) })
 	if c.timeout > 0 {
 		var cancel context.CancelFunc
@@ -59,8 +59,9 @@ func (p *process) record(ctx context.Context, c call, run func(context.Context, 
 		defer cancel()
 	}
 	err := run(context.WithValue(ctx, callKey{}, &c), &c)
-	p.sample()
+	breakerOpen := p.sample()
 	w.locked(func() {
+		c.breakerOpen = c.breakerOpen || breakerOpen
 		c.end, c.err, c.canceled = w.now(), err, c.timeout == 0 && ctx.Err() != nil
 		for _, o := range c.written {
 			o.span, o.call = c.span, &c

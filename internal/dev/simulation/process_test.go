@@ -127,13 +127,15 @@ func (p *process) close() error {
 	return err
 }
 
-// sample records the number of Redis errors.
-func (p *process) sample() {
+// sample records the number of Redis errors, and reports whether a circuit breaker is open.
+func (p *process) sample() (breakerOpen bool) {
+	stats := p.client.Stats()
 	var count uint64
-	for _, n := range p.client.Stats().RedisErrors {
+	for _, n := range stats.RedisErrors {
 		count += n
 	}
 	p.w.locked(func() { p.errors = append(p.errors, errorCount{p.w.now(), count}) })
+	return stats.OpenBreakers > 0
 }
 
 // sawErrors reports whether the process may have counted a Redis error during a span.

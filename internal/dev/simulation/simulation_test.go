@@ -21,6 +21,7 @@ var (
 	firstSeed      = flag.Uint64("simulation.seed", 1, "the first seed")
 	seedCount      = flag.Int("simulation.seeds", defaultSeeds, "the number of consecutive seeds")
 	duration       = flag.Duration("simulation.for", 0, "run seeds for this long instead")
+	repeat         = flag.Int("simulation.repeat", 1, "how often to run each seed")
 	shrinkRuns     = flag.Int("simulation.shrink", 500, "the most runs to spend on shrinking a failure")
 	keepGoing      = flag.Bool("simulation.continue", false, "continue after a failing seed")
 	showExceptions = flag.Bool("simulation.exceptions", false, "print how often each exception applied")
@@ -42,8 +43,8 @@ func TestMain(m *testing.M) {
 }
 
 func TestSimulation_MeetsGuarantees(t *testing.T) {
-	if *seedCount < 1 || *duration < 0 {
-		t.Fatal("-simulation.seeds and -simulation.for must be positive")
+	if *seedCount < 1 || *repeat < 1 || *duration < 0 {
+		t.Fatal("-simulation.seeds, -simulation.repeat and -simulation.for must be positive")
 	}
 	began, runs, calls, excused := time.Now(), 0, 0, map[string]int{}
 	more := func() bool {
@@ -54,13 +55,16 @@ func TestSimulation_MeetsGuarantees(t *testing.T) {
 	}
 	for seed := *firstSeed; more() && (*keepGoing || !t.Failed()); seed++ {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
-			k := check(runWatched(t, generate(seed)))
-			runs, calls = runs+1, calls+len(k.calls)
-			for name, n := range k.excused {
-				excused[name] += n
-			}
-			if f := firstFailure(k, ""); f != nil {
-				t.Error(shrink(t, f, *shrinkRuns).describeFailure())
+			runs++
+			for range *repeat {
+				k := check(runWatched(t, generate(seed)))
+				calls += len(k.calls)
+				for name, n := range k.excused {
+					excused[name] += n
+				}
+				if f := firstFailure(k, ""); f != nil {
+					t.Fatal(shrink(t, f, *shrinkRuns).describeFailure())
+				}
 			}
 		})
 	}

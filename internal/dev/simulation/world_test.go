@@ -22,16 +22,18 @@ type world struct {
 
 	mu sync.Mutex // guards the remaining fields, and the state of connections and servers
 	history
-	db        *database
-	server    *redisServer // nil while it is down
-	servers   int
-	snapshots map[*step]snapshot
-	processes []*process // the latest of each slot
-	token     string     // of the session that all processes share
-	instants  map[time.Duration]bool
-	held      []*stream
-	hasTagSet bool
-	leftovers []violation // of Clean
+	db         *database
+	server     *redisServer // nil while it is down
+	servers    int
+	evicted    map[*step]string
+	lastOutage *step
+	snapshots  map[*step]snapshot
+	processes  []*process // the latest of each slot
+	token      string     // of the session that all processes share
+	instants   map[time.Duration]bool
+	held       []*stream
+	hasTagSet  bool
+	leftovers  []violation // of Clean
 }
 
 func (w *world) now() time.Duration { return time.Since(w.began) }
@@ -77,7 +79,7 @@ const hangLimit = 2 * time.Minute
 
 // run runs a scenario in fake time.
 func run(t *testing.T, s scenario) (w *world) {
-	w = &world{scenario: s, db: newDatabase(s.config.Keys), snapshots: map[*step]snapshot{}, instants: map[time.Duration]bool{}}
+	w = &world{scenario: s, db: newDatabase(s.config.Keys), evicted: map[*step]string{}, snapshots: map[*step]snapshot{}, instants: map[time.Duration]bool{}}
 	for i := range s.steps {
 		if s.steps[i].isFault() {
 			w.faults = append(w.faults, &s.steps[i])
@@ -147,7 +149,9 @@ func (w *world) process(slot int) *process {
 
 // takeSnapshot saves the data with which the server of a fault will come back. It requires w.mu.
 func (w *world) takeSnapshot(f *step) {
-	if w.server != nil {
+	if w.server == nil {
+		w.snapshots[f] = w.snapshots[w.lastOutage]
+	} else {
 		w.snapshots[f] = w.server.snapshot()
 	}
 }
@@ -170,7 +174,8 @@ func (w *world) inject(f *step) {
 	case f.action == flush && w.server != nil:
 		w.server.data.FlushAll()
 	case f.action == evict && w.server != nil:
-		text += ": " + w.server.evict(f.amount)
+		w.evicted[f] = w.server.evict(f.amount)
+		text += ": " + w.evicted[f]
 	case f.is(restart, failover):
 		defer w.replaceServer(f)
 	case f.action == kill && !w.processes[f.process].dead():
@@ -194,7 +199,7 @@ func (w *world) replaceServer(f *step) {
 			w.schedule(f.end()+time.Second, c.reset)
 		}
 	}
-	w.server = nil
+	w.server, w.lastOutage = nil, f
 	w.mu.Unlock()
 	old.data.Close()
 	time.Sleep(f.duration)
