@@ -28,7 +28,8 @@ var (
 	trace          = flag.Bool("simulation.trace", false, "include Redis commands in the history of a failure")
 )
 
-const defaultSeeds = 100
+// defaultSeeds take about 20 seconds with the race detector.
+const defaultSeeds = 50
 
 type discardLog struct{}
 
@@ -46,14 +47,19 @@ func TestSimulation_MeetsGuarantees(t *testing.T) {
 	if *seedCount < 1 || *repeat < 1 || *duration < 0 {
 		t.Fatal("-simulation.seeds, -simulation.repeat and -simulation.for must be positive")
 	}
+	simulate(t, *firstSeed, *seedCount, *duration)
+}
+
+// simulate runs consecutive seeds until the duration has passed or, if that is 0, until it has run count of them.
+func simulate(t *testing.T, first uint64, count int, duration time.Duration) {
 	began, runs, calls, excused := time.Now(), 0, 0, map[string]int{}
 	more := func() bool {
-		if *duration > 0 {
-			return runs == 0 || time.Since(began) < *duration
+		if duration > 0 {
+			return runs == 0 || time.Since(began) < duration
 		}
-		return runs < *seedCount
+		return runs < count
 	}
-	for seed := *firstSeed; more() && (*keepGoing || !t.Failed()); seed++ {
+	for seed := first; more() && (*keepGoing || !t.Failed()); seed++ {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			runs++
 			for range *repeat {
@@ -68,7 +74,7 @@ func TestSimulation_MeetsGuarantees(t *testing.T) {
 			}
 		})
 	}
-	t.Logf("checked %d calls in %d seeds from %d on, %.0f calls per second", calls, runs, *firstSeed, float64(calls)/time.Since(began).Seconds())
+	t.Logf("checked %d calls in %d seeds from %d on, %.0f calls per second", calls, runs, first, float64(calls)/time.Since(began).Seconds())
 	if *showExceptions {
 		for _, name := range allExceptions() {
 			t.Logf("%8d %s", excused[name], name)
