@@ -315,6 +315,9 @@ func (c *Cache[K, V]) deliver(ctx context.Context, v V, err error) (V, error) {
 // ErrUnconfirmed, ErrUnpublished and ErrCodec are returned along with the value. They mean that the
 // write committed but the cache may lag; see [Cache.Invalidate].
 //
+// If Update loses its lease, to a concurrent write or a Redis failure, it invalidates the key instead and returns
+// nil. Use Set for a value that exists only in the cache.
+//
 // Under [Bypass], Update invalidates the key instead of storing the value.
 func (c *Cache[K, V]) Update(ctx context.Context, key K, write func(context.Context) (V, error)) (V, error) {
 	var zero V

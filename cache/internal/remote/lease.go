@@ -18,7 +18,7 @@ import (
 	"github.com/go-nearside/nearside/internal/servertime"
 )
 
-// HeldLease is a lease that this process has, or may have.
+// HeldLease is a lease that this process holds or may hold.
 type HeldLease struct {
 	Key   string
 	Lease Token
@@ -51,13 +51,11 @@ type WantedLease struct {
 	earlier Token   // of the attempt before, whose outcome is unknown
 }
 
-// Lease takes the leases of some keys, as many at once as go in a round trip. Where nothing stands
-// a plain SET NX does, in a fraction of the script's time; what it finds there is the script's
-// business.
+// Lease requests the leases of keys in batches. A key that is probably absent uses SET NX, which is much cheaper
+// than the script, and falls back to the script if it exists.
 //
-// A call whose outcome is unknown is made once more, with a new token and naming the old one: if
-// the first call did run, the second takes over what it got; and if the first still runs later,
-// nobody fills under its token, so it can do no harm.
+// A request with an unknown outcome is repeated once, with a new token and the old one. If the first request ran,
+// the second takes over its lease. If it runs later, nothing is filled under its token.
 func (r *Tier) Lease(ctx context.Context, mode LeaseMode, wanted []WantedLease) {
 	if r.link.Offline != nil {
 		r.link.Offline.lease(mode, wanted)

@@ -3,10 +3,10 @@ package main
 // simulationMutants name no test, so the simulation must find them in generated histories.
 var simulationMutants = []mutant{
 	{
-		name: "fill without a lease",
+		name: "a fill does not check its lease",
 		edits: []edit{
-			{"cache/internal/remote/lua/fill.lua", "if string.sub(held, 68, 83) == ARGV[1] then", "if true then"},
-			{"cache/internal/remote/lua/fill_timed.lua", "if not holds(ARGV[1]) then", "if false then"},
+			{"cache/internal/remote/lua/fill.lua", "if string.sub(held, 68, 83) == ARGV[1] then", "if #held > 83 then"},
+			{"cache/internal/remote/lua/fill_timed.lua", "if not holds(ARGV[1]) then", "if redis.call('EXISTS', KEYS[1]) == 0 then"},
 		},
 	},
 	{

@@ -45,10 +45,15 @@ func generate(seed uint64) scenario {
 			fault = pick(g, flaky, flaky, flaky, failover)
 		case g.config.MaxQuery > time.Second && g.chance(0.5): // a slow load can outlast the bound for a lost message
 			fault = mute
+		case g.config.Policy.StaleTTL > 0 && g.chance(0.4):
+			fault = failingQuery
 		}
 		g.faults = append(g.faults, fault)
 	}
-	faultRate, writeRate := pick(g, 0, 0.01, 0.02, 0.02, 0.04), pick(g, 0.1, 0.3, 0.5)
+	faultRate, writeRate := pick(g, 0, 0.01, 0.02, 0.02, 0.04), pick(g, 0.03, 0.1, 0.3, 0.5)
+	if g.config.Caches[0] == values {
+		writeRate = max(writeRate, 0.3)
+	}
 	for len(g.steps) < stepsPerRun {
 		g.advance()
 		switch {
@@ -102,8 +107,9 @@ func (g *generator) chooseConfig() {
 		MaxDelay: pick(g, ms/4, 2*ms, 2*ms, 8*ms), MaxQuery: pick(g, 2*ms, 20*ms, 20*ms), TLS: g.chance(0.2), Anonymous: g.chance(0.2),
 	}
 	c.Index = slices.Contains(c.Caches, rows) && g.chance(0.5)
-	if len(c.Caches) == 1 && c.Caches[0] != tree && c.Caches[0] != values && g.chance(0.2) { // loads are hedged and renew their leases
+	if len(c.Caches) == 1 && c.Caches[0] != tree && c.Caches[0] != values && g.chance(0.3) { // loads are hedged and renew their leases
 		c.MaxQuery, c.MaxLoads, c.Index, c.Loader = 3*time.Second, 256, false, batchLoader
+		c.Heartbeat = pick(g, c.Heartbeat, 100*ms)
 	}
 	if g.chance(0.15) {
 		c.OpenLocal, c.Processes, c.TwoSchemas, c.TLS, c.Anonymous = true, 1, false, false, false
@@ -124,6 +130,7 @@ func (g *generator) chooseConfig() {
 	p.LeaseTTL, p.LeaseWait = pick(g, 0, 0, 600*ms), pick(g, 0, 0, 0, 0, 50*ms, cache.Off)
 	p.Fallback = pick(g, "", "", "", cache.FallbackError)
 	if g.chance(0.3) {
+		p.TTL = pick(g, p.TTL, time.Second)
 		p.StaleTTL, p.SoftTimeout, p.Fallback = pick(g, time.Second, 10*time.Second), pick(g, 0, 300*ms), pick(g, p.Fallback, p.Fallback, cache.FallbackStale)
 	}
 	if p.LocalTTL != cache.Off && g.chance(0.3) {
@@ -248,6 +255,10 @@ func (g *generator) addFault() {
 	switch s.action {
 	case cut, flush:
 		s.duration = 0
+	case mute:
+		if g.config.MaxQuery > time.Second {
+			s.process, s.duration = allProcesses, g.between(4*time.Second, 16*time.Second)
+		}
 	case evict:
 		s.duration, s.amount = 0, g.IntN(1000)
 	case slow:
