@@ -282,3 +282,22 @@ func slowElsewhere(t *testing.T, dial func() *cache.Client) (*cache.Client, *cac
 	synctest.Wait()
 	return second, other, m
 }
+
+// A stale value that a process first reads late in its window must not get a new window in the local tier.
+func TestStale_ValueFromRedisEndsWithStaleTTL(t *testing.T) {
+	inFakeWorld(t, func(t *testing.T, w *world) {
+		stale := func(s *setup) {
+			s.policy = cache.Policy{TTL: time.Second, Jitter: cache.Off, StaleTTL: 10 * time.Second}
+		}
+		w.put("k", v1)
+		w.instance(t, beating(rareBeat), stale).mustGet(t, "k", v1)
+		late, failure := w.instance(t, beating(rareBeat), stale), errors.New("the database is down")
+		w.fail(failure)
+		time.Sleep(10500 * time.Millisecond)
+		late.mustGet(t, "k", v1)
+		time.Sleep(501 * time.Millisecond)
+		if v, err := late.Get(t.Context(), "k"); !errors.Is(err, failure) {
+			t.Errorf("got %q, %v after StaleTTL; want the loader's error", v, err)
+		}
+	})
+}

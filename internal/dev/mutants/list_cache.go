@@ -264,6 +264,11 @@ var cacheMutants = []mutant{
 		test:  "TestRule9",
 	},
 	{
+		name:  "stale values are served beyond StaleTTL",
+		edits: []edit{{"cache/stale.go", "(expires-r.ServerTime.Latest)*", "(expires-r.Frame.FreshUntil)*"}},
+		test:  "TestStale_ValueFromRedisEndsWithStaleTTL$",
+	},
+	{
 		name:  "nested: waits between loads are not recorded",
 		edits: []edit{{"cache/deadlock.go", "\t\tl.waitsFor[other]++\n", ""}},
 		test:  "TestNested_FetchClosures",

@@ -99,10 +99,6 @@ var simulationMutants = []mutant{
 		edits: []edit{{"cache/index_lookup.go", "return x.ids.getFresh(ctx, \"get\", key, x.ids.loader, fresh)", "return x.ids.getFresh(Bypass(ctx), \"get\", key, x.ids.loader, fresh)"}},
 	},
 	{
-		name:  "stale values are served beyond StaleTTL",
-		edits: []edit{{"cache/stale.go", "(expires-r.ServerTime.Latest)*", "(expires-r.Frame.FreshUntil)*"}},
-	},
-	{
 		name:  "a load from the replica expires a full ReplicaLag after its start",
 		edits: []edit{{"cache/internal/remote/markers.go", "sent + left*int64(time.Millisecond)", "sent + lag"}},
 	},
