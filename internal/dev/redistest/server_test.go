@@ -93,7 +93,7 @@ func TestServer_PrefixIsolatesTests(t *testing.T) {
 		if a == b {
 			t.Errorf("twice %q", a)
 		}
-		if !regexp.MustCompile(`^TestPrefix_odd_+name_+-\d+:$`).MatchString(a) {
+		if !regexp.MustCompile(`^TestServer_PrefixIsolatesTests_odd_+name_+-\d+:$`).MatchString(a) {
 			t.Errorf("prefix %q", a)
 		}
 	})

@@ -368,6 +368,9 @@ func (k *checker) tagChurn(o *origin) bool {
 			return false
 		}
 		end := k.loadEnd(last)
+		if last.call != nil && k.config.Replica == unlessRecent { // the loader may have been called again
+			end = max(end, last.call.end)
+		}
 		return o.call.start < end+max(time.Second, end-last.start)+k.config.roundTrip() && k.config.tagged(o.cache) &&
 			k.writesDuring(o.cache, o.key, span{last.start - recovery, end}, func(c *call) bool { return c.is(invalidateTags, finishTx) })
 	})
