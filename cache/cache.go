@@ -14,7 +14,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/cache/internal/pending"
-	"github.com/go-nearside/nearside/cache/internal/remote"
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/validity"
 	"github.com/go-nearside/nearside/internal/codec"
 	"github.com/go-nearside/nearside/internal/option"
@@ -31,9 +31,9 @@ type Cache[K comparable, V any] struct {
 
 	keys        *keys.Encoder[K]
 	codec       Codec[V]
-	compressor  remote.Compressor
+	compressor  store.Compressor
 	local       *local.Tier[K, V] // nil if it is off
-	redis       *remote.Tier
+	redis       *store.Tier
 	misses      misses
 	flights     *flights[K, V]
 	flightPool  sync.Pool // of *flight[K, V]
@@ -122,7 +122,7 @@ func build[K comparable, V any](client *Client, name string, loader Loader[K, V]
 		}
 		c.codecHealth.losses.Ignored = append(c.codecHealth.losses.Ignored, strings.Clone(path))
 	}
-	shape := remote.ShapeNameOf(reflect.TypeFor[V]())
+	shape := store.ShapeNameOf(reflect.TypeFor[V]())
 	if named, ok := c.codec.(*codec.Named[V]); ok {
 		if named.Err != nil {
 			return nil, named.Err
@@ -130,7 +130,7 @@ func build[K comparable, V any](client *Client, name string, loader Loader[K, V]
 		shape += "/" + named.Name
 	}
 	c.notFound.hook, c.notFound.log = c.hooks.NotFound, client.log.With("cache", name)
-	c.compressor = remote.NewCompressor(policy.CompressAbove, policy.MaxValueBytes)
+	c.compressor = store.NewCompressor(policy.CompressAbove, policy.MaxValueBytes)
 	var tags *validity.Tags
 	if c.hooks.Tags != nil {
 		tags = client.tags
@@ -142,7 +142,7 @@ func build[K comparable, V any](client *Client, name string, loader Loader[K, V]
 	if policy.RefreshAfter != Off {
 		c.refreshes = &refreshes{after: policy.RefreshAfter, pause: policy.RetryAfter}
 	}
-	c.redis = remote.New(client.link, &c.validity.Epochs, remote.Settings{
+	c.redis = store.New(client.link, &c.validity.Epochs, store.Settings{
 		Name: name, Layout: c.keys.Layout, ShapeName: shape, Schema: policy.Schema, Tagged: c.hooks.Tags != nil, OnlyCopies: loader == nil,
 		LeaseTTL: policy.LeaseTTL, RefreshAfter: policy.RefreshAfter, ReplicaLag: policy.ReplicaLag,
 		WakesByLeases: policy.LeaseWait != Off && client.bus != nil,

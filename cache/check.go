@@ -13,10 +13,9 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/cache/internal/keys"
-	"github.com/go-nearside/nearside/internal/capability"
 	"github.com/go-nearside/nearside/internal/guard"
-	"github.com/go-nearside/nearside/internal/rediscall"
 	"github.com/go-nearside/nearside/internal/retry"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // Severity ranks a Finding.
@@ -103,9 +102,9 @@ func (c *Client) checkRedis(ctx context.Context) []Finding {
 	if c.bus != nil {
 		channel = c.bus.PrepareWake("").Channel + ":probe"
 	}
-	report, _ := capability.Probe(ctx, c.read.Do, keys.NewLayout(c.config.Namespace, keys.CanaryName).Prefix, channel) // checkEntry reports a failure
-	if slices.Contains(report.Restrictions, capability.NoScriptTime) {                                                 // it would make every other check fail
-		return []Finding{findingOf(capability.NoScriptTime)}
+	report, _ := transport.Probe(ctx, c.read.Do, keys.NewLayout(c.config.Namespace, keys.CanaryName).Prefix, channel) // checkEntry reports a failure
+	if slices.Contains(report.Restrictions, transport.NoScriptTime) {                                                 // it would make every other check fail
+		return []Finding{findingOf(transport.NoScriptTime)}
 	}
 	found := c.checkEntry(ctx)
 	if len(found) == 0 {
@@ -115,12 +114,12 @@ func (c *Client) checkRedis(ctx context.Context) []Finding {
 		found = append(found, findingOf(r))
 	}
 	if report.Servers > 1 && c.link.Single {
-		found = append(found, findingOf(capability.Sharded))
+		found = append(found, findingOf(transport.Sharded))
 	}
 	return slices.Concat(found, c.checkBus(ctx), c.checkServer(ctx), c.checkClient(), c.checkDistance())
 }
 
-func findingOf(r capability.Restriction) Finding {
+func findingOf(r transport.Restriction) Finding {
 	if r.Fatal {
 		return Finding{SeverityError, r.What, r.Effect, r.Remedy}
 	}
@@ -154,9 +153,9 @@ func (c *Client) checkEntry(ctx context.Context) []Finding {
 	if err == nil {
 		return nil
 	}
-	what, do := "Redis is unavailable", cmp.Or(rediscall.Classify(err).Remedy("cache"), "check that Redis is running and reachable, and that any proxy accepts HELLO")
+	what, do := "Redis is unavailable", cmp.Or(transport.Classify(err).Remedy("cache"), "check that Redis is running and reachable, and that any proxy accepts HELLO")
 	if errors.Is(err, ErrNotKept) {
-		what, do = "Redis is full or is not storing values", "check its free memory; if that is sufficient, "+rediscall.Denied.Remedy("cache")
+		what, do = "Redis is full or is not storing values", "check its free memory; if that is sufficient, "+transport.Denied.Remedy("cache")
 	}
 	return []Finding{{SeverityError, fmt.Sprintf("%s: %v", what, err), "reads fall back to the loaders", do}}
 }
@@ -166,7 +165,7 @@ func (c *Client) checkTags(ctx context.Context) []Finding {
 	if c.tags.Poll(ctx) {
 		return nil
 	}
-	return []Finding{{SeverityError, "tag invalidations cannot be read from Redis", "tagged caches bypass Redis", "check that Redis is reachable; if it is, " + rediscall.Denied.Remedy("cache")}}
+	return []Finding{{SeverityError, "tag invalidations cannot be read from Redis", "tagged caches bypass Redis", "check that Redis is reachable; if it is, " + transport.Denied.Remedy("cache")}}
 }
 
 // checkBus waits for the bus to hear.
@@ -191,7 +190,7 @@ func (c *Client) checkBus(ctx context.Context) []Finding {
 	if c.bus.Live() {
 		return nil
 	}
-	if r, ok := capability.Diagnose(c.bus.Health().Problem); ok {
+	if r, ok := transport.Diagnose(c.bus.Health().Problem); ok {
 		return []Finding{findingOf(r)}
 	}
 	return []Finding{{
@@ -203,21 +202,21 @@ func (c *Client) checkBus(ctx context.Context) []Finding {
 // checkServer reads what Redis says of itself. What it does not say is not checked.
 func (c *Client) checkServer(ctx context.Context) (found []Finding) {
 	info := c.askText(ctx, "info")
-	if capability.IsTooOld(info) {
-		found = append(found, findingOf(capability.TooOld))
+	if transport.IsTooOld(info) {
+		found = append(found, findingOf(transport.TooOld))
 	}
-	memory, policy := rediscall.InfoField(info, "maxmemory"), rediscall.InfoField(info, "maxmemory_policy")
+	memory, policy := transport.InfoField(info, "maxmemory"), transport.InfoField(info, "maxmemory_policy")
 	if memory != "" && memory != "0" && policy == "noeviction" {
 		found = append(found, Finding{
 			SeverityWarning, "the Redis maxmemory-policy is noeviction", "new values cannot be cached once memory is full", "set it to allkeys-lru, or to volatile-lru if the server holds other data",
 		})
 	}
-	if rediscall.InfoField(info, "role") == "slave" {
+	if transport.InfoField(info, "role") == "slave" {
 		found = append(found, Finding{SeverityError, "the Redis server is a replica", "replicas reject writes", "connect to the primary, or use Sentinel"})
 	}
-	if rediscall.InfoField(info, "cluster_enabled") == "1" {
+	if transport.InfoField(info, "cluster_enabled") == "1" {
 		const all = "16384"
-		if slots := rediscall.InfoField(c.askText(ctx, "cluster", "info"), "cluster_slots_ok"); slots != "" && slots != all {
+		if slots := transport.InfoField(c.askText(ctx, "cluster", "info"), "cluster_slots_ok"); slots != "" && slots != all {
 			found = append(found, Finding{
 				SeverityError, fmt.Sprintf("only %s of %s cluster slots are served", slots, all), "keys in the other slots fall back to the loaders", "repair the cluster; CLUSTER SHARDS lists the missing nodes",
 			})
@@ -285,7 +284,7 @@ func (c *Client) checkClient() (found []Finding) {
 
 // askText returns the text that a command gives, and nothing if Redis does not give it.
 func (c *Client) askText(ctx context.Context, args ...any) string {
-	command := rediscall.NewCommand(ctx, args...)
+	command := transport.NewCommand(ctx, args...)
 	if c.read.Do(ctx, command) != nil {
 		return ""
 	}
@@ -309,7 +308,7 @@ func (c *Client) inspect() {
 
 // readServerTime updates the estimate of the server's clock.
 func (c *Client) readServerTime(ctx context.Context) error {
-	now, sent := rediscall.NewCommand(ctx, "time"), c.clock.Now()
+	now, sent := transport.NewCommand(ctx, "time"), c.clock.Now()
 	if err := c.read.Do(ctx, now); err != nil {
 		c.countError(err, "time")
 		return err

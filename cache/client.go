@@ -17,14 +17,13 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/loadlimit"
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/cache/internal/pending"
-	"github.com/go-nearside/nearside/cache/internal/remote"
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/validity"
-	"github.com/go-nearside/nearside/internal/coalesce"
 	"github.com/go-nearside/nearside/internal/group"
 	"github.com/go-nearside/nearside/internal/option"
-	"github.com/go-nearside/nearside/internal/rediscall"
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/telemetry"
+	"github.com/go-nearside/nearside/internal/transport"
 	"github.com/go-nearside/nearside/invalidation"
 )
 
@@ -35,9 +34,9 @@ type Client struct {
 	config Config
 	log    *slog.Logger
 
-	read, write *coalesce.Collector
+	read, write *transport.Client
 	limiter     *loadlimit.Limiter
-	errors      [rediscall.NumClasses]atomic.Uint64
+	errors      [transport.NumClasses]atomic.Uint64
 	warned      sync.Map                               // what was warned of once
 	canary      func() (*Cache[string, string], error) // made once
 	cuts        droppedConnections
@@ -45,7 +44,7 @@ type Client struct {
 	telemetry *telemetry.Scope
 	unobserve func() error // ends the reading of counters
 
-	link        *remote.Link      // of the caches to Redis
+	link        *store.Link       // of the caches to Redis
 	bus         *invalidation.Bus // nil if it is off
 	clock       *servertime.Clock
 	generations *local.Generations
@@ -133,11 +132,11 @@ func open(rdb redis.UniversalClient, config Config) (_ *Client, err error) {
 	}
 	c.canary = sync.OnceValues(c.newCanary)
 	c.telemetry = telemetry.Open(config.Telemetry, scopeName)
-	var offline *remote.Offline
+	var offline *store.Offline
 	if c.Local() {
-		offline = remote.NewOffline()
+		offline = store.NewOffline()
 	} else {
-		c.read = coalesce.New(rdb, config.ReadBudget)
+		c.read = transport.New(rdb, config.ReadBudget)
 		c.read.Watch(c.watchTrips())
 		c.write = c.read.With(config.WriteBudget)
 	}
@@ -154,7 +153,7 @@ func open(rdb redis.UniversalClient, config Config) (_ *Client, err error) {
 	}
 	_, cluster := rdb.(*redis.ClusterClient)
 	_, single := rdb.(*redis.Client)
-	c.link = &remote.Link{
+	c.link = &store.Link{
 		Clocks: cluster, Single: single, Offline: offline,
 		Read: c.read, Write: c.write, Clock: c.clock, Bus: c.bus, Log: c.log, Deletes: &c.deletes, Retries: &c.retries, Closing: c.closing,
 		CountError: c.countError,
@@ -167,7 +166,7 @@ func open(rdb redis.UniversalClient, config Config) (_ *Client, err error) {
 		return nil, errors.Join(err, c.bus.Close())
 	}
 	if c.bus != nil {
-		c.bus.Subscribe(remote.TagsName, invalidation.Handler{Inline: true, Keys: c.tags.Receive, Gap: c.onGap})
+		c.bus.Subscribe(store.TagsName, invalidation.Handler{Inline: true, Keys: c.tags.Receive, Gap: c.onGap})
 		c.clock.OnResume(config.Heartbeat, c.markUnverified) // a paused process has unread messages
 		c.subscribed = make(chan struct{})
 		c.starting.Store(true)

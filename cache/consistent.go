@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/mode"
-	"github.com/go-nearside/nearside/cache/internal/remote"
+	"github.com/go-nearside/nearside/cache/internal/store"
 )
 
 // Consistent returns a context whose reads reflect every invalidation that any instance had confirmed
@@ -42,7 +42,7 @@ func (c *Client) extendSession(ctx context.Context) {
 		return
 	}
 	window := c.config.DegradedTTL + 4*c.config.Heartbeat
-	if c.link.BusState() != remote.BusLive {
+	if c.link.BusState() != store.BusLive {
 		for _, cache := range c.members() {
 			window = max(window, cache.Policy().LocalTTL)
 		}
@@ -55,12 +55,12 @@ func (c *Client) extendSession(ctx context.Context) {
 
 // freshness is the condition for sharing a flight. The zero value accepts any.
 type freshness struct {
-	since      int64        // when the probe began, on the client's clock
-	lease      remote.Token // the lease that the probe found
-	unverified bool         // the probe failed; such reads have separate flights, which skip Redis
-	repeated   bool         // an ordinary flight has already proved useless
-	direct     bool         // only a load that began at since or later will do; such flights skip both tiers
-	origin     uint64       // unless 0, only an entry with this origin will do, and a load stores one; see index_lookup.go
+	since      int64       // when the probe began, on the client's clock
+	lease      store.Token // the lease that the probe found
+	unverified bool        // the probe failed; such reads have separate flights, which skip Redis
+	repeated   bool        // an ordinary flight has already proved useless
+	direct     bool        // only a load that began at since or later will do; such flights skip both tiers
+	origin     uint64      // unless 0, only an entry with this origin will do, and a load stores one; see index_lookup.go
 }
 
 // whyDirect marks the attempts of direct reads.
@@ -81,14 +81,14 @@ func (need *freshness) acceptsOrigin(origin uint64) bool {
 
 // loadStart records the conditions under which a flight called the loader.
 type loadStart struct {
-	at    int64        // 0 if nested reads may use the local tier
-	lease remote.Token // a lease that was in Redis before the call
+	at    int64       // 0 if nested reads may use the local tier
+	lease store.Token // a lease that was in Redis before the call
 }
 
 // acceptsLoad reports whether a load has missed no invalidation of its key: it began after the read,
 // or the probe still found its lease, which an invalidation would have removed.
 func (need *freshness) acceptsLoad(start *loadStart) bool {
-	return start.at >= need.since || start.lease == need.lease && need.lease != remote.Token{}
+	return start.at >= need.since || start.lease == need.lease && need.lease != store.Token{}
 }
 
 // worthJoining reports whether the answer of f may turn out to be fresh enough.

@@ -6,7 +6,7 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/go-nearside/nearside/cache/internal/remote"
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/guard"
 )
 
@@ -24,7 +24,7 @@ func (c *Cache[K, V]) encode(v V) (encoded[V], error) {
 	var err error
 	guard.Run(func() (err error) {
 		if raw, ok := any(v).([]byte); ok && raw == nil && c.hooks.Codec == nil {
-			out.flags = remote.FlagNil
+			out.flags = store.FlagNil
 			return nil
 		}
 		if out.payload, err = c.codec.Append(nil, v); err != nil {
@@ -57,9 +57,9 @@ func (c *Cache[K, V]) tooLarge(e *encoded[V]) bool {
 }
 
 // decode returns the value in a frame, or the zero value for a cached absence.
-func (c *Cache[K, V]) decode(f *remote.Frame) (v V, err error) {
+func (c *Cache[K, V]) decode(f *store.Frame) (v V, err error) {
 	flags, payload := f.Flags, f.Payload
-	if f.Kind == remote.KindNegative || flags&remote.FlagNil != 0 && payload == "" {
+	if f.Kind == store.KindNegative || flags&store.FlagNil != 0 && payload == "" {
 		return v, nil
 	}
 	guard.Run(func() (err error) {

@@ -11,7 +11,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/loadlimit"
 	"github.com/go-nearside/nearside/cache/internal/pending"
-	"github.com/go-nearside/nearside/cache/internal/remote"
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/guard"
 	"github.com/go-nearside/nearside/internal/option"
 )
@@ -57,7 +57,7 @@ var (
 	// ErrUnpublished means that Redis applied a change but did not publish the invalidation, usually
 	// because the user lacks channel permissions. Other processes may serve the old value for up to
 	// LocalTTL. Retry after fixing the permissions.
-	ErrUnpublished = remote.ErrUnpublished
+	ErrUnpublished = store.ErrUnpublished
 )
 
 // ConfigError describes an invalid field or argument and how to correct it.

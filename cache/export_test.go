@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/keys"
-	"github.com/go-nearside/nearside/cache/internal/remote"
+	"github.com/go-nearside/nearside/cache/internal/store"
 )
 
 // Idle waits until no flight, fill, delete or loader is under way.
@@ -48,7 +48,7 @@ func (c *Client) MissAnything() {
 func EpochKey(namespace, name string) string { return keys.NewLayout(namespace, name).EpochKey }
 
 // DeleteDigest is what calls of the script that deletes hold, once the server knows it.
-func DeleteDigest() string { return remote.Digest(remote.PreludeLua + remote.DeleteLua) }
+func DeleteDigest() string { return store.Digest(store.PreludeLua + store.DeleteLua) }
 
 // PhysicalKey returns the key under which Redis holds an entry.
 func (c *Cache[K, V]) PhysicalKey(t testing.TB, key K) string {
@@ -94,7 +94,7 @@ func (c *Cache[K, V]) Reload(ctx context.Context, key K, begun func()) {
 }
 
 // FillScripts are the scripts of which one fills, as the server gets them.
-var FillScripts = []string{remote.FillLua, remote.PreludeLua + remote.FillTimedLua}
+var FillScripts = []string{store.FillLua, store.PreludeLua + store.FillTimedLua}
 
 // TagCalls counts the invalidations of tags that this process knows of.
 func (c *Client) TagCalls() uint64 { return c.tags.Pending.Sequence() }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/local"
-	"github.com/go-nearside/nearside/cache/internal/remote"
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/validity"
 )
 
@@ -16,7 +16,7 @@ import (
 
 // loadedEntry is a loaded value, or the absence of one, on its way into the tiers.
 type loadedEntry[K comparable, V any] struct {
-	remote.FrameWrite
+	store.FrameWrite
 	flight *flight[K, V]
 	entry  *local.Entry[K, V]
 	cost   int64 // of entry
@@ -38,7 +38,7 @@ func (c *Cache[K, V]) encodeResult(a *attempt[K, V], ans *answer[V], tagsBefore 
 	if absent(ans.err) {
 		ans.err = ErrNotFound
 	}
-	granted := a.reading.State == remote.StateGranted
+	granted := a.reading.State == store.StateGranted
 	if granted && c.superseded(a.flight) {
 		// Superseded: kept nowhere. Redis would refuse it too, unless the delete was lost.
 		c.redis.FillsRefused.Add(1)
@@ -47,11 +47,11 @@ func (c *Cache[K, V]) encodeResult(a *attempt[K, V], ans *answer[V], tagsBefore 
 	granted = !c.distrustRefresh(a, ans) && (granted || a.withoutRedis())
 	var enc encoded[V]
 	var ttl time.Duration
-	kind := remote.KindValue
+	kind := store.KindValue
 	switch {
 	case ans.err == ErrNotFound:
 		c.stats.loadedKeys.Add(1)
-		kind, ttl = remote.KindNegative, c.policy.NegativeTTL
+		kind, ttl = store.KindNegative, c.policy.NegativeTTL
 		if ttl == Off && (c.policy.StaleTTL != Off || a.why == whyRefresh) {
 			ttl = minTTL // it takes the place of what could be served stale
 		}
@@ -90,7 +90,7 @@ func (c *Cache[K, V]) encodeResult(a *attempt[K, V], ans *answer[V], tagsBefore 
 	}
 	f := &loadedEntry[K, V]{
 		flight: a.flight,
-		entry:  &local.Entry[K, V]{Value: enc.value, Negative: kind == remote.KindNegative, Loaded: ans.loaded, Tags: ans.tags},
+		entry:  &local.Entry[K, V]{Value: enc.value, Negative: kind == store.KindNegative, Loaded: ans.loaded, Tags: ans.tags},
 
 		FrameWrite: c.frameWrite(kind, &enc, ttl, &a.reading, a.Epoch, c.stored(a)),
 	}
@@ -125,14 +125,14 @@ func (c *Cache[K, V]) inheritedOrigin(a *attempt[K, V], began int64) uint64 {
 
 // frameWrite makes what goes into Redis of a value, or of "not found", under the lease of a lookup. Without a
 // lease it goes into the local tier alone, and is not compressed.
-func (c *Cache[K, V]) frameWrite(kind byte, enc *encoded[V], ttl time.Duration, lease *remote.Lookup, epoch uint64, key string) remote.FrameWrite {
-	if lease.State == remote.StateGranted && !c.client.Local() {
+func (c *Cache[K, V]) frameWrite(kind byte, enc *encoded[V], ttl time.Duration, lease *store.Lookup, epoch uint64, key string) store.FrameWrite {
+	if lease.State == store.StateGranted && !c.client.Local() {
 		enc.payload, enc.flags = c.compressor.Compress(enc.payload, enc.flags)
 	}
-	f := remote.FrameWrite{TTL: c.policy.jittered(ttl), Frame: remote.Frame{
+	f := store.FrameWrite{TTL: c.policy.jittered(ttl), Frame: store.Frame{
 		Kind: kind, Flags: enc.flags, LoadedAt: lease.At, Fill: lease.Lease.FillID(), Epoch: epoch, Lease: lease.Lease, Key: key, Payload: string(enc.payload),
 	}}
-	if kind == remote.KindValue {
+	if kind == store.KindValue {
 		f.Stale, f.Frame.Version = c.staleFor(ttl), c.version(enc.value)
 	}
 	return f
@@ -156,19 +156,19 @@ func (c *Cache[K, V]) fill(ctx context.Context, fills []*loadedEntry[K, V]) {
 	if len(fills) == 0 {
 		return
 	}
-	all := make([]*remote.FrameWrite, len(fills))
+	all := make([]*store.FrameWrite, len(fills))
 	for i, f := range fills {
 		all[i] = &f.FrameWrite
 	}
 	now := c.client.clock.Now() // before Redis counts the TTL
-	var left []remote.HeldLease // of fills that were lost: they would block their keys until they end
-	c.redis.Fill(ctx, all, remote.PublishIfAwaited, func(from, to int) {
+	var left []store.HeldLease  // of fills that were lost: they would block their keys until they end
+	c.redis.Fill(ctx, all, store.PublishIfAwaited, func(from, to int) {
 		for _, f := range fills[from:to] {
 			switch f.Err {
 			case nil:
 				c.storeLocal(f.flight, f.entry, now, f.TTL, staleEnd(now, &f.FrameWrite), f.cost)
-			case remote.ErrLeaseVoid: // somebody wrote or invalidated it: this speaks against the value, and no lease stands
-			case remote.ErrOlder:
+			case store.ErrLeaseVoid: // somebody wrote or invalidated it: this speaks against the value, and no lease stands
+			case store.ErrOlder:
 				left = append(left, f.Held())
 			default:
 				c.storeLocalOnly(f)

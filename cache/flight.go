@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/go-nearside/nearside/cache/internal/local"
-	"github.com/go-nearside/nearside/cache/internal/remote"
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/validity"
 	"github.com/go-nearside/nearside/internal/servertime"
 )
@@ -31,8 +31,8 @@ type flight[K comparable, V any] struct {
 	loading atomic.Bool
 	expires int64 // the latest expiry under Policy.ReplicaLag, or 0
 
-	leased func() bool   // of a write under OpenLocal; see local.Tier.Replace
-	cutoff remote.Cutoff // of the key's pending delete, if a probe reads Redis despite it
+	leased func() bool  // of a write under OpenLocal; see local.Tier.Replace
+	cutoff store.Cutoff // of the key's pending delete, if a probe reads Redis despite it
 
 	completing atomic.Bool   // the first answer counts
 	completed  atomic.Bool   // the answer stands
@@ -92,7 +92,7 @@ type answer[V any] struct {
 	stale   bool            // it is stale
 	end     int64           // until when callers that come later may get it, on the client's clock
 	loaded  int64           // when the load of the value began, on the client's clock; 0 if that is not known
-	origin  uint64          // see remote.Frame.Origin; 0 if the answer is not stored
+	origin  uint64          // see store.Frame.Origin; 0 if the answer is not stored
 	filled  <-chan struct{} // closed once a load's fills have ended; set only for an index, or while the bus is not live
 	tags    local.Tags
 	expires int64 // see flight.expires

@@ -8,7 +8,7 @@ import (
 	"unsafe"
 
 	"github.com/go-nearside/nearside/cache/internal/local"
-	"github.com/go-nearside/nearside/cache/internal/remote"
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/validity"
 	"github.com/go-nearside/nearside/internal/codec"
 	"github.com/go-nearside/nearside/internal/guard"
@@ -143,7 +143,7 @@ func (c *Cache[K, V]) staleFor(ttl time.Duration) time.Duration {
 
 // cost returns the size of an entry in the local tier. It must be called before any caller has the value,
 // whose type may initialize fields lazily. A Cost hook that panics makes the entry too large to keep.
-func (c *Cache[K, V]) cost(f *flight[K, V], e *local.Entry[K, V], frame *remote.Frame) int64 {
+func (c *Cache[K, V]) cost(f *flight[K, V], e *local.Entry[K, V], frame *store.Frame) int64 {
 	if c.local == nil {
 		return 0
 	}

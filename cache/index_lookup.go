@@ -10,7 +10,7 @@ import (
 // verify it: under a partial unique index, a soft-deleted row keeps a key that another row has taken.
 //
 // An entry is therefore confirmed for one version of the row, by running find after that version was read.
-// It is then stored with the origin of the row's entry (see remote.Frame.Origin), and is valid while the two
+// It is then stored with the origin of the row's entry (see store.Frame.Origin), and is valid while the two
 // are equal. Any invalidation of the row changes its origin, so writers need not know about the index.
 
 const (

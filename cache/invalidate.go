@@ -3,7 +3,7 @@ package cache
 import (
 	"context"
 
-	"github.com/go-nearside/nearside/cache/internal/remote"
+	"github.com/go-nearside/nearside/cache/internal/store"
 )
 
 // Invalidate removes keys from Redis and from the local tiers of all processes. Call it after the
@@ -68,7 +68,7 @@ func (c *Cache[K, V]) invalidate(ctx context.Context, targets []target[K]) map[K
 }
 
 // invalidateBefore is like invalidate, with a cutoff for each key. Cutoffs are not used inside InTx.
-func (c *Cache[K, V]) invalidateBefore(ctx context.Context, targets []target[K], cutoffs []remote.Cutoff) map[K]error {
+func (c *Cache[K, V]) invalidateBefore(ctx context.Context, targets []target[K], cutoffs []store.Cutoff) map[K]error {
 	if len(targets) == 0 { // Submit would invalidate everything
 		return nil
 	}

@@ -56,7 +56,7 @@ func TestLease_IndependentOfTheClockEstimate(t *testing.T) {
 // The scripts read and write the numbers in a frame exactly, up to 2^53.
 func TestFormat_LuaPreservesLargeIntegers(t *testing.T) {
 	w := newWorld(t)
-	prelude, err := os.ReadFile("internal/remote/lua/prelude.lua")
+	prelude, err := os.ReadFile("internal/store/lua/prelude.lua")
 	mustDo(t, err)
 	script := redis.NewScript(string(prelude) + "return {write64(tonumber(ARGV[1])), string.format('%.0f', read64('x' .. ARGV[2], 2))}")
 	check := func(n uint64) {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/mode"
-	"github.com/go-nearside/nearside/cache/internal/remote"
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/guard"
 )
 
@@ -43,13 +43,13 @@ func (c *Cache[K, V]) load(l *loadGroup, attempts []*attempt[K, V], loader Loade
 	span.End(kindOf(out.err))
 
 	var fills []*loadedEntry[K, V]
-	var refused []remote.HeldLease
+	var refused []store.HeldLease
 	answers, overtaken := make([]answer[V], len(attempts)), false
 	now, bus := c.client.clock.Now(), c.client.link.BusState()
 	l.fills.Add(1) // before any caller has its answer
 	defer l.fills.Done()
 	var filled chan struct{}
-	if bus != remote.BusLive || c.isIndex {
+	if bus != store.BusLive || c.isIndex {
 		filled = make(chan struct{})
 		defer close(filled)
 	}
@@ -108,11 +108,11 @@ func (c *Cache[K, V]) load(l *loadGroup, attempts []*attempt[K, V], loader Loade
 
 // discard handles a result that is not stored, and appends the attempt's lease to release. If the
 // result describes the row, older entries are removed, because they must not be served stale.
-func (c *Cache[K, V]) discard(a *attempt[K, V], describesRow bool, release []remote.HeldLease) []remote.HeldLease {
+func (c *Cache[K, V]) discard(a *attempt[K, V], describesRow bool, release []store.HeldLease) []store.HeldLease {
 	if describesRow && c.local != nil && !c.superseded(a.flight) { // otherwise the entry may be newer
 		c.local.Drop(a.hash)
 	}
-	if a.reading.State != remote.StateGranted {
+	if a.reading.State != store.StateGranted {
 		return release
 	}
 	held := a.reading.Held(c.stored(a))
@@ -159,9 +159,9 @@ func (c *Cache[K, V]) mayLoad(attempts []*attempt[K, V]) (allowed []*attempt[K, 
 }
 
 // granted returns the leases that some flights hold.
-func (c *Cache[K, V]) granted(attempts []*attempt[K, V]) (held []remote.HeldLease) {
+func (c *Cache[K, V]) granted(attempts []*attempt[K, V]) (held []store.HeldLease) {
 	for _, a := range attempts {
-		if a.reading.State == remote.StateGranted {
+		if a.reading.State == store.StateGranted {
 			held = append(held, a.reading.Held(c.stored(a)))
 		}
 	}

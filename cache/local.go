@@ -7,7 +7,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/cache/internal/mode"
-	"github.com/go-nearside/nearside/cache/internal/remote"
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/servertime"
 )
 
@@ -53,10 +53,10 @@ func (c *Cache[K, V]) storeLocal(f *flight[K, V], e *local.Entry[K, V], now int6
 	redisEnd := now + int64(ttl)
 	bus := c.client.link.BusState()
 	ttl = c.localTTL(ttl, bus, f.withoutRedis)
-	if bus == remote.BusDisabled && f.Epoch != 0 { // an InvalidateAll elsewhere may have been made since the epoch was read
+	if bus == store.BusDisabled && f.Epoch != 0 { // an InvalidateAll elsewhere may have been made since the epoch was read
 		ttl = min(ttl, c.policy.LocalTTL-time.Duration(now-c.validity.Epochs.ReadAt()))
 	}
-	if bus != remote.BusLive && c.policy.Fallback != FallbackStale {
+	if bus != store.BusLive && c.policy.Fallback != FallbackStale {
 		end = 0 // nobody tells what others invalidate, so nothing local is served stale
 	}
 	if !c.validity.Fresh(f.Stamp, f.hash) && f.leased == nil {
@@ -116,13 +116,13 @@ func (c *Cache[K, V]) protected(e *local.Entry[K, V], now int64) bool {
 // localTTL returns the local lifetime of an entry that Redis keeps for ttl. While the bus is down,
 // invalidations can be missed, so the entry expires after one heartbeat, or after Config.DegradedTTL if
 // Redis is unavailable too.
-func (c *Cache[K, V]) localTTL(ttl time.Duration, bus remote.BusState, withoutRedis bool) time.Duration {
+func (c *Cache[K, V]) localTTL(ttl time.Duration, bus store.BusState, withoutRedis bool) time.Duration {
 	if c.client.Local() {
 		return ttl
 	}
 	ttl = min(ttl, max(0, c.policy.LocalTTL))
 	switch {
-	case bus != remote.BusDown:
+	case bus != store.BusDown:
 	case withoutRedis:
 		ttl = min(ttl, c.client.config.DegradedTTL)
 	default:

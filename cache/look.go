@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/local"
-	"github.com/go-nearside/nearside/cache/internal/remote"
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/validity"
 )
 
@@ -98,7 +98,7 @@ func (c *Cache[K, V]) Look(ctx context.Context, key string) KeyState {
 var errNoEpoch = errors.New("entries cannot be validated, usually because Redis is full or read-only")
 
 // lookRedis describes an entry in Redis, applying the same checks as a read.
-func (c *Cache[K, V]) lookRedis(ctx context.Context, encoded string, found *remote.Found, snapshot validity.Snapshot) EntryState {
+func (c *Cache[K, V]) lookRedis(ctx context.Context, encoded string, found *store.Found, snapshot validity.Snapshot) EntryState {
 	unusable := func(what string) EntryState { return EntryState{What: what, Bytes: found.Bytes} }
 	key, decoded := c.keys.Decode(encoded)
 	switch {
@@ -109,7 +109,7 @@ func (c *Cache[K, V]) lookRedis(ctx context.Context, encoded string, found *remo
 	case c.hooks.Tags != nil && !decoded:
 		return unusable("an entry whose tags cannot be checked, because the key cannot be parsed from text")
 	}
-	read := &attempt[K, V]{flight: &flight[K, V]{key: key, Snapshot: snapshot}, reading: remote.Lookup{State: remote.StateFound, Frame: found.Frame}}
+	read := &attempt[K, V]{flight: &flight[K, V]{key: key, Snapshot: snapshot}, reading: store.Lookup{State: store.StateFound, Frame: found.Frame}}
 	c.resolveTags(ctx, read)
 	a, verdict, err := c.verify(key, &read.reading.Frame, &snapshot)
 	switch {

@@ -3,8 +3,8 @@ package cache
 import (
 	"context"
 
-	"github.com/go-nearside/nearside/cache/internal/remote"
-	"github.com/go-nearside/nearside/internal/coalesce"
+	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // Two releases side by side. An entry of a newer schema, or of a newer format, is never overwritten
@@ -32,14 +32,14 @@ func (c *Cache[K, V]) readBeside(ctx context.Context, asked []*attempt[K, V]) {
 	var newer []*attempt[K, V]
 	var keys []string
 	for _, a := range asked {
-		if a.reading.State == remote.StateNewer && a.reading.Newer != 0 && a.beside == 0 {
+		if a.reading.State == store.StateNewer && a.reading.Newer != 0 && a.beside == 0 {
 			a.beside = a.reading.Newer
-			a.reading = remote.Lookup{}
+			a.reading = store.Lookup{}
 			newer = append(newer, a)
 			keys = append(keys, c.stored(a))
 		}
 	}
-	c.redis.Read(ctx, keys, func(i int, came *coalesce.Read) {
+	c.redis.Read(ctx, keys, func(i int, came *transport.Read) {
 		a := newer[i]
 		c.redis.ReadReply(&a.reading, came.Value, came.Err, keys[i], a.Epoch, a.beside)
 	})

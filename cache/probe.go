@@ -4,9 +4,8 @@ import (
 	"cmp"
 	"context"
 
-	"github.com/go-nearside/nearside/cache/internal/remote"
-	"github.com/go-nearside/nearside/internal/coalesce"
-	"github.com/go-nearside/nearside/internal/rediscall"
+	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // probe reads keys without taking leases or sharing reads, for consistent reads and reads without a
@@ -72,7 +71,7 @@ func (c *Cache[K, V]) completeFromProcess(f *flight[K, V]) bool {
 // probeRedis returns the keys that are due for a refresh, and the flights whose values may be fresh but could not be
 // checked, because a failover made the server's time unknown during the read.
 func (c *Cache[K, V]) probeRedis(ctx context.Context, ask []*flight[K, V], consistent bool) (due []K, untimed []*flight[K, V]) {
-	if !c.client.clock.Reading().Known && rediscall.Unknown(c.client.readServerTime(ctx)) { // expiry is in server time
+	if !c.client.clock.Reading().Known && transport.Unknown(c.client.readServerTime(ctx)) { // expiry is in server time
 		return nil, nil
 	}
 	fetch := c.redis.Read
@@ -84,10 +83,10 @@ func (c *Cache[K, V]) probeRedis(ctx context.Context, ask []*flight[K, V], consi
 			fetch = c.fetchWithTags
 		}
 	}
-	c.readWith(ctx, fetch, ask, func(i int, found *remote.Lookup) {
+	c.readWith(ctx, fetch, ask, func(i int, found *store.Lookup) {
 		f := ask[i]
-		if f.cutoff.Exact() && found.State == remote.StateFound && !f.cutoff.Spares(&found.Frame) {
-			*found = remote.Lookup{}
+		if f.cutoff.Exact() && found.State == store.StateFound && !f.cutoff.Spares(&found.Frame) {
+			*found = store.Lookup{}
 		}
 		if found.Stale && !found.ServerTime.Known {
 			untimed = append(untimed, f)
@@ -95,7 +94,7 @@ func (c *Cache[K, V]) probeRedis(ctx context.Context, ask []*flight[K, V], consi
 		if c.completeFromRead(f, found, true) && f.due {
 			due = append(due, f.key)
 		}
-		if f.need.unverified = found.State == remote.StateUnknown; found.State == remote.StateLeased {
+		if f.need.unverified = found.State == store.StateUnknown; found.State == store.StateLeased {
 			f.need.lease = found.Frame.Lease
 		}
 	})
@@ -104,10 +103,10 @@ func (c *Cache[K, V]) probeRedis(ctx context.Context, ask []*flight[K, V], consi
 
 // fetchWithTags reads the latest tag invalidations before it passes on any entry. A single entry and
 // its epoch share that round trip; a batch follows separately, because it may have to be split.
-func (c *Cache[K, V]) fetchWithTags(ctx context.Context, keys []string, got func(int, *coalesce.Read)) (answered int) {
-	var gets []*rediscall.Command
+func (c *Cache[K, V]) fetchWithTags(ctx context.Context, keys []string, got func(int, *transport.Read)) (answered int) {
+	var gets []*transport.Command
 	if len(keys) == 2 && !c.client.read.Large(ctx, keys[1]) {
-		gets = append(gets, rediscall.NewCommand(ctx, "get", keys[0]), rediscall.NewCommand(ctx, "get", keys[1]))
+		gets = append(gets, transport.NewCommand(ctx, "get", keys[0]), transport.NewCommand(ctx, "get", keys[1]))
 	}
 	if c.client.tags.CatchUp(ctx, gets...) != nil {
 		return 0
@@ -117,7 +116,7 @@ func (c *Cache[K, V]) fetchWithTags(ctx context.Context, keys []string, got func
 	}
 	for i, get := range gets {
 		value, err := get.Text()
-		got(i, &coalesce.Read{Value: value, Err: err})
+		got(i, &transport.Read{Value: value, Err: err})
 	}
 	return len(gets)
 }

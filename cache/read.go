@@ -7,7 +7,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/cache/internal/mode"
-	"github.com/go-nearside/nearside/cache/internal/remote"
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/validity"
 	"github.com/go-nearside/nearside/internal/telemetry"
 )
@@ -19,14 +19,14 @@ import (
 // attempt is a flight on its way through the tiers.
 type attempt[K comparable, V any] struct {
 	*flight[K, V]
-	reading      remote.Lookup
-	why          Why            // why the loader will be called
-	beside       uint64         // the id of the newer release's entry that its own is beside; 0: none
-	staleReading *remote.Lookup // a value in Redis that may be served stale, if there was one
-	overdue      bool           // it has waited for longer than a lease lives unless it is renewed: ask the script whether the holder lives
-	hedge        bool           // the lease holder is slow, so try to share its lease
-	abandoned    bool           // see abandonedEarly
-	waiter       waiter         // woken when it is worth looking at Redis again
+	reading      store.Lookup
+	why          Why           // why the loader will be called
+	beside       uint64        // the id of the newer release's entry that its own is beside; 0: none
+	staleReading *store.Lookup // a value in Redis that may be served stale, if there was one
+	overdue      bool          // it has waited for longer than a lease lives unless it is renewed: ask the script whether the holder lives
+	hedge        bool          // the lease holder is slow, so try to share its lease
+	abandoned    bool          // see abandonedEarly
+	waiter       waiter        // woken when it is worth looking at Redis again
 }
 
 func flightsOf[K comparable, V any](attempts []*attempt[K, V]) []*flight[K, V] {
@@ -148,7 +148,7 @@ func (c *Cache[K, V]) lead(ctx context.Context, l *loadGroup, started []*flight[
 	ask, rest := c.selectForRedis(started)
 	var due []K
 	if len(ask) == 1 && l == &ask[0].alone && ask[0].Epoch != 0 { // the fast path of Get
-		var found remote.Lookup
+		var found store.Lookup
 		c.readOne(ctx, ask[0], &found)
 		rest, due = c.useLookup(ask[0], &found, rest, due)
 	} else {
@@ -174,7 +174,7 @@ func (c *Cache[K, V]) selectForRedis(started []*flight[K, V]) (ask []*flight[K, 
 			if c.completeFromProcess(f) {
 				c.flights.remove(f)
 			} else {
-				rest = append(rest, &attempt[K, V]{flight: f, reading: remote.Lookup{State: remote.StateMiss}})
+				rest = append(rest, &attempt[K, V]{flight: f, reading: store.Lookup{State: store.StateMiss}})
 			}
 		case c.pending.Has(f.physical):
 			rest = append(rest, &attempt[K, V]{flight: f, why: WhyBypassed})
@@ -191,7 +191,7 @@ func (c *Cache[K, V]) selectForRedis(started []*flight[K, V]) (ask []*flight[K, 
 // so that its closure does not move the variables of a single Get to the heap.
 func (c *Cache[K, V]) readBatch(ctx context.Context, ask []*flight[K, V], rest []*attempt[K, V]) (_ []*attempt[K, V], due []K) {
 	flights := slices.Clone(ask) // likewise for the slice of a single Get
-	answered := c.read(ctx, flights, func(i int, found *remote.Lookup) { rest, due = c.useLookup(flights[i], found, rest, due) })
+	answered := c.read(ctx, flights, func(i int, found *store.Lookup) { rest, due = c.useLookup(flights[i], found, rest, due) })
 	for _, f := range flights[answered:] {
 		rest = append(rest, &attempt[K, V]{flight: f})
 	}
@@ -200,7 +200,7 @@ func (c *Cache[K, V]) readBatch(ctx context.Context, ask []*flight[K, V], rest [
 
 // useLookup completes a flight with a lookup, or appends it to rest. It appends the key to due if the
 // value needs a refresh.
-func (c *Cache[K, V]) useLookup(f *flight[K, V], found *remote.Lookup, rest []*attempt[K, V], due []K) ([]*attempt[K, V], []K) {
+func (c *Cache[K, V]) useLookup(f *flight[K, V], found *store.Lookup, rest []*attempt[K, V], due []K) ([]*attempt[K, V], []K) {
 	if !c.completeFromRead(f, found, true) {
 		rest = append(rest, &attempt[K, V]{flight: f, reading: *found})
 	} else if f.due {
@@ -216,8 +216,8 @@ func (c *Cache[K, V]) continueAsync(ctx context.Context, l *loadGroup, rest []*a
 	}
 	if ctx.Err() != nil && !c.client.Local() { // the read may have been canceled, so it is repeated for the other callers
 		for _, a := range rest {
-			if a.reading.State != remote.StateGranted {
-				a.reading.State = remote.StateUnasked
+			if a.reading.State != store.StateGranted {
+				a.reading.State = store.StateUnasked
 			}
 		}
 	}
@@ -241,7 +241,7 @@ func (c *Cache[K, V]) runFlights(l *loadGroup, started []*attempt[K, V], loader 
 		switch {
 		case a.why == WhyBypassed, a.why == whyDirect:
 			bypassed = append(bypassed, a)
-		case a.reading.State == remote.StateUnasked:
+		case a.reading.State == store.StateUnasked:
 			unasked = append(unasked, a)
 		default:
 			asked = append(asked, a)
@@ -251,7 +251,7 @@ func (c *Cache[K, V]) runFlights(l *loadGroup, started []*attempt[K, V], loader 
 	rest = append(rest, bypassed...)
 	toLoad := rest[:0]
 	for _, a := range rest {
-		if a.reading.State == remote.StateLeased && c.policy.LeaseWait != Off && !l.outer.holdsSlot(c.client.limiter) && !c.churn.active(a.hash, c.client.clock.Now()) {
+		if a.reading.State == store.StateLeased && c.policy.LeaseWait != Off && !l.outer.holdsSlot(c.client.limiter) && !c.churn.active(a.hash, c.client.clock.Now()) {
 			wait = append(wait, a)
 		} else {
 			toLoad = append(toLoad, a)
@@ -273,27 +273,27 @@ func (c *Cache[K, V]) acquireLeases(ctx context.Context, asked []*attempt[K, V])
 	c.readBeside(ctx, asked)
 	rest = asked[:0]
 	var toLease []*attempt[K, V]
-	var toShare []*remote.Lookup
+	var toShare []*store.Lookup
 	for _, a := range asked {
 		if a.reading.Stale {
 			last := a.reading
 			a.staleReading = &last
-		} else if a.reading.State == remote.StateMiss && a.reading.Empty {
+		} else if a.reading.State == store.StateMiss && a.reading.Empty {
 			a.staleReading = nil // it was deleted meanwhile
 		}
 		switch {
 		case c.completeIfFound(a):
-		case a.reading.State == remote.StateMiss:
+		case a.reading.State == store.StateMiss:
 			if a.waiter.notify == nil { // else it waits, and was counted
 				c.stats.misses.Add(1)
 			}
 			toLease = append(toLease, a)
-		case a.reading.State == remote.StateGranted: // with the first look
+		case a.reading.State == store.StateGranted: // with the first look
 			c.stats.misses.Add(1)
 			rest = append(rest, a)
-		case a.hedge && a.reading.State == remote.StateLeased && c.client.clock.Reading().Known:
+		case a.hedge && a.reading.State == store.StateLeased && c.client.clock.Reading().Known:
 			toShare, rest = append(toShare, &a.reading), append(rest, a)
-		case c.redis.WantsWaking(a.reading), a.overdue && a.reading.State == remote.StateLeased:
+		case c.redis.WantsWaking(a.reading), a.overdue && a.reading.State == store.StateLeased:
 			toLease = append(toLease, a)
 		default:
 			rest = append(rest, a)
@@ -304,17 +304,17 @@ func (c *Cache[K, V]) acquireLeases(ctx context.Context, asked []*attempt[K, V])
 	}
 	// The script cannot check tags or decode, so it may return an entry that is then rejected.
 	for round := 1; len(toLease) > 0; round++ {
-		wanted := make([]remote.WantedLease, len(toLease))
+		wanted := make([]store.WantedLease, len(toLease))
 		for i, a := range toLease {
-			wanted[i] = remote.WantedLease{Key: c.stored(a), Epoch: a.Epoch, Beside: a.beside, Reject: a.reading.Reject, Plain: a.reading.Empty, Reading: &a.reading}
+			wanted[i] = store.WantedLease{Key: c.stored(a), Epoch: a.Epoch, Beside: a.beside, Reject: a.reading.Reject, Plain: a.reading.Empty, Reading: &a.reading}
 		}
-		c.redis.Lease(ctx, remote.LeaseToRead, wanted)
+		c.redis.Lease(ctx, store.LeaseToRead, wanted)
 		c.resolveTags(ctx, toLease...)
 		rejected := toLease[:0]
 		for _, a := range toLease {
 			switch {
 			case c.completeIfFound(a):
-			case a.reading.State == remote.StateMiss && round < maxLeaseRounds:
+			case a.reading.State == store.StateMiss && round < maxLeaseRounds:
 				rejected = append(rejected, a)
 			default:
 				rest = append(rest, a)
@@ -334,13 +334,13 @@ func (c *Cache[K, V]) completeIfFound(a *attempt[K, V]) (completed bool) {
 		return true
 	}
 	switch a.reading.State {
-	case remote.StateGranted:
+	case store.StateGranted:
 		a.why = WhyMiss
-	case remote.StateNewer:
+	case store.StateNewer:
 		a.why = WhySchema
-	case remote.StateWriting:
+	case store.StateWriting:
 		a.why = WhyWriting
-	case remote.StateLeased, remote.StateMiss:
+	case store.StateLeased, store.StateMiss:
 		a.why = WhyWait
 	default:
 		a.why = WhyRedis
@@ -350,19 +350,19 @@ func (c *Cache[K, V]) completeIfFound(a *attempt[K, V]) (completed bool) {
 
 // completeFromRead completes a flight and fills the local tier if the lookup found a valid entry.
 // An invalid entry turns the lookup into a miss, and an unverifiable one into a Redis failure.
-func (c *Cache[K, V]) completeFromRead(flight *flight[K, V], r *remote.Lookup, countHit bool) bool {
-	if r.State != remote.StateFound {
+func (c *Cache[K, V]) completeFromRead(flight *flight[K, V], r *store.Lookup, countHit bool) bool {
+	if r.State != store.StateFound {
 		return false
 	}
 	f := &r.Frame
 	if !flight.need.acceptsOrigin(f.Origin()) {
-		*r = remote.Lookup{State: remote.StateMiss, Reject: remote.Digest(r.Raw)}
+		*r = store.Lookup{State: store.StateMiss, Reject: store.Digest(r.Raw)}
 		return false
 	}
 	a, verdict, err := c.verify(flight.key, f, &flight.Snapshot)
 	switch verdict {
 	case validity.Unknown:
-		*r = remote.Lookup{}
+		*r = store.Lookup{}
 		return false
 	case validity.Invalid:
 		if err != nil {
@@ -371,7 +371,7 @@ func (c *Cache[K, V]) completeFromRead(flight *flight[K, V], r *remote.Lookup, c
 		} else {
 			c.redis.VoidFrames.Add(1)
 		}
-		*r = remote.Lookup{State: remote.StateMiss, Reject: remote.Digest(r.Raw)}
+		*r = store.Lookup{State: store.StateMiss, Reject: store.Digest(r.Raw)}
 		return false
 	}
 	ttl := time.Duration(f.FreshUntil-r.ServerTime.Latest) * time.Microsecond
@@ -380,7 +380,7 @@ func (c *Cache[K, V]) completeFromRead(flight *flight[K, V], r *remote.Lookup, c
 		c.recordAge(&a)
 	}
 	if c.local != nil {
-		e := &local.Entry[K, V]{Value: a.value, Negative: f.Kind == remote.KindNegative, Loaded: a.loaded, Tags: a.tags, Origin: f.Origin()}
+		e := &local.Entry[K, V]{Value: a.value, Negative: f.Kind == store.KindNegative, Loaded: a.loaded, Tags: a.tags, Origin: f.Origin()}
 		c.storeLocal(flight, e, r.ServerTime.Now, ttl, c.redisEnd(r), c.cost(flight, e, f))
 		// GetCached has no load, and must not claim a refresh that it will not start.
 		flight.due = flight.load != nil && refreshDue(e, c.refreshes, flight.hash, c.client.clock)

@@ -4,8 +4,8 @@ import (
 	"context"
 	"sync/atomic"
 
-	"github.com/go-nearside/nearside/cache/internal/remote"
-	"github.com/go-nearside/nearside/internal/coalesce"
+	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // readRedis reads Redis, and does with what it says as acquireLeases does.
@@ -14,23 +14,23 @@ func (c *Cache[K, V]) readRedis(ctx context.Context, asked []*attempt[K, V]) (re
 		return nil
 	}
 	for _, a := range asked {
-		a.reading, a.beside = remote.Lookup{}, 0
+		a.reading, a.beside = store.Lookup{}, 0
 	}
-	c.read(ctx, flightsOf(asked), func(i int, found *remote.Lookup) { asked[i].reading = *found })
+	c.read(ctx, flightsOf(asked), func(i int, found *store.Lookup) { asked[i].reading = *found })
 	return c.acquireLeases(ctx, asked)
 }
 
 // read reads the keys of flights from Redis, along with the epoch if a flight lacks it. It passes
 // each result to got, in any order, and returns the number of leading flights that were answered.
 // got must not retain found.
-func (c *Cache[K, V]) read(ctx context.Context, flights []*flight[K, V], got func(i int, found *remote.Lookup)) (answered int) {
+func (c *Cache[K, V]) read(ctx context.Context, flights []*flight[K, V], got func(i int, found *store.Lookup)) (answered int) {
 	return c.readWith(ctx, c.redis.Read, flights, got)
 }
 
-// fetchFunc has the contract of remote.Tier.Read.
-type fetchFunc = func(ctx context.Context, keys []string, got func(int, *coalesce.Read)) (answered int)
+// fetchFunc has the contract of store.Tier.Read.
+type fetchFunc = func(ctx context.Context, keys []string, got func(int, *transport.Read)) (answered int)
 
-func (c *Cache[K, V]) readWith(ctx context.Context, fetch fetchFunc, flights []*flight[K, V], got func(i int, found *remote.Lookup)) (answered int) {
+func (c *Cache[K, V]) readWith(ctx context.Context, fetch fetchFunc, flights []*flight[K, V], got func(i int, found *store.Lookup)) (answered int) {
 	if len(flights) == 0 {
 		return 0
 	}
@@ -53,8 +53,8 @@ func (c *Cache[K, V]) readWith(ctx context.Context, fetch fetchFunc, flights []*
 	}
 	since, at := c.validity.Epochs.Local.Now(), c.client.clock.Now()
 	now, epoch := since, uint64(0)
-	var found remote.Lookup
-	answered = fetch(ctx, keys, func(i int, came *coalesce.Read) {
+	var found store.Lookup
+	answered = fetch(ctx, keys, func(i int, came *transport.Read) {
 		if i -= unknown; i < 0 {
 			now, epoch, _ = c.validity.Epochs.FromReply(ctx, came, at, since)
 			return
@@ -63,7 +63,7 @@ func (c *Cache[K, V]) readWith(ctx context.Context, fetch fetchFunc, flights []*
 		if f.Epoch == 0 {
 			c.flights.learn(f, epoch, since, now)
 		}
-		found = remote.Lookup{}
+		found = store.Lookup{}
 		if f.Epoch != 0 { // else Redis is of no use: what is void cannot be told from what is not
 			c.redis.ReadReply(&found, came.Value, came.Err, f.physical, f.Epoch, 0)
 		}
@@ -82,7 +82,7 @@ func (c *Cache[K, V]) readWith(ctx context.Context, fetch fetchFunc, flights []*
 
 // readOne is read for one flight whose epoch is known. While most reads miss, it takes the lease
 // with the same command.
-func (c *Cache[K, V]) readOne(ctx context.Context, f *flight[K, V], out *remote.Lookup) {
+func (c *Cache[K, V]) readOne(ctx context.Context, f *flight[K, V], out *store.Lookup) {
 	f.TagsSynced = c.validity.SyncTags(ctx)
 	if likely := c.misses.likely(); !likely || !c.redis.ReadOrLease(ctx, out, f.physical, f.Epoch) {
 		if likely {
@@ -113,14 +113,14 @@ func (m *misses) likely() bool { return m.score.Load() >= likelyMisses }
 func (m *misses) forget() { m.score.Store(0) }
 
 // saw learns from what a read has found. Two that come at once may count as one.
-func (m *misses) saw(s remote.State) {
-	if s == remote.StateUnknown { // perhaps since the value is large, which only plain reads find out
+func (m *misses) saw(s store.State) {
+	if s == store.StateUnknown { // perhaps since the value is large, which only plain reads find out
 		m.forget()
 		return
 	}
 	score := m.score.Load()
 	next := max(0, score-4)
-	if s == remote.StateMiss || s == remote.StateGranted {
+	if s == store.StateMiss || s == store.StateGranted {
 		next = min(mostMisses, score+1)
 	}
 	if next != score {

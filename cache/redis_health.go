@@ -4,9 +4,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/go-nearside/nearside/internal/capability"
 	"github.com/go-nearside/nearside/internal/outage"
-	"github.com/go-nearside/nearside/internal/rediscall"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // Outages are logged when they begin and end. Errors that need an operator are logged once, with
@@ -34,10 +33,10 @@ func (c *Client) logOutages(h *redisHealth) {
 	} else if h.down.Fail() {
 		c.log.Warn("nearside: reads do not use Redis because the circuit breaker is open; Policy.Fallback applies", "error", c.read.Failure())
 	}
-	outOfMemory := c.errors[rediscall.OOM].Load()
+	outOfMemory := c.errors[transport.OOM].Load()
 	if outOfMemory > h.outOfMemory {
 		if h.full.Fail() {
-			c.log.Warn("nearside: Redis is out of memory, so loaded values are not stored: " + rediscall.OOM.Remedy("cache"))
+			c.log.Warn("nearside: Redis is out of memory, so loaded values are not stored: " + transport.OOM.Remedy("cache"))
 		}
 	} else if fills > h.fills {
 		if s, report := h.full.Recover(); report {
@@ -55,8 +54,8 @@ func (c *Cache[K, V]) loadsAndFills() (withoutRedis, fills uint64) {
 // countError counts an error of Redis by its class, and warns once of what does not go away by itself.
 // The end of a caller's own context is not an error of Redis.
 func (c *Client) countError(err error, command string) {
-	class := rediscall.Classify(err)
-	if class == rediscall.Caller {
+	class := transport.Classify(err)
+	if class == transport.Caller {
 		return
 	}
 	c.errors[class].Add(1)
@@ -65,26 +64,26 @@ func (c *Client) countError(err error, command string) {
 
 // explain warns, once for each subject, of an error that does not go away by itself.
 func (c *Client) explain(err error, command string) {
-	if r, ok := capability.Diagnose(err); ok {
+	if r, ok := transport.Diagnose(err); ok {
 		c.warnOnce(r.What, r.String(), command, err)
 		return
 	}
-	switch class := rediscall.Classify(err); {
-	case class == rediscall.Unauthenticated:
+	switch class := transport.Classify(err); {
+	case class == transport.Unauthenticated:
 		c.warnOnce(class.String(), "Redis authentication failed: "+class.Remedy("cache"), command, err)
-	case class == rediscall.Denied || class == rediscall.Reply:
+	case class == transport.Denied || class == transport.Reply:
 		c.warnOnce(command, "Redis rejected a command that the cache needs: "+class.Remedy("cache"), command, err)
-	case class == rediscall.Timeout:
+	case class == transport.Timeout:
 		if trip, sure := c.read.TooFar(c.config.ReadBudget); sure {
 			if _, again := c.warned.LoadOrStore("distance", true); !again {
 				c.log.Warn("nearside: " + c.tooFar(trip).String())
 			}
 		}
-	case class == rediscall.BreakerOpen:
-		if cause := c.read.Failure(); rediscall.Classify(cause) != class {
+	case class == transport.BreakerOpen:
+		if cause := c.read.Failure(); transport.Classify(cause) != class {
 			c.explain(cause, "get") // what a new connection gets tells why the node is no use
 		}
-	case class == rediscall.Transport && !rediscall.DialFailed(err) && c.cuts.last(time.Now()):
+	case class == transport.Transport && !transport.DialFailed(err) && c.cuts.last(time.Now()):
 		c.warnOnce("cuts", "connections are repeatedly closed without a reply; check that Redis and any proxy allow HELLO, AUTH, "+
 			"CLIENT and this command", command, err)
 	}

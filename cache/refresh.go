@@ -9,7 +9,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/go-nearside/nearside/cache/internal/local"
-	"github.com/go-nearside/nearside/cache/internal/remote"
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/guard"
 	"github.com/go-nearside/nearside/internal/servertime"
 )
@@ -137,7 +137,7 @@ func (c *Cache[K, V]) refresh(ctx context.Context, keys []K, fetch Loader[K, V])
 func (c *Cache[K, V]) reload(keys []K, l *loadGroup, loader Loader[K, V]) {
 	defer l.leave()
 	attempts := make([]*attempt[K, V], 0, len(keys))
-	wanted := make([]remote.WantedLease, 0, len(keys))
+	wanted := make([]store.WantedLease, 0, len(keys))
 	snapshot, ok := c.validity.Fetch(l.ctx)
 	if !ok {
 		return
@@ -155,16 +155,16 @@ func (c *Cache[K, V]) reload(keys []K, l *loadGroup, loader Loader[K, V]) {
 		}
 		a := &attempt[K, V]{flight: f, why: whyRefresh}
 		attempts = append(attempts, a)
-		wanted = append(wanted, remote.WantedLease{Key: physical, Epoch: f.Epoch, Reading: &a.reading})
+		wanted = append(wanted, store.WantedLease{Key: physical, Epoch: f.Epoch, Reading: &a.reading})
 	}
-	c.redis.Lease(l.ctx, remote.LeaseToRefresh, wanted)
+	c.redis.Lease(l.ctx, store.LeaseToRefresh, wanted)
 	c.resolveTags(l.ctx, attempts...)
 	var ours []*attempt[K, V]
 	for _, a := range attempts {
 		switch a.reading.State {
-		case remote.StateGranted:
+		case store.StateGranted:
 			ours = append(ours, a)
-		case remote.StateFound: // another process has refreshed it
+		case store.StateFound: // another process has refreshed it
 			c.completeFromRead(a.flight, &a.reading, false)
 		}
 	}

@@ -5,8 +5,8 @@ import (
 	"context"
 	"slices"
 
-	"github.com/go-nearside/nearside/internal/coalesce"
 	"github.com/go-nearside/nearside/internal/servertime"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // RecentlyInvalidated reports whether the loader that received ctx should read from the primary,
@@ -89,7 +89,7 @@ func (c *Cache[K, V]) markWritten(ctx context.Context, writes []*writeOp[K, V]) 
 	if c.policy.ReplicaLag <= 0 {
 		return true
 	}
-	for batch := range slices.Chunk(writes, coalesce.MaxBatch) {
+	for batch := range slices.Chunk(writes, transport.MaxBatch) {
 		keys := make([]string, len(batch))
 		for i, w := range batch {
 			keys[i] = w.physical

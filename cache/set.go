@@ -9,7 +9,7 @@ import (
 	"slices"
 
 	"github.com/go-nearside/nearside/cache/internal/mode"
-	"github.com/go-nearside/nearside/cache/internal/remote"
+	"github.com/go-nearside/nearside/cache/internal/store"
 )
 
 // set stores values in both tiers, and deletes the keys for which that fails. It returns the errors by key.
@@ -51,9 +51,9 @@ func (c *Cache[K, V]) setPart(ctx context.Context, targets []target[K], values m
 	}
 	defer c.client.work.Leave()
 	writes := c.beginWrites(ctx, targets, c.loader == nil || c.client.Local())
-	var held []remote.HeldLease
+	var held []store.HeldLease
 	for _, w := range writes {
-		if w.lease.State == remote.StateGranted {
+		if w.lease.State == store.StateGranted {
 			held = append(held, w.lease.Held(w.physical))
 		}
 	}
@@ -106,15 +106,15 @@ func (c *Cache[K, V]) removeUnwritten(ctx context.Context, writes []*writeOp[K, 
 		for _, w := range writes {
 			held := w.lease.Held(w.physical)
 			c.local.InvalidateIf(w.hash, func() bool { return c.client.link.Offline.Holds(held) })
-			c.redis.Release(ctx, []remote.HeldLease{held})
+			c.redis.Release(ctx, []store.HeldLease{held})
 		}
 		return nil
 	}
-	targets, cutoffs := make([]target[K], len(writes)), make([]remote.Cutoff, len(writes))
+	targets, cutoffs := make([]target[K], len(writes)), make([]store.Cutoff, len(writes))
 	for i, w := range writes {
 		switch targets[i] = w.target; {
 		case !w.lastWins:
-		case w.lease.State == remote.StateGranted:
+		case w.lease.State == store.StateGranted:
 			cutoffs[i].Server = w.lease.At
 		case w.began.Known:
 			cutoffs[i].Server = w.began.Latest

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/go-nearside/nearside/cache/internal/remote"
+	"github.com/go-nearside/nearside/cache/internal/store"
 )
 
 // A caller joins a flight before its answer is known, and then checks whether it may use that answer.
@@ -22,9 +22,9 @@ type arrival struct {
 func (c *Cache[K, V]) arrive() arrival {
 	arrived := arrival{tagSequence: c.validity.TagStamp().Sequence, maxAge: -1}
 	switch c.client.link.BusState() {
-	case remote.BusDown:
+	case store.BusDown:
 		arrived.maxAge = c.client.config.Heartbeat
-	case remote.BusDisabled:
+	case store.BusDisabled:
 		arrived.maxAge = max(0, c.policy.LocalTTL)
 	}
 	if c.policy.ReplicaLag > 0 || arrived.maxAge >= 0 {
@@ -82,7 +82,7 @@ func (c *Cache[K, V]) tooOld(f *flight[K, V], a *answer[V], arrived arrival) boo
 	case arrived.maxAge < 0 || !a.describesRow() || a.why == WhyRedis || a.why == WhyBypassed:
 		return false
 	case a.stale:
-		unverifiedAllowed := c.policy.Fallback == FallbackStale && c.client.link.BusState() == remote.BusDown
+		unverifiedAllowed := c.policy.Fallback == FallbackStale && c.client.link.BusState() == store.BusDown
 		return !unverifiedAllowed && arrived.at-f.began > int64(arrived.maxAge)
 	}
 	return a.tier == TierLoader && arrived.at-a.loaded > int64(arrived.maxAge)

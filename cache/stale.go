@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/local"
-	"github.com/go-nearside/nearside/cache/internal/remote"
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/validity"
 )
 
@@ -48,7 +48,7 @@ func (c *Cache[K, V]) abandonedEarly(l *loadGroup, began int64, err error) bool 
 }
 
 // staleEnd is when what is filled now may no longer be served stale; 0 if it never may.
-func staleEnd(now int64, f *remote.FrameWrite) int64 {
+func staleEnd(now int64, f *store.FrameWrite) int64 {
 	if f.Stale == 0 {
 		return 0
 	}
@@ -57,7 +57,7 @@ func staleEnd(now int64, f *remote.FrameWrite) int64 {
 
 // redisEnd is when what was read may no longer be served stale, on the client's clock; 0 if that is
 // not known.
-func (c *Cache[K, V]) redisEnd(r *remote.Lookup) int64 {
+func (c *Cache[K, V]) redisEnd(r *store.Lookup) int64 {
 	if c.policy.StaleTTL == Off || !r.ServerTime.Known {
 		return 0
 	}
@@ -76,8 +76,8 @@ func (c *Cache[K, V]) serveStale(a *attempt[K, V], why Why) (stale answer[V], ok
 		stale, ok = c.staleFromRedis(a.flight, a.staleReading, now)
 	}
 	// Without a live bus, the local copy may have been invalidated, so Redis takes precedence.
-	if bus := c.client.link.BusState(); c.local != nil && a.need.since == 0 && (bus == remote.BusLive || a.withoutRedis()) {
-		last := c.local.Stale(a.hash, a.key, c.policy.Fallback == FallbackStale && bus == remote.BusDown)
+	if bus := c.client.link.BusState(); c.local != nil && a.need.since == 0 && (bus == store.BusLive || a.withoutRedis()) {
+		last := c.local.Stale(a.hash, a.key, c.policy.Fallback == FallbackStale && bus == store.BusDown)
 		if last != nil && a.need.acceptsOrigin(last.Origin) && (!ok || last.Loaded > stale.loaded) {
 			stale = answer[V]{value: last.Value, tier: TierLocal, origin: last.Origin, loaded: last.Loaded, end: last.End(), tags: last.Tags, tagSequence: a.Tags.Sequence}
 			ok, unverified = true, !c.local.Current(last)
@@ -106,7 +106,7 @@ func (c *Cache[K, V]) serveStale(a *attempt[K, V], why Why) (stale answer[V], ok
 }
 
 // staleFromRedis returns a value that Redis holds past its TTL.
-func (c *Cache[K, V]) staleFromRedis(f *flight[K, V], r *remote.Lookup, now int64) (last answer[V], ok bool) {
+func (c *Cache[K, V]) staleFromRedis(f *flight[K, V], r *store.Lookup, now int64) (last answer[V], ok bool) {
 	if !r.ServerTime.Known { // a script has told the server's time since
 		r.ServerTime = c.client.clock.Reading()
 	}

@@ -3,7 +3,7 @@ package cache
 import (
 	"sync/atomic"
 
-	"github.com/go-nearside/nearside/internal/rediscall"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // Stats holds a cache's cumulative counters and current gauges. Fields count keys unless noted. Each
@@ -147,8 +147,8 @@ func (c *Client) Stats() ClientStats {
 		out.OpenBreakers = c.read.OpenBreakers()
 		out.SickNodes = out.OpenBreakers
 	}
-	if n := out.RedisErrors[rediscall.Unauthenticated.String()]; n > 0 {
-		out.RedisErrors[rediscall.Denied.String()] += n // existing alerts expect it there
+	if n := out.RedisErrors[transport.Unauthenticated.String()]; n > 0 {
+		out.RedisErrors[transport.Denied.String()] += n // existing alerts expect it there
 	}
 	return out
 }
@@ -158,7 +158,7 @@ func (c *Client) redisErrors() map[string]uint64 {
 	kinds := map[string]uint64{}
 	for class := range c.errors {
 		if n := c.errors[class].Load(); n > 0 {
-			kinds[rediscall.Class(class).String()] = n
+			kinds[transport.Class(class).String()] = n
 		}
 	}
 	return kinds

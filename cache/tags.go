@@ -10,7 +10,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/go-nearside/nearside/cache/internal/pending"
-	"github.com/go-nearside/nearside/cache/internal/remote"
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/guard"
 	"github.com/go-nearside/nearside/internal/option"
 )
@@ -34,7 +34,7 @@ func (c *Client) InvalidateTags(ctx context.Context, tags ...string) error {
 	}
 	hashes, err := hashTags(tags)
 	if slices.Sort(hashes); len(hashes) > 0 {
-		members := remote.TagMembers(slices.Compact(hashes))
+		members := store.TagMembers(slices.Compact(hashes))
 		c.tags.Invalidated.Add(uint64(len(members)))
 		err = errors.Join(pending.Worst(c.submit(ctx, c.tags.Pending, members)), err)
 	}

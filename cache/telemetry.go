@@ -5,8 +5,8 @@ import (
 	"errors"
 	"time"
 
-	"github.com/go-nearside/nearside/internal/rediscall"
 	"github.com/go-nearside/nearside/internal/telemetry"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // What the caches tell OpenTelemetry. The counters are those of Stats, read when somebody collects;
@@ -27,7 +27,7 @@ func (c *Client) observe() (err error) {
 		r.Int(telemetry.LoadsWaiting, int64(s.LoadsWaiting))
 		r.Count(telemetry.LoadsShed, s.Overloaded)
 		for class := range c.errors { // all of them, since Prometheus does not see an increase from nothing to 1
-			if class := rediscall.Class(class); class.Fault() {
+			if class := transport.Class(class); class.Fault() {
 				r.Count(telemetry.RedisErrors, c.errors[class].Load(), telemetry.ErrorType, class.String())
 			}
 		}
@@ -58,7 +58,7 @@ func (c *Client) watchTrips() func(took time.Duration, commands int, err error) 
 	return func(took time.Duration, commands int, err error) {
 		ctx := context.Background()
 		if err != nil {
-			duration.Record(ctx, took.Seconds(), telemetry.ErrorType, rediscall.Classify(err).String())
+			duration.Record(ctx, took.Seconds(), telemetry.ErrorType, transport.Classify(err).String())
 			return
 		}
 		duration.Record(ctx, took.Seconds())

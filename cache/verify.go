@@ -4,16 +4,16 @@ import (
 	"context"
 
 	"github.com/go-nearside/nearside/cache/internal/local"
-	"github.com/go-nearside/nearside/cache/internal/remote"
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/validity"
 )
 
-// Package remote checks a frame's key, schema, type and epoch. The checks in this file need the
+// Package store checks a frame's key, schema, type and epoch. The checks in this file need the
 // decoded value. Every reader of a Redis entry calls resolveTags and then verify.
 
 // verify decodes a frame and checks its tags. err is the codec's error, if any.
-func (c *Cache[K, V]) verify(key K, f *remote.Frame, snapshot *validity.Snapshot) (a answer[V], verdict validity.Verdict, err error) {
-	a = answer[V]{tier: TierRedis, why: WhyHit, origin: f.Origin(), err: absence(f.Kind == remote.KindNegative), tagSequence: snapshot.Tags.Sequence}
+func (c *Cache[K, V]) verify(key K, f *store.Frame, snapshot *validity.Snapshot) (a answer[V], verdict validity.Verdict, err error) {
+	a = answer[V]{tier: TierRedis, why: WhyHit, origin: f.Origin(), err: absence(f.Kind == store.KindNegative), tagSequence: snapshot.Tags.Sequence}
 	if a.value, err = c.decode(f); err != nil {
 		return a, validity.Invalid, err
 	}
@@ -25,7 +25,7 @@ func (c *Cache[K, V]) verify(key K, f *remote.Frame, snapshot *validity.Snapshot
 
 // invalidVersion returns the version of a frame that one of its tags has invalidated, or 0. The fill script
 // cannot check tags, so it would protect that version.
-func (c *Cache[K, V]) invalidVersion(key K, f *remote.Frame, snapshot *validity.Snapshot) uint64 {
+func (c *Cache[K, V]) invalidVersion(key K, f *store.Frame, snapshot *validity.Snapshot) uint64 {
 	if c.hooks.Tags != nil && f.Version != 0 {
 		if _, verdict, _ := c.verify(key, f, snapshot); verdict == validity.Invalid {
 			return f.Version
@@ -50,8 +50,8 @@ func (c *Cache[K, V]) checkTags(key K, value V, loaded validity.TagStamp) (local
 
 // needsTagLookup reports whether a lookup found an entry that predates the tag invalidations that
 // this process has followed.
-func (c *Cache[K, V]) needsTagLookup(f *flight[K, V], r *remote.Lookup) bool {
-	return c.hooks.Tags != nil && f.TagsSynced && (r.State == remote.StateFound || r.Stale) && c.client.tags.NeedsLookup(r.Frame.Tags)
+func (c *Cache[K, V]) needsTagLookup(f *flight[K, V], r *store.Lookup) bool {
+	return c.hooks.Tags != nil && f.TagsSynced && (r.State == store.StateFound || r.Stale) && c.client.tags.NeedsLookup(r.Frame.Tags)
 }
 
 // resolveTags looks up the tags of all such entries together. They are decoded here and again by

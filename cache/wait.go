@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/go-nearside/nearside/cache/internal/remote"
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/retry"
 )
 
@@ -91,7 +91,7 @@ func (c *Cache[K, V]) awaitOtherProcess(l *loadGroup, waiting []*attempt[K, V], 
 		}
 		for _, a := range c.readRedis(l.ctx, again) {
 			a.hedge = false
-			if a.reading.State == remote.StateLeased {
+			if a.reading.State == store.StateLeased {
 				still = append(still, a)
 			} else {
 				toLoad = append(toLoad, a)

@@ -6,7 +6,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/cache/internal/mode"
-	"github.com/go-nearside/nearside/cache/internal/remote"
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/validity"
 	"github.com/go-nearside/nearside/internal/servertime"
 )
@@ -29,7 +29,7 @@ func (c *Cache[K, V]) target(key K) (target[K], error) {
 // writeOp is a write in flight.
 type writeOp[K comparable, V any] struct {
 	target[K]
-	lease remote.Lookup
+	lease store.Lookup
 	validity.Snapshot
 	sequence uint64 // confirms only what was pending before
 	began    servertime.Reading
@@ -72,11 +72,11 @@ func (c *Cache[K, V]) beginWrites(ctx context.Context, targets []target[K], last
 	if !known {
 		return writes
 	}
-	wanted := make([]remote.WantedLease, len(targets))
+	wanted := make([]store.WantedLease, len(targets))
 	for i, w := range writes {
-		wanted[i] = remote.WantedLease{Key: w.physical, Epoch: w.Epoch, Reading: &w.lease}
+		wanted[i] = store.WantedLease{Key: w.physical, Epoch: w.Epoch, Reading: &w.lease}
 	}
-	c.redis.Lease(ctx, remote.LeaseToWrite, wanted)
+	c.redis.Lease(ctx, store.LeaseToWrite, wanted)
 	return writes
 }
 
@@ -101,9 +101,9 @@ func (c *Cache[K, V]) write(ctx context.Context, key K, writer func(context.Cont
 	if !bypassed {
 		w = c.beginWrites(ctx, []target[K]{t}, false)[0]
 	}
-	var held []remote.HeldLease
-	if w.lease.State == remote.StateGranted {
-		held = []remote.HeldLease{w.lease.Held(t.physical)}
+	var held []store.HeldLease
+	if w.lease.State == store.StateGranted {
+		held = []store.HeldLease{w.lease.Held(t.physical)}
 	}
 	renewal := c.redis.KeepRenewed(ctx, held)
 	committed := false
@@ -136,9 +136,9 @@ func (c *Cache[K, V]) write(ctx context.Context, key K, writer func(context.Cont
 // fillWritten stores written values in both tiers, and sets the result of each write.
 func (c *Cache[K, V]) fillWritten(ctx context.Context, writes []*writeOp[K, V]) {
 	var granted []*writeOp[K, V]
-	var fills []*remote.FrameWrite
+	var fills []*store.FrameWrite
 	for _, w := range writes {
-		if w.lease.State != remote.StateGranted || c.tooLarge(&w.value) {
+		if w.lease.State != store.StateGranted || c.tooLarge(&w.value) {
 			continue
 		}
 		ttl := c.keepFor(w.key, w.value.value)
@@ -152,7 +152,7 @@ func (c *Cache[K, V]) fillWritten(ctx context.Context, writes []*writeOp[K, V]) 
 			}
 			continue
 		}
-		f := c.frameWrite(remote.KindValue, &w.value, ttl, &w.lease, w.Epoch, w.physical)
+		f := c.frameWrite(store.KindValue, &w.value, ttl, &w.lease, w.Epoch, w.physical)
 		if f.Frame.Tags, w.tagged = w.Tags.Number, tags; w.lastWins {
 			f.Overlap = c.client.config.WriteBudget // a fill that has timed out is refused
 		}
@@ -171,9 +171,9 @@ func (c *Cache[K, V]) fillWritten(ctx context.Context, writes []*writeOp[K, V]) 
 		c.evict(w.hash)
 	}
 	now := c.client.clock.Now()
-	c.redis.Fill(ctx, fills, remote.PublishAlways, func(int, int) {})
+	c.redis.Fill(ctx, fills, store.PublishAlways, func(int, int) {})
 	for i, f := range fills {
-		if f.Err == remote.ErrOlder && c.hooks.Tags != nil {
+		if f.Err == store.ErrOlder && c.hooks.Tags != nil {
 			c.replaceInvalidVersion(ctx, granted[i], f)
 		}
 		c.finishWrite(ctx, granted[i], f, now)
@@ -181,28 +181,28 @@ func (c *Cache[K, V]) fillWritten(ctx context.Context, writes []*writeOp[K, V]) 
 }
 
 // replaceInvalidVersion repeats a fill if the higher version that refused it was invalidated by a tag.
-func (c *Cache[K, V]) replaceInvalidVersion(ctx context.Context, w *writeOp[K, V], f *remote.FrameWrite) {
+func (c *Cache[K, V]) replaceInvalidVersion(ctx context.Context, w *writeOp[K, V], f *store.FrameWrite) {
 	found, err := c.redis.Look(ctx, w.physical, w.Epoch)
 	if err != nil || !found.Usable {
 		return
 	}
-	stored := &attempt[K, V]{flight: w.flight(), reading: remote.Lookup{State: remote.StateFound, Frame: found.Frame}}
+	stored := &attempt[K, V]{flight: w.flight(), reading: store.Lookup{State: store.StateFound, Frame: found.Frame}}
 	c.resolveTags(ctx, stored)
 	if f.Replaces = c.invalidVersion(w.key, &stored.reading.Frame, &w.Snapshot); f.Replaces != 0 {
-		c.redis.Fill(ctx, []*remote.FrameWrite{f}, remote.PublishAlways, func(int, int) {})
+		c.redis.Fill(ctx, []*store.FrameWrite{f}, store.PublishAlways, func(int, int) {})
 	}
 }
 
 // finishWrite records the outcome of a fill that was sent at now, and stores the value locally.
-func (c *Cache[K, V]) finishWrite(ctx context.Context, w *writeOp[K, V], f *remote.FrameWrite, now int64) {
+func (c *Cache[K, V]) finishWrite(ctx context.Context, w *writeOp[K, V], f *store.FrameWrite, now int64) {
 	after := c.evict(w.hash) // a concurrent read may have fetched the previous value
 	switch {
-	case f.Err == remote.ErrOlder:
+	case f.Err == store.ErrOlder:
 		w.result = writeOlder
-		c.redis.AbandonLeases(ctx, []remote.HeldLease{f.Held()})
-	case f.Err == remote.ErrSuperseded:
+		c.redis.AbandonLeases(ctx, []store.HeldLease{f.Held()})
+	case f.Err == store.ErrSuperseded:
 		w.result = writeSuperseded
-	case f.Err == remote.ErrLeaseVoid:
+	case f.Err == store.ErrLeaseVoid:
 		w.result = writeRefused
 	case f.Err == nil, errors.Is(f.Err, ErrUnpublished):
 		c.pending.Confirm(w.physical, w.sequence, f.Frame.LoadedAt-1) // a replay spares this value
@@ -217,8 +217,8 @@ func (c *Cache[K, V]) finishWrite(ctx context.Context, w *writeOp[K, V], f *remo
 }
 
 // storeOnlyCopy stores a written value under OpenLocal.
-func (c *Cache[K, V]) storeOnlyCopy(w *writeOp[K, V], f *remote.FrameWrite) writeResult {
-	defer c.redis.Release(context.Background(), []remote.HeldLease{f.Held()})
+func (c *Cache[K, V]) storeOnlyCopy(w *writeOp[K, V], f *store.FrameWrite) writeResult {
+	defer c.redis.Release(context.Background(), []store.HeldLease{f.Held()})
 	own, refused := w.flight(), false
 	own.leased = func() bool {
 		refused = c.validity.Epochs.Local.Void(w.Stamp.Local) || !w.lastWins && !c.client.link.Offline.Holds(f.Held())
@@ -240,7 +240,7 @@ func (w *writeOp[K, V]) flight() *flight[K, V] {
 	return &flight[K, V]{key: w.key, physical: w.physical, hash: w.hash, Snapshot: w.Snapshot}
 }
 
-func (c *Cache[K, V]) storeWritten(w *writeOp[K, V], own *flight[K, V], f *remote.FrameWrite, now int64) (kept, older bool) {
+func (c *Cache[K, V]) storeWritten(w *writeOp[K, V], own *flight[K, V], f *store.FrameWrite, now int64) (kept, older bool) {
 	e := &local.Entry[K, V]{Value: w.value.value, Loaded: w.began.Now, Tags: w.tagged, Origin: f.Frame.Origin()}
 	return c.storeLocal(own, e, now, f.TTL, staleEnd(now, f), c.cost(own, e, &f.Frame))
 }

@@ -14,12 +14,11 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/go-nearside/nearside/internal/capability"
 	"github.com/go-nearside/nearside/internal/group"
 	"github.com/go-nearside/nearside/internal/option"
 	"github.com/go-nearside/nearside/internal/outage"
-	"github.com/go-nearside/nearside/internal/rediscall"
 	"github.com/go-nearside/nearside/internal/subscribe"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // Handler receives invalidations. Nil fields are skipped. Calls are sequential and ordered, and may
@@ -48,7 +47,7 @@ type Bus struct {
 	own       string // of this bus
 	rights    string // the pattern of all channels, as access lists need it
 	oneServer bool   // the client is a *redis.Client
-	calls     *rediscall.Runner
+	calls     *transport.Runner
 	loop      *subscribe.Loop
 	out       *outbox
 	work      group.Group
@@ -85,7 +84,7 @@ var errNoBus = errors.New("invalidation: the bus is disabled")
 //go:embed beat.lua
 var beatLua string
 
-var beatScript = rediscall.NewScript("beat", beatLua).Repeatable()
+var beatScript = transport.NewScript("beat", beatLua).Repeatable()
 
 // Open starts a bus without waiting for Redis; see [Bus.Live]. It accepts any client except a Ring.
 // The caller remains responsible for closing the client.
@@ -101,7 +100,7 @@ func Open(rdb redis.UniversalClient, config Config) (*Bus, error) {
 	channel := fmt.Sprintf("%s:b:{%[1]s:%d}", namespace, number)
 	b := &Bus{
 		config: config, id: id, channel: channel, own: channel + ":" + id.String(), rights: namespace + ":b:*",
-		calls: rediscall.NewRunner(rdb, config.Budget),
+		calls: transport.NewRunner(rdb, config.Budget),
 		out:   newOutbox(), in: newInbox(config.Heartbeat), opened: time.Now(), stop: make(chan struct{}), beatNow: make(chan struct{}, 1),
 		health: Health{Gaps: map[string]uint64{}, Since: time.Now()},
 	}
@@ -135,13 +134,13 @@ var errHiddenDatabase = errors.New("invalidation: the wrapped Redis client uses 
 // heard, so the bus does not claim to hear then.
 func (b *Bus) checkDatabase(number int) (checked bool) {
 	ctx := context.Background()
-	c := rediscall.NewCommand(ctx, "client", "info")
+	c := transport.NewCommand(ctx, "client", "info")
 	if err := b.calls.Do(ctx, c); err != nil {
 		return false
 	}
 	info, err := c.Text()
 	if err != nil {
-		return rediscall.Classify(err) == rediscall.Denied || rediscall.Classify(err) == rediscall.Reply // it may not be asked
+		return transport.Classify(err) == transport.Denied || transport.Classify(err) == transport.Reply // it may not be asked
 	}
 	_, rest, found := strings.Cut(info, " db=")
 	text, _, _ := strings.Cut(rest, " ")
@@ -307,8 +306,8 @@ func (b *Bus) send(channel string, m message) (server string, err error) {
 		return "", err
 	}
 	b.anonymous.Store(reply[0] == "")
-	if capability.Restricted(reply[3]) && !b.warnedInfo.Swap(true) {
-		b.config.Logger.Warn("nearside: " + capability.NoScriptInfo.String())
+	if transport.Restricted(reply[3]) && !b.warnedInfo.Swap(true) {
+		b.config.Logger.Warn("nearside: " + transport.NoScriptInfo.String())
 	}
 	seconds, err1 := strconv.ParseInt(reply[1], 10, 64)
 	micros, err2 := strconv.ParseInt(reply[2], 10, 64)

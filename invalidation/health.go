@@ -4,8 +4,7 @@ import (
 	"maps"
 	"time"
 
-	"github.com/go-nearside/nearside/internal/capability"
-	"github.com/go-nearside/nearside/internal/rediscall"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // Health describes the state of a bus.
@@ -56,12 +55,12 @@ const closedEarly = 5
 func (b *Bus) problem(err error) {
 	remedy := ""
 	b.mu.Lock()
-	switch class := rediscall.Classify(err); {
-	case class == rediscall.Denied:
+	switch class := transport.Classify(err); {
+	case class == transport.Denied:
 		remedy = class.Remedy("invalidation") + ", including &" + b.rights + " ~" + b.rights
-	case class == rediscall.Unauthenticated, class == rediscall.Reply:
-		remedy = capability.Remedy(err, "invalidation")
-	case class == rediscall.Transport && b.closedInRow >= closedEarly && !rediscall.DialFailed(err):
+	case class == transport.Unauthenticated, class == transport.Reply:
+		remedy = transport.Remedy(err, "invalidation")
+	case class == transport.Transport && b.closedInRow >= closedEarly && !transport.DialFailed(err):
 		remedy = "the connection is repeatedly closed during the handshake or SUBSCRIBE; check that Redis and any proxy " +
 			"allow HELLO, AUTH, CLIENT and SUBSCRIBE"
 	}

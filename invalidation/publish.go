@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/go-nearside/nearside/internal/rediscall"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // Publish notifies other processes that keys under a name have changed. Call it after the change.
@@ -50,7 +50,7 @@ func (b *Bus) PublishAll(ctx context.Context, name string) error {
 }
 
 func (b *Bus) publish(ctx context.Context, name string, out Outgoing) error {
-	c := rediscall.NewCommand(ctx, "publish", out.Channel, out.Payload)
+	c := transport.NewCommand(ctx, "publish", out.Channel, out.Payload)
 	err := b.calls.Do(ctx, c)
 	out.Done()
 	if err == nil {

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/internal/detach"
-	"github.com/go-nearside/nearside/internal/rediscall"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // attempt asks for a lock once. What is taken without a lease for it is released in the background,
@@ -26,7 +26,7 @@ func (l *Locker) attempt(ctx context.Context, p place, owner string, waits bool)
 		return nil, answer{}, err
 	}
 	if len(l.nodes) > 1 {
-		p.minUptime, p.ended = rediscall.Millis(max(p.ttl, l.options.TTL)), new(atomic.Bool)
+		p.minUptime, p.ended = transport.Millis(max(p.ttl, l.options.TTL)), new(atomic.Bool)
 	}
 	count := l.ask(ctx, outcomeHeld, func(ctx context.Context, n *node) answer { return n.acquire(ctx, p, owner, waits) })
 	if count.agreed && len(l.nodes) > 1 {

@@ -14,7 +14,7 @@ import (
 	"github.com/go-nearside/nearside/internal/detach"
 	"github.com/go-nearside/nearside/internal/guard"
 	"github.com/go-nearside/nearside/internal/option"
-	"github.com/go-nearside/nearside/internal/rediscall"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // Flight is a distributed singleflight: concurrent callers with the same name, in any process, share
@@ -220,7 +220,7 @@ func (f *Flight[T]) encode(v T) (data []byte, ok bool) {
 
 // resultOf reads what the holder of a fence, or a later one, has left.
 func (f *Flight[T]) resultOf(ctx context.Context, p place, fence uint64) (v T, ok bool) {
-	command := rediscall.NewCommand(ctx, "get", p.result)
+	command := transport.NewCommand(ctx, "get", p.result)
 	if f.locker.nodes[0].calls.Do(ctx, command) != nil {
 		return v, false
 	}

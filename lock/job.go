@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/internal/option"
-	"github.com/go-nearside/nearside/internal/rediscall"
 	"github.com/go-nearside/nearside/internal/retry"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // job is one call of Once or OncePer. Its completion record is stored at place.result.
@@ -82,7 +82,7 @@ func (l *Locker) checkJob(ctx context.Context, j job, owner string, called time.
 		serverTime = (now.Earliest+now.Latest)/2 - (now.Now-clock.At(called))/1000
 	}
 	return n.send(ctx, jobScript, j.place, j.result, j.lock+":period", owner,
-		strconv.FormatInt(j.length.Microseconds(), 10), strconv.FormatInt(serverTime, 10), rediscall.Millis(j.retention))
+		strconv.FormatInt(j.length.Microseconds(), 10), strconv.FormatInt(serverTime, 10), transport.Millis(j.retention))
 }
 
 // warnOfEviction checks once whether Redis may evict completion records. They have a TTL, so every
@@ -91,13 +91,13 @@ func (l *Locker) warnOfEviction(ctx context.Context) {
 	if l.evictionChecked.Swap(true) {
 		return
 	}
-	command := rediscall.NewCommand(ctx, "info", "memory")
+	command := transport.NewCommand(ctx, "info", "memory")
 	if l.nodes[0].calls.Do(ctx, command) != nil {
 		l.evictionChecked.Store(false)
 		return
 	}
 	info, _ := command.Text() // empty without the permission
-	if policy := rediscall.InfoField(info, "maxmemory_policy"); policy != "" && policy != "noeviction" && rediscall.InfoField(info, "maxmemory") != "0" {
+	if policy := transport.InfoField(info, "maxmemory_policy"); policy != "" && policy != "noeviction" && transport.InfoField(info, "maxmemory") != "0" {
 		l.options.Logger.Warn("nearside: Redis may evict the completion records of jobs, which then run again; use maxmemory-policy noeviction", "policy", policy)
 	}
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/go-nearside/nearside/internal/group"
 	"github.com/go-nearside/nearside/internal/option"
 	"github.com/go-nearside/nearside/internal/perkey"
-	"github.com/go-nearside/nearside/internal/rediscall"
 	"github.com/go-nearside/nearside/internal/slot"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // Locker acquires distributed locks. Create one per process and Redis deployment.
@@ -79,7 +79,7 @@ func newLocker(rdbs []redis.UniversalClient, options Options) (*Locker, error) {
 	l := &Locker{
 		options: options,
 		prefix:  option.Escape(options.Namespace) + ":l:",
-		ttl:     rediscall.Millis(options.TTL),
+		ttl:     transport.Millis(options.TTL),
 		ended:   make(chan struct{}),
 		leases:  map[*Lease]struct{}{},
 		waiters: waiters{byKey: perkey.New(newContender)},
@@ -128,7 +128,7 @@ func (l *Locker) withTTL(name string, ttl time.Duration) (place, error) {
 	if err == nil && (ttl < minTTL || ttl > maxTTL) {
 		err = option.Refuse("the TTL", ttl, fmt.Sprintf("must be %v to %v", minTTL, maxTTL))
 	}
-	if p.ttl, p.millis = ttl, rediscall.Millis(ttl); p.renewEvery != Off {
+	if p.ttl, p.millis = ttl, transport.Millis(ttl); p.renewEvery != Off {
 		p.renewEvery = min(ttl/3, maxRenewEvery)
 	}
 	return p, err

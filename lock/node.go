@@ -11,11 +11,9 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/go-nearside/nearside/internal/capability"
-	"github.com/go-nearside/nearside/internal/coalesce"
-	"github.com/go-nearside/nearside/internal/rediscall"
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/slot"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 //go:embed lua/prelude.lua
@@ -43,14 +41,14 @@ var jobLua string
 var externalFenceLua string
 
 var (
-	acquireScript = rediscall.NewScriptOf(3, "acquire", preludeLua+acquireLua).Repeatable()
-	renewScript   = rediscall.NewScriptOf(3, "renew", preludeLua+renewLua).Repeatable()
-	releaseScript = rediscall.NewScriptOf(3, "release", preludeLua+releaseLua)
-	lookScript    = rediscall.NewScriptOf(3, "look", preludeLua+lookLua).Repeatable()
-	freeScript    = rediscall.NewScriptOf(3, "free", preludeLua+freeLua).Repeatable()
-	jobScript     = rediscall.NewScriptOf(4, "job", preludeLua+jobLua).Repeatable()
+	acquireScript = transport.NewScriptOf(3, "acquire", preludeLua+acquireLua).Repeatable()
+	renewScript   = transport.NewScriptOf(3, "renew", preludeLua+renewLua).Repeatable()
+	releaseScript = transport.NewScriptOf(3, "release", preludeLua+releaseLua)
+	lookScript    = transport.NewScriptOf(3, "look", preludeLua+lookLua).Repeatable()
+	freeScript    = transport.NewScriptOf(3, "free", preludeLua+freeLua).Repeatable()
+	jobScript     = transport.NewScriptOf(4, "job", preludeLua+jobLua).Repeatable()
 
-	externalFenceScript = rediscall.NewScriptOf(3, "external fence", preludeLua+externalFenceLua).Repeatable()
+	externalFenceScript = transport.NewScriptOf(3, "external fence", preludeLua+externalFenceLua).Repeatable()
 )
 
 // outcome is what came of a call.
@@ -89,7 +87,7 @@ type answer struct {
 // node is one Redis that knows locks.
 type node struct {
 	rdb          redis.UniversalClient
-	calls        *coalesce.Collector
+	calls        *transport.Client
 	releases     releases
 	clocks       []*servertime.Clock // one for all slots; of a cluster, whose nodes have clocks of their own, one for a part of them
 	unresponsive atomic.Bool         // the last command got no reply
@@ -97,7 +95,7 @@ type node struct {
 }
 
 func newNode(rdb redis.UniversalClient, budget time.Duration) *node {
-	n := &node{rdb: rdb, releases: releases{more: make(chan struct{}, 1)}, calls: coalesce.New(rdb, budget), clocks: make([]*servertime.Clock, 1)}
+	n := &node{rdb: rdb, releases: releases{more: make(chan struct{}, 1)}, calls: transport.New(rdb, budget), clocks: make([]*servertime.Clock, 1)}
 	if _, cluster := rdb.(*redis.ClusterClient); cluster {
 		n.clocks = make([]*servertime.Clock, 16)
 	}
@@ -161,9 +159,9 @@ func (n *node) renew(ctx context.Context, p place, owner string, least uint64) a
 
 // release releases what an owner has. A result is left for the waiters.
 func (n *node) release(ctx context.Context, r *release, channel string) answer {
-	a := n.send(ctx, releaseScript, r.place, r.place.result, r.owner, channel, r.place.lock, r.result, rediscall.Millis(r.keep), r.replaces)
-	if capability.PublishSeparately(a.detail) {
-		_ = n.calls.Do(ctx, rediscall.NewCommand(ctx, "publish", channel, r.place.lock)) // waiters also poll
+	a := n.send(ctx, releaseScript, r.place, r.place.result, r.owner, channel, r.place.lock, r.result, transport.Millis(r.keep), r.replaces)
+	if transport.PublishSeparately(a.detail) {
+		_ = n.calls.Do(ctx, transport.NewCommand(ctx, "publish", channel, r.place.lock)) // waiters also poll
 	}
 	return a
 }
@@ -175,7 +173,7 @@ func twice(ctx context.Context, call func() answer) answer {
 	if ctx.Err() != nil {
 		return a
 	}
-	if errors.Is(a.err, rediscall.ErrConnecting) || errors.Is(a.err, rediscall.ErrWaited) { // there may be a connection by now, or room
+	if errors.Is(a.err, transport.ErrConnecting) || errors.Is(a.err, transport.ErrWaited) { // there may be a connection by now, or room
 		return call()
 	}
 	if a.outcome != outcomeUnknown {
@@ -191,7 +189,7 @@ func twice(ctx context.Context, call func() answer) answer {
 
 // send sends a call. One that takes or renews a lock may go twice; of a release the second answer
 // would say that the lock was gone.
-func (n *node) send(ctx context.Context, script *rediscall.Script, p place, args ...string) answer {
+func (n *node) send(ctx context.Context, script *transport.Script, p place, args ...string) answer {
 	all := [8]string{p.fence}
 	slots := n.slots.Load()
 	if copy(all[1:], args); slots && all[1] == p.floor {
@@ -201,24 +199,24 @@ func (n *node) send(ctx context.Context, script *rediscall.Script, p place, args
 	a := answer{sent: time.Now()}
 	var err error
 	if script == releaseScript {
-		err = n.calls.Insist(ctx, command)
+		err = n.calls.DoIgnoringBreaker(ctx, command)
 	} else {
 		err = n.calls.Repeat(ctx, command)
 	}
 	if err == nil {
 		err = command.Err()
 	}
-	if rediscall.Apart(err) && !slots {
+	if transport.IsCrossSlot(err) && !slots {
 		n.slots.Store(true)
 		return n.send(ctx, script, p, args...)
 	}
-	n.unresponsive.Store(rediscall.Unknown(err))
+	n.unresponsive.Store(transport.Unknown(err))
 	if err != nil {
 		a.err = err
-		if r, ok := capability.Diagnose(err); ok {
+		if r, ok := transport.Diagnose(err); ok {
 			a.err = fmt.Errorf("%v: %w", r, err)
 		}
-		if !rediscall.Unknown(err) || rediscall.DialFailed(err) {
+		if !transport.Unknown(err) || transport.DialFailed(err) {
 			a.outcome = outcomeRefused
 		}
 		return a
@@ -248,8 +246,8 @@ func lasts(err error) bool {
 	if errors.Is(err, errFenceSource) {
 		return true
 	}
-	switch rediscall.Classify(err) {
-	case rediscall.Denied, rediscall.Unauthenticated, rediscall.WrongType, rediscall.Reply, rediscall.Closed:
+	switch transport.Classify(err) {
+	case transport.Denied, transport.Unauthenticated, transport.WrongType, transport.Reply, transport.Closed:
 		return true
 	}
 	return false

@@ -9,7 +9,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/internal/option"
-	"github.com/go-nearside/nearside/internal/rediscall"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // OncePer runs a job once for a period, across all processes that call it:
@@ -96,15 +96,15 @@ func (l *Locker) onRecord(ctx context.Context, verb, name string, period Period)
 	if err != nil {
 		return "", opError("job", name, err)
 	}
-	command := rediscall.NewCommand(ctx, verb, p.result)
-	if err = l.nodes[0].calls.Insist(ctx, command); err == nil {
+	command := transport.NewCommand(ctx, verb, p.result)
+	if err = l.nodes[0].calls.DoIgnoringBreaker(ctx, command); err == nil {
 		err = command.Err()
 	}
 	switch {
 	case err == nil, err == redis.Nil:
 		text, _ := command.Val().(string)
 		return text, nil
-	case rediscall.Unknown(err):
+	case transport.Unknown(err):
 		return "", opError("job", name, fmt.Errorf("%w: %w", ErrUnknown, err))
 	}
 	return "", opError("job", name, fmt.Errorf("%w: %w", ErrUnavailable, err))

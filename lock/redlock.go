@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/go-nearside/nearside/internal/rediscall"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // discountRestarted withdraws a majority that depends on servers which may have forgotten a holder.
@@ -60,12 +60,12 @@ var errTooYoung = errors.New("the server has restarted too recently to vote, or 
 // checkUptime applies the restart guard after a server has granted the lock. A vote that does not
 // count becomes an unknown outcome, so that the lock is released there.
 func (n *node) checkUptime(ctx context.Context, p place, a answer) answer {
-	command, info := rediscall.NewCommand(ctx, "info", "server"), ""
+	command, info := transport.NewCommand(ctx, "info", "server"), ""
 	err := n.calls.Repeat(ctx, command)
 	if err == nil {
 		info, err = command.Text()
 	}
-	seconds, _ := strconv.Atoi(rediscall.InfoField(info, "uptime_in_seconds"))
+	seconds, _ := strconv.Atoi(transport.InfoField(info, "uptime_in_seconds"))
 	needed, _ := strconv.ParseInt(p.minUptime, 10, 64)
 	if a.left = time.Duration(seconds-1)*time.Second - time.Since(a.sent); a.left.Milliseconds() <= needed {
 		return answer{outcome: outcomeUnknown, sent: a.sent, err: cmp.Or(err, errTooYoung)}

@@ -9,10 +9,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/go-nearside/nearside/internal/capability"
 	"github.com/go-nearside/nearside/internal/option"
-	"github.com/go-nearside/nearside/internal/rediscall"
 	"github.com/go-nearside/nearside/internal/telemetry"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // call is a request on its way.
@@ -25,7 +24,7 @@ type call struct {
 	settles *call // the charge that this call corrects by its cost
 	limits  []Limit
 	buckets []bucket
-	command *rediscall.Command // nil if nobody needs to be asked
+	command *transport.Command // nil if nobody needs to be asked
 	result  Result
 
 	answered       time.Time
@@ -80,7 +79,7 @@ func (l *Limiter) decide(ctx context.Context, calls []*call) error {
 		return err
 	}
 	now, resets := time.Now(), l.refusals.resets.Load()
-	var commands []*rediscall.Command
+	var commands []*transport.Command
 	for _, c := range calls {
 		if l.refusals.answer(c, now) {
 			if !c.peek && !c.part {
@@ -136,7 +135,7 @@ func (l *Limiter) decide(ctx context.Context, calls []*call) error {
 }
 
 // script returns the command for a call. lua/batch.lua describes its argument.
-func (c *call) script(ctx context.Context) *rediscall.Command {
+func (c *call) script(ctx context.Context) *transport.Command {
 	mode, receipt := "", ""
 	if c.peek {
 		mode = "peek"
@@ -222,21 +221,21 @@ func (c *call) read() error {
 
 // failed lets the policy decide.
 func (l *Limiter) failed(c *call, err error, now time.Time) {
-	class := rediscall.Classify(err)
+	class := transport.Classify(err)
 	l.stats.errors[class].Add(1)
 	l.noteFailure(err)
 	switch class {
-	case rediscall.Timeout:
+	case transport.Timeout:
 		if trip, sure := l.calls.TooFar(l.options.Budget); sure {
 			l.warned.Do(func() {
 				l.options.Logger.Warn("nearside: Redis latency exceeds Options.Budget, so the rate limiter is using Options.OnFailure; raise Options.Budget",
 					"budget", l.options.Budget, "round trip", trip)
 			})
 		}
-	case rediscall.Denied, rediscall.Unauthenticated, rediscall.WrongType, rediscall.Reply:
+	case transport.Denied, transport.Unauthenticated, transport.WrongType, transport.Reply:
 		l.warned.Do(func() {
 			l.options.Logger.Warn("nearside: Redis rejected a command, so the rate limiter is using Options.OnFailure: "+
-				capability.Remedy(err, "ratelimit"), "error", err)
+				transport.Remedy(err, "ratelimit"), "error", err)
 		})
 	}
 	kind := l.options.OnFailure.kind

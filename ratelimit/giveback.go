@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/internal/option"
-	"github.com/go-nearside/nearside/internal/rediscall"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // GiveBack refunds a call, so that only failures count. Unlike checking with Peek, this also limits
@@ -60,7 +60,7 @@ func (l *Limiter) Settle(ctx context.Context, r Result, actual int64) error {
 // settle corrects each charge of a result to the actual cost. It returns the corrections by charge.
 func (l *Limiter) settle(ctx context.Context, r Result, actual int64) (now map[*call]*call, err error) {
 	now = map[*call]*call{}
-	var commands []*rediscall.Command
+	var commands []*transport.Command
 	for c := r.charged; c != nil; c = c.next {
 		if c.returned.Swap(true) {
 			if unsure := c.unsure.Load(); unsure != nil {
@@ -87,7 +87,7 @@ func (l *Limiter) settle(ctx context.Context, r Result, actual int64) (now map[*
 		if failed == nil {
 			failed = back.read()
 		}
-		if rediscall.Unknown(failed) {
+		if transport.Unknown(failed) {
 			c.unsure.Store(&failed)
 		} else if failed != nil {
 			c.returned.Store(false) // a later try may succeed

@@ -14,12 +14,11 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/go-nearside/nearside/internal/coalesce"
 	"github.com/go-nearside/nearside/internal/option"
 	"github.com/go-nearside/nearside/internal/outage"
 	"github.com/go-nearside/nearside/internal/perkey"
-	"github.com/go-nearside/nearside/internal/rediscall"
 	"github.com/go-nearside/nearside/internal/telemetry"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 //go:embed lua/allow.lua
@@ -28,14 +27,14 @@ var allowLua string
 //go:embed lua/batch.lua
 var batchLua string
 
-var allowScript = rediscall.NewScript("allow", allowLua+batchLua).Mergeable()
+var allowScript = transport.NewScript("allow", allowLua+batchLua).Mergeable()
 
 // Limiter is a distributed rate limiter. Create one per process for each kind of operation. It is safe
 // for concurrent use.
 type Limiter struct {
 	options  Options
 	prefix   string
-	calls    *coalesce.Collector
+	calls    *transport.Client
 	refusals refusals
 	locals   *locals            // nil but for FailLocal
 	waits    *locals            // of Wait, unless there is FailLocal
@@ -63,7 +62,7 @@ func New(rdb redis.UniversalClient, name string, options Options) (*Limiter, err
 	}
 	l := &Limiter{
 		name: strings.Clone(name), options: options, prefix: option.Escape(options.Namespace) + ":r:" + option.Escape(name) + ":",
-		calls: coalesce.New(rdb, options.Budget), refusals: refusals{byKey: map[refusalKey]refusal{}},
+		calls: transport.New(rdb, options.Budget), refusals: refusals{byKey: map[refusalKey]refusal{}},
 		turns: perkey.New(newTurn), waits: newLocals(0), outage: outage.Tracker{Grace: time.Second},
 	}
 	l.calls.MergeScripts(l.prefix)
@@ -157,7 +156,7 @@ func (l *Limiter) AllowMany(ctx context.Context, requests []Request) ([]Result, 
 			return nil, opError("allow many", fmt.Errorf("request %d: %w", i, err))
 		}
 	}
-	for part := range slices.Chunk(calls, coalesce.MaxBatch) {
+	for part := range slices.Chunk(calls, transport.MaxBatch) {
 		if err := l.decide(ctx, part); err != nil {
 			return nil, opError("allow many", err)
 		}
@@ -175,8 +174,8 @@ func (l *Limiter) Reset(ctx context.Context, id string) error {
 		return opError("reset", errNoID)
 	}
 	key := l.key(id)
-	command := rediscall.NewCommand(ctx, "del", key)
-	err := l.calls.Insist(ctx, command)
+	command := transport.NewCommand(ctx, "del", key)
+	err := l.calls.DoIgnoringBreaker(ctx, command)
 	if err == nil {
 		err = command.Err()
 	}

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"github.com/go-nearside/nearside/internal/rediscall"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // Stats holds a Limiter's cumulative counters.
@@ -21,7 +21,7 @@ type Stats struct {
 
 type counters struct {
 	allowed, refused [len(sources)]atomic.Uint64 // by the place of the source
-	errors           [rediscall.NumClasses]atomic.Uint64
+	errors           [transport.NumClasses]atomic.Uint64
 }
 
 // sources are all sources.
@@ -49,7 +49,7 @@ func (l *Limiter) Stats() Stats {
 	}
 	for class := range c.errors {
 		if n := c.errors[class].Load(); n > 0 {
-			s.RedisErrors[rediscall.Class(class).String()] = n
+			s.RedisErrors[transport.Class(class).String()] = n
 			s.Undecided += n
 		}
 	}

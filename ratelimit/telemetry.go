@@ -1,8 +1,8 @@
 package ratelimit
 
 import (
-	"github.com/go-nearside/nearside/internal/rediscall"
 	"github.com/go-nearside/nearside/internal/telemetry"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // What a Limiter tells OpenTelemetry. Identities are never told.
@@ -18,7 +18,7 @@ func (l *Limiter) observe() (err error) {
 			}
 		}
 		for class := range l.stats.errors {
-			if class := rediscall.Class(class); class.Fault() {
+			if class := transport.Class(class); class.Fault() {
 				r.Count(telemetry.LimitErrors, l.stats.errors[class].Load(), telemetry.LimiterName, l.name, telemetry.ErrorType, class.String())
 			}
 		}
@@ -38,7 +38,7 @@ func (l *Limiter) endSpan(span telemetry.Span, calls []*call, err error) {
 		span.Text(telemetry.Source, string(calls[0].result.Source))
 	}
 	if err != nil {
-		span.End(rediscall.Classify(err).String())
+		span.End(transport.Classify(err).String())
 		return
 	}
 	span.End("")

@@ -7,7 +7,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/go-nearside/nearside/internal/rediscall"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // clusterTimeout ends the dial retries of go-redis, which would keep a call on a dead master for minutes.
@@ -22,11 +22,11 @@ func (s *source) call(ctx context.Context, commands func(context.Context) error)
 	limited, cancel := context.WithTimeout(ctx, clusterTimeout)
 	defer cancel()
 	err := commands(limited)
-	if rediscall.SuggestsFailover(err) {
-		rediscall.ReloadSlots(ctx, cluster)
+	if transport.SuggestsFailover(err) {
+		transport.ReloadSlots(ctx, cluster)
 	}
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
-		return rediscall.ErrBudget
+		return transport.ErrBudget
 	}
 	return err
 }
@@ -41,7 +41,7 @@ func execute(ctx context.Context, rdb redis.UniversalClient, pipe redis.Pipeline
 		reloaded := make(chan struct{})
 		timer := time.AfterFunc(time.Until(deadline)/2, func() {
 			defer close(reloaded)
-			rediscall.ReloadSlots(reloadCtx, cluster)
+			transport.ReloadSlots(reloadCtx, cluster)
 		})
 		defer func() {
 			cancel() // a slow but successful call must not wait for the reload
@@ -51,8 +51,8 @@ func execute(ctx context.Context, rdb redis.UniversalClient, pipe redis.Pipeline
 		}()
 	}
 	_, err := pipe.Exec(ctx)
-	if ok && rediscall.SuggestsFailover(err) {
-		rediscall.ReloadSlots(ctx, cluster)
+	if ok && transport.SuggestsFailover(err) {
+		transport.ReloadSlots(ctx, cluster)
 	}
 	return err
 }

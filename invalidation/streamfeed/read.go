@@ -9,7 +9,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/go-nearside/nearside/internal/rediscall"
+	"github.com/go-nearside/nearside/internal/transport"
 	"github.com/go-nearside/nearside/invalidation/feed"
 )
 
@@ -93,10 +93,10 @@ func (s *source) identify(ctx context.Context) (name string, err error) {
 		}
 	}
 	info, err := node.Info(ctx, "server").Result()
-	if rediscall.Classify(err) == rediscall.Reply {
+	if transport.Classify(err) == transport.Reply {
 		err = nil
 	}
-	return cmp.Or(rediscall.InfoField(info, "run_id"), "unknown"), err
+	return cmp.Or(transport.InfoField(info, "run_id"), "unknown"), err
 }
 
 func (r *reading) ids() []string {

@@ -10,10 +10,9 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/go-nearside/nearside/internal/capability"
 	"github.com/go-nearside/nearside/internal/option"
-	"github.com/go-nearside/nearside/internal/rediscall"
 	"github.com/go-nearside/nearside/internal/retry"
+	"github.com/go-nearside/nearside/internal/transport"
 	"github.com/go-nearside/nearside/invalidation/feed"
 	"github.com/go-nearside/nearside/metrics"
 )
@@ -123,7 +122,7 @@ func (s *source) wait(ctx context.Context, group string) {
 		cmd = noRetry{cmd}
 	}
 	if err := s.call(ctx, func(ctx context.Context) error { return s.rdb.Process(ctx, cmd) }); err != nil && !errors.Is(err, redis.Nil) {
-		s.reconnected = s.reconnected || rediscall.Unknown(err)
+		s.reconnected = s.reconnected || transport.Unknown(err)
 		retry.Sleep(ctx.Done(), waits/10)
 	}
 }
@@ -136,12 +135,12 @@ func (noRetry) NoRetry() bool { return true }
 // explain turns an error that needs an operator into a setup error with advice.
 func explain(err error) error {
 	var advice string
-	switch class := rediscall.Classify(err); {
-	case class == rediscall.Denied:
+	switch class := transport.Classify(err); {
+	case class == transport.Denied:
 		advice = "grant the Redis user the permissions listed in the documentation of package streamfeed"
-	case capability.Restricted(err.Error()):
-		advice = capability.NoScriptTime.String()
-	case class == rediscall.WrongType:
+	case transport.Restricted(err.Error()):
+		advice = transport.NoScriptTime.String()
+	case class == transport.WrongType:
 		advice = "Config.Stream names a key that is not a stream"
 	case strings.Contains(err.Error(), "ENTRIESREAD"), redis.HasErrorPrefix(err, "Error running script"): // the wording before 7.0
 		advice = "use Redis 7.0 or later"

@@ -6,7 +6,7 @@
 --          mode     'peek' to charge nothing, 'force' to charge regardless of the limits, or ''
 --          receipt  for a refund or 'force', these numbers from the reply to the charge: time, total of refunds, and each limit's debt
 --          limits   "slot,kind,unit,n,u,capacity," for each limit
--- Returns  for each key, the length of the result of decide or simple, and then its elements; see rediscall.Script.Mergeable
+-- Returns  for each key, the length of the result of decide or simple, and then its elements; see transport.Script.Mergeable
 local call, find, format, match, floor = redis.call, string.find, string.format, string.match, math.floor
 local time = call('TIME')
 local now = time[1] * 1000000 + time[2]

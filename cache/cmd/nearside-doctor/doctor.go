@@ -14,9 +14,8 @@ import (
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/internal/keys"
-	"github.com/go-nearside/nearside/cache/internal/remote"
-	"github.com/go-nearside/nearside/internal/capability"
-	"github.com/go-nearside/nearside/internal/rediscall"
+	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 type doctor struct {
@@ -61,10 +60,10 @@ func (d *doctor) step(ctx context.Context, subject, pkg string, test func(contex
 
 func (d *doctor) fail(subject, pkg string, err error) {
 	detail := err.Error()
-	if r, ok := capability.Diagnose(err); ok {
+	if r, ok := transport.Diagnose(err); ok {
 		detail = r.What // Check has reported the remedy
-	} else if class := rediscall.Classify(err); class != rediscall.Reply && class.Remedy(pkg) != "" {
-		if detail += ": " + class.Remedy(pkg); class == rediscall.Denied && d.namespace == d.id {
+	} else if class := transport.Classify(err); class != transport.Reply && class.Remedy(pkg) != "" {
+		if detail += ": " + class.Remedy(pkg); class == transport.Denied && d.namespace == d.id {
 			detail += "; if the ACL limits keys, pass -namespace"
 		}
 	}
@@ -125,13 +124,13 @@ func (d *doctor) describe(ctx context.Context) error {
 	}
 	slices.Sort(trips)
 	latency, info := trips[len(trips)/2], d.rdb.Info(ctx).Val()
-	policy := cmp.Or(rediscall.InfoField(info, "maxmemory_policy"), "unknown")
+	policy := cmp.Or(transport.InfoField(info, "maxmemory_policy"), "unknown")
 	d.report(works, "connection", fmt.Sprintf("version %s, median latency %v, eviction policy %s",
-		cmp.Or(rediscall.InfoField(info, "valkey_version"), rediscall.InfoField(info, "redis_version"), "unknown"), latency, policy))
+		cmp.Or(transport.InfoField(info, "valkey_version"), transport.InfoField(info, "redis_version"), "unknown"), latency, policy))
 	if latency > 20*time.Millisecond {
 		d.report(degraded, "latency", fmt.Sprintf("set the Budget options to at least %v; the defaults start at 50ms", (3*latency).Round(time.Millisecond)))
 	}
-	if policy != "noeviction" && policy != "unknown" && rediscall.InfoField(info, "maxmemory") != "0" {
+	if policy != "noeviction" && policy != "unknown" && transport.InfoField(info, "maxmemory") != "0" {
 		d.report(degraded, "eviction", "when Redis is full, it may evict locks, job records and rate limits; use a separate server for those")
 	}
 	return nil
@@ -150,7 +149,7 @@ func (d *doctor) cleanUp() {
 	for _, name := range caches {
 		layout := keys.NewLayout(d.namespace, name)
 		if permanent = append(permanent, layout.EpochKey); isCluster {
-			permanent = append(permanent, remote.EpochCopyKeys(layout)...)
+			permanent = append(permanent, store.EpochCopyKeys(layout)...)
 		}
 	}
 	unlink := func(keys []string) error {

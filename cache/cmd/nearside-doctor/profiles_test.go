@@ -14,8 +14,8 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/cache"
-	"github.com/go-nearside/nearside/internal/capability"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
+	"github.com/go-nearside/nearside/internal/transport"
 	"github.com/go-nearside/nearside/lock"
 	"github.com/go-nearside/nearside/ratelimit"
 )
@@ -122,15 +122,15 @@ func (a *application) limitsWork() bool {
 func TestProfiles_DoctorMatchesBehavior(t *testing.T) {
 	for name, c := range map[string]struct {
 		profile     redistest.Profile
-		restriction capability.Restriction
+		restriction transport.Restriction
 		failing     string
 	}{
-		"no INFO":         {redistest.NoScriptInfo, capability.NoScriptInfo, ""},
-		"sharded PUBLISH": {redistest.ShardedPublish, capability.NoScriptPublish, ""},
-		"many slots":      {redistest.ManySlots, capability.Restriction{}, ""},
-		"no TIME":         {redistest.NoScriptTime, capability.NoScriptTime, "cache tags bus locks rate limits streamfeed"},
-		"sharding proxy":  {redistest.ShardingProxy | redistest.NoPubSub, capability.NoPubSub, "bus streamfeed"},
-		"Redis 6.2":       {redistest.Redis62, capability.TooOld, "streamfeed"},
+		"no INFO":         {redistest.NoScriptInfo, transport.NoScriptInfo, ""},
+		"sharded PUBLISH": {redistest.ShardedPublish, transport.NoScriptPublish, ""},
+		"many slots":      {redistest.ManySlots, transport.Restriction{}, ""},
+		"no TIME":         {redistest.NoScriptTime, transport.NoScriptTime, "cache tags bus locks rate limits streamfeed"},
+		"sharding proxy":  {redistest.ShardingProxy | redistest.NoPubSub, transport.NoPubSub, "bus streamfeed"},
+		"Redis 6.2":       {redistest.Redis62, transport.TooOld, "streamfeed"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -21,7 +21,7 @@ type Entry[K comparable, V any] struct {
 	Key         K
 	Value       V
 	Loaded      int64  // when its load began, on the client's clock; 0 if unknown
-	Origin      uint64 // see remote.Frame.Origin
+	Origin      uint64 // see store.Frame.Origin
 }
 
 func (e *Entry[K, V]) tagsValid() bool { return e.Tags == nil || e.Tags.Valid() }

@@ -13,10 +13,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/go-nearside/nearside/cache/internal/remote"
-	"github.com/go-nearside/nearside/internal/coalesce"
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/group"
 	"github.com/go-nearside/nearside/internal/servertime"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // These errors are exported by package cache.
@@ -32,14 +32,14 @@ type Target interface {
 	// Send invalidates one batch in Redis, and then evicts the confirmed keys, which may have been
 	// read again in the meantime. cutoffs is nil or has one element per key, or one for everything.
 	// It returns either one outcome per key or one for the whole batch.
-	Send(ctx context.Context, do remote.Sender, keys []string, cutoffs []remote.Cutoff) (perKey []remote.Outcome, batch remote.Outcome)
+	Send(ctx context.Context, do store.Sender, keys []string, cutoffs []store.Cutoff) (perKey []store.Outcome, batch store.Outcome)
 }
 
 // Runtime is shared by the queues of one client.
 type Runtime struct {
 	Clock          *servertime.Clock
 	Log            *slog.Logger
-	Redis          *coalesce.Collector // nil for a client without Redis
+	Redis          *transport.Client // nil for a client without Redis
 	Sends, Retries *group.Group
 	Closing        <-chan struct{}
 	RetryInterval  time.Duration
@@ -82,7 +82,7 @@ func New(rt *Runtime, target Target, name string, retention time.Duration) *Queu
 }
 
 // Confirmed reports whether Redis applied an invalidation that returned err.
-func Confirmed(err error) bool { return err == nil || errors.Is(err, remote.ErrUnpublished) }
+func Confirmed(err error) bool { return err == nil || errors.Is(err, store.ErrUnpublished) }
 
 // Worst returns the first unconfirmed result, or else any other error.
 func Worst(results []error) (err error) {

@@ -10,10 +10,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/go-nearside/nearside/cache/internal/remote"
-	"github.com/go-nearside/nearside/internal/coalesce"
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/group"
 	"github.com/go-nearside/nearside/internal/servertime"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // slowTarget confirms each batch after a second.
@@ -21,23 +21,23 @@ type slowTarget struct{}
 
 func (slowTarget) Evict([]string) {}
 
-func (slowTarget) Send(context.Context, remote.Sender, []string, []remote.Cutoff) ([]remote.Outcome, remote.Outcome) {
+func (slowTarget) Send(context.Context, store.Sender, []string, []store.Cutoff) ([]store.Outcome, store.Outcome) {
 	time.Sleep(time.Second)
-	return nil, remote.Outcome{}
+	return nil, store.Outcome{}
 }
 
 func TestSubmit_CanceledMidway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var work group.Group
-		q := New(&Runtime{Redis: new(coalesce.Collector), Clock: servertime.NewClock(), Sends: &work, Retries: &work, Closing: t.Context().Done(), RetryInterval: time.Hour}, slowTarget{}, "test", time.Hour)
-		keys := make([]string, coalesce.MaxBatch+100)
+		q := New(&Runtime{Redis: new(transport.Client), Clock: servertime.NewClock(), Sends: &work, Retries: &work, Closing: t.Context().Done(), RetryInterval: time.Hour}, slowTarget{}, "test", time.Hour)
+		keys := make([]string, transport.MaxBatch+100)
 		for i := range keys {
 			keys[i] = strconv.Itoa(i)
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 1500*time.Millisecond)
 		defer cancel()
 		for i, err := range q.Submit(ctx, keys) {
-			if want := i >= coalesce.MaxBatch; errors.Is(err, ErrUnconfirmed) != want || q.Has(keys[i]) != want {
+			if want := i >= transport.MaxBatch; errors.Is(err, ErrUnconfirmed) != want || q.Has(keys[i]) != want {
 				t.Errorf("key %d: %v, want unconfirmed: %v", i, err, want)
 			}
 		}
@@ -54,12 +54,12 @@ type gatedTarget struct {
 
 func (gatedTarget) Evict([]string) {}
 
-func (g gatedTarget) Send(_ context.Context, _ remote.Sender, keys []string, _ []remote.Cutoff) (perKey []remote.Outcome, _ remote.Outcome) {
+func (g gatedTarget) Send(_ context.Context, _ store.Sender, keys []string, _ []store.Cutoff) (perKey []store.Outcome, _ store.Outcome) {
 	g.batches <- keys
 	for _, err := range <-g.results {
-		perKey = append(perKey, remote.Outcome{Err: err})
+		perKey = append(perKey, store.Outcome{Err: err})
 	}
-	return perKey, remote.Outcome{}
+	return perKey, store.Outcome{}
 }
 
 func TestSubmit_GroupCommit(t *testing.T) {
@@ -67,7 +67,7 @@ func TestSubmit_GroupCommit(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			target := gatedTarget{make(chan []string, 9), make(chan []error)}
 			q := New(&Runtime{
-				Redis: new(coalesce.Collector), Clock: servertime.NewClock(), Sends: new(group.Group), Retries: new(group.Group), Closing: t.Context().Done(), RetryInterval: time.Hour,
+				Redis: new(transport.Client), Clock: servertime.NewClock(), Sends: new(group.Group), Retries: new(group.Group), Closing: t.Context().Done(), RetryInterval: time.Hour,
 			}, target, "test", time.Hour)
 			submit := func(ctx context.Context, key string, want error) {
 				go func() {
@@ -108,7 +108,7 @@ func TestSubmit_GroupCommit(t *testing.T) {
 func TestSubmit_LargeGroupIsSentAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		target := gatedTarget{make(chan []string, 9), make(chan []error)}
-		q := New(&Runtime{Redis: new(coalesce.Collector), Clock: servertime.NewClock(), Sends: new(group.Group)}, target, "test", time.Hour)
+		q := New(&Runtime{Redis: new(transport.Client), Clock: servertime.NewClock(), Sends: new(group.Group)}, target, "test", time.Hour)
 		submit := func(n int) {
 			go q.Submit(t.Context(), slices.Repeat([]string{"key"}, n))
 			synctest.Wait()

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/go-nearside/nearside/cache/internal/remote"
+	"github.com/go-nearside/nearside/cache/internal/store"
 )
 
 const (
@@ -29,7 +29,7 @@ type recentWrites struct {
 type recentWrite struct {
 	physical string
 	at       int64 // on the client's clock
-	cutoff   int64 // see remote.Outcome.At
+	cutoff   int64 // see store.Outcome.At
 }
 
 func (r *recentWrites) add(w recentWrite) {
@@ -68,6 +68,6 @@ func (r *recentWrites) take(now int64) map[string]int64 {
 func (q *Queue) Replay() {
 	sequence := q.Next()
 	for key, cutoff := range q.recent.take(q.rt.Clock.Now()) {
-		q.remember(sequence, remote.Cutoff{Server: cutoff}, key)
+		q.remember(sequence, store.Cutoff{Server: cutoff}, key)
 	}
 }

@@ -4,13 +4,13 @@ import (
 	"context"
 	"time"
 
-	"github.com/go-nearside/nearside/cache/internal/remote"
-	"github.com/go-nearside/nearside/internal/coalesce"
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/retry"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // remember records unconfirmed keys and makes sure that they are retried.
-func (q *Queue) remember(sequence uint64, cutoff remote.Cutoff, keys ...string) {
+func (q *Queue) remember(sequence uint64, cutoff store.Cutoff, keys ...string) {
 	var start, overflow bool
 	if len(keys) == 0 {
 		start = q.addAll(sequence)
@@ -41,16 +41,16 @@ func (q *Queue) retryLoop() {
 // Flush retries at least once and for up to d, and returns the number of invalidations left. One
 // attempt is not enough, because go-redis dials only once a second after an outage.
 func (q *Queue) Flush(ctx context.Context, d time.Duration) (left int) {
-	left = q.retry(ctx, q.rt.Redis.Insist)
+	left = q.retry(ctx, q.rt.Redis.DoIgnoringBreaker)
 	for end := time.Now().Add(d); left > 0 && time.Now().Before(end) && retry.Sleep(ctx.Done(), d/10); {
-		left = q.retry(ctx, q.rt.Redis.Insist)
+		left = q.retry(ctx, q.rt.Redis.DoIgnoringBreaker)
 	}
 	return left
 }
 
 // retry resends the unconfirmed invalidations and returns how many are left. It stops after a batch
 // in which Redis confirmed nothing.
-func (q *Queue) retry(ctx context.Context, do remote.Sender) (left int) {
+func (q *Queue) retry(ctx context.Context, do store.Sender) (left int) {
 	keys, records, all := q.list()
 	if left = len(keys); all != 0 {
 		_, outcome := q.target.Send(ctx, do, nil, nil)
@@ -60,7 +60,7 @@ func (q *Queue) retry(ctx context.Context, do remote.Sender) (left int) {
 		q.Retried.Add(1)
 		q.confirmAll(all, outcome.At)
 	}
-	cutoffs := make([]remote.Cutoff, len(keys))
+	cutoffs := make([]store.Cutoff, len(keys))
 	for i, r := range records {
 		cutoffs[i] = r.cutoff
 	}
@@ -88,6 +88,6 @@ func (q *Queue) retry(ctx context.Context, do remote.Sender) (left int) {
 		first = 1
 		_ = send(0, 1, nil) // on a cluster, the keys may be on nodes that work
 	}
-	coalesce.InBatches(len(keys)-first, func(from, to int) error { return send(first+from, first+to, keys[first+from:first+to]) })
+	transport.InBatches(len(keys)-first, func(from, to int) error { return send(first+from, first+to, keys[first+from:first+to]) })
 	return left
 }

@@ -8,10 +8,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/go-nearside/nearside/cache/internal/remote"
-	"github.com/go-nearside/nearside/internal/coalesce"
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/detach"
 	"github.com/go-nearside/nearside/internal/retry"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // Submit invalidates keys and returns one result per key, or a single result for everything. It
@@ -22,9 +22,9 @@ func (q *Queue) Submit(ctx context.Context, keys []string) []error {
 }
 
 // SubmitBefore is like Submit, but spares the values that were written after each key's cutoff.
-func (q *Queue) SubmitBefore(ctx context.Context, keys []string, cutoffs []remote.Cutoff) []error {
+func (q *Queue) SubmitBefore(ctx context.Context, keys []string, cutoffs []store.Cutoff) []error {
 	if q.rt.Redis == nil {
-		_, outcome := q.target.Send(ctx, nil, keys, nil)
+		_, outcome := q.target.Send(ctx, nil, keys, cutoffs)
 		err := outcome.Err
 		select {
 		case <-q.rt.Closing:
@@ -44,7 +44,7 @@ func (q *Queue) SubmitBefore(ctx context.Context, keys []string, cutoffs []remot
 		if !q.rt.Sends.Go(func() { s.run(background) }) {
 			q.start(s)
 			s.mu.Lock()
-			s.settle(0, len(s.results), nil, remote.Outcome{Err: ErrClosed})
+			s.settle(0, len(s.results), nil, store.Outcome{Err: ErrClosed})
 			s.answered = len(s.results)
 			s.mu.Unlock()
 			q.finish(s)
@@ -77,15 +77,15 @@ func (s *submission) weight() int {
 }
 
 // join returns the submission for some keys and their position in it. The caller at position 0 runs it.
-func (q *Queue) join(keys []string, cutoffs []remote.Cutoff, sequence uint64) (s *submission, from int) {
-	called := remote.Unlimited
+func (q *Queue) join(keys []string, cutoffs []store.Cutoff, sequence uint64) (s *submission, from int) {
+	called := store.Unlimited
 	if q.OnlyCopy {
 		now := q.rt.Clock.Reading()
-		called = remote.Cutoff{Server: now.Latest, Local: now.Now}
+		called = store.Cutoff{Server: now.Latest, Local: now.Now}
 	}
 	q.groupMu.Lock()
 	defer q.groupMu.Unlock()
-	if s = q.waiting; s != nil && len(keys) > 0 && len(s.keys)+len(keys) <= coalesce.MaxBatch {
+	if s = q.waiting; s != nil && len(keys) > 0 && len(s.keys)+len(keys) <= transport.MaxBatch {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		from = len(s.keys)
@@ -98,7 +98,7 @@ func (q *Queue) join(keys []string, cutoffs []remote.Cutoff, sequence uint64) (s
 	}
 	s = &submission{queue: q, keys: keys, cutoffs: cutoffs, called: called, sequence: sequence, results: make([]error, max(1, len(keys))), done: make(chan struct{})}
 	s.users.Store(2) // the caller and the sender
-	if len(keys) == 0 || len(keys) >= coalesce.MaxBatch {
+	if len(keys) == 0 || len(keys) >= transport.MaxBatch {
 		q.sending++
 		return s, 0
 	}
@@ -113,9 +113,9 @@ func (q *Queue) join(keys []string, cutoffs []remote.Cutoff, sequence uint64) (s
 }
 
 // padded returns n zero cutoffs in place of nil.
-func padded(cutoffs []remote.Cutoff, n int) []remote.Cutoff {
+func padded(cutoffs []store.Cutoff, n int) []store.Cutoff {
 	if cutoffs == nil {
-		return make([]remote.Cutoff, n)
+		return make([]store.Cutoff, n)
 	}
 	return cutoffs
 }
@@ -171,8 +171,8 @@ type submission struct {
 
 	// Until it starts, join changes these under mu.
 	keys     []string
-	cutoffs  []remote.Cutoff // nil, or one per key
-	called   remote.Cutoff   // of the latest call, for retrying a key without a cutoff
+	cutoffs  []store.Cutoff // nil, or one per key
+	called   store.Cutoff   // of the latest call, for retrying a key without a cutoff
 	sequence uint64
 
 	mu       sync.Mutex
@@ -182,12 +182,12 @@ type submission struct {
 
 func (s *submission) send(ctx context.Context) {
 	q := s.queue
-	coalesce.InBatches(len(s.results), func(from, to int) (stop error) {
-		var cutoffs []remote.Cutoff
+	transport.InBatches(len(s.results), func(from, to int) (stop error) {
+		var cutoffs []store.Cutoff
 		if s.cutoffs != nil {
 			cutoffs = s.cutoffs[from:to]
 		}
-		perKey, outcome := q.target.Send(ctx, q.rt.Redis.Insist, s.keys[from:min(to, len(s.keys))], cutoffs)
+		perKey, outcome := q.target.Send(ctx, q.rt.Redis.DoIgnoringBreaker, s.keys[from:min(to, len(s.keys))], cutoffs)
 		if !Confirmed(outcome.Err) { // each further batch would only wait for another timeout
 			to, stop = len(s.results), outcome.Err
 		}
@@ -203,12 +203,12 @@ func (s *submission) send(ctx context.Context) {
 func (s *submission) abandon(from, to int, cause error) []error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.settle(max(from, s.answered), to, nil, remote.Outcome{Err: cause})
+	s.settle(max(from, s.answered), to, nil, store.Outcome{Err: cause})
 	return slices.Clone(s.results[from:to])
 }
 
 // settle records a range of results and returns the number of unconfirmed keys. s.mu must be held.
-func (s *submission) settle(from, to int, perKey []remote.Outcome, outcome remote.Outcome) int {
+func (s *submission) settle(from, to int, perKey []store.Outcome, outcome store.Outcome) int {
 	var unconfirmed []string
 	q, failed := s.queue, false
 	for i := from; i < to; i++ {

@@ -3,7 +3,7 @@ package pending
 import (
 	"maps"
 
-	"github.com/go-nearside/nearside/cache/internal/remote"
+	"github.com/go-nearside/nearside/cache/internal/store"
 )
 
 // maxUnconfirmed is the default of Queue.MaxKeys.
@@ -13,7 +13,7 @@ const maxUnconfirmed = 100_000
 type record struct {
 	sequence uint64 // of the last write that was not confirmed
 	until    int64
-	cutoff   remote.Cutoff
+	cutoff   store.Cutoff
 }
 
 // Next returns the sequence number for a write that is about to be sent. Its confirmation covers
@@ -25,7 +25,7 @@ func (q *Queue) Sequence() uint64 { return q.sequence.Load() }
 
 // add records unconfirmed keys. It reports whether the caller must start the retry loop, and
 // whether the keys overflowed into an invalidation of everything.
-func (q *Queue) add(sequence uint64, cutoff remote.Cutoff, physical ...string) (begin, overflow bool) {
+func (q *Queue) add(sequence uint64, cutoff store.Cutoff, physical ...string) (begin, overflow bool) {
 	if len(physical) == 0 {
 		return false, false
 	}
@@ -133,7 +133,7 @@ func (q *Queue) Has(physical string) bool {
 }
 
 // Newest returns the sequence number and cutoff of a key's latest unconfirmed invalidation, or 0.
-func (q *Queue) Newest(physical string) (sequence uint64, cutoff remote.Cutoff) {
+func (q *Queue) Newest(physical string) (sequence uint64, cutoff store.Cutoff) {
 	if !q.nonEmpty.Load() {
 		return 0, cutoff
 	}

@@ -10,7 +10,7 @@ import (
 
 	"pgregory.net/rapid"
 
-	"github.com/go-nearside/nearside/cache/internal/remote"
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/servertime"
 )
 
@@ -52,9 +52,9 @@ func TestUnconfirmed_InitiallyEmpty(t *testing.T) {
 func TestUnconfirmed_SettledByTheSameOrALaterWrite(t *testing.T) {
 	pendingScene(t, func(t *testing.T, q *Queue) {
 		earlier, own, later := q.Next(), q.Next(), q.Next()
-		q.add(own, remote.Cutoff{}, "own")
-		q.add(own, remote.Cutoff{}, "later")
-		q.add(own, remote.Cutoff{}, "earlier")
+		q.add(own, store.Cutoff{}, "own")
+		q.add(own, store.Cutoff{}, "later")
+		q.add(own, store.Cutoff{}, "earlier")
 		arePending(t, q, true, "own", "later", "earlier")
 		arePending(t, q, false, "other")
 		q.Confirm("other", later, 0)
@@ -72,10 +72,10 @@ func TestUnconfirmed_SettledByTheSameOrALaterWrite(t *testing.T) {
 func TestUnconfirmed_NewerRecordWins(t *testing.T) {
 	pendingScene(t, func(t *testing.T, q *Queue) {
 		older, middle, newer := q.Next(), q.Next(), q.Next()
-		q.add(older, remote.Cutoff{}, "rising")
-		q.add(newer, remote.Cutoff{}, "rising")
-		q.add(newer, remote.Cutoff{}, "falling")
-		q.add(older, remote.Cutoff{}, "falling")
+		q.add(older, store.Cutoff{}, "rising")
+		q.add(newer, store.Cutoff{}, "rising")
+		q.add(newer, store.Cutoff{}, "falling")
+		q.add(older, store.Cutoff{}, "falling")
 		areRemembered(t, q, 2)
 		for _, key := range []string{"rising", "falling"} {
 			q.Confirm(key, middle, 0)
@@ -88,13 +88,13 @@ func TestUnconfirmed_NewerRecordWins(t *testing.T) {
 
 func TestUnconfirmed_RecordsExpire(t *testing.T) {
 	pendingScene(t, func(t *testing.T, q *Queue) {
-		q.add(q.Next(), remote.Cutoff{}, "a")
+		q.add(q.Next(), store.Cutoff{}, "a")
 		time.Sleep(30 * time.Second)
-		q.add(q.Next(), remote.Cutoff{}, "b")
-		q.add(q.Next(), remote.Cutoff{}, "again")
+		q.add(q.Next(), store.Cutoff{}, "b")
+		q.add(q.Next(), store.Cutoff{}, "again")
 		time.Sleep(30*time.Second - 1)
 		arePending(t, q, true, "a", "b", "again")
-		q.add(q.Next(), remote.Cutoff{}, "again")
+		q.add(q.Next(), store.Cutoff{}, "again")
 		time.Sleep(time.Nanosecond)
 		arePending(t, q, false, "a")
 		arePending(t, q, true, "b", "again")
@@ -115,7 +115,7 @@ func addAllThatIsRemembered(t *testing.T, q *Queue) (keys []string) {
 	t.Helper()
 	for i := range maxUnconfirmed {
 		keys = append(keys, strconv.Itoa(i))
-		q.add(q.Next(), remote.Cutoff{}, keys[i])
+		q.add(q.Next(), store.Cutoff{}, keys[i])
 	}
 	areRemembered(t, q, maxUnconfirmed)
 	arePending(t, q, true, keys...)
@@ -129,14 +129,14 @@ func TestUnconfirmed_OverflowCoversTheWholeCache(t *testing.T) {
 	pendingScene(t, func(t *testing.T, q *Queue) {
 		keys := addAllThatIsRemembered(t, q)
 		time.Sleep(time.Second)
-		if _, over := q.add(q.Next(), remote.Cutoff{}, keys[0]); over {
+		if _, over := q.add(q.Next(), store.Cutoff{}, keys[0]); over {
 			t.Error("a key that is known finds no room")
 		}
 		arePending(t, q, false, "other")
 		areRemembered(t, q, maxUnconfirmed)
 
 		newest := q.Next()
-		if _, over := q.add(newest, remote.Cutoff{}, "one more"); !over {
+		if _, over := q.add(newest, store.Cutoff{}, "one more"); !over {
 			t.Error("it was not told that all is pending")
 		}
 		areRemembered(t, q, 0)
@@ -151,7 +151,7 @@ func TestUnconfirmed_OverflowCoversTheWholeCache(t *testing.T) {
 		}
 
 		time.Sleep(30 * time.Second)
-		if _, over := q.add(q.Next(), remote.Cutoff{}, "later"); over { // it starts again
+		if _, over := q.add(q.Next(), store.Cutoff{}, "later"); over { // it starts again
 			t.Error("an overflow is told of twice")
 		}
 		time.Sleep(time.Minute - 1)
@@ -167,18 +167,18 @@ func TestUnconfirmed_OverflowCoversTheWholeCache(t *testing.T) {
 // One that settles all settles what was pending before it, and nothing newer.
 func TestUnconfirmed_SettlingAllSparesNewerRecords(t *testing.T) {
 	pendingScene(t, func(t *testing.T, q *Queue) {
-		q.add(q.Next(), remote.Cutoff{}, "a", "b")
+		q.add(q.Next(), store.Cutoff{}, "a", "b")
 		q.addAll(q.Next())
 		sequence := q.Next()
-		q.add(q.Next(), remote.Cutoff{}, "a")
+		q.add(q.Next(), store.Cutoff{}, "a")
 		q.confirmAll(sequence, 0)
 		arePending(t, q, true, "a", "other") // a newer delete is a part of what all add
 		q.confirmAll(q.Next(), 0)
 		arePending(t, q, false, "a", "b", "other")
 
-		q.add(q.Next(), remote.Cutoff{}, "older")
+		q.add(q.Next(), store.Cutoff{}, "older")
 		sequence = q.Next()
-		q.add(q.Next(), remote.Cutoff{}, "newer")
+		q.add(q.Next(), store.Cutoff{}, "newer")
 		q.confirmAll(sequence, 0)
 		arePending(t, q, true, "newer")
 		arePending(t, q, false, "older", "other")
@@ -192,11 +192,11 @@ func TestUnconfirmed_OversizedBatchCoversTheWholeCache(t *testing.T) {
 		for i := range keys {
 			keys[i] = strconv.Itoa(i)
 		}
-		q.add(q.Next(), remote.Cutoff{})
+		q.add(q.Next(), store.Cutoff{})
 		arePending(t, q, false, keys[0])
-		q.add(q.Next(), remote.Cutoff{}, keys[:maxUnconfirmed]...)
+		q.add(q.Next(), store.Cutoff{}, keys[:maxUnconfirmed]...)
 		arePending(t, q, false, keys[maxUnconfirmed:]...)
-		q.add(q.Next(), remote.Cutoff{}, keys[maxUnconfirmed-1:]...)
+		q.add(q.Next(), store.Cutoff{}, keys[maxUnconfirmed-1:]...)
 		arePending(t, q, true, keys...)
 		arePending(t, q, true, "other")
 		areRemembered(t, q, 0)
@@ -208,7 +208,7 @@ func TestUnconfirmed_ExpiredRecordsMakeRoom(t *testing.T) {
 	pendingScene(t, func(t *testing.T, q *Queue) {
 		addAllThatIsRemembered(t, q)
 		time.Sleep(time.Minute)
-		q.add(q.Next(), remote.Cutoff{}, "one more")
+		q.add(q.Next(), store.Cutoff{}, "one more")
 		arePending(t, q, true, "one more")
 		arePending(t, q, false, "other", "0")
 		areRemembered(t, q, 1)
@@ -252,7 +252,7 @@ func TestUnconfirmed_MatchesAModel(t *testing.T) {
 				d, pending := table[step.key]
 				switch {
 				case step.add:
-					q.add(step.sequence, remote.Cutoff{}, step.key)
+					q.add(step.sequence, store.Cutoff{}, step.key)
 					table[step.key] = record{sequence: max(d.sequence, step.sequence), until: now + int64(time.Minute)}
 				case pending && d.sequence <= step.sequence:
 					delete(table, step.key)
@@ -288,8 +288,8 @@ func TestUnconfirmed_ConcurrentUse(t *testing.T) {
 				mu.Lock()
 				numbers[sequence] = true
 				mu.Unlock()
-				q.add(sequence, remote.Cutoff{}, "shared")
-				q.add(sequence, remote.Cutoff{}, own)
+				q.add(sequence, store.Cutoff{}, "shared")
+				q.add(sequence, store.Cutoff{}, own)
 				if !q.Has(own) {
 					t.Error("what is pending is not remembered")
 				}

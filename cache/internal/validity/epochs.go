@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/local"
-	"github.com/go-nearside/nearside/cache/internal/remote"
+	"github.com/go-nearside/nearside/cache/internal/store"
 )
 
 // Epochs tracks the invalidation of a whole cache.
@@ -18,10 +18,10 @@ import (
 //
 // The epoch is cached while the bus is live. Otherwise each read fetches it in the same round trip.
 type Epochs struct {
-	Local local.Whole  // advances when everything was invalidated, or a message may have been missed
-	Redis *remote.Tier // must be set before use
+	Local local.Whole // advances when everything was invalidated, or a message may have been missed
+	Redis *store.Tier // must be set before use
 
-	link  *remote.Link
+	link  *store.Link
 	trust time.Duration // how long the epoch is cached without a bus
 
 	known  atomic.Uint64 // the cached epoch, or 0
@@ -49,7 +49,7 @@ func (e *Epochs) Current() (since uint32, epoch uint64) {
 // cacheable reports whether an epoch that was just read may be reused.
 func (e *Epochs) cacheable() bool {
 	state := e.link.BusState()
-	return state == remote.BusLive || state == remote.BusDisabled && e.trust > 0
+	return state == store.BusLive || state == store.BusDisabled && e.trust > 0
 }
 
 // MarkUnverified stops local entries from being served as fresh, because an invalidation may have

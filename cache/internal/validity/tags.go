@@ -12,7 +12,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/cache/internal/pending"
-	"github.com/go-nearside/nearside/cache/internal/remote"
+	"github.com/go-nearside/nearside/cache/internal/store"
 )
 
 const (
@@ -33,7 +33,7 @@ const (
 // A process does not download the set. It follows the invalidations after a number called the
 // horizon, and looks up the tags of entries that are older than that.
 type Tags struct {
-	Redis   remote.Tags
+	Redis   store.Tags
 	Pending *pending.Queue // its sequence also advances for invalidations from other processes
 	// Counters of the tags invalidated by this process and by others.
 	Invalidated, Received atomic.Uint64
@@ -59,8 +59,8 @@ type Tags struct {
 }
 
 // NewTags returns the tracker for the sorted set at key.
-func NewTags(link *remote.Link, rt *pending.Runtime, key string) *Tags {
-	t := &Tags{Redis: remote.Tags{Link: link, Key: key, Kept: retainedTags}, recent: map[uint64]uint64{}, lookedUp: map[uint64]bool{}}
+func NewTags(link *store.Link, rt *pending.Runtime, key string) *Tags {
+	t := &Tags{Redis: store.Tags{Link: link, Key: key, Kept: retainedTags}, recent: map[uint64]uint64{}, lookedUp: map[uint64]bool{}}
 	t.Pending = pending.New(rt, t, "all that have tags", tagRetention)
 	return t
 }
@@ -83,7 +83,7 @@ func (t *Tags) stamp() TagStamp {
 // Evict implements pending.Target. It makes entries with the tags repeat their exact check.
 func (t *Tags) Evict(members []string) {
 	for _, member := range members {
-		t.generations.Bump(remote.TagHash(member))
+		t.generations.Bump(store.TagHash(member))
 	}
 	if len(members) == 0 {
 		t.generation.Add(1)
@@ -93,25 +93,25 @@ func (t *Tags) Evict(members []string) {
 
 // Send implements pending.Target. A replayed invalidation is skipped if Redis still has it, because a new
 // number would also invalidate the values stored since.
-func (t *Tags) Send(ctx context.Context, do remote.Sender, members []string, cutoffs []remote.Cutoff) ([]remote.Outcome, remote.Outcome) {
-	if !slices.ContainsFunc(cutoffs, remote.Cutoff.Exact) {
+func (t *Tags) Send(ctx context.Context, do store.Sender, members []string, cutoffs []store.Cutoff) ([]store.Outcome, store.Outcome) {
+	if !slices.ContainsFunc(cutoffs, store.Cutoff.Exact) {
 		return nil, t.invalidate(ctx, do, members)
 	}
 	hashes := make([]uint64, len(members))
 	for i, member := range members {
-		hashes[i] = remote.TagHash(member)
+		hashes[i] = store.TagHash(member)
 	}
 	stored, err := t.Redis.Lookup(ctx, t.stamp().Number, hashes)
 	if err != nil {
-		return nil, remote.Outcome{Err: err}
+		return nil, store.Outcome{Err: err}
 	}
 	if len(members) == 0 {
 		if stored.Floor < uint64(cutoffs[0].Server) {
 			return nil, t.invalidate(ctx, do, nil)
 		}
-		return nil, remote.Outcome{At: cutoffs[0].Server}
+		return nil, store.Outcome{At: cutoffs[0].Server}
 	}
-	perKey := make([]remote.Outcome, len(members))
+	perKey := make([]store.Outcome, len(members))
 	var lost []string
 	for i, cutoff := range cutoffs {
 		if cutoff.Exact() && max(stored.Floor, stored.Tags[hashes[i]]) >= uint64(cutoff.Server) {
@@ -128,15 +128,15 @@ func (t *Tags) Send(ctx context.Context, do remote.Sender, members []string, cut
 			}
 		}
 	}
-	return perKey, remote.Outcome{}
+	return perKey, store.Outcome{}
 }
 
-func (t *Tags) invalidate(ctx context.Context, do remote.Sender, members []string) remote.Outcome {
+func (t *Tags) invalidate(ctx context.Context, do store.Sender, members []string) store.Outcome {
 	changes, err := t.Redis.Invalidate(ctx, do, t.stamp().Number, members)
 	if pending.Confirmed(err) {
 		t.apply(&changes)
 	}
-	return remote.Outcome{Err: err, At: int64(changes.Number)}
+	return store.Outcome{Err: err, At: int64(changes.Number)}
 }
 
 // Receive handles a message from the bus.
@@ -144,7 +144,7 @@ func (t *Tags) Receive(message []string) {
 	if !t.used.Load() {
 		return
 	}
-	if changes, ok := remote.ParseTagChanges(message); ok {
+	if changes, ok := store.ParseTagChanges(message); ok {
 		t.Received.Add(uint64(len(changes.Tags)))
 		t.apply(&changes)
 	} else {
@@ -154,7 +154,7 @@ func (t *Tags) Receive(message []string) {
 
 // apply records invalidations. Generations and the sequence advance under the lock, so that a
 // concurrent apply of the same changes cannot return before they have taken effect.
-func (t *Tags) apply(changes *remote.TagChanges) {
+func (t *Tags) apply(changes *store.TagChanges) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	changed := changes.Floor > t.floor
@@ -228,7 +228,7 @@ func (t *Tags) invalidatedLocked(hashes []uint64, number uint64) bool {
 // unconfirmed reports whether an unconfirmed invalidation after sequence affects one of the tags.
 func (t *Tags) unconfirmed(hashes []uint64, sequence uint64) bool {
 	return t.Pending.Any() && slices.ContainsFunc(hashes, func(hash uint64) bool {
-		newest, cutoff := t.Pending.Newest(remote.TagMember(hash))
+		newest, cutoff := t.Pending.Newest(store.TagMember(hash))
 		return newest > sequence && !cutoff.Exact() // a replayed invalidation is already in recent
 	})
 }

@@ -6,9 +6,9 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/go-nearside/nearside/cache/internal/remote"
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/detach"
-	"github.com/go-nearside/nearside/internal/rediscall"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 const (
@@ -27,14 +27,14 @@ const (
 func (t *Tags) MarkGap() { t.gaps.Add(1) }
 
 func (t *Tags) following() bool {
-	return t.Redis.Link.BusState() == remote.BusLive && t.syncedGaps.Load() == t.gaps.Load()+1
+	return t.Redis.Link.BusState() == store.BusLive && t.syncedGaps.Load() == t.gaps.Load()+1
 }
 
 // Sync catches up on missed invalidations if there may be any. If it reports false, tagged entries
 // from Redis cannot be verified.
 func (t *Tags) Sync(ctx context.Context) bool {
 	link := t.Redis.Link
-	if link.BusState() == remote.BusLive {
+	if link.BusState() == store.BusLive {
 		return t.following() || t.Poll(ctx)
 	}
 	at := t.syncedAt.Load()
@@ -69,7 +69,7 @@ func (t *Tags) Poll(ctx context.Context) bool {
 // CatchUp reads the invalidations since the last sync. At startup and after a gap, reads are
 // waiting for it, so it sends one command and moves the horizon past any remaining backlog. The
 // given commands share its first round trip.
-func (t *Tags) CatchUp(ctx context.Context, along ...*rediscall.Command) error {
+func (t *Tags) CatchUp(ctx context.Context, along ...*transport.Command) error {
 	t.mu.RLock()
 	from, seen, limit := t.synced+1, t.number, syncPage
 	if t.synced == 0 {
@@ -77,7 +77,7 @@ func (t *Tags) CatchUp(ctx context.Context, along ...*rediscall.Command) error {
 	}
 	t.mu.RUnlock()
 	link := t.Redis.Link
-	routine := t.following() || link.BusState() == remote.BusDisabled && link.Clock.Now()-t.syncedAt.Load() < int64(routineSync)
+	routine := t.following() || link.BusState() == store.BusDisabled && link.Clock.Now()-t.syncedAt.Load() < int64(routineSync)
 	for ; ; along = nil {
 		changes, next, err := t.Redis.Since(ctx, from, seen, limit, along)
 		if err != nil {

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/go-nearside/nearside/cache/internal/pending"
-	"github.com/go-nearside/nearside/cache/internal/remote"
+	"github.com/go-nearside/nearside/cache/internal/store"
 )
 
 // KeyTarget is the pending.Target for the keys of one cache.
@@ -26,15 +26,15 @@ func (t KeyTarget) Evict(physical []string) {
 }
 
 // Send implements pending.Target.
-func (t KeyTarget) Send(ctx context.Context, do remote.Sender, physical []string, cutoffs []remote.Cutoff) ([]remote.Outcome, remote.Outcome) {
+func (t KeyTarget) Send(ctx context.Context, do store.Sender, physical []string, cutoffs []store.Cutoff) ([]store.Outcome, store.Outcome) {
 	epochs := &t.Scope.Epochs
 	if len(physical) == 0 {
-		mode := remote.EpochAll
+		mode := store.EpochAll
 		if cutoffs != nil && cutoffs[0].Exact() {
-			mode = remote.EpochRestore
+			mode = store.EpochRestore
 		}
 		epoch, err := epochs.Advance(ctx, do, mode)
-		return nil, remote.Outcome{Err: err, At: int64(epoch)}
+		return nil, store.Outcome{Err: err, At: int64(epoch)}
 	}
 	perKey, err := epochs.Redis.Remove(ctx, do, physical, cutoffs)
 	for i := range perKey {
@@ -42,5 +42,5 @@ func (t KeyTarget) Send(ctx context.Context, do remote.Sender, physical []string
 			t.Evict(physical[i : i+1])
 		}
 	}
-	return perKey, remote.Outcome{Err: err}
+	return perKey, store.Outcome{Err: err}
 }

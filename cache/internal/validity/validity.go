@@ -8,9 +8,8 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/local"
-	"github.com/go-nearside/nearside/cache/internal/remote"
-	"github.com/go-nearside/nearside/internal/coalesce"
-	"github.com/go-nearside/nearside/internal/rediscall"
+	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // Snapshot is the invalidation state at the start of a read or write. It is taken before anything
@@ -31,7 +30,7 @@ type Scope struct {
 
 // NewScope returns the state of a cache. tags is nil if it has none. Without a bus, the epoch is
 // cached for trust.
-func NewScope(link *remote.Link, keys *local.Generations, tags *Tags, trust time.Duration) *Scope {
+func NewScope(link *store.Link, keys *local.Generations, tags *Tags, trust time.Duration) *Scope {
 	s := &Scope{Epochs: Epochs{link: link, trust: trust}, tags: tags}
 	s.Stamps = local.Stamps{Keys: keys, All: &s.Epochs.Local}
 	return s
@@ -62,8 +61,8 @@ func (s *Scope) FetchLatest(ctx context.Context) (now Snapshot, ok bool) {
 		return s.Fetch(ctx)
 	}
 	since, _ := s.Epochs.Current()
-	at, get := link.Clock.Now(), rediscall.NewCommand(ctx, "get", s.Epochs.Redis.EpochKey)
-	var reply coalesce.Read
+	at, get := link.Clock.Now(), transport.NewCommand(ctx, "get", s.Epochs.Redis.EpochKey)
+	var reply transport.Read
 	caughtUp := s.tags != nil && s.tags.CatchUp(ctx, get) == nil
 	if caughtUp {
 		reply.Value, reply.Err = get.Text()

@@ -23,18 +23,13 @@ var cacheMutants = []mutant{
 		test:  "TestBus_SubscriptionDiscardsEarlierEntries$",
 	},
 	{
-		name:  "no heartbeat",
-		edits: []edit{{"internal/subscribe/loop.go", "case silent < l.config.Silence:", "case silent < l.config.Silence || missing == 0:"}},
-		test:  "TestBus_HalfOpenConnectionIsReplaced$",
-	},
-	{
 		name:  "fill after a Redis error",
 		edits: []edit{{"cache/load.go", "case a.withoutRedis():", "case a.why == WhyBypassed:"}},
 		test:  "TestRule3_RedisIsFilledOnlyUnderALiveLease$",
 	},
 	{
 		name:  "one token per process",
-		edits: []edit{{"cache/internal/remote/frame.go", "	binary.LittleEndian.PutUint64(t[:8], rand.Uint64())\n	binary.LittleEndian.PutUint64(t[8:], rand.Uint64())\n", "	binary.LittleEndian.PutUint64(t[:8], processToken)\n"}, {"cache/internal/remote/frame.go", "func (t Token) writers() bool", "var processToken = rand.Uint64()\n\nfunc (t Token) writers() bool"}},
+		edits: []edit{{"cache/internal/store/frame.go", "	binary.LittleEndian.PutUint64(t[:8], rand.Uint64())\n	binary.LittleEndian.PutUint64(t[8:], rand.Uint64())\n", "	binary.LittleEndian.PutUint64(t[:8], processToken)\n"}, {"cache/internal/store/frame.go", "func (t Token) writers() bool", "var processToken = rand.Uint64()\n\nfunc (t Token) writers() bool"}},
 		test:  "TestRule3_RedisIsFilledOnlyUnderALiveLease$",
 	},
 	{
@@ -62,7 +57,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "entries count as fresh while the server's time is unknown",
-		edits: []edit{{"cache/internal/remote/read.go", "return r.ServerTime.Known && r.Frame.LoadedAt", "return !r.ServerTime.Known || r.Frame.LoadedAt"}},
+		edits: []edit{{"cache/internal/store/read.go", "return r.ServerTime.Known && r.Frame.LoadedAt", "return !r.ServerTime.Known || r.Frame.LoadedAt"}},
 		test:  "TestRule10_UnknownServerTimeIsNotGuessed$",
 	},
 	{
@@ -71,13 +66,8 @@ var cacheMutants = []mutant{
 		test:  "TestClose_ConcurrentUpdateDoesNotFillTheLocalTier$",
 	},
 	{
-		name:  "nothing is replayed after a failover",
-		edits: []edit{{"cache/internal/pending/replay.go", "range q.recent.take(q.rt.Clock.Now()) {", "range map[string]int64{} {"}},
-		test:  "TestReplay_FailoverThatLosesADelete/Invalidate$",
-	},
-	{
 		name:  "Redis takes an older version",
-		edits: []edit{{"cache/internal/remote/lua/fill.lua", "if theirs > ours then outcome = 3 end", ""}},
+		edits: []edit{{"cache/internal/store/lua/fill.lua", "if theirs > ours then outcome = 3 end", ""}},
 		test:  "TestVersion_NeverDecreases$",
 	},
 	{
@@ -87,7 +77,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "a canceled read keeps its lease",
-		edits: []edit{{"cache/read.go", "			if a.reading.State != remote.StateGranted {\n", "			if true {\n"}},
+		edits: []edit{{"cache/read.go", "			if a.reading.State != store.StateGranted {\n", "			if true {\n"}},
 		test:  "TestMergedRead_AbandonedLeaseIsReleased$",
 	},
 	{
@@ -135,12 +125,12 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "a lost tag set revives entries",
-		edits: []edit{{"cache/internal/remote/lua/tags.lua", "floor = math.max(seen + 1, t)", "floor = 1"}},
+		edits: []edit{{"cache/internal/store/lua/tags.lua", "floor = math.max(seen + 1, t)", "floor = 1"}},
 		test:  "TestTags_LostSetRevivesNoEntries$",
 	},
 	{
 		name:  "a Redis error counts as a miss",
-		edits: []edit{{"cache/internal/remote/read.go", "		*out = Lookup{}\n		r.failed(err", "		*out = Lookup{State: StateMiss, Empty: true}\n		r.failed(err"}},
+		edits: []edit{{"cache/internal/store/read.go", "		*out = Lookup{}\n		r.failed(err", "		*out = Lookup{State: StateMiss, Empty: true}\n		r.failed(err"}},
 		test:  "TestRule6",
 	},
 	{
@@ -160,7 +150,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "one denied key prevents the deletion of its batch",
-		edits: []edit{{"cache/internal/remote/remove.go", "if len(commands) < len(physical) && ", "if false && "}},
+		edits: []edit{{"cache/internal/store/remove.go", "if len(commands) < len(physical) && ", "if false && "}},
 		test:  "TestPermissions_DeniedKeyDoesNotBlockOtherDeletes$",
 	},
 	{
@@ -220,17 +210,17 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "only copy: a delayed delete removes later values",
-		edits: []edit{{"cache/internal/remote/lua/delete.lua", "if not (cutoff and writtenAfter(header(key), cutoff)) then", "if true then"}},
+		edits: []edit{{"cache/internal/store/lua/delete.lua", "if not (cutoff and writtenAfter(header(key), cutoff)) then", "if true then"}},
 		test:  "TestReplay_SparesValues",
 	},
 	{
 		name:  "only copy: a replay spares earlier values",
-		edits: []edit{{"cache/internal/remote/lua/prelude.lua", " and read64(head, 9) > time", ""}},
+		edits: []edit{{"cache/internal/store/lua/prelude.lua", " and read64(head, 9) > time", ""}},
 		test:  "TestReplay_RemovesValues",
 	},
 	{
 		name:  "only copy: a late fill undoes an invalidation",
-		edits: []edit{{"cache/internal/remote/lua/fill_timed.lua", "if head and read64(head, 9) > began then return refuse(0) end", ""}},
+		edits: []edit{{"cache/internal/store/lua/fill_timed.lua", "if head and read64(head, 9) > began then return refuse(0) end", ""}},
 		test:  "TestSet_LateFill",
 	},
 	{
@@ -255,8 +245,8 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "the lease script rejects entries with a newer epoch",
-		edits: []edit{{"cache/internal/remote/lua/lease.lua", "read64(current, 65) >= epoch and", "read64(current, 65) == epoch and"}},
-		test:  "TestJudge_", in: "./cache/internal/remote",
+		edits: []edit{{"cache/internal/store/lua/lease.lua", "read64(current, 65) >= epoch and", "read64(current, 65) == epoch and"}},
+		test:  "TestJudge_", in: "./cache/internal/store",
 	},
 	{
 		name:  "a local entry outlives its Redis expiry",

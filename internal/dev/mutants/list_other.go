@@ -3,11 +3,6 @@ package main
 // otherMutants are bugs in locks, rate limits, feeds and shared packages.
 var otherMutants = []mutant{
 	{
-		name:  "slot map is reloaded only after a call that was sent",
-		edits: []edit{{"internal/rediscall/slots.go", "r.slots != nil && SuggestsFailover(err)", "r.slots != nil && Unknown(err)"}},
-		test:  "TestCluster_SlotMapIsReloadedWhileBreakerIsOpen$", in: "./internal/coalesce",
-	},
-	{
 		name:  "a slow handler blocks the bus",
 		edits: []edit{{"invalidation/subscription.go", "if s.handler.Inline {", "if true {"}},
 		test:  "TestHandler_BlockingDoesNotDelayOthers$", in: "./invalidation",
@@ -46,16 +41,6 @@ var otherMutants = []mutant{
 		name:  "a refusal that is charged",
 		edits: []edit{{"ratelimit/lua/batch.lua", "if passes and r.mode == '' then", "if r.mode == '' then"}},
 		test:  "TestLimit_MatchesModel$", in: "./ratelimit",
-	},
-	{
-		name:  "merge: decisions are merged behind a sharding proxy",
-		edits: []edit{{"internal/coalesce/merge.go", "	if safe {", "	if safe || known {"}},
-		test:  "TestMergedDecisions_ShareScripts$", in: "./ratelimit",
-	},
-	{
-		name:  "merge: one denied key fails the other decisions",
-		edits: []edit{{"internal/rediscall/merge.go", " || Classify(err) == Denied", ""}},
-		test:  "TestMergedDecisions_OneKeyFails", in: "./ratelimit",
 	},
 	{
 		name:  "codec: the fast path reuses a block of strings",

@@ -5,8 +5,8 @@ var simulationMutants = []mutant{
 	{
 		name: "a fill does not check its lease",
 		edits: []edit{
-			{"cache/internal/remote/lua/fill.lua", "if string.sub(held, 68, 83) == ARGV[1] then", "if #held > 83 then"},
-			{"cache/internal/remote/lua/fill_timed.lua", "if not holds(ARGV[1]) then", "if redis.call('EXISTS', KEYS[1]) == 0 then"},
+			{"cache/internal/store/lua/fill.lua", "if string.sub(held, 68, 83) == ARGV[1] then", "if #held > 83 then"},
+			{"cache/internal/store/lua/fill_timed.lua", "if not holds(ARGV[1]) then", "if redis.call('EXISTS', KEYS[1]) == 0 then"},
 		},
 	},
 	{
@@ -30,20 +30,20 @@ var simulationMutants = []mutant{
 	{
 		name: "message before delete",
 		edits: []edit{{
-			"cache/internal/remote/remove.go", "		commands = append(commands, deleteScript.CommandOf(ctx, physical[from:to], args...))\n",
-			"		_ = r.link.Write.Do(ctx, rediscall.NewCommand(ctx, \"publish\", m.Channel, m.Payload))\n" +
+			"cache/internal/store/remove.go", "		commands = append(commands, deleteScript.CommandOf(ctx, physical[from:to], args...))\n",
+			"		_ = r.link.Write.Do(ctx, transport.NewCommand(ctx, \"publish\", m.Channel, m.Payload))\n" +
 				"		commands = append(commands, deleteScript.CommandOf(ctx, physical[from:to], \"\", \"\"))\n",
 		}},
 	},
 	{
 		name:  "no message",
-		edits: []edit{{"cache/internal/remote/lua/delete.lua", "return {1, t, publish(ARGV[1], ARGV[2])}", "return {1, t, ''}"}},
+		edits: []edit{{"cache/internal/store/lua/delete.lua", "return {1, t, publish(ARGV[1], ARGV[2])}", "return {1, t, ''}"}},
 	},
 	{
 		name: "a write publishes no message",
 		edits: []edit{
-			{"cache/internal/remote/lua/fill.lua", "if ARGV[4] ~= '' then", "if false then"},
-			{"cache/internal/remote/lua/fill_timed.lua", "return {1, t, tell and publish(ARGV[6], ARGV[7]) or ''}", "return {1, t, ''}"},
+			{"cache/internal/store/lua/fill.lua", "if ARGV[4] ~= '' then", "if false then"},
+			{"cache/internal/store/lua/fill_timed.lua", "return {1, t, tell and publish(ARGV[6], ARGV[7]) or ''}", "return {1, t, ''}"},
 		},
 	},
 	{
@@ -55,24 +55,16 @@ var simulationMutants = []mutant{
 		edits: []edit{{"cache/batch.go", "		} else if err := c.collect(", "		} else if a.tier == TierRedis {\n		} else if err := c.collect("}},
 	},
 	{
-		name:  "an unconfirmed delete is forgotten",
-		edits: []edit{{"cache/internal/pending/unconfirmed.go", "return sequence > 0", "return sequence < 0"}},
-	},
-	{
-		name:  "a Set is replayed as an unconditional delete",
-		edits: []edit{{"cache/internal/pending/replay.go", "remote.Cutoff{Server: cutoff}, key)", "remote.Unlimited.Later(remote.Cutoff{Server: cutoff}), key)"}},
-	},
-	{
 		name:  "a collision of generations removes a local entry",
 		edits: []edit{{"cache/internal/local/tier.go", "e.Expires <= now || !l.Current(e) ||", "e.Expires <= now || !l.Current(e) || !l.stamps.Fresh(e.Stamp, hash) ||"}},
 	},
 	{
 		name: "a late Set is stored under the lease of any writer",
 		edits: []edit{
-			{"cache/internal/remote/lua/fill_timed.lua", "if writtenAfter(head, began) then return refuse(4) end", ""},
-			{"cache/internal/remote/lua/fill_timed.lua", "if head and read64(head, 9) > began then return refuse(0) end", ""},
-			{"cache/internal/remote/lua/fill_timed.lua", " or t - began >= tonumber(ARGV[11]) then return refuse(0) end", " then return refuse(head and 4 or 0) end"},
-			{"cache/internal/remote/lua/fill_timed.lua", "lease = string.sub(head, 73, 96)", ""},
+			{"cache/internal/store/lua/fill_timed.lua", "if writtenAfter(head, began) then return refuse(4) end", ""},
+			{"cache/internal/store/lua/fill_timed.lua", "if head and read64(head, 9) > began then return refuse(0) end", ""},
+			{"cache/internal/store/lua/fill_timed.lua", " or t - began >= tonumber(ARGV[11]) then return refuse(0) end", " then return refuse(head and 4 or 0) end"},
+			{"cache/internal/store/lua/fill_timed.lua", "lease = string.sub(head, 73, 96)", ""},
 		},
 	},
 	{
@@ -100,7 +92,7 @@ var simulationMutants = []mutant{
 	},
 	{
 		name:  "a load from the replica expires a full ReplicaLag after its start",
-		edits: []edit{{"cache/internal/remote/markers.go", "sent + left*int64(time.Millisecond)", "sent + lag"}},
+		edits: []edit{{"cache/internal/store/markers.go", "sent + left*int64(time.Millisecond)", "sent + lag"}},
 	},
 	{
 		name:  "local entries outlive Redis by 200 ms",

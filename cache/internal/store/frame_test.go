@@ -1,0 +1,93 @@
+package store
+
+import (
+	"strings"
+	"testing"
+)
+
+func sampleFrame() Frame {
+	return Frame{
+		Kind: KindValue, schema: 513,
+		LoadedAt: 1, FreshUntil: 1<<52 + 3, Expires: 1<<52 + 4,
+		shape: newShape("User"), Fill: 1 << 63, Beside: 7, Epoch: 8, Version: 1<<64 - 1,
+		Lease: Token{15: 9}, leaseExpiry: 1<<52 + 5,
+		Key: "nearside:c:user:42", Payload: "the payload",
+	}
+}
+
+func TestFrame_RoundTrip(t *testing.T) {
+	for _, change := range []func(*Frame){
+		func(f *Frame) {},
+		func(f *Frame) { f.Payload = "" },
+		func(f *Frame) { f.Payload, f.Flags = "", FlagNil },
+		func(f *Frame) { f.Kind, f.Payload = KindNegative, "" },
+		func(f *Frame) { f.Kind, f.Payload, f.Key = KindLease, "", "" },
+		func(f *Frame) { f.Payload = strings.Repeat("\x00", 1<<16) },
+		func(f *Frame) { f.short, f.Beside = true, 0 },
+	} {
+		want := sampleFrame()
+		change(&want)
+		raw := string(want.appendTo(nil))
+		header := headerBytes
+		if want.short {
+			header = shortHeaderBytes
+		}
+		if len(raw) != header+len(want.Key)+len(want.Payload) {
+			t.Fatalf("a frame of %d bytes", len(raw))
+		}
+		var got Frame
+		err := got.parse(raw)
+		if err != nil || got != want {
+			t.Fatalf("got %+v, %v; want %+v", got, err, want)
+		}
+	}
+}
+
+func TestFrame_RejectsForeignBytes(t *testing.T) {
+	f := sampleFrame()
+	good := string(f.appendTo(nil))
+	change := func(at int, b byte) string { return good[:at] + string([]byte{b}) + good[at+1:] }
+	for name, raw := range map[string]string{
+		"empty":                 "",
+		"text":                  "garbage",
+		"zeros":                 strings.Repeat("\x00", 1<<20),
+		"only a header":         good[:headerBytes],
+		"cut":                   good[:len(good)-1],
+		"longer":                good + "x",
+		"another magic":         change(0, 'x'),
+		"an older format":       change(3, '0'),
+		"another kind":          change(offKind, 'x'),
+		"an unknown flag":       change(offFlags, 0x80),
+		"a lease with a value":  change(offKind, KindLease),
+		"a huge key length":     change(offKeyLen, 0xff),
+		"a huge payload length": change(offBodyLen, 0xff),
+	} {
+		var f Frame
+		if f.parse(raw) == nil {
+			t.Errorf("%s: taken for %+v", name, f)
+		}
+	}
+}
+
+// FuzzParseFrame holds the parser to this: it never panics, and what it takes for a frame is
+// written back as the same bytes.
+func FuzzParseFrame(f *testing.F) {
+	sample := sampleFrame()
+	good := string(sample.appendTo(nil))
+	f.Add(good)
+	f.Add(good[:len(good)-3])
+	f.Add(good[:headerBytes])
+	sample.short = true
+	f.Add(string(sample.appendTo(nil)))
+	f.Add("")
+	f.Fuzz(func(t *testing.T, raw string) {
+		var parsed Frame
+		err := parsed.parse(raw)
+		if err != nil || parsed.first { // the latter is never written
+			return
+		}
+		if again := string(parsed.appendTo(nil)); again != raw {
+			t.Fatalf("%q was read as %+v, which is written as %q", raw, parsed, again)
+		}
+	})
+}

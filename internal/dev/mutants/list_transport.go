@@ -1,0 +1,38 @@
+package main
+
+// transportMutants are bugs in the transport and in the delivery of invalidations.
+var transportMutants = []mutant{
+	{
+		name:  "no heartbeat",
+		edits: []edit{{"internal/subscribe/loop.go", "case silent < l.config.Silence:", "case silent < l.config.Silence || missing == 0:"}},
+		test:  "TestBus_HalfOpenConnectionIsReplaced$",
+	},
+	{
+		name:  "nothing is replayed after a failover",
+		edits: []edit{{"cache/internal/pending/replay.go", "range q.recent.take(q.rt.Clock.Now()) {", "range map[string]int64{} {"}},
+		test:  "TestReplay_FailoverThatLosesADelete/Invalidate$",
+	},
+	{
+		name:  "slot map is reloaded only after a call that was sent",
+		edits: []edit{{"internal/transport/slots.go", "r.slots != nil && SuggestsFailover(err)", "r.slots != nil && Unknown(err)"}},
+		test:  "TestCluster_SlotMapIsReloadedWhileBreakerIsOpen$", in: "./internal/transport",
+	},
+	{
+		name:  "merge: decisions are merged behind a sharding proxy",
+		edits: []edit{{"internal/transport/merge_calls.go", "	if safe {", "	if safe || known {"}},
+		test:  "TestMergedDecisions_ShareScripts$", in: "./ratelimit",
+	},
+	{
+		name:  "merge: one denied key fails the other decisions",
+		edits: []edit{{"internal/transport/merge_calls.go", " || Classify(err) == Denied", ""}},
+		test:  "TestMergedDecisions_OneKeyFails", in: "./ratelimit",
+	},
+	{
+		name:  "an unconfirmed delete is forgotten",
+		edits: []edit{{"cache/internal/pending/unconfirmed.go", "return sequence > 0", "return sequence < 0"}},
+	},
+	{
+		name:  "a Set is replayed as an unconditional delete",
+		edits: []edit{{"cache/internal/pending/replay.go", "store.Cutoff{Server: cutoff}, key)", "store.Unlimited.Later(store.Cutoff{Server: cutoff}), key)"}},
+	},
+}

@@ -1,0 +1,231 @@
+package transport_test
+
+import (
+	"errors"
+	"io"
+	"net"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/go-nearside/nearside/internal/dev/redistest"
+	"github.com/go-nearside/nearside/internal/transport"
+)
+
+// distant returns a proxy that is as far away as a round trip takes, and options for a client with the
+// whole handshake of go-redis.
+func distant(t testing.TB, server *redistest.Server, trip time.Duration) (*redistest.Proxy, func(*redis.Options)) {
+	t.Helper()
+	proxy := redistest.NewProxy(t, server.Addr())
+	proxy.Delay(redistest.ToServer, trip/2)
+	proxy.Delay(redistest.ToClient, trip/2)
+	return proxy, func(o *redis.Options) {
+		o.Addr, o.DisableIdentity, o.MaintNotificationsConfig = proxy.Addr(), false, nil
+	}
+}
+
+// TestConnection_SetupMayExceedBudget checks that commands succeed once a connection exists, if a round trip
+// fits into the budget but connecting does not.
+func TestConnection_SetupMayExceedBudget(t *testing.T) {
+	redistest.Slow(t)
+	server := redistest.Shared(t)
+	for _, shape := range shapes {
+		t.Run(shape.name, func(t *testing.T) {
+			proxy, far := distant(t, server, 40*time.Millisecond)
+			r := newRunner(t, server.Client(t, far), 100*time.Millisecond)
+			script, keys := counter(server.Prefix(t)), shape.keys(server.Prefix(t))
+			r.Warm()
+			eventually(t, "a connection", func() bool { return r.Do(background, calls(script, keys)...) == nil })
+			failed := 0
+			made, _ := server.Admin().Get(background, keys[0]).Int() // one, and those that came while the machine was busy
+			for n := range 60 {
+				if n%20 == 19 { // all connections are lost: that is no reason to go without for longer than one takes
+					proxy.Cut()
+					eventually(t, "another connection", func() bool { return r.Do(background, transport.NewCommand(background, "get", keys[0])) == nil })
+				}
+				if r.Do(background, calls(script, keys)...) == nil {
+					made++
+				} else {
+					failed++
+				}
+			}
+			if failed > 0 {
+				t.Errorf("%d of 60 calls got no answer", failed)
+			}
+			if n, _ := server.Admin().Get(background, keys[0]).Int(); n != made {
+				t.Errorf("the script ran %d times, and was answered %d times", n, made)
+			}
+		})
+	}
+}
+
+// TestConnection_SetupMayUseLongBudget checks that a call with a long budget gets a reply from a very distant
+// server.
+func TestConnection_SetupMayUseLongBudget(t *testing.T) {
+	redistest.Slow(t)
+	server := redistest.Shared(t)
+	_, far := distant(t, server, 400*time.Millisecond)
+	r := newRunner(t, server.Client(t, far), ample)
+	if err := r.Do(background, transport.NewCommand(background, "ping")); err != nil {
+		t.Errorf("the first command: %v", err)
+	}
+}
+
+// TestConnection_SmallPoolIsShared checks that the application and the runner can both use a small pool of
+// connections to a distant server.
+func TestConnection_SmallPoolIsShared(t *testing.T) {
+	redistest.Slow(t)
+	server := redistest.Shared(t)
+	_, far := distant(t, server, 30*time.Millisecond)
+	rdb := server.Client(t, far, func(o *redis.Options) { o.PoolSize = 1 })
+	a, b := newRunner(t, rdb, 100*time.Millisecond), newRunner(t, rdb, 100*time.Millisecond)
+	for _, r := range []*transport.Runner{a, b} {
+		eventually(t, "an answer", func() bool { return r.Do(background, transport.NewCommand(background, "get", "nothing")) == nil })
+	}
+	answered := 0
+	for range 10 {
+		if err := rdb.Ping(background).Err(); err != nil {
+			t.Errorf("the application: %v", err)
+		}
+		for _, r := range []*transport.Runner{a, b} {
+			if r.Do(background, transport.NewCommand(background, "get", "nothing")) == nil {
+				answered++
+			}
+		}
+	}
+	if answered < 15 {
+		t.Errorf("%d of 20 commands were answered", answered)
+	}
+}
+
+// TestConnection_ClosedWhileIdleIsReplaced_Long checks that connections closed while idle neither fail a call
+// nor run a command twice. With TLS, go-redis notices only after it has sent a command.
+func TestConnection_ClosedWhileIdleIsReplaced_Long(t *testing.T) {
+	redistest.Slow(t)
+	server := redistest.Shared(t)
+	for _, protocol := range []int{2, 3} {
+		for _, trip := range []time.Duration{0, 20 * time.Millisecond} {
+			for _, shape := range shapes {
+				t.Run(strings.Join([]string{"RESP" + string(rune('0'+protocol)), trip.String(), shape.name}, "/"), func(t *testing.T) {
+					t.Parallel()
+					balancer := redistest.NewProxy(t, server.Addr())
+					config := balancer.TLS(t)
+					balancer.CloseIdle(time.Second)
+					way := redistest.NewProxy(t, balancer.Addr())
+					way.Delay(redistest.ToServer, trip/2)
+					way.Delay(redistest.ToClient, trip/2)
+					rdb := server.Client(t, func(o *redis.Options) {
+						o.Addr, o.TLSConfig, o.Protocol, o.PoolSize = way.Addr(), config, protocol, 16
+					})
+					r := newRunner(t, rdb, time.Second)
+					script, keys := counter(server.Prefix(t)), shape.keys(server.Prefix(t))
+					r.Warm()
+					eventually(t, "a connection", func() bool { return r.Do(background, calls(script, keys)...) == nil })
+					for round := range 4 {
+						crowdPool(rdb)
+						balancer.Await(t, "the connections of the pool are closed", func(s redistest.Stats) bool { return s.Live <= 2 })
+						var crowd sync.WaitGroup
+						for n := range 4 {
+							crowd.Go(func() {
+								var err error
+								if n%2 == 0 {
+									err = r.Do(background, calls(script, keys)...)
+								} else {
+									err = r.Do(background, transport.NewCommand(background, "get", keys[0]))
+								}
+								if err != nil {
+									t.Errorf("round %d, call %d: %v", round, n, err)
+								}
+							})
+						}
+						crowd.Wait()
+					}
+					holds(t, server, "9", keys...)
+				})
+			}
+		}
+	}
+}
+
+// crowdPool fills the pool of a client with connections.
+func crowdPool(rdb *redis.Client) {
+	var all sync.WaitGroup
+	conns := make([]*redis.Conn, rdb.Options().PoolSize/2)
+	for i := range conns {
+		conns[i] = rdb.Conn()
+		all.Go(func() { _ = conns[i].Ping(background).Err() }) // it may be one that was closed before
+	}
+	all.Wait()
+	for _, conn := range conns {
+		conn.Close()
+	}
+}
+
+// TestConnection_TruncatedReplyIsAnError checks that a reply truncated at any point is an error, and that the
+// replies before it are kept.
+func TestConnection_TruncatedReplyIsAnError(t *testing.T) {
+	const whole = "$2\r\nv0\r\n"
+	for _, broken := range []string{"", "$", "$5", "$5\r\n", "$5\r\nhe", "$0\r\n", "$0\r\n\r", "*2\r\n", "*2\r\n$1\r\na\r\n", "*0", "%1\r\n$1\r\na\r\n", ":1", "+O"} {
+		t.Run(broken, func(t *testing.T) {
+			listener, err := net.Listen("tcp", "127.0.0.1:0")
+			if err != nil {
+				t.Fatal(err)
+			}
+			var server sync.WaitGroup
+			server.Go(func() {
+				for {
+					conn, err := listener.Accept()
+					if err != nil {
+						return
+					}
+					server.Go(func() { breakOff(conn, whole+broken) })
+				}
+			})
+			defer server.Wait()
+			defer listener.Close()
+			rdb := redistest.Shared(t).Client(t, func(o *redis.Options) { o.Addr, o.Protocol = listener.Addr().String(), 2 })
+			defer rdb.Close()
+			r := newRunner(t, rdb, ample)
+			commands := []*transport.Command{
+				transport.NewCommand(background, "getdel", "a"), transport.NewCommand(background, "getdel", "b"), transport.NewCommand(background, "getdel", "c"),
+			}
+			if err := r.Do(background, commands...); err != nil {
+				t.Fatal(err)
+			}
+			if v, err := commands[0].Text(); v != "v0" || err != nil {
+				t.Errorf("before the break: %q, %v", v, err)
+			}
+			for _, c := range commands[1:] {
+				if v, err := c.Result(); !transport.Unknown(err) {
+					t.Errorf("after it: %v, %v; want unknown", v, err)
+				}
+			}
+		})
+	}
+}
+
+// breakOff answers a handshake and TIME, and then each command but for its last bytes.
+func breakOff(conn net.Conn, reply string) {
+	defer conn.Close()
+	for buffer := make([]byte, 4096); ; {
+		n, err := conn.Read(buffer)
+		if err != nil {
+			return
+		}
+		switch request := string(buffer[:n]); {
+		case strings.Contains(request, "getdel"):
+			_, _ = io.WriteString(conn, reply)
+			return
+		case strings.Contains(request, "time"):
+			_, err = io.WriteString(conn, "*2\r\n$1\r\n1\r\n$1\r\n1\r\n")
+		default:
+			_, err = io.WriteString(conn, strings.Repeat("-ERR unknown command\r\n", strings.Count(request, "*")))
+		}
+		if err != nil && !errors.Is(err, net.ErrClosed) {
+			return
+		}
+	}
+}
