@@ -10,7 +10,6 @@ require (
 	github.com/dunglas/httpsfv v1.1.2
 	github.com/klauspost/compress v1.20.5
 	github.com/redis/go-redis/v9 v9.24.1
-	github.com/sony/gobreaker/v2 v2.4.0
 	github.com/yuin/gopher-lua v1.1.1
 	go.opentelemetry.io/otel v1.47.0
 	go.opentelemetry.io/otel/metric v1.47.0

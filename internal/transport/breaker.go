@@ -1,217 +1,157 @@
 package transport
 
 import (
+	"context"
 	"errors"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
-	"github.com/sony/gobreaker/v2"
+
+	"github.com/go-nearside/nearside/internal/retry"
 )
 
 const (
-	// tripAfter is how many trips in a row must fail to open a breaker: more than break at once
-	// with a connection or two.
-	tripAfter = 5
-	// openFor is how long a breaker stays open before Redis is tried again.
-	openFor = time.Second
+	maxFailures   = 5 // consecutive; more than one or two broken connections can cause
+	probeInterval = time.Second
 )
 
-// breaker knows whether a node is worth asking. It opens after some trips in a row that broke, took
-// longer than the budget, or were answered with an error that says that the node serves nobody now.
-// While it is open, calls are refused, but for those that must be tried whatever happens. Then the
-// key of the next call that is refused is asked for once, behind its caller's back: if Redis answers,
-// the breaker closes. So nobody waits for a Redis that is known to fail, and a client that asks
-// nothing tries nothing.
+// breaker is the circuit breaker of one node. It opens after maxFailures consecutive round trips
+// have failed. While it is open, calls are rejected without waiting, and a goroutine probes the
+// node until it replies.
 type breaker struct {
-	all     *breakers
-	runner  *Runner // of the node; those of all queues have its connections
-	circuit *gobreaker.TwoStepCircuitBreaker[any]
-	open    atomic.Bool           // or half-open
-	failure atomic.Pointer[error] // that was seen last
+	server *server
+	runner *Runner
+
+	// These are written under mu. They are atomic so that calls to a healthy node need no lock.
+	open     atomic.Bool
+	failures atomic.Int32
+
+	mu       sync.Mutex
+	closedAt time.Time     // earlier round trips do not count
+	lastErr  error         // the latest failure
+	budget   time.Duration // the longest of the calls rejected since the last probe
 }
 
-func newBreaker(all *breakers, runner *Runner) *breaker {
-	b := &breaker{all: all, runner: runner}
-	b.circuit = gobreaker.NewTwoStepCircuitBreaker[any](gobreaker.Settings{
-		Timeout:     openFor,
-		ReadyToTrip: func(n gobreaker.Counts) bool { return n.ConsecutiveFailures >= tripAfter },
-		OnStateChange: func(_ string, _, to gobreaker.State) {
-			b.open.Store(to != gobreaker.StateClosed)
-			if to == gobreaker.StateClosed {
-				all.noteReplaced()
-			}
-		},
-		IsExcluded: func(err error) bool { // is asked of each outcome
-			if err != nil && err != errNoEvidence {
-				failure := err // so that only a failure is allocated
-				b.failure.Store(&failure)
-			}
-			return err == errNoEvidence
-		},
-	})
-	return b
-}
+// errInconclusive is the outcome of a round trip that does not show whether the node is healthy.
+var errInconclusive = errors.New("inconclusive")
 
-// errNoEvidence is the outcome of a trip that says nothing about Redis.
-var errNoEvidence = errors.New("no evidence")
-
-// watched is a trip that the breaker watches, nil if it does not.
-type watched func(outcome error)
-
-// watch must be called before a trip, and what it returns after it.
-func (b *breaker) watch() watched {
-	done, err := b.circuit.Allow()
-	if err != nil {
-		return nil
-	}
-	return done
-}
-
-// end says what came of a trip. Only the first time counts.
-func (w *watched) end(outcome error) {
-	if *w != nil {
-		(*w)(outcome)
-		*w = nil
-	}
-}
-
-// outcome is what a trip says about Redis: the error of all of it, or else those of its commands.
-func outcome(err error, cmds []*Command) error {
-	if err != nil {
-		return evidence(err)
-	}
-	for _, cmd := range cmds {
-		if err := cmd.Err(); err != nil && err != redis.Nil {
-			if err := evidence(err); err != nil && err != errNoEvidence {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-// evidence returns an error that says that Redis serves nobody now, errNoEvidence for one that says
-// nothing of it, and nil for another, since that is an answer.
-func evidence(err error) error {
-	if errors.Is(err, ErrConnecting) {
-		return errNoEvidence
-	}
-	switch Classify(err) {
-	case ClusterDown, MasterDown:
-		// These speak of some slots, or of writes.
-		if redis.IsTryAgainError(err) || redis.IsNoReplicasError(err) || redis.HasErrorPrefix(err, "CLUSTERDOWN Hash slot") ||
-			errors.Is(err, redis.ErrClusterTopologyUnhealthy) {
-			return nil
-		}
-		return err
-	case Timeout, Transport, Pool, Loading, Busy, MaxClients,
-		Unauthenticated, Other:
-		return err
-	case Caller, Closed, BreakerOpen:
-		return errNoEvidence
-	}
-	return nil
-}
-
-// refuses reports whether a call is not to be sent. When a trial is due it starts probe, which ends
-// the watch.
-func (b *breaker) refuses(probe func(watched) bool) bool {
+// rejects reports whether a call with the given budget must fail without being sent.
+func (b *breaker) rejects(budget time.Duration) bool {
 	if !b.open.Load() {
 		return false
 	}
-	if watch := b.watch(); watch != nil && !probe(watch) {
-		watch.end(errNoEvidence)
-	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.budget = max(b.budget, budget) // a node that is too slow for reads may still accept deletes
 	return true
 }
 
-// breakers are the breakers of a client's nodes. Collectors with different budgets share them.
-type breakers struct {
-	trip     func(took time.Duration, commands int, err error) // hears of each trip; may be nil
-	replaced chan struct{}                                     // holds one: a node may have been replaced; nil if there is but one
-	budget   time.Duration                                     // of the first collector
-	users    atomic.Int64                                      // collectors that are not closed
-	owners   []atomic.Pointer[redis.Client]                    // of each slot of a cluster, as was last known
-
-	mu     sync.Mutex
-	byNode map[*redis.Client]*breaker // guarded by mu; nil stands for what has no node of its own
-}
-
-// noteReplaced notes that a node may have been replaced by one that knows less: a master that failed
-// serves again, or another does.
-func (s *breakers) noteReplaced() {
-	select {
-	case s.replaced <- struct{}{}:
-	default: // it is noted already, or nobody asks
+// record counts the outcome of a round trip. If that opens the breaker, the probes read key.
+func (b *breaker) record(began time.Time, key string, outcome error) {
+	if outcome == errInconclusive || outcome == nil && b.failures.Load() == 0 {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	switch {
+	case b.open.Load() || began.Before(b.closedAt):
+	case outcome == nil:
+		b.failures.Store(0)
+	case b.failures.Add(1) == maxFailures:
+		b.lastErr = outcome
+		b.open.Store(true)
+		key := strings.Clone(key)
+		b.server.background.Go(func() { b.probe(began.Add(probeInterval), key) })
 	}
 }
 
-// of returns the breaker of a node. For what has no node of its own, node is nil; rdb is what leads to
-// it in both cases.
-func (s *breakers) of(node *redis.Client, rdb redis.UniversalClient) *breaker {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	b := s.byNode[node]
-	if b == nil {
-		if s.byNode == nil {
-			s.byNode = make(map[*redis.Client]*breaker)
+// probe closes the breaker once the node replies or no longer owns key. Intervals are measured from
+// the start of an attempt, so that the time spent waiting for a lost reply does not delay recovery.
+func (b *breaker) probe(next time.Time, key string) {
+	ctx := b.server.ctx
+	for retry.Sleep(ctx.Done(), time.Until(next)) {
+		next = time.Now().Add(probeInterval)
+		b.mu.Lock()
+		budget := max(b.budget, b.runner.budget)
+		b.budget = 0
+		b.mu.Unlock()
+
+		// PING would miss errors such as CLUSTERDOWN, and GET might transfer a large value.
+		cmds := []*Command{NewCommand(context.Background(), "getrange", key, 0, 0)}
+		err := b.runner.do(ctx, budget, cmds)
+		result := outcome(err, cmds)
+		if err == nil {
+			err = cmds[0].Err()
 		}
-		b = newBreaker(s, NewRunner(rdb, s.budget))
-		b.runner.Warm()
-		s.byNode[node] = b
+		b.server.observe(err)
+		switch {
+		case result == nil || b.server.reassigned(key, b):
+			b.close()
+			return
+		case errors.Is(err, ErrConnecting):
+			next = time.Now().Add(probeInterval / 10)
+		case result != errInconclusive:
+			b.mu.Lock()
+			b.lastErr = result
+			b.mu.Unlock()
+		}
 	}
-	return b
 }
 
-// distance returns the longest way to a node.
-func (s *breakers) distance() (longest time.Duration) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, b := range s.byNode {
-		longest = max(longest, b.runner.Trip())
-	}
-	return longest
+func (b *breaker) close() {
+	b.mu.Lock()
+	b.closedAt, b.budget = time.Now(), 0
+	b.failures.Store(0)
+	b.open.Store(false)
+	b.mu.Unlock()
+	b.server.notifyRecovered()
 }
 
-// leave ends one collector's use of the nodes. With the last one their connections end; it returns how
-// many calls are left.
-func (s *breakers) leave(deadline time.Time) (left int) {
-	if s.users.Add(-1) > 0 {
-		return 0
+// failure returns the latest failure if the breaker is open, and otherwise nil.
+func (b *breaker) failure() error {
+	if !b.open.Load() {
+		return nil
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, b := range s.byNode {
-		left += b.runner.Close(max(0, time.Until(deadline)))
-	}
-	return left
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.lastErr
 }
 
-// failure returns what a node that is known to fail failed with last, nil if there is none.
-func (s *breakers) failure() error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, b := range s.byNode {
-		if err := b.failure.Load(); err != nil && b.open.Load() {
-			return *err
+// outcome returns the result of a round trip for the breaker. err is the error of the whole round trip.
+func outcome(err error, cmds []*Command) error {
+	if err != nil {
+		return nodeFailure(err)
+	}
+	for _, cmd := range cmds {
+		if err := nodeFailure(cmd.Err()); err != nil && err != errInconclusive {
+			return err
 		}
 	}
 	return nil
 }
 
-// countOpen returns how many nodes failed when they were last tried. If nodes come and go, only those
-// count that are tried now, or were asked for within openFor.
-func (s *breakers) countOpen(comeAndGo bool) (n int) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, b := range s.byNode {
-		counts := b.circuit.Counts()
-		tried := b.circuit.State() == gobreaker.StateOpen || counts.Requests > counts.TotalExclusions
-		if b.open.Load() && (tried || !comeAndGo) {
-			n++
+// nodeFailure returns err if it shows that the node is unavailable, nil if it is a reply from a
+// working node, and otherwise errInconclusive.
+func nodeFailure(err error) error {
+	switch Classify(err) {
+	case ClusterDown, MasterDown:
+		if redis.IsTryAgainError(err) || redis.IsNoReplicasError(err) || redis.HasErrorPrefix(err, "CLUSTERDOWN Hash slot") ||
+			errors.Is(err, redis.ErrClusterTopologyUnhealthy) {
+			return nil // only some slots, or only writes, are affected
 		}
+		return err
+	case Timeout:
+		if errors.Is(err, ErrConnecting) {
+			return errInconclusive
+		}
+		return err
+	case Transport, Pool, Loading, Busy, MaxClients, Unauthenticated, Other:
+		return err
+	case Caller, Closed, BreakerOpen:
+		return errInconclusive
 	}
-	return n
+	return nil
 }

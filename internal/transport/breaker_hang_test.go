@@ -243,9 +243,8 @@ func TestDirect_UncancelableReadIsSentOnce(t *testing.T) {
 func TestClose_DuringProbe(t *testing.T) {
 	play(t, func(t *testing.T, c *transport.Client, p *puppet) {
 		fail(t, c, p, get, 5)
-		time.Sleep(time.Second + 1)
 		release := p.hang()
-		_ = get(c)
+		time.Sleep(time.Second + 1)
 		if left := c.Close(time.Millisecond); left == 0 {
 			t.Error("Close left nothing, and a probe is under way")
 		}

@@ -94,62 +94,45 @@ func TestBreaker_NeverBlocksInsist(t *testing.T) {
 	})
 }
 
-// TestBreaker_ProbesOncePerSecond checks that an open breaker probes one key per second, only when there is a
-// call, and without delaying that call.
+// TestBreaker_ProbesOncePerSecond checks that an open breaker probes at the same rate with or without calls,
+// and that no call waits for a probe.
 func TestBreaker_ProbesOncePerSecond(t *testing.T) {
 	play(t, func(t *testing.T, c *transport.Client, p *puppet) {
 		fail(t, c, p, do, 5)
-		crowd := func(key, probe string) {
+		recovered := c.Recovered()
+		probes := func(within time.Duration, want int) {
 			t.Helper()
 			before, _ := p.trips()
-			began := time.Now()
-			var calls sync.WaitGroup
-			for range 50 {
-				calls.Go(func() {
-					if _, err := c.Get(context.Background(), key); !errors.Is(err, transport.ErrBreakerOpen) || time.Since(began) != 0 {
-						t.Errorf("%v after %v", err, time.Since(began))
-					}
-				})
-			}
+			time.Sleep(within)
 			synctest.Wait()
-			calls.Wait()
-			if after, last := p.trips(); probe == "" && after != before || probe != "" && (after != before+1 || last != probe) {
-				t.Errorf("%d trips after %v, the last with %s", after-before, time.Since(began), last)
+			if after, last := p.trips(); after != before+want || want > 0 && last != "1 [getrange k 0 0]" {
+				t.Errorf("%d probes in %v, want %d; the last was %s", after-before, within, want, last)
 			}
+			refused(t, c, p)
 		}
-		const nearly, rest = 999 * time.Millisecond, 2 * time.Millisecond
-		for range 3 { // a probe that fails
-			time.Sleep(nearly)
-			crowd("early", "")
-			time.Sleep(rest)
-			crowd("late", "1 [getrange late 0 0]")
-			breakersOpen(t, c, 1, "after a probe that failed")
-		}
-		before, _ := p.trips()
-		time.Sleep(time.Hour)
-		if after, _ := p.trips(); after != before {
-			t.Errorf("%d trips, and nobody called", after-before)
-		}
+		probes(time.Second-1, 0)
+		probes(1, 1)
+		probes(time.Minute, 60)
 		release := p.hang()
-		crowd("slow", "1 [getrange slow 0 0]")
-		time.Sleep(nearly)
-		crowd("slow", "") // it is under way still
-		time.Sleep(nearly + 2*rest)
-		breakersOpen(t, c, 1, "after a probe that took the whole budget")
-		crowd("slow", "")
+		probes(time.Second, 1)
+		p.wake()
+		probes(2*time.Second-1, 0) // the budget of the probe that hangs
+		probes(1, 1)
 		release()
-		time.Sleep(time.Second)
 		p.say(nil)
-		release = p.hang()
-		crowd("well", "1 [getrange well 0 0]")
-		breakersOpen(t, c, 1, "before the answer to a probe")
-		release()
-		synctest.Wait()
-		breakersOpen(t, c, 0, "after a probe that succeeded")
+		began := time.Now()
+		if <-recovered; time.Since(began) != time.Second {
+			t.Errorf("recovered after %v", time.Since(began))
+		}
 		for name, way := range ways {
 			if err := way(c); err != nil {
 				t.Errorf("%s: %v", name, err)
 			}
+		}
+		before, _ := p.trips()
+		time.Sleep(time.Hour)
+		if after, _ := p.trips(); after != before {
+			t.Errorf("a closed breaker sent %d probes", after-before)
 		}
 	})
 }
@@ -245,13 +228,10 @@ func TestBreaker_IsSharedPerClient(t *testing.T) {
 		breakersOpen(t, c, 1, "after three failures of one and two of the other")
 		refused(t, c, p)
 		refused(t, other, p)
-		time.Sleep(time.Second + 1)
 		p.say(nil)
-		if err := get(other); !errors.Is(err, transport.ErrBreakerOpen) {
-			t.Error(err)
-		}
-		if err := get(c); err != nil {
-			t.Errorf("after a probe of the other: %v", err)
+		<-c.Recovered()
+		if err := errors.Join(get(c), get(other)); err != nil {
+			t.Errorf("after a probe: %v", err)
 		}
 	})
 }
@@ -267,9 +247,8 @@ func TestBreaker_IgnoresEarlierRoundTrip(t *testing.T) {
 		synctest.Wait()
 		p.wake()
 		fail(t, c, p, get, 5)
-		time.Sleep(time.Second + 1)
 		p.say(nil)
-		_ = get(c) // refused, and probes
+		<-c.Recovered()
 		breakersOpen(t, c, 0, "after a probe")
 		fail(t, c, p, get, 4)
 		release()

@@ -1,66 +1,58 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
-
-	"github.com/go-nearside/nearside/internal/slot"
 )
 
-// Client sends commands through one client with one budget.
+// Client sends commands to Redis within one budget. It is safe for concurrent use.
 type Client struct {
-	rdb      redis.UniversalClient
-	breakers *breakers
-	every    *queue // what has no node of its own
-	nodes    nodes  // of a cluster
-	leave    sync.Once
-	unwarm   context.CancelFunc // of a cluster: ends the search for its nodes
+	server *server
+	every  *queue // what has no node of its own
+	nodes  nodes  // of a cluster
+	leave  sync.Once
 
 	farSince atomic.Pointer[time.Time] // when the way was first found to be too long; nil if it is not
 }
 
-// New makes a collector. The client stays the caller's.
+// New returns a client whose calls wait for at most budget. The caller remains responsible for closing rdb.
 func New(rdb redis.UniversalClient, budget time.Duration) *Client {
-	b := &breakers{budget: budget}
-	if _, cluster := rdb.(*redis.ClusterClient); cluster {
-		b.replaced, b.owners = make(chan struct{}, 1), make([]atomic.Pointer[redis.Client], slot.Count)
-	}
-	c := newClient(rdb, budget, b)
-	if c.nodes.cluster != nil {
-		var ctx context.Context
-		ctx, c.unwarm = context.WithCancel(context.Background())
-		c.every.group.Go(func() { c.nodes.warm(ctx) })
-	}
+	return newClient(newServer(rdb, budget), budget)
+}
+
+// With returns a client with another budget that shares the connections, circuit breakers and topology of c.
+func (c *Client) With(budget time.Duration) *Client { return newClient(c.server, budget) }
+
+func newClient(s *server, budget time.Duration) *Client {
+	s.clients.Add(1)
+	c := &Client{server: s, every: newQueue(s.root.runner.rdb, budget, s.root, newPace(), s.topology.SingleAddress)}
+	c.nodes.cluster, c.nodes.server, c.nodes.every = s.topology.cluster, s, c.every
 	return c
 }
 
-// Watch has each round trip reported: how long it took, how many commands it had, and the error of
-// all of it. Call it before all else; it holds for collectors that With makes, too.
-func (c *Client) Watch(trip func(took time.Duration, commands int, err error)) {
-	c.breakers.trip = trip
+// Topology describes the server.
+func (c *Client) Topology() *Topology { return c.server.topology }
+
+// Watch sets a function that is called after each round trip, including those of clients made by
+// With. It must be called before the client is used.
+func (c *Client) Watch(onTrip func(took time.Duration, commands int, err error)) {
+	c.server.onTrip = onTrip
 }
 
-// Replaced returns a channel that tells when a node of a cluster may have been replaced by one that
-// lacks what was confirmed. It is nil for what has one node, and shared by all that With makes.
-func (c *Client) Replaced() <-chan struct{} { return c.breakers.replaced }
+// Replaced returns a channel that receives a value when a cluster node may have been replaced by
+// one that lacks confirmed writes. It is nil unless the server is a cluster.
+func (c *Client) Replaced() <-chan struct{} { return c.server.replaced }
 
-// With makes a collector of the same client with another budget. What one learns of the health of a
-// node, both know.
-func (c *Client) With(budget time.Duration) *Client {
-	return newClient(c.rdb, budget, c.breakers)
-}
-
-func newClient(rdb redis.UniversalClient, budget time.Duration, b *breakers) *Client {
-	_, one := rdb.(*redis.Client)
-	b.users.Add(1)
-	c := &Client{rdb: rdb, breakers: b, every: newQueue(rdb, budget, b.of(nil, rdb), newPace(), one)}
-	c.nodes.cluster, _ = rdb.(*redis.ClusterClient)
-	c.nodes.breakers, c.nodes.every = b, c.every
-	return c
+// Recovered returns a channel that is closed the next time a circuit breaker closes.
+func (c *Client) Recovered() <-chan struct{} {
+	c.server.mu.Lock()
+	defer c.server.mu.Unlock()
+	return c.server.recovered
 }
 
 // Do sends the commands and waits for their replies, at most for the budget and while ctx lives. A
@@ -87,7 +79,10 @@ func (c *Client) Repeat(ctx context.Context, cmds ...*Command) error {
 }
 
 // Distance is about how long a round trip to the farthest node takes, 0 if that is not known.
-func (c *Client) Distance() time.Duration { return c.breakers.distance() }
+func (c *Client) Distance() (longest time.Duration) {
+	c.server.breakers(func(b *breaker) { longest = max(longest, b.runner.Trip()) })
+	return longest
+}
 
 // TooFar reports whether the way to Redis is surely too long for a budget, and how long it is. A process
 // that is short of CPU when it starts finds any server far away: so that counts only once it has lasted.
@@ -118,7 +113,7 @@ func (c *Client) Large(ctx context.Context, key string) bool {
 
 // queueFor returns the queue of a key's node, without waiting for the cluster topology.
 func (c *Client) queueFor(ctx context.Context, key string) *queue {
-	if c.nodes.cluster == nil || !c.nodes.known.Load() {
+	if c.nodes.cluster == nil || !c.server.discovered.Load() {
 		return c.every
 	}
 	return c.nodes.queue(ctx, key)
@@ -181,12 +176,21 @@ func (c *Client) Trips() (n uint64) {
 	return n
 }
 
-// OpenBreakers tells for how many nodes the breaker is open. A node of a cluster that nobody has
-// asked for a second does not count: it may have left.
-func (c *Client) OpenBreakers() int { return c.breakers.countOpen(c.nodes.cluster != nil) }
+// OpenBreakers returns the number of nodes whose circuit breaker is open.
+func (c *Client) OpenBreakers() (n int) {
+	c.server.breakers(func(b *breaker) {
+		if b.open.Load() {
+			n++
+		}
+	})
+	return n
+}
 
-// Failure is what a node that is known to fail failed with last.
-func (c *Client) Failure() error { return c.breakers.failure() }
+// Failure returns the latest error of a node whose circuit breaker is open, or nil.
+func (c *Client) Failure() (err error) {
+	c.server.breakers(func(b *breaker) { err = cmp.Or(err, b.failure()) })
+	return err
+}
 
 // Stuck returns how many trips go-redis has not given back after their budget.
 func (c *Client) Stuck() (n int) {
@@ -202,13 +206,13 @@ func (c *Client) Close(d time.Duration) (left int) {
 	c.nodes.mu.Lock()
 	c.nodes.closed = true
 	c.nodes.mu.Unlock()
-	if c.unwarm != nil {
-		c.unwarm()
-	}
 	deadline := time.Now().Add(d)
 	for _, q := range c.queues() {
 		left += q.close(time.Until(deadline))
 	}
-	c.leave.Do(func() { left += c.breakers.leave(deadline) })
+	c.leave.Do(func() { c.server.clients.Add(-1) })
+	if c.server.clients.Load() == 0 {
+		left += c.server.close(deadline)
+	}
 	return left
 }

@@ -27,9 +27,8 @@ func (q *queue) tryDirect(ctx context.Context, c *call, now time.Duration) bool 
 // runDirect makes the trip of a call that bypasses the queue.
 func (q *queue) runDirect(by *Runner, c *call, began time.Duration) error {
 	defer q.endDirect(began)
-	watch := q.breaker.watch()
 	err, found := q.trip(by, []*call{c})
-	watch.end(found)
+	q.breaker.record(q.began.Add(began), c.firstKey(), found)
 	return err
 }
 

@@ -84,7 +84,7 @@ func TestBudget_UnsentCallReportsNoEffect(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		calls.Wait()
-		if n, _ := p.trips(); n != 16 {
+		if n := p.count("[del "); n != 16 {
 			t.Errorf("%d trips, want 16", n)
 		}
 		for i, err := range errs {

@@ -98,15 +98,14 @@ func (q *queue) await(ctx context.Context, keys []string) error {
 	if len(open) == 0 {
 		return nil
 	}
-	watch := q.breaker.watch()
+	began := time.Now()
 	timer := time.NewTimer(q.budget)
 	defer timer.Stop()
-	defer func() { watch.end(errNoEvidence) }()
 	for _, probe := range open {
 		select {
 		case <-probe.ended:
 		case <-timer.C:
-			watch.end(ErrBudget)
+			q.breaker.record(began, keys[0], ErrBudget)
 			return ErrBudget
 		case <-ctx.Done():
 			return ctx.Err()
@@ -166,8 +165,7 @@ func (q *queue) checkLarge(keys []string) {
 			all += n
 		}
 		if all >= muchBytes { // that is why it took so long
-			watch := q.breaker.watch()
-			watch.end(nil)
+			q.breaker.record(time.Now(), "", nil)
 		}
 	}) {
 		q.large.endProbe(probe)

@@ -3,8 +3,6 @@ package transport
 import (
 	"context"
 	"sync/atomic"
-
-	"github.com/redis/go-redis/v9"
 )
 
 // minMerged is the number of script calls in a round trip from which merging them is worth a probe.
@@ -13,7 +11,7 @@ const minMerged = 4
 // merger holds a queue's knowledge of whether script calls for different keys can be merged.
 type merger struct {
 	prefix   string // of the keys
-	multiKey MultiKey
+	multiKey *MultiKey
 	probing  atomic.Bool
 }
 
@@ -21,8 +19,8 @@ type merger struct {
 // if the client has a single server. Their keys must have the given prefix. It must be called before
 // the collector is used.
 func (c *Client) MergeScripts(prefix string) {
-	if _, single := c.rdb.(*redis.Client); single {
-		c.every.merger = &merger{prefix: prefix}
+	if c.Topology().SingleAddress {
+		c.every.merger = &merger{prefix: prefix, multiKey: &c.Topology().MultiKey}
 	}
 }
 

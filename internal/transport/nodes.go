@@ -5,37 +5,20 @@ import (
 	"errors"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
-
-	"github.com/go-nearside/nearside/internal/slot"
 )
 
 // nodes are the queues of a cluster, one for each master.
 type nodes struct {
-	cluster  *redis.ClusterClient // nil: there is one node
-	every    *queue               // of what has no node of its own
-	breakers *breakers
-	failed   atomic.Bool // a node has failed: one that is new since may be a replica that took its place
-	known    atomic.Bool // whether the client knows its nodes: until then it asks for them, which can hang
+	cluster *redis.ClusterClient // nil: there is one node
+	every   *queue               // of what has no node of its own
+	server  *server
 
 	mu     sync.RWMutex
 	queues map[*redis.Client]*queue // guarded by mu
 	closed bool                     // guarded by mu
-}
-
-// maxNodes bounds the queues, when nodes come and go.
-const maxNodes = 1000
-
-// warm finds the nodes, and lets connections to them be made, before anybody needs them.
-func (n *nodes) warm(ctx context.Context) {
-	err := n.cluster.ForEachMaster(ctx, func(_ context.Context, client *redis.Client) error {
-		n.breakers.of(client, client)
-		return nil
-	})
-	n.known.CompareAndSwap(false, err == nil)
 }
 
 // part is what of a call goes to one node.
@@ -79,9 +62,9 @@ func (n *nodes) each(ctx context.Context, keys int, key func(i int) string, do f
 // do sends each command to the node of its key, and waits for all. What goes to a node that does
 // not answer holds that error; the others hold their replies.
 func (n *nodes) do(ctx context.Context, cmds []*Command, insist bool) error {
-	if !n.known.Load() {
+	if !n.server.discovered.Load() {
 		err := n.every.direct(ctx, cmds, insist)
-		n.known.CompareAndSwap(false, err == nil)
+		n.server.discovered.CompareAndSwap(false, err == nil)
 		return err
 	}
 	return n.each(ctx, len(cmds), func(i int) string { return cmds[i].Key() }, func(p *part) error {
@@ -107,7 +90,7 @@ func (n *nodes) do(ctx context.Context, cmds []*Command, insist bool) error {
 
 // getMany reads each key from its node. The keys of a node that does not answer hold that error.
 func (n *nodes) getMany(ctx context.Context, keys []string, each int64, reads []Read) error {
-	if !n.known.Load() {
+	if !n.server.discovered.Load() {
 		return n.follow(ctx, keys, reads)
 	}
 	return n.each(ctx, len(keys), func(i int) string { return keys[i] }, func(p *part) error {
@@ -117,7 +100,7 @@ func (n *nodes) getMany(ctx context.Context, keys []string, each int64, reads []
 		}
 		began := time.Now()
 		err := p.queue.getMany(ctx, own, each, answers)
-		n.noteError(err)
+		n.server.observe(err)
 		var gone []string
 		var goneAt []int
 		for i, at := range p.at {
@@ -126,7 +109,7 @@ func (n *nodes) getMany(ctx context.Context, keys []string, each int64, reads []
 				continue
 			}
 			reads[at] = answers[i]
-			n.noteError(answers[i].Err)
+			n.server.observe(answers[i].Err)
 			if moved(answers[i].Err) {
 				gone, goneAt = append(gone, own[i]), append(goneAt, at)
 			}
@@ -158,7 +141,7 @@ func (n *nodes) follow(ctx context.Context, keys []string, reads []Read) error {
 		cmds[i] = NewCommand(ctx, "get", key)
 	}
 	err := n.every.direct(ctx, cmds, false)
-	n.known.CompareAndSwap(false, err == nil)
+	n.server.discovered.CompareAndSwap(false, err == nil)
 	if err != nil {
 		return err
 	}
@@ -171,10 +154,10 @@ func (n *nodes) follow(ctx context.Context, keys []string, reads []Read) error {
 // get reads one key from its node.
 func (n *nodes) get(ctx context.Context, key string) (string, error) {
 	caller := ctx
-	if n.known.Load() {
+	if n.server.discovered.Load() {
 		began := time.Now()
 		value, err := n.queue(ctx, key).get(ctx, key)
-		n.noteError(err)
+		n.server.observe(err)
 		if !moved(err) {
 			return value, err
 		}
@@ -191,14 +174,7 @@ func (n *nodes) get(ctx context.Context, key string) (string, error) {
 
 // queue returns the queue of the node that has a key.
 func (n *nodes) queue(ctx context.Context, key string) *queue {
-	client, err := n.cluster.MasterForKey(ctx, key)
-	owner := &n.breakers.owners[slot.Of(key)]
-	switch {
-	case errors.Is(err, redis.ErrClusterTopologyUnhealthy): // the master has failed: its breaker knows, too
-		client = owner.Load()
-	case err == nil && owner.Load() != client:
-		owner.Store(client)
-	}
+	client := n.server.master(ctx, key)
 	if client == nil {
 		return n.every
 	}
@@ -219,11 +195,10 @@ func (n *nodes) queue(ctx context.Context, key string) *queue {
 	if n.queues == nil {
 		n.queues = map[*redis.Client]*queue{}
 	}
-	q = newQueue(client, n.every.budget, n.breakers.of(client, client), n.every.pace, false)
-	q.failed = n.noteError
+	q = newQueue(client, n.every.budget, n.server.breakerFor(client), n.every.pace, false)
 	n.queues[client] = q
-	if n.failed.Load() {
-		n.breakers.noteReplaced()
+	if n.server.failed.Load() {
+		n.server.notifyReplaced()
 	}
 	return q
 }
@@ -233,12 +208,12 @@ func (n *nodes) queue(ctx context.Context, key string) *queue {
 func (n *nodes) send(ctx context.Context, q *queue, cmds []*Command, insist bool) error {
 	began := time.Now()
 	if err := q.do(ctx, cmds, insist); err != nil {
-		n.noteError(err)
+		n.server.observe(err)
 		return err
 	}
 	var gone, again []*Command
 	for _, cmd := range cmds {
-		n.noteError(cmd.Err())
+		n.server.observe(cmd.Err())
 		if moved(cmd.Err()) {
 			gone, again = append(gone, cmd), append(again, cmd.Copy(ctx))
 		}
@@ -278,17 +253,4 @@ func inBudget(caller context.Context, err error) error {
 // moved reports whether a node has answered that a key is on another.
 func moved(err error) bool {
 	return err != nil && err != redis.Nil && (redis.HasErrorPrefix(err, "MOVED") || redis.HasErrorPrefix(err, "ASK"))
-}
-
-// noteError records that a node failed, and reloads the slot map if the error suggests a failover.
-func (n *nodes) noteError(err error) {
-	if err == nil || err == redis.Nil {
-		return
-	}
-	// This is narrower than the condition for a reload: a pending handshake is not a failure.
-	if cause := evidence(err); cause != nil && cause != errNoEvidence && err != ErrWaited ||
-		Unknown(err) || Classify(err) == ReadOnly {
-		n.failed.Store(true)
-	}
-	n.every.runner.ReloadSlotsAfter(err)
 }

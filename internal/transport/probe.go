@@ -5,8 +5,6 @@ import (
 	"crypto/rand"
 	_ "embed"
 	"slices"
-	"sync/atomic"
-	"time"
 )
 
 //go:embed probe.lua
@@ -55,47 +53,4 @@ func Probe(ctx context.Context, do Sender, prefix, channel string) (Report, erro
 		report.Servers = len(servers)
 	}
 	return report, nil
-}
-
-// MultiKey decides whether a script may access unrelated keys. A sharding proxy would run it on the
-// shard of its first key and report success. The zero value is ready to use.
-type MultiKey struct {
-	last     atomic.Pointer[verdict]
-	rejected atomic.Bool
-}
-
-type verdict struct {
-	safe bool
-	at   time.Time
-}
-
-// Safe reports whether all keys are known to be on one server. It probes again after a minute, because
-// shards can be added. The error is that of the round trip.
-func (m *MultiKey) Safe(ctx context.Context, do Sender, prefix string) (bool, error) {
-	if safe, known := m.Known(); known {
-		return safe, nil
-	}
-	report, err := Probe(ctx, do, prefix, "")
-	if err == nil {
-		m.last.Store(&verdict{report.Servers == 1, time.Now()})
-	}
-	return report.Servers == 1, err
-}
-
-// Known returns the result of Safe if that needs no probe.
-func (m *MultiKey) Known() (safe, known bool) {
-	if m.rejected.Load() {
-		return false, true
-	}
-	if last := m.last.Load(); last != nil && time.Since(last.at) < time.Minute {
-		return last.safe, true
-	}
-	return false, false
-}
-
-// Observe learns from the error of a multi-key command.
-func (m *MultiKey) Observe(err error) {
-	if IsCrossSlot(err) {
-		m.rejected.Store(true)
-	}
 }

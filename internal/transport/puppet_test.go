@@ -3,6 +3,7 @@ package transport_test
 import (
 	"context"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -83,6 +84,13 @@ func (p *puppet) trips() (n int, last string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.sent), append([]string{""}, p.sent...)[len(p.sent)]
+}
+
+// count returns the number of round trips whose description contains text.
+func (p *puppet) count(text string) int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return strings.Count(strings.Join(p.sent, "\n"), text)
 }
 
 // play runs a test in fake time, with a client of which no clone can be made, and a budget of two

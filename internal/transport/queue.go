@@ -38,7 +38,6 @@ type queue struct {
 	patient  *Runner // with lengthBudget, if that is more than the budget
 	budget   time.Duration
 	breaker  *breaker
-	failed   func(error) // hears what came of a probe; may be nil
 	mget     atomic.Bool // whether all keys are the node's, so that GETs can travel as one MGET
 	merger   *merger     // nil if script calls are never merged
 	large    large
@@ -77,7 +76,7 @@ func newQueue(rdb redis.UniversalClient, budget time.Duration, b *breaker, pace 
 
 // do makes a call of some commands.
 func (q *queue) do(ctx context.Context, cmds []*Command, insist bool) error {
-	if !insist && q.refuses(cmds[0].Key()) {
+	if !insist && q.breaker.rejects(q.budget) {
 		return ErrBreakerOpen
 	}
 	c := q.newCall()
@@ -102,7 +101,7 @@ func (q *queue) repeat(ctx context.Context, cmds []*Command) error {
 
 // get reads one key.
 func (q *queue) get(ctx context.Context, key string) (string, error) {
-	if q.refuses(key) {
+	if q.breaker.rejects(q.budget) {
 		return "", ErrBreakerOpen
 	}
 	c := q.newCall()
@@ -126,7 +125,7 @@ func (q *queue) get(ctx context.Context, key string) (string, error) {
 
 // getMany reads some keys. After an error reads may still be written to.
 func (q *queue) getMany(ctx context.Context, keys []string, each int64, reads []Read) error {
-	if q.refuses(keys[0]) {
+	if q.breaker.rejects(q.budget) {
 		return ErrBreakerOpen
 	}
 	if q.large.some.Load() {
@@ -173,35 +172,16 @@ func (q *queue) twice(ctx context.Context, c *call) error {
 
 // direct makes a call past the queue, by a client that finds the nodes itself.
 func (q *queue) direct(ctx context.Context, cmds []*Command, insist bool) error {
-	if !insist && q.refuses(cmds[0].Key()) {
+	if !insist && q.breaker.rejects(q.budget) {
 		return ErrBreakerOpen
 	}
-	watch, began := q.breaker.watch(), time.Now()
+	key, began := cmds[0].Key(), time.Now()
 	err := q.runner.Do(ctx, cmds...)
-	watch.end(outcome(err, cmds))
-	if report := q.breaker.all.trip; report != nil && Classify(err) != Caller {
+	q.breaker.record(began, key, outcome(err, cmds))
+	if report := q.breaker.server.onTrip; report != nil && Classify(err) != Caller {
 		report(time.Since(began), len(cmds), err)
 	}
 	return err
-}
-
-// refuses reports whether a call need not be made, since the node is known to fail. key is what the
-// node may be asked for to see whether it still is.
-func (q *queue) refuses(key string) bool {
-	return q.breaker.refuses(func(watch watched) bool {
-		return q.group.Go(func() {
-			ctx := context.Background()
-			cmds := []*Command{NewCommand(ctx, "getrange", key, 0, 0)} // not get: the value may be large
-			err := q.do(ctx, cmds, true)
-			watch.end(outcome(err, cmds))
-			if err == nil {
-				err = cmds[0].Err()
-			}
-			if q.failed != nil {
-				q.failed(err)
-			}
-		})
-	})
 }
 
 // now is the time on the queue's clock.

@@ -88,7 +88,9 @@ func (r *Runner) Trip() time.Duration {
 // their replies, at most for the budget and while ctx lives. A nil return means that the round trip
 // was made: each command then holds its own reply or error. Otherwise nothing is known about any of
 // them, and they must not be looked at.
-func (r *Runner) Do(ctx context.Context, cmds ...*Command) error {
+func (r *Runner) Do(ctx context.Context, cmds ...*Command) error { return r.do(ctx, r.budget, cmds) }
+
+func (r *Runner) do(ctx context.Context, budget time.Duration, cmds []*Command) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -101,21 +103,21 @@ func (r *Runner) Do(ctx context.Context, cmds ...*Command) error {
 	call := &runnerCall{done: make(chan error, 1)}
 	background := detach.Borrow(ctx)
 	defer background.Release()
-	if !r.calls.Go(func() { r.run(background, call, cmds) }) {
+	if !r.calls.Go(func() { r.run(background, budget, call, cmds) }) {
 		return redis.ErrClosed
 	}
-	timer := time.NewTimer(r.budget)
+	timer := time.NewTimer(budget)
 	defer timer.Stop()
 	select {
 	case err := <-call.done:
-		r.ReloadSlotsAfter(err)
+		r.reloadSlotsAfter(err)
 		for i := 0; err == nil && i < len(cmds); i++ {
-			r.ReloadSlotsAfter(cmds[i].Err())
+			r.reloadSlotsAfter(cmds[i].Err())
 		}
 		return err
 	case <-timer.C:
 		r.abandon(call)
-		r.ReloadSlotsAfter(ErrBudget)
+		r.reloadSlotsAfter(ErrBudget)
 		return ErrBudget
 	case <-ctx.Done():
 		r.abandon(call)
@@ -145,7 +147,11 @@ func (r *Runner) abandon(c *runnerCall) {
 // Send is Do in the calling goroutine. With a client other than a *redis.Client, it may take longer than
 // the budget. ctx must have no deadline, because any expired deadline is reported as ErrBudget.
 func (r *Runner) Send(ctx context.Context, cmds []*Command) error {
-	ctx, cancel := context.WithTimeout(ctx, r.budget)
+	return r.sendWithin(ctx, r.budget, cmds)
+}
+
+func (r *Runner) sendWithin(ctx context.Context, budget time.Duration, cmds []*Command) error {
+	ctx, cancel := context.WithTimeout(ctx, budget)
 	defer cancel()
 	err := r.send(ctx, cmds)
 	if errors.Is(err, context.DeadlineExceeded) {
@@ -159,8 +165,8 @@ func (r *Runner) Send(ctx context.Context, cmds []*Command) error {
 	return err
 }
 
-func (r *Runner) run(ctx context.Context, c *runnerCall, cmds []*Command) {
-	err := r.Send(ctx, cmds)
+func (r *Runner) run(ctx context.Context, budget time.Duration, c *runnerCall, cmds []*Command) {
+	err := r.sendWithin(ctx, budget, cmds)
 	if !c.state.CompareAndSwap(running, finished) {
 		r.abandoned.Add(-1)
 	}

@@ -82,9 +82,9 @@ func (r *reloader) close(d time.Duration) {
 	r.work.Close(d)
 }
 
-// ReloadSlotsAfter starts a reload of the slot map if the client is a cluster and err suggests a failover.
+// reloadSlotsAfter starts a reload of the slot map if the client is a cluster and err suggests a failover.
 // Do calls it for its own errors.
-func (r *Runner) ReloadSlotsAfter(err error) {
+func (r *Runner) reloadSlotsAfter(err error) {
 	if r.slots != nil && SuggestsFailover(err) {
 		r.slots.start()
 	}

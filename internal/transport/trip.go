@@ -36,6 +36,14 @@ type call struct {
 	get  *Command // reads key; made at the first use
 }
 
+// firstKey returns the key that the circuit breaker probes if the call fails.
+func (c *call) firstKey() string {
+	if len(c.keys) > 0 {
+		return c.keys[0]
+	}
+	return c.cmds[0].Key()
+}
+
 func (c *call) size() int { return len(c.cmds) + len(c.keys) }
 
 // weight is about how many bytes a call sends and gets.
@@ -112,9 +120,9 @@ func (q *queue) trip(runner *Runner, calls []*call) (err, found error) {
 	}
 	took := time.Since(began)
 	if runner == q.shortcut && q.budget > directTimeout && Classify(err) == Timeout {
-		return err, errNoEvidence // directTimeout is no budget: the next try counts
+		return err, errInconclusive // directTimeout is no budget: the next try counts
 	}
-	if report := q.breaker.all.trip; report != nil {
+	if report := q.breaker.server.onTrip; report != nil {
 		report(took, size, err)
 	}
 	late := isTimeout(err) || err == nil && slices.ContainsFunc(cmds, func(c *Command) bool { return isTimeout(c.Err()) })

@@ -8,10 +8,19 @@ import (
 
 // worker makes trips in a goroutine of its own.
 type worker struct {
-	began time.Time // guarded by the queue's mu; when its present trip began, zero if it makes none
-	calls []*call   // guarded by the queue's mu for writing; those of its present trip
-	keys  []string  // guarded by the queue's mu for writing; that it reads
-	watch watched   // guarded by the queue's mu; of its present trip
+	began      time.Time // guarded by the queue's mu; when its present trip began, zero if it makes none
+	calls      []*call   // guarded by the queue's mu for writing; those of its present trip
+	keys       []string  // guarded by the queue's mu for writing; that it reads
+	key        string
+	unrecorded bool
+}
+
+// record passes the outcome of the worker's round trip to the circuit breaker, once. q.mu must be held.
+func (q *queue) record(w *worker, outcome error) {
+	if w.unrecorded {
+		w.unrecorded = false
+		q.breaker.record(w.began, w.key, outcome)
+	}
 }
 
 // employ adds a worker. q.mu is held.
@@ -27,7 +36,7 @@ func (q *queue) work(w *worker) {
 	for q.take(w) {
 		err, found := q.trip(q.runner, w.calls)
 		q.mu.Lock()
-		w.watch.end(found) // before its callers go on
+		q.record(w, found) // before its callers go on
 		q.mu.Unlock()
 		for _, c := range w.calls {
 			c.end(err)
@@ -59,7 +68,7 @@ func (q *queue) take(w *worker) bool {
 		}
 		q.waiting = slices.Delete(q.waiting, 0, n)
 		if len(w.calls) > 0 {
-			w.began, w.watch = time.Now(), q.breaker.watch()
+			w.began, w.key, w.unrecorded = time.Now(), w.calls[0].firstKey(), true
 			q.busy.Store(len(w.calls) > 1)
 			return true
 		}
@@ -105,11 +114,11 @@ func (q *queue) expire() {
 	}
 	q.waiting = slices.DeleteFunc(q.waiting, func(c *call) bool { return c.taken.Load() || ended(c, ErrWaited) })
 	for _, w := range q.workers {
-		if w.watch != nil {
+		if w.unrecorded {
 			if left := q.budget - time.Since(w.began); left > 0 { // it began after its calls came
 				pending, next = true, min(next, now+left)
 			} else if q.shortcut == nil {
-				w.watch.end(ErrBudget) // it may hang for long; before its callers go on
+				q.record(w, ErrBudget) // it may hang for long; before its callers go on
 			}
 		}
 		if slices.ContainsFunc(w.calls, func(c *call) bool { return c.until <= now && !c.over.Load() }) {

@@ -16,6 +16,9 @@ import (
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
+// unusedRedis returns a client for targets that never send a command.
+func unusedRedis() *transport.Client { return transport.New(nil, time.Second) }
+
 // slowTarget confirms each batch after a second.
 type slowTarget struct{}
 
@@ -29,7 +32,7 @@ func (slowTarget) Send(context.Context, store.Sender, []string, []store.Cutoff) 
 func TestSubmit_CanceledMidway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var work group.Group
-		q := New(&Runtime{Redis: new(transport.Client), Clock: servertime.NewClock(), Sends: &work, Retries: &work, Closing: t.Context().Done(), RetryInterval: time.Hour}, slowTarget{}, "test", time.Hour)
+		q := New(&Runtime{Redis: unusedRedis(), Clock: servertime.NewClock(), Sends: &work, Retries: &work, Closing: t.Context().Done(), RetryInterval: time.Hour}, slowTarget{}, "test", time.Hour)
 		keys := make([]string, transport.MaxBatch+100)
 		for i := range keys {
 			keys[i] = strconv.Itoa(i)
@@ -67,7 +70,7 @@ func TestSubmit_GroupCommit(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			target := gatedTarget{make(chan []string, 9), make(chan []error)}
 			q := New(&Runtime{
-				Redis: new(transport.Client), Clock: servertime.NewClock(), Sends: new(group.Group), Retries: new(group.Group), Closing: t.Context().Done(), RetryInterval: time.Hour,
+				Redis: unusedRedis(), Clock: servertime.NewClock(), Sends: new(group.Group), Retries: new(group.Group), Closing: t.Context().Done(), RetryInterval: time.Hour,
 			}, target, "test", time.Hour)
 			submit := func(ctx context.Context, key string, want error) {
 				go func() {
@@ -108,7 +111,7 @@ func TestSubmit_GroupCommit(t *testing.T) {
 func TestSubmit_LargeGroupIsSentAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		target := gatedTarget{make(chan []string, 9), make(chan []error)}
-		q := New(&Runtime{Redis: new(transport.Client), Clock: servertime.NewClock(), Sends: new(group.Group)}, target, "test", time.Hour)
+		q := New(&Runtime{Redis: unusedRedis(), Clock: servertime.NewClock(), Sends: new(group.Group)}, target, "test", time.Hour)
 		submit := func(n int) {
 			go q.Submit(t.Context(), slices.Repeat([]string{"key"}, n))
 			synctest.Wait()

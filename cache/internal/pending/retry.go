@@ -27,9 +27,26 @@ func (q *Queue) remember(sequence uint64, cutoff store.Cutoff, keys ...string) {
 	}
 }
 
+// recoveryDelay is the longest time from the closing of a circuit breaker to the next retry.
+const recoveryDelay = 20 * time.Millisecond
+
+// retryLoop retries once per interval, and also soon after a circuit breaker closes, until nothing is left.
 func (q *Queue) retryLoop() {
 	// A failover starts the loops of all queues in all processes together, so their intervals differ slightly.
-	for range retry.Every(q.rt.Closing, retry.Shorten(q.rt.RetryInterval, 0.02)) {
+	interval, delay := retry.Shorten(q.rt.RetryInterval, 0.02), retry.Shorten(recoveryDelay, 0.5)
+	ticker := time.NewTicker(interval)
+	defer ticker.Stop()
+	for recovered := q.rt.Redis.Recovered(); ; {
+		select {
+		case <-q.rt.Closing:
+			return
+		case <-recovered:
+			recovered = q.rt.Redis.Recovered()
+			ticker.Reset(delay)
+			continue
+		case <-ticker.C:
+			ticker.Reset(interval)
+		}
 		// Do respects the circuit breaker, because failed dials delay go-redis's recovery.
 		q.retry(context.Background(), q.rt.Redis.Do)
 		if !q.keepRetrying() {

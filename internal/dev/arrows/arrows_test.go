@@ -49,7 +49,6 @@ var coreModules = []string{
 	"github.com/dunglas/httpsfv",    // structured header fields, without dependencies of its own
 	"github.com/klauspost/compress", // Zstandard, for Policy.CompressAbove: half the bytes of S2, many times the speed of compress/flate
 	"github.com/redis/go-redis/v9",
-	"github.com/sony/gobreaker/v2",
 	"go.opentelemetry.io/otel",
 	"go.opentelemetry.io/otel/metric", // the API's parts are modules of their own
 	"go.opentelemetry.io/otel/trace",

@@ -18,13 +18,18 @@ var transportMutants = []mutant{
 		test:  "TestCluster_SlotMapIsReloadedWhileBreakerIsOpen$", in: "./internal/transport",
 	},
 	{
+		name:  "pending deletes wait for their next interval after an outage",
+		edits: []edit{{"cache/internal/pending/retry.go", "ticker.Reset(delay)", "_ = delay"}},
+		test:  "TestRetry_ResumesWhenBreakerCloses$", in: "./cache/internal/pending",
+	},
+	{
 		name:  "merge: decisions are merged behind a sharding proxy",
 		edits: []edit{{"internal/transport/merge_calls.go", "	if safe {", "	if safe || known {"}},
 		test:  "TestMergedDecisions_ShareScripts$", in: "./ratelimit",
 	},
 	{
 		name:  "merge: one denied key fails the other decisions",
-		edits: []edit{{"internal/transport/merge_calls.go", " || Classify(err) == Denied", ""}},
+		edits: []edit{{"internal/transport/merge.go", " || Classify(err) == Denied", ""}},
 		test:  "TestMergedDecisions_OneKeyFails", in: "./ratelimit",
 	},
 	{

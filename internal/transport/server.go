@@ -1,0 +1,144 @@
+package transport
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/go-nearside/nearside/internal/group"
+	"github.com/go-nearside/nearside/internal/slot"
+)
+
+// maxNodes limits the state that is kept while cluster nodes come and go.
+const maxNodes = 1000
+
+// server is the state that a Client shares with those derived from it: the topology, and the
+// connections and circuit breaker of each node.
+type server struct {
+	topology *Topology
+	root     *breaker // for calls through the go-redis client itself, as opposed to a cluster node
+	onTrip   func(took time.Duration, commands int, err error)
+	clients  atomic.Int64 // that are not closed
+
+	ctx        context.Context // canceled when the last client closes
+	cancel     context.CancelFunc
+	background group.Group // probes and cluster discovery
+
+	// These are used only for a cluster.
+	owners     []atomic.Pointer[redis.Client] // the last known master of each slot
+	replaced   chan struct{}                  // see Client.Replaced
+	discovered atomic.Bool                    // until go-redis has a slot map, looking up a node can block
+	failed     atomic.Bool                    // a node has failed, so a new one may be a promoted replica
+
+	mu        sync.Mutex
+	nodes     map[*redis.Client]*breaker // root is stored under nil
+	recovered chan struct{}              // see Client.Recovered
+}
+
+func newServer(rdb redis.UniversalClient, budget time.Duration) *server {
+	s := &server{topology: TopologyOf(rdb), recovered: make(chan struct{})}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.root = s.newBreaker(rdb, budget)
+	s.nodes = map[*redis.Client]*breaker{nil: s.root}
+	if s.topology.Clustered {
+		s.replaced, s.owners = make(chan struct{}, 1), make([]atomic.Pointer[redis.Client], slot.Count)
+		s.background.Go(s.discover)
+	}
+	return s
+}
+
+func (s *server) newBreaker(rdb redis.UniversalClient, budget time.Duration) *breaker {
+	b := &breaker{server: s, runner: NewRunner(rdb, budget)}
+	b.runner.Warm()
+	return b
+}
+
+// discover loads the slot map and connects to each master before the first call needs them.
+func (s *server) discover() {
+	err := s.topology.cluster.ForEachMaster(s.ctx, func(_ context.Context, node *redis.Client) error {
+		s.breakerFor(node)
+		return nil
+	})
+	s.discovered.CompareAndSwap(false, err == nil)
+}
+
+// breakerFor returns the breaker of a cluster node.
+func (s *server) breakerFor(node *redis.Client) *breaker {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.nodes[node] == nil {
+		s.nodes[node] = s.newBreaker(node, s.root.runner.budget)
+	}
+	return s.nodes[node]
+}
+
+// breakers calls f for the breaker of each node.
+func (s *server) breakers(f func(*breaker)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, b := range s.nodes {
+		f(b)
+	}
+}
+
+// master returns the cluster node that owns a key, or nil if that is unknown.
+func (s *server) master(ctx context.Context, key string) *redis.Client {
+	node, err := s.topology.cluster.MasterForKey(ctx, key)
+	owner := &s.owners[slot.Of(key)]
+	switch {
+	case errors.Is(err, redis.ErrClusterTopologyUnhealthy): // let the failed master's breaker handle the call
+		return owner.Load()
+	case err == nil && owner.Load() != node:
+		owner.Store(node)
+	}
+	return node
+}
+
+// reassigned reports whether b belongs to a cluster node that no longer owns key.
+func (s *server) reassigned(key string, b *breaker) bool {
+	if b == s.root {
+		return false
+	}
+	node := s.master(s.ctx, key)
+	return node != nil && b.runner.rdb != node
+}
+
+// observe records the failure of a cluster node, and reloads the slot map if err suggests a failover.
+func (s *server) observe(err error) {
+	if err == nil || err == redis.Nil || !s.topology.Clustered {
+		return
+	}
+	// This is narrower than the condition for a reload, because a pending handshake is not a failure.
+	if cause := nodeFailure(err); cause != nil && cause != errInconclusive && err != ErrWaited || Unknown(err) || Classify(err) == ReadOnly {
+		s.failed.Store(true)
+	}
+	s.root.runner.reloadSlotsAfter(err)
+}
+
+func (s *server) notifyReplaced() {
+	select {
+	case s.replaced <- struct{}{}:
+	default: // a notification is pending, or this is not a cluster
+	}
+}
+
+func (s *server) notifyRecovered() {
+	s.notifyReplaced() // the node may have restarted
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	close(s.recovered)
+	s.recovered = make(chan struct{})
+}
+
+// close stops the probes and releases the connections. It returns the number of goroutines that are
+// still running at the deadline, and may be called again.
+func (s *server) close(deadline time.Time) (left int) {
+	s.cancel()
+	left = s.background.Close(time.Until(deadline))
+	s.breakers(func(b *breaker) { left += b.runner.Close(time.Until(deadline)) })
+	return left
+}

@@ -1,0 +1,83 @@
+package transport
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// Topology describes the server behind a go-redis client. If the client is a wrapper that hides its
+// type, neither Clustered nor SingleAddress is set.
+type Topology struct {
+	// Clustered is set for a *redis.ClusterClient.
+	Clustered bool
+	// SingleAddress is set for a *redis.Client. The address may still lead to a proxy or a cluster node.
+	SingleAddress bool
+	// MultiKey tracks whether one command may access keys of different slots.
+	MultiKey MultiKey
+
+	single  *redis.Client
+	cluster *redis.ClusterClient
+}
+
+// TopologyOf returns a new description of a client's server, without contacting it.
+func TopologyOf(rdb redis.UniversalClient) *Topology {
+	t := new(Topology)
+	t.single, t.SingleAddress = rdb.(*redis.Client)
+	t.cluster, t.Clustered = rdb.(*redis.ClusterClient)
+	return t
+}
+
+// Single returns the client if SingleAddress is set, and otherwise nil.
+func (t *Topology) Single() *redis.Client { return t.single }
+
+// Cluster returns the client if Clustered is set, and otherwise nil.
+func (t *Topology) Cluster() *redis.ClusterClient { return t.cluster }
+
+// MultiKey decides whether a script may access unrelated keys. A sharding proxy would run it on the
+// shard of its first key and report success. The zero value is ready to use.
+type MultiKey struct {
+	last     atomic.Pointer[verdict]
+	rejected atomic.Bool
+}
+
+type verdict struct {
+	safe bool
+	at   time.Time
+}
+
+// Safe reports whether all keys are known to be on one server. It probes again after a minute, because
+// shards can be added. The error is that of the round trip.
+func (m *MultiKey) Safe(ctx context.Context, do Sender, prefix string) (bool, error) {
+	if safe, known := m.Known(); known {
+		return safe, nil
+	}
+	report, err := Probe(ctx, do, prefix, "")
+	if err == nil {
+		m.last.Store(&verdict{report.Servers == 1, time.Now()})
+	}
+	return report.Servers == 1, err
+}
+
+// Known returns the result of Safe if that needs no probe.
+func (m *MultiKey) Known() (safe, known bool) {
+	if m.rejected.Load() {
+		return false, true
+	}
+	if last := m.last.Load(); last != nil && time.Since(last.at) < time.Minute {
+		return last.safe, true
+	}
+	return false, false
+}
+
+// Observe learns from the error of a multi-key command.
+func (m *MultiKey) Observe(err error) {
+	if IsCrossSlot(err) {
+		m.rejected.Store(true)
+	}
+}
+
+// CrossSlot reports whether the server has rejected a command because its keys were in different slots.
+func (m *MultiKey) CrossSlot() bool { return m.rejected.Load() }
