@@ -221,7 +221,7 @@ func (w *batchWorld) settle(ctx context.Context) error {
 	w.proxy.Thaw()
 	versions := w.commit(batchKeys)
 	var err error
-	if !within(patience, func() bool { err = w.here.Invalidate(ctx, batchKeys...); return err == nil }) {
+	if !redistest.Within(patience, func() bool { err = w.here.Invalidate(ctx, batchKeys...); return err == nil }) {
 		return fmt.Errorf("no delete is confirmed, though Redis is well: %w", err)
 	}
 	w.acknowledge(versions)

@@ -157,7 +157,7 @@ func useAll(t *testing.T, i *instance, key string) {
 func noneLeft(t *testing.T, before goleak.Option) {
 	t.Helper()
 	var err error
-	if !within(3*time.Second, func() bool { err = goleak.Find(before); return err == nil }) {
+	if !redistest.Within(3*time.Second, func() bool { err = goleak.Find(before); return err == nil }) {
 		t.Error(err)
 	}
 }

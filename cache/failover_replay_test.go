@@ -21,7 +21,7 @@ func (p *pair) forgotten(t *testing.T, master *redistest.Server, key, old, want 
 		raw, err := master.Admin().Get(context.Background(), physical).Result()
 		return (err == nil || errors.Is(err, redis.Nil)) && !strings.Contains(raw, old)
 	}
-	if !within(5*time.Second, gone) {
+	if !redistest.Within(5*time.Second, gone) {
 		t.Errorf("%s is still in Redis", old)
 	}
 	for _, i := range []*instance{p.a, p.b} {

@@ -12,6 +12,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
 // source is a database: rows, a count of the calls that read them, and gates that hold such calls
@@ -302,7 +303,7 @@ func (i *instance) awaitLocal(t testing.TB, key, want string) {
 func (i *instance) awaitValue(t testing.TB, key, want string) {
 	t.Helper()
 	last := ""
-	if !within(10*time.Second, func() bool { last, _ = i.Get(t.Context(), key); return last == want }) {
+	if !redistest.Within(10*time.Second, func() bool { last, _ = i.Get(t.Context(), key); return last == want }) {
 		t.Fatalf("%q is %s after 10 s, want %s: %+v", key, last, want, i.client.Bus().Health())
 	}
 	for range 3 {

@@ -345,19 +345,9 @@ func giveUp(t testing.TB, what string) {
 // eventually waits for a state that can be observed and not be heard of.
 func eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
-	if !within(patience, ok) {
+	if !redistest.Within(patience, ok) {
 		giveUp(t, what)
 	}
-}
-
-// within reports whether a state is reached in time.
-func within(d time.Duration, ok func() bool) bool {
-	for deadline := time.Now().Add(d); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			return false
-		}
-	}
-	return true
 }
 
 func mustDo(t testing.TB, err error) {

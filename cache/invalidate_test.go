@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
 // The invalidations of another process reach the local tier by its LocalTTL alone: where a test
@@ -129,7 +130,7 @@ func TestInvalidate_BetweenRedisReadAndLocalFill(t *testing.T) {
 			reply.open()
 			receive(t, "the first caller", first).oneOf(t, v1, v2)
 			a.mustGet(t, "k", v2)
-			if !within(2*time.Second, func() bool { v, err := b.Get(t.Context(), "k"); return v == v2 && err == nil }) {
+			if !redistest.Within(2*time.Second, func() bool { v, err := b.Get(t.Context(), "k"); return v == v2 && err == nil }) {
 				t.Error("B serves what A invalidated far longer than its LocalTTL")
 			}
 			b.mustGet(t, "k", v2)

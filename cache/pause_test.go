@@ -15,6 +15,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
 // playPaused caches a key, stops itself, and prints the first value that it reads after SIGCONT.
@@ -22,7 +23,7 @@ func playPaused(addr, namespace string) int {
 	runtime.GOMAXPROCS(1) // the read runs before the clock's ticker and the subscriber
 	localTTL, _ := time.ParseDuration(os.Getenv("NEARSIDE_TEST_LOCAL_TTL"))
 	client, err := cache.Open(redis.NewClient(&redis.Options{Addr: addr}), cache.Config{Namespace: namespace, ReadBudget: patience})
-	if err != nil || !within(patience, client.Bus().Live) {
+	if err != nil || !redistest.Within(patience, client.Bus().Live) {
 		return 3
 	}
 	var row atomic.Value
@@ -30,7 +31,7 @@ func playPaused(addr, namespace string) int {
 	load := func(context.Context, string) (string, error) { return row.Load().(string), nil }
 	users, err := cache.New(client, "users", cache.Single(load), cache.Policy{TTL: time.Hour, LocalTTL: localTTL},
 		cache.Hooks[string, string]{Tags: func(string, string) []string { return []string{"tag"} }})
-	if err != nil || !within(patience, func() bool {
+	if err != nil || !redistest.Within(patience, func() bool {
 		r, _ := users.GetResult(context.Background(), "k")
 		return r.Tier == cache.TierLocal
 	}) {

@@ -20,6 +20,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
 // roleVariable makes a copy of this test binary play one of the roles below instead of running
@@ -116,7 +117,7 @@ func playMember(addr, namespace string, in io.Reader, out io.Writer) int {
 			close(opened)
 		case "settle":
 			gets.Wait()
-			if !within(patience, func() bool { return users.Stats().InFlight == 0 }) {
+			if !redistest.Within(patience, func() bool { return users.Stats().InFlight == 0 }) {
 				return 3
 			}
 			say("settled")

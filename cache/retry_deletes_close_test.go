@@ -135,7 +135,7 @@ func TestClose_DoesNotSpinWhileWaiting(t *testing.T) {
 		return errors.Is(err, cache.ErrClosed)
 	})
 	before := goroutinesMade()
-	within(100*time.Millisecond, func() bool { return false }) // nothing happens, so there is nothing to wait for
+	redistest.Within(100*time.Millisecond, func() bool { return false }) // nothing happens, so there is nothing to wait for
 	if n := goroutinesMade() - before; n > 100 {
 		t.Errorf("%d goroutines were started meanwhile", n)
 	}

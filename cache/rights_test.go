@@ -213,7 +213,7 @@ func playWithout(t *testing.T, rdb *redis.Client) {
 	}
 	invalidated := rows.Invalidate(t.Context(), "k")
 	client.Idle(t)
-	heard := within(10*soonBeat, client.Bus().Live)
+	heard := redistest.Within(10*soonBeat, client.Bus().Live)
 	s := rows.Stats()
 	if works := invalidated == nil && heard && s.Degraded == 0 && s.FillErrors == 0; works {
 		return
@@ -222,7 +222,7 @@ func playWithout(t *testing.T, rdb *redis.Client) {
 	if len(client.Stats().RedisErrors) == 0 && health.Problem == nil {
 		t.Errorf("nothing is counted: %+v, %v", s, invalidated)
 	}
-	said := within(patience, func() bool {
+	said := redistest.Within(patience, func() bool {
 		key := fmt.Sprint(time.Now())
 		_, _ = rows.Get(t.Context(), key)
 		_, _ = rows.GetMany(t.Context(), []string{key + "a", key + "b"})

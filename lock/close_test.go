@@ -43,7 +43,7 @@ func TestClose_DuringAcquireLeavesNoLock(t *testing.T) {
 			errs <- err
 		}()
 		key, _, _ := l.Keys("job")
-		eventually(t, "Redis has taken the lock", func() bool { return server.Admin().Exists(t.Context(), key).Val() == 1 })
+		redistest.Eventually(t, "Redis has taken the lock", func() bool { return server.Admin().Exists(t.Context(), key).Val() == 1 })
 		mustNil(t, l.Close())
 		is(t, <-errs, lock.ErrClosed)
 		if server.Admin().Exists(t.Context(), key).Val() != 0 {
@@ -158,7 +158,7 @@ func TestWait_QueuedWaiterReportsOutage(t *testing.T) {
 		_, err := l.Acquire(withTimeout(t, time.Second), "job")
 		first <- err
 	}()
-	eventually(t, "the first one waits", func() bool { return l.Stats().Waiting == 1 })
+	redistest.Eventually(t, "the first one waits", func() bool { return l.Stats().Waiting == 1 })
 	_, err := l.Acquire(withTimeout(t, 300*time.Millisecond), "job")
 	if is(t, err, lock.ErrUnknown); errors.Is(err, lock.ErrBusy) {
 		t.Errorf("nobody has the lock: %v", err)
@@ -177,10 +177,10 @@ func TestAcquire_LateCommandTakesNoLock(t *testing.T) {
 	proxy.DelayMatching("\r\n5000\r\n", 800*time.Millisecond) // its TTL is in what takes locks alone
 	_, err := a.TryAcquire(t.Context(), "job")
 	is(t, err, lock.ErrUnknown)
-	eventually(t, "the background release overtakes the acquire", func() bool { return a.Releasing() == 0 })
+	redistest.Eventually(t, "the background release overtakes the acquire", func() bool { return a.Releasing() == 0 })
 	mustRelease(t, lease)
 	key, _, _ := a.Keys("job")
-	if within(1500*time.Millisecond, func() bool { return server.Admin().Exists(t.Context(), key).Val() == 1 }) {
+	if redistest.Within(1500*time.Millisecond, func() bool { return server.Admin().Exists(t.Context(), key).Val() == 1 }) {
 		t.Error("the lock is orphaned")
 	}
 }

@@ -74,7 +74,7 @@ func TestAcquire_TimedOutAttemptIsReleased(t *testing.T) {
 				t.Fatal(err)
 			}
 			mustRelease(t, lease)
-			eventually(t, "nothing is released any more", func() bool { return a.Releasing() == 0 })
+			redistest.Eventually(t, "nothing is released any more", func() bool { return a.Releasing() == 0 })
 		})
 	}
 }
@@ -241,7 +241,7 @@ func TestAcquire_AbandonedCallLeavesNoLock(t *testing.T) {
 	}
 	for name := range failed {
 		key, _, _ := l.Keys(name)
-		if !within(time.Second, func() bool { return server.Admin().Exists(t.Context(), key).Val() == 0 }) {
+		if !redistest.Within(time.Second, func() bool { return server.Admin().Exists(t.Context(), key).Val() == 0 }) {
 			t.Errorf("%s is locked by nobody", name)
 		}
 	}

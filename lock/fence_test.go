@@ -98,7 +98,7 @@ func TestFence_SourceSuppliesTokens(t *testing.T) {
 	_, err := l.TryAcquire(t.Context(), "job")
 	is(t, err, failure)
 	failure = nil
-	eventually(t, "the lock is free again", func() bool {
+	redistest.Eventually(t, "the lock is free again", func() bool {
 		lease, err := l.TryAcquire(t.Context(), "job")
 		return err == nil && lease.Release(t.Context()) == nil
 	})

@@ -61,7 +61,7 @@ func TestFlight_RunsOnceAcrossProcesses(t *testing.T) {
 				all.Go(func() {
 					v, err := f.Do(t.Context(), name, func(context.Context) (report, error) {
 						runs.Add(1)
-						eventually(t, "all others wait", func() bool { return others() >= processes-1 }) // who comes later runs it anew
+						redistest.Eventually(t, "all others wait", func() bool { return others() >= processes-1 }) // who comes later runs it anew
 						time.Sleep(load)
 						return report{7}, nil
 					})
@@ -190,7 +190,7 @@ func TestFlight_EndsWithLastCaller(t *testing.T) {
 	go func() { _, err := f.Do(first, "report", run); errs <- err }()
 	<-begun
 	go func() { _, err := f.Do(second, "report", run); errs <- err }()
-	eventually(t, "the second caller waits", func() bool { return f.Waiting() == 2 })
+	redistest.Eventually(t, "the second caller waits", func() bool { return f.Waiting() == 2 })
 	leaveFirst()
 	is(t, <-errs, context.Canceled)
 	select {

@@ -179,7 +179,7 @@ func playHistory(t *testing.T, servers []*redistest.Server, ttl time.Duration) {
 		leases += len(r.holders)
 		if single && (n%20 == 19 || n == rounds-1) {
 			faults[0].Drain()
-			if !within(20*time.Second, func() bool { return len(heldLocks(t, servers[0])) == 0 }) {
+			if !redistest.Within(20*time.Second, func() bool { return len(heldLocks(t, servers[0])) == 0 }) {
 				t.Errorf("orphaned locks: %q", heldLocks(t, servers[0]))
 			}
 		}

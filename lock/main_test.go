@@ -102,22 +102,6 @@ func lostBy(t testing.TB, err error, want ...lock.Reason) {
 	t.Errorf("lost since it is %s, want %v", lost.Reason, want)
 }
 
-func within(d time.Duration, ok func() bool) bool {
-	for deadline := time.Now().Add(d); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			return false
-		}
-	}
-	return true
-}
-
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	if !within(15*time.Second, ok) {
-		t.Fatalf("this did not happen: %s", what)
-	}
-}
-
 // dialTo dials what address says at the time.
 func dialTo(address *atomic.Value) func(context.Context, string, string) (net.Conn, error) {
 	return func(ctx context.Context, network, _ string) (net.Conn, error) {

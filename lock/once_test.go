@@ -95,7 +95,7 @@ func TestOnce_ReportsRedisOutage(t *testing.T) {
 		t.Error("it ran")
 	}
 	server.Resume(t)
-	eventually(t, "it is known to be done", func() bool { return l.Releasing() == 0 })
+	redistest.Eventually(t, "it is known to be done", func() bool { return l.Releasing() == 0 })
 	ran, err = l.Once(t.Context(), "job", time.Hour, func(context.Context, *lock.Lease) error { return errors.New("twice") })
 	if ran || err != nil {
 		t.Errorf("%v, %v", ran, err)
@@ -119,10 +119,10 @@ func TestOnce_SurvivesBriefOutage(t *testing.T) {
 		}
 		done <- err
 	}()
-	eventually(t, "it waits", func() bool { return l.Stats().Waiting == 1 })
+	redistest.Eventually(t, "it waits", func() bool { return l.Stats().Waiting == 1 })
 	mustRelease(t, lease)
 	key, _, _ := l.Keys("job")
-	eventually(t, "it has the lock", func() bool { return server.Admin().Exists(t.Context(), key).Val() == 1 || len(done) == 1 })
+	redistest.Eventually(t, "it has the lock", func() bool { return server.Admin().Exists(t.Context(), key).Val() == 1 || len(done) == 1 })
 	proxy.Delay(redistest.ToClient, 200*time.Millisecond)
 	time.Sleep(300 * time.Millisecond)
 	proxy.Delay(redistest.ToClient, 0)

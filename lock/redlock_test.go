@@ -33,13 +33,13 @@ func startServers(t *testing.T, n int, ttl time.Duration) *servers {
 	}
 	l := s.locker(t, lock.Options{Namespace: "votes", TTL: ttl})
 	key, _, _ := l.Keys("warm")
-	eventually(t, "all servers have a vote", func() bool {
+	redistest.Eventually(t, "all servers have a vote", func() bool {
 		lease, err := l.TryAcquire(t.Context(), "warm")
 		if err != nil {
 			return false
 		}
 		defer mustRelease(t, lease)
-		return within(20*time.Millisecond, func() bool {
+		return redistest.Within(20*time.Millisecond, func() bool {
 			for _, node := range s.nodes {
 				if node.Admin().Exists(t.Context(), key).Val() == 0 {
 					return false
@@ -95,7 +95,7 @@ func TestRedlock_SlowServerDelaysNoCall(t *testing.T) {
 		"black hole": func() func() { s.proxies[1].BlackHole(); return func() { s.proxies[1].Heal() } },
 	} {
 		t.Run(name, func(t *testing.T) {
-			eventually(t, "all servers have heard of the last release", func() bool { return s.free(t, l, "job") })
+			redistest.Eventually(t, "all servers have heard of the last release", func() bool { return s.free(t, l, "job") })
 			end := fault()
 			began := time.Now()
 			lease, err := l.TryAcquire(t.Context(), "job")
@@ -107,7 +107,7 @@ func TestRedlock_SlowServerDelaysNoCall(t *testing.T) {
 				t.Errorf("with one of three servers failing a lock took %v", took)
 			}
 			end()
-			if !within(ttl*3/4, func() bool { return s.free(t, l, "job") }) {
+			if !redistest.Within(ttl*3/4, func() bool { return s.free(t, l, "job") }) {
 				t.Error("a server keeps a lock that was released")
 			}
 		})
@@ -130,7 +130,7 @@ func TestRedlock_RequiresMajority(t *testing.T) {
 	}
 	next := make(chan *lock.Lease, 1)
 	go func() { next <- mustAcquire(t, b, "job") }()
-	eventually(t, "another waits", func() bool { return b.Stats().Waiting == 1 })
+	redistest.Eventually(t, "another waits", func() bool { return b.Stats().Waiting == 1 })
 	mustRelease(t, lease)
 	second := <-next
 	if second.Fence() <= lease.Fence() {
@@ -164,7 +164,7 @@ func TestRedlock_SurvivesRollingRestart_Long(t *testing.T) {
 	}
 	var owner string
 	for _, node := range s.nodes { // a majority is enough to acquire it, and one that loses a server then loses the lock
-		eventually(t, "each server has the lock", func() bool { owner = has(node); return owner != "" })
+		redistest.Eventually(t, "each server has the lock", func() bool { owner = has(node); return owner != "" })
 	}
 	ctx, stop := context.WithCancel(t.Context())
 	var trying sync.WaitGroup
@@ -180,7 +180,7 @@ func TestRedlock_SurvivesRollingRestart_Long(t *testing.T) {
 	for i, node := range s.nodes {
 		node.Kill(t)
 		node.RestartEmpty(t)
-		eventually(t, "the server has the lock again", func() bool { return has(node) == owner || lease.Err() != nil })
+		redistest.Eventually(t, "the server has the lock again", func() bool { return has(node) == owner || lease.Err() != nil })
 		if err := lease.Err(); err != nil {
 			t.Fatalf("after the restart of server %d: %v", i, err)
 		}

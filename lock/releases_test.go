@@ -47,7 +47,7 @@ func TestRelease_BacklogCompletesAfterOutage(t *testing.T) {
 	}
 	all.Wait()
 	server.Resume(t)
-	eventually(t, "all are free", func() bool { return l.Releasing() == 0 })
+	redistest.Eventually(t, "all are free", func() bool { return l.Releasing() == 0 })
 	for i := range leases {
 		key, _, _ := l.Keys(fmt.Sprint(i))
 		if server.Admin().Exists(t.Context(), key).Val() != 0 {
@@ -68,7 +68,7 @@ func TestFence_SlowSourceDoesNotLoseLease(t *testing.T) {
 		return 1, nil
 	}})
 	lease := mustAcquire(t, l, "job")
-	eventually(t, "the lease was renewed", func() bool { return lease.Err() != nil || time.Until(lease.ValidUntil()) > ttl/2 })
+	redistest.Eventually(t, "the lease was renewed", func() bool { return lease.Err() != nil || time.Until(lease.ValidUntil()) > ttl/2 })
 	mustRelease(t, lease)
 }
 

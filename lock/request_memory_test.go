@@ -18,7 +18,7 @@ func TestRequest_NotUsedAfterReturn(t *testing.T) {
 	is(t, err, nil)
 	request.End()
 	until := lease.ValidUntil()
-	eventually(t, "a renewal", func() bool { return lease.ValidUntil().After(until) })
+	redistest.Eventually(t, "a renewal", func() bool { return lease.ValidUntil().After(until) })
 	if lease.Name() != "invoices" {
 		t.Errorf("Name = %q", lease.Name())
 	}

@@ -45,7 +45,7 @@ func TestFlight_ReleasesAfterLostAcquireReplies(t *testing.T) {
 	proxy.DropReply(2, "report", false)
 	_, err = flight.Do(t.Context(), "report", run)
 	mustNil(t, err)
-	eventually(t, "the lock is released", func() bool { return proxy.Stats().Dropped == 2 && len(heldLocks(t, server)) == 0 })
+	redistest.Eventually(t, "the lock is released", func() bool { return proxy.Stats().Dropped == 2 && len(heldLocks(t, server)) == 0 })
 }
 
 // loseReply is a hook that loses the reply to the first command after which when returns true.
@@ -101,7 +101,7 @@ func TestRedlock_RestartGuardCoversLongestTTL_Long(t *testing.T) {
 	lease, err := holder.AcquireTTL(withTimeout(t, long), "job", long)
 	mustNil(t, err)
 	defer lease.Release(t.Context())
-	eventually(t, "the surviving server has the lock", func() bool { return len(heldLocks(t, s.nodes[2])) == 1 })
+	redistest.Eventually(t, "the surviving server has the lock", func() bool { return len(heldLocks(t, s.nodes[2])) == 1 })
 	s.nodes[0].RestartEmpty(t)
 	s.nodes[1].RestartEmpty(t)
 	next := mustAcquire(t, contender, "job")
@@ -122,7 +122,7 @@ func TestLook_ReportsTheFence(t *testing.T) {
 			lease := mustAcquire(t, l, name)
 			for _, held := range []bool{true, false} {
 				mayBeHigher := i == 1 && source == nil
-				eventually(t, fmt.Sprintf("%s, locker %d: held is %v", name, i, held), func() bool { // a Redlock call returns before its slowest server
+				redistest.Eventually(t, fmt.Sprintf("%s, locker %d: held is %v", name, i, held), func() bool { // a Redlock call returns before its slowest server
 					state, err := l.Look(t.Context(), name)
 					return err == nil && state.Held == held && (state.Fence == lease.Fence() || mayBeHigher && state.Fence > lease.Fence())
 				})
@@ -143,7 +143,7 @@ func TestDo_DetachedGoroutineGetsTheLockNext(t *testing.T) {
 		for _, detached := range []context.Context{context.WithoutCancel(ctx), bounded} {
 			go func() { results <- l.Do(detached, "job", nothing) }()
 		}
-		eventually(t, "both wait", func() bool { return l.Stats().Waiting == 2 })
+		redistest.Eventually(t, "both wait", func() bool { return l.Stats().Waiting == 2 })
 		return nil
 	}))
 	mustNil(t, errors.Join(<-results, <-results))

@@ -36,7 +36,7 @@ func TestPermissions_DocumentedSetSuffices(t *testing.T) {
 	lease := mustAcquire(t, a, "job")
 	taken := make(chan *lock.Lease)
 	go func() { taken <- mustAcquire(t, b, "job") }()
-	eventually(t, "another waits", func() bool { return b.Stats().Waiting == 1 })
+	redistest.Eventually(t, "another waits", func() bool { return b.Stats().Waiting == 1 })
 	mustRelease(t, lease)
 	mustRelease(t, <-taken)
 	if denied := server.Admin().Do(t.Context(), "acl", "log").Val().([]any); len(denied) > 0 {

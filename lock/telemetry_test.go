@@ -41,7 +41,7 @@ func TestTelemetry_RecordsSpansAndCounts(t *testing.T) {
 		t.Error(err)
 	}
 	request.End()
-	eventually(t, "the lost lock is told", func() bool { return len(r.Named("lock.hold")) == 2 })
+	redistest.Eventually(t, "the lost lock is told", func() bool { return len(r.Named("lock.hold")) == 2 })
 	acquired, held, worked := r.Named("lock.acquire"), r.Named("lock.hold"), r.Named("work")
 	if len(acquired) != 3 || len(held) != 2 || len(worked) != 1 {
 		t.Fatalf("%d spans of acquires, %d of holds", len(acquired), len(held))

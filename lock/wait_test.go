@@ -146,7 +146,7 @@ func TestWait_SendsFewCommands(t *testing.T) {
 				order.Add(1)
 				mustNil(t, next.Release(t.Context()))
 			})
-			eventually(t, "it waits", func() bool { return l.Stats().Waiting == i+1 })
+			redistest.Eventually(t, "it waits", func() bool { return l.Stats().Waiting == i+1 })
 		}
 	}
 	const d = 3 * time.Second
@@ -183,7 +183,7 @@ func TestWait_IsFIFOWithinProcess(t *testing.T) {
 			got <- i
 			mustNil(t, next.Release(t.Context()))
 		}()
-		eventually(t, "it waits", func() bool { return l.Stats().Waiting == i+1 })
+		redistest.Eventually(t, "it waits", func() bool { return l.Stats().Waiting == i+1 })
 	}
 	mustRelease(t, lease)
 	for want := range cap(got) {
@@ -320,7 +320,7 @@ func TestClose_ReleasesHeldLocks(t *testing.T) {
 			_, err := old.Acquire(t.Context(), "0")
 			waits <- err
 		}()
-		eventually(t, "a caller waits", func() bool { return old.Stats().Waiting == 1 })
+		redistest.Eventually(t, "a caller waits", func() bool { return old.Stats().Waiting == 1 })
 		began := time.Now()
 		for range 2 {
 			if err := old.Close(); err != nil {

@@ -25,7 +25,7 @@ func TestAllow_WorksWithDistantRedis(t *testing.T) {
 		r, err := l.Allow(t.Context(), id, ratelimit.PerMinute(100))
 		return r.Source == ratelimit.SourceRedis && err == nil
 	}
-	eventually(t, "Redis decides", func() bool { return decided("first") })
+	redistest.Eventually(t, "Redis decides", func() bool { return decided("first") })
 	by := 0
 	for n := range 60 {
 		if decided(fmt.Sprint(n)) {

@@ -269,7 +269,7 @@ func TestAllow_RepairsCorruptState(t *testing.T) {
 			allow(t, l, name, 2, limit)
 			key := l.Key(name)
 			spoil(key)
-			eventually(t, "it is allowed again", func() bool { return allow(t, l, name, 1, limit).Allowed })
+			redistest.Eventually(t, "it is allowed again", func() bool { return allow(t, l, name, 1, limit).Allowed })
 			if ttl := server.Admin().PTTL(t.Context(), key).Val(); ttl <= 0 || ttl > time.Second {
 				t.Errorf("the state lives for %v", ttl)
 			}
@@ -286,15 +286,6 @@ func spoilTime(t *testing.T, server *redistest.Server, key string, by time.Durat
 	}
 	parts[5] = fmt.Sprint(at + by.Microseconds())
 	server.Admin().Set(t.Context(), key, strings.Join(parts, ","), time.Hour)
-}
-
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(10 * time.Second); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("this did not happen: %s", what)
-		}
-	}
 }
 
 // TestAllowAll_RejectionChargesNoIdentity checks that either a user's or an address's limit can reject a call,

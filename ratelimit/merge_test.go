@@ -148,7 +148,7 @@ func TestMergedDecisions_SentinelFailover(t *testing.T) {
 	sentinel.KillMaster(t)
 
 	master := sentinel.Master()
-	eventually(t, "the new master runs merged calls", func() bool {
+	redistest.Eventually(t, "the new master runs merged calls", func() bool {
 		var results []ratelimit.Result
 		commands := master.Commands(t, func() { results = allowMany(t, l, mixedRequests(time.Now().String())[:8]) })
 		return results[0].Err == nil && commands["eval"]+commands["evalsha"] == 1

@@ -155,7 +155,7 @@ func TestOutage_NewPrimaryDecidesAfterFailover(t *testing.T) {
 	old.Admin().Do(t.Context(), "replicaof", "127.0.0.1", "1")
 	address.Store(master.Addr())
 	began := time.Now()
-	eventually(t, "the new master decides", func() bool {
+	redistest.Eventually(t, "the new master decides", func() bool {
 		r, err := l.Allow(t.Context(), "id", ratelimit.PerHour(10))
 		return err == nil && r.Source == ratelimit.SourceRedis
 	})
@@ -301,7 +301,7 @@ func TestWait_EndsOnClose(t *testing.T) {
 	allow(t, l, "id", 1, limit)
 	waited := make(chan error, 1)
 	go func() { waited <- l.Wait(t.Context(), "id", limit) }()
-	eventually(t, "it was refused, and waits", func() bool { return l.Stats().Refused == 1 })
+	redistest.Eventually(t, "it was refused, and waits", func() bool { return l.Stats().Refused == 1 })
 	if err := l.Close(); err != nil {
 		t.Error(err)
 	}

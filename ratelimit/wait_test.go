@@ -34,7 +34,7 @@ func TestWait_EnforcesLimitWithoutRedis(t *testing.T) {
 					}
 				})
 			}
-			eventually(t, "all use it", func() bool { return passed.Load() > 60 })
+			redistest.Eventually(t, "all use it", func() bool { return passed.Load() > 60 })
 			server.Kill(t)
 			time.Sleep(1100 * time.Millisecond) // until what was used before is paid back
 			began := time.Now()
@@ -62,7 +62,7 @@ func TestWait_DifferentLimitsDoNotBlockEachOther(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	waited := make(chan error)
 	go func() { waited <- l.Wait(ctx, "id", slow) }()
-	eventually(t, "it was refused, and waits", func() bool { return l.Stats().Refused == 1 })
+	redistest.Eventually(t, "it was refused, and waits", func() bool { return l.Stats().Refused == 1 })
 	began := time.Now()
 	if err := l.Wait(t.Context(), "id", free); err != nil {
 		t.Error(err)
@@ -93,12 +93,12 @@ func TestOutage_StartAndEndAreLoggedOnce(t *testing.T) {
 		}
 	}
 	server.Kill(t)
-	eventually(t, "it says that Redis is away", says("Redis unavailable"))
+	redistest.Eventually(t, "it says that Redis is away", says("Redis unavailable"))
 	for range 100 {
 		says("")()
 	}
 	server.StartAgain(t)
-	eventually(t, "it says that Redis is back", says("Redis recovered"))
+	redistest.Eventually(t, "it says that Redis is back", says("Redis recovered"))
 	if n := strings.Count(log.String(), "\n"); n != 2 {
 		t.Errorf("%d lines: %s", n, log.String())
 	}

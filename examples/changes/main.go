@@ -20,8 +20,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/go-nearside/nearside/examples/internal/redisproc"
 	"github.com/go-nearside/nearside/internal/dev/pgproc"
+	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
 func main() {
@@ -41,11 +41,11 @@ const (
 
 func run(ctx context.Context, out io.Writer) (err error) {
 	end := func(close func() error) { err = errors.Join(err, close()) }
-	redis, err := redisproc.New()
+	redis, err := redistest.Launch()
 	if err != nil {
-		return fmt.Errorf("%w: install it: %s", err, redisproc.Install())
+		return err
 	}
-	defer end(redis.Close)
+	defer redis.Close()
 	postgres, err := pgproc.New("wal_level=logical")
 	if err != nil {
 		return fmt.Errorf("%w: install it: %s", err, pgproc.Install())

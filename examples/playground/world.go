@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,7 +12,7 @@ import (
 	"github.com/alicebob/miniredis/v2"
 	"github.com/redis/go-redis/v9"
 
-	"github.com/go-nearside/nearside/examples/internal/redisproc"
+	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/lock"
 	"github.com/go-nearside/nearside/ratelimit"
 )
@@ -41,38 +42,39 @@ type world struct {
 // backend is the Redis behind the proxy.
 type backend struct {
 	name     string
-	servers  []*redisproc.Server // the first is the master, the second its replica; none: it is in memory
+	servers  []*redistest.Server // the first is the master, the second its replica; none: it is in memory
 	embedded *miniredis.Miniredis
 }
 
 func startBackend() (backend, error) {
-	master, err := redisproc.New()
-	if errors.Is(err, redisproc.ErrMissing) {
+	master, err := redistest.Launch()
+	if errors.Is(err, redistest.ErrNoServer) {
 		m := miniredis.NewMiniRedis()
 		if err := m.StartAddr("127.0.0.1:0"); err != nil {
 			return backend{}, err
 		}
 		m.ClockTTL(true)
-		return backend{name: "an in-memory Redis, because redis-server is not on PATH (" + redisproc.Install() + "); failover is unavailable", embedded: m}, nil
+		return backend{name: "an in-memory Redis, because redis-server is not on PATH; install it to try a failover", embedded: m}, nil
 	}
 	if err != nil {
 		return backend{}, err
 	}
-	replica, err := redisproc.New()
+	replica, err := redistest.Launch()
 	if err == nil {
 		err = replicate(replica, master)
 	}
 	if err != nil {
-		return backend{}, errors.Join(err, master.Close())
+		master.Close()
+		return backend{}, err
 	}
-	return backend{name: "a redis-server with a replica", servers: []*redisproc.Server{master, replica}}, nil
+	return backend{name: "a redis-server with a replica", servers: []*redistest.Server{master, replica}}, nil
 }
 
 // replicate makes a server the replica of another, or a master if that is nil.
-func replicate(s, of *redisproc.Server) error {
+func replicate(s, of *redistest.Server) error {
 	host, port := "no", "one"
 	if of != nil {
-		host, port = "127.0.0.1", of.Port()
+		host, port, _ = net.SplitHostPort(of.Addr())
 	}
 	rdb := redis.NewClient(&redis.Options{Addr: s.Addr()})
 	defer rdb.Close()
@@ -86,12 +88,13 @@ func (b *backend) addr() string {
 	return b.servers[0].Addr()
 }
 
-func (b *backend) close() error {
+func (b *backend) close() {
 	if b.embedded != nil {
 		b.embedded.Close()
-		return nil
 	}
-	return errors.Join(b.servers[0].Close(), b.servers[1].Close())
+	for _, s := range b.servers {
+		s.Close()
+	}
 }
 
 func newWorld() (*world, error) {
@@ -101,7 +104,8 @@ func newWorld() (*world, error) {
 	}
 	p, err := newProxy(redis.addr())
 	if err != nil {
-		return nil, errors.Join(err, redis.close())
+		redis.close()
+		return nil, err
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	w := &world{redis: redis, proxy: p, ctx: ctx, stop: stop, database: databaseOK}
@@ -142,7 +146,8 @@ func (w *world) close() error {
 		err = errors.Join(err, w.flood.close())
 	}
 	w.proxy.close()
-	return errors.Join(err, w.redis.close())
+	w.redis.close()
+	return err
 }
 
 // failover makes the replica the master, and the master its replica.
@@ -157,7 +162,7 @@ func (w *world) failover() error {
 	if err := replicate(next, nil); err != nil {
 		return err
 	}
-	b.servers = []*redisproc.Server{next, old}
+	b.servers = []*redistest.Server{next, old}
 	w.proxy.pointTo(next.Addr())
 	return replicate(old, next)
 }

@@ -48,7 +48,7 @@ func TestTelemetry_EveryAlertFires(t *testing.T) {
 	fires := func(name string, meanwhile func()) {
 		t.Helper()
 		query := fmt.Sprintf(`ALERTS{alertname=%q,alertstate="firing"}`, name)
-		eventually(t, name, func() bool {
+		redistest.Eventually(t, name, func() bool {
 			if meanwhile != nil {
 				meanwhile()
 			}
@@ -56,7 +56,7 @@ func TestTelemetry_EveryAlertFires(t *testing.T) {
 		})
 		delete(missing, name)
 	}
-	eventually(t, "the worker and the shop are read", func() bool { return ask(`nearside_lock_held == 1`) > 0 && ask(`nearside_bus_live == 1`) > 0 })
+	redistest.Eventually(t, "the worker and the shop are read", func() bool { return ask(`nearside_lock_held == 1`) > 0 && ask(`nearside_bus_live == 1`) > 0 })
 	if n := ask(`ALERTS`); n > 0 {
 		t.Errorf("%d alerts while all is well", n)
 	}

@@ -40,7 +40,7 @@ func TestTelemetry_DashboardQueriesReturnData(t *testing.T) {
 	for _, panel := range dashboard.Panels {
 		for _, target := range panel.Targets {
 			query := strings.NewReplacer("$__rate_interval", "1m", "$job", "shop", "$cache", "product").Replace(target.Expr)
-			eventually(t, panel.Title+": "+query, func() bool { return ask(query) > 0 })
+			redistest.Eventually(t, panel.Title+": "+query, func() bool { return ask(query) > 0 })
 		}
 	}
 }

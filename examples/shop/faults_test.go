@@ -10,6 +10,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
 func TestConsistency_WriteReachesOtherInstance(t *testing.T) {
@@ -23,7 +25,7 @@ func TestConsistency_WriteReachesOtherInstance(t *testing.T) {
 			t.Errorf("on the instance that wrote: %+v, want %+v", p, written)
 		}
 		began := time.Now()
-		eventually(t, "the other instance has it", func() bool { p, _ := b.get(t, id); return p == written })
+		redistest.Eventually(t, "the other instance has it", func() bool { p, _ := b.get(t, id); return p == written })
 		t.Logf("seen on the other instance after %v", time.Since(began))
 	}
 }
@@ -85,7 +87,7 @@ func TestOutage_DatabaseStopped(t *testing.T) {
 		t.Errorf("it cannot answer all and says: %d %s", h.status, h.body)
 	}
 	servers.postgres.StartAgain(t)
-	eventually(t, "all is well again", func() bool {
+	redistest.Eventually(t, "all is well again", func() bool {
 		p, status := a.get(t, 9)
 		return status == 200 && p.Cents == 900 && a.must(t, "GET", "/healthz", "").status == 200
 	})
@@ -116,7 +118,7 @@ func TestOutage_DatabaseOverloaded(t *testing.T) {
 			t.Errorf("a request beyond what may wait: %d", status)
 		}
 	}
-	eventually(t, "the others wait", func() bool {
+	redistest.Eventually(t, "the others wait", func() bool {
 		return strings.Contains(a.must(t, "GET", "/healthz", "").body, fmt.Sprintf(`"loads_waiting":%d`, 4*maxConnections))
 	})
 	if err := lock.Rollback(); err != nil {
@@ -202,7 +204,7 @@ func (s *servers) stopBeside(t *testing.T, a *shop, method, path, body string) {
 	s.awaitBlocked(t, 1)
 	ended := make(chan error, 1)
 	go func() { ended <- a.stop() }()
-	eventually(t, "no new connection is taken", func() bool {
+	redistest.Eventually(t, "no new connection is taken", func() bool {
 		_, err := a.do(t.Context(), "GET", "/healthz", "")
 		return err != nil
 	})
@@ -252,7 +254,7 @@ func TestShutdown_CompletesCommitAndInvalidation(t *testing.T) {
 	b.awaitBus(t, true)
 	b.get(t, 1)
 	servers.stopBeside(t, a, "PUT", "/products/1", `{"name":"product 1","cents":777}`)
-	eventually(t, "the other instance has it", func() bool { p, _ := b.get(t, 1); return p.Cents == 777 })
+	redistest.Eventually(t, "the other instance has it", func() bool { p, _ := b.get(t, 1); return p.Cents == 777 })
 }
 
 // TestOutage_ExhaustedPoolStillServesCache checks that cached values are served while queries that wait for a

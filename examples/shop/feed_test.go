@@ -6,6 +6,8 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+
+	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
 // TestFeed_PropagatesExternalChanges checks that a change that another program makes in the database reaches
@@ -22,8 +24,8 @@ func TestFeed_PropagatesExternalChanges(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, s := range []*shop{a, b} {
-		eventually(t, "the row is there", func() bool { p, _ := s.get(t, 3); return p.Cents == 7 })
-		eventually(t, "the list is there", func() bool {
+		redistest.Eventually(t, "the row is there", func() bool { p, _ := s.get(t, 3); return p.Cents == 7 })
+		redistest.Eventually(t, "the list is there", func() bool {
 			list := toys(s)
 			return strings.Contains(list, `"id":99`) && !strings.Contains(list, `"id":5,`) && strings.Contains(list, `"cents":7,`)
 		})

@@ -139,7 +139,7 @@ func (s *shop) get(t *testing.T, id int64) (p Product, status int) {
 // that it had heard before.
 func (s *shop) awaitBus(t *testing.T, hears bool) {
 	t.Helper()
-	eventually(t, fmt.Sprintf("the bus hears: %v", hears), func() bool {
+	redistest.Eventually(t, fmt.Sprintf("the bus hears: %v", hears), func() bool {
 		var report healthReport
 		err := json.Unmarshal([]byte(s.must(t, "GET", "/healthz", "").body), &report)
 		return err == nil && report.Bus.Live == hears
@@ -186,16 +186,6 @@ func (s *servers) startFed(t *testing.T) *shop {
 	return startConfigured(t, config{redisURL: "redis://" + s.redis.Addr(), databaseURL: s.postgres.URL, feed: true})
 }
 
-// eventually waits for what can be seen and not be heard of.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(15 * time.Second); !ok(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("this did not happen: %s", what)
-		}
-	}
-}
-
 func TestHTTP_ServesRoutes(t *testing.T) {
 	t.Run("embedded", func(t *testing.T) { routes(t, start(t, "", "")) })
 	t.Run("servers", func(t *testing.T) { routes(t, realServers(t).start(t)) })
@@ -232,7 +222,7 @@ func routes(t *testing.T, s *shop) {
 		t.Errorf("a batch: %d %s", many.status, many.body)
 	}
 	categories(t, s)
-	eventually(t, "healthz says that all is well", func() bool {
+	redistest.Eventually(t, "healthz says that all is well", func() bool {
 		var report healthReport
 		a := s.must(t, "GET", "/healthz", "")
 		err := json.Unmarshal([]byte(a.body), &report)

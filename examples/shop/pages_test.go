@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
 // Moving a product off the first page shifts the second page, which never showed it.
@@ -27,6 +29,6 @@ func TestPages_ProductChangesCategory(t *testing.T) {
 		if _, err := servers.db.Exec("UPDATE product SET category = 'toys' WHERE id = $1", id); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "page 2 shifts", func() bool { return startsWith(s, id+101) })
+		redistest.Eventually(t, "page 2 shifts", func() bool { return startsWith(s, id+101) })
 	}
 }

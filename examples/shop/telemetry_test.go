@@ -27,7 +27,7 @@ func TestTelemetry_PrometheusScrapesDocumentedMetrics(t *testing.T) {
 		`db_client_connection_count{db_client_connection_pool_name="main"} >= 0`,
 		`sum(http_server_request_duration_seconds_count) >= 10`,
 	} {
-		eventually(t, query, func() bool { return ask(query) > 0 })
+		redistest.Eventually(t, query, func() bool { return ask(query) > 0 })
 	}
 }
 

@@ -7,6 +7,8 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+
+	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
 // batch returns some products.
@@ -41,7 +43,7 @@ func (s *servers) lock(t *testing.T) (release func()) {
 // awaitBlocked waits until so many queries wait for the lock.
 func (s *servers) awaitBlocked(t *testing.T, want int) {
 	t.Helper()
-	eventually(t, fmt.Sprintf("%d queries wait", want), func() bool {
+	redistest.Eventually(t, fmt.Sprintf("%d queries wait", want), func() bool {
 		var n int
 		err := s.db.QueryRow("SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'").Scan(&n)
 		return err == nil && n == want
@@ -115,7 +117,7 @@ func TestHTTP_SharedLoadSurvivesDisconnect(t *testing.T) {
 	first := ask(ctx)
 	servers.awaitBlocked(t, 1)
 	second := ask(t.Context())
-	eventually(t, "the second client shares the load", func() bool { return s.joined() == 1 })
+	redistest.Eventually(t, "the second client shares the load", func() bool { return s.joined() == 1 })
 	leave()
 	if err := <-first; err == nil {
 		t.Error("the first client got an answer after it had left")

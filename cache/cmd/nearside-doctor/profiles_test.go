@@ -29,12 +29,6 @@ func must(t *testing.T, err error) {
 
 const patience = 15 * time.Second
 
-func eventually(t *testing.T, done func() bool) bool {
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	return await(ctx, done)
-}
-
 // application uses each feature independently of the doctor's own tests.
 type application struct {
 	t       *testing.T
@@ -62,7 +56,7 @@ func (a *application) instance() *cache.Cache[int, int64] {
 	rows, err := cache.New(client, "rows", cache.Single(func(context.Context, int) (int64, error) { return a.version.Load(), nil }),
 		cache.Policy{TTL: time.Hour}, cache.Hooks[int, int64]{Tags: func(int, int64) []string { return []string{"tag"} }})
 	must(a.t, err)
-	eventually(a.t, func() bool { return client.Bus().Live() || client.Bus().Health().Problem != nil })
+	redistest.Within(patience, func() bool { return client.Bus().Live() || client.Bus().Health().Problem != nil })
 	return rows
 }
 
@@ -84,7 +78,7 @@ func (a *application) busWorks() bool {
 	ctx, writer, reader := a.t.Context(), a.instance(), a.instance()
 	return reader.Client().Bus().Live() &&
 		errors.Join(writer.Invalidate(ctx, 1), writer.Set(ctx, 1, 0), writer.InvalidateAll(ctx), writer.Client().InvalidateTags(ctx, "tag")) == nil &&
-		eventually(a.t, func() bool {
+		redistest.Within(patience, func() bool {
 			r, _ := reader.GetResult(ctx, 1)
 			return reader.Client().Bus().Health().Received == 4 && reader.Client().Stats().TagsReceived == 1 && r.Tier == cache.TierLocal
 		})
@@ -163,7 +157,7 @@ func TestProfiles_FailoverIsReplayed(t *testing.T) {
 		must(t, errors.Join(writer.Set(ctx, 1, -1), a.server.Admin().Save(ctx).Err(), writer.Invalidate(ctx, 1)))
 		a.server.Kill(t)
 		a.server.StartAgain(t)
-		if !eventually(t, func() bool { return a.server.Admin().Get(ctx, "nearside:c:rows:1").Err() == redis.Nil }) {
+		if !redistest.Within(patience, func() bool { return a.server.Admin().Get(ctx, "nearside:c:rows:1").Err() == redis.Nil }) {
 			t.Errorf("profile %d: the lost invalidation was not replayed", profile)
 		}
 	}

@@ -5,6 +5,8 @@ import (
 	"context"
 	"testing"
 	"time"
+
+	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
 // Run runs a feed until stop is called, or the test ends. Stop waits for its end.
@@ -26,12 +28,11 @@ func Run(t testing.TB, feed interface{ Run(context.Context) error }) (stop func(
 	return stop
 }
 
-// Eventually waits for what can be seen and not be heard of.
-func Eventually(t testing.TB, what string, is func() bool) {
+// Eventually is [redistest.Eventually] with a timeout of one minute, because a feed may have to
+// reconnect or rejoin a consumer group first.
+func Eventually(t testing.TB, desc string, cond func() bool) {
 	t.Helper()
-	for end := time.Now().Add(time.Minute); !is(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("never: %s", what)
-		}
+	if !redistest.Within(time.Minute, cond) {
+		t.Fatalf("timed out waiting for: %s", desc)
 	}
 }

@@ -122,7 +122,7 @@ func sentinel(t testing.TB) *topology {
 // write.
 func awaitReplica(t testing.TB, s *redistest.Server) {
 	t.Helper()
-	eventually(t, "the old master is a replica", func() bool {
+	redistest.Eventually(t, "the old master is a replica", func() bool {
 		return strings.Contains(s.Admin().Info(context.Background(), "replication").Val(), "role:slave")
 	})
 }

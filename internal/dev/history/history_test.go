@@ -199,19 +199,3 @@ func (w *world) told(instance, mark string) {
 	}
 	w.check.raise(w.check.now(), instance, key, version, "had been told")
 }
-
-func within(d time.Duration, ok func() bool) bool {
-	for deadline := time.Now().Add(d); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			return false
-		}
-	}
-	return true
-}
-
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	if !within(15*time.Second, ok) {
-		t.Errorf("this did not happen: %s", what)
-	}
-}

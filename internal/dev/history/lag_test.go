@@ -37,7 +37,7 @@ func BenchmarkLag(b *testing.B) {
 	}
 	defer there.client.Close()
 	there.client.Bus().Subscribe(cacheName, invalidation.Handler{Keys: func([]string) { arrived <- time.Now() }})
-	eventually(b, "both hear", func() bool { return here.client.Bus().Live() && there.client.Bus().Live() })
+	redistest.Eventually(b, "both hear", func() bool { return here.client.Bus().Live() && there.client.Bus().Live() })
 
 	ctx := context.Background()
 	hand := server.Client(b)
@@ -142,7 +142,7 @@ func TestPausedProcess_ServesNoInvalidatedValues(t *testing.T) {
 		}
 		return most
 	}
-	eventually(t, "two subscribers", func() bool { return len(subscribers()) == 2 && writer.client.Bus().Live() })
+	redistest.Eventually(t, "two subscribers", func() bool { return len(subscribers()) == 2 && writer.client.Bus().Live() })
 
 	if err := w.member.pause(); err != nil {
 		t.Fatal(err)
@@ -169,7 +169,7 @@ func TestPausedProcess_ServesNoInvalidatedValues(t *testing.T) {
 	if err := w.member.resume(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the member answers with what was written while it stood", func() bool {
+	redistest.Eventually(t, "the member answers with what was written while it stood", func() bool {
 		v, err := w.member.get(ctx, keys[0])
 		return v == second && err == nil
 	})

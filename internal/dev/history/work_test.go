@@ -7,6 +7,8 @@ import (
 	"math/rand/v2"
 	"testing"
 	"time"
+
+	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
 // commit writes the next version of a row to the database.
@@ -187,14 +189,16 @@ const (
 // deleted once more.
 func (w *world) agree(t *testing.T, instances []instance, keys []string) {
 	for _, key := range keys {
-		eventually(t, "an Invalidate is confirmed", func() bool { return instances[0].invalidate(t.Context(), key, w.check.rows[key].version()) == nil })
+		if !redistest.Within(15*time.Second, func() bool { return instances[0].invalidate(t.Context(), key, w.check.rows[key].version()) == nil }) {
+			t.Error("timed out waiting for a confirmed Invalidate")
+		}
 	}
 	for _, in := range instances {
 		for _, key := range keys {
 			want := fmt.Sprintf("%s/%d", key, w.check.rows[key].version())
 			var got string
 			var err error
-			ok := within(bound, func() bool {
+			ok := redistest.Within(bound, func() bool {
 				got, err = in.get(t.Context(), key)
 				return got == want
 			})

@@ -121,9 +121,16 @@ func (c *Chaos) sendLater(cmds []redis.Cmder, delay time.Duration, duplicate boo
 }
 
 var (
-	chaosSeed   = flag.Uint64("chaos.seed", 0, "seed of the lock and rate limit histories; 0 picks one")
-	chaosRounds = flag.Int("chaos.rounds", 100, "rounds of the lock and rate limit histories")
+	chaosSeed   = new(uint64)
+	chaosRounds = new(int)
 )
+
+func init() {
+	if testing.Testing() { // programs that only call Launch should not list these flags
+		flag.Uint64Var(chaosSeed, "chaos.seed", 0, "seed of the lock and rate limit histories; 0 picks one")
+		flag.IntVar(chaosRounds, "chaos.rounds", 100, "rounds of the lock and rate limit histories")
+	}
+}
 
 // ChaosRun returns the seed and the length of a history test, and logs the seed.
 func ChaosRun(t testing.TB) (seed uint64, rounds int) {

@@ -67,7 +67,7 @@ func newCluster(args []string) (*Cluster, error) {
 		err = c.awaitOK()
 	}
 	if err != nil {
-		c.close()
+		c.Close()
 		return nil, err
 	}
 	return c, nil
@@ -217,8 +217,9 @@ func (c *Cluster) Client(t testing.TB, options ...func(*redis.ClusterOptions)) *
 	return client
 }
 
-func (c *Cluster) close() {
+// Close stops all nodes. Clusters from [StartCluster] are closed automatically.
+func (c *Cluster) Close() {
 	for _, node := range c.nodes {
-		node.close()
+		node.Close()
 	}
 }

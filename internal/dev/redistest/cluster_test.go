@@ -107,7 +107,7 @@ func TestCluster_SurvivesDeadNode(t *testing.T) {
 		c.AwaitOK(t)
 		wantValue(t, alive, key, "v")
 		wantAbsent(t, dead, lost) // but its slots are its own again
-		eventually(t, "the client at the node that is back", func() bool { return rdb.Set(ctx, lost, "new", 0).Err() == nil })
+		redistest.Eventually(t, "the client at the node that is back", func() bool { return rdb.Set(ctx, lost, "new", 0).Err() == nil })
 		wantValue(t, dead, lost, "new")
 	})
 	t.Run("not required", func(t *testing.T) {
@@ -124,7 +124,7 @@ func TestCluster_SurvivesDeadNode(t *testing.T) {
 		if err := rdb.Get(ctx, lost).Err(); err == nil {
 			t.Error("the dead node answered")
 		}
-		eventually(t, "an answer of a living node", func() bool { return rdb.Get(ctx, key).Val() == "v" })
+		redistest.Eventually(t, "an answer of a living node", func() bool { return rdb.Get(ctx, key).Val() == "v" })
 		dead.Resume(t)
 		c.AwaitOK(t)
 		wantValue(t, dead, lost, "v")

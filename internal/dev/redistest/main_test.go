@@ -8,24 +8,11 @@ import (
 	"runtime"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
 func TestMain(m *testing.M) { redistest.Run(m) }
-
-// eventually polls for what sends no signal of its own.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	tick := time.NewTicker(2 * time.Millisecond)
-	defer tick.Stop()
-	for deadline := time.Now().Add(10 * time.Second); !ok(); <-tick.C {
-		if time.Now().After(deadline) {
-			t.Fatalf("never seen: %s", what)
-		}
-	}
-}
 
 // fakeTB stands for a test that fails. What it does not override is not to be called.
 type fakeTB struct {

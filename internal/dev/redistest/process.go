@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"strconv"
 	"strings"
 	"syscall"
@@ -61,7 +62,7 @@ func (p *process) setGuard(dir string) error {
 	defer stdin.Close()
 	guard := exec.Command("sh", "-c", `read _; kill -9 "$1"; rm -rf "$2"`, "sh", strconv.Itoa(p.pid()), dir)
 	guard.Stdin = stdin
-	guard.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	guard.SysProcAttr = newProcessGroup()
 	if err := guard.Start(); err != nil {
 		guardInput.Close()
 		return fmt.Errorf("start the guard of redis-server: %w", err)
@@ -81,32 +82,9 @@ func (p *process) exited(d time.Duration) bool {
 	return errors.Is(err, io.EOF)
 }
 
-// pause returns when the process has really stopped: a signal alone may be overtaken by the next
-// command.
-func (p *process) pause() error {
-	if err := p.cmd.Process.Signal(syscall.SIGSTOP); err != nil {
-		return err
-	}
-	for {
-		var status syscall.WaitStatus
-		_, err := syscall.Wait4(p.pid(), &status, syscall.WUNTRACED, nil)
-		switch {
-		case errors.Is(err, syscall.EINTR):
-			continue
-		case err != nil:
-			return err
-		case !status.Stopped():
-			return errors.New("redis-server ended instead of stopping")
-		}
-		return nil
-	}
-}
-
-func (p *process) resume() error { return p.cmd.Process.Signal(syscall.SIGCONT) }
-
 // stop asks the process to end, paused or not, and kills it when it does not.
 func (p *process) stop() {
-	p.cmd.Process.Signal(syscall.SIGCONT)
+	p.resume()
 	p.cmd.Process.Signal(syscall.SIGTERM)
 	p.exited(stopLimit)
 	p.kill()
@@ -136,8 +114,8 @@ func findServer() (string, error) {
 	if bin == "" {
 		bin, err = exec.LookPath("redis-server")
 	}
-	if err != nil {
-		return "", fmt.Errorf("no redis-server on PATH: %s", install)
+	if err != nil || runtime.GOOS == "windows" {
+		return "", fmt.Errorf("%w: %s", ErrNoServer, install)
 	}
 	out, err := exec.Command(bin, "--version").Output()
 	if err != nil {

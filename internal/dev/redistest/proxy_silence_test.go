@@ -57,7 +57,7 @@ func TestProxy_FreezeDelaysDisconnect(t *testing.T) {
 	wantAbsent(t, server, key)
 	proxy.Thaw()
 	proxy.Await(t, "the end", func(s redistest.Stats) bool { return s.Live == 0 })
-	eventually(t, "the late command", func() bool { return server.Admin().Get(ctx, key).Val() == "1" })
+	redistest.Eventually(t, "the late command", func() bool { return server.Admin().Get(ctx, key).Val() == "1" })
 }
 
 func TestProxy_BlackHoleDropsTraffic(t *testing.T) {

@@ -18,7 +18,7 @@ func wantRoles(t *testing.T, s *redistest.Sentinel, master, replica *redistest.S
 		t.Fatal("the roles are not those wanted")
 	}
 	value := s.Master().Prefix(t)
-	eventually(t, "the client at the master", func() bool {
+	redistest.Eventually(t, "the client at the master", func() bool {
 		return rdb.Set(ctx, "k", value, 0).Err() == nil && master.Admin().Get(ctx, "k").Val() == value
 	})
 }

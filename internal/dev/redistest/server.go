@@ -68,13 +68,8 @@ func (s *Server) endWith(t testing.TB) {
 	t.Cleanup(func() {
 		s.halt((*process).kill) // nobody cares for its good order any more
 		s.showLog(t, 0)
-		s.close()
+		s.Close()
 	})
-}
-
-func newServer(args []string) (*Server, error) {
-	s := &Server{args: args}
-	return s, s.start()
 }
 
 // start makes what the server needs and starts it on a port that is free.
@@ -99,7 +94,7 @@ func (s *Server) start() error {
 	}
 	s.admin = s.newAdmin(0)
 	if err := s.awaitLoaded(); err != nil {
-		s.close()
+		s.Close()
 		return err
 	}
 	return nil
@@ -198,7 +193,8 @@ func (s *Server) halt(end func(*process)) {
 	}
 }
 
-func (s *Server) close() {
+// Close stops the server and removes its directory. Servers from [Start] are closed automatically.
+func (s *Server) Close() {
 	s.halt((*process).stop)
 	if s.admin != nil {
 		s.admin.Close()

@@ -139,7 +139,7 @@ func TestServer_PauseHoldsCommandsUntilResume(t *testing.T) {
 		t.Fatalf("a paused server answered: %v", err)
 	}
 	server.Resume(t)
-	eventually(t, "the command that was sent meanwhile", func() bool {
+	redistest.Eventually(t, "the command that was sent meanwhile", func() bool {
 		return server.Admin().Get(ctx, "n").Val() == "1"
 	})
 	server.Pause(t)
@@ -319,8 +319,8 @@ func TestServer_ExitsWithTestProcess(t *testing.T) {
 	if said == nil {
 		t.Fatalf("no server started:\n%s", out)
 	}
-	eventually(t, "the end of the orphan", func() bool { return refuses(said[1]) })
-	eventually(t, "the end of its folder", func() bool {
+	redistest.Eventually(t, "the end of the orphan", func() bool { return refuses(said[1]) })
+	redistest.Eventually(t, "the end of its folder", func() bool {
 		_, err := os.Stat(said[2])
 		return errors.Is(err, fs.ErrNotExist)
 	})

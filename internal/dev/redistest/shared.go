@@ -54,7 +54,7 @@ func Shared(t testing.TB) *Server {
 	shared.Lock()
 	defer shared.Unlock()
 	if shared.server == nil && shared.err == nil {
-		if shared.server, shared.err = newServer(nil); shared.err == nil {
+		if shared.server, shared.err = Launch(); shared.err == nil {
 			shared.server.shared = true
 		}
 	}
@@ -102,11 +102,11 @@ func stopShared() {
 	shared.Lock()
 	defer shared.Unlock()
 	if shared.server != nil {
-		shared.server.close()
+		shared.server.Close()
 		shared.server = nil
 	}
 	if shared.cluster != nil {
-		shared.cluster.close()
+		shared.cluster.Close()
 		shared.cluster = nil
 	}
 }
