@@ -53,7 +53,7 @@ bench:
 	@.ci/servers go run -C internal/dev/bench ./workload $(value ARGS)
 
 bench-paths:
-	@.ci/servers go run -C internal/dev/bench . $(value ARGS)
+	@.ci/servers go run -C internal/dev/bench ./workload paths $(value ARGS)
 
 gobench:
 	@.ci/servers .ci/each go test -run='^$$' -bench='$(BENCH)' -benchmem -count=$(COUNT) -timeout=$(TIMEOUT) ./...

@@ -1,20 +1,24 @@
-// Command workload compares complete two-tier caches with default settings under mixed traffic, or
-// their hit ratios on access traces. docs/benchmarks.md describes the method.
+// Command workload runs the benchmarks that docs/benchmarks.md describes.
+//
+//	workload [flags]        compares two-tier caches under mixed traffic, or on access traces
+//	workload paths [flags]  measures single operations, locks, rate limits and fleets
+//
+// Each measurement runs in a new process, alternating with its reference, so that the ratios are
+// meaningful on a busy machine.
 package main
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
 	"log"
-	"net"
 	"os"
 	"os/exec"
 	"slices"
 	"strings"
-	"time"
 
-	"github.com/redis/go-redis/v9"
+	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
 var ctx = context.Background()
@@ -27,6 +31,10 @@ func must[T any](v T, err error) T {
 }
 
 func main() {
+	if len(os.Args) > 1 && os.Args[1] == "paths" {
+		runPaths(os.Stdout, os.Args[2:])
+		return
+	}
 	rows := flag.String("rows", "reads,mixed,pages,cold-pages,invalidate,fan-out", "scenarios")
 	names := flag.String("peers", "tuned,naive,nearside", "peers, the reference first; NAME@BINARY runs another build")
 	reps := flag.Int("reps", 5, "interleaved repetitions")
@@ -40,8 +48,9 @@ func main() {
 		measure(*child, *names, scenarios[*rows])
 		return
 	}
-	addr, stop := startRedis()
-	defer stop()
+	server := must(redistest.Launch())
+	defer server.Close()
+	addr := server.Addr()
 	if *traces != "" {
 		hitRatios(addr, strings.Split(*traces, ","))
 		return
@@ -52,48 +61,62 @@ func main() {
 	}
 }
 
-// compare runs every peer in a process of its own, in turns, and prints the median turn.
+// compare prints the median run of each peer in one scenario.
 func compare(addr, row string, names []string, reps int) {
-	type turn struct{ ratio, rate, cpu, redisCPU, bytes float64 }
-	turns := map[string][]turn{}
-	for range reps {
-		var reference float64
-		for i, name := range names {
-			peer, binary, other := strings.Cut(name, "@")
-			if !other {
-				binary = os.Args[0]
-			}
-			cmd := exec.Command(binary, "-child", addr, "-peers", peer, "-rows", row)
-			cmd.Stderr = os.Stderr
-			var t turn
-			if n, _ := fmt.Sscan(string(must(cmd.Output())), &t.rate, &t.cpu, &t.redisCPU, &t.bytes); n == 0 {
-				continue
-			}
-			if i == 0 {
-				reference = t.rate
-			}
-			t.ratio = t.rate / reference
-			turns[name] = append(turns[name], t)
+	runs := interleave(len(names), reps, func(i int) *exec.Cmd {
+		peer, binary, other := strings.Cut(names[i], "@")
+		if !other {
+			binary = os.Args[0]
 		}
-	}
-	for _, name := range names {
-		if ts := turns[name]; len(ts) > 0 {
-			slices.SortFunc(ts, func(a, b turn) int { return int(1e6*(a.ratio-b.ratio) + (a.rate-b.rate)/1e3) })
-			t := ts[len(ts)/2]
-			fmt.Printf("| %s | %s | %.2f [%.2f %.2f] | %.0f | %.2f | %.2f | %.0f |\n", row, name, t.ratio, ts[0].ratio, ts[len(ts)-1].ratio, t.rate, t.cpu, t.redisCPU, t.bytes)
+		return exec.Command(binary, "-child", addr, "-peers", peer, "-rows", row)
+	})
+	for i, samples := range runs {
+		if len(samples) > 0 {
+			s, ratio := median(samples, func(s sample) float64 { return s.Ratio })
+			fmt.Printf("| %s | %s | %s | %.0f | %.2f | %.2f | %.0f |\n", row, names[i], ratio, s.Value, s.CPU, s.RedisCPU, s.Extra)
 		}
 	}
 }
 
-func startRedis() (addr string, stop func()) {
-	l := must(net.Listen("tcp", "127.0.0.1:0"))
-	addr = l.Addr().String()
-	l.Close()
-	_, port, _ := net.SplitHostPort(addr)
-	server := exec.Command("redis-server", "--bind", "127.0.0.1", "--port", port, "--save", "")
-	must(0, server.Start())
-	rdb := redis.NewClient(&redis.Options{Addr: addr, DialerRetries: 100, DialerRetryTimeout: 50 * time.Millisecond})
-	defer rdb.Close()
-	must(rdb.Ping(ctx).Result())
-	return addr, func() { server.Process.Kill(); server.Wait() }
+// A sample is the output of one child process: a line with the fields from Value to Allocs.
+type sample struct {
+	Value         float64 // in the unit of the row
+	CPU, RedisCPU float64 // microseconds per call
+	Extra         float64 // defined by the row
+	Allocs        float64 // per call; optional
+	Ratio         float64 // of Value to that of the first command in the same round
+}
+
+// interleave runs n commands in turn, reps times, and returns the samples of each. A command that
+// prints nothing does not support the row.
+func interleave(n, reps int, command func(i int) *exec.Cmd) [][]sample {
+	runs := make([][]sample, n)
+	for range reps {
+		var reference float64
+		for i := range n {
+			cmd := command(i)
+			cmd.Stderr = os.Stderr
+			var s sample
+			if fields, _ := fmt.Sscan(string(must(cmd.Output())), &s.Value, &s.CPU, &s.RedisCPU, &s.Extra, &s.Allocs); fields == 0 {
+				continue
+			}
+			if i == 0 {
+				reference = s.Value
+			}
+			if reference > 0 {
+				s.Ratio = s.Value / reference
+			}
+			runs[i] = append(runs[i], s)
+		}
+	}
+	return runs
+}
+
+// median returns the median sample by a field, and that field formatted as "median [min max]".
+func median(samples []sample, field func(sample) float64) (sample, string) {
+	sorted := slices.SortedFunc(slices.Values(samples), func(a, b sample) int {
+		return cmp.Or(cmp.Compare(field(a), field(b)), cmp.Compare(a.Value, b.Value))
+	})
+	s := sorted[len(sorted)/2]
+	return s, fmt.Sprintf("%.2f [%.2f %.2f]", field(s), field(sorted[0]), field(sorted[len(sorted)-1]))
 }

@@ -1,13 +1,15 @@
 package main
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/go-nearside/nearside/internal/dev/redistest"
+)
 
 func TestPeers_ReturnTheRequestedRows(t *testing.T) {
 	for name, open := range peers {
 		t.Run(name, func(t *testing.T) {
-			addr, stop := startRedis()
-			defer stop()
-			p := open(addr, 100)
+			p := open(redistest.Start(t).Addr(), 100)
 			for range 2 {
 				if got := p.get(7); got.SKU != load(7).SKU {
 					t.Errorf("got %+v", got)

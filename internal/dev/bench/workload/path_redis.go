@@ -8,31 +8,37 @@ import (
 	"github.com/redis/go-redis/v9"
 	"github.com/redis/rueidis"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// dialer makes clients of one of the two servers, and the subjects that read from it.
-type dialer struct {
-	what    string
-	dial    func(place) redis.UniversalClient
-	rueidis func(place) rueidis.ClientOption
+// A topology runs a worker against one kind of deployment.
+type topology func(callers int, open func(job) (worker, error)) func(job) (result, error)
+
+var standalone topology = driven
+
+// cluster runs the worker against a new cluster of three masters.
+func cluster(callers int, open func(job) (worker, error)) func(job) (result, error) {
+	return func(j job) (result, error) {
+		c, err := redistest.LaunchCluster()
+		if err != nil {
+			return result{}, err
+		}
+		defer c.Close()
+		j.cluster = c.Addrs()
+		j.addr = j.cluster[0]
+		m, err := driven(callers, open)(j)
+		m.redisCPU *= float64(len(j.cluster)) // measured on one node; keys are spread evenly
+		return m, err
+	}
 }
 
-var (
-	single = dialer{
-		"one node",
-		func(at place) redis.UniversalClient { return redis.NewClient(&redis.Options{Addr: at.Redis}) },
-		func(at place) rueidis.ClientOption {
-			return rueidis.ClientOption{InitAddress: []string{at.Redis}, ForceSingleClient: true}
-		},
+func (j job) client() redis.UniversalClient {
+	if j.cluster != nil {
+		return redis.NewClusterClient(&redis.ClusterOptions{Addrs: j.cluster})
 	}
-	cluster = dialer{
-		"cluster of three",
-		func(at place) redis.UniversalClient {
-			return redis.NewClusterClient(&redis.ClusterOptions{Addrs: at.Cluster})
-		},
-		func(at place) rueidis.ClientOption { return rueidis.ClientOption{InitAddress: at.Cluster} },
-	}
-)
+	return dial(j.addr)
+}
 
 const remoteKeys = 10_000
 
@@ -56,7 +62,7 @@ func store(j job, rdb redis.UniversalClient, value func(i int) ([]byte, error)) 
 				if err != nil {
 					return err
 				}
-				p.Set(context.Background(), key(i), b, time.Hour)
+				p.Set(context.Background(), nthKey(i), b, time.Hour)
 			}
 			return nil
 		})
@@ -71,16 +77,16 @@ func storeBytes(j job, rdb redis.UniversalClient) error {
 	return store(j, rdb, func(i int) ([]byte, error) { return bytesOf(i), nil })
 }
 
-func (d dialer) get(j job) (worker, error) {
-	rdb := d.dial(j.At)
+func goRedisGet(j job) (worker, error) {
+	rdb := j.client()
 	ctx := context.Background()
 	w := reads(j, func(key string) ([]byte, error) { return rdb.Get(ctx, key).Bytes() })
 	w.close = func() { rdb.Close() }
 	return w, storeBytes(j, rdb)
 }
 
-func (d dialer) nearGet(j job) (worker, error) {
-	n, err := openNear(j, d, bytesOf, 0, noLocal)
+func nearGet(j job) (worker, error) {
+	n, err := openCache(j, bytesOf, 0, noLocal)
 	if err != nil {
 		return worker{}, err
 	}
@@ -90,8 +96,8 @@ func (d dialer) nearGet(j job) (worker, error) {
 	return w, n.fill(j.keys(remoteKeys))
 }
 
-func (d dialer) autoPipelineGet(j job) (worker, error) {
-	rdb := d.dial(j.At)
+func autoPipelineGet(j job) (worker, error) {
+	rdb := j.client()
 	auto, err := rdb.(interface {
 		AutoPipeline() (*redis.AutoPipeliner, error)
 	}).AutoPipeline()
@@ -104,13 +110,13 @@ func (d dialer) autoPipelineGet(j job) (worker, error) {
 	return w, storeBytes(j, rdb)
 }
 
-func (d dialer) rueidisGet(j job) (worker, error) {
-	rdb := d.dial(j.At)
+func rueidisGet(j job) (worker, error) {
+	rdb := j.client()
 	defer rdb.Close()
 	if err := storeBytes(j, rdb); err != nil {
 		return worker{}, err
 	}
-	option := d.rueidis(j.At)
+	option := rueidis.ClientOption{InitAddress: []string{j.addr}, ForceSingleClient: j.cluster == nil}
 	// One connection, and a short wait for others to join: with these it is at its best here.
 	option.DisableCache, option.PipelineMultiplex, option.MaxFlushDelay = true, -1, 20*time.Microsecond
 	client, err := rueidis.NewClient(option)

@@ -17,8 +17,8 @@ import (
 
 // changed measures how soon another process drops a row: the median of the times from the call of an UPDATE in PostgreSQL. The writer calls
 // Invalidate after it, or knows of no cache, and a feed does it.
-func changed(byFeed bool) func(job) (measured, error) {
-	return func(j job) (m measured, err error) {
+func changed(byFeed bool) func(job) (result, error) {
+	return func(j job) (m result, err error) {
 		postgres, err := pgproc.New("wal_level=logical")
 		if err != nil {
 			return m, err
@@ -31,21 +31,21 @@ func changed(byFeed bool) func(job) (measured, error) {
 			return m, err
 		}
 		defer writer.Close(ctx)
-		if _, err := writer.Exec(ctx, "CREATE TABLE t (id TEXT PRIMARY KEY, n INT); INSERT INTO t VALUES ('"+key(0)+"', 0)"); err != nil {
+		if _, err := writer.Exec(ctx, "CREATE TABLE t (id TEXT PRIMARY KEY, n INT); INSERT INTO t VALUES ('"+nthKey(0)+"', 0)"); err != nil {
 			return m, err
 		}
-		here, err := openNear(j, single, func(int) int { return 0 }, 0, byDefault)
+		here, err := openCache(j, func(int) int { return 0 }, 0, defaultPolicy)
 		if err != nil {
 			return m, err
 		}
 		defer here.close()
-		there, err := openNear(j, single, func(int) int { return 0 }, 0, byDefault)
+		there, err := openCache(j, func(int) int { return 0 }, 0, defaultPolicy)
 		if err != nil {
 			return m, err
 		}
 		defer there.close()
-		told := make(chan time.Time, 100)
-		there.client.Bus().Subscribe(j.Row, invalidation.Handler{Keys: func([]string) { told <- time.Now() }})
+		notified := make(chan time.Time, 100)
+		there.client.Bus().Subscribe(j.row, invalidation.Handler{Keys: func([]string) { notified <- time.Now() }})
 		if byFeed {
 			f, err := pgfeed.New(pgfeed.Config{ConnString: postgres.URL, Slot: "bench", Logger: slog.New(slog.NewTextHandler(io.Discard, nil))})
 			if err != nil {
@@ -65,24 +65,24 @@ func changed(byFeed bool) func(job) (measured, error) {
 			}
 		}
 		var took []time.Duration
-		for began := time.Now(); len(took) < 10 || time.Since(began) < time.Duration(j.Seconds*float64(time.Second)); {
+		for began := time.Now(); len(took) < 10 || time.Since(began) < time.Duration(j.seconds*float64(time.Second)); {
 			called := time.Now()
 			if _, err := writer.Exec(ctx, "UPDATE t SET n = n + 1"); err != nil {
 				return m, err
 			}
 			if !byFeed {
-				if err := here.rows.Invalidate(ctx, key(0)); err != nil {
+				if err := here.rows.Invalidate(ctx, nthKey(0)); err != nil {
 					return m, err
 				}
 			}
 			select {
-			case at := <-told:
+			case at := <-notified:
 				took = append(took, at.Sub(called))
-			case <-time.After(patience):
-				return m, errors.New("the other process was not told")
+			case <-time.After(timeout):
+				return m, errors.New("the other process was not notified")
 			}
 		}
-		m.Cost = percentile(took, 50).Seconds()
+		m.value = percentile(took, 50).Seconds()
 		return m, nil
 	}
 }

@@ -21,23 +21,23 @@ import (
 
 func fleetRows() (rows []row) {
 	for _, n := range []int{10, 100, 1000} {
-		told := min(1000, 100_000/n) // messages a second; each goes to all, and two cores pass on no more
+		rate := min(1000, 100_000/n) // messages a second; each goes to all, and two cores pass on no more
 		rows = append(rows,
 			row{
-				name: fmt.Sprint("fleet-", n), about: fmt.Sprintf("%d buses on one Redis", n), times: 3, unit: "cores of Redis", extra: "KB/s",
+				name: fmt.Sprint("fleet-", n), about: fmt.Sprintf("%d buses on one Redis", n), times: 3, unit: scaled("% of a Redis core", 100), extra: "KB/s",
 				subjects: []subject{
 					{name: "idle", measure: fleet{size: n}.load},
-					{name: fmt.Sprint(told, " messages/s"), measure: fleet{size: n, rate: told}.load},
+					{name: fmt.Sprint(rate, " messages/s"), measure: fleet{size: n, rate: rate}.load},
 				},
 			},
 			row{
-				name: fmt.Sprint("fleet-start-", n), about: fmt.Sprintf("%d buses start at once, until all are connected", n), times: 3, unit: "seconds", extra: "gaps/bus",
+				name: fmt.Sprint("fleet-start-", n), about: fmt.Sprintf("%d buses start together; time until all are subscribed", n), times: 3, unit: scaled("ms", 1e3), extra: "gaps/bus",
 				subjects: []subject{{name: "nearside", measure: fleet{size: n}.start}},
 			})
 	}
 	for _, publishers := range []int{1, 16} {
 		rows = append(rows, row{
-			name: fmt.Sprint("fleet-limit-", publishers), about: fmt.Sprintf("Invalidate with 1000 subscribed buses; 64 callers in %d clients", publishers), times: 3, unit: "seconds",
+			name: fmt.Sprint("fleet-limit-", publishers), about: fmt.Sprintf("Invalidate with 1000 subscribed buses; 64 callers in %d clients", publishers), times: 3, unit: callsPerSecond,
 			extra: "gaps/op", subjects: []subject{{name: "nearside", measure: driven(64, fleet{size: 1000}.invalidate(publishers))}},
 		})
 	}
@@ -49,7 +49,7 @@ type fleet struct{ size, rate int }
 
 // buses opens all buses, and returns when each hears.
 func (f fleet) buses(j job) (all []*invalidation.Bus, close func(), err error) {
-	rdb := redis.NewClient(&redis.Options{Addr: j.At.Redis, PoolSize: 50})
+	rdb := redis.NewClient(&redis.Options{Addr: j.addr, PoolSize: 50})
 	close = func() {
 		var closing errgroup.Group
 		closing.SetLimit(50)
@@ -60,7 +60,7 @@ func (f fleet) buses(j job) (all []*invalidation.Bus, close func(), err error) {
 		rdb.Close()
 	}
 	for range j.size(f.size) {
-		b, err := invalidation.Open(rdb, invalidation.Config{Namespace: j.Row, Budget: 5 * time.Second})
+		b, err := invalidation.Open(rdb, invalidation.Config{Namespace: j.row, Budget: 5 * time.Second})
 		if err != nil {
 			close()
 			return nil, nil, err
@@ -81,37 +81,37 @@ func (f fleet) buses(j job) (all []*invalidation.Bus, close func(), err error) {
 	return all, close, err
 }
 
-func (f fleet) start(j job) (m measured, err error) {
+func (f fleet) start(j job) (m result, err error) {
 	began := time.Now()
 	all, close, err := f.buses(j)
 	if err != nil {
 		return m, err
 	}
 	defer close()
-	m.Cost = time.Since(began).Seconds()
+	m.value = time.Since(began).Seconds()
 	for _, b := range all {
 		for _, n := range b.Health().Gaps {
-			m.Extra += float64(n) / float64(len(all))
+			m.extra += float64(n) / float64(len(all))
 		}
 	}
 	return m, nil
 }
 
 // load measures the CPU time of Redis, and what it sends.
-func (f fleet) load(j job) (m measured, err error) {
+func (f fleet) load(j job) (m result, err error) {
 	all, close, err := f.buses(j)
 	if err != nil {
 		return m, err
 	}
 	defer close()
-	admin := redis.NewClient(&redis.Options{Addr: j.At.Redis})
+	admin := redis.NewClient(&redis.Options{Addr: j.addr})
 	defer admin.Close()
 	before, err := spentBy(admin)
 	if err != nil {
 		return m, err
 	}
 	began, sent := time.Now(), 0
-	length := max(time.Duration(j.Seconds*float64(time.Second)), 500*time.Millisecond) // some heartbeats
+	length := max(time.Duration(j.seconds*float64(time.Second)), 500*time.Millisecond) // some heartbeats
 	ticker := time.NewTicker(time.Millisecond)
 	defer ticker.Stop()
 	for range ticker.C {
@@ -127,7 +127,7 @@ func (f fleet) load(j job) (m measured, err error) {
 	}
 	after, err := spentBy(admin)
 	passed := time.Since(began).Seconds()
-	m.Cost, m.Extra = (after.cpu-before.cpu)/passed, (after.out-before.out)/1000/passed
+	m.value, m.extra = (after.cpu-before.cpu)/passed, (after.out-before.out)/1000/passed
 	return m, err
 }
 
@@ -155,7 +155,7 @@ func (f fleet) invalidate(publishers int) func(job) (worker, error) {
 		}
 		caches := make([]*cache.Cache[int, int], publishers)
 		for i := range caches { // they end with this process
-			client, err := cache.Open(single.dial(j.At), cache.Config{Namespace: j.Row, WriteBudget: patience})
+			client, err := cache.Open(dial(j.addr), cache.Config{Namespace: j.row, WriteBudget: timeout})
 			if err == nil {
 				caches[i], err = cache.New[int, int](client, "fleet", nil, noLocal)
 			}

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"strconv"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -16,8 +14,8 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// byDefault has a local tier, as users have it: filling it is a part of a miss.
-var byDefault = cache.Policy{TTL: time.Hour}
+// defaultPolicy has a local tier, as users have it: filling it is a part of a miss.
+var defaultPolicy = cache.Policy{TTL: time.Hour}
 
 const loadTime = time.Millisecond
 
@@ -26,14 +24,14 @@ func misses(rdb redis.UniversalClient, get func(key string, i int) ([]byte, erro
 	var next atomic.Int64
 	return worker{op: func(*rand.Rand) error {
 		i := int(next.Add(1))
-		k := key(i)
+		k := nthKey(i)
 		b, err := get(k, i)
 		return checkBytes(k, b, err)
 	}}, rdb.FlushAll(context.Background()).Err()
 }
 
 func missByHand(j job) (worker, error) {
-	rdb, ctx := single.dial(j.At), context.Background()
+	rdb, ctx := dial(j.addr), context.Background()
 	w, err := misses(rdb, func(key string, i int) ([]byte, error) {
 		b, err := rdb.Get(ctx, key).Bytes()
 		if !errors.Is(err, redis.Nil) {
@@ -48,7 +46,7 @@ func missByHand(j job) (worker, error) {
 }
 
 func nearMiss(j job) (worker, error) {
-	n, err := openNear(j, single, bytesOf, loadTime, byDefault)
+	n, err := openCache(j, bytesOf, loadTime, defaultPolicy)
 	if err != nil {
 		return worker{}, err
 	}
@@ -59,7 +57,7 @@ func nearMiss(j job) (worker, error) {
 }
 
 func goRedisCacheMiss(j job) (worker, error) {
-	rdb, ctx := single.dial(j.At), context.Background()
+	rdb, ctx := dial(j.addr), context.Background()
 	c := gocache.New(&gocache.Options{Redis: rdb, LocalCache: gocache.NewTinyLFU(tableSize, time.Minute)})
 	w, err := misses(rdb, func(key string, i int) (b []byte, err error) {
 		err = c.Once(&gocache.Item{Ctx: ctx, Key: key, Value: &b, TTL: time.Hour, Do: func(*gocache.Item) (any, error) {
@@ -72,79 +70,22 @@ func goRedisCacheMiss(j job) (worker, error) {
 	return w, err
 }
 
-// waits measures the 99th percentile of how long callers wait, while they work as in driven.
-func waits(callers int, open func(job) (worker, error)) func(job) (measured, error) {
-	return func(j job) (measured, error) {
-		var mu sync.Mutex
-		var took []time.Duration // guarded by mu
-		var marks []int          // guarded by mu; how many there were when measuring began, and when it ended
-		m, err := driven(callers, func(j job) (worker, error) {
-			w, err := open(j)
-			op := w.op
-			w.op = func(r *rand.Rand) error {
-				asked := time.Now()
-				err := op(r)
-				wait := time.Since(asked)
-				mu.Lock()
-				defer mu.Unlock()
-				took = append(took, wait)
-				return err
-			}
-			w.count = func() uint64 {
-				mu.Lock()
-				defer mu.Unlock()
-				marks = append(marks, len(took))
-				return 0
-			}
-			return w, err
-		})(j)
-		if err != nil {
-			return m, err
-		}
-		return measured{Cost: percentile(took[marks[0]:marks[1]], 99).Seconds()}, nil
-	}
-}
-
-// served measures the CPU time of the server, in seconds for an operation.
-func served(callers int, open func(job) (worker, error)) func(job) (measured, error) {
-	return func(j job) (measured, error) {
-		admin := single.dial(j.At)
-		defer admin.Close()
-		var failed error
-		m, err := driven(callers, func(j job) (worker, error) {
-			w, err := open(j)
-			w.count = func() (microseconds uint64) {
-				said := admin.InfoMap(context.Background(), "cpu")
-				failed = errors.Join(failed, said.Err())
-				for _, kind := range []string{"used_cpu_user_main_thread", "used_cpu_sys_main_thread"} {
-					seconds, err := strconv.ParseFloat(said.Item("CPU", kind), 64)
-					failed = errors.Join(failed, err)
-					microseconds += uint64(1e6 * seconds)
-				}
-				return microseconds
-			}
-			return w, err
-		})(j)
-		return measured{Cost: m.Extra / 1e6}, errors.Join(err, failed)
-	}
-}
-
 // stampede lets all callers of all clients ask for a key that nobody has, at once, and then for the
 // next. Its cost is the 99th percentile of the waits, in lengths of a load; the extra figure is the
 // number of loads for a key.
-func stampede(j job) (m measured, err error) {
+func stampede(j job) (m result, err error) {
 	const (
 		clients, callers = 8, 64
 		takes            = 50 * time.Millisecond
 	)
-	var all []*near[[]byte]
+	var all []*testCache[[]byte]
 	defer func() {
 		for _, n := range all {
 			n.close()
 		}
 	}()
 	for range clients {
-		n, err := openNear(j, single, bytesOf, takes, byDefault)
+		n, err := openCache(j, bytesOf, takes, defaultPolicy)
 		if err != nil {
 			return m, err
 		}
@@ -156,8 +97,8 @@ func stampede(j job) (m measured, err error) {
 	}
 	var waits []time.Duration
 	count := 0
-	for began := time.Now(); count == 0 || time.Since(began).Seconds() < j.Seconds; count++ {
-		k := key(count)
+	for began := time.Now(); count == 0 || time.Since(began).Seconds() < j.seconds; count++ {
+		k := nthKey(count)
 		start := make(chan struct{})
 		took := make(chan time.Duration, clients*callers)
 		done := make(chan error, 1)
@@ -182,8 +123,8 @@ func stampede(j job) (m measured, err error) {
 		}
 	}
 	for _, n := range all {
-		m.Extra += float64(n.calls.Load()) / float64(count)
+		m.extra += float64(n.calls.Load()) / float64(count)
 	}
-	m.Cost = float64(percentile(waits, 99)) / float64(takes)
+	m.value = float64(percentile(waits, 99)) / float64(takes)
 	return m, nil
 }

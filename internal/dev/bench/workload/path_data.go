@@ -8,8 +8,8 @@ import (
 
 const keyPrefix = "key-"
 
-// key returns the i-th key, 12 bytes long.
-func key(i int) string {
+// nthKey returns the i-th key, 12 bytes long.
+func nthKey(i int) string {
 	b := []byte(keyPrefix + "00000000")
 	for at := len(b) - 1; i > 0; at-- {
 		b[at] = byte('0' + i%10)
@@ -21,7 +21,7 @@ func key(i int) string {
 func keys(n int) []string {
 	all := make([]string, n)
 	for i := range all {
-		all[i] = key(i)
+		all[i] = nthKey(i)
 	}
 	return all
 }
@@ -52,7 +52,7 @@ func checkUser(i int, u user, err error) error {
 // bytesOf is a value of 100 bytes that begins with its key.
 func bytesOf(i int) []byte {
 	b := make([]byte, 100)
-	copy(b, key(i))
+	copy(b, nthKey(i))
 	return b
 }
 

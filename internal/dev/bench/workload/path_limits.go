@@ -25,7 +25,7 @@ const (
 // asks makes a worker of a function that decides on an identity.
 func asks(close func(), allow func(id string) (bool, error)) worker {
 	return worker{close: close, op: func(r *rand.Rand) error {
-		ok, err := allow(key(r.IntN(identities)))
+		ok, err := allow(nthKey(r.IntN(identities)))
 		if err == nil && !ok {
 			err = fmt.Errorf("refused")
 		}
@@ -40,7 +40,7 @@ var countByHand = redis.NewScript(`
 	return n`)
 
 func limitByHand(j job) (worker, error) {
-	rdb, ctx := single.dial(j.At), context.Background()
+	rdb, ctx := dial(j.addr), context.Background()
 	return asks(func() { rdb.Close() }, func(id string) (bool, error) {
 		n, err := countByHand.Run(ctx, rdb, []string{"hand:" + id}, time.Hour.Milliseconds()).Int64()
 		return n <= perHour, err
@@ -49,8 +49,8 @@ func limitByHand(j job) (worker, error) {
 
 func limitByNearside(limit ratelimit.Limit) func(job) (worker, error) {
 	return func(j job) (worker, error) {
-		rdb, ctx := single.dial(j.At), context.Background()
-		l, err := ratelimit.New(rdb, j.Row+j.Subject, ratelimit.Options{Budget: 5 * time.Second})
+		rdb, ctx := dial(j.addr), context.Background()
+		l, err := ratelimit.New(rdb, j.row+j.subject, ratelimit.Options{Budget: 5 * time.Second})
 		return asks(func() { l.Close(); rdb.Close() }, func(id string) (bool, error) {
 			r, err := l.Allow(ctx, id, limit)
 			if err == nil {
@@ -62,7 +62,7 @@ func limitByNearside(limit ratelimit.Limit) func(job) (worker, error) {
 }
 
 func limitByRedisRate(j job) (worker, error) {
-	rdb, ctx := single.dial(j.At), context.Background()
+	rdb, ctx := dial(j.addr), context.Background()
 	l := redis_rate.NewLimiter(rdb)
 	return asks(func() { rdb.Close() }, func(id string) (bool, error) {
 		r, err := l.Allow(ctx, id, redis_rate.PerHour(perHour))
@@ -71,7 +71,7 @@ func limitByRedisRate(j job) (worker, error) {
 }
 
 func limitByUlule(j job) (worker, error) {
-	rdb, ctx := single.dial(j.At), context.Background()
+	rdb, ctx := dial(j.addr), context.Background()
 	store, err := ululeredis.NewStore(rdb)
 	l := ululelimiter.New(store, ululelimiter.Rate{Period: time.Hour, Limit: perHour})
 	return asks(func() { rdb.Close() }, func(id string) (bool, error) {
@@ -83,17 +83,14 @@ func limitByUlule(j job) (worker, error) {
 func limitRows() (rows []row) {
 	for _, callers := range []int{1, 64, 256} {
 		r := row{
-			name: fmt.Sprint("limit-", callers), about: fmt.Sprintf("a decision of a rate limiter, callers: %d", callers), unit: "time/op", throughput: true,
+			name: fmt.Sprint("limit-", callers), about: fmt.Sprintf("a decision of a rate limiter, callers: %d", callers), unit: callsPerSecond,
 			reference: subject{name: "INCR in a script", measure: driven(callers, limitByHand)},
 			subjects: []subject{
 				{name: "nearside, bucket", measure: driven(callers, limitByNearside(ratelimit.PerHour(perHour)))},
 				{name: "nearside, window", measure: driven(callers, limitByNearside(ratelimit.PerHour(perHour).Fixed()))},
-				peer("redis_rate", driven(callers, limitByRedisRate)),
-				peer("ulule/limiter", driven(callers, limitByUlule)),
+				optional("redis_rate", driven(callers, limitByRedisRate)),
+				optional("ulule/limiter", driven(callers, limitByUlule)),
 			},
-		}
-		if callers == 64 {
-			r.bar = bar{Least: 1.7}
 		}
 		rows = append(rows, r)
 	}

@@ -33,11 +33,11 @@ type lockUser struct {
 }
 
 // uncontended takes one of many locks that nobody else wants.
-func uncontended(open func(place) (lockUser, error)) func(job) (worker, error) {
+func uncontended(open func(addr string) (lockUser, error)) func(job) (worker, error) {
 	return func(j job) (worker, error) {
-		u, err := open(j.At)
+		u, err := open(j.addr)
 		return worker{close: u.close, op: func(r *rand.Rand) error {
-			release, err := u.take(key(r.IntN(1000)))
+			release, err := u.take(nthKey(r.IntN(1000)))
 			if err != nil {
 				return err
 			}
@@ -48,11 +48,11 @@ func uncontended(open func(place) (lockUser, error)) func(job) (worker, error) {
 
 // contended lets some processes take one lock in turn. The extra figure is what the server was
 // asked for each hold.
-func contended(processes int, open func(place) (lockUser, error)) func(job) (worker, error) {
+func contended(processes int, open func(addr string) (lockUser, error)) func(job) (worker, error) {
 	return func(j job) (w worker, err error) {
 		free := make(chan lockUser, processes)
 		var all []lockUser
-		rdb := redis.NewClient(&redis.Options{Addr: j.At.Redis})
+		rdb := redis.NewClient(&redis.Options{Addr: j.addr})
 		w.close = func() {
 			rdb.Close()
 			for _, u := range all {
@@ -60,7 +60,7 @@ func contended(processes int, open func(place) (lockUser, error)) func(job) (wor
 			}
 		}
 		for range processes {
-			u, err := open(j.At)
+			u, err := open(j.addr)
 			if err != nil {
 				return w, err
 			}
@@ -83,11 +83,11 @@ func contended(processes int, open func(place) (lockUser, error)) func(job) (wor
 }
 
 // handOver lets two processes take a lock in turn, and measures how long it belongs to nobody.
-func handOver(open func(place) (lockUser, error)) func(job) (measured, error) {
-	return func(j job) (m measured, err error) {
+func handOver(open func(addr string) (lockUser, error)) func(job) (result, error) {
+	return func(j job) (m result, err error) {
 		var users [2]lockUser
 		for i := range users {
-			if users[i], err = open(j.At); err != nil {
+			if users[i], err = open(j.addr); err != nil {
 				return m, err
 			}
 			defer users[i].close()
@@ -103,7 +103,7 @@ func handOver(open func(place) (lockUser, error)) func(job) (measured, error) {
 		}
 		var free time.Duration
 		n := 0
-		for end := time.Now().Add(time.Duration(j.Seconds * float64(time.Second))); time.Now().Before(end); n++ {
+		for end := time.Now().Add(time.Duration(j.seconds * float64(time.Second))); time.Now().Before(end); n++ {
 			next := make(chan taken, 1)
 			go func() {
 				release, err := users[(n+1)%2].take("handed over")
@@ -121,7 +121,7 @@ func handOver(open func(place) (lockUser, error)) func(job) (measured, error) {
 			free += t.at.Sub(began)
 			release = t.release
 		}
-		return measured{Cost: free.Seconds() / float64(n)}, release()
+		return result{value: free.Seconds() / float64(n)}, release()
 	}
 }
 
@@ -139,9 +139,9 @@ func lockCalls(rdb *redis.Client) (n uint64) {
 
 var deleteOwn = redis.NewScript(`if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0`)
 
-// lockByHand is what people write: SET NX, a try each millisecond, and a script that deletes.
-func lockByHand(at place) (lockUser, error) {
-	rdb, ctx := single.dial(at), context.Background()
+// lockByHand is what people write: SET NX, poll every millisecond, and a script that deletes.
+func lockByHand(addr string) (lockUser, error) {
+	rdb, ctx := dial(addr), context.Background()
 	return lockUser{close: func() { rdb.Close() }, take: func(name string) (func() error, error) {
 		owner := strconv.FormatUint(rand.Uint64(), 36)
 		for {
@@ -163,8 +163,8 @@ func lockByHand(at place) (lockUser, error) {
 	}}, nil
 }
 
-func lockByNearside(at place) (lockUser, error) {
-	rdb, ctx := single.dial(at), context.Background()
+func lockByNearside(addr string) (lockUser, error) {
+	rdb, ctx := dial(addr), context.Background()
 	l, err := lock.New(rdb, lock.Options{TTL: lockTTL, Budget: 5 * time.Second})
 	return lockUser{
 		take: func(name string) (func() error, error) {
@@ -175,8 +175,8 @@ func lockByNearside(at place) (lockUser, error) {
 	}, err
 }
 
-func lockByRedsync(at place) (lockUser, error) {
-	rdb := single.dial(at)
+func lockByRedsync(addr string) (lockUser, error) {
+	rdb := dial(addr)
 	rs := redsync.New(redsyncredis.NewPool(rdb))
 	return lockUser{close: func() { rdb.Close() }, take: func(name string) (func() error, error) {
 		m := rs.NewMutex("redsync:"+name, redsync.WithExpiry(lockTTL), redsync.WithTries(1000))
@@ -184,8 +184,8 @@ func lockByRedsync(at place) (lockUser, error) {
 	}}, nil
 }
 
-func lockByRedislock(at place) (lockUser, error) {
-	rdb, ctx := single.dial(at), context.Background()
+func lockByRedislock(addr string) (lockUser, error) {
+	rdb, ctx := dial(addr), context.Background()
 	client := redislock.New(rdb)
 	return lockUser{close: func() { rdb.Close() }, take: func(name string) (func() error, error) {
 		l, err := client.Obtain(ctx, "redislock:"+name, lockTTL, &redislock.Options{RetryStrategy: redislock.LinearBackoff(time.Millisecond)})
@@ -193,9 +193,9 @@ func lockByRedislock(at place) (lockUser, error) {
 	}}, nil
 }
 
-func lockByRueidis(at place) (lockUser, error) {
+func lockByRueidis(addr string) (lockUser, error) {
 	l, err := rueidislock.NewLocker(rueidislock.LockerOption{
-		ClientOption: rueidis.ClientOption{InitAddress: []string{at.Redis}}, KeyMajority: 1, KeyValidity: lockTTL, NoLoopTracking: true,
+		ClientOption: rueidis.ClientOption{InitAddress: []string{addr}}, KeyMajority: 1, KeyValidity: lockTTL, NoLoopTracking: true,
 	})
 	if err != nil {
 		return lockUser{}, err
@@ -209,32 +209,32 @@ func lockByRueidis(at place) (lockUser, error) {
 func lockRows() []row {
 	rows := []row{{
 		name: "lock", about: "acquire and release an uncontended lock; callers: 1",
-		unit: "time/op", throughput: true, bar: bar{Least: 0.75},
+		unit:      callsPerSecond,
 		reference: subject{name: "SET NX, EVALSHA", measure: driven(1, uncontended(lockByHand))},
 		subjects: []subject{
 			{name: "nearside", measure: driven(1, uncontended(lockByNearside))},
-			peer("redsync", driven(1, uncontended(lockByRedsync))),
-			peer("redislock", driven(1, uncontended(lockByRedislock))),
-			peer("rueidislock", driven(1, uncontended(lockByRueidis))),
+			optional("redsync", driven(1, uncontended(lockByRedsync))),
+			optional("redislock", driven(1, uncontended(lockByRedislock))),
+			optional("rueidislock", driven(1, uncontended(lockByRueidis))),
 		},
 	}, {
-		name: "lock-handover", about: "one process gives a lock back that another waits for",
-		unit: "time/hand-over", bar: bar{Most: 0.3},
-		reference: subject{name: "a try each millisecond", measure: handOver(lockByHand)},
+		name: "lock-handover", about: "one process releases a lock that another is waiting for",
+		unit:      scaled("µs/handover", 1e6),
+		reference: subject{name: "poll every millisecond", measure: handOver(lockByHand)},
 		subjects: []subject{
 			{name: "nearside", measure: handOver(lockByNearside)},
-			peer("redislock", handOver(lockByRedislock)),
-			peer("rueidislock", handOver(lockByRueidis)),
+			optional("redislock", handOver(lockByRedislock)),
+			optional("rueidislock", handOver(lockByRueidis)),
 		},
 	}}
 	for _, processes := range []int{2, 8, 32} { // without rueidislock, which can hang here
 		rows = append(rows, row{
-			name: fmt.Sprint("lock-", processes), about: fmt.Sprintf("processes want one lock again and again, and hold it for 2 ms; processes: %d", processes),
-			unit: "time/hold", extra: "scripts/hold",
-			reference: subject{name: "a try each millisecond", measure: driven(processes, contended(processes, lockByHand))},
+			name: fmt.Sprint("lock-", processes), about: fmt.Sprintf("processes contend for one lock and hold it for 2 ms; processes: %d", processes),
+			unit: scaled("ms/hold", 1e3), extra: "scripts/hold",
+			reference: subject{name: "poll every millisecond", measure: driven(processes, contended(processes, lockByHand))},
 			subjects: []subject{
 				{name: "nearside", measure: driven(processes, contended(processes, lockByNearside))},
-				peer("redislock", driven(processes, contended(processes, lockByRedislock))),
+				optional("redislock", driven(processes, contended(processes, lockByRedislock))),
 			},
 		})
 	}

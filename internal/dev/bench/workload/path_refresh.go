@@ -23,7 +23,7 @@ const (
 // refreshAhead lets the callers of several clients read a hot key while it is reloaded, again and
 // again. Its cost is the longest wait for an answer, in lengths of a load. The extra figure is the
 // number of loads each time: of all that begin close together, the first would have done.
-func refreshAhead(j job, open func(load func()) (get func() error, close func(), err error)) (m measured, err error) {
+func refreshAhead(j job, open func(load func()) (get func() error, close func(), err error)) (m result, err error) {
 	var mu sync.Mutex
 	var loads []time.Time // guarded by mu
 	load := func() {
@@ -48,7 +48,7 @@ func refreshAhead(j job, open func(load func()) (get func() error, close func(),
 	loads = nil // those were the first ones
 	mu.Unlock()
 	var longest, next atomic.Int64
-	end := time.Now().Add(max(2*hotTTL, time.Duration(j.Seconds*float64(time.Second))))
+	end := time.Now().Add(max(2*hotTTL, time.Duration(j.seconds*float64(time.Second))))
 	err = parallel(hotClients*hotCallers, func() error {
 		get := gets[next.Add(1)%hotClients]
 		for time.Now().Before(end) {
@@ -72,26 +72,26 @@ func refreshAhead(j job, open func(load func()) (get func() error, close func(),
 			times, first = times+1, at
 		}
 	}
-	m.Cost, m.Extra = float64(longest.Load())/float64(hotLoad), float64(len(loads))/float64(times)
+	m.value, m.extra = float64(longest.Load())/float64(hotLoad), float64(len(loads))/float64(times)
 	return m, err
 }
 
-func nearRefresh(j job) (measured, error) {
+func nearRefresh(j job) (result, error) {
 	return refreshAhead(j, func(load func()) (func() error, func(), error) {
 		policy := cache.Policy{TTL: hotTTL, RefreshAfter: 0.5}
-		n, err := openNear(j, single, func(i int) int { load(); return i }, 0, policy)
+		n, err := openCache(j, func(i int) int { load(); return i }, 0, policy)
 		if err != nil {
 			return nil, nil, err
 		}
-		return func() error { _, err := n.rows.Get(context.Background(), key(1)); return err }, n.close, nil
+		return func() error { _, err := n.rows.Get(context.Background(), nthKey(1)); return err }, n.close, nil
 	})
 }
 
-func sturdycRefresh(j job) (measured, error) {
+func sturdycRefresh(j job) (result, error) {
 	return refreshAhead(j, func(load func()) (func() error, func(), error) {
 		c := sturdyc.New[int](1000, 10, hotTTL, 10, sturdyc.WithEarlyRefreshes(hotRefresh, hotRefresh, hotTTL, time.Second))
 		get := func() error {
-			_, err := c.GetOrFetch(context.Background(), key(1), func(context.Context) (int, error) { load(); return 1, nil })
+			_, err := c.GetOrFetch(context.Background(), nthKey(1), func(context.Context) (int, error) { load(); return 1, nil })
 			return err
 		}
 		return get, func() {}, nil

@@ -14,7 +14,7 @@ import (
 )
 
 // near is nearside on a Redis, in front of a source that makes its rows up.
-type near[V any] struct {
+type testCache[V any] struct {
 	rdb    redis.UniversalClient // closed with the rest
 	client *cache.Client
 	rows   *cache.Cache[string, V]
@@ -25,12 +25,12 @@ type near[V any] struct {
 
 var errSealed = errors.New("a hit was expected, and the source was asked")
 
-// openNear returns when the bus is live. The source takes the given time for a call. What earlier
+// openCache returns when the bus is live. The source takes the given time for a call. What earlier
 // turns of the row left in Redis is there.
-func openNear[V any](
-	j job, d dialer, row func(i int) V, takes time.Duration, p cache.Policy, hooks ...cache.Hooks[string, V],
-) (*near[V], error) {
-	n := &near[V]{rdb: d.dial(j.At), row: row}
+func openCache[V any](
+	j job, row func(i int) V, takes time.Duration, p cache.Policy, hooks ...cache.Hooks[string, V],
+) (*testCache[V], error) {
+	n := &testCache[V]{rdb: j.client(), row: row}
 	// On a busy machine too, a slow answer of Redis is to be waited for, or another work would be
 	// measured.
 	client, err := cache.Open(n.rdb, cache.Config{ReadBudget: 5 * time.Second, WriteBudget: 5 * time.Second})
@@ -38,7 +38,7 @@ func openNear[V any](
 		return nil, err
 	}
 	n.client = client
-	if n.rows, err = cache.New(client, j.Row, n.load(takes), p, hooks...); err == nil {
+	if n.rows, err = cache.New(client, j.row, n.load(takes), p, hooks...); err == nil {
 		err = await(func() error {
 			if !client.Bus().Live() {
 				return errors.New("the bus is not live")
@@ -53,7 +53,7 @@ func openNear[V any](
 	return n, nil
 }
 
-func (n *near[V]) load(takes time.Duration) cache.Loader[string, V] {
+func (n *testCache[V]) load(takes time.Duration) cache.Loader[string, V] {
 	return func(_ context.Context, keys []string) (map[string]V, error) {
 		n.calls.Add(1)
 		if n.sealed.Load() {
@@ -73,7 +73,7 @@ func (n *near[V]) load(takes time.Duration) cache.Loader[string, V] {
 }
 
 // fill asks for the first keys, which puts them into both tiers, and seals the source.
-func (n *near[V]) fill(count int) error {
+func (n *testCache[V]) fill(count int) error {
 	const batch = 500
 	var calls errgroup.Group
 	calls.SetLimit(4)
@@ -81,7 +81,7 @@ func (n *near[V]) fill(count int) error {
 		calls.Go(func() error {
 			var some []string
 			for i := from; i < min(from+batch, count); i++ {
-				some = append(some, key(i))
+				some = append(some, nthKey(i))
 			}
 			got, err := n.rows.GetMany(context.Background(), some)
 			if err == nil && len(got) != len(some) {
@@ -99,7 +99,7 @@ func (n *near[V]) fill(count int) error {
 }
 
 // settle waits until all that was loaded stands in Redis: answers do not wait for that.
-func (n *near[V]) settle() error {
+func (n *testCache[V]) settle() error {
 	return await(func() error {
 		s := n.rows.Stats()
 		failed := s.FillsRefused + s.FillErrors
@@ -112,9 +112,9 @@ func (n *near[V]) settle() error {
 
 // local counts how many of the first keys the local tier holds. What it did not hold, it may hold
 // after that.
-func (n *near[V]) local(count int) (held int, err error) {
+func (n *testCache[V]) local(count int) (held int, err error) {
 	for i := range count {
-		r, err := n.rows.GetResult(context.Background(), key(i))
+		r, err := n.rows.GetResult(context.Background(), nthKey(i))
 		if err != nil {
 			return 0, err
 		}
@@ -126,7 +126,7 @@ func (n *near[V]) local(count int) (held int, err error) {
 }
 
 // fillLocal fills, and returns when the local tier holds all.
-func (n *near[V]) fillLocal(count int) error {
+func (n *testCache[V]) fillLocal(count int) error {
 	if err := n.fill(count); err != nil {
 		return err
 	}
@@ -139,9 +139,9 @@ func (n *near[V]) fillLocal(count int) error {
 	})
 }
 
-func (n *near[V]) trips() uint64 { return n.client.Stats().RoundTrips }
+func (n *testCache[V]) trips() uint64 { return n.client.Stats().RoundTrips }
 
-func (n *near[V]) close() {
+func (n *testCache[V]) close() {
 	n.client.Close()
 	n.rdb.Close()
 }

@@ -29,9 +29,9 @@ const tableSize = 100_000
 
 func nearHit(j job) (worker, error) { return nearHitIn(context.Background(), j) }
 
-// toldHit is nearHit with the SDK of OpenTelemetry. Its providers are global, and end with the
+// instrumentedHit is nearHit with the SDK of OpenTelemetry. Its providers are global, and end with the
 // process, which measures nothing else.
-func toldHit(j job) (worker, error) {
+func instrumentedHit(j job) (worker, error) {
 	reader := metric.NewPeriodicReader(discard{}, metric.WithInterval(100*time.Millisecond))
 	otel.SetMeterProvider(metric.NewMeterProvider(metric.WithReader(reader)))
 	provider := trace.NewTracerProvider()
@@ -55,7 +55,7 @@ func (discard) Shutdown(context.Context) error                            { retu
 
 func nearHitIn(ctx context.Context, j job) (worker, error) {
 	count := j.keys(tableSize)
-	n, err := openNear(j, single, userOf, 0, longLived(count))
+	n, err := openCache(j, userOf, 0, longLived(count))
 	if err != nil {
 		return worker{}, err
 	}
@@ -102,7 +102,7 @@ func sturdycHit(j job) (worker, error) {
 	count := j.keys(tableSize)
 	c := sturdyc.New[user](2*count, 10, time.Hour, 10)
 	for i := range count {
-		c.Set(key(i), userOf(i))
+		c.Set(nthKey(i), userOf(i))
 	}
 	ctx := context.Background()
 	return hits(count, func(key string) (user, error) {
@@ -122,7 +122,7 @@ func fillRistretto[V any](c *ristretto.Cache[string, V], count int, value func(i
 	return await(func() error {
 		dropped := 0
 		for i := range count {
-			if _, ok := c.Get(key(i)); !ok && !c.SetWithTTL(key(i), value(i), 1, time.Hour) {
+			if _, ok := c.Get(nthKey(i)); !ok && !c.SetWithTTL(nthKey(i), value(i), 1, time.Hour) {
 				dropped++
 			}
 			if i%1000 == 0 {
@@ -146,7 +146,7 @@ func newOtter[V any](count int, value func(int) V) (*otter.Cache[string, V], err
 		return nil, err
 	}
 	for i := range count {
-		c.Set(key(i), value(i))
+		c.Set(nthKey(i), value(i))
 	}
 	return c, nil
 }

@@ -1,0 +1,78 @@
+package main
+
+import (
+	"fmt"
+	"runtime"
+)
+
+const million = 1_000_000
+
+// heap returns what is in use after a collection.
+func heap() float64 {
+	var m runtime.MemStats
+	runtime.GC()
+	runtime.GC() // pools let go of what they hold at the second
+	runtime.ReadMemStats(&m)
+	return float64(m.HeapAlloc)
+}
+
+// perEntry measures the heap that a cache takes, its own tables included. fill returns the cache,
+// so that it lives, and a count of what it holds.
+func perEntry(count int, fill func() (c any, held int, err error)) (m result, err error) {
+	before := heap()
+	c, held, err := fill()
+	if err != nil {
+		return m, err
+	}
+	after := heap()
+	runtime.KeepAlive(c)
+	if held < count*99/100 {
+		return m, fmt.Errorf("it holds only %d of %d", held, count)
+	}
+	return result{value: (after - before) / float64(held)}, nil
+}
+
+func nearMemory(j job) (result, error) {
+	count := j.keys(million)
+	return perEntry(count, func() (any, int, error) {
+		n, err := openCache(j, smallOf, 0, longLived(count))
+		if err == nil {
+			err = n.fill(count)
+		}
+		if err != nil {
+			return nil, 0, err
+		}
+		held, err := n.local(count)
+		return n, held, err
+	})
+}
+
+func ristrettoMemory(j job) (result, error) {
+	count := j.keys(million)
+	return perEntry(count, func() (any, int, error) {
+		c, err := newRistretto[small](count)
+		if err != nil {
+			return nil, 0, err
+		}
+		err = fillRistretto(c, count, smallOf)
+		return c, held(count, c.Get), err
+	})
+}
+
+func otterMemory(j job) (result, error) {
+	count := j.keys(million)
+	return perEntry(count, func() (any, int, error) {
+		c, err := newOtter(count, smallOf)
+		return c, held(count, c.GetIfPresent), err
+	})
+}
+
+// held counts the keys that a cache knows.
+func held(count int, get func(string) (small, bool)) (n int) {
+	for i := range count {
+		if v, ok := get(nthKey(i)); ok && v == smallOf(i) {
+			n++
+		}
+	}
+	return n
+}
