@@ -1,7 +1,8 @@
--- Publishes a message, and names the server that did. A replica refuses, as it does a write: then the client closes the
--- connection, and the next one leads to the master of today.
+-- Publishes a message and identifies the server. A replica returns READONLY, which makes the client close the
+-- connection and reconnect to the current master.
 -- KEYS[1] the channel  ARGV[1] the message
--- Returns {server, seconds, microseconds, the error of INFO or ''}. The server is its run id, with the cluster's epoch if there is one, or '' if unknown.
+-- Returns {server, seconds, microseconds, the error of INFO or ''}. The server is its run ID, with the cluster's epoch if
+-- there is one, or '' if unknown.
 local info = redis.pcall('INFO', 'server', 'replication', 'cluster')
 if type(info) == 'table' and string.find(info.err or '', 'syntax') then info = redis.pcall('INFO') end -- before 7.0
 if type(info) == 'string' and string.find(info, 'role:slave', 1, true) then

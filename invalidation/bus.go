@@ -41,39 +41,39 @@ type Handler struct {
 
 // Bus delivers invalidations between processes through Redis pub/sub.
 type Bus struct {
-	config    Config
-	id        publisher
-	channel   string // of all
-	own       string // of this bus
-	rights    string // the pattern of all channels, as access lists need it
-	oneServer bool   // the client is a *redis.Client
-	calls     *transport.Runner
-	loop      *subscribe.Loop
-	out       *outbox
-	work      group.Group
-	tellers   group.Group // run the handlers
-	opened    time.Time
-	stop      chan struct{}
-	beatNow   chan struct{} // asks for a heartbeat now; holds one
-	closing   sync.Once
+	config       Config
+	id           publisher
+	channel      string // shared by all buses
+	beatChannel  string // for this bus's heartbeats
+	aclPattern   string // matches all channels; used in ACL advice
+	oneServer    bool   // the client is a *redis.Client
+	calls        *transport.Runner
+	loop         *subscribe.Loop
+	out          *outbox
+	work         group.Group
+	handlerGroup group.Group // the goroutines that run handlers
+	opened       time.Time
+	stop         chan struct{}
+	beatNow      chan struct{} // capacity 1; requests an immediate heartbeat
+	closing      sync.Once
 
-	live       atomic.Bool
-	unheard    atomic.Bool  // a confirmed subscription has ended without receiving any heartbeat
-	replaced   atomic.Bool  // another server answers, and nobody was told yet
-	heard      atomic.Int64 // when the newest heartbeat that came back was sent, in nanoseconds since opened
-	anonymous  atomic.Bool  // the server does not identify itself, so any reconnect may be a failover
-	warnedInfo atomic.Bool
-	wrong      atomic.Bool // the channel is that of another database
+	live          atomic.Bool
+	neverLive     atomic.Bool  // a confirmed subscription has ended without receiving any heartbeat
+	replaced      atomic.Bool  // the server changed, and the gap has not been reported yet
+	lastBeatSent  atomic.Int64 // the send time of the newest heartbeat received, in nanoseconds since opened
+	anonymous     atomic.Bool  // the server does not identify itself, so any reconnect may be a failover
+	warnedInfo    atomic.Bool
+	wrongDatabase atomic.Bool // the channel belongs to another database
 
 	mu               sync.Mutex
-	handlers         []*subscription // guarded by mu; in the order of Subscribe; replaced, not changed
+	handlers         []*subscription // guarded by mu; in subscription order; copied on write
 	health           Health          // guarded by mu
 	server           string          // guarded by mu; the server that answered the last beat
 	outage           outage.Tracker  // ends when a heartbeat returns
-	subscribedBefore bool            // of the receiving goroutine
-	in               *inbox          // of the receiving goroutine
-	closedInRow      int             // guarded by mu; subscriptions in a row that ended before a heartbeat came over them
-	unread           string          // of the receiving goroutine; why something came that could not be read since the last heartbeat
+	subscribedBefore bool            // owned by the receiving goroutine
+	in               *inbox          // owned by the receiving goroutine
+	earlyCloses      int             // guarded by mu; consecutive subscriptions that ended before their first heartbeat
+	unreadable       string          // owned by the receiving goroutine; the gap cause for an unreadable message since the last heartbeat
 }
 
 // ErrClosed means that the bus is closed.
@@ -94,12 +94,12 @@ func Open(rdb redis.UniversalClient, config Config) (*Bus, error) {
 		return nil, fmt.Errorf("invalidation: %w", err)
 	}
 	id := newPublisher()
-	number, sure := database(rdb)
+	number, verified := database(rdb)
 	// In a cluster the hash tag puts both channels on one node.
 	namespace := strings.NewReplacer("%", "%25", ":", "%3A").Replace(config.Namespace)
 	channel := fmt.Sprintf("%s:b:{%[1]s:%d}", namespace, number)
 	b := &Bus{
-		config: config, id: id, channel: channel, own: channel + ":" + id.String(), rights: namespace + ":b:*",
+		config: config, id: id, channel: channel, beatChannel: channel + ":" + id.String(), aclPattern: namespace + ":b:*",
 		calls: transport.NewRunner(rdb, config.Budget),
 		out:   newOutbox(), in: newInbox(config.Heartbeat), opened: time.Now(), stop: make(chan struct{}), beatNow: make(chan struct{}, 1),
 		health: Health{Gaps: map[string]uint64{}, Since: time.Now()},
@@ -108,10 +108,10 @@ func Open(rdb redis.UniversalClient, config Config) (*Bus, error) {
 	b.oneServer = oneServer
 	b.calls.Warm()
 	b.loop = subscribe.Start(rdb, subscribe.Config{
-		Channels: []string{b.channel, b.own}, Silence: config.Silence,
+		Channels: []string{b.channel, b.beatChannel}, Silence: config.Silence,
 		Live: b.subscribed, Lost: b.lost, Message: b.received,
 	})
-	b.work.Go(func() { b.beat(number, sure) })
+	b.work.Go(func() { b.beat(number, verified) })
 	b.work.Go(b.announce)
 	if oneServer {
 		b.work.Go(func() { b.watchServer(single) })
@@ -119,9 +119,9 @@ func Open(rdb redis.UniversalClient, config Config) (*Bus, error) {
 	return b, nil
 }
 
-// database returns the number of the client's database: pub/sub does not know of it, so the channel
-// carries it. A client that does not tell is taken to use 0, and checked later.
-func database(rdb redis.UniversalClient) (number int, sure bool) {
+// database returns the client's database number. Pub/sub ignores databases, so the number is part of the
+// channel name. A client that does not expose it is assumed to use 0, which checkDatabase verifies.
+func database(rdb redis.UniversalClient) (number int, verified bool) {
 	if c, ok := rdb.(interface{ Options() *redis.Options }); ok {
 		return c.Options().DB, true
 	}
@@ -130,8 +130,8 @@ func database(rdb redis.UniversalClient) (number int, sure bool) {
 
 var errHiddenDatabase = errors.New("invalidation: the wrapped Redis client uses a database other than 0; pass the *redis.Client or use database 0")
 
-// checkDatabase asks Redis which database the client uses. On the channel of another one nothing is
-// heard, so the bus does not claim to hear then.
+// checkDatabase asks Redis which database the client uses. After a mismatch the bus never becomes live,
+// because it is subscribed to the wrong channel.
 func (b *Bus) checkDatabase(number int) (checked bool) {
 	ctx := context.Background()
 	c := transport.NewCommand(ctx, "client", "info")
@@ -140,12 +140,12 @@ func (b *Bus) checkDatabase(number int) (checked bool) {
 	}
 	info, err := c.Text()
 	if err != nil {
-		return transport.Classify(err) == transport.Denied || transport.Classify(err) == transport.Reply // it may not be asked
+		return transport.Classify(err) == transport.Denied || transport.Classify(err) == transport.Reply // CLIENT INFO is unavailable, so stop asking
 	}
 	_, rest, found := strings.Cut(info, " db=")
 	text, _, _ := strings.Cut(rest, " ")
 	if uses, err := strconv.Atoi(text); found && err == nil && uses != number {
-		b.wrong.Store(true)
+		b.wrongDatabase.Store(true)
 		b.loop.Doubt(CauseDatabase, errHiddenDatabase)
 		b.config.Logger.Warn("nearside: the invalidation bus is down; local entries expire early", "error", errHiddenDatabase, "database", uses)
 	}
@@ -174,7 +174,7 @@ func (b *Bus) Close() error {
 	for _, s := range b.subscribers() {
 		s.finish()
 	}
-	running := b.tellers.Close(max(0, time.Until(deadline)))
+	running := b.handlerGroup.Close(max(0, time.Until(deadline)))
 	for _, s := range b.subscribers() {
 		s.end()
 	}
@@ -193,7 +193,7 @@ func (b *Bus) Subscribe(name string, handler Handler) (stop func()) {
 	b.handlers = append(slices.Clip(b.handlers), s)
 	b.mu.Unlock()
 	if !handler.Inline {
-		b.tellers.Go(func() {
+		b.handlerGroup.Go(func() {
 			s.run(func(value any, stack []byte) {
 				b.countGap(CausePanic)
 				b.config.Logger.Error("nearside: an invalidation handler panicked and will receive a gap", "name", name, "panic", value, "stack", string(stack))
@@ -208,10 +208,10 @@ func (b *Bus) Subscribe(name string, handler Handler) (stop func()) {
 	}
 }
 
-// hand tells the chosen subscriptions of an event.
-func (b *Bus) hand(e event, to func(*subscription) bool) {
+// dispatch delivers an event to the matching subscriptions.
+func (b *Bus) dispatch(e event, to func(*subscription) bool) {
 	for _, s := range b.subscribers() {
-		if to(s) && !s.tell(e) {
+		if to(s) && !s.deliver(e) {
 			b.countGap(CauseSlow)
 		}
 	}
@@ -223,9 +223,8 @@ func (b *Bus) subscribers() []*subscription {
 	return b.handlers
 }
 
-// beat sends the heartbeats. Nothing else is sent from its goroutine, so that nothing holds them
-// up.
-func (b *Bus) beat(database int, sure bool) {
+// beat sends heartbeats. It has a dedicated goroutine, so that other messages cannot delay them.
+func (b *Bus) beat(database int, verified bool) {
 	ticker := time.NewTicker(b.config.Heartbeat)
 	defer ticker.Stop()
 	for {
@@ -236,7 +235,7 @@ func (b *Bus) beat(database int, sure bool) {
 			return
 		}
 		b.sendBeat()
-		sure = sure || b.checkDatabase(database)
+		verified = verified || b.checkDatabase(database)
 	}
 }
 
@@ -251,19 +250,19 @@ func (b *Bus) announce() {
 			if first {
 				ticker.Reset(b.config.Heartbeat)
 			}
-			b.sendLast(b.out.announce())
+			b.sendAnnouncement(b.out.announce())
 		case <-b.stop:
-			b.sendLast(b.out.announceAll())
+			b.sendAnnouncement(b.out.announceAll())
 			return
 		}
 	}
 }
 
-// sendLast tells the others which numbers this bus has used, and first, in one message, which of
-// these mean nothing. What fails is told at the next heartbeat.
-func (b *Bus) sendLast(l last) {
-	if len(l.void) > 0 {
-		if _, err := b.send(b.channel, message{kind: voidMessage, from: b.id, numbers: l.void}); err != nil {
+// sendAnnouncement publishes the skipped sequence numbers and then the latest one. After a failure, the next
+// interval repeats them.
+func (b *Bus) sendAnnouncement(l announcement) {
+	if len(l.skipped) > 0 {
+		if _, err := b.send(b.channel, message{kind: skipMessage, from: b.id, numbers: l.skipped}); err != nil {
 			return
 		}
 	}
@@ -275,9 +274,9 @@ func (b *Bus) sendLast(l last) {
 	}
 }
 
-// sendBeat publishes a heartbeat by the way that commands go. Its reply names the server.
+// sendBeat publishes a heartbeat over a command connection, and detects a server change from the reply.
 func (b *Bus) sendBeat() {
-	server, err := b.send(b.own, message{kind: beatMessage, from: b.id, first: uint64(time.Since(b.opened))})
+	server, err := b.send(b.beatChannel, message{kind: beatMessage, from: b.id, first: uint64(time.Since(b.opened))})
 	if err != nil {
 		b.problem(fmt.Errorf("invalidation: publish a heartbeat (eval, evalsha, publish, time): %w", err))
 	}

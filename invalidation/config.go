@@ -35,7 +35,7 @@ type Config struct {
 // ConfigError describes an invalid field or argument and how to correct it.
 type ConfigError = option.Error
 
-// withDefaults returns the configuration with its defaults filled in, or says what cannot be used.
+// withDefaults fills in the defaults and reports invalid fields.
 func (c Config) withDefaults() (Config, error) {
 	c.Namespace = option.Namespace(c.Namespace)
 	if c.Logger == nil {

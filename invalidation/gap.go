@@ -22,10 +22,10 @@ const (
 	CausePanic = "panic" // one subscription's handler panicked
 )
 
-// gap tells all handlers.
+// gap reports a gap to all handlers.
 func (b *Bus) gap(cause string) {
 	b.countGap(cause)
-	b.hand(event{kind: gapEvent, cause: cause}, func(*subscription) bool { return true })
+	b.dispatch(event{kind: gapEvent, cause: cause}, func(*subscription) bool { return true })
 }
 
 func (b *Bus) countGap(cause string) {

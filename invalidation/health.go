@@ -27,9 +27,9 @@ func (b *Bus) Live() bool {
 	if b == nil || !b.live.Load() {
 		return false
 	}
-	// The watch gives the subscription up in time. Should it be held up, the age of the heartbeat
-	// tells all the same.
-	return int64(time.Since(b.opened))-b.heard.Load() < int64(b.config.Silence+b.config.Silence/4)
+	// The subscription loop normally detects silence first. Checking the heartbeat's age covers a stalled
+	// loop.
+	return int64(time.Since(b.opened))-b.lastBeatSent.Load() < int64(b.config.Silence+b.config.Silence/4)
 }
 
 // Health returns the state of the bus. For a nil Bus, Problem reports that it is disabled.
@@ -41,15 +41,15 @@ func (b *Bus) Health() Health {
 	defer b.mu.Unlock()
 	h := b.health
 	h.Live, h.Gaps = b.Live(), maps.Clone(h.Gaps)
-	if b.wrong.Load() {
+	if b.wrongDatabase.Load() {
 		h.Problem = errHiddenDatabase
 	}
 	return h
 }
 
-// closedEarly is how many subscriptions in a row must be closed before a heartbeat for that to be
-// no passing fault.
-const closedEarly = 5
+// maxEarlyCloses is the number of consecutive subscriptions that close before their first heartbeat, from
+// which the fault is considered persistent.
+const maxEarlyCloses = 5
 
 // problem records why the bus is down, and logs errors that need an operator.
 func (b *Bus) problem(err error) {
@@ -57,10 +57,10 @@ func (b *Bus) problem(err error) {
 	b.mu.Lock()
 	switch class := transport.Classify(err); {
 	case class == transport.Denied:
-		remedy = class.Remedy("invalidation") + ", including &" + b.rights + " ~" + b.rights
+		remedy = class.Remedy("invalidation") + ", including &" + b.aclPattern + " ~" + b.aclPattern
 	case class == transport.Unauthenticated, class == transport.Reply:
 		remedy = transport.Remedy(err, "invalidation")
-	case class == transport.Transport && b.closedInRow >= closedEarly && !transport.DialFailed(err):
+	case class == transport.Transport && b.earlyCloses >= maxEarlyCloses && !transport.DialFailed(err):
 		remedy = "the connection is repeatedly closed during the handshake or SUBSCRIBE; check that Redis and any proxy " +
 			"allow HELLO, AUTH, CLIENT and SUBSCRIBE"
 	}

@@ -2,21 +2,20 @@ package invalidation
 
 import "time"
 
-// inbox knows which numbers of the other publishers came. It belongs to the goroutine that
-// receives.
+// inbox tracks the sequence numbers received from other publishers. It is owned by the receiving goroutine.
 type inbox struct {
-	from  map[publisher]*heard
-	young time.Time // until then, the last number of a publisher covers what came before the subscription, and no more
+	from       map[publisher]*sequence
+	graceUntil time.Time // until then, announcements cover only messages sent before the subscription
 	// Until joining, a publisher's numbers below the first one received count as sent before the subscription.
 	// It is set only for a single server, which delivers every later message.
 	joining time.Time
 }
 
-// heard is what came from one publisher.
-type heard struct {
+// sequence is the receive state for one publisher.
+type sequence struct {
 	known  bool                // whether base is known yet
-	base   uint64              // all up to this came, or its lack was reported
-	above  map[uint64]struct{} // what came above base
+	base   uint64              // all numbers up to this were received or reported missing
+	above  map[uint64]struct{} // the numbers received above base
 	when   time.Time
 	lowest uint64 // the lowest number received, or 0
 }
@@ -27,14 +26,14 @@ const (
 	idlePublisher = 10 * time.Minute
 )
 
-// newInbox begins with a subscription. A publisher tells of what is a heartbeat old: so in the
-// first heartbeat it tells of what came before.
+// newInbox returns the inbox for a new subscription. Announcements lag by one heartbeat, so those in the
+// first interval refer to messages sent before it.
 func newInbox(heartbeat time.Duration) *inbox {
-	return &inbox{from: map[publisher]*heard{}, young: time.Now().Add(heartbeat)}
+	return &inbox{from: map[publisher]*sequence{}, graceUntil: time.Now().Add(heartbeat)}
 }
 
-// of returns what came from a publisher, or nil if there are too many to follow.
-func (i *inbox) of(p publisher, now time.Time) *heard {
+// sequenceOf returns the state for a publisher, or nil if there are too many to track.
+func (i *inbox) sequenceOf(p publisher, now time.Time) *sequence {
 	h := i.from[p]
 	if h == nil {
 		if len(i.from) >= maxPublishers {
@@ -47,16 +46,16 @@ func (i *inbox) of(p publisher, now time.Time) *heard {
 		if len(i.from) >= maxPublishers {
 			return nil
 		}
-		h = &heard{above: map[uint64]struct{}{}}
+		h = &sequence{above: map[uint64]struct{}{}}
 		i.from[p] = h
 	}
 	h.when = now
 	return h
 }
 
-// receive records a numbered message. It reports false if that cannot be followed any more.
+// receive records a sequence number. It reports false if the tracking limits are exceeded.
 func (i *inbox) receive(from publisher, number uint64, now time.Time) bool {
-	h := i.of(from, now)
+	h := i.sequenceOf(from, now)
 	if h == nil || len(h.above) >= maxAbove {
 		return false
 	}
@@ -72,15 +71,15 @@ func (i *inbox) receive(from publisher, number uint64, now time.Time) bool {
 	return true
 }
 
-// missing records the last number of a publisher, and reports whether one up to it is missing.
+// missing processes an announcement, and reports whether any number up to it was not received.
 func (i *inbox) missing(m *message, now time.Time) bool {
-	h := i.of(m.from, now)
+	h := i.sequenceOf(m.from, now)
 	if h == nil {
 		return true
 	}
 	if !h.known {
 		h.known, h.base = true, max(m.first, 1)-1
-		if now.Before(i.young) {
+		if now.Before(i.graceUntil) {
 			h.base = max(h.base, m.number)
 		}
 		for number := range h.above {
@@ -90,7 +89,7 @@ func (i *inbox) missing(m *message, now time.Time) bool {
 		}
 	}
 	if now.Before(i.joining) {
-		h.base = max(h.base, min(m.number, h.lowest-1)) // without any, the subtraction wraps around
+		h.base = max(h.base, min(m.number, h.lowest-1)) // wraps around if none was received
 	}
 	missing := false
 	for ; h.base < m.number; h.base++ {

@@ -7,7 +7,7 @@ import (
 	"math/rand/v2"
 )
 
-// publisher names one bus, for as long as it is open.
+// publisher identifies a bus for its lifetime.
 type publisher [8]byte
 
 func newPublisher() (p publisher) {
@@ -23,28 +23,28 @@ func (p publisher) String() string { return hex.EncodeToString(p[:]) }
 //	3  1  format
 //	4  1  kind
 //	5  8  publisher
-//	13 8  number: of keysMessage and allMessage its own, of lastMessage the publisher's last one
-//	21 8  first: of lastMessage the first number that the publisher has told of since it was silent, of beatMessage when it was
-//	      sent, in nanoseconds since its bus was opened
-//	29    of voidMessage: numbers, eight bytes each
-//	29    of keysMessage, allMessage and wakeMessage: the name and the keys, each after its length in four bytes
+//	13 8  number: the sequence number; for lastMessage, the publisher's latest
+//	21 8  first: for lastMessage, the first number since the publisher was last idle;
+//	      for beatMessage, the send time in ns since Open
+//	29    skipMessage: sequence numbers, eight bytes each
+//	29    keysMessage, allMessage and wakeMessage: the name and the keys, each prefixed with a four-byte length
 const (
 	messageMagic  = "\x9fNB"
 	messageFormat = '1'
 	headerBytes   = 29
 )
 
-// The kinds of a message.
+// Message kinds.
 const (
-	keysMessage byte = 'k' // keys to forget
-	allMessage  byte = 'a' // all keys of the name are to be forgotten
-	wakeMessage byte = 'w' // keys that somebody waits for; it has no number, and may be lost
-	voidMessage byte = 'v' // numbers of messages that were certainly not published
-	lastMessage byte = 'l' // the numbers that a publisher has used
-	beatMessage byte = 'b' // a heartbeat, on the channel of its own bus
+	keysMessage byte = 'k' // invalidates keys
+	allMessage  byte = 'a' // invalidates all keys under a name
+	wakeMessage byte = 'w' // wakes waiters for keys; unnumbered, so it may be lost
+	skipMessage byte = 'v' // sequence numbers that were never published
+	lastMessage byte = 'l' // announces the publisher's latest sequence number
+	beatMessage byte = 'b' // a heartbeat, on the sender's own channel
 )
 
-// maxMessageBytes bounds a message. Publish makes several of what is longer.
+// maxMessageBytes bounds a message. Publish splits larger ones.
 const maxMessageBytes = 64 << 10
 
 type message struct {
@@ -53,10 +53,10 @@ type message struct {
 	number, first uint64
 	name          string
 	keys          []string
-	numbers       []uint64 // of voidMessage
+	numbers       []uint64 // for skipMessage
 }
 
-// text writes the message.
+// text returns the encoded message.
 func (m *message) text() string {
 	var few [256]byte
 	return string(m.append(few[:0]))
@@ -90,7 +90,7 @@ var (
 	errBrokenMessage = errors.New("invalidation: malformed message")
 )
 
-// parseMessage reads a message. Its texts are views into the payload.
+// parseMessage decodes a message. Its strings alias the payload.
 func parseMessage(payload string) (message, error) {
 	if len(payload) < len(messageMagic)+1 || payload[:len(messageMagic)] != messageMagic {
 		return message{}, errNotAMessage
@@ -112,7 +112,7 @@ func parseMessage(payload string) (message, error) {
 			return message{}, errBrokenMessage
 		}
 		return m, nil
-	case voidMessage:
+	case skipMessage:
 		if len(rest)%8 != 0 {
 			return message{}, errBrokenMessage
 		}

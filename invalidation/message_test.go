@@ -120,14 +120,14 @@ func TestOutbox_AnnouncesCompletedMessagesTwice(t *testing.T) {
 	tell(3, 3)
 	tell(0, 0)
 	o.done(o.next(), true)
-	if l := o.announce(); len(l.void) != 1 || l.void[0] != 4 || l.number != 0 {
+	if l := o.announce(); len(l.skipped) != 1 || l.skipped[0] != 4 || l.number != 0 {
 		t.Errorf("tells %+v, want that 4 is void", l)
 	}
-	if l := o.announceAll(); l.number != 4 || len(l.void) != 1 {
+	if l := o.announceAll(); l.number != 4 || len(l.skipped) != 1 {
 		t.Errorf("tells %+v in the end", l)
 	}
 	tell(4, 4)
-	if l := o.announce(); len(l.void) != 0 {
+	if l := o.announce(); len(l.skipped) != 0 {
 		t.Errorf("tells %+v again", l)
 	}
 }

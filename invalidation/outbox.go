@@ -5,27 +5,27 @@ import (
 	"sync"
 )
 
-// outbox numbers the messages of this bus, and knows which numbers it may tell of.
+// outbox assigns sequence numbers to this bus's messages, and decides which to announce.
 type outbox struct {
 	mu          sync.Mutex
-	last        uint64              // the last number given out; all fields are guarded by mu
-	open        map[uint64]struct{} // given out, and perhaps still on its way to Redis
-	void        []uint64            // not published, and not told of yet
-	settledUpTo uint64              // what could be told of one heartbeat ago: messages told of had that long to arrive
-	latest      uint64              // the last that was told
-	first       uint64              // the first number since this bus was last silent
-	again       bool                // latest is to be told once more
+	last        uint64              // the last number assigned; all fields are guarded by mu
+	open        map[uint64]struct{} // assigned, and possibly still in transit to Redis
+	skipped     []uint64            // never published, and not yet announced as skipped
+	settledUpTo uint64              // complete as of one heartbeat ago; the delay gives messages time to arrive
+	latest      uint64              // the last number announced
+	first       uint64              // the first number since this bus was last idle
+	again       bool                // latest must be announced once more
 }
 
-// last is what to tell the others.
-type last struct {
-	number, first uint64 // 0: nothing
-	void          []uint64
+// announcement is the sequence state to publish.
+type announcement struct {
+	number, first uint64 // 0 if there is nothing to announce
+	skipped       []uint64
 }
 
 func newOutbox() *outbox { return &outbox{open: map[uint64]struct{}{}, first: 1} }
 
-// next gives out a number.
+// next assigns a sequence number.
 func (o *outbox) next() uint64 {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -34,38 +34,36 @@ func (o *outbox) next() uint64 {
 	return o.last
 }
 
-// done says that a message was published, or that nobody knows: then those who lack it have a gap;
-// or that it is void.
-func (o *outbox) done(number uint64, void bool) {
+// done completes a message. Unless it is skipped, subscribers that did not receive it will detect a gap.
+func (o *outbox) done(number uint64, skipped bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if _, ok := o.open[number]; !ok {
 		return
 	}
 	delete(o.open, number)
-	if void && len(o.void) < maxVoid { // past that they count as lost
-		o.void = append(o.void, number)
+	if skipped && len(o.skipped) < maxSkipped { // further ones cause a gap
+		o.skipped = append(o.skipped, number)
 	}
 }
 
-// maxVoid bounds the void numbers that wait to be told.
-const maxVoid = 1000
+// maxSkipped bounds the skipped numbers that await an announcement.
+const maxSkipped = 1000
 
-// announce is called once a heartbeat, and says what to tell the others. It says the same again
-// until told is called.
-func (o *outbox) announce() (l last) {
+// announce returns the announcement for this heartbeat. It is repeated until announced is called.
+func (o *outbox) announce() (l announcement) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	complete := o.last
 	for number := range o.open {
 		complete = min(complete, number-1)
 	}
-	ripe := o.settledUpTo
+	due := o.settledUpTo
 	o.settledUpTo = complete
-	l.void = slices.Clone(o.void)
+	l.skipped = slices.Clone(o.skipped)
 	switch {
-	case ripe > o.latest:
-		l.number, l.first = ripe, o.first
+	case due > o.latest:
+		l.number, l.first = due, o.first
 	case o.again:
 		l.number, l.first = o.latest, o.first
 	case o.latest == o.last:
@@ -74,22 +72,22 @@ func (o *outbox) announce() (l last) {
 	return l
 }
 
-// announceAll is called when the bus ends, and says what was not told yet.
-func (o *outbox) announceAll() (l last) {
+// announceAll returns the final announcement, for Close.
+func (o *outbox) announceAll() (l announcement) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.last > o.latest || o.again {
 		l.number, l.first = o.last, o.first
 	}
-	l.void = slices.Clone(o.void)
+	l.skipped = slices.Clone(o.skipped)
 	return l
 }
 
-// announced says that the others were told.
-func (o *outbox) announced(l last) {
+// announced records that an announcement was published.
+func (o *outbox) announced(l announcement) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.again = l.number > o.latest
 	o.latest = max(o.latest, l.number)
-	o.void = slices.DeleteFunc(o.void, func(n uint64) bool { return slices.Contains(l.void, n) })
+	o.skipped = slices.DeleteFunc(o.skipped, func(n uint64) bool { return slices.Contains(l.skipped, n) })
 }

@@ -65,20 +65,20 @@ func (b *Bus) publish(ctx context.Context, name string, out Outgoing) error {
 // Outgoing is a message that the caller publishes, typically in the script that makes the change.
 type Outgoing struct {
 	Channel, Payload string
-	done             func(void bool)
+	done             func(skipped bool)
 }
 
 // Prepare assigns a sequence number to a message. The caller must call Done or Void. Until then,
 // heartbeats do not announce this or any later number, so subscribers cannot detect their loss.
 func (b *Bus) Prepare(name string, keys ...string) Outgoing {
 	m := message{kind: keysMessage, from: b.id, number: b.out.next(), name: name, keys: keys}
-	return Outgoing{b.channel, m.text(), func(void bool) { b.out.done(m.number, void) }}
+	return Outgoing{b.channel, m.text(), func(skipped bool) { b.out.done(m.number, skipped) }}
 }
 
 // PrepareAll is like Prepare for a message to Handler.All.
 func (b *Bus) PrepareAll(name string) Outgoing {
 	m := message{kind: allMessage, from: b.id, number: b.out.next(), name: name}
-	return Outgoing{b.channel, m.text(), func(void bool) { b.out.done(m.number, void) }}
+	return Outgoing{b.channel, m.text(), func(skipped bool) { b.out.done(m.number, skipped) }}
 }
 
 // PrepareWake returns a message for Handler.Wake. It has no sequence number, so publishing it is

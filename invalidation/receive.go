@@ -6,23 +6,23 @@ import (
 	"time"
 )
 
-// lost, subscribed and received are called by the loop, one at a time.
+// The subscription loop calls lost, subscribed and received sequentially.
 
 func (b *Bus) lost(cause string, err error) {
-	b.unheard.Store(cause == CauseSilence && !b.live.Load())
+	b.neverLive.Store(cause == CauseSilence && !b.live.Load())
 	b.mu.Lock()
 	switch {
 	case cause == CauseSilence || cause == CauseUnconfirmed:
-		if b.health.Problem == nil { // else that says more
+		if b.health.Problem == nil { // an earlier error is more specific
 			b.health.Problem = err
 		}
 		b.mu.Unlock()
 	default:
-		b.closedInRow++
+		b.earlyCloses++
 		b.mu.Unlock()
 		b.problem(fmt.Errorf("invalidation: subscribe: %w", err))
 	}
-	if b.setLive(false) { // else nobody was told since the last gap that anything would be heard
+	if b.setLive(false) { // if the bus was not live, handlers have already received a gap
 		if cause == CauseNewServer {
 			b.replaced.Store(false)
 		}
@@ -40,7 +40,7 @@ func (b *Bus) subscribed() {
 	}
 	b.subscribedBefore = true
 	select {
-	case b.beatNow <- struct{}{}: // the first heartbeat will tell whether anything comes
+	case b.beatNow <- struct{}{}: // the bus becomes live when the first heartbeat returns
 	default:
 	}
 }
@@ -49,22 +49,22 @@ func (b *Bus) received(channel, payload string) {
 	m, err := parseMessage(payload)
 	switch {
 	case errors.Is(err, errNewerMessage):
-		b.unread = CauseNewer
+		b.unreadable = CauseNewer
 		return
 	case errors.Is(err, errBrokenMessage):
-		b.unread = CauseBroken
+		b.unreadable = CauseBroken
 		return
 	case err != nil:
 		b.mu.Lock()
 		b.health.Malformed++
 		b.mu.Unlock()
 		return
-	case m.kind == wakeMessage: // its own, too: the waiter may be another goroutine of this process
-		b.hand(event{kind: m.kind, keys: m.keys}, m.isFor)
+	case m.kind == wakeMessage: // including this bus's own, since the waiter may be in this process
+		b.dispatch(event{kind: m.kind, keys: m.keys}, m.isFor)
 		return
 	case m.from == b.id:
-		if m.kind == beatMessage && channel == b.own {
-			b.heardBeat(b.opened.Add(time.Duration(m.first)))
+		if m.kind == beatMessage && channel == b.beatChannel {
+			b.receivedBeat(b.opened.Add(time.Duration(m.first)))
 		}
 		return
 	case channel != b.channel:
@@ -76,11 +76,11 @@ func (b *Bus) received(channel, payload string) {
 		b.mu.Lock()
 		b.health.Received++
 		b.mu.Unlock()
-		b.hand(event{kind: m.kind, keys: m.keys}, m.isFor)
-		b.came(m.from, m.number, now)
-	case voidMessage:
+		b.dispatch(event{kind: m.kind, keys: m.keys}, m.isFor)
+		b.recordSequence(m.from, m.number, now)
+	case skipMessage:
 		for _, number := range m.numbers {
-			b.came(m.from, number, now)
+			b.recordSequence(m.from, number, now)
 		}
 	case lastMessage:
 		if b.in.missing(&m, now) {
@@ -92,31 +92,30 @@ func (b *Bus) received(channel, payload string) {
 // isFor reports whether a message is for a subscription.
 func (m *message) isFor(s *subscription) bool { return s.name == m.name }
 
-// came records the number of a message.
-func (b *Bus) came(from publisher, number uint64, now time.Time) {
+// recordSequence records the sequence number of a received message.
+func (b *Bus) recordSequence(from publisher, number uint64, now time.Time) {
 	if !b.in.receive(from, number, now) {
 		b.in = newInbox(b.config.Heartbeat)
 		b.gap(CauseOverflow)
 	}
 }
 
-// heardBeat records that a heartbeat has come back. It says what was heard until it was sent, and
-// nothing of later.
-func (b *Bus) heardBeat(sent time.Time) {
+// receivedBeat records a returned heartbeat. It proves delivery only up to the time it was sent.
+func (b *Bus) receivedBeat(sent time.Time) {
 	b.loop.Beat(sent)
-	b.heard.Store(max(b.heard.Load(), int64(sent.Sub(b.opened))))
+	b.lastBeatSent.Store(max(b.lastBeatSent.Load(), int64(sent.Sub(b.opened))))
 	now := time.Now()
-	if lag := now.Sub(sent); lag < b.config.Silence && !b.live.Load() && !b.wrong.Load() {
+	if lag := now.Sub(sent); lag < b.config.Silence && !b.live.Load() && !b.wrongDatabase.Load() {
 		b.gap(CauseSubscribed)
 		b.setLive(true)
 	}
-	if b.unread != "" { // one gap a heartbeat, however many messages could not be read
-		b.gap(b.unread)
-		b.unread = ""
+	if b.unreadable != "" { // at most one gap per heartbeat for unreadable messages
+		b.gap(b.unreadable)
+		b.unreadable = ""
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.closedInRow = 0
+	b.earlyCloses = 0
 	b.outage.Recover()
 	b.health.Problem = nil
 	b.health.LastBeat, b.health.Lag = now, now.Sub(sent)

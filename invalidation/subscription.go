@@ -5,11 +5,10 @@ import (
 	"sync"
 )
 
-// maxQueued is how many events a handler may be behind. At more they are dropped, and a gap takes
-// their place.
+// maxQueued bounds a handler's queue. On overflow, the queue is replaced by a gap.
 const maxQueued = 1024
 
-// event is what a handler is told.
+// event is a pending call of a handler.
 type event struct {
 	kind  byte // keysMessage, allMessage, wakeMessage or gapEvent
 	keys  []string
@@ -18,29 +17,29 @@ type event struct {
 
 const gapEvent byte = 'g'
 
-// subscription is a handler, and the events that it has not been told yet. They wait in a queue of
-// its own, so that no handler holds up the bus or another handler.
+// subscription is a handler and its undelivered events. Each has a separate queue, so that a slow handler
+// cannot block the bus or other handlers.
 type subscription struct {
 	name    string
 	handler Handler
-	wake    chan struct{} // holds one
+	wake    chan struct{} // capacity 1
 	ended   chan struct{} // closed by end
 
-	mu     sync.Mutex
-	queue  []event // guarded by mu
-	last   bool    // guarded by mu; what is queued is the last
-	isOver bool    // guarded by mu; nothing is called any more
+	mu      sync.Mutex
+	queue   []event // guarded by mu
+	last    bool    // guarded by mu; no more events are accepted
+	stopped bool    // guarded by mu; no more calls are started
 }
 
-// tell hands an event to the handler. It reports false if the queue was full and is a gap now.
-func (s *subscription) tell(e event) (kept bool) {
+// deliver passes an event to the handler. It reports false if the queue overflowed and was replaced by a gap.
+func (s *subscription) deliver(e event) (kept bool) {
 	if s.handler.Inline {
 		s.call(e)
 		return true
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.last || s.isOver {
+	if s.last || s.stopped {
 		return true
 	}
 	kept = len(s.queue) < maxQueued
@@ -69,12 +68,12 @@ func (s *subscription) run(panicked func(value any, stack []byte)) {
 			case <-s.ended:
 			}
 		case busy:
-			s.guarded(e, panicked)
+			s.safeCall(e, panicked)
 		}
 	}
 }
 
-// What run is to do next.
+// States returned by next.
 const (
 	busy = iota
 	idle
@@ -85,7 +84,7 @@ func (s *subscription) next() (e event, state int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
-	case s.isOver, len(s.queue) == 0 && s.last:
+	case s.stopped, len(s.queue) == 0 && s.last:
 		return e, over
 	case len(s.queue) == 0:
 		return e, idle
@@ -94,13 +93,13 @@ func (s *subscription) next() (e event, state int) {
 	return e, busy
 }
 
-// guarded calls the handler. One that panics may have missed what it was told: it has a gap.
-func (s *subscription) guarded(e event, panicked func(value any, stack []byte)) {
+// safeCall calls the handler. After a panic it queues a gap, because the event may not have been applied.
+func (s *subscription) safeCall(e event, panicked func(value any, stack []byte)) {
 	defer func() {
 		if value := recover(); value != nil {
 			panicked(value, debug.Stack())
 			if e.kind != gapEvent {
-				s.tell(event{kind: gapEvent, cause: CausePanic})
+				s.deliver(event{kind: gapEvent, cause: CausePanic})
 			}
 		}
 	}()
@@ -121,7 +120,7 @@ func (s *subscription) call(e event) {
 	}
 }
 
-// finish lets the handler be told what is queued, and nothing after it.
+// finish stops accepting events, and lets the queue drain.
 func (s *subscription) finish() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -132,12 +131,12 @@ func (s *subscription) finish() {
 	}
 }
 
-// end lets nothing be called any more, but for what is being called.
+// end discards the queue. A running call is not interrupted.
 func (s *subscription) end() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !s.isOver {
-		s.isOver = true
+	if !s.stopped {
+		s.stopped = true
 		close(s.ended)
 	}
 }

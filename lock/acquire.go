@@ -14,29 +14,29 @@ import (
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// attempt asks for a lock once. What is taken without a lease for it is released in the background,
-// but not what a waiting caller may have taken on one Redis: it tries again with the same owner.
-// The answer says what is known of who has the lock, if the error is ErrBusy.
-func (l *Locker) attempt(ctx context.Context, p place, owner string, waits bool) (*Lease, answer, error) {
-	if !l.tries.Enter() {
-		return nil, answer{}, ErrClosed
+// attempt makes one attempt to acquire a lock. If it returns no lease, any lock that it may have taken is
+// released in the background, except for a waiting caller on a single Redis, which retries with the same
+// owner. With ErrBusy, the response describes the holder.
+func (l *Locker) attempt(ctx context.Context, p lockSpec, owner string, waits bool) (*Lease, response, error) {
+	if !l.attempts.Enter() {
+		return nil, response{}, ErrClosed
 	}
-	defer l.tries.Leave()
+	defer l.attempts.Leave()
 	if err := ctx.Err(); err != nil {
-		return nil, answer{}, err
+		return nil, response{}, err
 	}
 	if len(l.nodes) > 1 {
 		p.minUptime, p.ended = transport.Millis(max(p.ttl, l.options.TTL)), new(atomic.Bool)
 	}
-	count := l.ask(ctx, outcomeHeld, func(ctx context.Context, n *node) answer { return n.acquire(ctx, p, owner, waits) })
+	count := l.broadcast(ctx, outcomeHeld, func(ctx context.Context, n *node) response { return n.acquire(ctx, p, owner, waits) })
 	if count.agreed && len(l.nodes) > 1 {
 		l.discountRestarted(ctx, &count, p.ttl)
 	}
 	var lease *Lease
-	defer func() { // also if the fence source panics
+	defer func() { // deferred because the fence source may panic
 		if lease == nil && (count.agreed || !waits || len(l.nodes) > 1 || l.open.Err() != nil) {
 			p.end()
-			l.releaseBehind(p, owner, count.perhaps)
+			l.releaseInBackground(p, owner, count.mayHold)
 		}
 	}()
 	err := error(nil)
@@ -56,13 +56,13 @@ func (l *Locker) attempt(ctx context.Context, p place, owner string, waits bool)
 	return lease, count.busy, err
 }
 
-// lease makes a lease of a lock that was taken: it lets the nodes agree on a fence, and checks that
-// there is time left.
-func (l *Locker) lease(ctx context.Context, p place, owner string, count tally) (*Lease, error) {
+// lease completes an acquisition. It makes the nodes agree on a fence and checks that the lock has not
+// expired in the meantime.
+func (l *Locker) lease(ctx context.Context, p lockSpec, owner string, count tally) (*Lease, error) {
 	fence, sent := count.fence, count.sent
-	if len(l.nodes) > 1 && !count.oneFence {
-		raised := l.ask(ctx, outcomeHeld, func(ctx context.Context, n *node) answer {
-			return twice(ctx, func() answer { return n.renew(ctx, p, owner, fence) })
+	if len(l.nodes) > 1 && !count.sameFence {
+		raised := l.broadcast(ctx, outcomeHeld, func(ctx context.Context, n *node) response {
+			return retryOnce(ctx, func() response { return n.renew(ctx, p, owner, fence) })
 		})
 		if !raised.agreed {
 			return nil, raised.failure(ctx)
@@ -89,15 +89,15 @@ func (l *Locker) lease(ctx context.Context, p place, owner string, count tally) 
 		return nil, ErrClosed
 	}
 	lease := newLease(ctx, l, p, owner, fence, sent)
-	lease.watch()
+	lease.startTimers()
 	l.leases[lease] = struct{}{}
 	return lease, nil
 }
 
-// ask asks all nodes at once, until a majority gives the wanted answer or none can any more. The
-// calls to the others go on.
-func (l *Locker) ask(ctx context.Context, wanted outcome, call func(context.Context, *node) answer) tally {
-	count := tally{nodes: len(l.nodes), missing: len(l.nodes), wanted: wanted, perhaps: l.nodes}
+// broadcast calls all nodes concurrently, until a majority returns the wanted outcome or no longer can. The
+// remaining calls finish in the background.
+func (l *Locker) broadcast(ctx context.Context, wanted outcome, call func(context.Context, *node) response) tally {
+	count := tally{nodes: len(l.nodes), missing: len(l.nodes), wanted: wanted, mayHold: l.nodes}
 	if len(l.nodes) == 1 {
 		count.add(l.nodes[0], call(ctx, l.nodes[0]))
 		return count
@@ -108,13 +108,13 @@ func (l *Locker) ask(ctx context.Context, wanted outcome, call func(context.Cont
 	count.pending = answers
 	for _, n := range l.nodes {
 		if !l.work.Go(func() { answers <- reply{n, call(background, n)} }) {
-			answers <- reply{n, answer{outcome: outcomeRefused, err: ErrClosed}}
+			answers <- reply{n, response{outcome: outcomeRefused, err: ErrClosed}}
 		}
 	}
 	for !count.decided() {
 		select {
 		case a := <-answers:
-			count.add(a.node, a.answer)
+			count.add(a.node, a.response)
 		case <-ctx.Done():
 			return count
 		}
@@ -122,43 +122,43 @@ func (l *Locker) ask(ctx context.Context, wanted outcome, call func(context.Cont
 	return count
 }
 
-// reply is the answer of one node.
+// reply is a response and the node that sent it.
 type reply struct {
 	node *node
-	answer
+	response
 }
 
-// tally counts the answers of the nodes.
+// tally counts the responses of the nodes.
 type tally struct {
-	nodes, missing int // missing have not answered
+	nodes, missing int // missing counts the nodes that have not replied
 	wanted         outcome
-	agreed         bool    // a majority gave the wanted answer
-	perhaps        []*node // the call had an effect there, or may have one
+	agreed         bool    // a majority returned the wanted outcome
+	mayHold        []*node // nodes on which the call took effect or may still do so
 	of             [outcomes]int
 	replies        []reply
 	pending        <-chan reply // delivers the missing replies
 
-	fence    uint64        // the highest of those that gave the wanted answer
-	left     time.Duration // the longest of them
-	oneFence bool          // they all have that one
-	sent     time.Time     // when the first of them was asked
-	busy     answer        // the one that ends first
-	err      error
+	fence     uint64        // the highest among the wanted responses
+	left      time.Duration // the longest among the wanted responses
+	sameFence bool          // all wanted responses have the same fence
+	sent      time.Time     // the earliest send time among the wanted responses
+	busy      response      // the busy response that expires first
+	err       error
 }
 
 func (t *tally) quorum() int { return t.nodes/2 + 1 }
 
-func (t *tally) add(n *node, a answer) {
+func (t *tally) add(n *node, a response) {
 	t.missing--
 	t.of[a.outcome]++
 	t.replies = append(t.replies, reply{n, a})
 	if a.outcome != outcomeHeld && a.outcome != outcomeUnknown {
-		t.perhaps = slices.DeleteFunc(slices.Clone(t.perhaps), func(other *node) bool { return other == n })
+		t.mayHold = slices.DeleteFunc(slices.Clone(t.mayHold), func(other *node) bool { return other == n })
 	}
 	switch {
 	case a.outcome == t.wanted:
 		first := t.of[t.wanted] == 1
-		t.oneFence = first || t.oneFence && a.fence == t.fence
+		t.sameFence = first || t.sameFence && a.fence == t.fence
 		t.fence, t.left = max(t.fence, a.fence), max(t.left, a.left)
 		if first || a.sent.Before(t.sent) {
 			t.sent = a.sent
@@ -173,7 +173,7 @@ func (t *tally) add(n *node, a answer) {
 
 func (t *tally) decided() bool { return t.agreed || t.of[t.wanted]+t.missing < t.quorum() }
 
-// failure says why a majority did not give the wanted answer.
+// failure returns the reason why no majority returned the wanted outcome.
 func (t *tally) failure(ctx context.Context) error {
 	switch {
 	case t.of[outcomeBusy] > 0 && t.of[outcomeBusy]+t.of[outcomeHeld] >= t.quorum():
@@ -190,7 +190,7 @@ func (t *tally) failure(ctx context.Context) error {
 	return ErrUnavailable
 }
 
-// newOwner names one attempt to take a lock.
+// newOwner returns a random ID for an acquisition.
 func newOwner() string {
 	var id [16]byte
 	binary.LittleEndian.PutUint64(id[:8], rand.Uint64())

@@ -24,7 +24,7 @@ func (l *Locker) Close() error {
 func (l *Locker) end() {
 	defer close(l.ended)
 	l.mu.Lock()
-	l.shut() // no lease is made after that
+	l.cancelOpen() // no lease is created after this
 	l.mu.Unlock()
 	held := l.held()
 	for _, lease := range held {
@@ -38,14 +38,14 @@ func (l *Locker) end() {
 			select {
 			case <-lease.released:
 			case <-grace.Done():
-				lease.seize()
+				lease.forceRelease()
 			}
 		})
 	}
 	releasing.Wait()
 	deadline := time.Now().Add(2*l.options.Budget + time.Second)
 	l.err = l.tracing.stop()
-	left := l.tries.Close(time.Until(deadline)) // what they may have taken is released in the background
+	left := l.attempts.Close(time.Until(deadline)) // locks taken by these attempts are released in the background
 	left += l.waiters.close(time.Until(deadline)) + l.work.Close(time.Until(deadline))
 	for _, n := range l.nodes {
 		left += n.calls.Close(max(0, time.Until(deadline)))

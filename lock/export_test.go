@@ -4,7 +4,7 @@ import "time"
 
 // Keys returns where a lock is stored.
 func (l *Locker) Keys(name string) (lock, fence, channel string) {
-	p, err := l.place("", name)
+	p, err := l.spec("", name)
 	if err != nil {
 		panic(err)
 	}
@@ -29,7 +29,7 @@ func (f *Flight[T]) Waiting() (n int) {
 
 // OnceKeys is Keys for the work of Once.
 func (l *Locker) OnceKeys(name string) (lock, memory, result string) {
-	p, err := l.place("", name)
+	p, err := l.spec("", name)
 	if err != nil {
 		panic(err)
 	}

@@ -11,45 +11,44 @@ import (
 	"github.com/go-nearside/nearside/internal/detach"
 )
 
-// holding says that a context belongs to a lock, or to the run of a flight: what is done on it must not
-// wait for the same.
-type holding struct {
+// A holder marks a context as holding a lock or running a flight, so that nested calls can detect a deadlock.
+type holder struct {
 	rdb   redis.UniversalClient
 	key   string
 	fence uint64          // 0 if there is none
-	until context.Context // ends when nobody need wait for it any more
-	outer *holding
+	until context.Context // done once the lock is no longer held
+	outer *holder
 }
 
-type holdingKey struct{}
+type holderKey struct{}
 
-func holdingOf(ctx context.Context) *holding {
-	h, _ := ctx.Value(holdingKey{}).(*holding)
+func holderFrom(ctx context.Context) *holder {
+	h, _ := ctx.Value(holderKey{}).(*holder)
 	return h
 }
 
 // detached returns a context for background work that has only the span and the held locks of ctx.
 func detached(ctx context.Context) context.Context {
-	if h := holdingOf(ctx); h != nil {
-		return context.WithValue(detach.Trace(ctx), holdingKey{}, h)
+	if h := holderFrom(ctx); h != nil {
+		return context.WithValue(detach.Trace(ctx), holderKey{}, h)
 	}
 	return detach.Trace(ctx)
 }
 
-// holds returns a context that belongs to a lock, and can be cancelled. That is the end of it, unless
-// until ends before.
-func (l *Locker) holds(ctx context.Context, p place, fence uint64, until context.Context) (context.Context, context.CancelCauseFunc) {
-	h := &holding{rdb: l.nodes[0].rdb, key: p.lock, fence: fence, until: until, outer: holdingOf(ctx)}
-	held, cancel := context.WithCancelCause(context.WithValue(ctx, holdingKey{}, h))
+// withHolder returns a cancelable context that is marked as holding a lock. The mark lasts as long as until,
+// or as the returned context if until is nil.
+func (l *Locker) withHolder(ctx context.Context, p lockSpec, fence uint64, until context.Context) (context.Context, context.CancelCauseFunc) {
+	h := &holder{rdb: l.nodes[0].rdb, key: p.lock, fence: fence, until: until, outer: holderFrom(ctx)}
+	held, cancel := context.WithCancelCause(context.WithValue(ctx, holderKey{}, h))
 	if until == nil {
 		h.until = held
 	}
 	return held, cancel
 }
 
-// nested returns ErrNested if ctx belongs to the holder of the lock, which would wait for itself.
-func (l *Locker) nested(ctx context.Context, p place) error {
-	for h := holdingOf(ctx); h != nil; h = h.outer {
+// checkNested returns ErrNested if ctx already holds the lock, because the caller would wait for itself.
+func (l *Locker) checkNested(ctx context.Context, p lockSpec) error {
+	for h := holderFrom(ctx); h != nil; h = h.outer {
 		if h.key == p.lock && h.rdb == l.nodes[0].rdb && h.until.Err() == nil && !h.detachedIn(ctx) {
 			return ErrNested
 		}
@@ -58,12 +57,12 @@ func (l *Locker) nested(ctx context.Context, p place) error {
 }
 
 // String identifies h in the description of a context.
-func (h *holding) String() string { return fmt.Sprintf("lock@%p", h) }
+func (h *holder) String() string { return fmt.Sprintf("lock@%p", h) }
 
 // detachedIn reports whether ctx was derived from h's context through context.WithoutCancel. Such
 // work outlives the holder, so it may wait for the lock. Under a further WithTimeout, only the
 // description of the context reveals this.
-func (h *holding) detachedIn(ctx context.Context) bool {
+func (h *holder) detachedIn(ctx context.Context) bool {
 	var description string
 	if s, ok := ctx.(fmt.Stringer); ok {
 		description = s.String()
@@ -73,20 +72,20 @@ func (h *holding) detachedIn(ctx context.Context) bool {
 
 // recordExternalFence stores a fence from Options.FenceSource for Look. A failure only makes Look
 // report 0.
-func (l *Locker) recordExternalFence(ctx context.Context, p place, owner string, fence uint64) {
+func (l *Locker) recordExternalFence(ctx context.Context, p lockSpec, owner string, fence uint64) {
 	if l.options.FenceSource != nil && !p.flight {
-		l.ask(ctx, outcomeHeld, func(ctx context.Context, n *node) answer {
+		l.broadcast(ctx, outcomeHeld, func(ctx context.Context, n *node) response {
 			return n.send(ctx, externalFenceScript, p, p.externalFence(), owner, strconv.FormatUint(fence, 10))
 		})
 	}
 }
 
-func (p *place) externalFence() string { return p.fence + ":external" }
+func (p *lockSpec) externalFence() string { return p.fence + ":external" }
 
 // FenceFromContext returns the fencing token from a context derived from [Lease.Context] or passed by
 // [Locker.Do], so that the token need not be passed as a parameter.
 func FenceFromContext(ctx context.Context) (fence uint64, ok bool) {
-	for h := holdingOf(ctx); h != nil; h = h.outer {
+	for h := holderFrom(ctx); h != nil; h = h.outer {
 		if h.fence != 0 {
 			return h.fence, true
 		}
@@ -94,10 +93,9 @@ func FenceFromContext(ctx context.Context) (fence uint64, ok bool) {
 	return 0, false
 }
 
-// within returns a context that ends with ctx and with the lease, and has the values of ctx and the
-// fence.
-func (l *Lease) within(ctx context.Context) (held context.Context, end func()) {
-	held, cancel := l.locker.holds(ctx, l.place, l.fence, l.ctx)
+// bind returns a child of ctx that carries the fence and is also canceled when the lease ends.
+func (l *Lease) bind(ctx context.Context) (held context.Context, end func()) {
+	held, cancel := l.locker.withHolder(ctx, l.spec, l.fence, l.ctx)
 	stop := context.AfterFunc(l.ctx, func() { cancel(context.Cause(l.ctx)) })
 	return held, func() {
 		stop()

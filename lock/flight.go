@@ -23,7 +23,7 @@ type Flight[T any] struct {
 	locker *Locker
 	codec  codec.Codec[T]
 	losses codec.Losses[T]
-	warned sync.Once // about a result that cannot be encoded
+	warned sync.Once // warns about a result that cannot be encoded
 
 	mu    sync.Mutex
 	calls map[string]*flightCall[T] // guarded by mu
@@ -42,7 +42,7 @@ func NewFlight[T any](locker *Locker) (*Flight[T], error) {
 // process receive it.
 type PanicError = guard.PanicError
 
-// flightCall is one call of this process for a name.
+// flightCall is the execution that the local callers of one name share.
 type flightCall[T any] struct {
 	cancel  context.CancelFunc
 	waiters int           // guarded by the flight's mu
@@ -59,12 +59,12 @@ type flightCall[T any] struct {
 // returned.
 func (f *Flight[T]) Do(ctx context.Context, name string, run func(context.Context) (T, error)) (T, error) {
 	var zero T
-	p, err := f.locker.place("flight:", name)
+	p, err := f.locker.spec("flight:", name)
 	if err == nil && run == nil {
 		err = option.Refuse("the function", "nil", "a function is required")
 	}
 	if err == nil {
-		err = errors.Join(ctx.Err(), f.locker.nested(ctx, p))
+		err = errors.Join(ctx.Err(), f.locker.checkNested(ctx, p))
 	}
 	if err != nil {
 		return zero, opError("flight", name, err)
@@ -83,15 +83,15 @@ func (f *Flight[T]) Do(ctx context.Context, name string, run func(context.Contex
 	}
 }
 
-// join returns the call for a name that is under way, or begins one.
-func (f *Flight[T]) join(ctx context.Context, p place, run func(context.Context) (T, error)) *flightCall[T] {
+// join returns the call in progress for a name, or starts one.
+func (f *Flight[T]) join(ctx context.Context, p lockSpec, run func(context.Context) (T, error)) *flightCall[T] {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if c := f.calls[p.lock]; c != nil {
 		c.waiters++
 		return c
 	}
-	shared, cancel := f.locker.holds(detached(ctx), p, 0, nil)
+	shared, cancel := f.locker.withHolder(detached(ctx), p, 0, nil)
 	withValues := func(own context.Context) (T, error) { return run(detach.WithValues(own, ctx)) }
 	c := &flightCall[T]{cancel: func() { cancel(context.Canceled) }, waiters: 1, done: make(chan struct{})}
 	f.calls[p.lock] = c
@@ -101,7 +101,7 @@ func (f *Flight[T]) join(ctx context.Context, p place, run func(context.Context)
 			if c.err = err; err != nil && context.Cause(shared) == ErrClosed {
 				c.err = ErrClosed
 			}
-			f.end(p.lock, c)
+			f.finish(p.lock, c)
 		})
 	}) {
 		c.err = ErrClosed
@@ -111,8 +111,8 @@ func (f *Flight[T]) join(ctx context.Context, p place, run func(context.Context)
 	return c
 }
 
-// end hands out the result of a call. Who comes later begins a new one.
-func (f *Flight[T]) end(key string, c *flightCall[T]) {
+// finish publishes the result of a call. Later callers start a new one.
+func (f *Flight[T]) finish(key string, c *flightCall[T]) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.calls[key] == c {
@@ -122,7 +122,8 @@ func (f *Flight[T]) end(key string, c *flightCall[T]) {
 	c.cancel()
 }
 
-// leave takes a waiter away. The last one ends the call, and nobody joins it any more.
+// leave removes a waiter. The last one cancels the call and unregisters it, so that new callers do not join a
+// canceled call.
 func (f *Flight[T]) leave(key string, c *flightCall[T]) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -137,19 +138,19 @@ func (f *Flight[T]) leave(key string, c *flightCall[T]) {
 // keepResult is how long a result is kept for the callers that waited for it.
 const keepResult = 10 * time.Second
 
-// share runs the function under a lock, or waits for the result of who has that.
-func (f *Flight[T]) share(ctx context.Context, p place, run func(context.Context) (T, error)) (v T, err error) {
+// share runs the function under the lock, or waits for the result of the lock's holder.
+func (f *Flight[T]) share(ctx context.Context, p lockSpec, run func(context.Context) (T, error)) (v T, err error) {
 	l := f.locker
 	c, leave := l.waiters.byKey.Enter(p.lock)
 	defer leave()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	owner := newOwner()
-	waitedFor := uint64(0) // the fence of who was running it when we came
+	waitedFor := uint64(0) // the fence of the first holder that this call waited for
 	for began := time.Now(); ; {
 		lease, busy, err := l.attempt(ctx, p, owner, true)
 		if errors.Is(err, ErrUnknown) { // the lost command may have taken the lock
-			l.releaseBehind(p, owner, l.nodes)
+			l.releaseInBackground(p, owner, l.nodes)
 		}
 		switch {
 		case err == nil:
@@ -157,18 +158,17 @@ func (f *Flight[T]) share(ctx context.Context, p place, run func(context.Context
 		case errors.Is(err, ErrClosed), ctx.Err() != nil:
 			return v, err
 		case !errors.Is(err, ErrBusy):
-			return run(ctx) // Redis is of no help
+			return run(ctx) // Redis is unavailable, so run without the lock
 		}
 		l.waiters.listen(l.nodes, l.channel)
-		// The message is a hint, and the timer the truth: the result is found a tenth late at the
-		// worst.
+		// Notifications can be lost, so also poll. The interval is a tenth of the time waited so far.
 		timer.Reset(min(busy.left, maxPoll, max(5*time.Millisecond, time.Since(began)/10)) + rand.N(time.Millisecond))
 		select {
 		case <-c.wake:
 		case <-timer.C:
 		case <-ctx.Done():
 		}
-		if waitedFor == 0 { // any result of that one, or of a later one, is new enough
+		if waitedFor == 0 { // a result from this holder or a later one is fresh enough
 			waitedFor = busy.fence
 		}
 		if v, ok := f.resultOf(ctx, p, waitedFor); ok {
@@ -177,23 +177,23 @@ func (f *Flight[T]) share(ctx context.Context, p place, run func(context.Context
 	}
 }
 
-// lead runs the function, and leaves its result for the waiters. They are woken, and the lock is
-// free, before anybody has the result: so a caller that asks after that runs the function again. If the lock
-// is lost meanwhile, the result is not shared, and nothing else happens.
+// lead runs the function and stores its result for the waiters. The lock is released before any caller
+// receives the result, so a subsequent call runs the function again. If the lock was lost, the result is
+// returned but not shared.
 func (f *Flight[T]) lead(ctx context.Context, lease *Lease, waitedFor uint64, run func(context.Context) (T, error)) (v T, err error) {
-	defer lease.Release(ctx) //nolint:errcheck // also if run ends its goroutine; the result stands without the lock
+	defer lease.Release(ctx) //nolint:errcheck // deferred in case run calls Goexit; the result is valid even if this fails
 	if waitedFor != 0 {
-		if v, ok := f.resultOf(ctx, lease.place, waitedFor); ok { // it came since we looked
+		if v, ok := f.resultOf(ctx, lease.spec, waitedFor); ok { // it arrived after the last poll
 			return v, nil
 		}
 	}
-	ctx, cancel := f.locker.holds(ctx, lease.place, lease.fence, lease.ctx)
+	ctx, cancel := f.locker.withHolder(ctx, lease.spec, lease.fence, lease.ctx)
 	defer cancel(context.Canceled)
 	if v, err = run(ctx); err != nil {
 		return v, err
 	}
 	if data, ok := f.encode(v); ok {
-		lease.back.result, lease.back.keep = fmt.Sprintf("%d %s", lease.fence, data), keepResult
+		lease.releaseArgs.result, lease.releaseArgs.keep = fmt.Sprintf("%d %s", lease.fence, data), keepResult
 	}
 	return v, nil
 }
@@ -218,14 +218,14 @@ func (f *Flight[T]) encode(v T) (data []byte, ok bool) {
 	return data, true
 }
 
-// resultOf reads what the holder of a fence, or a later one, has left.
-func (f *Flight[T]) resultOf(ctx context.Context, p place, fence uint64) (v T, ok bool) {
+// resultOf reads the result stored by the holder of fence or a later holder.
+func (f *Flight[T]) resultOf(ctx context.Context, p lockSpec, fence uint64) (v T, ok bool) {
 	command := transport.NewCommand(ctx, "get", p.result)
 	if f.locker.nodes[0].calls.Do(ctx, command) != nil {
 		return v, false
 	}
 	text, err := command.Text()
-	if err != nil { // redis.Nil too
+	if err != nil { // including redis.Nil
 		return v, false
 	}
 	number, data, _ := strings.Cut(text, " ")

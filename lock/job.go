@@ -12,15 +12,15 @@ import (
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// job is one call of Once or OncePer. Its completion record is stored at place.result.
+// job is one call of Once or OncePer. Its completion record is stored at lockSpec.result.
 type job struct {
-	place
+	lockSpec
 	length    time.Duration // of Once's period; 0 for a named period
 	retention time.Duration
 }
 
-func (l *Locker) jobPlace(name string, period Period) (place, error) {
-	p, err := l.place("", name)
+func (l *Locker) jobSpec(name string, period Period) (lockSpec, error) {
+	p, err := l.spec("", name)
 	switch {
 	case l.open.Err() != nil:
 		err = ErrClosed
@@ -40,21 +40,21 @@ func (l *Locker) runJob(ctx context.Context, j job, acquire acquireFunc, work fu
 	if l.checkJob(ctx, j, "", called).outcome == outcomeEnded { // acquire reports any error
 		return false, nil
 	}
-	lease, err := acquire(ctx, j.place)
+	lease, err := acquire(ctx, j.lockSpec)
 	if err != nil {
 		return false, opError("once", j.name, err)
 	}
 	defer func() {
 		released := lease.Release(ctx)
-		if ran && (lease.back.result != "" || errors.Is(released, ErrLost) || errors.Is(released, ErrClosed)) {
+		if ran && (lease.releaseArgs.result != "" || errors.Is(released, ErrLost) || errors.Is(released, ErrClosed)) {
 			err = errors.Join(err, released)
 		}
 	}()
-	held, end := lease.within(ctx)
+	held, end := lease.bind(ctx)
 	defer end()
 	l.warnOfEviction(held)
 	a := l.checkJob(held, j, lease.owner, called)
-	for a.err != nil && !lasts(a.err) && retry.Sleep(held.Done(), releaseEvery) { // the lease expires if Redis stays down
+	for a.err != nil && !isPermanent(a.err) && retry.Sleep(held.Done(), releaseEvery) { // the lease expires if Redis stays down
 		a = l.checkJob(held, j, lease.owner, called)
 	}
 	switch {
@@ -68,20 +68,20 @@ func (l *Locker) runJob(ctx context.Context, j job, acquire acquireFunc, work fu
 	ran = true
 	if err = work(held, lease); err == nil {
 		id := strconv.FormatUint(a.fence, 10)
-		lease.back.result, lease.back.replaces, lease.back.keep = id+" done", id+" open", a.left
+		lease.releaseArgs.result, lease.releaseArgs.replaces, lease.releaseArgs.keep = id+" done", id+" open", a.left
 	}
 	return ran, err
 }
 
 // checkJob runs lua/job.lua for a call made at the given time.
-func (l *Locker) checkJob(ctx context.Context, j job, owner string, called time.Time) answer {
+func (l *Locker) checkJob(ctx context.Context, j job, owner string, called time.Time) response {
 	n, serverTime := l.nodes[0], int64(0)
 	// Before the lock is held, no time has passed, and the estimate of the server's clock may be old.
-	if clock := n.clock(j.place); owner != "" {
+	if clock := n.clock(j.lockSpec); owner != "" {
 		now := clock.Reading()
 		serverTime = (now.Earliest+now.Latest)/2 - (now.Now-clock.At(called))/1000
 	}
-	return n.send(ctx, jobScript, j.place, j.result, j.lock+":period", owner,
+	return n.send(ctx, jobScript, j.lockSpec, j.result, j.lock+":period", owner,
 		strconv.FormatInt(j.length.Microseconds(), 10), strconv.FormatInt(serverTime, 10), transport.Millis(j.retention))
 }
 

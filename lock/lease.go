@@ -15,7 +15,7 @@ import (
 // Lease represents one acquisition of a lock. It is safe for concurrent use.
 type Lease struct {
 	locker *Locker
-	place  place
+	spec   lockSpec
 	owner  string
 	fence  uint64
 	begun  time.Time
@@ -24,34 +24,34 @@ type Lease struct {
 	work context.Context         // ctx with the caller's values, for the application
 	end  context.CancelCauseFunc // only the first cause counts
 
-	next    time.Time     // of look; when to renew
-	backoff retry.Backoff // of look; for failed renewals
+	next    time.Time     // the next renewal; owned by tick
+	backoff retry.Backoff // for failed renewals; owned by tick
 
-	span telemetry.Span // lasts as long as the lease
-	back release        // how it is given back; written before Release
+	span        telemetry.Span // lasts as long as the lease
+	releaseArgs release        // the arguments of the release; written before Release
 
 	release  sync.Once
 	released chan struct{} // closed when Release has ended
 	outcome  error         // of Release; written before released is closed
 
 	mu       sync.Mutex
-	timer    *time.Timer    // guarded by mu; runs look
-	deadline *time.Timer    // guarded by mu; ends the lease, whatever else hangs
-	renewed  time.Time      // guarded by mu; when the call was sent by which Redis last confirmed the lock
-	lost     map[*node]bool // guarded by mu; the nodes of a Redlock that do not know the lock any more
+	timer    *time.Timer    // guarded by mu; runs tick
+	deadline *time.Timer    // guarded by mu; ends the lease even if a renewal hangs
+	renewed  time.Time      // guarded by mu; the send time of the last confirmed acquire or renewal
+	lost     map[*node]bool // guarded by mu; the Redlock nodes that have lost the lock
 }
 
-func newLease(ctx context.Context, l *Locker, p place, owner string, fence uint64, sent time.Time) *Lease {
-	lease := &Lease{locker: l, place: p, owner: owner, fence: fence, begun: sent, renewed: sent, released: make(chan struct{})}
-	lease.back = release{place: p, owner: owner}
+func newLease(ctx context.Context, l *Locker, p lockSpec, owner string, fence uint64, sent time.Time) *Lease {
+	lease := &Lease{locker: l, spec: p, owner: owner, fence: fence, begun: sent, renewed: sent, released: make(chan struct{})}
+	lease.releaseArgs = release{spec: p, owner: owner}
 	ctx, lease.span = l.tracing.hold(ctx, fence)
-	lease.ctx, lease.end = l.holds(detached(ctx), p, fence, nil)
+	lease.ctx, lease.end = l.withHolder(detached(ctx), p, fence, nil)
 	lease.work = detach.WithValues(lease.ctx, ctx)
 	return lease
 }
 
 // Name returns the name of the lock.
-func (l *Lease) Name() string { return l.place.name }
+func (l *Lease) Name() string { return l.spec.name }
 
 // Context returns the context for work done under the lock. It is canceled when the lease ends,
 // with a *LostError, ErrReleased or ErrClosed as its cause (context.Cause).
@@ -63,7 +63,7 @@ func (l *Lease) Context() context.Context { return l.work }
 // Err returns nil while the lock is held, and afterward the cause of [Lease.Context]. It checks the
 // local clock without contacting Redis.
 func (l *Lease) Err() error {
-	if l.ctx.Err() == nil && l.left() <= 0 {
+	if l.ctx.Err() == nil && l.remaining() <= 0 {
 		l.lose(ReasonExpired)
 	}
 	return context.Cause(l.ctx)
@@ -78,23 +78,23 @@ func (l *Lease) Fence() uint64 { return l.fence }
 func (l *Lease) ValidUntil() time.Time {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.renewed.Add(l.place.validity())
+	return l.renewed.Add(l.spec.validity())
 }
 
-// validity is how long a lock is surely held after it was asked for.
-func (p *place) validity() time.Duration { return p.ttl - p.ttl/100 - 2*time.Millisecond }
+// validity is how long a lock is guaranteed to be held after the request was sent, allowing for clock drift.
+func (p *lockSpec) validity() time.Duration { return p.ttl - p.ttl/100 - 2*time.Millisecond }
 
-// left is the time until the lease ends. The monotonic clock stands still while the machine is
-// suspended, and the wall clock can be set back: the one that has gone further counts.
-func (l *Lease) left() time.Duration {
+// remaining returns the time until the lease expires. The monotonic clock stops while the machine is
+// suspended and the wall clock can be set back, so it uses whichever has advanced further.
+func (l *Lease) remaining() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
 	wall := now.Round(0).Add(time.Duration(l.locker.suspended.Load()))
-	return l.place.validity() - max(now.Sub(l.renewed), wall.Sub(l.renewed.Round(0)))
+	return l.spec.validity() - max(now.Sub(l.renewed), wall.Sub(l.renewed.Round(0)))
 }
 
-// finish ends the lease, unless it has ended already, and reports whether it did.
+// finish ends the lease with a cause. It reports false if the lease had already ended with another.
 func (l *Lease) finish(cause error) bool {
 	l.end(cause)
 	if context.Cause(l.ctx) != cause {
@@ -109,36 +109,36 @@ func (l *Lease) finish(cause error) bool {
 	return true
 }
 
-// lose ends the lease, and says why.
+// lose ends the lease with a LostError.
 func (l *Lease) lose(reason Reason) {
-	if !l.finish(&LostError{l.place.name, reason}) {
+	if !l.finish(&LostError{l.spec.name, reason}) {
 		return
 	}
 	l.locker.stats.lost(reason)
-	if reason != ReasonExpired { // an unreachable Redis is no news to anybody
+	if reason != ReasonExpired { // expiry implies an outage, which needs no warning per lock
 		l.locker.options.Logger.Warn("nearside: a held lock was lost; check for a call to Free, a deleted key, eviction by maxmemory-policy, "+
-			"or a Redis restart or failover", "name", l.place.name, "reason", string(reason))
+			"or a Redis restart or failover", "name", l.spec.name, "reason", string(reason))
 	}
 }
 
-// watch begins to look after the lease. It needs no goroutine while there is nothing to do.
-func (l *Lease) watch() {
+// startTimers schedules renewal and expiry. Timers avoid a goroutine per lease.
+func (l *Lease) startTimers() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.backoff = retry.Backoff{Min: 20 * time.Millisecond, Max: 200 * time.Millisecond}
-	l.next = l.renewed.Add(l.place.nextRenewal()) // the fence source may have taken long
-	l.timer = time.AfterFunc(l.rest(), l.look)
-	l.deadline = time.AfterFunc(l.place.validity()-time.Since(l.renewed), func() { _ = l.Err() })
+	l.next = l.renewed.Add(l.spec.nextRenewal()) // the fence source may have taken long
+	l.timer = time.AfterFunc(l.tickDelay(), l.tick)
+	l.deadline = time.AfterFunc(l.spec.validity()-time.Since(l.renewed), func() { _ = l.Err() })
 }
 
-// rest is how long nothing needs to be done. It is a second at most: who wakes from a suspension
-// must find out soon.
-func (l *Lease) rest() time.Duration {
-	return max(0, min(time.Until(l.next), max(l.place.ttl/10, time.Millisecond), time.Second))
+// tickDelay returns the time until the next tick. It is at most a second, so that an expired lease is noticed
+// soon after the machine resumes from suspension.
+func (l *Lease) tickDelay() time.Duration {
+	return max(0, min(time.Until(l.next), max(l.spec.ttl/10, time.Millisecond), time.Second))
 }
 
-// look renews the lease if that is due, and sees whether it has ended.
-func (l *Lease) look() {
+// tick checks the lease for expiry and renews it when due.
+func (l *Lease) tick() {
 	if !l.locker.work.Enter() {
 		return
 	}
@@ -149,25 +149,25 @@ func (l *Lease) look() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.ctx.Err() == nil {
-		l.timer.Reset(l.rest())
+		l.timer.Reset(l.tickDelay())
 	}
 }
 
-// renewIfDue renews the lease, unless it is to end with its TTL, and says when to do so again. It
-// reports false if the lease was lost.
+// renewIfDue renews the lease, unless renewal is off or MaxHold has passed, and schedules the next renewal.
+// It reports false if the lease was lost.
 func (l *Lease) renewIfDue() bool {
 	o := &l.locker.options
 	tooLong := o.MaxHold != Off && time.Since(l.begun) >= o.MaxHold
 	if tooLong {
-		o.Logger.Warn("nearside: a lock exceeded Options.MaxHold and is no longer renewed; check whether the work is stuck", "name", l.place.name)
+		o.Logger.Warn("nearside: a lock exceeded Options.MaxHold and is no longer renewed; check whether the work is stuck", "name", l.spec.name)
 	}
-	if tooLong || l.place.renewEvery == Off {
-		l.next = time.Now().Add(l.place.ttl)
+	if tooLong || l.spec.renewEvery == Off {
+		l.next = time.Now().Add(l.spec.ttl)
 		return true
 	}
 	switch reason, confirmed := l.renew(); {
 	case confirmed:
-		l.next = time.Now().Add(l.place.nextRenewal())
+		l.next = time.Now().Add(l.spec.nextRenewal())
 		l.backoff.Reset()
 	case reason != "":
 		l.lose(reason)
@@ -178,30 +178,30 @@ func (l *Lease) renewIfDue() bool {
 	return true
 }
 
-// nextRenewal spreads the renewals by a tenth, so that those of many locks do not come together.
-func (p *place) nextRenewal() time.Duration {
+// nextRenewal returns the renewal interval with 10% jitter, so that many locks do not renew together.
+func (p *lockSpec) nextRenewal() time.Duration {
 	if p.renewEvery == Off {
 		return p.ttl
 	}
 	return time.Duration((0.9 + 0.1*rand.Float64()) * float64(p.renewEvery))
 }
 
-// renew asks Redis for a whole TTL once more. A reason says that the lock is lost.
+// renew resets the lock's TTL. A non-empty reason means that the lock is lost.
 func (l *Lease) renew() (reason Reason, confirmed bool) {
 	locker := l.locker
-	ctx, cancel := context.WithTimeout(l.ctx, l.left()/2) // so that there is time for another try
+	ctx, cancel := context.WithTimeout(l.ctx, l.remaining()/2) // leaves time for a retry
 	defer cancel()
-	count := locker.ask(ctx, outcomeHeld, l.renewOn)
+	count := locker.broadcast(ctx, outcomeHeld, l.renewOn)
 	lost := len(locker.nodes) - count.quorum()
 	switch {
 	case count.agreed:
 		l.mu.Lock()
 		l.renewed = count.sent
 		if l.ctx.Err() == nil {
-			l.deadline.Reset(l.place.validity() - time.Since(l.renewed))
+			l.deadline.Reset(l.spec.validity() - time.Since(l.renewed))
 		}
 		l.mu.Unlock()
-		locker.recordExternalFence(ctx, l.place, l.owner, l.fence)
+		locker.recordExternalFence(ctx, l.spec, l.owner, l.fence)
 		return "", true
 	case count.of[outcomeTaken] > lost:
 		return ReasonTaken, false
@@ -211,25 +211,24 @@ func (l *Lease) renew() (reason Reason, confirmed bool) {
 	return "", false
 }
 
-// renewOn renews the lock on one node. Of a Redlock, a node that has lost the lock gets it back at
-// the next renewal, if a majority confirmed this one; else the lock would not survive that the
-// servers are restarted one after the other.
-func (l *Lease) renewOn(ctx context.Context, n *node) answer {
+// renewOn renews the lock on one node. A Redlock node that has lost the lock acquires it again at the next
+// renewal. Otherwise the lock would not survive a rolling restart.
+func (l *Lease) renewOn(ctx context.Context, n *node) response {
 	if l.markMissing(n, false) {
-		a := n.acquire(ctx, l.place, l.owner, false)
+		a := n.acquire(ctx, l.spec, l.owner, false)
 		if a.outcome != outcomeHeld {
 			l.markMissing(n, true)
 		}
 		return a
 	}
-	a := n.renew(ctx, l.place, l.owner, 0)
+	a := n.renew(ctx, l.spec, l.owner, 0)
 	if a.outcome == outcomeMissing && len(l.locker.nodes) > 1 {
 		l.markMissing(n, true)
 	}
 	return a
 }
 
-// markMissing notes whether a node has lost the lock, and returns what was noted before.
+// markMissing records whether a node has lost the lock, and returns the previous value.
 func (l *Lease) markMissing(n *node, now bool) (before bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -255,35 +254,35 @@ func (l *Lease) Release(ctx context.Context) error {
 	}
 	l.release.Do(func() {
 		defer close(l.released)
-		l.outcome = l.giveBack(context.WithoutCancel(ctx))
+		l.outcome = l.doRelease(context.WithoutCancel(ctx))
 	})
 	return l.outcome
 }
 
-// seize releases the lock for a holder that has not done so since the Locker was closed. It may
-// still be at work, so its own Release says ErrClosed.
-func (l *Lease) seize() {
+// forceRelease releases the lock of a holder that ignored Close. The holder may still be working, so its own
+// Release returns ErrClosed.
+func (l *Lease) forceRelease() {
 	l.release.Do(func() {
 		defer close(l.released)
-		_ = l.giveBack(context.Background()) // Stats counts what is left
-		l.outcome = opError("release", l.place.name, ErrClosed)
+		_ = l.doRelease(context.Background()) // a failure is counted in Stats.LeftBehind
+		l.outcome = opError("release", l.spec.name, ErrClosed)
 	})
 }
 
-func (l *Lease) giveBack(ctx context.Context) error {
+func (l *Lease) doRelease(ctx context.Context) error {
 	locker := l.locker
-	_ = l.Err() // ends it if its time is over
+	_ = l.Err() // ends the lease if it has expired
 	l.finish(ErrReleased)
-	cause := context.Cause(l.ctx) // whatever came first
-	l.place.end()
-	l.back.end = time.Now().Add(max(l.place.ttl, l.back.keep))
-	count := locker.ask(ctx, outcomeHeld, func(ctx context.Context, n *node) answer {
-		a := twice(ctx, func() answer { return n.release(ctx, &l.back, locker.channel) })
+	cause := context.Cause(l.ctx) // the first cause wins
+	l.spec.end()
+	l.releaseArgs.end = time.Now().Add(max(l.spec.ttl, l.releaseArgs.keep))
+	count := locker.broadcast(ctx, outcomeHeld, func(ctx context.Context, n *node) response {
+		a := retryOnce(ctx, func() response { return n.release(ctx, &l.releaseArgs, locker.channel) })
 		if a.second && (a.outcome == outcomeMissing || a.outcome == outcomeTaken) {
-			a.outcome = outcomeHeld // the lease was valid, so it was the first call that released it
+			a.outcome = outcomeHeld // the lease was valid, so the first call must have released it
 		}
 		if a.outcome == outcomeUnknown || a.outcome == outcomeRefused {
-			locker.retryRelease(&l.back, []*node{n})
+			locker.retryRelease(&l.releaseArgs, []*node{n})
 		}
 		return a
 	})
@@ -294,13 +293,13 @@ func (l *Lease) giveBack(ctx context.Context) error {
 		return nil
 	case count.of[outcomeTaken] > 0:
 		locker.stats.lost(ReasonTaken)
-		return &LostError{l.place.name, ReasonTaken}
-	case count.of[outcomeMissing] > 0 && l.left() <= 0: // after Close nobody has renewed it
+		return &LostError{l.spec.name, ReasonTaken}
+	case count.of[outcomeMissing] > 0 && l.remaining() <= 0: // renewal stops at Close
 		locker.stats.lost(ReasonExpired)
-		return &LostError{l.place.name, ReasonExpired}
+		return &LostError{l.spec.name, ReasonExpired}
 	case count.of[outcomeMissing] > 0:
 		locker.stats.lost(ReasonMissing)
-		return &LostError{l.place.name, ReasonMissing}
+		return &LostError{l.spec.name, ReasonMissing}
 	}
-	return opError("release", l.place.name, count.failure(ctx))
+	return opError("release", l.spec.name, count.failure(ctx))
 }

@@ -24,26 +24,26 @@ type Locker struct {
 	prefix  string
 	channel string
 	nodes   []*node // one, or those of a Redlock
-	cluster bool    // the keys of a lock have to share a slot
-	ttl     string  // as the scripts get it
+	cluster bool    // the keys of a lock must share a slot
+	ttl     string  // formatted for the scripts
 	waiters waiters
 	stats   counters
 	tracing tracing
 
 	evictionChecked atomic.Bool
 
-	suspended atomic.Int64 // tests add the time that a machine was suspended for
+	suspended atomic.Int64 // simulated suspension time, for tests
 
-	open    context.Context // ends when Close begins
-	shut    context.CancelFunc
-	tries   group.Group // of taking a lock
-	closing sync.Once
-	ended   chan struct{}
-	err     error       // of Close; written before ended is closed
-	work    group.Group // looks after leases, calls to nodes, releases in the background
+	open       context.Context // canceled when Close begins
+	cancelOpen context.CancelFunc
+	attempts   group.Group // acquisitions in progress
+	closing    sync.Once
+	ended      chan struct{}
+	err        error       // of Close; written before ended is closed
+	work       group.Group // renewals, calls to nodes and background releases
 
 	mu     sync.Mutex
-	leases map[*Lease]struct{} // guarded by mu; those that are held
+	leases map[*Lease]struct{} // guarded by mu; currently held
 }
 
 // New returns a Locker for a standalone, Sentinel or Cluster client. It does not wait for Redis, so it
@@ -84,7 +84,7 @@ func newLocker(rdbs []redis.UniversalClient, options Options) (*Locker, error) {
 		leases:  map[*Lease]struct{}{},
 		waiters: waiters{byKey: perkey.New(newContender)},
 	}
-	l.open, l.shut = context.WithCancel(context.Background())
+	l.open, l.cancelOpen = context.WithCancel(context.Background())
 	if l.tracing, err = l.observe(); err != nil {
 		return nil, fmt.Errorf("lock: %w", err)
 	}
@@ -100,20 +100,19 @@ func newLocker(rdbs []redis.UniversalClient, options Options) (*Locker, error) {
 // Options returns the options with their defaults filled in.
 func (l *Locker) Options() Options { return l.options }
 
-// maxNameBytes is the longest name of a lock.
+// maxNameBytes is the maximum length of a lock name.
 const maxNameBytes = 4096
 
-// place says where a lock is stored. The hash tag puts its two keys into one slot, whatever the
-// name holds.
-func (l *Locker) place(kind, name string) (place, error) {
+// spec returns the keys and timing of a lock. The hash tag keeps the keys in one slot for any name.
+func (l *Locker) spec(kind, name string) (lockSpec, error) {
 	switch {
 	case name == "":
-		return place{}, option.Refuse("the name", `""`, "a lock name is required")
+		return lockSpec{}, option.Refuse("the name", `""`, "a lock name is required")
 	case len(name) > maxNameBytes:
-		return place{}, option.Refuse("the name", fmt.Sprintf("%d bytes long", len(name)), fmt.Sprintf("must be at most %d bytes", maxNameBytes))
+		return lockSpec{}, option.Refuse("the name", fmt.Sprintf("%d bytes long", len(name)), fmt.Sprintf("must be at most %d bytes", maxNameBytes))
 	}
 	key := l.prefix + kind + "{" + option.Escape(name) + "}"
-	p := place{name: strings.Clone(name), lock: key, fence: key + ":fence", result: key + ":result", floor: l.prefix + "floor", flight: kind == "flight:"}
+	p := lockSpec{name: strings.Clone(name), lock: key, fence: key + ":fence", result: key + ":result", floor: l.prefix + "floor", flight: kind == "flight:"}
 	p.ttl, p.millis, p.renewEvery = l.options.TTL, l.ttl, l.options.RenewEvery
 	if l.cluster {
 		p.slot = slot.Of(key)
@@ -122,9 +121,9 @@ func (l *Locker) place(kind, name string) (place, error) {
 	return p, nil
 }
 
-// withTTL is place for a lock with a TTL of its own.
-func (l *Locker) withTTL(name string, ttl time.Duration) (place, error) {
-	p, err := l.place("", name)
+// withTTL is like spec with a custom TTL.
+func (l *Locker) withTTL(name string, ttl time.Duration) (lockSpec, error) {
+	p, err := l.spec("", name)
 	if err == nil && (ttl < minTTL || ttl > maxTTL) {
 		err = option.Refuse("the TTL", ttl, fmt.Sprintf("must be %v to %v", minTTL, maxTTL))
 	}
@@ -161,14 +160,14 @@ func (l *Locker) AcquireTTL(ctx context.Context, name string, ttl time.Duration)
 //
 // Canceling ctx does not end the lease (see [Lease.Context]), so the caller must release it.
 func (l *Locker) TryAcquire(ctx context.Context, name string) (*Lease, error) {
-	p, err := l.place("", name)
+	p, err := l.spec("", name)
 	if err != nil {
 		return nil, opError("acquire", name, err)
 	}
 	return l.tryAcquire(ctx, p)
 }
 
-func (l *Locker) tryAcquire(ctx context.Context, p place) (*Lease, error) {
+func (l *Locker) tryAcquire(ctx context.Context, p lockSpec) (*Lease, error) {
 	lease, err := l.attemptOnce(ctx, p)
 	if err != nil {
 		return nil, opError("acquire", p.name, err)
@@ -176,7 +175,7 @@ func (l *Locker) tryAcquire(ctx context.Context, p place) (*Lease, error) {
 	return lease, nil
 }
 
-func (l *Locker) attemptOnce(ctx context.Context, p place) (lease *Lease, err error) {
+func (l *Locker) attemptOnce(ctx context.Context, p lockSpec) (lease *Lease, err error) {
 	end := l.tracing.startAcquire(ctx)
 	defer func() { end(lease, err) }()
 	lease, _, err = l.attempt(ctx, p, newOwner(), false)
@@ -189,7 +188,7 @@ func (l *Locker) attemptOnce(ctx context.Context, p place) (lease *Lease, err er
 //
 // Waiters within a process are served in FIFO order. There is no ordering across processes.
 func (l *Locker) Acquire(ctx context.Context, name string) (*Lease, error) {
-	p, err := l.place("", name)
+	p, err := l.spec("", name)
 	if err != nil {
 		return nil, opError("acquire", name, err)
 	}
@@ -200,8 +199,8 @@ func (l *Locker) Acquire(ctx context.Context, name string) (*Lease, error) {
 	return lease, nil
 }
 
-func (l *Locker) acquire(ctx context.Context, p place) (lease *Lease, err error) {
-	if err := l.nested(ctx, p); err != nil {
+func (l *Locker) acquire(ctx context.Context, p lockSpec) (lease *Lease, err error) {
+	if err := l.checkNested(ctx, p); err != nil {
 		return nil, err
 	}
 	end := l.tracing.startAcquire(ctx)
@@ -223,7 +222,7 @@ func (l *Locker) Do(ctx context.Context, name string, work func(ctx context.Cont
 	if err != nil {
 		return err
 	}
-	held, end := lease.within(ctx)
+	held, end := lease.bind(ctx)
 	defer func() {
 		end()
 		if released := lease.Release(ctx); errors.Is(released, ErrLost) || errors.Is(released, ErrClosed) {
@@ -233,7 +232,7 @@ func (l *Locker) Do(ctx context.Context, name string, work func(ctx context.Cont
 	return work(held, lease)
 }
 
-// forget records that a lease has ended.
+// forget unregisters a lease that has ended.
 func (l *Locker) forget(lease *Lease) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -51,47 +51,47 @@ var (
 	externalFenceScript = transport.NewScriptOf(3, "external fence", preludeLua+externalFenceLua).Repeatable()
 )
 
-// outcome is what came of a call.
+// outcome classifies the result of a script call.
 type outcome uint8
 
 const (
-	outcomeUnknown   outcome = iota // there was no answer: the call may have had an effect, or may have it later
+	outcomeUnknown   outcome = iota // no reply; the call may have taken effect, or may do so later
 	outcomeRefused                  // the call had no effect
-	outcomeHeld                     // the owner has the lock
-	outcomeBusy                     // another owner has it
-	outcomeTaken                    // another owner has it, and it was ours
-	outcomeMissing                  // nobody has it
-	outcomeEnded                    // the owner had it before
-	outcomeLate                     // the call may be an old one: try again with the time of the answer
-	outcomeRestarted                // the server may have forgotten who has it
+	outcomeHeld                     // the caller holds the lock
+	outcomeBusy                     // another owner holds the lock
+	outcomeTaken                    // the caller lost the lock to another owner
+	outcomeMissing                  // the lock is free
+	outcomeEnded                    // this owner has already released the lock
+	outcomeLate                     // the command may be a delayed copy; retry with the time of the reply
+	outcomeRestarted                // the server may have lost the lock in a restart
 	outcomes
 )
 
-// words are the outcomes as the scripts say them.
-var words = map[string]outcome{
+// outcomeByName maps the scripts' status strings to outcomes.
+var outcomeByName = map[string]outcome{
 	"held": outcomeHeld, "busy": outcomeBusy, "taken": outcomeTaken, "missing": outcomeMissing, "ended": outcomeEnded, "late": outcomeLate, "restarted": outcomeRestarted,
 }
 
-// answer is what one Redis says of a call.
-type answer struct {
+// response is the parsed result of a script call on one node.
+type response struct {
 	outcome outcome
 	fence   uint64
 	left    time.Duration // the remaining TTL of a busy lock; the scripts define other uses
 	detail  string        // defined by each script
-	time    int64         // of the server
+	time    int64         // the server's clock
 	sent    time.Time
-	second  bool  // there was no answer to the first call
-	err     error // of outcomeRefused and outcomeUnknown
+	second  bool  // the first call got no reply
+	err     error // set for outcomeRefused and outcomeUnknown
 }
 
-// node is one Redis that knows locks.
+// node is one Redis deployment that stores locks.
 type node struct {
 	rdb          redis.UniversalClient
 	calls        *transport.Client
 	releases     releases
-	clocks       []*servertime.Clock // one for all slots; of a cluster, whose nodes have clocks of their own, one for a part of them
+	clocks       []*servertime.Clock // one, or one per slot range for a cluster, whose servers have different clocks
 	unresponsive atomic.Bool         // the last command got no reply
-	slots        atomic.Bool         // the keys of a call have to share a slot, though the client is none of a cluster
+	crossSlot    atomic.Bool         // the server returned CROSSSLOT although the client is not a cluster client
 }
 
 func newNode(rdb redis.UniversalClient, budget time.Duration) *node {
@@ -105,39 +105,39 @@ func newNode(rdb redis.UniversalClient, budget time.Duration) *node {
 	return n
 }
 
-// clock is the clock of the server that has a lock.
-func (n *node) clock(p place) *servertime.Clock { return n.clocks[p.slot*len(n.clocks)/slot.Count] }
+// clock returns the clock estimate for the server that stores a lock.
+func (n *node) clock(p lockSpec) *servertime.Clock { return n.clocks[p.slot*len(n.clocks)/slot.Count] }
 
-// place is where a lock is stored: keys of one slot.
-type place struct {
-	name                string // as the user gave it
+// lockSpec holds the keys of a lock, which share a slot, and its timing.
+type lockSpec struct {
+	name                string // as passed by the caller
 	lock, fence, result string
 	floor               string // see lua/prelude.lua
 	slot                int
-	flight              bool // it is the lock of a flight
+	flight              bool // the lock belongs to a Flight
 
 	ttl        time.Duration
-	millis     string // the TTL as the scripts get it
+	millis     string // ttl, formatted for the scripts
 	renewEvery time.Duration
 
 	// Redlock only.
-	minUptime string       // that a server needs to vote, in milliseconds
+	minUptime string       // the uptime that a server needs to vote, in milliseconds
 	ended     *atomic.Bool // the attempt was abandoned or released, so slow nodes must not retry it
 }
 
-// floorInSlot is the floor of the locks in one slot.
-func (p place) floorInSlot() string { return p.floor + "{" + slot.Tag(slot.Of(p.lock)) + "}" }
+// floorInSlot returns the key of the fence floor for the lock's slot.
+func (p lockSpec) floorInSlot() string { return p.floor + "{" + slot.Tag(slot.Of(p.lock)) + "}" }
 
 // acquire requests a lock. The command carries its send time, so that a delayed copy has no effect.
 // If Redis cannot rule out that it is such a copy, it is resent with a newer time; after three
 // attempts the lock counts as busy.
-func (n *node) acquire(ctx context.Context, p place, owner string, waits bool) (a answer) {
+func (n *node) acquire(ctx context.Context, p lockSpec, owner string, waits bool) (a response) {
 	sent := n.clock(p).Reading().Earliest // 0 if it is not known
 	for range 3 {
 		if p.ended != nil && p.ended.Load() { // after sent was taken, so a later release makes this command late
-			return answer{outcome: outcomeEnded}
+			return response{outcome: outcomeEnded}
 		}
-		a = twice(ctx, func() answer {
+		a = retryOnce(ctx, func() response {
 			return n.send(ctx, acquireScript, p, p.floor, owner, p.millis, flag(waits), p.minUptime, strconv.FormatInt(sent, 10))
 		})
 		if a.outcome == outcomeHeld && a.left == unknownUptime {
@@ -152,28 +152,27 @@ func (n *node) acquire(ctx context.Context, p place, owner string, waits bool) (
 	return a
 }
 
-// renew gives a lock its whole TTL again, and a fence that is not below least.
-func (n *node) renew(ctx context.Context, p place, owner string, least uint64) answer {
-	return n.send(ctx, renewScript, p, p.floor, owner, p.millis, strconv.FormatUint(least, 10))
+// renew resets a lock's TTL and raises its fence to at least minFence.
+func (n *node) renew(ctx context.Context, p lockSpec, owner string, minFence uint64) response {
+	return n.send(ctx, renewScript, p, p.floor, owner, p.millis, strconv.FormatUint(minFence, 10))
 }
 
-// release releases what an owner has. A result is left for the waiters.
-func (n *node) release(ctx context.Context, r *release, channel string) answer {
-	a := n.send(ctx, releaseScript, r.place, r.place.result, r.owner, channel, r.place.lock, r.result, transport.Millis(r.keep), r.replaces)
+// release releases an owner's lock and stores its result, if any, for the waiters.
+func (n *node) release(ctx context.Context, r *release, channel string) response {
+	a := n.send(ctx, releaseScript, r.spec, r.spec.result, r.owner, channel, r.spec.lock, r.result, transport.Millis(r.keep), r.replaces)
 	if transport.PublishSeparately(a.detail) {
-		_ = n.calls.Do(ctx, transport.NewCommand(ctx, "publish", channel, r.place.lock)) // waiters also poll
+		_ = n.calls.Do(ctx, transport.NewCommand(ctx, "publish", channel, r.spec.lock)) // waiters also poll
 	}
 	return a
 }
 
-// twice makes a call, and makes it once more if there is no answer: the scripts take a second call
-// for the first.
-func twice(ctx context.Context, call func() answer) answer {
+// retryOnce repeats a call that got no reply. The scripts recognize a repeated call.
+func retryOnce(ctx context.Context, call func() response) response {
 	a := call()
 	if ctx.Err() != nil {
 		return a
 	}
-	if errors.Is(a.err, transport.ErrConnecting) || errors.Is(a.err, transport.ErrWaited) { // there may be a connection by now, or room
+	if errors.Is(a.err, transport.ErrConnecting) || errors.Is(a.err, transport.ErrWaited) { // the call was not sent; a connection may be available now
 		return call()
 	}
 	if a.outcome != outcomeUnknown {
@@ -181,22 +180,22 @@ func twice(ctx context.Context, call func() answer) answer {
 	}
 	a = call()
 	a.second = true
-	if a.outcome == outcomeRefused { // that says nothing of the first call
+	if a.outcome == outcomeRefused { // the first call may still have taken effect
 		a.outcome = outcomeUnknown
 	}
 	return a
 }
 
-// send sends a call. One that takes or renews a lock may go twice; of a release the second answer
-// would say that the lock was gone.
-func (n *node) send(ctx context.Context, script *transport.Script, p place, args ...string) answer {
+// send runs a script and parses its reply. The transport may resend any script but the release, whose second
+// reply would wrongly report a lost lock.
+func (n *node) send(ctx context.Context, script *transport.Script, p lockSpec, args ...string) response {
 	all := [8]string{p.fence}
-	slots := n.slots.Load()
-	if copy(all[1:], args); slots && all[1] == p.floor {
+	crossSlot := n.crossSlot.Load()
+	if copy(all[1:], args); crossSlot && all[1] == p.floor {
 		all[1] = p.floorInSlot()
 	}
 	command := script.Command(ctx, p.lock, all[:1+len(args)]...)
-	a := answer{sent: time.Now()}
+	a := response{sent: time.Now()}
 	var err error
 	if script == releaseScript {
 		err = n.calls.DoIgnoringBreaker(ctx, command)
@@ -206,8 +205,8 @@ func (n *node) send(ctx context.Context, script *transport.Script, p place, args
 	if err == nil {
 		err = command.Err()
 	}
-	if transport.IsCrossSlot(err) && !slots {
-		n.slots.Store(true)
+	if transport.IsCrossSlot(err) && !crossSlot {
+		n.crossSlot.Store(true)
 		return n.send(ctx, script, p, args...)
 	}
 	n.unresponsive.Store(transport.Unknown(err))
@@ -229,7 +228,7 @@ func (n *node) send(ctx context.Context, script *transport.Script, p place, args
 		left, isLeft := reply[2].(int64)
 		server, isTime := reply[3].(int64)
 		ok = isWord && isFence && isLeft && isTime
-		a.outcome, a.fence, a.left = words[word], uint64(fence), time.Duration(left)*time.Millisecond
+		a.outcome, a.fence, a.left = outcomeByName[word], uint64(fence), time.Duration(left)*time.Millisecond
 		if a.time = server; ok && server != 0 {
 			clock := n.clock(p)
 			clock.Observe(server, clock.At(a.sent), clock.Now())
@@ -241,8 +240,8 @@ func (n *node) send(ctx context.Context, script *transport.Script, p place, args
 	return a
 }
 
-// lasts reports whether an error will not go away by itself.
-func lasts(err error) bool {
+// isPermanent reports whether retrying cannot fix an error.
+func isPermanent(err error) bool {
 	if errors.Is(err, errFenceSource) {
 		return true
 	}

@@ -32,12 +32,12 @@ func (l *Locker) TryOncePer(ctx context.Context, name string, period Period, wor
 	return l.oncePer(ctx, name, period, l.attemptOnce, work)
 }
 
-type acquireFunc func(context.Context, place) (*Lease, error)
+type acquireFunc func(context.Context, lockSpec) (*Lease, error)
 
 var errNoWork = option.Refuse("work", "nil", "must be a function")
 
 func (l *Locker) oncePer(ctx context.Context, name string, period Period, acquire acquireFunc, work func(context.Context, *Lease, Period) error) (bool, error) {
-	p, err := l.jobPlace(name, period)
+	p, err := l.jobSpec(name, period)
 	if work == nil {
 		err = errNoWork
 	} else if period.Key == "" {
@@ -46,7 +46,7 @@ func (l *Locker) oncePer(ctx context.Context, name string, period Period, acquir
 	if err != nil {
 		return false, opError("once", name, err)
 	}
-	j := job{place: p, retention: min(max(0, time.Until(period.End)), maxPeriod) + periodRetention}
+	j := job{lockSpec: p, retention: min(max(0, time.Until(period.End)), maxPeriod) + periodRetention}
 	return l.runJob(ctx, j, acquire, func(ctx context.Context, lease *Lease) error { return work(ctx, lease, period) })
 }
 
@@ -58,7 +58,7 @@ func (l *Locker) oncePer(ctx context.Context, name string, period Period, acquir
 // lasts its full length and the next one follows without drift. A changed length applies to the
 // current period.
 func (l *Locker) Once(ctx context.Context, name string, period time.Duration, work func(ctx context.Context, lease *Lease) error) (ran bool, err error) {
-	p, err := l.jobPlace(name, Period{})
+	p, err := l.jobSpec(name, Period{})
 	if work == nil {
 		err = errNoWork
 	} else if period < minTTL || period > maxPeriod {
@@ -67,7 +67,7 @@ func (l *Locker) Once(ctx context.Context, name string, period time.Duration, wo
 	if err != nil {
 		return false, opError("once", name, err)
 	}
-	return l.runJob(ctx, job{place: p, length: period, retention: p.ttl + waiterRetention}, l.acquire, work)
+	return l.runJob(ctx, job{lockSpec: p, length: period, retention: p.ttl + waiterRetention}, l.acquire, work)
 }
 
 const (
@@ -92,7 +92,7 @@ func (l *Locker) ResetCompletion(ctx context.Context, name string, period Period
 
 // onRecord runs a command on a job's completion record.
 func (l *Locker) onRecord(ctx context.Context, verb, name string, period Period) (string, error) {
-	p, err := l.jobPlace(name, period)
+	p, err := l.jobSpec(name, period)
 	if err != nil {
 		return "", opError("job", name, err)
 	}

@@ -19,7 +19,7 @@ type State struct {
 // Look returns the state of a lock without acquiring it. The state may change at any time. If holders
 // log their fences, the fence identifies the holder.
 func (l *Locker) Look(ctx context.Context, name string) (State, error) {
-	p, err := l.place("", name)
+	p, err := l.spec("", name)
 	var state State
 	if err == nil {
 		state, _, err = l.look(ctx, p)
@@ -31,18 +31,18 @@ func (l *Locker) Look(ctx context.Context, name string) (State, error) {
 }
 
 // look also returns the owners that it found, which can be several with Redlock.
-func (l *Locker) look(ctx context.Context, p place) (state State, owners []string, err error) {
+func (l *Locker) look(ctx context.Context, p lockSpec) (state State, owners []string, err error) {
 	if l.open.Err() != nil {
 		return state, nil, ErrClosed
 	}
-	count := l.ask(ctx, outcomeBusy, func(ctx context.Context, n *node) answer {
-		return twice(ctx, func() answer { return n.send(ctx, lookScript, p, p.externalFence()) })
+	count := l.broadcast(ctx, outcomeBusy, func(ctx context.Context, n *node) response {
+		return retryOnce(ctx, func() response { return n.send(ctx, lookScript, p, p.externalFence()) })
 	})
 	// One failure and one free node rule out a holder before the last reply can confirm it.
 	for !count.agreed && count.of[outcomeMissing] < count.quorum() && count.missing > 0 && ctx.Err() == nil {
 		select {
 		case r := <-count.pending:
-			count.add(r.node, r.answer)
+			count.add(r.node, r.response)
 		case <-ctx.Done():
 		}
 	}
@@ -71,17 +71,17 @@ func (l *Locker) look(ctx context.Context, p place) (state State, owners []strin
 // hung, and reports whether there was one. It never affects a later holder, even if a command is
 // retried. The freed holder may keep working until its next renewal; its successor has a higher fence.
 func (l *Locker) Free(ctx context.Context, name string) (held bool, err error) {
-	p, err := l.place("", name)
+	p, err := l.spec("", name)
 	var state State
 	var owners []string
 	if err == nil {
 		state, owners, err = l.look(ctx, p)
 	}
-	if err != nil && !strings.Contains(err.Error(), "is no lock") { // such a key can be freed too; see lua/look.lua
+	if err != nil && !strings.Contains(err.Error(), "is not a lock") { // such a key can be freed too; see lua/look.lua
 		return false, opError("free", name, err)
 	}
-	count := l.ask(ctx, outcomeMissing, func(ctx context.Context, n *node) answer {
-		return twice(ctx, func() answer {
+	count := l.broadcast(ctx, outcomeMissing, func(ctx context.Context, n *node) response {
+		return retryOnce(ctx, func() response {
 			return n.send(ctx, freeScript, p, p.floor, l.channel, p.lock, strings.Join(owners, " "))
 		})
 	})

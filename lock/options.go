@@ -64,11 +64,11 @@ type Options struct {
 const (
 	minTTL = 10 * time.Millisecond
 	maxTTL = 24 * time.Hour
-	// maxRenewEvery is how long a holder does not know, at most, that Redis has lost its lock.
+	// maxRenewEvery bounds how long a holder can be unaware that Redis has lost its lock.
 	maxRenewEvery = time.Minute
 )
 
-// withDefaults returns the options with their defaults filled in, or says all that cannot be used.
+// withDefaults fills in the defaults and reports invalid options.
 func (o Options) withDefaults() (Options, error) {
 	if err := option.Duration("Options.TTL", &o.TTL, 10*time.Second, option.Range{Min: minTTL, Max: maxTTL}); err != nil {
 		return o, err

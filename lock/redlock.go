@@ -33,7 +33,7 @@ func (l *Locker) discountRestarted(ctx context.Context, count *tally, ttl time.D
 	for wait.Err() == nil && votesOlderThan(maxTTL) < count.quorum() && slices.ContainsFunc(l.nodes, expected) {
 		select {
 		case r := <-count.pending:
-			count.add(r.node, r.answer)
+			count.add(r.node, r.response)
 		case <-wait.Done():
 		}
 	}
@@ -46,7 +46,7 @@ func (l *Locker) discountRestarted(ctx context.Context, count *tally, ttl time.D
 }
 
 // end stops the acquires that still run on slow nodes. It must precede the release.
-func (p *place) end() {
+func (p *lockSpec) end() {
 	if p.ended != nil {
 		p.ended.Store(true)
 	}
@@ -59,7 +59,7 @@ var errTooYoung = errors.New("the server has restarted too recently to vote, or 
 
 // checkUptime applies the restart guard after a server has granted the lock. A vote that does not
 // count becomes an unknown outcome, so that the lock is released there.
-func (n *node) checkUptime(ctx context.Context, p place, a answer) answer {
+func (n *node) checkUptime(ctx context.Context, p lockSpec, a response) response {
 	command, info := transport.NewCommand(ctx, "info", "server"), ""
 	err := n.calls.Repeat(ctx, command)
 	if err == nil {
@@ -68,7 +68,7 @@ func (n *node) checkUptime(ctx context.Context, p place, a answer) answer {
 	seconds, _ := strconv.Atoi(transport.InfoField(info, "uptime_in_seconds"))
 	needed, _ := strconv.ParseInt(p.minUptime, 10, 64)
 	if a.left = time.Duration(seconds-1)*time.Second - time.Since(a.sent); a.left.Milliseconds() <= needed {
-		return answer{outcome: outcomeUnknown, sent: a.sent, err: cmp.Or(err, errTooYoung)}
+		return response{outcome: outcomeUnknown, sent: a.sent, err: cmp.Or(err, errTooYoung)}
 	}
 	return a
 }

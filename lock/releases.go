@@ -11,42 +11,39 @@ import (
 	"github.com/go-nearside/nearside/internal/retry"
 )
 
-// Releases in the background: of locks that Redis did not confirm to be free, and of those that a lost
-// call may have taken. Each node has a queue. One release shows whether the node answers, and then all
-// others follow:
-//
-//	queue -> one -> confirmed: the others, 64 at once | else a pause, and the next one
+// Locks are released in the background if Redis did not confirm their release, or if an unanswered acquire
+// may have taken them. Each node has a queue. One release probes the node; if it is confirmed, the rest
+// follow concurrently, and otherwise the worker backs off and probes with the next.
 
 const (
-	// releaseEvery is the first pause between two tries; each further one is twice as long.
+	// releaseEvery is the initial backoff, which doubles up to maxPause.
 	releaseEvery = 50 * time.Millisecond
 	maxPause     = time.Second
-	// maxReleases bounds the queue. What finds no room ends with its TTL.
+	// maxReleases bounds the queue. Locks that do not fit expire with their TTL.
 	maxReleases = 100_000
-	// releasesAtOnce are those under way.
-	releasesAtOnce = 64
+	// maxConcurrentReleases bounds the releases in flight per node.
+	maxConcurrentReleases = 64
 )
 
-// release is what is given back.
+// release holds the arguments of the release script.
 type release struct {
-	place    place
+	spec     lockSpec
 	owner    string
 	result   string        // for the waiters; "" if there is none
-	keep     time.Duration // the result
+	keep     time.Duration // the TTL of result
 	replaces string        // a job's record that result replaces, even if the lock was lost
-	end      time.Time     // when nothing is left to release
+	end      time.Time     // when retrying becomes pointless
 }
 
 type releases struct {
-	more chan struct{} // holds one: there is something new
+	more chan struct{} // capacity 1; signals a new entry
 
 	mu      sync.Mutex
 	waiting []*release // guarded by mu
 	running bool       // guarded by mu
 }
 
-// take returns all that waits, without what has ended by itself, and stops the worker if that is
-// nothing.
+// take empties the queue and drops expired entries. If none remain, it marks the worker as stopped.
 func (q *releases) take() (batch []*release, ended int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -63,9 +60,9 @@ func (q *releases) putBack(left []*release) {
 	q.waiting = append(left, q.waiting...)
 }
 
-// releaseBehind releases in the background what an owner has on some nodes, or may still get there.
-func (l *Locker) releaseBehind(p place, owner string, nodes []*node) {
-	l.retryRelease(&release{place: p, owner: owner, end: time.Now().Add(p.ttl + l.options.Budget)}, nodes)
+// releaseInBackground queues the release of a lock that owner holds, or may yet acquire, on some nodes.
+func (l *Locker) releaseInBackground(p lockSpec, owner string, nodes []*node) {
+	l.retryRelease(&release{spec: p, owner: owner, end: time.Now().Add(p.ttl + l.options.Budget)}, nodes)
 }
 
 func (l *Locker) retryRelease(r *release, nodes []*node) {
@@ -97,12 +94,12 @@ func (l *Locker) queueRelease(n *node, r *release) bool {
 	return true
 }
 
-// releaseAll works until the queue of a node is empty.
+// releaseAll runs until the queue of a node is empty.
 func (l *Locker) releaseAll(n *node) {
 	q := &n.releases
 	backoff := retry.Backoff{Min: releaseEvery, Max: maxPause}
 	for {
-		last := l.open.Err() != nil // Close gives each one more try
+		last := l.open.Err() != nil // Close allows one more attempt
 		batch, ended := q.take()
 		l.stats.releasing.Add(int64(-ended))
 		if len(batch) == 0 {
@@ -117,26 +114,26 @@ func (l *Locker) releaseAll(n *node) {
 		case last:
 			l.stats.leftBehind.Add(uint64(len(left)))
 			l.stats.releasing.Add(int64(-len(left)))
-			continue // with what has come meanwhile
+			continue // drain entries added in the meantime
 		}
 		q.putBack(left)
 		select {
 		case <-time.After(backoff.Next()):
-		case <-q.more: // there is something new: it may be on a server that answers
+		case <-q.more: // the new entry may belong to a healthy cluster node
 		case <-l.open.Done():
 		}
 	}
 }
 
-// releaseOn releases some locks on a node, and returns those where that is not confirmed: the first one
-// goes to their end, so that it does not hold up the others.
+// releaseOn releases a batch on a node and returns the unconfirmed entries. A failed probe moves to the end,
+// so that it cannot block the others.
 func (l *Locker) releaseOn(n *node, batch []*release) (left []*release) {
 	if !l.releaseOne(n, batch[0]) {
 		return append(slices.Clone(batch[1:]), batch[0])
 	}
 	var mu sync.Mutex
 	var all errgroup.Group
-	all.SetLimit(releasesAtOnce)
+	all.SetLimit(maxConcurrentReleases)
 	for _, r := range batch[1:] {
 		all.Go(func() error {
 			if !l.releaseOne(n, r) {
@@ -151,8 +148,8 @@ func (l *Locker) releaseOn(n *node, batch []*release) (left []*release) {
 	return left
 }
 
-// releaseOne reports whether the owner has the lock no more, and does not get it any more: a call of its
-// own that comes later is known to be late.
+// releaseOne reports whether the release was confirmed. Redis then also rejects any delayed acquire by the
+// same owner.
 func (l *Locker) releaseOne(n *node, r *release) bool {
 	switch n.release(context.Background(), r, l.channel).outcome {
 	case outcomeHeld, outcomeMissing, outcomeTaken:

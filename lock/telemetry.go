@@ -8,14 +8,15 @@ import (
 	"github.com/go-nearside/nearside/internal/telemetry"
 )
 
-// tracing is what a Locker tells OpenTelemetry. Names of locks are never told: they hold ids.
+// tracing holds a Locker's OpenTelemetry instruments. Lock names are never exported, because they often
+// contain IDs.
 type tracing struct {
 	scope      *telemetry.Scope
 	wait, held telemetry.Timer
-	stop       func() error // ends the reading of the counters
+	stop       func() error // unregisters the metrics callback
 }
 
-// errorKinds names our own errors in telemetry.
+// errorKinds maps this package's errors to their names in telemetry.
 var errorKinds = []telemetry.Known{{Err: ErrUnknown, Kind: "unknown"}, {Err: ErrUnavailable, Kind: "unavailable"}, {Err: ErrClosed, Kind: "closed"}}
 
 func (l *Locker) observe() (t tracing, err error) {
@@ -35,8 +36,8 @@ func (l *Locker) observe() (t tracing, err error) {
 	return t, err
 }
 
-// startAcquire begins the span in which a lock is taken. The span of the lease is beside it, not inside, since it
-// goes on. end is to be deferred: without a lease and an error, there was a panic.
+// startAcquire starts the span of an acquisition. The lease's span is its sibling, because it lasts longer.
+// Defer end: it treats a nil lease with a nil error as a panic.
 func (t *tracing) startAcquire(ctx context.Context) (end func(*Lease, error)) {
 	_, span := t.scope.Start(ctx, "lock.acquire")
 	began := time.Now()
@@ -49,7 +50,7 @@ func (t *tracing) startAcquire(ctx context.Context) (end func(*Lease, error)) {
 		case err == nil:
 			kind = "panic"
 		case errors.Is(err, ErrBusy):
-			outcome = "busy" // a result, and no error
+			outcome = "busy" // a normal result, not an error
 		default:
 			kind = telemetry.KindOf(err, errorKinds)
 		}
@@ -58,7 +59,7 @@ func (t *tracing) startAcquire(ctx context.Context) (end func(*Lease, error)) {
 	}
 }
 
-// hold begins the span of a lease. Its work is inside.
+// hold starts the span of a lease, which is the parent of the holder's work.
 func (t *tracing) hold(ctx context.Context, fence uint64) (context.Context, telemetry.Span) {
 	ctx, span := t.scope.Start(ctx, "lock.hold")
 	span.Int(telemetry.Fence, int64(fence))

@@ -16,38 +16,34 @@ import (
 	"github.com/go-nearside/nearside/internal/subscribe"
 )
 
-// Waiting for a lock:
+// Waiters are notified of a release through pub/sub. Messages can be lost, so they also retry when the
+// holder's TTL ends, and at least once a second.
 //
-//	try -> busy: subscribe -> a message, or the end of the holder's TTL, or a second -> try
-//
-// The message says that the lock was released. It can be lost, so the timer is what counts. The
-// subscription is made when somebody first has to wait, and stays.
+// The subscription is created by the first waiter and lasts until Close.
 
 const (
-	// maxPoll is the longest time between two tries.
+	// maxPoll is the longest interval between attempts.
 	maxPoll = time.Second
-	// maxJitter spreads the tries of callers that wait for the same lock.
+	// maxJitter spreads out the attempts of waiters for the same lock.
 	maxJitter = 50 * time.Millisecond
-	// A waiter that loses the race after a release lets others go first after the next one: by a part of
-	// raceStep for each race that was lost, at most maxRaces. So the more processes want a lock, the
-	// fewer of them ask at once.
+	// After a notification, a waiter delays its attempt by up to raceStep for each race that it has lost,
+	// counting at most maxRaces. This limits the thundering herd on a contended lock.
 	raceStep = 500 * time.Microsecond
 	maxRaces = 16
-	// unconfirmed is how long Redis may take to confirm the subscription.
-	unconfirmed = 2 * time.Second
+	// subscribeTimeout is how long Redis may take to confirm the subscription.
+	subscribeTimeout = 2 * time.Second
 )
 
-// contender is how the goroutines of this process wait for one lock: one after the other, and only
-// the first asks Redis.
+// contender queues the goroutines of this process that wait for one lock. Only the first contacts Redis.
 type contender struct {
 	turn *semaphore.Weighted
-	wake chan struct{} // holds one: the lock may be free
+	wake chan struct{} // capacity 1; signals that the lock may be free
 
-	failure atomic.Pointer[error] // why the caller that asks has no lock yet
+	failure atomic.Pointer[error] // the last error of the first waiter
 }
 
-// why returns what keeps the callers that wait for their turn from the lock.
-func (c *contender) why() error {
+// lastError returns the reason why the queued waiters do not have the lock.
+func (c *contender) lastError() error {
 	if err := c.failure.Load(); err != nil {
 		return *err
 	}
@@ -63,18 +59,18 @@ type waiters struct {
 	byKey *perkey.Map[*contender]
 
 	mu    sync.Mutex
-	loops []*subscribe.Loop // guarded by mu; nil until somebody has to wait
+	loops []*subscribe.Loop // guarded by mu; nil until the first wait
 }
 
-// ring says that the lock may be free.
-func (c *contender) ring() {
+// notify signals that the lock may be free.
+func (c *contender) notify() {
 	select {
 	case c.wake <- struct{}{}:
 	default:
 	}
 }
 
-// listen makes the subscriptions, if there are none.
+// listen subscribes on every node, unless it already has.
 func (w *waiters) listen(nodes []*node, channel string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -83,16 +79,16 @@ func (w *waiters) listen(nodes []*node, channel string) {
 	}
 	for _, n := range nodes {
 		w.loops = append(w.loops, subscribe.Start(n.rdb, subscribe.Config{
-			Channels: []string{channel}, Silence: unconfirmed, Quiet: true,
-			Live:    func() { w.byKey.DoAll((*contender).ring) }, // a message may have been missed
-			Lost:    func(string, error) {},                      // the next Live tells
-			Message: func(_, key string) { w.byKey.Do(key, (*contender).ring) },
+			Channels: []string{channel}, Silence: subscribeTimeout, Quiet: true,
+			Live:    func() { w.byKey.DoAll((*contender).notify) }, // a message may have been missed
+			Lost:    func(string, error) {},                        // Live wakes all waiters after the reconnect
+			Message: func(_, key string) { w.byKey.Do(key, (*contender).notify) },
 		}))
 	}
 }
 
-// doubt replaces the subscriptions: a message should have come.
-func (w *waiters) doubt() {
+// markSuspect makes the subscriptions reconnect, because an expected notification did not arrive.
+func (w *waiters) markSuspect() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, loop := range w.loops {
@@ -112,7 +108,7 @@ func (w *waiters) close(d time.Duration) (left int) {
 }
 
 // wait waits for its turn in this process, and then for the lock.
-func (l *Locker) wait(ctx context.Context, p place) (*Lease, error) {
+func (l *Locker) wait(ctx context.Context, p lockSpec) (*Lease, error) {
 	c, leave := l.waiters.byKey.Enter(p.lock)
 	defer leave()
 	if !c.turn.TryAcquire(1) {
@@ -126,31 +122,30 @@ func (l *Locker) wait(ctx context.Context, p place) (*Lease, error) {
 			if ctx.Err() == nil {
 				return nil, ErrClosed
 			}
-			return nil, fmt.Errorf("%w: %w", c.why(), ctx.Err())
+			return nil, fmt.Errorf("%w: %w", c.lastError(), ctx.Err())
 		}
 	}
 	defer c.turn.Release(1)
 	return l.contend(ctx, p, c)
 }
 
-// contend tries until it has the lock, or ctx ends.
-func (l *Locker) contend(ctx context.Context, p place, c *contender) (*Lease, error) {
-	// On one Redis all tries have one owner: what a lost call has taken, the next one finds to be
-	// ours.
-	owner, perhaps := newOwner(), false
+// contend retries until it has the lock or ctx is done.
+func (l *Locker) contend(ctx context.Context, p lockSpec, c *contender) (*Lease, error) {
+	// On a single Redis, attempts share an owner, so that a retry finds a lock taken by an unanswered call.
+	owner, mayHold := newOwner(), false
 	defer func() {
-		if perhaps {
-			l.releaseBehind(p, owner, l.nodes)
+		if mayHold {
+			l.releaseInBackground(p, owner, l.nodes)
 		}
 	}()
-	try := func() (lease *Lease, busy answer, err error) {
+	try := func() (lease *Lease, busy response, err error) {
 		lease, busy, err = l.attempt(ctx, p, owner, true)
-		if perhaps && errors.Is(err, ErrUnavailable) { // an earlier attempt may still have succeeded
+		if mayHold && errors.Is(err, ErrUnavailable) { // an earlier attempt may still have succeeded
 			err = fmt.Errorf("%w; latest attempt: %w", ErrUnknown, err)
 		}
 		// Only a reply about the lock settles what an earlier attempt may have taken.
-		perhaps = len(l.nodes) == 1 && (errors.Is(err, ErrUnknown) || perhaps && err != nil && !errors.Is(err, ErrBusy))
-		if !perhaps && !errors.Is(err, ErrBusy) || len(l.nodes) > 1 {
+		mayHold = len(l.nodes) == 1 && (errors.Is(err, ErrUnknown) || mayHold && err != nil && !errors.Is(err, ErrBusy))
+		if !mayHold && !errors.Is(err, ErrBusy) || len(l.nodes) > 1 {
 			owner = newOwner()
 		}
 		return lease, busy, err
@@ -163,17 +158,17 @@ func (l *Locker) contend(ctx context.Context, p place, c *contender) (*Lease, er
 	defer l.stats.waiting.Add(-1)
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	races := 0 // that were lost to others who heard of the same release
-	for tries := 1; ; tries++ {
+	races := 0 // lost to waiters woken by the same release
+	for attempts := 1; ; attempts++ {
 		failed := err
 		c.failure.Store(&failed)
 		switch {
-		case ctx.Err() != nil && errors.Is(err, ctx.Err()), errors.Is(err, ErrClosed), lasts(err):
+		case ctx.Err() != nil && errors.Is(err, ctx.Err()), errors.Is(err, ErrClosed), isPermanent(err):
 			return nil, err
 		case ctx.Err() != nil:
 			return nil, fmt.Errorf("%w: %w", err, ctx.Err())
 		}
-		pause := rand.N(min(time.Duration(tries)*maxJitter, maxPoll))
+		pause := rand.N(min(time.Duration(attempts)*maxJitter, maxPoll))
 		if errors.Is(err, ErrBusy) {
 			l.waiters.listen(l.nodes, l.channel)
 			pause = min(busy.left, maxPoll) + rand.N(maxJitter)
@@ -190,13 +185,13 @@ func (l *Locker) contend(ctx context.Context, p place, c *contender) (*Lease, er
 			return nil, ErrClosed
 		}
 		spread := min(time.Duration(races), maxRaces) * raceStep
-		if len(l.nodes) > 1 { // contenders in step would split the votes again and again
-			spread = min(time.Duration(tries), 10) * 5 * time.Millisecond
+		if len(l.nodes) > 1 { // synchronized contenders would keep splitting the vote
+			spread = min(time.Duration(attempts), 10) * 5 * time.Millisecond
 		}
 		if spread > 0 {
 			retry.Sleep(ctx.Done(), rand.N(spread))
 			select {
-			case <-c.wake: // by what the next try sees
+			case <-c.wake: // the next attempt covers this notification
 			default:
 			}
 		}
@@ -204,11 +199,11 @@ func (l *Locker) contend(ctx context.Context, p place, c *contender) (*Lease, er
 		if lease, busy, err = try(); err == nil {
 			return lease, nil
 		}
-		switch again := before.fence != 0 && busy.fence > before.fence; { // somebody else took it meanwhile
+		switch again := before.fence != 0 && busy.fence > before.fence; { // the lock changed hands during the wait
 		case again && woken:
 			races++
 		case again && before.left > pause:
-			l.waiters.doubt() // it was released, and nobody told us
+			l.waiters.markSuspect() // it was released without a notification
 		}
 	}
 }

@@ -47,29 +47,29 @@ func (l *Limiter) allowAll(ctx context.Context, requests []Request) (Result, err
 	if err := ctx.Err(); err != nil {
 		return Result{}, opError("allow all", err)
 	}
-	whole := context.WithoutCancel(ctx) // what was charged must be known, to be given back; it takes two budgets at most
-	if refused {                        // as is remembered: then nobody needs to be charged
+	uncanceled := context.WithoutCancel(ctx) // the outcome must be known to refund it; this takes at most two budgets
+	if refused {                             // a denial is cached, so peek instead of charging
 		for _, c := range calls {
 			c.peek = true
 		}
-		if err := l.decide(whole, calls); err != nil {
+		if err := l.decide(uncanceled, calls); err != nil {
 			return Result{}, opError("allow all", err)
 		}
-		if all := joined(calls); !all.Allowed {
+		if all := combine(calls); !all.Allowed {
 			return all, nil
 		}
-		for _, c := range calls { // that has just ended
+		for _, c := range calls { // the cached denial has just expired
 			c.peek = false
 		}
 	}
-	if err := l.decide(whole, calls); err != nil {
+	if err := l.decide(uncanceled, calls); err != nil {
 		return Result{}, opError("allow all", err)
 	}
-	all := joined(calls)
+	all := combine(calls)
 	if all.Allowed && ctx.Err() == nil {
 		return all, nil
 	}
-	now, err := l.settle(whole, all, 0)
+	now, err := l.settle(uncanceled, all, 0)
 	if ctx.Err() != nil {
 		return Result{}, opError("allow all", ctx.Err())
 	}
@@ -83,13 +83,13 @@ func (l *Limiter) allowAll(ctx context.Context, requests []Request) (Result, err
 		}
 	}
 	failure := all.Err
-	all = joined(calls)
+	all = combine(calls)
 	all.Allowed, all.Err, all.charged = false, failure, nil
 	return all, nil
 }
 
-// joined makes one result of those of some calls.
-func joined(calls []*call) Result {
+// combine merges the results of several calls.
+func combine(calls []*call) Result {
 	all := Result{Allowed: true, Source: calls[0].result.Source, State: calls[0].result.State}
 	counted := true
 	for _, c := range calls {

@@ -14,24 +14,24 @@ import (
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// call is a request on its way.
+// call is a validated request and its result.
 type call struct {
 	key     string
 	cost    int64
 	peek    bool
-	waits   bool  // it is of Wait
+	waits   bool  // the call comes from Wait
 	part    bool  // of an AllowAll, which is counted as one decision
 	settles *call // the charge that this call corrects by its cost
 	limits  []Limit
 	buckets []bucket
-	command *transport.Command // nil if nobody needs to be asked
+	command *transport.Command // nil if Redis is not consulted
 	result  Result
 
 	answered       time.Time
 	reply          []int64 // of the script
 	settledLocally atomic.Bool
-	returned       atomic.Bool           // the charge was given back
-	unsure         atomic.Pointer[error] // why that may not have happened; nil if it has
+	settled        atomic.Bool           // the charge was settled or refunded
+	refundErr      atomic.Pointer[error] // set if the outcome of the refund is unknown
 	next           *call                 // of the same AllowAll
 
 	single struct { // saves a call with one limit three allocations
@@ -69,8 +69,8 @@ func (l *Limiter) prepare(r Request, peek bool) (*call, error) {
 	return c, nil
 }
 
-// decide asks Redis for what this process does not know by itself, and lets the policy decide where
-// there is no answer. The error is that of ctx.
+// decide answers calls from the refusal cache or Redis, and applies the failure policy if Redis does not
+// reply. It returns only ErrClosed or the error of ctx.
 func (l *Limiter) decide(ctx context.Context, calls []*call) error {
 	if l.open.Err() != nil {
 		return ErrClosed
@@ -115,7 +115,7 @@ func (l *Limiter) decide(ctx context.Context, calls []*call) error {
 			failure = c.read()
 		}
 		if failure != nil {
-			l.failed(c, failure, now)
+			l.applyFailurePolicy(c, failure, now)
 		} else {
 			l.noteAnswer()
 			l.refusals.learn(c, now, resets)
@@ -123,7 +123,7 @@ func (l *Limiter) decide(ctx context.Context, calls []*call) error {
 				l.waits.learn(c, now)
 			}
 		}
-		c.command = nil // which holds on to ctx
+		c.command = nil // it retains ctx
 		if !c.peek && !c.part {
 			l.stats.count(&c.result)
 		}
@@ -159,15 +159,15 @@ func (c *call) script(ctx context.Context) *transport.Command {
 func (c *call) receipt() string {
 	text, next := fmt.Sprint(c.reply[len(c.reply)-2], c.reply[len(c.reply)-1]), c.reply[1:]
 	for i := range c.buckets {
-		text, next = text+" "+strconv.FormatInt(next[0], 10), next[c.buckets[i].numbers():]
+		text, next = text+" "+strconv.FormatInt(next[0], 10), next[c.buckets[i].replyLen():]
 	}
 	return text
 }
 
-// numbers are how many numbers the script answers for the limits.
-func (c *call) numbers() (n int) {
+// replyLen returns the number of reply elements for all limits of the call.
+func (c *call) replyLen() (n int) {
 	for i := range c.buckets {
-		n += c.buckets[i].numbers()
+		n += c.buckets[i].replyLen()
 	}
 	return n
 }
@@ -191,7 +191,7 @@ func (c *call) parseReply() ([]int64, error) {
 		}
 		reply = append(reply[:0], allowed, debt, reply[1], reply[2], 0)
 	}
-	if len(reply) != 1+c.numbers()+2 {
+	if len(reply) != 1+c.replyLen()+2 {
 		return nil, fmt.Errorf("unexpected script reply %v", values)
 	}
 	return reply, nil
@@ -208,7 +208,7 @@ func (c *call) read() error {
 	next := reply[1:]
 	for i, l := range c.limits {
 		s := c.buckets[i].state(c.cost, next)
-		next = next[c.buckets[i].numbers():]
+		next = next[c.buckets[i].replyLen():]
 		if c.result.Allowed {
 			s.RetryAfter = 0
 		}
@@ -219,8 +219,8 @@ func (c *call) read() error {
 	return nil
 }
 
-// failed lets the policy decide.
-func (l *Limiter) failed(c *call, err error, now time.Time) {
+// applyFailurePolicy decides a call that Redis did not.
+func (l *Limiter) applyFailurePolicy(c *call, err error, now time.Time) {
 	class := transport.Classify(err)
 	l.stats.errors[class].Add(1)
 	l.noteFailure(err)
@@ -253,5 +253,5 @@ func (l *Limiter) failed(c *call, err error, now time.Time) {
 	c.result.Err = fmt.Errorf("ratelimit: no decision from Redis: %w", err)
 }
 
-// retryClosed is when a call that FailClosed has refused may be tried again.
+// retryClosed is the RetryAfter of a call denied by FailClosed.
 const retryClosed = time.Second

@@ -84,21 +84,21 @@ func (l Limit) capacity() int64 {
 
 func (l Limit) window() bool { return l.FixedWindow || l.StrictWindow }
 
-// maxPeriod is the longest time that anything is counted for.
+// maxPeriod is the longest supported period.
 const maxPeriod = 10 * 365 * 24 * time.Hour
 
-// maxExact is the largest integer that the script holds exactly.
+// maxExact is the largest integer that Lua represents exactly.
 const maxExact = 1 << 53
 
-// bucket is a limit as the script sees it: each request owes u, n is paid back in each unit of
-// time, and at most capacity may be owed.
+// bucket is a limit in the script's integer form. For a token bucket, each request adds u to the debt, each
+// unit of time removes n, and the debt is at most capacity. See lua/allow.lua for the other kinds.
 type bucket struct {
 	slot, kind     string
 	unit           int64 // microseconds
 	n, u, capacity int64
 }
 
-// The kinds.
+// Values of bucket.kind.
 const (
 	kindBucket   = "b"
 	kindWindow   = "w"
@@ -106,11 +106,11 @@ const (
 	kindCalendar = "c"
 )
 
-// strictTicks are the steps in which a strict window moves. A request counts until the whole step in which
-// it came is a period old, so for up to a sixtieth of the period longer than it has to.
+// strictTicks is the number of steps per period of a strict window. Requests expire by step, so one may count
+// for up to a sixtieth of the period too long.
 const strictTicks = 60
 
-// bucket checks a limit and computes its bucket.
+// bucket validates a limit and converts it for the script.
 func (l Limit) bucket() (b bucket, err error) {
 	l = l.complete()
 	field := func() string { return "the limit " + l.String() } // formatted only for an error
@@ -143,8 +143,7 @@ func (l Limit) bucket() (b bucket, err error) {
 		b.unit = (l.Period.Microseconds() + strictTicks - 1) / strictTicks
 		return b, nil
 	}
-	// Whole microseconds are too fine for some long periods: then milliseconds or seconds are the
-	// unit.
+	// Microseconds overflow for some long periods, so fall back to milliseconds or seconds.
 	for b.unit = 1; b.unit <= 1_000_000 && l.Period.Microseconds()%b.unit == 0; b.unit *= 1000 {
 		ticks := l.Period.Microseconds() / b.unit
 		if l.FixedWindow {
@@ -167,10 +166,11 @@ func (l Limit) bucket() (b bucket, err error) {
 	return b, option.Refuse(field(), "too large for exact arithmetic", "use a smaller or rounder count")
 }
 
-// noName is the slot of limits without a name. None holds it.
+// noName is the slot of unnamed limits. It is not a valid name.
 const noName = "%"
 
-// group names what is used together with a limit: all that ever had its name, or the same numbers.
+// group returns the key under which versions of a limit share their usage: the name, or the numbers of an
+// unnamed limit.
 func (b bucket) group() bucket {
 	if b.slot == noName {
 		return b
@@ -181,8 +181,8 @@ func (b bucket) group() bucket {
 	return bucket{slot: b.slot}
 }
 
-// each is what one request owes.
-func (b *bucket) each() int64 {
+// debtPerRequest returns the debt that one request adds.
+func (b *bucket) debtPerRequest() int64 {
 	if b.kind == kindBucket {
 		return b.u
 	}
@@ -199,22 +199,22 @@ func (b *bucket) appendTo(dst []byte) []byte {
 	return dst
 }
 
-// numbers are how many numbers the script answers for a limit.
-func (b *bucket) numbers() int {
+// replyLen returns the number of reply elements for the limit.
+func (b *bucket) replyLen() int {
 	if b.kind == kindStrict {
 		return 4
 	}
 	return 2
 }
 
-// state returns the state of a limit after a call of some cost, by the numbers that the script has answered: what
-// is owed, and for how many microseconds a window goes on. A strict window ends bit by bit: that is for its
-// oldest request; then come the times until the call would pass, and until nothing is owed.
-func (b *bucket) state(cost int64, numbers []int64) State {
+// state computes a limit's state from the script's reply: the debt, and the microseconds left in a window.
+// For a strict window, that time refers to the oldest request, and is followed by the times until the cost
+// fits and until the window is empty.
+func (b *bucket) state(cost int64, reply []int64) State {
 	micros := func(n int64) time.Duration { return time.Duration(n) * time.Microsecond }
-	debt, left := numbers[0], numbers[1]
-	s := State{Remaining: max(0, b.capacity-debt) / b.each()}
-	over := debt + cost*b.each() - b.capacity
+	debt, left := reply[0], reply[1]
+	s := State{Remaining: max(0, b.capacity-debt) / b.debtPerRequest()}
+	over := debt + cost*b.debtPerRequest() - b.capacity
 	switch {
 	case b.kind == kindBucket:
 		after := func(debt int64) time.Duration { return micros((debt + b.n - 1) / b.n * b.unit) }
@@ -224,7 +224,7 @@ func (b *bucket) state(cost int64, numbers []int64) State {
 			s.MoreAfter = after(max((debt-1)%b.u+1, debt-b.capacity+b.u))
 		}
 	case b.kind == kindStrict:
-		s.MoreAfter, s.RetryAfter, s.ResetAfter = micros(left), micros(numbers[2]), micros(numbers[3])
+		s.MoreAfter, s.RetryAfter, s.ResetAfter = micros(left), micros(reply[2]), micros(reply[3])
 	case debt > 0:
 		s.ResetAfter, s.MoreAfter = micros(left), micros(left)
 		if over > 0 {

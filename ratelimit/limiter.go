@@ -32,22 +32,22 @@ var allowScript = transport.NewScript("allow", allowLua+batchLua).Mergeable()
 // Limiter is a distributed rate limiter. Create one per process for each kind of operation. It is safe
 // for concurrent use.
 type Limiter struct {
-	options  Options
-	prefix   string
-	calls    *transport.Client
-	refusals refusals
-	locals   *locals            // nil but for FailLocal
-	waits    *locals            // of Wait, unless there is FailLocal
-	turns    *perkey.Map[*turn] // of the callers that wait
-	outage   outage.Tracker
-	unnamed  unnamedLimits
-	stats    counters
-	scope    *telemetry.Scope
-	name     string
-	stop     func() error // ends the reading of the counters
-	warned   sync.Once
-	open     context.Context // ends with Close
-	shut     context.CancelFunc
+	options    Options
+	prefix     string
+	calls      *transport.Client
+	refusals   refusals
+	locals     *localLimits            // nil unless the policy is FailLocal
+	waits      *localLimits            // the fallback of Wait; the same as locals under FailLocal
+	queues     *perkey.Map[*waitQueue] // queues the callers of Wait
+	outage     outage.Tracker
+	unnamed    unnamedLimits
+	stats      counters
+	scope      *telemetry.Scope
+	name       string
+	stop       func() error // unregisters the metrics callback
+	warned     sync.Once
+	open       context.Context // canceled by Close
+	cancelOpen context.CancelFunc
 }
 
 // New returns a Limiter that shares its state with all limiters of the same name. It does not wait for
@@ -63,10 +63,10 @@ func New(rdb redis.UniversalClient, name string, options Options) (*Limiter, err
 	l := &Limiter{
 		name: strings.Clone(name), options: options, prefix: option.Escape(options.Namespace) + ":r:" + option.Escape(name) + ":",
 		calls: transport.New(rdb, options.Budget), refusals: refusals{byKey: map[refusalKey]refusal{}},
-		turns: perkey.New(newTurn), waits: newLocals(0), outage: outage.Tracker{Grace: time.Second},
+		queues: perkey.New(newWaitQueue), waits: newLocals(0), outage: outage.Tracker{Grace: time.Second},
 	}
 	l.calls.MergeScripts(l.prefix)
-	l.open, l.shut = context.WithCancel(context.Background())
+	l.open, l.cancelOpen = context.WithCancel(context.Background())
 	if err := l.observe(); err != nil {
 		return nil, fmt.Errorf("ratelimit: %w", err)
 	}
@@ -83,7 +83,7 @@ func (l *Limiter) Options() Options { return l.options }
 // Close shuts down the Limiter and waits up to Budget plus one second for Redis calls in flight. It is
 // idempotent.
 func (l *Limiter) Close() error {
-	l.shut()
+	l.cancelOpen()
 	err := l.stop()
 	if left := l.calls.Close(l.options.Budget + time.Second); left > 0 {
 		err = errors.Join(err, fmt.Errorf("ratelimit: close: %d Redis calls are still running", left))
@@ -111,21 +111,21 @@ func (l *Limiter) AllowN(ctx context.Context, id string, n int64, limits ...Limi
 	if n < 1 {
 		return Result{}, opError("allow", option.Refuse("the cost", n, "must be at least 1; use Peek to check without charging"))
 	}
-	return l.one(ctx, "allow", Request{ID: id, Cost: n, Limits: limits}, false)
+	return l.decideOne(ctx, "allow", Request{ID: id, Cost: n, Limits: limits}, false)
 }
 
 // Peek returns the decision that Allow would make, without charging.
 func (l *Limiter) Peek(ctx context.Context, id string, limits ...Limit) (Result, error) {
-	return l.one(ctx, "peek", Request{ID: id, Cost: 1, Limits: limits}, true)
+	return l.decideOne(ctx, "peek", Request{ID: id, Cost: 1, Limits: limits}, true)
 }
 
-func (l *Limiter) one(ctx context.Context, op string, r Request, peek bool) (Result, error) {
+func (l *Limiter) decideOne(ctx context.Context, op string, r Request, peek bool) (Result, error) {
 	c, err := l.prepare(r, peek)
 	return l.result(ctx, op, c, err)
 }
 
-// ask is one for a call that waits.
-func (l *Limiter) ask(ctx context.Context, op string, r Request, waits bool) (Result, error) {
+// decideWaiting is like decideOne, and optionally marks the call as coming from Wait.
+func (l *Limiter) decideWaiting(ctx context.Context, op string, r Request, waits bool) (Result, error) {
 	c, err := l.prepare(r, false)
 	if err == nil {
 		c.waits = waits
@@ -192,7 +192,7 @@ func (l *Limiter) Reset(ctx context.Context, id string) error {
 
 var errNoID = option.Refuse("the identity", `""`, "must identify the caller")
 
-// maxPlainID is the longest identity that is used in a key as it is. A longer one is hashed.
+// maxPlainID is the longest identity that appears verbatim in a key. Longer ones are hashed.
 const maxPlainID = 128
 
 func (l *Limiter) key(id string) string {
@@ -200,5 +200,5 @@ func (l *Limiter) key(id string) string {
 		return l.prefix + option.Escape(id)
 	}
 	sum := sha256.Sum256([]byte(id))
-	return l.prefix + "%#" + hex.EncodeToString(sum[:]) // no escaped identity begins so
+	return l.prefix + "%#" + hex.EncodeToString(sum[:]) // no escaped identity has this prefix
 }

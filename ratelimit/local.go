@@ -7,50 +7,49 @@ import (
 	"time"
 )
 
-// locals count in this process while Redis does not, as FailLocal wants it. They follow what Redis
-// says as long as it answers.
-type locals struct {
-	share float64 // of each limit; 0: as much as this process has used lately
+// localLimits enforces limits in memory while Redis is unavailable. It mirrors the state in Redis until then.
+type localLimits struct {
+	share float64 // of each limit; 0 means this process's recent share
 
 	mu    sync.Mutex
 	byKey map[string]map[bucket]*usage // guarded by mu; by identity and group
 }
 
-func newLocals(share float64) *locals {
-	return &locals{share: share, byKey: map[string]map[bucket]*usage{}}
+func newLocals(share float64) *localLimits {
+	return &localLimits{share: share, byKey: map[string]map[bucket]*usage{}}
 }
 
-// count records that this process has used a limit while Redis decided.
+// count records usage by this process that Redis allowed.
 func (u *usage) count(l Limit, cost float64, now time.Time) {
 	if u.since.IsZero() {
 		u.since = now
 	}
-	u.here = u.here*math.Exp(-now.Sub(u.counted).Seconds()/lately(l)) + cost
+	u.recentUse = u.recentUse*math.Exp(-now.Sub(u.counted).Seconds()/horizon(l)) + cost
 	u.counted = now
 }
 
-// lately is how far back the use of a limit counts for the share of a process, in seconds. So many periods even out
-// the bursts with which they begin.
-func lately(l Limit) float64 { return max(1, 10*l.Period.Seconds()) }
+// horizon returns the time constant, in seconds, of the moving average that estimates this process's share.
+// Ten periods smooth out the burst at the start of each.
+func horizon(l Limit) float64 { return max(1, 10*l.Period.Seconds()) }
 
-// shareOf returns which part of a limit this process may use.
-func (m *locals) shareOf(u *usage, l Limit) float64 {
+// shareOf returns the fraction of a limit that this process may use.
+func (m *localLimits) shareOf(u *usage, l Limit) float64 {
 	if m.share > 0 {
 		return m.share
 	}
 	seen := max(u.counted.Sub(u.since), l.Period).Seconds()
-	all := float64(l.Count) / l.Period.Seconds() * lately(l) * (1 - math.Exp(-seen/lately(l))) // what the limit lets pass in that time
+	all := float64(l.Count) / l.Period.Seconds() * horizon(l) * (1 - math.Exp(-seen/horizon(l))) // the total that the limit allows in that time
 	if span := u.counted.Sub(u.since); l.window() && span >= l.Period {
-		all += float64(l.Count) * math.Exp(-seen/lately(l)) // a span of n periods includes the bursts of n+1 windows
+		all += float64(l.Count) * math.Exp(-seen/horizon(l)) // a span of n periods includes the bursts of n+1 windows
 	}
-	return max(leastShare, min(1, u.here/all))
+	return max(minShare, min(1, u.recentUse/all))
 }
 
-// leastShare is that of a process which has not used the limit lately.
-const leastShare = 0.1
+// minShare is the share of a process that has not used the limit recently.
+const minShare = 0.1
 
-// of returns the usage of each limit of a call, as of now. m.mu must be held.
-func (m *locals) of(c *call, now time.Time) []*usage {
+// usages returns the current usage of each limit of a call. m.mu must be held.
+func (m *localLimits) usages(c *call, now time.Time) []*usage {
 	all := m.byKey[c.key]
 	if all == nil {
 		makeRoom(m.byKey, c.key)
@@ -81,11 +80,11 @@ func (m *locals) of(c *call, now time.Time) []*usage {
 }
 
 // learn adopts the state that Redis reported, so that an outage starts from it.
-func (m *locals) learn(c *call, now time.Time) {
+func (m *localLimits) learn(c *call, now time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	charged := c.result.Allowed && !c.peek
-	for i, u := range m.of(c, now) {
+	for i, u := range m.usages(c, now) {
 		s := c.result.Limits[i]
 		used, at := float64(s.Limit.capacity()-s.Remaining), now
 		if s.Limit.window() && used > 0 {
@@ -101,12 +100,12 @@ func (m *locals) learn(c *call, now time.Time) {
 	}
 }
 
-// decide lets a call pass if all limits do. With a share of a quarter each request here counts for
-// four, since the other processes count too.
-func (m *locals) decide(c *call, now time.Time) Result {
+// decide allows a call if all limits do. Costs are divided by the share, to account for the other processes:
+// with a quarter, each request counts four times.
+func (m *localLimits) decide(c *call, now time.Time) Result {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	all := m.of(c, now)
+	all := m.usages(c, now)
 	result := Result{Allowed: true, Source: SourceLocal, Limits: make([]State, len(c.limits))}
 	shares, costs := make([]float64, len(c.limits)), make([]float64, len(c.limits))
 	for i, l := range c.limits {
@@ -133,14 +132,14 @@ func (m *locals) decide(c *call, now time.Time) Result {
 	return result
 }
 
-// settle corrects a call's charge by a difference, whether this process or Redis decided it.
-func (m *locals) settle(c *call, difference int64, now time.Time) {
+// settle adjusts a call's charge by difference, whether this process or Redis decided it.
+func (m *localLimits) settle(c *call, difference int64, now time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.byKey[c.key] == nil {
 		return
 	}
-	for i, u := range m.of(c, now) {
+	for i, u := range m.usages(c, now) {
 		l, cost := c.limits[i], float64(difference)
 		if c.result.Source == SourceLocal {
 			cost /= m.shareOf(u, l)
@@ -155,7 +154,7 @@ func (m *locals) settle(c *call, difference int64, now time.Time) {
 	}
 }
 
-func (m *locals) forget(key string) {
+func (m *localLimits) forget(key string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	delete(m.byKey, key)

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func decideLocally(t *testing.T, m *locals, limits ...Limit) *call {
+func decideLocally(t *testing.T, m *localLimits, limits ...Limit) *call {
 	t.Helper()
 	buckets, err := appendBuckets(nil, limits)
 	if err != nil {

@@ -9,23 +9,22 @@ import (
 )
 
 const (
-	// maxIdentities bounds what this process remembers. When that is full, some other identity is
-	// forgotten.
+	// maxIdentities bounds each in-memory table. When one is full, an arbitrary identity is evicted.
 	maxIdentities = 10_000
-	// maxRefusal is how long a refusal is remembered, since another process may reset the identity.
+	// maxRefusal bounds how long a refusal is cached, since another process may reset the identity.
 	maxRefusal = time.Second
 )
 
-// refusals are what Redis has just refused. So a flood from one identity costs Redis nothing.
+// refusals caches recent denials, so that a flood from one identity does not reach Redis.
 type refusals struct {
-	resets atomic.Uint64 // what was asked before a reset says nothing after it
+	resets atomic.Uint64 // counts resets; replies to calls sent before one are not cached
 	used   atomic.Bool   // false only if byKey is empty; written under mu
 
 	mu    sync.Mutex
 	byKey map[refusalKey]refusal // guarded by mu
 }
 
-// refusalKey is an identity and the first of its limits: one kind of call says nothing of another.
+// refusalKey includes the first limit, so that calls with different limits do not evict each other.
 type refusalKey struct {
 	key   string
 	first bucket
@@ -40,7 +39,7 @@ type refusal struct {
 	at, until time.Time
 }
 
-// answer answers a call if Redis has just refused the same.
+// answer sets a call's result if an identical call was recently denied.
 func (m *refusals) answer(c *call, now time.Time) bool {
 	if !m.used.Load() {
 		return false
@@ -65,7 +64,7 @@ func (m *refusals) answer(c *call, now time.Time) bool {
 	return true
 }
 
-// learn records what Redis has decided on a call that was made after so many resets.
+// learn updates the cache with a decision from Redis. resets is the value of m.resets when the call was sent.
 func (m *refusals) learn(c *call, now time.Time, resets uint64) {
 	if c.result.Allowed && !m.used.Load() {
 		return
@@ -76,17 +75,17 @@ func (m *refusals) learn(c *call, now time.Time, resets uint64) {
 	switch {
 	case c.peek, resets != m.resets.Load():
 	case c.result.Allowed:
-		delete(m.byKey, c.refusalKey()) // what was refused before is refused for longer now
+		delete(m.byKey, c.refusalKey()) // the charge makes the cached RetryAfter too short
 	default:
 		life := maxRefusal
 		for _, s := range c.result.Limits {
-			if s.MoreAfter > 0 { // from then on the states are others
+			if s.MoreAfter > 0 { // the cached state is outdated after that
 				life = min(life, s.MoreAfter)
 			}
 		}
 		makeRoom(m.byKey, c.refusalKey())
 		result := c.result
-		result.Limits = slices.Clone(result.Limits) // the caller may change its own
+		result.Limits = slices.Clone(result.Limits) // the caller may modify its copy
 		m.byKey[c.refusalKey()] = refusal{c.cost, c.buckets, result, now, now.Add(life)}
 	}
 }
@@ -98,7 +97,7 @@ func (m *refusals) forget(key string) {
 	maps.DeleteFunc(m.byKey, func(k refusalKey, _ refusal) bool { return k.key == key })
 }
 
-// makeRoom forgets some identity if a further one does not fit.
+// makeRoom evicts an arbitrary entry if key would not fit.
 func makeRoom[K comparable, V any](byKey map[K]V, key K) {
 	if _, known := byKey[key]; known || len(byKey) < maxIdentities {
 		return

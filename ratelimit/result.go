@@ -16,7 +16,7 @@ type Result struct {
 	// Limits holds the state of every limit, in order. It is empty if FailOpen or FailClosed decided.
 	Limits []State
 
-	charged *call // what GiveBack takes back; nil if nothing was charged
+	charged *call // the charges to refund or settle; nil if there are none
 }
 
 // State is the state of a limit after a decision.
@@ -45,7 +45,7 @@ const (
 	SourceClosed Source = "closed" // FailClosed
 )
 
-// decide makes the answer of several limits one.
+// decide selects the deciding limit.
 func (r *Result) decide() {
 	r.State = r.Limits[0]
 	for _, s := range r.Limits[1:] {

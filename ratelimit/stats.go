@@ -20,19 +20,19 @@ type Stats struct {
 }
 
 type counters struct {
-	allowed, refused [len(sources)]atomic.Uint64 // by the place of the source
+	allowed, refused [len(sources)]atomic.Uint64 // indexed like sources
 	errors           [transport.NumClasses]atomic.Uint64
 }
 
-// sources are all sources.
+// sources lists every Source.
 var sources = [...]Source{SourceRedis, SourceMemory, SourceLocal, SourceOpen, SourceClosed}
 
 func (c *counters) count(r *Result) {
-	place := slices.Index(sources[:], r.Source)
+	index := slices.Index(sources[:], r.Source)
 	if r.Allowed {
-		c.allowed[place].Add(1)
+		c.allowed[index].Add(1)
 	} else {
-		c.refused[place].Add(1)
+		c.refused[index].Add(1)
 	}
 }
 
@@ -40,11 +40,11 @@ func (c *counters) count(r *Result) {
 func (l *Limiter) Stats() Stats {
 	c := &l.stats
 	s := Stats{RedisErrors: map[string]uint64{}}
-	for place, source := range sources {
-		s.Allowed += c.allowed[place].Load()
-		s.Refused += c.refused[place].Load()
+	for index, source := range sources {
+		s.Allowed += c.allowed[index].Load()
+		s.Refused += c.refused[index].Load()
 		if source == SourceMemory {
-			s.Remembered = c.refused[place].Load()
+			s.Remembered = c.refused[index].Load()
 		}
 	}
 	for class := range c.errors {

@@ -5,15 +5,13 @@ import (
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// What a Limiter tells OpenTelemetry. Identities are never told.
-
-// observe exports the counters, including zeros, because Prometheus does not see an increase from
-// no series to 1.
+// observe exports the counters, including zeros, because Prometheus does not see an increase from no series
+// to 1. Identities are never exported.
 func (l *Limiter) observe() (err error) {
 	l.scope = telemetry.Open(l.options.Telemetry, "github.com/go-nearside/nearside/ratelimit")
 	l.stop, err = l.scope.Observe([]string{telemetry.Decisions, telemetry.LimitErrors}, func(r *telemetry.Reading) {
-		for place, source := range sources {
-			for outcome, n := range map[string]uint64{"allowed": l.stats.allowed[place].Load(), "refused": l.stats.refused[place].Load()} {
+		for index, source := range sources {
+			for outcome, n := range map[string]uint64{"allowed": l.stats.allowed[index].Load(), "refused": l.stats.refused[index].Load()} {
 				r.Count(telemetry.Decisions, n, telemetry.LimiterName, l.name, telemetry.Outcome, outcome, telemetry.Source, string(source))
 			}
 		}
@@ -26,10 +24,10 @@ func (l *Limiter) observe() (err error) {
 	return err
 }
 
-// endSpan ends the span of a round trip. That a call was refused is a result, and no error.
+// endSpan ends the span of a round trip. A denial is a normal result, not an error.
 func (l *Limiter) endSpan(span telemetry.Span, calls []*call, err error) {
 	if len(calls) == 1 && err == nil {
-		err = calls[0].result.Err // Redis refused the command, and the policy decided
+		err = calls[0].result.Err // Redis rejected the command, so the failure policy decided
 		outcome := "refused"
 		if calls[0].result.Allowed {
 			outcome = "allowed"

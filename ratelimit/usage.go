@@ -13,11 +13,12 @@ type usage struct {
 	end  time.Time // of a calendar period
 	log  []logged  // the parts of used in a sliding window, oldest first
 
-	// Of a bucket since it was last full: the first charge that was refunded, and the total withheld from refunds.
+	// For a bucket, since it was last full: the first charge that was refunded, and the total withheld from
+	// refunds.
 	firstRefunded time.Time
 	withheld      float64
 
-	here           float64   // this process's recent use, decaying exponentially
+	recentUse      float64   // this process's recent use, decaying exponentially
 	since, counted time.Time // the first and last call included in here
 }
 

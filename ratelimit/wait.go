@@ -26,37 +26,37 @@ func (l *Limiter) Wait(ctx context.Context, id string, limits ...Limit) error {
 
 // WaitN is like Wait with a cost of n.
 func (l *Limiter) WaitN(ctx context.Context, id string, n int64, limits ...Limit) error {
-	turn, leave := l.turns.Enter(turnKey(id, limits)) // one of this process asks; the others would all be refused
+	queue, leave := l.queues.Enter(queueKey(id, limits)) // only the first waiter asks Redis, since the others would be denied
 	defer leave()
 	open, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(l.open, func() { cancel(ErrClosed) })()
-	if err := turn.enter(open, cancel); err != nil {
+	if err := queue.enter(open, cancel); err != nil {
 		return opError("wait", err)
 	}
-	defer turn.leave()
+	defer queue.leave()
 	for {
-		r, err := l.ask(ctx, "wait", Request{ID: id, Cost: n, Limits: limits}, true)
+		r, err := l.decideWaiting(ctx, "wait", Request{ID: id, Cost: n, Limits: limits}, true)
 		if err != nil || r.Allowed {
 			return err
 		}
 		wait := max(r.RetryAfter, time.Millisecond)
 		if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < wait {
-			return opError("wait", errors.Join(tooLate(r.Limit.String(), wait), r.Err))
+			return opError("wait", errors.Join(deadlineError(r.Limit.String(), wait), r.Err))
 		}
-		turn.passesAt(time.Now().Add(wait), r.Limit.String())
+		queue.setReadyAt(time.Now().Add(wait), r.Limit.String())
 		if !retry.Sleep(open.Done(), wait) {
 			return opError("wait", cmp.Or(ctx.Err(), ErrClosed))
 		}
 	}
 }
 
-func tooLate(limit string, wait time.Duration) error {
+func deadlineError(limit string, wait time.Duration) error {
 	return fmt.Errorf("%w: the limit %s lets the call pass in %v", context.DeadlineExceeded, limit, wait)
 }
 
-// turnKey tells apart what need not wait for one another: other limits of an identity.
-func turnKey(id string, limits []Limit) string {
+// queueKey identifies a queue. Callers with different limits do not wait for each other.
+func queueKey(id string, limits []Limit) string {
 	var key strings.Builder
 	key.WriteString(id)
 	for _, l := range limits {
@@ -68,38 +68,37 @@ func turnKey(id string, limits []Limit) string {
 	return key.String()
 }
 
-// turn is how the goroutines of this process wait for the same limits: the first one asks, and the others
-// wait behind it.
-type turn struct {
+// waitQueue orders the goroutines of this process that wait for the same limits. Only the first asks Redis.
+type waitQueue struct {
 	first *semaphore.Weighted
 
-	mu     sync.Mutex
-	passes time.Time // guarded by mu; when the first one passes, as far as is known
-	limit  string    // guarded by mu; that keeps it
-	behind map[*waiter]struct{}
+	mu      sync.Mutex
+	readyAt time.Time // guarded by mu; when the first waiter is expected to proceed
+	limit   string    // guarded by mu; the limit that delays it
+	waiters map[*waiter]struct{}
 }
 
 type waiter struct {
 	deadline time.Time
-	give     context.CancelCauseFunc
+	cancel   context.CancelCauseFunc
 }
 
-func newTurn() *turn {
-	return &turn{first: semaphore.NewWeighted(1), behind: map[*waiter]struct{}{}}
+func newWaitQueue() *waitQueue {
+	return &waitQueue{first: semaphore.NewWeighted(1), waiters: map[*waiter]struct{}{}}
 }
 
-// enter waits until nobody is before this one, or it is clear that this takes too long.
-func (t *turn) enter(ctx context.Context, give context.CancelCauseFunc) error {
+// enter waits until the caller is first in line. It fails early if the caller's deadline cannot be met.
+func (t *waitQueue) enter(ctx context.Context, cancel context.CancelCauseFunc) error {
 	if deadline, ok := ctx.Deadline(); ok {
-		w := &waiter{deadline, give}
+		w := &waiter{deadline, cancel}
 		t.mu.Lock()
-		t.behind[w] = struct{}{}
-		t.giveUpLocked()
+		t.waiters[w] = struct{}{}
+		t.cancelLateLocked()
 		t.mu.Unlock()
 		defer func() {
 			t.mu.Lock()
 			defer t.mu.Unlock()
-			delete(t.behind, w)
+			delete(t.waiters, w)
 		}()
 	}
 	if t.first.Acquire(ctx, 1) != nil {
@@ -108,25 +107,25 @@ func (t *turn) enter(ctx context.Context, give context.CancelCauseFunc) error {
 	return nil
 }
 
-func (t *turn) leave() {
+func (t *waitQueue) leave() {
 	t.mu.Lock()
-	t.passes = time.Time{}
+	t.readyAt = time.Time{}
 	t.mu.Unlock()
 	t.first.Release(1)
 }
 
-// passesAt says when the first one passes. Who has to leave before that need not wait.
-func (t *turn) passesAt(at time.Time, limit string) {
+// setReadyAt records when the first waiter can proceed, and cancels those with an earlier deadline.
+func (t *waitQueue) setReadyAt(at time.Time, limit string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.passes, t.limit = at, limit
-	t.giveUpLocked()
+	t.readyAt, t.limit = at, limit
+	t.cancelLateLocked()
 }
 
-func (t *turn) giveUpLocked() {
-	for w := range t.behind {
-		if w.deadline.Before(t.passes) {
-			w.give(tooLate(t.limit, time.Until(t.passes)))
+func (t *waitQueue) cancelLateLocked() {
+	for w := range t.waiters {
+		if w.deadline.Before(t.readyAt) {
+			w.cancel(deadlineError(t.limit, time.Until(t.readyAt)))
 		}
 	}
 }

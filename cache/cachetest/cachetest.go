@@ -48,8 +48,8 @@ func NewRedis(t testing.TB) *Redis {
 	return r
 }
 
-// patience is how long Redis may take on a busy test machine.
-const patience = 10 * time.Second
+// timeout is generous, to allow for a busy test machine.
+const timeout = 10 * time.Second
 
 // Open opens a cache client that simulates one process and is closed when the test ends.
 //
@@ -60,19 +60,19 @@ func (r *Redis) Open(config cache.Config) *cache.Client {
 	if config.Logger == nil {
 		config.Logger = slog.New(slog.DiscardHandler)
 	}
-	config.ReadBudget = cmp.Or(config.ReadBudget, patience)
-	config.WriteBudget = cmp.Or(config.WriteBudget, patience)
+	config.ReadBudget = cmp.Or(config.ReadBudget, timeout)
+	config.WriteBudget = cmp.Or(config.WriteBudget, timeout)
 	rdb := r.Client()
 	client, err := cache.Open(rdb, config)
 	if err != nil {
 		r.t.Fatal(err)
 	}
 	r.t.Cleanup(func() {
-		if err := client.Close(); err != nil && !errors.Is(err, cache.ErrUnconfirmed) { // as after a test that has left Redis down
+		if err := client.Close(); err != nil && !errors.Is(err, cache.ErrUnconfirmed) { // expected if the test left Redis down
 			r.t.Error(err)
 		}
 	})
-	for end := time.Now().Add(patience); client.Bus() != nil && r.well() && !client.Bus().Live(); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(timeout); client.Bus() != nil && r.healthy() && !client.Bus().Live(); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			r.t.Fatalf("cachetest: the invalidation bus did not connect: %v", client.Bus().Health().Problem)
 		}
@@ -80,8 +80,8 @@ func (r *Redis) Open(config cache.Config) *cache.Client {
 	return client
 }
 
-// well reports whether no fault is switched on.
-func (r *Redis) well() bool {
+// healthy reports whether no fault is active.
+func (r *Redis) healthy() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return !r.down && !r.muted
@@ -91,7 +91,7 @@ func (r *Redis) well() bool {
 // closed when the test ends.
 func (r *Redis) Client() *redis.Client {
 	rdb := redis.NewClient(&redis.Options{
-		Addr:   "127.0.0.1:1", // never dialled
+		Addr:   "127.0.0.1:1", // never dialed
 		Dialer: r.dial, DialerRetries: 1, MaxRetries: -1,
 	})
 	r.t.Cleanup(func() { _ = rdb.Close() })
@@ -139,7 +139,7 @@ func (r *Redis) Unmute() {
 func (r *Redis) dial(context.Context, string, string) (net.Conn, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.down { // a broken connection, since go-redis would log one that is refused
+	if r.down { // return a closed connection, because go-redis logs dial errors
 		client, server := net.Pipe()
 		return client, server.Close()
 	}
@@ -152,7 +152,7 @@ func (r *Redis) dial(context.Context, string, string) (net.Conn, error) {
 	return c, nil
 }
 
-// conn is a connection that knows whether it is a subscription.
+// conn is a connection that tracks whether it has subscribed.
 type conn struct {
 	net.Conn
 	redis      *Redis
@@ -167,7 +167,7 @@ func (c *conn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// subscribe notes a subscription, and reports whether there may be one.
+// subscribe marks the connection as a subscription, and reports whether that is allowed.
 func (c *conn) subscribe() bool {
 	c.redis.mu.Lock()
 	defer c.redis.mu.Unlock()

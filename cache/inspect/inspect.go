@@ -39,8 +39,8 @@ type Options struct {
 	Drop   bool // allow invalidation
 }
 
-// checkTime bounds the checks that a page shows.
-const checkTime = 3 * time.Second
+// checkTimeout bounds the health checks of one request.
+const checkTimeout = 3 * time.Second
 
 // Handler returns the debug page for a client. It can be mounted at any path.
 func Handler(client *cache.Client, options Options) http.Handler {
@@ -54,20 +54,20 @@ type handler struct {
 	sameSite *http.CrossOriginProtection
 }
 
-// problem is an error with its status.
-type problem struct {
+// httpError is an error with an HTTP status.
+type httpError struct {
 	status int
 	text   string
 }
 
-func (p *problem) Error() string { return p.text }
+func (p *httpError) Error() string { return p.text }
 
 func (h *handler) serve(w http.ResponseWriter, r *http.Request) {
 	header := w.Header()
 	header.Set("Cache-Control", "no-store")
 	header.Set("X-Content-Type-Options", "nosniff")
 	header.Set("Vary", "Accept")
-	people := strings.Contains(r.Header.Get("Accept"), "text/html")
+	wantsHTML := strings.Contains(r.Header.Get("Accept"), "text/html")
 	var shown any
 	var err error
 	switch r.Method {
@@ -77,12 +77,12 @@ func (h *handler) serve(w http.ResponseWriter, r *http.Request) {
 		shown, err = h.drop(r)
 	default:
 		header.Set("Allow", "GET, HEAD, POST")
-		err = &problem{http.StatusMethodNotAllowed, "use GET to inspect and POST to invalidate"}
+		err = &httpError{http.StatusMethodNotAllowed, "use GET to inspect and POST to invalidate"}
 	}
 	status := http.StatusOK
 	if err != nil {
-		status = http.StatusBadGateway // Redis did not confirm it
-		var p *problem
+		status = http.StatusBadGateway // Redis did not confirm the invalidation
+		var p *httpError
 		switch {
 		case errors.As(err, &p):
 			status = p.status
@@ -95,7 +95,7 @@ func (h *handler) serve(w http.ResponseWriter, r *http.Request) {
 		}
 		shown = failure{Error: text}
 	}
-	if people {
+	if wantsHTML {
 		writePage(w, status, h.options, shown)
 		return
 	}
@@ -103,10 +103,10 @@ func (h *handler) serve(w http.ResponseWriter, r *http.Request) {
 	w.WriteHeader(status)
 	out := json.NewEncoder(w)
 	out.SetIndent("", "  ")
-	_ = out.Encode(shown) // the client may have left
+	_ = out.Encode(shown) // the client may have disconnected
 }
 
-// show answers a GET: all caches, or one key.
+// show handles a GET request for the overview, a cache or a key.
 func (h *handler) show(r *http.Request) (any, error) {
 	query := r.URL.Query()
 	if err := unescapeFields(query); err != nil {
@@ -121,7 +121,7 @@ func (h *handler) show(r *http.Request) (any, error) {
 		return nil, err
 	}
 	if key == "" {
-		return cacheView{cacheRow: rowOf(c), Policy: texts(c.Policy()), Stats: c.Stats()}, nil
+		return cacheView{cacheRow: rowOf(c), Policy: formatFields(c.Policy()), Stats: c.Stats()}, nil
 	}
 	return h.key(r.Context(), c, key)
 }
@@ -138,7 +138,7 @@ func unescapeFields(form url.Values) (err error) {
 		}
 		for i, value := range form[field] {
 			if form[field][i], err = url.PathUnescape(value); err != nil {
-				return &problem{http.StatusBadRequest, field + ": " + err.Error()}
+				return &httpError{http.StatusBadRequest, field + ": " + err.Error()}
 			}
 		}
 	}
@@ -151,7 +151,7 @@ var process = sync.OnceValue(func() string {
 	return fmt.Sprintf("%s, pid %d", cmp.Or(host, "unknown host"), os.Getpid())
 })
 
-// cache returns a cache by its name.
+// cache returns the cache with the given name.
 func (h *handler) cache(name string) (cache.Untyped, error) {
 	all := h.client.Caches()
 	names := make([]string, len(all))
@@ -160,20 +160,20 @@ func (h *handler) cache(name string) (cache.Untyped, error) {
 			return c, nil
 		}
 	}
-	return nil, &problem{http.StatusNotFound, fmt.Sprintf("unknown cache %q; this process has %q", name, names)}
+	return nil, &httpError{http.StatusNotFound, fmt.Sprintf("unknown cache %q; this process has %q", name, names)}
 }
 
-// drop answers a POST.
+// drop handles a POST request.
 func (h *handler) drop(r *http.Request) (any, error) {
 	if !h.options.Drop {
-		return nil, &problem{http.StatusForbidden, "this page is read-only; set inspect.Options.Drop to allow invalidation"}
+		return nil, &httpError{http.StatusForbidden, "this page is read-only; set inspect.Options.Drop to allow invalidation"}
 	}
 	if err := h.sameSite.Check(r); err != nil {
-		return nil, &problem{http.StatusForbidden, "cross-origin request rejected"}
+		return nil, &httpError{http.StatusForbidden, "cross-origin request rejected"}
 	}
 	r.Body = http.MaxBytesReader(nil, r.Body, maxFormBytes)
 	if err := r.ParseForm(); err != nil {
-		return nil, &problem{http.StatusBadRequest, "invalid form: " + err.Error()}
+		return nil, &httpError{http.StatusBadRequest, "invalid form: " + err.Error()}
 	}
 	if err := unescapeFields(r.PostForm); err != nil {
 		return nil, err
@@ -183,7 +183,7 @@ func (h *handler) drop(r *http.Request) (any, error) {
 	switch what := r.PostForm.Get("drop"); what {
 	case "key":
 		if key == "" {
-			return nil, &problem{http.StatusBadRequest, "key is required"}
+			return nil, &httpError{http.StatusBadRequest, "key is required"}
 		}
 		c, err := h.cache(name)
 		if err != nil {
@@ -192,7 +192,7 @@ func (h *handler) drop(r *http.Request) (any, error) {
 		return dropped{Dropped: "the key " + shownKey(key) + " of " + name, Cache: name, Key: key}, c.InvalidateText(ctx, key)
 	case "cache":
 		if key != "" {
-			return nil, &problem{http.StatusBadRequest, "drop=cache invalidates all keys and takes no key; use drop=key for a single key"}
+			return nil, &httpError{http.StatusBadRequest, "drop=cache invalidates all keys and takes no key; use drop=key for a single key"}
 		}
 		c, err := h.cache(name)
 		if err != nil {
@@ -202,7 +202,7 @@ func (h *handler) drop(r *http.Request) (any, error) {
 	case "tag":
 		tags := r.PostForm["tag"]
 		if len(tags) == 0 || slices.Contains(tags, "") {
-			return nil, &problem{http.StatusBadRequest, "tag is required"}
+			return nil, &httpError{http.StatusBadRequest, "tag is required"}
 		}
 		return dropped{Dropped: "all entries with the tag " + shownKey(strings.Join(tags, ", "))}, h.client.InvalidateTags(ctx, tags...)
 	case "everything":
@@ -214,6 +214,6 @@ func (h *handler) drop(r *http.Request) (any, error) {
 		}
 		return dropped{Dropped: "all keys of " + strings.Join(names, ", ")}, errors.Join(errs...)
 	default:
-		return nil, &problem{http.StatusBadRequest, fmt.Sprintf("drop is %q: must be key, cache, tag or everything", what)}
+		return nil, &httpError{http.StatusBadRequest, fmt.Sprintf("drop is %q: must be key, cache, tag or everything", what)}
 	}
 }

@@ -24,21 +24,21 @@ var (
 		"style":   func() template.CSS { return template.CSS(style) },
 		"percent": func(part float64) string { return fmt.Sprintf("%.1f %%", 100*part) },
 		"bytes":   bytesText,
-		"texts":   texts,
+		"texts":   formatFields,
 		"show":    shownKey,
 		"pretty":  pretty,
 		"escape":  url.PathEscape,
 		"process": process,
 	}).Parse(pageText))
 
-	// contentPolicy lets the page have its own style, and nothing else.
+	// contentPolicy allows the page's own style sheet and nothing else.
 	contentPolicy = func() string {
 		sum := sha256.Sum256([]byte(style))
 		return "default-src 'none'; style-src 'sha256-" + base64.StdEncoding.EncodeToString(sum[:]) + "'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'"
 	}()
 )
 
-// view is what the page is made of: one of its fields is set.
+// view is the template's data. Exactly one of its pointers is set.
 type view struct {
 	Options  Options
 	Title    string
@@ -49,7 +49,7 @@ type view struct {
 	Key      *keyView
 }
 
-// writePage writes what is shown as a page for people.
+// writePage renders a response as HTML.
 func writePage(w http.ResponseWriter, status int, options Options, shown any) {
 	v := view{Options: options, Title: "nearside"}
 	switch shown := shown.(type) {
@@ -72,11 +72,11 @@ func writePage(w http.ResponseWriter, status int, options Options, shown any) {
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	w.Header().Set("Content-Security-Policy", contentPolicy)
 	w.WriteHeader(status)
-	_, _ = w.Write([]byte(text.String())) // the client may have left
+	_, _ = w.Write([]byte(text.String())) // the client may have disconnected
 }
 
-// texts returns the fields of a struct that are not zero, as a person reads them.
-func texts(v any) map[string]string {
+// formatFields formats the non-zero fields of a struct for display.
+func formatFields(v any) map[string]string {
 	of, all := reflect.ValueOf(v), map[string]string{}
 	for i := range of.NumField() {
 		f := of.Field(i)

@@ -37,7 +37,7 @@ type overview struct {
 }
 
 func (h *handler) overview(ctx context.Context) overview {
-	ctx, cancel := context.WithTimeout(ctx, checkTime)
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	found := h.client.Check(ctx)
 	s, config := h.client.Stats(), h.client.Config()
@@ -54,7 +54,7 @@ func (h *handler) overview(ctx context.Context) overview {
 	if bus := h.client.Bus(); bus != nil {
 		health := bus.Health()
 		if out.Bus = fmt.Sprintf("connected, latency %v", health.Lag.Round(10*time.Microsecond)); !health.Live {
-			out.Bus = "disconnected; invalidations are not being received" // a finding says why
+			out.Bus = "disconnected; invalidations are not being received" // a finding gives the reason
 		}
 	}
 	for _, c := range h.client.Caches() {
@@ -63,7 +63,7 @@ func (h *handler) overview(ctx context.Context) overview {
 	return out
 }
 
-// cacheRow is a cache in the table of all.
+// cacheRow is a row of the overview table.
 type cacheRow struct {
 	Name     string  `json:"name"`
 	HitRatio float64 `json:"hit_ratio"` // the share of requested keys that needed no load
@@ -89,14 +89,14 @@ func rowOf(c cache.Untyped) cacheRow {
 	return row
 }
 
-// cacheView is one cache.
+// cacheView is the content of a cache's page.
 type cacheView struct {
 	cacheRow
 	Policy map[string]string `json:"policy"`
 	Stats  cache.Stats       `json:"stats"`
 }
 
-// keyView is one key.
+// keyView is the content of a key's page.
 type keyView struct {
 	Cache    string    `json:"cache"`
 	Key      string    `json:"key"`
@@ -168,8 +168,8 @@ func span(d time.Duration) string {
 	return d.Round(time.Second / 10).String()
 }
 
-// clocksApart is by how much the ages of one load may differ between the tiers.
-const clocksApart = 100 * time.Millisecond
+// clockSkew is the tolerated difference between the ages of one value in the two tiers.
+const clockSkew = 100 * time.Millisecond
 
 // explain predicts the next Get and lists anomalies.
 func explain(s *cache.KeyState) (says []string) {
@@ -201,7 +201,7 @@ func explain(s *cache.KeyState) (says []string) {
 	if s.Writing {
 		says = append(says, "An Update of the key is in progress.")
 	}
-	if fresh(&s.Local) && s.Redis.Usable && s.Redis.Timed && s.Local.Age > s.Redis.Age+clocksApart {
+	if fresh(&s.Local) && s.Redis.Usable && s.Redis.Timed && s.Local.Age > s.Redis.Age+clockSkew {
 		says = append(says, "The local copy is older than the one in Redis. Check that the invalidation bus is connected.")
 	}
 	if fresh(&s.Local) && s.Error == nil && s.Redis.What == "" {

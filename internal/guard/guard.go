@@ -1,4 +1,4 @@
-// Package guard runs functions that users of the library wrote, and makes errors of their panics.
+// Package guard runs user callbacks and converts their panics to errors.
 package guard
 
 import (
@@ -7,26 +7,26 @@ import (
 	"runtime/debug"
 )
 
-// PanicError says that a function panicked, or ended its goroutine by runtime.Goexit. All callers that waited
-// for it get the same one.
+// PanicError reports that a function panicked or called runtime.Goexit. All callers that waited for the
+// function receive the same error.
 type PanicError struct {
-	Value any    // what was passed to panic
+	Value any    // the argument of panic
 	Stack []byte // the stack of the goroutine that panicked
 }
 
 func (e *PanicError) Error() string { return fmt.Sprintf("panic: %v", e.Value) }
 
-// Unwrap returns the panic's value where that is an error.
+// Unwrap returns the panic value if it is an error.
 func (e *PanicError) Unwrap() error {
 	err, _ := e.Value.(error)
 	return err
 }
 
-// errGoexit is the value of the PanicError of a function that called runtime.Goexit.
+// errGoexit is the PanicError.Value for runtime.Goexit.
 var errGoexit = errors.New("runtime.Goexit was called")
 
-// Run runs f and reports its error once, also when it panics or calls runtime.Goexit: then as a
-// *PanicError. A panic ends here; a Goexit goes on to end the goroutine.
+// Run calls f and passes its error to report exactly once. A panic or runtime.Goexit is reported as a
+// *PanicError. A panic is recovered, whereas Goexit still ends the goroutine.
 func Run(f func() error, report func(error)) {
 	returned := false
 	defer func() {

@@ -1,5 +1,5 @@
-// Package option checks what the constructors of the public packages are given, and fills in
-// defaults. They all say what they refuse in the same way.
+// Package option validates constructor arguments and fills in defaults, so that all public packages report
+// invalid options in the same way.
 package option
 
 import (
@@ -12,10 +12,10 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// Off switches a part off, where its field says so.
+// Off disables an option whose documentation allows it.
 const Off = -1
 
-// Error says which option cannot be used, and what to give instead.
+// Error describes an invalid option and how to correct it.
 type Error struct {
 	Field  string
 	Value  any
@@ -24,27 +24,27 @@ type Error struct {
 
 func (e *Error) Error() string { return fmt.Sprintf("%s is %v: %s", e.Field, e.Value, e.Remedy) }
 
-// Refuse makes an Error.
+// Refuse returns an *Error.
 func Refuse(field string, value any, remedy string) error { return &Error{field, value, remedy} }
 
-// Range says which durations a field takes.
+// Range is the set of valid durations for a field.
 type Range struct {
 	Min, Max time.Duration
-	Off      bool // Off too
+	Off      bool // Off is also valid
 }
 
-// Duration puts the default, if there is one, in place of 0, and checks the rest.
-func Duration(field string, d *time.Duration, standard time.Duration, takes Range) error {
+// Duration replaces zero with the default, if there is one, and validates other values.
+func Duration(field string, d *time.Duration, def time.Duration, valid Range) error {
 	switch {
-	case *d == 0 && standard != 0:
-		*d = standard
-	case *d == Off && takes.Off:
-	case *d < takes.Min, *d > takes.Max:
-		remedy := fmt.Sprintf("must be %v to %v", takes.Min, takes.Max)
-		if standard != 0 {
+	case *d == 0 && def != 0:
+		*d = def
+	case *d == Off && valid.Off:
+	case *d < valid.Min, *d > valid.Max:
+		remedy := fmt.Sprintf("must be %v to %v", valid.Min, valid.Max)
+		if def != 0 {
 			remedy += ", 0 for the default"
 		}
-		if takes.Off {
+		if valid.Off {
 			remedy += ", or Off"
 		}
 		return &Error{field, *d, remedy}
@@ -52,18 +52,18 @@ func Duration(field string, d *time.Duration, standard time.Duration, takes Rang
 	return nil
 }
 
-// Count puts the default in place of 0, and checks the rest.
-func Count[N int | int64](field string, n *N, standard, most N) error {
+// Count replaces zero with the default, and validates other values.
+func Count[N int | int64](field string, n *N, def, limit N) error {
 	switch {
 	case *n == 0:
-		*n = standard
-	case *n < 0, *n > most:
-		return &Error{field, *n, fmt.Sprintf("must be 1 to %d, or 0 for the default", most)}
+		*n = def
+	case *n < 0, *n > limit:
+		return &Error{field, *n, fmt.Sprintf("must be 1 to %d, or 0 for the default", limit)}
 	}
 	return nil
 }
 
-// Client refuses a Redis client that cannot be used.
+// Client returns an error for a nil or unsupported Redis client.
 func Client(rdb redis.UniversalClient) error {
 	const remedy = "must be a *redis.Client or *redis.ClusterClient"
 	if v := reflect.ValueOf(rdb); !v.IsValid() || v.Kind() == reflect.Pointer && v.IsNil() {
@@ -75,14 +75,13 @@ func Client(rdb redis.UniversalClient) error {
 	return nil
 }
 
-// DefaultNamespace is what the keys and channels of Redis begin with if nothing else is given.
+// DefaultNamespace is the default prefix of Redis keys and channels.
 const DefaultNamespace = "nearside"
 
 // Namespace returns a private copy of a configured namespace, or the default.
 func Namespace(name string) string { return cmp.Or(strings.Clone(name), DefaultNamespace) }
 
-// Escape makes a name a part of a key that no other name gives: it holds no colon then, and sets no
-// hash tag.
+// Escape encodes a name as a key segment. The encoding is injective, and has no colons or hash tags.
 func Escape(name string) string { return escapes.Replace(name) }
 
 var escapes = strings.NewReplacer("%", "%25", ":", "%3A", "{", "%7B", "}", "%7D")

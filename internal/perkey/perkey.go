@@ -1,10 +1,9 @@
-// Package perkey keeps a value for each key that somebody uses now.
+// Package perkey provides reference-counted values by key.
 package perkey
 
 import "sync"
 
-// Map has a value for each key that was entered and not left as often. All methods may be called at
-// any time from any goroutine.
+// Map holds a value for each key that is in use. It is safe for concurrent use.
 type Map[T any] struct {
 	make func() T
 
@@ -17,12 +16,13 @@ type use[T any] struct {
 	users int // guarded by the map's mu
 }
 
-// New returns a Map whose values are made by a function.
+// New returns a Map that creates values with the given function.
 func New[T any](make func() T) *Map[T] {
 	return &Map[T]{make: make, byKey: map[string]*use[T]{}}
 }
 
-// Enter returns the value of a key, which all who have entered it share, until leave is called.
+// Enter returns the value of a key, creating it if necessary. The value is removed when all of its users have
+// called leave.
 func (m *Map[T]) Enter(key string) (value T, leave func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -41,7 +41,7 @@ func (m *Map[T]) Enter(key string) (value T, leave func()) {
 	}
 }
 
-// Do calls f with the value of a key, if anybody uses that. f must not call the Map.
+// Do calls f with the value of a key, if the key is in use. f must not call the Map.
 func (m *Map[T]) Do(key string, f func(T)) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -24,7 +24,7 @@ type Batch struct {
 // Row adds an inserted or deleted row, or one side of an update. Rows of unregistered tables are
 // ignored. The row is not retained.
 func (b *Batch) Row(table string, row Row) {
-	rules := b.feed.rules[table] // Run has begun, so nobody changes them
+	rules := b.feed.rules[table] // immutable while Run is active
 	if len(rules) > 0 {
 		b.rows++
 	}
@@ -113,7 +113,7 @@ func (b *Batch) Try(ctx context.Context, keep bool) (done bool, err error) {
 			if err != nil {
 				return false, err
 			}
-			if !confirmed { // an unreachable client does not hold up the others
+			if !confirmed { // an unreachable client must not block the others
 				delete(clients, client)
 				done = false
 			}

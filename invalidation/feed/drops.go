@@ -9,18 +9,18 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// maxKeys is how many keys, or tags, a batch invalidates one by one. It is also how many deletes a cache remembers while Redis is
-// away.
+// maxKeys is the most keys or tags that a batch invalidates individually. It matches the number of
+// unconfirmed deletes that a cache retains during an outage.
 const maxKeys = 100_000
 
-// dropSet is what a batch invalidates in one cache, or of the tags.
+// dropSet holds a batch's pending invalidations for one cache, or for a client's tags.
 type dropSet[K comparable] struct {
 	some func(context.Context, ...K) error
 	all  func(context.Context) error
-	full func() // is called when there are too many keys
+	full func() // called when maxKeys is exceeded
 
 	keys  map[K]struct{}
-	whole bool // all of them
+	whole bool // invalidate the whole target
 }
 
 func (d *dropSet[K]) add(keys ...K) {
@@ -45,7 +45,7 @@ func (d *dropSet[K]) addAll() (first bool) {
 	return first
 }
 
-// merge adds what another batch would drop in the same place.
+// merge adds another batch's invalidations for the same target.
 func (d *dropSet[K]) merge(other drops) {
 	if o := other.(*dropSet[K]); o.whole {
 		d.addAll()
@@ -54,16 +54,17 @@ func (d *dropSet[K]) merge(other drops) {
 	}
 }
 
-// invalidate drops what was added, and forgets what Redis has confirmed, unless it is to be kept. It ends with the first error.
+// invalidate sends the pending invalidations and, unless keep is set, removes the confirmed ones. It stops at
+// the first error.
 func (d *dropSet[K]) invalidate(ctx context.Context, keep bool) error {
 	if d.whole {
-		err := confirmed(d.all(ctx))
+		err := retryable(d.all(ctx))
 		d.whole = keep || err != nil
 		return err
 	}
-	const atOnce = 5000
-	for part := range slices.Chunk(slices.Collect(maps.Keys(d.keys)), atOnce) {
-		if err := confirmed(d.some(ctx, part...)); err != nil {
+	const chunkSize = 5000
+	for part := range slices.Chunk(slices.Collect(maps.Keys(d.keys)), chunkSize) {
+		if err := retryable(d.some(ctx, part...)); err != nil {
 			return err
 		}
 		for _, key := range part {
@@ -75,9 +76,9 @@ func (d *dropSet[K]) invalidate(ctx context.Context, keep bool) error {
 	return nil
 }
 
-// confirmed returns nil if Redis has no entry any more of what was to be dropped. That holds also for a key that no entry
-// can have, and where only the message to the others was refused: they have what they hold for LocalTTL then.
-func confirmed(err error) error {
+// retryable filters out the errors after which Redis holds no stale entry: an invalid key, or a failed
+// publish, which leaves local copies to expire with LocalTTL.
+func retryable(err error) error {
 	if errors.Is(err, cache.ErrUnconfirmed) || errors.Is(err, cache.ErrClosed) {
 		return err
 	}

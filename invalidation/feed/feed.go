@@ -35,43 +35,43 @@ type Feed struct {
 	source Source
 	config Config
 
-	rowsDone atomic.Uint64
-	wholes   atomic.Uint64
-	outage   outage.Tracker
+	rowsDone   atomic.Uint64
+	flushCount atomic.Uint64
+	outage     outage.Tracker
 
-	mu         sync.Mutex
-	running    bool                         // guarded by mu
-	rules      map[string][]rule            // by table; guarded by mu, and not changed while running
-	clients    map[*cache.Client]bool       // the same
-	marks      map[*cache.Client]*marks     // of the source, and of Run once that has ended
-	wrong      []error                      // with the rules; guarded by mu
-	progress   Progress                     // guarded by mu
-	reported   time.Time                    // when progress was, or Run began; guarded by mu; zero while it does not run
-	problem    error                        // why it does not work; guarded by mu
-	flushes    map[flushCause]*flushHistory // guarded by mu
-	warned     map[string]bool              // what findings say to do, once each; guarded by mu
-	uncheck    []func()                     // guarded by mu
-	everWorked bool                         // guarded by mu
+	mu            sync.Mutex
+	running       bool                               // guarded by mu
+	rules         map[string][]rule                  // by table; guarded by mu; immutable while running
+	clients       map[*cache.Client]bool             // guarded like rules
+	checkpoints   map[*cache.Client]*checkpointCache // owned by the source, and by Run after the source returns
+	errs          []error                            // errors from invalid rules; guarded by mu
+	progress      Progress                           // guarded by mu
+	reported      time.Time                          // the last report, or the start of Run; zero when stopped; guarded by mu
+	problem       error                              // the current failure; guarded by mu
+	flushes       map[flushCause]*flushHistory       // guarded by mu
+	warned        map[string]bool                    // the remedies that have been logged; guarded by mu
+	checkRemovers []func()                           // guarded by mu
+	everWorked    bool                               // guarded by mu
 }
 
 // New returns a feed for a custom source. The pgfeed, kafkafeed and streamfeed packages have their own
 // constructors.
 func New(source Source, config Config) (*Feed, error) {
-	var wrong []error
+	var errs []error
 	if v := reflect.ValueOf(source); !v.IsValid() || v.Kind() == reflect.Pointer && v.IsNil() {
-		wrong = append(wrong, option.Refuse("the source", "nil", "must not be nil; use the source package's New"))
+		errs = append(errs, option.Refuse("the source", "nil", "must not be nil; use the source package's New"))
 	}
 	if config.Name == "" {
-		wrong = append(wrong, option.Refuse("Config.Name", `""`, "name the feed after the service"))
+		errs = append(errs, option.Refuse("Config.Name", `""`, "name the feed after the service"))
 	}
-	if len(wrong) > 0 {
-		return nil, fmt.Errorf("feed: %w", errors.Join(wrong...))
+	if len(errs) > 0 {
+		return nil, fmt.Errorf("feed: %w", errors.Join(errs...))
 	}
 	if config.Logger == nil {
 		config.Logger = slog.Default()
 	}
 	config.Logger = config.Logger.With("feed", config.Name)
-	return &Feed{source: source, config: config, rules: make(map[string][]rule), clients: make(map[*cache.Client]bool), marks: make(map[*cache.Client]*marks), flushes: make(map[flushCause]*flushHistory), warned: make(map[string]bool)}, nil
+	return &Feed{source: source, config: config, rules: make(map[string][]rule), clients: make(map[*cache.Client]bool), checkpoints: make(map[*cache.Client]*checkpointCache), flushes: make(map[flushCause]*flushHistory), warned: make(map[string]bool)}, nil
 }
 
 // Run processes changes until ctx is done, and then returns nil.
@@ -89,7 +89,7 @@ func (f *Feed) Run(ctx context.Context) (err error) {
 		return err
 	}
 	defer f.end()
-	defer f.closeMarks()
+	defer f.closeCheckpoints()
 	unobserve, err := f.observe()
 	if err != nil {
 		return err
@@ -97,19 +97,19 @@ func (f *Feed) Run(ctx context.Context) (err error) {
 	f.addChecks()
 	err = f.stream(ctx)
 	if err == nil {
-		f.removeChecks() // else it stays, for a caller that does not look at the error
+		f.removeChecks() // after an error the check remains, in case the caller ignores the error
 	}
 	return errors.Join(err, unobserve())
 }
 
-// begin checks the rules, which stay as they are until end.
+// begin validates the rules and freezes them until end.
 func (f *Feed) begin() error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.running {
 		return errors.New("already running")
 	}
-	if err := errors.Join(f.wrong...); err != nil {
+	if err := errors.Join(f.errs...); err != nil {
 		return err
 	}
 	if len(f.rules) == 0 {
@@ -128,7 +128,7 @@ func (f *Feed) end() {
 	f.progress, f.reported = Progress{}, time.Time{}
 }
 
-// stream has the source pass on changes, and begins again when that fails.
+// stream runs the source and restarts it after failures.
 func (f *Feed) stream(ctx context.Context) error {
 	backoff := newBackoff()
 	for ctx.Err() == nil {
@@ -140,7 +140,7 @@ func (f *Feed) stream(ctx context.Context) error {
 		if err == nil {
 			err = errors.New("the source stopped")
 		}
-		if f.failed(err) {
+		if f.recordFailure(err) {
 			return err
 		}
 		if time.Since(began) > backoff.Max {
@@ -151,8 +151,8 @@ func (f *Feed) stream(ctx context.Context) error {
 	return nil
 }
 
-// failed notes that the source does not work, and reports whether it is of no use to try again.
-func (f *Feed) failed(err error) (final bool) {
+// recordFailure records an error of the source, and reports whether it is permanent.
+func (f *Feed) recordFailure(err error) (final bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	final = errors.Is(err, cache.ErrClosed) || errors.Is(err, ErrSetup) && !f.everWorked
@@ -164,7 +164,7 @@ func (f *Feed) failed(err error) (final bool) {
 	return final
 }
 
-// report notes how far the source is.
+// report records the source's progress.
 func (f *Feed) report(p Progress) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -181,7 +181,7 @@ func (f *Feed) report(p Progress) {
 	}
 }
 
-// observe has the counters read.
+// observe exports the feed's metrics.
 func (f *Feed) observe() (stop func() error, err error) {
 	scope := telemetry.Open(f.config.Telemetry, "github.com/go-nearside/nearside/invalidation/feed")
 	return scope.Observe([]string{telemetry.FeedActive, telemetry.FeedLag, telemetry.FeedHeld, telemetry.FeedRows, telemetry.FeedWhole}, func(r *telemetry.Reading) {

@@ -28,7 +28,7 @@ type flushHistory struct {
 
 // wholeInvalidated records that a whole target is invalidated, and logs each cause once a minute.
 func (f *Feed) wholeInvalidated(target, why string, err error, attrs ...any) {
-	f.wholes.Add(1)
+	f.flushCount.Add(1)
 	cause, now := flushCause{target, why}, time.Now()
 	f.mu.Lock()
 	h := f.flushes[cause]
@@ -48,7 +48,7 @@ func (f *Feed) wholeInvalidated(target, why string, err error, attrs ...any) {
 		return
 	}
 	level := slog.LevelInfo
-	if err != nil { // it will happen again
+	if err != nil { // a rule's error is likely to recur
 		level, attrs = slog.LevelWarn, append(attrs, "error", err)
 	}
 	f.config.Logger.Log(context.Background(), level, "nearside: the feed is invalidating all entries", append([]any{"what", target, "why", why}, attrs...)...)

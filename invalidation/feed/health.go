@@ -24,17 +24,17 @@ type Stats struct {
 func (f *Feed) Stats() Stats {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	s := Stats{Active: f.progress.Active, CaughtUp: f.progress.CaughtUp, Lag: f.progress.Lag, Held: f.progress.Held, Rows: f.rowsDone.Load(), Whole: f.wholes.Load(), Problem: f.problem}
+	s := Stats{Active: f.progress.Active, CaughtUp: f.progress.CaughtUp, Lag: f.progress.Lag, Held: f.progress.Held, Rows: f.rowsDone.Load(), Whole: f.flushCount.Load(), Problem: f.problem}
 	if silent := time.Since(f.reported); !f.reported.IsZero() && silent > maxSilence {
 		s.Lag += silent
 	}
 	return s
 }
 
-// maxSilence is from when on a source that reports nothing counts as standing still.
+// maxSilence is how long a source may go without a report before the silence counts as lag.
 const maxSilence = 5 * time.Second
 
-// maxLag is from when on a lag is a finding.
+// maxLag is the lag above which Check reports a finding.
 const maxLag = 10 * time.Second
 
 // check returns the feed's findings for cache.Client.Check.
@@ -56,27 +56,27 @@ func (f *Feed) check(context.Context) (found []cache.Finding) {
 		}
 		report(fmt.Sprintf("is %v behind", s.Lag.Round(time.Second)), do)
 	}
-	for _, err := range f.wrong {
+	for _, err := range f.errs {
 		report(fmt.Sprint("ignores a rule: ", err), "add all rules before Run")
 	}
 	return append(found, f.flushFindings()...)
 }
 
-// addChecks adds the check to that of each client.
+// addChecks registers the feed's check with each client.
 func (f *Feed) addChecks() {
-	f.removeChecks() // of a Run that failed
+	f.removeChecks() // left by a failed Run
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for client := range f.clients {
-		f.uncheck = append(f.uncheck, client.AddCheck(f.check))
+		f.checkRemovers = append(f.checkRemovers, client.AddCheck(f.check))
 	}
 }
 
 func (f *Feed) removeChecks() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for _, remove := range f.uncheck {
+	for _, remove := range f.checkRemovers {
 		remove()
 	}
-	f.uncheck = nil
+	f.checkRemovers = nil
 }

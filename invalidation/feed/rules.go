@@ -9,14 +9,14 @@ import (
 	"github.com/go-nearside/nearside/internal/option"
 )
 
-// rule says what the change of a row invalidates.
+// rule maps a changed row to invalidations.
 type rule struct {
 	table  string
-	to     target // rules with the same target share their drops
+	to     target // rules with the same target share a drop set
 	name   string
 	client *cache.Client
-	drops  func(full func()) drops // of a new batch. They call full if there are too many keys, and all is dropped instead.
-	add    func(drops, Row) error  // of a row
+	drops  func(full func()) drops // creates the set for a new batch; it calls full on overflow
+	add    func(drops, Row) error  // adds the invalidations for a row
 }
 
 // target is a cache, or the tags of a client if cache is nil.
@@ -25,7 +25,7 @@ type target struct {
 	cache  cache.Untyped
 }
 
-// drops are what a batch invalidates in one place.
+// drops is a [dropSet] of any key type.
 type drops interface {
 	addAll() (first bool)
 	merge(drops)
@@ -109,7 +109,7 @@ func evaluate[T any](f func(Row) (T, error), row Row, needsOld bool) (result T, 
 func (f *Feed) refuse(what, value, remedy string) {
 	err := option.Refuse(what, value, remedy)
 	f.mu.Lock()
-	f.wrong = append(f.wrong, err)
+	f.errs = append(f.errs, err)
 	running := f.running
 	f.mu.Unlock()
 	if running {

@@ -22,16 +22,16 @@ type decoder struct {
 	matcher
 	convert func(topic string, data []byte) ([]byte, error) // Config.Decode
 
-	snapshots  map[tableID]string // the position of each snapshot in progress
-	keyOnly    map[tableID]bool   // the last update had no old row, so a delete has only the key
-	deleted    map[place]string   // the key of a partition's previous record, if that was a delete
-	hasDeletes map[string]bool    // for each topic with flattened events
+	snapshots  map[tableID]string        // the position of each snapshot in progress
+	keyOnly    map[tableID]bool          // the last update had no old row, so a delete has only the key
+	deleted    map[topicPartition]string // the key of a partition's previous record, if that was a delete
+	hasDeletes map[string]bool           // for each topic with flattened events
 }
 
 func newDecoder(rules []string, convert func(string, []byte) ([]byte, error)) *decoder {
 	return &decoder{
 		matcher: matcher{rules, map[string]bool{}, map[string]string{}}, convert: convert,
-		snapshots: map[tableID]string{}, keyOnly: map[tableID]bool{}, deleted: map[place]string{}, hasDeletes: map[string]bool{},
+		snapshots: map[tableID]string{}, keyOnly: map[tableID]bool{}, deleted: map[topicPartition]string{}, hasDeletes: map[string]bool{},
 	}
 }
 
@@ -81,7 +81,7 @@ func (c *change) partialRow(row object, s schema) {
 
 // add adds a record to a batch and returns the time of its change.
 func (d *decoder) add(batch *feed.Batch, record *kgo.Record) time.Time {
-	partition := place{record.Topic, record.Partition}
+	partition := topicPartition{record.Topic, record.Partition}
 	deletedKey, afterDelete := d.deleted[partition]
 	delete(d.deleted, partition)
 	c := &change{batch: batch}
@@ -93,7 +93,7 @@ func (d *decoder) add(batch *feed.Batch, record *kgo.Record) time.Time {
 	case err != nil:
 		batch.All("a record of " + record.Topic + " cannot be decoded (see Config.Decode)")
 	case value.has("status", "id", "event_count", "data_collections"): // transaction metadata
-	case value == nil: // a tombstone, which may be all that compaction has left of a delete
+	case value == nil: // a tombstone, which may be the only trace of a delete after compaction
 		d.hasDeletes[record.Topic] = true
 		if !afterDelete || deletedKey != string(record.Key) {
 			if c.rules = d.match(tableOf(record.Topic)); len(c.rules) == 0 {

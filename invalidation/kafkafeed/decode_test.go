@@ -82,7 +82,7 @@ func TestDecoder_MapsRecordsToEntries(t *testing.T) {
 				}
 			}
 			server, sinks := redistest.Shared(t), make(sinkSource)
-			client, err := cache.Open(server.Client(t), cache.Config{Namespace: server.Prefix(t), ReadBudget: patience, WriteBudget: patience, Heartbeat: cache.Off})
+			client, err := cache.Open(server.Client(t), cache.Config{Namespace: server.Prefix(t), ReadBudget: requestTimeout, WriteBudget: requestTimeout, Heartbeat: cache.Off})
 			must(err)
 			t.Cleanup(func() { client.Close() })
 			f, err := feed.New(sinks, feed.Config{Name: "test", Logger: slog.New(slog.DiscardHandler)})

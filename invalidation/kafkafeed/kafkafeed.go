@@ -49,7 +49,7 @@ type Row = feed.Row
 
 // New returns a feed, which connects when [Feed.Run] is called.
 func New(config Config) (*Feed, error) {
-	var wrong []error
+	var errs []error
 	for _, field := range []struct {
 		name, remedy string
 		missing      bool
@@ -59,18 +59,18 @@ func New(config Config) (*Feed, error) {
 		{"Config.Group", "name it after the service", config.Group == ""},
 	} {
 		if field.missing {
-			wrong = append(wrong, &cache.ConfigError{Field: field.name, Value: "empty", Remedy: field.remedy})
+			errs = append(errs, &cache.ConfigError{Field: field.name, Value: "empty", Remedy: field.remedy})
 		}
 	}
 	options := append([]kgo.Opt{kgo.SeedBrokers(slices.Clone(config.Brokers)...)}, config.Options...)
 	if err := kgo.ValidateOpts(options...); err != nil {
-		wrong = append(wrong, fmt.Errorf("Config.Options: %w", err))
+		errs = append(errs, fmt.Errorf("Config.Options: %w", err))
 	}
-	if len(wrong) > 0 {
-		return nil, fmt.Errorf("kafkafeed: %w", errors.Join(wrong...))
+	if len(errs) > 0 {
+		return nil, fmt.Errorf("kafkafeed: %w", errors.Join(errs...))
 	}
 	for _, timeout := range []kgo.Opt{
-		kgo.HeartbeatInterval(time.Second), kgo.SessionTimeout(sessionTimeout), kgo.RebalanceTimeout(patience),
+		kgo.HeartbeatInterval(time.Second), kgo.SessionTimeout(sessionTimeout), kgo.RebalanceTimeout(requestTimeout),
 		kgo.MetadataMinAge(time.Second), kgo.MetadataMaxAge(metadataMaxAge), kgo.FetchMaxWait(pollTimeout),
 	} {
 		// Config.Options override a default, and also rule out one that they conflict with.

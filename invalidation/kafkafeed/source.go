@@ -27,9 +27,9 @@ type source struct {
 }
 
 const (
-	pollTimeout = time.Second
-	patience    = 10 * time.Second // for a request to the brokers
-	maxRecords  = 5000             // per batch
+	pollTimeout    = time.Second
+	requestTimeout = 10 * time.Second // for a request to the brokers
+	maxRecords     = 5000             // per batch
 
 	// These timeouts make another instance pick up a partition within 15 seconds.
 	sessionTimeout = 8 * time.Second // brokers require at least 6 by default
@@ -49,9 +49,9 @@ func (s *source) Stream(ctx context.Context, to *feed.Sink) error {
 		s.unconfirmed = nil
 	}
 	gaps := new(gaps)
-	behind := &behind{began: time.Now()}
+	behind := &backlog{began: time.Now()}
 	var admin *kadm.Client
-	made := make(chan bool) // closed once admin is, since the client begins before it is returned
+	made := make(chan bool) // closed once admin is set; callbacks can run before NewClient returns
 	client, err := kgo.NewClient(append([]kgo.Opt{
 		kgo.ConsumerGroup(to.Group(s.group)), kgo.ConsumeTopics(s.topics...), kgo.DisableAutoCommit(), kgo.ConsumeResetOffset(kgo.NoResetOffset()),
 		kgo.AdjustFetchOffsetsFn(func(ctx context.Context, committed map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
@@ -100,7 +100,7 @@ func (s *source) Stream(ctx context.Context, to *feed.Sink) error {
 // checkTopics verifies that the brokers are reachable, which polling does not report, and returns a
 // finding for each missing topic. It is a setup error if all are missing.
 func (s *source) checkTopics(ctx context.Context, client *kgo.Client, admin *kadm.Client) (missing []cache.Finding, err error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	if err := client.Ping(ctx); err != nil {
 		return nil, explain(err)
@@ -156,12 +156,12 @@ func (s *source) invalidate(ctx context.Context, client *kgo.Client, found offse
 		found.set(record.Topic, record.Partition, kgo.EpochOffset{Epoch: record.LeaderEpoch, Offset: record.Offset + 1})
 	}
 	// The commit outlives ctx, so that a shutdown does not repeat finished work.
-	whole, cancel := context.WithTimeout(context.WithoutCancel(ctx), patience)
+	commitCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
 	defer cancel()
-	return explain(commit(whole, client, found))
+	return explain(commit(commitCtx, client, found))
 }
 
-// explain says what to do about an error, where somebody has to do something.
+// explain turns an error that needs an operator into a setup error with advice.
 func explain(err error) error {
 	for _, known := range []struct {
 		is error

@@ -21,7 +21,7 @@ func applicationName() string { return "nearside " + strconv.FormatInt(started, 
 // checkStandbyNames returns an error if a value of synchronous_standby_names matches the feed.
 func checkStandbyNames(setting string) error {
 	if strings.Contains(setting, "*") || strings.Contains(strings.ToLower(setting), applicationName()) {
-		return wrongSetup("synchronous_standby_names is '%s', which would make the feed a synchronous standby: "+
+		return setupError("synchronous_standby_names is '%s', which would make the feed a synchronous standby: "+
 			"list your standbys by application_name instead, such as 'ANY 1 (replica1, replica2)'", setting)
 	}
 	return nil
@@ -31,7 +31,7 @@ func checkStandbyNames(setting string) error {
 func (r *reader) acknowledge(lsn uint64) error { return r.sendStatus(lsn, lsn, 0) }
 
 // keepAlive keeps the connection open and requests the server's position.
-func (r *reader) keepAlive() error { return r.sendStatus(r.marked.Load(), 0) }
+func (r *reader) keepAlive() error { return r.sendStatus(r.checkpointed.Load(), 0) }
 
 // sendStatus sends one standby status update per flush position. pglogrepl cannot do this, because
 // it replaces a zero flush position with the write position.

@@ -45,10 +45,10 @@ func (r *catalogRow) unsafe() error {
 	switch {
 	case r.Kind != ordinaryTable || !r.Logged:
 	case len(r.Identity) == 0 && !r.FullIdentity:
-		return wrongSetup("%s has no replica identity, so publishing it makes UPDATE and DELETE fail: add a non-deferrable primary key and set "+
+		return setupError("%s has no replica identity, so publishing it makes UPDATE and DELETE fail: add a non-deferrable primary key and set "+
 			"REPLICA IDENTITY DEFAULT, or, if it has no generated column, run ALTER TABLE %[1]s REPLICA IDENTITY FULL", r.quoted())
 	case r.Generated != "":
-		return wrongSetup("the replica identity of %s includes the generated column %s, so publishing it makes UPDATE and DELETE fail: "+
+		return setupError("the replica identity of %s includes the generated column %s, so publishing it makes UPDATE and DELETE fail: "+
 			"use REPLICA IDENTITY DEFAULT or USING INDEX with a key that has no generated column", r.quoted(), r.Generated)
 	}
 	return nil
@@ -95,16 +95,16 @@ func (c *catalog) markHarmful(r *catalogRow) {
 // add adds a table, given with its descendants, or returns why it cannot be followed.
 func (c *catalog) add(name string, family []catalogRow, publication string) error {
 	if len(family) == 0 {
-		return wrongSetup("there is no table %s: create it, or name each table as in SQL: products, shop.products, \"Big Table\"", name)
+		return setupError("there is no table %s: create it, or name each table as in SQL: products, shop.products, \"Big Table\"", name)
 	}
 	root := &family[0]
 	switch {
 	case root.Kind != ordinaryTable && root.Kind != partitionedTable:
-		return wrongSetup("%s is not an ordinary or partitioned table: name the tables that it reads", name)
+		return setupError("%s is not an ordinary or partitioned table: name the tables that it reads", name)
 	case root.Partition:
-		return wrongSetup("%s is a partition: name the partitioned table instead", name)
+		return setupError("%s is a partition: name the partitioned table instead", name)
 	case !root.Logged:
-		return wrongSetup("changes to %s are not in the WAL: run ALTER TABLE %s SET LOGGED", name, root.quoted())
+		return setupError("changes to %s are not in the WAL: run ALTER TABLE %s SET LOGGED", name, root.quoted())
 	}
 	var problems []error
 	for _, r := range family {
@@ -112,7 +112,7 @@ func (c *catalog) add(name string, family []catalogRow, publication string) erro
 			problems = append(problems, err)
 		}
 		if r.Filtered {
-			problems = append(problems, wrongSetup("the publication leaves out rows or replica identity columns of %s: run ALTER PUBLICATION %s DROP TABLE ONLY %[1]s", r.quoted(), publication))
+			problems = append(problems, setupError("the publication leaves out rows or replica identity columns of %s: run ALTER PUBLICATION %s DROP TABLE ONLY %[1]s", r.quoted(), publication))
 		}
 		if !r.inWAL() {
 			c.problems = append(c.problems, fmt.Errorf("%s, a part of %s, is unlogged or foreign, so its changes are not in the WAL: make it a logged table", r.quoted(), name))

@@ -10,7 +10,7 @@ import (
 	"github.com/go-nearside/nearside/invalidation/feed"
 )
 
-// The codes of PostgreSQL's errors that are known here.
+// PostgreSQL error codes.
 const (
 	insufficientPrivilege = "42501"
 	undefinedObject       = "42704"
@@ -31,7 +31,7 @@ const (
 
 const poolerAdvice = "Config.ConnString leads to a connection pooler such as PgBouncer: connect to the primary directly"
 
-// code returns the code of an error of PostgreSQL, "" if it is another one.
+// code returns the SQLSTATE of an error, or "" if it has none.
 func code(err error) string {
 	if e := (*pgconn.PgError)(nil); errors.As(err, &e) {
 		return e.Code
@@ -39,29 +39,29 @@ func code(err error) string {
 	return ""
 }
 
-// explain says what to do about an error, where somebody has to do something.
+// explain turns an error that needs an operator into a setup error with advice.
 func explain(err error) error {
-	if errors.Is(err, feed.ErrSetup) { // it says so already
+	if errors.Is(err, feed.ErrSetup) { // already explained
 		return err
 	}
 	switch code(err) {
 	case insufficientPrivilege:
-		return wrongSetup("%w: grant this privilege to the role of Config.ConnString", err)
+		return setupError("%w: grant this privilege to the role of Config.ConnString", err)
 	case protocolViolation:
 		if strings.Contains(err.Error(), "startup parameter") {
-			return wrongSetup("%w: %s", err, poolerAdvice)
+			return setupError("%w: %s", err, poolerAdvice)
 		}
 	case tooManySlots:
-		return wrongSetup("%w: raise max_replication_slots, or drop slots that nobody reads (SELECT * FROM pg_replication_slots)", err)
-	case tooManyConnections: // that may pass
+		return setupError("%w: raise max_replication_slots, or drop slots that nobody reads (SELECT * FROM pg_replication_slots)", err)
+	case tooManyConnections: // may be temporary
 		return fmt.Errorf("%w: raise max_wal_senders or max_connections if this persists", err)
 	case wrongPassword, wrongLogin, noDatabase, undefinedObject, invalidParameter:
-		return wrongSetup("%w: check Config.ConnString and pg_hba.conf", err)
+		return setupError("%w: check Config.ConnString and pg_hba.conf", err)
 	case syntaxError, invalidName, notSupported:
-		return wrongSetup("%w: name each table as in SQL: products, shop.products, \"Big Table\"", err)
+		return setupError("%w: name each table as in SQL: products, shop.products, \"Big Table\"", err)
 	}
 	return err
 }
 
-// literal quotes a text for a statement of the replication protocol, which takes no parameters.
+// literal quotes a string for the replication protocol, which has no parameters.
 func literal(text string) string { return "'" + strings.ReplaceAll(text, "'", "''") + "'" }

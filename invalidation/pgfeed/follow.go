@@ -14,12 +14,12 @@ import (
 
 // follow maintains the checkpoint in Redis: the followed tables and the LSN read so far. The slot
 // never advances beyond it. It is rewritten periodically so that Redis does not evict it.
-func (r *reader) follow(ctx context.Context, place, walEnd uint64) error {
-	late, err := r.begin(ctx, place, walEnd)
+func (r *reader) follow(ctx context.Context, position, walEnd uint64) error {
+	late, err := r.begin(ctx, position, walEnd)
 	if err != nil {
 		return err
 	}
-	r.marked.Store(place)
+	r.checkpointed.Store(position)
 	if len(late) > 0 {
 		if err := r.catchUp(ctx, late); err != nil {
 			return err
@@ -27,44 +27,44 @@ func (r *reader) follow(ctx context.Context, place, walEnd uint64) error {
 	}
 	r.late.Store(false)
 	r.unfollowed.Store(nil)
-	if err := r.mark(ctx); err != nil {
+	if err := r.checkpoint(ctx); err != nil {
 		return err
 	}
-	for marked := time.Now(); ; {
-		if err := pause(ctx, between); err != nil {
+	for checkpointed := time.Now(); ; {
+		if err := pause(ctx, pollInterval); err != nil {
 			return err
 		}
-		if r.confirmed.Load() != r.marked.Load() || time.Since(marked) > markEvery {
-			if err := r.mark(ctx); err != nil {
+		if r.confirmed.Load() != r.checkpointed.Load() || time.Since(checkpointed) > checkpointEvery {
+			if err := r.checkpoint(ctx); err != nil {
 				return err
 			}
-			marked = time.Now()
+			checkpointed = time.Now()
 		}
 	}
 }
 
-// markEvery is how often the marks are written if nothing has changed.
-const markEvery = time.Minute
+// checkpointEvery is how often an unchanged checkpoint is rewritten.
+const checkpointEvery = time.Minute
 
 // begin returns the tables that were not followed continuously, and removes them from the
 // checkpoint. It retries while a Redis server is unavailable; caches in other servers are
 // invalidated in the meantime.
-func (r *reader) begin(ctx context.Context, place, walEnd uint64) (late []string, err error) {
+func (r *reader) begin(ctx context.Context, position, walEnd uint64) (late []string, err error) {
 	continuous := func(stored, current string) bool {
 		state, server, recorded := strings.Cut(stored, "@") // older releases do not record the server
 		start, text, _ := strings.Cut(server, " ")
 		lsn, _ := strconv.ParseUint(text, 10, 64)
-		// A restart cannot be told from the restore of a snapshot, which undoes changes silently.
+		// A restart is indistinguishable from the restore of a snapshot, which undoes changes silently.
 		return leads(state, current) && (!recorded || start == r.serverStart && lsn <= walEnd)
 	}
 	for {
-		if late, err = r.to.Unfollowed(ctx, r.tables.Load().states(), place, continuous); err == nil {
+		if late, err = r.to.Unfollowed(ctx, r.tables.Load().states(), position, continuous); err == nil {
 			r.unfollowed.Store(&late)
-			if err = r.to.Follow(ctx, r.followed(place), place); err == nil {
+			if err = r.to.Follow(ctx, r.followed(position), position); err == nil {
 				return late, nil
 			}
 		}
-		if err := pause(ctx, between); err != nil {
+		if err := pause(ctx, pollInterval); err != nil {
 			return nil, err
 		}
 	}
@@ -84,24 +84,24 @@ func (r *reader) followed(lsn uint64) map[string]string {
 	return states
 }
 
-// mark stores the checkpoint and then advances the slot.
-func (r *reader) mark(ctx context.Context) error {
-	place := r.confirmed.Load()
+// checkpoint stores the checkpoint and then advances the slot.
+func (r *reader) checkpoint(ctx context.Context) error {
+	position := r.confirmed.Load()
 	for range r.newPartitions.Range {
 		// Until the checkpoint lists a partition, only a replay of its rows covers its removal.
-		place = r.marked.Load()
+		position = r.checkpointed.Load()
 	}
 	if err := r.checkSlot(ctx); err != nil {
 		return err
 	}
-	if r.to.Follow(ctx, r.followed(place), place) != nil {
+	if r.to.Follow(ctx, r.followed(position), position) != nil {
 		return nil // PostgreSQL retains the WAL for the next attempt
 	}
 	if err := r.checkSlot(ctx); err != nil { // again, because Redis may have been slow
 		return err
 	}
-	r.marked.Store(place)
-	return r.acknowledge(place)
+	r.checkpointed.Store(position)
+	return r.acknowledge(position)
 }
 
 // checkSlot verifies that this process may advance the slot. After a pause, it may have lost the slot
@@ -119,8 +119,8 @@ func (r *reader) checkSlot(ctx context.Context) error {
 	return cmp.Or(err, checkStandbyNames(standbys))
 }
 
-// catchUp invalidates all rows of tables that were not followed until now. The log lacks what transactions did that were open when a table was published. So
-// it does that once more when they have ended.
+// catchUp invalidates all rows of tables that were not followed until now. The WAL omits the changes of
+// transactions that were open when a table was published, so it invalidates again after they end.
 func (r *reader) catchUp(ctx context.Context, late []string) error {
 	var since uint64
 	for first := true; ; first = false {
@@ -145,12 +145,12 @@ func (r *reader) catchUp(ctx context.Context, late []string) error {
 				return nil
 			}
 		}
-		if r.confirmed.Load() != r.marked.Load() { // a transaction may stay open for hours
-			if err := r.mark(ctx); err != nil {
+		if r.confirmed.Load() != r.checkpointed.Load() { // a transaction may stay open for hours
+			if err := r.checkpoint(ctx); err != nil {
 				return err
 			}
 		}
-		if err := pause(ctx, between); err != nil {
+		if err := pause(ctx, pollInterval); err != nil {
 			return err
 		}
 	}

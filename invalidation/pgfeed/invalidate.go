@@ -7,11 +7,11 @@ import (
 	"time"
 )
 
-// invalidate drops what was received. What Redis does not confirm, or others do not see yet, stays while later changes join it: so one cache that cannot be
-// reached, or one commit that waits for a standby, holds up no other.
+// invalidate applies received changes. Changes that are unconfirmed or not yet visible are retried together
+// with later ones, so that an unreachable cache or a commit that waits for a standby does not block the rest.
 func (r *reader) invalidate(ctx context.Context) error {
-	all := &received{batch: r.to.Batch()}
-	var since time.Time // when Redis did not confirm something for the first time
+	all := &changeSet{batch: r.to.Batch()}
+	var since time.Time // the start of the current run of failures
 	for {
 		more, err := r.next(ctx, !all.batch.Empty())
 		if err != nil {
@@ -21,14 +21,14 @@ func (r *reader) invalidate(ctx context.Context) error {
 			if all.ids, err = r.awaitVisible(ctx, append(all.ids, more.ids...)); err != nil {
 				return err
 			}
-			if len(all.ids) > 0 { // now, for those that all see, and once more when they see the others
+			if len(all.ids) > 0 { // invalidate now for the visible transactions, and again when the rest are visible
 				if _, err := more.batch.Try(ctx, true); err != nil {
 					return err
 				}
 			}
 			all.batch.Add(more.batch)
 			all.end = more.end
-		} else if all.ids, err = r.unseen(ctx, all.ids); err != nil {
+		} else if all.ids, err = r.invisible(ctx, all.ids); err != nil {
 			return err
 		}
 		if len(all.ids) > 0 {
@@ -43,18 +43,18 @@ func (r *reader) invalidate(ctx context.Context) error {
 			r.confirmed.Store(uint64(all.end))
 			r.busy.Store(false)
 			since = time.Time{}
-		case all.batch.Places() < places: // this process reaches a Redis
+		case all.batch.Places() < places: // progress, so some Redis is reachable
 			since = time.Time{}
 		case since.IsZero():
 			since = time.Now()
-		case time.Since(since) > giveUp:
-			return fmt.Errorf("%w for %v", errNoRedis, giveUp)
+		case time.Since(since) > giveUpAfter:
+			return fmt.Errorf("%w for %v", errNoRedis, giveUpAfter)
 		}
 	}
 }
 
-// next returns what was received, or nil if nothing has come for a moment and something is left to do.
-func (r *reader) next(ctx context.Context, left bool) (more *received, err error) {
+// next waits for received changes. If work is left over, it returns nil after retryEvery.
+func (r *reader) next(ctx context.Context, left bool) (more *changeSet, err error) {
 	var again <-chan time.Time
 	if left {
 		timer := time.NewTimer(retryEvery)
@@ -68,16 +68,16 @@ func (r *reader) next(ctx context.Context, left bool) (more *received, err error
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	more = <-r.passed
+	more = <-r.pending
 	r.busy.Store(true)
-	r.passed <- &received{batch: r.to.Batch(), end: more.end}
+	r.pending <- &changeSet{batch: r.to.Batch(), end: more.end}
 	return more, nil
 }
 
-// errNoRedis ends a session: another instance may reach Redis.
+// errNoRedis ends a session, so that an instance that can reach Redis takes over.
 var errNoRedis = errors.New("no delete was confirmed by Redis")
 
 const (
-	retryEvery = 100 * time.Millisecond // what was left is tried again
-	giveUp     = 10 * time.Second       // the slot is left to another instance
+	retryEvery  = 100 * time.Millisecond // for unconfirmed invalidations
+	giveUpAfter = 10 * time.Second       // without progress, before the slot is left to another instance
 )

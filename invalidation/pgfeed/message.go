@@ -10,9 +10,9 @@ import (
 
 // relation is the description that precedes the first change to a table in a session.
 type relation struct {
-	tables  []string // by which the feed has it; none if it has not
+	tables  []string // its names in the rules; empty if it is not followed
 	columns []string
-	keys    []string // the columns by which the log names an old row
+	keys    []string // the columns that the WAL includes in old rows
 }
 
 // add handles one logical replication message.
@@ -21,22 +21,22 @@ func (r *reader) add(ctx context.Context, message pglogrepl.Message) error {
 	r.parent = nil
 	switch m := message.(type) {
 	case *pglogrepl.BeginMessage:
-		r.mine = &received{batch: r.to.Batch(), ids: []uint32{m.Xid}}
+		r.tx = &changeSet{batch: r.to.Batch(), ids: []uint32{m.Xid}}
 	case *pglogrepl.CommitMessage:
-		all := <-r.passed
-		defer func() { r.pass(all) }()
+		all := <-r.pending
+		defer func() { r.putPending(all) }()
 		all.end = max(all.end, m.TransactionEndLSN)
-		if !r.mine.batch.Empty() {
-			all.batch.Add(r.mine.batch)
-			all.ids = append(all.ids, r.mine.ids...)
+		if !r.tx.batch.Empty() {
+			all.batch.Add(r.tx.batch)
+			all.ids = append(all.ids, r.tx.ids...)
 		}
-		r.mine = nil
-		if len(all.ids) >= maxIDs { // they gather while Redis is away
-			unseen, err := r.unseen(ctx, all.ids)
+		r.tx = nil
+		if len(all.ids) >= maxIDs { // IDs accumulate during a Redis outage
+			invisible, err := r.invisible(ctx, all.ids)
 			if err != nil {
 				return err
 			}
-			all.ids = unseen
+			all.ids = invisible
 		}
 	case *pglogrepl.RelationMessage:
 		r.describe(m, parent)
@@ -52,7 +52,7 @@ func (r *reader) add(ctx context.Context, message pglogrepl.Message) error {
 	case *pglogrepl.TruncateMessage:
 		for _, id := range m.RelationIDs {
 			if of := r.relations[id]; len(of.tables) > 0 {
-				r.mine.batch.All("a TRUNCATE", of.tables...)
+				r.tx.batch.All("a TRUNCATE", of.tables...)
 			}
 		}
 	}
@@ -81,10 +81,10 @@ func (r *reader) describe(m *pglogrepl.RelationMessage, parent []string) {
 	r.relations[m.RelationID] = rel
 }
 
-// maxIDs is after how many transactions those are forgotten that can be seen.
+// maxIDs is the number of pending transaction IDs at which the visible ones are pruned.
 const maxIDs = 10_000
 
-// isKey is the flag of a column that belongs to the replica identity.
+// isKey flags a column of the replica identity.
 const isKey = 1
 
 // row adds a row to the current transaction. Unchanged TOAST values are taken from old if it has
@@ -108,6 +108,6 @@ func (r *reader) row(id uint32, tuple, old *pglogrepl.TupleData, existed bool) {
 		row = row.Updated(of.keys)
 	}
 	for _, table := range of.tables {
-		r.mine.batch.Row(table, row)
+		r.tx.batch.Row(table, row)
 	}
 }

@@ -39,18 +39,18 @@ var slotName = regexp.MustCompile(`^[a-z0-9_]{1,40}$`)
 
 // New returns a feed, which connects when [Feed.Run] is called.
 func New(config Config) (*Feed, error) {
-	var wrong []error
+	var errs []error
 	if !slotName.MatchString(config.Slot) {
-		wrong = append(wrong, &cache.ConfigError{Field: "Config.Slot", Value: fmt.Sprintf("%q", config.Slot), Remedy: "must be 1 to 40 characters from a-z, 0-9 and _; use the service name"})
+		errs = append(errs, &cache.ConfigError{Field: "Config.Slot", Value: fmt.Sprintf("%q", config.Slot), Remedy: "must be 1 to 40 characters from a-z, 0-9 and _; use the service name"})
 	}
 	parsed, err := pgx.ParseConfig(config.ConnString)
 	if config.ConnString == "" {
-		wrong = append(wrong, &cache.ConfigError{Field: "Config.ConnString", Value: `""`, Remedy: "must be the URL of the primary"})
+		errs = append(errs, &cache.ConfigError{Field: "Config.ConnString", Value: `""`, Remedy: "must be the URL of the primary"})
 	} else if err != nil {
-		wrong = append(wrong, fmt.Errorf("Config.ConnString: %w", err)) // pgx leaves out the password
+		errs = append(errs, fmt.Errorf("Config.ConnString: %w", err)) // pgx redacts the password
 	}
-	if len(wrong) > 0 {
-		return nil, fmt.Errorf("pgfeed: %w", errors.Join(wrong...))
+	if len(errs) > 0 {
+		return nil, fmt.Errorf("pgfeed: %w", errors.Join(errs...))
 	}
 	return feed.New(&source{config: withoutPool(parsed), slot: config.Slot}, feed.Config{Name: config.Slot, Telemetry: config.Telemetry, Logger: config.Logger})
 }

@@ -15,34 +15,35 @@ import (
 	"github.com/go-nearside/nearside/invalidation/feed"
 )
 
-// reader reads the log in two goroutines: receive collects changes while invalidate drops those before. They pass one another what is
-// received, so that it belongs to one of them at a time, and never for long. A batch holds each key once: it stays small however long Redis takes.
+// reader consumes the WAL with two goroutines: receive collects changes while invalidate applies earlier
+// ones. They exchange the pending changes through a channel, and each holds them only briefly. Batches are
+// deduplicated, so memory stays bounded while Redis is slow.
 type reader struct {
-	conn      *pgconn.PgConn // of receive
+	conn      *pgconn.PgConn // read by receive
 	relations map[uint32]relation
-	parent    []string  // the partitioned tables that the previous message described, if any
-	mine      *received // the transaction that is being received; else nil
+	parent    []string   // the partitioned tables that the previous message described, if any
+	tx        *changeSet // the transaction being received, or nil
 
 	*session
-	passed     chan *received           // what belongs to neither of them
-	ready      chan struct{}            // there is something to invalidate
-	busy       atomic.Bool              // a batch is being invalidated
-	confirmed  atomic.Uint64            // up to where all is
-	marked     atomic.Uint64            // up to where that is noted, and PostgreSQL may know: see follow
-	unfollowed atomic.Pointer[[]string] // tables that have no mark yet; nil if there are none
+	pending      chan *changeSet          // holds the pending changes while neither goroutine does
+	ready        chan struct{}            // signals changes to invalidate
+	busy         atomic.Bool              // a batch is being invalidated
+	confirmed    atomic.Uint64            // the LSN up to which all changes are invalidated
+	checkpointed atomic.Uint64            // the LSN in the checkpoint, which the slot may advance to; see follow
+	unfollowed   atomic.Pointer[[]string] // tables missing from the checkpoint, or nil
 }
 
-// received is what the log has said since the last batch.
-type received struct {
+// changeSet holds the changes received since the last batch.
+type changeSet struct {
 	batch *feed.Batch
 	ids   []uint32      // of its transactions
-	end   pglogrepl.LSN // up to where it goes
+	end   pglogrepl.LSN // the LSN that it extends to
 }
 
-func (s *session) newReader(conn *pgconn.PgConn, place uint64) *reader {
-	r := &reader{conn: conn, session: s, relations: make(map[uint32]relation), passed: make(chan *received, 1), ready: make(chan struct{}, 1)}
-	r.confirmed.Store(place)
-	r.passed <- &received{batch: s.to.Batch(), end: pglogrepl.LSN(place)}
+func (s *session) newReader(conn *pgconn.PgConn, position uint64) *reader {
+	r := &reader{conn: conn, session: s, relations: make(map[uint32]relation), pending: make(chan *changeSet, 1), ready: make(chan struct{}, 1)}
+	r.confirmed.Store(position)
+	r.pending <- &changeSet{batch: s.to.Batch(), end: pglogrepl.LSN(position)}
 	return r
 }
 
@@ -54,7 +55,7 @@ func (r *reader) receive(ctx context.Context) error {
 	stop := context.AfterFunc(ctx, func() { _ = r.conn.Conn().SetReadDeadline(time.Unix(1, 0)) })
 	defer stop()
 	var next time.Time
-	heard := time.Now()
+	lastMessage := time.Now()
 	for {
 		if now := time.Now(); !now.Before(next) {
 			if err := r.keepAlive(); err != nil {
@@ -68,24 +69,24 @@ func (r *reader) receive(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return errors.Join(ctx.Err(), r.leave(ctx))
 		}
-		message, err := r.conn.ReceiveMessage(context.Background()) // a context would cost a goroutine for each message
+		message, err := r.conn.ReceiveMessage(context.Background()) // a cancelable context would cost a goroutine per message
 		if timeout := net.Error(nil); errors.As(err, &timeout) && timeout.Timeout() {
-			if next = (time.Time{}); time.Since(heard) > vanished {
-				return fmt.Errorf("no message from PostgreSQL for %v", vanished)
+			if next = (time.Time{}); time.Since(lastMessage) > walTimeout {
+				return fmt.Errorf("no message from PostgreSQL for %v", walTimeout)
 			}
 			continue
 		}
 		if err != nil {
 			return err
 		}
-		heard = time.Now()
+		lastMessage = time.Now()
 		switch m := message.(type) {
 		case *pgproto3.ErrorResponse:
 			return pgconn.ErrorResponseToPgError(m)
 		case *pgproto3.CopyDone:
 			return errors.New("PostgreSQL closed the replication stream")
 		case *pgproto3.CopyData:
-			if err := r.data(ctx, m.Data); err != nil {
+			if err := r.handleData(ctx, m.Data); err != nil {
 				return err
 			}
 		}
@@ -94,28 +95,28 @@ func (r *reader) receive(ctx context.Context) error {
 
 // leave stores a final checkpoint, so that the next reader does not repeat finished work.
 func (r *reader) leave(ctx context.Context) error {
-	if r.marked.Load() > 0 && r.marked.Load() != r.confirmed.Load() {
+	if r.checkpointed.Load() > 0 && r.checkpointed.Load() != r.confirmed.Load() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 		defer cancel()
-		return r.mark(ctx)
+		return r.checkpoint(ctx)
 	}
 	return nil
 }
 
-// data takes in a message.
-func (r *reader) data(ctx context.Context, data []byte) error {
+// handleData handles a message of the replication stream.
+func (r *reader) handleData(ctx context.Context, data []byte) error {
 	if len(data) == 0 {
 		return nil
 	}
 	switch data[0] {
 	case pglogrepl.PrimaryKeepaliveMessageByteID:
 		alive, err := pglogrepl.ParsePrimaryKeepaliveMessage(data[1:])
-		if err != nil || r.mine != nil {
+		if err != nil || r.tx != nil {
 			return err
 		}
-		all := <-r.passed
-		all.end = max(all.end, alive.ServerWALEnd) // there was nothing for us up to there
-		r.pass(all)
+		all := <-r.pending
+		all.end = max(all.end, alive.ServerWALEnd) // the WAL up to there has no relevant changes
+		r.putPending(all)
 	case pglogrepl.XLogDataByteID:
 		log, err := pglogrepl.ParseXLogData(data[1:])
 		if err != nil {
@@ -130,17 +131,18 @@ func (r *reader) data(ctx context.Context, data []byte) error {
 	return nil
 }
 
-// pass gives back what was received. If nothing of it has to be invalidated, it is confirmed.
-func (r *reader) pass(all *received) {
+// putPending returns the pending changes to the channel. If there is nothing to invalidate, it confirms their
+// position.
+func (r *reader) putPending(all *changeSet) {
 	if all.batch.Empty() {
 		all.ids = nil
 		if !r.busy.Load() {
 			r.confirmed.Store(uint64(all.end))
 		}
-		r.passed <- all
+		r.pending <- all
 		return
 	}
-	r.passed <- all
+	r.pending <- all
 	select {
 	case r.ready <- struct{}{}:
 	default:

@@ -16,7 +16,7 @@ import (
 // publication is the quoted name of the publication.
 func (s *source) publication() string { return pgx.Identifier{s.slot}.Sanitize() }
 
-// prefix is for the advisory locks of this feed.
+// prefix identifies the advisory locks of this feed.
 func (s *source) prefix() string { return "nearside " + s.slot }
 
 // setup checks the server and the tables, updates the publication, and returns the tables that can
@@ -24,7 +24,7 @@ func (s *source) prefix() string { return "nearside " + s.slot }
 // is only a finding, so that the others continue.
 func (s *source) setup(ctx context.Context, db *database, names []string) (follow tables, err error) {
 	err = db.do(ctx, func(ctx context.Context, conn *pgx.Conn) error {
-		wrong, err := s.checkServer(ctx, conn)
+		errs, err := s.checkServer(ctx, conn)
 		if err != nil {
 			return err
 		}
@@ -33,16 +33,16 @@ func (s *source) setup(ctx context.Context, db *database, names []string) (follo
 			return err
 		}
 		problems := append(found.problems, s.unpublish(ctx, conn, found.harmful)...)
-		if len(wrong) == 0 {
+		if len(errs) == 0 {
 			problems = append(problems, s.publish(ctx, conn, found.tables)...)
 		}
 		for _, w := range problems {
 			if !s.worked && errors.Is(w, feed.ErrSetup) {
-				wrong = append(wrong, w)
+				errs = append(errs, w)
 			}
 		}
-		if len(wrong) > 0 {
-			return errors.Join(wrong...)
+		if len(errs) > 0 {
+			return errors.Join(errs...)
 		}
 		found, err = s.readCatalog(ctx, conn, names)
 		follow, _ = found.tables.split()
@@ -54,7 +54,7 @@ func (s *source) setup(ctx context.Context, db *database, names []string) (follo
 
 // checkServer returns the problems of the server and role, and records the start time of the
 // server.
-func (s *source) checkServer(ctx context.Context, conn *pgx.Conn) (wrong []error, err error) {
+func (s *source) checkServer(ctx context.Context, conn *pgx.Conn) (errs []error, err error) {
 	var version int
 	var pid int64
 	var level, role, standbys string
@@ -67,31 +67,31 @@ func (s *source) checkServer(ctx context.Context, conn *pgx.Conn) (wrong []error
 		return nil, err
 	}
 	if version < 140000 {
-		return nil, wrongSetup("PostgreSQL is older than 14: upgrade it")
+		return nil, setupError("PostgreSQL is older than 14: upgrade it")
 	}
 	if standby {
-		return nil, wrongSetup("Config.ConnString leads to a standby: connect to the primary")
+		return nil, setupError("Config.ConnString leads to a standby: connect to the primary")
 	}
 	if pid != int64(conn.PgConn().PID()) {
-		return nil, wrongSetup(poolerAdvice)
+		return nil, setupError(poolerAdvice)
 	}
 	if err := checkStandbyNames(standbys); err != nil {
-		wrong = append(wrong, err)
+		errs = append(errs, err)
 	}
 	if level != "logical" {
-		wrong = append(wrong, wrongSetup("wal_level is %s: run ALTER SYSTEM SET wal_level = 'logical' as a superuser, and restart PostgreSQL", level))
+		errs = append(errs, setupError("wal_level is %s: run ALTER SYSTEM SET wal_level = 'logical' as a superuser, and restart PostgreSQL", level))
 	}
 	if !mayReplicate {
-		wrong = append(wrong, wrongSetup("%s lacks the replication privilege: run ALTER ROLE %[1]s REPLICATION as a superuser", role))
+		errs = append(errs, setupError("%s lacks the replication privilege: run ALTER ROLE %[1]s REPLICATION as a superuser", role))
 	}
-	return wrong, nil
+	return errs, nil
 }
 
 const options = `(publish = 'insert, update, delete, truncate', publish_via_partition_root = true)`
 
 // publish creates the publication or completes it. Tables are added one at a time, because one may
 // be locked for long.
-func (s *source) publish(ctx context.Context, conn *pgx.Conn, all tables) (wrong []error) {
+func (s *source) publish(ctx context.Context, conn *pgx.Conn, all tables) (errs []error) {
 	_, rest := all.split()
 	if len(rest) == 0 {
 		return nil
@@ -119,17 +119,17 @@ func (s *source) publish(ctx context.Context, conn *pgx.Conn, all tables) (wrong
 	for _, statement := range do {
 		switch err := execDDL(ctx, conn, statement); code(err) {
 		case insufficientPrivilege:
-			return append(wrong, s.missingRights(ctx, conn, err, rest, do))
-		case duplicateObject: // another instance was faster
+			return append(errs, s.missingPrivileges(ctx, conn, err, rest, do))
+		case duplicateObject: // another instance did it first
 		case lockNotAvailable:
-			wrong = append(wrong, fmt.Errorf("%s is blocked by a lock, possibly from VACUUM or CREATE INDEX, and will be retried: %w", statement, err))
+			errs = append(errs, fmt.Errorf("%s is blocked by a lock, possibly from VACUUM or CREATE INDEX, and will be retried: %w", statement, err))
 		default:
 			if err != nil {
-				wrong = append(wrong, err)
+				errs = append(errs, err)
 			}
 		}
 	}
-	return wrong
+	return errs
 }
 
 // checkOtherMembers returns an error if completing the publication would start publishing updates or
@@ -147,21 +147,21 @@ func (s *source) checkOtherMembers(ctx context.Context, conn *pgx.Conn, checked 
 			(SELECT count(*) FROM pg_publication_rel WHERE prpubid = p.oid AND prrelid = ANY ($2)))
 		FROM pg_publication p WHERE pubname = $1`, s.slot, oids).Scan(&others)
 	if others {
-		return wrongSetup("the publication %s omits updates or deletes and includes other tables: choose another Config.Slot, "+
+		return setupError("the publication %s omits updates or deletes and includes other tables: choose another Config.Slot, "+
 			"or make sure that they all have a replica identity and run ALTER PUBLICATION %[1]s SET %s", s.publication(), options)
 	}
 	return err
 }
 
 // unpublish removes tables from the publication, so that the application can write to them again.
-func (s *source) unpublish(ctx context.Context, conn *pgx.Conn, names []string) (wrong []error) {
+func (s *source) unpublish(ctx context.Context, conn *pgx.Conn, names []string) (errs []error) {
 	for _, name := range names {
 		statement := fmt.Sprintf("ALTER PUBLICATION %s DROP TABLE ONLY %s", s.publication(), name)
 		if err := execDDL(ctx, conn, statement); err != nil && code(err) != undefinedObject {
-			wrong = append(wrong, wrongSetup("updates of %s are failing, and the feed cannot unpublish it (%w): run %s", name, err, statement))
+			errs = append(errs, setupError("updates of %s are failing, and the feed cannot unpublish it (%w): run %s", name, err, statement))
 		}
 	}
-	return wrong
+	return errs
 }
 
 // execDDL changes the publication. Its lock does not block writers, but VACUUM can hold it for long.
@@ -169,8 +169,8 @@ func execDDL(ctx context.Context, conn *pgx.Conn, statement string) error {
 	return conn.PgConn().Exec(ctx, "SET LOCAL lock_timeout = '1s'; "+statement).Close()
 }
 
-// missingRights says what a role lacks that may not run some statements.
-func (s *source) missingRights(ctx context.Context, conn *pgx.Conn, denied error, of tables, statements []string) error {
+// missingPrivileges returns a setup error with the statements that a superuser must run.
+func (s *source) missingPrivileges(ctx context.Context, conn *pgx.Conn, denied error, of tables, statements []string) error {
 	var role, in string
 	var creates, ownsPublication, ownsTables bool
 	var names []string
@@ -194,9 +194,9 @@ func (s *source) missingRights(ctx context.Context, conn *pgx.Conn, denied error
 	if !ownsTables || len(do) == 0 {
 		do = append(do, statements...)
 	}
-	return wrongSetup("%w: run this as a superuser: %s", denied, strings.Join(do, "; "))
+	return setupError("%w: run this as a superuser: %s", denied, strings.Join(do, "; "))
 }
 
-func wrongSetup(format string, args ...any) error {
+func setupError(format string, args ...any) error {
 	return fmt.Errorf("%w: %w", feed.ErrSetup, fmt.Errorf(format, args...))
 }

@@ -14,22 +14,22 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// slot is a replication slot as PostgreSQL shows it.
+// slot is the state of a replication slot.
 type slot struct {
 	exists, active bool
-	lost           bool  // PostgreSQL has thrown away what was not read
-	pid            int   // of who reads it
-	since          int64 // when that process has started, in ms, 0 if it is none of ours
+	lost           bool  // PostgreSQL has discarded unread WAL
+	pid            int   // the backend that reads it
+	since          int64 // the start time of the reading process in ms, or 0 if it is not a feed
 
-	now, confirmed, kept int64   // places in the log: its end, up to where changes are confirmed, and from where on it is kept
+	now, confirmed, kept int64   // LSNs: the end of the WAL, confirmed_flush_lsn and restart_lsn
 	bound                string  // max_slot_wal_keep_size
 	standbys             string  // synchronous_standby_names
 	blockers             []int32 // the backends that the creation of the slot waits for
 	snapshot             string  // changes whenever a transaction ends
 }
 
-// look returns the state of the slot.
-func (s *source) look(ctx context.Context, db *database) (state slot, err error) {
+// readSlot returns the state of the slot.
+func (s *source) readSlot(ctx context.Context, db *database) (state slot, err error) {
 	err = db.do(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		var plugin, in, here string
 		err := conn.QueryRow(ctx, `
@@ -45,19 +45,20 @@ func (s *source) look(ctx context.Context, db *database) (state slot, err error)
 		}
 		state.exists = true
 		if err == nil && (plugin != "pgoutput" || in != here) {
-			return wrongSetup("the slot %s belongs to database %q and plugin %q: choose another Config.Slot", s.slot, in, plugin)
+			return setupError("the slot %s belongs to database %q and plugin %q: choose another Config.Slot", s.slot, in, plugin)
 		}
 		return cmp.Or(err, checkStandbyNames(state.standbys))
 	})
 	return state, err
 }
 
-// create makes the slot. What has changed before it nobody knows: so all tables count as not followed, before there is a slot that somebody could read.
+// create creates the slot. Earlier changes are unknown, so it first clears the checkpoint, before another
+// instance can read the new slot.
 func (s *session) create(ctx context.Context, state slot) error {
 	if err := s.to.Follow(ctx, nil, 0); err != nil {
 		return err
 	}
-	conn, err := connect(ctx, s.config) // its own, since it may have to wait long for transactions that are open
+	conn, err := connect(ctx, s.config) // a separate connection, because creation waits for open transactions
 	if err != nil {
 		return err
 	}
@@ -68,18 +69,19 @@ func (s *session) create(ctx context.Context, state slot) error {
 		}
 	}
 	_, err = conn.Exec(ctx, `SELECT pg_create_logical_replication_slot($1, 'pgoutput')`, s.slot)
-	if code(err) == duplicateObject { // another instance was faster
+	if code(err) == duplicateObject { // another instance created it first
 		return nil
 	}
 	return err
 }
 
-// started is when this process has, in ms.
+// started is the start time of this process, in ms.
 var started = time.Now().UnixMilli()
 
-// replace ends a process that reads the slot and lacks one of our targets, as an older release does: it would read the changes and drop nothing there. Who
-// reads holds a shared lock for each of its targets, so others see them. The one with more targets reads, and of two with as many the one that began later: so they
-// cannot take it from one another in a circle. What it then has to invalidate as a whole, the marks tell: see follow.
+// replace terminates a reader that lacks one of this process's targets, such as an older release, which would
+// consume changes without invalidating them. Readers advertise their targets with shared advisory locks. The
+// process with more targets wins, or else the newer one, so takeovers cannot cycle. The checkpoint then
+// determines which targets to invalidate completely; see follow.
 func (s *session) replace(ctx context.Context, by slot) (done bool, err error) {
 	var lacks []string
 	err = s.db.do(ctx, func(ctx context.Context, conn *pgx.Conn) error {
@@ -105,7 +107,7 @@ func (s *session) replace(ctx context.Context, by slot) (done bool, err error) {
 		s.lacking = time.Time{}
 	} else if s.lacking.IsZero() {
 		s.lacking = time.Now()
-	} else if time.Since(s.lacking) > 4*between { // else it may be making the slot, or about to end
+	} else if time.Since(s.lacking) > 4*pollInterval { // until then, it may be creating the slot or exiting
 		finding = &cache.Finding{
 			Severity: cache.SeverityError, What: fmt.Sprintf("another program reads the slot %s and does not invalidate %s", s.slot, strings.Join(lacks, "; ")),
 			Why: "external writes to these tables stay stale until the TTL expires", Do: "stop it if it is an older release; if it is another service, use a separate slot for each",
@@ -115,7 +117,7 @@ func (s *session) replace(ctx context.Context, by slot) (done bool, err error) {
 		}
 	}
 	if len(lacks) > 0 {
-		err = nil // it may be another user's: the finding says so
+		err = nil // the backend may belong to another role; the finding reports the error
 	}
 	s.reader.Store(finding)
 	return done, err

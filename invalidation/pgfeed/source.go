@@ -18,25 +18,25 @@ import (
 	"github.com/go-nearside/nearside/invalidation/feed"
 )
 
-// source reads a slot. The flow of a session, which begins anew after each error, and when a table has changed its shape:
+// source reads a slot. A session restarts after an error or a change of a table's definition. Its steps are:
 //
-//	setup (publication) -> wait until the slot is free -> invalidate what was not followed until now -> read changes into a batch
-//	  -> wait until others see them -> invalidate -> confirm
-//	watch (beside it)   -> report how far the slot is, and see whether the tables are still what they were
+//	setup (publication) -> wait until the slot is free -> invalidate newly followed tables -> read changes into a batch
+//	  -> wait until they are visible -> invalidate -> confirm
+//	concurrently, watch reports progress and polls the catalog for DDL
 type source struct {
 	config *pgx.ConnConfig
-	slot   string // and the publication
+	slot   string // also names the publication
 	worked bool   // setup has succeeded once
 
 	serverStart string // identifies the current run of the server
 }
 
-// Stream reads the slot, one session after the other.
+// Stream reads the slot, starting a new session whenever the tables change.
 func (s *source) Stream(ctx context.Context, to *feed.Sink) error {
 	for {
 		err := s.session(ctx, to)
 		if errors.Is(err, errNoRedis) {
-			return errors.Join(err, pause(ctx, 4*between)) // in which another instance takes the slot
+			return errors.Join(err, pause(ctx, 4*pollInterval)) // lets another instance take the slot
 		}
 		if !errors.Is(err, errChanged) || ctx.Err() != nil {
 			return explain(err)
@@ -44,10 +44,10 @@ func (s *source) Stream(ctx context.Context, to *feed.Sink) error {
 	}
 }
 
-// errChanged ends a session: the tables are not what they were at its begin.
+// errChanged ends a session because a table's definition has changed.
 var errChanged = errors.New("the tables have changed")
 
-// session is what the goroutines of a session share.
+// session is the state shared by the goroutines of one session.
 type session struct {
 	*source
 	db       *database
@@ -55,15 +55,15 @@ type session struct {
 	encoding string // of the row values
 
 	reads  atomic.Bool                   // this process reads the slot
-	late   atomic.Bool                   // and has to invalidate a whole table yet
+	late   atomic.Bool                   // a whole table has yet to be invalidated
 	tables atomic.Pointer[tables]        // the followed tables, as of the last poll
-	reader atomic.Pointer[cache.Finding] // what is wrong with the process that does; nil if nothing is
+	reader atomic.Pointer[cache.Finding] // a problem with the process that reads the slot, or nil
 
 	// newPartitions maps the OIDs of partitions that the WAL has shown, but no poll yet, to the names
 	// of their tables.
 	newPartitions sync.Map
 
-	lacking time.Time // of read; since when the process that reads has left out something of ours
+	lacking time.Time // owned by read; since when the reader has lacked one of this process's targets
 }
 
 func (s *source) session(ctx context.Context, to *feed.Sink) error {
@@ -94,23 +94,23 @@ func (s *source) session(ctx context.Context, to *feed.Sink) error {
 	return work.Wait()
 }
 
-// read waits for the slot, and reads it.
+// read waits until the slot is free, and then reads it.
 func (s *session) read(ctx context.Context) error {
 	for {
-		state, err := s.look(ctx, s.db)
+		state, err := s.readSlot(ctx, s.db)
 		if err != nil {
 			return err
 		}
-		wait := between
+		wait := pollInterval
 		switch {
-		case len(*s.tables.Load()) == 0: // none can be followed now: watch says why, and ends the session when one can
+		case len(*s.tables.Load()) == 0: // watch reports why, and ends the session once a table can be followed
 		case !state.exists || state.lost:
 			wait, err = 0, s.create(ctx, state)
 		case state.confirmed == 0: // another instance is creating the slot
 		case state.active:
 			var replaced bool
 			if replaced, err = s.replace(ctx, state); replaced {
-				wait = between / 50 // before the other process is back
+				wait = pollInterval / 50 // take the slot before the other process reconnects
 			}
 		default:
 			wait, err = 0, s.stream(ctx, state)
@@ -124,20 +124,21 @@ func (s *session) read(ctx context.Context) error {
 	}
 }
 
-// between is the time between two looks at the database.
-const between = 500 * time.Millisecond
+// pollInterval is the interval between polls of the database.
+const pollInterval = 500 * time.Millisecond
 
 func pause(ctx context.Context, d time.Duration) error {
 	retry.Sleep(ctx.Done(), d)
 	return ctx.Err()
 }
 
-// patience bounds a query, and the making of a connection: none of them has work to do.
-const patience = 10 * time.Second
+// queryTimeout bounds a query or a connection attempt, neither of which should be slow.
+const queryTimeout = 10 * time.Second
 
-// connect makes a connection for queries. PostgreSQL notices within seconds when this process has vanished.
+// connect opens a connection for queries, with keepalives that let PostgreSQL detect a dead client within
+// seconds.
 func connect(ctx context.Context, config *pgx.ConnConfig) (*pgx.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	config = config.Copy()
 	maps.Copy(config.RuntimeParams, parameters)
@@ -147,13 +148,14 @@ func connect(ctx context.Context, config *pgx.ConnConfig) (*pgx.Conn, error) {
 	return pgx.ConnectConfig(ctx, config)
 }
 
-// parameters are those of all connections. Time-outs of the role are meant for other work.
+// parameters apply to all connections. They override the role's timeouts, which are meant for other
+// workloads.
 var parameters = map[string]string{
 	"statement_timeout": "0", "lock_timeout": "0", "idle_in_transaction_session_timeout": "0",
 	"tcp_keepalives_idle": "5", "tcp_keepalives_interval": "1", "tcp_keepalives_count": "4",
 }
 
-// withoutPool takes out what pgxpool reads in a URL, and PostgreSQL would refuse.
+// withoutPool removes the pgxpool parameters, which PostgreSQL would reject.
 func withoutPool(config *pgx.ConnConfig) *pgx.ConnConfig {
 	for name := range config.RuntimeParams {
 		if strings.HasPrefix(name, "pool_") {
@@ -163,14 +165,14 @@ func withoutPool(config *pgx.ConnConfig) *pgx.ConnConfig {
 	return config
 }
 
-// database is a connection for queries, one at a time.
+// database serializes queries on one connection.
 type database struct {
 	mu   sync.Mutex
 	conn *pgx.Conn // guarded by mu
 }
 
 func (d *database) do(ctx context.Context, query func(context.Context, *pgx.Conn) error) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	d.mu.Lock()
 	defer d.mu.Unlock()

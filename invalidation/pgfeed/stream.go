@@ -16,26 +16,26 @@ import (
 // stream reads the slot until something fails. It returns nil if another process took the slot
 // first.
 func (s *session) stream(ctx context.Context, state slot) error {
-	place := uint64(state.confirmed)
+	position := uint64(state.confirmed)
 	conn, err := s.start(ctx)
 	if err != nil {
 		if code(err) == objectInUse {
-			return pause(ctx, between)
+			return pause(ctx, pollInterval)
 		}
 		return err
 	}
 	defer closeConn(conn)
-	s.late.Store(true) // until follow knows better
+	s.late.Store(true) // until follow has read the checkpoint
 	s.reads.Store(true)
 	defer s.reads.Store(false)
-	r := s.newReader(conn, place)
+	r := s.newReader(conn, position)
 	work, working := errgroup.WithContext(ctx)
 	work.Go(func() error { return r.receive(working) })
 	work.Go(func() error { return r.invalidate(working) })
-	work.Go(func() error { return r.follow(working, place, uint64(state.now)) })
+	work.Go(func() error { return r.follow(working, position, uint64(state.now)) })
 	err = work.Wait()
 	if code(err) == undefinedObject {
-		// There is a publication, but there was none when these changes were made: PostgreSQL can never read them.
+		// The publication did not exist when these changes were made, so PostgreSQL can never decode them.
 		closeConn(conn)
 		return s.db.do(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 			if _, err := conn.Exec(ctx, `SELECT pg_drop_replication_slot($1)`, s.slot); err != nil {
@@ -53,18 +53,18 @@ func closeConn(conn *pgconn.PgConn) {
 	conn.Close(ctx)
 }
 
-// vanished is how long PostgreSQL keeps the slot for a process that says nothing any more, and how long this process waits for PostgreSQL.
-const vanished = 10 * time.Second
+// walTimeout is how long either end of the replication connection waits for a silent peer.
+const walTimeout = 10 * time.Second
 
-// start begins to read the slot, from what was confirmed last.
+// start begins replication from the last confirmed position.
 func (s *session) start(ctx context.Context) (*pgconn.PgConn, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	config := s.config.Config.Copy()
 	maps.Copy(config.RuntimeParams, parameters)
 	config.RuntimeParams["client_encoding"] = s.encoding
 	config.RuntimeParams["replication"] = "database"
-	config.RuntimeParams["wal_sender_timeout"] = strconv.FormatInt(vanished.Milliseconds(), 10)
+	config.RuntimeParams["wal_sender_timeout"] = strconv.FormatInt(walTimeout.Milliseconds(), 10)
 	config.RuntimeParams["application_name"] = applicationName()
 	conn, err := pgconn.ConnectConfig(ctx, config)
 	if err != nil {

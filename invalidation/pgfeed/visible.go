@@ -11,11 +11,12 @@ import (
 	"github.com/jackc/pgx/v5"
 )
 
-// awaitVisible waits for a moment until other transactions see some that have committed, and returns those that they do not see then. The log has a commit
-// before they do: an instant before, or long before if the commit waits for a synchronous standby. Whoever loaded the row in between would cache the old one.
-func (r *reader) awaitVisible(ctx context.Context, ids []uint32) (unseen []uint32, err error) {
+// awaitVisible waits briefly for committed transactions to become visible, and returns those that are not. A
+// commit reaches the WAL before it is visible, and long before if it waits for a synchronous standby. A load
+// in between would cache the old row.
+func (r *reader) awaitVisible(ctx context.Context, ids []uint32) (invisible []uint32, err error) {
 	for wait := 100 * time.Microsecond; len(ids) > 0; wait *= 2 {
-		if ids, err = r.unseen(ctx, ids); err != nil || len(ids) == 0 || wait > 10*time.Millisecond {
+		if ids, err = r.invisible(ctx, ids); err != nil || len(ids) == 0 || wait > 10*time.Millisecond {
 			return ids, err
 		}
 		if err := pause(ctx, wait); err != nil {
@@ -25,8 +26,8 @@ func (r *reader) awaitVisible(ctx context.Context, ids []uint32) (unseen []uint3
 	return nil, nil
 }
 
-// unseen returns which of some transactions others do not see yet.
-func (r *reader) unseen(ctx context.Context, ids []uint32) ([]uint32, error) {
+// invisible returns the transactions that are not yet visible to other sessions.
+func (r *reader) invisible(ctx context.Context, ids []uint32) ([]uint32, error) {
 	if len(ids) == 0 {
 		return nil, nil
 	}
@@ -37,11 +38,12 @@ func (r *reader) unseen(ctx context.Context, ids []uint32) ([]uint32, error) {
 	if err != nil {
 		return nil, err
 	}
-	return unseenBy(snapshot, ids)
+	return invisibleTo(snapshot, ids)
 }
 
-// unseenBy returns which transactions a snapshot does not see. Its text is xmin:xmax:running,... in 64 bits, of which the log has the lower 32.
-func unseenBy(snapshot string, ids []uint32) ([]uint32, error) {
+// invisibleTo returns the transactions that a snapshot does not see. The snapshot is xmin:xmax:running,...
+// with 64-bit IDs, of which the WAL has the lower 32 bits.
+func invisibleTo(snapshot string, ids []uint32) ([]uint32, error) {
 	parts := strings.Split(snapshot, ":")
 	if len(parts) != 3 {
 		return nil, fmt.Errorf("the snapshot %q has %d parts, want 3", snapshot, len(parts))
@@ -57,7 +59,7 @@ func unseenBy(snapshot string, ids []uint32) ([]uint32, error) {
 		}
 	}
 	return slices.DeleteFunc(ids, func(id uint32) bool {
-		begun := int32(id-uint32(next)) < 0 // they go round
+		begun := int32(id-uint32(next)) < 0 // IDs wrap around
 		return begun && !slices.Contains(running, id)
 	}), nil
 }

@@ -15,7 +15,7 @@ func (s *session) watch(ctx context.Context, polled func()) error {
 	var behind lag
 	poller := catalogPoller{session: s, published: time.Now()}
 	for {
-		state, err := s.look(ctx, s.db)
+		state, err := s.readSlot(ctx, s.db)
 		if err == nil {
 			err = poller.poll(ctx, state.snapshot)
 		}
@@ -38,13 +38,13 @@ func (s *session) watch(ctx context.Context, polled func()) error {
 			s.to.Report(feed.Progress{Active: s.reads.Load(), Lag: lag, CaughtUp: caughtUp, Held: state.held(), Findings: findings})
 		}
 		polled()
-		if err := pause(ctx, 2*between); err != nil {
+		if err := pause(ctx, 2*pollInterval); err != nil {
 			return err
 		}
 	}
 }
 
-// held is how much of the log PostgreSQL keeps for the slot.
+// held returns the bytes of WAL that PostgreSQL retains for the slot.
 func (s *slot) held() int64 {
 	if s.lost {
 		return 0
@@ -72,40 +72,41 @@ func (s *slot) findings(name string) []cache.Finding {
 	}}
 }
 
-// lag knows when the log had which length, and so up to when all changes are confirmed.
+// lag estimates the age of unconfirmed changes from samples of the WAL position.
 type lag struct {
-	marks []mark    // lengths that are not confirmed yet
-	done  time.Time // all changes from before are confirmed; zero while that is not known
+	samples []sample  // positions that are not confirmed yet
+	done    time.Time // all earlier changes are confirmed; zero if unknown
 }
 
-type mark struct {
-	end int64 // of the log
+type sample struct {
+	end int64 // the end of the WAL
 	at  time.Time
 }
 
-// maxMarks bounds the marks: the more a feed lags, the fewer there are for an hour.
-const maxMarks = 1000
+// maxSamples bounds the samples. At the limit, every second one is dropped.
+const maxSamples = 1000
 
-// at returns how old the oldest change may be that is not confirmed. Of what was there before the first look nobody knows the age.
+// at returns an upper bound for the age of the oldest unconfirmed change. Changes that precede the first
+// sample are dated at that sample.
 func (l *lag) at(now time.Time, s slot) time.Duration {
-	l.marks = append(l.marks, mark{s.now, now})
+	l.samples = append(l.samples, sample{s.now, now})
 	reached := 0
-	for reached < len(l.marks) && l.marks[reached].end <= s.confirmed {
-		l.done = l.marks[reached].at
+	for reached < len(l.samples) && l.samples[reached].end <= s.confirmed {
+		l.done = l.samples[reached].at
 		reached++
 	}
-	l.marks = l.marks[reached:]
-	if len(l.marks) >= maxMarks {
-		for i := range maxMarks / 2 {
-			l.marks[i] = l.marks[2*i]
+	l.samples = l.samples[reached:]
+	if len(l.samples) >= maxSamples {
+		for i := range maxSamples / 2 {
+			l.samples[i] = l.samples[2*i]
 		}
-		l.marks = l.marks[:maxMarks/2]
+		l.samples = l.samples[:maxSamples/2]
 	}
 	switch {
-	case len(l.marks) == 0:
+	case len(l.samples) == 0:
 		return 0
 	case l.done.IsZero():
-		return now.Sub(l.marks[0].at)
+		return now.Sub(l.samples[0].at)
 	}
 	return now.Sub(l.done)
 }

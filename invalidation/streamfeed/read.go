@@ -21,11 +21,11 @@ var resumeLua string
 
 var readScript, resumeScript = redis.NewScript(readLua), redis.NewScript(resumeLua)
 
-// reading is what lua/read.lua has returned.
-type reading struct {
-	time    int64 // of the server, in ms
+// readResult is the parsed reply of lua/read.lua.
+type readResult struct {
+	time    int64 // the server's clock, in ms
 	entries []entry
-	oldest  int64 // time of the oldest entry that nobody has acknowledged; 0 if there is none
+	oldest  int64 // the time of the oldest unacknowledged entry, or 0
 
 	gap    bool
 	last   string
@@ -35,17 +35,17 @@ type reading struct {
 
 type entry struct {
 	id     string
-	fields []string // names and values in turn
+	fields []string // alternating names and values
 }
 
-func (s *source) read(ctx context.Context, group string) (r reading, err error) {
+func (s *source) read(ctx context.Context, group string) (r readResult, err error) {
 	server := ""
 	if s.noScriptInfo {
 		if server, err = s.identify(ctx); err != nil {
 			return r, err
 		}
 	}
-	reply, err := readScript.Run(ctx, s.rdb, []string{s.stream}, group, atOnce, claimed.Milliseconds(), server, s.noScriptInfo && s.reconnected).Slice()
+	reply, err := readScript.Run(ctx, s.rdb, []string{s.stream}, group, batchSize, claimAfter.Milliseconds(), server, s.noScriptInfo && s.reconnected).Slice()
 	if err != nil {
 		return r, err
 	}
@@ -99,7 +99,7 @@ func (s *source) identify(ctx context.Context) (name string, err error) {
 	return cmp.Or(transport.InfoField(info, "run_id"), "unknown"), err
 }
 
-func (r *reading) ids() []string {
+func (r *readResult) ids() []string {
 	ids := make([]string, len(r.entries))
 	for i, e := range r.entries {
 		ids[i] = e.id
@@ -107,15 +107,15 @@ func (r *reading) ids() []string {
 	return ids
 }
 
-// lag is how old the oldest entry is that waits for any of the workers.
-func (r *reading) lag() time.Duration {
+// lag returns the age of the group's oldest unacknowledged entry.
+func (r *readResult) lag() time.Duration {
 	if r.oldest == 0 {
 		return 0
 	}
 	return max(0, time.Duration(r.time-r.oldest)*time.Millisecond)
 }
 
-// addTo adds the row, or all rows, that an entry speaks of.
+// addTo adds the entry's row, or its whole table, to a batch.
 func (e *entry) addTo(batch *feed.Batch) {
 	var table string
 	var columns []string

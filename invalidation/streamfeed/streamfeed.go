@@ -35,14 +35,14 @@ type Config struct {
 // New returns a feed that reads a Redis stream. The client may differ from the caches' client, and the
 // caller remains responsible for closing it.
 func New(rdb redis.UniversalClient, config Config) (*feed.Feed, error) {
-	wrong := []error{option.Client(rdb)}
+	errs := []error{option.Client(rdb)}
 	if config.Stream == "" {
-		wrong = append(wrong, option.Refuse("Config.Stream", `""`, "the stream key is required"))
+		errs = append(errs, option.Refuse("Config.Stream", `""`, "the stream key is required"))
 	}
 	if config.Group == "" {
-		wrong = append(wrong, option.Refuse("Config.Group", `""`, "name it after the service"))
+		errs = append(errs, option.Refuse("Config.Group", `""`, "name it after the service"))
 	}
-	if err := errors.Join(wrong...); err != nil {
+	if err := errors.Join(errs...); err != nil {
 		return nil, fmt.Errorf("streamfeed: %w", err)
 	}
 	return feed.New(&source{rdb: rdb, stream: config.Stream, group: config.Group}, feed.Config{
@@ -51,9 +51,9 @@ func New(rdb redis.UniversalClient, config Config) (*feed.Feed, error) {
 }
 
 const (
-	atOnce  = 1000                   // entries that are read in one trip
-	claimed = 5 * time.Second        // after which an entry that was not acknowledged is read again
-	waits   = 500 * time.Millisecond // for an entry, before the stream is looked at all the same
+	batchSize    = 1000                   // entries per round trip
+	claimAfter   = 5 * time.Second        // when an unacknowledged entry is reclaimed
+	blockTimeout = 500 * time.Millisecond // the longest wait for a new entry between reads
 )
 
 type source struct {
@@ -64,13 +64,13 @@ type source struct {
 	noScriptInfo, reconnected bool
 }
 
-// Stream reads entries, invalidates what they speak of, and acknowledges them.
+// Stream reads entries, invalidates their rows and acknowledges them.
 func (s *source) Stream(ctx context.Context, to *feed.Sink) error {
 	group := to.Group(s.group)
 	defer func() { s.reconnected = true }()
-	var began int64 // by the clock of the server
+	var began int64 // on the server's clock
 	for ctx.Err() == nil {
-		var r reading
+		var r readResult
 		err := s.call(ctx, func(ctx context.Context) (err error) { r, err = s.read(ctx, group); return err })
 		if err != nil {
 			return explain(err)
@@ -86,7 +86,7 @@ func (s *source) Stream(ctx context.Context, to *feed.Sink) error {
 			if err := batch.Invalidate(ctx); err != nil {
 				return err
 			}
-			// Only now: if this process dies before, the next one finds the same gap.
+			// Resume only after invalidating, so that the next process finds the same gap if this one dies.
 			resume := func(ctx context.Context) error {
 				return resumeScript.Run(ctx, s.rdb, []string{s.stream}, group, r.last, r.added, r.server).Err()
 			}
@@ -103,8 +103,8 @@ func (s *source) Stream(ctx context.Context, to *feed.Sink) error {
 			if err := batch.Invalidate(ctx); err != nil {
 				return err
 			}
-			whole := context.WithoutCancel(ctx) // else the next reader would begin with what is done
-			if err := s.call(whole, func(ctx context.Context) error { return s.rdb.XAck(ctx, s.stream, group, r.ids()...).Err() }); err != nil {
+			ackCtx := context.WithoutCancel(ctx) // so that the next reader does not repeat finished work
+			if err := s.call(ackCtx, func(ctx context.Context) error { return s.rdb.XAck(ctx, s.stream, group, r.ids()...).Err() }); err != nil {
 				return explain(err)
 			}
 		}
@@ -112,18 +112,19 @@ func (s *source) Stream(ctx context.Context, to *feed.Sink) error {
 	return ctx.Err()
 }
 
-// wait returns when there is a new entry, or after a while. Its errors are those of the next read, too.
+// wait blocks until there is a new entry or blockTimeout passes. It leaves errors for the next read to
+// report.
 func (s *source) wait(ctx context.Context, group string) {
 	// The pipeline only builds the command, with its read timeout and key position.
 	var cmd redis.Cmder = s.rdb.Pipeline().XReadGroup(ctx, &redis.XReadGroupArgs{
-		Group: group + ":wake", Consumer: "all", Streams: []string{s.stream, ">"}, Count: 1, Block: waits, NoAck: true,
+		Group: group + ":wake", Consumer: "all", Streams: []string{s.stream, ">"}, Count: 1, Block: blockTimeout, NoAck: true,
 	})
 	if s.noScriptInfo {
 		cmd = noRetry{cmd}
 	}
 	if err := s.call(ctx, func(ctx context.Context) error { return s.rdb.Process(ctx, cmd) }); err != nil && !errors.Is(err, redis.Nil) {
 		s.reconnected = s.reconnected || transport.Unknown(err)
-		retry.Sleep(ctx.Done(), waits/10)
+		retry.Sleep(ctx.Done(), blockTimeout/10)
 	}
 }
 

@@ -12,7 +12,7 @@ end
 local stored = redis.pcall('GET', KEYS[1])
 if stored then
   local owner, fence, ttl, state = read(stored)
-  if not owner then return redis.error_reply('ERR what is stored at the key of this lock is no lock') end
+  if not owner then return redis.error_reply('ERR the key holds a value that is not a lock') end
   if owner == ARGV[1] then -- the same call was sent twice
     redis.call('PEXPIRE', KEYS[1], ARGV[2])
     return {'held', fence, uptime(), t}
@@ -22,7 +22,7 @@ if stored then
     left = ttl
     redis.call('PEXPIRE', KEYS[1], digits(ttl))
   end
-  if ARGV[3] == '1' and state == 'held' then -- when the memory is full, who waits learns of the end by a timer
+  if ARGV[3] == '1' and state == 'held' then -- if Redis is full, this fails and waiters fall back to polling
     redis.pcall('SET', KEYS[1], format(owner, fence, ttl, 'awaited'), 'KEEPTTL')
   end
   rejectInTransit(t) -- the caller may give up while a copy of this command is delayed
@@ -35,7 +35,7 @@ local sent = tonumber(ARGV[5])
 if sent > t or t - sent >= late or at >= sent then return {'late', fence, 0, t} end
 local up = uptime()
 if ARGV[4] ~= '' and up ~= -1 and up <= tonumber(ARGV[4]) then return {'restarted', rejectInTransit(t), 0, t} end
--- The floor is raised by a second at once, so that few locks have to write it.
+-- The floor is raised a second ahead, so that few acquisitions have to write it.
 fence = math.max(fence + 1, t)
 local floor = tonumber(redis.call('GET', KEYS[3]) or 0) or 0
 if floor > t + 1000000 then -- the clock was set back

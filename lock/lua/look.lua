@@ -11,5 +11,5 @@ if not stored then
   return {'missing', fence, 0, t, external(fence)}
 end
 local owner, fence = read(stored)
-if not owner then return redis.error_reply('ERR what is stored at the key of this lock is no lock') end
+if not owner then return redis.error_reply('ERR the key holds a value that is not a lock') end
 return {'busy', fence, redis.call('PTTL', KEYS[1]), t, owner .. external(fence)}

@@ -22,7 +22,7 @@ local function format(owner, fence, ttl, state)
   return owner .. ' ' .. digits(fence) .. ' ' .. digits(ttl) .. ' ' .. state
 end
 
--- Reads what redis.pcall got from KEYS[1]. What is no lock has no owner.
+-- Parses the result of redis.pcall('GET', KEYS[1]). A value that is not a lock has no owner.
 local function read(stored)
   if type(stored) == 'table' then
     if not string.find(stored.err, 'WRONGTYPE', 1, true) then error(stored) end
@@ -32,7 +32,8 @@ local function read(stored)
   return owner, tonumber(fence or 0), tonumber(ttl), state
 end
 
--- Returns the last fence, who got it, and when, or 0 if that is not known. Release 9a65b65 wrote no time, but its fence is one.
+-- Returns the last fence, its owner and the time of the record, or 0 if unknown. Records of release 9a65b65
+-- have no time, but their fence is a timestamp.
 local function last(t)
   local fence, owner, at = string.match(redis.call('GET', KEYS[2]) or '', '^(%d+) (%x+) ?(%d*)$')
   fence = tonumber(fence or 0)
@@ -41,7 +42,7 @@ local function last(t)
   return fence, owner, at
 end
 
--- ttl is how long the lock lives, ms.
+-- Writes the fence record. ttl is the lock's TTL in ms.
 local function remember(fence, owner, at, ttl)
   redis.call('SET', KEYS[2], digits(fence) .. ' ' .. owner .. ' ' .. digits(at), 'PX', digits(late / 1000 + ttl))
 end

@@ -1,7 +1,7 @@
--- Gives a lock its whole TTL again, and a higher fence if there is one. It never creates the lock.
--- KEYS     see prelude.lua
--- ARGV     1 the owner  2 the TTL, ms  3 the least fence that the lock must have
--- Returns  {outcome, fence, 0, the time}
+-- Resets a lock's TTL and optionally raises its fence. It never creates the lock.
+-- KEYS see prelude.lua
+-- ARGV 1 the owner  2 the TTL, ms  3 the minimum fence
+-- Returns {outcome, fence, 0, the time}
 local t = now()
 local stored = redis.pcall('GET', KEYS[1])
 if not stored then return {'missing', 0, 0, t} end

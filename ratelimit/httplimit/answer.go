@@ -23,16 +23,16 @@ import (
 //		return
 //	}
 func Answer(w http.ResponseWriter, decision ratelimit.Result) (allowed bool) {
-	if announce(w.Header(), decision) {
+	if writeHeaders(w.Header(), decision) {
 		return true
 	}
 	refuse(w, decision)
 	return false
 }
 
-// announce writes the header.
-func announce(header http.Header, decision ratelimit.Result) (allowed bool) {
-	tell(header, decision)
+// writeHeaders sets the rate limit and Retry-After headers.
+func writeHeaders(header http.Header, decision ratelimit.Result) (allowed bool) {
+	addLimitHeaders(header, decision)
 	if !decision.Allowed {
 		header.Set("Retry-After", strconv.FormatInt(seconds(decision.RetryAfter), 10))
 	}
@@ -41,7 +41,7 @@ func announce(header http.Header, decision ratelimit.Result) (allowed bool) {
 
 func refuse(w http.ResponseWriter, decision ratelimit.Result) {
 	if decision.Source == ratelimit.SourceClosed {
-		problem(w, http.StatusServiceUnavailable, reducedCapacity, "The quota cannot be checked now", nil)
+		writeProblem(w, http.StatusServiceUnavailable, reducedCapacity, "The quota cannot be checked now", nil)
 		return
 	}
 	var violated []string
@@ -50,17 +50,17 @@ func refuse(w http.ResponseWriter, decision ratelimit.Result) {
 			violated = append(violated, s.Limit.String())
 		}
 	}
-	problem(w, http.StatusTooManyRequests, quotaExceeded, "The quota is used up", violated)
+	writeProblem(w, http.StatusTooManyRequests, quotaExceeded, "The quota is used up", violated)
 }
 
-// seconds is a time in whole seconds, rounded up: a client that waits for that long does not come too early.
+// seconds rounds up to whole seconds, so that clients do not retry too early.
 func seconds(d time.Duration) int64 { return max(1, int64((d+time.Second-1)/time.Second)) }
 
-// tell says in the header how the limits stand, beside what an outer middleware has said of its own. Where
-// nobody has counted there is nothing to say.
+// addLimitHeaders adds the RateLimit headers, keeping those of an outer middleware. It adds none if the
+// request was not counted.
 //
-// Draft 12 says a and w where draft 10 said r and t. A reader takes what it does not know for a comment.
-func tell(header http.Header, decision ratelimit.Result) {
+// Draft 12 renames the parameters r and t to a and w. Both are sent, since clients ignore unknown parameters.
+func addLimitHeaders(header http.Header, decision ratelimit.Result) {
 	if len(decision.Limits) == 0 {
 		return
 	}
@@ -91,18 +91,18 @@ func tell(header http.Header, decision ratelimit.Result) {
 	}
 }
 
-// maxInteger is the largest integer of a structured field (RFC 9651).
+// maxInteger is the largest integer in a structured field (RFC 9651).
 const maxInteger = 999_999_999_999_999
 
-// The types of problems, from the registry that the draft fills.
+// Problem types that the draft registers.
 const (
 	quotaExceeded   = "https://iana.org/assignments/http-problem-types#quota-exceeded"
 	reducedCapacity = "https://iana.org/assignments/http-problem-types#temporary-reduced-capacity"
 )
 
-// problem answers with a problem (RFC 9457).
-func problem(w http.ResponseWriter, status int, kind, title string, violated []string) {
-	body, _ := json.Marshal(struct { // texts always can be encoded
+// writeProblem writes an RFC 9457 problem response.
+func writeProblem(w http.ResponseWriter, status int, kind, title string, violated []string) {
+	body, _ := json.Marshal(struct { // cannot fail for these types
 		Type     string   `json:"type"`
 		Title    string   `json:"title"`
 		Status   int      `json:"status"`
@@ -111,5 +111,5 @@ func problem(w http.ResponseWriter, status int, kind, title string, violated []s
 	w.Header().Set("Content-Type", "application/problem+json")
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(status)
-	_, _ = w.Write(append(body, '\n')) // the client may have left
+	_, _ = w.Write(append(body, '\n')) // the client may have disconnected
 }

@@ -10,11 +10,11 @@ import (
 	"sync/atomic"
 )
 
-// client names who sent a request.
+// client returns the identity of a request's sender.
 func (o *Options) client(r *http.Request) string {
 	if o.Identity != nil {
 		if id := o.Identity(r); id != "" {
-			return "id:" + id // no identity is somebody's address
+			return "id:" + id // the prefix keeps identities distinct from addresses
 		}
 	}
 	return o.Address(r)
@@ -38,7 +38,7 @@ func (o *Options) Address(r *http.Request) string {
 	return addr.String()
 }
 
-// addr returns the address of the client, as far as it can be trusted.
+// addr returns the client address, following only trusted proxies.
 func (o *Options) addr(r *http.Request) netip.Addr {
 	addr := parse(r.RemoteAddr)
 	if o.TrustedHops == 0 && len(o.TrustedProxies) == 0 {
@@ -60,14 +60,14 @@ func (o *Options) addr(r *http.Request) netip.Addr {
 	for i := len(hops) - 1; i >= 0 && o.trusts(addr); i-- {
 		before := parse(hops[i])
 		if !before.IsValid() {
-			break // the proxy has written nonsense, so it is as far as we can see
+			break // malformed, so earlier hops cannot be trusted
 		}
 		addr = before
 	}
 	return addr
 }
 
-// hops returns what the proxies have written, the nearest one last.
+// hops returns the addresses in the proxy header, nearest last.
 func (o *Options) hops(r *http.Request) []string {
 	all := strings.Join(r.Header.Values(o.proxyHeader()), ",")
 	if o.proxyHeader() != forwarded {
@@ -85,11 +85,11 @@ func (o *Options) hops(r *http.Request) []string {
 	return hops
 }
 
-// empty reports whether an element of a list counts for nothing (RFC 9110, 5.6.1.2).
+// empty reports whether a list element must be ignored (RFC 9110, 5.6.1.2).
 func empty(element string) bool { return strings.TrimSpace(element) == "" }
 
-// splitUnquoted splits a text at a separator outside of quotes. It reads from the right, where your own proxies
-// have written: a quote that the client has left open hides nothing of that.
+// splitUnquoted splits text at separators outside quotes. It scans from the right, so that an unclosed quote
+// from the client cannot hide the elements that trusted proxies appended.
 func splitUnquoted(text string, separator byte) (parts []string) {
 	end, quoted := len(text), false
 	for i := len(text) - 1; i >= 0; i-- {
@@ -124,8 +124,8 @@ func (o *Options) proxyHeader() string {
 	return http.CanonicalHeaderKey(o.ProxyHeader)
 }
 
-// trusts reports whether an address is that of an own proxy. One that comes over a Unix socket has none: it
-// runs on this machine.
+// trusts reports whether addr is a trusted proxy. Unix socket peers have no address, and are trusted because
+// they are local.
 func (o *Options) trusts(addr netip.Addr) bool {
 	if !addr.IsValid() {
 		return true
@@ -138,7 +138,7 @@ func (o *Options) trusts(addr netip.Addr) bool {
 	return false
 }
 
-// unmapped returns a network of IPv4 as such, also if it is written as one of IPv6: ::ffff:10.0.0.0/104.
+// unmapped converts an IPv4-mapped prefix, such as ::ffff:10.0.0.0/104, to IPv4.
 func unmapped(p netip.Prefix) netip.Prefix {
 	if p.Addr().Is4In6() && p.Bits() >= 96 {
 		return netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-96)
@@ -146,13 +146,13 @@ func unmapped(p netip.Prefix) netip.Prefix {
 	return p
 }
 
-// warnIfShared warns once if clients seem to be hidden behind a proxy: then they share a quota.
+// warnIfShared warns once if a proxy appears to hide its clients, which would then share a quota.
 func (o *Options) warnIfShared(r *http.Request) {
-	told := r.Header.Get("X-Forwarded-For") != "" || r.Header.Get(forwarded) != "" || r.Header.Get(o.proxyHeader()) != ""
+	proxied := r.Header.Get("X-Forwarded-For") != "" || r.Header.Get(forwarded) != "" || r.Header.Get(o.proxyHeader()) != ""
 	trusted := o.TrustedHops > 0 || len(o.TrustedProxies) > 0 && o.trusts(parse(r.RemoteAddr))
 	message := ""
 	switch {
-	case told && !trusted:
+	case proxied && !trusted:
 		message = "a request came through an untrusted proxy, so all clients behind it share one quota; set Options.TrustedProxies or " +
 			"TrustedHops. Ignore this if a client sent the header directly."
 	case trusted && r.Header.Get(o.proxyHeader()) == "":
@@ -169,7 +169,7 @@ func (o *Options) warnIfShared(r *http.Request) {
 	logger.Warn("nearside: "+message, "proxy", r.RemoteAddr)
 }
 
-// parse reads an address with or without a port. One of IPv4 in the form of IPv6 is one of IPv4.
+// parse parses an address with an optional port, and unmaps IPv4-mapped addresses.
 func parse(text string) netip.Addr {
 	text = strings.TrimSpace(text)
 	addr, err := netip.ParseAddr(strings.Trim(text, "[]"))

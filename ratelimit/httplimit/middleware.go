@@ -74,7 +74,7 @@ type Options struct {
 	// Default: slog.Default().
 	Logger *slog.Logger
 
-	warned int32 // 1 once it was said that clients share a quota; atomic
+	warned int32 // atomic; 1 after the warning about a shared quota
 }
 
 // New returns a middleware that rate-limits requests.
@@ -141,13 +141,13 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case errors.Is(err, ratelimit.ErrNeverFits) && o.Refused != nil:
 		o.Refused(w, r, ratelimit.Result{Err: err})
 	case errors.Is(err, ratelimit.ErrNeverFits):
-		problem(w, http.StatusTooManyRequests, quotaExceeded, "The request cost exceeds the quota", nil)
-	case err != nil && r.Context().Err() != nil: // the client has left
-		problem(w, http.StatusServiceUnavailable, reducedCapacity, "The request was canceled", nil)
+		writeProblem(w, http.StatusTooManyRequests, quotaExceeded, "The request cost exceeds the quota", nil)
+	case err != nil && r.Context().Err() != nil: // the client disconnected
+		writeProblem(w, http.StatusServiceUnavailable, reducedCapacity, "The request was canceled", nil)
 	case err != nil:
 		o.Logger.Error("nearside: request rejected because the rate limit check failed", "error", err)
-		problem(w, http.StatusInternalServerError, "about:blank", "Internal Server Error", nil)
-	case announce(w.Header(), decision):
+		writeProblem(w, http.StatusInternalServerError, "about:blank", "Internal Server Error", nil)
+	case writeHeaders(w.Header(), decision):
 		h.next.ServeHTTP(w, r)
 	case o.Refused != nil:
 		o.Refused(w, r, decision)

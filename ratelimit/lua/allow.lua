@@ -155,7 +155,7 @@ local function decide(key, stored, request, now)
       end
     end
     changed = changed or used > 0
-    if used > 0 and twin.debt == used then -- they keep their age, or a window whose count keeps changing would never end
+    if used > 0 and twin.debt == used then -- requests keep their age; otherwise a window whose count keeps changing would never end
       local log = twin.log or {{0, used}}
       for k = #log, 1, -1 do charge(e, log[k][2], log[k][1]) end
       e.at = twin.at

@@ -18,27 +18,27 @@ var otherMutants = []mutant{
 		test:  "TestLease_ValidityCountsFromRequest$", in: "./lock",
 	},
 	{
-		name:  "a fence that is only a counter",
+		name:  "fences ignore the server's clock",
 		edits: []edit{{"lock/lua/acquire.lua", "fence = math.max(fence + 1, t)", "fence = fence + 1"}},
 		test:  "TestFence_IncreasesAfterDataLoss$", in: "./lock",
 	},
 	{
-		name:  "a watchdog that creates the lock again",
+		name:  "a renewal recreates a missing lock",
 		edits: []edit{{"lock/lua/renew.lua", "if not stored then return {'missing', 0, 0, t} end", "if not stored then redis.call('SET', KEYS[1], format(ARGV[1], 1, ARGV[2], 'held'), 'PX', ARGV[2]) return {'held', 0, 0, t} end"}},
 		test:  "TestRenewal_NeverRecreatesLock$", in: "./lock",
 	},
 	{
-		name:  "a late copy that takes a lock",
+		name:  "a delayed duplicate acquires a lock",
 		edits: []edit{{"lock/lua/acquire.lua", "if sent > t or t - sent >= late or at >= sent then return {'late', fence, 0, t} end\n", ""}},
 		test:  "TestAcquire_DelayedDuplicateTakesNoLock$", in: "./lock",
 	},
 	{
-		name:  "a strict window that forgets too early",
+		name:  "a strict window expires requests early",
 		edits: []edit{{"ratelimit/limit.go", "strictTicks+1, l.Count", "strictTicks, l.Count"}},
 		test:  "TestStrict_NoIntervalExceedsLimit$", in: "./ratelimit",
 	},
 	{
-		name:  "a refusal that is charged",
+		name:  "a denied call is charged",
 		edits: []edit{{"ratelimit/lua/batch.lua", "if passes and r.mode == '' then", "if r.mode == '' then"}},
 		test:  "TestLimit_MatchesModel$", in: "./ratelimit",
 	},
@@ -48,7 +48,7 @@ var otherMutants = []mutant{
 		test:  "TestDecode_ValuesShareNoMemory", in: "./internal/codec",
 	},
 	{
-		name:  "a feed that moves on before Redis has confirmed",
+		name:  "a feed advances before Redis confirms",
 		edits: []edit{{"invalidation/feed/drops.go", "errors.Is(err, cache.ErrUnconfirmed) || ", ""}},
 		test:  "TestBatch_WaitsForRedis$", in: "./invalidation/feed",
 	},
@@ -58,7 +58,7 @@ var otherMutants = []mutant{
 		test:  "TestRun_WaitsUntilCommitIsVisible$", in: ".", module: "invalidation/pgfeed",
 	},
 	{
-		name:  "a slot that is confirmed while a batch is under way",
+		name:  "a slot advances while a batch is in progress",
 		edits: []edit{{"invalidation/pgfeed/reader.go", "if !r.busy.Load() {", "if true {"}},
 		test:  "TestRun_WaitsUntilCommitIsVisible$", in: ".", module: "invalidation/pgfeed",
 	},
@@ -68,12 +68,12 @@ var otherMutants = []mutant{
 		test:  "TestGap_UnreadableChangesInvalidateAll/the_publication_was_made_anew$", in: ".", module: "invalidation/pgfeed",
 	},
 	{
-		name:  "a table that counts as followed while old transactions are open",
+		name:  "a table counts as followed while old transactions are open",
 		edits: []edit{{"invalidation/pgfeed/follow.go", "oldest >= since", "oldest+since > 0"}},
 		test:  "TestSetup_CoversTransactionOpenDuringPublish$", in: ".", module: "invalidation/pgfeed",
 	},
 	{
-		name:  "a stream that was trimmed and has no gap",
+		name:  "a trimmed stream reports no gap",
 		edits: []edit{{"invalidation/streamfeed/lua/read.lua", "removed > group['entries-read'] or ", ""}},
 		test:  "TestGap_InvalidatesAll$", in: "./invalidation/streamfeed",
 	},
@@ -83,7 +83,7 @@ var otherMutants = []mutant{
 		test:  "TestLease_EndsBeforeNextOwnerAcquires$", in: "./lock",
 	},
 	{
-		name:  "a call of the limiter that is charged again",
+		name:  "a resent limiter call is charged twice",
 		edits: []edit{{"ratelimit/limiter.go", "allowLua+batchLua)", "allowLua+batchLua).Repeatable()"}},
 		test:  "TestOutage_LostReplyIsChargedOnce$", in: "./ratelimit",
 	},

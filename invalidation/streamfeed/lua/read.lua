@@ -1,11 +1,11 @@
--- Reads what a group has not read yet, if nothing was lost before it. All workers read as one consumer, whose name is that of the
--- server: a group without it has met another server before, which may have had entries that this one has not.
+-- Reads a group's next entries, unless there is a gap. All workers share one consumer named after the server, so its
+-- absence reveals a failover.
 -- KEYS[1]  the stream
--- ARGV     1 the group  2 how many entries at most  3 milliseconds after which an entry that was not acknowledged is read again
+-- ARGV     1 the group  2 the maximum count  3 milliseconds after which an unacknowledged entry is reclaimed
 --          4 the server's name, or '' to look it up; if that fails, the reply is empty  5 '1' to report a gap in any case
--- Returns  {''; the server's time in ms; entries; the time of the oldest entry that nobody has acknowledged, or 0}. If there is a gap,
+-- Returns  {''; the server's time in ms; entries; the time of the oldest unacknowledged entry, or 0}. If there is a gap,
 --          nothing is read: {the last id; time; false; number of entries ever added;
---          server}, with which lua/resume.lua has the group go on.
+--          server}, the arguments for lua/resume.lua.
 local time = redis.call('TIME')
 time = time[1] * 1000 + math.floor(time[2] / 1000)
 local server = ARGV[4]
@@ -45,7 +45,7 @@ local removed = stream['entries-added'] - stream.length
 if removed > group['entries-read'] or after(stream['max-deleted-entry-id'], group['last-delivered-id']) then return gap end
 
 local left = redis.call('XAUTOCLAIM', KEYS[1], ARGV[1], server, ARGV[3], '0', 'COUNT', ARGV[2])
-if #left[3] > 0 then -- it is told once: so that whoever comes next finds the gap too, the group forgets the server
+if #left[3] > 0 then -- Redis reports deleted entries only once; removing the consumer makes the gap persist
   redis.call('XGROUP', 'DELCONSUMER', KEYS[1], ARGV[1], server)
   return gap
 end
@@ -53,7 +53,7 @@ local entries = left[2]
 local new = redis.call('XREADGROUP', 'GROUP', ARGV[1], server, 'COUNT', ARGV[2], 'STREAMS', KEYS[1], '>')
 if new then
   for _, entry in ipairs(new[1][2]) do entries[#entries + 1] = entry end
-  redis.pcall('XGROUP', 'SETID', KEYS[1], ARGV[1] .. ':wake', entries[#entries][1]) -- nobody need wake for these
+  redis.pcall('XGROUP', 'SETID', KEYS[1], ARGV[1] .. ':wake', entries[#entries][1]) -- no other worker needs to wake for these
 end
 local oldest = redis.call('XPENDING', KEYS[1], ARGV[1])[2]
 return {'', time, entries, oldest and tonumber(string.match(oldest, '%d+')) or 0}

@@ -1,7 +1,7 @@
--- Has a group go on behind a gap, with nothing left over from before it.
--- KEYS[1]  the stream
--- ARGV     1 the group  2 the id behind which it reads  3 number of entries ever added up to there  4 server, as lua/read.lua has given them
-local wake = ARGV[1] .. ':wake' -- a group of its own tells one worker of each new entry, and not all of them
+-- Recreates a group after a gap, which discards its pending entries.
+-- KEYS[1] the stream
+-- ARGV 1 the group  2 the last ID to skip  3 the number of entries added up to that ID  4 the server; see lua/read.lua
+local wake = ARGV[1] .. ':wake' -- a separate group wakes only one worker per new entry
 if redis.call('EXISTS', KEYS[1]) == 1 then
   redis.call('XGROUP', 'DESTROY', KEYS[1], ARGV[1])
   redis.call('XGROUP', 'DESTROY', KEYS[1], wake)

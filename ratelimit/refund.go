@@ -62,9 +62,9 @@ func (l *Limiter) settle(ctx context.Context, r Result, actual int64) (now map[*
 	now = map[*call]*call{}
 	var commands []*transport.Command
 	for c := r.charged; c != nil; c = c.next {
-		if c.returned.Swap(true) {
-			if unsure := c.unsure.Load(); unsure != nil {
-				err = errors.Join(err, *unsure)
+		if c.settled.Swap(true) {
+			if refundErr := c.refundErr.Load(); refundErr != nil {
+				err = errors.Join(err, *refundErr)
 			}
 			continue
 		}
@@ -88,12 +88,12 @@ func (l *Limiter) settle(ctx context.Context, r Result, actual int64) (now map[*
 			failed = back.read()
 		}
 		if transport.Unknown(failed) {
-			c.unsure.Store(&failed)
+			c.refundErr.Store(&failed)
 		} else if failed != nil {
-			c.returned.Store(false) // a later try may succeed
+			c.settled.Store(false) // a retry may succeed
 		}
 		err = errors.Join(err, failed)
-		l.refusals.forget(c.key) // what was refused may pass now
+		l.refusals.forget(c.key) // a denied call may be allowed now
 	}
 	return now, err
 }

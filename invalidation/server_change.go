@@ -12,12 +12,12 @@ import (
 // and new processes then miss each other's messages, although each receives its own heartbeats. A bus
 // therefore checks periodically which server a new connection reaches.
 
-// lookAfter is the number of heartbeats between checks, each of which costs Redis a connection.
-const lookAfter = 60
+// serverCheckBeats is the number of heartbeats between checks, each of which costs Redis a connection.
+const serverCheckBeats = 60
 
 // watchServer checks for a replaced server until the bus is closed.
 func (b *Bus) watchServer(rdb *redis.Client) {
-	ticker := time.NewTicker(lookAfter * b.config.Heartbeat)
+	ticker := time.NewTicker(serverCheckBeats * b.config.Heartbeat)
 	defer ticker.Stop()
 	for {
 		select {
@@ -25,11 +25,11 @@ func (b *Bus) watchServer(rdb *redis.Client) {
 		case <-b.stop:
 			return
 		}
-		if b.live.Load() && b.elsewhere(rdb) {
+		if b.live.Load() && b.serverReplaced(rdb) {
 			b.calls.Renew()
 			b.replaced.Store(true)
 			b.loop.Doubt(CauseNewServer, errors.New("invalidation: new connections reach a different server"))
-		} else if !b.live.Load() && b.unheard.Load() {
+		} else if !b.live.Load() && b.neverLive.Load() {
 			// The subscription may have reconnected to the new server while heartbeats still go to the old
 			// one. The first heartbeat on a new connection then detects the change.
 			b.calls.Renew()
@@ -37,23 +37,23 @@ func (b *Bus) watchServer(rdb *redis.Client) {
 	}
 }
 
-// elsewhere subscribes to the own heartbeats over a new connection, and reports whether only the old one
-// hears them.
-func (b *Bus) elsewhere(rdb *redis.Client) bool {
+// serverReplaced subscribes to the bus's heartbeats on a new connection, and reports whether they reach only
+// the old one.
+func (b *Bus) serverReplaced(rdb *redis.Client) bool {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	b.work.Go(func() { // so that Close need not wait
+	b.work.Go(func() { // cancels the check on Close
 		select {
 		case <-b.stop:
 			cancel()
 		case <-ctx.Done():
 		}
 	})
-	fresh := rdb.WithTimeout(min(b.config.Silence, time.Second)).Subscribe(ctx, b.own)
+	fresh := rdb.WithTimeout(min(b.config.Silence, time.Second)).Subscribe(ctx, b.beatChannel)
 	defer fresh.Close()
 	var confirmed time.Time
 	for began := time.Now(); time.Since(began) < 2*b.config.Silence && ctx.Err() == nil; {
-		received, err := fresh.ReceiveTimeout(ctx, min(b.config.Silence/8, 100*time.Millisecond)) // no context ends a read
+		received, err := fresh.ReceiveTimeout(ctx, min(b.config.Silence/8, 100*time.Millisecond)) // canceling ctx does not interrupt a read
 		switch received.(type) {
 		case *redis.Subscription:
 			confirmed = time.Now()
@@ -67,7 +67,7 @@ func (b *Bus) elsewhere(rdb *redis.Client) bool {
 			break
 		}
 	}
-	return ctx.Err() == nil && !confirmed.IsZero() && b.opened.Add(time.Duration(b.heard.Load())).After(confirmed)
+	return ctx.Err() == nil && !confirmed.IsZero() && b.opened.Add(time.Duration(b.lastBeatSent.Load())).After(confirmed)
 }
 
 func isTimeout(err error) bool {

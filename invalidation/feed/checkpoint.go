@@ -1,0 +1,111 @@
+package feed
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/go-nearside/nearside/cache"
+)
+
+// A source with one consumer at a time, such as a PostgreSQL slot, must know which targets the previous
+// consumer covered: an older release may have consumed a table's changes without a rule for them, or the
+// table may have been unpublished. Redis therefore stores a checkpoint with the table state of each target
+// that was followed continuously. A target with a missing or mismatched entry is invalidated completely, so
+// losing the checkpoint only costs an InvalidateAll.
+
+// checkpointCache stores the checkpoint of one client, as a map from target to table state.
+type checkpointCache = cache.Cache[string, map[string]string]
+
+const (
+	checkpointKey = "followed"
+	checkpointTTL = 365 * 24 * time.Hour
+)
+
+func (r *rule) target() string {
+	return fmt.Sprintf("%s > %s, %s", r.table, r.client.Config().Namespace, r.name)
+}
+
+// openCheckpoints creates the checkpoint caches on first use.
+func (f *Feed) openCheckpoints() error {
+	if len(f.checkpoints) > 0 {
+		return nil
+	}
+	absent := func(context.Context, string) (map[string]string, error) { return nil, cache.ErrNotFound }
+	for client := range f.clients {
+		c, err := cache.New(client, "feed "+f.config.Name, cache.Single(absent), cache.Policy{
+			TTL: checkpointTTL, NegativeTTL: cache.Off, LocalTTL: cache.Off, LeaseWait: cache.Off, Fallback: cache.FallbackError,
+		})
+		if err != nil {
+			return err
+		}
+		f.checkpoints[client] = c
+	}
+	return nil
+}
+
+func (f *Feed) closeCheckpoints() {
+	for client, c := range f.checkpoints {
+		_ = c.Close() // an unconfirmed checkpoint only costs an InvalidateAll later
+		delete(f.checkpoints, client)
+	}
+}
+
+// positionField is the checkpoint entry that holds the source position.
+const positionField = "place"
+
+// Unfollowed returns the tables whose changes may have been missed, because they have no checkpoint or
+// their checkpoint does not lead to the current state. If the source has advanced beyond the
+// checkpointed position, another consumer moved it and all tables are returned. Only the active
+// consumer may call it.
+func (s *Sink) Unfollowed(ctx context.Context, states map[string]string, position uint64, leads func(from, to string) bool) (tables []string, err error) {
+	if err := s.feed.openCheckpoints(); err != nil {
+		return nil, err
+	}
+	for client, c := range s.feed.checkpoints {
+		known, err := c.Get(ctx, checkpointKey)
+		if err != nil && !errors.Is(err, cache.ErrNotFound) {
+			return nil, err
+		}
+		at, _ := strconv.ParseUint(known[positionField], 10, 64)
+		for table, rules := range s.feed.rules {
+			state, here := states[table]
+			if here && slices.ContainsFunc(rules, func(r rule) bool {
+				mark, marked := known[r.target()]
+				return r.client == client && (!marked || at < position || !leads(mark, state))
+			}) {
+				tables = append(tables, table)
+			}
+		}
+	}
+	return tables, nil
+}
+
+// Follow stores a checkpoint with the followed tables, their states and the source position. If it
+// fails, the source must not acknowledge anything beyond the previous position.
+func (s *Sink) Follow(ctx context.Context, states map[string]string, position uint64) error {
+	if err := s.feed.openCheckpoints(); err != nil {
+		return err
+	}
+	for client, c := range s.feed.checkpoints {
+		followed := map[string]string{positionField: strconv.FormatUint(position, 10)}
+		for table, rules := range s.feed.rules {
+			state, here := states[table]
+			for i := range rules {
+				if here && rules[i].client == client {
+					followed[rules[i].target()] = state
+				}
+			}
+		}
+		switch err := c.Set(ctx, checkpointKey, followed); {
+		case err == nil, errors.Is(err, cache.ErrUnpublished):
+		case errors.Is(err, cache.ErrNotKept) && !errors.Is(err, cache.ErrUnconfirmed): // Redis is full; the missing checkpoint costs an InvalidateAll later
+		default:
+			return err
+		}
+	}
+	return nil
+}
