@@ -48,7 +48,7 @@ func TestGet_LocalHitAllocatesNothing(t *testing.T) {
 	trips, before := client.Stats().RoundTrips, ints.Stats().LocalHits
 	for name, get := range gets {
 		if n := testing.AllocsPerRun(1000, get); n != 0 {
-			t.Errorf("%s: %v allocations a hit", name, n)
+			t.Errorf("%s: %v allocations per hit", name, n)
 		}
 	}
 	if hits := ints.Stats().LocalHits - before; hits != 2*1001 {

@@ -15,9 +15,9 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// What Redis and go-redis do to batches.
+// Tests of how Redis and go-redis failures affect batches.
 
-// holdsKey matches a round trip that holds a key of an instance.
+// holdsKey matches a round trip that contains an instance's key.
 func holdsKey(t testing.TB, i *instance, key string) func(context.Context, redis.Cmder) bool {
 	physical := i.PhysicalKey(t, key)
 	return func(_ context.Context, cmd redis.Cmder) bool { return holds(cmd, physical) }
@@ -25,7 +25,7 @@ func holdsKey(t testing.TB, i *instance, key string) func(context.Context, redis
 
 func TestBatch_SurvivesScriptFlush(t *testing.T) {
 	redistest.Slow(t)
-	w := newWorldOn(t, redistest.Start(t)) // of its own: it loses the scripts of all
+	w := newWorldOn(t, redistest.Start(t)) // dedicated, because the test flushes its scripts
 	i, elsewhere, ctx := w.instance(t, valved), w.instance(t), t.Context()
 	keys, values := batchNames(1, 1000), map[string]string{}
 	for _, key := range keys {
@@ -33,7 +33,7 @@ func TestBatch_SurvivesScriptFlush(t *testing.T) {
 		w.put(key, v1)
 	}
 	flush := func() { mustDo(t, w.server.Admin().ScriptFlush(ctx).Err()) }
-	// in the middle: between the two round trips of the scripts.
+	// flushed flushes the scripts between the two script round trips of a batch.
 	flushed := func(f func() (string, error)) {
 		t.Helper()
 		middle := i.valve.before(t, func(ctx context.Context, cmd redis.Cmder) bool {
@@ -79,7 +79,7 @@ func TestBatch_SurvivesScriptFlush(t *testing.T) {
 	}
 	has(v2)
 
-	// And wherever the flushes happen to come.
+	// Flush at random times too.
 	stop, stopped := make(chan struct{}), make(chan error, 1)
 	go func() {
 		for {
@@ -146,7 +146,7 @@ func TestBatch_SpansClusterSlots(t *testing.T) {
 	}
 	for _, i := range []*instance{p.a, p.b} {
 		if n := i.redisErrors(); n != 0 {
-			t.Errorf("errors of Redis: %v", i.client.Stats().RedisErrors)
+			t.Errorf("Redis errors: %v", i.client.Stats().RedisErrors)
 		}
 	}
 }
@@ -209,7 +209,7 @@ func TestBatch_RoundTripsAreBoundedAndCancelable(t *testing.T) {
 		for _, key := range keys {
 			w.put(key, v1)
 		}
-		// A machine so slow that leases must be renewed meanwhile would count more.
+		// Lease renewals on a slow machine would add round trips.
 		i := w.instance(t, valved, localTTL(cache.Off), func(s *setup) { s.policy.LeaseTTL = 10 * time.Minute })
 		w.warmUp(t, i)
 		i.ProbeShards(t)
@@ -222,7 +222,7 @@ func TestBatch_RoundTripsAreBoundedAndCancelable(t *testing.T) {
 			mustDo(t, f())
 			i.client.Idle(t)
 			if n := int(made() - before); n != want {
-				t.Errorf("%s: %d keys went in %d round trips, want %d", what, many, n, want)
+				t.Errorf("%s: %d keys took %d round trips, want %d", what, many, n, want)
 			}
 		}
 		get := func(ctx context.Context) (map[string]string, error) {
@@ -238,8 +238,8 @@ func TestBatch_RoundTripsAreBoundedAndCancelable(t *testing.T) {
 		trips("a cold GetMany", 3*many/part, mustGet)
 		trips("a GetMany from Redis", many/part, mustGet)
 		trips("an Invalidate", many/part, func() error { return i.Invalidate(t.Context(), slices.Concat(keys, keys)...) })
-		if n := w.loads(); n != 3 { // one for each 5 000 keys, and the one that warmed up
-			t.Errorf("%d calls of the loader", n)
+		if n := w.loads(); n != 3 { // one per 5,000 keys, plus the warm-up
+			t.Errorf("%d loader calls", n)
 		}
 		mustDo(t, mustGet())
 		i.client.Idle(t)
@@ -252,12 +252,12 @@ func TestBatch_RoundTripsAreBoundedAndCancelable(t *testing.T) {
 		second.await(t, "the second round trip")
 		cancel()
 		if a := receive(t, "a call returns", left); !errors.Is(a.err, context.Canceled) {
-			t.Errorf("a GetMany that was left: %d rows, %v", len(a.value), a.err)
+			t.Errorf("canceled GetMany: %d rows, %v", len(a.value), a.err)
 		}
 		second.open()
 		i.client.Idle(t)
 		if n := made() - before; n > 4 { // one or two may have begun
-			t.Errorf("%d round trips, though nobody waits since the second", n)
+			t.Errorf("%d round trips, although the caller left during the second", n)
 		}
 
 		ctx, cancel = context.WithCancel(t.Context())
@@ -268,12 +268,12 @@ func TestBatch_RoundTripsAreBoundedAndCancelable(t *testing.T) {
 		cancel()
 		var failed *cache.KeyErrors[string]
 		if a := receive(t, "a call returns", dropped); !errors.Is(a.err, cache.ErrUnconfirmed) || !errors.As(a.err, &failed) || len(failed.ByKey) != many-part { // the first batch was confirmed
-			t.Errorf("an Invalidate that was left: %.200v", a.err)
+			t.Errorf("canceled Invalidate: %.200v", a.err)
 		}
-		second.open() // it goes on behind
+		second.open() // the delete continues in the background
 		i.client.Idle(t)
 		if n := i.Stats().UnconfirmedKeys; n != 0 {
-			t.Errorf("%d keys are not known to be deleted", n)
+			t.Errorf("%d deletes are unconfirmed", n)
 		}
 		w.lacks(t, i, keys[many-1], v1)
 	})

@@ -36,10 +36,10 @@ func TestGetMany_ErrorAffectsOnlyItsKey(t *testing.T) {
 	a := receive(t, "a call returns", many)
 	batchWants(t, "the batch", a.value, a.err, 1, rest, five)
 	if a := receive(t, "a call returns", bad); !errors.Is(a.err, errDatabase) {
-		t.Errorf("who joined the key that fails got %v", a)
+		t.Errorf("the waiter for the failing key got %v", a)
 	}
 	if a := receive(t, "a call returns", good); a.err != nil || a.value != (record{keys[5], 1}) {
-		t.Errorf("who joined another key got %v", a)
+		t.Errorf("the waiter for another key got %v", a)
 	}
 	in.Idle(t)
 	calls := source.calls()
@@ -49,22 +49,22 @@ func TestGetMany_ErrorAffectsOnlyItsKey(t *testing.T) {
 	got, err = elsewhere.GetMany(ctx, rest)
 	batchWants(t, "the others from Redis", got, err, 1, rest)
 	if n := source.calls(); n != calls {
-		t.Error("a key that did not fail was not kept")
+		t.Error("a successful key was not cached")
 	}
 	if n := existing(t, rows.PhysicalKey(t, five)); n != 0 {
-		t.Error("Redis has something of the key that failed")
+		t.Error("Redis has an entry for the failed key")
 	}
 	fails = false
 	if row, err := rows.Get(ctx, five); err != nil || row.Version != 1 {
-		t.Errorf("the key that failed, once it does not: %v, %v", row, err)
+		t.Errorf("the failed key after recovery: %v, %v", row, err)
 	}
 
-	// The whole call fails: what the tiers have comes beside the error.
+	// If the whole load fails, cached values are returned with the error.
 	in.Idle(t)
 	down := newCache(t, openPeer(t, namespace), func(context.Context, []string) (map[string]record, error) {
 		return map[string]record{"cold": {"cold", 1}}, errDatabase
 	}, policy)
-	if _, err := down.Get(ctx, keys[0]); err != nil { // into the process
+	if _, err := down.Get(ctx, keys[0]); err != nil { // fills the local tier
 		t.Fatal(err)
 	}
 	for range 2 {
@@ -74,7 +74,7 @@ func TestGetMany_ErrorAffectsOnlyItsKey(t *testing.T) {
 			t.Errorf("the error is %v", err)
 		}
 	}
-	eventually(t, "nothing is left in Redis", func() bool {
+	eventually(t, "nothing is stored in Redis", func() bool {
 		return existing(t, down.PhysicalKey(t, "cold"), down.PhysicalKey(t, "cold too")) == 0
 	})
 }
@@ -100,7 +100,7 @@ func TestGetMany_KeysCompleteIndependently(t *testing.T) {
 			}
 		}
 	})
-	t.Run("lists that look alike share nothing", func(t *testing.T) {
+	t.Run("similar key lists do not share a load", func(t *testing.T) {
 		source := newRecords("a b", "a", "b", "[a b]", "a,b")
 		rows := newCache(t, openPeer(t, newNamespace(t)), source.load, cache.Policy{TTL: time.Minute})
 		open := source.hold(t)
@@ -116,7 +116,7 @@ func TestGetMany_KeysCompleteIndependently(t *testing.T) {
 			batchWants(t, fmt.Sprintf("%q", keys), a.value, a.err, 1, keys)
 		}
 	})
-	t.Run("an invalidated key holds up no other", func(t *testing.T) {
+	t.Run("an invalidated key does not block others", func(t *testing.T) {
 		w := newWorld(t)
 		a, b := w.instance(t), w.instance(t)
 		keys := batchNames(1, 20)
@@ -142,7 +142,7 @@ func TestGetMany_KeysCompleteIndependently(t *testing.T) {
 			if got, err := i.GetMany(t.Context(), keys); err != nil || !maps.Equal(got, want) {
 				t.Errorf("%s: %v, %v", what, got, err)
 			}
-			i.client.Idle(t) // its fill of the key is in Redis before the other asks
+			i.client.Idle(t) // wait for its fill before the other caller reads
 		}
 		if s := b.Stats(); s.LeaseWaits != 0 || s.RedisHits < 19 {
 			t.Errorf("%+v: the others are not in Redis, or are locked", s)
@@ -164,17 +164,17 @@ func TestGetMany_UnexpectedLoaderResults(t *testing.T) {
 		"too many": {func(context.Context, []string) (answer, error) {
 			return answer{"a": row("a"), "b": row("b"), "c": row("c"), "d": row("d")}, nil
 		}, keys, nil},
-		"foreign ones": {func(context.Context, []string) (answer, error) {
+		"unrequested keys": {func(context.Context, []string) (answer, error) {
 			return answer{"x": row("a"), "y": row("b"), "z": row("c")}, nil
 		}, nil, nil},
-		"keys it has turned": {func(_ context.Context, keys []string) (answer, error) {
+		"altered keys": {func(_ context.Context, keys []string) (answer, error) {
 			slices.Reverse(keys)
 			return answer{keys[0]: row(keys[0]), "b": row("b"), keys[2]: row(keys[2])}, nil
 		}, keys, nil},
-		"an error of one key": {func(context.Context, []string) (answer, error) {
+		"error for one key": {func(context.Context, []string) (answer, error) {
 			return answer{"a": row("a"), "b": row("b"), "c": row("c")}, &cache.KeyErrors[string]{ByKey: map[string]error{"b": errDatabase}}
 		}, []string{"a", "c"}, []string{"b"}},
-		"an error of another": {func(context.Context, []string) (answer, error) {
+		"error for another key": {func(context.Context, []string) (answer, error) {
 			return answer{"a": row("a"), "b": row("b"), "c": row("c")}, &cache.KeyErrors[string]{ByKey: map[string]error{"x": errDatabase}}
 		}, keys, nil},
 		"errors and no rows": {func(context.Context, []string) (answer, error) {
@@ -193,16 +193,16 @@ func TestGetMany_UnexpectedLoaderResults(t *testing.T) {
 			}
 			for _, foreign := range []string{"d", "x", "y", "z"} {
 				if existing(t, rows.PhysicalKey(t, foreign)) != 0 {
-					t.Errorf("the row of %s was kept, which nobody asked for", foreign)
+					t.Errorf("the unrequested row %s was cached", foreign)
 				}
 			}
-			if name == "foreign ones" { // the rows may be those of the keys, so these are not known to be absent
+			if name == "unrequested keys" { // the rows may belong to the requested keys, so those must not be cached as absent
 				if n := existing(t, rows.PhysicalKey(t, "a"), rows.PhysicalKey(t, "b"), rows.PhysicalKey(t, "c")); n != 0 {
-					t.Errorf("%d keys are kept as absent", n)
+					t.Errorf("%d keys are cached as absent", n)
 				}
 			}
 			if name == "too few" && rows.Stats().Loads != 3 {
-				t.Errorf("%d loads: who is absent was asked for again", rows.Stats().Loads)
+				t.Errorf("%d loads: an absent key was loaded again", rows.Stats().Loads)
 			}
 		})
 	}

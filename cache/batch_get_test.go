@@ -20,7 +20,7 @@ func TestGetMany_MissingKeyDoesNotFailOthers(t *testing.T) {
 	for i := range keys {
 		keys[i] = fmt.Sprintf("k%d", i+1)
 	}
-	server := redistest.Start(t) // of its own: all that it sees is counted
+	server := redistest.Start(t) // dedicated, because its commands are counted
 	for name, missing := range map[string][]string{
 		"first and last": {"k1", "k10"},
 		"first":          {"k1"},
@@ -72,10 +72,10 @@ func TestGetMany_MissingKeyDoesNotFailOthers(t *testing.T) {
 				t.Errorf("the loader was asked for %v, want %v", asked, missing)
 			}
 			if n := source.calls(); n != min(1, len(missing)) {
-				t.Errorf("%d calls of the loader for %d missing keys", n, len(missing))
+				t.Errorf("%d loader calls for %d missing keys", n, len(missing))
 			}
 			if errs := in.Stats().RedisErrors; len(errs) != 0 {
-				t.Errorf("a missing key is counted as an error of Redis: %v", errs)
+				t.Errorf("a missing key was counted as a Redis error: %v", errs)
 			}
 		})
 	}
@@ -109,7 +109,7 @@ func TestGetMany_MissingKeyDoesNotFailOthers(t *testing.T) {
 // Duplicate keys can confuse a loader, so a key that appears twice in a batch is requested once.
 func TestGetMany_DuplicateKeyIsLoadedOnce(t *testing.T) {
 	keys := []string{"a", "b", "a", "c", "b", "a"}
-	server := redistest.Start(t) // of its own: all that it sees is counted
+	server := redistest.Start(t) // dedicated, because its commands are counted
 	// strict fails on duplicates, and counts the keys.
 	strict := func(source *records) cache.Loader[string, record] {
 		return func(ctx context.Context, keys []string) (map[string]record, error) {
@@ -150,7 +150,7 @@ func TestGetMany_DuplicateKeyIsLoadedOnce(t *testing.T) {
 					t.Errorf("%s: %v in %d trips, want %v in %d", what, commands, made, want, trips)
 				}
 			}
-			teachFills(t, server)
+			loadFillScripts(t, server)
 			if _, err := rows.GetMany(ctx, []string{"x", "y"}); err != nil {
 				t.Fatal(err)
 			}
@@ -186,7 +186,7 @@ func TestGetMany_DuplicateKeyIsLoadedOnce(t *testing.T) {
 
 // Redis rejects a command without keys, so an empty batch must reach neither Redis nor the loader.
 func TestBatch_EmptyBatchMakesNoCalls(t *testing.T) {
-	server := redistest.Start(t) // of its own: all that it sees is counted
+	server := redistest.Start(t) // dedicated, because its commands are counted
 	in, source, ctx := openPeerOn(t, server, server.Prefix(t)), newRecords("a", "b"), t.Context()
 	rows := newCache(t, in, source.load, cache.Policy{TTL: time.Minute})
 	if _, err := rows.GetMany(ctx, []string{"a", "b", "absent"}); err != nil {
@@ -202,17 +202,17 @@ func TestBatch_EmptyBatchMakesNoCalls(t *testing.T) {
 			}
 		}
 		if all, err := rows.GetMany(ctx, []string{"a", "b"}); err != nil || len(all) != 2 {
-			t.Errorf("GetMany of what the local tier has: %v, %v", all, err)
+			t.Errorf("GetMany of local keys: %v, %v", all, err)
 		}
 		if all, err := rows.GetMany(ctx, []string{"absent"}); err != nil || all == nil || len(all) != 0 {
-			t.Errorf("GetMany of what the local tier knows to be absent: %v, %v", all, err)
+			t.Errorf("GetMany of locally cached absent keys: %v, %v", all, err)
 		}
 	})
 	if trips != 0 || len(commands) != 0 {
 		t.Errorf("Redis was asked: %v in %d trips", commands, trips)
 	}
 	if source.calls() != 1 {
-		t.Errorf("%d calls of the loader, want the first alone", source.calls())
+		t.Errorf("%d loader calls, want 1", source.calls())
 	}
 }
 
@@ -229,7 +229,7 @@ func TestSetMany_FillsBothTiersInFewRoundTrips(t *testing.T) {
 	for i := range 1200 {
 		values[fmt.Sprintf("k%d", i)] = fmt.Sprintf("v%d", i)
 	}
-	mustDo(t, here.Set(ctx, "k0", "")) // teaches the scripts
+	mustDo(t, here.Set(ctx, "k0", "")) // loads the scripts
 	trips := a.Stats().RoundTrips
 	mustDo(t, here.SetMany(ctx, values))
 	if n := a.Stats().RoundTrips - trips; n != 6 {
@@ -239,7 +239,7 @@ func TestSetMany_FillsBothTiersInFewRoundTrips(t *testing.T) {
 	if err != nil || len(got) != 3 || got["k7"] != "v7" || got["k1199"] != "v1199" {
 		t.Errorf("%v, %v", got, err)
 	}
-	// A neighbour in the table of generations, or a busy store, keeps a few out of the local tier.
+	// Generation collisions and a busy store can keep a few entries out of the local tier.
 	if s := here.Stats(); s.LocalFills < 1100 || s.LocalFills+s.LocalOvertaken+s.LocalRejected > 1201 {
 		t.Errorf("%+v; want nearly all 1200 in the local tier", s)
 	}
@@ -279,6 +279,6 @@ func TestSetMany_FailedWritesAreDeletedOrPending(t *testing.T) {
 		t.Errorf("%+v, %v; want the loader's", r, err)
 	}
 	if err := client.Close(); !errors.Is(err, cache.ErrUnconfirmed) {
-		t.Errorf("Close with deletes that are pending: %v", err)
+		t.Errorf("Close with pending deletes: %v", err)
 	}
 }

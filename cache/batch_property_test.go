@@ -18,19 +18,19 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// batchRows is a source that remembers what it held: of each row, by version, whether it was there.
+// batchRows is a source that records, for each version of a row, whether the row existed.
 type batchRows struct {
 	mu     sync.Mutex
 	states map[string][]bool // guarded by mu
-	floors map[string]int    // guarded by mu; the version that the last acknowledged Invalidate promises
+	floors map[string]int    // guarded by mu; the minimum version after the last completed Invalidate
 }
 
-// The keys look alike, so that one which is made of others would be found.
+// The keys are similar, to expose any that is built by joining others.
 var batchKeys = []string{"a", "b", "a b", "ab", "a,b", "b a", "never there"}
 
 func batchText(key string, version int) string { return fmt.Sprintf("%q of version %d", key, version) }
 
-// commit writes a new version of each row, some of which are deletes, and returns the versions.
+// commit writes or deletes each row, and returns the new versions.
 func (r *batchRows) commit(keys []string) map[string]int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -43,8 +43,7 @@ func (r *batchRows) commit(keys []string) map[string]int {
 	return versions
 }
 
-// acknowledge says that an Invalidate has returned, which was called when the rows had some
-// versions.
+// acknowledge records that an Invalidate of the given versions has returned.
 func (r *batchRows) acknowledge(versions map[string]int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -71,11 +70,10 @@ func (r *batchRows) load(_ context.Context, keys []string) (map[string]string, e
 	return rows, nil
 }
 
-// check says what is wrong with an answer: each key must be as the source had it at some time since
-// the promised version.
+// check verifies that each key has a state that the source had at or after the promised version.
 func (r *batchRows) check(keys []string, got map[string]string, err error, promised map[string]int) error {
 	if err != nil {
-		return fmt.Errorf("an error, though the source is well: %w", err)
+		return fmt.Errorf("unexpected error with a healthy source: %w", err)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -89,25 +87,25 @@ func (r *batchRows) check(keys []string, got map[string]string, err error, promi
 			ok = ok || there == found && (!found || value == batchText(key, version))
 		}
 		if !ok {
-			return fmt.Errorf("%q is %q, %v; promised is version %d or later of %v", key, value, found, promised[key], r.states[key])
+			return fmt.Errorf("%q is %q, %v; want version %d or later of %v", key, value, found, promised[key], r.states[key])
 		}
 	}
 	for key := range got {
 		if !asked[key] {
-			return fmt.Errorf("nobody asked for %q", key)
+			return fmt.Errorf("unrequested key %q", key)
 		}
 	}
 	return nil
 }
 
-// batchAction is a thing that happens in a history, to some keys, with repetitions.
+// batchAction is one action of a history. Its keys may repeat.
 type batchAction struct {
 	what string
 	keys []string
 }
 
-// batchActions do something with two processes on one Redis, of which here is the one that a proxy
-// stands before. They return what is wrong with an answer.
+// batchActions operate on two processes that share a Redis; "here" connects through a proxy. Each returns an
+// error for an invalid result.
 var batchActions = map[string]func(ctx context.Context, w *batchWorld, keys []string) error{
 	"get many":      func(ctx context.Context, w *batchWorld, keys []string) error { return w.getMany(ctx, w.here, keys) },
 	"get many more": func(ctx context.Context, w *batchWorld, keys []string) error { return w.getMany(ctx, w.here, keys) },
@@ -133,11 +131,11 @@ var batchActions = map[string]func(ctx context.Context, w *batchWorld, keys []st
 	"commit": func(_ context.Context, w *batchWorld, keys []string) error { w.commit(keys); return nil },
 	"commit and invalidate": func(ctx context.Context, w *batchWorld, keys []string) error {
 		versions := w.commit(keys)
-		_ = w.here.Invalidate(ctx, keys...) // the promise holds with an error too
+		_ = w.here.Invalidate(ctx, keys...) // the guarantee also holds after an error
 		w.acknowledge(versions)
 		return nil
 	},
-	"commit and invalidate in haste": func(ctx context.Context, w *batchWorld, keys []string) error {
+	"commit and invalidate with a short deadline": func(ctx context.Context, w *batchWorld, keys []string) error {
 		ctx, cancel := context.WithCancel(ctx)
 		cancel()
 		versions := w.commit(keys)
@@ -167,7 +165,7 @@ var batchActions = map[string]func(ctx context.Context, w *batchWorld, keys []st
 type batchWorld struct {
 	*batchRows
 	proxy       *redistest.Proxy
-	clients     []*cache.Client // of here and there
+	clients     []*cache.Client // for here and there
 	here, there *cache.Cache[string, string]
 }
 
@@ -177,7 +175,7 @@ func (w *batchWorld) getMany(ctx context.Context, rows *cache.Cache[string, stri
 	return w.check(keys, got, err, promised)
 }
 
-// newBatchWorld opens two processes. What waits for a Redis that is frozen waits for 20 ms.
+// newBatchWorld opens two processes with 20 ms timeouts.
 func newBatchWorld(namespace string, proxy *redistest.Proxy, here, there redis.UniversalClient) (w *batchWorld, closeAll func() error, err error) {
 	w = &batchWorld{batchRows: &batchRows{states: map[string][]bool{}, floors: map[string]int{}}, proxy: proxy}
 	w.commit(batchKeys)
@@ -215,20 +213,19 @@ func newBatchWorld(namespace string, proxy *redistest.Proxy, here, there redis.U
 	return w, closeAll, nil
 }
 
-// settle ends the faults, has all keys deleted, and checks that from then on nobody reads anything
-// old, from no tier.
+// settle ends the faults, invalidates all keys, and checks that no tier serves an old value afterward.
 func (w *batchWorld) settle(ctx context.Context) error {
 	w.proxy.Thaw()
 	versions := w.commit(batchKeys)
 	var err error
 	if !redistest.Within(patience, func() bool { err = w.here.Invalidate(ctx, batchKeys...); return err == nil }) {
-		return fmt.Errorf("no delete is confirmed, though Redis is well: %w", err)
+		return fmt.Errorf("no delete was confirmed by a healthy Redis: %w", err)
 	}
 	w.acknowledge(versions)
-	w.clients[1].DropLocal() // without a bus it was told nothing
+	w.clients[1].DropLocal() // it has no bus, so it received no invalidation
 	for _, rows := range []*cache.Cache[string, string]{w.there, w.here, w.there} {
 		if err := w.getMany(ctx, rows, batchKeys); err != nil {
-			return fmt.Errorf("in the end: %w", err)
+			return fmt.Errorf("after settling: %w", err)
 		}
 	}
 	return nil
@@ -250,7 +247,7 @@ func TestGetMany_MatchesSingleGets(t *testing.T) {
 			rapid.SliceOfN(rapid.SampledFrom(batchKeys), 0, 12).Draw(t, "keys"),
 		}
 	})
-	// A history is steps, and what stands in one step happens at once.
+	// The actions within one step run concurrently.
 	history := rapid.SliceOfN(rapid.SliceOfN(action, 1, 4), 1, 12)
 	rapid.Check(t, func(check *rapid.T) {
 		steps := history.Draw(check, "history")

@@ -56,11 +56,11 @@ func TestGetMany_CancellationDoesNotFailOtherCallers(t *testing.T) {
 				one := i.startGet(t.Context(), keys[at])
 				batchJoined(t, i.Cache, before.Joined+1)
 				cancel()
-				if a := receive(t, "a call returns", batch); !errors.Is(a.err, context.Canceled) { // while all is held
-					t.Errorf("the caller that was cancelled got %d rows, %v", len(a.value), a.err)
+				if a := receive(t, "a call returns", batch); !errors.Is(a.err, context.Canceled) { // while the batch is held
+					t.Errorf("the canceled caller got %d rows, %v", len(a.value), a.err)
 				}
 				gate.open()
-				receive(t, "the caller that was not", one).must(t, v1)
+				receive(t, "the remaining caller", one).must(t, v1)
 				i.client.Idle(t)
 				s := i.Stats()
 				if loads := s.Loads - before.Loads; loads != n {
@@ -81,16 +81,16 @@ func TestGetMany_CancellationDoesNotFailOtherCallers(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			batch := start(func() (map[string]record, error) { return rows.GetMany(ctx, keys[:40]) })
-			eventually(t, "16 calls are under way", func() bool { return source.calls() == 16 })
+			eventually(t, "16 calls are running", func() bool { return source.calls() == 16 })
 			one := start(func() (record, error) { return rows.Get(t.Context(), keys[39]) })
 			batchJoined(t, rows, 1)
 			cancel()
 			if a := receive(t, "a call returns", batch); !errors.Is(a.err, context.Canceled) {
-				t.Errorf("the caller that was cancelled got %d rows, %v", len(a.value), a.err)
+				t.Errorf("the canceled caller got %d rows, %v", len(a.value), a.err)
 			}
 			open()
 			if a := receive(t, "a call returns", one); a.err != nil || a.value != (record{keys[39], 1}) {
-				t.Errorf("the caller that was not got %v", a)
+				t.Errorf("the remaining caller got %v", a)
 			}
 			in.Idle(t)
 			if asked := source.asked(); !slices.Equal(asked, keys[:40]) {
@@ -105,10 +105,10 @@ func TestGetMany_CancellationDoesNotFailOtherCallers(t *testing.T) {
 func TestBatch_IsNotResentAfterATimeout(t *testing.T) {
 	server, ctx, keys := redistest.Start(t), t.Context(), batchNames(1, 10)
 	rdb := server.Client(t, func(o *redis.Options) { o.ReadTimeout = 200 * time.Millisecond })
-	hidden := struct{ redis.UniversalClient }{rdb} // no clone with time-outs and retries of its own can be made of it
+	hidden := struct{ redis.UniversalClient }{rdb} // the wrapper prevents the cache from cloning the client with other timeouts and retries
 	client := open(t, hidden, cache.Config{Namespace: server.Prefix(t), ReadBudget: patience, WriteBudget: patience, Logger: slog.New(slog.DiscardHandler)})
 	rows := mustNew(t, client, "row", loadText[string], cache.Policy{TTL: time.Minute, LeaseTTL: time.Minute})
-	mustDo(t, rows.SetMany(ctx, map[string]string{"a": "1", "b": "2"})) // teaches the scripts
+	mustDo(t, rows.SetMany(ctx, map[string]string{"a": "1", "b": "2"})) // loads the scripts
 	mustDo(t, rows.Invalidate(ctx, "a", "b"))
 
 	before := calls(t, server, "evalsha")
@@ -117,10 +117,10 @@ func TestBatch_IsNotResentAfterATimeout(t *testing.T) {
 	server.Resume(t)
 	var failed *cache.KeyErrors[string]
 	if !errors.Is(err, cache.ErrUnconfirmed) || !errors.As(err, &failed) || len(failed.ByKey) != len(keys) {
-		t.Errorf("%v; want that nothing is known of any key", err)
+		t.Errorf("%v; want an unknown outcome for every key", err)
 	}
-	eventually(t, "the server runs what it got", func() bool { return calls(t, server, "evalsha") >= before+len(keys) })
-	// What was sent again would be at the server too by now, and runs before what is sent after it.
+	eventually(t, "the server runs the buffered commands", func() bool { return calls(t, server, "evalsha") >= before+len(keys) })
+	// Any resent command has reached the server by now, and runs before this one.
 	mustDo(t, rows.Invalidate(ctx, keys...))
 	if n := calls(t, server, "evalsha") - before; n != 2*len(keys) {
 		t.Errorf("%d scripts ran for two Invalidates of %d keys", n, len(keys))
@@ -130,32 +130,32 @@ func TestBatch_IsNotResentAfterATimeout(t *testing.T) {
 	}
 }
 
-// scissors cut the connections of one client after they have received some bytes.
-type scissors struct {
+// connCutter closes the connections of one client after they have received a number of bytes.
+type connCutter struct {
 	mu    sync.Mutex
 	armed bool // guarded by mu
 	left  int  // guarded by mu
 }
 
-func (s *scissors) arm(after int) {
+func (s *connCutter) arm(after int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.armed, s.left = true, after
 }
 
-func (s *scissors) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+func (s *connCutter) dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	conn, err := new(net.Dialer).DialContext(ctx, network, addr)
 	return &cutConn{conn, s}, err
 }
 
 type cutConn struct {
 	net.Conn
-	scissors *scissors
+	connCutter *connCutter
 }
 
-// Read receives at most what is left, and cuts once nothing is. The next connection is left alone.
+// Read closes the connection once the byte budget is used up. Later connections are unaffected.
 func (c *cutConn) Read(b []byte) (int, error) {
-	s := c.scissors
+	s := c.connCutter
 	s.mu.Lock()
 	armed, left := s.armed, s.left
 	if armed && left == 0 {
@@ -179,7 +179,7 @@ func (c *cutConn) Read(b []byte) (int, error) {
 func TestBatch_BrokenConnectionKeepsReceivedReplies(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
-	const size, part = 10 << 10, 500 // keys in a round trip
+	const size, part = 10 << 10, 500 // part is the number of keys per round trip
 	namespace, ctx, keys := newNamespace(t), t.Context(), batchNames(1, 1000)
 	text := func(key string) string { return strings.Repeat(key, size/len(key)) }
 	values := map[string]string{}
@@ -195,7 +195,7 @@ func TestBatch_BrokenConnectionKeepsReceivedReplies(t *testing.T) {
 		asked = append(asked, keys...)
 		return rows, nil
 	}
-	server, cut := redistest.Shared(t), &scissors{}
+	server, cut := redistest.Shared(t), &connCutter{}
 	rdb := server.Client(t, func(o *redis.Options) { o.Dialer, o.DialerRetries, o.MaxRetries = cut.dial, 1, -1 })
 	client := open(t, rdb, cache.Config{Namespace: namespace, ReadBudget: patience, WriteBudget: patience})
 	rows := mustNew(t, client, "case", loader, cache.Policy{TTL: time.Hour, LocalTTL: cache.Off})
@@ -203,7 +203,7 @@ func TestBatch_BrokenConnectionKeepsReceivedReplies(t *testing.T) {
 	raw, err := server.Admin().Get(ctx, rows.PhysicalKey(t, keys[0])).Result()
 	mustDo(t, err)
 	reply := len(fmt.Sprintf("$%d\r\n\r\n", len(raw))) + len(raw)
-	const slack = 16 // what may come before the first reply
+	const slack = 16 // bytes that may precede the first reply
 
 	random := rand.New(rand.NewPCG(6, 8))
 	for round := range 30 {

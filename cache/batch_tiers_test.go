@@ -17,7 +17,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// batchNames returns the keys k<from> to k<to>, all of one length.
+// batchNames returns the keys k<from> to k<to>, padded to equal length.
 func batchNames(from, to int) (keys []string) {
 	for i := from; i <= to; i++ {
 		keys = append(keys, fmt.Sprintf("k%05d", i))
@@ -25,8 +25,7 @@ func batchNames(from, to int) (keys []string) {
 	return keys
 }
 
-// batchWants checks an answer: the rows of some keys, all of one version, and an error that names
-// some others.
+// batchWants checks that a result has the found keys at one version, and an error for the failed ones.
 func batchWants(t testing.TB, what string, all map[string]record, err error, version int, found []string, failed ...string) {
 	t.Helper()
 	if len(all) != len(found) {
@@ -46,7 +45,7 @@ func batchWants(t testing.TB, what string, all map[string]record, err error, ver
 	}
 }
 
-// batchFails fails some keys, and no others.
+// batchFails returns a loader that fails only for the given keys.
 func batchFails(source *records, bad ...string) cache.Loader[string, record] {
 	return func(ctx context.Context, keys []string) (map[string]record, error) {
 		rows, err := source.load(ctx, keys)
@@ -64,7 +63,7 @@ func batchFails(source *records, bad ...string) cache.Loader[string, record] {
 	}
 }
 
-// batchJoined waits until some more callers share the flights of others.
+// batchJoined waits until n more callers have joined a flight.
 func batchJoined[V any](t testing.TB, rows *cache.Cache[string, V], n uint64) {
 	t.Helper()
 	eventually(t, fmt.Sprintf("%d joined", n), func() bool { return rows.Stats().Joined == n })
@@ -111,7 +110,7 @@ func TestGetMany_CompleteForAnyKeyOrderAndTier(t *testing.T) {
 		if _, err := other.GetMany(ctx, seed); err != nil {
 			t.Fatal(err)
 		}
-		near := []string{key(0)} // the others are in Redis alone
+		near := []string{key(0)} // the others are only in Redis
 		if n%2 == 0 {
 			near = append(near, key(3))
 		}
@@ -132,7 +131,7 @@ func TestGetMany_CompleteForAnyKeyOrderAndTier(t *testing.T) {
 			t.Error(a)
 		}
 		if n := rows.Stats().Loads - loads; n != 3 {
-			t.Errorf("order %q: %d loads, want that of the other caller, one of what no tier has, one that fails", keys, n)
+			t.Errorf("order %q: %d loads, want the other caller's, one for the uncached key and one that fails", keys, n)
 		}
 	}
 }
@@ -141,13 +140,13 @@ func TestGetMany_CompleteForAnyKeyOrderAndTier(t *testing.T) {
 func TestBatch_EveryEntryHasATTL(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
-	server := redistest.Start(t) // of its own: its connections are killed
+	server := redistest.Start(t) // dedicated, because its connections are killed
 	keys, absent := batchNames(1, 400), batchNames(401, 500)
 	source, ctx := newRecords(keys...), t.Context()
 	in := openPeerOn(t, server, server.Prefix(t))
 	rows := newCache(t, in, source.load, cache.Policy{TTL: time.Hour, NegativeTTL: time.Minute, LocalTTL: cache.Off})
 	all := append(slices.Clone(keys), absent...)
-	// check returns how many of the keys are in Redis: each must end.
+	// check returns how many of the keys are in Redis, and verifies that each has a TTL.
 	check := func(what string, keys []string, longest time.Duration) (there int) {
 		t.Helper()
 		in.Idle(t)
@@ -188,17 +187,17 @@ func TestBatch_EveryEntryHasATTL(t *testing.T) {
 			t.Errorf("%s: Redis has %d of %d rows", name, n, len(keys))
 		}
 		if n := check(name, absent, time.Minute); name == "GetMany" && n != len(absent) {
-			t.Errorf("%s: Redis knows of %d rows that they are absent, want %d", name, n, len(absent))
+			t.Errorf("%s: Redis has %d negative entries, want %d", name, n, len(absent))
 		}
 		if err := rows.Invalidate(ctx, all...); err != nil {
 			t.Fatal(err)
 		}
-		teachFills(t, server)
+		loadFillScripts(t, server)
 		_, trips := in.sent(t, func() { _ = write() })
-		if trips > 4 { // a read that takes long is made twice
+		if trips > 4 { // a slow read is repeated
 			t.Errorf("%s: %d round trips, want one for each of reads, leases and fills", name, trips)
 		}
-		for round := range 12 { // a kill in the middle
+		for round := range 12 { // Kill the connections during a batch.
 			eventually(t, "the keys are deleted", func() bool { return rows.Invalidate(ctx, all...) == nil })
 			in.Idle(t)
 			trips := in.Stats().RoundTrips
@@ -258,7 +257,7 @@ func TestGetMany_OverlappingBatchesShareLoads(t *testing.T) {
 	batchJoined(t, i.Cache, 51+2)
 	third := many(all[74], all[119], all[150])
 	gates[2].await(t, "the load of the third")
-	gates[0].open() // who waits for its keys alone goes on
+	gates[0].open() // releases the callers that wait only for its keys
 	took(first, all[:100]...)
 	receive(t, "the key of the first", inFirst).must(t, all[74])
 	gates[1].open()
@@ -277,7 +276,7 @@ func TestGetMany_OverlappingBatchesShareLoads(t *testing.T) {
 		}
 	}
 
-	// Batches that hold one another's keys, in all orders.
+	// Batches that wait for each other's keys, in every order.
 	var callers sync.WaitGroup
 	for n := range 8 {
 		callers.Go(func() {

@@ -55,7 +55,7 @@ func TestBus_LostMessageIsDetectedWithinThreeHeartbeats(t *testing.T) {
 					})
 					db := &source{rows: map[string]string{key: v1}}
 					s := setup{loader: db.load}
-					beating(heartbeat)(&s)
+					withHeartbeat(heartbeat)(&s)
 					writer, reader := openInstance(t, dialFake(t, server), s), openInstance(t, lossy, s)
 					defer writer.client.Close()
 					defer reader.client.Close()
@@ -83,7 +83,7 @@ func TestBus_EntryExpiresAfterOneHeartbeatWhileDown(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, _ func() *cache.Client) {
 		db := &source{rows: map[string]string{"k": v1}}
 		s := setup{loader: db.load}
-		beating(heartbeat)(&s)
+		withHeartbeat(heartbeat)(&s)
 		lossy := dialLossy(t, server, isMessage)
 		writer, reader := openInstance(t, dialFake(t, server), s), openInstance(t, lossy, s)
 		defer writer.client.Close()

@@ -24,7 +24,7 @@ func TestBus_StalledSubscriberDetectsLostMessages(t *testing.T) {
 	redistest.Slow(t)
 	for name, before := range map[string]func(t *testing.T, server *redistest.Server, channel string){
 		"a stall": func(*testing.T, *redistest.Server, string) {},
-		"a stall until Redis gives the connection up": func(t *testing.T, server *redistest.Server, channel string) {
+		"a stall until Redis drops the connection": func(t *testing.T, server *redistest.Server, channel string) {
 			server.Config(t, "client-output-buffer-limit", "pubsub 1048576 0 0")
 			junk := strings.Repeat("x", 64<<10)
 			eventually(t, "Redis closes the connection", func() bool {
@@ -36,8 +36,8 @@ func TestBus_StalledSubscriberDetectsLostMessages(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorldOn(t, redistest.Start(t))
-			// B itself has no reason to doubt. A tells its last number soon.
-			a, b := w.instance(t, beating(soonBeat)), w.instance(t, beating(rareBeat), func(s *setup) { s.redis.ClientName = "stalled" })
+			// B's heartbeat is too rare to detect the loss, but A soon announces its sequence number.
+			a, b := w.instance(t, withHeartbeat(fastHeartbeat)), w.instance(t, withHeartbeat(slowHeartbeat), func(s *setup) { s.redis.ClientName = "stalled" })
 			b.awaitLive(t)
 			channels, err := w.server.Admin().PubSubChannels(t.Context(), "*:b:{*:0}").Result()
 			if err != nil || len(channels) != 1 {
@@ -64,7 +64,7 @@ func TestBus_StalledSubscriberDetectsLostMessages(t *testing.T) {
 				w.put(key, v2)
 			}
 			mustDo(t, a.Invalidate(t.Context(), keys...))
-			time.Sleep(500 * time.Millisecond) // the stall itself: longer than a queue waits that drops what it has no room for
+			time.Sleep(500 * time.Millisecond) // longer than a lossy channel would block before dropping messages
 			stall.open()
 			for _, key := range keys {
 				b.awaitValue(t, key, v2)
@@ -73,14 +73,14 @@ func TestBus_StalledSubscriberDetectsLostMessages(t *testing.T) {
 	}
 }
 
-// elsewhere is a client whose subscriptions go where another client does.
-type elsewhere struct {
+// splitClient sends its subscriptions to another client's server.
+type splitClient struct {
 	redis.UniversalClient
 	subscriber atomic.Pointer[redis.Client]
 }
 
-// Subscribe subscribes at the other place.
-func (e *elsewhere) Subscribe(ctx context.Context, channels ...string) *redis.PubSub {
+// Subscribe uses the subscriber client.
+func (e *splitClient) Subscribe(ctx context.Context, channels ...string) *redis.PubSub {
 	return e.subscriber.Load().Subscribe(ctx, channels...)
 }
 
@@ -98,10 +98,10 @@ func TestBus_DeleteOnADemotedPrimaryIsRetried(t *testing.T) {
 			return strings.Contains(info, "master_link_status:up") && err == nil
 		})
 	}
-	t.Run("who invalidates is left there", func(t *testing.T) {
+	t.Run("the publisher stays on the old master", func(t *testing.T) {
 		master, demoted := redistest.Start(t), redistest.Start(t)
 		w := newWorldOn(t, master)
-		a, b := w.instance(t, beating(soonBeat), at(demoted)), w.instance(t, beating(soonBeat))
+		a, b := w.instance(t, withHeartbeat(fastHeartbeat), at(demoted)), w.instance(t, withHeartbeat(fastHeartbeat))
 		w.put("k", v1)
 		a.mustGet(t, "k", v1)
 		b.awaitLive(t)
@@ -114,15 +114,15 @@ func TestBus_DeleteOnADemotedPrimaryIsRetried(t *testing.T) {
 		}
 		a.mustGet(t, "k", v2)
 	})
-	t.Run("who listens is left there", func(t *testing.T) {
+	t.Run("the subscriber stays on the old master", func(t *testing.T) {
 		master, demoted := redistest.Start(t), redistest.Start(t)
 		replicate(t, demoted, master)
 		w := newWorldOn(t, master)
-		a := w.instance(t, beating(soonBeat))
-		rdb := &elsewhere{UniversalClient: master.Client(t)}
+		a := w.instance(t, withHeartbeat(fastHeartbeat))
+		rdb := &splitClient{UniversalClient: master.Client(t)}
 		rdb.subscriber.Store(demoted.Client(t))
 		client, err := cache.Open(rdb, cache.Config{
-			Namespace: w.namespace, ReadBudget: patience, WriteBudget: patience, Heartbeat: soonBeat, DegradedTTL: time.Hour,
+			Namespace: w.namespace, ReadBudget: patience, WriteBudget: patience, Heartbeat: fastHeartbeat, DegradedTTL: time.Hour,
 		})
 		mustDo(t, err)
 		t.Cleanup(func() { mustDo(t, client.Close()) })
@@ -130,20 +130,20 @@ func TestBus_DeleteOnADemotedPrimaryIsRetried(t *testing.T) {
 		mustDo(t, err)
 		b := &instance{Cache: users, client: client}
 		w.put("k", v1)
-		b.awaitLive(t) // beats reach the replica too
+		b.awaitLive(t) // heartbeats are replicated
 		b.awaitLocal(t, "k", v1)
-		rdb.subscriber.Store(master.Client(t)) // for new subscriptions; the present one stays where it is
+		rdb.subscriber.Store(master.Client(t)) // affects only new subscriptions
 		mustDo(t, demoted.Admin().ReplicaOf(t.Context(), "no", "one").Err())
 		w.change(t, a, "k", v2)
 		b.awaitValue(t, "k", v2)
 		b.awaitLive(t)
 		if b.client.Bus().Health().Gaps["silence"] == 0 {
-			t.Error("no silence was noticed")
+			t.Error("no silence gap was reported")
 		}
 	})
 }
 
-// at points an instance at another server than that of its world.
+// at connects an instance to a different server than the world's.
 func at(server *redistest.Server) func(*setup) {
 	return func(s *setup) { s.redis.Addr = server.Addr() }
 }
@@ -153,7 +153,7 @@ func at(server *redistest.Server) func(*setup) {
 func TestBus_PublishFollowsTheDelete(t *testing.T) {
 	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
 		w := newWorld(t)
-		a, b := w.instance(t, beating(soonBeat), valved), w.instance(t, beating(rareBeat))
+		a, b := w.instance(t, withHeartbeat(fastHeartbeat), valved), w.instance(t, withHeartbeat(slowHeartbeat))
 		w.put("k", v1)
 		b.awaitLive(t)
 		b.awaitLocal(t, "k", v1)
@@ -161,12 +161,12 @@ func TestBus_PublishFollowsTheDelete(t *testing.T) {
 		w.put("k", v2)
 		invalidated := a.startInvalidate(t.Context(), "k")
 		request.await(t, "the delete")
-		for range 100 { // so that B would fill from the dying copy, if it had been told
+		for range 100 { // if B had been notified, it would now refill from the old entry
 			b.mustGet(t, "k", v1)
 			time.Sleep(100 * time.Microsecond)
 		}
-		if told := b.Stats().Received; told != 0 {
-			t.Errorf("B was told of %d keys while the delete was on its way", told)
+		if received := b.Stats().Received; received != 0 {
+			t.Errorf("B received %d keys while the delete was in transit", received)
 		}
 		request.open()
 		mustDo(t, receive(t, "Invalidate", invalidated).err)
@@ -184,7 +184,7 @@ func TestBus_LargeInvalidationIsSplit(t *testing.T) {
 	const many, part = 5000, 500
 	w := newWorldOn(t, redistest.Start(t))
 	proxy := redistest.NewProxy(t, w.server.Addr())
-	a, b := w.instance(t, beating(rareBeat), through(proxy)), w.instance(t, beating(rareBeat))
+	a, b := w.instance(t, withHeartbeat(slowHeartbeat), through(proxy)), w.instance(t, withHeartbeat(slowHeartbeat))
 	b.awaitLive(t)
 	keys := make([]string, many)
 	puts := func(value string) {
@@ -216,7 +216,7 @@ func TestBus_LargeInvalidationIsSplit(t *testing.T) {
 	a.ProbeShards(t)
 	puts(v2)
 
-	// Another client, whose reads come in between.
+	// Another client reads concurrently.
 	longest, stop, stopped := time.Duration(0), make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(stopped)
@@ -236,29 +236,29 @@ func TestBus_LargeInvalidationIsSplit(t *testing.T) {
 	close(stop)
 	<-stopped
 	if n := a.client.Stats().RoundTrips - trips; n != many/part {
-		t.Errorf("%d keys went in %d round trips, want %d", many, n, many/part)
+		t.Errorf("%d keys took %d round trips, want %d", many, n, many/part)
 	}
-	if t.Logf("the longest read beside: %v", longest); longest > 5*time.Second {
-		t.Error("Redis answered nobody else")
+	if t.Logf("longest concurrent read: %v", longest); longest > 5*time.Second {
+		t.Error("Redis served no other client")
 	}
-	for told := 0; told < many; {
+	for count := 0; count < many; {
 		received, err := watch.ReceiveTimeout(t.Context(), patience)
 		mustDo(t, err)
 		if m := received.(*redis.Message); len(m.Payload) > 64<<10 {
 			t.Fatalf("a message of %d bytes", len(m.Payload))
 		} else {
-			told += strings.Count(m.Payload, "key-0")
+			count += strings.Count(m.Payload, "key-0")
 		}
 	}
 	if n := calls(t, w.server, "del"); n != 0 {
-		t.Errorf("%d DEL, which frees the memory while all wait", n)
+		t.Errorf("%d DEL commands, which block Redis while freeing memory", n)
 	}
-	eventually(t, "B was told of all", func() bool { return b.Stats().Received == many+1 })
+	eventually(t, "B has received all keys", func() bool { return b.Stats().Received == many+1 })
 	serves(v2, keys...)
 
 	t.Run("an error half-way", func(t *testing.T) {
 		puts(v3)
-		proxy.DropReply(1<<30, keys[many/2], false) // a connection that ends once is made good
+		proxy.DropReply(1<<30, keys[many/2], false) // a single disconnect would be retried
 		err := a.Invalidate(t.Context(), keys...)
 		proxy.DropReply(0, "", false)
 		var failed *cache.KeyErrors[string]

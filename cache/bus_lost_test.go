@@ -9,22 +9,21 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// In these tests B holds entries, A invalidates them, and something is wrong with B's subscription.
-// On a busy machine a beat may be late and void what B holds: so the tests wait until B holds an
-// entry, and then for the new value.
+// In these tests, B holds entries, A invalidates them, and B's subscription is faulty. On a busy machine, a
+// late heartbeat can discard B's entries, so the tests poll for the entry and then for the new value.
 
-// deafenable makes an instance with a bus whose subscription goes through a proxy of its own.
-func (w *world) deafenable(t testing.TB, beat time.Duration, change ...func(*setup)) (*instance, *redistest.Proxy) {
+// withProxiedBus returns an instance whose subscription goes through a separate proxy.
+func (w *world) withProxiedBus(t testing.TB, beat time.Duration, change ...func(*setup)) (*instance, *redistest.Proxy) {
 	t.Helper()
 	proxy := redistest.NewProxy(t, w.server.Addr())
 	proxy.Only("subscribe")
-	return w.instance(t, append([]func(*setup){through(proxy), beating(beat)}, change...)...), proxy
+	return w.instance(t, append([]func(*setup){through(proxy), withHeartbeat(beat)}, change...)...), proxy
 }
 
 // Messages are lost while a subscriber reconnects, so its earlier local entries must not be served afterward.
 func TestBus_InvalidationDuringReconnectTakesEffect(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
-	a, b := w.instance(t, beating(soonBeat)), w.instance(t, beating(soonBeat))
+	a, b := w.instance(t, withHeartbeat(fastHeartbeat)), w.instance(t, withHeartbeat(fastHeartbeat))
 	value := func(n int) string { return fmt.Sprintf("value-%d", n) }
 	const rounds = 20
 	w.put("k", value(0))
@@ -44,7 +43,7 @@ func TestBus_InvalidationDuringReconnectTakesEffect(t *testing.T) {
 		b.awaitLocal(t, "k", value(rounds))
 		w.server.Kill(t)
 		w.put("k", v2)
-		b.awaitSilent(t)
+		b.awaitBusDown(t)
 		w.server.StartAgain(t)
 		b.awaitValue(t, "k", v2)
 		b.awaitLive(t)
@@ -56,17 +55,17 @@ func TestBus_InvalidationDuringReconnectTakesEffect(t *testing.T) {
 // intervals.
 func TestBus_HalfOpenConnectionIsReplaced(t *testing.T) {
 	w := newWorld(t)
-	a := w.instance(t, beating(soonBeat))
-	b, proxy := w.deafenable(t, soonBeat)
+	a := w.instance(t, withHeartbeat(fastHeartbeat))
+	b, proxy := w.withProxiedBus(t, fastHeartbeat)
 	w.put("k", v1)
 	b.awaitLive(t)
 	b.awaitLocal(t, "k", v1)
 	proxy.BlackHole()
 	w.change(t, a, "k", v2)
 	b.awaitValue(t, "k", v2)
-	b.awaitSilent(t)
+	b.awaitBusDown(t)
 	if h := b.client.Bus().Health(); h.Live || h.Gaps["silence"] == 0 {
-		t.Errorf("%+v; want a silence that was noticed", h)
+		t.Errorf("%+v; want a silence gap", h)
 	}
 	proxy.Heal()
 	b.awaitLive(t)
@@ -78,46 +77,46 @@ func TestBus_HalfOpenConnectionIsReplaced(t *testing.T) {
 // A disconnected subscriber can miss any invalidation, so a gap invalidates all of its local entries.
 func TestBus_InvalidationDuringAGapTakesEffect(t *testing.T) {
 	w := newWorld(t)
-	a := w.instance(t, beating(soonBeat))
-	b, proxy := w.deafenable(t, soonBeat)
+	a := w.instance(t, withHeartbeat(fastHeartbeat))
+	b, proxy := w.withProxiedBus(t, fastHeartbeat)
 	w.put("k", v1)
 	b.awaitLive(t)
 	b.awaitLocal(t, "k", v1)
-	proxy.BlackHole() // for the subscriptions to come
+	proxy.BlackHole() // for future subscriptions
 	proxy.Cut()
-	b.awaitSilent(t)
+	b.awaitBusDown(t)
 	w.change(t, a, "k", v2)
-	b.awaitValue(t, "k", v2) // what was kept before the loss is void with it
+	b.awaitValue(t, "k", v2) // the gap discards earlier entries
 
 	b.awaitLocal(t, "k", v2)
 	w.change(t, a, "k", v3)
-	b.awaitValue(t, "k", v3) // nobody could tell, so it asks Redis again after a heartbeat
+	b.awaitValue(t, "k", v3) // without a bus, the entry is reread after one heartbeat
 	w.change(t, a, "k", v1)
 	proxy.Heal()
 	b.awaitLive(t)
-	b.mustGet(t, "k", v1) // what was kept during the loss is void with the new subscription
+	b.mustGet(t, "k", v1) // resubscribing discards the entries cached during the outage
 }
 
 // With a half-open subscription, a process could serve old values indefinitely. Heartbeats bound that time.
 func TestBus_HalfOpenSubscriptionBoundsStaleness(t *testing.T) {
-	t.Run("the beat that stays out ends it", func(t *testing.T) {
+	t.Run("a missing heartbeat ends it", func(t *testing.T) {
 		w := newWorld(t)
-		a := w.instance(t, beating(soonBeat))
-		b, proxy := w.deafenable(t, soonBeat)
+		a := w.instance(t, withHeartbeat(fastHeartbeat))
+		b, proxy := w.withProxiedBus(t, fastHeartbeat)
 		w.put("k", v1)
 		b.awaitLive(t)
 		b.awaitLocal(t, "k", v1)
-		proxy.Freeze(redistest.ToClient) // Redis hears B, and B does not hear Redis
+		proxy.Freeze(redistest.ToClient) // requests arrive, but replies do not
 		w.change(t, a, "k", v2)
 		b.awaitValue(t, "k", v2)
 		proxy.Thaw()
 		b.awaitLive(t)
-		b.mustGet(t, "k", v2) // whatever was held on the way
+		b.mustGet(t, "k", v2) // even after the delayed messages arrive
 	})
 	t.Run("LocalTTL ends it, if no beat is due", func(t *testing.T) {
 		w := newWorld(t)
-		a := w.instance(t, beating(soonBeat))
-		b, proxy := w.deafenable(t, rareBeat, localTTL(300*time.Millisecond))
+		a := w.instance(t, withHeartbeat(fastHeartbeat))
+		b, proxy := w.withProxiedBus(t, slowHeartbeat, localTTL(300*time.Millisecond))
 		w.put("k", v1)
 		b.awaitLive(t)
 		b.awaitLocal(t, "k", v1)
@@ -125,7 +124,7 @@ func TestBus_HalfOpenSubscriptionBoundsStaleness(t *testing.T) {
 		w.change(t, a, "k", v2)
 		b.awaitValue(t, "k", v2)
 		if !b.client.Bus().Live() {
-			t.Error("the bus has noticed: this was not about LocalTTL")
+			t.Error("the bus detected the fault, so LocalTTL was not tested")
 		}
 		proxy.Heal()
 	})
@@ -134,12 +133,12 @@ func TestBus_HalfOpenSubscriptionBoundsStaleness(t *testing.T) {
 // A value that was read before the subscription was confirmed may have missed its invalidation, so it must
 // not be served after the confirmation.
 func TestBus_SubscriptionDiscardsEarlierEntries(t *testing.T) {
-	t.Run("kept before it was confirmed", func(t *testing.T) {
+	t.Run("cached before the confirmation", func(t *testing.T) {
 		w := newWorld(t)
-		a := w.instance(t, beating(soonBeat))
+		a := w.instance(t, withHeartbeat(fastHeartbeat))
 		proxy := redistest.NewProxy(t, w.server.Addr())
 		proxy.DelayMatching("subscribe", time.Hour)
-		b := w.instance(t, through(proxy), beating(rareBeat))
+		b := w.instance(t, through(proxy), withHeartbeat(slowHeartbeat))
 		w.put("k", v1)
 		b.awaitLocal(t, "k", v1)
 		w.change(t, a, "k", v2)
@@ -151,12 +150,12 @@ func TestBus_SubscriptionDiscardsEarlierEntries(t *testing.T) {
 		b.awaitValue(t, "k", v2)
 		b.awaitLive(t)
 	})
-	t.Run("read before it was confirmed and kept after", func(t *testing.T) {
+	t.Run("read before the confirmation and cached after it", func(t *testing.T) {
 		w := newWorld(t)
-		a := w.instance(t, beating(soonBeat))
+		a := w.instance(t, withHeartbeat(fastHeartbeat))
 		proxy := redistest.NewProxy(t, w.server.Addr())
 		proxy.DelayMatching("subscribe", time.Hour)
-		b := w.instance(t, through(proxy), beating(rareBeat), valved)
+		b := w.instance(t, through(proxy), withHeartbeat(slowHeartbeat), valved)
 		mustDo(t, a.Set(t.Context(), "k", v1))
 		reply := b.valve.after(t, aRead)
 		first := b.startGet(t.Context(), "k")
@@ -176,20 +175,20 @@ func TestBus_SubscriptionDiscardsEarlierEntries(t *testing.T) {
 			s.redis.DialerRetries, s.config.ReadBudget, s.config.WriteBudget = 1, 250*time.Millisecond, 250*time.Millisecond
 		}
 		w.put("k", v1)
-		b := w.instance(t, beating(soonBeat), quick)
+		b := w.instance(t, withHeartbeat(fastHeartbeat), quick)
 		b.mustGet(t, "k", v1)
 		w.put("k", v2)
 		w.server.StartAgain(t)
 		b.awaitValue(t, "k", v2)
 		b.awaitLive(t)
-		a := w.instance(t, beating(soonBeat))
+		a := w.instance(t, withHeartbeat(fastHeartbeat))
 		b.awaitLocal(t, "k", v2)
 		w.change(t, a, "k", v3)
 		b.awaitValue(t, "k", v3)
 	})
 }
 
-// makeGap makes the instance lose its subscription and get a new one.
+// makeGap forces the instance to resubscribe.
 func (w *world) makeGap(t testing.TB, i *instance) {
 	t.Helper()
 	before := i.client.Bus().Health().Gaps["subscribed"]
@@ -198,12 +197,11 @@ func (w *world) makeGap(t testing.TB, i *instance) {
 	i.awaitLive(t)
 }
 
-// loadAcrossAGap makes an instance that is loading a value when its bus loses its subscription and
-// gets a new one. The load waits at the gate.
+// loadAcrossAGap returns an instance that resubscribed during a load. The load is still held at the gate.
 func loadAcrossAGap(t *testing.T) (a *instance, load *gate, answer <-chan answer[string]) {
 	t.Helper()
 	w := newWorldOn(t, redistest.Start(t))
-	a = w.instance(t, beating(soonBeat))
+	a = w.instance(t, withHeartbeat(fastHeartbeat))
 	a.awaitLive(t)
 	w.put("k", v1)
 	load = w.hold(t)
@@ -216,7 +214,7 @@ func loadAcrossAGap(t *testing.T) (a *instance, load *gate, answer <-chan answer
 func TestBus_GapDetachesFlights(t *testing.T) {
 	a, load, first := loadAcrossAGap(t)
 	second := a.startGet(t.Context(), "k")
-	eventually(t, "the second caller has a flight of its own, which waits for the lease of the first",
+	eventually(t, "the second caller starts a flight and waits for the first one's lease",
 		func() bool { s := a.Stats(); return s.LeaseWaits == 1 && s.Joined == 0 })
 	load.open()
 	receive(t, "the first answer", first).must(t, v1)
@@ -228,7 +226,7 @@ func TestRule5_GapInvalidatesReadsInFlight(t *testing.T) {
 	load.open()
 	receive(t, "the answer", first).must(t, v1)
 	a.client.Idle(t)
-	a.mustGetFrom(t, "k", v1, cache.TierRedis) // Redis took it; this process could not know whether it still held
+	a.mustGetFrom(t, "k", v1, cache.TierRedis) // Redis accepted the fill, but the gap prevented a local copy
 	a.mustGetFrom(t, "k", v1, cache.TierLocal)
 }
 
@@ -236,12 +234,12 @@ func TestRule5_GapInvalidatesReadsInFlight(t *testing.T) {
 // that were loaded without Redis.
 func TestBus_ReadsUseRedisWhileDown(t *testing.T) {
 	w := newWorld(t)
-	a := w.instance(t, beating(soonBeat))
-	b, proxy := w.deafenable(t, soonBeat)
+	a := w.instance(t, withHeartbeat(fastHeartbeat))
+	b, proxy := w.withProxiedBus(t, fastHeartbeat)
 	w.put("k", v1)
 	b.awaitLive(t)
 	proxy.BlackHole()
-	b.awaitSilent(t)
+	b.awaitBusDown(t)
 	for n := range 5 {
 		value := fmt.Sprint("value-", n)
 		w.change(t, a, "k", value)

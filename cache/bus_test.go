@@ -19,7 +19,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// calls counts how often a server ran a command since it started, in scripts too.
+// calls returns how often a server has run a command, including from scripts.
 func calls(t testing.TB, server *redistest.Server, command string) (n int) {
 	t.Helper()
 	info, err := server.Admin().Info(t.Context(), "commandstats").Result()
@@ -36,27 +36,27 @@ func published(t testing.TB, server *redistest.Server) int { return calls(t, ser
 
 func TestBus_LoadCompletionIsPublishedOnceForWaiters(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
-	a, b, c := w.instance(t, beating(rareBeat)), w.instance(t, beating(rareBeat)), w.instance(t, beating(rareBeat))
+	a, b, c := w.instance(t, withHeartbeat(slowHeartbeat)), w.instance(t, withHeartbeat(slowHeartbeat)), w.instance(t, withHeartbeat(slowHeartbeat))
 	eventually(t, "the first beats", func() bool { return published(t, w.server) == 3 })
 	w.put("k", v1)
 	a.mustGet(t, "k", v1)
 	a.client.Idle(t)
 	if n := published(t, w.server); n != 3 {
-		t.Errorf("%d messages for a load that nobody waited for", n-3)
+		t.Errorf("%d messages for a load without waiters", n-3)
 	}
 
 	w.put("awaited", v1)
 	gate, first := w.startHeld(t, a, "awaited")
 	others := []<-chan answer[string]{b.startGet(t.Context(), "awaited"), c.startGet(t.Context(), "awaited")}
 	marked := func() bool { raw := w.raw(t, a, "awaited"); return len(raw) > 6 && raw[4:6] == "l\x02" }
-	eventually(t, "both wait, and Redis knows", func() bool { return b.Stats().LeaseWaits+c.Stats().LeaseWaits == 2 && marked() })
+	eventually(t, "both waiters are registered in Redis", func() bool { return b.Stats().LeaseWaits+c.Stats().LeaseWaits == 2 && marked() })
 	gate.open()
 	for _, one := range append(others, first) {
 		receive(t, "a caller", one).must(t, v1)
 	}
 	a.client.Idle(t)
 	if n := published(t, w.server); n != 4 {
-		t.Errorf("%d messages for a load that two waited for, want 1", n-3)
+		t.Errorf("%d messages for a load with two waiters, want 1", n-3)
 	}
 	if n := w.loads(); n != 2 {
 		t.Errorf("%d loads, want 2", n)
@@ -72,12 +72,12 @@ func TestBus_WakesLeaseWaiters(t *testing.T) {
 		const slow = 5*time.Second + 20*time.Millisecond
 		dial := func() *cache.Cache[int, string] {
 			rdb := redis.NewClient(&redis.Options{
-				Addr:   "127.0.0.1:1", // never dialled
+				Addr:   "127.0.0.1:1", // never dialed
 				Dialer: func(context.Context, string, string) (net.Conn, error) { return server.Dial() },
 			})
 			t.Cleanup(func() { _ = rdb.Close() })
 			client := open(t, rdb, cache.Config{Heartbeat: 500 * time.Millisecond})
-			eventually(t, "the bus hears", client.Bus().Live)
+			eventually(t, "the bus is live", client.Bus().Live)
 			return mustNew(t, client, "user", func(ctx context.Context, keys []int) (map[int]string, error) {
 				time.Sleep(slow)
 				return loadText(ctx, keys)
@@ -89,7 +89,7 @@ func TestBus_WakesLeaseWaiters(t *testing.T) {
 		synctest.Wait()
 		r, err := b.GetResult(t.Context(), 1)
 		if took := time.Since(began); r.Tier != cache.TierRedis || err != nil || took != slow {
-			t.Errorf("%+v, %v after %v; want the value of the other at the moment of its fill, after %v", r, err, took, slow)
+			t.Errorf("%+v, %v after %v; want the other process's value when it is filled, after %v", r, err, took, slow)
 		}
 	})
 }
@@ -97,24 +97,24 @@ func TestBus_WakesLeaseWaiters(t *testing.T) {
 func TestBus_EntriesExpireEarlyWhileDown(t *testing.T) {
 	redistest.Slow(t)
 	w := newWorld(t)
-	live := w.instance(t, beating(rareBeat))
+	live := w.instance(t, withHeartbeat(slowHeartbeat))
 	proxy := redistest.NewProxy(t, w.server.Addr())
 	proxy.Only("subscribe")
 	proxy.BlackHole()
-	cutOff := w.instance(t, through(proxy), beating(soonBeat), keeping)
+	cutOff := w.instance(t, through(proxy), withHeartbeat(fastHeartbeat), longDegradedTTL)
 	w.put("k", v1)
 	live.awaitLive(t)
 	live.awaitLocal(t, "k", v1)
 	cutOff.awaitLocal(t, "k", v1)
-	w.change(t, live, "k", v2) // which the other one does not hear
+	w.change(t, live, "k", v2) // the other instance misses this
 	live.awaitLocal(t, "k", v2)
 	cutOff.awaitValue(t, "k", v2)
 	if cutOff.client.Bus().Live() || cutOff.Stats().Received > 0 {
-		t.Error("it was not cut off")
+		t.Error("the subscription was not interrupted")
 	}
 	cutOff.awaitLocal(t, "k", v2)
 	eventually(t, "that ends too", func() bool { r, _ := cutOff.GetResult(t.Context(), "k"); return r.Tier == cache.TierRedis })
-	live.mustGetFrom(t, "k", v2, cache.TierLocal) // which it has held for longer
+	live.mustGetFrom(t, "k", v2, cache.TierLocal) // cached before the fault
 	proxy.Heal()
 }
 
@@ -123,7 +123,7 @@ func TestBus_DeniedPublishReturnsErrUnpublished(t *testing.T) {
 	mustDo(t, server.Admin().Do(t.Context(), "acl", "setuser", "mute", "on", ">x", "~*", "+@all", "resetchannels").Err())
 	w := newWorldOn(t, server)
 	s := setup{config: cache.Config{Namespace: w.namespace, ReadBudget: patience, WriteBudget: patience}, loader: w.load}
-	beating(soonBeat)(&s)
+	withHeartbeat(fastHeartbeat)(&s)
 	mute := openInstance(t, server.Client(t, func(o *redis.Options) { o.Username, o.Password = "mute", "x" }), s)
 	t.Cleanup(func() { mustDo(t, mute.client.Close()) })
 	is := func(what string, err error) {
@@ -146,12 +146,12 @@ func TestBus_DeniedPublishReturnsErrUnpublished(t *testing.T) {
 	w.lacks(t, mute, "k", v1)
 	mute.mustGet(t, "k", v2)
 	mute.client.Idle(t)
-	w.holds(t, mute, "k", v2) // Redis is used for the key
+	w.holds(t, mute, "k", v2) // Redis is still used for the key
 
 	v, err := mute.Update(t.Context(), "k", func(context.Context) (string, error) { w.put("k", v3); return v3, nil })
 	is("Update", err)
 	if v != v3 {
-		t.Errorf("Update returned %q beside its error, want %s", v, v3)
+		t.Errorf("Update returned %q with its error, want %s", v, v3)
 	}
 	w.holds(t, mute, "k", v3)
 	mute.mustGet(t, "k", v3)
@@ -177,11 +177,11 @@ func TestBus_TrafficScalesWithProcessCount(t *testing.T) {
 	}
 	users := mustNew(t, clients[0], "user", loadText[int], cache.Policy{TTL: time.Hour})
 	for _, c := range clients {
-		eventually(t, "all hear", c.Bus().Live)
+		eventually(t, "all buses are live", c.Bus().Live)
 	}
 	common := "many:b:{many:0}"
 	var own []string
-	eventually(t, "each has a channel for its beats, which nobody else hears", func() bool {
+	eventually(t, "each bus has a private heartbeat channel", func() bool {
 		var err error
 		own, err = admin.PubSubChannels(t.Context(), common+":*").Result()
 		mustDo(t, err)
@@ -198,7 +198,7 @@ func TestBus_TrafficScalesWithProcessCount(t *testing.T) {
 	defer watch.Close()
 	_, err := watch.Receive(t.Context())
 	mustDo(t, err)
-	// until counts the messages that are published until a channel has carried some.
+	// until counts the published messages until a channel has carried a given number.
 	until := func(last string, times int) map[string]int {
 		seen := map[string]int{}
 		for deadline := time.Now().Add(patience); seen[last] < times; {
@@ -212,12 +212,12 @@ func TestBus_TrafficScalesWithProcessCount(t *testing.T) {
 		return seen
 	}
 	if seen := until(own[0], 3); seen[common] != 0 {
-		t.Errorf("quiet processes tell the others %d messages", seen[common])
+		t.Errorf("idle processes broadcast %d messages", seen[common])
 	}
 	mustDo(t, users.Invalidate(t.Context(), 1))
-	until(common, 3) // the message, and its number at two beats
+	until(common, 3) // the message and two announcements
 	if more := until(own[0], 3)[common]; more != 0 {
-		t.Errorf("one invalidation made %d messages to everybody, want 3", 3+more)
+		t.Errorf("one invalidation broadcast %d messages, want 3", 3+more)
 	}
 	for i, c := range clients[1:] {
 		if h := c.Bus().Health(); h.Received > 1 {
@@ -228,9 +228,9 @@ func TestBus_TrafficScalesWithProcessCount(t *testing.T) {
 
 // The test lists the exact commands that each call sends while the bus is enabled.
 func TestBus_ExactCommandsPerCall(t *testing.T) {
-	server := redistest.Start(t) // of its own: the server's view counts all clients
+	server := redistest.Start(t) // dedicated, because the server counts all clients
 	a := open(t, server.Client(t, countedClient), cache.Config{
-		Namespace: server.Prefix(t), Heartbeat: rareBeat, ReadBudget: patience, WriteBudget: patience,
+		Namespace: server.Prefix(t), Heartbeat: slowHeartbeat, ReadBudget: patience, WriteBudget: patience,
 	})
 	users := mustNew(t, a, "user", loadText[int], cache.Policy{TTL: time.Hour})
 	ctx := t.Context()
@@ -242,7 +242,7 @@ func TestBus_ExactCommandsPerCall(t *testing.T) {
 		return err
 	}
 	eventually(t, "the first beat", func() bool { return a.Bus().Live() && published(t, server) == 1 })
-	teachFills(t, server)
+	loadFillScripts(t, server)
 	for _, teach := range []func() error{get(0), update, func() error { return users.Invalidate(ctx, 1) }} {
 		mustDo(t, teach())
 	}
@@ -257,9 +257,9 @@ func TestBus_ExactCommandsPerCall(t *testing.T) {
 			}
 			a.Idle(t)
 		})
-		made, told := int(a.Stats().RoundTrips-tripsBefore), published(t, server)-before
-		if !maps.Equal(seen, want) || made != trips || told != messages {
-			t.Errorf("%s: the server saw %v in %d round trips and %d messages, want %v in %d and %d", what, seen, made, told, want, trips, messages)
+		made, announced := int(a.Stats().RoundTrips-tripsBefore), published(t, server)-before
+		if !maps.Equal(seen, want) || made != trips || announced != messages {
+			t.Errorf("%s: the server saw %v in %d round trips and %d messages, want %v in %d and %d", what, seen, made, announced, want, trips, messages)
 		}
 	}
 	expect("a miss", 3, 0, map[string]int{"get": 1, "set": 1, "evalsha": 1}, get(1))
@@ -277,7 +277,7 @@ func TestBus_ValueReturnedWithErrUnpublishedIsCloned(t *testing.T) {
 	server := redistest.Start(t)
 	mustDo(t, server.Admin().Do(t.Context(), "acl", "setuser", "mute", "on", ">x", "~*", "+@all", "resetchannels").Err())
 	client := open(t, server.Client(t, func(o *redis.Options) { o.Username, o.Password = "mute", "x" }), cache.Config{
-		Heartbeat: soonBeat, ReadBudget: patience, WriteBudget: patience, DegradedTTL: time.Hour,
+		Heartbeat: fastHeartbeat, ReadBudget: patience, WriteBudget: patience, DegradedTTL: time.Hour,
 	})
 	rows := mustNew(t, client, "row", func(context.Context, []string) (map[string][]string, error) { return nil, nil },
 		cache.Policy{TTL: time.Hour}, cache.Hooks[string, []string]{Clone: slices.Clone[[]string]})

@@ -16,11 +16,11 @@ type txKey struct{}
 // A loader that takes the transaction from its context sees its uncommitted writes, and other callers do not.
 func TestBypass_TransactionReadsAreIsolated(t *testing.T) {
 	w := newWorld(t)
-	var atOnce, most atomic.Int32
+	var concurrent, most atomic.Int32
 	i := w.instance(t, func(s *setup) {
 		s.loader = cache.Single(func(ctx context.Context, key string) (string, error) {
-			most.Store(max(most.Load(), atOnce.Add(1)))
-			defer atOnce.Add(-1)
+			most.Store(max(most.Load(), concurrent.Add(1)))
+			defer concurrent.Add(-1)
 			if tx, ok := ctx.Value(txKey{}).(map[string]string); ok {
 				if v, ok := tx[key]; ok {
 					return v, nil
@@ -48,7 +48,7 @@ func TestBypass_TransactionReadsAreIsolated(t *testing.T) {
 	most.Store(0)
 	found, err := i.GetMany(tx, keys)
 	if len(found) != 2 || found["a"] != v2 || err != nil || most.Load() != 1 {
-		t.Errorf("a batch inside the transaction: %q, %v, %d loads at once; a transaction has one connection", found, err, most.Load())
+		t.Errorf("a batch inside the transaction: %q, %v, %d concurrent loads; a transaction has one connection", found, err, most.Load())
 	}
 	if v, err := i.Fetch(tx, "a", func(context.Context) (string, error) { return "v3", nil }); v != "v3" || err != nil {
 		t.Errorf("Fetch inside the transaction: %q, %v", v, err)
@@ -111,7 +111,7 @@ func TestGetCached_NeverLoads(t *testing.T) {
 		t.Errorf("%d loads, want those of the two Gets", n)
 	}
 	held, load := w.startHeld(t, first, "slow")
-	if _, err := first.GetCached(t.Context(), "slow"); err != cache.ErrNotCached { // and does not wait
+	if _, err := first.GetCached(t.Context(), "slow"); err != cache.ErrNotCached { // it must not wait for the load
 		t.Errorf("while the key is being loaded: %v", err)
 	}
 	held.open()

@@ -27,7 +27,7 @@ func TestCancel_LeaseThatArrivesAfterItsReleaseIsRemoved(t *testing.T) {
 		request.open()
 		time.Sleep(10 * time.Millisecond)
 		if state := i.Look(t.Context(), "k"); state.LoadingElsewhere || state.Error != nil {
-			t.Errorf("the lease is left: %+v", state)
+			t.Errorf("the lease was not released: %+v", state)
 		}
 	})
 }
@@ -40,7 +40,7 @@ func TestCancel_OnlySlowOrRepeatedLoadsMakeLaterReadsStale(t *testing.T) {
 		want  string
 	}{{99 * time.Millisecond, 1, v2}, {100 * time.Millisecond, 1, v1}, {time.Millisecond, 2, v1}} {
 		inFakeWorld(t, func(t *testing.T, w *world) {
-			i := w.instance(t, beating(rareBeat), func(s *setup) { s.policy = cache.Policy{TTL: time.Second, StaleTTL: time.Hour} })
+			i := w.instance(t, withHeartbeat(slowHeartbeat), func(s *setup) { s.policy = cache.Policy{TTL: time.Second, StaleTTL: time.Hour} })
 			w.put("k", v1)
 			i.mustGet(t, "k", v1)
 			time.Sleep(2 * time.Second)

@@ -30,14 +30,14 @@ func TestCheck_ReportsOnlyRealProblems(t *testing.T) {
 			t.Errorf("%d findings, want %d: %s", len(found), len(wanted), texts(found))
 		}
 	}
-	t.Run("all is well", func(t *testing.T) {
+	t.Run("healthy", func(t *testing.T) {
 		c := open(t, redistest.Shared(t).Client(t), config)
 		mustFind(t, c)
 		if n := c.Stats().RedisErrors; len(n) > 0 {
 			t.Errorf("errors: %v", n)
 		}
 	})
-	t.Run("no time", func(t *testing.T) {
+	t.Run("expired deadline", func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		if found := open(t, redistest.Shared(t).Client(t), config).Check(ctx); len(found) != 1 || !strings.Contains(found[0].What, "interrupted") {
@@ -49,7 +49,7 @@ func TestCheck_ReportsOnlyRealProblems(t *testing.T) {
 		mustFind(t, open(t, cluster.Client(t), config))
 		mustFind(t, open(t, cluster.Client(t, func(o *redis.ClusterOptions) { o.ReadOnly, o.ReadTimeout = true, time.Hour }), config), "replicas", "ReadTimeout")
 	})
-	t.Run("a Redis that is too far away", func(t *testing.T) {
+	t.Run("high latency", func(t *testing.T) {
 		server := redistest.Shared(t)
 		proxy := redistest.NewProxy(t, server.Addr())
 		proxy.Delay(redistest.ToClient, 150*time.Millisecond)
@@ -81,16 +81,16 @@ func TestCheck_ReportsOnlyRealProblems(t *testing.T) {
 		server.Config(t, "maxmemory", "1")
 		mustFind(t, c, "not storing values", "volatile-lru")
 	})
-	t.Run("a missing right", func(t *testing.T) {
+	t.Run("missing permission", func(t *testing.T) {
 		server := redistest.Start(t)
 		mustDo(t, server.Admin().Do(t.Context(), "acl", "setuser", "app", "on", ">secret", "~*", "&*", "+@all", "-unlink", "-subscribe").Err())
 		rdb := server.Client(t, func(o *redis.Options) { o.Username, o.Password = "app", "secret" })
 		mustFind(t, open(t, rdb, config), "Permissions", "not receiving")
 	})
-	t.Run("a missing right for tags", func(t *testing.T) {
+	t.Run("missing permission for tags", func(t *testing.T) {
 		server := redistest.Start(t)
 		mustDo(t, server.Admin().Do(t.Context(), "acl", "setuser", "app", "on", ">secret", "~*", "&*", "+@all", "-zadd").Err())
-		mustDo(t, server.Admin().ConfigSet(t.Context(), "maxmemory", "100mb").Err()) // another finding hides nothing
+		mustDo(t, server.Admin().ConfigSet(t.Context(), "maxmemory", "100mb").Err()) // a second finding must not hide the first
 		c := open(t, server.Client(t, func(o *redis.Options) { o.Username, o.Password = "app", "secret" }), config)
 		mustNew(t, c, "rows", loadText[int], cache.Policy{TTL: time.Minute}, cache.Hooks[int, string]{Tags: func(int, string) []string { return nil }})
 		mustFind(t, c, "tag invalidations", "noeviction")

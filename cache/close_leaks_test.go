@@ -40,7 +40,7 @@ func TestClose_LeaksNoGoroutinesOrConnections(t *testing.T) {
 			useAll(t, i, fmt.Sprintf("k%d", n))
 			mustDo(t, i.client.Close())
 			if got := connections(); got > 4+2 {
-				t.Fatalf("%d connections after %d lives, the pools hold 4 and 2", got, n+1)
+				t.Fatalf("%d connections after %d clients, with pools of 4 and 2", got, n+1)
 			}
 		}
 		mustDo(t, rdb.Close())
@@ -76,7 +76,7 @@ func TestClose_LeaksNoGoroutinesOrConnections(t *testing.T) {
 			}
 		}
 		users, err := cache.New(client, "users", w.load, cache.Policy{TTL: time.Minute})
-		mustDo(t, err) // what failed has not taken the name
+		mustDo(t, err) // a failed New must not reserve the name
 		w.put("k", v1)
 		if v, err := users.Get(t.Context(), "k"); v != v1 || err != nil {
 			t.Errorf("Get = %q, %v", v, err)
@@ -117,8 +117,8 @@ func TestClose_LeaksNoGoroutinesOrConnections(t *testing.T) {
 	})
 }
 
-// useAll makes an instance do all that it can: a load that outlives its lease, hits of each tier,
-// writes, deletes, a wait for another's lease, a failed load.
+// useAll exercises every feature: a load that outlives its lease, hits in each tier, writes, deletes, a wait
+// for another lease and a failed load.
 func useAll(t *testing.T, i *instance, key string) {
 	t.Helper()
 	ctx := t.Context()
@@ -135,7 +135,7 @@ func useAll(t *testing.T, i *instance, key string) {
 	if _, err = i.Fetch(ctx, key+"z", func(context.Context) (string, error) { return "", failure }); !errors.Is(err, failure) {
 		t.Errorf("Fetch: %v", err)
 	}
-	// A caller that leaves a load which never ends by itself, and that Close has to end.
+	// The caller abandons a load that only Close can end.
 	gone, cancel := context.WithCancel(ctx)
 	loading := make(chan struct{})
 	left := start(func() (string, error) {
@@ -152,8 +152,7 @@ func useAll(t *testing.T, i *instance, key string) {
 	}
 }
 
-// noneLeft checks that no goroutine is left but those of before. Those of a pool that could not
-// dial have a second.
+// noneLeft checks for leaked goroutines. A pool that failed to dial keeps one for up to a second.
 func noneLeft(t *testing.T, before goleak.Option) {
 	t.Helper()
 	var err error
@@ -186,7 +185,7 @@ func TestClose_LeavesTheRedisClientOpen(t *testing.T) {
 		w.holds(t, b, "k", v1)
 		mustDo(t, b.Invalidate(t.Context(), "k"))
 		if n := b.redisErrors(); n != 0 {
-			t.Errorf("%d errors of Redis at the other user of the client: %v", n, b.client.Stats().RedisErrors)
+			t.Errorf("%d Redis errors for the client's other user: %v", n, b.client.Stats().RedisErrors)
 		}
 	})
 	t.Run("the Redis client closes first", func(t *testing.T) {
@@ -203,7 +202,7 @@ func TestClose_LeavesTheRedisClientOpen(t *testing.T) {
 			i.mustGetFrom(t, "cold", v1, cache.TierLoader)
 		}
 		counted := i.client.Stats().RedisErrors["closed"]
-		if counted == 0 || counted > 20 { // no busy loop behind: at most a read and a script per Get
+		if counted == 0 || counted > 20 { // no busy loop: at most one read and one script per Get
 			t.Errorf("10 Gets on a closed client counted %d errors", counted)
 		}
 		w.put("warm", v2)

@@ -14,7 +14,7 @@ import (
 func TestClose_PerTenantCachesReleaseMemory(t *testing.T) {
 	w := newWorld(t)
 	w.put("a", v1)
-	i := w.instance(t, beating(soonBeat))
+	i := w.instance(t, withHeartbeat(fastHeartbeat))
 	used := func() int64 {
 		i.client.Idle(t) // a pending fill retains its cache
 		runtime.GC()

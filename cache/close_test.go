@@ -17,16 +17,17 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// closedOr checks that a call beside Close returned a value or ErrClosed.
+// closedOr checks that a call racing with Close returned a value or ErrClosed.
 func closedOr(t *testing.T, what string, err error) {
 	t.Helper()
 	if err != nil && !errors.Is(err, cache.ErrClosed) {
-		t.Errorf("%s beside Close: %v", what, err)
+		t.Errorf("%s during Close: %v", what, err)
 	}
 }
 
-// watched runs f and ends the process with all stacks if it hangs: a test alone could not be ended.
-func watched(d time.Duration, what string, f func()) {
+// withWatchdog runs f, and exits the process with all stacks if it hangs, since a hung test cannot be
+// stopped.
+func withWatchdog(d time.Duration, what string, f func()) {
 	watchdog := time.AfterFunc(d, func() {
 		stacks := make([]byte, 1<<20)
 		panic(fmt.Sprintf("%s hangs:\n%s", what, stacks[:runtime.Stack(stacks, true)]))
@@ -45,22 +46,22 @@ func TestClose_ConcurrentCallsReturnAValueOrErrClosed_Long(t *testing.T) {
 	}
 	w := newWorld(t)
 	rdb := w.server.Client(t)
-	enough := time.Now().Add(10 * time.Second) // of a busy machine
+	enough := time.Now().Add(10 * time.Second) // bounds the test on a busy machine
 	for n := range rounds {
 		if n >= 50 && time.Now().After(enough) {
 			t.Logf("%d rounds", n)
 			break
 		}
-		watched(10*time.Second, "a round", func() { closeBesideCalls(t, w, rdb) })
+		withWatchdog(10*time.Second, "a round", func() { closeDuringCalls(t, w, rdb) })
 		if t.Failed() {
 			t.Fatalf("in round %d", n)
 		}
 	}
 }
 
-// closeBesideCalls closes a client beside 16 callers, after a random number of their calls, three
-// times at once and once more.
-func closeBesideCalls(t *testing.T, w *world, rdb *redis.Client) {
+// closeDuringCalls closes a client at a random point in the work of 16 callers: three times concurrently, and
+// then again.
+func closeDuringCalls(t *testing.T, w *world, rdb *redis.Client) {
 	i := openInstance(t, rdb, setup{
 		config: cache.Config{Namespace: w.namespace, ReadBudget: patience, WriteBudget: patience},
 		policy: cache.Policy{TTL: time.Minute, LocalEntries: 100},
@@ -74,7 +75,7 @@ func closeBesideCalls(t *testing.T, w *world, rdb *redis.Client) {
 				closedOr(t, "Get", err)
 			}
 		},
-		func(string) { closedOr(t, "Set", i.Set(ctx, fmt.Sprint("seed-", seeds.Add(1)), v1)) }, // which nobody else writes: else it may not be kept
+		func(string) { closedOr(t, "Set", i.Set(ctx, fmt.Sprint("seed-", seeds.Add(1)), v1)) }, // a private key, since a concurrent write could fail the Set
 		func(key string) { closedOr(t, "Invalidate", i.Invalidate(ctx, key, "k0")) },
 		func(key string) {
 			_, err := i.GetMany(ctx, []string{key, "k1", "k2"})
@@ -98,7 +99,7 @@ func closeBesideCalls(t *testing.T, w *world, rdb *redis.Client) {
 	var callers, closers sync.WaitGroup
 	for n := range 16 {
 		callers.Go(func() {
-			for c, late := n, 0; late < 20; c++ { // not for ever: calls on a closed client take no time
+			for c, late := n, 0; late < 20; c++ { // bounded, because calls on a closed client return immediately
 				calls[c%len(calls)](fmt.Sprintf("k%d", c%7))
 				if done.Add(1) == closeAfter {
 					close(closing)
@@ -127,7 +128,7 @@ func closeBesideCalls(t *testing.T, w *world, rdb *redis.Client) {
 	for _, call := range calls {
 		call("k0") // after Close
 	}
-	if _, err := i.Get(ctx, "a key that nobody holds"); !errors.Is(err, cache.ErrClosed) {
+	if _, err := i.Get(ctx, "an uncached key"); !errors.Is(err, cache.ErrClosed) {
 		t.Errorf("Get after Close: %v", err)
 	}
 	if err := i.Invalidate(ctx, "k0"); !errors.Is(err, cache.ErrClosed) {
@@ -145,12 +146,12 @@ func TestClose_ReturnsWhenCalledFromALoader(t *testing.T) {
 		config: cache.Config{Namespace: w.namespace},
 		policy: cache.Policy{TTL: time.Minute},
 		loader: func(ctx context.Context, keys []string) (map[string]string, error) {
-			_ = i.client.Close() // an error: this loader itself was still running
+			_ = i.client.Close() // fails because this loader is still running
 			return w.load(ctx, keys)
 		},
 	})
 	w.put("k", v1)
-	watched(10*time.Second, "Close from a loader", func() {
+	withWatchdog(10*time.Second, "Close from a loader", func() {
 		v, err := i.Get(t.Context(), "k")
 		closedOr(t, "Get", err)
 		if err == nil && v != v1 {
@@ -166,7 +167,7 @@ func TestClose_DurationIsBounded(t *testing.T) {
 	t.Parallel()
 	w := newWorldOn(t, redistest.Start(t))
 	const read, write = 50 * time.Millisecond, 300 * time.Millisecond
-	a := w.instance(t, beating(soonBeat), func(s *setup) { s.config.ReadBudget, s.config.WriteBudget = read, write })
+	a := w.instance(t, withHeartbeat(fastHeartbeat), func(s *setup) { s.config.ReadBudget, s.config.WriteBudget = read, write })
 	a.awaitLive(t)
 	gate := newGate(t)
 	written := start(func() (string, error) {
@@ -177,7 +178,7 @@ func TestClose_DurationIsBounded(t *testing.T) {
 	isUnconfirmed(t, "Invalidate", a.Invalidate(t.Context(), "k"))
 	began := time.Now()
 	if err := a.client.Close(); !errors.Is(err, cache.ErrUnconfirmed) {
-		t.Errorf("Close: %v; want that a delete is lost", err)
+		t.Errorf("Close: %v; want an error about the lost delete", err)
 	}
 	if took, most := time.Since(began), 2*(read+write)+write+2500*time.Millisecond; took > most {
 		t.Errorf("Close took %v, more than %v", took, most)

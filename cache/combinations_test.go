@@ -96,7 +96,7 @@ func (c *combination) open(options ...func(*setup)) *instance {
 	if c.noLoader {
 		options = append(options, withoutLoader)
 	}
-	i := c.instance(c.t, slices.Concat([]func(*setup){beating(rareBeat), func(s *setup) { s.policy = c.policy }}, options)...)
+	i := c.instance(c.t, slices.Concat([]func(*setup){withHeartbeat(slowHeartbeat), func(s *setup) { s.policy = c.policy }}, options)...)
 	if i.client.Bus() != nil {
 		i.awaitLive(c.t)
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// nest returns a cache whose loader reads from the cache of i.
+// nest returns a cache whose loader reads from i's cache.
 func nest(t *testing.T, i *instance) *instance {
 	outer, err := cache.New(i.client, "lists", i.GetMany, cache.Policy{TTL: time.Hour})
 	mustDo(t, err)
@@ -21,7 +21,7 @@ func nest(t *testing.T, i *instance) *instance {
 
 // unnotified returns a reader with a live bus, and a writer whose messages never reach it.
 func (w *world) unnotified(t *testing.T, options ...func(*setup)) (reader, writer *instance) {
-	reader = w.instance(t, append(options, tagged, beating(rareBeat))...)
+	reader = w.instance(t, append(options, tagged, withHeartbeat(slowHeartbeat))...)
 	reader.awaitLive(t)
 	w.put("k", oldRow)
 	return reader, w.instance(t, tagged)
@@ -67,7 +67,7 @@ func TestConsistent_SeesInvalidationsWithoutAMessage(t *testing.T) {
 func TestConsistent_SharesLoadsAndCostsOneRoundTrip(t *testing.T) {
 	for _, option := range []func(*setup){tagged, func(*setup) {}} {
 		w, ctx := newWorld(t), cache.Consistent(t.Context())
-		i := w.instance(t, option, wrapped, beating(rareBeat)) // a wrapped client never repeats a slow read
+		i := w.instance(t, option, wrapped, withHeartbeat(slowHeartbeat)) // a wrapped client never repeats a slow read
 		i.awaitLive(t)
 		w.put("k", oldRow)
 		load, _ := w.startHeld(t, i, "k")

@@ -17,7 +17,7 @@ import (
 
 // The test lists the exact commands that a Get sends to Redis.
 func TestGet_ExactCommands(t *testing.T) {
-	server := redistest.Start(t) // of its own: the server's view counts all clients
+	server := redistest.Start(t) // dedicated, because the server counts all clients
 	a := open(t, server.Client(t, countedClient), cache.Config{Namespace: server.Prefix(t)})
 	users := mustNew(t, a, "user", loadText[int], cache.Policy{TTL: time.Hour})
 	ctx := context.Background()
@@ -41,8 +41,8 @@ func TestGet_ExactCommands(t *testing.T) {
 		_, err := users.Update(ctx, 1, func(context.Context) (string, error) { return "new", nil })
 		return err
 	}
-	teachFills(t, server)
-	if err := errors.Join(get(0)(), update(), users.Invalidate(ctx, 0, 1), get(0)()); err != nil { // teaches the scripts to the server
+	loadFillScripts(t, server)
+	if err := errors.Join(get(0)(), update(), users.Invalidate(ctx, 0, 1), get(0)()); err != nil { // loads the scripts
 		t.Fatal(err)
 	}
 	a.Idle(t)
@@ -64,8 +64,8 @@ func TestGet_ExactCommands(t *testing.T) {
 	expect("a miss on a server that lost the scripts", 4, map[string]int{"get": 1, "set": 1, "evalsha": 1, "eval": 1}, get(2))
 }
 
-// open opens a client that the end of the test closes, and waits until it has looked at Redis. It
-// has no bus, unless config says how often it beats.
+// open opens a client for the duration of the test, and waits for its first contact with Redis. It has a bus
+// only if config sets Heartbeat.
 func open(t *testing.T, rdb redis.UniversalClient, config cache.Config) *cache.Client {
 	t.Helper()
 	if config.Heartbeat == 0 {
@@ -76,7 +76,7 @@ func open(t *testing.T, rdb redis.UniversalClient, config cache.Config) *cache.C
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if err := client.Close(); err != nil && !errors.Is(err, cache.ErrUnconfirmed) { // of a test that broke Redis
+		if err := client.Close(); err != nil && !errors.Is(err, cache.ErrUnconfirmed) { // expected if the test broke Redis
 			t.Error(err)
 		}
 	})
@@ -94,7 +94,7 @@ func mustNew[K comparable, V any](t *testing.T, client *cache.Client, name strin
 	return c
 }
 
-// loadText finds a row for every key.
+// loadText returns a row for every key.
 func loadText[K comparable](_ context.Context, keys []K) (map[K]string, error) {
 	rows := make(map[K]string, len(keys))
 	for _, key := range keys {

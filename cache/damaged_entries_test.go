@@ -17,12 +17,12 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// badKey counts the entries of Redis that could not be used.
+// badKey counts the unusable Redis entries.
 func badKey(s cache.Stats) uint64 {
 	return s.BadFrames + s.ForeignFrames + s.WrongTypes + s.DecodeErrors
 }
 
-// payloadOf is how a record is stored in Redis.
+// payloadOf returns the encoding of a record.
 func payloadOf(t *testing.T, row record) string {
 	t.Helper()
 	raw, err := json.Marshal(row)
@@ -32,7 +32,7 @@ func payloadOf(t *testing.T, row record) string {
 	return string(raw)
 }
 
-// rawValue returns the bytes that stand in Redis for a row of version 1.
+// rawValue returns the bytes in Redis for a row of version 1.
 func rawValue(t *testing.T, rows *cache.Cache[string, record], key string) string {
 	t.Helper()
 	if err := rows.Set(t.Context(), key, record{key, 1}); err != nil {
@@ -59,7 +59,7 @@ func TestFormat_UnreadableEntryIsReplaced(t *testing.T) {
 	t.Run("Write", caseBadUnderAWrite)
 }
 
-// plant gives a function that puts a string at a physical key.
+// plant returns a function that stores a string at a physical key.
 func plant(raw string) func(*redis.Client, string) error {
 	return func(rdb *redis.Client, physical string) error {
 		return rdb.Set(context.Background(), physical, raw, 10*time.Minute).Err()
@@ -89,12 +89,12 @@ func caseBadBytes(t *testing.T) {
 			return rdb.Expire(ctx, physical, 10*time.Minute).Err()
 		}
 	}
-	// "good" is the key itself, so that what is right about the bytes is right indeed.
+	// "good" is the key under test, so the undamaged parts of its entry are valid.
 	for name, plant := range map[string]func(*redis.Client, string) error{
 		"garbage":                  plant("garbage"),
-		"a cut header":             plant(good[:len(good)/3]),
+		"a truncated header":       plant(good[:len(good)/3]),
 		"a header alone":           plant(header),
-		"a cut payload":            plant(good[:len(good)-1]),
+		"a truncated payload":      plant(good[:len(good)-1]),
 		"a byte too many":          plant(good + "x"),
 		"a payload of other shape": plant(header + strings.Repeat("x", len(payload))),
 		"a payload of other type":  plant(header + `"` + strings.Repeat("x", len(payload)-2) + `"`),
@@ -140,13 +140,13 @@ func caseBadBytes(t *testing.T) {
 				t.Errorf("%d bad entries on A, %d on B; want 1 and 0: %+v", n, m, a.Stats())
 			}
 			if ms := pttlOf(t, physical); ms <= 0 || ms > 60_000 {
-				t.Errorf("PTTL is %d: the entry was not replaced by one of ours", ms)
+				t.Errorf("PTTL is %d: the entry was not replaced", ms)
 			}
 		})
 	}
 }
 
-// caseBadLength: bytes that the codec would take are not taken when they are too few or too many.
+// caseBadLength checks that an entry of the wrong length is rejected even if the codec would accept it.
 func caseBadLength(t *testing.T) {
 	in, ctx := openPeer(t, newNamespace(t)), t.Context()
 	rows := newCache(t, in, cache.Single(func(context.Context, string) (string, error) { return "loaded", nil }), cache.Policy{TTL: time.Minute})
@@ -175,9 +175,8 @@ func caseBadLength(t *testing.T) {
 	}
 }
 
-// TestFormat_DamagedHeaderIsRepaired_Long flips each bit of the header alone. Whatever it was, one load repairs it, if
-// one is needed at all. But for schema and format: an entry that seems to belong to a newer release
-// is left alone.
+// TestFormat_DamagedHeaderIsRepaired_Long flips each header bit in turn. At most one load repairs the entry,
+// unless it now appears to belong to a newer schema or format, which is never overwritten.
 func TestFormat_DamagedHeaderIsRepaired_Long(t *testing.T) {
 	redistest.Slow(t)
 	namespace, source, ctx := newNamespace(t), newRecords("k"), t.Context()
@@ -208,12 +207,12 @@ func TestFormat_DamagedHeaderIsRepaired_Long(t *testing.T) {
 			continue
 		}
 		if r, err := b.GetResult(ctx, "k"); err != nil || r.Value != (record{"k", 1}) || r.Tier != cache.TierRedis {
-			t.Errorf("%s: after A had it by way of %v (%v), B got %+v, %v; want the row from Redis", what, r.Tier, r.Why, r, err)
+			t.Errorf("%s: after A read it from %v (%v), B got %+v, %v; want the row from Redis", what, r.Tier, r.Why, r, err)
 		}
 		repaired += source.calls() - calls
 	}
 	if newer != 16+5 || repaired < 8*30 {
-		t.Errorf("%d bits made the entry one of a newer release, %d made it unreadable: this proves little", newer, repaired)
+		t.Errorf("%d bits made the entry look newer and %d made it unreadable: too few to be meaningful", newer, repaired)
 	}
 }
 
@@ -250,7 +249,7 @@ func caseBadInABatch(t *testing.T) {
 	}
 }
 
-// caseBadUnderAWrite: Set and Update replace what cannot be read, and Invalidate removes it.
+// caseBadUnderAWrite checks that Set and Update replace an unreadable entry, and that Invalidate removes it.
 func caseBadUnderAWrite(t *testing.T) {
 	in, ctx := openPeer(t, newNamespace(t)), t.Context()
 	rows := newCache(t, in, newRecords().load, cache.Policy{TTL: time.Minute})
@@ -279,7 +278,7 @@ func caseBadUnderAWrite(t *testing.T) {
 			in.DropLocal()
 			if name == "Invalidate" {
 				if existing(t, physical) != 0 {
-					t.Errorf("%s, list %v: something is left", name, list)
+					t.Errorf("%s, list %v: the entry remains", name, list)
 				}
 			} else if r, err := rows.GetResult(ctx, "k"); err != nil || r.Value.Version != 7 || r.Tier != cache.TierRedis {
 				t.Errorf("%s, list %v: %+v, %v; want the new value from Redis", name, list, r, err)

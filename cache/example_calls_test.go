@@ -60,7 +60,7 @@ func ExampleCache_Invalidate() {
 	// Invalidate after the commit, even if the request was canceled.
 	err := users.Invalidate(context.WithoutCancel(ctx), 42, 43)
 	if errors.Is(err, cache.ErrUnconfirmed) {
-		fmt.Println("Redis is away: retried in the background, and this process knows already")
+		fmt.Println("Redis is unavailable: retried in the background, and already applied in this process")
 	}
 	fmt.Println(err)
 	// Output: <nil>
@@ -100,10 +100,10 @@ func ExampleCache_Fetch() {
 func ExampleResilient() {
 	client, done := exampleClient()
 	defer done()
-	away := false
+	disconnect := false
 	load := cache.Single(func(ctx context.Context, id int) (string, error) {
-		if away {
-			return "", errors.New("the database is away")
+		if disconnect {
+			return "", errors.New("the database is down")
 		}
 		return "a price", nil
 	})
@@ -118,7 +118,7 @@ func ExampleResilient() {
 	ctx := context.Background()
 	_, err = prices.Get(ctx, 1)
 	fmt.Println(err)
-	away = true
+	disconnect = true
 	for r := (cache.Result[string]{}); !r.Stale && err == nil; {
 		r, err = prices.GetResult(ctx, 1)
 		if r.Stale {

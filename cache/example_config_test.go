@@ -119,7 +119,7 @@ func ExamplePanicError() {
 	// Output: a fault of the loader true
 }
 
-// points keeps a point as 16 bytes.
+// points encodes a point in 16 bytes.
 type points struct{}
 
 func (points) Append(dst []byte, p [2]int64) ([]byte, error) {

@@ -11,7 +11,7 @@ import (
 // exampleDB returns a database that answers every query with the users whose ids are its arguments.
 func exampleDB() *sql.DB { return sql.OpenDB(connector{}) }
 
-// connector makes the connections of that database.
+// connector opens connections to the example database.
 type connector struct{}
 
 func (connector) Connect(context.Context) (driver.Conn, error) { return connection{}, nil }
@@ -33,7 +33,7 @@ func (connection) QueryContext(_ context.Context, _ string, ids []driver.NamedVa
 	return found, nil
 }
 
-// resultSet is what is left to read of an answer.
+// resultSet holds the unread rows of a query.
 type resultSet struct{ users []User }
 
 func (*resultSet) Columns() []string { return []string{"id", "name"} }

@@ -18,7 +18,7 @@ type User struct {
 	Name string
 }
 
-// table stands for the database.
+// table simulates the database.
 var table = map[int64]User{42: {42, "Ada"}, 43: {43, "Grace"}}
 
 // loadUsers reads rows from the source: SELECT ... WHERE id IN (...).
@@ -145,8 +145,7 @@ func exampleClient() (*cache.Client, func()) {
 		panic(err)
 	}
 	rdb := redis.NewClient(&redis.Options{Addr: server.Addr()})
-	// Here Redis shares the processor with all the rest, and may answer late; and there is no other
-	// process to hear of.
+	// The example has no other processes, so it needs no bus. Its Redis shares the CPU and may reply late.
 	client, err := cache.Open(rdb, cache.Config{ReadBudget: 10 * time.Second, WriteBudget: 10 * time.Second, Heartbeat: cache.Off})
 	if err != nil {
 		panic(err)

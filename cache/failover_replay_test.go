@@ -12,9 +12,9 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// forgotten checks that a value that came back with a new master is soon gone from it, and served to
-// nobody who has heard of its end.
-func (p *pair) forgotten(t *testing.T, master *redistest.Server, key, old, want string) {
+// awaitPurged checks that a value restored by a failover is soon deleted, and is not served by an instance
+// that knows of its invalidation.
+func (p *pair) awaitPurged(t *testing.T, master *redistest.Server, key, old, want string) {
 	t.Helper()
 	physical := p.a.PhysicalKey(t, key)
 	gone := func() bool {
@@ -26,7 +26,7 @@ func (p *pair) forgotten(t *testing.T, master *redistest.Server, key, old, want 
 	}
 	for _, i := range []*instance{p.a, p.b} {
 		i.client.DropLocal()
-		i.comes(t, key, want)
+		i.awaitChange(t, key, want)
 	}
 }
 
@@ -40,32 +40,32 @@ func TestReplay_FailoverThatLosesADelete(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := redistest.StartSentinel(t)
-			p := newPair(t, sentinelOf(s, time.Second), mode{local: true, bus: true}, hasty)
+			p := newPair(t, sentinelOf(s, time.Second), mode{local: true, bus: true}, shortBudgets)
 			p.both(t, "k", v0)
 			replica := s.Replica()
 			replica.CatchUp(t)
-			mustDo(t, replica.Admin().ReplicaOf(t.Context(), "127.0.0.1", "1").Err()) // it hears of nothing any more
+			mustDo(t, replica.Admin().ReplicaOf(t.Context(), "127.0.0.1", "1").Err()) // stop replication
 			p.put("k", v1)
 			mustDo(t, invalidate(p.a))
-			p.a.comes(t, "k", v1)
+			p.a.awaitChange(t, "k", v1)
 			p.a.client.Idle(t)
 			s.KillMaster(t)
 			if s.Master() != replica {
 				t.Fatal("the replica was not promoted")
 			}
-			if name == "InvalidateAll" { // what is void stays in Redis, and is served to nobody
+			if name == "InvalidateAll" { // the entry stays in Redis but is never served
 				p.newcomer(t, "k", v1)
 				return
 			}
-			p.forgotten(t, replica, "k", v0, v1)
+			p.awaitPurged(t, replica, "k", v0, v1)
 		})
 	}
 }
 
-// newcomer checks that a process that has heard of nothing soon gets a value too.
+// newcomer checks that a new process soon gets the value too.
 func (p *pair) newcomer(t *testing.T, key, want string) {
 	t.Helper()
-	late := p.open(t, new(door), 0)
+	late := p.open(t, new(dialGate), 0)
 	eventually(t, "a new process answers with "+want, func() bool {
 		late.client.DropLocal()
 		return late.look(t, key) == want
@@ -77,19 +77,19 @@ func TestReplay_ClusterNodeRestartsFromASnapshot(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	c := redistest.StartCluster(t, "--cluster-require-full-coverage", "no")
-	p := newPair(t, clusterOf(c, time.Second), mode{local: true, bus: true}, hasty)
+	p := newPair(t, clusterOf(c, time.Second), mode{local: true, bus: true}, shortBudgets)
 	key := "k"
 	node := c.NodeFor(p.a.PhysicalKey(t, key))
 	p.both(t, key, v0)
 	old := node.Admin().Dump(t.Context(), p.a.PhysicalKey(t, key)).Val()
 	p.changes(t, p.a, key, v1)
-	p.a.comes(t, key, v1)
+	p.a.awaitChange(t, key, v1)
 	p.a.client.Idle(t)
 	node.Kill(t)
 	c.AwaitDead(t, node)
 	eventually(t, "its breaker is open", func() bool {
 		p.a.client.DropLocal()
-		p.a.says(t, key, v1)
+		p.a.expect(t, key, v1)
 		return p.a.client.Stats().OpenBreakers > 0
 	})
 	node.StartAgain(t)
@@ -100,5 +100,5 @@ func TestReplay_ClusterNodeRestartsFromASnapshot(t *testing.T) {
 		_, err := p.a.Get(t.Context(), key)
 		return err == nil && p.a.client.Stats().OpenBreakers == 0
 	})
-	p.forgotten(t, node, key, v0, v1)
+	p.awaitPurged(t, node, key, v0, v1)
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// isUnavailable checks an error.
+// isUnavailable checks that err wraps ErrUnavailable.
 func isUnavailable(t testing.TB, what string, err error) {
 	t.Helper()
 	if !errors.Is(err, cache.ErrUnavailable) {
@@ -20,37 +20,37 @@ func isUnavailable(t testing.TB, what string, err error) {
 	}
 }
 
-// keeping makes an instance keep what it loads without Redis for longer than any test.
-func keeping(s *setup) { s.config.DegradedTTL = time.Hour }
+// longDegradedTTL caches values loaded without Redis for longer than any test runs.
+func longDegradedTTL(s *setup) { s.config.DegradedTTL = time.Hour }
 
-// strict lets nobody answer in Redis' place.
+// strict disables the fallback to the loader.
 func strict(s *setup) { s.policy.Fallback = cache.FallbackError }
 
 func TestFallback_ErrorDoesNotCallTheLoader(t *testing.T) {
 	redistest.Slow(t)
 	w := newWorld(t)
-	a, proxy, away := w.cutOff(t, strict, once)
+	a, proxy, disconnect := w.cutOff(t, strict, once)
 	for _, key := range []string{"here", "k", "bypassed"} {
 		w.put(key, v1)
 	}
-	a.mustGetFrom(t, "here", v1, cache.TierLoader) // a miss, which Redis has confirmed
+	a.mustGetFrom(t, "here", v1, cache.TierLoader) // a miss confirmed by Redis
 	a.client.Idle(t)
 	a.mustGetFrom(t, "here", v1, cache.TierLocal)
 	mustDo(t, a.Set(t.Context(), "bypassed", v1))
 	before := w.loads()
 
-	away()
+	disconnect()
 	_, err := a.Get(t.Context(), "k")
 	isUnavailable(t, "Get", err)
 	r, err := a.GetResult(t.Context(), "k")
 	isUnavailable(t, "GetResult", err)
 	if r.Value != "" || r.Tier != 0 {
-		t.Errorf("%+v beside ErrUnavailable", r)
+		t.Errorf("%+v returned with ErrUnavailable", r)
 	}
 	values, err := a.GetMany(t.Context(), []string{"k", "here", "none"})
 	var failed *cache.KeyErrors[string]
 	if !errors.As(err, &failed) || len(failed.ByKey) != 2 || len(values) != 1 || values["here"] != v1 {
-		t.Fatalf("GetMany = %v, %v; want what is local, and errors for two keys", values, err)
+		t.Fatalf("GetMany = %v, %v; want the local values, and errors for two keys", values, err)
 	}
 	isUnavailable(t, "k in a batch", failed.ByKey["k"])
 	isUnavailable(t, "none in a batch", failed.ByKey["none"])
@@ -82,16 +82,16 @@ func TestFallback_ErrorDoesNotCallTheLoader(t *testing.T) {
 	a.client.Idle(t)
 	w.holds(t, a, "k", v1)
 	degraded := a.Stats().Degraded
-	a.mustGetFrom(t, "bypassed", v2, cache.TierLoader) // else what Redis did not delete could not be had for TTL
+	a.mustGetFrom(t, "bypassed", v2, cache.TierLoader) // otherwise the key would be unavailable until its TTL ends
 	if s := a.Stats(); s.Unavailable < 6 || s.Degraded != degraded+1 {
 		t.Errorf("%d keys count as unavailable, %d more as degraded; want 6 or more, and 1", s.Unavailable, s.Degraded-degraded)
 	}
 	if _, err := a.Get(t.Context(), "none"); !errors.Is(err, cache.ErrNotFound) {
-		t.Errorf("what the source lacks: %v", err)
+		t.Errorf("missing row: %v", err)
 	}
 }
 
-// A read that works and a lease that does not are no answer either.
+// A failed lease counts as unavailable even if the read succeeded.
 func TestFallback_ErrorWhenOnlyTheLeaseFails(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
 	a := w.instance(t, strict)
@@ -108,15 +108,14 @@ func TestFallback_ErrorWhenOnlyTheLeaseFails(t *testing.T) {
 
 func TestFallback_DegradedEntryIsKeptBriefly(t *testing.T) {
 	redistest.Slow(t)
-	// askOften asks 100 times for a key that the source has and one that it lacks, and tells how
-	// often the loader was called.
+	// askOften reads an existing and a missing key 100 times, and returns the number of loads.
 	askOften := func(t *testing.T, w *world, a *instance, want string) (loads int) {
 		t.Helper()
 		before := w.loads()
 		for range 100 {
 			a.mustGet(t, "k", want)
 			if _, err := a.Get(t.Context(), "none"); !errors.Is(err, cache.ErrNotFound) {
-				t.Fatalf("what the source lacks: %v", err)
+				t.Fatalf("missing row: %v", err)
 			}
 			if m, err := a.GetMany(t.Context(), []string{"none", "k"}); len(m) != 1 || m["k"] != want || err != nil {
 				t.Fatalf("GetMany = %v, %v", m, err)
@@ -126,14 +125,14 @@ func TestFallback_DegradedEntryIsKeptBriefly(t *testing.T) {
 	}
 	t.Run("without a bus", func(t *testing.T) {
 		w := newWorld(t)
-		a, _, away := w.cutOff(t, keeping)
+		a, _, disconnect := w.cutOff(t, longDegradedTTL)
 		w.put("k", v1)
-		away()
+		disconnect()
 		if n := askOften(t, w, a, v1); n != 2 {
 			t.Errorf("%d loads of two keys", n)
 		}
 		if s := a.Stats(); s.Degraded != 2 || s.LocalFills != 2 || s.Fills != 0 || s.Unavailable != 0 {
-			t.Errorf("%+v; want two degraded keys, kept here alone", s)
+			t.Errorf("%+v; want two degraded keys, cached only locally", s)
 		}
 		for _, key := range []string{"k", "none"} {
 			if raw := w.raw(t, a, key); raw != "" {
@@ -141,22 +140,22 @@ func TestFallback_DegradedEntryIsKeptBriefly(t *testing.T) {
 			}
 		}
 	})
-	t.Run("with a bus that does not hear", func(t *testing.T) {
+	t.Run("with a bus that is down", func(t *testing.T) {
 		w := newWorld(t)
-		a, _, away := w.cutOff(t, beating(soonBeat))
+		a, _, disconnect := w.cutOff(t, withHeartbeat(fastHeartbeat))
 		w.put("k", v1)
 		a.awaitLive(t)
-		away()
-		a.awaitSilent(t)
-		if n := askOften(t, w, a, v1); n > 4 { // twice, if the loss was told late
+		disconnect()
+		a.awaitBusDown(t)
+		if n := askOften(t, w, a, v1); n > 4 { // twice each, if the gap was reported late
 			t.Errorf("%d loads of two keys", n)
 		}
 	})
 	t.Run("unless there is no local tier", func(t *testing.T) {
 		w := newWorld(t)
-		a, _, away := w.cutOff(t, keeping, localTTL(cache.Off))
+		a, _, disconnect := w.cutOff(t, longDegradedTTL, localTTL(cache.Off))
 		w.put("k", v1)
-		away()
+		disconnect()
 		for range 3 {
 			a.mustGetFrom(t, "k", v1, cache.TierLoader)
 		}
@@ -164,22 +163,22 @@ func TestFallback_DegradedEntryIsKeptBriefly(t *testing.T) {
 			t.Errorf("%d loads, %d of them degraded, %d fills; want 3, 3 and none", w.loads(), s.Degraded, s.LocalFills)
 		}
 	})
-	t.Run("unless absence is not to be kept", func(t *testing.T) {
+	t.Run("unless negative caching is off", func(t *testing.T) {
 		w := newWorld(t)
-		a, _, away := w.cutOff(t, keeping, func(s *setup) { s.policy.NegativeTTL = cache.Off })
-		away()
+		a, _, disconnect := w.cutOff(t, longDegradedTTL, func(s *setup) { s.policy.NegativeTTL = cache.Off })
+		disconnect()
 		for range 3 {
 			if _, err := a.Get(t.Context(), "none"); !errors.Is(err, cache.ErrNotFound) {
-				t.Errorf("what the source lacks: %v", err)
+				t.Errorf("missing row: %v", err)
 			}
 		}
 		if n := w.loads(); n != 3 {
 			t.Errorf("%d loads, want 3", n)
 		}
 	})
-	t.Run("also past a Redis that is well, while a delete is pending", func(t *testing.T) {
+	t.Run("also with a healthy Redis while a delete is pending", func(t *testing.T) {
 		w := newWorld(t)
-		a := w.instance(t, valved, once, keeping)
+		a := w.instance(t, valved, once, longDegradedTTL)
 		mustDo(t, a.Set(t.Context(), "k", v1))
 		w.put("k", v2)
 		a.unconfirmed(t, "k")
@@ -193,7 +192,7 @@ func TestFallback_DegradedEntryIsKeptBriefly(t *testing.T) {
 			loads := 0
 			users := mustNew(t, dial(), "user", func(ctx context.Context, keys []int) (map[int]string, error) {
 				loads++
-				time.Sleep(2 * time.Second) // which do not count
+				time.Sleep(2 * time.Second) // hits must not extend the TTL
 				return loadText(ctx, keys)
 			}, cache.Policy{TTL: time.Hour, Jitter: cache.Off})
 			server.SetError("LOADING Redis is loading the dataset in memory")
@@ -210,7 +209,7 @@ func TestFallback_DegradedEntryIsKeptBriefly(t *testing.T) {
 	})
 }
 
-// What is kept without Redis is void by what voids any local entry.
+// Entries cached without Redis are invalidated like any other local entry.
 
 func TestFallback_InvalidateRemovesDegradedEntries(t *testing.T) {
 	redistest.Slow(t)
@@ -219,9 +218,9 @@ func TestFallback_InvalidateRemovesDegradedEntries(t *testing.T) {
 		for name, change := range changes {
 			t.Run(name, func(t *testing.T) {
 				w := newWorld(t)
-				a, _, away := w.cutOff(t, keeping, once)
+				a, _, disconnect := w.cutOff(t, longDegradedTTL, once)
 				w.put("k", v1)
-				away()
+				disconnect()
 				a.mustGetFrom(t, "k", v1, cache.TierLoader)
 				a.mustGetFrom(t, "k", v1, cache.TierLocal)
 				if err := change(t.Context(), w, a, "k", v2); name != "a failed Update that committed" {
@@ -237,14 +236,14 @@ func TestFallback_InvalidateRemovesDegradedEntries(t *testing.T) {
 	})
 	t.Run("loaded meanwhile", func(t *testing.T) {
 		w := newWorld(t)
-		a, _, away := w.cutOff(t, keeping, once)
+		a, _, disconnect := w.cutOff(t, longDegradedTTL, once)
 		w.put("k", v1)
-		away()
+		disconnect()
 		gate, reader := w.startHeld(t, a, "k")
 		w.put("k", v2)
 		isUnconfirmed(t, "Invalidate", a.Invalidate(t.Context(), "k"))
 		gate.open()
-		receive(t, "who came before", reader).oneOf(t, v1, v2)
+		receive(t, "the earlier caller", reader).oneOf(t, v1, v2)
 		a.client.Idle(t)
 		a.mustGetFrom(t, "k", v2, cache.TierLoader)
 		a.mustGetFrom(t, "k", v2, cache.TierLocal)
@@ -254,8 +253,8 @@ func TestFallback_InvalidateRemovesDegradedEntries(t *testing.T) {
 	})
 	t.Run("a row that was absent", func(t *testing.T) {
 		w := newWorld(t)
-		a, _, away := w.cutOff(t, keeping, once)
-		away()
+		a, _, disconnect := w.cutOff(t, longDegradedTTL, once)
+		disconnect()
 		for range 2 {
 			_, _ = a.Get(t.Context(), "k")
 		}
@@ -265,11 +264,11 @@ func TestFallback_InvalidateRemovesDegradedEntries(t *testing.T) {
 	})
 }
 
-// readless makes an instance whose reads of Redis fail, and whose bus hears all the same.
-func (w *world) readless(t testing.TB) *instance {
+// withFailingReads returns an instance whose Redis reads fail while its bus stays live.
+func (w *world) withFailingReads(t testing.TB) *instance {
 	t.Helper()
 	proxy := redistest.NewProxy(t, w.server.Addr())
-	i := w.instance(t, through(proxy), beating(rareBeat))
+	i := w.instance(t, through(proxy), withHeartbeat(slowHeartbeat))
 	i.awaitLive(t)
 	proxy.DropReply(1<<30, "get\r\n", false)
 	return i
@@ -278,7 +277,7 @@ func (w *world) readless(t testing.TB) *instance {
 func TestFallback_BusRemovesDegradedEntries(t *testing.T) {
 	t.Run("kept before", func(t *testing.T) {
 		w := newWorld(t)
-		a, b := w.instance(t, beating(rareBeat)), w.readless(t)
+		a, b := w.instance(t, withHeartbeat(slowHeartbeat)), w.withFailingReads(t)
 		w.put("k", v1)
 		b.mustGetFrom(t, "k", v1, cache.TierLoader)
 		for range 20 {
@@ -293,20 +292,20 @@ func TestFallback_BusRemovesDegradedEntries(t *testing.T) {
 	})
 	t.Run("loaded meanwhile", func(t *testing.T) {
 		w := newWorld(t)
-		a, b := w.instance(t, beating(rareBeat)), w.readless(t)
+		a, b := w.instance(t, withHeartbeat(slowHeartbeat)), w.withFailingReads(t)
 		w.put("k", v1)
 		gate, reader := w.startHeld(t, b, "k")
 		w.change(t, a, "k", v2)
 		eventually(t, "the message", func() bool { return b.Stats().Received == 1 })
 		gate.open()
-		receive(t, "who came before", reader).oneOf(t, v1, v2)
+		receive(t, "the earlier caller", reader).oneOf(t, v1, v2)
 		b.client.Idle(t)
 		b.mustGetFrom(t, "k", v2, cache.TierLoader)
 		b.mustGetFrom(t, "k", v2, cache.TierLocal)
 	})
 	t.Run("by a gap", func(t *testing.T) {
 		w := newWorld(t)
-		b := w.readless(t)
+		b := w.withFailingReads(t)
 		w.put("k", v1)
 		b.mustGetFrom(t, "k", v1, cache.TierLoader)
 		b.mustGetFrom(t, "k", v1, cache.TierLocal)

@@ -11,7 +11,7 @@ import (
 
 const (
 	everywhere = "standalone sentinel cluster"
-	noSentinel = "standalone cluster" // where Sentinel would promote the replica, which is another fault
+	noSentinel = "standalone cluster" // Sentinel would promote the replica, which is a different fault
 )
 
 var faults = []fault{
@@ -28,18 +28,18 @@ var faults = []fault{
 		reads: byLoader, writes: written, counted: "nothing / transport", breaker: closed,
 	},
 	{
-		name: "black hole", on: everywhere, coverage: "yes", hangs: true, begin: onWays((*redistest.Proxy).BlackHole, func(p *redistest.Proxy) { p.Heal() }),
+		name: "black hole", on: everywhere, coverage: "yes", hangs: true, begin: onProxies((*redistest.Proxy).BlackHole, func(p *redistest.Proxy) { p.Heal() }),
 		reads: byLoader, writes: unconfirmed, counted: "timeout", breaker: opens,
 	},
 	{
-		name: "300 ms slow", on: everywhere, coverage: "yes", hangs: true, begin: onWays(
+		name: "300 ms slow", on: everywhere, coverage: "yes", hangs: true, begin: onProxies(
 			func(p *redistest.Proxy) { p.Delay(redistest.ToClient, 300*time.Millisecond) },
 			func(p *redistest.Proxy) { p.Delay(redistest.ToClient, 0) },
 		),
 		reads: byLoader, writes: unconfirmed, counted: "timeout", breaker: opens,
 	},
 	{
-		name: "connections refused", on: everywhere, coverage: "yes", hangs: true, begin: onWays(
+		name: "connections refused", on: everywhere, coverage: "yes", hangs: true, begin: onProxies(
 			func(p *redistest.Proxy) { p.Refuse(true); p.Cut() },
 			func(p *redistest.Proxy) { p.Refuse(false) },
 		),
@@ -99,7 +99,7 @@ var faults = []fault{
 	},
 }
 
-// onNodes disturbs all servers.
+// onNodes applies a fault to every server.
 func onNodes(begin, end func(*redistest.Server, testing.TB)) func(*testing.T, *faultyRedis) func() {
 	return func(t *testing.T, w *faultyRedis) func() {
 		for _, node := range w.nodes() {
@@ -118,11 +118,11 @@ func onNodes(begin, end func(*redistest.Server, testing.TB)) func(*testing.T, *f
 	}
 }
 
-// onWays disturbs the ways to all servers.
-func onWays(begin, end func(*redistest.Proxy)) func(*testing.T, *faultyRedis) func() {
+// onProxies applies a fault to every proxy.
+func onProxies(begin, end func(*redistest.Proxy)) func(*testing.T, *faultyRedis) func() {
 	return func(_ *testing.T, w *faultyRedis) func() {
-		w.ways(begin)
-		return func() { w.ways(end) }
+		w.eachProxy(begin)
+		return func() { w.eachProxy(end) }
 	}
 }
 
@@ -134,7 +134,7 @@ func admin(begin, end []any) func(*testing.T, *faultyRedis) func() {
 	)
 }
 
-// busy runs a script without end on all servers, until it is killed.
+// busy runs an endless script on every server until it is killed.
 var busy = onNodes(
 	func(s *redistest.Server, t testing.TB) {
 		ctx := t.Context()
@@ -145,7 +145,7 @@ var busy = onNodes(
 	func(s *redistest.Server, t testing.TB) { mustDo(t, s.Admin().ScriptKill(t.Context()).Err()) },
 )
 
-// deadMaster kills the first node of a cluster, and waits until the others know.
+// deadMaster kills the first cluster node and waits until the others detect it.
 func deadMaster(t *testing.T, w *faultyRedis) func() {
 	dead := w.cluster.Nodes()[0]
 	dead.Kill(t)
@@ -156,6 +156,6 @@ func deadMaster(t *testing.T, w *faultyRedis) func() {
 	}
 }
 
-// onDead and onLiving want keys of the node that dies, or of the others.
+// onDead and onLiving select keys on the dead node or on the others.
 func onDead(w *faultyRedis, node *redistest.Server) bool   { return node == w.cluster.Nodes()[0] }
 func onLiving(w *faultyRedis, node *redistest.Server) bool { return !onDead(w, node) }

@@ -18,25 +18,25 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// faultyRedis is a Redis that can fail in many ways, and two instances on it. Their Redis
-// clients have go-redis' own time-outs and retries, on which nothing may depend.
+// faultyRedis is a Redis with fault injection, and two instances that use it. Their clients have go-redis's
+// default timeouts and retries, which must not affect the cache.
 type faultyRedis struct {
 	*source
 	namespace string
-	budgets   [2]time.Duration // for reads, for writes
+	budgets   [2]time.Duration // read and write
 	server    *redistest.Server
 	sentinel  *redistest.Sentinel
 	cluster   *redistest.Cluster
-	rdb       redis.UniversalClient // of a
+	rdb       redis.UniversalClient // the client of a
 	a, b      *instance
 
 	test    testing.TB
 	mu      sync.Mutex
-	proxies map[string]*redistest.Proxy // by the address they lead to
+	proxies map[string]*redistest.Proxy // by target address
 }
 
-// newSickRedis starts a Redis of a kind.
-func newSickRedis(t testing.TB, on, coverage string, budgets [2]time.Duration) *faultyRedis {
+// newFaultyRedis starts a Redis with the given topology.
+func newFaultyRedis(t testing.TB, on, coverage string, budgets [2]time.Duration) *faultyRedis {
 	w := &faultyRedis{
 		source: &source{rows: map[string]string{}}, namespace: "faultyRedis", budgets: budgets, test: t, proxies: map[string]*redistest.Proxy{},
 	}
@@ -47,8 +47,7 @@ func newSickRedis(t testing.TB, on, coverage string, budgets [2]time.Duration) *
 		w.sentinel = redistest.StartSentinel(t)
 	case "cluster":
 		w.cluster = redistest.StartCluster(t, "--cluster-require-full-coverage", coverage)
-		// With a dead node that holds the epoch, Redis is of no use to the whole cache: see
-		// TestInvalidateAll_EpochNodeIsDown.
+		// Keep the epoch off the node that dies; TestInvalidateAll_EpochNodeIsDown covers that case.
 		for n := 0; w.cluster.NodeFor(cache.EpochKey(w.namespace, "users")) == w.cluster.Nodes()[0]; n++ {
 			w.namespace = fmt.Sprint("faultyRedis-", n)
 		}
@@ -69,7 +68,7 @@ func (w *faultyRedis) nodes() []*redistest.Server {
 	return []*redistest.Server{w.server}
 }
 
-// client makes a Redis client whose connections all pass a proxy.
+// client returns a Redis client that connects through the proxies.
 func (w *faultyRedis) client(t testing.TB) redis.UniversalClient {
 	switch {
 	case w.cluster != nil:
@@ -96,14 +95,14 @@ func (w *faultyRedis) proxy(addr string) *redistest.Proxy {
 	return w.proxies[addr]
 }
 
-// ways does something with the proxies of all nodes.
-func (w *faultyRedis) ways(do func(*redistest.Proxy)) {
+// eachProxy calls do for the proxy of every node.
+func (w *faultyRedis) eachProxy(do func(*redistest.Proxy)) {
 	for _, node := range w.nodes() {
 		do(w.proxy(node.Addr()))
 	}
 }
 
-// open opens an instance whose bus hears.
+// open opens an instance and waits until its bus is live.
 func (w *faultyRedis) open(t testing.TB) (*instance, redis.UniversalClient) {
 	t.Helper()
 	rdb := w.client(t)
@@ -112,15 +111,15 @@ func (w *faultyRedis) open(t testing.TB) (*instance, redis.UniversalClient) {
 		DegradedTTL: 100 * time.Millisecond, Logger: slog.New(slog.DiscardHandler),
 	})
 	mustDo(t, err)
-	t.Cleanup(func() { client.Close() }) // a cache that could not be closed leaks, which is found
+	t.Cleanup(func() { client.Close() }) // a failed Close is caught by the leak check
 	users, err := cache.New(client, "users", w.load, cache.Policy{TTL: time.Hour})
 	mustDo(t, err)
 	i := &instance{Cache: users, client: client}
-	eventually(t, "a bus that hears", i.live)
+	eventually(t, "the bus is live", i.live)
 	return i, rdb
 }
 
-// keys returns the names of n rows, all of which stand on a node if there is one.
+// keys returns the names of n rows on the wanted nodes.
 func (w *faultyRedis) keys(t testing.TB, n int, wanted func(*faultyRedis, *redistest.Server) bool) (keys []string) {
 	for i := 0; len(keys) < n; i++ {
 		key := fmt.Sprint("row-", i)
@@ -131,19 +130,18 @@ func (w *faultyRedis) keys(t testing.TB, n int, wanted func(*faultyRedis, *redis
 	return keys
 }
 
-// fault is one way to fail, and what it does to calls. The table in the package comment is made
-// of it.
+// fault is a failure and its expected effect on calls. The table in docs/outages.md is generated from these.
 type fault struct {
 	name     string
-	on       string // the kinds of Redis on which it can happen
-	coverage string // of a cluster: whether full coverage is required
-	hangs    bool   // budgets end calls; they are short then, else so long that a busy machine does not look like this fault
+	on       string // the topologies to which it applies
+	coverage string // whether a cluster requires full coverage
+	hangs    bool   // calls end by timeout, so budgets are short; otherwise they are long, to tolerate a busy machine
 	begin    func(*testing.T, *faultyRedis) (end func())
-	wanted   func(*faultyRedis, *redistest.Server) bool // the nodes of the keys that are looked at; nil: any
+	wanted   func(*faultyRedis, *redistest.Server) bool // selects the nodes of the tested keys; nil means any
 
-	reads   string // who answers Get and GetMany
-	writes  string // what Update and Invalidate return
-	counted string // the kinds of error in ClientStats.RedisErrors; one of those divided by a slash
+	reads   string // the source of results for Get and GetMany
+	writes  string // the result of Update and Invalidate
+	counted string // the error kinds in ClientStats.RedisErrors; slashes separate alternatives
 	breaker string // opens, or stays closed
 }
 
@@ -156,7 +154,7 @@ const (
 	closed      = "-"
 )
 
-// row is the fault's line in the table of the package comment.
+// row returns the fault's line in the documented table.
 func (f *fault) row() string {
 	return strings.TrimRight(fmt.Sprintf("%-46s %-8s %-15s %-38s %s", f.name, f.reads, f.writes, f.counted, f.breaker), " ")
 }
@@ -175,8 +173,7 @@ func TestFaultMatrix_MatchesTheDocumentation(t *testing.T) {
 	}
 }
 
-// TestFaultMatrix_EveryFaultAndCall_Long is the fault matrix: each fault, on each kind of Redis on which it can happen, and
-// each call.
+// TestFaultMatrix_EveryFaultAndCall_Long runs each call under each fault, on every applicable topology.
 func TestFaultMatrix_EveryFaultAndCall_Long(t *testing.T) {
 	for _, f := range faults {
 		for _, on := range strings.Fields(f.on) {
@@ -193,7 +190,7 @@ func (f *fault) test(t *testing.T, on string) {
 	if f.hangs {
 		budgets = [2]time.Duration{100 * time.Millisecond, 250 * time.Millisecond}
 	}
-	w := newSickRedis(t, on, f.coverage, budgets)
+	w := newFaultyRedis(t, on, f.coverage, budgets)
 	keys := w.keys(t, 42, f.wanted)
 	updated, invalidated := keys[40], keys[41]
 	for _, key := range keys {
@@ -215,7 +212,7 @@ func (f *fault) test(t *testing.T, on string) {
 	f.counting(t, before, w.a.client.Stats())
 	end()
 
-	// Redis is used again, by all; what could not be deleted is gone.
+	// After recovery, all instances use Redis again and the pending deletes are applied.
 	for _, i := range []*instance{w.a, w.b} {
 		eventually(t, "Redis is used again", func() bool {
 			i.client.DropLocal()
@@ -225,12 +222,12 @@ func (f *fault) test(t *testing.T, on string) {
 		})
 	}
 	eventually(t, "nothing is pending", func() bool { return w.a.Stats().UnconfirmedKeys == 0 })
-	eventually(t, "a bus that hears", w.a.live)
+	eventually(t, "the bus is live", w.a.live)
 	fresh, _ := w.open(t)
 	for _, key := range []string{updated, invalidated} {
-		fresh.says(t, key, v2)
-		w.a.says(t, key, v2)
-		w.b.comes(t, key, v2)
+		fresh.expect(t, key, v2)
+		w.a.expect(t, key, v2)
+		w.b.awaitChange(t, key, v2)
 	}
 	eventually(t, "a healthy Redis", func() bool {
 		w.a.client.DropLocal()
@@ -240,7 +237,7 @@ func (f *fault) test(t *testing.T, on string) {
 	})
 }
 
-// bounded checks how long a call took. What go-redis waits by default is 5 s and more.
+// bounded checks the duration of a call. go-redis's own timeouts would take 5 s or more.
 func (w *faultyRedis) bounded(t *testing.T, call string, do func()) {
 	t.Helper()
 	began := time.Now()
@@ -250,7 +247,7 @@ func (w *faultyRedis) bounded(t *testing.T, call string, do func()) {
 	}
 }
 
-// reading checks who answers, while nobody holds the keys but Redis.
+// reading checks the source of results for keys that only Redis holds.
 func (f *fault) reading(t *testing.T, w *faultyRedis, keys []string) {
 	t.Helper()
 	tier := cache.TierRedis
@@ -277,15 +274,14 @@ func (f *fault) reading(t *testing.T, w *faultyRedis, keys []string) {
 		}
 	})
 	if loaded := w.loads() > loads; loaded != (f.reads == byLoader) {
-		t.Errorf("GetMany called the loader: %v; it is to come from: %s", loaded, f.reads)
+		t.Errorf("GetMany called the loader: %v; want results from: %s", loaded, f.reads)
 	}
 }
 
-// writing checks what writers are told, and that this instance serves what they wrote, whatever
-// that was.
+// writing checks the errors of writes, and that this instance reads its own writes regardless.
 func (f *fault) writing(t *testing.T, w *faultyRedis, updated, invalidated string) {
 	t.Helper()
-	told := func(call string, err error) {
+	checkErr := func(call string, err error) {
 		if f.writes == written && err != nil || f.writes == unconfirmed && !errors.Is(err, cache.ErrUnconfirmed) {
 			t.Errorf("%s: %v; want %s", call, err, f.writes)
 		}
@@ -295,15 +291,15 @@ func (f *fault) writing(t *testing.T, w *faultyRedis, updated, invalidated strin
 		if v != v2 {
 			t.Errorf("Update returned %q", v)
 		}
-		told("Update", err)
+		checkErr("Update", err)
 	})
 	w.put(invalidated, v2)
-	w.bounded(t, "Invalidate", func() { told("Invalidate", w.a.Invalidate(t.Context(), invalidated)) })
-	w.a.says(t, updated, v2)
-	w.a.says(t, invalidated, v2)
+	w.bounded(t, "Invalidate", func() { checkErr("Invalidate", w.a.Invalidate(t.Context(), invalidated)) })
+	w.a.expect(t, updated, v2)
+	w.a.expect(t, invalidated, v2)
 }
 
-// counting checks what was counted.
+// counting checks the error counters.
 func (f *fault) counting(t *testing.T, before map[string]uint64, stats cache.ClientStats) {
 	t.Helper()
 	kinds := map[string]bool{}
@@ -315,7 +311,7 @@ func (f *fault) counting(t *testing.T, before map[string]uint64, stats cache.Cli
 	opened := kinds["breaker_open"]
 	delete(kinds, "breaker_open")
 	if opened != (f.breaker == opens) {
-		t.Errorf("the breaker opened: %v; want that it %s: %v", opened, f.breaker, stats.RedisErrors)
+		t.Errorf("breaker opened: %v; want %s: %v", opened, f.breaker, stats.RedisErrors)
 	}
 	if len(kinds) == 0 {
 		kinds["nothing"] = true

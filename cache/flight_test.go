@@ -19,8 +19,7 @@ func TestGet_FirstCallerCancellationDoesNotFailOthers(t *testing.T) {
 	type traceKey struct{}
 	policy := cache.Policy{TTL: time.Minute}
 
-	// open makes a cache with a loader that hands out its context, honours it, and waits for the
-	// gate.
+	// open returns a cache whose loader exposes its context, honors it, and waits at a gate.
 	open := func(t *testing.T, namespace string) (in *peer, rows *cache.Cache[string, record], source *records, loads chan context.Context) {
 		source = newRecords("a", "b", "c")
 		loads = make(chan context.Context, 16)
@@ -101,10 +100,10 @@ func TestGet_FirstCallerCancellationDoesNotFailOthers(t *testing.T) {
 		}
 		letGo()
 		if a := receive(t, "a call returns", one); a.err != nil || a.value != (record{"a", 1}) {
-			t.Errorf("who joined by Get got %+v", a)
+			t.Errorf("the Get that joined got %+v", a)
 		}
 		if a := receive(t, "a call returns", many); a.err != nil || len(a.value) != 2 || a.value["b"] != (record{"b", 1}) || a.value["c"] != (record{"c", 1}) {
-			t.Errorf("who joined by GetMany got %+v", a)
+			t.Errorf("the GetMany that joined got %+v", a)
 		}
 		if source.calls() != 2 {
 			t.Errorf("%d loads, want 1 of a and b, 1 of c", source.calls())
@@ -124,10 +123,10 @@ func TestGet_FirstCallerCancellationDoesNotFailOthers(t *testing.T) {
 		if a := receive(t, "a call returns", first); !errors.Is(a.err, context.Canceled) {
 			t.Errorf("the first caller got %+v, want context.Canceled", a)
 		}
-		eventually(t, "the load is cancelled", func() bool { return loadCtx.Err() != nil })
+		eventually(t, "the load is canceled", func() bool { return loadCtx.Err() != nil })
 		letGo()
 		if row, err := rows.Get(t.Context(), "a"); err != nil || row != (record{"a", 1}) {
-			t.Errorf("who came after the last one left got %+v, %v", row, err)
+			t.Errorf("a caller after the last waiter left got %+v, %v", row, err)
 		}
 		in.Idle(t)
 	})
@@ -214,7 +213,7 @@ func TestGet_SharedFlightIsNotReused(t *testing.T) {
 	for n := range 16 {
 		callers.Go(func() {
 			for round := range 400 {
-				key := keys[(round+n%2)%len(keys)] // half of the callers ask for the same at once
+				key := keys[(round+n%2)%len(keys)] // half of the callers read the same key
 				if v, err := i.Get(ctx, key); v != key || err != nil {
 					t.Errorf("Get(%s) = %q, %v", key, v, err)
 					return
@@ -238,11 +237,11 @@ func TestGet_SharedFlightIsNotReused(t *testing.T) {
 	}
 	callers.Wait()
 	if n := i.Stats().Joined; n == 0 {
-		t.Error("nobody shared a flight: this shows nothing")
+		t.Error("no flight was shared, so nothing was tested")
 	}
 }
 
-// onceCodec is a codec that does something at its first Decode.
+// onceCodec runs a callback in its first Decode.
 type onceCodec struct {
 	times atomic.Int32
 	do    func()
@@ -282,7 +281,7 @@ func TestGet_AbortedReaderReleasesWaiters(t *testing.T) {
 			receive(t, "the next caller", start(func() (string, error) { return rows.Get(t.Context(), "k") })).must(t, v1)
 		})
 	}
-	t.Run("and those who share the flight learn of it", func(t *testing.T) {
+	t.Run("the flight's waiters get an error", func(t *testing.T) {
 		w := newWorld(t)
 		gate := newGate(t)
 		rows, err := cache.New(w.instance(t).client, "others", w.load, cache.Policy{TTL: time.Minute, LocalTTL: cache.Off},
@@ -301,7 +300,7 @@ func TestGet_AbortedReaderReleasesWaiters(t *testing.T) {
 		eventually(t, "the second caller joined", func() bool { return other.Stats().Joined == 1 })
 		gate.open()
 		var panicked *cache.PanicError
-		if a := receive(t, "the one who joined", joined); !errors.As(a.err, &panicked) {
+		if a := receive(t, "the joined caller", joined); !errors.As(a.err, &panicked) {
 			t.Errorf("%+v; want a PanicError", a)
 		}
 	})

@@ -16,10 +16,10 @@ func TestHedge_HungProcessDelaysOthersBriefly(t *testing.T) {
 	redistest.Slow(t)
 	w := newWorld(t)
 	hangs := newGate(t)
-	a := w.instance(t, beating(rareBeat), func(s *setup) {
+	a := w.instance(t, withHeartbeat(slowHeartbeat), func(s *setup) {
 		s.loader = func(ctx context.Context, _ []string) (map[string]string, error) { return nil, hangs.pass(ctx) }
 	})
-	b := w.instance(t, beating(rareBeat))
+	b := w.instance(t, withHeartbeat(slowHeartbeat))
 	w.put("k", v1)
 	w.put("usual", v0)
 	b.awaitLive(t)
@@ -68,12 +68,12 @@ func TestGet_LateJoinerHasItsOwnLoadTimeout(t *testing.T) {
 			})
 			first := i.startGet(t.Context(), "k")
 			receive(t, "the load that hangs", begun)
-			time.Sleep(limit / 2) // what the late one is late by
+			time.Sleep(limit / 2) // the delay of the second caller
 			late := start(func() (string, error) { return read(t.Context(), i) })
-			if a := receive(t, "who came first", first); !errors.Is(a.err, context.DeadlineExceeded) {
-				t.Errorf("who came first: %v", a)
+			if a := receive(t, "the first caller", first); !errors.Is(a.err, context.DeadlineExceeded) {
+				t.Errorf("the first caller: %v", a)
 			}
-			receive(t, "who came late", late).must(t, v1)
+			receive(t, "the late caller", late).must(t, v1)
 		})
 	}
 }

@@ -15,14 +15,13 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// source is a database: rows, a count of the calls that read them, and gates that hold such calls
-// back.
+// source is a fake database that counts its loads and can hold them at gates.
 type source struct {
 	mu    sync.Mutex
 	rows  map[string]string // guarded by mu
 	calls int               // guarded by mu
-	gates []*gate           // guarded by mu; for the calls to come, in order
-	err   error             // guarded by mu; what each call returns, if anything
+	gates []*gate           // guarded by mu; for future calls, in order
+	err   error             // guarded by mu; if set, returned by every call
 }
 
 // put changes a row.
@@ -32,7 +31,7 @@ func (s *source) put(key, value string) {
 	s.rows[key] = value
 }
 
-// fail lets each call to come return an error.
+// fail makes future calls return an error.
 func (s *source) fail(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -46,8 +45,7 @@ func (s *source) loads() int {
 	return s.calls
 }
 
-// hold makes the next call of the loader that has no gate yet wait between its read of the rows and
-// its return.
+// hold makes the next ungated load wait after it has read its rows.
 func (s *source) hold(t testing.TB) *gate {
 	g := newGate(t)
 	s.mu.Lock()
@@ -88,10 +86,10 @@ func (s *source) read(keys []string) (map[string]string, *gate, error) {
 	return rows, g, s.err
 }
 
-// gate is a place where something stops until the test lets it go on.
+// gate blocks a goroutine until the test opens it.
 type gate struct {
 	reached, opened chan struct{}
-	open            func() // may be called again
+	open            func() // idempotent
 }
 
 func newGate(t testing.TB) *gate {
@@ -101,13 +99,13 @@ func newGate(t testing.TB) *gate {
 	return g
 }
 
-// await returns when something stands at the gate.
+// await waits until a goroutine has reached the gate.
 func (g *gate) await(t testing.TB, what string) {
 	t.Helper()
 	receive(t, what, g.reached)
 }
 
-// pass stops at the gate.
+// pass blocks until the gate opens.
 func (g *gate) pass(ctx context.Context) error {
 	close(g.reached)
 	select {
@@ -125,7 +123,7 @@ func (g *gate) pass(ctx context.Context) error {
 // their name and arguments.
 type valve struct {
 	mu    sync.Mutex
-	holds []*holdup // guarded by mu
+	holds []*commandGate // guarded by mu
 
 	// A direct read runs in its caller's goroutine, where only a short socket deadline can interrupt it.
 	// A hook has no such deadline, so a test that cancels a held read sets expireDirect. Direct reads then
@@ -145,24 +143,24 @@ func (v *valve) expires(ctx context.Context, cmd redis.Cmder) bool {
 	return true
 }
 
-// holdup is a gate for the first command that matches.
-type holdup struct {
+// commandGate is a gate for the first matching command.
+type commandGate struct {
 	*gate
 	after bool
 	match func(ctx context.Context, cmd redis.Cmder) bool
 }
 
-// before holds the first matching command to come before it is sent.
-func (v *valve) before(t testing.TB, match func(context.Context, redis.Cmder) bool) *holdup {
-	return v.add(&holdup{gate: newGate(t), match: match})
+// before holds the next matching command before it is sent.
+func (v *valve) before(t testing.TB, match func(context.Context, redis.Cmder) bool) *commandGate {
+	return v.add(&commandGate{gate: newGate(t), match: match})
 }
 
-// after holds the first matching command to come when it has its reply.
-func (v *valve) after(t testing.TB, match func(context.Context, redis.Cmder) bool) *holdup {
-	return v.add(&holdup{gate: newGate(t), match: match, after: true})
+// after holds the reply to the next matching command.
+func (v *valve) after(t testing.TB, match func(context.Context, redis.Cmder) bool) *commandGate {
+	return v.add(&commandGate{gate: newGate(t), match: match, after: true})
 }
 
-func (v *valve) add(h *holdup) *holdup {
+func (v *valve) add(h *commandGate) *commandGate {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.holds = append(v.holds, h)
@@ -178,10 +176,10 @@ func (v *valve) releaseAll() {
 	v.holds = nil
 }
 
-// pass stops the commands of one round trip at the first hold-up that is meant for them.
+// pass holds a round trip at the first gate that matches one of its commands.
 func (v *valve) pass(ctx context.Context, after bool, cmds ...redis.Cmder) {
 	v.mu.Lock()
-	at := slices.IndexFunc(v.holds, func(h *holdup) bool {
+	at := slices.IndexFunc(v.holds, func(h *commandGate) bool {
 		return h.after == after && slices.ContainsFunc(cmds, func(cmd redis.Cmder) bool {
 			return (!after || executed(cmd)) && h.match(ctx, cmd)
 		})
@@ -235,7 +233,7 @@ func aRead(_ context.Context, cmd redis.Cmder) bool {
 	return cmd.Name() == "get" || cmd.Name() == "mget"
 }
 
-// aScript matches what is no read: leases, fills and deletes.
+// aScript matches all commands but reads: leases, fills and deletes.
 func aScript(_ context.Context, cmd redis.Cmder) bool {
 	return cmd.Name() == "evalsha" || cmd.Name() == "eval" || cmd.Name() == "set"
 }
@@ -253,7 +251,7 @@ func stringArgs(cmd redis.Cmder) (all []string) {
 	return all
 }
 
-// holds reports whether a text is among the arguments of a command.
+// holds reports whether text is among the arguments of a command.
 func holds(cmd redis.Cmder, text string) bool { return slices.Contains(stringArgs(cmd), text) }
 
 // scriptOn matches the leases, fills and deletes of a key.
@@ -269,25 +267,24 @@ func (i *instance) deleteOf(t testing.TB, key string) func(context.Context, redi
 }
 
 const (
-	// soonBeat makes a bus notice within a tenth of a second that it does not hear.
-	soonBeat = 30 * time.Millisecond
-	// rareBeat leaves a bus to what its connection says: no test takes that long.
-	rareBeat = time.Minute
+	// fastHeartbeat makes a bus detect silence within 100 ms.
+	fastHeartbeat = 30 * time.Millisecond
+	// slowHeartbeat is longer than any test, so a bus detects only connection errors.
+	slowHeartbeat = time.Minute
 )
 
-// beating gives an instance a bus. What it keeps lives longer than any test, so that nothing but
-// the bus can void it.
-func beating(every time.Duration) func(*setup) {
+// withHeartbeat enables the bus. Local entries outlive any test, so only the bus can invalidate them.
+func withHeartbeat(every time.Duration) func(*setup) {
 	return func(s *setup) {
 		s.config.Heartbeat, s.config.DegradedTTL = every, time.Hour
 		s.policy.TTL, s.policy.LocalTTL = time.Hour, time.Hour
 	}
 }
 
-// awaitSilent returns when the bus of an instance has noticed that it does not hear.
-func (i *instance) awaitSilent(t testing.TB) {
+// awaitBusDown waits until the instance's bus is no longer live.
+func (i *instance) awaitBusDown(t testing.TB) {
 	t.Helper()
-	eventually(t, "the bus knows that it does not hear", func() bool { return !i.client.Bus().Live() })
+	eventually(t, "the bus is down", func() bool { return !i.client.Bus().Live() })
 }
 
 // awaitLocal returns when the local tier of an instance holds a value.
@@ -299,7 +296,7 @@ func (i *instance) awaitLocal(t testing.TB, key, want string) {
 	})
 }
 
-// awaitValue returns when an instance serves a value, and checks that it goes on with it.
+// awaitValue waits until an instance serves a value, and checks that it keeps doing so.
 func (i *instance) awaitValue(t testing.TB, key, want string) {
 	t.Helper()
 	last := ""
@@ -318,15 +315,14 @@ func (w *world) change(t testing.TB, by *instance, key, value string) {
 	mustDo(t, by.Invalidate(t.Context(), key))
 }
 
-// awaitLive waits until the bus of an instance hears.
+// awaitLive waits until the instance's bus is live.
 func (i *instance) awaitLive(t testing.TB) {
 	t.Helper()
-	eventually(t, "the bus hears", i.client.Bus().Live)
+	eventually(t, "the bus is live", i.client.Bus().Live)
 }
 
-// awaitBeats waits until some heartbeats have come back. After a few of those of a publisher, its
-// last number is told for the last time: who lacks a message and has not found out by then will not
-// find out by that.
+// awaitBeats waits for n heartbeats. A publisher stops announcing its sequence number after a few, so any
+// missed message has been detected by then.
 func (i *instance) awaitBeats(t testing.TB, n int) {
 	t.Helper()
 	for range n {

@@ -12,20 +12,19 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// peer is a client of its own, as another process would have it, without a bus.
+// peer is a client without a bus that simulates another process.
 type peer struct {
 	*cache.Client
 	server *redistest.Server
 }
 
-// newNamespace returns a namespace that nobody else uses.
+// newNamespace returns a unique namespace.
 func newNamespace(t testing.TB) string {
 	t.Helper()
 	return redistest.Shared(t).Prefix(t)
 }
 
-// openPeer opens an instance on the shared server. Those of one namespace share what stands in
-// Redis.
+// openPeer opens an instance on the shared server. Peers in one namespace share their Redis entries.
 func openPeer(t testing.TB, namespace string) *peer {
 	t.Helper()
 	return openPeerOn(t, redistest.Shared(t), namespace)
@@ -50,8 +49,8 @@ func openPeerOn(t testing.TB, server *redistest.Server, namespace string) *peer 
 	return in
 }
 
-// sent tells what the server saw and how many round trips the instance made while f ran. The server
-// must be the instance's own.
+// sent returns the commands that the server received and the instance's round trips while f ran. The server
+// must not be shared.
 func (in *peer) sent(t testing.TB, f func()) (commands map[string]int, trips int) {
 	t.Helper()
 	in.Idle(t)
@@ -60,8 +59,8 @@ func (in *peer) sent(t testing.TB, f func()) (commands map[string]int, trips int
 	return commands, int(in.Stats().RoundTrips - before)
 }
 
-// newCache makes the one cache that most cases need of an instance. Its local tier is small, since
-// that is quickly made, and its leases outlive any pause of the machine.
+// newCache returns a cache with a small local tier, which is quick to allocate, and leases that outlive any
+// pause of the machine.
 func newCache[K comparable, V any](
 	t testing.TB, in *peer, loader cache.Loader[K, V], policy cache.Policy, hooks ...cache.Hooks[K, V],
 ) *cache.Cache[K, V] {
@@ -79,18 +78,18 @@ func newCache[K comparable, V any](
 	return c
 }
 
-// record is a row of a caseSource.
+// record is a row of a records source.
 type record struct {
 	Key     string
 	Version int
 }
 
-// records is a database of rows with versions. It counts how it is asked, and can be held.
+// records is a fake database of versioned rows. It records its calls, and can block them.
 type records struct {
 	mu       sync.Mutex
 	versions map[string]int
 	batches  [][]string
-	gate     chan struct{} // nil: loads go through
+	gate     chan struct{} // nil unless loads are held
 }
 
 // newRecords returns a source with some rows of version 1.
@@ -111,8 +110,7 @@ func (s *records) write(key string, version int) {
 	}
 }
 
-// hold makes each load that begins from now on wait, after it has read its rows, until open is
-// called.
+// hold makes future loads wait after reading their rows, until open is called.
 func (s *records) hold(t testing.TB) (open func()) {
 	gate := make(chan struct{})
 	s.mu.Lock()
@@ -149,21 +147,21 @@ func (s *records) load(ctx context.Context, keys []string) (map[string]record, e
 	return rows, nil
 }
 
-// calls returns how often the source was asked.
+// calls returns the number of loader calls.
 func (s *records) calls() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.batches)
 }
 
-// asked returns all keys that the source was asked for, sorted.
+// asked returns all requested keys, sorted.
 func (s *records) asked() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Sorted(slices.Values(slices.Concat(s.batches...)))
 }
 
-// existing returns how many of some physical keys stand in Redis.
+// existing returns how many of the physical keys exist in Redis.
 func existing(t testing.TB, physical ...string) int {
 	t.Helper()
 	n, err := redistest.Shared(t).Admin().Exists(context.Background(), physical...).Result()
@@ -173,7 +171,7 @@ func existing(t testing.TB, physical ...string) int {
 	return int(n)
 }
 
-// pttlOf returns what PTTL says, in milliseconds: -1 for a key that never ends, -2 for none.
+// pttlOf returns a key's PTTL in milliseconds: -1 if it has no TTL, and -2 if it is missing.
 func pttlOf(t testing.TB, physical string) int64 {
 	t.Helper()
 	ms, err := redistest.Shared(t).Admin().Do(context.Background(), "pttl", physical).Int64()

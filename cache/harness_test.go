@@ -21,8 +21,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// What the rows of a source hold: long enough not to turn up by chance in the random parts of a
-// frame.
+// Row values, long enough not to appear by chance in the random parts of a frame.
 const (
 	v0 = "value-zero"
 	v1 = "value-one"
@@ -30,15 +29,15 @@ const (
 	v3 = "value-three"
 )
 
-// patience is how long a test waits for what must happen. Budgets that are not what a test is about
-// are as long, so that a busy machine does not look like a failing Redis.
+// patience bounds waits for expected events. Budgets that are not under test use it too, so that a busy
+// machine does not look like a failing Redis.
 const patience = 15 * time.Second
 
 // testEntries replaces the default of Policy.LocalEntries, whose tables are slow to allocate and clear
 // under the race detector.
 const testEntries = 10_000
 
-// world is one Redis, one source and the name under which instances find one another.
+// world is the Redis, source and namespace that the instances of a test share.
 type world struct {
 	*source
 	server    *redistest.Server
@@ -62,17 +61,17 @@ func newWorldOn(t testing.TB, server *redistest.Server) *world {
 	return &world{source: &source{rows: map[string]string{}}, server: server, namespace: server.Prefix(t)}
 }
 
-// instance is a client with one cache, as one process has it.
+// instance is a client with one cache. It simulates one process.
 type instance struct {
 	*cache.Cache[string, string]
 	client *cache.Client
 	rdb    *redis.Client
-	valve  *valve // of a valved instance
+	valve  *valve // nil unless the instance is valved
 }
 
-// setup is what an instance is made of.
+// setup configures an instance.
 type setup struct {
-	redis   redis.Options // what stands here is put into the options of its Redis client: Addr, Dialer, DialerRetries, ClientName
+	redis   redis.Options // only Addr, Dialer, DialerRetries and ClientName are used
 	config  cache.Config
 	policy  cache.Policy
 	loader  cache.Loader[string, string]
@@ -80,11 +79,10 @@ type setup struct {
 	valved  bool
 	wrapped bool // hide the type of the Redis client
 	local   bool // use OpenLocal
-	once    bool // what Redis does not confirm is not tried again
+	once    bool // do not retry unconfirmed deletes
 }
 
-// instance makes an instance with a Redis client of its own. Its budgets are long, its local tier
-// keeps for a minute.
+// instance returns an instance with a separate Redis client, long budgets and a LocalTTL of one minute.
 func (w *world) instance(t testing.TB, change ...func(*setup)) *instance {
 	t.Helper()
 	s := setup{
@@ -97,7 +95,7 @@ func (w *world) instance(t testing.TB, change ...func(*setup)) *instance {
 	}
 	i := openInstance(t, w.dial(t, &s.redis), s)
 	t.Cleanup(func() {
-		checked := i.client.Closed() // by the test itself
+		checked := i.client.Closed() // closed by the test
 		if err := i.client.Close(); !checked && !onlyUnconfirmed(err) && !t.Failed() {
 			t.Errorf("close: %v", err)
 		}
@@ -125,8 +123,8 @@ func onlyUnconfirmed(err error) bool {
 	return err == nil || errors.Is(err, cache.ErrUnconfirmed)
 }
 
-// openInstance makes an instance on a Redis client. The caller closes it. It has no bus, unless its
-// setup says how often it beats.
+// openInstance opens an instance on a Redis client, and the caller closes it. It has a bus only if the setup
+// has a heartbeat.
 func openInstance(t testing.TB, rdb *redis.Client, s setup) *instance {
 	t.Helper()
 	if s.config.Logger == nil {
@@ -165,7 +163,7 @@ func openInstance(t testing.TB, rdb *redis.Client, s setup) *instance {
 	return i
 }
 
-// localTTL bounds how long an instance may serve what another one invalidated.
+// localTTL bounds how long an instance may serve a value that another has invalidated.
 func localTTL(d time.Duration) func(*setup) { return func(s *setup) { s.policy.LocalTTL = d } }
 
 // valved gives an instance a valve.
@@ -182,28 +180,27 @@ func onBothTransports(t *testing.T, test func(t *testing.T, valved func(*setup))
 	t.Run("wrapped", func(t *testing.T) { test(t, func(s *setup) { s.valved, s.wrapped = true, true }) })
 }
 
-// forgetful makes an instance keep nothing of what it loads without Redis.
-func forgetful(s *setup) { s.config.DegradedTTL = time.Millisecond }
+// shortDegradedTTL effectively disables the caching of values loaded without Redis.
+func shortDegradedTTL(s *setup) { s.config.DegradedTTL = time.Millisecond }
 
-// once lets an instance try a delete once.
+// once disables the retries of deletes.
 func once(s *setup) { s.once = true }
 
 // through points an instance at a proxy.
 func through(p *redistest.Proxy) func(*setup) { return func(s *setup) { s.redis.Addr = p.Addr() } }
 
-// teachFills makes Redis know both scripts that fill: which of them does depends on how long ago the
-// clock was heard.
-func teachFills(t testing.TB, server *redistest.Server) {
+// loadFillScripts loads both fill scripts, since the choice depends on the age of the clock estimate.
+func loadFillScripts(t testing.TB, server *redistest.Server) {
 	t.Helper()
 	for _, source := range cache.FillScripts {
 		mustDo(t, server.Admin().ScriptLoad(t.Context(), source).Err())
 	}
 }
 
-// warmUp makes Redis know the scripts, and the client the server's clock.
+// warmUp loads the scripts and lets the client learn the server's clock.
 func (w *world) warmUp(t testing.TB, i *instance) {
 	t.Helper()
-	teachFills(t, w.server)
+	loadFillScripts(t, w.server)
 	const key = "warm-up"
 	mustDo(t, i.Set(t.Context(), key, v0))
 	mustDo(t, i.Invalidate(t.Context(), key))
@@ -240,7 +237,7 @@ func (w *world) lacks(t testing.TB, i *instance, key, value string) {
 	}
 }
 
-// mustGet checks that a Get that begins now returns a value.
+// mustGet checks the value of a Get.
 func (i *instance) mustGet(t testing.TB, key, want string) {
 	t.Helper()
 	if v, err := i.Get(t.Context(), key); v != want || err != nil {
@@ -248,7 +245,7 @@ func (i *instance) mustGet(t testing.TB, key, want string) {
 	}
 }
 
-// mustGetFrom checks the value and the tier of a Get that begins now.
+// mustGetFrom checks the value and tier of a Get.
 func (i *instance) mustGetFrom(t testing.TB, key, want string, tier cache.Tier) {
 	t.Helper()
 	r, err := i.GetResult(t.Context(), key)
@@ -257,7 +254,7 @@ func (i *instance) mustGetFrom(t testing.TB, key, want string, tier cache.Tier) 
 	}
 }
 
-// redisErrors is the number of errors of Redis that the client has counted.
+// redisErrors returns the number of Redis errors that the client has counted.
 func (i *instance) redisErrors() (n uint64) {
 	for _, count := range i.client.Stats().RedisErrors {
 		n += count
@@ -265,7 +262,7 @@ func (i *instance) redisErrors() (n uint64) {
 	return n
 }
 
-// answer is what a call that ran beside the test returned.
+// answer is the result of a background call.
 type answer[V any] struct {
 	value V
 	err   error
@@ -280,7 +277,7 @@ func (a answer[V]) must(t testing.TB, want V) {
 	}
 }
 
-// oneOf checks that the answer is one of some values: never an error, and never an empty value.
+// oneOf checks that the call succeeded with one of the values.
 func (a answer[V]) oneOf(t testing.TB, values ...V) {
 	t.Helper()
 	if a.err != nil || !slices.ContainsFunc(values, func(v V) bool { return any(v) == any(a.value) }) {
@@ -288,7 +285,7 @@ func (a answer[V]) oneOf(t testing.TB, values ...V) {
 	}
 }
 
-// start calls f beside the test.
+// start calls f in the background.
 func start[V any](f func() (V, error)) <-chan answer[V] {
 	out := make(chan answer[V], 1)
 	go func() {
@@ -298,12 +295,12 @@ func start[V any](f func() (V, error)) <-chan answer[V] {
 	return out
 }
 
-// startGet begins a Get beside the test.
+// startGet calls Get in the background.
 func (i *instance) startGet(ctx context.Context, key string) <-chan answer[string] {
 	return start(func() (string, error) { return i.Get(ctx, key) })
 }
 
-// startHeld begins a Get beside the test, whose load has read its rows and waits at the gate.
+// startHeld starts a Get, and returns once its load has read the rows and is waiting at the gate.
 func (w *world) startHeld(t testing.TB, i *instance, key string) (load *gate, first <-chan answer[string]) {
 	t.Helper()
 	load = w.hold(t)
@@ -313,40 +310,40 @@ func (w *world) startHeld(t testing.TB, i *instance, key string) (load *gate, fi
 	case a := <-first:
 		t.Fatalf("a Get returned %v without a load", a)
 	case <-time.After(patience):
-		giveUp(t, "the load")
+		failWithStacks(t, "the load")
 	}
 	return load, first
 }
 
-// startInvalidate begins an Invalidate beside the test.
+// startInvalidate calls Invalidate in the background.
 func (i *instance) startInvalidate(ctx context.Context, key string) <-chan answer[string] {
 	return start(func() (string, error) { return "", i.Invalidate(ctx, key) })
 }
 
-// receive waits for what must come.
+// receive returns the next value from a channel, or fails the test after a timeout.
 func receive[T any](t testing.TB, what string, from <-chan T) T {
 	t.Helper()
 	select {
 	case v := <-from:
 		return v
 	case <-time.After(patience):
-		giveUp(t, what)
+		failWithStacks(t, what)
 		panic("not reached")
 	}
 }
 
-// giveUp ends a test that has waited for too long, and shows where all goroutines are.
-func giveUp(t testing.TB, what string) {
+// failWithStacks fails a test that timed out, and prints all goroutines.
+func failWithStacks(t testing.TB, what string) {
 	t.Helper()
 	stacks := make([]byte, 1<<20)
 	t.Fatalf("not within %v: %s\n%s", patience, what, stacks[:runtime.Stack(stacks, true)])
 }
 
-// eventually waits for a state that can be observed and not be heard of.
+// eventually is [redistest.Eventually] with a goroutine dump on timeout.
 func eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	if !redistest.Within(patience, ok) {
-		giveUp(t, what)
+		failWithStacks(t, what)
 	}
 }
 

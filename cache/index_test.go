@@ -224,7 +224,7 @@ func TestIndex_UnknownKeyRespectsMaxLoads(t *testing.T) {
 			})
 		}
 		if together(t, calls...); most.Load() > 4 || queries.Load() > 4 {
-			t.Errorf("%d queries, %d at once", queries.Load(), most.Load())
+			t.Errorf("%d queries, %d concurrent", queries.Load(), most.Load())
 		}
 	})
 }

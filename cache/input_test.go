@@ -16,7 +16,7 @@ import (
 
 type structKey struct{ Tenant, ID int }
 
-// refused checks that an error is a ConfigError that names the field and says what to do.
+// refused checks that err is a ConfigError with the field and a remedy.
 func refused(t *testing.T, err error, field string) {
 	t.Helper()
 	var config *cache.ConfigError
@@ -74,31 +74,31 @@ func TestInput_NewRejectsInvalidArguments(t *testing.T) {
 		policy cache.Policy
 		field  string
 	}{
-		"no TTL":                     {cache.Policy{}, "Policy.TTL"},
-		"a negative TTL":             {cache.Policy{TTL: -2}, "Policy.TTL"},
-		"TTL off":                    {cache.Policy{TTL: cache.Off}, "Policy.TTL"},
-		"a TTL below a millisecond":  {cache.Policy{TTL: 999 * time.Microsecond}, "Policy.TTL"},
-		"a TTL without end":          {cache.Policy{TTL: math.MaxInt64}, "Policy.TTL"},
-		"a local TTL above the TTL":  {cache.Policy{TTL: time.Minute, LocalTTL: time.Hour}, "Policy.LocalTTL"},
-		"a negative local TTL":       {cache.Policy{TTL: time.Minute, LocalTTL: -time.Second}, "Policy.LocalTTL"},
-		"a negative negative TTL":    {cache.Policy{TTL: time.Minute, NegativeTTL: -time.Second}, "Policy.NegativeTTL"},
-		"too much jitter":            {cache.Policy{TTL: time.Minute, Jitter: 0.6}, "Policy.Jitter"},
-		"negative jitter":            {cache.Policy{TTL: time.Minute, Jitter: -0.1}, "Policy.Jitter"},
-		"jitter that is no number":   {cache.Policy{TTL: time.Minute, Jitter: math.NaN()}, "Policy.Jitter"},
-		"a negative load time-out":   {cache.Policy{TTL: time.Minute, LoadTimeout: -time.Second}, "Policy.LoadTimeout"},
-		"a short lease":              {cache.Policy{TTL: time.Minute, LeaseTTL: time.Millisecond}, "Policy.LeaseTTL"},
-		"a wait longer than a load":  {cache.Policy{TTL: time.Minute, LoadTimeout: time.Second, LeaseWait: 2 * time.Second}, "Policy.LeaseWait"},
-		"negative bytes":             {cache.Policy{TTL: time.Minute, LocalBytes: -1}, "Policy.LocalBytes"},
-		"a soft time-out alone":      {cache.Policy{TTL: time.Minute, SoftTimeout: time.Second}, "Policy.SoftTimeout"},
-		"a soft one after the hard":  {cache.Policy{TTL: time.Minute, StaleTTL: time.Minute, LoadTimeout: time.Second, SoftTimeout: time.Minute}, "Policy.SoftTimeout"},
-		"stale answers of none":      {cache.Policy{TTL: time.Minute, Fallback: cache.FallbackStale}, "Policy.Fallback"},
-		"a refresh of what is over":  {cache.Policy{TTL: time.Minute, RefreshAfter: 1}, "Policy.RefreshAfter"},
-		"a refresh of NaN":           {cache.Policy{TTL: time.Minute, RefreshAfter: math.NaN()}, "Policy.RefreshAfter"},
-		"a refresh of nothing local": {cache.Policy{TTL: time.Minute, RefreshAfter: 0.5, LocalTTL: cache.Off}, "Policy.RefreshAfter"},
-		"a negative stale TTL":       {cache.Policy{TTL: time.Minute, StaleTTL: -2}, "Policy.StaleTTL"},
-		"an unknown fallback":        {cache.Policy{TTL: time.Minute, Fallback: "none"}, "Policy.Fallback"},
-		"more entries than can be":   {cache.Policy{TTL: time.Minute, LocalEntries: math.MaxInt64}, "Policy.LocalEntries"},
-		"a second mistake after one": {cache.Policy{TTL: time.Minute, LocalBytes: -1, Jitter: 7}, "Policy.LocalBytes"},
+		"no TTL":                                {cache.Policy{}, "Policy.TTL"},
+		"a negative TTL":                        {cache.Policy{TTL: -2}, "Policy.TTL"},
+		"TTL off":                               {cache.Policy{TTL: cache.Off}, "Policy.TTL"},
+		"a TTL below a millisecond":             {cache.Policy{TTL: 999 * time.Microsecond}, "Policy.TTL"},
+		"an unbounded TTL":                      {cache.Policy{TTL: math.MaxInt64}, "Policy.TTL"},
+		"a local TTL above the TTL":             {cache.Policy{TTL: time.Minute, LocalTTL: time.Hour}, "Policy.LocalTTL"},
+		"a negative local TTL":                  {cache.Policy{TTL: time.Minute, LocalTTL: -time.Second}, "Policy.LocalTTL"},
+		"a negative negative TTL":               {cache.Policy{TTL: time.Minute, NegativeTTL: -time.Second}, "Policy.NegativeTTL"},
+		"too much jitter":                       {cache.Policy{TTL: time.Minute, Jitter: 0.6}, "Policy.Jitter"},
+		"negative jitter":                       {cache.Policy{TTL: time.Minute, Jitter: -0.1}, "Policy.Jitter"},
+		"NaN jitter":                            {cache.Policy{TTL: time.Minute, Jitter: math.NaN()}, "Policy.Jitter"},
+		"a negative load timeout":               {cache.Policy{TTL: time.Minute, LoadTimeout: -time.Second}, "Policy.LoadTimeout"},
+		"a short lease":                         {cache.Policy{TTL: time.Minute, LeaseTTL: time.Millisecond}, "Policy.LeaseTTL"},
+		"a wait longer than a load":             {cache.Policy{TTL: time.Minute, LoadTimeout: time.Second, LeaseWait: 2 * time.Second}, "Policy.LeaseWait"},
+		"negative bytes":                        {cache.Policy{TTL: time.Minute, LocalBytes: -1}, "Policy.LocalBytes"},
+		"a soft timeout without StaleTTL":       {cache.Policy{TTL: time.Minute, SoftTimeout: time.Second}, "Policy.SoftTimeout"},
+		"a soft timeout above the load timeout": {cache.Policy{TTL: time.Minute, StaleTTL: time.Minute, LoadTimeout: time.Second, SoftTimeout: time.Minute}, "Policy.SoftTimeout"},
+		"stale answers of none":                 {cache.Policy{TTL: time.Minute, Fallback: cache.FallbackStale}, "Policy.Fallback"},
+		"a refresh after expiry":                {cache.Policy{TTL: time.Minute, RefreshAfter: 1}, "Policy.RefreshAfter"},
+		"a refresh of NaN":                      {cache.Policy{TTL: time.Minute, RefreshAfter: math.NaN()}, "Policy.RefreshAfter"},
+		"a refresh without a local tier":        {cache.Policy{TTL: time.Minute, RefreshAfter: 0.5, LocalTTL: cache.Off}, "Policy.RefreshAfter"},
+		"a negative stale TTL":                  {cache.Policy{TTL: time.Minute, StaleTTL: -2}, "Policy.StaleTTL"},
+		"an unknown fallback":                   {cache.Policy{TTL: time.Minute, Fallback: "none"}, "Policy.Fallback"},
+		"too many entries":                      {cache.Policy{TTL: time.Minute, LocalEntries: math.MaxInt64}, "Policy.LocalEntries"},
+		"two errors":                            {cache.Policy{TTL: time.Minute, LocalBytes: -1, Jitter: 7}, "Policy.LocalBytes"},
 	} {
 		t.Run(name, func(t *testing.T) { refused(t, try(client, "policy", loadText, test.policy), test.field) })
 	}
@@ -153,7 +153,7 @@ func TestInput_EveryCallRejectsInvalidKeys(t *testing.T) {
 			},
 			"Update": func() error {
 				_, err := users.Update(ctx, key, func(context.Context) (string, error) {
-					t.Error("a write ran whose key cannot be cached")
+					t.Error("a write ran for an invalid key")
 					return "v", nil
 				})
 				return err

@@ -13,27 +13,26 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// An InvalidateAll that Redis does not confirm is pending: this process does without Redis for all
-// keys, until a later try is confirmed.
+// While an InvalidateAll is unconfirmed, this process bypasses Redis for all keys.
 func TestInvalidateAll_BypassesRedisUntilConfirmed(t *testing.T) {
 	w := newWorld(t)
-	a, proxy, away := w.cutOff(t)
+	a, proxy, disconnect := w.cutOff(t)
 	b := w.instance(t)
 	w.put("k", v1)
 	a.mustGet(t, "k", v1)
 	a.client.Idle(t)
 	b.mustGet(t, "k", v1)
-	away()
+	disconnect()
 	w.put("k", v2)
 	isUnconfirmed(t, "InvalidateAll", a.InvalidateAll(t.Context()))
 	if s := a.Stats(); !s.Bypassed || s.InvalidatedAll != 1 || s.Overflowed != 0 {
-		t.Errorf("%+v; want that Redis is bypassed", s)
+		t.Errorf("%+v; want Redis to be bypassed", s)
 	}
 	if r, err := a.GetResult(t.Context(), "k"); r.Value != v2 || r.Why != cache.WhyBypassed || err != nil {
-		t.Errorf("%+v, %v; want %s, past Redis", r, err, v2)
+		t.Errorf("%+v, %v; want %s, bypassing Redis", r, err, v2)
 	}
 	proxy.Refuse(false)
-	eventually(t, "a later try", func() bool { return !a.Stats().Bypassed })
+	eventually(t, "a retry", func() bool { return !a.Stats().Bypassed })
 	awaitRetries(t, 0)
 	a.client.DropLocal()
 	b.client.MissAnything()
@@ -42,23 +41,23 @@ func TestInvalidateAll_BypassesRedisUntilConfirmed(t *testing.T) {
 	b.mustGetFrom(t, "k", v2, cache.TierLocal)
 	a.mustGetFrom(t, "k", v2, cache.TierRedis)
 
-	// One that its caller leaves goes on behind.
+	// A canceled call continues in the background.
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	w.put("k", v3)
 	if err := a.InvalidateAll(ctx); err != nil && !errors.Is(err, context.Canceled) {
-		t.Errorf("%v; want that of the context", err)
+		t.Errorf("%v; want the context's error", err)
 	}
 	a.mustGet(t, "k", v3)
 	eventually(t, "it is confirmed", func() bool { return !a.Stats().Bypassed })
 	b.client.MissAnything()
 	b.mustGet(t, "k", v3)
 
-	away()
+	disconnect()
 	isUnconfirmed(t, "InvalidateAll", a.InvalidateAll(t.Context()))
 	proxy.Refuse(false)
 	w.put("k", v1)
-	if err := a.client.Close(); err != nil { // tries it once more
+	if err := a.client.Close(); err != nil { // Close retries it
 		t.Errorf("Close: %v", err)
 	}
 	b.client.MissAnything()
@@ -72,7 +71,7 @@ func TestInvalidateAll_BypassesRedisUntilConfirmed(t *testing.T) {
 // from the server's time, and so never repeats.
 func TestInvalidateAll_LostEpochRevivesNoEntries(t *testing.T) {
 	redistest.Slow(t)
-	// generations leaves entries of three of them in Redis, and in the local tiers.
+	// generations leaves entries of three epochs in both tiers.
 	generations := func(t *testing.T, w *world, all ...*instance) (keys []string) {
 		for n := range 3 {
 			key := fmt.Sprint("of-", n)
@@ -95,7 +94,7 @@ func TestInvalidateAll_LostEpochRevivesNoEntries(t *testing.T) {
 		}
 		return keys
 	}
-	// after checks that all is as it was, or void.
+	// after checks that no invalidated entry has become valid again.
 	after := func(t *testing.T, w *world, keys []string, all ...*instance) {
 		t.Helper()
 		for _, i := range all {
@@ -106,7 +105,7 @@ func TestInvalidateAll_LostEpochRevivesNoEntries(t *testing.T) {
 		}
 		mustDo(t, all[0].InvalidateAll(t.Context()))
 		for _, i := range all[1:] {
-			i.client.MissAnything() // or hear of it
+			i.client.MissAnything() // simulates a bus gap
 		}
 		for _, key := range append(keys, "last") {
 			w.put(key, v3)
@@ -145,7 +144,7 @@ func TestInvalidateAll_LostEpochRevivesNoEntries(t *testing.T) {
 	})
 	t.Run("restarted empty", func(t *testing.T) {
 		w := newWorldOn(t, redistest.Start(t))
-		change := func(s *setup) { beating(soonBeat)(s); hasty(s) }
+		change := func(s *setup) { withHeartbeat(fastHeartbeat)(s); shortBudgets(s) }
 		a, b := w.instance(t, change), w.instance(t, change)
 		a.awaitLive(t)
 		b.awaitLive(t)
@@ -163,7 +162,7 @@ func TestInvalidateAll_LostEpochRevivesNoEntries(t *testing.T) {
 		w.server.RestartEmpty(t)
 		for _, i := range []*instance{a, b} {
 			i.awaitValue(t, "k", v1)
-			eventually(t, "the bus hears", i.live)
+			eventually(t, "the bus is live", i.live)
 		}
 		w.put("k", v2)
 		eventually(t, "InvalidateAll is confirmed", func() bool { return a.InvalidateAll(t.Context()) == nil })
@@ -174,7 +173,7 @@ func TestInvalidateAll_LostEpochRevivesNoEntries(t *testing.T) {
 		w := newWorld(t)
 		a, b := w.instance(t, localTTL(cache.Off)), w.instance(t, localTTL(cache.Off))
 		keys := generations(t, w, a, b)
-		// As if the server had been an hour ahead: the epochs were higher than its time is now.
+		// Simulate a server clock that was an hour ahead, so that earlier epochs exceed its current time.
 		rdb, epoch := w.server.Admin(), cache.EpochKey(w.namespace, "users")
 		ahead := time.Now().Add(time.Hour).UnixMicro()
 		mustDo(t, rdb.Set(t.Context(), epoch, ahead, 0).Err())
@@ -192,7 +191,7 @@ func TestInvalidateAll_LostEpochRevivesNoEntries(t *testing.T) {
 	})
 }
 
-// A stale value the epoch's place and is none is replaced.
+// An invalid value at the epoch's key is replaced.
 func TestInvalidateAll_CorruptEpochIsReplaced(t *testing.T) {
 	for name, spoil := range map[string]func(*redis.Client, string) error{
 		"a list":       func(c *redis.Client, key string) error { return c.LPush(t.Context(), key, "x").Err() },
@@ -245,7 +244,7 @@ func TestInvalidateAll_RedisOutOfMemory(t *testing.T) {
 		b.mustGetFrom(t, "k", v2, cache.TierLoader)
 	}
 	if n := a.client.Stats().RedisErrors["oom"]; n == 0 {
-		t.Error("it is not counted that Redis is full")
+		t.Error("no out-of-memory error was counted")
 	}
 	w.server.Config(t, "maxmemory", "0")
 	for _, i := range []*instance{b, a} {
@@ -262,7 +261,7 @@ func TestInvalidateAll_EpochNodeIsDown(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	c := redistest.StartCluster(t, "--cluster-require-full-coverage", "no")
-	p := newPair(t, clusterOf(c, time.Second), mode{local: true, bus: true}, hasty)
+	p := newPair(t, clusterOf(c, time.Second), mode{local: true, bus: true}, shortBudgets)
 	epoch := c.NodeFor(cache.EpochKey(p.namespace, "users"))
 	here := p.keyOn(t, c, func(s *redistest.Server) bool { return s != epoch })
 	p.both(t, here, v0)
@@ -279,8 +278,8 @@ func TestInvalidateAll_EpochNodeIsDown(t *testing.T) {
 	c.AwaitOK(t)
 	eventually(t, "nothing is pending", func() bool { return !p.a.Stats().Bypassed })
 	p.live(t)
-	p.a.comes(t, here, v1)
-	p.b.comes(t, here, v1)
+	p.a.awaitChange(t, here, v1)
+	p.b.awaitChange(t, here, v1)
 	eventually(t, "Redis is used again", func() bool {
 		p.a.client.DropLocal()
 		r, err := p.a.GetResult(t.Context(), here)
@@ -294,7 +293,7 @@ func TestInvalidateAll_ManualDeletionIsDetected(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w := newWorldOn(t, redistest.Start(t))
-	a := w.instance(t, beating(soonBeat))
+	a := w.instance(t, withHeartbeat(fastHeartbeat))
 	a.awaitLive(t)
 	rdb := w.server.Admin()
 	for name, drop := range map[string]func() error{

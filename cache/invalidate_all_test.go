@@ -14,8 +14,8 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// Where the other process has no bus, it learns of an InvalidateAll from Redis, and what it kept
-// ends within its LocalTTL.
+// Without a bus, the other process learns of an InvalidateAll from Redis, and its local entries expire within
+// LocalTTL.
 
 // The cost is independent of the number of keys, and other caches keep their entries.
 func TestInvalidateAll_SendsOneCommand(t *testing.T) {
@@ -31,7 +31,7 @@ func TestInvalidateAll_SendsOneCommand(t *testing.T) {
 	}
 	_, err := other.Get(t.Context(), keys[0])
 	mustDo(t, err)
-	mustDo(t, a.InvalidateAll(t.Context())) // teaches the script
+	mustDo(t, a.InvalidateAll(t.Context())) // loads the script
 	_, err = a.GetMany(t.Context(), keys)
 	mustDo(t, err)
 	a.client.Idle(t)
@@ -53,7 +53,7 @@ func TestInvalidateAll_SendsOneCommand(t *testing.T) {
 	a.client.Idle(t)
 	now := a.Stats()
 	if n := now.VoidFrames - stats.VoidFrames; n != uint64(len(keys)) {
-		t.Errorf("%d entries of Redis were void, want %d", n, len(keys))
+		t.Errorf("%d Redis entries were invalid, want %d", n, len(keys))
 	}
 	if now.InvalidatedAll != 2 || now.Loads-stats.Loads != uint64(len(keys)) || now.Fills-stats.Fills != uint64(len(keys)) {
 		t.Errorf("%+v after %+v", now, stats)
@@ -69,14 +69,14 @@ func TestInvalidateAll_SendsOneCommand(t *testing.T) {
 // All processes share one load per key, including those that learn of the invalidation while they read. The
 // new entries stay valid.
 func TestInvalidateAll_KeysAreReloadedOnce(t *testing.T) {
-	for name, changes := range map[string][]func(*setup){"with a bus": {beating(rareBeat)}, "without": {localTTL(time.Millisecond)}} {
+	for name, changes := range map[string][]func(*setup){"with a bus": {withHeartbeat(slowHeartbeat)}, "without": {localTTL(time.Millisecond)}} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
 			a, b, c := w.instance(t, changes...), w.instance(t, changes...), w.instance(t, changes...)
 			w.put("k", v1)
 			for _, i := range []*instance{a, b, c} {
-				eventually(t, "it hears", func() bool { return i.client.Bus() == nil || i.client.Bus().Live() })
-				i.mustGet(t, "k", v1) // so each knows the epoch from before
+				eventually(t, "the bus is live", func() bool { return i.client.Bus() == nil || i.client.Bus().Live() })
+				i.mustGet(t, "k", v1) // each learns the old epoch
 				i.client.Idle(t)
 			}
 			heldB, heldC := b.Generation(), c.Generation()
@@ -98,7 +98,7 @@ func TestInvalidateAll_KeysAreReloadedOnce(t *testing.T) {
 				t.Errorf("%d loads, want 1", n)
 			}
 			if name == "without" {
-				return // nothing stays in a process for long
+				return // local entries are short-lived in this mode
 			}
 			b.awaitLocal(t, "k", v2)
 			heldB = b.Generation()
@@ -111,7 +111,7 @@ func TestInvalidateAll_KeysAreReloadedOnce(t *testing.T) {
 	}
 }
 
-// Keys that nobody has read since are void too, for a process that is new.
+// A new process also rejects the entries that have not been read since.
 func TestInvalidateAll_AppliesToNewProcesses(t *testing.T) {
 	w := newWorld(t)
 	a := w.instance(t)
@@ -138,7 +138,7 @@ func TestInvalidateAll_OvertakenLoadIsNotCached(t *testing.T) {
 					w := newWorld(t)
 					how := localTTL(cache.Off)
 					if bus {
-						how = beating(rareBeat)
+						how = withHeartbeat(slowHeartbeat)
 					}
 					a, b := w.instance(t, how), w.instance(t, how)
 					if bus {
@@ -160,7 +160,7 @@ func TestInvalidateAll_OvertakenLoadIsNotCached(t *testing.T) {
 						eventually(t, "the message", func() bool { return from == a || a.client.Bus().Health().Received > 0 })
 					}
 					if from == a || bus {
-						a.mustGet(t, "k", v2) // although the first load is still under way
+						a.mustGet(t, "k", v2) // the first load is still running
 					}
 					load.open()
 					receive(t, "the first caller", first).oneOf(t, v1, v2)
@@ -183,7 +183,7 @@ func (i *instance) mustLack(t *testing.T, key string) {
 	}
 }
 
-// A refresh that began before is kept nowhere either.
+// The result of an earlier refresh is not cached either.
 func TestInvalidateAll_OvertakenRefreshIsNotCached(t *testing.T) {
 	w := newWorld(t)
 	a := w.instance(t, func(s *setup) {
@@ -205,13 +205,12 @@ func TestInvalidateAll_OvertakenRefreshIsNotCached(t *testing.T) {
 	a.mustGet(t, "k", v2)
 }
 
-// A write that began before has committed before: what it fills may not be served, and the key is
-// deleted.
+// An earlier write has already committed, so its fill must not be served and the key is deleted.
 func TestInvalidateAll_OvertakenWriteIsNotServed(t *testing.T) {
 	for _, by := range []string{"here", "elsewhere"} {
 		t.Run(by, func(t *testing.T) {
 			w := newWorld(t)
-			a, b := w.instance(t, beating(rareBeat)), w.instance(t, beating(rareBeat))
+			a, b := w.instance(t, withHeartbeat(slowHeartbeat)), w.instance(t, withHeartbeat(slowHeartbeat))
 			a.awaitLive(t)
 			b.awaitLive(t)
 			a.mustLack(t, "warm-up")
@@ -256,39 +255,39 @@ func TestInvalidateAll_ReachesOtherProcesses(t *testing.T) {
 	}
 	t.Run("by the bus", func(t *testing.T) {
 		w := newWorld(t)
-		a, b := w.instance(t, beating(rareBeat)), w.instance(t, beating(rareBeat))
+		a, b := w.instance(t, withHeartbeat(slowHeartbeat)), w.instance(t, withHeartbeat(slowHeartbeat))
 		a.awaitLive(t)
 		b.awaitLive(t)
 		scene(t, a, b, w, func() { eventually(t, "the message", func() bool { return b.client.Bus().Health().Received > 0 }) })
 	})
 	t.Run("by a gap", func(t *testing.T) {
 		w := newWorldOn(t, redistest.Start(t))
-		a, b := w.instance(t), w.instance(t, beating(rareBeat)) // a tells nobody
+		a, b := w.instance(t), w.instance(t, withHeartbeat(slowHeartbeat)) // a has no bus
 		b.awaitLive(t)
 		scene(t, a, b, w, func() {
 			b.mustGetFrom(t, "k", v1, cache.TierLocal)
 			w.makeGap(t, b)
 		})
 	})
-	t.Run("while it does not hear", func(t *testing.T) {
+	t.Run("while the bus is down", func(t *testing.T) {
 		w := newWorldOn(t, redistest.Start(t))
-		a, b := w.instance(t, beating(soonBeat)), w.instance(t, beating(soonBeat))
+		a, b := w.instance(t, withHeartbeat(fastHeartbeat)), w.instance(t, withHeartbeat(fastHeartbeat))
 		a.awaitLive(t)
 		b.awaitLive(t)
 		mustDo(t, w.server.Admin().Do(t.Context(), "acl", "setuser", "default", "-subscribe", "-ssubscribe").Err())
 		w.server.KillClients(t, "pubsub")
-		b.awaitSilent(t)
+		b.awaitBusDown(t)
 		w.put("k", v1)
 		b.mustGet(t, "k", v1)
 		b.client.Idle(t)
-		b.client.DropLocal() // in the place of DegradedTTL
+		b.client.DropLocal() // simulates the end of DegradedTTL
 		w.put("k", v2)
 		mustDo(t, a.InvalidateAll(t.Context()))
 		b.mustGetFrom(t, "k", v2, cache.TierLoader)
 	})
 	t.Run("by an entry that is newer", func(t *testing.T) {
 		w := newWorld(t)
-		a, b := w.instance(t), w.instance(t, beating(rareBeat)) // a tells nobody
+		a, b := w.instance(t), w.instance(t, withHeartbeat(slowHeartbeat)) // a has no bus
 		b.awaitLive(t)
 		scene(t, a, b, w, func() {
 			b.mustGetFrom(t, "k", v1, cache.TierLocal)
@@ -311,23 +310,23 @@ func TestInvalidateAll_ReachesOtherProcesses(t *testing.T) {
 	})
 }
 
-// What an InvalidateAll has made void is never served stale.
+// An entry invalidated by InvalidateAll is never served stale.
 func TestInvalidateAll_LeavesNoStaleValues(t *testing.T) {
 	for _, fallback := range []cache.Fallback{cache.FallbackLoader, cache.FallbackStale} {
 		t.Run(string(fallback), func(t *testing.T) {
 			w := newWorldOn(t, redistest.Start(t))
-			away := errors.New("the database is away")
+			disconnect := errors.New("the database is down")
 			var fail bool
 			load := func(ctx context.Context, keys []string) (map[string]string, error) {
 				if fail {
-					return nil, away
+					return nil, disconnect
 				}
 				return w.load(ctx, keys)
 			}
 			change := func(s *setup) {
 				s.policy, s.loader = cache.Policy{TTL: time.Hour, LocalTTL: time.Hour, StaleTTL: time.Hour, Fallback: fallback}, load
-				s.config.Heartbeat, s.redis.DialerRetries = soonBeat, 1
-				hasty(s)
+				s.config.Heartbeat, s.redis.DialerRetries = fastHeartbeat, 1
+				shortBudgets(s)
 			}
 			a, b := w.instance(t, change), w.instance(t, change)
 			a.awaitLive(t)
@@ -340,15 +339,15 @@ func TestInvalidateAll_LeavesNoStaleValues(t *testing.T) {
 			eventually(t, "the message", func() bool { return b.client.Bus().Health().Received > 0 })
 			fail = true
 			for _, i := range []*instance{a, b} {
-				if v, err := i.Get(t.Context(), "k"); !errors.Is(err, away) {
+				if v, err := i.Get(t.Context(), "k"); !errors.Is(err, disconnect) {
 					t.Errorf("%q, %v; want the loader's error", v, err)
 				}
 			}
 			w.server.Kill(t)
 			for _, i := range []*instance{a, b} {
-				i.awaitSilent(t)
-				if v, err := i.Get(t.Context(), "k"); !errors.Is(err, away) {
-					t.Errorf("while Redis is away: %q, %v; want the loader's error", v, err)
+				i.awaitBusDown(t)
+				if v, err := i.Get(t.Context(), "k"); !errors.Is(err, disconnect) {
+					t.Errorf("while Redis is down: %q, %v; want the loader's error", v, err)
 				}
 			}
 		})
@@ -364,7 +363,7 @@ func TestInvalidateAll_ConcurrentFirstReadsKeepTheirLoads(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inFakeWorld(t, func(t *testing.T, w *world) {
-				writer, i := w.instance(t, beating(100*time.Millisecond)), w.instance(t, beating(100*time.Millisecond), valved)
+				writer, i := w.instance(t, withHeartbeat(100*time.Millisecond)), w.instance(t, withHeartbeat(100*time.Millisecond), valved)
 				w.put("k", v1)
 				w.put("other", v0)
 				i.mustGet(t, "other", v0)

@@ -55,7 +55,7 @@ func TestInvalidate_DeletesFromRedisBeforeLocalRefill(t *testing.T) {
 				invalidated := a.startInvalidate(t.Context(), "k")
 				request.await(t, "the delete")
 				refills := b.Stats().RedisHits
-				eventually(t, "B refills from Redis while the delete is on its way", func() bool { return b.Stats().RedisHits >= refills+3 })
+				eventually(t, "B refills from Redis while the delete is in transit", func() bool { return b.Stats().RedisHits >= refills+3 })
 				select {
 				case <-invalidated:
 					t.Fatal("Invalidate returned before Redis had deleted")
@@ -69,7 +69,7 @@ func TestInvalidate_DeletesFromRedisBeforeLocalRefill(t *testing.T) {
 				}
 				eventually(t, "the time is over", func() bool { return time.Now().After(limit) })
 				before := count()
-				eventually(t, "B reads on", func() bool { return count() >= before+100 })
+				eventually(t, "B keeps reading", func() bool { return count() >= before+100 })
 				mu.Lock()
 				defer mu.Unlock()
 				for _, s := range all {
@@ -91,7 +91,7 @@ func TestInvalidate_BetweenSetsLeavesTheLastValue(t *testing.T) {
 		rounds = 100
 	}
 	w := newWorld(t)
-	// What B loads while Redis holds nothing of a round comes late: after its last write.
+	// B's loads during a round are delayed until after the round's last write.
 	over := map[string]chan struct{}{}
 	late := func(ctx context.Context, keys []string) (map[string]string, error) {
 		rows, err := w.load(ctx, keys)

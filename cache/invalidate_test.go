@@ -10,8 +10,8 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// The invalidations of another process reach the local tier by its LocalTTL alone: where a test
-// needs them sooner, the instance that reads has a short one, or no local tier.
+// These instances have no bus, so local entries outlive another process's invalidation until LocalTTL.
+// Readers that must see it sooner have a short LocalTTL or no local tier.
 
 // readers are the calls that load through the tiers.
 var readers = map[string]func(context.Context, *instance, string) (string, error){
@@ -37,7 +37,7 @@ func TestInvalidate_OvertakenLoadIsNotCached(t *testing.T) {
 				w.put("k", v2)
 				mustDo(t, a.Invalidate(t.Context(), "k"))
 				if between {
-					a.mustGet(t, "k", v2) // although the first load is still under way
+					a.mustGet(t, "k", v2) // the first load is still running
 				}
 				gate.open()
 				receive(t, "the first caller", first).oneOf(t, v1, v2)
@@ -63,7 +63,7 @@ func TestInvalidate_OvertakenLoadIsNotCached(t *testing.T) {
 			receive(t, "the first caller", first).oneOf(t, v1, v2)
 			a.client.Idle(t)
 			w.lacks(t, a, "k", v1)
-			a.mustGet(t, "k", v2) // what Redis refused is not kept here either
+			a.mustGet(t, "k", v2) // a fill that Redis rejected is not cached locally either
 			b.mustGet(t, "k", v2)
 			a.client.Idle(t)
 			w.holds(t, a, "k", v2)
@@ -91,7 +91,7 @@ func TestInvalidate_OvertakenLoadIsNotCached(t *testing.T) {
 // not serve that value.
 func TestInvalidate_BetweenRedisReadAndLocalFill(t *testing.T) {
 	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
-		t.Run("the reply is on its way", func(t *testing.T) {
+		t.Run("the reply is in transit", func(t *testing.T) {
 			w := newWorld(t)
 			a, b := w.instance(t, valved), w.instance(t)
 			mustDo(t, b.Set(t.Context(), "k", v1))
@@ -105,7 +105,7 @@ func TestInvalidate_BetweenRedisReadAndLocalFill(t *testing.T) {
 			a.client.Idle(t)
 			a.mustGet(t, "k", v2)
 		})
-		t.Run("read while the delete is on its way", func(t *testing.T) {
+		t.Run("read while the delete is in transit", func(t *testing.T) {
 			w := newWorld(t)
 			a := w.instance(t, valved)
 			mustDo(t, a.Set(t.Context(), "k", v1))
@@ -113,12 +113,12 @@ func TestInvalidate_BetweenRedisReadAndLocalFill(t *testing.T) {
 			request := a.valve.before(t, a.deleteOf(t, "k"))
 			invalidated := a.startInvalidate(t.Context(), "k")
 			request.await(t, "the delete")
-			a.mustGet(t, "k", v1) // from Redis: the write is not done yet
+			a.mustGet(t, "k", v1) // from Redis, since the delete has not arrived
 			request.open()
 			mustDo(t, receive(t, "Invalidate", invalidated).err)
 			a.mustGet(t, "k", v2)
 		})
-		t.Run("the reply is on its way to another process", func(t *testing.T) {
+		t.Run("the reply is in transit to another process", func(t *testing.T) {
 			w := newWorld(t)
 			a, b := w.instance(t), w.instance(t, valved, localTTL(100*time.Millisecond))
 			mustDo(t, a.Set(t.Context(), "k", v1))
@@ -131,7 +131,7 @@ func TestInvalidate_BetweenRedisReadAndLocalFill(t *testing.T) {
 			receive(t, "the first caller", first).oneOf(t, v1, v2)
 			a.mustGet(t, "k", v2)
 			if !redistest.Within(2*time.Second, func() bool { v, err := b.Get(t.Context(), "k"); return v == v2 && err == nil }) {
-				t.Error("B serves what A invalidated far longer than its LocalTTL")
+				t.Error("B serves an invalidated value far beyond its LocalTTL")
 			}
 			b.mustGet(t, "k", v2)
 		})
@@ -151,17 +151,17 @@ func TestInvalidate_LaterCallersShareANewLoad(t *testing.T) {
 	mustDo(t, a.Invalidate(t.Context(), "k"))
 
 	caller2 := a.startGet(t.Context(), "k")
-	gate2.await(t, "a load for those who came after Invalidate")
+	gate2.await(t, "a new load for callers after Invalidate")
 	caller3 := a.startGet(t.Context(), "k")
 	eventually(t, "the third caller joins", func() bool { return a.Stats().Joined == 1 })
 
 	gate1.open()
 	receive(t, "the first caller", caller1).must(t, v1)
-	eventually(t, "the first load has not been kept", func() bool { return a.Stats().FillsRefused == 1 })
+	eventually(t, "the first load is discarded", func() bool { return a.Stats().FillsRefused == 1 })
 	if n := a.Stats().InFlight; n != 1 {
 		t.Errorf("%d flights, want the second one alone", n)
 	}
-	caller4 := a.startGet(t.Context(), "k") // the end of the first flight has not taken the second one away
+	caller4 := a.startGet(t.Context(), "k") // finishing the first flight must not unregister the second
 	eventually(t, "the fourth caller joins", func() bool { return a.Stats().Joined == 2 })
 
 	gate2.open()

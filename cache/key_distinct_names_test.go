@@ -15,10 +15,10 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// The parts of TestKeys_DistinctKeysNeverCollide about keys that clash in a hook or in their hash.
+// The cases of TestKeys_DistinctKeysNeverCollide that involve key hooks and hash collisions.
 
-// caseKeyHook: a hook that gives back a slice of its own, and does not append, mixes no caches up
-// and gets nothing overwritten.
+// caseKeyHook checks that a hook which returns its own slice instead of appending neither mixes up caches nor
+// has its slice overwritten.
 func caseKeyHook(t *testing.T) {
 	in, ctx := openPeer(t, newNamespace(t)), t.Context()
 	type id struct{ bytes *[4]byte }
@@ -34,7 +34,7 @@ func caseKeyHook(t *testing.T) {
 		}
 		caches = append(caches, c)
 	}
-	defer redistest.Shared(t).Admin().Del(context.Background(), "one", "two") // where a key without prefix would stand
+	defer redistest.Shared(t).Admin().Del(context.Background(), "one", "two") // the key that a missing prefix would produce
 	for range 2 {
 		for _, c := range caches {
 			for _, k := range []id{one, two} {
@@ -51,18 +51,17 @@ func caseKeyHook(t *testing.T) {
 		t.Errorf("the user's bytes were overwritten: %q, %q", one.bytes[:], two.bytes[:])
 	}
 	if existing(t, "one", "two") != 0 {
-		t.Error("entries stand outside the namespace")
+		t.Error("entries exist outside the namespace")
 	}
 }
 
-// caseCollision returns two different keys with the same xxhash. Of the 64 bytes of a key, the hash
-// takes in the eight at 16 and then the eight at 48, by steps that can be undone: so the second
-// eight can be chosen to make up for any first.
+// caseCollision returns two 64-byte keys with the same xxhash. The hash mixes in bytes 16-23 and then 48-55
+// by invertible steps, so the second word can be chosen to cancel any change in the first.
 func caseCollision(first, second uint64) (string, string) {
 	const prime1, prime2 = 11400714785074694791, 14029467366897019727
 	after := func(first uint64) uint64 { return bits.RotateLeft64(first*prime2, 31) * prime1 }
 	inverse := uint64(prime2)
-	for range 6 { // Newton: each step doubles the bits that are right
+	for range 6 { // Newton's method: each step doubles the number of correct bits
 		inverse *= 2 - prime2*inverse
 	}
 	key := func(at16, at48 uint64) string {
@@ -74,11 +73,11 @@ func caseCollision(first, second uint64) (string, string) {
 	return key(first, 0), key(second, (after(first)-after(second))*inverse)
 }
 
-// caseOneHash: keys that share a hash share nothing else.
+// caseOneHash checks that keys with the same hash stay independent.
 func caseOneHash(t *testing.T) {
 	one, two := caseCollision(1, 2)
 	if one == two || xxhash.Sum64String(one) != xxhash.Sum64String(two) {
-		t.Fatal("these are not two keys with one hash")
+		t.Fatal("the keys do not collide")
 	}
 	in, ctx := openPeer(t, newNamespace(t)), t.Context()
 	values, loading, letGo := map[string]string{one: "one", two: "two"}, atomic.Int32{}, make(chan struct{})

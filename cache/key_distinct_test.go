@@ -27,10 +27,10 @@ func TestKeys_DistinctKeysNeverCollide(t *testing.T) {
 type oneKey struct {
 	cache *cache.Cache[string, string]
 	key   string
-	value string // its own
+	value string // unique to this key
 }
 
-// caseNamesAndKeys: caches whose names and keys could be taken for one another, joined in any way.
+// caseNamesAndKeys uses cache names and keys that would collide if they were simply joined.
 func caseNamesAndKeys(t *testing.T) {
 	base, ctx := newNamespace(t), t.Context()
 	long := strings.Repeat("x", 10<<10)
@@ -74,12 +74,12 @@ func caseNamesAndKeys(t *testing.T) {
 	}
 	loaded := func() int { mu.Lock(); defer mu.Unlock(); return len(loads) }
 
-	// In flight: nobody joins another's flight, or waits for another's lease.
+	// No caller may join another key's flight or wait for its lease.
 	var answers []<-chan answer[string]
 	for _, one := range all {
 		answers = append(answers, start(func() (string, error) { return one.cache.Get(ctx, one.key) }))
 	}
-	eventually(t, fmt.Sprintf("all %d keys are loading at once", len(all)), func() bool { return loaded() == len(all) })
+	eventually(t, fmt.Sprintf("all %d keys are loading concurrently", len(all)), func() bool { return loaded() == len(all) })
 	close(gate)
 	for i, one := range all {
 		if a := receive(t, "a call returns", answers[i]); a.err != nil || a.value != one.value {
@@ -115,7 +115,7 @@ func caseNamesAndKeys(t *testing.T) {
 		t.Errorf("%d loads for %d keys", total, len(all))
 	}
 
-	// An Invalidate of one leaves the others, in each tier.
+	// Invalidating one key leaves the others in both tiers.
 	for i, one := range all {
 		if err := one.cache.Invalidate(ctx, one.key); err != nil {
 			t.Fatalf("%s: %v", one.value, err)
@@ -138,7 +138,7 @@ func caseNamesAndKeys(t *testing.T) {
 			}
 		}
 	}
-	for _, p := range []string{"a", "x"} { // the kind stands apart from the name: locks and limits of that name have another
+	for _, p := range []string{"a", "x"} { // the kind is a separate segment, so locks and limits of the same name do not collide
 		c, err := cache.New(openPeer(t, "shared").Client, p, cache.Single(func(context.Context, string) (string, error) { return "", nil }), cache.Policy{TTL: time.Minute})
 		if err != nil {
 			t.Fatal(err)
@@ -158,8 +158,7 @@ func checksum(mu *sync.Mutex, loads map[string]int) (n int) {
 	return n
 }
 
-// caseBadKeys: an empty key and one that is too long are refused by each call, and spoil no
-// neighbour.
+// caseBadKeys checks that every call rejects an empty or oversized key, without affecting other keys.
 func caseBadKeys(t *testing.T) {
 	in, source, ctx := openPeer(t, newNamespace(t)), newRecords(), t.Context()
 	rows := newCache(t, in, source.load, cache.Policy{TTL: time.Minute})
@@ -189,7 +188,7 @@ func caseBadKeys(t *testing.T) {
 		}
 		in.Idle(t)
 		if err := rows.Invalidate(ctx, "k", bad); !errors.Is(err, cache.ErrBadKey) || existing(t, rows.PhysicalKey(t, "k")) != 0 {
-			t.Errorf("Invalidate beside a key that is %s: %v; the good one should be dropped", what, err)
+			t.Errorf("Invalidate with a key that is %s: %v; want the valid key dropped", what, err)
 		}
 	}
 	if slices.Contains(source.asked(), "") {
@@ -197,7 +196,7 @@ func caseBadKeys(t *testing.T) {
 	}
 }
 
-// caseIntegerKeys: keys that are integers, signed or not, are told apart to the last bit.
+// caseIntegerKeys checks that signed and unsigned integer keys are distinct in every bit.
 func caseIntegerKeys(t *testing.T) {
 	in := openPeer(t, newNamespace(t))
 	t.Run("int64", integers(in, -1<<63, -1<<53-1, -1<<53, -1, 0, 1, 1<<53, 1<<53+1, 1<<63-1))

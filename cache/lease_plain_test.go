@@ -37,8 +37,7 @@ func TestLease_IndependentOfTheClockEstimate(t *testing.T) {
 			if n := w.loads() - loads; n != 1 {
 				t.Errorf("%d loads, want 1", n)
 			}
-			// What was filled is no value from the future: who reads it keeps it, and takes it for
-			// fresh.
+			// The entry must not be dated in the future, so another reader treats it as fresh and caches it.
 			c := w.instance(t)
 			w.warmUp(t, c)
 			r, err := c.GetResult(t.Context(), "k")
@@ -47,7 +46,7 @@ func TestLease_IndependentOfTheClockEstimate(t *testing.T) {
 			}
 			loadedAt := int64(binary.BigEndian.Uint64([]byte(w.raw(t, a, "k")[8:16])))
 			if now := w.server.Admin().Time(t.Context()).Val().UnixMicro(); loadedAt > now {
-				t.Errorf("loaded at %d, and it is %d", loadedAt, now)
+				t.Errorf("loaded at %d, now %d", loadedAt, now)
 			}
 		})
 	}
@@ -76,30 +75,29 @@ func TestFormat_LuaPreservesLargeIntegers(t *testing.T) {
 	}
 }
 
-// keeper is a hook that keeps the commands that it has seen, as one that logs behind the calls
-// does.
-type keeper struct {
+// retainingHook keeps the commands that it sees, like an asynchronous logger.
+type retainingHook struct {
 	mu   sync.Mutex
 	cmds []redis.Cmder // guarded by mu
 }
 
-func (*keeper) DialHook(next redis.DialHook) redis.DialHook { return next }
+func (*retainingHook) DialHook(next redis.DialHook) redis.DialHook { return next }
 
-func (k *keeper) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
+func (k *retainingHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
 	return func(ctx context.Context, cmd redis.Cmder) error {
 		k.keep(cmd)
 		return next(ctx, cmd)
 	}
 }
 
-func (k *keeper) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+func (k *retainingHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []redis.Cmder) error {
 		k.keep(cmds...)
 		return next(ctx, cmds)
 	}
 }
 
-func (k *keeper) keep(cmds ...redis.Cmder) {
+func (k *retainingHook) keep(cmds ...redis.Cmder) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.cmds = append(k.cmds, cmds...)
@@ -108,7 +106,7 @@ func (k *keeper) keep(cmds ...redis.Cmder) {
 // The hooks of a wrapped client see strings rather than pointers, in commands that are not modified later.
 func TestTransport_HooksSeeStableArguments(t *testing.T) {
 	w := newWorld(t)
-	hook := &keeper{}
+	hook := &retainingHook{}
 	rdb := w.server.Client(t)
 	rdb.AddHook(hook)
 	client := open(t, struct{ redis.UniversalClient }{rdb}, cache.Config{

@@ -12,16 +12,16 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// evalsha stands in the request of every script, and in no other: warm up before.
+// evalsha appears in every script call and no other command, once the scripts are loaded.
 const evalsha = "evalsha"
 
-// aLease stands in each command that takes a lease, be it a SET or the script: the beginning of a
-// lease's frame.
+// aLease is the prefix of a lease frame. It appears in every command that takes a lease, whether SET or a
+// script.
 const aLease = "NS1l"
 
 func TestRule3_RedisIsFilledOnlyUnderALiveLease(t *testing.T) {
 	redistest.Slow(t)
-	t.Run("what Redis refused is not kept here", func(t *testing.T) {
+	t.Run("a fill that Redis rejects is not cached locally", func(t *testing.T) {
 		w := newWorld(t)
 		a := w.instance(t)
 		w.put("k", v1)
@@ -37,7 +37,7 @@ func TestRule3_RedisIsFilledOnlyUnderALiveLease(t *testing.T) {
 		w.lacks(t, a, "k", v1)
 		a.mustGet(t, "k", v2)
 	})
-	t.Run("FLUSHDB voids all leases", func(t *testing.T) {
+	t.Run("FLUSHDB revokes all leases", func(t *testing.T) {
 		server := redistest.Start(t)
 		w := newWorldOn(t, server)
 		a := w.instance(t)
@@ -51,7 +51,7 @@ func TestRule3_RedisIsFilledOnlyUnderALiveLease(t *testing.T) {
 			t.Errorf("%d keys after the fill, %v", n, err)
 		}
 	})
-	t.Run("what Redis had no room for is kept here alone", func(t *testing.T) {
+	t.Run("a fill that fails for lack of memory is cached only locally", func(t *testing.T) {
 		server := redistest.Start(t)
 		w := newWorldOn(t, server)
 		a := w.instance(t)
@@ -66,19 +66,19 @@ func TestRule3_RedisIsFilledOnlyUnderALiveLease(t *testing.T) {
 		}
 		a.mustGetFrom(t, "k", v1, cache.TierLocal)
 	})
-	t.Run("after an error of Redis it is not filled", func(t *testing.T) {
+	t.Run("no fill after a Redis error", func(t *testing.T) {
 		for _, lost := range []string{"the read", "the lease"} {
 			w := newWorld(t)
 			proxy := redistest.NewProxy(t, w.server.Addr())
-			a := w.instance(t, through(proxy), forgetful, func(s *setup) { s.policy.LeaseTTL = time.Minute })
+			a := w.instance(t, through(proxy), shortDegradedTTL, func(s *setup) { s.policy.LeaseTTL = time.Minute })
 			w.warmUp(t, a)
 			before := a.Stats()
 			w.put("k", v1)
-			cut := a.PhysicalKey(t, "k") // in a GET, or in an MGET beside the epoch
+			cut := a.PhysicalKey(t, "k") // appears in a GET, or in an MGET with the epoch
 			if lost == "the lease" {
 				cut = aLease
 			}
-			proxy.DropReply(1<<30, cut, false) // the answer to each attempt: a busy machine makes more of them
+			proxy.DropReply(1<<30, cut, false) // drop every reply, since a busy machine causes retries
 			a.mustGetFrom(t, "k", v1, cache.TierLoader)
 			proxy.DropReply(0, "", false)
 			a.client.Idle(t)
@@ -89,14 +89,14 @@ func TestRule3_RedisIsFilledOnlyUnderALiveLease(t *testing.T) {
 			w.lacks(t, a, "k", v1)
 			a.mustGet(t, "k", v1)
 			a.client.Idle(t)
-			w.holds(t, a, "k", v1) // under a lease: those that were lost were given back
+			w.holds(t, a, "k", v1) // it got a lease, so the lost ones were released
 			if s := a.Stats(); s.LeaseTimeouts != 0 {
-				t.Errorf("%d waits for a lease of nobody", s.LeaseTimeouts)
+				t.Errorf("%d waits for an abandoned lease", s.LeaseTimeouts)
 			}
 		}
 	})
 	for name, change := range changes {
-		t.Run(name+" voids the lease", func(t *testing.T) {
+		t.Run(name+" revokes the lease", func(t *testing.T) {
 			w := newWorld(t)
 			a, b := w.instance(t), w.instance(t)
 			w.put("k", v1)
@@ -112,7 +112,7 @@ func TestRule3_RedisIsFilledOnlyUnderALiveLease(t *testing.T) {
 			a.mustGet(t, "k", v2)
 		})
 	}
-	t.Run("another lease is not the one that was lost", func(t *testing.T) {
+	t.Run("a new lease does not validate the old fill", func(t *testing.T) {
 		w := newWorld(t)
 		a, b := w.instance(t), w.instance(t)
 		w.put("k", v1)
@@ -129,13 +129,13 @@ func TestRule3_RedisIsFilledOnlyUnderALiveLease(t *testing.T) {
 		b.client.Idle(t)
 		w.holds(t, b, "k", v2)
 	})
-	t.Run("Update voids the lease before it writes", func(t *testing.T) {
+	t.Run("Update revokes the lease before it writes", func(t *testing.T) {
 		w := newWorld(t)
 		a, b := w.instance(t), w.instance(t)
 		w.put("k", v1)
 		gate, first := w.startHeld(t, a, "k")
 		_, err := b.Update(t.Context(), "k", func(context.Context) (string, error) {
-			gate.open() // the load ends while the write is under way
+			gate.open() // the load ends during the write
 			receive(t, "the first caller", first).must(t, v1)
 			a.client.Idle(t)
 			w.lacks(t, a, "k", v1)
@@ -154,8 +154,8 @@ func TestRule3_LostRepliesToScripts(t *testing.T) {
 	lost := func(t *testing.T, keepOpen bool) (*world, *redistest.Proxy, *instance) {
 		w := newWorld(t)
 		proxy := redistest.NewProxy(t, w.server.Addr())
-		a := w.instance(t, through(proxy), forgetful, func(s *setup) {
-			s.policy.LeaseTTL = time.Minute // who would have to wait for its end does not pass
+		a := w.instance(t, through(proxy), shortDegradedTTL, func(s *setup) {
+			s.policy.LeaseTTL = time.Minute // waiting for the lease to expire would time out the test
 			if keepOpen {
 				s.config.ReadBudget, s.config.WriteBudget = 700*time.Millisecond, 700*time.Millisecond
 			}
@@ -200,13 +200,13 @@ func TestRule3_LostRepliesToScripts(t *testing.T) {
 				t.Fatalf("%d replies were lost, want 1", n)
 			}
 			if sent[evalsha] != 2 {
-				t.Errorf("the server saw %v, want one fill, and the lease given back", sent)
+				t.Errorf("the server saw %v, want one fill and one release", sent)
 			}
 			s := a.Stats()
 			if s.FillErrors-before.FillErrors != 1 || s.Fills != before.Fills || s.LocalFills != before.LocalFills {
 				t.Errorf("the unknown fill counts as %+v, before %+v", s, before)
 			}
-			a.mustGetFrom(t, "k", v1, cache.TierRedis) // it did run, and nothing of it was kept here
+			a.mustGetFrom(t, "k", v1, cache.TierRedis) // the fill was applied in Redis but not locally
 		})
 		t.Run("of the leases of a batch, "+name, func(t *testing.T) {
 			w, proxy, a := lost(t, keepOpen)
@@ -245,7 +245,7 @@ func TestRule3_LostRepliesToScripts(t *testing.T) {
 				a.client.Idle(t)
 			})
 			s := a.Stats()
-			// Two fills, and two leases given back.
+			// Two fills and two releases.
 			if sent[evalsha] != 4 || s.Fills != before.Fills || s.LocalFills != before.LocalFills || s.FillErrors-before.FillErrors != 2 {
 				t.Errorf("the server saw %v, the unknown fills count as %+v, before %+v", sent, s, before)
 			}
@@ -296,17 +296,17 @@ func TestRule3_DelayedAcquireAdmitsNoStaleValue(t *testing.T) {
 		}
 	})
 	teacher := w.instance(t)
-	w.warmUp(t, teacher) // the server knows the scripts, and no script has gone through the proxy
+	w.warmUp(t, teacher) // loads the scripts without using the proxy
 	a.client.Idle(t)
 	w.put("k", v1)
 	mustDo(t, a.rdb.Ping(t.Context()).Err())
 	slow.Await(t, "one connection, for a read and the first acquire", func(s redistest.Stats) bool { return s.Live == 1 })
 
 	slow.Freeze(redistest.ToServer)
-	straight.Store(true) // who has to dial from now on gets through
+	straight.Store(true) // new connections bypass the proxy
 	gate, reader := w.startHeld(t, a, "k")
 	if n := slow.Stats().Held[redistest.ToServer]; n == 0 {
-		t.Fatal("no acquire is on its way")
+		t.Fatal("no acquire is in transit")
 	}
 	w.put("k", v2)
 	mustDo(t, a.Invalidate(t.Context(), "k"))

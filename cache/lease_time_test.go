@@ -14,8 +14,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// inFakeTime runs a test in a bubble where time passes as soon as everybody waits, with a Redis
-// whose TTLs follow that time.
+// inFakeTime runs a test in a synctest bubble, with a Redis whose TTLs follow the fake clock.
 func inFakeTime(t *testing.T, test func(t *testing.T, server *miniredis.Miniredis, dial func() *cache.Client)) {
 	synctest.Test(t, func(t *testing.T) {
 		server := miniredis.NewMiniRedis()
@@ -27,10 +26,10 @@ func inFakeTime(t *testing.T, test func(t *testing.T, server *miniredis.Miniredi
 	})
 }
 
-// dialFake makes a Redis client inside the bubble.
+// dialFake returns a Redis client for use inside the bubble.
 func dialFake(t *testing.T, server *miniredis.Miniredis) *redis.Client {
 	rdb := redis.NewClient(&redis.Options{
-		Addr:   "127.0.0.1:1", // never dialled; a name would be looked up outside of the bubble
+		Addr:   "127.0.0.1:1", // never dialed; a host name would be resolved outside the bubble
 		Dialer: func(context.Context, string, string) (net.Conn, error) { return server.Dial() },
 	})
 	t.Cleanup(func() { _ = rdb.Close() })
@@ -96,21 +95,21 @@ func TestLease_ExpiresAfterItsHolderDies(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		client := dial()
 		gone := mustNew(t, client, "user", func(context.Context, []int) (map[int]string, error) {
-			server.SetError("ERR this process hears nothing any more") // so that the holder cannot give its lease back
+			server.SetError("ERR this process is disconnected") // prevents the holder from releasing its lease
 			cancel()
 			return nil, context.Canceled
 		}, policy)
 		if _, err := gone.Get(ctx, 1); err == nil {
 			t.Fatal("the dead process answers")
 		}
-		_ = client.Close() // it tries no more
+		_ = client.Close() // stops the retries
 		server.SetError("")
 
 		next := mustNew(t, dial(), "user", loadText[int], policy)
 		began := time.Now()
 		r, err := next.GetResult(t.Context(), 1)
 		if took := time.Since(began); err != nil || r.Why != cache.WhyMiss || took < 2*time.Second || took > 4*time.Second {
-			t.Errorf("%+v, %v after %v; want a load under a lease of its own after about 3 s", r, err, took)
+			t.Errorf("%+v, %v after %v; want a load under a new lease after about 3 s", r, err, took)
 		}
 	})
 }
@@ -130,15 +129,15 @@ func TestLease_ReleasedAfterALostFill(t *testing.T) {
 		client.Idle(t)
 		server.SetError("")
 		if r, err := holder.GetResult(t.Context(), 1); r.Tier != cache.TierLocal || err != nil {
-			t.Errorf("after a lost fill: %+v, %v; want what was loaded", r, err)
+			t.Errorf("after a lost fill: %+v, %v; want the loaded value", r, err)
 		}
 		other := mustNew(t, dial(), "user", loadText[int], policy)
 		began := time.Now()
 		if r, err := other.GetResult(t.Context(), 1); r.Why != cache.WhyMiss || err != nil {
-			t.Errorf("elsewhere: %+v, %v; want a load under a lease of its own", r, err)
+			t.Errorf("another process: %+v, %v; want a load under a new lease", r, err)
 		}
 		if took := time.Since(began); took > 2*time.Second {
-			t.Errorf("the lease of the lost fill stood for %v", took)
+			t.Errorf("the lease of the lost fill remained for %v", took)
 		}
 	})
 }
@@ -201,7 +200,7 @@ func TestTTL_AppliesPerTierAndEntryKind(t *testing.T) {
 		time.Sleep(58*time.Minute + 50*time.Second)
 		ask(1, cache.TierRedis) // 59 min 51 s
 		time.Sleep(8 * time.Second)
-		ask(1, cache.TierLocal) // 59 min 59 s: for a minute, but not beyond Redis
+		ask(1, cache.TierLocal) // 59 min 59 s: LocalTTL is capped by the Redis expiry
 		time.Sleep(2 * time.Second)
 		ask(1, cache.TierLoader) // 1 h 1 s
 	})
@@ -212,7 +211,7 @@ func TestTTL_AppliesPerTierAndEntryKind(t *testing.T) {
 func TestLease_PausedProcessCannotFillAfterInvalidate(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
-	// What happens while the process stands.
+	// The events that occur while the process is stopped.
 	meanwhile := map[string]func(t *testing.T, w *world, p2 *instance){
 		"invalidated": func(t *testing.T, w *world, p2 *instance) {
 			mustDo(t, p2.Invalidate(t.Context(), "k"))
@@ -244,24 +243,24 @@ func TestLease_PausedProcessCannotFillAfterInvalidate(t *testing.T) {
 			}
 			row(v1)
 			p1 := w.startMember(t)
-			p1.tell(t, "held get k")
-			p1.hear(t, "loaded")
+			p1.send(t, "held get k")
+			p1.expect(t, "loaded")
 			p1.stop(t)
 			row(v2)
 			happens(t, w, p2)
-			p1.tell(t, "open")
-			p1.goOn(t)
-			p1.hear(t, "got "+v1)
-			p1.tell(t, "settle") // no message has reached p1: it may give v1 until it hears that Redis refused it
-			p1.hear(t, "settled")
-			p1.tell(t, "get k")
+			p1.send(t, "open")
+			p1.resume(t)
+			p1.expect(t, "got "+v1)
+			p1.send(t, "settle") // p1 has received no message, so it may serve v1 until Redis rejects its fill
+			p1.expect(t, "settled")
+			p1.send(t, "get k")
 			if line := receive(t, "an answer of the paused process", p1.lines); line == "loaded" {
-				p1.hear(t, "got "+v2)
+				p1.expect(t, "got "+v2)
 			} else if line != "got "+v2 {
-				t.Errorf("the paused process %s after it was continued, want %s", line, v2)
+				t.Errorf("the paused process %s after resuming, want %s", line, v2)
 			}
-			p1.tell(t, "close")
-			p1.hear(t, "closed")
+			p1.send(t, "close")
+			p1.expect(t, "closed")
 			w.lacks(t, p2, "k", v1)
 			p2.mustGet(t, "k", v2)
 			p3.mustGet(t, "k", v2)
@@ -269,8 +268,7 @@ func TestLease_PausedProcessCannotFillAfterInvalidate(t *testing.T) {
 	}
 }
 
-// awaitNoLease waits until Redis has nothing of a key: the lease of a process that stands has
-// ended.
+// awaitNoLease waits until the lease of a stopped process has expired.
 func (w *world) awaitNoLease(t testing.TB, i *instance, key string) {
 	t.Helper()
 	eventually(t, "the lease ends", func() bool {

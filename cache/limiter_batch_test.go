@@ -11,7 +11,7 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// bulk makes some keys.
+// bulk returns n keys.
 func bulk(name string, n int) (keys []string) {
 	for i := range n {
 		keys = append(keys, fmt.Sprint(name, "-", i))
@@ -19,7 +19,7 @@ func bulk(name string, n int) (keys []string) {
 	return keys
 }
 
-// startGetMany begins a batch beside the test; its answer has v1 if all keys have.
+// startGetMany calls GetMany in the background. The result is v1 if every key has that value.
 func (i *instance) startGetMany(ctx context.Context, keys []string) <-chan answer[string] {
 	return start(func() (string, error) {
 		values, err := i.GetMany(ctx, keys)
@@ -35,13 +35,13 @@ func (i *instance) startGetMany(ctx context.Context, keys []string) <-chan answe
 func TestMaxLoads_SingleTakesOneSlotPerKey(t *testing.T) {
 	for slots, most := range map[int]int{1: 1, 3: 3, 256: 16} {
 		t.Run(fmt.Sprint(slots), func(t *testing.T) {
-			w, loads := newWorld(t), newCrowd(t)
+			w, loads := newWorld(t), newGatedSource(t)
 			a := w.instance(t, loads.bounded(slots))
 			first := a.startGetMany(t.Context(), bulk("first", 100))
 			loads.await(t, most)
 			a.awaitLoads(t, most, 0)
 			for range 50 {
-				loads.letOneGo(t)
+				loads.releaseOne(t)
 			}
 			loads.await(t, most+50)
 			if n := a.client.Stats().LoadsRunning; n != most {
@@ -50,12 +50,12 @@ func TestMaxLoads_SingleTakesOneSlotPerKey(t *testing.T) {
 			loads.open()
 			receive(t, "the batch", first).must(t, v1)
 			if n := loads.peak(); n != most {
-				t.Errorf("%d loads ran at once, want %d", n, most)
+				t.Errorf("%d loads ran concurrently, want %d", n, most)
 			}
 			a.awaitLoads(t, 0, 0)
 		})
 		t.Run(fmt.Sprint(slots, " and two batches"), func(t *testing.T) {
-			w, loads := newWorld(t), newCrowd(t)
+			w, loads := newWorld(t), newGatedSource(t)
 			a := w.instance(t, loads.bounded(slots))
 			first := a.startGetMany(t.Context(), bulk("first", 100))
 			loads.await(t, most)
@@ -69,7 +69,7 @@ func TestMaxLoads_SingleTakesOneSlotPerKey(t *testing.T) {
 			receive(t, "the first batch", first).must(t, v1)
 			receive(t, "the second batch", second).must(t, v1)
 			if n := loads.peak(); n > min(slots, 2*most) {
-				t.Errorf("%d loads ran at once for %d slots", n, slots)
+				t.Errorf("%d loads ran concurrently with %d slots", n, slots)
 			}
 			a.awaitLoads(t, 0, 0)
 		})
@@ -77,11 +77,11 @@ func TestMaxLoads_SingleTakesOneSlotPerKey(t *testing.T) {
 }
 
 func TestMaxLoads_OverloadedClientServesCachedValues(t *testing.T) {
-	w, loads := newWorld(t), newCrowd(t)
+	w, loads := newWorld(t), newGatedSource(t)
 	a := w.instance(t, loads.bounded(1))
 	mustDo(t, a.Set(t.Context(), "here", v0))
 	mustDo(t, w.instance(t).Set(t.Context(), "in Redis", v2))
-	answers := a.crowdIn(t)
+	answers := a.saturate(t)
 	values, err := a.GetMany(t.Context(), []string{"here", "x", "in Redis", "y"})
 	var failed *cache.KeyErrors[string]
 	if !errors.As(err, &failed) || len(failed.ByKey) != 2 {
@@ -90,7 +90,7 @@ func TestMaxLoads_OverloadedClientServesCachedValues(t *testing.T) {
 	isOverloaded(t, "x", failed.ByKey["x"])
 	isOverloaded(t, "y", failed.ByKey["y"])
 	if len(values) != 2 || values["here"] != v0 || values["in Redis"] != v2 {
-		t.Errorf("GetMany = %v; want what the tiers hold", values)
+		t.Errorf("GetMany = %v; want the cached values", values)
 	}
 	_, err = a.Fetch(t.Context(), "z", func(context.Context) (string, error) {
 		t.Error("a loader of Fetch was called without a slot")
@@ -105,13 +105,13 @@ func TestMaxLoads_OverloadedClientServesCachedValues(t *testing.T) {
 	}
 	loads.open()
 	for _, got := range answers {
-		receive(t, "the crowd", got).must(t, v1)
+		receive(t, "the queued callers", got).must(t, v1)
 	}
 	a.mustGet(t, "z", v1)
 }
 
 func TestMaxLoads_FetchTakesASlot(t *testing.T) {
-	w, loads := newWorld(t), newCrowd(t)
+	w, loads := newWorld(t), newGatedSource(t)
 	a := w.instance(t, loads.bounded(1))
 	gate := newGate(t)
 	fetched := start(func() (string, error) {
@@ -122,11 +122,11 @@ func TestMaxLoads_FetchTakesASlot(t *testing.T) {
 	a.awaitLoads(t, 1, 1)
 	gate.open()
 	receive(t, "Fetch", fetched).must(t, v2)
-	loads.letOneGo(t)
+	loads.releaseOne(t)
 	receive(t, "the other", got).must(t, v1)
 }
 
-// A slot comes back when the loader has really returned, and however it does.
+// A slot is released only when the loader has returned, whether normally or not.
 func TestRule12_SlotIsHeldUntilTheLoaderReturns(t *testing.T) {
 	w, gate := newWorld(t), newGate(t)
 	a := w.instance(t, func(s *setup) {
@@ -144,7 +144,7 @@ func TestRule12_SlotIsHeldUntilTheLoaderReturns(t *testing.T) {
 	gate.await(t, "the load")
 	for range 3 {
 		_, err := a.Get(t.Context(), "other")
-		isOverloaded(t, "beside a load that hangs", err)
+		isOverloaded(t, "during a hung load", err)
 	}
 	a.awaitLoads(t, 1, 0)
 	gate.open()

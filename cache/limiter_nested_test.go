@@ -17,7 +17,7 @@ import (
 func TestNested_NoDeadlockWithAQueuedLeaseHolder(t *testing.T) {
 	inFakeWorld(t, func(t *testing.T, w *world) {
 		var a *instance
-		in, goOn := make(chan struct{}), make(chan struct{})
+		in, resume := make(chan struct{}), make(chan struct{})
 		a = w.instance(t, func(s *setup) {
 			s.config.MaxLoads = 1
 			s.policy.LoadTimeout = 3 * time.Second
@@ -26,7 +26,7 @@ func TestNested_NoDeadlockWithAQueuedLeaseHolder(t *testing.T) {
 					return v1, nil
 				}
 				close(in)
-				<-goOn
+				<-resume
 				return a.Get(ctx, "y")
 			})
 		})
@@ -34,9 +34,9 @@ func TestNested_NoDeadlockWithAQueuedLeaseHolder(t *testing.T) {
 		<-in
 		y := a.startGet(t.Context(), "y")
 		a.awaitLoads(t, 1, 1)
-		a.client.DropLocal() // as a gap of the bus does
+		a.client.DropLocal() // simulates a bus gap
 		began := time.Now()
-		close(goOn)
+		close(resume)
 		got := receive(t, "root", root)
 		if got.err != nil || time.Since(began) > 0 {
 			t.Errorf("root after %v: %q, %v", time.Since(began), got.value, got.err)
@@ -51,9 +51,9 @@ func TestNested_NoDeadlockBetweenSaturatedProcesses(t *testing.T) {
 	inFakeWorld(t, func(t *testing.T, w *world) {
 		var a, b *instance
 		aIn, bIn := make(chan struct{}), make(chan struct{})
-		goOn := make(chan struct{})
+		resume := make(chan struct{})
 		mk := func(self **instance, in chan struct{}, root, inner string) *instance {
-			return w.instance(t, beating(soonBeat), func(s *setup) {
+			return w.instance(t, withHeartbeat(fastHeartbeat), func(s *setup) {
 				s.config.MaxLoads = 1
 				s.policy.LoadTimeout = 4 * time.Second
 				s.loader = cache.Single(func(ctx context.Context, key string) (string, error) {
@@ -61,7 +61,7 @@ func TestNested_NoDeadlockBetweenSaturatedProcesses(t *testing.T) {
 						return v1, nil
 					}
 					close(in)
-					<-goOn
+					<-resume
 					return (*self).Get(ctx, inner)
 				})
 			})
@@ -75,7 +75,7 @@ func TestNested_NoDeadlockBetweenSaturatedProcesses(t *testing.T) {
 		a.awaitLoads(t, 1, 1)
 		b.awaitLoads(t, 1, 1)
 		began := time.Now()
-		close(goOn)
+		close(resume)
 		for name, c := range map[string]<-chan answer[string]{"root-a": ra, "root-b": rb, "x": x, "y": y} {
 			got := receive(t, name, c)
 			if got.err != nil || got.value != v1 {
@@ -127,7 +127,7 @@ func TestMaxLoads_ContextOfAFinishedLoadHoldsNoSlot(t *testing.T) {
 				for i := range 20 {
 					bg.Go(func() {
 						<-ended
-						_, _ = a.Get(context.WithoutCancel(ctx), fmt.Sprint("related-", i)) // warm what belongs to it
+						_, _ = a.Get(context.WithoutCancel(ctx), fmt.Sprint("related-", i)) // warms related keys
 					})
 				}
 				return v1, nil
@@ -148,7 +148,7 @@ func TestMaxLoads_ContextOfAFinishedLoadHoldsNoSlot(t *testing.T) {
 	close(release)
 	bg.Wait()
 	if most.Load() > 1 {
-		t.Errorf("%d loads ran at once, MaxLoads is 1", most.Load())
+		t.Errorf("%d loads ran concurrently, MaxLoads is 1", most.Load())
 	}
 }
 
@@ -157,7 +157,7 @@ func TestMaxLoads_SingleBatchStopsOnCancellation(t *testing.T) {
 	w := newWorld(t)
 	var calls atomic.Int64
 	a := w.instance(t, func(s *setup) {
-		s.loader = cache.Single(func(context.Context, string) (string, error) { // as one with a driver that knows no context
+		s.loader = cache.Single(func(context.Context, string) (string, error) { // like a driver that ignores its context
 			calls.Add(1)
 			time.Sleep(5 * time.Millisecond)
 			return v1, nil
@@ -166,11 +166,11 @@ func TestMaxLoads_SingleBatchStopsOnCancellation(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
 	_, _ = a.GetMany(ctx, bulk("k", 1000))
-	eventually(t, "its end has come to the load", func() bool { return a.client.Stats().LoadsRunning < 16 })
+	eventually(t, "the load is canceled", func() bool { return a.client.Stats().LoadsRunning < 16 })
 	n := calls.Load()
 	a.client.Idle(t)
 	if m := calls.Load(); m > n+16 {
-		t.Errorf("%d calls when the caller had left, %d in the end", n, m)
+		t.Errorf("%d calls when the caller left, %d in total", n, m)
 	}
 }
 
@@ -193,7 +193,7 @@ func TestStats_CancellationIsNotCountedAsDegraded(t *testing.T) {
 			}
 			s := a.Stats()
 			if s.Degraded+s.Unavailable > 0 {
-				t.Errorf("%s: degraded %d unavailable %d while Redis is well", fb, s.Degraded, s.Unavailable)
+				t.Errorf("%s: degraded %d unavailable %d with a healthy Redis", fb, s.Degraded, s.Unavailable)
 			}
 		}
 	})

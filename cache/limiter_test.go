@@ -12,24 +12,23 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// crowd is a source that counts the loads which run at once, and lets each go on when the test says
-// so.
-type crowd struct {
+// gatedSource counts concurrent loads, and blocks each until the test releases it.
+type gatedSource struct {
 	mu      sync.Mutex
-	tickets chan struct{} // guarded by mu; one for each load that may go on; closed: all may
-	started []string      // guarded by mu; the keys, as their loads began
+	tickets chan struct{} // guarded by mu; each ticket releases one load, and closing it releases all
+	started []string      // guarded by mu; keys in the order of their loads
 	running int           // guarded by mu
 	most    int           // guarded by mu
 }
 
-func newCrowd(t testing.TB) *crowd {
-	c := &crowd{tickets: make(chan struct{})}
+func newGatedSource(t testing.TB) *gatedSource {
+	c := &gatedSource{tickets: make(chan struct{})}
 	t.Cleanup(c.open)
 	return c
 }
 
 // one loads a key.
-func (c *crowd) one(ctx context.Context, key string) (string, error) {
+func (c *gatedSource) one(ctx context.Context, key string) (string, error) {
 	c.mu.Lock()
 	c.started = append(c.started, key)
 	c.running++
@@ -49,8 +48,8 @@ func (c *crowd) one(ctx context.Context, key string) (string, error) {
 	}
 }
 
-// letOneGo ends one load.
-func (c *crowd) letOneGo(t testing.TB) {
+// releaseOne releases one load.
+func (c *gatedSource) releaseOne(t testing.TB) {
 	t.Helper()
 	c.mu.Lock()
 	tickets := c.tickets
@@ -62,8 +61,8 @@ func (c *crowd) letOneGo(t testing.TB) {
 	}
 }
 
-// open lets all loads go on, now and from now on. It may be called again.
-func (c *crowd) open() {
+// open releases all current and future loads. It is idempotent.
+func (c *gatedSource) open() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	select {
@@ -73,8 +72,8 @@ func (c *crowd) open() {
 	}
 }
 
-// await returns when so many loads have begun, and tells of which keys.
-func (c *crowd) await(t testing.TB, n int) (keys []string) {
+// await waits until n loads have begun, and returns their keys.
+func (c *gatedSource) await(t testing.TB, n int) (keys []string) {
 	t.Helper()
 	eventually(t, fmt.Sprintf("%d loads", n), func() bool {
 		c.mu.Lock()
@@ -85,33 +84,32 @@ func (c *crowd) await(t testing.TB, n int) (keys []string) {
 	return keys
 }
 
-// peak is the greatest number of loads that ran at once.
-func (c *crowd) peak() int {
+// peak returns the maximum number of concurrent loads.
+func (c *gatedSource) peak() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.most
 }
 
-// bounded gives an instance a crowd, of which some may load at once.
-func (c *crowd) bounded(slots int) func(*setup) {
+// bounded configures an instance with this source and a number of load slots.
+func (c *gatedSource) bounded(slots int) func(*setup) {
 	return func(s *setup) {
 		s.config.MaxLoads, s.policy.LoadTimeout = slots, patience
 		s.loader = cache.Single(c.one)
 	}
 }
 
-// awaitLoads returns when so many loads run and wait.
+// awaitLoads waits for the given numbers of running and queued loads.
 func (i *instance) awaitLoads(t testing.TB, running, waiting int) {
 	t.Helper()
-	eventually(t, fmt.Sprintf("%d loads that run and %d that wait", running, waiting), func() bool {
+	eventually(t, fmt.Sprintf("%d running and %d queued loads", running, waiting), func() bool {
 		s := i.client.Stats()
 		return s.LoadsRunning == running && s.LoadsWaiting == waiting
 	})
 }
 
-// crowdIn asks for keys, one after another, until one load runs and four wait: a client with one
-// slot is full then.
-func (i *instance) crowdIn(t testing.TB) (answers []<-chan answer[string]) {
+// saturate starts Gets until one load runs and four are queued, which fills a client with one slot.
+func (i *instance) saturate(t testing.TB) (answers []<-chan answer[string]) {
 	t.Helper()
 	for n := range 5 {
 		answers = append(answers, i.startGet(t.Context(), fmt.Sprint("crowd-", n)))
@@ -120,7 +118,7 @@ func (i *instance) crowdIn(t testing.TB) (answers []<-chan answer[string]) {
 	return answers
 }
 
-// isOverloaded checks an error.
+// isOverloaded checks that err wraps ErrOverloaded.
 func isOverloaded(t testing.TB, what string, err error) {
 	t.Helper()
 	if !errors.Is(err, cache.ErrOverloaded) {
@@ -129,7 +127,7 @@ func isOverloaded(t testing.TB, what string, err error) {
 }
 
 func TestRule8_LoadsAreBoundedAndWaitInOrder(t *testing.T) {
-	w, loads := newWorld(t), newCrowd(t)
+	w, loads := newWorld(t), newGatedSource(t)
 	a := w.instance(t, loads.bounded(2))
 	var answers []<-chan answer[string]
 	var keys []string
@@ -141,31 +139,31 @@ func TestRule8_LoadsAreBoundedAndWaitInOrder(t *testing.T) {
 	}
 	_, err := a.Get(t.Context(), "one too many")
 	isOverloaded(t, "the eleventh load", err)
-	a.awaitLoads(t, 2, 8) // it waited for nobody
+	a.awaitLoads(t, 2, 8) // it was rejected without queuing
 	if n := a.client.Stats().Overloaded; n != 1 {
 		t.Errorf("%d loads were refused, want 1", n)
 	}
 	for n := 3; n <= 10; n++ {
-		loads.letOneGo(t)
+		loads.releaseOne(t)
 		loads.await(t, n)
 		a.awaitLoads(t, 2, 10-n)
 	}
 	loads.open()
 	for _, got := range answers {
-		receive(t, "one that waited", got).must(t, v1)
+		receive(t, "a queued caller", got).must(t, v1)
 	}
 	if started := loads.await(t, 10); !slices.Equal(started, keys) {
 		t.Errorf("loads began in the order %v, want %v", started, keys)
 	}
 	if n := loads.peak(); n != 2 {
-		t.Errorf("%d loads ran at once, want 2", n)
+		t.Errorf("%d loads ran concurrently, want 2", n)
 	}
 	a.awaitLoads(t, 0, 0)
-	a.mustGet(t, "one too many", v1) // a refusal is not kept
+	a.mustGet(t, "one too many", v1) // a rejection is not cached
 }
 
 func TestMaxLoads_CanceledCallerLeavesTheQueue(t *testing.T) {
-	w, loads := newWorld(t), newCrowd(t)
+	w, loads := newWorld(t), newGatedSource(t)
 	a := w.instance(t, loads.bounded(1))
 	ctx, cancel := context.WithCancel(t.Context())
 	first := a.startGet(t.Context(), "first")
@@ -180,24 +178,24 @@ func TestMaxLoads_CanceledCallerLeavesTheQueue(t *testing.T) {
 	_, err := a.Get(t.Context(), "last")
 	isOverloaded(t, "a load that finds the queue full", err)
 	cancel()
-	if got := receive(t, "who leaves", leaver); !errors.Is(got.err, context.Canceled) || errors.Is(got.err, cache.ErrOverloaded) {
-		t.Errorf("who leaves gets %v", got.err)
+	if got := receive(t, "the canceled caller", leaver); !errors.Is(got.err, context.Canceled) || errors.Is(got.err, cache.ErrOverloaded) {
+		t.Errorf("the canceled caller got %v", got.err)
 	}
 	a.awaitLoads(t, 1, 3)
 	answers = append(answers, first, a.startGet(t.Context(), "last"))
 	a.awaitLoads(t, 1, 4)
 	loads.open()
 	for _, got := range answers {
-		receive(t, "one that stayed", got).must(t, v1)
+		receive(t, "a remaining caller", got).must(t, v1)
 	}
 	if keys := loads.await(t, 5); slices.Contains(keys, "leaver") {
-		t.Error("the loader was called for nobody")
+		t.Error("the loader was called without a waiter")
 	}
 }
 
-// Overloaded is to wake somebody up: a caller that has enough of waiting is no overload.
+// Overloaded feeds alerts, so a caller that gives up must not count as overload.
 func TestMaxLoads_CancellationIsNotCountedAsOverload(t *testing.T) {
-	w, loads := newWorld(t), newCrowd(t)
+	w, loads := newWorld(t), newGatedSource(t)
 	a := w.instance(t, loads.bounded(1))
 	first := a.startGet(t.Context(), "first")
 	loads.await(t, 1)
@@ -205,7 +203,7 @@ func TestMaxLoads_CancellationIsNotCountedAsOverload(t *testing.T) {
 	leaver := a.startGet(ctx, "leaver")
 	a.awaitLoads(t, 1, 1)
 	cancel()
-	receive(t, "who leaves", leaver)
+	receive(t, "the canceled caller", leaver)
 	a.awaitLoads(t, 1, 0)
 	if n := a.client.Stats().Overloaded; n != 0 {
 		t.Errorf("%d loads were refused, want none", n)
@@ -214,18 +212,18 @@ func TestMaxLoads_CancellationIsNotCountedAsOverload(t *testing.T) {
 	receive(t, "the first", first).must(t, v1)
 }
 
-// What waits for a slot waits for LoadTimeout at most. The caches of a client share its slots.
+// A load waits at most LoadTimeout for a slot. All caches of a client share its slots.
 func TestMaxLoads_WaitEndsAtLoadTimeout(t *testing.T) {
-	w, loads := newWorld(t), newCrowd(t)
+	w, loads := newWorld(t), newGatedSource(t)
 	a := w.instance(t, loads.bounded(1))
 	called := false
-	hasty := mustNew(t, a.client, "hasty", func(ctx context.Context, keys []string) (map[string]string, error) {
+	shortBudgets := mustNew(t, a.client, "hasty", func(ctx context.Context, keys []string) (map[string]string, error) {
 		called = true
 		return loadText(ctx, keys)
 	}, cache.Policy{TTL: time.Hour, LoadTimeout: 100 * time.Millisecond})
 	first := a.startGet(t.Context(), "first")
 	loads.await(t, 1)
-	_, err := hasty.Get(t.Context(), "k")
+	_, err := shortBudgets.Get(t.Context(), "k")
 	isOverloaded(t, "a load without a slot", err)
 	if called {
 		t.Error("the loader was called without a slot")
@@ -237,7 +235,7 @@ func TestMaxLoads_WaitEndsAtLoadTimeout(t *testing.T) {
 	loads.open()
 	receive(t, "the first", first).must(t, v1)
 	a.awaitLoads(t, 0, 0)
-	if _, err := hasty.Get(t.Context(), "k"); err != nil {
+	if _, err := shortBudgets.Get(t.Context(), "k"); err != nil {
 		t.Errorf("with a free slot: %v", err)
 	}
 }

@@ -31,7 +31,7 @@ func casePanicInABatch(t *testing.T) {
 			t.Errorf("the next GetMany: %v, %v", all, err)
 		}
 		if n := rows.Stats().LeaseWaits; n != 0 {
-			t.Errorf("%d waits for a lease that nobody holds", n)
+			t.Errorf("%d waits for an abandoned lease", n)
 		}
 	}
 
@@ -104,19 +104,19 @@ func casePanicInAWrite(t *testing.T) {
 		in, rows, codec := open(t)
 		codec.appends.Store(1)
 		isBoom(t, rows.Set(t.Context(), "a", record{"a", 8}))
-		worksAgain(t, in, rows)
+		checkRecovered(t, in, rows)
 	})
 	t.Run("Update", func(t *testing.T) {
 		in, rows, _ := open(t)
 		func() {
 			defer func() {
 				if v := recover(); v != "boom" {
-					t.Errorf("recovered %v: the panic of write belongs to its caller", v)
+					t.Errorf("recovered %v: a panic in write must reach its caller", v)
 				}
 			}()
 			_, _ = rows.Update(t.Context(), "a", func(context.Context) (record, error) { blowUp("boom"); return record{}, nil })
 		}()
-		worksAgain(t, in, rows)
+		checkRecovered(t, in, rows)
 	})
 	t.Run("CodecEndsTheGoroutineInUpdate", func(t *testing.T) {
 		in := openPeer(t, newNamespace(t))
@@ -134,11 +134,11 @@ func casePanicInAWrite(t *testing.T) {
 		}()
 		<-ended
 		exits.Store(false)
-		worksAgain(t, in, rows)
+		checkRecovered(t, in, rows)
 	})
 }
 
-// exitCodec is JSON that ends its goroutine while it is told to.
+// exitCodec is a JSON codec that calls runtime.Goexit while exits is set.
 type exitCodec struct{ exits *atomic.Bool }
 
 func (c exitCodec) Append(dst []byte, row record) ([]byte, error) {
@@ -154,8 +154,7 @@ func (c exitCodec) Decode(data []byte) (row record, err error) {
 	return row, err
 }
 
-// caseTypedNil: a nil *KeyErrors in an error is not nil, and not a reason to panic inside the
-// cache.
+// caseTypedNil checks that a nil *KeyErrors in an error does not make the cache panic.
 func caseTypedNil(t *testing.T) {
 	in, source, calls := openPeer(t, newNamespace(t)), newRecords("a"), atomic.Int32{}
 	rows := newCache(t, in, func(ctx context.Context, keys []string) (map[string]record, error) {
@@ -168,7 +167,7 @@ func caseTypedNil(t *testing.T) {
 	if row, err := rows.Get(t.Context(), "a"); err == nil || errors.Is(err, context.Canceled) {
 		t.Errorf("got %v, %v from a loader that returned nothing", row, err)
 	}
-	worksAgain(t, in, rows)
+	checkRecovered(t, in, rows)
 }
 
 // The error may belong to a requested key that the loader spelled differently.
@@ -184,7 +183,7 @@ func TestNotFound_NotInferredFromAnErrorForAnotherKey(t *testing.T) {
 			t.Errorf("Get = %v", err)
 		}
 		if calls != n+1 {
-			t.Errorf("%d calls of the loader after %d Gets: the absence was kept", calls, n+1)
+			t.Errorf("%d loader calls after %d Gets: the absence was cached", calls, n+1)
 		}
 	}
 	if n := rows.Stats().ForeignRows; n != 3 {

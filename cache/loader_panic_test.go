@@ -13,12 +13,12 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// blowUp panics, under a name that can be found in the stack.
+// blowUp panics, with a name that is easy to find in the stack.
 func blowUp(value any) { panic(value) }
 
-// boomCodec is JSON that panics while it is told to.
+// boomCodec is a JSON codec that panics on demand.
 type boomCodec struct {
-	appends, decodes atomic.Int32 // so many calls panic
+	appends, decodes atomic.Int32 // the number of calls that will panic
 }
 
 func (c *boomCodec) Append(dst []byte, row record) ([]byte, error) {
@@ -50,8 +50,7 @@ func isBoom(t *testing.T, err error) {
 	}
 }
 
-// panicking makes a cache of a loader that runs fail in its first call, after 20 callers are
-// waiting for it.
+// panicking returns a cache whose first load calls fail once 20 callers are waiting.
 func panicking(t *testing.T, fail func(), hooks ...cache.Hooks[string, record]) (*peer, *cache.Cache[string, record], *records) {
 	t.Helper()
 	in, source := openPeer(t, newNamespace(t)), newRecords("a", "b", "c")
@@ -78,8 +77,8 @@ func panicking(t *testing.T, fail func(), hooks ...cache.Hooks[string, record]) 
 	return in, rows, source
 }
 
-// twenty calls Get 20 times at once.
-func twenty(t *testing.T, rows *cache.Cache[string, record], check func(answer[record])) {
+// getTwenty makes 20 concurrent Gets.
+func getTwenty(t *testing.T, rows *cache.Cache[string, record], check func(answer[record])) {
 	t.Helper()
 	var callers []<-chan answer[record]
 	for range 20 {
@@ -90,9 +89,8 @@ func twenty(t *testing.T, rows *cache.Cache[string, record], check func(answer[r
 	}
 }
 
-// worksAgain checks that nothing of a panic is left: no flight, no lease, and the next Get loads
-// and keeps.
-func worksAgain(t *testing.T, in *peer, rows *cache.Cache[string, record]) {
+// checkRecovered checks that a panic left no flight or lease, and that the next Get loads and caches.
+func checkRecovered(t *testing.T, in *peer, rows *cache.Cache[string, record]) {
 	t.Helper()
 	if n := rows.Stats().InFlight; n != 0 {
 		t.Errorf("%d flights are left", n)
@@ -102,7 +100,7 @@ func worksAgain(t *testing.T, in *peer, rows *cache.Cache[string, record]) {
 		t.Error("a lease is left in Redis")
 	}
 	if r, err := rows.GetResult(t.Context(), "a"); err != nil || r.Value != (record{"a", 1}) || r.Why != cache.WhyMiss {
-		t.Errorf("the next Get: %+v, %v; it should load and keep", r, err)
+		t.Errorf("the next Get: %+v, %v; want a load that is cached", r, err)
 	}
 	in.Idle(t)
 	if r, err := rows.GetResult(t.Context(), "a"); err != nil || r.Tier != cache.TierLocal {
@@ -115,46 +113,46 @@ func worksAgain(t *testing.T, in *peer, rows *cache.Cache[string, record]) {
 func TestLoader_PanicReachesAllCallersAndFreesTheKey(t *testing.T) {
 	t.Run("Loader", func(t *testing.T) {
 		in, rows, source := panicking(t, func() { blowUp("boom") })
-		twenty(t, rows, func(a answer[record]) { isBoom(t, a.err) })
+		getTwenty(t, rows, func(a answer[record]) { isBoom(t, a.err) })
 		if source.calls() != 0 {
 			t.Errorf("%d loads before the next Get", source.calls())
 		}
-		worksAgain(t, in, rows)
+		checkRecovered(t, in, rows)
 	})
 	t.Run("LoaderWithAnError", func(t *testing.T) {
 		boom := errors.New("boom")
 		in, rows, _ := panicking(t, func() { blowUp(boom) })
-		twenty(t, rows, func(a answer[record]) {
+		getTwenty(t, rows, func(a answer[record]) {
 			var panicked *cache.PanicError
 			if !errors.As(a.err, &panicked) || !errors.Is(a.err, boom) {
 				t.Errorf("got the error %v, want a *cache.PanicError that wraps boom", a.err)
 			}
 		})
-		worksAgain(t, in, rows)
+		checkRecovered(t, in, rows)
 	})
 	t.Run("LoaderEndsItsGoroutine", func(t *testing.T) {
 		in, rows, _ := panicking(t, runtime.Goexit)
-		twenty(t, rows, func(a answer[record]) {
+		getTwenty(t, rows, func(a answer[record]) {
 			var panicked *cache.PanicError
 			if !errors.As(a.err, &panicked) {
 				t.Errorf("got the error %v, want a *cache.PanicError", a.err)
 			}
 		})
-		worksAgain(t, in, rows)
+		checkRecovered(t, in, rows)
 	})
 	t.Run("CodecEncodes", func(t *testing.T) {
 		codec := &boomCodec{}
 		codec.appends.Store(1)
 		in, rows, _ := panicking(t, func() {}, cache.Hooks[string, record]{Codec: codec})
-		twenty(t, rows, func(a answer[record]) { isBoom(t, a.err) })
-		worksAgain(t, in, rows)
+		getTwenty(t, rows, func(a answer[record]) { isBoom(t, a.err) })
+		checkRecovered(t, in, rows)
 	})
 	t.Run("CodecReadsBack", func(t *testing.T) {
 		codec := &boomCodec{}
 		codec.decodes.Store(1)
 		in, rows, _ := panicking(t, func() {}, cache.Hooks[string, record]{Codec: codec})
-		twenty(t, rows, func(a answer[record]) { isBoom(t, a.err) })
-		worksAgain(t, in, rows)
+		getTwenty(t, rows, func(a answer[record]) { isBoom(t, a.err) })
+		checkRecovered(t, in, rows)
 	})
 	t.Run("CodecOverBytesFromRedis", casePanicOverRedis)
 	t.Run("Batch", casePanicInABatch)
@@ -162,8 +160,7 @@ func TestLoader_PanicReachesAllCallersAndFreesTheKey(t *testing.T) {
 	t.Run("LoaderReturnsATypedNil", caseTypedNil)
 }
 
-// casePanicOverRedis: a panic while bytes from Redis are decoded is an entry that cannot be read,
-// so the loader answers.
+// casePanicOverRedis checks that a panic while decoding an entry counts as a miss.
 func casePanicOverRedis(t *testing.T) {
 	codec := &boomCodec{}
 	in, rows, source := panicking(t, func() {}, cache.Hooks[string, record]{Codec: codec})
@@ -172,7 +169,7 @@ func casePanicOverRedis(t *testing.T) {
 	}
 	in.DropLocal()
 	codec.decodes.Store(1)
-	twenty(t, rows, func(a answer[record]) {
+	getTwenty(t, rows, func(a answer[record]) {
 		if a.err != nil || a.value != (record{"a", 1}) {
 			t.Errorf("got %+v, want the loader's row", a)
 		}

@@ -42,8 +42,8 @@ func TestSet_ReplacesAQueuedLocalFill(t *testing.T) {
 				if row, err := rows.Get(t.Context(), k); err != nil || row.Version != 1 {
 					t.Fatalf("round %d: got %v, %v", round, row, err)
 				}
-				// The fill is on its way now. A third of the writes comes at once, the others when
-				// it has just been done.
+				// The fill is now in progress. A third of the writes race with it, and the others follow it
+				// immediately.
 				if round%3 > 0 {
 					for end := time.Now().Add(patience); ; {
 						if r, _ := rows.GetResult(t.Context(), k); r.Tier == cache.TierLocal || time.Now().After(end) {
@@ -64,17 +64,17 @@ func TestSet_ReplacesAQueuedLocalFill(t *testing.T) {
 				if err != nil {
 					t.Fatalf("round %d: %v", round, err)
 				}
-				check(round, "at once")
+				check(round, "immediately")
 			}
 			if local < rounds*95/100 {
-				t.Errorf("after %d of %d writes the new value was in the local tier: writes get lost there", local, rounds)
+				t.Errorf("the new value was in the local tier after only %d of %d writes", local, rounds)
 			}
 			local = 0
 			for round := range rounds {
 				check(round, "at last")
 			}
 			if local < rounds*95/100 {
-				t.Errorf("%d of %d new values are in the local tier at last: writes get lost there", local, rounds)
+				t.Errorf("only %d of %d new values reached the local tier", local, rounds)
 			}
 		})
 	}
@@ -109,8 +109,7 @@ func TestInvalidate_TakesEffectLocallyBeforeItReturns(t *testing.T) {
 	in, source := openPeer(t, newNamespace(t)), newRecords()
 	rows := newCache(t, in, source.load, cache.Policy{TTL: 10 * time.Minute})
 
-	// Beside the workers, each of which owns its keys, readers keep flights and fills of the same
-	// keys under way.
+	// Each worker owns its keys. Concurrent readers keep flights and fills of the same keys in progress.
 	key := func(worker, i int) string { return fmt.Sprintf("k%d-%d", worker, i%keysEach) }
 	stop, cancel := context.WithCancel(t.Context())
 	var readers, writers sync.WaitGroup
@@ -126,7 +125,7 @@ func TestInvalidate_TakesEffectLocallyBeforeItReturns(t *testing.T) {
 		writers.Go(func() {
 			for round := range rounds {
 				k, version := key(w, round), round+1
-				// What is filled here, or by a reader, is older than what comes now.
+				// Any value filled here or by a reader is older than the next write.
 				if _, err := rows.Get(t.Context(), k); err != nil && round >= keysEach {
 					t.Errorf("%s: %v", k, err)
 					return
@@ -153,9 +152,9 @@ func TestInvalidate_TakesEffectLocallyBeforeItReturns(t *testing.T) {
 	cancel()
 	readers.Wait()
 	if n := old.Load(); n > 0 {
-		t.Errorf("%d of %d reads after Invalidate had returned got what it dropped", n, after.Load())
+		t.Errorf("%d of %d reads after Invalidate got the old value", n, after.Load())
 	}
 	if s := rows.Stats(); s.LocalHits < workers*rounds/2 {
-		t.Errorf("only %d hits in the local tier: this proves nothing. %+v", s.LocalHits, s)
+		t.Errorf("only %d local hits, too few to be meaningful: %+v", s.LocalHits, s)
 	}
 }

@@ -21,7 +21,7 @@ func TestKeys_TypedTextIsParsedOrRejected(t *testing.T) {
 	mustDo(t, err)
 	for _, tt := range []struct {
 		c           cache.Untyped
-		typed, want string // "": it is refused
+		typed, want string // want is "" if the key is rejected
 	}{
 		{i, "Ann Lee", "Ann Lee"},
 		{i, "", ""},

@@ -28,7 +28,7 @@ func inBothModes(t *testing.T, test func(t *testing.T, w *world, open opener)) {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
 			test(t, w, func(options ...func(*setup)) *instance {
-				i := w.instance(t, append(options, beating(rareBeat), func(s *setup) { s.local = local })...)
+				i := w.instance(t, append(options, withHeartbeat(slowHeartbeat), func(s *setup) { s.local = local })...)
 				if !local {
 					i.awaitLive(t)
 				}

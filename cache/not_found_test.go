@@ -16,8 +16,7 @@ func TestNotFound_EndsWhenTheRowIsCreated(t *testing.T) {
 	const key = "k"
 	policy := cache.Policy{TTL: 10 * time.Minute, NegativeTTL: 30 * time.Second}
 
-	// open makes instances A and B that have both learned that there is no such row. What A
-	// changes, B's local tier learns by its LocalTTL.
+	// open returns instances A and B that both have a negative entry. B sees A's changes after its LocalTTL.
 	open := func(t *testing.T) (a, b *cache.Cache[string, record], source *records) {
 		namespace := newNamespace(t)
 		source = newRecords()
@@ -44,10 +43,10 @@ func TestNotFound_EndsWhenTheRowIsCreated(t *testing.T) {
 		}
 		return a, b, source
 	}
-	seesAtOnce := func(t *testing.T, a *cache.Cache[string, record], version int) {
+	seesImmediately := func(t *testing.T, a *cache.Cache[string, record], version int) {
 		t.Helper()
 		if row, err := a.Get(t.Context(), key); err != nil || row != (record{key, version}) {
-			t.Errorf("on A at once: %v, %v", row, err)
+			t.Errorf("on A, immediately: %v, %v", row, err)
 		}
 	}
 	seesSoon := func(t *testing.T, b *cache.Cache[string, record], version int) {
@@ -66,7 +65,7 @@ func TestNotFound_EndsWhenTheRowIsCreated(t *testing.T) {
 		if err := a.Invalidate(t.Context(), key); err != nil {
 			t.Fatal(err)
 		}
-		seesAtOnce(t, a, 1)
+		seesImmediately(t, a, 1)
 		seesSoon(t, b, 1)
 	})
 	t.Run("Set", func(t *testing.T) {
@@ -75,7 +74,7 @@ func TestNotFound_EndsWhenTheRowIsCreated(t *testing.T) {
 			t.Fatal(err)
 		}
 		if r, err := a.GetResult(t.Context(), key); err != nil || r.Value.Version != 7 || r.Tier != cache.TierLocal {
-			t.Errorf("on A at once: %+v, %v; want the value from the local tier", r, err)
+			t.Errorf("on A, immediately: %+v, %v; want the value from the local tier", r, err)
 		}
 		if ms := pttlOf(t, a.PhysicalKey(t, key)); ms <= 30_000 {
 			t.Errorf("PTTL of the value is %d: that of the negative entry", ms)
@@ -93,7 +92,7 @@ func TestNotFound_EndsWhenTheRowIsCreated(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
-		seesAtOnce(t, a, 3)
+		seesImmediately(t, a, 3)
 		seesSoon(t, b, 3)
 		if source.calls() != 1 {
 			t.Errorf("%d loads: the value should have been in both tiers", source.calls())
@@ -125,9 +124,9 @@ func TestNotFound_EndsWhenTheRowIsCreated(t *testing.T) {
 			t.Fatal(err)
 		}
 		letGo()
-		receive(t, "a call returns", late) // either answer is right: it began before the row was there
+		receive(t, "a call returns", late) // either result is valid, since the call began before the insert
 		in.Idle(t)
-		seesAtOnce(t, rows, 1)
+		seesImmediately(t, rows, 1)
 	})
 }
 
@@ -154,7 +153,7 @@ func TestNotFound_OtherErrorsAreNotCached(t *testing.T) {
 		"NotFoundOfTheKey":          {err: &cache.KeyErrors[string]{ByKey: map[string]error{"k": fmt.Errorf("load: %w", cache.ErrNotFound)}}, is: cache.ErrNotFound, kept: true},
 		"AValueBesideNotFoundOfIt":  {value: map[string]record{"k": {"k", 9}}, err: &cache.KeyErrors[string]{ByKey: map[string]error{"k": cache.ErrNotFound}}, is: cache.ErrNotFound, kept: true},
 		"MissingInTheAnswer":        {value: map[string]record{}, is: cache.ErrNotFound, kept: true},
-		"OnlyRowsThatNobodyAskedOf": {value: map[string]record{"other": {"other", 9}}, is: cache.ErrNotFound}, // the row may be among them
+		"OnlyRowsThatNobodyAskedOf": {value: map[string]record{"other": {"other", 9}}, is: cache.ErrNotFound}, // the requested row may be among them
 	} {
 		t.Run(name, func(t *testing.T) {
 			namespace, source := newNamespace(t), newRecords("k")
@@ -172,7 +171,7 @@ func TestNotFound_OtherErrorsAreNotCached(t *testing.T) {
 			}
 			in.Idle(t)
 			if kept := existing(t, rows.PhysicalKey(t, "k")) == 1; kept != c.kept {
-				t.Errorf("something is kept in Redis: %v, want %v", kept, c.kept)
+				t.Errorf("cached in Redis: %v, want %v", kept, c.kept)
 			}
 			if !c.kept {
 				if r, err := rows.GetResult(t.Context(), "k"); err != nil || r.Value.Version != 1 || r.Tier != cache.TierLoader || r.Why != cache.WhyMiss {
@@ -187,7 +186,7 @@ func TestNotFound_OtherErrorsAreNotCached(t *testing.T) {
 				t.Errorf("in another process: %+v, %v; want ErrNotFound from Redis", r, err)
 			}
 			if _, err := rows.Get(t.Context(), "other"); !errors.Is(err, cache.ErrNotFound) {
-				t.Errorf("a row that nobody asked for: %v; it is not kept", err)
+				t.Errorf("an unrequested row: %v; it must not be cached", err)
 			}
 		})
 	}
@@ -196,7 +195,7 @@ func TestNotFound_OtherErrorsAreNotCached(t *testing.T) {
 // A load's result is shared with later callers until it is stored, but not beyond its own TTL.
 func TestNotFound_IsNotSharedBeyondNegativeTTLDuringItsFill(t *testing.T) {
 	inFakeWorld(t, func(t *testing.T, w *world) {
-		i := w.instance(t, valved, beating(rareBeat), func(s *setup) { s.policy.NegativeTTL = 50 * time.Millisecond })
+		i := w.instance(t, valved, withHeartbeat(slowHeartbeat), func(s *setup) { s.policy.NegativeTTL = 50 * time.Millisecond })
 		load, first := w.startHeld(t, i, "k")
 		fill := i.valve.after(t, i.scriptOn(t, "k"))
 		load.open()

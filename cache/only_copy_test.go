@@ -129,7 +129,7 @@ func TestOpenLocal_UpdateSurvivesGenerationCollisions(t *testing.T) {
 
 func TestInvalidate_LeavesOtherCachesInOtherProcesses_Long(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
-	writer, reader := w.instance(t, beating(rareBeat)), w.instance(t, beating(rareBeat))
+	writer, reader := w.instance(t, withHeartbeat(slowHeartbeat)), w.instance(t, withHeartbeat(slowHeartbeat))
 	writer.awaitLive(t)
 	reader.awaitLive(t)
 	policy, keys := cache.Policy{TTL: time.Hour, LocalTTL: time.Hour, LocalEntries: 20_000}, numbers(0, 10_000)
@@ -165,7 +165,7 @@ func TestRule13_FailedSetNeverReplacesALaterOne(t *testing.T) {
 					w := newWorldOn(t, redistest.Start(t))
 					a, b := w.instance(t, withoutLoader, valved, once), w.instance(t, withoutLoader, valved)
 					mustDo(t, errors.Join(a.Set(t.Context(), "k", v0), a.Invalidate(t.Context(), "other")))
-					teachFills(t, w.server)
+					loadFillScripts(t, w.server)
 					ctx, cancel := context.WithCancel(t.Context())
 					match := map[string]func(context.Context, redis.Cmder) bool{"lease": aScript, "fill": aFill(v1), "delete": aFill(v1)}[late]
 					held := a.valve.before(t, match)
@@ -276,7 +276,7 @@ func TestReplay_CleanSentinelFailoverKeepsValues(t *testing.T) {
 	s.Replica().CatchUp(t)
 	s.Failover(t)
 	eventually(t, "the replay", func() bool { return p.a.Stats().Retried >= 100 })
-	if values, err := p.open(t, new(door), 0).GetMany(t.Context(), keys); len(values) != 100 || err != nil {
+	if values, err := p.open(t, new(dialGate), 0).GetMany(t.Context(), keys); len(values) != 100 || err != nil {
 		t.Errorf("%d of 100 values remain: %v", len(values), err)
 	}
 }
@@ -285,7 +285,7 @@ func TestReplay_RemovesValuesThatAFailoverRestored(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w := newWorldOn(t, redistest.Start(t))
-	i := w.instance(t, withoutLoader, beating(100*time.Millisecond))
+	i := w.instance(t, withoutLoader, withHeartbeat(100*time.Millisecond))
 	mustDo(t, i.SetMany(t.Context(), map[string]string{"kept": v0, "replaced": v0, "invalidated": v0}))
 	mustDo(t, w.server.Admin().Save(t.Context()).Err())
 	mustDo(t, errors.Join(i.Set(t.Context(), "replaced", v1), i.Invalidate(t.Context(), "invalidated")))
@@ -363,7 +363,7 @@ func TestSet_LateFillDoesNotUndoAnInvalidation(t *testing.T) {
 	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
 		w := newWorldOn(t, redistest.Start(t))
 		a, b := w.instance(t, withoutLoader, valved), w.instance(t, withoutLoader, valved)
-		teachFills(t, w.server)
+		loadFillScripts(t, w.server)
 		ctx, cancel := context.WithCancel(t.Context())
 		late, answered, fill := a.valve.before(t, aFill(v1)), a.valve.after(t, aFill(v1)), b.valve.before(t, aFill(v2))
 		first := start(func() (string, error) { return "", a.Set(ctx, "k", v1) })

@@ -32,7 +32,7 @@ func TestDocs_DeploymentCommandsAreValid(t *testing.T) {
 		}
 	}
 	if commands == 0 {
-		t.Error("there is none")
+		t.Error("no commands were found")
 	}
 }
 
@@ -41,25 +41,25 @@ func TestPermissions_DeploymentGuideCoversAllPackages(t *testing.T) {
 	page, err := os.ReadFile("../docs/deploy.md")
 	mustDo(t, err)
 	line := regexp.MustCompile("(?m)^ACL SETUSER .*$").FindString(string(page))
-	rights := strings.Fields(line)
+	permissions := strings.Fields(line)
 	for _, dir := range []string{"cache", "lock", "ratelimit", "invalidation", "invalidation/streamfeed"} {
 		file := "../" + dir + "/doc.go"
 		doc, err := os.ReadFile(file)
 		mustDo(t, err)
 		commands := regexp.MustCompile(`\B\+[a-z|]+`).FindAllString(string(doc), -1)
 		for _, command := range commands {
-			if !slices.Contains(rights, command) {
+			if !slices.Contains(permissions, command) {
 				t.Errorf("%s wants %s", file, command)
 			}
 		}
 		if len(commands) == 0 {
-			t.Errorf("%s has no list of rights", file)
+			t.Errorf("%s lists no permissions", file)
 		}
 	}
 
 	cluster := redistest.SharedCluster(t)
 	var args []any
-	for _, word := range rights {
+	for _, word := range permissions {
 		args = append(args, word)
 	}
 	for _, node := range cluster.Nodes() {
@@ -67,8 +67,8 @@ func TestPermissions_DeploymentGuideCoversAllPackages(t *testing.T) {
 		mustDo(t, node.Admin().ACLLogReset(t.Context()).Err())
 	}
 	client := open(t, cluster.Client(t, func(o *redis.ClusterOptions) { o.Username, o.Password = "app", "secret" }),
-		cache.Config{Heartbeat: soonBeat, ReadBudget: patience, WriteBudget: patience})
-	eventually(t, "the bus hears", client.Bus().Live)
+		cache.Config{Heartbeat: fastHeartbeat, ReadBudget: patience, WriteBudget: patience})
+	eventually(t, "the bus is live", client.Bus().Live)
 	rows := mustNew(t, client, "row", loadText[int], cache.Policy{TTL: time.Hour})
 	_, err = rows.GetMany(t.Context(), []int{1, 2, 3, 4, 5, 6, 7, 8})
 	mustDo(t, err)

@@ -21,8 +21,7 @@ import (
 func TestOutage_OnlyLoaderErrorsFailAGet(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
-	// answers checks that all reads are answered as if there were no Redis, and returns the
-	// instance.
+	// answers checks that all reads succeed as if there were no Redis.
 	answers := func(t *testing.T, w *world, i *instance) {
 		t.Helper()
 		failure := errors.New("the database is down")
@@ -55,7 +54,7 @@ func TestOutage_OnlyLoaderErrorsFailAGet(t *testing.T) {
 		}
 	}
 
-	// What a server of this test answers to everything.
+	// The fake server sends this reply to every command.
 	for reply, class := range map[string]string{
 		"MOVED 1 127.0.0.1:1":                                  "reply",
 		"ASK 1 127.0.0.1:1":                                    "reply",
@@ -110,7 +109,7 @@ func TestOutage_OnlyLoaderErrorsFailAGet(t *testing.T) {
 		"WRONGTYPE": func(t *testing.T, w *world, physical string) {
 			mustDo(t, w.server.Admin().LPush(t.Context(), physical, "a list").Err())
 		},
-		"bytes of something else": func(t *testing.T, w *world, physical string) {
+		"foreign bytes": func(t *testing.T, w *world, physical string) {
 			mustDo(t, w.server.Admin().Set(t.Context(), physical, "not a frame", 0).Err())
 		},
 		"no bytes": func(t *testing.T, w *world, physical string) {
@@ -131,7 +130,7 @@ func TestOutage_OnlyLoaderErrorsFailAGet(t *testing.T) {
 
 // A load belongs to all of its waiters, so they must not hang when the caller that started it leaves.
 func TestGet_LoadOutlivesItsFirstCaller(t *testing.T) {
-	t.Run("its context is cancelled", func(t *testing.T) {
+	t.Run("its context is canceled", func(t *testing.T) {
 		w := newWorld(t)
 		i := w.instance(t)
 		w.put("k", v1)
@@ -171,7 +170,7 @@ func TestGet_LoadOutlivesItsFirstCaller(t *testing.T) {
 		gate := newGate(t)
 		var once sync.Once
 		i := w.instance(t, func(s *setup) {
-			s.policy.LeaseTTL = time.Minute // nobody may have to wait for its end
+			s.policy.LeaseTTL = time.Minute // waiting for the lease to expire would time out the test
 			s.loader = func(ctx context.Context, keys []string) (map[string]string, error) {
 				once.Do(func() {
 					_ = gate.pass(ctx)
@@ -195,13 +194,12 @@ func TestGet_LoadOutlivesItsFirstCaller(t *testing.T) {
 		}
 		i.mustGet(t, "k", v1)
 		i.client.Idle(t)
-		w.holds(t, i, "k", v1) // under a lease: the first one was given back
+		w.holds(t, i, "k", v1) // it got a lease, so the first one was released
 		other.mustGetFrom(t, "k", v1, cache.TierRedis)
 	})
 }
 
-// serveErrors runs a server that answers every command with one error, but for the handshake, and
-// returns its address.
+// serveErrors starts a server that fails every command after the handshake, and returns its address.
 func serveErrors(t testing.TB, reply string) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")

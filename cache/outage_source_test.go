@@ -17,26 +17,26 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// scarce is a database that bears so many loads at once, and refuses more.
-type scarce struct {
-	bears int64
-	takes time.Duration // a load
+// limitedDB is a database that rejects loads beyond a concurrency limit.
+type limitedDB struct {
+	capacity int64
+	takes    time.Duration // per load
 
 	running, most, refused atomic.Int64
 
-	mu    sync.Mutex
-	byKey map[string]int // guarded by mu; loads of each key that run
-	twice int            // guarded by mu; loads of a key beside another of that key
+	mu         sync.Mutex
+	byKey      map[string]int // guarded by mu; running loads by key
+	duplicates int            // guarded by mu; loads that overlapped another load of the same key
 }
 
 var errTooMany = errors.New("too many connections")
 
-func (s *scarce) load(ctx context.Context, key string) (string, error) {
+func (s *limitedDB) load(ctx context.Context, key string) (string, error) {
 	defer s.running.Add(-1)
 	n := s.running.Add(1)
 	for most := s.most.Load(); n > most && !s.most.CompareAndSwap(most, n); most = s.most.Load() {
 	}
-	if n > s.bears {
+	if n > s.capacity {
 		s.refused.Add(1)
 		return "", errTooMany
 	}
@@ -50,26 +50,26 @@ func (s *scarce) load(ctx context.Context, key string) (string, error) {
 	}
 }
 
-func (s *scarce) enter(key string, n int) {
+func (s *limitedDB) enter(key string, n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.byKey == nil {
 		s.byKey = map[string]int{}
 	}
 	if s.byKey[key] += n; n > 0 && s.byKey[key] > 1 {
-		s.twice++
+		s.duplicates++
 	}
 }
 
-// twins returns how many loads of a key ran beside another of that key since it was last asked.
-func (s *scarce) twins() (n int) {
+// takeDuplicates returns and resets the number of overlapping loads of one key.
+func (s *limitedDB) takeDuplicates() (n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	n, s.twice = s.twice, 0
+	n, s.duplicates = s.duplicates, 0
 	return n
 }
 
-// traffic asks instances for keys, so many times a second, whether they answer or not.
+// traffic generates open-loop reads at a fixed rate.
 type traffic struct {
 	asked, failed atomic.Int64
 	first         atomic.Pointer[error]
@@ -107,7 +107,7 @@ func startTraffic(rate int, instances []*instance, key func() string) *traffic {
 	return tr
 }
 
-// hotKey is one of a hundred hot keys in nine of ten cases, and else one of nine hundred others.
+// hotKey returns one of 100 hot keys 90% of the time, and otherwise one of 900 others.
 func hotKey() string {
 	if rand.N(10) > 0 {
 		return fmt.Sprint("hot-", rand.N(100))
@@ -115,11 +115,11 @@ func hotKey() string {
 	return fmt.Sprint("cold-", rand.N(900))
 }
 
-// spared checks that the database was never asked for more than it bears.
-func (s *scarce) spared(t *testing.T) {
+// checkNotOverloaded checks that the concurrency limit was never exceeded.
+func (s *limitedDB) checkNotOverloaded(t *testing.T) {
 	t.Helper()
-	if s.most.Load() > s.bears || s.refused.Load() > 0 {
-		t.Errorf("%d loads at once, %d refused; the database bears %d", s.most.Load(), s.refused.Load(), s.bears)
+	if s.most.Load() > s.capacity || s.refused.Load() > 0 {
+		t.Errorf("%d concurrent loads, %d rejected; the limit is %d", s.most.Load(), s.refused.Load(), s.capacity)
 	}
 }
 
@@ -129,15 +129,15 @@ func TestOutage_DatabaseLoadStaysBounded_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	server := redistest.Start(t)
-	db := &scarce{bears: 20, takes: 20 * time.Millisecond}
-	i := openScarce(t, server.Client(t), db, 20, time.Second/2) // so that Redis is asked for more than once
+	db := &limitedDB{capacity: 20, takes: 20 * time.Millisecond}
+	i := openLimited(t, server.Client(t), db, 20, time.Second/2) // so that keys are read from Redis repeatedly
 	tr := startTraffic(500, []*instance{i}, hotKey)
 	defer tr.stop()
 	redisHits := func(since uint64) bool { return i.Stats().RedisHits > since+20 }
 	eventually(t, "hits in Redis", func() bool { return redisHits(0) && i.Stats().LocalHits > 100 })
 
 	server.Kill(t)
-	<-time.After(10 * time.Second) // what the test is about
+	<-time.After(10 * time.Second) // the outage
 	during := i.Stats()
 	if during.Degraded == 0 {
 		t.Error("nothing was loaded without Redis")
@@ -146,18 +146,17 @@ func TestOutage_DatabaseLoadStaysBounded_Long(t *testing.T) {
 	back := time.Now()
 	hits := i.Stats().RedisHits
 	eventually(t, "hits in Redis again", func() bool { return redisHits(hits) && i.client.Stats().OpenBreakers == 0 })
-	t.Logf("hits in Redis %v after its return; %d answers, %d loads without Redis in 10 s, %d loads at once at most",
+	t.Logf("Redis hits resumed after %v; %d answers, %d loads without Redis in 10 s, at most %d concurrent loads",
 		time.Since(back).Round(time.Millisecond), tr.asked.Load(), during.Degraded, db.most.Load())
 	tr.stop()
-	db.spared(t)
+	db.checkNotOverloaded(t)
 	if n := tr.failed.Load(); n > 0 {
 		t.Errorf("%d of %d Gets failed, first: %v", n, tr.asked.Load(), *tr.first.Load())
 	}
 }
 
-// openScarce opens an instance on a scarce database, with default budgets. localTTL 0 is the
-// default too.
-func openScarce(t testing.TB, rdb redis.UniversalClient, db *scarce, loads int, localTTL time.Duration) *instance {
+// openLimited opens an instance on a limitedDB, with default budgets. A zero localTTL selects the default.
+func openLimited(t testing.TB, rdb redis.UniversalClient, db *limitedDB, loads int, localTTL time.Duration) *instance {
 	t.Helper()
 	client, err := cache.Open(rdb, cache.Config{Namespace: "scarce", MaxLoads: loads, Logger: slog.New(slog.DiscardHandler)})
 	mustDo(t, err)
@@ -165,7 +164,7 @@ func openScarce(t testing.TB, rdb redis.UniversalClient, db *scarce, loads int, 
 	i := &instance{client: client}
 	i.Cache, err = cache.New(client, "rows", cache.Single(db.load), cache.Policy{TTL: time.Hour, LocalTTL: localTTL, LocalEntries: 10_000})
 	mustDo(t, err)
-	eventually(t, "a bus that hears", i.live)
+	eventually(t, "the bus is live", i.live)
 	return i
 }
 
@@ -175,13 +174,13 @@ func TestOutage_EmptyRedisCausesNoStampede(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	server := redistest.Start(t)
-	db := &scarce{bears: 20, takes: 200 * time.Millisecond}
+	db := &limitedDB{capacity: 20, takes: 200 * time.Millisecond}
 	var instances []*instance
 	for range 10 {
-		instances = append(instances, openScarce(t, server.Client(t), db, 2, 0))
+		instances = append(instances, openLimited(t, server.Client(t), db, 2, 0))
 	}
 	key := func() string { return fmt.Sprint("hot-", rand.N(200)) }
-	ratio := func() float64 { // of the Gets of one tenth of a second that cost no load
+	ratio := func() float64 { // the share of Gets in 100 ms that needed no load
 		loads := func() (n uint64) {
 			for _, i := range instances {
 				n += i.Stats().Loads
@@ -202,25 +201,25 @@ func TestOutage_EmptyRedisCausesNoStampede(t *testing.T) {
 			for _, i := range instances {
 				// Until then, it takes leases under the lost epoch, which other instances must override.
 				eventually(t, "the restart is noticed", func() bool { return i.Generation() != before[i] })
-				eventually(t, "a bus that hears", func() bool { return i.live() && i.client.Stats().OpenBreakers == 0 })
+				eventually(t, "the bus is live", func() bool { return i.live() && i.client.Stats().OpenBreakers == 0 })
 				i.client.DropLocal()
 			}
 		}
-		db.twins()
+		db.takeDuplicates()
 		tr := startTraffic(500, instances, key)
 		defer tr.stop()
 		eventually(t, "hits again", func() bool { return ratio() > 0.95 })
 		tr.stop()
-		db.spared(t)
+		db.checkNotOverloaded(t)
 		if first := tr.first.Load(); first != nil && !errors.Is(*first, cache.ErrOverloaded) {
 			t.Errorf("%s: %d of %d Gets failed, first: %v", what, tr.failed.Load(), tr.asked.Load(), *first)
 		}
-		var degraded uint64 // by a busy machine: these have no lease
+		var degraded uint64 // a busy machine can cause loads without a lease
 		for _, i := range instances {
 			degraded += i.Stats().Degraded
 		}
-		if n := db.twins(); uint64(n) > degraded {
-			t.Errorf("%s: %d loads of a key ran beside another of it, %d had no lease", what, n, degraded)
+		if n := db.takeDuplicates(); uint64(n) > degraded {
+			t.Errorf("%s: %d overlapping loads of a key, %d without a lease", what, n, degraded)
 		}
 	}
 }

@@ -24,7 +24,7 @@ func TestLease_TakenOverFromADeadHolder(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
 			wait := func(s *setup) {
-				if forEver { // else the lease ends first, and whoever takes it loads for both
+				if forEver { // otherwise the lease expires first, and its next holder loads for both
 					s.policy.LeaseWait = 500 * time.Millisecond
 				}
 			}
@@ -32,8 +32,8 @@ func TestLease_TakenOverFromADeadHolder(t *testing.T) {
 			w.put("k", v1)
 			mustDo(t, w.server.Admin().Set(t.Context(), w.namespace+"row:k", v1, 0).Err())
 			a := w.startMember(t)
-			a.tell(t, "held get k")
-			a.hear(t, "loaded")
+			a.send(t, "held get k")
+			a.expect(t, "loaded")
 			waiters := []<-chan answer[string]{b.startGet(t.Context(), "k"), c.startGet(t.Context(), "k")}
 			eventually(t, "both wait", func() bool { return b.Stats().LeaseWaits == 1 && c.Stats().LeaseWaits == 1 })
 			mustDo(t, a.cmd.Process.Kill())
@@ -87,11 +87,11 @@ func TestOutage_StalledRedisOpensTheCircuitBreaker(t *testing.T) {
 	rolledBack := errors.New("rolled back")
 	_, err := a.Update(t.Context(), "warm", func(context.Context) (string, error) { return "", rolledBack })
 	if !errors.Is(err, rolledBack) || errors.Is(err, cache.ErrUnconfirmed) {
-		t.Errorf("Update whose write fails: %v, which says that it has committed", err)
+		t.Errorf("Update with a failed write: %v, which claims that it committed", err)
 	}
 	w.server.Resume(t)
 	fresh := w.instance(t)
-	eventually(t, "Redis is used again, and holds what was written", func() bool {
+	eventually(t, "Redis is used again, and holds the written value", func() bool {
 		a.mustGet(t, "written", v2)
 		a.client.Idle(t)
 		a.client.DropLocal()
@@ -133,7 +133,7 @@ func TestContext_CancellationEndsTheWaitForRedis(t *testing.T) {
 				if _, err := i.Get(ctx, fmt.Sprint(n)); !errors.Is(err, want) {
 					t.Errorf("Get: %v, want %v", err, want)
 				}
-				if took := time.Since(began); took > 3*time.Second { // the budget and the client's time-outs are 15 s
+				if took := time.Since(began); took > 3*time.Second { // the budget and the client's timeouts are 15 s
 					t.Errorf("the call ended after %v", took)
 				}
 				cancel()
@@ -150,7 +150,7 @@ func TestContext_CancellationEndsTheWaitForRedis(t *testing.T) {
 // value, and the failure is only counted.
 func TestOutage_RedisOutOfMemoryFailsNoReads(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
-	a, b := w.instance(t, beating(soonBeat)), w.instance(t, beating(soonBeat))
+	a, b := w.instance(t, withHeartbeat(fastHeartbeat)), w.instance(t, withHeartbeat(fastHeartbeat))
 	keys := []string{"0", "1", "2", "3", "4", "5", "6", "7", "8", "9"}
 	for _, key := range keys {
 		w.put(key, v1)
@@ -172,7 +172,7 @@ func TestOutage_RedisOutOfMemoryFailsNoReads(t *testing.T) {
 	}
 	a.client.Idle(t)
 
-	// Set needs a lease, which is refused. The old value must not stay, anywhere.
+	// Redis rejects the lease for the Set. The old value must not remain in either tier.
 	w.put("1", v2)
 	if err := a.Set(t.Context(), "1", v2); !errors.Is(err, cache.ErrNotKept) {
 		t.Errorf("Set: %v; want ErrNotKept", err)
@@ -191,8 +191,8 @@ func TestOutage_GoroutineCountIsBounded(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Start(t)
 	proxy := redistest.NewProxy(t, server.Addr())
-	db := &scarce{bears: 1000, takes: 5 * time.Millisecond}
-	i := openScarce(t, server.Client(t, func(o *redis.Options) { o.Addr = proxy.Addr() }), db, 256, 0)
+	db := &limitedDB{capacity: 1000, takes: 5 * time.Millisecond}
+	i := openLimited(t, server.Client(t, func(o *redis.Options) { o.Addr = proxy.Addr() }), db, 256, 0)
 	base := runtime.NumGoroutine()
 	proxy.BlackHole()
 	var key atomic.Int64
@@ -203,7 +203,7 @@ func TestOutage_GoroutineCountIsBounded(t *testing.T) {
 		most = max(most, runtime.NumGoroutine()-base)
 	}
 	tr.stop()
-	t.Logf("%d goroutines more at most, %d connections in all, %d answers", most, proxy.Stats().Accepted, tr.asked.Load())
+	t.Logf("at most %d extra goroutines, %d connections in total, %d answers", most, proxy.Stats().Accepted, tr.asked.Load())
 	if most > 300 {
 		t.Errorf("%d goroutines more than before", most)
 	}
@@ -218,7 +218,7 @@ func TestOutage_GoroutineCountIsBounded(t *testing.T) {
 // After this failover, the address leads to the new primary, but open connections lead to the old one, which
 // rejects writes as a replica. Those connections must be replaced.
 func TestOutage_WritesResumeAfterAFailoverByAddress(t *testing.T) {
-	old, heir := redistest.Start(t), redistest.Start(t)
+	old, successor := redistest.Start(t), redistest.Start(t)
 	var at atomic.Pointer[redistest.Server]
 	at.Store(old)
 	w := newWorldOn(t, old)
@@ -227,17 +227,17 @@ func TestOutage_WritesResumeAfterAFailoverByAddress(t *testing.T) {
 			return new(net.Dialer).DialContext(ctx, network, at.Load().Addr())
 		}
 	}
-	a, b := w.instance(t, beating(soonBeat), dial), w.instance(t, beating(soonBeat), dial)
-	idle := w.instance(t, beating(soonBeat), dial) // has no write that is refused
+	a, b := w.instance(t, withHeartbeat(fastHeartbeat), dial), w.instance(t, withHeartbeat(fastHeartbeat), dial)
+	idle := w.instance(t, withHeartbeat(fastHeartbeat), dial) // it never sees a rejected write
 	for _, i := range []*instance{a, b, idle} {
 		i.awaitLive(t)
 	}
 	w.put("k", v1)
 	a.mustGet(t, "k", v1)
 	b.mustGet(t, "k", v1)
-	host, port, err := net.SplitHostPort(heir.Addr())
+	host, port, err := net.SplitHostPort(successor.Addr())
 	mustDo(t, err)
-	at.Store(heir)
+	at.Store(successor)
 	mustDo(t, old.Admin().ReplicaOf(t.Context(), host, port).Err())
 
 	eventually(t, "a write succeeds", func() bool { return a.Set(t.Context(), "seed", v1) == nil })
@@ -248,7 +248,7 @@ func TestOutage_WritesResumeAfterAFailoverByAddress(t *testing.T) {
 		b.awaitValue(t, "k", value)
 		a.client.Idle(t)
 	}
-	eventually(t, "nobody listens to the old server", func() bool {
-		return len(old.Admin().PubSubChannels(t.Context(), "*").Val()) == 0 && len(heir.Admin().PubSubChannels(t.Context(), "*").Val()) > 0
+	eventually(t, "the old server has no subscribers", func() bool {
+		return len(old.Admin().PubSubChannels(t.Context(), "*").Val()) == 0 && len(successor.Admin().PubSubChannels(t.Context(), "*").Val()) > 0
 	})
 }

@@ -29,7 +29,7 @@ func TestRule6_OnlyANilReplyIsAMiss(t *testing.T) {
 			t.Errorf("%d misses, errors %v; want 2 and none", s.Misses, a.client.Stats().RedisErrors)
 		}
 	})
-	t.Run("who may not read takes no lease", func(t *testing.T) {
+	t.Run("no lease without read permission", func(t *testing.T) {
 		server := redistest.Start(t)
 		mustDo(t, server.Admin().Do(t.Context(), "acl", "setuser", "blind", "on", ">x", "~*", "&*", "+@all").Err())
 		w := newWorldOn(t, server)
@@ -46,16 +46,16 @@ func TestRule6_OnlyANilReplyIsAMiss(t *testing.T) {
 		a.client.Idle(t)
 		w.lacks(t, a, "k", v1)
 	})
-	// Of a *redis.Client the cache uses a clone with short time-outs; of another kind of client it
-	// can leave the calls behind.
+	// The cache enforces its budget with a clone of a *redis.Client, and by abandoning the calls of other
+	// clients.
 	for kind, hidden := range map[string]bool{"a *redis.Client": false, "another kind of client": true} {
 		t.Run("a Redis that hangs costs its budget, "+kind, func(t *testing.T) {
 			const budget = 50 * time.Millisecond
 			w := newWorldOn(t, redistest.Start(t))
-			a := w.instance(t, forgetful, func(s *setup) { s.config.ReadBudget, s.config.WriteBudget, s.wrapped = budget, budget, hidden })
+			a := w.instance(t, shortDegradedTTL, func(s *setup) { s.config.ReadBudget, s.config.WriteBudget, s.wrapped = budget, budget, hidden })
 			w.put("k", v1)
 			mustDo(t, a.rdb.Ping(t.Context()).Err())
-			a.client.Idle(t) // what Open asks Redis for in the background counts for the breaker too
+			a.client.Idle(t) // the background calls of Open also count toward the breaker
 			w.server.Pause(t)
 			for n := range 4 {
 				began := time.Now()
@@ -63,7 +63,7 @@ func TestRule6_OnlyANilReplyIsAMiss(t *testing.T) {
 				if r.Value != v1 || r.Tier != cache.TierLoader || r.Why != cache.WhyRedis || err != nil {
 					t.Errorf("%+v, %v", r, err)
 				}
-				// The time-outs of the Redis client would make it 15 s.
+				// The Redis client's own timeouts would take 15 s.
 				if took := time.Since(began); took > 2*time.Second {
 					t.Errorf("Get %d took %v with a budget of %v", n, took, budget)
 				}
@@ -79,7 +79,7 @@ func TestRule6_OnlyANilReplyIsAMiss(t *testing.T) {
 				t.Errorf("a batch and a delete took %v with budgets of %v", took, budget)
 			}
 			if n := a.client.Stats().RedisErrors["timeout"]; n < 6 {
-				t.Errorf("%d time-outs counted: %v", n, a.client.Stats().RedisErrors)
+				t.Errorf("%d timeouts counted: %v", n, a.client.Stats().RedisErrors)
 			}
 			w.server.Resume(t)
 		})
@@ -100,7 +100,7 @@ func TestRule6_OnlyANilReplyIsAMiss(t *testing.T) {
 		})
 		w.holds(t, a, "k", v1)
 	})
-	t.Run("the caller's end is no error of Redis", func(t *testing.T) {
+	t.Run("cancellation is not a Redis error", func(t *testing.T) {
 		w := newWorld(t)
 		a := w.instance(t)
 		a.client.Idle(t)
@@ -116,12 +116,12 @@ func TestRule6_OnlyANilReplyIsAMiss(t *testing.T) {
 	})
 }
 
-// unconfirmedDelete returns an instance whose last Invalidate of "k" did not reach Redis, which
-// holds v1; the source has v2.
+// unconfirmedDelete returns an instance whose Invalidate of "k" did not reach Redis. Redis has v1, and the
+// source v2.
 func unconfirmedDelete(t *testing.T, w *world) (*redistest.Proxy, *instance) {
 	t.Helper()
 	proxy := redistest.NewProxy(t, w.server.Addr())
-	a := w.instance(t, through(proxy), forgetful, once)
+	a := w.instance(t, through(proxy), shortDegradedTTL, once)
 	w.put("k", v1)
 	a.mustGet(t, "k", v1)
 	a.client.Idle(t)
@@ -138,9 +138,8 @@ func unconfirmedDelete(t *testing.T, w *world) (*redistest.Proxy, *instance) {
 	return proxy, a
 }
 
-// unconfirmed calls Invalidate with a context that ends while its delete is held, which goes on
-// when the hold-up is opened.
-func (i *instance) unconfirmed(t *testing.T, key string) *holdup {
+// unconfirmed cancels an Invalidate while its delete is held. The delete continues when the gate is opened.
+func (i *instance) unconfirmed(t *testing.T, key string) *commandGate {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -149,13 +148,13 @@ func (i *instance) unconfirmed(t *testing.T, key string) *holdup {
 	request.await(t, "the delete")
 	cancel()
 	if got := receive(t, "Invalidate", invalidated); !errors.Is(got.err, cache.ErrUnconfirmed) || !errors.Is(got.err, context.Canceled) {
-		t.Errorf("Invalidate: %v; want ErrUnconfirmed and the end of the context", got.err)
+		t.Errorf("Invalidate: %v; want ErrUnconfirmed and the context's error", got.err)
 	}
 	return request
 }
 
-// comeBack makes Redis reachable again, and waits until another key shows it.
-func comeBack(t *testing.T, w *world, proxy *redistest.Proxy, i *instance) {
+// reconnect makes Redis reachable again, and waits until it serves another key.
+func reconnect(t *testing.T, w *world, proxy *redistest.Proxy, i *instance) {
 	t.Helper()
 	proxy.Refuse(false)
 	w.put("other", v1)
@@ -175,9 +174,9 @@ func TestRule7_UnconfirmedDeleteBypassesRedisForItsKey(t *testing.T) {
 			t.Run(name, func(t *testing.T) {
 				w := newWorld(t)
 				proxy, a := unconfirmedDelete(t, w)
-				a.mustGetFrom(t, "k", v2, cache.TierLoader) // the local drop happened all the same
-				comeBack(t, w, proxy, a)
-				w.holds(t, a, "k", v1) // or this test shows nothing
+				a.mustGetFrom(t, "k", v2, cache.TierLoader) // the local entry was dropped regardless
+				reconnect(t, w, proxy, a)
+				w.holds(t, a, "k", v1) // precondition
 				for range 3 {
 					r, err := a.GetResult(t.Context(), "k")
 					if r.Value != v2 || r.Tier != cache.TierLoader || r.Why != cache.WhyBypassed || err != nil {
@@ -214,7 +213,7 @@ func TestRule7_UnconfirmedDeleteBypassesRedisForItsKey(t *testing.T) {
 			if err := changes[name](t.Context(), w, a, "k", v2); !errors.Is(err, cache.ErrUnconfirmed) {
 				t.Fatalf("%s: %v", name, err)
 			}
-			comeBack(t, w, proxy, a)
+			reconnect(t, w, proxy, a)
 			w.holds(t, a, "k", v1)
 			a.mustGetFrom(t, "k", v2, cache.TierLoader)
 			mustDo(t, a.Invalidate(t.Context(), "k"))
@@ -223,9 +222,9 @@ func TestRule7_UnconfirmedDeleteBypassesRedisForItsKey(t *testing.T) {
 			w.holds(t, a, "k", v2)
 		}
 	})
-	t.Run("when the caller's context ends, until the delete is confirmed behind", func(t *testing.T) {
+	t.Run("after cancellation, until the delete is confirmed in the background", func(t *testing.T) {
 		w := newWorld(t)
-		a := w.instance(t, valved, forgetful, once)
+		a := w.instance(t, valved, shortDegradedTTL, once)
 		w.put("k", v1)
 		mustDo(t, a.Set(t.Context(), "k", v1))
 		w.put("k", v2)
@@ -240,9 +239,9 @@ func TestRule7_UnconfirmedDeleteBypassesRedisForItsKey(t *testing.T) {
 		a.client.Idle(t)
 		w.holds(t, a, "k", v2)
 	})
-	t.Run("a load under way when it fails does not end it", func(t *testing.T) {
+	t.Run("a concurrent load does not end the bypass", func(t *testing.T) {
 		w := newWorld(t)
-		a := w.instance(t, valved, forgetful, once)
+		a := w.instance(t, valved, shortDegradedTTL, once)
 		w.put("k", v1)
 		gate, reader := w.startHeld(t, a, "k")
 		w.put("k", v2)
@@ -255,13 +254,13 @@ func TestRule7_UnconfirmedDeleteBypassesRedisForItsKey(t *testing.T) {
 		w.lacks(t, a, "k", v1)
 		a.mustGet(t, "k", v2)
 	})
-	t.Run("a write under way when it fails does not end it", func(t *testing.T) {
+	t.Run("a concurrent write does not end the bypass", func(t *testing.T) {
 		w := newWorld(t)
-		a := w.instance(t, valved, forgetful, once)
-		var request *holdup
+		a := w.instance(t, valved, shortDegradedTTL, once)
+		var request *commandGate
 		_, err := a.Update(t.Context(), "k", func(context.Context) (string, error) {
-			w.put("k", v1) // committed, and then
-			w.put("k", v2) // overwritten by somebody who invalidates
+			w.put("k", v1) // the commit
+			w.put("k", v2) // overwritten by a writer that invalidates
 			request = a.unconfirmed(t, "k")
 			return v1, nil
 		})
@@ -275,15 +274,15 @@ func TestRule7_UnconfirmedDeleteBypassesRedisForItsKey(t *testing.T) {
 	})
 	t.Run("a confirmation clears no newer pending delete", func(t *testing.T) {
 		w := newWorld(t)
-		a := w.instance(t, valved, forgetful, once)
+		a := w.instance(t, valved, shortDegradedTTL, once)
 		mustDo(t, a.Set(t.Context(), "k", v1))
-		requests := []*holdup{a.unconfirmed(t, "k"), a.unconfirmed(t, "k")}
+		requests := []*commandGate{a.unconfirmed(t, "k"), a.unconfirmed(t, "k")}
 		w.put("k", v2)
 		requests[0].open()
 		eventually(t, "the first delete is done", func() bool { return w.raw(t, a, "k") == "" })
-		mustDo(t, w.instance(t).Set(t.Context(), "k", v1)) // what the second delete has to remove
+		mustDo(t, w.instance(t).Set(t.Context(), "k", v1)) // an entry for the second delete to remove
 		for n := range 100 {
-			mustDo(t, a.Invalidate(t.Context(), fmt.Sprint(n))) // the first one is long through
+			mustDo(t, a.Invalidate(t.Context(), fmt.Sprint(n))) // the first delete has long completed
 		}
 		a.mustGetFrom(t, "k", v2, cache.TierLoader)
 		requests[1].open()

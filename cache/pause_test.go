@@ -74,7 +74,7 @@ func TestPause_FirstReadIsCurrent(t *testing.T) {
 			if !out.Scan() {
 				t.Fatal("the process did not start")
 			}
-			writer := w.instance(t, beating(rareBeat))
+			writer := w.instance(t, withHeartbeat(slowHeartbeat))
 			writer.awaitLive(t)
 			mustDo(t, invalidate(writer))
 			children = append(children, child{scope + ", LocalTTL " + localTTL, cmd, out})

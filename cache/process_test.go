@@ -23,15 +23,14 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// roleVariable makes a copy of this test binary play one of the roles below instead of running
-// tests.
+// roleVariable makes a copy of the test binary run one of the roles below instead of the tests.
 const roleVariable = "NEARSIDE_TEST_ROLE"
 
-// The roles.
+// Roles of a child process.
 const (
-	roleMember = "member" // a process with a cache, which does what it reads from its standard input
+	roleMember = "member" // has a cache, and reads commands from standard input
 	rolePaused = "paused" // see playPaused
-	roleIdler  = "idler"  // a process that imports the package and does nothing with it
+	roleIdler  = "idler"  // imports the package without using it
 )
 
 // play runs a role and returns the exit code of the process.
@@ -51,17 +50,16 @@ func play(role string) int {
 	return 2
 }
 
-// leaseOfMembers is how long the leases of members live without renewal.
-const leaseOfMembers = 400 * time.Millisecond
+// memberLeaseTTL is the LeaseTTL of members.
+const memberLeaseTTL = 400 * time.Millisecond
 
-// playMember reads commands, one a line, until the input ends. Its source is a string in Redis, so
-// that all members have the same. What happens it writes as a line: "loaded" when a load has read
-// the source, and then "got VALUE".
+// playMember reads one command per line until EOF. Its source is a string in Redis, shared by all members. It
+// prints "loaded" when a load has read the source, and then "got VALUE".
 //
-//	get KEY        a Get beside the following commands
+//	get KEY        starts a Get in the background
 //	held get KEY   the same, with a load that waits for open after it has read the source
-//	open           lets that load go on
-//	settle         waits until those Gets have ended and what they loaded is kept or not, and writes "settled"
+//	open           releases that load
+//	settle         waits for those Gets and their fills, and writes "settled"
 //	close          closes the client, and writes "closed"
 func playMember(addr, namespace string, in io.Reader, out io.Writer) int {
 	var mu sync.Mutex
@@ -91,7 +89,7 @@ func playMember(addr, namespace string, in io.Reader, out io.Writer) int {
 			<-opened
 		}
 		return row, err
-	}), cache.Policy{TTL: 10 * time.Minute, LeaseTTL: leaseOfMembers})
+	}), cache.Policy{TTL: 10 * time.Minute, LeaseTTL: memberLeaseTTL})
 	if err != nil {
 		return 3
 	}
@@ -138,8 +136,8 @@ type process struct {
 	lines chan string
 }
 
-// startMember starts a member of a world. It is killed when the test ends, also by a panic, and
-// also when it is stopped then.
+// startMember starts a member process. It is killed when the test ends, even if the test panics or the
+// process is stopped.
 func (w *world) startMember(t testing.TB) *process {
 	t.Helper()
 	cmd := exec.Command(os.Args[0])
@@ -158,8 +156,8 @@ func (w *world) startMember(t testing.TB) *process {
 			p.lines <- s.Text()
 		}
 	}()
-	// A shell that blocks on a pipe which ends with us: who stops a process must not leave it
-	// stopped for ever.
+	// The shell kills the member when this process exits and closes the pipe, so a stopped member cannot
+	// leak.
 	guard := exec.Command("sh", "-c", `read _; kill -9 "$1" 2>/dev/null`, "sh", strconv.Itoa(cmd.Process.Pid))
 	guardInput, err := guard.StdinPipe()
 	mustDo(t, err)
@@ -175,22 +173,22 @@ func (w *world) startMember(t testing.TB) *process {
 	return p
 }
 
-// tell writes a command.
-func (p *process) tell(t testing.TB, command string) {
+// send writes a command.
+func (p *process) send(t testing.TB, command string) {
 	t.Helper()
 	_, err := fmt.Fprintln(p.stdin, command)
 	mustDo(t, err)
 }
 
-// hear waits for a line.
-func (p *process) hear(t testing.TB, want string) {
+// expect waits for a line of output.
+func (p *process) expect(t testing.TB, want string) {
 	t.Helper()
 	if line := receive(t, fmt.Sprintf("process %d says %q", p.cmd.Process.Pid, want), p.lines); line != want {
-		t.Fatalf("process %d says %q, want %q", p.cmd.Process.Pid, line, want)
+		t.Fatalf("process %d printed %q, want %q", p.cmd.Process.Pid, line, want)
 	}
 }
 
-// stop stops the process, and returns when it stands.
+// stop suspends the process and waits until it has stopped.
 func (p *process) stop(t testing.TB) {
 	t.Helper()
 	mustDo(t, p.cmd.Process.Signal(syscall.SIGSTOP))
@@ -208,8 +206,8 @@ func (p *process) stop(t testing.TB) {
 	}
 }
 
-// goOn lets a stopped process go on.
-func (p *process) goOn(t testing.TB) {
+// resume continues a stopped process.
+func (p *process) resume(t testing.TB) {
 	t.Helper()
 	mustDo(t, p.cmd.Process.Signal(syscall.SIGCONT))
 }

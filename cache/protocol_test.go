@@ -10,7 +10,7 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// changes are the ways in which a writer makes a new value known, after the commit or around it.
+// changes lists the ways in which a writer can publish a new value.
 var changes = map[string]func(context.Context, *world, *instance, string, string) error{
 	"Invalidate": func(ctx context.Context, w *world, i *instance, key, value string) error {
 		w.put(key, value)
@@ -77,8 +77,7 @@ func TestLease_RedisRejectsTheFillOfAnOvertakenLoad(t *testing.T) {
 
 // Two loads in one process must not be mistaken for each other, so each attempt has its own token.
 func TestLease_TokensDifferWithinAProcess(t *testing.T) {
-	// Two loads of one key, in one process or in one cache, each under a lease of its own. The
-	// first ends first.
+	// check runs two loads of one key under separate leases. The first finishes first.
 	check := func(t *testing.T, w *world, a, b *instance, forget func()) {
 		w.put("k", v1)
 		gate1, gate2 := w.hold(t), w.hold(t)
@@ -118,10 +117,9 @@ func TestLease_TokensDifferWithinAProcess(t *testing.T) {
 // the read and compared before the local fill.
 func TestInvalidate_EarlierReadsAreNotCached(t *testing.T) {
 	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
-		// What is on its way to the local tier when its key is changed, by the command whose reply is
-		// still out.
+		// The key changes while the reply with its old value is in transit to the local tier.
 		for name, change := range changes {
-			t.Run(name+" beside a read", func(t *testing.T) {
+			t.Run(name+" during a read", func(t *testing.T) {
 				w := newWorld(t)
 				a, b := w.instance(t), w.instance(t, valved)
 				w.put("k", v1)
@@ -135,7 +133,7 @@ func TestInvalidate_EarlierReadsAreNotCached(t *testing.T) {
 				b.client.Idle(t)
 				b.mustGet(t, "k", v2)
 			})
-			t.Run(name+" beside a fill", func(t *testing.T) {
+			t.Run(name+" during a fill", func(t *testing.T) {
 				w := newWorld(t)
 				b := w.instance(t, valved)
 				w.warmUp(t, b)
@@ -144,7 +142,7 @@ func TestInvalidate_EarlierReadsAreNotCached(t *testing.T) {
 				reply := b.valve.after(t, aScript)
 				gate.open()
 				reply.await(t, "the reply to the fill")
-				w.holds(t, b, "k", v1) // Redis took it: the old value is on its way to the local tier alone
+				w.holds(t, b, "k", v1) // Redis accepted the fill, so only the local fill is pending
 				receive(t, "the first caller", first).must(t, v1)
 				mustDo(t, change(t.Context(), w, b, "k", v2))
 				b.mustGet(t, "k", v2)
@@ -169,8 +167,8 @@ func TestInvalidate_DiscardsAConcurrentLocalRefill(t *testing.T) {
 				mustDo(t, n.Set(t.Context(), "k", v1))
 				n.mustGetFrom(t, "k", v1, cache.TierLocal)
 				write := n.scriptOn(t, "k")
-				var last *holdup
-				for range commands { // the last one is held, those before it go through
+				var last *commandGate
+				for range commands { // only the last command is held
 					if last != nil {
 						last.open()
 					}
@@ -178,7 +176,7 @@ func TestInvalidate_DiscardsAConcurrentLocalRefill(t *testing.T) {
 				}
 				written := start(func() (string, error) { return "", changes[name](t.Context(), w, n, "k", v2) })
 				last.await(t, "the last command of the write")
-				n.mustGetFrom(t, "k", v1, cache.TierRedis) // what Redis holds until then is in the local tier again
+				n.mustGetFrom(t, "k", v1, cache.TierRedis) // the old value is refilled from Redis
 				last.open()
 				mustDo(t, receive(t, "the write", written).err)
 				n.mustGet(t, "k", v2)
@@ -246,7 +244,7 @@ func TestNotFound_OvertakenResultIsNotCached(t *testing.T) {
 			})
 		}
 	}
-	t.Run("and without a change it is kept", func(t *testing.T) {
+	t.Run("without a change, it is cached", func(t *testing.T) {
 		w := newWorld(t)
 		a, b := w.instance(t), w.instance(t)
 		for _, i := range []*instance{a, a, b} {

@@ -18,7 +18,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// manyMisses lets an instance miss so often that it expects to.
+// manyMisses causes enough misses for the instance to expect more.
 func manyMisses(t *testing.T, i *instance) {
 	t.Helper()
 	for range 20 {
@@ -27,7 +27,7 @@ func manyMisses(t *testing.T, i *instance) {
 	}
 }
 
-// always answers each key with the same row.
+// always makes the loader return the same row for every key.
 func always(s *setup) {
 	s.loader = func(_ context.Context, keys []string) (map[string]string, error) {
 		rows := map[string]string{}
@@ -48,7 +48,7 @@ func aMerged(_ context.Context, cmd redis.Cmder) bool {
 func TestMergedRead_ExpectedMissTakesTheLease(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
 	i := w.instance(t, always)
-	teachFills(t, w.server)
+	loadFillScripts(t, w.server)
 	manyMisses(t, i)
 	sends := func(what, key string, tier cache.Tier, want map[string]int) {
 		t.Helper()
@@ -67,20 +67,20 @@ func TestMergedRead_ExpectedMissTakesTheLease(t *testing.T) {
 	}
 }
 
-// eavesdropper calls a function when a reply comes in, before it is read.
-type eavesdropper struct{ call atomic.Pointer[func()] }
+// replyHook calls a function when a reply arrives, before it is read.
+type replyHook struct{ call atomic.Pointer[func()] }
 
-func (e *eavesdropper) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+func (e *replyHook) dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	conn, err := new(net.Dialer).DialContext(ctx, network, addr)
-	return overheard{conn, e}, err
+	return received{conn, e}, err
 }
 
-type overheard struct {
+type received struct {
 	net.Conn
-	by *eavesdropper
+	by *replyHook
 }
 
-func (c overheard) Read(b []byte) (int, error) {
+func (c received) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if call := c.by.call.Swap(nil); call != nil {
 		(*call)()
@@ -88,7 +88,7 @@ func (c overheard) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// endsWithAReply is a context that ends when a reply is there, so that nobody can have left before.
+// endsWithAReply is a context that is canceled when a reply arrives, and no earlier.
 type endsWithAReply struct {
 	context.Context
 	ended atomic.Bool
@@ -111,7 +111,7 @@ func TestMergedRead_AbandonedLeaseIsReleased(t *testing.T) {
 			t.Helper()
 			next.mustGet(t, key, v1)
 			if s := next.Stats(); s.LeaseWaits > 0 {
-				t.Errorf("%s: somebody waits for a lease that nobody holds", key)
+				t.Errorf("%s: a caller waits for an abandoned lease", key)
 			}
 		}
 
@@ -127,13 +127,13 @@ func TestMergedRead_AbandonedLeaseIsReleased(t *testing.T) {
 		a.client.Idle(t)
 		free("left before")
 
-		spy := &eavesdropper{}
+		spy := &replyHook{}
 		b := w.instance(t, always, func(s *setup) { s.redis.Dialer = spy.dial })
 		manyMisses(t, b)
 		with := &endsWithAReply{Context: t.Context()}
 		leave := func() { with.ended.Store(true) }
 		spy.call.Store(&leave)
-		if _, err := b.Get(with, "left with it"); err != nil && !errors.Is(err, context.Canceled) { // an answer that is there counts
+		if _, err := b.Get(with, "left with it"); err != nil && !errors.Is(err, context.Canceled) { // a reply that has arrived may be used
 			t.Errorf("a caller that left: %v", err)
 		}
 		b.client.Idle(t)

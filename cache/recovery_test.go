@@ -93,7 +93,7 @@ func TestRecovery_ProcessesAgreeAfterALostInvalidation(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inFakeWorld(t, func(t *testing.T, w *world) {
-				ctx, survivor := t.Context(), w.instance(t, withoutLoader, tagged, beating(100*time.Millisecond))
+				ctx, survivor := t.Context(), w.instance(t, withoutLoader, tagged, withHeartbeat(100*time.Millisecond))
 				mustDo(t, survivor.Set(ctx, "other", v0))
 				restore := tc.save(ctx, survivor)
 				time.Sleep(time.Second)
@@ -137,7 +137,7 @@ func TestRecovery_SetReadsTheTagsAgainAfterATimeout(t *testing.T) {
 		rdb.AddHook(hook)
 		s := setup{config: cache.Config{Namespace: w.namespace}}
 		tagged(&s)
-		beating(rareBeat)(&s)
+		withHeartbeat(slowHeartbeat)(&s)
 		i := openInstance(t, rdb, s)
 		defer i.client.Close()
 		mustDo(t, i.Set(t.Context(), "other", v0))

@@ -13,8 +13,8 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// ahead is a policy without jitter that refreshes after 48 of 60 s.
-var ahead = cache.Policy{TTL: time.Minute, Jitter: cache.Off, RefreshAfter: 0.8, RetryAfter: 2 * time.Second, LoadTimeout: 5 * time.Second}
+// refreshPolicy has no jitter, and refreshes after 48 of 60 s.
+var refreshPolicy = cache.Policy{TTL: time.Minute, Jitter: cache.Off, RefreshAfter: 0.8, RetryAfter: 2 * time.Second, LoadTimeout: 5 * time.Second}
 
 // Hits on an aging value must not each start a refresh. Three processes read a hot key continuously; it is
 // loaded once per period, and no reader waits.
@@ -27,12 +27,12 @@ func TestRefresh_RunsOnceAcrossProcesses(t *testing.T) {
 
 func oneRefreshForAll(t *testing.T, hooks cache.Hooks[int, string]) {
 	inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
-		m := newMoody("one")
+		m := newFlakySource("one")
 		var caches []*cache.Cache[int, string]
 		for range 3 {
 			client := dial()
-			client.Idle(t) // knows the server's clock
-			caches = append(caches, mustNew(t, client, "row", m.load, ahead, hooks))
+			client.Idle(t) // learns the server's clock
+			caches = append(caches, mustNew(t, client, "row", m.load, refreshPolicy, hooks))
 		}
 		for _, c := range caches {
 			_, err := c.Get(t.Context(), 1)
@@ -53,7 +53,7 @@ func oneRefreshForAll(t *testing.T, hooks cache.Hooks[int, string]) {
 			}
 			time.Sleep(20 * time.Millisecond)
 		}
-		// One load each 48 s, and as long as it takes until the last process has the new value.
+		// One load per 48 s, plus the time until the last process has the new value.
 		if n := m.loads.Load() - 1; n < 11 || n > 12 {
 			t.Errorf("%d loads in 10 minutes, want 12", n)
 		}
@@ -70,11 +70,10 @@ func oneRefreshForAll(t *testing.T, hooks cache.Hooks[int, string]) {
 	})
 }
 
-// due returns a cache that holds "one" for some keys, old enough to be refreshed; the source has
-// "two".
-func due(t *testing.T, dial func() *cache.Client, policy cache.Policy, keys ...int) (*cache.Client, *cache.Cache[int, string], *moody) {
+// due returns a cache whose keys hold "one" and are due for a refresh. The source has "two".
+func due(t *testing.T, dial func() *cache.Client, policy cache.Policy, keys ...int) (*cache.Client, *cache.Cache[int, string], *flakySource) {
 	t.Helper()
-	m := newMoody("one")
+	m := newFlakySource("one")
 	client := dial()
 	client.Idle(t)
 	c := mustNew(t, client, "row", m.load, policy)
@@ -88,10 +87,10 @@ func due(t *testing.T, dial func() *cache.Client, policy cache.Policy, keys ...i
 
 func TestRefresh_EdgeCases(t *testing.T) {
 	redistest.Slow(t)
-	t.Run("one that fails keeps what there is", func(t *testing.T) {
+	t.Run("a failed refresh keeps the value", func(t *testing.T) {
 		inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
-			client, c, m := due(t, dial, ahead, 1)
-			m.fails(errMoody)
+			client, c, m := due(t, dial, refreshPolicy, 1)
+			m.fails(errFlaky)
 			for range 90 { // 9 s
 				if r, err := c.GetResult(t.Context(), 1); r.Value != "one" || r.Stale || err != nil {
 					t.Fatalf("%+v, %v", r, err)
@@ -100,18 +99,18 @@ func TestRefresh_EdgeCases(t *testing.T) {
 				time.Sleep(100 * time.Millisecond)
 			}
 			if n := m.loads.Load() - 1; n < 4 || n > 5 {
-				t.Errorf("%d tries in 9 s, want one each 2 s", n)
+				t.Errorf("%d attempts in 9 s, want one every 2 s", n)
 			}
 			m.works()
 			time.Sleep(2 * time.Second)
-			if v, err := c.Get(t.Context(), 1); v != "two" || err != nil { // its TTL is over
+			if v, err := c.Get(t.Context(), 1); v != "two" || err != nil { // it has expired
 				t.Errorf("%q, %v", v, err)
 			}
 		})
 	})
 	t.Run("a batch is refreshed by one load", func(t *testing.T) {
 		inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
-			client, c, m := due(t, dial, ahead, 1, 2, 3)
+			client, c, m := due(t, dial, refreshPolicy, 1, 2, 3)
 			for _, want := range []string{"one", "two"} {
 				values, err := c.GetMany(t.Context(), []int{1, 2, 3})
 				if len(values) != 3 || values[1] != want || values[3] != want || err != nil {
@@ -124,15 +123,15 @@ func TestRefresh_EdgeCases(t *testing.T) {
 			}
 		})
 	})
-	t.Run("an invalidation voids it", func(t *testing.T) {
+	t.Run("an invalidation discards it", func(t *testing.T) {
 		inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
-			client, c, m := due(t, dial, ahead, 1)
+			client, c, m := due(t, dial, refreshPolicy, 1)
 			m.takes.Store(int64(time.Second))
 			_, err := c.Get(t.Context(), 1)
 			mustDo(t, err)
 			synctest.Wait()
 			if m.loads.Load() != 2 {
-				t.Fatal("no refresh is under way")
+				t.Fatal("no refresh is running")
 			}
 			m.put("three")
 			mustDo(t, c.Invalidate(t.Context(), 1))
@@ -144,25 +143,25 @@ func TestRefresh_EdgeCases(t *testing.T) {
 			}
 		})
 	})
-	t.Run("who reads Redis meanwhile does not wait", func(t *testing.T) {
+	t.Run("a concurrent Redis read does not wait", func(t *testing.T) {
 		inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
-			_, c, m := due(t, dial, ahead, 1)
+			_, c, m := due(t, dial, refreshPolicy, 1)
 			second := dial()
 			second.Idle(t)
-			other := mustNew(t, second, "row", m.load, ahead)
+			other := mustNew(t, second, "row", m.load, refreshPolicy)
 			m.takes.Store(int64(time.Second))
 			_, err := c.Get(t.Context(), 1)
 			mustDo(t, err)
 			synctest.Wait()
 			began := time.Now()
 			if r, err := other.GetResult(t.Context(), 1); r.Value != "one" || r.Tier != cache.TierRedis || err != nil || time.Since(began) > 5*time.Millisecond {
-				t.Errorf("what is fresh, while it is refreshed: %+v, %v after %v", r, err, time.Since(began))
+				t.Errorf("a fresh value during its refresh: %+v, %v after %v", r, err, time.Since(began))
 			}
 		})
 	})
 	t.Run("not found, and stale values, are not refreshed", func(t *testing.T) {
 		inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
-			policy := ahead
+			policy := refreshPolicy
 			policy.NegativeTTL = time.Hour
 			client, c, m := due(t, dial, policy)
 			m.fails(cache.ErrNotFound)
@@ -178,7 +177,7 @@ func TestRefresh_EdgeCases(t *testing.T) {
 			}
 		})
 	})
-	t.Run("a panic of the loader harms nobody", func(t *testing.T) {
+	t.Run("a loader panic affects no caller", func(t *testing.T) {
 		inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
 			client := dial()
 			client.Idle(t)
@@ -188,7 +187,7 @@ func TestRefresh_EdgeCases(t *testing.T) {
 					panic("a bug")
 				}
 				return loadText(ctx, keys)
-			}, ahead)
+			}, refreshPolicy)
 			for range 3 {
 				v, err := c.Get(t.Context(), 1)
 				if v != "a row" || err != nil {
@@ -217,7 +216,7 @@ func TestPolicy_ResilientPresetIsValid(t *testing.T) {
 // The value is removed even if negative caching is disabled.
 func TestRefresh_NotFoundRemovesTheValue(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
-		policy := ahead
+		policy := refreshPolicy
 		policy.NegativeTTL = cache.Off
 		client, c, m := due(t, dial, policy, 1)
 		m.fails(cache.ErrNotFound)
@@ -243,7 +242,7 @@ func TestRefresh_KeepsUpWithAnyTTLAndRetryAfter(t *testing.T) {
 	} {
 		t.Run(p.TTL.String(), func(t *testing.T) {
 			inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
-				m := newMoody("one")
+				m := newFlakySource("one")
 				client := dial()
 				client.Idle(t)
 				c := mustNew(t, client, "row", m.load, p)
@@ -270,8 +269,8 @@ func TestRefresh_KeepsUpWithAnyTTLAndRetryAfter(t *testing.T) {
 func TestRefresh_YieldsSlotsToForegroundLoads(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, _ func() *cache.Client) {
 		client := open(t, dialFake(t, server), cache.Config{MaxLoads: 1})
-		m := newMoody("one")
-		c := mustNew(t, client, "row", m.load, ahead)
+		m := newFlakySource("one")
+		c := mustNew(t, client, "row", m.load, refreshPolicy)
 		for key := 1; key <= 8; key++ {
 			_, _ = c.Get(t.Context(), key)
 			client.Idle(t)
@@ -294,14 +293,14 @@ func TestRefresh_YieldsSlotsToForegroundLoads(t *testing.T) {
 // The batch's local entries have expired, so its values come from Redis.
 func TestRefresh_BatchFromRedisUsesOneLoad(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, dial func() *cache.Client) {
-		policy := ahead
+		policy := refreshPolicy
 		policy.LocalTTL = time.Second
-		m := newMoody("one")
+		m := newFlakySource("one")
 		client := dial()
 		client.Idle(t)
 		c := mustNew(t, client, "row", m.load, policy)
 		var keys []int
-		for k := range 3 { // few: the pipes of fake time hold nothing, so a long pipeline blocks
+		for k := range 3 { // few keys, because net.Pipe is unbuffered and a long pipeline would block
 			_, err := c.Get(t.Context(), k)
 			mustDo(t, err)
 			client.Idle(t)

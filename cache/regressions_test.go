@@ -15,9 +15,9 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// Faults that were found by looking for them, each with the test that failed first.
+// Regression tests.
 
-var errDatabase = errors.New("the database is away")
+var errDatabase = errors.New("the database is down")
 
 // The message is the same each time, and states how many errors it omits.
 func TestErrors_KeyErrorsMessageIsDeterministic(t *testing.T) {
@@ -85,12 +85,12 @@ func TestUpdate_DoesNotSettleANewerDelete(t *testing.T) {
 	rows := mustNew(t, client, "row", func(_ context.Context, keys []string) (map[string]int64, error) {
 		return map[string]int64{keys[0]: source.Load()}, nil
 	}, cache.Policy{TTL: time.Minute})
-	committed, goOn := make(chan struct{}), make(chan struct{})
+	committed, resume := make(chan struct{}), make(chan struct{})
 	updated := start(func() (int64, error) {
 		return rows.Update(t.Context(), "k", func(context.Context) (int64, error) {
 			source.Store(1)
 			close(committed)
-			<-goOn
+			<-resume
 			return 1, nil
 		})
 	})
@@ -100,7 +100,7 @@ func TestUpdate_DoesNotSettleANewerDelete(t *testing.T) {
 	if err := rows.Invalidate(t.Context(), "k"); !errors.Is(err, cache.ErrUnconfirmed) {
 		t.Fatalf("Invalidate: %v, want ErrUnconfirmed", err)
 	}
-	close(goOn)
+	close(resume)
 	if a := receive(t, "a call returns", updated); a.value != 1 || a.err != nil {
 		t.Errorf("Update: %+v", a)
 	}
@@ -145,7 +145,7 @@ func TestInvalidate_TakesEffectDuringClose(t *testing.T) {
 		t.Error("a Get after Invalidate returned gives the old value")
 	}
 	if a := receive(t, "a call returns", closed); a.err == nil {
-		t.Error("Close says nothing of the loader that still runs")
+		t.Error("Close did not report the running loader")
 	}
 	close(stuck)
 }
@@ -205,7 +205,7 @@ func TestGetMany_PollsForeignLeasesTogether(t *testing.T) {
 		}
 	}
 	if a, b := holder.Stats(), waiter.Stats(); a.LoaderCalls != 1 || b.LoaderCalls != 0 {
-		t.Errorf("%d and %d calls of the loader, want 1 and 0", a.LoaderCalls, b.LoaderCalls)
+		t.Errorf("%d and %d loader calls, want 1 and 0", a.LoaderCalls, b.LoaderCalls)
 	}
 }
 
@@ -235,7 +235,7 @@ func TestHooks_CostPanicDoesNotFailTheRead(t *testing.T) {
 	}
 	client.Idle(t)
 	if s := rows.Stats(); s.Fills != 2 || s.LocalRejected != 2 {
-		t.Errorf("%+v; want two fills of Redis, and none here", s)
+		t.Errorf("%+v; want two Redis fills and no local ones", s)
 	}
 }
 
@@ -249,7 +249,7 @@ func TestServerClock_ForwardStepIsDetected(t *testing.T) {
 		t.Fatal(err)
 	}
 	filler.Idle(t)
-	late.ShiftServerClock(-time.Hour) // as if the server had been set forward since
+	late.ShiftServerClock(-time.Hour) // simulates a forward step of the server's clock
 	behind := mustNew(t, late, "row", loadText[int], cache.Policy{TTL: time.Hour})
 	if r, err := behind.GetResult(t.Context(), 1); r.Tier != cache.TierRedis || r.Age <= 0 || r.Age > time.Minute || err != nil {
 		t.Fatalf("%+v, %v; want a Redis hit and its age", r, err)

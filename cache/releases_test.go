@@ -15,7 +15,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// What several services, or several releases of one, do with the same keys.
+// Tests of several services, or several releases of one, that share keys.
 
 type userRow struct {
 	ID   int
@@ -63,12 +63,12 @@ func TestSchema_DifferentTypesNeverShareValues(t *testing.T) {
 type release struct {
 	*cache.Cache[string, string]
 	client *cache.Client
-	loads  *atomic.Int64 // of all processes of the release
+	loads  *atomic.Int64 // across all processes of the release
 }
 
 func newRelease(t *testing.T, namespace string, schema uint16, loads *atomic.Int64, row *atomic.Value, change ...func(*cache.Policy)) *release {
 	t.Helper()
-	r := &release{loads: loads, client: open(t, redistest.Shared(t).Client(t), cache.Config{Namespace: namespace, Heartbeat: soonBeat})}
+	r := &release{loads: loads, client: open(t, redistest.Shared(t).Client(t), cache.Config{Namespace: namespace, Heartbeat: fastHeartbeat})}
 	policy := cache.Policy{TTL: time.Minute, Schema: schema, LocalTTL: cache.Off}
 	for _, c := range change {
 		c(&policy)
@@ -76,7 +76,7 @@ func newRelease(t *testing.T, namespace string, schema uint16, loads *atomic.Int
 	r.Cache = mustNew(t, r.client, "row", cache.Single(func(context.Context, string) (string, error) {
 		loads.Add(1)
 		v := row.Load().(string)
-		time.Sleep(5 * time.Millisecond) // what a load takes
+		time.Sleep(5 * time.Millisecond) // the duration of a load
 		return fmt.Sprintf("%s of schema %d", v, schema), nil
 	}), policy)
 	return r
@@ -96,7 +96,7 @@ func TestSchema_TwoReleasesCoexist(t *testing.T) {
 		older = append(older, newRelease(t, namespace, 1, &oldLoads, &row))
 	}
 	for _, r := range append(slices.Clone(older), newer) {
-		eventually(t, "the bus hears", r.client.Bus().Live)
+		eventually(t, "the bus is live", r.client.Bus().Live)
 	}
 	get := func(r *release, schema int, value string) {
 		t.Helper()
@@ -127,17 +127,17 @@ func TestSchema_TwoReleasesCoexist(t *testing.T) {
 	round(v1, 1)
 	row.Store(v2)
 	mustDo(t, older[0].Invalidate(t.Context(), "k"))
-	eventually(t, "the newer release has heard of it", func() bool { return newer.Stats().Received == 1 })
+	eventually(t, "the newer release receives the invalidation", func() bool { return newer.Stats().Received == 1 })
 	round(v2, 1)
 	row.Store(v3)
 	mustDo(t, newer.Invalidate(t.Context(), "k"))
-	eventually(t, "the older release has heard of it", func() bool {
+	eventually(t, "the older release receives the invalidation", func() bool {
 		return older[0].Stats().Received == 1 && !slices.ContainsFunc(older[1:], func(r *release) bool { return r.Stats().Received < 2 })
 	})
 	round(v3, 1)
 	row.Store(v1)
 	mustDo(t, newer.InvalidateAll(t.Context()))
-	round(v1, 5) // who has not heard of it loads once more
+	round(v1, 5) // a process that has not received it loads once more
 }
 
 // A value that the older release loads while the newer one writes may predate the commit.

@@ -33,7 +33,7 @@ func TestRequest_NotUsedAfterReturn(t *testing.T) {
 			t.Run(name, func(t *testing.T) {
 				w := newWorld(t)
 				proxy := redistest.NewProxy(t, w.server.Addr())
-				i := w.instance(t, through(proxy), valved, beating(rareBeat), func(s *setup) {
+				i := w.instance(t, through(proxy), valved, withHeartbeat(slowHeartbeat), func(s *setup) {
 					s.hooks.Tags = func(key, _ string) []string { return []string{key} }
 				})
 				i.awaitLive(t)

@@ -17,7 +17,7 @@ func TestRetry_DoesNotSettleANewerDelete(t *testing.T) {
 	redistest.Slow(t)
 	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
 		w := newWorld(t)
-		a := w.instance(t, valved, forgetful)
+		a := w.instance(t, valved, shortDegradedTTL)
 		w.warmUp(t, a)
 		mustDo(t, a.Set(t.Context(), "k", v1))
 		w.put("k", v2)
@@ -28,7 +28,7 @@ func TestRetry_DoesNotSettleANewerDelete(t *testing.T) {
 		next := a.valve.before(t, a.deleteOf(t, "k"))
 		retry.open()
 		eventually(t, "the retry is confirmed", func() bool { return a.Stats().Retried == 1 })
-		mustDo(t, w.instance(t).Set(t.Context(), "k", v1)) // what the second delete has to remove
+		mustDo(t, w.instance(t).Set(t.Context(), "k", v1)) // an entry for the second delete to remove
 		if n := a.Stats().UnconfirmedKeys; n != 1 {
 			t.Errorf("%d keys are pending, want 1", n)
 		}
@@ -82,25 +82,24 @@ func TestRetry_ConcurrentWithAConfirmedSet(t *testing.T) {
 	})
 }
 
-// What is too much to be remembered is pending for all keys: the whole cache does without Redis, until
-// all are void there.
+// When the pending deletes overflow, the whole cache bypasses Redis until an InvalidateAll is confirmed.
 func TestRetry_OverflowInvalidatesTheWholeCache(t *testing.T) {
 	w := newWorld(t)
-	a, proxy, away := w.cutOff(t)
+	a, proxy, disconnect := w.cutOff(t)
 	const remembered = 1200
 	a.Remember(remembered)
 	b := w.instance(t)
 	mustDo(t, b.Set(t.Context(), "other", v1))
 	w.put("other", v2)
 	a.mustGetFrom(t, "other", v1, cache.TierRedis)
-	away()
+	disconnect()
 	isUnconfirmed(t, "Invalidate", a.Invalidate(t.Context(), bulk("key", remembered+3)...))
 	if s := a.Stats(); s.UnconfirmedKeys != 0 || s.Overflowed != 1 || s.Unconfirmed != remembered+3 || !s.Bypassed {
-		t.Errorf("%d keys are pending, with %d overflows, of %d, bypassed: %v; want all, and that it is", s.UnconfirmedKeys, s.Overflowed, s.Unconfirmed, s.Bypassed)
+		t.Errorf("%d keys are pending, with %d overflows, of %d, bypassed: %v; want all keys bypassed", s.UnconfirmedKeys, s.Overflowed, s.Unconfirmed, s.Bypassed)
 	}
 	a.client.DropLocal()
 	if r, err := a.GetResult(t.Context(), "other"); r.Value != v2 || r.Why != cache.WhyBypassed || err != nil {
-		t.Errorf("%+v, %v; want %s, past Redis", r, err, v2)
+		t.Errorf("%+v, %v; want %s, bypassing Redis", r, err, v2)
 	}
 	b.client.DropLocal()
 	b.mustGetFrom(t, "other", v1, cache.TierRedis)
@@ -117,26 +116,26 @@ func TestRetry_OverflowInvalidatesTheWholeCache(t *testing.T) {
 	b.mustGetFrom(t, "other", v2, cache.TierRedis)
 }
 
-// A Close that waits for a writer waits quietly, whatever is pending.
+// Close must not spin while it waits for a writer, even with pending deletes.
 func TestClose_DoesNotSpinWhileWaiting(t *testing.T) {
 	redistest.Slow(t)
 	w := newWorld(t)
-	a, _, away := w.cutOff(t, once)
+	a, _, disconnect := w.cutOff(t, once)
 	gate := newGate(t)
 	written := start(func() (string, error) {
 		return a.Update(t.Context(), "written", func(context.Context) (string, error) { return v1, gate.pass(context.Background()) })
 	})
 	gate.await(t, "the writer")
-	away()
+	disconnect()
 	isUnconfirmed(t, "Invalidate", a.Invalidate(t.Context(), "k"))
 	closed := start(func() (string, error) { return "", a.client.Close() })
 	eventually(t, "Close has begun", func() bool {
 		_, err := a.Get(t.Context(), "k")
 		return errors.Is(err, cache.ErrClosed)
 	})
-	before := goroutinesMade()
-	redistest.Within(100*time.Millisecond, func() bool { return false }) // nothing happens, so there is nothing to wait for
-	if n := goroutinesMade() - before; n > 100 {
+	before := goroutinesCreated()
+	redistest.Within(100*time.Millisecond, func() bool { return false }) // no event is expected, so wait for a fixed time
+	if n := goroutinesCreated() - before; n > 100 {
 		t.Errorf("%d goroutines were started meanwhile", n)
 	}
 	gate.open()
@@ -144,19 +143,19 @@ func TestClose_DoesNotSpinWhileWaiting(t *testing.T) {
 	isUnconfirmed(t, "Close", receive(t, "Close", closed).err)
 }
 
-// goroutinesMade is the number of goroutines that were ever started.
-func goroutinesMade() uint64 {
+// goroutinesCreated returns the number of goroutines started so far.
+func goroutinesCreated() uint64 {
 	sample := []metrics.Sample{{Name: "/sched/goroutines-created:goroutines"}}
 	metrics.Read(sample)
 	return sample[0].Value.Uint64()
 }
 
-// A writer that hangs does not take from Close the time for what is pending.
+// A hung writer must not use up the time that Close has for pending deletes.
 func TestClose_RetriesPendingDeletesDespiteAHungWriter(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w, gate := newWorld(t), newGate(t)
-	a, proxy, away := w.cutOff(t, once, func(s *setup) {
+	a, proxy, disconnect := w.cutOff(t, once, func(s *setup) {
 		s.config.ReadBudget, s.config.WriteBudget = 100*time.Millisecond, 500*time.Millisecond
 	})
 	mustDo(t, w.instance(t).Set(t.Context(), "k", v1))
@@ -164,26 +163,26 @@ func TestClose_RetriesPendingDeletesDespiteAHungWriter(t *testing.T) {
 		return a.Update(t.Context(), "written", func(context.Context) (string, error) { return v1, gate.pass(context.Background()) })
 	})
 	gate.await(t, "the writer")
-	away()
+	disconnect()
 	isUnconfirmed(t, "Invalidate", a.Invalidate(t.Context(), "k"))
 	proxy.Refuse(false)
 	w.holds(t, a, "k", v1)
 	if err := a.client.Close(); err == nil || errors.Is(err, cache.ErrUnconfirmed) {
-		t.Errorf("Close: %v; want an error that speaks of the writer alone", err)
+		t.Errorf("Close: %v; want an error about only the writer", err)
 	}
 	w.lacks(t, a, "k", v1)
 	gate.open()
 	receive(t, "the writer", written)
 }
 
-// That the others could not be told is nothing that another try would mend.
+// A rejected publish is not retried, since it would fail again.
 func TestRetry_StopsWhenPublishIsDenied(t *testing.T) {
 	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
 		w := newWorldOn(t, redistest.Start(t))
 		mustDo(t, w.server.Admin().Do(t.Context(), "acl", "setuser", "mute", "on", ">x", "~*", "+@all", "resetchannels").Err())
 		s := setup{config: cache.Config{Namespace: w.namespace, ReadBudget: patience, WriteBudget: patience}, loader: w.load}
 		valved(&s)
-		beating(rareBeat)(&s)
+		withHeartbeat(slowHeartbeat)(&s)
 		mute := openInstance(t, w.server.Client(t, func(o *redis.Options) { o.Username, o.Password = "mute", "x" }), s)
 		t.Cleanup(func() { mustDo(t, mute.client.Close()) })
 		w.put("k", v1)
@@ -206,10 +205,10 @@ func TestRetry_StopsWhenPublishIsDenied(t *testing.T) {
 // An open circuit breaker stops reads, but must not discard deletes. They are always sent.
 func TestInvalidate_IgnoresTheCircuitBreaker(t *testing.T) {
 	w := newWorld(t)
-	a, proxy, away := w.cutOff(t, once, keeping)
+	a, proxy, disconnect := w.cutOff(t, once, longDegradedTTL)
 	mustDo(t, a.Set(t.Context(), "k", v1))
 	mustDo(t, a.Set(t.Context(), "pending", v1))
-	away()
+	disconnect()
 	isUnconfirmed(t, "Invalidate", a.Invalidate(t.Context(), "pending"))
 	eventually(t, "an open breaker", func() bool {
 		a.client.DropLocal()

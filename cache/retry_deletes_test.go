@@ -12,13 +12,13 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// awaitSettled returns when nothing is pending to Redis.
+// awaitSettled waits until no delete is pending.
 func (i *instance) awaitSettled(t testing.TB) {
 	t.Helper()
 	eventually(t, "Redis has confirmed all deletes", func() bool { return i.Stats().UnconfirmedKeys == 0 })
 }
 
-// isUnconfirmed ends the test unless Redis did not confirm a delete.
+// isUnconfirmed fails the test unless err wraps ErrUnconfirmed.
 func isUnconfirmed(t testing.TB, what string, err error) {
 	t.Helper()
 	if !errors.Is(err, cache.ErrUnconfirmed) {
@@ -26,7 +26,7 @@ func isUnconfirmed(t testing.TB, what string, err error) {
 	}
 }
 
-// retries counts the goroutines that try again.
+// retries counts the retry goroutines.
 func retries() (n int) {
 	stacks := make([]byte, 4<<20)
 	for stack := range strings.SplitSeq(string(stacks[:runtime.Stack(stacks, true)]), "\n\n") {
@@ -37,14 +37,14 @@ func retries() (n int) {
 	return n
 }
 
-// awaitRetries returns when so many goroutines try again.
+// awaitRetries waits for the given number of retry goroutines.
 func awaitRetries(t testing.TB, want int) {
 	t.Helper()
-	eventually(t, fmt.Sprintf("%d goroutines that try again", want), func() bool { return retries() == want })
+	eventually(t, fmt.Sprintf("%d retry goroutines", want), func() bool { return retries() == want })
 }
 
-// cutOff makes an instance behind a proxy, and what takes Redis away from it.
-func (w *world) cutOff(t testing.TB, change ...func(*setup)) (i *instance, proxy *redistest.Proxy, away func()) {
+// cutOff returns an instance behind a proxy, and the means to disconnect it.
+func (w *world) cutOff(t testing.TB, change ...func(*setup)) (i *instance, proxy *redistest.Proxy, disconnect func()) {
 	t.Helper()
 	proxy = redistest.NewProxy(t, w.server.Addr())
 	return w.instance(t, append(change, through(proxy))...), proxy, func() { proxy.Refuse(true); proxy.Cut() }
@@ -54,8 +54,8 @@ func (w *world) cutOff(t testing.TB, change ...func(*setup)) (i *instance, proxy
 // instead of success, the delete is retried, and until then this process bypasses Redis for the key.
 func TestRetry_MissedDeleteSucceedsAfterRecovery(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
-	quick := func(s *setup) { s.redis.DialerRetries = 1; hasty(s) }
-	a, b := w.instance(t, beating(soonBeat), quick), w.instance(t, beating(soonBeat), quick)
+	quick := func(s *setup) { s.redis.DialerRetries = 1; shortBudgets(s) }
+	a, b := w.instance(t, withHeartbeat(fastHeartbeat), quick), w.instance(t, withHeartbeat(fastHeartbeat), quick)
 	w.put("k", v1)
 	for _, i := range []*instance{a, b} {
 		i.awaitLive(t)
@@ -65,7 +65,7 @@ func TestRetry_MissedDeleteSucceedsAfterRecovery(t *testing.T) {
 	w.holds(t, a, "k", v1)
 	mustDo(t, w.server.Admin().Save(t.Context()).Err())
 	w.server.Kill(t)
-	b.awaitSilent(t)
+	b.awaitBusDown(t)
 
 	w.put("k", v2)
 	isUnconfirmed(t, "Invalidate", a.Invalidate(t.Context(), "k"))
@@ -76,8 +76,8 @@ func TestRetry_MissedDeleteSucceedsAfterRecovery(t *testing.T) {
 		t.Errorf("%d keys are pending, want 1", n)
 	}
 	w.server.StartAgain(t)
-	c := w.instance(t, beating(soonBeat), quick)
-	_, _ = b.Get(t.Context(), "k") // either value: nobody has told b and c yet
+	c := w.instance(t, withHeartbeat(fastHeartbeat), quick)
+	_, _ = b.Get(t.Context(), "k") // either value is valid, since b and c have not been notified
 	_, _ = c.Get(t.Context(), "k")
 	eventually(t, "Redis has confirmed the delete", func() bool {
 		a.mustGet(t, "k", v2)
@@ -100,13 +100,13 @@ func TestClose_RetriesPendingDeletes(t *testing.T) {
 	redistest.Slow(t)
 	t.Run("Redis is back, from its dump", func(t *testing.T) {
 		w := newWorldOn(t, redistest.Start(t))
-		a := w.instance(t, once, hasty, func(s *setup) { s.redis.DialerRetries = 1 })
+		a := w.instance(t, once, shortBudgets, func(s *setup) { s.redis.DialerRetries = 1 })
 		mustDo(t, a.Set(t.Context(), "k", v1))
 		mustDo(t, w.server.Admin().Save(t.Context()).Err())
 		w.server.Kill(t)
 		isUnconfirmed(t, "Invalidate", a.Invalidate(t.Context(), "k"))
 		w.server.StartAgain(t)
-		w.holds(t, a, "k", v1) // what no other cure has removed
+		w.holds(t, a, "k", v1) // only the retry can remove it
 		if err := a.client.Close(); err != nil {
 			t.Errorf("Close: %v", err)
 		}
@@ -117,11 +117,11 @@ func TestClose_RetriesPendingDeletes(t *testing.T) {
 	})
 	t.Run("of all caches of the client", func(t *testing.T) {
 		w := newWorld(t)
-		a, proxy, away := w.cutOff(t, once)
+		a, proxy, disconnect := w.cutOff(t, once)
 		more := mustNew(t, a.client, "more", w.load, cache.Policy{TTL: time.Hour})
 		mustDo(t, a.Set(t.Context(), "k", v1))
 		mustDo(t, more.Set(t.Context(), "k", v1))
-		away()
+		disconnect()
 		isUnconfirmed(t, "Invalidate", a.Invalidate(t.Context(), "k"))
 		isUnconfirmed(t, "Invalidate", more.Invalidate(t.Context(), "k"))
 		proxy.Refuse(false)
@@ -132,16 +132,16 @@ func TestClose_RetriesPendingDeletes(t *testing.T) {
 			t.Errorf("Redis holds %d keys after Close", n)
 		}
 	})
-	t.Run("Redis stays away", func(t *testing.T) {
+	t.Run("Redis stays down", func(t *testing.T) {
 		for _, change := range []func(*setup){once, func(*setup) {}} {
 			w := newWorld(t)
-			a, _, away := w.cutOff(t, change)
+			a, _, disconnect := w.cutOff(t, change)
 			mustDo(t, a.Set(t.Context(), "k", v1))
-			away()
+			disconnect()
 			isUnconfirmed(t, "Invalidate", a.Invalidate(t.Context(), "k", "l", "m"))
 			err := a.client.Close()
 			if isUnconfirmed(t, "Close", err); !strings.Contains(err.Error(), " 3 deletes are lost") {
-				t.Errorf("Close says %q of 3 keys", err)
+				t.Errorf("Close returned %q for 3 keys", err)
 			}
 			if again := a.client.Close(); again == nil || again.Error() != err.Error() {
 				t.Errorf("Close once more: %v", again)
@@ -154,14 +154,14 @@ func TestClose_RetriesPendingDeletes(t *testing.T) {
 
 func TestRetry_LargeDeleteIsRetriedInParts(t *testing.T) {
 	w := newWorld(t)
-	a, proxy, away := w.cutOff(t)
+	a, proxy, disconnect := w.cutOff(t)
 	keys, rows, physical := bulk("key", 1200), map[string]string{}, []string(nil)
 	for _, key := range keys {
 		rows[key] = v1
 		physical = append(physical, a.PhysicalKey(t, key))
 	}
 	mustDo(t, a.SetMany(t.Context(), rows))
-	away()
+	disconnect()
 	isUnconfirmed(t, "Invalidate", a.Invalidate(t.Context(), keys...))
 	if s := a.Stats(); s.UnconfirmedKeys != len(keys) || int(s.Unconfirmed) != len(keys) || s.Retried != 0 {
 		t.Errorf("%d keys are pending, %d were counted, %d retried; want %d, and none retried", s.UnconfirmedKeys, s.Unconfirmed, s.Retried, len(keys))
@@ -186,24 +186,24 @@ func TestRetry_LargeDeleteIsRetriedInParts(t *testing.T) {
 func TestRetry_GoroutineRunsOnlyWhileDeletesArePending(t *testing.T) {
 	redistest.Slow(t)
 	w := newWorld(t)
-	a, proxy, away := w.cutOff(t)
+	a, proxy, disconnect := w.cutOff(t)
 	awaitRetries(t, 0)
 	mustDo(t, a.Invalidate(t.Context(), "k"))
 	if n := retries(); n != 0 {
-		t.Errorf("%d goroutines try again what was confirmed", n)
+		t.Errorf("%d goroutines retry confirmed deletes", n)
 	}
 	for round := range 2 {
-		away()
+		disconnect()
 		for _, key := range []string{"k", "l", "k", "m"} {
 			isUnconfirmed(t, "Invalidate", a.Invalidate(t.Context(), key))
 		}
 		if n := retries(); n != 1 {
-			t.Errorf("round %d: %d goroutines try again, want 1", round, n)
+			t.Errorf("round %d: %d retry goroutines, want 1", round, n)
 		}
 		proxy.Refuse(false)
 		a.awaitSettled(t)
 		awaitRetries(t, 0)
-		// One that began before the last Invalidate of "k" is followed by another.
+		// A retry that began before the last Invalidate of "k" is repeated.
 		if n := int(a.Stats().Retried); n < 3*(round+1) || n > 4*(round+1) {
 			t.Errorf("round %d: %d deletes were retried, want 3 each time", round, n)
 		}

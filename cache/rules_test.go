@@ -11,8 +11,8 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// The rules of the flows, by their numbers. Rule 5 is tested by what is about the bus, rule 8 by
-// what is about overload.
+// Tests of the numbered rules in docs/design.md. Rule 5 is covered by the bus tests, and rule 8 by the
+// overload tests.
 
 func TestRule1_GenerationAdvancesBeforeAndAfterTheRedisWrite(t *testing.T) {
 	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
@@ -31,12 +31,12 @@ func TestRule1_GenerationAdvancesBeforeAndAfterTheRedisWrite(t *testing.T) {
 				}
 				written := start(func() (string, error) { return "", changes[name](t.Context(), w, a, "k", v2) })
 				first.await(t, "the first command of the write")
-				a.mustGetFrom(t, "k", v1, cache.TierRedis) // before: what was local is void already
+				a.mustGetFrom(t, "k", v1, cache.TierRedis) // the local entry is invalidated before the write
 				if last != first {
 					first.open()
 					last.await(t, "the last command of the write")
 				}
-				a.mustGet(t, "k", v1) // and again what Redis holds
+				a.mustGet(t, "k", v1) // refills the old value from Redis
 				select {
 				case got := <-written:
 					t.Fatalf("the write returned %v before Redis had it", got.err)
@@ -44,10 +44,10 @@ func TestRule1_GenerationAdvancesBeforeAndAfterTheRedisWrite(t *testing.T) {
 				}
 				last.open()
 				mustDo(t, receive(t, "the write", written).err)
-				a.mustGet(t, "k", v2) // after: what was read meanwhile is void too
+				a.mustGet(t, "k", v2) // and again after it, which discards the refill
 			})
 		}
-		t.Run("nothing is local that Redis has not", func(t *testing.T) {
+		t.Run("the local fill follows the Redis fill", func(t *testing.T) {
 			w := newWorld(t)
 			a := w.instance(t, valved)
 			w.warmUp(t, a)
@@ -59,7 +59,7 @@ func TestRule1_GenerationAdvancesBeforeAndAfterTheRedisWrite(t *testing.T) {
 			request.await(t, "the fill")
 			receive(t, "the reader", reader).must(t, v1)
 			if n := a.Stats().LocalFills; n != before {
-				t.Errorf("%d local fills before the one of Redis", n-before)
+				t.Errorf("%d local fills before the Redis fill", n-before)
 			}
 			request.open()
 			a.client.Idle(t)
@@ -71,18 +71,18 @@ func TestRule1_GenerationAdvancesBeforeAndAfterTheRedisWrite(t *testing.T) {
 
 func TestRule2_GenerationIsTakenBeforeRedisIsRead(t *testing.T) {
 	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
-		held := map[string]func(t *testing.T, w *world, a *instance) (hold *holdup, reader <-chan answer[string]){
-			"a Redis hit": func(t *testing.T, w *world, a *instance) (*holdup, <-chan answer[string]) {
+		held := map[string]func(t *testing.T, w *world, a *instance) (hold *commandGate, reader <-chan answer[string]){
+			"a Redis hit": func(t *testing.T, w *world, a *instance) (*commandGate, <-chan answer[string]) {
 				mustDo(t, w.instance(t).Set(t.Context(), "k", v1))
 				hold := a.valve.after(t, aRead)
 				return hold, a.startGet(t.Context(), "k")
 			},
-			"a batch": func(t *testing.T, w *world, a *instance) (*holdup, <-chan answer[string]) {
+			"a batch": func(t *testing.T, w *world, a *instance) (*commandGate, <-chan answer[string]) {
 				mustDo(t, w.instance(t).Set(t.Context(), "k", v1))
 				hold := a.valve.after(t, aRead)
 				return hold, start(func() (string, error) { return readers["GetMany"](t.Context(), a, "k") })
 			},
-			"a value that the lease script found": func(t *testing.T, w *world, a *instance) (*holdup, <-chan answer[string]) {
+			"a value that the lease script found": func(t *testing.T, w *world, a *instance) (*commandGate, <-chan answer[string]) {
 				request, hold := a.valve.before(t, aScript), a.valve.after(t, func(_ context.Context, cmd redis.Cmder) bool { return cmd.Name() == evalsha })
 				reader := a.startGet(t.Context(), "k")
 				request.await(t, "the acquire")
@@ -90,7 +90,7 @@ func TestRule2_GenerationIsTakenBeforeRedisIsRead(t *testing.T) {
 				request.open()
 				return hold, reader
 			},
-			"the late end of a load": func(t *testing.T, w *world, a *instance) (*holdup, <-chan answer[string]) {
+			"the late end of a load": func(t *testing.T, w *world, a *instance) (*commandGate, <-chan answer[string]) {
 				gate, reader := w.startHeld(t, a, "k")
 				hold := a.valve.after(t, aScript)
 				gate.open()
@@ -139,7 +139,7 @@ func TestRule4_InvalidateDetachesTheFlight(t *testing.T) {
 		for n, gate := range gates {
 			w.put("k", fmt.Sprintf("row %d", n))
 			callers = append(callers, a.startGet(t.Context(), "k"))
-			gate.await(t, "a load of its own")
+			gate.await(t, "a new load")
 			mustDo(t, a.Invalidate(t.Context(), "k"))
 		}
 		w.put("k", v2)
@@ -167,7 +167,7 @@ func TestRule4_InvalidateDetachesTheFlight(t *testing.T) {
 		for n := 1; n <= 5; n++ {
 			a.mustGet(t, "k", v1)
 			a.client.Idle(t)
-			w.lacks(t, a, "k", v1) // and keeps it nowhere
+			w.lacks(t, a, "k", v1) // it is not cached
 			if loads := w.loads(); loads < n || loads > 2*n {
 				t.Errorf("%d loads for %d Gets: each is repeated at most once", loads, n)
 			}
@@ -201,7 +201,7 @@ func TestRule11_RefreshTakesItsGenerationFirst(t *testing.T) {
 	mustDo(t, a.Set(t.Context(), "k", v1))
 	a.client.Idle(t)
 	fills := a.Stats().LocalFills
-	var request *holdup
+	var request *commandGate
 	a.Reload(t.Context(), "k", func() {
 		w.put("k", v2)
 		request = a.unconfirmed(t, "k")

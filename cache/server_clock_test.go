@@ -23,8 +23,8 @@ func TestRule10_UnknownServerTimeIsNotGuessed(t *testing.T) {
 	proxy := redistest.NewProxy(t, w.server.Addr())
 	proxy.Refuse(true)
 	fresh := w.instance(t, stale, through(proxy), func(s *setup) { s.redis.DialerRetries = 1 })
-	fresh.client.Idle(t) // it has asked for the time in vain
-	eventually(t, "the value has expired and is kept to be served stale", func() bool {
+	fresh.client.Idle(t) // its request for the time has failed
+	eventually(t, "the value is expired but retained for StaleTTL", func() bool {
 		frame := w.raw(t, old, "k")
 		now := w.server.Admin().Time(t.Context()).Val()
 		return int64(binary.BigEndian.Uint64([]byte(frame[16:24]))) < now.UnixMicro()
@@ -32,7 +32,7 @@ func TestRule10_UnknownServerTimeIsNotGuessed(t *testing.T) {
 	proxy.Refuse(false)
 	eventually(t, "Redis answers", func() bool { return fresh.rdb.Ping(t.Context()).Err() == nil })
 	if r, err := fresh.GetResult(t.Context(), "k"); r.Value != v2 || r.Stale || err != nil {
-		t.Errorf("%+v, %v; want what the source holds", r, err)
+		t.Errorf("%+v, %v; want the source's value", r, err)
 	}
 }
 
@@ -55,7 +55,7 @@ func TestServerClock_TTLHoldsWhileUnknown(t *testing.T) {
 	if r, err := late.GetResult(t.Context(), "k"); err != nil || r.Value == v1 && (r.Tier != cache.TierRedis || r.Age <= 0) {
 		t.Errorf("%+v, %v; want a Redis hit of known age", r, err)
 	}
-	eventually(t, "the old value has ended", func() bool {
+	eventually(t, "the old value expires", func() bool {
 		v, err := late.Get(t.Context(), "k")
 		mustDo(t, err)
 		late.client.ForgetServerClock()
@@ -78,7 +78,7 @@ func TestServerClock_BackwardStepDoesNotExtendALease(t *testing.T) {
 	held.open()
 	receive(t, "the load", holder).must(t, v1)
 	i.client.Idle(t)
-	// What a holder leaves that dies now, on a server whose clock is then set back by an hour.
+	// Simulate the lease of a dead holder after the server's clock was set back by an hour.
 	mustDo(t, w.server.Admin().Set(t.Context(), i.PhysicalKey(t, "k"), lease, time.Hour).Err())
 	other := w.instance(t, func(s *setup) { s.policy.LeaseTTL = leaseTTL })
 	began := time.Now()

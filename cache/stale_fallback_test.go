@@ -21,11 +21,11 @@ func TestStale_SoftTimeoutServesWhileTheLoadContinues(t *testing.T) {
 		m.works()
 		m.takes.Store(int64(time.Second))
 		began := time.Now()
-		asks(t, c, m, 1, "one", true, cache.WhySlow, 2)
+		checkGet(t, c, m, 1, "one", true, cache.WhySlow, 2)
 		if took := time.Since(began); took != 100*time.Millisecond {
 			t.Errorf("after %v", took)
 		}
-		asks(t, c, m, 1, "one", true, cache.WhySlow, 2) // at once, and no second load
+		checkGet(t, c, m, 1, "one", true, cache.WhySlow, 2) // immediately, without a second load
 		if took := time.Since(began); took > 110*time.Millisecond {
 			t.Errorf("the second one after %v", took)
 		}
@@ -33,27 +33,27 @@ func TestStale_SoftTimeoutServesWhileTheLoadContinues(t *testing.T) {
 		if took := time.Since(began); took < time.Second || took > 1100*time.Millisecond {
 			t.Errorf("the load ended after %v", took)
 		}
-		asks(t, c, m, 1, "two", false, cache.WhyHit, 2)
+		checkGet(t, c, m, 1, "two", false, cache.WhyHit, 2)
 		other := mustNew(t, dial(), "row", m.load, exact)
-		asks(t, other, m, 1, "two", false, cache.WhyHit, 2)
+		checkGet(t, other, m, 1, "two", false, cache.WhyHit, 2)
 
-		// Where there is no stale value, it means nothing.
+		// SoftTimeout has no effect without a stale value.
 		began = time.Now()
-		asks(t, c, m, 2, "two", false, cache.WhyMiss, 3)
+		checkGet(t, c, m, 2, "two", false, cache.WhyMiss, 3)
 		if took := time.Since(began); took < time.Second {
 			t.Errorf("after %v", took)
 		}
 	})
-	t.Run("of who waits for another's load", func(t *testing.T) {
+	t.Run("while waiting for another process's load", func(t *testing.T) {
 		inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
 			second, other, m := slowElsewhere(t, dial)
 			began := time.Now()
-			asks(t, other, m, 1, "one", true, cache.WhySlow, 2)
+			checkGet(t, other, m, 1, "one", true, cache.WhySlow, 2)
 			if took := time.Since(began); took != 100*time.Millisecond {
 				t.Errorf("after %v", took)
 			}
 			second.Idle(t)
-			asks(t, other, m, 1, "two", false, cache.WhyHit, 2)
+			checkGet(t, other, m, 1, "two", false, cache.WhyHit, 2)
 		})
 	})
 	t.Run("an invalidation during the load", func(t *testing.T) {
@@ -61,12 +61,12 @@ func TestStale_SoftTimeoutServesWhileTheLoadContinues(t *testing.T) {
 			client, c, m := staleNow(t, dial, soft)
 			m.works()
 			m.takes.Store(int64(time.Second))
-			asks(t, c, m, 1, "one", true, cache.WhySlow, 2)
+			checkGet(t, c, m, 1, "one", true, cache.WhySlow, 2)
 			m.put("three")
 			mustDo(t, c.Invalidate(t.Context(), 1))
-			asks(t, c, m, 1, "three", false, cache.WhyMiss, 3)
+			checkGet(t, c, m, 1, "three", false, cache.WhyMiss, 3)
 			client.Idle(t)
-			asks(t, c, m, 1, "three", false, cache.WhyHit, 3)
+			checkGet(t, c, m, 1, "three", false, cache.WhyHit, 3)
 		})
 	})
 }
@@ -77,23 +77,23 @@ func TestFallback_StaleWhileTheBusIsDown(t *testing.T) {
 	t.Parallel()
 	for _, fallback := range []cache.Fallback{cache.FallbackStale, cache.FallbackError, cache.FallbackLoader} {
 		server := redistest.Start(t)
-		client := open(t, server.Client(t), cache.Config{Heartbeat: rareBeat, ReadBudget: patience, WriteBudget: patience}) // a late heartbeat would discard the fills
-		m := newMoody("one")
+		client := open(t, server.Client(t), cache.Config{Heartbeat: slowHeartbeat, ReadBudget: patience, WriteBudget: patience}) // a late heartbeat would discard the fills
+		m := newFlakySource("one")
 		policy := cache.Policy{TTL: time.Hour, StaleTTL: time.Hour, Fallback: fallback}
 		c := mustNew(t, client, "row", m.load, policy)
-		eventually(t, "the bus hears", client.Bus().Live)
+		eventually(t, "the bus is live", client.Bus().Live)
 		for key := range 2 {
 			_, err := c.Get(t.Context(), key)
 			mustDo(t, err)
 		}
 		client.Idle(t)
 		server.Kill(t)
-		eventually(t, "the bus knows that it does not hear", func() bool { return !client.Bus().Live() })
+		eventually(t, "the bus is down", func() bool { return !client.Bus().Live() })
 		m.put("two")
 		r, err := c.GetResult(t.Context(), 0)
 		switch {
 		case fallback == cache.FallbackStale && (r.Value != "one" || !r.Stale || r.Why != cache.WhyRedis || err != nil),
-			fallback == cache.FallbackError && !errors.Is(err, cache.ErrUnavailable), // not what may have been invalidated elsewhere
+			fallback == cache.FallbackError && !errors.Is(err, cache.ErrUnavailable), // the entry may have been invalidated elsewhere
 			fallback == cache.FallbackLoader && (r.Value != "two" || r.Stale || err != nil):
 			t.Errorf("%s: %+v, %v", fallback, r, err)
 		}
@@ -101,7 +101,7 @@ func TestFallback_StaleWhileTheBusIsDown(t *testing.T) {
 			t.Errorf("%s: %v", fallback, err)
 		}
 		if v, err := c.Get(t.Context(), 1); v == "one" {
-			t.Errorf("%s: what was invalidated here is served stale: %q, %v", fallback, v, err)
+			t.Errorf("%s: a locally invalidated value was served stale: %q, %v", fallback, v, err)
 		}
 	}
 }
@@ -112,12 +112,12 @@ func TestFallback_StaleDoesNotCallTheLoader(t *testing.T) {
 		client, c, m := staleNow(t, dial, func(p *cache.Policy) { p.Fallback = cache.FallbackStale })
 		m.works()
 		server.SetError("ERR away")
-		asks(t, c, m, 1, "one", true, cache.WhyRedis, 1)
-		asks(t, c, m, 2, "two", false, cache.WhyRedis, 2) // there is no stale value
+		checkGet(t, c, m, 1, "one", true, cache.WhyRedis, 1)
+		checkGet(t, c, m, 2, "two", false, cache.WhyRedis, 2) // there is no stale value
 		if err := c.Invalidate(t.Context(), 1); !errors.Is(err, cache.ErrUnconfirmed) {
 			t.Errorf("%v", err)
 		}
-		asks(t, c, m, 1, "two", false, cache.WhyBypassed, 3)
+		checkGet(t, c, m, 1, "two", false, cache.WhyBypassed, 3)
 		server.SetError("")
 		client.Idle(t)
 	})
@@ -129,9 +129,9 @@ func TestStale_ServedWaiterLeavesNoFlight(t *testing.T) {
 	t.Parallel()
 	inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
 		second, other, m := slowElsewhere(t, dial)
-		asks(t, other, m, 1, "one", true, cache.WhySlow, 2)
+		checkGet(t, other, m, 1, "one", true, cache.WhySlow, 2)
 		second.Idle(t)
-		asks(t, other, m, 1, "two", false, cache.WhyHit, 2)
+		checkGet(t, other, m, 1, "two", false, cache.WhyHit, 2)
 		m.put("three")
 		for _, d := range []time.Duration{72 * time.Second, time.Hour} {
 			time.Sleep(d)
@@ -151,7 +151,7 @@ func TestStale_SlowLoadDoesNotExtendStaleTTL(t *testing.T) {
 		m.works()
 		m.takes.Store(int64(9 * time.Second))
 		time.Sleep(time.Until(began.Add(69800 * time.Millisecond)))
-		asks(t, c, m, 1, "one", true, cache.WhySlow, 2)
+		checkGet(t, c, m, 1, "one", true, cache.WhySlow, 2)
 		time.Sleep(time.Until(began.Add(75 * time.Second)))
 		r, err := c.GetResult(t.Context(), 1)
 		if r.Stale || err != nil {
@@ -167,13 +167,13 @@ func TestStale_LocalValueRequiresABus(t *testing.T) {
 			inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, dial func() *cache.Client) {
 				policy := exact
 				policy.LocalTTL = time.Second
-				m := newMoody("one")
+				m := newFlakySource("one")
 				client := dial()
 				c := mustNew(t, client, "row", m.load, policy)
-				asks(t, c, m, 1, "one", false, cache.WhyMiss, 1)
+				checkGet(t, c, m, 1, "one", false, cache.WhyMiss, 1)
 				client.Idle(t)
 				m.put("two")
-				m.fails(errMoody)
+				m.fails(errFlaky)
 				if foreign == "DEL" {
 					server.FlushAll()
 				} else {
@@ -202,8 +202,8 @@ func TestStale_UncachedNotFoundRemovesTheValue(t *testing.T) {
 		}
 		client.Idle(t)
 		time.Sleep(20 * time.Millisecond)
-		m.fails(errMoody)
-		if r, err := c.GetResult(t.Context(), 1); !errors.Is(err, errMoody) {
+		m.fails(errFlaky)
+		if r, err := c.GetResult(t.Context(), 1); !errors.Is(err, errFlaky) {
 			t.Errorf("after not found: %+v %v", r, err)
 		}
 	})
@@ -234,7 +234,7 @@ func TestStale_TakenOverLoadContinuesInTheBackground(t *testing.T) {
 		}, policy)
 		go func() { _, _ = c.Get(t.Context(), 1) }()
 		synctest.Wait()
-		asks(t, other, m, 1, "one", true, cache.WhySlow, 2)
+		checkGet(t, other, m, 1, "one", true, cache.WhySlow, 2)
 		second.Idle(t)
 		select {
 		case err := <-ended:
@@ -270,7 +270,7 @@ func TestStale_ValueDeletedFromRedisIsNotServed(t *testing.T) {
 		r, err := other.GetResult(t.Context(), 1) // begins 300 ms after; no local tier, no bus
 		<-first
 		if err == nil {
-			t.Errorf("no local tier: what Redis has lost is served to who came after the invalidation: %+v", r)
+			t.Errorf("no local tier: a value deleted from Redis was served after the invalidation: %+v", r)
 		}
 	})
 }

@@ -13,25 +13,25 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// moody is a source with one row for each key, which fails, hangs or takes its time on demand.
-type moody struct {
+// flakySource has a row for every key, and fails, hangs or slows down on demand.
+type flakySource struct {
 	row   atomic.Pointer[string]
 	fail  atomic.Pointer[error]
-	takes atomic.Int64 // a load, in nanoseconds
+	takes atomic.Int64 // nanoseconds per load
 	loads atomic.Int64
 }
 
-func newMoody(row string) *moody {
-	m := new(moody)
+func newFlakySource(row string) *flakySource {
+	m := new(flakySource)
 	m.row.Store(&row)
 	return m
 }
 
-func (m *moody) fails(err error) { m.fail.Store(&err) }
-func (m *moody) works()          { m.fail.Store(nil) }
-func (m *moody) put(row string)  { m.row.Store(&row) }
+func (m *flakySource) fails(err error) { m.fail.Store(&err) }
+func (m *flakySource) works()          { m.fail.Store(nil) }
+func (m *flakySource) put(row string)  { m.row.Store(&row) }
 
-func (m *moody) load(ctx context.Context, keys []int) (map[int]string, error) {
+func (m *flakySource) load(ctx context.Context, keys []int) (map[int]string, error) {
 	m.loads.Add(1)
 	row := *m.row.Load()
 	select {
@@ -49,13 +49,13 @@ func (m *moody) load(ctx context.Context, keys []int) (map[int]string, error) {
 	return rows, nil
 }
 
-var errMoody = errors.New("the database is away")
+var errFlaky = errors.New("the database is down")
 
-// exact is a policy without jitter, whose values are served stale for 10 s.
+// exact is a policy without jitter and with a StaleTTL of 10 s.
 var exact = cache.Policy{TTL: time.Minute, Jitter: cache.Off, StaleTTL: 10 * time.Second, RetryAfter: 2 * time.Second, LoadTimeout: 5 * time.Second}
 
-// asks checks an answer, and how often the source was called since the start.
-func asks(t *testing.T, c *cache.Cache[int, string], m *moody, key int, want string, stale bool, why cache.Why, loads int64) {
+// checkGet checks a result, and the total number of loads.
+func checkGet(t *testing.T, c *cache.Cache[int, string], m *flakySource, key int, want string, stale bool, why cache.Why, loads int64) {
 	t.Helper()
 	r, err := c.GetResult(t.Context(), key)
 	if err != nil || r.Value != want || r.Stale != stale || r.Why != why || m.loads.Load() != loads {
@@ -71,13 +71,13 @@ func TestStale_ValueExpiresAtStaleTTL(t *testing.T) {
 			inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
 				policy := exact
 				policy.LocalTTL = localTTL
-				m := newMoody("one")
+				m := newFlakySource("one")
 				client := dial()
 				c := mustNew(t, client, "row", m.load, policy)
 				began := time.Now()
-				asks(t, c, m, 1, "one", false, cache.WhyMiss, 1)
+				checkGet(t, c, m, 1, "one", false, cache.WhyMiss, 1)
 				client.Idle(t)
-				m.fails(errMoody)
+				m.fails(errFlaky)
 				for time.Since(began) < 59*time.Second {
 					if r, err := c.GetResult(t.Context(), 1); err != nil || r.Stale || r.Value != "one" {
 						t.Fatalf("after %v: %+v, %v", time.Since(began), r, err)
@@ -102,12 +102,12 @@ func TestStale_ValueExpiresAtStaleTTL(t *testing.T) {
 					pause = min(pause, localTTL)
 				}
 				if most := int64(time.Since(before)/pause) + 1; localTTL != cache.Off && (tries > most+1 || tries < most/2) {
-					t.Errorf("%d tries in %v, with a pause of %v", tries, time.Since(before), pause)
+					t.Errorf("%d attempts in %v, with a pause of %v", tries, time.Since(before), pause)
 				}
 				time.Sleep(time.Until(began.Add(70*time.Second + 200*time.Millisecond)))
 				for range 20 {
-					if v, err := c.Get(t.Context(), 1); !errors.Is(err, errMoody) || v != "" {
-						t.Fatalf("after its end: %q, %v", v, err)
+					if v, err := c.Get(t.Context(), 1); !errors.Is(err, errFlaky) || v != "" {
+						t.Fatalf("after StaleTTL: %q, %v", v, err)
 					}
 					time.Sleep(100 * time.Millisecond)
 				}
@@ -121,21 +121,20 @@ func TestStale_ValueExpiresAtStaleTTL(t *testing.T) {
 	}
 }
 
-// staleNow returns a cache that holds "one" for key 1 past its TTL, in both tiers; the source has
-// "two", and fails.
-func staleNow(t *testing.T, dial func() *cache.Client, change func(*cache.Policy)) (*cache.Client, *cache.Cache[int, string], *moody) {
+// staleNow returns a cache whose key 1 holds an expired "one" in both tiers. The source has "two", but fails.
+func staleNow(t *testing.T, dial func() *cache.Client, change func(*cache.Policy)) (*cache.Client, *cache.Cache[int, string], *flakySource) {
 	t.Helper()
 	policy := exact
 	if change != nil {
 		change(&policy)
 	}
-	m := newMoody("one")
+	m := newFlakySource("one")
 	client := dial()
 	c := mustNew(t, client, "row", m.load, policy)
-	asks(t, c, m, 1, "one", false, cache.WhyMiss, 1)
+	checkGet(t, c, m, 1, "one", false, cache.WhyMiss, 1)
 	client.Idle(t)
 	m.put("two")
-	m.fails(errMoody)
+	m.fails(errFlaky)
 	time.Sleep(policy.TTL + time.Second)
 	return client, c, m
 }
@@ -144,14 +143,14 @@ func TestStale_InvalidatedValueIsNotServed(t *testing.T) {
 	for name, invalidate := range map[string]func(t *testing.T, c, other *cache.Cache[int, string]){
 		"here": func(t *testing.T, c, _ *cache.Cache[int, string]) { mustDo(t, c.Invalidate(t.Context(), 1)) },
 		"by a failed Update": func(t *testing.T, c, _ *cache.Cache[int, string]) {
-			_, err := c.Update(t.Context(), 1, func(context.Context) (string, error) { return "", errMoody })
-			if !errors.Is(err, errMoody) {
+			_, err := c.Update(t.Context(), 1, func(context.Context) (string, error) { return "", errFlaky })
+			if !errors.Is(err, errFlaky) {
 				t.Error(err)
 			}
 		},
 		"by another client": func(t *testing.T, _, other *cache.Cache[int, string]) { mustDo(t, other.Invalidate(t.Context(), 1)) },
 	} {
-		for _, already := range []bool{false, true} { // whether it is stale before
+		for _, already := range []bool{false, true} { // whether it has been served stale before
 			t.Run(name, func(t *testing.T) {
 				inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
 					client, c, m := staleNow(t, dial, func(p *cache.Policy) {
@@ -161,11 +160,11 @@ func TestStale_InvalidatedValueIsNotServed(t *testing.T) {
 					})
 					other := mustNew(t, dial(), "row", m.load, exact)
 					if already {
-						asks(t, c, m, 1, "one", true, cache.WhyFailed, 2)
+						checkGet(t, c, m, 1, "one", true, cache.WhyFailed, 2)
 					}
 					invalidate(t, c, other)
 					for range 3 {
-						if v, err := c.Get(t.Context(), 1); !errors.Is(err, errMoody) || v != "" {
+						if v, err := c.Get(t.Context(), 1); !errors.Is(err, errFlaky) || v != "" {
 							t.Errorf("after an invalidation: %q, %v", v, err)
 						}
 						client.Idle(t)
@@ -192,7 +191,7 @@ func TestStale_ValueInvalidatedDuringTheLoadIsNotServed(t *testing.T) {
 		}()
 		synctest.Wait()
 		mustDo(t, c.Invalidate(t.Context(), 1))
-		if err := <-done; !errors.Is(err, errMoody) {
+		if err := <-done; !errors.Is(err, errFlaky) {
 			t.Errorf("a load that was superseded: %v", err)
 		}
 	})
@@ -206,23 +205,23 @@ func TestStale_DependsOnTheKindOfFailure(t *testing.T) {
 			if _, err := c.Get(t.Context(), 1); err != cache.ErrNotFound {
 				t.Errorf("%v", err)
 			}
-			m.fails(errMoody)
-			time.Sleep(time.Minute) // past NegativeTTL: nothing is left that could be served stale
-			if _, err := c.Get(t.Context(), 1); !errors.Is(err, errMoody) {
+			m.fails(errFlaky)
+			time.Sleep(time.Minute) // past NegativeTTL, no value is left to serve stale
+			if _, err := c.Get(t.Context(), 1); !errors.Is(err, errFlaky) {
 				t.Errorf("%v", err)
 			}
 		})
 	})
-	t.Run("a hard time-out", func(t *testing.T) {
+	t.Run("a hard timeout", func(t *testing.T) {
 		inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
 			_, c, m := staleNow(t, dial, nil)
 			m.takes.Store(int64(time.Hour))
 			began := time.Now()
-			asks(t, c, m, 1, "one", true, cache.WhyTimeout, 2)
+			checkGet(t, c, m, 1, "one", true, cache.WhyTimeout, 2)
 			if took := time.Since(began); took != exact.LoadTimeout {
 				t.Errorf("after %v", took)
 			}
-			asks(t, c, m, 1, "one", true, cache.WhyTimeout, 2)
+			checkGet(t, c, m, 1, "one", true, cache.WhyTimeout, 2)
 		})
 	})
 	t.Run("a batch", func(t *testing.T) {
@@ -230,22 +229,22 @@ func TestStale_DependsOnTheKindOfFailure(t *testing.T) {
 			_, c, _ := staleNow(t, dial, nil)
 			values, err := c.GetMany(t.Context(), []int{1, 2})
 			var failed *cache.KeyErrors[int]
-			if values[1] != "one" || !errors.As(err, &failed) || len(failed.ByKey) != 1 || !errors.Is(failed.ByKey[2], errMoody) {
+			if values[1] != "one" || !errors.As(err, &failed) || len(failed.ByKey) != 1 || !errors.Is(failed.ByKey[2], errFlaky) {
 				t.Errorf("%v, %v; want the stale value, and the error of the key for which there is none", values, err)
 			}
 		})
 	})
-	t.Run("another process serves what it finds in Redis", func(t *testing.T) {
+	t.Run("another process serves the stale value from Redis", func(t *testing.T) {
 		inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
 			_, _, m := staleNow(t, dial, nil)
 			fresh := dial()
-			fresh.Idle(t) // it knows the server's clock
+			fresh.Idle(t) // it learns the server's clock
 			c := mustNew(t, fresh, "row", m.load, exact)
-			asks(t, c, m, 1, "one", true, cache.WhyFailed, 2)
-			asks(t, c, m, 1, "one", true, cache.WhyFailed, 2)
+			checkGet(t, c, m, 1, "one", true, cache.WhyFailed, 2)
+			checkGet(t, c, m, 1, "one", true, cache.WhyFailed, 2)
 			time.Sleep(10 * time.Second)
-			if _, err := c.Get(t.Context(), 1); !errors.Is(err, errMoody) {
-				t.Errorf("after its end: %v", err)
+			if _, err := c.Get(t.Context(), 1); !errors.Is(err, errFlaky) {
+				t.Errorf("after StaleTTL: %v", err)
 			}
 		})
 	})
@@ -259,15 +258,15 @@ func TestStale_DependsOnTheKindOfFailure(t *testing.T) {
 				go func() { _, _ = c.Get(t.Context(), 100+key) }()
 			}
 			synctest.Wait()
-			asks(t, c, m, 1, "one", true, cache.WhyOverloaded, 2)
+			checkGet(t, c, m, 1, "one", true, cache.WhyOverloaded, 2)
 			time.Sleep(time.Minute)
 		})
 	})
 }
 
-// slowElsewhere returns a second process, beside one that is loading key 1 anew for a second: both
-// hold "one", past its TTL.
-func slowElsewhere(t *testing.T, dial func() *cache.Client) (*cache.Client, *cache.Cache[int, string], *moody) {
+// slowElsewhere returns a second process while the first spends a second reloading key 1. Both hold an
+// expired "one".
+func slowElsewhere(t *testing.T, dial func() *cache.Client) (*cache.Client, *cache.Cache[int, string], *flakySource) {
 	t.Helper()
 	soft := func(p *cache.Policy) { p.SoftTimeout = 100 * time.Millisecond }
 	_, c, m := staleNow(t, dial, soft)
@@ -290,8 +289,8 @@ func TestStale_ValueFromRedisEndsWithStaleTTL(t *testing.T) {
 			s.policy = cache.Policy{TTL: time.Second, Jitter: cache.Off, StaleTTL: 10 * time.Second}
 		}
 		w.put("k", v1)
-		w.instance(t, beating(rareBeat), stale).mustGet(t, "k", v1)
-		late, failure := w.instance(t, beating(rareBeat), stale), errors.New("the database is down")
+		w.instance(t, withHeartbeat(slowHeartbeat), stale).mustGet(t, "k", v1)
+		late, failure := w.instance(t, withHeartbeat(slowHeartbeat), stale), errors.New("the database is down")
 		w.fail(failure)
 		time.Sleep(10500 * time.Millisecond)
 		late.mustGet(t, "k", v1)

@@ -71,7 +71,7 @@ func TestStartup_ReadWaitsForASlowSubscription(t *testing.T) {
 		}})
 		defer slow.Close()
 		s := setup{config: cache.Config{ReadBudget: patience, WriteBudget: patience}, loader: w.load}
-		beating(rareBeat)(&s)
+		withHeartbeat(slowHeartbeat)(&s)
 		began := time.Now()
 		i := openInstance(t, slow, s)
 		defer i.client.Close()

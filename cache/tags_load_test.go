@@ -58,7 +58,7 @@ func slowInstance(t *testing.T, server *miniredis.Miniredis, db *source, latency
 		return db.load(ctx, keys)
 	}}
 	tagged(&s)
-	beating(rareBeat)(&s)
+	withHeartbeat(slowHeartbeat)(&s)
 	i := openInstance(t, dialFake(t, server), s)
 	t.Cleanup(func() { mustDo(t, i.client.Close()) })
 	i.awaitLive(t)
@@ -143,13 +143,13 @@ func TestTags_RecoveryCostIsIndependentOfSetSize(t *testing.T) {
 		return i.client.Stats().RoundTrips - before
 	}
 	read(writer)
-	running := w.instance(t, tagged, exactCounts, beating(rareBeat))
+	running := w.instance(t, tagged, exactCounts, withHeartbeat(slowHeartbeat))
 	running.awaitLive(t)
 	read(running)
 	mustDo(t, writer.client.InvalidateTags(t.Context(), bulk("unrelated", 99_000)...))
 
 	for range 12 {
-		i := w.instance(t, tagged, exactCounts, beating(rareBeat))
+		i := w.instance(t, tagged, exactCounts, withHeartbeat(slowHeartbeat))
 		i.awaitLive(t)
 		if trips := read(i); trips != 3 || w.loads() != 1 { // the tag counter, the entries, their tags
 			t.Fatalf("at startup: %d round trips and %d loads, want 3 and 1", trips, w.loads())
@@ -190,7 +190,7 @@ func TestTags_FirstSyncOvertakenBySecond(t *testing.T) {
 		w := newWorld(t)
 		w.put("a", oldRow)
 		w.put("b", oldRow)
-		i := w.instance(t, tagged, valved, beating(rareBeat))
+		i := w.instance(t, tagged, valved, withHeartbeat(slowHeartbeat))
 		i.awaitLive(t)
 		sync := i.valve.after(t, func(_ context.Context, cmd redis.Cmder) bool { return holds(cmd, i.client.TagsKey()) })
 		first := i.startGet(t.Context(), "a")

@@ -12,7 +12,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// tagged gives values tags: what comes after a | in "one|red,round". A key without a row has the tag "all".
+// tagged derives tags from the text after the |, as in "one|red,round". A missing row has the tag "all".
 func tagged(s *setup) {
 	s.hooks.Tags = func(_, value string) []string {
 		if value == "" {
@@ -23,21 +23,21 @@ func tagged(s *setup) {
 	}
 }
 
-// allTold waits until an instance hears the others.
-func allTold(t *testing.T, instances ...*instance) {
+// awaitAllLive waits until the bus of each instance is live.
+func awaitAllLive(t *testing.T, instances ...*instance) {
 	t.Helper()
 	for _, i := range instances {
-		eventually(t, "it hears", func() bool { return i.client.Bus().Live() })
+		eventually(t, "the bus is live", func() bool { return i.client.Bus().Live() })
 	}
 }
 
 func TestTags_InvalidationRemovesTaggedEntries(t *testing.T) {
-	for name, bus := range map[string][]func(*setup){"with a bus": {tagged, beating(rareBeat)}, "without": {tagged, localTTL(time.Millisecond)}} {
+	for name, bus := range map[string][]func(*setup){"with a bus": {tagged, withHeartbeat(slowHeartbeat)}, "without": {tagged, localTTL(time.Millisecond)}} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
 			a, b := w.instance(t, bus...), w.instance(t, bus...)
 			if len(name) > len("without") {
-				allTold(t, a, b)
+				awaitAllLive(t, a, b)
 			}
 			w.put("1", "one|red")
 			w.put("2", "two|red,round")
@@ -63,7 +63,7 @@ func TestTags_InvalidationRemovesTaggedEntries(t *testing.T) {
 			}
 			eventually(t, "the other one knows", func() bool { return read(b) == "ONE|red TWO|red,round three|blue" })
 			if n := w.loads() - before; n != 1 {
-				t.Errorf("%d loads, want 1: of what had the tag, for both", n)
+				t.Errorf("%d loads, want 1 of the tagged keys for both instances", n)
 			}
 			w.put("none", "there is one now")
 			mustDo(t, b.client.InvalidateTags(t.Context(), "all"))
@@ -76,17 +76,17 @@ func TestTags_OvertakenLoadIsNotCached(t *testing.T) {
 	for _, by := range []string{"here", "elsewhere"} {
 		t.Run(by, func(t *testing.T) {
 			w := newWorld(t)
-			a, b := w.instance(t, tagged, beating(rareBeat)), w.instance(t, tagged, beating(rareBeat))
-			allTold(t, a, b)
+			a, b := w.instance(t, tagged, withHeartbeat(slowHeartbeat)), w.instance(t, tagged, withHeartbeat(slowHeartbeat))
+			awaitAllLive(t, a, b)
 			w.put("1", "old|red")
 			load, first := w.startHeld(t, a, "1")
 			w.put("1", "new|red")
 			if by == "here" {
 				mustDo(t, a.client.InvalidateTags(t.Context(), "red"))
 			} else {
-				heard := a.client.TagCalls()
+				tagCalls := a.client.TagCalls()
 				mustDo(t, b.client.InvalidateTags(t.Context(), "red"))
-				eventually(t, "it was heard", func() bool { return a.client.TagCalls() != heard })
+				eventually(t, "the message arrives", func() bool { return a.client.TagCalls() != tagCalls })
 			}
 			second := a.startGet(t.Context(), "1") // joins the old load, but must not get its result
 			eventually(t, "the second waits", func() bool { return a.Stats().Joined == 1 })
@@ -103,8 +103,8 @@ func TestTags_OvertakenLoadIsNotCached(t *testing.T) {
 // An invalidation applies to a process that missed its message, and to one that started later.
 func TestTags_InvalidationDuringAGapTakesEffect(t *testing.T) {
 	w := newWorld(t)
-	a, b := w.instance(t, tagged), w.instance(t, tagged, beating(rareBeat)) // a has no bus: it tells nobody
-	allTold(t, b)
+	a, b := w.instance(t, tagged), w.instance(t, tagged, withHeartbeat(slowHeartbeat)) // a has no bus, so it sends no message
+	awaitAllLive(t, b)
 	w.put("1", "old|red")
 	w.put("2", "two|blue")
 	b.mustGet(t, "1", "old|red")
@@ -117,7 +117,7 @@ func TestTags_InvalidationDuringAGapTakesEffect(t *testing.T) {
 	b.mustGet(t, "1", "new|red")
 	b.mustGetFrom(t, "2", "two|blue", cache.TierRedis)
 	b.client.Idle(t)
-	c := w.instance(t, tagged, beating(rareBeat))
+	c := w.instance(t, tagged, withHeartbeat(slowHeartbeat))
 	c.mustGetFrom(t, "1", "new|red", cache.TierRedis)
 	c.mustGetFrom(t, "2", "two|blue", cache.TierRedis)
 }
@@ -125,8 +125,8 @@ func TestTags_InvalidationDuringAGapTakesEffect(t *testing.T) {
 // An invalidation applies to other processes even if the sender has no bus, or Redis rejects its messages.
 func TestTags_UnpublishedInvalidationTakesEffect(t *testing.T) {
 	w := newWorld(t)
-	a, b := w.instance(t, tagged), w.instance(t, tagged, beating(soonBeat))
-	allTold(t, b)
+	a, b := w.instance(t, tagged), w.instance(t, tagged, withHeartbeat(fastHeartbeat))
+	awaitAllLive(t, b)
 	w.put("1", "old|red")
 	w.put("2", "two|blue")
 	b.awaitLocal(t, "1", "old|red")
@@ -137,14 +137,14 @@ func TestTags_UnpublishedInvalidationTakesEffect(t *testing.T) {
 	eventually(t, "the other one notices", func() bool { v, err := b.Get(t.Context(), "1"); return v == "new|red" && err == nil })
 	b.mustGet(t, "2", "two|blue")
 	mustDo(t, w.server.Admin().Del(t.Context(), a.client.TagsKey()).Err())
-	eventually(t, "without the list all that has tags is void", func() bool { v, err := b.Get(t.Context(), "2"); return v == "TWO|blue" && err == nil })
+	eventually(t, "losing the tag set invalidates all tagged entries", func() bool { v, err := b.Get(t.Context(), "2"); return v == "TWO|blue" && err == nil })
 }
 
 // If Redis has no room to record a tag, the invalidation still takes effect, and applies to all tags.
 func TestTags_RedisOutOfMemory(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
-	a, b := w.instance(t, tagged, beating(soonBeat)), w.instance(t, tagged, beating(soonBeat))
-	allTold(t, a, b)
+	a, b := w.instance(t, tagged, withHeartbeat(fastHeartbeat)), w.instance(t, tagged, withHeartbeat(fastHeartbeat))
+	awaitAllLive(t, a, b)
 	w.put("1", "old|red")
 	a.mustGet(t, "1", "old|red")
 	a.client.Idle(t)
@@ -161,9 +161,9 @@ func TestTags_RedisOutOfMemory(t *testing.T) {
 func TestTags_PendingOverflowInvalidatesAllTags(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
 	quick := func(s *setup) { s.config.ReadBudget, s.config.WriteBudget = 200*time.Millisecond, 200*time.Millisecond }
-	a, b := w.instance(t, tagged, quick, beating(soonBeat)), w.instance(t, tagged, quick, beating(soonBeat))
+	a, b := w.instance(t, tagged, quick, withHeartbeat(fastHeartbeat)), w.instance(t, tagged, quick, withHeartbeat(fastHeartbeat))
 	a.client.RememberTags(10)
-	allTold(t, a, b)
+	awaitAllLive(t, a, b)
 	w.put("1", "old|red")
 	w.put("2", "two")
 	b.awaitLocal(t, "1", "old|red")
@@ -179,7 +179,7 @@ func TestTags_PendingOverflowInvalidatesAllTags(t *testing.T) {
 	a.mustGet(t, "1", "new|red")
 	w.server.Resume(t)
 	eventually(t, "the other one knows", func() bool { v, err := b.Get(t.Context(), "1"); return v == "new|red" && err == nil })
-	eventually(t, "nothing is left to try", func() bool { return a.client.Stats().UnconfirmedTags == 0 && !a.client.TagsPending() })
+	eventually(t, "no retry is pending", func() bool { return a.client.Stats().UnconfirmedTags == 0 && !a.client.TagsPending() })
 }
 
 // The hook panics or returns invalid tags.
@@ -233,8 +233,8 @@ func TestTags_LostSetRevivesNoEntries(t *testing.T) {
 
 func TestTags_InvalidateAllTagsReachesEveryProcess(t *testing.T) {
 	w := newWorld(t)
-	a, b := w.instance(t, tagged, beating(rareBeat)), w.instance(t, tagged, beating(rareBeat))
-	allTold(t, a, b)
+	a, b := w.instance(t, tagged, withHeartbeat(slowHeartbeat)), w.instance(t, tagged, withHeartbeat(slowHeartbeat))
+	awaitAllLive(t, a, b)
 	for _, i := range []*instance{a, b} {
 		w.put("1", "old|red")
 		w.put("2", "old")
@@ -264,8 +264,8 @@ func TestTags_UnconfirmedInvalidationIsRetried(t *testing.T) {
 func testUnconfirmedTags(t *testing.T, invalidate func(context.Context, *cache.Client) error) {
 	w := newWorldOn(t, redistest.Start(t))
 	quick := func(s *setup) { s.config.ReadBudget, s.config.WriteBudget = 200*time.Millisecond, 200*time.Millisecond }
-	a, b := w.instance(t, tagged, quick, beating(soonBeat)), w.instance(t, tagged, quick, beating(soonBeat))
-	allTold(t, a, b)
+	a, b := w.instance(t, tagged, quick, withHeartbeat(fastHeartbeat)), w.instance(t, tagged, quick, withHeartbeat(fastHeartbeat))
+	awaitAllLive(t, a, b)
 	w.put("1", "old|red")
 	a.mustGet(t, "1", "old|red")
 	b.mustGet(t, "1", "old|red")
@@ -276,7 +276,7 @@ func testUnconfirmedTags(t *testing.T, invalidate func(context.Context, *cache.C
 		t.Errorf("err = %v", err)
 	}
 	a.mustGet(t, "1", "new|red")
-	a.awaitLocal(t, "1", "new|red") // what was loaded since is kept here
+	a.awaitLocal(t, "1", "new|red") // values loaded since then are cached locally
 	w.server.Resume(t)
 	a.mustGet(t, "1", "new|red")
 	eventually(t, "the other one knows", func() bool { v, err := b.Get(t.Context(), "1"); return v == "new|red" && err == nil })
@@ -292,7 +292,7 @@ func TestTags_InvalidatedValueIsNotServedStale(t *testing.T) {
 			w.put("1", "old|red")
 			a.mustGet(t, "1", "old|red")
 			a.client.Idle(t)
-			w.fail(errors.New("the source is away"))
+			w.fail(errors.New("the source is down"))
 			eventually(t, "it is stale", func() bool { r, err := a.GetResult(t.Context(), "1"); return r.Stale && err == nil })
 			a.client.Idle(t)
 			mustDo(t, a.client.InvalidateTags(t.Context(), "red"))
@@ -324,7 +324,7 @@ func TestTags_OldestAreTrimmed(t *testing.T) {
 	b := w.instance(t, tagged)
 	b.mustGet(t, "1", "new|red")
 	w.put("2", "TWO|blue")
-	b.mustGet(t, "2", "TWO|blue") // older than all that is remembered
+	b.mustGet(t, "2", "TWO|blue") // it predates the retained invalidations
 }
 
 func TestTags_ArgumentsAreValidated(t *testing.T) {
@@ -342,12 +342,12 @@ func TestTags_ArgumentsAreValidated(t *testing.T) {
 	a.mustGet(t, "1", "old|red")
 	a.client.Idle(t)
 	w.put("1", "new|red")
-	many := []string{"", "red"} // a bad one does not keep the others
+	many := []string{"", "red"} // an invalid tag does not block the others
 	for i := range 2 * cache.MaxTags {
 		many = append(many, fmt.Sprint(i))
 	}
 	if err := a.client.InvalidateTags(t.Context(), many...); err == nil {
-		t.Error("an empty tag was taken")
+		t.Error("an empty tag was accepted")
 	}
 	a.mustGet(t, "1", "new|red")
 	mustDo(t, a.client.InvalidateTags(t.Context()))
@@ -360,9 +360,9 @@ func TestTags_ArgumentsAreValidated(t *testing.T) {
 // With a live bus, tags add no commands to a read. An invalidation is one command for any number of entries.
 func TestTags_AddNoRoundTrips(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
-	a := w.instance(t, tagged, exactCounts, beating(rareBeat))
-	allTold(t, a)
-	keys := make([]string, 50) // so few that they go in one trip at any speed
+	a := w.instance(t, tagged, exactCounts, withHeartbeat(slowHeartbeat))
+	awaitAllLive(t, a)
+	keys := make([]string, 50) // few enough for one round trip at any speed
 	for i := range keys {
 		keys[i] = fmt.Sprint(i)
 		w.put(keys[i], "v|red,round")

@@ -18,12 +18,12 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/telemetrytest"
 )
 
-// told lets an instance speak to a recorder.
-func told(r *telemetrytest.Recorder) func(*setup) {
+// withTelemetry sends an instance's telemetry to a recorder.
+func withTelemetry(r *telemetrytest.Recorder) func(*setup) {
 	return func(s *setup) { s.config.Telemetry = r.Providers }
 }
 
-// request begins the span of a request.
+// request starts the span of a request.
 func request(r *telemetrytest.Recorder, name string) (context.Context, trace.Span) {
 	return r.Tracer.Tracer("test").Start(context.Background(), name)
 }
@@ -40,7 +40,7 @@ func attributesOf(s tracetest.SpanStub) string {
 func TestTelemetry_MissIsNotAnError(t *testing.T) {
 	r := telemetrytest.New(t)
 	w := newWorldOn(t, redistest.Start(t))
-	i := w.instance(t, told(r))
+	i := w.instance(t, withTelemetry(r))
 	ctx, span := request(r, "request")
 	w.put("k0", v1)
 	for n := range 100 {
@@ -80,7 +80,7 @@ func TestTelemetry_MissIsNotAnError(t *testing.T) {
 	}
 	w.server.Kill(t)
 	_, _ = i.Get(ctx, "another")
-	eventually(t, "errors of Redis are counted", func() bool {
+	eventually(t, "Redis errors were counted", func() bool {
 		for series, value := range r.Points(t) {
 			if strings.HasPrefix(series, "nearside.redis.errors{error.type=") && value > 0 {
 				return true
@@ -95,7 +95,7 @@ func TestTelemetry_MissIsNotAnError(t *testing.T) {
 func TestTelemetry_BackgroundAndSharedWorkIsLinked(t *testing.T) {
 	r := telemetrytest.New(t)
 	w := newWorld(t)
-	i := w.instance(t, told(r), func(s *setup) { s.policy.TTL, s.policy.RefreshAfter, s.policy.Jitter = 2*time.Second, 0.05, cache.Off })
+	i := w.instance(t, withTelemetry(r), func(s *setup) { s.policy.TTL, s.policy.RefreshAfter, s.policy.Jitter = 2*time.Second, 0.05, cache.Off })
 	w.put("k", v1)
 	held := w.hold(t)
 	leading, leader := request(r, "leader")
@@ -147,7 +147,7 @@ func TestTelemetry_OmitsKeysValuesAndAddresses(t *testing.T) {
 	r := telemetrytest.New(t)
 	server := redistest.Start(t)
 	w := newWorldOn(t, server)
-	i := w.instance(t, told(r))
+	i := w.instance(t, withTelemetry(r))
 	ctx, span := request(r, "request")
 	w.put("SECRET-key", "SECRET"+strings.Repeat("x", 1<<20))
 	for range 2 {
@@ -171,7 +171,7 @@ func TestTelemetry_OmitsKeysValuesAndAddresses(t *testing.T) {
 		all.WriteString(series)
 	}
 	if text := all.String(); strings.Contains(text, "SECRET") || strings.Contains(text, server.Addr()) {
-		t.Errorf("told: %s", text)
+		t.Errorf("telemetry contains: %s", text)
 	}
 }
 
@@ -180,7 +180,7 @@ func TestTelemetry_CardinalityIsBounded(t *testing.T) {
 	redistest.Slow(t)
 	r := telemetrytest.New(t)
 	w := newWorld(t)
-	i := w.instance(t, told(r), beating(soonBeat))
+	i := w.instance(t, withTelemetry(r), withHeartbeat(fastHeartbeat))
 	i.awaitLive(t)
 	keys := make([]string, 20_000)
 	for n := range keys {
@@ -205,7 +205,7 @@ func TestTelemetry_ExplainsAStaleRead(t *testing.T) {
 	r := telemetrytest.New(t)
 	server := redistest.Start(t)
 	w := newWorldOn(t, server)
-	i := w.instance(t, told(r), beating(rareBeat), func(s *setup) {
+	i := w.instance(t, withTelemetry(r), withHeartbeat(slowHeartbeat), func(s *setup) {
 		s.policy.TTL, s.policy.LocalTTL, s.policy.StaleTTL, s.policy.Jitter = 100*time.Millisecond, 50*time.Millisecond, time.Minute, cache.Off
 	})
 	i.awaitLive(t)
@@ -213,22 +213,22 @@ func TestTelemetry_ExplainsAStaleRead(t *testing.T) {
 	i.mustGet(t, "price", "19.99")
 	i.client.Idle(t)
 	w.makeGap(t, i)                        // an invalidation may have been missed
-	time.Sleep(150 * time.Millisecond)     // the value has ended
+	time.Sleep(150 * time.Millisecond)     // the value expires
 	w.put("price", "24.99")                // the right price
-	w.fail(errors.New("database is away")) // which nobody can load
+	w.fail(errors.New("database is down")) // so the correct price cannot be loaded
 	ctx, span := request(r, "GET /price")
 	v, err := i.Get(ctx, "price")
 	span.End()
 	if v != "19.99" || err != nil {
-		t.Fatalf("%q, %v: there is no wrong number to explain", v, err)
+		t.Fatalf("%q, %v: want the stale price", v, err)
 	}
 	gets := r.Named("cache.get")
 	if text := attributesOf(gets[len(gets)-1]); !strings.Contains(text, "nearside.stale=true") || !strings.Contains(text, "nearside.why=failed") || !strings.Contains(text, "nearside.tier=redis") {
-		t.Errorf("the trace says %s", text)
+		t.Errorf("trace: %s", text)
 	}
 	loads := r.Named("cache.load")
 	if s := loads[len(loads)-1]; s.Status.Code != codes.Error {
-		t.Errorf("the load says %+v", s.Status)
+		t.Errorf("load span: %+v", s.Status)
 	}
 	points := r.Points(t)
 	for _, series := range []string{
@@ -245,11 +245,11 @@ func TestTelemetry_ExplainsAStaleRead(t *testing.T) {
 func TestTelemetry_CountersAreMonotonic(t *testing.T) {
 	r := telemetrytest.New(t)
 	w := newWorld(t)
-	i := w.instance(t, told(r))
+	i := w.instance(t, withTelemetry(r))
 	for n := range 3 {
-		_, _ = i.Get(t.Context(), fmt.Sprint("k", n)) // there is no such row, which is an answer
+		_, _ = i.Get(t.Context(), fmt.Sprint("k", n)) // a missing row is a valid result
 	}
-	w.fail(errors.New("database is away"))
+	w.fail(errors.New("database is down"))
 	for n := range 5 {
 		_, _ = i.Get(t.Context(), fmt.Sprint("another", n))
 	}
@@ -289,15 +289,15 @@ func TestTelemetry_ClientsHaveSeparateGauges(t *testing.T) {
 	r := telemetrytest.New(t)
 	w := newWorld(t)
 	named := func(name string) func(*setup) { return func(s *setup) { s.config.Telemetry.Name = name } }
-	w.instance(t, told(r), named("a"), beating(soonBeat)).awaitLive(t)
-	w.instance(t, told(r), named("b"), beating(rareBeat), func(s *setup) { s.redis.Addr = "127.0.0.1:1" })
+	w.instance(t, withTelemetry(r), named("a"), withHeartbeat(fastHeartbeat)).awaitLive(t)
+	w.instance(t, withTelemetry(r), named("b"), withHeartbeat(slowHeartbeat), func(s *setup) { s.redis.Addr = "127.0.0.1:1" })
 	points := r.Points(t)
 	if a, b := points["nearside.bus.live{nearside.instance=a}"], points["nearside.bus.live{nearside.instance=b}"]; a != 1 || b != 0 {
 		t.Errorf("the buses are live: %v and %v, want 1 and 0", a, b)
 	}
 	for series := range points {
 		if !strings.Contains(series, "nearside.instance=") {
-			t.Errorf("%s is of no instance", series)
+			t.Errorf("%s has no instance attribute", series)
 		}
 	}
 }

@@ -14,7 +14,7 @@ import (
 func TestTopology_ReadsDoNotDependOnTheEpochNode(t *testing.T) {
 	redistest.Slow(t)
 	cluster := redistest.StartCluster(t, "--cluster-require-full-coverage", "no")
-	config := cache.Config{Namespace: "ns", Heartbeat: soonBeat, ReadBudget: time.Second, WriteBudget: time.Second}
+	config := cache.Config{Namespace: "ns", Heartbeat: fastHeartbeat, ReadBudget: time.Second, WriteBudget: time.Second}
 	policy := cache.Policy{TTL: time.Hour, LocalTTL: cache.Off}
 	a := open(t, cluster.Client(t), config)
 	rows := mustNew(t, a, "row", loadText[int], policy)
@@ -50,9 +50,9 @@ func TestTopology_ReadsDoNotDependOnTheEpochNode(t *testing.T) {
 	}
 	eventually(t, "a read of Redis", func() bool { return from(kept[:1])[cache.TierRedis] == 1 })
 	if tiers := from(kept); tiers[cache.TierRedis] != len(kept) {
-		t.Errorf("what the others hold came from %s", fmt.Sprint(tiers))
+		t.Errorf("a key on a healthy node came from %s", fmt.Sprint(tiers))
 	}
 	if tiers := from(old); tiers[cache.TierLoader] != len(old) {
-		t.Errorf("what was invalidated came from %s", fmt.Sprint(tiers))
+		t.Errorf("an invalidated key came from %s", fmt.Sprint(tiers))
 	}
 }

@@ -36,46 +36,45 @@ func TestTopology_NodeFailures_Long(t *testing.T) {
 	}
 }
 
-// hasty is for tests where Redis is away: who asks must not wait for it for long. The Redis clients
-// of these tests have a time-out of a second: so long a connection to a server that hangs can be in
-// the way of the next subscription.
-func hasty(s *setup) {
+// shortBudgets keeps calls fast while Redis is down. The clients in these tests have a one-second timeout,
+// which bounds how long a hung connection can delay resubscribing.
+func shortBudgets(s *setup) {
 	s.config.ReadBudget, s.config.WriteBudget = 500*time.Millisecond, 500*time.Millisecond
 }
 
-// invalidates invalidates until Redis confirms it.
-func (p *pair) invalidates(t testing.TB, i *instance, key string) {
+// mustInvalidate retries Invalidate until Redis confirms it.
+func (p *pair) mustInvalidate(t testing.TB, i *instance, key string) {
 	t.Helper()
 	eventually(t, "a confirmed Invalidate of "+key, func() bool { return i.Invalidate(t.Context(), key) == nil })
 }
 
-// live waits until both instances hear.
+// live waits until both buses are live.
 func (p *pair) live(t testing.TB) {
 	t.Helper()
-	eventually(t, "a bus that hears, on both", func() bool { return p.a.live() && p.b.live() })
+	eventually(t, "both buses are live", func() bool { return p.a.live() && p.b.live() })
 }
 
-// failover checks that nothing old is served after another server has become the master.
+// failover checks that no old value is served after a replica is promoted.
 func failover(t *testing.T, change func(*redistest.Sentinel)) {
 	s := redistest.StartSentinel(t)
-	p := newPair(t, sentinelOf(s, time.Second), mode{local: true, bus: true}, hasty)
+	p := newPair(t, sentinelOf(s, time.Second), mode{local: true, bus: true}, shortBudgets)
 	for _, key := range []string{"before", "during", "after", "last"} {
 		p.both(t, key, v0)
 	}
 	p.changes(t, p.a, "before", v1)
-	s.Replica().CatchUp(t) // what it does not have yet would be rolled back
+	s.Replica().CatchUp(t) // unreplicated writes would be lost
 
 	p.put("during", v1)
 	before := map[*instance]map[string]uint64{p.a: p.a.client.Bus().Health().Gaps, p.b: p.b.client.Bus().Health().Gaps}
 	change(s)
-	p.invalidates(t, p.a, "during") // the clients may not know of the new master yet
-	p.a.says(t, "before", v1)
-	p.b.comes(t, "before", v1)
-	p.a.says(t, "during", v1)
-	p.b.comes(t, "during", v1)
+	p.mustInvalidate(t, p.a, "during") // the clients may not know of the new master yet
+	p.a.expect(t, "before", v1)
+	p.b.awaitChange(t, "before", v1)
+	p.a.expect(t, "during", v1)
+	p.b.awaitChange(t, "during", v1)
 
 	for i, was := range before {
-		eventually(t, "a gap that says why", func() bool {
+		eventually(t, "a gap with its cause", func() bool {
 			now := i.client.Bus().Health().Gaps
 			lost := uint64(0)
 			for _, cause := range []string{"error", "silence", invalidation.CauseNewServer} {
@@ -87,35 +86,33 @@ func failover(t *testing.T, change func(*redistest.Sentinel)) {
 	p.live(t)
 	p.both(t, "after", v0)
 	p.put("after", v1)
-	p.invalidates(t, p.b, "after")
-	p.b.says(t, "after", v1)
-	p.a.comes(t, "after", v1)
+	p.mustInvalidate(t, p.b, "after")
+	p.b.expect(t, "after", v1)
+	p.a.awaitChange(t, "after", v1)
 	eventually(t, "a bus without a problem", func() bool { return p.b.client.Bus().Health().Problem == nil })
 
-	// The whole way once more, on the new master alone.
+	// Repeat the full cycle on the new master.
 	raw, err := s.Master().Admin().Exists(t.Context(), p.b.PhysicalKey(t, "last")).Result()
 	if err != nil || raw != 1 {
 		t.Errorf("the new master holds %d entries of a key that was there before, %v; want 1", raw, err)
 	}
 	p.changes(t, p.a, "last", v1)
-	p.a.says(t, "last", v1)
-	p.b.comes(t, "last", v1)
+	p.a.expect(t, "last", v1)
+	p.b.awaitChange(t, "last", v1)
 }
 
-// deadNode kills a node of a cluster that requires full coverage or not, either the one with the
-// channels of the bus or another, and lets it return.
+// deadNode kills and restarts a cluster node, which hosts the bus's channels if withBus is set.
 func deadNode(t *testing.T, coverage string, withBus bool) {
 	c := redistest.StartCluster(t, "--cluster-require-full-coverage", coverage)
-	// The braces put the common channel and those of the instances on one node, which is then
-	// known. Keys are not moved by them.
+	// The hash tag puts all channels on one known node. It does not affect keys.
 	namespace, dead := "", (*redistest.Server)(nil)
-	for dead == nil || dead == c.NodeFor(cache.EpochKey(namespace, "users")) { // else see TestInvalidateAll_EpochNodeIsDown
+	for dead == nil || dead == c.NodeFor(cache.EpochKey(namespace, "users")) { // TestInvalidateAll_EpochNodeIsDown covers the epoch's node
 		namespace = "{" + strings.TrimSuffix(c.Nodes()[0].Prefix(t), ":") + "}"
 		if dead = c.NodeFor(namespace); !withBus {
 			dead = c.Nodes()[(slices.Index(c.Nodes(), dead)+1)%len(c.Nodes())]
 		}
 	}
-	p := newPair(t, clusterOf(c, time.Second), mode{local: true, bus: true}, hasty, func(s *setup) {
+	p := newPair(t, clusterOf(c, time.Second), mode{local: true, bus: true}, shortBudgets, func(s *setup) {
 		s.config.Namespace = namespace
 		s.config.DegradedTTL = 100 * time.Millisecond
 	})
@@ -129,28 +126,28 @@ func deadNode(t *testing.T, coverage string, withBus bool) {
 
 	dead.Kill(t)
 	c.AwaitDead(t, dead)
-	hears := coverage == "no" && !withBus
-	eventually(t, fmt.Sprintf("a bus that hears: %v", hears), func() bool { return p.a.live() == hears && p.b.live() == hears })
-	if !hears && p.b.gaps() == gaps {
-		t.Error("the bus does not hear, and has no gap")
+	wantLive := coverage == "no" && !withBus
+	eventually(t, fmt.Sprintf("the bus is live: %v", wantLive), func() bool { return p.a.live() == wantLive && p.b.live() == wantLive })
+	if !wantLive && p.b.gaps() == gaps {
+		t.Error("the bus is down without a gap")
 	}
 
-	// All keys are answered, and none by what was invalidated. What is kept while the bus does not
-	// hear is kept for a short time.
-	p.a.says(t, gone, v0)
-	p.b.says(t, gone, v0)
-	p.b.says(t, here, v0)
+	// Every key is served, and none with an invalidated value. Entries cached while the bus is down expire
+	// early.
+	p.a.expect(t, gone, v0)
+	p.b.expect(t, gone, v0)
+	p.b.expect(t, here, v0)
 	p.b.client.Idle(t)
 	p.put(gone, v1)
 	if err := p.a.Invalidate(t.Context(), gone); err == nil {
 		t.Error("a dead node confirmed a delete")
 	}
-	p.a.says(t, gone, v1)
+	p.a.expect(t, gone, v1)
 	r, err := p.a.GetResult(t.Context(), gone)
 	if r.Value != v1 || r.Tier == cache.TierRedis || err != nil {
 		t.Errorf("a key of the dead node: %+v, %v; want %s, not from Redis", r, err, v1)
 	}
-	p.b.comes(t, gone, v1) // what could not be published is missing
+	p.b.awaitChange(t, gone, v1) // the message could not be published
 	p.put(here, v1)
 	switch err := p.a.Invalidate(t.Context(), here); {
 	case coverage == "no" && err != nil:
@@ -158,8 +155,8 @@ func deadNode(t *testing.T, coverage string, withBus bool) {
 	case coverage == "yes" && err == nil:
 		t.Error("a cluster that is down confirmed a delete")
 	}
-	p.a.says(t, here, v1)
-	p.b.comes(t, here, v1)
+	p.a.expect(t, here, v1)
+	p.b.awaitChange(t, here, v1)
 	if coverage == "no" {
 		eventually(t, "a living node that is used", func() bool {
 			p.a.client.DropLocal()
@@ -174,23 +171,23 @@ func deadNode(t *testing.T, coverage string, withBus bool) {
 	dead.StartAgain(t)
 	c.AwaitOK(t)
 	p.live(t)
-	p.invalidates(t, p.a, gone)
-	p.invalidates(t, p.a, here)
+	p.mustInvalidate(t, p.a, gone)
+	p.mustInvalidate(t, p.a, here)
 	for n, key := range []string{gone, here} {
 		old, fresh := fmt.Sprint("old ", n), fmt.Sprint("new ", n)
 		p.put(key, old)
-		p.invalidates(t, p.a, key)
+		p.mustInvalidate(t, p.a, key)
 		for _, i := range []*instance{p.a, p.b} {
-			i.comes(t, key, old)
-			p.settles(t, i, key, old)
+			i.awaitChange(t, key, old)
+			p.awaitNearest(t, i, key, old)
 		}
 		p.changes(t, p.a, key, fresh)
-		p.a.says(t, key, fresh)
-		p.b.comes(t, key, fresh)
+		p.a.expect(t, key, fresh)
+		p.b.awaitChange(t, key, fresh)
 	}
 }
 
-// keyOn returns a key whose node is the right one, "" if a hundred are not.
+// keyOn returns a key on a matching node, or "" if none of 100 candidates is.
 func (p *pair) keyOn(t testing.TB, c *redistest.Cluster, right func(*redistest.Server) bool) string {
 	for n := range 100 {
 		if key := fmt.Sprintf("key-%d", n); right(c.NodeFor(p.a.PhysicalKey(t, key))) {

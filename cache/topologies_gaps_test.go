@@ -11,14 +11,14 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-func behaviourOwnMessage(t *testing.T, on *topology, m mode) {
+func behaviorOwnMessage(t *testing.T, on *topology, m mode) {
 	p := newPair(t, on, m)
 	eventually(t, "a time without gaps", func() bool {
 		before := p.a.gaps()
 		p.changes(t, p.a, "k", v1)
-		p.a.says(t, "k", v1)
+		p.a.expect(t, "k", v1)
 		p.a.client.Idle(t)
-		p.a.awaitBeats(t, 2) // by then the message of the Invalidate has come back
+		p.a.awaitBeats(t, 2) // the Invalidate's own message has returned by then
 		r, _ := p.a.GetResult(t.Context(), "k")
 		if p.a.gaps() != before {
 			return false
@@ -29,34 +29,33 @@ func behaviourOwnMessage(t *testing.T, on *topology, m mode) {
 		return true
 	})
 	if s := p.a.Stats(); s.Received != 0 {
-		t.Errorf("the instance was told %d keys by itself", s.Received)
+		t.Errorf("the instance received %d of its own keys", s.Received)
 	}
 }
 
-// What was invalidated while an instance did not hear is not served: not in the gap, and not after
-// it.
-func behaviourGap(t *testing.T, on *topology, m mode) {
+// A value invalidated during a gap is not served during or after it.
+func behaviorGap(t *testing.T, on *topology, m mode) {
 	p := newPair(t, on, m)
 	p.both(t, "k", v0)
 	p.both(t, "other", v0)
 	p.toB.shut.Store(true)
 	p.killSubscriptions(t)
-	p.b.awaitSilent(t)
+	p.b.awaitBusDown(t)
 	p.changes(t, p.a, "k", v1)
-	p.b.says(t, "k", v1)
+	p.b.expect(t, "k", v1)
 	p.b.client.Idle(t)
 	p.changes(t, p.a, "k", v2)
 	p.changes(t, p.a, "other", v2)
 	p.toB.shut.Store(false)
 	p.b.awaitLive(t)
-	p.b.says(t, "k", v2)
-	p.b.says(t, "other", v2)
+	p.b.expect(t, "k", v2)
+	p.b.expect(t, "other", v2)
 	p.changes(t, p.a, "k", v3)
-	p.b.comes(t, "k", v3)
+	p.b.awaitChange(t, "k", v3)
 }
 
-// A load that a gap superseded is shared with nobody who comes later, and not kept.
-func behaviourGapInLoad(t *testing.T, on *topology, m mode) {
+// A load that overlaps a gap is neither shared with later callers nor cached.
+func behaviorGapInLoad(t *testing.T, on *topology, m mode) {
 	p := newPair(t, on, m)
 	p.put("k", v0)
 	g := p.hold(t)
@@ -64,34 +63,34 @@ func behaviourGapInLoad(t *testing.T, on *topology, m mode) {
 	g.await(t, "the slow load")
 	p.toB.shut.Store(true)
 	p.killSubscriptions(t)
-	p.b.awaitSilent(t)
+	p.b.awaitBusDown(t)
 	p.changes(t, p.a, "k", v1)
-	p.b.says(t, "k", v1)
+	p.b.expect(t, "k", v1)
 	g.open()
 	receive(t, "the slow Get", slow).oneOf(t, v0, v1)
 	p.b.client.Idle(t)
-	p.b.says(t, "k", v1)
+	p.b.expect(t, "k", v1)
 	p.toB.shut.Store(false)
 	p.b.awaitLive(t)
-	p.b.says(t, "k", v1)
+	p.b.expect(t, "k", v1)
 }
 
-// The same where the connection is back at once.
-func behaviourReconnection(t *testing.T, on *topology, m mode) {
+// The same holds if the connection is restored immediately.
+func behaviorReconnection(t *testing.T, on *topology, m mode) {
 	p := newPair(t, on, m)
 	for n := range 3 {
 		before, key := p.b.gaps(), fmt.Sprint("k", n)
 		p.both(t, key, v0)
 		p.killSubscriptions(t)
 		p.changes(t, p.a, key, v1)
-		p.a.says(t, key, v1)
-		p.b.comes(t, key, v1)
-		eventually(t, "two gaps and a bus that hears", func() bool { return p.b.gaps() >= before+2 && p.b.live() && p.a.live() })
+		p.a.expect(t, key, v1)
+		p.b.awaitChange(t, key, v1)
+		eventually(t, "two gaps and a live bus", func() bool { return p.b.gaps() >= before+2 && p.b.live() && p.a.live() })
 	}
 }
 
-func behaviourTwoCaches(t *testing.T, on *topology, m mode) {
-	p := newPair(t, on, m, m.meeting)
+func behaviorTwoCaches(t *testing.T, on *topology, m mode) {
+	p := newPair(t, on, m, m.converging)
 	orders := &source{rows: map[string]string{"k": v1}}
 	of := func(i *instance) *instance {
 		c, err := cache.New(i.client, "orders", orders.load, i.Policy())
@@ -100,62 +99,62 @@ func behaviourTwoCaches(t *testing.T, on *topology, m mode) {
 	}
 	ordersA, ordersB := of(p.a), of(p.b)
 	p.both(t, "k", v0)
-	ordersA.says(t, "k", v1)
+	ordersA.expect(t, "k", v1)
 	ordersA.client.Idle(t)
-	ordersB.says(t, "k", v1)
+	ordersB.expect(t, "k", v1)
 
-	orders.put("k", v3) // nobody says so yet
+	orders.put("k", v3) // not invalidated yet
 	p.changes(t, p.a, "k", v2)
-	p.a.says(t, "k", v2)
-	p.b.comes(t, "k", v2)
-	ordersA.says(t, "k", v1)
-	ordersB.says(t, "k", v1)
-	if told := ordersB.Stats().Received; told != 0 {
-		t.Errorf("the other cache was told %d keys", told)
+	p.a.expect(t, "k", v2)
+	p.b.awaitChange(t, "k", v2)
+	ordersA.expect(t, "k", v1)
+	ordersB.expect(t, "k", v1)
+	if received := ordersB.Stats().Received; received != 0 {
+		t.Errorf("the other cache received %d keys", received)
 	}
 	mustDo(t, ordersB.Invalidate(t.Context(), "k"))
-	ordersB.says(t, "k", v3)
-	ordersA.comes(t, "k", v3)
+	ordersB.expect(t, "k", v3)
+	ordersA.awaitChange(t, "k", v3)
 	p.loaded(t, 2)
 }
 
-func behaviourTwoNamespaces(t *testing.T, on *topology, m mode) {
+func behaviorTwoNamespaces(t *testing.T, on *topology, m mode) {
 	p := newPair(t, on, m)
-	strangers(t, p, p.open(t, new(door), 0, func(s *setup) { s.config.Namespace = strings.TrimSuffix(p.namespace, ":") }))
+	checkIsolated(t, p, p.open(t, new(dialGate), 0, func(s *setup) { s.config.Namespace = strings.TrimSuffix(p.namespace, ":") }))
 }
 
-func behaviourTwoDatabases(t *testing.T, on *topology, m mode) {
+func behaviorTwoDatabases(t *testing.T, on *topology, m mode) {
 	p := newPair(t, on, m)
-	strangers(t, p, p.open(t, new(door), 1))
+	checkIsolated(t, p, p.open(t, new(dialGate), 1))
 }
 
-// strangers checks that an instance and a pair do not hear one another.
-func strangers(t *testing.T, p *pair, other *instance) {
+// checkIsolated checks that an instance and a pair do not receive each other's messages.
+func checkIsolated(t *testing.T, p *pair, other *instance) {
 	t.Helper()
 	p.both(t, "k", v0)
-	other.says(t, "k", v0)
+	other.expect(t, "k", v0)
 	other.client.Idle(t)
 	p.loaded(t, 2)
 
 	p.changes(t, p.a, "k", v1)
-	p.a.says(t, "k", v1)
+	p.a.expect(t, "k", v1)
 	if p.bus {
-		p.b.comes(t, "k", v1)
-		other.awaitBeats(t, 2) // it would have heard by now too
+		p.b.awaitChange(t, "k", v1)
+		other.awaitBeats(t, 2) // any message would have arrived by now
 	}
-	other.says(t, "k", v0)
+	other.expect(t, "k", v0)
 	p.changes(t, other, "k", v2)
-	other.says(t, "k", v2)
+	other.expect(t, "k", v2)
 	if p.bus {
 		p.a.awaitBeats(t, 2)
 	}
-	p.a.says(t, "k", v1)
+	p.a.expect(t, "k", v1)
 	if s, o := p.a.Stats(), other.Stats(); s.Received != 0 || o.Received != 0 {
-		t.Errorf("told of %d and %d keys of the other, want none", s.Received, o.Received)
+		t.Errorf("received %d and %d foreign keys, want none", s.Received, o.Received)
 	}
 }
 
-func behaviourSuperseded(t *testing.T, on *topology, m mode) {
+func behaviorSuperseded(t *testing.T, on *topology, m mode) {
 	for _, change := range []struct {
 		name  string
 		call  func(context.Context, *instance) error
@@ -169,7 +168,7 @@ func behaviourSuperseded(t *testing.T, on *topology, m mode) {
 		}, 1},
 	} {
 		t.Run(change.name, func(t *testing.T) {
-			p := newPair(t, on, m, m.meeting)
+			p := newPair(t, on, m, m.converging)
 			p.put("k", v0)
 			g := p.hold(t)
 			slow := p.a.startGet(t.Context(), "k")
@@ -177,11 +176,11 @@ func behaviourSuperseded(t *testing.T, on *topology, m mode) {
 			p.put("k", v1)
 			gaps := p.a.gaps()
 			mustDo(t, change.call(t.Context(), p.b))
-			p.b.says(t, "k", v1)
+			p.b.expect(t, "k", v1)
 			p.b.client.Idle(t)
-			if p.bus { // who comes after the message does not share the slow load
-				eventually(t, "the message, or word that it may have been missed", func() bool { return p.a.Stats().Received > 0 || p.a.gaps() > gaps })
-				p.a.says(t, "k", v1)
+			if p.bus { // a caller after the message must not join the slow load
+				eventually(t, "the message or a gap", func() bool { return p.a.Stats().Received > 0 || p.a.gaps() > gaps })
+				p.a.expect(t, "k", v1)
 			}
 			g.open()
 			receive(t, "the slow Get", slow).oneOf(t, v0, v1)
@@ -189,15 +188,15 @@ func behaviourSuperseded(t *testing.T, on *topology, m mode) {
 			if s := p.a.Stats(); s.Fills != 0 {
 				t.Errorf("the superseded load has filled Redis: %+v", s)
 			}
-			p.b.says(t, "k", v1)
-			p.a.says(t, "k", v1)
-			p.settles(t, p.a, "k", v1)
+			p.b.expect(t, "k", v1)
+			p.a.expect(t, "k", v1)
+			p.awaitNearest(t, p.a, "k", v1)
 			p.loaded(t, change.loads)
 		})
 	}
 }
 
-func behaviourOneLoad(t *testing.T, on *topology, m mode) {
+func behaviorOneLoad(t *testing.T, on *topology, m mode) {
 	p := newPair(t, on, m)
 	p.put("k", v0)
 	g := p.hold(t)
@@ -211,15 +210,15 @@ func behaviourOneLoad(t *testing.T, on *topology, m mode) {
 	p.loaded(t, 1)
 }
 
-// patientLeases makes a lease whose holder does not give it back a failure.
-func patientLeases(s *setup) { s.policy.LeaseTTL = time.Minute }
+// longLeases makes a test time out if a lease is not released.
+func longLeases(s *setup) { s.policy.LeaseTTL = time.Minute }
 
-func behaviourHolderFails(t *testing.T, on *topology, m mode) {
-	p := newPair(t, on, m, patientLeases)
+func behaviorHolderFails(t *testing.T, on *topology, m mode) {
+	p := newPair(t, on, m, longLeases)
 	p.put("k", v0)
-	failure := errors.New("the source is away")
+	failure := errors.New("the source is down")
 	g := newGate(t)
-	holder := p.open(t, new(door), 0, func(s *setup) {
+	holder := p.open(t, new(dialGate), 0, func(s *setup) {
 		s.loader = func(ctx context.Context, _ []string) (map[string]string, error) {
 			return nil, errors.Join(failure, g.pass(ctx))
 		}
@@ -236,8 +235,8 @@ func behaviourHolderFails(t *testing.T, on *topology, m mode) {
 	p.tookOver(t)
 }
 
-func behaviourHolderCloses(t *testing.T, on *topology, m mode) {
-	p := newPair(t, on, m, patientLeases)
+func behaviorHolderCloses(t *testing.T, on *topology, m mode) {
+	p := newPair(t, on, m, longLeases)
 	p.put("k", v0)
 	g := p.hold(t)
 	first := p.a.startGet(t.Context(), "k")
@@ -252,12 +251,12 @@ func behaviourHolderCloses(t *testing.T, on *topology, m mode) {
 	p.tookOver(t)
 }
 
-// tookOver checks that b has loaded under the lease of another.
+// tookOver checks that b loaded and filled after the first holder gave up.
 func (p *pair) tookOver(t *testing.T) {
 	t.Helper()
 	p.b.client.Idle(t)
 	if s := p.b.Stats(); s.LeaseTimeouts != 0 || s.Loads != 1 || s.Fills != 1 {
-		t.Errorf("the one that took over counts %+v, want a load and a fill", s)
+		t.Errorf("the second instance counts %+v, want a load and a fill", s)
 	}
-	p.settles(t, p.b, "k", v0)
+	p.awaitNearest(t, p.b, "k", v0)
 }

@@ -21,16 +21,16 @@ func TestTopology_MigratingSlotStaysAvailable(t *testing.T) {
 	cluster := redistest.StartCluster(t)
 	page, err := os.ReadFile("../docs/deploy.md")
 	mustDo(t, err)
-	var rights []any
+	var permissions []any
 	for _, word := range strings.Fields(regexp.MustCompile("(?m)^ACL SETUSER .*$").FindString(string(page))) {
-		rights = append(rights, word)
+		permissions = append(permissions, word)
 	}
 	for _, node := range cluster.Nodes() {
-		mustDo(t, node.Admin().Do(t.Context(), rights...).Err())
+		mustDo(t, node.Admin().Do(t.Context(), permissions...).Err())
 	}
 	client := open(t, cluster.Client(t, func(o *redis.ClusterOptions) { o.Username, o.Password = "app", "secret" }),
-		cache.Config{Heartbeat: soonBeat, ReadBudget: patience, WriteBudget: patience})
-	eventually(t, "the bus hears", client.Bus().Live)
+		cache.Config{Heartbeat: fastHeartbeat, ReadBudget: patience, WriteBudget: patience})
+	eventually(t, "the bus is live", client.Bus().Live)
 	version := 0
 	rows := mustNew(t, client, "row", cache.Single(func(context.Context, string) (int, error) { return version, nil }), cache.Policy{TTL: time.Hour, LocalTTL: cache.Off})
 	keys := make([]string, 20)
@@ -53,7 +53,7 @@ func TestTopology_MigratingSlotStaysAvailable(t *testing.T) {
 				t.Errorf("%s: %v", when, err)
 			}
 			r, err := rows.GetResult(t.Context(), key)
-			again := moved && r.Why == cache.WhyBypassed // what was written lately is deleted once more: it may have been a failover
+			again := moved && r.Why == cache.WhyBypassed // recent writes are replayed as deletes, since this may have been a failover
 			if r.Value != version || r.Tier != cache.TierRedis && !again || err != nil {
 				t.Errorf("%s: after an Update: %+v, %v; want %d", when, r, err, version)
 			}
@@ -67,7 +67,7 @@ func TestTopology_MigratingSlotStaysAvailable(t *testing.T) {
 		mustDo(t, node.Admin().ACLLogReset(t.Context()).Err())
 	}
 	moveKeys, finish := cluster.Move(t, keys[0])
-	look("while it moves, and no key has")
+	look("migration started")
 	for _, key := range keys[:10] {
 		moveKeys(rows.PhysicalKey(t, key))
 	}

@@ -15,18 +15,18 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// topology is a way to run Redis.
+// topology is a Redis deployment.
 type topology struct {
 	nodes   func() []*redistest.Server
-	nodeFor func(key string) *redistest.Server // nil where there is but one
-	client  func(t testing.TB, d *door, db int) redis.UniversalClient
+	nodeFor func(key string) *redistest.Server // nil for a single node
+	client  func(t testing.TB, d *dialGate, db int) redis.UniversalClient
 }
 
 func standalone(t testing.TB) *topology {
-	server := redistest.Start(t) // its connections are killed
+	server := redistest.Start(t) // dedicated, because its connections are killed
 	return &topology{
 		nodes: func() []*redistest.Server { return []*redistest.Server{server} },
-		client: func(t testing.TB, d *door, db int) redis.UniversalClient {
+		client: func(t testing.TB, d *dialGate, db int) redis.UniversalClient {
 			return server.Client(t, func(o *redis.Options) { o.DB, o.Dialer, o.DialerRetries, o.ReadTimeout = db, d.dial, 1, patience })
 		},
 	}
@@ -37,7 +37,7 @@ func sentinel(t testing.TB) *topology { return sentinelOf(redistest.StartSentine
 func sentinelOf(s *redistest.Sentinel, timeout time.Duration) *topology {
 	return &topology{
 		nodes: func() []*redistest.Server { return []*redistest.Server{s.Master(), s.Replica()} },
-		client: func(t testing.TB, d *door, db int) redis.UniversalClient {
+		client: func(t testing.TB, d *dialGate, db int) redis.UniversalClient {
 			return s.Client(t, func(o *redis.FailoverOptions) {
 				o.DB, o.Dialer, o.DialerRetries, o.ReadTimeout = db, d.dial, 1, timeout
 			})
@@ -50,30 +50,30 @@ func cluster(t testing.TB) *topology { return clusterOf(redistest.SharedCluster(
 func clusterOf(c *redistest.Cluster, timeout time.Duration) *topology {
 	return &topology{
 		nodes: c.Nodes, nodeFor: c.NodeFor,
-		client: func(t testing.TB, d *door, _ int) redis.UniversalClient {
+		client: func(t testing.TB, d *dialGate, _ int) redis.UniversalClient {
 			return c.Client(t, func(o *redis.ClusterOptions) { o.Dialer, o.DialerRetries, o.ReadTimeout = d.dial, 1, timeout })
 		},
 	}
 }
 
-// killSubscriptions closes the connections that hear, from the servers' side.
+// killSubscriptions closes all pub/sub connections from the server side.
 func (w *topology) killSubscriptions(t testing.TB) {
 	for _, node := range w.nodes() {
 		node.KillClients(t, "pubsub")
 	}
 }
 
-// door stands before all new connections of one Redis client.
-type door struct{ shut atomic.Bool }
+// dialGate can reject the new connections of one Redis client.
+type dialGate struct{ shut atomic.Bool }
 
-func (d *door) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+func (d *dialGate) dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	if d.shut.Load() {
-		return nil, errors.New("the door is shut")
+		return nil, errors.New("dialing is blocked")
 	}
 	return new(net.Dialer).DialContext(ctx, network, addr)
 }
 
-// mode is what the instances of a pair have.
+// mode selects the features of a pair's instances.
 type mode struct{ local, bus bool }
 
 // pair is two instances on one Redis and one source.
@@ -84,31 +84,30 @@ type pair struct {
 	namespace string
 	change    []func(*setup)
 	a, b      *instance
-	toB       *door // before the connections of b
+	toB       *dialGate // gates the connections of b
 }
 
-// newPair opens two instances that keep what they have for an hour.
+// newPair opens two instances with TTLs of one hour.
 func newPair(t testing.TB, on *topology, m mode, change ...func(*setup)) *pair {
 	t.Helper()
 	p := &pair{
 		source: &source{rows: map[string]string{}}, topology: on, mode: m, namespace: on.nodes()[0].Prefix(t),
-		change: change, toB: &door{},
+		change: change, toB: &dialGate{},
 	}
-	p.a = p.open(t, new(door), 0)
+	p.a = p.open(t, new(dialGate), 0)
 	p.b = p.open(t, p.toB, 0)
 	return p
 }
 
-// meeting is for instances that must hear of one another: where the bus is off, the local tier must
-// not keep for long.
-func (m mode) meeting(s *setup) {
+// converging makes instances see each other's changes: without a bus, it shortens LocalTTL.
+func (m mode) converging(s *setup) {
 	if m.local && !m.bus {
 		s.policy.LocalTTL = 50 * time.Millisecond
 	}
 }
 
-// open opens an instance, and waits until it has looked at Redis and its bus hears.
-func (p *pair) open(t testing.TB, d *door, db int, change ...func(*setup)) *instance {
+// open opens an instance, and waits for its first contact with Redis and for its bus.
+func (p *pair) open(t testing.TB, d *dialGate, db int, change ...func(*setup)) *instance {
 	t.Helper()
 	s := setup{
 		config: cache.Config{
@@ -119,7 +118,7 @@ func (p *pair) open(t testing.TB, d *door, db int, change ...func(*setup)) *inst
 		loader: p.load,
 	}
 	if p.bus {
-		s.config.Heartbeat = 100 * time.Millisecond // three are missed by no process that runs at all
+		s.config.Heartbeat = 100 * time.Millisecond // long enough that a running process does not miss three
 	}
 	if !p.local {
 		s.policy.LocalTTL = cache.Off
@@ -139,14 +138,14 @@ func (p *pair) open(t testing.TB, d *door, db int, change ...func(*setup)) *inst
 	i := &instance{Cache: users, client: client}
 	client.Idle(t)
 	if p.bus {
-		eventually(t, "a bus that hears", i.live)
+		eventually(t, "the bus is live", i.live)
 	}
 	return i
 }
 
 func (i *instance) live() bool { return i.client.Bus().Live() }
 
-// gaps is how often the bus of an instance may have missed something.
+// gaps returns the number of gaps on the instance's bus.
 func (i *instance) gaps() (n uint64) {
 	for _, count := range i.client.Bus().Health().Gaps {
 		n += count
@@ -154,10 +153,10 @@ func (i *instance) gaps() (n uint64) {
 	return n
 }
 
-// nothing is what look returns for a row that is not there.
+// nothing is the result of look for a missing row.
 const nothing = "not found"
 
-// look returns what a Get that begins now says.
+// look returns the result of a Get as text.
 func (i *instance) look(t testing.TB, key string) string {
 	t.Helper()
 	v, err := i.Get(t.Context(), key)
@@ -170,21 +169,21 @@ func (i *instance) look(t testing.TB, key string) string {
 	return v
 }
 
-// says checks what a Get that begins now returns.
-func (i *instance) says(t testing.TB, key, want string) {
+// expect checks the result of a Get.
+func (i *instance) expect(t testing.TB, key, want string) {
 	t.Helper()
 	if got := i.look(t, key); got != want {
-		t.Errorf("a Get of %q says %q, want %q", key, got, want)
+		t.Errorf("Get(%q) = %q, want %q", key, got, want)
 	}
 }
 
-// comes waits until an instance has heard of a change: by the bus, or by the end of its local TTL.
-func (i *instance) comes(t testing.TB, key, want string) {
+// awaitChange waits until an instance sees a change, through the bus or the expiry of its local entry.
+func (i *instance) awaitChange(t testing.TB, key, want string) {
 	t.Helper()
 	eventually(t, "Get of "+key+" says "+want, func() bool { return i.look(t, key) == want })
 }
 
-// nearest is the tier that answers what an instance has asked for before.
+// nearest returns the tier that serves a repeated read.
 func (p *pair) nearest() cache.Tier {
 	if p.local {
 		return cache.TierLocal
@@ -192,23 +191,23 @@ func (p *pair) nearest() cache.Tier {
 	return cache.TierRedis
 }
 
-// settles waits until the nearest tier answers. That need not be at once: a gap of the bus voids
-// what the local tier holds.
-func (p *pair) settles(t testing.TB, i *instance, key, want string) {
+// awaitNearest waits until the nearest tier serves a value. A bus gap can delay that by discarding local
+// entries.
+func (p *pair) awaitNearest(t testing.TB, i *instance, key, want string) {
 	t.Helper()
 	eventually(t, "an answer from the tier "+p.nearest().String(), func() bool {
-		i.says(t, key, want)
+		i.expect(t, key, want)
 		i.client.Idle(t)
 		r, _ := i.GetResult(t.Context(), key)
 		return r.Tier == p.nearest() && r.Why == cache.WhyHit
 	})
 }
 
-// loaded checks how many calls of the loader there were.
+// loaded checks the number of loader calls.
 func (p *pair) loaded(t testing.TB, want int) {
 	t.Helper()
 	if n := p.loads(); n != want {
-		t.Errorf("%d calls of the loader, want %d", n, want)
+		t.Errorf("%d loader calls, want %d", n, want)
 	}
 }
 
@@ -217,12 +216,12 @@ func (p *pair) both(t testing.TB, key, value string) {
 	t.Helper()
 	p.put(key, value)
 	for _, i := range []*instance{p.a, p.b} {
-		i.says(t, key, value)
+		i.expect(t, key, value)
 		i.client.Idle(t)
 	}
 }
 
-// changes puts a value into the source and invalidates it on one instance.
+// changes writes a value to the source and invalidates it through one instance.
 func (p *pair) changes(t testing.TB, i *instance, key, value string) {
 	t.Helper()
 	p.put(key, value)
@@ -249,10 +248,10 @@ func TestTopology_SameBehaviorEverywhere_Long(t *testing.T) {
 				t.Run(onOff("local", local), func(t *testing.T) {
 					for _, bus := range []bool{true, false} {
 						t.Run(onOff("bus", bus), func(t *testing.T) {
-							for _, b := range behaviours {
+							for _, b := range behaviors {
 								m := mode{local, bus}
 								if b.bus && !bus || b.databases && top.name == "cluster" {
-									continue // there is no such thing
+									continue // not applicable
 								}
 								t.Run(b.name, func(t *testing.T) { b.test(t, on, m) })
 							}

@@ -24,8 +24,7 @@ func TestTTL_EveryEntryExpires(t *testing.T) {
 	t.Run("LocalEndsWithRedis", caseTTLLocalEndsWithRedis)
 }
 
-// caseTTLRefused: what is not a TTL is refused at construction, with the field and a remedy, and
-// nothing is made of it.
+// caseTTLRefused checks that New rejects an invalid TTL with the field and a remedy, and has no other effect.
 func caseTTLRefused(t *testing.T) {
 	in := openPeer(t, newNamespace(t))
 	past := time.Until(time.Now().Add(-time.Hour))
@@ -60,7 +59,8 @@ func caseTTLRefused(t *testing.T) {
 	}
 }
 
-// caseTTLTiny: a TTL near a millisecond ends, and it ends what stood there before, in both tiers.
+// caseTTLTiny checks that an entry with a TTL near one millisecond replaces its predecessor and expires, in
+// both tiers.
 func caseTTLTiny(t *testing.T) {
 	for _, ttl := range []time.Duration{time.Millisecond, 1500 * time.Microsecond} {
 		for _, jitter := range []float64{cache.Off, 0.5} {
@@ -109,13 +109,13 @@ func caseTTLTiny(t *testing.T) {
 	}
 }
 
-// caseTTLJitter: jitter shortens by its fraction at most, never lengthens, and can be switched off.
+// caseTTLJitter checks that jitter only shortens a TTL, by at most its fraction, and can be disabled.
 func caseTTLJitter(t *testing.T) {
 	keys := make([]string, 200)
 	for i := range keys {
 		keys[i] = fmt.Sprint(i)
 	}
-	const slack = 20_000 // ms; for the time that passes until PTTL is asked
+	const slack = 20_000 // ms; for the delay until PTTL is read
 	for jitter, least := range map[float64]int64{0.5: 300_000 - slack, 0: 540_000 - slack, cache.Off: 600_000 - slack} {
 		in, source := openPeer(t, newNamespace(t)), newRecords(keys[:100]...) // the other half is absent
 		rows := newCache(t, in, source.load, cache.Policy{TTL: 10 * time.Minute, NegativeTTL: 10 * time.Minute, Jitter: jitter})
@@ -137,7 +137,7 @@ func caseTTLJitter(t *testing.T) {
 	}
 }
 
-// caseTTLNegativeOff: "not found" is kept nowhere, nor is the lease it was loaded under.
+// caseTTLNegativeOff checks that neither the absence nor its lease is retained.
 func caseTTLNegativeOff(t *testing.T) {
 	in, source := openPeer(t, newNamespace(t)), newRecords()
 	rows := newCache(t, in, source.load, cache.Policy{TTL: time.Minute, NegativeTTL: cache.Off})
@@ -147,7 +147,7 @@ func caseTTLNegativeOff(t *testing.T) {
 		}
 		in.Idle(t)
 		if existing(t, rows.PhysicalKey(t, "k")) != 0 {
-			t.Error("something is kept in Redis")
+			t.Error("an entry remains in Redis")
 		}
 	}
 	source.write("k", 1)
@@ -156,7 +156,7 @@ func caseTTLNegativeOff(t *testing.T) {
 	}
 }
 
-// caseTTLLocalOff: without a local tier nothing is kept in the process, and Redis answers.
+// caseTTLLocalOff checks that Redis serves all hits if there is no local tier.
 func caseTTLLocalOff(t *testing.T) {
 	in, source := openPeer(t, newNamespace(t)), newRecords("k")
 	rows := newCache(t, in, source.load, cache.Policy{TTL: time.Minute, LocalTTL: cache.Off})
@@ -173,8 +173,7 @@ func caseTTLLocalOff(t *testing.T) {
 	}
 }
 
-// caseTTLLocalEndsWithRedis: what comes from Redis late in its life does not live on in the process
-// after Redis dropped it.
+// caseTTLLocalEndsWithRedis checks that a local copy does not outlive its Redis entry.
 func caseTTLLocalEndsWithRedis(t *testing.T) {
 	namespace := newNamespace(t)
 	policy := cache.Policy{TTL: 600 * time.Millisecond, LocalTTL: 600 * time.Millisecond, Jitter: cache.Off}
@@ -208,7 +207,7 @@ func caseTTLLocalEndsWithRedis(t *testing.T) {
 		return gone || r.Value.Version == 1
 	})
 	if !hit {
-		t.Error("the local tier did not answer before that: this proves nothing")
+		t.Error("there was no local hit, so nothing was tested")
 	}
 }
 
@@ -310,8 +309,8 @@ func TestRule9_TTLBoundsStaleness(t *testing.T) {
 	} {
 		run("local never outlives Redis, "+name, func(t *testing.T, w *world) {
 			// With a bus, only the jittered expiry in Redis limits the local entries.
-			filler := w.instance(t, beating(time.Second), func(s *setup) { s.policy = cache.Policy{TTL: 1500 * time.Millisecond, Jitter: 0.5} })
-			reader := w.instance(t, beating(time.Second))
+			filler := w.instance(t, withHeartbeat(time.Second), func(s *setup) { s.policy = cache.Policy{TTL: 1500 * time.Millisecond, Jitter: 0.5} })
+			reader := w.instance(t, withHeartbeat(time.Second))
 			filler.awaitLive(t)
 			reader.awaitLive(t)
 			for _, key := range bulk("k", 20) {

@@ -15,17 +15,16 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// What users of earlier releases have set up keeps working. Entries, and processes beside one another:
-// internal/dev/releases.
+// Setups from earlier releases must keep working. internal/dev/releases covers stored data and mixed fleets.
 
-// firstRights are the rights that the documentation of 778e61a asked for.
-const firstRights = "on >secret resetchannels ~nearside:c:* ~nearside:b:* &nearside:b:* -@all " +
+// firstACL is the ACL that release 778e61a documented.
+const firstACL = "on >secret resetchannels ~nearside:c:* ~nearside:b:* &nearside:b:* -@all " +
 	"+get +mget +set +unlink +getrange +setrange +pexpire +pttl +eval +evalsha +publish +subscribe +time +info +cluster|info +client|info"
 
-func grantFirstRights(t *testing.T, server *redistest.Server, more ...any) {
+func grantFirstACL(t *testing.T, server *redistest.Server, more ...any) {
 	t.Helper()
 	args := []any{"acl", "setuser", "app"}
-	for _, word := range strings.Fields(firstRights) {
+	for _, word := range strings.Fields(firstACL) {
 		args = append(args, word)
 	}
 	mustDo(t, server.Admin().Do(t.Context(), append(args, more...)...).Err())
@@ -34,13 +33,13 @@ func grantFirstRights(t *testing.T, server *redistest.Server, more ...any) {
 // This also holds next to a newer schema, although those permissions do not cover the companion entries.
 func TestUpgrade_FirstReleasePermissionsAreSufficient(t *testing.T) {
 	server := redistest.Start(t)
-	grantFirstRights(t, server)
+	grantFirstACL(t, server)
 	var loads atomic.Int64
 	loader := cache.Single(func(context.Context, int) (string, error) { loads.Add(1); return "row", nil })
 	policy := cache.Policy{TTL: time.Hour, LocalTTL: cache.Off}
 	newer := policy
 	newer.Schema = 2
-	a, b := rightsClient(t, server), rightsClient(t, server)
+	a, b := aclClient(t, server), aclClient(t, server)
 	rowsA, rowsB := mustNew(t, a, "row", loader, newer), mustNew(t, b, "row", loader, policy)
 	const keys = 20
 	for range 5 {
@@ -54,7 +53,7 @@ func TestUpgrade_FirstReleasePermissionsAreSufficient(t *testing.T) {
 			b.Idle(t)
 		}
 	}
-	if n := loads.Load(); n > 2*keys+2 { // the first keys show what is denied
+	if n := loads.Load(); n > 2*keys+2 { // the first keys discover the denial
 		t.Errorf("%d loads for %d keys and two schemas", n, keys)
 	}
 	if n := b.Stats().RedisErrors["denied"]; n > 4 {
@@ -70,7 +69,7 @@ func TestUpgrade_FirstReleasePermissionsOnACluster(t *testing.T) {
 	t.Parallel()
 	cluster := redistest.StartCluster(t)
 	for _, node := range cluster.Nodes() {
-		grantFirstRights(t, node, "+asking", "+cluster|shards", "+cluster|slots", "+command", "+ping")
+		grantFirstACL(t, node, "+asking", "+cluster|shards", "+cluster|slots", "+command", "+ping")
 	}
 	rdb := cluster.Client(t, func(o *redis.ClusterOptions) { o.Username, o.Password = "app", "secret" })
 	client := open(t, rdb, cache.Config{ReadBudget: patience, WriteBudget: patience})

@@ -11,7 +11,7 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// byValue keeps a value for as long as it says itself.
+// byValue reads each value's TTL from the value.
 var byValue = cache.Hooks[int, string]{TTLFor: func(_ int, v string) time.Duration {
 	if v == "panic" {
 		panic("no idea")
@@ -24,25 +24,25 @@ var byValue = cache.Hooks[int, string]{TTLFor: func(_ int, v string) time.Durati
 func TestValueTTL_AppliesToBothTiers(t *testing.T) {
 	for _, tier := range []cache.Tier{cache.TierLocal, cache.TierRedis} {
 		inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
-			m := newMoody("6s")
+			m := newFlakySource("6s")
 			client := dial()
 			c := mustNew(t, client, "row", m.load, exact, byValue) // a minute, and stale for ten seconds
-			asks(t, c, m, 1, "6s", false, cache.WhyMiss, 1)
+			checkGet(t, c, m, 1, "6s", false, cache.WhyMiss, 1)
 			client.Idle(t)
-			m.fails(errMoody)
+			m.fails(errFlaky)
 			look := func(at time.Duration, stale bool, why cache.Why, loads int64) {
 				t.Helper()
 				time.Sleep(at)
 				if tier == cache.TierRedis {
 					client.DropLocal()
 				}
-				asks(t, c, m, 1, "6s", stale, why, loads)
+				checkGet(t, c, m, 1, "6s", stale, why, loads)
 				client.Idle(t)
 			}
 			look(5900*time.Millisecond, false, cache.WhyHit, 1)
 			look(200*time.Millisecond, true, cache.WhyFailed, 2)
 			time.Sleep(time.Second) // a tenth of the TTL, so a tenth of StaleTTL
-			if v, err := c.Get(t.Context(), 1); !errors.Is(err, errMoody) {
+			if v, err := c.Get(t.Context(), 1); !errors.Is(err, errFlaky) {
 				t.Errorf("%q, %v", v, err)
 			}
 		})
@@ -53,7 +53,7 @@ func TestValueTTL_AppliesToBothTiers(t *testing.T) {
 func TestValueTTL_UncacheableValueRemovesTheOlderOne(t *testing.T) {
 	for _, row := range []string{"0s", "-5m", "panic"} {
 		inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, dial func() *cache.Client) {
-			m, client := newMoody("1s"), dial()
+			m, client := newFlakySource("1s"), dial()
 			c := mustNew(t, client, "row", m.load, exact, byValue)
 			holds := func(what string, want bool) {
 				t.Helper()
@@ -62,13 +62,13 @@ func TestValueTTL_UncacheableValueRemovesTheOlderOne(t *testing.T) {
 					t.Errorf("%s, %s: in Redis: %v", row, what, !want)
 				}
 			}
-			asks(t, c, m, 1, "1s", false, cache.WhyMiss, 1)
+			checkGet(t, c, m, 1, "1s", false, cache.WhyMiss, 1)
 			holds("before", true)
 			m.put(row)
 			time.Sleep(1050 * time.Millisecond) // it may be served stale
-			asks(t, c, m, 1, row, false, cache.WhyMiss, 2)
+			checkGet(t, c, m, 1, row, false, cache.WhyMiss, 2)
 			holds("after its load", false)
-			asks(t, c, m, 1, row, false, cache.WhyMiss, 3)
+			checkGet(t, c, m, 1, row, false, cache.WhyMiss, 3)
 
 			mustDo(t, c.Set(t.Context(), 1, "1m"))
 			if err := c.Set(t.Context(), 1, row); !errors.Is(err, cache.ErrNotKept) {
@@ -85,9 +85,9 @@ func TestValueTTL_UncacheableValueRemovesTheOlderOne(t *testing.T) {
 // Policy.TTL bounds the staleness after a missed invalidation, so no value may exceed it.
 func TestValueTTL_CappedByThePolicy(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, dial func() *cache.Client) {
-		m, client := newMoody("87600h"), dial()
+		m, client := newFlakySource("87600h"), dial()
 		c := mustNew(t, client, "row", m.load, cache.Policy{TTL: time.Minute}, byValue)
-		asks(t, c, m, 1, "87600h", false, cache.WhyMiss, 1)
+		checkGet(t, c, m, 1, "87600h", false, cache.WhyMiss, 1)
 		client.Idle(t)
 		if ttl := server.TTL(c.PhysicalKey(t, 1)); ttl > time.Minute || ttl < 50*time.Second {
 			t.Errorf("it lives for %v", ttl)
@@ -98,7 +98,7 @@ func TestValueTTL_CappedByThePolicy(t *testing.T) {
 // RefreshAfter is a fraction of the value's own TTL.
 func TestValueTTL_ScalesRefreshAfter(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
-		m, client := newMoody("10s"), dial()
+		m, client := newFlakySource("10s"), dial()
 		c := mustNew(t, client, "row", m.load, cache.Policy{TTL: time.Hour, RefreshAfter: 0.5, Jitter: cache.Off}, byValue)
 		for range 600 { // a minute
 			if r, err := c.GetResult(t.Context(), 1); r.Value != "10s" || err != nil || r.Why != cache.WhyHit && m.loads.Load() > 1 {
@@ -142,7 +142,7 @@ func TestLargeValue_IsCompressedInRedis(t *testing.T) {
 	few.client.DropLocal()
 	few.mustGetFrom(t, "few", strings.Repeat("x", 400), cache.TierRedis)
 
-	// One that would be larger than any that this process keeps, and one that is broken.
+	// A value that decompresses beyond the size limit, and a corrupt one.
 	mustDo(t, packs.Set(t.Context(), "bomb", strings.Repeat("x", 500_000)))
 	raw := w.raw(t, packs, "large")
 	mustDo(t, w.server.Admin().Set(t.Context(), plain.PhysicalKey(t, "large"), raw[:len(raw)-20]+strings.Repeat("z", 20), time.Minute).Err())

@@ -13,7 +13,7 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// box is a value that can be changed through a pointer, a slice and a map.
+// box is a value that can be modified through a pointer, a slice and a map.
 type box struct {
 	Number int
 	Slice  []int
@@ -51,15 +51,15 @@ func TestValues_MutationDoesNotAffectTheCache(t *testing.T) {
 	))
 	t.Run("CloneGetsValuesOnly", caseCloneGetsValuesOnly)
 
-	// Without Clone what the cache gives out is shared and read-only, as the package says. What it
-	// took in stays the giver's.
+	// Without Clone, returned values are shared and read-only. Values passed to the cache still belong to the
+	// caller.
 	t.Run("TakenIn/pointer", takenIn(newBox, (*box).scribble))
 	t.Run("TakenIn/bytes", takenIn(func() []byte { return []byte("abc") }, func(b []byte) { b[0]++ }))
 	t.Run("TakenIn/map", takenIn(func() map[string]any { return map[string]any{"a": "x"} }, func(m map[string]any) { m["a"] = "y" }))
 }
 
-// ownCopies: with Clone, callers may do what they like with what they got, at the same time and
-// wherever it came from. The race detector watches.
+// ownCopies checks that with Clone, callers can concurrently modify values from any tier. It relies on the
+// race detector.
 func ownCopies[V any](fresh func() V, clone func(V) V, scribble func(V)) func(*testing.T) {
 	return func(t *testing.T) {
 		namespace, hooks := newNamespace(t), cache.Hooks[string, V]{Clone: clone}
@@ -131,7 +131,7 @@ func ownCopies[V any](fresh func() V, clone func(V) V, scribble func(V)) func(*t
 	}
 }
 
-// takenIn: the objects that a loader, Set or Update handed in can be changed afterwards.
+// takenIn checks that objects from a loader, Set or Update can be modified afterward.
 func takenIn[V any](fresh func() V, scribble func(V)) func(*testing.T) {
 	return func(t *testing.T) {
 		in, loaded := openPeer(t, newNamespace(t)), fresh()
@@ -152,7 +152,7 @@ func takenIn[V any](fresh func() V, scribble func(V)) func(*testing.T) {
 		}
 		in.Idle(t)
 		if !reflect.DeepEqual(early, fresh()) {
-			t.Errorf("what the first Get returned is now %v, want %v", early, fresh())
+			t.Errorf("the first Get's value changed to %v, want %v", early, fresh())
 		}
 		for key := range given {
 			if r, err := rows.GetResult(t.Context(), key); err != nil || r.Tier != cache.TierLocal || !reflect.DeepEqual(r.Value, fresh()) {
@@ -162,8 +162,7 @@ func takenIn[V any](fresh func() V, scribble func(V)) func(*testing.T) {
 	}
 }
 
-// caseCloneGetsValuesOnly: Clone is a function of values: where there is none it is not called with
-// a nil pointer.
+// caseCloneGetsValuesOnly checks that Clone is not called when there is no value.
 func caseCloneGetsValuesOnly(t *testing.T) {
 	in := openPeer(t, newNamespace(t))
 	var calledWithNil atomic.Int32
@@ -175,7 +174,7 @@ func caseCloneGetsValuesOnly(t *testing.T) {
 	}), cache.Policy{TTL: time.Minute}, cache.Hooks[string, *box]{Clone: func(b *box) *box {
 		if b == nil {
 			calledWithNil.Add(1)
-			return nil // most would panic here
+			return nil // a typical Clone would panic here
 		}
 		return b.clone()
 	}})

@@ -15,7 +15,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// counting loads the same value for each key, and counts the calls.
+// counting returns a loader with one value for all keys, and its call counter.
 func counting[V any](v V) (cache.Loader[string, V], *atomic.Int32) {
 	calls := &atomic.Int32{}
 	return func(_ context.Context, keys []string) (map[string]V, error) {
@@ -28,7 +28,7 @@ func counting[V any](v V) (cache.Loader[string, V], *atomic.Int32) {
 	}, calls
 }
 
-// throughTheTiers loads a value once and checks that each tier of each instance gives want.
+// throughTheTiers loads a value once, and checks that every tier of every instance returns want.
 func throughTheTiers[V any](value V, want V) func(*testing.T) {
 	return func(t *testing.T) {
 		namespace, policy := newNamespace(t), cache.Policy{TTL: time.Minute}
@@ -75,7 +75,7 @@ func throughTheTiers[V any](value V, want V) func(*testing.T) {
 	}
 }
 
-// sameValue is caseThroughTheTiers for a value that comes back as it is.
+// sameValue is throughTheTiers for a value that round-trips unchanged.
 func sameValue[V any](value V) func(*testing.T) { return throughTheTiers(value, value) }
 
 // An empty string, nil or zero must not be mistaken for a miss in either tier. Each type takes seconds to
@@ -98,7 +98,7 @@ func TestValues_EmptyValuesAreCached(t *testing.T) {
 	t.Run("expiring under a reader", caseExpiring)
 }
 
-// caseExpiring: a value that expires while it is read is there or is missing, and never empty.
+// caseExpiring checks that a value that expires during a read is a hit or a miss, and never empty.
 func caseExpiring(t *testing.T) {
 	const rounds = 1500
 	namespace := newNamespace(t)
@@ -142,7 +142,7 @@ func caseExpiring(t *testing.T) {
 		}
 	}
 	if hits.Load() == 0 || misses.Load() == 0 {
-		t.Errorf("%d hits, %d misses: this proves nothing", hits.Load(), misses.Load())
+		t.Errorf("%d hits, %d misses: want some of each", hits.Load(), misses.Load())
 	}
 }
 
@@ -178,14 +178,13 @@ func TestValues_RoundTripUnchanged(t *testing.T) {
 	t.Run("infinity in any", refusedValue[any](math.Inf(1), func(v any) bool { return v == math.Inf(1) }))
 	t.Run("NaN in a map", refusedValue(map[string]any{"x": math.NaN()}, func(v map[string]any) bool { return math.IsNaN(v["x"].(float64)) }))
 	t.Run("not UTF-8 in a slice", refusedValue([]string{"caf\xe9"}, func(v []string) bool { return v[0] == "caf\xe9" }))
-	t.Run("not UTF-8 beside an escape", refusedValue([]string{`\`, "\xe9"}, func(v []string) bool { return v[1] == "\xe9" }))
+	t.Run("not UTF-8 next to an escape", refusedValue([]string{`\`, "\xe9"}, func(v []string) bool { return v[1] == "\xe9" }))
 	t.Run("not UTF-8 in any", refusedValue[any]("caf\xe9", func(v any) bool { return v == "caf\xe9" }))
 	t.Run("not UTF-8 in a map's key", refusedValue(map[string]any{"\xff": 1}, func(v map[string]any) bool { return v["\xff"] == 1 }))
 	t.Run("channel in any", refusedValue[any](make(chan int), func(v any) bool { return v != nil }))
 }
 
-// refusedValue checks that a value that the codec cannot hold is served as the loader gave it, and
-// kept nowhere.
+// refusedValue checks that a value which the codec cannot represent is returned as loaded and not cached.
 func refusedValue[V any](value V, same func(V) bool) func(*testing.T) {
 	return func(t *testing.T) {
 		namespace := newNamespace(t)
@@ -198,7 +197,7 @@ func refusedValue[V any](value V, same func(V) bool) func(*testing.T) {
 			}
 			in.Idle(t)
 			if existing(t, rows.PhysicalKey(t, "k")) != 0 {
-				t.Error("something is kept in Redis")
+				t.Error("an entry remains in Redis")
 			}
 		}
 		if s := rows.Stats(); s.EncodeErrors != 2 || s.LeaseWaits != 0 {
@@ -216,7 +215,7 @@ func refusedValue[V any](value V, same func(V) bool) func(*testing.T) {
 			t.Errorf("after Set was refused: %+v, %v; the old value should be gone", r, err)
 		}
 		if got, err := rows.Update(t.Context(), "k", func(context.Context) (V, error) { return value, nil }); !errors.Is(err, cache.ErrCodec) || !same(got) {
-			t.Errorf("Update: %v, %v; want the value beside ErrCodec", got, err)
+			t.Errorf("Update: %v, %v; want the value with ErrCodec", got, err)
 		}
 	}
 }

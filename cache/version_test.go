@@ -17,7 +17,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// byNumber takes the version of a row from its text, "version 7".
+// byNumber reads a row's version from its text, such as "version 7".
 var byNumber = cache.Hooks[int, string]{Version: func(v string) uint64 {
 	n, err := strconv.ParseUint(strings.TrimPrefix(v, "version "), 10, 64)
 	if err != nil {
@@ -31,16 +31,16 @@ func version(n uint64) string { return fmt.Sprint("version ", n) }
 // An old row must not replace a newer one that is due for a refresh or is being served stale.
 func TestVersion_LaggingSourceDoesNotRestoreAnOldRow(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {
-		m := newMoody(version(1))
+		m := newFlakySource(version(1))
 		policy := cache.Policy{TTL: time.Minute, Jitter: cache.Off, RefreshAfter: 0.5, StaleTTL: time.Minute}
 		client, second := dial(), dial()
 		c, other := mustNew(t, client, "row", m.load, policy, byNumber), mustNew(t, second, "row", m.load, policy, byNumber)
 		mustDo(t, c.Set(t.Context(), 1, version(2)))
-		asks(t, other, m, 1, version(2), false, cache.WhyHit, 0)
+		checkGet(t, other, m, 1, version(2), false, cache.WhyHit, 0)
 		time.Sleep(40 * time.Second)
-		asks(t, c, m, 1, version(2), false, cache.WhyHit, 0)
+		checkGet(t, c, m, 1, version(2), false, cache.WhyHit, 0)
 		client.Idle(t)
-		asks(t, c, m, 1, version(2), false, cache.WhyHit, 1) // the refresh brought an old row
+		checkGet(t, c, m, 1, version(2), false, cache.WhyHit, 1) // the refresh loaded an old row
 		if s := c.Stats(); s.OldVersions != 1 || s.FillsRefused+s.FillErrors != 0 {
 			t.Errorf("%+v", s)
 		}
@@ -50,14 +50,14 @@ func TestVersion_LaggingSourceDoesNotRestoreAnOldRow(t *testing.T) {
 			t.Errorf("%q, %v", v, err)
 		}
 		second.Idle(t)
-		asks(t, other, m, 1, version(3), false, cache.WhyHit, 2) // nobody had to wait for the lease of the first
+		checkGet(t, other, m, 1, version(3), false, cache.WhyHit, 2) // the first process has released its lease
 	})
 }
 
 // Neither tier returns to a lower version, for any order of writers.
 func TestVersion_NeverDecreases(t *testing.T) {
 	server := redistest.Shared(t)
-	const base = 1 << 62 // more than a number in Lua holds exactly
+	const base = 1 << 62 // beyond Lua's exact integers
 	next, key, namespace := uint64(base), 0, server.Prefix(t)
 	var clients []*cache.Client
 	var caches []*cache.Cache[int, string]
@@ -68,7 +68,7 @@ func TestVersion_NeverDecreases(t *testing.T) {
 	}
 	rapid.Check(t, func(check *rapid.T) {
 		key++
-		var stored uint64 // the highest that Redis ever held
+		var stored uint64 // the highest version stored so far
 		served := make([]uint64, len(caches))
 		for range rapid.IntRange(1, 12).Draw(check, "steps") {
 			i, n := rapid.IntRange(0, 1).Draw(check, "process"), base+rapid.Uint64Range(1, 5).Draw(check, "version")
@@ -101,7 +101,7 @@ func TestVersion_NeverDecreases(t *testing.T) {
 	})
 }
 
-// lazily is a loader of one row, which is asked for at each load.
+// lazily returns a loader that calls row for each load.
 func lazily(row func() string) cache.Loader[int, string] {
 	return cache.Single(func(context.Context, int) (string, error) { return row(), nil })
 }
@@ -109,7 +109,7 @@ func lazily(row func() string) cache.Loader[int, string] {
 // Redis has lost the newer version, and so accepts any.
 func TestVersion_LocalTierRejectsAnOlderVersion(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, dial func() *cache.Client) {
-		m, client := newMoody(version(1)), dial()
+		m, client := newFlakySource(version(1)), dial()
 		c := mustNew(t, client, "row", m.load, cache.Policy{TTL: time.Hour, LocalTTL: time.Minute}, byNumber)
 		mustDo(t, c.Set(t.Context(), 1, version(2)))
 		server.Del(c.PhysicalKey(t, 1))

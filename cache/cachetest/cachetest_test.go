@@ -65,7 +65,7 @@ func TestRedis_SharedByTwoClients(t *testing.T) {
 	})
 }
 
-// lines counts what go-redis logs.
+// lines counts the lines that go-redis logs.
 type lines struct{ atomic.Int64 }
 
 func (l *lines) Printf(context.Context, string, ...any) { l.Add(1) }
@@ -84,11 +84,11 @@ func TestRedis_MuteAndDownInjectFaults(t *testing.T) {
 		if client.Bus().Live() {
 			t.Error("a muted bus is live")
 		}
-		mustGet(t, users, 1, "Ada", cache.TierRedis) // what is local is not trusted any more
+		mustGet(t, users, 1, "Ada", cache.TierRedis) // local entries are no longer trusted
 		server.Unmute()
 		time.Sleep(10 * time.Second)
 		if !client.Bus().Live() {
-			t.Errorf("the bus stays silent: %+v", client.Bus().Health())
+			t.Errorf("the bus did not recover: %+v", client.Bus().Health())
 		}
 
 		server.Down()
@@ -97,7 +97,7 @@ func TestRedis_MuteAndDownInjectFaults(t *testing.T) {
 			t.Errorf("Invalidate without Redis: %v", err)
 		}
 		if errs := client.Stats().RedisErrors; errs["transport"] == 0 || errs["other"] > 0 || logged.Load() > 0 {
-			t.Errorf("a Redis that is down gives the errors %v and %d lines in the log", errs, logged.Load())
+			t.Errorf("an outage produced the errors %v and %d log lines", errs, logged.Load())
 		}
 		server.Up()
 		time.Sleep(10 * time.Second)
@@ -105,7 +105,7 @@ func TestRedis_MuteAndDownInjectFaults(t *testing.T) {
 			t.Errorf("%d deletes are pending", s.UnconfirmedKeys)
 		}
 
-		failure := errors.New("the database is away")
+		failure := errors.New("the database is down")
 		rows.Fail(failure)
 		if _, err := users.Get(t.Context(), 2); !errors.Is(err, failure) {
 			t.Error(err)

@@ -2,7 +2,7 @@ package cachetest_test
 
 import "testing"
 
-// exampleT is the *testing.T of an example, which has none.
+// exampleT stands in for the *testing.T that examples lack.
 type exampleT struct {
 	testing.TB
 	cleanups []func()

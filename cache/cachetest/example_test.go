@@ -22,7 +22,7 @@ func Example() {
 	if err != nil {
 		t.Fatal(err)
 	}
-	handler := func(w http.ResponseWriter, r *http.Request) { // yours
+	handler := func(w http.ResponseWriter, r *http.Request) { // the code under test
 		name, err := users.Get(r.Context(), r.FormValue("id"))
 		fmt.Fprint(w, name, " ", err)
 	}

@@ -26,7 +26,7 @@ type product struct {
 
 const hostile = `<script>alert("1")</script>`
 
-// service is a process with two caches, beside another one.
+// service is a process with two caches, and a second process.
 type service struct {
 	redis    *cachetest.Redis
 	client   *cache.Client
@@ -56,10 +56,10 @@ func (s *service) get(t *testing.T, id int64, want string) {
 	if p, err := s.products.Get(t.Context(), id); p.Name != want || err != nil {
 		t.Fatalf("product %d is %+v, %v; want %s", id, p, err, want)
 	}
-	synctest.Wait() // until what was loaded is in the tiers
+	synctest.Wait() // wait for the fills
 }
 
-// ask sends a request as curl does, or as a browser if html is set.
+// ask sends a request like curl, or like a browser if html is set.
 func (s *service) ask(t *testing.T, options inspect.Options, html bool, query string, form url.Values, header ...string) (status int, body string) {
 	t.Helper()
 	r := httptest.NewRequest(http.MethodGet, "http://service.example/debug/nearside?"+query, nil)
@@ -78,7 +78,7 @@ func (s *service) ask(t *testing.T, options inspect.Options, html bool, query st
 	return w.Code, w.Body.String()
 }
 
-// key is what is asked of the answer for a key.
+// key is the part of a key's JSON that the tests check.
 type key struct {
 	Says                []string
 	This_process, Redis struct {
@@ -118,7 +118,7 @@ func whereAKeyIs(t *testing.T) {
 		t.Errorf("once it was read here: %+v", k)
 	}
 	if k := here.key(t, inspect.Options{}, "cache=product&key=7"); k.This_process.Value != nil || k.Redis.Value != nil {
-		t.Errorf("values are shown that are not to be: %+v", k)
+		t.Errorf("values are shown without Options.Values: %+v", k)
 	}
 	if _, err := here.products.Get(t.Context(), 404); err != cache.ErrNotFound {
 		t.Fatal(err)
@@ -128,7 +128,7 @@ func whereAKeyIs(t *testing.T) {
 		t.Errorf("a missing row: %+v", k)
 	}
 	if n := source.Calls(); n != 2 {
-		t.Errorf("%d loads: to look must load nothing", n)
+		t.Errorf("%d loads, but inspecting must not load", n)
 	}
 	redis.Down()
 	if k := here.key(t, show, "cache=product&key=8"); !strings.Contains(k.Says[0], "Redis is unavailable") {
@@ -210,11 +210,11 @@ func thePageIsForPeople(t *testing.T) {
 			t.Errorf("%q: the page lacks %q: %s", query, want, body)
 		}
 		if strings.Contains(body, "<script") || strings.Contains(body, "<b>") {
-			t.Errorf("%q: the page has tags of a user", query)
+			t.Errorf("%q: the page contains unescaped user input", query)
 		}
 	}
 	if _, body := s.ask(t, inspect.Options{}, true, "", nil); strings.Contains(body, "Drop") {
-		t.Error("the page offers to drop, and may not")
+		t.Error("the read-only page offers invalidation")
 	}
 	var all struct {
 		Namespace string

@@ -136,7 +136,7 @@ func TestProfiles_DoctorMatchesBehavior(t *testing.T) {
 			} {
 				want := !strings.Contains(c.failing, feature)
 				if test != nil && test() != want {
-					t.Errorf("%s: works is not %v", feature, want)
+					t.Errorf("%s: working, want %v", feature, want)
 				}
 				if strings.Contains(out, "ok       "+feature) != want {
 					t.Errorf("%s: the doctor's verdict is not %v", feature, want)

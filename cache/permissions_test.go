@@ -23,7 +23,7 @@ func TestPermissions_DocumentedSetIsSufficient(t *testing.T) {
 	_, rest, found := strings.Cut(string(doc), "//	ACL SETUSER app ")
 	text, _, ends := strings.Cut(rest, "//\n")
 	if !found || !ends {
-		t.Fatal("the package comment has no ACL SETUSER any more")
+		t.Fatal("the package comment has no ACL SETUSER")
 	}
 	args := []any{"acl", "setuser", "app"}
 	for _, word := range strings.Fields(strings.ReplaceAll(text, "//", "")) {
@@ -32,7 +32,7 @@ func TestPermissions_DocumentedSetIsSufficient(t *testing.T) {
 	server := redistest.Start(t)
 	ctx := t.Context()
 	mustDo(t, server.Admin().Do(ctx, args...).Err())
-	a, b := rightsClient(t, server), rightsClient(t, server)
+	a, b := aclClient(t, server), aclClient(t, server)
 	rowsA := mustNew(t, a, "row", loadText[int], cache.Policy{TTL: time.Hour, LeaseTTL: 100 * time.Millisecond})
 	slow := func(ctx context.Context, keys []int) (map[int]string, error) {
 		time.Sleep(200 * time.Millisecond) // long enough for its lease to be renewed
@@ -40,7 +40,7 @@ func TestPermissions_DocumentedSetIsSufficient(t *testing.T) {
 	}
 	rowsB := mustNew(t, b, "row", slow, cache.Policy{TTL: time.Hour, LeaseTTL: 100 * time.Millisecond})
 	for _, c := range []*cache.Client{a, b} {
-		eventually(t, "the bus hears", c.Bus().Live)
+		eventually(t, "the bus is live", c.Bus().Live)
 	}
 	_, err = rowsB.Get(ctx, 1)
 	mustDo(t, err)
@@ -53,7 +53,7 @@ func TestPermissions_DocumentedSetIsSufficient(t *testing.T) {
 	mustDo(t, rowsA.Invalidate(ctx, 1, 2, 3))
 	failing := mustNew(t, a, "failing", func(context.Context, []int) (map[int]string, error) { return nil, os.ErrClosed }, cache.Policy{TTL: time.Hour})
 	if _, err := failing.Get(ctx, 1); err == nil {
-		t.Error("a loader that failed gave a value")
+		t.Error("a failed load returned a value")
 	}
 	a.Idle(t)
 	refused, err := server.Admin().ACLLog(ctx, 100).Result()
@@ -66,7 +66,7 @@ func TestPermissions_DocumentedSetIsSufficient(t *testing.T) {
 	}
 }
 
-func rightsClient(t *testing.T, server *redistest.Server) *cache.Client {
+func aclClient(t *testing.T, server *redistest.Server) *cache.Client {
 	t.Helper()
 	rdb := server.Client(t, func(o *redis.Options) { o.Username, o.Password = "app", "secret" })
 	return open(t, rdb, cache.Config{Heartbeat: 30 * time.Millisecond, ReadBudget: patience, WriteBudget: patience})
@@ -81,7 +81,7 @@ func TestBus_RejectedInvalidationsDoNotStopTheHeartbeat(t *testing.T) {
 	server := redistest.Start(t)
 	proxy := redistest.NewProxy(t, server.Addr())
 	w := newWorldOn(t, server)
-	i := w.instance(t, through(proxy), beating(beat))
+	i := w.instance(t, through(proxy), withHeartbeat(beat))
 	i.awaitLive(t)
 	proxy.Delay(redistest.ToClient, 5*time.Millisecond)
 	mustDo(t, server.Admin().Do(t.Context(), "replicaof", "127.0.0.1", "1").Err())
@@ -92,22 +92,22 @@ func TestBus_RejectedInvalidationsDoNotStopTheHeartbeat(t *testing.T) {
 				keys[k] = fmt.Sprint("k", n+k)
 			}
 			if i.Invalidate(t.Context(), keys...) == nil {
-				t.Fatal("a replica took a delete")
+				t.Fatal("a replica accepted a delete")
 			}
 		}
 	}
 	mustDo(t, server.Admin().Do(t.Context(), "replicaof", "no", "one").Err())
 	i.awaitLive(t)
-	cutOff := 0
-	const looks = 60
-	for range looks {
+	down := 0
+	const checks = 60
+	for range checks {
 		if !i.client.Bus().Live() {
-			cutOff++
+			down++
 		}
 		time.Sleep(beat / 2)
 	}
-	if cutOff > looks/10 {
-		t.Errorf("the bus was down in %d of %d looks after Redis was well again", cutOff, looks)
+	if down > checks/10 {
+		t.Errorf("the bus was down in %d of %d checks after Redis recovered", down, checks)
 	}
 	eventually(t, "all is deleted", func() bool { return i.Stats().UnconfirmedKeys == 0 })
 }
@@ -138,7 +138,7 @@ func TestPermissions_FailedAuthenticationBacksOff(t *testing.T) {
 	}
 }
 
-// neededCommands are the commands that the cache and its bus use, and go-redis before them.
+// neededCommands are the commands that the cache, its bus and go-redis use.
 var neededCommands = []string{
 	"get", "mget", "set", "unlink", "getrange", "setrange", "pexpire", "pttl", "eval", "evalsha", "publish", "subscribe", "time", "info",
 	"hello", "client",
@@ -167,7 +167,7 @@ func TestPermissions_EveryDeniedCommandIsReported_Long(t *testing.T) {
 			},
 		} {
 			if command == "info" && way == "renamed" {
-				continue // the test servers themselves are asked by it whether they are ready
+				continue // redistest needs it for its readiness probe
 			}
 			t.Run(command+"/"+way, func(t *testing.T) {
 				t.Parallel()
@@ -181,7 +181,7 @@ func playWithout(t *testing.T, rdb *redis.Client) {
 	const budget = 150 * time.Millisecond
 	var log redistest.Log
 	client := open(t, rdb, cache.Config{
-		ReadBudget: budget, WriteBudget: budget, Heartbeat: soonBeat, DegradedTTL: 50 * time.Millisecond,
+		ReadBudget: budget, WriteBudget: budget, Heartbeat: fastHeartbeat, DegradedTTL: 50 * time.Millisecond,
 		Logger: slog.New(slog.NewTextHandler(&log, nil)),
 	})
 	other := open(t, rdb, cache.Config{
@@ -196,7 +196,7 @@ func playWithout(t *testing.T, rdb *redis.Client) {
 		if v, err := c.Get(t.Context(), key); v != "a row" || err != nil {
 			t.Errorf("%q, %v", v, err)
 		}
-		if took := time.Since(began); took > 3*budget+budget/2 { // and a busy machine
+		if took := time.Since(began); took > 3*budget+budget/2 { // with slack for a busy machine
 			t.Errorf("a Get took %v, with a budget of %v", took, budget)
 		}
 	}
@@ -213,9 +213,9 @@ func playWithout(t *testing.T, rdb *redis.Client) {
 	}
 	invalidated := rows.Invalidate(t.Context(), "k")
 	client.Idle(t)
-	heard := redistest.Within(10*soonBeat, client.Bus().Live)
+	live := redistest.Within(10*fastHeartbeat, client.Bus().Live)
 	s := rows.Stats()
-	if works := invalidated == nil && heard && s.Degraded == 0 && s.FillErrors == 0; works {
+	if works := invalidated == nil && live && s.Degraded == 0 && s.FillErrors == 0; works {
 		return
 	}
 	health := client.Bus().Health()
@@ -229,11 +229,11 @@ func playWithout(t *testing.T, rdb *redis.Client) {
 		client.Idle(t)
 		client.DropLocal()
 		r, err := rows.GetResult(t.Context(), key)
-		worksNow := invalidated == nil && heard && r.Tier == cache.TierRedis && err == nil // the machine was busy before
+		worksNow := invalidated == nil && live && r.Tier == cache.TierRedis && err == nil // the earlier failure may have been caused by a busy machine
 		return log.String() != "" || worksNow
 	})
 	if !said {
-		t.Errorf("nothing is said: invalidated %v, heard %v, %v, health %+v, %+v", invalidated, heard, client.Stats().RedisErrors, health, s)
+		t.Errorf("nothing was logged: invalidated %v, received %v, %v, health %+v, %+v", invalidated, live, client.Stats().RedisErrors, health, s)
 	}
 }
 

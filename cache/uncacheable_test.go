@@ -14,7 +14,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// What is kept, what is not, and what that leaves behind.
+// Tests of values that cannot be cached, or not in every tier.
 
 // A flight whose fill is delayed must not serve its value for longer than the local tier could, because
 // another process may have invalidated it.
@@ -34,7 +34,7 @@ func TestGet_CompletedFlightExpiresWithLocalTTL(t *testing.T) {
 				w.change(t, b, "k", v2)
 				loads := w.loads()
 				if local != cache.Off {
-					time.Sleep(local) // as long as another process may be served what was invalidated
+					time.Sleep(local) // the staleness bound for other processes
 				}
 				second := a.startGet(t.Context(), "k")
 				eventually(t, "the second read loads or joins", func() bool { return w.loads() > loads || a.Stats().Joined > 0 })
@@ -83,7 +83,7 @@ func TestLargeValue_OversizedValueRemovesTheOlderOne(t *testing.T) {
 					t.Errorf("%d are counted", n)
 				}
 			} else if n := w.loads() - loads; n != 0 {
-				t.Errorf("%d loads of what Redis holds", n)
+				t.Errorf("%d loads of a value that is in Redis", n)
 			}
 			if err := i.Set(t.Context(), "k", large); errors.Is(err, cache.ErrNotKept) != (name == "for any") {
 				t.Errorf("Set: %v", err)
@@ -95,11 +95,11 @@ func TestLargeValue_OversizedValueRemovesTheOlderOne(t *testing.T) {
 // The negative entry is too short-lived for the local tier, but must still remove the previous value.
 func TestNotFound_ShortLivedEntryRemovesTheStaleValue(t *testing.T) {
 	w := newWorld(t)
-	var away atomic.Bool
-	i := w.instance(t, beating(soonBeat), func(s *setup) {
+	var disconnect atomic.Bool
+	i := w.instance(t, withHeartbeat(fastHeartbeat), func(s *setup) {
 		s.policy = cache.Policy{TTL: 100 * time.Millisecond, Jitter: cache.Off, NegativeTTL: 5 * time.Millisecond, StaleTTL: time.Minute}
 		s.loader = func(ctx context.Context, keys []string) (map[string]string, error) {
-			if away.Load() {
+			if disconnect.Load() {
 				return nil, errDatabase
 			}
 			return w.load(ctx, keys)
@@ -114,8 +114,8 @@ func TestNotFound_ShortLivedEntryRemovesTheStaleValue(t *testing.T) {
 	w.mu.Unlock()
 	eventually(t, "the row is gone", func() bool { _, err := i.Get(t.Context(), "k"); return errors.Is(err, cache.ErrNotFound) })
 	i.client.Idle(t)
-	away.Store(true)
-	eventually(t, "the absence has ended", func() bool { _, err := i.Get(t.Context(), "k"); return !errors.Is(err, cache.ErrNotFound) })
+	disconnect.Store(true)
+	eventually(t, "the negative entry expires", func() bool { _, err := i.Get(t.Context(), "k"); return !errors.Is(err, cache.ErrNotFound) })
 	if r, err := i.GetResult(t.Context(), "k"); !errors.Is(err, errDatabase) {
 		t.Errorf("%+v, %v; want the error of the database", r, err)
 	}
@@ -125,7 +125,7 @@ func TestNotFound_ShortLivedEntryRemovesTheStaleValue(t *testing.T) {
 func TestBatch_LargeBatchOutlastsItsLeaseTTL_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
-	const n = 20_000 // the leases of all at once take 40 trips, and that is longer than they live
+	const n = 20_000 // taking all leases up front needs 40 round trips, which exceeds their TTL
 	server := redistest.Start(t)
 	proxy := redistest.NewProxy(t, server.Addr())
 	w := newWorldOn(t, server)
@@ -155,7 +155,7 @@ func TestBatch_LargeBatchOutlastsItsLeaseTTL_Long(t *testing.T) {
 	}
 	i.client.Idle(t)
 	if s := i.Stats(); loads.Load() != n || s.Fills != n || s.FillsRefused != 0 {
-		t.Errorf("%d loads in %d calls, %d fills, %d refused; want %d loads, each kept", loads.Load(), calls.Load(), s.Fills, s.FillsRefused, n)
+		t.Errorf("%d loads in %d calls, %d fills, %d refused; want %d loads, all cached", loads.Load(), calls.Load(), s.Fills, s.FillsRefused, n)
 	}
 	mustDo(t, i.SetMany(t.Context(), values))
 }
@@ -192,10 +192,10 @@ func TestRefresh_HoldsItsSlotUntilTheLoaderReturns(t *testing.T) {
 		}
 	}
 	if n, said, refreshes := most.Load(), i.client.Stats().LoadsRunning, i.RefreshesRunning(); n != 1 || said != 1 || refreshes != 1 {
-		t.Errorf("%d loads at once, %d and %d are said to run; want 1", n, said, refreshes)
+		t.Errorf("%d concurrent loads, %d and %d reported as running; want 1", n, said, refreshes)
 	}
 	close(release)
-	eventually(t, "the slot comes free", func() bool { return i.client.Stats().LoadsRunning == 0 && i.RefreshesRunning() == 0 })
+	eventually(t, "the slot is released", func() bool { return i.client.Stats().LoadsRunning == 0 && i.RefreshesRunning() == 0 })
 }
 
 // Reading one value takes longer than ReadBudget. Other keys must still be served from Redis.
@@ -204,7 +204,7 @@ func TestLargeValue_SlowReadDoesNotOpenTheCircuitBreaker(t *testing.T) {
 	server := redistest.Start(t)
 	w := newWorldOn(t, server)
 	filler := w.instance(t, func(s *setup) {
-		s.policy.LeaseTTL = time.Minute // a busy machine takes seconds to copy and to send it
+		s.policy.LeaseTTL = time.Minute // copying and sending it takes seconds on a busy machine
 	})
 	huge := strings.Repeat("x", 64<<20)
 	if err := filler.Set(t.Context(), "huge", huge); err != nil {
@@ -224,7 +224,7 @@ func TestLargeValue_SlowReadDoesNotOpenTheCircuitBreaker(t *testing.T) {
 		}
 	})
 	i.client.Idle(t)
-	eventually(t, "it is known to be large, and Redis to be well", func() bool {
+	eventually(t, "the value is known to be large, and Redis to be healthy", func() bool {
 		_, err := i.Get(t.Context(), "huge")
 		mustDo(t, err)
 		s := i.client.Stats()
@@ -271,18 +271,18 @@ func TestLargeValue_SlowFillIsNotRepeated(t *testing.T) {
 		i.mustGetFrom(t, "large", strings.Repeat("x", 3<<20), from)
 		i.client.Idle(t)
 	}
-	proxy.Speed(8 << 20) // a MiB a second
+	proxy.Speed(8 << 20) // 1 MiB per second
 	get(cache.TierLoader)
 	get(cache.TierLoader)
 	get(cache.TierLoader)
 	if n := i.client.Stats().RedisErrors["too_large"]; n != 2 {
-		t.Errorf("%d fills were spared, want 2: %v", n, i.client.Stats().RedisErrors)
+		t.Errorf("%d fills were skipped, want 2: %v", n, i.client.Stats().RedisErrors)
 	}
 	if said := strings.Count(log.String(), "too large to transfer"); said != 1 {
 		t.Errorf("%d warnings: %s", said, &log)
 	}
 	proxy.Speed(0)
-	other := w.instance(t, localTTL(cache.Off)) // which knows nothing of the slow link
+	other := w.instance(t, localTTL(cache.Off)) // it has not measured the slow link
 	other.mustGet(t, "large", strings.Repeat("x", 3<<20))
 	other.client.Idle(t)
 	get(cache.TierRedis)

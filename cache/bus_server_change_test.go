@@ -19,7 +19,7 @@ func testReplacedServer(t *testing.T, reconnect bool) {
 	before, after := redistest.Start(t), redistest.Start(t)
 	w := newWorldOn(t, before)
 	address := redistest.NewProxy(t, before.Addr())
-	old := w.instance(t, beating(soonBeat), through(address))
+	old := w.instance(t, withHeartbeat(fastHeartbeat), through(address))
 	w.put("k", v1)
 	old.awaitLive(t)
 	old.awaitLocal(t, "k", v1)
@@ -27,7 +27,7 @@ func testReplacedServer(t *testing.T, reconnect bool) {
 	if reconnect {
 		before.KillClients(t, "pubsub")
 	}
-	young := w.instance(t, beating(soonBeat), through(address))
+	young := w.instance(t, withHeartbeat(fastHeartbeat), through(address))
 	young.awaitLive(t)
 	w.change(t, young, "k", v2)
 	old.awaitValue(t, "k", v2)

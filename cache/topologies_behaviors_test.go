@@ -11,65 +11,65 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// behaviours is what TestTopology_SameBehaviorEverywhere_Long runs: each opens a pair of its own.
-var behaviours = []struct {
+// behaviors lists the subtests of TestTopology_SameBehaviorEverywhere_Long. Each opens a new pair.
+var behaviors = []struct {
 	name           string
 	test           func(*testing.T, *topology, mode)
-	bus, databases bool // only where there is a bus, or more than one database
+	bus, databases bool // requires a bus, or several databases
 }{
-	{name: "tiers", test: behaviourTiers},
-	{name: "absent", test: behaviourAbsent},
-	{name: "many", test: behaviourMany},
-	{name: "invalidate", test: behaviourInvalidate},
-	{name: "update", test: behaviourUpdate},
-	{name: "set", test: behaviourSet},
-	{name: "superseded load", test: behaviourSuperseded},
-	{name: "one load", test: behaviourOneLoad},
-	{name: "holder fails", test: behaviourHolderFails},
-	{name: "holder closes", test: behaviourHolderCloses},
-	{name: "own message", test: behaviourOwnMessage, bus: true},
-	{name: "many invalidated", test: behaviourManyInvalidated},
-	{name: "gap", test: behaviourGap, bus: true},
-	{name: "gap in a load", test: behaviourGapInLoad, bus: true},
-	{name: "reconnection", test: behaviourReconnection, bus: true},
-	{name: "scripts lost", test: behaviourScriptsLost},
-	{name: "two caches", test: behaviourTwoCaches},
-	{name: "two namespaces", test: behaviourTwoNamespaces},
-	{name: "two databases", test: behaviourTwoDatabases, databases: true},
-	{name: "closed", test: behaviourClosed},
+	{name: "tiers", test: behaviorTiers},
+	{name: "absent", test: behaviorAbsent},
+	{name: "many", test: behaviorMany},
+	{name: "invalidate", test: behaviorInvalidate},
+	{name: "update", test: behaviorUpdate},
+	{name: "set", test: behaviorSet},
+	{name: "superseded load", test: behaviorSuperseded},
+	{name: "one load", test: behaviorOneLoad},
+	{name: "holder fails", test: behaviorHolderFails},
+	{name: "holder closes", test: behaviorHolderCloses},
+	{name: "own message", test: behaviorOwnMessage, bus: true},
+	{name: "many invalidated", test: behaviorManyInvalidated},
+	{name: "gap", test: behaviorGap, bus: true},
+	{name: "gap in a load", test: behaviorGapInLoad, bus: true},
+	{name: "reconnection", test: behaviorReconnection, bus: true},
+	{name: "scripts lost", test: behaviorScriptsLost},
+	{name: "two caches", test: behaviorTwoCaches},
+	{name: "two namespaces", test: behaviorTwoNamespaces},
+	{name: "two databases", test: behaviorTwoDatabases, databases: true},
+	{name: "closed", test: behaviorClosed},
 }
 
-func behaviourTiers(t *testing.T, on *topology, m mode) {
+func behaviorTiers(t *testing.T, on *topology, m mode) {
 	p := newPair(t, on, m)
 	p.put("k", v0)
 	p.a.mustGetFrom(t, "k", v0, cache.TierLoader)
 	p.a.client.Idle(t)
 	p.b.mustGetFrom(t, "k", v0, cache.TierRedis)
-	p.settles(t, p.a, "k", v0)
-	p.settles(t, p.b, "k", v0)
+	p.awaitNearest(t, p.a, "k", v0)
+	p.awaitNearest(t, p.b, "k", v0)
 	p.loaded(t, 1)
 	if s := p.a.Stats(); s.Misses != 1 || s.Fills != 1 || s.Loads != 1 || s.LoaderCalls != 1 {
-		t.Errorf("the one that loaded counts %+v", s)
+		t.Errorf("the loading instance counts %+v", s)
 	}
 	if s := p.b.Stats(); s.Misses != 0 || s.Fills != 0 || s.Loads != 0 || s.RedisHits == 0 {
-		t.Errorf("the one that found it in Redis counts %+v", s)
+		t.Errorf("the reading instance counts %+v", s)
 	}
 }
 
-func behaviourAbsent(t *testing.T, on *topology, m mode) {
-	p := newPair(t, on, m, m.meeting)
-	p.a.says(t, "k", nothing)
+func behaviorAbsent(t *testing.T, on *topology, m mode) {
+	p := newPair(t, on, m, m.converging)
+	p.a.expect(t, "k", nothing)
 	p.a.client.Idle(t)
-	p.a.says(t, "k", nothing)
-	p.b.says(t, "k", nothing)
-	p.b.says(t, "k", nothing)
+	p.a.expect(t, "k", nothing)
+	p.b.expect(t, "k", nothing)
+	p.b.expect(t, "k", nothing)
 	p.loaded(t, 1)
 	p.changes(t, p.a, "k", v1)
-	p.a.says(t, "k", v1)
-	p.b.comes(t, "k", v1)
+	p.a.expect(t, "k", v1)
+	p.b.awaitChange(t, "k", v1)
 }
 
-func behaviourMany(t *testing.T, on *topology, m mode) {
+func behaviorMany(t *testing.T, on *topology, m mode) {
 	p := newPair(t, on, m)
 	var all []string
 	want := map[string]string{}
@@ -112,52 +112,52 @@ func behaviourMany(t *testing.T, on *topology, m mode) {
 	}
 }
 
-func behaviourInvalidate(t *testing.T, on *topology, m mode) {
-	p := newPair(t, on, m, m.meeting)
+func behaviorInvalidate(t *testing.T, on *topology, m mode) {
+	p := newPair(t, on, m, m.converging)
 	p.both(t, "k", v0)
 	p.changes(t, p.a, "k", v1)
-	p.a.says(t, "k", v1)
-	p.b.comes(t, "k", v1)
+	p.a.expect(t, "k", v1)
+	p.b.awaitChange(t, "k", v1)
 	p.changes(t, p.b, "k", v2)
-	p.b.says(t, "k", v2)
-	p.a.comes(t, "k", v2)
+	p.b.expect(t, "k", v2)
+	p.a.awaitChange(t, "k", v2)
 }
 
-func behaviourUpdate(t *testing.T, on *topology, m mode) {
-	p := newPair(t, on, m, m.meeting)
+func behaviorUpdate(t *testing.T, on *topology, m mode) {
+	p := newPair(t, on, m, m.converging)
 	p.both(t, "k", v0)
 	v, err := p.a.Update(t.Context(), "k", func(context.Context) (string, error) {
 		p.put("k", v1)
 		return v1, nil
 	})
 	answer[string]{v, err}.must(t, v1)
-	p.a.says(t, "k", v1)
-	p.b.comes(t, "k", v1)
-	p.loaded(t, 1) // the first: an update fills
+	p.a.expect(t, "k", v1)
+	p.b.awaitChange(t, "k", v1)
+	p.loaded(t, 1) // only the first read, since Update fills
 
 	refused := errors.New("refused")
 	if _, err := p.a.Update(t.Context(), "k", func(context.Context) (string, error) {
-		p.put("k", v2) // the commit may have happened all the same
+		p.put("k", v2) // the write may have committed regardless
 		return "", refused
 	}); !errors.Is(err, refused) {
 		t.Errorf("Update returned %v, want the writer's error", err)
 	}
-	p.a.says(t, "k", v2)
-	p.b.comes(t, "k", v2)
+	p.a.expect(t, "k", v2)
+	p.b.awaitChange(t, "k", v2)
 }
 
-func behaviourSet(t *testing.T, on *topology, m mode) {
-	p := newPair(t, on, m, m.meeting)
+func behaviorSet(t *testing.T, on *topology, m mode) {
+	p := newPair(t, on, m, m.converging)
 	p.both(t, "k", v0)
 	mustDo(t, p.a.Set(t.Context(), "k", v1))
-	p.a.says(t, "k", v1)
-	p.b.comes(t, "k", v1)
+	p.a.expect(t, "k", v1)
+	p.b.awaitChange(t, "k", v1)
 	p.loaded(t, 1)
 }
 
-func behaviourManyInvalidated(t *testing.T, on *topology, m mode) {
+func behaviorManyInvalidated(t *testing.T, on *topology, m mode) {
 	const n = 1500
-	p := newPair(t, on, m, m.meeting)
+	p := newPair(t, on, m, m.converging)
 	keys := make([]string, n)
 	all := func(value string) {
 		for i := range keys {
@@ -186,7 +186,7 @@ func behaviourManyInvalidated(t *testing.T, on *topology, m mode) {
 	all(v1)
 	mustDo(t, p.a.Invalidate(t.Context(), keys...))
 	if !have(p.a, v1) {
-		t.Error("the one that invalidated serves old values")
+		t.Error("the invalidating instance serves old values")
 	}
 	eventually(t, "new values everywhere", func() bool { return have(p.b, v1) })
 	if s := p.a.Stats(); s.Invalidated != n || s.Unconfirmed != 0 || s.Unpublished != 0 {
@@ -194,8 +194,8 @@ func behaviourManyInvalidated(t *testing.T, on *topology, m mode) {
 	}
 }
 
-func behaviourScriptsLost(t *testing.T, on *topology, m mode) {
-	p := newPair(t, on, m, m.meeting)
+func behaviorScriptsLost(t *testing.T, on *topology, m mode) {
+	p := newPair(t, on, m, m.converging)
 	flush := func() {
 		for _, node := range on.nodes() {
 			mustDo(t, node.Admin().ScriptFlush(t.Context()).Err())
@@ -205,12 +205,12 @@ func behaviourScriptsLost(t *testing.T, on *topology, m mode) {
 	flush()
 	p.changes(t, p.a, "k", v1)
 	flush()
-	p.a.says(t, "k", v1)
-	p.b.comes(t, "k", v1)
+	p.a.expect(t, "k", v1)
+	p.b.awaitChange(t, "k", v1)
 	p.a.client.Idle(t)
 	flush()
 	mustDo(t, p.a.Set(t.Context(), "k", v2))
-	p.b.comes(t, "k", v2)
+	p.b.awaitChange(t, "k", v2)
 	g := p.hold(t)
 	p.put("slow", v3)
 	slow := p.a.startGet(t.Context(), "slow")
@@ -222,8 +222,8 @@ func behaviourScriptsLost(t *testing.T, on *topology, m mode) {
 	p.b.mustGetFrom(t, "slow", v3, cache.TierRedis)
 }
 
-func behaviourClosed(t *testing.T, on *topology, m mode) {
-	p := newPair(t, on, m, m.meeting)
+func behaviorClosed(t *testing.T, on *topology, m mode) {
+	p := newPair(t, on, m, m.converging)
 	p.both(t, "k", v0)
 	bus := p.a.client.Bus()
 	mustDo(t, p.a.client.Close())
@@ -249,9 +249,9 @@ func behaviourClosed(t *testing.T, on *topology, m mode) {
 	_, err = cache.New(p.a.client, "late", p.load, p.a.Policy())
 	closed("New", err)
 	if bus != nil && bus.Live() {
-		t.Error("the bus of a closed client says that it hears")
+		t.Error("the bus of a closed client is live")
 	}
-	p.b.says(t, "k", v0)
+	p.b.expect(t, "k", v0)
 	p.changes(t, p.b, "k", v1)
-	p.b.says(t, "k", v1)
+	p.b.expect(t, "k", v1)
 }

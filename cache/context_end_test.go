@@ -40,12 +40,12 @@ func TestContext_CancellationAtAnyPoint(t *testing.T) {
 		},
 	}
 	for name, call := range calls {
-		for _, known := range []bool{true, false} { // whether the epoch of the cache is
+		for _, known := range []bool{true, false} { // whether the cache's epoch is known
 			t.Run(fmt.Sprintf("%s/%v", name, known), func(t *testing.T) {
 				t.Parallel()
 				w := newWorld(t)
 				i := w.instance(t, func(s *setup) {
-					s.config.Heartbeat = rareBeat
+					s.config.Heartbeat = slowHeartbeat
 					s.loader = func(_ context.Context, keys []string) (map[string]string, error) {
 						rows := map[string]string{}
 						for _, key := range keys {
@@ -55,18 +55,18 @@ func TestContext_CancellationAtAnyPoint(t *testing.T) {
 					}
 				})
 				i.awaitLive(t)
-				mustDo(t, call(t.Context(), i, "warm-up")) // else calls that come later look less often
+				mustDo(t, call(t.Context(), i, "warm-up")) // otherwise later calls would check the context less often
 				looks := redistest.AtEachEnd(t, func(ctx context.Context, n int) {
-					i.client.Idle(t) // what the call before has begun in the background
+					i.client.Idle(t) // wait for the previous call's background work
 					if !known {
 						i.client.MissAnything()
 					}
 					if err := call(ctx, i, fmt.Sprint("k", n)); err != nil && !errors.Is(err, context.Canceled) {
-						t.Errorf("an end at look %d: %v", n, err)
+						t.Errorf("canceled at check %d: %v", n, err)
 					}
 				})
 				if looks == 0 {
-					t.Error("the call never looks at its context")
+					t.Error("the call never checks its context")
 				}
 				i.client.Idle(t)
 				i.mustGet(t, "k1", v0)
