@@ -16,7 +16,7 @@ import (
 	"github.com/go-nearside/nearside/invalidation"
 )
 
-// listener keeps what a bus told it.
+// listener records the calls of a handler.
 type listener struct {
 	mu     sync.Mutex
 	keys   []string
@@ -44,11 +44,11 @@ func listen(t *testing.T, bus *invalidation.Bus, name string) *listener {
 	return l
 }
 
-// await returns when what was told satisfies ok.
+// await waits until the recorded calls satisfy ok.
 func (l *listener) await(t *testing.T, what string, ok func(keys, gaps []string) bool) {
 	t.Helper()
 	deadline := time.After(15 * time.Second)
-	again := time.NewTicker(5 * time.Millisecond) // what ok looks at beside may change without a word to the handler
+	again := time.NewTicker(5 * time.Millisecond) // ok may also depend on state that changes without a call
 	defer again.Stop()
 	for {
 		l.mu.Lock()
@@ -87,7 +87,7 @@ func TestPublish_ReachesOnlyOtherBuses(t *testing.T) {
 	a, b := openBus(t, server.Client(t), namespace), openBus(t, server.Client(t), namespace)
 	la, lb := listen(t, a, "user"), listen(t, b, "user")
 	other := listen(t, b, "order")
-	la.await(t, "the subscription of a", func(_, _ []string) bool { return a.Live() }) // of which a handler that comes later is not told
+	la.await(t, "the subscription of a", func(_, _ []string) bool { return a.Live() }) // later handlers do not see this gap
 	lb.await(t, "the subscription of b", func(_, _ []string) bool { return b.Live() })
 	if err := a.Publish(context.Background(), "user", "1", "", "\x00"); err != nil {
 		t.Fatal(err)
@@ -96,7 +96,7 @@ func TestPublish_ReachesOnlyOtherBuses(t *testing.T) {
 	if err := b.Publish(context.Background(), "user", "2"); err != nil {
 		t.Fatal(err)
 	}
-	la.await(t, "the answer, and nothing of one's own", func(keys, _ []string) bool { return slices.Equal(keys, []string{"2"}) })
+	la.await(t, "the reply, but not its own message", func(keys, _ []string) bool { return slices.Equal(keys, []string{"2"}) })
 	if len(other.keys) > 0 {
 		t.Errorf("another name got %v", other.keys)
 	}
@@ -125,7 +125,7 @@ func TestGap_DetectedWithinSilenceTimeout(t *testing.T) {
 		end   func()
 	}{
 		{"killed by the server", "error", func() { server.KillClients(t, "pubsub") }, func() {}},
-		{"cut on the way", "error", func() { proxy.Cut() }, func() {}},
+		{"cut by the network", "error", func() { proxy.Cut() }, func() {}},
 		{"a black hole", "silence", proxy.BlackHole, func() { proxy.Heal() }},
 		{"frozen", "silence", func() { proxy.Freeze(redistest.ToClient) }, proxy.Thaw},
 		{"a stopped server", "silence", func() { server.Pause(t) }, func() { server.Resume(t) }},
@@ -163,16 +163,16 @@ func TestBus_HandlesMalformedNewerAndMissingMessages(t *testing.T) {
 		}
 	}
 	publish("what is this?")
-	l.await(t, "a strange message that is counted", func(_, gaps []string) bool { return bus.Health().Malformed == 1 })
+	l.await(t, "a malformed message is counted", func(_, gaps []string) bool { return bus.Health().Malformed == 1 })
 	publish("\x9fNB2 from the next release")
 	l.await(t, "a message of a newer release is a gap", func(_, gaps []string) bool { return slices.Contains(gaps, invalidation.CauseNewer) })
-	first := bus.Health().LastBeat // in the first heartbeat of a subscription, numbers are of before
+	first := bus.Health().LastBeat // announcements in the first heartbeat are treated as old
 	l.await(t, "another heartbeat", func(_, _ []string) bool { return bus.Health().LastBeat.Sub(first) > 100*time.Millisecond })
 	publish(invalidation.Forge())
 	l.await(t, "a missing number is a gap", func(_, gaps []string) bool { return slices.Contains(gaps, invalidation.CauseMissing) })
 	h := bus.Health()
 	if !h.Live || h.Gaps[invalidation.CauseMissing] != 1 || h.Gaps[invalidation.CauseSubscribed] != 1 || h.Problem != nil {
-		t.Errorf("%+v; the connection itself was never in doubt", h)
+		t.Errorf("%+v; want no connection gap", h)
 	}
 	l.await(t, "a heartbeat", func(_, _ []string) bool { return !bus.Health().LastBeat.IsZero() && bus.Health().Lag > 0 })
 }
@@ -207,7 +207,7 @@ func TestBus_ReportsMissingPermissions(t *testing.T) {
 		return strings.Contains(log.String(), "&nearside:b:* ~nearside:b:*") && bus.Health().Problem != nil
 	})
 	if bus.Live() {
-		t.Error("a bus without rights says that it hears")
+		t.Error("a bus without permissions is live")
 	}
 }
 
@@ -215,7 +215,7 @@ func TestBus_RejectsInvalidArguments(t *testing.T) {
 	rdb := redistest.Shared(t).Client(t)
 	var none *redis.Client
 	if _, err := invalidation.Open(none, invalidation.Config{}); err == nil {
-		t.Error("a nil client was taken")
+		t.Error("a nil client was accepted")
 	}
 	for _, config := range []invalidation.Config{
 		{Heartbeat: time.Millisecond}, {Heartbeat: -1}, {Silence: time.Millisecond}, {Budget: -1},
@@ -226,7 +226,7 @@ func TestBus_RejectsInvalidArguments(t *testing.T) {
 	}
 	bus := openBus(t, rdb, redistest.Shared(t).Prefix(t))
 	if err := bus.Publish(t.Context(), "user", strings.Repeat("x", 64<<10)); err == nil {
-		t.Error("a key that fits into no message was taken")
+		t.Error("an oversized key was accepted")
 	}
 }
 
@@ -263,13 +263,13 @@ func TestBus_HeartbeatCostIsLinear(t *testing.T) {
 // database number, which is part of the channel's name.
 func TestBus_NotLiveWithHiddenDatabase(t *testing.T) {
 	server := redistest.Shared(t)
-	for number, hears := range map[int]bool{0: true, 1: false} {
+	for number, live := range map[int]bool{0: true, 1: false} {
 		rdb := server.Client(t, func(o *redis.Options) { o.DB = number })
 		bus := openBus(t, struct{ redis.UniversalClient }{rdb}, server.Prefix(t))
 		l := listen(t, bus, "user")
-		l.await(t, "it has looked, and subscribed", func(_, gaps []string) bool {
+		l.await(t, "the database is checked and the bus has subscribed", func(_, gaps []string) bool {
 			h := bus.Health()
-			return !h.LastBeat.IsZero() && bus.Live() == hears && (h.Problem == nil) == hears
+			return !h.LastBeat.IsZero() && bus.Live() == live && (h.Problem == nil) == live
 		})
 	}
 }
@@ -285,7 +285,7 @@ func TestGap_ReportedOnClose(t *testing.T) {
 		}
 	}
 	if n := len(l.gaps); n == 0 || l.gaps[n-1] != invalidation.CauseClosed || bus.Health().Gaps[invalidation.CauseClosed] != 1 {
-		t.Errorf("gaps %v; want the last one, once, for the close", l.gaps)
+		t.Errorf("gaps %v; want exactly one final gap from Close", l.gaps)
 	}
 	if h := bus.Health(); h.Live || bus.Live() || time.Since(h.Since) > time.Minute {
 		t.Errorf("%+v after Close", h)
@@ -309,7 +309,7 @@ func TestPublish_CanceledCallCausesNoGap(t *testing.T) {
 	namespace := server.Prefix(t)
 	a, b := openBus(t, server.Client(t), namespace), openBus(t, server.Client(t), namespace)
 	l := listen(t, b, "user")
-	l.await(t, "both hear", func(_, _ []string) bool { return a.Live() && b.Live() })
+	l.await(t, "both buses are live", func(_, _ []string) bool { return a.Live() && b.Live() })
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	if err := a.Publish(ended, "user", "1"); !errors.Is(err, context.Canceled) {
@@ -319,7 +319,7 @@ func TestPublish_CanceledCallCausesNoGap(t *testing.T) {
 		t.Fatal(err)
 	}
 	from := b.Health().LastBeat
-	l.await(t, "the other message, and time for a to tell its number", func(keys, _ []string) bool {
+	l.await(t, "the second message and its announcement", func(keys, _ []string) bool {
 		return slices.Equal(keys, []string{"2"}) && b.Health().LastBeat.Sub(from) > 200*time.Millisecond
 	})
 	if n := b.Health().Gaps[invalidation.CauseMissing]; n != 0 {

@@ -20,11 +20,11 @@ func TestPublish_CanceledAtAnyPoint(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			looks := redistest.AtEachEnd(t, func(ctx context.Context, n int) {
 				if err := call(ctx); err != nil && !errors.Is(err, context.Canceled) {
-					t.Errorf("an end at look %d: %v", n, err)
+					t.Errorf("canceled at check %d: %v", n, err)
 				}
 			})
 			if looks == 0 {
-				t.Error("the call never looks at its context")
+				t.Error("the call never checks its context")
 			}
 		})
 	}

@@ -12,16 +12,17 @@ import (
 	"github.com/go-nearside/nearside/invalidation"
 )
 
-// prices is near data of one's own: a map before something slow, which other processes change too.
+// prices is an in-memory map in front of a slow source that other processes also modify.
 type prices struct {
 	bus *invalidation.Bus
 
 	mu     sync.Mutex
 	near   map[string]int
-	change int // how often anything was forgotten
+	change int // counts invalidations
 }
 
-// get returns a price, and keeps it if nothing was forgotten while it was read, and if the bus hears.
+// get returns a price. It caches the price only if the bus is live and no invalidation arrived during the
+// read.
 func (p *prices) get(key string, read func(string) int) int {
 	p.mu.Lock()
 	price, ok := p.near[key]
@@ -49,7 +50,7 @@ func (p *prices) forget(keys []string) {
 	}
 }
 
-// forgetAll drops all.
+// forgetAll drops all prices.
 func (p *prices) forgetAll(string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -57,14 +58,14 @@ func (p *prices) forgetAll(string) {
 	clear(p.near)
 }
 
-// changed is called after a price was changed: this process forgets it by itself, the others are told.
+// changed drops a price locally and notifies the other processes. Call it after the change.
 func (p *prices) changed(ctx context.Context, key string) error {
 	p.forget([]string{key})
 	return p.bus.Publish(ctx, "prices", key)
 }
 
 func Example() {
-	server, err := miniredis.Run() // yours is a real one
+	server, err := miniredis.Run() // in a service: your Redis
 	if err != nil {
 		fmt.Println(err)
 		return
@@ -91,7 +92,7 @@ func Example() {
 	// 4
 }
 
-// exampleBus is a bus on a Redis of its own. Nobody else speaks on it.
+// exampleBus returns a bus on a private Redis.
 func exampleBus() (bus *invalidation.Bus, end func()) {
 	server, err := miniredis.Run()
 	if err != nil {
@@ -128,7 +129,7 @@ func ExampleHandler() {
 		All: forgetAll,                          // all keys changed
 		Gap: func(cause string) { forgetAll() }, // messages may have been missed
 	})
-	stop() // it is called no more
+	stop() // no further calls
 	fmt.Println(len(near))
 	// Output: 1
 }

@@ -1,6 +1,6 @@
 package invalidation
 
-// Forge makes the payload of a message of another publisher, that tells of numbers it never sent.
+// Forge returns an announcement from another publisher for messages that were never sent.
 func Forge() string {
 	m := message{kind: lastMessage, from: newPublisher(), number: 3, first: 1}
 	return string(m.append(nil))

@@ -41,7 +41,7 @@ func TestMessage_RejectsMalformedInput(t *testing.T) {
 	}
 }
 
-// FuzzParseMessage: the parser never panics, and what it takes is written back as the same bytes.
+// FuzzParseMessage checks that the parser never panics, and that accepted input round-trips.
 func FuzzParseMessage(f *testing.F) {
 	m := message{kind: keysMessage, name: "user", keys: []string{"a", "b"}}
 	f.Add(string(m.append(nil)))
@@ -62,73 +62,73 @@ func TestInbox_DetectsMissingMessagesInAnyOrder(t *testing.T) {
 		return &message{kind: lastMessage, from: from, number: n, first: first}
 	}
 	for _, test := range []struct {
-		name string
-		came []uint64
-		last *message
-		want bool
+		name    string
+		arrived []uint64
+		last    *message
+		want    bool
 	}{
 		{"all in order", []uint64{1, 2, 3}, last(3, 1), false},
 		{"all out of order", []uint64{3, 1, 2}, last(3, 1), false},
-		{"more than was told", []uint64{1, 2, 3, 4}, last(3, 1), false},
+		{"more than announced", []uint64{1, 2, 3, 4}, last(3, 1), false},
 		{"one missing in the middle", []uint64{1, 3}, last(3, 1), true},
 		{"the first missing", []uint64{2, 3}, last(3, 1), true},
 		{"the last missing", []uint64{1, 2}, last(3, 1), true},
 		{"all missing", nil, last(3, 1), true},
 		{"a burst that began later", []uint64{8, 9}, last(9, 8), false},
 	} {
-		in := newInbox(-time.Hour) // not young
-		for _, n := range test.came {
+		in := newInbox(-time.Hour) // past the grace period
+		for _, n := range test.arrived {
 			in.receive(from, n, now)
 		}
 		if got := in.missing(test.last, now); got != test.want {
 			t.Errorf("%s: missing is %v, want %v", test.name, got, test.want)
 		}
 		if in.missing(test.last, now) {
-			t.Errorf("%s: what was reported once is reported again", test.name)
+			t.Errorf("%s: a missing number was reported twice", test.name)
 		}
 	}
 }
 
 func TestOutbox_AnnouncesCompletedMessagesTwice(t *testing.T) {
 	o := newOutbox()
-	tell := func(want, wantFirst uint64) {
+	expect := func(want, wantFirst uint64) {
 		t.Helper()
 		l := o.announce()
 		if l.number != want || want > 0 && l.first != wantFirst {
-			t.Errorf("tells %+v, want %d from %d", l, want, wantFirst)
+			t.Errorf("announced %+v, want %d from %d", l, want, wantFirst)
 		}
 		if l.number > 0 {
 			o.announced(l)
 		}
 	}
-	tell(0, 0) // silent while there is nothing
+	expect(0, 0) // nothing to announce
 	a, b := o.next(), o.next()
 	o.done(b, false)
-	tell(0, 0) // a is on its way
+	expect(0, 0) // a is in transit
 	o.done(a, false)
-	tell(0, 0) // a heartbeat for both to arrive
-	tell(2, 1)
-	tell(2, 1) // once more
-	tell(0, 0)
+	expect(0, 0) // one heartbeat for both to arrive
+	expect(2, 1)
+	expect(2, 1) // repeated once
+	expect(0, 0)
 	c := o.next()
 	o.done(c, false)
-	tell(0, 0)
+	expect(0, 0)
 	if l := o.announce(); l.number != 3 || l.first != 3 {
 		t.Errorf("tells %+v", l)
 	}
-	tell(3, 3) // what was not told is said again
-	tell(3, 3)
-	tell(0, 0)
+	expect(3, 3) // a failed announcement is repeated
+	expect(3, 3)
+	expect(0, 0)
 	o.done(o.next(), true)
 	if l := o.announce(); len(l.skipped) != 1 || l.skipped[0] != 4 || l.number != 0 {
-		t.Errorf("tells %+v, want that 4 is void", l)
+		t.Errorf("announced %+v, want 4 skipped", l)
 	}
 	if l := o.announceAll(); l.number != 4 || len(l.skipped) != 1 {
-		t.Errorf("tells %+v in the end", l)
+		t.Errorf("final announcement: %+v", l)
 	}
-	tell(4, 4)
+	expect(4, 4)
 	if l := o.announce(); len(l.skipped) != 0 {
-		t.Errorf("tells %+v again", l)
+		t.Errorf("announced %+v again", l)
 	}
 }
 
@@ -140,7 +140,7 @@ func TestInbox_IgnoresMessagesBeforeSubscription(t *testing.T) {
 	in := newInbox(time.Hour)
 	in.receive(from, 9, now)
 	if in.missing(&message{kind: lastMessage, from: from, number: 7, first: 1}, now) {
-		t.Error("what was published before the subscription is missing")
+		t.Error("messages from before the subscription were reported missing")
 	}
 	if in.missing(&message{kind: lastMessage, from: from, number: 8, first: 1}, now) == false {
 		t.Error("8 is not missing")

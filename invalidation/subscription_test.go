@@ -35,9 +35,9 @@ func TestHandler_BlockingDoesNotDelayOthers(t *testing.T) {
 		}
 	}
 	<-blocked
-	l.await(t, "the message beside a handler that blocks", func(keys, _ []string) bool { return slices.Contains(keys, "2") })
+	l.await(t, "a message while another handler blocks", func(keys, _ []string) bool { return slices.Contains(keys, "2") })
 	proxy.BlackHole()
-	l.await(t, "a gap beside a handler that blocks", func(_, gaps []string) bool {
+	l.await(t, "a gap while another handler blocks", func(_, gaps []string) bool {
 		return !bus.Live() && slices.Contains(gaps, invalidation.CauseSilence)
 	})
 	proxy.Heal()
@@ -52,21 +52,21 @@ func TestHandler_OverflowCausesOwnGap(t *testing.T) {
 	bus, other := openBus(t, server.Client(t), namespace), openBus(t, server.Client(t), namespace)
 	l := listen(t, bus, "order")
 	begun, release, gaps := make(chan struct{}, 1), make(chan struct{}), make(chan string, 10)
-	heard := make(chan []string, 2048)
+	received := make(chan []string, 2048)
 	bus.Subscribe("user", invalidation.Handler{
 		Keys: func(keys []string) {
 			select {
 			case begun <- struct{}{}:
 				<-release
 			default:
-				heard <- keys
+				received <- keys
 			}
 		},
 		Gap: func(cause string) { gaps <- cause },
 	})
 	l.await(t, "two live buses", func(_, _ []string) bool { return bus.Live() && other.Live() })
 	before := bus.Health().Received
-	const many = 1100 // more than wait for one handler
+	const many = 1100 // more than a handler's queue holds
 	for i := range many {
 		if err := other.Publish(t.Context(), "user", fmt.Sprint(i)); err != nil {
 			t.Fatal(err)
@@ -89,9 +89,9 @@ func TestHandler_OverflowCausesOwnGap(t *testing.T) {
 	}
 	for keys := []string(nil); !slices.Equal(keys, []string{"last"}); {
 		select {
-		case keys = <-heard:
+		case keys = <-received:
 		case <-time.After(15 * time.Second):
-			t.Fatal("the last message was not heard")
+			t.Fatal("the last message was not received")
 		}
 	}
 	if slices.Contains(l.gaps, invalidation.CauseSlow) {
@@ -110,7 +110,7 @@ func TestHandler_MayPanicOrCallBus(t *testing.T) {
 	bus.Subscribe("user", invalidation.Handler{
 		Keys: func(keys []string) {
 			if keys[0] == "panic" {
-				panic("a fault of the user's")
+				panic("a bug in the handler")
 			}
 			bus.Subscribe("more", invalidation.Handler{})()
 			published <- bus.Publish(t.Context(), "answer", keys...)
@@ -124,7 +124,7 @@ func TestHandler_MayPanicOrCallBus(t *testing.T) {
 		}
 	}
 	answers.await(t, "the answer of the handler", func(keys, _ []string) bool { return slices.Contains(keys, "k") })
-	if err := <-published; err != nil { // Redis tells the subscribers before it answers the publisher
+	if err := <-published; err != nil { // Redis notifies subscribers before it replies to the publisher
 		t.Error(err)
 	}
 	for cause := ""; cause != invalidation.CausePanic; {

@@ -11,7 +11,7 @@ import (
 	"github.com/go-nearside/nearside/lock"
 )
 
-// BenchmarkLock takes a free lock and gives it back, beside what people write by hand.
+// BenchmarkLock compares an uncontended acquire and release with a hand-written lock.
 func BenchmarkLock(b *testing.B) {
 	rdb := redistest.Shared(b).Client(b)
 	b.Run("nearside", func(b *testing.B) {

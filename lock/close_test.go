@@ -47,7 +47,7 @@ func TestClose_DuringAcquireLeavesNoLock(t *testing.T) {
 		mustNil(t, l.Close())
 		is(t, <-errs, lock.ErrClosed)
 		if server.Admin().Exists(t.Context(), key).Val() != 0 {
-			t.Fatal("the lock is taken by nobody")
+			t.Fatal("the lock is orphaned")
 		}
 	}
 }
@@ -83,10 +83,10 @@ func TestFlight_LaterCallRunsAgain(t *testing.T) {
 	}
 }
 
-// panicky is a result that cannot be sent to other processes.
+// panicky is a result whose encoding panics.
 type panicky struct{ N int }
 
-func (panicky) MarshalJSON() ([]byte, error) { panic("a fault of the user's") }
+func (panicky) MarshalJSON() ([]byte, error) { panic("a bug in user code") }
 
 func TestFlight_SurvivesCodecPanicAndLostLock(t *testing.T) {
 	server := redistest.Start(t)
@@ -98,7 +98,7 @@ func TestFlight_SurvivesCodecPanicAndLostLock(t *testing.T) {
 	if !errors.As(err, &panicked) {
 		t.Errorf("got %v, want the panic of the codec", err)
 	}
-	// A lock that ends while the function runs keeps nobody from its result.
+	// The result is returned even if the lock expires while the function runs.
 	short := newFlight(t, newLocker(t, server.Client(t), lock.Options{TTL: 100 * time.Millisecond, RenewEvery: lock.Off}))
 	v, err := short.Do(t.Context(), "report", func(ctx context.Context) (report, error) {
 		time.Sleep(300 * time.Millisecond)
@@ -161,7 +161,7 @@ func TestWait_QueuedWaiterReportsOutage(t *testing.T) {
 	redistest.Eventually(t, "the first one waits", func() bool { return l.Stats().Waiting == 1 })
 	_, err := l.Acquire(withTimeout(t, 300*time.Millisecond), "job")
 	if is(t, err, lock.ErrUnknown); errors.Is(err, lock.ErrBusy) {
-		t.Errorf("nobody has the lock: %v", err)
+		t.Errorf("the lock is not held, but got: %v", err)
 	}
 	is(t, <-first, lock.ErrUnknown)
 }
@@ -174,7 +174,7 @@ func TestAcquire_LateCommandTakesNoLock(t *testing.T) {
 	b := newLocker(t, server.Client(t), lock.Options{})
 	mustRelease(t, mustAcquire(t, a, "warm"))
 	lease := mustAcquire(t, b, "job")
-	proxy.DelayMatching("\r\n5000\r\n", 800*time.Millisecond) // its TTL is in what takes locks alone
+	proxy.DelayMatching("\r\n5000\r\n", 800*time.Millisecond) // only the acquire contains this TTL
 	_, err := a.TryAcquire(t.Context(), "job")
 	is(t, err, lock.ErrUnknown)
 	redistest.Eventually(t, "the background release overtakes the acquire", func() bool { return a.Releasing() == 0 })
@@ -203,7 +203,7 @@ func TestWait_AcquiresAfterOutage(t *testing.T) {
 			mustNil(t, lease.Release(t.Context()))
 		})
 	}
-	time.Sleep(2 * time.Second) // some tries of each
+	time.Sleep(2 * time.Second) // several attempts by each waiter
 	server.Resume(t)
 	began := time.Now()
 	all.Wait()

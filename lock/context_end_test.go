@@ -40,12 +40,12 @@ func TestContext_CanceledAtAnyPoint(t *testing.T) {
 			looks := redistest.AtEachEnd(t, func(ctx context.Context, n int) {
 				job := fmt.Sprint(name, n)
 				if err := call(ctx, job); err != nil && !errors.Is(err, context.Canceled) {
-					t.Errorf("an end at look %d: %v", n, err)
+					t.Errorf("canceled at check %d: %v", n, err)
 				}
 				mustRelease(t, mustAcquire(t, l, job))
 			})
 			if looks == 0 {
-				t.Error("the call never looks at its context")
+				t.Error("the call never checks its context")
 			}
 		})
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/go-nearside/nearside/lock"
 )
 
-// connect gives the examples a Redis.
+// connect starts a Redis for an example.
 func connect() (rdb *redis.Client, end func()) {
 	server, err := miniredis.Run()
 	if err != nil {
@@ -229,7 +229,7 @@ func ExampleLostError() {
 		panic(err)
 	}
 
-	rdb.FlushAll(context.Background()) // somebody empties Redis
+	rdb.FlushAll(context.Background()) // simulate data loss
 	<-lease.Context().Done()
 	var lost *lock.LostError
 	if err := context.Cause(lease.Context()); errors.As(err, &lost) {

@@ -2,7 +2,7 @@ package lock
 
 import "time"
 
-// Keys returns where a lock is stored.
+// Keys returns the keys and the channel of a lock.
 func (l *Locker) Keys(name string) (lock, fence, channel string) {
 	p, err := l.spec("", name)
 	if err != nil {
@@ -11,13 +11,13 @@ func (l *Locker) Keys(name string) (lock, fence, channel string) {
 	return p.lock, p.fence, l.channel
 }
 
-// Suspend lets the machine have been suspended for d, as far as leases can tell.
+// Suspend makes leases behave as if the machine had been suspended for d.
 func (l *Locker) Suspend(d time.Duration) { l.suspended.Add(int64(d)) }
 
-// Releasing returns how many releases go on in the background.
+// Releasing returns the number of pending background releases.
 func (l *Locker) Releasing() int { return int(l.stats.releasing.Load()) }
 
-// Waiting returns how many callers of this process wait for a function.
+// Waiting returns the number of local callers that wait for a flight.
 func (f *Flight[T]) Waiting() (n int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -27,7 +27,7 @@ func (f *Flight[T]) Waiting() (n int) {
 	return n
 }
 
-// OnceKeys is Keys for the work of Once.
+// OnceKeys is like Keys for a job.
 func (l *Locker) OnceKeys(name string) (lock, memory, result string) {
 	p, err := l.spec("", name)
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/go-nearside/nearside/lock"
 )
 
-// Faults between a holder and its Redis.
+// Tests of faults between a holder and Redis.
 
 func through(p *redistest.Proxy) func(*redis.Options) {
 	return func(o *redis.Options) { o.Addr = p.Addr() }
@@ -30,7 +30,7 @@ func TestAcquire_RetryAfterLostReplyKeepsLock(t *testing.T) {
 			server := redistest.Shared(t)
 			proxy := redistest.NewProxy(t, server.Addr())
 			l := newLocker(t, server.Client(t, through(proxy)), lock.Options{})
-			mustRelease(t, mustAcquire(t, l, "warm")) // so that the script is known
+			mustRelease(t, mustAcquire(t, l, "warm")) // loads the scripts
 			proxy.DropReply(1, "evalsha", keepOpen)
 			lease, err := l.TryAcquire(t.Context(), "job")
 			if err != nil {
@@ -38,7 +38,7 @@ func TestAcquire_RetryAfterLostReplyKeepsLock(t *testing.T) {
 			}
 			_, fence, _ := l.Keys("job")
 			if got := server.Admin().Get(t.Context(), fence).Val(); len(got) < 16 || got[:16] != fmt.Sprint(lease.Fence()) {
-				t.Errorf("the lease has the fence %d, and Redis remembers %q", lease.Fence(), got)
+				t.Errorf("the lease has fence %d, but Redis has %q", lease.Fence(), got)
 			}
 			mustRelease(t, lease)
 		})
@@ -74,7 +74,7 @@ func TestAcquire_TimedOutAttemptIsReleased(t *testing.T) {
 				t.Fatal(err)
 			}
 			mustRelease(t, lease)
-			redistest.Eventually(t, "nothing is released any more", func() bool { return a.Releasing() == 0 })
+			redistest.Eventually(t, "no release is pending", func() bool { return a.Releasing() == 0 })
 		})
 	}
 }
@@ -91,14 +91,14 @@ func TestAcquire_RefusedConnectionHasKnownOutcome(t *testing.T) {
 	}
 	began := time.Now()
 	go func() { time.Sleep(100 * time.Millisecond); server.StartAgain(t) }()
-	mustRelease(t, mustAcquire(t, l, "job")) // who waits, waits for Redis too
+	mustRelease(t, mustAcquire(t, l, "job")) // a waiter also waits for Redis to recover
 	t.Logf("taken after %v", time.Since(began))
 }
 
 // TestRelease_WorksWithCanceledContext checks that Release does not depend on the request's context, so a
 // deferred release works after the request has ended. The end of the request does not end the lease either.
 func TestRelease_WorksWithCanceledContext(t *testing.T) {
-	type trace struct{} // a key of the request's values
+	type trace struct{} // a context key
 	l := newLocker(t, redistest.Shared(t).Client(t), lock.Options{TTL: 300 * time.Millisecond})
 	ctx, cancel := context.WithCancel(context.WithValue(t.Context(), trace{}, 7))
 	lease, err := l.Acquire(ctx, "job")
@@ -107,7 +107,7 @@ func TestRelease_WorksWithCanceledContext(t *testing.T) {
 	}
 	cancel()
 	if lease.Context().Value(trace{}) != 7 {
-		t.Error("the lease's context has not the values of the caller's")
+		t.Error("the lease's context lacks the caller's values")
 	}
 	time.Sleep(600 * time.Millisecond) // two TTLs
 	if err := lease.Err(); err != nil {
@@ -237,12 +237,12 @@ func TestAcquire_AbandonedCallLeavesNoLock(t *testing.T) {
 	close(failed)
 	t.Logf("%d of 1000 gave up", len(failed))
 	if len(failed) == 0 || len(failed) == 1000 {
-		t.Error("this shows nothing")
+		t.Error("no call gave up, so nothing was tested")
 	}
 	for name := range failed {
 		key, _, _ := l.Keys(name)
 		if !redistest.Within(time.Second, func() bool { return server.Admin().Exists(t.Context(), key).Val() == 0 }) {
-			t.Errorf("%s is locked by nobody", name)
+			t.Errorf("%s is orphaned", name)
 		}
 	}
 }
@@ -282,16 +282,16 @@ func TestLease_EndsBeforeNextOwnerAcquires(t *testing.T) {
 			select {
 			case <-lease.Context().Done():
 			case <-time.After(10 * time.Second):
-				t.Fatal("the holder was not told")
+				t.Fatal("the holder was not notified")
 			}
-			told := time.Now()
+			notified := time.Now()
 			lostBy(t, context.Cause(lease.Context()), fault.reason)
 			if name != "deleted by hand" {
 				if at := <-taken; at.Before(lease.ValidUntil()) {
 					t.Errorf("the next owner had the lock %v before the first one's ended", lease.ValidUntil().Sub(at))
 				}
-				if late := told.Sub(lease.ValidUntil()); late > 100*time.Millisecond {
-					t.Errorf("the holder was told %v late", late)
+				if late := notified.Sub(lease.ValidUntil()); late > 100*time.Millisecond {
+					t.Errorf("the holder was notified %v late", late)
 				}
 			}
 			proxy.Thaw()

@@ -104,7 +104,7 @@ func TestFence_SourceSuppliesTokens(t *testing.T) {
 	})
 }
 
-// strangeNames must not share a lock, nor break a script on a cluster.
+// strangeNames must neither collide nor break a script on a cluster.
 var strangeNames = []string{
 	"a", "{a}", "x{}y", "{", "}", "}{", "a{b}c{d}", "{}{z}", `{"id": 7, "tags": ["x"]}`, strings.Repeat("n", 1024), "a:b", "a%3Ab", "\x00\xff", "ä ö",
 	"a:fence", "{a}:fence",
@@ -134,7 +134,7 @@ func TestAcquire_AnyNameWorksOnCluster(t *testing.T) {
 			t.Errorf("%q: %v", name, err)
 			continue
 		}
-		defer mustRelease(t, lease) // all are held at once
+		defer mustRelease(t, lease) // all are held concurrently
 	}
 }
 
@@ -180,7 +180,7 @@ func TestLease_EndsWhenFailoverLosesLock(t *testing.T) {
 	select {
 	case <-old.Context().Done():
 	case <-time.After(options.TTL):
-		t.Error("the first holder was not told")
+		t.Error("the first holder was not notified")
 	}
 	lostBy(t, old.Err(), lock.ReasonTaken, lock.ReasonExpired)
 	mustRelease(t, next)

@@ -40,7 +40,7 @@ func TestFlight_RunsOnceAcrossProcesses(t *testing.T) {
 		flights, lockers = append(flights, newFlight(t, l)), append(lockers, l)
 	}
 	before := make([]uint64, processes)
-	others := func() (n int) { // how many processes have found the lock taken in this round
+	others := func() (n int) { // others counts the processes that found the lock busy in this round
 		for i, l := range lockers {
 			if l.Stats().Busy > before[i] {
 				n++
@@ -61,7 +61,7 @@ func TestFlight_RunsOnceAcrossProcesses(t *testing.T) {
 				all.Go(func() {
 					v, err := f.Do(t.Context(), name, func(context.Context) (report, error) {
 						runs.Add(1)
-						redistest.Eventually(t, "all others wait", func() bool { return others() >= processes-1 }) // who comes later runs it anew
+						redistest.Eventually(t, "all others wait", func() bool { return others() >= processes-1 }) // a later caller would run the function again
 						time.Sleep(load)
 						return report{7}, nil
 					})
@@ -114,7 +114,7 @@ func TestFlight_WaiterTakesOverAfterFailure(t *testing.T) {
 				}
 				second <- err
 			}()
-			time.Sleep(20 * time.Millisecond) // it waits by now, or comes later: both must work
+			time.Sleep(20 * time.Millisecond) // the other caller may be waiting or arrive later; both must work
 			close(release)
 			began := time.Now()
 			if err := <-first; err == nil || name == "error" && !errors.Is(err, failure) {
@@ -195,7 +195,7 @@ func TestFlight_EndsWithLastCaller(t *testing.T) {
 	is(t, <-errs, context.Canceled)
 	select {
 	case <-ended:
-		t.Error("it ended though somebody waits")
+		t.Error("it was canceled despite a waiter")
 	case <-time.After(50 * time.Millisecond):
 	}
 	leaveSecond()

@@ -14,15 +14,15 @@ import (
 	"github.com/go-nearside/nearside/lock"
 )
 
-// copier is a hook that remembers the calls that take a lock, to send them again later: as a network does
-// that loses its way.
+// copier is a hook that records acquire commands and resends them later, like a network that duplicates
+// packets.
 type copier struct {
 	mu   sync.Mutex
 	sent [][]any
 }
 
-// acquireArgs is how many arguments such a call has, and no other: evalsha, the script, 3, its keys, and
-// the five that acquire.lua lists.
+// acquireArgs identifies an acquire by its argument count: evalsha, the script, 3, its keys and the five in
+// acquire.lua.
 const acquireArgs = 11
 
 func (c *copier) DialHook(next redis.DialHook) redis.DialHook { return next }
@@ -57,8 +57,8 @@ func (c *copier) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Proce
 	}
 }
 
-// again sends all copies.
-func (c *copier) again(t *testing.T, admin *redis.Client) (n int) {
+// resend sends all recorded commands again.
+func (c *copier) resend(t *testing.T, admin *redis.Client) (n int) {
 	t.Helper()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -81,11 +81,11 @@ func TestAcquire_DelayedDuplicateTakesNoLock(t *testing.T) {
 	key, memory, _ := l.Keys("job")
 	free := func(when string) {
 		t.Helper()
-		if copies.again(t, server.Admin()) == 0 {
+		if copies.resend(t, server.Admin()) == 0 {
 			t.Fatal("nothing was sent")
 		}
 		if owner := server.Admin().Get(t.Context(), key).Val(); owner != "" {
-			t.Errorf("%s: the lock is taken by nobody: %s", when, owner)
+			t.Errorf("%s: the lock is orphaned: %s", when, owner)
 		}
 	}
 	mustRelease(t, mustAcquire(t, l, "job"))
@@ -103,7 +103,7 @@ func TestAcquire_DelayedDuplicateTakesNoLock(t *testing.T) {
 		}
 		copies.sent[i][acquireArgs-1] = sent - 11e6
 	}
-	free("after it was forgotten")
+	free("after its records expired")
 }
 
 // TestRelease_RecordsExpire checks that the records of a released lock expire after ten seconds.

@@ -27,7 +27,7 @@ func TestLease_Lifecycle(t *testing.T) {
 		is(t, err, lock.ErrBusy)
 	}
 	mustRelease(t, lease)
-	mustRelease(t, lease) // once more is the same
+	mustRelease(t, lease) // Release is idempotent
 	is(t, lease.Err(), lock.ErrReleased)
 	is(t, context.Cause(lease.Context()), lock.ErrReleased)
 	next, err := b.TryAcquire(t.Context(), "job")
@@ -51,7 +51,7 @@ func TestLease_ValidityCountsFromRequest(t *testing.T) {
 	proxy.Delay(redistest.ToClient, 200*time.Millisecond)
 	began := time.Now()
 	lease := mustAcquire(t, l, "job")
-	if until := lease.ValidUntil().Sub(began); until > ttl+100*time.Millisecond { // an answer that is late is asked for again, soon
+	if until := lease.ValidUntil().Sub(began); until > ttl+100*time.Millisecond { // a late reply causes a prompt retry
 		t.Errorf("valid for %v after the call, with a TTL of %v", until, ttl)
 	}
 	mustRelease(t, lease)

@@ -31,11 +31,11 @@ func TestMain(m *testing.M) {
 
 var namespaces sync.Map // by test
 
-// newLocker makes a locker that is closed when the test ends.
+// newLocker returns a locker that is closed when the test ends.
 func newLocker(t testing.TB, rdb redis.UniversalClient, options lock.Options) *lock.Locker {
 	t.Helper()
 	if options.Namespace == "" {
-		name, _ := namespaces.LoadOrStore(t, fmt.Sprint(t.Name(), time.Now().UnixNano())) // another one for each run
+		name, _ := namespaces.LoadOrStore(t, fmt.Sprint(t.Name(), time.Now().UnixNano())) // unique for each run
 		options.Namespace = name.(string)
 	}
 	if options.Logger == nil {
@@ -86,7 +86,7 @@ func is(t testing.TB, err, want error) {
 	}
 }
 
-// lostBy checks that an error says that a lease was lost, and why.
+// lostBy checks that err is a LostError with one of the reasons.
 func lostBy(t testing.TB, err error, want ...lock.Reason) {
 	t.Helper()
 	var lost *lock.LostError
@@ -99,10 +99,10 @@ func lostBy(t testing.TB, err error, want ...lock.Reason) {
 			return
 		}
 	}
-	t.Errorf("lost since it is %s, want %v", lost.Reason, want)
+	t.Errorf("lost with reason %s, want %v", lost.Reason, want)
 }
 
-// dialTo dials what address says at the time.
+// dialTo returns a dialer that connects to the current value of address.
 func dialTo(address *atomic.Value) func(context.Context, string, string) (net.Conn, error) {
 	return func(ctx context.Context, network, _ string) (net.Conn, error) {
 		var d net.Dialer
@@ -110,7 +110,7 @@ func dialTo(address *atomic.Value) func(context.Context, string, string) (net.Co
 	}
 }
 
-// awaitEnd waits until a lease has ended by itself.
+// awaitEnd waits until a lease ends without a release.
 func awaitEnd(t testing.TB, lease *lock.Lease) {
 	t.Helper()
 	select {

@@ -15,7 +15,7 @@ import (
 func TestFree_RemovesLockReportedByLook(t *testing.T) {
 	redlock, err := lock.NewRedlock([]redis.UniversalClient{
 		redistest.Start(t).Client(t), redistest.Start(t).Client(t), redistest.Start(t).Client(t),
-	}, lock.Options{TTL: 900 * time.Millisecond}) // younger servers have no vote
+	}, lock.Options{TTL: 900 * time.Millisecond}) // younger servers cannot vote
 	mustNil(t, err)
 	closeLater(t, redlock)
 	for name, l := range map[string]*lock.Locker{"one": newLocker(t, redistest.Shared(t).Client(t), lock.Options{TTL: 900 * time.Millisecond}), "redlock": redlock} {
@@ -65,7 +65,7 @@ func TestLease_TTLCanBeSetPerLock(t *testing.T) {
 	lostBy(t, short.Err(), lock.ReasonExpired)
 	mustRelease(t, long)
 	if _, err := l.AcquireTTL(t.Context(), "never", 0); err == nil {
-		t.Error("a TTL of 0 was taken")
+		t.Error("a TTL of 0 was accepted")
 	}
 }
 

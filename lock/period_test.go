@@ -109,8 +109,8 @@ func TestOncePer_SkipInspectAndReset(t *testing.T) {
 				}
 			}
 		}
-		_, err := l.OncePer(ctx, "job", period, func(_ context.Context, _ *lock.Lease, told lock.Period) error {
-			expect(true)(told == period, nil)
+		_, err := l.OncePer(ctx, "job", period, func(_ context.Context, _ *lock.Lease, notified lock.Period) error {
+			expect(true)(notified == period, nil)
 			_, err := l.TryOncePer(ctx, "job", period, succeed)
 			is(t, err, lock.ErrBusy)
 			return io.EOF

@@ -25,7 +25,7 @@ func TestPermissions_DocumentedSetSuffices(t *testing.T) {
 		args = append(args, word)
 	}
 	if !found || len(args) < 10 {
-		t.Fatalf("the documentation says %q", command)
+		t.Fatalf("unexpected documentation: %q", command)
 	}
 	server := redistest.Start(t)
 	if err := server.Admin().Do(t.Context(), args...).Err(); err != nil {

@@ -22,7 +22,7 @@ type servers struct {
 	proxies []*redistest.Proxy
 }
 
-// startServers returns when the servers have a vote for locks with this TTL.
+// startServers waits until the servers are old enough to vote on locks with this TTL.
 func startServers(t *testing.T, n int, ttl time.Duration) *servers {
 	t.Helper()
 	s := &servers{}
@@ -33,7 +33,7 @@ func startServers(t *testing.T, n int, ttl time.Duration) *servers {
 	}
 	l := s.locker(t, lock.Options{Namespace: "votes", TTL: ttl})
 	key, _, _ := l.Keys("warm")
-	redistest.Eventually(t, "all servers have a vote", func() bool {
+	redistest.Eventually(t, "all servers can vote", func() bool {
 		lease, err := l.TryAcquire(t.Context(), "warm")
 		if err != nil {
 			return false
@@ -95,7 +95,7 @@ func TestRedlock_SlowServerDelaysNoCall(t *testing.T) {
 		"black hole": func() func() { s.proxies[1].BlackHole(); return func() { s.proxies[1].Heal() } },
 	} {
 		t.Run(name, func(t *testing.T) {
-			redistest.Eventually(t, "all servers have heard of the last release", func() bool { return s.free(t, l, "job") })
+			redistest.Eventually(t, "all servers have received the last release", func() bool { return s.free(t, l, "job") })
 			end := fault()
 			began := time.Now()
 			lease, err := l.TryAcquire(t.Context(), "job")
@@ -153,17 +153,17 @@ func TestRedlock_RequiresMajority(t *testing.T) {
 func TestRedlock_SurvivesRollingRestart_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
-	const ttl = 2 * time.Second // a busy machine must not miss all renewals of it
+	const ttl = 2 * time.Second // long enough that a busy machine does not miss every renewal
 	s := startServers(t, 3, ttl)
 	a, b := s.locker(t, lock.Options{TTL: ttl}), s.locker(t, lock.Options{TTL: ttl})
 	lease := mustAcquire(t, a, "job")
 	key, _, _ := a.Keys("job")
-	has := func(node *redistest.Server) string { // the owner; the other one tries too, and can have a server for a moment
+	has := func(node *redistest.Server) string { // returns the owner; the contender may briefly hold a server
 		owner, _, _ := strings.Cut(node.Admin().Get(t.Context(), key).Val(), " ")
 		return owner
 	}
 	var owner string
-	for _, node := range s.nodes { // a majority is enough to acquire it, and one that loses a server then loses the lock
+	for _, node := range s.nodes { // otherwise a bare majority would lose the lock with its first restart
 		redistest.Eventually(t, "each server has the lock", func() bool { owner = has(node); return owner != "" })
 	}
 	ctx, stop := context.WithCancel(t.Context())
@@ -171,7 +171,7 @@ func TestRedlock_SurvivesRollingRestart_Long(t *testing.T) {
 	trying.Go(func() {
 		for ; ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
 			if second, err := b.TryAcquire(ctx, "job"); err == nil {
-				t.Errorf("a second owner holds the lock, with the fence %d after %d; the first one's says %v", second.Fence(), lease.Fence(), lease.Err())
+				t.Errorf("a second owner holds the lock with fence %d after %d; the first lease reports %v", second.Fence(), lease.Fence(), lease.Err())
 				_ = second.Release(ctx)
 				return
 			}

@@ -51,7 +51,7 @@ func TestRelease_BacklogCompletesAfterOutage(t *testing.T) {
 	for i := range leases {
 		key, _, _ := l.Keys(fmt.Sprint(i))
 		if server.Admin().Exists(t.Context(), key).Val() != 0 {
-			t.Fatalf("%d is held by nobody", i)
+			t.Fatalf("%d is orphaned", i)
 		}
 	}
 	if n := l.Stats().LeftBehind; n != 0 {

@@ -28,8 +28,8 @@ func TestRenewal_NeverRecreatesLock(t *testing.T) {
 	l := newLocker(t, server.Client(t), lock.Options{TTL: 200 * time.Millisecond, RenewEvery: 40 * time.Millisecond})
 	key, _, _ := l.Keys("job")
 	for name, meanwhile := range map[string]func(){
-		"nobody took it": func() {},
-		"somebody had it": func() {
+		"not reacquired": func() {},
+		"held by another owner in between": func() {
 			other := newLocker(t, server.Client(t), lock.Options{Namespace: "TestRenewal_NeverRecreatesLock"})
 			mustRelease(t, mustAcquire(t, other, "job"))
 		},
@@ -69,13 +69,13 @@ func TestAcquire_PermanentErrorFailsImmediately(t *testing.T) {
 	for _, name := range []string{"strange", "a set"} {
 		_, err := l.Acquire(withTimeout(t, 5*time.Second), name)
 		if is(t, err, lock.ErrUnavailable); errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("%v: it was waited for", err)
+			t.Errorf("%v: a permanent error was retried", err)
 		}
 	}
 	server.Admin().Do(t.Context(), "acl", "setuser", "app", "on", ">secret", "~*", "resetchannels", "+@all", "-evalsha")
 	poor := newLocker(t, server.Client(t, func(o *redis.Options) { o.Username, o.Password = "app", "secret" }), lock.Options{})
 	_, err := poor.Acquire(withTimeout(t, 5*time.Second), "job")
 	if is(t, err, lock.ErrUnavailable); errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("%v: it was waited for", err)
+		t.Errorf("%v: a permanent error was retried", err)
 	}
 }

@@ -25,13 +25,13 @@ import (
 	"github.com/go-nearside/nearside/lock"
 )
 
-// The safety of locks, seen from a resource: many processes hold a lock in turn, are stopped and
-// killed, and Redis fails.
+// These tests check safety from the resource's side, while contending processes are stopped and killed and
+// Redis fails.
 
-// The variables that make a copy of this test binary a worker.
+// These environment variables make a copy of the test binary run as a worker.
 const (
-	redisVariable    = "NEARSIDE_LOCK_REDIS"    // the kind of Redis, and its address
-	resourceVariable = "NEARSIDE_LOCK_RESOURCE" // the address of the resource: another Redis, which never fails
+	redisVariable    = "NEARSIDE_LOCK_REDIS"    // the topology and address of Redis
+	resourceVariable = "NEARSIDE_LOCK_RESOURCE" // the address of the resource, a second Redis without faults
 )
 
 const workerTTL = 300 * time.Millisecond
@@ -42,8 +42,8 @@ var guardedWrite = redis.NewScript(`
 	redis.call('SET', KEYS[1], ARGV[1])
 	return 1`)
 
-// work holds the lock again and again until in ends, and reports each hold: from, to, fence,
-// whether the lease was valid at the end, and whether the resource took the write.
+// work acquires the lock repeatedly until in is closed. For each hold it reports the start, end and fence,
+// whether the lease was still valid, and whether the resource accepted the write.
 func work(in io.Reader, out io.Writer) error {
 	kind, address, _ := strings.Cut(os.Getenv(redisVariable), " ")
 	rdb := redis.NewClient(&redis.Options{Addr: address})
@@ -75,21 +75,21 @@ func work(in io.Reader, out io.Writer) error {
 			return err
 		}
 		to := time.Now().UnixNano()
-		valid := lease.Err() == nil // so it was at to
+		valid := lease.Err() == nil // if valid now, it was also valid at to
 		_ = lease.Release(ctx)
 		fmt.Fprintln(out, from, to, lease.Fence(), valid, accepted)
 	}
 	return nil
 }
 
-// hold is what a worker reports.
+// hold is one report of a worker.
 type hold struct {
 	from, to        int64
 	fence           uint64
 	valid, accepted bool
 }
 
-// worker is a process that works.
+// worker is a child process that runs work.
 type worker struct {
 	cmd   *exec.Cmd
 	stdin io.Closer
@@ -115,7 +115,7 @@ func startWorker(t *testing.T, where, resource string, report func(hold)) *worke
 				report(h)
 			}
 		}
-		_ = cmd.Wait() // one that was killed says so
+		_ = cmd.Wait() // fails if it was killed
 	}()
 	return w
 }
@@ -148,8 +148,8 @@ func TestSafety_HoldsUnderFaults_Long(t *testing.T) {
 	})
 }
 
-// safety lets five processes hold a lock in turn, under faults, and checks what they report. After
-// a failover two may hold the lock for a while, so then only the fences must tell them apart.
+// safety runs five contending processes under faults, and checks their reports. After a failover, two may
+// hold the lock briefly, so only the order of fences is checked then.
 func safety(t *testing.T, where string, alone bool, faults []func()) {
 	resource := redistest.Shared(t)
 	resource.Admin().Del(t.Context(), "safety")
@@ -189,7 +189,7 @@ func safety(t *testing.T, where string, alone bool, faults []func()) {
 	}
 	slices.SortFunc(holds, func(a, b hold) int { return cmp.Compare(a.from, b.from) })
 	lost, refused := 0, 0
-	var last hold // the valid one that ended last
+	var last hold // the valid hold that ended last
 	for _, h := range holds {
 		if !h.valid {
 			lost++
@@ -227,7 +227,7 @@ func TestHistory_IsLinearizable(t *testing.T) {
 		who     int
 	}
 	model := porcupine.Model{
-		Init: func() any { return 0 }, // who holds the lock
+		Init: func() any { return 0 }, // the current holder
 		Step: func(state, input, output any) (bool, any) {
 			c, ok := input.(call), output.(bool)
 			switch {

@@ -36,12 +36,12 @@ func TestTelemetry_RecordsSpansAndCounts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	<-lost.Context().Done() // nobody renews it
+	<-lost.Context().Done() // it is not renewed
 	if err := lost.Release(ctx); !errors.As(err, new(*lock.LostError)) {
 		t.Error(err)
 	}
 	request.End()
-	redistest.Eventually(t, "the lost lock is told", func() bool { return len(r.Named("lock.hold")) == 2 })
+	redistest.Eventually(t, "the loss is recorded", func() bool { return len(r.Named("lock.hold")) == 2 })
 	acquired, held, worked := r.Named("lock.acquire"), r.Named("lock.hold"), r.Named("work")
 	if len(acquired) != 3 || len(held) != 2 || len(worked) != 1 {
 		t.Fatalf("%d spans of acquires, %d of holds", len(acquired), len(held))
@@ -55,7 +55,7 @@ func TestTelemetry_RecordsSpansAndCounts(t *testing.T) {
 		}
 	}
 	if held[0].Status.Code == codes.Error || held[1].Status.Code != codes.Error {
-		t.Errorf("a released lock says %v, and a lost one %v", held[0].Status, held[1].Status)
+		t.Errorf("a released lock reports %v, and a lost one %v", held[0].Status, held[1].Status)
 	}
 	if want := attribute.Int64(telemetry.Fence, int64(lease.Fence())); len(held[0].Attributes) == 0 || held[0].Attributes[0] != want {
 		t.Errorf("%v, want %v", held[0].Attributes, want)

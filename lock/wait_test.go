@@ -256,7 +256,7 @@ func TestDo_RunsOnlyWithLock(t *testing.T) {
 	func() {
 		defer func() {
 			if recover() != "oops" {
-				t.Error("the panic did not go on")
+				t.Error("the panic was not propagated")
 			}
 		}()
 		_ = b.Do(t.Context(), "job", func(context.Context, *lock.Lease) error { panic("oops") })
@@ -286,7 +286,7 @@ func TestDo_RunsOnlyWithLock(t *testing.T) {
 		return nil
 	}))
 	if err := b.Do(t.Context(), "job", nil); err == nil {
-		t.Error("no function was taken")
+		t.Error("a nil function was accepted")
 	}
 }
 
@@ -306,7 +306,7 @@ func TestClose_ReleasesHeldLocks(t *testing.T) {
 		var polite atomic.Int64
 		for i := range n {
 			lease := mustAcquire(t, old, fmt.Sprint(i))
-			if i%2 == 0 { // half of them end their work, the others do not listen
+			if i%2 == 0 { // half of the holders stop working, and the others ignore their context
 				go func() {
 					<-lease.Context().Done()
 					is(t, lease.Err(), lock.ErrClosed)
@@ -336,7 +336,7 @@ func TestClose_ReleasesHeldLocks(t *testing.T) {
 			mustRelease(t, lease)
 		}
 		if took := time.Since(began); took > time.Second || polite.Load() != n/2 {
-			t.Errorf("%d locks were free after %v; %d holders were told in time", n, took, polite.Load())
+			t.Errorf("%d locks were free after %v; %d holders were notified in time", n, took, polite.Load())
 		}
 		for _, acquire := range []func(context.Context, string) (*lock.Lease, error){old.Acquire, old.TryAcquire} {
 			_, err = acquire(t.Context(), "0")

@@ -26,7 +26,7 @@ func TestPeek_WritesNothing(t *testing.T) {
 		}
 	}
 	if n := server.Admin().DBSize(t.Context()).Val(); n != 0 {
-		t.Errorf("%d keys after looks alone", n)
+		t.Errorf("%d keys after only Peek calls", n)
 	}
 	allow(t, l, "id", 1, window)
 	began := time.Now() // or a little earlier
@@ -123,7 +123,7 @@ func TestAllowMany_DecidesEachRequest(t *testing.T) {
 		t.Errorf("%v", commands)
 	}
 	if _, err := l.AllowMany(t.Context(), []ratelimit.Request{{ID: "x"}}); err == nil {
-		t.Error("a request without limits was taken")
+		t.Error("a request without limits was accepted")
 	}
 }
 
@@ -134,7 +134,7 @@ func TestGiveBack_CountsOnlyFailedAttempts(t *testing.T) {
 	attempts, daily := ratelimit.PerHour(5).Named("attempts"), ratelimit.PerHour(50).Fixed().Named("daily")
 	for i, limits := range [][]ratelimit.Limit{{attempts}, {daily, attempts}, {attempts.Strict()}} {
 		id := fmt.Sprint(i, limits)
-		for range 20 { // right ones
+		for range 20 { // successful attempts
 			r, err := l.Allow(t.Context(), id, limits...)
 			if !r.Allowed || err != nil {
 				t.Fatalf("%+v, %v", r, err)
@@ -145,7 +145,7 @@ func TestGiveBack_CountsOnlyFailedAttempts(t *testing.T) {
 				}
 			}
 		}
-		if err := l.GiveBack(t.Context(), ratelimit.Result{Allowed: true}); err != nil { // what was never charged
+		if err := l.GiveBack(t.Context(), ratelimit.Result{Allowed: true}); err != nil { // a result without a charge
 			t.Error(err)
 		}
 		var guesses sync.WaitGroup
@@ -189,7 +189,7 @@ func TestGiveBack_WorksWithCanceledContext(t *testing.T) {
 	server.Pause(t)
 	for range 2 {
 		if err := l.GiveBack(t.Context(), r); err == nil {
-			t.Error("Redis does not answer, and yet it was given back")
+			t.Error("a refund succeeded without a reply from Redis")
 		}
 	}
 	server.Resume(t)

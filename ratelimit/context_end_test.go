@@ -31,11 +31,11 @@ func TestContext_CanceledAtAnyPoint(t *testing.T) {
 			}
 			looks := redistest.AtEachEnd(t, func(ctx context.Context, n int) {
 				if err := call(ctx, fmt.Sprint(name, n)); err != nil && !errors.Is(err, context.Canceled) {
-					t.Errorf("an end at look %d: %v", n, err)
+					t.Errorf("canceled at check %d: %v", n, err)
 				}
 			})
 			if looks == 0 {
-				t.Error("the call never looks at its context")
+				t.Error("the call never checks its context")
 			}
 		})
 	}

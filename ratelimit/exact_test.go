@@ -19,7 +19,7 @@ import (
 	"github.com/go-nearside/nearside/ratelimit"
 )
 
-// model is what a limit must do, in fractions: used requests are paid back at an even rate.
+// model is a reference implementation of a limit, in exact fractions.
 type model struct {
 	limit ratelimit.Limit
 	used  *big.Rat
@@ -35,11 +35,11 @@ func (m *model) capacity() *big.Rat {
 	return new(big.Rat).SetInt64(m.limit.Count)
 }
 
-// settle brings the model to a moment.
+// settle advances the model to now.
 func (m *model) settle(now time.Time) {
 	passed := now.Sub(m.at)
 	if m.limit.FixedWindow {
-		if passed >= m.limit.Period || m.used.Sign() == 0 { // it begins with its first request
+		if passed >= m.limit.Period || m.used.Sign() == 0 { // a window starts with its first request
 			m.used, m.at = new(big.Rat), now
 		}
 		return
@@ -52,7 +52,7 @@ func (m *model) settle(now time.Time) {
 	m.at = now
 }
 
-// time is how long it takes until so much is paid back, in whole microseconds, rounded up.
+// time returns how long it takes to restore used, rounded up to a microsecond.
 func (m *model) time(used *big.Rat) time.Duration {
 	if used.Sign() <= 0 {
 		return 0
@@ -65,7 +65,7 @@ func (m *model) time(used *big.Rat) time.Duration {
 	return time.Duration(up.Int64()) * time.Microsecond
 }
 
-// over is by how much a cost would be too much.
+// over returns the amount by which a cost exceeds the free capacity.
 func (m *model) over(cost int64) *big.Rat {
 	sum := new(big.Rat).Add(m.used, new(big.Rat).SetInt64(cost))
 	return sum.Sub(sum, m.capacity())
@@ -138,7 +138,7 @@ func TestLimit_MatchesModel(t *testing.T) {
 	})
 }
 
-// compare lets the models decide too, and says what differs.
+// compare runs the same call on the models, and describes any difference.
 func compare(got ratelimit.Result, models []*model, cost int64, peek bool) (wrong string) {
 	passes := true
 	for _, m := range models {
@@ -161,13 +161,13 @@ func compare(got ratelimit.Result, models []*model, cost int64, peek bool) (wron
 	return ""
 }
 
-// dialFake makes a Redis client inside a bubble of fake time, with a Redis of its own.
+// dialFake returns a client for a private Redis inside a synctest bubble.
 func dialFake(t *testing.T) *redis.Client {
 	server := miniredis.NewMiniRedis()
 	server.ClockTTL(true)
 	t.Cleanup(server.Close)
 	rdb := redis.NewClient(&redis.Options{
-		Addr:   "127.0.0.1:1", // never dialled
+		Addr:   "127.0.0.1:1", // never dialed
 		Dialer: func(context.Context, string, string) (net.Conn, error) { return server.Dial() },
 	})
 	t.Cleanup(func() { _ = rdb.Close() })
@@ -188,7 +188,7 @@ func TestLimit_IsExactOnRealRedis(t *testing.T) {
 			limit = limit.Burst(1 + rand.Int64N(1_000_000))
 		}
 		if limit.Check() != nil {
-			continue // paid back after more than ten years
+			continue // the refill would take more than ten years
 		}
 		capacity := limit.Count
 		if limit.Capacity != 0 {

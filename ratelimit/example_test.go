@@ -13,7 +13,7 @@ import (
 	"github.com/go-nearside/nearside/ratelimit"
 )
 
-// connect gives the examples a Redis.
+// connect starts a Redis for an example.
 func connect() (rdb *redis.Client, end func()) {
 	server, err := miniredis.Run()
 	if err != nil {
@@ -206,7 +206,7 @@ func ExampleLimiter_Reset() {
 // During a Redis outage, each of four processes allows a quarter of the limit.
 func ExampleFailLocal() {
 	rdb, end := connect()
-	end() // Redis is away
+	end() // simulate a Redis outage
 	limiter, err := ratelimit.New(rdb, "api", ratelimit.Options{OnFailure: ratelimit.FailLocal(0.25)})
 	if err != nil {
 		panic(err)

@@ -1,6 +1,6 @@
 package ratelimit
 
-// Key returns where the state of an identity is stored.
+// Key returns the Redis key of an identity.
 func (l *Limiter) Key(id string) string { return l.key(id) }
 
 // ProbedShards reports whether the limiter knows if it may merge script calls.

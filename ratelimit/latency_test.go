@@ -32,7 +32,7 @@ func TestAllow_WorksWithDistantRedis(t *testing.T) {
 			by++
 		}
 	}
-	if by < 55 { // a busy machine may keep one for longer than the 30 ms that are left
+	if by < 55 { // a busy machine may exceed the remaining 30 ms
 		t.Errorf("Redis has decided %d of 60", by)
 	}
 }

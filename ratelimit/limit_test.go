@@ -16,7 +16,7 @@ import (
 	"github.com/go-nearside/nearside/ratelimit"
 )
 
-// What the limits let through, on a real Redis.
+// Tests of the limits on a real Redis.
 
 var ample = ratelimit.Options{Budget: 2 * time.Second}
 
@@ -207,7 +207,7 @@ func TestLimit_ChangeAppliesImmediately(t *testing.T) {
 			t.Errorf("the newer limit opened the older one: %d passed", passed)
 		}
 	})
-	t.Run("it says when", func(t *testing.T) {
+	t.Run("RetryAfter is reported", func(t *testing.T) {
 		allow(t, l, "when", 10, ratelimit.PerMinute(10).Named("plan"))
 		fast := ratelimit.PerSecond(5).Named("plan")
 		r := allow(t, l, "when", 1, fast)
@@ -244,10 +244,10 @@ func TestLimit_UnnamedLimitsAreIndependent(t *testing.T) {
 		}
 	}
 	if r := allow(t, l, "bob", 5, search, login); !r.Allowed || r.Limits[0].Remaining != 95 || r.Limits[1].Remaining != 0 {
-		t.Errorf("both at once: %+v", r)
+		t.Errorf("both together: %+v", r)
 	}
 	if _, err := l.Allow(t.Context(), "bob", login, login); err == nil {
-		t.Error("one limit was taken twice")
+		t.Error("a duplicate limit was accepted")
 	}
 }
 
@@ -258,17 +258,17 @@ func TestAllow_RepairsCorruptState(t *testing.T) {
 	server := redistest.Shared(t)
 	l := newLimiter(t, server.Client(t), ample)
 	limit := ratelimit.Per(2, 200*time.Millisecond)
-	for name, spoil := range map[string]func(key string){
+	for name, corrupt := range map[string]func(key string){
 		"no TTL":            func(key string) { server.Admin().Persist(t.Context(), key) },
 		"something else":    func(key string) { server.Admin().Set(t.Context(), key, "999999", 0) },
-		"from the future":   func(key string) { spoilTime(t, server, key, time.Hour) },
-		"from long ago":     func(key string) { spoilTime(t, server, key, -time.Hour) },
+		"from the future":   func(key string) { shiftTime(t, server, key, time.Hour) },
+		"from long ago":     func(key string) { shiftTime(t, server, key, -time.Hour) },
 		"flushed meanwhile": func(string) { server.Admin().FlushAll(t.Context()) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			allow(t, l, name, 2, limit)
 			key := l.Key(name)
-			spoil(key)
+			corrupt(key)
 			redistest.Eventually(t, "it is allowed again", func() bool { return allow(t, l, name, 1, limit).Allowed })
 			if ttl := server.Admin().PTTL(t.Context(), key).Val(); ttl <= 0 || ttl > time.Second {
 				t.Errorf("the state lives for %v", ttl)
@@ -277,8 +277,8 @@ func TestAllow_RepairsCorruptState(t *testing.T) {
 	}
 }
 
-// spoilTime moves the time in a state of one entry, as a clock does that is set back or forward.
-func spoilTime(t *testing.T, server *redistest.Server, key string, by time.Duration) {
+// shiftTime changes the timestamp of a single-entry state, to simulate a step of the server's clock.
+func shiftTime(t *testing.T, server *redistest.Server, key string, by time.Duration) {
 	parts := strings.Split(server.Admin().Get(t.Context(), key).Val(), ",")
 	var at int64
 	if _, err := fmt.Sscan(parts[5], &at); err != nil {
@@ -310,21 +310,21 @@ func TestAllowAll_RejectionChargesNoIdentity(t *testing.T) {
 					t.Errorf("%+v", r)
 				}
 			}
-			for range 10 { // the first by Redis, and the others by what is remembered
+			for range 10 { // Redis denies the first, and the refusal cache the rest
 				if r := ask("ada", "home"); r.Allowed || r.Limit != perUser || r.RetryAfter == 0 || r.Limits[1].Remaining != 2 {
 					t.Errorf("the user is refused: %+v", r)
 				}
 			}
 			for _, user := range []string{"grace", "barbara"} {
 				if r := ask(user, "home"); !r.Allowed {
-					t.Errorf("the address was charged for what was refused: %+v", r)
+					t.Errorf("the address was charged for a denied call: %+v", r)
 				}
 			}
 			if r := ask("edsger", "home"); r.Allowed || r.Limit != perAddress || r.Limits[0].Remaining != 3 {
 				t.Errorf("the address is refused: %+v", r)
 			}
 			if r, err := l.Peek(t.Context(), "user edsger", perUser); r.Remaining != 3 || err != nil {
-				t.Errorf("a user was charged for what was refused: %+v, %v", r, err)
+				t.Errorf("a user was charged for a denied call: %+v, %v", r, err)
 			}
 		})
 	}

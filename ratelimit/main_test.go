@@ -20,11 +20,11 @@ func TestMain(m *testing.M) { redistest.Run(m) }
 
 var namespaces sync.Map // by test
 
-// newLimiter makes a limiter that is closed when the test ends. Its budget is for a busy machine.
+// newLimiter returns a limiter with a generous budget, which is closed when the test ends.
 func newLimiter(t testing.TB, rdb redis.UniversalClient, options ratelimit.Options) *ratelimit.Limiter {
 	t.Helper()
 	if options.Namespace == "" {
-		name, _ := namespaces.LoadOrStore(t, fmt.Sprint(t.Name(), time.Now().UnixNano())) // another one for each run
+		name, _ := namespaces.LoadOrStore(t, fmt.Sprint(t.Name(), time.Now().UnixNano())) // unique for each run
 		options.Namespace = name.(string)
 	}
 	if options.Logger == nil {
@@ -42,7 +42,7 @@ func newLimiter(t testing.TB, rdb redis.UniversalClient, options ratelimit.Optio
 	return l
 }
 
-// allow asks once, and fails the test if Redis did not decide.
+// allow makes one call, and fails the test if Redis did not decide it.
 func allow(t testing.TB, l *ratelimit.Limiter, id string, n int64, limits ...ratelimit.Limit) ratelimit.Result {
 	t.Helper()
 	r, err := l.AllowN(t.Context(), id, n, limits...)
@@ -58,7 +58,7 @@ func contextFor(t testing.TB, d time.Duration) (context.Context, context.CancelF
 	return context.WithTimeout(t.Context(), d)
 }
 
-// dialTo dials what address says at the time.
+// dialTo returns a dialer that connects to the current value of address.
 func dialTo(address *atomic.Value) func(context.Context, string, string) (net.Conn, error) {
 	return func(ctx context.Context, network, _ string) (net.Conn, error) {
 		var d net.Dialer

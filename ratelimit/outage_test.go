@@ -18,7 +18,7 @@ import (
 	"github.com/go-nearside/nearside/ratelimit"
 )
 
-// What becomes of the limits when Redis is sick.
+// Tests of the limits while Redis is failing.
 
 const budget = 50 * time.Millisecond
 
@@ -39,12 +39,12 @@ func TestOutage_PolicyDecidesWithinBudget(t *testing.T) {
 	limit := ratelimit.PerHour(10)
 	const budget = 400 * time.Millisecond // enough for a busy machine, and far below the go-redis timeouts
 	for name, fault := range map[string]func(t *testing.T, s *redistest.Server){
-		"killed":        func(t *testing.T, s *redistest.Server) { s.Kill(t) },
-		"stopped":       func(t *testing.T, s *redistest.Server) { s.Pause(t) },
-		"out of memory": command("config", "set", "maxmemory", "1"),
-		"read-only":     command("replicaof", "127.0.0.1", "1"),
-		"loading":       func(t *testing.T, s *redistest.Server) { t.Cleanup(s.Loading(t)) },
-		"no rights":     command("acl", "setuser", "default", "-evalsha"),
+		"killed":         func(t *testing.T, s *redistest.Server) { s.Kill(t) },
+		"stopped":        func(t *testing.T, s *redistest.Server) { s.Pause(t) },
+		"out of memory":  command("config", "set", "maxmemory", "1"),
+		"read-only":      command("replicaof", "127.0.0.1", "1"),
+		"loading":        func(t *testing.T, s *redistest.Server) { t.Cleanup(s.Loading(t)) },
+		"no permissions": command("acl", "setuser", "default", "-evalsha"),
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -74,7 +74,7 @@ func TestOutage_PolicyDecidesWithinBudget(t *testing.T) {
 						passed++
 					}
 				}
-				// Of the ten, two were used; half of what is left is this process' share.
+				// Two of ten were used, and this process gets half of the rest.
 				if want := map[ratelimit.Source]int{ratelimit.SourceOpen: 30, ratelimit.SourceLocal: 4}[source]; passed != want {
 					t.Errorf("%s: %d passed, want %d", source, passed, want)
 				}
@@ -82,7 +82,7 @@ func TestOutage_PolicyDecidesWithinBudget(t *testing.T) {
 					t.Errorf("%s: %+v", source, s)
 				}
 				if slow > 3 && (name == "killed" || name == "stopped") {
-					t.Errorf("%s: %d calls waited though Redis was known to be away", source, slow)
+					t.Errorf("%s: %d calls waited although Redis was known to be down", source, slow)
 				}
 			}
 		})
@@ -180,7 +180,7 @@ func TestAllow_RepeatedRejectionSkipsRedis(t *testing.T) {
 	if n := commands["evalsha"]; n > 3 {
 		t.Errorf("1000 calls of a refused identity cost %d commands", n)
 	}
-	// Another cost or limit is another question.
+	// A call with another cost or limit is not served from the refusal cache.
 	if r := allow(t, l, "abusive", 1, ratelimit.PerMinute(100)); !r.Allowed || l.Stats().Remembered < 990 {
 		t.Errorf("%+v, %+v", r, l.Stats())
 	}

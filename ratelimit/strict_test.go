@@ -121,7 +121,7 @@ func TestStrict_SupportsCommonOperations(t *testing.T) {
 			t.Errorf("the limit became %s: %+v", name, r.State)
 		}
 		if r := allow(t, l, name, 1, strict); r.Allowed || r.Remaining != 0 {
-			t.Errorf("the limit was %s, and is itself again: %+v", name, r.State)
+			t.Errorf("the limit changed back from %s: %+v", name, r.State)
 		}
 	}
 	for _, bad := range []ratelimit.Limit{strict.Fixed(), strict.Burst(9), ratelimit.PerHour(1 << 60).Strict()} {
@@ -192,7 +192,7 @@ func TestStrict_HoldsAcrossChangesAndRefunds(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				l := newLimiter(t, dialFake(t), ratelimit.Options{})
-				passed := map[time.Time]int{} // by when they came
+				passed := map[time.Time]int{} // by arrival time
 				try := func(limit ratelimit.Limit, n int) (last ratelimit.Result) {
 					for range n {
 						if r := allow(t, l, "id", 1, limit); r.Allowed {
@@ -204,7 +204,7 @@ func TestStrict_HoldsAcrossChangesAndRefunds(t *testing.T) {
 				}
 				use(t, try, func(r ratelimit.Result) {
 					for at := range passed {
-						if passed[at] == 1 { // the only one of that moment
+						if passed[at] == 1 { // the only call at that time
 							delete(passed, at)
 						}
 					}
@@ -227,7 +227,7 @@ func TestStrict_HoldsAcrossChangesAndRefunds(t *testing.T) {
 					}
 				}
 				if len(passed) < 3 {
-					t.Errorf("calls passed at %d moments alone", len(passed))
+					t.Errorf("calls passed at only %d distinct times", len(passed))
 				}
 			})
 		})

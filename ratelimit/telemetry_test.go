@@ -27,8 +27,8 @@ func TestTelemetry_RecordsSpansAndDecisions(t *testing.T) {
 			}
 		}
 	}
-	ask(5)                                                                              // one passes, one is refused, and this process knows of the others
-	if p, err := l.Peek(ctx, "SECRET", ratelimit.PerHour(1)); p.Allowed || err != nil { // which counts nothing
+	ask(5)                                                                              // one is allowed, Redis denies one, and the rest hit the refusal cache
+	if p, err := l.Peek(ctx, "SECRET", ratelimit.PerHour(1)); p.Allowed || err != nil { // Peek is not counted
 		t.Errorf("%+v, %v", p, err)
 	}
 	spans := r.Named("limit.allow")
@@ -45,7 +45,7 @@ func TestTelemetry_RecordsSpansAndDecisions(t *testing.T) {
 		t.Fatal(err)
 	}
 	if spans := r.Named("limit.allow"); len(spans) != 3 || spans[2].Status.Code != codes.Error {
-		t.Errorf("%d spans, the last says %v", len(spans), spans[len(spans)-1].Status)
+		t.Errorf("%d spans, the last with %v", len(spans), spans[len(spans)-1].Status)
 	}
 	points := r.Points(t)
 	const decisions = "nearside.limit.decisions{nearside.limiter.name=test,nearside.outcome="

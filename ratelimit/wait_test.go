@@ -36,7 +36,7 @@ func TestWait_EnforcesLimitWithoutRedis(t *testing.T) {
 			}
 			redistest.Eventually(t, "all use it", func() bool { return passed.Load() > 60 })
 			server.Kill(t)
-			time.Sleep(1100 * time.Millisecond) // until what was used before is paid back
+			time.Sleep(1100 * time.Millisecond) // until the earlier usage is restored
 			began := time.Now()
 			passed.Store(0)
 			time.Sleep(3 * time.Second)
@@ -93,12 +93,12 @@ func TestOutage_StartAndEndAreLoggedOnce(t *testing.T) {
 		}
 	}
 	server.Kill(t)
-	redistest.Eventually(t, "it says that Redis is away", says("Redis unavailable"))
+	redistest.Eventually(t, "the outage is logged", says("Redis unavailable"))
 	for range 100 {
 		says("")()
 	}
 	server.StartAgain(t)
-	redistest.Eventually(t, "it says that Redis is back", says("Redis recovered"))
+	redistest.Eventually(t, "the recovery is logged", says("Redis recovered"))
 	if n := strings.Count(log.String(), "\n"); n != 2 {
 		t.Errorf("%d lines: %s", n, log.String())
 	}

@@ -9,17 +9,17 @@ func TestValue_LivesWhileInUse(t *testing.T) {
 	second, leaveSecond := m.Enter("k")
 	other, leaveOther := m.Enter("other")
 	if first != second || first == other || made != 2 {
-		t.Errorf("%d values were made for two keys", made)
+		t.Errorf("%d values were created for two keys", made)
 	}
 	m.Do("k", func(v *int) { *v++ })
-	m.Do("nobody's", func(*int) { t.Error("a key that nobody uses has a value") })
+	m.Do("nobody's", func(*int) { t.Error("an unused key has a value") })
 	m.DoAll(func(v *int) { *v++ })
 	if *first != 2 || *other != 1 {
 		t.Errorf("got %d and %d, want 2 and 1", *first, *other)
 	}
 	leaveFirst()
 	if again, leave := m.Enter("k"); again != first {
-		t.Error("a value ended while it was used")
+		t.Error("a value was removed while in use")
 	} else {
 		leave()
 	}

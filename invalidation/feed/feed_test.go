@@ -17,17 +17,17 @@ import (
 	"github.com/go-nearside/nearside/invalidation/feed"
 )
 
-// stream is a source that is a function.
+// stream adapts a function to feed.Source.
 type stream func(ctx context.Context, to *feed.Sink) error
 
 func (s stream) Stream(ctx context.Context, to *feed.Sink) error { return s(ctx, to) }
 
-// world is a table, with a cache of it. The loader counts.
+// world is a table and its cache, with a counting loader.
 type world struct {
 	client *cache.Client
 	rows   *cache.Cache[int64, string]
 	loads  atomic.Int64
-	state  atomic.Int64 // of all rows
+	state  atomic.Int64 // the value of every row
 	log    *redistest.Log
 }
 
@@ -35,7 +35,7 @@ func newWorld(t *testing.T, server *redistest.Server) *world {
 	return newWorldIn(t, server, server.Prefix(t))
 }
 
-// newWorldIn is a process. Those of one namespace share their entries, and not their tables.
+// newWorldIn simulates a process. Processes in one namespace share Redis entries but not tables.
 func newWorldIn(t *testing.T, server *redistest.Server, namespace string) *world {
 	w := &world{log: new(redistest.Log)}
 	config := cache.Config{Namespace: namespace, ReadBudget: time.Second, WriteBudget: 200 * time.Millisecond, Logger: slog.New(slog.DiscardHandler)}
@@ -55,13 +55,13 @@ func newWorldIn(t *testing.T, server *redistest.Server, namespace string) *world
 	return w
 }
 
-// change changes all rows, and forgets the loads.
+// change modifies all rows and resets the load counter.
 func (w *world) change() {
 	w.state.Add(1)
 	w.loads.Store(0)
 }
 
-// stale returns which of some rows are served as they were before the change.
+// stale returns the rows that are still served with their old value.
 func (w *world) stale(t *testing.T, ids ...int64) (old []int64) {
 	t.Helper()
 	for _, id := range ids {
@@ -91,7 +91,7 @@ func row(id int64) feed.Row {
 	return feed.NewRow([]string{"id", "name"}, [][]byte{[]byte(strconv.FormatInt(id, 10)), nil})
 }
 
-// once makes a source that passes on one batch, and then waits.
+// once returns a source that delivers one batch and then waits.
 func once(done chan<- error, fill func(*feed.Batch)) stream {
 	return func(ctx context.Context, to *feed.Sink) error {
 		to.Report(feed.Progress{Active: true})
@@ -106,8 +106,8 @@ func once(done chan<- error, fill func(*feed.Batch)) stream {
 func TestBatch_InvalidatesAffectedEntries(t *testing.T) {
 	for name, test := range map[string]struct {
 		fill func(*feed.Batch)
-		tags bool    // and not keys
-		old  []int64 // of the rows 1 to 3, what stays
+		tags bool    // use a Tags rule instead of Keys
+		old  []int64 // which of rows 1 to 3 stay stale
 		log  string
 	}{
 		"a row":                        {fill: func(b *feed.Batch) { b.Row("t", row(1)); b.Row("t", row(1)) }, old: []int64{2, 3}},
@@ -148,7 +148,7 @@ func TestBatch_InvalidatesAffectedEntries(t *testing.T) {
 				t.Errorf("%v are old, want %v", old, test.old)
 			}
 			if whole := f.Stats().Whole; whole > 1 || whole == 1 != (test.log != "") {
-				t.Errorf("%d times all was invalidated", whole)
+				t.Errorf("%d full invalidations", whole)
 			}
 			if log := w.log.String(); !strings.Contains(log, test.log) || test.log == "" && log != "" {
 				t.Errorf("log: %s", log)
@@ -182,7 +182,7 @@ func TestBatch_CombinedOverflowIsReported(t *testing.T) {
 		t.Fatal(err)
 	}
 	if old, whole, log := w.stale(t, 1), f.Stats().Whole, w.log.String(); len(old) > 0 || whole != 1 || !strings.Contains(log, "more than 100000") {
-		t.Errorf("%v are old, %d times all was invalidated, log: %s", old, whole, log)
+		t.Errorf("%v are stale, %d full invalidations, log: %s", old, whole, log)
 	}
 }
 
@@ -202,7 +202,7 @@ func TestBatch_WaitsForRedis(t *testing.T) {
 	<-filled
 	select {
 	case err := <-done:
-		t.Fatalf("confirmed while Redis is away: %v", err)
+		t.Fatalf("confirmed while Redis is down: %v", err)
 	case <-time.After(time.Second):
 	}
 	server.Resume(t)
@@ -244,16 +244,16 @@ func TestRun_ReportsInvalidConfiguration(t *testing.T) {
 func TestRun_RetriesAndReportsFailedSource(t *testing.T) {
 	w := newWorld(t, redistest.Shared(t))
 	var calls atomic.Int64
-	mended := make(chan bool)
+	fixed := make(chan bool)
 	f := w.feed(t, func(ctx context.Context, to *feed.Sink) error {
 		switch calls.Add(1) {
 		case 1:
 			to.Report(feed.Progress{Active: true, Findings: []cache.Finding{{What: "of the source"}}})
-			return fmt.Errorf("%w: later", feed.ErrSetup) // was right before, so it may be again
+			return fmt.Errorf("%w: later", feed.ErrSetup) // the setup worked before, so this is retried
 		case 2, 3:
 			return errors.New("away")
 		}
-		<-mended
+		<-fixed
 		to.Report(feed.Progress{Active: true, Lag: time.Minute, Findings: []cache.Finding{{What: "of the source"}}})
 		<-ctx.Done()
 		return ctx.Err()
@@ -265,7 +265,7 @@ func TestRun_RetriesAndReportsFailedSource(t *testing.T) {
 	if s := f.Stats(); s.Active || s.Problem == nil {
 		t.Errorf("stats: %+v", s)
 	}
-	close(mended)
+	close(fixed)
 	feedtest.Eventually(t, "it works", func() bool { return f.Stats().Problem == nil })
 	if found := check(); !strings.Contains(found, "is 1m0s behind") || !strings.Contains(found, "of the source") {
 		t.Errorf("found %s", found)

@@ -23,7 +23,7 @@ import (
 
 const topic = "shop.public.products"
 
-// world is a Kafka in this process, with a cache of a table in which each row has the same number.
+// world is an in-process Kafka, and a cache of a table whose rows all hold the same number.
 type world struct {
 	kafka    *kfake.Cluster
 	producer *kgo.Client
@@ -56,7 +56,7 @@ func newWorld(t *testing.T, options ...kfake.Opt) *world {
 	return w
 }
 
-// run runs a feed. Stop ends it, and waits for that.
+// run starts a feed. stop cancels it and waits for it to return.
 func (w *world) run(t *testing.T) (f *kafkafeed.Feed, stop func()) {
 	t.Helper()
 	f, err := kafkafeed.New(kafkafeed.Config{Brokers: w.kafka.ListenAddrs(), Topics: []string{topic}, Group: "shop", Logger: slog.New(slog.DiscardHandler)})
@@ -78,7 +78,7 @@ func (w *world) produce(t *testing.T, key, value string) {
 	}
 }
 
-// event is an event of a row whose id is 1 after it, and before it if there was one.
+// event returns a change event for the row with ID 1.
 func event(op string) string {
 	before, after := "null", `{"id":1,"name":"x"}`
 	switch op {
@@ -101,12 +101,12 @@ func (w *world) get(t *testing.T, id int64) int64 {
 	return n
 }
 
-// settled returns once a feed that has begun has read a record.
+// settled waits until a new feed has read a record.
 func (w *world) settled(t *testing.T, f *kafkafeed.Feed) {
 	t.Helper()
 	feedtest.Eventually(t, "the group has begun", func() bool { return f.Stats().Whole > 0 })
 	w.produce(t, `{"id":9}`, strings.ReplaceAll(event("c"), `"id":1`, `"id":9`))
-	feedtest.Eventually(t, "a record came", func() bool { return f.Stats().Rows > 0 })
+	feedtest.Eventually(t, "a record arrives", func() bool { return f.Stats().Rows > 0 })
 }
 
 func TestFeed_AppliesDebeziumEvents(t *testing.T) {
@@ -119,7 +119,7 @@ func TestFeed_AppliesDebeziumEvents(t *testing.T) {
 	}
 	for n, step := range []struct {
 		name, key, value string
-		whole            uint64 // how often all is invalidated
+		whole            uint64 // the expected full invalidations
 		nothing          bool
 	}{
 		{name: "an insert", value: event("c")},
@@ -145,10 +145,10 @@ func TestFeed_AppliesDebeziumEvents(t *testing.T) {
 			before := w.get(t, 1)
 			w.number.Store(int64(n + 1))
 			w.produce(t, step.key, step.value)
-			if step.nothing { // the next one tells
+			if step.nothing { // the next record shows that this one was processed
 				rows := f.Stats().Rows
 				w.produce(t, `{"id":9}`, strings.ReplaceAll(event("c"), `"id":1`, `"id":9`))
-				feedtest.Eventually(t, "a later record came", func() bool { return f.Stats().Rows > rows })
+				feedtest.Eventually(t, "a later record arrives", func() bool { return f.Stats().Rows > rows })
 				if got := w.get(t, 1); got != before {
 					t.Errorf("got %d: it was invalidated", got)
 				}
@@ -156,7 +156,7 @@ func TestFeed_AppliesDebeziumEvents(t *testing.T) {
 				feedtest.Eventually(t, "the new row is there", func() bool { return w.get(t, 1) == int64(n+1) })
 			}
 			if got := f.Stats().Whole - whole; got != step.whole {
-				t.Errorf("all was invalidated %d times, want %d", got, step.whole)
+				t.Errorf("%d full invalidations, want %d", got, step.whole)
 			}
 		})
 	}
@@ -189,7 +189,7 @@ func TestOffset_ResumesFromLastCommit(t *testing.T) {
 		f, stop = w.run(t)
 		feedtest.Eventually(t, "the new row is there", func() bool { return w.get(t, 1) == int64(n+1) })
 		if whole := f.Stats().Whole; whole > 1 || whole == 1 != deleted {
-			t.Errorf("records deleted: %v; all was invalidated %d times", deleted, whole)
+			t.Errorf("records deleted: %v; %d full invalidations", deleted, whole)
 		}
 		stop()
 	}
@@ -201,7 +201,7 @@ func TestFeed_ReportsKafkaOutage(t *testing.T) {
 	f, _ := w.run(t)
 	w.settled(t, f)
 	w.kafka.Close()
-	feedtest.Eventually(t, "the feed knows", func() bool { return f.Stats().Problem != nil })
+	feedtest.Eventually(t, "the feed reports the problem", func() bool { return f.Stats().Problem != nil })
 }
 
 // TestCaughtUp_CoversEarlierChanges checks that all changes made before the feed started are invalidated once

@@ -58,7 +58,7 @@ func TestDDL_ChangesWithoutRowEvents(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t)
 			w.postgres.SQL(t, tc.schema)
-			p, f, _ := w.fed(t)
+			p, f, _ := w.withFeed(t)
 			awaitCaughtUp(t, f)
 			p.get(t, 200)
 			for _, step := range tc.steps {
@@ -75,7 +75,7 @@ func TestDDL_PendingDetach(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.postgres.SQL(t, partitionedProducts)
-	p, f, _ := w.fed(t)
+	p, f, _ := w.withFeed(t)
 	awaitCaughtUp(t, f)
 	p.awaitName(t, 1, "old")
 	tx, err := p.pool.Begin(t.Context())
@@ -95,7 +95,7 @@ func TestDDL_UnloggedPartitionIsReported(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.postgres.SQL(t, partitionedProducts+"CREATE UNLOGGED TABLE p PARTITION OF products DEFAULT")
-	p, _, _ := w.fed(t)
+	p, _, _ := w.withFeed(t)
 	p.awaitFinding(t, "is unlogged or foreign")
 }
 
@@ -155,7 +155,7 @@ func TestKeys_BySecondaryColumn(t *testing.T) {
 func TestRestore_FromDiskSnapshot(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	_, f, stop := w.fed(t)
+	_, f, stop := w.withFeed(t)
 	awaitCaughtUp(t, f)
 	offline := func(script string) {
 		stop()
@@ -166,14 +166,14 @@ func TestRestore_FromDiskSnapshot(t *testing.T) {
 		w.postgres.StartAgain(t)
 	}
 	offline(`cp -a "$0" "$0.snapshot"`)
-	p, _, stop := w.fed(t)
+	p, _, stop := w.withFeed(t)
 	w.postgres.SQL(t, "UPDATE products SET name = 'lost' WHERE id = 1")
 	w.awaitCheckpoint(t)
 	p.awaitName(t, 1, "lost")
 
 	offline(`rm -r "$0" && mv "$0.snapshot" "$0"`)
 	w.postgres.SQL(t, "CREATE TABLE other AS SELECT generate_series(1, 50000)") // the WAL passes its old end
-	p, f, _ = w.fed(t)
+	p, f, _ = w.withFeed(t)
 	awaitCaughtUp(t, f)
 	if name := p.get(t, 1); name != "old" {
 		t.Errorf("after the restore, the product is %q", name)
@@ -204,7 +204,7 @@ func TestDDL_RandomStatementsConverge_Long(t *testing.T) {
 			}
 			w, random, ids := newWorld(t), rand.New(rand.NewPCG(*seed, 0)), []int64{2, 3, 4}
 			w.postgres.SQL(t, kind.schema)
-			p, f, stop := w.fed(t)
+			p, f, stop := w.withFeed(t)
 			awaitCaughtUp(t, f)
 			for step := range 50 {
 				id, restart := fmt.Sprint(ids[random.IntN(len(ids))]), random.IntN(8) == 0
@@ -216,7 +216,7 @@ func TestDDL_RandomStatementsConverge_Long(t *testing.T) {
 				}
 				w.postgres.SQL(t, statement)
 				if restart {
-					p, f, stop = w.fed(t)
+					p, f, stop = w.withFeed(t)
 					awaitCaughtUp(t, f)
 				}
 				want, err := p.load(t.Context(), ids)

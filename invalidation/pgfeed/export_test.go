@@ -2,7 +2,7 @@ package pgfeed
 
 import "time"
 
-// SetStarted changes when this process has started, until the returned function is called.
+// SetStarted overrides the start time of this process until the returned function is called.
 func SetStarted(at time.Time) (back func()) {
 	before := started
 	started = at.UnixMilli()

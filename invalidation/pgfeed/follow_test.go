@@ -14,7 +14,7 @@ import (
 	"github.com/go-nearside/nearside/invalidation/pgfeed"
 )
 
-// more caches the names in another table, or query, by its column id.
+// more caches the name column of another table or query by ID.
 func (p *process) more(t *testing.T, name, from string) (c *cache.Cache[int64, string], get func(id int64) string) {
 	t.Helper()
 	c, err := cache.New(p.client, name, cache.Single(func(ctx context.Context, id int64) (name string, err error) {
@@ -42,20 +42,20 @@ func TestDDL_TableChangesInvalidate(t *testing.T) {
 	const spare = "CREATE TABLE spare (LIKE products INCLUDING ALL); INSERT INTO spare SELECT id, 'new' FROM products"
 	restart := "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots"
 	for name, test := range map[string]struct {
-		before []string // the feed begins
-		then   []string // each is noticed, if something is to be
-		want   string   // of product 1
+		before []string // run before the feed starts
+		then   []string // run one at a time while the feed is active
+		want   string   // the name of product 1
 	}{
-		"another name for a moment":       {then: []string{"BEGIN; ALTER TABLE products RENAME TO locked; UPDATE locked SET name = 'new'; ALTER TABLE locked RENAME TO products; COMMIT"}, want: "new"},
-		"tables that take turns":          {before: []string{spare}, then: []string{swap, "UPDATE spare SET name = 'night 2'", swap}, want: "night 2"},
-		"no primary key for a while":      {then: []string{"ALTER TABLE products DROP CONSTRAINT products_pkey", restart, "ALTER TABLE products ADD PRIMARY KEY (id)", "UPDATE products SET name = 'new'"}, want: "new"},
-		"a filter for a while":            {then: []string{"ALTER PUBLICATION shop SET TABLE products WHERE (id > 10)", "UPDATE products SET name = 'new' WHERE id = 1", "ALTER PUBLICATION shop SET TABLE products"}, want: "new"},
-		"a partition is emptied":          {before: []string{"DROP TABLE products", "CREATE TABLE products (id BIGINT PRIMARY KEY, name TEXT) PARTITION BY RANGE (id); CREATE TABLE p1 PARTITION OF products FOR VALUES FROM (0) TO (100); INSERT INTO products VALUES (1, 'old')"}, then: []string{"TRUNCATE p1"}, want: ""},
-		"a partition is dropped":          {before: []string{"DROP TABLE products", "CREATE TABLE products (id BIGINT PRIMARY KEY, name TEXT) PARTITION BY RANGE (id); CREATE TABLE p1 PARTITION OF products FOR VALUES FROM (0) TO (100); INSERT INTO products VALUES (1, 'old')"}, then: []string{"DROP TABLE p1"}, want: ""},
-		"a table that inherits":           {before: []string{"DELETE FROM products; CREATE TABLE child (PRIMARY KEY (id)) INHERITS (products); INSERT INTO child VALUES (1, 'old')"}, then: []string{"UPDATE products SET name = 'new'"}, want: "new"},
-		"all rows are written anew":       {then: []string{"ALTER TABLE products ALTER name TYPE TEXT USING upper(name)"}, want: "OLD"},
-		"a table that nobody may publish": {before: []string{"CREATE TABLE bare (id BIGINT PRIMARY KEY)"}, then: []string{"ALTER TABLE bare DROP CONSTRAINT bare_pkey", restart, "UPDATE products SET name = 'new'"}, want: "new"},
-		"a schema with a dot":             {before: []string{`CREATE SCHEMA "v1.2"; ALTER TABLE products SET SCHEMA "v1.2"; ALTER ROLE postgres SET search_path = "v1.2"`}, then: []string{"UPDATE products SET name = 'new'"}, want: "new"},
+		"renamed briefly":                  {then: []string{"BEGIN; ALTER TABLE products RENAME TO locked; UPDATE locked SET name = 'new'; ALTER TABLE locked RENAME TO products; COMMIT"}, want: "new"},
+		"swapped tables":                   {before: []string{spare}, then: []string{swap, "UPDATE spare SET name = 'night 2'", swap}, want: "night 2"},
+		"no primary key for a while":       {then: []string{"ALTER TABLE products DROP CONSTRAINT products_pkey", restart, "ALTER TABLE products ADD PRIMARY KEY (id)", "UPDATE products SET name = 'new'"}, want: "new"},
+		"a filter for a while":             {then: []string{"ALTER PUBLICATION shop SET TABLE products WHERE (id > 10)", "UPDATE products SET name = 'new' WHERE id = 1", "ALTER PUBLICATION shop SET TABLE products"}, want: "new"},
+		"a partition is emptied":           {before: []string{"DROP TABLE products", "CREATE TABLE products (id BIGINT PRIMARY KEY, name TEXT) PARTITION BY RANGE (id); CREATE TABLE p1 PARTITION OF products FOR VALUES FROM (0) TO (100); INSERT INTO products VALUES (1, 'old')"}, then: []string{"TRUNCATE p1"}, want: ""},
+		"a partition is dropped":           {before: []string{"DROP TABLE products", "CREATE TABLE products (id BIGINT PRIMARY KEY, name TEXT) PARTITION BY RANGE (id); CREATE TABLE p1 PARTITION OF products FOR VALUES FROM (0) TO (100); INSERT INTO products VALUES (1, 'old')"}, then: []string{"DROP TABLE p1"}, want: ""},
+		"a table that inherits":            {before: []string{"DELETE FROM products; CREATE TABLE child (PRIMARY KEY (id)) INHERITS (products); INSERT INTO child VALUES (1, 'old')"}, then: []string{"UPDATE products SET name = 'new'"}, want: "new"},
+		"the table is rewritten":           {then: []string{"ALTER TABLE products ALTER name TYPE TEXT USING upper(name)"}, want: "OLD"},
+		"a table that cannot be published": {before: []string{"CREATE TABLE bare (id BIGINT PRIMARY KEY)"}, then: []string{"ALTER TABLE bare DROP CONSTRAINT bare_pkey", restart, "UPDATE products SET name = 'new'"}, want: "new"},
+		"a schema with a dot":              {before: []string{`CREATE SCHEMA "v1.2"; ALTER TABLE products SET SCHEMA "v1.2"; ALTER ROLE postgres SET search_path = "v1.2"`}, then: []string{"UPDATE products SET name = 'new'"}, want: "new"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -76,11 +76,11 @@ func TestDDL_TableChangesInvalidate(t *testing.T) {
 				p.get(t, 1)
 				whole := f.Stats().Whole
 				w.postgres.SQL(t, statements)
-				if i+1 < len(test.then) && !strings.HasPrefix(statements, "UPDATE") && statements != restart { // it is a table for everybody now
+				if i+1 < len(test.then) && !strings.HasPrefix(statements, "UPDATE") && statements != restart { // wait for the feed to notice the DDL
 					feedtest.Eventually(t, "it is noticed", func() bool { return f.Stats().Whole > whole || len(p.client.Check(t.Context())) > 1 })
 				}
 			}
-			feedtest.Eventually(t, "the row is as it is now", func() bool { return p.get(t, 1) == test.want })
+			feedtest.Eventually(t, "the row is current", func() bool { return p.get(t, 1) == test.want })
 			feedtest.Eventually(t, "the feed reads", func() bool { return f.Stats().Active && f.Stats().Problem == nil })
 		})
 	}
@@ -92,7 +92,7 @@ func TestSetup_CoversTransactionOpenDuringPublish(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.postgres.SQL(t, "CREATE TABLE orders (id BIGINT PRIMARY KEY, name TEXT); INSERT INTO orders VALUES (1, 'old')")
-	p, _, stop := w.fed(t)
+	p, _, stop := w.withFeed(t)
 	stop()
 	orders, order := p.more(t, "orders", "orders")
 	tx, err := p.pool.Begin(t.Context())
@@ -145,11 +145,11 @@ func TestKeys_OneTableFeedsTwoCaches(t *testing.T) {
 func TestSlot_ReadByReleaseWithMoreTables(t *testing.T) {
 	redistest.Slow(t)
 	for _, older := range []bool{true, false} {
-		t.Run(fmt.Sprint("the one that knows less is older: ", older), func(t *testing.T) {
+		t.Run(fmt.Sprint("the release with fewer tables is older: ", older), func(t *testing.T) {
 			w := newWorld(t)
 			w.postgres.SQL(t, "CREATE TABLE orders (id BIGINT PRIMARY KEY, name TEXT); INSERT INTO orders VALUES (1, 'old')")
 			if !older {
-				t.Cleanup(pgfeed.SetStarted(time.Now().Add(-time.Hour))) // before the feed begins, and after its end
+				t.Cleanup(pgfeed.SetStarted(time.Now().Add(-time.Hour))) // set before the feed starts, and restored after it stops
 			}
 			less := w.start(t, "feeder")
 			defer func() {
@@ -162,22 +162,22 @@ func TestSlot_ReadByReleaseWithMoreTables(t *testing.T) {
 			feedtest.Eventually(t, "it reads", func() bool { return reader() != "0" })
 			p := w.process(t)
 			orders, order := p.more(t, "orders", "orders")
-			prices, price := p.more(t, "prices", "products") // a further cache of a table that the other one knows
+			prices, price := p.more(t, "prices", "products") // a second cache for a table that the other release follows
 			order(1)
 			price(1)
 			w.postgres.SQL(t, "UPDATE orders SET name = 'new'; UPDATE products SET name = 'new'")
-			feedtest.Eventually(t, "the other one has read it", func() bool { return p.get(t, 1) == "new" })
+			feedtest.Eventually(t, "the other release has read the change", func() bool { return p.get(t, 1) == "new" })
 			f := w.feed(t, slog.DiscardHandler)
 			pgfeed.Keys(f, "products", p.products, byID)
 			pgfeed.Keys(f, "products", prices, byID)
 			pgfeed.Keys(f, "orders", orders, byID)
 			feedtest.Run(t, f)
 			reads(t, f)
-			feedtest.Eventually(t, "what it left out is new", func() bool { return order(1) == "new" && price(1) == "new" })
+			feedtest.Eventually(t, "the skipped cache is invalidated", func() bool { return order(1) == "new" && price(1) == "new" })
 			now := reader()
-			time.Sleep(2 * time.Second) // in which the other one would take it back
+			time.Sleep(2 * time.Second) // long enough for the other release to retake the slot
 			if reader() != now {
-				t.Error("the one that knows less has taken the slot back")
+				t.Error("the release with fewer tables retook the slot")
 			}
 		})
 	}
@@ -186,7 +186,7 @@ func TestSlot_ReadByReleaseWithMoreTables(t *testing.T) {
 func TestSlot_SharingByTwoServicesIsReported(t *testing.T) {
 	redistest.Slow(t)
 	w := newWorld(t)
-	t.Cleanup(pgfeed.SetStarted(time.Now().Add(-time.Hour))) // before the feed begins, and after its end // else it would take the slot
+	t.Cleanup(pgfeed.SetStarted(time.Now().Add(-time.Hour))) // otherwise it would take the slot
 	other := w.start(t, "feeder")
 	defer func() {
 		other.Process.Kill()
@@ -227,7 +227,7 @@ func TestSlot_HandedOverWhenRedisIsUnreachable_Long(t *testing.T) {
 	proxy.BlackHole()
 	defer proxy.Heal()
 	w.postgres.SQL(t, "UPDATE products SET name = 'new'")
-	feedtest.Eventually(t, "the other one does it", func() bool { return p.get(t, 1) == "new" })
+	feedtest.Eventually(t, "the other instance takes over", func() bool { return p.get(t, 1) == "new" })
 }
 
 // TestRun_RedisOutageDoesNotDelayOtherCaches checks that an outage of one Redis does not delay the caches in
@@ -237,8 +237,8 @@ func TestRun_RedisOutageDoesNotDelayOtherCaches(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	p := w.process(t)
-	away := redistest.Start(t)
-	q, err := openProcess(w.postgres.URL, away.Addr(), w.namespace)
+	disconnect := redistest.Start(t)
+	q, err := openProcess(w.postgres.URL, disconnect.Addr(), w.namespace)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -249,12 +249,12 @@ func TestRun_RedisOutageDoesNotDelayOtherCaches(t *testing.T) {
 	feedtest.Run(t, f)
 	reads(t, f)
 	feedtest.Eventually(t, "all is read", func() bool { return f.Stats().CaughtUp && p.get(t, 1) == "old" && q.get(t, 1) == "old" })
-	away.Pause(t)
+	disconnect.Pause(t)
 	for _, name := range []string{"new", "newer"} {
 		w.postgres.SQL(t, "UPDATE products SET name = '"+name+"'")
 		feedtest.Eventually(t, name+" is there", func() bool { return p.get(t, 1) == name })
 	}
-	away.Resume(t)
+	disconnect.Resume(t)
 	feedtest.Eventually(t, "the other one has it too", func() bool { return q.get(t, 1) == "newer" })
 }
 
@@ -264,7 +264,7 @@ func TestCaughtUp_CoversEarlierChanges(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w := newWorld(t)
-	p, f, stop := w.fed(t)
+	p, f, stop := w.withFeed(t)
 	feedtest.Eventually(t, "all is read", func() bool { return f.Stats().CaughtUp && p.get(t, 1) == "old" })
 	stop()
 	w.postgres.SQL(t, "UPDATE products SET name = 'new'; INSERT INTO products SELECT n, 'more' FROM generate_series(1000, 20000) n")
@@ -286,11 +286,11 @@ func TestGap_SlotAdvancedExternally(t *testing.T) {
 	t.Parallel()
 	for name, move := range map[string]string{
 		"on":        "SELECT pg_replication_slot_advance('shop', pg_current_wal_lsn())",
-		"made anew": "SELECT pg_drop_replication_slot('shop'); SELECT pg_create_logical_replication_slot('shop', 'pgoutput')",
+		"recreated": "SELECT pg_drop_replication_slot('shop'); SELECT pg_create_logical_replication_slot('shop', 'pgoutput')",
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t)
-			p, _, stop := w.fed(t)
+			p, _, stop := w.withFeed(t)
 			feedtest.Eventually(t, "all is read", func() bool { return p.get(t, 1) == "old" })
 			w.postgres.SQL(t, "UPDATE products SET name = 'old'")
 			before := w.slot(t, "pg_current_wal_lsn()")
@@ -314,13 +314,13 @@ func TestGap_NotCausedByRoutineActivity(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.postgres.SQL(t, "DROP TABLE products; CREATE TABLE products (id BIGINT PRIMARY KEY, name TEXT) PARTITION BY RANGE (id); CREATE TABLE p1 PARTITION OF products FOR VALUES FROM (0) TO (100); INSERT INTO products VALUES (1, 'old')")
-	p, f, stop := w.fed(t)
+	p, f, stop := w.withFeed(t)
 	feedtest.Eventually(t, "all is read", func() bool { return f.Stats().CaughtUp && p.get(t, 1) == "old" })
 	whole := f.Stats().Whole
 	w.postgres.SQL(t, "CREATE TABLE p2 PARTITION OF products FOR VALUES FROM (100) TO (200); INSERT INTO products VALUES (101, 'more'); CREATE INDEX ON products (name); ANALYZE products")
 	for _, statement := range []string{"VACUUM products", "REINDEX TABLE products", "GRANT SELECT ON products TO PUBLIC", "COMMENT ON TABLE products IS 'x'", "SELECT pg_terminate_backend(active_pid) FROM pg_replication_slots"} {
 		w.postgres.SQL(t, statement)
-		time.Sleep(1200 * time.Millisecond) // a look of the feed
+		time.Sleep(1200 * time.Millisecond) // one poll of the feed
 	}
 	stop()
 	g := w.feed(t, slog.DiscardHandler)
@@ -330,7 +330,7 @@ func TestGap_NotCausedByRoutineActivity(t *testing.T) {
 	w.postgres.SQL(t, "UPDATE products SET name = 'new' WHERE id = 101")
 	feedtest.Eventually(t, "the new row is there", func() bool { return p.get(t, 101) == "new" })
 	if n := f.Stats().Whole - whole + g.Stats().Whole; n != 0 {
-		t.Errorf("all was invalidated %d times", n)
+		t.Errorf("%d full invalidations", n)
 	}
 	w.postgres.SQL(t, "DROP TABLE p2")
 	feedtest.Eventually(t, "a partition that is dropped is noticed", func() bool { return p.get(t, 101) == "" })

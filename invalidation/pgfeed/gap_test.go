@@ -20,9 +20,9 @@ func TestGap_UnreadableChangesInvalidateAll(t *testing.T) {
 	redistest.Slow(t)
 	for name, test := range map[string]struct {
 		settings  []string
-		meanwhile string // nobody reads
-		running   string // somebody does
-		holds     string // after meanwhile
+		meanwhile string // SQL to run while the feed is stopped
+		running   string // SQL to run while it is active
+		holds     string // a condition to wait for after meanwhile
 	}{
 		"the slot was dropped": {meanwhile: "SELECT pg_drop_replication_slot('shop'); UPDATE products SET name = 'new'"},
 		"the slot was given up": {
@@ -31,7 +31,7 @@ func TestGap_UnreadableChangesInvalidateAll(t *testing.T) {
 				SELECT pg_switch_wal(); CHECKPOINT; SELECT pg_switch_wal(); CHECKPOINT`,
 			holds: "SELECT wal_status = 'lost' FROM pg_replication_slots",
 		},
-		"the publication was made anew":   {meanwhile: "DROP PUBLICATION shop; UPDATE products SET name = 'new'; CREATE PUBLICATION shop FOR TABLE products WITH (publish_via_partition_root = true)"},
+		"the publication was recreated":   {meanwhile: "DROP PUBLICATION shop; UPDATE products SET name = 'new'; CREATE PUBLICATION shop FOR TABLE products WITH (publish_via_partition_root = true)"},
 		"the publication was dropped":     {running: "DROP PUBLICATION shop; UPDATE products SET name = 'new'"},
 		"the table was taken out":         {running: "ALTER PUBLICATION shop DROP TABLE products; UPDATE products SET name = 'new'"},
 		"the table was replaced":          {running: "BEGIN; CREATE TABLE copy (LIKE products INCLUDING ALL); INSERT INTO copy SELECT id, 'new' FROM products; ALTER TABLE products RENAME TO before; ALTER TABLE copy RENAME TO products; COMMIT"},
@@ -40,12 +40,12 @@ func TestGap_UnreadableChangesInvalidateAll(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			w := newWorld(t, test.settings...)
-			p, f, stop := w.fed(t)
+			p, f, stop := w.withFeed(t)
 			w.postgres.SQL(t, "UPDATE products SET name = 'before' WHERE id = 2")
-			feedtest.Eventually(t, "a row came", func() bool { return p.get(t, 1) == "old" && p.get(t, 2) == "before" })
+			feedtest.Eventually(t, "a row arrives", func() bool { return p.get(t, 1) == "old" && p.get(t, 2) == "before" })
 			if test.running == "" {
 				stop()
-				for _, statement := range strings.SplitAfter(test.meanwhile, ";") { // some cannot be in a transaction
+				for _, statement := range strings.SplitAfter(test.meanwhile, ";") { // some statements cannot run in a transaction
 					w.postgres.SQL(t, statement)
 				}
 				if test.holds != "" && w.postgres.SQL(t, test.holds) != "t" {
@@ -60,7 +60,7 @@ func TestGap_UnreadableChangesInvalidateAll(t *testing.T) {
 			feedtest.Eventually(t, "the new row is there", func() bool { return p.get(t, 1) == "new" })
 			reads(t, f)
 			w.postgres.SQL(t, "UPDATE products SET name = 'newer' WHERE id = 1")
-			feedtest.Eventually(t, "the next change came", func() bool { return p.get(t, 1) == "newer" })
+			feedtest.Eventually(t, "the next change arrives", func() bool { return p.get(t, 1) == "newer" })
 		})
 	}
 }
@@ -71,7 +71,7 @@ func TestRun_WaitsUntilCommitIsVisible(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w := newWorld(t)
-	p, f, _ := w.fed(t)
+	p, f, _ := w.withFeed(t)
 	p.get(t, 1)
 	w.postgres.SQL(t, "ALTER SYSTEM SET synchronous_standby_names = 'missing'")
 	w.postgres.SQL(t, "SELECT pg_reload_conf()")
@@ -79,7 +79,7 @@ func TestRun_WaitsUntilCommitIsVisible(t *testing.T) {
 	rows, before := f.Stats().Rows, w.slot(t, "pg_current_wal_lsn()")
 	updated := make(chan error, 1)
 	go func() {
-		_, err := p.pool.Exec(t.Context(), "UPDATE products SET name = 'new' WHERE id = 1") // ends with the test, if that fails
+		_, err := p.pool.Exec(t.Context(), "UPDATE products SET name = 'new' WHERE id = 1") // if the test fails, this ends with its context
 		updated <- err
 	}()
 	feedtest.Eventually(t, "the commit waits", func() bool {
@@ -87,7 +87,7 @@ func TestRun_WaitsUntilCommitIsVisible(t *testing.T) {
 	})
 	p.get(t, 2)
 	w.postgres.SQL(t, "SET synchronous_commit = local; UPDATE products SET name = 'new' WHERE id = 2")
-	feedtest.Eventually(t, "a commit that everybody sees does not wait for it", func() bool { return p.get(t, 2) == "new" })
+	feedtest.Eventually(t, "a visible commit is not delayed", func() bool { return p.get(t, 2) == "new" })
 	for end := time.Now().Add(1500 * time.Millisecond); time.Now().Before(end); time.Sleep(time.Millisecond) {
 		if name := p.get(t, 1); name != "old" || f.Stats().Rows != rows {
 			t.Fatalf("%s, and %d rows are invalidated, of %d", name, f.Stats().Rows, rows)
@@ -96,7 +96,7 @@ func TestRun_WaitsUntilCommitIsVisible(t *testing.T) {
 	if at := w.slot(t, "confirmed_flush_lsn"); at > before {
 		t.Errorf("confirmed up to %d, and the change was behind %d", at, before)
 	}
-	w.postgres.SQL(t, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'") // it has committed all the same
+	w.postgres.SQL(t, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'") // the transaction stays committed
 	<-updated
 	feedtest.Eventually(t, "the new row is there", func() bool { return p.get(t, 1) == "new" })
 }
@@ -106,7 +106,7 @@ func TestRun_WaitsUntilCommitIsVisible(t *testing.T) {
 func TestRun_HugeTransactionUsesBoundedMemory(t *testing.T) {
 	redistest.Slow(t)
 	w := newWorld(t)
-	p, f, _ := w.fed(t)
+	p, f, _ := w.withFeed(t)
 	w.postgres.SQL(t, "CREATE TABLE big AS SELECT n AS id FROM generate_series(1, 250000) n")
 	p.get(t, 1)
 	before := f.Stats().Whole
@@ -122,7 +122,7 @@ func TestRun_HugeTransactionUsesBoundedMemory(t *testing.T) {
 		return p.get(t, 1) == "new"
 	})
 	if n := f.Stats().Whole - before; n != 1 {
-		t.Errorf("all was invalidated %d times, want once", n)
+		t.Errorf("%d full invalidations, want 1", n)
 	}
 	const bound = 40 << 20
 	if most > at+bound {
@@ -137,7 +137,7 @@ func TestSlot_WaitsForRedis(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	w.redis = redistest.Start(t)
-	p, f, stop := w.fed(t)
+	p, f, stop := w.withFeed(t)
 	p.get(t, 1)
 	feedtest.Eventually(t, "all is confirmed", func() bool { return w.slot(t, "confirmed_flush_lsn") >= w.slot(t, "pg_current_wal_lsn()") })
 	w.redis.Pause(t)
@@ -149,7 +149,7 @@ func TestSlot_WaitsForRedis(t *testing.T) {
 	}
 	stop()
 	w.redis.Resume(t)
-	q, f, _ := w.fed(t)
+	q, f, _ := w.withFeed(t)
 	feedtest.Eventually(t, "the new row is there", func() bool { return q.get(t, 1) == "new" })
 	feedtest.Eventually(t, "nothing lags", func() bool { return f.Stats().Lag < time.Second })
 }
@@ -158,14 +158,14 @@ func TestRun_SurvivesPostgreSQLCrash(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w := newWorld(t)
-	p, f, _ := w.fed(t)
+	p, f, _ := w.withFeed(t)
 	awaitCaughtUp(t, f)
 	for _, name := range []string{"a", "b", "c"} {
 		whole := f.Stats().Whole
 		p.get(t, 1)
 		w.postgres.SQL(t, "UPDATE products SET name = '"+name+"' WHERE id = 1")
 		w.postgres.Stop(t)
-		feedtest.Eventually(t, "the feed knows", func() bool { return f.Stats().Problem != nil })
+		feedtest.Eventually(t, "the feed reports the problem", func() bool { return f.Stats().Problem != nil })
 		w.postgres.StartAgain(t)
 		feedtest.Eventually(t, "the new row is there", func() bool {
 			got, err := p.products.Get(t.Context(), 1)
@@ -183,7 +183,7 @@ func TestRun_RetriesDeniedReplication(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w := newWorld(t)
-	p, _, stop := w.fed(t)
+	p, _, stop := w.withFeed(t)
 	stop()
 	w.postgres.SQL(t, `CREATE ROLE plain LOGIN REPLICATION; GRANT SELECT ON products TO plain; REVOKE EXECUTE ON FUNCTION pg_advisory_lock_shared(int, int) FROM PUBLIC`)
 	f, err := pgfeed.New(pgfeed.Config{ConnString: strings.Replace(w.postgres.URL, "postgres@", "plain@", 1), Slot: "shop", Logger: slog.New(slog.DiscardHandler)})
@@ -192,7 +192,7 @@ func TestRun_RetriesDeniedReplication(t *testing.T) {
 	}
 	pgfeed.Keys(f, "products", p.products, byID)
 	feedtest.Run(t, f)
-	feedtest.Eventually(t, "the feed knows", func() bool { return f.Stats().Problem != nil })
+	feedtest.Eventually(t, "the feed reports the problem", func() bool { return f.Stats().Problem != nil })
 	w.postgres.SQL(t, "GRANT EXECUTE ON FUNCTION pg_advisory_lock_shared(int, int) TO PUBLIC")
 	reads(t, f)
 }
@@ -200,10 +200,10 @@ func TestRun_RetriesDeniedReplication(t *testing.T) {
 // The WAL would grow without limit if the slot advanced only for the feed's own tables.
 func TestSlot_AdvancesWhileTablesAreIdle(t *testing.T) {
 	w := newWorld(t)
-	p, _, _ := w.fed(t)
+	p, _, _ := w.withFeed(t)
 	w.postgres.SQL(t, "CREATE TABLE other (id BIGINT)")
 	for round := range 5 {
-		for i := range 40 { // so many that some come while others are invalidated
+		for i := range 40 { // enough that some arrive during an invalidation
 			if _, err := p.pool.Exec(t.Context(), "UPDATE products SET name = $1 WHERE id = 1", fmt.Sprint(round, i)); err != nil {
 				t.Fatal(err)
 			}

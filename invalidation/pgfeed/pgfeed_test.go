@@ -19,7 +19,7 @@ import (
 // TestRun_InvalidatesEveryKindOfChange checks that every kind of change is invalidated in all processes.
 func TestRun_InvalidatesEveryKindOfChange(t *testing.T) {
 	w := newWorld(t)
-	a, f, _ := w.fed(t)
+	a, f, _ := w.withFeed(t)
 	b := w.process(t)
 	both := func(ids ...int64) string {
 		var all []string
@@ -48,7 +48,7 @@ func TestRun_InvalidatesEveryKindOfChange(t *testing.T) {
 		feedtest.Eventually(t, fmt.Sprintf("%.60q after %.60s", step.want, step.sql), func() bool { return both(1, 2, 3, 1000) == step.want })
 	}
 	if n := f.Stats().Whole; n != 3 {
-		t.Errorf("all was invalidated %d times, want 3: at the beginning, by the TRUNCATE, by the unknown column", n)
+		t.Errorf("%d full invalidations, want 3: at startup, for the TRUNCATE and for the unknown column", n)
 	}
 }
 
@@ -57,7 +57,7 @@ func TestSetup_ResolvesTableNames(t *testing.T) {
 	w.postgres.SQL(t, `CREATE SCHEMA shop; CREATE TABLE shop."Big Table" (id BIGINT PRIMARY KEY);
 		CREATE TABLE parts (id BIGINT PRIMARY KEY) PARTITION BY RANGE (id); CREATE TABLE parts_1 PARTITION OF parts FOR VALUES FROM (0) TO (100);
 		CREATE TABLE whole (id BIGINT); ALTER TABLE whole REPLICA IDENTITY FULL`)
-	w.postgres.SQL(t, "CREATE PUBLICATION shop FOR TABLE parts") // its options are not those of a feed
+	w.postgres.SQL(t, "CREATE PUBLICATION shop FOR TABLE parts") // with options that do not suit a feed
 	p := w.process(t)
 	f := w.feed(t, slog.DiscardHandler)
 	seen := make(chan string, 100)
@@ -85,7 +85,7 @@ func TestSetup_ErrorsGiveWorkingRemedies(t *testing.T) {
 	w.postgres.SQL(t, `CREATE TABLE bare (id BIGINT); CREATE VIEW seen AS SELECT * FROM products; CREATE ROLE plain LOGIN; GRANT SELECT ON products TO plain`)
 	as := func(role string) string { return strings.Replace(w.postgres.URL, "postgres@", role+"@", 1) }
 	p := w.process(t)
-	try := func(url, table string, wanted ...string) (said string) {
+	try := func(url, table string, wanted ...string) (message string) {
 		t.Helper()
 		f, err := pgfeed.New(pgfeed.Config{ConnString: url, Slot: "shop", Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
@@ -111,21 +111,21 @@ func TestSetup_ErrorsGiveWorkingRemedies(t *testing.T) {
 	try(w.postgres.URL, "bare", `ALTER TABLE "public"."bare" REPLICA IDENTITY FULL`)
 	try(w.postgres.URL, "seen", "not an ordinary or partitioned table")
 	try(as("nobody"), "products", "check Config.ConnString")
-	try(as("plain"), "bare", "ALTER ROLE plain REPLICATION", "REPLICA IDENTITY FULL") // all at once
+	try(as("plain"), "bare", "ALTER ROLE plain REPLICATION", "REPLICA IDENTITY FULL") // all problems are reported together
 
-	// Whoever does what the errors say, word for word, gets on.
+	// Running the suggested statements verbatim must fix the setup.
 	for range 5 {
-		said := try(as("plain"), "products")
-		if strings.Contains(said, "raise max_replication_slots") {
-			said = ""
-		} else if _, do, found := strings.Cut(said, "run "); found {
+		message := try(as("plain"), "products")
+		if strings.Contains(message, "raise max_replication_slots") {
+			message = ""
+		} else if _, do, found := strings.Cut(message, "run "); found {
 			do, _, _ = strings.Cut(strings.TrimPrefix(do, "this as a superuser: "), " as a superuser")
 			do, _, _ = strings.Cut(do, "\n")
 			w.postgres.SQL(t, do)
 			continue
 		}
-		if said != "" {
-			t.Errorf("no statement in: %s", said)
+		if message != "" {
+			t.Errorf("no statement in: %s", message)
 		}
 		break
 	}
@@ -142,7 +142,7 @@ func TestSetup_ErrorsGiveWorkingRemedies(t *testing.T) {
 func TestNew_AcceptedSlotNamesAndURLsWork(t *testing.T) {
 	w := newWorld(t)
 	p := w.process(t)
-	for _, slot := range []string{"user", "2fa"} { // words of SQL, and no names
+	for _, slot := range []string{"user", "2fa"} { // a reserved word and an invalid identifier
 		f, err := pgfeed.New(pgfeed.Config{ConnString: w.postgres.URL + "&pool_max_conns=3", Slot: slot, Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)

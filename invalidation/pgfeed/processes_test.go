@@ -23,11 +23,11 @@ import (
 
 func newRedisClient(addr string) *redis.Client { return redis.NewClient(&redis.Options{Addr: addr}) }
 
-// role is what this program is when a test starts it once more.
+// role selects the behavior of a child process.
 const role = "PGFEED_TEST_ROLE"
 
-// beSomebodyElse runs the part that a test has given this process. It ends with the process, as a rule by a kill.
-func beSomebodyElse() {
+// runRole runs the role of a child process, which usually ends by being killed.
+func runRole() {
 	args := strings.Fields(os.Getenv(role))
 	if len(args) == 0 {
 		return
@@ -43,7 +43,7 @@ func beSomebodyElse() {
 	os.Exit(1)
 }
 
-// writeAndDie commits, and does not live to call Invalidate.
+// writeAndDie commits, and is killed before it can call Invalidate.
 func writeAndDie(url, redisAddr, namespace, name string) error {
 	p, err := openProcess(url, redisAddr, namespace)
 	if err != nil {
@@ -91,7 +91,7 @@ func TestCrash_WriterAfterCommit(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w := newWorld(t)
-	a, _, _ := w.fed(t)
+	a, _, _ := w.withFeed(t)
 	b := w.process(t)
 	var longest time.Duration
 	for n := range *kills {
@@ -121,7 +121,7 @@ func TestCrash_FeedLeavesNoStaleEntries(t *testing.T) {
 			f.Wait()
 		}
 	}()
-	feedtest.Eventually(t, "somebody reads", func() bool {
+	feedtest.Eventually(t, "a feed is reading", func() bool {
 		return w.postgres.SQL(t, "SELECT count(*) FROM pg_replication_slots WHERE slot_name = 'shop' AND active") == "1"
 	})
 	all := make([]int64, 100)
@@ -138,7 +138,7 @@ func TestCrash_FeedLeavesNoStaleEntries(t *testing.T) {
 			t.Fatal(err)
 		}
 		committed := time.Now()
-		time.Sleep(rand.N(3 * time.Millisecond)) // into the middle of it
+		time.Sleep(rand.N(3 * time.Millisecond)) // kill it in the middle of its work
 		feeders[0].Process.Kill()
 		feeders[0].Wait()
 		feeders = append(feeders[1:], w.start(t, "feeder"))

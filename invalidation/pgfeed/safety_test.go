@@ -57,7 +57,7 @@ func (w *world) awaitSQL(t *testing.T, query, want string) {
 func TestSynchronousStandby_NeverTheFeed(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	p, f, _ := w.fed(t)
+	p, f, _ := w.withFeed(t)
 	awaitCaughtUp(t, f)
 	set := func(names string) {
 		w.postgres.SQL(t, "ALTER SYSTEM SET synchronous_standby_names = '"+names+"'")
@@ -116,7 +116,7 @@ func TestReplicaIdentity_UnsafeTablesAreRefused(t *testing.T) {
 func TestReplicaIdentity_TableThatBecomesUnsafeIsUnpublished(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	p, _, _ := w.fed(t)
+	p, _, _ := w.withFeed(t)
 	w.postgres.SQL(t, "ALTER TABLE products DROP CONSTRAINT products_pkey")
 	p.awaitFinding(t, "has no replica identity")
 	p.get(t, 1)
@@ -127,7 +127,7 @@ func TestReplicaIdentity_TableThatBecomesUnsafeIsUnpublished(t *testing.T) {
 func TestReplicaIdentity_PartitionWithItsOwnEntryIsUnpublished(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	p, _, _ := w.fed(t)
+	p, _, _ := w.withFeed(t)
 	w.postgres.SQL(t, `ALTER TABLE products RENAME TO p; CREATE TABLE products (LIKE p) PARTITION BY LIST (id);
 		ALTER TABLE products ATTACH PARTITION p DEFAULT; ALTER TABLE p DROP CONSTRAINT products_pkey`)
 	p.awaitFinding(t, "has no replica identity")
@@ -137,7 +137,7 @@ func TestReplicaIdentity_PartitionWithItsOwnEntryIsUnpublished(t *testing.T) {
 func TestReplicaIdentity_FormerTableIsUnpublished(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
-	p, _, _ := w.fed(t)
+	p, _, _ := w.withFeed(t)
 	w.postgres.SQL(t, "ALTER TABLE products RENAME TO former; ALTER TABLE former DROP CONSTRAINT products_pkey")
 	p.awaitFinding(t, "there is no table products")
 	w.postgres.SQL(t, "UPDATE former SET name = 'new'")
@@ -152,7 +152,7 @@ func TestSetup_ColumnListMustCoverTheIdentity(t *testing.T) {
 	w.postgres.SQL(t, "CREATE PUBLICATION shop FOR TABLE products (name)")
 	w.process(t).refuses(t, w.postgres.URL, "products", "replica identity columns")
 	w.postgres.SQL(t, "ALTER PUBLICATION shop SET TABLE products (id, name)")
-	p, _, _ := w.fed(t)
+	p, _, _ := w.withFeed(t)
 	for _, name := range []string{"new", "newer"} {
 		w.postgres.SQL(t, "UPDATE products SET name = '"+name+"'")
 		p.awaitName(t, 1, name)
@@ -174,7 +174,7 @@ func TestSetup_InsertOnlyPublicationOfOtherTablesIsRefused(t *testing.T) {
 		w.postgres.SQL(t, "UPDATE audit SET n = 1; DROP PUBLICATION shop")
 	}
 	w.postgres.SQL(t, "CREATE PUBLICATION shop FOR TABLE products WITH (publish = 'insert')")
-	w.fed(t)
+	w.withFeed(t)
 }
 
 func TestSetup_NamesTheRealCause(t *testing.T) {
@@ -248,7 +248,7 @@ func TestCatalog_CostIsLinearInPartitions_Long(t *testing.T) {
 	if few, many := buffers(2, 365), buffers(366, 1000); many > 4*few {
 		t.Errorf("%d buffers for 365 partitions, %d for 1000", few, many)
 	}
-	p, f, _ := w.fed(t)
+	p, f, _ := w.withFeed(t)
 	awaitCaughtUp(t, f)
 	p.get(t, 1000)
 	w.postgres.SQL(t, "INSERT INTO products VALUES (1000, 'new')")

@@ -19,11 +19,11 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	beSomebodyElse()
+	runRole()
 	redistest.Run(m)
 }
 
-// world is a PostgreSQL, with a Redis for its caches.
+// world is a PostgreSQL server and a Redis for its caches.
 type world struct {
 	postgres  *pgtest.Server
 	redis     *redistest.Server
@@ -92,11 +92,11 @@ func (w *world) process(t *testing.T) *process {
 		t.Fatal(err)
 	}
 	t.Cleanup(p.close)
-	feedtest.Eventually(t, "it hears", func() bool { return p.client.Bus().Live() })
+	feedtest.Eventually(t, "the bus is live", func() bool { return p.client.Bus().Live() })
 	return p
 }
 
-// get returns a name, "" if there is none.
+// get returns a product's name, or "" if it does not exist.
 func (p *process) get(t *testing.T, id int64) string {
 	t.Helper()
 	name, err := p.products.Get(t.Context(), id)
@@ -117,8 +117,8 @@ func (w *world) feed(t *testing.T, log slog.Handler) *pgfeed.Feed {
 	return f
 }
 
-// fed returns a process whose feed reads the log.
-func (w *world) fed(t *testing.T) (p *process, f *pgfeed.Feed, stop func()) {
+// withFeed returns a process with an active feed.
+func (w *world) withFeed(t *testing.T) (p *process, f *pgfeed.Feed, stop func()) {
 	t.Helper()
 	p = w.process(t)
 	f = w.feed(t, slog.DiscardHandler)

@@ -19,14 +19,14 @@ import (
 	"github.com/go-nearside/nearside/invalidation/streamfeed"
 )
 
-// process caches a table of one number for all ids. Processes of one world see the same table.
+// process caches a table whose rows all hold the same number. Processes of one world share the table.
 type process struct {
 	client *cache.Client
 	rows   *cache.Cache[int64, int64]
 }
 
 type world struct {
-	server *redistest.Server // of the stream
+	server *redistest.Server // stores the stream
 	rdb    redis.UniversalClient
 	caches *redistest.Server
 	stream string
@@ -51,7 +51,7 @@ func (w *world) process(t *testing.T) *process {
 	return &process{client, rows}
 }
 
-// run runs a feed. Stop ends it, and waits for that.
+// run starts a feed. stop cancels it and waits for it to return.
 func (w *world) run(t *testing.T, p *process) (f *feed.Feed, stop func()) {
 	t.Helper()
 	f, err := streamfeed.New(w.rdb, streamfeed.Config{Stream: w.stream, Group: "shop", Logger: slog.New(slog.DiscardHandler)})
@@ -82,11 +82,11 @@ func (p *process) get(t *testing.T, id int64) int64 {
 	return n
 }
 
-// settled returns once the only feed that runs is behind its gap, and has taken an entry since.
+// settled waits until the only running feed has handled its initial gap and read an entry.
 func (w *world) settled(t *testing.T, f *feed.Feed) {
 	t.Helper()
 	feedtest.Eventually(t, "the gap is handled", func() bool { return f.Stats().Whole > 0 })
-	feedtest.Eventually(t, "an entry came", func() bool {
+	feedtest.Eventually(t, "an entry arrives", func() bool {
 		w.add(t, -1)
 		return f.Stats().Rows > 0
 	})
@@ -164,16 +164,16 @@ func TestGap_InvalidatesAll(t *testing.T) {
 			f, _ = w.run(t, p)
 			w.number.Store(2)
 			w.add(t, 1)
-			feedtest.Eventually(t, "the next change came", func() bool { return p.get(t, 1) == 2 })
+			feedtest.Eventually(t, "the next change arrives", func() bool { return p.get(t, 1) == 2 })
 			if n := f.Stats().Whole; n != 0 {
-				t.Errorf("%d times all was invalidated by a feed that had no gap", n)
+				t.Errorf("%d full invalidations without a gap", n)
 			}
 		})
 	}
 }
 
-// dies reads what there is, as a worker does that never acknowledges it. It returns the groups.
-func (w *world) dies(t *testing.T) []redis.XInfoGroup {
+// readAndDie reads all entries like a worker that dies before acknowledging them. It returns the groups.
+func (w *world) readAndDie(t *testing.T) []redis.XInfoGroup {
 	t.Helper()
 	groups, err := w.rdb.XInfoGroups(t.Context(), w.stream).Result()
 	mustDo(t, err)
@@ -203,7 +203,7 @@ func TestGap_SurvivesCrashOfDetectingWorker(t *testing.T) {
 	p.get(t, 1)
 	w.number.Store(1)
 	w.add(t, 1)
-	w.dies(t)
+	w.readAndDie(t)
 	mustDo(t, w.rdb.XTrimMaxLen(t.Context(), w.stream, 0).Err())
 
 	proxy := redistest.NewProxy(t, w.caches.Addr())
@@ -233,7 +233,7 @@ func TestRun_ClaimsEntriesOfDeadWorker(t *testing.T) {
 	p.get(t, 1)
 	w.number.Store(1)
 	w.add(t, 1)
-	groups := w.dies(t)
+	groups := w.readAndDie(t)
 	f, _ = w.run(t, p)
 	feedtest.Eventually(t, "all is invalidated, though changes keep coming", func() bool { w.add(t, 2); return f.Stats().CaughtUp })
 	if p.get(t, 1) != 1 {
@@ -263,7 +263,7 @@ func TestInput_IsValidated(t *testing.T) {
 		t.Errorf("Add: %v", err)
 	}
 	if err := streamfeed.Add(t.Context(), w.rdb, w.stream, 0); err != nil {
-		t.Errorf("Add of nothing: %v", err)
+		t.Errorf("Add without changes: %v", err)
 	}
 	mustDo(t, w.rdb.Set(t.Context(), w.stream, "a text", 0).Err())
 	if err := streamfeed.Add(t.Context(), w.rdb, w.stream, 0, streamfeed.Change{Table: "t"}); err == nil {

@@ -14,7 +14,7 @@ import (
 	"github.com/go-nearside/nearside/ratelimit/httplimit"
 )
 
-// newLimiter makes the limiter of an example: ratelimit.New on a Redis.
+// newLimiter returns a limiter on a private Redis.
 func newLimiter() (limiter *ratelimit.Limiter, end func()) {
 	server, err := miniredis.Run()
 	if err != nil {
@@ -119,7 +119,7 @@ func ExampleOptions_Address() {
 			http.Error(w, "no", http.StatusForbidden)
 			return
 		}
-		_ = limiter.GiveBack(r.Context(), decision) // else the user has one attempt less for a while
+		_ = limiter.GiveBack(r.Context(), decision) // on failure, the user temporarily has one attempt less
 		fmt.Fprintln(w, "welcome")
 	}
 	for _, password := range []string{"right", "wrong", "right", "wrong", "right"} {

@@ -46,7 +46,7 @@ func serve(t *testing.T, server *redistest.Server, policy ratelimit.Policy, o ht
 	return s.URL
 }
 
-// get sends a request, with the fields given as name and value in turn.
+// get sends a request with header fields given as alternating names and values.
 func get(t *testing.T, url string, fields ...string) (*http.Response, string) {
 	t.Helper()
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
@@ -161,12 +161,12 @@ func TestMiddleware_IdentifiesClients(t *testing.T) {
 	for name, test := range map[string]struct {
 		options httplimit.Options
 		a, b    []string // the header fields of two requests
-		same    bool     // whether they are of one client
+		same    bool     // whether they count as one client
 	}{
-		"proxies: what the client wrote":   {httplimit.Options{TrustedProxies: local}, []string{"X-Forwarded-For", "evil, 9.9.9.9"}, []string{"X-Forwarded-For", "other, 9.9.9.9"}, true},
+		"proxies: forged entry":            {httplimit.Options{TrustedProxies: local}, []string{"X-Forwarded-For", "evil, 9.9.9.9"}, []string{"X-Forwarded-For", "other, 9.9.9.9"}, true},
 		"proxies: two clients":             {httplimit.Options{TrustedProxies: local}, []string{"X-Forwarded-For", "9.9.9.8"}, []string{"X-Forwarded-For", "9.9.9.9"}, false},
 		"proxies: a chain":                 {httplimit.Options{TrustedProxies: local}, []string{"X-Forwarded-For", "9.9.9.9, 10.1.1.1"}, []string{"X-Forwarded-For", "8.8.8.8", "X-Forwarded-For", "9.9.9.9,10.2.2.2"}, true},
-		"proxies: nonsense":                {httplimit.Options{TrustedProxies: local}, []string{"X-Forwarded-For", "1.1.1.1, ???"}, []string{"X-Forwarded-For", "2.2.2.2, ???"}, true},
+		"proxies: malformed entry":         {httplimit.Options{TrustedProxies: local}, []string{"X-Forwarded-For", "1.1.1.1, ???"}, []string{"X-Forwarded-For", "2.2.2.2, ???"}, true},
 		"proxies: nothing":                 {httplimit.Options{TrustedProxies: local}, nil, []string{"X-Forwarded-For", ""}, true},
 		"hops: from the right":             {httplimit.Options{TrustedHops: 2}, []string{"X-Forwarded-For", "evil, 9.9.9.9, 10.1.1.1"}, []string{"X-Forwarded-For", "9.9.9.9, 10.1.1.2"}, true},
 		"hops: too few":                    {httplimit.Options{TrustedHops: 2}, []string{"X-Forwarded-For", "1.1.1.1"}, []string{"X-Forwarded-For", "2.2.2.2"}, true},
@@ -255,7 +255,7 @@ func TestNew_RejectsInvalidArguments(t *testing.T) {
 		}
 	}
 	if _, err := httplimit.New(nil, limits(good...)); err == nil {
-		t.Error("no limiter was taken")
+		t.Error("a nil limiter was accepted")
 	}
 }
 
@@ -324,7 +324,7 @@ func TestAddress_UntrustedProxyIsReportedOnce(t *testing.T) {
 		t.Errorf("%d warnings: %s", n, &log)
 	}
 
-	// A handler that asks for the address alone, behind a proxy that is trusted, and names nobody.
+	// A handler calls Address directly, behind a trusted proxy that forwards no address.
 	log.Reset()
 	o = httplimit.Options{TrustedHops: 1, Logger: o.Logger}
 	for range 3 {

@@ -65,7 +65,7 @@ var otherMutants = []mutant{
 	{
 		name:  "a slot's checkpoints are ignored",
 		edits: []edit{{"invalidation/pgfeed/follow.go", "len(late) > 0", "false"}},
-		test:  "TestGap_UnreadableChangesInvalidateAll/the_publication_was_made_anew$", in: ".", module: "invalidation/pgfeed",
+		test:  "TestGap_UnreadableChangesInvalidateAll/the_publication_was_recreated$", in: ".", module: "invalidation/pgfeed",
 	},
 	{
 		name:  "a table counts as followed while old transactions are open",
