@@ -35,8 +35,8 @@ func main() {
 
 const (
 	products = 100
-	timed    = 50              // changes that are timed one by one
-	away     = 2 * time.Second // for which nobody listens
+	timed    = 50              // changes whose latency is measured
+	downtime = 2 * time.Second // how long the listeners are stopped
 )
 
 func run(ctx context.Context, out io.Writer) (err error) {
@@ -73,11 +73,11 @@ func run(ctx context.Context, out io.Writer) (err error) {
 		fmt.Fprintf(out, "  %-18s %22s %12s\n", way.name, "after "+ms(times[timed/2]), ms(times[timed-1]))
 	}
 
-	fmt.Fprintf(out, "\nAll %[2]d products now change while the listeners are stopped for %[1]v.\n\n", away, products)
+	fmt.Fprintf(out, "\nAll %[2]d products now change while the listeners are stopped for %[1]v.\n\n", downtime, products)
 	for _, way := range w.ways {
 		way.leave()
 	}
-	if err := errors.Join(w.fillCaches(ctx), w.changeAll(ctx), pause(ctx, away)); err != nil {
+	if err := errors.Join(w.fillCaches(ctx), w.changeAll(ctx), pause(ctx, downtime)); err != nil {
 		return err
 	}
 	for _, way := range w.ways {
@@ -94,7 +94,7 @@ func run(ctx context.Context, out io.Writer) (err error) {
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(out, "  %-18s %22d %12d\n", way.name, way.heard(), old)
+		fmt.Fprintf(out, "  %-18s %22d %12d\n", way.name, way.received(), old)
 	}
 	fmt.Fprint(out, `
 Stale rows stay until they expire. Use pub/sub for notifications that may be lost, a stream for events that other services also

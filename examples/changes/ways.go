@@ -14,26 +14,28 @@ import (
 	"github.com/go-nearside/nearside/invalidation/streamfeed"
 )
 
-// way is one in which the service hears of changes. One instance listens, and invalidates for both. Each way has caches of its own, so that none gains by another.
+// way is one mechanism for learning of changes. One instance listens and invalidates for both. Each way has
+// separate caches, so that none benefits from another.
 type way struct {
 	name   string
-	caches [2]*cache.Cache[int64, int64] // of the instances: versions by id
+	caches [2]*cache.Cache[int64, int64] // one per instance; maps IDs to versions
 
-	// start begins to listen. It returns how to end that, and how many changes were heard of since.
-	start func(ctx context.Context) (wait func() error, heard func() uint64, err error)
+	// start begins listening. It returns functions that wait for the listener to exit and count the changes
+	// received.
+	start func(ctx context.Context) (wait func() error, received func() uint64, err error)
 
-	leave func() // ends that; does nothing if nobody listens
-	heard func() uint64
+	leave    func() // stops the listener, if any
+	received func() uint64
 }
 
 func (w *way) listen(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
-	wait, heard, err := w.start(ctx)
+	wait, received, err := w.start(ctx)
 	if err != nil {
 		cancel()
 		return fmt.Errorf("%s: %w", w.name, err)
 	}
-	w.heard = heard
+	w.received = received
 	w.leave = func() {
 		cancel()
 		if err := wait(); err != nil {
@@ -46,14 +48,14 @@ func (w *way) listen(ctx context.Context) error {
 
 const channel = "changed"
 
-// byMessages invalidates the products that messages name.
+// byMessages invalidates the products named in pub/sub messages.
 func byMessages(rdb *redis.Client, c *cache.Cache[int64, int64]) func(context.Context) (func() error, func() uint64, error) {
 	return func(ctx context.Context) (func() error, func() uint64, error) {
 		subscription := rdb.Subscribe(ctx, channel)
 		if _, err := subscription.Receive(ctx); err != nil {
 			return nil, nil, err
 		}
-		var heard atomic.Uint64
+		var received atomic.Uint64
 		ended := make(chan error, 1)
 		go func() {
 			defer subscription.Close()
@@ -61,8 +63,8 @@ func byMessages(rdb *redis.Client, c *cache.Cache[int64, int64]) func(context.Co
 				select {
 				case message := <-subscription.Channel():
 					if id, err := strconv.ParseInt(message.Payload, 10, 64); err == nil {
-						heard.Add(1)
-						_ = c.Invalidate(ctx, id) // what Redis does not confirm is tried again
+						received.Add(1)
+						_ = c.Invalidate(ctx, id) // unconfirmed deletes are retried in the background
 					}
 				case <-ctx.Done():
 					ended <- nil
@@ -70,7 +72,7 @@ func byMessages(rdb *redis.Client, c *cache.Cache[int64, int64]) func(context.Co
 				}
 			}
 		}()
-		return func() error { return <-ended }, heard.Load, nil
+		return func() error { return <-ended }, received.Load, nil
 	}
 }
 
@@ -82,7 +84,7 @@ func byStream(rdb *redis.Client, c *cache.Cache[int64, int64]) func(context.Cont
 	}
 }
 
-// byLog reads the log of PostgreSQL.
+// byLog reads the PostgreSQL WAL.
 func byLog(url string, c *cache.Cache[int64, int64]) func(context.Context) (func() error, func() uint64, error) {
 	return func(ctx context.Context) (func() error, func() uint64, error) {
 		f, err := pgfeed.New(pgfeed.Config{ConnString: url, Slot: "shop"})
@@ -90,7 +92,7 @@ func byLog(url string, c *cache.Cache[int64, int64]) func(context.Context) (func
 	}
 }
 
-// runFeed runs a feed, and returns once it reads.
+// runFeed starts a feed and waits until it is active.
 func runFeed(ctx context.Context, f *feed.Feed, c *cache.Cache[int64, int64], err error) (func() error, func() uint64, error) {
 	if err != nil {
 		return nil, nil, err

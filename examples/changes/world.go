@@ -17,7 +17,7 @@ import (
 	"github.com/go-nearside/nearside/invalidation/streamfeed"
 )
 
-// A trigger fills the outbox, so that a change by hand is in it too.
+// A trigger fills the outbox, so that it also covers manual changes.
 const schema = `
 	CREATE TABLE product (id BIGINT PRIMARY KEY, version BIGINT NOT NULL);
 	INSERT INTO product SELECT n, 1 FROM generate_series(0, 99) n;
@@ -27,10 +27,11 @@ const schema = `
 
 const (
 	stream = "changes"
-	tick   = 100 * time.Microsecond // between two looks
+	tick   = 100 * time.Microsecond // the polling interval
 )
 
-// world is a database, two instances that cache a table of it, and the job that moves the outbox to the stream.
+// world is a database, two instances that cache one of its tables, and the job that moves the outbox to the
+// stream.
 type world struct {
 	db      *sql.DB
 	rdb     *redis.Client
@@ -102,13 +103,13 @@ func (w *world) load(ctx context.Context, ids []int64) (map[int64]int64, error) 
 	return found, rows.Err()
 }
 
-// moveOutbox moves what is in the outbox to the stream. If it ends in the middle, the entries come once more.
+// moveOutbox moves pending changes to the stream. If it is interrupted, they are sent again.
 func (w *world) moveOutbox(ctx context.Context) error {
 	tx, err := w.db.BeginTx(ctx, nil)
 	if err != nil {
 		return err
 	}
-	defer tx.Rollback() // nothing after the commit
+	defer tx.Rollback() // no effect after Commit
 	rows, err := tx.QueryContext(ctx, "DELETE FROM outbox RETURNING product_id")
 	if err != nil {
 		return err
@@ -128,7 +129,7 @@ func (w *world) moveOutbox(ctx context.Context) error {
 	return tx.Commit()
 }
 
-// change changes a product, and sends the message.
+// change updates a product and publishes its ID.
 func (w *world) change(ctx context.Context, id int64) (version int64, err error) {
 	if err := w.db.QueryRowContext(ctx, "UPDATE product SET version = version + 1 WHERE id = $1 RETURNING version", id).Scan(&version); err != nil {
 		return 0, err
@@ -145,7 +146,7 @@ func (w *world) changeAll(ctx context.Context) error {
 	return nil
 }
 
-// timeChange changes a product that both instances have, and returns after how long both have the new row.
+// timeChange updates a cached product, and measures the time until both instances serve the new row.
 func (w *world) timeChange(ctx context.Context, by *way, id int64) (time.Duration, error) {
 	for _, c := range by.caches {
 		if _, err := c.Get(ctx, id); err != nil {
@@ -174,7 +175,7 @@ func (w *world) timeChange(ctx context.Context, by *way, id int64) (time.Duratio
 	return time.Since(committed), nil
 }
 
-// fillCaches has both instances cache all products.
+// fillCaches loads all products in both instances.
 func (w *world) fillCaches(ctx context.Context) error {
 	for _, way := range w.ways {
 		if _, err := w.old(ctx, way); err != nil {
@@ -184,7 +185,7 @@ func (w *world) fillCaches(ctx context.Context) error {
 	return nil
 }
 
-// old counts the products of which an instance serves an old row.
+// old counts the products that an instance serves stale.
 func (w *world) old(ctx context.Context, by *way) (old int, err error) {
 	ids := make([]int64, products)
 	for i := range ids {

@@ -27,8 +27,8 @@ import (
 )
 
 const (
-	ttl   = 300 * time.Millisecond
-	still = 500 * time.Millisecond // how long the first owner stands still
+	ttl        = 300 * time.Millisecond
+	suspension = 500 * time.Millisecond // how long the first owner is suspended
 )
 
 const schema = `
@@ -60,7 +60,7 @@ func run(ctx context.Context, out io.Writer) (err error) {
 			return err
 		}
 		defer server.Close()
-		server.ClockTTL(true) // keys expire by the clock, as in a real Redis
+		server.ClockTTL(true) // expire keys in real time
 		url = "redis://" + server.Addr()
 	}
 	options, err := redis.ParseURL(url)
@@ -75,7 +75,7 @@ func run(ctx context.Context, out io.Writer) (err error) {
 	}
 	defer db.Close()
 
-	// Without the watchdog, since a process that stands still renews nothing either.
+	// Renewal is off to simulate a suspended process.
 	locker, err := lock.New(rdb, lock.Options{Namespace: "fencing", TTL: ttl, RenewEvery: lock.Off, FenceSource: fences})
 	if err != nil {
 		return err
@@ -90,8 +90,8 @@ func run(ctx context.Context, out io.Writer) (err error) {
 	return play(ctx, out, locker, db, 2, fencedWrite, "the second owner")
 }
 
-// openDatabase opens PostgreSQL at a URL, or an embedded SQLite if there is none. With PostgreSQL a
-// sequence is the source of the tokens.
+// openDatabase opens PostgreSQL at url, or an embedded SQLite if url is empty. With PostgreSQL, a sequence
+// supplies the tokens.
 func openDatabase(ctx context.Context, url string) (db *sql.DB, fences func(context.Context, string) (uint64, error), err error) {
 	if url == "" {
 		db, err = sql.Open("sqlite", ":memory:")
@@ -101,7 +101,7 @@ func openDatabase(ctx context.Context, url string) (db *sql.DB, fences func(cont
 	if err != nil {
 		return nil, nil, err
 	}
-	db.SetMaxOpenConns(1) // each connection to :memory: is a database of its own
+	db.SetMaxOpenConns(1) // each connection to :memory: is a separate database
 	_, err = db.ExecContext(ctx, schema)
 	if err == nil && url != "" {
 		_, err = db.ExecContext(ctx, "CREATE SEQUENCE IF NOT EXISTS fences")
@@ -115,7 +115,7 @@ func openDatabase(ctx context.Context, url string) (db *sql.DB, fences func(cont
 	return db, fences, nil
 }
 
-// play lets two owners write the same report, and fails if the last word is not the expected one's.
+// play has two owners write the same report, and checks whose write remains.
 func play(ctx context.Context, out io.Writer, locker *lock.Locker, db *sql.DB, report int, statement, want string) error {
 	began := time.Now()
 	say := func(format string, args ...any) {
@@ -136,7 +136,7 @@ func play(ctx context.Context, out io.Writer, locker *lock.Locker, db *sql.DB, r
 		return err
 	}
 	say("the first owner acquires the lock and is suspended")
-	wakes := time.After(still)
+	wakes := time.After(suspension)
 
 	second, err := locker.Acquire(ctx, "report")
 	if err != nil {

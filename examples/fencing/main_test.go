@@ -13,8 +13,8 @@ import (
 
 func TestMain(m *testing.M) { redistest.Run(m) }
 
-// TestFencing_DocumentedStatementsWork runs the SQL that the documentation of package lock gives, with a new
-// fence, with the same one again, and with an old one.
+// TestFencing_DocumentedStatementsWork runs the SQL from the documentation of package lock with a new, a
+// repeated and an old fence.
 func TestFencing_DocumentedStatementsWork(t *testing.T) {
 	doc, err := os.ReadFile("../../lock/doc.go")
 	if err != nil {

@@ -30,8 +30,8 @@ const (
 
 var limit = ratelimit.PerSecond(2 * fairRate)
 
-// policy is what becomes of requests while Redis is away, and the least part of the fair client's
-// that must pass then.
+// policy is a failure policy, and the minimum share of the fair client's requests that it must allow during
+// an outage.
 type policy struct {
 	name string
 	ratelimit.Policy
@@ -64,7 +64,7 @@ func run(ctx context.Context, out io.Writer) error {
 	return failed
 }
 
-// play lets both clients call, with Redis and without.
+// play runs both clients, first with Redis and then without.
 func (p policy) play(ctx context.Context, out io.Writer) error {
 	server, err := miniredis.Run()
 	if err != nil {
@@ -101,10 +101,10 @@ func (p policy) play(ctx context.Context, out io.Writer) error {
 	return nil
 }
 
-// tally is what became of a client's requests, and who decided on them.
+// tally counts a client's requests by result and source.
 type tally struct{ sent, passed, redis, local int }
 
-// both lets the two clients call for a phase.
+// both runs the two clients for one phase.
 func both(ctx context.Context, limiter *ratelimit.Limiter) (fair, abusive tally, err error) {
 	ctx, cancel := context.WithTimeout(ctx, phase)
 	defer cancel()

@@ -31,7 +31,7 @@ import (
 
 const ttl = time.Second
 
-// memberVariable makes this program one of the three processes.
+// memberVariable makes the program run as one of the three processes.
 const memberVariable = "LEADER_MEMBER"
 
 func main() {
@@ -49,7 +49,7 @@ func main() {
 	}
 }
 
-// member is one process: it waits until it is the leader, leads while it is, and begins again.
+// member repeatedly waits for the lock and leads until it loses it.
 func member(ctx context.Context, url string, out io.Writer) error {
 	options, err := redis.ParseURL(url)
 	if err != nil {
@@ -65,7 +65,7 @@ func member(ctx context.Context, url string, out io.Writer) error {
 	for ctx.Err() == nil {
 		err := locker.Do(ctx, "leader", func(ctx context.Context, lease *lock.Lease) error {
 			fmt.Fprintln(out, "leads with token", lease.Fence())
-			<-ctx.Done() // here the leader would work, on ctx
+			<-ctx.Done() // the leader's work goes here, under ctx
 			return nil
 		})
 		if errors.Is(err, lock.ErrLost) {
@@ -81,7 +81,7 @@ type event struct {
 	text string
 }
 
-// process is a member, seen from outside.
+// process is a running member.
 type process struct {
 	*exec.Cmd
 	who int
@@ -95,7 +95,7 @@ func run(ctx context.Context, out io.Writer) error {
 			return err
 		}
 		defer server.Close()
-		server.ClockTTL(true) // keys expire by the clock, as in a real Redis
+		server.ClockTTL(true) // expire keys in real time
 		url = "redis://" + server.Addr()
 	}
 	events := make(chan event, 100)
@@ -103,7 +103,7 @@ func run(ctx context.Context, out io.Writer) error {
 	defer func() {
 		for _, p := range all {
 			_ = p.Process.Kill()
-			_ = p.Wait() // it was killed, and says so
+			_ = p.Wait() // fails because it was killed
 		}
 	}()
 	for who := 1; who <= 3; who++ {
@@ -164,7 +164,7 @@ func run(ctx context.Context, out io.Writer) error {
 	return err
 }
 
-// start starts this program once more, as a member.
+// start runs this program again as a member.
 func start(who int, url string, events chan<- event) (process, error) {
 	self, err := os.Executable()
 	if err != nil {

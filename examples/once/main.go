@@ -30,7 +30,7 @@ const (
 	rounds = 3
 )
 
-// aheadVariable makes this program one of the two processes. It says how far its clock is ahead.
+// aheadVariable makes the program run as one of the two processes. Its value is the clock skew.
 const aheadVariable = "ONCE_AHEAD"
 
 func main() {
@@ -48,7 +48,7 @@ func main() {
 	}
 }
 
-// member is one process: it starts the job whenever its clock says so.
+// member starts the job on the schedule of its skewed clock.
 func member(ctx context.Context, ahead, url string, out io.Writer) error {
 	offset, err := time.ParseDuration(ahead)
 	if err != nil {
@@ -71,7 +71,7 @@ func member(ctx context.Context, ahead, url string, out io.Writer) error {
 		due := now.Truncate(period).Add(period)
 		time.Sleep(due.Sub(now))
 		ran, err := locker.Once(ctx, "invoices", period, func(context.Context, *lock.Lease) error {
-			time.Sleep(50 * time.Millisecond) // here the invoices would be written
+			time.Sleep(50 * time.Millisecond) // the work goes here
 			return nil
 		})
 		if err != nil {
@@ -94,7 +94,7 @@ func run(ctx context.Context, out io.Writer) error {
 			return err
 		}
 		defer server.Close()
-		server.ClockTTL(true) // keys expire by the clock, as in a real Redis
+		server.ClockTTL(true) // expire keys in real time
 		url = "redis://" + server.Addr()
 	}
 	self, err := os.Executable()

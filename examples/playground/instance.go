@@ -13,10 +13,10 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// row is what is cached: all that matters is how old it is.
+// row is the cached value. Its version reveals staleness.
 type row struct{ ID, Version int64 }
 
-// answer is a row, and where it came from: local, redis, loader or stale.
+// answer is a row and its source: local, redis, loader or stale.
 type answer struct {
 	row
 	from string
@@ -26,7 +26,7 @@ type answer struct {
 type instance interface {
 	get(ctx context.Context, id int64) (answer, error)
 	invalidate(ctx context.Context, id int64) error // after a commit
-	hears() bool                                    // whether it hears what others change
+	busLive() bool                                  // whether it receives invalidations
 	close() error
 }
 
@@ -42,9 +42,9 @@ type near struct {
 func openNear(addr string, db *database) (instance, error) {
 	rdb := redis.NewClient(&redis.Options{Addr: addr})
 	client, err := cache.Open(rdb, cache.Config{
-		Logger: slog.New(slog.DiscardHandler), MaxLoads: bears / instances,
-		Heartbeat:   100 * time.Millisecond, // three of them until it knows that it misses messages
-		DegradedTTL: time.Second,            // as long as the map of the cache by hand
+		Logger: slog.New(slog.DiscardHandler), MaxLoads: maxQueries / instances,
+		Heartbeat:   100 * time.Millisecond, // a broken bus is detected after three
+		DegradedTTL: time.Second,            // matches the TTL of the hand-written cache's map
 	})
 	if err != nil {
 		return nil, errors.Join(err, rdb.Close())
@@ -69,7 +69,7 @@ func (n *near) get(ctx context.Context, id int64) (answer, error) {
 
 func (n *near) invalidate(ctx context.Context, id int64) error { return n.rows.Invalidate(ctx, id) }
 
-func (n *near) hears() bool { return n.client.Bus().Live() }
+func (n *near) busLive() bool { return n.client.Bus().Live() }
 
 func (n *near) close() error {
 	err := n.client.Close()
@@ -79,8 +79,8 @@ func (n *near) close() error {
 	return errors.Join(err, n.rdb.Close())
 }
 
-// byHand is an instance with the wrapper that many services have: a map in memory for a second, then
-// GET, else load and SET, and DEL after a commit. Errors of Redis count as a miss.
+// byHand is a typical hand-written cache: a one-second local map, then GET, then load and SET, with DEL after
+// a commit. Redis errors count as misses.
 type byHand struct {
 	rdb   *redis.Client
 	db    *database
@@ -116,7 +116,7 @@ func (h *byHand) invalidate(ctx context.Context, id int64) error {
 	return h.rdb.Del(ctx, handKey(id)).Err()
 }
 
-func (h *byHand) hears() bool { return false }
+func (h *byHand) busLive() bool { return false }
 
 func (h *byHand) close() error { return h.rdb.Close() }
 

@@ -12,22 +12,22 @@ import (
 )
 
 const (
-	readsEach = 100 // a second, of each instance
-	writes    = 10  // a second, of each side
-	most      = 500 // reads of a side that wait at once; more are not sent, and count as failed
+	readsEach  = 100 // per second and instance
+	writes     = 10  // per second and side
+	maxPending = 500 // concurrent reads per side; further ones count as failed
 )
 
-// side is one way to use a cache, with its instances, its database and its load.
+// side is one cache implementation, with its instances, database and load.
 type side struct {
-	name      string
-	db        *database
-	instances []instance
-	told      [rows]atomic.Int64 // versions that were committed and invalidated
-	waiting   atomic.Int64
-	work      sync.WaitGroup
+	name        string
+	db          *database
+	instances   []instance
+	invalidated [rows]atomic.Int64 // versions that were committed and invalidated
+	waiting     atomic.Int64
+	work        sync.WaitGroup
 
 	mu   sync.Mutex
-	seen []counts // guarded by mu; of each instance, since the last look
+	seen []counts // guarded by mu; per instance, since the last snapshot
 }
 
 // counts are the answers of one instance.
@@ -62,7 +62,7 @@ func (s *side) close() (err error) {
 	return err
 }
 
-// run keeps requests coming at the same rate, whatever becomes of those before them.
+// run generates open-loop requests at a fixed rate.
 func (s *side) run(ctx context.Context) {
 	reads := time.NewTicker(time.Second / readsEach)
 	defer reads.Stop()
@@ -73,7 +73,7 @@ func (s *side) run(ctx context.Context) {
 			return
 		}
 		for i := range s.instances {
-			if s.waiting.Add(1) > most {
+			if s.waiting.Add(1) > maxPending {
 				s.waiting.Add(-1)
 				s.count(i, func(c *counts) { c.failed++ })
 				continue
@@ -92,8 +92,8 @@ func (s *side) run(ctx context.Context) {
 func (s *side) read(ctx context.Context, i int) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	id := min(rand.Int64N(rows), rand.Int64N(rows)) // some are read more often
-	least, began := s.told[id].Load(), time.Now()
+	id := min(rand.Int64N(rows), rand.Int64N(rows)) // low IDs are more popular
+	least, began := s.invalidated[id].Load(), time.Now()
 	a, err := s.instances[i].get(ctx, id)
 	took := time.Since(began)
 	s.count(i, func(c *counts) {
@@ -115,7 +115,7 @@ func (s *side) read(ctx context.Context, i int) {
 	})
 }
 
-// write commits a row, and tells the cache through the first instance.
+// write commits a row and invalidates it through the first instance.
 func (s *side) write(ctx context.Context) {
 	if *s.db.state.Load() == databaseDead {
 		return
@@ -124,8 +124,8 @@ func (s *side) write(ctx context.Context) {
 	version := s.db.versions[id].Add(1)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
-	_ = s.instances[0].invalidate(ctx, id) // nobody calls again
-	for told := s.told[id].Load(); told < version && !s.told[id].CompareAndSwap(told, version); told = s.told[id].Load() {
+	_ = s.instances[0].invalidate(ctx, id) // the application does not retry
+	for invalidated := s.invalidated[id].Load(); invalidated < version && !s.invalidated[id].CompareAndSwap(invalidated, version); invalidated = s.invalidated[id].Load() {
 	}
 }
 
@@ -135,7 +135,7 @@ func (s *side) count(i int, add func(*counts)) {
 	add(&s.seen[i])
 }
 
-// snapshot is what the page gets, twice a second.
+// snapshot is the state sent to the page twice a second.
 type snapshot struct {
 	Redis    string      `json:"redis"`
 	Switches switches    `json:"switches"`
@@ -159,15 +159,15 @@ type sideState struct {
 }
 
 type instanceState struct {
-	From   map[string]int `json:"from"`
-	Failed int            `json:"failed"`
-	Old    int            `json:"old"`
-	Marked int            `json:"marked"`
-	P99    float64        `json:"p99"` // milliseconds
-	Hears  bool           `json:"hears"`
+	From    map[string]int `json:"from"`
+	Failed  int            `json:"failed"`
+	Old     int            `json:"old"`
+	Marked  int            `json:"marked"`
+	P99     float64        `json:"p99"` // milliseconds
+	BusLive bool           `json:"busLive"`
 }
 
-// cut returns what was seen since the last time.
+// cut returns and resets the counters.
 func (s *side) cut() sideState {
 	s.mu.Lock()
 	seen := s.seen
@@ -175,7 +175,7 @@ func (s *side) cut() sideState {
 	s.mu.Unlock()
 	state := sideState{Name: s.name, Queries: s.db.queries.Swap(0)}
 	for i, c := range seen {
-		one := instanceState{From: c.from, Failed: c.failed, Old: c.old, Marked: c.marked, Hears: s.instances[i].hears()}
+		one := instanceState{From: c.from, Failed: c.failed, Old: c.old, Marked: c.marked, BusLive: s.instances[i].busLive()}
 		if slices.Sort(c.waits); len(c.waits) > 0 {
 			one.P99 = float64(c.waits[len(c.waits)*99/100].Microseconds()) / 1000
 		}

@@ -16,8 +16,8 @@ func (i fixedInstance) get(context.Context, int64) (answer, error) { return answ
 func TestRead_CountsMarkedAnswersAsOld(t *testing.T) {
 	for from, marked := range map[string]int{"local": 0, "stale": 1} {
 		s := &side{instances: []instance{fixedInstance{from: from}}, seen: make([]counts, 1)}
-		for id := range s.told {
-			s.told[id].Store(1)
+		for id := range s.invalidated {
+			s.invalidated[id].Store(1)
 		}
 		s.read(t.Context(), 0)
 		if got := s.seen[0]; got.old != 1 || got.marked != marked {

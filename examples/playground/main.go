@@ -40,7 +40,7 @@ func main() {
 	}
 }
 
-// run serves the page until ctx ends, and tells ready where.
+// run serves the page until ctx is done, and passes its address to ready.
 func run(ctx context.Context, addr string, ready func(net.Addr)) (err error) {
 	listener, err := net.Listen("tcp", addr)
 	if err != nil {
@@ -64,7 +64,7 @@ func run(ctx context.Context, addr string, ready func(net.Addr)) (err error) {
 		return err
 	case <-ctx.Done():
 	}
-	cancel() // ends the streams of events
+	cancel() // ends the event streams
 	end, stop := context.WithTimeout(context.Background(), 5*time.Second)
 	defer stop()
 	err = server.Shutdown(end)

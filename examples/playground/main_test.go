@@ -23,7 +23,7 @@ func TestMain(m *testing.M) {
 	redistest.Run(m)
 }
 
-// open shows the page in a browser without a window.
+// open loads the page in a headless browser.
 func open(t *testing.T) (page context.Context) {
 	t.Helper()
 	ctx, stop := context.WithCancel(context.Background())
@@ -42,7 +42,7 @@ func open(t *testing.T) (page context.Context) {
 	case err := <-ended:
 		t.Fatalf("the playground did not start: %v", err)
 	}
-	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.NoSandbox) // which a container does not let it have
+	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.NoSandbox) // the sandbox is unavailable in containers
 	browser, end := chromedp.NewExecAllocator(context.Background(), options...)
 	t.Cleanup(end)
 	page, end = chromedp.NewContext(browser)
@@ -50,7 +50,7 @@ func open(t *testing.T) (page context.Context) {
 	page, end = context.WithTimeout(page, 2*time.Minute)
 	t.Cleanup(end)
 	if err := chromedp.Run(page, chromedp.EmulateViewport(1280, 900), chromedp.Navigate(url), chromedp.WaitVisible("#side-nearside")); err != nil {
-		t.Fatalf("%v: make test-all installs what the tests need", err)
+		t.Fatalf("%v: make test-all installs the test dependencies", err)
 	}
 	return page
 }
@@ -62,7 +62,7 @@ func do(t *testing.T, page context.Context, actions ...chromedp.Action) {
 	}
 }
 
-// until waits until an expression of the page is true.
+// until waits until a JavaScript expression is true.
 func until(t *testing.T, page context.Context, what, expression string) {
 	t.Helper()
 	var ok bool
@@ -73,7 +73,7 @@ func until(t *testing.T, page context.Context, what, expression string) {
 	}
 }
 
-// total is a number above the table of a side.
+// total reads a figure above a side's table.
 func total(t *testing.T, page context.Context, side, name string) float64 {
 	t.Helper()
 	var text string
@@ -94,10 +94,10 @@ func TestPage_SwitchesAffectFigures(t *testing.T) {
 		t.Helper()
 		do(t, page, chromedp.Click(`input[name="`+name+`"][value="`+value+`"]`))
 	}
-	until(t, page, "all is well", `(`+sum+`)('nearside', 1) > 0 && (`+sum+`)('by-hand', 1) > 0`)
+	until(t, page, "both sides serve requests", `(`+sum+`)('nearside', 1) > 0 && (`+sum+`)('by-hand', 1) > 0`)
 
 	click("redis", "refuses")
-	until(t, page, "each process knows that it bus down", `document.querySelector('#side-nearside').textContent.split('bus down').length === 4`)
+	until(t, page, "every bus is down", `document.querySelector('#side-nearside').textContent.split('bus down').length === 4`)
 	until(t, page, "by hand, requests wait", `document.querySelector('#side-by-hand [data-total=p99]').className === 'bad'`)
 	if n := total(t, page, "nearside", "failed"); n > 0 {
 		t.Errorf("%v requests fail without Redis", n)
@@ -113,9 +113,9 @@ func TestPage_SwitchesAffectFigures(t *testing.T) {
 	until(t, page, "Redis is used again", `(`+sum+`)('nearside', 2) > 0 && !document.querySelector('#side-nearside').textContent.includes('bus down')`)
 
 	click("bus", "cut")
-	until(t, page, "nobody hears", `document.querySelector('#side-nearside').textContent.split('bus down').length === 4`)
+	until(t, page, "every bus is down", `document.querySelector('#side-nearside').textContent.split('bus down').length === 4`)
 	click("bus", "ok")
-	until(t, page, "all hear", `!document.querySelector('#side-nearside').textContent.includes('bus down')`)
+	until(t, page, "every bus is live", `!document.querySelector('#side-nearside').textContent.includes('bus down')`)
 
 	click("database", "slow")
 	until(t, page, "it is slow", `document.querySelector('input[name=database][value=slow]').checked`)
@@ -126,7 +126,7 @@ func TestPage_SwitchesAffectFigures(t *testing.T) {
 	do(t, page, chromedp.Click("#failover"))
 	until(t, page, "the replica has taken over", `document.querySelector('#hint').textContent.includes('was promoted')`)
 	until(t, page, "and is used", `(`+sum+`)('nearside', 2) > 0`)
-	until(t, page, "somebody leads", `document.querySelector('#leader').textContent.startsWith('process')`)
+	until(t, page, "a leader is elected", `document.querySelector('#leader').textContent.startsWith('process')`)
 	until(t, page, "the limiter refuses", `/[1-9]\d* denied/.test(document.querySelector('#limiter').textContent)`)
 }
 
@@ -160,7 +160,7 @@ func TestPage_IsAccessible(t *testing.T) {
 		}
 	}
 	if backgrounds["light"] == backgrounds["dark"] {
-		t.Errorf("the page is %s, by day and by night", backgrounds["light"])
+		t.Errorf("the background is %s in both color schemes", backgrounds["light"])
 	}
 }
 

@@ -8,12 +8,12 @@ import (
 	"time"
 )
 
-// The states of the way to Redis.
+// States of the connection to Redis.
 const (
 	redisOK      = "ok"
 	redisRefuses = "refuses"    // connections break, and new ones are refused
-	redisSlow    = "slow"       // each reply takes a fifth of a second longer
-	redisHangs   = "black hole" // everything is taken, and nothing comes back
+	redisSlow    = "slow"       // each reply is delayed by 200 ms
+	redisHangs   = "black hole" // requests are accepted but never answered
 )
 
 const slowBy = 200 * time.Millisecond
@@ -31,7 +31,7 @@ type proxy struct {
 	closed bool               // guarded by mu
 }
 
-// pair is a connection and its other half.
+// pair is a client connection and its upstream connection.
 type pair struct {
 	client, server net.Conn
 	subscribed     bool // guarded by the proxy's mu
@@ -96,7 +96,7 @@ func (p *proxy) serve(client net.Conn) {
 	p.copy(pair, client, server, true)
 }
 
-// copy passes bytes on, as far as the state lets them.
+// copy forwards bytes, subject to the current state.
 func (p *proxy) copy(pair *pair, to io.Writer, from io.Reader, replies bool) {
 	for buf := make([]byte, 32<<10); ; {
 		n, err := from.Read(buf)
@@ -118,7 +118,7 @@ func (p *proxy) copy(pair *pair, to io.Writer, from io.Reader, replies bool) {
 	}
 }
 
-// now notes a subscription, and tells what holds for a connection.
+// now records whether a connection has subscribed, and returns the faults that apply to it.
 func (p *proxy) now(pair *pair, subscribes bool) (state string, cut bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -126,7 +126,7 @@ func (p *proxy) now(pair *pair, subscribes bool) (state string, cut bool) {
 	return p.state, p.busCut && pair.subscribed
 }
 
-// set changes the way to Redis. Connections that have lost bytes are closed when it is well again.
+// set changes the state. On recovery, it closes the connections that lost bytes.
 func (p *proxy) set(state string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -151,7 +151,7 @@ func (p *proxy) cutBus(cut bool) {
 	}
 }
 
-// pointTo lets all connections go to another server.
+// pointTo redirects all connections to another server.
 func (p *proxy) pointTo(target string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -14,7 +14,7 @@ import (
 //go:embed page
 var page embed.FS
 
-// hub gives each snapshot to all who watch: each of them resets the counters.
+// hub broadcasts snapshots. Taking one resets the counters, so all watchers must share it.
 type hub struct {
 	mu       sync.Mutex
 	watchers map[chan []byte]struct{} // guarded by mu
@@ -40,7 +40,7 @@ func newServer(w *world) http.Handler {
 	return localOnly(mux)
 }
 
-// localOnly refuses what other sites let a browser ask for.
+// localOnly rejects requests that other sites make through a browser.
 func localOnly(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		host, _, err := net.SplitHostPort(r.Host)
@@ -52,7 +52,7 @@ func localOnly(next http.Handler) http.Handler {
 	})
 }
 
-// flip changes what happens to the services.
+// flip applies a switch of the page.
 func (w *world) flip(what, state string) error {
 	switch what + " " + state {
 	case "redis " + redisOK, "redis " + redisRefuses, "redis " + redisSlow, "redis " + redisHangs:
@@ -77,7 +77,7 @@ func (w *world) flip(what, state string) error {
 	return nil
 }
 
-// run makes a snapshot twice a second until the world ends.
+// run takes a snapshot twice a second until the world is closed.
 func (h *hub) run(w *world) {
 	ticker := time.NewTicker(500 * time.Millisecond)
 	defer ticker.Stop()
@@ -89,13 +89,13 @@ func (h *hub) run(w *world) {
 		}
 		text, err := json.Marshal(w.snapshot())
 		if err != nil {
-			continue // it holds nothing that cannot be written
+			continue // cannot happen for this type
 		}
 		h.mu.Lock()
 		for watcher := range h.watchers {
 			select {
 			case watcher <- text:
-			default: // it is too slow, and gets the next one
+			default: // a slow watcher skips this snapshot
 			}
 		}
 		h.mu.Unlock()

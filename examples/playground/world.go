@@ -18,31 +18,31 @@ import (
 )
 
 const (
-	instances = 3 // of each side
-	rows      = 300
-	bears     = 30 // queries at once, of each database
+	instances  = 3 // of each side
+	rows       = 300
+	maxQueries = 30 // concurrent queries per database
 )
 
-// world is all that the page shows.
+// world is the state behind the page.
 type world struct {
 	redis  backend
 	proxy  *proxy
 	sides  []*side
 	leader *leader
 	flood  *flood
-	ctx    context.Context // ends with the world
+	ctx    context.Context // canceled by close
 	stop   context.CancelFunc
 	work   sync.WaitGroup
 
 	mu       sync.Mutex
-	database string // guarded by mu; the state of both
+	database string // guarded by mu; the state of both databases
 	busCut   bool   // guarded by mu
 }
 
 // backend is the Redis behind the proxy.
 type backend struct {
 	name     string
-	servers  []*redistest.Server // the first is the master, the second its replica; none: it is in memory
+	servers  []*redistest.Server // the master and its replica; empty for an in-memory Redis
 	embedded *miniredis.Miniredis
 }
 
@@ -133,7 +133,7 @@ func newWorld() (*world, error) {
 
 func (w *world) close() error {
 	w.stop()
-	w.proxy.set(redisOK) // so that nobody waits for good-bye
+	w.proxy.set(redisOK) // so that shutdown does not wait for a faulty connection
 	w.work.Wait()
 	var err error
 	for _, s := range w.sides {
@@ -176,8 +176,7 @@ const (
 
 var errDatabase = errors.New("the database is unavailable")
 
-// database stands for the one behind a cache. Each side has its own, so that neither pays for the
-// other.
+// database simulates the source of a cache. Each side has one, so that their loads are independent.
 type database struct {
 	versions [rows]atomic.Int64
 	queries  atomic.Int64
@@ -185,12 +184,12 @@ type database struct {
 	state    atomic.Pointer[string]
 }
 
-// load reads a row as a query does: what it returns was true when it began.
+// load returns the row as it was when the query began.
 func (d *database) load(ctx context.Context, id int64) (row, error) {
 	d.queries.Add(1)
 	found := row{id, d.versions[id].Load()}
 	defer d.running.Add(-1)
-	if d.running.Add(1) > bears {
+	if d.running.Add(1) > maxQueries {
 		return row{}, fmt.Errorf("%w: too many connections", errDatabase)
 	}
 	takes := 10 * time.Millisecond
@@ -208,7 +207,7 @@ func (d *database) load(ctx context.Context, id int64) (row, error) {
 	}
 }
 
-// leader is a lock that three processes want, to do a job that one of them is to do.
+// leader is a lock for which three processes contend.
 type leader struct {
 	lockers []*lock.Locker
 	rdbs    []*redis.Client
@@ -261,7 +260,7 @@ func (l *leader) close() (err error) {
 	return err
 }
 
-// flood is a client that asks 200 times a second, and may ask ten times.
+// flood is a client that sends 200 requests per second against a limit of ten.
 type flood struct {
 	rdb              *redis.Client
 	limiter          *ratelimit.Limiter

@@ -24,7 +24,7 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// service is one instance; usually each is a process of its own.
+// service is one instance, normally a separate process.
 type service struct {
 	rdb      *redis.Client
 	client   *cache.Client
@@ -46,7 +46,7 @@ func newService(options *redis.Options, config cache.Config, load cache.Loader[i
 	return &service{rdb, client, products}, nil
 }
 
-// close ends the cache, then the Redis client that it used.
+// close closes the cache client and then its Redis client.
 func (s *service) close() error { return errors.Join(s.client.Close(), s.rdb.Close()) }
 
 // Product is a row of the database.
@@ -56,8 +56,8 @@ type Product struct {
 	Cents int64
 }
 
-// loadProducts reads rows with one query. The cache calls it with the keys that no tier has; a key
-// without a row is left out.
+// loadProducts reads rows with one query. The cache passes the keys that missed both tiers. Missing rows are
+// omitted.
 func loadProducts(ctx context.Context, db *sql.DB, ids []int64) (map[int64]Product, error) {
 	args := make([]any, len(ids))
 	for i, id := range ids {
@@ -92,7 +92,7 @@ const schema = `
 	INSERT INTO product SELECT id, 'product ' || id, id * 100 FROM n`
 
 func main() {
-	logging.Disable() // the last step takes Redis away: go-redis would log each failed connection
+	logging.Disable() // the last step disconnects Redis, and go-redis would log each failed connection
 	ctx, cancel := context.WithTimeout(context.Background(), 8*time.Second)
 	defer cancel()
 	if err := run(ctx, os.Stdout); err != nil {
@@ -101,10 +101,10 @@ func main() {
 	}
 }
 
-// readBudget is three times the default, since here Redis shares the processor with all the rest.
+// readBudget is three times the default, because the embedded Redis shares the CPU.
 var readBudget = 300 * time.Millisecond
 
-// run starts the two instances and what they need, takes the steps, and ends everything.
+// run starts two instances, runs the steps and cleans up.
 func run(ctx context.Context, out io.Writer) (err error) {
 	end := func(close func() error) { err = errors.Join(err, close()) }
 
@@ -115,7 +115,7 @@ func run(ctx context.Context, out io.Writer) (err error) {
 			return err
 		}
 		defer server.Close()
-		server.ClockTTL(true) // keys expire by the clock, as in a real Redis
+		server.ClockTTL(true) // expire keys in real time
 		url, kind = "redis://"+server.Addr(), "an embedded Redis"
 	}
 	options, err := redis.ParseURL(url)
@@ -128,7 +128,7 @@ func run(ctx context.Context, out io.Writer) (err error) {
 		return err
 	}
 	defer end(db.Close)
-	db.SetMaxOpenConns(1) // each connection to :memory: is a database of its own
+	db.SetMaxOpenConns(1) // each connection to :memory: is a separate database
 	if _, err := db.ExecContext(ctx, schema); err != nil {
 		return err
 	}
@@ -142,7 +142,7 @@ func run(ctx context.Context, out io.Writer) (err error) {
 		}
 		return cable{conn, &t.pulled}, nil
 	}
-	namespace := fmt.Sprintf("quickstart-%d", time.Now().UnixNano()) // no run finds what another left in Redis
+	namespace := fmt.Sprintf("quickstart-%d", time.Now().UnixNano()) // isolates this run from earlier ones
 	config := cache.Config{Namespace: namespace, ReadBudget: readBudget, WriteBudget: 2 * readBudget}
 	if t.a, err = newService(options, config, t.load); err != nil {
 		return err
@@ -152,7 +152,7 @@ func run(ctx context.Context, out io.Writer) (err error) {
 		return err
 	}
 	defer end(t.b.close)
-	// A service need not wait for this: until then its local tier starts again once.
+	// A service need not wait for this. Entries cached earlier are discarded once when the bus connects.
 	t.until("the bus of instance a is connected", func() any { return t.a.client.Bus().Live() }, true)
 	t.until("the bus of instance b is connected", func() any { return t.b.client.Bus().Live() }, true)
 

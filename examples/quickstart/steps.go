@@ -17,14 +17,13 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// tour takes the steps. Each says what happened, its name first; what was expected and not seen
-// goes into errs.
+// tour runs the steps. Each prints its name and result, and adds unmet expectations to errs.
 type tour struct {
 	a, b    *service
 	db      *sql.DB
 	queries atomic.Int64
-	gate    sync.Mutex  // who holds it holds all loads between their query and their answer
-	pulled  atomic.Bool // the cables to Redis
+	gate    sync.Mutex  // holding it blocks all loads after their query
+	pulled  atomic.Bool // disconnects Redis
 	errs    []error
 }
 
@@ -44,7 +43,7 @@ func (t *tour) run(ctx context.Context, out io.Writer) error {
 
 func (t *tour) tiers(ctx context.Context) string {
 	t.expect("tier of the first Get on a", t.get(ctx, t.a, 1).Tier, cache.TierLoader)
-	// A load answers its callers first, and fills the tiers right after that.
+	// A load returns to its callers first, and fills the tiers right after that.
 	t.until("tier of the next Get on a", func() any { return t.get(ctx, t.a, 1).Tier }, cache.TierLocal)
 	t.expect("tier of the first Get on b", t.get(ctx, t.b, 1).Tier, cache.TierRedis)
 	t.expect("queries", t.queries.Load(), 1)
@@ -164,7 +163,7 @@ func (t *tour) load(ctx context.Context, ids []int64) (map[int64]Product, error)
 	return found, err
 }
 
-// cable is a connection to Redis. While it is pulled, what is sent gets lost.
+// cable is a Redis connection that drops writes while it is pulled.
 type cable struct {
 	net.Conn
 	pulled *atomic.Bool
@@ -195,7 +194,7 @@ func (t *tour) expect(what string, saw, want any) {
 	}
 }
 
-// until looks until it sees what is wanted, for two seconds at most.
+// until polls for up to two seconds until it sees want.
 func (t *tour) until(what string, look func() any, want any) {
 	saw, end := look(), time.Now().Add(2*time.Second)
 	for fmt.Sprint(saw) != fmt.Sprint(want) && len(t.errs) == 0 && time.Now().Before(end) {

@@ -32,7 +32,7 @@ func TestTelemetry_EveryAlertFires(t *testing.T) {
 		t.Fatal(err)
 	}
 	rules := filepath.Join(t.TempDir(), "alerts.yml")
-	if err := os.WriteFile(rules, regexp.MustCompile(`(?m)^ +for: .*\n`).ReplaceAll(text, nil), 0o600); err != nil { // at once, and not after a minute
+	if err := os.WriteFile(rules, regexp.MustCompile(`(?m)^ +for: .*\n`).ReplaceAll(text, nil), 0o600); err != nil { // fire immediately instead of after a minute
 		t.Fatal(err)
 	}
 	missing := map[string]bool{}
@@ -58,7 +58,7 @@ func TestTelemetry_EveryAlertFires(t *testing.T) {
 	}
 	redistest.Eventually(t, "the worker and the shop are read", func() bool { return ask(`nearside_lock_held == 1`) > 0 && ask(`nearside_bus_live == 1`) > 0 })
 	if n := ask(`ALERTS`); n > 0 {
-		t.Errorf("%d alerts while all is well", n)
+		t.Errorf("%d alerts without a fault", n)
 	}
 
 	if err := server.Admin().Del(t.Context(), "nearside:l:{import}").Err(); err != nil {
@@ -81,7 +81,7 @@ func TestTelemetry_EveryAlertFires(t *testing.T) {
 		t.Fatal(err)
 	}
 	var asked sync.WaitGroup
-	for i := range 6 * maxConnections { // more than run and wait
+	for i := range 6 * maxConnections { // more than can run or queue
 		asked.Go(func() { _, _ = s.do(t.Context(), http.MethodGet, fmt.Sprint("/products/", 1000+i), "") })
 	}
 	fires("NearsideDatabaseAtItsLimit", nil)
@@ -90,7 +90,7 @@ func TestTelemetry_EveryAlertFires(t *testing.T) {
 		t.Fatal(err)
 	}
 	asked.Wait()
-	fires("NearsideLoadsFail", nil) // those that were refused, or took too long
+	fires("NearsideLoadsFail", nil) // loads that were rejected or timed out
 
 	server.Kill(t)
 	fires("NearsideRedisNotUsed", func() { id++; s.get(t, id) })
@@ -100,29 +100,29 @@ func TestTelemetry_EveryAlertFires(t *testing.T) {
 	fires("NearsideBusDown", nil)
 	fires("NearsideFeedBehind", nil)
 	for name := range missing {
-		t.Errorf("%s did not fire: no fault here is its", name)
+		t.Errorf("%s did not fire: this test injects no fault for it", name)
 	}
 	server.StartAgain(t)
 }
 
-// startWorker holds a lock, and shows its metrics.
+// startWorker holds a lock and exports its metrics.
 func startWorker(t *testing.T, server *redistest.Server) (target string, lease *lock.Lease) {
 	t.Helper()
-	told, err := openTelemetry(t.Context())
+	tel, err := openTelemetry(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	rdb := redis.NewClient(&redis.Options{Addr: server.Addr()})
-	locker, err := lock.New(rdb, lock.Options{TTL: time.Second, Telemetry: told.Providers})
+	locker, err := lock.New(rdb, lock.Options{TTL: time.Second, Telemetry: tel.Providers})
 	if err != nil {
 		t.Fatal(err)
 	}
-	page := httptest.NewServer(told.page)
+	page := httptest.NewServer(tel.page)
 	t.Cleanup(func() {
 		page.Close()
-		_ = locker.Close() // its Redis may be away
+		_ = locker.Close() // its Redis may be down
 		_ = rdb.Close()
-		if err := told.close(); err != nil {
+		if err := tel.close(); err != nil {
 			t.Error(err)
 		}
 	})

@@ -46,8 +46,8 @@ func categoryTag(category string) string { return "category:" + category }
 // get returns a product, or cache.ErrNotFound.
 func (c *catalog) get(ctx context.Context, id int64) (Product, error) { return c.cache.Get(ctx, id) }
 
-// find returns some products. Those that do not exist are not in the map. If some cannot be read,
-// the error says which, and the map holds the others.
+// find returns the products that exist. If some cannot be read, the error names them and the map holds the
+// rest.
 func (c *catalog) find(ctx context.Context, ids []int64) (map[int64]Product, error) {
 	return c.cache.GetMany(ctx, ids)
 }
@@ -60,7 +60,7 @@ func (c *catalog) list(ctx context.Context, p page) ([]Product, error) {
 // put commits a product and invalidates it. late reports an unconfirmed invalidation, which is
 // retried in the background; until then, other instances may serve the old row.
 func (c *catalog) put(ctx context.Context, p Product) (written Product, late, err error) {
-	ctx = context.WithoutCancel(ctx) // the request's end must not come between the two
+	ctx = context.WithoutCancel(ctx) // cancellation must not separate the commit from its invalidation
 	commit, cancel := context.WithTimeout(ctx, putTimeout)
 	defer cancel()
 	written, oldCategory, err := c.store.putProduct(commit, p)

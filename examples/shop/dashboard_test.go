@@ -28,7 +28,7 @@ func TestTelemetry_DashboardQueriesReturnData(t *testing.T) {
 	server := redistest.Start(t)
 	s := startLimited(t, "redis://"+server.Addr(), "", 1000)
 	worker, _ := startWorker(t, server)
-	other := startLimited(t, "redis://"+server.Addr(), "", 1000) // whose answers come from Redis
+	other := startLimited(t, "redis://"+server.Addr(), "", 1000) // its reads are Redis hits
 	ask := startPrometheus(t, "", s.inside, other.inside, worker)
 	for id := range int64(20) {
 		s.get(t, id+1)

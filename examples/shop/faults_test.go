@@ -47,7 +47,7 @@ func TestOutage_RedisStopped(t *testing.T) {
 		t.Errorf("a write without Redis: %d %+v", status, p)
 	}
 	if h := a.must(t, "GET", "/healthz", ""); h.status != 200 || !strings.Contains(h.body, `"ready":true`) {
-		t.Errorf("it can answer and says: %d %s", h.status, h.body)
+		t.Errorf("health check without Redis: %d %s", h.status, h.body)
 	}
 	a.awaitBus(t, false)
 	servers.redis.StartAgain(t)
@@ -67,27 +67,27 @@ func TestOutage_DatabaseStopped(t *testing.T) {
 	servers.postgres.Stop(t)
 	for id := int64(1); id <= 5; id++ {
 		if p, status := a.get(t, id); status != 200 || p.Cents != 100*id {
-			t.Errorf("what is cached, without the database: %d %+v", status, p)
+			t.Errorf("a cached product without the database: %d %+v", status, p)
 		}
 	}
 	if r := a.must(t, "GET", "/products/9", ""); r.status != 503 || r.header.Get("Retry-After") == "" || r.header.Get("Cache-Control") != "no-store" {
-		t.Errorf("what is not cached: %d %v %s", r.status, r.header, r.body)
+		t.Errorf("an uncached product: %d %v %s", r.status, r.header, r.body)
 	}
 	r := a.must(t, "GET", "/products?ids=1,9", "")
 	if want := `{"products":[{"id":1,"name":"product 1","cents":100,"version":1,"category":"toys"}],"missing":[],"unavailable":[9]}`; r.status != 200 || r.body != want {
 		t.Errorf("a batch of both: %d %s", r.status, r.body)
 	}
 	if r := a.must(t, "GET", "/products?ids=8,9", ""); r.status != 503 || r.header.Get("Retry-After") == "" {
-		t.Errorf("a batch of what is not cached: %d %s", r.status, r.body)
+		t.Errorf("a batch of uncached products: %d %s", r.status, r.body)
 	}
 	if r := a.must(t, "PUT", "/products/1", `{"name":"a","cents":1}`); r.status != 503 || strings.Contains(r.body, "127.0.0.1") {
 		t.Errorf("a write: %d %s", r.status, r.body)
 	}
 	if h := a.must(t, "GET", "/healthz", ""); h.status != 503 || !strings.Contains(h.body, `"ready":false`) {
-		t.Errorf("it cannot answer all and says: %d %s", h.status, h.body)
+		t.Errorf("health check without the database: %d %s", h.status, h.body)
 	}
 	servers.postgres.StartAgain(t)
-	redistest.Eventually(t, "all is well again", func() bool {
+	redistest.Eventually(t, "the shop recovers", func() bool {
 		p, status := a.get(t, 9)
 		return status == 200 && p.Cents == 900 && a.must(t, "GET", "/healthz", "").status == 200
 	})
@@ -107,7 +107,7 @@ func TestOutage_DatabaseOverloaded(t *testing.T) {
 	if _, err := lock.Exec("LOCK TABLE product"); err != nil {
 		t.Fatal(err)
 	}
-	const places, requests = maxConnections * 5, maxConnections*5 + 20 // four wait for each connection
+	const places, requests = maxConnections * 5, maxConnections*5 + 20 // four loads queue per connection
 	statuses := make(chan int, requests)
 	var all sync.WaitGroup
 	for id := range requests {
@@ -115,7 +115,7 @@ func TestOutage_DatabaseOverloaded(t *testing.T) {
 	}
 	for range requests - places {
 		if status := <-statuses; status != 503 {
-			t.Errorf("a request beyond what may wait: %d", status)
+			t.Errorf("a request beyond the queue: %d", status)
 		}
 	}
 	redistest.Eventually(t, "the others wait", func() bool {
@@ -188,9 +188,9 @@ func TestConsistency_HoldsUnderLoad(t *testing.T) {
 	all.Wait()
 }
 
-// stopBeside stops an instance while a request of it waits in the database, and wants both to end
-// well.
-func (s *servers) stopBeside(t *testing.T, a *shop, method, path, body string) {
+// stopDuringRequest stops an instance while a request is blocked in the database, and checks that both finish
+// cleanly.
+func (s *servers) stopDuringRequest(t *testing.T, a *shop, method, path, body string) {
 	t.Helper()
 	release := s.lock(t)
 	answers := make(chan answer, 1)
@@ -204,13 +204,13 @@ func (s *servers) stopBeside(t *testing.T, a *shop, method, path, body string) {
 	s.awaitBlocked(t, 1)
 	ended := make(chan error, 1)
 	go func() { ended <- a.stop() }()
-	redistest.Eventually(t, "no new connection is taken", func() bool {
+	redistest.Eventually(t, "new connections are refused", func() bool {
 		_, err := a.do(t.Context(), "GET", "/healthz", "")
 		return err != nil
 	})
 	release()
 	if r := <-answers; r.status != 200 {
-		t.Errorf("the request that was under way: %d %s", r.status, r.body)
+		t.Errorf("the request in flight: %d %s", r.status, r.body)
 	}
 	if err := <-ended; err != nil {
 		t.Errorf("the end: %v", err)
@@ -219,7 +219,7 @@ func (s *servers) stopBeside(t *testing.T, a *shop, method, path, body string) {
 
 func TestShutdown_WaitsForRequests(t *testing.T) {
 	servers := realServers(t)
-	servers.stopBeside(t, servers.start(t), "GET", "/products/1", "")
+	servers.stopDuringRequest(t, servers.start(t), "GET", "/products/1", "")
 }
 
 // TestHTTP_HalfClosedClientGetsNoEmptySuccess checks that a client that closes its sending side does not get
@@ -238,7 +238,7 @@ func TestHTTP_HalfClosedClientGetsNoEmptySuccess(t *testing.T) {
 	if err := conn.(*net.TCPConn).CloseWrite(); err != nil {
 		t.Fatal(err)
 	}
-	servers.awaitBlocked(t, 0) // the load had one caller, who seems to have left
+	servers.awaitBlocked(t, 0) // the load's only caller appears to have left
 	release()
 	raw, err := io.ReadAll(conn)
 	if status, _, _ := strings.Cut(string(raw), "\r\n"); err != nil || status != "HTTP/1.1 503 Service Unavailable" {
@@ -253,7 +253,7 @@ func TestShutdown_CompletesCommitAndInvalidation(t *testing.T) {
 	a, b := servers.start(t), servers.start(t)
 	b.awaitBus(t, true)
 	b.get(t, 1)
-	servers.stopBeside(t, a, "PUT", "/products/1", `{"name":"product 1","cents":777}`)
+	servers.stopDuringRequest(t, a, "PUT", "/products/1", `{"name":"product 1","cents":777}`)
 	redistest.Eventually(t, "the other instance has it", func() bool { p, _ := b.get(t, 1); return p.Cents == 777 })
 }
 
@@ -274,14 +274,14 @@ func TestOutage_ExhaustedPoolStillServesCache(t *testing.T) {
 		t.Errorf("with a full pool: %d %s", h.status, h.body)
 	}
 	if p, status := a.get(t, 1); status != 200 || p.Cents != 100 {
-		t.Errorf("what is cached: %d %+v", status, p)
+		t.Errorf("a cached product: %d %+v", status, p)
 	}
 	release()
 	waiting.Wait()
 }
 
 func TestHTTP_ETagDependsOnContent(t *testing.T) {
-	p := Product{ID: 1, Name: "a", Cents: 1, Version: 2} // a database that was restored counts anew
+	p := Product{ID: 1, Name: "a", Cents: 1, Version: 2} // a restored database reuses version numbers
 	for _, other := range []Product{{2, "a", 1, 2, ""}, {1, "b", 1, 2, ""}, {1, "a", 2, 2, ""}, {1, "a", 1, 3, ""}, {1, "a", 1, 2, "b"}} {
 		if tagOf(p) == tagOf(other) {
 			t.Errorf("%+v and %+v have one tag", p, other)

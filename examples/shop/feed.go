@@ -7,10 +7,10 @@ import (
 	"github.com/go-nearside/nearside/invalidation/pgfeed"
 )
 
-// follow invalidates what other programs change in the table of products: somebody with psql, a migration, an instance that was killed
-// between its commit and Invalidate. Stop ends it; failed has the error of a feed that cannot work.
-func (c *catalog) follow(config config, told *telemetry) (stop func(), failed <-chan error, err error) {
-	feed, err := pgfeed.New(pgfeed.Config{ConnString: config.databaseURL, Slot: "shop", Logger: config.log, Telemetry: told.Providers})
+// follow invalidates the products that are changed externally: through psql, by a migration, or by an
+// instance killed between its commit and Invalidate. stop ends the feed, and failed receives its fatal error.
+func (c *catalog) follow(config config, tel *telemetry) (stop func(), failed <-chan error, err error) {
+	feed, err := pgfeed.New(pgfeed.Config{ConnString: config.databaseURL, Slot: "shop", Logger: config.log, Telemetry: tel.Providers})
 	if err != nil {
 		return nil, nil, errors.Join(errors.New("-feed requires a PostgreSQL DATABASE_URL"), err)
 	}

@@ -8,8 +8,8 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// health answers /healthz: 200 while this instance can answer requests for any product, else 503.
-// It can without Redis, and not without the database.
+// health is the response of /healthz. The status is 200 while the instance can serve any product, which needs
+// the database but not Redis, and otherwise 503.
 type health struct {
 	client *cache.Client
 	db     *store
@@ -18,17 +18,16 @@ type health struct {
 type healthReport struct {
 	Ready    bool   `json:"ready"`
 	Database string `json:"database"`
-	// Redis counts what went wrong since the start, by kind.
+	// Redis counts the errors since startup, by kind.
 	Redis map[string]uint64 `json:"redis_errors"`
-	// Breakers is how many nodes of Redis are not asked now, and Waiting how many loads wait for the
-	// database.
+	// Breakers is the number of Redis nodes being bypassed, and Waiting the number of queued loads.
 	Breakers int       `json:"open_breakers"`
 	Waiting  int       `json:"loads_waiting"`
 	Bus      busReport `json:"bus"`
 }
 
-// busReport says whether this instance hears what others write. While it does not, its local tier
-// keeps things for a short time.
+// busReport describes whether this instance receives invalidations. While it does not, local entries expire
+// early.
 type busReport struct {
 	Live  bool              `json:"live"`
 	Since time.Time         `json:"since"`

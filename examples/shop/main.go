@@ -52,7 +52,7 @@ func main() {
 	rate := flag.Int64("rate", 100, "requests per second per client; 0 disables the limit")
 	lag := flag.Duration("replica-lag", time.Second, "maximum delay of REPLICA_URL")
 	sessions := flag.Bool("sessions", true, "let clients read their own writes on every instance")
-	var proxies []netip.Prefix // without them all clients of a proxy share one limit
+	var proxies []netip.Prefix // without them, all clients of a proxy share one limit
 	flag.Func("proxy", "trusted proxy network, such as 10.0.0.0/8; repeatable", func(text string) error {
 		network, err := netip.ParsePrefix(text)
 		proxies = append(proxies, network)
@@ -61,7 +61,7 @@ func main() {
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	context.AfterFunc(ctx, stop) // a second signal ends it at once
+	context.AfterFunc(ctx, stop) // a second signal exits immediately
 	log := slog.New(slog.NewJSONHandler(os.Stdout, nil))
 	config := config{addr: *addr, operators: *operators, rate: *rate, proxies: proxies, redisURL: os.Getenv("REDIS_URL"), databaseURL: os.Getenv("DATABASE_URL"), feed: *feed, log: log}
 	config.sessions = *sessions
@@ -76,9 +76,9 @@ func main() {
 
 type config struct {
 	addr, operators       string // where to listen
-	rate                  int64  // requests of a client in a second; 0: no limit
+	rate                  int64  // requests per second per client; 0 disables the limit
 	proxies               []netip.Prefix
-	redisURL, databaseURL string // empty: embedded ones
+	redisURL, databaseURL string // empty selects the embedded servers
 	feed                  bool   // see feed.go
 	replicaURL            string
 	replicaLag            time.Duration
@@ -86,22 +86,22 @@ type config struct {
 	log                   *slog.Logger
 }
 
-// drainTime is how long requests under way may take when the service is told to stop: longer than
-// any of them, so that no write comes between its commit and its invalidation.
+// drainTime is how long requests may run during shutdown. It exceeds the longest request, so that no write is
+// cut off between its commit and its invalidation.
 const drainTime = readTimeout + putTimeout + 2*time.Second
 
 const readTimeout = 5 * time.Second // for a whole request
 
-// run serves until ctx ends, and tells ready where it listens and what it serves. What is opened
-// first is closed last: the requests end before the cache, and the cache before what it uses.
+// run serves until ctx is done, and passes its addresses and catalog to ready. Resources are closed in
+// reverse order: the server, then the cache, then its dependencies.
 func run(ctx context.Context, config config, ready func(public, operators net.Addr, c *catalog)) (err error) {
 	end := func(close func() error) { err = errors.Join(err, close()) }
 
-	told, err := openTelemetry(ctx)
+	tel, err := openTelemetry(ctx)
 	if err != nil {
 		return err
 	}
-	defer end(told.close)
+	defer end(tel.close)
 	db, err := openStore(ctx, config.databaseURL)
 	if err != nil {
 		return err
@@ -121,7 +121,7 @@ func run(ctx context.Context, config config, ready func(public, operators net.Ad
 			return err
 		}
 		defer embedded.Close()
-		embedded.ClockTTL(true) // keys expire by the clock, as in a real Redis
+		embedded.ClockTTL(true) // expire keys in real time
 		config.redisURL = "redis://" + embedded.Addr()
 	}
 	options, err := redis.ParseURL(config.redisURL)
@@ -130,7 +130,7 @@ func run(ctx context.Context, config config, ready func(public, operators net.Ad
 	}
 	rdb := redis.NewClient(options)
 	defer end(rdb.Close)
-	unwatch, err := told.watch(rdb)
+	unwatch, err := tel.watch(rdb)
 	if err != nil {
 		return err
 	}
@@ -138,8 +138,8 @@ func run(ctx context.Context, config config, ready func(public, operators net.Ad
 
 	client, err := cache.Open(rdb, cache.Config{
 		Namespace: "shop", Logger: config.log,
-		MaxLoads:  maxConnections, // a load takes one: more at once would wait for one another
-		Telemetry: told.Providers,
+		MaxLoads:  maxConnections, // each load uses one connection, so more would only queue in the pool
+		Telemetry: tel.Providers,
 	})
 	if err != nil {
 		return err
@@ -151,7 +151,7 @@ func run(ctx context.Context, config config, ready func(public, operators net.Ad
 	}
 	var feedFailed <-chan error
 	if config.feed {
-		stop, failed, err := products.follow(config, told)
+		stop, failed, err := products.follow(config, tel)
 		if err != nil {
 			return err
 		}
@@ -167,7 +167,7 @@ func run(ctx context.Context, config config, ready func(public, operators net.Ad
 	if err != nil {
 		return errors.Join(fmt.Errorf("-operators: %w", err), listener.Close())
 	}
-	handler, limiter, err := limited(newServer(products, &health{client: client, db: db}, config.log), rdb, config, told)
+	handler, limiter, err := limited(newServer(products, &health{client: client, db: db}, config.log), rdb, config, tel)
 	if err != nil {
 		return errors.Join(err, listener.Close(), inside.Close())
 	}
@@ -175,7 +175,7 @@ func run(ctx context.Context, config config, ready func(public, operators net.Ad
 	if config.sessions {
 		handler = session.Middleware(handler)
 	}
-	pages := &http.Server{Handler: operatorPages(client, told), ReadTimeout: readTimeout, WriteTimeout: 30 * time.Second}
+	pages := &http.Server{Handler: operatorPages(client, tel), ReadTimeout: readTimeout, WriteTimeout: 30 * time.Second}
 	inspected := make(chan struct{})
 	go func() {
 		defer close(inspected)
@@ -184,7 +184,7 @@ func run(ctx context.Context, config config, ready func(public, operators net.Ad
 	defer func() { <-inspected }()
 	defer end(pages.Close)
 	server := &http.Server{
-		Handler:     told.requests(handler),
+		Handler:     tel.requests(handler),
 		ReadTimeout: readTimeout, WriteTimeout: 30 * time.Second, IdleTimeout: time.Minute,
 		MaxHeaderBytes: 16 << 10,
 		ErrorLog:       slog.NewLogLogger(config.log.Handler(), slog.LevelWarn),
@@ -213,17 +213,17 @@ func run(ctx context.Context, config config, ready func(public, operators net.Ad
 	return err
 }
 
-// operatorPages are for people, and for Prometheus.
-func operatorPages(client *cache.Client, told *telemetry) http.Handler {
+// operatorPages serves the inspect page and the metrics.
+func operatorPages(client *cache.Client, tel *telemetry) http.Handler {
 	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", told.page)
+	mux.Handle("GET /metrics", tel.page)
 	mux.Handle("/{$}", inspect.Handler(client, inspect.Options{Values: true, Drop: true}))
 	return mux
 }
 
-// limited bounds how often each client may call. A load balancer that asks for its health is free.
-func limited(next http.Handler, rdb *redis.Client, config config, told *telemetry) (http.Handler, *ratelimit.Limiter, error) {
-	limiter, err := ratelimit.New(rdb, "http", ratelimit.Options{Namespace: "shop", Logger: config.log, Telemetry: told.Providers})
+// limited rate-limits each client. Health checks are exempt.
+func limited(next http.Handler, rdb *redis.Client, config config, tel *telemetry) (http.Handler, *ratelimit.Limiter, error) {
+	limiter, err := ratelimit.New(rdb, "http", ratelimit.Options{Namespace: "shop", Logger: config.log, Telemetry: tel.Providers})
 	if err != nil || config.rate == 0 {
 		return next, limiter, err
 	}

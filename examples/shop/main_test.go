@@ -29,12 +29,12 @@ func TestMain(m *testing.M) {
 	redistest.Run(m, goleak.IgnoreTopFunction("net/http.(*persistConn).readLoop"), goleak.IgnoreTopFunction("net/http.(*persistConn).writeLoop"))
 }
 
-// shop is one instance, as one process has it.
+// shop is one running instance.
 type shop struct {
 	url    string
 	inside string        // the address for operators
-	joined func() uint64 // the callers that shared the load of another
-	stop   func() error  // tells it to stop and waits for its end; may be called again
+	joined func() uint64 // counts the callers that joined another's load
+	stop   func() error  // shuts it down and waits; idempotent
 	client *http.Client
 }
 
@@ -43,7 +43,7 @@ func start(t *testing.T, redisURL, databaseURL string) *shop {
 	return startLimited(t, redisURL, databaseURL, 0)
 }
 
-// startLimited starts a shop whose clients may send so many requests a second.
+// startLimited starts a shop with a per-client limit in requests per second.
 func startLimited(t *testing.T, redisURL, databaseURL string, rate int64) *shop {
 	t.Helper()
 	return startConfigured(t, config{rate: rate, redisURL: redisURL, databaseURL: databaseURL})
@@ -87,7 +87,7 @@ func startConfigured(t *testing.T, config config) *shop {
 	return s
 }
 
-// answer is an HTTP response that was read to its end.
+// answer is a fully read HTTP response.
 type answer struct {
 	status int
 	header http.Header
@@ -118,7 +118,7 @@ func (s *shop) must(t *testing.T, method, path, body string, header ...string) a
 	t.Helper()
 	a, err := s.do(t.Context(), method, path, body, header...)
 	if err != nil {
-		t.Errorf("%s %s: %v", method, path, err) // also in goroutines of a test
+		t.Errorf("%s %s: %v", method, path, err) // Errorf, because this also runs in goroutines
 	}
 	return a
 }
@@ -135,14 +135,13 @@ func (s *shop) get(t *testing.T, id int64) (p Product, status int) {
 	return p, a.status
 }
 
-// awaitBus waits until the instance hears what others write: the first time that is, it forgets all
-// that it had heard before.
-func (s *shop) awaitBus(t *testing.T, hears bool) {
+// awaitBus waits for the state of the instance's bus. Connecting discards earlier local entries.
+func (s *shop) awaitBus(t *testing.T, live bool) {
 	t.Helper()
-	redistest.Eventually(t, fmt.Sprintf("the bus hears: %v", hears), func() bool {
+	redistest.Eventually(t, fmt.Sprintf("the bus is live: %v", live), func() bool {
 		var report healthReport
 		err := json.Unmarshal([]byte(s.must(t, "GET", "/healthz", "").body), &report)
-		return err == nil && report.Bus.Live == hears
+		return err == nil && report.Bus.Live == live
 	})
 }
 
@@ -181,7 +180,7 @@ func (s *servers) start(t *testing.T) *shop {
 	return start(t, "redis://"+s.redis.Addr(), s.postgres.URL)
 }
 
-// startFed starts a shop that sees what others change in the database.
+// startFed starts a shop with the feed enabled.
 func (s *servers) startFed(t *testing.T) *shop {
 	return startConfigured(t, config{redisURL: "redis://" + s.redis.Addr(), databaseURL: s.postgres.URL, feed: true})
 }
@@ -222,7 +221,7 @@ func routes(t *testing.T, s *shop) {
 		t.Errorf("a batch: %d %s", many.status, many.body)
 	}
 	categories(t, s)
-	redistest.Eventually(t, "healthz says that all is well", func() bool {
+	redistest.Eventually(t, "healthz reports no problem", func() bool {
 		var report healthReport
 		a := s.must(t, "GET", "/healthz", "")
 		err := json.Unmarshal([]byte(a.body), &report)
@@ -303,7 +302,7 @@ func TestHTTP_RejectsInvalidInput(t *testing.T) {
 			t.Errorf("%s %.40s %.60s: %d %s, want %d", test.method, test.path, test.body, a.status, a.body, test.status)
 		}
 		if a.header.Get("Cache-Control") != "no-store" {
-			t.Errorf("%s %.40s: an error may be kept: %v", test.method, test.path, a.header)
+			t.Errorf("%s %.40s: an error is cacheable: %v", test.method, test.path, a.header)
 		}
 	}
 	if a := s.must(t, "PUT", "/products/1", `{"name":"a","cents":1}`, "Content-Type", "text/plain"); a.status != 415 {

@@ -15,8 +15,8 @@ import (
 	"time"
 )
 
-// startPrometheus lets one read some addresses ten times a second, with a file of rules or "". The function it
-// returns gives the number of series that a query finds.
+// startPrometheus scrapes the targets ten times a second, with an optional rules file. The returned function
+// counts the series that match a query.
 func startPrometheus(t *testing.T, rules string, targets ...string) (ask func(query string) int) {
 	t.Helper()
 	dir := t.TempDir()
@@ -39,11 +39,11 @@ func startPrometheus(t *testing.T, rules string, targets ...string) (ask func(qu
 	command := exec.CommandContext(ctx, "prometheus", "--config.file="+config, "--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+addr)
 	command.Stderr = t.Output()
 	if err := command.Start(); err != nil {
-		t.Fatalf("%v: make test-all installs what the tests need", err)
+		t.Fatalf("%v: make test-all installs the test dependencies", err)
 	}
 	t.Cleanup(func() {
 		cancel()
-		_ = command.Wait() // says that it was killed
+		_ = command.Wait() // fails because it was killed
 	})
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: 5 * time.Second}
 	return func(query string) int {

@@ -25,9 +25,8 @@ const (
 
 // server is the HTTP side of the catalog.
 //
-// What it caches are rows, by their id, and never responses: nothing of one request (a header, a
-// cookie, a user) can reach the answer to another. A row that is a user's own would have the user
-// in its key.
+// It caches rows by ID and never responses, so nothing from one request (a header, cookie or user) can leak
+// into another. A per-user row would have the user in its key.
 type server struct {
 	products *catalog
 	log      *slog.Logger
@@ -46,7 +45,7 @@ func newServer(products *catalog, health *health, log *slog.Logger) *server {
 // ServeHTTP serves a request and logs it.
 func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	began := time.Now()
-	// What is not said otherwise is not to be kept by anybody: errors, and what is written.
+	// Responses are uncacheable by default, which covers errors and writes.
 	w.Header().Set("Cache-Control", "no-store")
 	status := &statusWriter{ResponseWriter: w, status: http.StatusOK}
 	s.mux.ServeHTTP(status, r)
@@ -89,7 +88,7 @@ func (s *server) getProduct(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// batch is the answer for many: what exists, what does not, and what could not be found out now.
+// batch is the response for several IDs: found, missing and currently unavailable.
 type batch struct {
 	Products    []Product `json:"products"`
 	Missing     []int64   `json:"missing"`
@@ -234,8 +233,8 @@ func parseIDs(text string) ([]int64, error) {
 	return ids, nil
 }
 
-// mayCache lets browsers and proxies keep an answer, and makes them ask each time whether it still
-// holds. What came for a request with credentials is for the one who sent it alone.
+// mayCache lets browsers and proxies store a response, provided that they revalidate it. Responses to
+// requests with credentials are private.
 func mayCache(w http.ResponseWriter, r *http.Request, tag string) {
 	scope := "public"
 	if r.Header.Get("Authorization") != "" || r.Header.Get("Cookie") != "" {
@@ -246,8 +245,8 @@ func mayCache(w http.ResponseWriter, r *http.Request, tag string) {
 	w.Header().Set("ETag", tag)
 }
 
-// tagOf is the same for the same content only. The version alone will not do: a database that was
-// restored counts from zero.
+// tagOf returns an ETag of the content. The version is not enough, because a restored database reuses
+// versions.
 func tagOf(p Product) string {
 	h := fnv.New64a()
 	fmt.Fprintf(h, "%d %d %d %q %q", p.ID, p.Version, p.Cents, p.Name, p.Category)
@@ -266,9 +265,9 @@ func hasTag(headers []string, tag string) bool {
 	return false
 }
 
-// unavailable says that there is no answer now: the database is away, slow, or has too much to do
-// (cache.ErrOverloaded), and no tier holds what was asked for. It says so also when the request has
-// ended, since a client that has only finished sending still reads.
+// unavailable responds with 503 when an uncached row cannot be loaded because the database is down, slow or
+// overloaded (cache.ErrOverloaded). It also does so for a canceled request, since a client that has closed
+// only its sending side is still reading.
 func (s *server) unavailable(w http.ResponseWriter, r *http.Request, err error) {
 	s.log.Error("no answer", "path", r.URL.Path, "error", err)
 	w.Header().Set("Retry-After", "1")
@@ -282,5 +281,5 @@ func writeError(w http.ResponseWriter, status int, text string) {
 func writeJSON(w http.ResponseWriter, status int, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(v) // fails only when nobody listens any more
+	_ = json.NewEncoder(w).Encode(v) // fails only if the client has disconnected
 }

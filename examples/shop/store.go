@@ -31,17 +31,16 @@ type Product struct {
 type store struct {
 	db      *sql.DB
 	replica *sql.DB // may be nil
-	side    *sql.DB // a connection of its own for ping: a full pool is no database that is away
+	side    *sql.DB // a separate connection for ping, so that a full pool does not look like an outage
 }
 
-// maxConnections is this instance's share of what the database bears.
+// maxConnections is this instance's share of the database's capacity.
 const maxConnections = 16
 
 const schema = `CREATE TABLE IF NOT EXISTS product (
 	id BIGINT PRIMARY KEY, name TEXT NOT NULL, cents BIGINT NOT NULL, version BIGINT NOT NULL, category TEXT NOT NULL DEFAULT '')`
 
-// openStore opens the database at a URL of PostgreSQL, or an embedded one with some products if
-// there is none.
+// openStore opens PostgreSQL at url, or an embedded database with sample products if url is empty.
 func openStore(ctx context.Context, url string) (*store, error) {
 	driver := "pgx"
 	if url == "" {
@@ -54,7 +53,7 @@ func openStore(ctx context.Context, url string) (*store, error) {
 	db.SetMaxOpenConns(maxConnections)
 	db.SetMaxIdleConns(maxConnections)
 	if driver == "sqlite" {
-		db.SetMaxOpenConns(1) // each connection to :memory: is a database of its own
+		db.SetMaxOpenConns(1) // each connection to :memory: is a separate database
 	}
 	s := &store{db: db, side: db}
 	if driver == "pgx" {
@@ -78,14 +77,14 @@ func openStore(ctx context.Context, url string) (*store, error) {
 	return s, nil
 }
 
-// createTable makes the table if it is not there. Instances that start at once on an empty PostgreSQL do so one after
-// the other: IF NOT EXISTS alone lets two try, and one fail.
+// createTable creates the table if necessary. On PostgreSQL it takes a lock, because concurrent CREATE TABLE
+// IF NOT EXISTS statements can fail.
 func (s *store) createTable(ctx context.Context, postgres bool) error {
 	tx, err := s.db.BeginTx(ctx, nil)
 	if err != nil {
 		return err
 	}
-	defer tx.Rollback() // after the commit it does nothing
+	defer tx.Rollback() // no effect after Commit
 	if postgres {
 		if _, err := tx.ExecContext(ctx, "SELECT pg_advisory_xact_lock(hashtext('shop: create table'))"); err != nil {
 			return err
@@ -104,10 +103,10 @@ func (s *store) createTable(ctx context.Context, postgres bool) error {
 
 func (s *store) close() error { return errors.Join(s.side.Close(), s.db.Close()) }
 
-// ping asks whether the database answers.
+// ping checks that the database is reachable.
 func (s *store) ping(ctx context.Context) error { return s.side.PingContext(ctx) }
 
-// findProducts reads some products by one query. Those that do not exist are not in the map.
+// findProducts reads products with one query. Missing ones are omitted.
 func (s *store) findProducts(ctx context.Context, ids []int64) (map[int64]Product, error) {
 	args := make([]any, len(ids))
 	marks := make([]string, len(ids))

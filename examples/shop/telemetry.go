@@ -18,8 +18,8 @@ import (
 	"github.com/go-nearside/nearside/metrics"
 )
 
-// telemetry is what the shop tells of itself: metrics for Prometheus, and traces for the OTLP
-// collector that OTEL_EXPORTER_OTLP_ENDPOINT names, if any.
+// telemetry exports metrics to Prometheus, and traces to the collector at OTEL_EXPORTER_OTLP_ENDPOINT if that
+// is set.
 type telemetry struct {
 	metrics.Providers
 	page   http.Handler // GET /metrics
@@ -39,7 +39,7 @@ func openTelemetry(ctx context.Context) (*telemetry, error) {
 		if err != nil {
 			return nil, err
 		}
-		options = []trace.TracerProviderOption{trace.WithBatcher(traces)} // OTEL_TRACES_SAMPLER says how many
+		options = []trace.TracerProviderOption{trace.WithBatcher(traces)} // OTEL_TRACES_SAMPLER controls sampling
 	}
 	t := &telemetry{
 		page:  promhttp.HandlerFor(registry, promhttp.HandlerOpts{}),
@@ -49,17 +49,17 @@ func openTelemetry(ctx context.Context) (*telemetry, error) {
 	return t, nil
 }
 
-// watch adds the connections of a Redis client.
+// watch exports the pool metrics of a Redis client.
 func (t *telemetry) watch(rdb *redis.Client) (stop func() error, err error) {
 	return metrics.Pool(rdb, "main", t.Providers)
 }
 
-// requests makes a span and a duration of each request. The spans of nearside are inside.
+// requests records a span and a duration for each request. The spans of nearside are its children.
 func (t *telemetry) requests(next http.Handler) http.Handler {
 	return otelhttp.NewHandler(next, "request", otelhttp.WithMeterProvider(t.meter), otelhttp.WithTracerProvider(t.tracer))
 }
 
-// close sends what is left.
+// close flushes pending telemetry.
 func (t *telemetry) close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), readTimeout)
 	defer cancel()

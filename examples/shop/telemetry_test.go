@@ -46,7 +46,7 @@ func TestTelemetry_TracesReachCollector(t *testing.T) {
 	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", collector.URL)
 	s := start(t, "", "")
 	s.get(t, 1)
-	if err := s.stop(); err != nil { // which sends what is left
+	if err := s.stop(); err != nil { // flushes the spans
 		t.Fatal(err)
 	}
 	mu.Lock()

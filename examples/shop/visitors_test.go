@@ -40,7 +40,7 @@ func (s *servers) lock(t *testing.T) (release func()) {
 	}
 }
 
-// awaitBlocked waits until so many queries wait for the lock.
+// awaitBlocked waits until the given number of queries are blocked by the lock.
 func (s *servers) awaitBlocked(t *testing.T, want int) {
 	t.Helper()
 	redistest.Eventually(t, fmt.Sprintf("%d queries wait", want), func() bool {
@@ -89,7 +89,7 @@ func TestHTTP_ResponsesDoNotLeakBetweenVisitors(t *testing.T) {
 		}
 	}
 	if r := s.must(t, "PUT", "/products/1", `{"name":"a","cents":1}`, "Authorization", "Bearer A"); r.header.Get("Cache-Control") != "no-store" {
-		t.Errorf("the answer to a write may be kept: %v", r.header)
+		t.Errorf("the response to a write is cacheable: %v", r.header)
 	}
 }
 
@@ -135,7 +135,7 @@ func TestHTTP_SharedLoadSurvivesDisconnect(t *testing.T) {
 	servers.awaitBlocked(t, 1)
 	leave()
 	<-only
-	servers.awaitBlocked(t, 0) // the load was cancelled
+	servers.awaitBlocked(t, 0) // the load was canceled
 	release()
 	if err := <-ask(t.Context()); err != nil {
 		t.Errorf("a client that came later: %v", err)

@@ -24,7 +24,7 @@ import (
 )
 
 func main() {
-	logging.Disable() // some steps take Redis away: go-redis would log each failed connection
+	logging.Disable() // some steps stop Redis, and go-redis would log each failed connection
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 	if _, err := run(ctx, os.Stdout, time.Second); err != nil {
@@ -37,10 +37,10 @@ func main() {
 type step struct {
 	title string
 	open  func(*world) (service, error)
-	fault func(*world) // what happens to it half-way; may be nil
+	fault func(*world) // injected halfway through; may be nil
 }
 
-// service is what the load calls.
+// service is the interface that the load generator calls.
 type service interface {
 	// page returns five products.
 	page(ctx context.Context, user string, ids []int64) (map[int64]Product, error)
@@ -49,7 +49,7 @@ type service interface {
 	close() error
 }
 
-// measured is what came of a step.
+// measured is the result of a step.
 type measured struct {
 	answers, queries, old, stale, failed int64
 	p50, p99                             time.Duration
@@ -61,11 +61,11 @@ const (
 	products   = 200
 	perPage    = 5
 	writeEvery = 10                   // pages
-	leastPages = 400                  // of a step, however slow the machine
-	pause      = 4 * time.Millisecond // of a caller between two pages
+	minPages   = 400                  // per step, however slow the machine
+	pause      = 4 * time.Millisecond // between a caller's pages
 )
 
-// run takes all steps, each for a time and leastPages, and prints what it measured.
+// run measures and prints every step. Each lasts at least the given time and minPages.
 func run(ctx context.Context, out io.Writer, each time.Duration) (all []measured, err error) {
 	fmt.Fprintf(out, "%d callers read pages of %d products. After every tenth page, one sets a price.\n\n", callers, perPage)
 	fmt.Fprintf(out, "%-60s %8s %8s %9s %9s %6s %6s %7s\n", "step", "pages", "queries", "p50", "p99", "old", "stale", "failed")
@@ -86,7 +86,7 @@ failed  pages that returned an error
 	return all, nil
 }
 
-// measure opens a service in a world of its own, and reads and writes for a time and leastPages.
+// measure runs a service in a new world, for at least the given time and minPages.
 func measure(ctx context.Context, s step, each time.Duration) (m measured, err error) {
 	w, err := newWorld(ctx)
 	if err != nil {
@@ -101,11 +101,11 @@ func measure(ctx context.Context, s step, each time.Duration) (m measured, err e
 	var mu sync.Mutex
 	var waits []time.Duration // guarded by mu
 	var asked, old, failed atomic.Int64
-	var versions [products + 1]atomic.Int64 // that each reader must see
+	var versions [products + 1]atomic.Int64 // the minimum versions that readers must see
 	var halfWay sync.Once
 	began := time.Now()
-	past := func(part int64) bool { // a half of the step, or two
-		return time.Since(began) >= each*time.Duration(part)/2 && asked.Load() >= leastPages*part/2
+	past := func(part int64) bool { // reports whether one or both halves of the step are over
+		return time.Since(began) >= each*time.Duration(part)/2 && asked.Load() >= minPages*part/2
 	}
 	var all sync.WaitGroup
 	for c := range callers {
@@ -116,7 +116,7 @@ func measure(ctx context.Context, s step, each time.Duration) (m measured, err e
 				}
 				ids := make([]int64, perPage)
 				for i := range ids {
-					ids[i] = 1 + min(rand.Int64N(products), rand.Int64N(products)) // low numbers more often
+					ids[i] = 1 + min(rand.Int64N(products), rand.Int64N(products)) // low IDs are more popular
 				}
 				var least [perPage]int64
 				for i, id := range ids {
@@ -141,7 +141,7 @@ func measure(ctx context.Context, s step, each time.Duration) (m measured, err e
 				if asked.Add(1)%writeEvery == 0 {
 					id := 1 + rand.Int64N(10)
 					if svc.setPrice(ctx, id) == nil {
-						versions[id].Add(1) // from now on nobody may see the price before
+						versions[id].Add(1) // from now on, the old price counts as stale
 					}
 				}
 				time.Sleep(pause)

@@ -45,6 +45,6 @@ func TestSteps_EachImprovesOnThePrevious(t *testing.T) {
 		t.Errorf("a flood costs %d queries, and the limit allows %.0f", limited.queries, most)
 	}
 	if limited.failed > 0 {
-		t.Errorf("%d pages of those who keep to the limit are refused", limited.failed)
+		t.Errorf("%d pages of well-behaved users were refused", limited.failed)
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/go-nearside/nearside/ratelimit"
 )
 
-// The steps. Each type has what changed, and the rest from the step before.
+// Each step's type embeds the previous one and overrides only the changed methods.
 var steps = []step{
 	{title: "a query for each product", open: openBare},
 	{title: "add a cache: Get", open: openCached},
@@ -24,7 +24,7 @@ var steps = []step{
 	{title: "the same, with a per-user limit on loads", open: openLimited},
 }
 
-// Step 1: what many services are.
+// Step 1: a typical service without a cache.
 type bare struct{ w *world }
 
 func openBare(w *world) (service, error) { return bare{w}, nil }
@@ -45,7 +45,7 @@ func (s bare) setPrice(ctx context.Context, id int64) error { return s.w.raisePr
 
 func (s bare) close() error { return nil }
 
-// Step 2: most products are in memory. But a new price is not seen until the TTL ends.
+// Step 2: most products come from memory, but a new price is not visible until the TTL ends.
 type cached struct {
 	bare
 	client   *cache.Client
@@ -80,13 +80,13 @@ func (s *cached) page(ctx context.Context, _ string, ids []int64) (map[int64]Pro
 
 func (s *cached) close() error {
 	s.w.stale.Add(int64(s.products.Stats().Stale))
-	if err := s.client.Close(); !errors.Is(err, cache.ErrUnconfirmed) { // deletes for a Redis that stays dead
+	if err := s.client.Close(); !errors.Is(err, cache.ErrUnconfirmed) { // expected if Redis is still down
 		return err
 	}
 	return nil
 }
 
-// Step 3: no old price any more.
+// Step 3: no more stale prices.
 type invalidating struct{ *cached }
 
 func openInvalidating(w *world) (service, error) {
@@ -98,13 +98,13 @@ func (s invalidating) setPrice(ctx context.Context, id int64) error {
 	if err := s.w.raisePrice(ctx, id); err != nil {
 		return err
 	}
-	if err := s.products.Invalidate(ctx, id); !errors.Is(err, cache.ErrUnconfirmed) { // that one is retried in the background
+	if err := s.products.Invalidate(ctx, id); !errors.Is(err, cache.ErrUnconfirmed) { // an unconfirmed delete is retried in the background
 		return err
 	}
 	return nil
 }
 
-// Step 4: what is missing of a page costs one query.
+// Step 4: all misses of a page cost one query.
 type batched struct{ invalidating }
 
 func newBatched(w *world, policy cache.Policy) (batched, error) {
@@ -118,7 +118,7 @@ func (s batched) page(ctx context.Context, _ string, ids []int64) (map[int64]Pro
 	return s.products.GetMany(ctx, ids)
 }
 
-// Step 5: what one instance invalidates, the other one drops. A reader can be faster than the message.
+// Step 5: invalidations reach the other instance, although a read can overtake the message.
 type two struct{ a, b batched }
 
 func openTwo(w *world) (service, error) { return newTwo(w, cache.Policy{TTL: time.Minute}) }
@@ -133,7 +133,7 @@ func newTwo(w *world, policy cache.Policy) (s two, err error) {
 	return s, nil
 }
 
-// of returns the instance that a user gets.
+// of returns the instance that serves a user.
 func (s two) of(user string) batched {
 	if user[len(user)-1]%2 == 0 {
 		return s.a
@@ -149,22 +149,22 @@ func (s two) setPrice(ctx context.Context, id int64) error { return s.a.setPrice
 
 func (s two) close() error { return errors.Join(s.a.close(), s.b.close()) }
 
-// Step 6 has no line of its own: without Redis, the database answers. The instances cannot tell each
-// other of new prices then, and find that out within 1.5 s.
+// Step 6 needs no code: without Redis, the database serves the misses. The instances cannot notify each other
+// of new prices, and detect that within 1.5 s.
 
-// Step 7: what expires is gone. The TTL is short here, so that it matters.
+// Step 7: expired products cannot be served. The TTL is short to make that visible.
 func openShort(w *world) (service, error) { return newTwo(w, cache.Policy{TTL: shortTTL}) }
 
 const shortTTL = 100 * time.Millisecond
 
-// Step 8: what has expired is served on while the database gives no answer. What was not in the cache fails.
+// Step 8: expired products are served while the database is down. Uncached ones still fail.
 func openResilient(w *world) (service, error) {
 	policy := cache.Resilient(shortTTL)
-	policy.StaleTTL = time.Minute // for as long as the database may be away
+	policy.StaleTTL = time.Minute // the longest outage to bridge
 	return newTwo(w, policy)
 }
 
-// Step 9: each product that does not exist costs a query, and the others wait for theirs.
+// Step 9: each missing product costs a query, which delays other users.
 type flooded struct {
 	service
 	end context.CancelFunc
@@ -178,7 +178,7 @@ func openFlooded(w *world) (service, error) {
 	return flood(w, next), nil
 }
 
-// flood lets one user ask, sixteen times at once.
+// flood sends one user's requests from sixteen goroutines.
 func flood(w *world, s service) flooded {
 	ctx, end := context.WithCancel(context.Background())
 	for range 16 {
@@ -197,7 +197,7 @@ func (s flooded) close() error {
 	return s.service.close()
 }
 
-// Step 10: what is in the cache is free. Who lets too much be loaded is refused, and nobody else notices.
+// Step 10: hits are free, and a user who causes too many loads is rejected without affecting others.
 type limited struct {
 	two
 	limiter *ratelimit.Limiter

@@ -19,10 +19,10 @@ import (
 // Product is a row. Its version rises with each write.
 type Product struct{ ID, Cents, Version int64 }
 
-// queryTime is what a query takes beyond SQLite's part: the way to the database and back.
+// queryTime is the simulated network latency of a query.
 const queryTime = 2 * time.Millisecond
 
-var quiet = slog.New(slog.DiscardHandler) // the table says it all
+var quiet = slog.New(slog.DiscardHandler) // the printed table is the only output
 
 // world is the database and the Redis of one step.
 type world struct {
@@ -30,7 +30,7 @@ type world struct {
 	server  *miniredis.Miniredis
 	queries atomic.Int64
 	stale   atomic.Int64
-	dead    atomic.Bool // the database is
+	dead    atomic.Bool // the database is down
 	work    sync.WaitGroup
 
 	mu      sync.Mutex
@@ -42,7 +42,7 @@ func newWorld(ctx context.Context) (*world, error) {
 	if err != nil {
 		return nil, err
 	}
-	db.SetMaxOpenConns(1) // each connection to :memory: is a database of its own
+	db.SetMaxOpenConns(1) // each connection to :memory: is a separate database
 	_, err = db.ExecContext(ctx, fmt.Sprintf(`
 		CREATE TABLE product (id INTEGER PRIMARY KEY, cents INTEGER NOT NULL, version INTEGER NOT NULL);
 		WITH RECURSIVE n(id) AS (SELECT 1 UNION ALL SELECT id + 1 FROM n WHERE id < %d)
@@ -70,7 +70,7 @@ func (w *world) close() error {
 	return err
 }
 
-// redis returns a new client, as each instance of a service has one.
+// redis returns a new client for one instance.
 func (w *world) redis() *redis.Client {
 	rdb := redis.NewClient(&redis.Options{Addr: w.server.Addr(), DialerRetries: 1})
 	w.mu.Lock()

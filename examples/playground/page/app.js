@@ -103,7 +103,7 @@ function map(svg, side, switches) {
     draw(svg, 'rect', { x: 10, y: y - 18, width: 120, height: 36, rx: 6, class: 'box' })
     draw(svg, 'rect', { x: 10, y: y - 18, width: (120 * (from.local ?? 0)) / all, height: 36, rx: 6, class: 'lit' })
     draw(svg, 'rect', { x: 10 + (120 * (from.local ?? 0)) / all, y: y - 18, width: (120 * (from.stale ?? 0)) / all, height: 36, rx: 6, class: 'lit stale' })
-    draw(svg, 'text', { x: 70, y: y + 5, class: 'name' }, side.name === 'nearside' && !one.hears ? `process ${i + 1}, no bus` : `process ${i + 1}`)
+    draw(svg, 'text', { x: 70, y: y + 5, class: 'name' }, side.name === 'nearside' && !one.busLive ? `process ${i + 1}, no bus` : `process ${i + 1}`)
   })
   for (const [place, name, title] of [[redis, 'redis', 'Redis'], [database, 'database', 'Database']]) {
     draw(svg, 'rect', { x: place.x, y: place.y, width: 150, height: 36, rx: 6, class: place.broken ? 'box broken' : 'box' })
@@ -133,7 +133,7 @@ function show(side, switches) {
     const row = document.createElement('tr')
     const head = document.createElement('th')
     head.scope = 'row'
-    head.textContent = `${i + 1}${side.name === 'nearside' && !one.hears ? ' (bus down)' : ''}`
+    head.textContent = `${i + 1}${side.name === 'nearside' && !one.busLive ? ' (bus down)' : ''}`
     row.append(head)
     for (const n of [one.from?.local, one.from?.redis, one.from?.loader, one.from?.stale, one.old, one.failed]) {
       row.insertCell().textContent = n ?? 0

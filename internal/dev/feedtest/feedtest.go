@@ -9,7 +9,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// Run runs a feed until stop is called, or the test ends. Stop waits for its end.
+// Run runs a feed until stop is called or the test ends. stop waits for the feed to return.
 func Run(t testing.TB, feed interface{ Run(context.Context) error }) (stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())

@@ -12,14 +12,14 @@ import (
 	"time"
 )
 
-// checker knows what each instance may answer.
+// checker tracks the lowest version that each instance may return.
 type checker struct {
 	t     testing.TB
-	bound time.Duration // after it everybody must have learned of an invalidation that Redis confirmed
+	bound time.Duration // every instance must see a confirmed invalidation within this time
 	rows  map[string]*row
 
 	answers atomic.Int64
-	era     atomic.Int64 // odd while Redis may lose what it has confirmed
+	era     atomic.Int64 // odd while Redis may lose confirmed writes
 	wrong   atomic.Int64
 }
 
@@ -28,20 +28,19 @@ type row struct {
 	commit sync.Mutex // held while a version is committed
 
 	mu        sync.Mutex
-	versions  int              // guarded by mu; that were committed
+	versions  int              // guarded by mu; the number committed
 	floors    map[string]floor // guarded by mu; by instance
-	confirmed []confirmation   // guarded by mu; what Redis confirmed, each with the highest version so far
+	confirmed []confirmation   // guarded by mu; each has the highest version confirmed so far
 }
 
-// floor is the least version that an instance may answer with.
+// floor is the lowest version that an instance may return.
 type floor struct {
 	version int
 	why     string
 	since   time.Time
 }
 
-// confirmation says that a version was invalidated, or written through, and that Redis confirmed
-// it.
+// confirmation records that Redis confirmed the invalidation or write of a version.
 type confirmation struct {
 	at      time.Time
 	version int
@@ -55,14 +54,14 @@ func newChecker(t testing.TB, bound time.Duration, keys []string) *checker {
 	return c
 }
 
-// version is the newest one that was committed.
+// version returns the latest committed version.
 func (r *row) version() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.versions
 }
 
-// commits records that the next version is about to be committed, so that nobody reads what is not known yet.
+// commits registers the next version before its commit, so that no read returns an unknown one.
 func (r *row) commits() (version int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -70,11 +69,11 @@ func (r *row) commits() (version int) {
 	return r.versions
 }
 
-// now is the era. What began in another one than it ended in proves nothing.
+// now returns the era. An operation that spans eras proves nothing.
 func (c *checker) now() int64 { return c.era.Load() }
 
-// forget is called when Redis begins, and when it ceases, to be allowed to lose what it has
-// confirmed: a failover.
+// forget starts a new era. It is called before and after a failover, during which Redis may lose confirmed
+// writes.
 func (c *checker) forget() {
 	c.era.Add(1)
 	for _, r := range c.rows {
@@ -85,7 +84,7 @@ func (c *checker) forget() {
 	}
 }
 
-// raise says that an instance must not answer with less than a version of a key from now on.
+// raise sets the lowest version that an instance may return for a key.
 func (c *checker) raise(era int64, instance, key string, version int, why string) {
 	r := c.rows[key]
 	r.mu.Lock()
@@ -95,7 +94,7 @@ func (c *checker) raise(era int64, instance, key string, version int, why string
 	}
 }
 
-// confirm says that Redis has confirmed an invalidation of a key, made when it had a version.
+// confirm records that Redis confirmed the invalidation of a key at a version.
 func (c *checker) confirm(era int64, key string, version int) {
 	r := c.rows[key]
 	r.mu.Lock()
@@ -107,19 +106,19 @@ func (c *checker) confirm(era int64, key string, version int) {
 	if n := len(r.confirmed); n > 0 {
 		version = max(version, r.confirmed[n-1].version)
 	}
-	if old := r.before(now.Add(-c.bound)); old > len(r.confirmed)/2 { // of what is older than the bound the newest is enough
+	if old := r.before(now.Add(-c.bound)); old > len(r.confirmed)/2 { // only the newest confirmation older than the bound matters
 		r.confirmed = slices.Delete(r.confirmed, 0, old-1)
 	}
 	r.confirmed = append(r.confirmed, confirmation{now, version})
 }
 
-// before is how many confirmations came before a moment, or at it. r.mu is held.
+// before returns the number of confirmations up to a time. r.mu must be held.
 func (r *row) before(at time.Time) int {
 	return sort.Search(len(r.confirmed), func(i int) bool { return r.confirmed[i].at.After(at) })
 }
 
-// gap says that an instance has declared all void that it had heard and kept, at a moment. What
-// Redis confirmed later, the instance may not know.
+// gap records that an instance discarded its local entries at a time. It may still be unaware of later
+// confirmations.
 func (c *checker) gap(instance string, at time.Time) {
 	era := c.now()
 	for key, r := range c.rows {
@@ -127,7 +126,7 @@ func (c *checker) gap(instance string, at time.Time) {
 	}
 }
 
-// inRedis is the least version that Redis may serve after a moment.
+// inRedis returns the lowest version that Redis may serve after a time.
 func (r *row) inRedis(at time.Time) (version int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -141,16 +140,16 @@ func (r *row) inRedisLocked(at time.Time) (version int) {
 	return 0
 }
 
-// question is one read that is under way.
+// question is a read in progress.
 type question struct {
 	era      int64
 	instance string
 	key      string
 	begun    time.Time
-	floor    floor // the least version that may be answered
+	floor    floor // the lowest valid result
 }
 
-// ask begins a read of an instance.
+// ask registers the start of an instance's read.
 func (c *checker) ask(in instance, key string) question {
 	q := question{era: c.now(), instance: in.name(), key: key, begun: time.Now()}
 	r := c.rows[key]
@@ -158,19 +157,19 @@ func (c *checker) ask(in instance, key string) question {
 	defer r.mu.Unlock()
 	q.floor = r.floors[q.instance]
 	if v := r.inRedisLocked(q.begun.Add(-c.bound)); v > q.floor.version {
-		q.floor = floor{v, "had no more time to miss it", q.begun}
+		q.floor = floor{v, "had exceeded the staleness bound", q.begun}
 	}
 	return q
 }
 
-// askRedis begins a look into Redis itself.
+// askRedis registers the start of a direct read from Redis.
 func (c *checker) askRedis(key string) question {
 	q := question{era: c.now(), instance: "Redis", key: key, begun: time.Now()}
 	q.floor = floor{c.rows[key].inRedis(q.begun), "had confirmed that", q.begun}
 	return q
 }
 
-// answer checks what a read returned.
+// answer checks the result of a read.
 func (c *checker) answer(q question, value string) {
 	key, text, _ := strings.Cut(value, "/")
 	version, err := strconv.Atoi(text)
@@ -190,7 +189,7 @@ func (c *checker) answer(q question, value string) {
 	c.answers.Add(1)
 }
 
-// failed records that a read returned an error, which is one too many: the database never fails.
+// failed reports a read error. None is expected, because the database never fails.
 func (c *checker) failed(q question, err error) { c.report(q, "an error for %q: %v", q.key, err) }
 
 // report fails the test.

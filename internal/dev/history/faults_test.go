@@ -15,21 +15,21 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// topology is a Redis of one kind, and what can go wrong with it.
+// topology is a Redis deployment and its possible faults.
 type topology struct {
 	where    string // the kind and the addresses, for dial
 	cluster  bool
-	client   func(testing.TB) redis.UniversalClient                   // goes straight
-	through  func(testing.TB, *redistest.Proxy) redis.UniversalClient // goes through a proxy; nil where that is not possible
+	client   func(testing.TB) redis.UniversalClient                   // connects directly
+	through  func(testing.TB, *redistest.Proxy) redis.UniversalClient // connects through a proxy; nil if unsupported
 	server   *redistest.Server
-	upstream string // for a proxy to lead to
+	upstream string // the proxy's target
 	faults   map[string]func(testing.TB, *world)
 }
 
-// fault times: shorter and longer than the silence of three heartbeats.
+// someTime returns a fault duration, shorter or longer than three heartbeats.
 func someTime() time.Duration { return 60*time.Millisecond + rand.N(240*time.Millisecond) }
 
-// hold keeps a fault up.
+// hold waits for the duration of a fault.
 func hold() { time.Sleep(someTime()) }
 
 func standalone(t testing.TB) *topology { return restricted(t, 0) }
@@ -65,8 +65,8 @@ func restricted(t testing.TB, profile redistest.Profile) *topology {
 				hold()
 				p.Delay(redistest.ToClient, 0)
 			},
-			"out of memory": asked(server, []any{"config", "set", "maxmemory", "1"}, []any{"config", "set", "maxmemory", "0"}),
-			"read-only":     asked(server, []any{"replicaof", "127.0.0.1", "1"}, []any{"replicaof", "no", "one"}),
+			"out of memory": byCommand(server, []any{"config", "set", "maxmemory", "1"}, []any{"config", "set", "maxmemory", "0"}),
+			"read-only":     byCommand(server, []any{"replicaof", "127.0.0.1", "1"}, []any{"replicaof", "no", "one"}),
 			"long outage": func(t testing.TB, _ *world) {
 				server.Kill(t)
 				time.Sleep(1200 * time.Millisecond)
@@ -76,8 +76,8 @@ func restricted(t testing.TB, profile redistest.Profile) *topology {
 	}
 }
 
-// asked lets a server fail by a command, and recover by another.
-func asked(server *redistest.Server, begin, end []any) func(testing.TB, *world) {
+// byCommand returns a fault that one command starts and another ends.
+func byCommand(server *redistest.Server, begin, end []any) func(testing.TB, *world) {
 	return func(t testing.TB, _ *world) {
 		for _, command := range [][]any{begin, end} {
 			if err := server.Admin().Do(context.Background(), command...).Err(); err != nil {
@@ -109,7 +109,7 @@ func sentinel(t testing.TB) *topology {
 			"server stopped":  func(t testing.TB, _ *world) { m := s.Master(); m.Pause(t); hold(); m.Resume(t) },
 			"process stopped": pauseMember,
 			"failover": func(t testing.TB, w *world) {
-				w.check.forget() // what the old master confirms now may be lost
+				w.check.forget() // writes that the old master confirms now may be lost
 				s.Failover(t)
 				awaitReplica(t, s.Replica())
 				w.check.forget()
@@ -118,8 +118,7 @@ func sentinel(t testing.TB) *topology {
 	}
 }
 
-// awaitReplica returns when a server has seen that it is a replica: from then on it confirms no
-// write.
+// awaitReplica waits until a server has become a replica, and so stops confirming writes.
 func awaitReplica(t testing.TB, s *redistest.Server) {
 	t.Helper()
 	redistest.Eventually(t, "the old master is a replica", func() bool {
@@ -128,7 +127,7 @@ func awaitReplica(t testing.TB, s *redistest.Server) {
 }
 
 func cluster(t testing.TB) *topology {
-	c := redistest.StartCluster(t, "--cluster-replica-no-failover", "yes") // but by the fault of that name
+	c := redistest.StartCluster(t, "--cluster-replica-no-failover", "yes") // failovers happen only through the fault of that name
 	c.Replicate(t)
 	var addrs []string
 	for _, node := range c.Nodes() {
@@ -157,21 +156,21 @@ func cluster(t testing.TB) *topology {
 			"server stopped":  func(t testing.TB, _ *world) { node := one(); node.Pause(t); hold(); node.Resume(t) },
 			"restarted empty": func(t testing.TB, _ *world) { one().RestartEmpty(t); c.AwaitOK(t) },
 			"process stopped": pauseMember,
-			"failover":        func(t testing.TB, _ *world) { c.Failover(t, one()) }, // which loses nothing
+			"failover":        func(t testing.TB, _ *world) { c.Failover(t, one()) }, // a manual failover loses no writes
 			"slot moved": func(t testing.TB, w *world) {
 				_, finish := c.Move(t, physical(w.namespace, w.keys[w.random.IntN(len(w.keys))]))
-				hold() // each command about it is sent on
+				hold() // commands for the slot are redirected
 				finish()
 			},
 		},
 	}
 }
 
-// proxy is the way of one of the instances.
+// proxy returns the proxy of a random instance.
 func (w *world) proxy() *redistest.Proxy { return w.proxies[w.random.IntN(len(w.proxies))] }
 
-// inject lets each fault happen some times, in an order that follows from the seed, with a pause
-// of quiet after each, and goes on with faults until enough answers were checked.
+// inject applies each fault several times in seeded order, with a pause after each, and continues until
+// enough results have been checked.
 func (w *world) inject(t testing.TB, times, answers int) (seen map[string]int) {
 	seen = map[string]int{}
 	names := slices.Sorted(maps.Keys(w.topology.faults))
@@ -186,9 +185,9 @@ func (w *world) inject(t testing.TB, times, answers int) (seen map[string]int) {
 			if t.Failed() {
 				return seen
 			}
-			time.Sleep(someTime()) // quiet, as much as it takes to hear again or less
+			time.Sleep(someTime()) // may or may not be long enough to resubscribe
 			if *lasting > 0 {
-				time.Sleep(time.Second) // for most answers to come while all is well
+				time.Sleep(time.Second) // so that most reads happen without a fault
 			}
 			if w.topology.cluster {
 				time.Sleep(found)

@@ -10,14 +10,14 @@ import (
 	"github.com/go-nearside/nearside/invalidation/feed"
 )
 
-// changes is the log of a database, in which foreign writers stand too. A feed of one instance reads it.
+// changes is a database log that includes external writes. One instance's feed reads it.
 type changes struct {
 	w    *world
 	in   *local
 	next chan change
 
 	random *rand.Rand
-	undone []change // that Redis has not confirmed; of Stream
+	undone []change // not yet confirmed by Redis; owned by Stream
 }
 
 type change struct {
@@ -25,7 +25,7 @@ type change struct {
 	version int
 }
 
-// foreign writes keys and tells no cache, as somebody with psql does.
+// foreign writes keys without invalidating them, like a psql session.
 func (w *world) foreign(ctx context.Context, log *changes, keys []string, random *rand.Rand) {
 	for ctx.Err() == nil {
 		key := keys[random.IntN(len(keys))]
@@ -42,8 +42,8 @@ func (w *world) foreign(ctx context.Context, log *changes, keys []string, random
 	}
 }
 
-// updateBeside writes through what foreign writers write too.
-func (w *world) updateBeside(ctx context.Context, instances []instance, keys []string, random *rand.Rand) {
+// updateConcurrently calls Update on keys that external writers also change.
+func (w *world) updateConcurrently(ctx context.Context, instances []instance, keys []string, random *rand.Rand) {
 	for ctx.Err() == nil {
 		w.update(ctx, instances[random.IntN(len(instances))], keys[random.IntN(len(keys))])
 		time.Sleep(time.Duration(random.IntN(20)) * time.Millisecond)
@@ -63,7 +63,7 @@ func (w *world) follow(ctx context.Context, log *changes) {
 	}
 }
 
-// Stream passes on the changes. It fails now and then, and begins again with what was not confirmed.
+// Stream delivers the changes. It fails occasionally, and resumes with the unconfirmed ones.
 func (l *changes) Stream(ctx context.Context, to *feed.Sink) error {
 	to.Report(feed.Progress{Active: true})
 	for {
@@ -88,7 +88,7 @@ func (l *changes) Stream(ctx context.Context, to *feed.Sink) error {
 			batch.Row("rows", feed.NewRow([]string{"key"}, [][]byte{[]byte(c.key)}))
 		}
 		if l.random.IntN(20) == 0 {
-			return errors.New("the log breaks off")
+			return errors.New("the log connection failed")
 		}
 		era := l.w.check.now()
 		if err := batch.Invalidate(ctx); err != nil {

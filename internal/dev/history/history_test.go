@@ -20,9 +20,9 @@ import (
 )
 
 var (
-	seed   = flag.Uint64("history.seed", 0, "what the workers and the faults choose follows from it; 0: of the clock")
-	ops    = flag.Int("history.ops", 25_000, "the least number of checked answers for each topology")
-	faults = flag.Int("history.faults", 8, "the least number of times that each fault happens")
+	seed   = flag.Uint64("history.seed", 0, "seed for the workers and faults; 0 uses the clock")
+	ops    = flag.Int("history.ops", 25_000, "minimum number of checked reads per topology")
+	faults = flag.Int("history.faults", 8, "minimum number of times that each fault is injected")
 )
 
 // world is one history: a Redis, a database, and instances.
@@ -33,8 +33,8 @@ type world struct {
 	check     *checker
 	proxies   []*redistest.Proxy
 	member    *member
-	random    *rand.Rand // of the faults
-	keys      []string   // everybody's
+	random    *rand.Rand // for the faults
+	keys      []string   // shared by all workers
 	lastFault atomic.Int64
 	commits   atomic.Int64
 }
@@ -73,9 +73,9 @@ func TestHistory_RestrictedServers_Long(t *testing.T) {
 const (
 	sharedKeys = 24
 	calmKeys   = 6
-	allKeys    = 6 // of another cache
-	tagKeys    = 6 // of a third cache
-	feedKeys   = 6 // written by those who invalidate nothing
+	allKeys    = 6 // in a second cache
+	tagKeys    = 6 // in a third cache
+	feedKeys   = 6 // changed only by external writers
 	seedKeys   = 3 // for Set: each has one writer
 	workersOf  = 2 // per instance
 )
@@ -130,13 +130,13 @@ func history(t *testing.T, start func(testing.TB) *topology, faults int) *checke
 		working.Go(func() { w.seed(ctx, instances[i].(*local), key) })
 	}
 	working.Go(func() { w.calm(ctx, instances[2], calm) })
-	working.Go(func() { w.comeAndGo(ctx, slices.Concat(w.keys, tagged), rand.New(rand.NewPCG(*seed, 300))) })
-	working.Go(func() { w.allAtOnce(ctx, instances, atOnce, rand.New(rand.NewPCG(*seed, 200))) })
-	working.Go(func() { w.allAtOnce(ctx, instances, tagged, rand.New(rand.NewPCG(*seed, 201))) })
+	working.Go(func() { w.churn(ctx, slices.Concat(w.keys, tagged), rand.New(rand.NewPCG(*seed, 300))) })
+	working.Go(func() { w.writeGroups(ctx, instances, atOnce, rand.New(rand.NewPCG(*seed, 200))) })
+	working.Go(func() { w.writeGroups(ctx, instances, tagged, rand.New(rand.NewPCG(*seed, 201))) })
 	log := &changes{w: w, in: instances[1].(*local), next: make(chan change, 100), random: rand.New(rand.NewPCG(*seed, 400))}
 	working.Go(func() { w.follow(ctx, log) })
 	working.Go(func() { w.foreign(ctx, log, fed, rand.New(rand.NewPCG(*seed, 401))) })
-	working.Go(func() { w.updateBeside(ctx, instances, fed, rand.New(rand.NewPCG(*seed, 402))) })
+	working.Go(func() { w.updateConcurrently(ctx, instances, fed, rand.New(rand.NewPCG(*seed, 402))) })
 	for i, in := range instances {
 		working.Go(func() {
 			w.watch(ctx, in, slices.Concat(calm, atOnce, tagged, fed), rand.New(rand.NewPCG(*seed, uint64(100+i))))
@@ -158,7 +158,7 @@ func history(t *testing.T, start func(testing.TB) *topology, faults int) *checke
 	t.Logf("%v: %d writes, %d answers, %d of them wrong; faults %v", time.Since(began).Round(time.Second), w.commits.Load(), w.check.answers.Load(), w.check.wrong.Load(), seen)
 	for _, in := range instances {
 		if l, ok := in.(*local); ok && *lasting == 0 {
-			t.Logf("%s: gaps %v, %+v; all at once: %+v; by tag: %+v", l.label, l.client.Bus().Health().Gaps, l.rows.Stats(), l.all.Stats(), l.tagged.Stats())
+			t.Logf("%s: gaps %v, %+v; InvalidateAll: %+v; by tag: %+v", l.label, l.client.Bus().Health().Gaps, l.rows.Stats(), l.all.Stats(), l.tagged.Stats())
 		}
 	}
 	w.agree(t, instances, all)
@@ -180,22 +180,21 @@ func (w *world) openAll(t testing.TB) (instances []instance) {
 	return append(instances, w.member)
 }
 
-// found is how long it takes to find out that a message was lost between two nodes, on a busy
-// machine.
-const found = 2*heartbeat + 2*writeBudget
+// detection bounds the time to detect a message lost between two nodes, on a busy machine.
+const detection = 2*heartbeat + 2*writeBudget
 
-// told records that an instance has heard a mark.
-func (w *world) told(instance, mark string) {
+// receivedMark records that an instance has received a mark.
+func (w *world) receivedMark(instance, mark string) {
 	key, text, _ := strings.Cut(mark, "/")
 	version, err := strconv.Atoi(text)
 	if err != nil {
-		w.check.t.Errorf("a mark says %q", mark)
+		w.check.t.Errorf("invalid mark %q", mark)
 		return
 	}
-	// Between the nodes of a cluster a message can be lost and the mark behind it not; then the
-	// publisher tells soon.
-	if w.topology.cluster && time.Now().UnixNano() < w.lastFault.Load()+int64(found) {
+	// Between cluster nodes, a message can be lost while its mark arrives. The publisher's next announcement
+	// reveals that.
+	if w.topology.cluster && time.Now().UnixNano() < w.lastFault.Load()+int64(detection) {
 		return
 	}
-	w.check.raise(w.check.now(), instance, key, version, "had been told")
+	w.check.raise(w.check.now(), instance, key, version, "had been notified")
 }

@@ -18,9 +18,8 @@ import (
 	"github.com/go-nearside/nearside/invalidation"
 )
 
-// BenchmarkLag measures the time from the call of Invalidate to the drop in another instance, and
-// the same for what people write by hand: DEL, PUBLISH, and a ristretto cache behind
-// PubSub.Channel. They take turns.
+// BenchmarkLag measures the time from Invalidate to the drop in another instance. It alternates with a
+// hand-written equivalent: DEL, PUBLISH, and a ristretto cache behind PubSub.Channel.
 func BenchmarkLag(b *testing.B) {
 	server := redistest.Start(b)
 	arrived := make(chan time.Time, 1)
@@ -37,7 +36,7 @@ func BenchmarkLag(b *testing.B) {
 	}
 	defer there.client.Close()
 	there.client.Bus().Subscribe(cacheName, invalidation.Handler{Keys: func([]string) { arrived <- time.Now() }})
-	redistest.Eventually(b, "both hear", func() bool { return here.client.Bus().Live() && there.client.Bus().Live() })
+	redistest.Eventually(b, "both buses are live", func() bool { return here.client.Bus().Live() && there.client.Bus().Live() })
 
 	ctx := context.Background()
 	hand := server.Client(b)
@@ -169,7 +168,7 @@ func TestPausedProcess_ServesNoInvalidatedValues(t *testing.T) {
 	if err := w.member.resume(); err != nil {
 		t.Fatal(err)
 	}
-	redistest.Eventually(t, "the member answers with what was written while it stood", func() bool {
+	redistest.Eventually(t, "the member serves the value written while it was stopped", func() bool {
 		v, err := w.member.get(ctx, keys[0])
 		return v == second && err == nil
 	})

@@ -10,9 +10,9 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// comeAndGo opens one instance after another. Each starts in the middle, knowing neither the
-// server's clock nor the epoch, and ends beside a write of its own.
-func (w *world) comeAndGo(ctx context.Context, keys []string, random *rand.Rand) {
+// churn opens one instance after another. Each starts without the server's clock or the epoch, and is closed
+// during a write.
+func (w *world) churn(ctx context.Context, keys []string, random *rand.Rand) {
 	rdb := w.topology.client(w.check.t)
 	for n := 0; ctx.Err() == nil; n++ {
 		c, err := open(rdb, w.source, w.namespace, true)
@@ -21,7 +21,7 @@ func (w *world) comeAndGo(ctx context.Context, keys []string, random *rand.Rand)
 			return
 		}
 		in := &local{caches: c, label: fmt.Sprint("newcomer ", n), direct: rdb}
-		w.check.gap(in.label, time.Now()) // it has read nothing yet, so Redis answers
+		w.check.gap(in.label, time.Now()) // its local tier is empty
 		for range 20 + random.IntN(200) {
 			w.get(ctx, in, keys[random.IntN(len(keys))])
 			time.Sleep(time.Millisecond)
@@ -30,8 +30,7 @@ func (w *world) comeAndGo(ctx context.Context, keys []string, random *rand.Rand)
 	}
 }
 
-// leave closes an instance while it writes a key. Once its cache has said that it is closed, it
-// must say so always.
+// leave closes an instance while it writes a key. After the first ErrClosed, every call must return it.
 func (w *world) leave(in *local, key string) {
 	ctx := context.Background()
 	writing, written, closed := make(chan struct{}), make(chan struct{}), make(chan struct{})
@@ -51,7 +50,7 @@ func (w *world) leave(in *local, key string) {
 	<-writing
 	go func() {
 		defer close(closed)
-		_ = in.client.Close() // says so if a fault kept it from confirming a delete
+		_ = in.client.Close() // fails if a fault left a delete unconfirmed
 	}()
 	said := false
 	for ended := false; !ended; time.Sleep(time.Millisecond) {

@@ -17,32 +17,31 @@ import (
 	"github.com/go-nearside/nearside/invalidation"
 )
 
-// The settings of all instances: short, so that everything ends and is renewed often.
+// Durations are short, so that expiry and renewal happen often.
 const (
 	heartbeat   = 30 * time.Millisecond
 	readBudget  = 60 * time.Millisecond
 	writeBudget = 120 * time.Millisecond
 	degradedTTL = 300 * time.Millisecond
 	ttl         = 2 * time.Second  // short, so that values are served stale, and refreshed
-	staleTTL    = 20 * time.Second // much longer than the bound: what is wrong stays wrong
+	staleTTL    = 20 * time.Second // far above the bound, so that an invalid entry lasts long enough to be noticed
 	softTimeout = time.Millisecond // a load takes up to three
-	// bound is the longest way to learn of something: the silence of three beats, then what was
-	// taken in while the bus was known to be down; the rest is for a busy machine and for the pause
-	// of a whole process.
+	// bound is the longest staleness: three missed heartbeats, then DegradedTTL, plus slack for a busy
+	// machine and a paused process.
 	bound = 3*heartbeat + degradedTTL + 2*time.Second
 )
 
 const (
 	cacheName = "rows"
-	allName   = "all"   // of the cache whose keys nobody invalidates but all at once
-	tagName   = "tag"   // of the one whose keys nobody invalidates but by their tag
-	marksName = "marks" // what carries the word that the messages before it were handled
+	allName   = "all"   // the cache that is invalidated only by InvalidateAll
+	tagName   = "tag"   // the cache that is invalidated only by tag
+	marksName = "marks" // a mark signals that all earlier messages were handled
 )
 
-// loaderDelay is how long a load takes at most beyond the query.
+// loaderDelay is the maximum delay that a load adds to its query.
 const loaderDelay = 3 * time.Millisecond
 
-// database is the source of all instances: a Redis of its own, which never fails.
+// database is the source of all instances: a separate Redis without faults.
 type database struct{ rdb *redis.Client }
 
 func (d database) load(ctx context.Context, keys []string) (map[string]string, error) {
@@ -56,23 +55,23 @@ func (d database) load(ctx context.Context, keys []string) (map[string]string, e
 			rows[keys[i]] = text
 		}
 	}
-	time.Sleep(rand.N(loaderDelay)) // a slow source: time for others to invalidate what was read
+	time.Sleep(rand.N(loaderDelay)) // leaves time for others to invalidate the row
 	return rows, nil
 }
 
-// caches are what an instance reads.
+// caches holds the caches of one instance.
 type caches struct {
 	namespace string
 	client    *cache.Client
 	rows, all *cache.Cache[string, string]
 	tagged    *cache.Cache[string, string]
 
-	// unverified is when the caches last had a gap that the checker does not know of yet, in
-	// nanoseconds of the clock: what Redis has confirmed since may not have been told to them.
+	// unverified is the time, in Unix nanoseconds, of the last gap that the checker has not seen. The caches
+	// may have missed any invalidation confirmed since then.
 	unverified atomic.Int64
 }
 
-// drop makes keys void that are invalidated together: all of a cache, or all with a tag.
+// drop invalidates a group of keys together: a whole cache, or a tag.
 func (c *caches) drop(ctx context.Context, versions map[string]int) error {
 	for key := range versions {
 		if isTagged(key) {
@@ -107,7 +106,7 @@ func open(rdb redis.UniversalClient, d database, namespace string, local bool) (
 		return nil, err
 	}
 	policy := cache.Policy{
-		TTL: ttl, LeaseTTL: 300 * time.Millisecond, LoadTimeout: 10 * time.Second, // longer than a process ever stands still
+		TTL: ttl, LeaseTTL: 300 * time.Millisecond, LoadTimeout: 10 * time.Second, // longer than any pause of a process
 		LocalEntries: 1000,
 		StaleTTL:     staleTTL, SoftTimeout: softTimeout, RefreshAfter: 0.5,
 	}
@@ -115,8 +114,8 @@ func open(rdb redis.UniversalClient, d database, namespace string, local bool) (
 		policy.LocalTTL, policy.RefreshAfter = cache.Off, cache.Off
 	}
 	c := &caches{namespace: namespace, client: client}
-	client.Bus().Subscribe("", invalidation.Handler{Inline: true, Gap: func(string) { c.unverified.CompareAndSwap(0, time.Now().UnixNano()) }}) // before the caches do
-	// Versions would hide what the history of single rows is to show.
+	client.Bus().Subscribe("", invalidation.Handler{Inline: true, Gap: func(string) { c.unverified.CompareAndSwap(0, time.Now().UnixNano()) }}) // subscribes before the caches do
+	// A Version hook would mask the races that these rows test.
 	c.rows, err = cache.New(client, cacheName, d.load, policy, cache.Hooks[string, string]{TTLFor: func(_, v string) time.Duration {
 		return ttl / time.Duration(1+len(v)%2)
 	}})
@@ -132,11 +131,10 @@ func open(rdb redis.UniversalClient, d database, namespace string, local bool) (
 	return c, err
 }
 
-// theTag is that of all values of the cache that has tags.
+// theTag is the tag of every value in the tagged cache.
 const theTag = "the tag"
 
-// mark tells the other instances, behind an invalidation and by the same node, which version it was
-// about.
+// mark publishes the version of an invalidation, after it and through the same node.
 func (c *caches) mark(ctx context.Context, rdb redis.UniversalClient, key string, version int) {
 	node := physical(c.namespace, key)
 	switch {
@@ -167,15 +165,14 @@ func epoch(namespace, key string) string {
 // physical is the key under which Redis holds an entry.
 func physical(namespace, key string) string { return epoch(namespace, key) + ":" + key }
 
-// instance is a cache as one process has it.
+// instance is the cache API of one process.
 type instance interface {
 	name() string
 	get(ctx context.Context, key string) (string, error)
 	getMany(ctx context.Context, keys []string) (map[string]string, error)
 	update(ctx context.Context, key string, commit func() (string, int, error)) (version int, err error)
 	invalidate(ctx context.Context, key string, version int) error
-	// invalidateAll makes all keys void that are invalidated all at once, of which these have some
-	// versions.
+	// invalidateAll invalidates a group of keys, which are at the given versions.
 	invalidateAll(ctx context.Context, versions map[string]int) error
 }
 
@@ -183,7 +180,7 @@ type instance interface {
 type local struct {
 	*caches
 	label  string
-	direct redis.UniversalClient // a way to Redis that no proxy stands in
+	direct redis.UniversalClient // bypasses the proxy
 }
 
 func (w *world) openLocal(t testing.TB, label string, rdb redis.UniversalClient, near bool) *local {
@@ -201,11 +198,11 @@ func (w *world) openLocal(t testing.TB, label string, rdb redis.UniversalClient,
 	l := &local{caches: c, label: label, direct: w.topology.client(t)}
 	client.Bus().Subscribe(marksName, invalidation.Handler{
 		Keys: func(marks []string) {
-			// A mark may come over a new subscription before the first heartbeat has: what it is
-			// behind was not heard then.
+			// A mark can arrive on a new subscription before its first heartbeat, in which case the preceding
+			// message was missed.
 			for _, m := range marks {
 				if client.Bus().Live() {
-					w.told(label, m)
+					w.receivedMark(label, m)
 				}
 			}
 		},

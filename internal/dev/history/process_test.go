@@ -21,8 +21,8 @@ import (
 	"github.com/go-nearside/nearside/invalidation"
 )
 
-// The variables that make a copy of this test binary a member: a process with a cache, for faults
-// that stop a whole process.
+// These environment variables make a copy of the test binary run as a member, for faults that stop a whole
+// process.
 const (
 	memberVariable = "NEARSIDE_HISTORY_MEMBER" // the namespace
 	redisVariable  = "NEARSIDE_HISTORY_REDIS"  // the kind of the topology, and its addresses
@@ -40,12 +40,12 @@ func TestMain(m *testing.M) {
 	redistest.Run(m)
 }
 
-// playMember does what it reads, one command a line, and answers each with one line: "= VALUE" or
-// "! ERROR". Beside that it writes "mark KEY/VERSION" when it was told of that version.
+// playMember reads one command per line, and replies with "= VALUE" or "! ERROR". It also prints "mark
+// KEY/VERSION" when it receives a mark.
 //
 //	get KEY                 a Get
-//	invalidate KEY VERSION  an Invalidate, with a mark behind it
-//	all KEY VERSION ...     an InvalidateAll, or InvalidateTags, with a mark behind it for each key
+//	invalidate KEY VERSION  an Invalidate, followed by a mark
+//	all KEY VERSION ...     an InvalidateAll, or InvalidateTags, followed by a mark for each key
 func playMember(namespace string, in io.Reader, out io.Writer) error {
 	redis.SetLogger(mute{})
 	rdb := dial(os.Getenv(redisVariable))
@@ -116,14 +116,14 @@ func dial(where string) redis.UniversalClient {
 	return redis.NewClient(&redis.Options{Addr: addrs[0]})
 }
 
-// member is an instance in a process of its own.
+// member is an instance in a child process.
 type member struct {
 	label   string
 	cmd     *exec.Cmd
 	stdin   io.WriteCloser
 	answers chan string
 	one     sync.Mutex // held for a command and its answer
-	end     func()     // kills it, and joins what serves it
+	end     func()     // kills the process and waits for its goroutines
 }
 
 var errMember = errors.New("the member failed")
@@ -138,11 +138,11 @@ func (w *world) startMember(t testing.TB, label string) *member {
 	return m
 }
 
-// start starts a member, of this program if no other is named. Its end must be called.
+// start starts a member, by default from this binary. The caller must call its end function.
 func (w *world) start(label, program string) (*member, error) {
 	cmd := exec.Command(cmp.Or(program, os.Args[0]))
 	cmd.Env = append(os.Environ(), memberVariable+"="+w.namespace, redisVariable+"="+w.topology.where, sourceVariable+"="+w.source.rdb.Options().Addr)
-	if program == "" { // an older one logs each connection that it cannot make
+	if program == "" { // older releases log every failed dial
 		cmd.Stderr = os.Stderr
 	}
 	stdin, err := cmd.StdinPipe()
@@ -161,13 +161,14 @@ func (w *world) start(label, program string) (*member, error) {
 		defer close(m.answers)
 		for s := bufio.NewScanner(stdout); s.Scan(); {
 			if text, ok := strings.CutPrefix(s.Text(), "mark "); ok {
-				w.told(label, text)
+				w.receivedMark(label, text)
 			} else {
 				m.answers <- s.Text()
 			}
 		}
 	}()
-	// A shell that blocks on a pipe which ends with us, so that no member stays stopped for ever.
+	// The shell kills the member when this process exits and closes the pipe, so a stopped member cannot
+	// leak.
 	guard := exec.Command("sh", "-c", `read _; kill -9 "$1" 2>/dev/null`, "sh", strconv.Itoa(cmd.Process.Pid))
 	_, err = guard.StdinPipe()
 	if err == nil {
@@ -209,7 +210,7 @@ func (m *member) name() string { return m.label }
 
 func (m *member) get(_ context.Context, key string) (string, error) { return m.call("get %s", key) }
 
-// getMany asks for one after the other.
+// getMany reads the keys sequentially.
 func (m *member) getMany(ctx context.Context, keys []string) (map[string]string, error) {
 	values := map[string]string{}
 	for _, key := range keys {
@@ -222,7 +223,7 @@ func (m *member) getMany(ctx context.Context, keys []string) (map[string]string,
 	return values, nil
 }
 
-// update commits first, since a commit here would be in another process than the cache.
+// update commits first, because the callback cannot run in the member's process.
 func (m *member) update(ctx context.Context, key string, commit func() (string, int, error)) (version int, err error) {
 	_, version, err = commit()
 	if err != nil {
@@ -245,6 +246,6 @@ func (m *member) invalidateAll(_ context.Context, versions map[string]int) error
 	return err
 }
 
-// pause stops the process; resume lets it go on.
+// pause suspends the process until resume is called.
 func (m *member) pause() error  { return m.cmd.Process.Signal(syscall.SIGSTOP) }
 func (m *member) resume() error { return m.cmd.Process.Signal(syscall.SIGCONT) }

@@ -11,25 +11,25 @@ import (
 	"time"
 )
 
-// What happens in a long run alone (make proof): many more reads, processes that are killed at their work, a process of
-// an older release, and one that stands still for seconds.
+// A long run (make proof) adds many more reads, processes that are killed while working, a process of an
+// older release, and pauses of several seconds.
 
 var (
-	lasting = flag.Duration("history.for", 0, "how long each topology is tested at least; above 0 more happens: see proof_test.go")
-	older   = flag.String("history.older", "", "the test program of this package as built from a released commit: a process of it takes part")
+	lasting = flag.Duration("history.for", 0, "minimum duration per topology; above 0, it enables the extras in proof_test.go")
+	older   = flag.String("history.older", "", "this package's test binary from a released commit, to run as an extra process")
 )
 
-// mute drops what go-redis logs, which is much while Redis fails all the time.
+// mute discards the log of go-redis, which is noisy under constant faults.
 type mute struct{}
 
 func (mute) Printf(context.Context, string, ...any) {}
 
-// hammers is how many goroutines read all the time: so many that the processor has work while most of them wait for a load.
+// hammers is the number of continuous readers: enough to keep the CPU busy while most wait for loads.
 const hammers = 32
 
-// prove begins all that belongs to a long run. It ends with ctx.
+// prove starts the extras of a long run, until ctx is done.
 func (w *world) prove(ctx context.Context, working *sync.WaitGroup, instances []instance, keys []string, log *changes) {
-	w.topology.faults["process stopped for seconds"] = func(t testing.TB, w *world) { w.standStill(t, bound+time.Second) }
+	w.topology.faults["process stopped for seconds"] = func(t testing.TB, w *world) { w.suspend(t, bound+time.Second) }
 	random := func(n uint64) *rand.Rand { return rand.New(rand.NewPCG(*seed, 500+n)) }
 	for i := range hammers {
 		in := instances[i%2] // which have a local tier
@@ -43,7 +43,7 @@ func (w *world) prove(ctx context.Context, working *sync.WaitGroup, instances []
 	}
 }
 
-// hammer reads keys as fast as an instance answers, with a pause now and then for the others.
+// hammer reads keys as fast as possible, with occasional pauses for other goroutines.
 func (w *world) hammer(ctx context.Context, in instance, keys []string, random *rand.Rand) {
 	for ctx.Err() == nil {
 		for range 100 {
@@ -53,8 +53,8 @@ func (w *world) hammer(ctx context.Context, in instance, keys []string, random *
 	}
 }
 
-// dieOneByOne starts one process after another, and kills each at its work. What it had committed and could not
-// invalidate is left to the feed.
+// dieOneByOne starts processes in sequence, and kills each while it works. The feed covers its uninvalidated
+// commits.
 func (w *world) dieOneByOne(ctx context.Context, fed []string, log *changes, random *rand.Rand) {
 	for n := 0; ctx.Err() == nil; n++ {
 		began := time.Now()
@@ -63,7 +63,7 @@ func (w *world) dieOneByOne(ctx context.Context, fed []string, log *changes, ran
 			w.check.t.Error(err)
 			return
 		}
-		w.check.gap(m.label, began) // it has read nothing yet, so Redis answers
+		w.check.gap(m.label, began) // its local tier is empty
 		end := time.AfterFunc(200*time.Millisecond+rand.N(time.Second), m.kill)
 		for err == nil && ctx.Err() == nil {
 			if random.IntN(10) > 0 {
@@ -77,7 +77,7 @@ func (w *world) dieOneByOne(ctx context.Context, fed []string, log *changes, ran
 	}
 }
 
-// getFrom is get of an instance that may die meanwhile.
+// getFrom is like get, for an instance that may be killed.
 func (w *world) getFrom(m *member, key string) error {
 	q := w.check.ask(m, key)
 	v, err := m.get(context.Background(), key)
@@ -104,8 +104,8 @@ func (w *world) invalidateBy(ctx context.Context, m *member, key string, log *ch
 	return err
 }
 
-// useOlder uses a process of an older release, whose answers nobody checks: it did not keep all promises. The others
-// have to, also of what it writes.
+// useOlder runs a process of an older release. Its reads are not checked, because it has known bugs, but
+// other processes must read its writes correctly.
 func (w *world) useOlder(ctx context.Context, random *rand.Rand) {
 	m, err := w.start("older", *older)
 	if err != nil {
@@ -124,8 +124,8 @@ func (w *world) useOlder(ctx context.Context, random *rand.Rand) {
 	}
 }
 
-// standStill stops the process of an instance for so long that it has missed what all must know by now.
-func (w *world) standStill(t testing.TB, length time.Duration) {
+// suspend stops an instance's process for longer than the staleness bound.
+func (w *world) suspend(t testing.TB, length time.Duration) {
 	if err := w.member.pause(); err != nil {
 		t.Error(err)
 	}

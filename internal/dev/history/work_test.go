@@ -23,7 +23,7 @@ func (w *world) commit(ctx context.Context, key string) (value string, version i
 	return value, version, err
 }
 
-// work does one thing after another with an instance.
+// work runs random operations on an instance.
 func (w *world) work(ctx context.Context, in instance, random *rand.Rand) {
 	for ctx.Err() == nil {
 		key := w.keys[random.IntN(len(w.keys))]
@@ -63,14 +63,14 @@ func (w *world) getMany(ctx context.Context, in instance, keys []string) {
 	for _, key := range keys {
 		if v, ok := values[key]; ok {
 			w.check.answer(questions[key], v)
-		} else if ctx.Err() == nil { // the database has a row for each
+		} else if ctx.Err() == nil { // every key has a row
 			w.check.failed(questions[key], err)
 		}
 	}
 }
 
-// calm writes a few keys, one after the other, that nobody else writes: what is missed here is not
-// made good by the next write.
+// calm slowly writes a few keys that have no other writer, so that no later write masks a missed
+// invalidation.
 func (w *world) calm(ctx context.Context, in instance, keys []string) {
 	for i := 0; ctx.Err() == nil; i++ {
 		w.invalidate(ctx, in, keys[i%len(keys)])
@@ -81,8 +81,8 @@ func (w *world) calm(ctx context.Context, in instance, keys []string) {
 	}
 }
 
-// allAtOnce writes keys that are invalidated in no other way than all at once.
-func (w *world) allAtOnce(ctx context.Context, instances []instance, keys []string, random *rand.Rand) {
+// writeGroups writes the keys that are invalidated only as a group.
+func (w *world) writeGroups(ctx context.Context, instances []instance, keys []string, random *rand.Rand) {
 	for ctx.Err() == nil {
 		versions := map[string]int{}
 		for _, key := range keys {
@@ -99,13 +99,13 @@ func (w *world) allAtOnce(ctx context.Context, instances []instance, keys []stri
 			w.wrote(era, in, key, version, err)
 		}
 		select {
-		case <-time.After(time.Duration(random.Int64N(int64(bound)))): // some times so long that nobody may have missed it
+		case <-time.After(time.Duration(random.Int64N(int64(bound)))): // sometimes longer than the staleness bound
 		case <-ctx.Done():
 		}
 	}
 }
 
-// watch reads the calm keys, and those that are invalidated all at once.
+// watch reads the calm keys and the group keys.
 func (w *world) watch(ctx context.Context, in instance, keys []string, random *rand.Rand) {
 	for ctx.Err() == nil {
 		w.get(ctx, in, keys[random.IntN(len(keys))])
@@ -132,8 +132,8 @@ func (w *world) update(ctx context.Context, in instance, key string) {
 	}
 }
 
-// wrote records that a write has returned: from now on this instance answers with what it wrote,
-// and so does Redis if it returned nil.
+// wrote records that a write has returned. From now on the instance must serve it, and so must Redis if err
+// is nil.
 func (w *world) wrote(era int64, in instance, key string, version int, err error) {
 	w.check.raise(era, in.name(), key, version, "had written that")
 	if err == nil {
@@ -141,7 +141,7 @@ func (w *world) wrote(era int64, in instance, key string, version int, err error
 	}
 }
 
-// seed writes one key by Set, of which nothing is promised but that it is the key's.
+// seed writes one key with Set, which guarantees only that the value belongs to the key.
 func (w *world) seed(ctx context.Context, in *local, key string) {
 	for ctx.Err() == nil {
 		value, _, err := w.commit(ctx, key)
@@ -155,7 +155,7 @@ func (w *world) seed(ctx context.Context, in *local, key string) {
 	}
 }
 
-// look reads what Redis itself holds.
+// look reads the entries directly from Redis.
 func (w *world) look(ctx context.Context, keys []string) {
 	rdb := w.topology.client(w.check.t)
 	random := rand.New(rand.NewPCG(*seed, 1000))
@@ -167,7 +167,7 @@ func (w *world) look(ctx context.Context, keys []string) {
 		if current, e := rdb.Get(ctx, epoch(w.namespace, key)).Uint64(); err == nil {
 			err = e
 			if len(raw) >= epochAt+8 && binary.BigEndian.Uint64([]byte(raw[epochAt:])) < current {
-				continue // void
+				continue // invalidated
 			}
 		}
 		if err == nil && len(raw) > headerBytes+len(physicalKey) && raw[kindAt] == 'v' {
@@ -177,16 +177,15 @@ func (w *world) look(ctx context.Context, keys []string) {
 	}
 }
 
-// Of a frame: its length before the key, and where its kind and its epoch stand.
+// The length of a frame's header, and the offsets of its kind and epoch.
 const (
 	headerBytes = 112
 	kindAt      = 4
 	epochAt     = 64
 )
 
-// agree checks that while all is well all instances soon answer with what the database holds, and go
-// on so. A key whose last delete was not confirmed may be old until its TTL ends, so each is
-// deleted once more.
+// agree checks that, without faults, all instances converge on the database's values. Each key is invalidated
+// again first, because an unconfirmed delete allows staleness until the TTL.
 func (w *world) agree(t *testing.T, instances []instance, keys []string) {
 	for _, key := range keys {
 		if !redistest.Within(15*time.Second, func() bool { return instances[0].invalidate(t.Context(), key, w.check.rows[key].version()) == nil }) {

@@ -1,4 +1,4 @@
-// Package pgproc runs a PostgreSQL for tests and examples, on its own port. It brings no driver.
+// Package pgproc runs a PostgreSQL server for tests and examples. It imports no driver.
 package pgproc
 
 import (
@@ -22,22 +22,22 @@ import (
 // patience bounds each wait for the server.
 const patience = 30 * time.Second
 
-// Server is a PostgreSQL with one superuser, postgres, whom it trusts.
+// Server is a PostgreSQL server with trust authentication for the superuser postgres.
 type Server struct {
 	URL string
 
 	dir, bin string
-	settings []string // of the command line
+	settings []string // passed on the command line
 	port     int
-	owner    *syscall.Credential // nil: ourselves
+	owner    *syscall.Credential // nil for the current user
 	process  *exec.Cmd           // nil while it is stopped
 	exited   chan struct{}       // closed when process has ended
 }
 
-// ErrMissing says that PostgreSQL is not installed.
+// ErrMissing means that PostgreSQL is not installed.
 var ErrMissing = errors.New("no initdb of PostgreSQL found")
 
-// Install is the command that installs one.
+// Install returns the command that installs PostgreSQL.
 func Install() string {
 	if runtime.GOOS == "darwin" {
 		return "brew install postgresql@17"
@@ -67,7 +67,7 @@ func start(primary *Server, settings []string) (*Server, error) {
 	return s, nil
 }
 
-// Close ends the server, and deletes its data.
+// Close stops the server and deletes its data.
 func (s *Server) Close() error { return errors.Join(s.Kill(), os.RemoveAll(s.dir)) }
 
 func (s *Server) create(primary *Server) (err error) {
@@ -75,7 +75,7 @@ func (s *Server) create(primary *Server) (err error) {
 	if err != nil {
 		return err
 	}
-	if initdb, err = filepath.EvalSymlinks(initdb); err != nil { // the other programs are where it is itself
+	if initdb, err = filepath.EvalSymlinks(initdb); err != nil { // the other programs are next to the real initdb
 		return err
 	}
 	s.bin = filepath.Dir(initdb)
@@ -107,7 +107,7 @@ func (s *Server) run(name string, args ...string) error {
 	return nil
 }
 
-// find looks for a program of PostgreSQL on PATH and where Debian puts it.
+// find looks for a PostgreSQL program on PATH and in Debian's directories.
 func find(name string) (string, error) {
 	if path, err := exec.LookPath(name); err == nil {
 		return path, nil
@@ -162,7 +162,7 @@ func (s *Server) command(name string, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// Start starts the server, with the data that it has, and returns when it answers.
+// Start starts the server with its existing data, and waits until it is ready.
 func (s *Server) Start() error {
 	s.process = s.command("postgres", append([]string{"-D", s.dir + "/data", "-p", strconv.Itoa(s.port), "-k", s.dir, "-h", "127.0.0.1"}, s.settings...)...)
 	if err := s.process.Start(); err != nil {
@@ -187,12 +187,12 @@ func (s *Server) Start() error {
 	return nil
 }
 
-// Answers reports whether the server takes connections.
+// Answers reports whether the server accepts connections.
 func (s *Server) Answers() bool {
 	return s.command("pg_isready", "-q", "-h", "127.0.0.1", "-p", strconv.Itoa(s.port)).Run() == nil
 }
 
-// SQL runs statements as psql does, and returns what they print: a row a line, with | between its columns.
+// SQL runs statements through psql, and returns one line per row, with | between columns.
 func (s *Server) SQL(statements string) (string, error) {
 	out, err := s.command("psql", "-X", "-q", "-A", "-t", "-v", "ON_ERROR_STOP=1", "-d", s.URL, "-c", statements).CombinedOutput()
 	if err != nil {
@@ -201,12 +201,12 @@ func (s *Server) SQL(statements string) (string, error) {
 	return strings.TrimSpace(string(out)), nil
 }
 
-// Kill ends the server at once, without a farewell to its clients. What was committed stays.
+// Kill stops the server immediately, without notifying clients. Committed data survives.
 func (s *Server) Kill() error {
 	if s.process == nil {
 		return nil
 	}
-	_ = s.process.Process.Signal(syscall.SIGQUIT) // PostgreSQL calls that an immediate shutdown
+	_ = s.process.Process.Signal(syscall.SIGQUIT) // immediate shutdown mode
 	var late error
 	select {
 	case <-s.exited:

@@ -1,4 +1,4 @@
-// Package pgtest starts a PostgreSQL of the test's own, ended when the test ends.
+// Package pgtest starts a PostgreSQL server for the duration of a test.
 package pgtest
 
 import (
@@ -8,15 +8,15 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/pgproc"
 )
 
-// Server is a PostgreSQL with one superuser, postgres, whom it trusts.
+// Server is a PostgreSQL server with trust authentication for the superuser postgres.
 type Server struct {
 	URL string
 
 	process *pgproc.Server
 }
 
-// Start makes a cluster and starts its server, with settings such as "wal_level=logical". A PostgreSQL that is not installed
-// fails the test.
+// Start starts a new server with settings such as "wal_level=logical". It fails the test if PostgreSQL is not
+// installed.
 func Start(t testing.TB, settings ...string) *Server {
 	t.Helper()
 	process, err := pgproc.New(settings...)
@@ -35,19 +35,19 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// StartAgain starts the server with the data that it has, and waits until it answers.
+// StartAgain starts the server with its existing data, and waits until it is ready.
 func (s *Server) StartAgain(t testing.TB) {
 	t.Helper()
 	must(t, s.process.Start())
 }
 
-// Stop ends the server at once, without a farewell to its clients. What was committed stays.
+// Stop stops the server immediately, without notifying clients. Committed data survives.
 func (s *Server) Stop(t testing.TB) {
 	t.Helper()
 	must(t, s.process.Kill())
 }
 
-// SQL runs statements as psql does, and returns what they print: a row a line, with | between its columns.
+// SQL runs statements through psql, and returns one line per row, with | between columns.
 func (s *Server) SQL(t testing.TB, statements string) string {
 	t.Helper()
 	out, err := s.process.SQL(statements)

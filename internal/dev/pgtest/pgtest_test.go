@@ -14,6 +14,6 @@ func TestServer_KeepsCommitsAcrossRestart(t *testing.T) {
 	}
 	s.StartAgain(t)
 	if n := s.SQL(t, "SELECT n FROM t"); n != "7" {
-		t.Errorf("got %q: what was committed is gone", n)
+		t.Errorf("got %q: committed data was lost", n)
 	}
 }

@@ -14,9 +14,8 @@ import (
 	"github.com/redis/go-redis/v9/maintnotifications"
 )
 
-// Client returns a client of the server, closed when the test ends. It has the defaults of
-// go-redis, time-outs and retries included, but for a handshake of one command (HELLO); the options
-// may change everything, the address too.
+// Client returns a client that is closed when the test ends. It has the default timeouts and retries of
+// go-redis, but sends only HELLO in its handshake. The options can override anything, including the address.
 func (s *Server) Client(t testing.TB, options ...func(*redis.Options)) *redis.Client {
 	t.Helper()
 	opt := s.quiet()
@@ -28,9 +27,8 @@ func (s *Server) Client(t testing.TB, options ...func(*redis.Options)) *redis.Cl
 	return client
 }
 
-// Admin returns the client for a test's own commands: no retries, time-outs of three seconds that
-// contexts can shorten. It lives as long as the server and over its restarts, and is not to be
-// closed.
+// Admin returns the client for a test's own commands. It has no retries, and three-second timeouts that
+// contexts can shorten. It survives restarts, and must not be closed.
 func (s *Server) Admin() *redis.Client { return s.admin }
 
 func (s *Server) newAdmin(db int) *redis.Client {
@@ -38,7 +36,7 @@ func (s *Server) newAdmin(db int) *redis.Client {
 	opt.DB = db
 	opt.MaxRetries = -1
 	opt.DialerRetries = 1
-	opt.PoolSize = 1000 // so many failed dials make go-redis stop dialling for a second
+	opt.PoolSize = 1000 // go-redis stops dialing for a second after PoolSize failures
 	opt.DialTimeout = 3 * time.Second
 	opt.ReadTimeout = 3 * time.Second
 	opt.WriteTimeout = 3 * time.Second
@@ -46,7 +44,7 @@ func (s *Server) newAdmin(db int) *redis.Client {
 	return redis.NewClient(opt)
 }
 
-// quiet leaves out the part of the handshake that Redis 7.0 answers with errors.
+// quiet returns options without the handshake commands that Redis 7.0 rejects.
 func (s *Server) quiet() *redis.Options {
 	return &redis.Options{
 		Addr:                     s.addr,
@@ -57,8 +55,8 @@ func (s *Server) quiet() *redis.Options {
 
 var prefixes atomic.Int64
 
-// Prefix returns a beginning for the keys, channels and names of one test, another at each call. It
-// is made of the test's name, holds no braces (so it sets no hash tag), and ends with a colon.
+// Prefix returns a unique prefix for keys, channels and names. It is derived from the test's name, contains
+// no hash tag, and ends with a colon.
 func (s *Server) Prefix(t testing.TB) string {
 	name := strings.Map(func(r rune) rune {
 		switch {
@@ -70,10 +68,9 @@ func (s *Server) Prefix(t testing.TB) string {
 	return fmt.Sprintf("%s-%d:", name, prefixes.Add(1))
 }
 
-// ExhaustPool takes every connection of the client, those of its second pool for pipelines
-// included, so that the next command meets a full pool. Release gives them back; the end of the
-// test does too. Released at once, it is a way to warm a pool. The commands that it sends (PING and
-// ECHO) pass the client's hooks.
+// ExhaustPool occupies every connection of the client, including its pipeline pool, until release is called
+// or the test ends. Releasing immediately warms the pool. Its PING and ECHO commands pass through the
+// client's hooks.
 func ExhaustPool(t testing.TB, client *redis.Client) (release func()) {
 	t.Helper()
 	ctx := context.Background()
@@ -127,13 +124,13 @@ func pipelinePoolSize(opt *redis.Options) int {
 	return max(0, opt.PipelinePoolSize)
 }
 
-// stuck is an argument that is not ready to be written until open is closed: a pipeline has no Conn
-// that could be held instead.
+// stuck is an argument whose encoding blocks until open is closed. It holds a pipeline's connection, which
+// has no Conn.
 type stuck struct {
 	reached, open chan struct{}
 }
 
-// MarshalBinary is called by go-redis when it has taken a connection and writes to it.
+// MarshalBinary is called by go-redis once it has a connection to write to.
 func (s stuck) MarshalBinary() ([]byte, error) {
 	select {
 	case s.reached <- struct{}{}:

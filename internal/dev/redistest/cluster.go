@@ -20,23 +20,23 @@ const (
 	clusterNodes = 3
 )
 
-// Cluster is a Redis Cluster of three masters, each with a third of the slots. Stop, kill or pause
-// one of its Nodes, and nobody takes over, unless it has replicas: see [Cluster.Replicate].
+// Cluster is a Redis Cluster of three masters, each with a third of the slots. Failover needs replicas; see
+// [Cluster.Replicate].
 type Cluster struct {
 	mu       sync.Mutex
 	nodes    []*Server   // guarded by mu; the masters
-	replicas []*Server   // guarded by mu; of each master, if there are any
-	moved    map[int]int // guarded by mu; which master has a slot that Move has moved
+	replicas []*Server   // guarded by mu; one per master, if any
+	moved    map[int]int // guarded by mu; the masters of slots moved by Move
 }
 
-// StartCluster gives the test a cluster of its own, ended when the test ends. The arguments are
-// added to the command line of each node, as in [Start]: with "--cluster-require-full-coverage",
-// "no" the other nodes go on when one is dead. A node that is silent for a second counts as dead.
+// StartCluster starts a private cluster for the duration of the test. The arguments are passed to each node,
+// as in [Start]; with "--cluster-require-full-coverage", "no", the other nodes keep serving when one fails.
+// The node timeout is one second.
 //
-// It takes more than two seconds: so long no node trusts a cluster that it has just joined. A test
-// that ends or moves nothing can use [SharedCluster].
+// Startup takes over two seconds, because nodes delay writes after joining. Tests without faults or slot
+// moves can use [SharedCluster].
 //
-// What the methods of a Server do in another database than 0 (Loading) does not work on a node.
+// Server methods that use a database other than 0, such as Loading, do not work on a node.
 func StartCluster(t testing.TB, args ...string) *Cluster {
 	t.Helper()
 	c, err := newCluster(append([]string{"--cluster-node-timeout", "1000"}, args...))
@@ -73,11 +73,11 @@ func newCluster(args []string) (*Cluster, error) {
 	return c, nil
 }
 
-// join gives out the slots and makes each node known to each other.
+// join assigns the slots and introduces the nodes to each other.
 func (c *Cluster) join() error {
 	ctx := context.Background()
 	for i, node := range c.nodes {
-		// Epochs that differ from the start spare the nodes a quarrel about them.
+		// Distinct initial epochs avoid collision resolution.
 		if err := node.admin.Do(ctx, "cluster", "set-config-epoch", i+1).Err(); err != nil {
 			return err
 		}
@@ -98,8 +98,8 @@ func (c *Cluster) join() error {
 
 func firstSlot(node int) int { return (node*slot.Count + clusterNodes - 1) / clusterNodes }
 
-// AwaitOK returns when every node is up and sees every slot served. It is for after
-// [Server.StartAgain] and [Server.Resume], after which a cluster needs some seconds.
+// AwaitOK waits until every node is up and sees all slots served, which takes a few seconds after
+// [Server.StartAgain] or [Server.Resume].
 func (c *Cluster) AwaitOK(t testing.TB) {
 	t.Helper()
 	if err := c.awaitOK(); err != nil {
@@ -124,9 +124,8 @@ func (c *Cluster) awaitOK() error {
 	})
 }
 
-// AwaitDead returns when the other nodes have declared this one dead, which takes a second or two
-// after it was killed or paused. Unless full coverage is not required, they then answer everything
-// with CLUSTERDOWN.
+// AwaitDead waits until the other nodes have marked this one as failed, a second or two after it is killed or
+// paused. If full coverage is required, they then reply with CLUSTERDOWN.
 func (c *Cluster) AwaitDead(t testing.TB, dead *Server) {
 	t.Helper()
 	err := await("the death of "+dead.addr, func() error {
@@ -135,7 +134,7 @@ func (c *Cluster) AwaitDead(t testing.TB, dead *Server) {
 				continue
 			}
 			known, err := node.admin.ClusterNodes(context.Background()).Result()
-			if err == nil && !saysDead(known, dead.addr) {
+			if err == nil && !markedFailed(known, dead.addr) {
 				err = fmt.Errorf("node %s says:\n%s", node.addr, known)
 			}
 			if err != nil {
@@ -149,9 +148,8 @@ func (c *Cluster) AwaitDead(t testing.TB, dead *Server) {
 	}
 }
 
-// saysDead looks into the answer to CLUSTER NODES: a line for each, with id, address@port, and
-// flags.
-func saysDead(known, addr string) bool {
+// markedFailed reports whether the output of CLUSTER NODES marks the node at addr as failed.
+func markedFailed(known, addr string) bool {
 	for line := range strings.Lines(known) {
 		if field := strings.Fields(line); len(field) > 2 && strings.HasPrefix(field[1], addr+"@") {
 			return slices.Contains(strings.Split(field[2], ","), "fail")
@@ -195,9 +193,7 @@ func (c *Cluster) NodeFor(key string) *Server {
 	panic("no such slot")
 }
 
-// Client returns a client of the cluster, closed when the test ends. It has the defaults of
-// go-redis but for a handshake of one command, as in [Server.Client]; the options may change
-// everything.
+// Client returns a cluster client that is closed when the test ends. Its defaults are as in [Server.Client].
 func (c *Cluster) Client(t testing.TB, options ...func(*redis.ClusterOptions)) *redis.ClusterClient {
 	t.Helper()
 	nodes := c.Nodes()

@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// Replicate gives each master a replica, and returns when all have the data. A replica takes over by itself when its
-// master is dead, but not on a cluster started with "--cluster-replica-no-failover", "yes".
+// Replicate adds a replica to each master and waits for the initial sync. Failover is automatic unless the
+// cluster was started with "--cluster-replica-no-failover", "yes".
 func (c *Cluster) Replicate(t testing.TB) {
 	t.Helper()
 	ctx := context.Background()
@@ -19,7 +19,7 @@ func (c *Cluster) Replicate(t testing.TB) {
 	var replicas []*Server
 	for _, master := range masters {
 		replica := startFor(t, &Server{args: master.args})
-		for _, other := range masters { // by gossip alone it takes seconds
+		for _, other := range masters { // gossip alone would take seconds
 			host, port, _ := net.SplitHostPort(other.addr)
 			if err := replica.admin.ClusterMeet(ctx, host, port).Err(); err != nil {
 				t.Fatalf("redistest: cluster: %v", err)
@@ -42,9 +42,8 @@ func (c *Cluster) Replicate(t testing.TB) {
 	}
 }
 
-// Failover lets the replica of a master take its place, as an operator does before an upgrade: the master waits
-// until the replica has all, and becomes its replica. It returns when they have changed places; other nodes may learn of it
-// later.
+// Failover performs a manual failover, which loses no writes. It returns once the master and its replica have
+// swapped roles; other nodes may learn of it later.
 func (c *Cluster) Failover(t testing.TB, master *Server) {
 	t.Helper()
 	var replica *Server
@@ -66,7 +65,7 @@ func (c *Cluster) Failover(t testing.TB, master *Server) {
 	c.mu.Unlock()
 }
 
-// awaitReplicaOf returns when a node has the data of its master, and the master knows whose it is: before that it
+// awaitReplicaOf waits until a node has synced and its master knows it as a replica. Until then, the master
 // would ignore a failover.
 func (s *Server) awaitReplicaOf(t testing.TB, master *Server) {
 	t.Helper()

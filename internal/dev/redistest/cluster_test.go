@@ -54,7 +54,7 @@ func TestCluster_ClientSendsNoBackgroundCommands(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := node.Commands(t, func() { rdb.Get(ctx, key) })
-	delete(got, "cluster") // the client may look at the nodes at any time
+	delete(got, "cluster") // the client may reload the slots at any time
 	if !maps.Equal(got, map[string]int{"get": 1}) {
 		t.Errorf("the node got %v", got)
 	}
@@ -106,7 +106,7 @@ func TestCluster_SurvivesDeadNode(t *testing.T) {
 		dead.StartAgain(t)
 		c.AwaitOK(t)
 		wantValue(t, alive, key, "v")
-		wantAbsent(t, dead, lost) // but its slots are its own again
+		wantAbsent(t, dead, lost) // it owns its slots again
 		redistest.Eventually(t, "the client at the node that is back", func() bool { return rdb.Set(ctx, lost, "new", 0).Err() == nil })
 		wantValue(t, dead, lost, "new")
 	})

@@ -8,25 +8,25 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// Counter is a go-redis hook that counts what a client was asked to do: commands by name, and round
-// trips. The zero value is ready; hand its address to AddHook before the first command.
+// Counter is a go-redis hook that counts a client's commands and round trips. The zero value is ready to use;
+// pass its address to AddHook before the first command.
 //
-// The handshake of new connections (HELLO, AUTH, SELECT, CLIENT, READONLY) is not counted, since it
-// depends on the pool. Retries inside go-redis are not seen, and of a ClusterClient's pipeline only
-// the whole: where the server's view matters, use [Server.Commands].
+// It ignores the handshake (HELLO, AUTH, SELECT, CLIENT, READONLY), which depends on the pool. It does not
+// see retries inside go-redis, and counts a cluster pipeline as one trip. Use [Server.Commands] for the
+// server's view.
 type Counter struct {
 	mu       sync.Mutex // guards the rest
 	commands map[string]int
 	trips    int
 }
 
-// Counts is what a [Counter] has counted.
+// Counts is a snapshot of a [Counter].
 type Counts struct {
 	Commands map[string]int // by name in lower case; those of a transaction include multi and exec
 	Trips    int            // single commands, pipelines and transactions: one each
 }
 
-// Snapshot returns the counts so far; the map is the caller's.
+// Snapshot returns a copy of the counts.
 func (c *Counter) Snapshot() Counts {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -37,7 +37,7 @@ func (c *Counter) Snapshot() Counts {
 	return counts
 }
 
-// Reset begins again at zero.
+// Reset clears the counts.
 func (c *Counter) Reset() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

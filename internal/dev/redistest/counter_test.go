@@ -21,7 +21,7 @@ func wantCounts(t *testing.T, got, want map[string]int) {
 func TestCounter_CountsCommandsAndRoundTrips(t *testing.T) {
 	server := redistest.Shared(t)
 	key := server.Prefix(t) + "k"
-	// A database of its own and an identity make the handshake as long as it gets.
+	// A non-default database and a client name produce the longest handshake.
 	rdb := server.Client(t, func(o *redis.Options) { o.DB, o.ClientName, o.DisableIdentity = 3, "counted", false })
 	var counter redistest.Counter
 	rdb.AddHook(&counter)
@@ -66,7 +66,7 @@ func TestCounter_CountsCommandsAndRoundTrips(t *testing.T) {
 func TestCommands_CountsOnTheServer(t *testing.T) {
 	server := redistest.Start(t)
 	key := server.Prefix(t) + "k"
-	rdb := server.Client(t, func(o *redis.Options) { o.DB = 2 }) // no connection yet: its handshake falls into the count
+	rdb := server.Client(t, func(o *redis.Options) { o.DB = 2 }) // a new client, so that its handshake happens while counting
 	script := redis.NewScript(`redis.call("SET", KEYS[1], ARGV[1]) return redis.call("GET", KEYS[1])`)
 	odd := "lua] \"get\"\r\n[0 lua] \x00ü"
 	got := server.Commands(t, func() {

@@ -1,7 +1,7 @@
-// Package redistest gives tests a real redis-server, exact counts of what was sent to it, and a
-// proxy that breaks the way to it.
+// Package redistest runs real Redis servers for tests, with exact command counts and a proxy for fault
+// injection. Examples and benchmarks start theirs with [Launch].
 //
-// A test package hands its TestMain over and shares one server:
+// A test package delegates its TestMain and shares one server:
 //
 //	func TestMain(m *testing.M) { redistest.Run(m) }
 //
@@ -11,24 +11,21 @@
 //		...
 //	}
 //
-// A test that stops, kills or restarts the server takes one of its own from [Start]. A test that
-// needs a failing network puts a [Proxy] before the server and points its client there:
+// A test that stops, kills or restarts the server gets a private one from [Start]. To inject network faults,
+// connect through a [Proxy]:
 //
 //	proxy := redistest.NewProxy(t, server.Addr())
 //	rdb := server.Client(t, func(o *redis.Options) { o.Addr = proxy.Addr() })
 //	proxy.Freeze(redistest.ToClient)
 //
-// Beyond one server there are [Server.Replica], [StartSentinel] (a master, its replica and who
-// makes them change places), and [StartCluster] or [SharedCluster] (three masters).
+// For other topologies, see [Server.Replica], [StartSentinel], [StartCluster] and [SharedCluster].
 //
-// # Limits of time
+// # Timeouts
 //
-// Nothing here sleeps to wait for an event, and no wait is without an end: what does not happen
-// within fifteen seconds fails the test.
+// Every wait for an event fails the test after fifteen seconds.
 //
 // # Concurrency
 //
-// The methods may be called from several goroutines at once, but those that take a testing.TB end
-// the test when they fail and so belong in the test's own goroutine. No goroutine stands while a
-// server runs. Those of a proxy end with its test.
+// All methods are safe for concurrent use, but those that take a testing.TB call Fatal and so must run in the
+// test's goroutine. A running server needs no goroutine, and those of a proxy end with its test.
 package redistest

@@ -5,32 +5,31 @@ import (
 	"slices"
 )
 
-// DropReply swallows the replies to the next n requests that contain match: the server has executed
-// them, and the client never hears. When the reply has come, the connection is closed, or with
-// keepOpen left open and silent until the client speaks again. It is meant for connections with one
-// request, or one pipeline, at a time. A new call replaces the last; zero ends it.
+// DropReply discards the replies to the next n requests that contain match, after the server has executed
+// them. It then closes the connection or, with keepOpen, leaves it silent until the next request. It assumes
+// one request or pipeline at a time per connection. Each call replaces the previous one, and zero disables
+// it.
 func (p *Proxy) DropReply(n int, match string, keepOpen bool) {
 	p.turn(func() { p.drop = drop{left: n, match: match, keepOpen: keepOpen} })
 }
 
-// drop says which replies are to be swallowed.
+// drop selects the replies to discard.
 type drop struct {
 	left     int
 	match    string
 	keepOpen bool
 }
 
-// awaited says what becomes of replies on a link.
+// awaited is the state of reply dropping on a link.
 type awaited int
 
 const (
 	pass    awaited = iota
 	swallow         // the reply has not come yet
-	silent          // it came and was swallowed; so is what follows it until the client speaks
+	silent          // the reply was dropped, and so is all further output until the next request
 )
 
-// watchRequestLocked notes, before the server can answer, whether the reply to a request is to be
-// swallowed.
+// watchRequestLocked decides whether to drop a request's reply, before the server can send it.
 func (l *link) watchRequestLocked(request []byte) {
 	p := l.proxy
 	if p.cutOn != "" && l.contains(request, p.cutOn) {
@@ -48,7 +47,7 @@ func (l *link) watchRequestLocked(request []byte) {
 	l.tail = slices.Clone(l.tail[max(0, len(l.tail)-most):])
 }
 
-// dropReplyLocked reports whether bytes from the server are to be swallowed.
+// dropReplyLocked reports whether to discard bytes from the server.
 func (l *link) dropReplyLocked() bool {
 	switch l.reply {
 	case swallow:
@@ -64,7 +63,7 @@ func (l *link) dropReplyLocked() bool {
 	return false
 }
 
-// contains reports whether match ends in these request bytes; it may begin in those before them.
+// contains reports whether match ends in these request bytes. It may begin in an earlier chunk.
 func (l *link) contains(request []byte, match string) bool {
 	before := l.tail[max(0, len(l.tail)-max(0, len(match)-1)):]
 	return bytes.Contains(slices.Concat(before, request), []byte(match))

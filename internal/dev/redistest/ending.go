@@ -7,15 +7,15 @@ import (
 	"testing"
 )
 
-// Ending is a context that is cancelled when it is looked at for the nth time, by Done or by Err. So a
-// test can end a caller's context at each point where a call looks at it.
+// Ending is a context that is canceled at the nth call of Done or Err. It lets a test cancel a call at each
+// point where the call checks its context.
 type Ending struct {
 	context.Context
 	left atomic.Int64
 	end  func()
 }
 
-// NewEnding returns a context that the nth look ends.
+// NewEnding returns a context that is canceled at its nth check.
 func NewEnding(parent context.Context, n int) *Ending {
 	ctx, cancel := context.WithCancel(parent)
 	e := &Ending{Context: ctx, end: sync.OnceFunc(cancel)}
@@ -29,21 +29,21 @@ func (e *Ending) look() {
 	}
 }
 
-// Done is a look.
+// Done counts as a check.
 func (e *Ending) Done() <-chan struct{} {
 	e.look()
 	return e.Context.Done()
 }
 
-// Err is a look.
+// Err counts as a check.
 func (e *Ending) Err() error {
 	e.look()
 	return e.Context.Err()
 }
 
-// AtEachEnd makes a call again and again, with a context that ends at its first look, at its second,
-// and so on, until the call has returned before that. It returns how many looks there were.
-func AtEachEnd(t testing.TB, call func(ctx context.Context, n int)) (looks int) {
+// AtEachEnd repeats a call with a context that is canceled at its first check, then its second, and so on,
+// until the call completes first. It returns the number of checks.
+func AtEachEnd(t testing.TB, call func(ctx context.Context, n int)) (checks int) {
 	t.Helper()
 	const most = 1000
 	for n := 1; n <= most; n++ {
@@ -55,6 +55,6 @@ func AtEachEnd(t testing.TB, call func(ctx context.Context, n int)) (looks int) 
 			return n - 1
 		}
 	}
-	t.Fatalf("redistest: a call looks at its context more than %d times", most)
+	t.Fatalf("redistest: a call checks its context more than %d times", most)
 	return most
 }

@@ -17,16 +17,15 @@ func (s *Server) Kill(t testing.TB) {
 	s.halt((*process).kill)
 }
 
-// Stop shuts the server down in good order, as SIGTERM does. Nothing is saved by it.
+// Stop shuts the server down with SIGTERM, without saving.
 func (s *Server) Stop(t testing.TB) {
 	t.Helper()
 	s.mustOwn(t, "Stop")
 	s.halt((*process).stop)
 }
 
-// StartAgain starts a server that is down, on the same port, and returns when it serves. Its data
-// is that of the last SAVE; a test that saved nothing gets an empty server. Settings made by CONFIG
-// SET are gone.
+// StartAgain restarts a stopped server on the same port, and waits until it is ready. It has the data of the
+// last SAVE, if any, and loses changes made by CONFIG SET.
 func (s *Server) StartAgain(t testing.TB) {
 	t.Helper()
 	s.mustOwn(t, "StartAgain")
@@ -57,16 +56,15 @@ func (s *Server) startAgain(extra ...string) error {
 		}
 	}
 	if len(extra) > 0 {
-		return nil // meant to be loading
+		return nil // the caller wants it to stay loading
 	}
 	return s.awaitLoaded()
 }
 
 func (s *Server) removeDump() { os.Remove(filepath.Join(s.dir, "dump.rdb")) }
 
-// Pause stops the process without closing anything (SIGSTOP): connections stay open, new ones are
-// taken by the kernel, nothing is answered. It returns when the server has stopped. [Server.Resume]
-// lets it go on, the end of the test does too, and then what was sent meanwhile is executed.
+// Pause suspends the server with SIGSTOP, and waits until it has stopped. Connections stay open and the
+// kernel accepts new ones. Buffered commands run after [Server.Resume], or when the test ends.
 func (s *Server) Pause(t testing.TB) {
 	t.Helper()
 	t.Cleanup(func() { s.resume() })
@@ -84,7 +82,7 @@ func (s *Server) Pause(t testing.TB) {
 	s.paused = true
 }
 
-// Resume lets a paused server go on (SIGCONT). A server that was not paused does not notice.
+// Resume continues a paused server. It has no effect on a running one.
 func (s *Server) Resume(t testing.TB) {
 	t.Helper()
 	if err := s.resume(); err != nil {
@@ -102,7 +100,7 @@ func (s *Server) resume() error {
 	return s.proc.resume()
 }
 
-// Config changes one setting of the running server and puts the old value back when the test ends.
+// Config changes a setting of the running server, and restores it when the test ends.
 func (s *Server) Config(t testing.TB, key, value string) {
 	t.Helper()
 	ctx := context.Background()
@@ -126,8 +124,8 @@ func (s *Server) Config(t testing.TB, key, value string) {
 	})
 }
 
-// KillClients closes the connections of a kind ("normal", "pubsub", "replica", "master") from the
-// server's side, but for the one that asks, and returns how many there were.
+// KillClients closes all other connections of a kind ("normal", "pubsub", "replica" or "master") from the
+// server side, and returns their number.
 func (s *Server) KillClients(t testing.TB, kind string) int {
 	t.Helper()
 	killed, err := s.admin.ClientKillByFilter(context.Background(), "TYPE", kind).Result()
@@ -137,9 +135,8 @@ func (s *Server) KillClients(t testing.TB, kind string) int {
 	return int(killed)
 }
 
-// Loading restarts the server with all its data and so slowly that every command is answered with
-// LOADING until finish is called. Then it loads the rest at once and serves. Without finish the
-// loading ends by itself after about ten seconds. Database 15 is used for the ballast, and emptied.
+// Loading restarts the server with its data, loading so slowly that every command fails with LOADING until
+// finish is called, or for about ten seconds. It uses database 15 for filler data, and empties it.
 func (s *Server) Loading(t testing.TB) (finish func()) {
 	t.Helper()
 	s.mustOwn(t, "Loading")

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// link is one connection through a proxy: for each direction a goroutine that receives and one that
-// hands on, with a queue between them, so that a delay adds to the way and not to the rate.
+// link is one proxied connection. Each direction has a receiving and a forwarding goroutine with a queue
+// between them, so that a delay adds latency without reducing throughput.
 type link struct {
 	proxy  *Proxy
 	done   <-chan struct{} // closed by cancel when the link is closed
@@ -18,26 +18,26 @@ type link struct {
 	queue  [2]chan chunk
 
 	// Guarded by the proxy's mu.
-	server  net.Conn // nil until dialled
+	server  net.Conn // nil until dialed
 	closed  bool
 	held    [2]int64
-	tail    []byte // the last request bytes handed on: a match may lie across two chunks
+	tail    []byte // the last request bytes forwarded, since a match may span two chunks
 	chosen  bool   // see Proxy.Only
 	holed   bool   // lost bytes in a black hole
 	reply   awaited
-	cutNext bool      // close when the reply comes that is awaited
-	passed  time.Time // when anything last did
+	cutNext bool      // close when the awaited reply arrives
+	passed  time.Time // the time of the last traffic
 
 	upstream string
 }
 
-// chunk is what one read brought. No data means that the peer has closed.
+// chunk is the result of one read. Empty data means that the peer has closed.
 type chunk struct {
 	data []byte
 	at   time.Time
 }
 
-// newLink returns a link and the context of its life, which is for run.
+// newLink returns a link and the context to pass to run.
 func newLink(p *Proxy, client net.Conn) (*link, context.Context) {
 	ctx, cancel := context.WithCancel(context.Background())
 	return &link{
@@ -50,8 +50,7 @@ func newLink(p *Proxy, client net.Conn) (*link, context.Context) {
 	}, ctx
 }
 
-// run dials the server, carries until the link is closed, and returns when its goroutines have
-// ended.
+// run dials the server and forwards traffic until the link is closed and its goroutines have exited.
 func (l *link) run(ctx context.Context) {
 	defer l.close()
 	var dialer net.Dialer
@@ -68,9 +67,9 @@ func (l *link) run(ctx context.Context) {
 
 	var wg sync.WaitGroup
 	wg.Go(func() { l.receive(ToServer, l.client) })
-	wg.Go(func() { l.handOn(ToServer, server) })
+	wg.Go(func() { l.forward(ToServer, server) })
 	wg.Go(func() { l.receive(ToClient, server) })
-	wg.Go(func() { l.handOn(ToClient, l.client) })
+	wg.Go(func() { l.forward(ToClient, l.client) })
 	wg.Go(l.watchIdle)
 	wg.Wait()
 }
@@ -102,7 +101,7 @@ func (l *link) closeLocked() {
 	p.changed.Broadcast()
 }
 
-// receive puts what src brings into the queue.
+// receive queues the data read from src.
 func (l *link) receive(dir Direction, src net.Conn) {
 	buf := make([]byte, 32<<10)
 	for {
@@ -134,8 +133,8 @@ func (l *link) enqueue(dir Direction, data []byte) bool {
 	}
 }
 
-// handOn writes what is in the queue to dst, when and if the faults allow.
-func (l *link) handOn(dir Direction, dst net.Conn) {
+// forward writes queued data to dst, subject to the faults.
+func (l *link) forward(dir Direction, dst net.Conn) {
 	for {
 		var c chunk
 		select {
@@ -166,7 +165,7 @@ func (l *link) handOn(dir Direction, dst net.Conn) {
 	}
 }
 
-// carry waits while the link is busy with so many bytes, and reports false if it was closed meanwhile.
+// carry waits for the transfer time of n bytes. It reports false if the link is closed first.
 func (l *link) carry(dir Direction, n int) bool {
 	p := l.proxy
 	p.mu.Lock()
@@ -194,8 +193,7 @@ func (l *link) choose(request []byte) {
 	}
 }
 
-// wait returns true when no delay and no freeze holds the chunk any more, and false when the link
-// was closed while it waited.
+// wait blocks while a delay or freeze holds the chunk. It reports false if the link is closed first.
 func (l *link) wait(dir Direction, c chunk) bool {
 	p := l.proxy
 	for {
@@ -236,7 +234,7 @@ func (l *link) delayLocked(dir Direction, data []byte) time.Duration {
 	return delay + most
 }
 
-// admit accounts for a chunk that has waited enough and reports whether to hand it on.
+// admit records a chunk that is due, and reports whether to forward it.
 func (l *link) admit(dir Direction, data []byte) bool {
 	p := l.proxy
 	p.mu.Lock()

@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// Log is what a logger has written. It can be read meanwhile.
+// Log collects a logger's output. It is safe for concurrent use.
 type Log struct {
 	mu   sync.Mutex
 	text bytes.Buffer // guarded by mu
@@ -24,5 +24,5 @@ func (l *Log) String() string {
 	return l.text.String()
 }
 
-// Count returns how often the log has a text.
+// Count returns the number of occurrences of text.
 func (l *Log) Count(text string) int { return strings.Count(l.String(), text) }

@@ -14,7 +14,7 @@ import (
 
 func TestMain(m *testing.M) { redistest.Run(m) }
 
-// fakeTB stands for a test that fails. What it does not override is not to be called.
+// fakeTB records the failures of a test. Only the overridden methods may be called.
 type fakeTB struct {
 	testing.TB
 	failed   bool
@@ -33,7 +33,7 @@ func (f *fakeTB) Fatalf(s string, args ...any) {
 	runtime.Goexit()
 }
 
-// run plays a test and returns what it printed.
+// run runs a test and returns its output.
 func (f *fakeTB) run(test func()) string {
 	done := make(chan struct{})
 	go func() {
@@ -49,7 +49,7 @@ func (f *fakeTB) run(test func()) string {
 	return f.output.String()
 }
 
-// child names, in the environment, the part that this binary plays when a test runs it again.
+// child is the environment variable that selects the role of a child process.
 const child = "REDISTEST_CHILD"
 
 func runChild(t *testing.T, part string) (output string, err error) {
@@ -63,7 +63,7 @@ func runChild(t *testing.T, part string) (output string, err error) {
 func TestRun_ChildProcess(t *testing.T) {
 	switch os.Getenv(child) {
 	case "":
-		t.Skip("a part of other tests, which run it in a process of its own")
+		t.Skip("a helper that other tests run in a child process")
 	case "leaks":
 		go func() { select {} }()
 	case "dies":

@@ -13,13 +13,12 @@ import (
 	"time"
 )
 
-// Commands returns which commands clients sent to the server while f ran, counted by name in lower
-// case: the server's own view, by MONITOR, retries included. Left out are the commands that scripts
-// ran inside, the handshake of connections (as in [Counter]), and what MONITOR never shows:
-// administrative commands and those refused before they ran (LOADING, OOM, wrong arguments).
+// Commands counts, by lowercase name, the commands that the server received while f ran, including retries.
+// It uses MONITOR, so it omits administrative commands and those rejected before execution (LOADING, OOM,
+// wrong arguments). It also omits commands inside scripts, and the handshake as in [Counter].
 //
-// All clients are seen, the Admin client and tests running beside this one too. Commands that f
-// leaves unanswered may be missed.
+// It sees all clients, including Admin and those of parallel tests. It may miss commands that are still
+// unanswered when f returns.
 func (s *Server) Commands(t testing.TB, f func()) map[string]int {
 	t.Helper()
 	m, err := s.monitor()
@@ -42,7 +41,7 @@ func (s *Server) Commands(t testing.TB, f func()) map[string]int {
 	return m.counts
 }
 
-// monitor counts what the server reports on one connection between two marks.
+// monitor counts the commands that MONITOR reports between two marks.
 type monitor struct {
 	conn       net.Conn
 	begin, end string
@@ -76,7 +75,7 @@ func (s *Server) monitor() (*monitor, error) {
 		done:   make(chan struct{}),
 		counts: make(map[string]int),
 	}
-	// Read while f runs, or the server would have to keep it all.
+	// Read while f runs, so that the server need not buffer the output.
 	go func() {
 		defer close(m.done)
 		m.err = m.read(r)
@@ -84,7 +83,7 @@ func (s *Server) monitor() (*monitor, error) {
 	return m, nil
 }
 
-// mark sends a command that stands out in the report, and returns when the server has executed it.
+// mark executes a command that is recognizable in the output.
 func (s *Server) mark(text string) error {
 	return s.admin.Echo(context.Background(), text).Err()
 }
@@ -116,7 +115,7 @@ func (m *monitor) close() {
 	<-m.done
 }
 
-// parseMonitor takes apart a line such as
+// parseMonitor parses a line such as
 //
 //	+1700000000.123456 [0 127.0.0.1:50000] "get" "some key"
 //

@@ -8,8 +8,8 @@ import (
 	"github.com/go-nearside/nearside/internal/slot"
 )
 
-// Move begins to move the slot of a key to another node, as resharding does. Until it has ended, keys that
-// are not there yet are asked for with ASK. MoveKeys moves keys; finish makes the new node the owner.
+// Move starts migrating a key's slot to another node, so that requests for absent keys get ASK redirects.
+// moveKeys migrates keys, and finish transfers ownership.
 func (c *Cluster) Move(t testing.TB, key string) (moveKeys func(keys ...string), finish func()) {
 	t.Helper()
 	ctx, from := context.Background(), c.NodeFor(key)

@@ -10,14 +10,14 @@ import (
 	"time"
 )
 
-// status is what a server says about itself, also while it loads.
+// status is the server state that is available even during loading.
 type status struct {
 	pid     int
 	loading bool
 }
 
-// probe asks the server at addr once. It speaks the protocol by hand: a pool that failed to dial
-// remembers it for a while.
+// probe queries the server once. It uses a raw connection, because a go-redis pool backs off after failed
+// dials.
 func probe(addr string) (status, error) {
 	conn, err := net.DialTimeout("tcp", addr, time.Second)
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 	"time"
 )
 
-// process is one running redis-server, a child of this test binary. It needs no goroutine: whether
-// the child lives is read from a pipe whose other end only the child holds.
+// process is a redis-server child process. Its exit is detected through a pipe that only the child holds
+// open, so it needs no goroutine.
 type process struct {
 	cmd        *exec.Cmd
 	alive      *os.File // reads EOF once the child is gone
@@ -51,9 +51,9 @@ func startProcess(bin string, args []string, log string) (*process, error) {
 	return p, nil
 }
 
-// setGuard starts a shell that kills the server, and removes its folder, when this test binary dies without
-// stopping it: a panic, a test that ran out of time, a signal. The shell blocks on a pipe that ends with us, and
-// leaves our process group so that Ctrl-C does not take it first.
+// setGuard starts a shell that kills the server and removes its directory if this process dies from a panic,
+// timeout or signal. The shell waits for a pipe to close, in a separate process group so that Ctrl-C does not
+// kill it first.
 func (p *process) setGuard(dir string) error {
 	stdin, guardInput, err := os.Pipe()
 	if err != nil {
@@ -82,7 +82,7 @@ func (p *process) exited(d time.Duration) bool {
 	return errors.Is(err, io.EOF)
 }
 
-// stop asks the process to end, paused or not, and kills it when it does not.
+// stop terminates the process, even if paused, and kills it after stopLimit.
 func (p *process) stop() {
 	p.resume()
 	p.cmd.Process.Signal(syscall.SIGTERM)
@@ -90,8 +90,7 @@ func (p *process) stop() {
 	p.kill()
 }
 
-// kill ends the process at once and reaps it. The guard goes first: from the reaping on, the pid
-// may belong to somebody else.
+// kill kills and reaps the process. It stops the guard first, because the PID may be reused after reaping.
 func (p *process) kill() {
 	if p.guard != nil {
 		p.guard.Process.Kill()
@@ -107,8 +106,7 @@ const install = "install it with `apt-get install redis-server` (Debian, Ubuntu)
 
 var versionPattern = regexp.MustCompile(`\bv=(\d+)\.(\d+)`)
 
-// findServer returns the path of a redis-server that is new enough, or of what REDISTEST_SERVER names: any
-// server that speaks its protocol.
+// findServer returns the path of REDISTEST_SERVER or redis-server, after checking its version.
 func findServer() (string, error) {
 	bin, err := os.Getenv("REDISTEST_SERVER"), error(nil)
 	if bin == "" {

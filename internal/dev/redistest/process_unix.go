@@ -9,8 +9,7 @@ import (
 
 func newProcessGroup() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
 
-// pause returns when the process has really stopped: a signal alone may be overtaken by the next
-// command.
+// pause waits until the process has stopped, because the next command could overtake the signal.
 func (p *process) pause() error {
 	if err := p.cmd.Process.Signal(syscall.SIGSTOP); err != nil {
 		return err

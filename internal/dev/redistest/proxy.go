@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// Direction is one of the two ways through a [Proxy].
+// Direction is a direction of traffic through a [Proxy].
 type Direction int
 
 const (
@@ -16,13 +16,12 @@ const (
 	ToClient                  // replies and pushes
 )
 
-// Proxy stands between clients and one server, passes bytes on, and has faults that are switched on
-// and off while connections live. A fault holds for all connections, those to come too, unless
-// [Proxy.Only] narrows it. Within a connection the order of bytes never changes: what is delayed or
-// held delays and holds what comes behind it, the end of the connection too.
+// Proxy forwards connections to one server, and injects faults that can be switched at any time. A fault
+// applies to all current and future connections unless [Proxy.Only] narrows it. Bytes are never reordered
+// within a connection: held data also holds everything after it, including the close.
 //
-// It knows bytes, not commands: a request that "contains" something has these bytes anywhere in it,
-// upper and lower case being different (go-redis sends command names in lower case).
+// It matches raw bytes rather than commands, and is case-sensitive. go-redis sends command names in lower
+// case.
 type Proxy struct {
 	listener net.Listener
 	wg       sync.WaitGroup
@@ -32,7 +31,7 @@ type Proxy struct {
 	closed   bool
 	links    map[*link]struct{}
 	stats    Stats
-	changed  *sync.Cond    // on mu: stats have changed
+	changed  *sync.Cond    // on mu; signals a change of stats
 	turned   chan struct{} // closed and replaced when a fault has changed
 
 	only      string
@@ -40,28 +39,27 @@ type Proxy struct {
 	blackHole bool
 	frozen    [2]bool
 	delay     [2]time.Duration
-	slow      map[string]time.Duration // requests by what they contain
+	slow      map[string]time.Duration // delays by request substring
 	drop      drop
 	cutOn     string
 	tls       *tls.Config   // nil: plain connections
-	speed     int64         // bits a second; 0: no bound
-	free      [2]time.Time  // when the link has carried what passed so far
-	idle      time.Duration // after which a connection is closed; 0: never
+	speed     int64         // bits per second; 0 is unlimited
+	free      [2]time.Time  // when the data so far will have been transferred
+	idle      time.Duration // the idle timeout; 0 disables it
 }
 
-// Stats is what a [Proxy] has seen so far. The arrays are indexed by Direction and count bytes.
+// Stats holds the counters of a [Proxy]. The arrays count bytes by Direction.
 type Stats struct {
-	Accepted int      // connections taken
-	Refused  int      // connections closed at once
-	Live     int      // connections taken and not closed yet
-	Dropped  int      // replies swallowed by DropReply
-	Passed   [2]int64 // handed on
+	Accepted int      // connections accepted
+	Refused  int      // connections reset on arrival
+	Live     int      // connections currently open
+	Dropped  int      // replies discarded by DropReply
+	Passed   [2]int64 // forwarded
 	Held     [2]int64 // received and waiting for a delay or a freeze to end
-	Lost     [2]int64 // swallowed, or held on a connection that was closed
+	Lost     [2]int64 // discarded, or held on a connection that was closed
 }
 
-// NewProxy starts a proxy on a loopback port of its own. It ends with the test, and its connections
-// with it.
+// NewProxy starts a proxy on a free loopback port. It is closed, with its connections, when the test ends.
 func NewProxy(t testing.TB, upstream string) *Proxy {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -84,15 +82,14 @@ func NewProxy(t testing.TB, upstream string) *Proxy {
 // Addr returns host and port for the clients.
 func (p *Proxy) Addr() string { return p.listener.Addr().String() }
 
-// Stats returns the figures of this moment.
+// Stats returns the current counters.
 func (p *Proxy) Stats() Stats {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.stats
 }
 
-// Await returns when the figures satisfy ok, which must not call the proxy. It fails the test when
-// that does not happen.
+// Await waits until the counters satisfy ok, which must not call the proxy. It fails the test on timeout.
 func (p *Proxy) Await(t testing.TB, what string, ok func(Stats) bool) {
 	t.Helper()
 	p.mu.Lock()
@@ -113,7 +110,7 @@ func (p *Proxy) Await(t testing.TB, what string, ok func(Stats) bool) {
 	}
 }
 
-// accept takes connections until the listener is closed.
+// accept serves connections until the listener is closed.
 func (p *Proxy) accept() {
 	for {
 		client, err := p.listener.Accept()
@@ -124,7 +121,7 @@ func (p *Proxy) accept() {
 	}
 }
 
-// admit makes a link for a new connection and starts it, or refuses it.
+// admit starts a link for a new connection, or refuses it.
 func (p *Proxy) admit(client net.Conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -155,7 +152,7 @@ func (p *Proxy) close() {
 	p.wg.Wait()
 }
 
-// closeLinksLocked closes the chosen connections and returns how many they were.
+// closeLinksLocked closes the matching connections and returns their number.
 func (p *Proxy) closeLinksLocked(which func(*link) bool) int {
 	n := 0
 	for l := range p.links {

@@ -27,7 +27,7 @@ func TestProxy_FreezeHoldsTraffic(t *testing.T) {
 				wantAbsent(t, server, key)
 			}
 			if err := short(rdb).Ping(ctx).Err(); !isTimeout(err) { // a new connection is frozen too
-				t.Errorf("PING on a frozen way: %v", err)
+				t.Errorf("PING through a frozen proxy: %v", err)
 			}
 			proxy.Thaw()
 			if err := <-done; err != nil {
@@ -47,7 +47,7 @@ func TestProxy_FreezeDelaysDisconnect(t *testing.T) {
 	key := server.Prefix(t) + "k"
 	proxy.Freeze(redistest.ToServer)
 	if err := short(rdb).Incr(ctx, key).Err(); !isTimeout(err) {
-		t.Errorf("INCR on a frozen way: %v", err)
+		t.Errorf("INCR through a frozen proxy: %v", err)
 	}
 	rdb.Close()
 	proxy.Await(t, "the held command", func(s redistest.Stats) bool { return s.Held[redistest.ToServer] > 0 })
@@ -261,6 +261,6 @@ func TestProxy_FaultsChangeDuringTraffic(t *testing.T) {
 	close(stop)
 	wg.Wait()
 	mustPing(t, rdb)
-	proxy.Freeze(redistest.ToClient) // the test ends with a live connection and all of it on
+	proxy.Freeze(redistest.ToClient) // the test ends with a live connection and all faults active
 	proxy.BlackHole()
 }

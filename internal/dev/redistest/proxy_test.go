@@ -17,8 +17,7 @@ import (
 
 const slack = 10 * time.Second // far more than anything that is not held takes
 
-// through returns a proxy before the shared server and a client that goes through it, without
-// retries and with short reads.
+// through returns a proxy to the shared server, and a client for it without retries.
 func through(t *testing.T) (*redistest.Proxy, *redis.Client, *redistest.Server) {
 	t.Helper()
 	server := redistest.Shared(t)
@@ -29,7 +28,7 @@ func through(t *testing.T) (*redistest.Proxy, *redis.Client, *redistest.Server) 
 	return proxy, rdb, server
 }
 
-// short is a client on the same way whose reads end soon.
+// short returns a clone of rdb with a short timeout.
 func short(rdb *redis.Client) *redis.Client { return rdb.WithTimeout(60 * time.Millisecond) }
 
 func isTimeout(err error) bool {
@@ -124,7 +123,7 @@ func TestProxy_DelayPostponesTraffic(t *testing.T) {
 				want = "1"
 			}
 			wantValue(t, server, key, want)
-			proxy.Delay(dir, 0) // lets go what is waiting
+			proxy.Delay(dir, 0) // releases the delayed data
 			if err := <-done; err != nil {
 				t.Error(err)
 			}
@@ -134,8 +133,7 @@ func TestProxy_DelayPostponesTraffic(t *testing.T) {
 	}
 }
 
-// A stream arrives late by the delay as a whole, not by the delay for each of its pieces, and in
-// order.
+// A stream stays in order, and is delayed once rather than once per chunk.
 func TestProxy_DelayKeepsRateAndOrder(t *testing.T) {
 	const d, pieces = 100 * time.Millisecond, 50
 	echo := echoServer(t)
@@ -154,7 +152,7 @@ func TestProxy_DelayKeepsRateAndOrder(t *testing.T) {
 		if _, err := conn.Write([]byte{byte(i)}); err != nil {
 			t.Fatal(err)
 		}
-		// Each piece gets through alone: the next is written when the proxy has it.
+		// Write each piece after the proxy has received the previous one, so that they stay separate.
 		proxy.Await(t, "a piece", func(s redistest.Stats) bool {
 			return s.Held[0]+s.Passed[0] == int64(i+1)
 		})
@@ -169,7 +167,7 @@ func TestProxy_DelayKeepsRateAndOrder(t *testing.T) {
 	}
 }
 
-// echoServer sends back what it gets.
+// echoServer starts a server that echoes its input.
 func echoServer(t *testing.T) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -235,7 +233,7 @@ func TestProxy_DelayMatchingHoldsLaterData(t *testing.T) {
 		proxy.Await(t, text, ok)
 	}
 	proxy.DelayMatching("slow", time.Hour)
-	// The match lies across two pieces: the first is on its way when the second makes it one.
+	// The match spans two chunks, the first of which has already been forwarded.
 	send("sl", func(s redistest.Stats) bool { return s.Passed[redistest.ToServer] == 2 })
 	send("ow", func(s redistest.Stats) bool { return s.Held[redistest.ToServer] == 2 })
 	send("x", func(s redistest.Stats) bool { return s.Held[redistest.ToServer] == 3 })
@@ -249,7 +247,7 @@ func TestProxy_DelayMatchingHoldsLaterData(t *testing.T) {
 	if _, err := io.ReadFull(conn, got[2:]); err != nil || string(got) != "slowx" {
 		t.Errorf("%q, %v", got, err)
 	}
-	// What has matched does not match again.
+	// Bytes that have matched do not match again.
 	proxy.DelayMatching("slow", time.Hour)
 	send("y", func(s redistest.Stats) bool { return s.Passed[redistest.ToServer] == 6 })
 }
@@ -260,7 +258,7 @@ func TestProxy_CutClosesConnections(t *testing.T) {
 	proxy.Freeze(redistest.ToClient)
 	done := make(chan error, 1)
 	go func() { done <- rdb.Ping(ctx).Err() }()
-	proxy.Await(t, "a reply on its way", func(s redistest.Stats) bool { return s.Held[redistest.ToClient] > 0 })
+	proxy.Await(t, "a reply in transit", func(s redistest.Stats) bool { return s.Held[redistest.ToClient] > 0 })
 	if n := proxy.Cut(); n != 1 {
 		t.Errorf("%d cut, want 1", n)
 	}

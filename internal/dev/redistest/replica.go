@@ -10,19 +10,18 @@ import (
 	"testing"
 )
 
-// Replica starts a replica of the server for the test, as [Start] does, and returns when it has all
-// data. It stays a replica over its restarts and over those of the master.
+// Replica starts a replica of the server like [Start], and waits for the initial sync. It remains a replica
+// across restarts of either server.
 //
-// Replication goes through a proxy, see [Server.CutReplication]. Where the replica lags,
-// [Server.CatchUp] waits for it.
+// Replication goes through a proxy; see [Server.CutReplication]. [Server.CatchUp] waits out any lag.
 func (s *Server) Replica(t testing.TB) *Server {
 	t.Helper()
-	replica := startFor(t, &Server{master: s, way: NewProxy(t, s.addr)})
+	replica := startFor(t, &Server{master: s, replicationProxy: NewProxy(t, s.addr)})
 	replica.CatchUp(t)
 	return replica
 }
 
-// CatchUp returns when the replica has executed what its master had executed at the call.
+// CatchUp waits until the replica has reached its master's current offset.
 func (s *Server) CatchUp(t testing.TB) {
 	t.Helper()
 	s.mu.Lock()
@@ -36,13 +35,13 @@ func (s *Server) CatchUp(t testing.TB) {
 	}
 }
 
-// CutReplication cuts a server made by [Server.Replica] off from its master and returns when it has
-// noticed. It answers from the data that it has. [Server.HealReplication] ends that.
+// CutReplication disconnects a server made by [Server.Replica] from its master, and waits until it notices.
+// It serves its existing data until [Server.HealReplication].
 func (s *Server) CutReplication(t testing.TB) {
 	t.Helper()
-	way := s.mustHaveWay(t, "CutReplication")
-	way.Refuse(true)
-	way.Cut()
+	replicationProxy := s.mustHaveProxy(t, "CutReplication")
+	replicationProxy.Refuse(true)
+	replicationProxy.Cut()
 	err := await("the end of the replication", func() error {
 		info, err := s.replication()
 		if err == nil && info.linked {
@@ -55,25 +54,25 @@ func (s *Server) CutReplication(t testing.TB) {
 	}
 }
 
-// HealReplication lets a replica reach its master again and returns when it has caught up. That
-// takes up to a second, since it tries once in a second.
+// HealReplication reconnects a replica and waits until it has caught up. That takes up to a second, its retry
+// interval.
 func (s *Server) HealReplication(t testing.TB) {
 	t.Helper()
-	s.mustHaveWay(t, "HealReplication").Refuse(false)
+	s.mustHaveProxy(t, "HealReplication").Refuse(false)
 	s.CatchUp(t)
 }
 
-func (s *Server) mustHaveWay(t testing.TB, method string) *Proxy {
+func (s *Server) mustHaveProxy(t testing.TB, method string) *Proxy {
 	t.Helper()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.way == nil {
+	if s.replicationProxy == nil {
 		t.Fatalf("redistest: %s is for the replicas that Replica makes", method)
 	}
-	return s.way
+	return s.replicationProxy
 }
 
-// replicaArgs is what makes the server a replica at its start.
+// replicaArgs returns the arguments that start the server as a replica.
 func (s *Server) replicaArgs() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -81,26 +80,26 @@ func (s *Server) replicaArgs() []string {
 		return nil
 	}
 	addr := s.master.addr
-	if s.way != nil {
-		addr = s.way.Addr()
+	if s.replicationProxy != nil {
+		addr = s.replicationProxy.Addr()
 	}
 	host, port, _ := net.SplitHostPort(addr)
 	return []string{"--replicaof", host, port}
 }
 
-// setMaster says what the server is to be when it starts again.
+// setMaster sets the server's master for its next start.
 func (s *Server) setMaster(master *Server) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.master = master
 }
 
-// replication is how a server sees its own part in it.
+// replication is a server's view of its replication state.
 type replication struct {
 	master  bool
 	linked  bool   // a replica's link to its master is up
 	history string // the replication id: the same on both sides of a link
-	offset  int64  // in the history: executed so far
+	offset  int64  // the offset applied so far
 }
 
 func (s *Server) replication() (replication, error) {
@@ -125,8 +124,7 @@ func (s *Server) replication() (replication, error) {
 func (s *Server) catchUp(master *Server) error {
 	var want, is replication
 	return await("the replica as far as its master", func() error {
-		// A master begins another history when its first replica comes, when it was promoted, and
-		// when it starts again.
+		// A master gets a new replication ID with its first replica, a promotion or a restart.
 		if want.history == "" || want.history != is.history {
 			var err error
 			if want, err = master.replication(); err != nil {
@@ -142,7 +140,7 @@ func (s *Server) catchUp(master *Server) error {
 	})
 }
 
-// parseInfo takes apart the answer to INFO, or to CLUSTER INFO.
+// parseInfo parses the reply to INFO or CLUSTER INFO.
 func parseInfo(text string) map[string]string {
 	info := make(map[string]string)
 	for line := range strings.Lines(text) {

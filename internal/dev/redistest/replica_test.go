@@ -38,7 +38,7 @@ func TestReplica_SurvivesRestarts(t *testing.T) {
 	replica.CatchUp(t)
 	wantValue(t, replica, "k", "v")
 
-	master.RestartEmpty(t) // CatchUp does not take the link to the dead master for one to the living
+	master.RestartEmpty(t) // CatchUp must not mistake the link to the dead master for a new one
 	replica.CatchUp(t)
 	wantAbsent(t, replica, "k")
 }

@@ -14,15 +14,14 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// MasterName is what a [Sentinel] calls its master.
+// MasterName is the name under which a [Sentinel] monitors its master.
 const MasterName = "primary"
 
-// Sentinel is a master and a replica, and one redis-sentinel that watches them with a quorum of
-// one. Its own commands (PING, INFO, PUBLISH) are among those that [Server.Commands] counts.
+// Sentinel is a master, a replica and one redis-sentinel with a quorum of one. [Server.Commands] includes the
+// sentinel's own commands (PING, INFO, PUBLISH).
 //
-// A master that does not answer for a second is dead to it, for whatever reason, and the replica
-// takes over. A master that was only paused is made a replica a second or two after it goes on.
-// Sentinel closes the clients' connections of a server whose role it changes.
+// The replica is promoted if the master is unresponsive for a second. A paused master is demoted a second or
+// two after it resumes. Sentinel closes the client connections of a server whose role it changes.
 type Sentinel struct {
 	server *Server
 
@@ -30,18 +29,16 @@ type Sentinel struct {
 	master, replica *Server
 }
 
-// StartSentinel gives the test a master, a replica and a Sentinel of its own, ended when the test
-// ends.
+// StartSentinel starts a private master, replica and Sentinel for the duration of the test.
 func StartSentinel(t testing.TB) *Sentinel {
 	t.Helper()
 	master := Start(t)
-	replica := startFor(t, &Server{master: master}) // without a proxy: Sentinel wants it to name the master itself
+	replica := startFor(t, &Server{master: master}) // no proxy, because Sentinel requires the master's real address
 	replica.CatchUp(t)
 
 	host, port, _ := net.SplitHostPort(master.addr)
 	config := filepath.Join(t.TempDir(), "sentinel.conf") // Sentinel will not run without one
-	// A shorter failover-timeout would give up promotions that are under way: they are checked once
-	// in a second.
+	// A shorter failover-timeout would abort promotions in progress, which are checked once per second.
 	text := fmt.Sprintf("sentinel monitor %[1]s %[2]s %[3]s 1\n"+
 		"sentinel down-after-milliseconds %[1]s 1000\n"+
 		"sentinel failover-timeout %[1]s 3000\n", MasterName, host, port)
@@ -69,7 +66,7 @@ func StartSentinel(t testing.TB) *Sentinel {
 	return s
 }
 
-// hurry makes Sentinel look more often, and so act sooner, than it does in production.
+// hurry shortens Sentinel's polling intervals.
 func (s *Sentinel) hurry() error {
 	return s.server.admin.Do(context.Background(), "sentinel", "debug",
 		"info-period", "100", "publish-period", "100", "ping-period", "200", "tilt-period", "500").Err()
@@ -92,9 +89,7 @@ func (s *Sentinel) Replica() *Server {
 	return s.replica
 }
 
-// Client returns a client that asks Sentinel for the master, closed when the test ends. It has the
-// defaults of go-redis but for a handshake of one command, as in [Server.Client]; the options may
-// change everything.
+// Client returns a failover client that is closed when the test ends. Its defaults are as in [Server.Client].
 func (s *Sentinel) Client(t testing.TB, options ...func(*redis.FailoverOptions)) *redis.Client {
 	t.Helper()
 	opt := &redis.FailoverOptions{
@@ -110,16 +105,15 @@ func (s *Sentinel) Client(t testing.TB, options ...func(*redis.FailoverOptions))
 	return client
 }
 
-// Failover makes the two change places while both are up (SENTINEL FAILOVER), and returns when the
-// new master answers as master and the old one follows it. In between, for about a second, both
-// take writes, and those to the old one are lost.
+// Failover runs SENTINEL FAILOVER, and waits until the servers have swapped roles. For about a second both
+// accept writes, and those to the old master are lost.
 func (s *Sentinel) Failover(t testing.TB) {
 	t.Helper()
 	s.mustHaveReplica(t)
 	ctx := context.Background()
 	from, to := s.Master(), s.Replica()
 	err := s.promotion(to, func() error {
-		// Refused while the replica does not look well yet, or while Sentinel is at it by itself.
+		// Sentinel refuses while the replica looks unhealthy or another failover is running.
 		return s.server.admin.Do(ctx, "sentinel", "failover", MasterName).Err()
 	})
 	if err == nil {
@@ -131,8 +125,8 @@ func (s *Sentinel) Failover(t testing.TB) {
 	s.swap()
 }
 
-// KillMaster ends the master with SIGKILL and returns when Sentinel has promoted the replica. What
-// the replica did not have yet is lost.
+// KillMaster kills the master and waits until Sentinel has promoted the replica. Unreplicated writes are
+// lost.
 func (s *Sentinel) KillMaster(t testing.TB) {
 	t.Helper()
 	s.mustHaveReplica(t)
@@ -143,7 +137,7 @@ func (s *Sentinel) KillMaster(t testing.TB) {
 func (s *Sentinel) mustHaveReplica(t testing.TB) {
 	t.Helper()
 	if _, err := s.Replica().running(); err != nil {
-		t.Fatalf("redistest: sentinel: nobody can take over: %v", err)
+		t.Fatalf("redistest: sentinel: no replica can take over: %v", err)
 	}
 }
 
@@ -158,11 +152,11 @@ func (s *Sentinel) AwaitPromotion(t testing.TB) {
 	s.swap()
 }
 
-// promotion returns when Sentinel names to as the master and to says so itself. While Sentinel does
-// nothing about it, idle is called.
+// promotion waits until both Sentinel and the server to report it as the master. It calls idle while no
+// failover is running.
 func (s *Sentinel) promotion(to *Server, idle func() error) error {
 	return await("the promotion", func() error {
-		status, err := s.status() // place and progress in one answer: a failover is never asked for twice
+		status, err := s.status() // one reply has both the address and the progress, so a failover is never requested twice
 		switch {
 		case err != nil:
 			return err
@@ -182,7 +176,7 @@ func (s *Sentinel) promotion(to *Server, idle func() error) error {
 	})
 }
 
-// status is what Sentinel says of the master.
+// status returns Sentinel's view of the master.
 func (s *Sentinel) status() (map[string]string, error) {
 	ctx := context.Background()
 	cmd := redis.NewMapStringStringCmd(ctx, "sentinel", "master", MasterName)

@@ -31,7 +31,7 @@ func TestSentinel_FailsOver(t *testing.T) {
 	rdb := s.Client(t)
 	wantRoles(t, s, a, b, rdb)
 
-	// Traffic must neither keep Sentinel from it nor be kept from the new master.
+	// Traffic must not block the failover, and must reach the new master.
 	stop := make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -106,7 +106,7 @@ func TestSentinel_ReportsMisuse(t *testing.T) {
 	s.Replica().Kill(t)
 	for name, end := range map[string]func(testing.TB){"Failover": s.Failover, "KillMaster": s.KillMaster} {
 		f := new(fakeTB)
-		if out := f.run(func() { end(f) }); !f.failed || !strings.Contains(out, "nobody can take over") {
+		if out := f.run(func() { end(f) }); !f.failed || !strings.Contains(out, "no replica can take over") {
 			t.Errorf("%s: failed %v with %q", name, f.failed, out)
 		}
 	}

@@ -17,8 +17,7 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// patience bounds every wait; it is far more than anything needs on a quiet machine. A test of the
-// bound shortens it.
+// patience bounds every wait. It is a variable so that a test can shorten it.
 var patience = 15 * time.Second
 
 const (
@@ -26,8 +25,7 @@ const (
 	pollEvery = 2 * time.Millisecond // between two dials of a server that is starting
 )
 
-// Server is one redis-server on a loopback port that stays the same over restarts. It keeps nothing
-// on disk, except what a test saves with SAVE.
+// Server is a redis-server on a loopback port that is stable across restarts. It persists data only on SAVE.
 type Server struct {
 	bin    string
 	config string   // a configuration file, or empty
@@ -38,18 +36,17 @@ type Server struct {
 	admin  *redis.Client
 	logged sync.Map // testing.TB -> true: tests that will show the output if they fail
 
-	mu     sync.Mutex // guards the rest
-	proc   *process   // nil while the server is down
-	paused bool
-	master *Server // what it is a replica of when it starts, or nil
-	way    *Proxy  // between the two, or nil
+	mu               sync.Mutex // guards the rest
+	proc             *process   // nil while the server is down
+	paused           bool
+	master           *Server // its master at the next start, or nil
+	replicationProxy *Proxy  // carries the replication, or nil
 }
 
-// Start gives the test a server of its own, stopped when the test ends. The arguments are added to
-// the command line and win over the defaults (no persistence, DEBUG enabled, loopback only). They
-// must not ask for a password.
+// Start starts a private server for the duration of the test. The arguments override the defaults (no
+// persistence, DEBUG enabled, loopback only), and must not require a password.
 //
-// A missing redis-server, or one below 7.0, fails the test. It never skips it.
+// It fails the test, rather than skipping it, if redis-server is missing or older than 7.0.
 func Start(t testing.TB, args ...string) *Server {
 	t.Helper()
 	return startFor(t, &Server{args: args})
@@ -66,13 +63,13 @@ func startFor(t testing.TB, s *Server) *Server {
 
 func (s *Server) endWith(t testing.TB) {
 	t.Cleanup(func() {
-		s.halt((*process).kill) // nobody cares for its good order any more
+		s.halt((*process).kill) // no graceful shutdown is needed
 		s.showLog(t, 0)
 		s.Close()
 	})
 }
 
-// start makes what the server needs and starts it on a port that is free.
+// start creates the server's directory and starts it on a free port.
 func (s *Server) start() error {
 	var err error
 	if s.bin, err = findServer(); err != nil {
@@ -100,10 +97,9 @@ func (s *Server) start() error {
 	return nil
 }
 
-// freePort draws from below the ports that systems give to outgoing connections: else the port of a
-// server that is down for a moment could be taken by any client. The same holds for the second port
-// of a cluster's node, which is 10000 above. It is a variable so that a test can hand out a taken
-// one.
+// freePort picks a port below the ephemeral range, so that no client can take it while the server is down.
+// The cluster bus port, 10000 higher, is below that range too. It is a variable so that a test can return a
+// port in use.
 var freePort = func() int {
 	for {
 		port := 10000 + rand.IntN(10000)
@@ -116,13 +112,13 @@ var freePort = func() int {
 
 var errPortTaken = errors.New("the port was taken")
 
-// launch starts the process and returns when it answers, be it with LOADING. Who answers is checked
-// by pid: a server of another test may have got the port first.
+// launch starts the process and waits for any reply, even LOADING. It checks the PID, because another test's
+// server may have taken the port.
 func (s *Server) launch(extra []string) error {
 	_, port, _ := net.SplitHostPort(s.addr)
 	var args []string
 	if s.config != "" {
-		args = append(args, s.config) // no other place will do
+		args = append(args, s.config) // must be the first argument
 	}
 	args = append(args,
 		"--port", port, "--bind", "127.0.0.1", "--dir", s.dir,
@@ -183,7 +179,7 @@ func (s *Server) running() (*process, error) {
 	return s.proc, nil
 }
 
-// halt ends the process by the given method; nothing happens when the server is down already.
+// halt stops the process with the given function, unless it is already down.
 func (s *Server) halt(end func(*process)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -215,7 +211,7 @@ func (s *Server) logSize() int64 {
 	return info.Size()
 }
 
-// logSince returns the server's output behind an offset, at most its last 8 KiB.
+// logSince returns at most the last 8 KiB of the server's output after an offset.
 func (s *Server) logSince(from int64) string {
 	const most = 8 << 10
 	text, err := os.ReadFile(s.logPath())

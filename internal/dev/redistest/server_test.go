@@ -43,7 +43,7 @@ func wantAbsent(t *testing.T, server *redistest.Server, key string) {
 	}
 }
 
-// refuses reports whether nobody listens; a stopped server whose queue is full does not count.
+// refuses reports whether a dial is refused. A paused server with a full backlog does not count.
 func refuses(addr string) bool {
 	conn, err := net.DialTimeout("tcp", addr, time.Second)
 	if err == nil {
@@ -215,7 +215,7 @@ func TestServer_LoadingRejectsCommands(t *testing.T) {
 	server := redistest.Start(t)
 	mustSet(t, server, "k", "v")
 	finish := server.Loading(t)
-	// It goes on for longer than the data needs by itself.
+	// Loading lasts longer than the data alone would need.
 	for began := time.Now(); time.Since(began) < 500*time.Millisecond; {
 		if err := server.Admin().Get(ctx, "k").Err(); !redis.HasErrorPrefix(err, "LOADING") {
 			t.Fatalf("GET while loading: %v", err)

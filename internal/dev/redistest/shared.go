@@ -11,7 +11,7 @@ import (
 	"go.uber.org/goleak"
 )
 
-// shared is what the tests of one package have in common.
+// shared holds the servers that the tests of one package share.
 var shared struct {
 	sync.Mutex
 	server     *Server
@@ -20,9 +20,9 @@ var shared struct {
 	clusterErr error
 }
 
-// Run is the whole TestMain of a package: it runs the tests, stops what they shared, fails the run
-// when goroutines are left behind, and exits. Goroutines that are about to end have three seconds:
-// a pool of go-redis that could not dial has one for up to a second after its Close.
+// Run implements TestMain. It runs the tests, stops the shared servers, checks for leaked goroutines and
+// exits. The check allows three seconds, because a go-redis pool that failed to dial keeps a goroutine for up
+// to a second after Close.
 func Run(m *testing.M, options ...goleak.Option) {
 	logging.Disable() // go-redis logs every failed dial, which buries test failures
 	code := m.Run()
@@ -45,10 +45,9 @@ func findLeaks(options []goleak.Option) error {
 	}
 }
 
-// Shared returns the server that all tests of the package use, started by the first call. Its tests
-// keep apart by [Server.Prefix]. It refuses to be stopped, killed or restarted; what else touches
-// everybody (Pause, Config, KillClients, Commands) is not for tests that run in parallel. It needs
-// [Run] in TestMain.
+// Shared returns the package's shared server, starting it on first use. Tests isolate their keys with
+// [Server.Prefix]. It cannot be stopped, killed or restarted, and parallel tests must avoid server-wide
+// operations (Pause, Config, KillClients, Commands). It requires [Run] in TestMain.
 func Shared(t testing.TB) *Server {
 	t.Helper()
 	shared.Lock()
@@ -65,7 +64,7 @@ func Shared(t testing.TB) *Server {
 	return shared.server
 }
 
-// logFor shows the output from now on if the test fails.
+// logFor prints the server's subsequent output if the test fails.
 func (s *Server) logFor(t testing.TB) {
 	if _, again := s.logged.LoadOrStore(t, true); !again {
 		from := s.logSize()
@@ -76,8 +75,7 @@ func (s *Server) logFor(t testing.TB) {
 	}
 }
 
-// SharedCluster is to [StartCluster] what Shared is to [Start]. Its nodes are dead to one another
-// only after fifteen seconds of silence.
+// SharedCluster is like [Shared] for a cluster. Its node timeout is fifteen seconds.
 func SharedCluster(t testing.TB) *Cluster {
 	t.Helper()
 	shared.Lock()

@@ -2,20 +2,19 @@ package redistest
 
 import "time"
 
-// Speed bounds how many bits a second pass in each direction, all connections together. Zero ends it.
+// Speed limits the total bits per second in each direction. Zero removes the limit.
 func (p *Proxy) Speed(bits int64) {
 	p.turn(func() {
 		p.speed, p.free = bits, [2]time.Time{}
 	})
 }
 
-// CloseIdle closes each connection on which nothing has passed for d, as servers and balancers do.
-// Zero ends it.
+// CloseIdle closes connections that are idle for d, as servers and load balancers do. Zero disables it.
 func (p *Proxy) CloseIdle(d time.Duration) {
 	p.turn(func() { p.idle = d })
 }
 
-// occupyLocked returns when the link has carried n more bytes. p.mu is held.
+// occupyLocked reserves bandwidth for n bytes, and returns when their transfer will end. p.mu must be held.
 func (p *Proxy) occupyLocked(dir Direction, n int) time.Time {
 	now := time.Now()
 	if p.speed == 0 {
@@ -28,7 +27,7 @@ func (p *Proxy) occupyLocked(dir Direction, n int) time.Time {
 	return p.free[dir]
 }
 
-// idleLocked returns how long a link may still be idle, and whether there is a bound. p.mu is held.
+// idleLocked returns the time until the link's idle timeout, if there is one. p.mu must be held.
 func (l *link) idleLocked() (left time.Duration, bounded bool) {
 	return l.proxy.idle - time.Since(l.passed), l.proxy.idle > 0
 }

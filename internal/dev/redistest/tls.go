@@ -14,10 +14,10 @@ import (
 	"time"
 )
 
-// A Proxy can end TLS before its server, as the front of a managed Redis does. Its certificate is made
-// for the run of the tests and known to nobody else.
+// A Proxy can terminate TLS, like the front end of a managed Redis. Its self-signed certificate is generated
+// for each test run.
 
-// TLS makes the connections to come speak TLS, and returns what a client needs for that.
+// TLS enables TLS for new connections, and returns the client configuration.
 func (p *Proxy) TLS(t testing.TB) *tls.Config {
 	t.Helper()
 	pair, err := certificate()

@@ -19,8 +19,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// build returns the program of this folder as built in dir from a released commit, with today's
-// dependencies.
+// build compiles this program in dir against a released commit, with the current dependencies.
 func build(t *testing.T, release, dir string, files ...string) string {
 	t.Helper()
 	root, err := exec.Command("git", "rev-parse", "--show-toplevel").Output()
@@ -59,7 +58,7 @@ func build(t *testing.T, release, dir string, files ...string) string {
 		}
 	}
 	bin := filepath.Join(dir, "program")
-	run(nil, "go", "build", "-gcflags=github.com/go-nearside/nearside/...=-l", "-o", bin, "./internal/dev/releases") // without inlining in half the time
+	run(nil, "go", "build", "-gcflags=github.com/go-nearside/nearside/...=-l", "-o", bin, "./internal/dev/releases") // disabling inlining halves the build time
 	return bin
 }
 
@@ -72,15 +71,15 @@ type process struct {
 	log     *bytes.Buffer
 }
 
-// fleet is a service: some processes, their Redis and their database.
+// fleet is a set of processes with their Redis and database.
 type fleet struct {
 	t             *testing.T
 	redis, source *redistest.Server
 	processes     []*process
 	program       func(release string) *exec.Cmd
 	written       int
-	slowest       time.Duration // until all processes had a new value
-	reads         float64       // of the processes that have stopped
+	slowest       time.Duration // the longest time for a new value to reach all processes
+	reads         float64       // by the processes that have stopped
 }
 
 func (f *fleet) start(release string) *process {
@@ -103,7 +102,7 @@ func (f *fleet) start(release string) *process {
 	return p
 }
 
-// call gives a command and returns its answer.
+// call sends a command and returns its reply.
 func (p *process) call(format string, args ...any) (string, error) {
 	if _, err := fmt.Fprintf(p.in, format+"\n", args...); err != nil {
 		return "", err
@@ -116,7 +115,7 @@ func (p *process) call(format string, args ...any) (string, error) {
 	return value, nil
 }
 
-// stop ends a process and looks at what it says of itself.
+// stop ends a process and checks its report.
 func (f *fleet) stop(p *process) {
 	f.t.Helper()
 	text, err := p.call("report")
@@ -134,8 +133,7 @@ func (f *fleet) stop(p *process) {
 	}
 }
 
-// use checks for a while that a value that was written is seen by all, and that a slow load runs once
-// for all.
+// use repeatedly checks that every process sees a write, and that a slow load runs once for all of them.
 func (f *fleet) use(end time.Time) {
 	f.t.Helper()
 	for ; time.Now().Before(end); f.written++ {
@@ -189,9 +187,9 @@ func (f *fleet) releases() string {
 	return strings.Join(names, " ")
 }
 
-// deploy replaces four processes of one release by another, one by one, and back again. It returns how
-// often the database was asked meanwhile, as a share of what it had to be: a key has to be loaded at the first read after
-// its TTL has ended. So it does not matter how busy the machine is.
+// deploy replaces four processes of one release with another, one by one, and back again. It returns the
+// ratio of actual to necessary loads, where a load is necessary at a key's first read after its TTL. The
+// ratio does not depend on the machine's speed.
 func (f *fleet) deploy(from, to string) (loads float64) {
 	f.t.Helper()
 	started := time.Now()
@@ -262,13 +260,13 @@ func TestRollingDeploy_AddsFewLoads_Long(t *testing.T) {
 				mu.Lock()
 				defer mu.Unlock()
 				loads[release] = n
-				t.Logf("%.2f loads for each that had to be, a new value was everywhere after %v at most", n, f.slowest)
+				t.Logf("%.2f loads per necessary load; a new value reached all processes within %v", n, f.slowest)
 			})
 		}
 	})
 	for release, n := range loads {
 		if most := loads["today"] * 1.2; n > most || n == 0 {
-			t.Errorf("from %s: %.2f loads for each that had to be, want at most %.2f", release, n, most)
+			t.Errorf("from %s: %.2f loads per necessary load, want at most %.2f", release, n, most)
 		}
 	}
 }

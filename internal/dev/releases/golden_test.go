@@ -22,7 +22,7 @@ import (
 	"github.com/go-nearside/nearside/ratelimit"
 )
 
-// asProgram is a variable that makes a copy of this test binary the program of this folder.
+// asProgram is the environment variable that makes a copy of the test binary run main.
 const asProgram = "NEARSIDE_RELEASES_PROGRAM"
 
 func TestMain(m *testing.M) {
@@ -33,14 +33,14 @@ func TestMain(m *testing.M) {
 	redistest.Run(m)
 }
 
-// today returns the program as built from today's code.
+// today returns a command that runs the program built from the current code.
 func today(args ...string) *exec.Cmd {
 	cmd := exec.Command(os.Args[0], args...)
 	cmd.Env = append(os.Environ(), asProgram+"=1", "GORACE=atexit_sleep_ms=0")
 	return cmd
 }
 
-// golden returns what each release has stored, by its commit.
+// golden returns the data that each release stored, by commit.
 func golden(t *testing.T) map[string]map[string][]byte {
 	t.Helper()
 	files, err := filepath.Glob("testdata/*.json")
@@ -99,7 +99,7 @@ func reader[V any](t *testing.T, client *cache.Client, name string, policy cache
 	return c
 }
 
-// expect reads values, and that the row "missing" is missing, without a load.
+// expect checks the values and the negative entry "missing", without a load.
 func expect[V any](t *testing.T, c *cache.Cache[string, V], values map[string]V) {
 	t.Helper()
 	for key, want := range values {
@@ -143,14 +143,14 @@ func TestGolden_ReleasedEntriesAreReadable(t *testing.T) {
 				c := reader(t, client, "tagged", lasting, tagged)
 				expect(t, c, map[string]string{"k": "blue"})
 				if _, err := c.Get(t.Context(), "void"); !errors.Is(err, errLoaded) {
-					t.Errorf("an entry that its tag has dropped gave %v", err)
+					t.Errorf("an entry with an invalidated tag gave %v", err)
 				}
 			}
 		})
 	}
 }
 
-// readLeased: nobody loads a key while the lease of another process is there.
+// readLeased checks that a key is not loaded while another process holds its lease.
 func readLeased(t *testing.T, client *cache.Client, rdb *redis.Client) {
 	t.Helper()
 	leased := reader[string](t, client, "leased", lasting)
@@ -165,7 +165,7 @@ func readLeased(t *testing.T, client *cache.Client, rdb *redis.Client) {
 	}
 }
 
-// readNewer reads what 778e61a did not have.
+// readNewer reads the formats added after 778e61a.
 func readNewer(t *testing.T, client *cache.Client, rdb *redis.Client) {
 	t.Helper()
 	packed := lasting
@@ -197,7 +197,7 @@ func readNewer(t *testing.T, client *cache.Client, rdb *redis.Client) {
 	var last uint64
 	_, _ = fmt.Sscan(rdb.Get(t.Context(), "golden:l:{free}:fence").Val(), &last)
 	if lease, err := locker.TryAcquire(t.Context(), "free"); err != nil || last == 0 || lease.Fence() <= last {
-		t.Errorf("a lock that was given back: %v, fence after %d", err, last)
+		t.Errorf("a released lock: %v, fence after %d", err, last)
 	}
 
 	limiter, err := ratelimit.New(rdb, "limits", ratelimit.Options{Namespace: namespace, OnFailure: ratelimit.FailClosed, Budget: 5 * time.Second})
@@ -260,15 +260,15 @@ func TestGolden_CoversEveryFormat(t *testing.T) {
 	}
 	for key, raw := range stored {
 		if form := formOf(string(raw)); known[form] == "" {
-			t.Errorf("%s is stored in a form that is not in testdata: %q. Mind the releases that read it, and add a set: see main.go", key, form)
+			t.Errorf("%s is stored in a format that is not in testdata: %q. Check that older releases can read it, and add a set; see main.go", key, form)
 		}
 	}
 }
 
 var numbers, owners = regexp.MustCompile(`\b[0-9]+\b`), regexp.MustCompile(`\b[0-9a-f]{32}\b`)
 
-// formOf returns what entries of one form have in common: of a frame its format, kind, flags and the
-// length of its header, of a text all but its numbers.
+// formOf returns a signature of an entry's format: for a frame, its format, kind, flags and header length;
+// for text, everything but its numbers.
 func formOf(raw string) string {
 	if len(raw) > 104 && raw[0] == 0x9f {
 		keyAndValue := binary.BigEndian.Uint32([]byte(raw[96:])) + binary.BigEndian.Uint32([]byte(raw[100:]))
@@ -298,7 +298,7 @@ func TestGolden_FirstReleaseEntriesStayInvalidAfterEpochLoss(t *testing.T) {
 	rdb.Del(t.Context(), epoch)
 	for deadline := time.Now().Add(15 * time.Second); rdb.Exists(t.Context(), epoch).Val() == 0; time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatal("nobody has noticed")
+			t.Fatal("the lost epoch was not detected")
 		}
 	}
 	later, err := open(rdb)

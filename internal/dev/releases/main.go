@@ -1,15 +1,14 @@
-// Command releases is a process that uses nearside as services do. The tests of this folder run it as
-// built from each released commit, beside today's code on one Redis: so its files use only what that
-// commit had, and nothing of this folder or of internal.
+// Command releases uses nearside like a service. The tests build it against each released commit, and run it
+// on one Redis with the current code. Its files may therefore use only the public API of that commit.
 //
 //	releases write  -redis ADDR                stores one entry of each kind, and prints all of them as JSON
-//	releases member -redis ADDR -source ADDR   reads keys again and again, and does what it is told by its input
+//	releases member -redis ADDR -source ADDR   reads keys continuously, and runs commands from its input
 //	releases coordinate -redis ADDR            runs a job and uses rate limits
 //	releases schedule -redis ADDR              runs the job of a period and uses a calendar quota
 //	releases exhaust -redis ADDR               uses up shared rate limits with many concurrent callers
 //
-// What "write" printed on a released commit is in testdata, under the name of that commit. The set
-// named unreleased includes the formats added since.
+// testdata has the output of "write" for each released commit. The set named unreleased includes the formats
+// added since.
 package main
 
 import (

@@ -20,31 +20,30 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// What a member does beside its commands.
+// The background reads of a member.
 const (
-	memberKeys  = 200                  // that it reads
-	memberTTL   = time.Second          // of what it keeps
+	memberKeys  = 200
+	memberTTL   = time.Second
 	memberPause = 2 * time.Millisecond // between two reads
 	loadTime    = 5 * time.Millisecond
 )
 
-// report is what a member says of itself.
+// report is a member's status.
 type report struct {
 	Reads, Failed int64
 	RedisErrors   map[string]uint64
-	Live          bool // the bus hears
+	Live          bool // the bus is live
 }
 
-// member reads random keys, and does what it is told, one command a line. It answers each with one
-// line: "= VALUE" or "! ERROR". The database has the row of a key at "row:KEY", and counts the loads at
-// "loads".
+// member reads random keys, and runs one command per line of input, replying with "= VALUE" or "! ERROR". The
+// database stores rows at "row:KEY", and counts loads at "loads".
 //
 //	get KEY          a Get
 //	write KEY VALUE  a commit and an Invalidate
 //	slow KEY         a Get whose load takes 300 ms
 //	report           a report, as JSON
 func member(rdb, db *redis.Client, in io.Reader, out io.Writer) (err error) {
-	const budget = 5 * time.Second // on a busy machine Redis is no reason to load more
+	const budget = 5 * time.Second // timeouts on a busy machine would add loads
 	client, err := cache.Open(rdb, cache.Config{Namespace: "fleet", ReadBudget: budget, WriteBudget: budget, Logger: slog.New(slog.NewTextHandler(os.Stderr, nil))})
 	if err != nil {
 		return err

@@ -12,10 +12,10 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// namespace is that of all that write stores.
+// namespace contains everything that write stores.
 const namespace = "golden"
 
-// long is for how long what is written can be read.
+// long is the TTL of the stored data.
 const long = 10 * 365 * 24 * time.Hour
 
 type row struct {
@@ -23,7 +23,7 @@ type row struct {
 	Name string
 }
 
-// upper is a codec of a user's own.
+// upper is a custom codec.
 type upper struct{}
 
 func (upper) Append(dst []byte, v string) ([]byte, error) {
@@ -32,10 +32,10 @@ func (upper) Append(dst []byte, v string) ([]byte, error) {
 
 func (upper) Decode(data []byte) (string, error) { return strings.ToLower(string(data)), nil }
 
-// writeMore stores what is newer than 778e61a.
+// writeMore stores the formats added after 778e61a.
 var writeMore = func(context.Context, *redis.Client) error { return nil }
 
-// write stores one entry of each kind and returns all that is in Redis then, by its keys.
+// write stores one entry of each kind, and returns the contents of Redis by key.
 func write(rdb *redis.Client) (map[string][]byte, error) {
 	ctx := context.Background()
 	if err := errors.Join(writeEntries(ctx, rdb), writeMore(ctx, rdb)); err != nil {
@@ -48,7 +48,7 @@ func write(rdb *redis.Client) (map[string][]byte, error) {
 	})
 }
 
-// sortedSet prints a sorted set: a line for each member, after one that says what it is.
+// sortedSet formats a sorted set as a header line and one line per member.
 func sortedSet(ctx context.Context, rdb *redis.Client, key string) ([]byte, error) {
 	members, err := rdb.ZRangeWithScores(ctx, key, 0, -1).Result()
 	text := []byte(sortedSetMark)
@@ -83,7 +83,7 @@ func open(rdb *redis.Client) (*cache.Client, error) {
 	return cache.Open(rdb, cache.Config{Namespace: namespace, Heartbeat: cache.Off, ReadBudget: 5 * time.Second, WriteBudget: 5 * time.Second})
 }
 
-// writeEntries stores values, and that there are none.
+// writeEntries stores values and negative entries.
 func writeEntries(ctx context.Context, rdb *redis.Client) error {
 	client, err := open(rdb)
 	if err != nil {
@@ -123,7 +123,7 @@ func entries[V any](ctx context.Context, client *cache.Client, name string, poli
 	return nil
 }
 
-// whileLoading calls do while two loads have their leases: one alone, and one on a stale value.
+// whileLoading calls do while two loads hold leases: one on an empty key, and one on a stale value.
 func whileLoading(ctx context.Context, rdb *redis.Client, do func() error) error {
 	client, err := open(rdb)
 	if err != nil {

@@ -51,13 +51,13 @@ func writeRenewed(ctx context.Context, client *cache.Client) error {
 	return errors.Join(before, all, after)
 }
 
-// writeLocks leaves one lock held, and one that was given back.
+// writeLocks leaves one held and one released lock.
 func writeLocks(ctx context.Context, rdb *redis.Client) error {
 	locker, err := lock.New(rdb, lock.Options{Namespace: namespace, TTL: 24 * time.Hour})
 	if err != nil {
 		return err
 	}
-	// The process ends without Close, as one that dies: the lock is left.
+	// Exit without Close, like a crashed process, so that the lock remains.
 	if _, err = locker.TryAcquire(ctx, "held"); err != nil {
 		return err
 	}
@@ -68,7 +68,7 @@ func writeLocks(ctx context.Context, rdb *redis.Client) error {
 	return lease.Release(ctx)
 }
 
-// writeLimits uses up a part of what some limits of ten years allow.
+// writeLimits consumes part of several ten-year limits.
 func writeLimits(ctx context.Context, rdb *redis.Client) error {
 	limiter, err := ratelimit.New(rdb, "limits", ratelimit.Options{Namespace: namespace, OnFailure: ratelimit.FailClosed, Budget: 5 * time.Second})
 	if err != nil {
@@ -87,7 +87,7 @@ func writeLimits(ctx context.Context, rdb *redis.Client) error {
 	return nil
 }
 
-// allLimits has the limits of an identity.
+// allLimits lists the limits by identity.
 var allLimits = map[string][]ratelimit.Limit{
 	"bucket": {ratelimit.Per(3, long)},
 	"window": {ratelimit.Per(3, long).Fixed()},

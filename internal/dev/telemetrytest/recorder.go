@@ -1,4 +1,4 @@
-// Package telemetrytest records what the packages tell OpenTelemetry, for tests.
+// Package telemetrytest records OpenTelemetry metrics and spans for tests.
 package telemetrytest
 
 import (
@@ -18,7 +18,7 @@ import (
 	"github.com/go-nearside/nearside/internal/telemetry"
 )
 
-// Recorder is an SDK that keeps all in memory.
+// Recorder is an in-memory OpenTelemetry SDK.
 type Recorder struct {
 	telemetry.Providers
 
@@ -26,7 +26,7 @@ type Recorder struct {
 	reader *metric.ManualReader
 }
 
-// New makes a Recorder that samples each trace.
+// New returns a Recorder that samples every trace.
 func New(t testing.TB) *Recorder {
 	r := &Recorder{spans: tracetest.NewInMemoryExporter(), reader: metric.NewManualReader()}
 	r.Tracer = trace.NewTracerProvider(trace.WithSyncer(r.spans))
@@ -47,8 +47,8 @@ func (r *Recorder) Named(name string) (spans tracetest.SpanStubs) {
 	return spans
 }
 
-// Points returns the present value of each series, by "name{attribute=value,...}"; of a histogram
-// the number of its values.
+// Points returns the current value of each series, keyed by "name{attribute=value,...}". For a histogram, it
+// is the count.
 func (r *Recorder) Points(t testing.TB) map[string]float64 {
 	t.Helper()
 	var all metricdata.ResourceMetrics
@@ -88,7 +88,7 @@ func take[P any](points map[string]float64, name string, from []P, read func(P) 
 	}
 }
 
-// Names returns the names of the series that there are now.
+// Names returns the names of the current series.
 func (r *Recorder) Names(t testing.TB) []string {
 	t.Helper()
 	names := map[string]bool{}

@@ -13,26 +13,25 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// near is nearside on a Redis, in front of a source that makes its rows up.
+// testCache is a nearside cache in front of a synthetic source.
 type testCache[V any] struct {
-	rdb    redis.UniversalClient // closed with the rest
+	rdb    redis.UniversalClient // closed by close
 	client *cache.Client
 	rows   *cache.Cache[string, V]
 	row    func(i int) V
-	calls  atomic.Int64 // of the source
-	sealed atomic.Bool  // the source answers no more: what is measured are hits
+	calls  atomic.Int64 // loader calls
+	sealed atomic.Bool  // loads fail, because only hits are being measured
 }
 
 var errSealed = errors.New("a hit was expected, and the source was asked")
 
-// openCache returns when the bus is live. The source takes the given time for a call. What earlier
-// turns of the row left in Redis is there.
+// openCache opens a cache and waits for its bus. Each load takes the given time. Entries from earlier runs of
+// the row remain in Redis.
 func openCache[V any](
 	j job, row func(i int) V, takes time.Duration, p cache.Policy, hooks ...cache.Hooks[string, V],
 ) (*testCache[V], error) {
 	n := &testCache[V]{rdb: j.client(), row: row}
-	// On a busy machine too, a slow answer of Redis is to be waited for, or another work would be
-	// measured.
+	// Long budgets keep a busy machine from measuring the fallback path.
 	client, err := cache.Open(n.rdb, cache.Config{ReadBudget: 5 * time.Second, WriteBudget: 5 * time.Second})
 	if err != nil {
 		return nil, err
@@ -72,7 +71,7 @@ func (n *testCache[V]) load(takes time.Duration) cache.Loader[string, V] {
 	}
 }
 
-// fill asks for the first keys, which puts them into both tiers, and seals the source.
+// fill loads the first count keys into both tiers, and seals the source.
 func (n *testCache[V]) fill(count int) error {
 	const batch = 500
 	var calls errgroup.Group
@@ -98,7 +97,7 @@ func (n *testCache[V]) fill(count int) error {
 	return err
 }
 
-// settle waits until all that was loaded stands in Redis: answers do not wait for that.
+// settle waits for the background fills of all loads.
 func (n *testCache[V]) settle() error {
 	return await(func() error {
 		s := n.rows.Stats()
@@ -110,8 +109,7 @@ func (n *testCache[V]) settle() error {
 	})
 }
 
-// local counts how many of the first keys the local tier holds. What it did not hold, it may hold
-// after that.
+// local counts how many of the first count keys are local hits. As a side effect, it may cache the others.
 func (n *testCache[V]) local(count int) (held int, err error) {
 	for i := range count {
 		r, err := n.rows.GetResult(context.Background(), nthKey(i))
@@ -125,7 +123,7 @@ func (n *testCache[V]) local(count int) (held int, err error) {
 	return held, nil
 }
 
-// fillLocal fills, and returns when the local tier holds all.
+// fillLocal is like fill, and waits until every key is in the local tier.
 func (n *testCache[V]) fillLocal(count int) error {
 	if err := n.fill(count); err != nil {
 		return err

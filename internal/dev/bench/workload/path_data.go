@@ -26,7 +26,7 @@ func keys(n int) []string {
 	return all
 }
 
-// index is the inverse of key.
+// index is the inverse of nthKey.
 func index(key string) (int, error) { return strconv.Atoi(key[len(keyPrefix):]) }
 
 // user is a typed value of about 100 bytes.
@@ -68,8 +68,8 @@ type small struct{ A, B int64 }
 
 func smallOf(i int) small { return small{int64(i), int64(i)} }
 
-// popular draws keys as readers do, a few of them often (Zipf, 1.01). The draws are made
-// beforehand, since they take longer than a local hit.
+// popular is a Zipf(1.01) sample of keys. It is drawn in advance, because a draw takes longer than a local
+// hit.
 type popular []int32
 
 func newPopular(keys int) popular {

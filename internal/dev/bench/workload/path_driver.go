@@ -24,11 +24,11 @@ type result struct {
 	extra         float64 // see row.extra
 }
 
-// worker is a subject that is ready. Only op is needed.
+// worker is an initialized subject. Only op is required.
 type worker struct {
-	op     func(r *rand.Rand) error // one operation, with a look at its answer
-	settle func() error             // waits for what runs behind the answers: it belongs to their cost
-	count  func() uint64            // counts what row.extra names
+	op     func(r *rand.Rand) error // runs one operation and checks its result
+	settle func() error             // waits for background work, which counts toward the cost
+	count  func() uint64            // the counter for row.extra
 	close  func()
 }
 
@@ -66,8 +66,7 @@ func driven(callers int, open func(job) (worker, error)) func(job) (result, erro
 	}
 }
 
-// drive runs the callers for some time and returns how many operations they did; each does one at
-// least.
+// drive runs the callers for a duration, and returns the number of operations. Each does at least one.
 func (w worker) drive(callers int, length time.Duration) (int, error) {
 	var (
 		stop  atomic.Bool
@@ -102,7 +101,7 @@ func (w worker) drive(callers int, length time.Duration) (int, error) {
 	return int(done.Load()), first
 }
 
-// reading is what the clocks and counters of this process say.
+// reading is a snapshot of this process's clocks and counters.
 type reading struct {
 	at             time.Time
 	cpu            float64

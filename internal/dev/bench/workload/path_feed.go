@@ -15,8 +15,8 @@ import (
 	"github.com/go-nearside/nearside/invalidation/pgfeed"
 )
 
-// changed measures how soon another process drops a row: the median of the times from the call of an UPDATE in PostgreSQL. The writer calls
-// Invalidate after it, or knows of no cache, and a feed does it.
+// changed measures the median time from an UPDATE in PostgreSQL until another process drops the row. Either
+// the writer calls Invalidate, or a feed does.
 func changed(byFeed bool) func(job) (result, error) {
 	return func(j job) (m result, err error) {
 		postgres, err := pgproc.New("wal_level=logical")
@@ -57,7 +57,7 @@ func changed(byFeed bool) func(job) (result, error) {
 			defer func() { cancel(); err = errors.Join(err, <-ended) }()
 			if err := await(func() error {
 				if !f.Stats().Active {
-					return errors.New("the feed does not read")
+					return errors.New("the feed is not active")
 				}
 				return nil
 			}); err != nil {

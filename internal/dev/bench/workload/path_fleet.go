@@ -16,12 +16,12 @@ import (
 	"github.com/go-nearside/nearside/invalidation"
 )
 
-// The rows of fleets show what the buses of many processes cost Redis. Each process has one bus; here all are in one, which
-// has more work with them than Redis.
+// The fleet rows measure the load that many buses put on Redis. All buses run in one process, which uses more
+// CPU than Redis.
 
 func fleetRows() (rows []row) {
 	for _, n := range []int{10, 100, 1000} {
-		rate := min(1000, 100_000/n) // messages a second; each goes to all, and two cores pass on no more
+		rate := min(1000, 100_000/n) // messages per second; two cores sustain about 100,000 deliveries
 		rows = append(rows,
 			row{
 				name: fmt.Sprint("fleet-", n), about: fmt.Sprintf("%d buses on one Redis", n), times: 3, unit: scaled("% of a Redis core", 100), extra: "KB/s",
@@ -44,10 +44,10 @@ func fleetRows() (rows []row) {
 	return rows
 }
 
-// fleet is some buses, and how many messages they publish a second.
+// fleet is a number of buses, and their total messages per second.
 type fleet struct{ size, rate int }
 
-// buses opens all buses, and returns when each hears.
+// buses opens the buses and waits until all are live.
 func (f fleet) buses(j job) (all []*invalidation.Bus, close func(), err error) {
 	rdb := redis.NewClient(&redis.Options{Addr: j.addr, PoolSize: 50})
 	close = func() {
@@ -97,7 +97,7 @@ func (f fleet) start(j job) (m result, err error) {
 	return m, nil
 }
 
-// load measures the CPU time of Redis, and what it sends.
+// load measures the CPU time and output of Redis.
 func (f fleet) load(j job) (m result, err error) {
 	all, close, err := f.buses(j)
 	if err != nil {
@@ -131,7 +131,7 @@ func (f fleet) load(j job) (m result, err error) {
 	return m, err
 }
 
-// spent is what a server has spent so far: seconds of CPU time, and bytes that it has sent.
+// spent is a server's cumulative CPU seconds and bytes sent.
 type spent struct{ cpu, out float64 }
 
 func spentBy(rdb *redis.Client) (s spent, err error) {
@@ -154,7 +154,7 @@ func (f fleet) invalidate(publishers int) func(job) (worker, error) {
 			return w, err
 		}
 		caches := make([]*cache.Cache[int, int], publishers)
-		for i := range caches { // they end with this process
+		for i := range caches { // closed when this process exits
 			client, err := cache.Open(dial(j.addr), cache.Config{Namespace: j.row, WriteBudget: timeout})
 			if err == nil {
 				caches[i], err = cache.New[int, int](client, "fleet", nil, noLocal)

@@ -14,16 +14,15 @@ import (
 	"github.com/go-nearside/nearside/ratelimit"
 )
 
-// The rows of limiters. An operation asks for one of a thousand identities, none of which is
-// refused.
+// Each rate limit operation checks one of a thousand identities, none of which is denied.
 
 const (
 	identities = 1000
 	perHour    = 1_000_000_000
 )
 
-// asks makes a worker of a function that decides on an identity.
-func asks(close func(), allow func(id string) (bool, error)) worker {
+// limitWorker returns a worker that calls allow.
+func limitWorker(close func(), allow func(id string) (bool, error)) worker {
 	return worker{close: close, op: func(r *rand.Rand) error {
 		ok, err := allow(nthKey(r.IntN(identities)))
 		if err == nil && !ok {
@@ -33,7 +32,7 @@ func asks(close func(), allow func(id string) (bool, error)) worker {
 	}}
 }
 
-// countByHand is what people write.
+// countByHand is the usual hand-written limiter.
 var countByHand = redis.NewScript(`
 	local n = redis.call('INCR', KEYS[1])
 	if n == 1 then redis.call('PEXPIRE', KEYS[1], ARGV[1]) end
@@ -41,7 +40,7 @@ var countByHand = redis.NewScript(`
 
 func limitByHand(j job) (worker, error) {
 	rdb, ctx := dial(j.addr), context.Background()
-	return asks(func() { rdb.Close() }, func(id string) (bool, error) {
+	return limitWorker(func() { rdb.Close() }, func(id string) (bool, error) {
 		n, err := countByHand.Run(ctx, rdb, []string{"hand:" + id}, time.Hour.Milliseconds()).Int64()
 		return n <= perHour, err
 	}), nil
@@ -51,7 +50,7 @@ func limitByNearside(limit ratelimit.Limit) func(job) (worker, error) {
 	return func(j job) (worker, error) {
 		rdb, ctx := dial(j.addr), context.Background()
 		l, err := ratelimit.New(rdb, j.row+j.subject, ratelimit.Options{Budget: 5 * time.Second})
-		return asks(func() { l.Close(); rdb.Close() }, func(id string) (bool, error) {
+		return limitWorker(func() { l.Close(); rdb.Close() }, func(id string) (bool, error) {
 			r, err := l.Allow(ctx, id, limit)
 			if err == nil {
 				err = r.Err
@@ -64,7 +63,7 @@ func limitByNearside(limit ratelimit.Limit) func(job) (worker, error) {
 func limitByRedisRate(j job) (worker, error) {
 	rdb, ctx := dial(j.addr), context.Background()
 	l := redis_rate.NewLimiter(rdb)
-	return asks(func() { rdb.Close() }, func(id string) (bool, error) {
+	return limitWorker(func() { rdb.Close() }, func(id string) (bool, error) {
 		r, err := l.Allow(ctx, id, redis_rate.PerHour(perHour))
 		return err == nil && r.Allowed > 0, err
 	}), nil
@@ -74,7 +73,7 @@ func limitByUlule(j job) (worker, error) {
 	rdb, ctx := dial(j.addr), context.Background()
 	store, err := ululeredis.NewStore(rdb)
 	l := ululelimiter.New(store, ululelimiter.Rate{Period: time.Hour, Limit: perHour})
-	return asks(func() { rdb.Close() }, func(id string) (bool, error) {
+	return limitWorker(func() { rdb.Close() }, func(id string) (bool, error) {
 		r, err := l.Get(ctx, id)
 		return !r.Reached, err
 	}), err

@@ -15,7 +15,7 @@ import (
 	"go.opentelemetry.io/otel/sdk/trace"
 )
 
-// hits reads popular keys of a table that is in memory as a whole.
+// hits reads popular keys of a fully cached table.
 func hits(count int, get func(key string) (user, error)) worker {
 	all, draws := keys(count), newPopular(count)
 	return worker{op: func(r *rand.Rand) error {
@@ -29,8 +29,7 @@ const tableSize = 100_000
 
 func nearHit(j job) (worker, error) { return nearHitIn(context.Background(), j) }
 
-// instrumentedHit is nearHit with the SDK of OpenTelemetry. Its providers are global, and end with the
-// process, which measures nothing else.
+// instrumentedHit is nearHit with the OpenTelemetry SDK. Its global providers last until this process exits.
 func instrumentedHit(j job) (worker, error) {
 	reader := metric.NewPeriodicReader(discard{}, metric.WithInterval(100*time.Millisecond))
 	otel.SetMeterProvider(metric.NewMeterProvider(metric.WithReader(reader)))
@@ -40,7 +39,7 @@ func instrumentedHit(j job) (worker, error) {
 	return nearHitIn(ctx, j)
 }
 
-// discard is an exporter of metrics that keeps nothing.
+// discard is a metrics exporter that drops everything.
 type discard struct{}
 
 func (discard) Temporality(metric.InstrumentKind) metricdata.Temporality {
@@ -117,7 +116,7 @@ func newRistretto[V any](count int) (*ristretto.Cache[string, V], error) {
 	})
 }
 
-// fillRistretto sets what is missing until nothing is: ristretto drops Sets when they come fast.
+// fillRistretto repeats until every key is stored, because ristretto drops Sets under load.
 func fillRistretto[V any](c *ristretto.Cache[string, V], count int, value func(int) V) error {
 	return await(func() error {
 		dropped := 0

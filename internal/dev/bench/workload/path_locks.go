@@ -19,20 +19,20 @@ import (
 	"github.com/go-nearside/nearside/lock"
 )
 
-// The rows of locks. An operation takes a lock and gives it back.
+// Each lock operation acquires and releases a lock.
 
 const (
 	lockTTL  = 10 * time.Second
 	holdTime = 2 * time.Millisecond
 )
 
-// lockUser is a process that locks: take returns when it has the lock of a name.
+// lockUser simulates a process. take blocks until it holds the named lock.
 type lockUser struct {
 	take  func(name string) (release func() error, err error)
 	close func()
 }
 
-// uncontended takes one of many locks that nobody else wants.
+// uncontended acquires one of many free locks.
 func uncontended(open func(addr string) (lockUser, error)) func(job) (worker, error) {
 	return func(j job) (worker, error) {
 		u, err := open(j.addr)
@@ -46,8 +46,7 @@ func uncontended(open func(addr string) (lockUser, error)) func(job) (worker, er
 	}
 }
 
-// contended lets some processes take one lock in turn. The extra figure is what the server was
-// asked for each hold.
+// contended has several processes compete for one lock. The extra figure is the script calls per hold.
 func contended(processes int, open func(addr string) (lockUser, error)) func(job) (worker, error) {
 	return func(j job) (w worker, err error) {
 		free := make(chan lockUser, processes)
@@ -82,7 +81,7 @@ func contended(processes int, open func(addr string) (lockUser, error)) func(job
 	}
 }
 
-// handOver lets two processes take a lock in turn, and measures how long it belongs to nobody.
+// handOver passes a lock between two processes, and measures how long it stays free.
 func handOver(open func(addr string) (lockUser, error)) func(job) (result, error) {
 	return func(j job) (m result, err error) {
 		var users [2]lockUser
@@ -109,7 +108,7 @@ func handOver(open func(addr string) (lockUser, error)) func(job) (result, error
 				release, err := users[(n+1)%2].take("handed over")
 				next <- taken{release, err, time.Now()}
 			}()
-			time.Sleep(3*time.Millisecond + rand.N(time.Millisecond)) // it waits by now
+			time.Sleep(3*time.Millisecond + rand.N(time.Millisecond)) // let it start waiting
 			began := time.Now()
 			if err := release(); err != nil {
 				return m, err
@@ -127,11 +126,10 @@ func handOver(open func(addr string) (lockUser, error)) func(job) (result, error
 
 var callsOf = regexp.MustCompile(`cmdstat_(?:evalsha|eval):calls=(\d+)`)
 
-// lockCalls counts the scripts that the server has run: each way to lock uses one for what may
-// fail.
+// lockCalls counts the scripts that the server has run.
 func lockCalls(rdb *redis.Client) (n uint64) {
 	for _, found := range callsOf.FindAllStringSubmatch(rdb.Info(context.Background(), "commandstats").Val(), -1) {
-		calls, _ := strconv.ParseUint(found[1], 10, 64) // digits
+		calls, _ := strconv.ParseUint(found[1], 10, 64) // the pattern matches only digits
 		n += calls
 	}
 	return n
@@ -139,7 +137,7 @@ func lockCalls(rdb *redis.Client) (n uint64) {
 
 var deleteOwn = redis.NewScript(`if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) end return 0`)
 
-// lockByHand is what people write: SET NX, poll every millisecond, and a script that deletes.
+// lockByHand is the usual hand-written lock: SET NX, polled every millisecond, and a delete script.
 func lockByHand(addr string) (lockUser, error) {
 	rdb, ctx := dial(addr), context.Background()
 	return lockUser{close: func() { rdb.Close() }, take: func(name string) (func() error, error) {

@@ -7,17 +7,17 @@ import (
 
 const million = 1_000_000
 
-// heap returns what is in use after a collection.
+// heap returns the live heap size.
 func heap() float64 {
 	var m runtime.MemStats
 	runtime.GC()
-	runtime.GC() // pools let go of what they hold at the second
+	runtime.GC() // the second cycle empties sync.Pools
 	runtime.ReadMemStats(&m)
 	return float64(m.HeapAlloc)
 }
 
-// perEntry measures the heap that a cache takes, its own tables included. fill returns the cache,
-// so that it lives, and a count of what it holds.
+// perEntry measures a cache's heap per entry, including its tables. fill returns the cache, to keep it alive,
+// and its number of entries.
 func perEntry(count int, fill func() (c any, held int, err error)) (m result, err error) {
 	before := heap()
 	c, held, err := fill()
@@ -67,7 +67,7 @@ func otterMemory(j job) (result, error) {
 	})
 }
 
-// held counts the keys that a cache knows.
+// held counts the keys that a cache contains.
 func held(count int, get func(string) (small, bool)) (n int) {
 	for i := range count {
 		if v, ok := get(nthKey(i)); ok && v == smallOf(i) {

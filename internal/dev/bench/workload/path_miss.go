@@ -14,12 +14,12 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// defaultPolicy has a local tier, as users have it: filling it is a part of a miss.
+// defaultPolicy has a local tier, because filling it is part of a typical miss.
 var defaultPolicy = cache.Policy{TTL: time.Hour}
 
 const loadTime = time.Millisecond
 
-// misses reads each key once. Redis is empty before.
+// misses empties Redis and reads each key once.
 func misses(rdb redis.UniversalClient, get func(key string, i int) ([]byte, error)) (worker, error) {
 	var next atomic.Int64
 	return worker{op: func(*rand.Rand) error {
@@ -70,9 +70,8 @@ func goRedisCacheMiss(j job) (worker, error) {
 	return w, err
 }
 
-// stampede lets all callers of all clients ask for a key that nobody has, at once, and then for the
-// next. Its cost is the 99th percentile of the waits, in lengths of a load; the extra figure is the
-// number of loads for a key.
+// stampede has all callers of all clients read one cold key at the same time, key after key. It measures the
+// p99 wait relative to the load time. The extra figure is the loads per key.
 func stampede(j job) (m result, err error) {
 	const (
 		clients, callers = 8, 64
@@ -113,7 +112,7 @@ func stampede(j job) (m result, err error) {
 				return checkBytes(k, b, err)
 			})
 		}()
-		time.Sleep(10 * time.Millisecond) // all stand at the start
+		time.Sleep(10 * time.Millisecond) // let all callers reach the barrier
 		close(start)
 		if err := <-done; err != nil {
 			return m, err

@@ -42,7 +42,7 @@ func (j job) client() redis.UniversalClient {
 
 const remoteKeys = 10_000
 
-// reads reads keys of which none is more popular than another.
+// reads reads uniformly random keys.
 func reads(j job, get func(key string) ([]byte, error)) worker {
 	all := keys(j.keys(remoteKeys))
 	return worker{op: func(r *rand.Rand) error {
@@ -52,7 +52,7 @@ func reads(j job, get func(key string) ([]byte, error)) worker {
 	}}
 }
 
-// store puts the values of all keys straight into Redis.
+// store writes all values directly to Redis.
 func store(j job, rdb redis.UniversalClient, value func(i int) ([]byte, error)) error {
 	const batch = 100
 	for from := 0; from < j.keys(remoteKeys); from += batch {
@@ -117,7 +117,7 @@ func rueidisGet(j job) (worker, error) {
 		return worker{}, err
 	}
 	option := rueidis.ClientOption{InitAddress: []string{j.addr}, ForceSingleClient: j.cluster == nil}
-	// One connection, and a short wait for others to join: with these it is at its best here.
+	// rueidis is fastest here with one connection and a short flush delay.
 	option.DisableCache, option.PipelineMultiplex, option.MaxFlushDelay = true, -1, 20*time.Microsecond
 	client, err := rueidis.NewClient(option)
 	if err != nil {
@@ -131,7 +131,7 @@ func rueidisGet(j job) (worker, error) {
 	return w, nil
 }
 
-// parallel runs the same by several callers and returns the first error.
+// parallel runs do in several goroutines and returns the first error.
 func parallel(callers int, do func() error) error {
 	var all errgroup.Group
 	for range callers {

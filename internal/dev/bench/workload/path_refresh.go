@@ -11,7 +11,7 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// A value that is read all the time, and is to be reloaded after the half of its TTL.
+// The hot key is read continuously, and refreshed after half of its TTL.
 const (
 	hotTTL     = 400 * time.Millisecond
 	hotRefresh = hotTTL / 2
@@ -20,9 +20,8 @@ const (
 	hotCallers = 8 // of each client
 )
 
-// refreshAhead lets the callers of several clients read a hot key while it is reloaded, again and
-// again. Its cost is the longest wait for an answer, in lengths of a load. The extra figure is the
-// number of loads each time: of all that begin close together, the first would have done.
+// refreshAhead has several clients read a hot key while it is refreshed. It measures the longest wait
+// relative to the load time. The extra figure is the loads per refresh, ideally one.
 func refreshAhead(j job, open func(load func()) (get func() error, close func(), err error)) (m result, err error) {
 	var mu sync.Mutex
 	var loads []time.Time // guarded by mu
@@ -45,7 +44,7 @@ func refreshAhead(j job, open func(load func()) (get func() error, close func(),
 		gets = append(gets, get)
 	}
 	mu.Lock()
-	loads = nil // those were the first ones
+	loads = nil // ignore the initial loads
 	mu.Unlock()
 	var longest, next atomic.Int64
 	end := time.Now().Add(max(2*hotTTL, time.Duration(j.seconds*float64(time.Second))))

@@ -120,8 +120,7 @@ func redisHitRow(name string, callers, times int, on topology) row {
 	}
 }
 
-// longLived is the policy of rows in which nothing may expire. A local tier has room for twice the
-// keys: what is evicted, and when, is no row's question.
+// longLived is the policy for rows without expiry or eviction. The local tier has room for twice the keys.
 func longLived(keys int) cache.Policy {
 	return cache.Policy{TTL: time.Hour, LocalTTL: time.Hour, LocalEntries: int64(2 * keys), LocalBytes: int64(keys) << 10}
 }
