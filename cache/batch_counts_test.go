@@ -158,7 +158,7 @@ func TestBatch_WrongTypeAffectsOnlyItsKey(t *testing.T) {
 		want[key] = v1
 		w.put(key, v1)
 	}
-	spoil := func() {
+	corrupt := func() {
 		for n, key := range []string{keys[0], keys[50], keys[99]} {
 			physical, admin := i.PhysicalKey(t, key), w.server.Admin()
 			mustDo(t, admin.Del(ctx, physical).Err())
@@ -190,7 +190,7 @@ func TestBatch_WrongTypeAffectsOnlyItsKey(t *testing.T) {
 		},
 	}
 	for name, call := range calls {
-		spoil()
+		corrupt()
 		if err := call(); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}

@@ -193,7 +193,7 @@ func TestInvalidateAll_LostEpochRevivesNoEntries(t *testing.T) {
 
 // An invalid value at the epoch's key is replaced.
 func TestInvalidateAll_CorruptEpochIsReplaced(t *testing.T) {
-	for name, spoil := range map[string]func(*redis.Client, string) error{
+	for name, corrupt := range map[string]func(*redis.Client, string) error{
 		"a list":       func(c *redis.Client, key string) error { return c.LPush(t.Context(), key, "x").Err() },
 		"no number":    func(c *redis.Client, key string) error { return c.Set(t.Context(), key, "many", 0).Err() },
 		"nothing":      func(c *redis.Client, key string) error { return c.Set(t.Context(), key, "", 0).Err() },
@@ -214,7 +214,7 @@ func TestInvalidateAll_CorruptEpochIsReplaced(t *testing.T) {
 			a.client.Idle(t)
 			rdb, epoch := w.server.Admin(), cache.EpochKey(w.namespace, "users")
 			mustDo(t, rdb.Del(t.Context(), epoch).Err())
-			mustDo(t, spoil(rdb, epoch))
+			mustDo(t, corrupt(rdb, epoch))
 			a.mustGet(t, "k", v1)
 			a.client.Idle(t)
 			a.mustGetFrom(t, "k", v1, cache.TierRedis)

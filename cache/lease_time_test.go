@@ -121,7 +121,7 @@ func TestLease_ReleasedAfterALostFill(t *testing.T) {
 		policy := cache.Policy{TTL: time.Hour, LeaseTTL: 10 * time.Second}
 		client := dial()
 		holder := mustNew(t, client, "user", func(ctx context.Context, keys []int) (map[int]string, error) {
-			server.SetError("ERR away")
+			server.SetError("ERR unavailable")
 			return loadText(ctx, keys)
 		}, policy)
 		_, err := holder.Get(t.Context(), 1)

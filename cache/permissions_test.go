@@ -222,7 +222,7 @@ func playWithout(t *testing.T, rdb *redis.Client) {
 	if len(client.Stats().RedisErrors) == 0 && health.Problem == nil {
 		t.Errorf("nothing is counted: %+v, %v", s, invalidated)
 	}
-	said := redistest.Within(patience, func() bool {
+	reported := redistest.Within(patience, func() bool {
 		key := fmt.Sprint(time.Now())
 		_, _ = rows.Get(t.Context(), key)
 		_, _ = rows.GetMany(t.Context(), []string{key + "a", key + "b"})
@@ -232,7 +232,7 @@ func playWithout(t *testing.T, rdb *redis.Client) {
 		worksNow := invalidated == nil && live && r.Tier == cache.TierRedis && err == nil // the earlier failure may have been caused by a busy machine
 		return log.String() != "" || worksNow
 	})
-	if !said {
+	if !reported {
 		t.Errorf("nothing was logged: invalidated %v, received %v, %v, health %+v, %+v", invalidated, live, client.Stats().RedisErrors, health, s)
 	}
 }

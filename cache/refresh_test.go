@@ -285,7 +285,7 @@ func TestRefresh_YieldsSlotsToForegroundLoads(t *testing.T) {
 		began := time.Now()
 		_, err := c.Get(t.Context(), 100)
 		if err != nil || time.Since(began) > 2*time.Second {
-			t.Errorf("a miss beside refreshes: %v after %v", err, time.Since(began))
+			t.Errorf("a miss during refreshes: %v after %v", err, time.Since(began))
 		}
 	})
 }

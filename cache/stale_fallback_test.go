@@ -111,7 +111,7 @@ func TestFallback_StaleDoesNotCallTheLoader(t *testing.T) {
 	inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, dial func() *cache.Client) {
 		client, c, m := staleNow(t, dial, func(p *cache.Policy) { p.Fallback = cache.FallbackStale })
 		m.works()
-		server.SetError("ERR away")
+		server.SetError("ERR unavailable")
 		checkGet(t, c, m, 1, "one", true, cache.WhyRedis, 1)
 		checkGet(t, c, m, 2, "two", false, cache.WhyRedis, 2) // there is no stale value
 		if err := c.Invalidate(t.Context(), 1); !errors.Is(err, cache.ErrUnconfirmed) {

@@ -191,8 +191,8 @@ func TestRefresh_HoldsItsSlotUntilTheLoaderReturns(t *testing.T) {
 			i.mustGet(t, fmt.Sprint("k", n), v1)
 		}
 	}
-	if n, said, refreshes := most.Load(), i.client.Stats().LoadsRunning, i.RefreshesRunning(); n != 1 || said != 1 || refreshes != 1 {
-		t.Errorf("%d concurrent loads, %d and %d reported as running; want 1", n, said, refreshes)
+	if n, reported, refreshes := most.Load(), i.client.Stats().LoadsRunning, i.RefreshesRunning(); n != 1 || reported != 1 || refreshes != 1 {
+		t.Errorf("%d concurrent loads, %d and %d reported as running; want 1", n, reported, refreshes)
 	}
 	close(release)
 	eventually(t, "the slot is released", func() bool { return i.client.Stats().LoadsRunning == 0 && i.RefreshesRunning() == 0 })
@@ -278,8 +278,8 @@ func TestLargeValue_SlowFillIsNotRepeated(t *testing.T) {
 	if n := i.client.Stats().RedisErrors["too_large"]; n != 2 {
 		t.Errorf("%d fills were skipped, want 2: %v", n, i.client.Stats().RedisErrors)
 	}
-	if said := strings.Count(log.String(), "too large to transfer"); said != 1 {
-		t.Errorf("%d warnings: %s", said, &log)
+	if reported := strings.Count(log.String(), "too large to transfer"); reported != 1 {
+		t.Errorf("%d warnings: %s", reported, &log)
 	}
 	proxy.Speed(0)
 	other := w.instance(t, localTTL(cache.Off)) // it has not measured the slow link

@@ -114,7 +114,7 @@ func TestOutbox_AnnouncesCompletedMessagesTwice(t *testing.T) {
 	o.done(c, false)
 	expect(0, 0)
 	if l := o.announce(); l.number != 3 || l.first != 3 {
-		t.Errorf("tells %+v", l)
+		t.Errorf("announced %+v", l)
 	}
 	expect(3, 3) // a failed announcement is repeated
 	expect(3, 3)

@@ -60,14 +60,14 @@ func TestFence_IncreasesAfterDataLoss(t *testing.T) {
 func TestAcquire_RestoresMissingTTL(t *testing.T) {
 	server := redistest.Shared(t)
 	l := newLocker(t, server.Client(t), lock.Options{TTL: 300 * time.Millisecond, RenewEvery: lock.Off})
-	for name, spoil := range map[string]func(key string){
+	for name, corrupt := range map[string]func(key string){
 		"persisted":                      func(key string) { server.Admin().Persist(t.Context(), key) },
 		"the server's clock is set back": func(key string) { server.Admin().PExpire(t.Context(), key, time.Hour) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			mustAcquire(t, l, "job") // its holder dies
 			key, _, _ := l.Keys("job")
-			spoil(key)
+			corrupt(key)
 			next, err := l.Acquire(withTimeout(t, 5*time.Second), "job")
 			if err != nil {
 				t.Fatal(err)

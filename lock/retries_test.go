@@ -28,7 +28,7 @@ func TestAcquire_DelayedCopyOfBusyAttempt(t *testing.T) {
 		is(t, err, lock.ErrBusy)
 	}
 	mustRelease(t, lease)
-	sent := copies.again(t, server.Admin())
+	sent := copies.resend(t, server.Admin())
 	if state, err := a.Look(t.Context(), "job"); sent == 0 || state.Held || err != nil {
 		t.Errorf("after %d copies: %+v, %v", sent, state, err)
 	}

@@ -86,19 +86,19 @@ func TestOutage_StartAndEndAreLoggedOnce(t *testing.T) {
 	server := redistest.Start(t)
 	var log redistest.Log
 	l := newLimiter(t, server.Client(t), ratelimit.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))})
-	says := func(text string) func() bool {
+	logged := func(text string) func() bool {
 		return func() bool {
 			_, err := l.Allow(t.Context(), "id", ratelimit.PerSecond(1000))
 			return err == nil && strings.Contains(log.String(), text)
 		}
 	}
 	server.Kill(t)
-	redistest.Eventually(t, "the outage is logged", says("Redis unavailable"))
+	redistest.Eventually(t, "the outage is logged", logged("Redis unavailable"))
 	for range 100 {
-		says("")()
+		logged("")()
 	}
 	server.StartAgain(t)
-	redistest.Eventually(t, "the recovery is logged", says("Redis recovered"))
+	redistest.Eventually(t, "the recovery is logged", logged("Redis recovered"))
 	if n := strings.Count(log.String(), "\n"); n != 2 {
 		t.Errorf("%d lines: %s", n, log.String())
 	}

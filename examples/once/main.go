@@ -102,17 +102,17 @@ func run(ctx context.Context, out io.Writer) error {
 		return err
 	}
 	time.Sleep(time.Until(time.Now().Truncate(period).Add(period + period/4))) // so both begin in the same round
-	lines, said := io.Pipe()
+	lines, output := io.Pipe()
 	defer lines.Close()
 	ended := make(chan error)
 	for _, ahead := range []string{"0s", "80ms"} {
 		process := exec.CommandContext(ctx, self)
 		process.Env = append(os.Environ(), aheadVariable+"="+ahead, "REDIS_URL="+url)
-		process.Stdout, process.Stderr = said, os.Stderr
+		process.Stdout, process.Stderr = output, os.Stderr
 		go func() { ended <- process.Run() }()
 	}
 	go func() {
-		said.CloseWithError(errors.Join(<-ended, <-ended))
+		output.CloseWithError(errors.Join(<-ended, <-ended))
 	}()
 	wrote := map[string]int{}
 	scanner := bufio.NewScanner(lines)

@@ -251,7 +251,7 @@ func TestRun_RetriesAndReportsFailedSource(t *testing.T) {
 			to.Report(feed.Progress{Active: true, Findings: []cache.Finding{{What: "of the source"}}})
 			return fmt.Errorf("%w: later", feed.ErrSetup) // the setup worked before, so this is retried
 		case 2, 3:
-			return errors.New("away")
+			return errors.New("down")
 		}
 		<-fixed
 		to.Report(feed.Progress{Active: true, Lag: time.Minute, Findings: []cache.Finding{{What: "of the source"}}})
@@ -261,7 +261,7 @@ func TestRun_RetriesAndReportsFailedSource(t *testing.T) {
 	feed.Keys(f, "t", w.rows, byID)
 	feedtest.Run(t, f)
 	check := func() string { return fmt.Sprint(w.client.Check(t.Context())) }
-	feedtest.Eventually(t, "the problem is known", func() bool { return calls.Load() > 3 && strings.Contains(check(), "does not work: away") })
+	feedtest.Eventually(t, "the problem is known", func() bool { return calls.Load() > 3 && strings.Contains(check(), "does not work: down") })
 	if s := f.Stats(); s.Active || s.Problem == nil {
 		t.Errorf("stats: %+v", s)
 	}

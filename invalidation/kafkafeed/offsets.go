@@ -65,7 +65,7 @@ func (g *gaps) take() offsets {
 // find returns where to start reading newly assigned partitions. A committed offset that is
 // missing, deleted or beyond the end of the log is a gap, and the partition is read from shortly
 // before now.
-func (g *gaps) find(ctx context.Context, admin *kadm.Client, committed map[string]map[int32]kgo.Offset, behind *backlog) (map[string]map[int32]kgo.Offset, error) {
+func (g *gaps) find(ctx context.Context, admin *kadm.Client, committed map[string]map[int32]kgo.Offset, pending *backlog) (map[string]map[int32]kgo.Offset, error) {
 	if len(committed) == 0 { // the requests below would cover all topics
 		return committed, nil
 	}
@@ -92,11 +92,11 @@ func (g *gaps) find(ctx context.Context, admin *kadm.Client, committed map[strin
 			end, _ := ends.Lookup(topic, partition)
 			start, known := first.Lookup(topic, partition)
 			if at := offset.EpochOffset().Offset; at >= 0 && (!known || at >= start.Offset) && at <= end.Offset {
-				behind.setRange(topicPartition{topic, partition}, at, end.Offset)
+				pending.setRange(topicPartition{topic, partition}, at, end.Offset)
 				continue
 			}
 			from, _ := recent.Lookup(topic, partition)
-			behind.setRange(topicPartition{topic, partition}, from.Offset, end.Offset)
+			pending.setRange(topicPartition{topic, partition}, from.Offset, end.Offset)
 			partitions[partition] = kgo.NewOffset().At(from.Offset)
 			g.from.set(topic, partition, kgo.EpochOffset{Epoch: -1, Offset: from.Offset})
 		}

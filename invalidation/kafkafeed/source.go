@@ -49,16 +49,16 @@ func (s *source) Stream(ctx context.Context, to *feed.Sink) error {
 		s.unconfirmed = nil
 	}
 	gaps := new(gaps)
-	behind := &backlog{began: time.Now()}
+	pending := &backlog{began: time.Now()}
 	var admin *kadm.Client
 	made := make(chan bool) // closed once admin is set; callbacks can run before NewClient returns
 	client, err := kgo.NewClient(append([]kgo.Opt{
 		kgo.ConsumerGroup(to.Group(s.group)), kgo.ConsumeTopics(s.topics...), kgo.DisableAutoCommit(), kgo.ConsumeResetOffset(kgo.NoResetOffset()),
 		kgo.AdjustFetchOffsetsFn(func(ctx context.Context, committed map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
 			<-made
-			return gaps.find(ctx, admin, committed, behind)
+			return gaps.find(ctx, admin, committed, pending)
 		}),
-		kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, partitions map[string][]int32) { behind.assigned(partitions) }),
+		kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, partitions map[string][]int32) { pending.assigned(partitions) }),
 	}, s.options...)...)
 	if err != nil {
 		return err
@@ -92,8 +92,8 @@ func (s *source) Stream(ctx context.Context, to *feed.Sink) error {
 		if err := s.invalidate(ctx, client, gaps.take(), records, batch); err != nil {
 			return err
 		}
-		behind.done(records)
-		to.Report(feed.Progress{Active: true, CaughtUp: behind.caughtUp() && !gaps.any(), Lag: lag, Findings: append(decoder.findings(), missing...)})
+		pending.done(records)
+		to.Report(feed.Progress{Active: true, CaughtUp: pending.caughtUp() && !gaps.any(), Lag: lag, Findings: append(decoder.findings(), missing...)})
 	}
 }
 

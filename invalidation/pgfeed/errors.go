@@ -52,7 +52,7 @@ func explain(err error) error {
 			return setupError("%w: %s", err, poolerAdvice)
 		}
 	case tooManySlots:
-		return setupError("%w: raise max_replication_slots, or drop slots that nobody reads (SELECT * FROM pg_replication_slots)", err)
+		return setupError("%w: raise max_replication_slots, or drop unused slots (SELECT * FROM pg_replication_slots)", err)
 	case tooManyConnections: // may be temporary
 		return fmt.Errorf("%w: raise max_wal_senders or max_connections if this persists", err)
 	case wrongPassword, wrongLogin, noDatabase, undefinedObject, invalidParameter:

@@ -190,7 +190,7 @@ func (w *world) inject(t testing.TB, times, answers int) (seen map[string]int) {
 				time.Sleep(time.Second) // so that most reads happen without a fault
 			}
 			if w.topology.cluster {
-				time.Sleep(found)
+				time.Sleep(detection)
 			}
 		}
 		done = seen[names[0]] >= times && w.check.answers.Load() >= int64(answers) && !time.Now().Before(end)

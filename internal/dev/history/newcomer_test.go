@@ -52,7 +52,7 @@ func (w *world) leave(in *local, key string) {
 		defer close(closed)
 		_ = in.client.Close() // fails if a fault left a delete unconfirmed
 	}()
-	said := false
+	sawClosed := false
 	for ended := false; !ended; time.Sleep(time.Millisecond) {
 		select {
 		case <-closed:
@@ -61,8 +61,8 @@ func (w *world) leave(in *local, key string) {
 		default:
 		}
 		if v, err := in.rows.Get(ctx, key); errors.Is(err, cache.ErrClosed) {
-			said = true
-		} else if said {
+			sawClosed = true
+		} else if sawClosed {
 			w.check.t.Errorf("%s was closed, and answered %q, %v", in.label, v, err)
 			return
 		}

@@ -315,13 +315,13 @@ func TestServer_SkipsPortsInUse(t *testing.T) {
 
 func TestServer_ExitsWithTestProcess(t *testing.T) {
 	out, _ := runChild(t, "dies")
-	said := regexp.MustCompile(`address=(\S+) dir=(\S+)`).FindStringSubmatch(out)
-	if said == nil {
+	match := regexp.MustCompile(`address=(\S+) dir=(\S+)`).FindStringSubmatch(out)
+	if match == nil {
 		t.Fatalf("no server started:\n%s", out)
 	}
-	redistest.Eventually(t, "the end of the orphan", func() bool { return refuses(said[1]) })
+	redistest.Eventually(t, "the end of the orphan", func() bool { return refuses(match[1]) })
 	redistest.Eventually(t, "the end of its folder", func() bool {
-		_, err := os.Stat(said[2])
+		_, err := os.Stat(match[2])
 		return errors.Is(err, fs.ErrNotExist)
 	})
 }

@@ -135,15 +135,15 @@ func (f fleet) load(j job) (m result, err error) {
 type spent struct{ cpu, out float64 }
 
 func spentBy(rdb *redis.Client) (s spent, err error) {
-	said := rdb.InfoMap(context.Background(), "cpu", "stats")
+	info := rdb.InfoMap(context.Background(), "cpu", "stats")
 	number := func(section, name string) (n float64) {
-		n, failed := strconv.ParseFloat(said.Item(section, name), 64)
+		n, failed := strconv.ParseFloat(info.Item(section, name), 64)
 		err = errors.Join(err, failed)
 		return n
 	}
 	s.cpu = number("CPU", "used_cpu_user_main_thread") + number("CPU", "used_cpu_sys_main_thread")
 	s.out = number("Stats", "total_net_output_bytes")
-	return s, errors.Join(said.Err(), err)
+	return s, errors.Join(info.Err(), err)
 }
 
 // invalidate waits for each invalidation to be confirmed, and at the end for every bus to catch up.
