@@ -3,63 +3,21 @@ package cache
 import (
 	"context"
 	"errors"
-	"fmt"
-	"reflect"
-	"slices"
-	"strings"
-	"sync"
-	"sync/atomic"
-	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/engine"
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/local"
-	"github.com/go-nearside/nearside/cache/internal/pending"
-	"github.com/go-nearside/nearside/cache/internal/store"
-	"github.com/go-nearside/nearside/cache/internal/validity"
-	"github.com/go-nearside/nearside/internal/codec"
 	"github.com/go-nearside/nearside/internal/option"
-	"github.com/go-nearside/nearside/invalidation"
 )
 
 // Cache is a typed two-tier cache in front of a loader. It is safe for concurrent use.
 type Cache[K comparable, V any] struct {
-	client *Client
-	name   string
-	policy Policy
-	hooks  Hooks[K, V]
-	loader Loader[K, V]
-
-	keys        *keys.Encoder[K]
-	codec       Codec[V]
-	compressor  store.Compressor
-	local       *local.Tier[K, V] // nil if it is off
-	redis       *store.Tier
-	misses      misses
-	flights     *flights[K, V]
-	flightPool  sync.Pool // of *flight[K, V]
-	waiters     waiters
-	pending     *pending.Queue
-	validity    *validity.Scope
-	churn       tagChurn
-	sizes       *local.Sizes
-	refreshes   *refreshes // nil if they are off
-	stats       counters
-	times       times
-	loadTime    movingAverage // of successful loads
-	abandoned   atomic.Bool   // the callers of the last load left before it ended
-	hedges      bool          // Policy.LeaseWait has its default
-	retryAfter  time.Duration // Policy.RetryAfter, limited by the LocalTTL that was configured
-	isIndex     bool          // it holds the entries of an Index; set before use
-	notFound    notFoundRules[K, V]
-	codecHealth codecHealth[V]
-	warned      atomic.Int64 // when a codec or hook failure was last logged
-	warnedTx    atomic.Bool  // about a load that stalls inside InTx
-
-	unsubscribe func() // from the bus; nil if there is none
-	closed      atomic.Bool
-	closing     sync.Once // of Close
-	closeErr    error     // of Close, written in closing
-	emptied     sync.Once // of close
+	// Code that depends on V is compiled once per value type of the application, so Cache only converts values.
+	// keyed has what depends on K alone, and core the rest.
+	keyed  keyed[K]
+	core   *core
+	loader engine.Loader // nil if there is none
+	clone  func(V) V     // Hooks.Clone
 }
 
 // New creates a cache. The name is part of its Redis keys: it must be unique within the client, and
@@ -69,145 +27,30 @@ type Cache[K comparable, V any] struct {
 // The loader may be nil, as in New[string, User](client, "user", nil, policy). Values then come
 // from Set, Update and Fetch. On a miss, Get returns ErrNotCached and GetMany omits the key.
 func New[K comparable, V any](client *Client, name string, loader Loader[K, V], policy Policy, hooks ...Hooks[K, V]) (*Cache[K, V], error) {
-	name = strings.Clone(name)
 	c, err := build(client, name, loader, policy, hooks...)
 	if err != nil {
 		return nil, wrap("%w", err)
 	}
-	if c.hooks.Tags != nil {
-		client.tags.Use()
-	}
-	if err := client.register(name, c); err != nil {
-		c.close()
+	if err := client.register(c.core); err != nil {
 		return nil, err
 	}
 	return c, nil
 }
-
-// build makes a cache that the client does not know yet.
-func build[K comparable, V any](client *Client, name string, loader Loader[K, V], policy Policy, hooks ...Hooks[K, V]) (*Cache[K, V], error) {
-	switch {
-	case client == nil:
-		return nil, option.Refuse("the client", "nil", "must be a client returned by cache.Open or cache.OpenLocal")
-	case name == "":
-		return nil, option.Refuse("the name", `""`, "each cache needs a unique name")
-	case len(name) > maxNameBytes:
-		return nil, option.Refuse("the name", fmt.Sprintf("%d bytes long", len(name)), fmt.Sprintf("must be at most %d bytes", maxNameBytes))
-	case len(hooks) > 1:
-		return nil, option.Refuse("hooks", fmt.Sprintf("%d values", len(hooks)), "pass at most one Hooks")
-	}
-	hedges := policy.LeaseWait == 0
-	policy, err := policy.withDefaults()
-	if err != nil {
-		return nil, err
-	}
-	retryAfter := min(policy.RetryAfter, max(0, policy.LocalTTL))
-	if client.Local() {
-		policy.LocalTTL = policy.TTL // the local tier stands in for Redis too
-	}
-	c := &Cache[K, V]{hedges: hedges, retryAfter: retryAfter, client: client, name: name, policy: policy, loader: loader, flights: new(flights[K, V]), sizes: local.NewSizes[K, V]()}
-	if len(hooks) == 1 {
-		c.hooks = hooks[0]
-	}
-	if c.keys, err = keys.New(client.config.Namespace, name, c.hooks.Key); err != nil {
-		return nil, err
-	}
-	if c.codec = c.hooks.Codec; c.codec == nil {
-		c.codec = codec.Default[V]()
-		c.codecHealth.unsupported = codec.UnsupportedByJSON(reflect.TypeFor[V]())
-	}
-	for _, path := range c.hooks.Transient {
-		if path == "" {
-			return nil, option.Refuse("a path in Hooks.Transient", `""`, `must be a path as it is logged, such as ".Spec.Limit"`)
-		}
-		c.codecHealth.losses.Ignored = append(c.codecHealth.losses.Ignored, strings.Clone(path))
-	}
-	shape := store.ShapeNameOf(reflect.TypeFor[V]())
-	if named, ok := c.codec.(*codec.Named[V]); ok {
-		if named.Err != nil {
-			return nil, named.Err
-		}
-		shape += "/" + named.Name
-	}
-	c.notFound.hook, c.notFound.log = c.hooks.NotFound, client.log.With("cache", name)
-	c.compressor = store.NewCompressor(policy.CompressAbove, policy.MaxValueBytes)
-	var tags *validity.Tags
-	if c.hooks.Tags != nil {
-		tags = client.tags
-	}
-	c.validity = validity.NewScope(client.link, client.generations, tags, max(0, policy.LocalTTL)/10)
-	mayBeStored := max(policy.TTL, policy.NegativeTTL) + max(0, policy.StaleTTL) + policy.LoadTimeout + client.config.WriteBudget
-	c.pending = pending.New(client.delivery, validity.KeyTarget{Scope: c.validity, EvictKey: c.evictEncoded}, name, mayBeStored)
-	c.pending.OnlyCopy = loader == nil
-	if policy.RefreshAfter != Off {
-		c.refreshes = &refreshes{after: policy.RefreshAfter, pause: policy.RetryAfter}
-	}
-	c.redis = store.New(client.link, &c.validity.Epochs, store.Settings{
-		Name: name, Layout: c.keys.Layout, ShapeName: shape, Schema: policy.Schema, Tagged: c.hooks.Tags != nil, OnlyCopies: loader == nil,
-		LeaseTTL: policy.LeaseTTL, RefreshAfter: policy.RefreshAfter, ReplicaLag: policy.ReplicaLag,
-		WakesByLeases: policy.LeaseWait != Off && client.bus != nil,
-	})
-	c.validity.Epochs.Redis = c.redis
-	c.times = newTimes(client.telemetry)
-	if policy.LocalTTL != Off {
-		entries := policy.LocalEntries
-		if c.hooks.Cost == nil { // tables for more entries than can fit would waste memory
-			entries = min(entries, max(1, policy.LocalBytes/local.MinEntryBytes))
-		}
-		c.local = local.New[K, V](entries, policy.LocalBytes, client.clock, c.validity.Stamps)
-		if client.Local() {
-			c.local.HoldOnlyCopies()
-		}
-	}
-	return c, nil
-}
-
-const maxNameBytes = 200
 
 // MaxKeyBytes is the maximum length of an encoded key.
 const MaxKeyBytes = keys.MaxBytes
 
-// listener handles the bus messages for this cache. Gaps are handled by the client.
-func (c *Cache[K, V]) listener() invalidation.Handler {
-	return invalidation.Handler{
-		Inline: true, // what this process has heard holds for each Get that begins after it
-		Keys: func(encoded []string) {
-			for _, key := range encoded {
-				c.evictEncoded(key)
-				c.waiters.wake(key)
-			}
-			c.stats.received.Add(uint64(len(encoded)))
-		},
-		Wake: func(encoded []string) {
-			for _, key := range encoded {
-				c.waiters.wake(key)
-			}
-		},
-		All: c.validity.Epochs.Invalidate,
-	}
-}
-
-func (c *Cache[K, V]) queue() *pending.Queue    { return c.pending }
-func (c *Cache[K, V]) epochs() *validity.Epochs { return &c.validity.Epochs }
-
-// close ends the local tier.
-func (c *Cache[K, V]) close() {
-	if c.local != nil {
-		c.emptied.Do(c.local.Close)
-	}
-}
-
-// subscribed takes what ends the cache's subscription to the bus.
-func (c *Cache[K, V]) subscribed(stop func()) { c.unsubscribe = stop }
-
 // Name returns the cache's name.
-func (c *Cache[K, V]) Name() string { return c.name }
+func (c *Cache[K, V]) Name() string { return c.core.Name }
 
 // Client returns the client that the cache belongs to.
-func (c *Cache[K, V]) Client() *Client { return c.client }
+func (c *Cache[K, V]) Client() *Client { return c.core.client }
 
 // Policy returns the policy with its defaults filled in.
-func (c *Cache[K, V]) Policy() Policy { return c.policy }
+func (c *Cache[K, V]) Policy() Policy { return c.core.policy }
+
+// Stats returns the counters of the cache.
+func (c *Cache[K, V]) Stats() Stats { return c.core.stats() }
 
 // Get returns the value for a key from the local tier, Redis or the loader.
 //
@@ -215,31 +58,25 @@ func (c *Cache[K, V]) Policy() Policy { return c.policy }
 // the loader's error. A Redis failure is not an error unless Policy.Fallback makes it ErrUnavailable.
 // Get can also return ErrOverloaded, ErrBadKey, ErrClosed and *PanicError.
 func (c *Cache[K, V]) Get(ctx context.Context, key K) (V, error) {
-	if e := c.fromLocal(ctx, key, nil); e != nil {
-		if c.hooks.Clone == nil && !e.Negative {
-			return e.Value, nil // avoids the copy that deliver makes
-		}
-		return c.deliver(ctx, e.Value, absence(e.Negative))
-	}
-	a := c.get(ctx, "get", key, c.loader)
-	return c.deliver(ctx, a.value, a.err)
+	return c.get(ctx, "get", key, c.loader)
 }
 
 // GetResult is like Get but also reports the source and age of the value, even with ErrNotFound.
 func (c *Cache[K, V]) GetResult(ctx context.Context, key K) (Result[V], error) {
-	var a answer[V]
-	if e := c.fromLocal(ctx, key, nil); e != nil {
-		a = localAnswer(e)
-	} else {
-		a = c.get(ctx, "get", key, c.loader)
+	a := c.keyed.answer(ctx, "get", key, c.loader)
+	v, err := c.deliver(ctx, a.Row, a.Err)
+	return Result[V]{Value: v, Tier: Tier(a.Tier), Age: c.core.age(a.Loaded), Why: Why(a.Why), Stale: a.Stale}, err
+}
+
+// GetCached returns a value from the local tier or Redis. It never starts a load or refresh, and
+// never waits for one. It returns ErrNotCached if there is no fresh entry, if Redis is unavailable,
+// and under [Bypass].
+func (c *Cache[K, V]) GetCached(ctx context.Context, key K) (V, error) {
+	v, err := c.get(ctx, "get cached", key, nil)
+	if errors.Is(err, ErrUnavailable) {
+		err = ErrNotCached
 	}
-	r := Result[V]{Tier: a.tier, Why: a.why, Stale: a.stale}
-	if a.loaded != 0 {
-		r.Age = time.Duration(max(0, c.client.clock.Now()-a.loaded))
-	}
-	var err error
-	r.Value, err = c.deliver(ctx, a.value, a.err)
-	return r, err
+	return v, err
 }
 
 // Fetch is Get with a loader for this call, which helps when migrating existing code. The result is
@@ -253,14 +90,35 @@ func (c *Cache[K, V]) GetResult(ctx context.Context, key K) (Result[V], error) {
 // first.
 func (c *Cache[K, V]) Fetch(ctx context.Context, key K, load func(context.Context) (V, error)) (V, error) {
 	if load == nil {
-		var zero V
-		return zero, opError("fetch", c.name, key, option.Refuse("the loader", "nil", "must be a function that loads the row"))
+		return c.deliver(ctx, nil, opError("fetch", c.core.Name, key, option.Refuse("the loader", "nil", "must be a function that loads the row")))
 	}
-	if e := c.fromLocal(ctx, key, load); e != nil {
-		return c.deliver(ctx, e.Value, absence(e.Negative))
+	return c.get(ctx, "fetch", key, fetchLoader[K, V](load))
+}
+
+func (c *Cache[K, V]) get(ctx context.Context, op string, key K, loader engine.Loader) (V, error) {
+	row := c.keyed.hit(ctx, key, loader)
+	if row == nil {
+		a := c.keyed.read(ctx, op, key, engine.Plan{Loader: loader})
+		return c.deliver(ctx, a.Row, a.Err)
 	}
-	a := c.get(ctx, "fetch", key, fetchLoader[K](load))
-	return c.deliver(ctx, a.value, a.err)
+	if c.clone == nil && !row.Negative {
+		return *local.ValueOf[K, V](row), nil // avoids copying the value again
+	}
+	return c.deliver(ctx, row, engine.Absence(row))
+}
+
+// deliver returns the value of a row, or an error, to the caller with ctx.
+func (c *Cache[K, V]) deliver(ctx context.Context, row *engine.Row, err error) (v V, _ error) {
+	switch {
+	case err == ErrNotFound:
+		engine.SetNestedNotFound(ctx, true)
+	case err != nil:
+	case c.clone != nil:
+		v = c.clone(*local.ValueOf[K, V](row))
+	default:
+		v = *local.ValueOf[K, V](row)
+	}
+	return v, err
 }
 
 // GetMany returns the values for keys. Missing rows are omitted from the map, and duplicate keys are
@@ -270,38 +128,13 @@ func (c *Cache[K, V]) Fetch(ctx context.Context, key K, load func(context.Contex
 // Redis round trip per 500 keys and one loader call per 5,000.
 func (c *Cache[K, V]) GetMany(ctx context.Context, keys []K) (map[K]V, error) {
 	values := make(map[K]V, len(keys))
-	failed := map[K]error{}
-	if len(keys) > maxBatch {
-		keys = distinct(keys)
-	}
-	var before *loadGroup
-	for part := range slices.Chunk(keys, maxBatch) {
-		if bypasses(ctx) {
-			c.getManyBypassed(ctx, part, values, failed)
-			continue
+	return values, c.keyed.readMany(ctx, keys, c.loader, func(key K, row *engine.Row) {
+		if c.clone == nil {
+			values[key] = *local.ValueOf[K, V](row)
+		} else {
+			values[key] = c.clone(*local.ValueOf[K, V](row))
 		}
-		before = c.getPart(ctx, part, before, values, failed)
-	}
-	return values, c.batchError("get many", failed)
-}
-
-// usable reports whether a call that needs more than the local tier may go on.
-func (c *Cache[K, V]) usable(ctx context.Context) error {
-	if c.ended() {
-		return ErrClosed
-	}
-	return ctx.Err()
-}
-
-// deliver prepares a result for the caller with ctx.
-func (c *Cache[K, V]) deliver(ctx context.Context, v V, err error) (V, error) {
-	switch {
-	case err == ErrNotFound:
-		setNestedNotFound(ctx, true)
-	case err == nil && c.hooks.Clone != nil:
-		return c.hooks.Clone(v), nil
-	}
-	return v, err
+	})
 }
 
 // Update is a write-through update. It calls write, which commits a value to the source and returns
@@ -320,16 +153,20 @@ func (c *Cache[K, V]) deliver(ctx context.Context, v V, err error) (V, error) {
 //
 // Under [Bypass], Update invalidates the key instead of storing the value.
 func (c *Cache[K, V]) Update(ctx context.Context, key K, write func(context.Context) (V, error)) (V, error) {
-	var zero V
+	var v V
 	if write == nil {
-		return zero, opError("update", c.name, key, option.Refuse("write", "nil", "must be a function that commits and returns the value"))
+		return v, opError("update", c.core.Name, key, option.Refuse("write", "nil", "must be a function that commits and returns the value"))
 	}
-	v, err := c.write(ctx, key, write)
-	if err == nil || errors.Is(err, ErrUnpublished) {
-		v, _ = c.deliver(ctx, v, nil) // the local tier may hold it
+	source := newRow(c.keyed.keys.Clone(key), v)
+	row, err := c.core.Update(ctx, source, func(ctx context.Context) (err error) {
+		*local.ValueOf[K, V](source), err = write(ctx)
+		return err
+	})
+	if row != nil {
+		v, _ = c.deliver(ctx, row, nil)
 	}
 	if err != nil {
-		return v, opError("update", c.name, key, err)
+		return v, opError("update", c.core.Name, key, err)
 	}
 	return v, nil
 }
@@ -345,8 +182,8 @@ func (c *Cache[K, V]) Update(ctx context.Context, key K, write func(context.Cont
 //
 // Under [Bypass], Set invalidates the key instead of storing the value.
 func (c *Cache[K, V]) Set(ctx context.Context, key K, value V) error {
-	if err := c.set(ctx, map[K]V{key: value})[key]; err != nil {
-		return opError("set", c.name, key, err)
+	if err := c.core.Set(ctx, []*engine.Row{newRow(c.keyed.keys.Clone(key), value)})[0]; err != nil {
+		return opError("set", c.core.Name, key, err)
 	}
 	return nil
 }
@@ -354,5 +191,52 @@ func (c *Cache[K, V]) Set(ctx context.Context, key K, value V) error {
 // SetMany is a pipelined Set. If some keys fail, the error wraps a *KeyErrors[K] and the rest are
 // stored.
 func (c *Cache[K, V]) SetMany(ctx context.Context, values map[K]V) error {
-	return c.batchError("set many", c.set(ctx, values))
+	rows := make([]*engine.Row, 0, len(values))
+	for key, value := range values {
+		rows = append(rows, newRow(c.keyed.keys.Clone(key), value))
+	}
+	return c.keyed.setMany(ctx, rows)
 }
+
+// Invalidate removes keys from Redis and from the local tiers of all processes. Call it after the
+// commit, even one that returned an error, because it may have been applied. Other processes are
+// usually notified within milliseconds; the package documentation has the exact guarantees.
+//
+// If some keys fail, the error wraps a *KeyErrors[K] and the other keys are invalidated.
+//
+//   - ErrUnconfirmed: Redis did not confirm the delete. It is retried in the background.
+//   - ErrUnpublished: Redis deleted the key but could not notify other processes.
+//   - ErrBadKey: the key cannot be encoded, so nothing is stored for it.
+//   - ErrClosed: nothing was deleted.
+//
+// If ctx is canceled, the remaining keys count as unconfirmed and their deletion continues. After a
+// commit, pass context.WithoutCancel(ctx), and do not fail the request because of an error from
+// Invalidate. A call waits for at most one WriteBudget per 500 keys.
+func (c *Cache[K, V]) Invalidate(ctx context.Context, keys ...K) error {
+	return c.keyed.invalidate(ctx, keys)
+}
+
+// InvalidateAll invalidates every key of this cache in all processes, with one command regardless of
+// the number of keys. Old entries stay in Redis until they are replaced or expire, and reloads are
+// limited by Config.MaxLoads.
+//
+// Errors and cancellation behave as for Invalidate. After ErrUnconfirmed, this process bypasses Redis
+// for the whole cache until a retry succeeds. If Redis is out of memory, no process can use it for
+// this cache until it has room again.
+func (c *Cache[K, V]) InvalidateAll(ctx context.Context) error { return c.core.invalidateAll(ctx) }
+
+// InvalidateText invalidates a key given in its encoded form; see [Untyped].
+func (c *Cache[K, V]) InvalidateText(ctx context.Context, key string) error {
+	return c.core.invalidateText(ctx, key)
+}
+
+// Look reports the state of an encoded key (see [Untyped]) in each tier without changing it.
+func (c *Cache[K, V]) Look(ctx context.Context, key string) KeyState { return c.core.look(ctx, key) }
+
+// Close shuts down this cache and frees its memory and its name, for example when a tenant leaves.
+// Later calls return ErrClosed. Its Redis entries remain until they expire.
+//
+// Unconfirmed deletes are retried for one second. The error wraps ErrUnconfirmed if any were lost.
+func (c *Cache[K, V]) Close() error { return c.core.close() }
+
+func (c *Cache[K, V]) untyped() {}

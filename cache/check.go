@@ -10,8 +10,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/redis/go-redis/v9"
-
+	"github.com/go-nearside/nearside/cache/internal/engine"
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/internal/guard"
 	"github.com/go-nearside/nearside/internal/retry"
@@ -42,7 +41,7 @@ func (f Finding) String() string { return fmt.Sprintf("%s: %s: %s", f.What, f.Wh
 // Redis timeouts plus three heartbeats, or until ctx is done. An empty result means that no problem
 // was found. Warnings are also logged once after Open.
 func (c *Client) Check(ctx context.Context) []Finding {
-	if c.closed.Load() {
+	if c.rt.Closed.Load() {
 		return []Finding{{SeverityError, "the client is closed", "every call returns ErrClosed", "open a new client"}}
 	}
 	var found []Finding
@@ -60,7 +59,7 @@ func (c *Client) Check(ctx context.Context) []Finding {
 	return found
 }
 
-// check is what AddCheck has added.
+// check is a function registered with AddCheck.
 type check struct {
 	look func(context.Context) []Finding
 }
@@ -79,7 +78,7 @@ func (c *Client) AddCheck(look func(ctx context.Context) []Finding) (remove func
 	}
 }
 
-// checkOthers looks for what AddCheck was given.
+// checkOthers runs the checks registered with AddCheck.
 func (c *Client) checkOthers(ctx context.Context) (found []Finding) {
 	c.mu.Lock()
 	checks := c.checks
@@ -102,8 +101,8 @@ func (c *Client) checkRedis(ctx context.Context) []Finding {
 	if c.bus != nil {
 		channel = c.bus.PrepareWake("").Channel + ":probe"
 	}
-	report, _ := transport.Probe(ctx, c.read.Do, keys.NewLayout(c.config.Namespace, keys.CanaryName).Prefix, channel) // checkEntry reports a failure
-	if slices.Contains(report.Restrictions, transport.NoScriptTime) {                                                 // it would make every other check fail
+	report, _ := transport.Probe(ctx, c.redis.Read.Do, keys.NewLayout(c.config.Namespace, keys.CanaryName).Prefix, channel) // checkEntry reports a failure
+	if slices.Contains(report.Restrictions, transport.NoScriptTime) {                                                       // it would make every other check fail
 		return []Finding{findingOf(transport.NoScriptTime)}
 	}
 	found := c.checkEntry(ctx)
@@ -113,10 +112,30 @@ func (c *Client) checkRedis(ctx context.Context) []Finding {
 	for _, r := range report.Restrictions {
 		found = append(found, findingOf(r))
 	}
-	if report.Servers > 1 && c.link.Single {
+	if report.Servers > 1 && c.redis.Topology.SingleAddress {
 		found = append(found, findingOf(transport.Sharded))
 	}
 	return slices.Concat(found, c.checkBus(ctx), c.checkServer(ctx), c.checkClient(), c.checkDistance())
+}
+
+// reportFailureFor is how long Check reports a value that could not be encoded.
+const reportFailureFor = 10 * time.Minute
+
+// findings returns the problems that a cache's codec has with its values.
+func (c *core) findings() (found []Finding) {
+	warn := func(what, why, do string) {
+		found = append(found, Finding{SeverityWarning, fmt.Sprintf("cache %q %s", c.Name, what), why, do})
+	}
+	for _, path := range c.Losses.Paths() {
+		warn(fmt.Sprintf("loses %s of %v in its codec", path, c.valueType), "callers receive incomplete values, and saving one can erase data", engine.LossRemedy)
+	}
+	const why, do = "every read of such a value calls the loader", "set Hooks.Codec to a codec that supports the type, such as proto.Marshal for protobuf"
+	if c.unsupported != "" {
+		warn(fmt.Sprintf("cannot store %s of %v as JSON", c.unsupported, c.valueType), why, do)
+	} else if f := c.CodecFailure.Load(); f != nil && time.Since(f.At) < reportFailureFor {
+		warn(fmt.Sprintf("cannot store a value of type %v: %v", c.valueType, f.Err), why, do)
+	}
+	return found
 }
 
 func findingOf(r transport.Restriction) Finding {
@@ -126,7 +145,7 @@ func findingOf(r transport.Restriction) Finding {
 	return Finding{SeverityWarning, r.What, r.Effect, r.Remedy}
 }
 
-// newCanary makes the cache that Check writes to.
+// newCanary returns the unregistered cache that Check writes to.
 func (c *Client) newCanary() (*Cache[string, string], error) {
 	absent := func(context.Context, string) (string, error) { return "", ErrNotFound }
 	return build(c, keys.CanaryName, Single(absent), Policy{
@@ -134,7 +153,7 @@ func (c *Client) newCanary() (*Cache[string, string], error) {
 	})
 }
 
-// checkEntry sets an entry, reads it and deletes it, as a cache does.
+// checkEntry sets, reads and deletes an entry through a cache.
 func (c *Client) checkEntry(ctx context.Context) []Finding {
 	canary, err := c.canary()
 	if err != nil {
@@ -160,20 +179,20 @@ func (c *Client) checkEntry(ctx context.Context) []Finding {
 	return []Finding{{SeverityError, fmt.Sprintf("%s: %v", what, err), "reads fall back to the loaders", do}}
 }
 
-// checkTags sees whether what tags have dropped can be known, if there are caches that have tags.
+// checkTags checks that tag invalidations can be read, if any cache has tags.
 func (c *Client) checkTags(ctx context.Context) []Finding {
-	if c.tags.Poll(ctx) {
+	if c.rt.Tags.Poll(ctx) {
 		return nil
 	}
 	return []Finding{{SeverityError, "tag invalidations cannot be read from Redis", "tagged caches bypass Redis", "check that Redis is reachable; if it is, " + transport.Denied.Remedy("cache")}}
 }
 
-// checkBus waits for the bus to hear.
+// checkBus waits for the bus to be live.
 func (c *Client) checkBus(ctx context.Context) []Finding {
 	if c.bus == nil {
 		var found []Finding
 		for _, cache := range c.members() {
-			if name, ttl := cache.Name(), cache.Policy().LocalTTL; ttl > 10*time.Second {
+			if name, ttl := cache.Name, cache.policy.LocalTTL; ttl > 10*time.Second {
 				found = append(found, Finding{
 					SeverityWarning, fmt.Sprintf("cache %q has a LocalTTL of %v, but the invalidation bus is disabled", name, ttl),
 					"other processes serve invalidated values for that long", "set Config.Heartbeat, or a short Policy.LocalTTL",
@@ -183,7 +202,7 @@ func (c *Client) checkBus(ctx context.Context) []Finding {
 		return found
 	}
 	for end := time.Now().Add(3 * c.config.Heartbeat); !c.bus.Live() && time.Now().Before(end); {
-		if !retry.Sleep(ctx.Done(), min(c.config.Heartbeat, lastPause)) {
+		if !retry.Sleep(ctx.Done(), min(c.config.Heartbeat, minPause)) {
 			break
 		}
 	}
@@ -199,7 +218,7 @@ func (c *Client) checkBus(ctx context.Context) []Finding {
 	}}
 }
 
-// checkServer reads what Redis says of itself. What it does not say is not checked.
+// checkServer checks the fields of INFO that the server provides.
 func (c *Client) checkServer(ctx context.Context) (found []Finding) {
 	info := c.askText(ctx, "info")
 	if transport.IsTooOld(info) {
@@ -222,7 +241,7 @@ func (c *Client) checkServer(ctx context.Context) (found []Finding) {
 			})
 		}
 	}
-	if m := c.clock.Reading(); m.Known {
+	if m := c.rt.Clock.Reading(); m.Known {
 		if off := time.Until(time.UnixMicro(m.Earliest)).Abs(); off > 10*time.Second {
 			found = append(found, Finding{
 				SeverityWarning, fmt.Sprintf("the Redis clock and the local clock differ by %v", off.Round(time.Second)),
@@ -233,9 +252,9 @@ func (c *Client) checkServer(ctx context.Context) (found []Finding) {
 	return found
 }
 
-// checkDistance compares the way to Redis with the budget of a read.
+// checkDistance compares the round-trip time with the read timeout.
 func (c *Client) checkDistance() []Finding {
-	if trip := c.read.Distance(); trip >= c.config.ReadBudget*4/5 {
+	if trip := c.redis.Read.Distance(); trip >= c.config.ReadBudget*4/5 {
 		return []Finding{c.tooFar(trip)}
 	}
 	return nil
@@ -248,9 +267,9 @@ func (c *Client) tooFar(trip time.Duration) Finding {
 	}
 }
 
-// checkLoads finds a source at its limit.
+// checkLoads reports loads that are waiting for a slot.
 func (c *Client) checkLoads() []Finding {
-	running, waiting := c.limiter.Running(), c.limiter.Waiting()
+	running, waiting := c.rt.Limiter.Running(), c.rt.Limiter.Waiting()
 	if waiting == 0 {
 		return nil
 	}
@@ -260,10 +279,10 @@ func (c *Client) checkLoads() []Finding {
 	}}
 }
 
-// checkClient looks at the options of the Redis client.
+// checkClient checks the options of the Redis client.
 func (c *Client) checkClient() (found []Finding) {
-	cluster, ok := c.rdb.(*redis.ClusterClient)
-	if !ok {
+	cluster := c.redis.Topology.Cluster()
+	if cluster == nil {
 		return nil // the options of a *redis.Client that matter are set on our clone of it
 	}
 	o := cluster.Options()
@@ -282,40 +301,25 @@ func (c *Client) checkClient() (found []Finding) {
 	return found
 }
 
-// askText returns the text that a command gives, and nothing if Redis does not give it.
+// askText returns the reply to a command, or "" if it fails.
 func (c *Client) askText(ctx context.Context, args ...any) string {
 	command := transport.NewCommand(ctx, args...)
-	if c.read.Do(ctx, command) != nil {
+	if c.redis.Read.Do(ctx, command) != nil {
 		return ""
 	}
 	text, _ := command.Text()
 	return text
 }
 
-// inspect learns the server's time, and warns of settings of Redis and its client that break
-// promises.
+// inspect reads the server's time, and logs settings of Redis and its client that endanger the guarantees.
 func (c *Client) inspect() {
 	found := c.checkClient()
 	defer func() {
 		for _, f := range found {
-			c.log.Warn("nearside: " + f.String())
+			c.rt.Log.Warn("nearside: " + f.String())
 		}
 	}()
-	if c.readServerTime(context.Background()) == nil {
+	if c.redis.ReadTime(context.Background()) == nil {
 		found = append(found, c.checkServer(context.Background())...)
 	}
-}
-
-// readServerTime updates the estimate of the server's clock.
-func (c *Client) readServerTime(ctx context.Context) error {
-	now, sent := transport.NewCommand(ctx, "time"), c.clock.Now()
-	if err := c.read.Do(ctx, now); err != nil {
-		c.countError(err, "time")
-		return err
-	}
-	parts, err := now.Int64Slice()
-	if len(parts) == 2 {
-		c.clock.Observe(parts[0]*1e6+parts[1], sent, c.clock.Now())
-	}
-	return err
 }

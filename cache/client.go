@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"log/slog"
 	"maps"
 	"slices"
 	"sync"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/go-nearside/nearside/cache/internal/engine"
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/loadlimit"
 	"github.com/go-nearside/nearside/cache/internal/local"
@@ -32,54 +32,25 @@ import (
 type Client struct {
 	rdb    redis.UniversalClient
 	config Config
-	log    *slog.Logger
+	rt     *engine.Runtime
+	redis  *store.Redis      // nil under OpenLocal
+	bus    *invalidation.Bus // nil if it is off
 
-	read, write *transport.Client
-	limiter     *loadlimit.Limiter
-	errors      [transport.NumClasses]atomic.Uint64
-	warned      sync.Map                               // what was warned of once
-	canary      func() (*Cache[string, string], error) // made once
-	cuts        droppedConnections
+	errors    [transport.NumClasses]atomic.Uint64
+	warned    sync.Map // the subjects of one-time warnings
+	dropped   droppedConnections
+	canary    func() (*Cache[string, string], error)
+	unobserve func() error // unregisters the metrics
 
-	telemetry *telemetry.Scope
-	unobserve func() error // ends the reading of counters
-
-	link        *store.Link       // of the caches to Redis
-	bus         *invalidation.Bus // nil if it is off
-	clock       *servertime.Clock
-	generations *local.Generations
-	tags        *validity.Tags
-	delivery    *pending.Runtime
-
-	starting   atomic.Bool // until subscribed is closed; see startup.go
-	subscribed chan struct{}
-
-	closed  atomic.Bool
-	closing chan struct{} // closed when Close begins
-	work    *group.Pool   // flights, fills, writes
-	deletes group.Group   // outlives work, so that a write under way can still delete
-	loaders *group.Pool   // calls of loaders
-	retries group.Group   // what tries again what Redis did not confirm
-	ticking group.Group   // the clock
+	deletes group.Group // outlives rt.Work, so that a write in flight can still delete
+	retries group.Group // of commands that Redis did not confirm
+	ticking group.Group // the clock and the monitors
 
 	mu       sync.Mutex
-	caches   map[string]member // guarded by mu
-	checks   []*check          // guarded by mu; of others, for Check
-	closeErr error             // guarded by mu
-	ended    chan struct{}     // closed when Close has ended
-}
-
-// member is a cache without its types.
-type member interface {
-	Untyped
-	listener() invalidation.Handler
-	report(*telemetry.Reading)
-	findings() []Finding
-	epochs() *validity.Epochs
-	queue() *pending.Queue
-	loadsAndFills() (withoutRedis, fills uint64)
-	subscribed(stop func())
-	close()
+	caches   map[string]*core // guarded by mu
+	checks   []*check         // guarded by mu; from AddCheck
+	closeErr error            // guarded by mu
+	ended    chan struct{}    // closed when Close has finished
 }
 
 // Open returns a Client for a Redis client, which it neither changes nor closes. It does not wait
@@ -115,77 +86,66 @@ func OpenLocal(config Config) (*Client, error) {
 // Local reports whether the client came from [OpenLocal].
 func (c *Client) Local() bool { return c.rdb == nil }
 
-func open(rdb redis.UniversalClient, config Config) (_ *Client, err error) {
-	c := &Client{
-		rdb:         rdb,
-		config:      config,
-		limiter:     loadlimit.New(config.MaxLoads),
-		log:         config.Logger,
-		clock:       servertime.NewClock(),
-		generations: new(local.Generations),
+// idleGoroutines is how many goroutines are kept for further misses, and as many for further loader calls.
+const idleGoroutines = 32
 
-		closing: make(chan struct{}),
-		ended:   make(chan struct{}),
-		caches:  make(map[string]member),
-		work:    group.NewPool(keptGoroutines),
-		loaders: group.NewPool(keptGoroutines),
+func open(rdb redis.UniversalClient, config Config) (*Client, error) {
+	rt := &engine.Runtime{
+		Clock: servertime.NewClock(), Log: config.Logger, Telemetry: telemetry.Open(config.Telemetry, scopeName),
+		Limiter: loadlimit.New(config.MaxLoads), Generations: new(local.Generations),
+		Work: group.NewPool(idleGoroutines), Loaders: group.NewPool(idleGoroutines), Closing: make(chan struct{}),
+		Heartbeat: config.Heartbeat, DegradedTTL: config.DegradedTTL, WriteBudget: config.WriteBudget,
 	}
-	c.canary = sync.OnceValues(c.newCanary)
-	c.telemetry = telemetry.Open(config.Telemetry, scopeName)
-	var offline *store.Offline
+	c := &Client{rdb: rdb, config: config, rt: rt, ended: make(chan struct{}), caches: map[string]*core{}}
+	c.canary, rt.MaxLocalTTL = sync.OnceValues(c.newCanary), c.maxLocalTTL
+	rt.Delivery = &pending.Runtime{Clock: rt.Clock, Log: rt.Log, Sends: &c.deletes, Retries: &c.retries, Closing: rt.Closing, RetryInterval: 500 * time.Millisecond}
 	if c.Local() {
-		offline = store.NewOffline()
-	} else {
-		c.read = transport.New(rdb, config.ReadBudget)
-		c.read.Watch(c.watchTrips())
-		c.write = c.read.With(config.WriteBudget)
+		rt.Backend = store.Memory{Clock: rt.Clock}
+	} else if err := c.connect(); err != nil {
+		return nil, err
 	}
-	if config.Heartbeat != Off && !c.Local() {
-		c.bus, err = invalidation.Open(rdb, invalidation.Config{
-			Namespace: config.Namespace, Heartbeat: config.Heartbeat, Budget: config.WriteBudget, Logger: config.Logger,
-			ServerTime: func(server, sent, answered time.Time) {
-				c.clock.Observe(server.UnixMicro(), c.clock.At(sent), c.clock.At(answered))
-			},
-		})
-		if err != nil {
-			return nil, err
-		}
-	}
-	_, cluster := rdb.(*redis.ClusterClient)
-	_, single := rdb.(*redis.Client)
-	c.link = &store.Link{
-		Clocks: cluster, Single: single, Offline: offline,
-		Read: c.read, Write: c.write, Clock: c.clock, Bus: c.bus, Log: c.log, Deletes: &c.deletes, Retries: &c.retries, Closing: c.closing,
-		CountError: c.countError,
-	}
-	c.delivery = &pending.Runtime{
-		Clock: c.clock, Log: c.log, Redis: c.write, Sends: &c.deletes, Retries: &c.retries, Closing: c.closing, RetryInterval: 500 * time.Millisecond,
-	}
-	c.tags = validity.NewTags(c.link, c.delivery, keys.TagSetKey(config.Namespace))
+	rt.Tags = validity.NewTags(rt.Backend, rt.Delivery, keys.TagSetKey(config.Namespace))
 	if err := c.observe(); err != nil {
 		return nil, errors.Join(err, c.bus.Close())
 	}
 	if c.bus != nil {
-		c.bus.Subscribe(store.TagsName, invalidation.Handler{Inline: true, Keys: c.tags.Receive, Gap: c.onGap})
-		c.clock.OnResume(config.Heartbeat, c.markUnverified) // a paused process has unread messages
-		c.subscribed = make(chan struct{})
-		c.starting.Store(true)
+		c.bus.Subscribe(store.TagsName, invalidation.Handler{Inline: true, Keys: rt.Tags.Receive, Gap: c.onGap})
+		rt.Clock.OnResume(config.Heartbeat, c.markUnverified) // a paused process has unread messages
+		rt.Started = make(chan struct{})
+		rt.Starting.Store(true)
 		c.ticking.Go(c.watchStartup)
 	}
-	c.ticking.Go(func() { c.clock.Run(c.closing) })
-	if cluster {
-		c.ticking.Go(c.watchNodes)
-	}
-	if !c.Local() {
+	c.ticking.Go(func() { rt.Clock.Run(rt.Closing) })
+	if c.redis != nil {
+		if c.redis.Topology.Clustered {
+			c.ticking.Go(c.watchNodes)
+		}
 		c.ticking.Go(c.monitor)
-		c.work.Go(c.inspect)
+		rt.Work.Go(c.inspect)
 	}
 	return c, nil
 }
 
-// keptGoroutines is how many goroutines wait for further misses, and as many for further calls of
-// loaders. Those that run at once are not bounded by it.
-const keptGoroutines = 32
+// connect creates the transport, the bus and the Redis backend.
+func (c *Client) connect() (err error) {
+	rt, config := c.rt, &c.config
+	read := transport.New(c.rdb, config.ReadBudget)
+	read.Watch(c.watchTrips())
+	if config.Heartbeat != Off {
+		c.bus, err = invalidation.Open(c.rdb, invalidation.Config{
+			Namespace: config.Namespace, Heartbeat: config.Heartbeat, Budget: config.WriteBudget, Logger: config.Logger,
+			ServerTime: func(server, sent, answered time.Time) {
+				rt.Clock.Observe(server.UnixMicro(), rt.Clock.At(sent), rt.Clock.At(answered))
+			},
+		})
+	}
+	c.redis = &store.Redis{
+		Read: read, Write: read.With(config.WriteBudget), Topology: read.Topology(), Clock: rt.Clock, Bus: c.bus, Log: rt.Log,
+		Deletes: &c.deletes, Retries: &c.retries, Closing: rt.Closing, CountError: c.countError,
+	}
+	rt.Backend, rt.Delivery.Redis = c.redis, c.redis.Write
+	return err
+}
 
 // Config returns the configuration with its defaults filled in.
 func (c *Client) Config() Config { return c.config }
@@ -195,35 +155,44 @@ func (c *Client) Config() Config { return c.config }
 // The bus is closed with the client.
 func (c *Client) Bus() *invalidation.Bus { return c.bus }
 
-// register enters a cache under its name.
-func (c *Client) register(name string, cache member) error {
+// register adds a cache and subscribes it to the bus.
+func (c *Client) register(cache *core) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.closed.Load() {
+	if c.rt.Closed.Load() {
 		return ErrClosed
 	}
-	if _, taken := c.caches[name]; taken {
-		return wrap("%w", option.Refuse("the name", fmt.Sprintf("%q, which another cache of this client uses", name), "each cache needs a unique name"))
+	if _, taken := c.caches[cache.Name]; taken {
+		return wrap("%w", option.Refuse("the name", fmt.Sprintf("%q, which another cache of this client uses", cache.Name), "each cache needs a unique name"))
 	}
 	if c.bus != nil {
-		cache.subscribed(c.bus.Subscribe(name, cache.listener()))
+		cache.unsubscribe = c.bus.Subscribe(cache.Name, cache.Handler())
 	}
-	c.caches[name] = cache
+	c.caches[cache.Name] = cache
 	return nil
 }
 
-// forget takes out a cache, whose name is free then.
-func (c *Client) forget(name string) {
+func (c *Client) unregister(cache *core) {
+	if cache.unsubscribe != nil {
+		cache.unsubscribe()
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	delete(c.caches, name)
+	delete(c.caches, cache.Name)
 }
 
 // members returns the caches, sorted by name.
-func (c *Client) members() []member {
+func (c *Client) members() []*core {
 	c.mu.Lock()
 	all := slices.Collect(maps.Values(c.caches))
 	c.mu.Unlock()
-	slices.SortFunc(all, func(a, b member) int { return cmp.Compare(a.Name(), b.Name()) })
+	slices.SortFunc(all, func(a, b *core) int { return cmp.Compare(a.Name, b.Name) })
 	return all
+}
+
+func (c *Client) maxLocalTTL() (longest time.Duration) {
+	for _, cache := range c.members() {
+		longest = max(longest, cache.policy.LocalTTL)
+	}
+	return longest
 }

@@ -19,13 +19,13 @@ import (
 // loader.
 func (c *Client) Close() error {
 	c.mu.Lock()
-	first := c.closed.CompareAndSwap(false, true)
+	first := c.rt.Closed.CompareAndSwap(false, true)
 	for _, cache := range c.caches {
-		cache.epochs().MarkUnverified() // from now on no local tier answers, so none can answer with what is no longer invalidated
+		cache.Validity.Epochs.MarkUnverified() // stops local hits, because invalidations no longer arrive
 	}
 	c.mu.Unlock()
 	if first {
-		close(c.closing)
+		close(c.rt.Closing)
 		go c.end()
 	}
 	<-c.ended
@@ -34,28 +34,28 @@ func (c *Client) Close() error {
 	return c.closeErr
 }
 
-// closeGrace is how long Close waits beyond the budgets, before the bus ends.
+// closeGrace is how long Close waits in addition to the Redis timeouts.
 const closeGrace = time.Second
 
 func (c *Client) end() {
 	defer close(c.ended)
 	deadline := time.Now().Add(closeGrace + 2*(c.config.ReadBudget+c.config.WriteBudget))
-	early := deadline.Add(-c.config.WriteBudget) // so that pending deletes have their turn, whatever hangs
+	early := deadline.Add(-c.config.WriteBudget) // leaves time for pending deletes, even if other work hangs
 	c.ticking.Close(time.Until(early))
-	flights := c.work.Close(time.Until(early)) + c.deletes.Close(time.Until(early)) + c.retries.Close(time.Until(early))
-	unconfirmed := c.retryLast(deadline)
+	flights := c.rt.Work.Close(time.Until(early)) + c.deletes.Close(time.Until(early)) + c.retries.Close(time.Until(early))
+	unconfirmed := c.flushQueues(deadline)
 	unobserved := c.unobserve()
 	bus := make(chan error, 1)
 	go func() { bus <- c.bus.Close() }()
-	loaders := c.loaders.Close(time.Until(deadline))
-	idle := func() time.Duration { return max(lastPause, time.Until(deadline)) } // idle workers need a moment to end
+	loaders := c.rt.Loaders.Close(time.Until(deadline))
+	idle := func() time.Duration { return max(minPause, time.Until(deadline)) } // idle workers need a moment to end
 	calls := 0
 	if !c.Local() {
-		calls = c.read.Close(idle()) + c.write.Close(idle())
+		calls = c.redis.Read.Close(idle()) + c.redis.Write.Close(idle())
 	}
 	busErr := <-bus
 	for _, cache := range c.members() {
-		cache.close()
+		cache.freeLocal()
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -68,9 +68,9 @@ func (c *Client) end() {
 	c.closeErr = errors.Join(c.closeErr, busErr, unobserved)
 }
 
-// retryLast flushes all invalidation queues concurrently and returns the number of invalidations
+// flushQueues flushes all invalidation queues concurrently and returns the number of invalidations
 // left.
-func (c *Client) retryLast(deadline time.Time) int {
+func (c *Client) flushQueues(deadline time.Time) int {
 	ctx, cancel := context.WithDeadline(context.Background(), deadline)
 	defer cancel()
 	var left atomic.Int64
@@ -82,30 +82,5 @@ func (c *Client) retryLast(deadline time.Time) int {
 	return int(left.Load())
 }
 
-// lastPause is the shortest wait in Close, and the polling interval of Check.
-const lastPause = 100 * time.Millisecond
-
-// Close shuts down this cache and frees its memory and its name, for example when a tenant leaves.
-// Later calls return ErrClosed. Its Redis entries remain until they expire.
-//
-// Unconfirmed deletes are retried for one second. The error wraps ErrUnconfirmed if any were lost.
-func (c *Cache[K, V]) Close() error {
-	c.closing.Do(func() {
-		c.closed.Store(true)
-		c.epochs().MarkUnverified() // so that the local tier answers no more
-		ctx, cancel := context.WithTimeout(context.Background(), closeGrace+c.client.config.WriteBudget)
-		defer cancel()
-		if left := c.pending.Flush(ctx, closeGrace); left > 0 {
-			c.closeErr = wrap("close %s: %d deletes are lost: %w", c.name, left, ErrUnconfirmed)
-		}
-		if c.unsubscribe != nil {
-			c.unsubscribe()
-		}
-		c.client.forget(c.name)
-		c.close()
-	})
-	return c.closeErr
-}
-
-// ended reports whether the cache, or its client, was closed.
-func (c *Cache[K, V]) ended() bool { return c.closed.Load() || c.client.closed.Load() }
+// minPause is the shortest wait in Close, and the polling interval of Check.
+const minPause = 100 * time.Millisecond

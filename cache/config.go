@@ -62,7 +62,7 @@ type Config struct {
 	Logger *slog.Logger
 }
 
-// withDefaults returns the configuration with its defaults filled in, or says what cannot be used.
+// withDefaults returns the configuration with its defaults filled in, or an error for its invalid fields.
 func (c Config) withDefaults() (Config, error) {
 	c.Namespace = option.Namespace(c.Namespace)
 	if c.Logger == nil {

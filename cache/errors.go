@@ -1,13 +1,13 @@
 package cache
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"reflect"
 	"slices"
 	"strings"
 
+	"github.com/go-nearside/nearside/cache/internal/engine"
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/loadlimit"
 	"github.com/go-nearside/nearside/cache/internal/pending"
@@ -19,7 +19,10 @@ import (
 var (
 	// ErrNotFound means that the row does not exist. A loader reports this by omitting the key or
 	// returning ErrNotFound, possibly wrapped. The result is cached for Policy.NegativeTTL.
-	ErrNotFound = errors.New("cache: not found")
+	ErrNotFound = engine.ErrNotFound
+
+	// ErrNotCached reports that neither tier has a fresh entry, and that no loader was called.
+	ErrNotCached = engine.ErrNotCached
 
 	// ErrClosed means that the client or cache is closed.
 	ErrClosed = pending.ErrClosed
@@ -28,7 +31,7 @@ var (
 	ErrBadKey = keys.ErrBadKey
 
 	// ErrCodec means that a value could not be encoded.
-	ErrCodec = errors.New("cache: codec failed")
+	ErrCodec = engine.ErrCodec
 
 	// ErrUnconfirmed means that Redis did not confirm a delete, so other processes may serve the old
 	// value. This process bypasses Redis for the key and retries the delete about twice a second and
@@ -41,7 +44,7 @@ var (
 	// ErrNotKept means that Set did not store its value, because Redis rejected it (usually when full or
 	// read-only) or the key was written or invalidated concurrently. The previous entry is deleted unless
 	// it has a higher version.
-	ErrNotKept = errors.New("cache: value was not stored")
+	ErrNotKept = engine.ErrNotKept
 
 	// ErrOverloaded reports that a load was shed because the queue for [Config].MaxLoads is not
 	// moving fast enough. Respond with 503 or an equivalent status.
@@ -49,10 +52,10 @@ var (
 
 	// ErrNested means that loading a key requires that same key, directly or through other loaders. Read one
 	// row of the cycle from the source instead.
-	ErrNested = errors.New("cache: loader requested a key that it is loading; read the row from the source")
+	ErrNested = engine.ErrNested
 
 	// ErrUnavailable means that Redis is unavailable and Policy.Fallback forbids calling the loader.
-	ErrUnavailable = errors.New("cache: Redis unavailable and Policy.Fallback is FallbackError")
+	ErrUnavailable = engine.ErrUnavailable
 
 	// ErrUnpublished means that Redis applied a change but did not publish the invalidation, usually
 	// because the user lacks channel permissions. Other processes may serve the old value for up to
@@ -88,7 +91,7 @@ func (e *KeyErrors[K]) Error() string {
 	for key, err := range e.ByKey {
 		texts = append(texts, fmt.Sprintf("%s: %v", keyText(key), unprefixed{err}))
 	}
-	slices.Sort(texts) // so that a failure reads the same each time
+	slices.Sort(texts) // makes the message deterministic
 	more := ""
 	if n := len(texts) - shown; n > 0 {
 		texts, more = texts[:shown], fmt.Sprintf("; and %d more", n)
@@ -104,11 +107,11 @@ func (e *KeyErrors[K]) Unwrap() []error {
 	return slices.Collect(maps.Values(e.ByKey))
 }
 
-// keyText prints a key for a message, with a bound.
+// keyText formats a key for an error message, and truncates it.
 func keyText(key any) string {
 	verb := "%#v"
 	if _, ok := key.(fmt.Stringer); ok {
-		verb = "%q" // of what String returns
+		verb = "%q" // quotes the result of String
 	} else if reflect.ValueOf(key).CanUint() {
 		verb = "%d"
 	}

@@ -2,44 +2,44 @@ package cache
 
 import (
 	"context"
-	"sync"
 	"testing"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/engine"
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/store"
 )
 
-// Idle waits until no flight, fill, delete or loader is under way.
+// Idle waits until no flight, fill, delete or loader is in progress.
 func (c *Client) Idle(t testing.TB) {
 	t.Helper()
-	if left := c.work.Wait(10*time.Second) + c.deletes.Wait(10*time.Second) + c.loaders.Wait(10*time.Second); left > 0 {
+	if left := c.rt.Work.Wait(10*time.Second) + c.deletes.Wait(10*time.Second) + c.rt.Loaders.Wait(10*time.Second); left > 0 {
 		t.Fatalf("%d goroutines of the client are still busy", left)
 	}
 }
 
-// DropLocal voids all that the local tiers of a client hold, and forgets nothing else.
+// DropLocal makes all local entries of a client unusable, and changes nothing else.
 func (c *Client) DropLocal() {
 	for _, cache := range c.members() {
-		cache.epochs().Local.Move()
+		cache.Validity.All.MarkUnverified()
 	}
 }
 
-// KnowsEpoch reports whether the next read goes without asking for the epoch.
+// KnowsEpoch reports whether the epoch is cached.
 func (c *Cache[K, V]) KnowsEpoch() bool {
-	_, epoch := c.validity.Epochs.Current()
+	_, epoch := c.core.Validity.Epochs.Current()
 	return epoch != 0
 }
 
-// Generation names what this process holds now.
-func (c *Cache[K, V]) Generation() uint32 { return c.validity.Epochs.Local.Now() }
+// Generation returns the generation of the local tier.
+func (c *Cache[K, V]) Generation() uint32 { return c.core.Validity.Epochs.Local.Now() }
 
-// Invalidated reports whether all that was held at a generation is void: the process knows of an InvalidateAll.
+// Invalidated reports whether the process has learned of an InvalidateAll since a generation.
 func (c *Cache[K, V]) Invalidated(since uint32) bool {
-	return c.validity.Epochs.Local.Void(since) && c.Generation() != since
+	return c.core.Validity.Epochs.Local.InvalidatedSince(since) && c.Generation() != since
 }
 
-// MissAnything does what a gap of the bus does.
+// MissAnything simulates a gap of the bus.
 func (c *Client) MissAnything() {
 	c.markUnverified()
 }
@@ -47,77 +47,68 @@ func (c *Client) MissAnything() {
 // EpochKey returns the Redis key of a cache's epoch.
 func EpochKey(namespace, name string) string { return keys.NewLayout(namespace, name).EpochKey }
 
-// DeleteDigest is what calls of the script that deletes hold, once the server knows it.
+// DeleteDigest returns the SHA-1 with which the delete script is called.
 func DeleteDigest() string { return store.Digest(store.PreludeLua + store.DeleteLua) }
 
 // PhysicalKey returns the key under which Redis holds an entry.
 func (c *Cache[K, V]) PhysicalKey(t testing.TB, key K) string {
 	t.Helper()
-	physical, _, err := c.keys.Physical(key)
+	physical, _, err := c.keyed.keys.Physical(key)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return physical
 }
 
-// ShiftServerClock makes what the client knows of the server's clock wrong by d, as if that had been
-// set since the client last heard of it, a while ago.
+// ShiftServerClock makes the client's estimate of the server's clock wrong by d, as if that clock had been set since
+// the client last read it.
 func (c *Client) ShiftServerClock(d time.Duration) {
-	then := c.clock.Now() - int64(2*time.Second)
-	c.clock.Observe((then+c.clock.Server.Load().Lower+int64(d))/1000, then, then)
+	then := c.rt.Clock.Now() - int64(2*time.Second)
+	c.rt.Clock.Observe((then+c.rt.Clock.Server.Load().Lower+int64(d))/1000, then, then)
 }
 
-// RetryEvery sets the time between two tries of what Redis did not confirm, before the first cache
-// is made.
-func (c *Client) RetryEvery(d time.Duration) { c.delivery.RetryInterval = d }
+// RetryEvery sets the interval between retries of unconfirmed invalidations. It must precede the first cache.
+func (c *Client) RetryEvery(d time.Duration) { c.rt.Delivery.RetryInterval = d }
 
-// Remember sets how many deletes that Redis did not confirm are remembered, before the first.
-func (c *Cache[K, V]) Remember(n int) { c.pending.MaxKeys = n }
+// Remember sets the limit of unconfirmed deletes. It must precede the first one.
+func (c *Cache[K, V]) Remember(n int) { c.core.Pending.MaxKeys = n }
 
-// ForgetServerClock makes what the server's clock shows unknown.
-func (c *Client) ForgetServerClock() { c.clock.Doubt() }
+// ForgetServerClock discards the estimate of the server's clock.
+func (c *Client) ForgetServerClock() { c.rt.Clock.Doubt() }
 
-// RefreshesRunning returns how many refreshes run.
-func (c *Cache[K, V]) RefreshesRunning() int { return int(c.refreshes.running.Load()) }
+// RefreshesRunning returns the number of refreshes in progress.
+func (c *Cache[K, V]) RefreshesRunning() int { return c.core.RefreshesRunning() }
 
-// Reload runs the refresh of a key in the calling goroutine. It calls begun when it has encoded the key
-// and creates its flight. The cache must be idle.
-func (c *Cache[K, V]) Reload(ctx context.Context, key K, begun func()) {
-	c.flightPool = sync.Pool{New: func() any {
-		c.flightPool.New = nil
-		begun()
-		return nil
-	}}
-	l := new(loadGroup).addCaller()
-	l.begin(ctx)
-	c.reload([]K{key}, l, c.loader)
+// StartRefresh starts the refresh of a key, whether or not it is due.
+func (c *Cache[K, V]) StartRefresh(ctx context.Context, key K) {
+	c.core.Refresh(ctx, c.loader, []*engine.Row{newRow(key, *new(V))})
 }
 
-// FillScripts are the scripts of which one fills, as the server gets them.
+// FillScripts are the sources of the two fill scripts.
 var FillScripts = []string{store.FillLua, store.PreludeLua + store.FillTimedLua}
 
-// TagCalls counts the invalidations of tags that this process knows of.
-func (c *Client) TagCalls() uint64 { return c.tags.Pending.Sequence() }
+// TagCalls counts the tag invalidations that this process has seen.
+func (c *Client) TagCalls() uint64 { return c.rt.Tags.Pending.Sequence() }
 
 // KeepTags changes how many tags Redis remembers.
-func (c *Client) KeepTags(n int) { c.tags.Redis.Kept = n }
+func (c *Client) KeepTags(n int) { c.rt.Tags.Set = c.rt.Backend.NewTagSet(c.TagsKey(), n) }
 
-// TagsKey is where Redis has the tags.
-func (c *Client) TagsKey() string { return c.tags.Redis.Key }
+// TagsKey returns the Redis key of the tag set.
+func (c *Client) TagsKey() string { return keys.TagSetKey(c.config.Namespace) }
 
-// RememberTags changes how many tags are remembered whose invalidation Redis has not confirmed.
-func (c *Client) RememberTags(n int) { c.tags.Pending.MaxKeys = n }
+// RememberTags sets the limit of unconfirmed tag invalidations.
+func (c *Client) RememberTags(n int) { c.rt.Tags.Pending.MaxKeys = n }
 
 // TagsPending reports whether an invalidation of tags is not confirmed.
-func (c *Client) TagsPending() bool { return c.tags.Pending.Any() }
+func (c *Client) TagsPending() bool { return c.rt.Tags.Pending.Any() }
 
 // Closed reports whether Close has been called.
-func (c *Client) Closed() bool { return c.closed.Load() }
+func (c *Client) Closed() bool { return c.rt.Closed.Load() }
 
 // ProbeShards runs the probe that precedes the first multi-key delete of each minute.
 func (c *Cache[K, V]) ProbeShards(t testing.TB) {
 	t.Helper()
-	if safe, err := c.client.link.MultiKey.Safe(t.Context(), c.client.read.Do, c.redis.Prefix); !safe || err != nil {
+	if safe, err := c.Client().redis.Topology.MultiKey.Safe(t.Context(), c.Client().redis.Read.Do, c.core.layout.Prefix); !safe || err != nil {
 		t.Fatalf("multi-key scripts are safe: %v, %v", safe, err)
 	}
 }

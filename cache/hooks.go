@@ -2,16 +2,9 @@ package cache
 
 import (
 	"context"
-	"math"
-	"reflect"
 	"time"
-	"unsafe"
 
-	"github.com/go-nearside/nearside/cache/internal/local"
-	"github.com/go-nearside/nearside/cache/internal/store"
-	"github.com/go-nearside/nearside/cache/internal/validity"
 	"github.com/go-nearside/nearside/internal/codec"
-	"github.com/go-nearside/nearside/internal/guard"
 )
 
 // Codec serializes values. Its methods must be safe for concurrent use:
@@ -94,76 +87,4 @@ type Hooks[K comparable, V any] struct {
 	// ".Rows[].Name". Each covers everything below it. Use it for types whose fields you cannot tag.
 	// Default: none.
 	Transient []string
-}
-
-// keepFor is how long a value is kept, before jitter; 0 if it is not.
-func (c *Cache[K, V]) keepFor(key K, v V) (ttl time.Duration) {
-	if c.hooks.TTLFor == nil {
-		return c.policy.TTL
-	}
-	guard.Run(func() error { ttl = c.hooks.TTLFor(key, v); return nil }, func(err error) {
-		if err != nil {
-			ttl = 0
-			c.stats.encodeErrors.Add(1)
-			c.warnCodec("Hooks.TTLFor panicked; the value is returned without being cached", err)
-		}
-	})
-	if ttl <= 0 {
-		return 0
-	}
-	return max(minTTL, min(ttl, c.policy.TTL))
-}
-
-// version is the version of a value, 0 if it has none.
-func (c *Cache[K, V]) version(v V) (n uint64) {
-	if c.hooks.Version == nil {
-		return 0
-	}
-	guard.Run(func() error { n = c.hooks.Version(v); return nil }, func(err error) {
-		if err != nil {
-			n = 0
-			c.stats.encodeErrors.Add(1)
-			c.warnCodec("Hooks.Version panicked; the value is treated as unversioned", err)
-		}
-	})
-	return n
-}
-
-// staleFor is for how long a value may be served stale that is kept for a time: StaleTTL in
-// proportion.
-func (c *Cache[K, V]) staleFor(ttl time.Duration) time.Duration {
-	if c.policy.StaleTTL == Off {
-		return 0
-	}
-	if ttl == c.policy.TTL {
-		return c.policy.StaleTTL
-	}
-	return time.Duration(float64(c.policy.StaleTTL) * (float64(ttl) / float64(c.policy.TTL)))
-}
-
-// cost returns the size of an entry in the local tier. It must be called before any caller has the value,
-// whose type may initialize fields lazily. A Cost hook that panics makes the entry too large to keep.
-func (c *Cache[K, V]) cost(f *flight[K, V], e *local.Entry[K, V], frame *store.Frame) int64 {
-	if c.local == nil {
-		return 0
-	}
-	if c.hooks.Cost == nil || e.Negative {
-		key := max(0, len(f.physical)-len(c.redis.Prefix))
-		if c.hooks.Key != nil { // the encoding may be a digest
-			key = int(local.Retained(reflect.ValueOf(f.key)))
-		}
-		if e.Tags != nil {
-			key += int(unsafe.Sizeof(validity.Tagged{})) + 8*e.Tags.Len()
-		}
-		return c.sizes.Of(reflect.ValueOf(&e.Value).Elem(), key, frame.PlainSize(), func() reflect.Value {
-			again, err := c.decode(frame)
-			if err != nil {
-				return reflect.Value{}
-			}
-			return reflect.ValueOf(&again).Elem()
-		})
-	}
-	cost := int64(math.MaxInt64)
-	guard.Run(func() error { cost = c.hooks.Cost(e.Value); return nil }, func(error) {})
-	return cost
 }

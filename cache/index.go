@@ -61,18 +61,17 @@ func NewIndex[S, K comparable, V any](rows *Cache[K, V], name string, find func(
 	if h.Normalize == nil {
 		h.Normalize = func(key S) S { return key }
 	}
-	policy := rows.policy
+	policy := rows.core.policy
 	policy.NegativeTTL, policy.ReplicaLag = Off, Off
-	if rows.hedges {
+	if rows.core.hedges {
 		policy.LeaseWait = 0
 	}
-	ids, err := New(rows.client, rows.name+"/"+name, Single(find), policy, Hooks[S, K]{
-		Key: h.Key, BackgroundContext: h.BackgroundContext, NotFound: rows.hooks.NotFound, Codec: keys.NewCodec(rows.keys),
+	ids, err := New(rows.core.client, rows.core.Name+"/"+name, Single(find), policy, Hooks[S, K]{
+		Key: h.Key, BackgroundContext: h.BackgroundContext, NotFound: rows.core.notFound, Codec: keys.NewCodec(rows.keyed.keys),
 	})
 	if err != nil {
 		return nil, err
 	}
-	ids.isIndex = true
 	return &Index[S, K, V]{rows: rows, ids: ids, keyOf: keyOf, normalize: h.Normalize}, nil
 }
 

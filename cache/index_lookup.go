@@ -2,15 +2,18 @@ package cache
 
 import (
 	"context"
-	"errors"
 	"reflect"
+
+	"github.com/go-nearside/nearside/cache/internal/engine"
+	"github.com/go-nearside/nearside/cache/internal/local"
+	"github.com/go-nearside/nearside/cache/internal/mode"
 )
 
 // An index entry maps a secondary key to a primary key. Comparing the row's secondary key is not enough to
 // verify it: under a partial unique index, a soft-deleted row keeps a key that another row has taken.
 //
 // An entry is therefore confirmed for one version of the row, by running find after that version was read.
-// It is then stored with the origin of the row's entry (see store.Frame.Origin), and is valid while the two
+// It is then stored with the origin of the row's entry (see local.Entry.Origin), and is valid while the two
 // are equal. Any invalidation of the row changes its origin, so writers need not know about the index.
 
 const (
@@ -24,75 +27,73 @@ const (
 // [Cache.Get], and ErrIndexMismatch.
 func (x *Index[S, K, V]) Get(ctx context.Context, key S) (V, error) {
 	key = x.normalize(key)
-	var id answer[K]
-	if e := x.ids.fromLocal(ctx, key, nil); e != nil && !e.Negative {
-		id = localAnswer(e)
-	} else {
-		id = x.find(ctx, key, freshness{})
+	id := x.ids.keyed.local(ctx, key, x.ids.loader)
+	if id.Row == nil || id.Err != nil {
+		id = x.find(ctx, key, engine.Plan{})
 	}
-	direct := bypasses(ctx)
-	for attempt := 1; id.err == nil; attempt++ {
+	bypassed := mode.Of(ctx).Bypasses()
+	direct := bypassed
+	for attempt := 1; id.Err == nil; attempt++ {
 		if attempt > indexAttempts {
-			var zero V
-			return zero, opError("get", x.ids.name, key, ErrIndexMismatch)
+			return x.rows.deliver(ctx, nil, opError("get", x.ids.Name(), key, ErrIndexMismatch))
 		}
-		row := x.row(ctx, id.value, direct)
-		if row.err != nil && !isMissing(row.err) {
-			return row.value, row.err
+		primary := *local.ValueOf[S, K](id.Row)
+		row := x.row(ctx, primary, direct)
+		if row.Err != nil && !row.Missing() {
+			return x.rows.deliver(ctx, nil, row.Err)
 		}
-		if !bypasses(ctx) && (row.origin == 0 || row.origin != id.origin) {
-			id.awaitFill(ctx) // otherwise the confirmation would find its lease
-			before := id.value
-			if id = x.confirm(ctx, key, row.origin); id.err != nil || id.value != before {
+		if !bypassed && (row.Origin == 0 || row.Origin != id.Origin) {
+			id.AwaitFill(ctx) // otherwise the confirmation would find its lease
+			if id = x.confirm(ctx, key, row.Origin); id.Err != nil || *local.ValueOf[S, K](id.Row) != primary {
 				direct = direct || attempt >= cachedAttempts
 				continue
 			}
 		}
-		if row.err == nil && x.normalize(x.keyOf(row.value)) == key || row.err != nil && direct {
-			return x.rows.deliver(ctx, row.value, row.err)
+		if row.Err == nil && x.normalize(x.keyOf(*local.ValueOf[K, V](row.Row))) == key || row.Err != nil && direct {
+			return x.rows.deliver(ctx, row.Row, row.Err)
 		}
-		direct, id = true, x.find(ctx, key, x.ids.direct()) // the writer has not invalidated the row yet
+		direct, id = true, x.find(ctx, key, x.direct()) // the writer has not invalidated the row yet
 	}
-	var zero V
-	return x.rows.deliver(ctx, zero, id.err)
+	return x.rows.deliver(ctx, nil, id.Err)
+}
+
+// direct returns the plan for a read from the source.
+func (x *Index[S, K, V]) direct() engine.Plan {
+	return engine.Plan{LoadedAfter: x.rows.core.client.rt.Clock.Now()}
 }
 
 // row reads a row through its cache, or directly from the source.
-func (x *Index[S, K, V]) row(ctx context.Context, id K, direct bool) (a answer[V]) {
+func (x *Index[S, K, V]) row(ctx context.Context, id K, direct bool) (a engine.Answer) {
 	if direct {
-		a = x.rows.getFresh(ctx, "get", id, x.rows.loader, x.rows.direct())
-	} else if e := x.rows.fromLocal(ctx, id, nil); e != nil {
-		a = localAnswer(e)
+		plan := x.direct()
+		plan.Loader = x.rows.loader
+		a = x.rows.keyed.read(ctx, "get", id, plan)
 	} else {
-		a = x.rows.get(ctx, "get", id, x.rows.loader)
+		a = x.rows.keyed.answer(ctx, "get", id, x.rows.loader)
 	}
-	if a.err == nil && reflect.TypeFor[V]().Kind() == reflect.Pointer && any(a.value) == any(*new(V)) {
-		a.err = ErrNotFound // some loaders return nil for a deleted row
+	if a.Err == nil && reflect.TypeFor[V]().Kind() == reflect.Pointer && reflect.ValueOf(local.ValueOf[K, V](a.Row)).Elem().IsNil() {
+		a.Err = ErrNotFound // some loaders return nil for a deleted row
 	}
 	return a
 }
 
 // confirm returns the primary key as of a time after the row with the given origin was read. A row that
 // was not stored has none.
-func (x *Index[S, K, V]) confirm(ctx context.Context, key S, origin uint64) answer[K] {
+func (x *Index[S, K, V]) confirm(ctx context.Context, key S, origin uint64) engine.Answer {
 	if origin == 0 {
-		return x.find(ctx, key, x.ids.direct())
+		return x.find(ctx, key, x.direct())
 	}
-	return x.find(ctx, key, freshness{origin: origin})
+	return x.find(ctx, key, engine.Plan{Origin: origin})
 }
 
 // find reads the primary key from Redis or the source. Inserts do not invalidate the index, so an absence
 // counts only if its query began after this call.
-func (x *Index[S, K, V]) find(ctx context.Context, key S, need freshness) answer[K] {
-	fresh := x.ids.direct()
-	a := x.ids.getFresh(ctx, "get", key, x.ids.loader, need)
-	if isMissing(a.err) && !need.direct && !bypasses(ctx) && (a.tier != TierLoader || a.loaded < fresh.since) {
-		return x.ids.getFresh(ctx, "get", key, x.ids.loader, fresh)
+func (x *Index[S, K, V]) find(ctx context.Context, key S, plan engine.Plan) engine.Answer {
+	fresh := x.direct()
+	plan.Loader, fresh.Loader = x.ids.loader, x.ids.loader
+	a := x.ids.keyed.read(ctx, "get", key, plan)
+	if a.Missing() && plan.LoadedAfter == 0 && !mode.Of(ctx).Bypasses() && (a.Tier != engine.TierLoader || a.Loaded < fresh.LoadedAfter) {
+		return x.ids.keyed.read(ctx, "get", key, fresh)
 	}
 	return a
-}
-
-func isMissing(err error) bool {
-	_, possibly := errors.AsType[possiblyAbsentError](err)
-	return possibly || err == ErrNotFound
 }

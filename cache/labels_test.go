@@ -27,7 +27,7 @@ func TestLoader_InheritsProfilerLabels(t *testing.T) {
 			t.Fatal(err)
 		}
 		i.client.Idle(t)
-		for _, part := range []string{").callLoader.func", ").runFlights"} {
+		for _, part := range []string{").callLoader.func", ").resolve"} {
 			found := false
 			for stack := range strings.SplitSeq(profile.String(), "\n\n") {
 				found = found || strings.Contains(stack, part) && strings.Contains(stack, `"route":"`+route+`"`)

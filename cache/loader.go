@@ -2,10 +2,8 @@ package cache
 
 import (
 	"context"
-	"sync"
 
-	"github.com/go-nearside/nearside/cache/internal/loadlimit"
-	"github.com/go-nearside/nearside/internal/guard"
+	"github.com/go-nearside/nearside/cache/internal/engine"
 )
 
 // Loader reads rows from the source. Omit a key from the map if it has no row: its callers get
@@ -30,9 +28,6 @@ import (
 // pooled context such as *gin.Context: use c.Request.Context().
 type Loader[K comparable, V any] func(ctx context.Context, keys []K) (map[K]V, error)
 
-// singleConcurrency bounds the calls that Single runs at once for one batch.
-const singleConcurrency = 16
-
 // Single adapts a function that loads one row. The function must report a missing row with
 // ErrNotFound, because a nil pointer would be cached as a value. A batch runs up to 16 calls
 // concurrently, and each counts toward Config.MaxLoads.
@@ -41,79 +36,99 @@ func Single[K comparable, V any](load func(ctx context.Context, key K) (V, error
 		return nil
 	}
 	return func(ctx context.Context, keys []K) (map[K]V, error) {
-		if len(keys) == 1 {
-			v, err := load(ctx, keys[0])
-			if err != nil {
-				setNestedNotFound(ctx, false) // a single-key function speaks for its key
-				return nil, err
-			}
-			return map[K]V{keys[0]: v}, nil
-		}
-		return loadEach(ctx, keys, load)
-	}
-}
-
-// loadEach loads each key by a call of its own, up to singleConcurrency at once, and as many as get
-// slots.
-func loadEach[K comparable, V any](ctx context.Context, keys []K, load func(ctx context.Context, key K) (V, error)) (map[K]V, error) {
-	var (
-		mu     sync.Mutex
-		values = make(map[K]V, len(keys))
-		failed = map[K]error{}
-		calls  sync.WaitGroup
-	)
-	var limit *loadlimit.Limiter
-	if load := enclosingLoad(ctx); load != nil {
-		limit = load.limiter
-	}
-	free := make(chan struct{}, singleConcurrency) // slots that are ours and not in use
-	free <- struct{}{}                             // that of the whole load
-	held := 1
-	for i := range keys {
-		if err := ctx.Err(); err != nil { // nobody waits any more
-			mu.Lock()
-			for _, key := range keys[i:] {
-				failed[key] = err
-			}
-			mu.Unlock()
-			break
-		}
-		select {
-		case <-free:
-		default:
-			if held < singleConcurrency && !bypasses(ctx) && limit.TryAcquire() {
-				held++
-			} else {
-				<-free
-			}
-		}
-		calls.Go(func() {
-			defer func() { free <- struct{}{} }()
-			var v V
-			guard.Run(func() (err error) { v, err = load(ctx, keys[i]); return err }, func(err error) {
-				mu.Lock()
-				defer mu.Unlock()
-				switch {
-				case err == nil:
-					values[keys[i]] = v
-				case !absent(err):
-					failed[keys[i]] = err
-				}
-			})
+		values := make([]V, len(keys))
+		errs, err := loadSingly(ctx, len(keys), func(i int) (err error) {
+			values[i], err = load(ctx, keys[i])
+			return err
 		})
+		if err != nil {
+			return nil, err
+		}
+		found := make(map[K]V, len(keys))
+		var failed map[K]error
+		for i, key := range keys {
+			if errs == nil || errs[i] == nil {
+				found[key] = values[i]
+			} else if errs[i] != ErrNotFound {
+				failed = withError(failed, key, errs[i])
+			}
+		}
+		if failed != nil {
+			return found, &KeyErrors[K]{ByKey: failed}
+		}
+		return found, nil
 	}
-	for ; held > 1; held-- { // each slot as soon as nothing is left for it
-		<-free
-		limit.Release()
-	}
-	calls.Wait()
-	if len(failed) > 0 {
-		return values, &KeyErrors[K]{ByKey: failed}
-	}
-	return values, nil
 }
 
-// fetchLoader adapts the argument of Fetch.
-func fetchLoader[K comparable, V any](load func(context.Context) (V, error)) Loader[K, V] {
-	return Single(func(ctx context.Context, _ K) (V, error) { return load(ctx) })
+// loadSingly calls load for n keys. It returns the error of a single key as that of the whole call.
+func loadSingly(ctx context.Context, n int, load func(i int) error) (perKey []error, err error) {
+	if n != 1 {
+		return engine.Each(ctx, n, load), nil
+	}
+	if err = load(0); err != nil {
+		engine.SetNestedNotFound(ctx, false) // a function for one key reports on that key
+	}
+	return nil, err
+}
+
+// batchLoader adapts a Loader to the engine.
+type batchLoader[K comparable, V any] Loader[K, V]
+
+func (load batchLoader[K, V]) Load(ctx context.Context, keys []engine.Key) engine.Loaded {
+	values, err := load(ctx, typedKeys[K](keys))
+	out := keyErrors[K](keys, err, values != nil)
+	out.Foreign += len(values)
+	for i := range out.Results {
+		key := *keys[i].(*K)
+		if v, found := values[key]; found {
+			if out.Foreign--; out.Results[i].Err == nil {
+				out.Results[i].Row = newRow(key, v)
+			}
+		} else if out.Results[i].Err == nil {
+			out.Results[i].Err = ErrNotFound
+		}
+	}
+	if out.Err != nil {
+		out.Foreign = 0
+	}
+	return out
+}
+
+func typedKeys[K comparable](keys []engine.Key) []K {
+	typed := make([]K, len(keys))
+	for i, key := range keys {
+		typed[i] = *key.(*K)
+	}
+	return typed
+}
+
+// keyErrors distributes a loader's error. An unwrapped *KeyErrors that comes with values concerns single keys, and
+// any other error concerns all.
+func keyErrors[K comparable](keys []engine.Key, err error, hasValues bool) (out engine.Loaded) {
+	byKey, ok := err.(*KeyErrors[K])
+	if err != nil && (!ok || byKey != nil && !hasValues) { // a nil pointer means that no key failed
+		return engine.Loaded{Err: err}
+	}
+	out.Results = make([]engine.Result, len(keys))
+	if byKey != nil {
+		out.Foreign = len(byKey.ByKey)
+		for i, key := range keys {
+			if out.Results[i].Err, ok = byKey.ByKey[*key.(*K)]; ok {
+				out.Foreign--
+			}
+		}
+	}
+	return out
+}
+
+// fetchLoader adapts the argument of Fetch, which is called for one key.
+type fetchLoader[K comparable, V any] func(context.Context) (V, error)
+
+func (load fetchLoader[K, V]) Load(ctx context.Context, keys []engine.Key) engine.Loaded {
+	v, err := load(ctx)
+	if err != nil {
+		engine.SetNestedNotFound(ctx, false)
+		return engine.Loaded{Err: err}
+	}
+	return engine.Loaded{Results: []engine.Result{{Row: newRow(*keys[0].(*K), v)}}}
 }

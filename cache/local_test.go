@@ -22,7 +22,7 @@ func TestClose_ConcurrentUpdateDoesNotFillTheLocalTier(t *testing.T) {
 	}
 	go func() {
 		<-written
-		for !client.closed.Load() {
+		for !client.rt.Closed.Load() {
 			time.Sleep(time.Millisecond)
 		}
 		close(closing)
@@ -42,7 +42,7 @@ func TestClose_ConcurrentUpdateDoesNotFillTheLocalTier(t *testing.T) {
 	if err := <-closed; err != nil {
 		t.Error(err)
 	}
-	if n := c.stats.localFills.Load(); n != 0 {
+	if n := c.Stats().LocalFills; n != 0 {
 		t.Errorf("%d entries were kept", n)
 	}
 }

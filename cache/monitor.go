@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/pending"
 	"github.com/go-nearside/nearside/cache/internal/validity"
 	"github.com/go-nearside/nearside/internal/retry"
@@ -19,30 +18,39 @@ func (c *Client) monitor() {
 	var health redisHealth
 	health.down.Grace, health.full.Grace = monitorInterval/2, monitorInterval/2 // two consecutive ticks
 	ticks, ticksPerPoll := 0, max(2, int(4*c.config.Heartbeat/monitorInterval))
-	for range retry.Every(c.closing, monitorInterval) {
+	for range retry.Every(c.rt.Closing, monitorInterval) {
 		c.logOutages(&health)
-		c.probeIfDown()
 		if ticks++; ticks%ticksPerPoll == 0 && c.bus != nil {
 			c.poll(context.Background())
 		}
 	}
 }
 
-// probeIfDown lets an open circuit breaker close while the process is idle. A breaker probes Redis only when it
-// rejects a call, so the first read after an outage would otherwise fall back however late it came.
-func (c *Client) probeIfDown() {
-	if c.read.OpenBreakers() > 0 {
-		_, _ = c.read.Get(context.Background(), keys.NewLayout(c.config.Namespace, keys.CanaryName).EpochKey) // only the probe matters
+// poll detects tags and epochs that were deleted, evicted, set back or advanced without a message. Reading them also
+// protects them from LRU eviction.
+func (c *Client) poll(ctx context.Context) {
+	c.rt.Tags.Poll(ctx)
+	var polled []*validity.Epochs
+	var keys []string
+	var seen []uint64
+	for _, cache := range c.members() {
+		if epochs := &cache.Validity.Epochs; epochs.Seen() != 0 {
+			polled, keys, seen = append(polled, epochs), append(keys, cache.layout.EpochKey), append(seen, epochs.Seen())
+		}
 	}
+	c.redis.StoredEpochs(ctx, keys, func(i int, epoch uint64) { polled[i].Reconcile(ctx, epoch, seen[i]) })
 }
 
-func (c *Client) poll(ctx context.Context) {
-	c.tags.Poll(ctx)
-	var epochs []*validity.Epochs
-	for _, cache := range c.members() {
-		epochs = append(epochs, cache.epochs())
+// maxStartupWait limits how long the first calls wait for the bus to subscribe.
+const maxStartupWait = time.Second
+
+// watchStartup ends that wait once the bus is live or has failed, or after two read timeouts.
+func (c *Client) watchStartup() {
+	defer close(c.rt.Started)
+	defer c.rt.Starting.Store(false)
+	deadline := time.Now().Add(min(2*c.config.ReadBudget, maxStartupWait))
+	for !c.bus.Live() && c.bus.Health().Problem == nil && time.Now().Before(deadline) && retry.Sleep(c.rt.Closing, time.Millisecond) {
 	}
-	validity.PollEpochs(ctx, c.link, epochs)
 }
 
 // watchNodes handles the failovers of cluster nodes, which the bus does not see. It has its own
@@ -50,9 +58,9 @@ func (c *Client) poll(ctx context.Context) {
 func (c *Client) watchNodes() {
 	for {
 		select {
-		case <-c.read.Replaced():
+		case <-c.redis.Read.Replaced():
 			c.onFailover()
-		case <-c.closing:
+		case <-c.rt.Closing:
 			return
 		}
 	}
@@ -69,8 +77,8 @@ func (c *Client) onGap(cause string) {
 
 // onFailover recovers from a server that may lack confirmed writes and may have a different clock.
 func (c *Client) onFailover() {
-	c.clock.Doubt()
-	c.work.Go(c.read.Renew)
+	c.rt.Clock.Doubt()
+	c.rt.Work.Go(c.redis.Read.Renew)
 	for _, queue := range c.queues() {
 		queue.Replay()
 	}
@@ -79,17 +87,17 @@ func (c *Client) onFailover() {
 
 // markUnverified makes all caches read their local entries from Redis again.
 func (c *Client) markUnverified() {
-	c.tags.MarkGap()
+	c.rt.Tags.MarkGap()
 	for _, cache := range c.members() {
-		cache.epochs().MarkUnverified()
+		cache.Validity.Epochs.MarkUnverified()
 	}
 }
 
 // queues returns the invalidation queues of the tags and of every cache.
 func (c *Client) queues() []*pending.Queue {
-	queues := []*pending.Queue{c.tags.Pending}
+	queues := []*pending.Queue{c.rt.Tags.Pending}
 	for _, cache := range c.members() {
-		queues = append(queues, cache.queue())
+		queues = append(queues, cache.Pending)
 	}
 	return queues
 }

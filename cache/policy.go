@@ -7,15 +7,15 @@ import (
 	"strings"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/engine"
 	"github.com/go-nearside/nearside/internal/option"
-	"github.com/go-nearside/nearside/internal/retry"
 )
 
 // Off disables an option whose documentation allows it. Zero selects the default instead.
 const Off = -1
 
 const (
-	minTTL = time.Millisecond
+	minTTL = engine.MinTTL
 	maxTTL = 10 * 365 * 24 * time.Hour
 )
 
@@ -161,7 +161,7 @@ func (f *Fallback) UnmarshalText(text []byte) error {
 	return option.Refuse("Policy.Fallback", strconv.Quote(string(text)), "must be loader, error or stale")
 }
 
-// withDefaults returns the policy with its defaults filled in, or says what cannot be used.
+// withDefaults returns the policy with its defaults filled in, or an error for its invalid fields.
 func (p Policy) withDefaults() (Policy, error) {
 	if err := option.Duration("Policy.TTL", &p.TTL, 0, option.Range{Min: minTTL, Max: maxTTL}); err != nil {
 		return p, err
@@ -223,14 +223,6 @@ func (p Policy) withDefaults() (Policy, error) {
 		err = errors.Join(err, option.Refuse("Policy.Fallback", fmt.Sprintf("%q", p.Fallback), "must be cache.FallbackLoader, cache.FallbackError, cache.FallbackStale, or empty for the default"))
 	}
 	return p, err
-}
-
-// jittered shortens a TTL by a random fraction of up to Jitter.
-func (p Policy) jittered(ttl time.Duration) time.Duration {
-	if p.Jitter == Off {
-		return ttl
-	}
-	return max(minTTL, retry.Shorten(ttl, p.Jitter))
 }
 
 // Resilient returns a policy for hot values where a stale result is better than an error. It enables

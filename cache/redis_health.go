@@ -21,38 +21,32 @@ type redisHealth struct {
 func (c *Client) logOutages(h *redisHealth) {
 	var loads, fills uint64
 	for _, cache := range c.members() {
-		l, f := cache.loadsAndFills()
-		loads, fills = loads+l, fills+f
+		loads, fills = loads+cache.Counters.Degraded.Load(), fills+cache.Counters.Fills.Load()
 	}
-	if c.read.OpenBreakers() == 0 {
+	if c.redis.Read.OpenBreakers() == 0 {
 		if s, report := h.down.Recover(); report {
 			// The total falls when a cache is closed.
-			c.log.Warn("nearside: reads use Redis again", "after", s.Duration.String(), "fallback_loads", loads-min(loads, h.loads))
+			c.rt.Log.Warn("nearside: reads use Redis again", "after", s.Duration.String(), "fallback_loads", loads-min(loads, h.loads))
 		}
 		h.loads = loads
 	} else if h.down.Fail() {
-		c.log.Warn("nearside: reads do not use Redis because the circuit breaker is open; Policy.Fallback applies", "error", c.read.Failure())
+		c.rt.Log.Warn("nearside: reads do not use Redis because the circuit breaker is open; Policy.Fallback applies", "error", c.redis.Read.Failure())
 	}
 	outOfMemory := c.errors[transport.OOM].Load()
 	if outOfMemory > h.outOfMemory {
 		if h.full.Fail() {
-			c.log.Warn("nearside: Redis is out of memory, so loaded values are not stored: " + transport.OOM.Remedy("cache"))
+			c.rt.Log.Warn("nearside: Redis is out of memory, so loaded values are not stored: " + transport.OOM.Remedy("cache"))
 		}
 	} else if fills > h.fills {
 		if s, report := h.full.Recover(); report {
-			c.log.Warn("nearside: Redis is storing values again", "after", s.Duration.String())
+			c.rt.Log.Warn("nearside: Redis is storing values again", "after", s.Duration.String())
 		}
 	}
 	h.outOfMemory, h.fills = outOfMemory, fills
 }
 
-// loadsAndFills returns how many keys were loaded without Redis, and how many values it has taken.
-func (c *Cache[K, V]) loadsAndFills() (withoutRedis, fills uint64) {
-	return c.stats.degraded.Load(), c.redis.Fills.Load()
-}
-
-// countError counts an error of Redis by its class, and warns once of what does not go away by itself.
-// The end of a caller's own context is not an error of Redis.
+// countError counts a Redis error by its class, and warns about one that needs an operator. The cancellation of a
+// caller's context is not a Redis error.
 func (c *Client) countError(err error, command string) {
 	class := transport.Classify(err)
 	if class == transport.Caller {
@@ -62,7 +56,7 @@ func (c *Client) countError(err error, command string) {
 	c.explain(err, command)
 }
 
-// explain warns, once for each subject, of an error that does not go away by itself.
+// explain warns, once per subject, about an error that needs an operator.
 func (c *Client) explain(err error, command string) {
 	if r, ok := transport.Diagnose(err); ok {
 		c.warnOnce(r.What, r.String(), command, err)
@@ -74,44 +68,42 @@ func (c *Client) explain(err error, command string) {
 	case class == transport.Denied || class == transport.Reply:
 		c.warnOnce(command, "Redis rejected a command that the cache needs: "+class.Remedy("cache"), command, err)
 	case class == transport.Timeout:
-		if trip, sure := c.read.TooFar(c.config.ReadBudget); sure {
+		if trip, sure := c.redis.Read.TooFar(c.config.ReadBudget); sure {
 			if _, again := c.warned.LoadOrStore("distance", true); !again {
-				c.log.Warn("nearside: " + c.tooFar(trip).String())
+				c.rt.Log.Warn("nearside: " + c.tooFar(trip).String())
 			}
 		}
 	case class == transport.BreakerOpen:
-		if cause := c.read.Failure(); transport.Classify(cause) != class {
-			c.explain(cause, "get") // what a new connection gets tells why the node is no use
+		if cause := c.redis.Read.Failure(); transport.Classify(cause) != class {
+			c.explain(cause, "get") // the error that opened the breaker names the cause
 		}
-	case class == transport.Transport && !transport.DialFailed(err) && c.cuts.last(time.Now()):
-		c.warnOnce("cuts", "connections are repeatedly closed without a reply; check that Redis and any proxy allow HELLO, AUTH, "+
+	case class == transport.Transport && !transport.DialFailed(err) && c.dropped.persist(time.Now()):
+		c.warnOnce("dropped", "connections are repeatedly closed without a reply; check that Redis and any proxy allow HELLO, AUTH, "+
 			"CLIENT and this command", command, err)
 	}
 }
 
-// droppedConnections tells connections that are closed one after another, though Redis takes new
-// ones, from those that end together with a server.
+// droppedConnections distinguishes connections that a running server keeps closing from those that end with a server.
 type droppedConnections struct {
 	mu            sync.Mutex
-	first, latest time.Time // guarded by mu; of those that came one after another
+	first, latest time.Time // guarded by mu; of the current series
 }
 
-// last records one more, and reports whether they have gone on for longer than an end of a server
-// takes.
-func (c *droppedConnections) last(now time.Time) bool {
-	const apart = time.Second
+// persist records a closed connection, and reports whether the series has lasted longer than a shutdown would.
+func (c *droppedConnections) persist(now time.Time) bool {
+	const gap = time.Second
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if now.Sub(c.latest) > 2*apart {
+	if now.Sub(c.latest) > 2*gap {
 		c.first = now
 	}
 	c.latest = now
-	return now.Sub(c.first) > apart
+	return now.Sub(c.first) > gap
 }
 
 // warnOnce logs a warning, once for each subject.
 func (c *Client) warnOnce(subject, message, command string, err error) {
 	if _, again := c.warned.LoadOrStore(subject, true); !again {
-		c.log.Warn("nearside: "+message, "command", command, "error", err)
+		c.rt.Log.Warn("nearside: "+message, "command", command, "error", err)
 	}
 }

@@ -1,6 +1,10 @@
 package cache
 
-import "time"
+import (
+	"time"
+
+	"github.com/go-nearside/nearside/cache/internal/engine"
+)
 
 // Tier is the source of a result.
 type Tier uint8
@@ -12,17 +16,7 @@ const (
 	TierLoader                 // the loader
 )
 
-func (t Tier) String() string {
-	switch t {
-	case TierLocal:
-		return "local"
-	case TierRedis:
-		return "redis"
-	case TierLoader:
-		return "loader"
-	}
-	return "none"
-}
+func (t Tier) String() string { return engine.Tier(t).String() }
 
 // Why is the reason a result came from its tier.
 type Why string

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"testing"
 
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
 // Tests of the numbered rules in docs/design.md. Rule 5 is covered by the bus tests, and rule 8 by the
@@ -197,18 +199,28 @@ func TestRule4_InvalidateDetachesTheFlight(t *testing.T) {
 // new generation.
 func TestRule11_RefreshTakesItsGenerationFirst(t *testing.T) {
 	w := newWorld(t)
-	a := w.instance(t, valved, once, func(s *setup) { s.policy.RefreshAfter = 0.9 })
+	var pause atomic.Bool
+	encoding, resume := make(chan struct{}), make(chan struct{})
+	a := w.instance(t, valved, once, func(s *setup) {
+		s.policy.RefreshAfter = 0.9
+		s.hooks.Key = func(dst []byte, key string) ([]byte, error) {
+			if pause.Swap(false) {
+				close(encoding)
+				<-resume
+			}
+			return append(dst, key...), nil
+		}
+	})
 	mustDo(t, a.Set(t.Context(), "k", v1))
 	a.client.Idle(t)
 	fills := a.Stats().LocalFills
-	var request *commandGate
-	a.Reload(t.Context(), "k", func() {
-		w.put("k", v2)
-		request = a.unconfirmed(t, "k")
-	})
-	if request == nil {
-		t.Fatal("the refresh created no flight")
-	}
+	pause.Store(true)
+	a.StartRefresh(t.Context(), "k")
+	<-encoding
+	w.put("k", v2)
+	request := a.unconfirmed(t, "k")
+	close(resume)
+	redistest.Eventually(t, "the refresh has ended", func() bool { return a.RefreshesRunning() == 0 })
 	w.holds(t, a, "k", v1)
 	if n := a.Stats().LocalFills - fills; n != 0 {
 		t.Errorf("the refresh stored %d local entries, want 0", n)

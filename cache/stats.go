@@ -1,8 +1,6 @@
 package cache
 
 import (
-	"sync/atomic"
-
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -87,49 +85,28 @@ type ClientStats struct {
 	StuckCalls int
 }
 
-// counters are the counters that are not kept elsewhere.
-type counters struct {
-	redisHits, misses, joined                   atomic.Uint64
-	loaderCalls, loads, loadErrors, foreignRows atomic.Uint64
-	missed                                      atomic.Uint64 // keys of loads that callers waited for
-	loadedKeys                                  atomic.Uint64 // keys that the loader answered, "not found" included
-	leaseWaits, leaseTimeouts                   atomic.Uint64
-	localFills, localRejected, localOvertaken   atomic.Uint64
-	invalidatedAll, tooLarge                    atomic.Uint64
-	decodeErrors, encodeErrors, invalidated     atomic.Uint64
-	received                                    atomic.Uint64
-	degraded, unavailable, refreshes            atomic.Uint64
-	stale                                       [len(staleReasons)]atomic.Uint64 // by the index of the reason
-}
-
-func (s *counters) staleAnswers() (n uint64) {
-	for i := range s.stale {
-		n += s.stale[i].Load()
-	}
-	return n
-}
-
-// Stats returns the counters of the cache.
-func (c *Cache[K, V]) Stats() Stats {
-	s := &c.stats
+func (c *core) stats() Stats {
+	s := &c.Counters
 	out := Stats{
-		RedisHits: s.redisHits.Load(), Misses: s.misses.Load(), Joined: s.joined.Load(),
-		LoaderCalls: s.loaderCalls.Load(), Loads: s.loads.Load(), LoadErrors: s.loadErrors.Load(),
-		Degraded: s.degraded.Load(), Unavailable: s.unavailable.Load(), Stale: s.staleAnswers(), Refreshes: s.refreshes.Load(), ForeignRows: s.foreignRows.Load(),
-		LeaseWaits: s.leaseWaits.Load(), LeaseTimeouts: s.leaseTimeouts.Load(),
-		Fills: c.redis.Fills.Load(), FillsRefused: c.redis.FillsRefused.Load(), FillErrors: c.redis.FillErrors.Load(),
-		LocalFills: s.localFills.Load(), LocalRejected: s.localRejected.Load(), LocalOvertaken: s.localOvertaken.Load(),
-		BadFrames: c.redis.BadFrames.Load(), ForeignFrames: c.redis.ForeignFrames.Load(), WrongTypes: c.redis.WrongTypes.Load(),
-		NewerSchema: c.redis.NewerSchema.Load(), VoidFrames: c.redis.VoidFrames.Load(), InvalidatedAll: s.invalidatedAll.Load(),
-		OldVersions: c.redis.OldVersions.Load(), OtherShapes: c.redis.OtherShapes.Load(), TooLarge: s.tooLarge.Load(),
-		DecodeErrors: s.decodeErrors.Load(), EncodeErrors: s.encodeErrors.Load(),
-		Invalidated: s.invalidated.Load(), Unconfirmed: c.pending.Failed.Load(), Unpublished: c.redis.Unpublished.Load(),
-		Retried: c.pending.Retried.Load(), Overflowed: c.pending.Overflows.Load(), Received: s.received.Load(),
-		InFlight: c.flights.len(), UnconfirmedKeys: c.pending.Len(),
-		Bypassed: c.pending.AllPending(),
+		RedisHits: s.RedisHits.Load(), Misses: s.Misses.Load(), Joined: s.Joined.Load(),
+		LoaderCalls: s.LoaderCalls.Load(), Loads: s.Loads.Load(), LoadErrors: s.LoadErrors.Load(),
+		Degraded: s.Degraded.Load(), Unavailable: s.Unavailable.Load(), Refreshes: s.Refreshes.Load(), ForeignRows: s.ForeignRows.Load(),
+		LeaseWaits: s.LeaseWaits.Load(), LeaseTimeouts: s.LeaseTimeouts.Load(),
+		Fills: s.Fills.Load(), FillsRefused: s.FillsRefused.Load(), FillErrors: s.FillErrors.Load(),
+		BadFrames: s.BadFrames.Load(), ForeignFrames: s.ForeignFrames.Load(), WrongTypes: s.WrongTypes.Load(),
+		NewerSchema: s.NewerSchema.Load(), VoidFrames: s.InvalidFrames.Load(), InvalidatedAll: s.InvalidatedAll.Load(),
+		OldVersions: s.OldVersions.Load(), OtherShapes: s.OtherShapes.Load(), TooLarge: s.TooLarge.Load(),
+		DecodeErrors: s.DecodeErrors.Load(), EncodeErrors: s.EncodeErrors.Load(),
+		Invalidated: s.Invalidated.Load(), Unconfirmed: c.Pending.Failed.Load(), Unpublished: s.Unpublished.Load(),
+		Retried: c.Pending.Retried.Load(), Overflowed: c.Pending.Overflows.Load(), Received: s.Received.Load(),
+		InFlight: c.InFlight(), UnconfirmedKeys: c.Pending.Len(), Bypassed: c.Pending.AllPending(),
 	}
-	if c.local != nil {
-		out.LocalHits, out.LocalBytes = c.local.Hits(), c.local.Bytes()
+	for i := range s.Stale {
+		out.Stale += s.Stale[i].Load()
+	}
+	if l := c.Local; l != nil {
+		out.LocalHits, out.LocalBytes = l.Hits(), l.Bytes()
+		out.LocalFills, out.LocalRejected, out.LocalOvertaken = l.Stored.Load(), l.Rejected.Load(), l.Overtaken.Load()
 	}
 	return out
 }
@@ -138,13 +115,13 @@ func (c *Cache[K, V]) Stats() Stats {
 func (c *Client) Stats() ClientStats {
 	out := ClientStats{
 		RedisErrors:  c.redisErrors(),
-		LoadsRunning: c.limiter.Running(), LoadsWaiting: c.limiter.Waiting(),
-		Overloaded:      c.limiter.Shed(),
-		TagsInvalidated: c.tags.Invalidated.Load(), TagsReceived: c.tags.Received.Load(), UnconfirmedTags: c.tags.Pending.Len(),
+		LoadsRunning: c.rt.Limiter.Running(), LoadsWaiting: c.rt.Limiter.Waiting(),
+		Overloaded:      c.rt.Limiter.Shed(),
+		TagsInvalidated: c.rt.Tags.Invalidated.Load(), TagsReceived: c.rt.Tags.Received.Load(), UnconfirmedTags: c.rt.Tags.Pending.Len(),
 	}
 	if !c.Local() {
-		out.RoundTrips, out.StuckCalls = c.read.Trips()+c.write.Trips(), c.read.Stuck()+c.write.Stuck()
-		out.OpenBreakers = c.read.OpenBreakers()
+		out.RoundTrips, out.StuckCalls = c.redis.Read.Trips()+c.redis.Write.Trips(), c.redis.Read.Stuck()+c.redis.Write.Stuck()
+		out.OpenBreakers = c.redis.Read.OpenBreakers()
 		out.SickNodes = out.OpenBreakers
 	}
 	if n := out.RedisErrors[transport.Unauthenticated.String()]; n > 0 {
@@ -153,7 +130,7 @@ func (c *Client) Stats() ClientStats {
 	return out
 }
 
-// redisErrors returns the errors of Redis, each under one kind.
+// redisErrors returns the non-zero error counters by kind.
 func (c *Client) redisErrors() map[string]uint64 {
 	kinds := map[string]uint64{}
 	for class := range c.errors {

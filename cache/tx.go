@@ -3,12 +3,11 @@ package cache
 import (
 	"context"
 	"sync"
-	"time"
 
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/go-nearside/nearside/cache/internal/engine"
 	"github.com/go-nearside/nearside/cache/internal/mode"
-	"github.com/go-nearside/nearside/cache/internal/pending"
 	"github.com/go-nearside/nearside/internal/detach"
 )
 
@@ -58,33 +57,8 @@ type beforeTx struct {
 }
 
 func (c *beforeTx) Value(key any) any {
-	if key == (mode.Key{}) || key == (enclosingKey{}) {
+	if key == (mode.Key{}) || key == (engine.ScopeKey{}) {
 		return c.Context.Value(key)
 	}
 	return c.values.Value(key)
-}
-
-// txStall is how long a load inside InTx may take before its likely cause is logged.
-const txStall = time.Second
-
-// warnIfStalled logs a warning, once per cache, unless the timer is stopped in time.
-func (c *Cache[K, V]) warnIfStalled() *time.Timer {
-	after := min(txStall, c.policy.LoadTimeout/2)
-	return time.AfterFunc(after, func() {
-		c.client.work.Go(func() {
-			if !c.warnedTx.Swap(true) {
-				c.client.log.Warn("nearside: a load inside InTx has stalled, probably because transactions hold all connections of the pool; "+
-					"let the loader use the transaction, read a warm cache with cache.OutsideTx, or read before the transaction begins", "cache", c.name, "after", after.String())
-			}
-		})
-	})
-}
-
-// submit sends an invalidation, or leaves it to the transaction of ctx. No keys means everything.
-func (c *Client) submit(ctx context.Context, queue *pending.Queue, keys []string) []error {
-	defer c.extendSession(ctx)
-	if tx := mode.Of(ctx).Tx; tx != nil && tx.Collect(mode.Target{Queue: queue, Tags: queue == c.tags.Pending, Submit: c.submit}, keys) && !c.closed.Load() {
-		return make([]error, max(1, len(keys)))
-	}
-	return queue.Submit(ctx, keys)
 }

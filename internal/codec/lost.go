@@ -16,9 +16,17 @@ const (
 	maxDepth   = 64
 )
 
-// Losses detects data that does not survive a codec round trip. The zero value is ready to use, and
+// Losses is a LossDetector for values of one type.
+type Losses[V any] struct{ LossDetector }
+
+// Compare is LossDetector.Compare.
+func (l *Losses[V]) Compare(before, after V) (added []string) {
+	return l.LossDetector.Compare(reflect.ValueOf(&before).Elem(), reflect.ValueOf(&after).Elem())
+}
+
+// LossDetector detects data that does not survive a codec round trip. The zero value is ready to use, and
 // its methods are safe for concurrent use.
-type Losses[V any] struct {
+type LossDetector struct {
 	// Ignored lists paths that are not reported, along with everything below them.
 	Ignored []string
 
@@ -27,12 +35,12 @@ type Losses[V any] struct {
 }
 
 // Compare returns the paths, such as ".Rows[].Name", of the non-zero parts of before that are
-// missing or different in after. Each path is returned only the first time it is found.
-func (l *Losses[V]) Compare(before, after V) (added []string) {
+// missing or different in after. Each path is returned only the first time it is found. Both must be addressable.
+func (l *LossDetector) Compare(before, after reflect.Value) (added []string) {
 	c := comparison{ignored: l.Ignored}
 	// An IsZero or Equal method may panic, which must not fail the read.
 	guard.Run(func() error {
-		c.compare(reflect.ValueOf(&before).Elem(), reflect.ValueOf(&after).Elem(), make([]string, 0, 8), true)
+		c.compare(before, after, make([]string, 0, 8), true)
 		return nil
 	}, func(error) {})
 	if len(c.lost) == 0 {
@@ -49,7 +57,7 @@ func (l *Losses[V]) Compare(before, after V) (added []string) {
 }
 
 // Paths returns all paths found so far.
-func (l *Losses[V]) Paths() []string {
+func (l *LossDetector) Paths() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Clone(l.paths)

@@ -101,7 +101,7 @@ func TestLosses_IgnoredPaths(t *testing.T) {
 		Row  inner
 		Rows []inner
 	}
-	losses := Losses[outer]{Ignored: []string{".Row", ".Rows[].A"}}
+	losses := Losses[outer]{LossDetector{Ignored: []string{".Row", ".Rows[].A"}}}
 	if got := losses.Compare(outer{inner{1, 1}, []inner{{1, 1}}}, outer{Rows: []inner{{}}}); len(got) != 1 || got[0] != ".Rows[].B" {
 		t.Errorf("reported %q, want .Rows[].B", got)
 	}

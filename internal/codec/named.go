@@ -47,6 +47,16 @@ func NewNamed[V, M any](name string, marshal func(M) ([]byte, error), unmarshal 
 	return n
 }
 
+// NameOf returns the name of a codec from NewNamed, or the error in its arguments. The name of any other codec is empty.
+func NameOf(codec any) (name string, err error) {
+	if n, ok := codec.(interface{ identity() (string, error) }); ok {
+		return n.identity()
+	}
+	return "", nil
+}
+
+func (n *Named[V]) identity() (string, error) { return n.Name, n.Err }
+
 // Append implements Codec.
 func (n *Named[V]) Append(dst []byte, v V) ([]byte, error) {
 	if n.Err != nil {

@@ -18,9 +18,3 @@ func (s *Generations) Current(hash uint64) uint32 { return s.slot(hash).Load() }
 
 // Bump advances the generation of a key and returns the new one.
 func (s *Generations) Bump(hash uint64) uint32 { return s.slot(hash).Add(1) }
-
-// Tags are the tags of an entry.
-type Tags interface {
-	Valid() bool // reports whether none has been invalidated
-	Len() int
-}

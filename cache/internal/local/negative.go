@@ -2,14 +2,14 @@ package local
 
 // negatives holds small negative entries under a separate limit, so that a flood of unknown keys evicts no
 // values. Its nodes use only the hash, the entry and the chain. Writers hold Tier.mu.
-type negatives[K comparable, V any] struct {
-	index        index[K, V]
+type negatives struct {
+	index        index
 	count, limit int
 	cursor       uint64
 }
 
 // put stores an entry. At the limit, it replaces an arbitrary other one.
-func (t *negatives[K, V]) put(hash uint64, e *Entry[K, V]) {
+func (t *negatives) put(hash uint64, e *Entry) {
 	if n := t.index.find(hash); n != nil {
 		n.entry.Store(e)
 		return
@@ -18,14 +18,14 @@ func (t *negatives[K, V]) put(hash uint64, e *Entry[K, V]) {
 		t.cursor++
 		t.delete(t.index.bucket(t.cursor).Load())
 	}
-	n := &node[K, V]{hash: hash}
+	n := &node{hash: hash}
 	n.entry.Store(e)
 	t.index.add(n)
 	t.count++
 }
 
 // delete removes a node, which may be nil.
-func (t *negatives[K, V]) delete(n *node[K, V]) {
+func (t *negatives) delete(n *node) {
 	if n != nil {
 		t.index.remove(n)
 		t.count--

@@ -4,7 +4,6 @@ import (
 	"math"
 	"reflect"
 	"sync/atomic"
-	"unsafe"
 )
 
 // Sizes estimates the heap that the entries of a cache retain. Large values are measured. Small ones
@@ -37,9 +36,8 @@ const (
 	forgetAbove = 1 << 16
 )
 
-func NewSizes[K comparable, V any]() *Sizes {
-	return &Sizes{entry: roundUp(int64(unsafe.Sizeof(Entry[K, V]{}))) + storeOverhead}
-}
+// NewSizes returns an estimator for entries whose Row has the given size.
+func NewSizes(row uintptr) *Sizes { return &Sizes{entry: roundUp(int64(row)) + storeOverhead} }
 
 // Of estimates the size of an entry. key is the size of its key and tags, and encoded is the
 // uncompressed length of the value, or 0 if unknown. No other goroutine may have the value yet.

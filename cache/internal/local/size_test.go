@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"unsafe"
 
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
@@ -69,7 +70,7 @@ func TestSizes_EstimateMatchesTheHeap_Long(t *testing.T) {
 
 func compareHeap[V any](t *testing.T, n int, value func(n int) V) {
 	t.Helper()
-	s := NewSizes[string, V]()
+	s := NewSizes(unsafe.Sizeof(Row[string, V]{}))
 	heap := func() int64 {
 		runtime.GC()
 		runtime.GC()
@@ -78,13 +79,13 @@ func compareHeap[V any](t *testing.T, n int, value func(n int) V) {
 		return int64(m.HeapAlloc)
 	}
 	before := heap()
-	entries, estimate := make([]*Entry[string, V], n), int64(0)
+	entries, estimate := make([]*Row[string, V], n), int64(0)
 	for i := range n {
 		raw, err := json.Marshal(value(i))
 		if err != nil {
 			t.Fatal(err)
 		}
-		e := &Entry[string, V]{Key: fmt.Sprintf("key %d", i)}
+		e := &Row[string, V]{Keyed: Keyed[string]{Key: fmt.Sprintf("key %d", i)}}
 		if err := json.Unmarshal(raw, &e.Value); err != nil {
 			t.Fatal(err)
 		}
@@ -143,7 +144,7 @@ func TestSizes_MixedShapes(t *testing.T) {
 		"shrinking":  func(n int) bool { return n < fills-2*window },
 	} {
 		t.Run(name, func(t *testing.T) {
-			sizes := NewSizes[int, []any]()
+			sizes := NewSizes(unsafe.Sizeof(Row[int, []any]{}))
 			values := map[bool]reflect.Value{false: reflect.ValueOf(text), true: reflect.ValueOf(objects)}
 			exact := map[bool]int64{false: sizes.Of(values[false], 0, 0, nil), true: sizes.Of(values[true], 0, 0, nil)}
 			var got, want int64
@@ -160,7 +161,7 @@ func TestSizes_MixedShapes(t *testing.T) {
 }
 
 func TestSizes_UniformValuesAreRarelyMeasured(t *testing.T) {
-	sizes, value := NewSizes[int, sizedRow](), reflect.ValueOf(sizedRow{Name: "name", Email: "somebody@example.org"})
+	sizes, value := NewSizes(unsafe.Sizeof(Row[int, sizedRow]{})), reflect.ValueOf(sizedRow{Name: "name", Email: "somebody@example.org"})
 	for range 2 * measureRun {
 		sizes.Of(value, 0, 100, nil)
 	}
@@ -188,7 +189,7 @@ func TestSizes_UnevenElements(t *testing.T) {
 		"one huge string": {reflect.ValueOf(oneHuge), 1 << 20, 1 << 20},
 		"every other":     {reflect.ValueOf(everyOther), 64 * 200, 64 * 896},
 	} {
-		size := NewSizes[int, int]().Of(c.value, 0, c.encoded, nil)
+		size := NewSizes(unsafe.Sizeof(Row[int, int]{})).Of(c.value, 0, c.encoded, nil)
 		if ratio := float64(size) / float64(c.heap); ratio < 0.8 || ratio > 1.25 {
 			t.Errorf("%s: estimated at %.2f times its size", name, ratio)
 		}

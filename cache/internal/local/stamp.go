@@ -2,53 +2,51 @@ package local
 
 import "sync/atomic"
 
-// Stamp is the moment at which a read or a write began, in generations: that of its key, and that of all that
-// is local. If one of them has moved since, something was invalidated, or may have been.
-//
-// It is taken before anything else is looked at, and goes with the work to its end.
+// Stamp holds the generations of a key and of its cache when a read or write began. If one has advanced since,
+// the key was invalidated or an invalidation may have been missed.
 type Stamp struct {
-	Key, Local uint32
+	Key, Cache uint32
 }
 
-// Covers reports whether what began at a stamp is also good for a caller that came at another one.
+// Covers reports whether work that began at s reflects every invalidation that a caller with the other stamp has seen.
 func (s Stamp) Covers(other Stamp) bool {
-	return s.Local == other.Local && int32(s.Key-other.Key) >= 0
+	return s.Cache == other.Cache && int32(s.Key-other.Key) >= 0
 }
 
-// Whole is the generation of all that is local of one cache.
-type Whole struct {
+// CacheGeneration counts the events that affect all local entries of a cache.
+type CacheGeneration struct {
 	now   atomic.Uint32
-	floor atomic.Uint32 // what began before this generation was invalidated, and is never served, not even stale
+	floor atomic.Uint32 // earlier generations were invalidated, and are not even served stale
 }
 
-// Now returns the generation of what begins now.
-func (w *Whole) Now() uint32 { return w.now.Load() }
+// Now returns the current generation.
+func (g *CacheGeneration) Now() uint32 { return g.now.Load() }
 
-// Void reports whether all was invalidated since a generation.
-func (w *Whole) Void(since uint32) bool { return int32(since-w.floor.Load()) < 0 }
+// InvalidatedSince reports whether the whole cache was invalidated after a generation began.
+func (g *CacheGeneration) InvalidatedSince(since uint32) bool { return int32(since-g.floor.Load()) < 0 }
 
-// Move makes all that is local unverified: anything may have been missed.
-func (w *Whole) Move() { w.now.Add(1) }
+// MarkUnverified records that an invalidation may have been missed.
+func (g *CacheGeneration) MarkUnverified() { g.now.Add(1) }
 
-// Invalidate makes all that is local void. Only one may run at a time.
-func (w *Whole) Invalidate() {
-	w.floor.Store(w.now.Load() + 1)
-	w.now.Add(1)
+// Invalidate invalidates all entries. Calls must not overlap.
+func (g *CacheGeneration) Invalidate() {
+	g.floor.Store(g.now.Load() + 1)
+	g.now.Add(1)
 }
 
-// Stamps takes the stamps of a cache, and compares them with the present.
+// Stamps takes the stamps of a cache and compares them with the current generations.
 type Stamps struct {
-	Keys *Generations // of all caches of the client
-	All  *Whole       // of the cache
+	Keys *Generations // shared by all caches of the client
+	All  *CacheGeneration
 }
 
-// Now returns the stamp of what begins now.
+// Now returns the stamp for work that begins now.
 func (t Stamps) Now(hash uint64) Stamp { return Stamp{t.Keys.Current(hash), t.All.Now()} }
 
-// Fresh reports whether nothing was invalidated since, and nothing can have been missed.
+// Fresh reports whether nothing was invalidated since a stamp, and nothing can have been missed.
 func (t Stamps) Fresh(s Stamp, hash uint64) bool { return s == t.Now(hash) }
 
-// Void reports whether the key was invalidated since, alone or with all others.
-func (t Stamps) Void(s Stamp, hash uint64) bool {
-	return s.Key != t.Keys.Current(hash) || t.All.Void(s.Local)
+// Invalidated reports whether the key or the whole cache was invalidated since a stamp.
+func (t Stamps) Invalidated(s Stamp, hash uint64) bool {
+	return s.Key != t.Keys.Current(hash) || t.All.InvalidatedSince(s.Cache)
 }

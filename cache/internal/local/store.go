@@ -15,30 +15,30 @@ import (
 // stays readable while it moves, and a late move cannot revive or replace anything.
 //
 // All methods but onExit require Tier.mu.
-type store[K comparable, V any] struct {
-	index     index[K, V]
-	main      *ristretto.Cache[uint64, *node[K, V]]
-	negatives negatives[K, V]
+type store struct {
+	index     index
+	main      *ristretto.Cache[uint64, *node]
+	negatives negatives
 	recency   recency // its padding keeps the fields above off the writers' cache line
 
-	window                      window[K, V]
+	window                      window
 	ghosts                      ghosts
 	cost, maxCost, windowTarget int64
 	bytes                       int64
 	count                       int
 	cursor                      uint64 // of the sweep through the index
 	sweepBacklog                int    // steps
-	dead                        func(*Entry[K, V]) bool
+	dead                        func(*Entry) bool
 	valuePurge, negativePurge   purgeSchedule
 
 	exitMu sync.Mutex
-	exits  []exit[K, V] // guarded by exitMu
-	spare  []exit[K, V]
+	exits  []exit // guarded by exitMu
+	spare  []exit
 }
 
 // exit is a node that ristretto has rejected or evicted.
-type exit[K comparable, V any] struct {
-	node *node[K, V]
+type exit struct {
+	node *node
 	from region
 }
 
@@ -51,16 +51,16 @@ const (
 	transitShare = 64
 )
 
-func newStore[K comparable, V any](entries, maxCost int64, dead func(*Entry[K, V]) bool) (s *store[K, V], err error) {
+func newStore(entries, maxCost int64, dead func(*Entry) bool) (s *store, err error) {
 	slots := 1 << bits.Len64(uint64(entries+entries/4))
 	negativeLimit := max(64, min(entries, maxCost/MinEntryBytes)/negativeShare)
-	s = &store[K, V]{
-		index: make(index[K, V], slots), ghosts: make(ghosts, 2*slots), maxCost: maxCost, dead: dead,
-		negatives: negatives[K, V]{index: make(index[K, V], 1<<bits.Len64(uint64(negativeLimit))), limit: int(negativeLimit)},
+	s = &store{
+		index: make(index, slots), ghosts: make(ghosts, 2*slots), maxCost: maxCost, dead: dead,
+		negatives: negatives{index: make(index, 1<<bits.Len64(uint64(negativeLimit))), limit: int(negativeLimit)},
 	}
-	s.main, err = ristretto.NewCache(&ristretto.Config[uint64, *node[K, V]]{
-		OnEvict:            func(item *ristretto.Item[*node[K, V]]) { s.onExit(item.Value, mainRegion) },
-		OnExit:             func(n *node[K, V]) { s.onExit(n, windowRegion) }, // follows OnEvict too, and is then ignored
+	s.main, err = ristretto.NewCache(&ristretto.Config[uint64, *node]{
+		OnEvict:            func(item *ristretto.Item[*node]) { s.onExit(item.Value, mainRegion) },
+		OnExit:             func(n *node) { s.onExit(n, windowRegion) }, // follows OnEvict too, and is then ignored
 		NumCounters:        max(minCounters, 8*entries),
 		MaxCost:            maxCost,
 		BufferItems:        64,
@@ -72,23 +72,23 @@ func newStore[K comparable, V any](entries, maxCost int64, dead func(*Entry[K, V
 	return s, err
 }
 
-func (s *store[K, V]) onExit(n *node[K, V], from region) {
+func (s *store) onExit(n *node, from region) {
 	if n != nil && n.entry.Load() != nil {
 		s.exitMu.Lock()
 		defer s.exitMu.Unlock()
-		s.exits = append(s.exits, exit[K, V]{n, from})
+		s.exits = append(s.exits, exit{n, from})
 	}
 }
 
-func (s *store[K, V]) mainTarget() int64 { return s.maxCost - s.windowTarget - s.maxCost/transitShare }
+func (s *store) mainTarget() int64 { return s.maxCost - s.windowTarget - s.maxCost/transitShare }
 
-func (s *store[K, V]) resizeWindow(target int64) {
+func (s *store) resizeWindow(target int64) {
 	s.windowTarget = min(max(target, s.maxCost/50), s.maxCost-s.maxCost/10)
 	s.main.UpdateMaxCost(s.mainTarget())
 }
 
 // put stores an entry whose cost is at most maxCost.
-func (s *store[K, V]) put(hash uint64, e *Entry[K, V], bytes, cost int64) {
+func (s *store) put(hash uint64, e *Entry, bytes, cost int64) {
 	old := s.index.find(hash)
 	if old != nil && cost <= old.cost && cost > old.cost-old.cost/4 {
 		old.entry.Store(e)
@@ -100,7 +100,7 @@ func (s *store[K, V]) put(hash uint64, e *Entry[K, V], bytes, cost int64) {
 		return
 	}
 	s.recency.advance(s.count)
-	n := &node[K, V]{hash: hash, cost: cost, bytes: bytes, checked: s.recency.now, reused: s.readmit(hash, cost) || old != nil}
+	n := &node{hash: hash, cost: cost, bytes: bytes, checked: s.recency.now, reused: s.readmit(hash, cost) || old != nil}
 	if n.reused {
 		s.main.Get(hash) // records the access
 	}
@@ -126,7 +126,7 @@ func (s *store[K, V]) put(hash uint64, e *Entry[K, V], bytes, cost int64) {
 // that a region has just evicted would have been a hit if that region were slightly larger.
 //
 // The fractions were chosen on the traces in docs/benchmarks.md.
-func (s *store[K, V]) readmit(hash uint64, cost int64) bool {
+func (s *store) readmit(hash uint64, cost int64) bool {
 	g, ok := s.ghosts.take(hash)
 	if !ok {
 		return false
@@ -145,13 +145,13 @@ func (s *store[K, V]) readmit(hash uint64, cost int64) bool {
 	return true
 }
 
-func (s *store[K, V]) mainHasRoom(n *node[K, V]) bool {
+func (s *store) mainHasRoom(n *node) bool {
 	return s.cost-s.window.cost+n.cost <= s.mainTarget()
 }
 
 // makeRoom evicts other nodes than keep until the cost is within the limit. It empties the window in
 // bursts, so that it rarely has to wait for ristretto.
-func (s *store[K, V]) makeRoom(keep *node[K, V]) {
+func (s *store) makeRoom(keep *node) {
 	s.applyExits()
 	for s.cost > s.maxCost {
 		s.trimWindow(keep)
@@ -165,7 +165,7 @@ func (s *store[K, V]) makeRoom(keep *node[K, V]) {
 }
 
 // trimWindow shrinks the window to its target, in CLOCK order.
-func (s *store[K, V]) trimWindow(keep *node[K, V]) {
+func (s *store) trimWindow(keep *node) {
 	for chances := s.count; s.window.cost > max(s.windowTarget, keep.cost); chances-- {
 		switch n := s.window.oldest; {
 		case n == keep || chances > 0 && n.takeHit():
@@ -182,7 +182,7 @@ func (s *store[K, V]) trimWindow(keep *node[K, V]) {
 	}
 }
 
-func (s *store[K, V]) offer(n *node[K, V]) {
+func (s *store) offer(n *node) {
 	s.window.remove(n)
 	n.rewritten = false
 	for !s.main.Set(n.hash, n, n.cost) { // its buffer is full
@@ -190,7 +190,7 @@ func (s *store[K, V]) offer(n *node[K, V]) {
 	}
 }
 
-func (s *store[K, V]) applyExits() {
+func (s *store) applyExits() {
 	s.exitMu.Lock()
 	s.exits, s.spare = s.spare[:0], s.exits
 	s.exitMu.Unlock()
@@ -207,7 +207,7 @@ func (s *store[K, V]) applyExits() {
 }
 
 // evict unlinks a node and remembers its key.
-func (s *store[K, V]) evict(n *node[K, V], from region) {
+func (s *store) evict(n *node, from region) {
 	if from == mainRegion {
 		s.ghosts.add(n.hash, from, s.recency.now)
 	} else {
@@ -217,13 +217,13 @@ func (s *store[K, V]) evict(n *node[K, V], from region) {
 }
 
 // drop removes the value or negative entry with a hash.
-func (s *store[K, V]) drop(hash uint64) {
+func (s *store) drop(hash uint64) {
 	s.delete(s.index.find(hash))
 	s.negatives.delete(s.negatives.index.find(hash))
 }
 
 // delete removes a node, which may be nil.
-func (s *store[K, V]) delete(n *node[K, V]) {
+func (s *store) delete(n *node) {
 	if n == nil {
 		return
 	}
@@ -233,7 +233,7 @@ func (s *store[K, V]) delete(n *node[K, V]) {
 	}
 }
 
-func (s *store[K, V]) unlink(n *node[K, V]) {
+func (s *store) unlink(n *node) {
 	if n.inWindow {
 		s.window.remove(n)
 	}

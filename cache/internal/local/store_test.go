@@ -11,7 +11,7 @@ func TestMakeRoom_AllEntriesHot(t *testing.T) {
 		put(key, 250)
 	}
 	s, visits := l.store.Load(), 0
-	s.dead = func(*Entry[int, int]) bool {
+	s.dead = func(*Entry) bool {
 		if visits++; visits > 100 {
 			t.Fatal("Put does not return while the entries are being read")
 		}

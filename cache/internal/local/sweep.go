@@ -13,7 +13,7 @@ const (
 
 // reclaim advances the sweep after an insertion. It is slow while the entries are live, because
 // examining one costs several CPU cache misses, and speeds up when it finds dead ones.
-func (s *store[K, V]) reclaim() {
+func (s *store) reclaim() {
 	if s.recency.now%sweepEvery == 0 {
 		s.sweepBacklog++
 	}
@@ -34,7 +34,7 @@ func (s *store[K, V]) reclaim() {
 
 // shrinkMain evicts from the main region until its cost is at most limit. Only the first pass spares
 // entries with recent hits, which readers could otherwise renew forever.
-func (s *store[K, V]) shrinkMain(limit int64) {
+func (s *store) shrinkMain(limit int64) {
 	for start := s.cursor; s.cost-s.window.cost > limit; {
 		for n := s.nextBucket(); n != nil; n = n.chain.Load() {
 			if !n.inWindow && (s.dead(n.entry.Load()) || !n.takeHit() || s.cursor-start > uint64(len(s.index))) {
@@ -46,7 +46,7 @@ func (s *store[K, V]) shrinkMain(limit int64) {
 }
 
 // nextBucket returns the first node of the next occupied bucket, or nil if none is near.
-func (s *store[K, V]) nextBucket() *node[K, V] {
+func (s *store) nextBucket() *node {
 	for range maxEmpty {
 		s.cursor++
 		if n := s.index.bucket(s.cursor).Load(); n != nil {
@@ -73,7 +73,7 @@ func (p *purgeSchedule) due(added, used, limit, now int64) bool {
 
 // purgeIfFull removes all dead entries if a new one would otherwise cause an eviction. The gradual sweep is
 // not enough for a tier that holds the only copies.
-func (s *store[K, V]) purgeIfFull(negative bool, cost, now int64) {
+func (s *store) purgeIfFull(negative bool, cost, now int64) {
 	if negative && s.negativePurge.due(1, int64(s.negatives.count), int64(s.negatives.limit), now) {
 		s.purge(s.negatives.index, s.negatives.delete)
 	}
@@ -82,7 +82,7 @@ func (s *store[K, V]) purgeIfFull(negative bool, cost, now int64) {
 	}
 }
 
-func (s *store[K, V]) purge(x index[K, V], remove func(*node[K, V])) {
+func (s *store) purge(x index, remove func(*node)) {
 	for i := range x {
 		for n := x[i].Load(); n != nil; n = n.chain.Load() {
 			if s.dead(n.entry.Load()) {

@@ -9,22 +9,45 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"unsafe"
 
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/internal/servertime"
 )
 
-// newTestTier makes a tier for so many entries and bytes; 0 means more than a test needs.
-func newTestTier(t testing.TB, entries, bytes int64) *Tier[int, int] {
-	t.Helper()
-	l := New[int, int](cmp.Or(entries, 100_000), cmp.Or(bytes, 64<<20), servertime.NewClock(), Stamps{new(Generations), new(Whole)})
-	return l
+type testRow = Row[int, int]
+
+// testTier is a tier with typed access to its rows.
+type testTier struct{ *Tier }
+
+// newTestTier returns a tier with the given limits. Zero selects a limit that no test reaches.
+func newTestTier(t testing.TB, entries, bytes int64) *testTier {
+	l := New(cmp.Or(entries, 100_000), cmp.Or(bytes, 64<<20), servertime.NewClock(), Stamps{new(Generations), new(CacheGeneration)}, Rows{
+		KeyOf:   func(e *Entry) Key { return KeyOf[int](e) },
+		SameKey: func(a, b Key) bool { return *a.(*int) == *b.(*int) },
+		Version: func(*Entry) uint64 { return 0 },
+	})
+	t.Cleanup(l.Close)
+	return &testTier{l}
 }
 
 func testHash(key int) uint64 { return uint64(key+1) * 0x9e3779b97f4a7c15 }
 
-func (l *Tier[K, V]) testEntry(hash uint64, key K, value V) *Entry[K, V] {
-	return &Entry[K, V]{Key: key, Value: value, Stamp: l.stamps.Now(hash), Expires: int64(time.Hour)}
+func (l *testTier) testEntry(hash uint64, key, value int) *testRow {
+	return &testRow{Keyed[int]{Entry{Stamp: l.stamps.Now(hash), Expires: int64(time.Hour)}, key}, value}
+}
+
+func (l *testTier) Put(hash uint64, row *testRow, cost int64) bool {
+	return l.Tier.Put(hash, &row.Entry, cost) == Stored
+}
+
+// Get reads without a lock, like a cache's local hit.
+func (l *testTier) Get(hash uint64, key int) *testRow {
+	if e := l.Find(hash, l.clock.Checked()); e != nil && *KeyOf[int](e) == key {
+		l.CountHits(1)
+		return (*testRow)(unsafe.Pointer(e))
+	}
+	return nil
 }
 
 func TestPut_IsVisibleAndTheLaterValueWins(t *testing.T) {
@@ -101,7 +124,7 @@ func TestTier_GlobalGenerationHidesAllEntries(t *testing.T) {
 	for key := range 1000 {
 		l.Put(testHash(key), l.testEntry(testHash(key), key, key), 1)
 	}
-	l.stamps.All.Move()
+	l.stamps.All.MarkUnverified()
 	for key := range 1000 {
 		if l.Get(testHash(key), key) != nil {
 			t.Fatalf("key %d is served after all became unverified", key)
@@ -114,7 +137,7 @@ func TestTier_ComparesKeysOnHashCollision(t *testing.T) {
 	defer l.Close()
 	h := testHash(1)
 	l.Put(h, l.testEntry(h, 1, 1), 1)
-	if e := l.Get(h, 2); e != nil {
+	if e := l.Tier.Get(h, new(2)); e != nil {
 		t.Fatalf("key 2 of the same hash gets the entry of key 1: %+v", e)
 	}
 }
@@ -228,7 +251,7 @@ func TestPut_NegativeEntryAndValueReplaceEachOther(t *testing.T) {
 			t.Errorf("after the fill of %d the tier gives %+v", n, got)
 		}
 	}
-	l.Drop(h)
+	l.Drop(h, l.stamps.Now(h))
 	if got := l.Get(h, 1); got != nil {
 		t.Errorf("after drop: %+v", got)
 	}

@@ -2,13 +2,13 @@ package local
 
 // window is a queue of new entries. ristretto admits by frequency, so on its own it would reject keys
 // that are read in one burst, such as a new order.
-type window[K comparable, V any] struct {
-	oldest, newest *node[K, V]
+type window struct {
+	oldest, newest *node
 	cost           int64
 	count          int
 }
 
-func (w *window[K, V]) push(n *node[K, V]) {
+func (w *window) push(n *node) {
 	n.inWindow, n.older = true, w.newest
 	if w.newest == nil {
 		w.oldest = n
@@ -19,7 +19,7 @@ func (w *window[K, V]) push(n *node[K, V]) {
 	w.cost, w.count = w.cost+n.cost, w.count+1
 }
 
-func (w *window[K, V]) remove(n *node[K, V]) {
+func (w *window) remove(n *node) {
 	if n.older == nil {
 		w.oldest = n.newer
 	} else {

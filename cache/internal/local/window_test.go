@@ -12,20 +12,20 @@ func TestWindow_ChangeDuringMove(t *testing.T) {
 	const key = 1
 	hash := testHash(key)
 	for name, end := range map[string]struct {
-		now  func(l *Tier[int, int])
+		now  func(l *testTier)
 		want int // 0: nothing
 	}{
-		"a later one replaces it":  {func(l *Tier[int, int]) { l.Put(hash, l.testEntry(hash, key, 2), 1) }, 2},
-		"a larger one replaces it": {func(l *Tier[int, int]) { l.Put(hash, l.testEntry(hash, key, 2), 1<<20) }, 2},
-		"a later one is refused":   {func(l *Tier[int, int]) { l.Put(hash, l.testEntry(hash, key, 2), l.maxCost+1) }, 0},
-		"it is dropped":            {func(l *Tier[int, int]) { l.Drop(hash) }, 0},
-		"it is invalidated":        {func(l *Tier[int, int]) { l.Invalidate(hash) }, 0},
-		"all is suspect":           {func(l *Tier[int, int]) { l.stamps.All.Move() }, 0},
-		"it expires":               {func(l *Tier[int, int]) { l.Last(hash).Expires = l.clock.Now() }, 0},
-		"another key has its hash": {func(l *Tier[int, int]) {
+		"a later one replaces it":  {func(l *testTier) { l.Put(hash, l.testEntry(hash, key, 2), 1) }, 2},
+		"a larger one replaces it": {func(l *testTier) { l.Put(hash, l.testEntry(hash, key, 2), 1<<20) }, 2},
+		"a later one is refused":   {func(l *testTier) { l.Put(hash, l.testEntry(hash, key, 2), l.maxCost+1) }, 0},
+		"it is dropped":            {func(l *testTier) { l.Drop(hash, l.stamps.Now(hash)) }, 0},
+		"it is invalidated":        {func(l *testTier) { l.Invalidate(hash) }, 0},
+		"all is suspect":           {func(l *testTier) { l.stamps.All.MarkUnverified() }, 0},
+		"it expires":               {func(l *testTier) { l.Last(hash).Expires = l.clock.Now() }, 0},
+		"another key has its hash": {func(l *testTier) {
 			l.Put(hash, l.testEntry(hash, key+1, 2), 1)
 		}, 0},
-		"the tier closes": {func(l *Tier[int, int]) { l.Close() }, 0},
+		"the tier closes": {func(l *testTier) { l.Close() }, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			l := newTestTier(t, 0, 0)
@@ -64,7 +64,7 @@ func TestWindow_ChangeDuringMove(t *testing.T) {
 }
 
 // read reports whether a key is a hit, and stores it otherwise.
-func read(l *Tier[int, int], key int) int {
+func read(l *testTier, key int) int {
 	if l.Get(testHash(key), key) != nil {
 		return 1
 	}
@@ -75,9 +75,9 @@ func read(l *Tier[int, int], key int) int {
 }
 
 func TestStore_DeadEntriesMakeRoom(t *testing.T) {
-	for name, kill := range map[string]func(*Tier[int, int]){
-		"expired":     func(l *Tier[int, int]) { l.clock.Coarse.Store(int64(2 * time.Hour)) },
-		"invalidated": func(l *Tier[int, int]) { l.stamps.All.Invalidate() },
+	for name, kill := range map[string]func(*testTier){
+		"expired":     func(l *testTier) { l.clock.Coarse.Store(int64(2 * time.Hour)) },
+		"invalidated": func(l *testTier) { l.stamps.All.Invalidate() },
 	} {
 		l := newTestTier(t, 4000, 0)
 		defer l.Close()
@@ -139,7 +139,7 @@ func testLoopOverNewKeys(t *testing.T) {
 }
 
 func TestStore_MatchesAMapWithinItsBound(t *testing.T) {
-	l, random, model := newTestTier(t, 100, 10_000), rand.New(rand.NewPCG(1, 2)), map[int]*Entry[int, int]{}
+	l, random, model := newTestTier(t, 100, 10_000), rand.New(rand.NewPCG(1, 2)), map[int]*testRow{}
 	defer l.Close()
 	for n := range 100_000 {
 		key := random.IntN(1 + random.IntN(300))
@@ -151,7 +151,7 @@ func TestStore_MatchesAMapWithinItsBound(t *testing.T) {
 			l.Put(hash, model[key], 10_000/(1+random.Int64N(300)))
 		case op == 4:
 			delete(model, key)
-			l.Drop(hash)
+			l.Drop(hash, l.stamps.Now(hash))
 		}
 		if e := l.Get(hash, key); e != model[key] && (e != nil || op < 4) || l.Bytes() > 10_000 {
 			t.Fatalf("step %d: got %v, want %v; %d bytes", n, e, model[key], l.Bytes())

@@ -8,11 +8,11 @@ import (
 	"github.com/go-nearside/nearside/internal/option"
 )
 
-// Compressor compresses large payloads with Zstandard (RFC 8878). A frame flag marks them, so
+// compressor compresses large payloads with Zstandard (RFC 8878). A frame flag marks them, so
 // readers need no configuration.
-type Compressor struct {
-	above  int64 // the size from which a payload is packed; Off: none is
-	limit  int64 // of an unpacked payload, in bytes
+type compressor struct {
+	above  int64 // the size from which a payload is compressed, or Off
+	limit  int64 // of a decompressed payload, in bytes
 	writer func() *zstd.Encoder
 	reader func() *zstd.Decoder
 }
@@ -20,10 +20,10 @@ type Compressor struct {
 // smallestWindow is the minimum memory that a decoder needs, regardless of payload size.
 const smallestWindow = 64 << 10
 
-// NewCompressor returns a Compressor that rejects payloads larger than limit when decompressed. Its
+// newCompressor returns a compressor that rejects payloads larger than limit when decompressed. Its
 // encoder and decoder are created on first use.
-func NewCompressor(above, limit int64) Compressor {
-	return Compressor{
+func newCompressor(above, limit int64) compressor {
+	return compressor{
 		above: above, limit: limit,
 		writer: sync.OnceValue(func() *zstd.Encoder {
 			w, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(2))
@@ -42,21 +42,21 @@ func NewCompressor(above, limit int64) Compressor {
 	}
 }
 
-// Compress compresses a payload if it is large enough and the result is smaller.
-func (c *Compressor) Compress(payload []byte, flags byte) ([]byte, byte) {
+// compress compresses a payload if it is large enough and the result is smaller.
+func (c *compressor) compress(payload []byte) (_ []byte, flags byte) {
 	if c.above == option.Off || int64(len(payload)) < c.above {
-		return payload, flags
+		return payload, 0
 	}
-	packed := c.writer().EncodeAll(payload, make([]byte, 0, len(payload)/2))
-	if len(packed) >= len(payload) {
-		return payload, flags
+	compressed := c.writer().EncodeAll(payload, make([]byte, 0, len(payload)/2))
+	if len(compressed) >= len(payload) {
+		return payload, 0
 	}
-	return packed, flags | FlagPacked
+	return compressed, flagCompressed
 }
 
-// Decompress returns the payload as the codec wrote it.
-func (c *Compressor) Decompress(payload []byte, flags byte) ([]byte, error) {
-	if flags&FlagPacked == 0 || len(payload) == 0 { // the same bit says that an empty one is nil
+// decompress returns the payload as the codec wrote it.
+func (c *compressor) decompress(payload []byte, flags byte) ([]byte, error) {
+	if flags&flagCompressed == 0 || len(payload) == 0 { // on an empty payload, the bit is flagNil
 		return payload, nil
 	}
 	raw, err := c.reader().DecodeAll(payload, nil)
@@ -64,12 +64,4 @@ func (c *Compressor) Decompress(payload []byte, flags byte) ([]byte, error) {
 		return nil, zstd.ErrDecoderSizeExceeded
 	}
 	return raw, err
-}
-
-// PlainSize returns the length of the payload, or 0 if it is compressed.
-func (f *Frame) PlainSize() int {
-	if f.Flags&FlagPacked != 0 {
-		return 0
-	}
-	return len(f.Payload)
 }

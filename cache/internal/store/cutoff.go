@@ -32,8 +32,8 @@ func (c Cutoff) Later(other Cutoff) Cutoff {
 	return Cutoff{max(c.Server, other.Server), max(c.Local, other.Local)}
 }
 
-// Spares reports whether a delete with this cutoff certainly leaves a frame in place, as in lua/delete.lua.
-func (c Cutoff) Spares(f *Frame) bool {
+// spares reports whether a delete with this cutoff certainly leaves a frame in place, as in lua/delete.lua.
+func (c Cutoff) spares(f *Frame) bool {
 	return c.Exact() && f.Kind == KindValue && f.Fill>>48 == writtenMark && f.LoadedAt > c.Server
 }
 

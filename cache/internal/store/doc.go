@@ -1,38 +1,35 @@
-// Package store keeps the entries of a cache in Redis. It knows bytes, leases and the server's
-// clock, and nothing of values or loaders.
+// Package store holds the authoritative copy of a cache's entries. The Store interface is implemented by Redis
+// (redis*.go) and by the in-process Memory of cache.OpenLocal (memory*.go). conformance_test.go checks both.
 //
 // # The lease protocol
 //
-// An entry is written only under a lease: the right to fill one key, after Nishtala et al.,
-// "Scaling Memcache at Facebook", NSDI 2013. The lease is a random token inside the entry itself:
+// An entry is written only under a lease, as in Nishtala et al., "Scaling Memcache at Facebook", NSDI 2013. In
+// Redis, the lease is a random token inside the entry itself:
 //
 //		absent ---lease---> leased ---fill---> value
 //		  ^                   |                  |
 //		  |                delete              delete, or the end of its TTL
 //		  +-------------------+------------------+
 //
-//	  - Lease. A reader that misses asks for it, by SET NX where the key is absent and by lease.lua
-//	    elsewhere. It gets the lease, a fresh value, or word that another process is loading or
-//	    writing. While most reads miss, one SET NX GET is both the read and the lease.
-//	  - Fill. fill.lua writes the value if the token is still there, and refuses otherwise.
-//	  - Delete. It removes value and token together, so what was loaded before cannot be written after.
-//	  - A writer takes the lease, even from another holder, before it commits to the source. That voids all loads
-//	    that began earlier.
-//	  - An expired value that may be served stale stays readable. Its lease is put into its header.
-//	  - The holder renews a lease while it loads, and gives it back if it has nothing to write.
+//	  - A reader that misses requests the lease. It gets the lease or a fresh value, or learns that another
+//	    process is loading or writing.
+//	  - A fill stores the value only if the token is still there.
+//	  - A delete removes the value and the token together, so a value loaded earlier cannot be stored later.
+//	  - A writer takes the lease, even from another holder, before it commits to the source. That revokes all
+//	    earlier loads.
+//	  - An expired value that may be served stale stays readable, with the lease in its header.
+//	  - The holder renews its lease during the load, and releases it if there is nothing to store.
 //
 // # Lost replies
 //
-// A call whose reply did not come may have run, and may still run. So each attempt has a token of
-// its own. An acquire is repeated once, with a new token that names the earlier one. A fill whose
-// outcome is unknown counts as not written, and its lease is given back.
+// A command without a reply may have run, or may still run, so each attempt has its own token. A lease request is
+// repeated once, with a new token that names the earlier one. A fill with an unknown outcome counts as not stored,
+// and its lease is released.
 //
 // # Time
 //
-// All times in an entry are the server's. Package servertime keeps bounds for what the server's clock shows
-// now, from the replies of scripts and heartbeats. Where it matters, an entry counts as fresh only
-// if it is fresh by both bounds.
+// All times in a Redis entry are the server's. Package servertime derives bounds for the server's clock from the
+// replies of scripts and heartbeats, and an entry is fresh only if it is fresh at both bounds.
 //
-// The layout of an entry is in frame.go. The scripts in lua/ use the same offsets; tier_test.go
-// reads what they write.
+// frame.go defines the layout of an entry. The scripts in lua/ use the same offsets, which redis_test.go verifies.
 package store

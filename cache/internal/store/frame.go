@@ -7,77 +7,73 @@ import (
 	"unsafe"
 )
 
-// What is stored at a key in Redis is a frame: a header of fixed size, the physical key, and the
-// payload. Numbers are big-endian, times are microseconds of the Redis server's clock. The scripts
-// in lua/ know the offsets of what they touch.
+// A frame is the content of a Redis key: a fixed-size header, the key itself and the payload. Numbers are big-endian,
+// and times are microseconds on the server's clock. The scripts in lua/ use the same offsets.
 //
-//	 0  3  magic            48  8  fill id: that of its lease, or an inherited one; see Origin
-//	 3  1  format           56  8  beside: fill id of the newer release's entry that it belongs to, see newer_release.go; 0: none
-//	 4  1  kind             64  8  epoch of the name
+//	 0  3  magic            48  8  fill id: that of its lease, or an inherited one
+//	 3  1  format marker    56  8  companion of: see redis_companion.go; 0 for a primary entry
+//	 4  1  kind             64  8  epoch
 //	 5  1  flags            72 16  lease token
 //	 6  2  schema           88  8  lease expiry
 //	 8  8  loaded at        96  4  length of the key
 //	16  8  fresh until     100  4  length of the payload
-//	24  8  expires: until  104  8  row version; 0: none
-//	       then it may be  112     key, payload
-//	       served stale
-//	32 16  shape of the value, see shape.go
+//	24  8  stale until     104  8  row version, or 0
+//	32 16  shape           112     key, payload
 //
-// A lease frame has the holder's lease TTL, in microseconds, in the place of fresh until. That of a writer has, in
-// the place of loaded at, the time since which writers have held the lease without interruption.
+// A lease frame has its TTL in place of "fresh until". In place of "loaded at", a writer's lease has the time since
+// which writers have held the lease without interruption.
 //
-// In a cache that has tags the format is 2, and the header has 120 bytes: after the version comes the number of the last
-// invalidation of tags that was known before the load. The tags follow from the value. Older releases take such an entry
-// for that of a newer one, and keep their own beside it.
+// The formats of docs/reference.md differ in the length of the header, which follows from the two length fields:
 //
-// A short header, of 104 bytes, is format 1: see first_release.go. It ends before
-// the version, which is in the place of beside. The lengths are at the same offsets, so the length of
-// a frame tells which header it has.
+//	format 1  104 bytes  marker '1'  the version is in place of "companion of"; see frame_first.go
+//	format 2  112 bytes  marker '1'  as above
+//	format 3  120 bytes  marker '2'  for tagged caches; ends with the number of the last known tag invalidation
+//
+// Releases before format 3 treat its marker as that of a newer release, and store companions.
 const (
-	frameMagic        = "\x9fNS1" // three bytes and the format
+	frameMagic        = "\x9fNS1" // including the format marker
 	headerBytes       = 112
 	shortHeaderBytes  = 104
 	taggedHeaderBytes = 120
-	taggedFormat      = '2'
+	taggedMarker      = '2'
 
-	offKind    = 4
-	offFlags   = 5
-	offSchema  = 6
-	offLoaded  = 8
-	offFresh   = 16
-	offExpires = 24
-	offShape   = 32
-	offFill    = 48
-	offBeside  = 56
-	offEpoch   = 64
-	offLease   = 72
-	offLeaseAt = 88
-	offKeyLen  = 96
-	offBodyLen = 100
-	offVersion = 104
-	offTags    = 112
+	offKind        = 4
+	offFlags       = 5
+	offSchema      = 6
+	offLoaded      = 8
+	offFresh       = 16
+	offExpires     = 24
+	offShape       = 32
+	offFill        = 48
+	offCompanion   = 56
+	offEpoch       = 64
+	offLease       = 72
+	offLeaseExpiry = 88
+	offKeyLen      = 96
+	offBodyLen     = 100
+	offVersion     = 104
+	offTags        = 112
 )
 
 // The kinds of a frame.
 const (
 	KindValue    byte = 'v'
 	KindNegative byte = 'n' // the source has no such row
-	KindLease    byte = 'l' // nothing yet: somebody is loading
+	KindLease    byte = 'l' // a load or write is in progress
 )
 
-// The flags of a frame. Two are the same bit: an empty payload has it if it is nil, another one if it is compressed.
+// The flags of a frame. Two share a bit, because an empty payload is never compressed.
 const (
-	FlagNil     byte = 1 // of a value without a payload: a nil []byte, and no empty one
-	FlagPacked  byte = 1 // of a value with a payload: it is compressed
-	FlagAwaited byte = 2 // of a lease, alone or on a value: somebody wants to be woken when it ends
+	flagNil        byte = 1 // the empty payload is a nil []byte
+	flagCompressed byte = 1 // the payload is compressed
+	flagAwaited    byte = 2 // a process waits for the end of the lease
 )
 
-// farFuture is the latest time that Lua holds exactly.
+// farFuture is the latest time that Lua represents exactly.
 const farFuture = 1<<53 - 1
 
-// Token names one attempt to fill one key. It is random, so two attempts are never taken for one
-// another. Its first bit says whether the attempt is a writer's: nobody waits for a write, which
-// may take as long as a transaction does.
+// Token identifies one attempt to fill a key, and is random. Its first bit marks a writer's lease, for which readers
+// do not wait, because a write can take as long as a transaction.
 type Token [16]byte
 
 func newToken(mode LeaseMode) (t Token) {
@@ -99,11 +95,7 @@ const writtenMark = 0xff<<8 | 'W'
 // writtenBit is the first bit of writtenMark within a fill id.
 const writtenBit = 1 << 63
 
-// Origin identifies the write or load with which a key's entry began. It changes with every write and
-// invalidation. A reload of an entry that is still stored may keep it.
-func (f *Frame) Origin() uint64 { return f.Fill &^ writtenBit }
-
-// text returns the bytes of a token, without an allocation where there is none.
+// text returns the bytes of a token. The zero token needs no allocation.
 func (t Token) text() string {
 	if t == (Token{}) {
 		return noToken
@@ -113,28 +105,28 @@ func (t Token) text() string {
 
 const noToken = "\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00"
 
-func (t Token) writers() bool { return t[0]&0x80 != 0 }
+func (t Token) isWriter() bool { return t[0]&0x80 != 0 }
 
-// FillID names what is filled under a token.
-func (t Token) FillID() uint64 { return binary.BigEndian.Uint64(t[8:]) }
+// fillID identifies the entry that is stored under a token.
+func (t Token) fillID() uint64 { return binary.BigEndian.Uint64(t[8:]) }
 
-// Frame is a frame's content. Key and payload are views into what it was parsed from.
+// Frame is a parsed frame. Key and Payload share the memory of the input.
 type Frame struct {
 	Kind, Flags byte
 	schema      uint16
 
 	LoadedAt, FreshUntil, Expires int64
 
-	shape                        shape
-	Fill, Beside, Epoch, Version uint64
-	Lease                        Token
-	leaseExpiry                  int64
-	Key, Payload                 string
+	shape                             shape
+	Fill, CompanionOf, Epoch, Version uint64
+	Lease                             Token
+	leaseExpiry                       int64
+	Key, Payload                      string
 
-	short  bool   // the header is the short one
-	tagged bool   // the header has Tags
-	Tags   uint64 // what began before an invalidation of one of its tags with a higher number is void
-	first  bool   // original format 1, without shape or epoch
+	short    bool   // the header is the short one
+	tagged   bool   // the header has Tags
+	Tags     uint64 // see Fill.TagNumber
+	original bool   // written by the first release, without shape or epoch
 }
 
 var (
@@ -142,11 +134,10 @@ var (
 	errNewerFormat = errors.New("entry has a newer format")
 )
 
-// parse reads a frame. Whether it belongs to the key and the schema asked for is the caller's to
-// check. After an error nothing is known of f.
+// parse parses a frame without checking its key or schema. After an error, f is undefined.
 func (f *Frame) parse(raw string) error {
 	const format = len(frameMagic) - 1
-	if len(raw) > format && raw[:format] == frameMagic[:format] && raw[format] > taggedFormat {
+	if len(raw) > format && raw[:format] == frameMagic[:format] && raw[format] > taggedMarker {
 		return errNewerFormat
 	}
 	if len(raw) < shortHeaderBytes || raw[:format] != frameMagic[:format] || raw[format] < frameMagic[format] {
@@ -161,15 +152,15 @@ func (f *Frame) parse(raw string) error {
 		FreshUntil:  int64(u64(offFresh)),
 		Expires:     int64(u64(offExpires)),
 		Fill:        u64(offFill),
-		Beside:      u64(offBeside),
+		CompanionOf: u64(offCompanion),
 		Epoch:       u64(offEpoch),
-		leaseExpiry: int64(u64(offLeaseAt)),
+		leaseExpiry: int64(u64(offLeaseExpiry)),
 	}
 	copy(f.shape[:], raw[offShape:])
 	copy(f.Lease[:], raw[offLease:])
 	keyLen, bodyLen := int64(u64(offKeyLen)>>32), int64(u64(offKeyLen)&0xffffffff)
 	header := int64(len(raw)) - keyLen - bodyLen
-	f.tagged = raw[format] == taggedFormat
+	f.tagged = raw[format] == taggedMarker
 	switch {
 	case header == headerBytes && !f.tagged:
 		f.Version = u64(offVersion)
@@ -180,44 +171,41 @@ func (f *Frame) parse(raw string) error {
 	default:
 		return errNotAFrame
 	}
-	if f.Epoch > MaxEpoch {
+	if f.Epoch > maxEpoch {
 		return errNotAFrame
 	}
-	var possible byte // flags
+	var allowedFlags byte
 	switch f.Kind {
 	case KindValue:
-		possible = FlagAwaited | FlagNil
+		allowedFlags = flagAwaited | flagNil
 	case KindNegative, KindLease:
 		if bodyLen != 0 {
 			return errNotAFrame
 		}
 		if f.Kind == KindLease {
-			possible = FlagAwaited
+			allowedFlags = flagAwaited
 		}
 	default:
 		return errNotAFrame
 	}
-	if f.Flags&^possible != 0 {
+	if f.Flags&^allowedFlags != 0 {
 		return errNotAFrame
 	}
 	f.Key, f.Payload = raw[header:header+keyLen], raw[header+keyLen:]
 	return nil
 }
 
-// text writes the frame.
+// text encodes the frame.
 func (f *Frame) text() string {
 	raw := f.appendTo(make([]byte, 0, taggedHeaderBytes+len(f.Key)+len(f.Payload)))
-	return unsafe.String(unsafe.SliceData(raw), len(raw)) // nobody else has the bytes
+	return unsafe.String(unsafe.SliceData(raw), len(raw)) // raw has no other references
 }
-
-// leaseOf returns the part of a frame's text that is its lease's token.
-func leaseOf(text string) string { return text[offLease : offLease+len(Token{})] }
 
 func (f *Frame) appendTo(dst []byte) []byte {
 	from := len(dst)
 	dst = append(dst, frameMagic...)
 	if f.tagged {
-		dst[from+len(frameMagic)-1] = taggedFormat
+		dst[from+len(frameMagic)-1] = taggedMarker
 	}
 	dst = append(dst, f.Kind, f.Flags)
 	dst = binary.BigEndian.AppendUint16(dst, f.schema)
@@ -225,11 +213,11 @@ func (f *Frame) appendTo(dst []byte) []byte {
 		dst = binary.BigEndian.AppendUint64(dst, uint64(t))
 	}
 	dst = append(dst, f.shape[:]...)
-	beside := f.Beside
+	companionOf := f.CompanionOf
 	if f.short {
-		beside = f.Version
+		companionOf = f.Version
 	}
-	for _, n := range [...]uint64{f.Fill, beside, f.Epoch} {
+	for _, n := range [...]uint64{f.Fill, companionOf, f.Epoch} {
 		dst = binary.BigEndian.AppendUint64(dst, n)
 	}
 	dst = append(dst, f.Lease[:]...)

@@ -9,7 +9,7 @@ func sampleFrame() Frame {
 	return Frame{
 		Kind: KindValue, schema: 513,
 		LoadedAt: 1, FreshUntil: 1<<52 + 3, Expires: 1<<52 + 4,
-		shape: newShape("User"), Fill: 1 << 63, Beside: 7, Epoch: 8, Version: 1<<64 - 1,
+		shape: newShape("User"), Fill: 1 << 63, CompanionOf: 7, Epoch: 8, Version: 1<<64 - 1,
 		Lease: Token{15: 9}, leaseExpiry: 1<<52 + 5,
 		Key: "nearside:c:user:42", Payload: "the payload",
 	}
@@ -19,11 +19,11 @@ func TestFrame_RoundTrip(t *testing.T) {
 	for _, change := range []func(*Frame){
 		func(f *Frame) {},
 		func(f *Frame) { f.Payload = "" },
-		func(f *Frame) { f.Payload, f.Flags = "", FlagNil },
+		func(f *Frame) { f.Payload, f.Flags = "", flagNil },
 		func(f *Frame) { f.Kind, f.Payload = KindNegative, "" },
 		func(f *Frame) { f.Kind, f.Payload, f.Key = KindLease, "", "" },
 		func(f *Frame) { f.Payload = strings.Repeat("\x00", 1<<16) },
-		func(f *Frame) { f.short, f.Beside = true, 0 },
+		func(f *Frame) { f.short, f.CompanionOf = true, 0 },
 	} {
 		want := sampleFrame()
 		change(&want)
@@ -69,8 +69,7 @@ func TestFrame_RejectsForeignBytes(t *testing.T) {
 	}
 }
 
-// FuzzParseFrame holds the parser to this: it never panics, and what it takes for a frame is
-// written back as the same bytes.
+// FuzzParseFrame checks that the parser never panics, and that an accepted frame is encoded as the same bytes.
 func FuzzParseFrame(f *testing.F) {
 	sample := sampleFrame()
 	good := string(sample.appendTo(nil))
@@ -83,7 +82,7 @@ func FuzzParseFrame(f *testing.F) {
 	f.Fuzz(func(t *testing.T, raw string) {
 		var parsed Frame
 		err := parsed.parse(raw)
-		if err != nil || parsed.first { // the latter is never written
+		if err != nil || parsed.original { // the latter is never written
 			return
 		}
 		if again := string(parsed.appendTo(nil)); again != raw {

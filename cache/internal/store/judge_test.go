@@ -10,61 +10,61 @@ import (
 // leaseOutcomes maps each verdict on a fresh entry or a live lease to the lease script's outcome.
 var leaseOutcomes = map[verdict]int64{
 	isEntry: outcomeFound, isLease: outcomeLeased, isWriting: outcomeWriting, isNewer: outcomeNewer,
-	isVoid: outcomeGranted, isOrphan: outcomeGranted, isOtherType: outcomeGranted, isOlder: outcomeGranted,
+	isInvalidated: outcomeGranted, isOrphan: outcomeGranted, isOtherType: outcomeGranted, isOlder: outcomeGranted,
 	isForeign: outcomeGranted, isBroken: outcomeGranted,
 }
 
 // storedCase is the content of a key, as seen by a reader with an epoch and a companion id.
 type storedCase struct {
-	name, key, raw string
-	epoch, beside  uint64
+	name, key, raw     string
+	epoch, companionOf uint64
 }
 
 // storedCases returns fresh entries and live leases with every combination of the fields that judge
 // examines, followed by damaged and foreign ones. now is the server's time.
-func storedCases(tier *testTier, now int64) (cases []storedCase) {
-	loaded, ends := now-time.Second.Microseconds(), now+tier.LeaseTTL.Microseconds()
-	epoch := uint64(loaded)/firstEpochs*firstEpochs - 1 // of an InvalidateAll just before the load
+func storedCases(s *testStore, now int64) (cases []storedCase) {
+	loaded, ends := now-time.Second.Microseconds(), now+s.LeaseTTL.Microseconds()
+	epoch := uint64(loaded)/initialEpochStep*initialEpochStep - 1 // of an InvalidateAll just before the load
 	kinds := map[string]Frame{
 		"value":          {Kind: KindValue, FreshUntil: ends, Expires: ends, Payload: "payload"},
 		"negative":       {Kind: KindNegative, FreshUntil: ends, Expires: ends},
-		"lease":          {Kind: KindLease, FreshUntil: tier.LeaseTTL.Microseconds(), Lease: newToken(LeaseToRead), leaseExpiry: ends},
-		"writer's lease": {Kind: KindLease, FreshUntil: tier.LeaseTTL.Microseconds(), Lease: newToken(LeaseToWrite), leaseExpiry: ends},
+		"lease":          {Kind: KindLease, FreshUntil: s.LeaseTTL.Microseconds(), Lease: newToken(LeaseToRead), leaseExpiry: ends},
+		"writer's lease": {Kind: KindLease, FreshUntil: s.LeaseTTL.Microseconds(), Lease: newToken(LeaseToWrite), leaseExpiry: ends},
 	}
-	add := func(name string, f Frame, epoch, beside uint64, edit func(raw string) string) {
-		key := fmt.Sprint(tier.Prefix, len(cases))
+	add := func(name string, f Frame, epoch, companionOf uint64, edit func(raw string) string) {
+		key := fmt.Sprint(s.Prefix, len(cases))
 		f.Key += key
 		raw := f.text()
 		if edit != nil {
 			raw = edit(raw)
 		}
-		cases = append(cases, storedCase{name, key, raw, epoch, beside})
+		cases = append(cases, storedCase{name, key, raw, epoch, companionOf})
 	}
 	for kind, f := range kinds {
 		f.LoadedAt = loaded
-		for f.schema = tier.Schema - 1; f.schema <= tier.Schema+1; f.schema++ {
+		for f.schema = s.Schema - 1; f.schema <= s.Schema+1; f.schema++ {
 			// The original format has no epoch, so its load time is compared with the reader's epoch.
-			first, limit := f, uint64(loaded-tier.clocksApart())
+			first, limit := f, uint64(loaded-s.maxClockSkew())
 			first.short = true
-			for _, epoch := range []uint64{epoch, limit - 1, limit, limit + 1, limit + 2, epoch + 1 + firstEpochs} {
+			for _, epoch := range []uint64{epoch, limit - 1, limit, limit + 1, limit + 2, epoch + 1 + initialEpochStep} {
 				add(fmt.Sprintf("%s, original format, schema %d, epoch %+d", kind, f.schema, int64(epoch)-loaded), first, epoch, 0, nil)
 			}
 			for _, header := range []string{"plain", "tagged", "short"} {
 				f.Fill, f.tagged, f.short = 1, header == "tagged", header == "short"
-				for _, f.shape = range []shape{tier.shape, newShape("other")} {
+				for _, f.shape = range []shape{s.shape, newShape("other")} {
 					for _, f.Epoch = range []uint64{epoch - 1, epoch, epoch + 1} {
 						for _, ids := range [][2]uint64{{0, 0}, {0, 7}, {7, 0}, {7, 7}, {7, 8}} {
-							f.Beside, f.Version = ids[0], ids[0] // a short header has the version in place of the companion id
+							f.CompanionOf, f.Version = ids[0], ids[0] // a short header has the version in place of the companion id
 							name := fmt.Sprintf("%s, %s header, schema %d, shape %v, epoch %+d, companion ids %v", kind, header, f.schema, f.shape, int64(f.Epoch-epoch), ids)
 							add(name, f, epoch, ids[1], nil)
 						}
 					}
 				}
 			}
-			f.Fill, f.Epoch, f.Beside, f.Version, f.shape, f.tagged, f.short = 0, 0, 0, 0, shape{}, false, false
+			f.Fill, f.Epoch, f.CompanionOf, f.Version, f.shape, f.tagged, f.short = 0, 0, 0, 0, shape{}, false, false
 		}
 
-		f.schema, f.shape, f.Fill, f.Epoch = tier.Schema, tier.shape, 1, epoch
+		f.schema, f.shape, f.Fill, f.Epoch = s.Schema, s.shape, 1, epoch
 		set := func(at int, b byte) func(string) string {
 			return func(raw string) string { return raw[:at] + string([]byte{b}) + raw[at+1:] }
 		}
@@ -77,9 +77,9 @@ func storedCases(tier *testTier, now int64) (cases []storedCase) {
 			"text":                     func(raw string) string { return strings.Repeat("x", len(raw)) },
 			"wrong magic":              set(0, 'x'),
 			"older format":             set(3, '0'),
-			"format of another header": set(3, taggedFormat),
-			"newer format":             set(3, taggedFormat+1),
-			"newer format and no more": func(raw string) string { return set(3, taggedFormat+1)(raw)[:4] },
+			"format of another header": set(3, taggedMarker),
+			"newer format":             set(3, taggedMarker+1),
+			"newer format and no more": func(raw string) string { return set(3, taggedMarker+1)(raw)[:4] },
 			"unknown kind":             set(offKind, '?'),
 			"unknown flag":             set(offFlags, 0x80),
 			"epoch out of range":       set(offEpoch, 0xff),
@@ -87,7 +87,7 @@ func storedCases(tier *testTier, now int64) (cases []storedCase) {
 			add(kind+", "+name, f, epoch, 0, edit)
 		}
 		f.Key = "other:"
-		for f.schema = tier.Schema - 1; f.schema <= tier.Schema+1; f.schema++ {
+		for f.schema = s.Schema - 1; f.schema <= s.Schema+1; f.schema++ {
 			add(fmt.Sprintf("%s of another key, schema %d", kind, f.schema), f, epoch, 0, nil)
 		}
 	}
@@ -100,41 +100,38 @@ func TestJudge_AgreesWithTheLeaseScript(t *testing.T) {
 	for name, cluster := range map[string]bool{"one clock": false, "cluster clocks": true} {
 		t.Run(name, func(t *testing.T) {
 			withShortHeaders(t, func(t *testing.T, short bool) {
-				tier := newTier(t, func(s *Settings) { s.LeaseTTL = time.Hour }).writeShort(short)
-				tier.link.Clocks = cluster
-				compareWithLeaseScript(t, tier)
+				s := newTestStore(t, func(c *Settings) { c.LeaseTTL = time.Hour }).writeShort(short)
+				s.redis.Topology.Clustered = cluster
+				compareWithLeaseScript(t, s)
 			})
 		})
 	}
 }
 
-func compareWithLeaseScript(t *testing.T, tier *testTier) {
-	ctx, admin := t.Context(), tier.server.Admin()
+func compareWithLeaseScript(t *testing.T, s *testStore) {
+	ctx, admin := t.Context(), s.server.Admin()
 	now, err := admin.Time(ctx).Result()
 	if err != nil {
 		t.Fatal(err)
 	}
 	seen := map[verdict]bool{}
-	for _, c := range storedCases(tier, now.UnixMicro()) {
+	for _, c := range storedCases(s, now.UnixMicro()) {
 		var f Frame
-		err := f.parse(c.raw)
-		if f.first {
-			f.shape = tier.shape // as in interpret
-		}
-		v := tier.judge(&f, err, c.key, c.epoch, c.beside)
+		err := s.parse(&f, c.raw)
+		v := s.judge(&f, err, c.key, c.epoch, c.companionOf)
 		seen[v] = true
-		want, wanted := leaseOutcomes[v], WantedLease{Key: c.key, Epoch: c.epoch, Beside: c.beside, token: newToken(LeaseToRead)}
+		want, wanted := leaseOutcomes[v], leaseAttempt{Request: &Request{Epoch: c.epoch, companionOf: c.companionOf}, key: c.key, token: newToken(LeaseToRead)}
 		if v == isBroken || v == isForeign {
-			wanted.Reject = Digest(c.raw) // the script relies on the reader for these verdicts
-			if f.Lease.writers() && intactLayout(c.raw) {
+			wanted.unusable = Digest(c.raw) // the script relies on the reader for these verdicts
+			if f.Lease.isWriter() && intactLayout(c.raw) {
 				want = outcomeWriting // the writer is about to replace the entry, and keeps its lease
 			}
 		}
-		if err := admin.Set(ctx, c.key, c.raw, tier.LeaseTTL).Err(); err != nil {
+		if err := admin.Set(ctx, c.key, c.raw, s.LeaseTTL).Err(); err != nil {
 			t.Fatal(err)
 		}
-		command := tier.leaseCommand(ctx, LeaseToRead, &wanted)
-		if err := tier.link.Read.Do(ctx, command); err != nil {
+		command := s.leaseCommand(ctx, LeaseToRead, &wanted)
+		if err := s.redis.Read.Do(ctx, command); err != nil {
 			t.Fatal(err)
 		}
 		reply, err := command.Slice()

@@ -1,12 +1,14 @@
 package validity
 
 import (
+	"context"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // Epochs tracks the invalidation of a whole cache.
@@ -18,11 +20,13 @@ import (
 //
 // The epoch is cached while the bus is live. Otherwise each read fetches it in the same round trip.
 type Epochs struct {
-	Local local.Whole // advances when everything was invalidated, or a message may have been missed
-	Redis *store.Tier // must be set before use
+	Local local.CacheGeneration // advances when everything was invalidated, or a message may have been missed
+	Store store.Store           // must be set before use
 
-	link  *store.Link
-	trust time.Duration // how long the epoch is cached without a bus
+	backend store.Backend
+	clock   *servertime.Clock
+	noBus   bool
+	trust   time.Duration // how long the epoch is cached without a bus
 
 	known  atomic.Uint64 // the cached epoch, or 0
 	readAt atomic.Int64  // when it was read, on the client's clock
@@ -35,12 +39,9 @@ type Epochs struct {
 
 // Current returns the local generation and the cached epoch, which is 0 if it must be read.
 func (e *Epochs) Current() (since uint32, epoch uint64) {
-	if e.link.Offline != nil {
-		return e.Local.Now(), 1
-	}
-	now := e.link.Clock.Checked()
-	since, epoch = e.Local.Now(), e.known.Load() // in this order: a generation that has moved never meets an older epoch
-	if e.link.Bus == nil && epoch != 0 && now-e.readAt.Load() >= int64(e.trust) {
+	now := e.clock.Checked()
+	since, epoch = e.Local.Now(), e.known.Load() // in this order, so that a new generation is never paired with an older epoch
+	if e.noBus && epoch != 0 && now-e.readAt.Load() >= int64(e.trust) {
 		epoch = 0
 	}
 	return since, epoch
@@ -48,7 +49,7 @@ func (e *Epochs) Current() (since uint32, epoch uint64) {
 
 // cacheable reports whether an epoch that was just read may be reused.
 func (e *Epochs) cacheable() bool {
-	state := e.link.BusState()
+	state := e.backend.BusState()
 	return state == store.BusLive || state == store.BusDisabled && e.trust > 0
 }
 
@@ -58,7 +59,7 @@ func (e *Epochs) MarkUnverified() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.known.Store(0)
-	e.Local.Move()
+	e.Local.MarkUnverified()
 }
 
 // Invalidate invalidates all local entries, including for stale reads.
@@ -73,8 +74,8 @@ func (e *Epochs) invalidateLocked() {
 	e.Local.Invalidate()
 }
 
-// Met records the epoch of a frame, which may reveal an invalidation.
-func (e *Epochs) Met(epoch uint64) {
+// Observe records the epoch of an entry, which may reveal an invalidation.
+func (e *Epochs) Observe(epoch uint64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if epoch > e.highest {
@@ -91,14 +92,22 @@ func (e *Epochs) raiseLocked(epoch uint64) {
 	e.highest, e.raisedTo = epoch, e.Local.Now()
 }
 
-// observe records an epoch that was requested at time at, under the local generation since. It
-// returns the generation and epoch that the request should continue with. If only the discovery
-// of epochs advanced the generation, by this request or a concurrent one, that is the new one, because
-// the request continues with the highest epoch.
-func (e *Epochs) observe(epoch uint64, at int64, since uint32) (now uint32, highest uint64) {
+// EpochRead records when a read of the epoch began.
+type EpochRead struct {
+	Generation uint32
+	at         int64
+}
+
+// BeginRead must be called before the epoch is requested from the store.
+func (e *Epochs) BeginRead() EpochRead { return EpochRead{e.Local.Now(), e.clock.Now()} }
+
+// Learn records the result of a read, and returns the generation and epoch with which the request continues. If
+// only the discovery of epochs has advanced the generation, by this request or a concurrent one, that is the new
+// generation, because the request continues with the highest epoch.
+func (e *Epochs) Learn(read EpochRead, epoch uint64) (generation uint32, highest uint64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	now = e.Local.Now()
+	since, now := read.Generation, e.Local.Now()
 	unmoved := since == now || now == e.raisedTo && since-e.raisedFrom < e.raisedTo-e.raisedFrom
 	nothingMissed := unmoved && e.cacheable()
 	if e.highest == 0 {
@@ -107,7 +116,7 @@ func (e *Epochs) observe(epoch uint64, at int64, since uint32) (now uint32, high
 		e.raiseLocked(epoch)
 	}
 	if nothingMissed {
-		e.readAt.Store(at)
+		e.readAt.Store(read.at)
 		e.known.Store(e.highest)
 	}
 	if unmoved {
@@ -116,16 +125,42 @@ func (e *Epochs) observe(epoch uint64, at int64, since uint32) (now uint32, high
 	return since, e.highest // the stored epoch can be lower if it was lost and the server's clock went back
 }
 
-// started records an epoch created by this process, whose Invalidate advanced the generation from
-// since.
-func (e *Epochs) started(epoch uint64, at int64, since uint32) {
+// Fetch reads the epoch from the store; see store.Store.Epoch. It returns the results of Learn, or an epoch of 0.
+func (e *Epochs) Fetch(ctx context.Context, tags store.CatchUp) (generation uint32, epoch uint64) {
+	read := e.BeginRead()
+	if epoch, ok := e.Store.Epoch(ctx, tags); ok {
+		return e.Learn(read, epoch)
+	}
+	return read.Generation, 0
+}
+
+// Reconcile handles the result of polling the stored epoch, which is 0 if it was lost. seen is the result of Seen
+// from before the poll.
+func (e *Epochs) Reconcile(ctx context.Context, stored, seen uint64) {
+	switch {
+	case e.Seen() != seen || stored == seen:
+		return
+	case stored == 0:
+		e.Invalidate()
+	}
+	e.Fetch(ctx, nil) // repairs the epoch before a process that never saw it does
+}
+
+// Advance starts or restores an epoch in the store. It then invalidates local entries, because reads during the
+// call may have seen the old epoch.
+func (e *Epochs) Advance(ctx context.Context, send store.Sender, restore bool) (epoch uint64, err error) {
+	read := e.BeginRead()
+	epoch, err = e.Store.AdvanceEpoch(ctx, send, restore)
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.highest = max(e.highest, epoch)
-	if since+1 == e.Local.Now() && e.cacheable() {
-		e.readAt.Store(at)
-		e.known.Store(e.highest)
+	undisturbed := read.Generation == e.Local.Now()
+	if e.invalidateLocked(); err == nil && epoch != 0 {
+		if e.highest = max(e.highest, epoch); undisturbed && e.cacheable() {
+			e.readAt.Store(read.at)
+			e.known.Store(e.highest)
+		}
 	}
+	return epoch, err
 }
 
 // Seen returns the highest epoch ever seen.

@@ -13,6 +13,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/cache/internal/pending"
 	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 const (
@@ -33,12 +34,14 @@ const (
 // A process does not download the set. It follows the invalidations after a number called the
 // horizon, and looks up the tags of entries that are older than that.
 type Tags struct {
-	Redis   store.Tags
+	Set     store.TagSet
 	Pending *pending.Queue // its sequence also advances for invalidations from other processes
 	// Counters of the tags invalidated by this process and by others.
 	Invalidated, Received atomic.Uint64
 
-	used atomic.Bool // some cache has tags
+	backend store.Backend
+	clock   *servertime.Clock
+	used    atomic.Bool // some cache has tags
 
 	// Generations let a local hit skip the exact check. A collision only costs that check.
 	generations local.Generations
@@ -59,8 +62,8 @@ type Tags struct {
 }
 
 // NewTags returns the tracker for the sorted set at key.
-func NewTags(link *store.Link, rt *pending.Runtime, key string) *Tags {
-	t := &Tags{Redis: store.Tags{Link: link, Key: key, Kept: retainedTags}, recent: map[uint64]uint64{}, lookedUp: map[uint64]bool{}}
+func NewTags(backend store.Backend, rt *pending.Runtime, key string) *Tags {
+	t := &Tags{Set: backend.NewTagSet(key, retainedTags), backend: backend, clock: rt.Clock, recent: map[uint64]uint64{}, lookedUp: map[uint64]bool{}}
 	t.Pending = pending.New(rt, t, "all that have tags", tagRetention)
 	return t
 }
@@ -93,21 +96,21 @@ func (t *Tags) Evict(members []string) {
 
 // Send implements pending.Target. A replayed invalidation is skipped if Redis still has it, because a new
 // number would also invalidate the values stored since.
-func (t *Tags) Send(ctx context.Context, do store.Sender, members []string, cutoffs []store.Cutoff) ([]store.Outcome, store.Outcome) {
+func (t *Tags) Send(ctx context.Context, send store.Sender, members []string, cutoffs []store.Cutoff) ([]store.Outcome, store.Outcome) {
 	if !slices.ContainsFunc(cutoffs, store.Cutoff.Exact) {
-		return nil, t.invalidate(ctx, do, members)
+		return nil, t.invalidate(ctx, send, members)
 	}
 	hashes := make([]uint64, len(members))
 	for i, member := range members {
 		hashes[i] = store.TagHash(member)
 	}
-	stored, err := t.Redis.Lookup(ctx, t.stamp().Number, hashes)
+	stored, err := t.Set.Lookup(ctx, t.stamp().Number, hashes)
 	if err != nil {
 		return nil, store.Outcome{Err: err}
 	}
 	if len(members) == 0 {
 		if stored.Floor < uint64(cutoffs[0].Server) {
-			return nil, t.invalidate(ctx, do, nil)
+			return nil, t.invalidate(ctx, send, nil)
 		}
 		return nil, store.Outcome{At: cutoffs[0].Server}
 	}
@@ -121,7 +124,7 @@ func (t *Tags) Send(ctx context.Context, do store.Sender, members []string, cuto
 		}
 	}
 	if len(lost) > 0 {
-		outcome := t.invalidate(ctx, do, lost)
+		outcome := t.invalidate(ctx, send, lost)
 		for i := range perKey {
 			if perKey[i].At == 0 {
 				perKey[i] = outcome
@@ -131,9 +134,9 @@ func (t *Tags) Send(ctx context.Context, do store.Sender, members []string, cuto
 	return perKey, store.Outcome{}
 }
 
-func (t *Tags) invalidate(ctx context.Context, do store.Sender, members []string) store.Outcome {
-	changes, err := t.Redis.Invalidate(ctx, do, t.stamp().Number, members)
-	if pending.Confirmed(err) {
+func (t *Tags) invalidate(ctx context.Context, send store.Sender, members []string) store.Outcome {
+	changes, err := t.Set.Invalidate(ctx, send, t.stamp().Number, members)
+	if store.Applied(err) {
 		t.apply(&changes)
 	}
 	return store.Outcome{Err: err, At: int64(changes.Number)}

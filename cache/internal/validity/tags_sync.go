@@ -27,30 +27,29 @@ const (
 func (t *Tags) MarkGap() { t.gaps.Add(1) }
 
 func (t *Tags) following() bool {
-	return t.Redis.Link.BusState() == store.BusLive && t.syncedGaps.Load() == t.gaps.Load()+1
+	return t.backend.BusState() == store.BusLive && t.syncedGaps.Load() == t.gaps.Load()+1
 }
 
 // Sync catches up on missed invalidations if there may be any. If it reports false, tagged entries
 // from Redis cannot be verified.
 func (t *Tags) Sync(ctx context.Context) bool {
-	link := t.Redis.Link
-	if link.BusState() == store.BusLive {
+	if t.backend.BusState() == store.BusLive {
 		return t.following() || t.Poll(ctx)
 	}
 	at := t.syncedAt.Load()
-	return at != 0 && link.Clock.Now()-at < int64(syncTrust) || t.Poll(ctx)
+	return at != 0 && t.clock.Now()-at < int64(syncTrust) || t.Poll(ctx)
 }
 
 // Poll reads new invalidations from Redis and reports whether it succeeded. It also runs
 // periodically, because a process without a bus or the permission to publish sends no messages.
 func (t *Tags) Poll(ctx context.Context) bool {
-	if !t.used.Load() || t.Redis.Link.Offline != nil {
+	if !t.used.Load() {
 		return true
 	}
 	gaps, background := t.gaps.Load(), detach.Trace(ctx)
 	// A request that was sent before a gap must not be shared after it.
 	done := t.syncs.DoChan(strconv.FormatUint(gaps, 10), func() (any, error) {
-		at := t.Redis.Link.Clock.Now()
+		at := t.clock.Now()
 		if err := t.CatchUp(background); err != nil {
 			return nil, err
 		}
@@ -76,10 +75,9 @@ func (t *Tags) CatchUp(ctx context.Context, along ...*transport.Command) error {
 		limit = 0
 	}
 	t.mu.RUnlock()
-	link := t.Redis.Link
-	routine := t.following() || link.BusState() == store.BusDisabled && link.Clock.Now()-t.syncedAt.Load() < int64(routineSync)
+	routine := t.following() || t.backend.BusState() == store.BusDisabled && t.clock.Now()-t.syncedAt.Load() < int64(routineSync)
 	for ; ; along = nil {
-		changes, next, err := t.Redis.Since(ctx, from, seen, limit, along)
+		changes, next, err := t.Set.Since(ctx, from, seen, limit, along)
 		if err != nil {
 			return err
 		}
@@ -132,7 +130,7 @@ func (t *Tags) Resolve(ctx context.Context, entries []OldEntry) {
 	t.mu.RUnlock()
 	slices.Sort(missing)
 	for page := range slices.Chunk(slices.Compact(missing), lookupPage) {
-		found, err := t.Redis.Lookup(ctx, seen, page)
+		found, err := t.Set.Lookup(ctx, seen, page)
 		if err != nil {
 			return
 		}

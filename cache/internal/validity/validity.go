@@ -9,14 +9,13 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/cache/internal/store"
-	"github.com/go-nearside/nearside/internal/transport"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // Snapshot is the invalidation state at the start of a read or write. It is taken before anything
 // else is examined, and accompanies the work to its end.
 type Snapshot struct {
 	Stamp      local.Stamp
-	Epoch      uint64 // 0 until it has been read
 	Tags       TagStamp
 	TagsSynced bool // the result of Tags.Sync before the last read from Redis
 }
@@ -24,56 +23,41 @@ type Snapshot struct {
 // Scope is the invalidation state of one cache.
 type Scope struct {
 	local.Stamps
-	Epochs Epochs
-	tags   *Tags
+	Epochs  Epochs
+	CatchUp store.CatchUp // nil if the cache has no tags
+	tags    *Tags
 }
 
-// NewScope returns the state of a cache. tags is nil if it has none. Without a bus, the epoch is
-// cached for trust.
-func NewScope(link *store.Link, keys *local.Generations, tags *Tags, trust time.Duration) *Scope {
-	s := &Scope{Epochs: Epochs{link: link, trust: trust}, tags: tags}
+// NewScope returns the state of a cache. tags is nil if it has none. Without a bus, the epoch is cached for trust.
+func NewScope(backend store.Backend, clock *servertime.Clock, keys *local.Generations, tags *Tags, trust time.Duration) *Scope {
+	s := &Scope{Epochs: Epochs{backend: backend, clock: clock, noBus: backend.BusState() == store.BusDisabled, trust: trust}, tags: tags}
 	s.Stamps = local.Stamps{Keys: keys, All: &s.Epochs.Local}
+	if tags != nil {
+		s.CatchUp = tags.CatchUp
+	}
 	return s
 }
 
-// Snapshot returns the current state for a key.
-func (s *Scope) Snapshot(hash uint64) (now Snapshot) {
+// Snapshot returns the current state for a key, and the epoch, which is 0 if it must be read.
+func (s *Scope) Snapshot(hash uint64) (now Snapshot, epoch uint64) {
 	now.Stamp.Key = s.Keys.Current(hash)
-	now.Stamp.Local, now.Epoch = s.Epochs.Current()
+	now.Stamp.Cache, epoch = s.Epochs.Current()
 	now.Tags = s.TagStamp()
-	return now
+	return now, epoch
 }
 
-// Fetch returns the current state apart from a key's generation, reading the epoch and tags from
-// Redis if necessary. It reports false if the epoch is unavailable.
-func (s *Scope) Fetch(ctx context.Context) (now Snapshot, ok bool) {
-	now.Stamp.Local, now.Epoch, ok = s.Epochs.Fetch(ctx)
-	now.TagsSynced = ok && s.SyncTags(ctx)
-	now.Tags = s.TagStamp()
-	return now, ok
-}
-
-// FetchLatest is like Fetch, but always asks Redis. The state then includes every confirmed invalidation, even
-// if its message has not arrived. It reports false if the epoch or the tags are unavailable.
-func (s *Scope) FetchLatest(ctx context.Context) (now Snapshot, ok bool) {
-	link := s.Epochs.link
-	if link.Offline != nil {
-		return s.Fetch(ctx)
+// Fetch is like Snapshot without a key's generation, but reads the epoch and tags if necessary. The epoch is 0 if that
+// fails. With latest, it always reads them, and so reflects every confirmed invalidation, even if its message has
+// not arrived.
+func (s *Scope) Fetch(ctx context.Context, latest bool) (now Snapshot, epoch uint64) {
+	if now.Stamp.Cache, epoch = s.Epochs.Current(); latest {
+		now.Stamp.Cache, epoch = s.Epochs.Fetch(ctx, s.CatchUp)
+	} else if epoch == 0 {
+		now.Stamp.Cache, epoch = s.Epochs.Fetch(ctx, nil)
 	}
-	since, _ := s.Epochs.Current()
-	at, get := link.Clock.Now(), transport.NewCommand(ctx, "get", s.Epochs.Redis.EpochKey)
-	var reply transport.Read
-	caughtUp := s.tags != nil && s.tags.CatchUp(ctx, get) == nil
-	if caughtUp {
-		reply.Value, reply.Err = get.Text()
-	} else {
-		reply.Value, reply.Err = link.Read.Get(ctx, s.Epochs.Redis.EpochKey)
-	}
-	now.Stamp.Local, now.Epoch, ok = s.Epochs.FromReply(ctx, &reply, at, since)
-	ok = ok && (s.tags == nil || caughtUp || s.tags.CatchUp(ctx) == nil)
-	now.TagsSynced = ok && s.SyncTags(ctx)
+	now.TagsSynced = epoch != 0 && s.SyncTags(ctx)
 	now.Tags = s.TagStamp()
-	return now, ok
+	return now, epoch
 }
 
 // SyncTags calls Tags.Sync if the cache has tags.

@@ -4,17 +4,17 @@ package main
 var cacheMutants = []mutant{
 	{
 		name:  "a shared flight is reused",
-		edits: []edit{{"cache/flight.go", "if f.done == nil && !f.shared {", "if f.done == nil || f.shared {"}},
+		edits: []edit{{"cache/internal/engine/op.go", "op.own.done == nil && !op.own.shared &&", "(op.own.done == nil || op.own.shared) &&"}},
 		test:  "TestGet_SharedFlightIsNotReused$",
 	},
 	{
 		name:  "a gap does not detach flights",
-		edits: []edit{{"cache/internal/local/stamp.go", "s.Local == other.Local && ", ""}},
+		edits: []edit{{"cache/internal/local/stamp.go", "s.Cache == other.Cache && ", ""}},
 		test:  "TestBus_GapDetachesFlights$",
 	},
 	{
 		name:  "a gap does not invalidate reads in flight",
-		edits: []edit{{"cache/local.go", "if !c.validity.Fresh(f.Stamp, f.hash) && f.leased == nil {", "if f.Stamp.Local = c.validity.Epochs.Local.Now(); !c.validity.Fresh(f.Stamp, f.hash) {"}},
+		edits: []edit{{"cache/internal/engine/local.go", "\trow.Stamp = t.Stamp\n", "\trow.Stamp = t.Stamp\n\trow.Stamp.Cache = e.Validity.All.Now()\n"}},
 		test:  "TestRule5_GapInvalidatesReadsInFlight$",
 	},
 	{
@@ -23,47 +23,56 @@ var cacheMutants = []mutant{
 		test:  "TestBus_SubscriptionDiscardsEarlierEntries$",
 	},
 	{
-		name:  "fill after a Redis error",
-		edits: []edit{{"cache/load.go", "case a.withoutRedis():", "case a.why == WhyBypassed:"}},
-		test:  "TestRule3_RedisIsFilledOnlyUnderALiveLease$",
+		name: "fill after a Redis error",
+		edits: []edit{
+			{"cache/internal/engine/fill.go", "case f.degraded():\n", "case f.why() == WhyBypassed:\n"},
+			{"cache/internal/store/redis_fill.go", "lease := &fill.Request.Granted\n", "lease := &fill.Request.Granted\n\tlease.key = fill.Request.Physical\n"},
+		},
+		test: "TestRule3_RedisIsFilledOnlyUnderALiveLease$",
 	},
 	{
-		name:  "one token per process",
-		edits: []edit{{"cache/internal/store/frame.go", "	binary.LittleEndian.PutUint64(t[:8], rand.Uint64())\n	binary.LittleEndian.PutUint64(t[8:], rand.Uint64())\n", "	binary.LittleEndian.PutUint64(t[:8], processToken)\n"}, {"cache/internal/store/frame.go", "func (t Token) writers() bool", "var processToken = rand.Uint64()\n\nfunc (t Token) writers() bool"}},
-		test:  "TestRule3_RedisIsFilledOnlyUnderALiveLease$",
+		name: "one token per process",
+		edits: []edit{
+			{"cache/internal/store/frame.go", "\tbinary.LittleEndian.PutUint64(t[:8], rand.Uint64())\n\tbinary.LittleEndian.PutUint64(t[8:], rand.Uint64())\n", "\tbinary.LittleEndian.PutUint64(t[:8], processToken)\n"},
+			{"cache/internal/store/frame.go", "func (t Token) isWriter() bool", "var processToken = rand.Uint64()\n\nfunc (t Token) isWriter() bool"},
+		},
+		test: "TestRule3_RedisIsFilledOnlyUnderALiveLease$",
 	},
 	{
 		name:  "messages are ignored, on a cluster",
-		edits: []edit{{"cache/cache.go", "				c.evictEncoded(key)\n", ""}},
+		edits: []edit{{"cache/internal/engine/invalidate.go", "\t\t\t\te.evict(e.keys.Hash(key))\n", "\t\t\t\t_ = key\n"}},
 		test:  "TestHistory_MeetsGuarantees_Long/cluster", in: "./internal/dev/history", flags: []string{"-history.faults=8", "-history.ops=60000"},
 	},
 	{
 		name:  "a rejected entry leaves the old one",
-		edits: []edit{{"cache/internal/local/tier.go", "s.drop(hash)\n\t\treturn false", "return false"}},
+		edits: []edit{{"cache/internal/local/put.go", "s.drop(hash)\n\t\treturn false", "return false"}},
 		test:  "TestWindow_ChangeDuringMove", in: "./cache/internal/local",
 	},
 	{
 		name: "DegradedTTL is ignored",
 		edits: []edit{
-			{"cache/local.go", "		ttl = min(ttl, c.client.config.DegradedTTL)\n", ""},
-			{"cache/fill.go", "min(f.TTL, c.client.config.DegradedTTL)", "f.TTL"},
+			{"cache/internal/engine/local.go", "return min(ttl, e.rt.DegradedTTL)", "return ttl"},
+			{"cache/internal/engine/fill.go", "min(life.ttl, e.rt.DegradedTTL)", "life.ttl"},
 		},
 		test: "TestFallback_DegradedEntryIsKeptBriefly$",
 	},
 	{
 		name:  "local TTL is not shortened while the bus is down",
-		edits: []edit{{"cache/local.go", "		ttl = min(ttl, c.client.config.Heartbeat)\n", ""}},
+		edits: []edit{{"cache/internal/engine/local.go", "return min(ttl, e.rt.Heartbeat)", "return ttl"}},
 		test:  "TestBus_EntryExpiresAfterOneHeartbeatWhileDown$",
 	},
 	{
 		name:  "entries count as fresh while the server's time is unknown",
-		edits: []edit{{"cache/internal/store/read.go", "return r.ServerTime.Known && r.Frame.LoadedAt", "return !r.ServerTime.Known || r.Frame.LoadedAt"}},
+		edits: []edit{{"cache/internal/store/redis_read.go", "return l.ServerTime.Known && l.frame.LoadedAt", "return !l.ServerTime.Known || l.frame.LoadedAt"}},
 		test:  "TestRule10_UnknownServerTimeIsNotGuessed$",
 	},
 	{
-		name:  "a load that ends during Close is stored",
-		edits: []edit{{"cache/local.go", "if c.local == nil || c.ended() {", "if c.local == nil {"}, {"cache/local.go", "if !c.validity.Fresh(f.Stamp, f.hash) && f.leased == nil {", "if f.Stamp.Local = c.validity.Epochs.Local.Now(); !c.validity.Fresh(f.Stamp, f.hash) {"}},
-		test:  "TestClose_ConcurrentUpdateDoesNotFillTheLocalTier$",
+		name: "a load that ends during Close is stored",
+		edits: []edit{
+			{"cache/internal/engine/local.go", "if e.ended() {", "if false {"},
+			{"cache/internal/engine/local.go", "\trow.Stamp = t.Stamp\n", "\trow.Stamp = t.Stamp\n\trow.Stamp.Cache = e.Validity.All.Now()\n"},
+		},
+		test: "TestClose_ConcurrentUpdateDoesNotFillTheLocalTier$",
 	},
 	{
 		name:  "Redis takes an older version",
@@ -72,35 +81,35 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "the local tier takes an older version",
-		edits: []edit{{"cache/local.go", "c.version(last.Value) > version {", "c.version(last.Value) > version && false {"}},
+		edits: []edit{{"cache/internal/local/put.go", "l.rows.Version(last) > version {", "l.rows.Version(last) > version && false {"}},
 		test:  "TestVersion_LocalTierRejectsAnOlderVersion$",
 	},
 	{
 		name:  "a canceled read keeps its lease",
-		edits: []edit{{"cache/read.go", "			if a.reading.State != store.StateGranted {\n", "			if true {\n"}},
+		edits: []edit{{"cache/internal/engine/lookup.go", " && f.State != store.StateGranted", ""}},
 		test:  "TestMergedRead_AbandonedLeaseIsReleased$",
 	},
 	{
 		name: "a refresh that looks at the pending deletes first",
 		edits: []edit{
-			{"cache/refresh.go", "		f := c.newFlight(key, hash)\n", "		waits := c.pending.Has(physical)\n		f := c.newFlight(key, hash)\n"},
-			{"cache/refresh.go", "		if c.pending.Has(physical) {\n", "		if waits {\n"},
+			{"cache/internal/engine/refresh.go", "\t\tif physical, hash, err :=", "\t\twaits := e.Pending.Any()\n\t\tif physical, hash, err :="},
+			{"cache/internal/engine/refresh.go", "f.mayRead(false) {", "!waits {\n\t\t\t\tf.deletePending = false"},
 		},
 		test: "TestRule11_RefreshTakesItsGenerationFirst$",
 	},
 	{
 		name:  "a completed flight is shared beyond the local TTL",
-		edits: []edit{{"cache/load.go", "ans.end = now + int64(c.localTTL(ttl, bus, a.withoutRedis()))", "ans.end, _ = now+int64(ttl), bus"}},
+		edits: []edit{{"cache/internal/engine/fill.go", "a.end = now + int64(e.localTTL(ttl, bus, f.degraded()));", "a.end, _ = now+int64(ttl), bus;"}},
 		test:  "TestGet_CompletedFlightExpiresWithLocalTTL$",
 	},
 	{
 		name:  "a batch that loses its leases",
-		edits: []edit{{"cache/batch.go", "const maxBatch = 5_000\n", "const maxBatch = 5_000_000\n"}},
+		edits: []edit{{"cache/internal/engine/read.go", "const MaxBatch = 5_000\n", "const MaxBatch = 5_000_000\n"}},
 		test:  "TestBatch_LargeBatchOutlastsItsLeaseTTL_Long$",
 	},
 	{
 		name:  "a load is discarded because of the epoch that it read",
-		edits: []edit{{"cache/flight.go", "	if f.Stamp.Local == before {\n		f.Stamp.Local = now\n	}\n", ""}},
+		edits: []edit{{"cache/internal/engine/flight.go", "\t\tf.Stamp.Cache = now\n", ""}},
 		test:  "TestInvalidateAll_KeysAreReloadedOnce$",
 	},
 	{
@@ -115,12 +124,12 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "join a load from before an invalidation of its tags",
-		edits: []edit{{"cache/verify.go", "return a.tags != nil && a.tags.Valid()", "return true"}},
+		edits: []edit{{"cache/internal/engine/sharing.go", "a.tags != nil && a.tags.Valid()", "true"}},
 		test:  "TestTags_OvertakenLoadIsNotCached$",
 	},
 	{
 		name:  "a load takes its tag number when it ends",
-		edits: []edit{{"cache/load.go", "c.encodeResult(a, ans, tagsBefore)", "c.encodeResult(a, ans, c.validity.TagStamp())"}},
+		edits: []edit{{"cache/internal/engine/load.go", "\tfilled := make(", "\trun.tags = e.Validity.TagStamp()\n\tfilled := make("}},
 		test:  "TestTags_OvertakenLoadIsNotCached$",
 	},
 	{
@@ -130,7 +139,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "a Redis error counts as a miss",
-		edits: []edit{{"cache/internal/store/read.go", "		*out = Lookup{}\n		r.failed(err", "		*out = Lookup{State: StateMiss, Empty: true}\n		r.failed(err"}},
+		edits: []edit{{"cache/internal/store/redis_read.go", "\t\tr.Lookup = Lookup{}\n\t\ts.failed(err", "\t\tr.Lookup = Lookup{State: StateMiss, Empty: true}\n\t\ts.failed(err"}},
 		test:  "TestRule6",
 	},
 	{
@@ -140,17 +149,17 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "a local entry gets the full TTL",
-		edits: []edit{{"cache/local.go", "	ttl = c.localTTL(ttl, bus, f.withoutRedis)\n", "	ttl = c.localTTL(c.policy.TTL, bus, f.withoutRedis)\n"}},
+		edits: []edit{{"cache/internal/engine/local.go", "e.localTTL(life.ttl, bus,", "e.localTTL(e.policy.TTL, bus,"}},
 		test:  "TestRule9",
 	},
 	{
 		name:  "a load slot is released early",
-		edits: []edit{{"cache/load.go", "		if leave != nil {\n			defer leave()\n		}\n", "		if leave != nil {\n			leave()\n		}\n"}},
+		edits: []edit{{"cache/internal/engine/loader.go", "\t\tdefer release()\n", "\t\trelease()\n"}},
 		test:  "TestRule12_SlotIsHeldUntilTheLoaderReturns$",
 	},
 	{
 		name:  "one denied key prevents the deletion of its batch",
-		edits: []edit{{"cache/internal/store/remove.go", "if len(commands) < len(physical) && ", "if false && "}},
+		edits: []edit{{"cache/internal/store/redis_delete.go", "if len(commands) < len(physical) && ", "if false && "}},
 		test:  "TestPermissions_DeniedKeyDoesNotBlockOtherDeletes$",
 	},
 	{
@@ -160,32 +169,32 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "unverifiable tags count as valid",
-		edits: []edit{{"cache/verify.go", "verdict = validity.Unknown", ""}},
+		edits: []edit{{"cache/internal/engine/tags.go", "verdict = validity.Unknown", ""}},
 		test:  "TestTags_NoStaleValueWhileTagNodeIsDown$",
 	},
 	{
 		name:  "consistency: the cached epoch is trusted",
-		edits: []edit{{"cache/probe.go", "f.Epoch = 0 //", "_ = f //"}},
+		edits: []edit{{"cache/internal/engine/lookup.go", "options.latest || f.Epoch == 0", "f.Epoch == 0"}},
 		test:  "TestConsistent_SeesInvalidationsWithoutAMessage",
 	},
 	{
 		name:  "consistency: tags are not read",
-		edits: []edit{{"cache/probe.go", "if c.hooks.Tags != nil {", "if false {"}},
+		edits: []edit{{"cache/internal/engine/lookup.go", "read.Tags = e.Validity.CatchUp", ""}},
 		test:  "TestConsistent_SeesInvalidationsWithoutAMessage",
 	},
 	{
 		name:  "consistency: any running load is shared",
-		edits: []edit{{"cache/consistent.go", "return start.at >= need.since ||", "return true ||"}},
+		edits: []edit{{"cache/internal/engine/sharing.go", "return start.at >= need.since ||", "return true ||"}},
 		test:  "TestConsistent_SeesInvalidationsWithoutAMessage",
 	},
 	{
 		name:  "consistency: nested loads use the local tier",
-		edits: []edit{{"cache/consistent.go", "nested, a.start = mode.Nested,", "nested, a.start = mode.Default,"}},
+		edits: []edit{{"cache/internal/engine/sharing.go", "nested, f.start = mode.Nested,", "nested, f.start = mode.Default,"}},
 		test:  "TestConsistent_SeesInvalidationsWithoutAMessage",
 	},
 	{
 		name:  "consistency: a local entry is served stale",
-		edits: []edit{{"cache/stale.go", "a.need.since == 0 && ", ""}},
+		edits: []edit{{"cache/internal/engine/stale.go", "f.need.since == 0 && ", ""}},
 		test:  "TestConsistent_WithoutRedis",
 	},
 	{
@@ -195,17 +204,17 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "consistency: a write does not start a session",
-		edits: []edit{{"cache/set.go", "c.client.extendSession(ctx)", ""}},
+		edits: []edit{{"cache/internal/engine/set.go", "e.rt.extendSession(ctx)", ""}},
 		test:  "TestMiddleware_", in: "./cache/session",
 	},
 	{
 		name:  "consistency: markers are ignored",
-		edits: []edit{{"cache/fill.go", "f.Expires, f.Stale = a.expires, 0", ""}},
+		edits: []edit{{"cache/internal/engine/fill.go", "fill.Expires, fill.Stale = f.expires, 0", ""}},
 		test:  "TestReplicaLag_EntryExpires",
 	},
 	{
 		name:  "consistency: a late caller shares a load from the replica",
-		edits: []edit{{"cache/shared_answer.go", "a.expires != 0 && arrived.at", "false && arrived.at"}},
+		edits: []edit{{"cache/internal/engine/sharing.go", "a.expires != 0 && arrived.at", "false && arrived.at"}},
 		test:  "TestReplicaLag_EntryExpires",
 	},
 	{
@@ -225,22 +234,22 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "only copy: live entries are evicted before dead ones",
-		edits: []edit{{"cache/internal/local/tier.go", "if l.onlyCopies {", "if false {"}},
+		edits: []edit{{"cache/internal/local/put.go", "if l.onlyCopies {", "if false {"}},
 		test:  "TestOpenLocal_DeadEntries",
 	},
 	{
 		name:  "index: a mapping is not confirmed for a new version of its row",
-		edits: []edit{{"cache/index_lookup.go", "(row.origin == 0 || row.origin != id.origin)", "row.origin == 0"}},
+		edits: []edit{{"cache/index_lookup.go", "(row.Origin == 0 || row.Origin != id.Origin)", "row.Origin == 0"}},
 		test:  "TestIndex_SoftDelete",
 	},
 	{
 		name:  "refresh: an empty result is stored",
-		edits: []edit{{"cache/refresh_context.go", "\treturn nothing\n", "\treturn false\n"}},
+		edits: []edit{{"cache/internal/engine/refresh_context.go", "\treturn nothing\n", "\treturn false\n"}},
 		test:  "TestRefresh_NeverHides",
 	},
 	{
 		name:  "a late caller shares a slow load while the bus is down",
-		edits: []edit{{"cache/shared_answer.go", "need.since == 0 && c.tooOld(f, a, arrived)", "false"}},
+		edits: []edit{{"cache/internal/engine/sharing.go", "need.since == 0 && e.tooOld(f, a, arrived)", "false"}},
 		test:  "TestBus_LateReadOfASlowLoadWhileDown$",
 	},
 	{
@@ -250,17 +259,27 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "a local entry outlives its Redis expiry",
-		edits: []edit{{"cache/local.go", "f.key, f.Stamp, now+int64(ttl)", "f.key, f.Stamp, now+int64(ttl+200*time.Millisecond)"}},
+		edits: []edit{{"cache/internal/engine/local.go", "row.SetLifetime(life.from+int64(ttl),", "row.SetLifetime(life.from+int64(ttl+200*time.Millisecond),"}},
 		test:  "TestRule9",
 	},
 	{
 		name:  "stale values are served beyond StaleTTL",
-		edits: []edit{{"cache/stale.go", "(expires-r.ServerTime.Latest)*", "(expires-r.Frame.FreshUntil)*"}},
+		edits: []edit{{"cache/internal/store/request.go", "(expires-l.ServerTime.Latest)*", "(expires-l.frame.FreshUntil)*"}},
 		test:  "TestStale_ValueFromRedisEndsWithStaleTTL$",
 	},
 	{
 		name:  "nested: waits between loads are not recorded",
-		edits: []edit{{"cache/deadlock.go", "\t\tl.waitsFor[other]++\n", ""}},
+		edits: []edit{{"cache/internal/engine/deadlock.go", "\t\tl.waitsFor[other]++\n", ""}},
 		test:  "TestNested_FetchClosures",
+	},
+	{
+		name:  "memory: a failed write removes a later value",
+		edits: []edit{{"cache/internal/store/memory.go", "}) || !conditional", "}) || true"}},
+		test:  "TestStore_DeleteOfAFailedWrite", in: "./cache/internal/store",
+	},
+	{
+		name:  "memory: a write is stored without its lease",
+		edits: []edit{{"cache/internal/store/memory.go", "release() || f.Overlap > 0", "release() || true"}},
+		test:  "TestStore_WriterRevokes", in: "./cache/internal/store",
 	},
 }

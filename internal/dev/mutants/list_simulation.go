@@ -10,30 +10,24 @@ var simulationMutants = []mutant{
 		},
 	},
 	{
-		name: "the local tier is filled without a generation check",
-		edits: []edit{{
-			"cache/local.go", "if !c.validity.Fresh(f.Stamp, f.hash) && f.leased == nil {", "if f.Stamp = c.validity.Now(f.hash); false {",
-		}},
+		name:  "the local tier is filled without a generation check",
+		edits: []edit{{"cache/internal/engine/local.go", "row.Stamp = t.Stamp", "row.Stamp = e.Validity.Now(t.Hash)"}},
 	},
 	{
 		name:  "a superseded flight is joined",
-		edits: []edit{{"cache/flight.go", "if f.Stamp.Covers(mine.Stamp) &&", "if"}},
+		edits: []edit{{"cache/internal/engine/flight.go", "if f.Stamp.Covers(mine.Stamp) &&", "if"}},
 	},
 	{
 		name:  "no action on a gap",
-		edits: []edit{{"cache/monitor.go", "cache.epochs().MarkUnverified()", "_ = cache"}},
+		edits: []edit{{"cache/monitor.go", "cache.Validity.Epochs.MarkUnverified()", "_ = cache"}},
 	},
 	{
 		name:  "local first, then Redis",
-		edits: []edit{{"cache/internal/validity/target.go", "t.Evict(physical[i : i+1])", ""}},
+		edits: []edit{{"cache/internal/engine/invalidate.go", "t.Evict(physical[i : i+1])", ""}},
 	},
 	{
-		name: "message before delete",
-		edits: []edit{{
-			"cache/internal/store/remove.go", "		commands = append(commands, deleteScript.CommandOf(ctx, physical[from:to], args...))\n",
-			"		_ = r.link.Write.Do(ctx, transport.NewCommand(ctx, \"publish\", m.Channel, m.Payload))\n" +
-				"		commands = append(commands, deleteScript.CommandOf(ctx, physical[from:to], \"\", \"\"))\n",
-		}},
+		name:  "message before delete",
+		edits: []edit{{"cache/internal/store/redis_delete.go", "\t\tcommands = append(commands, deleteScript.CommandOf(ctx, physical[from:to], args...))\n", "\t\t_ = s.redis.Write.Do(ctx, transport.NewCommand(ctx, \"publish\", m.Channel, m.Payload))\n\t\tcommands = append(commands, deleteScript.CommandOf(ctx, physical[from:to], \"\", \"\"))\n"}},
 	},
 	{
 		name:  "no message",
@@ -48,11 +42,11 @@ var simulationMutants = []mutant{
 	},
 	{
 		name:  "messages are ignored",
-		edits: []edit{{"cache/cache.go", "				c.evictEncoded(key)\n", ""}},
+		edits: []edit{{"cache/internal/engine/invalidate.go", "\t\t\t\te.evict(e.keys.Hash(key))\n", "\t\t\t\t_ = key\n"}},
 	},
 	{
 		name:  "a batch that leaves keys out",
-		edits: []edit{{"cache/batch.go", "		} else if err := c.collect(", "		} else if a.tier == TierRedis {\n		} else if err := c.collect("}},
+		edits: []edit{{"cache/keyed.go", "\t\t\t\tfound(key, a.Row)\n", "\t\t\t\tif a.Tier != engine.TierRedis {\n\t\t\t\t\tfound(key, a.Row)\n\t\t\t\t}\n"}},
 	},
 	{
 		name:  "a collision of generations removes a local entry",
@@ -70,32 +64,28 @@ var simulationMutants = []mutant{
 	{
 		name: "16 missing keys stand for their whole batch",
 		edits: []edit{
-			{"cache/not_found.go", "loadEach(scope, keys, func(", "loadEach(scope, keys[:min(len(keys), 16)], func("},
-			{"cache/not_found.go", "		return one.of(key)\n	}))\n", "		return one.of(key)\n	}))\n" +
-				"	if len(keys) > 16 && len(out.values)+len(out.failed) == 0 {\n		out.foreign = 1 // not cached\n" +
-				"	} else if len(keys) > 16 {\n		rest := r.loadIndividually(scope, keys[16:], loader)\n		maps.Copy(out.values, rest.values)\n" +
-				"		if out.failed == nil {\n			out.failed = map[K]error{}\n		}\n		maps.Copy(out.failed, rest.failed)\n	}\n"},
-			{"cache/load.go", "out.foreign = foreign(", "out.foreign += foreign("},
+			{"cache/internal/engine/loader.go", "\t\te.warnBatch()\n\t\treturn loadEach(", "\t\tsample := loadEach(scope, keys[:min(len(keys), 16)], func(key Key) Loaded { return e.loadAndClassify(scope, loader, []Key{key}) })\n\t\tif len(keys) > 16 && !slices.ContainsFunc(sample.Results, func(r Result) bool { return r.Err != ErrNotFound }) {\n\t\t\treturn Loaded{Err: ErrNotFound, Foreign: 1}\n\t\t}\n\t\treturn loadEach("},
+			{"cache/internal/engine/loader.go", "\t\"sync\"\n", "\t\"slices\"\n\t\"sync\"\n"},
 		},
 	},
 	{
 		name:  "a slow load is shared beyond the bound while the bus is down",
-		edits: []edit{{"cache/shared_answer.go", "need.since == 0 && c.tooOld(f, a, arrived)", "need.since == 0 && arrived.maxAge != c.client.config.Heartbeat && c.tooOld(f, a, arrived)"}},
+		edits: []edit{{"cache/internal/engine/sharing.go", "need.since == 0 && e.tooOld(f, a, arrived)", "need.since == 0 && arrived.maxAge != e.rt.Heartbeat && e.tooOld(f, a, arrived)"}},
 	},
 	{
 		name:  "only a loader's own chain is checked for deadlocks",
-		edits: []edit{{"cache/deadlock.go", "\t\tl.waitsFor[other]++\n", ""}},
+		edits: []edit{{"cache/internal/engine/deadlock.go", "\t\tl.waitsFor[other]++\n", ""}},
 	},
 	{
 		name:  "lookups of an unknown key bypass MaxLoads",
-		edits: []edit{{"cache/index_lookup.go", "return x.ids.getFresh(ctx, \"get\", key, x.ids.loader, fresh)", "return x.ids.getFresh(Bypass(ctx), \"get\", key, x.ids.loader, fresh)"}},
+		edits: []edit{{"cache/index_lookup.go", "x.ids.keyed.read(ctx, \"get\", key, fresh)", "x.ids.keyed.read(Bypass(ctx), \"get\", key, fresh)"}},
 	},
 	{
 		name:  "a load from the replica expires a full ReplicaLag after its start",
-		edits: []edit{{"cache/internal/store/markers.go", "sent + left*int64(time.Millisecond)", "sent + lag"}},
+		edits: []edit{{"cache/internal/store/redis_markers.go", "sent + left*int64(time.Millisecond)", "sent + int64(max(s.ReplicaLag, time.Millisecond))"}},
 	},
 	{
 		name:  "local entries outlive Redis by 200 ms",
-		edits: []edit{{"cache/local.go", "f.key, f.Stamp, now+int64(ttl)", "f.key, f.Stamp, now+int64(ttl+200*time.Millisecond)"}},
+		edits: []edit{{"cache/internal/engine/local.go", "row.SetLifetime(life.from+int64(ttl),", "row.SetLifetime(life.from+int64(ttl+200*time.Millisecond),"}},
 	},
 }

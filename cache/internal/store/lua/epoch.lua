@@ -1,5 +1,5 @@
--- Says which epoch a name has, and begins a new one if there is none, or if all keys of the name become void.
--- KEYS[1]  where the epoch stands
+-- Returns the epoch of a cache. Starts a new one if there is none, or to invalidate all keys.
+-- KEYS[1]  the epoch key
 -- ARGV     1 'read', 'all' (invalidate everything) or 'restore' (undo a failover's loss of the highest epoch)  2 the highest epoch that the caller knows of  3 channel of the bus, or ''  4 the message
 -- Returns  {the epoch, or 0 if Redis is too full to hold one: then none is stored; time; '' or why the message was not published}
 local t = now()
@@ -13,7 +13,7 @@ current = current and #current <= 16 and string.find(current, '^[1-9]%d*$') and 
 if current and current > 2^53 then current = nil end
 if ARGV[1] == 'read' and current then return {current, t, ''} end
 local epoch = math.max((current or 0) + 1, tonumber(ARGV[2]) + 1, t)
--- A multiple of 256 says that nothing was invalidated before it, as far as is known: format 1 entries, which have no epoch, are valid.
+-- A multiple of 256 means that no earlier InvalidateAll is known, so format 1 entries, which have no epoch, are valid.
 if ARGV[1] == 'restore' and current then
   epoch = math.max(current, tonumber(ARGV[2]))
 elseif ARGV[1] == 'read' and absent and ARGV[2] == '0' then

@@ -1,5 +1,5 @@
--- Keeps a copy of a name's epoch, unless there is a higher one.
--- KEYS[1]  where the copy is
+-- Stores a copy of a cache's epoch, unless there is a higher one.
+-- KEYS[1]  the key of the copy
 -- ARGV     1 the epoch
 -- Returns  {1, time}
 local t = now()

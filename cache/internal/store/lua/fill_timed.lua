@@ -1,10 +1,10 @@
--- Does what fill.lua does, for a caller that does not know this server's clock: it puts the times into the frame.
+-- Like fill.lua, but computes the frame's times from the server's clock.
 -- KEYS[1]  the key
 -- ARGV     1 token  2 the frame up to its freshness  3 TTL, ms  4 the frame from its shape up to its lease
 --          5 the frame after its lease  6 channel of the bus, or ''  7 a message
---          8 'tell' (publish it, also if the lease is void: it has a number) or 'wake' (only if somebody waits for this lease)
+--          8 'tell' (always publish it, because it has a sequence number) or 'wake' (only if the lease has waiters)
 --          9 how long it may be served stale after that, ms  10 its version, or '' if it has none
---          11 '', or for how many microseconds after its own lease the frame may be written under that of a later writer; see FrameWrite.Overlap
+--          11 '', or for how many microseconds after its own lease the frame may be written under that of a later writer; see Fill.Overlap
 -- Returns  {0 refused, 1 written, 3 a higher version is stored, or 4 a later write is stored; time; '' or why the message was not published}
 local t = now()
 local function refuse(outcome) return {outcome, t, ARGV[8] == 'tell' and publish(ARGV[6], ARGV[7]) or ''} end

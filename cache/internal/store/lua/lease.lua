@@ -1,11 +1,10 @@
--- Takes the lease of a key: the right to fill it. Where nothing is stored, lease.go does the same by SET NX: keep the two alike.
+-- Takes the lease of a key. For an absent key, redis_lease.go does the same with SET NX; keep the two equivalent.
 -- KEYS[1]  the key
 -- ARGV     1 token  2 token of an earlier attempt whose outcome is unknown, or zeros  3 lease TTL, ms  4 schema
---          5 'read' (who misses), 'write' (who is about to write the source: voids every other lease), or 'refresh' (who loads anew
---          what is fresh, and old enough)
+--          5 'read' (after a miss), 'write' (revokes every other lease) or 'refresh' (of a fresh value that is due)
 --          6 sha1 of the bytes that the caller could not use, or ''  7 a lease frame's header up to its token
---          8 the rest of that frame  9 any byte but 0 if who misses will wait, and wants to be woken
---          10 the part of its TTL after which a value is refreshed  11 how far clocks may be apart, microseconds
+--          8 the rest of that frame  9 a non-zero byte if the caller will wait for another holder and wants to be notified
+--          10 the fraction of its TTL after which a value is refreshed  11 the maximum clock skew, microseconds
 -- Returns  {outcome, time, 1 if something that is not a string was removed, the frame if FOUND, or the fill id of a value that stays if GRANTED}
 local GRANTED, FOUND, LEASED, NEWER, WRITING = 1, 2, 3, 4, 5
 local token, earlier, ttl, schema = ARGV[1], ARGV[2], tonumber(ARGV[3]), tonumber(ARGV[4])
@@ -18,7 +17,7 @@ if type(current) == 'table' then
   current, repaired = false, 1
 end
 
--- Formats are told by the byte after the magic: 1, and 2 of caches that have tags.
+-- The marker after the magic is '1', or '2' in tagged caches.
 local magic = current and #current > 3 and string.sub(current, 1, 3) == string.sub(ARGV[7], 1, 3)
 local framed = magic and #current >= 104 and string.byte(current, 4) >= 49 and string.byte(current, 4) <= 50
 local short, first = false, false -- a short header; original format 1, which has neither shape nor epoch
@@ -38,18 +37,17 @@ end
 
 if magic and string.byte(current, 4) > 50 then return {NEWER, t, repaired} end -- a newer format
 
-local fresh, stands, flags = false, false, 0 -- a value that is not fresh any more may be served stale, and is not thrown away by who only reads
+local fresh, keep, flags = false, false, 0 -- readers keep an expired value that may be served stale
 if framed then
   local theirs = string.byte(current, 7) * 256 + string.byte(current, 8)
   if theirs > schema then return {NEWER, t, repaired} end
-  -- All was invalidated since, as far as the caller knows; or it holds another type, or belongs to another entry of a newer release: value and
-  -- lease are void.
+  -- The value and its lease are invalid if they predate the caller's epoch, have another type or accompany another entry.
   local epoch = read64(ARGV[7], 65)
-  if first then -- as Tier.void says
+  if first then -- as in redisStore.predates
     framed = string.sub(current, 5, 5) == 'l' or epoch % 256 == 0 or read64(current, 9) >= epoch + ARGV[11]
   else
-    local beside = short and string.rep('\0', 8) or string.sub(current, 57, 64)
-    framed = read64(current, 65) >= epoch and string.sub(current, 33, 48) == string.sub(ARGV[7], 33, 48) and beside == string.sub(ARGV[7], 57, 64)
+    local companionOf = short and string.rep('\0', 8) or string.sub(current, 57, 64)
+    framed = read64(current, 65) >= epoch and string.sub(current, 33, 48) == string.sub(ARGV[7], 33, 48) and companionOf == string.sub(ARGV[7], 57, 64)
   end
 end
 if framed then
@@ -59,7 +57,7 @@ if framed then
   local kind = string.sub(current, 5, 5)
   flags = string.byte(current, 6)
   fresh = theirs == schema and kind ~= 'l' and read64(current, 17) > t and read64(current, 9) <= t
-  stands = fresh or ARGV[5] ~= 'write' and theirs == schema and kind == 'v' and read64(current, 25) > t and read64(current, 9) <= t
+  keep = fresh or ARGV[5] ~= 'write' and theirs == schema and kind == 'v' and read64(current, 25) > t and read64(current, 9) <= t
   if ARGV[5] ~= 'write' then
     local due = ARGV[5] == 'refresh' and t - read64(current, 9) >= tonumber(ARGV[10]) * (read64(current, 17) - read64(current, 9))
     if fresh and not due then return {FOUND, t, repaired, current} end
@@ -80,7 +78,7 @@ if framed then
 end
 
 local lease = token .. write64(t + ttl * 1000)
-if stands then
+if keep then
   redis.call('SETRANGE', KEYS[1], 72, lease)
   if flags >= 2 then redis.call('SETRANGE', KEYS[1], 5, string.char(flags - 2)) end
   if redis.call('PTTL', KEYS[1]) < ttl then redis.call('PEXPIRE', KEYS[1], ARGV[3]) end

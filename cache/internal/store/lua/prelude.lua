@@ -1,7 +1,7 @@
--- The frame's header, as far as the scripts touch it (frame.go fixes it): 1-based, both ends included.
---   1-3 magic  4 format  5 kind  6 flags (2 more where somebody waits for the lease)  7-8 schema  9-16 loaded at  17-24 fresh until, or the TTL of a lease frame  25-32 expires
---   33-48 shape  49-56 fill id  57-64 beside  65-72 epoch  73-88 lease token (the first bit is set in a writer's)  89-96 lease expiry
---   97-100 length of the key  101-104 length of the payload  105-112 version  113-120 number of the tags, in format 2; in a short header the version takes the place of beside, and the key begins at 105
+-- The header of a frame, as defined in frame.go. Offsets are 1-based and inclusive.
+--   1-3 magic  4 format  5 kind  6 flags (2 means that the lease has waiters)  7-8 schema  9-16 loaded at  17-24 fresh until, or the TTL of a lease frame  25-32 expires
+--   33-48 shape  49-56 fill id  57-64 companion of  65-72 epoch  73-88 lease token (the first bit is set in a writer's)  89-96 lease expiry
+--   97-100 length of the key  101-104 length of the payload  105-112 version  113-120 tag number, with marker '2'; a short header has the version at 57, and the key at 105
 -- Times are microseconds of this server's clock, big-endian. They stay below 2^53, so a Lua number holds them exactly.
 local function read64(s, i)
   local a, b, c, d, e, f, g, h = string.byte(s, i, i + 7)
@@ -29,7 +29,7 @@ local function now()
   return t[1] * 1000000 + t[2]
 end
 
--- Whether the lease in KEYS[1] is the one with this token. What is not a string has none; any other error ends the script.
+-- Whether KEYS[1] holds the lease with this token. A key of another type has none; any other error aborts the script.
 local function holds(token)
   local held = redis.pcall('GETRANGE', KEYS[1], 72, 87)
   if type(held) == 'table' and not string.find(held.err, 'WRONGTYPE', 1, true) then error(held) end
@@ -48,10 +48,10 @@ local function writtenAfter(head, time)
   return head and string.sub(head, 5, 5) == 'v' and string.sub(head, 49, 50) == '\255W' and read64(head, 9) > time
 end
 
--- Whether somebody waits for the lease in KEYS[1]: one alone, or one on a value that is not fresh.
+-- Whether the lease in KEYS[1] has waiters.
 local function awaited() return string.byte(redis.call('GETRANGE', KEYS[1], 5, 5)) >= 2 end
 
--- Publishes a message, if there is a channel for it. It comes last in a script: if the right is missing, all else is done.
+-- Publishes a message, unless the channel is empty. Scripts do this last, so that a missing permission affects nothing else.
 -- Returns '' or why it was not published.
 local function publish(channel, message)
   if channel == '' then return '' end

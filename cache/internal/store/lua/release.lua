@@ -1,12 +1,12 @@
--- Gives a lease back without a value, so that the next one need not wait for its end.
+-- Releases a lease without storing a value, so that waiters need not wait for its expiry.
 -- KEYS[1]  the key
--- ARGV     1 token  2 channel of the bus, or ''  3 a message for those who wait for this lease
+-- ARGV     1 token  2 channel of the bus, or ''  3 a message for the lease's waiters
 --          4 'keep' (a value that may still be served stays) or 'clear' (nothing stays)
 -- Returns  {1 released or 0 lost, time}
 local t = now()
 if not holds(ARGV[1]) then return {0, t} end
 local wake = awaited()
--- A value that stands past its end stood for the lease alone.
+-- A value past its stale time was kept only to hold the lease.
 if ARGV[4] == 'clear' or redis.call('GETRANGE', KEYS[1], 4, 4) == 'l' or read64(redis.call('GETRANGE', KEYS[1], 24, 31), 1) <= t then
   redis.call('UNLINK', KEYS[1])
 else

@@ -1,7 +1,7 @@
--- Prolongs a lease that still stands.
+-- Extends a lease if the caller still holds it.
 -- KEYS[1]  the key
 -- ARGV     1 token  2 lease TTL, ms
--- Returns  {1 prolonged or 0 lost, time}
+-- Returns  {1 extended or 0 lost, time}
 local t = now()
 if not holds(ARGV[1]) then return {0, t} end
 local ttl = tonumber(ARGV[2])

@@ -17,7 +17,7 @@ local function add(n, member)
   local reply = redis.pcall('ZADD', KEYS[1], text(n), member)
   if type(reply) ~= 'table' then return true end
   if not string.find(reply.err, 'OOM', 1, true) then error(reply) end
-  redis.call('UNLINK', KEYS[1]) -- the next one begins above all numbers there were
+  redis.call('UNLINK', KEYS[1]) -- the next set starts above all earlier numbers
   return false
 end
 
@@ -69,11 +69,11 @@ if #ARGV == 5 then
   room = add(floor, 'floor')
 end
 if not room then
-  floor = number -- all that has tags is void
+  floor = number -- invalidates every tagged entry
 else
   local over = redis.call('ZCARD', KEYS[1]) - tonumber(ARGV[3])
   if over > 0 then
-    local last = over + math.floor(ARGV[3] / 16) -- not at each call
+    local last = over + math.floor(ARGV[3] / 16) -- trims extra, so that most calls need not
     floor = tonumber(redis.call('ZRANGE', KEYS[1], last, last, 'WITHSCORES')[2])
     redis.call('ZREMRANGEBYRANK', KEYS[1], 0, last)
     redis.call('ZADD', KEYS[1], text(floor), 'floor')

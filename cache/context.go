@@ -1,0 +1,38 @@
+package cache
+
+import (
+	"context"
+
+	"github.com/go-nearside/nearside/cache/internal/engine"
+	"github.com/go-nearside/nearside/cache/internal/mode"
+)
+
+// Bypass returns a context whose reads skip both tiers. For transactions, prefer [InTx].
+//
+// Get, GetResult, GetMany and Fetch call the loader with this context and return its value without
+// passing it through the codec. [Single] loads keys sequentially, and [Config].MaxLoads does not
+// apply, because the transaction already has its connection.
+//
+// Update, Set and SetMany invalidate their keys and store nothing. A concurrent reader can cache
+// the old row again until the transaction commits, so call Invalidate after the commit as well.
+func Bypass(ctx context.Context) context.Context {
+	return mode.With(ctx, func(m *mode.Mode) { m.Bypass = true })
+}
+
+// Consistent returns a context whose reads reflect every invalidation that any instance had confirmed
+// before the read began. They skip the local tier, so a cached value costs a Redis round trip. If
+// Redis is unavailable, Policy.Fallback applies, but no local entry is served.
+//
+// The contexts passed to loaders and to the function of Update are already consistent. Package
+// session makes reads consistent only for clients that have written recently.
+func Consistent(ctx context.Context) context.Context {
+	return mode.With(ctx, func(m *mode.Mode) { m.Consistent = true })
+}
+
+// RecentlyInvalidated reports whether the loader that received ctx should read from the primary,
+// because one of its keys was invalidated within Policy.ReplicaLag, or because Redis cannot be asked.
+// It is always true under [Bypass] and [InTx].
+//
+// The tags of a value are known only after its load. If one turns out to be recently invalidated, a
+// loader that got false is called again and gets true.
+func RecentlyInvalidated(ctx context.Context) bool { return engine.RecentlyInvalidated(ctx) }

@@ -1,0 +1,18 @@
+// Package engine implements the reads and writes of a cache. It has no type parameters, so it is compiled once:
+// keys and values are opaque, and Types converts them.
+//
+// Every read is a Plan that passes through the same steps. Engine.Read has the outline.
+//
+//	step     file       ordinary  consistent  cached only  refresh  bypass
+//	begin    read.go    yes       yes         yes          yes
+//	probe    lookup.go            yes         yes
+//	join     flight.go  yes       yes
+//	lookup   lookup.go  yes       yes
+//	lease    lease.go   yes       yes                      yes
+//	wait     wait.go    yes       yes
+//	load     load.go    yes       yes                      yes      yes
+//	fill     fill.go    yes       yes                      yes
+//
+// The steps up to lookup run in the caller's goroutine. The others run in the background, so that each caller can
+// leave at its own deadline. A local hit (local.go) precedes all of them. Writes are in write.go and set.go.
+package engine

@@ -1,0 +1,184 @@
+package engine
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/cache/internal/validity"
+)
+
+// answerAll completes the flights of a load. It returns the results to store, and the leases to release.
+func (e *Engine) answerAll(g *loadGroup, flights []*flight, run *loadRun, filled <-chan struct{}) (fills []*store.Fill, unused []store.HeldLease) {
+	answers, readAgain := make([]Answer, len(flights)), false
+	now, bus := e.rt.Clock.Now(), e.rt.Backend.BusState()
+	for i, f := range flights {
+		a := &answers[i]
+		*a = e.loadedAnswer(run.at(i), f.why(), run.began)
+		a.tagSequence, a.filled = run.tags.Sequence, filled
+		fill, ttl := e.prepareFill(f, a, run), e.policy.TTL
+		switch {
+		case fill == nil:
+			unused = e.discard(f, a.describesRow() && !a.Stale && !f.need.direct, unused)
+			if a.tags != nil && !a.tags.Valid() {
+				e.churn.record(f.Hash, now+max(int64(time.Second), now-run.began))
+				readAgain = true
+			}
+			readAgain = readAgain || f.expires != 0
+		case f.degraded():
+			ttl = fill.TTL
+			e.storeDegraded(f, fill)
+		default:
+			ttl, fills = fill.TTL, append(fills, fill)
+		}
+		if !a.Stale {
+			if a.end = now + int64(e.localTTL(ttl, bus, f.degraded())); f.expires != 0 && a.describesRow() {
+				a.end, a.expires = min(a.end, f.expires), f.expires
+			}
+		}
+	}
+	if readAgain { // the callers will need the leases immediately
+		unused = e.store.Release(g.values, unused)
+	}
+	filling := fills
+	for i, f := range flights {
+		joinable := len(filling) > 0 && filling[0].Request == &f.Request // until it is stored
+		if joinable {
+			filling = filling[1:]
+		}
+		e.complete(f, answers[i], !joinable)
+	}
+	return fills, unused
+}
+
+// prepareFill returns the entry to store for a loaded answer, or nil. It updates the answer with the decoded value
+// and its tags, or replaces it with a stale one if the load failed.
+func (e *Engine) prepareFill(f *flight, a *Answer, run *loadRun) *store.Fill {
+	if !a.describesRow() {
+		if !run.abandoned {
+			if stale, ok := e.serveStale(f, whyFailed(a.Err)); ok {
+				*a = stale
+			}
+		}
+		return nil
+	}
+	// Only a lease allows a fill (design rule 3). Without the store, the entry stays in this process.
+	keep := f.State == store.StateGranted
+	if keep && e.superseded(&f.target) { // the store would refuse it too, unless the delete was lost
+		e.Counters.FillsRefused.Add(1)
+		keep = false
+	}
+	keep = !e.distrustRefresh(f, a) && (keep || f.degraded())
+	fill := &store.Fill{Request: &f.Request, TagNumber: run.tags.Number}
+	if a.Err == nil {
+		keep = e.encodeAnswer(fill, a) && e.admit(fill) && keep
+	} else {
+		fill.TTL = e.negativeTTL(f)
+		keep = keep && a.Err == ErrNotFound && fill.TTL != Off && run.Foreign == 0 // a foreign key may be that of this row
+	}
+	if a.Err != nil {
+		a.Row = e.values.NewRow(f.Key, nil)
+	}
+	row := a.Row
+	verdict := e.checkTags(row, run.tags) // callers that have joined need the tags even if nothing is stored
+	if a.tags = row.Tags; verdict != validity.Valid || !keep || f.expires != 0 && f.expires <= e.rt.Clock.Now() {
+		return nil
+	}
+	if f.expires != 0 {
+		fill.Expires, fill.Stale = f.expires, 0
+	}
+	if f.stale != nil {
+		fill.Replaces = e.invalidVersion(&f.target, f.stale)
+	}
+	a.Origin = cmp.Or(f.need.origin, e.inheritedOrigin(f), f.Granted.NewOrigin())
+	row.Negative, row.Loaded, row.Origin, row.Stamp = a.Err != nil, a.Loaded, a.Origin, f.Stamp
+	fill.Entry, fill.Cost = row, e.cost(&f.target, row, fill.Payload)
+	return fill
+}
+
+// negativeTTL returns how long to store the absence of a row, or Off.
+func (e *Engine) negativeTTL(f *flight) time.Duration {
+	switch p := &e.policy; {
+	case p.NegativeTTL != Off:
+		return p.jittered(p.NegativeTTL)
+	case p.StaleTTL != Off || f.group.refresh != nil:
+		return MinTTL // it replaces a value that could be served stale
+	}
+	return Off
+}
+
+// inheritedOrigin returns the origin of the entry that a load replaces, if that was not invalidated. Index entries
+// then stay valid across refreshes. The store cannot tell whether a tag was invalidated.
+func (e *Engine) inheritedOrigin(f *flight) uint64 {
+	if e.values.Tags != nil {
+		return 0
+	}
+	return f.Granted.Origin
+}
+
+// discard handles a result that is not stored, and appends the flight's lease to unused. If the result describes
+// the row, older entries are removed, because they must not be served stale.
+func (e *Engine) discard(f *flight, describesRow bool, unused []store.HeldLease) []store.HeldLease {
+	if describesRow && e.Local != nil {
+		e.Local.Drop(f.Hash, f.Stamp)
+	}
+	if f.State != store.StateGranted {
+		return unused
+	}
+	held := f.Granted.Held()
+	if held.Clear = describesRow; held.Clear {
+		held.Cleared = func() {
+			if !e.superseded(&f.target) { // a concurrent read may have fetched the old entry
+				e.evict(f.Hash)
+			}
+		}
+	}
+	return append(unused, held)
+}
+
+// fill stores results in the store and then locally (design rule 1), and removes their flights. fills has the order
+// of flights, and ctx must not end.
+func (e *Engine) fill(ctx context.Context, flights []*flight, fills []*store.Fill) {
+	if len(fills) == 0 {
+		return
+	}
+	var unused []store.HeldLease // they would block their keys until they expire
+	now := e.rt.Clock.Now()      // before the store starts the TTL
+	e.store.Fill(ctx, fills, func(from, to int) {
+		for _, fill := range fills[from:to] {
+			for &flights[0].Request != fill.Request {
+				flights = flights[1:]
+			}
+			switch f := flights[0]; fill.Err {
+			case nil:
+				e.storeCopy(&f.target, fill.Entry, fill.Cost, fillLifetime(fill, now))
+			case store.ErrLeaseLost: // the key was written or invalidated, so the value may be outdated
+			case store.ErrOlder:
+				unused = append(unused, f.Granted.Held())
+			default:
+				e.storeDegraded(f, fill)
+				unused = append(unused, f.Granted.Held())
+			}
+			e.flights.remove(flights[0])
+		}
+		now = e.rt.Clock.Now()
+	})
+	e.store.Abandon(ctx, unused)
+}
+
+func fillLifetime(fill *store.Fill, now int64) lifetime {
+	life := lifetime{from: now, ttl: fill.TTL, staleEnd: fill.StaleEnd(now)}
+	if fill.Expires != 0 {
+		life.ttl = min(life.ttl, time.Duration(fill.Expires-now))
+	}
+	return life
+}
+
+// storeDegraded briefly keeps a value that the store does not have, which protects the source. It needs no lease,
+// because any invalidation that this process learns of applies to it.
+func (e *Engine) storeDegraded(f *flight, fill *store.Fill) {
+	life := fillLifetime(fill, e.rt.Clock.Now())
+	life.ttl, life.degraded = min(life.ttl, e.rt.DegradedTTL), true
+	e.storeCopy(&f.target, fill.Entry, fill.Cost, life)
+}

@@ -1,0 +1,65 @@
+package engine
+
+import (
+	"context"
+
+	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/invalidation"
+)
+
+// Invalidate invalidates keys and returns one result for each. It takes ownership of the slice.
+func (e *Engine) Invalidate(ctx context.Context, physical []string) []error {
+	if len(physical) == 0 { // Submit would invalidate everything
+		return nil
+	}
+	e.Counters.Invalidated.Add(uint64(len(physical)))
+	return e.rt.Submit(ctx, e.Pending, physical)
+}
+
+// InvalidateAll invalidates every key.
+func (e *Engine) InvalidateAll(ctx context.Context) error {
+	e.Counters.InvalidatedAll.Add(1)
+	return e.rt.Submit(ctx, e.Pending, nil)[0]
+}
+
+// Handler returns the handler of the cache's bus messages. The client handles gaps.
+func (e *Engine) Handler() invalidation.Handler {
+	return invalidation.Handler{
+		Inline: true, // a received invalidation must apply to every later read
+		Keys: func(encoded []string) {
+			for _, key := range encoded {
+				e.evict(e.keys.Hash(key))
+			}
+			e.waiters.wake(encoded)
+			e.Counters.Received.Add(uint64(len(encoded)))
+		},
+		Wake: e.waiters.wake,
+		All:  e.Validity.Epochs.Invalidate,
+	}
+}
+
+// keyTarget is the pending.Target for the keys of a cache.
+type keyTarget struct{ e *Engine }
+
+func (t keyTarget) Evict(physical []string) {
+	if len(physical) == 0 {
+		t.e.Validity.Epochs.Invalidate()
+	}
+	for _, key := range physical {
+		t.e.evict(t.e.keys.Hash(key[len(t.e.keys.Prefix):]))
+	}
+}
+
+func (t keyTarget) Send(ctx context.Context, send store.Sender, physical []string, cutoffs []store.Cutoff) ([]store.Outcome, store.Outcome) {
+	if len(physical) == 0 {
+		epoch, err := t.e.Validity.Epochs.Advance(ctx, send, cutoffs != nil && cutoffs[0].Exact())
+		return nil, store.Outcome{Err: err, At: int64(epoch)}
+	}
+	perKey, err := t.e.store.Delete(ctx, send, physical, cutoffs)
+	for i := range perKey {
+		if store.Applied(perKey[i].Err) {
+			t.Evict(physical[i : i+1])
+		}
+	}
+	return perKey, store.Outcome{Err: err}
+}

@@ -1,0 +1,91 @@
+package engine
+
+import (
+	"context"
+	"time"
+
+	"github.com/go-nearside/nearside/cache/internal/local"
+	"github.com/go-nearside/nearside/cache/internal/mode"
+	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/servertime"
+)
+
+// LocalFor returns the local tier, or nil if a read with ctx must not use it. The caller finds an entry there and
+// compares its key, which needs the key's type, and then calls Serves.
+func (e *Engine) LocalFor(ctx context.Context) *local.Tier {
+	if m := mode.Of(ctx); m != mode.Default && (m.Bypasses() || e.rt.consistent(m)) {
+		return nil
+	}
+	return e.Local
+}
+
+// Serves reports whether a local entry is a hit. A consistent read retries the loader instead of accepting a stale
+// value; it gets here only if the store is not shared.
+func Serves(ctx context.Context, row *Row) bool {
+	return row.StaleReason == 0 || !mode.Of(ctx).Consistent
+}
+
+// evict invalidates the local copy and the work in flight for a key, and returns its new generation.
+func (e *Engine) evict(hash uint64) uint32 {
+	if e.copies == nil {
+		return e.rt.Generations.Bump(hash)
+	}
+	return e.copies.Invalidate(hash)
+}
+
+// lifetime is the remaining life of a value, on the client's clock.
+type lifetime struct {
+	from     int64
+	ttl      time.Duration
+	staleEnd int64 // 0 if it may not be served stale
+	degraded bool  // it was loaded without the store, or the store did not accept it
+}
+
+// storeCopy keeps a copy of a value in the local tier, if that holds copies.
+func (e *Engine) storeCopy(t *target, row *Row, cost int64, life lifetime) {
+	if e.copies != nil {
+		e.storeLocal(t, row, cost, life)
+	}
+}
+
+// storeLocal stores an entry in the local tier, unless its key was invalidated since the work began.
+func (e *Engine) storeLocal(t *target, row *Row, cost int64, life lifetime) {
+	if e.ended() {
+		return
+	}
+	bus := e.rt.Backend.BusState()
+	ttl := e.localTTL(life.ttl, bus, life.degraded)
+	if bus == store.BusDisabled && t.Epoch != 0 { // another process may have called InvalidateAll since the epoch was read
+		ttl = min(ttl, e.policy.LocalTTL-time.Duration(life.from-e.Validity.Epochs.ReadAt()))
+	}
+	if bus != store.BusLive && !e.policy.FallbackStale {
+		life.staleEnd = 0 // its invalidation could be missed
+	}
+	var margin time.Duration
+	if e.copies != nil {
+		margin = servertime.Tick // a copy never outlives the original (design rule 9)
+	}
+	if ttl = max(0, ttl-margin); ttl == 0 && life.staleEnd <= life.from+int64(margin) {
+		if row.StaleReason == 0 {
+			e.Local.Drop(t.Hash, t.Stamp) // the previous entry must not be served stale
+		}
+		return
+	}
+	row.Stamp = t.Stamp
+	row.SetLifetime(life.from+int64(ttl), life.staleEnd)
+	row.ScheduleRefresh(e.policy.RefreshAfter, life.from+int64(life.ttl))
+	e.Local.Put(t.Hash, row, cost)
+}
+
+// localTTL returns the local lifetime of an entry that the store keeps for ttl. While the bus is down, invalidations
+// can be missed, so the entry expires after one heartbeat, or after Config.DegradedTTL if the store has failed too.
+func (e *Engine) localTTL(ttl time.Duration, bus store.BusState, degraded bool) time.Duration {
+	ttl = min(ttl, max(0, e.policy.LocalTTL))
+	switch {
+	case bus != store.BusDown:
+		return ttl
+	case degraded:
+		return min(ttl, e.rt.DegradedTTL)
+	}
+	return min(ttl, e.rt.Heartbeat)
+}

@@ -1,0 +1,180 @@
+package engine
+
+import (
+	"context"
+	"slices"
+
+	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/cache/internal/validity"
+)
+
+type lookupOptions struct {
+	mayLease bool // a single key may be leased by its read
+	probe    bool // no lease follows
+	latest   bool // the epoch and tags must be read too
+}
+
+// lookup reads flights from the store and completes the hits. It returns the others in a new slice.
+func (e *Engine) lookup(ctx context.Context, flights []*flight, options lookupOptions) (missed []*flight) {
+	if f := flights; options.mayLease && len(f) == 1 && f[0].Epoch != 0 && f[0].mayRead(false) { // allocates nothing
+		f[0].TagsSynced = e.Validity.SyncTags(ctx)
+		e.store.ReadOrLease(ctx, &f[0].Request)
+	} else {
+		e.readAll(ctx, flights, options)
+	}
+	return e.acceptAll(ctx, flights)
+}
+
+// mayRead reports whether the store may be read for a flight. A pending delete forbids that (design rule 7), except
+// that a probe can ask for a value that a replayed delete spares.
+func (f *flight) mayRead(probe bool) bool {
+	return !f.need.direct && !f.need.unverified && f.State != store.StateGranted && (!f.deletePending || probe && f.Cutoff.Exact())
+}
+
+func (e *Engine) readAll(ctx context.Context, flights []*flight, options lookupOptions) {
+	var lackEpoch []*flight
+	requests := make([]*store.Request, 0, len(flights))
+	synced := false
+	for _, f := range flights {
+		if !f.mayRead(options.probe) {
+			continue
+		}
+		if len(requests) == 0 {
+			synced = e.Validity.SyncTags(ctx)
+		}
+		if f.TagsSynced, requests = synced, append(requests, &f.Request); options.latest || f.Epoch == 0 {
+			f.Epoch, lackEpoch = 0, append(lackEpoch, f)
+		}
+	}
+	if len(requests) == 0 {
+		return
+	}
+	read := store.ReadOptions{Final: options.probe}
+	if options.latest {
+		read.Tags = e.Validity.CatchUp
+	}
+	if lackEpoch != nil {
+		read.OnEpoch = e.epochReceiver(lackEpoch)
+	}
+	e.store.Read(ctx, requests, read)
+}
+
+// epochReceiver must be called before the epoch is read. It returns a function that gives the result to flights.
+func (e *Engine) epochReceiver(flights []*flight) func(epoch uint64) {
+	read := e.Validity.Epochs.BeginRead()
+	return func(epoch uint64) {
+		generation, epoch := e.Validity.Epochs.Learn(read, epoch)
+		for _, f := range flights {
+			e.flights.setEpoch(f, epoch, read.Generation, generation)
+		}
+	}
+}
+
+// acceptAll completes the flights for which the store has found a valid entry, and returns the others in a new slice.
+func (e *Engine) acceptAll(ctx context.Context, flights []*flight) (rest []*flight) {
+	if e.values.Tags != nil {
+		targets := make([]*target, 0, 1)
+		for _, f := range flights {
+			targets = append(targets, &f.target)
+		}
+		e.resolveTags(ctx, targets...)
+	}
+	for _, f := range flights {
+		if f.State == store.StateFound {
+			e.accept(f)
+		}
+		if f.State != store.StateFound {
+			rest = append(rest, f)
+		}
+	}
+	return rest
+}
+
+// accept completes a flight with the entry that was found, and keeps a local copy. An invalid entry becomes a miss
+// instead, and an unverifiable one a failure of the store.
+func (e *Engine) accept(f *flight) {
+	if f.Entry != nil {
+		if !f.need.acceptsOrigin(f.Entry.Origin) {
+			f.Reject()
+			return
+		}
+		e.Local.CountHits(1)
+		e.complete(f, LocalAnswer(f.Entry), true)
+		return
+	}
+	if !f.need.acceptsOrigin(f.Origin()) {
+		f.Reject()
+		return
+	}
+	a, payload, verdict, err := e.verify(&f.target, &f.Lookup)
+	switch {
+	case verdict == validity.Unknown:
+		f.Lookup = store.Lookup{}
+	case err != nil:
+		e.Counters.DecodeErrors.Add(1)
+		e.warnHook("failed to decode a Redis entry; it will be replaced", err)
+		f.Reject()
+	case verdict == validity.Invalid:
+		e.Counters.InvalidFrames.Add(1)
+		f.Reject()
+	default:
+		if (f.group == nil || f.group.refresh == nil) && e.Counters.RedisHits.Add(1)%16 == 0 {
+			e.recordAge(&a)
+		}
+		e.storeCopy(&f.target, a.Row, e.cost(&f.target, a.Row, payload), lifetime{from: f.ServerTime.Now, ttl: f.TTL(), staleEnd: f.StaleEnd(e.policy.StaleTTL)})
+		e.complete(f, a, true)
+	}
+}
+
+// probe reads the store without sharing flights or taking leases. It answers all ops if there is no loader.
+// Otherwise it returns the unanswered ones, which may then share only flights that are fresh enough.
+func (e *Engine) probe(ctx context.Context, p *Plan, ops []*Op, consistent bool) (rest []*Op) {
+	if err := e.enter(ctx); err != nil {
+		failOps(ops, err)
+		return nil
+	}
+	defer e.rt.Work.Leave()
+	since, flights := e.rt.Clock.Now(), make([]*flight, 0, len(ops))
+	for _, op := range ops {
+		if e.begin(&op.own, op.Key, op.Physical, op.Hash); consistent || !e.completeFromFill(&op.own) {
+			flights = append(flights, &op.own)
+		}
+	}
+	options := lookupOptions{probe: true, latest: consistent}
+	if missed := e.lookup(ctx, flights, options); p.Loader == nil {
+		// A failover can make the server's time unknown during the read, and no lease script will check the expiry.
+		e.lookup(ctx, slices.DeleteFunc(missed, func(f *flight) bool { return !f.Stale || f.ServerTime.Known }), options)
+	}
+	e.refreshHits(ctx, p.Loader, flights)
+	for _, op := range ops {
+		switch f := &op.own; {
+		case f.completed.Load():
+			op.Result = &f.answer
+		case p.Loader != nil:
+			if op.need = (freshness{since: since, unverified: f.State == store.StateUnknown}); f.State == store.StateLeased {
+				op.need.lease = f.Holder()
+			}
+			op.own, rest = flight{}, append(rest, op)
+		case ctx.Err() != nil:
+			op.Result = &Answer{Err: ctx.Err()}
+		case f.State == store.StateUnknown && e.policy.FallbackError:
+			op.Result = &Answer{Err: ErrUnavailable}
+		default:
+			e.Counters.Misses.Add(1)
+			op.Result = notCached
+		}
+	}
+	return rest
+}
+
+var notCached = &Answer{Err: ErrNotCached}
+
+// completeFromFill completes a probe with a value that this process has loaded and is still storing.
+func (e *Engine) completeFromFill(f *flight) bool {
+	other := e.completedFlight(f)
+	if other == nil || other.answer.Stale || !other.answer.validFor(f.Tags.Sequence) || e.tooOld(other, &other.answer, e.arrive()) {
+		return false
+	}
+	e.complete(f, other.answer, false)
+	return true
+}

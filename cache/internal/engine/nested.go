@@ -1,0 +1,93 @@
+package engine
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/go-nearside/nearside/cache/internal/loadlimit"
+	"github.com/go-nearside/nearside/cache/internal/mode"
+)
+
+// A loader may read other keys through a cache, and those reads may need loads too. To prevent a
+// deadlock on the slots of Config.MaxLoads:
+//
+//   - a nested load runs in the slot of the enclosing one (holdsSlot);
+//   - a load that a slot holder waits for skips the queue (awaitedFrom);
+//   - neither waits for another process's lease, because that process may be waiting for this one.
+//
+// Loads that would wait for each other, or for themselves, are handled in deadlock.go.
+
+// ScopeKey is the context key of the innermost load.
+type ScopeKey struct{}
+
+// loadScope is the context of one loader call.
+type loadScope struct {
+	context.Context
+	engine  *Engine
+	keys    []Key
+	limiter *loadlimit.Limiter // whose slot the load holds; nil under Bypass
+	group   *loadGroup         // that other callers may wait for; nil if the load is not shared
+	outer   *loadScope
+	mode    *mode.Mode // nil under Bypass, which keeps the mode of the caller
+	recent  bool       // the result of RecentlyInvalidated
+	inTx    bool       // the load was started inside InTx
+
+	askedRecent    atomic.Bool
+	ended          atomic.Bool
+	nestedNotFound atomic.Bool // a read by the loader returned ErrNotFound
+	separate       sync.Map    // answers by separateKey; see loadSeparately
+}
+
+// Value answers this package's own keys without consulting the caller's context.
+func (s *loadScope) Value(key any) any {
+	switch {
+	case key == ScopeKey{}:
+		return s
+	case key == mode.Key{} && s.mode != nil:
+		return s.mode
+	}
+	return s.Context.Value(key)
+}
+
+// enclosingLoad returns the innermost load that ctx derives from, or nil.
+func enclosingLoad(ctx context.Context) *loadScope {
+	s, _ := ctx.Value(ScopeKey{}).(*loadScope)
+	return s
+}
+
+// holdsSlot reports whether s or a load around it holds a slot of the limiter. s may be nil.
+func (s *loadScope) holdsSlot(limiter *loadlimit.Limiter) bool {
+	for ; s != nil; s = s.outer {
+		if s.limiter == limiter {
+			return !s.ended.Load()
+		}
+	}
+	return false
+}
+
+// isLoading reports whether s or a load around it is loading key, and whether one of them loads nothing else.
+func (e *Engine) isLoading(s *loadScope, key Key) (loading, alone bool) {
+	for ; s != nil && !alone; s = s.outer {
+		if s.engine == e && !s.ended.Load() && slices.ContainsFunc(s.keys, func(other Key) bool { return e.keys.Equal(key, other) }) {
+			loading, alone = true, len(s.keys) == 1
+		}
+	}
+	return loading, alone
+}
+
+// awaitedFrom records that a call with ctx is waiting for the group.
+func (g *loadGroup) awaitedFrom(ctx context.Context, limiter *loadlimit.Limiter) {
+	if enclosingLoad(ctx).holdsSlot(limiter) {
+		g.priority.Raise()
+	}
+}
+
+// SetNestedNotFound records, if ctx belongs to a loader, whether an ErrNotFound from that loader may concern a row
+// of another cache.
+func SetNestedNotFound(ctx context.Context, nested bool) {
+	if scope := enclosingLoad(ctx); scope != nil {
+		scope.nestedNotFound.Store(nested)
+	}
+}

@@ -1,0 +1,78 @@
+package engine
+
+import (
+	"context"
+	"slices"
+
+	"github.com/go-nearside/nearside/cache/internal/mode"
+	"github.com/go-nearside/nearside/internal/servertime"
+)
+
+// RecentlyInvalidated implements cache.RecentlyInvalidated.
+func RecentlyInvalidated(ctx context.Context) bool {
+	scope := enclosingLoad(ctx)
+	if bypassed := mode.Of(ctx).Bypasses(); bypassed || scope == nil {
+		return bypassed
+	}
+	scope.askedRecent.Store(true)
+	return scope.recent
+}
+
+// expireBy limits the life of the loaded entry to a marker's, and reports whether there is one. The entry expires a
+// tick early, so that it is gone before the marker of a cache built from it.
+func (f *flight) expireBy(until int64) bool {
+	if until != 0 {
+		f.expires = max(f.expires, 1, until-int64(servertime.Tick))
+	}
+	return until != 0
+}
+
+// capByMarkers limits the entries of recently invalidated keys, and reports whether there are any.
+func (e *Engine) capByMarkers(ctx context.Context, flights []*flight) (recent bool) {
+	if e.policy.ReplicaLag <= 0 {
+		return false
+	}
+	var asked []*flight
+	var keys []string
+	for _, f := range flights {
+		if f.degraded() || e.values.Tags != nil && e.rt.Tags.Pending.Any() {
+			recent = f.expireBy(e.rt.Clock.Now() + int64(e.policy.ReplicaLag))
+		} else {
+			asked, keys = append(asked, f), append(keys, f.Physical)
+		}
+	}
+	if len(asked) > 0 {
+		for i, until := range e.store.MarkedUntil(ctx, keys) {
+			recent = asked[i].expireBy(until) || recent
+		}
+	}
+	return recent
+}
+
+// capByTags is capByMarkers for the tags of loaded values.
+func (e *Engine) capByTags(ctx context.Context, flights []*flight, run *loadRun) (recent bool) {
+	if e.policy.ReplicaLag <= 0 || e.values.Tags == nil {
+		return false
+	}
+	var asked []*flight
+	var tags [][]uint64
+	for i, f := range flights {
+		if r := run.at(i); !f.degraded() && (r.Err == nil || absent(r.Err) || possiblyAbsent(r.Err)) {
+			hashes, _ := e.tagsOf(e.values.NewRow(f.Key, r.Row))
+			asked, tags = append(asked, f), append(tags, hashes)
+		}
+	}
+	if len(asked) == 0 {
+		return false
+	}
+	distinct := slices.Compact(slices.Sorted(slices.Values(slices.Concat(tags...))))
+	byTag, all := e.rt.Tags.Set.MarkedUntil(ctx, e.Validity.TagStamp().Number, distinct, e.policy.ReplicaLag, run.began)
+	for i, f := range asked {
+		until := all
+		for _, hash := range tags[i] {
+			until = max(until, byTag[hash])
+		}
+		recent = f.expireBy(until) || recent
+	}
+	return recent
+}

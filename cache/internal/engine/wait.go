@@ -1,0 +1,146 @@
+package engine
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/retry"
+)
+
+// Waiters for another process's load are notified through pub/sub. Messages can be lost, so they also poll, at a
+// tenth of the time waited so far and within these bounds.
+const (
+	minPoll = 2 * time.Millisecond
+	maxPoll = 100 * time.Millisecond
+	// pollJitter keeps waiters that began together from polling in lockstep.
+	pollJitter = 0.1
+)
+
+// mayWait reports whether a flight should wait for another process's load. A nested load must not, because that
+// process may be waiting for this one.
+func (e *Engine) mayWait(f *flight) bool {
+	g := f.group
+	return f.State == store.StateLeased && e.policy.LeaseWait != Off && g.refresh == nil && !g.outer.holdsSlot(e.rt.Limiter) && !e.churn.active(f.Hash, e.rt.Clock.Now())
+}
+
+// wait waits for keys that other processes are loading. A key is loaded here if its lease ends without a value, or if
+// this process is elected to hedge a slow load. Keys that remain after LeaseWait are loaded without a lease.
+func (e *Engine) wait(g *loadGroup, waiting []*flight) {
+	e.Counters.LeaseWaits.Add(uint64(len(waiting)))
+	wake := make(chan struct{}, 1)
+	for _, f := range waiting {
+		f.waiter.notify = wake
+		defer e.waiters.add(f.Physical[len(e.keys.Prefix):], &f.waiter)()
+	}
+	began := time.Now()
+	timeout, poll := time.After(e.policy.LeaseWait), time.NewTimer(retry.Shorten(minPoll, pollJitter))
+	defer poll.Stop()
+	var soft <-chan time.Time
+	if e.policy.SoftTimeout != Off {
+		soft = time.After(e.policy.SoftTimeout)
+	}
+	urgent, servedStale, hedgeAt := g.priority.Context().Done(), false, began.Add(e.loads.hedgeDelay())
+	for len(waiting) > 0 {
+		all := false
+		select {
+		case <-wake:
+		case <-poll.C:
+			all = true
+			poll.Reset(retry.Shorten(max(minPoll, min(maxPoll, time.Since(began)/10)), pollJitter))
+		case <-soft:
+			if servedStale = g.join(); servedStale { // the wait continues even if the callers leave
+				defer g.leave()
+				e.completeStale(waiting)
+			}
+			continue
+		case <-urgent: // the holder of the lease may be waiting for the slot of a caller
+			e.load(g, waiting)
+			return
+		case <-timeout:
+			e.Counters.LeaseTimeouts.Add(uint64(len(waiting)))
+			e.load(g, waiting)
+			return
+		case <-g.ctx.Done():
+			e.fail(waiting, g.ctx.Err())
+			return
+		case <-e.rt.Closing:
+			e.fail(waiting, ErrClosed)
+			return
+		}
+		hedge := e.policy.Hedge && time.Now().After(hedgeAt)
+		if hedge {
+			hedgeAt = time.Now().Add(e.loads.hedgeDelay())
+		}
+		var again, still, toLoad []*flight
+		for _, f := range waiting {
+			if f.waiter.woken.Swap(false) || all || hedge {
+				f.overdue, f.hedge, again = time.Since(began) > e.policy.LeaseTTL, hedge, append(again, f)
+			} else {
+				still = append(still, f)
+			}
+		}
+		for _, f := range e.lease(g, e.lookup(g.ctx, again, lookupOptions{})) {
+			if f.State == store.StateLeased {
+				still = append(still, f)
+			} else {
+				toLoad = append(toLoad, f)
+			}
+		}
+		if waiting = still; len(toLoad) > 0 {
+			joined := servedStale && g.join()
+			e.startAsync(g.ctx, toLoad, func() {
+				if joined {
+					defer g.leave()
+				}
+				e.load(g, toLoad)
+			})
+		}
+	}
+}
+
+// waiters holds the waits for keys that other processes are loading, by encoded key. The zero value is ready to use.
+type waiters struct {
+	mu    sync.Mutex
+	byKey map[string][]*waiter // guarded by mu
+}
+
+type waiter struct {
+	woken  atomic.Bool
+	notify chan<- struct{} // shared by the waiters of one goroutine; has a buffer of one
+}
+
+// add registers a waiter until remove is called.
+func (s *waiters) add(encoded string, w *waiter) (remove func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.byKey == nil {
+		s.byKey = make(map[string][]*waiter)
+	}
+	s.byKey[encoded] = append(s.byKey[encoded], w)
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		left := slices.DeleteFunc(s.byKey[encoded], func(other *waiter) bool { return other == w })
+		if s.byKey[encoded] = left; len(left) == 0 {
+			delete(s.byKey, encoded)
+		}
+	}
+}
+
+// wake notifies the waiters for some keys.
+func (s *waiters) wake(encoded []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, key := range encoded {
+		for _, w := range s.byKey[key] {
+			w.woken.Store(true)
+			select {
+			case w.notify <- struct{}{}:
+			default:
+			}
+		}
+	}
+}

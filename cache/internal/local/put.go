@@ -1,0 +1,104 @@
+package local
+
+// PutResult is the outcome of storing an entry.
+type PutResult uint8
+
+const (
+	Stored   PutResult = iota
+	Outdated           // the entry was invalidated on its way here
+	Older              // a higher version is stored
+	Rejected           // the entry is too large, or the tier is closed
+)
+
+// Put stores an entry, unless its stamp is outdated or a higher version is stored.
+func (l *Tier) Put(hash uint64, e *Entry, cost int64) PutResult {
+	return l.PutWritten(hash, e, cost, nil)
+}
+
+// PutWritten is Put for a write of the only copy. leased replaces the check of the key's generation, so that a
+// collision cannot lose the value; it runs under the tier's lock. Storing the entry stops the key's loads in flight.
+func (l *Tier) PutWritten(hash uint64, e *Entry, cost int64, leased func() bool) PutResult {
+	result := l.putNewest(hash, e, cost, leased)
+	switch result {
+	case Stored:
+		l.Stored.Add(1)
+	case Rejected:
+		l.Rejected.Add(1)
+	default:
+		l.Overtaken.Add(1)
+	}
+	return result
+}
+
+// putNewest compares versions without the lock, because they come from the application's hook.
+func (l *Tier) putNewest(hash uint64, e *Entry, cost int64, leased func() bool) PutResult {
+	var version uint64
+	if !e.Negative {
+		version = l.rows.Version(e)
+	}
+	for {
+		var last *Entry
+		if version != 0 {
+			if last = l.Last(hash); last != nil && l.hasKey(last, l.rows.KeyOf(e)) && l.protected(last) && l.rows.Version(last) > version {
+				return Older
+			}
+		}
+		l.mu.Lock()
+		if version == 0 || l.Last(hash) == last {
+			result := l.putLocked(hash, e, cost, leased)
+			l.mu.Unlock()
+			return result
+		}
+		l.mu.Unlock()
+	}
+}
+
+// protected reports whether an entry's version prevents its replacement by a lower one. A copy is protected even
+// after an invalidation, because the next read goes to Redis anyway. The only copy is protected until it is
+// invalidated, like an entry in Redis.
+func (l *Tier) protected(e *Entry) bool {
+	return e.End() > l.clock.Now() && (!l.onlyCopies || l.Current(e) && e.tagsValid())
+}
+
+func (l *Tier) putLocked(hash uint64, e *Entry, cost int64, leased func() bool) PutResult {
+	if leased != nil {
+		if l.stamps.All.InvalidatedSince(e.Stamp.Cache) || !leased() {
+			return Outdated
+		}
+		e.Stamp.Key = l.stamps.Keys.Bump(hash)
+	} else if !l.stamps.Fresh(e.Stamp, hash) { // it must not replace its successor
+		return Outdated
+	}
+	if !l.storeLocked(hash, e, cost) {
+		return Rejected
+	}
+	return Stored
+}
+
+func (l *Tier) storeLocked(hash uint64, e *Entry, cost int64) bool {
+	s := l.store.Load()
+	if l.closed.Load() {
+		return false
+	} else if s == nil {
+		var err error
+		if s, err = newStore(l.entries, l.maxCost, l.dead); err != nil { // only for limits that Policy rejects
+			return false
+		}
+		l.store.Store(s)
+	}
+	if l.onlyCopies {
+		s.purgeIfFull(e.Negative, min(max(cost, l.minCost), l.maxCost), l.clock.Coarse.Load())
+	}
+	switch {
+	case e.Negative && cost <= 2*MinEntryBytes:
+		s.negatives.put(hash, e)
+		s.delete(s.index.find(hash))
+	case cost > l.maxCost:
+		s.drop(hash)
+		return false
+	default:
+		s.put(hash, e, cost, max(cost, l.minCost))
+		s.negatives.delete(s.negatives.index.find(hash))
+	}
+	return true
+}

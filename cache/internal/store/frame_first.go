@@ -1,0 +1,83 @@
+package store
+
+import (
+	"encoding/binary"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-nearside/nearside/internal/servertime"
+)
+
+// The first release reads only format 1, the short header, and reloads any other entry. During a rollout,
+// a process that sees one of its entries therefore writes short headers too. Companion entries are
+// exempt, because that release never reads them. The formats are listed in docs/reference.md.
+//
+// Later releases read both headers, except the one that introduced format 2.
+
+// keepShort is how long short headers are written after a format 1 entry was seen.
+const keepShort = time.Hour
+
+// firstRelease tracks whether format 1 writers are running.
+type firstRelease struct {
+	wrote atomic.Int64 // when one last wrote, on the server's clock, or 0
+}
+
+// saw records a format 1 entry.
+func (r *firstRelease) saw(f *Frame, now servertime.Reading) {
+	at := f.LoadedAt
+	if f.Kind == KindLease { // a lease has no timestamp, but is short-lived
+		at = max(1, now.Latest)
+	}
+	for known := r.wrote.Load(); at > known && !r.wrote.CompareAndSwap(known, at); known = r.wrote.Load() {
+	}
+}
+
+// running reports whether new entries must be readable as format 1.
+func (r *firstRelease) running(clock *servertime.Clock) bool {
+	wrote := r.wrote.Load()
+	if wrote == 0 {
+		return false
+	}
+	now := clock.Reading()
+	return !now.Known || now.Earliest-wrote < keepShort.Microseconds()
+}
+
+// parseShort parses the fields that have other offsets in a short header.
+func (f *Frame) parseShort(raw string) {
+	u64 := func(at int) uint64 { return binary.BigEndian.Uint64([]byte(raw[at : at+8])) }
+	f.short, f.Version, f.CompanionOf = true, f.CompanionOf, 0
+	if f.original = f.Fill == 0 && f.Version == 0 && f.Epoch == 0; !f.original {
+		return
+	}
+	f.shape = shape{}
+	if f.Fill = u64(offFirstFill); f.Kind == KindLease {
+		f.Fill = f.Lease.fillID()
+	}
+}
+
+// offFirstFill is the offset of the fill id in format 1.
+const offFirstFill = 40
+
+// maxClockSkew returns how far the clock that timed an epoch may be from that of an entry, in microseconds.
+func (s *redisStore) maxClockSkew() int64 {
+	if s.redis.Topology.Clustered {
+		return time.Minute.Microseconds()
+	}
+	return 0
+}
+
+// mayReviveEntries reports whether an epoch that replaces a lost one may make invalidated format 1 entries valid
+// again. The remedy is an InvalidateAll, which would destroy the values set since the loss. A cache that holds only
+// copies therefore needs evidence that such entries exist.
+func (s *redisStore) mayReviveEntries(epoch uint64) bool {
+	return isInitialEpoch(epoch) && (!s.OnlyCopies || s.redis.first.wrote.Load() != 0)
+}
+
+// isInitialEpoch reports whether an epoch was created by a process that knew of no earlier one.
+func isInitialEpoch(epoch uint64) bool { return epoch%initialEpochStep == 0 }
+
+// initialEpochStep divides a cache's first epoch, and no epoch from an InvalidateAll; see lua/epoch.lua. Format 1
+// entries have no epoch, and are compared by time from the first InvalidateAll on. Epochs are microseconds, so a
+// larger step could repeat an epoch that is lost immediately. The format 2 release ignores the step, so one in 256 of
+// its InvalidateAll calls spares the format 1 entries that have not been read since.
+const initialEpochStep = 256

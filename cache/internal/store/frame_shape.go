@@ -1,0 +1,63 @@
+package store
+
+import (
+	"hash/fnv"
+	"reflect"
+	"strings"
+)
+
+// shape identifies the type of a frame's value, so that two services which share a namespace and a name notice it
+// instead of reading each other's values. It depends only on the type's name, because its fields, its package and
+// its indirection can change while values stay readable. It holds a readable prefix of the name, and a hash.
+type shape [16]byte
+
+const shapeName = 12 // bytes of the name in a shape
+
+func newShape(name string) (s shape) {
+	hash := fnv.New32a()
+	_, _ = hash.Write([]byte(name)) // never fails
+	copy(s[:shapeName], name)
+	return shape(hash.Sum(s[:shapeName]))
+}
+
+func (s shape) String() string { return strings.TrimRight(string(s[:shapeName]), "\x00") }
+
+// ShapeNameOf returns the name from which the shape of a type is derived.
+func ShapeNameOf(t reflect.Type) string {
+	switch kind := t.Kind(); {
+	case kind == reflect.Pointer:
+		return ShapeNameOf(t.Elem())
+	case kind == reflect.String:
+		return "text"
+	case kind == reflect.Slice && t.Elem().Kind() == reflect.Uint8:
+		return "bytes"
+	case kind == reflect.Bool:
+		return "bool"
+	case kind >= reflect.Int && kind <= reflect.Complex128:
+		return "number"
+	case t.Name() != "":
+		return unqualified(t.Name())
+	case kind == reflect.Slice || kind == reflect.Array:
+		return "[]" + ShapeNameOf(t.Elem())
+	case kind == reflect.Map:
+		return "map[" + ShapeNameOf(t.Key()) + "]" + ShapeNameOf(t.Elem())
+	default:
+		return kind.String()
+	}
+}
+
+// unqualified removes the package paths from the type arguments of a name.
+func unqualified(name string) string {
+	var out strings.Builder
+	from := 0 // the start of the current identifier
+	for i, r := range name {
+		switch r {
+		case '[', ',', ']', '*', ' ':
+			out.WriteString(name[from : i+1])
+			from = i + 1
+		case '/', '.':
+			from = i + 1
+		}
+	}
+	return out.String() + name[from:]
+}

@@ -1,0 +1,195 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-nearside/nearside/cache/internal/local"
+	"github.com/go-nearside/nearside/internal/servertime"
+)
+
+// Memory is the Backend of a single process. Its stores keep decoded entries in the cache's local tier, so that a
+// value takes memory only once and a hit needs no call to the store.
+//
+// Readers' leases are not exclusive, because flights already share the loads of one process. The stamp of the
+// loaded entry takes the place of their token.
+type Memory struct{ Clock *servertime.Clock }
+
+func (Memory) Shared() bool       { return false }
+func (Memory) BusState() BusState { return BusLive } // no invalidation can be missed
+func (Memory) Failing() bool      { return false }
+
+func (m Memory) NewStore(s Settings) Store {
+	s.Local.HoldOnlyCopies()
+	return &memoryStore{Settings: s, clock: m.Clock, leases: map[string]Grant{}, markers: map[string]int64{}}
+}
+
+type memoryStore struct {
+	Settings
+	clock    *servertime.Clock
+	advances atomic.Uint64 // of the epoch
+
+	mu      sync.Mutex       // may be taken under the lock of the local tier
+	leases  map[string]Grant // guarded by mu; of writes and refreshes
+	granted int64            // guarded by mu; counts leases, and serves as the server's time
+	markers map[string]int64 // guarded by mu; when each lag marker expires
+	sweepAt int              // guarded by mu; the number of markers at which expired ones are removed
+}
+
+func (m *memoryStore) Read(ctx context.Context, requests []*Request, options ReadOptions) {
+	if options.OnEpoch != nil {
+		options.OnEpoch(m.epoch())
+	}
+	for _, r := range requests {
+		m.ReadOrLease(ctx, r)
+	}
+}
+
+func (m *memoryStore) ReadOrLease(_ context.Context, r *Request) {
+	r.Lookup = Lookup{State: StateMiss}
+	if e := m.Local.Get(r.Hash, r.Key); e != nil && e.StaleReason == 0 {
+		r.State, r.Entry = StateFound, e
+	}
+}
+
+// Inspect reports nothing, because the entry is described as part of the local tier.
+func (m *memoryStore) Inspect(context.Context, *Request) (Description, error) {
+	return Description{}, nil
+}
+
+func (m *memoryStore) Lease(_ context.Context, mode LeaseMode, requests []*Request) {
+	for _, r := range requests {
+		r.Lookup = m.lease(mode, r.Physical)
+		if mode == LeaseToWrite {
+			m.Local.BeginWrite(r.Hash)
+		} else if last := m.Local.Last(r.Hash); last != nil && m.Local.Current(last) && last.End() > m.clock.Now() {
+			r.Granted.Origin = last.Origin
+		}
+	}
+}
+
+func (m *memoryStore) lease(mode LeaseMode, key string) Lookup {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	switch held, ok := m.leases[key]; {
+	case mode != LeaseToWrite && held.Token.isWriter():
+		return Lookup{State: StateWriting}
+	case mode == LeaseToRefresh && ok:
+		return Lookup{State: StateLeased}
+	}
+	m.granted++
+	grant := Grant{Token: newToken(mode), At: m.granted, key: key}
+	if mode != LeaseToRead {
+		m.leases[key] = grant
+	}
+	return Lookup{State: StateGranted, Granted: grant}
+}
+
+func (m *memoryStore) ShareLeases(context.Context, []*Request, time.Duration) int { return 0 }
+
+// KeepRenewed does nothing, because the holder of a lease cannot die without the store.
+func (m *memoryStore) KeepRenewed(context.Context, []HeldLease) *Renewal { return nil }
+
+func (m *memoryStore) Abandon(ctx context.Context, held []HeldLease) { m.Release(ctx, held) }
+
+// Release ignores HeldLease.Clear, because the caller has removed the value from the local tier.
+func (m *memoryStore) Release(_ context.Context, held []HeldLease) []HeldLease {
+	for _, h := range held {
+		m.removeLease(h.key, func(g Grant) bool { return g.Token == h.token })
+	}
+	return nil
+}
+
+// removeLease removes the lease of a key, if there is one and it matches.
+func (m *memoryStore) removeLease(key string, matches func(Grant) bool) (removed bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	g, ok := m.leases[key]
+	if removed = ok && matches(g); removed {
+		delete(m.leases, key)
+	}
+	return removed
+}
+
+var putErrors = [...]error{local.Outdated: ErrLeaseLost, local.Older: ErrOlder, local.Rejected: errors.New("the local tier rejected the entry")}
+
+func (m *memoryStore) Fill(_ context.Context, fills []*Fill, done func(from, to int)) {
+	for _, f := range fills {
+		r, now := f.Request, m.clock.Now()
+		f.limitTTL(now)
+		f.Entry.SetLifetime(now+int64(f.TTL), f.StaleEnd(now))
+		f.Entry.ScheduleRefresh(m.RefreshAfter, f.Entry.Expires)
+		release := func() bool {
+			return m.removeLease(r.Physical, func(g Grant) bool { return g.Token == r.Granted.Token })
+		}
+		if r.Granted.Token.isWriter() {
+			m.mark(r.Physical)
+			// Writes of one process cannot arrive late, so overlapping ones need no lease.
+			f.Err = putErrors[m.Local.PutWritten(r.Hash, f.Entry, f.Cost, func() bool { return release() || f.Overlap > 0 })]
+		} else {
+			f.Err = putErrors[m.Local.Put(r.Hash, f.Entry, f.Cost)]
+			release()
+		}
+	}
+	done(0, len(fills))
+}
+
+// Delete supports the cutoff of a write that has failed: the key is deleted unless a later write has taken its lease.
+func (m *memoryStore) Delete(_ context.Context, _ Sender, physical []string, cutoffs []Cutoff) ([]Outcome, error) {
+	m.mark(physical...)
+	for i, key := range physical {
+		conditional := cutoffs != nil && cutoffs[i].Exact()
+		m.Local.InvalidateIf(m.Hash(key[len(m.Prefix):]), func() bool {
+			return m.removeLease(key, func(g Grant) bool { return !conditional || g.At <= cutoffs[i].Server }) || !conditional
+		})
+	}
+	return make([]Outcome, len(physical)), nil
+}
+
+func (m *memoryStore) mark(keys ...string) {
+	if m.ReplicaLag <= 0 {
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	now := m.clock.Now()
+	for _, key := range keys {
+		m.markers[key] = now + int64(m.ReplicaLag)
+	}
+	if len(m.markers) >= m.sweepAt {
+		maps.DeleteFunc(m.markers, func(_ string, until int64) bool { return until <= now })
+		m.sweepAt = max(1024, 2*len(m.markers))
+	}
+}
+
+func (m *memoryStore) MarkedUntil(_ context.Context, physical []string) []int64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	until, now := make([]int64, len(physical)), m.clock.Now()
+	for i, key := range physical {
+		if end := max(m.markers[key], m.markers[m.EpochKey]); end > now {
+			until[i] = end
+		}
+	}
+	return until
+}
+
+func (m *memoryStore) epoch() uint64 { return 1 + m.advances.Load() }
+
+// Epoch ignores tags, because this process has made all their invalidations itself.
+func (m *memoryStore) Epoch(context.Context, CatchUp) (uint64, bool) { return m.epoch(), true }
+
+// AdvanceEpoch invalidates the entries by reporting the epoch, which invalidates the local tier.
+func (m *memoryStore) AdvanceEpoch(_ context.Context, _ Sender, restore bool) (uint64, error) {
+	if restore {
+		return m.epoch(), nil
+	}
+	m.mark(m.EpochKey)
+	epoch := 1 + m.advances.Add(1)
+	m.Epochs.Observe(epoch)
+	return epoch, nil
+}

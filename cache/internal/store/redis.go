@@ -1,0 +1,125 @@
+package store
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"strconv"
+	"strings"
+	"sync/atomic"
+
+	"github.com/go-nearside/nearside/internal/group"
+	"github.com/go-nearside/nearside/internal/servertime"
+	"github.com/go-nearside/nearside/internal/transport"
+	"github.com/go-nearside/nearside/invalidation"
+)
+
+// Redis is the Backend for a Redis deployment.
+type Redis struct {
+	Read, Write *transport.Client // with the timeouts for reads and for writes
+	Topology    *transport.Topology
+	Clock       *servertime.Clock
+	Bus         *invalidation.Bus // nil if it is disabled
+	Log         *slog.Logger
+	// Deletes outlives the writes in flight when the client closes, and Retries does not.
+	Deletes, Retries *group.Group
+	Closing          <-chan struct{}
+	CountError       func(err error, command string)
+
+	first           firstRelease
+	companionDenied atomic.Bool // the ACL does not cover the preferred keys for companions
+	noSetNXGet      atomic.Bool // the server is too old for SET with NX and GET
+	warnedPublish   atomic.Bool
+}
+
+func (r *Redis) Shared() bool  { return true }
+func (r *Redis) Failing() bool { return r.Read.OpenBreakers() > 0 }
+
+func (r *Redis) BusState() BusState {
+	switch {
+	case r.Bus == nil:
+		return BusDisabled
+	case r.Bus.Live():
+		return BusLive
+	}
+	return BusDown
+}
+
+func (r *Redis) NewStore(settings Settings) Store {
+	s := &redisStore{
+		Settings: settings, redis: r, shape: newShape(settings.ShapeName), compressor: newCompressor(settings.CompressAbove, settings.MaxValueBytes),
+		schemaText: strconv.Itoa(int(settings.Schema)), leaseMillis: transport.Millis(settings.LeaseTTL), refreshAfter: strconv.FormatFloat(settings.RefreshAfter, 'f', -1, 64),
+	}
+	s.Waits = s.Waits && r.Bus != nil // without a bus, waiters only poll
+	s.companionPrefix, s.companionFallback = s.CompanionPrefixes(s.Schema)
+	return s
+}
+
+// ReadTime updates the estimate of the server's clock.
+func (r *Redis) ReadTime(ctx context.Context) error {
+	now, sent := transport.NewCommand(ctx, "time"), r.Clock.Now()
+	if err := r.Read.Do(ctx, now); err != nil {
+		r.CountError(err, "time")
+		return err
+	}
+	parts, err := now.Int64Slice()
+	if len(parts) == 2 {
+		r.Clock.Observe(parts[0]*1e6+parts[1], sent, r.Clock.Now())
+	}
+	return err
+}
+
+// reply returns the reply of a script, which starts with at least n numbers. The second is the server's time, or 0.
+func (r *Redis) reply(c *transport.Command, sent int64, n int) ([]any, error) {
+	if err := c.Err(); err != nil {
+		r.CountError(err, c.Label())
+		return nil, err
+	}
+	reply, ok := c.Val().([]any)
+	ok = ok && len(reply) >= n
+	for i := 0; ok && i < n; i++ {
+		_, ok = reply[i].(int64)
+	}
+	if !ok {
+		err := fmt.Errorf("unexpected script reply of type %T", c.Val())
+		r.CountError(err, c.Label())
+		return nil, err
+	}
+	if t := reply[1].(int64); t != 0 {
+		r.Clock.Observe(t, sent, r.Clock.Now())
+	}
+	return reply, nil
+}
+
+// redisStore reads and writes the frames of one cache.
+type redisStore struct {
+	Settings
+	redis      *Redis
+	shape      shape
+	compressor compressor
+
+	companionPrefix, companionFallback    string
+	schemaText, leaseMillis, refreshAfter string // script arguments
+
+	size        transport.Sizer
+	misses      missPredictor
+	copiedEpoch atomic.Uint64 // the epoch that this process has copied or is copying
+
+	warnedShape, warnedLarge atomic.Bool
+}
+
+// failed counts the error of a command on a key, and adapts to it.
+func (s *redisStore) failed(err error, key, command string) {
+	s.redis.CountError(err, command)
+	switch transport.Classify(err) {
+	case transport.Denied:
+		if strings.HasPrefix(key, s.companionPrefix) {
+			s.redis.companionDenied.Store(true)
+		}
+	case transport.TooLarge:
+		if !s.warnedLarge.Swap(true) {
+			s.redis.Log.Warn("nearside: value too large to transfer within the timeout; bypassing Redis for this key and retrying every 30 s: "+
+				"raise Config.ReadBudget and WriteBudget, set Policy.CompressAbove, or cache smaller values", "cache", s.Name, "key", key)
+		}
+	}
+}

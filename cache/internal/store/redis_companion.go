@@ -1,0 +1,66 @@
+package store
+
+import (
+	"context"
+	"strings"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/go-nearside/nearside/internal/transport"
+)
+
+// An older release never overwrites the entry of a newer schema or format. It stores a companion entry instead, at a
+// key that contains its own schema. The companion names the newer entry by its fill id, and is valid only while that
+// entry is stored. Deleting the primary key, in any release, therefore invalidates both.
+//
+//	primary key    value of the newer release, fill id 7
+//	companion key  value of this release, companion of 7
+//
+// Both releases fill under leases. A read in the older one costs a second round trip.
+
+// readCompanions repeats the requests that found a newer release's entry at their companion keys.
+func (s *redisStore) readCompanions(ctx context.Context, requests ...*Request) {
+	var newer []*Request
+	var keys []string
+	for _, r := range requests {
+		if r.State == StateNewer && r.newer != 0 {
+			r.companionOf, r.Lookup = r.newer, Lookup{}
+			newer, keys = append(newer, r), append(keys, s.keyOf(r))
+		}
+	}
+	if len(newer) > 0 {
+		s.fetch(ctx, keys, func(i int, reply *transport.Read) { s.setReply(newer[i], keys[i], reply.Value, reply.Err) })
+	}
+}
+
+// keyOf returns the Redis key of a request's entry.
+func (s *redisStore) keyOf(r *Request) string {
+	switch {
+	case r.companionOf == 0:
+		return r.Physical
+	case s.redis.companionDenied.Load():
+		return s.companionFallback + r.Physical[len(s.Prefix):]
+	}
+	return s.companionPrefix + r.Physical[len(s.Prefix):]
+}
+
+// encoded returns the part of a primary or companion key that messages carry.
+func (s *redisStore) encoded(key string) string {
+	for _, prefix := range [...]string{s.companionPrefix, s.companionFallback} {
+		if rest, ok := strings.CutPrefix(key, prefix); ok {
+			return rest
+		}
+	}
+	return key[len(s.Prefix):]
+}
+
+// newerID identifies a newer release's entry: by its fill id, or by all its bytes if it cannot be parsed.
+func newerID(raw string, f *Frame, parseErr error) uint64 {
+	switch {
+	case parseErr != nil:
+		return max(1, xxhash.Sum64String(raw))
+	case f.Lease.isWriter(): // the value that is about to be committed will have the id of its lease
+		return 0
+	}
+	return max(1, f.Fill)
+}

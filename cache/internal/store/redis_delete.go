@@ -1,0 +1,99 @@
+package store
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/go-nearside/nearside/internal/transport"
+	"github.com/go-nearside/nearside/invalidation"
+)
+
+func (s *redisStore) Delete(ctx context.Context, send Sender, physical []string, cutoffs []Cutoff) (perKey []Outcome, err error) {
+	perKey = make([]Outcome, len(physical))
+	if s.ReplicaLag > 0 {
+		marked, err := s.mark(ctx, send, physical)
+		if err != nil {
+			return nil, err
+		}
+		for i := range perKey {
+			perKey[i].Err = marked[i]
+		}
+	}
+	split := oneKey
+	if len(physical) > 1 && s.redis.Topology.SingleAddress {
+		if safe, err := s.redis.Topology.MultiKey.Safe(ctx, send, s.Prefix); err != nil {
+			s.redis.CountError(err, "evalsha")
+			return nil, err
+		} else if safe {
+			split = inOneMessage
+		}
+	}
+	if err := s.sendDeletes(ctx, send, physical, cutoffs, perKey, split); err != nil {
+		return nil, err
+	}
+	return perKey, nil
+}
+
+// sendDeletes deletes keys in one round trip. last returns the end of the keys that share a command.
+func (s *redisStore) sendDeletes(ctx context.Context, send Sender, physical []string, cutoffs []Cutoff, outcomes []Outcome, last func(physical []string, from int) int) error {
+	var commands []*transport.Command
+	var messages []invalidation.Outgoing
+	var ends []int // of the keys of each command
+	now := s.redis.Clock.Now()
+	for from := 0; from < len(physical); {
+		to := last(physical, from)
+		m := s.message(publishAlways, physical[from:to]...)
+		args := []string{m.Channel, m.Payload}
+		for i := from; i < to && cutoffs != nil; i++ {
+			args = cutoffs[i].appendArgs(args, now)
+		}
+		commands = append(commands, deleteScript.CommandOf(ctx, physical[from:to], args...))
+		messages, ends, from = append(messages, m), append(ends, to), to
+	}
+	sent, err := s.redis.send(ctx, send, commands, messages)
+	if err != nil {
+		return err
+	}
+	if len(commands) < len(physical) && slices.ContainsFunc(commands, refusesKeys) {
+		for _, c := range commands {
+			s.redis.Topology.MultiKey.Observe(c.Err())
+		}
+		return s.sendDeletes(ctx, send, physical, cutoffs, outcomes, oneKey)
+	}
+	from := 0
+	for i, c := range commands {
+		reply, err := s.redis.reply(c, sent, 2)
+		var ran int64
+		if err == nil {
+			ran, err = reply[1].(int64), s.published(reply)
+		}
+		for ; from < ends[i]; from++ {
+			outcomes[from] = Outcome{Err: cmp.Or(outcomes[from].Err, err), At: ran}
+			if cutoffs != nil {
+				outcomes[from].At = cutoffs[from].applied(now, ran)
+			}
+		}
+	}
+	return nil
+}
+
+// refusesKeys reports whether Redis rejected a multi-key command because a proxy has its keys in several slots, or
+// because the ACL denies one of them.
+func refusesKeys(c *transport.Command) bool {
+	return transport.IsCrossSlot(c.Err()) || transport.Classify(c.Err()) == transport.Denied
+}
+
+// maxMessageKeyBytes limits the keys of one message to half of what the bus accepts.
+const maxMessageKeyBytes = 32 << 10
+
+func oneKey(_ []string, from int) (to int) { return from + 1 }
+
+// inOneMessage returns the end of the keys that go in one message.
+func inOneMessage(physical []string, from int) (to int) {
+	to = from + 1
+	for bytes := len(physical[from]); to < len(physical) && bytes+len(physical[to]) <= maxMessageKeyBytes; to++ {
+		bytes += len(physical[to])
+	}
+	return to
+}

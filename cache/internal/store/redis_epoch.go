@@ -1,0 +1,121 @@
+package store
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"strconv"
+
+	"github.com/go-nearside/nearside/internal/transport"
+	"github.com/go-nearside/nearside/invalidation"
+)
+
+// maxEpoch is the largest number that Lua represents exactly: a time in the year 2255.
+const maxEpoch = 1 << 53
+
+// parseEpoch returns the epoch in the reply to a GET, or 0 if the key holds none. It reports false if Redis failed.
+func parseEpoch(text string, err error) (epoch uint64, answered bool) {
+	switch transport.Classify(err) {
+	case transport.OK:
+		if epoch, err := strconv.ParseUint(text, 10, 64); err == nil && epoch <= maxEpoch {
+			return epoch, true
+		}
+		return 0, true
+	case transport.Nil, transport.WrongType:
+		return 0, true
+	}
+	return 0, false
+}
+
+// StoredEpochs reads the given epoch keys, and calls got for those that Redis answers, with 0 for a lost epoch.
+func (r *Redis) StoredEpochs(ctx context.Context, keys []string, got func(i int, epoch uint64)) {
+	_, _ = r.Read.ReadAll(ctx, keys, new(transport.Sizer), func(i int, reply *transport.Read) {
+		if epoch, answered := parseEpoch(reply.Value, reply.Err); answered {
+			got(i, epoch)
+		}
+	}, func() {})
+}
+
+func (s *redisStore) Epoch(ctx context.Context, tags CatchUp) (epoch uint64, ok bool) {
+	seen := s.Epochs.Seen()
+	if tags != nil {
+		if get := transport.NewCommand(ctx, "get", s.EpochKey); tags(ctx, get) == nil {
+			text, err := get.Text()
+			return s.checkEpoch(ctx, text, err, seen)
+		}
+	}
+	text, err := s.redis.Read.Get(ctx, s.EpochKey)
+	epoch, ok = s.checkEpoch(ctx, text, err, seen)
+	return epoch, ok && (tags == nil || tags(ctx) == nil)
+}
+
+// checkEpoch returns the epoch to use after a GET of its key, before which seen was the highest one known.
+func (s *redisStore) checkEpoch(ctx context.Context, text string, err error, seen uint64) (epoch uint64, ok bool) {
+	epoch, answered := parseEpoch(text, err)
+	if !answered {
+		s.redis.CountError(err, "get")
+		return s.epochFromCopies(ctx)
+	}
+	if epoch == 0 {
+		if epoch, err = s.runEpochScript(ctx, s.redis.Read.Do, epochRead); err != nil || epoch == 0 {
+			return 0, false
+		}
+	}
+	if highest := s.Epochs.Seen(); highest != 0 && epoch > highest && s.mayReviveEntries(epoch) {
+		// The epoch was lost, and recreated by a process that was unaware of the old one.
+		if epoch, err = s.runEpochScript(ctx, s.redis.Read.Do, epochAll); !Applied(err) || epoch == 0 {
+			return 0, false
+		}
+	} else if epoch < seen {
+		// A failover has lost the newest epoch. Processes that never saw it would keep storing entries that this
+		// one rejects. A failure is left to the next poll.
+		if restored, err := s.runEpochScript(ctx, s.redis.Read.Do, epochRestore); Applied(err) {
+			epoch = max(epoch, restored)
+		}
+	}
+	s.keepEpochCopies(epoch)
+	return epoch, true
+}
+
+func (s *redisStore) AdvanceEpoch(ctx context.Context, send Sender, restore bool) (epoch uint64, err error) {
+	marked, err := s.mark(ctx, send, []string{s.EpochKey})
+	if err != nil {
+		return 0, err
+	}
+	mode := epochAll
+	if restore {
+		mode = epochRestore
+	}
+	if epoch, err = s.runEpochScript(ctx, send, mode); Applied(err) && !s.copyEpoch(ctx, send, epoch) {
+		err = errors.New("not confirmed by a majority of nodes")
+	}
+	return epoch, cmp.Or(marked[0], err)
+}
+
+// The modes of lua/epoch.lua.
+const (
+	epochRead    = "read"    // returns the epoch, and creates it if there is none
+	epochAll     = "all"     // starts a new epoch
+	epochRestore = "restore" // raises the epoch to the highest one seen
+)
+
+// runEpochScript returns the resulting epoch, or 0 if Redis is too full to store it.
+func (s *redisStore) runEpochScript(ctx context.Context, send Sender, mode string) (epoch uint64, err error) {
+	var m invalidation.Outgoing
+	if mode != epochRead && s.redis.Bus != nil {
+		m = s.redis.Bus.PrepareAll(s.Name)
+	}
+	command := epochScript.Command(ctx, s.EpochKey, mode, strconv.FormatUint(s.Epochs.Seen(), 10), m.Channel, m.Payload)
+	sent, err := s.redis.send(ctx, send, []*transport.Command{command}, []invalidation.Outgoing{m})
+	if err != nil {
+		return 0, err
+	}
+	reply, err := s.redis.reply(command, sent, 2)
+	if err != nil {
+		return 0, err
+	}
+	if epoch = uint64(reply[0].(int64)); epoch == 0 {
+		s.redis.CountError(transport.ScriptError("OOM no room for the epoch"), command.Label())
+	}
+	return epoch, s.published(reply)
+}

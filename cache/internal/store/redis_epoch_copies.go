@@ -1,0 +1,99 @@
+package store
+
+import (
+	"context"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/go-nearside/nearside/cache/internal/keys"
+	"github.com/go-nearside/nearside/internal/retry"
+	"github.com/go-nearside/nearside/internal/slot"
+	"github.com/go-nearside/nearside/internal/transport"
+)
+
+// On a cluster, the epoch is on one node, whose failure would make the entries on all others unusable. It therefore
+// has copies across the slots. An InvalidateAll writes a majority of them and a reader needs at least half, so the
+// reader always sees the latest epoch.
+
+const epochCopies = 16
+
+// epochTags are hash tags whose slots are spread evenly.
+var epochTags = sync.OnceValue(func() (tags [epochCopies]string) {
+	for n, found := 0, 0; found < epochCopies; n++ {
+		tag := strconv.Itoa(n)
+		if at := slot.Of(tag) * epochCopies / slot.Count; tags[at] == "" {
+			tags[at] = tag
+			found++
+		}
+	}
+	return tags
+})
+
+// EpochCopyKeys returns the Redis keys of the copies.
+func EpochCopyKeys(layout keys.Layout) (all []string) {
+	for _, tag := range epochTags() {
+		all = append(all, layout.EpochCopyKey(tag))
+	}
+	return all
+}
+
+// copyEpoch writes the copies of an epoch, and reports whether a majority is confirmed.
+func (s *redisStore) copyEpoch(ctx context.Context, send Sender, epoch uint64) bool {
+	if !s.redis.Topology.Clustered {
+		return true
+	}
+	commands := make([]*transport.Command, epochCopies)
+	for i, key := range EpochCopyKeys(s.Layout) {
+		commands[i] = epochCopyScript.Command(ctx, key, strconv.FormatUint(epoch, 10))
+	}
+	sent := s.redis.Clock.Now()
+	if err := send(ctx, commands...); err != nil {
+		s.redis.CountError(err, commands[0].Label())
+		return false
+	}
+	confirmed := 0
+	for _, c := range commands {
+		if transport.Classify(c.Err()) == transport.Denied {
+			return true // the ACL documented for 778e61a allows no copies, so no reader depends on them
+		}
+		if _, err := s.redis.reply(c, sent, 2); err == nil {
+			confirmed++
+		}
+	}
+	return confirmed > epochCopies/2
+}
+
+// keepEpochCopies copies an epoch that was read, once and in the background.
+func (s *redisStore) keepEpochCopies(epoch uint64) {
+	if !s.redis.Topology.Clustered || s.copiedEpoch.Swap(epoch) == epoch {
+		return
+	}
+	s.redis.Retries.Go(func() {
+		backoff := retry.Backoff{Min: 100 * time.Millisecond, Max: 10 * time.Second}
+		for !s.copyEpoch(context.Background(), s.redis.Write.Do, epoch) && s.copiedEpoch.Load() == epoch {
+			if !backoff.Sleep(s.redis.Closing) {
+				return
+			}
+		}
+	})
+}
+
+// epochFromCopies returns the highest epoch among the copies, if enough of them can be read.
+func (s *redisStore) epochFromCopies(ctx context.Context) (epoch uint64, ok bool) {
+	if !s.redis.Topology.Clustered {
+		return 0, false
+	}
+	reads := make([]transport.Read, epochCopies)
+	if s.redis.Read.GetMany(ctx, EpochCopyKeys(s.Layout), 0, reads) != nil {
+		return 0, false
+	}
+	answered := 0
+	for _, read := range reads {
+		if n, err := strconv.ParseUint(read.Value, 10, 64); read.Err == nil && err == nil && n <= maxEpoch {
+			answered++
+			epoch = max(epoch, n)
+		}
+	}
+	return epoch, answered >= epochCopies/2
+}

@@ -1,0 +1,46 @@
+package store
+
+import (
+	"context"
+	"time"
+
+	"github.com/go-nearside/nearside/internal/transport"
+)
+
+var descriptions = [...]string{
+	isEntry: "an entry", isLease: "a load", isWriting: "a write", isInvalidated: "an entry invalidated by InvalidateAll", isOrphan: "an orphaned entry of another schema",
+	isOtherType: "an entry with a different value type", isOlder: "an entry of an older Policy.Schema", isNewer: "an entry of a newer release",
+	isForeign: "an entry that belongs to another key", isBroken: "data that is not a cache entry",
+}
+
+func (s *redisStore) Inspect(ctx context.Context, r *Request) (out Description, err error) {
+	r.Lookup = Lookup{compressor: &s.compressor}
+	raw, err := s.redis.Read.Get(ctx, r.Physical)
+	switch transport.Classify(err) {
+	case transport.OK:
+	case transport.Nil:
+		return out, nil
+	case transport.WrongType:
+		return Description{What: descriptions[isBroken]}, nil
+	default:
+		return out, err
+	}
+	f := &r.frame
+	err = s.parse(f, raw)
+	is, now := s.judge(f, err, r.Physical, r.Epoch, 0), s.redis.Clock.Reading()
+	out = Description{What: descriptions[is], Bytes: len(raw), Timed: err == nil && now.Known}
+	if is == isEntry {
+		r.State = StateFound
+	}
+	if !out.Timed {
+		return out, nil
+	}
+	until := func(at int64) time.Duration { return time.Duration(at-now.Earliest) * time.Microsecond }
+	if is == isEntry {
+		out.Age, out.FreshFor, out.StaleFor = max(0, -until(f.LoadedAt)), until(f.FreshUntil), until(f.Expires)
+	}
+	if f.Lease != (Token{}) && f.leaseExpiry > now.Earliest {
+		out.Loading, out.Writing = !f.Lease.isWriter(), f.Lease.isWriter()
+	}
+	return out, nil
+}

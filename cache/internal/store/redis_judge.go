@@ -1,0 +1,114 @@
+package store
+
+import (
+	"crypto/sha1"
+	"encoding/hex"
+)
+
+// verdict classifies the bytes at a key.
+type verdict uint8
+
+const (
+	isEntry       verdict = iota // a value or "not found", fresh or not
+	isLease                      // a load is in progress
+	isWriting                    // a write to the source is in progress
+	isInvalidated                // by InvalidateAll
+	isOrphan                     // the companion of an entry that is gone
+	isOtherType                  // it holds another type of value
+	isOlder                      // it has a lower Policy.Schema
+	isNewer                      // it has a higher Policy.Schema or a newer format
+	isForeign                    // it is the entry of another key
+	isBroken                     // it is not an entry
+)
+
+// parse parses a frame. Original frames have no shape, so they are assumed to have the cache's.
+func (s *redisStore) parse(f *Frame, raw string) error {
+	err := f.parse(raw)
+	if err == nil && f.original {
+		f.shape = s.shape
+	}
+	return err
+}
+
+// judge classifies a frame, given the result of parse. lua/lease.lua applies the same rules before it grants a lease.
+func (s *redisStore) judge(f *Frame, parseErr error, key string, epoch, companionOf uint64) verdict {
+	switch {
+	case parseErr == errNewerFormat:
+		return isNewer
+	case parseErr != nil:
+		return isBroken
+	case f.Key != key:
+		return isForeign
+	case f.schema > s.Schema:
+		return isNewer
+	case f.schema < s.Schema:
+		return isOlder
+	case f.shape != s.shape:
+		return isOtherType
+	case f.CompanionOf != companionOf:
+		return isOrphan
+	case s.predates(f, epoch):
+		return isInvalidated
+	case f.Kind == KindLease && f.Lease.isWriter():
+		return isWriting
+	case f.Kind == KindLease:
+		return isLease
+	}
+	return isEntry
+}
+
+// predates reports whether the whole cache was, or may have been, invalidated since a frame's load.
+func (s *redisStore) predates(f *Frame, epoch uint64) bool {
+	if f.original {
+		return f.Kind != KindLease && !isInitialEpoch(epoch) && f.LoadedAt < int64(epoch)+s.maxClockSkew()
+	}
+	return f.Epoch < epoch
+}
+
+// interpret sets a request's Lookup from the bytes at key, regardless of their expiry.
+func (s *redisStore) interpret(r *Request, key, raw string) {
+	r.Lookup = Lookup{State: StateMiss}
+	s.size.Observe(len(raw))
+	f, count := &r.frame, s.Counters
+	err := s.parse(f, raw)
+	if err == nil && f.original {
+		s.redis.first.saw(f, s.redis.Clock.Reading())
+	}
+	if err == nil && f.Key == key && f.shape == s.shape && f.Epoch > r.Epoch {
+		s.Epochs.Observe(f.Epoch)
+	}
+	switch s.judge(f, err, key, r.Epoch, r.companionOf) {
+	case isEntry:
+		r.State, r.ServerTime, r.raw, r.compressor = StateFound, s.redis.Clock.Reading(), raw, &s.compressor
+	case isLease:
+		if at := s.redis.Clock.Reading(); !at.Known || at.Earliest <= f.leaseExpiry {
+			r.State = StateLeased
+		}
+	case isWriting:
+		r.State = StateWriting
+	case isNewer:
+		count.NewerSchema.Add(1)
+		r.State, r.newer = StateNewer, newerID(raw, f, err)
+	case isInvalidated:
+		count.InvalidFrames.Add(1)
+	case isBroken:
+		count.BadFrames.Add(1)
+		r.reject = Digest(raw)
+	case isForeign:
+		count.ForeignFrames.Add(1)
+		r.reject = Digest(raw)
+	case isOtherType:
+		count.OtherShapes.Add(1)
+		if !s.warnedShape.Swap(true) {
+			s.redis.Log.Warn("nearside: ignoring an entry that holds another type or codec; if two services share this cache's name, use separate "+
+				"values of Config.Namespace, and if a release changed the type or codec, raise Policy.Schema",
+				"cache", s.Name, "ours", s.ShapeName, "theirs", f.shape.String())
+		}
+	}
+}
+
+// Digest identifies unusable bytes, so that the lease script can tell whether they are still stored.
+func Digest(raw string) string {
+	sum := sha1.Sum([]byte(raw))
+	return hex.EncodeToString(sum[:])
+}

@@ -1,0 +1,196 @@
+package store
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"strconv"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/go-nearside/nearside/internal/servertime"
+	"github.com/go-nearside/nearside/internal/transport"
+)
+
+// leaseAttempt is the state of one request during Lease.
+type leaseAttempt struct {
+	*Request
+	key      string
+	unusable string // see Lookup.reject
+	plain    bool   // use SET NX, because the key is probably absent
+	token    Token  // of the latest command
+	earlier  Token  // of the previous command, if its outcome is unknown
+}
+
+func (a *leaseAttempt) grant(serverTime, sent int64) {
+	a.Lookup = Lookup{State: StateGranted, Granted: Grant{Token: a.token, At: serverTime, key: a.key, asked: sent}}
+}
+
+// unanswered returns the lease that a command without a reply may have taken.
+func (a *leaseAttempt) unanswered(ctx context.Context) HeldLease {
+	return HeldLease{key: a.key, token: a.token, inTransit: ctx.Err() != nil}
+}
+
+var errLeaseUnknown = errors.New("a lease may or may not have been taken")
+
+// Lease uses SET NX for a key that was absent, which is much cheaper than the script, and falls back to the script
+// if the key exists.
+//
+// A command with an unknown outcome is repeated once, with a new token and the old one. If the first command ran,
+// the second takes over its lease. If it runs later, nothing is filled under its token.
+func (s *redisStore) Lease(ctx context.Context, mode LeaseMode, requests []*Request) {
+	attempts := make([]*leaseAttempt, len(requests))
+	for i, r := range requests {
+		attempts[i] = &leaseAttempt{Request: r, key: s.keyOf(r), unusable: r.reject, plain: r.Empty && mode == LeaseToRead}
+		r.Lookup = Lookup{}
+	}
+	var lost []HeldLease
+	transport.InBatches(len(attempts), func(from, to int) error {
+		unknown, occupied := s.sendLeases(ctx, mode, attempts[from:to])
+		for _, a := range unknown {
+			lost, a.earlier = append(lost, a.unanswered(ctx)), a.token
+		}
+		unknown, _ = s.sendLeases(ctx, mode, append(unknown, occupied...))
+		for _, a := range unknown {
+			lost = append(lost, a.unanswered(ctx))
+		}
+		if len(unknown) > 0 {
+			return errLeaseUnknown
+		}
+		return ctx.Err()
+	})
+	s.Abandon(ctx, lost)
+}
+
+// sendLeases makes one round trip. It returns the attempts whose outcome is unknown, and those whose SET NX failed.
+func (s *redisStore) sendLeases(ctx context.Context, mode LeaseMode, attempts []*leaseAttempt) (unknown, occupied []*leaseAttempt) {
+	if len(attempts) == 0 || ctx.Err() != nil {
+		return nil, nil
+	}
+	commands, at := make([]*transport.Command, len(attempts)), s.redis.Clock.Reading()
+	for i, a := range attempts {
+		a.token = newToken(mode)
+		if a.plain = a.plain && at.Known; a.plain {
+			commands[i] = s.plainLease(ctx, a)
+		} else {
+			commands[i] = s.leaseCommand(ctx, mode, a)
+		}
+	}
+	sent := s.redis.Clock.Now()
+	err := s.redis.Read.Do(ctx, commands...)
+	if err != nil {
+		s.redis.CountError(err, commands[0].Label())
+	}
+	for i, a := range attempts {
+		c, outcome := commands[i], err
+		if err == nil {
+			outcome = c.Err()
+		}
+		switch {
+		case err != nil:
+		case !a.plain:
+			s.leaseReply(a, c, sent)
+		case outcome == nil:
+			a.grant(at.Earliest, sent)
+		case outcome == redis.Nil:
+			occupied = append(occupied, a)
+		default:
+			s.redis.CountError(outcome, c.Label())
+		}
+		if a.plain = false; transport.Unknown(outcome) {
+			unknown = append(unknown, a)
+		}
+	}
+	return unknown, occupied
+}
+
+func (s *redisStore) leaseFrame(a *leaseAttempt) Frame {
+	f := s.newFrame(a.Request, a.key)
+	f.Kind, f.FreshUntil, f.Fill, f.Lease = KindLease, s.LeaseTTL.Microseconds(), a.token.fillID(), a.token
+	return f
+}
+
+// plainLease takes the lease of an absent key. Without the server's time, only the key's TTL can end that lease.
+func (s *redisStore) plainLease(ctx context.Context, a *leaseAttempt, option ...any) *transport.Command {
+	f := s.leaseFrame(a)
+	f.leaseExpiry = farFuture
+	args := append(make([]any, 0, 7), "set", a.key, f.text(), "nx", "px", s.leaseMillis)
+	return transport.NewCommand(ctx, append(args, option...)...)
+}
+
+func (s *redisStore) leaseCommand(ctx context.Context, mode LeaseMode, a *leaseAttempt) *transport.Command {
+	f := s.leaseFrame(a)
+	text, flags := f.text(), "\x00"
+	if s.Waits && mode == LeaseToRead {
+		flags = string(rune(flagAwaited))
+	}
+	return leaseScript.Command(ctx, a.key, text[offLease:offLeaseExpiry], a.earlier.text(), s.leaseMillis, s.schemaText, string(mode),
+		a.unusable, text[:offLease], text[offKeyLen:], flags, s.refreshAfter, strconv.FormatInt(s.maxClockSkew(), 10))
+}
+
+// The outcomes of lua/lease.lua.
+const (
+	outcomeGranted = iota + 1
+	outcomeFound
+	outcomeLeased
+	outcomeNewer
+	outcomeWriting
+)
+
+func (s *redisStore) leaseReply(a *leaseAttempt, c *transport.Command, sent int64) {
+	reply, err := s.redis.reply(c, sent, 3)
+	if err != nil {
+		return
+	}
+	s.Counters.WrongTypes.Add(uint64(reply[2].(int64)))
+	serverTime := reply[1].(int64)
+	extra, _ := reply[len(reply)-1].(string)
+	switch reply[0].(int64) {
+	case outcomeGranted:
+		if a.grant(serverTime, sent); len(extra) == 8 {
+			a.Granted.Origin = binary.BigEndian.Uint64([]byte(extra)) &^ writtenBit
+		}
+	case outcomeNewer:
+		a.State = StateNewer
+	case outcomeWriting:
+		a.State = StateWriting
+	case outcomeLeased:
+		a.State = StateLeased
+	case outcomeFound:
+		s.interpret(a.Request, a.key, extra)
+		// The script checked the expiry at the time that it returned, so no estimate of the clock is needed.
+		received := s.redis.Clock.Now()
+		a.ServerTime = servertime.Reading{Now: received, Known: true, Earliest: serverTime, Latest: serverTime + (received-sent)/1000 + 1}
+	}
+}
+
+// ShareLeases lets Redis elect one waiter per lease for the duration of ttl. Both holders fill under the same token,
+// and the first to finish wins. That is safe because the token was in Redis before either load began, and any
+// invalidation removes it.
+func (s *redisStore) ShareLeases(ctx context.Context, requests []*Request, ttl time.Duration) (granted int) {
+	transport.InBatches(len(requests), func(from, to int) error {
+		commands := make([]*transport.Command, 0, to-from)
+		for _, r := range requests[from:to] {
+			commands = append(commands, transport.NewCommand(ctx, "set", s.HedgeKey(r.Holder()), "", "nx", "px", transport.Millis(ttl)))
+		}
+		at := s.redis.Clock.Reading()
+		if err := s.redis.Read.Do(ctx, commands...); err != nil {
+			s.redis.CountError(err, "set")
+			return err
+		}
+		for i, r := range requests[from:to] {
+			switch err := commands[i].Err(); err {
+			case nil:
+				// The first holder may be dead, so the lease is due for renewal immediately.
+				r.Lookup = Lookup{State: StateGranted, Granted: Grant{Token: r.Holder(), At: at.Earliest, key: s.keyOf(r), asked: at.Now - int64(s.LeaseTTL), shared: true}}
+				granted++
+			case redis.Nil:
+			default:
+				s.redis.CountError(err, "set")
+			}
+		}
+		return nil
+	})
+	return granted
+}

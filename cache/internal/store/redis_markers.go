@@ -1,0 +1,111 @@
+package store
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/go-nearside/nearside/internal/transport"
+)
+
+// A marker is an empty key that exists for ReplicaLag after an invalidation, like the remote markers
+// in "Scaling Memcache at Facebook" (NSDI 2013). It is written before the entry is deleted and read
+// after the lease is taken, so a load either sees the marker or loses its lease. The marker of the
+// epoch key applies to the whole cache. Tags need none, because their numbers are server times.
+
+// mark writes the markers of one batch of keys, if the cache uses markers. It returns a result per
+// key, or the error of the round trip.
+func (s *redisStore) mark(ctx context.Context, send Sender, physical []string) (perKey []error, err error) {
+	perKey = make([]error, len(physical))
+	if s.ReplicaLag <= 0 {
+		return perKey, nil
+	}
+	commands := make([]*transport.Command, len(physical))
+	for i, key := range physical {
+		commands[i] = transport.NewCommand(ctx, "set", s.MarkerKey(key), "", "px", transport.Millis(s.ReplicaLag))
+	}
+	if _, err := s.redis.send(ctx, send, commands, nil); err != nil {
+		return nil, err
+	}
+	for i, c := range commands {
+		if perKey[i] = c.Err(); c.Err() != nil {
+			s.redis.CountError(c.Err(), "set")
+		}
+	}
+	return perKey, nil
+}
+
+// markWrites writes the markers of written values, which may be evicted before the replica has them.
+func (s *redisStore) markWrites(ctx context.Context, fills []*Fill) error {
+	if s.ReplicaLag <= 0 {
+		return nil
+	}
+	for batch := range slices.Chunk(fills, transport.MaxBatch) {
+		keys := make([]string, len(batch))
+		for i, f := range batch {
+			keys[i] = f.Request.Physical
+		}
+		perKey, err := s.mark(ctx, s.redis.Write.Do, keys)
+		if err = cmp.Or(err, cmp.Or(perKey...)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *redisStore) MarkedUntil(ctx context.Context, physical []string) []int64 {
+	physical = append([]string{s.EpochKey}, physical...)
+	until := slices.Repeat([]int64{s.redis.Clock.Now() + int64(s.ReplicaLag)}, len(physical))
+	transport.InBatches(len(physical), func(from, to int) error {
+		commands := make([]*transport.Command, 0, to-from)
+		for _, key := range physical[from:to] {
+			commands = append(commands, transport.NewCommand(ctx, "pttl", s.MarkerKey(key)))
+		}
+		sent, err := s.redis.send(ctx, s.redis.Read.Do, commands, nil)
+		if err != nil {
+			return err
+		}
+		for i, c := range commands {
+			switch left, err := c.Int64(); {
+			case err != nil:
+				s.redis.CountError(err, "pttl")
+			case left < 0:
+				until[from+i] = 0
+			default:
+				until[from+i] = sent + left*int64(time.Millisecond)
+			}
+		}
+		return nil
+	})
+	for i := range until {
+		until[i] = max(until[i], until[0])
+	}
+	return until[1:]
+}
+
+func (g *redisTags) MarkedUntil(ctx context.Context, seen uint64, hashes []uint64, lag time.Duration, began int64) (byTag map[uint64]int64, all int64) {
+	byTag = map[uint64]int64{}
+	transport.InBatches(max(1, len(hashes)), func(from, to int) error {
+		sent := g.redis.Clock.Now()
+		found, err := g.Lookup(ctx, seen, hashes[from:min(to, len(hashes))])
+		if err != nil {
+			all = began + int64(lag)
+			return err
+		}
+		received := g.redis.Clock.Now()
+		until := func(number uint64) int64 {
+			left := int64(lag) - max(0, found.serverTime-int64(number))*int64(time.Microsecond)
+			if received+left <= began {
+				return 0
+			}
+			return max(1, sent+left)
+		}
+		all = max(all, until(found.Floor))
+		for hash, number := range found.Tags {
+			byTag[hash] = until(number)
+		}
+		return nil
+	})
+	return byTag, all
+}

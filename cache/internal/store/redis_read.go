@@ -1,0 +1,179 @@
+package store
+
+import (
+	"context"
+	"sync/atomic"
+
+	"github.com/go-nearside/nearside/internal/transport"
+)
+
+func (s *redisStore) Read(ctx context.Context, requests []*Request, options ReadOptions) {
+	keys := make([]string, 0, 1+len(requests))
+	if options.OnEpoch != nil {
+		keys = append(keys, s.EpochKey)
+	}
+	first := len(keys)
+	for _, r := range requests {
+		r.Lookup, r.companionOf, keys = Lookup{}, 0, append(keys, r.Physical)
+	}
+	if options.Final && !s.redis.Clock.Reading().Known && transport.Unknown(s.redis.ReadTime(ctx)) {
+		return
+	}
+	seen := s.Epochs.Seen()
+	s.fetchWithTags(ctx, keys, options.Tags, func(i int, reply *transport.Read) {
+		if i < first {
+			if epoch, ok := s.checkEpoch(ctx, reply.Value, reply.Err, seen); ok {
+				options.OnEpoch(epoch)
+			}
+		} else if r := requests[i-first]; r.Epoch != 0 { // without the epoch, entries cannot be validated
+			s.setReply(r, r.Physical, reply.Value, reply.Err)
+		}
+	})
+	s.readCompanions(ctx, requests...)
+}
+
+// fetch reads keys in batches and passes each reply to got. It stops at the first failed round trip.
+func (s *redisStore) fetch(ctx context.Context, keys []string, got func(i int, reply *transport.Read)) {
+	answered, err := s.redis.Read.ReadAll(ctx, keys, &s.size, got, func() { s.redis.CountError(transport.ErrBudget, "get or mget") })
+	if err != nil {
+		s.failed(err, keys[answered], "get or mget")
+	}
+}
+
+// fetchWithTags is like fetch, but first reads the tag invalidations unless tags is nil. A single entry and its epoch
+// share that round trip; a batch follows separately, because it may have to be split.
+func (s *redisStore) fetchWithTags(ctx context.Context, keys []string, tags CatchUp, got func(i int, reply *transport.Read)) {
+	if tags != nil && len(keys) == 2 && !s.redis.Read.Large(ctx, keys[1]) {
+		gets := []*transport.Command{transport.NewCommand(ctx, "get", keys[0]), transport.NewCommand(ctx, "get", keys[1])}
+		if tags(ctx, gets...) == nil {
+			for i, get := range gets {
+				value, err := get.Text()
+				got(i, &transport.Read{Value: value, Err: err})
+			}
+		}
+	} else if tags == nil || tags(ctx) == nil {
+		s.fetch(ctx, keys, got)
+	}
+}
+
+// ReadOrLease takes the lease with the read while most reads miss, which saves them a round trip. Otherwise it uses
+// GET, which is cheaper for a hit because concurrent ones become one MGET.
+func (s *redisStore) ReadOrLease(ctx context.Context, r *Request) {
+	if likely := s.misses.likely(); !likely || !s.setNXGet(ctx, r) {
+		if likely {
+			s.misses.reset()
+		}
+		raw, err := s.redis.Read.Get(ctx, r.Physical)
+		s.setReply(r, r.Physical, raw, err)
+	}
+	if s.misses.observe(r.State); r.State == StateNewer {
+		s.readCompanions(ctx, r)
+	}
+}
+
+// setNXGet reads a key and takes its lease if it is absent. It reports false if the key must be read with GET.
+func (s *redisStore) setNXGet(ctx context.Context, r *Request) (done bool) {
+	at := s.redis.Clock.Reading()
+	if !at.Known || s.redis.noSetNXGet.Load() || s.redis.Read.Large(ctx, r.Physical) {
+		return false
+	}
+	attempt := leaseAttempt{Request: r, key: r.Physical, token: newToken(LeaseToRead)}
+	command, sent := s.plainLease(ctx, &attempt, "get"), s.redis.Clock.Now()
+	err := s.redis.Read.Do(ctx, command) // never repeated, because a late copy would restore an invalidated lease
+	var stored string
+	if err == nil {
+		stored, err = command.Text()
+	}
+	switch transport.Classify(err) {
+	case transport.Nil:
+		attempt.grant(at.Earliest, sent)
+		return true
+	case transport.Reply:
+		s.redis.noSetNXGet.Store(true)
+		return false
+	case transport.ReadOnly, transport.OOM, transport.Denied: // GET may still work
+		s.redis.CountError(err, "set with nx and get")
+		return false
+	}
+	if transport.Unknown(err) {
+		s.Abandon(ctx, []HeldLease{attempt.unanswered(ctx)})
+	}
+	s.setReply(r, r.Physical, stored, err)
+	return true
+}
+
+// setReply sets a request's Lookup from the reply to a GET of key.
+func (s *redisStore) setReply(r *Request, key, raw string, err error) {
+	switch transport.Classify(err) {
+	case transport.OK:
+		s.interpret(r, key, raw)
+		switch {
+		case r.State != StateFound:
+		case !r.fresh():
+			s.classifyExpired(&r.Lookup)
+		case r.Cutoff.Exact() && !r.Cutoff.spares(&r.frame):
+			r.Lookup = Lookup{}
+		}
+		r.Unannounced = r.State == StateLeased && s.Waits && r.frame.Flags&flagAwaited == 0
+	case transport.Nil: // MGET also returns this for a key of another type
+		r.Lookup = Lookup{State: StateMiss, Empty: true}
+	case transport.WrongType: // the lease script removes it
+		r.Lookup = Lookup{State: StateMiss}
+	default:
+		r.Lookup = Lookup{}
+		s.failed(err, key, "get or mget")
+	}
+}
+
+// fresh reports whether an entry is certainly fresh. While the server's clock is unknown, none is.
+func (l *Lookup) fresh() bool {
+	return l.ServerTime.Known && l.frame.LoadedAt <= l.ServerTime.Latest && l.ServerTime.Latest < l.frame.FreshUntil
+}
+
+// classifyExpired handles an entry that is not known to be fresh. It counts as a miss, because the lease script knows
+// the server's time and returns it if it is fresh after all. A value that may be served stale stays in the lookup.
+func (s *redisStore) classifyExpired(l *Lookup) {
+	f := &l.frame
+	if l.ServerTime.Known && f.LoadedAt > l.ServerTime.Latest { // the server's clock was set forward, or this is another server
+		s.redis.Clock.Doubt()
+		l.ServerTime.Known = false
+	}
+	if f.Kind != KindValue || l.ServerTime.Known && l.ServerTime.Latest >= f.Expires {
+		*l = Lookup{State: StateMiss}
+		return
+	}
+	l.State, l.Stale = StateMiss, true
+	switch {
+	case !l.ServerTime.Known, f.Lease == (Token{}), l.ServerTime.Earliest > f.leaseExpiry:
+	case f.Lease.isWriter():
+		*l = Lookup{State: StateWriting}
+	default:
+		l.State = StateLeased
+	}
+}
+
+// missPredictor estimates whether the next read will miss. Concurrent updates may be lost.
+type missPredictor struct{ score atomic.Int32 }
+
+const (
+	maxMissScore    = 16
+	likelyMissScore = 8
+	hitPenalty      = 4 // a miss adds 1
+)
+
+func (m *missPredictor) likely() bool { return m.score.Load() >= likelyMissScore }
+func (m *missPredictor) reset()       { m.score.Store(0) }
+
+func (m *missPredictor) observe(state State) {
+	score := m.score.Load()
+	next := max(0, score-hitPenalty)
+	switch state {
+	case StateMiss, StateGranted:
+		next = min(maxMissScore, score+1)
+	case StateUnknown: // the value may be too large, which only GET detects
+		next = 0
+	}
+	if next != score {
+		m.score.Store(next)
+	}
+}

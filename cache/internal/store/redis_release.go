@@ -1,0 +1,164 @@
+package store
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/go-nearside/nearside/internal/detach"
+	"github.com/go-nearside/nearside/internal/retry"
+	"github.com/go-nearside/nearside/internal/transport"
+)
+
+func (s *redisStore) Abandon(ctx context.Context, held []HeldLease) {
+	if len(held) == 0 {
+		return
+	}
+	background, end := detach.Trace(ctx), time.Now().Add(s.LeaseTTL)
+	s.redis.Deletes.Go(func() {
+		if left := s.Release(background, held); len(left) > 0 {
+			s.redis.Retries.Go(func() { s.releaseUntil(background, end, left) })
+		}
+	})
+}
+
+// transitPauses are the waits between the releases of a lease whose request may be in transit.
+var transitPauses = [...]time.Duration{2 * time.Millisecond, 8 * time.Millisecond, 32 * time.Millisecond, 128 * time.Millisecond}
+
+// releaseUntil retries releases until they are confirmed or the leases have expired, because other processes wait.
+func (s *redisStore) releaseUntil(ctx context.Context, end time.Time, held []HeldLease) {
+	for attempt := 0; ; attempt++ {
+		pause := s.LeaseTTL / 10
+		if attempt < len(transitPauses) && slices.ContainsFunc(held, func(h HeldLease) bool { return h.inTransit }) {
+			pause = transitPauses[attempt]
+		}
+		for i := range held {
+			held[i].inTransit = held[i].inTransit && attempt < len(transitPauses)-1
+		}
+		if !retry.Sleep(s.redis.Closing, pause) {
+			return
+		}
+		if held = s.Release(ctx, held); len(held) == 0 || time.Now().After(end) {
+			return
+		}
+	}
+}
+
+// Release also returns the leases whose requests may not have arrived yet.
+func (s *redisStore) Release(ctx context.Context, held []HeldLease) (left []HeldLease) {
+	answered := 0
+	transport.InBatches(len(held), func(from, to int) error {
+		commands := make([]*transport.Command, 0, to-from)
+		for _, h := range held[from:to] {
+			commands = append(commands, s.releaseCommand(ctx, &h))
+		}
+		if err := s.runScripts(ctx, commands); err != nil {
+			return err
+		}
+		answered = to
+		for i, h := range held[from:to] {
+			if !s.released(ctx, &h, commands[i]) {
+				left = append(left, h)
+			}
+		}
+		return nil
+	})
+	return append(left, held[answered:]...)
+}
+
+func (s *redisStore) releaseCommand(ctx context.Context, h *HeldLease) *transport.Command {
+	mode := "keep"
+	if h.Clear {
+		mode = "clear"
+	} else if h.shared { // the first holder keeps the lease, and another waiter can be elected
+		return deleteScript.Command(ctx, s.HedgeKey(h.token), "", "")
+	}
+	m := s.message(publishIfAwaited, h.key)
+	return releaseScript.Command(ctx, h.key, h.token.text(), m.Channel, m.Payload, mode)
+}
+
+// released handles the reply to a release, and reports false if that must be retried.
+func (s *redisStore) released(ctx context.Context, h *HeldLease, c *transport.Command) bool {
+	switch class := transport.Classify(c.Err()); class {
+	case transport.OK:
+		if reply, _ := c.Val().([]any); h.inTransit && (len(reply) == 0 || reply[0] != int64(1)) { // the lease was not there
+			return false
+		}
+	case transport.Denied, transport.Reply: // the script may never run, but a delete also revokes the lease
+		if unlink := transport.NewCommand(ctx, "unlink", h.key); s.redis.Write.Do(ctx, unlink) != nil || unlink.Err() != nil {
+			return class == transport.Denied // permissions do not change within the life of a lease
+		}
+	default:
+		return false
+	}
+	if h.Cleared != nil {
+		h.Cleared()
+	}
+	return true
+}
+
+// runScripts sends scripts whose replies matter only for their errors and the server's time.
+func (s *redisStore) runScripts(ctx context.Context, commands []*transport.Command) error {
+	sent, err := s.redis.send(ctx, s.redis.Write.Do, commands, nil)
+	if err == nil {
+		for _, c := range commands {
+			_, _ = s.redis.reply(c, sent, 2)
+		}
+	}
+	return err
+}
+
+// Renewal renews leases after each third of their TTL. Most loads end sooner, so it uses a goroutine only then.
+type Renewal struct {
+	store *redisStore
+	ctx   context.Context
+	held  []HeldLease
+
+	mu    sync.Mutex
+	timer *time.Timer // guarded by mu; nil once stopped
+}
+
+func (s *redisStore) KeepRenewed(ctx context.Context, held []HeldLease) *Renewal {
+	if len(held) == 0 {
+		return nil
+	}
+	n := &Renewal{store: s, ctx: detach.Trace(ctx), held: held}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	age := time.Duration(s.redis.Clock.Now() - held[0].asked)
+	n.timer = time.AfterFunc(max(0, s.LeaseTTL/3-age), func() { s.redis.Deletes.Go(n.renew) })
+	return n
+}
+
+// Stop ends the renewals. n may be nil or already stopped.
+func (n *Renewal) Stop() {
+	if n != nil {
+		n.ifRunning(func() { n.timer.Stop(); n.timer = nil })
+	}
+}
+
+func (n *Renewal) ifRunning(do func()) (running bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if running = n.timer != nil; running {
+		do()
+	}
+	return running
+}
+
+// renew ignores lost leases, because their fills will be refused.
+func (n *Renewal) renew() {
+	s, next := n.store, time.Now().Add(n.store.LeaseTTL/3)
+	if !n.ifRunning(func() {}) {
+		return
+	}
+	transport.InBatches(len(n.held), func(from, to int) error {
+		commands := make([]*transport.Command, 0, to-from)
+		for _, h := range n.held[from:to] {
+			commands = append(commands, renewScript.Command(n.ctx, h.key, h.token.text(), s.leaseMillis))
+		}
+		return s.runScripts(n.ctx, commands)
+	})
+	n.ifRunning(func() { n.timer.Reset(time.Until(next)) })
+}

@@ -1,0 +1,50 @@
+package store
+
+import (
+	_ "embed"
+
+	"github.com/go-nearside/nearside/internal/transport"
+)
+
+//go:embed lua/prelude.lua
+var PreludeLua string
+
+//go:embed lua/lease.lua
+var leaseLua string
+
+//go:embed lua/fill.lua
+var FillLua string
+
+//go:embed lua/fill_timed.lua
+var FillTimedLua string
+
+//go:embed lua/delete.lua
+var DeleteLua string
+
+//go:embed lua/renew.lua
+var renewLua string
+
+//go:embed lua/epoch.lua
+var epochLua string
+
+//go:embed lua/epoch_copy.lua
+var epochCopyLua string
+
+//go:embed lua/tags.lua
+var tagsLua string
+
+//go:embed lua/release.lua
+var releaseLua string
+
+// The lease and fill scripts are not repeatable, because a second run would mistake the first for another process.
+var (
+	leaseScript     = transport.NewScript("lease", PreludeLua+leaseLua)
+	fillScript      = transport.NewScript("fill", FillLua)
+	fillTimedScript = transport.NewScript("fill, timed", PreludeLua+FillTimedLua)
+	deleteScript    = transport.NewScript("delete", PreludeLua+DeleteLua).Repeatable()
+	renewScript     = transport.NewScript("renew", PreludeLua+renewLua).Repeatable()
+	epochScript     = transport.NewScript("epoch", PreludeLua+epochLua).Repeatable()
+	epochCopyScript = transport.NewScript("epoch copy", PreludeLua+epochCopyLua).Repeatable()
+	tagsScript      = transport.NewScript("tags", PreludeLua+tagsLua).Repeatable()
+	releaseScript   = transport.NewScript("release", PreludeLua+releaseLua).Repeatable()
+)

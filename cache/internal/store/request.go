@@ -1,0 +1,140 @@
+package store
+
+import (
+	"math/rand/v2"
+	"time"
+	"unsafe"
+
+	"github.com/go-nearside/nearside/cache/internal/local"
+	"github.com/go-nearside/nearside/internal/servertime"
+)
+
+// Request is one key on its way through reads, leases and a fill.
+type Request struct {
+	Key      local.Key
+	Physical string
+	Hash     uint64
+	Epoch    uint64 // entries with a lower one are invalid; 0 until it is known
+	// Cutoff, if it is exact, belongs to a pending delete. Read then finds only entries that the delete spares.
+	Cutoff Cutoff
+	Lookup
+
+	companionOf uint64 // see redis_companion.go
+}
+
+// State is what a store knows about a key.
+type State uint8
+
+const (
+	StateUnknown State = iota // the store failed or was not asked
+	StateMiss                 // nothing usable is stored
+	StateFound                // a fresh value or "not found" is stored
+	StateLeased               // another caller is loading it
+	StateWriting              // another caller is writing it to the source
+	StateNewer                // it belongs to a newer release and must be left alone
+	StateGranted              // this request holds the lease
+)
+
+// Lookup is a store's latest answer to a request.
+type Lookup struct {
+	State State
+	// Stale means that StateMiss or StateLeased comes with a value that may be served stale.
+	Stale bool
+	// Empty means that StateMiss is due to an absent key.
+	Empty bool
+	// Unannounced means that the holder of a lease does not know of any waiters. A lease request informs it.
+	Unannounced bool
+
+	// Entry is set for StateFound if the store keeps decoded entries. The methods for encoded ones then do not apply.
+	Entry *local.Entry
+	// ServerTime is when an encoded entry was read.
+	ServerTime servertime.Reading
+	// Granted is the lease of StateGranted.
+	Granted Grant
+
+	frame      Frame
+	raw        string
+	compressor *compressor
+	reject     string // for StateMiss, the digest of stored bytes that the lease script would take for usable
+	newer      uint64 // for StateNewer, the id of that entry; 0 if it can have no companion
+}
+
+// Grant is a granted lease.
+type Grant struct {
+	Token Token
+	// At is the earliest time at which it can have been granted, as a Cutoff.Server.
+	At int64
+	// Origin is that of the valid entry under the lease, or 0 if there is none.
+	Origin uint64
+
+	key    string
+	asked  int64
+	shared bool
+}
+
+// Held returns the lease for renewal and release.
+func (g *Grant) Held() HeldLease {
+	return HeldLease{key: g.key, token: g.Token, asked: g.asked, shared: g.shared}
+}
+
+// NewOrigin returns the origin for an entry that begins with this lease. Without a lease, it is random.
+func (g *Grant) NewOrigin() uint64 {
+	if g.Token == (Token{}) {
+		return rand.Uint64() &^ writtenBit
+	}
+	return g.Token.fillID() &^ writtenBit
+}
+
+// Holder returns the lease of StateLeased, or zero if it is unknown.
+func (l *Lookup) Holder() Token { return l.frame.Lease }
+
+// Reject turns a found entry into a miss, whose lease request replaces that entry.
+func (l *Lookup) Reject() {
+	if l.Entry != nil {
+		*l = Lookup{State: StateMiss}
+	} else {
+		*l = Lookup{State: StateMiss, reject: Digest(l.raw)}
+	}
+}
+
+// The remaining methods describe an encoded entry that is found or stale.
+
+// Payload returns the encoded value, which must not be modified. ok is false if the entry holds the zero value.
+func (l *Lookup) Payload() (payload []byte, ok bool, err error) {
+	f := &l.frame
+	if f.Kind == KindNegative || f.Flags&flagNil != 0 && f.Payload == "" {
+		return nil, false, nil
+	}
+	payload, err = l.compressor.decompress(unsafe.Slice(unsafe.StringData(f.Payload), len(f.Payload)), f.Flags)
+	return payload, true, err
+}
+
+// Negative reports whether the row does not exist.
+func (l *Lookup) Negative() bool { return l.frame.Kind == KindNegative }
+
+// Origin returns local.Entry.Origin.
+func (l *Lookup) Origin() uint64 { return l.frame.Fill &^ writtenBit }
+
+// Version returns Fill.Version.
+func (l *Lookup) Version() uint64 { return l.frame.Version }
+
+// TagNumber returns Fill.TagNumber, which the caller may raise after it has verified the tags.
+func (l *Lookup) TagNumber() *uint64 { return &l.frame.Tags }
+
+// Loaded returns when the load began, on the client's clock.
+func (l *Lookup) Loaded() int64 { return l.ServerTime.Local(l.frame.LoadedAt) }
+
+// TTL returns how long after ServerTime.Now the entry is certainly fresh.
+func (l *Lookup) TTL() time.Duration {
+	return time.Duration(l.frame.FreshUntil-l.ServerTime.Latest) * time.Microsecond
+}
+
+// StaleEnd returns until when the entry may be served stale, on the client's clock, or 0 if that is unknown. The
+// process that stored it may allow more than limit.
+func (l *Lookup) StaleEnd(limit time.Duration) int64 {
+	if limit <= 0 || !l.ServerTime.Known {
+		return 0
+	}
+	expires := min(l.frame.Expires, l.frame.FreshUntil+limit.Microseconds())
+	return l.ServerTime.Now + (expires-l.ServerTime.Latest)*int64(time.Microsecond)
+}

@@ -1,0 +1,230 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-nearside/nearside/cache/internal/keys"
+	"github.com/go-nearside/nearside/cache/internal/local"
+	"github.com/go-nearside/nearside/internal/transport"
+)
+
+// Backend provides the stores of one client.
+type Backend interface {
+	// NewStore returns the store of a cache.
+	NewStore(Settings) Store
+	// NewTagSet returns the set of invalidated tags at a key, which remembers the latest keep tags.
+	NewTagSet(key string, keep int) TagSet
+	// Shared reports whether other processes use the backend, so that the local tiers hold copies of its entries.
+	// Otherwise each store keeps its entries in Settings.Local.
+	Shared() bool
+	// BusState reports whether this process receives all invalidations.
+	BusState() BusState
+	// Failing reports whether a circuit breaker is open.
+	Failing() bool
+}
+
+// BusState describes whether this process receives the invalidations of others.
+type BusState uint8
+
+const (
+	BusDisabled BusState = iota
+	BusDown
+	BusLive
+)
+
+// Store holds the entries of one cache. Its methods are safe for concurrent use.
+type Store interface {
+	// Read sets the Lookup of each request. It takes no leases.
+	Read(ctx context.Context, requests []*Request, options ReadOptions)
+	// ReadOrLease is Read for one request whose epoch is known. It may also grant the lease of an absent key.
+	ReadOrLease(ctx context.Context, request *Request)
+	// Inspect describes a key without counting or changing anything. If it holds a usable entry, even an expired
+	// one, the request's state becomes StateFound.
+	Inspect(ctx context.Context, request *Request) (Description, error)
+
+	// Lease requests leases, and replaces the Lookup of each request with the result.
+	Lease(ctx context.Context, mode LeaseMode, requests []*Request)
+	// ShareLeases tries to join the holders of leases that a read has found, and returns how often that succeeded.
+	ShareLeases(ctx context.Context, requests []*Request, ttl time.Duration) (granted int)
+	// KeepRenewed renews leases until the result is stopped.
+	KeepRenewed(ctx context.Context, held []HeldLease) *Renewal
+	// Release releases leases, and returns those for which that is not confirmed.
+	Release(ctx context.Context, held []HeldLease) (left []HeldLease)
+	// Abandon is like Release, but does not wait and retries until the leases expire.
+	Abandon(ctx context.Context, held []HeldLease)
+
+	// Fill stores values whose leases have the same mode, and calls done as their results arrive. Other processes
+	// are notified of writes, and of loads for which they are waiting.
+	Fill(ctx context.Context, fills []*Fill, done func(from, to int))
+	// Delete removes one batch of keys with their leases, and notifies other processes. cutoffs is nil or has one
+	// element per key. It returns an outcome per key, or an error for all.
+	Delete(ctx context.Context, send Sender, physical []string, cutoffs []Cutoff) ([]Outcome, error)
+	// MarkedUntil returns when Settings.ReplicaLag ends after the last write or invalidation of each key, on the
+	// client's clock, or 0 if it has ended. An unknown time counts as just now.
+	MarkedUntil(ctx context.Context, physical []string) []int64
+
+	// Epoch reads the cache's epoch, and repairs it if it was lost. Unless tags is nil, it must succeed too.
+	Epoch(ctx context.Context, tags CatchUp) (epoch uint64, ok bool)
+	// AdvanceEpoch invalidates all entries and returns the new epoch, or 0 if the store is too full to record it.
+	// With restore, it only raises the epoch to the highest one seen, which leaves later entries valid.
+	AdvanceEpoch(ctx context.Context, send Sender, restore bool) (epoch uint64, err error)
+}
+
+// TagSet records the invalidations of a namespace's tags. seen is always the highest number that the caller knows.
+type TagSet interface {
+	// Invalidate invalidates the given members, or all tags if there are none, and notifies other processes. The
+	// result is also valid with ErrUnpublished.
+	Invalidate(ctx context.Context, send Sender, seen uint64, members []string) (TagChanges, error)
+	// Since returns the invalidations from a number on. It may stop after limit of them, and then returns the
+	// number to continue from; otherwise next is 0. The commands in along share its round trip.
+	Since(ctx context.Context, from, seen uint64, limit int, along []*transport.Command) (changes TagChanges, next uint64, err error)
+	// Lookup returns the latest invalidations of the given tags.
+	Lookup(ctx context.Context, seen uint64, hashes []uint64) (TagChanges, error)
+	// MarkedUntil is like Store.MarkedUntil, for a load that began at a time on the client's clock. It also returns
+	// the result that applies to all tags.
+	MarkedUntil(ctx context.Context, seen uint64, hashes []uint64, lag time.Duration, began int64) (byTag map[uint64]int64, all int64)
+}
+
+// Sender sends commands to Redis, either respecting or ignoring the circuit breaker.
+type Sender func(context.Context, ...*transport.Command) error
+
+// CatchUp reads the latest tag invalidations, and passes its commands to TagSet.Since.
+type CatchUp func(ctx context.Context, along ...*transport.Command) error
+
+// Settings configure the store of one cache.
+type Settings struct {
+	Name string
+	keys.Layout
+	Epochs   Epochs
+	Counters *Counters
+	Local    *local.Tier                 // nil if the cache has no local tier
+	Hash     func(encoded string) uint64 // of a key, for Local
+
+	ShapeName     string
+	Schema        uint16
+	Tagged        bool          // the values may have tags
+	OnlyCopies    bool          // the values cannot be reloaded
+	Waits         bool          // readers wait for the leases of other processes
+	ReplicaLag    time.Duration // 0 or less if there are no markers
+	LeaseTTL      time.Duration
+	RefreshAfter  float64 // the fraction of its TTL after which a value is refreshed
+	CompressAbove int64
+	MaxValueBytes int64
+}
+
+// Epochs tracks the highest epoch of a cache. Every kind of lookup can reveal a higher one, so the store reports
+// them here instead of in each result.
+type Epochs interface {
+	Observe(epoch uint64)
+	Seen() uint64
+}
+
+// Counters count keys, except for Unpublished, which counts messages. Memory leaves them at zero.
+type Counters struct {
+	Fills, FillsRefused, FillErrors, OldVersions                                  atomic.Uint64
+	BadFrames, ForeignFrames, WrongTypes, NewerSchema, OtherShapes, InvalidFrames atomic.Uint64
+	Unpublished                                                                   atomic.Uint64
+}
+
+// ReadOptions modify Store.Read.
+type ReadOptions struct {
+	// OnEpoch, if set, receives the epoch, which is read in the same round trip. It sets the Epoch of the requests
+	// before their entries are validated. A request without an epoch gets StateUnknown.
+	OnEpoch func(epoch uint64)
+	// Tags, if set, must succeed for any entry to be found.
+	Tags CatchUp
+	// Final means that no lease request follows, so the store must be able to tell whether an entry has expired.
+	Final bool
+}
+
+// LeaseMode is the purpose of a lease.
+type LeaseMode string
+
+const (
+	LeaseToRead    LeaseMode = "read"    // after a miss; returns the value instead if there is one by now
+	LeaseToRefresh LeaseMode = "refresh" // of a fresh value; returns a newer one instead if there is one
+	LeaseToWrite   LeaseMode = "write"   // before the source is changed; revokes every other lease
+)
+
+// HeldLease is a lease that this process holds or may hold.
+type HeldLease struct {
+	// Clear makes the release also remove the value under the lease, because a load has shown it to be outdated.
+	Clear bool
+	// Cleared, if set, is called once a shared store has removed that value.
+	Cleared func()
+
+	key    string
+	token  Token
+	asked  int64 // when it was requested, on the client's clock
+	shared bool  // it came from ShareLeases
+	// inTransit means that the caller stopped waiting for the request, which may still arrive after the release.
+	inTransit bool
+}
+
+// Fill is a value to store under a lease, and the result.
+type Fill struct {
+	Request *Request // holds the lease
+	// Entry is the decoded value, with all fields set except its lifetime. Cost is its size in a local tier.
+	Entry *local.Entry
+	Cost  int64
+	// Payload is the encoded value, and Nil tells a nil []byte from an empty one.
+	Payload []byte
+	Nil     bool
+
+	Version   uint64 // a stored value with a higher one is not replaced; 0 replaces any
+	Replaces  uint64 // the version of a stored value that is invalid, and so does not protect itself
+	TagNumber uint64 // the latest tag invalidation that was known before the load
+
+	TTL     time.Duration
+	Stale   time.Duration // how long after its TTL it may be served stale
+	Expires int64         // limits the TTL to a time on the client's clock, unless it is 0
+	// Overlap lets concurrent writes succeed. For this long after its own lease, the value is also stored under the
+	// lease of a later writer, who keeps that lease and replaces the value. A value that arrives late therefore
+	// never replaces a later one.
+	Overlap time.Duration
+
+	// Err means that the fill failed or may have failed, unless it wraps ErrUnpublished.
+	Err error
+	// ReplayCutoff is the Cutoff.Server that spares the stored value, or 0 if no failover can undo the write.
+	ReplayCutoff int64
+}
+
+// limitTTL applies Expires at a time on the client's clock.
+func (f *Fill) limitTTL(now int64) {
+	if f.Expires != 0 {
+		f.TTL = max(time.Microsecond, min(f.TTL, time.Duration(f.Expires-now)))
+	}
+}
+
+// StaleEnd returns until when a value that is stored at now may be served stale, or 0 if it may not.
+func (f *Fill) StaleEnd(now int64) int64 {
+	if f.Stale == 0 {
+		return 0
+	}
+	return now + int64(f.TTL+f.Stale)
+}
+
+// The reasons for which a fill is refused.
+var (
+	ErrLeaseLost  = errors.New("the lease is no longer valid")
+	ErrOlder      = errors.New("a higher version is stored") // the lease must still be released
+	ErrSuperseded = errors.New("a later write is stored")    // only with Fill.Overlap
+)
+
+// ErrUnpublished means that a change was applied, but other processes were not notified.
+var ErrUnpublished = errors.New("cache: failed to publish invalidation")
+
+// Applied reports whether a change that returned err has been applied.
+func Applied(err error) bool { return err == nil || errors.Is(err, ErrUnpublished) }
+
+// Description is the state of a key, for operators.
+type Description struct {
+	What                    string        // empty if nothing is stored
+	Bytes                   int           // including the header
+	Timed                   bool          // the server's clock is known, and so are the durations
+	Age, FreshFor, StaleFor time.Duration // of a usable entry; negative once they have passed
+	Loading, Writing        bool          // some process holds the lease
+}

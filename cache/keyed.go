@@ -1,0 +1,253 @@
+package cache
+
+import (
+	"context"
+	"math/bits"
+	"slices"
+	"unsafe"
+
+	"github.com/go-nearside/nearside/cache/internal/engine"
+	"github.com/go-nearside/nearside/cache/internal/keys"
+	"github.com/go-nearside/nearside/cache/internal/local"
+	"github.com/go-nearside/nearside/cache/internal/mode"
+)
+
+// keyed is the part of a Cache that depends only on its key type. It serves local hits, and passes everything else to
+// the engine.
+type keyed[K comparable] struct {
+	core *core
+	keys *keys.Encoder[K]
+}
+
+// hit returns a key's local entry or nil, and starts a refresh with loader if one is due.
+func (k *keyed[K]) hit(ctx context.Context, key K, loader engine.Loader) *engine.Row {
+	e := k.core.Engine
+	tier := e.LocalFor(ctx)
+	if tier == nil {
+		return nil
+	}
+	hash, ok := k.keys.Hash(key)
+	if !ok {
+		return nil
+	}
+	row := tier.Find(hash, tier.Now())
+	if row == nil || *local.KeyOf[K](row) != key || !engine.Serves(ctx, row) {
+		return nil
+	}
+	if tier.CountHits(1); row.Refreshable() && loader != nil && e.ClaimRefresh(row, hash) {
+		e.Refresh(ctx, loader, []*engine.Row{row})
+	}
+	return row
+}
+
+// local is like hit, but returns an answer, which is zero for a miss.
+func (k *keyed[K]) local(ctx context.Context, key K, loader engine.Loader) engine.Answer {
+	if row := k.hit(ctx, key, loader); row != nil {
+		return engine.LocalAnswer(row)
+	}
+	return engine.Answer{}
+}
+
+// answer reads a key from any tier.
+func (k *keyed[K]) answer(ctx context.Context, name string, key K, loader engine.Loader) engine.Answer {
+	if a := k.local(ctx, key, loader); a.Row != nil {
+		return a
+	}
+	return k.read(ctx, name, key, engine.Plan{Loader: loader})
+}
+
+// read reads a key that the local tier did not serve. It wraps a failure with the name of the operation.
+func (k *keyed[K]) read(ctx context.Context, name string, key K, plan engine.Plan) engine.Answer {
+	op := k.newOp(key)
+	k.core.Read(ctx, &plan, op)
+	a := *op.Result
+	if k.core.Release(op); isFailure(a.Err, plan.Loader) {
+		a.Err = opError(name, k.core.Name, key, a.Err)
+	}
+	return a
+}
+
+func (k *keyed[K]) newOp(key K) *engine.Op {
+	op := k.core.NewOp()
+	*op.Key.(*K) = k.keys.Clone(key)
+	return op
+}
+
+// isFailure reports whether the error of a read is more than the absence of a value.
+func isFailure(err error, loader engine.Loader) bool {
+	return err != nil && err != ErrNotFound && (err != ErrNotCached || loader != nil)
+}
+
+// readMany reads keys in parts, and calls found for each distinct one that has a value.
+func (k *keyed[K]) readMany(ctx context.Context, keys []K, loader engine.Loader, found func(K, *engine.Row)) error {
+	var failed map[K]error
+	bypassed, plan := mode.Of(ctx).Bypasses(), engine.Plan{Loader: loader, Batch: true}
+	if bypassed || len(keys) > engine.MaxBatch {
+		keys = distinct(keys)
+	}
+	for len(keys) > 0 {
+		var ops []*engine.Op
+		part := keys[:min(len(keys), engine.MaxBatch)]
+		if keys = keys[len(part):]; bypassed { // such keys need no encoding
+			for _, key := range part {
+				ops = append(ops, k.newOp(key))
+			}
+		} else if ops = k.hitMany(ctx, part, loader, found, &failed); len(ops) == 0 {
+			continue
+		}
+		k.core.Read(ctx, &plan, ops...)
+		for _, op := range ops {
+			if key, a := *op.Key.(*K), op.Result; a.Err == nil {
+				found(key, a.Row)
+			} else if isFailure(a.Err, loader) {
+				failed = withError(failed, key, a.Err)
+			}
+			k.core.Release(op)
+		}
+	}
+	return batchError("get many", k.core.Name, failed)
+}
+
+// smallBatch is the number of keys up to which a batch keeps its working memory on the stack.
+const smallBatch = 128
+
+// hitMany is hit for a batch. It returns an op for each distinct key that has missed.
+func (k *keyed[K]) hitMany(ctx context.Context, keys []K, loader engine.Loader, found func(K, *engine.Row), failed *map[K]error) []*engine.Op {
+	e := k.core.Engine
+	hashes, positions := k.hashDistinct(keys, make([]uint64, 0, smallBatch), make([]int32, 0, smallBatch), failed)
+	tier := e.LocalFor(ctx)
+	if tier == nil {
+		return k.newOps(keys, positions, failed)
+	}
+	var due []*engine.Row
+	now, missing := tier.Now(), positions[:0]
+	tier.Prefetch(hashes)
+	for i, at := range positions {
+		row := tier.Find(hashes[i], now)
+		if row == nil || *local.KeyOf[K](row) != keys[at] || !engine.Serves(ctx, row) {
+			missing = append(missing, at)
+			continue
+		}
+		if row.Refreshable() && loader != nil && e.ClaimRefresh(row, hashes[i]) {
+			due = append(due, row)
+		}
+		if !row.Negative {
+			found(keys[at], row)
+		}
+	}
+	tier.CountHits(len(positions) - len(missing))
+	e.Refresh(ctx, loader, due)
+	return k.newOps(keys, missing, failed)
+}
+
+// hashDistinct appends the hash and position of each distinct key. It uses an open-addressing table, which is
+// cheaper than a map because the hashes are needed anyway.
+func (k *keyed[K]) hashDistinct(keys []K, hashes []uint64, positions []int32, failed *map[K]error) ([]uint64, []int32) {
+	size := 1 << bits.Len(uint(2*len(keys)))
+	slots := slices.Grow(make([]int32, 0, 4*smallBatch), size)[:size] // a position plus one; mostly 0
+	for at, key := range keys {
+		hash, ok := k.keys.Hash(key)
+		if !ok {
+			if _, _, err := k.keys.Physical(key); err != nil {
+				*failed = withError(*failed, key, err)
+				continue
+			}
+		}
+		i := int(hash) & (size - 1)
+		for slots[i] != 0 && keys[slots[i]-1] != key {
+			i = (i + 1) & (size - 1)
+		}
+		if slots[i] == 0 {
+			slots[i], hashes, positions = int32(at+1), append(hashes, hash), append(positions, int32(at))
+		}
+	}
+	return hashes, positions
+}
+
+// maxGuess limits the memory that is reserved for the keys of a batch before their lengths are known.
+const maxGuess = 64 << 10
+
+// newOps returns an op for the key at each position. Their physical keys share one allocation.
+func (k *keyed[K]) newOps(keys []K, positions []int32, failed *map[K]error) []*engine.Op {
+	ops := make([]*engine.Op, 0, len(positions))
+	var physical []byte
+	for i, at := range positions {
+		from := len(physical)
+		longer, hash, err := k.keys.AppendPhysical(physical, keys[at])
+		if err != nil {
+			*failed = withError(*failed, keys[at], err)
+			continue
+		}
+		if physical = longer; from == 0 { // the others are probably about as long
+			physical = slices.Grow(physical, min((len(positions)-i-1)*(len(physical)+2), maxGuess))
+		}
+		op := k.newOp(keys[at])
+		op.Physical, op.Hash = unsafe.String(&physical[from], len(physical)-from), hash // later appends do not change these bytes
+		ops = append(ops, op)
+	}
+	return ops
+}
+
+func (k *keyed[K]) setMany(ctx context.Context, rows []*engine.Row) error {
+	var failed map[K]error
+	for i, err := range k.core.Set(ctx, rows) {
+		failed = withError(failed, *local.KeyOf[K](rows[i]), err)
+	}
+	return batchError("set many", k.core.Name, failed)
+}
+
+func (k *keyed[K]) invalidate(ctx context.Context, keys []K) error {
+	if k.core.Stopped() {
+		return wrap("invalidate %s: %w", k.core.Name, ErrClosed)
+	}
+	if len(keys) > 1 {
+		keys = distinct(keys)
+	}
+	var failed map[K]error
+	valid, physical := make([]K, 0, 1), make([]string, 0, len(keys)) // the former is on the stack for a single key
+	for _, key := range keys {
+		if p, _, err := k.keys.Physical(key); err != nil {
+			failed = withError(failed, key, err)
+		} else {
+			valid, physical = append(valid, key), append(physical, p)
+		}
+	}
+	for i, err := range k.core.Invalidate(ctx, physical) {
+		if err != nil {
+			failed = withError(failed, k.keys.Clone(valid[i]), err)
+		}
+	}
+	return batchError("invalidate", k.core.Name, failed)
+}
+
+// distinct returns each key once.
+func distinct[K comparable](keys []K) []K {
+	seen := make(map[K]struct{}, len(keys))
+	once := make([]K, 0, len(keys))
+	for _, key := range keys {
+		if _, again := seen[key]; !again {
+			seen[key], once = struct{}{}, append(once, key)
+		}
+	}
+	return once
+}
+
+// withError adds a key's error, unless it is nil, to a map that is allocated on first use.
+func withError[K comparable](failed map[K]error, key K, err error) map[K]error {
+	if err == nil {
+		return failed
+	}
+	if failed == nil {
+		failed = map[K]error{}
+	}
+	failed[key] = err
+	return failed
+}
+
+// batchError wraps the errors of single keys, if there are any.
+func batchError[K comparable](op, name string, failed map[K]error) error {
+	if len(failed) == 0 {
+		return nil
+	}
+	return wrap("%s %s: %w", op, name, &KeyErrors[K]{ByKey: failed})
+}
