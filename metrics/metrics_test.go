@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+	sdk "go.opentelemetry.io/otel/sdk/metric"
+	"go.opentelemetry.io/otel/sdk/metric/metricdata"
 
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/internal/dev/telemetrytest"
@@ -64,7 +66,7 @@ func TestPool_ReportsStatistics(t *testing.T) {
 		"nearside.redis.pool.taken{db.client.connection.pool.name=main,nearside.outcome=free}":            2,
 		"db.client.connection.timeouts{db.client.connection.pool.name=main-pipelines}":                    0,
 	} {
-		if got, there := points[series]; !there || got != want {
+		if got, ok := points[series]; !ok || got != want {
 			t.Errorf("%s is %v, want %v: %v", series, got, want, points)
 		}
 	}
@@ -72,10 +74,33 @@ func TestPool_ReportsStatistics(t *testing.T) {
 		t.Error(err)
 	}
 	if left := r.Names(t); len(left) > 0 {
-		t.Errorf("%v are left", left)
+		t.Errorf("%v are still reported after stop", left)
 	}
 	if _, err := metrics.Pool(nil, "main", r.Providers); err == nil {
-		t.Error("no client was taken for one")
+		t.Error("Pool accepted a nil client")
+	}
+}
+
+// The semantic conventions for database clients define these two as up-down counters.
+func TestPool_ConnectionsAreUpDownCounters(t *testing.T) {
+	reader := sdk.NewManualReader()
+	stop, err := metrics.Pool(redistest.Shared(t).Client(t), "main", metrics.Providers{Meter: sdk.NewMeterProvider(sdk.WithReader(reader))})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer stop()
+	var collected metricdata.ResourceMetrics
+	if err := reader.Collect(t.Context(), &collected); err != nil {
+		t.Fatal(err)
+	}
+	data := map[string]metricdata.Aggregation{}
+	for _, m := range collected.ScopeMetrics[0].Metrics {
+		data[m.Name] = m.Data
+	}
+	for _, name := range []string{"db.client.connection.count", "db.client.connection.max"} {
+		if sum, ok := data[name].(metricdata.Sum[int64]); !ok || sum.IsMonotonic {
+			t.Errorf("%s is a %T, want a non-monotonic sum", name, data[name])
+		}
 	}
 }
 
@@ -106,11 +131,11 @@ func TestPool_UnreachableClusterDoesNotBlockCollection(t *testing.T) {
 		return nil, net.ErrClosed
 	}})
 	defer rdb.Close()
-	stop, err := metrics.Pool(rdb, "away", r.Providers)
+	stop, err := metrics.Pool(rdb, "unreachable", r.Providers)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if names := r.Names(t); len(names) > 0 { // it returns, though the dial hangs
+	if names := r.Names(t); len(names) > 0 { // must return while the dial hangs
 		t.Errorf("%v", names)
 	}
 	<-dialled

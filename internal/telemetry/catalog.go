@@ -1,13 +1,14 @@
 package telemetry
 
-// Kind says what an instrument is.
+// Kind is the type of an instrument.
 type Kind string
 
 // The kinds.
 const (
-	Counter   Kind = "counter"   // read from counters that are kept anyway
-	Gauge     Kind = "gauge"     // read when somebody collects
-	Histogram Kind = "histogram" // recorded once for each load, lock or round trip, and never for a local hit
+	Counter       Kind = "counter"         // read from existing statistics at collection time
+	UpDownCounter Kind = "up-down counter" // like a gauge, but its series can be added
+	Gauge         Kind = "gauge"           // read at collection time
+	Histogram     Kind = "histogram"       // recorded once for each load, lock or round trip, and never for a local hit
 )
 
 // Instrument is a metric that the packages export.
@@ -16,12 +17,12 @@ type Instrument struct {
 	Kind       Kind
 	Unit       string
 	About      string
-	Attributes []string // each has few values
+	Attributes []string // all have low cardinality
 }
 
-// The attributes. Those of databases are OpenTelemetry's, where it has some.
+// The attributes. They follow OpenTelemetry's semantic conventions where those define one.
 const (
-	Instance    = "nearside.instance" // of Providers.Name, on all series, if it is given
+	Instance    = "nearside.instance" // Providers.Name, on all series if it is set
 	CacheName   = "nearside.cache.name"
 	Outcome     = "nearside.outcome"
 	Why         = "nearside.why"
@@ -90,7 +91,7 @@ const (
 	PoolStale        = "nearside.redis.pool.stale"
 )
 
-// Instruments are all instruments of all packages.
+// Instruments lists the instruments of all packages.
 var Instruments = []Instrument{
 	{Requests, Counter, "{key}", "Keys requested, by source: local, redis, miss (loaded) or joined (shared another caller's load).", []string{CacheName, Outcome}},
 	{Loads, Counter, "{key}", "Keys requested from the loader: ok or failed. Refreshes are included.", []string{CacheName, Outcome}},
@@ -135,19 +136,19 @@ var Instruments = []Instrument{
 	{LockHold, Histogram, "s", "Time that locks were held.", nil},
 	{Decisions, Counter, "{call}", "Rate limit decisions (allowed or refused), by source: redis, memory (cached denial) or a fallback policy (open, closed, local).", []string{LimiterName, Outcome, Source}},
 	{LimitErrors, Counter, "{error}", "Decisions made by the fallback policy, by kind of Redis error.", []string{LimiterName, ErrorType}},
-	{PoolCount, Gauge, "{connection}", "Redis pool connections, idle or used.", []string{PoolName, PoolState}},
-	{PoolMax, Gauge, "{connection}", "Maximum pool size.", []string{PoolName}},
+	{PoolCount, UpDownCounter, "{connection}", "Redis pool connections, idle or used.", []string{PoolName, PoolState}},
+	{PoolMax, UpDownCounter, "{connection}", "Maximum pool size.", []string{PoolName}},
 	{PoolTimeouts, Counter, "{timeout}", "Timeouts while waiting for a pool connection.", []string{PoolName}},
 	{PoolTaken, Counter, "{connection}", "Connections taken from the pool: free (an idle one) or new.", []string{PoolName, Outcome}},
 	{PoolStale, Counter, "{connection}", "Connections removed because they were broken or old.", []string{PoolName}},
 }
 
-// Find returns the instrument of a name.
+// Find returns the named instrument.
 func Find(name string) Instrument {
 	for _, i := range Instruments {
 		if i.Name == name {
 			return i
 		}
 	}
-	panic("telemetry: no instrument " + name) // a fault of ours, which each test of a package finds
+	panic("telemetry: no instrument " + name) // a programming error that any test of the package detects
 }

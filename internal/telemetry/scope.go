@@ -1,5 +1,5 @@
-// Package telemetry is how the packages speak to OpenTelemetry: one catalog of names, counters that
-// are read when somebody collects, and spans only where the caller is being traced.
+// Package telemetry connects the packages to OpenTelemetry. It defines all instruments in one catalog,
+// reads counters at collection time, and creates spans only under a recording parent.
 package telemetry
 
 import (
@@ -14,14 +14,13 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-// Providers are where telemetry goes. A nil field means the global provider of OpenTelemetry.
+// Providers selects the OpenTelemetry providers. A nil field selects the global provider.
 type Providers struct {
 	Tracer trace.TracerProvider
 	Meter  metric.MeterProvider
 
-	// Name tells apart several clients, lockers or limiters of one process, for different Redis
-	// servers. It becomes the attribute nearside.instance of their metrics. Without it they would
-	// overwrite one another's gauges.
+	// Name distinguishes several clients, lockers or limiters in one process, which would otherwise
+	// overwrite each other's gauges. It is reported as the attribute nearside.instance.
 	Name string
 }
 
@@ -32,7 +31,7 @@ type Scope struct {
 	name   string
 }
 
-// Open makes the scope of a package, whose path is its name.
+// Open returns the scope of the package with the given import path.
 func Open(p Providers, path string) *Scope {
 	if p.Tracer == nil {
 		p.Tracer = otel.GetTracerProvider()
@@ -51,19 +50,19 @@ type Reading struct {
 	floats   map[string]metric.Float64Observable
 }
 
-// Int gives the value of a counter or gauge. The attributes are names and values in turn.
+// Int records the value of a counter or gauge. attributes holds alternating names and values.
 func (r *Reading) Int(name string, value int64, attributes ...string) {
-	if at := r.ints[name]; at != nil { // else the SDK has refused it
-		r.observer.ObserveInt64(at, value, with(r.name, attributes))
+	if instrument := r.ints[name]; instrument != nil { // nil if the SDK rejected the instrument
+		r.observer.ObserveInt64(instrument, value, withAttributes(r.name, attributes))
 	}
 }
 
-// Count is Int for what is counted without a sign.
+// Count is like Int for an unsigned value.
 func (r *Reading) Count(name string, value uint64, attributes ...string) {
 	r.Int(name, int64(value), attributes...)
 }
 
-// Bool gives 1 or 0.
+// Bool records 1 or 0.
 func (r *Reading) Bool(name string, value bool, attributes ...string) {
 	n := int64(0)
 	if value {
@@ -72,15 +71,15 @@ func (r *Reading) Bool(name string, value bool, attributes ...string) {
 	r.Int(name, n, attributes...)
 }
 
-// Float gives the value of a gauge of time.
+// Float records the value of a gauge in seconds.
 func (r *Reading) Float(name string, value float64, attributes ...string) {
-	if at := r.floats[name]; at != nil {
-		r.observer.ObserveFloat64(at, value, with(r.name, attributes))
+	if instrument := r.floats[name]; instrument != nil {
+		r.observer.ObserveFloat64(instrument, value, withAttributes(r.name, attributes))
 	}
 }
 
-// with makes an option of names and values in turn, and of the name of the instance.
-func with(instance string, attributes []string) metric.MeasurementOption {
+// withAttributes converts alternating names and values to an option, and adds the instance name.
+func withAttributes(instance string, attributes []string) metric.MeasurementOption {
 	all := make([]attribute.KeyValue, 0, 1+len(attributes)/2)
 	if instance != "" {
 		all = append(all, attribute.String(Instance, instance))
@@ -91,40 +90,44 @@ func with(instance string, attributes []string) metric.MeasurementOption {
 	return metric.WithAttributes(all...)
 }
 
-// Observe has the counters and gauges of some names read whenever somebody collects, until stop is
-// called.
+// Observe registers the named counters and gauges, and calls read at each collection until stop is called.
 func (s *Scope) Observe(names []string, read func(*Reading)) (stop func() error, err error) {
 	r := Reading{name: s.name, ints: map[string]metric.Int64Observable{}, floats: map[string]metric.Float64Observable{}}
 	var all []metric.Observable
 	for _, name := range names {
 		i := Find(name)
 		about, unit := metric.WithDescription(i.About), metric.WithUnit(i.Unit)
-		var failed error
+		var createErr error
 		switch {
 		case i.Kind == Counter:
-			var at metric.Int64ObservableCounter
-			if at, failed = s.meter.Int64ObservableCounter(name, about, unit); failed == nil {
-				r.ints[name], all = at, append(all, at)
+			var instrument metric.Int64ObservableCounter
+			if instrument, createErr = s.meter.Int64ObservableCounter(name, about, unit); createErr == nil {
+				r.ints[name], all = instrument, append(all, instrument)
+			}
+		case i.Kind == UpDownCounter:
+			var instrument metric.Int64ObservableUpDownCounter
+			if instrument, createErr = s.meter.Int64ObservableUpDownCounter(name, about, unit); createErr == nil {
+				r.ints[name], all = instrument, append(all, instrument)
 			}
 		case i.Unit == "s":
-			var at metric.Float64ObservableGauge
-			if at, failed = s.meter.Float64ObservableGauge(name, about, unit); failed == nil {
-				r.floats[name], all = at, append(all, at)
+			var instrument metric.Float64ObservableGauge
+			if instrument, createErr = s.meter.Float64ObservableGauge(name, about, unit); createErr == nil {
+				r.floats[name], all = instrument, append(all, instrument)
 			}
 		default:
-			var at metric.Int64ObservableGauge
-			if at, failed = s.meter.Int64ObservableGauge(name, about, unit); failed == nil {
-				r.ints[name], all = at, append(all, at)
+			var instrument metric.Int64ObservableGauge
+			if instrument, createErr = s.meter.Int64ObservableGauge(name, about, unit); createErr == nil {
+				r.ints[name], all = instrument, append(all, instrument)
 			}
 		}
-		if failed != nil {
-			otel.Handle(failed) // what an SDK refuses is no reason to serve nobody
+		if createErr != nil {
+			otel.Handle(createErr) // a rejected instrument must not prevent the client from opening
 		}
 	}
 	registration, err := s.meter.RegisterCallback(func(_ context.Context, o metric.Observer) error {
-		mine := r
-		mine.observer = o
-		read(&mine)
+		reading := r
+		reading.observer = o
+		read(&reading)
 		return nil
 	}, all...)
 	if err != nil {
@@ -133,13 +136,13 @@ func (s *Scope) Observe(names []string, read func(*Reading)) (stop func() error,
 	return registration.Unregister, nil
 }
 
-// Timer records durations, or other sizes, in a histogram.
+// Timer records durations or sizes in a histogram.
 type Timer struct {
 	histogram metric.Float64Histogram
 	name      string // of the instance
 }
 
-// Timer makes the histogram of a name.
+// Timer returns the named histogram.
 func (s *Scope) Timer(name string) Timer {
 	i := Find(name)
 	buckets := []float64{.0001, .00025, .0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 60, 600, 3600}
@@ -160,14 +163,14 @@ func (t Timer) Record(ctx context.Context, value float64, attributes ...string) 
 	case t.name == "" && len(attributes) == 0:
 		t.histogram.Record(ctx, value)
 	default:
-		t.histogram.Record(ctx, value, with(t.name, attributes))
+		t.histogram.Record(ctx, value, withAttributes(t.name, attributes))
 	}
 }
 
-// Span is a span, or nothing where the caller is not traced. So what is told of it costs nothing then.
+// Span wraps a span. The zero value, which is used if the caller is not traced, does nothing.
 type Span struct{ span trace.Span }
 
-// Start begins a span inside of that of ctx, if there is one that is recorded.
+// Start starts a child span if ctx has a recording span.
 func (s *Scope) Start(ctx context.Context, name string) (context.Context, Span) {
 	if !trace.SpanFromContext(ctx).IsRecording() {
 		return ctx, Span{}
@@ -175,26 +178,25 @@ func (s *Scope) Start(ctx context.Context, name string) (context.Context, Span) 
 	return s.start(ctx, name)
 }
 
-// StartBehind begins a trace of its own for work in the background, linked to the span that asked
-// for it.
-func (s *Scope) StartBehind(ctx context.Context, asked trace.SpanContext, name string) (context.Context, Span) {
-	if !asked.IsSampled() {
+// StartBehind starts a new trace for background work, linked to the span that triggered it.
+func (s *Scope) StartBehind(ctx context.Context, trigger trace.SpanContext, name string) (context.Context, Span) {
+	if !trigger.IsSampled() {
 		return ctx, Span{}
 	}
-	return s.start(ctx, name, trace.WithNewRoot(), trace.WithLinks(trace.Link{SpanContext: asked}))
+	return s.start(ctx, name, trace.WithNewRoot(), trace.WithLinks(trace.Link{SpanContext: trigger}))
 }
 
-// start begins a span. One that is not recorded must not hide the caller's.
+// start returns ctx unchanged if the new span is not recording, so that it does not hide the caller's span.
 func (s *Scope) start(ctx context.Context, name string, options ...trace.SpanStartOption) (context.Context, Span) {
-	inside, span := s.tracer.Start(ctx, name, options...)
+	child, span := s.tracer.Start(ctx, name, options...)
 	if !span.IsRecording() {
 		span.End()
 		return ctx, Span{}
 	}
-	return inside, Span{span}
+	return child, Span{span}
 }
 
-// Context is the identity of the span, for links to it.
+// Context returns the span context, for use in links.
 func (s Span) Context() trace.SpanContext {
 	if s.span == nil {
 		return trace.SpanContext{}
@@ -223,8 +225,8 @@ func (s Span) Bool(name string, value bool) {
 	}
 }
 
-// End ends the span. A kind of error marks it as failed; its text is not recorded, since it may
-// hold keys and addresses.
+// End ends the span. A non-empty error kind marks it as failed. Error messages are not recorded,
+// because they may contain keys and addresses.
 func (s Span) End(kind string) {
 	if s.span == nil {
 		return
@@ -236,21 +238,20 @@ func (s Span) End(kind string) {
 	s.span.End()
 }
 
-// Link notes that the caller of ctx waited for the work of another span.
+// Link records that the span of ctx waited for the work of another span.
 func Link(ctx context.Context, to trace.SpanContext) {
 	if span := trace.SpanFromContext(ctx); to.IsValid() && span.IsRecording() {
 		span.AddLink(trace.Link{SpanContext: to})
 	}
 }
 
-// Known gives the kind of a sentinel error.
+// Known maps a sentinel error to its kind.
 type Known struct {
 	Err  error
 	Kind string
 }
 
-// KindOf names the kind of an error for error.type: one of few, whatever its text. The first
-// sentinel that it wraps counts.
+// KindOf returns a low-cardinality value for the attribute error.type. The first matching sentinel wins.
 func KindOf(err error, known []Known) string {
 	if err == nil {
 		return ""
