@@ -52,6 +52,8 @@ type Queue struct {
 	// OnlyCopy is set before use if the target's values cannot be reloaded. A retry then spares the values that
 	// were written after its call, as a replay always does.
 	OnlyCopy bool
+	// OneNode is set before use if all keys of the target are stored on the same cluster node.
+	OneNode bool
 	// Counters of keys whose first attempt failed, of successful retries, and of overflows.
 	Failed, Retried, Overflows atomic.Uint64
 

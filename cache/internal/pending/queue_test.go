@@ -45,7 +45,7 @@ func TestSubmit_CanceledMidway(t *testing.T) {
 			}
 		}
 		time.Sleep(time.Second)
-		areRemembered(t, q, 0) // the late reply confirms the rest
+		checkLen(t, q, 0) // the late reply confirms the rest
 	})
 }
 

@@ -64,7 +64,7 @@ func (r *recentWrites) take(now int64) map[string]int64 {
 	return cutoffs
 }
 
-// Replay sends the recently confirmed writes to a new server, as deletes of whatever is older than they are.
+// Replay sends the recently confirmed writes to a new server, as deletes of any older values.
 func (q *Queue) Replay() {
 	sequence := q.Next()
 	for key, cutoff := range q.recent.take(q.rt.Clock.Now()) {

@@ -81,7 +81,7 @@ func (q *Queue) retry(ctx context.Context, do store.Sender) (left int) {
 	for i, r := range records {
 		cutoffs[i] = r.cutoff
 	}
-	// send sends the given keys as those from an index on.
+	// send retries keys[from:to], passing sent to the target. That is nil for everything.
 	send := func(from, to int, sent []string) error {
 		if err := ctx.Err(); err != nil {
 			return err

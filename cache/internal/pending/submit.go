@@ -83,9 +83,12 @@ func (q *Queue) join(keys []string, cutoffs []store.Cutoff, sequence uint64) (s 
 		now := q.rt.Clock.Reading()
 		called = store.Cutoff{Server: now.Latest, Local: now.Now}
 	}
+	// A group returns when its slowest node does. It would also save nothing on a cluster, where each
+	// key needs its own command.
+	grouped := len(keys) > 0 && len(keys) < transport.MaxBatch && (q.OneNode || !q.rt.Redis.Topology().Clustered)
 	q.groupMu.Lock()
 	defer q.groupMu.Unlock()
-	if s = q.waiting; s != nil && len(keys) > 0 && len(s.keys)+len(keys) <= transport.MaxBatch {
+	if s = q.waiting; s != nil && grouped && len(s.keys)+len(keys) <= transport.MaxBatch {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		from = len(s.keys)
@@ -98,7 +101,7 @@ func (q *Queue) join(keys []string, cutoffs []store.Cutoff, sequence uint64) (s 
 	}
 	s = &submission{queue: q, keys: keys, cutoffs: cutoffs, called: called, sequence: sequence, results: make([]error, max(1, len(keys))), done: make(chan struct{})}
 	s.users.Store(2) // the caller and the sender
-	if len(keys) == 0 || len(keys) >= transport.MaxBatch {
+	if !grouped {
 		q.sending++
 		return s, 0
 	}

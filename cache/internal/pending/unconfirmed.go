@@ -25,7 +25,7 @@ func (q *Queue) Sequence() uint64 { return q.sequence.Load() }
 
 // add records unconfirmed keys. It reports whether the caller must start the retry loop, and
 // whether the keys overflowed into an invalidation of everything.
-func (q *Queue) add(sequence uint64, cutoff store.Cutoff, physical ...string) (begin, overflow bool) {
+func (q *Queue) add(sequence uint64, cutoff store.Cutoff, physical ...string) (startLoop, overflow bool) {
 	if len(physical) == 0 {
 		return false, false
 	}
@@ -46,30 +46,31 @@ func (q *Queue) add(sequence uint64, cutoff store.Cutoff, physical ...string) (b
 		old := q.keys[key]
 		q.keys[key] = record{sequence: max(sequence, old.sequence), until: now + int64(q.retention), cutoff: cutoff.Later(old.cutoff)}
 	}
-	return q.beginLocked(), false
+	return q.activateLocked(), false
 }
 
 // addAll records an unconfirmed invalidation of everything.
-func (q *Queue) addAll(sequence uint64) (begin bool) {
+func (q *Queue) addAll(sequence uint64) (startLoop bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.addAllLocked(sequence, q.rt.Clock.Now())
 }
 
 // addAllLocked replaces the individual records with one for everything.
-func (q *Queue) addAllLocked(sequence uint64, now int64) (begin bool) {
-	for _, d := range q.keys {
-		sequence = max(sequence, d.sequence)
+func (q *Queue) addAllLocked(sequence uint64, now int64) (startLoop bool) {
+	for _, r := range q.keys {
+		sequence = max(sequence, r.sequence)
 	}
 	q.keys = nil
 	q.all = record{sequence: max(sequence, q.all.sequence), until: now + int64(q.retention)}
-	return q.beginLocked()
+	return q.activateLocked()
 }
 
-func (q *Queue) beginLocked() (begin bool) {
+// activateLocked marks the queue as non-empty, and reports whether the caller must start the retry loop.
+func (q *Queue) activateLocked() (startLoop bool) {
 	q.nonEmpty.Store(true)
-	begin, q.retrying = !q.retrying, true
-	return begin
+	startLoop, q.retrying = !q.retrying, true
+	return startLoop
 }
 
 // keepRetrying reports whether the retry loop has work left. If not, the next record starts a new
@@ -95,7 +96,7 @@ func (q *Queue) Confirm(physical string, sequence uint64, cutoff int64) {
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if d, ok := q.keys[physical]; ok && d.sequence <= sequence {
+	if r, ok := q.keys[physical]; ok && r.sequence <= sequence {
 		delete(q.keys, physical)
 		q.updateLocked(q.rt.Clock.Now())
 	}
@@ -109,8 +110,8 @@ func (q *Queue) confirmAll(sequence uint64, cutoff int64) {
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for key, d := range q.keys {
-		if d.sequence <= sequence {
+	for key, r := range q.keys {
+		if r.sequence <= sequence {
 			delete(q.keys, key)
 		}
 	}
@@ -140,16 +141,16 @@ func (q *Queue) Newest(physical string) (sequence uint64, cutoff store.Cutoff) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	now := q.rt.Clock.Now()
-	d, ok := q.keys[physical]
-	if ok && d.until <= now {
+	r, ok := q.keys[physical]
+	if ok && r.until <= now {
 		delete(q.keys, physical)
-		d = record{}
+		r = record{}
 	}
 	q.updateLocked(now)
 	if q.all.until > now {
-		return max(d.sequence, q.all.sequence), cutoff
+		return max(r.sequence, q.all.sequence), cutoff
 	}
-	return d.sequence, d.cutoff
+	return r.sequence, r.cutoff
 }
 
 // list returns the unconfirmed keys with their records, starting with everything if that is replayed. all is
@@ -159,12 +160,12 @@ func (q *Queue) list() (keys []string, records []record, all uint64) {
 	defer q.mu.Unlock()
 	now := q.rt.Clock.Now()
 	q.sweep(now)
-	if d, ok := q.keys[everything]; ok {
-		keys, records = append(keys, everything), append(records, d)
+	if r, ok := q.keys[everything]; ok {
+		keys, records = append(keys, everything), append(records, r)
 	}
-	for key, d := range q.keys {
+	for key, r := range q.keys {
 		if key != everything {
-			keys, records = append(keys, key), append(records, d)
+			keys, records = append(keys, key), append(records, r)
 		}
 	}
 	if q.all.until > now {
