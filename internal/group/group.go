@@ -1,7 +1,7 @@
-// Package group owns goroutines: it starts them, refuses new ones once closed, and waits for them.
+// Package group starts goroutines and waits for them on behalf of their owner.
 //
 // It differs from sync.WaitGroup and errgroup in that Go may race with Close, and in that Close is
-// bounded: it reports how many goroutines were still running when its time was up.
+// bounded: it reports how many goroutines were still running at its timeout.
 package group
 
 import (
@@ -10,21 +10,18 @@ import (
 	"time"
 )
 
-// Group is a set of goroutines with one owner. The zero value is ready to use.
-//
-// Concurrency: all methods may be called at any time from any goroutine, also from inside the
-// group. Enter and Leave take no lock unless somebody waits.
+// Group is a set of goroutines with one owner. The zero value is ready to use. Its methods are safe for
+// concurrent use, also by its own goroutines. Enter and Leave take no lock until Wait has been called.
 type Group struct {
 	running atomic.Int64
 	closed  atomic.Bool
-	waited  atomic.Bool // somebody has waited: the last to leave must look at idle
+	waited  atomic.Bool // Wait has been called, so the last goroutine to leave must check idle
 
 	mu   sync.Mutex
-	idle chan struct{} // guarded by mu; made by the waiter, closed when running falls to 0
+	idle chan struct{} // guarded by mu; created by Wait, and closed when running reaches 0
 }
 
-// Go runs f in a goroutine of its own. It reports false, and runs nothing, once the group is
-// closed.
+// Go runs f in a new goroutine. If the group is closed, it reports false instead.
 func (g *Group) Go(f func()) bool {
 	if !g.Enter() {
 		return false
@@ -36,8 +33,8 @@ func (g *Group) Go(f func()) bool {
 	return true
 }
 
-// Enter counts the calling goroutine as one of the group until Leave. It reports false once the
-// group is closed.
+// Enter adds the calling goroutine to the group until it calls Leave. If the group is closed, it reports
+// false instead.
 func (g *Group) Enter() bool {
 	g.running.Add(1)
 	if g.closed.Load() {
@@ -47,7 +44,7 @@ func (g *Group) Enter() bool {
 	return true
 }
 
-// Leave ends what a successful Enter began.
+// Leave undoes a successful Enter.
 func (g *Group) Leave() {
 	if g.running.Add(-1) > 0 || !g.waited.Load() {
 		return
@@ -60,9 +57,9 @@ func (g *Group) Leave() {
 	}
 }
 
-// Wait waits until no goroutine of the group runs, at most for d, and returns how many were left.
+// Wait waits for the group's goroutines, for at most d. It returns the number that are still running.
 func (g *Group) Wait(d time.Duration) (left int) {
-	g.waited.Store(true) // before running is looked at: who leaves after that sees it
+	g.waited.Store(true) // before reading running, so that any later Leave sees it
 	g.mu.Lock()
 	if g.running.Load() == 0 {
 		g.mu.Unlock()
@@ -84,7 +81,7 @@ func (g *Group) Wait(d time.Duration) (left int) {
 	}
 }
 
-// Close refuses further goroutines, then waits as Wait does. It may be called more than once.
+// Close rejects further goroutines and calls Wait. It may be called more than once.
 func (g *Group) Close(d time.Duration) (left int) {
 	g.closed.Store(true)
 	return g.Wait(d)

@@ -16,8 +16,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// after checks how long something took. In a bubble, times are exact.
-func after(t *testing.T, what string, began time.Time, want time.Duration) {
+// checkElapsed checks a duration, which is exact in fake time.
+func checkElapsed(t *testing.T, what string, began time.Time, want time.Duration) {
 	t.Helper()
 	if took := time.Since(began); took != want {
 		t.Errorf("%s after %v, want %v", what, took, want)
@@ -31,23 +31,23 @@ func TestGroup_WaitEndsWithLastGoroutine(t *testing.T) {
 		if left := g.Wait(time.Hour); left != 0 {
 			t.Errorf("an empty group has %d left", left)
 		}
-		after(t, "Wait returned", began, 0)
+		checkElapsed(t, "Wait returned", began, 0)
 		for _, d := range []time.Duration{3, 1, 2} {
 			if !g.Go(func() { <-time.After(d * time.Second) }) {
-				t.Error("an open group refuses a goroutine")
+				t.Error("an open group rejected a goroutine")
 			}
 		}
 		if left := g.Wait(1500 * time.Millisecond); left != 2 {
-			t.Errorf("%d are left, want 2", left)
+			t.Errorf("%d are still running, want 2", left)
 		}
-		after(t, "Wait returned", began, 1500*time.Millisecond)
+		checkElapsed(t, "Wait returned", began, 1500*time.Millisecond)
 		var both sync.WaitGroup
 		for range 2 {
 			both.Go(func() {
 				if left := g.Wait(time.Hour); left != 0 {
-					t.Errorf("%d are left, want 0", left)
+					t.Errorf("%d are still running, want 0", left)
 				}
-				after(t, "Wait returned", began, 3*time.Second)
+				checkElapsed(t, "Wait returned", began, 3*time.Second)
 			})
 		}
 		both.Wait()
@@ -69,19 +69,19 @@ func TestGroup_CloseIsBounded(t *testing.T) {
 			if left := g.Close(time.Second); left != 2 {
 				t.Errorf("Close left %d, want 2", left)
 			}
-			after(t, "Close returned", began, time.Duration(i+1)*time.Second)
+			checkElapsed(t, "Close returned", began, time.Duration(i+1)*time.Second)
 		}
 		for _, d := range []time.Duration{0, -1} {
 			if left := g.Close(d); left != 2 {
 				t.Errorf("Close(%d) left %d, want 2", d, left)
 			}
 		}
-		after(t, "Close returned", began, 2*time.Second)
+		checkElapsed(t, "Close returned", began, 2*time.Second)
 		close(end)
 		if left := g.Close(time.Hour); left != 0 {
 			t.Errorf("Close left %d, want 0", left)
 		}
-		after(t, "Close returned", began, 2*time.Second)
+		checkElapsed(t, "Close returned", began, 2*time.Second)
 	})
 }
 
@@ -90,14 +90,14 @@ func TestGroup_RejectsWorkAfterClose(t *testing.T) {
 	if left := g.Close(0); left != 0 {
 		t.Errorf("an empty group has %d left", left)
 	}
-	if g.Go(func() { t.Error("it ran all the same") }) {
-		t.Error("a closed group took a goroutine")
+	if g.Go(func() { t.Error("a rejected function ran") }) {
+		t.Error("a closed group accepted a goroutine")
 	}
 	if g.Enter() {
 		t.Error("a closed group was entered")
 	}
 	if left := g.Close(0); left != 0 {
-		t.Errorf("what was refused is counted: %d are left", left)
+		t.Errorf("%d rejected goroutines are counted as running", left)
 	}
 }
 
@@ -109,7 +109,7 @@ func TestGroup_RejectsWorkDuringClose(t *testing.T) {
 		g.Go(func() {
 			<-end
 			if g.Go(func() {}) || g.Enter() {
-				t.Error("a closing group takes more")
+				t.Error("a closing group accepted a goroutine")
 			}
 		})
 		closed := make(chan int)
@@ -127,7 +127,7 @@ func TestGroup_RejectsWorkDuringClose(t *testing.T) {
 	})
 }
 
-// Close from inside waits for all others, and counts the caller, which cannot end before.
+// Close from a member waits for the others, and counts the caller as still running.
 func TestGroup_CloseFromMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var g group.Group
@@ -136,14 +136,14 @@ func TestGroup_CloseFromMember(t *testing.T) {
 			if left := g.Close(time.Second); left != 1 {
 				t.Errorf("Close from inside left %d, want 1", left)
 			}
-			after(t, "Close returned inside", began, time.Second)
+			checkElapsed(t, "Close returned inside", began, time.Second)
 		})
 		g.Go(func() { <-time.After(time.Millisecond) })
 		synctest.Wait()
 		if left := g.Close(time.Hour); left != 0 {
 			t.Errorf("Close left %d", left)
 		}
-		after(t, "Close returned", began, time.Second)
+		checkElapsed(t, "Close returned", began, time.Second)
 	})
 }
 
@@ -157,14 +157,14 @@ func TestGroup_EnterCountsCaller(t *testing.T) {
 		}
 		g.Leave()
 		if left := g.Wait(time.Second); left != 1 {
-			t.Errorf("%d are left, want 1", left)
+			t.Errorf("%d are still running, want 1", left)
 		}
 		time.AfterFunc(time.Second, g.Leave)
 		began := time.Now()
 		if left := g.Close(time.Hour); left != 0 {
-			t.Errorf("%d are left, want 0", left)
+			t.Errorf("%d are still running, want 0", left)
 		}
-		after(t, "Close returned", began, time.Second)
+		checkElapsed(t, "Close returned", began, time.Second)
 	})
 }
 
@@ -172,7 +172,7 @@ func TestGroup_GoexitLeavesGroup(t *testing.T) {
 	var g group.Group
 	g.Go(runtime.Goexit)
 	if left := g.Close(time.Minute); left != 0 {
-		t.Errorf("%d are left", left)
+		t.Errorf("%d are still running", left)
 	}
 }
 
@@ -182,7 +182,7 @@ func TestGroup_GoConcurrentWithClose(t *testing.T) {
 	const rounds, callers = 300, 8
 	for round := range rounds {
 		var g group.Group
-		var taken, ran atomic.Int64
+		var accepted, ran atomic.Int64
 		var callersDone sync.WaitGroup
 		begin := make(chan struct{})
 		work := func() {
@@ -206,7 +206,7 @@ func TestGroup_GoConcurrentWithClose(t *testing.T) {
 						work()
 						g.Leave()
 					}
-					taken.Add(1)
+					accepted.Add(1)
 					if i%10 == 0 {
 						g.Wait(time.Duration(rand.IntN(50)) * time.Microsecond)
 					}
@@ -224,7 +224,7 @@ func TestGroup_GoConcurrentWithClose(t *testing.T) {
 					t.Errorf("Close left %d", left)
 				}
 				if g.Go(func() { t.Error("ran after Close") }) {
-					t.Error("taken after Close")
+					t.Error("Go succeeded after Close")
 				}
 			})
 		}
@@ -232,10 +232,9 @@ func TestGroup_GoConcurrentWithClose(t *testing.T) {
 		closers.Wait()
 		ended := ran.Load()
 		callersDone.Wait()
-		// Callers add to taken after their goroutine was taken, so only now is it final. Nothing
-		// ran since Close returned.
-		if ran.Load() != ended || taken.Load() != ended {
-			t.Fatalf("round %d: %d were taken, %d had run when Close returned, %d in the end", round, taken.Load(), ended, ran.Load())
+		// Callers increment accepted after Go returns, so it is only final now.
+		if ran.Load() != ended || accepted.Load() != ended {
+			t.Fatalf("round %d: %d were accepted, %d had run when Close returned, %d in the end", round, accepted.Load(), ended, ran.Load())
 		}
 	}
 }

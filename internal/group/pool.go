@@ -7,24 +7,22 @@ import (
 	"time"
 )
 
-// Pool is a Group that keeps some goroutines whose functions have ended, and lets them run the next
-// ones. A new goroutine has a small stack, which grows while the function goes deeper: for one that
-// goes deep and ends soon, that is a good part of its cost.
+// Pool is a Group that reuses goroutines. This avoids growing a new stack, which is a large part of the
+// cost of a short function with deep calls.
 type Pool struct {
 	Group
-	next   chan func()   // from Go to a goroutine that waits
-	places chan struct{} // one for each goroutine that waits
-	closed chan struct{}
-	close  sync.Once
+	next      chan func()   // from Go to an idle goroutine
+	idleSlots chan struct{} // a semaphore with one element per idle goroutine
+	closed    chan struct{}
+	close     sync.Once
 }
 
-// NewPool returns a Pool that keeps some goroutines at most. They end with Close.
+// NewPool returns a Pool that retains up to keep idle goroutines until it is closed.
 func NewPool(keep int) *Pool {
-	return &Pool{next: make(chan func()), places: make(chan struct{}, keep), closed: make(chan struct{})}
+	return &Pool{next: make(chan func()), idleSlots: make(chan struct{}, keep), closed: make(chan struct{})}
 }
 
-// Go runs f in a goroutine that runs nothing else meanwhile. It reports false, and runs nothing,
-// once the pool is closed.
+// Go runs f in an idle or new goroutine. If the pool is closed, it reports false instead.
 func (p *Pool) Go(f func()) bool {
 	if !p.Enter() {
 		return false
@@ -49,15 +47,15 @@ func (p *Pool) call(f func()) {
 	f()
 }
 
-// wait returns the next function, or nil if the goroutine is to end.
+// wait returns the next function, or nil if the goroutine should exit.
 func (p *Pool) wait() (f func()) {
 	select {
-	case p.places <- struct{}{}:
+	case p.idleSlots <- struct{}{}:
 	default:
 		return nil
 	}
-	defer func() { <-p.places }()
-	pprof.SetGoroutineLabels(context.Background()) // those of f are not those of the next
+	defer func() { <-p.idleSlots }()
+	pprof.SetGoroutineLabels(context.Background()) // the next function must not inherit labels
 	select {
 	case f = <-p.next:
 	case <-p.closed:
@@ -65,14 +63,13 @@ func (p *Pool) wait() (f func()) {
 	return f
 }
 
-// Close refuses further functions, waits for those that run, at most for d, and returns how many
-// were left. It may be called more than once.
+// Close is like Group.Close, and also stops the idle goroutines.
 func (p *Pool) Close(d time.Duration) (left int) {
 	left = p.Group.Close(d)
 	p.close.Do(func() {
 		close(p.closed)
-		for range cap(p.places) { // until nobody waits any more, and nobody can
-			p.places <- struct{}{}
+		for range cap(p.idleSlots) { // waits for the idle goroutines and prevents new ones
+			p.idleSlots <- struct{}{}
 		}
 	})
 	return left

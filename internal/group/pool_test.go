@@ -14,7 +14,7 @@ import (
 	"github.com/go-nearside/nearside/internal/group"
 )
 
-// goroutine names the goroutine that calls it.
+// goroutine returns the id of the calling goroutine.
 func goroutine() string {
 	b := make([]byte, 64)
 	return strings.Fields(string(b[:runtime.Stack(b, false)]))[1]
@@ -32,7 +32,7 @@ func TestPool_ReusesGoroutines(t *testing.T) {
 				})
 			}
 			p.Wait(time.Minute)
-			synctest.Wait() // those that are kept wait for more
+			synctest.Wait() // the retained goroutines are idle
 		}
 		count := func() (n int) {
 			seen.Range(func(_, _ any) bool { n++; return true })
@@ -47,13 +47,13 @@ func TestPool_ReusesGoroutines(t *testing.T) {
 		run(5)
 		run(5)
 		if n := count(); n != 2+3+3 {
-			t.Errorf("%d goroutines, want 8: two are kept", n)
+			t.Errorf("%d goroutines, want 8: two are reused", n)
 		}
 		if left := p.Close(0); left != 0 {
-			t.Errorf("%d are left", left)
+			t.Errorf("%d are still running", left)
 		}
 		if p.Go(func() {}) || p.Close(0) != 0 {
-			t.Error("a closed pool runs a function")
+			t.Error("a closed pool ran a function")
 		}
 	})
 }
@@ -65,7 +65,7 @@ func TestPool_SurvivesMisbehavingFunctions(t *testing.T) {
 		p := group.NewPool(1)
 		p.Go(runtime.Goexit)
 		if left := p.Wait(time.Minute); left != 0 {
-			t.Errorf("%d are left after Goexit", left)
+			t.Errorf("%d are still running after Goexit", left)
 		}
 		p.Go(func() {
 			pprof.SetGoroutineLabels(pprof.WithLabels(context.Background(), pprof.Labels("of", "another")))
@@ -75,13 +75,13 @@ func TestPool_SurvivesMisbehavingFunctions(t *testing.T) {
 		p.Go(func() { _ = pprof.Lookup("goroutine").WriteTo(&profile, 1) })
 		synctest.Wait()
 		if strings.Contains(profile.String(), "another") {
-			t.Error("a function has the labels of the one before")
+			t.Error("a function inherited the labels of the previous one")
 		}
 		p.Go(func() { time.Sleep(time.Hour) })
 		if left := p.Close(time.Second); left != 1 {
-			t.Errorf("%d are left, want 1", left)
+			t.Errorf("%d are still running, want 1", left)
 		}
-		time.Sleep(time.Hour) // it ends, and is not kept: else the bubble would complain
+		time.Sleep(time.Hour) // the goroutine must exit, or synctest reports a deadlock
 	})
 }
 

@@ -1,4 +1,4 @@
-// Package servertime estimates the clock of a Redis server from what its scripts say.
+// Package servertime estimates the clock of a Redis server from the times in its replies.
 package servertime
 
 import (
@@ -67,20 +67,19 @@ func (c *Clock) Checked() int64 {
 	return now
 }
 
-// Now is the exact time.
+// Now returns the current time on this clock.
 func (c *Clock) Now() int64 { return int64(time.Since(c.start)) }
 
-// At is a time on this clock.
+// At converts t to this clock.
 func (c *Clock) At(t time.Time) int64 { return int64(t.Sub(c.start)) }
 
-// estimate is what is known of the server's clock: at our time at, what the server's clock shows
-// less ours lies between lower and upper. All in nanoseconds.
+// estimate bounds the offset of the server's clock from the local one, as of the local time at. All
+// fields are in nanoseconds.
 type estimate struct {
 	at, Lower, Upper int64
 }
 
-// drift is how far two clocks may go apart, as a part of the time that passes: 200 ppm, twice what
-// a poor crystal does.
+// drift is the inverse of the fastest rate at which two clocks diverge: 200 ppm, twice that of a poor crystal.
 const drift = 5000
 
 func (e estimate) aged(now int64) estimate {
@@ -88,30 +87,28 @@ func (e estimate) aged(now int64) estimate {
 	return estimate{at: now, Lower: e.Lower - slack, Upper: e.Upper + slack}
 }
 
-// Observe learns from a reply that carried the server's time, in microseconds, and that was asked
-// for and received at the given times of ours. What it says is combined with what is known; if they
-// contradict, a clock was set or the server is another one, and the newer word counts.
+// Observe records a server time, in microseconds, from a request that was sent and answered at the given
+// local times. The sample narrows the estimate. If the two conflict, a clock was set or the server was
+// replaced, so the sample replaces the estimate.
 func (c *Clock) Observe(server, sent, received int64) {
-	// The server may have answered at once, and the clocks gone apart while its word was on the
-	// way.
-	seen := estimate{at: received, Lower: server*1000 - received, Upper: (server+1)*1000 - sent + (received-sent)/drift + 1}
+	// The upper bound allows for an immediate reply and for drift during its transit.
+	sample := estimate{at: received, Lower: server*1000 - received, Upper: (server+1)*1000 - sent + (received-sent)/drift + 1}
 	known := c.Server.Load()
 	if known != nil {
 		old := known.aged(received)
-		both := estimate{at: received, Lower: max(old.Lower, seen.Lower), Upper: min(old.Upper, seen.Upper)}
+		both := estimate{at: received, Lower: max(old.Lower, sample.Lower), Upper: min(old.Upper, sample.Upper)}
 		if both.Lower <= both.Upper {
-			seen = both
+			sample = both
 		}
 	}
-	c.Server.CompareAndSwap(known, &seen) // who lost the race learned as much
+	c.Server.CompareAndSwap(known, &sample) // a concurrent sample is just as useful
 }
 
-// Doubt forgets what is known of the server's clock, since something contradicts it.
+// Doubt discards the estimate of the server's clock.
 func (c *Clock) Doubt() { c.Server.Store(nil) }
 
-// Exact returns what the server's clock surely shows by now, in microseconds, and at most 10 ms
-// less than it does. It reports false if that is not known, or was not heard for a second: the
-// clock may have been set.
+// Exact returns a lower bound of the server's time, in microseconds, that is accurate to 10 ms. It reports
+// false if the estimate is less precise, or older than a second, because the clock may have been set since.
 func (c *Clock) Exact() (server int64, ok bool) {
 	now, known := c.Now(), c.Server.Load()
 	if known == nil || now-known.at > int64(time.Second) || known.Upper-known.Lower > int64(Tick) {
@@ -120,23 +117,24 @@ func (c *Clock) Exact() (server int64, ok bool) {
 	return (now + known.aged(now).Lower) / 1000, true
 }
 
-// Reading is one time on both clocks.
+// Reading is one instant on the local clock and on the server's.
 type Reading struct {
-	Now              int64 // on ours
-	Known            bool  // whether anything is known of the server's
-	Earliest, Latest int64 // what the server's can show, in microseconds
+	Now              int64 // on the local clock
+	Known            bool  // whether Earliest and Latest are set
+	Earliest, Latest int64 // bounds of the server's time, in microseconds
 }
 
-// Local is about when the server's clock showed a time that has passed, on ours.
+// Local converts a past server time to an approximate local time.
 func (r *Reading) Local(server int64) int64 {
 	return r.Now - max(0, (r.Earliest+r.Latest)/2-server)*1000
 }
 
+// Reading returns the current time on both clocks.
 func (c *Clock) Reading() Reading {
-	m := Reading{Now: c.Now()}
+	r := Reading{Now: c.Now()}
 	if known := c.Server.Load(); known != nil {
-		e := known.aged(m.Now)
-		m.Known, m.Earliest, m.Latest = true, (m.Now+e.Lower)/1000, (m.Now+e.Upper)/1000+1
+		e := known.aged(r.Now)
+		r.Known, r.Earliest, r.Latest = true, (r.Now+e.Lower)/1000, (r.Now+e.Upper)/1000+1
 	}
-	return m
+	return r
 }

@@ -11,9 +11,8 @@ import (
 
 const clockMilli = int64(time.Millisecond)
 
-// clockKnows checks what a clock knows of the server. Each bound may be a little wider: for the
-// drift during a trip.
-func clockKnows(t *testing.T, c *Clock, at, lower, upper int64) {
+// checkEstimate checks a clock's estimate. Each bound may be slightly wider, to allow for drift during a round trip.
+func checkEstimate(t *testing.T, c *Clock, at, lower, upper int64) {
 	t.Helper()
 	const little = 20_000
 	e := c.Server.Load()
@@ -24,7 +23,7 @@ func clockKnows(t *testing.T, c *Clock, at, lower, upper int64) {
 
 func TestClock_UnknownBeforeFirstSample(t *testing.T) {
 	if earliest, latest, ok := NewClock().serverNow(); ok || earliest != 0 || latest != 0 {
-		t.Errorf("a new clock says %d, %d, %v", earliest, latest, ok)
+		t.Errorf("a new clock returned %d, %d, %v", earliest, latest, ok)
 	}
 }
 
@@ -32,7 +31,7 @@ func TestClock_UnknownBeforeFirstSample(t *testing.T) {
 func TestClock_SampleSpansRoundTrip(t *testing.T) {
 	c := NewClock()
 	c.Observe(1_000_000, 10*clockMilli, 30*clockMilli)
-	clockKnows(t, c, 30*clockMilli, 1_000_000_000-30*clockMilli, 1_000_001_000-10*clockMilli)
+	checkEstimate(t, c, 30*clockMilli, 1_000_000_000-30*clockMilli, 1_000_001_000-10*clockMilli)
 }
 
 // TestClock_SamplesNarrowBounds checks that consistent samples narrow the estimate from both sides, and that a
@@ -41,14 +40,14 @@ func TestClock_SamplesNarrowBounds(t *testing.T) {
 	const server, offset = 1_000_000, 1_000_000_000
 	c := NewClock()
 	c.Observe(server, -20*clockMilli, 30*clockMilli)
-	c.Observe(server, -5*clockMilli, 30*clockMilli) // less before
-	clockKnows(t, c, 30*clockMilli, offset-30*clockMilli, offset+1000+5*clockMilli)
-	c.Observe(server+30_000, -5*clockMilli, 32*clockMilli) // less behind
+	c.Observe(server, -5*clockMilli, 30*clockMilli) // a wider lower bound
+	checkEstimate(t, c, 30*clockMilli, offset-30*clockMilli, offset+1000+5*clockMilli)
+	c.Observe(server+30_000, -5*clockMilli, 32*clockMilli) // a wider upper bound
 	lower, upper := offset-2*clockMilli, offset+1000+5*clockMilli+2*clockMilli/drift
-	clockKnows(t, c, 32*clockMilli, lower, upper)
+	checkEstimate(t, c, 32*clockMilli, lower, upper)
 	c.Observe(server, -time.Hour.Nanoseconds(), time.Hour.Nanoseconds())
 	aged := (time.Hour.Nanoseconds() - 32*clockMilli) / drift
-	clockKnows(t, c, time.Hour.Nanoseconds(), lower-aged, upper+aged)
+	checkEstimate(t, c, time.Hour.Nanoseconds(), lower-aged, upper+aged)
 }
 
 // TestClock_BoundsWidenWithDrift checks that the estimate widens on both sides by the possible drift as time
@@ -88,7 +87,7 @@ func TestClock_NewerSampleWinsConflict(t *testing.T) {
 			c := NewClock()
 			c.Observe(1_000_000, sent, received)
 			c.Observe(server, sent, received)
-			clockKnows(t, c, received, server*1000-received, (server+1)*1000-sent)
+			checkEstimate(t, c, received, server*1000-received, (server+1)*1000-sent)
 		})
 	}
 	for name, server := range map[string]int64{"just not before": 998_999, "just not behind": 1_001_001} {
@@ -97,50 +96,47 @@ func TestClock_NewerSampleWinsConflict(t *testing.T) {
 			c.Observe(1_000_000, sent, received)
 			c.Observe(server, sent, received)
 			lower, upper := max(server, 1_000_000)*1000-received, (min(server, 1_000_000)+1)*1000-sent
-			clockKnows(t, c, received, lower, upper)
+			checkEstimate(t, c, received, lower, upper)
 		})
 	}
 }
 
-// clockServer is the clock of a server that goes wrong by at most 100 ppm, in a bubble. All in
-// nanoseconds of ours.
-type clockServer struct {
-	ours  *Clock
-	base  int64 // what it shows when ours is at since
-	since int64
-	tempo int64 // ppm
+// fakeServer is a server clock in fake time that drifts by at most 100 ppm. Times are in local nanoseconds.
+type fakeServer struct {
+	local    *Clock
+	base     int64 // the server's time at the local time since
+	since    int64
+	driftPPM int64 // ppm
 }
 
-// now is what the server's clock shows, in microseconds.
-func (s *clockServer) now() int64 {
-	passed := s.ours.Now() - s.since
-	return (s.base + passed + passed*s.tempo/1_000_000) / 1000
+// now returns the server's time in microseconds.
+func (s *fakeServer) now() int64 {
+	passed := s.local.Now() - s.since
+	return (s.base + passed + passed*s.driftPPM/1_000_000) / 1000
 }
 
-// clockTrip is a question to the server: how long each way takes, and how long nobody asks after
-// it.
-type clockTrip struct{ there, back, pause time.Duration }
+// roundTrip holds the delay in each direction of a request, and the pause after it.
+type roundTrip struct{ there, back, pause time.Duration }
 
-// ask makes a trip, without the pause.
-func (s *clockServer) ask(trip clockTrip) {
-	sent := s.ours.Now()
+// sample makes a round trip, without the pause.
+func (s *fakeServer) sample(trip roundTrip) {
+	sent := s.local.Now()
 	time.Sleep(trip.there)
 	word := s.now()
 	time.Sleep(trip.back)
-	s.ours.Observe(word, sent, s.ours.Now())
+	s.local.Observe(word, sent, s.local.Now())
 }
 
-// set makes the server's clock show something else.
-func (s *clockServer) set(step time.Duration) {
-	s.base, s.since = s.now()*1000+int64(step), s.ours.Now()
+// set steps the server's clock.
+func (s *fakeServer) set(step time.Duration) {
+	s.base, s.since = s.now()*1000+int64(step), s.local.Now()
 }
 
-// bracket returns the time that the clock knows the server's by, and an error if the truth does not
-// lie there.
-func (s *clockServer) bracket() (width time.Duration, err error) {
-	earliest, latest, ok := s.ours.serverNow()
-	if truth := s.now(); !ok || truth < earliest || truth > latest {
-		return 0, fmt.Errorf("at %v the server's clock shows %d, said was %d to %d, %v", time.Duration(s.ours.Now()), truth, earliest, latest, ok)
+// checkBounds returns the width of the estimate, or an error if it excludes the server's time.
+func (s *fakeServer) checkBounds() (width time.Duration, err error) {
+	earliest, latest, ok := s.local.serverNow()
+	if actual := s.now(); !ok || actual < earliest || actual > latest {
+		return 0, fmt.Errorf("at %v the server's time is %d, but the bounds are %d to %d, %v", time.Duration(s.local.Now()), actual, earliest, latest, ok)
 	}
 	return time.Duration(latest-earliest) * time.Microsecond, nil
 }
@@ -156,16 +152,16 @@ func clockDurations(most ...time.Duration) *rapid.Generator[time.Duration] {
 var (
 	clockDelays = clockDurations(time.Microsecond, 200*time.Microsecond, 250*time.Millisecond)
 	clockPauses = clockDurations(time.Millisecond, time.Minute, 24*time.Hour)
-	clockTrips  = rapid.SliceOfN(rapid.Custom(func(t *rapid.T) clockTrip {
-		return clockTrip{clockDelays.Draw(t, "there"), clockDelays.Draw(t, "back"), clockPauses.Draw(t, "pause")}
+	clockTrips  = rapid.SliceOfN(rapid.Custom(func(t *rapid.T) roundTrip {
+		return roundTrip{clockDelays.Draw(t, "there"), clockDelays.Draw(t, "back"), clockPauses.Draw(t, "pause")}
 	}), 1, 20)
-	clockTempos = rapid.Int64Range(-100, 100) // ppm
+	drifts = rapid.Int64Range(-100, 100) // ppm
 )
 
-// clockBubble runs a scene where time is as it says, and fails the check with its error.
-func clockBubble(t *testing.T, check *rapid.T, scene func() error) {
+// inFakeTime runs a scenario in a synctest bubble, and fails the check if it returns an error.
+func inFakeTime(t *testing.T, check *rapid.T, scenario func() error) {
 	var err error
-	synctest.Test(t, func(*testing.T) { err = scene() })
+	synctest.Test(t, func(*testing.T) { err = scenario() })
 	if err != nil {
 		check.Fatal(err)
 	}
@@ -176,20 +172,20 @@ func clockBubble(t *testing.T, check *rapid.T, scene func() error) {
 func TestClock_BoundsContainServerTime(t *testing.T) {
 	rapid.Check(t, func(check *rapid.T) {
 		base := rapid.Int64Range(int64(time.Hour), 1<<61).Draw(check, "offset")
-		tempo, trips := clockTempos.Draw(check, "tempo"), clockTrips.Draw(check, "trips")
-		clockBubble(t, check, func() error {
-			s := &clockServer{ours: NewClock(), base: base, tempo: tempo}
+		driftPPM, trips := drifts.Draw(check, "driftPPM"), clockTrips.Draw(check, "trips")
+		inFakeTime(t, check, func() error {
+			s := &fakeServer{local: NewClock(), base: base, driftPPM: driftPPM}
 			for _, trip := range trips {
-				s.ask(trip)
-				width, err := s.bracket()
+				s.sample(trip)
+				width, err := s.checkBounds()
 				if err != nil {
 					return err
 				}
 				if took := trip.there + trip.back; width > took+took/1000+3*time.Microsecond {
-					return fmt.Errorf("right after a trip of %v the bracket is %v wide", took, width)
+					return fmt.Errorf("after a round trip of %v the bounds are %v apart", took, width)
 				}
 				time.Sleep(trip.pause)
-				if _, err := s.bracket(); err != nil {
+				if _, err := s.checkBounds(); err != nil {
 					return err
 				}
 			}
@@ -202,17 +198,17 @@ func TestClock_BoundsContainServerTime(t *testing.T) {
 // the step exceeds the delays.
 func TestClock_FollowsStepAtNextSample(t *testing.T) {
 	rapid.Check(t, func(check *rapid.T) {
-		tempo, trips := clockTempos.Draw(check, "tempo"), clockTrips.Draw(check, "trips")
-		next := clockTrip{there: clockDelays.Draw(check, "there"), back: clockDelays.Draw(check, "back")}
+		driftPPM, trips := drifts.Draw(check, "driftPPM"), clockTrips.Draw(check, "trips")
+		next := roundTrip{there: clockDelays.Draw(check, "there"), back: clockDelays.Draw(check, "back")}
 		step := rapid.Int64Range(0, int64(1000*time.Hour)).Draw(check, "step")
 		backInTime := rapid.Bool().Draw(check, "back in time")
-		clockBubble(t, check, func() error {
-			s := &clockServer{ours: NewClock(), base: 1 << 60, tempo: tempo}
+		inFakeTime(t, check, func() error {
+			s := &fakeServer{local: NewClock(), base: 1 << 60, driftPPM: driftPPM}
 			for _, trip := range trips {
-				s.ask(trip)
+				s.sample(trip)
 				time.Sleep(trip.pause)
 			}
-			width, err := s.bracket()
+			width, err := s.checkBounds()
 			if err != nil {
 				return err
 			}
@@ -222,11 +218,11 @@ func TestClock_FollowsStepAtNextSample(t *testing.T) {
 				step = -step
 			}
 			s.set(step)
-			if _, err := s.bracket(); err == nil {
-				return fmt.Errorf("a step of %v stays in the bracket", step)
+			if _, err := s.checkBounds(); err == nil {
+				return fmt.Errorf("a step of %v was not detected", step)
 			}
-			s.ask(next)
-			_, err = s.bracket()
+			s.sample(next)
+			_, err = s.checkBounds()
 			return err
 		})
 	})
@@ -235,20 +231,20 @@ func TestClock_FollowsStepAtNextSample(t *testing.T) {
 // TestClock_AcceptsConcurrentSamples checks that concurrent samples in any order leave a correct estimate.
 func TestClock_AcceptsConcurrentSamples(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &clockServer{ours: NewClock(), base: int64(time.Hour), tempo: 100}
+		s := &fakeServer{local: NewClock(), base: int64(time.Hour), driftPPM: 100}
 		done := make(chan struct{})
 		const callers = 8
 		for i := range callers {
 			go func() {
 				for range 200 {
-					s.ask(clockTrip{there: time.Duration(i*50) * time.Microsecond, back: time.Duration(callers-i) * 100 * time.Microsecond})
+					s.sample(roundTrip{there: time.Duration(i*50) * time.Microsecond, back: time.Duration(callers-i) * 100 * time.Microsecond})
 				}
 				done <- struct{}{}
 			}()
 		}
 		for range callers {
 			<-done
-			if _, err := s.bracket(); err != nil {
+			if _, err := s.checkBounds(); err != nil {
 				t.Error(err)
 			}
 		}
@@ -287,7 +283,7 @@ func TestCoarseClock_ReportsPauseOnce(t *testing.T) {
 	c, stop, noticed := NewClock(), make(chan struct{}), make(chan struct{}, 10)
 	ended := make(chan struct{})
 	c.OnResume(time.Hour, func() { noticed <- struct{}{} })
-	c.Coarse.Store(c.Now() - int64(2*time.Hour)) // as after two hours without a processor
+	c.Coarse.Store(c.Now() - int64(2*time.Hour)) // simulates a pause of two hours
 	go func() {
 		defer close(ended)
 		c.Run(stop)
@@ -299,6 +295,6 @@ func TestCoarseClock_ReportsPauseOnce(t *testing.T) {
 	close(stop)
 	<-ended
 	if len(noticed) > 0 {
-		t.Error("one standstill was noticed again")
+		t.Error("the same pause was reported twice")
 	}
 }

@@ -1,4 +1,4 @@
-// Package slot tells the hash slots of a Redis Cluster.
+// Package slot computes Redis Cluster hash slots.
 package slot
 
 import (
@@ -7,12 +7,11 @@ import (
 	"sync"
 )
 
-// Count is how many slots a cluster has.
+// Count is the number of slots in a cluster.
 const Count = 16384
 
-// Of returns the slot of a key, as https://redis.io/docs/latest/operate/oss_and_stack/reference/cluster-spec/
-// defines it: CRC16 (XMODEM) of the key, or of what is between its first { and the next }, if that is
-// anything.
+// Of returns the slot of a key: the CRC16 (XMODEM) of its hash tag, or of the whole key if it has none.
+// See https://redis.io/docs/latest/operate/oss_and_stack/reference/cluster-spec/.
 func Of(key string) int {
 	if _, rest, ok := strings.Cut(key, "{"); ok {
 		if tag, _, ok := strings.Cut(rest, "}"); ok && tag != "" {
@@ -26,7 +25,7 @@ func Of(key string) int {
 	return int(crc) % Count
 }
 
-// table has the CRC of each byte.
+// table holds the CRC of each byte.
 var table = func() (t [256]uint16) {
 	for i := range t {
 		crc := uint16(i) << 8
@@ -39,7 +38,7 @@ var table = func() (t [256]uint16) {
 	return t
 }()
 
-// Tag returns a short text in a slot, for a key that has to be beside others: "{" + Tag(slot) + "}".
+// Tag returns a short hash tag for a slot, so that a key containing "{" + Tag(slot) + "}" is stored there.
 func Tag(slot int) string { return tags()[slot] }
 
 var tags = sync.OnceValue(func() (tags [Count]string) {

@@ -1,5 +1,5 @@
-// Package links is only a test: what the packages promise holds over the links that users have, and not
-// just over a plain connection on loopback.
+// Package links tests the public packages over realistic network links: with TLS, latency, limited
+// bandwidth and idle timeouts.
 package links
 
 import (
@@ -24,13 +24,12 @@ import (
 
 func TestMain(m *testing.M) { redistest.Run(m) }
 
-// link is a way to a Redis server. A round trip fits into each default budget, or into the budget that it
-// names.
+// link describes the network path to a server. One round trip fits into its budget.
 type link struct {
 	name   string
 	tls    bool
-	trip   time.Duration // a round trip
-	bits   int64         // a second
+	trip   time.Duration // the round-trip time
+	bits   int64         // per second
 	idle   time.Duration // after which a connection is closed
 	budget time.Duration // of each call; 0: the defaults
 }
@@ -39,7 +38,7 @@ var links = []link{
 	{name: "plain"},
 	{name: "TLS", tls: true},
 	{name: "TLS, idle connections are closed", tls: true, idle: 1500 * time.Millisecond},
-	// The budgets have room for one round trip on a busy machine, and not for the making of a connection.
+	// These budgets allow for one round trip on a busy machine, but not for a handshake.
 	{name: "TLS, 20 ms, idle connections are closed", tls: true, trip: 20 * time.Millisecond, idle: 1500 * time.Millisecond, budget: 110 * time.Millisecond},
 	{name: "20 ms", trip: 20 * time.Millisecond, budget: 110 * time.Millisecond},
 	{name: "60 ms", trip: 60 * time.Millisecond, budget: 250 * time.Millisecond},
@@ -48,8 +47,8 @@ var links = []link{
 	{name: "100 Mbit/s", bits: 1e8, budget: 200 * time.Millisecond},
 }
 
-// before puts the link before a server, and returns where it begins.
-func (l link) before(t testing.TB, server string) (addr string, config *tls.Config) {
+// proxyTo puts proxies with the properties of the link in front of a server, and returns their address.
+func (l link) proxyTo(t testing.TB, server string) (addr string, config *tls.Config) {
 	near := redistest.NewProxy(t, server)
 	if l.tls {
 		config = near.TLS(t)
@@ -58,34 +57,34 @@ func (l link) before(t testing.TB, server string) (addr string, config *tls.Conf
 	if l.trip == 0 && l.bits == 0 {
 		return near.Addr(), config
 	}
-	far := redistest.NewProxy(t, near.Addr()) // TLS too has to go all the way
+	far := redistest.NewProxy(t, near.Addr()) // delays the TLS handshake too
 	far.Delay(redistest.ToServer, l.trip/2)
 	far.Delay(redistest.ToClient, l.trip/2)
 	far.Speed(l.bits)
 	return far.Addr(), config
 }
 
-// topologies are the servers at the end of a link.
+// topologies connect to each kind of deployment over a link.
 var topologies = map[string]func(testing.TB, link) redis.UniversalClient{
 	"standalone": func(t testing.TB, l link) redis.UniversalClient {
-		addr, config := l.before(t, redistest.Shared(t).Addr())
+		addr, config := l.proxyTo(t, redistest.Shared(t).Addr())
 		rdb := redis.NewClient(&redis.Options{Addr: addr, TLSConfig: config})
 		t.Cleanup(func() { rdb.Close() })
 		return rdb
 	},
 	"cluster": func(t testing.TB, l link) redis.UniversalClient {
-		ways, config := map[string]string{}, (*tls.Config)(nil)
+		proxies, config := map[string]string{}, (*tls.Config)(nil)
 		o := &redis.ClusterOptions{}
 		for _, node := range redistest.SharedCluster(t).Nodes() {
-			ways[node.Addr()], config = l.before(t, node.Addr())
+			proxies[node.Addr()], config = l.proxyTo(t, node.Addr())
 			o.Addrs = append(o.Addrs, node.Addr())
 		}
 		o.TLSConfig = config
-		o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) { // the nodes name themselves, and not the way
+		o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) { // the nodes announce their own addresses
 			if config != nil {
-				return (&tls.Dialer{Config: config}).DialContext(ctx, network, ways[addr])
+				return (&tls.Dialer{Config: config}).DialContext(ctx, network, proxies[addr])
 			}
-			return new(net.Dialer).DialContext(ctx, network, ways[addr])
+			return new(net.Dialer).DialContext(ctx, network, proxies[addr])
 		}
 		rdb := redis.NewClusterClient(o)
 		t.Cleanup(func() { rdb.Close() })
@@ -93,13 +92,13 @@ var topologies = map[string]func(testing.TB, link) redis.UniversalClient{
 	},
 }
 
-// aNodeOfACluster is a cluster of one node, as managed services have them, by a client that does not know of clusters.
-func aNodeOfACluster(t testing.TB) redis.UniversalClient {
+// singleNodeCluster returns a plain client for a cluster with one node, as managed services offer.
+func singleNodeCluster(t testing.TB) redis.UniversalClient {
 	server := redistest.Start(t, "--cluster-enabled", "yes")
 	if err := server.Admin().ClusterAddSlotsRange(t.Context(), 0, 16383).Err(); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "it serves all slots", func() bool { return server.Admin().Set(t.Context(), "x", "", 0).Err() == nil })
+	eventually(t, "the node serves all slots", func() bool { return server.Admin().Set(t.Context(), "x", "", 0).Err() == nil })
 	return server.Client(t)
 }
 
@@ -116,13 +115,13 @@ func TestSlowLink_DefaultTimeoutsSuffice_Long(t *testing.T) {
 			})
 		}
 	}
-	t.Run("a node of a cluster", func(t *testing.T) {
+	t.Run("single-node cluster", func(t *testing.T) {
 		t.Parallel()
-		newUser(t, links[0], aNodeOfACluster(t)).check(t, links[0])
+		newUser(t, links[0], singleNodeCluster(t)).check(t, links[0])
 	})
 }
 
-// user is a service with all packages, as they come.
+// user is a service that uses all packages with their default options.
 type user struct {
 	client  *cache.Client
 	rows    *cache.Cache[int, string]
@@ -171,7 +170,7 @@ func newUser(t testing.TB, l link, rdb redis.UniversalClient) *user {
 	return u
 }
 
-// row is what the source has under a key: those from large on are rows of 60 KB.
+// row returns the database row of a key. Keys from large on have rows of 60 KB.
 func row(key int) string {
 	if key < large {
 		return fmt.Sprint("row ", key)
@@ -189,12 +188,12 @@ func keys(from, n int) []int {
 	return all
 }
 
-// eventually waits for what begins once there are connections.
+// eventually polls for a condition that holds once connections are established.
 func eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("not within a minute: %s", what)
+			t.Fatalf("timed out waiting until: %s", what)
 		}
 	}
 }
@@ -212,14 +211,14 @@ func (u *user) check(t *testing.T, l link) {
 		}
 		return all
 	})
-	eventually(t, "the limiter's Redis decides", func() bool {
+	eventually(t, "Redis decides a rate limit", func() bool {
 		r, err := u.limiter.Allow(ctx, "first", limit)
 		return r.Source == ratelimit.SourceRedis && err == nil
 	})
-	eventually(t, "a lock", func() bool {
+	eventually(t, "a lock is acquired", func() bool {
 		return u.locker.Do(ctx, "first", func(context.Context, *lock.Lease) error { return nil }) == nil
 	})
-	eventually(t, "Redis has the pages", func() bool { // they teach how large they are, and how fast the link is
+	eventually(t, "Redis has the pages", func() bool { // also measures the value size and the bandwidth
 		began := u.loads.Load()
 		_, err := u.pages.GetMany(ctx, keys(large, 300))
 		return err == nil && u.loads.Load() == began
@@ -227,7 +226,7 @@ func (u *user) check(t *testing.T, l link) {
 	before := u.client.Stats()
 	for round := range 3 {
 		if l.idle > 0 {
-			time.Sleep(l.idle + 200*time.Millisecond) // a quiet time is what this link is about
+			time.Sleep(l.idle + 200*time.Millisecond) // lets the proxy close the idle connections
 		}
 		began := u.loads.Load()
 		for key := range 20 {
@@ -236,7 +235,7 @@ func (u *user) check(t *testing.T, l link) {
 			}
 		}
 		if round == 0 {
-			began += 80 // that are not in Redis yet
+			began += 80 // the rows that are not in Redis yet
 		}
 		batches := map[*cache.Cache[int, string]][]int{u.rows: keys(0, 100)}
 		if round == 0 || l.bits > 0 {
@@ -248,7 +247,7 @@ func (u *user) check(t *testing.T, l link) {
 			}
 		}
 		if n := u.loads.Load() - began; n != 0 {
-			t.Errorf("round %d: %d rows were loaded that Redis has", round, n)
+			t.Errorf("round %d: %d rows were loaded although they are in Redis", round, n)
 		}
 		began = u.loads.Load()
 		missing := 1000 * (round + 1)
@@ -280,14 +279,14 @@ func (u *user) check(t *testing.T, l link) {
 	}
 	after := u.client.Stats()
 	for kind, n := range after.RedisErrors {
-		if n -= before.RedisErrors[kind]; n > 0 && !(kind == "timeout" && l.bits > 0) { // a page that was late was read again
-			t.Errorf("%d errors of Redis of the kind %s", n, kind)
+		if n -= before.RedisErrors[kind]; n > 0 && !(kind == "timeout" && l.bits > 0) { // a batch that times out is retried
+			t.Errorf("%d Redis errors of kind %s", n, kind)
 		}
 	}
 	if after.OpenBreakers > 0 {
 		t.Errorf("%d breakers are open", after.OpenBreakers)
 	}
 	if err := errors.Join(u.client.Bus().Health().Problem); err != nil || !u.client.Bus().Live() {
-		t.Errorf("the bus does not hear: %v", err)
+		t.Errorf("the bus is down: %v", err)
 	}
 }
