@@ -11,37 +11,37 @@ import (
 	"github.com/go-nearside/nearside/internal/group"
 	"github.com/go-nearside/nearside/internal/option"
 	"github.com/go-nearside/nearside/internal/telemetry"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // Providers selects the OpenTelemetry providers. A nil field selects the global provider.
 type Providers = telemetry.Providers
 
 // Pool reports a Redis client's connection pool under a name, such as "main", until stop is called.
-// stop takes at most a second. A separate pipeline pool is reported with the suffix "-pipelines".
+// stop takes at size a second. A separate pipeline pool is reported with the suffix "-pipelines".
 func Pool(rdb redis.UniversalClient, name string, p Providers) (stop func() error, err error) {
 	if err := option.Client(rdb); err != nil {
 		return nil, fmt.Errorf("metrics: %w", err)
 	}
-	most := 0
-	switch c := rdb.(type) {
-	case *redis.Client:
-		most = c.Options().PoolSize
-	case *redis.ClusterClient:
-		most = c.Options().PoolSize // of each node
+	topology, size := transport.TopologyOf(rdb), 0
+	if topology.SingleAddress {
+		size = topology.Single().Options().PoolSize
+	} else if topology.Clustered {
+		size = topology.Cluster().Options().PoolSize // of each node
 	}
 	scope := telemetry.Open(p, "github.com/go-nearside/nearside/metrics")
 	names := []string{telemetry.PoolCount, telemetry.PoolMax, telemetry.PoolTimeouts, telemetry.PoolTaken, telemetry.PoolStale}
 	stats := rdb.PoolStats
 	var reads group.Group
-	if _, cluster := rdb.(*redis.ClusterClient); cluster {
-		stats = behind(&reads, stats)
+	if topology.Clustered {
+		stats = inBackground(&reads, stats)
 	}
 	unobserve, err := scope.Observe(names, func(r *telemetry.Reading) {
 		s := stats()
 		if s == nil {
 			return
 		}
-		r.Int(telemetry.PoolMax, int64(most), telemetry.PoolName, name)
+		r.Int(telemetry.PoolMax, int64(size), telemetry.PoolName, name)
 		report(r, name, s)
 		if s.PipelineStats != nil {
 			report(r, name+"-pipelines", (*redis.PoolStats)(s.PipelineStats))
@@ -68,10 +68,9 @@ func report(r *telemetry.Reading, name string, s *redis.PoolStats) {
 	r.Int(telemetry.PoolStale, int64(s.StaleConns), telemetry.PoolName, name)
 }
 
-// behind reads statistics in the background, one reading at a time, and returns the last ones: a
-// cluster client that has never reached its cluster dials it first, and a collection must not wait
-// for that.
-func behind(reads *group.Group, read func() *redis.PoolStats) func() *redis.PoolStats {
+// inBackground returns a function that starts a read, unless one is running, and returns the previous
+// result. A cluster client dials its cluster for PoolStats, and a collection must not wait for that.
+func inBackground(reads *group.Group, read func() *redis.PoolStats) func() *redis.PoolStats {
 	var last atomic.Pointer[redis.PoolStats]
 	var reading atomic.Bool
 	return func() *redis.PoolStats {

@@ -1,15 +1,13 @@
-// Package subscribe keeps one pub/sub subscription going, and says each time when it may have
-// missed something.
+// Package subscribe maintains one pub/sub subscription and reports whenever it may have missed messages.
 //
-// go-redis reconnects in silence, notices a half-open connection never, and can hang for seconds
-// while it reconnects or closes. So a Loop receives in a goroutine of its own per connection, and
-// at the first doubt throws the whole PubSub away: a new one is built at once, while the old one
-// ends behind.
+// go-redis reconnects silently, never detects a half-open connection, and can block for seconds while
+// it reconnects or closes. A Loop therefore receives in one goroutine per connection and discards the
+// PubSub at the first sign of a problem. It creates the next one while the old one closes in the background.
 //
 // # Concurrency
 //
-// The callbacks of a Loop are called one at a time, and never after Close returned 0. They must not
-// block: while one runs, nothing is received. They may call Beat and Doubt.
+// A Loop calls its callbacks one at a time, and never after Close has returned 0. They must not block,
+// because nothing is received meanwhile. They may call Beat and Doubt.
 package subscribe
 
 import (
@@ -22,111 +20,112 @@ import (
 
 	"github.com/go-nearside/nearside/internal/group"
 	"github.com/go-nearside/nearside/internal/retry"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// The causes for which a Loop gives a connection up.
+// The reasons for which a Loop drops a connection.
 const (
-	CauseError       = "error"        // the connection broke, or what came over it could not be read
-	CauseSilence     = "silence"      // the heartbeat did not come back
+	CauseError       = "error"        // the connection failed or delivered unreadable data
+	CauseSilence     = "silence"      // no heartbeat arrived in time
 	CauseUnconfirmed = "unconfirmed"  // Redis did not confirm the subscription in time
-	CauseUnsubscribe = "unsubscribed" // Redis ended the subscription unasked
+	CauseUnsubscribe = "unsubscribed" // Redis ended the subscription
 )
 
-// Client is what a Loop needs of a Redis client.
+// Client is the part of a Redis client that a Loop uses.
 type Client interface {
 	Subscribe(ctx context.Context, channels ...string) *redis.PubSub
 }
 
-// Config says what to subscribe to and whom to tell.
+// Config holds the channels, timeout and callbacks of a Loop.
 type Config struct {
 	Channels []string
-	// Silence is how long a subscription may go without Beat before it is given up. It also bounds
-	// the wait for a confirmation.
+	// Silence is how long a connection may last without Beat. It also bounds the wait for the confirmation.
 	Silence time.Duration
-	// Quiet says that the owner sends no heartbeats: the subscription may be silent for as long as
-	// it likes, and the owner calls Doubt by itself. Silence then bounds the wait for a
-	// confirmation alone.
+	// Quiet means that the owner sends no heartbeats and calls Doubt instead. Silence then bounds only
+	// the wait for the confirmation.
 	Quiet bool
 
 	Live    func()                        // all channels are confirmed
-	Lost    func(cause string, err error) // the subscription was given up, whether it was confirmed or not
-	Message func(channel, payload string) // a message came
+	Lost    func(cause string, err error) // the connection was dropped, even if it was never confirmed
+	Message func(channel, payload string) // a message arrived
 }
 
-// Loop is a subscription that goes on until Close.
+// Loop is a subscription that reconnects until it is closed.
 type Loop struct {
-	rdb    Client
-	config Config
-	ctx    context.Context
-	cancel context.CancelFunc
-	work   group.Group
+	rdb       Client
+	config    Config
+	noTimeout time.Duration // the timeout with which Receive waits indefinitely
+	ctx       context.Context
+	cancel    context.CancelFunc
+	work      group.Group
 
-	// telling is held while a callback runs and while current changes, so that a connection that
-	// was given up calls nobody.
-	telling sync.Mutex
+	// callbackMu is held during callbacks and while a connection is dropped, so that a dropped
+	// connection cannot cause a callback.
+	callbackMu sync.Mutex
 
-	mu      sync.Mutex  // never held together with a callback
-	current *connection // guarded by mu; what is received on another one is ignored
+	mu      sync.Mutex  // never held during a callback
+	current *connection // guarded by mu; messages on other connections are ignored
 }
 
 // connection is one PubSub.
 type connection struct {
-	ended chan ending // buffered: the first cause counts
+	ended chan dropReason // holds only the first cause
 
 	// All guarded by the loop's mu.
-	pubsub  *redis.PubSub // nil while it dials
-	missing map[string]bool
-	beat    time.Time // when the newest Beat was sent, or the connection was begun or confirmed
-	heard   bool      // there was a Beat
+	pubsub  *redis.PubSub   // nil while dialing
+	missing map[string]bool // the unconfirmed channels
+	beat    time.Time       // when the latest heartbeat was sent, or the connection was started or confirmed
+	healthy bool            // a heartbeat has arrived
 }
 
-type ending struct {
+type dropReason struct {
 	cause string
 	err   error
 }
 
-// The pause before the next connection grows from the one to the other while no heartbeat comes
-// over any.
+// The delay between connections grows from minPause to maxPause while none receives a heartbeat.
 const (
 	minPause = 20 * time.Millisecond
 	maxPause = time.Second
-	// maxLeft bounds the connections that were given up and have not ended yet.
-	maxLeft = 4
+	// maxReceivers limits the connections, including dropped ones that are still closing.
+	maxReceivers = 4
 )
 
-// Start begins a subscription. It does not wait for Redis. Where the client can give a clone with
-// time-outs of its own (redis.Client), a handshake too ends within Silence and a second; elsewhere
-// one that hangs ends by the client's ReadTimeout.
+// Start starts a subscription without waiting for Redis. For a *redis.Client, each step of a handshake
+// takes at most Silence or one second, whichever is less. For other clients, their ReadTimeout applies.
 func Start(rdb Client, config Config) *Loop {
-	if single, ok := rdb.(*redis.Client); ok {
-		rdb = single.WithTimeout(min(config.Silence, time.Second))
-	}
 	l := &Loop{rdb: rdb, config: config}
+	if client, ok := rdb.(redis.UniversalClient); ok {
+		topology := transport.TopologyOf(client)
+		if l.noTimeout = topology.SocketTimeout(0); topology.SingleAddress {
+			l.rdb = topology.Single().WithTimeout(topology.SocketTimeout(min(config.Silence, time.Second)))
+		}
+	}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	l.work.Go(l.run)
 	return l
 }
 
-// Close ends the subscription and waits for its goroutines, at most for d. It returns how many were
-// left.
+// Close ends the subscription and waits for its goroutines, for at most d. It returns the number that
+// are still running.
 func (l *Loop) Close(d time.Duration) (left int) {
 	l.cancel()
 	return l.work.Close(d)
 }
 
-// Beat says that a heartbeat of the owner, sent at a time, came through.
+// Beat records the arrival of a heartbeat that the owner sent at the given time.
 func (l *Loop) Beat(sent time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if c := l.current; c != nil {
-		c.heard = true
+		c.healthy = true
 		if sent.After(c.beat) {
 			c.beat = sent
 		}
 	}
 }
 
-// Doubt gives the present connection up, for a reason that only the owner can see.
+// Doubt drops the current connection because of a problem that the owner detected.
 func (l *Loop) Doubt(cause string, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -137,22 +136,22 @@ func (l *Loop) Doubt(cause string, err error) {
 
 func (c *connection) end(cause string, err error) {
 	select {
-	case c.ended <- ending{cause, err}:
+	case c.ended <- dropReason{cause, err}:
 	default:
 	}
 }
 
-// run makes one connection after another.
+// run connects repeatedly until the loop is closed.
 func (l *Loop) run() {
-	left := make(chan struct{}, maxLeft)
+	receivers := make(chan struct{}, maxReceivers)
 	backoff := retry.Backoff{Min: minPause, Max: maxPause}
 	for {
 		select {
-		case left <- struct{}{}:
+		case receivers <- struct{}{}:
 		case <-l.ctx.Done():
 			return
 		}
-		c := &connection{ended: make(chan ending, 1), missing: map[string]bool{}, beat: time.Now()}
+		c := &connection{ended: make(chan dropReason, 1), missing: map[string]bool{}, beat: time.Now()}
 		for _, channel := range l.config.Channels {
 			c.missing[channel] = true
 		}
@@ -161,15 +160,15 @@ func (l *Loop) run() {
 		l.mu.Unlock()
 		ctx, cancel := context.WithCancel(l.ctx)
 		l.work.Go(func() {
-			defer func() { <-left }()
+			defer func() { <-receivers }()
 			l.receive(ctx, c)
 		})
 
 		end := l.watch(c)
-		heard, pubsub := l.giveUp(c, end)
+		healthy, pubsub := l.drop(c, end)
 		cancel()
 		if pubsub != nil {
-			// Close may hang while go-redis reconnects; receive ends with it.
+			// Close can block while go-redis reconnects. It also ends receive.
 			end := func() { _ = pubsub.Close() }
 			if !l.work.Go(end) {
 				end()
@@ -178,7 +177,7 @@ func (l *Loop) run() {
 		if l.ctx.Err() != nil {
 			return
 		}
-		if heard {
+		if healthy {
 			backoff.Reset()
 		} else if !backoff.Sleep(l.ctx.Done()) {
 			return
@@ -186,22 +185,22 @@ func (l *Loop) run() {
 	}
 }
 
-// giveUp makes a connection one that nobody listens to, and tells the owner.
-func (l *Loop) giveUp(c *connection, end ending) (heard bool, pubsub *redis.PubSub) {
-	l.telling.Lock()
-	defer l.telling.Unlock()
+// drop stops the callbacks for a connection and reports its loss.
+func (l *Loop) drop(c *connection, end dropReason) (healthy bool, pubsub *redis.PubSub) {
+	l.callbackMu.Lock()
+	defer l.callbackMu.Unlock()
 	l.mu.Lock()
 	l.current = nil
-	heard, pubsub = c.heard, c.pubsub
+	healthy, pubsub = c.healthy, c.pubsub
 	l.mu.Unlock()
 	if l.ctx.Err() == nil {
 		l.config.Lost(end.cause, end.err)
 	}
-	return heard, pubsub
+	return healthy, pubsub
 }
 
-// watch returns when a connection must be given up.
-func (l *Loop) watch(c *connection) ending {
+// watch blocks until a connection must be dropped.
+func (l *Loop) watch(c *connection) dropReason {
 	timer := time.NewTimer(l.config.Silence)
 	defer timer.Stop()
 	for {
@@ -209,7 +208,7 @@ func (l *Loop) watch(c *connection) ending {
 		case end := <-c.ended:
 			return end
 		case <-l.ctx.Done():
-			return ending{}
+			return dropReason{}
 		case <-timer.C:
 		}
 		l.mu.Lock()
@@ -219,46 +218,46 @@ func (l *Loop) watch(c *connection) ending {
 		case silent < l.config.Silence:
 			timer.Reset(l.config.Silence - silent)
 		case missing > 0:
-			return ending{CauseUnconfirmed, fmt.Errorf("subscribe: %d of %d channels are not confirmed after %v", missing, len(l.config.Channels), silent)}
+			return dropReason{CauseUnconfirmed, fmt.Errorf("subscribe: %d of %d channels are not confirmed after %v", missing, len(l.config.Channels), silent)}
 		case !l.config.Quiet:
-			return ending{CauseSilence, fmt.Errorf("subscribe: no heartbeat for %v", silent)}
+			return dropReason{CauseSilence, fmt.Errorf("subscribe: no heartbeat for %v", silent)}
 		default:
 			timer.Reset(l.config.Silence)
 		}
 	}
 }
 
-// receive dials, subscribes, and takes what comes, until the connection is given up.
+// receive subscribes and handles messages until the connection is dropped.
 func (l *Loop) receive(ctx context.Context, c *connection) {
 	pubsub := l.rdb.Subscribe(ctx, l.config.Channels...)
 	l.mu.Lock()
-	mine := l.current == c
+	current := l.current == c
 	c.pubsub = pubsub
 	l.mu.Unlock()
-	if !mine {
+	if !current {
 		_ = pubsub.Close()
 		return
 	}
 	for {
-		received, err := pubsub.Receive(ctx)
+		received, err := pubsub.ReceiveTimeout(ctx, l.noTimeout)
 		if err != nil {
 			c.end(CauseError, err)
 			return
 		}
-		if !l.take(c, received) {
+		if !l.handle(c, received) {
 			return
 		}
 	}
 }
 
-// take handles what was received, unless the connection was given up.
-func (l *Loop) take(c *connection, received any) bool {
-	l.telling.Lock()
-	defer l.telling.Unlock()
+// handle processes one message, and reports whether the connection is still in use.
+func (l *Loop) handle(c *connection, received any) bool {
+	l.callbackMu.Lock()
+	defer l.callbackMu.Unlock()
 	l.mu.Lock()
-	mine := l.current == c
+	current := l.current == c
 	l.mu.Unlock()
-	if !mine {
+	if !current {
 		return false
 	}
 	switch r := received.(type) {
@@ -273,19 +272,19 @@ func (l *Loop) take(c *connection, received any) bool {
 // confirm records that Redis has confirmed a channel.
 func (l *Loop) confirm(c *connection, s *redis.Subscription) bool {
 	l.mu.Lock()
-	asked := c.missing[s.Channel]
+	requested := c.missing[s.Channel]
 	delete(c.missing, s.Channel)
 	all := len(c.missing) == 0
 	if all {
 		c.beat = time.Now()
-		c.heard = c.heard || l.config.Quiet
+		c.healthy = c.healthy || l.config.Quiet
 	}
 	l.mu.Unlock()
 	switch {
 	case s.Kind != "subscribe":
 		c.end(CauseUnsubscribe, fmt.Errorf("subscribe: unexpected %s for %s", s.Kind, s.Channel))
 		return false
-	case !asked: // go-redis has reconnected behind our back
+	case !requested: // go-redis has reconnected silently
 		c.end(CauseError, fmt.Errorf("subscribe: %s was confirmed twice", s.Channel))
 		return false
 	case all:

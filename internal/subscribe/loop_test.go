@@ -13,8 +13,7 @@ import (
 
 func TestMain(m *testing.M) { redistest.Run(m) }
 
-// start begins a subscription that the end of the test ends. lost gets the causes for which
-// connections were given up.
+// start starts a subscription that is closed with the test. lost receives the cause of each dropped connection.
 func start(t *testing.T, rdb *redis.Client, silence time.Duration, live func()) (l *subscribe.Loop, lost chan string) {
 	t.Helper()
 	lost = make(chan string, 10_000)
@@ -24,7 +23,7 @@ func start(t *testing.T, rdb *redis.Client, silence time.Duration, live func()) 
 	})
 	t.Cleanup(func() {
 		if left := l.Close(10 * time.Second); left > 0 {
-			t.Errorf("%d goroutines are left", left)
+			t.Errorf("%d goroutines are still running", left)
 		}
 	})
 	return l, lost
@@ -42,13 +41,13 @@ func TestHeartbeat_CountsFromSendTime(t *testing.T) {
 		select {
 		case cause := <-lost:
 			if cause != subscribe.CauseSilence {
-				t.Errorf("given up for %s", cause)
+				t.Errorf("the connection was dropped with cause %s", cause)
 			}
 			return
 		case <-often.C:
 			l.Beat(time.Now().Add(-time.Minute))
 		case <-deadline:
-			t.Fatal("heartbeats of a minute ago kept the connection")
+			t.Fatal("heartbeats sent a minute ago kept the connection alive")
 		}
 	}
 }
@@ -67,10 +66,10 @@ func TestReconnect_BacksOffWithoutHeartbeat(t *testing.T) {
 		select {
 		case <-lost:
 		case <-time.After(15 * time.Second):
-			t.Fatalf("%d connections, and no other", lives.Load())
+			t.Fatalf("no further connection after %d", lives.Load())
 		}
 	}
-	// The pauses between six are 20, 40, 80, 160 and 320 ms.
+	// The delays between six connections are 20, 40, 80, 160 and 320 ms.
 	if took := time.Since(began); took < 500*time.Millisecond {
 		t.Errorf("six connections within %v", took)
 	}

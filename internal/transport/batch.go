@@ -21,8 +21,8 @@ func InBatches(n int, do func(from, to int) error) {
 	}
 }
 
-// batchLen returns the length of the next batch. A full batch takes a single leftover command
-// along, because callers often add one key of their own to a round number.
+// batchLen returns the length of the next batch. A full batch also takes a single leftover
+// command, because callers often add one key to a round number of keys.
 func batchLen(remaining, limit int) int {
 	if limit >= MaxBatch && remaining == MaxBatch+1 {
 		return remaining
@@ -36,44 +36,44 @@ const sampleKeys = 16
 // Sizer estimates the value size of one family of keys, such as a cache. The zero value is ready to
 // use. Concurrent updates may be lost.
 type Sizer struct {
-	each atomic.Int64
-	// doubtful is set when a batch timed out. The estimate may be far too low, and a batch that
+	average atomic.Int64
+	// unreliable is set when a batch timed out. The estimate may be far too low, and a batch that
 	// never completes cannot correct it, so batches are kept small until values have been seen.
-	doubtful atomic.Bool
+	unreliable atomic.Bool
 }
 
 // Observe records the size of one value.
 func (s *Sizer) Observe(bytes int) { s.observe(int64(bytes), 1) }
 
 func (s *Sizer) observe(bytes, values int64) {
-	switch each, found := s.each.Load(), bytes/values; {
-	case each == 0:
-		s.each.Store(found)
-	case found > each+each/8 || found < each-each/8: // avoids contention while sizes are stable
-		s.each.Store(each + (found-each)*min(values, sampleKeys)/sampleKeys)
+	switch average, observed := s.average.Load(), bytes/values; {
+	case average == 0:
+		s.average.Store(observed)
+	case observed > average+average/8 || observed < average-average/8: // avoids contention while sizes are stable
+		s.average.Store(average + (observed-average)*min(values, sampleKeys)/sampleKeys)
 	}
 }
 
-// ReadAll reads any number of keys in batches that fit the timeout, and passes each reply to got.
+// ReadAll reads any number of keys in batches that fit the timeout, and passes each reply to store.
 // It stops at the first failed round trip and returns the number of keys answered. One batch that
 // was expected to be large and timed out is retried in smaller parts, after a call to retrying.
-func (c *Client) ReadAll(ctx context.Context, keys []string, size *Sizer, got func(i int, reply *Read), retrying func()) (answered int, err error) {
+func (c *Client) ReadAll(ctx context.Context, keys []string, size *Sizer, store func(i int, reply *Read), retrying func()) (answered int, err error) {
 	retried, sample := false, sampleKeys
 	for answered < len(keys) {
-		each := size.each.Load()
-		limit := max(1, int(c.every.pace.most.Load()/max(1, each)))
-		if size.doubtful.Load() {
+		average := size.average.Load()
+		limit := max(1, int(c.pace.limit.Load()/max(1, average)))
+		if size.unreliable.Load() {
 			limit, sample = min(limit, sample), min(4*sample, MaxBatch)
 		}
 		reads := make([]Read, batchLen(len(keys)-answered, limit))
-		err := c.GetMany(ctx, keys[answered:][:len(reads)], each, reads)
+		err := c.GetMany(ctx, keys[answered:][:len(reads)], average, reads)
 		if !timedOut(err, reads) {
 			if err == nil {
 				size.observeReads(reads)
 			}
 		} else if len(reads) > 1 {
-			size.doubtful.Store(true)
-			if !retried && each*int64(len(reads)) >= leastBytes {
+			size.unreliable.Store(true)
+			if !retried && average*int64(len(reads)) >= minBatchBytes {
 				retrying()
 				retried, sample = true, min(sampleKeys, max(1, len(reads)/4))
 				continue
@@ -83,7 +83,7 @@ func (c *Client) ReadAll(ctx context.Context, keys []string, size *Sizer, got fu
 			return answered, err
 		}
 		for i := range reads {
-			got(answered+i, &reads[i])
+			store(answered+i, &reads[i])
 		}
 		answered += len(reads)
 	}
@@ -100,19 +100,17 @@ func (s *Sizer) observeReads(reads []Read) {
 	if values > 0 {
 		s.observe(bytes, values)
 	}
-	if values >= sampleKeys/2 && s.doubtful.Load() {
-		s.doubtful.Store(false)
+	if values >= sampleKeys/2 && s.unreliable.Load() {
+		s.unreliable.Store(false)
 	}
 }
 
 // timedOut reports whether a round trip, or its part for one cluster node, timed out.
 func timedOut(err error, reads []Read) bool {
 	if err != nil { // reads may still be written to
-		return Classify(err) == Timeout
+		return isTimeout(err)
 	}
-	return slices.ContainsFunc(reads, func(read Read) bool {
-		return read.Err != nil && Classify(read.Err) == Timeout
-	})
+	return slices.ContainsFunc(reads, func(read Read) bool { return isTimeout(read.Err) })
 }
 
 // WriteAll splits n writes into batches that fit the timeout and calls send for each, until one
@@ -120,7 +118,7 @@ func timedOut(err error, reads []Read) bool {
 // because another attempt would delay everything that shares the link.
 func (c *Client) WriteAll(ctx context.Context, n int, value func(i int) (key string, bytes int), send func(from, to int) error, tooLarge func(i int)) {
 	for from, to := 0, 0; from < n; from = to {
-		for end, room := from+batchLen(n-from, MaxBatch), c.every.pace.most.Load(); to < end; to++ {
+		for end, room := from+batchLen(n-from, MaxBatch), c.pace.limit.Load(); to < end; to++ {
 			key, bytes := value(to)
 			if room -= int64(bytes); room < 0 && to > from || c.Large(ctx, key) {
 				break
@@ -132,8 +130,8 @@ func (c *Client) WriteAll(ctx context.Context, n int, value func(i int) (key str
 			continue
 		}
 		if err := send(from, to); err != nil {
-			for i := from; i < to && Classify(err) == Timeout; i++ {
-				if key, bytes := value(i); bytes > LargeBytes {
+			for i := from; i < to && isTimeout(err); i++ {
+				if key, bytes := value(i); bytes > largeBytes {
 					c.queueFor(ctx, key).large.add(key)
 				}
 			}

@@ -13,11 +13,11 @@ import (
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// fault makes a Redis fail, and well again.
+// fault is a failure of Redis that can be injected and healed.
 type fault struct {
 	name   string
-	strike func(t *testing.T, s *redistest.Server, p *redistest.Proxy, rdb *redis.Client) (heal func())
-	clone  bool // whether one of the client can be made
+	inject func(t *testing.T, s *redistest.Server, p *redistest.Proxy, rdb *redis.Client) (heal func())
+	plain  bool // false if the client is wrapped
 }
 
 var faults = []fault{
@@ -31,7 +31,7 @@ var faults = []fault{
 		return func() { p.Refuse(false) }
 	}, true},
 	{"hung", hang, true},
-	{"hung, no clone", hang, false},
+	{"hung, wrapped", hang, false},
 	{"loading", func(t *testing.T, s *redistest.Server, _ *redistest.Proxy, _ *redis.Client) func() {
 		return s.Loading(t)
 	}, true},
@@ -40,18 +40,18 @@ var faults = []fault{
 		ended := make(chan error, 1)
 		endless := s.Client(t, func(o *redis.Options) { o.ReadTimeout, o.MaxRetries = -1, -1 })
 		go func() { ended <- endless.Eval(context.Background(), "while true do end", nil).Err() }()
-		until(t, "it is busy", func() bool {
+		eventually(t, "the server is busy", func() bool {
 			return redis.HasErrorPrefix(s.Admin().Get(context.Background(), "k").Err(), "BUSY")
 		})
 		return func() { s.Admin().ScriptKill(context.Background()); <-ended }
 	}, true},
-	{"no connection left", func(t *testing.T, s *redistest.Server, p *redistest.Proxy, _ *redis.Client) func() {
+	{"maxclients reached", func(t *testing.T, s *redistest.Server, p *redistest.Proxy, _ *redis.Client) func() {
 		s.Config(t, "maxclients", "1")
 		p.Cut()
 		return func() { s.Admin().ConfigSet(context.Background(), "maxclients", "100") }
 	}, true},
 	{"full pool", func(t *testing.T, _ *redistest.Server, _ *redistest.Proxy, rdb *redis.Client) func() {
-		until(t, "no connection is in use", func() bool { return rdb.PoolStats().IdleConns == rdb.PoolStats().TotalConns })
+		eventually(t, "no connection is in use", func() bool { return rdb.PoolStats().IdleConns == rdb.PoolStats().TotalConns })
 		return redistest.ExhaustPool(t, rdb)
 	}, true},
 }
@@ -73,30 +73,30 @@ func TestBreaker_OpensAndRecovers(t *testing.T) {
 				o.Addr, o.DialerRetries, o.PoolSize, o.ReadTimeout, o.PoolTimeout = proxy.Addr(), 1, 20, ample, 100*time.Millisecond
 			})
 			var client redis.UniversalClient = rdb
-			if !f.clone {
+			if !f.plain {
 				client = struct{ redis.UniversalClient }{rdb}
 			}
 			c := open(t, client, 300*time.Millisecond)
 			answered := func() bool { _, err := c.Get(context.Background(), "k"); return err == redis.Nil }
-			until(t, "a call is answered", answered)
-			heal := f.strike(t, server, proxy, rdb)
+			eventually(t, "a call is answered", answered)
+			heal := f.inject(t, server, proxy, rdb)
 			calls := 0
 			for ; c.OpenBreakers() == 0 && calls < 10; calls++ {
 				if answered() {
-					t.Fatal("a failing Redis answers")
+					t.Fatal("a call to a failing Redis succeeded")
 				}
 			}
 			if c.OpenBreakers() != 1 || calls > 6 {
 				t.Errorf("%d breakers are open after %d calls", c.OpenBreakers(), calls)
 			}
-			trips := c.CallTrips()
-			if _, err := c.Get(context.Background(), "k"); !errors.Is(err, transport.ErrBreakerOpen) || c.CallTrips() != trips {
-				t.Errorf("a call of a failing Redis: %v", err)
+			trips := c.Trips()
+			if _, err := c.Get(context.Background(), "k"); !errors.Is(err, transport.ErrBreakerOpen) || c.Trips() != trips {
+				t.Errorf("a call with an open breaker: %v", err)
 			}
 			heal()
-			until(t, "Redis is found again", answered)
+			eventually(t, "Redis has recovered", answered)
 			if c.OpenBreakers() != 0 {
-				t.Error("the breaker is open, and a call was answered")
+				t.Error("the breaker is still open after a successful call")
 			}
 		})
 	}
@@ -116,21 +116,21 @@ func TestBreaker_IgnoresSlowRedis(t *testing.T) {
 		_, err := c.Get(ctx, "k0")
 		cancel()
 		if !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("read %d, which leaves: %v", n, err)
+			t.Errorf("read %d with a short deadline: %v", n, err)
 		}
 		if v, err := c.Get(context.Background(), "k0"); v != "k0" || err != nil {
 			t.Errorf("read %d: %q, %v", n, v, err)
 		}
-		breakersOpen(t, c, 0, "a slow Redis")
+		checkOpenBreakers(t, c, 0, "a slow Redis")
 	}
 }
 
 func TestBreaker_IgnoresClosedClient(t *testing.T) {
 	server := redistest.Shared(t)
-	for _, clone := range []bool{true, false} {
+	for _, plain := range []bool{true, false} {
 		rdb := server.Client(t)
 		var client redis.UniversalClient = rdb
-		if !clone {
+		if !plain {
 			client = struct{ redis.UniversalClient }{rdb}
 		}
 		c := open(t, client, ample)
@@ -140,7 +140,7 @@ func TestBreaker_IgnoresClosedClient(t *testing.T) {
 				t.Error(err)
 			}
 		}
-		breakersOpen(t, c, 0, "a closed client")
+		checkOpenBreakers(t, c, 0, "a closed client")
 	}
 }
 
@@ -150,13 +150,13 @@ func TestBreaker_OpensPerNode(t *testing.T) {
 	redistest.Slow(t)
 	cluster := redistest.StartCluster(t, "--cluster-require-full-coverage", "no")
 	c := open(t, cluster.Client(t), time.Second)
-	ctx, silent := context.Background(), cluster.Nodes()[1]
+	ctx, paused := context.Background(), cluster.Nodes()[1]
 	var keys []string
 	for i := range 30 {
 		keys = append(keys, fmt.Sprint("k", i))
 	}
-	isWell := func(key string) bool { return cluster.NodeFor(key) != silent }
-	look := func(well func(key string) bool) (odd string) {
+	isHealthy := func(key string) bool { return cluster.NodeFor(key) != paused }
+	check := func(healthy func(key string) bool) (problem string) {
 		reads, cmds := make([]transport.Read, len(keys)), make([]*transport.Command, len(keys))
 		for i, key := range keys {
 			cmds[i] = transport.NewCommand(ctx, "get", key)
@@ -167,36 +167,36 @@ func TestBreaker_OpensPerNode(t *testing.T) {
 		for i, key := range keys {
 			_, alone := c.Get(ctx, key)
 			for _, err := range []error{alone, reads[i].Err, cmds[i].Err()} {
-				if well(key) && err != redis.Nil || !well(key) && !errors.Is(err, transport.ErrBreakerOpen) {
-					odd = fmt.Sprintf("%s: %v", key, err)
+				if healthy(key) && err != redis.Nil || !healthy(key) && !errors.Is(err, transport.ErrBreakerOpen) {
+					problem = fmt.Sprintf("%s: %v", key, err)
 				}
 			}
 		}
-		return odd
+		return problem
 	}
 	all := func(string) bool { return true }
-	until(t, "all nodes answer", func() bool { return look(all) == "" })
-	silent.Pause(t)
+	eventually(t, "all nodes answer", func() bool { return check(all) == "" })
+	paused.Pause(t)
 	for _, key := range keys {
-		if !isWell(key) && c.OpenBreakers() == 0 {
+		if !isHealthy(key) && c.OpenBreakers() == 0 {
 			_, _ = c.Get(ctx, key)
 		}
 	}
-	breakersOpen(t, c, 1, "one silent node")
+	checkOpenBreakers(t, c, 1, "one paused node")
 	for range 3 {
 		began := time.Now()
-		if odd := look(isWell); odd != "" {
-			t.Error(odd)
+		if problem := check(isHealthy); problem != "" {
+			t.Error(problem)
 		}
 		if took := time.Since(began); took > 900*time.Millisecond {
-			t.Errorf("the others were held up: %v", took)
+			t.Errorf("the healthy nodes were delayed: %v", took)
 		}
-		breakersOpen(t, c, 1, "one silent node")
+		checkOpenBreakers(t, c, 1, "one paused node")
 	}
-	silent.Resume(t)
+	paused.Resume(t)
 	cluster.AwaitOK(t)
-	until(t, "all nodes answer again", func() bool { return look(all) == "" })
-	breakersOpen(t, c, 0, "all nodes are well")
+	eventually(t, "all nodes answer again", func() bool { return check(all) == "" })
+	checkOpenBreakers(t, c, 0, "all nodes are healthy")
 }
 
 // TestCluster_FollowsSlotsOfDeadNode checks that keys are found after a node's slots move to another node
@@ -205,23 +205,23 @@ func TestCluster_FollowsSlotsOfDeadNode(t *testing.T) {
 	redistest.Slow(t)
 	cluster := redistest.StartCluster(t, "--cluster-require-full-coverage", "no")
 	c := open(t, cluster.Client(t), 300*time.Millisecond)
-	ctx, heir, dead, key := context.Background(), cluster.Nodes()[0], cluster.Nodes()[1], "k"
+	ctx, successor, dead, key := context.Background(), cluster.Nodes()[0], cluster.Nodes()[1], "k"
 	for cluster.NodeFor(key) != dead {
 		key += "k"
 	}
 	answered := func() bool { _, err := c.Get(ctx, key); return err == redis.Nil }
-	until(t, "a call is answered", answered)
+	eventually(t, "a call is answered", answered)
 	id := dead.Admin().ClusterMyID(ctx).Val()
 	dead.Kill(t)
-	until(t, "its breaker is open", func() bool { return !answered() && c.OpenBreakers() == 1 })
+	eventually(t, "its breaker is open", func() bool { return !answered() && c.OpenBreakers() == 1 })
 	for began := time.Now(); time.Since(began) < 2500*time.Millisecond; time.Sleep(10 * time.Millisecond) {
-		answered() // until all that looked for the nodes anew after the failures has seen what was
+		answered() // lets the reloads that the failures started finish with the old slot map
 	}
-	err := errors.Join(heir.Admin().ClusterForget(ctx, id).Err(), cluster.Nodes()[2].Admin().ClusterForget(ctx, id).Err(),
-		heir.Admin().ClusterAddSlotsRange(ctx, 16384/3+1, 16384*2/3).Err())
+	err := errors.Join(successor.Admin().ClusterForget(ctx, id).Err(), cluster.Nodes()[2].Admin().ClusterForget(ctx, id).Err(),
+		successor.Admin().ClusterAddSlotsRange(ctx, 16384/3+1, 16384*2/3).Err())
 	if err != nil {
 		t.Fatal(err)
 	}
-	until(t, "the key is found on its new node", answered)
-	until(t, "nobody is failing", func() bool { return answered() && c.OpenBreakers() == 0 })
+	eventually(t, "the key is found on its new node", answered)
+	eventually(t, "no breaker is open", func() bool { return answered() && c.OpenBreakers() == 0 })
 }

@@ -22,56 +22,55 @@ import (
 // TestBreaker_CountsHungRoundTrips checks that a hung round trip counts as a failure when its budget ends,
 // even if all workers were busy and its caller has left.
 func TestBreaker_CountsHungRoundTrips(t *testing.T) {
-	for name, way := range ways {
+	for name, method := range methods {
 		t.Run(name, func(t *testing.T) {
-			play(t, func(t *testing.T, c *transport.Client, p *puppet) {
+			withFakeServer(t, func(t *testing.T, c *transport.Client, p *fakeServer) {
 				defer p.hang()()
 				for n := range 5 {
-					breakersOpen(t, c, 0, "too early")
+					checkOpenBreakers(t, c, 0, "too early")
 					began := time.Now()
-					if err := way(c); transport.Classify(err) != transport.Timeout {
+					if err := method(c); transport.Classify(err) != transport.Timeout {
 						t.Errorf("call %d: %v after %v", n, err, time.Since(began))
 					}
-					time.Sleep(time.Second) // the trips that follow one that hangs begin late
+					time.Sleep(time.Second) // a round trip starts late if the workers hang
 					synctest.Wait()
 				}
-				breakersOpen(t, c, 1, "after five trips that hang")
+				checkOpenBreakers(t, c, 1, "after five hung round trips")
 			})
 		})
 	}
 }
 
 // TestBreaker_ProbesAgainAfterHungProbe checks that probing continues after a probe hangs, including one that
-// waited for a worker and that go-redis never returns.
+// go-redis never returns, while all regular workers hang too.
 func TestBreaker_ProbesAgainAfterHungProbe(t *testing.T) {
-	play(t, func(t *testing.T, c *transport.Client, p *puppet) {
+	withFakeServer(t, func(t *testing.T, c *transport.Client, p *fakeServer) {
 		release := p.hang()
 		defer release()
 		var hung sync.WaitGroup
-		for range 2 { // as many as need not wait
-			hung.Go(func() { _ = insisting(c) })
+		for range 2 { // the regular workers
+			hung.Go(func() { _ = sendDelete(c) })
 			synctest.Wait()
 		}
 		hung.Wait()
-		p.wake()
-		fail(t, c, p, insist, 5)
+		p.stopHanging()
+		fail(t, c, p, deleteKey, 5)
 		defer p.hang()()
 		time.Sleep(time.Second + 1)
 		before, _ := p.trips()
-		for range 29 { // not longer than its budget and the second after it
+		for range 29 { // ends before the budget of the next probe does
 			_ = get(c)
 			time.Sleep(100 * time.Millisecond)
 		}
 		if after, _ := p.trips(); after != before+1 {
 			t.Errorf("%d probes", after-before)
 		}
-		p.wake()
-		p.say(nil)
+		p.stopHanging()
+		p.replyWith(nil)
 		time.Sleep(2 * time.Second)
-		_ = get(c) // probes again
 		time.Sleep(time.Second)
 		if err := get(c); err != nil {
-			t.Errorf("after Redis has come back: %v", err)
+			t.Errorf("after Redis has recovered: %v", err)
 		}
 	})
 }
@@ -79,27 +78,27 @@ func TestBreaker_ProbesAgainAfterHungProbe(t *testing.T) {
 // TestBreaker_IgnoresCanceledCallers checks that the breaker stays closed when many callers leave before a
 // slow Redis replies.
 func TestBreaker_IgnoresCanceledCallers(t *testing.T) {
-	play(t, func(t *testing.T, c *transport.Client, p *puppet) { leave(t, c, p.hang()) })
-	synctest.Test(t, func(t *testing.T) { // a cluster that is not known yet
-		p := new(puppet)
+	withFakeServer(t, func(t *testing.T, c *transport.Client, p *fakeServer) { cancelCalls(t, c, p.hang()) })
+	synctest.Test(t, func(t *testing.T) { // a cluster whose nodes are not discovered yet
+		p := new(fakeServer)
 		rdb := redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{"127.0.0.1:1"}})
 		rdb.AddHook(p)
 		defer rdb.Close()
 		c := transport.New(rdb, 2*time.Second)
-		p.say(io.EOF)
-		leave(t, c, p.hang())
+		p.replyWith(io.EOF)
+		cancelCalls(t, c, p.hang())
 		fail(t, c, p, get, 5)
-		breakersOpen(t, c, 1, "after five failures of a cluster that is not known")
-		refused(t, c, p)
-		fail(t, c, p, insist, 5)
+		checkOpenBreakers(t, c, 1, "after five failures of an undiscovered cluster")
+		checkRejected(t, c, p)
+		fail(t, c, p, deleteKey, 5)
 		if left := c.Close(time.Minute); left != 0 {
-			t.Errorf("%d trips are still under way", left)
+			t.Errorf("%d round trips are still running", left)
 		}
-		time.Sleep(time.Minute) // until the client has given up its dials
+		time.Sleep(time.Minute) // lets go-redis finish its dials
 	})
 }
 
-func leave(t *testing.T, c *transport.Client, release func()) {
+func cancelCalls(t *testing.T, c *transport.Client, release func()) {
 	t.Helper()
 	var calls sync.WaitGroup
 	for n := range 50 {
@@ -117,12 +116,11 @@ func leave(t *testing.T, c *transport.Client, release func()) {
 	calls.Wait()
 	release()
 	synctest.Wait()
-	breakersOpen(t, c, 0, "after the ends of many callers")
+	checkOpenBreakers(t, c, 0, "after many canceled calls")
 }
 
-// slow is a dialer of nodes that answer each command with "v" after a while, or TIME alone, and at once,
-// if that is zero.
-func slow(takes time.Duration) dialer {
+// slowDialer connects to fake servers that reply "v" after a delay. With a delay of zero, they reply only to TIME.
+func slowDialer(takes time.Duration) dialer {
 	return func(context.Context, string, string) (net.Conn, error) {
 		client, node := net.Pipe()
 		go func() {
@@ -148,8 +146,8 @@ func slow(takes time.Duration) dialer {
 
 type dialer func(context.Context, string, string) (net.Conn, error)
 
-// dial runs a test in fake time, with a client of which clones can be made.
-func dial(t *testing.T, d dialer, budget time.Duration, f func(*testing.T, *transport.Client)) {
+// withDialer runs f in fake time, with a plain client that uses d.
+func withDialer(t *testing.T, d dialer, budget time.Duration, f func(*testing.T, *transport.Client)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		rdb := redis.NewClient(&redis.Options{
@@ -159,10 +157,10 @@ func dial(t *testing.T, d dialer, budget time.Duration, f func(*testing.T, *tran
 		c := transport.New(rdb, budget)
 		f(t, c)
 		if left := c.Close(time.Minute); left != 0 {
-			t.Errorf("%d trips are still under way", left)
+			t.Errorf("%d round trips are still running", left)
 		}
 		rdb.Close()
-		time.Sleep(time.Minute) // until its connections are gone
+		time.Sleep(time.Minute) // lets the connections close
 	})
 }
 
@@ -170,16 +168,16 @@ func TestBreaker_CountsFailedDirectReads(t *testing.T) {
 	refuse := func(context.Context, string, string) (net.Conn, error) {
 		return nil, &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
 	}
-	dial(t, refuse, ample, func(t *testing.T, c *transport.Client) {
+	withDialer(t, refuse, ample, func(t *testing.T, c *transport.Client) {
 		for range 5 {
-			breakersOpen(t, c, 0, "too early")
+			checkOpenBreakers(t, c, 0, "too early")
 			if err := get(c); transport.Classify(err) != transport.Transport {
 				t.Error(err)
 			}
 		}
-		breakersOpen(t, c, 1, "after five")
+		checkOpenBreakers(t, c, 1, "after five")
 		if n := c.Trips(); n != 5 || c.Busy() != 0 {
-			t.Errorf("%d trips, and not all directly", n)
+			t.Errorf("%d round trips, want 5 direct ones", n)
 		}
 	})
 }
@@ -197,19 +195,19 @@ func TestBreaker_IgnoresDirectTimeout(t *testing.T) {
 			}
 		}
 	}
-	dial(t, slow(30*time.Millisecond), budget, func(t *testing.T, c *transport.Client) {
+	withDialer(t, slowDialer(30*time.Millisecond), budget, func(t *testing.T, c *transport.Client) {
 		read(t, c, transport.OK, 100)
-		breakersOpen(t, c, 0, "a slow Redis")
+		checkOpenBreakers(t, c, 0, "a slow Redis")
 		if n := c.Trips(); n > 110 {
-			t.Errorf("100 reads of a Redis that is far away made %d trips", n)
+			t.Errorf("100 reads of a distant Redis made %d round trips", n)
 		}
 	})
-	dial(t, slow(0), budget, func(t *testing.T, c *transport.Client) {
+	withDialer(t, slowDialer(0), budget, func(t *testing.T, c *transport.Client) {
 		read(t, c, transport.Timeout, 4)
-		breakersOpen(t, c, 0, "after four reads without an answer")
+		checkOpenBreakers(t, c, 0, "after four reads without an answer")
 		read(t, c, transport.Timeout, 1)
-		time.Sleep(20 * time.Millisecond) // a read that was direct first began its trip later, and the trip counts
-		breakersOpen(t, c, 1, "after five")
+		time.Sleep(20 * time.Millisecond) // after a direct attempt, the round trip that counts ends after its call
+		checkOpenBreakers(t, c, 1, "after five")
 	})
 }
 
@@ -218,14 +216,14 @@ func TestBreaker_IgnoresDirectTimeout(t *testing.T) {
 func TestDirect_UncancelableReadIsSentOnce(t *testing.T) {
 	const budget = 200 * time.Millisecond
 	for takes, class := range map[time.Duration]transport.Class{0: transport.Timeout, 30 * time.Millisecond: transport.OK} {
-		dial(t, slow(takes), budget, func(t *testing.T, c *transport.Client) {
-			time.Sleep(budget) // it has a connection by then, if there ever is one
+		withDialer(t, slowDialer(takes), budget, func(t *testing.T, c *transport.Client) {
+			time.Sleep(budget) // lets the client connect
 			began := time.Now()
 			ended := make(chan error, 1)
 			go func() { ended <- c.Do(context.Background(), transport.NewCommand(context.Background(), "get", "k")) }()
 			synctest.Wait()
 			if n := c.Busy(); n != 0 {
-				t.Errorf("%d workers have a trip", n)
+				t.Errorf("%d workers are busy", n)
 			}
 			if err := <-ended; transport.Classify(err) != class {
 				t.Errorf("%v, want %v", err, class)
@@ -233,34 +231,34 @@ func TestDirect_UncancelableReadIsSentOnce(t *testing.T) {
 			if took := time.Since(began); took != cmp.Or(takes, budget) {
 				t.Errorf("it took %v", took)
 			}
-			if n := c.CallTrips(); n != 1 {
-				t.Errorf("%d trips", n)
+			if n := c.Trips(); n != 1 {
+				t.Errorf("%d round trips", n)
 			}
 		})
 	}
 }
 
 func TestClose_DuringProbe(t *testing.T) {
-	play(t, func(t *testing.T, c *transport.Client, p *puppet) {
+	withFakeServer(t, func(t *testing.T, c *transport.Client, p *fakeServer) {
 		fail(t, c, p, get, 5)
 		release := p.hang()
 		time.Sleep(time.Second + 1)
 		if left := c.Close(time.Millisecond); left == 0 {
-			t.Error("Close left nothing, and a probe is under way")
+			t.Error("Close returned 0 while a probe is running")
 		}
 		release()
 		if left := c.Close(time.Second); left != 0 {
-			t.Errorf("%d are left", left)
+			t.Errorf("%d calls are still running", left)
 		}
 		time.Sleep(time.Second + 1)
 		before, _ := p.trips()
 		_ = get(c)
 		if after, _ := p.trips(); after != before {
-			t.Error("a closed collector probes")
+			t.Error("a closed client sent a probe")
 		}
 	})
-	for range 100 { // at any time
-		play(t, func(t *testing.T, c *transport.Client, p *puppet) {
+	for range 100 { // Close races with calls and a probe
+		withFakeServer(t, func(t *testing.T, c *transport.Client, p *fakeServer) {
 			fail(t, c, p, get, 5)
 			time.Sleep(time.Second + 1)
 			var calls sync.WaitGroup
@@ -272,7 +270,7 @@ func TestClose_DuringProbe(t *testing.T) {
 				})
 			}
 			if left := c.Close(time.Second); left != 0 {
-				t.Errorf("%d are left", left)
+				t.Errorf("%d calls are still running", left)
 			}
 			calls.Wait()
 		})
@@ -282,8 +280,8 @@ func TestClose_DuringProbe(t *testing.T) {
 // TestBreaker_OpensBeforeCallerReturns checks that the next call of a caller that received the fifth failure
 // is rejected.
 func TestBreaker_OpensBeforeCallerReturns(t *testing.T) {
-	p := new(puppet)
-	p.say(io.EOF)
+	p := new(fakeServer)
+	p.replyWith(io.EOF)
 	rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"})
 	defer rdb.Close()
 	rdb.AddHook(p)

@@ -16,17 +16,17 @@ import (
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// failure brings about one error of one class.
+// failure produces an error of one class.
 type failure struct {
 	name  string
 	class transport.Class
-	own   []string // arguments of a server of its own; nil: the shared one does
+	args  []string // the arguments of a dedicated server; nil selects the shared one
 	make  func(t *testing.T, s *redistest.Server) error
 }
 
 var (
-	shared []string
-	alone  = []string{}
+	shared    []string
+	dedicated = []string{}
 )
 
 var failures = []failure{
@@ -49,33 +49,33 @@ var failures = []failure{
 	{"NOPERM for a command", transport.Denied, shared, denied("-get", "get", "allowed")},
 	{"NOPERM for a key", transport.Denied, shared, denied("+get", "get", "forbidden")},
 	{"NOPERM for a script", transport.Denied, shared, denied("-evalsha", "evalsha", "x", "0")},
-	{"no right to a command in a script", transport.Denied, shared, deniedInScript},
-	{"NOAUTH", transport.Unauthenticated, alone, noAuth},
+	{"NOPERM in a script", transport.Denied, shared, deniedInScript},
+	{"NOAUTH", transport.Unauthenticated, dedicated, noAuth},
 	{"WRONGPASS", transport.Unauthenticated, shared, with(func(o *redis.Options) { o.Username, o.Password = "nobody", "x" })},
-	{"LOADING", transport.Loading, alone, loading},
+	{"LOADING", transport.Loading, dedicated, loading},
 	{"BUSY", transport.Busy, shared, set("busy-reply-threshold", "1", busy)},
-	{"BUSYGROUP", transport.Reply, shared, said("BUSYGROUP Consumer Group name already exists")},
-	{"a server that is away", transport.Transport, alone, stopped},
+	{"BUSYGROUP", transport.Reply, shared, cannedError("BUSYGROUP Consumer Group name already exists")},
+	{"a stopped server", transport.Transport, dedicated, stopped},
 	{"a connection that is cut", transport.Transport, shared, cut},
 	{"a connection that is refused", transport.Transport, shared, reset},
-	{"a full server", transport.Transport, alone, full}, // go-redis drops the reply, which comes before the handshake
-	{"a budget", transport.Timeout, shared, held(short, ample)},
-	{"a read time-out", transport.Timeout, shared, held(ample, short)},
-	{"a dial time-out", transport.Timeout, shared, dialTimeout},
+	{"a full server", transport.Transport, dedicated, full}, // go-redis drops the reply, which comes before the handshake
+	{"a budget", transport.Timeout, shared, delayedReply(short, ample)},
+	{"a read timeout", transport.Timeout, shared, delayedReply(ample, short)},
+	{"a dial timeout", transport.Timeout, shared, dialTimeout},
 	{"a full pool", transport.Pool, shared, fullPool},
 	{"a closed client", transport.Closed, shared, closedClient},
 	{"a closed runner", transport.Closed, shared, closedRunner},
-	{"a cancelled caller", transport.Caller, shared, cancelled},
+	{"a canceled caller", transport.Caller, shared, canceled},
 	{"a deadline of the caller", transport.Caller, shared, expired},
 
-	// What takes more than one server to bring about, word for word.
-	{"TRYAGAIN", transport.ClusterDown, shared, said("TRYAGAIN Multiple keys request during rehashing of slot")},
-	{"too many clients", transport.MaxClients, shared, said("ERR max number of clients reached")},
-	{"MISCONF", transport.Reply, shared, said("MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk.")},
-	{"a script that may not, on Redis 7.2", transport.Denied, shared, said("ERR ACL failure in script: User app has no permissions to run the 'get' command script: f_1, on @user_script:1.")},
+	// Errors that are hard to provoke, copied verbatim.
+	{"TRYAGAIN", transport.ClusterDown, shared, cannedError("TRYAGAIN Multiple keys request during rehashing of slot")},
+	{"too many clients", transport.MaxClients, shared, cannedError("ERR max number of clients reached")},
+	{"MISCONF", transport.Reply, shared, cannedError("MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to disk.")},
+	{"NOPERM in a script on Redis 7.2", transport.Denied, shared, cannedError("ERR ACL failure in script: User app has no permissions to run the 'get' command script: f_1, on @user_script:1.")},
 	{"an open breaker", transport.BreakerOpen, shared, func(*testing.T, *redistest.Server) error { return transport.ErrBreakerOpen }},
 	{"a value that is too large", transport.TooLarge, shared, func(*testing.T, *redistest.Server) error { return transport.ErrTooLarge }},
-	{"none of them", transport.Other, shared, func(*testing.T, *redistest.Server) error { return errors.New("odd") }},
+	{"an unrecognized error", transport.Other, shared, func(*testing.T, *redistest.Server) error { return errors.New("odd") }},
 }
 
 func TestClass_MatchesRealErrors(t *testing.T) {
@@ -85,14 +85,14 @@ func TestClass_MatchesRealErrors(t *testing.T) {
 		seen[f.class] = true
 		t.Run(f.name, func(t *testing.T) {
 			server := redistest.Shared(t)
-			if f.own != nil {
-				server = redistest.Start(t, f.own...)
+			if f.args != nil {
+				server = redistest.Start(t, f.args...)
 			}
 			err := f.make(t, server)
 			if (err == nil) != (f.class == transport.OK) {
 				t.Fatalf("got the error %v", err)
 			}
-			isClass(t, err, f.class)
+			checkClass(t, err, f.class)
 			if err == nil {
 				return
 			}
@@ -103,17 +103,17 @@ func TestClass_MatchesRealErrors(t *testing.T) {
 				"double": fmt.Errorf("%w: %w", errors.New("cache: delete not confirmed"), err),
 			} {
 				if got := transport.Classify(wrapped); got != f.class {
-					t.Errorf("wrapped %s: %v is of the class %v, want %v", how, wrapped, got, f.class)
+					t.Errorf("wrapped %s: %v has class %v, want %v", how, wrapped, got, f.class)
 				}
 				if transport.Unknown(wrapped) != transport.Unknown(err) {
-					t.Errorf("wrapped %s: %v is unknown, or not, unlike what it wraps", how, wrapped)
+					t.Errorf("wrapped %s: Unknown(%v) differs from that of the wrapped error", how, wrapped)
 				}
 			}
 		})
 	}
 	for class := range transport.NumClasses {
 		if !seen[class] {
-			t.Errorf("no test brings about the class %v", class)
+			t.Errorf("no test produces the class %v", class)
 		}
 	}
 }
@@ -132,18 +132,18 @@ func TestClass_NamesAreDistinct(t *testing.T) {
 // one sends one command.
 func one(args ...any) func(*testing.T, *redistest.Server) error {
 	return func(t *testing.T, s *redistest.Server) error {
-		return outcome(newRunner(t, s.Client(t), ample), transport.NewCommand(background, args...))
+		return doOne(newRunner(t, s.Client(t), ample), transport.NewCommand(background, args...))
 	}
 }
 
 // script calls a script.
 func script(source string) func(*testing.T, *redistest.Server) error {
 	return func(t *testing.T, s *redistest.Server) error {
-		return outcome(newRunner(t, s.Client(t), ample), transport.NewScript("any", source).Command(background, "k"))
+		return doOne(newRunner(t, s.Client(t), ample), transport.NewScript("any", source).Command(background, "k"))
 	}
 }
 
-// set changes a setting of the server for the time of one test.
+// set changes a server setting for the duration of a test.
 func set(setting, value string, next func(*testing.T, *redistest.Server) error) func(*testing.T, *redistest.Server) error {
 	return func(t *testing.T, s *redistest.Server) error {
 		s.Config(t, setting, value)
@@ -151,7 +151,7 @@ func set(setting, value string, next func(*testing.T, *redistest.Server) error) 
 	}
 }
 
-// replica makes the server, for the time of one test, a replica of a master that is away.
+// replica makes the server a replica of an unreachable master for the duration of a test.
 func replica(next func(*testing.T, *redistest.Server) error) func(*testing.T, *redistest.Server) error {
 	return func(t *testing.T, s *redistest.Server) error {
 		admin(t, s, "replicaof", "127.0.0.1", "1")
@@ -174,21 +174,21 @@ func admin(t testing.TB, s *redistest.Server, args ...any) {
 	}
 }
 
-// with sends a command by a client with an option.
+// with sends a command through a client with the given option.
 func with(option func(*redis.Options)) func(*testing.T, *redistest.Server) error {
 	return func(t *testing.T, s *redistest.Server) error {
-		return outcome(newRunner(t, s.Client(t, option), ample), transport.NewCommand(background, "get", "k"))
+		return doOne(newRunner(t, s.Client(t, option), ample), transport.NewCommand(background, "get", "k"))
 	}
 }
 
-// denied sends a command as a user who may do all but one thing, with one key.
+// denied sends a command as a user who is limited to one key and by the given ACL rule.
 func denied(rule string, args ...any) func(*testing.T, *redistest.Server) error {
 	return func(t *testing.T, s *redistest.Server) error {
 		const user, password = "restricted", "secret"
 		admin(t, s, "acl", "setuser", user, "reset", "on", ">"+password, "~allowed", "+@all", rule)
 		defer admin(t, s, "acl", "deluser", user)
 		rdb := s.Client(t, func(o *redis.Options) { o.Username, o.Password = user, password })
-		return outcome(newRunner(t, rdb, ample), transport.NewCommand(background, args...))
+		return doOne(newRunner(t, rdb, ample), transport.NewCommand(background, args...))
 	}
 }
 
@@ -222,8 +222,8 @@ func busy(t *testing.T, s *redistest.Server) error {
 	go func() { endless <- rdb.Eval(background, "while true do end", nil).Err() }()
 	r := newRunner(t, s.Client(t), ample)
 	var err error
-	eventually(t, "a server that is busy", func() bool {
-		err = outcome(r, transport.NewCommand(background, "get", "k"))
+	eventually(t, "a busy server", func() bool {
+		err = doOne(r, transport.NewCommand(background, "get", "k"))
 		return redis.HasErrorPrefix(err, "BUSY")
 	})
 	admin(t, s, "script", "kill")
@@ -239,7 +239,7 @@ func stopped(t *testing.T, s *redistest.Server) error {
 func cut(t *testing.T, s *redistest.Server) error {
 	proxy, via := through(t, s)
 	proxy.DropReply(1, "getdel", false)
-	return outcome(newRunner(t, s.Client(t, via), ample), transport.NewCommand(background, "getdel", "nothing")) // not sent again
+	return doOne(newRunner(t, s.Client(t, via), ample), transport.NewCommand(background, "getdel", "nothing")) // not sent again
 }
 
 func reset(t *testing.T, s *redistest.Server) error {
@@ -253,37 +253,37 @@ func full(t *testing.T, s *redistest.Server) error {
 	return one("get", "k")(t, s)
 }
 
-// held sends a command whose reply does not come, on a client whose reads end.
-func held(budget, readTimeout time.Duration) func(*testing.T, *redistest.Server) error {
+// delayedReply sends a command whose reply is withheld.
+func delayedReply(budget, readTimeout time.Duration) func(*testing.T, *redistest.Server) error {
 	return func(t *testing.T, s *redistest.Server) error {
 		proxy, via := through(t, s)
-		rdb := opaque{s.Client(t, via, func(o *redis.Options) { o.ReadTimeout = readTimeout })}
+		rdb := wrapped{s.Client(t, via, func(o *redis.Options) { o.ReadTimeout = readTimeout })}
 		r := newRunner(t, rdb, budget)
 		proxy.Freeze(redistest.ToClient)
 		defer proxy.Thaw()
-		return outcome(r, transport.NewCommand(background, "get", "k"))
+		return doOne(r, transport.NewCommand(background, "get", "k"))
 	}
 }
 
 func fullPool(t *testing.T, s *redistest.Server) error {
 	rdb := s.Client(t, func(o *redis.Options) { o.PoolSize, o.PoolTimeout = 1, short })
 	defer redistest.ExhaustPool(t, rdb)()
-	return outcome(newRunner(t, rdb, ample), transport.NewCommand(background, "get", "k"))
+	return doOne(newRunner(t, rdb, ample), transport.NewCommand(background, "get", "k"))
 }
 
 func closedClient(t *testing.T, s *redistest.Server) error {
 	rdb := s.Client(t)
 	rdb.Close()
-	return outcome(newRunner(t, rdb, ample), transport.NewCommand(background, "get", "k"))
+	return doOne(newRunner(t, rdb, ample), transport.NewCommand(background, "get", "k"))
 }
 
 func closedRunner(t *testing.T, s *redistest.Server) error {
 	r := newRunner(t, s.Client(t), ample)
 	r.Close(0)
-	return outcome(r, transport.NewCommand(background, "get", "k"))
+	return doOne(r, transport.NewCommand(background, "get", "k"))
 }
 
-func cancelled(t *testing.T, s *redistest.Server) error {
+func canceled(t *testing.T, s *redistest.Server) error {
 	ctx, cancel := context.WithCancel(background)
 	cancel()
 	return newRunner(t, s.Client(t), ample).Do(ctx, transport.NewCommand(ctx, "get", "k"))
@@ -296,8 +296,8 @@ func expired(t *testing.T, s *redistest.Server) error {
 	return newRunner(t, s.Client(t), ample).Do(ctx, transport.NewCommand(ctx, "get", "k"))
 }
 
-// said sends a command to a server that answers everything with one error.
-func said(reply string) func(*testing.T, *redistest.Server) error {
+// cannedError sends a command to a fake server that answers everything with one error.
+func cannedError(reply string) func(*testing.T, *redistest.Server) error {
 	return func(t *testing.T, s *redistest.Server) error {
 		listener, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
@@ -324,7 +324,7 @@ func said(reply string) func(*testing.T, *redistest.Server) error {
 			listener.Close()
 			<-ended
 		}()
-		return outcome(newRunner(t, rdb, ample), transport.NewCommand(background, "get", "k"))
+		return doOne(newRunner(t, rdb, ample), transport.NewCommand(background, "get", "k"))
 	}
 }
 

@@ -3,6 +3,8 @@ package transport
 import (
 	"cmp"
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -12,12 +14,15 @@ import (
 
 // Client sends commands to Redis within one budget. It is safe for concurrent use.
 type Client struct {
-	server *server
-	every  *queue // what has no node of its own
-	nodes  nodes  // of a cluster
-	leave  sync.Once
+	server   *server
+	budget   time.Duration
+	pace     pace
+	root     *queue                    // for calls that are not sent to a specific cluster node
+	farSince atomic.Pointer[time.Time] // see TooFar
 
-	farSince atomic.Pointer[time.Time] // when the way was first found to be too long; nil if it is not
+	mu     sync.RWMutex
+	queues map[*redis.Client]*queue // by cluster node; root is stored under nil
+	closed bool
 }
 
 // New returns a client whose calls wait for at most budget. The caller remains responsible for closing rdb.
@@ -30,19 +35,80 @@ func (c *Client) With(budget time.Duration) *Client { return newClient(c.server,
 
 func newClient(s *server, budget time.Duration) *Client {
 	s.clients.Add(1)
-	c := &Client{server: s, every: newQueue(s.root.runner.rdb, budget, s.root, newPace(), s.topology.SingleAddress)}
-	c.nodes.cluster, c.nodes.server, c.nodes.every = s.topology.cluster, s, c.every
+	c := &Client{server: s, budget: budget}
+	c.pace.limit.Store(initialBatchBytes)
+	c.root = newQueue(c, s.root)
+	c.queues = map[*redis.Client]*queue{nil: c.root}
 	return c
 }
 
 // Topology describes the server.
 func (c *Client) Topology() *Topology { return c.server.topology }
 
-// Watch sets a function that is called after each round trip, including those of clients made by
-// With. It must be called before the client is used.
+// Watch sets a function that is called after each round trip of a call, including those of clients
+// made by With. It must be called before the client is used.
 func (c *Client) Watch(onTrip func(took time.Duration, commands int, err error)) {
 	c.server.onTrip = onTrip
 }
+
+// Do sends commands in one round trip per node, and waits until the budget ends or ctx is done. If
+// it returns nil, each command holds its own reply or error. Otherwise the commands may still be in
+// use and must not be accessed. Commands for a node whose circuit breaker is open fail with ErrBreakerOpen.
+func (c *Client) Do(ctx context.Context, cmds ...*Command) error { return c.do(ctx, cmds, 0) }
+
+// DoIgnoringBreaker is like Do, but also sends to nodes whose circuit breaker is open.
+func (c *Client) DoIgnoringBreaker(ctx context.Context, cmds ...*Command) error {
+	return c.do(ctx, cmds, ignoreBreaker)
+}
+
+// Repeat is like DoIgnoringBreaker for commands that may run twice, which lets a single one bypass the queue.
+func (c *Client) Repeat(ctx context.Context, cmds ...*Command) error {
+	if len(cmds) != 1 || c.Topology().Clustered {
+		return c.do(ctx, cmds, ignoreBreaker)
+	}
+	return c.do(ctx, cmds, ignoreBreaker|repeatable)
+}
+
+func (c *Client) do(ctx context.Context, cmds []*Command, flags callFlags) error {
+	if err := ctx.Err(); err != nil || len(cmds) == 0 {
+		return err
+	}
+	if c.Topology().Clustered {
+		return c.clusterDo(ctx, cmds, flags)
+	}
+	return c.root.do(ctx, cmds, flags)
+}
+
+// Get reads one key with fewer allocations than Do. It returns redis.Nil if the key does not exist.
+func (c *Client) Get(ctx context.Context, key string) (string, error) {
+	if err := ctx.Err(); err != nil {
+		return "", err
+	}
+	if c.Topology().Clustered {
+		return c.clusterGet(ctx, key)
+	}
+	return c.root.get(ctx, key)
+}
+
+// GetMany reads one batch of keys into reads, which has the same length. valueSize is the expected
+// size of a value, or 0 if unknown. After an error, reads must not be accessed or reused.
+func (c *Client) GetMany(ctx context.Context, keys []string, valueSize int64, reads []Read) error {
+	if err := ctx.Err(); err != nil || len(keys) == 0 {
+		return err
+	}
+	if c.Topology().Clustered {
+		return c.clusterGetMany(ctx, keys, valueSize, reads)
+	}
+	return c.root.getMany(ctx, keys, valueSize, reads)
+}
+
+// Large reports whether a key's value recently could not be transferred within the budget.
+func (c *Client) Large(ctx context.Context, key string) bool {
+	return c.queueFor(ctx, key).large.has(key)
+}
+
+// Renew closes idle connections, so that later commands reach the server that the address leads to now.
+func (c *Client) Renew() { c.root.runner.Renew() }
 
 // Replaced returns a channel that receives a value when a cluster node may have been replaced by
 // one that lacks confirmed writes. It is nil unless the server is a cluster.
@@ -55,162 +121,80 @@ func (c *Client) Recovered() <-chan struct{} {
 	return c.server.recovered
 }
 
-// Do sends the commands and waits for their replies, at most for the budget and while ctx lives. A
-// nil return means that Redis was asked: each command then holds its own reply or error. Otherwise
-// nothing is known about any of them, and they must not be looked at. All commands of a call travel
-// together, but for those of a cluster, which go to each node by themselves. What would go to a
-// node that is known to fail is not sent, and fails at once with ErrBreakerOpen.
-func (c *Client) Do(ctx context.Context, cmds ...*Command) error {
-	return c.do(ctx, cmds, false)
-}
-
-// DoIgnoringBreaker is Do, whatever the breakers say.
-func (c *Client) DoIgnoringBreaker(ctx context.Context, cmds ...*Command) error {
-	return c.do(ctx, cmds, true)
-}
-
-// Repeat is DoIgnoringBreaker for commands that may run twice. So one that is alone can be direct, as a read
-// can: in the caller's own goroutine, and once more by a worker if that takes long.
-func (c *Client) Repeat(ctx context.Context, cmds ...*Command) error {
-	if err := ctx.Err(); err != nil || c.nodes.cluster != nil || len(cmds) != 1 {
-		return c.do(ctx, cmds, true)
-	}
-	return c.every.repeat(ctx, cmds)
-}
-
-// Distance is about how long a round trip to the farthest node takes, 0 if that is not known.
-func (c *Client) Distance() (longest time.Duration) {
-	c.server.breakers(func(b *breaker) { longest = max(longest, b.runner.Trip()) })
-	return longest
-}
-
-// TooFar reports whether the way to Redis is surely too long for a budget, and how long it is. A process
-// that is short of CPU when it starts finds any server far away: so that counts only once it has lasted.
-func (c *Client) TooFar(budget time.Duration) (trip time.Duration, sure bool) {
-	trip = c.Distance()
-	if trip < budget*4/5 {
-		c.farSince.Store(nil)
-		return trip, false
-	}
-	now := time.Now()
-	if c.farSince.CompareAndSwap(nil, &now) {
-		return trip, false
-	}
-	since := c.farSince.Load()
-	return trip, since != nil && now.Sub(*since) > farFor
-}
-
-// farFor is how long a server must be far away before that is believed.
-const farFor = 2 * time.Second
-
-// Renew closes connections that are idle: see rediscall.
-func (c *Client) Renew() { c.every.runner.Renew() }
-
-// Large reports whether a key's value recently could not be transferred within the timeout.
-func (c *Client) Large(ctx context.Context, key string) bool {
-	return c.queueFor(ctx, key).large.has(key)
-}
-
-// queueFor returns the queue of a key's node, without waiting for the cluster topology.
-func (c *Client) queueFor(ctx context.Context, key string) *queue {
-	if c.nodes.cluster == nil || !c.server.discovered.Load() {
-		return c.every
-	}
-	return c.nodes.queue(ctx, key)
-}
-
-func (c *Client) do(ctx context.Context, cmds []*Command, insist bool) error {
-	if err := ctx.Err(); err != nil {
-		return err
-	}
-	if len(cmds) == 0 {
-		return nil
-	}
-	if c.nodes.cluster == nil {
-		return c.every.do(ctx, cmds, insist)
-	}
-	return c.nodes.do(ctx, cmds, insist)
-}
-
-// Get reads one key. It is Do for the most frequent command, for less: the error is redis.Nil where
-// nothing stands.
-func (c *Client) Get(ctx context.Context, key string) (string, error) {
-	if err := ctx.Err(); err != nil {
-		return "", err
-	}
-	if c.nodes.cluster == nil {
-		return c.every.get(ctx, key)
-	}
-	return c.nodes.get(ctx, key)
-}
-
-// GetMany reads some keys, at most as many as go in a trip, into reads, which has one for each. Their
-// values have about so many bytes each; 0 says that this is not known. After an error reads must not be
-// looked at, nor used again.
-func (c *Client) GetMany(ctx context.Context, keys []string, each int64, reads []Read) error {
-	if err := ctx.Err(); err != nil || len(keys) == 0 {
-		return err
-	}
-	if c.nodes.cluster == nil {
-		return c.every.getMany(ctx, keys, each, reads)
-	}
-	return c.nodes.getMany(ctx, keys, each, reads)
-}
-
-// queues returns all queues.
-func (c *Client) queues() []*queue {
-	all := []*queue{c.every}
-	c.nodes.mu.RLock()
-	defer c.nodes.mu.RUnlock()
-	for _, q := range c.nodes.queues {
-		all = append(all, q)
-	}
-	return all
-}
-
-// Trips returns how many round trips were made.
-func (c *Client) Trips() (n uint64) {
-	for _, q := range c.queues() {
-		n += q.tripsMade()
-	}
-	return n
-}
-
 // OpenBreakers returns the number of nodes whose circuit breaker is open.
 func (c *Client) OpenBreakers() (n int) {
-	c.server.breakers(func(b *breaker) {
+	for b := range c.server.breakers {
 		if b.open.Load() {
 			n++
 		}
-	})
+	}
 	return n
 }
 
 // Failure returns the latest error of a node whose circuit breaker is open, or nil.
 func (c *Client) Failure() (err error) {
-	c.server.breakers(func(b *breaker) { err = cmp.Or(err, b.failure()) })
+	for b := range c.server.breakers {
+		err = cmp.Or(err, b.failure())
+	}
 	return err
 }
 
-// Stuck returns how many trips go-redis has not given back after their budget.
+// Distance returns the round-trip time to the farthest node, or 0 if it is unknown.
+func (c *Client) Distance() (longest time.Duration) {
+	for b := range c.server.breakers {
+		longest = max(longest, b.runner.roundTripTime())
+	}
+	return longest
+}
+
+// TooFar returns Distance, and reports whether it has been too long for a budget for two seconds.
+// One measurement is not enough, because a process that is starting may be short of CPU.
+func (c *Client) TooFar(budget time.Duration) (rtt time.Duration, sure bool) {
+	if rtt = c.Distance(); rtt < budget*4/5 {
+		c.farSince.Store(nil)
+		return rtt, false
+	}
+	now := time.Now()
+	c.farSince.CompareAndSwap(nil, &now)
+	since := c.farSince.Load()
+	return rtt, since != nil && now.Sub(*since) > 2*time.Second
+}
+
+// Trips returns the number of round trips made for calls.
+func (c *Client) Trips() (n uint64) {
+	for _, q := range c.allQueues() {
+		n += q.runner.trips.Load()
+	}
+	return n
+}
+
+// Stuck returns the number of round trips that are still blocked in go-redis after their budget.
 func (c *Client) Stuck() (n int) {
-	for _, q := range c.queues() {
+	for _, q := range c.allQueues() {
 		n += q.stuck()
 	}
 	return n
 }
 
-// Close refuses further calls and waits for those under way, at most for d. It returns how many
-// were left.
+func (c *Client) allQueues() []*queue {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	return slices.Collect(maps.Values(c.queues))
+}
+
+// Close rejects further calls and waits for those in progress, for at most d. It returns the number
+// that are still running, and may be called again.
 func (c *Client) Close(d time.Duration) (left int) {
-	c.nodes.mu.Lock()
-	c.nodes.closed = true
-	c.nodes.mu.Unlock()
 	deadline := time.Now().Add(d)
-	for _, q := range c.queues() {
-		left += q.close(time.Until(deadline))
+	c.mu.Lock()
+	if !c.closed {
+		c.closed = true
+		c.server.clients.Add(-1)
 	}
-	c.leave.Do(func() { c.server.clients.Add(-1) })
+	c.mu.Unlock()
+	for _, q := range c.allQueues() {
+		left += q.close(deadline)
+	}
 	if c.server.clients.Load() == 0 {
 		left += c.server.close(deadline)
 	}

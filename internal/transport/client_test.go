@@ -15,20 +15,18 @@ import (
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// ample is a budget that a busy machine does not run out of.
-
 func open(t testing.TB, rdb redis.UniversalClient, budget time.Duration) *transport.Client {
 	t.Helper()
 	c := transport.New(rdb, budget)
 	t.Cleanup(func() {
 		if left := c.Close(ample); left != 0 {
-			t.Errorf("%d trips are still under way", left)
+			t.Errorf("%d round trips are still running", left)
 		}
 	})
 	return c
 }
 
-// fill writes some keys, each with its own name as value.
+// fill writes n keys, each with its name as its value.
 func fill(t testing.TB, rdb redis.UniversalClient, prefix string, n int) {
 	t.Helper()
 	for i := range n {
@@ -38,13 +36,13 @@ func fill(t testing.TB, rdb redis.UniversalClient, prefix string, n int) {
 	}
 }
 
-// behind makes n reads wait behind trips that hang, and returns their answers once the way is free.
-func behind(t *testing.T, c *transport.Client, proxy *redistest.Proxy, keys []string) (answers map[string]string, trips uint64) {
+// readQueued queues reads readQueued blocked round trips, unblocks those, and returns the results.
+func readQueued(t *testing.T, c *transport.Client, proxy *redistest.Proxy, keys []string) (answers map[string]string, trips uint64) {
 	t.Helper()
 	ctx := context.Background()
 	proxy.Freeze(redistest.ToClient)
 	var first, rest sync.WaitGroup
-	twoTrips(t, c, &first, func(ctx context.Context) { c.Do(ctx, transport.NewCommand(ctx, "echo", "first")) })
+	occupyWorkers(t, c, &first, func(ctx context.Context) { c.Do(ctx, transport.NewCommand(ctx, "echo", "first")) })
 	before := c.Trips()
 	var mu sync.Mutex
 	answers = map[string]string{}
@@ -59,41 +57,31 @@ func behind(t *testing.T, c *transport.Client, proxy *redistest.Proxy, keys []st
 			answers[key] = v
 		})
 	}
-	waiting(t, c, len(keys))
+	awaitQueued(t, c, len(keys))
 	proxy.Thaw()
 	first.Wait()
 	rest.Wait()
 	return answers, c.Trips() - before
 }
 
-// twoTrips makes two calls that hang, each on a trip of its own: as many as a node has under way at
-// once while all is well. They could leave, so no call is direct.
-func twoTrips(t testing.TB, c *transport.Client, calls *sync.WaitGroup, call func(context.Context)) {
+// occupyWorkers blocks both regular workers with one call each. The calls can be canceled, so they are not direct.
+func occupyWorkers(t testing.TB, c *transport.Client, calls *sync.WaitGroup, call func(context.Context)) {
 	t.Helper()
-	until(t, "no trip is under way", func() bool { return c.Busy() == 0 })
+	eventually(t, "all workers are idle", func() bool { return c.Busy() == 0 })
 	for n := range 2 {
 		calls.Go(func() { call(t.Context()) })
-		until(t, fmt.Sprintf("trip %d hangs", n+1), func() bool { return c.Busy() == n+1 })
+		eventually(t, fmt.Sprintf("trip %d hangs", n+1), func() bool { return c.Busy() == n+1 })
 	}
 }
 
-func waiting(t testing.TB, c *transport.Client, n int) {
+func awaitQueued(t testing.TB, c *transport.Client, n int) {
 	t.Helper()
-	until(t, fmt.Sprintf("%d calls wait", n), func() bool { return c.Waiting() == n })
+	eventually(t, fmt.Sprintf("%d calls are queued", n), func() bool { return c.Waiting() == n })
 }
 
-func until(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(4 * ample); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("this did not happen: %s", what)
-		}
-	}
-}
-
-// TestCollector_BatchesQueuedReads checks that reads queued behind hung round trips are sent together, and
+// TestClient_BatchesQueuedReads checks that reads queued readQueued hung round trips are sent together, and
 // that each gets the reply that GET would give.
-func TestCollector_BatchesQueuedReads(t *testing.T) {
+func TestClient_BatchesQueuedReads(t *testing.T) {
 	server := redistest.Start(t)
 	proxy := redistest.NewProxy(t, server.Addr())
 	c := open(t, server.Client(t, func(o *redis.Options) { o.Addr = proxy.Addr() }), ample)
@@ -105,7 +93,7 @@ func TestCollector_BatchesQueuedReads(t *testing.T) {
 	for i := range 50 {
 		keys = append(keys, "k"+strconv.Itoa(i))
 	}
-	answers, trips := behind(t, c, proxy, keys)
+	answers, trips := readQueued(t, c, proxy, keys)
 	for key, got := range answers {
 		want := key
 		if key == "hash" || key == "nothing" {
@@ -116,11 +104,11 @@ func TestCollector_BatchesQueuedReads(t *testing.T) {
 		}
 	}
 	if trips > 2 { // the two workers may each take a part
-		t.Errorf("%d trips for %d reads that waited", trips, len(keys))
+		t.Errorf("%d round trips for %d queued reads", trips, len(keys))
 	}
 }
 
-func TestCollector_FallsBackToGETWithoutMGETPermission(t *testing.T) {
+func TestClient_FallsBackToGETWithoutMGETPermission(t *testing.T) {
 	server := redistest.Start(t)
 	if err := server.Admin().Do(t.Context(), "acl", "setuser", "plain", "on", ">x", "~*", "+@all", "-mget").Err(); err != nil {
 		t.Fatal(err)
@@ -132,8 +120,7 @@ func TestCollector_FallsBackToGETWithoutMGETPermission(t *testing.T) {
 	for i := range 10 {
 		keys = append(keys, "k"+strconv.Itoa(i))
 	}
-	behind(t, c, proxy, keys) // learns it
-	answers, _ := behind(t, c, proxy, keys)
+	answers, _ := readQueued(t, c, proxy, keys)
 	for key, got := range answers {
 		if got != key {
 			t.Errorf("%s: %q", key, got)
@@ -141,47 +128,47 @@ func TestCollector_FallsBackToGETWithoutMGETPermission(t *testing.T) {
 	}
 }
 
-// TestCollector_WaiterLeavesWithItsContext checks that a waiter returns when its context ends, and that its
+// TestClient_WaiterLeavesWithItsContext checks that a waiter returns when its context ends, and that its
 // command is then not sent.
-func TestCollector_WaiterLeavesWithItsContext(t *testing.T) {
+func TestClient_WaiterLeavesWithItsContext(t *testing.T) {
 	server := redistest.Start(t)
 	proxy := redistest.NewProxy(t, server.Addr())
 	c := open(t, server.Client(t, func(o *redis.Options) { o.Addr = proxy.Addr() }), ample)
 	ctx := context.Background()
 	proxy.Freeze(redistest.ToClient)
 	var first sync.WaitGroup
-	twoTrips(t, c, &first, func(ctx context.Context) { c.Do(ctx, transport.NewCommand(ctx, "echo", "first")) })
-	leaving, leave := context.WithCancel(ctx)
+	occupyWorkers(t, c, &first, func(ctx context.Context) { c.Do(ctx, transport.NewCommand(ctx, "echo", "first")) })
+	cancelable, cancel := context.WithCancel(ctx)
 	left := make(chan error, 1)
-	go func() { left <- c.Do(leaving, transport.NewCommand(ctx, "incr", "given-up")) }()
-	waiting(t, c, 1)
-	leave()
+	go func() { left <- c.Do(cancelable, transport.NewCommand(ctx, "incr", "canceled")) }()
+	awaitQueued(t, c, 1)
+	cancel()
 	if err := <-left; !errors.Is(err, context.Canceled) {
-		t.Errorf("who left got %v", err)
+		t.Errorf("the canceled call returned %v", err)
 	}
 	proxy.Thaw()
 	first.Wait()
 	if err := c.Do(ctx, transport.NewCommand(ctx, "ping")); err != nil {
 		t.Fatal(err)
 	}
-	if n, err := server.Admin().Exists(ctx, "given-up").Result(); n != 0 || err != nil {
-		t.Errorf("what was given up has run: %d, %v", n, err)
+	if n, err := server.Admin().Exists(ctx, "canceled").Result(); n != 0 || err != nil {
+		t.Errorf("the canceled command ran: %d, %v", n, err)
 	}
 }
 
-// TestCollector_DeadConnectionDoesNotBlockOthers checks that later calls use other connections while two round
+// TestClient_DeadConnectionDoesNotBlockOthers checks that later calls use other connections while two round
 // trips hang for their whole budget.
-func TestCollector_DeadConnectionDoesNotBlockOthers(t *testing.T) {
+func TestClient_DeadConnectionDoesNotBlockOthers(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Start(t)
 	proxy := redistest.NewProxy(t, server.Addr())
-	proxy.Only("blpop") // freezes the connections that such a command travels on
+	proxy.Only("blpop") // freezes the connections that carry this command
 	const budget = 2 * time.Second
 	c := open(t, server.Client(t, func(o *redis.Options) { o.Addr = proxy.Addr() }), budget)
 	fill(t, server.Admin(), "k", 1)
 	ctx := context.Background()
 	var stuck sync.WaitGroup
-	twoTrips(t, c, &stuck, func(ctx context.Context) {
+	occupyWorkers(t, c, &stuck, func(ctx context.Context) {
 		if err := c.Do(ctx, transport.NewCommand(ctx, "blpop", "never", 0)); transport.Classify(err) != transport.Timeout {
 			t.Errorf("a call that hangs: %v", err)
 		}
@@ -189,7 +176,7 @@ func TestCollector_DeadConnectionDoesNotBlockOthers(t *testing.T) {
 	began := time.Now()
 	for i := range 20 {
 		if v, err := c.Get(ctx, "k0"); v != "k0" || err != nil {
-			t.Fatalf("read %d beside them: %q, %v after %v", i, v, err, time.Since(began))
+			t.Fatalf("concurrent read %d: %q, %v after %v", i, v, err, time.Since(began))
 		}
 	}
 	stuck.Wait()
@@ -216,8 +203,8 @@ func TestCluster_UnresponsiveNodeDelaysOnlyItsKeys(t *testing.T) {
 	if err := c.Do(ctx, commands...); err != nil {
 		t.Fatal(err)
 	}
-	silent := cluster.Nodes()[1]
-	silent.Pause(t)
+	paused := cluster.Nodes()[1]
+	paused.Pause(t)
 	again := make([]*transport.Command, len(commands))
 	for i, cmd := range commands {
 		again[i] = cmd.Copy(ctx)
@@ -226,15 +213,15 @@ func TestCluster_UnresponsiveNodeDelaysOnlyItsKeys(t *testing.T) {
 		t.Fatalf("a batch over all nodes: %v", err)
 	}
 	for _, cmd := range again {
-		if key := cmd.Key(); cluster.NodeFor(key) == silent {
+		if key := cmd.Key(); cluster.NodeFor(key) == paused {
 			if transport.Classify(cmd.Err()) != transport.Timeout {
-				t.Errorf("the key of the silent node: %v", cmd)
+				t.Errorf("the key of the paused node: %v", cmd)
 			}
 		} else if v, err := cmd.Text(); v != key || err != nil {
-			t.Errorf("%s, whose node is well: %q, %v", key, v, err)
+			t.Errorf("%s, on a healthy node: %q, %v", key, v, err)
 		}
 	}
-	silent.Resume(t)
+	paused.Resume(t)
 	cluster.AwaitOK(t)
 	for _, key := range keys {
 		for deadline := time.Now().Add(ample); ; time.Sleep(5 * time.Millisecond) {
@@ -242,13 +229,13 @@ func TestCluster_UnresponsiveNodeDelaysOnlyItsKeys(t *testing.T) {
 				break
 			}
 			if time.Now().After(deadline) {
-				t.Fatalf("%s does not come back", key)
+				t.Fatalf("%s is still unavailable", key)
 			}
 		}
 	}
 }
 
-// TestClose_RejectsLaterCalls checks that a closed collector rejects calls, and that Close is safe at any
+// TestClose_RejectsLaterCalls checks that a closed client rejects calls, and that Close is safe at any
 // time.
 func TestClose_RejectsLaterCalls(t *testing.T) {
 	server := redistest.Shared(t)
@@ -260,13 +247,13 @@ func TestClose_RejectsLaterCalls(t *testing.T) {
 			calls.Go(func() {
 				for range 50 {
 					if _, err := c.Get(ctx, "nothing"); !errors.Is(err, redis.Nil) && !errors.Is(err, redis.ErrClosed) {
-						t.Errorf("a read beside Close: %v", err)
+						t.Errorf("a read during Close: %v", err)
 					}
 				}
 			})
 		}
 		if left := c.Close(ample); left != 0 {
-			t.Errorf("%d are left", left)
+			t.Errorf("%d calls are still running", left)
 		}
 		calls.Wait()
 		if err := c.Do(ctx, transport.NewCommand(ctx, "ping")); !errors.Is(err, redis.ErrClosed) {

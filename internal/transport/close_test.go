@@ -16,7 +16,7 @@ import (
 // TestClose_WaitsForCallsToUndiscoveredCluster checks that Close waits for calls made before the cluster's
 // nodes are known. They bypass the queues and block in go-redis beyond their budget.
 func TestClose_WaitsForCallsToUndiscoveredCluster(t *testing.T) {
-	silent, err := net.Listen("tcp", "127.0.0.1:0") // takes connections, and never answers
+	silent, err := net.Listen("tcp", "127.0.0.1:0") // accepts connections and never replies
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,15 +32,15 @@ func TestClose_WaitsForCallsToUndiscoveredCluster(t *testing.T) {
 		}})
 	defer rdb.Close()
 	c := transport.New(rdb, 50*time.Millisecond)
-	until(t, "the client has asked for the nodes in vain", refused.Load)
+	eventually(t, "the discovery has failed", refused.Load)
 	known.Store(true)
 	if err := c.Do(t.Context(), transport.NewCommand(t.Context(), "incr", "k")); transport.Classify(err) != transport.Timeout {
-		t.Fatalf("a call that nobody answers: %v", err)
+		t.Fatalf("an unanswered call: %v", err)
 	}
 	if left := c.Close(time.Millisecond); left == 0 {
-		t.Error("Close says that no call is left, and one hangs")
+		t.Error("Close returned 0 while a call hangs")
 	}
 	if left := c.Close(ample); left != 0 {
-		t.Errorf("%d calls are left after all time-outs", left)
+		t.Errorf("%d calls are still running after all timeouts", left)
 	}
 }

@@ -27,7 +27,7 @@ func TestCluster_LargeBatchGetsFullBudget(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for range 2 { // the client does not know its nodes before the first
+	for range 2 { // the first round may precede the discovery of the nodes
 		reads := make([]transport.Read, len(keys))
 		if err := c.GetMany(ctx, keys, 0, reads); err != nil {
 			t.Fatal(err)
@@ -54,7 +54,7 @@ func TestCluster_FindsMigratingKeys(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	const moving, staying = "{tag}a", "{tag}b" // of one slot
+	const moving, staying = "{tag}a", "{tag}b" // in one slot
 	from := cluster.NodeFor(moving)
 	var to *redistest.Server
 	for _, n := range cluster.Nodes() {
@@ -75,7 +75,7 @@ func TestCluster_FindsMigratingKeys(t *testing.T) {
 	asking.Do(ctx, "set", moving, "a")
 	_, err := asking.Exec(ctx)
 	must(err)
-	look := func(when string) {
+	check := func(when string) {
 		t.Helper()
 		if v, err := c.Get(ctx, moving); v != "a" {
 			t.Errorf("%s: Get: %q, %v", when, v, err)
@@ -92,7 +92,7 @@ func TestCluster_FindsMigratingKeys(t *testing.T) {
 			t.Errorf("%s: Do: %v, %v", when, cmds, err)
 		}
 	}
-	look("while it moves")
+	check("during the migration")
 	host, port, err := net.SplitHostPort(to.Addr())
 	must(err)
 	must(from.Admin().Do(ctx, "migrate", host, port, staying, 0, 1000).Err())
@@ -100,6 +100,6 @@ func TestCluster_FindsMigratingKeys(t *testing.T) {
 	for _, n := range cluster.Nodes() {
 		must(n.Admin().Do(ctx, "cluster", "setslot", slot, "node", toID).Err())
 	}
-	look("once it has moved")
-	look("once that is known")
+	check("after the migration")
+	check("with the new slot map")
 }

@@ -5,11 +5,24 @@ import (
 	"time"
 )
 
-// tryDirect reports whether a call may bypass the queue and run in the caller's own goroutine: while
-// nothing else is under way, nobody came along on the last trip, and Redis answers at once.
-// endDirect must follow.
-func (q *queue) tryDirect(ctx context.Context, c *call, now time.Duration) bool {
-	if q.busy.Load() || q.shortcut == nil || len(c.keys) > 1 && !q.mget.Load() {
+const (
+	// directTimeout is the longest that a direct call can block a caller whose context is done.
+	directTimeout = 10 * time.Millisecond
+	// A slow direct call suspends further ones for a time that doubles within these limits.
+	minCooldown = 100 * time.Millisecond
+	maxCooldown = time.Minute
+)
+
+type directState struct {
+	running  bool
+	resumeAt time.Duration // on the queue's clock
+	cooldown time.Duration // the latest; 0 after a fast call
+}
+
+// beginDirect reports whether a call may bypass the queue, which requires an idle node that has
+// been replying quickly. If so, the caller must call runDirect.
+func (q *queue) beginDirect(ctx context.Context, c *call, now time.Duration) bool {
+	if q.batching.Load() || !q.runner.interruptible() || len(c.keys) > 1 && !q.useMGET() {
 		return false
 	}
 	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < directTimeout {
@@ -17,31 +30,29 @@ func (q *queue) tryDirect(ctx context.Context, c *call, now time.Duration) bool 
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.directBusy || len(q.waiting) > 0 || q.idle < len(q.workers) || now < q.directAfter || !q.group.Enter() {
+	if q.direct.running || len(q.waiting) > 0 || q.idle < len(q.workers) || now < q.direct.resumeAt || !q.work.Enter() {
 		return false
 	}
-	q.directBusy = true
+	q.direct.running = true
 	return true
 }
 
-// runDirect makes the trip of a call that bypasses the queue.
-func (q *queue) runDirect(by *Runner, c *call, began time.Duration) error {
+// runDirect makes a round trip in the caller's goroutine.
+func (q *queue) runDirect(c *call, began, timeout time.Duration) error {
 	defer q.endDirect(began)
-	err, found := q.trip(by, []*call{c})
-	q.breaker.record(q.began.Add(began), c.firstKey(), found)
+	result, err := q.roundTrip([]*call{c}, timeout)
+	q.breaker.record(q.epoch.Add(began), c.firstKey(), result)
 	return err
 }
 
-// endDirect ends what tryDirect began.
 func (q *queue) endDirect(began time.Duration) {
-	defer q.group.Leave()
+	defer q.work.Leave()
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.directBusy = false
 	if now := q.now(); now-began < min(directTimeout, q.budget) {
-		q.cooldown = minCooldown
+		q.direct = directState{}
 	} else {
-		q.directAfter = now + q.cooldown
-		q.cooldown = min(2*q.cooldown, maxCooldown)
+		cooldown := min(max(minCooldown, 2*q.direct.cooldown), maxCooldown)
+		q.direct = directState{resumeAt: now + cooldown, cooldown: cooldown}
 	}
 }

@@ -1,30 +1,27 @@
-// Package coalesce lets concurrent calls to Redis share round trips.
+// Package transport sends commands to Redis through a go-redis client. It bounds each call by a
+// budget, never runs a command twice unless that is safe, and classifies errors.
 //
-//	call that is alone -> directly, in the caller's own goroutine
-//	any other          -> queue -> a worker takes along all that waits on its next trip
+// A [Runner] makes one round trip per call. A [Client] adds batching and circuit breakers:
 //
-// A caller cannot leave a trip that it makes itself. So a call is direct only if it may be given up
-// soon and made again, as a read may, or if its caller would wait for the whole budget anyway, since
-// its context has no end.
+//	Client -> node of the key -> breaker -> queue -> worker -> Runner -> connPool -> go-redis
+//	          cluster.go                    or direct.go       exchange.go
 //
-// Nothing is delayed to wait for company: a call that finds less than minTrips trips under way goes
-// at once. Otherwise it waits for one of them to end, and then goes together with all that wait. So
-// the busier a node is, the more calls share a round trip. While trips hang, up to maxTrips may be
-// under way, so that dead connections stop nobody else: one more begins each eighth of the budget
-// for which the first that waits has found none.
+// # Batching
 //
-// A trip carries as many bytes as fit into its budget, as far as earlier ones have shown (pace.go). What one
-// could not read in time is asked for its length before it is read again (large.go).
+// Calls are never delayed to form a batch. If fewer than minWorkers round trips are in progress, a
+// call is sent immediately. Otherwise it is queued, and the next free worker sends all queued calls
+// together, so batches grow with the load. While round trips hang, further workers are added, up to
+// maxWorkers, so that a dead connection does not block other calls. Batches are limited to the bytes
+// that fit into the budget (pace.go), and values that never fit are skipped (large.go).
 //
-// Each node has a breaker (breaker.go): after five failed trips in a row, calls to it fail at once,
-// but for those that insist, and one read a second tries whether it is back.
+// A call to an idle node runs in its caller's goroutine. Canceling a context does not interrupt a
+// go-redis read, so this is limited to calls that can be repeated after a short timeout and to
+// callers whose context cannot be canceled.
 //
-// Each node of a cluster has a queue of its own: a node that is silent holds up its own keys only.
-// Its failures, including those of probes, make the client reload the slot map.
+// # Failures
 //
-// # Concurrency
-//
-// A Client may be used by any number of goroutines. Each call waits with its own context and for
-// the budget at most; a call that is given up before its trip starts is not sent. Workers and
-// trials are goroutines of the queues, which Close waits for.
+// Each cluster node has its own queue, connections and circuit breaker, so an unresponsive node
+// delays only its own keys. In a merged MGET or script call, an error caused by one key does not
+// affect the others. A call that is abandoned while it is queued is not sent. After any other error,
+// [Unknown] reports whether the command may have run.
 package transport

@@ -1,8 +1,10 @@
 package transport
 
-// Busy is the number of trips under way.
+const LargeBytes = largeBytes
+
+// Busy returns the number of workers that are making a round trip.
 func (c *Client) Busy() (n int) {
-	for _, q := range c.queues() {
+	for _, q := range c.allQueues() {
 		q.mu.Lock()
 		for _, w := range q.workers {
 			if !w.began.IsZero() {
@@ -14,9 +16,9 @@ func (c *Client) Busy() (n int) {
 	return n
 }
 
-// Waiting is the number of calls that wait for a trip.
+// Waiting returns the number of queued calls.
 func (c *Client) Waiting() (n int) {
-	for _, q := range c.queues() {
+	for _, q := range c.allQueues() {
 		q.mu.Lock()
 		n += len(q.waiting)
 		q.mu.Unlock()
@@ -24,12 +26,8 @@ func (c *Client) Waiting() (n int) {
 	return n
 }
 
-// CallTrips is Trips for a single server, without the size probe that follows a timeout in the
-// background.
-func (c *Client) CallTrips() uint64 {
-	n := c.every.runner.Trips()
-	if c.every.shortcut != nil {
-		n += c.every.shortcut.Trips()
-	}
-	return n
-}
+// Abandoned returns the number of calls that are still running after their callers have returned.
+func (r *Runner) Abandoned() int { return int(r.abandoned.Load()) }
+
+// Trips returns the number of round trips.
+func (r *Runner) Trips() uint64 { return r.trips.Load() }

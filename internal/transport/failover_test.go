@@ -43,11 +43,11 @@ func TestCluster_SlotMapIsReloadedWhileBreakerIsOpen(t *testing.T) {
 			t.Cleanup(func() { _ = rdb.Close() })
 			c := open(t, rdb, 300*time.Millisecond)
 			answered := func() bool { _, err := c.Get(t.Context(), "k"); return err == redis.Nil }
-			until(t, "a call is answered", answered)
+			eventually(t, "a call is answered", answered)
 			fail(t, failing)
-			until(t, "the breaker is open", func() bool { return !answered() && c.OpenBreakers() == 1 })
+			eventually(t, "the breaker is open", func() bool { return !answered() && c.OpenBreakers() == 1 })
 			opened.Store(true)
-			until(t, "the new master answers", answered)
+			eventually(t, "the new master answers", answered)
 		})
 	}
 }
@@ -57,8 +57,8 @@ func TestCluster_SlotMapReloadSurvivesUnreachableNode(t *testing.T) {
 	takeover := redistest.StartTakeover(t)
 	c := open(t, takeover.Client, 300*time.Millisecond)
 	answered := func() bool { _, err := c.Get(t.Context(), "k"); return err == redis.Nil }
-	until(t, "a call is answered", answered)
+	eventually(t, "a call is answered", answered)
 	takeover.Fail(t, true)
 	takeover.Promote()
-	until(t, "the new master answers", answered)
+	eventually(t, "the new master answers", answered)
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// hung is a hook whose client answers nothing until it is closed.
+// hung is a hook that blocks all commands until it is closed.
 type hung chan struct{}
 
 func (hung) DialHook(next redis.DialHook) redis.DialHook { return next }
@@ -26,8 +26,7 @@ func (h hung) ProcessPipelineHook(redis.ProcessPipelineHook) redis.ProcessPipeli
 	return func(context.Context, []redis.Cmder) error { <-h; return net.ErrClosed }
 }
 
-// newHung makes a client of which no clone with time-outs can be made, and whose commands do not
-// come back.
+// newHung returns a wrapped client whose commands block.
 func newHung() (redis.UniversalClient, hung) {
 	h := make(hung)
 	rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"})
@@ -46,9 +45,9 @@ func TestBudget_IsExact(t *testing.T) {
 				var calls sync.WaitGroup
 				for n := range 40 {
 					calls.Go(func() {
-						time.Sleep(time.Duration(n) * budget / 20) // the last ones come when the first have ended
+						time.Sleep(time.Duration(n) * budget / 20) // the last calls start after the first have ended
 						began := time.Now()
-						err := c.DoIgnoringBreaker(context.Background(), transport.NewCommand(context.Background(), "get", "k")) // its breaker opens
+						err := c.DoIgnoringBreaker(context.Background(), transport.NewCommand(context.Background(), "get", "k")) // the breaker opens meanwhile
 						closed := closing && time.Since(began) == 0
 						if took := time.Since(began); !closed && (took != budget || transport.Classify(err) != transport.Timeout) {
 							t.Errorf("budget %v: call %d took %v: %v", budget, n, took, err)
@@ -58,13 +57,13 @@ func TestBudget_IsExact(t *testing.T) {
 				if closing {
 					time.Sleep(budget / 2)
 					if left := c.Close(0); left == 0 {
-						t.Error("Close left nothing, and trips hang")
+						t.Error("Close returned 0 while round trips hang")
 					}
 				}
 				calls.Wait()
 				close(h)
 				if left := c.Close(time.Second); left != 0 {
-					t.Errorf("%d are left", left)
+					t.Errorf("%d calls are still running", left)
 				}
 				rdb.Close()
 			})
@@ -75,17 +74,17 @@ func TestBudget_IsExact(t *testing.T) {
 // TestBudget_UnsentCallReportsNoEffect checks that a call is not sent while all round trips hang, and that its
 // error says so.
 func TestBudget_UnsentCallReportsNoEffect(t *testing.T) {
-	play(t, func(t *testing.T, c *transport.Client, p *puppet) {
+	withFakeServer(t, func(t *testing.T, c *transport.Client, p *fakeServer) {
 		release := p.hang()
 		var calls sync.WaitGroup
 		errs := make([]error, 30)
 		for i := range errs {
-			calls.Go(func() { errs[i] = insisting(c) })
+			calls.Go(func() { errs[i] = sendDelete(c) })
 			time.Sleep(time.Second)
 		}
 		calls.Wait()
 		if n := p.count("[del "); n != 16 {
-			t.Errorf("%d trips, want 16", n)
+			t.Errorf("%d round trips, want 16", n)
 		}
 		for i, err := range errs {
 			if transport.Classify(err) != transport.Timeout || transport.Unknown(err) != (i < 16) {

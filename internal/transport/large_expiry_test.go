@@ -9,11 +9,11 @@ import (
 
 func TestLarge_ExpiredKeysMakeRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var l large
-		for i := range mostLarge {
+		var l largeKeys
+		for i := range maxLargeKeys {
 			l.add(strconv.Itoa(i))
 		}
-		time.Sleep(largeFor + 1)
+		time.Sleep(largeTTL + 1)
 		if l.add("new"); !l.has("new") {
 			t.Error("the key was not recorded")
 		}

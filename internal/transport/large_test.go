@@ -62,7 +62,7 @@ func TestLarge_DetectedAfterOneTimeout(t *testing.T) {
 	found.Store(true)
 	callers.Wait()
 	if late != 1 {
-		t.Errorf("it was found out after %d time-outs", late)
+		t.Errorf("the large value was detected after %d timeouts", late)
 	}
-	breakersOpen(t, c, 0, "a value that is merely large")
+	checkOpenBreakers(t, c, 0, "after a large value")
 }

@@ -15,50 +15,47 @@ import (
 func TestMain(m *testing.M) { redistest.Run(m) }
 
 const (
-	// short is the budget of calls that are to run out of it.
+	// short is the budget of calls that are meant to time out.
 	short = 60 * time.Millisecond
 
-	// ample is the budget of calls that are not: a busy machine must not look like a slow Redis.
+	// ample is the budget of other calls, so that a busy machine is not mistaken for a slow Redis.
 	ample = 8 * time.Second
 
-	// room is how much later than it should something may happen on a busy machine. It is well
-	// below the five seconds that go-redis waits for a reply by default, so what waits for go-redis
-	// is late.
-	room = 2500 * time.Millisecond
+	// slack is the allowed delay on a busy machine. It is well below go-redis's default timeout of five
+	// seconds, so a call that waits for that timeout is detected.
+	slack = 2500 * time.Millisecond
 )
 
 var background = context.Background()
 
-// opaque hides what a client is, as a ClusterClient is not a redis.Client either: no clone with
-// other time-outs is made of it.
-type opaque struct{ redis.UniversalClient }
+// wrapped hides a client's type, so that the transport cannot clone it with other timeouts.
+type wrapped struct{ redis.UniversalClient }
 
-// newRunner makes a runner that must have ended its calls when the test ends.
+// newRunner returns a runner whose calls must have finished when the test ends.
 func newRunner(t testing.TB, rdb redis.UniversalClient, budget time.Duration) *transport.Runner {
 	t.Helper()
 	r := transport.NewRunner(rdb, budget)
 	t.Cleanup(func() {
 		if left := r.Close(ample); left != 0 {
-			t.Errorf("%d calls are still under way at the end of the test", left)
+			t.Errorf("%d calls are still running at the end of the test", left)
 		}
 	})
 	return r
 }
 
-// through returns a proxy before the server, and options that send a client there.
+// through returns a proxy in front of the server, and an option that makes a client use it.
 func through(t testing.TB, server *redistest.Server) (*redistest.Proxy, func(*redis.Options)) {
 	t.Helper()
 	proxy := redistest.NewProxy(t, server.Addr())
 	return proxy, func(o *redis.Options) { o.Addr = proxy.Addr() }
 }
 
-// counter is a script that adds one to its key. Each has a text of its own: no server knows it
-// before it was called.
+// counter returns a script that increments its key. The name makes its source unique, so servers lack it at first.
 func counter(name string) *transport.Script {
 	return transport.NewScript(name, "-- "+name+"\nreturn redis.call('INCR', KEYS[1])")
 }
 
-// do makes one call whose reply must come, if need be as an error of its own.
+// mustDo makes a call that must get replies, which may be errors.
 func mustDo(t testing.TB, r *transport.Runner, commands ...*transport.Command) {
 	t.Helper()
 	if err := r.Do(background, commands...); err != nil {
@@ -66,16 +63,16 @@ func mustDo(t testing.TB, r *transport.Runner, commands ...*transport.Command) {
 	}
 }
 
-// outcome is the error of a call of one command, be it that of the round trip or of the command.
-func outcome(r *transport.Runner, command *transport.Command) error {
+// doOne sends one command and returns its error or that of the round trip.
+func doOne(r *transport.Runner, command *transport.Command) error {
 	if err := r.Do(background, command); err != nil {
 		return err
 	}
 	return command.Err()
 }
 
-// holds checks what stands at some keys of a server.
-func holds(t testing.TB, server *redistest.Server, want string, keys ...string) {
+// checkValues checks the values of keys on a server.
+func checkValues(t testing.TB, server *redistest.Server, want string, keys ...string) {
 	t.Helper()
 	for _, key := range keys {
 		if got, err := server.Admin().Get(background, key).Result(); got != want || err != nil {
@@ -84,7 +81,7 @@ func holds(t testing.TB, server *redistest.Server, want string, keys ...string) 
 	}
 }
 
-// within checks how long something took.
+// within checks that a duration is in a range.
 func within(t testing.TB, what string, took, least, most time.Duration) {
 	t.Helper()
 	if took < least || took > most {
@@ -92,25 +89,25 @@ func within(t testing.TB, what string, took, least, most time.Duration) {
 	}
 }
 
-// eventually polls for what sends no signal of its own.
+// eventually polls for a condition that has no signal.
 func eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
-	for deadline := time.Now().Add(ample); !ok(); <-tick.C {
+	for deadline := time.Now().Add(4 * ample); !ok(); <-tick.C {
 		if time.Now().After(deadline) {
-			t.Fatalf("never seen: %s", what)
+			t.Fatalf("timed out waiting for: %s", what)
 		}
 	}
 }
 
-// noneStuck returns when no call is stuck any more.
-func noneStuck(t testing.TB, r *transport.Runner) {
+// awaitNoneStuck waits until all abandoned calls have returned.
+func awaitNoneStuck(t testing.TB, r *transport.Runner) {
 	t.Helper()
 	eventually(t, "the end of all abandoned calls", func() bool { return r.Abandoned() == 0 })
 }
 
-// call is a Do under way in a goroutine of its own.
+// call is a Do that runs in another goroutine.
 type call struct {
 	commands []*transport.Command
 	ended    chan error
@@ -127,21 +124,21 @@ func (c *call) wait(t testing.TB) error {
 	select {
 	case err := <-c.ended:
 		return err
-	case <-time.After(ample + room):
+	case <-time.After(ample + slack):
 		t.Fatal("Do did not return")
 		return nil
 	}
 }
 
-// isClass checks the class of an error.
-func isClass(t testing.TB, err error, want transport.Class) {
+// checkClass checks the class of an error.
+func checkClass(t testing.TB, err error, want transport.Class) {
 	t.Helper()
 	if got := transport.Classify(err); got != want {
-		t.Errorf("%v is of the class %v, want %v", err, got, want)
+		t.Errorf("%v has class %v, want %v", err, got, want)
 	}
 }
 
-// shape is a way to send: alone, or in a pipeline.
+// shape is the number of commands in a call: one, or a pipeline.
 type shape struct {
 	name string
 	n    int

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
+	"time"
 )
 
 // Mergeable declares that calls of a single-key script can be merged into one call, and returns the
@@ -17,37 +19,68 @@ func (s *Script) Mergeable() *Script {
 	return s
 }
 
-// maxMerged limits how long one script blocks the server.
-const maxMerged = 128
+const (
+	minMerged = 4   // fewer calls in a round trip are not worth a probe
+	maxMerged = 128 // limits how long one script blocks the server
+)
 
-// CanMerge reports whether all commands call the same mergeable script.
-func CanMerge(cmds []*Command) bool {
-	script := cmds[0].script
-	return script != nil && script.mergeable && !slices.ContainsFunc(cmds, func(c *Command) bool { return c.script != script })
+// merger is a queue's state for merging script calls.
+type merger struct {
+	enabled bool
+	prefix  string // of the keys
+	probing atomic.Bool
 }
 
-// SendMerged is Send for commands that CanMerge accepts and whose keys are on one server. It passes
-// the error of each merged call to observe.
-func (r *Runner) SendMerged(ctx context.Context, cmds []*Command, observe func(error)) error {
-	ctx, cancel := context.WithTimeout(ctx, r.budget)
+// MergeScripts lets the calls of a mergeable script that share a round trip also share one script call,
+// if the client has a single server. Their keys must have the given prefix. It must be called before
+// the client is used.
+func (c *Client) MergeScripts(prefix string) {
+	c.root.merger.enabled, c.root.merger.prefix = c.Topology().SingleAddress, prefix
+}
+
+// MergingKnown reports whether the probe that MergeScripts needs has a current result.
+func (c *Client) MergingKnown() bool {
+	_, known := c.Topology().MultiKey.Known()
+	return known
+}
+
+// send makes a round trip, merging the commands if possible. It never waits for the probe that merging
+// requires, because that would count against the callers' budget.
+func (q *queue) send(ctx context.Context, timeout time.Duration, cmds []*Command) error {
+	m, multiKey, script := &q.merger, &q.client.Topology().MultiKey, cmds[0].script
+	if !m.enabled || len(cmds) < minMerged || script == nil || !script.mergeable || slices.ContainsFunc(cmds, func(c *Command) bool { return c.script != script }) {
+		return q.runner.send(ctx, timeout, cmds)
+	}
+	safe, known := multiKey.Known()
+	if safe {
+		return q.sendMerged(ctx, timeout, cmds)
+	}
+	if !known && m.probing.CompareAndSwap(false, true) {
+		q.work.Go(func() {
+			defer m.probing.Store(false)
+			_, _ = multiKey.Safe(context.Background(), q.client.Do, m.prefix) // after an error, a later round trip probes again
+		})
+	}
+	return q.runner.send(ctx, timeout, cmds)
+}
+
+func (q *queue) sendMerged(ctx context.Context, timeout time.Duration, cmds []*Command) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout) // for both round trips together
 	defer cancel()
 	var merged, alone []*Command
 	for part := range slices.Chunk(cmds, maxMerged) {
 		merged = append(merged, merge(ctx, part))
 	}
-	if err := r.Send(ctx, merged); err != nil {
+	if err := q.runner.send(ctx, timeout, merged); err != nil {
 		return err
 	}
 	for i, m := range merged {
-		observe(m.Err())
+		q.client.Topology().MultiKey.Observe(m.Err())
 		alone = append(alone, m.split(cmds[i*maxMerged:][:m.keys])...)
 	}
-	if len(alone) == 0 {
-		return nil
-	}
-	if err := r.Send(ctx, alone); err != nil {
-		for _, c := range alone {
-			c.SetErr(err) // the other commands keep their replies
+	if len(alone) > 0 {
+		if err := q.runner.send(ctx, timeout, alone); err != nil {
+			setErr(alone, err) // the other commands keep their replies
 		}
 	}
 	return nil

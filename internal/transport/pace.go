@@ -5,40 +5,30 @@ import (
 	"time"
 )
 
-// pace is how many bytes go in a round trip, so that none takes its whole budget for what it carries: a
-// trip that did would look like a Redis that is silent, and end its connection. It is learned from the
-// trips themselves, since nobody knows how fast the way to Redis is.
-type pace struct{ most atomic.Int64 }
-
 const (
-	firstBytes = 1 << 20
-	leastBytes = 64 << 10 // fewer say nothing about the way
-	mostBytes  = 4 << 20  // more would spare no time that counts
+	initialBatchBytes = 1 << 20
+	minBatchBytes     = 64 << 10 // smaller transfers do not reveal the bandwidth
+	maxBatchBytes     = 4 << 20  // larger ones would not save noticeable time
 )
 
-func newPace() *pace {
-	p := new(pace)
-	p.most.Store(firstBytes)
-	return p
-}
+// pace learns how many bytes fit into one round trip. One that exceeded its budget would look like a
+// failing server and cost a connection. Concurrent updates may be lost.
+type pace struct{ limit atomic.Int64 }
 
-// carried records how long a trip took beyond the shortest one. Racing trips may each change the bound:
-// the next ones put it right.
-func (p *pace) carried(bytes int64, took, budget time.Duration) {
-	if bytes < leastBytes || budget <= 0 {
-		return
-	}
-	switch most := p.most.Load(); {
+// observe records a transfer of at least minBatchBytes. Both durations exclude the latency of the link.
+func (p *pace) observe(bytes int64, took, budget time.Duration) {
+	switch limit := p.limit.Load(); {
+	case budget <= 0:
 	case took > budget/2:
-		p.most.Store(max(leastBytes, int64(float64(bytes)*float64(budget/4)/float64(took))))
-	case took < budget/8 && bytes > most/2:
-		p.most.Store(min(2*most, mostBytes))
+		p.limit.Store(max(minBatchBytes, int64(float64(bytes)*float64(budget/4)/float64(took))))
+	case took < budget/8 && bytes > limit/2:
+		p.limit.Store(min(2*limit, maxBatchBytes))
 	}
 }
 
-// late records that a trip did not end within its budget, and how much it may have carried.
-func (p *pace) late(bytes int64) {
-	if bytes >= leastBytes {
-		p.most.Store(max(leastBytes, min(p.most.Load(), bytes)/4))
+// observeTimeout records that a round trip with the given estimated size timed out.
+func (p *pace) observeTimeout(bytes int64) {
+	if bytes >= minBatchBytes {
+		p.limit.Store(max(minBatchBytes, min(p.limit.Load(), bytes)/4))
 	}
 }

@@ -15,6 +15,9 @@ var probeScript = NewScript("probe", probeLua).Repeatable()
 // probeKeys makes the chance of missing a second shard one in 2^23.
 const probeKeys = 24
 
+// Sender sends commands in one round trip, like Client.Do.
+type Sender = func(context.Context, ...*Command) error
+
 // Report is the result of Probe.
 type Report struct {
 	Servers      int // that scripts reached; 0 if unknown

@@ -2,7 +2,6 @@ package transport
 
 import (
 	"context"
-	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,189 +12,119 @@ import (
 	"github.com/go-nearside/nearside/internal/group"
 )
 
-const (
-	minTrips   = 2       // under way at once, while Redis is well
-	maxTrips   = 16      // under way at once, while some hang
-	maxWaiting = 100_000 // calls
+const maxWaiting = 100_000 // calls in one queue
 
-	// directTimeout is the longest that a direct call can hold a caller that wants to leave.
-	directTimeout = 10 * time.Millisecond
-	// minCooldown is how long no call is direct after one took all of directTimeout: a Redis that
-	// hangs holds up one caller in that time. Each further time it is twice as long, up to
-	// maxCooldown: a Redis may be far away.
-	minCooldown = 100 * time.Millisecond
-	maxCooldown = time.Minute
-)
-
-// errFull says that too many calls wait already.
-var errFull = errors.New("not sent to Redis: the queue is full")
-
-// queue is the calls to one node, and the workers that make its trips.
+// queue holds one client's calls to one node, and owns the workers that send them.
 type queue struct {
-	began    time.Time // times are since then
-	runner   *Runner
-	shortcut *Runner // with directTimeout as its budget; nil where no call can be direct
-	patient  *Runner // with lengthBudget, if that is more than the budget
-	budget   time.Duration
-	breaker  *breaker
-	mget     atomic.Bool // whether all keys are the node's, so that GETs can travel as one MGET
-	merger   *merger     // nil if script calls are never merged
-	large    large
-	pace     *pace       // of all queues of the collector
-	size     Sizer       // for calls that bring no estimate
-	group    group.Group // the workers, and the callers of direct calls
-	calls    sync.Pool   // of *call
-	wake     chan struct{}
-	busy     atomic.Bool // the last trip took several calls: no call is direct
+	client  *Client
+	breaker *breaker
+	runner  *Runner
+	budget  time.Duration
+	epoch   time.Time // the origin of now
 
-	mu          sync.Mutex
-	waiting     []*call       // guarded by mu
-	workers     []*worker     // guarded by mu
-	idle        int           // guarded by mu; workers that wait to be woken
-	closed      bool          // guarded by mu
-	directBusy  bool          // guarded by mu; a direct call is under way
-	directAfter time.Duration // guarded by mu; until then no call is direct
-	cooldown    time.Duration // guarded by mu; how long no call is direct next time
-	alarm       *time.Timer   // guarded by mu; runs expire
-	armed       bool          // guarded by mu
+	large      largeKeys
+	sizer      Sizer // for calls without a size estimate
+	merger     merger
+	mgetDenied atomic.Bool
+	batching   atomic.Bool // the last round trip had several calls
+	calls      sync.Pool   // of *call; not global, because a channel must stay in its testing/synctest bubble
+	work       group.Group // workers, probes and direct calls
+	wake       chan struct{}
+
+	mu      sync.Mutex
+	waiting []*call
+	workers []*worker
+	idle    int // workers blocked on wake
+	direct  directState
+	timer   *time.Timer // runs expire
+	armed   bool
+	closed  bool
 }
 
-// newQueue makes the queue of a node. If all keys are the node's, reads can travel as one MGET.
-func newQueue(rdb redis.UniversalClient, budget time.Duration, b *breaker, pace *pace, all bool) *queue {
-	q := &queue{
-		pace:  pace,
-		began: time.Now(), cooldown: minCooldown, runner: b.runner.With(budget), budget: budget, breaker: b, wake: make(chan struct{}, maxTrips),
-		patient: b.runner.With(max(budget, lengthBudget)),
-	}
-	if _, node := rdb.(*redis.Client); node {
-		q.shortcut = b.runner.With(min(directTimeout, budget))
-	}
-	q.mget.Store(all)
-	return q
+func newQueue(c *Client, b *breaker) *queue {
+	return &queue{client: c, breaker: b, runner: b.runner.with(c.budget), budget: c.budget, epoch: time.Now(), wake: make(chan struct{}, maxWorkers)}
 }
 
-// do makes a call of some commands.
-func (q *queue) do(ctx context.Context, cmds []*Command, insist bool) error {
-	if !insist && q.breaker.rejects(q.budget) {
+// now reads only the monotonic clock, which is cheaper than time.Now.
+func (q *queue) now() time.Duration { return time.Since(q.epoch) }
+
+func (q *queue) do(ctx context.Context, cmds []*Command, flags callFlags) error {
+	if flags&ignoreBreaker == 0 && q.breaker.rejects(q.budget) {
 		return ErrBreakerOpen
 	}
 	c := q.newCall()
 	c.cmds = cmds
-	if err := q.once(ctx, c); err != nil {
-		return err
+	err := q.run(ctx, c, flags)
+	if err == nil {
+		q.recycle(c)
 	}
-	q.free(c)
-	return nil
+	return err
 }
 
-// repeat makes a call of commands that may be sent twice.
-func (q *queue) repeat(ctx context.Context, cmds []*Command) error {
-	c := q.newCall()
-	c.cmds = cmds
-	if err := q.twice(ctx, c); err != nil {
-		return err
-	}
-	q.free(c)
-	return nil
-}
-
-// get reads one key.
 func (q *queue) get(ctx context.Context, key string) (string, error) {
 	if q.breaker.rejects(q.budget) {
 		return "", ErrBreakerOpen
 	}
 	c := q.newCall()
 	c.key[0] = key
-	if q.large.some.Load() {
-		if err := q.await(ctx, c.key[:]); err != nil {
-			return "", err
-		}
-		if q.large.has(key) {
-			return "", ErrTooLarge
-		}
-	}
 	c.keys, c.reads = c.key[:], c.read[:]
-	if err := q.twice(ctx, c); err != nil {
+	if err := q.read(ctx, c); err != nil {
 		return "", err
 	}
 	read := c.read[0]
-	q.free(c)
+	q.recycle(c)
 	return read.Value, read.Err
 }
 
-// getMany reads some keys. After an error reads may still be written to.
-func (q *queue) getMany(ctx context.Context, keys []string, each int64, reads []Read) error {
+func (q *queue) getMany(ctx context.Context, keys []string, valueSize int64, reads []Read) error {
 	if q.breaker.rejects(q.budget) {
 		return ErrBreakerOpen
 	}
-	if q.large.some.Load() {
-		return q.getSmall(ctx, keys, each, reads)
-	}
-	return q.getAll(ctx, keys, each, reads)
-}
-
-func (q *queue) getAll(ctx context.Context, keys []string, each int64, reads []Read) error {
 	c := q.newCall()
-	c.keys, c.each, c.reads = keys, each, reads
-	if err := q.twice(ctx, c); err != nil {
-		return err
+	c.keys, c.valueSize, c.reads = keys, valueSize, reads
+	err := q.read(ctx, c)
+	if err == nil {
+		q.recycle(c)
 	}
-	q.free(c)
-	return nil
+	return err
 }
 
-// once makes a call. Who cannot leave before the budget ends may make it directly.
-func (q *queue) once(ctx context.Context, c *call) error {
-	began := q.now()
-	if ctx.Done() == nil && q.tryDirect(ctx, c, began) {
-		return q.runDirect(q.runner, c, began)
+func (q *queue) read(ctx context.Context, c *call) error {
+	if q.large.active.Load() {
+		return q.readSmall(ctx, c)
 	}
-	return q.wait(ctx, c, began+q.budget)
+	return q.run(ctx, c, repeatable)
 }
 
-// twice makes a call directly if it may, and makes it again if that takes long.
-func (q *queue) twice(ctx context.Context, c *call) error {
+// run makes a call, directly if possible. After an error, a worker may still be using c.
+func (q *queue) run(ctx context.Context, c *call, flags callFlags) error {
 	began := q.now()
-	until, sent := began+q.budget, false
-	if !q.runner.Far() && q.tryDirect(ctx, c, began) { // else it would spoil a connection to a node that is just far away
-		if err := q.runDirect(q.shortcut, c, began); Classify(err) != Timeout || q.now() >= until {
+	deadline := began + q.budget
+	if flags&repeatable == 0 {
+		if ctx.Done() == nil && q.beginDirect(ctx, c, began) {
+			return q.runDirect(c, began, q.budget)
+		}
+	} else if !q.runner.distant() && q.beginDirect(ctx, c, began) { // a distant server would always time out
+		err := q.runDirect(c, began, min(directTimeout, q.budget))
+		if Classify(err) != Timeout || q.now() >= deadline {
 			return err
 		}
-		sent = true
+		if err = q.wait(ctx, c, deadline); err == ErrWaited {
+			return ErrBudget // the first attempt was sent
+		}
+		return err
 	}
-	err := q.wait(ctx, c, until)
-	if sent && err == ErrWaited {
-		return ErrBudget
-	}
-	return err
+	return q.wait(ctx, c, deadline)
 }
 
-// direct makes a call past the queue, by a client that finds the nodes itself.
-func (q *queue) direct(ctx context.Context, cmds []*Command, insist bool) error {
-	if !insist && q.breaker.rejects(q.budget) {
-		return ErrBreakerOpen
+// wait queues a call and waits for its result.
+func (q *queue) wait(ctx context.Context, c *call, deadline time.Duration) error {
+	if q.runner.pool == nil { // see call.ctx
+		detached := detach.Borrow(ctx)
+		defer detached.Release()
+		c.ctx = detached
 	}
-	key, began := cmds[0].Key(), time.Now()
-	err := q.runner.Do(ctx, cmds...)
-	q.breaker.record(began, key, outcome(err, cmds))
-	if report := q.breaker.server.onTrip; report != nil && Classify(err) != Caller {
-		report(time.Since(began), len(cmds), err)
-	}
-	return err
-}
-
-// now is the time on the queue's clock.
-func (q *queue) now() time.Duration { return time.Since(q.began) }
-
-// wait puts a call into the queue and waits for the end of its trip, until its budget ends. After
-// an error the call may still be somebody else's.
-func (q *queue) wait(ctx context.Context, c *call, until time.Duration) error {
-	if q.shortcut == nil { // other clients are used through clones, which have no hooks
-		background := detach.Borrow(ctx)
-		defer background.Release()
-		c.ctx = background
-	}
-	if err := q.enter(c, until); err != nil {
+	if err := q.enqueue(c, deadline); err != nil {
 		return err
 	}
 	if ctx.Done() == nil {
@@ -206,49 +135,39 @@ func (q *queue) wait(ctx context.Context, c *call, until time.Duration) error {
 	case <-c.done:
 		return c.err
 	case <-ctx.Done():
-		c.taken.Store(true) // not to be sent any more
+		c.claimed.Store(true) // keeps workers from sending it
 		return ctx.Err()
 	}
 }
 
-// enter puts a call into the queue, and sees to it that a worker looks there.
-func (q *queue) enter(c *call, until time.Duration) error {
+// enqueue adds a call to the queue, and wakes or starts a worker if one is available.
+func (q *queue) enqueue(c *call, deadline time.Duration) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	switch {
 	case q.closed:
 		return redis.ErrClosed
 	case len(q.waiting) >= maxWaiting:
-		return errFull
+		return errQueueFull
 	}
-	c.until = until
-	c.over.Store(false)
+	c.deadline = deadline
+	c.finished.Store(false)
 	q.waiting = append(q.waiting, c)
 	switch {
 	case q.idle > 0:
 		q.idle--
 		q.wake <- struct{}{}
-	case len(q.workers) < minTrips:
-		q.employ()
+	case len(q.workers) < minWorkers:
+		q.addWorkerLocked()
 	}
 	if !q.armed {
-		q.arm(q.patience())
+		q.armLocked(q.maxQueueDelay())
 	}
 	return nil
 }
 
-// tripsMade is the number of trips so far.
-func (q *queue) tripsMade() uint64 {
-	n := q.runner.Trips() + q.patient.Trips()
-	if q.shortcut != nil {
-		n += q.shortcut.Trips()
-	}
-	return n
-}
-
-// stuck is the number of trips that have outlived their budget.
 func (q *queue) stuck() int {
-	n := q.runner.Abandoned() // of a cluster that is not known yet
+	n := int(q.runner.abandoned.Load()) // see Client.route
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, w := range q.workers {
@@ -259,22 +178,19 @@ func (q *queue) stuck() int {
 	return n
 }
 
-// close refuses further calls and waits for the trips under way, at most for d. It returns how many
-// were left.
-func (q *queue) close(d time.Duration) (left int) {
-	deadline := time.Now().Add(d)
+// close rejects further calls, and returns the number of round trips still running at the deadline.
+func (q *queue) close(deadline time.Time) (left int) {
 	q.mu.Lock()
 	q.closed = true
 	for ; q.idle > 0; q.idle-- {
 		q.wake <- struct{}{}
 	}
 	q.mu.Unlock()
-	left = q.group.Close(d)
-	left = max(left, q.runner.Close(max(0, time.Until(deadline)))) // no worker makes direct calls
+	left = q.work.Close(time.Until(deadline)) + q.runner.Close(time.Until(deadline))
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if left == 0 && q.alarm != nil {
-		q.alarm.Stop() // else it goes on until the budgets of those left have ended
+	if left == 0 && q.timer != nil { // otherwise it must still end the remaining calls
+		q.timer.Stop()
 	}
 	return left
 }

@@ -13,14 +13,14 @@ import (
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// fakeClient is a client that answers when it is told to.
+// fakeClient answers each command with the next error from a channel.
 type fakeClient struct {
 	redis.UniversalClient
 	asked  chan context.Context
 	answer chan error
 }
 
-func newPuppet() fakeClient {
+func newFakeClient() fakeClient {
 	return fakeClient{asked: make(chan context.Context, 2*maxAbandoned), answer: make(chan error)}
 }
 
@@ -35,7 +35,7 @@ func (d fakeClient) Process(ctx context.Context, cmd redis.Cmder) error {
 // even if the caller's context ends first.
 func TestDo_CallOutlivesCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		client := newPuppet()
+		client := newFakeClient()
 		r := transport.NewRunner(client, time.Second)
 		type mark struct{}
 		ctx, cancel := context.WithCancel(context.WithValue(background, mark{}, "a value"))
@@ -45,7 +45,7 @@ func TestDo_CallOutlivesCaller(t *testing.T) {
 			t.Errorf("the call's context has the value %v", v)
 		}
 		cancel()
-		left(t, c.wait(t), context.Canceled)
+		checkCanceled(t, c.wait(t), context.Canceled)
 		deadline, bounded := given.Deadline()
 		if err := given.Err(); err != nil || !bounded || time.Until(deadline) != time.Second {
 			t.Errorf("the call's context: %v, ends %v", err, deadline)
@@ -63,36 +63,36 @@ func TestDo_CallOutlivesCaller(t *testing.T) {
 // TestBudget_TimeoutIsNotAttributedToCaller checks that a call whose own context expires first, however
 // narrowly, reports an exceeded budget rather than a canceled caller.
 func TestBudget_TimeoutIsNotAttributedToCaller(t *testing.T) {
-	client := newPuppet()
+	client := newFakeClient()
 	r := newRunner(t, client, ample)
 	c := start(background, r, transport.NewCommand(background, "ping"))
 	client.answer <- fmt.Errorf("dial: %w", context.DeadlineExceeded)
 	err := c.wait(t)
-	isClass(t, err, transport.Timeout)
+	checkClass(t, err, transport.Timeout)
 	if errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("%v passes for the end of the caller's context", err)
+		t.Errorf("%v looks like the end of the caller's context", err)
 	}
 }
 
 // Fake time makes the durations exact.
 func TestBudget_DoAndCloseEndOnTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		client := newPuppet()
+		client := newFakeClient()
 		r := transport.NewRunner(client, time.Second)
 		began := time.Now()
-		isClass(t, r.Do(background, transport.NewCommand(background, "ping")), transport.Timeout)
+		checkClass(t, r.Do(background, transport.NewCommand(background, "ping")), transport.Timeout)
 		within(t, "Do returned", time.Since(began), time.Second, time.Second)
 
 		ctx, cancel := context.WithTimeout(background, 999*time.Millisecond)
 		defer cancel()
 		began = time.Now()
-		left(t, r.Do(ctx, transport.NewCommand(ctx, "ping")), context.DeadlineExceeded)
+		checkCanceled(t, r.Do(ctx, transport.NewCommand(ctx, "ping")), context.DeadlineExceeded)
 		within(t, "Do returned", time.Since(began), 999*time.Millisecond, 999*time.Millisecond)
 
-		under := start(background, r, transport.NewCommand(background, "ping"))
+		running := start(background, r, transport.NewCommand(background, "ping"))
 		synctest.Wait()
 		if n := r.Abandoned(); n != 2 {
-			t.Errorf("%d calls are stuck, want 2: one is under way", n)
+			t.Errorf("%d calls are stuck, want 2: the third is still within its budget", n)
 		}
 		began = time.Now()
 		if left := r.Close(time.Millisecond); left != 3 {
@@ -100,7 +100,7 @@ func TestBudget_DoAndCloseEndOnTime(t *testing.T) {
 		}
 		within(t, "Close returned", time.Since(began), time.Millisecond, time.Millisecond)
 		err := r.Do(background, transport.NewCommand(background, "ping"))
-		isClass(t, err, transport.Closed)
+		checkClass(t, err, transport.Closed)
 
 		closed := make(chan int, 1)
 		go func() { closed <- r.Close(time.Hour) }()
@@ -108,7 +108,7 @@ func TestBudget_DoAndCloseEndOnTime(t *testing.T) {
 			synctest.Wait()
 			select {
 			case left := <-closed:
-				t.Fatalf("Close returned %d beside %d calls", left, n)
+				t.Fatalf("Close returned %d while %d calls are running", left, n)
 			default:
 			}
 			client.answer <- nil
@@ -117,8 +117,8 @@ func TestBudget_DoAndCloseEndOnTime(t *testing.T) {
 			t.Errorf("Close left %d calls", left)
 		}
 		within(t, "Close returned", time.Since(began), time.Millisecond, time.Millisecond)
-		if err := under.wait(t); err != nil {
-			t.Errorf("a call under way at Close got %v, want its reply", err)
+		if err := running.wait(t); err != nil {
+			t.Errorf("a call that was running during Close returned %v, want its reply", err)
 		}
 		if n := r.Abandoned(); n != 0 {
 			t.Errorf("%d calls are stuck after all were answered", n)
@@ -126,19 +126,19 @@ func TestBudget_DoAndCloseEndOnTime(t *testing.T) {
 	})
 }
 
-// maxAbandoned is how many stuck calls a runner stands.
+// maxAbandoned is the runner's limit of stuck calls.
 const maxAbandoned = 256
 
 func TestDo_LimitsStuckCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		client := newPuppet()
+		client := newFakeClient()
 		r := transport.NewRunner(client, time.Second)
 		calls := make([]*call, maxAbandoned)
 		for i := range calls {
 			calls[i] = start(background, r, transport.NewCommand(background, "ping"))
 		}
 		for _, c := range calls {
-			isClass(t, c.wait(t), transport.Timeout)
+			checkClass(t, c.wait(t), transport.Timeout)
 		}
 		if n := r.Abandoned(); n != maxAbandoned {
 			t.Fatalf("%d calls are stuck, want %d", n, maxAbandoned)
@@ -147,10 +147,10 @@ func TestDo_LimitsStuckCalls(t *testing.T) {
 		began := time.Now()
 		var err error
 		sent := trips(r, func() { err = r.Do(background, transport.NewCommand(background, "ping")) })
-		isClass(t, err, transport.Timeout)
-		within(t, "one more was refused", time.Since(began), 0, 0)
+		checkClass(t, err, transport.Timeout)
+		within(t, "a further call was rejected", time.Since(began), 0, 0)
 		if sent != 0 || r.Abandoned() != maxAbandoned {
-			t.Errorf("one more made %d trips; %d are stuck", sent, r.Abandoned())
+			t.Errorf("a further call made %d round trips; %d are stuck", sent, r.Abandoned())
 		}
 
 		client.answer <- nil

@@ -25,18 +25,18 @@ func TestScript_OnlyUnknownScriptsAreResent(t *testing.T) {
 	server := redistest.Shared(t)
 	r := newRunner(t, server.Client(t), ample)
 	prefix := server.Prefix(t)
-	known, strange, other := counter(prefix+"known"), counter(prefix+"strange"), counter(prefix+"other")
-	keys := []string{"strange", "plain", "known", "again", "other"}
+	known, missing, other := counter(prefix+"known"), counter(prefix+"missing"), counter(prefix+"other")
+	keys := []string{"missing", "plain", "known", "again", "other"}
 	for i := range keys {
 		keys[i] = prefix + keys[i]
 	}
 	mixed := func(want string) {
 		t.Helper()
 		commands := []*transport.Command{
-			strange.Command(background, keys[0]),
+			missing.Command(background, keys[0]),
 			transport.NewCommand(background, "incr", keys[1]),
 			known.Command(background, keys[2]),
-			strange.Command(background, keys[3]),
+			missing.Command(background, keys[3]),
 			transport.NewCommand(background, "get", prefix+"nothing"),
 			transport.NewCommand(background, "evalsha", "ffffffffffffffffffffffffffffffffffffffff", 0),
 			other.Command(background, keys[4]),
@@ -48,23 +48,23 @@ func TestScript_OnlyUnknownScriptsAreResent(t *testing.T) {
 				t.Errorf("%v gives %v, %v; want %v", commands[i], n, err, want)
 			}
 		}
-		isClass(t, commands[4].Err(), transport.Nil)
-		isClass(t, commands[5].Err(), transport.Reply) // no Script: what to send instead is not known
-		isClass(t, commands[7].Err(), transport.WrongType)
-		holds(t, server, want, keys...)
+		checkClass(t, commands[4].Err(), transport.Nil)
+		checkClass(t, commands[5].Err(), transport.Reply) // not a Script, so its source is unknown
+		checkClass(t, commands[7].Err(), transport.WrongType)
+		checkValues(t, server, want, keys...)
 	}
 	counted := func(round string, want map[string]int, wantTrips uint64) {
 		t.Helper()
 		var n uint64
 		got := server.Commands(t, func() { n = trips(r, func() { mixed(round) }) })
 		want["lpush"], want["incr"] = 1, 1
-		want["get"] = 1 + len(keys) // those of holds
+		want["get"] = 1 + len(keys) // from checkValues
 		if !maps.Equal(got, want) || n != wantTrips {
-			t.Errorf("round %s: the server saw %v in %d trips, want %v in %d", round, got, n, want, wantTrips)
+			t.Errorf("round %s: the server saw %v in %d round trips, want %v in %d", round, got, n, want, wantTrips)
 		}
 	}
 	mustDo(t, r, known.Command(background, prefix+"warm"))
-	// Each script's source goes once; the second call of strange finds it known by then.
+	// Each source is sent once, so the second call of the missing script uses its digest.
 	counted("1", map[string]int{"eval": 2, "evalsha": 6}, 2)
 	counted("2", map[string]int{"evalsha": 5}, 1)
 	admin(t, server, "script", "flush")
@@ -82,13 +82,13 @@ func TestScript_SingleUnknownScriptIsResent(t *testing.T) {
 		}
 		command := script.Command(background, key)
 		if n := trips(r, func() { mustDo(t, r, command) }); n != wantTrips {
-			t.Errorf("round %d: %d trips, want %d", round, n, wantTrips)
+			t.Errorf("round %d: %d round trips, want %d", round, n, wantTrips)
 		}
 		if n, err := command.Int(); n != round+1 || err != nil {
 			t.Errorf("round %d gives %v, %v", round, n, err)
 		}
 	}
-	holds(t, server, "3", key)
+	checkValues(t, server, "3", key)
 }
 
 // TestScript_IsLoadedOnEveryNode checks that each node receives a script's source, however the calls are
@@ -120,13 +120,13 @@ func TestScript_IsLoadedOnEveryNode(t *testing.T) {
 	}
 	for name, node := range nodes {
 		if n := node.Admin().Exists(background, keys...).Val(); n == 0 || n == int64(len(keys)) {
-			t.Errorf("%d of %d keys stand on the node %s: nothing was tested", n, len(keys), name)
+			t.Errorf("%d of %d keys are on node %s, so the test is ineffective", n, len(keys), name)
 		}
 	}
 }
 
-// The source is sent with the same key and arguments as the digest, and its reply, be it an error
-// or nothing, is the command's.
+// The resent script has the same key and arguments, and its reply becomes the command's, even if it is
+// an error or nil.
 func TestScript_ResendKeepsArgumentsAndReply(t *testing.T) {
 	server := redistest.Shared(t)
 	r := newRunner(t, server.Client(t), ample)
@@ -146,13 +146,13 @@ func TestScript_ResendKeepsArgumentsAndReply(t *testing.T) {
 			echo.Command(background, key, args...), nothing.Command(background, key), wrong.Command(background, key),
 		}
 		if n := trips(r, func() { mustDo(t, r, commands...) }); (n == 2) != again {
-			t.Errorf("%d trips", n)
+			t.Errorf("%d round trips", n)
 		}
 		if got, err := commands[0].Slice(); !slices.Equal(got, want) || err != nil {
 			t.Errorf("sent again %v: got %q, %v; want %q", again, got, err, want)
 		}
-		isClass(t, commands[1].Err(), transport.Nil)
-		isClass(t, commands[2].Err(), transport.WrongType)
+		checkClass(t, commands[1].Err(), transport.Nil)
+		checkClass(t, commands[2].Err(), transport.WrongType)
 	}
 }
 
@@ -167,12 +167,12 @@ func TestScript_LostResendRunsNothingTwice(t *testing.T) {
 	mustDo(t, r, transport.NewCommand(background, "ping"))
 	proxy.DropReply(1, "$4\r\neval\r\n", false)
 	err := r.Do(background, transport.NewCommand(background, "incr", prefix+"plain"), script.Command(background, prefix+"script"))
-	isClass(t, err, transport.Transport)
+	checkClass(t, err, transport.Transport)
 	if !transport.Unknown(err) {
-		t.Errorf("%v: not unknown", err)
+		t.Errorf("the outcome of %v is not unknown", err)
 	}
 	if n := proxy.Stats().Dropped; n != 1 {
 		t.Errorf("%d replies were lost, want 1", n)
 	}
-	holds(t, server, "1", prefix+"plain", prefix+"script")
+	checkValues(t, server, "1", prefix+"plain", prefix+"script")
 }

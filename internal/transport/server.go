@@ -3,6 +3,8 @@ package transport
 import (
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -12,9 +14,6 @@ import (
 	"github.com/go-nearside/nearside/internal/group"
 	"github.com/go-nearside/nearside/internal/slot"
 )
-
-// maxNodes limits the state that is kept while cluster nodes come and go.
-const maxNodes = 1000
 
 // server is the state that a Client shares with those derived from it: the topology, and the
 // connections and circuit breaker of each node.
@@ -40,7 +39,7 @@ type server struct {
 }
 
 func newServer(rdb redis.UniversalClient, budget time.Duration) *server {
-	s := &server{topology: TopologyOf(rdb), recovered: make(chan struct{})}
+	s := &server{topology: TopologyOf(rdb), onTrip: func(time.Duration, int, error) {}, recovered: make(chan struct{})}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.root = s.newBreaker(rdb, budget)
 	s.nodes = map[*redis.Client]*breaker{nil: s.root}
@@ -76,13 +75,11 @@ func (s *server) breakerFor(node *redis.Client) *breaker {
 	return s.nodes[node]
 }
 
-// breakers calls f for the breaker of each node.
-func (s *server) breakers(f func(*breaker)) {
+// breakers iterates over the breakers of all nodes, holding s.mu.
+func (s *server) breakers(yield func(*breaker) bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, b := range s.nodes {
-		f(b)
-	}
+	maps.Values(s.nodes)(yield)
 }
 
 // master returns the cluster node that owns a key, or nil if that is unknown.
@@ -139,6 +136,8 @@ func (s *server) notifyRecovered() {
 func (s *server) close(deadline time.Time) (left int) {
 	s.cancel()
 	left = s.background.Close(time.Until(deadline))
-	s.breakers(func(b *breaker) { left += b.runner.Close(time.Until(deadline)) })
+	for _, b := range slices.Collect(s.breakers) {
+		left += b.runner.Close(time.Until(deadline))
+	}
 	return left
 }

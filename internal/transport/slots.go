@@ -82,8 +82,7 @@ func (r *reloader) close(d time.Duration) {
 	r.work.Close(d)
 }
 
-// reloadSlotsAfter starts a reload of the slot map if the client is a cluster and err suggests a failover.
-// Do calls it for its own errors.
+// reloadSlotsAfter starts a reload if the client is a cluster and err suggests a failover.
 func (r *Runner) reloadSlotsAfter(err error) {
 	if r.slots != nil && SuggestsFailover(err) {
 		r.slots.start()

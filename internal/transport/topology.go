@@ -15,6 +15,9 @@ type Topology struct {
 	Clustered bool
 	// SingleAddress is set for a *redis.Client. The address may still lead to a proxy or a cluster node.
 	SingleAddress bool
+	// NoDeadlines is set if the client's connections do not support deadlines, as in an SSH tunnel. Users
+	// declare that with a ReadTimeout or WriteTimeout of -2.
+	NoDeadlines bool
 	// MultiKey tracks whether one command may access keys of different slots.
 	MultiKey MultiKey
 
@@ -27,7 +30,21 @@ func TopologyOf(rdb redis.UniversalClient) *Topology {
 	t := new(Topology)
 	t.single, t.SingleAddress = rdb.(*redis.Client)
 	t.cluster, t.Clustered = rdb.(*redis.ClusterClient)
+	switch c := rdb.(type) {
+	case interface{ Options() *redis.Options }:
+		t.NoDeadlines = min(c.Options().ReadTimeout, c.Options().WriteTimeout) < 0
+	case interface{ Options() *redis.ClusterOptions }:
+		t.NoDeadlines = min(c.Options().ReadTimeout, c.Options().WriteTimeout) < 0
+	}
 	return t
+}
+
+// SocketTimeout returns the value to pass to go-redis for a read or write timeout of d.
+func (t *Topology) SocketTimeout(d time.Duration) time.Duration {
+	if t.NoDeadlines {
+		return -1
+	}
+	return d
 }
 
 // Single returns the client if SingleAddress is set, and otherwise nil.
@@ -72,7 +89,7 @@ func (m *MultiKey) Known() (safe, known bool) {
 	return false, false
 }
 
-// Observe learns from the error of a multi-key command.
+// Observe records the error of a multi-key command.
 func (m *MultiKey) Observe(err error) {
 	if IsCrossSlot(err) {
 		m.rejected.Store(true)

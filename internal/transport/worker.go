@@ -6,73 +6,74 @@ import (
 	"time"
 )
 
-// worker makes trips in a goroutine of its own.
+// The number of concurrent round trips of a queue exceeds minWorkers only while some are slow.
+const minWorkers, maxWorkers = 2, 16
+
+// worker describes the current round trip of a worker goroutine. It is written under queue.mu.
 type worker struct {
-	began      time.Time // guarded by the queue's mu; when its present trip began, zero if it makes none
-	calls      []*call   // guarded by the queue's mu for writing; those of its present trip
-	keys       []string  // guarded by the queue's mu for writing; that it reads
-	key        string
-	unrecorded bool
+	began    time.Time // zero while idle
+	calls    []*call
+	keysRead []string // a copy, because the commands must not be accessed during the round trip
+	firstKey string
+	recorded bool // the circuit breaker has the outcome
 }
 
-// record passes the outcome of the worker's round trip to the circuit breaker, once. q.mu must be held.
-func (q *queue) record(w *worker, outcome error) {
-	if w.unrecorded {
-		w.unrecorded = false
-		q.breaker.record(w.began, w.key, outcome)
-	}
-}
-
-// employ adds a worker. q.mu is held.
-func (q *queue) employ() {
-	w := &worker{}
-	if q.group.Go(func() { q.work(w) }) {
+func (q *queue) addWorkerLocked() {
+	w := new(worker)
+	if q.work.Go(func() { q.runWorker(w) }) {
 		q.workers = append(q.workers, w)
 	}
 }
 
-// work makes one trip after another. The workers beyond minTrips end when nobody waits.
-func (q *queue) work(w *worker) {
-	for q.take(w) {
-		err, found := q.trip(q.runner, w.calls)
+func (q *queue) runWorker(w *worker) {
+	for q.nextBatch(w) {
+		result, err := q.roundTrip(w.calls, q.budget)
 		q.mu.Lock()
-		q.record(w, found) // before its callers go on
+		q.recordLocked(w, result)
 		q.mu.Unlock()
 		for _, c := range w.calls {
-			c.end(err)
+			c.finish(err)
 		}
-		runtime.Gosched() // who was just answered may ask again: the next trip takes them along
+		runtime.Gosched() // lets the callers that were just woken join the next batch
 	}
 }
 
-// take waits for calls and gives a worker those of its next trip. It reports false when the worker
-// is to end.
-func (q *queue) take(w *worker) bool {
+// recordLocked passes the outcome of a round trip to the circuit breaker, once. This precedes waking
+// the callers, so that their next calls see an open breaker.
+func (q *queue) recordLocked(w *worker, outcome error) {
+	if !w.recorded {
+		w.recorded = true
+		q.breaker.record(w.began, w.firstKey, outcome)
+	}
+}
+
+// nextBatch waits for calls and assigns them to w. It reports false if the worker should exit.
+func (q *queue) nextBatch(w *worker) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for {
 		clear(w.calls)
-		clear(w.keys)
-		w.began, w.calls, w.keys = time.Time{}, w.calls[:0], w.keys[:0]
+		clear(w.keysRead)
+		*w = worker{calls: w.calls[:0], keysRead: w.keysRead[:0]}
 		n, commands, bytes := 0, 0, int64(0)
-		for most := q.pace.most.Load(); n < len(q.waiting); n++ {
+		for limit := q.client.pace.limit.Load(); n < len(q.waiting); n++ {
 			c := q.waiting[n]
-			weight := q.weight(c)
-			if commands > 0 && (commands+c.size() > MaxBatch || bytes+weight > most) {
+			withCommands, withBytes := commands+len(c.cmds)+len(c.keys), bytes+q.bytes(c)
+			if commands > 0 && (withCommands > MaxBatch || withBytes > limit) {
 				break
 			}
-			if c.taken.CompareAndSwap(false, true) {
-				w.calls, w.keys = append(w.calls, c), appendKeysRead(w.keys, c)
-				commands, bytes = commands+c.size(), bytes+weight
+			if c.claimed.CompareAndSwap(false, true) {
+				w.calls, w.keysRead = append(w.calls, c), c.appendKeysRead(w.keysRead)
+				commands, bytes = withCommands, withBytes
 			}
 		}
 		q.waiting = slices.Delete(q.waiting, 0, n)
 		if len(w.calls) > 0 {
-			w.began, w.key, w.unrecorded = time.Now(), w.calls[0].firstKey(), true
-			q.busy.Store(len(w.calls) > 1)
+			w.began, w.firstKey = time.Now(), w.calls[0].firstKey()
+			q.batching.Store(len(w.calls) > 1)
 			return true
 		}
-		if q.closed || len(q.workers) > minTrips {
+		if q.closed || len(q.workers) > minWorkers {
 			q.workers = slices.DeleteFunc(q.workers, func(other *worker) bool { return other == w })
 			return false
 		}
@@ -83,61 +84,59 @@ func (q *queue) take(w *worker) bool {
 	}
 }
 
-// patience is how long a call waits for a trip before it starts one.
-func (q *queue) patience() time.Duration { return q.budget / 8 }
+// maxQueueDelay is how long a call waits before a worker is added, in case all the others hang.
+func (q *queue) maxQueueDelay() time.Duration { return q.budget / 8 }
 
-// arm lets expire run in a while. q.mu is held.
-func (q *queue) arm(in time.Duration) {
+func (q *queue) armLocked(d time.Duration) {
 	q.armed = true
-	if q.alarm == nil {
-		q.alarm = time.AfterFunc(in, q.expire)
+	if q.timer == nil {
+		q.timer = time.AfterFunc(d, q.expire)
 	} else {
-		q.alarm.Reset(in)
+		q.timer.Reset(d)
 	}
 }
 
-// expire ends the calls whose budget has ended, and runs again while there are others. The calls of
-// a queue share this timer: one for each would cost more than all else that a call waits with. If
-// somebody has waited for long, the trips under way may all hang: then it adds a worker.
+// expire fails the calls whose budget has ended, adds a worker if the queue is stalled, and schedules
+// itself while calls remain. Calls share this timer, because one each would dominate their cost.
 func (q *queue) expire() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	now, pending := q.now(), false
-	next := now + q.patience()
-	ended := func(c *call, why error) bool {
-		if c.until <= now {
-			c.end(why)
+	next := now + q.maxQueueDelay()
+	expired := func(c *call, err error) bool {
+		if c.deadline <= now {
+			c.finish(err)
 			return true
 		}
-		pending, next = true, min(next, c.until)
+		pending, next = true, min(next, c.deadline)
 		return false
 	}
-	q.waiting = slices.DeleteFunc(q.waiting, func(c *call) bool { return c.taken.Load() || ended(c, ErrWaited) })
+	q.waiting = slices.DeleteFunc(q.waiting, func(c *call) bool { return c.claimed.Load() || expired(c, ErrWaited) })
 	for _, w := range q.workers {
-		if w.unrecorded {
-			if left := q.budget - time.Since(w.began); left > 0 { // it began after its calls came
+		if !w.began.IsZero() && !w.recorded {
+			if left := q.budget - time.Since(w.began); left > 0 { // it can outlast the budgets of its calls
 				pending, next = true, min(next, now+left)
-			} else if q.shortcut == nil {
-				q.record(w, ErrBudget) // it may hang for long; before its callers go on
+			} else if !q.runner.interruptible() {
+				q.recordLocked(w, ErrBudget) // go-redis may not return for a long time
 			}
 		}
-		if slices.ContainsFunc(w.calls, func(c *call) bool { return c.until <= now && !c.over.Load() }) {
-			q.checkLarge(slices.Clone(w.keys)) // before they go on, and ask again
+		if slices.ContainsFunc(w.calls, func(c *call) bool { return c.deadline <= now && !c.finished.Load() }) {
+			q.probeLengths(slices.Clone(w.keysRead)) // before the callers can read the keys again
 		}
 		for _, c := range w.calls {
-			if !c.over.Load() {
-				ended(c, ErrBudget)
+			if !c.finished.Load() {
+				expired(c, ErrBudget)
 			}
 		}
 	}
 	if len(q.waiting) > 0 {
-		if impatient := q.waiting[0].until - q.budget + q.patience(); impatient > now {
-			next = min(next, impatient)
-		} else if q.idle == 0 && len(q.workers) < maxTrips && !q.closed {
-			q.employ()
+		if stalledAt := q.waiting[0].deadline - q.budget + q.maxQueueDelay(); stalledAt > now {
+			next = min(next, stalledAt)
+		} else if q.idle == 0 && len(q.workers) < maxWorkers && !q.closed {
+			q.addWorkerLocked()
 		}
 	}
 	if q.armed = pending; pending {
-		q.arm(next - now)
+		q.armLocked(next - now)
 	}
 }

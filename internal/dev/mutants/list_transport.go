@@ -24,13 +24,41 @@ var transportMutants = []mutant{
 	},
 	{
 		name:  "merge: decisions are merged behind a sharding proxy",
-		edits: []edit{{"internal/transport/merge_calls.go", "	if safe {", "	if safe || known {"}},
+		edits: []edit{{"internal/transport/merge.go", "	if safe {", "	if safe || known {"}},
 		test:  "TestMergedDecisions_ShareScripts$", in: "./ratelimit",
 	},
 	{
 		name:  "merge: one denied key fails the other decisions",
 		edits: []edit{{"internal/transport/merge.go", " || Classify(err) == Denied", ""}},
 		test:  "TestMergedDecisions_OneKeyFails", in: "./ratelimit",
+	},
+	{
+		name:  "merge: one denied key fails the other reads of an MGET",
+		edits: []edit{{"internal/transport/trip.go", "q.mgetDenied.Store(true)\n\t\treturn true", "q.mgetDenied.Store(true)\n\t\treturn false"}},
+		test:  "TestTransport_DeniedKeyDoesNotFailMergedCalls/Get$",
+	},
+	{
+		name:  "group commit combines the keys of different cluster nodes",
+		edits: []edit{{"cache/internal/pending/submit.go", " && (q.OneNode || !q.rt.Redis.Topology().Clustered)", ""}},
+		test:  "TestTransport_PausedNodeDoesNotDelayOtherInvalidations$",
+	},
+	{
+		name:  "a slow credentials provider is canceled",
+		edits: []edit{{"internal/transport/pool_open.go", "openTimeout = 30 * time.Second", "openTimeout = time.Second"}},
+		test:  "TestTransport_ConnectsWithSlowCredentialsProvider$",
+	},
+	{
+		name: "held connections never return to the go-redis pool",
+		edits: []edit{
+			{"internal/transport/pool.go", "if p.distant.Load() && p.opening == 0 {", "if false {"},
+			{"internal/transport/pool.go", "maxHold = 5 * time.Second", "maxHold = time.Hour"},
+		},
+		test: "TestTransport_HeldConnectionsFollowPoolSettings$",
+	},
+	{
+		name:  "deadlines are set on a connection that does not support them",
+		edits: []edit{{"internal/transport/topology.go", "if t.NoDeadlines {", "if false {"}},
+		test:  "TestTransport_WorksWithoutDeadlines/standalone$",
 	},
 	{
 		name:  "an unconfirmed delete is forgotten",

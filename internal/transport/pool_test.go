@@ -6,6 +6,7 @@ import (
 	"net"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -15,8 +16,8 @@ import (
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// distant returns a proxy that is as far away as a round trip takes, and options for a client with the
-// whole handshake of go-redis.
+// distant returns a proxy with the given round-trip time, and options for a client that performs go-redis's
+// full handshake through it.
 func distant(t testing.TB, server *redistest.Server, trip time.Duration) (*redistest.Proxy, func(*redis.Options)) {
 	t.Helper()
 	proxy := redistest.NewProxy(t, server.Addr())
@@ -40,14 +41,14 @@ func TestConnection_SetupMayExceedBudget(t *testing.T) {
 			r.Warm()
 			eventually(t, "a connection", func() bool { return r.Do(background, calls(script, keys)...) == nil })
 			failed := 0
-			made, _ := server.Admin().Get(background, keys[0]).Int() // one, and those that came while the machine was busy
+			runs, _ := server.Admin().Get(background, keys[0]).Int() // more than one if calls timed out on a busy machine
 			for n := range 60 {
-				if n%20 == 19 { // all connections are lost: that is no reason to go without for longer than one takes
+				if n%20 == 19 { // losing all connections may cost only one reconnect
 					proxy.Cut()
 					eventually(t, "another connection", func() bool { return r.Do(background, transport.NewCommand(background, "get", keys[0])) == nil })
 				}
 				if r.Do(background, calls(script, keys)...) == nil {
-					made++
+					runs++
 				} else {
 					failed++
 				}
@@ -55,8 +56,8 @@ func TestConnection_SetupMayExceedBudget(t *testing.T) {
 			if failed > 0 {
 				t.Errorf("%d of 60 calls got no answer", failed)
 			}
-			if n, _ := server.Admin().Get(background, keys[0]).Int(); n != made {
-				t.Errorf("the script ran %d times, and was answered %d times", n, made)
+			if n, _ := server.Admin().Get(background, keys[0]).Int(); n != runs {
+				t.Errorf("the script ran %d times, and was answered %d times", n, runs)
 			}
 		})
 	}
@@ -114,22 +115,22 @@ func TestConnection_ClosedWhileIdleIsReplaced_Long(t *testing.T) {
 					balancer := redistest.NewProxy(t, server.Addr())
 					config := balancer.TLS(t)
 					balancer.CloseIdle(time.Second)
-					way := redistest.NewProxy(t, balancer.Addr())
-					way.Delay(redistest.ToServer, trip/2)
-					way.Delay(redistest.ToClient, trip/2)
+					link := redistest.NewProxy(t, balancer.Addr())
+					link.Delay(redistest.ToServer, trip/2)
+					link.Delay(redistest.ToClient, trip/2)
 					rdb := server.Client(t, func(o *redis.Options) {
-						o.Addr, o.TLSConfig, o.Protocol, o.PoolSize = way.Addr(), config, protocol, 16
+						o.Addr, o.TLSConfig, o.Protocol, o.PoolSize = link.Addr(), config, protocol, 16
 					})
 					r := newRunner(t, rdb, time.Second)
 					script, keys := counter(server.Prefix(t)), shape.keys(server.Prefix(t))
 					r.Warm()
 					eventually(t, "a connection", func() bool { return r.Do(background, calls(script, keys)...) == nil })
 					for round := range 4 {
-						crowdPool(rdb)
+						fillPool(rdb)
 						balancer.Await(t, "the connections of the pool are closed", func(s redistest.Stats) bool { return s.Live <= 2 })
-						var crowd sync.WaitGroup
+						var callers sync.WaitGroup
 						for n := range 4 {
-							crowd.Go(func() {
+							callers.Go(func() {
 								var err error
 								if n%2 == 0 {
 									err = r.Do(background, calls(script, keys)...)
@@ -141,22 +142,48 @@ func TestConnection_ClosedWhileIdleIsReplaced_Long(t *testing.T) {
 								}
 							})
 						}
-						crowd.Wait()
+						callers.Wait()
 					}
-					holds(t, server, "9", keys...)
+					checkValues(t, server, "9", keys...)
 				})
 			}
 		}
 	}
 }
 
-// crowdPool fills the pool of a client with connections.
-func crowdPool(rdb *redis.Client) {
+// A script may turn out to be missing when it is resent after a closed connection. Loading it must not use
+// another closed connection.
+func TestConnection_ScriptIsLoadedAfterClosedConnections(t *testing.T) {
+	server := redistest.Start(t)
+	proxy := redistest.NewProxy(t, server.Addr())
+	config := proxy.TLS(t)
+	rdb := server.Client(t, func(o *redis.Options) { o.Addr, o.TLSConfig, o.PoolSize = proxy.Addr(), config, 16 })
+	r := newRunner(t, rdb, ample)
+	mustDo(t, r, transport.NewCommand(background, "ping")) // the runner holds this connection, which stays open
+	var pooled []*redis.Conn
+	for range 3 {
+		conn := rdb.Conn()
+		pooled = append(pooled, conn)
+		admin(t, server, "client", "kill", "id", conn.ClientID(background).Val())
+	}
+	proxy.Await(t, "the pooled connections are closed", func(s redistest.Stats) bool { return s.Live <= 1 })
+	for _, conn := range pooled {
+		conn.Close()
+	}
+	key := server.Prefix(t)
+	if err := doOne(r, counter(key).Repeatable().Command(background, key)); err != nil {
+		t.Error(err)
+	}
+	checkValues(t, server, "1", key)
+}
+
+// fillPool opens half of the connections of a client's pool.
+func fillPool(rdb *redis.Client) {
 	var all sync.WaitGroup
 	conns := make([]*redis.Conn, rdb.Options().PoolSize/2)
 	for i := range conns {
 		conns[i] = rdb.Conn()
-		all.Go(func() { _ = conns[i].Ping(background).Err() }) // it may be one that was closed before
+		all.Go(func() { _ = conns[i].Ping(background).Err() }) // fails if the proxy has closed it
 	}
 	all.Wait()
 	for _, conn := range conns {
@@ -181,7 +208,7 @@ func TestConnection_TruncatedReplyIsAnError(t *testing.T) {
 					if err != nil {
 						return
 					}
-					server.Go(func() { breakOff(conn, whole+broken) })
+					server.Go(func() { serveTruncated(conn, whole+broken) })
 				}
 			})
 			defer server.Wait()
@@ -196,19 +223,19 @@ func TestConnection_TruncatedReplyIsAnError(t *testing.T) {
 				t.Fatal(err)
 			}
 			if v, err := commands[0].Text(); v != "v0" || err != nil {
-				t.Errorf("before the break: %q, %v", v, err)
+				t.Errorf("before the truncation: %q, %v", v, err)
 			}
 			for _, c := range commands[1:] {
 				if v, err := c.Result(); !transport.Unknown(err) {
-					t.Errorf("after it: %v, %v; want unknown", v, err)
+					t.Errorf("after the truncation: %v, %v; want unknown", v, err)
 				}
 			}
 		})
 	}
 }
 
-// breakOff answers a handshake and TIME, and then each command but for its last bytes.
-func breakOff(conn net.Conn, reply string) {
+// serveTruncated answers a handshake and TIME. It answers GETDEL with reply and closes the connection.
+func serveTruncated(conn net.Conn, reply string) {
 	defer conn.Close()
 	for buffer := make([]byte, 4096); ; {
 		n, err := conn.Read(buffer)
@@ -228,4 +255,38 @@ func breakOff(conn net.Conn, reply string) {
 			return
 		}
 	}
+}
+
+// countingLimiter is a go-redis Limiter that counts the operations it admits.
+type countingLimiter struct{ allowed atomic.Int64 }
+
+func (l *countingLimiter) Allow() error     { l.allowed.Add(1); return nil }
+func (*countingLimiter) ReportResult(error) {}
+
+// Commands on a held connection must pass the hooks and the Limiter of the user's client.
+func TestConnection_HeldConnectionUsesHooks(t *testing.T) {
+	server := redistest.Shared(t)
+	limiter, counter := new(countingLimiter), new(redistest.Counter)
+	rdb := server.Client(t, func(o *redis.Options) { o.Limiter, o.PoolSize = limiter, 16 })
+	rdb.AddHook(counter)
+	r := newRunner(t, rdb, ample) // holds its first connection, because the latency is unknown
+	mustDo(t, r, transport.NewCommand(background, "echo", "hello"))
+	if n := counter.Snapshot().Commands["echo"]; n != 1 || limiter.allowed.Load() < 2 {
+		t.Errorf("the hook saw %d commands and the limiter %d, want 1 and at least 2", n, limiter.allowed.Load())
+	}
+}
+
+// Replacing the held connections to a distant server must never make a call wait for one.
+func TestConnection_ReplacementDoesNotDelayCalls(t *testing.T) {
+	const rtt = 60 * time.Millisecond
+	withDialer(t, slowDialer(rtt), 100*time.Millisecond, func(t *testing.T, c *transport.Client) {
+		time.Sleep(time.Second)
+		for pause := time.Duration(0); pause < 10*time.Minute; pause += pause/8 + time.Millisecond {
+			time.Sleep(pause)
+			began := time.Now()
+			if _, err := c.Get(background, "k"); err != nil || time.Since(began) != rtt {
+				t.Errorf("after a pause of %v: %v after %v", pause, err, time.Since(began))
+			}
+		}
+	})
 }

@@ -1,13 +1,9 @@
 package transport
 
 import (
-	"context"
 	"strconv"
 	"strings"
 )
-
-// Sender sends commands in one round trip, like Runner.Do.
-type Sender = func(context.Context, ...*Command) error
 
 // Restriction describes a limit of the server.
 type Restriction struct {
@@ -29,6 +25,9 @@ var (
 		"instances cannot notify each other", "connect to Redis directly, or set Config.Heartbeat to Off and use a short Policy.LocalTTL"}
 	Sharded = Restriction{false, "the address leads to a sharding proxy",
 		"each key is invalidated by a separate command", "make sure that the proxy honors {} hash tags and never moves keys between shards"}
+	cannotPersist = Restriction{true, "Redis rejects writes because it failed to save to disk (MISCONF)",
+		"caches cannot store or invalidate, locks fail and rate limits use their fallback policy",
+		"check the Redis log and its free disk space, or turn off persistence if the server is only a cache"}
 	TooOld = Restriction{true, "Redis is older than 7.0", "that version is unsupported, and streamfeed cannot run on it", "upgrade Redis"}
 )
 
@@ -45,16 +44,17 @@ func InfoWithheld(message string) bool { return Restricted(message) || denied(me
 // PublishSeparately reports whether a script's error for PUBLISH means NoScriptPublish.
 func PublishSeparately(message string) bool { return message != "" && !denied(message) }
 
-func denied(message string) bool {
-	return Classify(ScriptError(message)) == Denied
-}
+func denied(message string) bool { return Classify(ScriptError(message)) == Denied }
 
 // Diagnose returns the restriction that caused an error, if any.
 func Diagnose(err error) (Restriction, bool) {
 	if Classify(err) != Reply {
 		return Restriction{}, false
 	}
-	if message := strings.ToLower(err.Error()); strings.Contains(message, "subscribe") && (strings.Contains(message, "unknown command") || strings.Contains(message, "unsupported command")) {
+	switch message := strings.ToLower(err.Error()); {
+	case strings.Contains(message, "misconf "):
+		return cannotPersist, true
+	case strings.Contains(message, "subscribe") && (strings.Contains(message, "unknown command") || strings.Contains(message, "unsupported command")):
 		return NoPubSub, true
 	}
 	return NoScriptTime, Restricted(err.Error()) // the scripts catch errors from INFO and PUBLISH
@@ -74,4 +74,14 @@ func IsTooOld(info string) bool {
 	text, _, _ := strings.Cut(InfoField(info, "redis_version"), ".")
 	major, err := strconv.Atoi(text)
 	return err == nil && major < 7
+}
+
+// InfoField returns a field of the reply to INFO or CLUSTER INFO, or "" if it is missing.
+func InfoField(info, name string) string {
+	for line := range strings.Lines(info) {
+		if field, value, _ := strings.Cut(strings.TrimSpace(line), ":"); field == name {
+			return value
+		}
+	}
+	return ""
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// clients are ways to build a client that would send a command again if it were not told otherwise.
+// clients are configurations in which go-redis would resend a command by default.
 var clients = map[string]func(testing.TB, *redistest.Server, func(*redis.Options)) redis.UniversalClient{
 	"defaults": func(t testing.TB, s *redistest.Server, via func(*redis.Options)) redis.UniversalClient {
 		return s.Client(t, via)
@@ -22,8 +22,8 @@ var clients = map[string]func(testing.TB, *redistest.Server, func(*redis.Options
 			o.ContextTimeoutEnabled = true
 		})
 	},
-	"no clone": func(t testing.TB, s *redistest.Server, via func(*redis.Options)) redis.UniversalClient {
-		return opaque{s.Client(t, via, func(o *redis.Options) {
+	"wrapped": func(t testing.TB, s *redistest.Server, via func(*redis.Options)) redis.UniversalClient {
+		return wrapped{s.Client(t, via, func(o *redis.Options) {
 			o.ReadTimeout, o.MinRetryBackoff, o.MaxRetryBackoff = 8*short, -1, -1
 		})}
 	},
@@ -37,15 +37,15 @@ func TestLostReply_ScriptRunsOnce(t *testing.T) {
 		for _, shape := range shapes {
 			t.Run(name+"/"+shape.name+"/cut", func(t *testing.T) {
 				proxy, via := through(t, server)
-				lose(t, server, proxy, client(t, server, via), ample, shape, false, transport.Transport)
+				loseReplies(t, server, proxy, client(t, server, via), ample, shape, false, transport.Transport)
 			})
 			t.Run(name+"/"+shape.name+"/silent", func(t *testing.T) {
 				proxy, via := through(t, server)
 				budget := 4 * short
-				if name == "no clone" {
-					budget = ample // its own time-out ends the read, with time left to send again
+				if name == "wrapped" {
+					budget = ample // ReadTimeout ends the read and leaves time for a resend
 				}
-				lose(t, server, proxy, client(t, server, via), budget, shape, true, transport.Timeout)
+				loseReplies(t, server, proxy, client(t, server, via), budget, shape, true, transport.Timeout)
 			})
 		}
 	}
@@ -58,8 +58,7 @@ func TestLostReply_ScriptRunsOnceOnCluster(t *testing.T) {
 	proxy, _ := through(t, server)
 	client := redis.NewClusterClient(&redis.ClusterOptions{
 		DisableIdentity: true,
-		// The cluster would name its own address, and the way there does not lead through the
-		// proxy.
+		// The node would announce its own address, which bypasses the proxy.
 		ClusterSlots: func(context.Context) ([]redis.ClusterSlot, error) {
 			return []redis.ClusterSlot{{End: 16383, Nodes: []redis.ClusterNode{{Addr: proxy.Addr()}}}}, nil
 		},
@@ -67,52 +66,52 @@ func TestLostReply_ScriptRunsOnceOnCluster(t *testing.T) {
 	defer client.Close()
 	for _, shape := range shapes {
 		t.Run(shape.name, func(t *testing.T) {
-			lose(t, server, proxy, client, ample, shape, false, transport.Transport)
+			loseReplies(t, server, proxy, client, ample, shape, false, transport.Transport)
 		})
 	}
 	t.Run("CROSSSLOT", func(t *testing.T) {
-		isClass(t, one("mget", "a", "b")(t, server), transport.Reply)
+		checkClass(t, one("mget", "a", "b")(t, server), transport.Reply)
 	})
 }
 
-// startCluster returns a cluster of one, which serves all slots.
+// startCluster returns a cluster of one node that serves all slots.
 func startCluster(t testing.TB) *redistest.Server {
 	t.Helper()
 	server := redistest.Start(t, "--cluster-enabled", "yes")
 	admin(t, server, "cluster", "addslotsrange", 0, 16383)
-	eventually(t, "a cluster that serves", func() bool {
+	eventually(t, "a working cluster", func() bool {
 		return server.Admin().Set(background, "x", "", 0).Err() == nil
 	})
 	return server
 }
 
-// lose sends scripts whose replies are lost.
-func lose(
+// loseReplies sends scripts whose replies are lost, and checks that each runs once.
+func loseReplies(
 	t *testing.T, server *redistest.Server, proxy *redistest.Proxy, rdb redis.UniversalClient, budget time.Duration,
 	shape shape, silent bool, class transport.Class,
 ) {
 	prefix := server.Prefix(t) + "{slot}"
 	script := counter(prefix)
-	patient, r := newRunner(t, rdb, ample), newRunner(t, rdb, budget)
-	mustDo(t, patient, calls(script, shape.keys(prefix+"warm"))...)
+	longBudget, r := newRunner(t, rdb, ample), newRunner(t, rdb, budget)
+	mustDo(t, longBudget, calls(script, shape.keys(prefix+"warm"))...)
 	dropped := proxy.Stats().Dropped
 
 	keys := shape.keys(prefix)
 	proxy.DropReply(1, "evalsha", silent)
 	commands := calls(script, keys)
 	err := r.Do(background, commands...)
-	isClass(t, err, class)
+	checkClass(t, err, class)
 	if !transport.Unknown(err) {
-		t.Errorf("%v: not unknown, yet the scripts ran", err)
+		t.Errorf("the outcome of %v is not unknown, although the scripts ran", err)
 	}
-	noneStuck(t, r) // whoever sends again has done so
+	awaitNoneStuck(t, r) // any resend has happened by now
 	if n := proxy.Stats().Dropped - dropped; n != 1 {
 		t.Fatalf("%d replies were lost, want 1", n)
 	}
-	holds(t, server, "1", keys...)
+	checkValues(t, server, "1", keys...)
 
-	mustDo(t, patient, calls(script, keys)...)
-	holds(t, server, "2", keys...)
+	mustDo(t, longBudget, calls(script, keys)...)
+	checkValues(t, server, "2", keys...)
 }
 
 // TestLostReply_InterruptedPipelineIsNotResent checks that no command of an interrupted pipeline is sent
@@ -128,19 +127,19 @@ func TestLostReply_InterruptedPipelineIsNotResent(t *testing.T) {
 	wrong := transport.NewCommand(background, "lpush", prefix+"before", "x")
 	after := script.Command(background, prefix+"after")
 	mustDo(t, r, before, wrong, transport.NewCommand(background, "quit"), after)
-	isClass(t, wrong.Err(), transport.WrongType)
+	checkClass(t, wrong.Err(), transport.WrongType)
 	if transport.Unknown(wrong.Err()) {
 		t.Errorf("%v has a reply and is unknown", wrong)
 	}
-	isClass(t, after.Err(), transport.Transport)
+	checkClass(t, after.Err(), transport.Transport)
 	if !transport.Unknown(after.Err()) {
 		t.Errorf("%v has no reply and is not unknown", after)
 	}
-	// go-redis gives the error of the cut to those, too, that were answered without an error.
+	// go-redis also gives the connection's error to commands that were answered.
 	if n, err := before.Int(); err == nil && n != 1 || err != nil && !transport.Unknown(before.Err()) {
 		t.Errorf("the command before the cut: %v, %v; want 1, or unknown", n, err)
 	}
-	holds(t, server, "1", prefix+"before")
+	checkValues(t, server, "1", prefix+"before")
 	if n := server.Admin().Exists(background, prefix+"after").Val(); n != 0 {
 		t.Error("the command after the cut was sent again")
 	}
@@ -150,7 +149,7 @@ func TestUnknown_ExcludesRepliesAndSuccess(t *testing.T) {
 	server := redistest.Shared(t)
 	rdb := server.Client(t)
 	if transport.Unknown(nil) {
-		t.Error("what has no error is unknown")
+		t.Error("a nil error is unknown")
 	}
 	if err := rdb.Get(background, server.Prefix(t)).Err(); err == nil || transport.Unknown(err) {
 		t.Errorf("%v: an answer is unknown", err)
@@ -163,7 +162,7 @@ func TestUnknown_ExcludesRepliesAndSuccess(t *testing.T) {
 	<-ended.Done()
 	for _, err := range []error{ended.Err(), context.Canceled} {
 		if !transport.Unknown(err) {
-			t.Errorf("%v: not unknown", err)
+			t.Errorf("the outcome of %v is not unknown", err)
 		}
 	}
 }

@@ -19,19 +19,19 @@ func TestConnection_RejectedHandshakeFailsEveryCommand(t *testing.T) {
 		option func(*redis.Options)
 		class  transport.Class
 	}{
-		"a wrong password": {func(o *redis.Options) { o.Username, o.Password = "nobody", "x" }, transport.Unauthenticated},
-		"no such database": {func(o *redis.Options) { o.DB = 1 << 20 }, transport.Reply},
-		"a hook's refusal": {func(o *redis.Options) { o.OnConnect = refuseByRedis }, transport.WrongType},
-		"a hook's own word": {func(o *redis.Options) {
+		"a wrong password":           {func(o *redis.Options) { o.Username, o.Password = "nobody", "x" }, transport.Unauthenticated},
+		"no such database":           {func(o *redis.Options) { o.DB = 1 << 20 }, transport.Reply},
+		"a Redis error in OnConnect": {func(o *redis.Options) { o.OnConnect = refuseByRedis }, transport.WrongType},
+		"another error in OnConnect": {func(o *redis.Options) {
 			o.OnConnect = func(context.Context, *redis.Conn) error { return errors.New("no") }
 		}, transport.Other},
 	} {
-		for _, clone := range []bool{true, false} {
+		for _, plain := range []bool{true, false} {
 			for _, shape := range shapes {
-				t.Run(name+"/"+pick(clone, "clone", "no clone")+"/"+shape.name, func(t *testing.T) {
+				t.Run(name+"/"+pick(plain, "plain", "wrapped")+"/"+shape.name, func(t *testing.T) {
 					var rdb redis.UniversalClient = server.Client(t, test.option)
-					if !clone {
-						rdb = opaque{rdb}
+					if !plain {
+						rdb = wrapped{rdb}
 					}
 					keys := shape.keys(server.Prefix(t))
 					for _, key := range keys {
@@ -45,16 +45,16 @@ func TestConnection_RejectedHandshakeFailsEveryCommand(t *testing.T) {
 					err := r.Do(background, commands...)
 					for _, c := range commands {
 						if err == nil && c.Err() == nil {
-							t.Errorf("%v passes for answered, by %v", c, c.Val())
+							t.Errorf("%v appears to have the reply %v", c, c.Val())
 						}
 						if err == nil {
-							isClass(t, c.Err(), test.class)
+							checkClass(t, c.Err(), test.class)
 						}
 					}
 					if err != nil {
-						isClass(t, err, test.class)
+						checkClass(t, err, test.class)
 					}
-					holds(t, server, "v", keys...)
+					checkValues(t, server, "v", keys...)
 				})
 			}
 		}

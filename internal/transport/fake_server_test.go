@@ -14,26 +14,26 @@ import (
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// puppet is a hook whose client is answered as it says.
-type puppet struct {
+// fakeServer is a hook that answers commands as a test tells it to.
+type fakeServer struct {
 	mu   sync.Mutex
-	err  error         // guarded by mu; the answer, "v" if it is nil
+	err  error         // guarded by mu; the reply; nil means "v"
 	last bool          // guarded by mu; only the last command of a trip gets err
-	hold chan struct{} // guarded by mu; if it is there, what is sent now comes back when it is closed
-	sent []string      // guarded by mu; a line for each trip
+	hold chan struct{} // guarded by mu; if not nil, round trips block until it is closed
+	sent []string      // guarded by mu; a description of each round trip
 }
 
-func (*puppet) DialHook(next redis.DialHook) redis.DialHook { return next }
+func (*fakeServer) DialHook(next redis.DialHook) redis.DialHook { return next }
 
-func (p *puppet) ProcessHook(redis.ProcessHook) redis.ProcessHook {
+func (p *fakeServer) ProcessHook(redis.ProcessHook) redis.ProcessHook {
 	return func(_ context.Context, cmd redis.Cmder) error { return p.answer(cmd) }
 }
 
-func (p *puppet) ProcessPipelineHook(redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+func (p *fakeServer) ProcessPipelineHook(redis.ProcessPipelineHook) redis.ProcessPipelineHook {
 	return func(_ context.Context, cmds []redis.Cmder) error { return p.answer(cmds...) }
 }
 
-func (p *puppet) answer(cmds ...redis.Cmder) error {
+func (p *fakeServer) answer(cmds ...redis.Cmder) error {
 	p.mu.Lock()
 	err, last, hold := p.err, p.last, p.hold
 	p.sent = append(p.sent, fmt.Sprint(len(cmds), cmds[0].Args()))
@@ -51,14 +51,14 @@ func (p *puppet) answer(cmds ...redis.Cmder) error {
 	return err
 }
 
-func (p *puppet) say(err error) {
+func (p *fakeServer) replyWith(err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.err = err
 }
 
-// hang keeps what is sent from now on until it is released. What is sent after wake is not kept.
-func (p *puppet) hang() (release func()) {
+// hang blocks the round trips that start before release or stopHanging is called, until release is called.
+func (p *fakeServer) hang() (release func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	hold := make(chan struct{})
@@ -73,46 +73,44 @@ func (p *puppet) hang() (release func()) {
 	}
 }
 
-func (p *puppet) wake() {
+func (p *fakeServer) stopHanging() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.hold = nil
 }
 
-// trips returns how many there were, and the last.
-func (p *puppet) trips() (n int, last string) {
+// trips returns the number of round trips and a description of the last.
+func (p *fakeServer) trips() (n int, last string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return len(p.sent), append([]string{""}, p.sent...)[len(p.sent)]
 }
 
 // count returns the number of round trips whose description contains text.
-func (p *puppet) count(text string) int {
+func (p *fakeServer) count(text string) int {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return strings.Count(strings.Join(p.sent, "\n"), text)
 }
 
-// play runs a test in fake time, with a client of which no clone can be made, and a budget of two
-// seconds.
-func play(t *testing.T, f func(t *testing.T, c *transport.Client, p *puppet)) {
+// withFakeServer runs f in fake time, with a wrapped client and a budget of two seconds.
+func withFakeServer(t *testing.T, f func(t *testing.T, c *transport.Client, p *fakeServer)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		p := new(puppet)
+		p := new(fakeServer)
 		rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1"})
 		rdb.AddHook(p)
 		defer rdb.Close()
 		c := transport.New(struct{ redis.UniversalClient }{rdb}, 2*time.Second)
 		f(t, c, p)
 		if left := c.Close(time.Minute); left != 0 {
-			t.Errorf("%d trips are still under way", left)
+			t.Errorf("%d round trips are still running", left)
 		}
 	})
 }
 
-// ways are those in which a collector is called, but for DoIgnoringBreaker. They return after the breaker has
-// heard of it.
-var ways = map[string]func(c *transport.Client) error{"Do": do, "Get": get, "GetMany": getMany}
+// methods are the calls that respect the circuit breaker. They return after it has recorded their outcome.
+var methods = map[string]func(c *transport.Client) error{"Do": do, "Get": get, "GetMany": getMany}
 
 func do(c *transport.Client) error {
 	defer synctest.Wait()
@@ -138,11 +136,11 @@ func getMany(c *transport.Client) error {
 	return reads[0].Err
 }
 
-func insist(c *transport.Client) error {
+func deleteKey(c *transport.Client) error {
 	defer synctest.Wait()
-	return insisting(c)
+	return sendDelete(c)
 }
 
-func insisting(c *transport.Client) error {
+func sendDelete(c *transport.Client) error {
 	return c.DoIgnoringBreaker(context.Background(), transport.NewCommand(context.Background(), "del", "k"))
 }

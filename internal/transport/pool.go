@@ -1,0 +1,246 @@
+package transport
+
+import (
+	"context"
+	"errors"
+	"os"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/go-nearside/nearside/internal/group"
+)
+
+const (
+	distantTrips = 10 // a server is distant if fewer round trips fit into the budget
+	maxIdle      = 2  // connections held while unused
+	minPoolSize  = 8  // a smaller go-redis pool cannot spare any
+	// idleCheckAfter is how long a connection is trusted after a reply. No server closes one sooner.
+	idleCheckAfter = 500 * time.Millisecond
+	// maxHold is how long a connection may stay out of the go-redis pool.
+	maxHold = 5 * time.Second
+)
+
+// connPool chooses the connection for each round trip to a *redis.Client. Usually it leaves that to
+// go-redis. It borrows connections from the go-redis pool and holds them in two cases:
+//
+//   - The server is distant. go-redis performs a handshake within the deadline of the command that
+//     needs it, so a budget of a few round trips would never yield a connection. Here the budget
+//     bounds only the wait, and connections are opened in the background.
+//   - A command must not run twice, and the connection uses TLS. go-redis then detects a closed idle
+//     connection only after writing to it, so the command needs one that has recently replied.
+//
+// go-redis applies new credentials, lifetimes and maintenance notifications only to connections that
+// pass through its pool. Held connections are therefore replaced regularly; see maintain.
+type connPool struct {
+	topology *Topology
+	rdb      *redis.Client // a clone whose commands end with their contexts
+	usesTLS  bool
+	canHold  bool
+	budget   time.Duration
+	distant  atomic.Bool // also set while the latency is unknown; written under mu
+	ctx      context.Context
+	cancel   context.CancelFunc
+	work     group.Group
+
+	mu           sync.Mutex
+	idle         []*conn           // the most recently used is last
+	waiters      []chan openResult // the oldest is first
+	opening      int
+	openingSince time.Time // the first attempt since the last successful one
+	lastOpen     time.Time // the latest attempt
+	lastUse      time.Time
+	rtt          time.Duration // close to the minimum; 0 if unknown
+	rttCurrent   bool
+	timer        *time.Timer // runs maintain
+	armed        bool
+	closed       bool
+}
+
+// conn is a connection borrowed from the go-redis pool. Close returns it.
+type conn struct {
+	*redis.Conn
+	borrowed, lastReply time.Time
+}
+
+func newConnPool(t *Topology, budget time.Duration) *connPool {
+	o := t.single.Options()
+	p := &connPool{topology: t, usesTLS: o.TLSConfig != nil, canHold: o.PoolSize >= minPoolSize, budget: budget, lastUse: time.Now()}
+	p.rdb = p.clone(t.single, noTimeout)
+	p.ctx, p.cancel = context.WithCancel(context.Background())
+	p.distant.Store(true)
+	return p
+}
+
+// exchange makes one round trip. verified requests a connection that has recently replied.
+func (p *connPool) exchange(ctx context.Context, timeout time.Duration, cmds []*Command, verified bool) error {
+	if !p.distant.Load() && !(verified && p.usesTLS) {
+		err := exchange(ctx, p.rdb, cmds)
+		if timeout >= p.budget && (errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)) {
+			p.forgetLatency()
+		} else if isConnClosed(err) {
+			p.returnIdle()
+		}
+		return err
+	}
+	c, err := p.acquire(ctx, verified)
+	if err != nil {
+		return &unsentError{err}
+	}
+	began := time.Now()
+	err = exchange(ctx, c, cmds)
+	if i := slices.IndexFunc(cmds, (*Command).brokeConn); i >= 0 {
+		_ = c.Close() // go-redis discards it
+		if isConnClosed(cmds[i].Err()) {
+			p.returnIdle() // the others may have been closed too
+		}
+		p.warm()
+		return err
+	}
+	c.lastReply = time.Now()
+	p.mu.Lock()
+	p.lastUse = c.lastReply
+	p.observeLatencyLocked(c.lastReply.Sub(began))
+	p.mu.Unlock()
+	p.release(c)
+	return err
+}
+
+func (p *connPool) observeLatencyLocked(took time.Duration) {
+	if p.rttCurrent && took > p.rtt {
+		took = p.rtt + (took-p.rtt)/64 // rises slowly, because large or slow commands say little about the link
+	}
+	p.rtt, p.rttCurrent = max(1, took), true
+	p.distant.Store(p.canHold && distantTrips*p.rtt >= p.budget)
+}
+
+// forgetLatency handles a timeout, after which the address may lead to a more distant server.
+func (p *connPool) forgetLatency() {
+	p.mu.Lock()
+	p.rttCurrent = false
+	p.distant.Store(true)
+	p.mu.Unlock()
+	p.warm()
+}
+
+func (p *connPool) acquire(ctx context.Context, verified bool) (*conn, error) {
+	p.mu.Lock()
+	distant, last := p.distant.Load(), len(p.idle)-1
+	switch {
+	case p.closed:
+		p.mu.Unlock()
+		return nil, redis.ErrClosed
+	case last >= 0 && (!verified || distant || time.Since(p.idle[last].lastReply) < idleCheckAfter): // see maintain for distant
+		c := p.idle[last]
+		p.idle = slices.Delete(p.idle, last, last+1)
+		p.mu.Unlock()
+		return c, nil
+	case !distant:
+		p.mu.Unlock()
+		c, _, err := p.open(ctx, noTimeout, 1)
+		return c, err
+	}
+	result := make(chan openResult, 1)
+	p.waiters = append(p.waiters, result)
+	if p.opening < len(p.waiters) || p.opening < maxOpening && time.Since(p.lastOpen) > p.expectedOpenTimeLocked() {
+		p.startOpenLocked()
+	}
+	p.mu.Unlock()
+	return p.await(ctx, result)
+}
+
+// release hands a working connection to a waiter, holds it, or returns it to go-redis.
+func (p *connPool) release(c *conn) {
+	p.mu.Lock()
+	if len(p.waiters) > 0 && time.Since(c.borrowed) < maxHold {
+		p.wakeLocked(openResult{conn: c})
+	} else {
+		p.idle = append(p.idle, c)
+	}
+	p.trimAndUnlock()
+}
+
+// trimAndUnlock returns the idle connections that need not or must not be held, and schedules maintain
+// for the rest.
+func (p *connPool) trimAndUnlock() {
+	var surplus []*conn
+	distant := p.distant.Load()
+	hold := p.canHold && !p.closed && (distant || p.usesTLS)
+	p.idle = slices.DeleteFunc(p.idle, func(c *conn) bool {
+		if hold && time.Since(c.borrowed) < maxHold && (distant || time.Since(c.lastReply) < idleCheckAfter) {
+			return false
+		}
+		surplus = append(surplus, c)
+		return true
+	})
+	if len(p.idle) > maxIdle {
+		oldest := slices.Index(p.idle, slices.MinFunc(p.idle, func(a, b *conn) int { return a.borrowed.Compare(b.borrowed) }))
+		surplus = append(surplus, p.idle[oldest])
+		p.idle = slices.Delete(p.idle, oldest, oldest+1)
+	}
+	if len(p.idle) > 0 && !p.armed {
+		// Each connection lasts maxIdle intervals. An unused pool checks less often.
+		interval := min(max(idleCheckAfter, time.Since(p.lastUse)/16), maxHold*4/5) / maxIdle
+		if p.armed = true; p.timer == nil {
+			p.timer = time.AfterFunc(interval, p.maintain)
+		} else {
+			p.timer.Reset(interval)
+		}
+	}
+	p.mu.Unlock()
+	for _, c := range surplus {
+		_ = c.Close()
+	}
+}
+
+// maintain runs periodically while connections are idle. For a distant server it borrows another
+// connection, which then displaces the oldest. This verifies idle connections, for which a call has no
+// time, and passes each through the go-redis pool without ever leaving calls with fewer.
+func (p *connPool) maintain() {
+	p.mu.Lock()
+	p.armed = false
+	if p.distant.Load() && p.opening == 0 {
+		p.startOpenLocked()
+	}
+	p.trimAndUnlock()
+}
+
+// returnIdle returns all idle connections, so that each is verified before its next use here.
+func (p *connPool) returnIdle() {
+	p.mu.Lock()
+	idle := p.idle
+	p.idle = nil
+	p.mu.Unlock()
+	for _, c := range idle {
+		_ = c.Close()
+	}
+}
+
+// renew closes all idle connections, including those of go-redis. It has no API for that, but it
+// discards a connection after a timeout.
+func (p *connPool) renew() {
+	p.returnIdle()
+	failing, ctx, stats := p.rdb.WithTimeout(time.Nanosecond), context.Background(), p.rdb.PoolStats()
+	for range stats.IdleConns {
+		_ = failing.Process(ctx, NewCommand(ctx, "ping"))
+	}
+	if pipelines := stats.PipelineStats; pipelines != nil {
+		for range pipelines.IdleConns {
+			_ = exchange(ctx, failing, []*Command{NewCommand(ctx, "ping"), NewCommand(ctx, "ping")})
+		}
+	}
+}
+
+// close returns the connections, and waits for at most d for those that are being opened.
+func (p *connPool) close(d time.Duration) (left int) {
+	p.mu.Lock()
+	if p.closed = true; p.timer != nil {
+		p.timer.Stop()
+	}
+	p.trimAndUnlock()
+	p.cancel()
+	return p.work.Close(d)
+}
