@@ -66,7 +66,7 @@ func TestDDL_TableChangesInvalidate(t *testing.T) {
 			p := w.process(t)
 			f := w.feed(t, slog.DiscardHandler)
 			pgfeed.Keys(f, "products", p.products, byID)
-			if strings.Contains(name, "may publish") {
+			if strings.Contains(name, "cannot be published") {
 				bare, _ := p.more(t, "bare", "products")
 				pgfeed.Keys(f, "bare", bare, byID)
 			}
