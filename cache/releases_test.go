@@ -140,6 +140,28 @@ func TestSchema_TwoReleasesCoexist(t *testing.T) {
 	round(v1, 5) // a process that has not received it loads once more
 }
 
+// Reads that take no lease must also find the entry that an older release keeps next to a newer one's.
+func TestSchema_GetCachedFindsTheOlderEntry(t *testing.T) {
+	namespace := newNamespace(t)
+	var loads atomic.Int64
+	var row atomic.Value
+	row.Store(v1)
+	newer, older := newRelease(t, namespace, 2, &loads, &row), newRelease(t, namespace, 1, &loads, &row)
+	for _, r := range []*release{newer, older} {
+		_, err := r.Get(t.Context(), "k")
+		mustDo(t, err)
+		r.client.Idle(t)
+	}
+	consistent := cache.Consistent(t.Context()) // skips the local tier
+	if got, err := older.GetCached(consistent, "k"); got != v1+" of schema 1" || err != nil {
+		t.Errorf("GetCached = %q, %v, want the value of schema 1", got, err)
+	}
+	mustDo(t, newer.Invalidate(t.Context(), "k"))
+	if got, err := older.GetCached(consistent, "k"); err != cache.ErrNotCached {
+		t.Errorf("after Invalidate, GetCached = %q, %v, want ErrNotCached", got, err)
+	}
+}
+
 // A value that the older release loads while the newer one writes may predate the commit.
 func TestSchema_LoadDuringANewerWriteIsNotCached(t *testing.T) {
 	namespace := newNamespace(t)

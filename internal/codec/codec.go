@@ -1,4 +1,4 @@
-// Package codec turns values into bytes and back.
+// Package codec encodes and decodes cached values.
 package codec
 
 import (
@@ -9,18 +9,15 @@ import (
 	"reflect"
 )
 
-// Codec turns values of one type into bytes and back. Both methods are called from many goroutines
-// at once.
+// Codec encodes and decodes values of one type. Its methods must be safe for concurrent use.
 type Codec[V any] interface {
 	// Append appends the bytes of v to dst and returns the extended slice.
 	Append(dst []byte, v V) ([]byte, error)
-	// Decode reads a value. The bytes are lent for the time of the call: what the value needs of
-	// them it must copy.
+	// Decode decodes a value. It must not retain data.
 	Decode(data []byte) (V, error)
 }
 
-// Default is the codec of values for which no other is given: []byte and string stand as they are,
-// all else is JSON.
+// Default returns the default codec, which stores []byte and string unchanged and everything else as JSON.
 func Default[V any]() Codec[V] {
 	switch any((*V)(nil)).(type) {
 	case *[]byte:

@@ -55,8 +55,7 @@ type (
 	}
 )
 
-// roundTrip encodes behind bytes that stand there already, and decodes from bytes that are
-// overwritten afterwards.
+// roundTrip appends to a non-empty buffer, and overwrites that buffer after decoding.
 func roundTrip[V any](t *testing.T, v V) (V, string) {
 	t.Helper()
 	c := codec.Default[V]()
@@ -76,7 +75,7 @@ func roundTrip[V any](t *testing.T, v V) (V, string) {
 	return got, text
 }
 
-// same checks that a value comes back as it was, as the given text if there is one.
+// same checks that a value survives a round trip, and its encoding if text is given.
 func same[V any](t *testing.T, v V, text string) {
 	t.Helper()
 	got, encoded := roundTrip(t, v)
@@ -96,7 +95,7 @@ func TestCodec_RoundTripsValues(t *testing.T) {
 	same(t, "", "")
 	same(t, `"5"`, `"5"`)
 
-	// What only looks like []byte or string is JSON: its type may have methods that say how.
+	// Named []byte and string types use JSON, because they may have marshaling methods.
 	same(t, text("a"), `"a"`)
 	same(t, raw("a"), `"YQ=="`)
 	same(t, json.RawMessage(`{"a":[1]}`), `{"a":[1]}`)
@@ -202,7 +201,7 @@ var errRefusing = errors.New("refusing")
 
 func (refusing) MarshalJSON() ([]byte, error) { return nil, errRefusing }
 
-// refuse checks that a value is refused, and that what stood in the buffer is returned as it was.
+// refuse checks that a value is rejected and that the buffer is returned unchanged.
 func refuse[V any](t *testing.T, v V) {
 	t.Helper()
 	out, err := codec.Default[V]().Append([]byte("before"), v)

@@ -8,8 +8,7 @@ import (
 	"github.com/go-nearside/nearside/internal/codec"
 )
 
-// FuzzDecode holds the decoders to this: they never panic, and what they read is written and read
-// again as the same value.
+// FuzzDecode checks that the decoders never panic, and that a decoded value survives a round trip.
 func FuzzDecode(f *testing.F) {
 	for _, seed := range []string{
 		"", "null", "5", "18446744073709551615", "1e999", `"\ud800"`, `{"Name":"a","Any":{"b":[1.0]}}`, `{"Children":[{"Value":1}]}`, "{} {}", "\xff",
@@ -45,8 +44,7 @@ func again[V any](t *testing.T, data []byte) {
 	}
 }
 
-// FuzzUTF8 holds the JSON codec to this: it takes a string, wherever it stands, exactly if it is
-// UTF-8, and gives it back.
+// FuzzUTF8 checks that the JSON codec accepts and preserves a string in any position if and only if it is UTF-8.
 func FuzzUTF8(f *testing.F) {
 	for _, seed := range []string{"", "a", "\xff", "\ufffd", `\ufffd`, `\\ufffd`, `\` + "\xff", "\ufffd\xff", `"\ufffd"`, "\xed\xa0\x80", "\u2028<"} {
 		f.Add(seed)

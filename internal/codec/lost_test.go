@@ -65,7 +65,7 @@ func TestLosses_ReportsFieldPaths(t *testing.T) {
 	check("a map", "", after(t, map[string]stamped{"a": {now, ""}}))
 }
 
-// after returns what is lost of a value that was written and read by the default codec.
+// after returns the paths that a value loses in the default codec.
 func after[V any](t *testing.T, v V) string {
 	t.Helper()
 	c := Default[V]()

@@ -25,7 +25,7 @@ func keysOf[K comparable](t interface{ Fatal(...any) }, namespace, name string) 
 	return k
 }
 
-// keyPlace is all that a physical key is made of.
+// keyPlace holds the parts of a physical key.
 type keyPlace struct{ namespace, name, key string }
 
 func (p keyPlace) physical(t *rapid.T) string {
@@ -36,7 +36,7 @@ func (p keyPlace) physical(t *rapid.T) string {
 	return physical
 }
 
-// keyParts draws strings of any bytes, and often of those that mean something in a physical key.
+// keyParts draws arbitrary strings, with a bias toward the separators of a physical key.
 var keyParts = rapid.OneOf(
 	rapid.Map(rapid.SliceOfN(rapid.SampledFrom([]string{
 		":", "::", ":c:", "c", "%", "%%", "%3A", "%3a", "%25", "%253A", "{", "}", "{}", "%7B", "%7D", "a", "user", "42", "\x00", "\xff", "é", " ",
@@ -45,8 +45,7 @@ var keyParts = rapid.OneOf(
 	rapid.String(),
 )
 
-// keyAliasOf draws a string that is often s, or what some escaping makes of s, or what some
-// unescaping does.
+// keyAliasOf draws a string that is often s, or an escaped or unescaped form of it.
 func keyAliasOf(t *rapid.T, s string) string {
 	switch rapid.IntRange(0, 4).Draw(t, "alias") {
 	case 0:
@@ -61,8 +60,7 @@ func keyAliasOf(t *rapid.T, s string) string {
 	return s
 }
 
-// keyRecutOf draws another reading of the text that the three parts of a place give when they are
-// put together.
+// keyRecutOf splits the concatenation of the three parts at other positions.
 func keyRecutOf(t *rapid.T, p keyPlace) keyPlace {
 	text := p.namespace + ":c:" + p.name + ":" + p.key
 	var readings []keyPlace
@@ -148,7 +146,7 @@ func keyEncodes[K comparable](t interface {
 		t.Fatalf("%T %v: the physical key is %q, %v; want one that ends in %q", key, key, physical, err, text)
 	}
 	want := k.mix(xxhash.Sum64String(text))
-	for range 2 { // the second has a buffer that was used
+	for range 2 { // the second iteration reuses a buffer
 		if got, ok := k.Hash(key); !ok || got != want {
 			t.Fatalf("%T %v: the hash is %x, %v; want %x", key, key, got, ok, want)
 		}
@@ -163,7 +161,7 @@ func keyIntegersEncode[K interface {
 		keyEncodes(t, key, fmt.Sprintf("%d", key))
 	}
 	rapid.Check(t, func(t *rapid.T) {
-		key := K(rapid.Uint64().Draw(t, "key")) // cut to its width
+		key := K(rapid.Uint64().Draw(t, "key")) // truncated to the width of K
 		keyEncodes(t, key, fmt.Sprintf("%d", key))
 	})
 }
@@ -205,7 +203,7 @@ func TestMarshalText_ResultIsTheKey(t *testing.T) {
 	keyEncodes(t, new(keyMoney(5)), "0.05")
 }
 
-// keyIsBad checks that a key is refused, for the reason if there is one.
+// keyIsBad checks that a key is rejected, with the given cause unless that is nil.
 func keyIsBad[K comparable](t *testing.T, key K, reason error) {
 	t.Helper()
 	physical, _, err := keysOf[K](t, "ns", "name").Physical(key)
@@ -247,7 +245,7 @@ func keyTypeIsRefused[K comparable](t *testing.T) {
 	}
 }
 
-// What has no text that is one in all processes needs a hook.
+// A key type without an encoding that is the same in all processes needs a hook.
 func TestEncoder_RejectsTypesWithoutAnEncoding(t *testing.T) {
 	keyTypeIsRefused[bool](t)
 	keyTypeIsRefused[float64](t)
@@ -259,8 +257,7 @@ func TestEncoder_RejectsTypesWithoutAnEncoding(t *testing.T) {
 	keyTypeIsRefused[chan int](t)
 }
 
-// An interface may hold what cannot be compared, and two of its types may have one text: no hook
-// helps.
+// An interface is rejected even with a hook, because it may hold values that are not comparable.
 func TestEncoder_RejectsInterfaceKeys(t *testing.T) {
 	var refused *option.Error
 	if _, err := New[any]("ns", "name", func(dst []byte, _ any) ([]byte, error) { return dst, nil }); !errors.As(err, &refused) {
@@ -271,7 +268,7 @@ func TestEncoder_RejectsInterfaceKeys(t *testing.T) {
 	}
 }
 
-// A key that is not equal to itself would be found by nobody, and fill the tiers.
+// A key that is not equal to itself could never be found, and would fill the tiers.
 func TestEncoder_RejectsNaN(t *testing.T) {
 	type point struct{ X, Y float64 }
 	k, err := New("ns", "name", func(dst []byte, key point) ([]byte, error) { return fmt.Append(dst, key.X, " ", key.Y), nil })

@@ -11,11 +11,11 @@ import (
 	"github.com/cespare/xxhash/v2"
 )
 
-// What a hook returns need not stand in what it was lent, and stays its own.
+// A hook may return its own buffer, which the encoder must not modify.
 func TestHook_MayReturnItsOwnBuffer(t *testing.T) {
 	own := map[int][]byte{}
 	for key, text := range map[int]string{1: "one", 2: "another"} {
-		own[key] = append(make([]byte, 0, 128), text...) // with room that would invite others to write here
+		own[key] = append(make([]byte, 0, 128), text...) // spare capacity exposes an append
 	}
 	k, err := New("ns", "name", func(_ []byte, key int) ([]byte, error) { return own[key], nil })
 	if err != nil {
@@ -29,7 +29,7 @@ func TestHook_MayReturnItsOwnBuffer(t *testing.T) {
 			if physical, _, err := k.Physical(key); physical != "ns:c:name:"+text || err != nil {
 				t.Errorf("%d gives %q, %v", key, physical, err)
 			}
-			keyEncodes(t, keyUpper("xxxxxxxx"), "XXXXXXXX") // by the same buffers
+			keyEncodes(t, keyUpper("xxxxxxxx"), "XXXXXXXX") // reuses the buffers
 		}
 	}
 	if string(own[1]) != "one" || string(own[2]) != "another" {
@@ -62,8 +62,7 @@ func TestHook_IsCalledForEveryKey(t *testing.T) {
 	}
 }
 
-// The hash says where a key's generation is, in this process and in every other: it must come from
-// nothing but the bytes.
+// The hash selects the generation of a key, also for keys in messages, so it must depend only on the encoding.
 func TestHash_DependsOnlyOnNameAndKey(t *testing.T) {
 	hash := func(k *Encoder[int]) uint64 { h, _ := k.Hash(42); return h }
 	one := hash(keysOf[int](t, "ns", "user"))
@@ -84,12 +83,12 @@ func TestHash_DependsOnlyOnNameAndKey(t *testing.T) {
 		h, _ := k.Hash(key)
 		slots[h>>40&(1<<18-1)] = true // as local.Generations finds them
 	}
-	if len(slots) < 4000 { // 4064 of 4096 are to be expected
+	if len(slots) < 4000 { // 4064 are expected
 		t.Errorf("4096 keys use %d generations", len(slots))
 	}
 }
 
-// Keys are encoded in buffers that many share. Here, each waits half way for the others.
+// Encoding buffers are pooled. Each call pauses halfway until the others have started.
 func TestHash_ConcurrentCallsUseSeparateBuffers(t *testing.T) {
 	k, err := New("ns", "name", func(dst []byte, key string) ([]byte, error) {
 		dst = append(dst, key[:len(key)/2]...)

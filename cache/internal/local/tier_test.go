@@ -118,6 +118,21 @@ func TestTier_InvalidateRejectsEarlierFills(t *testing.T) {
 	}
 }
 
+// A load that stores nothing drops the previous entry, but must not drop the only copy of a later write.
+func TestTier_DropSparesALaterWrite(t *testing.T) {
+	l, h := newTestTier(t, 0, 0), testHash(1)
+	load := l.stamps.Now(h)
+	if got := l.PutWritten(h, &l.testEntry(h, 1, 1).Entry, 1, func() bool { return true }); got != Stored {
+		t.Fatalf("PutWritten = %d", got)
+	}
+	if l.Drop(h, load); l.Get(h, 1) == nil {
+		t.Error("an earlier load dropped the written entry")
+	}
+	if l.Drop(h, l.stamps.Now(h)); l.Get(h, 1) != nil {
+		t.Error("a later load did not drop the entry")
+	}
+}
+
 func TestTier_GlobalGenerationHidesAllEntries(t *testing.T) {
 	l := newTestTier(t, 0, 0)
 	defer l.Close()
@@ -153,11 +168,11 @@ func testExpires(t *testing.T) {
 	l.Put(h, e, 1)
 	time.Sleep(time.Duration(e.Expires - l.clock.Now() - 1))
 	if l.Get(h, 1) == nil {
-		t.Fatal("gone before its time")
+		t.Fatal("the entry expired early")
 	}
 	time.Sleep(time.Nanosecond)
 	if l.Get(h, 1) != nil {
-		t.Fatal("served when its time was over")
+		t.Fatal("an expired entry was served")
 	}
 }
 
@@ -188,11 +203,11 @@ func TestTier_SizeIsBounded(t *testing.T) {
 			}
 		})
 	}
-	t.Run("a value larger than all", func(t *testing.T) {
+	t.Run("a value larger than the tier", func(t *testing.T) {
 		l := newTestTier(t, 10, 10_000)
 		defer l.Close()
 		if h := testHash(1); l.Put(h, l.testEntry(h, 1, 1), 10_001) || l.Get(h, 1) != nil {
-			t.Fatal("it was kept")
+			t.Fatal("the entry was stored")
 		}
 	})
 }
@@ -245,7 +260,7 @@ func TestPut_NegativeEntryAndValueReplaceEachOther(t *testing.T) {
 		e := l.testEntry(h, 1, n)
 		e.Negative = n%2 == 1
 		if !l.Put(h, e, 1) {
-			t.Fatal("it was refused")
+			t.Fatal("the entry was rejected")
 		}
 		if got := l.Get(h, 1); got != e {
 			t.Errorf("after the fill of %d the tier gives %+v", n, got)

@@ -182,7 +182,7 @@ type Fill struct {
 	Stale   time.Duration // how long after its TTL it may be served stale
 	Expires int64         // limits the TTL to a time on the client's clock, unless it is 0
 	// Overlap lets concurrent writes succeed. For this long after its own lease, the value is also stored under the
-	// lease of a later writer, who keeps that lease and replaces the value. A value that arrives late therefore
+	// lease of a later writer, which keeps that lease and replaces the value. A value that arrives late therefore
 	// never replaces a later one.
 	Overlap time.Duration
 

@@ -1,5 +1,4 @@
-// Package arrows is only a test: it holds who may import whom, what the root
-// module may require, and what may stand at the top of the repository.
+// Package arrows tests the structure of the project: imports, requirements, names and the size of generic code.
 package arrows
 
 import (
@@ -22,8 +21,7 @@ const (
 	root   = "../../.."
 )
 
-// mayImport says which other top-level folders the code of a folder may import:
-// a top-level one, or an exception. Tests are free to import more.
+// mayImport lists the top-level directories that a directory may import. Tests may import others.
 var mayImport = map[string][]string{
 	"cache":        {"invalidation", "metrics", "internal"},
 	"invalidation": {"metrics", "internal"},
@@ -32,17 +30,17 @@ var mayImport = map[string][]string{
 	"metrics":      {"internal"},
 	"internal":     {},
 
-	"invalidation/feed":       {"cache", "metrics", "internal"}, // invalidates caches, where the bus below knows none
+	"invalidation/feed":       {"cache", "metrics", "internal"}, // unlike the bus, it invalidates caches
 	"invalidation/streamfeed": {"metrics", "internal"},
 
 	"cache/cmd/nearside-doctor": {"invalidation", "lock", "ratelimit", "internal"},
-	"internal/dev/releases":     {"cache", "invalidation", "lock", "ratelimit"}, // a program for tests, which does what services do
+	"internal/dev/releases":     {"cache", "invalidation", "lock", "ratelimit"}, // a test program that acts as a service
 }
 
 // testOnly are the packages that only tests, and each other, may import.
 var testOnly = []string{"internal/dev/redistest", "internal/dev/telemetrytest", "internal/dev/pgtest", "internal/dev/feedtest", "internal/dev/pgproc", "cache/cachetest"}
 
-// coreModules are what the root module may require for its code.
+// coreModules are the allowed dependencies of the library.
 var coreModules = []string{
 	"github.com/cespare/xxhash/v2",
 	"github.com/dgraph-io/ristretto/v2",
@@ -55,7 +53,7 @@ var coreModules = []string{
 	"golang.org/x/sync",
 }
 
-// testModules are what the root module may require for its tests only.
+// testModules are the additional dependencies of its tests.
 var testModules = []string{
 	"go.opentelemetry.io/otel/sdk",
 	"go.opentelemetry.io/otel/sdk/metric",
@@ -66,21 +64,19 @@ var testModules = []string{
 	"pgregory.net/rapid",
 }
 
-// topLevel are the names that may stand at the top of the repository, beside
-// those that begin with a dot and what .gitignore leaves out.
+// topLevel lists the allowed names at the top of the repository, apart from dot files and ignored files.
 var topLevel = []string{
 	"go.mod", "go.sum", "README.md", "LICENSE", "CHANGELOG.md", "Makefile",
 	"cache", "invalidation", "lock", "ratelimit", "metrics", "internal", "examples", "docs",
 }
 
-// pkg is a package of the root module: its folder, relative to the root and
-// with slashes, and what its files without _test import.
+// pkg is a package of the root module, with its slash-separated directory and its non-test imports.
 type pkg struct {
 	dir     string
 	imports []string
 }
 
-// wrongArrows says which imports of pkgs are forbidden, and why.
+// wrongArrows describes the forbidden imports of pkgs.
 func wrongArrows(pkgs []pkg) (wrong []string) {
 	for _, p := range pkgs {
 		from, _, _ := strings.Cut(p.dir, "/")
@@ -121,7 +117,7 @@ func within(path, base string) bool {
 	return path == base || strings.HasPrefix(path, base+"/")
 }
 
-// goMod is the part of go mod edit -json that is looked at.
+// goMod is the relevant part of the output of go mod edit -json.
 type goMod struct {
 	Require []struct {
 		Path     string
@@ -130,7 +126,7 @@ type goMod struct {
 	Tool []struct{ Path string }
 }
 
-// wrongRequirements says what the root go.mod may not hold.
+// wrongRequirements returns the forbidden directives of the root go.mod.
 func wrongRequirements(m goMod) (wrong []string) {
 	for _, r := range m.Require {
 		if !r.Indirect && !slices.Contains(coreModules, r.Path) && !slices.Contains(testModules, r.Path) {
@@ -143,7 +139,7 @@ func wrongRequirements(m goMod) (wrong []string) {
 	return wrong
 }
 
-// strayNames says which of the names may not stand at the top.
+// strayNames returns the names that are not allowed at the top level.
 func strayNames(names []string) (stray []string) {
 	for _, name := range names {
 		switch {
@@ -156,8 +152,7 @@ func strayNames(names []string) (stray []string) {
 	return stray
 }
 
-// readPackages reads the packages of the root module: nested modules are
-// theirs alone. Build constraints are ignored, so that no file hides an import.
+// readPackages reads the packages of the root module. It ignores build constraints, so that no file hides an import.
 func readPackages() (pkgs []pkg, err error) {
 	ctx := build.Default
 	ctx.UseAllFiles = true
@@ -222,11 +217,11 @@ func TestTopLevel_HasOnlyAllowedNames(t *testing.T) {
 		names = append(names, e.Name())
 	}
 	for _, name := range strayNames(names) {
-		t.Errorf("%s may not stand at the top of the repository", name)
+		t.Errorf("%s is not allowed at the top of the repository", name)
 	}
 }
 
-// The checks themselves must bite.
+// The following tests verify that the checks detect violations.
 
 func TestImports_ViolationsAreDetected(t *testing.T) {
 	tests := []struct {

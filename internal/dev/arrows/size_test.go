@@ -1,0 +1,48 @@
+package arrows
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// programSize builds a program that uses a cache for each of n value types, and returns its size in bytes.
+func programSize(t *testing.T, n int) int64 {
+	var source strings.Builder
+	fmt.Fprintf(&source, "package main\nimport (\"context\"; \"fmt\"; \"time\"; %q)\n", module+"/cache")
+	source.WriteString("func main() {\nctx := context.Background()\nclient, _ := cache.OpenLocal(cache.Config{})\n")
+	for i := range n {
+		fmt.Fprintf(&source, `type T%[1]d struct{ ID int64; Name%[1]d string }
+c%[1]d, _ := cache.New(client, "t%[1]d", cache.Single(func(context.Context, int64) (v T%[1]d, _ error) { return }), cache.Policy{TTL: time.Hour})
+v%[1]d, _ := c%[1]d.Get(ctx, 1)
+fmt.Println(c%[1]d.GetMany(ctx, []int64{1}))
+fmt.Println(c%[1]d.Set(ctx, 1, v%[1]d), c%[1]d.Invalidate(ctx, 1))
+`, i)
+	}
+	source.WriteString("}\n")
+	dir := t.TempDir()
+	file, program := filepath.Join(dir, "main.go"), filepath.Join(dir, "program")
+	if err := os.WriteFile(file, []byte(source.String()), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if out, err := exec.Command("go", "build", "-C", root, "-o", program, file).CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	info, err := os.Stat(program)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return info.Size()
+}
+
+// Generic code is compiled once per value type of an application, so the protocol must stay in package engine.
+func TestBuild_ValueTypeAddsLittleCode_Long(t *testing.T) {
+	const types, limit = 10, 150_000
+	each := (programSize(t, 1+types) - programSize(t, 1)) / types
+	if t.Logf("each value type adds %d bytes", each); each <= 0 || each > limit {
+		t.Errorf("want between 1 and %d bytes", limit)
+	}
+}
