@@ -12,14 +12,17 @@ func TestBus_LeavesAReplacedServerThatStillRuns(t *testing.T) {
 	redistest.Slow(t)
 	t.Run("all connections stay", func(t *testing.T) { testReplacedServer(t, false) })
 	t.Run("the subscription reconnects", func(t *testing.T) { testReplacedServer(t, true) })
+	t.Run("without deadlines", func(t *testing.T) {
+		testReplacedServer(t, false, func(s *setup) { s.redis.Dialer, s.redis.ReadTimeout = dialTunnel, -2 })
+	})
 }
 
-func testReplacedServer(t *testing.T, reconnect bool) {
+func testReplacedServer(t *testing.T, reconnect bool, options ...func(*setup)) {
 	t.Parallel()
 	before, after := redistest.Start(t), redistest.Start(t)
 	w := newWorldOn(t, before)
 	address := redistest.NewProxy(t, before.Addr())
-	old := w.instance(t, withHeartbeat(fastHeartbeat), through(address))
+	old := w.instance(t, append(options, withHeartbeat(fastHeartbeat), through(address))...)
 	w.put("k", v1)
 	old.awaitLive(t)
 	old.awaitLocal(t, "k", v1)

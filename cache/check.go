@@ -172,7 +172,7 @@ func (c *Client) checkEntry(ctx context.Context) []Finding {
 	if err == nil {
 		return nil
 	}
-	what, do := "Redis is unavailable", cmp.Or(transport.Classify(err).Remedy("cache"), "check that Redis is running and reachable, and that any proxy accepts HELLO")
+	what, do := "Redis is unavailable", cmp.Or(transport.Remedy(err, "cache"), "check that Redis is running and reachable, and that any proxy accepts HELLO")
 	if errors.Is(err, ErrNotKept) {
 		what, do = "Redis is full or is not storing values", "check its free memory; if that is sufficient, "+transport.Denied.Remedy("cache")
 	}

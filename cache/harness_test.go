@@ -71,7 +71,7 @@ type instance struct {
 
 // setup configures an instance.
 type setup struct {
-	redis   redis.Options // only Addr, Dialer, DialerRetries and ClientName are used
+	redis   redis.Options // only Addr, Dialer, DialerRetries, ClientName and ReadTimeout are used
 	config  cache.Config
 	policy  cache.Policy
 	loader  cache.Loader[string, string]
@@ -109,7 +109,7 @@ func (w *world) dial(t testing.TB, with *redis.Options) *redis.Client {
 		return w.fake.Client()
 	}
 	return w.server.Client(t, func(o *redis.Options) {
-		o.Dialer, o.DialerRetries, o.ClientName, o.ReadTimeout = with.Dialer, with.DialerRetries, with.ClientName, patience
+		o.Dialer, o.DialerRetries, o.ClientName, o.ReadTimeout = with.Dialer, with.DialerRetries, with.ClientName, cmp.Or(with.ReadTimeout, patience)
 		o.Addr = cmp.Or(with.Addr, o.Addr)
 	})
 }

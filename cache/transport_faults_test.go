@@ -343,5 +343,8 @@ func TestTransport_AdviceNamesFailedSnapshot(t *testing.T) {
 	if log := u.log.String(); !strings.Contains(log, "free disk space") || strings.Contains(log, "grant the Redis user") {
 		t.Errorf("the log does not name the cause: %s", log)
 	}
+	if found := fmt.Sprint(u.client.Check(ctx)); !strings.Contains(found, "free disk space") || strings.Contains(found, "grant the Redis user") {
+		t.Errorf("Check does not name the cause: %s", found)
+	}
 	server.Config(t, "save", "")
 }

@@ -104,8 +104,8 @@ func Open(rdb redis.UniversalClient, config Config) (*Bus, error) {
 		out:   newOutbox(), in: newInbox(config.Heartbeat), opened: time.Now(), stop: make(chan struct{}), beatNow: make(chan struct{}, 1),
 		health: Health{Gaps: map[string]uint64{}, Since: time.Now()},
 	}
-	single, oneServer := rdb.(*redis.Client)
-	b.oneServer = oneServer
+	topology := transport.TopologyOf(rdb)
+	b.oneServer = topology.SingleAddress
 	b.calls.Warm()
 	b.loop = subscribe.Start(rdb, subscribe.Config{
 		Channels: []string{b.channel, b.beatChannel}, Silence: config.Silence,
@@ -113,8 +113,8 @@ func Open(rdb redis.UniversalClient, config Config) (*Bus, error) {
 	})
 	b.work.Go(func() { b.beat(number, verified) })
 	b.work.Go(b.announce)
-	if oneServer {
-		b.work.Go(func() { b.watchServer(single) })
+	if b.oneServer {
+		b.work.Go(func() { b.watchServer(topology) })
 	}
 	return b, nil
 }

@@ -6,6 +6,9 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/go-nearside/nearside/internal/retry"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // If a server is replaced at the same address but keeps running, existing connections stay with it. Old
@@ -16,7 +19,7 @@ import (
 const serverCheckBeats = 60
 
 // watchServer checks for a replaced server until the bus is closed.
-func (b *Bus) watchServer(rdb *redis.Client) {
+func (b *Bus) watchServer(topology *transport.Topology) {
 	ticker := time.NewTicker(serverCheckBeats * b.config.Heartbeat)
 	defer ticker.Stop()
 	for {
@@ -25,7 +28,7 @@ func (b *Bus) watchServer(rdb *redis.Client) {
 		case <-b.stop:
 			return
 		}
-		if b.live.Load() && b.serverReplaced(rdb) {
+		if b.live.Load() && b.serverReplaced(topology) {
 			b.calls.Renew()
 			b.replaced.Store(true)
 			b.loop.Doubt(CauseNewServer, errors.New("invalidation: new connections reach a different server"))
@@ -39,7 +42,7 @@ func (b *Bus) watchServer(rdb *redis.Client) {
 
 // serverReplaced subscribes to the bus's heartbeats on a new connection, and reports whether they reach only
 // the old one.
-func (b *Bus) serverReplaced(rdb *redis.Client) bool {
+func (b *Bus) serverReplaced(topology *transport.Topology) bool {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	b.work.Go(func() { // cancels the check on Close
@@ -49,22 +52,28 @@ func (b *Bus) serverReplaced(rdb *redis.Client) bool {
 		case <-ctx.Done():
 		}
 	})
-	fresh := rdb.WithTimeout(min(b.config.Silence, time.Second)).Subscribe(ctx, b.beatChannel)
+	fresh := topology.Single().WithTimeout(topology.SocketTimeout(min(b.config.Silence, time.Second))).Subscribe(ctx, b.beatChannel)
 	defer fresh.Close()
+	if topology.NoDeadlines { // only closing the connection ends a read
+		b.work.Go(func() {
+			retry.Sleep(ctx.Done(), 2*b.config.Silence)
+			_ = fresh.Close()
+		})
+	}
 	var confirmed time.Time
 	for began := time.Now(); time.Since(began) < 2*b.config.Silence && ctx.Err() == nil; {
-		received, err := fresh.ReceiveTimeout(ctx, min(b.config.Silence/8, 100*time.Millisecond)) // canceling ctx does not interrupt a read
+		received, err := fresh.ReceiveTimeout(ctx, topology.SocketTimeout(min(b.config.Silence/8, 100*time.Millisecond))) // canceling ctx does not interrupt a read
 		switch received.(type) {
 		case *redis.Subscription:
 			confirmed = time.Now()
 		case *redis.Message:
 			return false
 		}
-		if err != nil && !isTimeout(err) {
-			return false
-		}
 		if !confirmed.IsZero() && time.Since(confirmed) > b.config.Silence {
 			break
+		}
+		if err != nil && !isTimeout(err) {
+			return false
 		}
 	}
 	return ctx.Err() == nil && !confirmed.IsZero() && b.opened.Add(time.Duration(b.lastBeatSent.Load())).After(confirmed)

@@ -90,9 +90,8 @@ func newLocker(rdbs []redis.UniversalClient, options Options) (*Locker, error) {
 	}
 	l.channel = l.prefix + "ended"
 	for _, rdb := range rdbs {
-		_, cluster := rdb.(*redis.ClusterClient)
-		l.cluster = l.cluster || cluster
-		l.nodes = append(l.nodes, newNode(rdb, options.Budget))
+		n := newNode(rdb, options.Budget)
+		l.nodes, l.cluster = append(l.nodes, n), l.cluster || n.calls.Topology().Clustered
 	}
 	return l, nil
 }

@@ -91,12 +91,11 @@ type node struct {
 	releases     releases
 	clocks       []*servertime.Clock // one, or one per slot range for a cluster, whose servers have different clocks
 	unresponsive atomic.Bool         // the last command got no reply
-	crossSlot    atomic.Bool         // the server returned CROSSSLOT although the client is not a cluster client
 }
 
 func newNode(rdb redis.UniversalClient, budget time.Duration) *node {
 	n := &node{rdb: rdb, releases: releases{more: make(chan struct{}, 1)}, calls: transport.New(rdb, budget), clocks: make([]*servertime.Clock, 1)}
-	if _, cluster := rdb.(*redis.ClusterClient); cluster {
+	if n.calls.Topology().Clustered {
 		n.clocks = make([]*servertime.Clock, 16)
 	}
 	for i := range n.clocks {
@@ -190,7 +189,8 @@ func retryOnce(ctx context.Context, call func() response) response {
 // reply would wrongly report a lost lock.
 func (n *node) send(ctx context.Context, script *transport.Script, p lockSpec, args ...string) response {
 	all := [8]string{p.fence}
-	crossSlot := n.crossSlot.Load()
+	multiKey := &n.calls.Topology().MultiKey
+	crossSlot := multiKey.CrossSlot()
 	if copy(all[1:], args); crossSlot && all[1] == p.floor {
 		all[1] = p.floorInSlot()
 	}
@@ -206,7 +206,7 @@ func (n *node) send(ctx context.Context, script *transport.Script, p lockSpec, a
 		err = command.Err()
 	}
 	if transport.IsCrossSlot(err) && !crossSlot {
-		n.crossSlot.Store(true)
+		multiKey.Observe(err)
 		return n.send(ctx, script, p, args...)
 	}
 	n.unresponsive.Store(transport.Unknown(err))

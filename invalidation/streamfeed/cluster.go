@@ -15,8 +15,8 @@ const clusterTimeout = 3 * time.Second
 
 // call runs some of the feed's Redis commands. On a cluster it limits their time and follows failovers.
 func (s *source) call(ctx context.Context, commands func(context.Context) error) error {
-	cluster, ok := s.rdb.(*redis.ClusterClient)
-	if !ok {
+	cluster := transport.TopologyOf(s.rdb).Cluster()
+	if cluster == nil {
 		return commands(ctx)
 	}
 	limited, cancel := context.WithTimeout(ctx, clusterTimeout)
@@ -34,8 +34,8 @@ func (s *source) call(ctx context.Context, commands func(context.Context) error)
 // execute runs a pipeline. On a cluster it reloads the slot map after a failure, so that the caller's
 // next attempt finds a new master.
 func execute(ctx context.Context, rdb redis.UniversalClient, pipe redis.Pipeliner) error {
-	cluster, ok := rdb.(*redis.ClusterClient)
-	if deadline, limited := ctx.Deadline(); ok && limited {
+	cluster := transport.TopologyOf(rdb).Cluster()
+	if deadline, limited := ctx.Deadline(); cluster != nil && limited {
 		// A dead master can use up the whole deadline, so the reload must start before the failure.
 		reloadCtx, cancel := context.WithCancel(ctx)
 		reloaded := make(chan struct{})
@@ -51,7 +51,7 @@ func execute(ctx context.Context, rdb redis.UniversalClient, pipe redis.Pipeline
 		}()
 	}
 	_, err := pipe.Exec(ctx)
-	if ok && transport.SuggestsFailover(err) {
+	if cluster != nil && transport.SuggestsFailover(err) {
 		transport.ReloadSlots(ctx, cluster)
 	}
 	return err

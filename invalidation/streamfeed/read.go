@@ -87,7 +87,7 @@ func (s *source) read(ctx context.Context, group string) (r readResult, err erro
 // next read finds the gap.
 func (s *source) identify(ctx context.Context) (name string, err error) {
 	node := s.rdb
-	if cluster, ok := node.(*redis.ClusterClient); ok {
+	if cluster := transport.TopologyOf(node).Cluster(); cluster != nil {
 		if node, err = cluster.MasterForKey(ctx, s.stream); err != nil {
 			return "", err
 		}

@@ -145,10 +145,10 @@ func (d *doctor) cleanUp() {
 	if d.namespace == d.id {
 		permanent, caches = append(permanent, keys.TagSetKey(d.id)), append(caches, keys.CanaryName)
 	}
-	cluster, isCluster := d.rdb.(*redis.ClusterClient)
+	topology := transport.TopologyOf(d.rdb)
 	for _, name := range caches {
 		layout := keys.NewLayout(d.namespace, name)
-		if permanent = append(permanent, layout.EpochKey); isCluster {
+		if permanent = append(permanent, layout.EpochKey); topology.Clustered {
 			permanent = append(permanent, store.EpochCopyKeys(layout)...)
 		}
 	}
@@ -169,7 +169,7 @@ func (d *doctor) cleanUp() {
 		found := slices.Collect(keys.Vals(ctx))
 		return errors.Join(keys.Err(), unlink(found))
 	}
-	if isCluster && cluster.ForEachMaster(ctx, scan) != nil || !isCluster && scan(ctx, d.rdb.(*redis.Client)) != nil {
+	if topology.Clustered && topology.Cluster().ForEachMaster(ctx, scan) != nil || !topology.Clustered && scan(ctx, topology.Single()) != nil {
 		d.report(works, "cleanup", "SCAN did not complete; the remaining keys expire within about an hour")
 	}
 }

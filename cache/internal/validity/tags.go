@@ -65,6 +65,7 @@ type Tags struct {
 func NewTags(backend store.Backend, rt *pending.Runtime, key string) *Tags {
 	t := &Tags{Set: backend.NewTagSet(key, retainedTags), backend: backend, clock: rt.Clock, recent: map[uint64]uint64{}, lookedUp: map[uint64]bool{}}
 	t.Pending = pending.New(rt, t, "all that have tags", tagRetention)
+	t.Pending.OneNode = true
 	return t
 }
 
