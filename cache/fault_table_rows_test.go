@@ -63,16 +63,16 @@ var faults = []fault{
 		reads: byLoader, writes: unconfirmed, counted: "loading", breaker: opens,
 	},
 	{
-		name: "a script that does not end", on: noSentinel, coverage: "yes", begin: busy,
+		name: "endless script", on: noSentinel, coverage: "yes", begin: busy,
 		reads: byLoader, writes: unconfirmed, counted: "busy", breaker: opens,
 	},
 	{
-		name: "no connection free", on: "standalone sentinel", hangs: true,
+		name: "pool exhausted", on: "standalone sentinel", hangs: true,
 		begin: func(t *testing.T, w *faultyRedis) func() { return redistest.ExhaustPool(t, w.rdb.(*redis.Client)) },
 		reads: byLoader, writes: unconfirmed, counted: "pool / timeout", breaker: opens,
 	},
 	{
-		name: "rights withdrawn", on: everywhere, coverage: "yes", begin: admin(
+		name: "permissions revoked", on: everywhere, coverage: "yes", begin: admin(
 			[]any{"acl", "setuser", "default", "-get", "-mget", "-eval", "-evalsha"}, []any{"acl", "setuser", "default", "+@all"},
 		),
 		reads: byLoader, writes: unconfirmed, counted: "denied", breaker: closed,

@@ -161,7 +161,7 @@ func (f *fault) row() string {
 
 // The documented table must state what TestFaultMatrix_EveryFaultAndCall_Long verifies.
 func TestFaultMatrix_MatchesTheDocumentation(t *testing.T) {
-	head := fault{name: "what happens to Redis", reads: "Get", writes: "writes", counted: "counted as", breaker: "breaker"}
+	head := fault{name: "fault", reads: "Get", writes: "writes", counted: "counted as", breaker: "breaker"}
 	table := head.row() + "\n"
 	for _, f := range faults {
 		table += f.row() + "\n"

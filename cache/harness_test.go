@@ -103,10 +103,17 @@ func (w *world) instance(t testing.TB, change ...func(*setup)) *instance {
 	return i
 }
 
-// dial returns a new Redis client. The options apply only to a real server.
+// dial returns a new Redis client. Only the Dialer applies to an in-memory server.
 func (w *world) dial(t testing.TB, with *redis.Options) *redis.Client {
 	if w.fake != nil {
-		return w.fake.Client()
+		rdb := w.fake.Client()
+		if with.Dialer != nil {
+			options := *rdb.Options()
+			options.Dialer, options.PushNotificationProcessor = with.Dialer, nil
+			rdb = redis.NewClient(&options)
+			t.Cleanup(func() { _ = rdb.Close() })
+		}
+		return rdb
 	}
 	return w.server.Client(t, func(o *redis.Options) {
 		o.Dialer, o.DialerRetries, o.ClientName, o.ReadTimeout = with.Dialer, with.DialerRetries, with.ClientName, cmp.Or(with.ReadTimeout, patience)

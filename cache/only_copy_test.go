@@ -4,7 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -208,16 +211,40 @@ func TestRule13_FailedSetNeverReplacesALaterOne(t *testing.T) {
 }
 
 func TestNoLoader_RetrySparesOnlyLaterValues(t *testing.T) {
-	w := newWorld(t)
-	proxy := redistest.NewProxy(t, w.server.Addr())
-	cut, healthy := w.instance(t, withoutLoader, through(proxy)), w.instance(t, withoutLoader)
+	inFakeWorld(t, testRetrySparesOnlyLaterValues)
+}
+
+// severableConn fails all writes while severed is set.
+type severableConn struct {
+	net.Conn
+	severed *atomic.Bool
+}
+
+func (c severableConn) Write(b []byte) (int, error) {
+	if c.severed.Load() {
+		return 0, syscall.EPIPE
+	}
+	return c.Conn.Write(b)
+}
+
+// The time of a failed call is known only to within a round trip, which is zero in fake time.
+func testRetrySparesOnlyLaterValues(t *testing.T, w *world) {
+	var severed atomic.Bool
+	dial := w.fake.Client().Options().Dialer
+	cut, healthy := w.instance(t, withoutLoader, func(s *setup) {
+		s.redis.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			conn, err := dial(ctx, network, addr)
+			return severableConn{conn, &severed}, err
+		}
+	}), w.instance(t, withoutLoader)
 	mustDo(t, cut.SetMany(t.Context(), map[string]string{"invalidated": v0, "set": v0, "invalidated and set": v0, "set twice": v0}))
-	proxy.Refuse(true)
-	proxy.Cut()
+	time.Sleep(time.Millisecond)
+	severed.Store(true)
 	mustBe(t, cut.Invalidate(t.Context(), "invalidated", "invalidated and set"), cache.ErrUnconfirmed)
 	mustBe(t, cut.SetMany(t.Context(), map[string]string{"set": v1, "set twice": v1}), cache.ErrUnconfirmed)
+	time.Sleep(time.Millisecond)
 	mustDo(t, healthy.SetMany(t.Context(), map[string]string{"invalidated and set": v2, "set twice": v2}))
-	proxy.Refuse(false)
+	severed.Store(false)
 	cut.awaitSettled(t)
 	for key, want := range map[string]string{"invalidated": "", "set": "", "invalidated and set": v2, "set twice": v2} {
 		if got, _ := cut.Get(t.Context(), key); got != want {

@@ -92,12 +92,8 @@ func within(t testing.TB, what string, took, least, most time.Duration) {
 // eventually polls for a condition that has no signal.
 func eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	for deadline := time.Now().Add(4 * ample); !ok(); <-tick.C {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for: %s", what)
-		}
+	if !redistest.Within(4*ample, ok) {
+		t.Fatalf("timed out waiting for: %s", what)
 	}
 }
 

@@ -85,7 +85,7 @@ func TestDesign_RulesMatchTests(t *testing.T) {
 		t.Fatal(err)
 	}
 	documented, tested := map[string]bool{}, map[string]bool{}
-	for _, match := range regexp.MustCompile(`(?m)^(\d+)\. `).FindAllStringSubmatch(string(text), -1) {
+	for _, match := range regexp.MustCompile(`(?m)^\| (\d+) \| `).FindAllStringSubmatch(string(text), -1) {
 		documented[match[1]] = true
 	}
 	for _, name := range testNames(t) {

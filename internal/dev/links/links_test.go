@@ -191,10 +191,8 @@ func keys(from, n int) []int {
 // eventually polls for a condition that holds once connections are established.
 func eventually(t testing.TB, what string, ok func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting until: %s", what)
-		}
+	if !redistest.Within(time.Minute, ok) {
+		t.Fatalf("timed out waiting until: %s", what)
 	}
 }
 

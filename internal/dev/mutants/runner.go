@@ -36,6 +36,9 @@ func (r *runner) find(m mutant) (finding string, err error) {
 		return "", fmt.Errorf("%w %s", errSurvived, strings.Join(m.arguments(), " "))
 	}
 	failed := failedTest.FindAllStringSubmatch(out, -1)
+	if crash := crashed.FindString(out); failed == nil && crash != "" && !strings.Contains(crash, "test timed out") {
+		return fmt.Sprintf("found by a crash: %.140s", crash), nil
+	}
 	if failed == nil {
 		return "", fmt.Errorf("%w:\n%s", errNoVerdict, out)
 	}
@@ -51,6 +54,7 @@ func (r *runner) find(m mutant) (finding string, err error) {
 var (
 	progress    = regexp.MustCompile(`(?m)^\s*(=== |--- PASS).*\n`)
 	failedTest  = regexp.MustCompile(`--- FAIL: (\S+)`)
+	crashed     = regexp.MustCompile(`(?m)^(panic|fatal error): .*$`)
 	testMessage = regexp.MustCompile(`(?m)^\s+\w+_test\.go:\d+: (.*)$`)
 )
 
