@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // leaseOutcomes maps each verdict on a fresh entry or a live lease to the lease script's outcome.
@@ -101,7 +103,7 @@ func TestJudge_AgreesWithTheLeaseScript(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withShortHeaders(t, func(t *testing.T, short bool) {
 				s := newTestStore(t, func(c *Settings) { c.LeaseTTL = time.Hour }).writeShort(short)
-				s.redis.Topology.Clustered = cluster
+				s.redis.Topology = &transport.Topology{Clustered: cluster} // only for the store
 				compareWithLeaseScript(t, s)
 			})
 		})
