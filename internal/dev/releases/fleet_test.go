@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -33,22 +34,23 @@ func build(t *testing.T, release, dir string, files ...string) string {
 		}
 		t.Skipf("commit %s is missing: git fetch --unshallow", release)
 	}
-	run := func(in io.Reader, name string, args ...string) []byte {
+	run := func(name string, args ...string) {
 		t.Helper()
 		cmd := exec.Command(name, args...)
-		var out, errors bytes.Buffer
-		cmd.Dir, cmd.Stdin, cmd.Stdout, cmd.Stderr = dir, in, &out, &errors
-		if err := cmd.Run(); err != nil {
-			t.Fatalf("%s %v: %v\n%s", name, args, err, &errors)
+		cmd.Dir = dir
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Fatalf("%s %v: %v\n%s", name, args, err, out)
 		}
-		return out.Bytes()
 	}
 	at := filepath.Join(dir, "internal", "dev", "releases")
-	if err := os.MkdirAll(at, 0o755); err != nil {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	run(bytes.NewReader(run(nil, "git", "-C", top, "archive", release, ".", ":!internal/dev/releases")), "tar", "x")
-	for _, file := range append(files, "../../../go.mod", "../../../go.sum") {
+	run(filepath.Join(top, ".ci", "extract"), release, dir)
+	if err := errors.Join(os.RemoveAll(at), os.MkdirAll(at, 0o755)); err != nil {
+		t.Fatal(err)
+	}
+	for _, file := range files {
 		text, err := os.ReadFile(file)
 		if err == nil {
 			err = os.WriteFile(filepath.Join(at, file), text, 0o644)
@@ -58,7 +60,7 @@ func build(t *testing.T, release, dir string, files ...string) string {
 		}
 	}
 	bin := filepath.Join(dir, "program")
-	run(nil, "go", "build", "-gcflags=github.com/go-nearside/nearside/...=-l", "-o", bin, "./internal/dev/releases") // disabling inlining halves the build time
+	run("go", "build", "-gcflags=github.com/go-nearside/nearside/...=-l", "-o", bin, "./internal/dev/releases") // disabling inlining halves the build time
 	return bin
 }
 
