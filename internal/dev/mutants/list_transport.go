@@ -62,7 +62,7 @@ var transportMutants = []mutant{
 	},
 	{
 		name:  "an unconfirmed delete is forgotten",
-		edits: []edit{{"cache/internal/pending/unconfirmed.go", "return sequence > 0", "return sequence < 0"}},
+		edits: []edit{{"cache/internal/engine/read.go", "= sequence != 0, cutoff", "= sequence < 0, cutoff"}},
 	},
 	{
 		name:  "a Set is replayed as an unconditional delete",
