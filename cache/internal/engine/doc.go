@@ -1,7 +1,7 @@
 // Package engine implements the reads and writes of a cache. It has no type parameters, so it is compiled once:
 // keys and values are opaque, and Types converts them.
 //
-// Every read is a Plan that passes through the same steps. Engine.Read has the outline.
+// Every kind of read uses a subset of the same steps. Engine.Read has the outline; a refresh starts in Engine.Refresh.
 //
 //	step     file       ordinary  consistent  cached only  refresh  bypass
 //	begin    read.go    yes       yes         yes          yes
