@@ -1,6 +1,6 @@
 // Command workload runs the benchmarks that docs/benchmarks.md describes.
 //
-//	workload [flags]        compares two-tier caches under mixed traffic, or on access traces
+//	workload [flags]        compares the latency and throughput of two-tier caches, or their hit ratios on traces
 //	workload paths [flags]  measures single operations, locks, rate limits and fleets
 //
 // Each measurement runs in a new process, alternating with its reference, so that the ratios are
@@ -10,6 +10,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"flag"
 	"fmt"
 	"log"
@@ -35,17 +36,34 @@ func main() {
 		runPaths(os.Stdout, os.Args[2:])
 		return
 	}
-	rows := flag.String("rows", "reads,mixed,pages,cold-pages,invalidate,fan-out", "scenarios")
-	names := flag.String("peers", "tuned,naive,nearside", "peers, the reference first; NAME@BINARY runs another build")
+	rows := flag.String("rows", "steady,hot-writes,cold-start,reads,mixed,pages,cold-pages,invalidate,fan-out", "services and scenarios")
+	names := flag.String("peers", "tuned,naive,rueidisaside,nearside", "peers, the reference first; NAME@BINARY runs another build")
 	reps := flag.Int("reps", 5, "interleaved repetitions")
 	child := flag.String("child", "", "internal: run one peer against this Redis")
 	traces := flag.String("traces", "", "measure hit ratios instead: a list of PATH:CAPACITY; the paths zipf, recent, loop, scan and shift are generated")
 	flag.Parse()
-	if *child != "" {
-		if peers[*names] == nil || scenarios[*rows].callers == 0 {
-			log.Fatalf("unknown peer %q or row %q", *names, *rows)
+	var serviceRows, scenarioRows []string
+	for row := range strings.SplitSeq(*rows, ",") {
+		if _, ok := services[row]; ok {
+			serviceRows = append(serviceRows, row)
+		} else if _, ok := scenarios[row]; ok {
+			scenarioRows = append(scenarioRows, row)
+		} else {
+			log.Fatalf("unknown row %q", row)
 		}
-		measure(*child, *names, scenarios[*rows])
+	}
+	chosen := strings.Split(*names, ",")
+	for _, name := range chosen {
+		if peer, _, _ := strings.Cut(name, "@"); peers[peer] == nil {
+			log.Fatalf("unknown peer %q", peer)
+		}
+	}
+	if *child != "" {
+		if s, ok := services[*rows]; ok {
+			must(0, json.NewEncoder(os.Stdout).Encode(s.measure(*child, peers[*names], serviceTime)))
+		} else {
+			measure(*child, *names, scenarios[*rows])
+		}
 		return
 	}
 	server := must(redistest.Launch())
@@ -55,21 +73,35 @@ func main() {
 		hitRatios(addr, strings.Split(*traces, ","))
 		return
 	}
-	fmt.Println("| row | peer | throughput ratio [min max] | calls/s | client CPU µs/call | Redis CPU µs/call | Redis bytes/entry |\n|---|---|---|---|---|---|---|")
-	for row := range strings.SplitSeq(*rows, ",") {
-		compare(addr, row, strings.Split(*names, ","), *reps)
+	if len(serviceRows) > 0 {
+		fmt.Println(serviceHeader)
+		for _, row := range serviceRows {
+			compareService(addr, row, chosen, *reps)
+		}
+		fmt.Println()
 	}
+	if len(scenarioRows) > 0 {
+		fmt.Println("| row | peer | throughput ratio [min max] | calls/s | client CPU µs/call | Redis CPU µs/call | Redis bytes/entry |\n|---|---|---|---|---|---|---|")
+		for _, row := range scenarioRows {
+			compare(addr, row, chosen, *reps)
+		}
+	}
+}
+
+// childCommand returns the command that measures one peer in one row.
+func childCommand(addr, row, name string) *exec.Cmd {
+	peer, binary, other := strings.Cut(name, "@")
+	if !other {
+		binary = os.Args[0]
+	}
+	cmd := exec.Command(binary, "-child", addr, "-peers", peer, "-rows", row)
+	cmd.Stderr = os.Stderr
+	return cmd
 }
 
 // compare prints the median run of each peer in one scenario.
 func compare(addr, row string, names []string, reps int) {
-	runs := interleave(len(names), reps, func(i int) *exec.Cmd {
-		peer, binary, other := strings.Cut(names[i], "@")
-		if !other {
-			binary = os.Args[0]
-		}
-		return exec.Command(binary, "-child", addr, "-peers", peer, "-rows", row)
-	})
+	runs := interleave(len(names), reps, func(i int) *exec.Cmd { return childCommand(addr, row, names[i]) })
 	for i, samples := range runs {
 		if len(samples) > 0 {
 			s, ratio := median(samples, func(s sample) float64 { return s.Ratio })

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"runtime"
 	"slices"
@@ -128,7 +129,8 @@ func await(check func() error) (err error) {
 	return err
 }
 
-func percentile(durations []time.Duration, p int) time.Duration {
-	slices.Sort(durations)
-	return durations[(len(durations)-1)*p/100]
+// percentile sorts xs, and returns the value that p percent of them precede.
+func percentile[T cmp.Ordered](xs []T, p float64) T {
+	slices.Sort(xs)
+	return xs[int(float64(len(xs)-1)*p/100)]
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/maypok86/otter/v2"
 	"github.com/redis/go-redis/v9"
 	"github.com/redis/rueidis"
+	"github.com/redis/rueidis/rueidisaside"
 	"github.com/vmihailenco/msgpack/v5"
 
 	"github.com/go-nearside/nearside/cache"
@@ -24,7 +25,7 @@ type peer struct {
 }
 
 var peers = map[string]func(addr string, capacity int) peer{
-	"naive": naive, "go-redis/cache": goRedisCache, "tuned": tuned,
+	"naive": naive, "go-redis/cache": goRedisCache, "tuned": tuned, "rueidisaside": aside,
 	"nearside": func(addr string, capacity int) peer {
 		p, _ := nearside(addr, capacity)
 		return p
@@ -129,6 +130,25 @@ func tuned(addr string, capacity int) peer {
 			r.DoMulti(ctx, r.B().Del().Key(key(id)).Build(), r.B().Publish().Channel("drop").Message(strconv.FormatInt(id, 10)).Build())
 			local.Invalidate(id)
 		},
+	}
+}
+
+// aside is rueidisaside, the closest Go peer with leases. Its local tier holds encoded values and is limited in bytes.
+func aside(addr string, capacity int) peer {
+	const entryBytes = 700
+	c := must(rueidisaside.NewClient(rueidisaside.ClientOption{ClientOption: rueidis.ClientOption{
+		InitAddress: []string{addr}, PipelineMultiplex: -1, ForceSingleClient: true, CacheSizeEachConn: capacity * entryBytes,
+	}}))
+	return peer{
+		get: func(id int64) (p Product) {
+			raw := must(c.Get(ctx, time.Hour, key(id), func(context.Context, string) (string, error) {
+				row := load(id)
+				return string(must(msgpack.Marshal(&row))), nil
+			}))
+			must(0, msgpack.Unmarshal([]byte(raw), &p))
+			return p
+		},
+		invalidate: func(id int64) { c.Del(ctx, key(id)) },
 	}
 }
 
