@@ -130,6 +130,7 @@ func open(rdb redis.UniversalClient, config Config) (*Client, error) {
 func (c *Client) connect() (err error) {
 	rt, config := c.rt, &c.config
 	read := transport.New(c.rdb, config.ReadBudget)
+	read.AbsorbBursts() // a read that fails here becomes a query
 	read.Watch(c.watchTrips())
 	if config.Heartbeat != Off {
 		c.bus, err = invalidation.Open(c.rdb, invalidation.Config{

@@ -20,6 +20,8 @@ type Client struct {
 	root     *queue                    // for calls that are not sent to a specific cluster node
 	farSince atomic.Pointer[time.Time] // see TooFar
 
+	absorbsBursts bool
+
 	mu     sync.RWMutex
 	queues map[*redis.Client]*queue // by cluster node; root is stored under nil
 	closed bool

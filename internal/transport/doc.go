@@ -14,6 +14,8 @@
 // maxWorkers, so that a dead connection does not block other calls. Batches are limited to the bytes
 // that fit into the budget (pace.go), and values that never fit are skipped (large.go).
 //
+// A client can let a burst of calls wait for as long as the node keeps replying (backlog.go).
+//
 // A call to an idle node runs in its caller's goroutine. Canceling a context does not interrupt a
 // go-redis read, so this is limited to calls that can be repeated after a short timeout and to
 // callers whose context cannot be canceled.

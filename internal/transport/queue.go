@@ -12,7 +12,7 @@ import (
 	"github.com/go-nearside/nearside/internal/group"
 )
 
-const maxWaiting = 100_000 // calls in one queue
+const maxWaiting = 250_000 // calls in one queue
 
 // queue holds one client's calls to one node, and owns the workers that send them.
 type queue struct {
@@ -31,14 +31,16 @@ type queue struct {
 	work       group.Group // workers, probes and direct calls
 	wake       chan struct{}
 
-	mu      sync.Mutex
-	waiting []*call
-	workers []*worker
-	idle    int // workers blocked on wake
-	direct  directState
-	timer   *time.Timer // runs expire
-	armed   bool
-	closed  bool
+	mu       sync.Mutex
+	waiting  []*call
+	workers  []*worker
+	idle     int // workers blocked on wake
+	direct   directState
+	backlog  backlog
+	timer    *time.Timer // runs expire
+	timerDue time.Duration
+	armed    bool
+	closed   bool
 }
 
 func newQueue(c *Client, b *breaker) *queue {
@@ -106,7 +108,7 @@ func (q *queue) run(ctx context.Context, c *call, flags callFlags) error {
 		}
 	} else if !q.runner.distant() && q.beginDirect(ctx, c, began) { // a distant server would always time out
 		err := q.runDirect(c, began, min(directTimeout, q.budget))
-		if Classify(err) != Timeout || q.now() >= deadline {
+		if Classify(err) != Timeout || q.expired(c, deadline) {
 			return err
 		}
 		if err = q.wait(ctx, c, deadline); err == ErrWaited {
@@ -115,6 +117,16 @@ func (q *queue) run(ctx context.Context, c *call, flags callFlags) error {
 		return err
 	}
 	return q.wait(ctx, c, deadline)
+}
+
+// expired reports whether a call that is not queued has no time left.
+func (q *queue) expired(c *call, deadline time.Duration) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	now := q.now()
+	q.observeLagLocked(now)
+	c.deadline = deadline
+	return now >= q.deadlineLocked(c)
 }
 
 // wait queues a call and waits for its result.
@@ -152,7 +164,9 @@ func (q *queue) enqueue(c *call, deadline time.Duration) error {
 	}
 	c.deadline = deadline
 	c.finished.Store(false)
-	q.waiting = append(q.waiting, c)
+	if q.waiting = append(q.waiting, c); len(q.waiting) > MaxBatch {
+		q.markBacklogLocked()
+	}
 	switch {
 	case q.idle > 0:
 		q.idle--

@@ -12,6 +12,7 @@ const minWorkers, maxWorkers = 2, 16
 // worker describes the current round trip of a worker goroutine. It is written under queue.mu.
 type worker struct {
 	began    time.Time // zero while idle
+	timeout  time.Duration
 	calls    []*call
 	keysRead []string // a copy, because the commands must not be accessed during the round trip
 	firstKey string
@@ -27,8 +28,16 @@ func (q *queue) addWorkerLocked() {
 
 func (q *queue) runWorker(w *worker) {
 	for q.nextBatch(w) {
-		result, err := q.roundTrip(w.calls, q.budget)
+		result, err := q.roundTrip(w.calls, w.timeout)
 		q.mu.Lock()
+		now := q.now()
+		if result == nil {
+			q.backlog.replied = now
+		}
+		if q.observeLagLocked(now); isTimeout(result) && q.excusedLocked(w, now) {
+			result = errInconclusive
+			q.resendLocked(w, err, now)
+		}
 		q.recordLocked(w, result)
 		q.mu.Unlock()
 		for _, c := range w.calls {
@@ -60,6 +69,7 @@ func (q *queue) nextBatch(w *worker) bool {
 			c := q.waiting[n]
 			withCommands, withBytes := commands+len(c.cmds)+len(c.keys), bytes+q.bytes(c)
 			if commands > 0 && (withCommands > MaxBatch || withBytes > limit) {
+				q.markBacklogLocked()
 				break
 			}
 			if c.claimed.CompareAndSwap(false, true) {
@@ -67,9 +77,12 @@ func (q *queue) nextBatch(w *worker) bool {
 				commands, bytes = withCommands, withBytes
 			}
 		}
-		q.waiting = slices.Delete(q.waiting, 0, n)
+		q.dequeueLocked(n)
 		if len(w.calls) > 0 {
-			w.began, w.firstKey = time.Now(), w.calls[0].firstKey()
+			w.began, w.firstKey, w.timeout = time.Now(), w.calls[0].firstKey(), q.budget
+			if q.inBacklogLocked(w.calls[0].deadline - q.budget) {
+				w.timeout = q.allowanceLocked()
+			}
 			q.batching.Store(len(w.calls) > 1)
 			return true
 		}
@@ -84,11 +97,21 @@ func (q *queue) nextBatch(w *worker) bool {
 	}
 }
 
+// dequeueLocked removes the first n calls. A short queue keeps its array, and a long one is not copied.
+func (q *queue) dequeueLocked(n int) {
+	if len(q.waiting) <= 2*MaxBatch {
+		q.waiting = slices.Delete(q.waiting, 0, n)
+		return
+	}
+	clear(q.waiting[:n])
+	q.waiting = q.waiting[n:]
+}
+
 // maxQueueDelay is how long a call waits before a worker is added, in case all the others hang.
 func (q *queue) maxQueueDelay() time.Duration { return q.budget / 8 }
 
 func (q *queue) armLocked(d time.Duration) {
-	q.armed = true
+	q.armed, q.timerDue = true, q.now()+d
 	if q.timer == nil {
 		q.timer = time.AfterFunc(d, q.expire)
 	} else {
@@ -101,42 +124,77 @@ func (q *queue) armLocked(d time.Duration) {
 func (q *queue) expire() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	if q.inBacklogLocked(q.timerDue - q.allowanceLocked()) {
+		q.mu.Unlock()
+		runtime.Gosched() // a timer skips the run queue, whose delay is to be measured
+		q.mu.Lock()
+	}
 	now, pending := q.now(), false
 	next := now + q.maxQueueDelay()
-	expired := func(c *call, err error) bool {
-		if c.deadline <= now {
-			c.finish(err)
-			return true
+	q.observeLagLocked(now)
+	due := func(deadline time.Duration) bool {
+		if deadline > now {
+			pending, next = true, min(next, deadline)
 		}
-		pending, next = true, min(next, c.deadline)
-		return false
+		return deadline <= now
 	}
-	q.waiting = slices.DeleteFunc(q.waiting, func(c *call) bool { return c.claimed.Load() || expired(c, ErrWaited) })
+	q.expireWaitingLocked(due)
 	for _, w := range q.workers {
-		if !w.began.IsZero() && !w.recorded {
-			if left := q.budget - time.Since(w.began); left > 0 { // it can outlast the budgets of its calls
-				pending, next = true, min(next, now+left)
-			} else if !q.runner.interruptible() {
-				q.recordLocked(w, ErrBudget) // go-redis may not return for a long time
-			}
-		}
-		if slices.ContainsFunc(w.calls, func(c *call) bool { return c.deadline <= now && !c.finished.Load() }) {
-			q.probeLengths(slices.Clone(w.keysRead)) // before the callers can read the keys again
-		}
-		for _, c := range w.calls {
-			if !c.finished.Load() {
-				expired(c, ErrBudget)
-			}
-		}
+		q.expireSentLocked(w, due)
 	}
 	if len(q.waiting) > 0 {
 		if stalledAt := q.waiting[0].deadline - q.budget + q.maxQueueDelay(); stalledAt > now {
 			next = min(next, stalledAt)
-		} else if q.idle == 0 && len(q.workers) < maxWorkers && !q.closed {
+		} else if q.idle == 0 && len(q.workers) < maxWorkers && !q.closed && !q.shortOfCPULocked() {
 			q.addWorkerLocked()
 		}
 	}
 	if q.armed = pending; pending {
 		q.armLocked(next - now)
+	}
+}
+
+func (q *queue) expireWaitingLocked(due func(deadline time.Duration) bool) {
+	ended := func(c *call) bool {
+		if c.claimed.Load() {
+			return true
+		}
+		if !due(q.deadlineLocked(c)) {
+			return false
+		}
+		c.finish(ErrWaited)
+		return true
+	}
+	// Deadlines are nearly in order, so only the front of a long queue is examined.
+	for len(q.waiting) > MaxBatch && ended(q.waiting[0]) {
+		q.dequeueLocked(1)
+	}
+	if len(q.waiting) <= MaxBatch {
+		q.waiting = slices.DeleteFunc(q.waiting, ended)
+	}
+}
+
+func (q *queue) expireSentLocked(w *worker, due func(deadline time.Duration) bool) {
+	if w.began.IsZero() {
+		return
+	}
+	began := w.began.Sub(q.epoch)
+	// A round trip can outlast the budgets of its calls, and go-redis may not return from it for a long time.
+	if !w.recorded && due(began+w.timeout) && !q.runner.interruptible() && !q.excusedLocked(w, q.now()) {
+		q.recordLocked(w, ErrBudget)
+	}
+	probed := false
+	for _, c := range w.calls {
+		deadline := q.deadlineLocked(c)
+		if !q.runner.interruptible() { // replies on other connections must not keep a call on a dead one waiting
+			deadline = max(c.deadline, min(deadline, began+2*q.allowanceLocked()))
+		}
+		if !c.finished.Load() && due(deadline) {
+			if !probed { // before the callers can read the keys again
+				q.probeLengths(slices.Clone(w.keysRead))
+				probed = true
+			}
+			c.finish(ErrBudget)
+		}
 	}
 }

@@ -1,0 +1,88 @@
+package transport
+
+import (
+	"slices"
+	"time"
+)
+
+// A burst can queue more calls than the node answers within the budget. For a client with AbsorbBursts, the budget of
+// such calls starts again with each reply, so they wait while the node works and still fail one budget after it stops.
+//
+// A burst also fills the run queue of the Go scheduler, and a reply that is not read in time looks like a timeout.
+// The queue therefore measures how late its own timer runs, and allows for that.
+
+// maxBudgets limits how long a call waits in a backlog.
+const maxBudgets = 50
+
+// AbsorbBursts lets calls outlast their budget while they are part of a backlog that the server is working off. It
+// must be called before the client is used.
+func (c *Client) AbsorbBursts() { c.absorbsBursts = true }
+
+// backlog is guarded by queue.mu, and its times are on the queue's clock.
+type backlog struct {
+	seen    time.Duration // when more calls were last waiting than fit into a round trip; 0 if never
+	replied time.Duration // when a round trip last succeeded
+
+	lag, lagAt time.Duration // the longest recent delay of the timer, and when it ended
+}
+
+func (q *queue) markBacklogLocked() {
+	if q.client.absorbsBursts {
+		q.backlog.seen = max(1, q.now())
+	}
+}
+
+// inBacklogLocked reports whether there has been a backlog since a time.
+func (q *queue) inBacklogLocked(since time.Duration) bool {
+	return q.backlog.seen != 0 && q.backlog.seen >= since
+}
+
+// observeLagLocked records how late the timer is.
+func (q *queue) observeLagLocked(now time.Duration) {
+	b := &q.backlog
+	if lag := now - q.timerDue; q.armed && lag >= b.lag || now > b.lagAt+q.budget+2*b.lag {
+		if b.lag, b.lagAt = 0, now; q.armed && lag > q.budget/4 {
+			b.lag = lag
+		}
+	}
+}
+
+// allowanceLocked returns how long a round trip may take in a backlog. Its goroutine waits for the scheduler at
+// least twice: before it writes and before it reads.
+func (q *queue) allowanceLocked() time.Duration { return q.budget + 2*q.backlog.lag }
+
+// shortOfCPULocked reports whether a backlog is due to this process, so that further connections would not help.
+func (q *queue) shortOfCPULocked() bool {
+	return q.backlog.lag > 0 && q.inBacklogLocked(q.waiting[0].deadline-q.budget)
+}
+
+// deadlineLocked returns when a call fails, unless the node replies to another one first.
+func (q *queue) deadlineLocked(c *call) time.Duration {
+	began := c.deadline - q.budget
+	if !q.inBacklogLocked(began) {
+		return c.deadline
+	}
+	return min(max(began, q.backlog.replied)+q.allowanceLocked(), began+maxBudgets*q.budget)
+}
+
+// excusedLocked reports whether a round trip in a backlog has timed out although the node may be working: it has
+// replied to another one since, or this process was too busy to notice.
+func (q *queue) excusedLocked(w *worker, now time.Duration) bool {
+	began := w.began.Sub(q.epoch)
+	return q.inBacklogLocked(began-q.budget) && now < max(began, q.backlog.replied)+q.allowanceLocked()
+}
+
+// resendLocked returns the unanswered reads of a worker to the front of the queue. err is the error of its round trip.
+func (q *queue) resendLocked(w *worker, err error, now time.Duration) {
+	var again []*call
+	w.calls = slices.DeleteFunc(w.calls, func(c *call) bool {
+		if len(c.cmds) > 0 || c.finished.Load() || !timedOut(err, c.reads) || q.deadlineLocked(c) <= now || slices.ContainsFunc(c.keys, q.large.has) {
+			return false
+		}
+		clear(c.reads)
+		c.claimed.Store(false)
+		again = append(again, c)
+		return true
+	})
+	q.waiting = slices.Insert(q.waiting, 0, again...)
+}
