@@ -1,6 +1,9 @@
 package local
 
-import "sync/atomic"
+import (
+	"sync"
+	"sync/atomic"
+)
 
 // node is a key's position in the store. An update of similar cost reuses it.
 type node struct {
@@ -32,33 +35,86 @@ func (n *node) takeHit() bool {
 	return n.checked != last
 }
 
-// index is a chained hash table with lock-free readers and one writer at a time. It never grows,
-// because the number of entries is bounded.
-type index []atomic.Pointer[node]
-
-func (x index) bucket(hash uint64) *atomic.Pointer[node] {
-	return &x[hash&uint64(len(x)-1)]
+// index is a chained hash table with one writer at a time. Readers take no lock, unless they miss while it grows.
+// It must be initialized with init.
+type index struct {
+	table   atomic.Pointer[table]
+	growing sync.RWMutex
+	_       [64]byte // keeps count off the readers' cache line
+	count   int
 }
 
-func (x index) find(hash uint64) *node {
-	n := x.bucket(hash).Load()
+type table struct {
+	heads []atomic.Pointer[node]
+	moved atomic.Bool // its nodes are moving or have moved to the next table, so its chains may be incomplete
+}
+
+const initialBuckets = 16
+
+func (x *index) init() { x.table.Store(&table{heads: make([]atomic.Pointer[node], initialBuckets)}) }
+
+func (x *index) buckets() uint64 { return uint64(len(x.table.Load().heads)) }
+
+func (x *index) bucket(hash uint64) *atomic.Pointer[node] { return x.table.Load().bucket(hash) }
+
+func (t *table) bucket(hash uint64) *atomic.Pointer[node] {
+	return &t.heads[hash&uint64(len(t.heads)-1)]
+}
+
+func (t *table) find(hash uint64) *node {
+	n := t.bucket(hash).Load()
 	for n != nil && n.hash != hash {
 		n = n.chain.Load()
 	}
 	return n
 }
 
-func (x index) add(n *node) {
+func (x *index) find(hash uint64) *node {
+	t := x.table.Load()
+	if n := t.find(hash); n != nil || !t.moved.Load() {
+		return n
+	}
+	x.growing.RLock()
+	defer x.growing.RUnlock()
+	return x.table.Load().find(hash)
+}
+
+func (x *index) add(n *node) {
+	if x.count++; uint64(x.count+x.count/4) > x.buckets() {
+		x.grow()
+	}
 	head := x.bucket(n.hash)
 	n.chain.Store(head.Load())
 	head.Store(n)
 }
 
+// grow splits each chain in two. The nodes keep their order, so a concurrent reader cannot loop.
+func (x *index) grow() {
+	x.growing.Lock()
+	defer x.growing.Unlock()
+	old := x.table.Load()
+	size := uint64(len(old.heads))
+	next := &table{heads: make([]atomic.Pointer[node], 2*size)}
+	old.moved.Store(true)
+	for i := range size {
+		tails := [2]*atomic.Pointer[node]{&next.heads[i], &next.heads[i+size]}
+		for n := old.heads[i].Load(); n != nil; n = n.chain.Load() {
+			half := min(1, n.hash&size)
+			tails[half].Store(n)
+			tails[half] = &n.chain
+		}
+		tails[0].Store(nil)
+		tails[1].Store(nil)
+	}
+	x.table.Store(next)
+}
+
 // remove leaves n.chain intact for readers that are passing through n.
-func (x index) remove(n *node) {
+func (x *index) remove(n *node) {
 	link := x.bucket(n.hash)
 	for link.Load() != n {
 		link = &link.Load().chain
 	}
 	link.Store(n.chain.Load())
+	x.count--
 }

@@ -3,9 +3,9 @@ package local
 // negatives holds small negative entries under a separate limit, so that a flood of unknown keys evicts no
 // values. Its nodes use only the hash, the entry and the chain. Writers hold Tier.mu.
 type negatives struct {
-	index        index
-	count, limit int
-	cursor       uint64
+	index  index
+	limit  int
+	cursor uint64
 }
 
 // put stores an entry. At the limit, it replaces an arbitrary other one.
@@ -14,20 +14,18 @@ func (t *negatives) put(hash uint64, e *Entry) {
 		n.entry.Store(e)
 		return
 	}
-	for t.count >= t.limit {
+	for t.index.count >= t.limit {
 		t.cursor++
 		t.delete(t.index.bucket(t.cursor).Load())
 	}
 	n := &node{hash: hash}
 	n.entry.Store(e)
 	t.index.add(n)
-	t.count++
 }
 
 // delete removes a node, which may be nil.
 func (t *negatives) delete(n *node) {
 	if n != nil {
 		t.index.remove(n)
-		t.count--
 	}
 }

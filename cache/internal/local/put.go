@@ -80,10 +80,7 @@ func (l *Tier) storeLocked(hash uint64, e *Entry, cost int64) bool {
 	if l.closed.Load() {
 		return false
 	} else if s == nil {
-		var err error
-		if s, err = newStore(l.entries, l.maxCost, l.dead); err != nil { // only for limits that Policy rejects
-			return false
-		}
+		s = newStore(l.entries, l.maxCost, l.dead)
 		l.store.Store(s)
 	}
 	if l.onlyCopies {
@@ -100,5 +97,6 @@ func (l *Tier) storeLocked(hash uint64, e *Entry, cost int64) bool {
 		s.put(hash, e, cost, max(cost, l.minCost))
 		s.negatives.delete(s.negatives.index.find(hash))
 	}
+	l.expireLocked(e.End())
 	return true
 }

@@ -3,6 +3,7 @@ package local
 import (
 	"math/bits"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/dgraph-io/ristretto/v2"
@@ -17,7 +18,7 @@ import (
 // All methods but onExit require Tier.mu.
 type store struct {
 	index     index
-	main      *ristretto.Cache[uint64, *node]
+	main      atomic.Pointer[ristretto.Cache[uint64, *node]] // nil until openMain; its methods accept that
 	negatives negatives
 	recency   recency // its padding keeps the fields above off the writers' cache line
 
@@ -25,7 +26,7 @@ type store struct {
 	ghosts                      ghosts
 	cost, maxCost, windowTarget int64
 	bytes                       int64
-	count                       int
+	maxEntries                  int64
 	cursor                      uint64 // of the sweep through the index
 	sweepBacklog                int    // steps
 	dead                        func(*Entry) bool
@@ -51,25 +52,33 @@ const (
 	transitShare = 64
 )
 
-func newStore(entries, maxCost int64, dead func(*Entry) bool) (s *store, err error) {
-	slots := 1 << bits.Len64(uint64(entries+entries/4))
-	negativeLimit := max(64, min(entries, maxCost/MinEntryBytes)/negativeShare)
-	s = &store{
-		index: make(index, slots), ghosts: make(ghosts, 2*slots), maxCost: maxCost, dead: dead,
-		negatives: negatives{index: make(index, 1<<bits.Len64(uint64(negativeLimit))), limit: int(negativeLimit)},
-	}
-	s.main, err = ristretto.NewCache(&ristretto.Config[uint64, *node]{
+func newStore(entries, maxCost int64, dead func(*Entry) bool) *store {
+	s := &store{maxEntries: entries, maxCost: maxCost, dead: dead}
+	s.negatives.limit = int(max(64, min(entries, maxCost/MinEntryBytes)/negativeShare))
+	s.index.init()
+	s.negatives.index.init()
+	s.resizeWindow(maxCost / 5)
+	return s
+}
+
+// openMain allocates the tables whose size depends on the limit of entries. They are not needed until the window is full.
+func (s *store) openMain() {
+	main, err := ristretto.NewCache(&ristretto.Config[uint64, *node]{
 		OnEvict:            func(item *ristretto.Item[*node]) { s.onExit(item.Value, mainRegion) },
 		OnExit:             func(n *node) { s.onExit(n, windowRegion) }, // follows OnEvict too, and is then ignored
-		NumCounters:        max(minCounters, 8*entries),
-		MaxCost:            maxCost,
+		NumCounters:        max(minCounters, 8*s.maxEntries),
+		MaxCost:            s.maxCost,
 		BufferItems:        64,
 		IgnoreInternalCost: true,
 		// Entries expire by our own clock. ristretto's sweep stalls when the wall clock steps forward.
 		TtlTickerDurationInSec: int64((10 * 365 * 24 * time.Hour).Seconds()),
 	})
-	s.resizeWindow(maxCost / 5)
-	return s, err
+	if err != nil {
+		panic(err) // only for limits that Policy rejects
+	}
+	main.UpdateMaxCost(s.mainTarget())
+	s.main.Store(main)
+	s.ghosts = make(ghosts, 2<<bits.Len64(uint64(s.maxEntries+s.maxEntries/4)))
 }
 
 func (s *store) onExit(n *node, from region) {
@@ -84,7 +93,7 @@ func (s *store) mainTarget() int64 { return s.maxCost - s.windowTarget - s.maxCo
 
 func (s *store) resizeWindow(target int64) {
 	s.windowTarget = min(max(target, s.maxCost/50), s.maxCost-s.maxCost/10)
-	s.main.UpdateMaxCost(s.mainTarget())
+	s.main.Load().UpdateMaxCost(s.mainTarget())
 }
 
 // put stores an entry whose cost is at most maxCost.
@@ -95,20 +104,20 @@ func (s *store) put(hash uint64, e *Entry, bytes, cost int64) {
 		s.bytes, old.bytes = s.bytes+bytes-old.bytes, bytes
 		old.reused, old.rewritten = true, true
 		if old.touch(&s.recency) {
-			s.main.Get(hash)
+			s.main.Load().Get(hash)
 		}
 		return
 	}
-	s.recency.advance(s.count)
+	s.recency.advance(s.index.count)
 	n := &node{hash: hash, cost: cost, bytes: bytes, checked: s.recency.now, reused: s.readmit(hash, cost) || old != nil}
 	if n.reused {
-		s.main.Get(hash) // records the access
+		s.main.Load().Get(hash) // records the access
 	}
 	n.used.Store(n.checked)
 	n.entry.Store(e)
 	s.index.add(n)
 	s.window.push(n)
-	s.bytes, s.cost, s.count = s.bytes+bytes, s.cost+cost, s.count+1
+	s.bytes, s.cost = s.bytes+bytes, s.cost+cost
 	s.delete(old)
 	for o := s.window.oldest; o != n && s.window.cost > s.windowTarget && s.mainHasRoom(o); o = s.window.oldest {
 		s.offer(o)
@@ -133,13 +142,13 @@ func (s *store) readmit(hash uint64, cost int64) bool {
 	}
 	switch distance := s.recency.since(g.used); {
 	case g.from == mainRegion:
-		if distance <= s.count/4 {
+		if distance <= s.index.count/4 {
 			s.resizeWindow(s.windowTarget - cost)
 		}
 	case distance >= s.recency.cold/2: // the main region makes better use of the space
 		s.resizeWindow(s.windowTarget - cost/4)
 		return false
-	case distance <= s.window.count+s.count/8:
+	case distance <= s.window.count+s.index.count/8:
 		s.resizeWindow(s.windowTarget + cost)
 	}
 	return true
@@ -156,7 +165,7 @@ func (s *store) makeRoom(keep *node) {
 	for s.cost > s.maxCost {
 		s.trimWindow(keep)
 		if s.cost > s.maxCost {
-			s.main.Wait()
+			s.main.Load().Wait()
 			s.applyExits()
 			// ristretto shrinks only when it admits an entry.
 			s.shrinkMain(min(s.mainTarget(), s.maxCost-keep.cost))
@@ -166,7 +175,7 @@ func (s *store) makeRoom(keep *node) {
 
 // trimWindow shrinks the window to its target, in CLOCK order.
 func (s *store) trimWindow(keep *node) {
-	for chances := s.count; s.window.cost > max(s.windowTarget, keep.cost); chances-- {
+	for chances := s.index.count; s.window.cost > max(s.windowTarget, keep.cost); chances-- {
 		switch n := s.window.oldest; {
 		case n == keep || chances > 0 && n.takeHit():
 			n.reused = n.reused || n != keep
@@ -183,10 +192,13 @@ func (s *store) trimWindow(keep *node) {
 }
 
 func (s *store) offer(n *node) {
+	if s.main.Load() == nil {
+		s.openMain()
+	}
 	s.window.remove(n)
 	n.rewritten = false
-	for !s.main.Set(n.hash, n, n.cost) { // its buffer is full
-		s.main.Wait()
+	for !s.main.Load().Set(n.hash, n, n.cost) { // its buffer is full
+		s.main.Load().Wait()
 	}
 }
 
@@ -229,7 +241,7 @@ func (s *store) delete(n *node) {
 	}
 	inMain := !n.inWindow
 	if s.unlink(n); inMain {
-		s.main.Del(n.hash)
+		s.main.Load().Del(n.hash)
 	}
 }
 
@@ -239,5 +251,5 @@ func (s *store) unlink(n *node) {
 	}
 	s.index.remove(n)
 	n.entry.Store(nil)
-	s.bytes, s.cost, s.count = s.bytes-n.bytes, s.cost-n.cost, s.count-1
+	s.bytes, s.cost = s.bytes-n.bytes, s.cost-n.cost
 }

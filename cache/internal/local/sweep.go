@@ -8,7 +8,7 @@ import "time"
 const (
 	sweepEvery = 4    // insertions per step while the entries are live
 	maxSteps   = 4    // per insertion
-	maxEmpty   = 1024 // buckets skipped per step; the index is sparse if the entries are large
+	maxEmpty   = 1024 // buckets skipped per step; the index never shrinks
 )
 
 // reclaim advances the sweep after an insertion. It is slow while the entries are live, because
@@ -17,7 +17,7 @@ func (s *store) reclaim() {
 	if s.recency.now%sweepEvery == 0 {
 		s.sweepBacklog++
 	}
-	steps, before := min(s.sweepBacklog, maxSteps), s.count
+	steps, before := min(s.sweepBacklog, maxSteps), s.index.count
 	for range steps {
 		for n := s.nextBucket(); n != nil; n = n.chain.Load() {
 			switch {
@@ -29,7 +29,7 @@ func (s *store) reclaim() {
 			}
 		}
 	}
-	s.sweepBacklog = min(s.sweepBacklog-steps+maxSteps*(before-s.count), 4*maxSteps)
+	s.sweepBacklog = min(s.sweepBacklog-steps+maxSteps*(before-s.index.count), 4*maxSteps)
 }
 
 // shrinkMain evicts from the main region until its cost is at most limit. Only the first pass spares
@@ -37,9 +37,9 @@ func (s *store) reclaim() {
 func (s *store) shrinkMain(limit int64) {
 	for start := s.cursor; s.cost-s.window.cost > limit; {
 		for n := s.nextBucket(); n != nil; n = n.chain.Load() {
-			if !n.inWindow && (s.dead(n.entry.Load()) || !n.takeHit() || s.cursor-start > uint64(len(s.index))) {
+			if !n.inWindow && (s.dead(n.entry.Load()) || !n.takeHit() || s.cursor-start > s.index.buckets()) {
 				s.evict(n, mainRegion)
-				s.main.Del(n.hash)
+				s.main.Load().Del(n.hash)
 			}
 		}
 	}
@@ -74,17 +74,17 @@ func (p *purgeSchedule) due(added, used, limit, now int64) bool {
 // purgeIfFull removes all dead entries if a new one would otherwise cause an eviction. The gradual sweep is
 // not enough for a tier that holds the only copies.
 func (s *store) purgeIfFull(negative bool, cost, now int64) {
-	if negative && s.negativePurge.due(1, int64(s.negatives.count), int64(s.negatives.limit), now) {
-		s.purge(s.negatives.index, s.negatives.delete)
+	if negative && s.negativePurge.due(1, int64(s.negatives.index.count), int64(s.negatives.limit), now) {
+		s.purge(&s.negatives.index, s.negatives.delete)
 	}
 	if (!negative || cost > 2*MinEntryBytes) && s.valuePurge.due(cost, s.cost, s.maxCost, now) {
-		s.purge(s.index, s.delete)
+		s.purge(&s.index, s.delete)
 	}
 }
 
-func (s *store) purge(x index, remove func(*node)) {
-	for i := range x {
-		for n := x[i].Load(); n != nil; n = n.chain.Load() {
+func (s *store) purge(x *index, remove func(*node)) {
+	for i := range x.buckets() {
+		for n := x.bucket(i).Load(); n != nil; n = n.chain.Load() {
 			if s.dead(n.entry.Load()) {
 				remove(n)
 			}

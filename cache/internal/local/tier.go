@@ -11,7 +11,7 @@ import (
 // Tier holds the entries of one cache. An entry is readable as soon as Put returns, and replaces the
 // previous one. All methods, including Close, may run concurrently. Find takes no lock.
 type Tier struct {
-	store  atomic.Pointer[store] // nil until the first Put, so that an unused tier is small
+	store  atomic.Pointer[store] // nil before the first Put and after the last entry has expired
 	stamps Stamps
 	clock  *servertime.Clock
 	rows   Rows
@@ -23,6 +23,7 @@ type Tier struct {
 	_       [64]byte
 	readers [1 << readerBits]reader
 	mu      sync.Mutex // held by writers
+	expiry  expiry
 
 	// Counters of the entries that were stored, not admitted, and refused in favor of newer information.
 	Stored, Rejected, Overtaken atomic.Uint64
@@ -40,7 +41,7 @@ type reader struct {
 // New returns a tier that is bounded in entries and bytes.
 func New(entries, bytes int64, clock *servertime.Clock, s Stamps, rows Rows) *Tier {
 	minCost := bytes/(entries+1) + 1 // the lowest cost at which one more entry does not fit
-	return &Tier{stamps: s, clock: clock, rows: rows, entries: entries, maxCost: bytes, minCost: minCost}
+	return &Tier{stamps: s, clock: clock, rows: rows, entries: entries, maxCost: bytes, minCost: minCost, expiry: expiry{earliest: never}}
 }
 
 // HoldOnlyCopies must be called before use if there is no Redis. The tier then removes all dead entries before
@@ -80,8 +81,8 @@ func (l *Tier) Find(hash uint64, now int64) *Entry {
 func (l *Tier) record(s *store, hash uint64) {
 	if r := l.reader(); r.recording.TryLock() {
 		defer r.recording.Unlock()
-		if !l.closed.Load() {
-			s.main.Get(hash)
+		if l.store.Load() == s {
+			s.main.Load().Get(hash)
 		}
 	}
 }
@@ -242,13 +243,19 @@ func (l *Tier) Cost(hash uint64) int64 {
 func (l *Tier) Close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.closed.Store(true)
+	if l.closed.Store(true); l.expiry.timer != nil {
+		l.expiry.timer.Stop()
+	}
+	l.freeLocked()
+}
+
+func (l *Tier) freeLocked() {
 	for i := range l.readers {
 		l.readers[i].recording.Lock()
 		defer l.readers[i].recording.Unlock()
 	}
 	if s := l.store.Swap(nil); s != nil {
-		s.main.Close()
+		s.main.Load().Close()
 	}
 }
 

@@ -35,7 +35,7 @@ func (w *window) remove(n *node) {
 }
 
 // ghosts remembers evicted keys, to decide their admission and the size of the window when they
-// return. Keys that share a slot replace each other.
+// return. Keys that share a slot replace each other. It is nil until there is a main region.
 type ghosts []ghost
 
 type ghost struct {
@@ -56,11 +56,16 @@ func (g ghosts) slot(hash uint64) (slot *ghost, fingerprint uint16) {
 }
 
 func (g ghosts) add(hash uint64, from region, used uint32) {
-	slot, fingerprint := g.slot(hash)
-	*slot = ghost{fingerprint, from, used}
+	if g != nil {
+		slot, fingerprint := g.slot(hash)
+		*slot = ghost{fingerprint, from, used}
+	}
 }
 
 func (g ghosts) take(hash uint64) (ghost, bool) {
+	if g == nil {
+		return ghost{}, false
+	}
 	slot, fingerprint := g.slot(hash)
 	if slot.fingerprint != fingerprint {
 		return ghost{}, false

@@ -50,7 +50,7 @@ func TestWindow_ChangeDuringMove(t *testing.T) {
 				t.Fatal("the entry is unreadable while it moves")
 			}
 			end.now(l)
-			s.main.Wait()
+			s.main.Load().Wait()
 			s.applyExits()
 			got := 0
 			if e := l.Get(hash, key); e != nil {

@@ -11,35 +11,48 @@ import (
 // compressor compresses large payloads with Zstandard (RFC 8878). A frame flag marks them, so
 // readers need no configuration.
 type compressor struct {
-	above  int64 // the size from which a payload is compressed, or Off
-	limit  int64 // of a decompressed payload, in bytes
-	writer func() *zstd.Encoder
-	reader func() *zstd.Decoder
+	above              int64 // the size from which a payload is compressed, or Off
+	limit              int64 // of a decompressed payload, in bytes
+	encoders, decoders *sync.Pool
+}
+
+// zstdPools holds the encoders and decoders of a client. One can take megabytes, so its caches share them, and the
+// garbage collector frees idle ones. They are not global, because their channels must stay in one testing/synctest
+// bubble. The zero value is ready to use.
+type zstdPools struct {
+	encoders sync.Pool
+	decoders sync.Map // of *sync.Pool, by their limit
 }
 
 // smallestWindow is the minimum memory that a decoder needs, regardless of payload size.
 const smallestWindow = 64 << 10
 
-// newCompressor returns a compressor that rejects payloads larger than limit when decompressed. Its
-// encoder and decoder are created on first use.
-func newCompressor(above, limit int64) compressor {
-	return compressor{
-		above: above, limit: limit,
-		writer: sync.OnceValue(func() *zstd.Encoder {
-			w, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(2))
-			if err != nil {
-				panic(err) // these options are valid
-			}
-			return w
-		}),
-		reader: sync.OnceValue(func() *zstd.Decoder {
-			r, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(2), zstd.WithDecoderMaxMemory(uint64(max(limit, smallestWindow))))
-			if err != nil {
-				panic(err) // these options are valid
-			}
-			return r
-		}),
+// compressor returns a compressor that rejects payloads larger than limit when decompressed.
+func (p *zstdPools) compressor(above, limit int64) compressor {
+	decoders, _ := p.decoders.LoadOrStore(limit, new(sync.Pool))
+	return compressor{above: above, limit: limit, encoders: &p.encoders, decoders: decoders.(*sync.Pool)}
+}
+
+func (c *compressor) encoder() *zstd.Encoder {
+	if w, ok := c.encoders.Get().(*zstd.Encoder); ok {
+		return w
 	}
+	w, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1))
+	if err != nil {
+		panic(err) // these options are valid
+	}
+	return w
+}
+
+func (c *compressor) decoder() *zstd.Decoder {
+	if r, ok := c.decoders.Get().(*zstd.Decoder); ok {
+		return r
+	}
+	r, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(uint64(max(c.limit, smallestWindow))))
+	if err != nil {
+		panic(err) // these options are valid
+	}
+	return r
 }
 
 // compress compresses a payload if it is large enough and the result is smaller.
@@ -47,7 +60,9 @@ func (c *compressor) compress(payload []byte) (_ []byte, flags byte) {
 	if c.above == option.Off || int64(len(payload)) < c.above {
 		return payload, 0
 	}
-	compressed := c.writer().EncodeAll(payload, make([]byte, 0, len(payload)/2))
+	w := c.encoder()
+	defer c.encoders.Put(w)
+	compressed := w.EncodeAll(payload, make([]byte, 0, len(payload)/2))
 	if len(compressed) >= len(payload) {
 		return payload, 0
 	}
@@ -59,7 +74,9 @@ func (c *compressor) decompress(payload []byte, flags byte) ([]byte, error) {
 	if flags&flagCompressed == 0 || len(payload) == 0 { // on an empty payload, the bit is flagNil
 		return payload, nil
 	}
-	raw, err := c.reader().DecodeAll(payload, nil)
+	r := c.decoder()
+	defer c.decoders.Put(r)
+	raw, err := r.DecodeAll(payload, nil)
 	if int64(len(raw)) > c.limit {
 		return nil, zstd.ErrDecoderSizeExceeded
 	}

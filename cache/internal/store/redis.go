@@ -27,6 +27,7 @@ type Redis struct {
 	CountError       func(err error, command string)
 
 	first           firstRelease
+	zstd            zstdPools
 	companionDenied atomic.Bool // the ACL does not cover the preferred keys for companions
 	noSetNXGet      atomic.Bool // the server is too old for SET with NX and GET
 	warnedPublish   atomic.Bool
@@ -47,7 +48,7 @@ func (r *Redis) BusState() BusState {
 
 func (r *Redis) NewStore(settings Settings) Store {
 	s := &redisStore{
-		Settings: settings, redis: r, shape: newShape(settings.ShapeName), compressor: newCompressor(settings.CompressAbove, settings.MaxValueBytes),
+		Settings: settings, redis: r, shape: newShape(settings.ShapeName), compressor: r.zstd.compressor(settings.CompressAbove, settings.MaxValueBytes),
 		schemaText: strconv.Itoa(int(settings.Schema)), leaseMillis: transport.Millis(settings.LeaseTTL), refreshAfter: strconv.FormatFloat(settings.RefreshAfter, 'f', -1, 64),
 	}
 	s.Waits = s.Waits && r.Bus != nil // without a bus, waiters only poll
