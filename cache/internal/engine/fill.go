@@ -9,8 +9,9 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/validity"
 )
 
-// answerAll completes the flights of a load. It returns the results to store, and the leases to release.
-func (e *Engine) answerAll(g *loadGroup, flights []*flight, run *loadRun, filled <-chan struct{}) (fills []*store.Fill, unused []store.HeldLease) {
+// answerAll completes the flights of a load. It returns the results to store, those whose keys were invalidated
+// meanwhile, and the leases to release.
+func (e *Engine) answerAll(g *loadGroup, flights []*flight, run *loadRun, filled <-chan struct{}) (fills, revoked []*store.Fill, unused []store.HeldLease) {
 	answers, readAgain := make([]Answer, len(flights)), false
 	now, bus := e.rt.Clock.Now(), e.rt.Backend.BusState()
 	for i, f := range flights {
@@ -18,6 +19,10 @@ func (e *Engine) answerAll(g *loadGroup, flights []*flight, run *loadRun, filled
 		*a = e.loadedAnswer(run.at(i), f.why(), run.began)
 		a.tagSequence, a.filled = run.tags.Sequence, filled
 		fill, ttl := e.prepareFill(f, a, run), e.policy.TTL
+		if fill != nil && !f.degraded() && e.superseded(&f.target) { // the store would refuse it too, unless the delete was lost
+			e.Counters.FillsRefused.Add(1)
+			revoked, fill, a.Origin = append(revoked, fill), nil, 0
+		}
 		switch {
 		case fill == nil:
 			unused = e.discard(f, a.describesRow() && !a.Stale && !f.need.direct, unused)
@@ -49,7 +54,7 @@ func (e *Engine) answerAll(g *loadGroup, flights []*flight, run *loadRun, filled
 		}
 		e.complete(f, answers[i], !joinable)
 	}
-	return fills, unused
+	return fills, revoked, unused
 }
 
 // prepareFill returns the entry to store for a loaded answer, or nil. It updates the answer with the decoded value
@@ -64,12 +69,7 @@ func (e *Engine) prepareFill(f *flight, a *Answer, run *loadRun) *store.Fill {
 		return nil
 	}
 	// Only a lease allows a fill (design rule 3). Without the store, the entry stays in this process.
-	keep := f.State == store.StateGranted
-	if keep && e.superseded(&f.target) { // the store would refuse it too, unless the delete was lost
-		e.Counters.FillsRefused.Add(1)
-		keep = false
-	}
-	keep = !e.distrustRefresh(f, a) && (keep || f.degraded())
+	keep := !e.distrustRefresh(f, a) && (f.State == store.StateGranted || f.degraded())
 	fill := &store.Fill{Request: &f.Request, TagNumber: run.tags.Number}
 	if a.Err == nil {
 		keep = e.encodeAnswer(fill, a) && e.admit(fill) && keep
@@ -138,10 +138,10 @@ func (e *Engine) discard(f *flight, describesRow bool, unused []store.HeldLease)
 }
 
 // fill stores results in the store and then locally (design rule 1), and removes their flights. fills has the order
-// of flights, and ctx must not end.
-func (e *Engine) fill(ctx context.Context, flights []*flight, fills []*store.Fill) {
+// of flights, and ctx must not end. It returns the results whose leases were revoked.
+func (e *Engine) fill(ctx context.Context, flights []*flight, fills []*store.Fill) (revoked []*store.Fill) {
 	if len(fills) == 0 {
-		return
+		return nil
 	}
 	var unused []store.HeldLease // they would block their keys until they expire
 	now := e.rt.Clock.Now()      // before the store starts the TTL
@@ -154,6 +154,7 @@ func (e *Engine) fill(ctx context.Context, flights []*flight, fills []*store.Fil
 			case nil:
 				e.storeCopy(&f.target, fill.Entry, fill.Cost, fillLifetime(fill, now))
 			case store.ErrLeaseLost: // the key was written or invalidated, so the value may be outdated
+				revoked = append(revoked, fill)
 			case store.ErrOlder:
 				unused = append(unused, f.Granted.Held())
 			default:
@@ -165,6 +166,7 @@ func (e *Engine) fill(ctx context.Context, flights []*flight, fills []*store.Fil
 		now = e.rt.Clock.Now()
 	})
 	e.store.Abandon(ctx, unused)
+	return revoked
 }
 
 func fillLifetime(fill *store.Fill, now int64) lifetime {

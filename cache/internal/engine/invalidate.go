@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"sync/atomic"
 
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/invalidation"
@@ -28,7 +29,7 @@ func (e *Engine) Handler() invalidation.Handler {
 		Inline: true, // a received invalidation must apply to every later read
 		Keys: func(encoded []string) {
 			for _, key := range encoded {
-				e.evict(e.keys.Hash(key))
+				e.evictInvalidated(key)
 			}
 			e.waiters.wake(encoded)
 			e.Counters.Received.Add(uint64(len(encoded)))
@@ -36,6 +37,33 @@ func (e *Engine) Handler() invalidation.Handler {
 		Wake: e.waiters.wake,
 		All:  e.Validity.Epochs.Invalidate,
 	}
+}
+
+func (e *Engine) evictInvalidated(encoded string) {
+	hash := e.keys.Hash(encoded)
+	e.rt.invalidated.add(hash)
+	e.evict(hash)
+}
+
+// missHints holds the hashes of the keys that were invalidated since their last read, which will probably miss. A wrong
+// hint, as after a collision or a Set, only makes one read use a more expensive command.
+type missHints [missHintBits / 32]atomic.Uint32
+
+const missHintBits = 1 << 18
+
+func (h *missHints) bit(hash uint64) (word *atomic.Uint32, mask uint32) {
+	return &h[hash%missHintBits/32], 1 << (hash % 32)
+}
+
+func (h *missHints) add(hash uint64) {
+	word, mask := h.bit(hash)
+	word.Or(mask)
+}
+
+// take removes a hash, and reports whether it was there.
+func (h *missHints) take(hash uint64) bool {
+	word, mask := h.bit(hash)
+	return word.Load()&mask != 0 && word.And(^mask)&mask != 0
 }
 
 // keyTarget is the pending.Target for the keys of a cache.
@@ -46,7 +74,7 @@ func (t keyTarget) Evict(physical []string) {
 		t.e.Validity.Epochs.Invalidate()
 	}
 	for _, key := range physical {
-		t.e.evict(t.e.keys.Hash(key[len(t.e.keys.Prefix):]))
+		t.e.evictInvalidated(key[len(t.e.keys.Prefix):])
 	}
 }
 

@@ -41,9 +41,11 @@ func (e *Engine) load(g *loadGroup, flights []*flight) {
 
 	filled := make(chan struct{})
 	defer close(filled)
-	var fills []*store.Fill
-	fills, unused = e.answerAll(g, flights, &run, filled)
-	e.fill(g.values, flights, fills)
+	var fills, revoked []*store.Fill
+	fills, revoked, unused = e.answerAll(g, flights, &run, filled)
+	if revoked = append(revoked, e.fill(g.values, flights, fills)...); len(revoked) > 0 && e.policy.LeaseWait != Off {
+		e.store.HandOff(g.values, revoked)
+	}
 }
 
 // refuseLoad completes a flight that must not reach the loader, and reports whether it did.

@@ -18,7 +18,7 @@ type lookupOptions struct {
 func (e *Engine) lookup(ctx context.Context, flights []*flight, options lookupOptions) (missed []*flight) {
 	if f := flights; options.mayLease && len(f) == 1 && f[0].Epoch != 0 && f[0].mayRead(false) { // allocates nothing
 		f[0].TagsSynced = e.Validity.SyncTags(ctx)
-		e.store.ReadOrLease(ctx, &f[0].Request)
+		e.store.ReadOrLease(ctx, &f[0].Request, e.rt.invalidated.take(f[0].Hash))
 	} else {
 		e.readAll(ctx, flights, options)
 	}
@@ -121,7 +121,11 @@ func (e *Engine) accept(f *flight) {
 		if (f.group == nil || f.group.refresh == nil) && e.Counters.RedisHits.Add(1)%16 == 0 {
 			e.recordAge(&a)
 		}
-		e.storeCopy(&f.target, a.Row, e.cost(&f.target, a.Row, payload), lifetime{from: f.ServerTime.Now, ttl: f.TTL(), staleEnd: f.StaleEnd(e.policy.StaleTTL)})
+		if f.HandedOff {
+			a.Origin, a.handedOff = 0, true
+		} else {
+			e.storeCopy(&f.target, a.Row, e.cost(&f.target, a.Row, payload), lifetime{from: f.ServerTime.Now, ttl: f.TTL(), staleEnd: f.StaleEnd(e.policy.StaleTTL)})
+		}
 		e.complete(f, a, true)
 	}
 }

@@ -78,6 +78,7 @@ type Answer struct {
 	end         int64           // until when later callers may share it, on the client's clock
 	expires     int64           // see flight.expires
 	filled      <-chan struct{} // for a load, closed once its fills have ended
+	handedOff   bool            // see store.Lookup.HandedOff
 	tags        local.Tags
 	tagSequence uint64 // the answer reflects the tag invalidations up to this one
 }

@@ -39,6 +39,8 @@ type Runtime struct {
 
 	Heartbeat, DegradedTTL, WriteBudget time.Duration
 	MaxLocalTTL                         func() time.Duration // among all caches
+
+	invalidated missHints
 }
 
 // awaitStartup must precede the snapshot of a read or write. Values that are read before the bus has subscribed

@@ -138,6 +138,8 @@ func (e *Engine) tooOld(f *flight, a *Answer, arrived arrival) bool {
 		return false
 	case a.Stale:
 		return !e.servesUnverified(e.rt.Backend.BusState()) && arrived.at-f.began > int64(arrived.maxAge)
+	case a.handedOff:
+		return arrived.at-f.began > int64(arrived.maxAge)
 	}
 	return a.Tier == TierLoader && arrived.at-a.Loaded > int64(arrived.maxAge)
 }

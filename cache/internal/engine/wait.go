@@ -26,8 +26,9 @@ func (e *Engine) mayWait(f *flight) bool {
 	return f.State == store.StateLeased && e.policy.LeaseWait != Off && g.refresh == nil && !g.outer.holdsSlot(e.rt.Limiter) && !e.churn.active(f.Hash, e.rt.Clock.Now())
 }
 
-// wait waits for keys that other processes are loading. A key is loaded here if its lease ends without a value, or if
-// this process is elected to hedge a slow load. Keys that remain after LeaseWait are loaded without a lease.
+// wait waits for keys that other processes are loading, until one of those loads is stored or handed off. A key is
+// loaded here if its lease becomes free first, or if this process is elected to hedge a slow load. Keys that remain
+// after LeaseWait are loaded without a lease.
 func (e *Engine) wait(g *loadGroup, waiting []*flight) {
 	e.Counters.LeaseWaits.Add(uint64(len(waiting)))
 	wake := make(chan struct{}, 1)

@@ -43,6 +43,15 @@ func (l Layout) HedgeKey(token [16]byte) string {
 	return l.namespace + ":c:::hedge:" + hex.EncodeToString(token[:])
 }
 
+// HandoffKey returns the key for the result of a revoked lease. With sameSlot, it is in the cluster slot of the entry.
+func (l Layout) HandoffKey(physical string, token [16]byte, sameSlot bool) string {
+	key := l.namespace + ":c:::handoff:" + hex.EncodeToString(token[:])
+	if sameSlot {
+		key += "{" + slot.Tag(slot.Of(physical)) + "}"
+	}
+	return key
+}
+
 // TagSetKey returns the key of a namespace's set of invalidated tags.
 func TagSetKey(namespace string) string { return option.Escape(namespace) + ":s:tags" }
 

@@ -163,7 +163,7 @@ func (s *subject) holds(key, want string) {
 	s.t.Helper()
 	many, one := s.begin(key), s.begin(key)
 	s.Read(s.ctx, []*Request{&many.Request}, ReadOptions{Final: true})
-	if s.ReadOrLease(s.ctx, &one.Request); one.State == StateGranted {
+	if s.ReadOrLease(s.ctx, &one.Request, false); one.State == StateGranted {
 		s.Release(s.ctx, []HeldLease{one.Granted.Held()})
 	}
 	if a, b := s.valueOf(&many.Request), s.valueOf(&one.Request); a != want || b != want {

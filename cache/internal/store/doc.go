@@ -19,6 +19,7 @@
 //	    earlier loads.
 //	  - An expired value that may be served stale stays readable, with the lease in its header.
 //	  - The holder renews its lease during the load, and releases it if there is nothing to store.
+//	  - The result of a revoked lease goes only to the readers that waited for it; see redis_handoff.go.
 //
 // # Lost replies
 //

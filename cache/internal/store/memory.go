@@ -45,11 +45,11 @@ func (m *memoryStore) Read(ctx context.Context, requests []*Request, options Rea
 		options.OnEpoch(m.epoch())
 	}
 	for _, r := range requests {
-		m.ReadOrLease(ctx, r)
+		m.ReadOrLease(ctx, r, false)
 	}
 }
 
-func (m *memoryStore) ReadOrLease(_ context.Context, r *Request) {
+func (m *memoryStore) ReadOrLease(_ context.Context, r *Request, _ bool) {
 	r.Lookup = Lookup{State: StateMiss}
 	if e := m.Local.Get(r.Hash, r.Key); e != nil && e.StaleReason == 0 {
 		r.State, r.Entry = StateFound, e
@@ -90,6 +90,9 @@ func (m *memoryStore) lease(mode LeaseMode, key string) Lookup {
 }
 
 func (m *memoryStore) ShareLeases(context.Context, []*Request, time.Duration) int { return 0 }
+
+// HandOff does nothing, because readers never wait for a lease.
+func (m *memoryStore) HandOff(context.Context, []*Fill) {}
 
 // KeepRenewed does nothing, because the holder of a lease cannot die without the store.
 func (m *memoryStore) KeepRenewed(context.Context, []HeldLease) *Renewal { return nil }

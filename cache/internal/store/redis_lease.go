@@ -156,7 +156,9 @@ func (s *redisStore) leaseReply(a *leaseAttempt, c *transport.Command, sent int6
 	case outcomeWriting:
 		a.State = StateWriting
 	case outcomeLeased:
-		a.State = StateLeased
+		if a.State = StateLeased; len(extra) == len(Token{}) {
+			a.await(Token([]byte(extra)))
+		}
 	case outcomeFound:
 		s.interpret(a.Request, a.key, extra)
 		// The script checked the expiry at the time that it returned, so no estimate of the clock is needed.

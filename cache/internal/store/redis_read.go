@@ -19,12 +19,15 @@ func (s *redisStore) Read(ctx context.Context, requests []*Request, options Read
 	if options.Final && !s.redis.Clock.Reading().Known && transport.Unknown(s.redis.ReadTime(ctx)) {
 		return
 	}
-	seen := s.Epochs.Seen()
+	seen, end := s.Epochs.Seen(), len(keys)
+	keys, handoffs := s.appendHandoffs(keys, requests)
 	s.fetchWithTags(ctx, keys, options.Tags, func(i int, reply *transport.Read) {
 		if i < first {
 			if epoch, ok := s.checkEpoch(ctx, reply.Value, reply.Err, seen); ok {
 				options.OnEpoch(epoch)
 			}
+		} else if i >= end {
+			s.setHandoff(handoffs[i-end], keys[i], reply)
 		} else if r := requests[i-first]; r.Epoch != 0 { // without the epoch, entries cannot be validated
 			s.setReply(r, r.Physical, reply.Value, reply.Err)
 		}
@@ -56,10 +59,10 @@ func (s *redisStore) fetchWithTags(ctx context.Context, keys []string, tags Catc
 	}
 }
 
-// ReadOrLease takes the lease with the read while most reads miss, which saves them a round trip. Otherwise it uses
-// GET, which is cheaper for a hit because concurrent ones become one MGET.
-func (s *redisStore) ReadOrLease(ctx context.Context, r *Request) {
-	if likely := s.misses.likely(); !likely || !s.setNXGet(ctx, r) {
+// ReadOrLease takes the lease with the read if this key or most others are likely to miss. Otherwise it uses GET,
+// which is cheaper for a hit because concurrent ones become one MGET.
+func (s *redisStore) ReadOrLease(ctx context.Context, r *Request, likelyAbsent bool) {
+	if likely := likelyAbsent || s.misses.likely(); !likely || !s.setNXGet(ctx, r) {
 		if likely {
 			s.misses.reset()
 		}
@@ -114,7 +117,10 @@ func (s *redisStore) setReply(r *Request, key, raw string, err error) {
 		case r.Cutoff.Exact() && !r.Cutoff.spares(&r.frame):
 			r.Lookup = Lookup{}
 		}
-		r.Unannounced = r.State == StateLeased && s.Waits && r.frame.Flags&flagAwaited == 0
+		if r.State == StateLeased {
+			r.Unannounced = s.Waits && r.frame.Flags&flagAwaited == 0
+			r.await(r.Holder())
+		}
 	case transport.Nil: // MGET also returns this for a key of another type
 		r.Lookup = Lookup{State: StateMiss, Empty: true}
 	case transport.WrongType: // the lease script removes it

@@ -19,7 +19,8 @@ type Request struct {
 	Cutoff Cutoff
 	Lookup
 
-	companionOf uint64 // see redis_companion.go
+	companionOf uint64  // see redis_companion.go
+	awaited     []Token // see redis_handoff.go
 }
 
 // State is what a store knows about a key.
@@ -44,6 +45,9 @@ type Lookup struct {
 	Empty bool
 	// Unannounced means that the holder of a lease does not know of any waiters. A lease request informs it.
 	Unannounced bool
+	// HandedOff means that StateFound is the result of a load whose lease this request found earlier. The key has
+	// been invalidated since then, so the result must not be kept.
+	HandedOff bool
 
 	// Entry is set for StateFound if the store keeps decoded entries. The methods for encoded ones then do not apply.
 	Entry *local.Entry

@@ -39,8 +39,9 @@ const (
 type Store interface {
 	// Read sets the Lookup of each request. It takes no leases.
 	Read(ctx context.Context, requests []*Request, options ReadOptions)
-	// ReadOrLease is Read for one request whose epoch is known. It may also grant the lease of an absent key.
-	ReadOrLease(ctx context.Context, request *Request)
+	// ReadOrLease is Read for a new request whose epoch is known. It may also grant the lease of an absent key, which
+	// saves a round trip. likelyAbsent is a hint that this is worth trying.
+	ReadOrLease(ctx context.Context, request *Request, likelyAbsent bool)
 	// Inspect describes a key without counting or changing anything. If it holds a usable entry, even an expired
 	// one, the request's state becomes StateFound.
 	Inspect(ctx context.Context, request *Request) (Description, error)
@@ -59,6 +60,8 @@ type Store interface {
 	// Fill stores values whose leases have the same mode, and calls done as their results arrive. Other processes
 	// are notified of writes, and of loads for which they are waiting.
 	Fill(ctx context.Context, fills []*Fill, done func(from, to int))
+	// HandOff gives the results of revoked leases to the requests of other processes that have found those leases.
+	HandOff(ctx context.Context, fills []*Fill)
 	// Delete removes one batch of keys with their leases, and notifies other processes. cutoffs is nil or has one
 	// element per key. It returns an outcome per key, or an error for all.
 	Delete(ctx context.Context, send Sender, physical []string, cutoffs []Cutoff) ([]Outcome, error)

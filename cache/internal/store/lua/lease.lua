@@ -5,7 +5,8 @@
 --          6 sha1 of the bytes that the caller could not use, or ''  7 a lease frame's header up to its token
 --          8 the rest of that frame  9 a non-zero byte if the caller will wait for another holder and wants to be notified
 --          10 the fraction of its TTL after which a value is refreshed  11 the maximum clock skew, microseconds
--- Returns  {outcome, time, 1 if something that is not a string was removed, the frame if FOUND, or the fill id of a value that stays if GRANTED}
+-- Returns  {outcome, time, 1 if something that is not a string was removed, and then
+--          the frame if FOUND, the holder's token if LEASED, or the fill id of a value that stays if GRANTED}
 local GRANTED, FOUND, LEASED, NEWER, WRITING = 1, 2, 3, 4, 5
 local token, earlier, ttl, schema = ARGV[1], ARGV[2], tonumber(ARGV[3]), tonumber(ARGV[4])
 local t = now()
@@ -72,7 +73,7 @@ if framed then
     if theirs == schema and live and held ~= earlier then
       if string.byte(held, 1) >= 128 then return {WRITING, t, repaired} end
       if kind ~= 'n' and flags < 2 and ARGV[9] ~= '\0' then redis.call('SETRANGE', KEYS[1], 5, string.char(flags + 2)) end
-      return {LEASED, t, repaired}
+      return {LEASED, t, repaired, held}
     end
   end
 end
