@@ -52,7 +52,10 @@ func (x *Index[S, K, V]) Get(ctx context.Context, key S) (V, error) {
 		if row.Err == nil && x.normalize(x.keyOf(*local.ValueOf[K, V](row.Row))) == key || row.Err != nil && direct {
 			return x.rows.deliver(ctx, row.Row, row.Err)
 		}
-		direct, id = true, x.find(ctx, key, x.direct()) // the writer has not invalidated the row yet
+		// The writer has not invalidated the row yet. For a row without an origin, confirm has just queried the source.
+		if direct = true; bypassed || row.Origin != 0 {
+			id = x.find(ctx, key, x.direct())
+		}
 	}
 	return x.rows.deliver(ctx, nil, id.Err)
 }
