@@ -42,6 +42,7 @@ type connPool struct {
 	canHold  bool
 	budget   time.Duration
 	distant  atomic.Bool // also set while the latency is unknown; written under mu
+	warming  atomic.Bool // see warmPipelines
 	ctx      context.Context
 	cancel   context.CancelFunc
 	work     group.Group
@@ -81,6 +82,9 @@ func (p *connPool) exchange(ctx context.Context, timeout time.Duration, cmds []*
 		err := exchange(ctx, p.rdb, cmds)
 		if timeout >= p.budget && (errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)) {
 			p.forgetLatency()
+			if len(cmds) > 1 {
+				p.warmPipelines()
+			}
 		} else if isConnClosed(err) {
 			p.returnIdle()
 		}

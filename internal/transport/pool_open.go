@@ -70,6 +70,19 @@ func (p *connPool) warm() {
 	}
 }
 
+// warmPipelines sends a pipeline in the background. go-redis has a separate pool for those, which would
+// otherwise stay empty if a handshake takes longer than the budget.
+func (p *connPool) warmPipelines() {
+	if p.warming.CompareAndSwap(false, true) {
+		p.work.Go(func() {
+			defer p.warming.Store(false)
+			ctx, cancel := context.WithTimeout(p.ctx, openTimeout)
+			defer cancel()
+			_ = exchange(ctx, p.clone(p.rdb, p.budget+handshakeGrace), []*Command{NewCommand(ctx, "time"), NewCommand(ctx, "time")})
+		})
+	}
+}
+
 // startOpenLocked opens a connection in the background. The result goes to the first waiter.
 func (p *connPool) startOpenLocked() {
 	if p.closed {
