@@ -39,7 +39,7 @@ type connPool struct {
 	topology *Topology
 	rdb      *redis.Client // a clone whose commands end with their contexts
 	usesTLS  bool
-	canHold  bool
+	capacity int // of the go-redis pool
 	budget   time.Duration
 	distant  atomic.Bool // also set while the latency is unknown; written under mu
 	warming  atomic.Bool // see warmPipelines
@@ -69,7 +69,10 @@ type conn struct {
 
 func newConnPool(t *Topology, budget time.Duration) *connPool {
 	o := t.single.Options()
-	p := &connPool{topology: t, usesTLS: o.TLSConfig != nil, canHold: o.PoolSize >= minPoolSize, budget: budget, lastUse: time.Now()}
+	p := &connPool{topology: t, usesTLS: o.TLSConfig != nil, capacity: o.PoolSize, budget: budget, lastUse: time.Now()}
+	if o.MaxActiveConns > 0 {
+		p.capacity = min(p.capacity, o.MaxActiveConns)
+	}
 	p.rdb = p.clone(t.single, noTimeout)
 	p.ctx, p.cancel = context.WithCancel(context.Background())
 	p.distant.Store(true)
@@ -118,7 +121,17 @@ func (p *connPool) observeLatencyLocked(took time.Duration) {
 		took = p.rtt + (took-p.rtt)/64 // rises slowly, because large or slow commands say little about the link
 	}
 	p.rtt, p.rttCurrent = max(1, took), true
-	p.distant.Store(p.canHold && distantTrips*p.rtt >= p.budget)
+	p.distant.Store(distantTrips*p.rtt >= p.budget && p.canHold())
+}
+
+// canHold reports whether the go-redis pool can spare connections. The application and any number of
+// other connPools share it, so a quarter must remain available.
+func (p *connPool) canHold() bool {
+	if p.capacity < minPoolSize {
+		return false
+	}
+	stats := p.rdb.PoolStats()
+	return int(stats.TotalConns)-int(stats.IdleConns) <= p.capacity*3/4
 }
 
 // forgetLatency handles a timeout, after which the address may lead to a more distant server.
@@ -172,7 +185,11 @@ func (p *connPool) release(c *conn) {
 func (p *connPool) trimAndUnlock() {
 	var surplus []*conn
 	distant := p.distant.Load()
-	hold := p.canHold && !p.closed && (distant || p.usesTLS)
+	hold := len(p.idle) > 0 && !p.closed && (distant || p.usesTLS)
+	if hold && !p.canHold() {
+		hold = false
+		p.distant.Store(false) // go-redis chooses the connections until the latency is measured again
+	}
 	p.idle = slices.DeleteFunc(p.idle, func(c *conn) bool {
 		if hold && time.Since(c.borrowed) < maxHold && (distant || time.Since(c.lastReply) < idleCheckAfter) {
 			return false

@@ -68,3 +68,36 @@ func TestConnection_PipelineSetupMayExceedBudget(t *testing.T) {
 		}
 	})
 }
+
+// Each cache client, bus, locker and limiter holds connections to a distant server. Together they must leave
+// some for the application and for each other.
+func TestConnection_HeldConnectionsDoNotExhaustPool(t *testing.T) {
+	const rtt = 30 * time.Millisecond
+	for name, test := range map[string]struct{ conns, clients int }{
+		"tiny pool":    {4, 2},
+		"small pool":   {8, 4},
+		"many clients": {20, 16},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				// Reaching PoolSize would wait on a pooled timer of go-redis, which must not be shared between bubbles.
+				rdb := pipeClient(t, redis.Options{PoolSize: 100, MaxActiveConns: test.conns}, rtt)
+				clients := make([]*transport.Client, test.clients)
+				for i := range clients {
+					clients[i] = transport.New(rdb, 100*time.Millisecond)
+					defer clients[i].Close(time.Minute)
+				}
+				time.Sleep(time.Second)
+				for i := range 100 {
+					time.Sleep(100 * time.Millisecond)
+					if err := rdb.Ping(background).Err(); err != nil {
+						t.Fatalf("the application's command %d: %v", i, err)
+					}
+					if err := get(clients[i%len(clients)]); err != nil {
+						t.Fatalf("read %d: %v", i, err)
+					}
+				}
+			})
+		})
+	}
+}
