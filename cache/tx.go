@@ -17,9 +17,10 @@ import (
 //	ctx, finish := cache.InTx(ctx)
 //	defer finish()
 //
-// Until then, reads in all caches behave as under [Bypass]; see [OutsideTx] for exceptions. Invalidations are collected, and Set,
-// SetMany and Update count as invalidations, so nothing uncommitted is ever stored. More than
-// 100 000 keys of one cache become an InvalidateAll, and as many tags an InvalidateAllTags.
+// Until then, reads in all caches behave as under [Bypass]; see [OutsideTx] for exceptions.
+// Invalidations are collected, and Set, SetMany and Update count as invalidations, so nothing
+// uncommitted is ever stored. More than 100,000 keys of one cache become an InvalidateAll, and as
+// many tags an InvalidateAllTags.
 //
 // finish sends the invalidations, even if ctx is canceled. Its errors are those of Invalidate, and
 // further calls return the same result. Afterwards, calls with the context take effect immediately.
