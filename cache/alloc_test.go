@@ -13,6 +13,31 @@ import (
 
 // The race detector makes sync.Pool drop items at random, so allocations are counted without it.
 
+// The counts include go-redis. They are limits, so that a regression is noticed without timing anything.
+func TestGet_RedisHitAllocations(t *testing.T) {
+	server := redistest.Shared(t)
+	client := open(t, server.Client(t), cache.Config{Namespace: server.Prefix(t), ReadBudget: patience})
+	rows := mustNew(t, client, "row", loadText[int], cache.Policy{TTL: time.Hour, LocalTTL: cache.Off})
+	keys := numbers(0, 100)
+	_, err := rows.GetMany(t.Context(), keys)
+	mustDo(t, err)
+	client.Idle(t)
+	for name, c := range map[string]struct {
+		limit float64
+		read  func()
+	}{
+		"Get":     {28, func() { _, _ = rows.Get(t.Context(), 1) }},
+		"GetMany": {440, func() { _, _ = rows.GetMany(t.Context(), keys) }},
+	} {
+		if n := testing.AllocsPerRun(200, c.read); n > c.limit {
+			t.Errorf("%s: %v allocations, want at most %v", name, n, c.limit)
+		}
+	}
+	if loads := rows.Stats().Loads; loads != uint64(len(keys)) {
+		t.Errorf("%d loads, so some reads were not hits", loads)
+	}
+}
+
 // A local hit needs no allocation and no command, for any key type.
 func TestGet_LocalHitAllocatesNothing(t *testing.T) {
 	server := redistest.Shared(t)

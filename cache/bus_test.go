@@ -262,7 +262,8 @@ func TestBus_ExactCommandsPerCall(t *testing.T) {
 			t.Errorf("%s: the server saw %v in %d round trips and %d messages, want %v in %d and %d", what, seen, made, announced, want, trips, messages)
 		}
 	}
-	expect("a miss", 3, 0, map[string]int{"get": 1, "set": 1, "evalsha": 1}, get(1))
+	expect("a miss", 3, 0, map[string]int{"get": 1, "set": 1, "evalsha": 1}, get(4))
+	expect("a miss after an invalidation", 2, 0, map[string]int{"set": 1, "evalsha": 1}, get(1))
 	expect("a local hit", 0, 0, map[string]int{}, get(1))
 	a.DropLocal()
 	expect("a Redis hit", 1, 0, map[string]int{"get": 1}, get(1))

@@ -56,9 +56,9 @@ type Client struct {
 // Open returns a Client for a Redis client, which it neither changes nor closes. It does not wait
 // for Redis, and succeeds even if Redis is unavailable.
 //
-// Any redis.UniversalClient works except a Ring, which moves keys when a shard fails. Do not rely
-// on go-redis hooks to see the cache's commands: they use clones of the client with their own
-// timeouts, and on a cluster go directly to the nodes. Use Config.Telemetry instead.
+// Any redis.UniversalClient works except a Ring, which moves keys when a shard fails. Use
+// Config.Telemetry instead of go-redis hooks to observe the cache: hooks do not get the caller's
+// context, and those of a cluster client miss the commands that go directly to the nodes.
 func Open(rdb redis.UniversalClient, config Config) (*Client, error) {
 	err := option.Client(rdb)
 	if e, ok := errors.AsType[*ConfigError](err); ok && e.Value == "nil" {

@@ -47,7 +47,8 @@ func TestGet_ExactCommands(t *testing.T) {
 	}
 	a.Idle(t)
 
-	expect("a miss", 3, map[string]int{"get": 1, "set": 1, "evalsha": 1}, get(1))
+	expect("a miss", 3, map[string]int{"get": 1, "set": 1, "evalsha": 1}, get(4))
+	expect("a miss after an invalidation", 2, map[string]int{"set": 1, "evalsha": 1}, get(1))
 	expect("a local hit", 0, map[string]int{}, get(1))
 	a.DropLocal()
 	expect("a Redis hit", 1, map[string]int{"get": 1}, get(1))
@@ -61,7 +62,7 @@ func TestGet_ExactCommands(t *testing.T) {
 	if err := server.Admin().ScriptFlush(ctx).Err(); err != nil {
 		t.Fatal(err)
 	}
-	expect("a miss on a server that lost the scripts", 4, map[string]int{"get": 1, "set": 1, "evalsha": 1, "eval": 1}, get(2))
+	expect("a miss on a server that lost the scripts", 4, map[string]int{"get": 1, "set": 1, "evalsha": 1, "eval": 1}, get(5))
 }
 
 // open opens a client for the duration of the test, and waits for its first contact with Redis. It has a bus

@@ -95,6 +95,36 @@ func TestLocalBytes_BoundsTheHeapOfDecodedStructs_Long(t *testing.T) {
 	}
 }
 
+// A service may have a cache per tenant.
+func TestLocalTier_CacheWithOneEntryIsSmall(t *testing.T) {
+	const caches, limit = 50, 200_000
+	for name, policy := range map[string]cache.Policy{
+		"default":    {TTL: time.Hour},
+		"compressed": {TTL: time.Hour, CompressAbove: 100, LocalBytes: 256 << 10},
+		"resilient":  cache.Resilient(time.Hour),
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t)
+			w.put("k", strings.Repeat("v", 1000))
+			client := w.instance(t).client
+			before := liveHeap()
+			for n := range caches {
+				rows := mustNew(t, client, fmt.Sprint("tenant", n), w.load, policy)
+				for range 2 { // a load and a Redis hit
+					client.DropLocal()
+					_, err := rows.Get(t.Context(), "k")
+					mustDo(t, err)
+					client.Idle(t)
+				}
+			}
+			each := (liveHeap() - before) / caches
+			if t.Logf("%.0f bytes per cache", each); each > limit {
+				t.Fail()
+			}
+		})
+	}
+}
+
 const heapLimit = 16 << 20
 
 func liveHeap() float64 {

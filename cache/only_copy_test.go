@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -407,5 +408,29 @@ func TestSet_LateFillDoesNotUndoAnInvalidation(t *testing.T) {
 		w.lacks(t, a, "k", v1)
 		fill.open()
 		(<-second).must(t, "")
+	})
+}
+
+// A process that skips a backlog of tag invalidations cannot tell whether they affect a Set that is in progress.
+func TestSet_RepeatsAfterSkippedTagInvalidations(t *testing.T) {
+	inFakeWorld(t, func(t *testing.T, w *world) {
+		var i *instance
+		other := w.instance(t, withoutLoader, tagged)
+		skip := sync.OnceFunc(func() {
+			time.Sleep(3 * time.Second) // without a bus, a long pause counts as a gap
+			for call := range 3 {
+				var tags []string
+				for n := range 1000 {
+					tags = append(tags, fmt.Sprint("unrelated-", call, "-", n))
+				}
+				mustDo(t, other.client.InvalidateTags(t.Context(), tags...))
+			}
+			_, _ = i.GetCached(cache.Consistent(t.Context()), "other")
+		})
+		i = w.instance(t, withoutLoader, func(s *setup) {
+			s.hooks.Tags = func(_, _ string) []string { skip(); return []string{"red"} }
+		})
+		mustDo(t, i.Set(t.Context(), "k", v1))
+		other.mustGet(t, "k", v1)
 	})
 }

@@ -301,3 +301,30 @@ func TestTelemetry_ClientsHaveSeparateGauges(t *testing.T) {
 		}
 	}
 }
+
+// The read inside the loader fails without a load, so it is not a load error, and its span names the cause.
+func TestTelemetry_LoaderReadingItsOwnKey(t *testing.T) {
+	r := telemetrytest.New(t)
+	var i *instance
+	i = newWorld(t).instance(t, withTelemetry(r), func(s *setup) {
+		s.loader = cache.Single(func(ctx context.Context, key string) (string, error) { return i.Get(ctx, key) })
+	})
+	ctx, span := request(r, "request")
+	_, err := i.Update(ctx, "k", func(ctx context.Context) (string, error) { return i.Get(ctx, "k") })
+	span.End()
+	if s := i.Stats(); !errors.Is(err, cache.ErrNested) || s.Loads != 1 || s.LoadErrors != 1 {
+		t.Errorf("Update = %v after %d loads with %d errors, want ErrNested and one failed load", err, s.Loads, s.LoadErrors)
+	}
+	i.client.Idle(t)
+	reads := 0
+	for _, s := range r.Spans() {
+		if s.Name == "cache.get" {
+			if reads++; !strings.Contains(attributesOf(s), "error.type=nested") {
+				t.Errorf("span %s has %s", s.Name, attributesOf(s))
+			}
+		}
+	}
+	if reads != 2 {
+		t.Errorf("%d read spans, want 2", reads)
+	}
+}

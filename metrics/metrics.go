@@ -18,7 +18,7 @@ import (
 type Providers = telemetry.Providers
 
 // Pool reports a Redis client's connection pool under a name, such as "main", until stop is called.
-// stop takes at size a second. A separate pipeline pool is reported with the suffix "-pipelines".
+// stop takes at most a second. A separate pipeline pool is reported with the suffix "-pipelines".
 func Pool(rdb redis.UniversalClient, name string, p Providers) (stop func() error, err error) {
 	if err := option.Client(rdb); err != nil {
 		return nil, fmt.Errorf("metrics: %w", err)

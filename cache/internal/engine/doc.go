@@ -7,12 +7,13 @@
 //	begin    read.go    yes       yes         yes          yes
 //	probe    lookup.go            yes         yes
 //	join     flight.go  yes       yes
-//	lookup   lookup.go  yes       yes
+//	lookup   lookup.go  yes       yes         in probe
 //	lease    lease.go   yes       yes                      yes
 //	wait     wait.go    yes       yes
 //	load     load.go    yes       yes                      yes      yes
 //	fill     fill.go    yes       yes                      yes
 //
-// The steps up to lookup run in the caller's goroutine. The others run in the background, so that each caller can
-// leave at its own deadline. A local hit (local.go) precedes all of them. Writes are in write.go and set.go.
+// The steps up to lookup run in the caller's goroutine. So does a bypassed load, which is not shared. The other
+// steps run in the background, so that each caller can leave at its own deadline. A local hit (local.go) precedes
+// all of them. Writes are in write.go and set.go.
 package engine

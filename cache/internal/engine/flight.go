@@ -118,8 +118,8 @@ func (e *Engine) completedFlight(mine *flight) *flight {
 	return f
 }
 
-// setEpoch gives a flight the epoch that it lacked. If it began under the generation from before the epoch was
-// read, it continues under the one that came with the epoch.
+// setEpoch gives a flight the epoch that it lacked. Learning a new epoch advances the cache's generation from before
+// to now. That must not supersede the flight, which has yet to validate or load anything.
 func (t *flightTable) setEpoch(f *flight, epoch uint64, before, now uint32) {
 	defer t.lock(f.Hash).mu.Unlock()
 	if f.Epoch = epoch; f.Stamp.Cache == before {

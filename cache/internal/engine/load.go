@@ -133,16 +133,20 @@ func (e *Engine) loadInCaller(ctx context.Context, loader Loader, ops ...*Op) {
 	for i, op := range ops {
 		scope.keys[i], op.pinned = op.Key, true
 	}
-	began, out := e.rt.Clock.Now(), Loaded{Err: e.usable(ctx)}
-	if _, alone := e.isLoading(scope.outer, ops[0].Key); alone && out.Err == nil { // callers pass such keys singly
-		out.Err = ErrNested
+	err := e.usable(ctx)
+	if _, alone := e.isLoading(scope.outer, ops[0].Key); alone && err == nil { // callers pass such keys singly
+		err = ErrNested
 	}
-	if out.Err == nil {
-		var cancel context.CancelFunc
-		scope.Context, cancel = context.WithTimeout(ctx, e.policy.LoadTimeout)
-		defer cancel()
-		e.runLoader(scope.Context, scope, loader, func(result Loaded) { out = result })
+	if err != nil {
+		failOps(ops, err)
+		return
 	}
+	var out Loaded
+	var cancel context.CancelFunc
+	began := e.rt.Clock.Now()
+	scope.Context, cancel = context.WithTimeout(ctx, e.policy.LoadTimeout)
+	defer cancel()
+	e.runLoader(scope.Context, scope, loader, func(result Loaded) { out = result })
 	for i, op := range ops {
 		op.Result = new(e.loadedAnswer(out.at(i), WhyMiss, began))
 	}

@@ -70,7 +70,8 @@ func (e *Engine) resolve(g *loadGroup, flights []*flight) {
 	e.load(g, flights) // answers the callers, and continues with fill
 }
 
-// prepare encodes the key of a single op and sets the freshness of all. It reports false if that fails.
+// prepare encodes the keys that are not encoded yet, and records which shared answers the plan accepts. It reports
+// false, and fails the ops, if a key is invalid.
 func (e *Engine) prepare(p *Plan, ops []*Op) bool {
 	for _, op := range ops {
 		if op.Physical == "" {
@@ -200,7 +201,8 @@ func (e *Engine) await(ctx context.Context, p *Plan, own *loadGroup, ops []*Op, 
 		switch a := e.awaitFlight(ctx, f, foreign); {
 		case a.Err == errWouldDeadlock && (!foreign || a != &f.answer):
 			op.Result = e.loadSeparately(ctx, p.Loader, op)
-		case a.Err == errWouldDeadlock, foreign && e.mustRepeat(ctx, f, a, joined, arrived, &op.need): // the former concerns the leader
+		case a.Err == errWouldDeadlock, // only for the caller that started the flight
+			foreign && e.mustRepeat(ctx, f, a, joined, arrived, &op.need):
 			op.need.repeated, repeat = true, append(repeat, op)
 		default:
 			if op.Result = a; foreign && a == &f.answer && linked != f.group {

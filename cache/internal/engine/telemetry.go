@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"strconv"
 	"time"
@@ -54,10 +55,11 @@ func endReadSpan(p *Plan, g *loadGroup, ops []*Op) {
 		}
 		span.End(kindOf(failure))
 	case f.completed.Load():
-		span.Text(telemetry.Tier, f.answer.Tier.String())
-		span.Text(telemetry.Why, string(f.answer.Why))
-		span.Bool(telemetry.Stale, f.answer.Stale)
-		span.End(kindOf(f.answer.Err))
+		a := cmp.Or(ops[0].Result, &f.answer) // they differ after a separate load
+		span.Text(telemetry.Tier, a.Tier.String())
+		span.Text(telemetry.Why, string(a.Why))
+		span.Bool(telemetry.Stale, a.Stale)
+		span.End(kindOf(a.Err))
 	default:
 		span.End("canceled")
 	}

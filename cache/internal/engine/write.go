@@ -122,11 +122,12 @@ func (e *Engine) fillWrites(ctx context.Context, writes ...*write) {
 	}
 }
 
-// prepareWrite completes the fill of a write. It reports false if a tag was invalidated since the write began.
+// prepareWrite completes the fill of a write. It reports false if a tag was or may have been invalidated since the
+// write began.
 func (e *Engine) prepareWrite(w *write) bool {
 	row := w.fill.Entry
 	if verdict := e.checkTags(row, w.Tags); verdict != validity.Valid {
-		if row.Tags != nil && verdict == validity.Invalid && e.loader == nil {
+		if row.Tags != nil && e.loader == nil { // otherwise the hook has failed, or the value can be loaded
 			w.result = writeRefused
 		}
 		return false

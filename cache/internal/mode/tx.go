@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/go-nearside/nearside/cache/internal/pending"
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/nesting"
 )
 
@@ -85,7 +86,7 @@ func (t *Tx) Finish(ctx context.Context) (err error) {
 		for _, tags := range []bool{false, true} {
 			var sends sync.WaitGroup
 			for _, set := range targets {
-				if set.Tags == tags && pending.Confirmed(set.err) { // otherwise its queue is retrying
+				if set.Tags == tags && store.Applied(set.err) { // otherwise its queue is retrying
 					sends.Go(func() { set.err = pending.Worst(set.Submit(ctx, set.Queue, slices.Collect(maps.Keys(set.keys)))) })
 				}
 			}

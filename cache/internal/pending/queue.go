@@ -83,13 +83,10 @@ func New(rt *Runtime, target Target, name string, retention time.Duration) *Queu
 	return &Queue{MaxKeys: maxUnconfirmed, rt: rt, target: target, name: name, retention: retention}
 }
 
-// Confirmed reports whether Redis applied an invalidation that returned err.
-func Confirmed(err error) bool { return err == nil || errors.Is(err, store.ErrUnpublished) }
-
 // Worst returns the first unconfirmed result, or else any other error.
 func Worst(results []error) (err error) {
 	for _, result := range results {
-		if result != nil && Confirmed(err) {
+		if result != nil && store.Applied(err) {
 			err = result
 		}
 	}

@@ -71,7 +71,7 @@ func (q *Queue) retry(ctx context.Context, do store.Sender) (left int) {
 	keys, records, all := q.list()
 	if left = len(keys); all != 0 {
 		_, outcome := q.target.Send(ctx, do, nil, nil)
-		if !Confirmed(outcome.Err) {
+		if !store.Applied(outcome.Err) {
 			return left + 1
 		}
 		q.Retried.Add(1)
@@ -92,7 +92,7 @@ func (q *Queue) retry(ctx context.Context, do store.Sender) (left int) {
 			if perKey != nil {
 				outcome = perKey[i-from]
 			}
-			if Confirmed(outcome.Err) {
+			if store.Applied(outcome.Err) {
 				q.Retried.Add(1)
 				q.Confirm(keys[i], records[i].sequence, outcome.At)
 				left, stop = left-1, nil

@@ -191,7 +191,7 @@ func (s *submission) send(ctx context.Context) {
 			cutoffs = s.cutoffs[from:to]
 		}
 		perKey, outcome := q.target.Send(ctx, q.rt.Redis.DoIgnoringBreaker, s.keys[from:min(to, len(s.keys))], cutoffs)
-		if !Confirmed(outcome.Err) { // each further batch would only wait for another timeout
+		if !store.Applied(outcome.Err) { // each further batch would only wait for another timeout
 			to, stop = len(s.results), outcome.Err
 		}
 		s.mu.Lock()
@@ -219,7 +219,7 @@ func (s *submission) settle(from, to int, perKey []store.Outcome, outcome store.
 			outcome = perKey[i-from]
 		}
 		switch s.results[i] = outcome.Err; {
-		case !Confirmed(outcome.Err):
+		case !store.Applied(outcome.Err):
 			s.results[i], failed = unconfirmedError{outcome.Err}, true
 			cutoff, key := s.called, s.keys[min(i, len(s.keys)):min(i+1, len(s.keys))] // no key means everything
 			if s.cutoffs != nil {

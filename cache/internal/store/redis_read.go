@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync/atomic"
 
+	"github.com/redis/go-redis/v9"
+
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -92,9 +94,12 @@ func (s *redisStore) setNXGet(ctx context.Context, r *Request) (done bool) {
 		attempt.grant(at.Earliest, sent)
 		return true
 	case transport.Reply:
-		s.redis.noSetNXGet.Store(true)
-		return false
-	case transport.ReadOnly, transport.OOM, transport.Denied: // GET may still work
+		if !redis.HasErrorPrefix(err, "MISCONF") {
+			s.redis.noSetNXGet.Store(true)
+			return false
+		}
+		fallthrough
+	case transport.ReadOnly, transport.OOM, transport.Denied, transport.MasterDown, transport.ClusterDown: // GET may still work
 		s.redis.CountError(err, "set with nx and get")
 		return false
 	}

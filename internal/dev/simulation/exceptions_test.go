@@ -306,7 +306,17 @@ var hotKey = exception{"key written during the call", func(s *suspect) bool {
 }}
 
 // slowExceptions allow a call to take longer than its round trips and loads.
-var slowExceptions = []exception{hotKey, laggingLookup}
+// A read of an invalidated key has no such exception, because it gets the result of the load that it waited for.
+var slowExceptions = []exception{
+	{hotKey.name, func(s *suspect) bool {
+		c := s.call
+		if !c.isRead() || c.action == lookup {
+			return hotKey.applies(s)
+		}
+		return s.config.tagged(c.cache) && s.writesDuring(c.cache, anyKey, span{c.start - s.notice(), c.end}, func(c *call) bool { return c.is(invalidateTags, finishTx) })
+	}},
+	laggingLookup,
+}
 
 // budgetExceptions allow a read to take longer than its read budgets.
 var budgetExceptions = []exception{

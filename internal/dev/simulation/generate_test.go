@@ -61,6 +61,8 @@ func generate(seed uint64) scenario {
 			g.addFault()
 		case g.chance(0.004), g.config.OpenLocal && g.chance(0.004):
 			g.addSweep()
+		case g.chance(0.004) && g.config.Caches[0] == rows:
+			g.addHotKey()
 		case g.chance(writeRate):
 			g.addWrite(pick(g, g.config.Caches...))
 		case g.chance(0.08):
@@ -202,6 +204,20 @@ func (g *generator) addBurst(name cacheName) {
 			s = g.read(name)
 		} else if g.chance(0.3) {
 			s.process = g.process()
+		}
+	}
+}
+
+// addHotKey makes one process invalidate a key faster than it loads, and take each new lease. Others read it too.
+func (g *generator) addHotKey() {
+	busy, keys, trip := g.process(), []int{g.key()}, g.config.roundTrip()
+	for range 20 {
+		g.add(step{action: write, process: busy, keys: keys, via: invalidate, change: put, email: g.IntN(emails), group: g.IntN(groups)})
+		g.now += g.between(trip/4, trip)
+		g.add(step{action: getResult, process: busy, cache: rows, keys: keys, mode: ordinary})
+		if g.now += g.between(trip, trip+g.config.MaxQuery/2); g.chance(0.3) {
+			g.add(step{action: getResult, process: g.process(), cache: rows, keys: keys, mode: pick(g, g.modes...)})
+			g.now += g.between(time.Microsecond, trip)
 		}
 	}
 }

@@ -1,0 +1,81 @@
+package local
+
+import (
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// putUntil stores the keys from first to last, which end at the given times.
+func (l *testTier) putUntil(first, last int, expires, staleEnd time.Duration, negative bool) {
+	for key := first; key <= last; key++ {
+		row := l.testEntry(testHash(key), key, key)
+		row.Negative = negative
+		row.SetLifetime(int64(expires), int64(staleEnd))
+		l.Put(testHash(key), row, MinEntryBytes)
+	}
+}
+
+func TestExpiry_RemovesEntriesWithoutFurtherWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newTestTier(t, 10_000, 0)
+		l.putUntil(1, 100, time.Hour, 0, false)
+		l.putUntil(101, 200, time.Second, time.Minute, false)
+		l.putUntil(201, 5000, time.Second, 0, false) // some reach the main region
+		l.putUntil(5001, 5100, time.Second, 0, true)
+		for _, step := range []struct {
+			wait time.Duration
+			left int64
+		}{{time.Second, 5000}, {2 * time.Second, 200}, {time.Minute, 100}, {time.Hour, 0}} {
+			time.Sleep(step.wait)
+			synctest.Wait()
+			if got := l.Bytes() / MinEntryBytes; got != step.left {
+				t.Errorf("%d values after %v, want %d", got, time.Duration(l.clock.Now()), step.left)
+			}
+		}
+		if l.store.Load() != nil {
+			t.Error("an empty tier has kept its tables")
+		}
+
+		l.putUntil(1, 1, 2*time.Hour, 0, false)
+		if l.Get(testHash(1), 1) == nil {
+			t.Error("the tier does not work after it was empty")
+		}
+		time.Sleep(time.Hour)
+		synctest.Wait()
+		if l.Bytes() != 0 {
+			t.Error("the timer was not set again")
+		}
+	})
+}
+
+// A miss could make a tier that holds the only copies report a value as absent.
+func TestIndex_FindsEveryNodeWhileItGrows(t *testing.T) {
+	for range 20 {
+		var x index
+		var added atomic.Int64
+		var readers sync.WaitGroup
+		const nodes = 5000
+		x.init()
+		for range 2 {
+			readers.Go(func() {
+				for n := int64(0); n < nodes; {
+					n = added.Load()
+					for key := max(0, int(n)-200); key < int(n); key++ {
+						if x.find(testHash(key)) == nil {
+							t.Errorf("key %d of %d was not found", key, n)
+							return
+						}
+					}
+				}
+			})
+		}
+		for key := range nodes {
+			x.add(&node{hash: testHash(key)})
+			added.Add(1)
+		}
+		readers.Wait()
+	}
+}
