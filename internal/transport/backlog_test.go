@@ -23,6 +23,7 @@ const (
 type slowServer struct {
 	lose  func(trip int64) bool
 	trips atomic.Int64
+	lag   time.Duration // of the client's first timer
 }
 
 func (*slowServer) DialHook(next redis.DialHook) redis.DialHook { return next }
@@ -83,6 +84,8 @@ func burst(t *testing.T, s *slowServer, absorb bool, calls, keys int) (r burstRe
 				}
 			})
 		}
+		synctest.Wait()
+		c.DelayTimer(s.lag)
 		wg.Wait()
 		time.Sleep(burstBudget) // the round trips that outlast their calls
 		synctest.Wait()
@@ -122,6 +125,14 @@ func TestBacklog_ResendsTheReadsOfALostRoundTrip(t *testing.T) {
 	r := burst(t, &slowServer{lose: func(trip int64) bool { return trip >= 10 && trip < 16 }}, true, 500, 100)
 	if len(r.failed) > 0 || r.openBreakers != 0 {
 		t.Errorf("%d calls failed with %d open breakers, although other connections worked", len(r.failed), r.openBreakers)
+	}
+}
+
+// Timeouts say nothing about the node while the process is too busy to read replies.
+func TestBacklog_AllowsForABusyProcess(t *testing.T) {
+	r := burst(t, &slowServer{lose: func(trip int64) bool { return trip <= 2 }, lag: burstBudget}, true, 12, 100)
+	if len(r.failed) > 0 || slices.Min(r.succeeded) < burstBudget {
+		t.Errorf("%d calls failed, and the others took %v; want all to be resent on the same connections", len(r.failed), slices.Compact(r.succeeded))
 	}
 }
 

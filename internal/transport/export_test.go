@@ -1,5 +1,7 @@
 package transport
 
+import "time"
+
 const LargeBytes = largeBytes
 
 // Busy returns the number of workers that are making a round trip.
@@ -31,3 +33,10 @@ func (r *Runner) Abandoned() int { return int(r.abandoned.Load()) }
 
 // Trips returns the number of round trips.
 func (r *Runner) Trips() uint64 { return r.trips.Load() }
+
+// DelayTimer makes the timer of the root queue appear to be late by d, as it is in a process that is short of CPU.
+func (c *Client) DelayTimer(d time.Duration) {
+	c.root.mu.Lock()
+	defer c.root.mu.Unlock()
+	c.root.timerDue -= d
+}

@@ -8,6 +8,21 @@ var cacheMutants = []mutant{
 		test:  "TestGet_SharedFlightIsNotReused$",
 	},
 	{
+		name:  "a handoff is shared with a caller that arrived much later",
+		edits: []edit{{"cache/internal/engine/sharing.go", "case a.handedOff:", "case false:"}},
+		test:  "TestHotKey_HandoffIsNotSharedWithLaterCallers$",
+	},
+	{
+		name:  "a Set fails if its tags cannot be verified",
+		edits: []edit{{"cache/internal/engine/write.go", "if row.Tags != nil && e.loader == nil {", "if row.Tags != nil && verdict == validity.Invalid && e.loader == nil {"}},
+		test:  "TestSet_RepeatsAfterSkippedTagInvalidations$",
+	},
+	{
+		name:  "a reader misses a node while the index grows",
+		edits: []edit{{"cache/internal/local/index.go", "	old.moved.Store(true)\n", ""}},
+		test:  "TestIndex_FindsEveryNodeWhileItGrows$", in: "./cache/internal/local",
+	},
+	{
 		name:  "a gap does not detach flights",
 		edits: []edit{{"cache/internal/local/stamp.go", "s.Cache == other.Cache && ", ""}},
 		test:  "TestBus_GapDetachesFlights$",
@@ -40,7 +55,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "messages are ignored, on a cluster",
-		edits: []edit{{"cache/internal/engine/invalidate.go", "\t\t\t\te.evict(e.keys.Hash(key))\n", "\t\t\t\t_ = key\n"}},
+		edits: []edit{{"cache/internal/engine/invalidate.go", "\t\t\t\te.evictInvalidated(key)\n", "\t\t\t\t_ = key\n"}},
 		test:  "TestHistory_MeetsGuarantees_Long/cluster", in: "./internal/dev/history", flags: []string{"-history.faults=8", "-history.ops=60000"},
 	},
 	{

@@ -18,6 +18,14 @@ var simulationMutants = []mutant{
 		edits: []edit{{"cache/internal/engine/flight.go", "if f.Stamp.Covers(mine.Stamp) &&", "if"}},
 	},
 	{
+		name:  "the result of a revoked lease is not handed off",
+		edits: []edit{{"cache/internal/engine/load.go", "e.store.HandOff(g.values, revoked)", ""}},
+	},
+	{
+		name:  "a handoff is kept in the local tier",
+		edits: []edit{{"cache/internal/engine/lookup.go", "if f.HandedOff {", "if false {"}},
+	},
+	{
 		name:  "no action on a gap",
 		edits: []edit{{"cache/monitor.go", "cache.Validity.Epochs.MarkUnverified()", "_ = cache"}},
 	},
@@ -42,7 +50,7 @@ var simulationMutants = []mutant{
 	},
 	{
 		name:  "messages are ignored",
-		edits: []edit{{"cache/internal/engine/invalidate.go", "\t\t\t\te.evict(e.keys.Hash(key))\n", "\t\t\t\t_ = key\n"}},
+		edits: []edit{{"cache/internal/engine/invalidate.go", "\t\t\t\te.evictInvalidated(key)\n", "\t\t\t\t_ = key\n"}},
 	},
 	{
 		name:  "a batch that leaves keys out",

@@ -18,6 +18,16 @@ var transportMutants = []mutant{
 		test:  "TestCluster_SlotMapIsReloadedWhileBreakerIsOpen$", in: "./internal/transport",
 	},
 	{
+		name:  "a backlog waits although the node has stopped",
+		edits: []edit{{"internal/transport/worker.go", "		if result == nil {\n", "		if true {\n"}},
+		test:  "TestBacklog_", in: "./internal/transport",
+	},
+	{
+		name:  "a backlog ignores the delay of the scheduler",
+		edits: []edit{{"internal/transport/backlog.go", "return q.budget + 2*q.backlog.lag", "return q.budget"}},
+		test:  "TestBacklog_AllowsForABusyProcess$", in: "./internal/transport",
+	},
+	{
 		name:  "pending deletes wait for their next interval after an outage",
 		edits: []edit{{"cache/internal/pending/retry.go", "ticker.Reset(delay)", "_ = delay"}},
 		test:  "TestRetry_ResumesWhenBreakerCloses$", in: "./cache/internal/pending",

@@ -133,6 +133,10 @@ func (k *checker) timedOut(c *call) bool {
 func (k *checker) redisFailed(c *call) bool {
 	return !k.connected(c.process, c.span) && c.process.sawErrors(span{c.start - recovery, c.end}) ||
 		slices.ContainsFunc(k.calls, func(other *call) bool { // its context ended before Redis replied
-			return other.process == c.process && !other.confirmed() && c.overlaps(span{other.end, other.end + writeTrips*k.config.roundTrip()})
+			pending := writeTrips * k.config.roundTrip()
+			if !k.connected(c.process, other.span) { // the reply may be lost, which is noticed later
+				pending = recovery
+			}
+			return other.process == c.process && !other.confirmed() && c.overlaps(span{other.end, other.end + pending})
 		})
 }

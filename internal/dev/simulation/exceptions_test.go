@@ -306,11 +306,14 @@ var hotKey = exception{"key written during the call", func(s *suspect) bool {
 }}
 
 // slowExceptions allow a call to take longer than its round trips and loads.
-// A read of an invalidated key has no such exception, because it gets the result of the load that it waited for.
+//
+// A read gets the result of the load that it waited for even if its key is invalidated, unless a tag is invalidated too
+// or that result has expired with its lag marker.
 var slowExceptions = []exception{
 	{hotKey.name, func(s *suspect) bool {
 		c := s.call
-		if !c.isRead() || c.action == lookup {
+		expiresEarly := s.policy.ReplicaLag > 0 && s.policy.ReplicaLag < s.config.MaxQuery+readTrips*s.config.roundTrip()
+		if !c.isRead() || c.action == lookup || expiresEarly {
 			return hotKey.applies(s)
 		}
 		return s.config.tagged(c.cache) && s.writesDuring(c.cache, anyKey, span{c.start - s.notice(), c.end}, func(c *call) bool { return c.is(invalidateTags, finishTx) })
@@ -363,7 +366,7 @@ var loadExceptions = []exception{
 		o := s.origin
 		return slices.ContainsFunc(s.calls, func(c *call) bool { // the newer schema replaces the entry, and may refresh its own
 			return c.cache == o.cache && c.concerns(o.key) && c.process.schema > o.process.schema &&
-				c.overlaps(span{s.earlier.call.start - s.policy.TTL - max(0, s.policy.NegativeTTL), o.end})
+				c.overlaps(span{s.earlier.call.start - s.policy.TTL - max(0, s.policy.StaleTTL) - max(0, s.policy.NegativeTTL), o.end})
 		})
 	}},
 	{"lost epoch without a bus", func(s *suspect) bool {
