@@ -44,7 +44,9 @@ func (s *slowServer) answer(ctx context.Context, cmds ...redis.Cmder) (err error
 		time.Sleep(burstTrip)
 	}
 	for _, cmd := range cmds {
-		if cmd.SetErr(err); err == nil {
+		if cmd.SetErr(err); err == nil && cmd.Name() == "strlen" {
+			cmd.(interface{ SetVal(any) }).SetVal(int64(1))
+		} else if err == nil {
 			cmd.(interface{ SetVal(any) }).SetVal("v")
 		}
 	}
@@ -130,9 +132,10 @@ func TestBacklog_ResendsTheReadsOfALostRoundTrip(t *testing.T) {
 
 // Timeouts say nothing about the node while the process is too busy to read replies.
 func TestBacklog_AllowsForABusyProcess(t *testing.T) {
-	r := burst(t, &slowServer{lose: func(trip int64) bool { return trip <= 2 }, lag: burstBudget}, true, 12, 100)
-	if len(r.failed) > 0 || slices.Min(r.succeeded) < burstBudget {
-		t.Errorf("%d calls failed, and the others took %v; want all to be resent on the same connections", len(r.failed), slices.Compact(r.succeeded))
+	start := sync.OnceValue(time.Now)
+	r := burst(t, &slowServer{lose: func(int64) bool { return time.Since(start()) < burstBudget }, lag: burstBudget}, true, 100, 100)
+	if len(r.failed) > 0 || r.openBreakers != 0 {
+		t.Errorf("%d calls failed with %d open breakers, want none", len(r.failed), r.openBreakers)
 	}
 }
 

@@ -187,7 +187,7 @@ func (q *queue) expireSentLocked(w *worker, due func(deadline time.Duration) boo
 	for _, c := range w.calls {
 		deadline := q.deadlineLocked(c)
 		if !q.runner.interruptible() { // replies on other connections must not keep a call on a dead one waiting
-			deadline = max(c.deadline, min(deadline, began+2*q.allowanceLocked()))
+			deadline = max(c.deadline, min(deadline, began+w.timeout+q.allowanceLocked()))
 		}
 		if !c.finished.Load() && due(deadline) {
 			if !probed { // before the callers can read the keys again

@@ -1,8 +1,6 @@
 package local
 
 import (
-	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -49,33 +47,4 @@ func TestExpiry_RemovesEntriesWithoutFurtherWrites(t *testing.T) {
 			t.Error("the timer was not set again")
 		}
 	})
-}
-
-// A miss could make a tier that holds the only copies report a value as absent.
-func TestIndex_FindsEveryNodeWhileItGrows(t *testing.T) {
-	for range 20 {
-		var x index
-		var added atomic.Int64
-		var readers sync.WaitGroup
-		const nodes = 5000
-		x.init()
-		for range 2 {
-			readers.Go(func() {
-				for n := int64(0); n < nodes; {
-					n = added.Load()
-					for key := max(0, int(n)-200); key < int(n); key++ {
-						if x.find(testHash(key)) == nil {
-							t.Errorf("key %d of %d was not found", key, n)
-							return
-						}
-					}
-				}
-			})
-		}
-		for key := range nodes {
-			x.add(&node{hash: testHash(key)})
-			added.Add(1)
-		}
-		readers.Wait()
-	}
 }

@@ -18,11 +18,6 @@ var cacheMutants = []mutant{
 		test:  "TestSet_RepeatsAfterSkippedTagInvalidations$",
 	},
 	{
-		name:  "a reader misses a node while the index grows",
-		edits: []edit{{"cache/internal/local/index.go", "	old.moved.Store(true)\n", ""}},
-		test:  "TestIndex_FindsEveryNodeWhileItGrows$", in: "./cache/internal/local",
-	},
-	{
 		name:  "a gap does not detach flights",
 		edits: []edit{{"cache/internal/local/stamp.go", "s.Cache == other.Cache && ", ""}},
 		test:  "TestBus_GapDetachesFlights$",

@@ -107,7 +107,10 @@ func (k *checker) explained(c *call, err error) bool {
 	}
 	switch {
 	case errors.Is(err, errDatabase):
-		return during(failingQuery)
+		return during(failingQuery) || slices.ContainsFunc(k.origins, func(o *origin) bool { // it joined a load that began earlier
+			return o.failed && o.process == c.process && c.concerns(o.key) && c.overlaps(o.span) &&
+				slices.ContainsFunc(k.faults, func(f *step) bool { return f.action == failingQuery && o.overlaps(span{f.at, f.end()}) })
+		})
 	case errors.Is(err, cache.ErrUnavailable):
 		replaying := k.faultDuring(c.span, func(f *step) bool { return f.loss > 0 })
 		return k.policy.Fallback == cache.FallbackError && (k.redisFailed(c) || replaying)
@@ -134,7 +137,7 @@ func (k *checker) redisFailed(c *call) bool {
 	return !k.connected(c.process, c.span) && c.process.sawErrors(span{c.start - recovery, c.end}) ||
 		slices.ContainsFunc(k.calls, func(other *call) bool { // its context ended before Redis replied
 			pending := writeTrips * k.config.roundTrip()
-			if !k.connected(c.process, other.span) { // the reply may be lost, which is noticed later
+			if !k.connected(c.process, span{other.start, other.end + pending}) { // the reply may be lost, which is noticed later
 				pending = recovery
 			}
 			return other.process == c.process && !other.confirmed() && c.overlaps(span{other.end, other.end + pending})
