@@ -30,7 +30,7 @@ help:
 	@echo 'make mutants      injects bugs one by one and checks that the tests catch each'
 	@echo 'make simulate     checks the guarantees of the cache in fake time on new seeds; FOR=seconds, or SEED=n to replay one'
 	@echo 'make proof        injects faults into real standalone, Sentinel and Cluster servers; MINUTES=30 SEED=n'
-	@echo 'make bench        compares workloads with hand-written caches; ARGS="-rows a,b -reps n" or ARGS="-traces /path/trace.xz:1000"'
+	@echo 'make bench        compares latency, database load and throughput with other caches; ARGS="-rows a,b -reps n" or ARGS="-traces /path/trace.xz:1000"'
 	@echo 'make bench-paths  measures single paths, locks, limits and fleets; ARGS="-rows regexp -times n -seconds s -peers -json file"'
 	@echo 'make gobench      runs the benchmarks of go test; BENCH=regexp picks, COUNT=n repeats, TIMEOUT=10m bounds a package'
 

@@ -18,7 +18,8 @@ type Config struct {
 	// Default: "nearside".
 	Namespace string
 
-	// ReadBudget is the timeout for a Redis read, after which Policy.Fallback applies.
+	// ReadBudget is the timeout for a Redis read, after which Policy.Fallback applies. In a burst of reads
+	// that Redis keeps answering, it starts again with each reply, for at most 50 times its length.
 	//
 	// Default: 100ms. Range: 1ms to 1 minute.
 	ReadBudget time.Duration

@@ -105,8 +105,8 @@ type Policy struct {
 	// Default: 64 MiB.
 	LocalBytes int64
 
-	// LocalEntries limits the number of local entries. Tables of about 70 bytes per entry are allocated
-	// on first use. Negative entries have a separate limit of one eighth of this number.
+	// LocalEntries limits the number of local entries. Tables of about 60 bytes per entry are allocated
+	// once the tier is a fifth full. Negative entries have a separate limit of one eighth of this number.
 	//
 	// Default: 100,000.
 	LocalEntries int64
