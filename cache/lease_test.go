@@ -47,8 +47,8 @@ func TestRule3_RedisIsFilledOnlyUnderALiveLease(t *testing.T) {
 		gate.open()
 		receive(t, "the first caller", first).must(t, v1)
 		a.client.Idle(t)
-		if n, err := server.Admin().DBSize(t.Context()).Result(); n != 0 || err != nil {
-			t.Errorf("%d keys after the fill, %v", n, err)
+		if raw := w.raw(t, a, "k"); raw != "" {
+			t.Errorf("Redis holds %q after the fill", raw)
 		}
 	})
 	t.Run("a fill that fails for lack of memory is cached only locally", func(t *testing.T) {

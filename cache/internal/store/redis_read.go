@@ -61,7 +61,7 @@ func (s *redisStore) fetchWithTags(ctx context.Context, keys []string, tags Catc
 	}
 }
 
-// ReadOrLease takes the lease with the read if this key is likely to miss, or many others have. Otherwise it uses GET,
+// ReadOrLease takes the lease with the read if this key is likely to miss, or most others have. Otherwise it uses GET,
 // which is cheaper for a hit because concurrent ones become one MGET.
 func (s *redisStore) ReadOrLease(ctx context.Context, r *Request, likelyAbsent bool) {
 	if likely := likelyAbsent || s.misses.likely(); !likely || !s.setNXGet(ctx, r) {
@@ -71,7 +71,7 @@ func (s *redisStore) ReadOrLease(ctx context.Context, r *Request, likelyAbsent b
 		raw, err := s.redis.Read.Get(ctx, r.Physical)
 		s.setReply(r, r.Physical, raw, err)
 	}
-	if s.misses.observe(&r.Lookup); r.State == StateNewer {
+	if s.misses.observe(r.State); r.State == StateNewer {
 		s.readCompanions(ctx, r)
 	}
 }
@@ -167,28 +167,20 @@ func (s *redisStore) classifyExpired(l *Lookup) {
 type missPredictor struct{ score atomic.Int32 }
 
 const (
-	missScore       = 4
-	likelyMissScore = 8 * missScore
-	maxMissScore    = 2 * likelyMissScore
-	// A right guess saves a round trip, and a wrong one costs a few microseconds of CPU. The score therefore rises
-	// above 80% of misses, or above 20% if a round trip takes distantMicros.
-	hitPenalty, distantHitPenalty = 4 * missScore, missScore / 4
-	distantMicros                 = 500
+	maxMissScore    = 16
+	likelyMissScore = 8
+	hitPenalty      = 4 // a miss adds 1
 )
 
 func (m *missPredictor) likely() bool { return m.score.Load() >= likelyMissScore }
 func (m *missPredictor) reset()       { m.score.Store(0) }
 
-func (m *missPredictor) observe(l *Lookup) {
+func (m *missPredictor) observe(state State) {
 	score := m.score.Load()
 	next := max(0, score-hitPenalty)
-	switch l.State {
-	case StateFound:
-		if l.ServerTime.Latest-l.ServerTime.Earliest >= distantMicros { // the bounds are a round trip apart
-			next = max(0, score-distantHitPenalty)
-		}
+	switch state {
 	case StateMiss, StateGranted:
-		next = min(maxMissScore, score+missScore)
+		next = min(maxMissScore, score+1)
 	case StateUnknown: // the value may be too large, which only GET detects
 		next = 0
 	}
