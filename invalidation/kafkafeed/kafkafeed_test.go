@@ -109,6 +109,14 @@ func (w *world) settled(t *testing.T, f *kafkafeed.Feed) {
 	feedtest.Eventually(t, "a record arrives", func() bool { return f.Stats().Rows > 0 })
 }
 
+// awaitNextBatch waits until the feed begins to invalidate a further record, and so has finished the earlier batches.
+func (w *world) awaitNextBatch(t *testing.T) {
+	t.Helper()
+	before := w.products.Stats().Invalidated
+	w.produce(t, `{"id":9}`, "") // unlike a change, a tombstone does not end a snapshot
+	feedtest.Eventually(t, "a later record arrives", func() bool { return w.products.Stats().Invalidated > before })
+}
+
 func TestFeed_AppliesDebeziumEvents(t *testing.T) {
 	w := newWorld(t)
 	f, _ := w.run(t)
@@ -141,14 +149,18 @@ func TestFeed_AppliesDebeziumEvents(t *testing.T) {
 		{name: "no JSON", value: `x`, whole: 1},
 	} {
 		t.Run(step.name, func(t *testing.T) {
+			w.awaitNextBatch(t) // the previous step saw its new row before that invalidation had ended
+			feedtest.Eventually(t, "the row is cached", func() bool {
+				r, _ := w.products.GetResult(t.Context(), 1)
+				return r.Tier == cache.TierLocal
+			})
 			whole := f.Stats().Whole
 			before := w.get(t, 1)
 			w.number.Store(int64(n + 1))
 			w.produce(t, step.key, step.value)
-			if step.nothing { // the next record shows that this one was processed
-				rows := f.Stats().Rows
-				w.produce(t, `{"id":9}`, strings.ReplaceAll(event("c"), `"id":1`, `"id":9`))
-				feedtest.Eventually(t, "a later record arrives", func() bool { return f.Stats().Rows > rows })
+			if step.nothing {
+				w.awaitNextBatch(t)
+				w.awaitNextBatch(t) // the first may have contained the record
 				if got := w.get(t, 1); got != before {
 					t.Errorf("got %d: it was invalidated", got)
 				}
