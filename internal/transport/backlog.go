@@ -37,13 +37,15 @@ func (q *queue) inBacklogLocked(since time.Duration) bool {
 	return q.backlog.seen != 0 && q.backlog.seen >= since
 }
 
-// observeLagLocked records how late the timer is.
+// observeLagLocked records how late the timer is. A short delay is ignored, and a long one is remembered for as long
+// as it extends deadlines.
 func (q *queue) observeLagLocked(now time.Duration) {
-	b := &q.backlog
-	if lag := now - q.timerDue; q.armed && lag >= b.lag || now > b.lagAt+q.budget+2*b.lag {
-		if b.lag, b.lagAt = 0, now; q.armed && lag > q.budget/4 {
-			b.lag = lag
-		}
+	lag := now - q.timerDue
+	if !q.armed || lag <= q.budget/4 {
+		lag = 0
+	}
+	if b := &q.backlog; lag >= b.lag || now > b.lagAt+q.allowanceLocked() {
+		b.lag, b.lagAt = lag, now
 	}
 }
 
