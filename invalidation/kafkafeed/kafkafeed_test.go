@@ -200,6 +200,8 @@ func TestOffset_ResumesFromLastCommit(t *testing.T) {
 		}
 		f, stop = w.run(t)
 		feedtest.Eventually(t, "the new row is there", func() bool { return w.get(t, 1) == int64(n+1) })
+		// The row is visible before Redis confirms the invalidation. A feed that stopped then would commit nothing.
+		feedtest.Eventually(t, "the feed has caught up", func() bool { return f.Stats().CaughtUp })
 		if whole := f.Stats().Whole; whole > 1 || whole == 1 != deleted {
 			t.Errorf("records deleted: %v; %d full invalidations", deleted, whole)
 		}
