@@ -35,3 +35,9 @@ func (l *Locker) OnceKeys(name string) (lock, memory, result string) {
 	}
 	return p.lock, p.fence, p.result
 }
+
+// ReleaseUnanswered makes the release that follows an acquire without a reply, and reports whether it was confirmed.
+func (l *Locker) ReleaseUnanswered(name string) bool {
+	p, err := l.spec("", name)
+	return err == nil && l.releaseOne(l.nodes[0], &release{spec: p, owner: newOwner()})
+}

@@ -106,6 +106,27 @@ func TestAcquire_DelayedDuplicateTakesNoLock(t *testing.T) {
 	free("after its records expired")
 }
 
+// A waiter whose acquire got no reply retries with the same owner and a later time. That retry can arrive after
+// the owner's release, when the fence record names another owner.
+func TestAcquire_DelayedRetryTakesNoLock(t *testing.T) {
+	server, copies := redistest.Shared(t), new(copier)
+	rdb := server.Client(t)
+	rdb.AddHook(copies)
+	l, other := newLocker(t, rdb, lock.Options{}), newLocker(t, server.Client(t), lock.Options{})
+	lease := mustAcquire(t, l, "job")
+	if !other.ReleaseUnanswered("job") {
+		t.Fatal("the other owner's release failed")
+	}
+	for _, args := range copies.sent {
+		args[acquireArgs-1] = server.Admin().Time(t.Context()).Val().UnixMicro()
+	}
+	mustRelease(t, lease)
+	sent := copies.resend(t, server.Admin())
+	if state, err := other.Look(t.Context(), "job"); sent == 0 || state.Held || err != nil {
+		t.Errorf("after %d retries: %+v, %v", sent, state, err)
+	}
+}
+
 // TestRelease_RecordsExpire checks that the records of a released lock expire after ten seconds.
 func TestRelease_RecordsExpire(t *testing.T) {
 	server := redistest.Start(t)

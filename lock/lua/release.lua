@@ -18,6 +18,8 @@ if owner ~= ARGV[1] then
 end
 if ARGV[4] ~= '' and ARGV[6] == '' then redis.pcall('SET', KEYS[3], ARGV[4], 'PX', ARGV[5]) end
 redis.call('DEL', KEYS[1])
+-- A retry of the acquire may still be in transit. The fence record rejects it, unless another release has changed its owner.
+if not string.find(redis.call('GET', KEYS[2]) or '', owner, 1, true) then rejectInTransit(now(), owner) end
 redis.call('PEXPIRE', KEYS[2], digits(late / 1000))
 local published = state == 'awaited' and redis.pcall('PUBLISH', ARGV[2], ARGV[3])
 return {'held', fence, 0, 0, type(published) == 'table' and published.err or ''}
