@@ -34,7 +34,7 @@ func (q *queue) markBacklogLocked() {
 
 // inBacklogLocked reports whether there has been a backlog since a time.
 func (q *queue) inBacklogLocked(since time.Duration) bool {
-	return q.backlog.seen != 0 && q.backlog.seen >= since
+	return q.backlog.seen != 0 && (q.backlog.seen >= since || len(q.waiting) > MaxBatch)
 }
 
 // observeLagLocked records how late the timer is. A short delay is ignored, and a long one is remembered for as long

@@ -24,6 +24,8 @@ type slowServer struct {
 	lose  func(trip int64) bool
 	trips atomic.Int64
 	lag   time.Duration // of the client's first timer
+	probe time.Duration // added to the round trips of length probes
+	late  time.Duration // after which every tenth call is made
 }
 
 func (*slowServer) DialHook(next redis.DialHook) redis.DialHook { return next }
@@ -37,7 +39,9 @@ func (s *slowServer) ProcessPipelineHook(redis.ProcessPipelineHook) redis.Proces
 }
 
 func (s *slowServer) answer(ctx context.Context, cmds ...redis.Cmder) (err error) {
-	if s.lose != nil && s.lose(s.trips.Add(1)) {
+	if cmds[0].Name() == "strlen" && s.probe > 0 {
+		time.Sleep(s.probe)
+	} else if s.lose != nil && s.lose(s.trips.Add(1)) {
 		<-ctx.Done()
 		err = ctx.Err()
 	} else {
@@ -73,8 +77,11 @@ func burst(t *testing.T, s *slowServer, absorb bool, calls, keys int) (r burstRe
 		var mu sync.Mutex
 		var wg sync.WaitGroup
 		began, names := time.Now(), slices.Repeat([]string{"k"}, keys)
-		for range calls {
+		for i := range calls {
 			wg.Go(func() {
+				if i%10 == 0 {
+					time.Sleep(s.late)
+				}
 				reads := make([]transport.Read, keys)
 				err := c.GetMany(context.Background(), names, 0, reads)
 				mu.Lock()
@@ -135,6 +142,14 @@ func TestBacklog_AllowsForABusyProcess(t *testing.T) {
 	start := sync.OnceValue(time.Now)
 	r := burst(t, &slowServer{lose: func(int64) bool { return time.Since(start()) < burstBudget }, lag: burstBudget}, true, 100, 100)
 	if len(r.failed) > 0 || r.openBreakers != 0 {
+		t.Errorf("%d calls failed with %d open breakers, want none", len(r.failed), r.openBreakers)
+	}
+}
+
+// The first reads of a cache all include its epoch key, so after one timeout they all wait for a length probe.
+func TestBacklog_AlsoExtendsTheWaitForALengthProbe(t *testing.T) {
+	s := &slowServer{lose: func(trip int64) bool { return trip == 1 }, probe: 3 * burstBudget, late: burstBudget + burstTrip}
+	if r := burst(t, s, true, 1500, 100); len(r.failed) > 0 || r.openBreakers != 0 {
 		t.Errorf("%d calls failed with %d open breakers, want none", len(r.failed), r.openBreakers)
 	}
 }

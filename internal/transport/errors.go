@@ -1,7 +1,9 @@
 package transport
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"net"
 
 	"github.com/redis/go-redis/v9"
@@ -28,6 +30,17 @@ var (
 type unsentError struct{ error }
 
 func (e *unsentError) Unwrap() error { return e.error }
+
+// afterSend adapts the error of a further attempt, which must not claim that the commands were never sent.
+func afterSend(err error) error {
+	switch {
+	case isReply(err) || Unknown(err) && !DialFailed(err):
+		return err
+	case isTimeout(err), errors.Is(err, context.DeadlineExceeded):
+		return ErrBudget
+	}
+	return fmt.Errorf("%w: %v", errNoReply, err)
+}
 
 // ScriptError is a Redis error that a script caught and returned as text.
 type ScriptError string

@@ -53,7 +53,7 @@ func (r *Runner) resend(ctx context.Context, timeout time.Duration, cmds []*Comm
 				c.setResult(replacements[i])
 			}
 		case err == nil || isTimeout(next) || Classify(next) == Caller:
-			err = next // otherwise the first error remains, which shows that the commands may have run
+			err = afterSend(next) // otherwise the first error remains, which shows that the commands may have run
 		}
 	}
 	for i := 0; i < r.resends && (err == nil || isConnClosed(err)); i++ {

@@ -141,18 +141,30 @@ func (q *queue) findLarge(keys []string) {
 	}
 }
 
-// readSmall makes a read call while some keys may be large. Those fail with ErrTooLarge.
-func (q *queue) readSmall(ctx context.Context, c *call) error {
-	began := time.Now()
-	for _, probe := range q.large.probesFor(c.keys) {
-		select {
-		case <-probe.done:
-		case <-time.After(q.budget - time.Since(began)):
-			q.breaker.record(began, c.keys[0], ErrBudget) // a healthy node reports lengths quickly
+// awaitProbes waits for the length probes of a call's keys, for as long as the call could wait in the queue.
+func (q *queue) awaitProbes(ctx context.Context, c *call) error {
+	began := q.now()
+	for probes := q.large.probesFor(c.keys); len(probes) > 0; {
+		left := q.timeLeft(c, began+q.budget)
+		if left <= 0 {
+			q.breaker.record(q.epoch.Add(began), c.keys[0], ErrBudget) // a healthy node reports lengths quickly
 			return ErrBudget
+		}
+		select {
+		case <-probes[0].done:
+			probes = probes[1:]
+		case <-time.After(left):
 		case <-ctx.Done():
 			return ctx.Err()
 		}
+	}
+	return nil
+}
+
+// readSmall makes a read call while some keys may be large. Those fail with ErrTooLarge.
+func (q *queue) readSmall(ctx context.Context, c *call) error {
+	if err := q.awaitProbes(ctx, c); err != nil {
+		return err
 	}
 	if !slices.ContainsFunc(c.keys, q.large.has) {
 		return q.run(ctx, c, repeatable)

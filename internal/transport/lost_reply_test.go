@@ -74,6 +74,25 @@ func TestLostReply_ScriptRunsOnceOnCluster(t *testing.T) {
 	})
 }
 
+// The resend after a closed connection finds no time to connect. The first attempt has run nevertheless.
+func TestLostReply_StaysUnknownIfTheResendIsNotSent(t *testing.T) {
+	server := redistest.Shared(t)
+	proxy, via := through(t, server)
+	const trip = 4 * short
+	proxy.Delay(redistest.ToServer, trip)
+	r, key := newRunner(t, server.Client(t, via), trip*5/2), server.Prefix(t)
+	eventually(t, "a connection", func() bool { return r.Do(background, transport.NewCommand(background, "del", key)) == nil })
+	proxy.DropReply(2, "del", false)
+	var err error
+	eventually(t, "the command is sent", func() bool {
+		err = r.Do(background, transport.NewCommand(background, "del", key))
+		return proxy.Stats().Dropped > 0
+	})
+	if !transport.Unknown(err) {
+		t.Errorf("the outcome of %v is not unknown, although the command ran", err)
+	}
+}
+
 // startCluster returns a cluster of one node that serves all slots.
 func startCluster(t testing.TB) *redistest.Server {
 	t.Helper()

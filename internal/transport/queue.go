@@ -108,25 +108,22 @@ func (q *queue) run(ctx context.Context, c *call, flags callFlags) error {
 		}
 	} else if !q.runner.distant() && q.beginDirect(ctx, c, began) { // a distant server would always time out
 		err := q.runDirect(c, began, min(directTimeout, q.budget))
-		if Classify(err) != Timeout || q.expired(c, deadline) {
+		if Classify(err) != Timeout || q.timeLeft(c, deadline) <= 0 {
 			return err
 		}
-		if err = q.wait(ctx, c, deadline); err == ErrWaited {
-			return ErrBudget // the first attempt was sent
-		}
-		return err
+		return afterSend(q.wait(ctx, c, deadline))
 	}
 	return q.wait(ctx, c, deadline)
 }
 
-// expired reports whether a call that is not queued has no time left.
-func (q *queue) expired(c *call, deadline time.Duration) bool {
+// timeLeft returns how long a call that is not queued may still wait.
+func (q *queue) timeLeft(c *call, deadline time.Duration) time.Duration {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	now := q.now()
 	q.observeLagLocked(now)
 	c.deadline = deadline
-	return now >= q.deadlineLocked(c)
+	return q.deadlineLocked(c) - now
 }
 
 // wait queues a call and waits for its result.

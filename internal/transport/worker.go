@@ -34,7 +34,7 @@ func (q *queue) runWorker(w *worker) {
 		if result == nil {
 			q.backlog.replied = now
 		}
-		if q.observeLagLocked(now); isTimeout(result) && q.excusedLocked(w, now) {
+		if q.observeLagLocked(now); (isTimeout(result) || isTimeout(err)) && q.excusedLocked(w, now) {
 			result = errInconclusive
 			q.resendLocked(w, err, now)
 		}
