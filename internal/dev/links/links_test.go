@@ -217,9 +217,9 @@ func (u *user) check(t *testing.T, l link) {
 		return u.locker.Do(ctx, "first", func(context.Context, *lock.Lease) error { return nil }) == nil
 	})
 	eventually(t, "Redis has the pages", func() bool { // also measures the value size and the bandwidth
-		began := u.loads.Load()
+		began := u.pages.Stats().RedisHits // a read that makes no load may also have joined one that is still being stored
 		_, err := u.pages.GetMany(ctx, keys(large, 300))
-		return err == nil && u.loads.Load() == began
+		return err == nil && u.pages.Stats().RedisHits == began+300
 	})
 	before := u.client.Stats()
 	for round := range 3 {
