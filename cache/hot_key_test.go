@@ -192,3 +192,22 @@ func TestGet_HitsAfterAWriteWhileRedisRefusesWrites(t *testing.T) {
 		})
 	}
 }
+
+// The first read after an invalidation also takes the lease, so unlike a GET, the transport cannot resend it.
+func TestFirstReadAfterInvalidation_SurvivesAClosedConnection(t *testing.T) {
+	w := newWorld(t)
+	proxy := redistest.NewProxy(t, w.server.Addr())
+	a := w.instance(t, through(proxy))
+	w.put("k", v1)
+	a.mustGet(t, "k", v1)
+	a.client.Idle(t)
+	w.put("k", v2)
+	mustDo(t, a.Invalidate(t.Context(), "k"))
+	proxy.DropReply(1, "\r\nnx\r\n", false)
+	a.mustGet(t, "k", v2)
+	a.client.Idle(t)
+	if dropped := proxy.Stats().Dropped; dropped != 1 {
+		t.Fatalf("%d replies were lost, want 1", dropped)
+	}
+	w.holds(t, a, "k", v2)
+}

@@ -106,6 +106,10 @@ func (s *redisStore) setNXGet(ctx context.Context, r *Request) (done bool) {
 	if transport.Unknown(err) {
 		s.Abandon(ctx, []HeldLease{attempt.unanswered(ctx)})
 	}
+	if transport.Classify(err) == transport.Transport && !transport.DialFailed(err) { // only this connection may be broken
+		s.redis.CountError(err, "set with nx and get")
+		return false
+	}
 	s.setReply(r, r.Physical, stored, err)
 	return true
 }
