@@ -142,7 +142,7 @@ func (c *Client) connect() (err error) {
 	}
 	c.redis = &store.Redis{
 		Read: read, Write: read.With(config.WriteBudget), Topology: read.Topology(), Clock: rt.Clock, Bus: c.bus, Log: rt.Log,
-		Deletes: &c.deletes, Retries: &c.retries, Closing: rt.Closing, CountError: c.countError,
+		Deletes: &c.deletes, Retries: &c.retries, Closing: rt.Closing, CountError: c.countError, Format: store.Format(config.EntryFormat),
 	}
 	rt.Backend, rt.Delivery.Redis = c.redis, c.redis.Write
 	return err

@@ -2,6 +2,7 @@ package cache
 
 import (
 	"errors"
+	"fmt"
 	"log/slog"
 	"time"
 
@@ -50,6 +51,11 @@ type Config struct {
 	// Default: 5 seconds.
 	DegradedTTL time.Duration
 
+	// EntryFormat selects the format of new Redis entries. All formats are always read.
+	//
+	// Default: FormatAuto.
+	EntryFormat EntryFormat
+
 	// Telemetry receives metrics and traces; see package metrics.
 	//
 	// Default: the global OpenTelemetry providers.
@@ -62,6 +68,21 @@ type Config struct {
 	// Default: slog.Default().
 	Logger *slog.Logger
 }
+
+// EntryFormat is a choice between the compact format of Redis entries, with a 32-byte header, and the
+// formats that releases up to da6c672 can read, with 112 bytes and a copy of the key.
+type EntryFormat string
+
+// The choices for Config.EntryFormat.
+const (
+	// FormatAuto stores loaded values in the compact format, except for a week after one of those releases
+	// last stored an entry. Values from Set and Update are never compact, because they may be the only copies.
+	FormatAuto EntryFormat = "auto"
+	// FormatCompact always uses the compact format. None of those releases may use the namespace.
+	FormatCompact EntryFormat = "compact"
+	// FormatCompatible never uses the compact format, which prepares a rollback to one of those releases.
+	FormatCompatible EntryFormat = "compatible"
+)
 
 // withDefaults returns the configuration with its defaults filled in, or an error for its invalid fields.
 func (c Config) withDefaults() (Config, error) {
@@ -77,5 +98,13 @@ func (c Config) withDefaults() (Config, error) {
 		option.Duration("Config.DegradedTTL", &c.DegradedTTL, 5*time.Second, option.Range{Min: minTTL, Max: maxTTL}),
 		option.Count("Config.MaxLoads", &c.MaxLoads, 256, 1_000_000),
 	)
+	switch c.EntryFormat {
+	case "":
+		c.EntryFormat = FormatAuto
+	case FormatAuto, FormatCompact, FormatCompatible:
+	default:
+		err = errors.Join(err, option.Refuse("Config.EntryFormat", fmt.Sprintf("%q", c.EntryFormat),
+			"must be cache.FormatAuto, cache.FormatCompact, cache.FormatCompatible, or empty for the default"))
+	}
 	return c, err
 }

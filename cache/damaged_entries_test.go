@@ -102,7 +102,7 @@ func caseBadBytes(t *testing.T) {
 		"a megabyte of zeros":      plant(strings.Repeat("\x00", 1<<20)),
 		"half of a compressed one": plant(zipped.String()[:zipped.Len()/2]),
 		"JSON":                     plant(`{"Key":"good","Version":9}`),
-		"another key's entry":      plant(strings.Replace(good, "good", "food", 1)),
+		"another key's entry":      plant(rawValue(t, a, "food")),
 		"a list":                   typed("rpush", "x", "y"),
 		"a hash":                   typed("hset", "x", "y"),
 		"a stream":                 typed("xadd", "*", "x", "y"),
@@ -179,12 +179,18 @@ func caseBadLength(t *testing.T) {
 // unless it now appears to belong to a newer schema or format, which is never overwritten.
 func TestFormat_DamagedHeaderIsRepaired_Long(t *testing.T) {
 	redistest.Slow(t)
-	namespace, source, ctx := newNamespace(t), newRecords("k"), t.Context()
+	t.Run("compact", func(t *testing.T) { flipHeaderBits(t, cache.FormatCompact, 5+1, 8*7) })
+	t.Run("compatible", func(t *testing.T) { flipHeaderBits(t, cache.FormatCompatible, 16+5, 8*30) })
+}
+
+func flipHeaderBits(t *testing.T, format cache.EntryFormat, wantNewer, wantRepaired int) {
+	source, ctx, server := newRecords("k"), t.Context(), redistest.Shared(t)
+	config := cache.Config{Namespace: newNamespace(t), ReadBudget: patience, WriteBudget: patience, EntryFormat: format}
 	policy := cache.Policy{TTL: 10 * time.Minute, LocalTTL: cache.Off}
-	inA := openPeer(t, namespace)
-	a := newCache(t, inA, source.load, policy)
-	b := newCache(t, openPeer(t, namespace), source.load, policy)
-	admin, physical := redistest.Shared(t).Admin(), a.PhysicalKey(t, "k")
+	inA := open(t, server.Client(t), config)
+	a := mustNew(t, inA, "row", source.load, policy)
+	b := mustNew(t, open(t, server.Client(t), config), "row", source.load, policy)
+	admin, physical := server.Admin(), a.PhysicalKey(t, "k")
 	good := rawValue(t, a, "k")
 	header := len(good) - len(payloadOf(t, record{"k", 1}))
 	newer, repaired := 0, 0
@@ -211,7 +217,7 @@ func TestFormat_DamagedHeaderIsRepaired_Long(t *testing.T) {
 		}
 		repaired += source.calls() - calls
 	}
-	if newer != 16+5 || repaired < 8*30 {
+	if newer < wantNewer || repaired < wantRepaired {
 		t.Errorf("%d bits made the entry look newer and %d made it unreadable: too few to be meaningful", newer, repaired)
 	}
 }

@@ -50,6 +50,9 @@ func EpochKey(namespace, name string) string { return keys.NewLayout(namespace, 
 // DeleteDigest returns the SHA-1 with which the delete script is called.
 func DeleteDigest() string { return store.Digest(store.PreludeLua + store.DeleteLua) }
 
+// ParseFrame parses the content of a Redis key.
+var ParseFrame = store.ParseFrame
+
 // PhysicalKey returns the key under which Redis holds an entry.
 func (c *Cache[K, V]) PhysicalKey(t testing.TB, key K) string {
 	t.Helper()
@@ -85,7 +88,7 @@ func (c *Cache[K, V]) StartRefresh(ctx context.Context, key K) {
 }
 
 // FillScripts are the sources of the two fill scripts.
-var FillScripts = []string{store.FillLua, store.PreludeLua + store.FillTimedLua}
+var FillScripts = []string{store.FillLua, store.PreludeLua + store.CompactLua + store.FillTimedLua}
 
 // TagCalls counts the tag invalidations that this process has seen.
 func (c *Client) TagCalls() uint64 { return c.rt.Tags.Pending.Sequence() }

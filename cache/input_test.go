@@ -43,6 +43,7 @@ func TestInput_OpenRejectsInvalidArguments(t *testing.T) {
 		"a ring":          {ring, cache.Config{}, "the Redis client"},
 		"a negative read": {rdb, cache.Config{ReadBudget: -1}, "Config.ReadBudget"},
 		"an hour":         {rdb, cache.Config{WriteBudget: time.Hour}, "Config.WriteBudget"},
+		"unknown format":  {rdb, cache.Config{EntryFormat: "small"}, "Config.EntryFormat"},
 		"no loads":        {rdb, cache.Config{MaxLoads: -1}, "Config.MaxLoads"},
 	} {
 		t.Run(name, func(t *testing.T) {

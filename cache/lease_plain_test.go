@@ -44,9 +44,9 @@ func TestLease_IndependentOfTheClockEstimate(t *testing.T) {
 			if r.Tier != cache.TierRedis || r.Age < 0 || err != nil {
 				t.Errorf("%+v, %v", r, err)
 			}
-			loadedAt := int64(binary.BigEndian.Uint64([]byte(w.raw(t, a, "k")[8:16])))
-			if now := w.server.Admin().Time(t.Context()).Val().UnixMicro(); loadedAt > now {
-				t.Errorf("loaded at %d, now %d", loadedAt, now)
+			frame, err := cache.ParseFrame(w.raw(t, a, "k"))
+			if now := w.server.Admin().Time(t.Context()).Val().UnixMicro(); frame.LoadedAt > now || err != nil {
+				t.Errorf("loaded at %d, now %d: %v", frame.LoadedAt, now, err)
 			}
 		})
 	}

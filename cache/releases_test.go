@@ -190,7 +190,7 @@ func TestFormat_NewerEntryIsNotOverwritten(t *testing.T) {
 	var row atomic.Value
 	row.Store(v1)
 	r := newRelease(t, namespace, 0, &loads, &row)
-	admin, physical, newer := redistest.Shared(t).Admin(), r.PhysicalKey(t, "k"), "\x9fNS3 whatever comes then"
+	admin, physical, newer := redistest.Shared(t).Admin(), r.PhysicalKey(t, "k"), "\x9fNS5 whatever comes then"
 	mustDo(t, admin.Set(t.Context(), physical, newer, time.Minute).Err())
 	for range 50 {
 		if got, err := r.Get(t.Context(), "k"); got != v1+" of schema 0" || err != nil {

@@ -1,7 +1,6 @@
 package cache_test
 
 import (
-	"encoding/binary"
 	"testing"
 	"time"
 
@@ -25,9 +24,10 @@ func TestRule10_UnknownServerTimeIsNotGuessed(t *testing.T) {
 	fresh := w.instance(t, stale, through(proxy), func(s *setup) { s.redis.DialerRetries = 1 })
 	fresh.client.Idle(t) // its request for the time has failed
 	eventually(t, "the value is expired but retained for StaleTTL", func() bool {
-		frame := w.raw(t, old, "k")
+		frame, err := cache.ParseFrame(w.raw(t, old, "k"))
+		mustDo(t, err)
 		now := w.server.Admin().Time(t.Context()).Val()
-		return int64(binary.BigEndian.Uint64([]byte(frame[16:24]))) < now.UnixMicro()
+		return frame.FreshUntil < now.UnixMicro()
 	})
 	proxy.Refuse(false)
 	eventually(t, "Redis answers", func() bool { return fresh.rdb.Ping(t.Context()).Err() == nil })

@@ -31,7 +31,7 @@ type Stats struct {
 	LocalOvertaken uint64 // not stored locally because of a concurrent invalidation
 
 	BadFrames     uint64 // malformed Redis entries
-	ForeignFrames uint64 // entries in Redis that belong to another key
+	ForeignFrames uint64 // entries in Redis that belong to another key, or compact ones of the wrong length
 	WrongTypes    uint64 // Redis keys of a non-string type, which were removed
 	NewerSchema   uint64 // entries written by a newer release, which were left in place
 	OldVersions   uint64 // not cached because a higher version was stored; see Hooks.Version

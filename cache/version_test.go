@@ -2,7 +2,6 @@ package cache_test
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"strconv"
@@ -89,9 +88,10 @@ func TestVersion_NeverDecreases(t *testing.T) {
 				served[i] = byNumber.Version(v)
 			}
 			clients[i].Idle(t)
-			raw, err := server.Admin().Get(t.Context(), caches[0].PhysicalKey(t, key)).Bytes()
-			if err == nil && len(raw) >= 112 {
-				if now := binary.BigEndian.Uint64(raw[104:112]); now < stored {
+			raw, err := server.Admin().Get(t.Context(), caches[0].PhysicalKey(t, key)).Result()
+			if err == nil {
+				frame, _ := cache.ParseFrame(raw)
+				if now := frame.Version; now < stored {
 					check.Fatalf("Redis went from %d to %d", stored-base, now-base)
 				} else {
 					stored = now

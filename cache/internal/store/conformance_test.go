@@ -41,17 +41,24 @@ type versioned struct {
 
 const testLag = time.Hour
 
+func redisSubject(format Format) func(*testing.T) *subject {
+	return func(t *testing.T) *subject {
+		server := redistest.Shared(t)
+		r := newTestRedis(t, server)
+		r.Format = format
+		return &subject{backend: r, send: r.Write.Do, clock: r.Clock, prefix: server.Prefix(t), settle: func() { r.Deletes.Wait(time.Minute) }}
+	}
+}
+
 func conform(t *testing.T, test func(t *testing.T, s *subject)) {
 	for name, open := range map[string]func(*testing.T) *subject{
 		"Memory": func(*testing.T) *subject {
 			clock := servertime.NewClock()
 			return &subject{backend: Memory{clock}, clock: clock, prefix: "test", settle: func() {}}
 		},
-		"Redis": func(t *testing.T) *subject {
-			server := redistest.Shared(t)
-			r := newTestRedis(t, server)
-			return &subject{backend: r, send: r.Write.Do, clock: r.Clock, prefix: server.Prefix(t), settle: func() { r.Deletes.Wait(time.Minute) }}
-		},
+		"Redis":             redisSubject(""),
+		"Redis, compact":    redisSubject(FormatCompact),
+		"Redis, compatible": redisSubject(FormatCompatible),
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := open(t)

@@ -7,8 +7,9 @@ import (
 	"unsafe"
 )
 
-// A frame is the content of a Redis key: a fixed-size header, the key itself and the payload. Numbers are big-endian,
-// and times are microseconds on the server's clock. The scripts in lua/ use the same offsets.
+// A frame is the content of a Redis key. Numbers are big-endian, and times are microseconds on the server's clock. Most
+// entries have format 4; see frame_compact.go. Leases, and entries that older releases must read, consist of a
+// fixed-size header, the key itself and the payload. The scripts in lua/ use the same offsets.
 //
 //	 0  3  magic            48  8  fill id: that of its lease, or an inherited one
 //	 3  1  format marker    56  8  companion of: see redis_companion.go; 0 for a primary entry
@@ -23,13 +24,13 @@ import (
 // A lease frame has its TTL in place of "fresh until". In place of "loaded at", a writer's lease has the time since
 // which writers have held the lease without interruption.
 //
-// The formats of docs/reference.md differ in the length of the header, which follows from the two length fields:
+// Formats 1 to 3 differ in the length of the header, which follows from the two length fields:
 //
 //	format 1  104 bytes  marker '1'  the version is in place of "companion of"; see frame_first.go
 //	format 2  112 bytes  marker '1'  as above
 //	format 3  120 bytes  marker '2'  for tagged caches; ends with the number of the last known tag invalidation
 //
-// Releases before format 3 treat its marker as that of a newer release, and store companions.
+// All releases but the first treat a marker above their own as that of a newer release, and store companions.
 const (
 	frameMagic        = "\x9fNS1" // including the format marker
 	headerBytes       = 112
@@ -37,6 +38,7 @@ const (
 	taggedHeaderBytes = 120
 	taggedMarker      = '2'
 
+	offMarker      = 3
 	offKind        = 4
 	offFlags       = 5
 	offSchema      = 6
@@ -80,7 +82,7 @@ func newToken(mode LeaseMode) (t Token) {
 	binary.LittleEndian.PutUint64(t[:8], rand.Uint64())
 	binary.LittleEndian.PutUint64(t[8:], rand.Uint64())
 	t[0] &^= 0x80
-	t[8] &^= 0x80 // never writtenMark
+	clear(t[8 : len(t)-compactFillBits/8]) // the fill id must fit into a compact header
 	if mode == LeaseToWrite {
 		t[0] |= 0x80
 		binary.BigEndian.PutUint16(t[8:], writtenMark)
@@ -127,6 +129,9 @@ type Frame struct {
 	tagged   bool   // the header has Tags
 	Tags     uint64 // see Fill.TagNumber
 	original bool   // written by the first release, without shape or epoch
+
+	compact  bool   // the frame has format 4
+	checksum uint32 // of a parsed compact frame, less its length
 }
 
 var (
@@ -136,11 +141,17 @@ var (
 
 // parse parses a frame without checking its key or schema. After an error, f is undefined.
 func (f *Frame) parse(raw string) error {
-	const format = len(frameMagic) - 1
-	if len(raw) > format && raw[:format] == frameMagic[:format] && raw[format] > taggedMarker {
-		return errNewerFormat
+	if len(raw) <= offMarker || raw[:offMarker] != frameMagic[:offMarker] {
+		return errNotAFrame
 	}
-	if len(raw) < shortHeaderBytes || raw[:format] != frameMagic[:format] || raw[format] < frameMagic[format] {
+	switch marker := raw[offMarker]; {
+	case marker == compactMarker:
+		return f.parseCompact(raw)
+	case marker == leasedMarker:
+		return f.parseLeased(raw)
+	case marker > leasedMarker:
+		return errNewerFormat
+	case marker < frameMagic[offMarker] || len(raw) < shortHeaderBytes:
 		return errNotAFrame
 	}
 	u64 := func(at int) uint64 { return binary.BigEndian.Uint64([]byte(raw[at : at+8])) }
@@ -160,7 +171,7 @@ func (f *Frame) parse(raw string) error {
 	copy(f.Lease[:], raw[offLease:])
 	keyLen, bodyLen := int64(u64(offKeyLen)>>32), int64(u64(offKeyLen)&0xffffffff)
 	header := int64(len(raw)) - keyLen - bodyLen
-	f.tagged = raw[format] == taggedMarker
+	f.tagged = raw[offMarker] == taggedMarker
 	switch {
 	case header == headerBytes && !f.tagged:
 		f.Version = u64(offVersion)
@@ -195,17 +206,30 @@ func (f *Frame) parse(raw string) error {
 	return nil
 }
 
+// ParseFrame parses a frame for the tests of other packages.
+func ParseFrame(raw string) (f Frame, err error) {
+	err = f.parse(raw)
+	return f, err
+}
+
 // text encodes the frame.
 func (f *Frame) text() string {
-	raw := f.appendTo(make([]byte, 0, taggedHeaderBytes+len(f.Key)+len(f.Payload)))
+	header := taggedHeaderBytes + len(f.Key)
+	if f.compact {
+		header = 2 * compactBytes // allows for the usual sections
+	}
+	raw := f.appendTo(make([]byte, 0, header+len(f.Payload)))
 	return unsafe.String(unsafe.SliceData(raw), len(raw)) // raw has no other references
 }
 
 func (f *Frame) appendTo(dst []byte) []byte {
+	if f.compact {
+		return f.appendCompact(dst)
+	}
 	from := len(dst)
 	dst = append(dst, frameMagic...)
 	if f.tagged {
-		dst[from+len(frameMagic)-1] = taggedMarker
+		dst[from+offMarker] = taggedMarker
 	}
 	dst = append(dst, f.Kind, f.Flags)
 	dst = binary.BigEndian.AppendUint16(dst, f.schema)

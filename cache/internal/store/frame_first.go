@@ -2,10 +2,7 @@ package store
 
 import (
 	"encoding/binary"
-	"sync/atomic"
 	"time"
-
-	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // The first release reads only format 1, the short header, and reloads any other entry. During a rollout,
@@ -16,31 +13,6 @@ import (
 
 // keepShort is how long short headers are written after a format 1 entry was seen.
 const keepShort = time.Hour
-
-// firstRelease tracks whether format 1 writers are running.
-type firstRelease struct {
-	wrote atomic.Int64 // when one last wrote, on the server's clock, or 0
-}
-
-// saw records a format 1 entry.
-func (r *firstRelease) saw(f *Frame, now servertime.Reading) {
-	at := f.LoadedAt
-	if f.Kind == KindLease { // a lease has no timestamp, but is short-lived
-		at = max(1, now.Latest)
-	}
-	for known := r.wrote.Load(); at > known && !r.wrote.CompareAndSwap(known, at); known = r.wrote.Load() {
-	}
-}
-
-// running reports whether new entries must be readable as format 1.
-func (r *firstRelease) running(clock *servertime.Clock) bool {
-	wrote := r.wrote.Load()
-	if wrote == 0 {
-		return false
-	}
-	now := clock.Reading()
-	return !now.Known || now.Earliest-wrote < keepShort.Microseconds()
-}
 
 // parseShort parses the fields that have other offsets in a short header.
 func (f *Frame) parseShort(raw string) {
@@ -70,7 +42,7 @@ func (s *redisStore) maxClockSkew() int64 {
 // again. The remedy is an InvalidateAll, which would destroy the values set since the loss. A cache that holds only
 // copies therefore needs evidence that such entries exist.
 func (s *redisStore) mayReviveEntries(epoch uint64) bool {
-	return isInitialEpoch(epoch) && (!s.OnlyCopies || s.redis.first.wrote.Load() != 0)
+	return isInitialEpoch(epoch) && (!s.OnlyCopies || s.redis.firstRelease.Load() != 0)
 }
 
 // isInitialEpoch reports whether an epoch was created by a process that knew of no earlier one.

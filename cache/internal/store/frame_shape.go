@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"hash/fnv"
 	"reflect"
 	"strings"
@@ -20,7 +21,10 @@ func newShape(name string) (s shape) {
 	return shape(hash.Sum(s[:shapeName]))
 }
 
-func (s shape) String() string { return strings.TrimRight(string(s[:shapeName]), "\x00") }
+// String returns the name, which a compact entry does not store.
+func (s shape) String() string {
+	return cmp.Or(strings.TrimRight(string(s[:shapeName]), "\x00"), "unknown")
+}
 
 // ShapeNameOf returns the name from which the shape of a type is derived.
 func ShapeNameOf(t reflect.Type) string {

@@ -51,8 +51,8 @@ func storedCases(s *testStore, now int64) (cases []storedCase) {
 			for _, epoch := range []uint64{epoch, limit - 1, limit, limit + 1, limit + 2, epoch + 1 + initialEpochStep} {
 				add(fmt.Sprintf("%s, original format, schema %d, epoch %+d", kind, f.schema, int64(epoch)-loaded), first, epoch, 0, nil)
 			}
-			for _, header := range []string{"plain", "tagged", "short"} {
-				f.Fill, f.tagged, f.short = 1, header == "tagged", header == "short"
+			for _, header := range []string{"plain", "tagged", "short", "compact"} {
+				f.Fill, f.tagged, f.short, f.compact = 1, header == "tagged", header == "short", header == "compact" && f.Kind != KindLease
 				for _, f.shape = range []shape{s.shape, newShape("other")} {
 					for _, f.Epoch = range []uint64{epoch - 1, epoch, epoch + 1} {
 						for _, ids := range [][2]uint64{{0, 0}, {0, 7}, {7, 0}, {7, 7}, {7, 8}} {
@@ -63,7 +63,7 @@ func storedCases(s *testStore, now int64) (cases []storedCase) {
 					}
 				}
 			}
-			f.Fill, f.Epoch, f.CompanionOf, f.Version, f.shape, f.tagged, f.short = 0, 0, 0, 0, shape{}, false, false
+			f.Fill, f.Epoch, f.CompanionOf, f.Version, f.shape, f.tagged, f.short, f.compact = 0, 0, 0, 0, shape{}, false, false, false
 		}
 
 		f.schema, f.shape, f.Fill, f.Epoch = s.Schema, s.shape, 1, epoch
@@ -80,17 +80,41 @@ func storedCases(s *testStore, now int64) (cases []storedCase) {
 			"wrong magic":              set(0, 'x'),
 			"older format":             set(3, '0'),
 			"format of another header": set(3, taggedMarker),
-			"newer format":             set(3, taggedMarker+1),
-			"newer format and no more": func(raw string) string { return set(3, taggedMarker+1)(raw)[:4] },
+			"newer format":             set(3, leasedMarker+1),
+			"newer format and no more": func(raw string) string { return set(3, leasedMarker+1)(raw)[:4] },
 			"unknown kind":             set(offKind, '?'),
 			"unknown flag":             set(offFlags, 0x80),
 			"epoch out of range":       set(offEpoch, 0xff),
 		} {
 			add(kind+", "+name, f, epoch, 0, edit)
 		}
+		if f.compact = f.Kind != KindLease; f.compact {
+			for name, edit := range map[string]func(string) string{
+				"truncated header":  func(raw string) string { return raw[:compactBytes-1] },
+				"no sections":       func(raw string) string { return raw[:compactBytes] },
+				"truncated section": func(raw string) string { return raw[:compactBytes+2] },
+				"truncated body":    func(raw string) string { return raw[:len(raw)-1] },
+				"trailing byte":     func(raw string) string { return raw + "x" },
+				"unknown flag":      set(offCompactFlags, 0x88),
+				"unknown section":   set(compactBytes, sectionCount),
+				"long section":      set(compactBytes+1, 9),
+				"huge section": func(raw string) string {
+					return raw[:compactBytes] + "\x07\x08" + strings.Repeat("\xff", 8) + raw[compactBytes:]
+				},
+				"epoch out of range":  set(offCompactEpoch, 0xff),
+				"marker of its lease": set(offMarker, leasedMarker),
+				"only a lease's header": func(raw string) string {
+					return set(offMarker, leasedMarker)(raw + strings.Repeat("x", headerBytes))[:headerBytes]
+				},
+			} {
+				add(kind+", compact, "+name, f, epoch, 0, edit)
+			}
+		}
 		f.Key = "other:"
 		for f.schema = s.Schema - 1; f.schema <= s.Schema+1; f.schema++ {
-			add(fmt.Sprintf("%s of another key, schema %d", kind, f.schema), f, epoch, 0, nil)
+			for _, f.compact = range []bool{false, f.Kind != KindLease} {
+				add(fmt.Sprintf("%s of another key, schema %d, compact %v", kind, f.schema, f.compact), f, epoch, 0, nil)
+			}
 		}
 	}
 	return cases
@@ -101,8 +125,8 @@ func storedCases(s *testStore, now int64) (cases []storedCase) {
 func TestJudge_AgreesWithTheLeaseScript(t *testing.T) {
 	for name, cluster := range map[string]bool{"one clock": false, "cluster clocks": true} {
 		t.Run(name, func(t *testing.T) {
-			withShortHeaders(t, func(t *testing.T, short bool) {
-				s := newTestStore(t, func(c *Settings) { c.LeaseTTL = time.Hour }).writeShort(short)
+			inEachFormat(t, func(t *testing.T, in format) {
+				s := newTestStore(t, func(c *Settings) { c.LeaseTTL = time.Hour }).write(in)
 				s.redis.Topology = &transport.Topology{Clustered: cluster} // only for the store
 				compareWithLeaseScript(t, s)
 			})
@@ -119,7 +143,7 @@ func compareWithLeaseScript(t *testing.T, s *testStore) {
 	seen := map[verdict]bool{}
 	for _, c := range storedCases(s, now.UnixMicro()) {
 		var f Frame
-		err := s.parse(&f, c.raw)
+		err := s.parse(&f, c.key, c.raw)
 		v := s.judge(&f, err, c.key, c.epoch, c.companionOf)
 		seen[v] = true
 		want, wanted := leaseOutcomes[v], leaseAttempt{Request: &Request{Epoch: c.epoch, companionOf: c.companionOf}, key: c.key, token: newToken(LeaseToRead)}

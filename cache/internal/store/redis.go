@@ -25,8 +25,11 @@ type Redis struct {
 	Deletes, Retries *group.Group
 	Closing          <-chan struct{}
 	CountError       func(err error, command string)
+	Format           Format
 
-	first           firstRelease
+	firstRelease    lastWrite // see frame_first.go
+	olderRelease    lastWrite // see frame_older.go
+	swap            swapSupport
 	zstd            zstdPools
 	companionDenied atomic.Bool // the ACL does not cover the preferred keys for companions
 	noSetNXGet      atomic.Bool // the server is too old for SET with NX and GET

@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"unsafe"
 
+	"github.com/redis/go-redis/v9"
+
 	"github.com/go-nearside/nearside/internal/transport"
 	"github.com/go-nearside/nearside/invalidation"
 )
@@ -14,7 +16,7 @@ import (
 func (s *redisStore) newFrame(r *Request, key string) Frame {
 	return Frame{
 		Key: key, Epoch: r.Epoch, CompanionOf: r.companionOf, schema: s.Schema, shape: s.shape,
-		tagged: s.Tagged, short: r.companionOf == 0 && !s.Tagged && s.redis.first.running(s.redis.Clock),
+		tagged: s.Tagged, short: r.companionOf == 0 && !s.Tagged && s.redis.firstRelease.within(keepShort, s.redis.Clock),
 	}
 }
 
@@ -23,6 +25,7 @@ func (s *redisStore) valueFrame(fill *Fill) Frame {
 	lease := &fill.Request.Granted
 	f := s.newFrame(fill.Request, lease.key)
 	f.Kind, f.LoadedAt, f.Fill, f.Version, f.Tags = KindValue, lease.At, fill.Entry.Origin, fill.Version, fill.TagNumber
+	f.compact, f.leaseExpiry = s.redis.writesCompact(lease.Token.isWriter()), s.redis.stamp(&f)
 	if lease.Token.isWriter() {
 		f.Fill |= writtenBit
 	}
@@ -42,10 +45,7 @@ func (s *redisStore) valueFrame(fill *Fill) Frame {
 // Fill sends the frames in batches. After a failed round trip, the remaining ones fail without being sent.
 func (s *redisStore) Fill(ctx context.Context, fills []*Fill, done func(from, to int)) {
 	fail := func(from, to int, err error) {
-		s.Counters.FillErrors.Add(uint64(to - from))
-		for _, f := range fills[from:to] {
-			f.Err = err
-		}
+		s.failFills(fills[from:to], err)
 		done(from, to)
 	}
 	publish := publishIfAwaited
@@ -66,7 +66,7 @@ func (s *redisStore) Fill(ctx context.Context, fills []*Fill, done func(from, to
 		s.size.Observe(len(frames[i].Payload))
 		return frames[i].Key, len(frames[i].Payload)
 	}, func(from, to int) error {
-		if unsent, err = from, s.sendFills(ctx, fills[from:to], frames[from:to], publish); err == nil {
+		if unsent, err = from, s.sendFills(ctx, fills[from:to], frames[from:to], publish, true); err == nil {
 			done(from, to)
 		}
 		return err
@@ -79,6 +79,13 @@ func (s *redisStore) Fill(ctx context.Context, fills []*Fill, done func(from, to
 	}
 }
 
+func (s *redisStore) failFills(fills []*Fill, err error) {
+	s.Counters.FillErrors.Add(uint64(len(fills)))
+	for _, f := range fills {
+		f.Err = err
+	}
+}
+
 // The outcomes of the fill scripts.
 const (
 	fillRefused = iota
@@ -88,32 +95,52 @@ const (
 	fillSuperseded
 )
 
-// sendFills makes one round trip. While the server's time is known exactly, it uses the cheaper of the two scripts.
-func (s *redisStore) sendFills(ctx context.Context, fills []*Fill, frames []Frame, publish publishMode) error {
+// sendFills makes one round trip, and another for the fills whose compare-and-set fails. The cheaper commands need
+// the server's exact time.
+func (s *redisStore) sendFills(ctx context.Context, fills []*Fill, frames []Frame, publish publishMode, maySwap bool) error {
 	if err := ctx.Err(); err != nil {
 		return err // before a message takes a sequence number
 	}
-	commands, messages := make([]*transport.Command, len(fills)), make([]invalidation.Outgoing, len(fills))
+	commands, messages := make([]*transport.Command, len(fills), len(fills)+1), make([]invalidation.Outgoing, len(fills))
 	now, exact := s.redis.Clock.Exact()
+	exact = exact && !s.redis.Topology.Clustered
 	for i, fill := range fills {
-		fill.limitTTL(s.redis.Clock.Now())
-		exact := exact && !s.redis.Topology.Clustered && fill.Overlap == 0
-		if !exact || publish == publishAlways {
-			messages[i] = s.message(publish, frames[i].Key)
+		f, timed := &frames[i], !exact || fill.Overlap > 0
+		swap := maySwap && !timed && s.maySwap(fill)
+		// The waiters for a batch are notified with one message afterwards.
+		if timed || publish == publishAlways || len(fills) == 1 && !swap {
+			messages[i] = s.message(publish, f.Key)
 		}
-		if exact {
-			commands[i] = fillCommand(ctx, fill, &frames[i], now, messages[i])
+		if fill.limitTTL(s.redis.Clock.Now()); timed {
+			f.setExpiry(fill, f.LoadedAt)
+			commands[i] = fillTimedCommand(ctx, fill, f, messages[i], publish)
+		} else if f.setExpiry(fill, now); swap {
+			commands[i] = swapCommand(ctx, fill, f)
 		} else {
-			commands[i] = fillTimedCommand(ctx, fill, &frames[i], messages[i], publish)
+			commands[i] = fillCommand(ctx, fill, f, messages[i], publish)
 		}
-		fill.ReplayCutoff = frames[i].LoadedAt - 1
+		fill.ReplayCutoff = f.LoadedAt - 1
+	}
+	if exact && fills[0].Request.Granted.frame != "" {
+		commands = s.appendSwapProbe(ctx, commands, frames[0].Key)
 	}
 	sent, err := s.redis.send(ctx, s.redis.Write.Do, commands, messages)
 	if err != nil {
 		return err
 	}
+	if len(commands) > len(fills) {
+		s.redis.swap.confirmed.Store(commands[len(fills)].Err() == redis.Nil)
+	}
+	var again []*Fill
+	var againFrames []Frame
 	var awaited []string
 	for i, fill := range fills {
+		if commands[i].Args()[0] == "set" {
+			if !s.swapped(fill, commands[i]) {
+				again, againFrames = append(again, fill), append(againFrames, frames[i])
+			}
+			continue
+		}
 		outcome, reply, err := s.fillReply(commands[i], sent)
 		counter := &s.Counters.Fills
 		switch {
@@ -136,6 +163,11 @@ func (s *redisStore) sendFills(ctx context.Context, fills []*Fill, frames []Fram
 		fill.Err = err
 	}
 	s.wake(ctx, awaited)
+	if len(again) > 0 {
+		if err := s.sendFills(ctx, again, againFrames, publish, false); err != nil {
+			s.failFills(again, err)
+		}
+	}
 	return nil
 }
 
@@ -150,20 +182,28 @@ func (s *redisStore) fillReply(c *transport.Command, sent int64) (outcome int64,
 	return reply[0].(int64), reply, nil
 }
 
-// fillCommand stores a frame whose times are computed from now, on the server's clock.
-func fillCommand(ctx context.Context, fill *Fill, f *Frame, now int64, m invalidation.Outgoing) *transport.Command {
+// setExpiry sets the times of a frame that is stored at now, on the server's clock.
+func (f *Frame) setExpiry(fill *Fill, now int64) {
 	f.LoadedAt, f.FreshUntil = min(f.LoadedAt, now), now+fill.TTL.Microseconds()
 	f.Expires = f.FreshUntil + fill.Stale.Microseconds()
-	return fillScript.Command(ctx, f.Key, fill.Request.Granted.Token.text(), f.text(), transport.Millis(fill.TTL+fill.Stale), m.Channel, m.Payload, fill.replacedVersion())
+}
+
+// fillCommand stores a frame as it is.
+func fillCommand(ctx context.Context, fill *Fill, f *Frame, m invalidation.Outgoing, publish publishMode) *transport.Command {
+	return fillScript.Command(ctx, f.Key, fill.Request.Granted.Token.text(), f.text(), transport.Millis(fill.TTL+fill.Stale), m.Channel, m.Payload,
+		fill.replacedVersion(), string(publish))
 }
 
 // fillTimedCommand stores a frame whose times the script computes.
 func fillTimedCommand(ctx context.Context, fill *Fill, f *Frame, m invalidation.Outgoing, publish publishMode) *transport.Command {
-	text, overlap := f.text(), ""
+	text, overlap, header := f.text(), "", offKeyLen
 	if fill.Overlap > 0 {
 		overlap = strconv.FormatInt(fill.Overlap.Microseconds(), 10)
 	}
-	return fillTimedScript.Command(ctx, f.Key, fill.Request.Granted.Token.text(), text[:offFresh], transport.Millis(fill.TTL), text[offShape:offLease], text[offKeyLen:],
+	if f.compact {
+		header = compactBytes
+	}
+	return fillTimedScript.Command(ctx, f.Key, fill.Request.Granted.Token.text(), text[:header], transport.Millis(fill.TTL), text[header:],
 		m.Channel, m.Payload, string(publish), transport.Millis(fill.Stale), fill.replacedVersion(), overlap)
 }
 

@@ -43,7 +43,7 @@ func (s *redisStore) HandOff(ctx context.Context, fills []*Fill) {
 	for i, fill := range fills {
 		fill.limitTTL(at.Now)
 		f := s.valueFrame(fill)
-		f.Key, f.CompanionOf, f.short = s.handoffKey(fill.Request, fill.Request.Granted.Token), 0, false
+		f.Key, f.CompanionOf, f.compact = s.handoffKey(fill.Request, fill.Request.Granted.Token), 0, true // older releases read no handoffs
 		f.LoadedAt, f.FreshUntil = min(f.LoadedAt, at.Earliest), at.Earliest+min(fill.TTL, handoffTTL).Microseconds()
 		f.Expires = f.FreshUntil
 		frames[i] = f

@@ -26,7 +26,7 @@ func (s *redisStore) Inspect(ctx context.Context, r *Request) (out Description, 
 		return out, err
 	}
 	f := &r.frame
-	err = s.parse(f, raw)
+	err = s.parse(f, r.Physical, raw)
 	is, now := s.judge(f, err, r.Physical, r.Epoch, 0), s.redis.Clock.Reading()
 	out = Description{What: descriptions[is], Bytes: len(raw), Timed: err == nil && now.Known}
 	if is == isEntry {

@@ -21,10 +21,14 @@ const (
 	isBroken                     // it is not an entry
 )
 
-// parse parses a frame. Original frames have no shape, so they are assumed to have the cache's.
-func (s *redisStore) parse(f *Frame, raw string) error {
+// parse parses the frame at a key. Original frames have no shape, so they are assumed to have the cache's.
+func (s *redisStore) parse(f *Frame, key, raw string) error {
 	err := f.parse(raw)
-	if err == nil && f.original {
+	switch {
+	case err != nil:
+	case f.compact:
+		f.identify(key, &s.shape, s.Schema)
+	case f.original:
 		f.shape = s.shape
 	}
 	return err
@@ -70,18 +74,18 @@ func (s *redisStore) interpret(r *Request, key, raw string) {
 	r.Lookup = Lookup{State: StateMiss}
 	s.size.Observe(len(raw))
 	f, count := &r.frame, s.Counters
-	err := s.parse(f, raw)
-	if err == nil && f.original {
-		s.redis.first.saw(f, s.redis.Clock.Reading())
+	err, now := s.parse(f, key, raw), s.redis.Clock.Reading()
+	if err == nil && !f.compact {
+		s.redis.observeWriter(f, now)
 	}
 	if err == nil && f.Key == key && f.shape == s.shape && f.Epoch > r.Epoch {
 		s.Epochs.Observe(f.Epoch)
 	}
 	switch s.judge(f, err, key, r.Epoch, r.companionOf) {
 	case isEntry:
-		r.State, r.ServerTime, r.raw, r.compressor = StateFound, s.redis.Clock.Reading(), raw, &s.compressor
+		r.State, r.ServerTime, r.raw, r.compressor = StateFound, now, raw, &s.compressor
 	case isLease:
-		if at := s.redis.Clock.Reading(); !at.Known || at.Earliest <= f.leaseExpiry {
+		if !now.Known || now.Earliest <= f.leaseExpiry {
 			r.State = StateLeased
 		}
 	case isWriting:

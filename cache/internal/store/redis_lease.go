@@ -20,11 +20,12 @@ type leaseAttempt struct {
 	unusable string // see Lookup.reject
 	plain    bool   // use SET NX, because the key is probably absent
 	token    Token  // of the latest command
+	written  string // the frame that the latest command writes, if it is SET NX
 	earlier  Token  // of the previous command, if its outcome is unknown
 }
 
 func (a *leaseAttempt) grant(serverTime, sent int64) {
-	a.Lookup = Lookup{State: StateGranted, Granted: Grant{Token: a.token, At: serverTime, key: a.key, asked: sent}}
+	a.Lookup = Lookup{State: StateGranted, Granted: Grant{Token: a.token, At: serverTime, key: a.key, asked: sent, frame: a.written}}
 }
 
 // unanswered returns the lease that a command without a reply may have taken.
@@ -70,7 +71,7 @@ func (s *redisStore) sendLeases(ctx context.Context, mode LeaseMode, attempts []
 	}
 	commands, at := make([]*transport.Command, len(attempts)), s.redis.Clock.Reading()
 	for i, a := range attempts {
-		a.token = newToken(mode)
+		a.token, a.written = newToken(mode), ""
 		if a.plain = a.plain && at.Known; a.plain {
 			commands[i] = s.plainLease(ctx, a)
 		} else {
@@ -107,7 +108,7 @@ func (s *redisStore) sendLeases(ctx context.Context, mode LeaseMode, attempts []
 
 func (s *redisStore) leaseFrame(a *leaseAttempt) Frame {
 	f := s.newFrame(a.Request, a.key)
-	f.Kind, f.FreshUntil, f.Fill, f.Lease = KindLease, s.LeaseTTL.Microseconds(), a.token.fillID(), a.token
+	f.Kind, f.FreshUntil, f.Expires, f.Fill, f.Lease = KindLease, s.LeaseTTL.Microseconds(), s.redis.stamp(&f), a.token.fillID(), a.token
 	return f
 }
 
@@ -115,7 +116,8 @@ func (s *redisStore) leaseFrame(a *leaseAttempt) Frame {
 func (s *redisStore) plainLease(ctx context.Context, a *leaseAttempt, option ...any) *transport.Command {
 	f := s.leaseFrame(a)
 	f.leaseExpiry = farFuture
-	args := append(make([]any, 0, 7), "set", a.key, f.text(), "nx", "px", s.leaseMillis)
+	a.written = f.text()
+	args := append(make([]any, 0, 7), "set", a.key, a.written, "nx", "px", s.leaseMillis)
 	return transport.NewCommand(ctx, append(args, option...)...)
 }
 
@@ -126,7 +128,8 @@ func (s *redisStore) leaseCommand(ctx context.Context, mode LeaseMode, a *leaseA
 		flags = string(rune(flagAwaited))
 	}
 	return leaseScript.Command(ctx, a.key, text[offLease:offLeaseExpiry], a.earlier.text(), s.leaseMillis, s.schemaText, string(mode),
-		a.unusable, text[:offLease], text[offKeyLen:], flags, s.refreshAfter, strconv.FormatInt(s.maxClockSkew(), 10))
+		a.unusable, text[:offLease], text[offKeyLen:], flags, s.refreshAfter, strconv.FormatInt(s.maxClockSkew(), 10),
+		strconv.FormatUint(uint64(checksum(a.key, &s.shape, 0)), 10))
 }
 
 // The outcomes of lua/lease.lua.

@@ -9,6 +9,9 @@ import (
 //go:embed lua/prelude.lua
 var PreludeLua string
 
+//go:embed lua/compact.lua
+var CompactLua string
+
 //go:embed lua/lease.lua
 var leaseLua string
 
@@ -38,9 +41,9 @@ var releaseLua string
 
 // The lease and fill scripts are not repeatable, because a second run would mistake the first for another process.
 var (
-	leaseScript     = transport.NewScript("lease", PreludeLua+leaseLua)
+	leaseScript     = transport.NewScript("lease", PreludeLua+CompactLua+leaseLua)
 	fillScript      = transport.NewScript("fill", FillLua)
-	fillTimedScript = transport.NewScript("fill, timed", PreludeLua+FillTimedLua)
+	fillTimedScript = transport.NewScript("fill, timed", PreludeLua+CompactLua+FillTimedLua)
 	deleteScript    = transport.NewScript("delete", PreludeLua+DeleteLua).Repeatable()
 	renewScript     = transport.NewScript("renew", PreludeLua+renewLua).Repeatable()
 	epochScript     = transport.NewScript("epoch", PreludeLua+epochLua).Repeatable()

@@ -33,16 +33,25 @@ type testStore struct {
 	stale  time.Duration // of its fills
 }
 
-// withShortHeaders runs a test with and without the header of format 1.
-func withShortHeaders(t *testing.T, test func(t *testing.T, short bool)) {
-	t.Run("Long", func(t *testing.T) { test(t, false) })
-	t.Run("Short", func(t *testing.T) { test(t, true) })
+// format is the format in which a testStore writes entries.
+type format string
+
+const (
+	formatCompact format = "Compact"
+	formatLong    format = "Long"
+	formatShort   format = "Short"
+)
+
+func inEachFormat(t *testing.T, test func(t *testing.T, in format)) {
+	for _, in := range []format{formatCompact, formatLong, formatShort} {
+		t.Run(string(in), func(t *testing.T) { test(t, in) })
+	}
 }
 
-// writeShort makes the store write short headers, as if it had just seen an entry in format 1.
-func (t *testStore) writeShort(short bool) *testStore {
-	if short {
-		t.redis.first.saw(&Frame{LoadedAt: time.Now().UnixMicro()}, servertime.Reading{})
+// write makes the store behave as if it had just seen an entry of a release that has no later format.
+func (t *testStore) write(in format) *testStore {
+	if in != formatCompact {
+		t.redis.observeWriter(&Frame{LoadedAt: time.Now().UnixMicro(), original: in == formatShort}, servertime.Reading{})
 	}
 	return t
 }
@@ -94,7 +103,7 @@ func (t *testStore) stored(key string) (f Frame) {
 	t.t.Helper()
 	raw, err := t.server.Admin().Get(context.Background(), t.Prefix+key).Result()
 	if err == nil {
-		err = f.parse(raw)
+		err = t.parse(&f, t.Prefix+key, raw)
 	}
 	if err != nil {
 		t.t.Fatal(err)
@@ -111,10 +120,10 @@ func (t *testStore) is(found *Request, want State, what string) *Request {
 }
 
 // Go reads each field at the offset at which the scripts write it.
-func TestScripts_LeaseAndFillMatchTheFrameLayout(t *testing.T) { withShortHeaders(t, testMissToValue) }
+func TestScripts_LeaseAndFillMatchTheFrameLayout(t *testing.T) { inEachFormat(t, testMissToValue) }
 
-func testMissToValue(t *testing.T, short bool) {
-	s := newTestStore(t, nil).writeShort(short)
+func testMissToValue(t *testing.T, in format) {
+	s := newTestStore(t, nil).write(in)
 	lease := s.is(s.ask(LeaseToRead, "k"), StateGranted, "an absent key")
 	if f := s.stored("k"); f.Kind != KindLease || f.Lease != lease.Granted.Token || f.schema != 2 || f.Epoch != 1 || f.Fill != lease.Granted.Token.fillID() ||
 		f.FreshUntil != (10*time.Second).Microseconds() || f.leaseExpiry < lease.Granted.At {
@@ -125,7 +134,8 @@ func testMissToValue(t *testing.T, short bool) {
 		t.Fatal(err)
 	}
 	f := s.stored("k")
-	if f.Kind != KindValue || f.Payload != "value" || f.short != short || f.Key != s.Prefix+"k" || f.Lease != (Token{}) || f.leaseExpiry != 0 || f.shape != s.shape {
+	if f.Kind != KindValue || f.Payload != "value" || f.short != (in == formatShort) || f.compact != (in == formatCompact) ||
+		f.Key != s.Prefix+"k" || f.Lease != (Token{}) || f.leaseExpiry >= maxStamp || f.shape != s.shape {
 		t.Errorf("the value is %+v", f)
 	}
 	if fresh := time.Duration(f.FreshUntil-f.LoadedAt) * time.Microsecond; fresh < time.Minute || fresh > 2*time.Minute || f.Expires != f.FreshUntil {
@@ -161,10 +171,10 @@ func TestScripts_DeleteRevokesTheLease(t *testing.T) {
 }
 
 // The lease is stored inside the value, which stays readable while another process loads.
-func TestScripts_ExpiredValueEmbedsItsLease(t *testing.T) { withShortHeaders(t, testExpiredValue) }
+func TestScripts_ExpiredValueEmbedsItsLease(t *testing.T) { inEachFormat(t, testExpiredValue) }
 
-func testExpiredValue(t *testing.T, short bool) {
-	s := newTestStore(t, func(c *Settings) { c.RefreshAfter = 1e-9 }).writeShort(short)
+func testExpiredValue(t *testing.T, in format) {
+	s := newTestStore(t, func(c *Settings) { c.RefreshAfter = 1e-9 }).write(in)
 	s.stale = time.Hour
 	if err := s.fill("value", s.ask(LeaseToRead, "k")); err != nil {
 		t.Fatal(err)
@@ -182,11 +192,11 @@ func testExpiredValue(t *testing.T, short bool) {
 }
 
 // One script receives the timestamps as arguments, and the other computes them.
-func TestScripts_BothFillsAreEquivalent(t *testing.T) { withShortHeaders(t, testFillScripts) }
+func TestScripts_BothFillsAreEquivalent(t *testing.T) { inEachFormat(t, testFillScripts) }
 
-func testFillScripts(t *testing.T, short bool) {
+func testFillScripts(t *testing.T, in format) {
 	version := int64(offVersion)
-	if short {
+	if in == formatShort {
 		version = offCompanion
 	}
 	type outcome struct {
@@ -195,7 +205,7 @@ func testFillScripts(t *testing.T, short bool) {
 	}
 	fill := func(timed bool, change func(*testStore, string, *Fill)) outcome {
 		t.Helper()
-		s := newTestStore(t, nil).writeShort(short)
+		s := newTestStore(t, nil).write(in)
 		lease := s.is(s.ask(LeaseToRead, "k"), StateGranted, "an absent key") // also returns the server's time
 		f := &Fill{Request: lease, Entry: &local.Entry{Origin: 7}, Payload: []byte("value"), Version: 1 << 62, TTL: time.Minute, Stale: time.Hour}
 		change(s, s.Prefix+"k", f)
@@ -224,7 +234,7 @@ func testFillScripts(t *testing.T, short bool) {
 				t.Errorf("timed %v: fresh for %d us, and %d more", timed, fresh, stale)
 			}
 		}
-		stored.LoadedAt, stored.FreshUntil, stored.Expires, stored.leaseExpiry, stored.Key, stored.Lease = 0, 0, 0, 0, "", Token{}
+		stored.LoadedAt, stored.FreshUntil, stored.Expires, stored.leaseExpiry, stored.Key, stored.Lease, stored.checksum = 0, 0, 0, 0, "", Token{}, 0
 		return outcome{stored, f.Err}
 	}
 	for name, change := range map[string]func(*testStore, string, *Fill){

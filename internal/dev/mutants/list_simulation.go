@@ -44,8 +44,8 @@ var simulationMutants = []mutant{
 	{
 		name: "a write publishes no message",
 		edits: []edit{
-			{"cache/internal/store/lua/fill.lua", "if ARGV[4] ~= '' then", "if false then"},
-			{"cache/internal/store/lua/fill_timed.lua", "return {1, t, tell and publish(ARGV[6], ARGV[7]) or ''}", "return {1, t, ''}"},
+			{"cache/internal/store/lua/fill.lua", "if ARGV[4] ~= '' and (outcome == 2 or ARGV[7] == 'tell') then", "if false then"},
+			{"cache/internal/store/lua/fill_timed.lua", "return {1, t, tell and publish(ARGV[5], ARGV[6]) or ''}", "return {1, t, ''}"},
 		},
 	},
 	{
@@ -65,7 +65,7 @@ var simulationMutants = []mutant{
 		edits: []edit{
 			{"cache/internal/store/lua/fill_timed.lua", "if writtenAfter(head, began) then return refuse(4) end", ""},
 			{"cache/internal/store/lua/fill_timed.lua", "if head and read64(head, 9) > began then return refuse(0) end", ""},
-			{"cache/internal/store/lua/fill_timed.lua", " or t - began >= tonumber(ARGV[11]) then return refuse(0) end", " then return refuse(head and 4 or 0) end"},
+			{"cache/internal/store/lua/fill_timed.lua", " or t - began >= tonumber(ARGV[10]) then return refuse(0) end", " then return refuse(head and 4 or 0) end"},
 			{"cache/internal/store/lua/fill_timed.lua", "lease = string.sub(head, 73, 96)", ""},
 		},
 	},

@@ -224,7 +224,8 @@ func (f *fleet) deploy(from, to string) (loads float64) {
 }
 
 // TestRollingDeploy_AddsFewLoads_Long checks that a service that moves from a release to the current code and
-// back loads hardly more than a service that runs one release.
+// back loads hardly more than a service that runs one release, and that one which began with the current code
+// can roll back too.
 func TestRollingDeploy_AddsFewLoads_Long(t *testing.T) {
 	redistest.Slow(t)
 	sets := golden(t)
@@ -259,6 +260,9 @@ func TestRollingDeploy_AddsFewLoads_Long(t *testing.T) {
 				t.Parallel()
 				f := &fleet{t: t, redis: redistest.Start(t), source: redistest.Start(t), program: program}
 				n := f.deploy(release, "today")
+				if release != "today" {
+					(&fleet{t: t, redis: redistest.Start(t), source: redistest.Start(t), program: program}).rollBack(release)
+				}
 				mu.Lock()
 				defer mu.Unlock()
 				loads[release] = n
@@ -270,6 +274,34 @@ func TestRollingDeploy_AddsFewLoads_Long(t *testing.T) {
 		if most := loads["today"] * 1.2; n > most || n == 0 {
 			t.Errorf("from %s: %.2f loads per necessary load, want at most %.2f", release, n, most)
 		}
+	}
+}
+
+// rollBack replaces processes that have written compact entries with those of a release that cannot read them.
+func (f *fleet) rollBack(to string) {
+	f.t.Helper()
+	for key := range memberKeys {
+		f.source.Admin().Set(f.t.Context(), fmt.Sprint("row:", key), "v", 0)
+	}
+	f.processes = []*process{f.start("today"), f.start("today")}
+	compact := func() (n int) {
+		for _, key := range f.redis.Admin().Keys(f.t.Context(), "fleet:c:row:*").Val() {
+			if strings.HasPrefix(f.redis.Admin().Get(f.t.Context(), key).Val(), "\x9fNS3") {
+				n++
+			}
+		}
+		return n
+	}
+	redistest.Eventually(f.t, "entries are compact", func() bool { return compact() >= 20 })
+	f.processes = append(f.processes, f.start(to))
+	redistest.Eventually(f.t, "the release is noticed, and the compact entries have expired", func() bool {
+		f.write()
+		f.written++
+		return compact() == 0
+	})
+	f.use(time.Now().Add(memberTTL))
+	for _, p := range f.processes {
+		f.stop(p)
 	}
 }
 

@@ -267,9 +267,20 @@ func TestGolden_CoversEveryFormat(t *testing.T) {
 
 var numbers, owners = regexp.MustCompile(`\b[0-9]+\b`), regexp.MustCompile(`\b[0-9a-f]{32}\b`)
 
-// formOf returns a signature of an entry's format: for a frame, its format, kind, flags and header length;
+// formOf returns a signature of an entry's format: for a frame, its format, kind, flags and header length or sections;
 // for text, everything but its numbers.
 func formOf(raw string) string {
+	const compact, leased = "\x9fNS3", "\x9fNS4"
+	if strings.HasPrefix(raw, leased) {
+		return "a lease on " + formOf(raw[112:])
+	}
+	if strings.HasPrefix(raw, compact) {
+		var sections []byte
+		for at := 32; raw[4]&8 != 0 && raw[at] != 0; at += 2 + int(raw[at+1]) {
+			sections = append(sections, raw[at])
+		}
+		return fmt.Sprintf("%q and the sections %v", raw[:5], sections)
+	}
 	if len(raw) > 104 && raw[0] == 0x9f {
 		keyAndValue := binary.BigEndian.Uint32([]byte(raw[96:])) + binary.BigEndian.Uint32([]byte(raw[100:]))
 		return fmt.Sprintf("%q and a header of %d bytes", raw[:6], len(raw)-int(keyAndValue))

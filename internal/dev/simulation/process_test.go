@@ -53,7 +53,7 @@ func (w *world) startProcess(slot, restarts int) *process {
 	if c.TwoSchemas {
 		p.schema = uint16(slot % 2)
 	}
-	config := cache.Config{Heartbeat: c.Heartbeat, MaxLoads: c.MaxLoads, Logger: slog.New(slog.DiscardHandler)}
+	config := cache.Config{Heartbeat: c.Heartbeat, MaxLoads: c.MaxLoads, EntryFormat: c.Formats[slot%2], Logger: slog.New(slog.DiscardHandler)}
 	if c.hasBus() {
 		config.Heartbeat -= 38 // keeps heartbeats from coinciding with the library's other timers
 	}

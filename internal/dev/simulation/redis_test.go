@@ -14,7 +14,7 @@ import (
 )
 
 // redisServer is one Redis process. miniredis implements the data commands, and is called synchronously so that
-// it adds no goroutines. Scripts, pub/sub and INFO are implemented here. All methods require world.mu.
+// it adds no goroutines. Scripts, pub/sub, IFEQ and INFO are implemented here. All methods require world.mu.
 type redisServer struct {
 	w       *world
 	id      int
@@ -121,6 +121,12 @@ func (s *redisServer) execute(c *conn, reply *server.Peer, args []string) {
 			reply.WriteBulk(channel)
 			reply.WriteInt(len(c.channels))
 		}
+	case name == "set" && len(args) > 4 && args[3] == "ifeq" && s.w.config.CompareAndSet:
+		if stored, err := s.data.Get(args[1]); err != nil || stored != args[4] {
+			reply.WriteNull()
+		} else {
+			s.data.Server().Dispatch(reply, slices.Concat(args[:3], args[5:]))
+		}
 	case name == "publish":
 		reply.WriteInt(s.publish(args[1], args[2]))
 	case name == "info" && reply == s.script && s.w.config.Anonymous:
@@ -167,9 +173,9 @@ func (s *redisServer) publish(channel, payload string) (receivers int) {
 // holdsLease reports whether a key is an entry with a lease. It is the simulation's only knowledge of the entry
 // format; see docs/reference.md.
 func (s *redisServer) holdsLease(key string) bool {
-	const from, to = 72, 88
+	const compactMarker, from, to = "\x9fNS3", 72, 88
 	text, err := s.data.Get(key)
-	return err == nil && len(text) >= to && strings.Trim(text[from:to], "\x00") != ""
+	return err == nil && len(text) >= to && !strings.HasPrefix(text, compactMarker) && strings.Trim(text[from:to], "\x00") != ""
 }
 
 // cutCommand parses one RESP array of bulk strings. It reports false if the input is incomplete.

@@ -1,9 +1,9 @@
 -- Replaces the caller's lease with a frame. This is by far the most frequent script, so it omits the prelude and TIME, and relies on the caller's
 -- estimate of the server's clock. fill_timed.lua is used without one; keep the two equivalent.
 -- KEYS[1]  the key
--- ARGV     1 token  2 the frame  3 the key's TTL, ms  4 channel of the bus, or ''  5 a message, which is always published because it has a sequence number
---          6 the frame's version, or '' if it has none
--- Returns  0 refused, 1 written, 2 written and awaited, or 3 refused because a higher version is stored, which leaves the lease;
+-- ARGV     1 token  2 the frame  3 the key's TTL, ms  4 channel of the bus, or ''  5 a message  6 the frame's version, or '' if it has none
+--          7 'tell' (always publish the message, because it has a sequence number) or 'wake' (only if the lease has waiters)
+-- Returns  0 refused, 1 written, 2 written and awaited but there is no message, or 3 refused because a higher version is stored, which leaves the lease;
 --          {that, 0, why} if the message was not published
 local held = redis.pcall('GETRANGE', KEYS[1], 5, 111) -- the flags up to the version
 if type(held) == 'table' then
@@ -24,7 +24,8 @@ if string.sub(held, 68, 83) == ARGV[1] then
   end
   if outcome ~= 3 then redis.call('SET', KEYS[1], ARGV[2], 'PX', ARGV[3]) end
 end
-if ARGV[4] ~= '' then
+if ARGV[4] ~= '' and (outcome == 2 or ARGV[7] == 'tell') then
+  if outcome == 2 then outcome = 1 end
   local reply = redis.pcall('PUBLISH', ARGV[4], ARGV[5])
   if type(reply) == 'table' then return {outcome, 0, reply.err} end
 end

@@ -5,6 +5,7 @@
 --          6 sha1 of the bytes that the caller could not use, or ''  7 a lease frame's header up to its token
 --          8 the rest of that frame  9 a non-zero byte if the caller will wait for another holder and wants to be notified
 --          10 the fraction of its TTL after which a value is refreshed  11 the maximum clock skew, microseconds
+--          12 the checksum of a compact entry, less its length
 -- Returns  {outcome, time, 1 if something that is not a string was removed, and then
 --          the frame if FOUND, the holder's token if LEASED, or the fill id of a value that stays if GRANTED}
 local GRANTED, FOUND, LEASED, NEWER, WRITING = 1, 2, 3, 4, 5
@@ -18,7 +19,8 @@ if type(current) == 'table' then
   current, repaired = false, 1
 end
 
--- The marker after the magic is '1', or '2' in tagged caches.
+-- The marker after the magic is '1', '2' in tagged caches, or '3' or '4' for a compact entry.
+local stored = current
 local magic = current and #current > 3 and string.sub(current, 1, 3) == string.sub(ARGV[7], 1, 3)
 local framed = magic and #current >= 104 and string.byte(current, 4) >= 49 and string.byte(current, 4) <= 50
 local short, first = false, false -- a short header; original format 1, which has neither shape nor epoch
@@ -28,15 +30,18 @@ if framed then
   local tagged = string.byte(current, 4) == 50
   short, framed = header == 104 and not tagged, tagged and header == 120 or not tagged and (header == 104 or header == 112)
   first = short and string.sub(current, 49, 72) == string.rep('\0', 24)
+elseif magic and string.byte(current, 4) > 50 then
+  local newer = string.byte(current, 4) > 52
+  if not newer then current, newer = expand(stored, tonumber(ARGV[12]), string.sub(ARGV[7], 33, 48)) end
+  if newer then return {NEWER, t, repaired} end
+  framed = current ~= nil
 end
-if framed and ARGV[6] ~= '' and redis.sha1hex(current) == ARGV[6] then
+if framed and ARGV[6] ~= '' and redis.sha1hex(stored) == ARGV[6] then
   -- A writer is about to replace the unusable value, and must keep its lease.
   local ends = read64(current, 89)
   if string.byte(current, 73) >= 128 and ends > t and ends <= t + ttl * 1000 then return {WRITING, t, repaired} end
   framed = false
 end
-
-if magic and string.byte(current, 4) > 50 then return {NEWER, t, repaired} end -- a newer format
 
 local fresh, keep, flags = false, false, 0 -- readers keep an expired value that may be served stale
 if framed then
@@ -61,7 +66,7 @@ if framed then
   keep = fresh or ARGV[5] ~= 'write' and theirs == schema and kind == 'v' and read64(current, 25) > t and read64(current, 9) <= t
   if ARGV[5] ~= 'write' then
     local due = ARGV[5] == 'refresh' and t - read64(current, 9) >= tonumber(ARGV[10]) * (read64(current, 17) - read64(current, 9))
-    if fresh and not due then return {FOUND, t, repaired, current} end
+    if fresh and not due then return {FOUND, t, repaired, stored} end
     -- A lease that has longer to live than its TTL was taken before this server's clock was set back: its holder may be dead.
     local ends = read64(current, 89)
     local live = ends > t
@@ -80,6 +85,7 @@ end
 
 local lease = token .. write64(t + ttl * 1000)
 if keep then
+  if string.byte(stored, 4) == 51 then redis.call('SET', KEYS[1], current .. stored, 'KEEPTTL') end -- makes room for the lease
   redis.call('SETRANGE', KEYS[1], 72, lease)
   if flags >= 2 then redis.call('SETRANGE', KEYS[1], 5, string.char(flags - 2)) end
   if redis.call('PTTL', KEYS[1]) < ttl then redis.call('PEXPIRE', KEYS[1], ARGV[3]) end

@@ -2,6 +2,7 @@
 --   1-3 magic  4 format  5 kind  6 flags (2 means that the lease has waiters)  7-8 schema  9-16 loaded at  17-24 fresh until, or the TTL of a lease frame  25-32 expires
 --   33-48 shape  49-56 fill id  57-64 companion of  65-72 epoch  73-88 lease token (the first bit is set in a writer's)  89-96 lease expiry
 --   97-100 length of the key  101-104 length of the payload  105-112 version  113-120 tag number, with marker '2'; a short header has the version at 57, and the key at 105
+-- A compact entry has this header only while it is leased; see frame_compact.go.
 -- Times are microseconds of this server's clock, big-endian. They stay below 2^53, so a Lua number holds them exactly.
 local function read64(s, i)
   local a, b, c, d, e, f, g, h = string.byte(s, i, i + 7)
@@ -36,11 +37,16 @@ local function holds(token)
   return held == token
 end
 
--- Returns a frame's header up to its lease expiry, or nil if the key holds no frame.
+-- Returns a frame's header up to its lease expiry, or nil if the key holds no frame. For a compact entry, it has only the fields that
+-- writtenAfter needs.
 local function header(key)
   local head = redis.pcall('GETRANGE', key, 0, 95)
   if type(head) == 'table' and not string.find(head.err, 'WRONGTYPE', 1, true) then error(head) end
-  return type(head) == 'string' and #head == 96 and string.sub(head, 1, 3) == '\159NS' and head or nil
+  if type(head) ~= 'string' or #head < 32 or string.sub(head, 1, 3) ~= '\159NS' then return nil end
+  if string.byte(head, 4) ~= 51 then return #head == 96 and head or nil end
+  local flags = string.byte(head, 5)
+  return '\159NS4' .. (flags % 4 >= 2 and 'n' or 'v') .. '\0\0\0\0' .. string.sub(head, 10, 16) .. string.rep('\0', 32) ..
+    (flags % 8 >= 4 and '\255W' or '\0\0') .. string.rep('\0', 46)
 end
 
 -- Whether a header, which may be nil, is that of a value whose Set or Update began after a time.

@@ -10,7 +10,7 @@ local wake = awaited()
 if ARGV[4] == 'clear' or redis.call('GETRANGE', KEYS[1], 4, 4) == 'l' or read64(redis.call('GETRANGE', KEYS[1], 24, 31), 1) <= t then
   redis.call('UNLINK', KEYS[1])
 else
-  redis.call('SETRANGE', KEYS[1], 72, string.rep('\0', 24))
+  redis.call('SETRANGE', KEYS[1], 72, string.rep('\0', 23) .. '\1') -- no token, and the stamp of frame_older.go
   if wake then redis.call('SETRANGE', KEYS[1], 5, string.char(string.byte(redis.call('GETRANGE', KEYS[1], 5, 5)) - 2)) end
 end
 if wake then publish(ARGV[2], ARGV[3]) end
