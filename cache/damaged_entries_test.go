@@ -179,8 +179,8 @@ func caseBadLength(t *testing.T) {
 // unless it now appears to belong to a newer schema or format, which is never overwritten.
 func TestFormat_DamagedHeaderIsRepaired_Long(t *testing.T) {
 	redistest.Slow(t)
-	t.Run("compact", func(t *testing.T) { flipHeaderBits(t, cache.FormatCompact, 5+1, 8*7) })
-	t.Run("compatible", func(t *testing.T) { flipHeaderBits(t, cache.FormatCompatible, 16+5, 8*30) })
+	t.Run("compact", func(t *testing.T) { flipHeaderBits(t, cache.FormatCompact, 4+1, 8*20) })
+	t.Run("compatible", func(t *testing.T) { flipHeaderBits(t, cache.FormatCompatible, 4+16, 8*30) })
 }
 
 func flipHeaderBits(t *testing.T, format cache.EntryFormat, wantNewer, wantRepaired int) {
@@ -217,7 +217,7 @@ func flipHeaderBits(t *testing.T, format cache.EntryFormat, wantNewer, wantRepai
 		}
 		repaired += source.calls() - calls
 	}
-	if newer < wantNewer || repaired < wantRepaired {
+	if newer != wantNewer || repaired < wantRepaired {
 		t.Errorf("%d bits made the entry look newer and %d made it unreadable: too few to be meaningful", newer, repaired)
 	}
 }

@@ -66,8 +66,7 @@ func TestFill_UsesCompareAndSetWhereItExists(t *testing.T) {
 		t.Run(fmt.Sprint("ignored by a proxy: ", ignored), func(t *testing.T) {
 			w, hook := newWorld(t), &swaps{ignore: ignored}
 			supported := !ignored && w.server.Admin().Do(t.Context(), "set", w.namespace, "", "ifeq", "x").Err() == redis.Nil
-			a, b := w.instance(t), w.instance(t)
-			a.rdb.AddHook(hook)
+			a, b := w.instance(t, func(s *setup) { s.hook = hook }), w.instance(t)
 			loads := 0
 			eventually(t, "the server is probed, and ten keys are stored", func() bool { // both need the server's exact time
 				key := fmt.Sprint("k", loads)

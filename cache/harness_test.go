@@ -71,6 +71,7 @@ type instance struct {
 
 // setup configures an instance.
 type setup struct {
+	hook    redis.Hook    // added to the Redis client
 	redis   redis.Options // only Addr, Dialer, DialerRetries, ClientName and ReadTimeout are used
 	config  cache.Config
 	policy  cache.Policy
@@ -145,6 +146,9 @@ func openInstance(t testing.TB, rdb *redis.Client, s setup) *instance {
 		i.valve = &valve{}
 		t.Cleanup(i.valve.releaseAll)
 		rdb.AddHook(i.valve)
+	}
+	if s.hook != nil {
+		rdb.AddHook(s.hook)
 	}
 	var universal redis.UniversalClient = rdb
 	if s.wrapped {
