@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/go-nearside/nearside/cache"
 )
 
 // swaps is a hook that counts the commands with IFEQ. With ignore, it removes that option, as a proxy might.
@@ -105,14 +107,17 @@ func TestFill_NotifiesWaiters(t *testing.T) {
 		i.awaitLive(t)
 		w.warmUp(t, i)
 	}
-	messages := w.server.Client(t).PSubscribe(t.Context(), w.namespace+"*")
+	messages := w.server.Client(t).PSubscribe(t.Context(), t.Name()+"*")
 	defer messages.Close()
 	_, err := messages.Receive(t.Context())
 	mustDo(t, err)
 	w.put("awaited", v1)
 	gate, first := w.startHeld(t, a, "awaited")
 	second := b.startGet(t.Context(), "awaited")
-	eventually(t, "the second read waits", func() bool { return b.Stats().LeaseWaits == 1 })
+	eventually(t, "the lease is marked as awaited", func() bool {
+		lease, err := cache.ParseFrame(w.raw(t, a, "awaited"))
+		return lease.Flags != 0 && err == nil
+	})
 	gate.open()
 	receive(t, "the first read", first).must(t, v1)
 	receive(t, "the second read", second).must(t, v1)
