@@ -300,7 +300,7 @@ func TestRule3_DelayedAcquireAdmitsNoStaleValue(t *testing.T) {
 	a.client.Idle(t)
 	w.put("k", v1)
 	mustDo(t, a.rdb.Ping(t.Context()).Err())
-	slow.Await(t, "one connection, for a read and the first acquire", func(s redistest.Stats) bool { return s.Live == 1 })
+	slow.Await(t, "the connections for a read and the first acquire, and for pipelines", func(s redistest.Stats) bool { return s.Live == 2 })
 
 	slow.Freeze(redistest.ToServer)
 	straight.Store(true) // new connections bypass the proxy

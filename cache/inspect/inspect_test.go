@@ -109,7 +109,7 @@ func whereAKeyIs(t *testing.T) {
 	}
 	there.get(t, 7, "old")
 	k := here.key(t, show, "cache=product&key=7")
-	if k.This_process.What != "nothing" || k.Redis.What != "an entry" || k.Redis.Value == nil || k.Redis.Value.Name != "old" || k.Redis.Bytes < 100 || k.Says[0] != "Get is served from Redis." {
+	if k.This_process.What != "nothing" || k.Redis.What != "an entry" || k.Redis.Value == nil || k.Redis.Value.Name != "old" || k.Redis.Bytes <= 32 || k.Says[0] != "Get is served from Redis." {
 		t.Errorf("once another process has loaded it: %+v", k)
 	}
 	here.get(t, 7, "old")

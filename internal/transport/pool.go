@@ -43,6 +43,7 @@ type connPool struct {
 	budget   time.Duration
 	distant  atomic.Bool // also set while the latency is unknown; written under mu
 	warming  atomic.Bool // see warmPipelines
+	warmOnce sync.Once
 	ctx      context.Context
 	cancel   context.CancelFunc
 	work     group.Group

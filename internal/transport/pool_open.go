@@ -70,8 +70,8 @@ func (p *connPool) warm() {
 	}
 }
 
-// warmPipelines sends a pipeline in the background. go-redis has a separate pool for those, which would
-// otherwise stay empty if a handshake takes longer than the budget.
+// warmPipelines sends a pipeline in the background. go-redis has a separate pool for those, whose first
+// handshake would otherwise delay calls, and never finish if it takes longer than the budget.
 func (p *connPool) warmPipelines() {
 	if p.warming.CompareAndSwap(false, true) {
 		p.work.Go(func() {
@@ -115,6 +115,9 @@ func (p *connPool) startOpenLocked() {
 		}
 		p.mu.Unlock()
 		p.release(c)
+		if !p.distant.Load() { // from now on, go-redis chooses the connections
+			p.warmOnce.Do(p.warmPipelines)
+		}
 	})
 }
 

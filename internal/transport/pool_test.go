@@ -290,3 +290,14 @@ func TestConnection_ReplacementDoesNotDelayCalls(t *testing.T) {
 		}
 	})
 }
+
+// go-redis has a separate pool for pipelines, whose handshake would delay the first concurrent calls.
+func TestPool_ConnectsForPipelinesInAdvance(t *testing.T) {
+	rdb := redistest.Shared(t).Client(t)
+	c := transport.New(rdb, ample)
+	defer c.Close(ample)
+	eventually(t, "the pool for pipelines has a connection", func() bool {
+		pipelines := rdb.PoolStats().PipelineStats
+		return pipelines != nil && pipelines.IdleConns == 1
+	})
+}

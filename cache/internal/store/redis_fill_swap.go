@@ -10,7 +10,7 @@ import (
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// Redis 8.4 and Valkey 8.1 have SET with IFEQ, a compare-and-set that costs the server less than a script. It can
+// Recent versions of Redis and Valkey have SET with IFEQ, a compare-and-set that costs the server less than a script. It can
 // replace a lease whose bytes are known. A waiter, a renewal or a delete changes those, and the script then decides.
 
 // probeSwapEvery lets a process notice an upgraded server.
