@@ -166,7 +166,7 @@ func TestConnection_ScriptIsLoadedAfterClosedConnections(t *testing.T) {
 		pooled = append(pooled, conn)
 		admin(t, server, "client", "kill", "id", conn.ClientID(background).Val())
 	}
-	proxy.Await(t, "the pooled connections are closed", func(s redistest.Stats) bool { return s.Live <= 1 })
+	proxy.Await(t, "the pooled connections are closed", func(s redistest.Stats) bool { return s.Accepted-s.Live >= len(pooled) })
 	for _, conn := range pooled {
 		conn.Close()
 	}
