@@ -32,5 +32,6 @@
 // All times in a Redis entry are the server's. Package servertime derives bounds for the server's clock from the
 // replies of scripts and heartbeats, and an entry is fresh only if it is fresh at both bounds.
 //
-// frame.go and frame_compact.go define the layout of an entry. The scripts in lua/ use the same offsets, which redis_test.go verifies.
+// frame.go and frame_compact.go define the layout of an entry. The scripts in lua/ use the same offsets, which
+// the tests verify.
 package store
