@@ -75,8 +75,9 @@ type EntryFormat string
 
 // The choices for Config.EntryFormat.
 const (
-	// FormatAuto stores loaded values in the compact format, except for a week after one of those releases
-	// last stored an entry. Values from Set and Update are never compact, because they may be the only copies.
+	// FormatAuto stores loaded values in the compact format, starting a week after it last saw an entry of
+	// those releases. If it has seen none, it starts immediately in a new cache or one with compact entries,
+	// and otherwise after an hour. It never applies to Set, Update or a cache without a loader.
 	FormatAuto EntryFormat = "auto"
 	// FormatCompact always uses the compact format. None of those releases may use the namespace.
 	FormatCompact EntryFormat = "compact"

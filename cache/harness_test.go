@@ -225,7 +225,11 @@ func (w *world) warmUp(t testing.TB, i *instance) {
 // raw returns the bytes that Redis holds for a key, "" if there are none.
 func (w *world) raw(t testing.TB, i *instance, key string) string {
 	t.Helper()
-	raw, err := w.server.Admin().Get(context.Background(), i.PhysicalKey(t, key)).Result()
+	admin := i.rdb
+	if w.fake == nil {
+		admin = w.server.Admin()
+	}
+	raw, err := admin.Get(context.Background(), i.PhysicalKey(t, key)).Result()
 	if err != nil && !errors.Is(err, redis.Nil) {
 		t.Fatal(err)
 	}

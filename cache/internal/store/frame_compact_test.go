@@ -135,7 +135,9 @@ func TestCompact_IsNotWrittenWhileOlderReleasesAre(t *testing.T) {
 	}{
 		"a recent value":      {Frame{Kind: KindValue}, 6 * day, false},
 		"the first release":   {Frame{Kind: KindValue, short: true}, time.Minute, false},
-		"an old value":        {Frame{Kind: KindValue}, 8 * day, true},
+		"an old value":        {Frame{Kind: KindValue}, 8 * day, false},
+		"a recent stamp":      {Frame{Kind: KindValue, leaseExpiry: time.Now().Add(-6 * day).Unix()}, 0, false},
+		"an old stamp":        {Frame{Kind: KindValue, leaseExpiry: time.Now().Add(-8 * day).Unix()}, 0, true},
 		"a lease":             {Frame{Kind: KindLease, Lease: newToken(LeaseToRead)}, 0, false},
 		"our own value":       {Frame{Kind: KindValue, leaseExpiry: noOlderRelease}, 0, true},
 		"our own lease":       {Frame{Kind: KindLease, Lease: newToken(LeaseToRead), Expires: noOlderRelease}, 0, true},

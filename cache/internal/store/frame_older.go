@@ -7,21 +7,24 @@ import (
 	"github.com/go-nearside/nearside/internal/servertime"
 )
 
-// Releases up to da6c672 cannot read the compact format. They stay correct, but load each such entry again. A process
-// therefore writes their formats for a week after one of them last wrote, which covers a rollout and a rollback.
+// Releases up to da6c672 cannot read the compact format. They serve no stale values, but they load each such entry
+// again, and their first Set of its key fails. A process therefore writes their formats for a week after one of their
+// entries was last seen, which covers a rollout and a rollback. Without any such evidence, it does the same until it
+// has created the cache's epoch, read a compact entry of the cache or run for an hour.
 //
-// Such frames carry a stamp, which tells them from those of the older releases and passes on the time of that last
-// write. It is in a field that the older releases leave zero, and it looks like a time in 1970 to them: the lease
-// expiry of an entry without a lease, or "stale until" of a lease frame.
+// Its frames in those formats carry a stamp, which tells them from those of the older releases and passes on the time
+// of the evidence. It is in a field that the older releases leave zero, and it looks like a time in 1970 to them: the
+// lease expiry of an entry without a lease, or "stale until" of a lease frame.
 
 const (
 	keepOlderFormats = 7 * 24 * time.Hour
+	awaitEvidence    = time.Hour
 	// A stamp is a time in seconds, or noOlderRelease. lua/release.lua writes the latter.
 	noOlderRelease = 1
 	maxStamp       = 1 << 40
 )
 
-// lastWrite records when some kind of release last wrote, on the server's clock, or 0.
+// lastWrite records the latest evidence that some kind of release writes entries, on the server's clock, or 0.
 type lastWrite struct{ atomic.Int64 }
 
 func (w *lastWrite) raise(at int64) {
@@ -55,8 +58,14 @@ func (r *Redis) observeWriter(f *Frame, now servertime.Reading) {
 	if f.original || f.short && stamped {
 		r.firstRelease.raise(at)
 	}
-	if leased := f.Kind != KindLease && f.Lease != (Token{}); !leased && stamp != noOlderRelease { // a lease takes the place of the stamp
+	switch {
+	case f.Kind != KindLease && f.Lease != (Token{}), stamp == noOlderRelease: // a lease takes the place of the stamp
+	case stamped:
 		r.olderRelease.raise(at)
+	case now.Known: // the age of the entry does not show that its release has stopped
+		r.olderRelease.raise(now.Latest / 1e6 * 1e6)
+	default:
+		r.olderRelease.raise(time.Now().UnixMicro())
 	}
 }
 
@@ -77,8 +86,17 @@ const (
 	FormatCompatible Format = "compatible"
 )
 
-// writesCompact reports whether a new entry has the compact format. By default, a written value does not: it may be
-// the only copy, and a process that only writes does not notice older releases.
-func (r *Redis) writesCompact(written bool) bool {
-	return r.Format == FormatCompact || r.Format != FormatCompatible && !written && !r.olderRelease.within(keepOlderFormats, r.Clock)
+// writesCompact reports whether a new entry has the compact format. By default, one that may be the only copy does
+// not, because an older release that only reads leaves no evidence.
+func (s *redisStore) writesCompact(written bool) bool {
+	switch r := s.redis; {
+	case r.Format == FormatCompact:
+		return true
+	case r.Format == FormatCompatible, written, s.OnlyCopies:
+		return false
+	case r.olderRelease.Load() != 0:
+		return !r.olderRelease.within(keepOlderFormats, r.Clock)
+	default:
+		return s.compactInUse.Load() || r.Clock.Now() > int64(awaitEvidence)
+	}
 }

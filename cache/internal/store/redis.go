@@ -105,9 +105,10 @@ type redisStore struct {
 	companionPrefix, companionFallback    string
 	schemaText, leaseMillis, refreshAfter string // script arguments
 
-	size        transport.Sizer
-	misses      missPredictor
-	copiedEpoch atomic.Uint64 // the epoch that this process has copied or is copying
+	size         transport.Sizer
+	misses       missPredictor
+	compactInUse atomic.Bool   // or the cache is new; see frame_older.go
+	copiedEpoch  atomic.Uint64 // the epoch that this process has copied or is copying
 
 	warnedShape, warnedLarge atomic.Bool
 }

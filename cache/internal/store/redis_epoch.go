@@ -105,7 +105,8 @@ func (s *redisStore) runEpochScript(ctx context.Context, send Sender, mode strin
 	if mode != epochRead && s.redis.Bus != nil {
 		m = s.redis.Bus.PrepareAll(s.Name)
 	}
-	command := epochScript.Command(ctx, s.EpochKey, mode, strconv.FormatUint(s.Epochs.Seen(), 10), m.Channel, m.Payload)
+	seen := s.Epochs.Seen()
+	command := epochScript.Command(ctx, s.EpochKey, mode, strconv.FormatUint(seen, 10), m.Channel, m.Payload)
 	sent, err := s.redis.send(ctx, send, []*transport.Command{command}, []invalidation.Outgoing{m})
 	if err != nil {
 		return 0, err
@@ -113,6 +114,9 @@ func (s *redisStore) runEpochScript(ctx context.Context, send Sender, mode strin
 	reply, err := s.redis.reply(command, sent, 2)
 	if err != nil {
 		return 0, err
+	}
+	if seen == 0 && len(reply) > 3 && reply[3] == int64(1) {
+		s.compactInUse.Store(true)
 	}
 	if epoch = uint64(reply[0].(int64)); epoch == 0 {
 		s.redis.CountError(transport.ScriptError("OOM no room for the epoch"), command.Label())

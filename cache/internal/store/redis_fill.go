@@ -25,7 +25,7 @@ func (s *redisStore) valueFrame(fill *Fill) Frame {
 	lease := &fill.Request.Granted
 	f := s.newFrame(fill.Request, lease.key)
 	f.Kind, f.LoadedAt, f.Fill, f.Version, f.Tags = KindValue, lease.At, fill.Entry.Origin, fill.Version, fill.TagNumber
-	f.compact, f.leaseExpiry = s.redis.writesCompact(lease.Token.isWriter()), s.redis.stamp(&f)
+	f.compact, f.leaseExpiry = s.writesCompact(lease.Token.isWriter()), s.redis.stamp(&f)
 	if lease.Token.isWriter() {
 		f.Fill |= writtenBit
 	}

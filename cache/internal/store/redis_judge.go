@@ -77,6 +77,8 @@ func (s *redisStore) interpret(r *Request, key, raw string) {
 	err, now := s.parse(f, key, raw), s.redis.Clock.Reading()
 	if err == nil && !f.compact {
 		s.redis.observeWriter(f, now)
+	} else if err == nil && !s.compactInUse.Load() && key == r.Physical { // handoffs are always compact
+		s.compactInUse.Store(true)
 	}
 	if err == nil && f.Key == key && f.shape == s.shape && f.Epoch > r.Epoch {
 		s.Epochs.Observe(f.Epoch)

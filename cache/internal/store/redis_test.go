@@ -81,7 +81,9 @@ func newTestStore(t testing.TB, change func(*Settings)) *testStore {
 	if change != nil {
 		change(&settings)
 	}
-	return &testStore{redisStore: newTestRedis(t, server).NewStore(settings).(*redisStore), t: t, server: server}
+	s := newTestRedis(t, server).NewStore(settings).(*redisStore)
+	s.compactInUse.Store(true)
+	return &testStore{redisStore: s, t: t, server: server}
 }
 
 // ask requests the lease of a key.

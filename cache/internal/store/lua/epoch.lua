@@ -1,7 +1,8 @@
 -- Returns the epoch of a cache. Starts a new one if there is none, or to invalidate all keys.
 -- KEYS[1]  the epoch key
 -- ARGV     1 'read', 'all' (invalidate everything) or 'restore' (undo a failover's loss of the highest epoch)  2 the highest epoch that the caller knows of  3 channel of the bus, or ''  4 the message
--- Returns  {the epoch, or 0 if Redis is too full to hold one: then none is stored; time; '' or why the message was not published}
+-- Returns  {the epoch, or 0 if Redis is too full to hold one: then none is stored; time; '' or why the message was not published;
+--          1 if there was no epoch}
 local t = now()
 local current = redis.pcall('GET', KEYS[1])
 if type(current) == 'table' then
@@ -27,4 +28,4 @@ if type(set) == 'table' and set.err then
   epoch = 0
   redis.call('UNLINK', KEYS[1])
 end
-return {epoch, t, ARGV[1] ~= 'read' and publish(ARGV[3], ARGV[4]) or ''}
+return {epoch, t, ARGV[1] ~= 'read' and publish(ARGV[3], ARGV[4]) or '', absent and 1 or 0}
