@@ -70,7 +70,8 @@ type Config struct {
 }
 
 // EntryFormat is a choice between the compact format of Redis entries, with a 32-byte header, and the
-// formats that releases up to da6c672 can read, with 112 bytes and a copy of the key.
+// formats that releases up to da6c672 can read, with 112 bytes and a copy of the key. Values of more
+// than 4 KiB are never compact.
 type EntryFormat string
 
 // The choices for Config.EntryFormat.
@@ -79,7 +80,7 @@ const (
 	// those releases. If it has seen none, it starts immediately in a new cache or one with compact entries,
 	// and otherwise after an hour. It never applies to Set, Update or a cache without a loader.
 	FormatAuto EntryFormat = "auto"
-	// FormatCompact always uses the compact format. None of those releases may use the namespace.
+	// FormatCompact uses the compact format for all values. None of those releases may use the namespace.
 	FormatCompact EntryFormat = "compact"
 	// FormatCompatible never uses the compact format, which prepares a rollback to one of those releases.
 	FormatCompatible EntryFormat = "compatible"

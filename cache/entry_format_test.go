@@ -52,6 +52,19 @@ func TestEntryFormat_ExistingCacheAwaitsEvidence(t *testing.T) {
 	})
 }
 
+// A lease rewrites a compact entry, which would double the replication traffic of large values.
+func TestEntryFormat_LargeValueIsNotCompact(t *testing.T) {
+	inFakeWorld(t, func(t *testing.T, w *world) {
+		i := w.instance(t, func(s *setup) { s.config.EntryFormat = cache.FormatCompact })
+		for size, want := range map[int]bool{4096: true, 4097: false} {
+			mustDo(t, i.Set(t.Context(), "k", strings.Repeat("x", size)))
+			if got := strings.HasPrefix(w.raw(t, i, "k"), "\x9fNS3"); got != want {
+				t.Errorf("a value of %d bytes is compact: %v", size, got)
+			}
+		}
+	})
+}
+
 func TestEntryFormat_CacheWithoutALoaderIsCompactOnlyOnRequest(t *testing.T) {
 	for _, format := range []cache.EntryFormat{cache.FormatAuto, cache.FormatCompact} {
 		inFakeWorld(t, func(t *testing.T, w *world) {

@@ -20,21 +20,32 @@ func (c *Client) AbsorbBursts() { c.absorbsBursts = true }
 
 // backlog is guarded by queue.mu, and its times are on the queue's clock.
 type backlog struct {
-	seen    time.Duration // when more calls were last waiting than fit into a round trip; 0 if never
 	replied time.Duration // when a round trip last succeeded
 
 	lag, lagAt time.Duration // the longest recent delay of the timer, and when it ended
 }
 
+// markBacklogLocked records that more calls are unanswered than fit into a round trip. That applies to all queues
+// of the client, because a burst delays the goroutines of each.
 func (q *queue) markBacklogLocked() {
 	if q.client.absorbsBursts {
-		q.backlog.seen = max(1, q.now())
+		q.client.backlogSeen.Store(int64(max(1, q.now())))
 	}
+}
+
+// unansweredLocked returns the number of calls that are waiting or were sent.
+func (q *queue) unansweredLocked() int {
+	n := len(q.waiting)
+	for _, w := range q.workers {
+		n += len(w.calls)
+	}
+	return n
 }
 
 // inBacklogLocked reports whether there has been a backlog since a time.
 func (q *queue) inBacklogLocked(since time.Duration) bool {
-	return q.backlog.seen != 0 && (q.backlog.seen >= since || len(q.waiting) > MaxBatch)
+	seen := time.Duration(q.client.backlogSeen.Load())
+	return seen != 0 && (seen >= since || len(q.waiting) > MaxBatch)
 }
 
 // observeLagLocked records how late the timer is. A short delay is ignored, and a long one is remembered for as long

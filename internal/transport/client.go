@@ -20,7 +20,9 @@ type Client struct {
 	root     *queue                    // for calls that are not sent to a specific cluster node
 	farSince atomic.Pointer[time.Time] // see TooFar
 
+	epoch         time.Time
 	absorbsBursts bool
+	backlogSeen   atomic.Int64 // the time since epoch at which a queue last had a backlog, or 0
 
 	mu     sync.RWMutex
 	queues map[*redis.Client]*queue // by cluster node; root is stored under nil
@@ -37,7 +39,7 @@ func (c *Client) With(budget time.Duration) *Client { return newClient(c.server,
 
 func newClient(s *server, budget time.Duration) *Client {
 	s.clients.Add(1)
-	c := &Client{server: s, budget: budget}
+	c := &Client{server: s, budget: budget, epoch: time.Now()}
 	c.pace.limit.Store(initialBatchBytes)
 	c.root = newQueue(c, s.root)
 	c.queues = map[*redis.Client]*queue{nil: c.root}

@@ -20,7 +20,7 @@ type queue struct {
 	breaker *breaker
 	runner  *Runner
 	budget  time.Duration
-	epoch   time.Time // the origin of now
+	epoch   time.Time // the origin of now, which the queues of a client share
 
 	large      largeKeys
 	sizer      Sizer // for calls without a size estimate
@@ -44,7 +44,7 @@ type queue struct {
 }
 
 func newQueue(c *Client, b *breaker) *queue {
-	return &queue{client: c, breaker: b, runner: b.runner.with(c.budget), budget: c.budget, epoch: time.Now(), wake: make(chan struct{}, maxWorkers)}
+	return &queue{client: c, breaker: b, runner: b.runner.with(c.budget), budget: c.budget, epoch: c.epoch, wake: make(chan struct{}, maxWorkers)}
 }
 
 // now reads only the monotonic clock, which is cheaper than time.Now.
@@ -161,7 +161,7 @@ func (q *queue) enqueue(c *call, deadline time.Duration) error {
 	}
 	c.deadline = deadline
 	c.finished.Store(false)
-	if q.waiting = append(q.waiting, c); len(q.waiting) > MaxBatch {
+	if q.waiting = append(q.waiting, c); q.unansweredLocked() > MaxBatch {
 		q.markBacklogLocked()
 	}
 	switch {

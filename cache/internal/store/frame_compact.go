@@ -35,6 +35,10 @@ const (
 	offCompactFill   = 27
 
 	compactFillBits = 40
+
+	// maxCompactPayload limits the entries that are written in this format. A larger one would save little, and a
+	// lease would rewrite all of it.
+	maxCompactPayload = 4 << 10
 )
 
 // The flags of a compact entry, in addition to flagNil and flagCompressed.

@@ -25,7 +25,6 @@ func (s *redisStore) valueFrame(fill *Fill) Frame {
 	lease := &fill.Request.Granted
 	f := s.newFrame(fill.Request, lease.key)
 	f.Kind, f.LoadedAt, f.Fill, f.Version, f.Tags = KindValue, lease.At, fill.Entry.Origin, fill.Version, fill.TagNumber
-	f.compact, f.leaseExpiry = s.writesCompact(lease.Token.isWriter()), s.redis.stamp(&f)
 	if lease.Token.isWriter() {
 		f.Fill |= writtenBit
 	}
@@ -39,6 +38,7 @@ func (s *redisStore) valueFrame(fill *Fill) Frame {
 		payload, f.Flags = s.compressor.compress(fill.Payload)
 		f.Payload = unsafe.String(unsafe.SliceData(payload), len(payload))
 	}
+	f.compact, f.leaseExpiry = len(f.Payload) <= maxCompactPayload && s.writesCompact(lease.Token.isWriter()), s.redis.stamp(&f)
 	return f
 }
 
@@ -126,6 +126,9 @@ func (s *redisStore) sendFills(ctx context.Context, fills []*Fill, frames []Fram
 	}
 	sent, err := s.redis.send(ctx, s.redis.Write.Do, commands, messages)
 	if err != nil {
+		if transport.Classify(err) == transport.Transport { // the address may lead to a proxy that rejects IFEQ this way
+			s.redis.swap.confirmed.Store(false)
+		}
 		return err
 	}
 	if len(commands) > len(fills) {
