@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"testing"
 	"time"
 
@@ -164,25 +165,36 @@ func (w *world) look(ctx context.Context, keys []string) {
 		q := w.check.askRedis(key)
 		physicalKey := physical(w.namespace, key)
 		raw, err := rdb.Get(ctx, physicalKey).Result()
-		if current, e := rdb.Get(ctx, epoch(w.namespace, key)).Uint64(); err == nil {
-			err = e
-			if len(raw) >= epochAt+8 && binary.BigEndian.Uint64([]byte(raw[epochAt:])) < current {
-				continue // invalidated
-			}
-		}
-		if err == nil && len(raw) > headerBytes+len(physicalKey) && raw[kindAt] == 'v' {
-			w.check.answer(q, raw[headerBytes+len(physicalKey):])
+		current, epochErr := rdb.Get(ctx, epoch(w.namespace, key)).Uint64()
+		if value, stored, ok := parseEntry(raw, physicalKey); err == nil && epochErr == nil && ok && stored >= current {
+			w.check.answer(q, value)
 		}
 		time.Sleep(time.Millisecond)
 	}
 }
 
-// The length of a frame's header, and the offsets of its kind and epoch.
-const (
-	headerBytes = 112
-	kindAt      = 4
-	epochAt     = 64
-)
+// parseEntry returns the value and epoch of an entry in format 2 or 4; see docs/reference.md.
+func parseEntry(raw, key string) (value string, epoch uint64, ok bool) {
+	const compact, leased, headerBytes, compactBytes = "\x9fNS3", "\x9fNS4", 112, 32
+	const negative, hasSections = 2, 8
+	if strings.HasPrefix(raw, leased) {
+		raw = raw[headerBytes:]
+	}
+	if !strings.HasPrefix(raw, compact) {
+		if len(raw) <= headerBytes+len(key) || raw[4] != 'v' {
+			return "", 0, false
+		}
+		return raw[headerBytes+len(key):], binary.BigEndian.Uint64([]byte(raw[64:72])), true
+	}
+	flags, value := raw[4], raw[compactBytes:]
+	if flags&hasSections != 0 {
+		for value[0] != 0 {
+			value = value[2+int(value[1]):]
+		}
+		value = value[1:]
+	}
+	return value, binary.BigEndian.Uint64([]byte("\x00" + raw[20:27])), flags&negative == 0
+}
 
 // agree checks that, without faults, all instances converge on the database's values. Each key is invalidated
 // again first, because an unconfirmed delete allows staleness until the TTL.
