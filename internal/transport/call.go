@@ -88,10 +88,18 @@ func (c *call) appendKeysRead(keys []string) []string {
 
 // bytes estimates how much a call sends and receives.
 func (q *queue) bytes(c *call) int64 {
-	n := cmp.Or(c.valueSize, q.sizer.average.Load()) * int64(len(c.keys))
+	return cmp.Or(c.valueSize, q.sizer.average.Load())*int64(len(c.keys)) + c.bytesSent()
+}
+
+// bytesSent returns the size of a call's commands, without its reads.
+func (c *call) bytesSent() (n int64) {
 	for _, cmd := range c.cmds {
 		for _, text := range cmd.texts {
 			n += int64(len(text))
+		}
+		if args := cmd.Args(); len(args) > 2 && args[0] == "set" {
+			value, _ := args[2].(string)
+			n += int64(len(value))
 		}
 	}
 	return n

@@ -28,6 +28,9 @@ func (c *Client) Waiting() (n int) {
 	return n
 }
 
+// BatchBytes returns how many bytes a round trip may transfer.
+func (c *Client) BatchBytes() int64 { return c.pace.limit.Load() }
+
 // Abandoned returns the number of calls that are still running after their callers have returned.
 func (r *Runner) Abandoned() int { return int(r.abandoned.Load()) }
 

@@ -48,7 +48,11 @@ func (q *queue) roundTrip(calls []*call, timeout time.Duration) (result, err err
 	}
 	if err == nil && keys > 0 {
 		received := storeReads(calls, keys, cmds[n:])
-		if bytes = max(bytes, received); !late {
+		bytes = received // not the estimate, because a quick reply of misses says nothing about the bandwidth
+		for _, c := range calls {
+			bytes += c.bytesSent()
+		}
+		if !late {
 			q.sizer.observe(received, int64(keys))
 		}
 	}
