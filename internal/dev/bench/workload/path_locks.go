@@ -199,8 +199,14 @@ func lockByRueidis(addr string) (lockUser, error) {
 		return lockUser{}, err
 	}
 	return lockUser{close: l.Close, take: func(name string) (func() error, error) {
-		_, cancel, err := l.WithContext(context.Background(), name)
-		return func() error { cancel(); return nil }, err
+		for { // its waiters do not poll, so a missed notification would block the run indefinitely
+			ctx, cancel := context.WithCancel(context.Background())
+			timeout := time.AfterFunc(time.Second, cancel)
+			_, release, err := l.WithContext(ctx, name)
+			if timeout.Stop() || err == nil {
+				return func() error { defer cancel(); release(); return nil }, err
+			}
+		}
 	}}, nil
 }
 
