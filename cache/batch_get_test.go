@@ -150,7 +150,7 @@ func TestGetMany_DuplicateKeyIsLoadedOnce(t *testing.T) {
 					t.Errorf("%s: %v in %d trips, want %v in %d", what, commands, made, want, trips)
 				}
 			}
-			loadFillScripts(t, server)
+			loadFillScripts(t, server, in.Client)
 			if _, err := rows.GetMany(ctx, []string{"x", "y"}); err != nil {
 				t.Fatal(err)
 			}

@@ -192,7 +192,7 @@ func TestBatch_EveryEntryHasATTL(t *testing.T) {
 		if err := rows.Invalidate(ctx, all...); err != nil {
 			t.Fatal(err)
 		}
-		loadFillScripts(t, server)
+		loadFillScripts(t, server, in.Client)
 		_, trips := in.sent(t, func() { _ = write() })
 		if trips > 4 { // a slow read is repeated
 			t.Errorf("%s: %d round trips, want one for each of reads, leases and fills", name, trips)

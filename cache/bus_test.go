@@ -242,7 +242,7 @@ func TestBus_ExactCommandsPerCall(t *testing.T) {
 		return err
 	}
 	eventually(t, "the first beat", func() bool { return a.Bus().Live() && published(t, server) == 1 })
-	loadFillScripts(t, server)
+	loadFillScripts(t, server, a)
 	for _, teach := range []func() error{get(0), update, func() error { return users.Invalidate(ctx, 1) }} {
 		mustDo(t, teach())
 	}

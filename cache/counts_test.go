@@ -41,7 +41,7 @@ func TestGet_ExactCommands(t *testing.T) {
 		_, err := users.Update(ctx, 1, func(context.Context) (string, error) { return "new", nil })
 		return err
 	}
-	loadFillScripts(t, server)
+	loadFillScripts(t, server, a)
 	if err := errors.Join(get(0)(), update(), users.Invalidate(ctx, 0, 1), get(0)()); err != nil { // loads the scripts
 		t.Fatal(err)
 	}

@@ -76,6 +76,9 @@ func (c *Client) RetryEvery(d time.Duration) { c.rt.Delivery.RetryInterval = d }
 // Remember sets the limit of unconfirmed deletes. It must precede the first one.
 func (c *Cache[K, V]) Remember(n int) { c.core.Pending.MaxKeys = n }
 
+// DisableSwap makes all fills use scripts, whatever the server supports.
+func (c *Client) DisableSwap() { c.redis.DisableSwap() }
+
 // ForgetServerClock discards the estimate of the server's clock.
 func (c *Client) ForgetServerClock() { c.rt.Clock.Doubt() }
 

@@ -105,8 +105,10 @@ func TestFill_NotifiesWaiters(t *testing.T) {
 	a, b := w.instance(t, withHeartbeat(slowHeartbeat)), w.instance(t, withHeartbeat(slowHeartbeat))
 	for _, i := range []*instance{a, b} {
 		i.awaitLive(t)
-		w.warmUp(t, i)
 	}
+	w.put("probe", v1)
+	a.mustGet(t, "probe", v1)
+	a.client.Idle(t)
 	messages := w.server.Client(t).PSubscribe(t.Context(), t.Name()+"*")
 	defer messages.Close()
 	_, err := messages.Receive(t.Context())

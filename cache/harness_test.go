@@ -200,9 +200,11 @@ func once(s *setup) { s.once = true }
 // through points an instance at a proxy.
 func through(p *redistest.Proxy) func(*setup) { return func(s *setup) { s.redis.Addr = p.Addr() } }
 
-// loadFillScripts loads both fill scripts, since the choice depends on the age of the clock estimate.
-func loadFillScripts(t testing.TB, server *redistest.Server) {
+// loadFillScripts loads both fill scripts, since the choice depends on the age of the clock estimate. It also
+// makes a client use only those, so that its commands are the same on every server.
+func loadFillScripts(t testing.TB, server *redistest.Server, client *cache.Client) {
 	t.Helper()
+	client.DisableSwap()
 	for _, source := range cache.FillScripts {
 		mustDo(t, server.Admin().ScriptLoad(t.Context(), source).Err())
 	}
@@ -211,7 +213,7 @@ func loadFillScripts(t testing.TB, server *redistest.Server) {
 // warmUp loads the scripts and lets the client learn the server's clock.
 func (w *world) warmUp(t testing.TB, i *instance) {
 	t.Helper()
-	loadFillScripts(t, w.server)
+	loadFillScripts(t, w.server, i.client)
 	const key = "warm-up"
 	mustDo(t, i.Set(t.Context(), key, v0))
 	mustDo(t, i.Invalidate(t.Context(), key))

@@ -169,7 +169,7 @@ func TestRule13_FailedSetNeverReplacesALaterOne(t *testing.T) {
 					w := newWorldOn(t, redistest.Start(t))
 					a, b := w.instance(t, withoutLoader, valved, once), w.instance(t, withoutLoader, valved)
 					mustDo(t, errors.Join(a.Set(t.Context(), "k", v0), a.Invalidate(t.Context(), "other")))
-					loadFillScripts(t, w.server)
+					loadFillScripts(t, w.server, a.client)
 					ctx, cancel := context.WithCancel(t.Context())
 					match := map[string]func(context.Context, redis.Cmder) bool{"lease": aScript, "fill": aFill(v1), "delete": aFill(v1)}[late]
 					held := a.valve.before(t, match)
@@ -391,7 +391,7 @@ func TestSet_LateFillDoesNotUndoAnInvalidation(t *testing.T) {
 	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
 		w := newWorldOn(t, redistest.Start(t))
 		a, b := w.instance(t, withoutLoader, valved), w.instance(t, withoutLoader, valved)
-		loadFillScripts(t, w.server)
+		loadFillScripts(t, w.server, a.client)
 		ctx, cancel := context.WithCancel(t.Context())
 		late, answered, fill := a.valve.before(t, aFill(v1)), a.valve.after(t, aFill(v1)), b.valve.before(t, aFill(v2))
 		first := start(func() (string, error) { return "", a.Set(ctx, "k", v1) })

@@ -48,7 +48,7 @@ func aMerged(_ context.Context, cmd redis.Cmder) bool {
 func TestMergedRead_ExpectedMissTakesTheLease(t *testing.T) {
 	w := newWorldOn(t, redistest.Start(t))
 	i := w.instance(t, always)
-	loadFillScripts(t, w.server)
+	loadFillScripts(t, w.server, i.client)
 	manyMisses(t, i)
 	sends := func(what, key string, tier cache.Tier, want map[string]int) {
 		t.Helper()

@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"math"
 	"sync/atomic"
 	"time"
 
@@ -20,6 +21,12 @@ const probeSwapEvery = 10 * time.Minute
 type swapSupport struct {
 	confirmed atomic.Bool
 	nextProbe atomic.Int64 // on the client's clock
+}
+
+// DisableSwap makes all fills use scripts, for tests that count commands.
+func (r *Redis) DisableSwap() {
+	r.swap.nextProbe.Store(math.MaxInt64)
+	r.swap.confirmed.Store(false)
 }
 
 // maySwap reports whether a fill can use swapCommand.
