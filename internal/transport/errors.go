@@ -21,6 +21,8 @@ var (
 	// ErrWaited means that a call was not sent because it spent its whole budget behind other calls.
 	ErrWaited error = &unsentError{errors.New("not sent to Redis: timed out in the local queue")}
 
+	errResendBudget = fmt.Errorf("%w", ErrBudget) // an earlier attempt was sent
+
 	errAbandoned = errors.New("not sent to Redis: too many calls are stuck")
 	errQueueFull = errors.New("not sent to Redis: the queue is full")
 	errNoReply   = errors.New("no reply from Redis")
@@ -37,7 +39,7 @@ func afterSend(err error) error {
 	case isReply(err) || Unknown(err) && !DialFailed(err):
 		return err
 	case isTimeout(err), errors.Is(err, context.DeadlineExceeded):
-		return ErrBudget
+		return errResendBudget
 	}
 	return fmt.Errorf("%w: %v", errNoReply, err)
 }

@@ -111,7 +111,11 @@ func (q *queue) run(ctx context.Context, c *call, flags callFlags) error {
 		if Classify(err) != Timeout || q.timeLeft(c, deadline) <= 0 {
 			return err
 		}
-		return afterSend(q.wait(ctx, c, deadline))
+		next := q.wait(ctx, c, deadline)
+		if err == ErrBudget && DialFailed(next) { // unlike a socket timeout, that error means that it had no connection
+			return next
+		}
+		return afterSend(next)
 	}
 	return q.wait(ctx, c, deadline)
 }
