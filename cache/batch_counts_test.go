@@ -256,7 +256,7 @@ func TestBatch_RoundTripsAreBoundedAndCancelable(t *testing.T) {
 		}
 		second.open()
 		i.client.Idle(t)
-		if n := made() - before; n > 4 { // one or two may have begun
+		if n := made() - before; n != 2 {
 			t.Errorf("%d round trips, although the caller left during the second", n)
 		}
 

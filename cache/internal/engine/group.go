@@ -23,6 +23,8 @@ type loadGroup struct {
 	ctx    context.Context  // canceled when the last waiter leaves
 	cancel context.CancelFunc
 
+	leaderLeft chan struct{} // closed when the call that started the load has left; nil unless it was already canceled
+
 	refresh  *refreshRun // nil unless it is a refresh
 	readSpan atomic.Pointer[telemetry.Span]
 	waiters  atomic.Int64

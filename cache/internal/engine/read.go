@@ -153,11 +153,14 @@ func (e *Engine) resolveAsync(ctx context.Context, p *Plan, g *loadGroup, flight
 	for _, f := range flights {
 		e.flights.expectWait(f)
 	}
-	canceled := ctx.Err() != nil
+	if ctx.Err() != nil {
+		g.leaderLeft = make(chan struct{})
+	}
 	g.begin(e.startReadSpan(ctx, p, g, len(flights)), p.Loader)
 	if !e.startAsync(g.ctx, flights, func() {
 		rest := flights
-		if canceled { // the lookup may have been interrupted, so it is repeated for the other callers
+		if g.leaderLeft != nil { // the lookup may have been interrupted, so it is repeated if there are other callers
+			<-g.leaderLeft
 			rest = e.lookup(g.ctx, rest, lookupOptions{})
 		}
 		for _, f := range rest {
@@ -221,7 +224,9 @@ func (e *Engine) await(ctx context.Context, p *Plan, own *loadGroup, ops []*Op, 
 func (e *Engine) leave(p *Plan, own *loadGroup, ops []*Op) {
 	endReadSpan(p, own, ops)
 	own.values.Release()
-	own.leave()
+	if own.leave(); own.leaderLeft != nil {
+		close(own.leaderLeft)
+	}
 	for _, op := range ops {
 		if op.joined != nil {
 			op.joined.leave()
