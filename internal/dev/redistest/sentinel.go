@@ -66,10 +66,11 @@ func StartSentinel(t testing.TB) *Sentinel {
 	return s
 }
 
-// hurry shortens Sentinel's polling intervals.
+// hurry shortens Sentinel's polling intervals. Sentinel promotes only a replica whose last INFO is at most five ping
+// periods old, and asks about once per second while the master is down, so the ping period must be well above 200 ms.
 func (s *Sentinel) hurry() error {
 	return s.server.admin.Do(context.Background(), "sentinel", "debug",
-		"info-period", "100", "publish-period", "100", "ping-period", "200", "tilt-period", "500").Err()
+		"info-period", "100", "publish-period", "100", "ping-period", "400", "tilt-period", "500").Err()
 }
 
 // Addr returns host and port of the Sentinel itself.
