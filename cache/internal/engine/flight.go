@@ -197,6 +197,9 @@ func (e *Engine) awaitFlight(ctx context.Context, f *flight, foreign bool) *Answ
 	if f.completed.Load() { // takes precedence over cancellation
 		return &f.answer
 	}
+	if err := ctx.Err(); err != nil { // see loadGroup.leaderLeft, which must not depend on ctx.Done
+		return &Answer{Err: err}
+	}
 	if foreign {
 		end, ok := enclosingLoad(ctx).beginWait(f.group)
 		if !ok {
