@@ -87,8 +87,10 @@ func TestFallback_StaleWhileTheBusIsDown(t *testing.T) {
 			mustDo(t, err)
 		}
 		client.Idle(t)
+		generation := c.Generation()
 		server.Kill(t)
-		eventually(t, "the bus is down", func() bool { return !client.Bus().Live() })
+		// The bus reports the gap just after it stops being live.
+		eventually(t, "the bus is down", func() bool { return !client.Bus().Live() && c.Generation() != generation })
 		m.put("two")
 		r, err := c.GetResult(t.Context(), 0)
 		switch {
