@@ -158,7 +158,7 @@ func newCore(s *settings, p Policy, parseKey func(string) (string, error), keys 
 		LoadTimeout: p.LoadTimeout, SoftTimeout: p.SoftTimeout, RetryAfter: p.RetryAfter, Jitter: p.Jitter, RefreshAfter: p.RefreshAfter,
 		LeaseTTL: p.LeaseTTL, LeaseWait: p.LeaseWait, Hedge: c.hedges, ReplicaLag: p.ReplicaLag,
 		LocalBytes: p.LocalBytes, LocalEntries: p.LocalEntries, MaxValueBytes: p.MaxValueBytes, CompressAbove: p.CompressAbove, Schema: p.Schema,
-		FallbackError: p.Fallback == FallbackError, FallbackStale: p.Fallback == FallbackStale,
+		FallbackError: p.Fallback == FallbackError, FallbackStale: p.Fallback == FallbackStale, TrackDependencies: p.TrackDependencies,
 	}, keys, values, s.loader)
 	return c, nil
 }

@@ -97,7 +97,7 @@ func open(rdb redis.UniversalClient, config Config) (*Client, error) {
 		Heartbeat: config.Heartbeat, DegradedTTL: config.DegradedTTL, WriteBudget: config.WriteBudget,
 	}
 	c := &Client{rdb: rdb, config: config, rt: rt, ended: make(chan struct{}), caches: map[string]*core{}}
-	c.canary, rt.MaxLocalTTL = sync.OnceValues(c.newCanary), c.maxLocalTTL
+	c.canary, rt.Lookup = sync.OnceValues(c.newCanary), c.engineOf
 	rt.Delivery = &pending.Runtime{Clock: rt.Clock, Log: rt.Log, Sends: &c.deletes, Retries: &c.retries, Closing: rt.Closing, RetryInterval: 500 * time.Millisecond}
 	if c.Local() {
 		rt.Backend = store.Memory{Clock: rt.Clock}
@@ -118,7 +118,9 @@ func open(rdb redis.UniversalClient, config Config) (*Client, error) {
 	c.ticking.Go(func() { rt.Clock.Run(rt.Closing) })
 	if c.redis != nil {
 		if c.redis.Topology.Clustered {
-			c.ticking.Go(c.watchNodes)
+			watch := c.redis.Read.WatchRestarts()
+			c.ticking.Go(func() { c.watchNodes(watch) })
+			c.ticking.Go(func() { c.watchRestarts(watch) })
 		}
 		c.ticking.Go(c.monitor)
 		rt.Work.Go(c.inspect)
@@ -167,7 +169,7 @@ func (c *Client) register(cache *core) error {
 		return wrap("%w", option.Refuse("the name", fmt.Sprintf("%q, which another cache of this client uses", cache.Name), "each cache needs a unique name"))
 	}
 	if c.bus != nil {
-		cache.unsubscribe = c.bus.Subscribe(cache.Name, cache.Handler())
+		cache.unsubscribe = cache.Subscribe(c.bus)
 	}
 	c.caches[cache.Name] = cache
 	return nil
@@ -182,6 +184,16 @@ func (c *Client) unregister(cache *core) {
 	delete(c.caches, cache.Name)
 }
 
+// engineOf returns the engine of the cache with a name, or nil.
+func (c *Client) engineOf(name string) *engine.Engine {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if cache := c.caches[name]; cache != nil {
+		return cache.Engine
+	}
+	return nil
+}
+
 // members returns the caches, sorted by name.
 func (c *Client) members() []*core {
 	c.mu.Lock()
@@ -189,11 +201,4 @@ func (c *Client) members() []*core {
 	c.mu.Unlock()
 	slices.SortFunc(all, func(a, b *core) int { return cmp.Compare(a.Name, b.Name) })
 	return all
-}
-
-func (c *Client) maxLocalTTL() (longest time.Duration) {
-	for _, cache := range c.members() {
-		longest = max(longest, cache.policy.LocalTTL)
-	}
-	return longest
 }

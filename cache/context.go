@@ -23,10 +23,25 @@ func Bypass(ctx context.Context) context.Context {
 // before the read began. They skip the local tier, so a cached value costs a Redis round trip. If
 // Redis is unavailable, Policy.Fallback applies, but no local entry is served.
 //
-// The contexts passed to loaders and to the function of Update are already consistent. Package
-// session makes reads consistent only for clients that have written recently.
+// The contexts passed to the function of Update, and to loaders unless their dependencies are tracked,
+// are already consistent. The context of a lock from package lock reflects the invalidations from
+// before it was acquired, and package session makes reads consistent for clients that have written recently.
 func Consistent(ctx context.Context) context.Context {
 	return mode.With(ctx, func(m *mode.Mode) { m.Consistent = true })
+}
+
+// MaxDependencies is the maximum number of entries that an entry can depend on, directly or indirectly; see
+// [Policy].TrackDependencies. A value with more is returned without being cached.
+const MaxDependencies = engine.MaxDependencies
+
+// Untracked returns a context whose reads do not become dependencies of the enclosing load; see
+// [Policy].TrackDependencies. They are consistent, like the reads of any other loader, and the writer
+// must invalidate the outer entry itself. Outside such a load, it returns ctx.
+func Untracked(ctx context.Context) context.Context {
+	if !mode.Of(ctx).Tracked {
+		return ctx
+	}
+	return mode.With(ctx, func(m *mode.Mode) { m.Tracked, m.Consistent = false, true })
 }
 
 // RecentlyInvalidated reports whether the loader that received ctx should read from the primary,

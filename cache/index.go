@@ -62,7 +62,7 @@ func NewIndex[S, K comparable, V any](rows *Cache[K, V], name string, find func(
 		h.Normalize = func(key S) S { return key }
 	}
 	policy := rows.core.policy
-	policy.NegativeTTL, policy.ReplicaLag = Off, Off
+	policy.NegativeTTL, policy.ReplicaLag, policy.TrackDependencies = Off, Off, false
 	if rows.core.hedges {
 		policy.LeaseWait = 0
 	}

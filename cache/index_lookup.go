@@ -26,6 +26,22 @@ const (
 // Get returns the row with a secondary key, and never a row with another one. Its errors are those of
 // [Cache.Get], and ErrIndexMismatch.
 func (x *Index[S, K, V]) Get(ctx context.Context, key S) (V, error) {
+	if !mode.Of(ctx).Tracked {
+		a := x.lookup(ctx, key)
+		return x.rows.deliver(ctx, a.Row, a.Err)
+	}
+	// The result depends only on the row's entry. No invalidation announces a row that takes an unused key.
+	a := x.lookup(mode.With(ctx, func(m *mode.Mode) { m.Tracked = false }), key)
+	if a.Err == nil {
+		x.rows.core.Observe(ctx, local.KeyOf[K](a.Row), &a, true)
+	} else {
+		engine.ObserveFailure(ctx)
+	}
+	return x.rows.deliver(ctx, a.Row, a.Err)
+}
+
+// lookup returns the answer for the row with a secondary key.
+func (x *Index[S, K, V]) lookup(ctx context.Context, key S) engine.Answer {
 	key = x.normalize(key)
 	id := x.ids.keyed.local(ctx, key, x.ids.loader)
 	if id.Row == nil || id.Err != nil {
@@ -35,12 +51,12 @@ func (x *Index[S, K, V]) Get(ctx context.Context, key S) (V, error) {
 	direct := bypassed
 	for attempt := 1; id.Err == nil; attempt++ {
 		if attempt > indexAttempts {
-			return x.rows.deliver(ctx, nil, opError("get", x.ids.Name(), key, ErrIndexMismatch))
+			return engine.Answer{Err: opError("get", x.ids.Name(), key, ErrIndexMismatch)}
 		}
 		primary := *local.ValueOf[S, K](id.Row)
 		row := x.row(ctx, primary, direct)
 		if row.Err != nil && !row.Missing() {
-			return x.rows.deliver(ctx, nil, row.Err)
+			return row
 		}
 		if !bypassed && (row.Origin == 0 || row.Origin != id.Origin) {
 			id.AwaitFill(ctx) // otherwise the confirmation would find its lease
@@ -50,14 +66,14 @@ func (x *Index[S, K, V]) Get(ctx context.Context, key S) (V, error) {
 			}
 		}
 		if row.Err == nil && x.normalize(x.keyOf(*local.ValueOf[K, V](row.Row))) == key || row.Err != nil && direct {
-			return x.rows.deliver(ctx, row.Row, row.Err)
+			return row
 		}
 		// The writer has not invalidated the row yet. For a row without an origin, confirm has just queried the source.
 		if direct = true; bypassed || row.Origin != 0 {
 			id = x.find(ctx, key, x.direct())
 		}
 	}
-	return x.rows.deliver(ctx, nil, id.Err)
+	return engine.Answer{Err: id.Err}
 }
 
 // direct returns the plan for a read from the source.

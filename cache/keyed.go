@@ -22,7 +22,7 @@ type keyed[K comparable] struct {
 // hit returns a key's local entry or nil, and starts a refresh with loader if one is due.
 func (k *keyed[K]) hit(ctx context.Context, key K, loader engine.Loader) *engine.Row {
 	e := k.core.Engine
-	tier := e.LocalFor(ctx)
+	tier, observed := e.LocalFor(ctx)
 	if tier == nil {
 		return nil
 	}
@@ -34,6 +34,9 @@ func (k *keyed[K]) hit(ctx context.Context, key K, loader engine.Loader) *engine
 	if row == nil || *local.KeyOf[K](row) != key || !engine.Serves(ctx, row) {
 		return nil
 	}
+	if observed {
+		e.ObserveHit(ctx, row)
+	}
 	if tier.CountHits(1); row.Refreshable() && loader != nil && e.ClaimRefresh(row, hash) {
 		e.Refresh(ctx, loader, []*engine.Row{row})
 	}
@@ -43,7 +46,7 @@ func (k *keyed[K]) hit(ctx context.Context, key K, loader engine.Loader) *engine
 // local is like hit, but returns an answer, which is zero for a miss.
 func (k *keyed[K]) local(ctx context.Context, key K, loader engine.Loader) engine.Answer {
 	if row := k.hit(ctx, key, loader); row != nil {
-		return engine.LocalAnswer(row)
+		return k.core.LocalAnswer(row)
 	}
 	return engine.Answer{}
 }
@@ -115,7 +118,7 @@ const smallBatch = 128
 func (k *keyed[K]) hitMany(ctx context.Context, keys []K, loader engine.Loader, found func(K, *engine.Row), failed *map[K]error) []*engine.Op {
 	e := k.core.Engine
 	hashes, positions := k.hashDistinct(keys, make([]uint64, 0, smallBatch), make([]int32, 0, smallBatch), failed)
-	tier := e.LocalFor(ctx)
+	tier, observed := e.LocalFor(ctx)
 	if tier == nil {
 		return k.newOps(keys, positions, failed)
 	}
@@ -127,6 +130,9 @@ func (k *keyed[K]) hitMany(ctx context.Context, keys []K, loader engine.Loader, 
 		if row == nil || *local.KeyOf[K](row) != keys[at] || !engine.Serves(ctx, row) {
 			missing = append(missing, at)
 			continue
+		}
+		if observed {
+			e.ObserveHit(ctx, row)
 		}
 		if row.Refreshable() && loader != nil && e.ClaimRefresh(row, hashes[i]) {
 			due = append(due, row)

@@ -1,8 +1,12 @@
 package cache
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"time"
+
+	"github.com/go-nearside/nearside/cache/internal/engine"
 )
 
 // Untyped is a cache without type parameters, for operational tools such as package inspect. See
@@ -60,6 +64,39 @@ type EntryState struct {
 	Age      time.Duration // since its load began
 	FreshFor time.Duration // negative once it has expired
 	StaleFor time.Duration // remaining stale-if-error time; negative once it has passed
+
+	dependencies *[]Dependency // a pointer keeps the type comparable
+}
+
+// Dependencies returns the entries that the entry was built from, directly or indirectly, sorted by cache and
+// key; see [Policy].TrackDependencies. They are also known if one of them has made the entry unusable.
+func (s EntryState) Dependencies() []Dependency {
+	if s.dependencies == nil {
+		return nil
+	}
+	return *s.dependencies
+}
+
+// Dependency is an entry that another one was built from.
+type Dependency struct {
+	Cache, Key string // Key is in its encoded form
+	Current    bool   // it is still what the loader read
+}
+
+func entryState(s engine.EntryState) EntryState {
+	out := EntryState{
+		What: s.What, Usable: s.Usable, NotFound: s.NotFound, Value: s.Value, Version: s.Version, Tags: s.Tags, Bytes: s.Bytes,
+		Timed: s.Timed, Age: s.Age, FreshFor: s.FreshFor, StaleFor: s.StaleFor,
+	}
+	if len(s.Dependencies) > 0 {
+		list := make([]Dependency, len(s.Dependencies))
+		for i, d := range s.Dependencies {
+			list[i] = Dependency(d)
+		}
+		slices.SortStableFunc(list, func(a, b Dependency) int { return cmp.Or(cmp.Compare(a.Cache, b.Cache), cmp.Compare(a.Key, b.Key)) })
+		out.dependencies = &list
+	}
+	return out
 }
 
 func (c *core) look(ctx context.Context, text string) KeyState {
@@ -69,7 +106,7 @@ func (c *core) look(ctx context.Context, text string) KeyState {
 	}
 	s, physical := c.Inspect(ctx, encoded), c.layout.Prefix+encoded
 	return KeyState{
-		RedisKey: physical, Local: EntryState(s.Local), Redis: EntryState(s.Store), Error: s.Err,
+		RedisKey: physical, Local: entryState(s.Local), Redis: entryState(s.Store), Error: s.Err,
 		LoadingHere: s.InFlight, LoadingElsewhere: s.Loading, Writing: s.Writing, DeletePending: c.Pending.Has(physical),
 	}
 }

@@ -7,10 +7,12 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/pending"
 	"github.com/go-nearside/nearside/cache/internal/validity"
 	"github.com/go-nearside/nearside/internal/retry"
-	"github.com/go-nearside/nearside/invalidation"
 )
 
-const monitorInterval = time.Second
+const (
+	monitorInterval = time.Second
+	ticksPerExpiry  = 20 // of the writes that are remembered for a failover
+)
 
 // monitor logs outages and polls for invalidations that arrive without a message, until the client
 // closes. Without a bus, reads refresh the epochs and tags themselves.
@@ -22,6 +24,11 @@ func (c *Client) monitor() {
 		c.logOutages(&health)
 		if ticks++; ticks%ticksPerPoll == 0 && c.bus != nil {
 			c.poll(context.Background())
+		}
+		if ticks%ticksPerExpiry == 0 {
+			for _, queue := range c.queues() {
+				queue.ExpireRecent()
+			}
 		}
 	}
 }
@@ -51,38 +58,6 @@ func (c *Client) watchStartup() {
 	deadline := time.Now().Add(min(2*c.config.ReadBudget, maxStartupWait))
 	for !c.bus.Live() && c.bus.Health().Problem == nil && time.Now().Before(deadline) && retry.Sleep(c.rt.Closing, time.Millisecond) {
 	}
-}
-
-// watchNodes handles the failovers of cluster nodes, which the bus does not see. It has its own
-// goroutine because they are detected under locks, and must not wait for a poll.
-func (c *Client) watchNodes() {
-	for {
-		select {
-		case <-c.redis.Read.Replaced():
-			c.onFailover()
-		case <-c.rt.Closing:
-			return
-		}
-	}
-}
-
-// onGap handles the possible loss of bus messages.
-func (c *Client) onGap(cause string) {
-	if cause == invalidation.CauseNewServer {
-		c.onFailover()
-	} else {
-		c.markUnverified()
-	}
-}
-
-// onFailover recovers from a server that may lack confirmed writes and may have a different clock.
-func (c *Client) onFailover() {
-	c.rt.Clock.Doubt()
-	c.rt.Work.Go(c.redis.Read.Renew)
-	for _, queue := range c.queues() {
-		queue.Replay()
-	}
-	c.markUnverified() // last, to cover entries read from the new server until now
 }
 
 // markUnverified makes all caches read their local entries from Redis again.

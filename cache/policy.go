@@ -137,6 +137,14 @@ type Policy struct {
 	//
 	// Default: Off. Range: 1ms to 1 hour.
 	ReplicaLag time.Duration
+
+	// TrackDependencies records the loader's reads of the client's caches, and keeps each entry valid
+	// only while those entries are cached and unchanged. Writers then invalidate only the inner caches.
+	// The loader gets one key per call, and Set and Update invalidate instead of storing their values.
+	// See [Untracked] and [MaxDependencies].
+	//
+	// Default: false.
+	TrackDependencies bool
 }
 
 // Fallback selects how reads behave while Redis is unavailable.

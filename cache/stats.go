@@ -38,16 +38,20 @@ type Stats struct {
 	OtherShapes   uint64 // Redis entries with a different value type, which were replaced and logged
 	TooLarge      uint64 // not cached because they exceed Policy.MaxValueBytes
 	VoidFrames    uint64 // entries in Redis invalidated by InvalidateAll or by a tag
+	Outdated      uint64 // entries in Redis with a dependency that had changed, expired or been evicted
+	Untrackable   uint64 // not cached because their dependencies could not be recorded
 	DecodeErrors  uint64 // values that could not be decoded
 	EncodeErrors  uint64 // values that could not be encoded
 
-	Invalidated    uint64 // distinct keys deleted by Invalidate or after a failed write
-	InvalidatedAll uint64 // calls of InvalidateAll
-	Unconfirmed    uint64 // Invalidated keys that were not confirmed before the call returned
-	Retried        uint64 // deletes confirmed by a background retry
-	Overflowed     uint64 // times that more than 100,000 pending deletes became an InvalidateAll
-	Unpublished    uint64 // messages that could not be published
-	Received       uint64 // keys invalidated or written by other processes
+	Invalidated     uint64 // distinct keys deleted by Invalidate or after a failed write
+	InvalidatedAll  uint64 // calls of InvalidateAll
+	Unconfirmed     uint64 // Invalidated keys that were not confirmed before the call returned
+	Retried         uint64 // deletes confirmed by a background retry
+	Overflowed      uint64 // times that more than 100,000 pending deletes became an InvalidateAll
+	Replayed        uint64 // keys of any process that were due to be deleted again after a failover
+	ReplayOverflows uint64 // failovers after more than 100,000 keys had changed within a minute
+	Unpublished     uint64 // messages that could not be published
+	Received        uint64 // keys invalidated or written by other processes
 
 	LocalBytes      int64 // estimated size of the local tier
 	InFlight        int   // keys currently being read or loaded
@@ -81,6 +85,8 @@ type ClientStats struct {
 	// UnconfirmedTags counts pending tag invalidations; this process ignores entries with those tags.
 	TagsInvalidated, TagsReceived uint64
 	UnconfirmedTags               int
+	// TagReplayOverflows is [Stats].ReplayOverflows for tags.
+	TagReplayOverflows uint64
 	// StuckCalls is the number of calls still blocked in go-redis after a timeout or cancellation.
 	StuckCalls int
 }
@@ -96,9 +102,10 @@ func (c *core) stats() Stats {
 		BadFrames: s.BadFrames.Load(), ForeignFrames: s.ForeignFrames.Load(), WrongTypes: s.WrongTypes.Load(),
 		NewerSchema: s.NewerSchema.Load(), VoidFrames: s.InvalidFrames.Load(), InvalidatedAll: s.InvalidatedAll.Load(),
 		OldVersions: s.OldVersions.Load(), OtherShapes: s.OtherShapes.Load(), TooLarge: s.TooLarge.Load(),
-		DecodeErrors: s.DecodeErrors.Load(), EncodeErrors: s.EncodeErrors.Load(),
+		Outdated: s.Outdated.Load(), Untrackable: s.Untrackable.Load(), DecodeErrors: s.DecodeErrors.Load(), EncodeErrors: s.EncodeErrors.Load(),
 		Invalidated: s.Invalidated.Load(), Unconfirmed: c.Pending.Failed.Load(), Unpublished: s.Unpublished.Load(),
 		Retried: c.Pending.Retried.Load(), Overflowed: c.Pending.Overflows.Load(), Received: s.Received.Load(),
+		Replayed: c.Pending.Replayed.Load(), ReplayOverflows: c.Pending.ReplayOverflows.Load(),
 		InFlight: c.InFlight(), UnconfirmedKeys: c.Pending.Len(), Bypassed: c.Pending.AllPending(),
 	}
 	for i := range s.Stale {
@@ -118,6 +125,7 @@ func (c *Client) Stats() ClientStats {
 		LoadsRunning: c.rt.Limiter.Running(), LoadsWaiting: c.rt.Limiter.Waiting(),
 		Overloaded:      c.rt.Limiter.Shed(),
 		TagsInvalidated: c.rt.Tags.Invalidated.Load(), TagsReceived: c.rt.Tags.Received.Load(), UnconfirmedTags: c.rt.Tags.Pending.Len(),
+		TagReplayOverflows: c.rt.Tags.Pending.ReplayOverflows.Load(),
 	}
 	if !c.Local() {
 		out.RoundTrips, out.StuckCalls = c.redis.Read.Trips()+c.redis.Write.Trips(), c.redis.Read.Stuck()+c.redis.Write.Stuck()

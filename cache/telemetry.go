@@ -18,7 +18,7 @@ func (c *Client) observe() (err error) {
 	c.unobserve, err = c.rt.Telemetry.Observe([]string{
 		telemetry.Requests, telemetry.Loads, telemetry.Refreshes, telemetry.Degraded, telemetry.StaleAnswers, telemetry.Fills, telemetry.Dropped,
 		telemetry.LocalSize, telemetry.Unreadable, telemetry.Invalidations, telemetry.Unconfirmed, telemetry.Pending, telemetry.Bypassed, telemetry.Unpublished,
-		telemetry.LoadsNow, telemetry.LoadsWaiting, telemetry.LoadsShed, telemetry.RedisErrors, telemetry.OpenBreakers,
+		telemetry.Replayed, telemetry.ReplayOverflows, telemetry.LoadsNow, telemetry.LoadsWaiting, telemetry.LoadsShed, telemetry.RedisErrors, telemetry.OpenBreakers,
 		telemetry.TagInvalidations, telemetry.TagsPending, telemetry.RedisStuck, telemetry.BusLive, telemetry.BusGaps, telemetry.BusLag, telemetry.BusReceived,
 	}, func(r *telemetry.Reading) {
 		s := c.Stats()
@@ -75,15 +75,19 @@ func (c *core) report(r *telemetry.Reading) {
 	}
 	count(telemetry.Requests, telemetry.Outcome, map[string]uint64{"local": s.LocalHits, "redis": s.RedisHits, "miss": c.Counters.Awaited.Load(), "joined": s.Joined})
 	count(telemetry.Loads, telemetry.Outcome, map[string]uint64{"ok": c.Counters.Loaded.Load(), "failed": s.LoadErrors})
-	count(telemetry.Fills, telemetry.Outcome, map[string]uint64{"kept": s.Fills, "refused": s.FillsRefused, "failed": s.FillErrors, "too_large": s.TooLarge, "old_version": s.OldVersions})
+	count(telemetry.Fills, telemetry.Outcome, map[string]uint64{
+		"kept": s.Fills, "refused": s.FillsRefused, "failed": s.FillErrors, "too_large": s.TooLarge, "old_version": s.OldVersions,
+		"untrackable": s.Untrackable,
+	})
 	count(telemetry.Dropped, telemetry.Cause, map[string]uint64{"invalidated": s.LocalOvertaken, "no_room": s.LocalRejected})
 	count(telemetry.Unreadable, telemetry.Cause, map[string]uint64{
 		"broken": s.BadFrames + s.WrongTypes, "foreign": s.ForeignFrames, "other_type": s.OtherShapes, "newer_release": s.NewerSchema, "void": s.VoidFrames,
-		"codec": s.DecodeErrors,
+		"dependency": s.Outdated, "codec": s.DecodeErrors,
 	})
 	count(telemetry.Invalidations, telemetry.Source, map[string]uint64{"local": s.Invalidated, "remote": s.Received})
 	for name, n := range map[string]uint64{
 		telemetry.Refreshes: s.Refreshes, telemetry.Degraded: s.Degraded, telemetry.Unconfirmed: s.Unconfirmed, telemetry.Unpublished: s.Unpublished,
+		telemetry.Replayed: s.Replayed, telemetry.ReplayOverflows: s.ReplayOverflows,
 	} {
 		r.Count(name, n, telemetry.CacheName, c.Name)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/engine"
 	"github.com/go-nearside/nearside/cache/internal/mode"
+	"github.com/go-nearside/nearside/internal/barrier"
 	"github.com/go-nearside/nearside/internal/detach"
 )
 
@@ -58,7 +59,7 @@ type beforeTx struct {
 }
 
 func (c *beforeTx) Value(key any) any {
-	if key == (mode.Key{}) || key == (engine.ScopeKey{}) {
+	if key == (mode.Key{}) || key == (engine.ScopeKey{}) || key == (barrier.Key{}) {
 		return c.Context.Value(key)
 	}
 	return c.values.Value(key)

@@ -5,9 +5,11 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/go-nearside/nearside/internal/barrier"
 	"github.com/go-nearside/nearside/internal/detach"
 )
 
@@ -27,19 +29,23 @@ func holderFrom(ctx context.Context) *holder {
 	return h
 }
 
-// detached returns a context for background work that has only the span and the held locks of ctx.
+// detached returns a context for background work that has only the span, the held locks and the barrier of ctx.
 func detached(ctx context.Context) context.Context {
-	if h := holderFrom(ctx); h != nil {
-		return context.WithValue(detach.Trace(ctx), holderKey{}, h)
+	background := detach.Trace(ctx)
+	if at, ok := barrier.Of(ctx); ok {
+		background = barrier.With(background, at)
 	}
-	return detach.Trace(ctx)
+	if h := holderFrom(ctx); h != nil {
+		return context.WithValue(background, holderKey{}, h)
+	}
+	return background
 }
 
 // withHolder returns a cancelable context that is marked as holding a lock. The mark lasts as long as until,
-// or as the returned context if until is nil.
+// or as the returned context if until is nil. Its cache reads reflect the writes of earlier holders.
 func (l *Locker) withHolder(ctx context.Context, p lockSpec, fence uint64, until context.Context) (context.Context, context.CancelCauseFunc) {
 	h := &holder{rdb: l.nodes[0].rdb, key: p.lock, fence: fence, until: until, outer: holderFrom(ctx)}
-	held, cancel := context.WithCancelCause(context.WithValue(ctx, holderKey{}, h))
+	held, cancel := context.WithCancelCause(context.WithValue(barrier.With(ctx, time.Now()), holderKey{}, h))
 	if until == nil {
 		h.until = held
 	}

@@ -56,6 +56,8 @@ func (l *Lease) Name() string { return l.spec.name }
 // Context returns the context for work done under the lock. It is canceled when the lease ends,
 // with a *LostError, ErrReleased or ErrClosed as its cause (context.Cause).
 //
+// Cache reads with it reflect every invalidation that was confirmed before the lock was acquired.
+//
 // It has the values, but not the deadline or cancellation, of the context that acquired the lock.
 // If the lease outlives the request, do not acquire it with a pooled context such as *gin.Context.
 func (l *Lease) Context() context.Context { return l.work }

@@ -116,6 +116,15 @@ type entryView struct {
 	Tags     int             `json:"tags,omitempty"`
 	Bytes    int             `json:"bytes,omitempty"`
 	Value    json.RawMessage `json:"value,omitempty"`
+
+	Dependencies []dependencyView `json:"dependencies,omitempty"`
+}
+
+// dependencyView is an entry that another one was built from.
+type dependencyView struct {
+	Cache   string `json:"cache"`
+	Key     string `json:"key"`
+	Current bool   `json:"current"`
 }
 
 func (h *handler) key(ctx context.Context, c cache.Untyped, key string) (any, error) {
@@ -135,6 +144,9 @@ func (h *handler) key(ctx context.Context, c cache.Untyped, key string) (any, er
 
 func (h *handler) entry(e *cache.EntryState) entryView {
 	out := entryView{What: e.What, Bytes: e.Bytes, Version: e.Version, Tags: e.Tags}
+	for _, d := range e.Dependencies() {
+		out.Dependencies = append(out.Dependencies, dependencyView(d))
+	}
 	switch {
 	case e.What == "":
 		out.What = "nothing"

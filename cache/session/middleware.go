@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/http"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/mode"
@@ -12,36 +13,60 @@ import (
 
 // Middleware runs each request in a session. Handlers must pass the request's context to the cache,
 // and invalidate before they write the response.
-func Middleware(next http.Handler) http.Handler {
+func Middleware(next http.Handler) http.Handler { return Options{}.wrap(next) }
+
+// NewMiddleware returns [Middleware] with options for its cookie. An error wraps a *cache.ConfigError.
+func NewMiddleware(options Options) (func(http.Handler) http.Handler, error) {
+	if err := options.validate(); err != nil {
+		return nil, err
+	}
+	return options.wrap, nil
+}
+
+func (o Options) wrap(next http.Handler) http.Handler {
+	template := o.cookie()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		ctx := Resume(r.Context(), r.Header.Get(Header))
-		if cookie, err := r.Cookie(Cookie); err == nil {
-			ctx = Resume(ctx, cookie.Value)
+		ctx, _ := resume(r.Context(), r.Header.Get(Header))
+		out := &response{ResponseWriter: w, session: mode.Of(ctx).Session}
+		if !o.NoCookie {
+			out.cookie, out.secure = &template, overTLS(r)
+			for _, cookie := range r.CookiesNamed(template.Name) { // there are several after a change of the domain or path
+				resume(ctx, cookie.Value)
+			}
 		}
-		s := mode.Of(ctx).Session
-		out := &response{ResponseWriter: w, session: s, sent: s.Until(), secure: r.TLS != nil}
+		out.sent = out.session.Until()
 		defer out.addToken()
 		next.ServeHTTP(out, r.WithContext(ctx))
 	})
+}
+
+// overTLS reports whether the client uses TLS. The header can be forged, but only to the detriment of its sender.
+func overTLS(r *http.Request) bool {
+	first, _, _ := strings.Cut(r.Header.Get("X-Forwarded-Proto"), ",")
+	return r.TLS != nil || strings.EqualFold(strings.TrimSpace(first), "https")
 }
 
 // response adds a new token before the header is sent.
 type response struct {
 	http.ResponseWriter
 	session *mode.Session
-	sent    int64 // the deadline that the client already has
+	sent    int64        // the deadline that the client already has
+	cookie  *http.Cookie // a shared template; nil if there is none
 	secure  bool
 }
 
 func (w *response) addToken() {
-	if until := w.session.Until(); until > w.sent {
-		w.sent = until
-		token := strconv.FormatInt(until, 10)
-		w.Header().Set(Header, token)
-		http.SetCookie(w, &http.Cookie{
-			Name: Cookie, Value: token, Path: "/", MaxAge: int(time.Until(time.UnixMilli(until)).Seconds()) + 1,
-			HttpOnly: true, Secure: w.secure, SameSite: http.SameSiteLaxMode,
-		})
+	until := w.session.Until()
+	if until <= w.sent {
+		return
+	}
+	w.sent = until
+	token := strconv.FormatInt(until, 10)
+	w.Header().Set(Header, token)
+	if w.cookie != nil {
+		cookie := *w.cookie
+		cookie.Value, cookie.MaxAge, cookie.Secure = token, int(time.Until(time.UnixMilli(until)).Seconds())+1, cookie.Secure || w.secure
+		http.SetCookie(w, &cookie)
 	}
 }
 

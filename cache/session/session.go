@@ -13,8 +13,11 @@ package session
 import (
 	"context"
 	"strconv"
+	"strings"
+	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/mode"
+	"github.com/go-nearside/nearside/internal/barrier"
 )
 
 // The names under which a token is sent, in both directions.
@@ -23,26 +26,61 @@ const (
 	Cookie = "nearside_session"
 )
 
+// A job that is enqueued in a transaction can start after the commit but before the invalidations are sent. A token
+// from inside cache.InTx therefore has a leading zero, which older releases ignore.
+const (
+	txPrefix = "0"
+	// finishTime is how long after its commit a transaction may take to confirm its invalidations.
+	finishTime = 5 * time.Second
+	// longestTx is the age at which the transaction of a token is assumed to have ended.
+	longestTx = time.Hour
+)
+
 // Resume returns a context that continues the session of a token, such as in a queued job. An empty,
 // expired or malformed token starts a session without writes. If ctx already has a session, the token
 // extends that one, which adopts the writes of a downstream service.
+//
+// If the token was taken inside [cache.InTx] within the last hour, reads call their loaders for the next
+// five seconds, because the transaction may not have sent its invalidations yet. Such a token causes
+// database queries, up to Config.MaxLoads, so pass tokens from untrusted clients only to [Middleware].
 func Resume(ctx context.Context, token string) context.Context {
+	ctx, until := resume(ctx, token)
+	if strings.HasPrefix(token, txPrefix) && time.Since(time.UnixMilli(until)) < longestTx {
+		finished := time.Now().Add(finishTime)
+		mode.Of(ctx).Session.Extend(finished.Add(finishTime).UnixMilli()) // for the tokens that are taken later
+		return barrier.With(ctx, finished)
+	}
+	return ctx
+}
+
+// resume is Resume for an untrusted token. It also returns the token's time, or 0.
+func resume(ctx context.Context, token string) (_ context.Context, until int64) {
 	s := mode.Of(ctx).Session
 	if s == nil {
 		s = new(mode.Session)
 		ctx = mode.With(ctx, func(m *mode.Mode) { m.Session = s })
 	}
-	if until, err := strconv.ParseInt(token, 10, 64); err == nil {
-		s.Extend(until)
+	until, err := strconv.ParseInt(token, 10, 64)
+	if err != nil {
+		return ctx, 0
 	}
-	return ctx
+	s.Extend(until)
+	return ctx, until
 }
 
 // Token returns the token to pass to another service or a job, or "" if the session of ctx has no
-// recent write.
+// recent write. In a loader, that is the session of the call that started the load.
+//
+// Inside [cache.InTx], the token also covers the invalidations that the transaction has yet to send, even
+// if ctx has no session; see [Resume].
 func Token(ctx context.Context) string {
-	if until := mode.Of(ctx).Session.Until(); until != 0 {
-		return strconv.FormatInt(until, 10)
+	m := mode.Of(ctx)
+	until := m.Session.Until()
+	if at, ok := barrier.Of(ctx); m.Tx.Open() || ok && time.Until(at) > 0 {
+		return txPrefix + strconv.FormatInt(max(until, time.Now().UnixMilli()), 10)
 	}
-	return ""
+	if until == 0 {
+		return ""
+	}
+	return strconv.FormatInt(until, 10)
 }

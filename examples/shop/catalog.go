@@ -32,12 +32,29 @@ func newCatalog(client *cache.Client, store *store, replicaLag time.Duration) (*
 	if err != nil {
 		return nil, err
 	}
-	lists, err := cache.New(client, "category-page", cache.Single(store.listCategory), policy,
+	c := &catalog{client: client, store: store, cache: products}
+	policy.TrackDependencies = true // a page is valid only while its products are unchanged
+	c.lists, err = cache.New(client, "category-page", cache.Single(c.buildPage), policy,
 		cache.Hooks[page, []Product]{Tags: listTags})
-	return &catalog{client, store, products, lists}, err
+	return c, err
 }
 
-// listTags tags a page with its category. Tags for its rows would not be enough, because a product
+// buildPage queries the IDs of a page, and reads their products through the cache.
+func (c *catalog) buildPage(ctx context.Context, p page) (list []Product, err error) {
+	ids, err := c.store.listCategory(ctx, p)
+	if err != nil {
+		return nil, err
+	}
+	products, err := c.cache.GetMany(ctx, ids)
+	for _, id := range ids {
+		if product, ok := products[id]; ok {
+			list = append(list, product)
+		}
+	}
+	return list, err
+}
+
+// listTags tags a page with its category. Its dependencies would not be enough, because a product
 // that joins or leaves the category shifts all later pages.
 func listTags(p page, _ []Product) []string { return []string{categoryTag(p.Category)} }
 
@@ -64,9 +81,9 @@ func (c *catalog) put(ctx context.Context, p Product) (written Product, late, er
 	commit, cancel := context.WithTimeout(ctx, putTimeout)
 	defer cancel()
 	written, oldCategory, err := c.store.putProduct(commit, p)
-	late = errors.Join( // also after an error: the commit may have happened
-		c.cache.Invalidate(ctx, p.ID),
-		c.client.InvalidateTags(ctx, categoryTag(oldCategory), categoryTag(p.Category)),
-	)
+	late = c.cache.Invalidate(ctx, p.ID) // also after an error: the commit may have happened
+	if isNew := written.Version == 1; isNew || oldCategory != p.Category || err != nil {
+		late = errors.Join(late, c.client.InvalidateTags(ctx, categoryTag(oldCategory), categoryTag(p.Category)))
+	}
 	return written, late, err
 }

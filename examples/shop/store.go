@@ -123,17 +123,34 @@ func (s *store) findProducts(ctx context.Context, ids []int64) (map[int64]Produc
 
 const pageSize = 100
 
-// listCategory reads one page of a category.
-func (s *store) listCategory(ctx context.Context, p page) ([]Product, error) {
-	return s.query(ctx, "WHERE category = $1 ORDER BY id LIMIT $2 OFFSET $3", p.Category, pageSize, (p.Number-1)*pageSize)
+// listCategory reads the IDs on one page of a category.
+func (s *store) listCategory(ctx context.Context, p page) (ids []int64, err error) {
+	rows, err := s.reader(ctx).QueryContext(ctx, "SELECT id FROM product WHERE category = $1 ORDER BY id LIMIT $2 OFFSET $3", p.Category, pageSize, (p.Number-1)*pageSize)
+	if err != nil {
+		return nil, err
+	}
+	defer rows.Close()
+	for rows.Next() {
+		var id int64
+		if err := rows.Scan(&id); err != nil {
+			return nil, err
+		}
+		ids = append(ids, id)
+	}
+	return ids, rows.Err()
 }
 
-func (s *store) query(ctx context.Context, which string, args ...any) (found []Product, err error) {
+// reader returns the database for a loader.
+func (s *store) reader(ctx context.Context) *sql.DB {
 	db := s.db
 	if s.replica != nil && !cache.RecentlyInvalidated(ctx) {
 		db = s.replica
 	}
-	rows, err := db.QueryContext(ctx, "SELECT id, name, cents, version, category FROM product "+which, args...)
+	return db
+}
+
+func (s *store) query(ctx context.Context, which string, args ...any) (found []Product, err error) {
+	rows, err := s.reader(ctx).QueryContext(ctx, "SELECT id, name, cents, version, category FROM product "+which, args...)
 	if err != nil {
 		return nil, err
 	}

@@ -57,6 +57,8 @@ const (
 	Pending          = "nearside.cache.pending_deletes"
 	Bypassed         = "nearside.cache.bypassed"
 	Unpublished      = "nearside.cache.unpublished"
+	Replayed         = "nearside.cache.replayed"
+	ReplayOverflows  = "nearside.cache.replay.overflows"
 	TagInvalidations = "nearside.tags.invalidations"
 	TagsPending      = "nearside.tags.pending"
 	LoadsNow         = "nearside.loads.running"
@@ -100,14 +102,16 @@ var Instruments = []Instrument{
 	{LoadTime, Histogram, "s", "Duration of loader calls.", []string{CacheName, ErrorType}},
 	{StaleAnswers, Counter, "{key}", "Expired values served because a load failed or was slow, by reason. Later local hits are not counted.", []string{CacheName, Why}},
 	{Age, Histogram, "s", "Age of values served from Redis (a sample of one in sixteen) and of values served stale (all).", []string{CacheName, Stale}},
-	{Fills, Counter, "{key}", "Writes of loaded values to Redis: kept, refused (invalidated during the load), failed, too_large or old_version.", []string{CacheName, Outcome}},
+	{Fills, Counter, "{key}", "Writes of loaded values to Redis: kept, refused (invalidated during the load), failed, too_large, old_version or untrackable (its dependencies could not be recorded).", []string{CacheName, Outcome}},
 	{Dropped, Counter, "{key}", "Values not stored in the local tier because they were invalidated or not admitted.", []string{CacheName, Cause}},
 	{LocalSize, Gauge, "By", "Estimated memory used by the local tier; compare with Policy.LocalBytes.", []string{CacheName}},
-	{Unreadable, Counter, "{key}", "Unusable Redis entries, by reason: broken, foreign, other_type, newer_release, void (invalidated) or codec.", []string{CacheName, Cause}},
+	{Unreadable, Counter, "{key}", "Unusable Redis entries, by reason: broken, foreign, other_type, newer_release, void (invalidated), dependency (an entry that it was built from has changed or is gone) or codec.", []string{CacheName, Cause}},
 	{Invalidations, Counter, "{key}", "Invalidated keys: by this process (local) or by others (remote).", []string{CacheName, Source}},
 	{Unconfirmed, Counter, "{key}", "Deletes that Redis did not confirm on the first attempt. They are retried.", []string{CacheName}},
 	{Pending, Gauge, "{key}", "Deletes awaiting retry. This process bypasses Redis for these keys; other processes may serve stale values.", []string{CacheName}},
 	{Bypassed, Gauge, "{cache}", "1 while the whole cache bypasses Redis because an InvalidateAll is unconfirmed, otherwise 0.", []string{CacheName}},
+	{Replayed, Counter, "{key}", "Keys of any process that were due to be deleted again after a failover.", []string{CacheName}},
+	{ReplayOverflows, Counter, "{failover}", "Failovers after more than 100,000 keys had changed within a minute. A cache with a loader is then invalidated completely.", []string{CacheName}},
 	{Unpublished, Counter, "{message}", "Invalidations that could not be published. Other processes serve stale values for up to LocalTTL.", []string{CacheName}},
 	{TagInvalidations, Counter, "{tag}", "Invalidated tags: by this process (local) or by others (remote).", []string{Source}},
 	{TagsPending, Gauge, "{tag}", "Tag invalidations awaiting retry. Other processes may serve stale values with these tags.", nil},

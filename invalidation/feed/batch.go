@@ -102,12 +102,15 @@ func (b *Batch) Invalidate(ctx context.Context) error {
 // invalidated again. It returns an error if a cache was closed.
 func (b *Batch) Try(ctx context.Context, keep bool) (done bool, err error) {
 	clients := map[*cache.Client]struct{}{}
-	for to := range b.drops {
-		clients[to.client] = struct{}{}
+	mostTags := 0
+	for to, d := range b.drops {
+		if clients[to.client] = (struct{}{}); to.cache == nil {
+			mostTags = max(mostTags, d.size())
+		}
 	}
 	done = true
 	// Each round covers all clients, because a cache may be built from a cache of another client.
-	for left := nesting.Rounds(len(b.drops)); left > 0; left-- {
+	for left := nesting.Rounds(len(b.drops), mostTags); left > 0; left-- {
 		for client := range clients {
 			confirmed, err := b.sendRound(ctx, client, keep || left > 1)
 			if err != nil {

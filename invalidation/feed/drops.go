@@ -45,6 +45,8 @@ func (d *dropSet[K]) addAll() (first bool) {
 	return first
 }
 
+func (d *dropSet[K]) size() int { return len(d.keys) }
+
 // merge adds another batch's invalidations for the same target.
 func (d *dropSet[K]) merge(other drops) {
 	if o := other.(*dropSet[K]); o.whole {

@@ -29,6 +29,7 @@ type target struct {
 type drops interface {
 	addAll() (first bool)
 	merge(drops)
+	size() int
 	invalidate(ctx context.Context, keep bool) error
 }
 

@@ -87,10 +87,11 @@ func (e *Engine) loadSeparately(ctx context.Context, loader Loader, op *Op) *Ans
 	if known, ok := owner.separate.Load(id); ok && !owner.ended.Load() {
 		return known.(*Answer)
 	}
+	before, _ := e.Validity.Snapshot(op.Hash)
 	e.loadInCaller(ctx, loader, op)
 	a := op.Result
-	if a.Err == nil && !id.bypassed {
-		e.encodeAnswer(new(store.Fill), a)
+	if a.stamp = before.Stamp; (a.Err == nil || a.Err == ErrNotFound) && !id.bypassed {
+		e.prepareEntry(op.Key, &store.Fill{TTL: e.negativeTTL(false)}, a, before.Tags)
 	}
 	if a.describesRow() {
 		owner.separate.Store(id, a)

@@ -40,6 +40,9 @@ type Engine struct {
 	churn     tagChurn
 	sizes     *local.Sizes
 	closed    atomic.Bool
+	tickets   atomic.Uint64 // see Answer.ticket
+	recursive atomic.Bool   // a load of this cache has read this cache; see nested.go
+	fetched   atomic.Bool   // the cache has no loader, but a read has brought one
 
 	Counters     Counters
 	Losses       codec.LossDetector
@@ -63,6 +66,7 @@ type Counters struct {
 	LeaseWaits, LeaseTimeouts                   atomic.Uint64
 	Degraded, Unavailable, Refreshes            atomic.Uint64
 	DecodeErrors, EncodeErrors, TooLarge        atomic.Uint64
+	Outdated, Untrackable                       atomic.Uint64
 	Invalidated, InvalidatedAll, Received       atomic.Uint64
 	Stale                                       [len(StaleReasons)]atomic.Uint64
 }
@@ -73,11 +77,12 @@ func New(rt *Runtime, name string, p Policy, keys Keys, values Values, loader Lo
 		Name: name, rt: rt, policy: p, keys: keys, values: values, loader: loader, flights: new(flightTable), sizes: local.NewSizes(values.RowSize),
 		log: rt.Log.With("cache", name), loadTimer: rt.Telemetry.Timer(telemetry.LoadTime), ageTimer: rt.Telemetry.Timer(telemetry.Age),
 	}
+	rt.observeLocalTTL(p.LocalTTL)
 	e.Losses.Ignored = values.Transient
 	var tags *validity.Tags
 	if values.Tags != nil {
 		tags = rt.Tags
-		tags.Use()
+		tags.Use(loader == nil)
 	}
 	e.Validity = validity.NewScope(rt.Backend, rt.Clock, rt.Generations, tags, max(0, p.LocalTTL)/10)
 	if p.LocalTTL != Off {
@@ -98,7 +103,7 @@ func New(rt *Runtime, name string, p Policy, keys Keys, values Values, loader Lo
 	e.Validity.Epochs.Store = e.store
 	longestLife := max(p.TTL, p.NegativeTTL) + max(0, p.StaleTTL) + p.LoadTimeout + rt.WriteBudget
 	e.Pending = pending.New(rt.Delivery, keyTarget{e}, name, longestLife)
-	e.Pending.OnlyCopy = loader == nil
+	e.Pending.OnlyCopy, e.Pending.Peers = loader == nil, e.store
 	if p.RefreshAfter != Off {
 		e.refreshes = new(refreshes)
 	}

@@ -3,6 +3,7 @@ package engine
 import (
 	"cmp"
 	"context"
+	"math"
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/store"
@@ -17,7 +18,7 @@ func (e *Engine) answerAll(g *loadGroup, flights []*flight, run *loadRun, filled
 	for i, f := range flights {
 		a := &answers[i]
 		*a = e.loadedAnswer(run.at(i), f.why(), run.began)
-		a.tagSequence, a.filled = run.tags.Sequence, filled
+		a.tagSequence, a.ticket, a.filled = run.tags.Sequence, run.ticket, filled
 		fill, ttl := e.prepareFill(f, a, run), e.policy.TTL
 		if fill != nil && !f.degraded() && e.superseded(&f.target) { // the store would refuse it too, unless the delete was lost
 			e.Counters.FillsRefused.Add(1)
@@ -36,6 +37,9 @@ func (e *Engine) answerAll(g *loadGroup, flights []*flight, run *loadRun, filled
 			e.storeDegraded(f, fill)
 		default:
 			ttl, fills = fill.TTL, append(fills, fill)
+		}
+		if fill != nil {
+			a.until = e.loadedExpiry(f, a, fill, now)
 		}
 		if !a.Stale {
 			if a.end = now + int64(e.localTTL(ttl, bus, f.degraded())); f.expires != 0 && a.describesRow() {
@@ -71,22 +75,21 @@ func (e *Engine) prepareFill(f *flight, a *Answer, run *loadRun) *store.Fill {
 	// Only a lease allows a fill (design rule 3). Without the store, the entry stays in this process.
 	keep := !e.distrustRefresh(f, a) && (f.State == store.StateGranted || f.degraded())
 	fill := &store.Fill{Request: &f.Request, TagNumber: run.tags.Number}
-	if a.Err == nil {
-		keep = e.encodeAnswer(fill, a) && e.admit(fill) && keep
-	} else {
-		fill.TTL = e.negativeTTL(f)
-		keep = keep && a.Err == ErrNotFound && fill.TTL != Off && run.Foreign == 0 // a foreign key may be that of this row
+	if a.Err == ErrNotFound && run.Foreign == 0 { // a foreign key may be that of this row
+		fill.TTL = e.negativeTTL(f.group.refresh != nil)
 	}
-	if a.Err != nil {
-		a.Row = e.values.NewRow(f.Key, nil)
-	}
-	row := a.Row
-	verdict := e.checkTags(row, run.tags) // callers that have joined need the tags even if nothing is stored
-	if a.tags = row.Tags; verdict != validity.Valid || !keep || f.expires != 0 && f.expires <= e.rt.Clock.Now() {
+	keep = e.prepareEntry(f.Key, fill, a, run.tags) && keep
+	if !keep || f.expires != 0 && f.expires <= e.rt.Clock.Now() {
 		return nil
 	}
+	row := a.Row
 	if f.expires != 0 {
 		fill.Expires, fill.Stale = f.expires, 0
+	}
+	if deps, _ := dependenciesOf(row.Tags); deps != nil && len(deps.list) > 0 && !e.rt.Backend.Shared() { // no reader verifies it later
+		if fill.Expires = min(deps.until, cmp.Or(fill.Expires, deps.until)); fill.Expires <= e.rt.Clock.Now() {
+			return nil
+		}
 	}
 	if f.stale != nil {
 		fill.Replaces = e.invalidVersion(&f.target, f.stale)
@@ -97,21 +100,58 @@ func (e *Engine) prepareFill(f *flight, a *Answer, run *loadRun) *store.Fill {
 	return fill
 }
 
+// prepareEntry encodes a loaded answer, and gives it a row with its tags, dependencies and digest. Callers that have
+// joined need those even if nothing is stored. It reports whether the entry may be stored. For an absence, fill.TTL must
+// be set if it may.
+func (e *Engine) prepareEntry(key Key, fill *store.Fill, a *Answer, tags validity.TagStamp) (storable bool) {
+	if storable = fill.TTL > 0; a.Err == nil {
+		storable = e.encodeAnswer(fill, a) && e.admit(fill)
+	}
+	if a.Err != nil {
+		a.Row = e.values.NewRow(key, nil)
+	}
+	row := a.Row
+	verdict := e.checkTags(row, tags)
+	storable = storable && (verdict == validity.Valid || row.Tags != nil) // otherwise the hook has failed
+	if a.reads != nil {
+		a.reads.deps.attach(row)
+		storable, fill.Dependencies = storable && a.reads.storable(), a.reads.deps.encoded
+	}
+	if a.tags = row.Tags; storable {
+		row.Digest = fill.Digest(a.Err != nil)
+	}
+	return storable && verdict == validity.Valid
+}
+
+// loadedExpiry returns Answer.until for a value that is about to be stored. An invalidation may yet refuse its fill,
+// so its time counts from the start of the load.
+func (e *Engine) loadedExpiry(f *flight, a *Answer, fill *store.Fill, now int64) int64 {
+	life := lifetime{from: a.Loaded, ttl: fill.TTL}
+	if f.degraded() {
+		life = lifetime{from: now, ttl: min(fill.TTL, e.rt.DegradedTTL), degraded: true}
+	}
+	until := min(e.localExpiry(&f.target, life), cmp.Or(fill.Expires, math.MaxInt64))
+	if a.reads != nil {
+		until = min(until, a.reads.deps.until)
+	}
+	return until
+}
+
 // negativeTTL returns how long to store the absence of a row, or Off.
-func (e *Engine) negativeTTL(f *flight) time.Duration {
+func (e *Engine) negativeTTL(refresh bool) time.Duration {
 	switch p := &e.policy; {
 	case p.NegativeTTL != Off:
 		return p.jittered(p.NegativeTTL)
-	case p.StaleTTL != Off || f.group.refresh != nil:
+	case p.StaleTTL != Off || refresh:
 		return MinTTL // it replaces a value that could be served stale
 	}
 	return Off
 }
 
 // inheritedOrigin returns the origin of the entry that a load replaces, if that was not invalidated. Index entries
-// then stay valid across refreshes. The store cannot tell whether a tag was invalidated.
+// then stay valid across refreshes. The store cannot tell whether a tag or dependency was invalidated.
 func (e *Engine) inheritedOrigin(f *flight) uint64 {
-	if e.values.Tags != nil {
+	if e.values.Tags != nil || e.policy.TrackDependencies {
 		return 0
 	}
 	return f.Granted.Origin

@@ -24,6 +24,9 @@ type flight struct {
 	expires int64         // the latest expiry under Policy.ReplicaLag, or 0
 	waiter  waiter
 
+	verified verified // the dependencies of the entry that it has found
+	outdated bool     // it has rejected an entry because of them
+
 	start      loadStart // written before loading is set
 	loading    atomic.Bool
 	answer     Answer // written before completed is set
@@ -172,6 +175,7 @@ func (e *Engine) complete(f *flight, a Answer, remove bool) {
 	first := f.completing.CompareAndSwap(false, true)
 	if first {
 		f.answer = a
+		f.answer.stamp = f.Stamp
 	}
 	s := e.flights.lock(f.Hash)
 	defer s.mu.Unlock()

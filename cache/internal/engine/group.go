@@ -15,13 +15,14 @@ import (
 // loadGroup holds the context that the flights of one call share, and counts the callers that wait for any of them.
 type loadGroup struct {
 	// These fields are set by begin.
-	loader Loader
-	caller context.Context  // of the call that started the load; only the loader may read it
-	outer  *loadScope       // the load whose loader made that call, if any
-	inTx   bool             // that call is inside InTx
-	values *detach.Borrowed // never canceled
-	ctx    context.Context  // canceled when the last waiter leaves
-	cancel context.CancelFunc
+	loader  Loader
+	caller  context.Context  // of the call that started the load; only the loader may read it
+	outer   *loadScope       // the load whose loader made that call, if any
+	inTx    bool             // that call is inside InTx
+	session *mode.Session    // of that call; may be nil
+	values  *detach.Borrowed // never canceled
+	ctx     context.Context  // canceled when the last waiter leaves
+	cancel  context.CancelFunc
 
 	leaderLeft chan struct{} // closed when the call that started the load has left; nil unless it was already canceled
 
@@ -51,7 +52,8 @@ func newGroup(p *Plan, ops []*Op) *loadGroup {
 // begin prepares the group to continue in the background. The caller must release g.values before it returns to
 // the application.
 func (g *loadGroup) begin(ctx context.Context, loader Loader) {
-	g.loader, g.caller, g.outer, g.inTx, g.values = loader, ctx, enclosingLoad(ctx), mode.Of(ctx).Tx.Open(), detach.Borrow(ctx)
+	m := mode.Of(ctx)
+	g.loader, g.caller, g.outer, g.inTx, g.session, g.values = loader, ctx, enclosingLoad(ctx), m.Tx.Open(), m.Session, detach.Borrow(ctx)
 	g.ctx, g.cancel = context.WithCancel(g.values)
 }
 

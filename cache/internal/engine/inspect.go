@@ -18,7 +18,7 @@ type KeyState struct {
 	InFlight, Loading, Writing bool
 }
 
-// EntryState is convertible to cache.EntryState.
+// EntryState has the fields of cache.EntryState.
 type EntryState struct {
 	What     string
 	Usable   bool
@@ -30,6 +30,14 @@ type EntryState struct {
 
 	Timed                   bool
 	Age, FreshFor, StaleFor time.Duration
+
+	Dependencies []Dependency
+}
+
+// Dependency is convertible to cache.Dependency.
+type Dependency struct {
+	Cache, Key string
+	Current    bool
 }
 
 var errNoEpoch = errors.New("entries cannot be validated, usually because Redis is full or read-only")
@@ -55,7 +63,8 @@ func (e *Engine) Inspect(ctx context.Context, encoded string) (out KeyState) {
 
 // inspectStored applies the same checks as a read.
 func (e *Engine) inspectStored(ctx context.Context, t *target, encoded string, found *store.Description) EntryState {
-	unusable := func(what string) EntryState { return EntryState{What: what, Bytes: found.Bytes} }
+	var listed []Dependency
+	unusable := func(what string) EntryState { return EntryState{What: what, Bytes: found.Bytes, Dependencies: listed} }
 	var decoded bool
 	switch t.Key, decoded = e.keys.Decode(encoded); {
 	case t.State != store.StateFound:
@@ -66,8 +75,17 @@ func (e *Engine) inspectStored(ctx context.Context, t *target, encoded string, f
 		return unusable("an entry whose tags cannot be checked, because the key cannot be parsed from text")
 	}
 	e.resolveTags(ctx, t)
-	a, _, verdict, err := e.verify(t, &t.Lookup)
+	inner := e.verifyDependencies(ctx, verifyOptions{consistent: true, stale: found.Timed && found.FreshFor <= 0, each: func(d *dependency, verdict validity.Verdict) {
+		listed = append(listed, Dependency{d.Cache, d.Key, verdict == validity.Valid})
+	}}, &t.Lookup)[0]
+	a, _, verdict, err := e.verify(t, &t.Lookup, inner)
 	switch {
+	case inner.verdict == validity.Invalid && t.Dependencies() == "":
+		return unusable("an entry whose dependencies were not tracked")
+	case inner.verdict == validity.Invalid:
+		return unusable("an entry with a dependency that has changed or is gone")
+	case inner.verdict == validity.Unknown:
+		return unusable("an entry whose dependencies cannot be checked")
 	case err != nil:
 		return unusable("an entry that cannot be decoded")
 	case verdict == validity.Invalid:
@@ -76,6 +94,7 @@ func (e *Engine) inspectStored(ctx context.Context, t *target, encoded string, f
 		return unusable("an entry whose tags cannot be checked, because the tag set is unavailable")
 	}
 	out := e.describe(a.Row)
+	out.Dependencies = listed
 	out.Version, out.Bytes, out.Timed, out.Age, out.FreshFor, out.StaleFor = t.Version(), found.Bytes, found.Timed, found.Age, found.FreshFor, found.StaleFor
 	return out
 }
@@ -91,10 +110,18 @@ func (e *Engine) inspectLocal(t *target) EntryState {
 	if physical, _, err := e.keys.Encode(e.keys.Of(row)); err != nil || physical != t.Physical {
 		return EntryState{} // it belongs to another key with the same hash
 	}
+	var listed []Dependency
+	if deps, _ := dependenciesOf(row.Tags); deps != nil {
+		for i := range deps.list {
+			d := &deps.list[i]
+			listed = append(listed, Dependency{d.Cache, d.Key, d.unchanged(deps.until)})
+		}
+	}
 	if invalidated {
-		return EntryState{What: "an entry that was invalidated"}
+		return EntryState{What: "an entry that was invalidated", Dependencies: listed}
 	}
 	out, now := e.describe(row), e.rt.Clock.Now()
+	out.Dependencies = listed
 	out.Timed, out.Age, out.FreshFor, out.StaleFor = true, time.Duration(now-row.Loaded), time.Duration(row.Expires-now), time.Duration(row.End()-now)
 	if row.StaleReason > 0 {
 		out.What = fmt.Sprintf("a stale entry (%s)", StaleReasons[row.StaleReason])

@@ -23,20 +23,35 @@ func (e *Engine) InvalidateAll(ctx context.Context) error {
 	return e.rt.Submit(ctx, e.Pending, nil)[0]
 }
 
-// Handler returns the handler of the cache's bus messages. The client handles gaps.
-func (e *Engine) Handler() invalidation.Handler {
-	return invalidation.Handler{
+// Subscribe applies the cache's bus messages until stop is called. The client handles gaps.
+func (e *Engine) Subscribe(bus *invalidation.Bus) (stop func()) {
+	stopChanges := bus.Subscribe(e.Name, invalidation.Handler{
 		Inline: true, // a received invalidation must apply to every later read
-		Keys: func(encoded []string) {
-			for _, key := range encoded {
-				e.evictInvalidated(key)
-			}
-			e.waiters.wake(encoded)
-			e.Counters.Received.Add(uint64(len(encoded)))
+		Keys:   e.receiveKeys,
+		Wake:   e.waiters.wake,
+		All: func() {
+			e.Validity.Epochs.Invalidate()
+			e.Pending.Heard("")
 		},
-		Wake: e.waiters.wake,
-		All:  e.Validity.Epochs.Invalidate,
+	})
+	stopRepairs := bus.Subscribe(store.RepairName(e.Name, e.loader == nil), invalidation.Handler{Inline: true, Wake: e.Pending.Repaired})
+	return func() {
+		stopChanges()
+		stopRepairs()
 	}
+}
+
+func (e *Engine) receiveKeys(encoded []string) {
+	for _, key := range encoded {
+		e.evictInvalidated(key)
+	}
+	e.waiters.wake(encoded)
+	if e.loader != nil || e.fetched.Load() { // otherwise there is nothing that a repair may delete
+		for _, key := range encoded {
+			e.Pending.Heard(e.keys.Prefix + key)
+		}
+	}
+	e.Counters.Received.Add(uint64(len(encoded)))
 }
 
 func (e *Engine) evictInvalidated(encoded string) {

@@ -44,7 +44,7 @@ func (e *Engine) lease(g *loadGroup, flights []*flight) (rest []*flight) {
 			requests[i] = &f.Request
 		}
 		e.store.Lease(g.ctx, mode, requests)
-		wanted = slices.DeleteFunc(e.acceptAll(g.ctx, wanted), func(f *flight) bool {
+		wanted = slices.DeleteFunc(e.acceptAll(g.ctx, wanted, false), func(f *flight) bool {
 			final := f.State != store.StateMiss || round == maxLeaseRounds
 			if final {
 				rest = append(rest, f)

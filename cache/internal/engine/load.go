@@ -15,6 +15,7 @@ type loadRun struct {
 	Loaded
 	began     int64
 	tags      validity.TagStamp // from before the load
+	ticket    uint64            // see Answer.ticket
 	abandoned bool              // see loadHistory.abandonedEarly
 }
 
@@ -32,8 +33,11 @@ func (e *Engine) load(g *loadGroup, flights []*flight) {
 	unused := heldLeases(flights)
 	defer func() { e.store.Abandon(g.ctx, unused) }() // also if a hook panics
 	defer e.store.KeepRenewed(g.ctx, unused).Stop()
-	run := loadRun{began: e.rt.Clock.Now(), tags: e.Validity.TagStamp()}
-	nested := markLoading(flights, run.began)
+	run := loadRun{began: e.rt.Clock.Now(), tags: e.Validity.TagStamp(), ticket: e.tickets.Add(1)}
+	nested := e.markLoading(flights, run.began)
+	if g.session != nil { // the loader may pass its token on
+		nested = &mode.Mode{Consistent: nested.Consistent, Session: g.session}
+	}
 	stopSoftTimeout := e.startSoftTimeout(g, flights)
 	defer stopSoftTimeout()
 	e.callWithLagCheck(g, flights, &run, nested)
@@ -43,6 +47,7 @@ func (e *Engine) load(g *loadGroup, flights []*flight) {
 	defer close(filled)
 	var fills, revoked []*store.Fill
 	fills, revoked, unused = e.answerAll(g, flights, &run, filled)
+	awaitInnerFills(g.values, &run, len(flights))
 	if revoked = append(revoked, e.fill(g.values, flights, fills)...); len(revoked) > 0 && e.policy.LeaseWait != Off {
 		e.store.HandOff(g.values, revoked)
 	}
@@ -87,14 +92,16 @@ func (e *Engine) callWithLagCheck(g *loadGroup, flights []*flight, run *loadRun,
 	run.Loaded = e.callLoader(ctx, g, scope, keys)
 	// Tags are known only now. A loader that chose the replica gets a second call.
 	if e.capByTags(ctx, flights, run) && !scope.recent && scope.askedRecent.Load() {
-		run.Loaded = e.callLoader(ctx, g, &loadScope{mode: nested, recent: true}, keys)
+		scope = &loadScope{mode: nested, recent: true}
+		run.Loaded = e.callLoader(ctx, g, scope, keys)
 	}
+	capByInnerEntries(flights, scope)
 	span.End(kindOf(run.Err))
 }
 
 // loadedAnswer returns the answer for a loader's result, and counts it.
 func (e *Engine) loadedAnswer(r Result, why Why, began int64) Answer {
-	a := Answer{Row: r.Row, Err: r.Err, Tier: TierLoader, Why: why, Loaded: began}
+	a := Answer{Row: r.Row, Err: r.Err, Tier: TierLoader, Why: why, Loaded: began, reads: r.reads}
 	if absent(a.Err) {
 		a.Err = ErrNotFound
 	}

@@ -23,17 +23,21 @@ type Loaded struct {
 	Results []Result // one per key, unless Err is set
 	Err     error    // of all keys
 	Foreign int      // the number of keys that were returned but not requested
+
+	reads *recorder // with Err, for a single key
 }
 
 // Result is a loader's row or error for one key.
 type Result struct {
 	Row *Row
 	Err error
+
+	reads *recorder // nil unless dependencies are tracked
 }
 
 func (l *Loaded) at(i int) Result {
 	if l.Err != nil {
-		return Result{Err: l.Err}
+		return Result{Err: l.Err, reads: l.reads}
 	}
 	return l.Results[i]
 }
@@ -98,7 +102,14 @@ func (e *Engine) runLoader(ctx context.Context, scope *loadScope, loader Loader,
 	}
 	var out Loaded
 	began := time.Now()
-	guard.Run(func() error { out = e.loadAndClassify(scope, loader, scope.keys); return nil }, func(panicked error) {
+	guard.Run(func() error {
+		if e.policy.TrackDependencies && !mode.Of(scope).Bypasses() {
+			out = e.loadTracked(scope, loader)
+		} else {
+			out = e.loadAndClassify(scope, loader, scope.keys)
+		}
+		return nil
+	}, func(panicked error) {
 		if panicked != nil {
 			out.Err = panicked
 		}

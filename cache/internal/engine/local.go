@@ -7,16 +7,28 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/barrier"
 	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // LocalFor returns the local tier, or nil if a read with ctx must not use it. The caller finds an entry there and
-// compares its key, which needs the key's type, and then calls Serves.
-func (e *Engine) LocalFor(ctx context.Context) *local.Tier {
-	if m := mode.Of(ctx); m != mode.Default && (m.Bypasses() || e.rt.consistent(m)) {
-		return nil
+// compares its key, which needs the key's type, and then calls Serves. If observed is set, it passes its hits to
+// ObserveHit.
+func (e *Engine) LocalFor(ctx context.Context) (tier *local.Tier, observed bool) {
+	m := mode.Of(ctx)
+	if m == mode.Default && !barrier.Used() {
+		return e.Local, false
 	}
-	return e.Local
+	if m.Bypasses() || e.rt.levelOf(ctx, m) != levelOrdinary {
+		return nil, false
+	}
+	return e.Local, m.Tracked || m.Consistent && e.policy.ReplicaLag > 0
+}
+
+// ObserveHit is Observe for a local entry.
+func (e *Engine) ObserveHit(ctx context.Context, row *Row) {
+	a := e.LocalAnswer(row)
+	e.Observe(ctx, e.keys.Of(row), &a, false)
 }
 
 // Serves reports whether a local entry is a hit. A consistent read retries the loader instead of accepting a stale
@@ -41,40 +53,56 @@ type lifetime struct {
 	degraded bool  // it was loaded without the store, or the store did not accept it
 }
 
-// storeCopy keeps a copy of a value in the local tier, if that holds copies.
-func (e *Engine) storeCopy(t *target, row *Row, cost int64, life lifetime) {
-	if e.copies != nil {
-		e.storeLocal(t, row, cost, life)
+// storeCopy keeps a copy of a value in the local tier, if that holds copies. It returns when that expires, or 0.
+func (e *Engine) storeCopy(t *target, row *Row, cost int64, life lifetime) (expires int64) {
+	if e.copies == nil {
+		return 0
 	}
+	return e.storeLocal(t, row, cost, life)
 }
 
-// storeLocal stores an entry in the local tier, unless its key was invalidated since the work began.
-func (e *Engine) storeLocal(t *target, row *Row, cost int64, life lifetime) {
+// storeLocal stores an entry in the local tier, unless its key was invalidated since the work began. It returns
+// the entry's expiry.
+func (e *Engine) storeLocal(t *target, row *Row, cost int64, life lifetime) (expires int64) {
 	if e.ended() {
-		return
+		return 0
 	}
+	expires = e.localExpiry(t, life)
+	if deps, _ := dependenciesOf(row.Tags); deps != nil && row.StaleReason == 0 {
+		expires = max(life.from, min(expires, deps.until))
+	}
+	if e.rt.Backend.BusState() != store.BusLive && !e.policy.FallbackStale {
+		life.staleEnd = 0 // its invalidation could be missed
+	}
+	if expires == life.from && life.staleEnd <= life.from+int64(e.copyMargin()) {
+		if row.StaleReason == 0 {
+			e.Local.Drop(t.Hash, t.Stamp) // the previous entry must not be served stale
+		}
+		return 0
+	}
+	row.Stamp = t.Stamp
+	row.SetLifetime(expires, life.staleEnd)
+	row.ScheduleRefresh(e.policy.RefreshAfter, life.from+int64(life.ttl))
+	e.Local.Put(t.Hash, row, cost)
+	return expires
+}
+
+// localExpiry returns until when a value may be served without reading the store again.
+func (e *Engine) localExpiry(t *target, life lifetime) int64 {
 	bus := e.rt.Backend.BusState()
 	ttl := e.localTTL(life.ttl, bus, life.degraded)
 	if bus == store.BusDisabled && t.Epoch != 0 { // another process may have called InvalidateAll since the epoch was read
 		ttl = min(ttl, e.policy.LocalTTL-time.Duration(life.from-e.Validity.Epochs.ReadAt()))
 	}
-	if bus != store.BusLive && !e.policy.FallbackStale {
-		life.staleEnd = 0 // its invalidation could be missed
+	return life.from + int64(max(0, ttl-e.copyMargin()))
+}
+
+// copyMargin keeps a copy from outliving the original (design rule 9).
+func (e *Engine) copyMargin() time.Duration {
+	if e.copies == nil {
+		return 0
 	}
-	var margin time.Duration
-	if e.copies != nil {
-		margin = servertime.Tick // a copy never outlives the original (design rule 9)
-	}
-	if ttl = max(0, ttl-margin); ttl == 0 && life.staleEnd <= life.from+int64(margin) {
-		if row.StaleReason == 0 {
-			e.Local.Drop(t.Hash, t.Stamp) // the previous entry must not be served stale
-		}
-		return
-	}
-	row.Stamp = t.Stamp
-	row.SetLifetime(life.from+int64(ttl), life.staleEnd)
-	row.ScheduleRefresh(e.policy.RefreshAfter, life.from+int64(life.ttl))
-	e.Local.Put(t.Hash, row, cost)
+	return servertime.Tick
 }
 
 // localTTL returns the local lifetime of an entry that the store keeps for ttl. While the bus is down, invalidations

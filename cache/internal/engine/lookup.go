@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/validity"
 )
@@ -19,10 +20,10 @@ func (e *Engine) lookup(ctx context.Context, flights []*flight, options lookupOp
 	if f := flights; options.mayLease && len(f) == 1 && f[0].Epoch != 0 && f[0].mayRead(false) { // allocates nothing
 		f[0].TagsSynced = e.Validity.SyncTags(ctx)
 		e.store.ReadOrLease(ctx, &f[0].Request, e.rt.invalidated.take(f[0].Hash))
-	} else {
-		e.readAll(ctx, flights, options)
+	} else if batch := e.batchOf(ctx, flights, options); len(batch.Requests) > 0 {
+		e.store.Read(ctx, batch.Requests, batch.Options)
 	}
-	return e.acceptAll(ctx, flights)
+	return e.acceptAll(ctx, flights, options.latest)
 }
 
 // mayRead reports whether the store may be read for a flight. A pending delete forbids that (design rule 7), except
@@ -31,7 +32,8 @@ func (f *flight) mayRead(probe bool) bool {
 	return !f.need.direct && !f.need.unverified && f.State != store.StateGranted && (!f.deletePending || probe && f.Cutoff.Exact())
 }
 
-func (e *Engine) readAll(ctx context.Context, flights []*flight, options lookupOptions) {
+// batchOf prepares the read of the flights for which the store may be read.
+func (e *Engine) batchOf(ctx context.Context, flights []*flight, options lookupOptions) store.Batch {
 	var lackEpoch []*flight
 	requests := make([]*store.Request, 0, len(flights))
 	synced := false
@@ -46,9 +48,6 @@ func (e *Engine) readAll(ctx context.Context, flights []*flight, options lookupO
 			f.Epoch, lackEpoch = 0, append(lackEpoch, f)
 		}
 	}
-	if len(requests) == 0 {
-		return
-	}
 	read := store.ReadOptions{Final: options.probe}
 	if options.latest {
 		read.Tags = e.Validity.CatchUp
@@ -56,7 +55,7 @@ func (e *Engine) readAll(ctx context.Context, flights []*flight, options lookupO
 	if lackEpoch != nil {
 		read.OnEpoch = e.epochReceiver(lackEpoch)
 	}
-	e.store.Read(ctx, requests, read)
+	return store.Batch{Store: e.store, Requests: requests, Options: read}
 }
 
 // epochReceiver must be called before the epoch is read. It returns a function that gives the result to flights.
@@ -71,7 +70,7 @@ func (e *Engine) epochReceiver(flights []*flight) func(epoch uint64) {
 }
 
 // acceptAll completes the flights for which the store has found a valid entry, and returns the others in a new slice.
-func (e *Engine) acceptAll(ctx context.Context, flights []*flight) (rest []*flight) {
+func (e *Engine) acceptAll(ctx context.Context, flights []*flight, consistent bool) (rest []*flight) {
 	if e.values.Tags != nil {
 		targets := make([]*target, 0, 1)
 		for _, f := range flights {
@@ -79,6 +78,7 @@ func (e *Engine) acceptAll(ctx context.Context, flights []*flight) (rest []*flig
 		}
 		e.resolveTags(ctx, targets...)
 	}
+	e.verifyFound(ctx, flights, consistent)
 	for _, f := range flights {
 		if f.State == store.StateFound {
 			e.accept(f)
@@ -99,14 +99,20 @@ func (e *Engine) accept(f *flight) {
 			return
 		}
 		e.Local.CountHits(1)
-		e.complete(f, LocalAnswer(f.Entry), true)
+		e.complete(f, e.LocalAnswer(f.Entry), true)
 		return
 	}
 	if !f.need.acceptsOrigin(f.Origin()) {
 		f.Reject()
 		return
 	}
-	a, payload, verdict, err := e.verify(&f.target, &f.Lookup)
+	if f.verified.verdict == validity.Invalid {
+		e.Counters.Outdated.Add(1)
+		f.outdated = true
+		f.Reject()
+		return
+	}
+	a, payload, verdict, err := e.verify(&f.target, &f.Lookup, f.verified)
 	switch {
 	case verdict == validity.Unknown:
 		f.Lookup = store.Lookup{}
@@ -121,10 +127,11 @@ func (e *Engine) accept(f *flight) {
 		if (f.group == nil || f.group.refresh == nil) && e.Counters.RedisHits.Add(1)%16 == 0 {
 			e.recordAge(&a)
 		}
-		if f.HandedOff {
+		life := lifetime{from: f.ServerTime.Now, ttl: f.TTL(), staleEnd: f.StaleEnd(e.policy.StaleTTL)}
+		if a.expires = e.lagExpiry(a.Loaded, life.from+int64(life.ttl)); f.HandedOff {
 			a.Origin, a.handedOff = 0, true
 		} else {
-			e.storeCopy(&f.target, a.Row, e.cost(&f.target, a.Row, payload), lifetime{from: f.ServerTime.Now, ttl: f.TTL(), staleEnd: f.StaleEnd(e.policy.StaleTTL)})
+			a.until = e.storeCopy(&f.target, a.Row, e.cost(&f.target, a.Row, payload), life)
 		}
 		e.complete(f, a, true)
 	}
@@ -165,7 +172,9 @@ func (e *Engine) probe(ctx context.Context, p *Plan, ops []*Op, consistent bool)
 			op.Result = &Answer{Err: ErrUnavailable}
 		default:
 			e.Counters.Misses.Add(1)
-			op.Result = notCached
+			if op.Result = notCached; f.State != store.StateUnknown && mode.Of(ctx).Tracked {
+				op.Result = &Answer{Err: ErrNotCached, noEntry: true, stamp: f.Stamp, until: e.localExpiry(&f.target, lifetime{from: since, ttl: e.policy.TTL})}
+			}
 		}
 	}
 	return rest
@@ -176,7 +185,10 @@ var notCached = &Answer{Err: ErrNotCached}
 // completeFromFill completes a probe with a value that this process has loaded and is still storing.
 func (e *Engine) completeFromFill(f *flight) bool {
 	other := e.completedFlight(f)
-	if other == nil || other.answer.Stale || !other.answer.validFor(f.Tags.Sequence) || e.tooOld(other, &other.answer, e.arrive()) {
+	if other == nil || other.answer.Stale {
+		return false
+	}
+	if arrived := e.arrive(); !other.answer.validFor(arrived) || e.tooOld(other, &other.answer, arrived) {
 		return false
 	}
 	e.complete(f, other.answer, false)

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/loadlimit"
 	"github.com/go-nearside/nearside/cache/internal/mode"
@@ -15,7 +16,7 @@ import (
 //
 //   - a nested load runs in the slot of the enclosing one (holdsSlot);
 //   - a load that a slot holder waits for skips the queue (awaitedFrom);
-//   - neither waits for another process's lease, because that process may be waiting for this one.
+//   - both stop waiting for another process's lease if that process may be waiting for this one (mayBlockHolder).
 //
 // Loads that would wait for each other, or for themselves, are handled in deadlock.go.
 
@@ -33,7 +34,9 @@ type loadScope struct {
 	mode    *mode.Mode // nil under Bypass, which keeps the mode of the caller
 	recent  bool       // the result of RecentlyInvalidated
 	inTx    bool       // the load was started inside InTx
+	reads   *recorder  // set in the scope of one key of a load with tracked dependencies, which has no engine or group
 
+	expires        atomic.Int64 // the earliest lag limit of the entries that the loader has read, or 0
 	askedRecent    atomic.Bool
 	ended          atomic.Bool
 	nestedNotFound atomic.Bool // a read by the loader returned ErrNotFound
@@ -77,11 +80,28 @@ func (e *Engine) isLoading(s *loadScope, key Key) (loading, alone bool) {
 	return loading, alone
 }
 
-// awaitedFrom records that a call with ctx is waiting for the group.
-func (g *loadGroup) awaitedFrom(ctx context.Context, limiter *loadlimit.Limiter) {
-	if enclosingLoad(ctx).holdsSlot(limiter) {
+// awaitedFrom records that a call with ctx is waiting for a group.
+func (e *Engine) awaitedFrom(ctx context.Context, g *loadGroup) {
+	if s := enclosingLoad(ctx); s.holdsSlot(e.rt.Limiter) {
+		e.noteRecursion(s)
 		g.priority.Raise()
 	}
+}
+
+// noteRecursion records whether a read with the scope s comes from a load of the same cache.
+func (e *Engine) noteRecursion(s *loadScope) {
+	for ; s != nil && !e.recursive.Load(); s = s.outer {
+		if s.engine == e {
+			e.recursive.Store(true)
+		}
+	}
+}
+
+// mayBlockHolder reports whether the holder of a lease may be waiting for a loader that has waited for that lease
+// for the given time. It may need a load that is queued here for the loader's slot, or a key of the loader's batch. The
+// time limit is for the cycles between caches, which no single process sees.
+func (e *Engine) mayBlockHolder(waited time.Duration) bool {
+	return e.rt.Limiter.Waiting() > 0 || e.recursive.Load() || waited >= e.loads.hedgeDelay()
 }
 
 // SetNestedNotFound records, if ctx belongs to a loader, whether an ErrNotFound from that loader may concern a row

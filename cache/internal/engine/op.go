@@ -81,11 +81,21 @@ type Answer struct {
 	handedOff   bool            // see store.Lookup.HandedOff
 	tags        local.Tags
 	tagSequence uint64 // the answer reflects the tag invalidations up to this one
+
+	// These fields are for dependencies.
+	stamp   local.Stamp // from before the key was read
+	until   int64       // when a local copy expires, on the client's clock; 0 if there can be none
+	noEntry bool        // ErrNotCached is due to an absent entry, rather than a failure
+	ticket  uint64      // taken before the dependencies were read or verified; it orders that among the arrivals of callers
+	reads   *recorder   // of a load
 }
 
 // LocalAnswer returns the answer for a stored local entry.
-func LocalAnswer(row *Row) Answer {
-	return Answer{Row: row, Err: Absence(row), Tier: TierLocal, Why: StaleReasons[row.StaleReason], Stale: row.StaleReason > 0, Loaded: row.Loaded, Origin: row.Origin}
+func (e *Engine) LocalAnswer(row *Row) Answer {
+	return Answer{
+		Row: row, Err: Absence(row), Tier: TierLocal, Why: StaleReasons[row.StaleReason], Stale: row.StaleReason > 0, Loaded: row.Loaded, Origin: row.Origin,
+		tags: row.Tags, stamp: row.Stamp, until: row.Expires, expires: e.lagExpiry(row.Loaded, row.Expires),
+	}
 }
 
 // Absence returns ErrNotFound for a negative entry.

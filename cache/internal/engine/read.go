@@ -22,15 +22,31 @@ const MaxBatch = 5_000
 // Read sets the Result of each op. Their keys are distinct and were not served by the local tier.
 func (e *Engine) Read(ctx context.Context, p *Plan, ops ...*Op) {
 	m := mode.Of(ctx)
+	e.read(ctx, m, p, ops)
+	for _, op := range ops {
+		if m.Tracked || op.Result.expires != 0 {
+			e.Observe(ctx, op.Key, op.Result, false)
+		}
+	}
+}
+
+func (e *Engine) read(ctx context.Context, m *mode.Mode, p *Plan, ops []*Op) {
 	if m.Bypasses() {
 		e.loadUnshared(ctx, p, ops)
 		return
 	}
-	if !e.prepare(p, ops) {
+	if e.loader == nil && p.Loader != nil && !e.fetched.Load() {
+		e.fetched.Store(true)
+	}
+	level := e.rt.levelOf(ctx, m)
+	if level == levelSource && p.Loader != nil {
+		p.LoadedAfter = e.rt.Clock.Now()
+	}
+	if !e.prepare(p, ops, level) {
 		return
 	}
 	e.rt.awaitStartup(ctx)
-	if consistent := p.Origin == 0 && p.LoadedAfter == 0 && e.rt.consistent(m); consistent || p.Loader == nil {
+	if consistent := p.Origin == 0 && p.LoadedAfter == 0 && level != levelOrdinary; consistent || p.Loader == nil {
 		ops = e.probe(ctx, p, ops, consistent) // answers from the store, without sharing or leasing
 	}
 	if len(ops) > 0 {
@@ -72,7 +88,7 @@ func (e *Engine) resolve(g *loadGroup, flights []*flight) {
 
 // prepare encodes the keys that are not encoded yet, and records which shared answers the plan accepts. It reports
 // false, and fails the ops, if a key is invalid.
-func (e *Engine) prepare(p *Plan, ops []*Op) bool {
+func (e *Engine) prepare(p *Plan, ops []*Op, level level) bool {
 	for _, op := range ops {
 		if op.Physical == "" {
 			var err error
@@ -81,7 +97,7 @@ func (e *Engine) prepare(p *Plan, ops []*Op) bool {
 				return false
 			}
 		}
-		op.need = freshness{since: p.LoadedAfter, direct: p.LoadedAfter != 0, origin: p.Origin}
+		op.need = freshness{since: p.LoadedAfter, direct: p.LoadedAfter != 0, source: level == levelSource, origin: p.Origin}
 	}
 	return true
 }
@@ -121,7 +137,7 @@ func (e *Engine) join(ctx context.Context, g *loadGroup, ops []*Op, arrived arri
 		}
 		if e.Counters.Joined.Add(1); waiting {
 			op.joined = op.awaited.group
-			op.joined.awaitedFrom(ctx, e.rt.Limiter)
+			e.awaitedFrom(ctx, op.joined)
 		}
 	}
 	return started

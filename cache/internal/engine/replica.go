@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
@@ -25,6 +26,37 @@ func (f *flight) expireBy(until int64) bool {
 		f.expires = max(f.expires, 1, until-int64(servertime.Tick))
 	}
 	return until != 0
+}
+
+// expireBy passes the lag limit of an inner entry to the load that has read it. s may be nil.
+func (s *loadScope) expireBy(until int64) {
+	for s != nil && s.group == nil { // an unshared load is part of the one around it
+		s = s.outer
+	}
+	if s == nil {
+		return
+	}
+	for old := s.expires.Load(); (old == 0 || until < old) && !s.expires.CompareAndSwap(old, until); {
+		old = s.expires.Load()
+	}
+}
+
+// capByInnerEntries keeps the results of a load from outliving a lagging row that they were built from.
+func capByInnerEntries(flights []*flight, scope *loadScope) {
+	if until := scope.expires.Load(); until != 0 {
+		for _, f := range flights {
+			f.expires = min(until, cmp.Or(f.expires, until))
+		}
+	}
+}
+
+// lagExpiry returns the expiry of a stored entry if a marker may have limited it, and otherwise 0. Entries do not
+// record that, but only such an entry or one with a short TTL has so brief a life.
+func (e *Engine) lagExpiry(loaded, expires int64) int64 {
+	if lag := int64(e.policy.ReplicaLag); lag > 0 && expires-loaded <= lag+int64(e.policy.LoadTimeout) && expires-e.rt.Clock.Now() <= lag {
+		return max(1, expires)
+	}
+	return 0
 }
 
 // capByMarkers limits the entries of recently invalidated keys, and reports whether there are any.

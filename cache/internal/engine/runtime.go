@@ -27,6 +27,7 @@ type Runtime struct {
 	Generations *local.Generations
 	Tags        *validity.Tags
 	Delivery    *pending.Runtime
+	Lookup      func(name string) *Engine // nil if there is no such cache
 
 	Work    *group.Pool // flights, fills and writes
 	Loaders *group.Pool
@@ -38,9 +39,9 @@ type Runtime struct {
 	Started  chan struct{}
 
 	Heartbeat, DegradedTTL, WriteBudget time.Duration
-	MaxLocalTTL                         func() time.Duration // among all caches
 
-	invalidated missHints
+	longestLocalTTL atomic.Int64 // among all caches
+	invalidated     missHints
 }
 
 // awaitStartup must precede the snapshot of a read or write. Values that are read before the bus has subscribed
@@ -52,28 +53,6 @@ func (rt *Runtime) awaitStartup(ctx context.Context) {
 		case <-ctx.Done():
 		}
 	}
-}
-
-// consistent reports whether a read must be verified in a shared store. A session's marker is untrusted, so it is
-// ignored during an outage, when it would cause database queries.
-func (rt *Runtime) consistent(m *mode.Mode) bool {
-	return (m.Consistent || m.Session.Until() != 0 && !rt.Backend.Failing()) && rt.Backend.Shared()
-}
-
-// sessionMargin allows for clock differences between instances.
-const sessionMargin = 2 * time.Second
-
-// extendSession makes the session of ctx consistent for as long as a local entry can survive a lost message.
-func (rt *Runtime) extendSession(ctx context.Context) {
-	session := mode.Of(ctx).Session
-	if session == nil || !rt.Backend.Shared() {
-		return
-	}
-	window := rt.DegradedTTL + 4*rt.Heartbeat
-	if rt.Backend.BusState() != store.BusLive {
-		window = max(window, rt.MaxLocalTTL())
-	}
-	session.Extend(time.Now().Add(window + sessionMargin).UnixMilli())
 }
 
 // Submit sends an invalidation, or leaves it to the transaction of ctx. No keys means everything.

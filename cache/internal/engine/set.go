@@ -12,6 +12,8 @@ import (
 // maxSetRounds limits how often a Set of the only copy is repeated under contention.
 const maxSetRounds = 32
 
+var errSetTracked = fmt.Errorf("%w: its dependencies are unknown; with Policy.TrackDependencies, call Invalidate or Fetch", ErrNotKept)
+
 // setOp is one key of a Set.
 type setOp struct {
 	*write
@@ -49,9 +51,11 @@ func (e *Engine) setPart(ctx context.Context, part []setOp, last bool) (repeat [
 	if len(ops) == 0 {
 		return nil
 	}
-	if mode.Of(ctx).Uncommitted() && !e.ended() { // the transaction may still roll back
+	if uncommitted := mode.Of(ctx).Uncommitted(); (uncommitted || e.policy.TrackDependencies) && !e.ended() { // as in Update
 		for i, err := range e.Invalidate(ctx, physicalKeys(ops)) {
-			*ops[i].err = err
+			if *ops[i].err = err; err == nil && !uncommitted {
+				*ops[i].err = errSetTracked
+			}
 		}
 		return nil
 	}

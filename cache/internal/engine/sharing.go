@@ -19,12 +19,13 @@ type freshness struct {
 	origin     uint64      // see Plan.Origin
 	unverified bool        // the probe failed; such reads have separate flights, which skip the store
 	direct     bool        // see Plan.LoadedAfter
+	source     bool        // it has levelSource, which the reads of its loader inherit
 	repeated   bool        // an ordinary flight has already proved useless
 }
 
 // sameKind reports whether two reads can share a flight at all.
 func (need *freshness) sameKind(other *freshness) bool {
-	return need.unverified == other.unverified && need.direct == other.direct && need.origin == other.origin
+	return need.unverified == other.unverified && need.direct == other.direct && need.source == other.source && need.origin == other.origin
 }
 
 func (need *freshness) acceptsOrigin(origin uint64) bool {
@@ -38,11 +39,14 @@ type loadStart struct {
 }
 
 // markLoading records the start of a load, and returns the mode for the loader's own reads. Those may use the local
-// tier only if the result reaches neither the store nor a consistent read.
-func markLoading(flights []*flight, now int64) *mode.Mode {
+// tier only if no consistent read gets the result, and if that is either not stored or verified by its readers.
+func (e *Engine) markLoading(flights []*flight, now int64) *mode.Mode {
 	nested := mode.Default
 	for _, f := range flights {
-		if !f.degraded() || f.need.since != 0 {
+		switch tracked := e.policy.TrackDependencies; {
+		case tracked && f.need.since != 0: // the invalidation of an inner key leaves the lease in place
+			nested, f.start = mode.Nested, loadStart{at: now}
+		case !tracked && (!f.degraded() || f.need.since != 0):
 			nested, f.start = mode.Nested, loadStart{now, cmp.Or(f.Granted.Token, f.need.lease)}
 		}
 		f.loading.Store(true)
@@ -78,28 +82,27 @@ func (f *flight) satisfies(need *freshness, a *Answer) bool {
 	case a.Tier == TierLoader:
 		return need.acceptsLoad(&f.start)
 	}
-	return a.Tier == TierRedis && f.began >= need.since && !need.unverified
+	deps, _ := dependenciesOf(a.tags) // an ordinary flight verifies them with local copies
+	return a.Tier == TierRedis && f.began >= need.since && !need.unverified && (deps == nil || f.need.since != 0)
 }
 
 // arrival is the state when a call began.
 type arrival struct {
 	tagSequence uint64
-	at          int64 // only with Policy.ReplicaLag or a maxAge
+	ticket      uint64
+	at          int64
 	// maxAge is how long before at a shared load may have begun, because an invalidation since then may have been
 	// missed. It is negative while the bus is live, because a message then detaches the flight.
 	maxAge time.Duration
 }
 
 func (e *Engine) arrive() arrival {
-	arrived := arrival{tagSequence: e.Validity.TagStamp().Sequence, maxAge: -1}
+	arrived := arrival{tagSequence: e.Validity.TagStamp().Sequence, ticket: e.tickets.Load(), at: e.rt.Clock.Now(), maxAge: -1}
 	switch e.rt.Backend.BusState() {
 	case store.BusDown:
 		arrived.maxAge = e.rt.Heartbeat
 	case store.BusDisabled:
 		arrived.maxAge = max(0, e.policy.LocalTTL)
-	}
-	if e.policy.ReplicaLag > 0 || arrived.maxAge >= 0 {
-		arrived.at = e.rt.Clock.Now()
 	}
 	return arrived
 }
@@ -111,7 +114,10 @@ func (e *Engine) mustRepeat(ctx context.Context, f *flight, a *Answer, joined ti
 	if !f.satisfies(need, a) || a.expires != 0 && arrived.at > max(a.expires, a.Loaded) {
 		return true
 	}
-	if !a.validFor(arrived.tagSequence) {
+	if !a.validFor(arrived) {
+		if a.reads != nil {
+			a.AwaitFill(ctx) // the repeated read then verifies the entry, instead of waiting for its lease
+		}
 		e.flights.remove(f) // it stays joinable while its value is being stored
 		return true
 	}
@@ -124,10 +130,17 @@ func (e *Engine) mustRepeat(ctx context.Context, f *flight, a *Answer, joined ti
 	return timedOut && ctx.Err() == nil && time.Since(joined) < e.policy.LoadTimeout*9/10
 }
 
-// validFor reports whether an answer may go to a caller that arrived at the given sequence of tag invalidations. A
-// value's tags are unknown until it has been loaded, so callers join a flight regardless of tags.
-func (a *Answer) validFor(tagSequence uint64) bool {
-	return a.tagSequence >= tagSequence || !a.describesRow() || a.tags != nil && a.tags.Valid()
+// validFor reports whether an answer may go to a caller. A value's tags and dependencies are unknown until it has been
+// loaded, so callers join a flight regardless of them. If the caller arrived first, they need no check.
+func (a *Answer) validFor(arrived arrival) bool {
+	if !a.describesRow() {
+		return true
+	}
+	deps, own := dependenciesOf(a.tags)
+	if deps != nil && a.ticket <= arrived.ticket && (!a.Stale && arrived.at > deps.until || !deps.unchanged()) {
+		return false
+	}
+	return a.tagSequence >= arrived.tagSequence || own != nil && own.Valid()
 }
 
 // tooOld reports whether an answer was last known to be valid more than maxAge before a caller arrived. Answers that

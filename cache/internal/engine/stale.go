@@ -40,7 +40,7 @@ func (e *Engine) serveStale(f *flight, why Why) (a Answer, ok bool) {
 	if e.policy.StaleTTL == Off || f.group.refresh != nil || f.need.direct || e.superseded(&f.target) {
 		return a, false
 	}
-	now, unverified := e.rt.Clock.Now(), false
+	now, ticket, unverified := e.rt.Clock.Now(), e.tickets.Add(1), false
 	a, payload, ok := e.staleFromStore(f, now)
 	// Without a live bus, the local copy may have been invalidated, so Redis takes precedence.
 	if bus := e.rt.Backend.BusState(); e.Local != nil && f.need.since == 0 && (bus == store.BusLive || f.degraded()) {
@@ -53,7 +53,7 @@ func (e *Engine) serveStale(f *flight, why Why) (a Answer, ok bool) {
 	if !ok {
 		return a, false
 	}
-	a.Why, a.Stale = why, true
+	a.Why, a.Stale, a.ticket = why, true, ticket
 	reason := slices.Index(StaleReasons[:], why)
 	if !f.completed.Load() {
 		e.Counters.Stale[reason].Add(1)
@@ -87,7 +87,7 @@ func (e *Engine) staleFromStore(f *flight, now int64) (a Answer, payload []byte,
 	if end <= now {
 		return a, nil, false
 	}
-	a, payload, verdict, err := e.verify(&f.target, &l)
+	a, payload, verdict, err := e.verify(&f.target, &l, e.verifyDependencies(f.group.values, verifyOptions{consistent: f.need.since != 0, stale: true}, &l)[0])
 	if err != nil {
 		e.Counters.DecodeErrors.Add(1)
 	}

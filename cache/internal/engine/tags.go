@@ -63,8 +63,9 @@ func (e *Engine) checkTags(row *Row, loaded validity.TagStamp) validity.Verdict 
 	return tags.Check()
 }
 
-// verify decodes an entry and checks its tags. err is the codec's error, if any.
-func (e *Engine) verify(t *target, l *store.Lookup) (a Answer, payload []byte, verdict validity.Verdict, err error) {
+// verify decodes an entry and checks its tags. The verdict includes that of its dependencies. err is the codec's error,
+// if any.
+func (e *Engine) verify(t *target, l *store.Lookup, inner verified) (a Answer, payload []byte, verdict validity.Verdict, err error) {
 	row, payload, err := e.decodeLookup(t.Key, l)
 	if err != nil {
 		return a, nil, validity.Invalid, err
@@ -72,7 +73,13 @@ func (e *Engine) verify(t *target, l *store.Lookup) (a Answer, payload []byte, v
 	if verdict = e.checkTags(row, validity.TagStamp{Number: *l.TagNumber()}); verdict == validity.Valid && !t.TagsSynced {
 		verdict = validity.Unknown
 	}
-	return Answer{Row: row, Err: Absence(row), Tier: TierRedis, Why: WhyHit, Loaded: row.Loaded, Origin: row.Origin, tags: row.Tags, tagSequence: t.Tags.Sequence}, payload, verdict, nil
+	if verdict != validity.Invalid && inner.verdict != validity.Valid {
+		verdict = inner.verdict
+	}
+	inner.deps.attach(row)
+	return Answer{
+		Row: row, Err: Absence(row), Tier: TierRedis, Why: WhyHit, Loaded: row.Loaded, Origin: row.Origin, tags: row.Tags, tagSequence: t.Tags.Sequence, ticket: inner.ticket,
+	}, payload, verdict, nil
 }
 
 // resolveTags looks up, in one request, the tags of entries that predate the invalidations that this process has
@@ -98,7 +105,7 @@ func (e *Engine) resolveTags(ctx context.Context, targets ...*target) {
 // check tags, so it would protect that version.
 func (e *Engine) invalidVersion(t *target, l *store.Lookup) uint64 {
 	if e.values.Tags != nil && l.Version() != 0 {
-		if _, _, verdict, _ := e.verify(t, l); verdict == validity.Invalid {
+		if _, _, verdict, _ := e.verify(t, l, verified{}); verdict == validity.Invalid {
 			return l.Version()
 		}
 	}

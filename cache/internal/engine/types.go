@@ -69,6 +69,7 @@ type Policy struct {
 	Schema                       uint16
 
 	FallbackError, FallbackStale bool
+	TrackDependencies            bool
 	Hedge                        bool          // LeaseWait has its default
 	StaleLocalTTL                time.Duration // how long a stale value is served locally before the loader is retried
 }

@@ -80,7 +80,7 @@ func (e *Engine) decodeLookup(key Key, l *store.Lookup) (row *Row, payload []byt
 	} else {
 		row = e.values.NewRow(key, nil)
 	}
-	row.Negative, row.Loaded, row.Origin = l.Negative(), l.Loaded(), l.Origin()
+	row.Negative, row.Loaded, row.Origin, row.Digest = l.Negative(), l.Loaded(), l.Origin(), l.Digest(payload)
 	return row, payload, err
 }
 
@@ -140,17 +140,18 @@ func (e *Engine) cost(t *target, row *Row, payload []byte) int64 {
 	if e.Local == nil {
 		return 0
 	}
+	deps, own := dependenciesOf(row.Tags)
 	if e.values.Cost != nil && !row.Negative {
 		cost := int64(math.MaxInt64)
 		guard.Run(func() error { cost = e.values.Cost(row); return nil }, func(error) {})
-		return cost
+		return max(cost, cost+int64(deps.bytes())) // the sum may overflow
 	}
 	key := len(t.Physical) - len(e.keys.Prefix)
 	if e.keys.Hooked { // the encoding may be a digest
 		key = int(local.Retained(reflect.ValueOf(t.Key).Elem()))
 	}
-	if row.Tags != nil {
-		key += int(unsafe.Sizeof(validity.Tagged{})) + 8*row.Tags.Len()
+	if key += deps.bytes(); own != nil {
+		key += int(unsafe.Sizeof(validity.Tagged{})) + 8*own.Len()
 	}
 	return e.sizes.Of(e.values.Of(row), key, len(payload), func() reflect.Value {
 		if again, err := e.decode(t.Key, payload); err == nil {

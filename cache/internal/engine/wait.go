@@ -19,11 +19,14 @@ const (
 	pollJitter = 0.1
 )
 
-// mayWait reports whether a flight should wait for another process's load. A nested load must not, because that
-// process may be waiting for this one.
+// mayWait reports whether a flight should wait for another process's load.
 func (e *Engine) mayWait(f *flight) bool {
 	g := f.group
-	return f.State == store.StateLeased && e.policy.LeaseWait != Off && g.refresh == nil && !g.outer.holdsSlot(e.rt.Limiter) && !e.churn.active(f.Hash, e.rt.Clock.Now())
+	if f.State != store.StateLeased || e.policy.LeaseWait == Off || g.refresh != nil || e.churn.active(f.Hash, e.rt.Clock.Now()) {
+		return false
+	}
+	e.noteRecursion(g.outer)
+	return !g.outer.holdsSlot(e.rt.Limiter) || !e.mayBlockHolder(0)
 }
 
 // wait waits for keys that other processes are loading, until one of those loads is stored or handed off. A key is
@@ -33,7 +36,7 @@ func (e *Engine) wait(g *loadGroup, waiting []*flight) {
 	e.Counters.LeaseWaits.Add(uint64(len(waiting)))
 	wake := make(chan struct{}, 1)
 	for _, f := range waiting {
-		f.waiter.notify = wake
+		f.waiter.notify, f.outdated = wake, false
 		defer e.waiters.add(f.Physical[len(e.keys.Prefix):], &f.waiter)()
 	}
 	began := time.Now()
@@ -44,7 +47,12 @@ func (e *Engine) wait(g *loadGroup, waiting []*flight) {
 		soft = time.After(e.policy.SoftTimeout)
 	}
 	urgent, servedStale, hedgeAt := g.priority.Context().Done(), false, began.Add(e.loads.hedgeDelay())
+	blocksLoader := g.outer.holdsSlot(e.rt.Limiter)
 	for len(waiting) > 0 {
+		if blocksLoader && e.mayBlockHolder(time.Since(began)) {
+			e.load(g, waiting)
+			return
+		}
 		all := false
 		select {
 		case <-wake:
@@ -57,9 +65,9 @@ func (e *Engine) wait(g *loadGroup, waiting []*flight) {
 				e.completeStale(waiting)
 			}
 			continue
-		case <-urgent: // the holder of the lease may be waiting for the slot of a caller
-			e.load(g, waiting)
-			return
+		case <-urgent:
+			blocksLoader, urgent = true, nil
+			continue
 		case <-timeout:
 			e.Counters.LeaseTimeouts.Add(uint64(len(waiting)))
 			e.load(g, waiting)
@@ -84,7 +92,7 @@ func (e *Engine) wait(g *loadGroup, waiting []*flight) {
 			}
 		}
 		for _, f := range e.lease(g, e.lookup(g.ctx, again, lookupOptions{})) {
-			if f.State == store.StateLeased {
+			if f.State == store.StateLeased && !f.outdated { // otherwise an inner key may change faster than this one loads
 				still = append(still, f)
 			} else {
 				toLoad = append(toLoad, f)

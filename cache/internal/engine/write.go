@@ -55,8 +55,9 @@ func (e *Engine) Update(ctx context.Context, row *Row, commit func(context.Conte
 	}
 	defer e.rt.extendSession(ctx)
 	var renewal *store.Renewal
-	uncommitted := mode.Of(ctx).Uncommitted() // the transaction may still roll back
-	if !uncommitted {
+	// A transaction may still roll back, and only a loader's dependencies are known.
+	onlyInvalidate := mode.Of(ctx).Uncommitted() || e.policy.TrackDependencies
+	if !onlyInvalidate {
 		renewal = e.beginWrites(ctx, w)
 	}
 	defer func() {
@@ -69,7 +70,7 @@ func (e *Engine) Update(ctx context.Context, row *Row, commit func(context.Conte
 	if err := commit(mode.With(ctx, func(m *mode.Mode) { m.Consistent = true })); err != nil {
 		return nil, err
 	}
-	if uncommitted {
+	if onlyInvalidate {
 		return row, nil
 	}
 	if err := e.encode(&w.fill, row); err != nil {
@@ -132,7 +133,7 @@ func (e *Engine) prepareWrite(w *write) bool {
 		}
 		return false
 	}
-	row.Loaded, row.Origin, row.Stamp = w.began.Now, w.Granted.NewOrigin(), w.Stamp
+	row.Loaded, row.Origin, row.Stamp, row.Digest = w.began.Now, w.Granted.NewOrigin(), w.Stamp, w.fill.Digest(false)
 	w.fill.Request, w.fill.TagNumber, w.fill.Cost = &w.Request, w.Tags.Number, e.cost(&w.target, row, w.fill.Payload)
 	if w.lastWins {
 		w.fill.Overlap = e.rt.WriteBudget // a fill that has timed out is refused

@@ -43,6 +43,14 @@ func (l Layout) HedgeKey(token [16]byte) string {
 	return l.namespace + ":c:::hedge:" + hex.EncodeToString(token[:])
 }
 
+// RepairKey returns the key that elects the process that repeats the deletes of others after a failover.
+func (l Layout) RepairKey(onlyLoaded bool) string {
+	if onlyLoaded {
+		return l.namespace + ":c:::repair:" + l.name + ":loaded"
+	}
+	return l.namespace + ":c:::repair:" + l.name
+}
+
 // HandoffKey returns the key for the result of a revoked lease. With sameSlot, it is in the cluster slot of the entry.
 func (l Layout) HandoffKey(physical string, token [16]byte, sameSlot bool) string {
 	key := l.namespace + ":c:::handoff:" + hex.EncodeToString(token[:])

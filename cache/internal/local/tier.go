@@ -199,6 +199,14 @@ func (l *Tier) Last(hash uint64) *Entry {
 	return nil
 }
 
+// Peek returns the entry with a hash if it is Current. It checks neither its expiry nor its tags, and takes no lock.
+func (l *Tier) Peek(hash uint64) *Entry {
+	if e := l.peek(hash); e != nil && l.Current(e) {
+		return e
+	}
+	return nil
+}
+
 func (l *Tier) peek(hash uint64) (e *Entry) {
 	if s := l.store.Load(); s != nil {
 		_, e = s.find(hash)

@@ -12,6 +12,7 @@ import (
 type Mode struct {
 	Bypass     bool
 	Consistent bool
+	Tracked    bool     // the reads become dependencies of the enclosing load
 	OutsideTx  bool     // reads ignore Tx
 	Tx         *Tx      // the innermost scope, or nil
 	Session    *Session // may be nil

@@ -82,7 +82,13 @@ func (t *Tx) Finish(ctx context.Context) (err error) {
 	targets := t.targets
 	t.targets = nil
 	t.mu.Unlock()
-	for range nesting.Rounds(len(targets)) {
+	mostTags := 0
+	for _, set := range targets {
+		if set.Tags {
+			mostTags = max(mostTags, len(set.keys))
+		}
+	}
+	for range nesting.Rounds(len(targets), mostTags) {
 		for _, tags := range []bool{false, true} {
 			var sends sync.WaitGroup
 			for _, set := range targets {

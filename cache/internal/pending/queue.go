@@ -49,22 +49,31 @@ type Runtime struct {
 type Queue struct {
 	// MaxKeys limits the unconfirmed keys. More are replaced by an invalidation of everything.
 	MaxKeys int
+	// MaxRecent limits the keys that are remembered for a replay.
+	MaxRecent int
+	// Peers is set before use if Heard is called.
+	Peers Peers
 	// OnlyCopy is set before use if the target's values cannot be reloaded. A retry then spares the values that
 	// were written after its call, as a replay always does.
 	OnlyCopy bool
+	// HasOnlyCopies is set if only some of the target's values cannot be reloaded.
+	HasOnlyCopies atomic.Bool
 	// OneNode is set before use if all keys of the target are stored on the same cluster node.
 	OneNode bool
 	// Counters of keys whose first attempt failed, of successful retries, and of overflows.
 	Failed, Retried, Overflows atomic.Uint64
+	// Counters of the keys that were due for a replay, and of the replays for which some keys had been forgotten.
+	Replayed, ReplayOverflows atomic.Uint64
 
 	rt        *Runtime
 	target    Target
 	name      string
 	retention time.Duration
 
-	sequence atomic.Uint64
-	nonEmpty atomic.Bool // written under mu
-	recent   recentWrites
+	sequence   atomic.Uint64
+	nonEmpty   atomic.Bool // written under mu
+	recent     recentWrites
+	lostClaims atomic.Int32 // since the last replay or announcement
 
 	groupMu   sync.Mutex
 	sending   int         // guarded by groupMu; the weight of the submissions in flight
@@ -74,13 +83,14 @@ type Queue struct {
 	mu       sync.Mutex
 	keys     map[string]record // guarded by mu
 	all      record            // guarded by mu
+	replayed int               // guarded by mu; the keys that replays have added since keys was empty
 	retrying bool              // guarded by mu
 }
 
 // New returns a queue that retries an invalidation for at most retention, which must cover the
 // lifetime of any entry that it affects.
 func New(rt *Runtime, target Target, name string, retention time.Duration) *Queue {
-	return &Queue{MaxKeys: maxUnconfirmed, rt: rt, target: target, name: name, retention: retention}
+	return &Queue{MaxKeys: maxUnconfirmed, MaxRecent: maxRecent, rt: rt, target: target, name: name, retention: retention}
 }
 
 // Worst returns the first unconfirmed result, or else any other error.

@@ -1,73 +1,138 @@
 package pending
 
 import (
-	"slices"
-	"sync"
+	"context"
+	"maps"
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/store"
 )
 
-const (
-	maxRecent = 10_000      // the newest keys are retained
-	recentFor = time.Minute // longer than a failover plus replication lag
-)
+// After a failover, the recent writes become pending deletes. A process replays its own writes with their cutoffs.
+// It also replays those that it heard of, because their writer may be gone. All subscribers have those, so they are
+// shared: one process at a time claims the repair and announces the keys that it has deleted, and the others
+// drop these. Whatever remains, because that process subscribed late or died, goes to the next one.
 
 // everything is the key under which an invalidation of everything is replayed. Unlike an unconfirmed one, it
-// does not stop reads from Redis or cover later writes, because this process already knows its effect.
+// does not stop reads from Redis or cover later writes.
 const everything = ""
 
-// recentWrites holds the keys of recently confirmed writes, which a failover can undo because
-// replication is asynchronous. The zero value is ready to use.
-type recentWrites struct {
-	mu   sync.Mutex
-	ring []recentWrite // guarded by mu
-	next int           // guarded by mu; the oldest, once the ring is full
-	all  recentWrite   // guarded by mu; the last invalidation of everything, if any
+// maxLostClaims is the number of retries without any announcement after which a process stops waiting for its turn.
+const maxLostClaims = 2
+
+// Peers coordinates the shared replays of a target with other processes.
+type Peers interface {
+	// ClaimRepair reports false if another process has claimed the repair within ttl.
+	ClaimRepair(ctx context.Context, do store.Sender, ttl time.Duration) bool
+	// AnnounceRepair passes keys to Queue.Repaired in all processes, and renews the claim.
+	AnnounceRepair(ctx context.Context, do store.Sender, keys []string, ttl time.Duration)
 }
 
-type recentWrite struct {
-	physical string
-	at       int64 // on the client's clock
-	cutoff   int64 // see store.Outcome.At
-}
-
-func (r *recentWrites) add(w recentWrite) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	switch {
-	case w.physical == everything:
-		if w.cutoff != 0 { // otherwise Redis was too full to record it, and the replay is unconditional
-			w.cutoff = max(w.cutoff, r.all.cutoff)
-		}
-		r.all = w
-	case len(r.ring) < maxRecent:
-		r.ring = append(r.ring, w)
-	default:
-		r.ring[r.next] = w
-		r.next = (r.next + 1) % maxRecent
+// Heard records a write or invalidation of a key by another process. "" means everything.
+func (q *Queue) Heard(key string) {
+	if key != everything || !q.OnlyCopy { // a new epoch would invalidate the values that were set since
+		q.recent.hear(key, q.rt.Clock.Now(), q.MaxRecent)
 	}
 }
 
-// take empties the list and returns the latest cutoff of each recent key.
-func (r *recentWrites) take(now int64) map[string]int64 {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	cutoffs := map[string]int64{}
-	for _, w := range slices.Concat(r.ring[r.next:], r.ring[:r.next], []recentWrite{r.all}) {
-		// The cutoff of a Set precedes its value by a microsecond, so it can tie with an earlier delete.
-		if w.at != 0 && now-w.at < int64(recentFor) && w.cutoff >= cutoffs[w.physical]-1 {
-			cutoffs[w.physical] = w.cutoff
-		}
-	}
-	r.ring, r.next, r.all = nil, 0, recentWrite{}
-	return cutoffs
+// HeardAt is like Heard if the cutoff is known. The key is then replayed like a write of this process.
+func (q *Queue) HeardAt(key string, cutoff int64) {
+	q.recent.add(key, q.rt.Clock.Now(), cutoff, q.MaxRecent)
 }
 
-// Replay sends the recently confirmed writes to a new server, as deletes of any older values.
+// ExpireRecent frees the memory of the writes that are too old to be replayed.
+func (q *Queue) ExpireRecent() { q.recent.expire(q.rt.Clock.Now()) }
+
+// ReplayOwn replays the writes of this process, because a server may have been replaced.
+func (q *Queue) ReplayOwn() { q.replay(q.recent.takeOwn()) }
+
+// Replay replays all recent writes, because a server was replaced. If there were too many to remember, it
+// invalidates everything instead, unless that would remove values that cannot be reloaded.
 func (q *Queue) Replay() {
-	sequence := q.Next()
-	for key, cutoff := range q.recent.take(q.rt.Clock.Now()) {
-		q.remember(sequence, store.Cutoff{Server: cutoff}, key)
+	now := q.rt.Clock.Now()
+	writes, forgot := q.recent.takeAll(now)
+	if forgot.at != 0 {
+		outcome := "everything is invalidated instead"
+		switch q.ReplayOverflows.Add(1); {
+		case q.OnlyCopy || q.HasOnlyCopies.Load():
+			outcome = "the oldest are not replayed, because some values cannot be reloaded"
+		case q.Peers != nil:
+			writes = map[string]recentWrite{everything: {heardAt: now}}
+		default:
+			writes[everything] = recentWrite{at: now, cutoff: max(forgot.cutoff, writes[everything].cutoff)}
+		}
+		q.rt.Log.Warn("nearside: too many keys were written in the minute before a failover; "+outcome, "cache", q.name, "remembered", q.MaxRecent)
 	}
+	q.replay(writes)
+}
+
+func (q *Queue) replay(writes map[string]recentWrite) {
+	sequence, now := q.Next(), q.rt.Clock.Now()
+	records := make(map[string]record, len(writes))
+	for key, w := range writes {
+		r := record{sequence: sequence, until: now + int64(q.retention)}
+		// A message has no time, so the delete that repairs it must be the same in every process.
+		switch own, heard := isRecent(w.at, now), isRecent(w.heardAt, now); {
+		case heard && !q.OnlyCopy:
+			r.cutoff, r.shared = store.Unlimited, true
+		case own:
+			r.cutoff.Server = w.cutoff
+		case heard:
+			r.cutoff, r.shared = store.OnlyLoaded, true
+		default:
+			continue
+		}
+		records[key] = r
+	}
+	q.Replayed.Add(uint64(len(records)))
+	if len(records) > 0 && q.addReplayed(records) {
+		q.rt.Retries.Go(q.retryLoop)
+	}
+}
+
+// addReplayed records replays, which do not count toward MaxKeys. It reports whether the caller must start the retry loop.
+func (q *Queue) addReplayed(records map[string]record) (startLoop bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	now := q.rt.Clock.Now()
+	if q.all.until > now { // it covers them if it is sent again
+		return q.addAllLocked(q.Sequence(), now)
+	}
+	for key, old := range q.keys {
+		if r, again := records[key]; again {
+			records[key] = r.merge(old)
+		}
+	}
+	if q.keys == nil {
+		q.keys = make(map[string]record, len(records))
+	}
+	before := len(q.keys)
+	maps.Copy(q.keys, records)
+	q.replayed += len(q.keys) - before
+	q.lostClaims.Store(0)
+	return q.activateLocked()
+}
+
+// Repaired drops the shared replays of keys that another process has repaired.
+func (q *Queue) Repaired(keys []string) {
+	if !q.nonEmpty.Load() {
+		return
+	}
+	q.lostClaims.Store(0)
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, key := range keys {
+		if q.keys[key].shared {
+			delete(q.keys, key)
+		}
+	}
+	q.updateLocked(q.rt.Clock.Now())
+}
+
+// claimTTL lets a claim expire before the next retry of another process.
+func (q *Queue) claimTTL() time.Duration { return q.rt.RetryInterval * 4 / 5 }
+
+// takeTurn reports whether this process should send its shared replays now.
+func (q *Queue) takeTurn(ctx context.Context, do store.Sender) bool {
+	return q.Peers.ClaimRepair(ctx, do, q.claimTTL()) || q.lostClaims.Add(1) > maxLostClaims
 }

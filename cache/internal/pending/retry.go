@@ -48,7 +48,7 @@ func (q *Queue) retryLoop() {
 			ticker.Reset(interval)
 		}
 		// Do respects the circuit breaker, because failed dials delay go-redis's recovery.
-		q.retry(context.Background(), q.rt.Redis.Do)
+		q.retry(context.Background(), q.rt.Redis.Do, true)
 		if !q.keepRetrying() {
 			return
 		}
@@ -58,25 +58,35 @@ func (q *Queue) retryLoop() {
 // Flush retries at least once and for up to d, and returns the number of invalidations left. One
 // attempt is not enough, because go-redis dials only once a second after an outage.
 func (q *Queue) Flush(ctx context.Context, d time.Duration) (left int) {
-	left = q.retry(ctx, q.rt.Redis.DoIgnoringBreaker)
+	left = q.retry(ctx, q.rt.Redis.DoIgnoringBreaker, false)
 	for end := time.Now().Add(d); left > 0 && time.Now().Before(end) && retry.Sleep(ctx.Done(), d/10); {
-		left = q.retry(ctx, q.rt.Redis.DoIgnoringBreaker)
+		left = q.retry(ctx, q.rt.Redis.DoIgnoringBreaker, false)
 	}
 	return left
 }
 
-// retry resends the unconfirmed invalidations and returns how many are left. It stops after a batch
-// in which Redis confirmed nothing.
-func (q *Queue) retry(ctx context.Context, do store.Sender) (left int) {
-	keys, records, all := q.list()
-	if left = len(keys); all != 0 {
+// retry resends the unconfirmed invalidations and returns how many are left. With takeTurns, it leaves the shared
+// replays to another process that is sending them.
+func (q *Queue) retry(ctx context.Context, do store.Sender, takeTurns bool) (left int) {
+	keys, records, all := q.list(false)
+	if all != 0 {
 		_, outcome := q.target.Send(ctx, do, nil, nil)
 		if !store.Applied(outcome.Err) {
-			return left + 1
+			return q.Len() + 1
 		}
 		q.Retried.Add(1)
 		q.confirmAll(all, outcome.At)
 	}
+	left = q.resend(ctx, do, keys, records)
+	if keys, records, _ = q.list(true); len(keys) > 0 && takeTurns && !q.takeTurn(ctx, do) {
+		return left + len(keys)
+	}
+	return left + q.resend(ctx, do, keys, records)
+}
+
+// resend sends listed records and returns how many are left. It stops after a batch in which Redis confirmed nothing.
+func (q *Queue) resend(ctx context.Context, do store.Sender, keys []string, records []record) (left int) {
+	left = len(keys)
 	cutoffs := make([]store.Cutoff, len(keys))
 	for i, r := range records {
 		cutoffs[i] = r.cutoff
@@ -88,6 +98,7 @@ func (q *Queue) retry(ctx context.Context, do store.Sender) (left int) {
 		}
 		perKey, outcome := q.target.Send(ctx, do, sent, cutoffs[from:to])
 		stop := ErrUnconfirmed
+		var repaired []string
 		for i := from; i < to; i++ {
 			if perKey != nil {
 				outcome = perKey[i-from]
@@ -95,8 +106,13 @@ func (q *Queue) retry(ctx context.Context, do store.Sender) (left int) {
 			if store.Applied(outcome.Err) {
 				q.Retried.Add(1)
 				q.Confirm(keys[i], records[i].sequence, outcome.At)
-				left, stop = left-1, nil
+				if left, stop = left-1, nil; records[i].shared {
+					repaired = append(repaired, keys[i])
+				}
 			}
+		}
+		if len(repaired) > 0 {
+			q.Peers.AnnounceRepair(ctx, do, repaired, q.claimTTL())
 		}
 		return stop
 	}

@@ -14,6 +14,12 @@ type record struct {
 	sequence uint64 // of the last write that was not confirmed
 	until    int64
 	cutoff   store.Cutoff
+	shared   bool // another process may send it instead; see replay.go
+}
+
+// merge returns a record that covers r and an earlier one.
+func (r record) merge(old record) record {
+	return record{sequence: max(r.sequence, old.sequence), until: r.until, cutoff: r.cutoff.Later(old.cutoff), shared: r.shared && old.shared}
 }
 
 // Next returns the sequence number for a write that is about to be sent. Its confirmation covers
@@ -33,18 +39,17 @@ func (q *Queue) add(sequence uint64, cutoff store.Cutoff, physical ...string) (s
 	defer q.mu.Unlock()
 	now := q.rt.Clock.Now()
 	for _, key := range physical {
-		if _, known := q.keys[key]; !known && len(q.keys) >= q.MaxKeys {
+		if _, known := q.keys[key]; !known && len(q.keys) >= q.MaxKeys+q.replayed {
 			q.sweep(now)
 		}
-		if _, known := q.keys[key]; !known && len(q.keys) >= q.MaxKeys || q.all.until > now {
+		if _, known := q.keys[key]; !known && len(q.keys) >= q.MaxKeys+q.replayed || q.all.until > now {
 			overflow = q.all.until <= now
 			return q.addAllLocked(sequence, now), overflow
 		}
 		if q.keys == nil {
 			q.keys = make(map[string]record)
 		}
-		old := q.keys[key]
-		q.keys[key] = record{sequence: max(sequence, old.sequence), until: now + int64(q.retention), cutoff: cutoff.Later(old.cutoff)}
+		q.keys[key] = record{sequence: sequence, until: now + int64(q.retention), cutoff: cutoff}.merge(q.keys[key])
 	}
 	return q.activateLocked(), false
 }
@@ -90,7 +95,7 @@ func (q *Queue) sweep(now int64) {
 // Confirm records that Redis confirmed a write or invalidation of a key. A newer unconfirmed
 // invalidation remains. After a failover, the key is deleted unless it was written after cutoff.
 func (q *Queue) Confirm(physical string, sequence uint64, cutoff int64) {
-	q.recent.add(recentWrite{physical, q.rt.Clock.Now(), cutoff})
+	q.recent.add(physical, q.rt.Clock.Now(), cutoff, q.MaxRecent)
 	if !q.nonEmpty.Load() {
 		return
 	}
@@ -104,7 +109,7 @@ func (q *Queue) Confirm(physical string, sequence uint64, cutoff int64) {
 
 // confirmAll is Confirm for an invalidation of everything.
 func (q *Queue) confirmAll(sequence uint64, cutoff int64) {
-	q.recent.add(recentWrite{everything, q.rt.Clock.Now(), cutoff})
+	q.recent.add(everything, q.rt.Clock.Now(), cutoff, q.MaxRecent)
 	if !q.nonEmpty.Load() {
 		return
 	}
@@ -122,7 +127,12 @@ func (q *Queue) confirmAll(sequence uint64, cutoff int64) {
 }
 
 // updateLocked recomputes nonEmpty.
-func (q *Queue) updateLocked(now int64) { q.nonEmpty.Store(len(q.keys) > 0 || q.all.until > now) }
+func (q *Queue) updateLocked(now int64) {
+	if len(q.keys) == 0 {
+		q.keys, q.replayed = nil, 0
+	}
+	q.nonEmpty.Store(len(q.keys) > 0 || q.all.until > now)
+}
 
 // Any reports, without locking, whether Has may be true for some key.
 func (q *Queue) Any() bool { return q.nonEmpty.Load() }
@@ -154,17 +164,17 @@ func (q *Queue) Newest(physical string) (sequence uint64, cutoff store.Cutoff) {
 }
 
 // list returns the unconfirmed keys with their records, starting with everything if that is replayed. all is
-// the sequence number of an unconfirmed invalidation of everything, or 0.
-func (q *Queue) list() (keys []string, records []record, all uint64) {
+// the sequence number of an unconfirmed invalidation of everything, or 0. shared selects the kind of records.
+func (q *Queue) list(shared bool) (keys []string, records []record, all uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	now := q.rt.Clock.Now()
 	q.sweep(now)
-	if r, ok := q.keys[everything]; ok {
+	if r, ok := q.keys[everything]; ok && r.shared == shared {
 		keys, records = append(keys, everything), append(records, r)
 	}
 	for key, r := range q.keys {
-		if key != everything {
+		if key != everything && r.shared == shared {
 			keys, records = append(keys, key), append(records, r)
 		}
 	}

@@ -143,7 +143,7 @@ func TestUnconfirmed_OverflowCoversTheWholeCache(t *testing.T) {
 		}
 		q.confirmAll(newest-1, 0)
 		checkPending(t, q, true, "one more", "other", keys[0]) // confirming one key does not confirm everything
-		if _, _, all := q.list(); all != newest {
+		if _, _, all := q.list(false); all != newest {
 			t.Errorf("everything is pending since write %d, want %d", all, newest)
 		}
 

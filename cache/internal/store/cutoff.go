@@ -22,6 +22,10 @@ type Cutoff struct {
 // Unlimited spares nothing, like the zero value, and still does so when it is combined with another cutoff.
 var Unlimited = Cutoff{Server: math.MaxInt64, Local: math.MaxInt64}
 
+// OnlyLoaded spares every value that may have come from Set or Update, and the leases of writers. That includes all
+// values of the releases that do not mark them.
+var OnlyLoaded = Cutoff{Server: 1}
+
 func (c Cutoff) unlimited() bool { return c == Cutoff{} || c == Unlimited }
 
 // Exact reports whether the cutoff is known without asking Redis.
@@ -34,7 +38,8 @@ func (c Cutoff) Later(other Cutoff) Cutoff {
 
 // spares reports whether a delete with this cutoff certainly leaves a frame in place, as in lua/delete.lua.
 func (c Cutoff) spares(f *Frame) bool {
-	return c.Exact() && f.Kind == KindValue && f.Fill>>48 == writtenMark && f.LoadedAt > c.Server
+	unmarked := !f.compact && f.Lease == Token{} && f.leaseExpiry == 0 // it has no stamp; see frame_older.go
+	return c.Exact() && f.Kind == KindValue && (f.Fill>>48 == writtenMark && f.LoadedAt > c.Server || c == OnlyLoaded && unmarked)
 }
 
 // appendArgs appends the arguments of lua/delete.lua for one key, as of now on the client's clock.

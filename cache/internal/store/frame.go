@@ -130,6 +130,8 @@ type Frame struct {
 	Tags     uint64 // see Fill.TagNumber
 	original bool   // written by the first release, without shape or epoch
 
+	Dependencies string // only in format 4; see Fill.Dependencies
+
 	compact  bool   // the frame has format 4
 	checksum uint32 // of a parsed compact frame, less its length
 }
@@ -216,7 +218,7 @@ func ParseFrame(raw string) (f Frame, err error) {
 func (f *Frame) text() string {
 	header := taggedHeaderBytes + len(f.Key)
 	if f.compact {
-		header = 2 * compactBytes // allows for the usual sections
+		header = 2*compactBytes + len(f.Dependencies) // allows for the usual sections
 	}
 	raw := f.appendTo(make([]byte, 0, header+len(f.Payload)))
 	return unsafe.String(unsafe.SliceData(raw), len(raw)) // raw has no other references

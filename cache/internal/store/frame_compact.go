@@ -15,7 +15,7 @@ import (
 //	3  1  marker '3'                16  4  milliseconds from then until it is no longer fresh
 //	4  1  flags                     20  7  epoch
 //	5  4  checksum; see checksum    27  5  the last bytes of the fill id
-//	32    sections, if flagged, and the payload
+//	32    sections, if flagged, the list of dependencies, if it has one, and the payload
 //
 // A section is an id, a length and a number of up to 8 bytes, and id 0 ends the list. A number that is zero has no
 // section. An unknown id makes the entry count as one of a newer format, so a later release can add sections.
@@ -36,7 +36,7 @@ const (
 
 	compactFillBits = 40
 
-	// maxCompactPayload limits the entries that are written in this format. A larger one would save little, and a
+	// maxCompactPayload limits the entries without dependencies that are written in this format. A larger one would save little, and a
 	// lease would rewrite all of it.
 	maxCompactPayload = 4 << 10
 )
@@ -56,8 +56,9 @@ const (
 	sectionVersion
 	sectionTags
 	sectionCompanion
-	sectionFill  // the first bytes of the fill id, less writtenMark
-	sectionFresh // milliseconds to add to those in the header
+	sectionFill         // the first bytes of the fill id, less writtenMark
+	sectionFresh        // milliseconds to add to those in the header
+	sectionDependencies // the length of the list
 	sectionCount
 )
 
@@ -87,7 +88,7 @@ func (f *Frame) identify(key string, s *shape, schema uint16) {
 func (f *Frame) appendCompact(dst []byte) []byte {
 	sections := [sectionCount]uint64{
 		sectionSchema: uint64(f.schema), sectionStale: uint64(max(0, f.Expires-f.FreshUntil) / 1000), sectionVersion: f.Version,
-		sectionTags: f.Tags, sectionCompanion: f.CompanionOf, sectionFill: f.Fill >> compactFillBits,
+		sectionTags: f.Tags, sectionCompanion: f.CompanionOf, sectionFill: f.Fill >> compactFillBits, sectionDependencies: uint64(len(f.Dependencies)),
 	}
 	flags, fresh := f.Flags&^flagAwaited, uint64(max(0, f.FreshUntil-f.LoadedAt)/1000)
 	if fresh > math.MaxInt32 { // lua/fill_timed.lua may add as much again
@@ -117,7 +118,7 @@ func (f *Frame) appendCompact(dst []byte) []byte {
 		}
 		dst = append(dst, sectionEnd)
 	}
-	dst = append(dst, f.Payload...)
+	dst = append(append(dst, f.Dependencies...), f.Payload...)
 	binary.BigEndian.PutUint32(dst[from+offChecksum:], checksum(f.Key, &f.shape, len(dst)-from))
 	return dst
 }
@@ -135,6 +136,10 @@ func (f *Frame) parseCompact(raw string) error {
 			return err
 		}
 	}
+	if sections[sectionDependencies] > uint64(len(payload)) {
+		return errNotAFrame
+	}
+	dependencies, payload := payload[:sections[sectionDependencies]], payload[sections[sectionDependencies]:]
 	if flags&compactWritten != 0 {
 		sections[sectionFill] += writtenPrefix
 	}
@@ -143,7 +148,7 @@ func (f *Frame) parseCompact(raw string) error {
 		Kind: KindValue, Flags: flags & flagNil, schema: uint16(sections[sectionSchema]), LoadedAt: int64(number(raw[offCompactLoaded:offCompactFresh])),
 		Fill: sections[sectionFill]<<compactFillBits | number(raw[offCompactFill:compactBytes]), CompanionOf: sections[sectionCompanion],
 		Epoch: number(raw[offCompactEpoch:offCompactFill]), Version: sections[sectionVersion], Tags: sections[sectionTags], Payload: payload,
-		compact: true, checksum: sum&^checksumMask | (sum-uint32(len(raw)))&checksumMask,
+		Dependencies: dependencies, compact: true, checksum: sum&^checksumMask | (sum-uint32(len(raw)))&checksumMask,
 	}
 	f.FreshUntil = f.LoadedAt + int64(number(raw[offCompactFresh:offCompactEpoch])+sections[sectionFresh])*1000
 	f.Expires = f.FreshUntil + int64(sections[sectionStale])*1000

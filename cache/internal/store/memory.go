@@ -23,6 +23,12 @@ func (Memory) Shared() bool       { return false }
 func (Memory) BusState() BusState { return BusLive } // no invalidation can be missed
 func (Memory) Failing() bool      { return false }
 
+func (Memory) ReadBatches(ctx context.Context, batches []Batch) {
+	for _, b := range batches {
+		b.Store.Read(ctx, b.Requests, b.Options)
+	}
+}
+
 func (m Memory) NewStore(s Settings) Store {
 	s.Local.HoldOnlyCopies()
 	return &memoryStore{Settings: s, clock: m.Clock, leases: map[string]Grant{}, markers: map[string]int64{}}
@@ -152,6 +158,11 @@ func (m *memoryStore) Delete(_ context.Context, _ Sender, physical []string, cut
 	}
 	return make([]Outcome, len(physical)), nil
 }
+
+// ClaimRepair and AnnounceRepair do nothing, because there are no other processes.
+func (m *memoryStore) ClaimRepair(context.Context, Sender, time.Duration) bool { return true }
+
+func (m *memoryStore) AnnounceRepair(context.Context, Sender, []string, time.Duration) {}
 
 func (m *memoryStore) mark(keys ...string) {
 	if m.ReplicaLag <= 0 {

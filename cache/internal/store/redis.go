@@ -30,6 +30,7 @@ type Redis struct {
 	firstRelease    lastWrite // see frame_first.go
 	olderRelease    lastWrite // see frame_older.go
 	swap            swapSupport
+	mixedSize       transport.Sizer // of the values of ReadBatches
 	zstd            zstdPools
 	companionDenied atomic.Bool // the ACL does not cover the preferred keys for companions
 	noSetNXGet      atomic.Bool // the server is too old for SET with NX and GET

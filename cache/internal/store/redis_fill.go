@@ -38,7 +38,8 @@ func (s *redisStore) valueFrame(fill *Fill) Frame {
 		payload, f.Flags = s.compressor.compress(fill.Payload)
 		f.Payload = unsafe.String(unsafe.SliceData(payload), len(payload))
 	}
-	f.compact, f.leaseExpiry = len(f.Payload) <= maxCompactPayload && s.writesCompact(lease.Token.isWriter()), s.redis.stamp(&f)
+	f.Dependencies, f.leaseExpiry = fill.Dependencies, s.redis.stamp(&f)
+	f.compact = f.Dependencies != "" || len(f.Payload) <= maxCompactPayload && s.writesCompact(lease.Token.isWriter())
 	return f
 }
 
@@ -63,8 +64,9 @@ func (s *redisStore) Fill(ctx context.Context, fills []*Fill, done func(from, to
 	var err error
 	unsent := 0
 	s.redis.Write.WriteAll(ctx, len(fills), func(i int) (string, int) {
-		s.size.Observe(len(frames[i].Payload))
-		return frames[i].Key, len(frames[i].Payload)
+		bytes := len(frames[i].Dependencies) + len(frames[i].Payload)
+		s.size.Observe(bytes)
+		return frames[i].Key, bytes
 	}, func(from, to int) error {
 		if unsent, err = from, s.sendFills(ctx, fills[from:to], frames[from:to], publish, true); err == nil {
 			done(from, to)

@@ -48,7 +48,9 @@ func (s *redisStore) HandOff(ctx context.Context, fills []*Fill) {
 		f.Expires = f.FreshUntil
 		frames[i] = f
 	}
-	size := func(i int) (string, int) { return fills[i].Request.Physical, len(frames[i].Payload) }
+	size := func(i int) (string, int) {
+		return fills[i].Request.Physical, len(frames[i].Dependencies) + len(frames[i].Payload)
+	}
 	s.redis.Write.WriteAll(ctx, len(frames), size, func(from, to int) error {
 		commands := make([]*transport.Command, 0, to-from)
 		for _, f := range frames[from:to] {

@@ -9,37 +9,95 @@ import (
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-func (s *redisStore) Read(ctx context.Context, requests []*Request, options ReadOptions) {
-	keys := make([]string, 0, 1+len(requests))
-	if options.OnEpoch != nil {
-		keys = append(keys, s.EpochKey)
+// batchRead is a call of Read. Its keys are the epoch's, if that is wanted, those of the requests, and their handoffs.
+type batchRead struct {
+	store      *redisStore
+	requests   []*Request
+	onEpoch    func(epoch uint64)
+	keys       []string
+	first, end int // of the requests in keys
+	handoffs   []handoff
+	seen       uint64 // the highest epoch before the read
+}
+
+func (s *redisStore) newBatchRead(requests []*Request, onEpoch func(uint64)) batchRead {
+	b := batchRead{store: s, requests: requests, onEpoch: onEpoch, keys: make([]string, 0, 1+len(requests)), seen: s.Epochs.Seen()}
+	if onEpoch != nil {
+		b.keys, b.first = append(b.keys, s.EpochKey), 1
 	}
-	first := len(keys)
 	for _, r := range requests {
-		r.Lookup, r.companionOf, keys = Lookup{}, 0, append(keys, r.Physical)
+		r.Lookup, r.companionOf, b.keys = Lookup{}, 0, append(b.keys, r.Physical)
 	}
-	if options.Final && !s.redis.Clock.Reading().Known && transport.Unknown(s.redis.ReadTime(ctx)) {
+	b.end = len(b.keys)
+	b.keys, b.handoffs = s.appendHandoffs(b.keys, requests)
+	return b
+}
+
+// receive handles the reply for keys[i].
+func (b *batchRead) receive(ctx context.Context, i int, reply *transport.Read) {
+	if s := b.store; i < b.first {
+		if epoch, ok := s.checkEpoch(ctx, reply.Value, reply.Err, b.seen); ok {
+			b.onEpoch(epoch)
+		}
+	} else if i >= b.end {
+		s.setHandoff(b.handoffs[i-b.end], b.keys[i], reply)
+	} else if r := b.requests[i-b.first]; r.Epoch != 0 { // without the epoch, entries cannot be validated
+		s.setReply(r, r.Physical, reply.Value, reply.Err)
+	}
+}
+
+// learnTime reads the server's time if it is unknown, and reports false if Redis does not answer.
+func (r *Redis) learnTime(ctx context.Context) bool {
+	return r.Clock.Reading().Known || !transport.Unknown(r.ReadTime(ctx))
+}
+
+func (s *redisStore) Read(ctx context.Context, requests []*Request, options ReadOptions) {
+	b := s.newBatchRead(requests, options.OnEpoch)
+	if options.Final && !s.redis.learnTime(ctx) {
 		return
 	}
-	seen, end := s.Epochs.Seen(), len(keys)
-	keys, handoffs := s.appendHandoffs(keys, requests)
-	s.fetchWithTags(ctx, keys, options.Tags, func(i int, reply *transport.Read) {
-		if i < first {
-			if epoch, ok := s.checkEpoch(ctx, reply.Value, reply.Err, seen); ok {
-				options.OnEpoch(epoch)
-			}
-		} else if i >= end {
-			s.setHandoff(handoffs[i-end], keys[i], reply)
-		} else if r := requests[i-first]; r.Epoch != 0 { // without the epoch, entries cannot be validated
-			s.setReply(r, r.Physical, reply.Value, reply.Err)
-		}
-	})
+	s.fetchWithTags(ctx, b.keys, options.Tags, func(i int, reply *transport.Read) { b.receive(ctx, i, reply) })
 	s.readCompanions(ctx, requests...)
 }
 
-// fetch reads keys in batches and passes each reply to got. It stops at the first failed round trip.
+func (r *Redis) ReadBatches(ctx context.Context, batches []Batch) {
+	if len(batches) <= 1 {
+		for _, b := range batches {
+			b.Store.Read(ctx, b.Requests, b.Options)
+		}
+		return
+	}
+	var keys []string
+	var tags CatchUp // the caches of a client share their tags
+	reads, final := make([]batchRead, len(batches)), false
+	for i, b := range batches {
+		reads[i] = b.Store.(*redisStore).newBatchRead(b.Requests, b.Options.OnEpoch)
+		if keys, final = append(keys, reads[i].keys...), final || b.Options.Final; b.Options.Tags != nil {
+			tags = b.Options.Tags
+		}
+	}
+	if final && !r.learnTime(ctx) || tags != nil && tags(ctx) != nil {
+		return
+	}
+	rest, offset := reads, 0
+	reads[0].store.fetchSized(ctx, keys, &r.mixedSize, func(i int, reply *transport.Read) {
+		for i-offset >= len(rest[0].keys) {
+			rest, offset = rest[1:], offset+len(rest[0].keys)
+		}
+		rest[0].receive(ctx, i-offset, reply)
+	})
+	for _, b := range reads {
+		b.store.readCompanions(ctx, b.requests...)
+	}
+}
+
+// fetch reads keys in batches and passes each reply to got, in order. It stops at the first failed round trip.
 func (s *redisStore) fetch(ctx context.Context, keys []string, got func(i int, reply *transport.Read)) {
-	answered, err := s.redis.Read.ReadAll(ctx, keys, &s.size, got, func() { s.redis.CountError(transport.ErrBudget, "get or mget") })
+	s.fetchSized(ctx, keys, &s.size, got)
+}
+
+func (s *redisStore) fetchSized(ctx context.Context, keys []string, size *transport.Sizer, got func(i int, reply *transport.Read)) {
+	answered, err := s.redis.Read.ReadAll(ctx, keys, size, got, func() { s.redis.CountError(transport.ErrBudget, "get or mget") })
 	if err != nil {
 		s.failed(err, keys[answered], "get or mget")
 	}

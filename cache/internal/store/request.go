@@ -5,6 +5,7 @@ import (
 	"time"
 	"unsafe"
 
+	"github.com/go-nearside/nearside/cache/internal/depend"
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/internal/servertime"
 )
@@ -112,6 +113,24 @@ func (l *Lookup) Payload() (payload []byte, ok bool, err error) {
 	}
 	payload, err = l.compressor.decompress(unsafe.Slice(unsafe.StringData(f.Payload), len(f.Payload)), f.Flags)
 	return payload, true, err
+}
+
+// Dependencies returns Fill.Dependencies.
+func (l *Lookup) Dependencies() string { return l.frame.Dependencies }
+
+// Digest returns local.Entry.Digest, given the result of Payload.
+func (l *Lookup) Digest(payload []byte) uint64 {
+	return digest(l.Negative(), l.frame.Flags&flagNil != 0 && l.frame.Payload == "", payload, l.frame.Dependencies)
+}
+
+func digest(negative, isNil bool, payload []byte, dependencies string) uint64 {
+	switch {
+	case negative:
+		return depend.Digest(depend.NotFound, nil, dependencies)
+	case isNil:
+		return depend.Digest(depend.NilBytes, nil, dependencies)
+	}
+	return depend.Digest(0, payload, dependencies)
 }
 
 // Negative reports whether the row does not exist.

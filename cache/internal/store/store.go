@@ -17,6 +17,8 @@ type Backend interface {
 	NewStore(Settings) Store
 	// NewTagSet returns the set of invalidated tags at a key, which remembers the latest keep tags.
 	NewTagSet(key string, keep int) TagSet
+	// ReadBatches is Store.Read for several of its stores, in as few round trips as possible.
+	ReadBatches(ctx context.Context, batches []Batch)
 	// Shared reports whether other processes use the backend, so that the local tiers hold copies of its entries.
 	// Otherwise each store keeps its entries in Settings.Local.
 	Shared() bool
@@ -65,6 +67,10 @@ type Store interface {
 	// Delete removes one batch of keys with their leases, and notifies other processes. cutoffs is nil or has one
 	// element per key. It returns an outcome per key, or an error for all.
 	Delete(ctx context.Context, send Sender, physical []string, cutoffs []Cutoff) ([]Outcome, error)
+	// ClaimRepair reports false if another process has claimed the repair of the cache within ttl.
+	ClaimRepair(ctx context.Context, send Sender, ttl time.Duration) bool
+	// AnnounceRepair publishes keys under RepairName, and renews the claim.
+	AnnounceRepair(ctx context.Context, send Sender, physical []string, ttl time.Duration)
 	// MarkedUntil returns when Settings.ReplicaLag ends after the last write or invalidation of each key, on the
 	// client's clock, or 0 if it has ended. An unknown time counts as just now.
 	MarkedUntil(ctx context.Context, physical []string) []int64
@@ -143,6 +149,13 @@ type ReadOptions struct {
 	Final bool
 }
 
+// Batch holds the arguments of Store.Read.
+type Batch struct {
+	Store    Store
+	Requests []*Request
+	Options  ReadOptions
+}
+
 // LeaseMode is the purpose of a lease.
 type LeaseMode string
 
@@ -176,6 +189,8 @@ type Fill struct {
 	// Payload is the encoded value, and Nil tells a nil []byte from an empty one.
 	Payload []byte
 	Nil     bool
+	// Dependencies is a list from package depend, or "". An entry with one has the compact format.
+	Dependencies string
 
 	Version   uint64 // a stored value with a higher one is not replaced; 0 replaces any
 	Replaces  uint64 // the version of a stored value that is invalid, and so does not protect itself
@@ -193,6 +208,11 @@ type Fill struct {
 	Err error
 	// ReplayCutoff is the Cutoff.Server that spares the stored value, or 0 if no failover can undo the write.
 	ReplayCutoff int64
+}
+
+// Digest returns local.Entry.Digest for a value or its absence.
+func (f *Fill) Digest(negative bool) uint64 {
+	return digest(negative, f.Nil, f.Payload, f.Dependencies)
 }
 
 // limitTTL applies Expires at a time on the client's clock.

@@ -69,8 +69,13 @@ func NewTags(backend store.Backend, rt *pending.Runtime, key string) *Tags {
 	return t
 }
 
-// Use starts following other processes' invalidations, which a client without tagged caches ignores.
-func (t *Tags) Use() { t.used.Store(true) }
+// Use starts following other processes' invalidations, which a client without tagged caches ignores. onlyCopies
+// means that the values of the cache cannot be reloaded.
+func (t *Tags) Use(onlyCopies bool) {
+	if t.used.Store(true); onlyCopies {
+		t.Pending.HasOnlyCopies.Store(true)
+	}
+}
 
 // TagStamp is the state of the tags when a load began.
 type TagStamp struct {
@@ -151,6 +156,12 @@ func (t *Tags) Receive(message []string) {
 	if changes, ok := store.ParseTagChanges(message); ok {
 		t.Received.Add(uint64(len(changes.Tags)))
 		t.apply(&changes)
+		for hash := range changes.Tags {
+			t.Pending.HeardAt(store.TagMember(hash), int64(changes.Number))
+		}
+		if len(changes.Tags) == 0 {
+			t.Pending.HeardAt("", int64(changes.Number))
+		}
 	} else {
 		t.MarkGap()
 	}
@@ -197,6 +208,9 @@ func (t *Tags) Track(hashes []uint64, loaded TagStamp) *Tagged {
 
 // Len returns the number of tags.
 func (v *Tagged) Len() int { return len(v.hashes) }
+
+// Hashes returns the hashes of the tags, which must not be modified.
+func (v *Tagged) Hashes() []uint64 { return v.hashes }
 
 // Valid reports whether Check returns Valid.
 func (v *Tagged) Valid() bool { return v.Check() == Valid }

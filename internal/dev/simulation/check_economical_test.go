@@ -51,7 +51,7 @@ func (k *checker) checkRepeatedLoads() {
 	last := map[entry]*origin{}
 	for _, o := range k.origins {
 		// An index lookup reads the database directly when it has found an outdated row.
-		if !o.loaded || o.call != nil && (o.call.bypasses() || o.call.action == lookup) {
+		if !o.loaded || o.call != nil && (o.call.bypasses() || o.call.action == lookup || o.call.direct) {
 			continue
 		}
 		id := entry{o.cache, o.key, o.process.schema}
@@ -95,7 +95,23 @@ func (k *checker) suffices(first, second *origin) bool {
 		began = min(began, second.call.start)
 	}
 	since := span{began - k.notice() - max(0, k.policy.ReplicaLag), second.start}
-	return second.start < first.call.start+life-tick && k.healthy(since) && !k.writesDuring(first.cache, first.key, span{0, since.end}, func(c *call) bool {
+	return k.innerEntriesLast(first, second) && second.start < first.call.start+life-tick && k.healthy(since) && !k.writesDuring(first.cache, first.key, span{0, since.end}, func(c *call) bool {
 		return c.end >= since.start || !c.confirmed() && k.lastEffect(c) >= since.start
+	})
+}
+
+// innerEntriesLast reports whether the entries from which a load was built cannot have ended its entry before a second
+// load. They do if dependencies are tracked, or if they may have expired with a lag marker.
+func (k *checker) innerEntriesLast(first, second *origin) bool {
+	if !k.config.Tracked && k.policy.ReplicaLag <= 0 {
+		return true
+	}
+	return !slices.ContainsFunc(first.inner, func(inner *origin) bool {
+		if inner == nil || inner.call == nil || !inner.loaded || inner.start >= first.end || !k.suffices(inner, second) {
+			return true
+		}
+		return slices.ContainsFunc(k.origins, func(o *origin) bool { // every value is unique, so another load changes the entry
+			return o != inner && o.cache == inner.cache && o.key == inner.key && o.start < second.start && k.stored(o) > inner.call.start
+		})
 	})
 }

@@ -36,6 +36,14 @@ func (k *checker) staleness(c *call, r result, o *origin, parts []part) (v verdi
 		return v
 	}
 	s := &suspect{checker: k, call: c, mode: c.mode, key: r.key, result: r, origin: o}
+	if c.tracked { // the read of the outer entry is judged in its own mode
+		s.mode = ordinary
+	}
+	for _, p := range parts {
+		if c.mode == inJob && p.id == c.mustSee.id && p.version < c.mustSee.version && k.config.Replica != alwaysReplica && p.exists {
+			return verdict{rule: "Fresh: job", text: fmt.Sprintf("its transaction committed v%d", c.mustSee.version)}
+		}
+	}
 	allowed := func(exceptions []exception) bool {
 		name := s.firstException(exceptions)
 		v.exceptions = append(v.exceptions, name)
@@ -43,6 +51,11 @@ func (k *checker) staleness(c *call, r result, o *origin, parts []part) (v verdi
 	}
 	if expiry := k.expiry(o); c.start > expiry && !allowed(expiryExceptions) {
 		return verdict{rule: "Fresh: expired", text: "it expired by " + seconds(expiry)}
+	}
+	for _, p := range parts {
+		if k.config.tracks(o.cache) && p.exists && p.readBy != o && c.start > max(o.end, k.expiry(p.readBy)+max(0, k.policy.StaleTTL)) {
+			return verdict{rule: "Fresh: expired dependency", text: fmt.Sprintf("it was built from %v, which expired by %s", p.readBy, seconds(k.expiry(p.readBy)))}
+		}
 	}
 	if o.cache == values {
 		parts = []part{{readBy: o}}
@@ -93,7 +106,7 @@ func (s *suspect) overdue(applied time.Duration) bool {
 	c, inv := s.call, s.invalidation
 	var bound time.Duration
 	switch {
-	case c.process == inv.call.process, s.mode == consistent, s.mode == nested, s.ownSession():
+	case c.process == inv.call.process, s.mode == consistent, s.mode == nested, s.ownSession(), s.mode == underLock && applied < c.acquired:
 	case !s.config.hasBus():
 		bound = max(0, s.policy.LocalTTL) + s.redisRead(c.process, span{inv.call.start, c.start})
 		if inv.tag != "" {
@@ -145,6 +158,11 @@ func (k *checker) stored(o *origin) time.Duration {
 	}
 	if o.loaded {
 		at += fillTrips * k.config.roundTrip()
+	}
+	for _, inner := range o.inner {
+		if k.config.tracks(o.cache) && inner != nil && inner.start < o.end { // its fill follows theirs
+			at = max(at, k.stored(inner)+fillTrips*k.config.roundTrip())
+		}
 	}
 	return at
 }

@@ -84,11 +84,12 @@ var ordinaryExceptions = []exception{
 	}},
 	{"invalidation lost in a failover", func(s *suspect) bool {
 		at, lost := s.replayed(s.invalidation.call, s.call.end)
-		return lost && !s.overdue(at)
+		return lost && !s.overdue(min(at, s.repairedBySubscriber()))
 	}},
 	{"value loaded during an outage", func(s *suspect) bool {
-		o := s.origin
-		return s.usesLocalTier() && o.loaded && o.process == s.call.process && s.call.start <= s.degradedUntil(o) && s.call.process != s.invalidation.call.process
+		return s.usesLocalTier() && s.call.process != s.invalidation.call.process && slices.ContainsFunc(s.verifiedOrigins(s.origin), func(o *origin) bool {
+			return o.loaded && o.process == s.call.process && s.call.start <= max(s.degradedUntil(o), s.origin.start)
+		})
 	}},
 	{"FallbackStale", func(s *suspect) bool {
 		return s.policy.Fallback == cache.FallbackStale && s.usesLocalTier() && s.mayBeStale() && !s.connected(s.call.process, s.call.span) &&
@@ -100,7 +101,7 @@ var ordinaryExceptions = []exception{
 		return o != nil && o.cache == rows && !o.loaded && o.call.action == set && s.stored(o) > first.start
 	}},
 	{"lagging replica", func(s *suspect) bool {
-		return s.readLaggingReplica() && s.config.Replica == alwaysReplica && s.call.start <= s.lagEnd(s.origin)
+		return s.readLaggingReplica() && s.config.Replica == alwaysReplica && s.call.start <= max(s.lagEnd(s.part.readBy), s.origin.start)
 	}},
 	{"lost lag marker", func(s *suspect) bool {
 		marked := span{s.invalidation.row.committed, s.invalidation.call.end}
@@ -108,11 +109,8 @@ var ordinaryExceptions = []exception{
 			return f.losesData() && f.lossSpan().overlaps(marked) && f.at < s.part.readBy.end
 		})
 	}},
-	{"nested entry built from a replica", func(s *suspect) bool {
-		return s.readLaggingReplica() && s.config.Replica == alwaysReplica && s.part.readBy != s.origin
-	}},
-	{"nested entry after a late invalidation", func(s *suspect) bool {
-		return s.part.readBy != s.origin && slices.ContainsFunc(s.invalidation.inner, func(c *call) bool {
+	{"untracked nested entry after a late invalidation", func(s *suspect) bool {
+		return !s.config.Tracked && s.part.readBy != s.origin && slices.ContainsFunc(s.invalidation.inner, func(c *call) bool {
 			_, lost := s.replayed(c, s.call.end)
 			return lost || !c.confirmed()
 		})
@@ -129,7 +127,8 @@ func (s *suspect) allowedIfOrdinary() bool {
 // usesLocalTier reports whether the suspect's mode allows a value from the local tier, as far as its invalidation
 // is concerned.
 func (s *suspect) usesLocalTier() bool {
-	return s.mode == ordinary || s.mode == inSession && !s.ownSession()
+	return s.mode == ordinary || s.mode == inSession && !s.ownSession() ||
+		s.mode == underLock && (s.call.start-s.call.acquired >= sessionLength || s.invalidation.call.end >= s.call.acquired)
 }
 
 // mayBeStale reports whether the result is marked as stale, or comes from a call that cannot tell.
@@ -149,6 +148,50 @@ func (k *checker) replayed(c *call, before time.Duration) (at time.Duration, los
 		}
 	}
 	return at, lost
+}
+
+// repairTurns is how long a process may leave a repair to others.
+const repairTurns = time.Second
+
+// repairedBySubscriber returns when a process that received the message of the suspect's invalidation has repeated it.
+func (s *suspect) repairedBySubscriber() time.Duration {
+	c, earliest := s.invalidation.call, everything
+	for _, p := range s.processes {
+		if !s.config.hasBus() || !c.confirmed() || !s.connected(p, span{c.start, c.end + s.config.MaxDelay}) || !s.repairs(p) {
+			continue
+		}
+		at := c.end
+		for _, f := range s.faults {
+			if f.loss > 0 && f.loss != everything && f.at < s.call.end && f.lossSpan().overlaps(span{c.start, at}) {
+				at = max(at, s.recovered(p, min(everything, s.recovered(p, f.end())-recovery+repairTurns)))
+			}
+		}
+		earliest = min(earliest, at)
+	}
+	return earliest
+}
+
+// repairs reports whether a subscriber may delete the suspect's value. Without a loader, it deletes only single
+// keys, and only what Fetch has loaded.
+func (s *suspect) repairs(p *process) bool {
+	c := s.invalidation.call
+	if s.origin.cache != fetched && s.origin.cache != values || c.action == invalidateTags {
+		return true
+	}
+	return s.origin.loaded && c.is(invalidate, update) && slices.ContainsFunc(s.calls, func(read *call) bool {
+		return read.process == p && read.cache == fetched && read.action == fetch && !read.bypasses() && read.start < c.start
+	})
+}
+
+// verifiedOrigins returns an origin and, if its dependencies are tracked, those that it was built from.
+func (k *checker) verifiedOrigins(o *origin) []*origin {
+	all := []*origin{o}
+	for _, inner := range o.inner {
+		if k.config.tracks(o.cache) && inner != nil && inner.start < o.end {
+			all = append(all, k.verifiedOrigins(inner)...)
+		}
+	}
+	return all
 }
 
 // degradedUntil returns until when a loaded value that did not reach Redis may be served, or 0 if it did.
@@ -263,6 +306,13 @@ var lossExceptions = []exception{
 			// The retry of a key spares later values, so only its first command can remove one.
 			delayed := c.timeout > 0 || s.faultDuring(c.span, func(f *step) bool { return f.affects(c.process.slot) && f.is(stall, slow, flaky, pause) })
 			late := !c.confirmed() && (c.is(invalidateAll, invalidateTags) || c.is(invalidate, update) && delayed) || lost && c.action == invalidateTags
+			for _, p := range s.processes { // subscribers replay tags too
+				for _, f := range s.faults {
+					if lost && c.action == invalidateTags && f.loss > 0 && f.at < s.call.end {
+						at = max(at, s.recovered(p, f.end()))
+					}
+				}
+			}
 			return late && at > s.origin.start
 		})
 	}},
@@ -342,7 +392,12 @@ var loadExceptions = []exception{
 	{"read that does not wait for a lease", func(s *suspect) bool {
 		impatient := s.config.Policy.LeaseWait != 0
 		return slices.ContainsFunc([]*origin{s.earlier, s.origin}, func(o *origin) bool {
-			return o.call != nil && (impatient || o.call.mode == nested || s.awaitedByLoader(&loaderCall{o.span, o.process, o.call})) && s.overlapsOtherRead(o)
+			if o.call == nil {
+				return false
+			}
+			blocksLoader := o.call.mode == nested || s.awaitedByLoader(&loaderCall{o.span, o.process, o.call})
+			mayBlockHolder := o.cache == tree || s.timeSaturated(span{o.call.start, o.start + 1}) > 0
+			return (impatient || blocksLoader && mayBlockHolder) && s.overlapsOtherRead(o)
 		})
 	}},
 	{"slow load", func(s *suspect) bool { // one waiter repeats it

@@ -34,7 +34,7 @@ type generator struct {
 func generate(seed uint64) scenario {
 	g := &generator{Rand: rand.New(rand.NewPCG(seed, 0))}
 	g.chooseConfig()
-	g.modes = append(subset(g, ordinary, consistent, inSession, bypass), ordinary, ordinary)
+	g.modes = append(subset(g, ordinary, consistent, inSession, underLock, bypass), ordinary, ordinary)
 	g.vias = subset(g, invalidate, invalidate, update, invalidateAll, invalidateTags)
 	for range pick(g, 1, 2, 4, 8) {
 		fault := pick(g, cut, partition, stall, mute, mute, slow, flaky, flaky, pause, kill, restart, failover, failover, flush, evict, slowQueries, failingQuery)
@@ -59,6 +59,8 @@ func generate(seed uint64) scenario {
 		switch {
 		case g.chance(faultRate):
 			g.addFault()
+		case g.chance(faultRate/8) && !g.config.OpenLocal:
+			g.addOrphanedWrite()
 		case g.chance(0.004), g.config.OpenLocal && g.chance(0.004):
 			g.addSweep()
 		case g.chance(0.004) && g.config.Caches[0] == rows:
@@ -103,13 +105,14 @@ func (g *generator) chooseConfig() {
 		Processes: pick(g, 2, 2, 3), Keys: pick(g, 2, 3, 4),
 		Caches: slices.Clone(pick(g,
 			[]cacheName{rows}, []cacheName{rows}, []cacheName{values}, []cacheName{values}, []cacheName{tree}, []cacheName{fetched},
-			[]cacheName{rows, pages}, []cacheName{rows, pages, tree, fetched, values})),
+			[]cacheName{rows, pages}, []cacheName{rows, pages}, []cacheName{rows, pages, tree, fetched, values})),
 		Heartbeat: pick(g, 500*ms, 500*ms, 500*ms, 100*ms, cache.Off), MaxLoads: pick(g, 1, 2, 4, 256, 256),
 		Loader: pick(g, batchLoader, singleLoader, strictLoader), Tags: g.chance(0.4), Versions: g.chance(0.3), TwoSchemas: g.chance(0.15),
 		MaxDelay: pick(g, ms/4, 2*ms, 2*ms, 8*ms), MaxQuery: pick(g, 2*ms, 20*ms, 20*ms), TLS: g.chance(0.2), Anonymous: g.chance(0.2),
 		CompareAndSet: g.chance(0.5),
 		Formats:       [2]cache.EntryFormat{pick(g, cache.FormatAuto, cache.FormatCompact), pick(g, cache.FormatAuto, cache.FormatCompact, cache.FormatCompatible)},
 	}
+	c.Tracked = (slices.Contains(c.Caches, pages) || slices.Contains(c.Caches, tree)) && g.chance(0.6)
 	c.Index = slices.Contains(c.Caches, rows) && g.chance(0.5)
 	if len(c.Caches) == 1 && c.Caches[0] != tree && c.Caches[0] != values && g.chance(0.3) { // loads are hedged and renew their leases
 		c.MaxQuery, c.MaxLoads, c.Index, c.Loader = 3*time.Second, 256, false, batchLoader
@@ -176,6 +179,7 @@ func (g *generator) timeout() time.Duration {
 
 func (g *generator) read(name cacheName) step {
 	s := step{process: g.process(), cache: name, keys: []int{g.key()}, mode: pick(g, g.modes...), timeout: g.timeout()}
+	s.heldFor = pick(g, 0, 0, g.between(time.Millisecond, 20*time.Second))
 	s.action = pick(g, get, getResult, getResult, getMany, getMany, getCached)
 	switch {
 	case name == fetched:
@@ -245,7 +249,7 @@ func (g *generator) addWrite(name cacheName) {
 	case name == rows && g.chance(0.05):
 		s.cache, s.action = rows, warm
 	case g.chance(0.2):
-		s.action, s.reversed = transaction, g.chance(0.5)
+		s.action, s.reversed, s.jobProcess = transaction, g.chance(0.5), g.process()
 		if g.chance(0.2) {
 			s.change = rollback
 		}
@@ -253,6 +257,21 @@ func (g *generator) addWrite(name cacheName) {
 		s.action = write
 	}
 	g.add(s)
+}
+
+// addOrphanedWrite adds a write whose process dies, and a failover that loses the write.
+func (g *generator) addOrphanedWrite() {
+	if g.now < g.serverDownTill {
+		return
+	}
+	began := g.now
+	g.addWrite(pick(g, g.config.Caches...))
+	g.now += g.between(20*time.Millisecond, time.Second)
+	g.add(step{action: kill, process: g.steps[len(g.steps)-1].process, duration: g.between(100*time.Millisecond, 8*time.Second)})
+	g.now += time.Millisecond
+	s := step{action: pick(g, restart, failover), process: allProcesses, duration: g.between(time.Millisecond, 3*time.Second), loss: g.now - began + time.Microsecond}
+	g.add(s)
+	g.serverDownTill = g.now + s.duration + time.Millisecond
 }
 
 // addSweep adds enough invalidations to exceed a batch. Without Redis they are cheap, so there are enough to

@@ -42,6 +42,11 @@ type call struct {
 	timeout time.Duration
 	tags    []string // of InvalidateTags
 
+	acquired time.Duration // when the lock of underLock was acquired
+	mustSee  row           // for inJob, the version that the transaction committed
+	tracked  bool          // it is a nested read that becomes a dependency
+	direct   bool          // it is inJob, or a nested read caused by such a call
+
 	breakerOpen bool          // at its start or end
 	canceled    bool          // it is a nested read whose loader's context ended
 	inCallback  time.Duration // the time spent in the function of Update
@@ -94,8 +99,9 @@ type origin struct {
 	absent      bool
 	failed      bool // the loader returned an error
 	uncommitted bool
-	replica     bool   // it read the replica
-	parts       []part // the rows that it contains
+	replica     bool      // it read the replica
+	parts       []part    // the rows that it contains
+	inner       []*origin // those of the entries that its loader read
 }
 
 // part is a version of a row in a value.
@@ -123,6 +129,8 @@ type invalidation struct {
 	row row
 	// inner holds the calls that invalidated the entries from which these keys are built.
 	inner []*call
+	// follows is the invalidation whose call suffices, because dependencies are tracked. It may be nil.
+	follows *invalidation
 	// inSessionAt is when the session received the token of this write, or 0.
 	inSessionAt time.Duration
 }
@@ -173,6 +181,9 @@ func (c *call) String() string {
 	}
 	if c.mode != ordinary {
 		text += " " + string(c.mode)
+	}
+	if c.mode == underLock {
+		text += " from " + seconds(c.acquired)
 	}
 	if c.timeout > 0 {
 		text += fmt.Sprintf(" with timeout %v", c.timeout.Round(100*time.Microsecond))

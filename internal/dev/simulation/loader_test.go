@@ -67,7 +67,7 @@ func (p *process) load(ctx context.Context, name cacheName, keys []int) (found m
 		})
 	}
 	if err == nil {
-		err = p.readParts(ctx, name, origins, lc.call != nil && lc.call.bypasses())
+		err = p.readParts(ctx, name, origins, lc.call)
 	}
 	if err != nil {
 		return nil, err
@@ -92,8 +92,8 @@ func (p *process) loadOne(ctx context.Context, name cacheName, key int) (value, 
 }
 
 // readParts reads the cached rows from which pages and tree entries are built.
-func (p *process) readParts(ctx context.Context, name cacheName, origins []*origin, bypassed bool) error {
-	w, read := p.w, step{action: getMany, cache: rows, mode: nested}
+func (p *process) readParts(ctx context.Context, name cacheName, origins []*origin, cause *call) error {
+	w, read := p.w, step{action: getMany, cache: rows, mode: nested, outer: name, enclosing: cause}
 	needs := make([][]int, len(origins))
 	for i, o := range origins {
 		if name == pages {
@@ -108,7 +108,7 @@ func (p *process) readParts(ctx context.Context, name cacheName, origins []*orig
 	if len(read.keys) == 1 {
 		read.action = get
 	}
-	if bypassed {
+	if cause != nil && cause.bypasses() {
 		read.mode = bypass
 	}
 	results := p.read(ctx, &read).results
@@ -120,11 +120,11 @@ func (p *process) readParts(ctx context.Context, name cacheName, origins []*orig
 			case r.err == errOmitted || errors.Is(r.err, cache.ErrNotFound):
 				// The nested read is checked on its own, so the most recent absence can be assumed.
 				absence, _ := w.db.latest(key, w.now(), func(r row) bool { return !r.exists })
-				o.parts = append(o.parts, part{absence, w.lastMiss(read.cache, key)})
+				o.parts, o.inner = append(o.parts, part{absence, w.lastMiss(read.cache, key)}), append(o.inner, w.lastMiss(read.cache, key))
 			case r.err != nil:
 				return r.err
 			case w.originOf(r.value) != nil:
-				o.parts = append(o.parts, w.originOf(r.value).parts...)
+				o.parts, o.inner = append(o.parts, w.originOf(r.value).parts...), append(o.inner, w.originOf(r.value))
 			}
 		}
 	}

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/session"
+	"github.com/go-nearside/nearside/internal/barrier"
 )
 
 // perform runs a step that is not a fault.
@@ -20,6 +22,8 @@ func (p *process) perform(s *step) {
 		ctx = cache.Consistent(ctx)
 	case bypass:
 		ctx = cache.Bypass(ctx)
+	case underLock: // as in package lock
+		ctx = barrier.With(ctx, time.Now().Add(-s.heldFor))
 	case inSession:
 		w.locked(func() { ctx = session.Resume(ctx, w.token) })
 		defer w.locked(func() {
@@ -71,7 +75,11 @@ func (p *process) record(ctx context.Context, c call, run func(context.Context, 
 }
 
 func (p *process) read(ctx context.Context, s *step) *call {
-	return p.record(ctx, call{action: s.action, cache: s.cache, keys: s.keys, mode: s.mode, timeout: s.timeout}, func(ctx context.Context, c *call) error {
+	c := call{
+		action: s.action, cache: s.cache, keys: s.keys, mode: s.mode, timeout: s.timeout, acquired: p.w.now() - s.heldFor,
+		tracked: p.w.config.tracks(s.outer), direct: s.mode == inJob || s.enclosing != nil && s.enclosing.direct,
+	}
+	return p.record(ctx, c, func(ctx context.Context, c *call) error {
 		from, r := p.caches[s.cache], result{key: s.keys[0]}
 		switch s.action {
 		case get:
@@ -179,6 +187,9 @@ func (c *config) affected(s *step, before, after row) (needed []*invalidation) {
 		case s.via == invalidateAll && name != tree:
 			inv.call.action, inv.call.keys = invalidateAll, nil
 		}
+		if i := slices.IndexFunc(needed, func(inner *invalidation) bool { return inner.cache == innerCache(name) }); c.tracks(name) && i >= 0 {
+			inv.follows = needed[i]
+		}
 		needed = append(needed, inv)
 	}
 	for _, name := range c.Caches {
@@ -213,6 +224,8 @@ func (p *process) write(ctx context.Context, s *step) []*invalidation {
 	for i, inv := range needed {
 		if i == 0 && updated != nil {
 			inv.call = updated
+		} else if inv.follows != nil {
+			inv.call = inv.follows.call
 		} else {
 			inv.call = p.invalidate(ctx, *inv.call)
 		}
@@ -224,7 +237,7 @@ func (p *process) write(ctx context.Context, s *step) []*invalidation {
 func linkInner(all []*invalidation) []*invalidation {
 	for i, outer := range all {
 		for _, inner := range all[:i] {
-			if outer.cache == pages && inner.cache == rows || outer.cache == tree && inner.cache == tree {
+			if (outer.cache == pages || outer.cache == tree) && inner.cache == innerCache(outer.cache) {
 				outer.inner = append(outer.inner, inner.call)
 			}
 		}
@@ -239,7 +252,7 @@ func (p *process) transact(ctx context.Context, s *step) []*invalidation {
 	txCtx, finish := cache.InTx(ctx)
 	var read row
 	w.locked(func() { read = w.db.row(id, w.now()) })
-	collected := slices.DeleteFunc(w.config.affected(s, read, row{}), func(inv *invalidation) bool { return inv.cache == tree })
+	collected := slices.DeleteFunc(w.config.affected(s, read, row{}), func(inv *invalidation) bool { return inv.cache == tree || inv.follows != nil })
 	if s.reversed {
 		slices.Reverse(collected)
 	}
@@ -255,21 +268,37 @@ func (p *process) transact(ctx context.Context, s *step) []*invalidation {
 		})
 	}
 	p.read(txCtx, readOf(w.config.Caches[0], id, inTx))
+	token := session.Token(txCtx)
 	time.Sleep(s.duration)
 	var after row
+	var job sync.WaitGroup
+	defer job.Wait()
 	if s.change != rollback {
 		_, after, _ = p.commit(s)
+		if worker := w.process(s.jobProcess); s.mode == inSession && worker != nil {
+			job.Go(func() { worker.runJob(token, after) })
+			time.Sleep(s.duration) // other commit hooks
+		}
 	}
 	finished := p.record(ctx, call{action: finishTx}, func(context.Context, *call) error { return finish() })
 	needed := w.config.affected(s, read, after) // after a rollback, no version is outdated
 	for _, inv := range needed {
 		if inv.cache != tree {
 			inv.call = finished
+		} else if inv.follows != nil {
+			inv.call = inv.follows.call
 		} else {
 			inv.call = p.invalidate(ctx, *inv.call)
 		}
 	}
 	return linkInner(needed)
+}
+
+// runJob reads the row of a transaction from the outermost cache, as a job would that the commit has made visible.
+func (p *process) runJob(token string, committed row) {
+	name := p.w.config.Caches[min(1, len(p.w.config.Caches)-1)]
+	c := p.read(session.Resume(context.Background(), token), readOf(name, committed.id, inJob))
+	p.w.locked(func() { c.mustSee = committed })
 }
 
 // warm stores a row that may have changed since it was read.

@@ -85,6 +85,7 @@ func (p *process) openCache(name cacheName) *cache.Cache[int, value] {
 	c := &p.w.config
 	policy, hooks := c.Policy, cache.Hooks[int, value]{}
 	policy.LocalEntries = 1000 // room for all keys, in tables that are quick to allocate
+	policy.TrackDependencies = c.tracks(name)
 	if name == values || name == other {
 		policy.ReplicaLag = 0
 	} else {

@@ -64,6 +64,7 @@ type config struct {
 	Index      bool
 	Versions   bool
 	TwoSchemas bool
+	Tracked    bool // the caches pages and tree track their dependencies
 	Replica    replicaUse
 
 	MaxDelay      time.Duration        // of a message in one direction, without faults
@@ -85,6 +86,16 @@ const (
 
 func (c *config) hasBus() bool             { return c.Heartbeat != cache.Off && !c.OpenLocal }
 func (c *config) roundTrip() time.Duration { return 2 * c.MaxDelay }
+
+func (c *config) tracks(name cacheName) bool { return c.Tracked && (name == pages || name == tree) }
+
+// innerCache returns the cache from which the entries of pages or tree are built.
+func innerCache(name cacheName) cacheName {
+	if name == pages {
+		return rows
+	}
+	return name
+}
 
 // page returns the rows that a page lists. Neighboring pages overlap.
 func (c *config) page(key int) []int { return []int{key, (key + 1) % c.Keys} }
@@ -178,6 +189,8 @@ const (
 	bypass     readMode = "Bypass"
 	inTx       readMode = "InTx"
 	nested     readMode = "in a loader"
+	underLock  readMode = "under a lock"
+	inJob      readMode = "in a job of a transaction"
 )
 
 // change is what a write does to its row.
@@ -202,14 +215,18 @@ type step struct {
 	action  action
 	process int
 
-	cache   cacheName
-	keys    []int
-	mode    readMode
-	timeout time.Duration // of the context, or 0
+	cache     cacheName
+	keys      []int
+	mode      readMode
+	timeout   time.Duration // of the context, or 0
+	heldFor   time.Duration // the age of the lock of underLock
+	enclosing *call         // of a nested read: the call that caused the load; nil for a background refresh
+	outer     cacheName     // of a nested read
 
 	change       change
 	email, group int
 	via          action // the call with which a write invalidates
+	jobProcess   int    // runs the job that a transaction enqueues, if its mode is inSession
 	reversed     bool   // a transaction invalidates outer caches first
 
 	duration time.Duration // of a fault, or of the function that Update calls

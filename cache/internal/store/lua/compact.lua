@@ -12,7 +12,7 @@ local function expand(stored, checksum, shape)
   local at, zeros = leased and 112 or 0, '\0\0\0\0\0\0\0\0'
   if #stored < at + 32 or string.sub(stored, at + 1, at + 4) ~= '\159NS3' then return nil, false end
   local flags = string.byte(stored, at + 5)
-  local sections = {zeros, zeros, zeros, zeros, zeros, zeros, zeros} -- schema, stale, version, tags, companion, fill, fresh
+  local sections = {zeros, zeros, zeros, zeros, zeros, zeros, zeros, zeros} -- schema, stale, version, tags, companion, fill, fresh, dependencies
   local i = at + 33
   while flags % 16 >= 8 and string.byte(stored, i) ~= 0 do
     local id, length = string.byte(stored, i, i + 1)
