@@ -83,3 +83,14 @@ func TestGet_LocalHitAllocatesNothing(t *testing.T) {
 		t.Errorf("local hits made %d round trips to Redis", n)
 	}
 }
+
+func TestDependencies_LocalHitAllocatesNothing(t *testing.T) {
+	_, pages := pageOfRows(t, 50, func(*setup) {}, func(*setup) {})
+	ctx := t.Context()
+	if n := testing.AllocsPerRun(100, func() {
+		pages.client.ChangeOtherKey()
+		_, _ = pages.Get(ctx, "page")
+	}); n != 0 {
+		t.Errorf("%v allocations", n)
+	}
+}

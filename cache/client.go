@@ -36,6 +36,8 @@ type Client struct {
 	redis  *store.Redis      // nil under OpenLocal
 	bus    *invalidation.Bus // nil if it is off
 
+	restarts *transport.RestartWatch // nil unless Redis is a cluster
+
 	errors    [transport.NumClasses]atomic.Uint64
 	warned    sync.Map // the subjects of one-time warnings
 	dropped   droppedConnections
@@ -118,9 +120,9 @@ func open(rdb redis.UniversalClient, config Config) (*Client, error) {
 	c.ticking.Go(func() { rt.Clock.Run(rt.Closing) })
 	if c.redis != nil {
 		if c.redis.Topology.Clustered {
-			watch := c.redis.Read.WatchRestarts()
-			c.ticking.Go(func() { c.watchNodes(watch) })
-			c.ticking.Go(func() { c.watchRestarts(watch) })
+			c.restarts = c.redis.Read.WatchRestarts()
+			c.ticking.Go(c.watchNodes)
+			c.ticking.Go(c.watchRestarts)
 		}
 		c.ticking.Go(c.monitor)
 		rt.Work.Go(c.inspect)

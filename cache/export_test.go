@@ -118,3 +118,12 @@ func (c *Cache[K, V]) ProbeShards(t testing.TB) {
 		t.Fatalf("multi-key scripts are safe: %v, %v", safe, err)
 	}
 }
+
+// ChangeOtherKey has the effect that an unrelated invalidation has on local entries.
+func (c *Client) ChangeOtherKey() { c.rt.Generations.Bump(0) }
+
+// RememberRecent sets how many keys are remembered for a failover. It must precede the first write.
+func (c *Cache[K, V]) RememberRecent(n int) { c.core.Pending.MaxRecent = n }
+
+// KnownMasters returns the number of cluster nodes whose restart the client would notice.
+func (c *Client) KnownMasters() int { return c.restarts.Known() }

@@ -6,7 +6,6 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/pending"
 	"github.com/go-nearside/nearside/internal/retry"
-	"github.com/go-nearside/nearside/internal/transport"
 	"github.com/go-nearside/nearside/invalidation"
 )
 
@@ -26,17 +25,17 @@ func (c *Client) onGap(cause string) {
 const discoveryPoll = 20 * time.Millisecond
 
 // watchRestarts identifies the masters of a cluster periodically, until the client closes.
-func (c *Client) watchRestarts(watch *transport.RestartWatch) {
+func (c *Client) watchRestarts() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	c.ticking.Go(func() {
 		<-c.rt.Closing
 		cancel()
 	})
-	for !watch.Ready() && retry.Sleep(c.rt.Closing, discoveryPoll) {
+	for !c.restarts.Ready() && retry.Sleep(c.rt.Closing, discoveryPoll) {
 	}
-	for open := watch.Ready(); open; open = retry.Sleep(c.rt.Closing, monitorInterval) {
-		if watch.Check(ctx) {
+	for open := c.restarts.Ready(); open; open = retry.Sleep(c.rt.Closing, monitorInterval) {
+		if c.restarts.Check(ctx) {
 			c.onFailover((*pending.Queue).Replay)
 		}
 	}
@@ -45,11 +44,11 @@ func (c *Client) watchRestarts(watch *transport.RestartWatch) {
 // watchNodes handles the cluster nodes that work again after errors. It has its own goroutine because that is
 // detected under locks, and must not wait for a poll. The cause is usually the network, so the writes of other
 // processes are left to watchRestarts.
-func (c *Client) watchNodes(watch *transport.RestartWatch) {
+func (c *Client) watchNodes() {
 	for {
 		select {
 		case <-c.redis.Read.Replaced():
-			if watch.Anonymous() {
+			if c.restarts.Anonymous() {
 				c.onFailover((*pending.Queue).Replay)
 			} else {
 				c.onFailover((*pending.Queue).ReplayOwn)

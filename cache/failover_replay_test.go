@@ -81,7 +81,7 @@ func TestReplay_ClusterNodeRestartsFromASnapshot(t *testing.T) {
 	key := "k"
 	node := c.NodeFor(p.a.PhysicalKey(t, key))
 	p.both(t, key, v0)
-	old := node.Admin().Dump(t.Context(), p.a.PhysicalKey(t, key)).Val()
+	mustDo(t, node.Admin().Save(t.Context()).Err())
 	p.changes(t, p.a, key, v1)
 	p.a.awaitChange(t, key, v1)
 	p.a.client.Idle(t)
@@ -94,7 +94,6 @@ func TestReplay_ClusterNodeRestartsFromASnapshot(t *testing.T) {
 	})
 	node.StartAgain(t)
 	c.AwaitOK(t)
-	mustDo(t, node.Admin().RestoreReplace(t.Context(), p.a.PhysicalKey(t, key), time.Hour, old).Err())
 	eventually(t, "the node is asked again", func() bool {
 		p.a.client.DropLocal()
 		_, err := p.a.Get(t.Context(), key)

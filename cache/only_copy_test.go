@@ -273,6 +273,7 @@ func TestReplay_SparesValuesAfterEveryKindOfInvalidation(t *testing.T) {
 				mustDo(t, invalidate(t.Context(), a))
 				time.Sleep(time.Millisecond)
 				mustDo(t, b.Set(t.Context(), "k", oldRow))
+				synctest.Wait() // for the message
 				for range 2 {
 					server.Mute()
 					time.Sleep(time.Second)

@@ -86,3 +86,18 @@ func TestInTx_NestedCachesInAnyOrder(t *testing.T) {
 		(<-lists.startGet(ctx, "k")).must(t, newRow)
 	})
 }
+
+// More than 500 tags need several commands, so an outer entry can be rebuilt between that of its tag and that of the
+// inner entry's.
+func TestInTx_RepeatsTagsThatNeedSeveralCommands(t *testing.T) {
+	i := newWorld(t).instance(t, tagged)
+	mustDo(t, i.client.InvalidateTags(t.Context(), "warm-up"))
+	for tags, rounds := range map[int]uint64{1: 1, 500: 1, 502: 4, 2000: 4} {
+		before := i.client.Stats().RoundTrips
+		tx, finish := cache.InTx(t.Context())
+		mustDo(t, errors.Join(i.client.InvalidateTags(tx, bulk("tag", tags)...), finish()))
+		if trips, want := i.client.Stats().RoundTrips-before, rounds*uint64((tags+499)/500); trips != want {
+			t.Errorf("%d tags took %d round trips, want %d", tags, trips, want)
+		}
+	}
+}

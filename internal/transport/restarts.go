@@ -20,6 +20,7 @@ type RestartWatch struct {
 	server    *server
 	checks    int
 	runIDs    map[string]string // by address
+	known     atomic.Int64      // the length of runIDs
 	anonymous atomic.Bool
 }
 
@@ -30,6 +31,9 @@ func (c *Client) WatchRestarts() *RestartWatch {
 
 // Ready reports whether the masters are known, so that Check can identify them.
 func (w *RestartWatch) Ready() bool { return w.server.discovered.Load() }
+
+// Known returns the number of addresses whose run IDs are known.
+func (w *RestartWatch) Known() int { return int(w.known.Load()) }
 
 // Anonymous reports whether a master has refused to identify itself. Check then stops asking.
 func (w *RestartWatch) Anonymous() bool { return w.anonymous.Load() }
@@ -52,6 +56,7 @@ func (w *RestartWatch) Check(ctx context.Context) (restarted bool) {
 			w.runIDs[addr] = id
 		}
 	}
+	w.known.Store(int64(len(w.runIDs)))
 	return restarted
 }
 

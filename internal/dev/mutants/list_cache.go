@@ -50,7 +50,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "messages are ignored, on a cluster",
-		edits: []edit{{"cache/internal/engine/invalidate.go", "\t\t\t\te.evictInvalidated(key)\n", "\t\t\t\t_ = key\n"}},
+		edits: []edit{{"cache/internal/engine/invalidate.go", "\t\te.evictInvalidated(key)\n", "\t\t_ = key\n"}},
 		test:  "TestHistory_MeetsGuarantees_Long/cluster", in: "./internal/dev/history", flags: []string{"-history.faults=8", "-history.ops=60000"},
 	},
 	{
@@ -134,7 +134,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "join a load from before an invalidation of its tags",
-		edits: []edit{{"cache/internal/engine/sharing.go", "a.tags != nil && a.tags.Valid()", "true"}},
+		edits: []edit{{"cache/internal/engine/sharing.go", "own != nil && own.Valid()", "own != nil"}},
 		test:  "TestTags_OvertakenLoadIsNotCached$",
 	},
 	{
@@ -199,7 +199,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "consistency: nested loads use the local tier",
-		edits: []edit{{"cache/internal/engine/sharing.go", "nested, f.start = mode.Nested,", "nested, f.start = mode.Default,"}},
+		edits: []edit{{"cache/internal/engine/sharing.go", "nested, f.start = mode.Nested, loadStart{now,", "nested, f.start = mode.Default, loadStart{now,"}},
 		test:  "TestConsistent_SeesInvalidationsWithoutAMessage",
 	},
 	{
@@ -229,7 +229,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "only copy: a delayed delete removes later values",
-		edits: []edit{{"cache/internal/store/lua/delete.lua", "if not (cutoff and writtenAfter(header(key), cutoff)) then", "if true then"}},
+		edits: []edit{{"cache/internal/store/lua/delete.lua", "if not (cutoff and spares(header(key), cutoff)) then", "if true then"}},
 		test:  "TestReplay_SparesValues",
 	},
 	{
@@ -269,7 +269,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "a local entry outlives its Redis expiry",
-		edits: []edit{{"cache/internal/engine/local.go", "row.SetLifetime(life.from+int64(ttl),", "row.SetLifetime(life.from+int64(ttl+200*time.Millisecond),"}},
+		edits: []edit{{"cache/internal/engine/local.go", "row.SetLifetime(expires,", "row.SetLifetime(expires+int64(200*time.Millisecond),"}},
 		test:  "TestRule9",
 	},
 	{

@@ -23,7 +23,7 @@ var simulationMutants = []mutant{
 	},
 	{
 		name:  "a handoff is kept in the local tier",
-		edits: []edit{{"cache/internal/engine/lookup.go", "if f.HandedOff {", "if false {"}},
+		edits: []edit{{"cache/internal/engine/lookup.go", "; f.HandedOff {", "; false {"}},
 	},
 	{
 		name:  "a compare-and-set does not compare",
@@ -58,7 +58,7 @@ var simulationMutants = []mutant{
 	},
 	{
 		name:  "messages are ignored",
-		edits: []edit{{"cache/internal/engine/invalidate.go", "\t\t\t\te.evictInvalidated(key)\n", "\t\t\t\t_ = key\n"}},
+		edits: []edit{{"cache/internal/engine/invalidate.go", "\t\te.evictInvalidated(key)\n", "\t\t_ = key\n"}},
 	},
 	{
 		name:  "a batch that leaves keys out",
@@ -102,6 +102,6 @@ var simulationMutants = []mutant{
 	},
 	{
 		name:  "local entries outlive Redis by 200 ms",
-		edits: []edit{{"cache/internal/engine/local.go", "row.SetLifetime(life.from+int64(ttl),", "row.SetLifetime(life.from+int64(ttl+200*time.Millisecond),"}},
+		edits: []edit{{"cache/internal/engine/local.go", "row.SetLifetime(expires,", "row.SetLifetime(expires+int64(200*time.Millisecond),"}},
 	},
 }

@@ -9,7 +9,7 @@ var transportMutants = []mutant{
 	},
 	{
 		name:  "nothing is replayed after a failover",
-		edits: []edit{{"cache/internal/pending/replay.go", "range q.recent.take(q.rt.Clock.Now()) {", "range map[string]int64{} {"}},
+		edits: []edit{{"cache/internal/pending/replay.go", "if len(records) > 0 && q.addReplayed(records) {", "if false {"}},
 		test:  "TestReplay_FailoverThatLosesADelete/Invalidate$",
 	},
 	{
@@ -76,6 +76,6 @@ var transportMutants = []mutant{
 	},
 	{
 		name:  "a Set is replayed as an unconditional delete",
-		edits: []edit{{"cache/internal/pending/replay.go", "store.Cutoff{Server: cutoff}, key)", "store.Unlimited.Later(store.Cutoff{Server: cutoff}), key)"}},
+		edits: []edit{{"cache/internal/pending/replay.go", "r.cutoff.Server = w.cutoff", "r.cutoff = store.Unlimited"}},
 	},
 }

@@ -107,7 +107,7 @@ func (k *checker) innerEntriesLast(first, second *origin) bool {
 		return true
 	}
 	return !slices.ContainsFunc(first.inner, func(inner *origin) bool {
-		if inner == nil || inner.call == nil || !inner.loaded || inner.start >= first.end || !k.suffices(inner, second) {
+		if inner == nil || inner.call == nil || !inner.loaded || inner.start >= min(first.end, second.start) || !k.suffices(inner, second) {
 			return true
 		}
 		return slices.ContainsFunc(k.origins, func(o *origin) bool { // every value is unique, so another load changes the entry

@@ -65,7 +65,7 @@ func (k *checker) staleness(c *call, r result, o *origin, parts []part) (v verdi
 			continue
 		}
 		for _, p := range parts {
-			if s.invalidation, s.part = inv, p; inv.outdates(o, p) && s.overdue(inv.call.end) && !allowed(staleExceptions) {
+			if s.invalidation, s.part = inv, p; inv.outdates(o, p) && !s.missingAgain() && s.overdue(inv.call.end) && !allowed(staleExceptions) {
 				rule := "Fresh: invalidated"
 				if c.mode != ordinary {
 					rule += ", " + string(c.mode)
@@ -86,6 +86,13 @@ func (inv *invalidation) outdates(o *origin, p part) bool {
 	// A Set or Update that fails before it begins has no effect, and SetMany can fail for single keys.
 	acted := c.err == nil || c.action != setMany && (errors.Is(c.err, cache.ErrUnconfirmed) || errors.Is(c.err, cache.ErrNotKept))
 	return acted && o.end < c.start && (inv.tag == "" || inv.tag == tagOf(values, o.value.Group))
+}
+
+// missingAgain reports whether the suspect's value depends on a missing row that is still or again missing. Unlike
+// values, absences are not unique, so the dependency is then unchanged.
+func (s *suspect) missingAgain() bool {
+	last, ok := s.db.latest(s.part.id, s.call.end, func(r row) bool { return !r.exists })
+	return s.config.tracks(s.origin.cache) && !s.part.exists && s.part.readBy != s.origin && ok && last.version >= s.invalidation.row.version
 }
 
 func (c *call) confirmed() bool {

@@ -71,7 +71,7 @@ var staleExceptions = append(slices.Clip(ordinaryExceptions),
 // ownBatch allows the loaders of one batch to share a key that the batch needs and contains.
 var ownBatch = exception{"key of the loader's own batch", func(s *suspect) bool {
 	o := s.origin
-	return s.mode == nested && s.call.cache == tree && o.process == s.call.process && o.call != nil && o.call.mode == nested &&
+	return s.call.mode == nested && s.call.cache == tree && o.process == s.call.process && o.call != nil && o.call.mode == nested &&
 		slices.ContainsFunc(s.loaderCalls, func(lc *loaderCall) bool {
 			return lc.process == o.process && lc.start < o.start && s.loadEndOf(lc) >= s.call.end
 		})

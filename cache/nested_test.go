@@ -1,0 +1,58 @@
+package cache_test
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/go-nearside/nearside/cache"
+)
+
+func TestNested_OuterEntryExpiresWithTheLagMarkerOfAnInnerOne(t *testing.T) {
+	for name, c := range map[string]struct{ warm, local, tracked bool }{
+		"loaded": {}, "from Redis": {warm: true}, "OpenLocal": {warm: true, local: true}, "tracked": {warm: true, tracked: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inFakeWorld(t, func(t *testing.T, w *world) {
+				w.put("k", v0) // the replica lags
+				rows := w.liveInstance(t, replicaLag(time.Second), func(s *setup) { s.local = c.local })
+				pages := track(t, rows, "pages", rows.Get, func(s *setup) { s.policy.TrackDependencies = c.tracked })
+				if mustDo(t, rows.Invalidate(t.Context(), "k")); c.warm {
+					rows.mustGet(t, "k", v0)
+				}
+				time.Sleep(500 * time.Millisecond)
+				pages.expect(t, "k", v0, cache.TierLoader)
+				pages.expect(t, "k", v0, cache.TierLocal)
+				w.put("k", v1)
+				time.Sleep(510 * time.Millisecond)
+				pages.expect(t, "k", v1, cache.TierLoader)
+				time.Sleep(10 * time.Second)
+				pages.expect(t, "k", v1, cache.TierLocal)
+			})
+		})
+	}
+}
+
+func TestNested_InstancesShareTheLoadOfAnInnerKey(t *testing.T) {
+	inFakeWorld(t, func(t *testing.T, w *world) {
+		w.put("k", v0)
+		load := w.hold(t)
+		var reads []<-chan answer[string]
+		for _, page := range bulk("page", 6) {
+			rows := w.liveInstance(t)
+			pages := track(t, rows, "pages", func(ctx context.Context, _ string) (string, error) { return rows.Get(ctx, "k") },
+				func(s *setup) { s.policy.TrackDependencies = false })
+			reads = append(reads, pages.startGet(t.Context(), page), pages.startGet(t.Context(), page+" too"))
+		}
+		time.Sleep(100 * time.Millisecond)
+		synctest.Wait()
+		load.open()
+		for _, read := range reads {
+			(<-read).must(t, v0)
+		}
+		if n := w.loads(); n != 1 {
+			t.Errorf("%d loads, want 1", n)
+		}
+	})
+}

@@ -1,0 +1,94 @@
+package main
+
+// consistencyMutants are bugs in dependencies, in the repair after a failover, and in the contexts of locks and jobs.
+// Those that name no test must be found by the simulation.
+var consistencyMutants = []mutant{
+	{
+		name:  "dependencies: an entry from Redis is not verified",
+		edits: []edit{{"cache/internal/engine/dependency_verify.go", "if !c.matches(digest, origin) {", "if !c.matches(digest, origin) && false {"}},
+	},
+	{
+		name:  "dependencies: a local copy is not verified",
+		edits: []edit{{"cache/internal/engine/dependency.go", "if d.checked.Load() == changes {", "if changes != 0 {"}},
+	},
+	{
+		name:  "dependencies: indirect ones are not recorded",
+		edits: []edit{{"cache/internal/engine/dependency_record.go", "dependenciesOf(a.Row.Tags); inner != nil {", "dependenciesOf(a.Row.Tags); inner != nil && false {"}},
+	},
+	{
+		name:  "dependencies: the tags of an inner entry are ignored",
+		edits: []edit{{"cache/internal/engine/dependency_verify.go", "if verdict == validity.Valid && c.Tagged {", "if false {"}},
+	},
+	{
+		name:  "dependencies: a consistent read accepts local copies",
+		edits: []edit{{"cache/internal/engine/dependency_verify.go", "if v.consistent || d.engine.Local == nil {", "if d.engine.Local == nil {"}},
+		test:  "TestDependencies_ConsistentReadVerifiesInRedis$",
+	},
+	{
+		name:  "dependencies: a caller shares a load whose row was invalidated",
+		edits: []edit{{"cache/internal/engine/sharing.go", "if deps != nil && a.ticket <= arrived.ticket &&", "if deps != nil && false &&"}},
+		test:  "TestDependencies_CallerDoesNotShareALoadWhoseRowWasInvalidated$",
+	},
+	{
+		name:  "dependencies: a copy outlives its inner entry",
+		edits: []edit{{"cache/internal/engine/local.go", "min(expires, deps.until)", "expires"}},
+		test:  "TestDependencies_OuterEntryEndsWithTheInnerOne$",
+	},
+	{
+		name:  "dependencies: a digest omits the entry's list",
+		edits: []edit{{"cache/internal/depend/depend.go", `if list != "" {`, "if false {"}},
+		test:  "TestDependencies_InnerEntryWithNewDependenciesIsAChange$",
+	},
+	{
+		name:  "dependencies: an index lookup ignores the row's origin",
+		edits: []edit{{"cache/index_lookup.go", "&a, true)", "&a, false)"}},
+		test:  "TestDependencies_IndexLookupFollowsAnyInvalidationOfItsRow$",
+	},
+	{
+		name:  "dependencies: a value with an untrackable read is stored",
+		edits: []edit{{"cache/internal/engine/dependency_record.go", "if r.problem = problem; problem != nil {", "if problem != nil {"}},
+		test:  "TestDependencies_ValueIsNotCachedIfAReadCannotBeTracked$",
+	},
+	{
+		name:  "nested: the lag limit of an inner entry is not passed on",
+		edits: []edit{{"cache/internal/engine/load.go", "capByInnerEntries(flights, scope)", ""}},
+		test:  "TestNested_OuterEntryExpiresWithTheLagMarkerOfAnInnerOne$",
+	},
+	{
+		name:  "nested: a loader never waits for a lease",
+		edits: []edit{{"cache/internal/engine/wait.go", " || !e.mayBlockHolder(0)", ""}},
+		test:  "TestNested_InstancesShareTheLoadOfAnInnerKey$",
+	},
+	{
+		name:  "repair: subscribers forget what they hear",
+		edits: []edit{{"cache/internal/engine/invalidate.go", "if e.loader != nil || e.fetched.Load() {", "if false {"}},
+	},
+	{
+		name:  "repair: every subscriber repeats every delete",
+		edits: []edit{{"cache/internal/pending/replay.go", "if q.keys[key].shared {", "if false {"}},
+		test:  "TestRepair_SubscribersTakeTurns$",
+	},
+	{
+		name:  "repair: a value that was set is deleted",
+		edits: []edit{{"cache/internal/pending/replay.go", "store.OnlyLoaded, true", "store.Unlimited, true"}},
+		test:  "TestRepair_WithoutALoaderDeletesOnlyFetchedValues$",
+	},
+	{
+		name:  "repair: an overflow forgets keys",
+		edits: []edit{{"cache/internal/pending/replay.go", "writes = map[string]recentWrite{everything: {heardAt: now}}", ""}},
+		test:  "TestReplay_RemembersDistinctKeysAndInvalidatesEverythingOnOverflow$",
+	},
+	{
+		name:  "repair: the restart of a cluster master goes unnoticed",
+		edits: []edit{{"internal/transport/restarts.go", "w.runIDs[addr] != id", "false"}},
+		test:  "TestRepair_AfterAnIdleClusterMasterRestarts$",
+	},
+	{
+		name:  "context: a lock allows local hits",
+		edits: []edit{{"cache/internal/engine/consistency.go", "consistent = consistent || since < rt.staleWindow()", ""}},
+	},
+	{
+		name:  "context: the job of a transaction reads the cache",
+		edits: []edit{{"cache/internal/engine/consistency.go", "return levelSource", "return levelConsistent"}},
+	},
+}
