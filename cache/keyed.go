@@ -46,7 +46,7 @@ func (k *keyed[K]) hit(ctx context.Context, key K, loader engine.Loader) *engine
 // local is like hit, but returns an answer, which is zero for a miss.
 func (k *keyed[K]) local(ctx context.Context, key K, loader engine.Loader) engine.Answer {
 	if row := k.hit(ctx, key, loader); row != nil {
-		return k.core.LocalAnswer(row)
+		return engine.LocalAnswer(row)
 	}
 	return engine.Answer{}
 }

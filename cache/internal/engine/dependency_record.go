@@ -16,7 +16,8 @@ import (
 
 // recorder collects the reads that a loader makes for one key.
 type recorder struct {
-	owner *Engine
+	owner   *Engine
+	expires int64 // see loadScope.expires; set after finish
 
 	mu      sync.Mutex // guards the remaining fields until finish has returned
 	done    bool
@@ -64,6 +65,7 @@ func (e *Engine) loadTracked(scope *loadScope, loader Loader) Loaded {
 			scope.askedRecent.Store(true)
 		}
 		reads.finish()
+		reads.expires = one.expires.Load()
 		foreign.Add(int64(out.Foreign))
 		if out.reads = reads; out.Err == nil {
 			out.Results[0].reads = reads

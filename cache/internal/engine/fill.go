@@ -84,7 +84,7 @@ func (e *Engine) prepareFill(f *flight, a *Answer, run *loadRun) *store.Fill {
 	}
 	row := a.Row
 	if f.expires != 0 {
-		fill.Expires, fill.Stale = f.expires, 0
+		fill.Expires, fill.Stale, row.Lagging = f.expires, 0, true
 	}
 	if deps, _ := dependenciesOf(row.Tags); deps != nil && len(deps.list) > 0 && !e.rt.Backend.Shared() { // no reader verifies it later
 		if fill.Expires = min(deps.until, cmp.Or(fill.Expires, deps.until)); fill.Expires <= e.rt.Clock.Now() {

@@ -95,7 +95,7 @@ func (e *Engine) callWithLagCheck(g *loadGroup, flights []*flight, run *loadRun,
 		scope = &loadScope{mode: nested, recent: true}
 		run.Loaded = e.callLoader(ctx, g, scope, keys)
 	}
-	capByInnerEntries(flights, scope)
+	capByInnerEntries(flights, scope, run)
 	span.End(kindOf(run.Err))
 }
 

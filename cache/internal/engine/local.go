@@ -22,12 +22,12 @@ func (e *Engine) LocalFor(ctx context.Context) (tier *local.Tier, observed bool)
 	if m.Bypasses() || e.rt.levelOf(ctx, m) != levelOrdinary {
 		return nil, false
 	}
-	return e.Local, m.Tracked || m.Consistent && e.policy.ReplicaLag > 0
+	return e.Local, m.Tracked || m.Consistent // the latter is a loader under OpenLocal, which needs the lag limits
 }
 
 // ObserveHit is Observe for a local entry.
 func (e *Engine) ObserveHit(ctx context.Context, row *Row) {
-	a := e.LocalAnswer(row)
+	a := LocalAnswer(row)
 	e.Observe(ctx, e.keys.Of(row), &a, false)
 }
 

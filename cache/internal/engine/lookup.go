@@ -99,7 +99,7 @@ func (e *Engine) accept(f *flight) {
 			return
 		}
 		e.Local.CountHits(1)
-		e.complete(f, e.LocalAnswer(f.Entry), true)
+		e.complete(f, LocalAnswer(f.Entry), true)
 		return
 	}
 	if !f.need.acceptsOrigin(f.Origin()) {
@@ -128,7 +128,8 @@ func (e *Engine) accept(f *flight) {
 			e.recordAge(&a)
 		}
 		life := lifetime{from: f.ServerTime.Now, ttl: f.TTL(), staleEnd: f.StaleEnd(e.policy.StaleTTL)}
-		if a.expires = e.lagExpiry(a.Loaded, life.from+int64(life.ttl)); f.HandedOff {
+		a.expires = e.lagExpiry(a.Loaded, life.from+int64(life.ttl))
+		if a.Row.Lagging = a.expires != 0; f.HandedOff {
 			a.Origin, a.handedOff = 0, true
 		} else {
 			a.until = e.storeCopy(&f.target, a.Row, e.cost(&f.target, a.Row, payload), life)

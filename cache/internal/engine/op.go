@@ -91,11 +91,15 @@ type Answer struct {
 }
 
 // LocalAnswer returns the answer for a stored local entry.
-func (e *Engine) LocalAnswer(row *Row) Answer {
-	return Answer{
+func LocalAnswer(row *Row) Answer {
+	a := Answer{
 		Row: row, Err: Absence(row), Tier: TierLocal, Why: StaleReasons[row.StaleReason], Stale: row.StaleReason > 0, Loaded: row.Loaded, Origin: row.Origin,
-		tags: row.Tags, stamp: row.Stamp, until: row.Expires, expires: e.lagExpiry(row.Loaded, row.Expires),
+		tags: row.Tags, stamp: row.Stamp, until: row.Expires,
 	}
+	if row.Lagging {
+		a.expires = row.Expires
+	}
+	return a
 }
 
 // Absence returns ErrNotFound for a negative entry.

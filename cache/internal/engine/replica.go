@@ -30,7 +30,7 @@ func (f *flight) expireBy(until int64) bool {
 
 // expireBy passes the lag limit of an inner entry to the load that has read it. s may be nil.
 func (s *loadScope) expireBy(until int64) {
-	for s != nil && s.group == nil { // an unshared load is part of the one around it
+	for s != nil && s.group == nil && (s.reads == nil || s.outer.group == nil) { // an unshared load is part of the one around it
 		s = s.outer
 	}
 	if s == nil {
@@ -42,15 +42,19 @@ func (s *loadScope) expireBy(until int64) {
 }
 
 // capByInnerEntries keeps the results of a load from outliving a lagging row that they were built from.
-func capByInnerEntries(flights []*flight, scope *loadScope) {
-	if until := scope.expires.Load(); until != 0 {
-		for _, f := range flights {
+func capByInnerEntries(flights []*flight, scope *loadScope, run *loadRun) {
+	for i, f := range flights {
+		until := scope.expires.Load()
+		if reads := run.at(i).reads; reads != nil {
+			until = reads.expires
+		}
+		if until != 0 {
 			f.expires = min(until, cmp.Or(f.expires, until))
 		}
 	}
 }
 
-// lagExpiry returns the expiry of a stored entry if a marker may have limited it, and otherwise 0. Entries do not
+// lagExpiry returns the expiry of an encoded entry if a marker may have limited it, and otherwise 0. Frames do not
 // record that, but only such an entry or one with a short TTL has so brief a life.
 func (e *Engine) lagExpiry(loaded, expires int64) int64 {
 	if lag := int64(e.policy.ReplicaLag); lag > 0 && expires-loaded <= lag+int64(e.policy.LoadTimeout) && expires-e.rt.Clock.Now() <= lag {

@@ -51,7 +51,7 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "nested: the lag limit of an inner entry is not passed on",
-		edits: []edit{{"cache/internal/engine/load.go", "capByInnerEntries(flights, scope)", ""}},
+		edits: []edit{{"cache/internal/engine/load.go", "capByInnerEntries(flights, scope, run)", ""}},
 		test:  "TestNested_OuterEntryExpiresWithTheLagMarkerOfAnInnerOne$",
 	},
 	{

@@ -101,7 +101,9 @@ var ordinaryExceptions = []exception{
 		return o != nil && o.cache == rows && !o.loaded && o.call.action == set && s.stored(o) > first.start
 	}},
 	{"lagging replica", func(s *suspect) bool {
-		return s.readLaggingReplica() && s.config.Replica == alwaysReplica && s.call.start <= max(s.lagEnd(s.part.readBy), s.origin.start)
+		return s.config.Replica == alwaysReplica && s.anyLoadOfPart(func(s *suspect) bool {
+			return s.readLaggingReplica() && s.call.start <= max(s.lagEnd(s.part.readBy), s.origin.start)
+		})
 	}},
 	{"lost lag marker", func(s *suspect) bool {
 		marked := span{s.invalidation.row.committed, s.invalidation.call.end}
@@ -224,6 +226,16 @@ func (k *checker) lagEnd(o *origin) time.Duration {
 		}
 	}
 	return end
+}
+
+// anyLoadOfPart applies a condition to the suspect. A dependency on a missing row is confirmed by every load that
+// misses the row, so the condition also gets those in place of the one that the value was built from.
+func (s *suspect) anyLoadOfPart(holds func(*suspect) bool) bool {
+	return holds(s) || s.config.tracks(s.origin.cache) && !s.part.exists && slices.ContainsFunc(s.origins, func(o *origin) bool {
+		other := *s
+		other.part.readBy = o
+		return o.absent && o.cache == innerCache(s.origin.cache) && o.key == s.part.id && o.start < s.call.end && holds(&other)
+	})
 }
 
 // readLaggingReplica reports whether the outdated row came from the replica after its successor was committed.
