@@ -190,6 +190,8 @@ func (v *verification) compare(ctx context.Context) {
 func (v *verification) compareEntry(c innerCheck) validity.Verdict {
 	f, digest, origin := c.read, uint64(depend.NoEntry), uint64(0)
 	switch {
+	case f.State == store.StateUnknown && f.deletePending: // the store has not failed, so Policy.Fallback does not apply
+		return validity.Invalid
 	case f.State == store.StateUnknown:
 		return validity.Unknown
 	case f.State == store.StateFound, v.stale && f.Stale && c.Digest != depend.NoEntry:

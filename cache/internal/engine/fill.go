@@ -27,7 +27,7 @@ func (e *Engine) answerAll(g *loadGroup, flights []*flight, run *loadRun, filled
 		switch {
 		case fill == nil:
 			unused = e.discard(f, a.describesRow() && !a.Stale && !f.need.direct, unused)
-			if a.tags != nil && !a.tags.Valid() {
+			if deps, own := dependenciesOf(a.tags); own != nil && !own.Valid() || deps != nil && deps.encoded == "" {
 				e.churn.record(f.Hash, now+max(int64(time.Second), now-run.began))
 				readAgain = true
 			}

@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/loadlimit"
@@ -112,23 +112,24 @@ func (e *Engine) startSoftTimeout(g *loadGroup, flights []*flight) (stop func())
 	if e.policy.SoftTimeout == Off {
 		return func() {}
 	}
-	var mu sync.Mutex
-	stopped, joined := false, false // guarded by mu
+	// No mutex is used, because verifying the dependencies of a stale value can take a round trip.
+	var claimed atomic.Bool // by the timer or by stop, whichever is first
+	ended, joined := make(chan struct{}), false
 	timer := time.AfterFunc(e.policy.SoftTimeout, func() {
 		e.rt.Work.Go(func() {
-			mu.Lock()
-			defer mu.Unlock()
-			if joined = !stopped && g.join(); joined {
-				e.completeStale(flights)
+			if !claimed.Swap(true) {
+				defer close(ended)
+				if joined = g.join(); joined {
+					e.completeStale(flights)
+				}
 			}
 		})
 	})
 	return func() {
-		timer.Stop()
-		mu.Lock()
-		defer mu.Unlock()
-		if stopped = true; joined {
-			g.leave()
+		if timer.Stop(); claimed.Swap(true) {
+			if <-ended; joined {
+				g.leave()
+			}
 		}
 	}
 }

@@ -112,7 +112,8 @@ func (e *Engine) invalidVersion(t *target, l *store.Lookup) uint64 {
 	return 0
 }
 
-// tagChurn remembers the keys whose loads were recently discarded because of their own tags.
+// tagChurn remembers the keys whose loads were recently discarded because of their own tags, or because their
+// dependencies could not be recorded.
 //
 // Invalidating a key removes its lease, but invalidating a tag cannot. If a tag is invalidated faster than its entry
 // loads, no result is ever stored, and instances would wait for each other's useless loads in turn. They therefore

@@ -106,8 +106,14 @@ func (k *checker) innerEntriesLast(first, second *origin) bool {
 	if !k.config.Tracked && k.policy.ReplicaLag <= 0 {
 		return true
 	}
-	return !slices.ContainsFunc(first.inner, func(inner *origin) bool {
-		if inner == nil || inner.call == nil || !inner.loaded || inner.start >= min(first.end, second.start) || !k.suffices(inner, second) {
+	read := first.inner
+	for _, o := range k.origins { // without tracking, a lag marker applies to the whole batch
+		if !k.config.Tracked && o != first && o.call == first.call && o.cache == first.cache {
+			read = slices.Concat(read, o.inner)
+		}
+	}
+	return !slices.ContainsFunc(read, func(inner *origin) bool {
+		if inner == nil || inner.call == nil || inner.call.bypasses() || inner.call.direct || !inner.loaded || inner.start >= min(first.end, second.start) || !k.suffices(inner, second) {
 			return true
 		}
 		return slices.ContainsFunc(k.origins, func(o *origin) bool { // every value is unique, so another load changes the entry

@@ -421,6 +421,15 @@ var loadExceptions = []exception{
 	{"tag invalidated during a recent load", func(s *suspect) bool {
 		return slices.ContainsFunc([]*origin{s.earlier, s.origin}, func(o *origin) bool { return s.tagChurn(o) && s.overlapsOtherRead(o) })
 	}},
+	{"recent load that could not be tracked", func(s *suspect) bool { // it read a key twice, or an absence that is not stored
+		possible := s.config.tracks(s.origin.cache) && (s.origin.cache == tree || s.policy.NegativeTTL == cache.Off)
+		return possible && slices.ContainsFunc([]*origin{s.earlier, s.origin}, func(o *origin) bool {
+			return o.call != nil && s.overlapsOtherRead(o) && slices.ContainsFunc(s.origins, func(last *origin) bool {
+				return last.process == o.process && last.cache == o.cache && last.key == o.key && len(last.inner) > 0 && last.start < o.start &&
+					o.call.start < s.loadEnd(last)+time.Second+s.config.roundTrip()
+			})
+		})
+	}},
 	{"new tag set", func(s *suspect) bool {
 		return s.config.tagged(s.origin.cache) && s.policy.ReplicaLag > 0 && slices.ContainsFunc(s.tagSets, func(created time.Duration) bool {
 			return s.earlier.call.overlaps(span{created, created + s.policy.ReplicaLag + s.config.roundTrip()})
