@@ -108,7 +108,10 @@ func (k *checker) innerEntriesLast(first, second *origin) bool {
 	}
 	read := first.inner
 	for _, o := range k.origins { // without tracking, a lag marker applies to the whole batch
-		if !k.config.Tracked && o != first && o.call == first.call && o.cache == first.cache {
+		if !k.config.Tracked && o != first && o.call == first.call && o.cache == first.cache && len(o.inner) > 0 {
+			if o.cache == tree { // the batch may contain its own inner keys
+				return false
+			}
 			read = slices.Concat(read, o.inner)
 		}
 	}
