@@ -46,7 +46,7 @@ func TestRepair_SubscriberRepeatsEveryKindOfInvalidation(t *testing.T) {
 			w.put("k", newRow)
 			mustDo(t, invalidate(t.Context(), writer))
 			mustDo(t, writer.client.Close())
-			eventually(t, "the message", func() bool { return survivor.client.Bus().Health().Received > 0 })
+			eventually(t, "a record for the replay", survivor.HasRecent)
 			restartFromSnapshot(t, w.server)
 			w.instance(t, tagged).awaitConsistent(t, "k", newRow)
 		})
@@ -181,5 +181,23 @@ func TestRepair_WithoutALoaderDeletesOnlyFetchedValues(t *testing.T) {
 		if n := survivor.Stats().ReplayOverflows; n != 1 {
 			t.Errorf("%d overflows, want 1", n)
 		}
+	})
+}
+
+func TestRepair_DeletesValuesThatWereSetIfTheLoaderWorks(t *testing.T) {
+	inFakeWorld(t, func(t *testing.T, w *world) {
+		w.put("other", v0)
+		writer, loading := w.liveInstance(t), w.liveInstance(t)
+		for range 5 { // their repairs spare the value, and must not cancel that of the other subscriber
+			w.liveInstance(t)
+		}
+		loading.mustGet(t, "other", v0)
+		mustDo(t, writer.Set(t.Context(), "k", v0))
+		old := w.raw(t, writer, "k")
+		w.put("k", v1)
+		mustDo(t, errors.Join(writer.Invalidate(t.Context(), "k"), writer.client.Close()))
+		mustDo(t, loading.rdb.Set(t.Context(), loading.PhysicalKey(t, "k"), old, time.Hour).Err())
+		w.fakeFailover()
+		w.instance(t).mustGet(t, "k", v1)
 	})
 }

@@ -77,6 +77,7 @@ type batchLoader[K comparable, V any] Loader[K, V]
 func (load batchLoader[K, V]) Load(ctx context.Context, keys []engine.Key) engine.Loaded {
 	values, err := load(ctx, typedKeys[K](keys))
 	out := keyErrors[K](keys, err, values != nil)
+	out.Own = true
 	out.Foreign += len(values)
 	for i := range out.Results {
 		key := *keys[i].(*K)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"testing/synctest"
 
 	"github.com/redis/go-redis/v9"
 
@@ -90,9 +91,14 @@ func TestInTx_NestedCachesInAnyOrder(t *testing.T) {
 // More than 500 tags need several commands, so an outer entry can be rebuilt between that of its tag and that of the
 // inner entry's.
 func TestInTx_RepeatsTagsThatNeedSeveralCommands(t *testing.T) {
-	i := newWorld(t).instance(t, tagged)
+	inFakeWorld(t, testRepeatedTags)
+}
+
+func testRepeatedTags(t *testing.T, w *world) {
+	i := w.liveInstance(t, tagged)
 	mustDo(t, i.client.InvalidateTags(t.Context(), "warm-up"))
 	for tags, rounds := range map[int]uint64{1: 1, 500: 1, 502: 4, 2000: 4} {
+		synctest.Wait() // for the round trips of background work
 		before := i.client.Stats().RoundTrips
 		tx, finish := cache.InTx(t.Context())
 		mustDo(t, errors.Join(i.client.InvalidateTags(tx, bulk("tag", tags)...), finish()))

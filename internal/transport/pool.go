@@ -44,6 +44,7 @@ type connPool struct {
 	distant  atomic.Bool // also set while the latency is unknown; written under mu
 	warming  atomic.Bool // see warmPipelines
 	warmOnce sync.Once
+	renewal  atomic.Pointer[renewal] // nil unless one is in progress
 	ctx      context.Context
 	cancel   context.CancelFunc
 	work     group.Group
@@ -82,6 +83,7 @@ func newConnPool(t *Topology, budget time.Duration) *connPool {
 
 // exchange makes one round trip. verified requests a connection that has recently replied.
 func (p *connPool) exchange(ctx context.Context, timeout time.Duration, cmds []*Command, verified bool) error {
+	p.awaitRenewal(ctx)
 	if !p.distant.Load() && !(verified && p.usesTLS) {
 		err := exchange(ctx, p.rdb, cmds)
 		if timeout >= p.budget && (errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)) {
@@ -238,21 +240,6 @@ func (p *connPool) returnIdle() {
 	p.mu.Unlock()
 	for _, c := range idle {
 		_ = c.Close()
-	}
-}
-
-// renew closes all idle connections, including those of go-redis. It has no API for that, but it
-// discards a connection after a timeout.
-func (p *connPool) renew() {
-	p.returnIdle()
-	failing, ctx, stats := p.rdb.WithTimeout(time.Nanosecond), context.Background(), p.rdb.PoolStats()
-	for range stats.IdleConns {
-		_ = failing.Process(ctx, NewCommand(ctx, "ping"))
-	}
-	if pipelines := stats.PipelineStats; pipelines != nil {
-		for range pipelines.IdleConns {
-			_ = exchange(ctx, failing, []*Command{NewCommand(ctx, "ping"), NewCommand(ctx, "ping")})
-		}
 	}
 }
 

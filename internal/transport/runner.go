@@ -53,7 +53,7 @@ func (r *Runner) Warm() {
 	}
 }
 
-// Renew closes idle connections, so that later commands reach the server that the address leads to now.
+// Renew starts to replace the connections, so that later commands reach the server that the address leads to now.
 func (r *Runner) Renew() {
 	if r.pool != nil {
 		r.pool.renew()

@@ -43,6 +43,7 @@ type Engine struct {
 	tickets   atomic.Uint64 // see Answer.ticket
 	recursive atomic.Bool   // a load of this cache has read this cache; see nested.go
 	fetched   atomic.Bool   // the cache has no loader, but a read has brought one
+	epochDue  atomic.Int32  // the messages that rememberEpoch has yet to handle
 
 	Counters     Counters
 	Losses       codec.LossDetector
@@ -104,6 +105,7 @@ func New(rt *Runtime, name string, p Policy, keys Keys, values Values, loader Lo
 	longestLife := max(p.TTL, p.NegativeTTL) + max(0, p.StaleTTL) + p.LoadTimeout + rt.WriteBudget
 	e.Pending = pending.New(rt.Delivery, keyTarget{e}, name, longestLife)
 	e.Pending.OnlyCopy, e.Pending.Peers = loader == nil, e.store
+	e.Pending.MayHaveOnlyCopies.Store(true) // until noteReloadable
 	if p.RefreshAfter != Off {
 		e.refreshes = new(refreshes)
 	}

@@ -5,7 +5,6 @@ import (
 	"sync/atomic"
 
 	"github.com/go-nearside/nearside/cache/internal/store"
-	"github.com/go-nearside/nearside/invalidation"
 )
 
 // Invalidate invalidates keys and returns one result for each. It takes ownership of the slice.
@@ -21,37 +20,6 @@ func (e *Engine) Invalidate(ctx context.Context, physical []string) []error {
 func (e *Engine) InvalidateAll(ctx context.Context) error {
 	e.Counters.InvalidatedAll.Add(1)
 	return e.rt.Submit(ctx, e.Pending, nil)[0]
-}
-
-// Subscribe applies the cache's bus messages until stop is called. The client handles gaps.
-func (e *Engine) Subscribe(bus *invalidation.Bus) (stop func()) {
-	stopChanges := bus.Subscribe(e.Name, invalidation.Handler{
-		Inline: true, // a received invalidation must apply to every later read
-		Keys:   e.receiveKeys,
-		Wake:   e.waiters.wake,
-		All: func() {
-			e.Validity.Epochs.Invalidate()
-			e.Pending.Heard("")
-		},
-	})
-	stopRepairs := bus.Subscribe(store.RepairName(e.Name, e.loader == nil), invalidation.Handler{Inline: true, Wake: e.Pending.Repaired})
-	return func() {
-		stopChanges()
-		stopRepairs()
-	}
-}
-
-func (e *Engine) receiveKeys(encoded []string) {
-	for _, key := range encoded {
-		e.evictInvalidated(key)
-	}
-	e.waiters.wake(encoded)
-	if e.loader != nil || e.fetched.Load() { // otherwise there is nothing that a repair may delete
-		for _, key := range encoded {
-			e.Pending.Heard(e.keys.Prefix + key)
-		}
-	}
-	e.Counters.Received.Add(uint64(len(encoded)))
 }
 
 func (e *Engine) evictInvalidated(encoded string) {

@@ -23,6 +23,7 @@ type Loaded struct {
 	Results []Result // one per key, unless Err is set
 	Err     error    // of all keys
 	Foreign int      // the number of keys that were returned but not requested
+	Own     bool     // it comes from the cache's own loader, rather than that of a Fetch
 
 	reads *recorder // with Err, for a single key
 }
@@ -141,6 +142,7 @@ func (e *Engine) warnIfStalled() *time.Timer {
 // whole batch may mean that one row is missing or that all are, so the keys are then loaded individually.
 func (e *Engine) loadAndClassify(scope *loadScope, loader Loader, keys []Key) Loaded {
 	out := loader.Load(scope, keys)
+	e.noteReloadable(&out)
 	for i := range out.Results {
 		if err := out.Results[i].Err; err != nil && err != ErrNotFound {
 			if absent(err) && scope.nestedNotFound.Load() {

@@ -56,8 +56,9 @@ type Queue struct {
 	// OnlyCopy is set before use if the target's values cannot be reloaded. A retry then spares the values that
 	// were written after its call, as a replay always does.
 	OnlyCopy bool
-	// HasOnlyCopies is set if only some of the target's values cannot be reloaded.
-	HasOnlyCopies atomic.Bool
+	// MayHaveOnlyCopies is set unless all of the target's values are known to be reloadable. A replay then spares
+	// the values that other processes have set.
+	MayHaveOnlyCopies atomic.Bool
 	// OneNode is set before use if all keys of the target are stored on the same cluster node.
 	OneNode bool
 	// Counters of keys whose first attempt failed, of successful retries, and of overflows.

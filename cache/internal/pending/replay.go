@@ -3,6 +3,7 @@ package pending
 import (
 	"context"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/store"
@@ -20,24 +21,29 @@ const everything = ""
 // maxLostClaims is the number of retries without any announcement after which a process stops waiting for its turn.
 const maxLostClaims = 2
 
-// Peers coordinates the shared replays of a target with other processes.
+// Peers coordinates the shared replays of a target with other processes. Those that delete with store.OnlyLoaded
+// repair less, so they have their own claim and announcements.
 type Peers interface {
 	// ClaimRepair reports false if another process has claimed the repair within ttl.
-	ClaimRepair(ctx context.Context, do store.Sender, ttl time.Duration) bool
+	ClaimRepair(ctx context.Context, do store.Sender, onlyLoaded bool, ttl time.Duration) bool
 	// AnnounceRepair passes keys to Queue.Repaired in all processes, and renews the claim.
-	AnnounceRepair(ctx context.Context, do store.Sender, keys []string, ttl time.Duration)
+	AnnounceRepair(ctx context.Context, do store.Sender, keys []string, onlyLoaded bool, ttl time.Duration)
 }
 
-// Heard records a write or invalidation of a key by another process. "" means everything.
-func (q *Queue) Heard(key string) {
-	if key != everything || !q.OnlyCopy { // a new epoch would invalidate the values that were set since
-		q.recent.hear(key, q.rt.Clock.Now(), q.MaxRecent)
-	}
-}
+// Heard records a write or invalidation of a key by another process. "" means everything, which is repaired with a
+// new invalidation, so it must not be passed while MayHaveOnlyCopies is set.
+func (q *Queue) Heard(key string) { q.recent.hear(key, q.rt.Clock.Now(), q.MaxRecent) }
 
 // HeardAt is like Heard if the cutoff is known. The key is then replayed like a write of this process.
 func (q *Queue) HeardAt(key string, cutoff int64) {
 	q.recent.add(key, q.rt.Clock.Now(), cutoff, q.MaxRecent)
+}
+
+// Remembers reports whether a failover could cause a replay.
+func (q *Queue) Remembers() bool {
+	q.recent.mu.Lock()
+	defer q.recent.mu.Unlock()
+	return len(q.recent.keys) > 0
 }
 
 // ExpireRecent frees the memory of the writes that are too old to be replayed.
@@ -54,8 +60,8 @@ func (q *Queue) Replay() {
 	if forgot.at != 0 {
 		outcome := "everything is invalidated instead"
 		switch q.ReplayOverflows.Add(1); {
-		case q.OnlyCopy || q.HasOnlyCopies.Load():
-			outcome = "the oldest are not replayed, because some values cannot be reloaded"
+		case q.MayHaveOnlyCopies.Load():
+			outcome = "the oldest are not replayed, because the cache may hold values that cannot be reloaded"
 		case q.Peers != nil:
 			writes = map[string]recentWrite{everything: {heardAt: now}}
 		default:
@@ -67,13 +73,13 @@ func (q *Queue) Replay() {
 }
 
 func (q *Queue) replay(writes map[string]recentWrite) {
-	sequence, now := q.Next(), q.rt.Clock.Now()
+	sequence, now, reloadable := q.Next(), q.rt.Clock.Now(), !q.MayHaveOnlyCopies.Load()
 	records := make(map[string]record, len(writes))
 	for key, w := range writes {
 		r := record{sequence: sequence, until: now + int64(q.retention)}
 		// A message has no time, so the delete that repairs it must be the same in every process.
 		switch own, heard := isRecent(w.at, now), isRecent(w.heardAt, now); {
-		case heard && !q.OnlyCopy:
+		case heard && reloadable:
 			r.cutoff, r.shared = store.Unlimited, true
 		case own:
 			r.cutoff.Server = w.cutoff
@@ -114,15 +120,17 @@ func (q *Queue) addReplayed(records map[string]record) (startLoop bool) {
 }
 
 // Repaired drops the shared replays of keys that another process has repaired.
-func (q *Queue) Repaired(keys []string) {
+func (q *Queue) Repaired(keys []string, onlyLoaded bool) {
 	if !q.nonEmpty.Load() {
 		return
 	}
-	q.lostClaims.Store(0)
+	if !onlyLoaded || q.MayHaveOnlyCopies.Load() {
+		q.lostClaims.Store(0)
+	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, key := range keys {
-		if q.keys[key].shared {
+		if r := q.keys[key]; r.shared && (!onlyLoaded || r.onlyLoaded()) {
 			delete(q.keys, key)
 		}
 	}
@@ -132,7 +140,9 @@ func (q *Queue) Repaired(keys []string) {
 // claimTTL lets a claim expire before the next retry of another process.
 func (q *Queue) claimTTL() time.Duration { return q.rt.RetryInterval * 4 / 5 }
 
+func (r record) onlyLoaded() bool { return r.cutoff == store.OnlyLoaded }
+
 // takeTurn reports whether this process should send its shared replays now.
-func (q *Queue) takeTurn(ctx context.Context, do store.Sender) bool {
-	return q.Peers.ClaimRepair(ctx, do, q.claimTTL()) || q.lostClaims.Add(1) > maxLostClaims
+func (q *Queue) takeTurn(ctx context.Context, do store.Sender, records []record) bool {
+	return q.Peers.ClaimRepair(ctx, do, slices.ContainsFunc(records, record.onlyLoaded), q.claimTTL()) || q.lostClaims.Add(1) > maxLostClaims
 }

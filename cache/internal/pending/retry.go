@@ -2,6 +2,7 @@ package pending
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/store"
@@ -78,7 +79,7 @@ func (q *Queue) retry(ctx context.Context, do store.Sender, takeTurns bool) (lef
 		q.confirmAll(all, outcome.At)
 	}
 	left = q.resend(ctx, do, keys, records)
-	if keys, records, _ = q.list(true); len(keys) > 0 && takeTurns && !q.takeTurn(ctx, do) {
+	if keys, records, _ = q.list(true); len(keys) > 0 && takeTurns && !q.takeTurn(ctx, do, records) {
 		return left + len(keys)
 	}
 	return left + q.resend(ctx, do, keys, records)
@@ -112,7 +113,7 @@ func (q *Queue) resend(ctx context.Context, do store.Sender, keys []string, reco
 			}
 		}
 		if len(repaired) > 0 {
-			q.Peers.AnnounceRepair(ctx, do, repaired, q.claimTTL())
+			q.Peers.AnnounceRepair(ctx, do, repaired, slices.ContainsFunc(records[from:to], record.onlyLoaded), q.claimTTL())
 		}
 		return stop
 	}

@@ -160,9 +160,9 @@ func (m *memoryStore) Delete(_ context.Context, _ Sender, physical []string, cut
 }
 
 // ClaimRepair and AnnounceRepair do nothing, because there are no other processes.
-func (m *memoryStore) ClaimRepair(context.Context, Sender, time.Duration) bool { return true }
+func (m *memoryStore) ClaimRepair(context.Context, Sender, bool, time.Duration) bool { return true }
 
-func (m *memoryStore) AnnounceRepair(context.Context, Sender, []string, time.Duration) {}
+func (m *memoryStore) AnnounceRepair(context.Context, Sender, []string, bool, time.Duration) {}
 
 func (m *memoryStore) mark(keys ...string) {
 	if m.ReplicaLag <= 0 {

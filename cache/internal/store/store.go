@@ -67,10 +67,10 @@ type Store interface {
 	// Delete removes one batch of keys with their leases, and notifies other processes. cutoffs is nil or has one
 	// element per key. It returns an outcome per key, or an error for all.
 	Delete(ctx context.Context, send Sender, physical []string, cutoffs []Cutoff) ([]Outcome, error)
-	// ClaimRepair reports false if another process has claimed the repair of the cache within ttl.
-	ClaimRepair(ctx context.Context, send Sender, ttl time.Duration) bool
+	// ClaimRepair reports false if another process has claimed the same kind of repair of the cache within ttl.
+	ClaimRepair(ctx context.Context, send Sender, onlyLoaded bool, ttl time.Duration) bool
 	// AnnounceRepair publishes keys under RepairName, and renews the claim.
-	AnnounceRepair(ctx context.Context, send Sender, physical []string, ttl time.Duration)
+	AnnounceRepair(ctx context.Context, send Sender, physical []string, onlyLoaded bool, ttl time.Duration)
 	// MarkedUntil returns when Settings.ReplicaLag ends after the last write or invalidation of each key, on the
 	// client's clock, or 0 if it has ended. An unknown time counts as just now.
 	MarkedUntil(ctx context.Context, physical []string) []int64

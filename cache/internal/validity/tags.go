@@ -73,7 +73,7 @@ func NewTags(backend store.Backend, rt *pending.Runtime, key string) *Tags {
 // means that the values of the cache cannot be reloaded.
 func (t *Tags) Use(onlyCopies bool) {
 	if t.used.Store(true); onlyCopies {
-		t.Pending.HasOnlyCopies.Store(true)
+		t.Pending.MayHaveOnlyCopies.Store(true)
 	}
 }
 

@@ -61,17 +61,32 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: subscribers forget what they hear",
-		edits: []edit{{"cache/internal/engine/invalidate.go", "if e.loader != nil || e.fetched.Load() {", "if false {"}},
+		edits: []edit{{"cache/internal/engine/messages.go", "if e.loader != nil || e.fetched.Load() {", "if false {"}},
 	},
 	{
 		name:  "repair: every subscriber repeats every delete",
-		edits: []edit{{"cache/internal/pending/replay.go", "if q.keys[key].shared {", "if false {"}},
+		edits: []edit{{"cache/internal/pending/replay.go", "r.shared && (!onlyLoaded", "false && (!onlyLoaded"}},
 		test:  "TestRepair_SubscribersTakeTurns$",
 	},
 	{
 		name:  "repair: a value that was set is deleted",
 		edits: []edit{{"cache/internal/pending/replay.go", "store.OnlyLoaded, true", "store.Unlimited, true"}},
 		test:  "TestRepair_WithoutALoaderDeletesOnlyFetchedValues$",
+	},
+	{
+		name:  "repair: a stub counts as a loader",
+		edits: []edit{{"cache/internal/engine/messages.go", " && !e.values.Of(r.Row).IsZero()", ""}},
+		test:  "TestReplay_SparesValuesAfterEveryKindOfInvalidation$",
+	},
+	{
+		name:  "repair: a loader that works counts as a stub",
+		edits: []edit{{"cache/internal/engine/loader.go", "e.noteReloadable(&out)", ""}},
+		test:  "TestRepair_DeletesValuesThatWereSetIfTheLoaderWorks$",
+	},
+	{
+		name:  "repair: a subscriber does not restore the epoch",
+		edits: []edit{{"cache/internal/engine/messages.go", "e.rt.Work.Go(e.rememberEpoch)", ""}},
+		test:  "TestRepair_SubscriberRepeatsEveryKindOfInvalidation$",
 	},
 	{
 		name:  "repair: an overflow forgets keys",

@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"strconv"
@@ -157,9 +158,12 @@ const repairTurns = time.Second
 
 // repairedBySubscriber returns when a process that received the message of the suspect's invalidation has repeated it.
 func (s *suspect) repairedBySubscriber() time.Duration {
-	c, earliest := s.invalidation.call, everything
+	c, earliest, heard := s.invalidation.call, everything, s.config.MaxDelay
+	if c.action == invalidateAll {
+		heard += 2 * s.config.MaxDelay // the subscriber may have to read the epoch
+	}
 	for _, p := range s.processes {
-		if !s.config.hasBus() || !c.confirmed() || !s.connected(p, span{c.start, c.end + s.config.MaxDelay}) || !s.repairs(p) {
+		if !s.config.hasBus() || !c.confirmed() || !s.connected(p, span{c.start, c.end + heard}) || !s.repairs(p) {
 			continue
 		}
 		at := c.end
@@ -173,12 +177,17 @@ func (s *suspect) repairedBySubscriber() time.Duration {
 	return earliest
 }
 
-// repairs reports whether a subscriber may delete the suspect's value. Without a loader, it deletes only single
-// keys, and only what Fetch has loaded.
+// repairs reports whether a subscriber may delete the suspect's value. Until its loader has returned a row, it deletes
+// only loaded values. Without a loader, it must also have used Fetch.
 func (s *suspect) repairs(p *process) bool {
 	c := s.invalidation.call
-	if s.origin.cache != fetched && s.origin.cache != values || c.action == invalidateTags {
+	if c.is(invalidateTags, invalidateAll) {
 		return true
+	}
+	if entry := cmp.Or(s.part.readBy, s.origin); s.origin.cache != fetched && s.origin.cache != values {
+		return entry.loaded || slices.ContainsFunc(s.origins, func(o *origin) bool {
+			return o.process == p && o.cache == entry.cache && o.loaded && !o.absent && !o.failed && o.end < c.start
+		})
 	}
 	return s.origin.loaded && c.is(invalidate, update) && slices.ContainsFunc(s.calls, func(read *call) bool {
 		return read.process == p && read.cache == fetched && read.action == fetch && !read.bypasses() && read.start < c.start
