@@ -204,6 +204,22 @@ func TestStore_BatchReadsTheEpochWithItsEntries(t *testing.T) {
 	})
 }
 
+func TestBackend_ReadsSeveralBatchesAtOnce(t *testing.T) {
+	conform(t, func(t *testing.T, s *subject) {
+		s.set("a", "first")
+		s.set("c", "third")
+		a, b, c := &s.begin("a").Request, &s.begin("b").Request, &s.begin("c").Request
+		c.Epoch = 0
+		s.backend.ReadBatches(s.ctx, []Batch{
+			{Store: s.Store, Requests: []*Request{a, b}},
+			{Store: s.Store, Requests: []*Request{c}, Options: ReadOptions{OnEpoch: func(epoch uint64) { c.Epoch = epoch }}},
+		})
+		if got := [...]string{s.valueOf(a), s.valueOf(b), s.valueOf(c)}; got != [...]string{"first", absent, "third"} {
+			t.Errorf("found %q", got)
+		}
+	})
+}
+
 func TestStore_InvalidationRemovesValuesAndRevokesLeases(t *testing.T) {
 	for name, invalidate := range map[string]func(s *subject, key string){
 		"Delete": func(s *subject, key string) { s.delete(key) },

@@ -262,6 +262,7 @@ func TestRollingDeploy_AddsFewLoads_Long(t *testing.T) {
 				n := f.deploy(release, "today")
 				if release != "today" {
 					(&fleet{t: t, redis: redistest.Start(t), source: redistest.Start(t), program: program}).rollBack(release)
+					(&fleet{t: t, redis: redistest.Start(t), source: redistest.Start(t), program: program}).followWriter(release)
 				}
 				mu.Lock()
 				defer mu.Unlock()

@@ -1,0 +1,48 @@
+package store
+
+import (
+	"encoding/json"
+	"os"
+	"testing"
+	"time"
+)
+
+// The releases do not mark the values of Set, so any of theirs may be an only copy.
+func TestOnlyLoaded_SparesTheValuesOfEveryRelease(t *testing.T) {
+	for release, spared := range map[string]bool{"778e61a": true, "9a65b65": true, "c8a2be9": true, "da6c672": true, "unreleased": false} {
+		text, err := os.ReadFile("../../../internal/dev/releases/testdata/" + release + ".json")
+		var golden map[string][]byte
+		if err == nil {
+			err = json.Unmarshal(text, &golden)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		s := newTestStore(t, nil)
+		for key, want := range map[string]bool{"golden:c:text:k": spared, "golden:c:text:missing": false} {
+			f, err := ParseFrame(string(golden[key]))
+			if err != nil {
+				t.Fatal(err)
+			}
+			admin, physical := s.server.Admin(), s.Prefix+release
+			admin.Set(t.Context(), physical, golden[key], time.Minute)
+			if _, err := s.Delete(t.Context(), s.redis.Write.Do, []string{physical}, []Cutoff{OnlyLoaded}); err != nil {
+				t.Fatal(err)
+			}
+			if left := admin.Exists(t.Context(), physical).Val() == 1; left != want || OnlyLoaded.spares(&f) != want {
+				t.Errorf("%s %s: spared by the script: %v, and in Go: %v; want %v", release, key, left, OnlyLoaded.spares(&f), want)
+			}
+		}
+	}
+}
+
+func TestClaimRepair_HasOneWinnerPerKind(t *testing.T) {
+	s := newTestStore(t, nil)
+	for _, want := range []bool{true, false} {
+		for _, onlyLoaded := range []bool{false, true} {
+			if won := s.ClaimRepair(t.Context(), s.redis.Write.Do, onlyLoaded, time.Minute); won != want {
+				t.Errorf("onlyLoaded %v: won %v, want %v", onlyLoaded, won, want)
+			}
+		}
+	}
+}
