@@ -106,6 +106,9 @@ func (k *checker) innerEntriesLast(first, second *origin) bool {
 	if !k.config.Tracked && k.policy.ReplicaLag <= 0 {
 		return true
 	}
+	if first.cache == pages && k.config.PageOwners { // the lookup may have found nothing
+		return false
+	}
 	read := first.inner
 	for _, o := range k.origins { // without tracking, a lag marker applies to the whole batch
 		if !k.config.Tracked && o != first && o.call == first.call && o.cache == first.cache && len(o.inner) > 0 {

@@ -67,6 +67,8 @@ func (k *checker) healthyLimit(c *call) time.Duration {
 		loads++
 	}
 	switch {
+	case c.cache == pages && k.config.PageOwners:
+		levels = 5
 	case c.cache == pages:
 		levels = 2
 	case c.cache == tree:

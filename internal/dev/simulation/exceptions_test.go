@@ -431,7 +431,7 @@ var loadExceptions = []exception{
 		return slices.ContainsFunc([]*origin{s.earlier, s.origin}, func(o *origin) bool { return s.tagChurn(o) && s.overlapsOtherRead(o) })
 	}},
 	{"recent load that could not be tracked", func(s *suspect) bool { // it read a key twice, or an absence that is not stored
-		possible := s.config.tracks(s.origin.cache) && (s.origin.cache == tree || s.policy.NegativeTTL == cache.Off)
+		possible := s.config.tracks(s.origin.cache) && (s.origin.cache == tree || s.policy.NegativeTTL == cache.Off || s.config.PageOwners)
 		return possible && slices.ContainsFunc([]*origin{s.earlier, s.origin}, func(o *origin) bool {
 			return o.call != nil && s.overlapsOtherRead(o) && slices.ContainsFunc(s.origins, func(last *origin) bool {
 				return last.process == o.process && last.cache == o.cache && last.key == o.key && len(last.inner) > 0 && last.start < o.start &&

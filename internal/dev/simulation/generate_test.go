@@ -114,6 +114,7 @@ func (g *generator) chooseConfig() {
 	}
 	c.Tracked = (slices.Contains(c.Caches, pages) || slices.Contains(c.Caches, tree)) && g.chance(0.6)
 	c.Index = slices.Contains(c.Caches, rows) && g.chance(0.5)
+	c.PageOwners = c.Tracked && c.Index && g.chance(0.5)
 	if len(c.Caches) == 1 && c.Caches[0] != tree && c.Caches[0] != values && g.chance(0.3) { // loads are hedged and renew their leases
 		c.MaxQuery, c.MaxLoads, c.Index, c.Loader = 3*time.Second, 256, false, batchLoader
 		c.Heartbeat = pick(g, c.Heartbeat, 100*ms)

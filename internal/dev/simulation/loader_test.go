@@ -69,6 +69,9 @@ func (p *process) load(ctx context.Context, name cacheName, keys []int) (found m
 	if err == nil {
 		err = p.readParts(ctx, name, origins, lc.call)
 	}
+	if err == nil && name == pages && w.config.PageOwners && (lc.call == nil || !lc.call.bypasses()) {
+		err = p.readOwner(ctx, origins[0], lc.call)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -129,6 +132,20 @@ func (p *process) readParts(ctx context.Context, name cacheName, origins []*orig
 		}
 	}
 	return nil
+}
+
+// readOwner adds the row with an email to a page, if there is one.
+func (p *process) readOwner(ctx context.Context, o *origin, cause *call) error {
+	r := p.read(ctx, &step{action: lookup, cache: rows, keys: []int{o.key % emails}, mode: nested, outer: pages, enclosing: cause}).results[0]
+	p.w.locked(func() {
+		if owner := p.w.originOf(r.value); r.err == nil && owner != nil {
+			o.parts, o.inner = append(o.parts, owner.parts...), append(o.inner, owner)
+		}
+	})
+	if errors.Is(r.err, cache.ErrNotFound) || errors.Is(r.err, cache.ErrIndexMismatch) {
+		return nil
+	}
+	return r.err
 }
 
 // lastMiss returns the latest load that found no row for a key, or nil.

@@ -197,7 +197,11 @@ func (c *config) affected(s *step, before, after row) (needed []*invalidation) {
 		case rows, fetched:
 			add(name, id)
 		case pages:
-			add(name, id, (id+c.Keys-1)%c.Keys)
+			keys := []int{id, (id + c.Keys - 1) % c.Keys}
+			for key := 1; c.PageOwners && key < c.Keys-1; key++ { // any page may contain the row
+				keys = append(keys, (id+key)%c.Keys)
+			}
+			add(name, keys...)
 		case tree:
 			for _, key := range c.descendants(id) {
 				add(name, key)

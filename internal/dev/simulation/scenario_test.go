@@ -65,6 +65,7 @@ type config struct {
 	Versions   bool
 	TwoSchemas bool
 	Tracked    bool // the caches pages and tree track their dependencies
+	PageOwners bool // a tracked page also contains a row that it finds with the index
 	Replica    replicaUse
 
 	MaxDelay      time.Duration        // of a message in one direction, without faults
