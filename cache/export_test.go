@@ -130,5 +130,12 @@ func (c *Cache[K, V]) HasRecent() bool {
 	return c.core.Pending.Remembers() || c.core.client.rt.Tags.Pending.Remembers()
 }
 
+// TrustsEpoch reports whether the cache has cached its epoch, which it stops doing once it has handled a gap.
+func (c *Cache[K, V]) TrustsEpoch() bool {
+	epochs := &c.core.Validity.Epochs
+	_, epoch := epochs.Current()
+	return epochs.Seen() != 0 && epoch != 0 // Seen waits for a gap that is being handled
+}
+
 // KnownMasters returns the number of cluster nodes whose restart the client would notice.
 func (c *Client) KnownMasters() int { return c.restarts.Known() }

@@ -281,10 +281,10 @@ func withHeartbeat(every time.Duration) func(*setup) {
 	}
 }
 
-// awaitBusDown waits until the instance's bus is no longer live.
+// awaitBusDown waits until the instance's bus is no longer live, and the cache has handled the gap that follows.
 func (i *instance) awaitBusDown(t testing.TB) {
 	t.Helper()
-	eventually(t, "the bus is down", func() bool { return !i.client.Bus().Live() })
+	eventually(t, "the bus is down", func() bool { return !i.client.Bus().Live() && !i.TrustsEpoch() })
 }
 
 // awaitLocal returns when the local tier of an instance holds a value.
