@@ -218,3 +218,45 @@ func TestDependencies_InvalidationDuringAnOutageReachesOuterEntries(t *testing.T
 		})
 	}
 }
+
+func TestDependencies_RefreshThatChangesARowReachesOuterEntries(t *testing.T) {
+	for name, local := range map[string]bool{"Redis": false, "OpenLocal": true} {
+		t.Run(name, func(t *testing.T) {
+			inFakeWorld(t, func(t *testing.T, w *world) {
+				w.put("k", v0)
+				rows := w.liveInstance(t, func(s *setup) { s.local, s.policy.RefreshAfter = local, 0.01 })
+				pages := track(t, rows, "pages", rows.Get)
+				refresh := func() {
+					time.Sleep(10 * time.Second)
+					rows.mustGet(t, "k", v0)
+				}
+				pages.expect(t, "k", v0, cache.TierLoader)
+				refresh()
+				pages.expect(t, "k", v0, cache.TierLocal)
+				w.put("k", v1) // without an invalidation
+				refresh()
+				pages.expect(t, "k", v1, cache.TierLoader)
+			})
+		})
+	}
+}
+
+func TestDependencies_ValueFromAStaleRowDoesNotRemoveTheStaleEntry(t *testing.T) {
+	inFakeWorld(t, func(t *testing.T, w *world) {
+		w.put("k", v0)
+		brief := func(s *setup) { s.policy.TTL, s.policy.StaleTTL = 2*time.Second, time.Hour }
+		rows, failure := w.liveInstance(t, brief), error(nil)
+		pages := track(t, rows, "pages", func(ctx context.Context, key string) (string, error) {
+			if failure != nil {
+				return "", failure
+			}
+			return rows.Get(ctx, key)
+		}, brief)
+		pages.expect(t, "k", v0, cache.TierLoader)
+		w.fail(errors.New("the query for rows fails"))
+		time.Sleep(3 * time.Second)
+		pages.expect(t, "k", v0, cache.TierLoader)
+		failure = errors.New("the query for pages fails too")
+		pages.mustGet(t, "k", v0)
+	})
+}

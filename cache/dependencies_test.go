@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
 // tracked is a cache with Policy.TrackDependencies that counts its loads.
@@ -162,7 +164,8 @@ func TestDependencies_IndexLookupFollowsAnyInvalidationOfItsRow(t *testing.T) {
 	inFakeWorld(t, func(t *testing.T, w *world) {
 		w.put("1", "ada|deleted soon")
 		w.put("2", "ada|new")
-		rows, owner := w.liveInstance(t), "1"
+		var log redistest.Log
+		rows, owner := w.liveInstance(t, func(s *setup) { s.config.Logger = slog.New(slog.NewTextHandler(&log, nil)) }), "1"
 		byName, err := cache.NewIndex(rows.Cache, "name", func(_ context.Context, name string) (string, error) {
 			if name != "ada" {
 				return "", cache.ErrNotFound
@@ -178,9 +181,12 @@ func TestDependencies_IndexLookupFollowsAnyInvalidationOfItsRow(t *testing.T) {
 		rows.mustGet(t, "1", "ada|deleted soon")
 		outer.expect(t, "ada", "ada|new", cache.TierLoader)
 
-		_, err = outer.Get(t.Context(), "nobody")
+		_, err = track(t, rows, "outermost", outer.Get).Get(t.Context(), "nobody")
 		if mustBe(t, err, cache.ErrNotFound); outer.Stats().Untrackable != 1 {
 			t.Error("a failed lookup was cached")
+		}
+		if log.Count("cannot be tracked") != 1 || log.Count("has no row for a key") != 1 {
+			t.Errorf("want one warning, which names the index: %s", &log)
 		}
 	})
 }

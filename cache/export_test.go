@@ -125,6 +125,9 @@ func (c *Client) ChangeOtherKey() { c.rt.Generations.Bump(0) }
 // RememberRecent sets how many keys are remembered for a failover. It must precede the first write.
 func (c *Cache[K, V]) RememberRecent(n int) { c.core.Pending.MaxRecent = n }
 
+// RememberRecentTags is RememberRecent for tags.
+func (c *Client) RememberRecentTags(n int) { c.rt.Tags.Pending.MaxRecent = n }
+
 // HasRecent reports whether the cache or its client remembers an invalidation for a failover.
 func (c *Cache[K, V]) HasRecent() bool {
 	return c.core.Pending.Remembers() || c.core.client.rt.Tags.Pending.Remembers()

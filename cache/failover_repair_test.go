@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
@@ -200,4 +201,75 @@ func TestRepair_DeletesValuesThatWereSetIfTheLoaderWorks(t *testing.T) {
 		w.fakeFailover()
 		w.instance(t).mustGet(t, "k", v1)
 	})
+}
+
+func TestReplay_OverflowOfTagsInvalidatesReloadableValues(t *testing.T) {
+	inFakeWorld(t, func(t *testing.T, w *world) {
+		w.put("k", oldRow)
+		i := w.liveInstance(t, tagged)
+		i.client.RememberRecentTags(50)
+		i.mustGet(t, "k", oldRow)
+		for _, tag := range bulk("tag", 100) {
+			time.Sleep(time.Millisecond)
+			mustDo(t, i.client.InvalidateTags(t.Context(), tag))
+		}
+		w.fakeFailover()
+		w.instance(t, tagged).mustGetFrom(t, "k", oldRow, cache.TierLoader)
+	})
+}
+
+func TestRepair_OfAWholeCacheIsNotRepeatedAtEveryReconnection(t *testing.T) {
+	inFakeWorld(t, func(t *testing.T, w *world) {
+		w.put("k", v0)
+		writer, a, b := w.liveInstance(t), w.liveInstance(t), w.liveInstance(t)
+		w.liveInstance(t) // it has loaded nothing, so it restores the epoch instead
+		a.mustGet(t, "k", v0)
+		w.put("other", v0)
+		b.mustGet(t, "other", v0)
+		mustDo(t, errors.Join(writer.InvalidateAll(t.Context()), writer.client.Close()))
+		time.Sleep(time.Second)
+		w.fakeFailover()
+		a.mustGetFrom(t, "k", v0, cache.TierLoader)
+		for range 5 {
+			w.fakeFailover()
+			a.mustGetFrom(t, "k", v0, cache.TierRedis)
+		}
+	})
+}
+
+func TestRepair_PendingAtCloseIsLeftToOtherProcesses(t *testing.T) {
+	inFakeWorld(t, func(t *testing.T, w *world) {
+		writer, reader := w.liveInstance(t), w.liveInstance(t)
+		mustDo(t, writer.Invalidate(t.Context(), "k"))
+		synctest.Wait()
+		w.fake.Mute()
+		time.Sleep(2 * time.Second)
+		w.fake.Unmute()
+		eventually(t, "a pending repair", func() bool { return reader.Stats().UnconfirmedKeys > 0 })
+		w.fake.Down()
+		if err := reader.client.Close(); errors.Is(err, cache.ErrUnconfirmed) {
+			t.Errorf("a process that never wrote got %v", err)
+		}
+		w.fake.Up()
+	})
+}
+
+func TestRepair_WhenOnlyTheNewServerDeniesINFO(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	w := newWorldOn(t, redistest.Start(t))
+	proxy := redistest.NewProxy(t, w.server.Addr())
+	w.put("k", v0)
+	writer, survivor := w.subscriber(t), w.subscriber(t, through(proxy))
+	writer.mustGet(t, "k", v0)
+	writer.client.Idle(t)
+	mustDo(t, w.server.Admin().Save(t.Context()).Err())
+	w.change(t, writer, "k", v1)
+	mustDo(t, writer.client.Close())
+	eventually(t, "a record for the replay", survivor.HasRecent)
+	proxy.Refuse(true)
+	restartFromSnapshot(t, w.server)
+	mustDo(t, w.server.Admin().Do(t.Context(), "acl", "setuser", "default", "-info").Err())
+	proxy.Refuse(false)
+	w.instance(t).awaitConsistent(t, "k", v1)
 }

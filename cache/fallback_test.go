@@ -284,7 +284,9 @@ func TestFallback_BusRemovesDegradedEntries(t *testing.T) {
 			b.mustGetFrom(t, "k", v1, cache.TierLocal)
 		}
 		w.change(t, a, "k", v2)
-		b.awaitValue(t, "k", v2)
+		// A read that overlaps the eviction would load a value that cannot be stored.
+		eventually(t, "the message", func() bool { return b.Stats().Received == 1 })
+		b.mustGetFrom(t, "k", v2, cache.TierLoader)
 		b.mustGetFrom(t, "k", v2, cache.TierLocal)
 		if s := b.Stats(); s.Degraded != 2 || s.RedisHits+s.Misses != 0 {
 			t.Errorf("%+v; want two loads without Redis", s)

@@ -35,7 +35,7 @@ func (x *Index[S, K, V]) Get(ctx context.Context, key S) (V, error) {
 	if a.Err == nil {
 		x.rows.core.Observe(ctx, local.KeyOf[K](a.Row), &a, true)
 	} else {
-		engine.ObserveFailure(ctx)
+		x.ids.core.ObserveLookupFailure(ctx, &a)
 	}
 	return x.rows.deliver(ctx, a.Row, a.Err)
 }

@@ -80,7 +80,7 @@ func (s EntryState) Dependencies() []Dependency {
 // Dependency is an entry that another one was built from.
 type Dependency struct {
 	Cache, Key string // Key is in its encoded form
-	Current    bool   // it is still what the loader read
+	Current    bool   // it is known to be what the loader read; false if this process has not opened its cache
 }
 
 func entryState(s engine.EntryState) EntryState {

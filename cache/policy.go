@@ -141,6 +141,8 @@ type Policy struct {
 	// TrackDependencies records the loader's reads of the client's caches, and keeps each entry valid
 	// only while those entries are cached and unchanged. Writers then invalidate only the inner caches.
 	// The loader gets one key per call, and Set and Update invalidate instead of storing their values.
+	// Reads must use the loader's context, and an inner cache whose loader reads caches needs the option
+	// too. Give inner caches a much longer TTL, because each of their expiries rebuilds the entry.
 	// See [Untracked] and [MaxDependencies].
 	//
 	// Default: false.

@@ -30,6 +30,7 @@ const (
 	WhyWait     Why = "wait"     // another process's load took too long: see Policy.LeaseWait
 	WhyWriting  Why = "writing"  // an Update of the key is in progress: the loader ran without a lease, and nothing is stored
 	WhySchema   Why = "schema"   // a newer release owns the entry in Redis: as WhyWriting
+	WhyDirect   Why = "direct"   // the read had to come from the source, as in the first seconds of a transaction's job: as WhyWriting
 
 	// Reasons for a stale result, in addition to WhyRedis.
 	WhyFailed     Why = "failed"     // the loader failed

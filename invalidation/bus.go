@@ -1,6 +1,7 @@
 package invalidation
 
 import (
+	"cmp"
 	"context"
 	_ "embed"
 	"errors"
@@ -313,5 +314,5 @@ func (b *Bus) send(channel string, m message) (server string, err error) {
 	if err1 == nil && err2 == nil && b.config.ServerTime != nil {
 		b.config.ServerTime(time.Unix(seconds, micros*1000), sent, time.Now())
 	}
-	return reply[0], nil
+	return cmp.Or(reply[0], "anonymous"), nil // a server that stops identifying itself may be a new one
 }

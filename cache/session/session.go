@@ -30,6 +30,11 @@ const (
 // from inside cache.InTx therefore has a leading zero, which older releases ignore.
 const (
 	txPrefix = "0"
+	// A token from the first seconds of such a job has two. Its time is afterFinish past the end of those seconds, so
+	// that a chain of jobs does not extend them.
+	jobPrefix = "00"
+	// afterFinish is the length of a session after a write, with the default configuration.
+	afterFinish = 10 * time.Second
 	// finishTime is how long after its commit a transaction may take to confirm its invalidations.
 	finishTime = 5 * time.Second
 	// longestTx is the age at which the transaction of a token is assumed to have ended.
@@ -45,12 +50,15 @@ const (
 // database queries, up to Config.MaxLoads, so pass tokens from untrusted clients only to [Middleware].
 func Resume(ctx context.Context, token string) context.Context {
 	ctx, until := resume(ctx, token)
-	if strings.HasPrefix(token, txPrefix) && time.Since(time.UnixMilli(until)) < longestTx {
-		finished := time.Now().Add(finishTime)
-		mode.Of(ctx).Session.Extend(finished.Add(finishTime).UnixMilli()) // for the tokens that are taken later
-		return barrier.With(ctx, finished)
+	at, finished := time.UnixMilli(until), time.Now().Add(finishTime)
+	if !strings.HasPrefix(token, txPrefix) || time.Since(at) >= longestTx {
+		return ctx
 	}
-	return ctx
+	if inherited := at.Add(-afterFinish); strings.HasPrefix(token, jobPrefix) && inherited.Before(finished) {
+		finished = inherited
+	}
+	mode.Of(ctx).Session.Extend(finished.Add(afterFinish).UnixMilli()) // for the tokens that are taken later
+	return barrier.With(ctx, finished)
 }
 
 // resume is Resume for an untrusted token. It also returns the token's time, or 0.
@@ -76,10 +84,12 @@ func resume(ctx context.Context, token string) (_ context.Context, until int64) 
 func Token(ctx context.Context) string {
 	m := mode.Of(ctx)
 	until := m.Session.Until()
-	if at, ok := barrier.Of(ctx); m.Tx.Open() || ok && time.Until(at) > 0 {
+	switch finished, ok := barrier.Of(ctx); {
+	case m.Tx.Open():
 		return txPrefix + strconv.FormatInt(max(until, time.Now().UnixMilli()), 10)
-	}
-	if until == 0 {
+	case ok && time.Until(finished) > 0:
+		return jobPrefix + strconv.FormatInt(max(until, finished.Add(afterFinish).UnixMilli()), 10)
+	case until == 0:
 		return ""
 	}
 	return strconv.FormatInt(until, 10)

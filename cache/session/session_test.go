@@ -119,7 +119,10 @@ func TestResume_JobOfATransactionSeesItsCommit(t *testing.T) {
 		row = "new"
 		job := session.Resume(t.Context(), token)
 		expect("job before finish", job, "new", cache.TierLoader)
-		expect("job of that job", session.Resume(t.Context(), session.Token(job)), "new", cache.TierLoader)
+		time.Sleep(4 * time.Second)
+		next := session.Resume(t.Context(), session.Token(job))
+		expect("job of that job", next, "new", cache.TierLoader)
+		inherited := session.Token(next)
 		request := httptest.NewRequest("GET", "/", nil)
 		request.Header.Set(session.Header, token)
 		session.Middleware(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
@@ -129,9 +132,10 @@ func TestResume_JobOfATransactionSeesItsCommit(t *testing.T) {
 		if err := finish(); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(6 * time.Second)
+		time.Sleep(2 * time.Second)
 		expect("job after finish", job, "new", cache.TierLoader)
 		expect("job after finish, again", job, "new", cache.TierRedis)
+		expect("third job of the chain", session.Resume(t.Context(), inherited), "new", cache.TierRedis)
 		time.Sleep(10 * time.Second)
 		expect("long job", job, "new", cache.TierLocal)
 		time.Sleep(time.Hour)

@@ -54,6 +54,8 @@ func (w *RestartWatch) Check(ctx context.Context) (restarted bool) {
 		if addr := masters[i].Options().Addr; id != "" {
 			restarted = restarted || w.runIDs[addr] != "" && w.runIDs[addr] != id
 			w.runIDs[addr] = id
+		} else if w.runIDs[addr] != "" && w.Anonymous() { // it may have restarted with other permissions
+			restarted = true
 		}
 	}
 	w.known.Store(int64(len(w.runIDs)))

@@ -85,6 +85,12 @@ func dependenciesOf(tags local.Tags) (_ *dependencies, own local.Tags) {
 	return nil, tags
 }
 
+// untrackable reports whether the tags of a row show that the reads of its loader could not all be recorded.
+func untrackable(tags local.Tags) bool {
+	d, _ := dependenciesOf(tags)
+	return d != nil && d.encoded == ""
+}
+
 // attach adds a finished list, if there is one, to a row whose own tags are set.
 func (d *dependencies) attach(row *Row) {
 	if d == nil {
@@ -93,6 +99,9 @@ func (d *dependencies) attach(row *Row) {
 	for i := range d.list {
 		if d.tagged = d.tagged || d.list[i].Tagged; !slices.Contains(d.caches, d.list[i].engine) {
 			d.caches = append(d.caches, d.list[i].engine)
+			if inner := d.list[i].engine; inner != nil && inner.Local != nil {
+				inner.Local.ReportChanges()
+			}
 		}
 	}
 	d.own, row.Tags = row.Tags, d

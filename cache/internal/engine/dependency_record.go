@@ -39,6 +39,7 @@ var (
 	errTooMany     = fmt.Errorf("it has more than %d dependencies; exclude reads with cache.Untracked and use tags for them", MaxDependencies)
 	errOtherClient = errors.New("belongs to another client; use one client, or exclude the read with cache.Untracked")
 	errBypassed    = errors.New("was read under Bypass or InTx; exclude the read with cache.Untracked")
+	errUnusedKey   = errors.New("has no row for a key, and no invalidation announces the row that takes it; exclude the lookup with cache.Untracked and use a tag")
 	errUncacheable = errors.New("does not store what was read, because of NegativeTTL, TTLFor, MaxValueBytes or its codec")
 )
 
@@ -104,10 +105,14 @@ func (e *Engine) Observe(ctx context.Context, key Key, a *Answer, byOrigin bool)
 	r.record(d, a, problem)
 }
 
-// ObserveFailure is Observe for a read whose result no entry represents.
-func ObserveFailure(ctx context.Context) {
+// ObserveLookupFailure is Observe for an index lookup that has returned no row.
+func (e *Engine) ObserveLookupFailure(ctx context.Context, a *Answer) {
+	problem := errTransient
+	if a.Missing() {
+		problem = fmt.Errorf("the index %q %w", e.Name, errUnusedKey)
+	}
 	if r := recorderOf(ctx, mode.Of(ctx)); r != nil {
-		r.record(dependency{}, nil, errTransient)
+		r.record(dependency{}, nil, problem)
 	}
 }
 
@@ -119,6 +124,8 @@ func (e *Engine) dependencyOn(key Key, a *Answer, byOrigin bool) (d dependency, 
 	case a.noEntry:
 		d.Digest = depend.NoEntry
 	case a.Err != nil && a.Err != ErrNotFound:
+		return d, errTransient
+	case a.Row != nil && untrackable(a.Row.Tags): // the inner cache has logged the reason
 		return d, errTransient
 	case a.Row == nil || a.Row.Digest == 0:
 		return d, errUncacheable
@@ -203,6 +210,9 @@ func (r *recorder) storable() bool {
 	}
 	return r.problem == nil
 }
+
+// degraded reports whether a finished recording, which may be nil, includes a read that failed or was stale.
+func (r *recorder) degraded() bool { return r != nil && r.problem == errTransient }
 
 // awaitInnerFills waits until the entries that a load has read are stored. Until then, other processes would reject
 // its results.

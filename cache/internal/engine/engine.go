@@ -83,7 +83,7 @@ func New(rt *Runtime, name string, p Policy, keys Keys, values Values, loader Lo
 	var tags *validity.Tags
 	if values.Tags != nil {
 		tags = rt.Tags
-		tags.Use(loader == nil)
+		tags.Use()
 	}
 	e.Validity = validity.NewScope(rt.Backend, rt.Clock, rt.Generations, tags, max(0, p.LocalTTL)/10)
 	if p.LocalTTL != Off {

@@ -26,8 +26,9 @@ func (e *Engine) answerAll(g *loadGroup, flights []*flight, run *loadRun, filled
 		}
 		switch {
 		case fill == nil:
-			unused = e.discard(f, a.describesRow() && !a.Stale && !f.need.direct, unused)
-			if deps, own := dependenciesOf(a.tags); own != nil && !own.Valid() || deps != nil && deps.encoded == "" {
+			stale := a.Stale || a.Err == nil && a.reads.degraded() // it is no better than the entry that is kept for errors
+			unused = e.discard(f, a.describesRow() && !stale && !f.need.direct, unused)
+			if _, own := dependenciesOf(a.tags); own != nil && !own.Valid() || untrackable(a.tags) {
 				e.churn.record(f.Hash, now+max(int64(time.Second), now-run.began))
 				readAgain = true
 			}

@@ -71,7 +71,7 @@ func (f *flight) why() Why {
 	case f.group.refresh != nil:
 		return whyRefresh
 	case f.need.direct:
-		return whyDirect
+		return WhyDirect
 	case f.deletePending:
 		return WhyBypassed
 	}

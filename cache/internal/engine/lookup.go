@@ -139,7 +139,7 @@ func (e *Engine) accept(f *flight) {
 }
 
 // probe reads the store without sharing flights or taking leases. It answers all ops if there is no loader.
-// Otherwise it returns the unanswered ones, which may then share only flights that are fresh enough.
+// Otherwise it returns the unanswered ones, which in a consistent read may share only flights that are fresh enough.
 func (e *Engine) probe(ctx context.Context, p *Plan, ops []*Op, consistent bool) (rest []*Op) {
 	if err := e.enter(ctx); err != nil {
 		failOps(ops, err)
@@ -162,6 +162,8 @@ func (e *Engine) probe(ctx context.Context, p *Plan, ops []*Op, consistent bool)
 		switch f := &op.own; {
 		case f.completed.Load():
 			op.Result = &f.answer
+		case p.Loader != nil && !consistent:
+			op.own, rest = flight{}, append(rest, op)
 		case p.Loader != nil:
 			if op.need = (freshness{since: since, unverified: f.State == store.StateUnknown}); f.State == store.StateLeased {
 				op.need.lease = f.Holder()

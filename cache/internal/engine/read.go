@@ -46,7 +46,8 @@ func (e *Engine) read(ctx context.Context, m *mode.Mode, p *Plan, ops []*Op) {
 		return
 	}
 	e.rt.awaitStartup(ctx)
-	if consistent := p.Origin == 0 && p.LoadedAfter == 0 && level != levelOrdinary; consistent || p.Loader == nil {
+	mayProbe := p.Origin == 0 && p.LoadedAfter == 0
+	if consistent := mayProbe && level != levelOrdinary; consistent || p.Loader == nil || mayProbe && e.maySpareSetValue(ops) {
 		ops = e.probe(ctx, p, ops, consistent) // answers from the store, without sharing or leasing
 	}
 	if len(ops) > 0 {

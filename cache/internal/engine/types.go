@@ -101,6 +101,7 @@ const (
 	WhyWait       Why = "wait"
 	WhyWriting    Why = "writing"
 	WhySchema     Why = "schema"
+	WhyDirect     Why = "direct"
 	WhyFailed     Why = "failed"
 	WhyTimeout    Why = "timeout"
 	WhyOverloaded Why = "overloaded"
@@ -108,5 +109,4 @@ const (
 
 	// These appear only in traces.
 	whyRefresh Why = "refresh"
-	whyDirect  Why = "direct"
 )

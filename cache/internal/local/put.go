@@ -68,11 +68,26 @@ func (l *Tier) putLocked(hash uint64, e *Entry, cost int64, leased func() bool) 
 		e.Stamp.Key = l.stamps.Keys.Bump(hash)
 	} else if !l.stamps.Fresh(e.Stamp, hash) { // it must not replace its successor
 		return Outdated
+	} else if l.reportChanges.Load() && l.changesValue(hash, e) {
+		defer l.stamps.Keys.Bump(hash) // last, so that whoever sees the generation also sees the new entry
 	}
 	if !l.storeLocked(hash, e, cost) {
 		return Rejected
 	}
 	return Stored
+}
+
+// ReportChanges makes Put advance a key's generation if it replaces a fresh entry with a different value, as a refresh
+// can. The entries that were built from the old value then notice.
+func (l *Tier) ReportChanges() {
+	if !l.reportChanges.Load() {
+		l.reportChanges.Store(true)
+	}
+}
+
+func (l *Tier) changesValue(hash uint64, e *Entry) bool {
+	old := l.Peek(hash)
+	return old != nil && old.Digest != 0 && e.Digest != 0 && old.Digest != e.Digest && old.Expires > l.clock.Now()
 }
 
 func (l *Tier) storeLocked(hash uint64, e *Entry, cost int64) bool {

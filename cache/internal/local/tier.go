@@ -19,7 +19,8 @@ type Tier struct {
 	entries, maxCost, minCost int64
 	onlyCopies                bool
 
-	closed  atomic.Bool
+	closed, reportChanges atomic.Bool
+
 	_       [64]byte
 	readers [1 << readerBits]reader
 	mu      sync.Mutex // held by writers

@@ -54,6 +54,16 @@ func (r *recentWrites) hear(key string, now int64, limit int) {
 	r.keys[key] = w
 }
 
+// forgetHeard removes the record of the messages for a key.
+func (r *recentWrites) forgetHeard(key string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if w, known := r.keys[key]; known {
+		w.heardAt = 0
+		r.keys[key] = w
+	}
+}
+
 // findLocked returns the record of a key, and makes room for it if there is none.
 func (r *recentWrites) findLocked(key string, now int64, limit int) recentWrite {
 	w, known := r.keys[key]

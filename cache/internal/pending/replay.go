@@ -121,6 +121,11 @@ func (q *Queue) addReplayed(records map[string]record) (startLoop bool) {
 
 // Repaired drops the shared replays of keys that another process has repaired.
 func (q *Queue) Repaired(keys []string, onlyLoaded bool) {
+	// The message of that repair must not cause a new invalidation of everything, and so on at every reconnection.
+	// HeardAt still covers it.
+	if slices.Contains(keys, everything) {
+		q.recent.forgetHeard(everything)
+	}
 	if !q.nonEmpty.Load() {
 		return
 	}

@@ -66,8 +66,8 @@ func (q *Queue) Flush(ctx context.Context, d time.Duration) (left int) {
 	return left
 }
 
-// retry resends the unconfirmed invalidations and returns how many are left. With takeTurns, it leaves the shared
-// replays to another process that is sending them.
+// retry resends the unconfirmed invalidations and returns how many are left, apart from the shared replays, which other
+// processes have too. With takeTurns, it leaves those to a process that is sending them.
 func (q *Queue) retry(ctx context.Context, do store.Sender, takeTurns bool) (left int) {
 	keys, records, all := q.list(false)
 	if all != 0 {
@@ -79,10 +79,10 @@ func (q *Queue) retry(ctx context.Context, do store.Sender, takeTurns bool) (lef
 		q.confirmAll(all, outcome.At)
 	}
 	left = q.resend(ctx, do, keys, records)
-	if keys, records, _ = q.list(true); len(keys) > 0 && takeTurns && !q.takeTurn(ctx, do, records) {
-		return left + len(keys)
+	if keys, records, _ = q.list(true); len(keys) > 0 && (!takeTurns || q.takeTurn(ctx, do, records)) {
+		q.resend(ctx, do, keys, records)
 	}
-	return left + q.resend(ctx, do, keys, records)
+	return left
 }
 
 // resend sends listed records and returns how many are left. It stops after a batch in which Redis confirmed nothing.
@@ -107,13 +107,15 @@ func (q *Queue) resend(ctx context.Context, do store.Sender, keys []string, reco
 			if store.Applied(outcome.Err) {
 				q.Retried.Add(1)
 				q.Confirm(keys[i], records[i].sequence, outcome.At)
-				if left, stop = left-1, nil; records[i].shared {
+				if left, stop = left-1, nil; records[i].shared || keys[i] == everything && q.Peers != nil {
 					repaired = append(repaired, keys[i])
 				}
 			}
 		}
 		if len(repaired) > 0 {
-			q.Peers.AnnounceRepair(ctx, do, repaired, slices.ContainsFunc(records[from:to], record.onlyLoaded), q.claimTTL())
+			// Restoring an epoch, like sparing set values, does not replace the full repair of another process.
+			partial := !records[from].shared || slices.ContainsFunc(records[from:to], record.onlyLoaded)
+			q.Peers.AnnounceRepair(ctx, do, repaired, partial, q.claimTTL())
 		}
 		return stop
 	}

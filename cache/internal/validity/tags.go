@@ -59,6 +59,7 @@ type Tags struct {
 	synced   uint64            // Redis has confirmed that up to this number
 	recent   map[uint64]uint64 // the latest known number by tag hash
 	lookedUp map[uint64]bool   // tags for which recent is complete below the horizon too
+	unproven int               // the tagged caches whose values may not be reloadable
 }
 
 // NewTags returns the tracker for the sorted set at key.
@@ -69,12 +70,21 @@ func NewTags(backend store.Backend, rt *pending.Runtime, key string) *Tags {
 	return t
 }
 
-// Use starts following other processes' invalidations, which a client without tagged caches ignores. onlyCopies
-// means that the values of the cache cannot be reloaded.
-func (t *Tags) Use(onlyCopies bool) {
-	if t.used.Store(true); onlyCopies {
-		t.Pending.MayHaveOnlyCopies.Store(true)
-	}
+// Use starts following other processes' invalidations, which a client without tagged caches ignores. Each tagged cache
+// calls it once.
+func (t *Tags) Use() {
+	t.used.Store(true)
+	t.countUnproven(1)
+}
+
+// NoteReloadable records that the values of one more tagged cache are known to be reloadable.
+func (t *Tags) NoteReloadable() { t.countUnproven(-1) }
+
+func (t *Tags) countUnproven(n int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.unproven += n
+	t.Pending.MayHaveOnlyCopies.Store(t.unproven > 0)
 }
 
 // TagStamp is the state of the tags when a load began.

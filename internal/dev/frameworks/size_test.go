@@ -18,6 +18,10 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
+// measured keeps the caches reachable. The runtime releases stopped timers lazily, so a closed cache could otherwise
+// be freed during the next measurement.
+var measured []interface{ Stats() cache.Stats }
+
 // compareWithHeap loads values concurrently, uses each as a handler would, and compares the estimate of the
 // local tier with the heap that the values retain.
 func compareWithHeap[V any](t *testing.T, hooks cache.Hooks[int, V], value func(n int) V, use func(V)) {
@@ -28,6 +32,7 @@ func compareWithHeap[V any](t *testing.T, hooks cache.Hooks[int, V], value func(
 	c, err := cache.New(client, "model", cache.Single(func(_ context.Context, key int) (V, error) { return value(key), nil }),
 		cache.Policy{TTL: time.Hour, LocalEntries: 2 * n}, hooks)
 	must(t, err)
+	measured = append(measured, c)
 	heap := func() int64 {
 		runtime.GC()
 		runtime.GC()

@@ -50,7 +50,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "messages are ignored, on a cluster",
-		edits: []edit{{"cache/internal/engine/invalidate.go", "\t\te.evictInvalidated(key)\n", "\t\t_ = key\n"}},
+		edits: []edit{{"cache/internal/engine/messages.go", "\t\te.evictInvalidated(key)\n", "\t\t_ = key\n"}},
 		test:  "TestHistory_MeetsGuarantees_Long/cluster", in: "./internal/dev/history", flags: []string{"-history.faults=8", "-history.ops=60000"},
 	},
 	{

@@ -50,6 +50,21 @@ var consistencyMutants = []mutant{
 		test:  "TestDependencies_ValueIsNotCachedIfAReadCannotBeTracked$",
 	},
 	{
+		name:  "dependencies: a refresh changes a row unnoticed",
+		edits: []edit{{"cache/internal/engine/dependency.go", "inner.Local.ReportChanges()", ""}},
+		test:  "TestDependencies_RefreshThatChangesARowReachesOuterEntries$",
+	},
+	{
+		name:  "repair: a set value is hidden while its repair is pending",
+		edits: []edit{{"cache/internal/engine/read.go", " || mayProbe && e.maySpareSetValue(ops)", ""}},
+		test:  "TestRepair_SetValuesStayReadableWhileItIsPending$",
+	},
+	{
+		name:  "repair: that of a whole cache causes the next one",
+		edits: []edit{{"cache/internal/pending/replay.go", "q.recent.forgetHeard(everything)", ""}},
+		test:  "TestRepair_OfAWholeCacheIsNotRepeatedAtEveryReconnection$",
+	},
+	{
 		name:  "nested: the lag limit of an inner entry is not passed on",
 		edits: []edit{{"cache/internal/engine/load.go", "capByInnerEntries(flights, scope, run)", ""}},
 		test:  "TestNested_OuterEntryExpiresWithTheLagMarkerOfAnInnerOne$",
@@ -75,7 +90,7 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: a stub counts as a loader",
-		edits: []edit{{"cache/internal/engine/messages.go", " && !e.values.Of(r.Row).IsZero()", ""}},
+		edits: []edit{{"cache/internal/engine/messages.go", " && !isBlank(e.values.Of(r.Row), maxBlankDepth)", ""}},
 		test:  "TestReplay_SparesValuesAfterEveryKindOfInvalidation$",
 	},
 	{

@@ -58,7 +58,7 @@ var simulationMutants = []mutant{
 	},
 	{
 		name:  "messages are ignored",
-		edits: []edit{{"cache/internal/engine/invalidate.go", "\t\te.evictInvalidated(key)\n", "\t\t_ = key\n"}},
+		edits: []edit{{"cache/internal/engine/messages.go", "\t\te.evictInvalidated(key)\n", "\t\t_ = key\n"}},
 	},
 	{
 		name:  "a batch that leaves keys out",
