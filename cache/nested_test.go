@@ -2,6 +2,7 @@ package cache_test
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -32,6 +33,31 @@ func TestNested_OuterEntryExpiresWithTheLagMarkerOfAnInnerOne(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestNested_LagMarkerAppliesToAKeyOfTheSameBatch(t *testing.T) {
+	inFakeWorld(t, func(t *testing.T, w *world) {
+		w.put("parent", v0) // the replica lags
+		var tree *instance
+		tree = w.liveInstance(t, replicaLag(time.Second), func(s *setup) {
+			s.loader = func(ctx context.Context, keys []string) (map[string]string, error) {
+				parent, err := w.load(ctx, []string{"parent"})
+				if err == nil && slices.Contains(keys, "child") {
+					parent["child"], err = tree.Get(ctx, "parent")
+				}
+				return parent, err
+			}
+		})
+		mustDo(t, tree.Invalidate(t.Context(), "parent"))
+		if values, err := tree.GetMany(t.Context(), []string{"parent", "child"}); values["child"] != v0 || err != nil {
+			t.Fatalf("GetMany = %v, %v", values, err)
+		}
+		w.put("parent", v1)
+		time.Sleep(time.Second)
+		if v, err := tree.Fetch(t.Context(), "child", func(context.Context) (string, error) { return v1, nil }); v != v1 || err != nil {
+			t.Errorf("the child is %q, %v after the lag of its parent", v, err)
+		}
+	})
 }
 
 func TestNested_InstancesShareTheLoadOfAnInnerKey(t *testing.T) {

@@ -88,7 +88,7 @@ func (e *Engine) loadSeparately(ctx context.Context, loader Loader, op *Op) *Ans
 		return known.(*Answer)
 	}
 	before, _ := e.Validity.Snapshot(op.Hash)
-	e.loadInCaller(ctx, loader, op)
+	e.loadWithLagLimit(ctx, loader, op)
 	a := op.Result
 	if a.stamp = before.Stamp; (a.Err == nil || a.Err == ErrNotFound) && !id.bypassed {
 		e.prepareEntry(op.Key, &store.Fill{TTL: e.negativeTTL(false)}, a, before.Tags)

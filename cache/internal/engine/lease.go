@@ -72,7 +72,7 @@ func (f *flight) why() Why {
 		return whyRefresh
 	case f.need.direct:
 		return WhyDirect
-	case f.deletePending:
+	case f.deletePending, f.need.bypassed:
 		return WhyBypassed
 	}
 	switch f.State {

@@ -156,5 +156,6 @@ func (e *Engine) loadInCaller(ctx context.Context, loader Loader, ops ...*Op) {
 	e.runLoader(scope.Context, scope, loader, func(result Loaded) { out = result })
 	for i, op := range ops {
 		op.Result = new(e.loadedAnswer(out.at(i), WhyMiss, began))
+		op.Result.expires = scope.expires.Load()
 	}
 }

@@ -165,7 +165,8 @@ func (e *Engine) probe(ctx context.Context, p *Plan, ops []*Op, consistent bool)
 		case p.Loader != nil && !consistent:
 			op.own, rest = flight{}, append(rest, op)
 		case p.Loader != nil:
-			if op.need = (freshness{since: since, unverified: f.State == store.StateUnknown}); f.State == store.StateLeased {
+			unverified := f.State == store.StateUnknown
+			if op.need = (freshness{since: since, unverified: unverified, bypassed: unverified && f.deletePending}); f.State == store.StateLeased {
 				op.need.lease = f.Holder()
 			}
 			op.own, rest = flight{}, append(rest, op)

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/go-nearside/nearside/cache/internal/mode"
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/servertime"
 )
 
@@ -30,14 +31,13 @@ func (f *flight) expireBy(until int64) bool {
 
 // expireBy passes the lag limit of an inner entry to the load that has read it. s may be nil.
 func (s *loadScope) expireBy(until int64) {
-	for s != nil && s.group == nil && (s.reads == nil || s.outer.group == nil) { // an unshared load is part of the one around it
-		s = s.outer
-	}
-	if s == nil {
-		return
-	}
-	for old := s.expires.Load(); (old == 0 || until < old) && !s.expires.CompareAndSwap(old, until); {
-		old = s.expires.Load()
+	for ; s != nil; s = s.outer {
+		for old := s.expires.Load(); (old == 0 || until < old) && !s.expires.CompareAndSwap(old, until); {
+			old = s.expires.Load()
+		}
+		if s.group != nil || s.reads != nil && s.outer.group != nil { // an unshared load is part of the one around it
+			return
+		}
 	}
 }
 
@@ -51,6 +51,24 @@ func capByInnerEntries(flights []*flight, scope *loadScope, run *loadRun) {
 		if until != 0 {
 			f.expires = min(until, cmp.Or(f.expires, until))
 		}
+	}
+}
+
+// loadWithLagLimit is loadInCaller for a key whose result becomes part of another entry, which needs its lag limit.
+func (e *Engine) loadWithLagLimit(ctx context.Context, loader Loader, op *Op) {
+	if e.policy.ReplicaLag <= 0 || mode.Of(ctx).Bypasses() {
+		e.loadInCaller(ctx, loader, op)
+		return
+	}
+	f, run := &flight{group: new(loadGroup)}, loadRun{began: e.rt.Clock.Now()}
+	e.begin(f, op.Key, op.Physical, op.Hash)
+	f.State = store.StateMiss
+	e.capByMarkers(ctx, []*flight{f})
+	e.loadInCaller(ctx, loader, op)
+	a := op.Result
+	run.Results = []Result{{Row: a.Row, Err: a.Err}}
+	if e.capByTags(ctx, []*flight{f}, &run); f.expires != 0 {
+		a.expires = min(f.expires, cmp.Or(a.expires, f.expires))
 	}
 }
 

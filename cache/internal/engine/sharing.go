@@ -18,6 +18,7 @@ type freshness struct {
 	lease      store.Token // the lease that the probe found
 	origin     uint64      // see Plan.Origin
 	unverified bool        // the probe failed; such reads have separate flights, which skip the store
+	bypassed   bool        // it was not sent because of a pending delete, which does not indicate a failure of the store
 	direct     bool        // see Plan.LoadedAfter
 	source     bool        // it has levelSource, which the reads of its loader inherit
 	repeated   bool        // an ordinary flight has already proved useless
@@ -25,7 +26,7 @@ type freshness struct {
 
 // sameKind reports whether two reads can share a flight at all.
 func (need *freshness) sameKind(other *freshness) bool {
-	return need.unverified == other.unverified && need.direct == other.direct && need.source == other.source && need.origin == other.origin
+	return need.unverified == other.unverified && need.bypassed == other.bypassed && need.direct == other.direct && need.source == other.source && need.origin == other.origin
 }
 
 func (need *freshness) acceptsOrigin(origin uint64) bool {

@@ -129,9 +129,10 @@ var putErrors = [...]error{local.Outdated: ErrLeaseLost, local.Older: ErrOlder, 
 func (m *memoryStore) Fill(_ context.Context, fills []*Fill, done func(from, to int)) {
 	for _, f := range fills {
 		r, now := f.Request, m.clock.Now()
+		uncapped := now + int64(f.TTL) // a refresh could not extend the life of an entry beyond Fill.Expires
 		f.limitTTL(now)
 		f.Entry.SetLifetime(now+int64(f.TTL), f.StaleEnd(now))
-		f.Entry.ScheduleRefresh(m.RefreshAfter, f.Entry.Expires)
+		f.Entry.ScheduleRefresh(m.RefreshAfter, uncapped)
 		release := func() bool {
 			return m.removeLease(r.Physical, func(g Grant) bool { return g.Token == r.Granted.Token })
 		}

@@ -70,6 +70,11 @@ var consistencyMutants = []mutant{
 		test:  "TestNested_OuterEntryExpiresWithTheLagMarkerOfAnInnerOne$",
 	},
 	{
+		name:  "nested: a separate load has no lag limit",
+		edits: []edit{{"cache/internal/engine/deadlock.go", "e.loadWithLagLimit(", "e.loadInCaller("}},
+		test:  "TestNested_LagMarkerAppliesToAKeyOfTheSameBatch$",
+	},
+	{
 		name:  "nested: a loader never waits for a lease",
 		edits: []edit{{"cache/internal/engine/wait.go", " || !e.mayBlockHolder(0)", ""}},
 		test:  "TestNested_InstancesShareTheLoadOfAnInnerKey$",

@@ -440,7 +440,8 @@ var loadExceptions = []exception{
 		})
 	}},
 	{"new tag set", func(s *suspect) bool {
-		return s.config.tagged(s.origin.cache) && s.policy.ReplicaLag > 0 && slices.ContainsFunc(s.tagSets, func(created time.Duration) bool {
+		tagged := s.config.tagged(s.origin.cache) || slices.ContainsFunc(s.earlier.inner, func(o *origin) bool { return o != nil && s.config.tagged(o.cache) })
+		return tagged && s.policy.ReplicaLag > 0 && slices.ContainsFunc(s.tagSets, func(created time.Duration) bool {
 			return s.earlier.call.overlaps(span{created, created + s.policy.ReplicaLag + s.config.roundTrip()})
 		})
 	}},
