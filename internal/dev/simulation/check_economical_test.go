@@ -122,8 +122,18 @@ func (k *checker) innerEntriesLast(first, second *origin) bool {
 		if inner == nil || inner.call == nil || inner.call.bypasses() || inner.call.direct || !inner.loaded || inner.start >= min(first.end, second.start) || !k.suffices(inner, second) {
 			return true
 		}
-		return slices.ContainsFunc(k.origins, func(o *origin) bool { // every value is unique, so another load changes the entry
-			return o != inner && o.cache == inner.cache && o.key == inner.key && o.start < second.start && k.stored(o) > inner.call.start
+		return k.mayBeLoadedSeparately(inner) || slices.ContainsFunc(k.origins, func(o *origin) bool {
+			// Every value is unique, so another load changes the entry. That of an older schema ends with the newer one's.
+			return o != inner && o.cache == inner.cache && o.key == inner.key && o.start < second.start &&
+				(k.stored(o) > inner.call.start || o.process.schema > inner.process.schema)
 		})
+	})
+}
+
+// mayBeLoadedSeparately reports whether a nested load may not have been stored, because its key belonged to a batch that
+// it could not wait for.
+func (k *checker) mayBeLoadedSeparately(o *origin) bool {
+	return o.cache == tree && slices.ContainsFunc(k.calls, func(c *call) bool {
+		return c != o.call && c.process == o.process && c.cache == tree && len(c.keys) > 1 && c.concerns(o.key) && c.overlaps(o.span)
 	})
 }

@@ -108,8 +108,11 @@ func (k *checker) explained(c *call, err error) bool {
 	switch {
 	case errors.Is(err, errDatabase):
 		return during(failingQuery) || slices.ContainsFunc(k.origins, func(o *origin) bool { // it joined a load that began earlier
-			return o.failed && o.process == c.process && c.concerns(o.key) && c.overlaps(o.span) &&
-				slices.ContainsFunc(k.faults, func(f *step) bool { return f.action == failingQuery && o.overlaps(span{f.at, f.end()}) })
+			innerFailed := func(n *call) bool { // that read is checked itself
+				return n != c && n.mode == nested && n.process == o.process && o.start <= n.start && n.end <= o.end && errors.Is(n.err, errDatabase)
+			}
+			return o.failed && o.process == c.process && c.concerns(o.key) && c.overlaps(o.span) && (slices.ContainsFunc(k.calls, innerFailed) ||
+				slices.ContainsFunc(k.faults, func(f *step) bool { return f.action == failingQuery && o.overlaps(span{f.at, f.end()}) }))
 		})
 	case errors.Is(err, cache.ErrUnavailable):
 		replaying := k.faultDuring(c.span, func(f *step) bool { return f.loss > 0 })

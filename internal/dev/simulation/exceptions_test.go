@@ -389,6 +389,16 @@ var slowExceptions = []exception{
 		}
 		return s.config.tagged(c.cache) && s.writesDuring(c.cache, anyKey, span{c.start - s.notice(), c.end}, func(c *call) bool { return c.is(invalidateTags, finishTx) })
 	}},
+	{"awaited loads that store nothing", func(s *suspect) bool { // each passes the lease on to one waiter
+		c, awaited := s.call, 0
+		for _, o := range s.origins {
+			unstored := o.absent && s.policy.NegativeTTL == cache.Off || o.cache == pages && s.config.PageOwners
+			if unstored && o.process != c.process && o.cache == c.cache && c.concerns(o.key) && c.overlaps(o.span) {
+				awaited++
+			}
+		}
+		return c.isRead() && awaited > 1 && c.length() <= time.Duration(awaited)*s.healthyLimit(c)
+	}},
 	laggingLookup,
 }
 
@@ -436,6 +446,14 @@ var loadExceptions = []exception{
 			return o.call != nil && s.overlapsOtherRead(o) && slices.ContainsFunc(s.origins, func(last *origin) bool {
 				return last.process == o.process && last.cache == o.cache && last.key == o.key && len(last.inner) > 0 && last.start < o.start &&
 					o.call.start < s.loadEnd(last)+time.Second+s.config.roundTrip()
+			})
+		})
+	}},
+	{"awaited entry was outdated", func(s *suspect) bool { // the read then stops waiting
+		return s.config.tracks(s.origin.cache) && slices.ContainsFunc([]*origin{s.earlier, s.origin}, func(o *origin) bool {
+			return o.call != nil && s.overlapsOtherRead(o) && slices.ContainsFunc(s.origins, func(awaited *origin) bool {
+				return awaited.cache == o.cache && awaited.key == o.key && awaited.start < s.earlier.start && s.stored(awaited) > o.call.start &&
+					!s.innerEntriesLast(awaited, o)
 			})
 		})
 	}},
