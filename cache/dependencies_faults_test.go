@@ -241,6 +241,22 @@ func TestDependencies_RefreshThatChangesARowReachesOuterEntries(t *testing.T) {
 	}
 }
 
+func TestDependencies_StaleTTLCountsFromTheExpiryOfTheRow(t *testing.T) {
+	inFakeWorld(t, func(t *testing.T, w *world) {
+		w.put("k", v0)
+		rows := w.liveInstance(t, func(s *setup) { s.policy.TTL = 2 * time.Second })
+		pages := track(t, rows, "pages", rows.Get, func(s *setup) { s.policy.StaleTTL = 5 * time.Second })
+		pages.expect(t, "k", v0, cache.TierLoader)
+		failure := errors.New("the database fails")
+		w.fail(failure)
+		time.Sleep(3 * time.Second)
+		pages.mustGet(t, "k", v0)
+		time.Sleep(5 * time.Second)
+		_, err := pages.Get(t.Context(), "k")
+		mustBe(t, err, failure)
+	})
+}
+
 func TestDependencies_ValueFromAStaleRowDoesNotRemoveTheStaleEntry(t *testing.T) {
 	inFakeWorld(t, func(t *testing.T, w *world) {
 		w.put("k", v0)

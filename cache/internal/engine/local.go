@@ -70,6 +70,9 @@ func (e *Engine) storeLocal(t *target, row *Row, cost int64, life lifetime) (exp
 	expires = e.localExpiry(t, life)
 	if deps, _ := dependenciesOf(row.Tags); deps != nil && row.StaleReason == 0 {
 		expires = max(life.from, min(expires, deps.until))
+		if life.staleEnd-int64(e.policy.StaleTTL) > deps.until { // the value has expired when an inner one does
+			life.staleEnd = deps.until + int64(e.policy.StaleTTL)
+		}
 	}
 	if e.rt.Backend.BusState() != store.BusLive && !e.policy.FallbackStale {
 		life.staleEnd = 0 // its invalidation could be missed

@@ -25,6 +25,7 @@ func (p *process) perform(s *step) {
 	case underLock: // as in package lock
 		ctx = barrier.With(ctx, time.Now().Add(-s.heldFor))
 	case inSession:
+		p.yield() // the token must not predate a pause, after which the call is recorded
 		w.locked(func() { ctx = session.Resume(ctx, w.token) })
 		defer w.locked(func() {
 			w.token = max(w.token, session.Token(ctx))
