@@ -296,3 +296,25 @@ func TestFallbackStale_KeepsLocalTTLWithoutABus(t *testing.T) {
 		i.mustGet(t, "k", v2)
 	})
 }
+
+func TestStale_LocalTTLCountsFromTheReadWithoutABus(t *testing.T) {
+	inFakeWorld(t, func(t *testing.T, w *world) {
+		stale := func(s *setup) {
+			s.policy = cache.Policy{TTL: time.Second, LocalTTL: 500 * time.Millisecond, StaleTTL: time.Hour}
+		}
+		writer, i := w.instance(t, stale), w.instance(t, stale)
+		w.put("k", v1)
+		i.mustGet(t, "k", v1)
+		time.Sleep(2 * time.Second)
+		w.fail(errFlaky)
+		load, first := w.startHeld(t, i, "k")
+		w.change(t, writer, "k", v2)
+		time.Sleep(time.Second)
+		_, err := i.GetCached(t.Context(), "other") // reads the epoch again, whose age also limits local entries
+		mustBe(t, err, cache.ErrNotCached)
+		load.open()
+		(<-first).must(t, v1)
+		_, err = i.Get(t.Context(), "k")
+		mustBe(t, err, errFlaky)
+	})
+}

@@ -70,7 +70,12 @@ func (e *Engine) serveStale(f *flight, why Why) (a Answer, ok bool) {
 	} else if cost = e.Local.Cost(f.Hash); cost == 0 { // callers have this value, so it cannot be measured again
 		return a, true
 	}
-	e.storeLocal(&f.target, row, cost, lifetime{from: now, ttl: min(e.policy.StaleLocalTTL, time.Duration(a.end-now)), staleEnd: a.end})
+	from := now
+	if a.Tier == TierRedis && e.rt.Backend.BusState() != store.BusLive { // it may have been invalidated during the load
+		from = f.stale.ServerTime.Now
+	}
+	until := min(now+int64(e.policy.StaleLocalTTL), a.end)
+	e.storeLocal(&f.target, row, cost, lifetime{from: from, ttl: time.Duration(until - from), staleEnd: a.end})
 	return a, true
 }
 

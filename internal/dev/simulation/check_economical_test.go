@@ -90,7 +90,8 @@ func (k *checker) suffices(first, second *origin) bool {
 	life := k.shortestLife(k.policy.TTL)
 	if first.absent {
 		life = k.shortestLife(k.policy.NegativeTTL)
-	} else if k.policy.RefreshAfter != cache.Off {
+	}
+	if k.policy.RefreshAfter != cache.Off && (!first.absent || second.call == nil) { // an outdated local copy can refresh an absence
 		life = time.Duration(float64(life) * k.policy.RefreshAfter)
 	}
 	const tick = 10 * time.Millisecond // of the library's clock

@@ -186,7 +186,7 @@ func (s *suspect) repairs(p *process) bool {
 	}
 	if entry := cmp.Or(s.part.readBy, s.origin); s.origin.cache != fetched && s.origin.cache != values {
 		return entry.loaded || slices.ContainsFunc(s.origins, func(o *origin) bool {
-			return o.process == p && o.cache == entry.cache && o.loaded && !o.absent && !o.failed && o.end < c.start
+			return o.process == p && o.cache == entry.cache && o.loaded && !o.absent && !o.failed && o.end < c.start && (o.call == nil || o.call.action != fetch)
 		})
 	}
 	return s.origin.loaded && c.is(invalidate, update) && slices.ContainsFunc(s.calls, func(read *call) bool {
@@ -324,8 +324,8 @@ var lossExceptions = []exception{
 	{"invalidation that arrives late", func(s *suspect) bool {
 		return s.writesDuring(values, s.key, span{0, s.origin.start}, func(c *call) bool {
 			at, lost := s.replayed(c, s.call.end)
-			// The retry of a key spares later values, so only its first command can remove one.
-			delayed := c.timeout > 0 || s.faultDuring(c.span, func(f *step) bool { return f.affects(c.process.slot) && f.is(stall, slow, flaky, pause) })
+			// The retry of a key spares later values by their age, so only a delayed command can remove one.
+			delayed := c.timeout > 0 || s.faultDuring(span{c.start, max(c.end, s.origin.end)}, func(f *step) bool { return f.affects(c.process.slot) && f.is(stall, slow, flaky, pause) })
 			late := !c.confirmed() && (c.is(invalidateAll, invalidateTags) || c.is(invalidate, update) && delayed) || lost && c.action == invalidateTags
 			for _, p := range s.processes { // subscribers replay tags too
 				for _, f := range s.faults {
