@@ -1,6 +1,7 @@
 package cache_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"testing"
@@ -299,14 +300,19 @@ func TestFallbackStale_KeepsLocalTTLWithoutABus(t *testing.T) {
 
 func TestStale_LocalTTLCountsFromTheReadWithoutABus(t *testing.T) {
 	inFakeWorld(t, func(t *testing.T, w *world) {
+		var failure error
 		stale := func(s *setup) {
 			s.policy = cache.Policy{TTL: time.Second, LocalTTL: 500 * time.Millisecond, StaleTTL: time.Hour}
+			s.loader = func(ctx context.Context, keys []string) (map[string]string, error) {
+				rows, err := w.load(ctx, keys)
+				return rows, cmp.Or(err, failure)
+			}
 		}
 		writer, i := w.instance(t, stale), w.instance(t, stale)
 		w.put("k", v1)
 		i.mustGet(t, "k", v1)
 		time.Sleep(2 * time.Second)
-		w.fail(errFlaky)
+		failure = errFlaky
 		load, first := w.startHeld(t, i, "k")
 		w.change(t, writer, "k", v2)
 		time.Sleep(time.Second)

@@ -393,7 +393,7 @@ var slowExceptions = []exception{
 		c, awaited := s.call, 0
 		for _, o := range s.origins {
 			unstored := o.absent && s.policy.NegativeTTL == cache.Off || o.cache == pages && s.config.PageOwners
-			if unstored && o.process != c.process && o.cache == c.cache && c.concerns(o.key) && c.overlaps(o.span) {
+			if unstored && o.call != c && o.cache == c.cache && c.concerns(o.key) && c.overlaps(o.span) {
 				awaited++
 			}
 		}
