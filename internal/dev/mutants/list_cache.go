@@ -292,4 +292,9 @@ var cacheMutants = []mutant{
 		edits: []edit{{"cache/internal/store/memory.go", "release() || f.Overlap > 0", "release() || true"}},
 		test:  "TestStore_WriterRevokes", in: "./cache/internal/store",
 	},
+	{
+		name:  "a compact entry has no version",
+		edits: []edit{{"cache/internal/store/frame_compact.go", " sectionVersion: f.Version,", ""}},
+		test:  "TestStore_HigherVersionIsProtectedUntilInvalidated$", in: "./cache/internal/store",
+	},
 }

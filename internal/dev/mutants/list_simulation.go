@@ -30,10 +30,6 @@ var simulationMutants = []mutant{
 		edits: []edit{{"cache/internal/store/redis_fill_swap.go", `"ifeq", fill.Request.Granted.frame, `, ""}},
 	},
 	{
-		name:  "a compact entry has no version",
-		edits: []edit{{"cache/internal/store/frame_compact.go", " sectionVersion: f.Version,", ""}},
-	},
-	{
 		name:  "no action on a gap",
 		edits: []edit{{"cache/monitor.go", "cache.Validity.Epochs.MarkUnverified()", "_ = cache"}},
 	},

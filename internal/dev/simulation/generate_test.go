@@ -66,7 +66,7 @@ func generate(seed uint64) scenario {
 		case g.chance(0.004) && g.config.Caches[0] == rows:
 			g.addHotKey()
 		case g.chance(writeRate):
-			g.addWrite(pick(g, g.config.Caches...))
+			g.add(g.write(pick(g, g.config.Caches...)))
 		case g.chance(0.08):
 			g.addBurst(pick(g, g.config.Caches...))
 		default:
@@ -229,7 +229,7 @@ func (g *generator) addHotKey() {
 	}
 }
 
-func (g *generator) addWrite(name cacheName) {
+func (g *generator) write(name cacheName) step {
 	s := step{process: g.process(), keys: []int{g.key()}, email: g.IntN(emails), group: g.IntN(groups), via: pick(g, g.vias...)}
 	if s.via == invalidateTags && !g.config.Tags || s.via == invalidateAll && g.chance(0.5) {
 		s.via = invalidate
@@ -257,22 +257,33 @@ func (g *generator) addWrite(name cacheName) {
 	default:
 		s.action = write
 	}
-	g.add(s)
+	return s
 }
 
-// addOrphanedWrite adds a write whose process dies, and a failover that loses the write.
+// addOrphanedWrite adds a write whose process dies, and a failover that loses the write. Half of the time, the key is
+// cached before and read after the repair, without another write that would hide a missing repair.
 func (g *generator) addOrphanedWrite() {
 	if g.now < g.serverDownTill {
 		return
 	}
+	name, observed := pick(g, g.config.Caches...), g.chance(0.5)
+	write, read := g.write(name), g.read(name)
+	if observed {
+		read.keys, read.mode = write.keys[:1], ordinary
+		g.add(read)
+		g.now += 200 * time.Millisecond
+	}
 	began := g.now
-	g.addWrite(pick(g, g.config.Caches...))
+	g.add(write)
 	g.now += g.between(20*time.Millisecond, time.Second)
-	g.add(step{action: kill, process: g.steps[len(g.steps)-1].process, duration: g.between(100*time.Millisecond, 8*time.Second)})
+	g.add(step{action: kill, process: write.process, duration: g.between(100*time.Millisecond, 8*time.Second)})
 	g.now += time.Millisecond
 	s := step{action: pick(g, restart, failover), process: allProcesses, duration: g.between(time.Millisecond, 3*time.Second), loss: g.now - began + time.Microsecond}
 	g.add(s)
-	g.serverDownTill = g.now + s.duration + time.Millisecond
+	if g.serverDownTill = g.now + s.duration + time.Millisecond; observed {
+		g.now, read.mode = g.serverDownTill+2*recovery+repairTurns, consistent
+		g.add(read)
+	}
 }
 
 // addSweep adds enough invalidations to exceed a batch. Without Redis they are cheap, so there are enough to
