@@ -210,3 +210,22 @@ func TestFormat_NewerEntryIsNotOverwritten(t *testing.T) {
 		t.Errorf("after Invalidate: %q, %v", got, err)
 	}
 }
+
+func TestSchema_SlowLoadOfTheOlderReleaseKeepsLocalTTLWithoutABus(t *testing.T) {
+	inFakeWorld(t, func(t *testing.T, w *world) {
+		w.put("k", v0)
+		newer := w.instance(t, func(s *setup) { s.policy.Schema = 1 })
+		older := w.instance(t, func(s *setup) { s.policy.LocalTTL = 500 * time.Millisecond })
+		newer.mustGet(t, "k", v0)
+		newer.client.Idle(t)
+		load, first := w.startHeld(t, older, "k")
+		w.change(t, newer, "k", v1)
+		time.Sleep(time.Second)
+		_, err := older.GetCached(t.Context(), "other") // reads the epoch again, whose age also limits local entries
+		mustBe(t, err, cache.ErrNotCached)
+		load.open()
+		(<-first).must(t, v0)
+		older.client.Idle(t)
+		older.mustGet(t, "k", v1)
+	})
+}

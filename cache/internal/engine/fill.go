@@ -193,7 +193,11 @@ func (e *Engine) fill(ctx context.Context, flights []*flight, fills []*store.Fil
 			}
 			switch f := flights[0]; fill.Err {
 			case nil:
-				e.storeCopy(&f.target, fill.Entry, fill.Cost, fillLifetime(fill, now))
+				life := fillLifetime(fill, now)
+				if f.IsCompanion() {
+					life = e.unverifiedSince(fill.Entry.Loaded, life)
+				}
+				e.storeCopy(&f.target, fill.Entry, fill.Cost, life)
 			case store.ErrLeaseLost: // the key was written or invalidated, so the value may be outdated
 				revoked = append(revoked, fill)
 			case store.ErrOlder:

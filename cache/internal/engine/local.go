@@ -53,6 +53,15 @@ type lifetime struct {
 	degraded bool  // it was loaded without the store, or the store did not accept it
 }
 
+// unverifiedSince returns the lifetime of a value that the store last confirmed at an earlier time. Without a live bus,
+// it may have been invalidated since, so the limits of localTTL count from then.
+func (e *Engine) unverifiedSince(at int64, life lifetime) lifetime {
+	if e.rt.Backend.BusState() != store.BusLive {
+		life.from, life.ttl = at, life.ttl+time.Duration(life.from-at)
+	}
+	return life
+}
+
 // storeCopy keeps a copy of a value in the local tier, if that holds copies. It returns when that expires, or 0.
 func (e *Engine) storeCopy(t *target, row *Row, cost int64, life lifetime) (expires int64) {
 	if e.copies == nil {

@@ -70,12 +70,11 @@ func (e *Engine) serveStale(f *flight, why Why) (a Answer, ok bool) {
 	} else if cost = e.Local.Cost(f.Hash); cost == 0 { // callers have this value, so it cannot be measured again
 		return a, true
 	}
-	from := now
-	if a.Tier == TierRedis && e.rt.Backend.BusState() != store.BusLive { // it may have been invalidated during the load
-		from = f.stale.ServerTime.Now
+	life := lifetime{from: now, ttl: min(e.policy.StaleLocalTTL, time.Duration(a.end-now)), staleEnd: a.end}
+	if a.Tier == TierRedis {
+		life = e.unverifiedSince(f.stale.ServerTime.Now, life)
 	}
-	until := min(now+int64(e.policy.StaleLocalTTL), a.end)
-	e.storeLocal(&f.target, row, cost, lifetime{from: from, ttl: time.Duration(until - from), staleEnd: a.end})
+	e.storeLocal(&f.target, row, cost, life)
 	return a, true
 }
 

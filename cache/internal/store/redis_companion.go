@@ -33,6 +33,9 @@ func (s *redisStore) readCompanions(ctx context.Context, requests ...*Request) {
 	}
 }
 
+// IsCompanion reports whether a request's entry is a companion. An invalidation does not revoke the lease of one.
+func (r *Request) IsCompanion() bool { return r.companionOf != 0 }
+
 // keyOf returns the Redis key of a request's entry.
 func (s *redisStore) keyOf(r *Request) string {
 	switch {

@@ -91,7 +91,7 @@ func (k *checker) suffices(first, second *origin) bool {
 	if first.absent {
 		life = k.shortestLife(k.policy.NegativeTTL)
 	}
-	if k.policy.RefreshAfter != cache.Off && (!first.absent || second.call == nil) { // an outdated local copy can refresh an absence
+	if k.policy.RefreshAfter != cache.Off && (!first.absent || second.call == nil || second.cache == fetched) { // an outdated local copy can refresh an absence
 		life = time.Duration(float64(life) * k.policy.RefreshAfter)
 	}
 	const tick = 10 * time.Millisecond // of the library's clock

@@ -92,7 +92,16 @@ func (k *checker) healthyLimit(c *call) time.Duration {
 
 // timeSaturated returns for how much of a span the database was working while a process had no free load slot. A
 // slot that is held while no query runs, as in a deadlock, does not count.
-func (k *checker) timeSaturated(during span) (total time.Duration) {
+func (k *checker) timeSaturated(during span) time.Duration {
+	var busy []span
+	for _, q := range k.queries { // a nested read makes its round trips in the slot too
+		busy = append(busy, span{q.start - readTrips*k.config.roundTrip(), q.end + readTrips*k.config.roundTrip()})
+	}
+	return min(k.timeWithoutSlots(during), covered(during, 1, busy))
+}
+
+// timeWithoutSlots returns how long all load slots were taken, summed over the processes.
+func (k *checker) timeWithoutSlots(during span) (total time.Duration) {
 	byProcess := map[*process][]span{}
 	for _, lc := range k.loaderCalls {
 		byProcess[lc.process] = append(byProcess[lc.process], lc.span)
@@ -100,11 +109,7 @@ func (k *checker) timeSaturated(during span) (total time.Duration) {
 	for _, loads := range byProcess {
 		total += covered(during, k.config.MaxLoads, loads)
 	}
-	var busy []span
-	for _, q := range k.queries { // a nested read makes its round trips in the slot too
-		busy = append(busy, span{q.start - readTrips*k.config.roundTrip(), q.end + readTrips*k.config.roundTrip()})
-	}
-	return min(total, covered(during, 1, busy))
+	return total
 }
 
 // checkBudgets checks how long a read waits for a failing Redis.

@@ -106,6 +106,10 @@ func (k *checker) explained(c *call, err error) bool {
 		return k.faultDuring(c.span, func(f *step) bool { return f.is(actions...) })
 	}
 	switch {
+	case errors.Is(err, errDatabase) && c.action == lookup && slices.ContainsFunc(k.calls, func(first *call) bool { // it joined that query
+		return first.action == lookup && first.process == c.process && first.start < c.start && c.overlaps(first.span) && errors.Is(first.err, errDatabase)
+	}):
+		return true
 	case errors.Is(err, errDatabase):
 		return during(failingQuery) || slices.ContainsFunc(k.origins, func(o *origin) bool { // it joined a load that began earlier
 			innerFailed := func(n *call) bool { // that read is checked itself
@@ -119,7 +123,7 @@ func (k *checker) explained(c *call, err error) bool {
 		return k.policy.Fallback == cache.FallbackError && (k.redisFailed(c) || replaying)
 	case errors.Is(err, cache.ErrIndexMismatch):
 		return k.excuse(mismatchExceptions, &suspect{checker: k, call: c})
-	case errors.Is(err, cache.ErrOverloaded) && k.timeSaturated(span{c.start - time.Millisecond, c.end}) > 0:
+	case errors.Is(err, cache.ErrOverloaded) && k.timeWithoutSlots(span{c.start - time.Millisecond, c.end}) > 0:
 		return true
 	case errors.Is(err, context.DeadlineExceeded) && c.timeout > 0 && c.length() >= c.timeout:
 		return true
