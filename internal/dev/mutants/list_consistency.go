@@ -95,7 +95,7 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: a stub counts as a loader",
-		edits: []edit{{"cache/internal/engine/messages.go", " && !isBlank(e.values.Of(r.Row), maxBlankDepth)", ""}},
+		edits: []edit{{"cache/internal/engine/reloadable.go", " && !isBlank(e.values.Of(r.Row), maxBlankDepth)", ""}},
 		test:  "TestReplay_SparesValuesAfterEveryKindOfInvalidation$",
 	},
 	{
