@@ -127,6 +127,13 @@ func (p *connPool) observeLatencyLocked(took time.Duration) {
 	p.distant.Store(distantTrips*p.rtt >= p.budget && p.canHold())
 }
 
+// measuredDistant reports whether the server is distant by its measured latency, rather than for lack of one.
+func (p *connPool) measuredDistant() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.rttCurrent && p.distant.Load()
+}
+
 // canHold reports whether the go-redis pool can spare connections. The application and any number of
 // other connPools share it, so a quarter must remain available.
 func (p *connPool) canHold() bool {

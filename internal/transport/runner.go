@@ -81,6 +81,17 @@ func (r *Runner) roundTripTime() time.Duration {
 // commands may still be in use and must not be accessed.
 func (r *Runner) Do(ctx context.Context, cmds ...*Command) error { return r.do(ctx, r.budget, cmds) }
 
+// doAside is Do for a periodic command. If the server is known to be distant, it leaves the held connections to the
+// application's calls, which could not open another one within their budget.
+func (r *Runner) doAside(ctx context.Context, cmd *Command) error {
+	if r.pool == nil || !r.pool.measuredDistant() {
+		return r.Do(ctx, cmd)
+	}
+	ctx, cancel := context.WithTimeout(ctx, r.budget+handshakeGrace)
+	defer cancel()
+	return exchange(ctx, r.pool.clone(r.pool.rdb, r.budget+handshakeGrace), []*Command{cmd})
+}
+
 func (r *Runner) do(ctx context.Context, timeout time.Duration, cmds []*Command) error {
 	if err := ctx.Err(); err != nil || len(cmds) == 0 {
 		return err
