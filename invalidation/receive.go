@@ -73,10 +73,10 @@ func (b *Bus) received(channel, payload string) {
 	now := time.Now()
 	switch m.kind {
 	case keysMessage, allMessage:
-		b.mu.Lock()
-		b.health.Received++
-		b.mu.Unlock()
 		b.dispatch(event{kind: m.kind, keys: m.keys}, m.isFor)
+		b.mu.Lock()
+		b.health.Received++ // after the inline handlers, so that a counted message has taken effect
+		b.mu.Unlock()
 		b.recordSequence(m.from, m.number, now)
 	case skipMessage:
 		for _, number := range m.numbers {
