@@ -247,15 +247,15 @@ func ExampleLocker_OncePer() {
 	}
 	defer locker.Close()
 
-	ctx, now := context.Background(), time.Date(2026, time.March, 14, 2, 0, 0, 0, time.UTC)
-	ran, err := locker.OncePer(ctx, "invoices", lock.Month(now), func(ctx context.Context, lease *lock.Lease, month lock.Period) error {
+	ctx, now := context.Background(), time.Date(2026, time.March, 31, 2, 0, 0, 0, time.UTC)
+	ran, err := locker.OncePer(ctx, "invoices", lock.Month(now).Previous(), func(ctx context.Context, lease *lock.Lease, month lock.Period) error {
 		fmt.Println("writing invoices for", month.Key) // ctx is canceled if the lock is lost
 		return nil
 	})
 	fmt.Println(ran, err)
-	fmt.Println(locker.Completed(ctx, "invoices", lock.Month(now.AddDate(0, 0, 1))))
+	fmt.Println(locker.Completed(ctx, "invoices", lock.Month(now).Previous()))
 	// Output:
-	// writing invoices for 2026-03
+	// writing invoices for 2026-02
 	// true <nil>
 	// true <nil>
 }

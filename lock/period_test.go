@@ -142,3 +142,22 @@ func TestOncePer_WarnsOfEviction(t *testing.T) {
 		}
 	}
 }
+
+func TestPeriod_Previous(t *testing.T) {
+	berlin, err := time.LoadLocation("Europe/Berlin")
+	mustNil(t, err)
+	repeatedHour := time.Date(2026, time.October, 25, 1, 30, 0, 0, time.UTC).In(berlin)
+	for want, period := range map[string]lock.Period{
+		"2026-02":             lock.Month(time.Date(2026, time.March, 31, 12, 0, 0, 0, berlin)),
+		"2025-12":             lock.Month(time.Date(2026, time.January, 1, 0, 0, 0, 0, berlin)),
+		"2026-03-29":          lock.Day(time.Date(2026, time.March, 30, 0, 30, 0, 0, berlin)), // a day of 23 hours
+		"2026-10-25T02+02:00": lock.Hour(repeatedHour),
+	} {
+		if got := period.Previous(); got.Key != want || !got.End.Equal(period.Start) {
+			t.Errorf("before %s: %+v, want %s", period.Key, got, want)
+		}
+	}
+	if got := (lock.Period{Key: "batch-17"}).Previous(); got != (lock.Period{}) {
+		t.Errorf("before a custom period: %+v", got)
+	}
+}

@@ -24,6 +24,9 @@ func TestCalendarQuota_ResetsAtTheBoundary(t *testing.T) {
 		ratelimit.PerCalendarDay(3, berlin).Named("plan"):                  at(27, 0),
 		{Count: 3, Calendar: ratelimit.PerCalendarDay(1, berlin).Calendar}: at(27, 0),
 		ratelimit.PerCalendarMonth(3, berlin):                              at(32, 0),
+		ratelimit.PerCalendarMonth(3, berlin).RenewsOn(1):                  at(32, 0),
+		ratelimit.PerCalendarMonth(3, berlin).RenewsOn(27):                 at(27, 0),
+		ratelimit.PerCalendarMonth(3, berlin).RenewsOn(26).Named("plan"):   at(31+26, 0),
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			time.Sleep(time.Until(at(26, 0)) + time.Minute)
@@ -39,6 +42,25 @@ func TestCalendarQuota_ResetsAtTheBoundary(t *testing.T) {
 	}
 	if err := ratelimit.PerCalendarDay(3, nil).Check(); !errors.As(err, new(*ratelimit.ConfigError)) {
 		t.Errorf("nil location: %v", err)
+	}
+}
+
+func TestCalendarQuota_BillingDayIsValidatedAndPrinted(t *testing.T) {
+	month := ratelimit.PerCalendarMonth(3, time.UTC)
+	for _, limit := range []ratelimit.Limit{month.RenewsOn(0), month.RenewsOn(32), ratelimit.PerCalendarDay(3, time.UTC).RenewsOn(2), ratelimit.PerHour(3).RenewsOn(2)} {
+		if err := limit.Check(); !errors.As(err, new(*ratelimit.ConfigError)) {
+			t.Errorf("%+v: %v", limit, err)
+		}
+	}
+	var parsed ratelimit.Calendar
+	text, err := month.RenewsOn(15).Calendar.MarshalText()
+	if err := errors.Join(err, parsed.UnmarshalText(text)); err != nil || string(text) != "month UTC 15" || parsed != month.RenewsOn(15).Calendar {
+		t.Errorf("%s was parsed as %v, %v", text, parsed, err)
+	}
+	for _, text := range []string{"month UTC 0", "month UTC 32", "month UTC x", "day UTC 2", "month 15"} {
+		if parsed.UnmarshalText([]byte(text)) == nil {
+			t.Errorf("%q was accepted", text)
+		}
 	}
 }
 

@@ -115,6 +115,8 @@ func (l Limit) bucket() (b bucket, err error) {
 	l = l.complete()
 	field := func() string { return "the limit " + l.String() } // formatted only for an error
 	switch {
+	case !l.Calendar.validDay():
+		return b, option.Refuse("the billing day of "+field(), 1+l.Calendar.extraDays, "must be 1 to 31, in a limit from PerCalendarMonth")
 	case l.Count < 1:
 		return b, option.Refuse(field(), "without requests", "the count must be at least 1")
 	case l.Period < time.Millisecond || l.Period > maxPeriod:

@@ -53,7 +53,7 @@ func (l *Limiter) warnIfChanging(limit Limit) {
 	if limit.Name != "" || u.count.Load() > maxUnnamed {
 		return
 	}
-	limit.Calendar.location = nil
+	limit.Calendar = Calendar{unit: limit.Calendar.unit} // each customer may have its own zone and billing day
 	if _, known := u.seen.Load(limit); known {
 		return
 	}

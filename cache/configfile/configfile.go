@@ -2,9 +2,11 @@
 // with readable values and strict field names:
 //
 //	type Settings struct {
-//		Users configfile.Options[cache.Policy]      `yaml:"users"`
-//		Login configfile.Options[ratelimit.Options] `yaml:"login"`
+//		Users cache.Policy
+//		Login ratelimit.Options
 //	}
+//	var settings configfile.Options[Settings]
+//	err := yaml.Unmarshal(data, &settings)
 //
 // The structs do not have these methods themselves, because a struct that embeds one would inherit
 // them and lose its other fields.
@@ -14,7 +16,6 @@ import (
 	"bytes"
 	"encoding"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"reflect"
 	"regexp"
@@ -24,13 +25,34 @@ import (
 	"github.com/go-nearside/nearside/internal/option"
 )
 
-// Options wraps an option struct. Use it as a named field.
+// Options wraps an option struct, or a struct or map of them. Errors give the path from there, so wrap
+// the whole file if they should name the section. Within another struct, use it as a named field.
 //
-// Field names are written in snake_case, and read regardless of case, underscores and hyphens. Unknown
-// or repeated names are errors, and absent fields keep their values. Durations are strings such as
-// "5m", or integers in nanoseconds, and "off" means Off. Functions, loggers and telemetry providers are
-// omitted.
+// Field names are written in snake_case, and read regardless of case, underscores and hyphens; the
+// names in json and yaml tags are read too. Unknown or repeated names are errors, and absent fields
+// keep their values. Functions, loggers and telemetry providers are omitted.
+//
+// Durations are written like "90s" or "1d", sizes like "64MiB", and "off" means Off. Numbers may be
+// quoted. A number for a duration is in nanoseconds, and is reported to slog.Default as a likely mistake.
 type Options[T any] struct{ Value T }
+
+// wrapper identifies an Options within another one.
+type wrapper interface{ isOptions() }
+
+func (Options[T]) isOptions() {}
+
+func isWrapper(t reflect.Type) bool {
+	// A struct that embeds an Options also has the method.
+	return t.Kind() == reflect.Struct && t.Implements(reflect.TypeFor[wrapper]()) && t.NumField() == 1 && !t.Field(0).Anonymous
+}
+
+// rootName starts the paths in errors. It omits type arguments.
+func rootName[T any]() string {
+	name, _, _ := strings.Cut(reflect.TypeFor[T]().Name(), "[")
+	return name
+}
+
+func join(path string, name any) string { return strings.TrimPrefix(fmt.Sprint(path, ".", name), ".") }
 
 // MarshalJSON implements json.Marshaler.
 func (o Options[T]) MarshalJSON() ([]byte, error) {
@@ -43,7 +65,7 @@ func (o Options[T]) MarshalYAML() (any, error) { return encode(reflect.ValueOf(&
 // UnmarshalJSON implements json.Unmarshaler.
 func (o *Options[T]) UnmarshalJSON(data []byte) error {
 	if json.Valid(data) { // bounds the depth; Decode reports invalid input
-		if err := checkRepeats(reflect.TypeFor[T]().Name(), newDecoder(data)); err != nil {
+		if err := checkRepeats(rootName[T](), newDecoder(data)); err != nil {
 			return err
 		}
 	}
@@ -70,7 +92,7 @@ func checkRepeats(path string, decoder *json.Decoder) error {
 			if err != nil {
 				return err
 			}
-			if child = fmt.Sprint(path, ".", name); seen[name] {
+			if child = join(path, name); seen[name] {
 				return option.Refuse(child, "repeated", "must appear once")
 			}
 			seen[name] = true
@@ -90,7 +112,7 @@ func (o *Options[T]) UnmarshalYAML(unmarshal func(any) error) error {
 		return err
 	}
 	value := o.Value
-	if err := decode(reflect.TypeFor[T]().Name(), tree, reflect.ValueOf(&value).Elem()); err != nil {
+	if err := decode(rootName[T](), tree, reflect.ValueOf(&value).Elem()); err != nil {
 		return err
 	}
 	o.Value = value
@@ -124,6 +146,8 @@ func isStringMap(t reflect.Type) bool {
 
 func encode(v reflect.Value) any {
 	switch {
+	case isWrapper(v.Type()):
+		return encode(v.Field(0))
 	case v.Type().Implements(textType):
 	case v.CanInt() && v.Int() == option.Off, v.CanFloat() && v.Float() == option.Off:
 		return "off"
@@ -151,80 +175,4 @@ func encode(v reflect.Value) any {
 		return object
 	}
 	return v.Interface()
-}
-
-func decode(path string, tree any, v reflect.Value) error {
-	node := reflect.ValueOf(tree)
-	text, isText := tree.(string)
-	var err error
-	switch {
-	case tree == nil:
-	case v.Kind() == reflect.Struct && node.Kind() == reflect.Map:
-		return decodeStruct(path, node, v)
-	case isStringMap(v.Type()) && node.Kind() == reflect.Map:
-		return decodeMap(path, node, v)
-	case v.Kind() == reflect.Slice && node.Kind() == reflect.Slice:
-		v.Set(reflect.MakeSlice(v.Type(), node.Len(), node.Len()))
-		for i := range node.Len() {
-			err = errors.Join(err, decode(fmt.Sprintf("%s[%d]", path, i), node.Index(i).Interface(), v.Index(i)))
-		}
-		return err
-	case !isData(v.Type()):
-		err = errors.New("can only be set in code")
-	case (v.CanInt() || v.CanFloat()) && (strings.EqualFold(text, "off") || tree == false): // YAML 1.1 reads off as false
-		v.Set(reflect.ValueOf(option.Off).Convert(v.Type()))
-	case v.Type() == durationType && isText:
-		var d time.Duration
-		d, err = time.ParseDuration(text)
-		v.SetInt(int64(d))
-	default:
-		var data []byte
-		if data, err = json.Marshal(tree); err == nil {
-			err = json.Unmarshal(data, v.Addr().Interface())
-		}
-	}
-	if _, explained := errors.AsType[*option.Error](err); err != nil && !explained {
-		return option.Refuse(path, tree, strings.TrimPrefix(err.Error(), "json: "))
-	}
-	return err
-}
-
-// decodeMap merges into a copy, so that an error leaves the caller's map unchanged.
-func decodeMap(path string, object, v reflect.Value) (err error) {
-	merged := reflect.MakeMap(v.Type())
-	for key, value := range v.Seq2() {
-		merged.SetMapIndex(key, value)
-	}
-	for name, node := range object.Seq2() {
-		key, value := reflect.ValueOf(fmt.Sprint(name)).Convert(v.Type().Key()), reflect.New(v.Type().Elem()).Elem()
-		if old := merged.MapIndex(key); old.IsValid() {
-			value.Set(old)
-		}
-		err = errors.Join(err, decode(path+"."+key.String(), node.Interface(), value))
-		merged.SetMapIndex(key, value)
-	}
-	v.Set(merged)
-	return err
-}
-
-func decodeStruct(path string, object, v reflect.Value) (err error) {
-	fields := map[string]reflect.Value{}
-	var names []string
-	for field, value := range v.Fields() {
-		if field.IsExported() {
-			if fields[option.Fold(field.Name)] = value; isData(field.Type) {
-				names = append(names, snakeCase(field.Name))
-			}
-		}
-	}
-	for key, node := range object.Seq2() {
-		name := fmt.Sprint(key)
-		field, known := fields[option.Fold(name)]
-		if !known {
-			return option.Refuse(path+"."+name, "unknown or repeated", "the fields are "+strings.Join(names, ", "))
-		}
-		delete(fields, option.Fold(name))
-		err = errors.Join(err, decode(path+"."+name, node.Interface(), field))
-	}
-	return err
 }

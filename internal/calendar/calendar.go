@@ -36,6 +36,20 @@ func (u Unit) Bounds(t time.Time) (start, end time.Time) {
 	return start, end
 }
 
+// BillingMonth returns the month that contains t if months start on the given day. A month without that day starts
+// on its last.
+func BillingMonth(t time.Time, day int) (start, end time.Time) {
+	year, month, _ := t.Date()
+	startOf := func(month time.Month) time.Time {
+		last := time.Date(year, month+1, 0, 0, 0, 0, 0, time.UTC).Day()
+		return startOfDay(year, month, min(day, last), t.Location())
+	}
+	if t.Before(startOf(month)) {
+		month--
+	}
+	return startOf(month), startOf(month + 1)
+}
+
 // startOfDay returns the first instant of a day. Some zones skip or repeat midnight.
 func startOfDay(year int, month time.Month, day int, loc *time.Location) time.Time {
 	t := time.Date(year, month, day, 0, 0, 0, 0, loc)

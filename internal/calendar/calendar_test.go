@@ -43,3 +43,22 @@ func TestBounds_OffsetChangesWithinAnHour(t *testing.T) {
 		}
 	}
 }
+
+func TestBillingMonth_PartitionsTheYear(t *testing.T) {
+	for _, zone := range []string{"UTC", "America/Santiago", "America/Havana"} {
+		loc, err := time.LoadLocation(zone)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for day := 1; day <= 31; day++ {
+			at := time.Date(2024, 1, day, 0, 0, 0, 0, loc)
+			for _, length := range []int{31, 29, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31} {
+				start, end := BillingMonth(at, day)
+				if last, _ := BillingMonth(end.Add(-1), day); !start.Equal(at) || !last.Equal(at) || start.Day() != min(day, length) {
+					t.Fatalf("%s, day %d: the month at %v is %v to %v", zone, day, at, start, end)
+				}
+				at = end
+			}
+		}
+	}
+}

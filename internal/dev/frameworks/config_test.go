@@ -3,8 +3,10 @@ package frameworks
 import (
 	"encoding/json"
 	"errors"
+	"log/slog"
 	"net/netip"
 	"reflect"
+	"strings"
 	"testing"
 	"time"
 
@@ -74,9 +76,76 @@ func TestConfig_EveryOptionRoundTrips(t *testing.T) {
 	roundTrip(t, ratelimit.FailLocal(1e-7))
 }
 
-type Settings struct {
+// sections wraps each section separately.
+type sections struct {
 	Users configfile.Options[cache.Policy]      `yaml:"users"`
 	Login configfile.Options[ratelimit.Options] `yaml:"login"`
+}
+
+type Settings struct {
+	Users cache.Policy
+	Login ratelimit.Options
+	HTTP  httplimit.Options
+}
+
+func loadSettings(data []byte) (Settings, error) {
+	var file configfile.Options[Settings]
+	err := yaml.Unmarshal(data, &file)
+	return file.Value, err
+}
+
+func TestConfig_AcceptsCommonForms(t *testing.T) {
+	s, err := loadSettings([]byte(`
+users: {ttl: 1d, stale_ttl: 1d12h, local_entries: "20", schema: 20.0, local_bytes: 64MiB, max_value_bytes: 1.5 MB, jitter: "0.25", track_dependencies: yes}
+http: {trusted_proxies: [10.0.0.1, "::1", 10.1.0.0/16]}`))
+	want := Settings{
+		Users: cache.Policy{TTL: 24 * time.Hour, StaleTTL: 36 * time.Hour, LocalEntries: 20, Schema: 20, LocalBytes: 64 << 20, MaxValueBytes: 1_500_000, Jitter: 0.25, TrackDependencies: true},
+		HTTP:  httplimit.Options{TrustedProxies: []netip.Prefix{netip.MustParsePrefix("10.0.0.1/32"), netip.MustParsePrefix("::1/128"), netip.MustParsePrefix("10.1.0.0/16")}},
+	}
+	if err != nil || !reflect.DeepEqual(s, want) {
+		t.Errorf("%+v, %v", s, err)
+	}
+	if s, err = loadSettings([]byte("http: {trusted_proxies: 10.0.0.1}")); err != nil || !reflect.DeepEqual(s.HTTP.TrustedProxies, want.HTTP.TrustedProxies[:1]) {
+		t.Errorf("a single proxy: %+v, %v", s.HTTP, err)
+	}
+}
+
+func TestConfig_ErrorsNameTheKeyAndAValidForm(t *testing.T) {
+	for text, want := range map[string][2]string{
+		"users: {ttl: soon}":               {"users.ttl", "90s"},
+		`users: {ttl: "300"}`:              {"users.ttl", "90s"},
+		"users: {ttl: 106751d1000h}":       {"users.ttl", "90s"},
+		"users: {local_bytes: 64M}":        {"users.local_bytes", "64MiB"},
+		"users: {local_entries: 20.5}":     {"users.local_entries", "20"},
+		"users: {local_entries: 1KB}":      {"users.local_entries", "20"},
+		"users: {schema: 70000}":           {"users.schema", "uint16"},
+		"users: {jitter: .nan}":            {"users.jitter", "0.5"},
+		"users: {track_dependencies: 2}":   {"users.track_dependencies", "yes"},
+		"users: {fallback: x}":             {"users.fallback", "loader"},
+		"users: {tll: 5m}":                 {"users.tll", "local_ttl"},
+		"users: 5m":                        {"users", "{ttl: 5m}"},
+		"login: {on_failure: closd}":       {"login.on_failure", "fail_closed"},
+		"http: {trusted_proxies: [proxy]}": {"http.trusted_proxies[0]", "10.0.0.0/8"},
+	} {
+		_, err := loadSettings([]byte(text))
+		if e, ok := errors.AsType[*cache.ConfigError](err); !ok || e.Field != "Settings."+want[0] || !strings.Contains(e.Remedy, want[1]) {
+			t.Errorf("%s: %v", text, err)
+		}
+	}
+	err := yaml.Unmarshal([]byte("users: {ttl: soon}"), new(configfile.Options[sections]))
+	if err == nil || !strings.Contains(err.Error(), "sections.users.ttl") {
+		t.Errorf("nested wrappers: %v", err)
+	}
+}
+
+func TestConfig_DurationWithoutUnitLoadsWithAWarning(t *testing.T) {
+	var log strings.Builder
+	defer slog.SetDefault(slog.Default())
+	slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
+	s, err := loadSettings([]byte("users: {ttl: 3600000, local_ttl: -1, stale_ttl: 0}"))
+	if text := log.String(); err != nil || s.Users.TTL != 3600*time.Microsecond || strings.Count(text, "no unit") != 1 || !strings.Contains(text, "users.ttl") || !strings.Contains(text, "3.6ms") {
+		t.Errorf("TTL %v, error %v, log %q", s.Users.TTL, err, text)
+	}
 }
 
 func TestConfig_Spellings(t *testing.T) {
@@ -84,14 +153,14 @@ func TestConfig_Spellings(t *testing.T) {
 		"users: {ttl: 5m, local_ttl: off, fallback: error}\nlogin: {on_failure: fail_closed}",
 		"users: {TTL: 300000000000, localttl: -1ns, Fallback: FallbackError}\nlogin: {onfailure: FailClosed, logger: null}",
 	} {
-		var s Settings
+		var s sections
 		must(t, yaml.Unmarshal([]byte(text), &s))
 		if s.Users.Value != (cache.Policy{TTL: 5 * time.Minute, LocalTTL: cache.Off, Fallback: cache.FallbackError}) || s.Login.Value.OnFailure != ratelimit.FailClosed {
 			t.Errorf("%s: %+v", text, s)
 		}
 	}
 	for _, text := range []string{"users: {tll: 5m}", "users: {ttl: soon}", "users: {fallback: x}", "users: {ttl: 1s, TTL: 2s}", "login: {on_failure: closd}", "login: {logger: x}"} {
-		if err := yaml.Unmarshal([]byte(text), new(Settings)); !errors.As(err, new(*cache.ConfigError)) {
+		if err := yaml.Unmarshal([]byte(text), new(sections)); !errors.As(err, new(*cache.ConfigError)) {
 			t.Errorf("%s: %v", text, err)
 		}
 	}
