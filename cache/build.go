@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"reflect"
@@ -55,6 +56,9 @@ func build[K comparable, V any](client *Client, name string, loader Loader[K, V]
 	if h.TTLFor != nil {
 		s.values.TTLFor = func(row *engine.Row) time.Duration { return h.TTLFor(*local.KeyOf[K](row), *local.ValueOf[K, V](row)) }
 	}
+	if h.ExpiresAt != nil {
+		s.values.ExpiresAt = func(row *engine.Row) time.Time { return h.ExpiresAt(*local.KeyOf[K](row), *local.ValueOf[K, V](row)) }
+	}
 	if h.Tags != nil {
 		s.values.Tags = func(row *engine.Row) []string { return h.Tags(*local.KeyOf[K](row), *local.ValueOf[K, V](row)) }
 	}
@@ -98,19 +102,26 @@ func (k *keyed[K]) init(s *settings, encode func([]byte, K) ([]byte, error), bac
 		return option.Refuse("the name", fmt.Sprintf("%d bytes long", len(s.name)), fmt.Sprintf("must be at most %d bytes", maxNameBytes))
 	case s.hooks > 1:
 		return option.Refuse("hooks", fmt.Sprintf("%d values", s.hooks), "pass at most one Hooks")
+	case s.policy.Authoritative && s.loader != nil:
+		return option.Refuse("the loader", "set", "must be nil with Policy.Authoritative, because the values have no other source")
+	case s.policy.LocalOnly && !s.defaultCodec:
+		return option.Refuse("Hooks.Codec", "set", "must be nil with Policy.LocalOnly, because the values are never encoded")
 	}
-	policy, err := s.policy.withDefaults()
+	policy, err := s.client.adapt(s.policy).withDefaults()
 	if err != nil {
 		return err
 	}
 	if k.keys, err = keys.New(s.client.config.Namespace, s.name, encode); err != nil {
 		return err
 	}
+	if policy.HashKeys {
+		k.keys = k.keys.Hashed()
+	}
 	if background != nil {
 		s.values.BackgroundContext = func(ctx context.Context, key engine.Key) context.Context { return background(ctx, *key.(*K)) }
 	}
 	k.core, err = newCore(s, policy, k.keys.FromText, engine.Keys{
-		Layout: k.keys.Layout, Hooked: encode != nil, Hash: k.keys.HashEncoded,
+		Layout: k.keys.Layout, Hooked: encode != nil || policy.HashKeys, Hash: k.keys.HashEncoded,
 		NewOp: func() *engine.Op {
 			op := new(struct {
 				engine.Op
@@ -130,6 +141,25 @@ func (k *keyed[K]) init(s *settings, encode func([]byte, K) ([]byte, error), bac
 	return err
 }
 
+// adapt fills in the defaults of a policy that depend on the client.
+func (c *Client) adapt(p Policy) Policy {
+	if p.LocalOnly && p.LocalTTL == 0 && c.bus != nil { // an earlier expiry would cost a load, not a read from Redis
+		p.LocalTTL = p.TTL
+	}
+	if limit := c.config.LocalBytes; c.budgetFor(p) != nil {
+		p.LocalBytes = min(limit, cmp.Or(p.LocalBytes, limit))
+	}
+	return p
+}
+
+// budgetFor returns the limit that a cache shares with others, or nil. Other caches must not evict the only copies.
+func (c *Client) budgetFor(p Policy) *local.Budget {
+	if p.Authoritative && c.Local() {
+		return nil
+	}
+	return c.budget
+}
+
 // newCore creates the engine for a policy whose defaults are filled in.
 func newCore(s *settings, p Policy, parseKey func(string) (string, error), keys engine.Keys) (*core, error) {
 	values := s.values
@@ -141,7 +171,10 @@ func newCore(s *settings, p Policy, parseKey func(string) (string, error), keys 
 		}
 		values.Transient = append(values.Transient, strings.Clone(path))
 	}
-	if s.defaultCodec {
+	schema := p.Schema
+	if p.LocalOnly { // placeholders do not depend on the type of the values
+		values.ShapeName, schema = "placeholder", 0
+	} else if s.defaultCodec {
 		c.unsupported, values.KeepsNil = codec.UnsupportedByJSON(values.Type), values.Type == reflect.TypeFor[[]byte]()
 	} else if s.codecErr != nil {
 		return nil, s.codecErr
@@ -157,8 +190,9 @@ func newCore(s *settings, p Policy, parseKey func(string) (string, error), keys 
 		TTL: p.TTL, LocalTTL: p.LocalTTL, NegativeTTL: p.NegativeTTL, StaleTTL: p.StaleTTL, StaleLocalTTL: staleLocalTTL,
 		LoadTimeout: p.LoadTimeout, SoftTimeout: p.SoftTimeout, RetryAfter: p.RetryAfter, Jitter: p.Jitter, RefreshAfter: p.RefreshAfter,
 		LeaseTTL: p.LeaseTTL, LeaseWait: p.LeaseWait, Hedge: c.hedges, ReplicaLag: p.ReplicaLag,
-		LocalBytes: p.LocalBytes, LocalEntries: p.LocalEntries, MaxValueBytes: p.MaxValueBytes, CompressAbove: p.CompressAbove, Schema: p.Schema,
+		Budget: s.client.budgetFor(p), LocalBytes: p.LocalBytes, LocalEntries: p.LocalEntries, MaxValueBytes: p.MaxValueBytes, CompressAbove: p.CompressAbove, Schema: schema,
 		FallbackError: p.Fallback == FallbackError, FallbackStale: p.Fallback == FallbackStale, TrackDependencies: p.TrackDependencies,
+		Authoritative: p.Authoritative, LocalOnly: p.LocalOnly,
 	}, keys, values, s.loader)
 	return c, nil
 }

@@ -3,6 +3,7 @@ package cache
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/engine"
 	"github.com/go-nearside/nearside/cache/internal/keys"
@@ -70,10 +71,10 @@ func (c *Cache[K, V]) GetResult(ctx context.Context, key K) (Result[V], error) {
 
 // GetCached returns a value from the local tier or Redis. It never starts a load or refresh, and
 // never waits for one. It returns ErrNotCached if there is no fresh entry, if Redis is unavailable,
-// and under [Bypass].
+// and under [Bypass]. With Policy.Authoritative, it is the same as Get.
 func (c *Cache[K, V]) GetCached(ctx context.Context, key K) (V, error) {
 	v, err := c.get(ctx, "get cached", key, nil)
-	if errors.Is(err, ErrUnavailable) {
+	if errors.Is(err, ErrUnavailable) && !c.core.policy.Authoritative {
 		err = ErrNotCached
 	}
 	return v, err
@@ -90,10 +91,22 @@ func (c *Cache[K, V]) GetCached(ctx context.Context, key K) (V, error) {
 // first.
 func (c *Cache[K, V]) Fetch(ctx context.Context, key K, load func(context.Context) (V, error)) (V, error) {
 	if load == nil {
-		return c.deliver(ctx, nil, opError("fetch", c.core.Name, key, option.Refuse("the loader", "nil", "must be a function that loads the row")))
+		return c.deliver(ctx, nil, c.keyed.opError("fetch", key, errNoLoader))
 	}
 	return c.get(ctx, "fetch", key, fetchLoader[K, V](load))
 }
+
+// FetchUntil is Fetch for a function that also returns when its value expires, such as a request for an
+// access token. The deadline is exact, like that of [Hooks].ExpiresAt, and is capped at Policy.TTL.
+// The zero time selects the default lifetime.
+func (c *Cache[K, V]) FetchUntil(ctx context.Context, key K, load func(context.Context) (V, time.Time, error)) (V, error) {
+	if load == nil {
+		return c.Fetch(ctx, key, nil)
+	}
+	return c.get(ctx, "fetch", key, deadlineLoader[K, V]{load, c.core.Engine})
+}
+
+var errNoLoader = option.Refuse("the loader", "nil", "must be a function that loads the row")
 
 func (c *Cache[K, V]) get(ctx context.Context, op string, key K, loader engine.Loader) (V, error) {
 	row := c.keyed.hit(ctx, key, loader)
@@ -127,8 +140,21 @@ func (c *Cache[K, V]) deliver(ctx context.Context, row *engine.Row, err error) (
 // If some keys fail, the error wraps a *KeyErrors[K] and the map contains the rest. GetMany uses one
 // Redis round trip per 500 keys and one loader call per 5,000.
 func (c *Cache[K, V]) GetMany(ctx context.Context, keys []K) (map[K]V, error) {
+	return c.getMany(ctx, keys, c.loader)
+}
+
+// FetchMany is GetMany with a loader for this call, which gets the keys that are not cached. The
+// conditions of [Cache.Fetch] apply.
+func (c *Cache[K, V]) FetchMany(ctx context.Context, keys []K, load Loader[K, V]) (map[K]V, error) {
+	if load == nil {
+		return nil, wrap("fetch many %s: %w", c.core.Name, errNoLoader)
+	}
+	return c.getMany(ctx, keys, fetchManyLoader[K, V](load))
+}
+
+func (c *Cache[K, V]) getMany(ctx context.Context, keys []K, loader engine.Loader) (map[K]V, error) {
 	values := make(map[K]V, len(keys))
-	return values, c.keyed.readMany(ctx, keys, c.loader, func(key K, row *engine.Row) {
+	return values, c.keyed.readMany(ctx, keys, loader, func(key K, row *engine.Row) {
 		if c.clone == nil {
 			values[key] = *local.ValueOf[K, V](row)
 		} else {
@@ -155,7 +181,7 @@ func (c *Cache[K, V]) GetMany(ctx context.Context, keys []K) (map[K]V, error) {
 func (c *Cache[K, V]) Update(ctx context.Context, key K, write func(context.Context) (V, error)) (V, error) {
 	var v V
 	if write == nil {
-		return v, opError("update", c.core.Name, key, option.Refuse("write", "nil", "must be a function that commits and returns the value"))
+		return v, c.keyed.opError("update", key, option.Refuse("write", "nil", "must be a function that commits and returns the value"))
 	}
 	source := newRow(c.keyed.keys.Clone(key), v)
 	row, err := c.core.Update(ctx, source, func(ctx context.Context) (err error) {
@@ -165,10 +191,7 @@ func (c *Cache[K, V]) Update(ctx context.Context, key K, write func(context.Cont
 	if row != nil {
 		v, _ = c.deliver(ctx, row, nil)
 	}
-	if err != nil {
-		return v, opError("update", c.core.Name, key, err)
-	}
-	return v, nil
+	return v, c.keyed.opError("update", key, err)
 }
 
 // Set stores a value in both tiers, for example to warm the cache. After a database write, use
@@ -182,20 +205,35 @@ func (c *Cache[K, V]) Update(ctx context.Context, key K, write func(context.Cont
 //
 // Under [Bypass], Set invalidates the key instead of storing the value.
 func (c *Cache[K, V]) Set(ctx context.Context, key K, value V) error {
-	if err := c.core.Set(ctx, []*engine.Row{newRow(c.keyed.keys.Clone(key), value)})[0]; err != nil {
-		return opError("set", c.core.Name, key, err)
-	}
-	return nil
+	return c.keyed.set(ctx, newRow(c.keyed.keys.Clone(key), value))
 }
+
+// SetUntil is Set for a value that expires at a deadline. Jitter and the hooks for lifetimes do not
+// apply, and the value is never served stale after the deadline. One that has passed removes the key.
+//
+// A deadline that is zero or beyond Policy.TTL is a *ConfigError, and nothing changes.
+func (c *Cache[K, V]) SetUntil(ctx context.Context, key K, value V, deadline time.Time) error {
+	row := newRow(c.keyed.keys.Clone(key), value)
+	if row.Expires = c.core.Deadline(deadline); row.Expires == 0 {
+		return c.keyed.opError("set", key, errNoDeadline)
+	}
+	return c.keyed.set(ctx, row)
+}
+
+var errNoDeadline = option.Refuse("the deadline", "the zero time", "must be the time at which the value expires")
 
 // SetMany is a pipelined Set. If some keys fail, the error wraps a *KeyErrors[K] and the rest are
 // stored.
 func (c *Cache[K, V]) SetMany(ctx context.Context, values map[K]V) error {
+	return c.keyed.setMany(ctx, c.rowsOf(values))
+}
+
+func (c *Cache[K, V]) rowsOf(values map[K]V) []*engine.Row {
 	rows := make([]*engine.Row, 0, len(values))
 	for key, value := range values {
 		rows = append(rows, newRow(c.keyed.keys.Clone(key), value))
 	}
-	return c.keyed.setMany(ctx, rows)
+	return rows
 }
 
 // Invalidate removes keys from Redis and from the local tiers of all processes. Call it after the

@@ -129,7 +129,7 @@ func (c *core) findings() (found []Finding) {
 	for _, path := range c.Losses.Paths() {
 		warn(fmt.Sprintf("loses %s of %v in its codec", path, c.valueType), "callers receive incomplete values, and saving one can erase data", engine.LossRemedy)
 	}
-	const why, do = "every read of such a value calls the loader", "set Hooks.Codec to a codec that supports the type, such as proto.Marshal for protobuf"
+	const why, do = "every read of such a value calls the loader", "set Hooks.Codec to a codec that supports the type, such as proto.Marshal for protobuf, or set Policy.LocalOnly"
 	if c.unsupported != "" {
 		warn(fmt.Sprintf("cannot store %s of %v as JSON", c.unsupported, c.valueType), why, do)
 	} else if f := c.CodecFailure.Load(); f != nil && time.Since(f.At) < reportFailureFor {
@@ -224,12 +224,7 @@ func (c *Client) checkServer(ctx context.Context) (found []Finding) {
 	if transport.IsTooOld(info) {
 		found = append(found, findingOf(transport.TooOld))
 	}
-	memory, policy := transport.InfoField(info, "maxmemory"), transport.InfoField(info, "maxmemory_policy")
-	if memory != "" && memory != "0" && policy == "noeviction" {
-		found = append(found, Finding{
-			SeverityWarning, "the Redis maxmemory-policy is noeviction", "new values cannot be cached once memory is full", "set it to allkeys-lru, or to volatile-lru if the server holds other data",
-		})
-	}
+	found = append(found, c.checkEviction(info)...)
 	if transport.InfoField(info, "role") == "slave" {
 		found = append(found, Finding{SeverityError, "the Redis server is a replica", "replicas reject writes", "connect to the primary, or use Sentinel"})
 	}
@@ -250,6 +245,33 @@ func (c *Client) checkServer(ctx context.Context) (found []Finding) {
 		}
 	}
 	return found
+}
+
+// checkEviction compares the server's eviction policy with what the caches need.
+func (c *Client) checkEviction(info string) []Finding {
+	memory, policy := transport.InfoField(info, "maxmemory"), transport.InfoField(info, "maxmemory_policy")
+	if memory == "" || memory == "0" || policy == "" {
+		return nil
+	}
+	var authoritative []string
+	for _, cache := range c.members() {
+		if cache.policy.Authoritative {
+			authoritative = append(authoritative, cache.Name)
+		}
+	}
+	switch evicts := policy != "noeviction"; {
+	case evicts && authoritative != nil:
+		return []Finding{{
+			SeverityWarning, fmt.Sprintf("the Redis maxmemory-policy is %s, but the caches %q are authoritative", policy, authoritative),
+			"once memory is full, their values disappear without an error", "open them on a Redis with noeviction",
+		}}
+	case !evicts && authoritative == nil:
+		return []Finding{{
+			SeverityWarning, "the Redis maxmemory-policy is noeviction", "new values cannot be cached once memory is full",
+			"unless it holds authoritative caches, set it to allkeys-lru, or to volatile-lru if the server holds other data",
+		}}
+	}
+	return nil
 }
 
 // checkDistance compares the round-trip time with the read timeout.

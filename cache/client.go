@@ -36,6 +36,8 @@ type Client struct {
 	redis  *store.Redis      // nil under OpenLocal
 	bus    *invalidation.Bus // nil if it is off
 
+	budget *local.Budget // nil without Config.LocalBytes
+
 	restarts *transport.RestartWatch // nil unless Redis is a cluster
 
 	errors    [transport.NumClasses]atomic.Uint64
@@ -99,6 +101,9 @@ func open(rdb redis.UniversalClient, config Config) (*Client, error) {
 		Heartbeat: config.Heartbeat, DegradedTTL: config.DegradedTTL, WriteBudget: config.WriteBudget,
 	}
 	c := &Client{rdb: rdb, config: config, rt: rt, ended: make(chan struct{}), caches: map[string]*core{}}
+	if config.LocalBytes != Off {
+		c.budget = local.NewBudget(config.LocalBytes)
+	}
 	c.canary, rt.Lookup = sync.OnceValues(c.newCanary), c.engineOf
 	rt.Delivery = &pending.Runtime{Clock: rt.Clock, Log: rt.Log, Sends: &c.deletes, Retries: &c.retries, Closing: rt.Closing, RetryInterval: 500 * time.Millisecond}
 	if c.Local() {

@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -39,6 +40,13 @@ type Config struct {
 	// Default: 256. Range: up to 1 000 000.
 	MaxLoads int
 
+	// LocalBytes limits the sum of the local tiers of all caches, as counted for Policy.LocalBytes. At the
+	// limit, entries are evicted from the cache with the fewest recent hits per byte. Under OpenLocal, it
+	// does not cover authoritative caches.
+	//
+	// Default: Off; each cache has only its own limit.
+	LocalBytes int64
+
 	// Heartbeat is the interval at which the process verifies its pub/sub subscription. After three missed
 	// heartbeats, it clears its local tiers.
 	//
@@ -71,7 +79,7 @@ type Config struct {
 
 // EntryFormat is a choice between the compact format of Redis entries, with a 32-byte header, and the
 // formats that releases up to da6c672 can read, with 112 bytes and a copy of the key. Values of more
-// than 4 KiB are never compact.
+// than 4 KiB are never compact, nor are those from Add and Replace in a cache without a loader.
 type EntryFormat string
 
 // The choices for Config.EntryFormat.
@@ -100,6 +108,9 @@ func (c Config) withDefaults() (Config, error) {
 		option.Duration("Config.DegradedTTL", &c.DegradedTTL, 5*time.Second, option.Range{Min: minTTL, Max: maxTTL}),
 		option.Count("Config.MaxLoads", &c.MaxLoads, 256, 1_000_000),
 	)
+	if c.LocalBytes = cmp.Or(c.LocalBytes, Off); c.LocalBytes != Off {
+		err = errors.Join(err, option.Count("Config.LocalBytes", &c.LocalBytes, Off, 1<<40))
+	}
 	switch c.EntryFormat {
 	case "":
 		c.EntryFormat = FormatAuto

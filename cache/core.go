@@ -55,6 +55,9 @@ func (c *core) invalidateText(ctx context.Context, text string) error {
 			err = c.Invalidate(ctx, []string{c.layout.Prefix + encoded})[0]
 		}
 	}
+	if c.policy.HashKeys {
+		text = encoded
+	}
 	if err != nil {
 		return opError("invalidate", c.Name, text, err)
 	}

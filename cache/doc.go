@@ -24,6 +24,12 @@
 // pub/sub. For the exact guarantees, see
 // https://github.com/go-nearside/nearside/blob/main/docs/consistency.md.
 //
+// # Other kinds of data
+//
+// [Authoritative] is the policy for sessions and one-time codes, which use [Cache.Add], [Cache.Replace]
+// and [Cache.Take]. [Policy].LocalOnly caches objects that cannot be encoded. See
+// https://github.com/go-nearside/nearside/blob/main/docs/data.md.
+//
 // # Permissions
 //
 // With the default namespace, a Redis user needs:

@@ -43,7 +43,7 @@ var (
 
 	// ErrNotKept means that Set did not store its value, because Redis rejected it (usually when full or
 	// read-only) or the key was written or invalidated concurrently. The previous entry is deleted unless
-	// it has a higher version.
+	// it has a higher version. Add and Replace also return it, and then leave the previous entry.
 	ErrNotKept = engine.ErrNotKept
 
 	// ErrOverloaded reports that a load was shed because the queue for [Config].MaxLoads is not
@@ -54,8 +54,14 @@ var (
 	// row of the cycle from the source instead.
 	ErrNested = engine.ErrNested
 
-	// ErrUnavailable means that Redis is unavailable and Policy.Fallback forbids calling the loader.
+	// ErrUnavailable means that Redis is unavailable and Policy.Fallback forbids calling the loader. From
+	// Add, Replace and Take, it means that Redis is unavailable or refuses writes, and nothing has changed.
 	ErrUnavailable = engine.ErrUnavailable
+
+	// ErrUnknown means that Add, Replace or Take got no reply, so its change may or may not have been
+	// applied. It is not retried. Redis rejects a command that arrives after Config.WriteBudget, or on a
+	// cluster a minute later.
+	ErrUnknown = engine.ErrUnknown
 
 	// ErrUnpublished means that Redis applied a change but did not publish the invalidation, usually
 	// because the user lacks channel permissions. Other processes may serve the old value for up to
@@ -77,24 +83,27 @@ type KeyErrors[K comparable] struct {
 	ByKey map[K]error
 }
 
-func (e *KeyErrors[K]) Error() string {
+func (e *KeyErrors[K]) Error() string { return e.text(func(key K) any { return key }) }
+
+// text formats the errors. shown returns a key or its digest.
+func (e *KeyErrors[K]) text(shown func(K) any) string {
 	if e == nil {
 		return "no key failed"
 	}
 	if len(e.ByKey) == 1 {
 		for key, err := range e.ByKey {
-			return fmt.Sprintf("key %s: %v", keyText(key), unprefixed{err})
+			return fmt.Sprintf("key %s: %v", keyText(shown(key)), unprefixed{err})
 		}
 	}
-	const shown = 3
+	const most = 3
 	texts := make([]string, 0, len(e.ByKey))
 	for key, err := range e.ByKey {
-		texts = append(texts, fmt.Sprintf("%s: %v", keyText(key), unprefixed{err}))
+		texts = append(texts, fmt.Sprintf("%s: %v", keyText(shown(key)), unprefixed{err}))
 	}
 	slices.Sort(texts) // makes the message deterministic
 	more := ""
-	if n := len(texts) - shown; n > 0 {
-		texts, more = texts[:shown], fmt.Sprintf("; and %d more", n)
+	if n := len(texts) - most; n > 0 {
+		texts, more = texts[:most], fmt.Sprintf("; and %d more", n)
 	}
 	return fmt.Sprintf("%d keys failed; %s%s", len(e.ByKey), strings.Join(texts, "; "), more)
 }
@@ -106,6 +115,15 @@ func (e *KeyErrors[K]) Unwrap() []error {
 	}
 	return slices.Collect(maps.Values(e.ByKey))
 }
+
+// rewordedError replaces the text of an error.
+type rewordedError struct {
+	error
+	text string
+}
+
+func (e rewordedError) Error() string { return e.text }
+func (e rewordedError) Unwrap() error { return e.error }
 
 // keyText formats a key for an error message, and truncates it.
 func keyText(key any) string {

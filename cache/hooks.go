@@ -56,7 +56,7 @@ type Hooks[K comparable, V any] struct {
 	// Clone makes a private copy for each caller. Default: none, values are shared and read-only.
 	Clone func(V) V
 
-	// TTLFor returns the TTL for a value, capped at Policy.TTL. StaleTTL and RefreshAfter scale in
+	// TTLFor returns the TTL for a value, capped at Policy.TTL and shortened by Policy.Jitter. StaleTTL and RefreshAfter scale in
 	// proportion. If it returns zero or less, the value is not cached and the previous entry is removed.
 	// If it panics, the value is not cached and Stats.EncodeErrors increases. Default: Policy.TTL.
 	TTLFor func(key K, value V) time.Duration
@@ -87,4 +87,10 @@ type Hooks[K comparable, V any] struct {
 	// ".Rows[].Name". Each covers everything below it. Use it for types whose fields you cannot tag.
 	// Default: none.
 	Transient []string
+
+	// ExpiresAt is the exact form of TTLFor: it returns the time at which a value expires, such as a token's
+	// expiry. Jitter does not apply, and the value is never served stale after that time. The zero time
+	// selects TTLFor or Policy.TTL. A time beyond Policy.TTL is capped, except that writing such a value to a
+	// cache without a loader is an error. The deadline of a call takes precedence. Default: none.
+	ExpiresAt func(key K, value V) time.Time
 }

@@ -1,9 +1,11 @@
 package cache
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/internal/option"
@@ -19,6 +21,7 @@ var ErrIndexMismatch = errors.New("cache: the row found has a different secondar
 type Index[S, K comparable, V any] struct {
 	rows      *Cache[K, V]
 	ids       *Cache[S, K]
+	keysOf    func(V) []S // nil if keyOf is set
 	keyOf     func(V) S
 	normalize func(S) S
 }
@@ -31,22 +34,39 @@ type IndexHooks[S comparable] struct {
 	Key func(dst []byte, key S) ([]byte, error)
 	// BackgroundContext is like [Hooks].BackgroundContext, for refreshes that call find.
 	BackgroundContext func(ctx context.Context, key S) context.Context
+	// NegativeTTL is how long a failed lookup is cached. Writers must then call [Index.Invalidate] for each
+	// key that they give to a row. Default: failed lookups are not cached.
+	NegativeTTL time.Duration
+	// HashKeys is like [Policy].HashKeys, for secret keys such as API keys. Default: that of the rows.
+	HashKeys bool
 }
 
 // NewIndex creates an index on a cache that has a loader. find queries the primary key for a secondary
 // key, and keyOf returns the secondary key of a row. At most one IndexHooks may be passed.
 //
-// find reports a missing row like a [Single] loader. That result is not cached, so a new row is found
-// immediately. The index has the policy and Hooks.NotFound of rows, and appears in metrics as the
+// find reports a missing row like a [Single] loader. By default that result is not cached, so a new row is
+// found immediately. The index has the policy and Hooks.NotFound of rows, and appears in metrics as the
 // cache "<cache>/<name>".
 func NewIndex[S, K comparable, V any](rows *Cache[K, V], name string, find func(context.Context, S) (K, error), keyOf func(V) S, hooks ...IndexHooks[S]) (*Index[S, K, V], error) {
+	return (&Index[S, K, V]{rows: rows, keyOf: keyOf}).open(name, find, hooks)
+}
+
+// NewMultiIndex is NewIndex for rows that have any number of secondary keys, such as the host names of
+// a site. Each key still belongs to at most one row.
+func NewMultiIndex[S, K comparable, V any](rows *Cache[K, V], name string, find func(context.Context, S) (K, error), keysOf func(V) []S, hooks ...IndexHooks[S]) (*Index[S, K, V], error) {
+	return (&Index[S, K, V]{rows: rows, keysOf: keysOf}).open(name, find, hooks)
+}
+
+// open creates the cache of primary keys.
+func (x *Index[S, K, V]) open(name string, find func(context.Context, S) (K, error), hooks []IndexHooks[S]) (*Index[S, K, V], error) {
 	var err error
+	rows := x.rows
 	switch {
 	case rows == nil || rows.loader == nil:
 		err = option.Refuse("the cache or its loader", "nil", "an index must be able to load rows")
 	case name == "":
 		err = option.Refuse("the name", `""`, "must identify the index")
-	case find == nil || keyOf == nil:
+	case find == nil || x.keyOf == nil && x.keysOf == nil:
 		err = option.Refuse("find or keyOf", "nil", "both functions are required")
 	case len(hooks) > 1:
 		err = option.Refuse("hooks", fmt.Sprintf("%d values", len(hooks)), "must be at most one IndexHooks")
@@ -58,21 +78,39 @@ func NewIndex[S, K comparable, V any](rows *Cache[K, V], name string, find func(
 	if len(hooks) == 1 {
 		h = hooks[0]
 	}
-	if h.Normalize == nil {
-		h.Normalize = func(key S) S { return key }
+	if x.normalize = h.Normalize; x.normalize == nil {
+		x.normalize = func(key S) S { return key }
 	}
 	policy := rows.core.policy
-	policy.NegativeTTL, policy.ReplicaLag, policy.TrackDependencies = Off, Off, false
+	policy.NegativeTTL, policy.ReplicaLag, policy.TrackDependencies, policy.LocalOnly = cmp.Or(h.NegativeTTL, Off), Off, false, false
+	policy.HashKeys = policy.HashKeys || h.HashKeys
 	if rows.core.hedges {
 		policy.LeaseWait = 0
 	}
-	ids, err := New(rows.core.client, rows.core.Name+"/"+name, Single(find), policy, Hooks[S, K]{
+	x.ids, err = New(rows.core.client, rows.core.Name+"/"+name, Single(find), policy, Hooks[S, K]{
 		Key: h.Key, BackgroundContext: h.BackgroundContext, NotFound: rows.core.notFound, Codec: keys.NewCodec(rows.keyed.keys),
 	})
 	if err != nil {
 		return nil, err
 	}
-	return &Index[S, K, V]{rows: rows, ids: ids, keyOf: keyOf, normalize: h.Normalize}, nil
+	return x, nil
+}
+
+// Invalidate removes the cached lookups of keys, like [Cache.Invalidate]. It is needed only with
+// [IndexHooks].NegativeTTL, after a write that has given these keys to a row.
+func (x *Index[S, K, V]) Invalidate(ctx context.Context, keys ...S) error {
+	return x.ids.Invalidate(ctx, x.normalizeAll(keys)...)
+}
+
+// InvalidateAll removes all cached lookups, like [Cache.InvalidateAll], for example after an import.
+func (x *Index[S, K, V]) InvalidateAll(ctx context.Context) error { return x.ids.InvalidateAll(ctx) }
+
+func (x *Index[S, K, V]) normalizeAll(keys []S) []S {
+	normalized := make([]S, len(keys))
+	for i, key := range keys {
+		normalized[i] = x.normalize(key)
+	}
+	return normalized
 }
 
 // Close closes the index, but not its cache. Closing the client closes both.

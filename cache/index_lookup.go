@@ -3,6 +3,7 @@ package cache
 import (
 	"context"
 	"reflect"
+	"slices"
 
 	"github.com/go-nearside/nearside/cache/internal/engine"
 	"github.com/go-nearside/nearside/cache/internal/local"
@@ -26,37 +27,77 @@ const (
 // Get returns the row with a secondary key, and never a row with another one. Its errors are those of
 // [Cache.Get], and ErrIndexMismatch.
 func (x *Index[S, K, V]) Get(ctx context.Context, key S) (V, error) {
-	if !mode.Of(ctx).Tracked {
-		a := x.lookup(ctx, key)
-		return x.rows.deliver(ctx, a.Row, a.Err)
+	key = x.normalize(key)
+	own := withoutTracking(ctx)
+	id := x.ids.keyed.local(own, key, x.ids.loader)
+	if id.Row == nil || id.Err != nil && !x.cachesMisses() {
+		id = x.find(own, key, engine.Plan{})
 	}
-	// The result depends only on the row's entry. No invalidation announces a row that takes an unused key.
-	a := x.lookup(mode.With(ctx, func(m *mode.Mode) { m.Tracked = false }), key)
-	if a.Err == nil {
-		x.rows.core.Observe(ctx, local.KeyOf[K](a.Row), &a, true)
-	} else {
-		x.ids.core.ObserveLookupFailure(ctx, &a)
-	}
+	a := x.resolve(own, key, id, nil)
+	x.observe(ctx, key, &a)
 	return x.rows.deliver(ctx, a.Row, a.Err)
 }
 
-// lookup returns the answer for the row with a secondary key.
-func (x *Index[S, K, V]) lookup(ctx context.Context, key S) engine.Answer {
-	key = x.normalize(key)
-	id := x.ids.keyed.local(ctx, key, x.ids.loader)
-	if id.Row == nil || id.Err != nil {
-		id = x.find(ctx, key, engine.Plan{})
+// lookupAnswer is the result of a lookup.
+type lookupAnswer struct {
+	engine.Answer
+	ofIndex bool // it is the answer of the index's own cache, which has found no primary key
+}
+
+// withoutTracking hides the individual reads of a lookup from the enclosing load; see observe.
+func withoutTracking(ctx context.Context) context.Context {
+	if !mode.Of(ctx).Tracked {
+		return ctx
 	}
+	return mode.With(ctx, func(m *mode.Mode) { m.Tracked = false })
+}
+
+// observe makes a lookup a dependency of the enclosing load, if that is tracked. A row depends only on its own entry. An
+// absence has an entry only if it is cached; otherwise no invalidation announces the row that takes the key.
+func (x *Index[S, K, V]) observe(ctx context.Context, key S, a *lookupAnswer) {
+	switch {
+	case !mode.Of(ctx).Tracked:
+	case a.Err == nil:
+		x.rows.core.Observe(ctx, local.KeyOf[K](a.Row), &a.Answer, true)
+	case a.ofIndex && x.cachesMisses():
+		x.ids.core.Observe(ctx, new(key), &a.Answer, false)
+	default:
+		x.ids.core.ObserveLookupFailure(ctx, &a.Answer)
+	}
+}
+
+func (x *Index[S, K, V]) cachesMisses() bool { return x.ids.core.policy.NegativeTTL != Off }
+
+// hasKey reports whether a row has a normalized secondary key.
+func (x *Index[S, K, V]) hasKey(row *engine.Row, key S) bool {
+	v := *local.ValueOf[K, V](row)
+	if x.keyOf != nil {
+		return x.normalize(x.keyOf(v)) == key
+	}
+	return slices.ContainsFunc(x.keysOf(v), func(other S) bool { return x.normalize(other) == key })
+}
+
+// resolve returns the row with a secondary key, given the index's answer for that key. first is the answer for the
+// row that it names, or nil if that has yet to be read.
+func (x *Index[S, K, V]) resolve(ctx context.Context, key S, id engine.Answer, first *engine.Answer) lookupAnswer {
 	bypassed := mode.Of(ctx).Bypasses()
 	direct := bypassed
 	for attempt := 1; id.Err == nil; attempt++ {
 		if attempt > indexAttempts {
-			return engine.Answer{Err: opError("get", x.ids.Name(), key, ErrIndexMismatch)}
+			return lookupAnswer{Answer: engine.Answer{Err: x.ids.keyed.opError("get", key, ErrIndexMismatch)}}
 		}
 		primary := *local.ValueOf[S, K](id.Row)
-		row := x.row(ctx, primary, direct)
+		var row engine.Answer
+		if attempt == 1 && first != nil {
+			row = *first
+		} else {
+			row = x.row(ctx, primary, direct)
+		}
+		if row.Err == nil && isNilPointer(local.ValueOf[K, V](row.Row)) {
+			row.Err = ErrNotFound // some loaders return nil for a deleted row
+		}
 		if row.Err != nil && !row.Missing() {
-			return row
+			return lookupAnswer{Answer: row}
 		}
 		if !bypassed && (row.Origin == 0 || row.Origin != id.Origin) {
 			id.AwaitFill(ctx) // otherwise the confirmation would find its lease
@@ -65,15 +106,19 @@ func (x *Index[S, K, V]) lookup(ctx context.Context, key S) engine.Answer {
 				continue
 			}
 		}
-		if row.Err == nil && x.normalize(x.keyOf(*local.ValueOf[K, V](row.Row))) == key || row.Err != nil && direct {
-			return row
+		if row.Err == nil && x.hasKey(row.Row, key) || row.Err != nil && direct {
+			return lookupAnswer{Answer: row}
 		}
 		// The writer has not invalidated the row yet. For a row without an origin, confirm has just queried the source.
 		if direct = true; bypassed || row.Origin != 0 {
 			id = x.find(ctx, key, x.direct())
 		}
 	}
-	return engine.Answer{Err: id.Err}
+	return lookupAnswer{id, true}
+}
+
+func isNilPointer[V any](v *V) bool {
+	return reflect.TypeFor[V]().Kind() == reflect.Pointer && reflect.ValueOf(v).Elem().IsNil()
 }
 
 // direct returns the plan for a read from the source.
@@ -82,18 +127,13 @@ func (x *Index[S, K, V]) direct() engine.Plan {
 }
 
 // row reads a row through its cache, or directly from the source.
-func (x *Index[S, K, V]) row(ctx context.Context, id K, direct bool) (a engine.Answer) {
-	if direct {
-		plan := x.direct()
-		plan.Loader = x.rows.loader
-		a = x.rows.keyed.read(ctx, "get", id, plan)
-	} else {
-		a = x.rows.keyed.answer(ctx, "get", id, x.rows.loader)
+func (x *Index[S, K, V]) row(ctx context.Context, id K, direct bool) engine.Answer {
+	if !direct {
+		return x.rows.keyed.answer(ctx, "get", id, x.rows.loader)
 	}
-	if a.Err == nil && reflect.TypeFor[V]().Kind() == reflect.Pointer && reflect.ValueOf(local.ValueOf[K, V](a.Row)).Elem().IsNil() {
-		a.Err = ErrNotFound // some loaders return nil for a deleted row
-	}
-	return a
+	plan := x.direct()
+	plan.Loader = x.rows.loader
+	return x.rows.keyed.read(ctx, "get", id, plan)
 }
 
 // confirm returns the primary key as of a time after the row with the given origin was read. A row that
@@ -105,14 +145,23 @@ func (x *Index[S, K, V]) confirm(ctx context.Context, key S, origin uint64) engi
 	return x.find(ctx, key, engine.Plan{Origin: origin})
 }
 
-// find reads the primary key from Redis or the source. Inserts do not invalidate the index, so an absence
-// counts only if its query began after this call.
+// find reads the primary key from Redis or the source.
 func (x *Index[S, K, V]) find(ctx context.Context, key S, plan engine.Plan) engine.Answer {
 	fresh := x.direct()
-	plan.Loader, fresh.Loader = x.ids.loader, x.ids.loader
+	plan.Loader = x.ids.loader
 	a := x.ids.keyed.read(ctx, "get", key, plan)
-	if a.Missing() && plan.LoadedAfter == 0 && !mode.Of(ctx).Bypasses() && (a.Tier != engine.TierLoader || a.Loaded < fresh.LoadedAfter) {
-		return x.ids.keyed.read(ctx, "get", key, fresh)
+	if plan.LoadedAfter != 0 {
+		return a
 	}
-	return a
+	return x.recheckAbsence(ctx, key, a, fresh)
+}
+
+// recheckAbsence repeats a query that found nothing, unless it began at the time of fresh or later. That is needed
+// because inserts do not invalidate an index that caches no failed lookups.
+func (x *Index[S, K, V]) recheckAbsence(ctx context.Context, key S, a engine.Answer, fresh engine.Plan) engine.Answer {
+	if !a.Missing() || x.cachesMisses() || mode.Of(ctx).Bypasses() || a.Tier == engine.TierLoader && a.Loaded >= fresh.LoadedAfter {
+		return a
+	}
+	fresh.Loader = x.ids.loader
+	return x.ids.keyed.read(ctx, "get", key, fresh)
 }

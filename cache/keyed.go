@@ -65,7 +65,7 @@ func (k *keyed[K]) read(ctx context.Context, name string, key K, plan engine.Pla
 	k.core.Read(ctx, &plan, op)
 	a := *op.Result
 	if k.core.Release(op); isFailure(a.Err, plan.Loader) {
-		a.Err = opError(name, k.core.Name, key, a.Err)
+		a.Err = k.opError(name, key, a.Err)
 	}
 	return a
 }
@@ -83,6 +83,9 @@ func isFailure(err error, loader engine.Loader) bool {
 
 // readMany reads keys in parts, and calls found for each distinct one that has a value.
 func (k *keyed[K]) readMany(ctx context.Context, keys []K, loader engine.Loader, found func(K, *engine.Row)) error {
+	if loader == nil {
+		ctx = k.core.Immediate(ctx)
+	}
 	var failed map[K]error
 	bypassed, plan := mode.Of(ctx).Bypasses(), engine.Plan{Loader: loader, Batch: true}
 	if bypassed || len(keys) > engine.MaxBatch {
@@ -108,7 +111,30 @@ func (k *keyed[K]) readMany(ctx context.Context, keys []K, loader engine.Loader,
 			k.core.Release(op)
 		}
 	}
-	return batchError("get many", k.core.Name, failed)
+	return k.batchError("get many", failed)
+}
+
+// answers returns the answer for each of some distinct keys. It is slower than readMany.
+func (k *keyed[K]) answers(ctx context.Context, keys []K, loader engine.Loader) []engine.Answer {
+	answers, plan := make([]engine.Answer, len(keys)), engine.Plan{Loader: loader, Batch: true}
+	var ops []*engine.Op
+	var into []*engine.Answer
+	for i, key := range keys {
+		if answers[i] = k.local(ctx, key, loader); answers[i].Row == nil {
+			op := k.newOp(key)
+			if op.Physical, op.Hash, answers[i].Err = k.keys.Physical(key); answers[i].Err == nil {
+				ops, into = append(ops, op), append(into, &answers[i])
+			}
+		}
+	}
+	for part := range slices.Chunk(ops, engine.MaxBatch) {
+		k.core.Read(ctx, &plan, part...)
+	}
+	for i, op := range ops {
+		*into[i] = *op.Result
+		k.core.Release(op)
+	}
+	return answers
 }
 
 // smallBatch is the number of keys up to which a batch keeps its working memory on the stack.
@@ -194,12 +220,16 @@ func (k *keyed[K]) newOps(keys []K, positions []int32, failed *map[K]error) []*e
 	return ops
 }
 
+func (k *keyed[K]) set(ctx context.Context, row *engine.Row) error {
+	return k.opError("set", *local.KeyOf[K](row), k.core.Set(ctx, []*engine.Row{row})[0])
+}
+
 func (k *keyed[K]) setMany(ctx context.Context, rows []*engine.Row) error {
 	var failed map[K]error
 	for i, err := range k.core.Set(ctx, rows) {
 		failed = withError(failed, *local.KeyOf[K](rows[i]), err)
 	}
-	return batchError("set many", k.core.Name, failed)
+	return k.batchError("set many", failed)
 }
 
 func (k *keyed[K]) invalidate(ctx context.Context, keys []K) error {
@@ -223,7 +253,7 @@ func (k *keyed[K]) invalidate(ctx context.Context, keys []K) error {
 			failed = withError(failed, k.keys.Clone(valid[i]), err)
 		}
 	}
-	return batchError("invalidate", k.core.Name, failed)
+	return k.batchError("invalidate", failed)
 }
 
 // distinct returns each key once.
@@ -250,10 +280,27 @@ func withError[K comparable](failed map[K]error, key K, err error) map[K]error {
 	return failed
 }
 
+// shown returns what errors may say about a key.
+func (k *keyed[K]) shown(key K) any {
+	if k.keys.IsHashed() {
+		return k.keys.Digest(key)
+	}
+	return key
+}
+
+// opError wraps the error of an operation on one key, unless it is nil.
+func (k *keyed[K]) opError(op string, key K, err error) error {
+	if err == nil {
+		return nil
+	}
+	return opError(op, k.core.Name, k.shown(key), err)
+}
+
 // batchError wraps the errors of single keys, if there are any.
-func batchError[K comparable](op, name string, failed map[K]error) error {
+func (k *keyed[K]) batchError(op string, failed map[K]error) error {
 	if len(failed) == 0 {
 		return nil
 	}
-	return wrap("%s %s: %w", op, name, &KeyErrors[K]{ByKey: failed})
+	byKey := &KeyErrors[K]{ByKey: failed}
+	return wrap("%s %s: %w", op, k.core.Name, rewordedError{byKey, byKey.text(k.shown)})
 }

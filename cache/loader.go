@@ -2,6 +2,7 @@ package cache
 
 import (
 	"context"
+	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/engine"
 )
@@ -132,4 +133,31 @@ func (load fetchLoader[K, V]) Load(ctx context.Context, keys []engine.Key) engin
 		return engine.Loaded{Err: err}
 	}
 	return engine.Loaded{Results: []engine.Result{{Row: newRow(*keys[0].(*K), v)}}}
+}
+
+// deadlineLoader adapts the argument of FetchUntil.
+type deadlineLoader[K comparable, V any] struct {
+	load   func(context.Context) (V, time.Time, error)
+	engine *engine.Engine
+}
+
+func (l deadlineLoader[K, V]) Load(ctx context.Context, keys []engine.Key) engine.Loaded {
+	var deadline time.Time
+	out := fetchLoader[K, V](func(ctx context.Context) (v V, err error) {
+		v, deadline, err = l.load(ctx)
+		return v, err
+	}).Load(ctx, keys)
+	if out.Err == nil {
+		out.Results[0].Row.Expires = l.engine.Deadline(deadline)
+	}
+	return out
+}
+
+// fetchManyLoader adapts the argument of FetchMany.
+type fetchManyLoader[K comparable, V any] Loader[K, V]
+
+func (load fetchManyLoader[K, V]) Load(ctx context.Context, keys []engine.Key) engine.Loaded {
+	out := batchLoader[K, V](load).Load(ctx, keys)
+	out.Own = false
+	return out
 }

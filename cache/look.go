@@ -13,7 +13,7 @@ import (
 // [Client.Caches].
 //
 // Keys are given in the encoded form that ends their Redis key: a string as is, and a number in
-// decimal. An invalid key yields an error that wraps ErrBadKey.
+// decimal. With Policy.HashKeys, that is a digest, and the text of the key itself is accepted too. An invalid key yields an error that wraps ErrBadKey.
 type Untyped interface {
 	Name() string
 	Policy() Policy

@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strconv"
@@ -102,7 +103,7 @@ type Policy struct {
 	// LocalBytes limits the heap used by local keys and decoded values, as estimated from samples or
 	// reported by [Hooks].Cost.
 	//
-	// Default: 64 MiB.
+	// Default: [Config].LocalBytes if that is set, and otherwise 64 MiB.
 	LocalBytes int64
 
 	// LocalEntries limits the number of local entries. Tables of about 60 bytes per entry are allocated
@@ -147,6 +148,30 @@ type Policy struct {
 	//
 	// Default: false.
 	TrackDependencies bool
+
+	// Authoritative declares that the cache holds the only copy of its values, such as login sessions; see
+	// the function [Authoritative]. Values live for their whole TTL, a failed read is ErrUnavailable, and
+	// there is no local tier unless LocalTTL is set. Calls take effect immediately inside [InTx], and
+	// [Client.Check] warns if Redis may evict the values. It rules out a loader, Update, Jitter, StaleTTL,
+	// RefreshAfter, TrackDependencies and LocalOnly.
+	//
+	// Default: false.
+	Authoritative bool
+
+	// LocalOnly keeps values in the process that loaded them, without a codec, as is needed for compiled
+	// templates or parsed keys. Invalidations still reach every instance. Each instance loads a key itself.
+	// LocalTTL defaults to TTL unless the bus is disabled, and a value counts as 4 KiB unless [Hooks].Cost
+	// is set.
+	//
+	// Default: false.
+	LocalOnly bool
+
+	// HashKeys replaces each key with its SHA-256 digest in Redis key names, messages, errors, logs and the
+	// debug page. Use it for keys that are secret or longer than MaxKeyBytes. Instances with different
+	// settings share neither entries nor invalidations of keys.
+	//
+	// Default: false.
+	HashKeys bool
 }
 
 // Fallback selects how reads behave while Redis is unavailable.
@@ -177,6 +202,7 @@ func (p Policy) withDefaults() (Policy, error) {
 		return p, err
 	}
 	err := errors.Join(
+		p.applyKind(),
 		option.Duration("Policy.LocalTTL", &p.LocalTTL, min(p.TTL, time.Minute), option.Range{Min: minTTL, Max: p.TTL, Off: true}),
 		option.Duration("Policy.NegativeTTL", &p.NegativeTTL, min(p.TTL, 30*time.Second), option.Range{Min: minTTL, Max: maxTTL, Off: true}),
 		option.Duration("Policy.LoadTimeout", &p.LoadTimeout, 10*time.Second, option.Range{Min: minTTL, Max: maxTTL}),
@@ -233,6 +259,36 @@ func (p Policy) withDefaults() (Policy, error) {
 		err = errors.Join(err, option.Refuse("Policy.Fallback", fmt.Sprintf("%q", p.Fallback), "must be cache.FallbackLoader, cache.FallbackError, cache.FallbackStale, or empty for the default"))
 	}
 	return p, err
+}
+
+// applyKind sets the defaults of Authoritative and LocalOnly, and rejects the options that contradict them.
+func (p *Policy) applyKind() (err error) {
+	if p.LocalOnly && p.LocalTTL == Off {
+		err = option.Refuse("Policy.LocalTTL", "Off", "Policy.LocalOnly requires a local tier")
+	}
+	if !p.Authoritative {
+		return err
+	}
+	p.Jitter, p.LocalTTL, p.Fallback = cmp.Or(p.Jitter, Off), cmp.Or(p.LocalTTL, Off), cmp.Or(p.Fallback, FallbackError)
+	for _, o := range []struct {
+		name     string
+		conflict bool
+	}{
+		{"Jitter", p.Jitter != Off}, {"Fallback", p.Fallback != FallbackError}, {"StaleTTL", p.StaleTTL > 0}, {"RefreshAfter", p.RefreshAfter > 0},
+		{"TrackDependencies", p.TrackDependencies}, {"LocalOnly", p.LocalOnly},
+	} {
+		if o.conflict {
+			err = errors.Join(err, option.Refuse("Policy."+o.name, "set", "must keep its default with Policy.Authoritative"))
+		}
+	}
+	return err
+}
+
+// Authoritative returns a policy for data that exists only in the cache, such as login sessions, one-time
+// codes and revoked tokens. ttl is the default lifetime and the limit for deadlines. It sets
+// Policy.Authoritative, and also HashKeys because such keys are usually secret.
+func Authoritative(ttl time.Duration) Policy {
+	return Policy{TTL: ttl, Authoritative: true, HashKeys: true}
 }
 
 // Resilient returns a policy for hot values where a stale result is better than an error. It enables

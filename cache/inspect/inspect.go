@@ -31,6 +31,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/cache/internal/keys"
 )
 
 // Options enables sensitive features. The zero value is read-only and hides cached values.
@@ -189,7 +190,11 @@ func (h *handler) drop(r *http.Request) (any, error) {
 		if err != nil {
 			return nil, err
 		}
-		return dropped{Dropped: "the key " + shownKey(key) + " of " + name, Cache: name, Key: key}, c.InvalidateText(ctx, key)
+		shown := key
+		if c.Policy().HashKeys {
+			shown = keys.DigestIn(c.Look(ctx, key).RedisKey)
+		}
+		return dropped{Dropped: "the key " + shownKey(shown) + " of " + name, Cache: name, Key: shown}, c.InvalidateText(ctx, key)
 	case "cache":
 		if key != "" {
 			return nil, &httpError{http.StatusBadRequest, "drop=cache invalidates all keys and takes no key; use drop=key for a single key"}

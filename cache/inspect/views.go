@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/cache/internal/keys"
 )
 
 // failure and dropped are the responses to a failed request and a successful POST.
@@ -132,14 +133,25 @@ func (h *handler) key(ctx context.Context, c cache.Untyped, key string) (any, er
 	if errors.Is(state.Error, cache.ErrBadKey) {
 		return nil, state.Error
 	}
+	if c.Policy().LocalOnly { // other goroutines may be changing a live object
+		state.Local.Value = fmt.Sprintf("a live %T", state.Local.Value)
+	}
 	out := keyView{
-		Cache: c.Name(), Key: key, RedisKey: state.RedisKey, Says: explain(&state),
+		Cache: c.Name(), Key: publicKey(c, key, &state), RedisKey: state.RedisKey, Says: explain(&state),
 		Local: h.entry(&state.Local), Redis: h.entry(&state.Redis),
 	}
 	if state.Error != nil {
 		out.Redis.What = "unknown"
 	}
 	return out, nil
+}
+
+// publicKey returns a key as the page may show it, which is its digest if the cache hashes keys.
+func publicKey(c cache.Untyped, key string, state *cache.KeyState) string {
+	if c.Policy().HashKeys {
+		return keys.DigestIn(state.RedisKey)
+	}
+	return key
 }
 
 func (h *handler) entry(e *cache.EntryState) entryView {

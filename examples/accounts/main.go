@@ -1,10 +1,14 @@
-// Command accounts is a gin and GORM service with a transaction, an email index and a composite key.
+// Command accounts is a gin and GORM service with a transaction, an email index, a composite key and logins.
 // It uses SQLite and no Redis, unless DATABASE_URL and REDIS_URL are set.
 //
 //	go run -C examples ./accounts
 //	curl -X PUT localhost:8080/accounts/acme/1 -d '{"email": "ada@example.com"}'
 //	curl localhost:8080/accounts/acme/1
 //	curl localhost:8080/accounts?email=Ada@Example.com
+//	curl localhost:8080/login/code -d email=ada@example.com  # the code appears in the log
+//	curl localhost:8080/login -d code=CODE -c cookies
+//	curl localhost:8080/me -b cookies
+//	curl -X POST localhost:8080/logout -b cookies
 package main
 
 import (
@@ -34,7 +38,8 @@ func main() {
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	err := run(os.Getenv("REDIS_URL"), os.Getenv("DATABASE_URL"), func(handler http.Handler) error {
+	send := func(email, code string) { log.Printf("email to %s: your login code is %s", email, code) }
+	err := run(os.Getenv("REDIS_URL"), os.Getenv("DATABASE_URL"), send, func(handler http.Handler) error {
 		server, failed := &http.Server{Addr: *addr, Handler: handler, ReadTimeout: 5 * time.Second}, make(chan error, 1)
 		go func() { failed <- server.ListenAndServe() }()
 		log.Printf(`try: curl -X PUT %s/accounts/acme/1 -d '{"email": "ada@example.com"}'`, *addr)
@@ -51,7 +56,7 @@ func main() {
 	}
 }
 
-func run(redisURL, databaseURL string, serve func(http.Handler) error) error {
+func run(redisURL, databaseURL string, send sendFunc, serve func(http.Handler) error) error {
 	dialect, connections := sqlite.Open(":memory:"), 1
 	if databaseURL != "" {
 		dialect, connections = postgres.Open(databaseURL), 16
@@ -86,12 +91,17 @@ func run(redisURL, databaseURL string, serve func(http.Handler) error) error {
 	if err != nil {
 		return err
 	}
-	return serve(session.Middleware(routes(s)))
+	logins, err := newLogins(client, s, send)
+	if err != nil {
+		return err
+	}
+	return serve(session.Middleware(routes(s, logins)))
 }
 
-func routes(s *accounts) http.Handler {
+func routes(s *accounts, logins *logins) http.Handler {
 	gin.SetMode(gin.ReleaseMode)
 	router := gin.New()
+	logins.routes(router)
 	router.GET("/accounts", func(c *gin.Context) {
 		a, err := s.byEmail.Get(c.Request.Context(), c.Query("email"))
 		respond(c, a, err)

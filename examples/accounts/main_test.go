@@ -14,7 +14,7 @@ func TestMain(m *testing.M) { redistest.Run(m) }
 
 func TestAccounts_LookupsFollowWrites(t *testing.T) {
 	for redisURL, databaseURL := range map[string]string{"": "", "redis://" + redistest.Start(t).Addr(): pgtest.Start(t).URL} {
-		err := run(redisURL, databaseURL, func(handler http.Handler) error {
+		err := run(redisURL, databaseURL, nil, func(handler http.Handler) error {
 			for _, step := range []struct {
 				method, path, email string
 				status              int

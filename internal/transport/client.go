@@ -49,6 +49,9 @@ func newClient(s *server, budget time.Duration) *Client {
 // Topology describes the server.
 func (c *Client) Topology() *Topology { return c.server.topology }
 
+// Budget returns the timeout of a round trip.
+func (c *Client) Budget() time.Duration { return c.budget }
+
 // Watch sets a function that is called after each round trip of a call, including those of clients
 // made by With. It must be called before the client is used.
 func (c *Client) Watch(onTrip func(took time.Duration, commands int, err error)) {

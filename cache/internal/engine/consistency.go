@@ -35,6 +35,15 @@ func (rt *Runtime) levelOf(ctx context.Context, m *mode.Mode) level {
 	return levelOrdinary
 }
 
+// Immediate removes Bypass and InTx from the context of a call to an authoritative cache. There is no source to read
+// instead, and its values are not part of the transaction.
+func (e *Engine) Immediate(ctx context.Context) context.Context {
+	if !e.policy.Authoritative || !mode.Of(ctx).Uncommitted() {
+		return ctx
+	}
+	return mode.With(ctx, func(m *mode.Mode) { m.Bypass, m.Tx = false, nil })
+}
+
 // windowMargin allows for clock differences between instances, and for the read that precedes a local copy.
 const windowMargin = 2 * time.Second
 

@@ -24,7 +24,11 @@ type recorder struct {
 	deps    *dependencies
 	at      map[readID]int    // the positions in deps.list
 	filling []<-chan struct{} // the fills of inner entries
-	problem error             // why the result must not be stored
+
+	readLocalOnly  bool  // an inner cache has Policy.LocalOnly, so the store does not know when its values expire
+	localOnlyUntil int64 // when the first of those does
+
+	problem error // why the result must not be stored
 }
 
 type readID struct {
@@ -39,8 +43,8 @@ var (
 	errTooMany     = fmt.Errorf("it has more than %d dependencies; exclude reads with cache.Untracked and use tags for them", MaxDependencies)
 	errOtherClient = errors.New("belongs to another client; use one client, or exclude the read with cache.Untracked")
 	errBypassed    = errors.New("was read under Bypass or InTx; exclude the read with cache.Untracked")
-	errUnusedKey   = errors.New("has no row for a key, and no invalidation announces the row that takes it; exclude the lookup with cache.Untracked and use a tag")
-	errUncacheable = errors.New("does not store what was read, because of NegativeTTL, TTLFor, MaxValueBytes or its codec")
+	errUnusedKey   = errors.New("has no row for a key, and no invalidation announces the row that takes it; set IndexHooks.NegativeTTL, or exclude the lookup with cache.Untracked and use a tag")
+	errUncacheable = errors.New("does not store what was read, because of NegativeTTL, TTLFor, a deadline, MaxValueBytes or its codec")
 )
 
 // recorderOf returns the recorder for a read with ctx, or nil.
@@ -157,6 +161,9 @@ func (r *recorder) record(d dependency, a *Answer, problem error) {
 	}
 	r.addLocked(d)
 	r.deps.until = min(r.deps.until, a.until)
+	if d.engine.placeholders && (!r.readLocalOnly || a.until < r.localOnlyUntil) {
+		r.readLocalOnly, r.localOnlyUntil = true, a.until
+	}
 	if a.filled != nil && !slices.Contains(r.filling, a.filled) {
 		r.filling = append(r.filling, a.filled)
 	}

@@ -63,6 +63,17 @@ func (e *Engine) verifyDependencies(ctx context.Context, options verifyOptions, 
 	return results
 }
 
+// verifyList reports whether the store confirms a list of dependencies.
+func (e *Engine) verifyList(ctx context.Context, list string) bool {
+	v := verification{rt: e.rt, verifyOptions: verifyOptions{consistent: true}, now: e.rt.Clock.Checked()}
+	var result verified
+	if v.add(&result, list); len(v.checks) > 0 {
+		v.read(ctx)
+		v.compare(ctx)
+	}
+	return result.verdict == validity.Valid
+}
+
 // verification is the state of verifyDependencies.
 type verification struct {
 	verifyOptions
@@ -194,6 +205,8 @@ func (v *verification) compareEntry(c innerCheck) validity.Verdict {
 		return validity.Invalid
 	case f.State == store.StateUnknown:
 		return validity.Unknown
+	case f.State == store.StateFound && c.engine.placeholders:
+		digest, origin = placeholderDigest(f.Origin()), f.Origin()
 	case f.State == store.StateFound, v.stale && f.Stale && c.Digest != depend.NoEntry:
 		payload, _, err := f.Payload()
 		if err != nil {

@@ -15,5 +15,6 @@
 //
 // The steps up to lookup run in the caller's goroutine. So does a bypassed load, which is not shared. The other
 // steps run in the background, so that each caller can leave at its own deadline. A local hit (local.go) precedes
-// all of them. Writes are in write.go and set.go, and dependencies between caches in dependency.go.
+// all of them. Writes are in write.go, set.go and conditional.go, dependencies between caches in dependency.go, and
+// values without a codec in local_only.go.
 package engine

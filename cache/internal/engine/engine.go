@@ -31,6 +31,8 @@ type Engine struct {
 	// copies is Local if that holds copies of a shared store's entries. It is nil if the store itself keeps its
 	// entries there, and then decides alone when they are replaced or removed.
 	copies *local.Tier
+	// placeholders is set if the store has those in place of the values; see local_only.go.
+	placeholders bool
 
 	ops       sync.Pool // of *Op
 	flights   *flightTable
@@ -92,6 +94,7 @@ func New(rt *Runtime, name string, p Policy, keys Keys, values Values, loader Lo
 			entries = min(entries, max(1, p.LocalBytes/local.MinEntryBytes))
 		}
 		e.Local = local.New(entries, p.LocalBytes, rt.Clock, e.Validity.Stamps, local.Rows{KeyOf: keys.Of, SameKey: keys.Equal, Version: e.version})
+		e.Local.Share(p.Budget)
 	}
 	if rt.Backend.Shared() {
 		e.copies = e.Local
@@ -101,6 +104,9 @@ func New(rt *Runtime, name string, p Policy, keys Keys, values Values, loader Lo
 		ShapeName: values.ShapeName, Schema: p.Schema, Tagged: tags != nil, OnlyCopies: loader == nil, Waits: p.LeaseWait != Off,
 		LeaseTTL: p.LeaseTTL, RefreshAfter: p.RefreshAfter, ReplicaLag: p.ReplicaLag, CompressAbove: p.CompressAbove, MaxValueBytes: p.MaxValueBytes,
 	})
+	if e.placeholders = p.LocalOnly && rt.Backend.Shared(); e.placeholders {
+		e.store = store.WithPlaceholders(e.store, max(p.TTL, p.NegativeTTL)+p.LoadTimeout, func() uint64 { return e.Validity.TagStamp().Number })
+	}
 	e.Validity.Epochs.Store = e.store
 	longestLife := max(p.TTL, p.NegativeTTL) + max(0, p.StaleTTL) + p.LoadTimeout + rt.WriteBudget
 	e.Pending = pending.New(rt.Delivery, keyTarget{e}, name, longestLife)

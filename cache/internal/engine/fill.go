@@ -85,12 +85,15 @@ func (e *Engine) prepareFill(f *flight, a *Answer, run *loadRun) *store.Fill {
 	}
 	row := a.Row
 	if f.expires != 0 {
-		fill.Expires, fill.Stale, row.Lagging = f.expires, 0, true
+		fill.Expires, fill.Stale, row.Lagging = earlier(fill.Expires, f.expires), 0, true
 	}
-	if deps, _ := dependenciesOf(row.Tags); deps != nil && len(deps.list) > 0 && !e.rt.Backend.Shared() { // no reader verifies it later
-		if fill.Expires = min(deps.until, cmp.Or(fill.Expires, deps.until)); fill.Expires <= e.rt.Clock.Now() {
+	if limit, limited := e.unverifiableUntil(a); limited {
+		if fill.Expires = min(limit, cmp.Or(fill.Expires, limit)); fill.Expires <= e.rt.Clock.Now() {
 			return nil
 		}
+	}
+	if e.placeholders && f.State == store.StateGranted {
+		e.tieToPlaceholder(f, fill, row)
 	}
 	if f.stale != nil {
 		fill.Replaces = e.invalidVersion(&f.target, f.stale)
@@ -99,6 +102,18 @@ func (e *Engine) prepareFill(f *flight, a *Answer, run *loadRun) *store.Fill {
 	row.Negative, row.Loaded, row.Origin, row.Stamp = a.Err != nil, a.Loaded, a.Origin, f.Stamp
 	fill.Entry, fill.Cost = row, e.cost(&f.target, row, fill.Payload)
 	return fill
+}
+
+// unverifiableUntil returns when the first of the inner entries expires whose expiry no reader of an answer can verify.
+func (e *Engine) unverifiableUntil(a *Answer) (until int64, limited bool) {
+	switch r := a.reads; {
+	case r == nil:
+		return 0, false
+	case !e.rt.Backend.Shared():
+		return r.deps.until, len(r.deps.list) > 0
+	default:
+		return r.localOnlyUntil, r.readLocalOnly
+	}
 }
 
 // prepareEntry encodes a loaded answer, and gives it a row with its tags, dependencies and digest. Callers that have
@@ -119,7 +134,7 @@ func (e *Engine) prepareEntry(key Key, fill *store.Fill, a *Answer, tags validit
 		storable, fill.Dependencies = storable && a.reads.storable(), a.reads.deps.encoded
 	}
 	if a.tags = row.Tags; storable {
-		row.Digest = fill.Digest(a.Err != nil)
+		row.Digest = e.digest(fill, a.Err != nil)
 	}
 	return storable && verdict == validity.Valid
 }
@@ -194,7 +209,7 @@ func (e *Engine) fill(ctx context.Context, flights []*flight, fills []*store.Fil
 			switch f := flights[0]; fill.Err {
 			case nil:
 				life := fillLifetime(fill, now)
-				if f.IsCompanion() {
+				if f.IsCompanion() || e.placeholders {
 					life = e.unverifiedSince(fill.Entry.Loaded, life)
 				}
 				e.storeCopy(&f.target, fill.Entry, fill.Cost, life)

@@ -69,6 +69,8 @@ func (e *Engine) inspectStored(ctx context.Context, t *target, encoded string, f
 	switch t.Key, decoded = e.keys.Decode(encoded); {
 	case t.State != store.StateFound:
 		return unusable(found.What)
+	case e.placeholders:
+		return unusable("a placeholder; each process keeps its own value")
 	case e.Pending.Has(t.Physical):
 		return unusable("an entry whose invalidation is unconfirmed")
 	case e.values.Tags != nil && !decoded:

@@ -13,13 +13,13 @@ func (e *Engine) Invalidate(ctx context.Context, physical []string) []error {
 		return nil
 	}
 	e.Counters.Invalidated.Add(uint64(len(physical)))
-	return e.rt.Submit(ctx, e.Pending, physical)
+	return e.rt.Submit(e.Immediate(ctx), e.Pending, physical)
 }
 
 // InvalidateAll invalidates every key.
 func (e *Engine) InvalidateAll(ctx context.Context) error {
 	e.Counters.InvalidatedAll.Add(1)
-	return e.rt.Submit(ctx, e.Pending, nil)[0]
+	return e.rt.Submit(e.Immediate(ctx), e.Pending, nil)[0]
 }
 
 func (e *Engine) evictInvalidated(encoded string) {

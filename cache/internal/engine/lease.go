@@ -16,7 +16,7 @@ func (e *Engine) lease(g *loadGroup, flights []*flight) (rest []*flight) {
 	var wanted []*flight
 	var hedged []*store.Request
 	for _, f := range flights {
-		if f.Stale {
+		if f.Stale && !e.placeholders {
 			f.stale = new(f.Lookup)
 		} else if f.Empty {
 			f.stale = nil // it was deleted in the meantime

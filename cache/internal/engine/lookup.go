@@ -71,6 +71,9 @@ func (e *Engine) epochReceiver(flights []*flight) func(epoch uint64) {
 
 // acceptAll completes the flights for which the store has found a valid entry, and returns the others in a new slice.
 func (e *Engine) acceptAll(ctx context.Context, flights []*flight, consistent bool) (rest []*flight) {
+	if e.placeholders {
+		return e.acceptPlaceholders(ctx, flights)
+	}
 	if e.values.Tags != nil {
 		targets := make([]*target, 0, 1)
 		for _, f := range flights {
@@ -152,10 +155,10 @@ func (e *Engine) probe(ctx context.Context, p *Plan, ops []*Op, consistent bool)
 			flights = append(flights, &op.own)
 		}
 	}
-	options := lookupOptions{probe: true, latest: consistent}
-	if missed := e.lookup(ctx, flights, options); p.Loader == nil {
-		// A failover can make the server's time unknown during the read, and no lease script will check the expiry.
-		e.lookup(ctx, slices.DeleteFunc(missed, func(f *flight) bool { return !f.Stale || f.ServerTime.Known }), options)
+	if p.Loader == nil {
+		e.lookupFinal(ctx, flights, consistent)
+	} else {
+		e.lookup(ctx, flights, lookupOptions{probe: true, latest: consistent})
 	}
 	e.refreshHits(ctx, p.Loader, flights)
 	for _, op := range ops {
@@ -166,7 +169,7 @@ func (e *Engine) probe(ctx context.Context, p *Plan, ops []*Op, consistent bool)
 			op.own, rest = flight{}, append(rest, op)
 		case p.Loader != nil:
 			unverified := f.State == store.StateUnknown
-			if op.need = (freshness{since: since, unverified: unverified, bypassed: unverified && f.deletePending}); f.State == store.StateLeased {
+			if op.need = (freshness{since: since, unverified: unverified, bypassed: unverified && f.deletePending}); f.State == store.StateLeased || e.placeholders {
 				op.need.lease = f.Holder()
 			}
 			op.own, rest = flight{}, append(rest, op)
@@ -182,6 +185,17 @@ func (e *Engine) probe(ctx context.Context, p *Plan, ops []*Op, consistent bool)
 		}
 	}
 	return rest
+}
+
+// lookupFinal is the lookup of a probe after which no lease script will check the expiry of an entry. A failover can make
+// the server's time unknown during the read, which is then repeated once.
+func (e *Engine) lookupFinal(ctx context.Context, flights []*flight, latest bool) {
+	for range 2 {
+		flights = slices.DeleteFunc(e.lookup(ctx, flights, lookupOptions{probe: true, latest: latest}), func(f *flight) bool { return !f.Stale || f.ServerTime.Known })
+	}
+	for _, f := range flights {
+		f.Lookup = store.Lookup{}
+	}
 }
 
 var notCached = &Answer{Err: ErrNotCached}

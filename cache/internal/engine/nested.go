@@ -60,6 +60,11 @@ func enclosingLoad(ctx context.Context) *loadScope {
 	return s
 }
 
+// LoadsInTurn reports whether the loads of reads with ctx would have no slots of their own, and so must not overlap.
+func LoadsInTurn(ctx context.Context) bool {
+	return enclosingLoad(ctx) != nil || mode.Of(ctx).Bypasses()
+}
+
 // holdsSlot reports whether s or a load around it holds a slot of the limiter. s may be nil.
 func (s *loadScope) holdsSlot(limiter *loadlimit.Limiter) bool {
 	for ; s != nil; s = s.outer {

@@ -9,7 +9,7 @@ import (
 // stub for values that come from Set, because the first release required a loader.
 func (e *Engine) noteReloadable(out *Loaded) {
 	if out.Own && e.Pending.MayHaveOnlyCopies.Load() && slices.ContainsFunc(out.Results, func(r Result) bool {
-		return r.Err == nil && !isBlank(e.values.Of(r.Row), maxBlankDepth)
+		return r.Err == nil && (e.policy.LocalOnly || !isBlank(e.values.Of(r.Row), maxBlankDepth)) // a live object may be in use
 	}) && e.Pending.MayHaveOnlyCopies.Swap(false) && e.values.Tags != nil {
 		e.rt.Tags.NoteReloadable()
 	}

@@ -23,11 +23,13 @@ type setOp struct {
 
 // Set stores the values of rows in both tiers, and deletes the keys for which that fails. It returns an error per row.
 func (e *Engine) Set(ctx context.Context, rows []*Row) []error {
-	errs := make([]error, len(rows))
+	ctx, errs := e.Immediate(ctx), make([]error, len(rows))
 	for from := 0; from < len(rows); from += MaxBatch {
 		var part []setOp
 		for i := from; i < min(from+MaxBatch, len(rows)); i++ {
-			part = append(part, setOp{row: rows[i], err: &errs[i]})
+			if errs[i] = e.checkDeadline(rows[i]); errs[i] == nil {
+				part = append(part, setOp{row: rows[i], err: &errs[i]})
+			}
 		}
 		for round := 1; len(part) > 0; round++ {
 			part = e.setPart(ctx, part, round == maxSetRounds)
@@ -115,7 +117,7 @@ func (e *Engine) removeUnwritten(ctx context.Context, ops []setOp) {
 	e.Counters.Invalidated.Add(uint64(len(ops)))
 	for i, unconfirmed := range e.Pending.SubmitBefore(ctx, physicalKeys(ops), cutoffs) {
 		err := errors.Join(*ops[i].err, unconfirmed)
-		if err == nil {
+		if err == nil && !e.hasPassed(ops[i].row.Expires) { // an expired value only replaces the previous one
 			if err = ErrNotKept; ctx.Err() != nil {
 				err = fmt.Errorf("%w: %w", ErrNotKept, ctx.Err())
 			}

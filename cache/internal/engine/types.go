@@ -12,14 +12,15 @@ import (
 type (
 	// Key is a pointer to a typed key, which is never modified while the engine uses it.
 	Key = local.Key
-	// Row is a typed key and value; see local.Entry.
+	// Row is a typed key and value; see local.Entry. In a row from a caller or a loader, Expires is the result of
+	// Engine.Deadline, or 0.
 	Row = local.Entry
 )
 
 // Keys are the operations on a cache's key type.
 type Keys struct {
 	keys.Layout
-	Hooked bool // the encoding comes from Hooks.Key
+	Hooked bool // the encoding comes from Hooks.Key or is a digest
 
 	NewOp  func() *Op // with storage for its key
 	Of     func(*Row) Key
@@ -44,6 +45,7 @@ type Values struct {
 
 	Version           func(*Row) uint64
 	TTLFor            func(*Row) time.Duration
+	ExpiresAt         func(*Row) time.Time
 	Tags              func(*Row) []string
 	Cost              func(*Row) int64
 	NotFound          func(error) bool
@@ -64,12 +66,14 @@ type Policy struct {
 	LeaseTTL, LeaseWait, ReplicaLag      time.Duration
 	Jitter, RefreshAfter                 float64
 
+	Budget                       *local.Budget // may be nil
 	LocalBytes, LocalEntries     int64
 	MaxValueBytes, CompressAbove int64
 	Schema                       uint16
 
 	FallbackError, FallbackStale bool
 	TrackDependencies            bool
+	Authoritative, LocalOnly     bool
 	Hedge                        bool          // LeaseWait has its default
 	StaleLocalTTL                time.Duration // how long a stale value is served locally before the loader is retried
 }

@@ -11,13 +11,12 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/validity"
 	"github.com/go-nearside/nearside/internal/guard"
-	"github.com/go-nearside/nearside/internal/retry"
 )
 
 // The functions in this file call the application's codec and hooks, and contain their panics.
 
 // LossRemedy is the advice for a codec that loses data.
-const LossRemedy = "cache a type that the codec preserves, set Hooks.Codec, or, if the loss is intended, tag the field `nearside:\"transient\"` or add its path to Hooks.Transient"
+const LossRemedy = "cache a type that the codec preserves, set Hooks.Codec or Policy.LocalOnly, or, if the loss is intended, tag the field `nearside:\"transient\"` or add its path to Hooks.Transient"
 
 // CodecFailure records a value that could not be encoded.
 type CodecFailure struct {
@@ -28,6 +27,10 @@ type CodecFailure struct {
 // encode sets the payload of a fill, and its entry to a new row with the decoded payload. Callers get that row, so
 // that the first read returns the same value as later ones. The error is a *guard.PanicError or wraps ErrCodec.
 func (e *Engine) encode(fill *store.Fill, source *Row) (err error) {
+	if fill.Expires = source.Expires; e.policy.LocalOnly {
+		fill.Entry = e.values.NewRow(e.keys.Of(source), source)
+		return nil
+	}
 	decoded := e.values.NewRow(e.keys.Of(source), nil)
 	if fill.Nil = e.values.KeepsNil && e.values.Of(source).IsNil(); !fill.Nil {
 		guard.Run(func() (err error) {
@@ -112,26 +115,8 @@ func (e *Engine) admit(fill *store.Fill) bool {
 		}
 		return false
 	}
-	ttl := p.TTL
-	if e.values.TTLFor != nil {
-		if e.hookFailed("Hooks.TTLFor panicked; the value is returned without being cached", func() error { ttl = e.values.TTLFor(fill.Entry); return nil }) || ttl <= 0 {
-			return false
-		}
-		ttl = max(MinTTL, min(ttl, p.TTL))
-	}
-	fill.TTL, fill.Stale, fill.Version = p.jittered(ttl), max(0, p.StaleTTL), e.version(fill.Entry)
-	if ttl != p.TTL {
-		fill.Stale = time.Duration(float64(fill.Stale) * (float64(ttl) / float64(p.TTL)))
-	}
-	return true
-}
-
-// jittered shortens a TTL by a random fraction of up to Jitter.
-func (p *Policy) jittered(ttl time.Duration) time.Duration {
-	if p.Jitter == Off {
-		return ttl
-	}
-	return max(MinTTL, retry.Shorten(ttl, p.Jitter))
+	fill.Version = e.version(fill.Entry)
+	return e.setLifetime(fill)
 }
 
 // cost returns the size of an entry in the local tier. It must be called before any caller has the value, whose type
@@ -152,6 +137,9 @@ func (e *Engine) cost(t *target, row *Row, payload []byte) int64 {
 	}
 	if key += deps.bytes(); own != nil {
 		key += int(unsafe.Sizeof(validity.Tagged{})) + 8*own.Len()
+	}
+	if e.policy.LocalOnly && !row.Negative {
+		return localOnlyCost + int64(key)
 	}
 	return e.sizes.Of(e.values.Of(row), key, len(payload), func() reflect.Value {
 		if again, err := e.decode(t.Key, payload); err == nil {

@@ -7,6 +7,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/validity"
+	"github.com/go-nearside/nearside/internal/option"
 	"github.com/go-nearside/nearside/internal/servertime"
 )
 
@@ -41,10 +42,15 @@ func (e *Engine) newWrite(row *Row) (w *write, err error) {
 	return w, err
 }
 
+var errUpdateAuthoritative = option.Refuse("Policy.Authoritative", true, "Update may discard its value after a concurrent write; use Set or Replace")
+
 // Update takes the lease of a row's key, calls commit to set the row's value, and stores that. It returns the row for
 // the caller, or nil if commit has failed. Unless the value is stored, the key is invalidated, also after a panic,
 // because the source may have changed.
 func (e *Engine) Update(ctx context.Context, row *Row, commit func(context.Context) error) (result *Row, err error) {
+	if e.policy.Authoritative {
+		return nil, errUpdateAuthoritative
+	}
 	if err := e.enter(ctx); err != nil {
 		return nil, err
 	}
@@ -133,7 +139,10 @@ func (e *Engine) prepareWrite(w *write) bool {
 		}
 		return false
 	}
-	row.Loaded, row.Origin, row.Stamp, row.Digest = w.began.Now, w.Granted.NewOrigin(), w.Stamp, w.fill.Digest(false)
+	row.Loaded, row.Origin, row.Stamp, row.Digest = w.began.Now, w.Granted.NewOrigin(), w.Stamp, e.digest(&w.fill, false)
+	if e.placeholders {
+		row.Digest = placeholderDigest(row.Origin)
+	}
 	w.fill.Request, w.fill.TagNumber, w.fill.Cost = &w.Request, w.Tags.Number, e.cost(&w.target, row, w.fill.Payload)
 	if w.lastWins {
 		w.fill.Overlap = e.rt.WriteBudget // a fill that has timed out is refused

@@ -1,6 +1,7 @@
 package keys
 
 import (
+	"cmp"
 	"errors"
 
 	"github.com/go-nearside/nearside/internal/codec"
@@ -16,7 +17,9 @@ type Codec[K comparable] struct {
 const asKey, asJSON = 'k', 'j'
 
 // NewCodec returns the codec for the keys of an encoder.
-func NewCodec[K comparable](e *Encoder[K]) Codec[K] { return Codec[K]{e, codec.Default[K]()} }
+func NewCodec[K comparable](e *Encoder[K]) Codec[K] {
+	return Codec[K]{cmp.Or(e.plain, e), codec.Default[K]()}
+}
 
 var errLossy = errors.New("the primary key does not survive a round trip as text or JSON")
 

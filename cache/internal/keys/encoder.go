@@ -30,6 +30,7 @@ type Encoder[K comparable] struct {
 	parse  func(text string) (K, error) // inverse of encode; nil if there is none
 	sum    func(key K) uint64           // xxhash of the encoded key without a buffer; may be nil
 	cloner cloner
+	plain  *Encoder[K] // set if the encoding is a digest; see hashed.go
 }
 
 // New returns the encoder for a cache. A non-nil hook replaces the default encoding.
@@ -81,23 +82,31 @@ func New[K comparable](namespace, name string, hook func([]byte, K) ([]byte, err
 // FromText returns the canonical encoding of a key typed by an operator. The text is parsed and
 // re-encoded where possible, so that a UUID may be in upper case, for example.
 func (k *Encoder[K]) FromText(text string) (encoded string, err error) {
-	if k.parse == nil {
-		encoded = text
-	} else {
-		key, err := k.parse(text)
-		if err != nil {
-			return "", fmt.Errorf("%w: %q is not a valid %v", ErrBadKey, text, reflect.TypeFor[K]())
-		}
-		raw, err := k.encode(nil, key)
-		if err != nil {
-			return "", fmt.Errorf("%w: %w", ErrBadKey, err)
-		}
-		encoded = string(raw)
+	if k.plain != nil {
+		return k.digestFromText(text)
+	}
+	if encoded, err = k.canonical(text); err != nil {
+		return "", err
 	}
 	if n := len(encoded); n == 0 || n > MaxBytes {
 		return "", fmt.Errorf("%w: length is %d bytes, must be 1 to %d", ErrBadKey, n, MaxBytes)
 	}
 	return encoded, nil
+}
+
+func (k *Encoder[K]) canonical(text string) (encoded string, err error) {
+	if k.parse == nil {
+		return text, nil
+	}
+	key, err := k.parse(text)
+	if err != nil {
+		return "", fmt.Errorf("%w: %q is not a valid %v", ErrBadKey, text, reflect.TypeFor[K]())
+	}
+	raw, err := k.encode(nil, key)
+	if err != nil {
+		return "", fmt.Errorf("%w: %w", ErrBadKey, err)
+	}
+	return string(raw), nil
 }
 
 func parseScalar[K comparable](text string) (key K, err error) {
@@ -164,7 +173,7 @@ func (k *Encoder[K]) AppendPhysical(dst []byte, key K) (longer []byte, hash uint
 	case n == 0:
 		return dst, 0, fmt.Errorf("%w: key is empty", ErrBadKey)
 	case n > MaxBytes:
-		return dst, 0, fmt.Errorf("%w: length is %d bytes, must be at most %d; use a hash", ErrBadKey, n, MaxBytes)
+		return dst, 0, fmt.Errorf("%w: length is %d bytes, must be at most %d; set Policy.HashKeys", ErrBadKey, n, MaxBytes)
 	}
 	return append(append(dst, k.Prefix...), encoded...), k.mix(xxhash.Sum64(encoded)), nil
 }

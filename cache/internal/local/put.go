@@ -21,7 +21,9 @@ func (l *Tier) PutWritten(hash uint64, e *Entry, cost int64, leased func() bool)
 	result := l.putNewest(hash, e, cost, leased)
 	switch result {
 	case Stored:
-		l.Stored.Add(1)
+		if l.Stored.Add(1); l.budget != nil {
+			l.budget.enforce(l)
+		}
 	case Rejected:
 		l.Rejected.Add(1)
 	default:
@@ -96,6 +98,7 @@ func (l *Tier) storeLocked(hash uint64, e *Entry, cost int64) bool {
 		return false
 	} else if s == nil {
 		s = newStore(l.entries, l.maxCost, l.dead)
+		s.budget = l.budget
 		l.store.Store(s)
 	}
 	if l.onlyCopies {

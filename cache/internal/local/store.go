@@ -26,6 +26,7 @@ type store struct {
 	ghosts                      ghosts
 	cost, maxCost, windowTarget int64
 	bytes                       int64
+	budget                      *Budget // may be nil
 	maxEntries                  int64
 	cursor                      uint64 // of the sweep through the index
 	sweepBacklog                int    // steps
@@ -101,7 +102,8 @@ func (s *store) put(hash uint64, e *Entry, bytes, cost int64) {
 	old := s.index.find(hash)
 	if old != nil && cost <= old.cost && cost > old.cost-old.cost/4 {
 		old.entry.Store(e)
-		s.bytes, old.bytes = s.bytes+bytes-old.bytes, bytes
+		s.addBytes(bytes - old.bytes)
+		old.bytes = bytes
 		old.reused, old.rewritten = true, true
 		if old.touch(&s.recency) {
 			s.main.Load().Get(hash)
@@ -117,7 +119,8 @@ func (s *store) put(hash uint64, e *Entry, bytes, cost int64) {
 	n.entry.Store(e)
 	s.index.add(n)
 	s.window.push(n)
-	s.bytes, s.cost = s.bytes+bytes, s.cost+cost
+	s.addBytes(bytes)
+	s.cost += cost
 	s.delete(old)
 	for o := s.window.oldest; o != n && s.window.cost > s.windowTarget && s.mainHasRoom(o); o = s.window.oldest {
 		s.offer(o)
@@ -251,5 +254,6 @@ func (s *store) unlink(n *node) {
 	}
 	s.index.remove(n)
 	n.entry.Store(nil)
-	s.bytes, s.cost = s.bytes-n.bytes, s.cost-n.cost
+	s.addBytes(-n.bytes)
+	s.cost -= n.cost
 }

@@ -18,8 +18,9 @@ type Tier struct {
 
 	entries, maxCost, minCost int64
 	onlyCopies                bool
+	budget                    *Budget // may be nil
 
-	closed, reportChanges atomic.Bool
+	closed, reportChanges, inBudget atomic.Bool
 
 	_       [64]byte
 	readers [1 << readerBits]reader
@@ -250,6 +251,9 @@ func (l *Tier) Cost(hash uint64) int64 {
 
 // Close drops all entries and joins ristretto's goroutines.
 func (l *Tier) Close() {
+	if l.budget != nil {
+		defer l.budget.remove(l)
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.closed.Store(true); l.expiry.timer != nil {
@@ -264,6 +268,7 @@ func (l *Tier) freeLocked() {
 		defer l.readers[i].recording.Unlock()
 	}
 	if s := l.store.Swap(nil); s != nil {
+		s.addBytes(-s.bytes)
 		s.main.Load().Close()
 	}
 }

@@ -3,7 +3,7 @@
 //
 // # The lease protocol
 //
-// An entry is written only under a lease, as in Nishtala et al., "Scaling Memcache at Facebook", NSDI 2013. In
+// An entry is written under a lease, as in Nishtala et al., "Scaling Memcache at Facebook", NSDI 2013. In
 // Redis, the lease is a random token inside the entry itself:
 //
 //		absent ---lease---> leased ---fill---> value
@@ -20,6 +20,8 @@
 //	  - An expired value that may be served stale stays readable, with the lease in its header.
 //	  - The holder renews its lease during the load, and releases it if there is nothing to store.
 //	  - The result of a revoked lease goes only to the readers that waited for it; see redis_handoff.go.
+//
+// Conditional writes use a compare-and-set instead of a lease; see swap.go.
 //
 // # Lost replies
 //

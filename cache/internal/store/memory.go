@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -57,9 +58,17 @@ func (m *memoryStore) Read(ctx context.Context, requests []*Request, options Rea
 
 func (m *memoryStore) ReadOrLease(_ context.Context, r *Request, _ bool) {
 	r.Lookup = Lookup{State: StateMiss}
-	if e := m.Local.Get(r.Hash, r.Key); e != nil && e.StaleReason == 0 {
-		r.State, r.Entry = StateFound, e
+	if r.Entry = fresh(m.Local.Get(r.Hash, r.Key)); r.Entry != nil {
+		r.State = StateFound
 	}
+}
+
+// fresh returns nil in place of an entry that is being served stale.
+func fresh(e *local.Entry) *local.Entry {
+	if e != nil && e.StaleReason != 0 {
+		return nil
+	}
+	return e
 }
 
 // Inspect reports nothing, because the entry is described as part of the local tier.
@@ -146,6 +155,47 @@ func (m *memoryStore) Fill(_ context.Context, fills []*Fill, done func(from, to 
 		}
 	}
 	done(0, len(fills))
+}
+
+func (m *memoryStore) Swap(_ context.Context, swaps []*Swap) {
+	for _, w := range swaps {
+		r, now := w.Request, m.Local.Now()
+		var refused error
+		claim := func() bool {
+			if fresh(m.Local.Find(r.Hash, now)) != r.Entry {
+				refused = ErrChanged
+			} else if !m.revokeLease(r.Physical, w.yieldsToWriter()) {
+				refused = ErrWriting
+			} else if !w.Loaded {
+				m.mark(r.Physical)
+			}
+			return refused == nil
+		}
+		if w.Err = nil; w.Entry == nil {
+			m.Local.InvalidateIf(r.Hash, claim)
+		} else {
+			if w.limitTTL(now); w.KeepExpiry {
+				w.Entry.SetLifetime(r.Entry.Expires, r.Entry.End())
+			} else {
+				w.Entry.SetLifetime(now+int64(w.TTL), w.StaleEnd(now))
+			}
+			w.Entry.ScheduleRefresh(m.RefreshAfter, w.Entry.Expires)
+			if w.Err = putErrors[m.Local.PutWritten(r.Hash, w.Entry, w.Cost, claim)]; w.Err == ErrLeaseLost {
+				w.Err = ErrChanged
+			}
+		}
+		w.Err = cmp.Or(refused, w.Err)
+	}
+}
+
+// revokeLease removes the lease of a key. With yield, it reports false instead if that is a writer's.
+func (m *memoryStore) revokeLease(key string, yield bool) (revoked bool) {
+	revoked = true
+	m.removeLease(key, func(g Grant) bool {
+		revoked = !yield || !g.Token.isWriter()
+		return revoked
+	})
+	return revoked
 }
 
 // Delete supports the cutoff of a write that has failed: the key is deleted unless a later write has taken its lease.

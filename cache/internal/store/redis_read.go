@@ -71,7 +71,7 @@ func (r *Redis) ReadBatches(ctx context.Context, batches []Batch) {
 	var tags CatchUp // the caches of a client share their tags
 	reads, final := make([]batchRead, len(batches)), false
 	for i, b := range batches {
-		reads[i] = b.Store.(*redisStore).newBatchRead(b.Requests, b.Options.OnEpoch)
+		reads[i] = redisStoreOf(b.Store).newBatchRead(b.Requests, b.Options.OnEpoch)
 		if keys, final = append(keys, reads[i].keys...), final || b.Options.Final; b.Options.Tags != nil {
 			tags = b.Options.Tags
 		}
@@ -174,6 +174,9 @@ func (s *redisStore) setNXGet(ctx context.Context, r *Request) (done bool) {
 
 // setReply sets a request's Lookup from the reply to a GET of key.
 func (s *redisStore) setReply(r *Request, key, raw string, err error) {
+	if !r.IsCompanion() {
+		r.stored, r.exists = raw, err == nil
+	}
 	switch transport.Classify(err) {
 	case transport.OK:
 		s.interpret(r, key, raw)

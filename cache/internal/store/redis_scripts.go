@@ -21,6 +21,9 @@ var FillLua string
 //go:embed lua/fill_timed.lua
 var FillTimedLua string
 
+//go:embed lua/swap.lua
+var swapLua string
+
 //go:embed lua/delete.lua
 var DeleteLua string
 
@@ -39,11 +42,12 @@ var tagsLua string
 //go:embed lua/release.lua
 var releaseLua string
 
-// The lease and fill scripts are not repeatable, because a second run would mistake the first for another process.
+// The lease, fill and swap scripts are not repeatable, because a second run would mistake the first for another process.
 var (
 	leaseScript     = transport.NewScript("lease", PreludeLua+CompactLua+leaseLua)
 	fillScript      = transport.NewScript("fill", FillLua)
 	fillTimedScript = transport.NewScript("fill, timed", PreludeLua+CompactLua+FillTimedLua)
+	swapScript      = transport.NewScript("swap", PreludeLua+swapLua)
 	deleteScript    = transport.NewScript("delete", PreludeLua+DeleteLua).Repeatable()
 	renewScript     = transport.NewScript("renew", PreludeLua+renewLua).Repeatable()
 	epochScript     = transport.NewScript("epoch", PreludeLua+epochLua).Repeatable()

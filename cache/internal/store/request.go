@@ -20,6 +20,8 @@ type Request struct {
 	Cutoff Cutoff
 	Lookup
 
+	stored      string  // the bytes at Physical as of the last read, for Swap
+	exists      bool    // they are known; otherwise the key was absent or is not a string
 	companionOf uint64  // see redis_companion.go
 	awaited     []Token // see redis_handoff.go
 }
@@ -57,11 +59,12 @@ type Lookup struct {
 	// Granted is the lease of StateGranted.
 	Granted Grant
 
-	frame      Frame
-	raw        string
-	compressor *compressor
-	reject     string // for StateMiss, the digest of stored bytes that the lease script would take for usable
-	newer      uint64 // for StateNewer, the id of that entry; 0 if it can have no companion
+	placeholder bool // StateMiss comes with one in frame; see placeholder.go
+	frame       Frame
+	raw         string
+	compressor  *compressor
+	reject      string // for StateMiss, the digest of stored bytes that the lease script would take for usable
+	newer       uint64 // for StateNewer, the id of that entry; 0 if it can have no companion
 }
 
 // Grant is a granted lease.
@@ -71,6 +74,8 @@ type Grant struct {
 	At int64
 	// Origin is that of the valid entry under the lease, or 0 if there is none.
 	Origin uint64
+	// TagNumber is that of a placeholder; see placeholder.go.
+	TagNumber uint64
 
 	key    string
 	asked  int64
@@ -83,13 +88,19 @@ func (g *Grant) Held() HeldLease {
 	return HeldLease{key: g.key, token: g.Token, asked: g.asked, shared: g.shared}
 }
 
-// NewOrigin returns the origin for an entry that begins with this lease. Without a lease, it is random.
+// NewOrigin returns the origin for an entry that begins with this lease. Without a lease of its own, it is random.
 func (g *Grant) NewOrigin() uint64 {
-	if g.Token == (Token{}) {
-		return rand.Uint64() &^ writtenBit
+	if g.Token.fillID() == 0 {
+		return NewOrigin()
 	}
 	return g.Token.fillID() &^ writtenBit
 }
+
+// NewOrigin returns a random origin that fits into a compact header.
+func NewOrigin() uint64 { return 1 + rand.Uint64N(1<<compactFillBits-1) }
+
+// NewWrittenOrigin returns the origin for a Swap that is not Loaded.
+func NewWrittenOrigin() uint64 { return writtenMark<<48&^writtenBit | NewOrigin() }
 
 // Holder returns the lease of StateLeased, or zero if it is unknown.
 func (l *Lookup) Holder() Token { return l.frame.Lease }
@@ -101,6 +112,14 @@ func (l *Lookup) Reject() {
 	} else {
 		*l = Lookup{State: StateMiss, reject: Digest(l.raw)}
 	}
+}
+
+// Expiry identifies the end of a found entry's TTL, on the clock of its store.
+func (l *Lookup) Expiry() int64 {
+	if l.Entry != nil {
+		return l.Entry.Expires
+	}
+	return l.frame.FreshUntil
 }
 
 // The remaining methods describe an encoded entry that is found or stale.

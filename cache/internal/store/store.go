@@ -62,6 +62,8 @@ type Store interface {
 	// Fill stores values whose leases have the same mode, and calls done as their results arrive. Other processes
 	// are notified of writes, and of loads for which they are waiting.
 	Fill(ctx context.Context, fills []*Fill, done func(from, to int))
+	// Swap changes keys without leases, each only if it is still as the Read of its request found it.
+	Swap(ctx context.Context, swaps []*Swap)
 	// HandOff gives the results of revoked leases to the requests of other processes that have found those leases.
 	HandOff(ctx context.Context, fills []*Fill)
 	// Delete removes one batch of keys with their leases, and notifies other processes. cutoffs is nil or has one
@@ -191,6 +193,8 @@ type Fill struct {
 	Nil     bool
 	// Dependencies is a list from package depend, or "". An entry with one has the compact format.
 	Dependencies string
+	// Placeholder, unless it is 0, is the origin of a new placeholder; see placeholder.go.
+	Placeholder uint64
 
 	Version   uint64 // a stored value with a higher one is not replaced; 0 replaces any
 	Replaces  uint64 // the version of a stored value that is invalid, and so does not protect itself

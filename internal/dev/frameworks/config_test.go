@@ -124,7 +124,7 @@ func TestConfig_ErrorsNameTheKeyAndAValidForm(t *testing.T) {
 		"users: {fallback: x}":             {"users.fallback", "loader"},
 		"users: {tll: 5m}":                 {"users.tll", "local_ttl"},
 		"users: 5m":                        {"users", "{ttl: 5m}"},
-		"login: {on_failure: closd}":       {"login.on_failure", "fail_closed"},
+		"login: {on_failure: closd}":       {"login.on_failure", "FailClosed"},
 		"http: {trusted_proxies: [proxy]}": {"http.trusted_proxies[0]", "10.0.0.0/8"},
 	} {
 		_, err := loadSettings([]byte(text))

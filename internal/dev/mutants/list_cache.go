@@ -219,7 +219,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "consistency: markers are ignored",
-		edits: []edit{{"cache/internal/engine/fill.go", "fill.Expires, fill.Stale, row.Lagging = f.expires, 0, true", ""}},
+		edits: []edit{{"cache/internal/engine/fill.go", "fill.Expires, fill.Stale, row.Lagging = earlier(fill.Expires, f.expires), 0, true", ""}},
 		test:  "TestReplicaLag_EntryExpires",
 	},
 	{

@@ -41,7 +41,7 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "dependencies: an index lookup ignores the row's origin",
-		edits: []edit{{"cache/index_lookup.go", "&a, true)", "&a, false)"}},
+		edits: []edit{{"cache/index_lookup.go", "&a.Answer, true)", "&a.Answer, false)"}},
 		test:  "TestDependencies_IndexLookupFollowsAnyInvalidationOfItsRow$",
 	},
 	{
@@ -95,7 +95,7 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: a stub counts as a loader",
-		edits: []edit{{"cache/internal/engine/reloadable.go", " && !isBlank(e.values.Of(r.Row), maxBlankDepth)", ""}},
+		edits: []edit{{"cache/internal/engine/reloadable.go", "!isBlank(e.values.Of(r.Row), maxBlankDepth)", "true"}},
 		test:  "TestReplay_SparesValuesAfterEveryKindOfInvalidation$",
 	},
 	{

@@ -44,9 +44,10 @@ func (k *checker) awaitedByLoader(lc *loaderCall) bool {
 // until its entry expires. An invalidation therefore causes one load, plus those of calls that it overlaps.
 func (k *checker) checkRepeatedLoads() {
 	type entry struct {
-		cache  cacheName
-		key    int
-		schema uint16
+		cache   cacheName
+		key     int
+		schema  uint16
+		process *process // if each has its own values
 	}
 	last := map[entry]*origin{}
 	for _, o := range k.origins {
@@ -54,7 +55,10 @@ func (k *checker) checkRepeatedLoads() {
 		if !o.loaded || o.call != nil && (o.call.bypasses() || o.call.action == lookup || o.call.direct) {
 			continue
 		}
-		id := entry{o.cache, o.key, o.process.schema}
+		id := entry{o.cache, o.key, o.process.schema, nil}
+		if o.cache == k.config.LocalOnly {
+			id.process = o.process
+		}
 		if first := last[id]; first != nil && k.suffices(first, o) && !k.excuse(loadExceptions, &suspect{checker: k, origin: o, earlier: first}) {
 			k.fail("Economical: repeated load", span{first.call.start, o.start}, "%s at %s: loaded %s %d, although %s had loaded it at %s",
 				o.process.name, seconds(o.start), o.cache, o.key, first.process.name, seconds(first.start))
@@ -90,6 +94,14 @@ func (k *checker) suffices(first, second *origin) bool {
 	life := k.shortestLife(k.policy.TTL)
 	if first.absent {
 		life = k.shortestLife(k.policy.NegativeTTL)
+	}
+	if first.deadline != 0 {
+		life = first.deadline - first.end - k.clockError()
+	}
+	if first.cache == k.config.LocalOnly && !k.config.OpenLocal {
+		if life = min(life, k.policy.LocalTTL-k.notice()); k.config.tracks(first.cache) && second.call != nil && second.call.start < first.end {
+			return false // a consistent read cannot share a tracked load, and has no lease to wait for
+		}
 	}
 	if k.policy.RefreshAfter != cache.Off && (!first.absent || second.call == nil || second.cache == fetched) { // an outdated local copy can refresh an absence
 		life = time.Duration(float64(life) * k.policy.RefreshAfter)

@@ -28,7 +28,8 @@ func (k *checker) report(c *call, r result, v verdict) {
 
 // staleness checks whether a read may return the value of an origin that contains the given rows.
 func (k *checker) staleness(c *call, r result, o *origin, parts []part) (v verdict) {
-	if c.bypasses() {
+	authoritative := o.cache == values && k.config.Authoritative
+	if c.bypasses() && !authoritative {
 		// Within one call, the entries of a tree may share the load of an ancestor.
 		if !o.loaded || o.call == nil || !o.call.bypasses() || o.start < c.start && c.cache != tree {
 			return verdict{rule: "Fresh: bypass", text: "it did not come from the database"}
@@ -36,7 +37,7 @@ func (k *checker) staleness(c *call, r result, o *origin, parts []part) (v verdi
 		return v
 	}
 	s := &suspect{checker: k, call: c, mode: c.mode, key: r.key, result: r, origin: o}
-	if c.tracked { // the read of the outer entry is judged in its own mode
+	if c.tracked || c.bypasses() { // the read of the outer entry is judged in its own mode
 		s.mode = ordinary
 	}
 	for _, p := range parts {
@@ -49,7 +50,7 @@ func (k *checker) staleness(c *call, r result, o *origin, parts []part) (v verdi
 		v.exceptions = append(v.exceptions, name)
 		return name != ""
 	}
-	if expiry := k.expiry(o); c.start > expiry && !allowed(expiryExceptions) {
+	if expiry := k.expiry(o); c.start > expiry && (authoritative || o.deadline != 0 || !allowed(expiryExceptions)) {
 		return verdict{rule: "Fresh: expired", text: "it expired by " + seconds(expiry)}
 	}
 	for _, p := range parts {
@@ -187,6 +188,20 @@ func (k *checker) lastFault() (end time.Duration) {
 
 // expiry returns the latest time at which the value of an origin is fresh.
 func (k *checker) expiry(o *origin) time.Duration {
+	if o.deadline != 0 { // the time in transit adds to it
+		sent := o.start
+		if o.loaded {
+			sent = o.end
+		}
+		return min(everything, o.deadline+min(everything/2, k.stored(o)-sent)+time.Millisecond)
+	}
+	if o.keepsExpiry() {
+		var last time.Duration
+		for _, replaced := range k.predecessors(o) {
+			last = max(last, k.expiry(replaced))
+		}
+		return last
+	}
 	if o.absent {
 		return k.stored(o) + max(time.Millisecond, k.policy.NegativeTTL)
 	}

@@ -141,6 +141,7 @@ func (k *checker) budgets(c *call) (n int) {
 		{k.config.Replica != "", 0, 1},
 		{k.config.Replica != "" && k.config.Tags, 0, 1},
 		{k.config.TwoSchemas, 1, 1},
+		{k.config.LocalOnly == rows, 0, 2},
 		{reconnected || c.start < c.process.life.start+recovery, 2, 2},
 	} {
 		if row.applies && hit {

@@ -9,16 +9,16 @@ import (
 
 // checkRetained checks a read that found nothing in the cache.
 func (k *checker) checkRetained(c *call, key int) {
-	if c.cache != values || c.bypasses() {
+	if c.cache != values || c.bypasses() && !k.config.Authoritative {
 		return
 	}
 	for _, o := range slices.Backward(k.origins) {
-		if o.cache != values || o.key != key || o.end > c.start || o.call.err != nil {
+		if o.cache != values || o.key != key || o.end > c.start || o.call.err != nil || o.rejected() || o.call == c {
 			continue
 		}
 		// Any concurrent or later call may have removed the value, except a Set that stored another one.
 		replaced := k.writesDuring(values, key, span{o.start, c.end}, func(other *call) bool {
-			return other != o.call && (other.err != nil || other.action != set && other.action != setMany && other.action != update) && k.mayAffect(other, o, c)
+			return other != o.call && !other.is(add, replace) && (other.err != nil || other.action != set && other.action != setMany && other.action != update) && k.mayAffect(other, o, c)
 		})
 		if !replaced && c.end < k.earliestExpiry(o, c) && !k.excuse(lossExceptions, &suspect{checker: k, call: c, key: key, origin: o}) {
 			k.failCall("Retained", c, "found no value for key %d, although %s wrote %v at %s", key, o.process.name, o, seconds(o.end))
@@ -38,7 +38,7 @@ func (k *checker) mayAffect(c *call, o *origin, read *call) bool {
 // competing returns an origin and the others whose values a read may find in its place.
 func (k *checker) competing(o *origin, read *call) (all []*origin) {
 	for _, other := range k.origins {
-		if other.cache == o.cache && other.key == o.key && other.overlaps(span{o.start, read.end}) {
+		if other.cache == o.cache && other.key == o.key && !other.rejected() && other.call != read && other.overlaps(span{o.start, read.end}) {
 			all = append(all, other)
 		}
 	}
@@ -47,15 +47,35 @@ func (k *checker) competing(o *origin, read *call) (all []*origin) {
 
 // earliestExpiry returns the first time at which the value of an origin, or one that competes with it, may expire.
 func (k *checker) earliestExpiry(o *origin, read *call) time.Duration {
-	start := o.start
+	first := k.certainlyFreshUntil(o)
 	for _, other := range k.competing(o, read) {
-		start = min(start, other.start)
+		first = min(first, k.certainlyFreshUntil(other))
 	}
-	return start + k.shortestLife(k.policy.TTL)
+	return first
 }
 
-// shortestLife returns how long an entry with a TTL is certainly fresh. A process knows the server's clock only
-// within a round trip.
+func (k *checker) certainlyFreshUntil(o *origin) time.Duration {
+	switch {
+	case o.deadline != 0:
+		return o.deadline - k.clockError()
+	case o.keepsExpiry():
+		first := everything
+		for _, replaced := range k.predecessors(o) {
+			if k.expiry(replaced) >= o.start {
+				first = min(first, k.certainlyFreshUntil(replaced))
+			}
+		}
+		return first
+	case k.config.Authoritative:
+		return o.start + k.policy.TTL - k.clockError()
+	}
+	return o.start + k.shortestLife(k.policy.TTL)
+}
+
+// clockError is how well a process knows the server's clock.
+func (k *checker) clockError() time.Duration { return 2*k.config.roundTrip() + time.Millisecond }
+
+// shortestLife returns how long an entry with a TTL is certainly fresh.
 func (k *checker) shortestLife(ttl time.Duration) time.Duration {
-	return time.Duration(float64(ttl)*(1-max(0, k.policy.Jitter))) - 2*k.config.roundTrip() - time.Millisecond
+	return time.Duration(float64(ttl)*(1-max(0, k.policy.Jitter))) - k.clockError()
 }

@@ -35,6 +35,8 @@ func (k *checker) checkValue(c *call, r result) {
 	switch {
 	case o == nil || o.cache != c.cache || o.absent || o.failed:
 		k.failCall("Right: foreign value", c, "returned %+v, which was never loaded or written for this cache", r.value)
+	case o.rejected():
+		k.failCall("Right: rejected value", c, "returned %v, which %v did not store", o, o.call)
 	case o.uncommitted:
 		k.failCall("Right: uncommitted value", c, "returned %v, which a transaction had not committed", o)
 	case c.action == lookup && r.value.Email != r.key, c.action != lookup && o.key != r.key:
@@ -83,8 +85,8 @@ func (k *checker) checkAbsence(c *call, r result) {
 	}
 }
 
-// checkUnknownEmail requires that the email had no owner at some time during the call, because failed lookups are
-// not cached.
+// checkUnknownEmail requires that the email had no owner at some time during the call, unless failed lookups are
+// cached.
 func (k *checker) checkUnknownEmail(c *call, email int) {
 	times := []row{{committed: c.start}}
 	for _, versions := range k.db.versions {
@@ -95,9 +97,32 @@ func (k *checker) checkUnknownEmail(c *call, email int) {
 			return
 		}
 	}
-	if !k.excuse(lookupExceptions, &suspect{checker: k, call: c, key: email}) {
+	if !k.mayBeCachedAsUnknown(c, email) && !k.excuse(lookupExceptions, &suspect{checker: k, call: c, key: email}) {
 		k.failCall("Right: hidden row", c, "found no row, although the email had one throughout")
 	}
+}
+
+// mayBeCachedAsUnknown reports whether a lookup may get the result of a query from before the email got its owner.
+func (k *checker) mayBeCachedAsUnknown(c *call, email int) bool {
+	var taken row // the last write that gave the email an owner
+	for _, r := range slices.Concat(k.db.versions...) {
+		if _, owned := k.db.owner(email, r.committed-1); r.owns(email) && !owned && r.committed < c.start && r.committed > taken.committed {
+			taken = r
+		}
+	}
+	if k.config.IndexNegativeTTL == 0 || taken.committed == 0 {
+		return false
+	}
+	if !k.healthy(span{taken.committed - k.config.MaxQuery, c.end}) {
+		return c.start < max(taken.committed, k.lastFault())+k.config.IndexNegativeTTL+recovery
+	}
+	return !slices.ContainsFunc(k.invalidations, func(inv *invalidation) bool {
+		s := &suspect{checker: k, call: c, mode: c.mode, invalidation: inv}
+		if c.tracked {
+			s.mode = ordinary
+		}
+		return inv.cache == index && inv.row == taken && inv.call.end < c.start && s.overdue(inv.call.end)
+	})
 }
 
 // explained reports whether a fault or the call's own timeout accounts for the error of a read.
@@ -115,12 +140,12 @@ func (k *checker) explained(c *call, err error) bool {
 			innerFailed := func(n *call) bool { // that read is checked itself
 				return n != c && n.mode == nested && n.process == o.process && o.start <= n.start && n.end <= o.end && errors.Is(n.err, errDatabase)
 			}
-			return o.failed && o.process == c.process && c.concerns(o.key) && c.overlaps(o.span) && (slices.ContainsFunc(k.calls, innerFailed) ||
+			return o.failed && o.process == c.process && c.concerns(o.key) && c.overlaps(span{o.start, k.loadEnd(o)}) && (slices.ContainsFunc(k.calls, innerFailed) ||
 				slices.ContainsFunc(k.faults, func(f *step) bool { return f.action == failingQuery && o.overlaps(span{f.at, f.end()}) }))
 		})
 	case errors.Is(err, cache.ErrUnavailable):
 		replaying := k.faultDuring(c.span, func(f *step) bool { return f.loss > 0 })
-		return k.policy.Fallback == cache.FallbackError && (k.redisFailed(c) || replaying)
+		return (k.policy.Fallback == cache.FallbackError || c.cache == values && k.config.Authoritative) && (k.redisFailed(c) || replaying)
 	case errors.Is(err, cache.ErrIndexMismatch):
 		return k.excuse(mismatchExceptions, &suspect{checker: k, call: c})
 	case errors.Is(err, cache.ErrOverloaded) && k.timeWithoutSlots(span{c.start - time.Millisecond, c.end}) > 0:

@@ -38,6 +38,9 @@ func check(w *world) *checker {
 		for _, r := range c.results {
 			k.checkResult(c, r)
 		}
+		if c.isConditional() && c.cache == values {
+			k.checkCondition(c)
+		}
 	}
 	k.checkLoadLimit()
 	k.checkRepeatedLoads()
@@ -133,7 +136,7 @@ const anyKey = -1
 // mayRemove reports whether a call may replace or invalidate the entry of a key.
 func (k *checker) mayRemove(c *call, name cacheName, key int) bool {
 	switch {
-	case c.isRead() || c.mode == inTx:
+	case c.isRead() || c.mode == inTx || c.hadNoEffect():
 		return false
 	case c.action == finishTx:
 		return name != values

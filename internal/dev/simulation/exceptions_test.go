@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -31,6 +30,7 @@ type suspect struct {
 	invalidation *invalidation
 	earlier      *origin // the load that should have sufficed
 	loaderCall   *loaderCall
+	other        *call // that took the same value
 }
 
 func (s *suspect) firstException(exceptions []exception) (name string) {
@@ -54,7 +54,7 @@ func (k *checker) excuse(exceptions []exception, s *suspect) bool {
 // allExceptions returns the names of all exceptions.
 func allExceptions() (names []string) {
 	for _, e := range slices.Concat(staleExceptions, expiryExceptions, lookupExceptions, mismatchExceptions, lossExceptions,
-		writeExceptions, slowExceptions, budgetExceptions, limitExceptions, loadExceptions) {
+		takeExceptions, writeExceptions, slowExceptions, budgetExceptions, limitExceptions, loadExceptions) {
 		names = append(names, e.name)
 	}
 	return slices.Compact(slices.Sorted(slices.Values(names)))
@@ -99,7 +99,7 @@ var ordinaryExceptions = []exception{
 	{"Set after an invalidation", func(s *suspect) bool {
 		o := s.part.readBy
 		first := append(slices.Clip(s.invalidation.inner), s.invalidation.call)[0]
-		return o != nil && o.cache == rows && !o.loaded && o.call.action == set && s.stored(o) > first.start
+		return o != nil && o.cache == rows && !o.loaded && o.call.is(set, add) && s.stored(o) > first.start
 	}},
 	{"lagging replica", func(s *suspect) bool {
 		return s.config.Replica == alwaysReplica && s.anyLoadOfPart(func(s *suspect) bool {
@@ -297,10 +297,12 @@ func (k *checker) commitsDuring(during span) (n int) {
 
 // lossExceptions allow a read to miss a value that was set.
 var lossExceptions = []exception{
-	{"Redis is unavailable", func(s *suspect) bool { return s.redisFailed(s.call) }},
+	{"Redis is unavailable", func(s *suspect) bool {
+		return !s.config.Authoritative && !s.call.isConditional() && s.redisFailed(s.call)
+	}},
 	{"Redis lost the value", func(s *suspect) bool {
 		return slices.ContainsFunc(s.faults, func(f *step) bool {
-			needed := []string{"nearside:c:values:" + strconv.Itoa(s.key), "nearside:c:values", "nearside:s:tags"}
+			needed := []string{"nearside:c:values:" + s.config.encodedKey(s.key), "nearside:c:values", "nearside:s:tags"}
 			return f.losesData() && f.at < s.call.end && f.lossSpan().overlaps(s.origin.span) && (f.action != evict || slices.Contains(needed, s.evicted[f]))
 		})
 	}},
@@ -339,6 +341,14 @@ var lossExceptions = []exception{
 	}},
 }
 
+// takeExceptions allow a second Take of one value.
+var takeExceptions = []exception{
+	{"invalidation lost in a failover", func(s *suspect) bool { return s.lostBetween(s.other, s.call) }},
+	{"value taken before its Set returned", func(s *suspect) bool { // that Set may store it again
+		return s.origin.call.is(set, setMany) && s.other.start < s.origin.end
+	}},
+}
+
 // lastEffect returns until when the commands of a call may reach Redis, and its message the other processes.
 func (k *checker) lastEffect(c *call) time.Duration {
 	if c.err == nil && k.connected(c.process, c.span) {
@@ -349,6 +359,9 @@ func (k *checker) lastEffect(c *call) time.Duration {
 
 // writeExceptions allow a write to fail although Redis works.
 var writeExceptions = []exception{
+	{"unconfirmed invalidation", func(s *suspect) bool {
+		return s.call.isConditional() && (errors.Is(s.call.err, cache.ErrUnavailable) || errors.Is(s.call.err, cache.ErrNotKept)) && s.redisFailed(s.call)
+	}},
 	{"superseded Set", func(s *suspect) bool {
 		c := s.call
 		if c.cache != rows || !errors.Is(c.err, cache.ErrNotKept) {
@@ -373,7 +386,7 @@ func (s *suspect) keyWasWritten() bool {
 
 // hotKey applies to the calls that start again when they lose a race.
 var hotKey = exception{"key written during the call", func(s *suspect) bool {
-	return (s.call.isRead() || s.call.is(set, setMany)) && s.keyWasWritten()
+	return (s.call.isRead() || s.call.is(set, setMany) || s.call.isConditional()) && s.keyWasWritten()
 }}
 
 // slowExceptions allow a call to take longer than its round trips and loads.
@@ -407,7 +420,7 @@ var budgetExceptions = []exception{
 	{"wait for another process's load", func(s *suspect) bool {
 		return slices.ContainsFunc(s.leasesSeen, func(seen leaseSeen) bool {
 			return seen.process == s.call.process && s.call.overlaps(span{seen.at, seen.at + 2*readBudget}) &&
-				slices.ContainsFunc(s.call.keys, func(key int) bool { return strings.HasSuffix(seen.key, ":"+strconv.Itoa(key)) })
+				slices.ContainsFunc(s.call.keys, func(key int) bool { return strings.HasSuffix(seen.key, ":"+s.config.encodedKey(key)) })
 		})
 	}},
 	hotKey,

@@ -65,6 +65,8 @@ func generate(seed uint64) scenario {
 			g.addSweep()
 		case g.chance(0.004) && g.config.Caches[0] == rows:
 			g.addHotKey()
+		case g.config.Conditional && g.config.Caches[0] == values && g.chance(0.02):
+			g.addRace()
 		case g.chance(writeRate):
 			g.add(g.write(pick(g, g.config.Caches...)))
 		case g.chance(0.08):
@@ -147,6 +149,22 @@ func (g *generator) chooseConfig() {
 	if g.chance(0.2) {
 		c.Replica, p.ReplicaLag = pick(g, alwaysReplica, unlessRecent), pick(g, 50*ms, 700*ms)
 	}
+	g.chooseKindsOfData()
+}
+
+// chooseKindsOfData adds the options for tokens, live objects and secret keys.
+func (g *generator) chooseKindsOfData() {
+	c := &g.config
+	c.Policy.HashKeys, c.Conditional, c.Deadlines = g.chance(0.15), g.chance(0.6), g.chance(0.4)
+	c.Authoritative = slices.Contains(c.Caches, values) && g.chance(0.4)
+	if name := pick(g, c.Caches...); name != values && c.Policy.LocalTTL != cache.Off && g.chance(0.25) {
+		c.LocalOnly = name
+	} else if !c.OpenLocal && g.chance(0.1) { // about five entries; only copies may be evicted
+		c.LocalBytes = 2000
+	}
+	if c.Index {
+		c.Aliases, c.IndexNegativeTTL = g.chance(0.3), pick(g, 0, 0, 300*time.Millisecond, 10*time.Second)
+	}
 }
 
 // advance moves to the time of the next step. Most steps overlap, and some wait for timers and TTLs.
@@ -185,8 +203,14 @@ func (g *generator) read(name cacheName) step {
 	switch {
 	case name == fetched:
 		s.action = pick(g, fetch, fetch, fetch, getCached)
+		if s.action == fetch && g.chance(0.2) {
+			s.keys = g.someKeys()
+		}
 	case name == rows && g.config.Index && g.chance(0.5):
 		s.action, s.keys = lookup, []int{g.IntN(emails)}
+		if g.chance(0.2) {
+			s.keys = g.Perm(emails)[:2+g.IntN(emails-1)]
+		}
 	case name == rows && g.chance(0.1):
 		s.action = fetch
 	case s.action == getMany:
@@ -212,6 +236,15 @@ func (g *generator) addBurst(name cacheName) {
 		} else if g.chance(0.3) {
 			s.process = g.process()
 		}
+	}
+}
+
+// addRace adds conditional writes of one key that all overlap.
+func (g *generator) addRace() {
+	keys, actions := []int{g.key()}, subset(g, add, replace, take)
+	for range 2 + g.IntN(5) {
+		g.add(step{action: pick(g, actions...), process: g.process(), cache: values, keys: keys, group: g.IntN(groups)})
+		g.now += g.between(time.Microsecond, g.config.roundTrip())
 	}
 }
 
@@ -244,11 +277,22 @@ func (g *generator) write(name cacheName) step {
 	switch {
 	case name == values:
 		s.cache, s.action = values, pick(g, set, set, set, setMany, s.via)
+		if g.config.Conditional && g.chance(0.6) {
+			s.action = pick(g, add, add, replace, replace, take)
+		} else if s.action == update && g.config.Authoritative {
+			s.action = set
+		}
+		if g.config.Deadlines && s.is(set, add, replace) && g.chance(0.5) {
+			s.life = g.between(100*time.Millisecond, g.config.Policy.TTL)
+		}
 		if s.is(setMany, invalidate) {
 			s.keys = g.someKeys()
 		}
 	case name == rows && g.chance(0.05):
 		s.cache, s.action = rows, warm
+		if g.config.Conditional && g.config.LocalOnly != rows {
+			s.via = add
+		}
 	case g.chance(0.2):
 		s.action, s.reversed, s.jobProcess = transaction, g.chance(0.5), g.process()
 		if g.chance(0.2) {

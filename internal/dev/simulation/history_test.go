@@ -50,6 +50,7 @@ type call struct {
 	breakerOpen bool          // at its start or end
 	canceled    bool          // it is a nested read whose loader's context ended
 	inCallback  time.Duration // the time spent in the function of Update
+	applied     bool          // the condition of Add, Replace or Take held
 	err         error
 	results     []result  // of a read
 	written     []*origin // by Set or Update
@@ -99,9 +100,10 @@ type origin struct {
 	absent      bool
 	failed      bool // the loader returned an error
 	uncommitted bool
-	replica     bool      // it read the replica
-	parts       []part    // the rows that it contains
-	inner       []*origin // those of the entries that its loader read
+	deadline    time.Duration // 0 if it has none
+	replica     bool          // it read the replica
+	parts       []part        // the rows that it contains
+	inner       []*origin     // those of the entries that its loader read
 }
 
 // part is a version of a row in a value.
@@ -230,6 +232,12 @@ func (h *history) lines(violation span) []string {
 		}
 		for _, o := range c.written {
 			outcomes["writes "+o.String()] = true
+			if o.deadline != 0 {
+				outcomes["expires at "+seconds(o.deadline)] = true
+			}
+		}
+		if c.isConditional() {
+			outcomes[fmt.Sprintf("applied %v", c.applied)] = true
 		}
 		if !c.isRead() {
 			outcomes[fmt.Sprintf("returns %v", c.err)] = true

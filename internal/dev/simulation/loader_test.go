@@ -94,6 +94,15 @@ func (p *process) loadOne(ctx context.Context, name cacheName, key int) (value, 
 	return found[key], err
 }
 
+// loadUntil is loadOne for FetchUntil.
+func (p *process) loadUntil(ctx context.Context, name cacheName, key int) (v value, deadline time.Time, err error) {
+	if v, err = p.loadOne(ctx, name, key); err == nil {
+		life := p.w.config.Policy.TTL / 2
+		p.w.locked(func() { p.w.originOf(v).deadline, deadline = p.w.now()+life, time.Now().Add(life) })
+	}
+	return v, deadline, err
+}
+
 // readParts reads the cached rows from which pages and tree entries are built.
 func (p *process) readParts(ctx context.Context, name cacheName, origins []*origin, cause *call) error {
 	w, read := p.w, step{action: getMany, cache: rows, mode: nested, outer: name, enclosing: cause}
@@ -163,6 +172,7 @@ func (p *process) findByEmail(ctx context.Context, email int) (id int, err error
 	_, end := p.beginLoaderCall(ctx)
 	defer end()
 	var found bool
+	email %= firstAlias
 	err = p.w.query(ctx, p, email, false, func(asOf time.Duration) { id, found = p.w.db.owner(email, asOf) })
 	if err == nil && !found {
 		err = cache.ErrNotFound

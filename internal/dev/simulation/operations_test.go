@@ -43,6 +43,8 @@ func (p *process) perform(s *step) {
 		p.warm(ctx, s)
 	case s.action == sweep:
 		p.sweep(ctx, s)
+	case s.is(add, replace, take):
+		made = p.changeValue(ctx, s)
 	case s.is(set, setMany, update, invalidate, invalidateAll, invalidateTags):
 		made = p.writeValues(ctx, s)
 	default:
@@ -69,7 +71,9 @@ func (p *process) record(ctx context.Context, c call, run func(context.Context, 
 		c.breakerOpen = c.breakerOpen || breakerOpen
 		c.end, c.err, c.canceled = w.now(), err, c.timeout == 0 && ctx.Err() != nil
 		for _, o := range c.written {
-			o.span, o.call = c.span, &c
+			if o.span, o.call = c.span, &c; errors.Is(err, cache.ErrUnknown) {
+				o.end += inDoubt
+			}
 		}
 	})
 	return &c
@@ -82,36 +86,55 @@ func (p *process) read(ctx context.Context, s *step) *call {
 	}
 	return p.record(ctx, c, func(ctx context.Context, c *call) error {
 		from, r := p.caches[s.cache], result{key: s.keys[0]}
-		switch s.action {
-		case get:
-			r.value, r.err = from.Get(ctx, r.key)
-		case getCached:
-			r.value, r.err = from.GetCached(ctx, r.key)
-		case lookup:
-			r.value, r.err = p.index.Get(ctx, r.key)
-		case fetch:
-			key := r.key
+		switch key := r.key; {
+		case len(s.keys) > 1 || s.action == getMany:
+			return p.readMany(ctx, c)
+		case s.action == get:
+			r.value, r.err = from.Get(ctx, key)
+		case s.action == getCached:
+			r.value, r.err = from.GetCached(ctx, key)
+		case s.action == lookup:
+			r.value, r.err = p.index.Get(ctx, p.indexKey(key))
+		case s.action == fetch && s.cache == fetched && p.w.config.Deadlines:
+			r.value, r.err = from.FetchUntil(ctx, key, func(ctx context.Context) (value, time.Time, error) { return p.loadUntil(ctx, s.cache, key) })
+		case s.action == fetch:
 			r.value, r.err = from.Fetch(ctx, key, func(ctx context.Context) (value, error) { return p.loadOne(ctx, s.cache, key) })
-		case getResult:
-			full, err := from.GetResult(ctx, r.key)
+		case s.action == getResult:
+			full, err := from.GetResult(ctx, key)
 			r.value, r.tier, r.stale, r.err = full.Value, full.Tier, full.Stale, err
-		case getMany:
-			found, err := from.GetMany(ctx, s.keys)
-			failed, _ := errors.AsType[*cache.KeyErrors[int]](err)
-			for _, key := range s.keys {
-				v, ok := found[key]
-				if r = (result{key: key, value: v}); failed != nil && failed.ByKey[key] != nil {
-					r.err = failed.ByKey[key]
-				} else if !ok {
-					r.err = errOmitted
-				}
-				c.results = append(c.results, r)
-			}
-			return err
 		}
 		c.results = []result{r}
 		return r.err
 	})
+}
+
+// readMany makes the batch form of a read.
+func (p *process) readMany(ctx context.Context, c *call) (err error) {
+	var found map[int]value
+	keys := slices.Clone(c.keys)
+	switch c.action {
+	case lookup:
+		for i, email := range keys {
+			keys[i] = p.indexKey(email)
+		}
+		found, err = p.index.GetMany(ctx, keys)
+	case fetch:
+		found, err = p.caches[c.cache].FetchMany(ctx, keys, func(ctx context.Context, keys []int) (map[int]value, error) { return p.load(ctx, c.cache, keys) })
+	default:
+		found, err = p.caches[c.cache].GetMany(ctx, keys)
+	}
+	failed, _ := errors.AsType[*cache.KeyErrors[int]](err)
+	for i, key := range keys {
+		v, ok := found[key]
+		r := result{key: c.keys[i], value: v}
+		if failed != nil && failed.ByKey[key] != nil {
+			r.err = failed.ByKey[key]
+		} else if !ok {
+			r.err = errOmitted
+		}
+		c.results = append(c.results, r)
+	}
+	return err
 }
 
 // readOf returns the usual read of one key.
@@ -235,7 +258,19 @@ func (p *process) write(ctx context.Context, s *step) []*invalidation {
 			inv.call = p.invalidate(ctx, *inv.call)
 		}
 	}
-	return linkInner(needed)
+	return append(linkInner(needed), p.invalidateEmail(ctx, after)...)
+}
+
+// invalidateEmail tells an index that caches failed lookups about the email of a written row.
+func (p *process) invalidateEmail(ctx context.Context, r row) []*invalidation {
+	if p.w.config.IndexNegativeTTL == 0 || !r.owns(r.email) {
+		return nil
+	}
+	keys := []int{r.email}
+	c := p.record(ctx, call{action: invalidate, cache: index, keys: keys}, func(ctx context.Context, _ *call) error {
+		return p.index.Invalidate(ctx, r.email, r.email+firstAlias)
+	})
+	return []*invalidation{{call: c, cache: index, keys: keys, row: r}}
 }
 
 // linkInner sets invalidation.inner.
@@ -296,7 +331,7 @@ func (p *process) transact(ctx context.Context, s *step) []*invalidation {
 			inv.call = p.invalidate(ctx, *inv.call)
 		}
 	}
-	return linkInner(needed)
+	return append(linkInner(needed), p.invalidateEmail(ctx, after)...)
 }
 
 // runJob reads the row of a transaction from the outermost cache, as a job would that the commit has made visible.
@@ -312,6 +347,13 @@ func (p *process) warm(ctx context.Context, s *step) {
 	if p.w.query(ctx, p, s.keys[0], false, func(asOf time.Duration) { r = p.w.db.row(s.keys[0], asOf) }) != nil || !r.exists {
 		return
 	}
+	if s.via == add {
+		p.record(ctx, call{action: add, cache: rows, keys: s.keys}, func(ctx context.Context, c *call) (err error) {
+			c.applied, err = p.caches[rows].Add(ctx, r.id, p.newValue(c, r.id, func(o *origin) { o.setRow(r) }))
+			return err
+		})
+		return
+	}
 	p.record(ctx, call{action: set, cache: rows, keys: s.keys}, func(ctx context.Context, c *call) error {
 		return p.caches[rows].Set(ctx, r.id, p.newValue(c, r.id, func(o *origin) { o.setRow(r) }))
 	})
@@ -323,44 +365,6 @@ func (p *process) sweep(ctx context.Context, s *step) {
 		keys[i] = int(s.at) + i
 	}
 	p.invalidate(ctx, call{action: invalidate, cache: other, keys: keys})
-}
-
-// writeValues sets or invalidates keys of the cache values.
-func (p *process) writeValues(ctx context.Context, s *step) []*invalidation {
-	into, c := p.caches[values], call{action: s.action, cache: values, keys: s.keys, timeout: s.timeout}
-	inv := &invalidation{cache: values, keys: s.keys}
-	newValue := func(c *call, key int) value { return p.newValue(c, key, func(o *origin) { o.value.Group = s.group }) }
-	switch s.action {
-	case set:
-		inv.call = p.record(ctx, c, func(ctx context.Context, c *call) error { return into.Set(ctx, s.keys[0], newValue(c, s.keys[0])) })
-	case setMany:
-		inv.call = p.record(ctx, c, func(ctx context.Context, c *call) error {
-			all := map[int]value{}
-			for _, key := range s.keys {
-				all[key] = newValue(c, key)
-			}
-			return into.SetMany(ctx, all)
-		})
-	case update:
-		c.inCallback = s.duration
-		inv.call = p.record(ctx, c, func(ctx context.Context, c *call) error {
-			_, err := into.Update(ctx, s.keys[0], func(context.Context) (value, error) {
-				time.Sleep(s.duration)
-				return newValue(c, s.keys[0]), nil
-			})
-			return err
-		})
-	case invalidateTags:
-		inv.tag = tagOf(values, s.group)
-		c.cache, c.tags = "", []string{inv.tag}
-		fallthrough
-	case invalidateAll:
-		c.keys, inv.keys = nil, p.w.config.allKeys()
-		fallthrough
-	default:
-		inv.call = p.invalidate(ctx, c)
-	}
-	return []*invalidation{inv}
 }
 
 func (c *config) allKeys() []int {

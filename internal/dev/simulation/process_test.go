@@ -53,7 +53,7 @@ func (w *world) startProcess(slot, restarts int) *process {
 	if c.TwoSchemas {
 		p.schema = uint16(slot % 2)
 	}
-	config := cache.Config{Heartbeat: c.Heartbeat, MaxLoads: c.MaxLoads, EntryFormat: c.Formats[slot%2], Logger: slog.New(slog.DiscardHandler)}
+	config := cache.Config{Heartbeat: c.Heartbeat, MaxLoads: c.MaxLoads, LocalBytes: c.LocalBytes, EntryFormat: c.Formats[slot%2], Logger: slog.New(slog.DiscardHandler)}
 	if c.hasBus() {
 		config.Heartbeat -= 38 // keeps heartbeats from coinciding with the library's other timers
 	}
@@ -75,8 +75,10 @@ func (w *world) startProcess(slot, restarts int) *process {
 	for _, name := range append(slices.Clone(c.Caches), other) {
 		p.caches[name] = p.openCache(name)
 	}
-	if c.Index {
-		p.index = must1(cache.NewIndex(p.caches[rows], "email", p.findByEmail, func(v value) int { return v.Email }))
+	if hooks := (cache.IndexHooks[int]{NegativeTTL: c.IndexNegativeTTL}); c.Aliases {
+		p.index = must1(cache.NewMultiIndex(p.caches[rows], "email", p.findByEmail, func(v value) []int { return []int{v.Email + firstAlias, v.Email} }, hooks))
+	} else if c.Index {
+		p.index = must1(cache.NewIndex(p.caches[rows], "email", p.findByEmail, func(v value) int { return v.Email }, hooks))
 	}
 	return p
 }
@@ -86,6 +88,14 @@ func (p *process) openCache(name cacheName) *cache.Cache[int, value] {
 	policy, hooks := c.Policy, cache.Hooks[int, value]{}
 	policy.LocalEntries = 1000 // room for all keys, in tables that are quick to allocate
 	policy.TrackDependencies = c.tracks(name)
+	if policy.LocalOnly = c.LocalOnly == name; policy.LocalOnly && policy.LocalTTL == 0 {
+		policy.LocalTTL = min(policy.TTL, time.Minute) // as in the other caches
+	}
+	if name == values && c.Authoritative {
+		policy = cache.Policy{
+			TTL: policy.TTL, Authoritative: true, LocalTTL: policy.LocalTTL, LocalEntries: policy.LocalEntries, LeaseTTL: policy.LeaseTTL, HashKeys: policy.HashKeys,
+		}
+	}
 	if name == values || name == other {
 		policy.ReplicaLag = 0
 	} else {
@@ -106,6 +116,17 @@ func (p *process) openCache(name cacheName) *cache.Cache[int, value] {
 		loader = func(ctx context.Context, keys []int) (map[int]value, error) { return p.load(ctx, name, keys) }
 	}
 	return must1(cache.New(p.client, string(name), loader, policy, hooks))
+}
+
+// firstAlias plus an email is the second key of its row, which processes in odd slots look up.
+const firstAlias = 50
+
+// indexKey returns the key with which the process looks up an email.
+func (p *process) indexKey(email int) int {
+	if p.w.config.Aliases && p.slot%2 == 1 {
+		return email + firstAlias
+	}
+	return email
 }
 
 func (c *config) tagged(name cacheName) bool {

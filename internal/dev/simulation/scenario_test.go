@@ -1,9 +1,11 @@
 package simulation
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -27,6 +29,7 @@ const (
 	pages   cacheName = "pages"   // lists built from the cache rows
 	tree    cacheName = "tree"    // rows built from their parents in the same cache
 	values  cacheName = "values"  // values that exist only in the cache
+	index   cacheName = "index"   // the index of rows, which only invalidations name
 	other   cacheName = "other"   // receives only invalidations
 )
 
@@ -68,6 +71,14 @@ type config struct {
 	PageOwners bool // a tracked page also contains a row that it finds with the index
 	Replica    replicaUse
 
+	Conditional      bool      // Add, Replace and Take are used
+	Authoritative    bool      // the cache values has that option
+	Deadlines        bool      // some values of the caches values and fetched have one
+	LocalOnly        cacheName // the cache that has that option
+	LocalBytes       int64     // of each client
+	Aliases          bool      // the index has a second key for each email
+	IndexNegativeTTL time.Duration
+
 	MaxDelay      time.Duration        // of a message in one direction, without faults
 	MaxQuery      time.Duration        // of the database, without faults
 	TLS           bool                 // the client cannot detect that an idle connection was closed
@@ -89,6 +100,14 @@ func (c *config) hasBus() bool             { return c.Heartbeat != cache.Off && 
 func (c *config) roundTrip() time.Duration { return 2 * c.MaxDelay }
 
 func (c *config) tracks(name cacheName) bool { return c.Tracked && (name == pages || name == tree) }
+
+// encodedKey returns the end of a Redis key.
+func (c *config) encodedKey(key int) string {
+	if c.Policy.HashKeys {
+		return fmt.Sprintf("hashed:%x", sha256.Sum256([]byte(strconv.Itoa(key))))
+	}
+	return strconv.Itoa(key)
+}
 
 // innerCache returns the cache from which the entries of pages or tree are built.
 func innerCache(name cacheName) cacheName {
@@ -147,6 +166,9 @@ const (
 	lookup         action = "Index.Get"
 	set            action = "Set"
 	setMany        action = "SetMany"
+	add            action = "Add"
+	replace        action = "Replace"
+	take           action = "Take"
 	update         action = "Update"
 	invalidate     action = "Invalidate"
 	invalidateAll  action = "InvalidateAll"
@@ -158,7 +180,7 @@ const (
 const (
 	write       action = "write"       // changes a row and invalidates what is built from it
 	transaction action = "transaction" // does the same inside InTx
-	warm        action = "warm"        // reads a row from the database and passes it to Set
+	warm        action = "warm"        // reads a row from the database and passes it to Set or Add
 	sweep       action = "sweep"       // invalidates many keys of an unrelated cache
 )
 
@@ -224,6 +246,7 @@ type step struct {
 	enclosing *call         // of a nested read: the call that caused the load; nil for a background refresh
 	outer     cacheName     // of a nested read
 
+	life         time.Duration // until the deadline of a written value, or 0
 	change       change
 	email, group int
 	via          action // the call with which a write invalidates

@@ -1,0 +1,83 @@
+package cache
+
+import (
+	"cmp"
+	"context"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/go-nearside/nearside/cache/internal/engine"
+	"github.com/go-nearside/nearside/cache/internal/local"
+	"github.com/go-nearside/nearside/internal/guard"
+)
+
+// GetMany returns the rows with the given secondary keys, under those keys as they were passed. Unknown
+// keys are omitted. If some keys fail, the error wraps a *KeyErrors[S] and the map contains the rest.
+//
+// The index and the rows are each read as one batch, like [Cache.GetMany]. Keys that are not cached need
+// their own calls of find, of which up to 16 run concurrently.
+func (x *Index[S, K, V]) GetMany(ctx context.Context, keys []S) (map[S]V, error) {
+	normalized := x.normalizeAll(keys)
+	answers := x.lookupMany(ctx, distinct(normalized))
+	values := make(map[S]V, len(keys))
+	var failed map[S]error
+	for i, key := range keys {
+		if a := answers[normalized[i]]; a == nil { // it is not equal to itself
+			failed = withError(failed, key, ErrBadKey)
+		} else if a.Err == nil {
+			values[key], _ = x.rows.deliver(ctx, a.Row, nil)
+		} else if a.Err != ErrNotFound {
+			failed = withError(failed, key, a.Err)
+		}
+	}
+	return values, x.ids.keyed.batchError("get many", failed)
+}
+
+// maxConfirmations limits the concurrent lookups of a batch that need a query.
+const maxConfirmations = 16
+
+// lookupMany returns the answers for distinct, normalized keys.
+func (x *Index[S, K, V]) lookupMany(ctx context.Context, keys []S) map[S]*lookupAnswer {
+	own, fresh := withoutTracking(ctx), x.direct()
+	ids := x.ids.keyed.answers(own, keys, x.ids.loader)
+	var primaries []K
+	for _, id := range ids {
+		if id.Err == nil {
+			primaries = append(primaries, *local.ValueOf[S, K](id.Row))
+		}
+	}
+	primaries = distinct(primaries)
+	rows := make(map[K]*engine.Answer, len(primaries))
+	for i, row := range x.rows.keyed.answers(own, primaries, x.rows.loader) {
+		rows[primaries[i]] = &row
+	}
+	var confirming errgroup.Group
+	if confirming.SetLimit(maxConfirmations); engine.LoadsInTurn(ctx) {
+		confirming.SetLimit(1)
+	}
+	answers := make(map[S]*lookupAnswer, len(keys))
+	for i, key := range keys {
+		a, id := new(lookupAnswer), ids[i]
+		var row *engine.Answer
+		if answers[key] = a; id.Err == nil {
+			row = rows[*local.ValueOf[S, K](id.Row)]
+		}
+		resolve := func() error {
+			guard.Run(func() error {
+				*a = x.resolve(own, key, x.recheckAbsence(own, key, id, fresh), row)
+				return nil
+			}, func(panicked error) { a.Err = cmp.Or(panicked, a.Err) })
+			return nil
+		}
+		if row != nil && row.Origin != 0 && row.Origin == id.Origin { // it usually needs no query
+			_ = resolve()
+		} else {
+			confirming.Go(resolve)
+		}
+	}
+	_ = confirming.Wait()
+	for key, a := range answers {
+		x.observe(ctx, key, a)
+	}
+	return answers
+}

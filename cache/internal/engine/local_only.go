@@ -1,0 +1,69 @@
+package engine
+
+import (
+	"context"
+	"encoding/binary"
+	"math/rand/v2"
+
+	"github.com/go-nearside/nearside/cache/internal/depend"
+	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/cache/internal/validity"
+)
+
+// With Policy.LocalOnly, values are never encoded. They take the usual steps, but a shared store holds placeholders for
+// them (see store.WithPlaceholders). A row's digest names the placeholder under which it was loaded or written.
+
+// localOnlyCost is the assumed size of a value. Measuring it would read memory that other goroutines may be changing.
+const localOnlyCost = 4 << 10
+
+// placeholderDigest mixes the bits of the origin, which would otherwise cancel out in a dependency that has both.
+func placeholderDigest(origin uint64) uint64 {
+	return depend.Digest(0, binary.BigEndian.AppendUint64(make([]byte, 0, 8), origin), "")
+}
+
+// digest returns local.Entry.Digest for a value or its absence. Without a payload, each one counts as different.
+func (e *Engine) digest(fill *store.Fill, negative bool) uint64 {
+	if e.policy.LocalOnly {
+		return placeholderDigest(rand.Uint64())
+	}
+	return fill.Digest(negative)
+}
+
+// tieToPlaceholder gives a loaded row the digest of its placeholder. If that predates an invalidation of the row's tags, no
+// dependent entry could be verified with it, so the fill replaces it.
+func (e *Engine) tieToPlaceholder(f *flight, fill *store.Fill, row *Row) {
+	origin := f.Granted.Origin
+	_, own := dependenciesOf(row.Tags)
+	if tags, ok := own.(*validity.Tagged); ok && !e.rt.Tags.Track(tags.Hashes(), validity.TagStamp{Number: f.Granted.TagNumber}).Valid() {
+		origin = store.NewOrigin()
+		fill.Placeholder = origin
+	}
+	row.Digest = placeholderDigest(origin)
+}
+
+// acceptPlaceholders is acceptAll for placeholders. Each confirms the local value that belongs to it.
+func (e *Engine) acceptPlaceholders(ctx context.Context, flights []*flight) (rest []*flight) {
+	for _, f := range flights {
+		if f.State == store.StateFound {
+			if row := e.confirmedRow(ctx, f); row != nil {
+				e.Local.CountHits(1)
+				e.complete(f, LocalAnswer(row), true)
+				continue
+			}
+			f.RejectPlaceholder()
+		}
+		rest = append(rest, f)
+	}
+	return rest
+}
+
+func (e *Engine) confirmedRow(ctx context.Context, f *flight) *Row {
+	row := e.Local.Get(f.Hash, f.Key)
+	if row == nil || row.Digest != placeholderDigest(f.Origin()) || !f.TagsSynced || !f.need.acceptsOrigin(row.Origin) {
+		return nil
+	}
+	if deps, _ := dependenciesOf(row.Tags); deps != nil && !e.verifyList(ctx, deps.encoded) {
+		return nil
+	}
+	return row
+}

@@ -1,0 +1,126 @@
+package local
+
+import (
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+)
+
+// Budget limits the total size of several tiers. They grow freely until it is reached. Then the tier whose memory has
+// recently served the fewest hits per byte gives some up, so an idle or scanned cache yields to one that is useful.
+type Budget struct {
+	limit int64
+	used  atomic.Int64
+
+	mu      sync.Mutex // taken before that of a tier
+	members []*member  // guarded by mu
+	evicted int64      // guarded by mu; the bytes since the hits were last halved
+}
+
+// member is a tier that has stored an entry.
+type member struct {
+	tier    *Tier
+	counted uint64  // the tier's hits that are included in recent
+	recent  float64 // hits
+}
+
+const (
+	// One part in evictShare of the limit is freed at once, because choosing a tier reads the counters of all.
+	evictShare = 128
+	// Hits count half after one part in halfLifeShare of the limit has been evicted.
+	halfLifeShare = 4
+	// A tier with less than one part in floorShare of an equal share is spared, so that a new one can earn hits.
+	floorShare = 4
+	// storesPerHit is how many stored entries count like a hit. A tier that never has hits thus displaces an idle one.
+	storesPerHit = 16
+)
+
+// NewBudget returns a budget of the given number of bytes.
+func NewBudget(limit int64) *Budget { return &Budget{limit: limit} }
+
+// Share makes a tier count toward a budget, which may be nil. It must be called before use.
+func (l *Tier) Share(b *Budget) { l.budget = b }
+
+// enforce evicts entries until the budget is met. It follows a Put into a tier, which must not be locked.
+func (b *Budget) enforce(grown *Tier) {
+	if b.used.Load() <= b.limit && grown.inBudget.Load() {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !grown.closed.Load() && !grown.inBudget.Swap(true) {
+		b.members = append(b.members, &member{tier: grown})
+	}
+	for b.used.Load() > b.limit {
+		victim := b.victimLocked()
+		if victim == nil { // the excess belongs to a tier that is about to join
+			return
+		}
+		if b.evicted += victim.evictBytes(1 + b.limit/evictShare); b.evicted >= b.limit/halfLifeShare {
+			b.evicted = 0
+			for _, m := range b.members {
+				m.recent /= 2
+			}
+		}
+	}
+}
+
+func (b *Budget) victimLocked() (victim *Tier) {
+	lowest := math.Inf(1)
+	for _, m := range b.members {
+		hits := m.tier.Hits() + m.tier.Stored.Load()/storesPerHit
+		m.recent, m.counted = m.recent+float64(hits-m.counted), hits
+		if bytes := m.tier.Bytes(); bytes > b.limit/int64(floorShare*len(b.members)) && m.recent/float64(bytes) < lowest {
+			victim, lowest = m.tier, m.recent/float64(bytes)
+		}
+	}
+	return victim
+}
+
+// remove forgets a closed tier.
+func (b *Budget) remove(l *Tier) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.members = slices.DeleteFunc(b.members, func(m *member) bool { return m.tier == l })
+}
+
+// evictBytes evicts at least the given number of bytes, or all entries, and returns how many that were. Both regions
+// contribute in proportion, each in CLOCK order.
+func (l *Tier) evictBytes(bytes int64) (evicted int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	s := l.store.Load()
+	if s == nil {
+		return 0
+	}
+	before := s.bytes
+	if s.applyExits(); l.onlyCopies && s.valuePurge.due(bytes, s.maxCost, s.maxCost, l.clock.Coarse.Load()) {
+		s.purge(&s.index, s.delete)
+	}
+	if left := bytes - (before - s.bytes); left > 0 && s.bytes > 0 {
+		keep := 1 - min(1, float64(left)/float64(s.bytes))
+		s.shrinkMain(int64(keep * float64(s.cost-s.window.cost)))
+		s.shrinkWindow(max(0, before-bytes))
+	}
+	return before - s.bytes
+}
+
+// shrinkWindow evicts from the window until it is empty or the store has at most the given number of bytes.
+func (s *store) shrinkWindow(bytes int64) {
+	for chances := s.window.count; s.bytes > bytes && s.window.oldest != nil; chances-- {
+		if n := s.window.oldest; chances > 0 && n.takeHit() && !s.dead(n.entry.Load()) {
+			s.window.remove(n)
+			s.window.push(n)
+		} else {
+			s.evict(n, windowRegion)
+		}
+	}
+}
+
+// addBytes records a change of the store's size.
+func (s *store) addBytes(delta int64) {
+	if s.bytes += delta; s.budget != nil {
+		s.budget.used.Add(delta)
+	}
+}

@@ -1,0 +1,34 @@
+package store
+
+import (
+	"errors"
+	"time"
+)
+
+// Swap is a compare-and-set of one key, and its result. The caller decides from a Read whether the entry is valid, so
+// the store only has to compare.
+//
+// Fill.Request is that read, and a nil Fill.Entry deletes the key. A swap revokes the key's lease, but yields to a writer
+// unless it changes a value that it has found. It ignores Fill.Overlap, and the caller compares versions.
+type Swap struct {
+	Fill
+	// Loaded stores the value like the result of a load: no process is notified, and a replay may delete it.
+	// Otherwise its origin must come from NewWrittenOrigin.
+	Loaded bool
+	// KeepExpiry gives the value the lifetime of the entry that was found, in place of Fill.TTL and Fill.Stale.
+	KeepExpiry bool
+
+	// InDoubt is set if Err leaves the outcome unknown. The swap may then still be applied for this long.
+	InDoubt time.Duration
+
+	forRead bool // a read waits for it, so the timeout of reads applies
+}
+
+// The reasons for which a swap is refused.
+var (
+	ErrChanged = errors.New("the key has changed since it was read")
+	ErrWriting = errors.New("another write of the key is in progress")
+	ErrNewer   = errors.New("the key holds an entry of a newer release")
+)
+
+func (s *Swap) yieldsToWriter() bool { return s.Loaded || s.Request.State != StateFound }

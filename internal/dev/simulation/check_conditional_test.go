@@ -1,0 +1,84 @@
+package simulation
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/go-nearside/nearside/cache"
+)
+
+// Atomic: Add, Replace and Take report what a consistent read would have found, and act on exactly that.
+
+// inDoubt is how long after ErrUnknown a change may be applied: WriteBudget, and the error of the estimate of the server's clock.
+const inDoubt = 2 * writeBudget
+
+func (c *call) isConditional() bool { return c.is(add, replace, take) }
+
+// hadNoEffect reports whether a conditional write has returned without changing anything.
+func (c *call) hadNoEffect() bool {
+	return c.isConditional() && c.end != everything && !c.applied && !errors.Is(c.err, cache.ErrUnknown)
+}
+
+// rejected reports whether the value of an origin was certainly not stored.
+func (o *origin) rejected() bool { return !o.loaded && o.call != nil && o.call.hadNoEffect() }
+
+// keepsExpiry reports whether the value of an origin expires when the one that it replaced would have.
+func (o *origin) keepsExpiry() bool {
+	return !o.loaded && o.call != nil && o.call.action == replace && o.deadline == 0
+}
+
+func (k *checker) checkCondition(c *call) {
+	key := c.keys[0]
+	switch foundValue := c.applied != (c.action == add); {
+	case c.err != nil:
+	case c.action == take && foundValue:
+		k.checkOnlyTaker(c)
+	case !foundValue && c.action != take: // the result of a Take is checked like that of a read
+		k.checkRetained(c, key)
+		k.checkOnlyAdder(c)
+	case foundValue && !slices.ContainsFunc(k.origins, func(o *origin) bool {
+		return o.cache == values && o.key == key && o.start < c.end && o.call != c && !o.rejected() && k.staleness(c, result{key: key}, o, nil).rule == ""
+	}):
+		k.failCall("Atomic: invented value", c, "found a value, although the key had none")
+	}
+}
+
+// lostBetween reports whether Redis may have lost the effect of one call before another one ended.
+func (k *checker) lostBetween(first, second *call) bool {
+	return slices.ContainsFunc(k.faults, func(f *step) bool { return f.losesData() && f.at < second.end && f.lossSpan().overlaps(first.span) })
+}
+
+func (k *checker) checkOnlyTaker(c *call) {
+	o := k.originOf(c.results[0].value)
+	for _, other := range k.calls {
+		if o != nil && other != c && other.action == take && other.applied && other.end <= c.end && other.results[0].value == o.value &&
+			!k.excuse(takeExceptions, &suspect{checker: k, call: c, origin: o, other: other}) {
+			k.failCall("Atomic: taken twice", c, "returned %v, which %s had taken at %s", o, other.process.name, seconds(other.start))
+		}
+	}
+}
+
+// checkOnlyAdder covers the concurrent calls, which Retained does not.
+func (k *checker) checkOnlyAdder(c *call) {
+	for _, other := range k.calls {
+		if c.action != add || other == c || other.action != add || other.cache != values || !other.applied || other.keys[0] != c.keys[0] || !other.overlaps(c.span) {
+			continue
+		}
+		both := span{min(c.start, other.start), max(c.end, other.end)}
+		removed := k.writesDuring(values, c.keys[0], both, func(w *call) bool { return w.action != add })
+		if !removed && k.healthy(both) && both.end < k.earliestExpiry(other.written[0], c) && both.end < k.earliestExpiry(c.written[0], other) &&
+			!k.excuse(lossExceptions, &suspect{checker: k, call: c, key: c.keys[0], origin: other.written[0]}) {
+			k.failCall("Atomic: added twice", c, "succeeded, like the call of %s at %s", other.process.name, seconds(other.start))
+		}
+	}
+}
+
+// predecessors returns the origins with lifetimes of their own whose values a Replace may have found.
+func (k *checker) predecessors(replacing *origin) (all []*origin) {
+	for _, o := range k.origins {
+		if o.cache == values && o.key == replacing.key && o.start < replacing.end && o.call != nil && !o.rejected() && !o.keepsExpiry() {
+			all = append(all, o)
+		}
+	}
+	return all
+}
