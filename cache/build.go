@@ -104,6 +104,8 @@ func (k *keyed[K]) init(s *settings, encode func([]byte, K) ([]byte, error), bac
 		return option.Refuse("hooks", fmt.Sprintf("%d values", s.hooks), "pass at most one Hooks")
 	case s.policy.Authoritative && s.loader != nil:
 		return option.Refuse("the loader", "set", "must be nil with Policy.Authoritative, because the values have no other source")
+	case s.policy.Authoritative && s.values.Tags != nil:
+		return option.Refuse("Hooks.Tags", "set", "must be nil with Policy.Authoritative, because invalidating many unrelated tags removes every older tagged value")
 	case s.policy.LocalOnly && !s.defaultCodec:
 		return option.Refuse("Hooks.Codec", "set", "must be nil with Policy.LocalOnly, because the values are never encoded")
 	}

@@ -90,8 +90,8 @@ func (c *Cache[K, V]) GetCached(ctx context.Context, key K) (V, error) {
 // capture memory that the framework reuses: with Fiber, pass request strings through strings.Clone
 // first.
 func (c *Cache[K, V]) Fetch(ctx context.Context, key K, load func(context.Context) (V, error)) (V, error) {
-	if load == nil {
-		return c.deliver(ctx, nil, c.keyed.opError("fetch", key, errNoLoader))
+	if err := c.core.checkFetch(load != nil); err != nil {
+		return c.deliver(ctx, nil, c.keyed.opError("fetch", key, err))
 	}
 	return c.get(ctx, "fetch", key, fetchLoader[K, V](load))
 }
@@ -100,13 +100,11 @@ func (c *Cache[K, V]) Fetch(ctx context.Context, key K, load func(context.Contex
 // access token. The deadline is exact, like that of [Hooks].ExpiresAt, and is capped at Policy.TTL.
 // The zero time selects the default lifetime.
 func (c *Cache[K, V]) FetchUntil(ctx context.Context, key K, load func(context.Context) (V, time.Time, error)) (V, error) {
-	if load == nil {
-		return c.Fetch(ctx, key, nil)
+	if err := c.core.checkFetch(load != nil); err != nil {
+		return c.deliver(ctx, nil, c.keyed.opError("fetch", key, err))
 	}
 	return c.get(ctx, "fetch", key, deadlineLoader[K, V]{load, c.core.Engine})
 }
-
-var errNoLoader = option.Refuse("the loader", "nil", "must be a function that loads the row")
 
 func (c *Cache[K, V]) get(ctx context.Context, op string, key K, loader engine.Loader) (V, error) {
 	row := c.keyed.hit(ctx, key, loader)
@@ -146,8 +144,8 @@ func (c *Cache[K, V]) GetMany(ctx context.Context, keys []K) (map[K]V, error) {
 // FetchMany is GetMany with a loader for this call, which gets the keys that are not cached. The
 // conditions of [Cache.Fetch] apply.
 func (c *Cache[K, V]) FetchMany(ctx context.Context, keys []K, load Loader[K, V]) (map[K]V, error) {
-	if load == nil {
-		return nil, wrap("fetch many %s: %w", c.core.Name, errNoLoader)
+	if err := c.core.checkFetch(load != nil); err != nil {
+		return nil, wrap("fetch many %s: %w", c.core.Name, err)
 	}
 	return c.getMany(ctx, keys, fetchManyLoader[K, V](load))
 }

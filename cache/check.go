@@ -129,6 +129,9 @@ func (c *core) findings() (found []Finding) {
 	for _, path := range c.Losses.Paths() {
 		warn(fmt.Sprintf("loses %s of %v in its codec", path, c.valueType), "callers receive incomplete values, and saving one can erase data", engine.LossRemedy)
 	}
+	if c.policy.Authoritative && c.client.Local() && c.Local.Lost.Load() > 0 {
+		warn(fmt.Sprintf("is authoritative, but has evicted %d values", c.Local.Lost.Load()), "they are lost", "raise Policy.LocalEntries and LocalBytes")
+	}
 	const why, do = "every read of such a value calls the loader", "set Hooks.Codec to a codec that supports the type, such as proto.Marshal for protobuf, or set Policy.LocalOnly"
 	if c.unsupported != "" {
 		warn(fmt.Sprintf("cannot store %s of %v as JSON", c.unsupported, c.valueType), why, do)

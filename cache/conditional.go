@@ -15,14 +15,15 @@ import (
 // true. After any other error, including ErrUnavailable, nothing has changed.
 //
 // In a cache with a loader, Add offers a row that was read elsewhere, without notifying other instances.
-// It stores nothing if "not found" is cached, if the key is being loaded or written, within
-// Policy.ReplicaLag of an invalidation, or inside [InTx]. Like Set, it cannot tell whether the row has
+// It stores nothing if a load would not, if "not found" is cached, if the key is being loaded or written,
+// within Policy.ReplicaLag of an invalidation, or inside [InTx]. Like Set, it cannot tell whether the row has
 // been changed and invalidated since it was read.
 func (c *Cache[K, V]) Add(ctx context.Context, key K, value V) (added bool, err error) {
 	return c.keyed.change(ctx, engine.Add, newRow(c.keyed.keys.Clone(key), value))
 }
 
-// AddUntil is Add with a deadline, as in [Cache.SetUntil]. If that has passed, it returns ErrNotKept.
+// AddUntil is Add with a deadline, as in [Cache.SetUntil]. If that has passed, it stores nothing and
+// reports false.
 func (c *Cache[K, V]) AddUntil(ctx context.Context, key K, value V, deadline time.Time) (added bool, err error) {
 	return c.keyed.changeUntil(ctx, engine.Add, newRow(c.keyed.keys.Clone(key), value), deadline)
 }
@@ -43,6 +44,7 @@ func (c *Cache[K, V]) Replace(ctx context.Context, key K, value V) (replaced boo
 }
 
 // ReplaceUntil is Replace with a new deadline, as in [Cache.SetUntil], for example to extend a session.
+// One that has passed removes the value.
 func (c *Cache[K, V]) ReplaceUntil(ctx context.Context, key K, value V, deadline time.Time) (replaced bool, err error) {
 	return c.keyed.changeUntil(ctx, engine.Replace, newRow(c.keyed.keys.Clone(key), value), deadline)
 }

@@ -40,7 +40,7 @@ type Config struct {
 	// Default: 256. Range: up to 1 000 000.
 	MaxLoads int
 
-	// LocalBytes limits the sum of the local tiers of all caches, as counted for Policy.LocalBytes. At the
+	// LocalBytes limits the sum of the local tiers of all caches, including "not found" entries. At the
 	// limit, entries are evicted from the cache with the fewest recent hits per byte. Under OpenLocal, it
 	// does not cover authoritative caches.
 	//

@@ -8,6 +8,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/engine"
 	"github.com/go-nearside/nearside/cache/internal/keys"
+	"github.com/go-nearside/nearside/internal/option"
 )
 
 // core is the part of a Cache that depends on neither of its types.
@@ -35,6 +36,17 @@ func (c *core) age(loaded int64) time.Duration {
 		return 0
 	}
 	return time.Duration(max(0, c.client.rt.Clock.Now()-loaded))
+}
+
+// checkFetch validates a call that brings its own loader.
+func (c *core) checkFetch(hasLoader bool) error {
+	switch {
+	case !hasLoader:
+		return option.Refuse("the loader", "nil", "must be a function that loads the row")
+	case c.policy.Authoritative:
+		return option.Refuse("Policy.Authoritative", true, "a fetched value may not be stored; use Get and Add")
+	}
+	return nil
 }
 
 func (c *core) invalidateAll(ctx context.Context) error {

@@ -68,6 +68,7 @@ func randomPolicy(r *rand.Rand) cache.Policy {
 		LeaseWait:     pick[time.Duration](r, 0, cache.Off),
 		Fallback:      pick(r, cache.FallbackLoader, cache.FallbackError),
 	}
+	p.HashKeys = r.IntN(4) == 0
 	if refresh := r.IntN(3) == 0; refresh && p.LocalTTL != cache.Off {
 		p.RefreshAfter = 0.55
 	}
@@ -106,6 +107,11 @@ func randomHooks(r *rand.Rand, policy cache.Policy) (hooks cache.Hooks[int, item
 		}
 		hooks.TTLFor = func(_ int, v item) time.Duration {
 			return []time.Duration{time.Hour, 4_150 * time.Millisecond, short, time.Hour, 0}[v.Version%5]
+		}
+	}
+	if use("ExpiresAt") {
+		hooks.ExpiresAt = func(_ int, v item) time.Time {
+			return []time.Time{{}, time.Now().Add(6_200 * time.Millisecond), time.Now().Add(-time.Second)}[v.Version%3]
 		}
 	}
 	if use("Tags") {
@@ -206,6 +212,7 @@ func runCalls(t *testing.T, seed uint64, local bool) (log []string) {
 		var result any
 		var err error
 		op := pick(r, "get", "get", "get", "get", "get many", "get cached", "fetch", "index", "set", "set", "set many", "update", "failed update",
+			"add", "replace", "take",
 			"invalidate", "invalidate all", "invalidate tag", "invalidate all tags", "put row", "put row", "delete row", "toggle database", "sleep", "sleep", "sleep")
 		switch op {
 		case "get":
@@ -226,6 +233,12 @@ func runCalls(t *testing.T, seed uint64, local bool) (log []string) {
 			err = c.Set(callCtx, key, value)
 		case "set many":
 			err = c.SetMany(callCtx, map[int]item{0: value, 2: value})
+		case "add":
+			result, err = c.Add(callCtx, key, value)
+		case "replace":
+			result, err = c.Replace(callCtx, key, value)
+		case "take":
+			result, err = c.Take(callCtx, key)
 		case "update", "failed update":
 			var before string
 			result, err = c.Update(callCtx, key, func(ctx context.Context) (item, error) {

@@ -30,7 +30,8 @@ var (
 	// ErrBadKey means that a key is empty, longer than MaxKeyBytes or cannot be encoded.
 	ErrBadKey = keys.ErrBadKey
 
-	// ErrCodec means that a value could not be encoded.
+	// ErrCodec means that a value could not be encoded, or that an authoritative cache cannot read the
+	// stored one.
 	ErrCodec = engine.ErrCodec
 
 	// ErrUnconfirmed means that Redis did not confirm a delete, so other processes may serve the old

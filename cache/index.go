@@ -78,6 +78,11 @@ func (x *Index[S, K, V]) open(name string, find func(context.Context, S) (K, err
 	if len(hooks) == 1 {
 		h = hooks[0]
 	}
+	if h.NegativeTTL != 0 {
+		if err := option.Duration("IndexHooks.NegativeTTL", &h.NegativeTTL, 0, option.Range{Min: minTTL, Max: maxTTL, Off: true}); err != nil {
+			return nil, wrap("%w", err)
+		}
+	}
 	if x.normalize = h.Normalize; x.normalize == nil {
 		x.normalize = func(key S) S { return key }
 	}

@@ -83,9 +83,7 @@ func isFailure(err error, loader engine.Loader) bool {
 
 // readMany reads keys in parts, and calls found for each distinct one that has a value.
 func (k *keyed[K]) readMany(ctx context.Context, keys []K, loader engine.Loader, found func(K, *engine.Row)) error {
-	if loader == nil {
-		ctx = k.core.Immediate(ctx)
-	}
+	ctx = k.core.Immediate(ctx)
 	var failed map[K]error
 	bypassed, plan := mode.Of(ctx).Bypasses(), engine.Plan{Loader: loader, Batch: true}
 	if bypassed || len(keys) > engine.MaxBatch {
@@ -266,41 +264,4 @@ func distinct[K comparable](keys []K) []K {
 		}
 	}
 	return once
-}
-
-// withError adds a key's error, unless it is nil, to a map that is allocated on first use.
-func withError[K comparable](failed map[K]error, key K, err error) map[K]error {
-	if err == nil {
-		return failed
-	}
-	if failed == nil {
-		failed = map[K]error{}
-	}
-	failed[key] = err
-	return failed
-}
-
-// shown returns what errors may say about a key.
-func (k *keyed[K]) shown(key K) any {
-	if k.keys.IsHashed() {
-		return k.keys.Digest(key)
-	}
-	return key
-}
-
-// opError wraps the error of an operation on one key, unless it is nil.
-func (k *keyed[K]) opError(op string, key K, err error) error {
-	if err == nil {
-		return nil
-	}
-	return opError(op, k.core.Name, k.shown(key), err)
-}
-
-// batchError wraps the errors of single keys, if there are any.
-func (k *keyed[K]) batchError(op string, failed map[K]error) error {
-	if len(failed) == 0 {
-		return nil
-	}
-	byKey := &KeyErrors[K]{ByKey: failed}
-	return wrap("%s %s: %w", op, k.core.Name, rewordedError{byKey, byKey.text(k.shown)})
 }

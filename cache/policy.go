@@ -152,8 +152,8 @@ type Policy struct {
 	// Authoritative declares that the cache holds the only copy of its values, such as login sessions; see
 	// the function [Authoritative]. Values live for their whole TTL, a failed read is ErrUnavailable, and
 	// there is no local tier unless LocalTTL is set. Calls take effect immediately inside [InTx], and
-	// [Client.Check] warns if Redis may evict the values. It rules out a loader, Update, Jitter, StaleTTL,
-	// RefreshAfter, TrackDependencies and LocalOnly.
+	// [Client.Check] warns if Redis may evict the values. It rules out a loader, Fetch, tags, Update, Jitter,
+	// StaleTTL, RefreshAfter, TrackDependencies and LocalOnly.
 	//
 	// Default: false.
 	Authoritative bool

@@ -30,7 +30,7 @@ import (
 //
 // Field names are written in snake_case, and read regardless of case, underscores and hyphens; the
 // names in json and yaml tags are read too. Unknown or repeated names are errors, and absent fields
-// keep their values. Functions, loggers and telemetry providers are omitted.
+// keep their values. Functions, loggers and telemetry providers are omitted, and fields tagged "-" are not written.
 //
 // Durations are written like "90s" or "1d", sizes like "64MiB", and "off" means Off. Numbers may be
 // quoted. A number for a duration is in nanoseconds, and is reported to slog.Default as a likely mistake.
@@ -168,7 +168,7 @@ func encode(v reflect.Value) any {
 	case v.Kind() == reflect.Struct:
 		object := map[string]any{}
 		for field, value := range v.Fields() {
-			if field.IsExported() && isData(field.Type) && !value.IsZero() {
+			if field.IsExported() && isData(field.Type) && !value.IsZero() && field.Tag.Get("json") != "-" && field.Tag.Get("yaml") != "-" {
 				object[snakeCase(field.Name)] = encode(value)
 			}
 		}

@@ -28,3 +28,17 @@ func TestOptions_UnknownOrRepeatedNames(t *testing.T) {
 		}
 	}
 }
+
+func TestOptions_RespectsTags(t *testing.T) {
+	var o configfile.Options[struct {
+		Database string `json:"db"`
+		Password string `yaml:"-"`
+	}]
+	o.Value.Password = "secret"
+	if err := json.Unmarshal([]byte(`{"db":"shop"}`), &o); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := json.Marshal(o); string(got) != `{"database":"shop"}` {
+		t.Errorf("Marshal = %s, %v", got, err)
+	}
+}

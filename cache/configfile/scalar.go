@@ -27,12 +27,12 @@ func decodeScalar(path string, tree any, v reflect.Value) (remedy string) {
 	text := strings.TrimSpace(fmt.Sprint(tree))
 	_, quoted := tree.(string)
 	switch {
-	case (v.CanInt() || v.CanFloat()) && (strings.EqualFold(text, "off") || tree == false): // YAML 1.1 reads off as false
-		v.Set(reflect.ValueOf(option.Off).Convert(v.Type()))
 	case v.Type() == reflect.TypeFor[netip.Prefix]():
 		return setPrefix(text, v)
 	case decodesItself(v.Type()):
 		return remedyOf(decodeJSON(tree, v))
+	case (v.CanInt() || v.CanFloat()) && (strings.EqualFold(text, "off") || tree == false): // YAML 1.1 reads off as false
+		v.Set(reflect.ValueOf(option.Off).Convert(v.Type()))
 	case v.Type() == durationType && quoted:
 		return setDuration(text, v)
 	case v.Type() == durationType:

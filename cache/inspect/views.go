@@ -137,7 +137,7 @@ func (h *handler) key(ctx context.Context, c cache.Untyped, key string) (any, er
 		state.Local.Value = fmt.Sprintf("a live %T", state.Local.Value)
 	}
 	out := keyView{
-		Cache: c.Name(), Key: publicKey(c, key, &state), RedisKey: state.RedisKey, Says: explain(&state),
+		Cache: c.Name(), Key: publicKey(c, key, &state), RedisKey: state.RedisKey, Says: explain(&state, c.Policy().Authoritative, h.client.Local()),
 		Local: h.entry(&state.Local), Redis: h.entry(&state.Redis),
 	}
 	if state.Error != nil {
@@ -196,7 +196,7 @@ func span(d time.Duration) string {
 const clockSkew = 100 * time.Millisecond
 
 // explain predicts the next Get and lists anomalies.
-func explain(s *cache.KeyState) (says []string) {
+func explain(s *cache.KeyState, authoritative, withoutRedis bool) (says []string) {
 	fresh := func(e *cache.EntryState) bool { return e.Usable && (!e.Timed || e.FreshFor > 0) }
 	switch {
 	case fresh(&s.Local):
@@ -205,6 +205,10 @@ func explain(s *cache.KeyState) (says []string) {
 			text += fmt.Sprintf(", then from Redis, where the entry expires in %s", span(s.Redis.FreshFor))
 		}
 		says = append(says, text+".")
+	case authoritative && (s.Error != nil || s.DeletePending):
+		says = append(says, "Get returns ErrUnavailable.")
+	case authoritative && !fresh(&s.Redis):
+		says = append(says, "Get returns ErrNotCached.")
 	case s.Error != nil:
 		says = append(says, fmt.Sprintf("Get calls the loader because Redis is unavailable (%v).", s.Error))
 	case s.DeletePending:
@@ -228,7 +232,7 @@ func explain(s *cache.KeyState) (says []string) {
 	if fresh(&s.Local) && s.Redis.Usable && s.Redis.Timed && s.Local.Age > s.Redis.Age+clockSkew {
 		says = append(says, "The local copy is older than the one in Redis. Check that the invalidation bus is connected.")
 	}
-	if fresh(&s.Local) && s.Error == nil && s.Redis.What == "" {
+	if fresh(&s.Local) && s.Error == nil && s.Redis.What == "" && !withoutRedis {
 		says = append(says, "The key is not in Redis: it was deleted manually, evicted or never stored. DEL does not clear local tiers, so drop the key here.")
 	}
 	return says

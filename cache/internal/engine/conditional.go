@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,7 +41,7 @@ type Change struct {
 	physical string
 	hash     uint64
 	read     *flight // of the current attempt
-	first    *flight // the first read that found a value
+	previous *flight // the last attempt of a Replace that found a value
 	swap     store.Swap
 	sequence uint64 // see write.sequence
 	done     bool
@@ -49,7 +50,6 @@ type Change struct {
 func (c *Change) finish(applied bool, err error) { c.Applied, c.Err, c.done = applied, err, true }
 
 var (
-	errExpired     = fmt.Errorf("%w: its deadline has passed", ErrNotKept)
 	errContended   = fmt.Errorf("%w: other writes or unconfirmed invalidations kept the key busy", ErrNotKept)
 	errNotAdmitted = fmt.Errorf("%w: it is too large, or a hook has rejected it", ErrNotKept)
 )
@@ -121,14 +121,18 @@ func (e *Engine) prepareChange(condition Condition, c *Change) {
 	case err != nil:
 		c.finish(false, err)
 	case condition == Take, condition == Replace && expired: // the swap has no entry, so it deletes
-	case expired:
-		c.finish(false, errExpired)
-	case e.loader != nil && e.Local != nil && e.Local.Get(c.hash, key) != nil:
+	case expired, e.loader != nil && e.Local != nil && e.Local.Get(c.hash, key) != nil:
 		c.finish(false, nil)
 	default:
 		if err := e.encode(&c.swap.Fill, c.Row); err != nil {
 			c.finish(false, err)
-		} else if !e.admit(&c.swap.Fill) {
+		} else if admitted := e.admit(&c.swap.Fill); !admitted && e.hasPassed(c.Row.Expires) {
+			c.swap = store.Swap{}
+			e.prepareChange(condition, c)
+			return
+		} else if !admitted && e.loader != nil { // like a load that is not cached
+			c.finish(false, nil)
+		} else if !admitted {
 			c.finish(false, errNotAdmitted)
 		}
 		c.swap.Loaded, c.swap.KeepExpiry = e.loader != nil, condition == Replace && c.swap.Expires == 0 && e.values.TTLFor == nil
@@ -198,12 +202,15 @@ func (e *Engine) decide(ctx context.Context, condition Condition, c *Change) boo
 	case f.State == store.StateUnknown, !f.TagsSynced:
 		c.finish(false, errUnreadable)
 	case e.loader != nil: // a load or write in progress is more recent than the caller's row
-		if f.State == store.StateMiss && !f.IsCompanion() {
+		older := f.Stale && c.swap.Version != 0 && c.swap.Version < f.Version() && e.invalidVersion(&f.target, &f.Lookup) == 0
+		if f.State == store.StateMiss && !f.IsCompanion() && !older {
 			return true
 		}
 		c.finish(false, nil)
 	case f.State == store.StateNewer, f.IsCompanion():
 		c.finish(false, fmt.Errorf("%w: %w", ErrNotKept, store.ErrNewer))
+	case f.State == store.StateFound && !f.answer.describesRow():
+		c.finish(false, f.answer.Err)
 	case found == (condition == Add):
 		c.finish(false, nil)
 	case found && f.answer.tags != nil && !f.answer.tags.Valid(): // it was invalidated between the read and the tag stamp
@@ -219,14 +226,15 @@ func (e *Engine) decide(ctx context.Context, condition Condition, c *Change) boo
 	return false
 }
 
-// overwritten reports whether a Replace can count as applied just before a concurrent write, which lets many of them finish
-// in two attempts. That write must have replaced its value and, if it has one, its deadline.
+// overwritten reports whether a Replace can count as applied just before a concurrent one, which lets many of them finish
+// in two attempts. Only a Replace keeps the time of the write. It must also have replaced this one's deadline, if any.
 func (e *Engine) overwritten(c *Change) bool {
-	if c.first == nil {
-		c.first = c.read
-	}
-	return c.read.answer.Origin != c.first.answer.Origin && c.swap.Entry != nil && e.values.Version == nil &&
-		(c.swap.KeepExpiry || c.read.Expiry() != c.first.Expiry())
+	last := cmp.Or(c.previous, c.read)
+	c.previous = c.read
+	began, expires := c.read.Times()
+	lastBegan, lastExpires := last.Times()
+	return began == lastBegan && c.read.answer.Origin != last.answer.Origin && c.swap.Entry != nil && e.values.Version == nil &&
+		(c.swap.KeepExpiry || expires != lastExpires)
 }
 
 // prepareSwap completes the swap of a change, and reports false if the value's tags do not allow it.
@@ -273,7 +281,7 @@ func (e *Engine) skipLagging(ctx context.Context, changes []*Change) []*Change {
 // finishSwap handles the result of a swap that was sent at now. The change stays unfinished if it has lost a race.
 func (e *Engine) finishSwap(condition Condition, c *Change, now int64) {
 	w := &c.swap
-	lost := w.Err == store.ErrChanged || w.Err == store.ErrWriting
+	lost := w.Err == store.ErrChanged || w.Err == store.ErrWriting || w.Err == store.ErrOlder && w.Loaded
 	if !w.Loaded && !lost {
 		e.evict(c.hash)
 	}

@@ -16,7 +16,7 @@ var (
 	ErrCodec       = errors.New("cache: codec failed")
 	ErrNotKept     = errors.New("cache: value was not stored")
 	ErrNested      = errors.New("cache: loader requested a key that it is loading; read the row from the source")
-	ErrUnavailable = errors.New("cache: Redis unavailable and Policy.Fallback is FallbackError")
+	ErrUnavailable = errors.New("cache: Redis is unavailable, and the policy allows no fallback")
 	ErrUnknown     = errors.New("cache: Redis did not reply, so the change may or may not have been applied")
 	ErrClosed      = pending.ErrClosed
 )

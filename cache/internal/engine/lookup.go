@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/go-nearside/nearside/cache/internal/mode"
@@ -119,6 +120,9 @@ func (e *Engine) accept(f *flight) {
 	switch {
 	case verdict == validity.Unknown:
 		f.Lookup = store.Lookup{}
+	case err != nil && e.policy.Authoritative: // a miss would mean that a token is not revoked
+		e.Counters.DecodeErrors.Add(1)
+		e.complete(f, Answer{Err: fmt.Errorf("%w: decode: %w", ErrCodec, err)}, true)
 	case err != nil:
 		e.Counters.DecodeErrors.Add(1)
 		e.warnHook("failed to decode a Redis entry; it will be replaced", err)
@@ -156,7 +160,7 @@ func (e *Engine) probe(ctx context.Context, p *Plan, ops []*Op, consistent bool)
 		}
 	}
 	if p.Loader == nil {
-		e.lookupFinal(ctx, flights, consistent)
+		e.lookupFinal(ctx, flights, consistent || e.policy.Authoritative) // the epoch shares the round trip
 	} else {
 		e.lookup(ctx, flights, lookupOptions{probe: true, latest: consistent})
 	}
@@ -177,6 +181,8 @@ func (e *Engine) probe(ctx context.Context, p *Plan, ops []*Op, consistent bool)
 			op.Result = &Answer{Err: ctx.Err()}
 		case f.State == store.StateUnknown && e.policy.FallbackError:
 			op.Result = &Answer{Err: ErrUnavailable}
+		case e.policy.Authoritative && (f.State == store.StateNewer || f.IsCompanion()):
+			op.Result = &Answer{Err: fmt.Errorf("%w: %w", ErrCodec, store.ErrNewer)}
 		default:
 			e.Counters.Misses.Add(1)
 			if op.Result = notCached; f.State != store.StateUnknown && mode.Of(ctx).Tracked {

@@ -21,9 +21,7 @@ const MaxBatch = 5_000
 
 // Read sets the Result of each op. Their keys are distinct and were not served by the local tier.
 func (e *Engine) Read(ctx context.Context, p *Plan, ops ...*Op) {
-	if p.Loader == nil {
-		ctx = e.Immediate(ctx)
-	}
+	ctx = e.Immediate(ctx)
 	m := mode.Of(ctx)
 	e.read(ctx, m, p, ops)
 	for _, op := range ops {

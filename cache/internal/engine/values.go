@@ -64,7 +64,7 @@ func (e *Engine) encodeAnswer(fill *store.Fill, a *Answer) (ok bool) {
 	case isPanic(err):
 		a.Row, a.Err = nil, err
 	default:
-		e.warnHook("failed to encode a value; it is returned without being cached", err)
+		e.warnHook("failed to encode a value; it is returned without being cached; set Hooks.Codec or Policy.LocalOnly if JSON cannot represent its type", err)
 	}
 	return false
 }

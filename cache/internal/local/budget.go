@@ -71,7 +71,7 @@ func (b *Budget) victimLocked() (victim *Tier) {
 	for _, m := range b.members {
 		hits := m.tier.Hits() + m.tier.Stored.Load()/storesPerHit
 		m.recent, m.counted = m.recent+float64(hits-m.counted), hits
-		if bytes := m.tier.Bytes(); bytes > b.limit/int64(floorShare*len(b.members)) && m.recent/float64(bytes) < lowest {
+		if bytes := m.tier.budgetBytes(); bytes > b.limit/int64(floorShare*len(b.members)) && m.recent/float64(bytes) < lowest {
 			victim, lowest = m.tier, m.recent/float64(bytes)
 		}
 	}
@@ -85,7 +85,7 @@ func (b *Budget) remove(l *Tier) {
 	b.members = slices.DeleteFunc(b.members, func(m *member) bool { return m.tier == l })
 }
 
-// evictBytes evicts at least the given number of bytes, or all entries, and returns how many that were. Both regions
+// evictBytes evicts about the given number of bytes, and returns how many that were. Both regions
 // contribute in proportion, each in CLOCK order.
 func (l *Tier) evictBytes(bytes int64) (evicted int64) {
 	l.mu.Lock()
@@ -93,6 +93,11 @@ func (l *Tier) evictBytes(bytes int64) (evicted int64) {
 	s := l.store.Load()
 	if s == nil {
 		return 0
+	}
+	if surplus := s.negatives.bytes() - s.bytes/negativeShare; surplus > 0 { // unknown keys must not displace values
+		count := 1 + (min(surplus, bytes)-1)/MinEntryBytes
+		s.negatives.shrink(s.negatives.index.count - int(count))
+		return count * MinEntryBytes
 	}
 	before := s.bytes
 	if s.applyExits(); l.onlyCopies && s.valuePurge.due(bytes, s.maxCost, s.maxCost, l.clock.Coarse.Load()) {
@@ -120,7 +125,23 @@ func (s *store) shrinkWindow(bytes int64) {
 
 // addBytes records a change of the store's size.
 func (s *store) addBytes(delta int64) {
-	if s.bytes += delta; s.budget != nil {
-		s.budget.used.Add(delta)
+	s.bytes += delta
+	s.budget.add(delta)
+}
+
+// add records a change of the total size. b may be nil.
+func (b *Budget) add(delta int64) {
+	if b != nil {
+		b.used.Add(delta)
 	}
+}
+
+// budgetBytes is Bytes including the small negative entries.
+func (l *Tier) budgetBytes() int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if s := l.store.Load(); s != nil {
+		return s.bytes + s.negatives.bytes()
+	}
+	return 0
 }

@@ -6,6 +6,7 @@ type negatives struct {
 	index  index
 	limit  int
 	cursor uint64
+	budget *Budget // may be nil
 }
 
 // put stores an entry. At the limit, it replaces an arbitrary other one.
@@ -14,18 +15,28 @@ func (t *negatives) put(hash uint64, e *Entry) {
 		n.entry.Store(e)
 		return
 	}
-	for t.index.count >= t.limit {
-		t.cursor++
-		t.delete(t.index.bucket(t.cursor).Load())
-	}
+	t.shrink(t.limit - 1)
 	n := &node{hash: hash}
 	n.entry.Store(e)
 	t.index.add(n)
+	t.budget.add(MinEntryBytes)
 }
+
+// shrink removes arbitrary entries until at most count are left.
+func (t *negatives) shrink(count int) {
+	for t.index.count > count {
+		t.cursor++
+		t.delete(t.index.bucket(t.cursor).Load())
+	}
+}
+
+// bytes returns the size that counts toward a Budget.
+func (t *negatives) bytes() int64 { return int64(t.index.count) * MinEntryBytes }
 
 // delete removes a node, which may be nil.
 func (t *negatives) delete(n *node) {
 	if n != nil {
 		t.index.remove(n)
+		t.budget.add(-MinEntryBytes)
 	}
 }

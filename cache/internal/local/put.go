@@ -98,7 +98,9 @@ func (l *Tier) storeLocked(hash uint64, e *Entry, cost int64) bool {
 		return false
 	} else if s == nil {
 		s = newStore(l.entries, l.maxCost, l.dead)
-		s.budget = l.budget
+		if s.budget, s.negatives.budget = l.budget, l.budget; l.onlyCopies {
+			s.lost = &l.Lost
+		}
 		l.store.Store(s)
 	}
 	if l.onlyCopies {

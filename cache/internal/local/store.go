@@ -26,7 +26,8 @@ type store struct {
 	ghosts                      ghosts
 	cost, maxCost, windowTarget int64
 	bytes                       int64
-	budget                      *Budget // may be nil
+	budget                      *Budget        // may be nil
+	lost                        *atomic.Uint64 // may be nil; see Tier.Lost
 	maxEntries                  int64
 	cursor                      uint64 // of the sweep through the index
 	sweepBacklog                int    // steps
@@ -223,6 +224,9 @@ func (s *store) applyExits() {
 
 // evict unlinks a node and remembers its key.
 func (s *store) evict(n *node, from region) {
+	if s.lost != nil && !s.dead(n.entry.Load()) {
+		s.lost.Add(1)
+	}
 	if from == mainRegion {
 		s.ghosts.add(n.hash, from, s.recency.now)
 	} else {

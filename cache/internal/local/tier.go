@@ -29,6 +29,8 @@ type Tier struct {
 
 	// Counters of the entries that were stored, not admitted, and refused in favor of newer information.
 	Stored, Rejected, Overtaken atomic.Uint64
+	// Lost counts the valid values that were evicted after HoldOnlyCopies.
+	Lost atomic.Uint64
 }
 
 const readerBits = 6
@@ -268,7 +270,7 @@ func (l *Tier) freeLocked() {
 		defer l.readers[i].recording.Unlock()
 	}
 	if s := l.store.Swap(nil); s != nil {
-		s.addBytes(-s.bytes)
+		l.budget.add(-s.bytes - s.negatives.bytes())
 		s.main.Load().Close()
 	}
 }

@@ -138,8 +138,10 @@ var putErrors = [...]error{local.Outdated: ErrLeaseLost, local.Older: ErrOlder, 
 func (m *memoryStore) Fill(_ context.Context, fills []*Fill, done func(from, to int)) {
 	for _, f := range fills {
 		r, now := f.Request, m.clock.Now()
-		uncapped := now + int64(f.TTL) // a refresh could not extend the life of an entry beyond Fill.Expires
-		f.limitTTL(now)
+		uncapped := now + int64(f.TTL)        // a refresh could not extend the life of an entry beyond Fill.Expires
+		if f.limitTTL(now); f.Entry.Lagging { // as with a copy from Redis
+			uncapped = now + int64(f.TTL)
+		}
 		f.Entry.SetLifetime(now+int64(f.TTL), f.StaleEnd(now))
 		f.Entry.ScheduleRefresh(m.RefreshAfter, uncapped)
 		release := func() bool {
@@ -178,6 +180,11 @@ func (m *memoryStore) Swap(_ context.Context, swaps []*Swap) {
 				w.Entry.SetLifetime(r.Entry.Expires, r.Entry.End())
 			} else {
 				w.Entry.SetLifetime(now+int64(w.TTL), w.StaleEnd(now))
+			}
+			if w.continues() {
+				w.Entry.Loaded = r.Entry.Loaded
+			} else if !w.Loaded {
+				m.Local.BeginWrite(r.Hash) // the version of an expired value does not count
 			}
 			w.Entry.ScheduleRefresh(m.RefreshAfter, w.Entry.Expires)
 			if w.Err = putErrors[m.Local.PutWritten(r.Hash, w.Entry, w.Cost, claim)]; w.Err == ErrLeaseLost {

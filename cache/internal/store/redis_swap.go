@@ -116,6 +116,9 @@ func (s *redisStore) sendSwaps(ctx context.Context, swaps []*Swap, frames []Fram
 				w.ReplayCutoff--
 				s.Counters.Fills.Add(1)
 			}
+			if w.continues() { // no cutoff tells it from the value that it replaced
+				w.ReplayCutoff = 0
+			}
 		}
 	}
 	return nil
@@ -138,9 +141,12 @@ func swapScriptCommand(ctx context.Context, w *Swap, f *Frame, at servertime.Rea
 			f.setExpiry(&w.Fill, at.Earliest)
 			ttl, stale = strconv.FormatInt(w.TTL.Microseconds(), 10), strconv.FormatInt(w.Stale.Microseconds(), 10)
 		}
-		if frame = f.text(); !f.compact {
-			timed = "1"
+		if w.continues() {
+			f.LoadedAt, timed = r.frame.LoadedAt, "continued"
+		} else if !f.compact {
+			timed = "new"
 		}
+		frame = f.text()
 	}
 	return swapScript.Command(ctx, r.Physical, expected, strconv.FormatInt(deadline, 10), yield, frame, timed, ttl, stale, m.Channel, m.Payload)
 }

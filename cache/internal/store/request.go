@@ -114,12 +114,12 @@ func (l *Lookup) Reject() {
 	}
 }
 
-// Expiry identifies the end of a found entry's TTL, on the clock of its store.
-func (l *Lookup) Expiry() int64 {
+// Times returns when the load or write of a found entry began and when its TTL ends, on the clock of its store.
+func (l *Lookup) Times() (began, expires int64) {
 	if l.Entry != nil {
-		return l.Entry.Expires
+		return l.Entry.Loaded, l.Entry.Expires
 	}
-	return l.frame.FreshUntil
+	return l.frame.LoadedAt, l.frame.FreshUntil
 }
 
 // The remaining methods describe an encoded entry that is found or stale.

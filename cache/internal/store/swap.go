@@ -32,3 +32,7 @@ var (
 )
 
 func (s *Swap) yieldsToWriter() bool { return s.Loaded || s.Request.State != StateFound }
+
+// continues reports whether a value takes over the time of the write that it replaces. A delayed delete of that write
+// then removes it too; otherwise extending a session would cancel a logout that is being retried.
+func (s *Swap) continues() bool { return s.Entry != nil && !s.yieldsToWriter() }

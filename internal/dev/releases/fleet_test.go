@@ -264,6 +264,9 @@ func TestRollingDeploy_AddsFewLoads_Long(t *testing.T) {
 					(&fleet{t: t, redis: redistest.Start(t), source: redistest.Start(t), program: program}).rollBack(release)
 					(&fleet{t: t, redis: redistest.Start(t), source: redistest.Start(t), program: program}).followWriter(release)
 				}
+				if release == "da6c672" {
+					(&fleet{t: t, redis: redistest.Start(t), source: redistest.Start(t), program: program}).shareOtherKindsOfData(release)
+				}
 				mu.Lock()
 				defer mu.Unlock()
 				loads[release] = n

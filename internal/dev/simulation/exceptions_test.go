@@ -145,8 +145,8 @@ func (k *checker) replayed(c *call, before time.Duration) (at time.Duration, los
 	}
 	for _, f := range k.faults {
 		if f.loss > 0 && f.loss != everything && f.at < before && f.lossSpan().overlaps(span{c.start, at}) {
-			if at, lost = max(at, k.recovered(c.process, f.end())), true; !k.config.hasBus() {
-				at = everything // only the bus notices a new server
+			if at, lost = max(at, k.recovered(c.process, f.end())), true; !k.config.hasBus() || c.action == replace {
+				at = everything // only the bus notices a new server, and a Replace is not replayed
 			}
 		}
 	}
@@ -326,6 +326,9 @@ var lossExceptions = []exception{
 	{"invalidation that arrives late", func(s *suspect) bool {
 		return s.writesDuring(values, s.key, span{0, s.origin.start}, func(c *call) bool {
 			at, lost := s.replayed(c, s.call.end)
+			if s.origin.call.action == replace && c.action != replace && (lost || c.err != nil) && max(at, s.lastEffect(c)) > s.origin.start {
+				return true // it was meant for the value that has been replaced
+			}
 			// The retry of a key spares later values by their age, so only a delayed command can remove one.
 			delayed := c.timeout > 0 || s.faultDuring(span{c.start, max(c.end, s.origin.end)}, func(f *step) bool { return f.affects(c.process.slot) && f.is(stall, slow, flaky, pause) })
 			late := !c.confirmed() && (c.is(invalidateAll, invalidateTags) || c.is(invalidate, update) && delayed) || lost && c.action == invalidateTags

@@ -281,6 +281,8 @@ func (g *generator) write(name cacheName) step {
 			s.action = pick(g, add, add, replace, replace, take)
 		} else if s.action == update && g.config.Authoritative {
 			s.action = set
+		} else if s.action == invalidateTags && g.config.Authoritative {
+			s.action = invalidate
 		}
 		if g.config.Deadlines && s.is(set, add, replace) && g.chance(0.5) {
 			s.life = g.between(100*time.Millisecond, g.config.Policy.TTL)

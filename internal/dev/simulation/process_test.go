@@ -130,7 +130,7 @@ func (p *process) indexKey(email int) int {
 }
 
 func (c *config) tagged(name cacheName) bool {
-	return c.Tags && (name == rows || name == fetched || name == values)
+	return c.Tags && (name == rows || name == fetched || name == values && !c.Authoritative)
 }
 
 // tagOf returns the tag of a value. A missing row is in group 0. The caches of rows share their tags.

@@ -2,7 +2,7 @@
 -- KEYS[1]  the key
 -- ARGV     1 sha1 of those bytes, or '' if the key was absent  2 the time after which the caller has given up
 --          3 '1' to yield to a writer's lease  4 the frame, or '' to delete the key
---          5 '' to store the frame as it is; otherwise it has a full header, and gets the current time as that of its load
+--          5 '' to store the frame as it is; otherwise it has a full header and gets the expiry, and with 'new' also the time of its write
 --          6 the TTL and 7 the time for which it may be served stale, microseconds; with a TTL of '', the frame keeps its expiry
 --          8 channel of the bus, or ''  9 a message, which has a sequence number and is therefore always published
 -- Returns  {0 changed or late, 1 applied, or 2 a writer holds the lease; time; '' or why the message was not published}
@@ -29,6 +29,7 @@ else
   fresh = t + tonumber(ARGV[6])
   expires = fresh + tonumber(ARGV[7])
 end
-if ARGV[5] ~= '' then frame = string.sub(frame, 1, 8) .. write64(t) .. write64(fresh) .. write64(expires) .. string.sub(frame, 33) end
+if ARGV[5] == 'new' then frame = string.sub(frame, 1, 8) .. write64(t) .. string.sub(frame, 17) end
+if ARGV[5] ~= '' then frame = string.sub(frame, 1, 16) .. write64(fresh) .. write64(expires) .. string.sub(frame, 33) end
 redis.call('SET', KEYS[1], frame, 'PX', string.format('%.0f', math.max(1, math.ceil((expires - t) / 1000))))
 return reply(1)

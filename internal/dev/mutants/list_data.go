@@ -1,0 +1,65 @@
+package main
+
+// dataMutants are bugs in conditional writes, deadlines and live objects.
+var dataMutants = []mutant{
+	{
+		name:  "data: a swap does not compare",
+		edits: []edit{{"cache/internal/store/lua/swap.lua", "(current and redis.sha1hex(current) or '') ~= ARGV[1] or ", ""}},
+	},
+	{
+		name:  "data: an Add does not yield to a writer",
+		edits: []edit{{"cache/internal/store/swap.go", "s.Loaded || s.Request.State != StateFound", "s.Loaded"}},
+		test:  "TestAdd_WaitsForASet",
+	},
+	{
+		name:  "data: a swap in memory does not compare",
+		edits: []edit{{"cache/internal/store/memory.go", "fresh(m.Local.Find(r.Hash, now)) != r.Entry", "false"}},
+		test:  "TestStore_Swap",
+		in:    "./cache/internal/store",
+	},
+	{
+		name:  "data: a conditional write uses the cached epoch",
+		edits: []edit{{"cache/internal/engine/conditional.go", "e.lookupFinal(ctx, reads, e.loader == nil)", "e.lookupFinal(ctx, reads, false)"}},
+	},
+	{
+		name:  "data: a conditional write keeps the local copy",
+		edits: []edit{{"cache/internal/engine/conditional.go", "if !w.Loaded && !lost {", "if false {"}},
+	},
+	{
+		name:  "data: a Take is not replayed",
+		edits: []edit{{"cache/internal/engine/conditional.go", "e.Pending.Confirm(c.physical, c.sequence, w.ReplayCutoff)", ""}},
+		test:  "TestTake_IsReplayed",
+	},
+	{
+		name:  "data: a Replace renews the TTL",
+		edits: []edit{{"cache/internal/engine/conditional.go", "condition == Replace && c.swap.Expires == 0 && e.values.TTLFor == nil", "false"}},
+	},
+	{
+		name:  "data: a Replace counts as a new write",
+		edits: []edit{{"cache/internal/store/swap.go", "s.Entry != nil && !s.yieldsToWriter()", "false"}},
+		test:  "TestReplace_DoesNotCancel",
+	},
+	{
+		name:  "data: a deadline is served stale",
+		edits: []edit{{"cache/internal/engine/lifetime.go", "fill.Stale = min(fill.Stale, left-fill.TTL)", ""}},
+		test:  "TestDeadline_IsExact",
+	},
+	{
+		name:  "data: a deadline is jittered",
+		edits: []edit{{"cache/internal/engine/lifetime.go", "fill.TTL = left", "fill.TTL = p.jittered(left)"}},
+	},
+	{
+		name:  "data: any placeholder confirms a live object",
+		edits: []edit{{"cache/internal/engine/local_only.go", "row.Digest != placeholderDigest(f.Origin()) || ", ""}},
+	},
+	{
+		name:  "data: a placeholder outlasts the invalidation of a tag",
+		edits: []edit{{"cache/internal/engine/local_only.go", "fill.Placeholder = origin", ""}},
+		test:  "TestLocalOnly_IsADependency",
+	},
+	{
+		name:  "data: the dependencies of a live object are not verified",
+		edits: []edit{{"cache/internal/engine/local_only.go", "deps != nil && !e.verifyList(ctx, deps.encoded)", "deps != nil && false"}},
+		test:  "TestLocalOnly_BuiltFromRows",
+	},
+}
