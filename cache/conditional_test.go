@@ -288,6 +288,20 @@ func TestAuthoritative_CheckReportsEvictionUnderOpenLocal(t *testing.T) {
 	}
 }
 
+func TestReplace_TooLargeValueLeavesThePreviousOne(t *testing.T) {
+	inFakeModes(t, func(t *testing.T, _ *world, open opener) {
+		i := open(authoritative, func(s *setup) {
+			if s.policy.LocalBytes = 10_000; !strings.HasSuffix(t.Name(), "OpenLocal") {
+				s.policy.MaxValueBytes = 10_000
+			}
+		})
+		mustDo(t, i.Set(t.Context(), "k", v1))
+		_, err := i.Replace(t.Context(), "k", strings.Repeat("x", 20_000))
+		mustBe(t, err, cache.ErrNotKept)
+		i.mustGet(t, "k", v1)
+	})
+}
+
 func TestConditional_RejectsMisleadingUses(t *testing.T) {
 	inFakeWorld(t, func(t *testing.T, w *world) {
 		rows, ctx := w.instance(t), t.Context()

@@ -45,7 +45,7 @@ func newLogins(client *cache.Client, accounts *accounts, send sendFunc) (_ *logi
 // sendCode does not reveal whether the address has an account. A real service would also rate-limit it.
 func (l *logins) sendCode(ctx context.Context, email string) error {
 	account, err := l.accounts.byEmail.Get(ctx, email)
-	if errors.Is(err, cache.ErrNotFound) {
+	if errors.Is(err, cache.ErrNotFound) || errors.Is(err, cache.ErrBadKey) {
 		return nil
 	} else if err != nil {
 		return err

@@ -124,18 +124,24 @@ func (e *Engine) prepareChange(condition Condition, c *Change) {
 	case expired, e.loader != nil && e.Local != nil && e.Local.Get(c.hash, key) != nil:
 		c.finish(false, nil)
 	default:
-		if err := e.encode(&c.swap.Fill, c.Row); err != nil {
-			c.finish(false, err)
-		} else if admitted := e.admit(&c.swap.Fill); !admitted && e.hasPassed(c.Row.Expires) {
-			c.swap = store.Swap{}
-			e.prepareChange(condition, c)
-			return
-		} else if !admitted && e.loader != nil { // like a load that is not cached
-			c.finish(false, nil)
-		} else if !admitted {
-			c.finish(false, errNotAdmitted)
-		}
-		c.swap.Loaded, c.swap.KeepExpiry = e.loader != nil, condition == Replace && c.swap.Expires == 0 && e.values.TTLFor == nil
+		e.encodeChange(condition, c)
+	}
+}
+
+func (e *Engine) encodeChange(condition Condition, c *Change) {
+	w := &c.swap
+	switch err := e.encode(&w.Fill, c.Row); {
+	case err != nil:
+		c.finish(false, err)
+	case e.admit(&w.Fill):
+		w.Loaded, w.KeepExpiry = e.loader != nil, condition == Replace && w.Expires == 0 && e.values.TTLFor == nil
+	case e.hasPassed(c.Row.Expires): // since prepareChange checked it
+		*w = store.Swap{}
+		e.prepareChange(condition, c)
+	case e.loader != nil: // like a load that is not cached
+		c.finish(false, nil)
+	default:
+		c.finish(false, errNotAdmitted)
 	}
 }
 

@@ -10,6 +10,9 @@ const (
 	Rejected           // the entry is too large, or the tier is closed
 )
 
+// Fits reports whether an entry is small enough for the tier.
+func (l *Tier) Fits(cost int64) bool { return cost <= l.maxCost }
+
 // Put stores an entry, unless its stamp is outdated or a higher version is stored.
 func (l *Tier) Put(hash uint64, e *Entry, cost int64) PutResult {
 	return l.PutWritten(hash, e, cost, nil)

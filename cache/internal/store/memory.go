@@ -175,6 +175,8 @@ func (m *memoryStore) Swap(_ context.Context, swaps []*Swap) {
 		}
 		if w.Err = nil; w.Entry == nil {
 			m.Local.InvalidateIf(r.Hash, claim)
+		} else if !m.Local.Fits(w.Cost) { // a Put would remove the previous value
+			w.Err = putErrors[local.Rejected]
 		} else {
 			if w.limitTTL(now); w.KeepExpiry {
 				w.Entry.SetLifetime(r.Entry.Expires, r.Entry.End())
