@@ -70,8 +70,11 @@ func (c *Client) ShiftServerClock(d time.Duration) {
 	c.rt.Clock.Observe((then+c.rt.Clock.Server.Load().Lower+int64(d))/1000, then, then)
 }
 
-// RetryEvery sets the interval between retries of unconfirmed invalidations. It must precede the first cache.
-func (c *Client) RetryEvery(d time.Duration) { c.rt.Delivery.RetryInterval = d }
+// RetryEvery sets the interval between retries of unconfirmed invalidations, which then also applies after a circuit breaker
+// has closed. It must precede the first cache.
+func (c *Client) RetryEvery(d time.Duration) {
+	c.rt.Delivery.RetryInterval, c.rt.Delivery.RecoveryDelay = d, d
+}
 
 // Remember sets the limit of unconfirmed deletes. It must precede the first one.
 func (c *Cache[K, V]) Remember(n int) { c.core.Pending.MaxKeys = n }

@@ -43,6 +43,7 @@ type Runtime struct {
 	Sends, Retries *group.Group
 	Closing        <-chan struct{}
 	RetryInterval  time.Duration
+	RecoveryDelay  time.Duration // 0 for recoveryDelay
 }
 
 // Queue delivers the invalidations of one target.

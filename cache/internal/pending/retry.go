@@ -1,6 +1,7 @@
 package pending
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -34,7 +35,7 @@ const recoveryDelay = 20 * time.Millisecond
 // retryLoop retries once per interval, and also soon after a circuit breaker closes, until nothing is left.
 func (q *Queue) retryLoop() {
 	// A failover starts the loops of all queues in all processes together, so their intervals differ slightly.
-	interval, delay := retry.Shorten(q.rt.RetryInterval, 0.02), retry.Shorten(recoveryDelay, 0.5)
+	interval, delay := retry.Shorten(q.rt.RetryInterval, 0.02), retry.Shorten(cmp.Or(q.rt.RecoveryDelay, recoveryDelay), 0.5)
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
 	for recovered := q.rt.Redis.Recovered(); ; {
