@@ -32,7 +32,7 @@ var dataMutants = []mutant{
 	},
 	{
 		name:  "data: a Replace renews the TTL",
-		edits: []edit{{"cache/internal/engine/conditional.go", "condition == Replace && c.swap.Expires == 0 && e.values.TTLFor == nil", "false"}},
+		edits: []edit{{"cache/internal/engine/conditional.go", "condition == Replace && w.Expires == 0 && e.values.TTLFor == nil", "false"}},
 	},
 	{
 		name:  "data: a Replace counts as a new write",
