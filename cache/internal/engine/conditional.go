@@ -60,7 +60,7 @@ type unavailableError struct{ cause error }
 func (e unavailableError) Error() string   { return "nothing was changed: " + e.cause.Error() }
 func (e unavailableError) Unwrap() []error { return []error{ErrUnavailable, e.cause} }
 
-var errUnreadable = unavailableError{errors.New("Redis is unavailable, or an invalidation of the key is unconfirmed")}
+var errUnreadable = unavailableError{errors.New("the key cannot be read, because Redis is unavailable or its invalidation is unconfirmed")}
 
 // Change applies conditional writes to distinct keys.
 func (e *Engine) Change(ctx context.Context, condition Condition, changes []*Change) {
