@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
@@ -113,6 +114,7 @@ func TestLocalOnly_BuiltFromRowsFollowsThem(t *testing.T) {
 		reader, writer, ctx := w.liveInstance(t), w.liveInstance(t), cache.Consistent(t.Context())
 		compiled := track(t, reader, "compiled", reader.Get, localOnly)
 		w.fake.Mute()
+		synctest.Wait() // for the gap, which would discard a load in progress
 		for n, want := range []string{v1, v2} {
 			w.change(t, writer, "k", want)
 			for range 2 {
