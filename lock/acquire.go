@@ -61,8 +61,9 @@ func (l *Locker) attempt(ctx context.Context, p lockSpec, owner string, waits bo
 func (l *Locker) lease(ctx context.Context, p lockSpec, owner string, count tally) (*Lease, error) {
 	fence, sent := count.fence, count.sent
 	if len(l.nodes) > 1 && !count.sameFence {
+		highest := fence // slow calls still read it when FenceSource replaces fence
 		raised := l.broadcast(ctx, outcomeHeld, func(ctx context.Context, n *node) response {
-			return retryOnce(ctx, func() response { return n.renew(ctx, p, owner, fence) })
+			return retryOnce(ctx, func() response { return n.renew(ctx, p, owner, highest) })
 		})
 		if !raised.agreed {
 			return nil, raised.failure(ctx)

@@ -11,6 +11,12 @@ func (l *Locker) Keys(name string) (lock, fence, channel string) {
 	return p.lock, p.fence, l.channel
 }
 
+// FloorKey returns the key of the fence floor outside a cluster.
+func (l *Locker) FloorKey() string {
+	p, _ := l.spec("", "any")
+	return p.floor
+}
+
 // Suspend makes leases behave as if the machine had been suspended for d.
 func (l *Locker) Suspend(d time.Duration) { l.suspended.Add(int64(d)) }
 

@@ -6,7 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
+	"os"
+	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -109,6 +113,72 @@ func TestRedlock_RestartGuardCoversLongestTTL_Long(t *testing.T) {
 		t.Error("the lock has two holders")
 	}
 	mustRelease(t, next)
+}
+
+// renewalHook makes every renewal time out once release is closed, and reports the minimum fence of each.
+type renewalHook struct {
+	release <-chan struct{}
+	seen    sync.Map // by command, which the transport may send twice
+	fences  chan string
+}
+
+func (h *renewalHook) DialHook(next redis.DialHook) redis.DialHook { return next }
+
+func (h *renewalHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
+	return func(ctx context.Context, cmd redis.Cmder) error {
+		if h.intercept(cmd) {
+			return os.ErrDeadlineExceeded
+		}
+		return next(ctx, cmd)
+	}
+}
+
+func (h *renewalHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return func(ctx context.Context, cmds []redis.Cmder) error {
+		if slices.ContainsFunc(cmds, h.intercept) {
+			return os.ErrDeadlineExceeded
+		}
+		return next(ctx, cmds)
+	}
+}
+
+func (h *renewalHook) intercept(cmd redis.Cmder) (fail bool) {
+	const renewArgs = 9 // the command, the script, the number of keys, three keys, the owner, the TTL and the fence
+	args := cmd.Args()
+	if cmd.Name() != "evalsha" || len(args) != renewArgs {
+		return false
+	}
+	if _, again := h.seen.LoadOrStore(cmd, true); !again {
+		h.fences <- *args[renewArgs-1].(*string)
+	}
+	<-h.release
+	cmd.SetErr(os.ErrDeadlineExceeded)
+	return true
+}
+
+// The call that raises a slow server's fence continues after the majority has replied and FenceSource has run.
+func TestRedlock_SlowServerDoesNotGetTheExternalFence(t *testing.T) {
+	t.Parallel()
+	s, acquired := startServers(t, 3, time.Second), make(chan struct{})
+	hook := &renewalHook{release: acquired, fences: make(chan string, 10)}
+	slow := s.nodes[2].Client(t)
+	slow.AddHook(hook)
+	l, err := lock.NewRedlock([]redis.UniversalClient{s.nodes[0].Client(t), s.nodes[1].Client(t), slow}, lock.Options{
+		TTL: time.Second, RenewEvery: lock.Off, Budget: 900 * time.Millisecond, Logger: slog.New(slog.DiscardHandler),
+		FenceSource: func(context.Context, string) (uint64, error) { return 42, nil },
+	})
+	mustNil(t, err)
+	closeLater(t, l)
+	for i, node := range s.nodes { // the servers must disagree on the fence
+		mustNil(t, node.Admin().Set(t.Context(), l.FloorKey(), 1<<52+i, 0).Err())
+	}
+	lease := mustAcquire(t, l, "job")
+	defer lease.Release(t.Context())
+	close(acquired)
+	redistest.Eventually(t, "the call is repeated", func() bool { return len(hook.fences) >= 2 })
+	if first, second := <-hook.fences, <-hook.fences; first != second || second == "42" {
+		t.Errorf("the server was sent the fences %s and %s", first, second)
+	}
 }
 
 func TestLook_ReportsTheFence(t *testing.T) {
