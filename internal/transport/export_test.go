@@ -31,6 +31,9 @@ func (c *Client) Waiting() (n int) {
 // BatchBytes returns how many bytes a round trip may transfer.
 func (c *Client) BatchBytes() int64 { return c.pace.limit.Load() }
 
+// ShrinkBatches lowers BatchBytes to its minimum, as a timeout of a small batch does.
+func (c *Client) ShrinkBatches() { c.pace.observeTimeout(minBatchBytes) }
+
 // Abandoned returns the number of calls that are still running after their callers have returned.
 func (r *Runner) Abandoned() int { return int(r.abandoned.Load()) }
 

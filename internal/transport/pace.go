@@ -15,11 +15,12 @@ const (
 // failing server and cost a connection. Concurrent updates may be lost.
 type pace struct{ limit atomic.Int64 }
 
-// observe records a transfer of at least minBatchBytes. Both durations exclude the latency of the link.
+// observe records a transfer of more than half of minBatchBytes, the size of a full batch at the lowest
+// limit. Both durations exclude the latency of the link.
 func (p *pace) observe(bytes int64, took, budget time.Duration) {
 	switch limit := p.limit.Load(); {
 	case budget <= 0:
-	case took > budget/2:
+	case took > budget/2 && bytes >= minBatchBytes:
 		p.limit.Store(max(minBatchBytes, int64(float64(bytes)*float64(budget/4)/float64(took))))
 	case took < budget/8 && bytes > limit/2:
 		p.limit.Store(min(2*limit, maxBatchBytes))

@@ -18,3 +18,23 @@ func TestPace_IgnoresTheExpectedSizeOfMisses(t *testing.T) {
 		t.Errorf("the limit went from %d to %d bytes: %v", before, c.BatchBytes(), err)
 	}
 }
+
+// Batches stay below the limit, so it must grow from transfers that are smaller than its minimum.
+func TestPace_RecoversFromItsMinimum(t *testing.T) {
+	for _, size := range []int{1000, 20_000, 60_000} {
+		server := redistest.Shared(t)
+		rdb, key := server.Client(t), server.Prefix(t)
+		if err := rdb.Set(background, key, make([]byte, size), 0).Err(); err != nil {
+			t.Fatal(err)
+		}
+		c := transport.New(rdb, ample)
+		defer c.Close(ample)
+		var sizer transport.Sizer
+		sizer.Observe(size)
+		c.ShrinkBatches()
+		least, keys := c.BatchBytes(), slices.Repeat([]string{key}, 300)
+		if _, err := c.ReadAll(background, keys, &sizer, func(int, *transport.Read) {}, func() {}); err != nil || c.BatchBytes() < 4*least {
+			t.Errorf("values of %d bytes: the limit went from %d to %d bytes: %v", size, least, c.BatchBytes(), err)
+		}
+	}
+}

@@ -56,7 +56,7 @@ func (q *queue) roundTrip(calls []*call, timeout time.Duration) (result, err err
 			q.sizer.observe(received, int64(keys))
 		}
 	}
-	if err == nil && !late && bytes >= minBatchBytes {
+	if err == nil && !late && bytes > minBatchBytes/2 {
 		rtt := q.runner.roundTripTime()
 		q.client.pace.observe(bytes, took-rtt, q.budget-rtt)
 	}
