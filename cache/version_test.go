@@ -128,3 +128,24 @@ func TestVersion_LocalTierRejectsAnOlderVersion(t *testing.T) {
 		from(cache.TierLocal)
 	})
 }
+
+// A row that is deleted and inserted again starts with a low version.
+func TestVersion_ProtectionEndsWithAnInvalidation(t *testing.T) {
+	for name, invalidate := range invalidationScopes {
+		t.Run(name, func(t *testing.T) {
+			inFakeModes(t, func(t *testing.T, w *world, open opener) {
+				i := open(tagged, func(s *setup) {
+					s.policy.StaleTTL = time.Hour
+					s.hooks.Version = func(v string) uint64 { return map[string]uint64{oldRow: 9, newRow: 1}[v] }
+				})
+				for _, row := range []string{oldRow, newRow} {
+					w.put("k", row)
+					mustDo(t, invalidate(t.Context(), i))
+					i.mustGetFrom(t, "k", row, cache.TierLoader)
+					i.client.Idle(t)
+					i.mustGetFrom(t, "k", row, cache.TierLocal)
+				}
+			})
+		})
+	}
+}

@@ -58,11 +58,10 @@ func (l *Tier) putNewest(hash uint64, e *Entry, cost int64, leased func() bool) 
 	}
 }
 
-// protected reports whether an entry's version prevents its replacement by a lower one. A copy is protected even
-// after an invalidation, because the next read goes to Redis anyway. The only copy is protected until it is
-// invalidated, like an entry in Redis.
+// protected reports whether an entry's version prevents its replacement by a lower one. As in Redis, that ends with
+// its invalidation, because a row that is deleted and inserted again starts with a low version.
 func (l *Tier) protected(e *Entry) bool {
-	return e.End() > l.clock.Now() && (!l.onlyCopies || l.Current(e) && e.tagsValid())
+	return e.End() > l.clock.Now() && !l.invalid(e) && e.tagsValid()
 }
 
 func (l *Tier) putLocked(hash uint64, e *Entry, cost int64, leased func() bool) PutResult {
