@@ -52,6 +52,7 @@ type service interface {
 // measured is the result of a step.
 type measured struct {
 	answers, queries, old, stale, failed int64
+	missing                              int64 // the queries for products that do not exist
 	p50, p99                             time.Duration
 	took                                 time.Duration
 }
@@ -153,7 +154,7 @@ func measure(ctx context.Context, s step, each time.Duration) (m measured, err e
 	err = svc.close()
 	slices.Sort(waits)
 	m.answers, m.failed = int64(len(waits)), failed.Load()
-	m.queries, m.old, m.stale = w.queries.Load(), old.Load(), w.stale.Load()
+	m.queries, m.missing, m.old, m.stale = w.queries.Load(), w.missing.Load(), old.Load(), w.stale.Load()
 	if n := len(waits); n > 0 {
 		m.p50, m.p99 = waits[n/2], waits[n*99/100]
 	}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"io"
 	"testing"
 	"time"
@@ -41,10 +42,36 @@ func TestSteps_EachImprovesOnThePrevious(t *testing.T) {
 	if noDatabase.stale > 0 || noDatabase.failed == 0 || resilient.stale == 0 || resilient.failed >= noDatabase.failed {
 		t.Errorf("without a database: %+v; with stale values: %+v", noDatabase, resilient)
 	}
-	if most := loadsPerSecond*(1+limited.took.Seconds()) + 2*float64(two.queries); float64(limited.queries) > most {
-		t.Errorf("a flood costs %d queries, and the limit allows %.0f", limited.queries, most)
+	// Redis does not count the requests that FailLocal admits after a timeout, so each can admit the full rate.
+	if most := 2 * loadsPerSecond * (1 + limited.took.Seconds()); limited.missing == 0 || float64(limited.missing) > most {
+		t.Errorf("a flood costs %d queries, and the limit allows %.0f", limited.missing, most)
 	}
 	if limited.failed > 0 {
 		t.Errorf("%d pages of well-behaved users were refused", limited.failed)
+	}
+}
+
+// A busy Redis misses the limiter's timeout, which has the same effect as this outage.
+func TestLimited_HoldsWithoutRedis(t *testing.T) {
+	logging.Disable()
+	w, err := newWorld(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer w.close()
+	began := time.Now()
+	s, err := newLimited(w)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.close()
+	w.killRedis()
+	for id := range int64(10 * loadsPerSecond) {
+		if _, err := s.page(t.Context(), "flooder", []int64{products + 1 + id}); err != nil && !errors.Is(err, errTooMany) {
+			t.Fatal(err)
+		}
+	}
+	if queries, most := w.queries.Load(), loadsPerSecond*(1+time.Since(began).Seconds()); queries == 0 || float64(queries) > most {
+		t.Errorf("a flood costs %d queries, and the limit allows %.0f", queries, most)
 	}
 }

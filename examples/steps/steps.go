@@ -204,15 +204,23 @@ type limited struct {
 }
 
 func openLimited(w *world) (service, error) {
-	next, err := newTwo(w, cache.Policy{TTL: time.Minute})
+	s, err := newLimited(w)
 	if err != nil {
 		return nil, err
 	}
-	limiter, err := ratelimit.New(w.redis(), "loads", ratelimit.Options{Logger: quiet})
-	if err != nil {
-		return nil, errors.Join(err, next.close())
+	return flood(w, s), nil
+}
+
+func newLimited(w *world) (s limited, err error) {
+	if s.two, err = newTwo(w, cache.Policy{TTL: time.Minute}); err != nil {
+		return s, err
 	}
-	return flood(w, limited{next, limiter}), nil
+	// The default, FailOpen, would admit the flood as soon as it slows Redis down.
+	options := ratelimit.Options{OnFailure: ratelimit.FailLocal(1), Logger: quiet}
+	if s.limiter, err = ratelimit.New(w.redis(), "loads", options); err != nil {
+		return s, errors.Join(err, s.two.close())
+	}
+	return s, nil
 }
 
 const loadsPerSecond = 100

@@ -29,6 +29,7 @@ type world struct {
 	db      *sql.DB
 	server  *miniredis.Miniredis
 	queries atomic.Int64
+	missing atomic.Int64 // the queries for products that do not exist
 	stale   atomic.Int64
 	dead    atomic.Bool // the database is down
 	work    sync.WaitGroup
@@ -88,6 +89,9 @@ var errDead = errors.New("the database is dead")
 // load reads rows by one query.
 func (w *world) load(ctx context.Context, ids []int64) (map[int64]Product, error) {
 	w.queries.Add(1)
+	if ids[0] > products {
+		w.missing.Add(1)
+	}
 	time.Sleep(queryTime)
 	if w.dead.Load() {
 		return nil, errDead
