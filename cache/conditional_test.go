@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
@@ -71,6 +72,7 @@ func TestConditional_FollowsEveryKindOfInvalidation(t *testing.T) {
 				i, other, ctx := w.liveInstance(t, withoutLoader, tagged), w.liveInstance(t, withoutLoader, tagged), t.Context()
 				mustDo(t, i.Set(ctx, "k", oldRow))
 				w.fake.Mute()
+				synctest.Wait() // for the gap, which would discard a write in progress
 				mustDo(t, invalidate(ctx, other))
 				outcome(t, false)(i.Replace(ctx, "k", newRow))
 				_, err := i.Take(ctx, "k")
@@ -108,6 +110,26 @@ func TestConditional_OneOfManyCallersWins(t *testing.T) {
 		taken := race(func(i *instance, _ string) (bool, error) { _, err := i.Take(ctx, "k"); return err == nil, err })
 		if added != 1 || replaced != 100 || taken != 1 {
 			t.Errorf("%d added, %d replaced and %d took the value", added, replaced, taken)
+		}
+	})
+}
+
+func TestConditional_RoundTrips(t *testing.T) {
+	inFakeWorld(t, func(t *testing.T, w *world) {
+		i, ctx := w.liveInstance(t, authoritative), t.Context()
+		add := func() (bool, error) { return i.Add(ctx, "k", v1) }
+		replace := func() (bool, error) { return i.Replace(ctx, "k", v2) }
+		take := func() (bool, error) { _, err := i.Take(ctx, "k"); return err == nil, nil }
+		must(i.Add(ctx, "loads the script", v0))
+		for n, step := range []struct {
+			call  func() (bool, error)
+			trips uint64
+		}{{replace, 1}, {take, 1}, {add, 2}, {add, 1}, {replace, 2}, {take, 2}} {
+			before := i.client.Stats().RoundTrips
+			outcome(t, step.trips == 2)(step.call())
+			if trips := i.client.Stats().RoundTrips - before; trips != step.trips {
+				t.Errorf("step %d took %d round trips, want %d", n, trips, step.trips)
+			}
 		}
 	})
 }
@@ -167,7 +189,7 @@ func TestAdd_WaitsForASetInProgress(t *testing.T) {
 		updated := start(func() (string, error) {
 			return other.Update(ctx, "k", func(context.Context) (string, error) { time.Sleep(time.Second); return v1, nil })
 		})
-		time.Sleep(time.Millisecond)
+		synctest.Wait()
 		outcome(t, false)(i.Add(ctx, "k", v2))
 		(<-updated).must(t, v1)
 		i.mustGet(t, "k", v1)
@@ -352,7 +374,7 @@ func TestAddMany_FillsRowsWithoutEvictingCopies(t *testing.T) {
 		reader.client.Idle(t)
 		listed := map[string]string{"cached": v0, "deleted": v0, "new": v2}
 		mustDo(t, lister.AddMany(ctx, listed))
-		time.Sleep(time.Millisecond)
+		synctest.Wait()
 		reader.mustGetFrom(t, "cached", v1, cache.TierLocal)
 		reader.mustGetFrom(t, "new", v2, cache.TierRedis)
 		_, err = lister.Get(ctx, "deleted")
@@ -398,5 +420,31 @@ func TestConditional_OnACluster(t *testing.T) {
 		if r, err := live.GetResult(ctx, key); r.Why != cache.WhyMiss || err != nil {
 			t.Errorf("live object %d: %+v, %v", key, r, err)
 		}
+	}
+}
+
+// The writer replays all of its writes on the new primary, which must remove only what was taken.
+func TestConditional_SurvivesASentinelFailover(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	s, ctx := redistest.StartSentinel(t), t.Context()
+	p := newPair(t, sentinelOf(s, time.Second), mode{bus: true}, authoritative)
+	for _, key := range []string{"added", "replaced", "taken"} {
+		outcome(t, true)(p.a.Add(ctx, key, v1))
+	}
+	outcome(t, true)(p.a.Replace(ctx, "replaced", v2))
+	replica := s.Replica()
+	replica.CatchUp(t)
+	mustDo(t, replica.Admin().ReplicaOf(ctx, "127.0.0.1", "1").Err()) // the Take is not replicated
+	_, err := p.a.Take(ctx, "taken")
+	mustDo(t, err)
+	s.KillMaster(t)
+	eventually(t, "the replay", func() bool { return p.a.Stats().Retried >= 3 && p.a.Stats().UnconfirmedKeys == 0 })
+	late := p.open(t, new(dialGate), 0)
+	late.mustMiss(t, "taken")
+	late.mustGet(t, "replaced", v2)
+	outcome(t, false)(late.Add(ctx, "added", v3))
+	if v, err := late.Take(ctx, "added"); v != v1 || err != nil {
+		t.Errorf("Take = %q, %v", v, err)
 	}
 }

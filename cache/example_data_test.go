@@ -40,6 +40,44 @@ func ExampleAuthoritative() {
 	// Output: true <nil> false
 }
 
+func ExampleAuthoritative_logOutEverywhere() {
+	ctx, client := context.Background(), must(cache.OpenLocal(cache.Config{}))
+	defer client.Close()
+	type User struct{ Logouts int }
+	type Session struct {
+		UserID  int64
+		Logouts int // of the user, at the login
+	}
+	var stored User
+	users := must(cache.New(client, "user", cache.Single(func(context.Context, int64) (User, error) { return stored, nil }), cache.Policy{TTL: time.Hour}))
+	sessions := must(cache.New[string, Session](client, "session", nil, cache.Authoritative(24*time.Hour)))
+
+	logIn := func(token string, id int64) error {
+		user, err := users.Get(cache.Consistent(ctx), id) // an outdated counter would end the new session
+		if err != nil {
+			return err
+		}
+		return sessions.Set(ctx, token, Session{id, user.Logouts})
+	}
+	isLoggedIn := func(token string) bool {
+		session, err := sessions.Get(ctx, token)
+		if err != nil {
+			return false
+		}
+		user, err := users.Get(ctx, session.UserID)
+		return err == nil && session.Logouts >= user.Logouts
+	}
+
+	fmt.Println(logIn("laptop", 1), logIn("phone", 1), isLoggedIn("laptop"), isLoggedIn("phone"))
+	stored.Logouts++
+	fmt.Println(users.Invalidate(ctx, 1), isLoggedIn("laptop"), isLoggedIn("phone"))
+	fmt.Println(logIn("tablet", 1), isLoggedIn("tablet"))
+	// Output:
+	// <nil> <nil> true true
+	// <nil> false false
+	// <nil> true
+}
+
 func ExampleCache_FetchUntil() {
 	ctx, client := context.Background(), must(cache.OpenLocal(cache.Config{}))
 	defer client.Close()

@@ -56,9 +56,10 @@ type Hooks[K comparable, V any] struct {
 	// Clone makes a private copy for each caller. Default: none, values are shared and read-only.
 	Clone func(V) V
 
-	// TTLFor returns the TTL for a value, capped at Policy.TTL and shortened by Policy.Jitter. StaleTTL and RefreshAfter scale in
-	// proportion. If it returns zero or less, the value is not cached and the previous entry is removed.
-	// If it panics, the value is not cached and Stats.EncodeErrors increases. Default: Policy.TTL.
+	// TTLFor returns the TTL for a value, capped at Policy.TTL and shortened by Policy.Jitter. StaleTTL and
+	// RefreshAfter scale in proportion. If it returns zero or less, the value is not cached and the previous
+	// entry is removed. If it panics, the value is not cached and Stats.EncodeErrors increases.
+	// Default: Policy.TTL.
 	TTLFor func(key K, value V) time.Duration
 
 	// Tags returns the tags of a value, such as "category:7", for [Client.InvalidateTags]. It is called

@@ -18,7 +18,7 @@ import (
 // their own calls of find, of which up to 16 run concurrently.
 func (x *Index[S, K, V]) GetMany(ctx context.Context, keys []S) (map[S]V, error) {
 	normalized := x.normalizeAll(keys)
-	answers := x.lookupMany(ctx, distinct(normalized))
+	answers := x.lookupMany(ctx, normalized)
 	values := make(map[S]V, len(keys))
 	var failed map[S]error
 	for i, key := range keys {
@@ -36,28 +36,27 @@ func (x *Index[S, K, V]) GetMany(ctx context.Context, keys []S) (map[S]V, error)
 // maxConfirmations limits the concurrent lookups of a batch that need a query.
 const maxConfirmations = 16
 
-// lookupMany returns the answers for distinct, normalized keys.
+// lookupMany returns the answers for normalized keys.
 func (x *Index[S, K, V]) lookupMany(ctx context.Context, keys []S) map[S]*lookupAnswer {
 	own, fresh := withoutTracking(ctx), x.direct()
 	ids := x.ids.keyed.answers(own, keys, x.ids.loader)
 	var primaries []K
-	for _, id := range ids {
-		if id.Err == nil {
+	for _, key := range keys {
+		if id := ids[key]; id != nil && id.Err == nil {
 			primaries = append(primaries, *local.ValueOf[S, K](id.Row))
 		}
 	}
-	primaries = distinct(primaries)
-	rows := make(map[K]*engine.Answer, len(primaries))
-	for i, row := range x.rows.keyed.answers(own, primaries, x.rows.loader) {
-		rows[primaries[i]] = &row
-	}
+	rows := x.rows.keyed.answers(own, primaries, x.rows.loader)
 	var confirming errgroup.Group
 	if confirming.SetLimit(maxConfirmations); engine.LoadsInTurn(ctx) {
 		confirming.SetLimit(1)
 	}
 	answers := make(map[S]*lookupAnswer, len(keys))
-	for i, key := range keys {
-		a, id := new(lookupAnswer), ids[i]
+	for _, key := range keys {
+		if ids[key] == nil || answers[key] != nil { // it is not equal to itself, or is repeated
+			continue
+		}
+		a, id := new(lookupAnswer), *ids[key]
 		var row *engine.Answer
 		if answers[key] = a; id.Err == nil {
 			row = rows[*local.ValueOf[S, K](id.Row)]

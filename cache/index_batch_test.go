@@ -78,26 +78,51 @@ func TestIndex_GetManyReadsTwoBatches(t *testing.T) {
 }
 
 func TestIndex_CachesFailedLookupsUntilInvalidated(t *testing.T) {
-	inFakeModes(t, func(t *testing.T, w *world, open opener) {
-		i, ctx := open(), t.Context()
-		x := w.hostIndex(i, time.Minute)
-		pages := track(t, i, "pages", func(ctx context.Context, host string) (string, error) {
-			row, _ := x.Get(ctx, host)
-			return "page " + row, nil
+	for name, invalidate := range map[string]func(context.Context, *hostIndex) error{
+		"Invalidate":    func(ctx context.Context, x *hostIndex) error { return x.Invalidate(ctx, "NEW") },
+		"InvalidateAll": func(ctx context.Context, x *hostIndex) error { return x.InvalidateAll(ctx) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inFakeModes(t, func(t *testing.T, w *world, open opener) {
+				i, ctx := open(), t.Context()
+				x := w.hostIndex(i, time.Minute)
+				pages := track(t, i, "pages", func(ctx context.Context, host string) (string, error) {
+					row, _ := x.Get(ctx, host)
+					return "page " + row, nil
+				})
+				for range 1000 {
+					_, err := x.Get(ctx, "new")
+					mustBe(t, err, cache.ErrNotFound)
+					must(x.GetMany(ctx, []string{"new"}))
+					must(pages.Get(ctx, "new"))
+					i.client.Idle(t)
+				}
+				if queries, built := x.queries.Load(), pages.loads.Load(); queries != 1 || built != 1 {
+					t.Errorf("%d queries, and the page was built %d times", queries, built)
+				}
+				w.change(t, i, "a", "new")
+				mustDo(t, invalidate(ctx, x))
+				if page, err := pages.Get(ctx, "new"); page != "page new" || err != nil {
+					t.Errorf("after the invalidation: %q, %v", page, err)
+				}
+			})
 		})
-		for range 1000 {
-			_, err := x.Get(ctx, "new")
-			mustBe(t, err, cache.ErrNotFound)
-			must(pages.Get(ctx, "new"))
-			i.client.Idle(t)
+	}
+}
+
+// This happens while a deploy turns NegativeTTL on or off.
+func TestIndex_IgnoresTheFailedLookupsOfOtherInstances(t *testing.T) {
+	inFakeWorld(t, func(t *testing.T, w *world) {
+		caching, plain, ctx := w.liveInstance(t), w.liveInstance(t), t.Context()
+		must(w.hostIndex(caching, time.Minute).GetMany(ctx, []string{"x", "y"}))
+		caching.client.Idle(t)
+		w.change(t, plain, "a", "x y")
+		x := w.hostIndex(plain, 0)
+		if row, err := x.Get(ctx, "x"); row != "x y" || err != nil {
+			t.Errorf("Get = %q, %v", row, err)
 		}
-		if queries, built := x.queries.Load(), pages.loads.Load(); queries != 1 || built != 1 {
-			t.Errorf("%d queries, and the page was built %d times", queries, built)
-		}
-		w.change(t, i, "a", "new")
-		mustDo(t, x.Invalidate(ctx, "NEW"))
-		if page, err := pages.Get(ctx, "new"); page != "page new" || err != nil {
-			t.Errorf("after Invalidate: %q, %v", page, err)
+		if found, err := x.GetMany(ctx, []string{"y"}); found["y"] != "x y" || err != nil {
+			t.Errorf("GetMany = %v, %v", found, err)
 		}
 	})
 }

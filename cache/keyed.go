@@ -81,10 +81,36 @@ func isFailure(err error, loader engine.Loader) bool {
 	return err != nil && err != ErrNotFound && (err != ErrNotCached || loader != nil)
 }
 
-// readMany reads keys in parts, and calls found for each distinct one that has a value.
+// readMany reads keys, and calls found for each distinct one that has a value.
 func (k *keyed[K]) readMany(ctx context.Context, keys []K, loader engine.Loader, found func(K, *engine.Row)) error {
-	ctx = k.core.Immediate(ctx)
 	var failed map[K]error
+	hit := func(key K, row *engine.Row) {
+		if !row.Negative {
+			found(key, row)
+		}
+	}
+	k.readEach(ctx, keys, loader, hit, func(key K, a engine.Answer) {
+		if a.Err == nil {
+			found(key, a.Row)
+		} else if isFailure(a.Err, loader) {
+			failed = withError(failed, key, a.Err)
+		}
+	})
+	return k.batchError("get many", failed)
+}
+
+// answers is like readMany, but returns the complete answer for each key.
+func (k *keyed[K]) answers(ctx context.Context, keys []K, loader engine.Loader) map[K]*engine.Answer {
+	answers := make(map[K]*engine.Answer, len(keys))
+	add := func(key K, a engine.Answer) { answers[key] = &a }
+	k.readEach(ctx, keys, loader, func(key K, row *engine.Row) { add(key, engine.LocalAnswer(row)) }, add)
+	return answers
+}
+
+// readEach reads keys in parts. For each distinct one, it calls hit if the local tier has an entry, which avoids the cost
+// of building an answer, and otherwise answered.
+func (k *keyed[K]) readEach(ctx context.Context, keys []K, loader engine.Loader, hit func(K, *engine.Row), answered func(K, engine.Answer)) {
+	ctx = k.core.Immediate(ctx)
 	bypassed, plan := mode.Of(ctx).Bypasses(), engine.Plan{Loader: loader, Batch: true}
 	if bypassed || len(keys) > engine.MaxBatch {
 		keys = distinct(keys)
@@ -96,55 +122,27 @@ func (k *keyed[K]) readMany(ctx context.Context, keys []K, loader engine.Loader,
 			for _, key := range part {
 				ops = append(ops, k.newOp(key))
 			}
-		} else if ops = k.hitMany(ctx, part, loader, found, &failed); len(ops) == 0 {
+		} else if ops = k.hitMany(ctx, part, loader, hit, answered); len(ops) == 0 {
 			continue
 		}
 		k.core.Read(ctx, &plan, ops...)
 		for _, op := range ops {
-			if key, a := *op.Key.(*K), op.Result; a.Err == nil {
-				found(key, a.Row)
-			} else if isFailure(a.Err, loader) {
-				failed = withError(failed, key, a.Err)
-			}
+			answered(*op.Key.(*K), *op.Result)
 			k.core.Release(op)
 		}
 	}
-	return k.batchError("get many", failed)
-}
-
-// answers returns the answer for each of some distinct keys. It is slower than readMany.
-func (k *keyed[K]) answers(ctx context.Context, keys []K, loader engine.Loader) []engine.Answer {
-	answers, plan := make([]engine.Answer, len(keys)), engine.Plan{Loader: loader, Batch: true}
-	var ops []*engine.Op
-	var into []*engine.Answer
-	for i, key := range keys {
-		if answers[i] = k.local(ctx, key, loader); answers[i].Row == nil {
-			op := k.newOp(key)
-			if op.Physical, op.Hash, answers[i].Err = k.keys.Physical(key); answers[i].Err == nil {
-				ops, into = append(ops, op), append(into, &answers[i])
-			}
-		}
-	}
-	for part := range slices.Chunk(ops, engine.MaxBatch) {
-		k.core.Read(ctx, &plan, part...)
-	}
-	for i, op := range ops {
-		*into[i] = *op.Result
-		k.core.Release(op)
-	}
-	return answers
 }
 
 // smallBatch is the number of keys up to which a batch keeps its working memory on the stack.
 const smallBatch = 128
 
-// hitMany is hit for a batch. It returns an op for each distinct key that has missed.
-func (k *keyed[K]) hitMany(ctx context.Context, keys []K, loader engine.Loader, found func(K, *engine.Row), failed *map[K]error) []*engine.Op {
+// hitMany is hit for a batch. It returns an op for each distinct key that has missed, and passes invalid ones to fail.
+func (k *keyed[K]) hitMany(ctx context.Context, keys []K, loader engine.Loader, hit func(K, *engine.Row), fail func(K, engine.Answer)) []*engine.Op {
 	e := k.core.Engine
-	hashes, positions := k.hashDistinct(keys, make([]uint64, 0, smallBatch), make([]int32, 0, smallBatch), failed)
+	hashes, positions := k.hashDistinct(keys, make([]uint64, 0, smallBatch), make([]int32, 0, smallBatch), fail)
 	tier, observed := e.LocalFor(ctx)
 	if tier == nil {
-		return k.newOps(keys, positions, failed)
+		return k.newOps(keys, positions, fail)
 	}
 	var due []*engine.Row
 	now, missing := tier.Now(), positions[:0]
@@ -161,25 +159,23 @@ func (k *keyed[K]) hitMany(ctx context.Context, keys []K, loader engine.Loader, 
 		if row.Refreshable() && loader != nil && e.ClaimRefresh(row, hashes[i]) {
 			due = append(due, row)
 		}
-		if !row.Negative {
-			found(keys[at], row)
-		}
+		hit(keys[at], row)
 	}
 	tier.CountHits(len(positions) - len(missing))
 	e.Refresh(ctx, loader, due)
-	return k.newOps(keys, missing, failed)
+	return k.newOps(keys, missing, fail)
 }
 
 // hashDistinct appends the hash and position of each distinct key. It uses an open-addressing table, which is
 // cheaper than a map because the hashes are needed anyway.
-func (k *keyed[K]) hashDistinct(keys []K, hashes []uint64, positions []int32, failed *map[K]error) ([]uint64, []int32) {
+func (k *keyed[K]) hashDistinct(keys []K, hashes []uint64, positions []int32, fail func(K, engine.Answer)) ([]uint64, []int32) {
 	size := 1 << bits.Len(uint(2*len(keys)))
 	slots := slices.Grow(make([]int32, 0, 4*smallBatch), size)[:size] // a position plus one; mostly 0
 	for at, key := range keys {
 		hash, ok := k.keys.Hash(key)
 		if !ok {
 			if _, _, err := k.keys.Physical(key); err != nil {
-				*failed = withError(*failed, key, err)
+				fail(key, engine.Answer{Err: err})
 				continue
 			}
 		}
@@ -198,14 +194,14 @@ func (k *keyed[K]) hashDistinct(keys []K, hashes []uint64, positions []int32, fa
 const maxGuess = 64 << 10
 
 // newOps returns an op for the key at each position. Their physical keys share one allocation.
-func (k *keyed[K]) newOps(keys []K, positions []int32, failed *map[K]error) []*engine.Op {
+func (k *keyed[K]) newOps(keys []K, positions []int32, fail func(K, engine.Answer)) []*engine.Op {
 	ops := make([]*engine.Op, 0, len(positions))
 	var physical []byte
 	for i, at := range positions {
 		from := len(physical)
 		longer, hash, err := k.keys.AppendPhysical(physical, keys[at])
 		if err != nil {
-			*failed = withError(*failed, keys[at], err)
+			fail(keys[at], engine.Answer{Err: err})
 			continue
 		}
 		if physical = longer; from == 0 { // the others are probably about as long

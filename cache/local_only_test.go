@@ -50,11 +50,13 @@ func TestLocalOnly_FollowsEveryKindOfInvalidation(t *testing.T) {
 					w.lacks(t, reader, "k", oldRow)
 					if w.put("k", newRow); !delivered {
 						w.fake.Mute()
+						synctest.Wait() // for the gap, which would discard a load in progress
 						ctx = cache.Consistent(ctx)
 					}
 					mustDo(t, invalidate(t.Context(), writer))
-					time.Sleep(time.Millisecond)
-					writer.mustGet(t, "k", newRow) // stores a new placeholder
+					synctest.Wait()
+					writer.mustGet(t, "k", newRow)
+					writer.client.Idle(t) // for its new placeholder, which is stored in the background
 					for range 2 {
 						if v, err := reader.Get(ctx, "k"); v != newRow || err != nil {
 							t.Errorf("Get = %q, %v", v, err)
@@ -75,7 +77,7 @@ func TestLocalOnly_WriteInvalidatesOtherInstances(t *testing.T) {
 		reader.mustGet(t, "k", v1)
 		_, err := writer.Update(t.Context(), "k", func(context.Context) (string, error) { w.put("k", v2); return v2, nil })
 		mustDo(t, err)
-		time.Sleep(time.Millisecond)
+		synctest.Wait()
 		reader.mustGetFrom(t, "k", v2, cache.TierLoader)
 		if r, err := writer.GetResult(cache.Consistent(t.Context()), "k"); r.Value != v2 || r.Tier != cache.TierLocal || err != nil {
 			t.Errorf("the writer got %+v, %v", r, err)
@@ -93,7 +95,7 @@ func TestLocalOnly_IsADependencyOfSharedEntries(t *testing.T) {
 				for _, want := range []string{oldRow, newRow} {
 					w.put("k", want)
 					mustDo(t, invalidate(t.Context(), b))
-					time.Sleep(time.Millisecond)
+					synctest.Wait()
 					for _, pages := range []*tracked{built, shared} {
 						if v, err := pages.Get(t.Context(), "k"); v != want || err != nil {
 							t.Errorf("Get = %q, %v; want %s", v, err, want)

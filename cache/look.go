@@ -13,7 +13,8 @@ import (
 // [Client.Caches].
 //
 // Keys are given in the encoded form that ends their Redis key: a string as is, and a number in
-// decimal. With Policy.HashKeys, that is a digest, and the text of the key itself is accepted too. An invalid key yields an error that wraps ErrBadKey.
+// decimal. With Policy.HashKeys, that is a digest, and the text of the key itself is accepted too; Look
+// needs the latter to check tags. An invalid key yields an error that wraps ErrBadKey.
 type Untyped interface {
 	Name() string
 	Policy() Policy
@@ -104,7 +105,7 @@ func (c *core) look(ctx context.Context, text string) KeyState {
 	if err != nil {
 		return KeyState{Error: err}
 	}
-	s, physical := c.Inspect(ctx, encoded), c.layout.Prefix+encoded
+	s, physical := c.Inspect(ctx, encoded, text), c.layout.Prefix+encoded
 	return KeyState{
 		RedisKey: physical, Local: entryState(s.Local), Redis: entryState(s.Store), Error: s.Err,
 		LoadingHere: s.InFlight, LoadingElsewhere: s.Loading, Writing: s.Writing, DeletePending: c.Pending.Has(physical),

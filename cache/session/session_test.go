@@ -119,6 +119,9 @@ func TestResume_JobOfATransactionSeesItsCommit(t *testing.T) {
 		row = "new"
 		job := session.Resume(t.Context(), token)
 		expect("job before finish", job, "new", cache.TierLoader)
+		if r, err := worker.GetResult(job, 1); r.Why != cache.WhyDirect || err != nil {
+			t.Errorf("the job's read: %+v, %v", r, err)
+		}
 		time.Sleep(4 * time.Second)
 		next := session.Resume(t.Context(), session.Token(job))
 		expect("job of that job", next, "new", cache.TierLoader)

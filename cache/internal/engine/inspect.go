@@ -42,8 +42,9 @@ type Dependency struct {
 
 var errNoEpoch = errors.New("entries cannot be validated, usually because Redis is full or read-only")
 
-// Inspect describes a key in both tiers without changing it.
-func (e *Engine) Inspect(ctx context.Context, encoded string) (out KeyState) {
+// Inspect describes a key in both tiers without changing it. text is what the encoding was derived from; unlike a
+// digest, it may yield the key for Hooks.Tags.
+func (e *Engine) Inspect(ctx context.Context, encoded, text string) (out KeyState) {
 	var t target
 	t.Physical, t.Hash = e.keys.Prefix+encoded, e.keys.Hash(encoded)
 	out.Local = e.inspectLocal(&t)
@@ -57,16 +58,16 @@ func (e *Engine) Inspect(ctx context.Context, encoded string) (out KeyState) {
 		out.Err = cmp.Or(err, errNoEpoch)
 		return out
 	}
-	out.Store, out.Loading, out.Writing = e.inspectStored(ctx, &t, encoded, &found), found.Loading, found.Writing
+	out.Store, out.Loading, out.Writing = e.inspectStored(ctx, &t, text, &found), found.Loading, found.Writing
 	return out
 }
 
 // inspectStored applies the same checks as a read.
-func (e *Engine) inspectStored(ctx context.Context, t *target, encoded string, found *store.Description) EntryState {
+func (e *Engine) inspectStored(ctx context.Context, t *target, text string, found *store.Description) EntryState {
 	var listed []Dependency
 	unusable := func(what string) EntryState { return EntryState{What: what, Bytes: found.Bytes, Dependencies: listed} }
 	var decoded bool
-	switch t.Key, decoded = e.keys.Decode(encoded); {
+	switch t.Key, decoded = e.keys.Decode(text); {
 	case t.State != store.StateFound:
 		return unusable(found.What)
 	case e.placeholders:

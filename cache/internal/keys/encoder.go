@@ -120,8 +120,11 @@ func parseText[K comparable](text string) (key K, err error) {
 }
 
 // Decode returns the key with the given encoding. It reports false if the encoding cannot be
-// reversed, as with a hook.
+// reversed, as with a hook or a digest. A hashed encoder accepts the plain encoding instead.
 func (k *Encoder[K]) Decode(encoded string) (key K, ok bool) {
+	if k.plain != nil && !digestForm.MatchString(encoded) {
+		return k.plain.Decode(encoded)
+	}
 	if k.parse == nil {
 		return key, false
 	}

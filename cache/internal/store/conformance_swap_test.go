@@ -83,12 +83,8 @@ func TestStore_SwapKeepsOrSetsTheExpiry(t *testing.T) {
 	})
 }
 
-// The placeholders exist only in a shared store.
 func TestPlaceholders_AreSharedUntilInvalidated(t *testing.T) {
-	conform(t, func(t *testing.T, s *subject) {
-		if !s.backend.Shared() {
-			return
-		}
+	conformShared(t, func(t *testing.T, s *subject) {
 		s.Store = WithPlaceholders(s.Store, time.Hour, func() uint64 { return 0 })
 		origins := func(reads ...*work) (last uint64) {
 			for _, w := range reads {

@@ -50,34 +50,42 @@ func redisSubject(format Format) func(*testing.T) *subject {
 	}
 }
 
+// conform runs a test on every store.
 func conform(t *testing.T, test func(t *testing.T, s *subject)) {
-	for name, open := range map[string]func(*testing.T) *subject{
-		"Memory": func(*testing.T) *subject {
-			clock := servertime.NewClock()
-			return &subject{backend: Memory{clock}, clock: clock, prefix: "test", settle: func() {}}
-		},
+	t.Run("Memory", func(t *testing.T) {
+		clock := servertime.NewClock()
+		test(t, (&subject{backend: Memory{clock}, clock: clock, prefix: "test", settle: func() {}}).open(t))
+	})
+	conformShared(t, test)
+}
+
+// conformShared runs a test on Redis, with each entry format.
+func conformShared(t *testing.T, test func(t *testing.T, s *subject)) {
+	for name, newSubject := range map[string]func(*testing.T) *subject{
 		"Redis":             redisSubject(""),
 		"Redis, compact":    redisSubject(FormatCompact),
 		"Redis, compatible": redisSubject(FormatCompatible),
 	} {
-		t.Run(name, func(t *testing.T) {
-			s := open(t)
-			s.t, s.ctx, s.stamps = t, t.Context(), local.Stamps{Keys: new(local.Generations), All: new(local.CacheGeneration)}
-			tier := local.New(1000, 1<<20, s.clock, s.stamps, local.Rows{
-				KeyOf:   func(e *local.Entry) local.Key { return local.KeyOf[string](e) },
-				SameKey: func(a, b local.Key) bool { return *a.(*string) == *b.(*string) },
-				Version: func(e *local.Entry) uint64 { return local.ValueOf[string, versioned](e).version },
-			})
-			t.Cleanup(tier.Close)
-			layout := keys.NewLayout(s.prefix, "row")
-			s.prefix = layout.Prefix
-			s.Store = s.backend.NewStore(Settings{
-				Name: "row", Layout: layout, Epochs: s, Counters: new(Counters), Local: tier, Hash: xxhash.Sum64String, ShapeName: "text",
-				LeaseTTL: time.Minute, RefreshAfter: 1e-9, ReplicaLag: testLag, CompressAbove: 1000, MaxValueBytes: 1 << 20,
-			})
-			test(t, s)
-		})
+		t.Run(name, func(t *testing.T) { test(t, newSubject(t).open(t)) })
 	}
+}
+
+// open creates the store.
+func (s *subject) open(t *testing.T) *subject {
+	s.t, s.ctx, s.stamps = t, t.Context(), local.Stamps{Keys: new(local.Generations), All: new(local.CacheGeneration)}
+	tier := local.New(1000, 1<<20, s.clock, s.stamps, local.Rows{
+		KeyOf:   func(e *local.Entry) local.Key { return local.KeyOf[string](e) },
+		SameKey: func(a, b local.Key) bool { return *a.(*string) == *b.(*string) },
+		Version: func(e *local.Entry) uint64 { return local.ValueOf[string, versioned](e).version },
+	})
+	t.Cleanup(tier.Close)
+	layout := keys.NewLayout(s.prefix, "row")
+	s.prefix = layout.Prefix
+	s.Store = s.backend.NewStore(Settings{
+		Name: "row", Layout: layout, Epochs: s, Counters: new(Counters), Local: tier, Hash: xxhash.Sum64String, ShapeName: "text",
+		LeaseTTL: time.Minute, RefreshAfter: 1e-9, ReplicaLag: testLag, CompressAbove: 1000, MaxValueBytes: 1 << 20,
+	})
+	return s
 }
 
 func (s *subject) Seen() uint64 { return s.highest }

@@ -20,6 +20,7 @@ var dataMutants = []mutant{
 	{
 		name:  "data: a conditional write uses the cached epoch",
 		edits: []edit{{"cache/internal/engine/conditional.go", "e.lookupFinal(ctx, reads, e.loader == nil)", "e.lookupFinal(ctx, reads, false)"}},
+		test:  "TestConditional_FollowsEveryKind",
 	},
 	{
 		name:  "data: a conditional write keeps the local copy",

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/internal/dev/redistest"
+	"github.com/go-nearside/nearside/ratelimit"
 )
 
 // build compiles this program in dir against a released commit, with the current dependencies.
@@ -318,7 +319,26 @@ func TestRollingDeploy_JobsAndLimits_Long(t *testing.T) {
 		released := build(t, "da6c672", t.TempDir(), "main.go", "write.go", "member.go", "coordinate.go", "calendar.go")
 		shareJobsAndLimits(t, released)
 		takeTurns(t, released, "schedule", func(turn int) string { return fmt.Sprint(turn == 0, 9-turn) })
+		keepBillingQuota(t, released)
 	})
+}
+
+// keepBillingQuota checks that a release and a quota with a billing day leave each other's usage of one identity alone.
+func keepBillingQuota(t *testing.T, released string) {
+	server := redistest.Start(t)
+	limiter, err := ratelimit.New(server.Client(t), "quotas", ratelimit.Options{Budget: 5 * time.Second})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer limiter.Close()
+	for turn := range int64(3) {
+		if r, err := limiter.Allow(t.Context(), "id", ratelimit.PerCalendarMonth(10, time.UTC).RenewsOn(15)); r.Remaining != 9-turn || err != nil {
+			t.Errorf("turn %d: %+v, %v", turn, r, err)
+		}
+		if out, err := exec.Command(released, "schedule", "-redis", server.Addr()).CombinedOutput(); string(out) != fmt.Sprint(turn == 0, 9-turn) || err != nil {
+			t.Errorf("turn %d of the release: %q, %v", turn, out, err)
+		}
+	}
 }
 
 // takeTurns runs a command alternately with today's code and a release, in both orders.

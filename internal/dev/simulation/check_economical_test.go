@@ -88,7 +88,7 @@ func (k *checker) suffices(first, second *origin) bool {
 		}
 		began = min(began, o.call.start)
 	}
-	if k.config.OpenLocal && first.cache == fetched && k.policy.RefreshAfter != cache.Off && second.start < first.end {
+	if (k.config.OpenLocal || k.config.LocalOnly == fetched) && first.cache == fetched && k.policy.RefreshAfter != cache.Off && second.start < first.end {
 		return false // it may be a refresh, which cannot be joined and has no lease to wait for
 	}
 	life := k.shortestLife(k.policy.TTL)

@@ -156,6 +156,7 @@ func (g *generator) chooseConfig() {
 func (g *generator) chooseKindsOfData() {
 	c := &g.config
 	c.Policy.HashKeys, c.Conditional, c.Deadlines = g.chance(0.15), g.chance(0.6), g.chance(0.4)
+	c.DeadlineHook = c.Deadlines && g.chance(0.4)
 	c.Authoritative = slices.Contains(c.Caches, values) && g.chance(0.4)
 	if name := pick(g, c.Caches...); name != values && c.Policy.LocalTTL != cache.Off && g.chance(0.25) {
 		c.LocalOnly = name
@@ -284,7 +285,7 @@ func (g *generator) write(name cacheName) step {
 		} else if s.action == invalidateTags && g.config.Authoritative {
 			s.action = invalidate
 		}
-		if g.config.Deadlines && s.is(set, add, replace) && g.chance(0.5) {
+		if (g.config.Deadlines && s.is(set, add, replace) || g.config.DeadlineHook && s.is(setMany, update)) && g.chance(0.5) {
 			s.life = g.between(100*time.Millisecond, g.config.Policy.TTL)
 		}
 		if s.is(setMany, invalidate) {
@@ -293,7 +294,7 @@ func (g *generator) write(name cacheName) step {
 	case name == rows && g.chance(0.05):
 		s.cache, s.action = rows, warm
 		if g.config.Conditional && g.config.LocalOnly != rows {
-			s.via = add
+			s.via, s.keys = add, pick(g, s.keys, g.someKeys())
 		}
 	case g.chance(0.2):
 		s.action, s.reversed, s.jobProcess = transaction, g.chance(0.5), g.process()

@@ -54,7 +54,9 @@ func (p *process) load(ctx context.Context, name cacheName, keys []int) (found m
 	})
 	defer w.locked(func() {
 		for _, o := range origins {
-			o.end, o.failed = w.now(), err != nil
+			if o.end, o.failed = w.now(), err != nil; name == fetched && w.config.DeadlineHook && !o.absent {
+				o.deadline = o.end + w.config.Policy.TTL/2
+			}
 		}
 	})
 	if name != pages {

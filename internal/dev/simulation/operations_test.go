@@ -95,7 +95,7 @@ func (p *process) read(ctx context.Context, s *step) *call {
 			r.value, r.err = from.GetCached(ctx, key)
 		case s.action == lookup:
 			r.value, r.err = p.index.Get(ctx, p.indexKey(key))
-		case s.action == fetch && s.cache == fetched && p.w.config.Deadlines:
+		case s.action == fetch && s.cache == fetched && p.w.config.Deadlines && !p.w.config.DeadlineHook:
 			r.value, r.err = from.FetchUntil(ctx, key, func(ctx context.Context) (value, time.Time, error) { return p.loadUntil(ctx, s.cache, key) })
 		case s.action == fetch:
 			r.value, r.err = from.Fetch(ctx, key, func(ctx context.Context) (value, error) { return p.loadOne(ctx, s.cache, key) })
@@ -343,6 +343,10 @@ func (p *process) runJob(token string, committed row) {
 
 // warm stores a row that may have changed since it was read.
 func (p *process) warm(ctx context.Context, s *step) {
+	if len(s.keys) > 1 {
+		p.addListed(ctx, s)
+		return
+	}
 	var r row
 	if p.w.query(ctx, p, s.keys[0], false, func(asOf time.Duration) { r = p.w.db.row(s.keys[0], asOf) }) != nil || !r.exists {
 		return
@@ -356,6 +360,28 @@ func (p *process) warm(ctx context.Context, s *step) {
 	}
 	p.record(ctx, call{action: set, cache: rows, keys: s.keys}, func(ctx context.Context, c *call) error {
 		return p.caches[rows].Set(ctx, r.id, p.newValue(c, r.id, func(o *origin) { o.setRow(r) }))
+	})
+}
+
+// addListed passes the rows of a list query to AddMany. That does not report which of them it has stored, so any may be.
+func (p *process) addListed(ctx context.Context, s *step) {
+	var listed []row
+	err := p.w.query(ctx, p, s.keys[0], false, func(asOf time.Duration) {
+		for _, key := range s.keys {
+			listed = append(listed, p.w.db.row(key, asOf))
+		}
+	})
+	if err != nil {
+		return
+	}
+	p.record(ctx, call{action: add, cache: rows, keys: s.keys, applied: true}, func(ctx context.Context, c *call) error {
+		all := map[int]value{}
+		for _, r := range listed {
+			if r.exists {
+				all[r.id] = p.newValue(c, r.id, func(o *origin) { o.setRow(r) })
+			}
+		}
+		return p.caches[rows].AddMany(ctx, all)
 	})
 }
 

@@ -16,6 +16,19 @@ func (p *process) describeValue(s *step) func(*origin) {
 	}
 }
 
+// passesDeadline reports whether a step calls the form of its method that takes a deadline.
+func (c *config) passesDeadline(s *step) bool { return s.life > 0 && !c.DeadlineHook }
+
+// expiresAt is Hooks.ExpiresAt.
+func (w *world) expiresAt(_ int, v value) (deadline time.Time) {
+	w.locked(func() {
+		if o := w.originOf(v); o != nil && o.deadline != 0 {
+			deadline = w.began.Add(o.deadline)
+		}
+	})
+	return deadline
+}
+
 // writeValues sets or invalidates keys of the cache values.
 func (p *process) writeValues(ctx context.Context, s *step) []*invalidation {
 	into, c := p.caches[values], call{action: s.action, cache: values, keys: s.keys, timeout: s.timeout}
@@ -24,7 +37,7 @@ func (p *process) writeValues(ctx context.Context, s *step) []*invalidation {
 	switch s.action {
 	case set:
 		inv.call = p.record(ctx, c, func(ctx context.Context, c *call) error {
-			if s.life > 0 {
+			if p.w.config.passesDeadline(s) {
 				return into.SetUntil(ctx, s.keys[0], newValue(c, s.keys[0]), time.Now().Add(s.life))
 			}
 			return into.Set(ctx, s.keys[0], newValue(c, s.keys[0]))
@@ -72,11 +85,11 @@ func (p *process) changeValue(ctx context.Context, s *step) []*invalidation {
 			return nil
 		}
 		switch v, deadline := p.newValue(c, key, p.describeValue(s)), time.Now().Add(s.life); {
-		case s.action == add && s.life > 0:
+		case s.action == add && p.w.config.passesDeadline(s):
 			c.applied, err = into.AddUntil(ctx, key, v, deadline)
 		case s.action == add:
 			c.applied, err = into.Add(ctx, key, v)
-		case s.life > 0:
+		case p.w.config.passesDeadline(s):
 			c.applied, err = into.ReplaceUntil(ctx, key, v, deadline)
 		default:
 			c.applied, err = into.Replace(ctx, key, v)

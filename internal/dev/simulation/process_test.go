@@ -104,6 +104,9 @@ func (p *process) openCache(name cacheName) *cache.Cache[int, value] {
 	if c.Versions && (name == rows || name == fetched) {
 		hooks.Version = func(v value) uint64 { return v.Version }
 	}
+	if c.DeadlineHook {
+		hooks.ExpiresAt = p.w.expiresAt
+	}
 	if c.tagged(name) {
 		hooks.Tags = func(_ int, v value) []string { return []string{tagOf(name, v.Group)} }
 	}

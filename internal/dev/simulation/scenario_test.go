@@ -74,6 +74,7 @@ type config struct {
 	Conditional      bool      // Add, Replace and Take are used
 	Authoritative    bool      // the cache values has that option
 	Deadlines        bool      // some values of the caches values and fetched have one
+	DeadlineHook     bool      // deadlines come from Hooks.ExpiresAt instead of the calls
 	LocalOnly        cacheName // the cache that has that option
 	LocalBytes       int64     // of each client
 	Aliases          bool      // the index has a second key for each email
@@ -180,7 +181,7 @@ const (
 const (
 	write       action = "write"       // changes a row and invalidates what is built from it
 	transaction action = "transaction" // does the same inside InTx
-	warm        action = "warm"        // reads a row from the database and passes it to Set or Add
+	warm        action = "warm"        // reads rows from the database and passes them to Set, Add or AddMany
 	sweep       action = "sweep"       // invalidates many keys of an unrelated cache
 )
 
