@@ -77,6 +77,9 @@ func (k *checker) runningAt(load *origin) (others []*origin) {
 	return others
 }
 
+// tick is the resolution of the library's clock.
+const tick = 10 * time.Millisecond
+
 // suffices reports whether the result of a load should have served the callers of a later one.
 func (k *checker) suffices(first, second *origin) bool {
 	// The first load may have shared the lease of an earlier one. A load may also wait for its slot long after its
@@ -106,7 +109,6 @@ func (k *checker) suffices(first, second *origin) bool {
 	if k.policy.RefreshAfter != cache.Off && (!first.absent || second.call == nil || second.cache == fetched) { // an outdated local copy can refresh an absence
 		life = time.Duration(float64(life) * k.policy.RefreshAfter)
 	}
-	const tick = 10 * time.Millisecond // of the library's clock
 	if second.call != nil {
 		began = min(began, second.call.start)
 	}
@@ -137,6 +139,9 @@ func (k *checker) innerEntriesLast(first, second *origin) bool {
 	return !slices.ContainsFunc(read, func(inner *origin) bool {
 		if inner == nil || inner.call == nil || inner.call.bypasses() || inner.call.direct || !inner.loaded || inner.start >= min(first.end, second.start) || !k.suffices(inner, second) {
 			return true
+		}
+		if first.cache == k.config.LocalOnly && k.config.tracks(first.cache) && !k.config.OpenLocal && second.start >= inner.call.start+k.policy.LocalTTL-k.notice()-tick {
+			return true // a live object expires with the local copy of an inner entry
 		}
 		return k.mayBeLoadedSeparately(inner) || slices.ContainsFunc(k.origins, func(o *origin) bool {
 			// Every value is unique, so another load changes the entry. That of an older schema ends with the newer one's.

@@ -303,7 +303,11 @@ var lossExceptions = []exception{
 	{"Redis lost the value", func(s *suspect) bool {
 		return slices.ContainsFunc(s.faults, func(f *step) bool {
 			needed := []string{"nearside:c:values:" + s.config.encodedKey(s.key), "nearside:c:values", "nearside:s:tags"}
-			return f.losesData() && f.at < s.call.end && f.lossSpan().overlaps(s.origin.span) && (f.action != evict || slices.Contains(needed, s.evicted[f]))
+			lost := f.lossSpan().overlaps(s.origin.span) || f.loss > 0 && f.at > s.origin.end &&
+				slices.ContainsFunc(s.competing(s.origin, s.call), func(o *origin) bool { // a concurrent write may have replaced it
+					return o.overlaps(s.origin.span) && f.lossSpan().overlaps(o.span)
+				})
+			return f.losesData() && f.at < s.call.end && lost && (f.action != evict || slices.Contains(needed, s.evicted[f]))
 		})
 	}},
 	{"Set after a lost epoch or tag number", func(s *suspect) bool {
