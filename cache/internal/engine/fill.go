@@ -38,6 +38,9 @@ func (e *Engine) answerAll(g *loadGroup, flights []*flight, run *loadRun, filled
 			e.storeDegraded(f, fill)
 		default:
 			ttl, fills = fill.TTL, append(fills, fill)
+			if e.copies != nil && g.refresh == nil { // callers get the value before it is stored; a refresh has none
+				e.copies.DropPredecessor(f.Hash, fill.Entry)
+			}
 		}
 		if fill != nil {
 			a.until = e.loadedExpiry(f, a, fill, now)
@@ -208,11 +211,8 @@ func (e *Engine) fill(ctx context.Context, flights []*flight, fills []*store.Fil
 			}
 			switch f := flights[0]; fill.Err {
 			case nil:
-				life := fillLifetime(fill, now)
-				if f.IsCompanion() || e.placeholders {
-					life = e.unverifiedSince(fill.Entry.Loaded, life)
-				}
-				e.storeCopy(&f.target, fill.Entry, fill.Cost, life)
+				// The copy expires before callers reject this load as too old, so it cannot follow the answer of their own load.
+				e.storeCopy(&f.target, fill.Entry, fill.Cost, e.unverifiedSince(fill.Entry.Loaded, fillLifetime(fill, now)))
 			case store.ErrLeaseLost: // the key was written or invalidated, so the value may be outdated
 				revoked = append(revoked, fill)
 			case store.ErrOlder:

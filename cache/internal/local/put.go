@@ -37,14 +37,11 @@ func (l *Tier) PutWritten(hash uint64, e *Entry, cost int64, leased func() bool)
 
 // putNewest compares versions without the lock, because they come from the application's hook.
 func (l *Tier) putNewest(hash uint64, e *Entry, cost int64, leased func() bool) PutResult {
-	var version uint64
-	if !e.Negative {
-		version = l.rows.Version(e)
-	}
+	version := l.version(e)
 	for {
 		var last *Entry
 		if version != 0 {
-			if last = l.Last(hash); last != nil && l.hasKey(last, l.rows.KeyOf(e)) && l.protected(last) && l.rows.Version(last) > version {
+			if last = l.Last(hash); last != nil && l.outranks(last, e, version) {
 				return Older
 			}
 		}
@@ -56,6 +53,29 @@ func (l *Tier) putNewest(hash uint64, e *Entry, cost int64, leased func() bool) 
 		}
 		l.mu.Unlock()
 	}
+}
+
+func (l *Tier) version(e *Entry) uint64 {
+	if e.Negative {
+		return 0
+	}
+	return l.rows.Version(e)
+}
+
+// outranks reports whether a stored entry must not be replaced by e, which has the given version.
+func (l *Tier) outranks(stored, e *Entry, version uint64) bool {
+	return version != 0 && l.hasKey(stored, l.rows.KeyOf(e)) && l.protected(stored) && l.version(stored) > version
+}
+
+// DropPredecessor removes a fresh entry that a later Put of e would replace with a different value. It must be called
+// before e is shared.
+func (l *Tier) DropPredecessor(hash uint64, e *Entry) {
+	old := l.Peek(hash)
+	if old == nil || old.Digest == e.Digest || old.Expires <= l.clock.Now() || !old.tagsValid() || l.outranks(old, e, l.version(e)) {
+		return
+	}
+	e.changed = l.changesValue(hash, e)
+	l.Drop(hash, e.Stamp)
 }
 
 // protected reports whether an entry's version prevents its replacement by a lower one. As in Redis, that ends with
@@ -72,7 +92,7 @@ func (l *Tier) putLocked(hash uint64, e *Entry, cost int64, leased func() bool) 
 		e.Stamp.Key = l.stamps.Keys.Bump(hash)
 	} else if !l.stamps.Fresh(e.Stamp, hash) { // it must not replace its successor
 		return Outdated
-	} else if l.reportChanges.Load() && l.changesValue(hash, e) {
+	} else if l.reportChanges.Load() && (e.changed || l.changesValue(hash, e)) {
 		defer l.stamps.Keys.Bump(hash) // last, so that whoever sees the generation also sees the new entry
 	}
 	if !l.storeLocked(hash, e, cost) {

@@ -91,7 +91,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "the local tier takes an older version",
-		edits: []edit{{"cache/internal/local/put.go", "l.rows.Version(last) > version {", "l.rows.Version(last) > version && false {"}},
+		edits: []edit{{"cache/internal/local/put.go", "l.version(stored) > version", "false"}},
 		test:  "TestVersion_LocalTierRejectsAnOlderVersion$",
 	},
 	{

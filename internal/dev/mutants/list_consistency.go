@@ -126,4 +126,19 @@ var consistencyMutants = []mutant{
 		name:  "context: the job of a transaction reads the cache",
 		edits: []edit{{"cache/internal/engine/consistency.go", "return levelSource", "return levelConsistent"}},
 	},
+	{
+		name:  "read order: a load keeps the older local copy",
+		edits: []edit{{"cache/internal/engine/fill.go", "e.copies.DropPredecessor(f.Hash, fill.Entry)", ""}},
+		test:  "TestReadOrder_LoadRemoves",
+	},
+	{
+		name:  "read order: the lifetime of a copy counts from its fill",
+		edits: []edit{{"cache/internal/engine/fill.go", "e.unverifiedSince(fill.Entry.Loaded, fillLifetime(fill, now))", "fillLifetime(fill, now)"}},
+		test:  "TestReadOrder_LateFill",
+	},
+	{
+		name:  "read order: the change of a removed copy is not reported",
+		edits: []edit{{"cache/internal/local/put.go", "e.changed = l.changesValue(hash, e)", ""}},
+		test:  "TestReadOrder_RemovedCopy",
+	},
 }

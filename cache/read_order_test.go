@@ -1,0 +1,124 @@
+package cache_test
+
+import (
+	"bytes"
+	"context"
+	"net"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/go-nearside/nearside/cache"
+)
+
+// A caller gets a loaded value before it is stored. Until then, an instance that has missed the invalidation must not go
+// back to its older local copy.
+
+// noSubscribeConn is a connection on which SUBSCRIBE fails.
+type noSubscribeConn struct{ net.Conn }
+
+func (c noSubscribeConn) Write(p []byte) (int, error) {
+	if bytes.Contains(p, []byte("\r\nsubscribe\r\n")) {
+		return 0, net.ErrClosed
+	}
+	return c.Conn.Write(p)
+}
+
+// instanceWithBusDown returns a valved instance in fake time that cannot subscribe.
+func (w *world) instanceWithBusDown(t *testing.T, heartbeat time.Duration, change ...func(*setup)) *instance {
+	dial := w.fake.Client().Options().Dialer
+	i := w.instance(t, append(change, valved, withHeartbeat(heartbeat), func(s *setup) {
+		s.redis.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			conn, err := dial(ctx, network, addr)
+			if err != nil {
+				return nil, err
+			}
+			return noSubscribeConn{conn}, nil
+		}
+	})...)
+	time.Sleep(10 * heartbeat) // reads no longer wait for the first subscription
+	return i
+}
+
+// The second read arrives while a slow load is being stored, finds that load too old, and loads the changed row.
+func TestReadOrder_SlowLoadDoesNotReturnAfterANewerOne(t *testing.T) {
+	inFakeWorld(t, func(t *testing.T, w *world) {
+		a, b := w.instance(t), w.instanceWithBusDown(t, time.Second)
+		w.put("k", v1)
+		oldFill, newFill := b.valve.after(t, aFill(v1)), b.valve.before(t, aFill(v2))
+		load, first := w.startHeld(t, b, "k")
+		time.Sleep(1100 * time.Millisecond)
+		load.open()
+		receive(t, "the first answer", first).must(t, v1)
+		oldFill.await(t, "the first fill")
+
+		w.change(t, a, "k", v2)
+		second := b.startGet(t.Context(), "k")
+		synctest.Wait()
+		oldFill.open()
+		receive(t, "the second answer", second).must(t, v2)
+		newFill.await(t, "the second fill")
+		b.mustGet(t, "k", v2)
+	})
+}
+
+// The first fill starts late, so its reply can arrive after a second flight has replaced the first one.
+func TestReadOrder_LateFillDoesNotRestoreAnOlderValue(t *testing.T) {
+	inFakeWorld(t, func(t *testing.T, w *world) {
+		a, b := w.instance(t), w.instanceWithBusDown(t, time.Second, func(s *setup) {
+			s.hooks.TTLFor = func(_, value string) time.Duration {
+				if value == v1 {
+					time.Sleep(1100 * time.Millisecond)
+				}
+				return time.Hour
+			}
+		})
+		w.put("k", v1)
+		oldFill := b.valve.after(t, aFill(v1))
+		b.mustGet(t, "k", v1)
+		oldFill.await(t, "the first fill")
+
+		w.change(t, a, "k", v2)
+		b.mustGet(t, "k", v2)
+		synctest.Wait()
+		oldFill.open()
+		b.client.Idle(t)
+		b.mustGet(t, "k", v2)
+	})
+}
+
+func TestReadOrder_LoadRemovesADifferentLocalCopy(t *testing.T) {
+	inFakeWorld(t, func(t *testing.T, w *world) {
+		a, b := w.instance(t), w.instance(t, valved)
+		w.put("k", v1)
+		b.awaitLocal(t, "k", v1)
+		for _, step := range []struct {
+			value string
+			tier  cache.Tier
+		}{{v1, cache.TierLocal}, {v2, cache.TierLoader}} {
+			w.change(t, a, "k", step.value)
+			fill := b.valve.before(t, aFill(step.value))
+			if v, err := b.Get(cache.Consistent(t.Context()), "k"); v != step.value || err != nil {
+				t.Fatalf("a consistent Get = %q, %v; want %s", v, err, step.value)
+			}
+			fill.await(t, "the fill")
+			b.mustGetFrom(t, "k", step.value, step.tier)
+			fill.open()
+			b.client.Idle(t)
+		}
+	})
+}
+
+func TestReadOrder_RemovedCopyOutdatesItsDependents(t *testing.T) {
+	inFakeWorld(t, func(t *testing.T, w *world) {
+		a, b := w.instance(t), w.instance(t)
+		pages := track(t, b, "pages", b.Get)
+		w.put("k", v1)
+		pages.expect(t, "k", v1, cache.TierLoader)
+		pages.expect(t, "k", v1, cache.TierLocal)
+		w.change(t, a, "k", v2)
+		must(b.Get(cache.Consistent(t.Context()), "k"))
+		b.client.Idle(t)
+		pages.expect(t, "k", v2, cache.TierLoader)
+	})
+}
