@@ -48,9 +48,9 @@ func (k *keyed[K]) batchError(op string, failed map[K]error) error {
 	if len(failed) == 0 {
 		return nil
 	}
+	byKey := &KeyErrors[K]{ByKey: make(map[K]error, len(failed))} // a NaN key cannot be updated in place
 	for key, err := range failed {
-		failed[key] = k.hideKeys(err)
+		byKey.ByKey[key] = k.hideKeys(err)
 	}
-	byKey := &KeyErrors[K]{ByKey: failed}
 	return wrap("%s %s: %w", op, k.core.Name, rewordedError{byKey, byKey.text(k.shown)})
 }

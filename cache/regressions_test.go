@@ -255,3 +255,16 @@ func TestServerClock_ForwardStepIsDetected(t *testing.T) {
 		t.Fatalf("%+v, %v; want a Redis hit and its age", r, err)
 	}
 }
+
+// Assigning to a NaN key adds an entry to a map.
+func TestKeys_EachNaNInABatchFailsOnce(t *testing.T) {
+	client := must(cache.OpenLocal(cache.Config{}))
+	defer client.Close()
+	c := must(cache.New[float64, int](client, "points", nil, cache.Policy{TTL: time.Hour}, cache.Hooks[float64, int]{
+		Key: func(dst []byte, x float64) ([]byte, error) { return fmt.Append(dst, x), nil },
+	}))
+	_, err := c.GetMany(t.Context(), []float64{math.NaN(), 1, math.NaN()})
+	if failed, ok := errors.AsType[*cache.KeyErrors[float64]](err); !ok || len(failed.ByKey) != 2 {
+		t.Errorf("GetMany: %v; want two failed keys", err)
+	}
+}
