@@ -113,3 +113,26 @@ func TestClientLimit_ClosedCacheReturnsItsShare(t *testing.T) {
 	_, err := cache.OpenLocal(cache.Config{LocalBytes: -2})
 	mustRefuse(t, err)
 }
+
+// A new cache has no hits yet, so its first value used to be evicted by its own insertion.
+func TestClientLimit_LargeValueOfANewCacheIsKept(t *testing.T) {
+	client, caches := budgetCaches(t, 4)
+	for _, c := range caches {
+		for key := range budgetEntries {
+			touch(t, c, key)
+		}
+	}
+	limit := client.Config().LocalBytes
+	large := must(cache.New[int, int](client, "large", nil, cache.Policy{TTL: time.Hour}, cache.Hooks[int, int]{Cost: func(percent int) int64 { return limit * int64(percent) / 100 }}))
+	if touch(t, large, 40); !touch(t, large, 40) {
+		t.Error("the value was evicted immediately")
+	}
+	touch(t, large, 99) // does not fit beside the minimum shares of the others
+	total := large.Stats().LocalBytes
+	for _, c := range caches {
+		total += c.Stats().LocalBytes
+	}
+	if total > limit {
+		t.Errorf("the caches hold %d of %d bytes", total, limit)
+	}
+}

@@ -3,11 +3,14 @@ package cache_test
 import (
 	"context"
 	"fmt"
+	"log/slog"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
 func localOnly(s *setup) { s.policy.LocalOnly = true }
@@ -125,6 +128,24 @@ func TestLocalOnly_BuiltFromRowsFollowsThem(t *testing.T) {
 				}
 				reader.client.Idle(t)
 			}
+		}
+	})
+}
+
+func TestLocalOnly_ValueThatCannotFitIsLogged(t *testing.T) {
+	inFakeModes(t, func(t *testing.T, w *world, open opener) {
+		log := new(redistest.Log)
+		i := open(localOnly, func(s *setup) {
+			s.config.Logger = slog.New(slog.NewTextHandler(log, nil))
+			s.hooks.Cost = func(string) int64 { return 70_000 << 10 }
+		})
+		w.put("k", v1)
+		for range 3 {
+			i.mustGetFrom(t, "k", v1, cache.TierLoader)
+			i.client.Idle(t)
+		}
+		if strings.Count(log.String(), "live object exceeds LocalBytes") != 1 {
+			t.Errorf("log: %s", log)
 		}
 	})
 }

@@ -278,7 +278,7 @@ func (p *Policy) applyKind() (err error) {
 		{"TrackDependencies", p.TrackDependencies}, {"LocalOnly", p.LocalOnly},
 	} {
 		if o.conflict {
-			err = errors.Join(err, option.Refuse("Policy."+o.name, "set", "must keep its default with Policy.Authoritative"))
+			err = errors.Join(err, option.Refuse("Policy."+o.name, "set", "must be left unset with Policy.Authoritative"))
 		}
 	}
 	return err

@@ -87,38 +87,54 @@ func TestReadOrder_LateFillDoesNotRestoreAnOlderValue(t *testing.T) {
 	})
 }
 
-func TestReadOrder_LoadRemovesADifferentLocalCopy(t *testing.T) {
+func TestReadOrder_LoadHidesTheLocalCopy(t *testing.T) {
 	inFakeWorld(t, func(t *testing.T, w *world) {
 		a, b := w.instance(t), w.instance(t, valved)
 		w.put("k", v1)
 		b.awaitLocal(t, "k", v1)
-		for _, step := range []struct {
-			value string
-			tier  cache.Tier
-		}{{v1, cache.TierLocal}, {v2, cache.TierLoader}} {
-			w.change(t, a, "k", step.value)
-			fill := b.valve.before(t, aFill(step.value))
-			if v, err := b.Get(cache.Consistent(t.Context()), "k"); v != step.value || err != nil {
-				t.Fatalf("a consistent Get = %q, %v; want %s", v, err, step.value)
+		w.change(t, a, "k", v2)
+		fill := b.valve.before(t, aFill(v2))
+		must(b.Get(cache.Consistent(t.Context()), "k"))
+		fill.await(t, "the fill")
+		b.mustGetFrom(t, "k", v2, cache.TierLoader)
+	})
+}
+
+// Both objects belong to the same placeholder, so their digests are equal.
+func TestReadOrder_LoadHidesALiveObject(t *testing.T) {
+	inFakeWorld(t, func(t *testing.T, w *world) {
+		a, b, ctx := w.instance(t), w.instance(t, valved), t.Context()
+		pages := must(cache.New(b.client, "pages", cache.Single(b.Get), cache.Policy{TTL: time.Hour, LocalOnly: true, TrackDependencies: true}))
+		w.put("k", v1)
+		must(pages.Get(ctx, "k"))
+		b.client.Idle(t)
+		w.change(t, a, "k", v2)
+		b.valve.before(t, aFill(v2)) // the page is stored after its row
+		for _, ctx := range []context.Context{cache.Consistent(ctx), ctx} {
+			if page, err := pages.Get(ctx, "k"); page != v2 || err != nil {
+				t.Errorf("Get = %q, %v; want %s", page, err, v2)
 			}
-			fill.await(t, "the fill")
-			b.mustGetFrom(t, "k", step.value, step.tier)
-			fill.open()
-			b.client.Idle(t)
 		}
 	})
 }
 
-func TestReadOrder_RemovedCopyOutdatesItsDependents(t *testing.T) {
+// The copy stays hidden after a refused fill, and the next value must still be compared with it.
+func TestReadOrder_HiddenCopyOutdatesItsDependents(t *testing.T) {
 	inFakeWorld(t, func(t *testing.T, w *world) {
-		a, b := w.instance(t), w.instance(t)
+		a, b := w.instance(t), w.instance(t, valved)
 		pages := track(t, b, "pages", b.Get)
 		w.put("k", v1)
 		pages.expect(t, "k", v1, cache.TierLoader)
 		pages.expect(t, "k", v1, cache.TierLocal)
 		w.change(t, a, "k", v2)
+		fill := b.valve.before(t, aFill(v2))
 		must(b.Get(cache.Consistent(t.Context()), "k"))
+		fill.await(t, "the fill")
+		w.change(t, a, "k", v3)
+		fill.open()
 		b.client.Idle(t)
-		pages.expect(t, "k", v2, cache.TierLoader)
+		b.mustGet(t, "k", v3)
+		b.client.Idle(t)
+		pages.expect(t, "k", v3, cache.TierLoader)
 	})
 }

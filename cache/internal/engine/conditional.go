@@ -99,7 +99,7 @@ func failChanges(changes []*Change, err error) {
 func (e *Engine) checkCondition(ctx context.Context, condition Condition) error {
 	switch {
 	case e.policy.LocalOnly:
-		return option.Refuse("Policy.LocalOnly", true, "Add, Replace and Take need values that all instances share")
+		return option.Refuse("Policy.LocalOnly", true, "Add, AddMany, Replace and Take need values that all instances share")
 	case e.policy.TrackDependencies:
 		return option.Refuse("Policy.TrackDependencies", true, "the dependencies of a value are known only if it is loaded")
 	case e.loader != nil && condition != Add:

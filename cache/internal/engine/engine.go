@@ -56,6 +56,7 @@ type Engine struct {
 	warnedHookAt        atomic.Int64
 	warnedTx            atomic.Bool
 	warnedNoRows        atomic.Bool
+	warnedCost          atomic.Bool
 	warnedBatch         atomic.Bool
 }
 

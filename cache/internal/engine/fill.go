@@ -39,7 +39,7 @@ func (e *Engine) answerAll(g *loadGroup, flights []*flight, run *loadRun, filled
 		default:
 			ttl, fills = fill.TTL, append(fills, fill)
 			if e.copies != nil && g.refresh == nil { // callers get the value before it is stored; a refresh has none
-				e.copies.DropPredecessor(f.Hash, fill.Entry)
+				e.copies.HidePredecessor(f.Hash, fill.Entry)
 			}
 		}
 		if fill != nil {

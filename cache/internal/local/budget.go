@@ -34,6 +34,9 @@ const (
 	floorShare = 4
 	// storesPerHit is how many stored entries count like a hit. A tier that never has hits thus displaces an idle one.
 	storesPerHit = 16
+	// A tier frees its tables below one part in closeMainShare of its own limit. The distance from windowShare keeps it
+	// from allocating them again soon.
+	closeMainShare = 8
 )
 
 // NewBudget returns a budget of the given number of bytes.
@@ -42,8 +45,8 @@ func NewBudget(limit int64) *Budget { return &Budget{limit: limit} }
 // Share makes a tier count toward a budget, which may be nil. It must be called before use.
 func (l *Tier) Share(b *Budget) { l.budget = b }
 
-// enforce evicts entries until the budget is met. It follows a Put into a tier, which must not be locked.
-func (b *Budget) enforce(grown *Tier) {
+// enforce evicts entries until the budget is met. It follows a Put of the given size into a tier, which must not be locked.
+func (b *Budget) enforce(grown *Tier, added int64) {
 	if b.used.Load() <= b.limit && grown.inBudget.Load() {
 		return
 	}
@@ -53,7 +56,10 @@ func (b *Budget) enforce(grown *Tier) {
 		b.members = append(b.members, &member{tier: grown})
 	}
 	for b.used.Load() > b.limit {
-		victim := b.victimLocked()
+		victim := b.victimLocked(grown, added)
+		if victim == nil {
+			victim = b.victimLocked(grown, 0)
+		}
 		if victim == nil { // the excess belongs to a tier that is about to join
 			return
 		}
@@ -66,12 +72,18 @@ func (b *Budget) enforce(grown *Tier) {
 	}
 }
 
-func (b *Budget) victimLocked() (victim *Tier) {
+// victimLocked chooses the tier to evict from. The floor of grown is raised by the spared bytes, so that a large entry
+// is not evicted by its own insertion.
+func (b *Budget) victimLocked(grown *Tier, spared int64) (victim *Tier) {
 	lowest := math.Inf(1)
 	for _, m := range b.members {
 		hits := m.tier.Hits() + m.tier.Stored.Load()/storesPerHit
 		m.recent, m.counted = m.recent+float64(hits-m.counted), hits
-		if bytes := m.tier.budgetBytes(); bytes > b.limit/int64(floorShare*len(b.members)) && m.recent/float64(bytes) < lowest {
+		floor := b.limit / int64(floorShare*len(b.members))
+		if m.tier == grown {
+			floor += spared
+		}
+		if bytes := m.tier.budgetBytes(); bytes > floor && m.recent/float64(bytes) < lowest {
 			victim, lowest = m.tier, m.recent/float64(bytes)
 		}
 	}
@@ -107,6 +119,9 @@ func (l *Tier) evictBytes(bytes int64) (evicted int64) {
 		keep := 1 - min(1, float64(left)/float64(s.bytes))
 		s.shrinkMain(int64(keep * float64(s.cost-s.window.cost)))
 		s.shrinkWindow(max(0, before-bytes))
+	}
+	if s.main.Load() != nil && s.cost < s.maxCost/closeMainShare {
+		l.withoutRecording(s.closeMain)
 	}
 	return before - s.bytes
 }

@@ -12,20 +12,26 @@ import (
 // it is compiled once. An Entry must therefore only be allocated as part of a Row. Its exported fields are
 // immutable once it is stored.
 type Entry struct {
-	Expires     int64       // on the client's clock
-	Stamp       Stamp       // from before the store was read
-	StaleTicks  uint32      // how long it may be served stale after Expires
-	Negative    bool        // the row does not exist
-	StaleReason uint8       // not 0 if it is being served stale; defined by package engine
-	refresh     uint16      // the fraction of its local life, in 65,536ths, after which to refresh it; 0 for never
-	invalidated atomic.Bool // by its key
-	Lagging     bool        // it may come from a lagging replica, and expires early for that reason
-	changed     bool        // DropPredecessor has removed a different value
-	Tags        Tags        // nil if it has neither tags nor dependencies
-	Loaded      int64       // when its load began, on the client's clock; 0 if unknown
-	Origin      uint64      // identifies the write or load with which the key's entry began; reloads may keep it
-	Digest      uint64      // see depend.Digest; 0 if no store would keep the value
+	Expires     int64         // on the client's clock
+	Stamp       Stamp         // from before the store was read
+	StaleTicks  uint32        // how long it may be served stale after Expires
+	Negative    bool          // the row does not exist
+	StaleReason uint8         // not 0 if it is being served stale; defined by package engine
+	refresh     uint16        // the fraction of its local life, in 65,536ths, after which to refresh it; 0 for never
+	marks       atomic.Uint32 // markInvalidated and markHidden
+	Lagging     bool          // it may come from a lagging replica, and expires early for that reason
+	Tags        Tags          // nil if it has neither tags nor dependencies
+	Loaded      int64         // when its load began, on the client's clock; 0 if unknown
+	Origin      uint64        // identifies the write or load with which the key's entry began; reloads may keep it
+	Digest      uint64        // see depend.Digest; 0 if no store would keep the value
 }
+
+const (
+	markInvalidated = 1 << iota // by its key
+	markHidden                  // see Tier.HidePredecessor
+)
+
+func (e *Entry) marked(mark uint32) bool { return e.marks.Load()&mark != 0 }
 
 // Tags are the tags of an entry.
 type Tags interface {

@@ -25,7 +25,7 @@ func (l *Tier) PutWritten(hash uint64, e *Entry, cost int64, leased func() bool)
 	switch result {
 	case Stored:
 		if l.Stored.Add(1); l.budget != nil {
-			l.budget.enforce(l)
+			l.budget.enforce(l, cost)
 		}
 	case Rejected:
 		l.Rejected.Add(1)
@@ -67,15 +67,13 @@ func (l *Tier) outranks(stored, e *Entry, version uint64) bool {
 	return version != 0 && l.hasKey(stored, l.rows.KeyOf(e)) && l.protected(stored) && l.version(stored) > version
 }
 
-// DropPredecessor removes a fresh entry that a later Put of e would replace with a different value. It must be called
-// before e is shared.
-func (l *Tier) DropPredecessor(hash uint64, e *Entry) {
-	old := l.Peek(hash)
-	if old == nil || old.Digest == e.Digest || old.Expires <= l.clock.Now() || !old.tagsValid() || l.outranks(old, e, l.version(e)) {
-		return
+// HidePredecessor makes Find skip the entry that a later Put of e would replace. That entry can still be served stale,
+// and is still compared with its successor for ReportChanges.
+func (l *Tier) HidePredecessor(hash uint64, e *Entry) {
+	// The stamp is checked second, because a later write advances the generation before it stores its entry.
+	if old := l.Peek(hash); old != nil && old.Expires > l.clock.Now() && !l.stamps.Invalidated(e.Stamp, hash) && !l.outranks(old, e, l.version(e)) {
+		old.marks.Or(markHidden)
 	}
-	e.changed = l.changesValue(hash, e)
-	l.Drop(hash, e.Stamp)
 }
 
 // protected reports whether an entry's version prevents its replacement by a lower one. As in Redis, that ends with
@@ -92,7 +90,7 @@ func (l *Tier) putLocked(hash uint64, e *Entry, cost int64, leased func() bool) 
 		e.Stamp.Key = l.stamps.Keys.Bump(hash)
 	} else if !l.stamps.Fresh(e.Stamp, hash) { // it must not replace its successor
 		return Outdated
-	} else if l.reportChanges.Load() && (e.changed || l.changesValue(hash, e)) {
+	} else if l.reportChanges.Load() && l.changesValue(hash, e) {
 		defer l.stamps.Keys.Bump(hash) // last, so that whoever sees the generation also sees the new entry
 	}
 	if !l.storeLocked(hash, e, cost) {

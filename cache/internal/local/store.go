@@ -52,6 +52,8 @@ const (
 	minCounters = 1 << 12
 	// One part in transitShare is reserved for entries that await ristretto's decision.
 	transitShare = 64
+	// The window starts with one part in windowShare.
+	windowShare = 5
 )
 
 func newStore(entries, maxCost int64, dead func(*Entry) bool) *store {
@@ -59,7 +61,7 @@ func newStore(entries, maxCost int64, dead func(*Entry) bool) *store {
 	s.negatives.limit = int(max(64, min(entries, maxCost/MinEntryBytes)/negativeShare))
 	s.index.init()
 	s.negatives.index.init()
-	s.resizeWindow(maxCost / 5)
+	s.resizeWindow(maxCost / windowShare)
 	return s
 }
 
@@ -81,6 +83,20 @@ func (s *store) openMain() {
 	main.UpdateMaxCost(s.mainTarget())
 	s.main.Store(main)
 	s.ghosts = make(ghosts, 2<<bits.Len64(uint64(s.maxEntries+s.maxEntries/4)))
+}
+
+// closeMain undoes openMain, and moves the entries of the main region to the window.
+func (s *store) closeMain() {
+	s.main.Swap(nil).Close() // joins the goroutine that calls onExit
+	s.exits, s.spare, s.ghosts = nil, nil, nil
+	for i := range s.index.buckets() {
+		for n := s.index.bucket(i).Load(); n != nil; n = n.chain.Load() {
+			if !n.inWindow {
+				s.window.push(n)
+			}
+		}
+	}
+	s.resizeWindow(s.maxCost / windowShare)
 }
 
 func (s *store) onExit(n *node, from region) {

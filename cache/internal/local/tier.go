@@ -72,7 +72,7 @@ func (l *Tier) Find(hash uint64, now int64) *Entry {
 		return nil
 	}
 	n, e := s.find(hash)
-	if e == nil || e.Expires <= now || !l.Current(e) || !e.tagsValid() {
+	if e == nil || e.Expires <= now || !l.Current(e) || !e.tagsValid() || e.marked(markHidden) {
 		return nil
 	}
 	if n != nil && n.touch(&s.recency) {
@@ -132,12 +132,12 @@ func (s *store) find(hash uint64) (*node, *Entry) {
 // Current reports whether neither an entry's key nor its cache has been invalidated, and no invalidation can
 // have been missed.
 func (l *Tier) Current(e *Entry) bool {
-	return !e.invalidated.Load() && e.Stamp.Cache == l.stamps.All.Now()
+	return !e.marked(markInvalidated) && e.Stamp.Cache == l.stamps.All.Now()
 }
 
 // invalid reports whether an entry's key or cache is known to have been invalidated.
 func (l *Tier) invalid(e *Entry) bool {
-	return e.invalidated.Load() || l.stamps.All.InvalidatedSince(e.Stamp.Cache)
+	return e.marked(markInvalidated) || l.stamps.All.InvalidatedSince(e.Stamp.Cache)
 }
 
 // Invalidate invalidates the entry with a hash, stops the work in flight for it, and returns its new
@@ -160,7 +160,7 @@ func (l *Tier) InvalidateIf(hash uint64, leased func() bool) {
 
 func (l *Tier) invalidateLocked(hash uint64) uint32 {
 	if e := l.peek(hash); e != nil {
-		e.invalidated.Store(true)
+		e.marks.Or(markInvalidated)
 	}
 	return l.stamps.Keys.Bump(hash)
 }
@@ -265,14 +265,21 @@ func (l *Tier) Close() {
 }
 
 func (l *Tier) freeLocked() {
+	l.withoutRecording(func() {
+		if s := l.store.Swap(nil); s != nil {
+			l.budget.add(-s.bytes - s.negatives.bytes())
+			s.main.Load().Close()
+		}
+	})
+}
+
+// withoutRecording keeps readers from calling ristretto while f runs.
+func (l *Tier) withoutRecording(f func()) {
 	for i := range l.readers {
 		l.readers[i].recording.Lock()
 		defer l.readers[i].recording.Unlock()
 	}
-	if s := l.store.Swap(nil); s != nil {
-		l.budget.add(-s.bytes - s.negatives.bytes())
-		s.main.Load().Close()
-	}
+	f()
 }
 
 // Hits returns the number of entries served.
@@ -286,7 +293,7 @@ func (l *Tier) Hits() (n uint64) {
 // Look returns the entry of a hash for inspection, and whether it has been invalidated.
 func (l *Tier) Look(hash uint64) (e *Entry, invalidated bool) {
 	e = l.peek(hash)
-	return e, e != nil && !(l.Current(e) && e.tagsValid())
+	return e, e != nil && (!l.Current(e) || !e.tagsValid() || e.marked(markHidden))
 }
 
 // Bytes returns the total cost of the entries.

@@ -128,8 +128,8 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "read order: a load keeps the older local copy",
-		edits: []edit{{"cache/internal/engine/fill.go", "e.copies.DropPredecessor(f.Hash, fill.Entry)", ""}},
-		test:  "TestReadOrder_LoadRemoves",
+		edits: []edit{{"cache/internal/engine/fill.go", "e.copies.HidePredecessor(f.Hash, fill.Entry)", ""}},
+		test:  "TestReadOrder_LoadHides",
 	},
 	{
 		name:  "read order: the lifetime of a copy counts from its fill",
@@ -137,8 +137,8 @@ var consistencyMutants = []mutant{
 		test:  "TestReadOrder_LateFill",
 	},
 	{
-		name:  "read order: the change of a removed copy is not reported",
-		edits: []edit{{"cache/internal/local/put.go", "e.changed = l.changesValue(hash, e)", ""}},
-		test:  "TestReadOrder_RemovedCopy",
+		name:  "read order: the older copy is removed instead of hidden",
+		edits: []edit{{"cache/internal/local/put.go", "old.marks.Or(markHidden)", "l.Drop(hash, e.Stamp)"}},
+		test:  "TestReadOrder_HiddenCopy",
 	},
 }
