@@ -37,7 +37,10 @@ func TestVersion_LaggingSourceDoesNotRestoreAnOldRow(t *testing.T) {
 		mustDo(t, c.Set(t.Context(), 1, version(2)))
 		checkGet(t, other, m, 1, version(2), false, cache.WhyHit, 0)
 		time.Sleep(40 * time.Second)
-		checkGet(t, c, m, 1, version(2), false, cache.WhyHit, 0)
+		// This read starts a refresh, which may call the loader before the read returns.
+		if r, err := c.GetResult(t.Context(), 1); r.Value != version(2) || r.Stale || r.Why != cache.WhyHit || err != nil {
+			t.Errorf("%+v, %v", r, err)
+		}
 		client.Idle(t)
 		checkGet(t, c, m, 1, version(2), false, cache.WhyHit, 1) // the refresh loaded an old row
 		if s := c.Stats(); s.OldVersions != 1 || s.FillsRefused+s.FillErrors != 0 {

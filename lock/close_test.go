@@ -34,9 +34,12 @@ func TestRenewal_DetectsLossOnSlowRedis(t *testing.T) {
 func TestClose_DuringAcquireLeavesNoLock(t *testing.T) {
 	server := redistest.Shared(t)
 	proxy := redistest.NewProxy(t, server.Addr())
-	proxy.Delay(redistest.ToClient, 100*time.Millisecond)
 	for range 5 {
+		// The locker connects without the delay, because a slow handshake can use up the timeout of the acquire.
+		proxy.Delay(redistest.ToClient, 0)
 		l := newLocker(t, server.Client(t, through(proxy)), lock.Options{TTL: time.Minute})
+		mustRelease(t, mustAcquire(t, l, "warm-up"))
+		proxy.Delay(redistest.ToClient, 100*time.Millisecond)
 		errs := make(chan error, 1)
 		go func() {
 			_, err := l.TryAcquire(t.Context(), "job")
