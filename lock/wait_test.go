@@ -173,24 +173,31 @@ func mustNil(t testing.TB, err error) {
 }
 
 func TestWait_IsFIFOWithinProcess(t *testing.T) {
-	l := newLocker(t, redistest.Shared(t).Client(t), lock.Options{})
-	lease := mustAcquire(t, l, "job")
-	got := make(chan int, 20)
-	for i := range cap(got) {
-		go func() {
-			next, err := l.Acquire(t.Context(), "job")
-			mustNil(t, err)
-			got <- i
-			mustNil(t, next.Release(t.Context()))
-		}()
-		redistest.Eventually(t, "it waits", func() bool { return l.Stats().Waiting == i+1 })
-	}
-	mustRelease(t, lease)
-	for want := range cap(got) {
-		if i := <-got; i != want {
-			t.Errorf("goroutine %d had its turn before %d", i, want)
+	synctest.Test(t, func(t *testing.T) {
+		l := newLocker(t, cachetest.NewRedis(t).Client(), lock.Options{})
+		lease := mustAcquire(t, l, "job")
+		got := make(chan int, 20)
+		var waiters sync.WaitGroup
+		for i := range cap(got) {
+			waiters.Go(func() {
+				next, err := l.Acquire(t.Context(), "job")
+				mustNil(t, err)
+				got <- i
+				mustNil(t, next.Release(t.Context()))
+			})
+			synctest.Wait() // Stats.Waiting counts a call just before it joins the queue
+			if n := l.Stats().Waiting; n != i+1 {
+				t.Errorf("%d calls are waiting, want %d", n, i+1)
+			}
 		}
-	}
+		mustRelease(t, lease)
+		waiters.Wait()
+		for want := range cap(got) {
+			if i := <-got; i != want {
+				t.Errorf("goroutine %d had its turn before %d", i, want)
+			}
+		}
+	})
 }
 
 // TestWait_StarvesNoProcess checks that each of eight contending processes gets a share of the lock.
