@@ -114,7 +114,7 @@ func TestClientLimit_ClosedCacheReturnsItsShare(t *testing.T) {
 	mustRefuse(t, err)
 }
 
-// A new cache has no hits yet, so its first value used to be evicted by its own insertion.
+// A new cache has no hits yet, but its first value must not be evicted by its own insertion.
 func TestClientLimit_LargeValueOfANewCacheIsKept(t *testing.T) {
 	client, caches := budgetCaches(t, 4)
 	for _, c := range caches {

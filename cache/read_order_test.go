@@ -88,16 +88,30 @@ func TestReadOrder_LateFillDoesNotRestoreAnOlderValue(t *testing.T) {
 }
 
 func TestReadOrder_LoadHidesTheLocalCopy(t *testing.T) {
-	inFakeWorld(t, func(t *testing.T, w *world) {
-		a, b := w.instance(t), w.instance(t, valved)
-		w.put("k", v1)
-		b.awaitLocal(t, "k", v1)
-		w.change(t, a, "k", v2)
-		fill := b.valve.before(t, aFill(v2))
-		must(b.Get(cache.Consistent(t.Context()), "k"))
-		fill.await(t, "the fill")
-		b.mustGetFrom(t, "k", v2, cache.TierLoader)
-	})
+	for name, c := range map[string]struct {
+		option func(*setup)
+		want   string
+		tier   cache.Tier
+	}{
+		"plain":  {func(*setup) {}, newRow, cache.TierLoader},
+		"tagged": {tagged, newRow, cache.TierLoader},
+		"unless its version is higher": {func(s *setup) {
+			s.hooks.Version = func(v string) uint64 { return map[string]uint64{oldRow: 9, newRow: 1}[v] }
+		}, oldRow, cache.TierLocal},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inFakeWorld(t, func(t *testing.T, w *world) {
+				a, b := w.instance(t), w.instance(t, valved, c.option)
+				w.put("k", oldRow)
+				b.awaitLocal(t, "k", oldRow)
+				w.change(t, a, "k", newRow)
+				fill := b.valve.before(t, aFill(newRow))
+				must(b.GetMany(cache.Consistent(t.Context()), []string{"absent", "k"}))
+				fill.await(t, "the fill")
+				b.mustGetFrom(t, "k", c.want, c.tier)
+			})
+		})
+	}
 }
 
 // Both objects belong to the same placeholder, so their digests are equal.

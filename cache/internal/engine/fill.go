@@ -211,7 +211,7 @@ func (e *Engine) fill(ctx context.Context, flights []*flight, fills []*store.Fil
 			}
 			switch f := flights[0]; fill.Err {
 			case nil:
-				// The copy expires before callers reject this load as too old, so it cannot follow the answer of their own load.
+				// Once tooOld rejects this load, a caller may load a newer value, so the copy must have expired by then.
 				e.storeCopy(&f.target, fill.Entry, fill.Cost, e.unverifiedSince(fill.Entry.Loaded, fillLifetime(fill, now)))
 			case store.ErrLeaseLost: // the key was written or invalidated, so the value may be outdated
 				revoked = append(revoked, fill)

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// Twelve caches that were busy in turn used to keep 38 MiB under a limit of 8 MiB.
+// The tables do not count toward the budget, so tiers that were busy in turn must not all keep them.
 func TestBudget_ShrunkenTierFreesItsTables(t *testing.T) {
 	const entries, cost = 1000, 1000
 	budget, tiers := NewBudget(entries*cost), make([]*testTier, 6)
