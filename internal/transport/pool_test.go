@@ -1,6 +1,7 @@
 package transport_test
 
 import (
+	"context"
 	"errors"
 	"io"
 	"net"
@@ -8,10 +9,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/maintnotifications"
 
+	"github.com/go-nearside/nearside/cache/cachetest"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/internal/transport"
 )
@@ -28,37 +32,73 @@ func distant(t testing.TB, server *redistest.Server, trip time.Duration) (*redis
 	}
 }
 
+// slowConn delays each request by a round-trip time.
+type slowConn struct {
+	net.Conn
+	trip time.Duration
+}
+
+func (c slowConn) Write(p []byte) (int, error) {
+	time.Sleep(c.trip)
+	return c.Conn.Write(p)
+}
+
+// distantInFakeTime returns a client that takes three round trips to connect: the dial and two for the handshake.
+func distantInFakeTime(t *testing.T, server *cachetest.Redis, trip time.Duration) *redis.Client {
+	near := server.Client().Options()
+	rdb := redis.NewClient(&redis.Options{
+		Addr:                     near.Addr,
+		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}, // its mutex would stop the clock
+		Dialer: func(ctx context.Context, network, addr string) (net.Conn, error) {
+			time.Sleep(trip)
+			conn, err := near.Dialer(ctx, network, addr)
+			if err != nil {
+				return nil, err
+			}
+			return slowConn{conn, trip}, nil
+		},
+	})
+	t.Cleanup(func() {
+		rdb.Close()
+		time.Sleep(time.Minute) // lets the dials end
+	})
+	return rdb
+}
+
 // TestConnection_SetupMayExceedBudget checks that commands succeed once a connection exists, if a round trip
 // fits into the budget but connecting does not.
 func TestConnection_SetupMayExceedBudget(t *testing.T) {
-	redistest.Slow(t)
-	server := redistest.Shared(t)
 	for _, shape := range shapes {
 		t.Run(shape.name, func(t *testing.T) {
-			proxy, far := distant(t, server, 40*time.Millisecond)
-			r := newRunner(t, server.Client(t, far), 100*time.Millisecond)
-			script, keys := counter(server.Prefix(t)), shape.keys(server.Prefix(t))
-			r.Warm()
-			eventually(t, "a connection", func() bool { return r.Do(background, calls(script, keys)...) == nil })
-			failed := 0
-			runs, _ := server.Admin().Get(background, keys[0]).Int() // more than one if calls timed out on a busy machine
-			for n := range 60 {
-				if n%20 == 19 { // losing all connections may cost only one reconnect
-					proxy.Cut()
-					eventually(t, "another connection", func() bool { return r.Do(background, transport.NewCommand(background, "get", keys[0])) == nil })
+			synctest.Test(t, func(t *testing.T) {
+				server := cachetest.NewRedis(t)
+				r := newRunner(t, distantInFakeTime(t, server, 40*time.Millisecond), 100*time.Millisecond)
+				script, keys := counter("count"), shape.keys("k")
+				if r.Warm(); r.Do(background, transport.NewCommand(background, "ping")) == nil {
+					t.Fatal("connecting fits into the budget, so the test is ineffective")
 				}
-				if r.Do(background, calls(script, keys)...) == nil {
-					runs++
-				} else {
-					failed++
+				eventually(t, "a connection", func() bool { return r.Do(background, calls(script, keys)...) == nil })
+				failed := 0
+				runs, _ := server.Client().Get(background, keys[0]).Int()
+				for n := range 60 {
+					if n%20 == 19 { // losing all connections may cost only one reconnect
+						server.Down()
+						server.Up()
+						eventually(t, "another connection", func() bool { return r.Do(background, transport.NewCommand(background, "get", keys[0])) == nil })
+					}
+					if r.Do(background, calls(script, keys)...) == nil {
+						runs++
+					} else {
+						failed++
+					}
 				}
-			}
-			if failed > 0 {
-				t.Errorf("%d of 60 calls got no answer", failed)
-			}
-			if n, _ := server.Admin().Get(background, keys[0]).Int(); n != runs {
-				t.Errorf("the script ran %d times, and was answered %d times", n, runs)
-			}
+				if failed > 0 {
+					t.Errorf("%d of 60 calls got no answer", failed)
+				}
+				if n, _ := server.Client().Get(background, keys[0]).Int(); n != runs {
+					t.Errorf("the script ran %d times, and was answered %d times", n, runs)
+				}
+			})
 		})
 	}
 }
