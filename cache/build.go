@@ -50,6 +50,9 @@ func build[K comparable, V any](client *Client, name string, loader Loader[K, V]
 	if h.Version != nil {
 		s.values.Version = func(row *engine.Row) uint64 { return h.Version(*local.ValueOf[K, V](row)) }
 	}
+	if h.Equal != nil {
+		s.values.Equal = func(a, b *engine.Row) bool { return h.Equal(*local.ValueOf[K, V](a), *local.ValueOf[K, V](b)) }
+	}
 	if h.Cost != nil {
 		s.values.Cost = func(row *engine.Row) int64 { return h.Cost(*local.ValueOf[K, V](row)) }
 	}
@@ -108,6 +111,10 @@ func (k *keyed[K]) init(s *settings, encode func([]byte, K) ([]byte, error), bac
 		return option.Refuse("Hooks.Tags", "set", "must be nil with Policy.Authoritative, because invalidating many unrelated tags removes every older tagged value")
 	case s.policy.LocalOnly && !s.defaultCodec:
 		return option.Refuse("Hooks.Codec", "set", "must be nil with Policy.LocalOnly, because the values are never encoded")
+	case s.policy.AuditRate > 0 && s.loader == nil:
+		return option.Refuse("Policy.AuditRate", s.policy.AuditRate, needsLoader)
+	case s.policy.AuditRate > 0 && s.policy.LocalOnly && s.values.Equal == nil:
+		return option.Refuse("Hooks.Equal", "nil", "is required to audit a cache with Policy.LocalOnly, because the values are never encoded")
 	}
 	policy, err := s.client.adapt(s.policy).withDefaults()
 	if err != nil {
@@ -187,7 +194,11 @@ func newCore(s *settings, p Policy, parseKey func(string) (string, error), keys 
 	if s.client.Local() {
 		p.LocalTTL = p.TTL // the local tier holds the only copy
 	}
-	c.policy = p
+	c.policy, c.hasLoader = p, s.loader != nil
+	rollout, err := c.rolloutOf(p.Mode)
+	if err != nil {
+		return nil, err
+	}
 	c.Engine = engine.New(s.client.rt, s.name, engine.Policy{
 		TTL: p.TTL, LocalTTL: p.LocalTTL, NegativeTTL: p.NegativeTTL, StaleTTL: p.StaleTTL, StaleLocalTTL: staleLocalTTL,
 		LoadTimeout: p.LoadTimeout, SoftTimeout: p.SoftTimeout, RetryAfter: p.RetryAfter, Jitter: p.Jitter, RefreshAfter: p.RefreshAfter,
@@ -195,6 +206,8 @@ func newCore(s *settings, p Policy, parseKey func(string) (string, error), keys 
 		Budget: s.client.budgetFor(p), LocalBytes: p.LocalBytes, LocalEntries: p.LocalEntries, MaxValueBytes: p.MaxValueBytes, CompressAbove: p.CompressAbove, Schema: schema,
 		FallbackError: p.Fallback == FallbackError, FallbackStale: p.Fallback == FallbackStale, TrackDependencies: p.TrackDependencies,
 		Authoritative: p.Authoritative, LocalOnly: p.LocalOnly,
+		AuditRate: p.AuditRate, AuditLimit: p.AuditLimit, AuditDelay: p.AuditDelay, AuditReportOnly: p.AuditReportOnly,
 	}, keys, values, s.loader)
+	c.SetRollout(rollout)
 	return c, nil
 }

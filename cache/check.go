@@ -50,7 +50,7 @@ func (c *Client) Check(ctx context.Context) []Finding {
 	}
 	found = append(found, c.checkLoads()...)
 	for _, cache := range c.members() {
-		found = append(found, cache.findings()...)
+		found = slices.Concat(found, cache.findings(), cache.auditFindings())
 	}
 	found = append(found, c.checkOthers(ctx)...)
 	if ctx.Err() != nil {
@@ -118,14 +118,12 @@ func (c *Client) checkRedis(ctx context.Context) []Finding {
 	return slices.Concat(found, c.checkBus(ctx), c.checkServer(ctx), c.checkClient(), c.checkDistance())
 }
 
-// reportFailureFor is how long Check reports a value that could not be encoded.
+// reportFailureFor is how long Check reports a value that could not be encoded, or a mismatch.
 const reportFailureFor = 10 * time.Minute
 
 // findings returns the problems that a cache's codec has with its values.
 func (c *core) findings() (found []Finding) {
-	warn := func(what, why, do string) {
-		found = append(found, Finding{SeverityWarning, fmt.Sprintf("cache %q %s", c.Name, what), why, do})
-	}
+	warn := func(what, why, do string) { found = append(found, c.warning(what, why, do)) }
 	for _, path := range c.Losses.Paths() {
 		warn(fmt.Sprintf("loses %s of %v in its codec", path, c.valueType), "callers receive incomplete values, and saving one can erase data", engine.LossRemedy)
 	}
@@ -139,6 +137,10 @@ func (c *core) findings() (found []Finding) {
 		warn(fmt.Sprintf("cannot store a value of type %v: %v", c.valueType, f.Err), why, do)
 	}
 	return found
+}
+
+func (c *core) warning(what, why, do string) Finding {
+	return Finding{SeverityWarning, fmt.Sprintf("cache %q %s", c.Name, what), why, do}
 }
 
 func findingOf(r transport.Restriction) Finding {

@@ -19,6 +19,7 @@ type core struct {
 	policy Policy
 	hedges bool // Policy.LeaseWait has its default
 
+	hasLoader   bool
 	layout      keys.Layout
 	parseKey    func(text string) (encoded string, err error)
 	valueType   reflect.Type

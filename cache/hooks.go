@@ -80,8 +80,8 @@ type Hooks[K comparable, V any] struct {
 	NotFound func(error) bool
 
 	// BackgroundContext adds the values that the loader needs, such as a tenant, to the context of a load that
-	// has no caller, as in refresh-ahead. It derives them from the key, so each key is loaded by a separate
-	// call. Only the values of the result are used. Default: the context has no values.
+	// has no caller, as in refreshes and audits. It derives them from the key, so each key is loaded by a
+	// separate call. Only the values of the result are used. Default: the context has no values.
 	BackgroundContext func(ctx context.Context, key K) context.Context
 
 	// Transient lists the paths whose loss in the codec is intended, as they are logged: ".Spec.Limit" or
@@ -94,4 +94,10 @@ type Hooks[K comparable, V any] struct {
 	// selects TTLFor or Policy.TTL. A time beyond Policy.TTL is capped, except that writing such a value to a
 	// cache without a loader is an error. The deadline of a call takes precedence. Default: none.
 	ExpiresAt func(key K, value V) time.Time
+
+	// Equal reports whether an audit accepts a cached value in place of the one that it has loaded. Set it if
+	// values have volatile fields, such as a view counter, or lists in no fixed order. It gets private copies
+	// that it may modify, except with Policy.LocalOnly. Default: all fields that the codec preserves are
+	// compared.
+	Equal func(cached, loaded V) bool
 }

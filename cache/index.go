@@ -89,6 +89,7 @@ func (x *Index[S, K, V]) open(name string, find func(context.Context, S) (K, err
 	policy := rows.core.policy
 	policy.NegativeTTL, policy.ReplicaLag, policy.TrackDependencies, policy.LocalOnly = cmp.Or(h.NegativeTTL, Off), Off, false, false
 	policy.HashKeys = policy.HashKeys || h.HashKeys
+	policy.Mode, policy.AuditRate = ModeOn, Off // lookups verify the entries, which are never invalidated
 	if rows.core.hedges {
 		policy.LeaseWait = 0
 	}
@@ -98,6 +99,7 @@ func (x *Index[S, K, V]) open(name string, find func(context.Context, S) (K, err
 	if err != nil {
 		return nil, err
 	}
+	rows.core.AddIndex(x.ids.core.Engine)
 	return x, nil
 }
 

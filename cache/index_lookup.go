@@ -99,7 +99,8 @@ func (x *Index[S, K, V]) resolve(ctx context.Context, key S, id engine.Answer, f
 		if row.Err != nil && !row.Missing() {
 			return lookupAnswer{Answer: row}
 		}
-		if !bypassed && (row.Origin == 0 || row.Origin != id.Origin) {
+		uncached := bypassed || id.Uncached() && row.Uncached()
+		if !uncached && (row.Origin == 0 || row.Origin != id.Origin) {
 			id.AwaitFill(ctx) // otherwise the confirmation would find its lease
 			if id = x.confirm(ctx, key, row.Origin); id.Err != nil || *local.ValueOf[S, K](id.Row) != primary {
 				direct = direct || attempt >= cachedAttempts
@@ -110,7 +111,7 @@ func (x *Index[S, K, V]) resolve(ctx context.Context, key S, id engine.Answer, f
 			return lookupAnswer{Answer: row}
 		}
 		// The writer has not invalidated the row yet. For a row without an origin, confirm has just queried the source.
-		if direct = true; bypassed || row.Origin != 0 {
+		if direct = true; uncached || row.Origin != 0 {
 			id = x.find(ctx, key, x.direct())
 		}
 	}

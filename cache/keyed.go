@@ -19,7 +19,7 @@ type keyed[K comparable] struct {
 	keys *keys.Encoder[K]
 }
 
-// hit returns a key's local entry or nil, and starts a refresh with loader if one is due.
+// hit returns a key's local entry or nil, and starts a refresh or an audit if one is due.
 func (k *keyed[K]) hit(ctx context.Context, key K, loader engine.Loader) *engine.Row {
 	e := k.core.Engine
 	tier, observed := e.LocalFor(ctx)
@@ -37,7 +37,10 @@ func (k *keyed[K]) hit(ctx context.Context, key K, loader engine.Loader) *engine
 	if observed {
 		e.ObserveHit(ctx, row)
 	}
-	if tier.CountHits(1); row.Refreshable() && loader != nil && e.ClaimRefresh(row, hash) {
+	if e.Sampled(tier.CountHits(1)) && loader != nil {
+		e.Audit(ctx, row)
+	}
+	if row.Refreshable() && loader != nil && e.ClaimRefresh(row, hash) {
 		e.Refresh(ctx, loader, []*engine.Row{row})
 	}
 	return row
@@ -144,8 +147,8 @@ func (k *keyed[K]) hitMany(ctx context.Context, keys []K, loader engine.Loader, 
 	if tier == nil {
 		return k.newOps(keys, positions, fail)
 	}
-	var due []*engine.Row
-	now, missing := tier.Now(), positions[:0]
+	var due, sampled []*engine.Row
+	now, serial, missing := tier.Now(), e.FirstSerial(), positions[:0]
 	tier.Prefetch(hashes)
 	for i, at := range positions {
 		row := tier.Find(hashes[i], now)
@@ -159,10 +162,14 @@ func (k *keyed[K]) hitMany(ctx context.Context, keys []K, loader engine.Loader, 
 		if row.Refreshable() && loader != nil && e.ClaimRefresh(row, hashes[i]) {
 			due = append(due, row)
 		}
+		if e.Sampled(serial+uint64(i)) && loader != nil {
+			sampled = append(sampled, row)
+		}
 		hit(keys[at], row)
 	}
 	tier.CountHits(len(positions) - len(missing))
 	e.Refresh(ctx, loader, due)
+	e.Audit(ctx, sampled...)
 	return k.newOps(keys, missing, fail)
 }
 

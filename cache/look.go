@@ -19,6 +19,9 @@ type Untyped interface {
 	Name() string
 	Policy() Policy
 	Stats() Stats
+	Mode() Mode
+	SetMode(mode Mode) error
+	Mismatches() []Mismatch
 	// Look reports the state of a key in each tier without changing it.
 	Look(ctx context.Context, key string) KeyState
 	// InvalidateText invalidates a key given in its encoded form.

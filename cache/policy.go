@@ -172,6 +172,37 @@ type Policy struct {
 	//
 	// Default: false.
 	HashKeys bool
+
+	// Mode is the mode in which the cache starts. [Cache.SetMode] changes it at run time.
+	//
+	// Default: ModeOn.
+	Mode Mode
+
+	// AuditRate is the fraction of hits that are compared with the loader's result in the background, to
+	// find writes that were not invalidated. A confirmed mismatch is counted, logged, reported by
+	// [Client.Check] and invalidated. Audits use only idle load slots, and their context has only the values
+	// from [Hooks].BackgroundContext. It requires a loader. See also [Hooks].Equal.
+	//
+	// Default: Off. Range: a fraction up to 1, such as 0.001.
+	AuditRate float64
+
+	// AuditLimit is the most keys per second that each process audits. A key that differs is loaded twice. In
+	// ModeShadow, it applies only to hits whose encoding differs from that of the loader's value.
+	//
+	// Default: 10. Range: up to 1,000,000.
+	AuditLimit int64
+
+	// AuditDelay is how long an entry must stay cached after a difference is found, before that counts as a
+	// mismatch. It must exceed the time from a commit to its invalidation, including the lag of a feed, and be
+	// well below TTL.
+	//
+	// Default: 10 seconds. Range: 10ms to 1 hour.
+	AuditDelay time.Duration
+
+	// AuditReportOnly leaves the entry of a mismatch in the cache.
+	//
+	// Default: false.
+	AuditReportOnly bool
 }
 
 // Fallback selects how reads behave while Redis is unavailable.
@@ -201,8 +232,10 @@ func (p Policy) withDefaults() (Policy, error) {
 	if err := option.Duration("Policy.TTL", &p.TTL, 0, option.Range{Min: minTTL, Max: maxTTL}); err != nil {
 		return p, err
 	}
+	p.Mode = cmp.Or(p.Mode, ModeOn)
 	err := errors.Join(
 		p.applyKind(),
+		p.applyAudit(),
 		option.Duration("Policy.LocalTTL", &p.LocalTTL, min(p.TTL, time.Minute), option.Range{Min: minTTL, Max: p.TTL, Off: true}),
 		option.Duration("Policy.NegativeTTL", &p.NegativeTTL, min(p.TTL, 30*time.Second), option.Range{Min: minTTL, Max: maxTTL, Off: true}),
 		option.Duration("Policy.LoadTimeout", &p.LoadTimeout, 10*time.Second, option.Range{Min: minTTL, Max: maxTTL}),

@@ -5,7 +5,8 @@ import (
 )
 
 // Stats holds a cache's cumulative counters and current gauges. Fields count keys unless noted. Each
-// distinct key in a call is a local hit, a Redis hit, joined, loaded or failed.
+// distinct key in a call is a local hit, a Redis hit, joined, loaded or failed. In ModeShadow, a hit is
+// also loaded.
 type Stats struct {
 	LocalHits uint64 // served from the local tier, including "not found"
 	RedisHits uint64 // served from Redis, including "not found"
@@ -20,6 +21,7 @@ type Stats struct {
 	Unavailable   uint64 // failed with ErrUnavailable
 	ForeignRows   uint64 // keys that the loader returned but that were not requested
 	Refreshes     uint64 // Loads started by refresh-ahead
+	AuditLoads    uint64 // Loads for audits, and those that ModeShadow adds
 	LeaseWaits    uint64 // waits for another process's load
 	LeaseTimeouts uint64 // LeaseWaits that exceeded Policy.LeaseWait
 
@@ -53,11 +55,24 @@ type Stats struct {
 	Unpublished     uint64 // messages that could not be published
 	Received        uint64 // keys invalidated or written by other processes
 
+	// Each hit that is sampled by Policy.AuditRate, or read in ModeShadow, ends in one of these.
+	AuditMatches       uint64 // equal to the loader's result
+	AuditMismatches    uint64 // still cached and different after Policy.AuditDelay
+	AuditsInconclusive uint64 // the loader, a hook or Redis failed, or the entry differed and then was invalidated or expired
+	AuditsSkipped      uint64 // over AuditLimit, without an idle load slot, already being audited, stale, or younger than ReplicaLag
+
 	LocalBytes      int64 // estimated size of the local tier
 	InFlight        int   // keys currently being read or loaded
 	UnconfirmedKeys int   // keys with a pending delete, for which this process bypasses Redis
 	// Bypassed reports that the whole cache bypasses Redis while an unconfirmed InvalidateAll is retried.
 	Bypassed bool
+}
+
+// HitRatio returns the fraction of the requested keys that needed no load of their own, or 0 if there were none. In
+// ModeShadow, it counts what would have happened with the cache on.
+func (s Stats) HitRatio() float64 {
+	hits, misses := s.LocalHits+s.RedisHits+s.Joined, s.Loads-min(s.Loads, s.Refreshes+s.AuditLoads)
+	return float64(hits) / float64(max(1, hits+misses))
 }
 
 // ClientStats holds a client's cumulative counters and current gauges.
@@ -95,7 +110,7 @@ func (c *core) stats() Stats {
 	s := &c.Counters
 	out := Stats{
 		RedisHits: s.RedisHits.Load(), Misses: s.Misses.Load(), Joined: s.Joined.Load(),
-		LoaderCalls: s.LoaderCalls.Load(), Loads: s.Loads.Load(), LoadErrors: s.LoadErrors.Load(),
+		LoaderCalls: s.LoaderCalls.Load(), Loads: s.Loads.Load(), LoadErrors: s.LoadErrors.Load(), AuditLoads: s.AuditLoads.Load(),
 		Degraded: s.Degraded.Load(), Unavailable: s.Unavailable.Load(), Refreshes: s.Refreshes.Load(), ForeignRows: s.ForeignRows.Load(),
 		LeaseWaits: s.LeaseWaits.Load(), LeaseTimeouts: s.LeaseTimeouts.Load(),
 		Fills: s.Fills.Load(), FillsRefused: s.FillsRefused.Load(), FillErrors: s.FillErrors.Load(),
@@ -106,6 +121,8 @@ func (c *core) stats() Stats {
 		Invalidated: s.Invalidated.Load(), Unconfirmed: c.Pending.Failed.Load(), Unpublished: s.Unpublished.Load(),
 		Retried: c.Pending.Retried.Load(), Overflowed: c.Pending.Overflows.Load(), Received: s.Received.Load(),
 		Replayed: c.Pending.Replayed.Load(), ReplayOverflows: c.Pending.ReplayOverflows.Load(),
+		AuditMatches: s.Audits.Matches.Load(), AuditMismatches: s.Audits.Mismatches.Load(),
+		AuditsInconclusive: s.Audits.Inconclusive.Load(), AuditsSkipped: s.Audits.Skipped.Load(),
 		InFlight: c.InFlight(), UnconfirmedKeys: c.Pending.Len(), Bypassed: c.Pending.AllPending(),
 	}
 	for i := range s.Stale {

@@ -20,6 +20,7 @@ func (c *Client) observe() (err error) {
 		telemetry.LocalSize, telemetry.Unreadable, telemetry.Invalidations, telemetry.Unconfirmed, telemetry.Pending, telemetry.Bypassed, telemetry.Unpublished,
 		telemetry.Replayed, telemetry.ReplayOverflows, telemetry.LoadsNow, telemetry.LoadsWaiting, telemetry.LoadsShed, telemetry.RedisErrors, telemetry.OpenBreakers,
 		telemetry.TagInvalidations, telemetry.TagsPending, telemetry.RedisStuck, telemetry.BusLive, telemetry.BusGaps, telemetry.BusLag, telemetry.BusReceived,
+		telemetry.Audits, telemetry.CacheMode,
 	}, func(r *telemetry.Reading) {
 		s := c.Stats()
 		r.Int(telemetry.LoadsNow, int64(s.LoadsRunning))
@@ -85,6 +86,13 @@ func (c *core) report(r *telemetry.Reading) {
 		"dependency": s.Outdated, "codec": s.DecodeErrors,
 	})
 	count(telemetry.Invalidations, telemetry.Source, map[string]uint64{"local": s.Invalidated, "remote": s.Received})
+	count(telemetry.Audits, telemetry.Outcome, map[string]uint64{
+		"match": s.AuditMatches, "mismatch": s.AuditMismatches, "inconclusive": s.AuditsInconclusive, "skipped": s.AuditsSkipped,
+	})
+	current := c.mode()
+	for _, mode := range modes {
+		r.Bool(telemetry.CacheMode, mode == current, telemetry.CacheName, c.Name, telemetry.Mode, string(mode))
+	}
 	for name, n := range map[string]uint64{
 		telemetry.Refreshes: s.Refreshes, telemetry.Degraded: s.Degraded, telemetry.Unconfirmed: s.Unconfirmed, telemetry.Unpublished: s.Unpublished,
 		telemetry.Replayed: s.Replayed, telemetry.ReplayOverflows: s.ReplayOverflows,

@@ -80,3 +80,10 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} lost a held lock: {{ $labels.nearside_cause }}"
           description: The work was canceled or continued without its lock. The cause is expired (no renewal within the TTL), missing (the key was deleted or evicted) or taken (another owner holds it).
+
+      - alert: NearsideCacheDiffersFromSource
+        expr: sum by (job, nearside_cache_name) (increase(nearside_cache_audits_total{nearside_outcome="mismatch"}[5m])) > 0
+        labels: {severity: ticket}
+        annotations:
+          summary: "An audit found stale entries in {{ $labels.nearside_cache_name }}"
+          description: A write is not invalidated within Policy.AuditDelay. The log and the inspect page have the keys and fields.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/go-nearside/nearside/internal/option"
@@ -41,7 +42,7 @@ func (l *Limiter) allowAll(ctx context.Context, requests []Request) (Result, err
 		if err != nil {
 			return Result{}, opError("allow all", fmt.Errorf("request %d: %w", i, err))
 		}
-		refused = refused || l.refusals.answer(c, time.Now())
+		refused = refused || !c.onlyShadow() && l.refusals.answer(c, time.Now())
 		calls[i], c.part = c, true
 	}
 	if err := ctx.Err(); err != nil {
@@ -67,6 +68,12 @@ func (l *Limiter) allowAll(ctx context.Context, requests []Request) (Result, err
 	}
 	all := combine(calls)
 	if all.Allowed && ctx.Err() == nil {
+		l.decideShadows(ctx, calls)
+		for _, c := range calls {
+			if all.ShadowRefused = append(all.ShadowRefused, c.result.ShadowRefused...); c.result.shadowCharged != nil {
+				c.shadow.next, all.shadowCharged = all.shadowCharged, c.shadow
+			}
+		}
 		return all, nil
 	}
 	now, err := l.settle(uncanceled, all, 0)
@@ -88,8 +95,13 @@ func (l *Limiter) allowAll(ctx context.Context, requests []Request) (Result, err
 	return all, nil
 }
 
-// combine merges the results of several calls.
+// combine merges the results of several calls for their enforced limits.
 func combine(calls []*call) Result {
+	if slices.ContainsFunc(calls, (*call).onlyShadow) {
+		if calls = slices.DeleteFunc(slices.Clone(calls), (*call).onlyShadow); len(calls) == 0 {
+			return Result{Allowed: true, Source: SourceShadow}
+		}
+	}
 	all := Result{Allowed: true, Source: calls[0].result.Source, State: calls[0].result.State}
 	counted := true
 	for _, c := range calls {

@@ -19,10 +19,11 @@ type call struct {
 	key     string
 	cost    int64
 	peek    bool
-	waits   bool  // the call comes from Wait
-	part    bool  // of an AllowAll, which is counted as one decision
-	settles *call // the charge that this call corrects by its cost
-	limits  []Limit
+	waits   bool    // the call comes from Wait
+	part    bool    // of an AllowAll, which is counted as one decision
+	settles *call   // the charge that this call corrects by its cost
+	shadow  *call   // for the shadow limits, if there are any
+	limits  []Limit // the enforced ones
 	buckets []bucket
 	command *transport.Command // nil if Redis is not consulted
 	result  Result
@@ -51,23 +52,44 @@ func (l *Limiter) prepare(r Request, peek bool) (*call, error) {
 		return nil, option.Refuse("the cost", r.Cost, "must be at least 1")
 	}
 	c := &call{key: l.key(r.ID), cost: r.Cost, peek: peek}
-	c.limits = append(c.single.limit[:0], r.Limits...)
+	enforced, shadow := splitShadow(r.Limits)
+	if shadow != nil {
+		c.shadow = &call{key: l.shadow.key(r.ID), cost: r.Cost, peek: peek}
+		if err := c.shadow.setLimits(shadow); err != nil || enforced == nil {
+			return c, err
+		}
+	}
+	if err := c.setLimits(enforced); err != nil {
+		return nil, err
+	}
+	for _, limit := range c.limits {
+		l.warnIfChanging(limit)
+	}
+	return c, c.neverFits()
+}
+
+func (c *call) setLimits(limits []Limit) (err error) {
+	c.limits = append(c.single.limit[:0], limits...)
 	for i := range c.limits {
 		c.limits[i] = c.limits[i].complete()
 		c.limits[i].Name = strings.Clone(c.limits[i].Name)
 	}
-	var err error
-	if c.buckets, err = appendBuckets(c.single.bucket[:0], c.limits); err != nil {
-		return nil, err
-	}
-	for _, limit := range c.limits {
-		if r.Cost > limit.capacity() {
-			return nil, fmt.Errorf("%w: %d of %d (%s)", ErrNeverFits, r.Cost, limit.capacity(), limit)
-		}
-		l.warnIfChanging(limit)
-	}
-	return c, nil
+	c.buckets, err = appendBuckets(c.single.bucket[:0], c.limits)
+	return err
 }
+
+// neverFits returns an error if the cost exceeds the capacity of a limit.
+func (c *call) neverFits() error {
+	for _, limit := range c.limits {
+		if c.cost > limit.capacity() {
+			return fmt.Errorf("%w: %d of %d (%s)", ErrNeverFits, c.cost, limit.capacity(), limit)
+		}
+	}
+	return nil
+}
+
+// onlyShadow reports whether the call has no enforced limit.
+func (c *call) onlyShadow() bool { return len(c.limits) == 0 }
 
 // decide answers calls from the refusal cache or Redis, and applies the failure policy if Redis does not
 // reply. It returns only ErrClosed or the error of ctx.
@@ -81,7 +103,10 @@ func (l *Limiter) decide(ctx context.Context, calls []*call) error {
 	now, resets := time.Now(), l.refusals.resets.Load()
 	var commands []*transport.Command
 	for _, c := range calls {
-		if l.refusals.answer(c, now) {
+		if c.onlyShadow() {
+			c.result = Result{Allowed: true, Source: SourceShadow}
+		}
+		if c.onlyShadow() || l.refusals.answer(c, now) {
 			if !c.peek && !c.part {
 				l.stats.count(&c.result)
 			}

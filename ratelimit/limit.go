@@ -30,6 +30,8 @@ type Limit struct {
 	StrictWindow bool
 	// Calendar aligns the window with the calendar, and determines Period and FixedWindow. See [PerCalendarDay].
 	Calendar Calendar
+	// ShadowMode counts the limit without enforcing it. See [Limit.Shadow].
+	ShadowMode bool
 }
 
 // Per returns a token bucket with a capacity of count that refills once per period. A full bucket can

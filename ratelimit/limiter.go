@@ -35,6 +35,7 @@ type Limiter struct {
 	options    Options
 	prefix     string
 	calls      *transport.Client
+	shadow     *Limiter // see shadow.go
 	refusals   refusals
 	locals     *localLimits            // nil unless the policy is FailLocal
 	waits      *localLimits            // the fallback of Wait; the same as locals under FailLocal
@@ -70,6 +71,7 @@ func New(rdb redis.UniversalClient, name string, options Options) (*Limiter, err
 	if err := l.observe(); err != nil {
 		return nil, fmt.Errorf("ratelimit: %w", err)
 	}
+	l.shadow = l.newShadow()
 	if options.OnFailure.kind == failLocal {
 		l.locals = newLocals(options.OnFailure.share)
 		l.waits = l.locals
@@ -140,6 +142,7 @@ func (l *Limiter) result(ctx context.Context, op string, c *call, err error) (Re
 	if err != nil {
 		return Result{}, opError(op, err)
 	}
+	l.decideShadows(ctx, []*call{c})
 	return c.result, nil
 }
 
@@ -161,6 +164,9 @@ func (l *Limiter) AllowMany(ctx context.Context, requests []Request) ([]Result, 
 			return nil, opError("allow many", err)
 		}
 	}
+	for part := range slices.Chunk(calls, transport.MaxBatch) {
+		l.decideShadows(ctx, part)
+	}
 	results := make([]Result, len(calls))
 	for i, c := range calls {
 		results[i] = c.result
@@ -173,13 +179,14 @@ func (l *Limiter) Reset(ctx context.Context, id string) error {
 	if id == "" {
 		return opError("reset", errNoID)
 	}
-	key := l.key(id)
+	key, shadowKey := l.key(id), l.shadow.key(id)
 	command := transport.NewCommand(ctx, "del", key)
-	err := l.calls.DoIgnoringBreaker(ctx, command)
+	err := l.calls.DoIgnoringBreaker(ctx, command, transport.NewCommand(ctx, "del", shadowKey))
 	if err == nil {
 		err = command.Err()
 	}
 	l.refusals.forget(key)
+	l.shadow.refusals.forget(shadowKey)
 	l.waits.forget(key)
 	if err != nil && l.open.Err() != nil {
 		err = ErrClosed

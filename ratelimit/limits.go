@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// maxLimits is the maximum number of limits in one call.
+	// maxLimits is the maximum number of enforced limits in one call, and that of shadow limits.
 	maxLimits = 8
 	// maxUnnamed is the number of distinct unnamed limits above which they are assumed to be one limit
 	// with changing numbers. lua/allow.lua has the same constant.
@@ -20,7 +20,13 @@ const (
 
 // CheckLimits returns an error if the limits cannot be used together in one call.
 func CheckLimits(limits ...Limit) error {
-	_, err := appendBuckets(nil, limits)
+	enforced, shadow := splitShadow(limits)
+	if shadow != nil {
+		if err := CheckLimits(shadow...); err != nil || enforced == nil {
+			return err
+		}
+	}
+	_, err := appendBuckets(nil, enforced)
 	return err
 }
 

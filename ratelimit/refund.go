@@ -59,6 +59,9 @@ func (l *Limiter) Settle(ctx context.Context, r Result, actual int64) error {
 
 // settle corrects each charge of a result to the actual cost. It returns the corrections by charge.
 func (l *Limiter) settle(ctx context.Context, r Result, actual int64) (now map[*call]*call, err error) {
+	if r.shadowCharged != nil { // last, and without a result, so that it cannot affect the enforced limits
+		defer func() { _, _ = l.shadow.settle(ctx, Result{charged: r.shadowCharged}, actual) }()
+	}
 	now = map[*call]*call{}
 	var commands []*transport.Command
 	for c := r.charged; c != nil; c = c.next {

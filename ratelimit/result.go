@@ -13,10 +13,13 @@ type Result struct {
 	// State describes the deciding limit: the denial with the longest wait, or else the limit with the
 	// least remaining.
 	State
-	// Limits holds the state of every limit, in order. It is empty if FailOpen or FailClosed decided.
+	// Limits holds the state of every enforced limit, in order. It is empty if FailOpen or FailClosed decided.
 	Limits []State
+	// ShadowRefused lists the shadow limits that would have denied this allowed call. They affect no other field.
+	ShadowRefused []Limit
 
-	charged *call // the charges to refund or settle; nil if there are none
+	charged       *call // the charges to refund or settle; nil if there are none
+	shadowCharged *call // the same for shadow limits
 }
 
 // State is the state of a limit after a decision.
@@ -43,6 +46,7 @@ const (
 	SourceLocal  Source = "local"  // FailLocal
 	SourceOpen   Source = "open"   // FailOpen
 	SourceClosed Source = "closed" // FailClosed
+	SourceShadow Source = "shadow" // the call is allowed because it has only shadow limits
 )
 
 // decide selects the deciding limit.

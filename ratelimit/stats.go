@@ -17,15 +17,19 @@ type Stats struct {
 	Undecided uint64
 	// RedisErrors counts Redis errors by kind, such as timeout, transport and breaker_open.
 	RedisErrors map[string]uint64
+	// ShadowAllowed, ShadowRefused and ShadowUndecided count the allowed requests that had shadow limits, by what
+	// those would have decided. A request is undecided if Redis has failed.
+	ShadowAllowed, ShadowRefused, ShadowUndecided uint64
 }
 
 type counters struct {
 	allowed, refused [len(sources)]atomic.Uint64 // indexed like sources
+	shadow           [len(shadowOutcomes)]atomic.Uint64
 	errors           [transport.NumClasses]atomic.Uint64
 }
 
 // sources lists every Source.
-var sources = [...]Source{SourceRedis, SourceMemory, SourceLocal, SourceOpen, SourceClosed}
+var sources = [...]Source{SourceRedis, SourceMemory, SourceLocal, SourceOpen, SourceClosed, SourceShadow}
 
 func (c *counters) count(r *Result) {
 	index := slices.Index(sources[:], r.Source)
@@ -39,7 +43,10 @@ func (c *counters) count(r *Result) {
 // Stats returns the counters.
 func (l *Limiter) Stats() Stats {
 	c := &l.stats
-	s := Stats{RedisErrors: map[string]uint64{}}
+	s := Stats{
+		RedisErrors:   map[string]uint64{},
+		ShadowAllowed: c.shadow[shadowAllowed].Load(), ShadowRefused: c.shadow[shadowRefused].Load(), ShadowUndecided: c.shadow[shadowUndecided].Load(),
+	}
 	for index, source := range sources {
 		s.Allowed += c.allowed[index].Load()
 		s.Refused += c.refused[index].Load()

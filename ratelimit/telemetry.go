@@ -9,11 +9,14 @@ import (
 // to 1. Identities are never exported.
 func (l *Limiter) observe() (err error) {
 	l.scope = telemetry.Open(l.options.Telemetry, "github.com/go-nearside/nearside/ratelimit")
-	l.stop, err = l.scope.Observe([]string{telemetry.Decisions, telemetry.LimitErrors}, func(r *telemetry.Reading) {
+	l.stop, err = l.scope.Observe([]string{telemetry.Decisions, telemetry.LimitErrors, telemetry.ShadowDecisions}, func(r *telemetry.Reading) {
 		for index, source := range sources {
 			for outcome, n := range map[string]uint64{"allowed": l.stats.allowed[index].Load(), "refused": l.stats.refused[index].Load()} {
 				r.Count(telemetry.Decisions, n, telemetry.LimiterName, l.name, telemetry.Outcome, outcome, telemetry.Source, string(source))
 			}
+		}
+		for i, outcome := range shadowOutcomes {
+			r.Count(telemetry.ShadowDecisions, l.stats.shadow[i].Load(), telemetry.LimiterName, l.name, telemetry.Outcome, outcome)
 		}
 		for class := range l.stats.errors {
 			if class := transport.Class(class); class.Fault() {

@@ -59,7 +59,8 @@ func deadlineError(limit string, wait time.Duration) error {
 func queueKey(id string, limits []Limit) string {
 	var key strings.Builder
 	key.WriteString(id)
-	for _, l := range limits {
+	enforced, _ := splitShadow(limits)
+	for _, l := range enforced {
 		fmt.Fprintf(&key, "\x00%s", l)
 		if l.Name == "" {
 			fmt.Fprintf(&key, " %d %v %v", l.capacity(), l.FixedWindow, l.StrictWindow)

@@ -76,16 +76,28 @@ type cacheRow struct {
 	Pending  int     `json:"pending_deletes"`
 	Bytes    int64   `json:"local_bytes"`
 	TTL      string  `json:"ttl"`
+
+	Mode  cache.Mode `json:"mode"`
+	Audit *auditView `json:"audit,omitempty"` // nil if the cache has never been set up for audits
+}
+
+// auditView has the results of a cache's audits.
+type auditView struct {
+	Matches      uint64           `json:"matches"`
+	Mismatches   uint64           `json:"mismatches"`
+	Inconclusive uint64           `json:"inconclusive"`
+	Skipped      uint64           `json:"skipped"`
+	Recent       []cache.Mismatch `json:"recent_mismatches,omitempty"`
 }
 
 func rowOf(c cache.Untyped) cacheRow {
 	s, p := c.Stats(), c.Policy()
 	row := cacheRow{
 		Name: c.Name(), Local: s.LocalHits, Redis: s.RedisHits, Loads: s.Loads, Failed: s.LoadErrors, Stale: s.Stale, Pending: s.UnconfirmedKeys, Bytes: s.LocalBytes,
-		TTL: p.TTL.String(),
+		TTL: p.TTL.String(), HitRatio: s.HitRatio(), Mode: c.Mode(),
 	}
-	if hits := s.LocalHits + s.RedisHits + s.Joined; hits > 0 {
-		row.HitRatio = float64(hits) / float64(hits+s.Loads-s.Refreshes)
+	if p.AuditRate > 0 || row.Mode == cache.ModeShadow || s.AuditLoads > 0 {
+		row.Audit = &auditView{s.AuditMatches, s.AuditMismatches, s.AuditsInconclusive, s.AuditsSkipped, c.Mismatches()}
 	}
 	return row
 }
@@ -139,6 +151,9 @@ func (h *handler) key(ctx context.Context, c cache.Untyped, key string) (any, er
 	out := keyView{
 		Cache: c.Name(), Key: publicKey(c, key, &state), RedisKey: state.RedisKey, Says: explain(&state, c.Policy().Authoritative, h.client.Local()),
 		Local: h.entry(&state.Local), Redis: h.entry(&state.Redis),
+	}
+	if mode := c.Mode(); mode != cache.ModeOn {
+		out.Says[0] = fmt.Sprintf("Get calls the loader because the mode of the cache is %s.", mode)
 	}
 	if state.Error != nil {
 		out.Redis.What = "unknown"

@@ -31,6 +31,7 @@ const (
 	Source      = "nearside.source"
 	Tier        = "nearside.tier"
 	Stale       = "nearside.stale"
+	Mode        = "nearside.mode"
 	Keys        = "nearside.keys"
 	Fence       = "nearside.fence"
 	ErrorType   = "error.type"
@@ -45,6 +46,8 @@ const (
 	Loads            = "nearside.cache.loads"
 	LoadTime         = "nearside.cache.load.duration"
 	Refreshes        = "nearside.cache.refreshes"
+	Audits           = "nearside.cache.audits"
+	CacheMode        = "nearside.cache.mode"
 	Degraded         = "nearside.cache.degraded"
 	StaleAnswers     = "nearside.cache.stale"
 	Age              = "nearside.cache.age"
@@ -85,6 +88,7 @@ const (
 	LockWait         = "nearside.lock.wait.duration"
 	LockHold         = "nearside.lock.hold.duration"
 	Decisions        = "nearside.limit.decisions"
+	ShadowDecisions  = "nearside.limit.shadow_decisions"
 	LimitErrors      = "nearside.limit.errors"
 	PoolCount        = "db.client.connection.count"
 	PoolMax          = "db.client.connection.max"
@@ -95,9 +99,11 @@ const (
 
 // Instruments lists the instruments of all packages.
 var Instruments = []Instrument{
-	{Requests, Counter, "{key}", "Keys requested, by source: local, redis, miss (loaded) or joined (shared another caller's load).", []string{CacheName, Outcome}},
-	{Loads, Counter, "{key}", "Keys requested from the loader: ok or failed. Refreshes are included.", []string{CacheName, Outcome}},
+	{Requests, Counter, "{key}", "Keys requested, by source: local, redis, miss (loaded) or joined (shared another caller's load). In shadow mode, the source that would have answered.", []string{CacheName, Outcome}},
+	{Loads, Counter, "{key}", "Keys requested from the loader: ok or failed. Refreshes and audits are included.", []string{CacheName, Outcome}},
 	{Refreshes, Counter, "{key}", "Keys that were reloaded in the background before they expired.", []string{CacheName}},
+	{Audits, Counter, "{key}", "Hits that were sampled for comparison with the source: match, mismatch (confirmed), inconclusive or skipped.", []string{CacheName, Outcome}},
+	{CacheMode, Gauge, "{cache}", "1 for the current mode of the cache (on, shadow or off), and 0 for the others.", []string{CacheName, Mode}},
 	{Degraded, Counter, "{key}", "Keys loaded without Redis because it failed, is full or has a pending delete.", []string{CacheName}},
 	{LoadTime, Histogram, "s", "Duration of loader calls.", []string{CacheName, ErrorType}},
 	{StaleAnswers, Counter, "{key}", "Expired values served because a load failed or was slow, by reason. Later local hits are not counted.", []string{CacheName, Why}},
@@ -138,7 +144,8 @@ var Instruments = []Instrument{
 	{LockWaiting, Gauge, "{call}", "Calls waiting for a lock.", nil},
 	{LockWait, Histogram, "s", "Time to acquire a lock.", nil},
 	{LockHold, Histogram, "s", "Time that locks were held.", nil},
-	{Decisions, Counter, "{call}", "Rate limit decisions (allowed or refused), by source: redis, memory (cached denial) or a fallback policy (open, closed, local).", []string{LimiterName, Outcome, Source}},
+	{Decisions, Counter, "{call}", "Rate limit decisions (allowed or refused), by source: redis, memory (cached denial), shadow (no enforced limit) or a fallback policy (open, closed, local).", []string{LimiterName, Outcome, Source}},
+	{ShadowDecisions, Counter, "{call}", "Allowed requests with shadow limits, by what those would have decided: allowed, refused or undecided (Redis failed).", []string{LimiterName, Outcome}},
 	{LimitErrors, Counter, "{error}", "Decisions made by the fallback policy, by kind of Redis error.", []string{LimiterName, ErrorType}},
 	{PoolCount, UpDownCounter, "{connection}", "Redis pool connections, idle or used.", []string{PoolName, PoolState}},
 	{PoolMax, UpDownCounter, "{connection}", "Maximum pool size.", []string{PoolName}},

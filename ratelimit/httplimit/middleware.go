@@ -74,6 +74,12 @@ type Options struct {
 	// Default: slog.Default().
 	Logger *slog.Logger
 
+	// ShadowRefused is called before the handler for each request that a shadow limit would have rejected,
+	// for example to log the client. See [ratelimit.Limit.Shadow].
+	//
+	// Default: such requests are only counted.
+	ShadowRefused func(*http.Request, ratelimit.Result) `json:"-" yaml:"-"`
+
 	warned int32 // atomic; 1 after the warning about a shared quota
 }
 
@@ -148,6 +154,9 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		o.Logger.Error("nearside: request rejected because the rate limit check failed", "error", err)
 		writeProblem(w, http.StatusInternalServerError, "about:blank", "Internal Server Error", nil)
 	case writeHeaders(w.Header(), decision):
+		if len(decision.ShadowRefused) > 0 && o.ShadowRefused != nil {
+			o.ShadowRefused(r, decision)
+		}
 		h.next.ServeHTTP(w, r)
 	case o.Refused != nil:
 		o.Refused(w, r, decision)

@@ -39,7 +39,7 @@ type readID struct {
 
 // The reasons for which a read cannot become a dependency. errTransient needs no action, so it is not logged.
 var (
-	errTransient   = errors.New("a read failed or was stale, or a key was read with two values")
+	errTransient   = errors.New("a read failed, was stale or skipped its cache, or a key was read with two values")
 	errTooMany     = fmt.Errorf("it has more than %d dependencies; exclude reads with cache.Untracked and use tags for them", MaxDependencies)
 	errOtherClient = errors.New("belongs to another client; use one client, or exclude the read with cache.Untracked")
 	errBypassed    = errors.New("was read under Bypass or InTx; exclude the read with cache.Untracked")
@@ -123,7 +123,7 @@ func (e *Engine) ObserveLookupFailure(ctx context.Context, a *Answer) {
 // dependencyOn describes the entry that an answer came from or will be stored in.
 func (e *Engine) dependencyOn(key Key, a *Answer, byOrigin bool) (d dependency, err error) {
 	switch {
-	case a.Stale, byOrigin && a.Origin == 0, a.Err == ErrNotCached && !a.noEntry:
+	case a.Stale, a.Uncached(), byOrigin && a.Origin == 0, a.Err == ErrNotCached && !a.noEntry:
 		return d, errTransient
 	case a.noEntry:
 		d.Digest = depend.NoEntry

@@ -15,6 +15,6 @@
 //
 // The steps up to lookup run in the caller's goroutine. So does a bypassed load, which is not shared. The other
 // steps run in the background, so that each caller can leave at its own deadline. A local hit (local.go) precedes
-// all of them. Writes are in write.go, set.go and conditional.go, dependencies between caches in dependency.go, and
-// values without a codec in local_only.go.
+// all of them. Writes are in write.go, set.go and conditional.go, dependencies between caches in dependency.go,
+// values without a codec in local_only.go, the modes shadow and off in rollout.go, and audits in audit.go.
 package engine

@@ -22,6 +22,9 @@ type Engine struct {
 	Pending  *pending.Queue
 	Local    *local.Tier // nil if it is off
 
+	auditBelow uint64 // see Sampled
+	rollout    rolloutState
+
 	rt     *Runtime
 	policy Policy
 	keys   Keys
@@ -38,6 +41,7 @@ type Engine struct {
 	flights   *flightTable
 	waiters   waiters
 	refreshes *refreshes // nil if they are off
+	auditor   auditor
 	loads     loadHistory
 	churn     tagChurn
 	sizes     *local.Sizes
@@ -63,10 +67,12 @@ type Engine struct {
 // Counters are the counters of cache.Stats that no other component keeps.
 type Counters struct {
 	store.Counters
+	Audits                                      AuditCounters
 	RedisHits, Misses, Joined                   atomic.Uint64
 	LoaderCalls, Loads, LoadErrors, ForeignRows atomic.Uint64
-	Awaited                                     atomic.Uint64 // keys of loads other than refreshes
+	Awaited                                     atomic.Uint64 // keys that were loaded because they were not cached
 	Loaded                                      atomic.Uint64 // keys that the loader answered, including "not found"
+	AuditLoads                                  atomic.Uint64
 	LeaseWaits, LeaseTimeouts                   atomic.Uint64
 	Degraded, Unavailable, Refreshes            atomic.Uint64
 	DecodeErrors, EncodeErrors, TooLarge        atomic.Uint64
@@ -116,6 +122,8 @@ func New(rt *Runtime, name string, p Policy, keys Keys, values Values, loader Lo
 	if p.RefreshAfter != Off {
 		e.refreshes = new(refreshes)
 	}
+	e.auditBelow, e.auditor.active = auditThreshold(p.AuditRate), map[uint64]bool{}
+	e.SetRollout(RolloutOn)
 	return e
 }
 

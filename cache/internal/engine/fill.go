@@ -68,6 +68,9 @@ func (e *Engine) answerAll(g *loadGroup, flights []*flight, run *loadRun, filled
 // prepareFill returns the entry to store for a loaded answer, or nil. It updates the answer with the decoded value
 // and its tags, or replaces it with a stale one if the load failed.
 func (e *Engine) prepareFill(f *flight, a *Answer, run *loadRun) *store.Fill {
+	if f.need.rollout == RolloutOff { // the codec or a hook may be the reason for that
+		return nil
+	}
 	if !a.describesRow() {
 		if !run.abandoned {
 			if stale, ok := e.serveStale(f, whyFailed(a.Err)); ok {

@@ -26,16 +26,16 @@ type loadGroup struct {
 
 	leaderLeft chan struct{} // closed when the call that started the load has left; nil unless it was already canceled
 
-	refresh  *refreshRun // nil unless it is a refresh
+	refresh  *refreshRun // nil unless it is a refresh or an audit
 	readSpan atomic.Pointer[telemetry.Span]
 	waiters  atomic.Int64
 	priority loadlimit.Priority
 	waitsFor map[*loadGroup]int // guarded by waitGraph; the number of its loaders' waits for each other group
 }
 
-// refreshRun is the part of a loadGroup that only a refresh has.
+// refreshRun is the part of a loadGroup that only refreshes and audits have.
 type refreshRun struct {
-	trigger trace.SpanContext // of the read that found it due
+	trigger trace.SpanContext // of the read that caused it
 	release func()            // frees its load slot; nil once the loader has taken that over
 }
 
@@ -48,6 +48,24 @@ func newGroup(p *Plan, ops []*Op) *loadGroup {
 	g.waiters.Store(1)
 	return g
 }
+
+// newBackgroundGroup returns the group of a refresh or an audit. release frees its load slot.
+func newBackgroundGroup(trigger trace.SpanContext, release func()) *loadGroup {
+	g := &loadGroup{refresh: &refreshRun{trigger, release}}
+	g.waiters.Store(1)
+	return g
+}
+
+// endBackground cancels the context of such a group, and frees its slot unless a loader has taken that over.
+func (g *loadGroup) endBackground() {
+	if release := g.takeSlot(); release != nil {
+		release()
+	}
+	g.leave()
+}
+
+// inBackground reports whether a group, which may be nil, has no callers. Its reads do not count as requests.
+func (g *loadGroup) inBackground() bool { return g != nil && g.refresh != nil }
 
 // begin prepares the group to continue in the background. The caller must release g.values before it returns to
 // the application.

@@ -70,6 +70,10 @@ func (f *flight) why() Why {
 	switch {
 	case f.group.refresh != nil:
 		return whyRefresh
+	case f.need.rollout == RolloutShadow:
+		return WhyShadow
+	case f.need.rollout == RolloutOff:
+		return WhyOff
 	case f.need.direct:
 		return WhyDirect
 	case f.deletePending, f.need.bypassed:

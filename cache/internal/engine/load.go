@@ -88,11 +88,13 @@ func (e *Engine) callWithLagCheck(g *loadGroup, flights []*flight, run *loadRun,
 		keys[i] = f.Key
 	}
 	ctx, span := e.startLoadSpan(g, flights[0].why(), len(keys))
-	scope := &loadScope{mode: nested, recent: flights[0].need.direct || e.capByMarkers(ctx, flights)}
+	need := &flights[0].need
+	primary := need.direct && need.rollout == RolloutOn // switching a cache off must not move all its reads there
+	scope := &loadScope{mode: nested, recent: primary || e.capByMarkers(ctx, flights), repeats: !need.countsAsRequest()}
 	run.Loaded = e.callLoader(ctx, g, scope, keys)
 	// Tags are known only now. A loader that chose the replica gets a second call.
 	if e.capByTags(ctx, flights, run) && !scope.recent && scope.askedRecent.Load() {
-		scope = &loadScope{mode: nested, recent: true}
+		scope = &loadScope{mode: nested, recent: true, repeats: scope.repeats}
 		run.Loaded = e.callLoader(ctx, g, scope, keys)
 	}
 	capByInnerEntries(flights, scope, run)
@@ -101,7 +103,7 @@ func (e *Engine) callWithLagCheck(g *loadGroup, flights []*flight, run *loadRun,
 
 // loadedAnswer returns the answer for a loader's result, and counts it.
 func (e *Engine) loadedAnswer(r Result, why Why, began int64) Answer {
-	a := Answer{Row: r.Row, Err: r.Err, Tier: TierLoader, Why: why, Loaded: began, reads: r.reads}
+	a := Answer{Row: r.Row, source: r.Row, Err: r.Err, Tier: TierLoader, Why: why, Loaded: began, reads: r.reads}
 	if absent(a.Err) {
 		a.Err = ErrNotFound
 	}

@@ -95,7 +95,9 @@ func (e *Engine) runLoader(ctx context.Context, scope *loadScope, loader Loader,
 	mode.Loaders.Add(1)
 	defer mode.Loaders.Add(-1)
 	e.Counters.LoaderCalls.Add(1)
-	if e.Counters.Loads.Add(uint64(len(scope.keys))); scope.group == nil || scope.group.refresh == nil {
+	if e.Counters.Loads.Add(uint64(len(scope.keys))); scope.repeats {
+		e.Counters.AuditLoads.Add(uint64(len(scope.keys)))
+	} else if !scope.group.inBackground() {
 		e.Counters.Awaited.Add(uint64(len(scope.keys)))
 	}
 	if scope.inTx && !e.warnedTx.Load() {

@@ -17,12 +17,12 @@ import (
 func (e *Engine) LocalFor(ctx context.Context) (tier *local.Tier, observed bool) {
 	m := mode.Of(ctx)
 	if m == mode.Default && !barrier.Used() {
-		return e.Local, false
+		return e.rollout.served.Load(), false
 	}
 	if m.Bypasses() || e.rt.levelOf(ctx, m) != levelOrdinary {
 		return nil, false
 	}
-	return e.Local, m.Tracked || m.Consistent // the latter is a loader under OpenLocal, which needs the lag limits
+	return e.rollout.served.Load(), m.Tracked || m.Consistent // the latter is a loader under OpenLocal, which needs the lag limits
 }
 
 // ObserveHit is Observe for a local entry.

@@ -46,8 +46,7 @@ func (e *Engine) acceptPlaceholders(ctx context.Context, flights []*flight) (res
 	for _, f := range flights {
 		if f.State == store.StateFound {
 			if row := e.confirmedRow(ctx, f); row != nil {
-				e.Local.CountHits(1)
-				e.complete(f, LocalAnswer(row), true)
+				e.completeLocally(f, row)
 				continue
 			}
 			f.RejectPlaceholder()

@@ -102,8 +102,7 @@ func (e *Engine) accept(f *flight) {
 			f.Reject()
 			return
 		}
-		e.Local.CountHits(1)
-		e.complete(f, LocalAnswer(f.Entry), true)
+		e.completeLocally(f, f.Entry)
 		return
 	}
 	if !f.need.acceptsOrigin(f.Origin()) {
@@ -131,7 +130,7 @@ func (e *Engine) accept(f *flight) {
 		e.Counters.InvalidFrames.Add(1)
 		f.Reject()
 	default:
-		if (f.group == nil || f.group.refresh == nil) && e.Counters.RedisHits.Add(1)%16 == 0 {
+		if !f.group.inBackground() && e.Counters.RedisHits.Add(1)%16 == 0 {
 			e.recordAge(&a)
 		}
 		life := lifetime{from: f.ServerTime.Now, ttl: f.TTL(), staleEnd: f.StaleEnd(e.policy.StaleTTL)}
@@ -143,6 +142,14 @@ func (e *Engine) accept(f *flight) {
 		}
 		e.complete(f, a, true)
 	}
+}
+
+// completeLocally completes a flight with an entry of the local tier.
+func (e *Engine) completeLocally(f *flight, row *Row) {
+	if !f.group.inBackground() {
+		e.Local.CountHits(1)
+	}
+	e.complete(f, LocalAnswer(row), true)
 }
 
 // probe reads the store without sharing flights or taking leases. It answers all ops if there is no loader.

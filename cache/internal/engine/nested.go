@@ -33,6 +33,7 @@ type loadScope struct {
 	outer   *loadScope
 	mode    *mode.Mode // nil under Bypass, which keeps the mode of the caller
 	recent  bool       // the result of RecentlyInvalidated
+	repeats bool       // its keys have already been counted as requests
 	inTx    bool       // the load was started inside InTx
 	reads   *recorder  // set in the scope of one key of a load with tracked dependencies, which has no engine or group
 

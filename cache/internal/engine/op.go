@@ -19,6 +19,7 @@ type Plan struct {
 	// a read skips both tiers. Unlike under Bypass, its load is shared and counts toward Config.MaxLoads.
 	LoadedAfter int64
 
+	rollout Rollout           // the mode that has set LoadedAfter, if any
 	filling []<-chan struct{} // the fills of the previous part
 }
 
@@ -75,6 +76,7 @@ type Answer struct {
 	Loaded int64  // when the load of the value began, on the client's clock; 0 if unknown
 	Origin uint64 // see local.Entry.Origin; 0 if the answer is not stored
 
+	source      *Row            // of a successful load: the row from before the codec
 	end         int64           // until when later callers may share it, on the client's clock
 	expires     int64           // see flight.expires
 	filled      <-chan struct{} // for a load, closed once its fills have ended

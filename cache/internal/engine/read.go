@@ -23,7 +23,17 @@ const MaxBatch = 5_000
 func (e *Engine) Read(ctx context.Context, p *Plan, ops ...*Op) {
 	ctx = e.Immediate(ctx)
 	m := mode.Of(ctx)
-	e.read(ctx, m, p, ops)
+	switch r := e.rolloutFor(ctx, m, p); r {
+	case RolloutOn:
+		if e.read(ctx, m, p, ops); e.auditBelow != 0 && p.Loader != nil {
+			e.auditResults(ctx, ops)
+		}
+	case RolloutOff:
+		e.readUncached(ctx, m, p, r, ops)
+	case RolloutShadow:
+		e.readShadow(ctx, m, p, ops) // calls Observe itself
+		return
+	}
 	for _, op := range ops {
 		if m.Tracked || op.Result.expires != 0 {
 			e.Observe(ctx, op.Key, op.Result, false)
@@ -46,7 +56,9 @@ func (e *Engine) read(ctx context.Context, m *mode.Mode, p *Plan, ops []*Op) {
 	if !e.prepare(p, ops, level) {
 		return
 	}
-	e.rt.awaitStartup(ctx)
+	if p.rollout == RolloutOn {
+		e.rt.awaitStartup(ctx)
+	}
 	mayProbe := p.Origin == 0 && p.LoadedAfter == 0
 	if consistent := mayProbe && level != levelOrdinary; consistent || p.Loader == nil || mayProbe && e.maySpareSetValue(ops) {
 		ops = e.probe(ctx, p, ops, consistent) // answers from the store, without sharing or leasing
@@ -99,7 +111,7 @@ func (e *Engine) prepare(p *Plan, ops []*Op, level level) bool {
 				return false
 			}
 		}
-		op.need = freshness{since: p.LoadedAfter, direct: p.LoadedAfter != 0, source: level == levelSource, origin: p.Origin}
+		op.need = freshness{since: p.LoadedAfter, direct: p.LoadedAfter != 0, source: level == levelSource, origin: p.Origin, rollout: p.rollout}
 	}
 	return true
 }
@@ -137,7 +149,10 @@ func (e *Engine) join(ctx context.Context, g *loadGroup, ops []*Op, arrived arri
 			started = append(started, mine)
 			continue
 		}
-		if e.Counters.Joined.Add(1); waiting {
+		if op.need.countsAsRequest() {
+			e.Counters.Joined.Add(1)
+		}
+		if waiting {
 			op.joined = op.awaited.group
 			e.awaitedFrom(ctx, op.joined)
 		}

@@ -80,32 +80,25 @@ func (e *Engine) Refresh(ctx context.Context, fetch Loader, rows []*Row) {
 		return
 	}
 	e.refreshes.running.Add(1)
-	g := &loadGroup{refresh: &refreshRun{trigger: trace.SpanContextFromContext(ctx), release: func() {
+	g := newBackgroundGroup(trace.SpanContextFromContext(ctx), func() {
 		e.rt.Limiter.Release()
 		e.refreshes.running.Add(-1)
-	}}}
-	g.waiters.Store(1)
+	})
 	if e.loader == nil {
 		g.begin(ctx, fetch)
 	} else {
 		g.begin(context.Background(), e.backgroundLoader())
 	}
 	defer g.values.Release()
-	finish := func() { // the group's context also tells the caller when the refresh has ended
-		if release := g.takeSlot(); release != nil {
-			release()
-		}
-		g.leave()
-	}
 	if !e.rt.Work.Go(func() {
-		defer finish()
+		defer g.endBackground() // the group's context also tells the caller when the refresh has ended
 		guard.Run(func() error { e.reload(g, rows); return nil }, func(err error) {
 			if err != nil {
 				e.log.Warn("nearside: background refresh failed", "error", err)
 			}
 		})
 	}) {
-		finish()
+		g.endBackground()
 	} else if e.loader == nil {
 		var timeout <-chan time.Time
 		if e.policy.SoftTimeout != Off {

@@ -14,7 +14,7 @@ import (
 
 var errNilContext = errors.New("Hooks.BackgroundContext returned nil")
 
-// backgroundLoader returns the loader for refreshes.
+// backgroundLoader returns the loader for refreshes and audits.
 func (e *Engine) backgroundLoader() Loader {
 	if e.values.BackgroundContext == nil {
 		return e.loader

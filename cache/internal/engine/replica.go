@@ -89,7 +89,7 @@ func (e *Engine) capByMarkers(ctx context.Context, flights []*flight) (recent bo
 	var asked []*flight
 	var keys []string
 	for _, f := range flights {
-		if f.degraded() || e.values.Tags != nil && e.rt.Tags.Pending.Any() {
+		if f.degraded() || f.deletePending || e.values.Tags != nil && e.rt.Tags.Pending.Any() {
 			recent = f.expireBy(e.rt.Clock.Now() + int64(e.policy.ReplicaLag))
 		} else {
 			asked, keys = append(asked, f), append(keys, f.Physical)

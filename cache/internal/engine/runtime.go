@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 	"log/slog"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -42,6 +43,7 @@ type Runtime struct {
 
 	longestLocalTTL atomic.Int64 // among all caches
 	invalidated     missHints
+	rollouts        sync.Mutex // see rolloutState
 }
 
 // awaitStartup must precede the snapshot of a read or write. Values that are read before the bus has subscribed

@@ -67,7 +67,7 @@ func endReadSpan(p *Plan, g *loadGroup, ops []*Op) {
 
 func (e *Engine) startLoadSpan(g *loadGroup, why Why, keys int) (ctx context.Context, span telemetry.Span) {
 	if g.refresh != nil {
-		ctx, span = e.rt.Telemetry.StartBehind(g.ctx, g.refresh.trigger, "cache.refresh")
+		ctx, span = e.rt.Telemetry.StartBehind(g.ctx, g.refresh.trigger, "cache."+string(why))
 	} else {
 		ctx, span = e.rt.Telemetry.Start(g.ctx, "cache.load")
 	}

@@ -48,6 +48,7 @@ type Values struct {
 	ExpiresAt         func(*Row) time.Time
 	Tags              func(*Row) []string
 	Cost              func(*Row) int64
+	Equal             func(cached, loaded *Row) bool
 	NotFound          func(error) bool
 	BackgroundContext func(context.Context, Key) context.Context
 	Transient         []string
@@ -76,6 +77,11 @@ type Policy struct {
 	Authoritative, LocalOnly     bool
 	Hedge                        bool          // LeaseWait has its default
 	StaleLocalTTL                time.Duration // how long a stale value is served locally before the loader is retried
+
+	AuditRate       float64
+	AuditLimit      int64
+	AuditDelay      time.Duration
+	AuditReportOnly bool
 }
 
 // Tier and Why have the values of the types in package cache, which documents them.
@@ -106,6 +112,8 @@ const (
 	WhyWriting    Why = "writing"
 	WhySchema     Why = "schema"
 	WhyDirect     Why = "direct"
+	WhyShadow     Why = "shadow"
+	WhyOff        Why = "off"
 	WhyFailed     Why = "failed"
 	WhyTimeout    Why = "timeout"
 	WhyOverloaded Why = "overloaded"
@@ -113,4 +121,5 @@ const (
 
 	// These appear only in traces.
 	whyRefresh Why = "refresh"
+	whyAudit   Why = "audit"
 )

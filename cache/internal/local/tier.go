@@ -91,8 +91,8 @@ func (l *Tier) record(s *store, hash uint64) {
 	}
 }
 
-// CountHits counts entries that were served.
-func (l *Tier) CountHits(n int) { l.reader().hits.Add(uint64(n)) }
+// CountHits counts entries that were served. It returns a number that rises by n among similar calls, for sampling.
+func (l *Tier) CountHits(n int) (serial uint64) { return l.reader().hits.Add(uint64(n)) }
 
 // Prefetch loads the memory that Find will read for a batch. Its loops have independent iterations, so
 // the CPU overlaps their cache misses.

@@ -1,0 +1,88 @@
+package cache
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/go-nearside/nearside/internal/option"
+)
+
+// Mismatch is an entry that an audit has confirmed to differ from its source; see [Policy].AuditRate. It
+// contains no values.
+type Mismatch struct {
+	Key  string       `json:"key"` // in its encoded form; see Untyped
+	Kind MismatchKind `json:"kind"`
+	// Fields has up to 32 paths that differ, such as ".Items[].Price", including those that Hooks.Equal
+	// ignores. It is empty unless Kind is MismatchChanged, and with Policy.LocalOnly.
+	Fields      []string  `json:"fields,omitempty"`
+	At          time.Time `json:"at"`          // when it was confirmed
+	Invalidated bool      `json:"invalidated"` // false with Policy.AuditReportOnly
+}
+
+// MismatchKind is what has happened to a row without an invalidation.
+type MismatchKind string
+
+// The kinds of mismatch.
+const (
+	MismatchChanged  MismatchKind = "changed"  // the values differ
+	MismatchInserted MismatchKind = "inserted" // the cache has "not found", but the loader returns a row
+	MismatchDeleted  MismatchKind = "deleted"  // the cache has a value, but the loader finds no row
+)
+
+// Mismatches returns the latest mismatch that this process has found for each of up to 20 keys, newest first.
+func (c *Cache[K, V]) Mismatches() []Mismatch { return c.core.mismatches() }
+
+func (c *core) mismatches() (all []Mismatch) {
+	for _, m := range c.Mismatches() {
+		all = append(all, Mismatch{m.Key, MismatchKind(m.Kind), slices.Clone(m.Fields), m.At, m.Invalidated})
+	}
+	return all
+}
+
+const needsLoader = "requires a loader, because the function of a Fetch cannot be called again later"
+
+// applyAudit sets the defaults of the audit options, and validates them.
+func (p *Policy) applyAudit() error {
+	err := errors.Join(
+		option.Count("Policy.AuditLimit", &p.AuditLimit, 10, 1_000_000),
+		option.Duration("Policy.AuditDelay", &p.AuditDelay, 10*time.Second, option.Range{Min: 10 * time.Millisecond, Max: time.Hour}),
+	)
+	switch {
+	case p.AuditRate == 0 || p.AuditRate == Off:
+		p.AuditRate = Off
+	case !(p.AuditRate > 0 && p.AuditRate <= 1):
+		err = errors.Join(err, option.Refuse("Policy.AuditRate", p.AuditRate, "must be a fraction up to 1, such as 0.001, or cache.Off"))
+	case p.expiresBeforeAudit():
+		err = errors.Join(err, option.Refuse("Policy.AuditDelay", p.AuditDelay, "must be shorter than TTL minus ReplicaLag, or entries expire before a mismatch is confirmed"))
+	}
+	return err
+}
+
+func (p *Policy) expiresBeforeAudit() bool { return p.TTL <= p.AuditDelay+max(0, p.ReplicaLag) }
+
+// minFruitlessAudits is the number of audits without any result from which Check reports them.
+const minFruitlessAudits = 20
+
+// auditFindings returns the recent mismatches of a cache, and the reasons for which it could not find any.
+func (c *core) auditFindings() (found []Finding) {
+	counts := &c.Counters.Audits
+	if recent := c.Mismatches(); len(recent) > 0 && time.Since(recent[0].At) < reportFailureFor {
+		m := recent[0]
+		what := fmt.Sprintf("had an entry that differs from its source: the row of key %q was %s", m.Key, m.Kind)
+		if len(m.Fields) > 0 {
+			what += " in " + strings.Join(m.Fields, ", ")
+		}
+		found = append(found, c.warning(what, "a write that is not invalidated leaves stale data until the TTL", m.Kind.Remedy()))
+	}
+	const blind = "missing invalidations go unnoticed"
+	if c.mode() == ModeShadow && c.policy.expiresBeforeAudit() {
+		found = append(found, c.warning("has entries that expire before an audit can confirm a mismatch", blind, "set Policy.AuditDelay well below the TTL"))
+	} else if n := counts.Inconclusive.Load(); n >= minFruitlessAudits && counts.Matches.Load()+counts.Mismatches.Load() == 0 {
+		found = append(found, c.warning(fmt.Sprintf("has had %d audits, all inconclusive", n), blind,
+			"check that the loader works with the context from Hooks.BackgroundContext, and whether the values need Hooks.Equal"))
+	}
+	return found
+}

@@ -1,0 +1,77 @@
+package cache
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/go-nearside/nearside/cache/internal/engine"
+	"github.com/go-nearside/nearside/internal/option"
+)
+
+// Mode selects whether a cache answers reads. Writes, invalidations and [Config].MaxLoads work the same in
+// every mode, so instances in different modes can run side by side.
+type Mode string
+
+// The modes. Except in ModeOn, a read returns the result of a load that began after the call, which it may
+// share with other callers. A read without a loader, such as GetCached, returns ErrNotCached.
+const (
+	ModeOn     Mode = "on"     // reads use the cache
+	ModeShadow Mode = "shadow" // reads return the loader's value, but also fill the cache, and every hit is audited
+	ModeOff    Mode = "off"    // reads only call the loader
+)
+
+var modes = [...]Mode{engine.RolloutOn: ModeOn, engine.RolloutShadow: ModeShadow, engine.RolloutOff: ModeOff}
+
+// UnmarshalText accepts the value or the name of a constant, in any case.
+func (m *Mode) UnmarshalText(text []byte) error {
+	name := Mode(strings.TrimPrefix(option.Fold(string(text)), "mode"))
+	if len(text) > 0 && !slices.Contains(modes[:], name) {
+		return errUnknownMode(Mode(text))
+	}
+	*m = name
+	return nil
+}
+
+func errUnknownMode(m Mode) error {
+	return option.Refuse("Policy.Mode", strconv.Quote(string(m)), "must be on, shadow or off")
+}
+
+// Mode returns the current mode.
+func (c *Cache[K, V]) Mode() Mode { return c.core.mode() }
+
+// SetMode changes the mode of this cache in this process, for the reads that begin afterwards. The empty
+// mode means ModeOn. The cache's indexes are off unless it is on. Caches built from it keep their entries.
+//
+// ModeShadow requires a loader, and an authoritative cache is always on. After a *ConfigError, the mode is
+// unchanged.
+func (c *Cache[K, V]) SetMode(mode Mode) error { return c.core.setMode(mode) }
+
+func (c *core) mode() Mode { return modes[c.Rollout()] }
+
+func (c *core) setMode(m Mode) error {
+	r, err := c.rolloutOf(m)
+	if err != nil {
+		return wrap("set mode of %s: %w", c.Name, err)
+	}
+	if c.SetRollout(r) {
+		c.client.rt.Log.Info("nearside: cache mode changed", "cache", c.Name, "mode", string(c.mode()))
+	}
+	return nil
+}
+
+// rolloutOf converts a mode, if the cache supports it.
+func (c *core) rolloutOf(m Mode) (engine.Rollout, error) {
+	m = cmp.Or(m, ModeOn)
+	switch i := slices.Index(modes[:], m); {
+	case i < 0:
+		return 0, errUnknownMode(m)
+	case m != ModeOn && c.policy.Authoritative:
+		return 0, option.Refuse("Policy.Mode", m, "must be on with Policy.Authoritative, because the values have no other source")
+	case m == ModeShadow && !c.hasLoader:
+		return 0, option.Refuse("Policy.Mode", m, needsLoader)
+	default:
+		return engine.Rollout(i), nil
+	}
+}

@@ -1,0 +1,89 @@
+package codec
+
+import "reflect"
+
+// Diff returns the paths, such as ".Rows[].Name", at which two decoded values of one type differ. The paths contain no
+// data, not even map keys. Nil and empty collections are equal. It panics if an Equal or Cmp method does.
+func Diff(a, b reflect.Value) []string {
+	d := differ{visited: map[visit]bool{}}
+	d.diff(a, b, nil)
+	return d.found.lost
+}
+
+type differ struct {
+	found   comparison
+	visited map[visit]bool // a decoder can create cycles, such as pointers to parents
+}
+
+type visit struct {
+	a, b   uintptr
+	length int
+	of     reflect.Type
+}
+
+// enter reports whether two pointers, maps or slices have yet to be compared.
+func (d *differ) enter(a, b reflect.Value, length int) bool {
+	v := visit{a.Pointer(), b.Pointer(), length, a.Type()}
+	seen := d.visited[v]
+	d.visited[v] = true
+	return !seen && v.a != v.b
+}
+
+func (d *differ) diff(a, b reflect.Value, path []string) {
+	same := true
+	switch kind := a.Kind(); kind {
+	case reflect.Func, reflect.Chan, reflect.UnsafePointer:
+	case reflect.Struct:
+		d.diffStruct(a, b, path)
+	case reflect.Pointer, reflect.Interface:
+		if a.IsNil() || b.IsNil() {
+			same = a.IsNil() == b.IsNil()
+		} else if same = a.Elem().Type() == b.Elem().Type(); same && (kind == reflect.Interface || d.enter(a, b, 0)) {
+			d.diff(a.Elem(), b.Elem(), path)
+		}
+	case reflect.Slice, reflect.Array:
+		if a.Type().Elem().Kind() == reflect.Uint8 {
+			same = equalBytes(a, b)
+		} else if same = a.Len() == b.Len(); same && (kind == reflect.Array || d.enter(a, b, a.Len())) {
+			for i := range a.Len() {
+				d.diff(a.Index(i), b.Index(i), append(path, "[]"))
+			}
+		}
+	case reflect.Map:
+		if same = a.Len() == b.Len(); same && d.enter(a, b, 0) {
+			for entry := a.MapRange(); entry.Next(); {
+				if other := b.MapIndex(entry.Key()); other.IsValid() {
+					d.diff(entry.Value(), other, append(path, "[]"))
+				} else {
+					same = false
+				}
+			}
+		}
+	default:
+		same = a.Equal(b) || !a.Equal(a) && !b.Equal(b) // NaN equals nothing
+	}
+	if !same {
+		d.found.report(path)
+	}
+}
+
+// diffStruct prefers a type's own notion of equality, and reports a type like time.Time without its internal fields.
+func (d *differ) diffStruct(a, b reflect.Value, path []string) {
+	s, reports := describe(a.Type()), d.found.reports
+	asked := s.equal != nil && a.CanInterface()
+	if asked && s.equal(a, b) {
+		return
+	}
+	fields := d
+	if s.opaque {
+		fields = &differ{visited: d.visited}
+	}
+	for _, f := range s.fields {
+		if f.exported || !asked {
+			fields.diff(a.Field(f.index), b.Field(f.index), append(path, f.path))
+		}
+	}
+	if asked && d.found.reports == reports || s.opaque && fields.found.reports > 0 {
+		d.found.report(path)
+	}
+}

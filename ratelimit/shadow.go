@@ -1,0 +1,100 @@
+package ratelimit
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+)
+
+// Shadow limits are decided by a second Limiter, with its own keys, cached denials and counters, and only after the
+// enforced limits have allowed a call. They therefore have no state in common with those.
+
+// Shadow returns the limit as a shadow limit, which is counted but never denies a call. Use it to see who a new limit
+// would affect: [Result].ShadowRefused lists it for the calls that it would have denied.
+//
+// A call with both kinds of limit takes a second round trip if it is allowed. Usage does not carry over when the limit
+// is enforced later.
+func (l Limit) Shadow() Limit { l.ShadowMode = true; return l }
+
+func isShadow(l Limit) bool { return l.ShadowMode }
+
+// splitShadow separates the enforced limits from the shadow limits, which it converts to ordinary ones.
+func splitShadow(limits []Limit) (enforced, shadow []Limit) {
+	if !slices.ContainsFunc(limits, isShadow) {
+		return limits, nil
+	}
+	for _, l := range limits {
+		if l.ShadowMode {
+			l.ShadowMode = false
+			shadow = append(shadow, l)
+		} else {
+			enforced = append(enforced, l)
+		}
+	}
+	return enforced, shadow
+}
+
+// newShadow returns the Limiter for the shadow limits. It shares the connections and the lifetime of l.
+func (l *Limiter) newShadow() *Limiter {
+	return &Limiter{
+		name: l.name, options: Options{Budget: l.options.Budget, Logger: slog.New(slog.DiscardHandler)},
+		prefix: l.prefix + "%~", // no escaped identity has this prefix
+		calls:  l.calls, refusals: refusals{byKey: map[refusalKey]refusal{}}, waits: newLocals(0), scope: l.scope, open: l.open,
+	}
+}
+
+// decideShadows applies the shadow limits of decided calls. A failure is only counted.
+func (l *Limiter) decideShadows(ctx context.Context, calls []*call) {
+	var owners, asked []*call
+	for _, c := range calls {
+		switch s := c.shadow; {
+		case s == nil || !c.result.Allowed:
+		case c.result.Err != nil: // a second timeout would delay the caller
+			l.countShadow(c, shadowUndecided)
+		case s.neverFits() != nil:
+			for _, limit := range s.limits {
+				if s.cost > limit.capacity() {
+					c.result.ShadowRefused = append(c.result.ShadowRefused, limit.Shadow())
+				}
+			}
+			l.countShadow(c, shadowRefused)
+		default:
+			owners, asked = append(owners, c), append(asked, s)
+		}
+	}
+	if len(asked) == 0 {
+		return
+	}
+	err := l.shadow.decide(ctx, asked)
+	for _, c := range owners {
+		switch r := &c.shadow.result; {
+		case err != nil || r.Err != nil:
+			l.countShadow(c, shadowUndecided)
+		case r.Allowed:
+			c.result.shadowCharged = r.charged
+			l.countShadow(c, shadowAllowed)
+		default:
+			for _, s := range r.Limits {
+				if s.RetryAfter > 0 {
+					c.result.ShadowRefused = append(c.result.ShadowRefused, s.Limit.Shadow())
+				}
+			}
+			l.countShadow(c, shadowRefused)
+		}
+	}
+}
+
+// The indexes of shadowOutcomes.
+const (
+	shadowAllowed = iota
+	shadowRefused
+	shadowUndecided
+)
+
+var shadowOutcomes = [...]string{"allowed", "refused", "undecided"}
+
+func (l *Limiter) countShadow(c *call, outcome int) {
+	if !c.peek {
+		l.stats.shadow[outcome].Add(1)
+	}
+}
