@@ -27,6 +27,9 @@ func (w *world) converge() {
 	}
 	time.Sleep(background)
 	w.checkLeases()
+	if delay := w.config.Policy.AuditDelay; delay != 0 { // for the second load of an audit
+		time.Sleep(delay + background)
+	}
 	for slot := range w.config.Processes {
 		w.checkIdle(w.process(slot))
 	}

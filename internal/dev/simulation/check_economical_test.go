@@ -55,6 +55,9 @@ func (k *checker) checkRepeatedLoads() {
 		if !o.loaded || o.call != nil && (o.call.bypasses() || o.call.action == lookup || o.call.direct) {
 			continue
 		}
+		if o.call == nil && k.config.Policy.AuditDelay != 0 || o.call != nil && o.call.mayBeUncached() { // these may store nothing
+			continue
+		}
 		id := entry{o.cache, o.key, o.process.schema, nil}
 		if o.cache == k.config.LocalOnly {
 			id.process = o.process
@@ -137,7 +140,7 @@ func (k *checker) innerEntriesLast(first, second *origin) bool {
 		}
 	}
 	return !slices.ContainsFunc(read, func(inner *origin) bool {
-		if inner == nil || inner.call == nil || inner.call.bypasses() || inner.call.direct || !inner.loaded || inner.start >= min(first.end, second.start) || !k.suffices(inner, second) {
+		if inner == nil || inner.call == nil || inner.call.bypasses() || inner.call.direct || inner.call.mayBeUncached() || !inner.loaded || inner.start >= min(first.end, second.start) || !k.suffices(inner, second) {
 			return true
 		}
 		if first.cache == k.config.LocalOnly && k.config.tracks(first.cache) && !k.config.OpenLocal && second.start >= inner.call.start+k.policy.LocalTTL-k.notice()-tick {

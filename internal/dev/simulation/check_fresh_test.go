@@ -36,6 +36,10 @@ func (k *checker) staleness(c *call, r result, o *origin, parts []part) (v verdi
 		}
 		return v
 	}
+	// The loaders of a batch may share the load of an ancestor.
+	if c.uncached() && (!o.loaded || o.process != c.process || o.start < c.start && (c.cache != tree || c.mode != nested)) {
+		return verdict{rule: "Fresh: mode", text: "its cache is not on, but it was not loaded after the call began"}
+	}
 	s := &suspect{checker: k, call: c, mode: c.mode, key: r.key, result: r, origin: o}
 	if c.tracked || c.bypasses() { // the read of the outer entry is judged in its own mode
 		s.mode = ordinary

@@ -66,6 +66,9 @@ func (k *checker) healthyLimit(c *call) time.Duration {
 	if c.mode != ordinary { // it may first join a load that turns out to be too old
 		loads++
 	}
+	if c.mayBeUncached() { // after the cached read of shadow mode, it may wait for a load and share the next one
+		loads += 2
+	}
 	switch {
 	case c.cache == pages && k.config.PageOwners:
 		levels = 5
@@ -140,6 +143,7 @@ func (k *checker) budgets(c *call) (n int) {
 		{k.config.Tags, 2, 3},
 		{k.config.Replica != "", 0, 1},
 		{k.config.Replica != "" && k.config.Tags, 0, 1},
+		{k.config.Replica != "" && c.mayBeUncached(), 0, 4},
 		{k.config.TwoSchemas, 1, 1},
 		{k.config.LocalOnly == rows, 0, 2},
 		{reconnected || c.start < c.process.life.start+recovery, 2, 2},

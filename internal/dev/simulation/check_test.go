@@ -42,6 +42,7 @@ func check(w *world) *checker {
 			k.checkCondition(c)
 		}
 	}
+	k.checkMismatches()
 	k.checkLoadLimit()
 	k.checkRepeatedLoads()
 	k.violations = append(k.violations, w.leftovers...)

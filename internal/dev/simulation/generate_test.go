@@ -75,6 +75,7 @@ func generate(seed uint64) scenario {
 			g.add(g.read(pick(g, g.config.Caches...)))
 		}
 	}
+	g.addRollout()
 	return scenario{seed: seed, config: g.config, steps: g.steps}
 }
 

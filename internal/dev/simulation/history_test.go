@@ -21,6 +21,7 @@ type history struct {
 	queries       []*span
 	leasesSeen    []leaseSeen
 	tagSets       []time.Duration // when Redis created the set of invalidated tags
+	mismatches    []mismatch
 	events        []event
 	finalReads    time.Duration // when the reads of converge began
 }

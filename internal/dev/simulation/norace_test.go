@@ -11,3 +11,10 @@ func TestSimulation_FurtherSeeds(t *testing.T) {
 	}
 	simulate(t, defaultSeeds+1, 450, 0)
 }
+
+func TestAudit_RaisesNoFalseAlarmInAMillionReads(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes half a minute")
+	}
+	auditWithoutAlarms(t, 1_000_000)
+}

@@ -41,6 +41,13 @@ func (p *process) perform(s *step) {
 		made = p.transact(ctx, s)
 	case s.action == warm:
 		p.warm(ctx, s)
+	case s.action == setMode:
+		p.setMode(s)
+	case s.action == scan:
+		p.yield()
+		_, _ = p.caches[rows].GetMany(ctx, w.config.allKeys())
+	case s.action == forgetfulWrite:
+		p.commit(s)
 	case s.action == sweep:
 		p.sweep(ctx, s)
 	case s.is(add, replace, take):

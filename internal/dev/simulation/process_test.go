@@ -30,9 +30,11 @@ type process struct {
 	index  *cache.Index[int, int, value]
 
 	// These are guarded by world.mu.
-	life   span // end is everything until it is killed
-	conns  []*conn
-	errors []errorCount
+	life     span // end is everything until it is killed
+	conns    []*conn
+	errors   []errorCount
+	modes    []modeSpan
+	compared *origin // the cached value in the last call of Hooks.Equal
 }
 
 // errorCount is the number of Redis errors that a process had counted at a time.
@@ -53,7 +55,7 @@ func (w *world) startProcess(slot, restarts int) *process {
 	if c.TwoSchemas {
 		p.schema = uint16(slot % 2)
 	}
-	config := cache.Config{Heartbeat: c.Heartbeat, MaxLoads: c.MaxLoads, LocalBytes: c.LocalBytes, EntryFormat: c.Formats[slot%2], Logger: slog.New(slog.DiscardHandler)}
+	config := cache.Config{Heartbeat: c.Heartbeat, MaxLoads: c.MaxLoads, LocalBytes: c.LocalBytes, EntryFormat: c.Formats[slot%2], Logger: slog.New(mismatchLog{p: p})}
 	if c.hasBus() {
 		config.Heartbeat -= 38 // keeps heartbeats from coinciding with the library's other timers
 	}
@@ -85,7 +87,7 @@ func (w *world) startProcess(slot, restarts int) *process {
 
 func (p *process) openCache(name cacheName) *cache.Cache[int, value] {
 	c := &p.w.config
-	policy, hooks := c.Policy, cache.Hooks[int, value]{}
+	policy, hooks := c.Policy, cache.Hooks[int, value]{Equal: p.equal}
 	policy.LocalEntries = 1000 // room for all keys, in tables that are quick to allocate
 	policy.TrackDependencies = c.tracks(name)
 	if policy.LocalOnly = c.LocalOnly == name; policy.LocalOnly && policy.LocalTTL == 0 {
@@ -112,7 +114,8 @@ func (p *process) openCache(name cacheName) *cache.Cache[int, value] {
 	}
 	var loader cache.Loader[int, value]
 	switch {
-	case name != rows && name != pages && name != tree:
+	case !name.hasLoader():
+		policy.AuditRate = 0
 	case c.Loader == singleLoader:
 		loader = cache.Single(func(ctx context.Context, key int) (value, error) { return p.loadOne(ctx, name, key) })
 	default:

@@ -175,6 +175,7 @@ const (
 	invalidateAll  action = "InvalidateAll"
 	invalidateTags action = "InvalidateTags"
 	finishTx       action = "finish"
+	setMode        action = "SetMode"
 )
 
 // Sequences of calls.
@@ -183,6 +184,9 @@ const (
 	transaction action = "transaction" // does the same inside InTx
 	warm        action = "warm"        // reads rows from the database and passes them to Set, Add or AddMany
 	sweep       action = "sweep"       // invalidates many keys of an unrelated cache
+
+	scan           action = "scan"            // reads all rows, without a record in the history
+	forgetfulWrite action = "forgetful write" // changes a row without an invalidation
 )
 
 // Faults. Each lasts for step.duration.
@@ -242,6 +246,7 @@ type step struct {
 	cache     cacheName
 	keys      []int
 	mode      readMode
+	cacheMode cache.Mode    // of setMode
 	timeout   time.Duration // of the context, or 0
 	heldFor   time.Duration // the age of the lock of underLock
 	enclosing *call         // of a nested read: the call that caused the load; nil for a background refresh
