@@ -56,6 +56,10 @@ var readPaths = map[string]readPath{
 		v, _ := index.Get(ctx, 1)
 		return v
 	}},
+	"switched back on": {read: readByGet, want: newRow, prepare: func(c *combination) func() {
+		mustDo(c.t, c.reader.SetMode(cache.ModeOff))
+		return func() { mustDo(c.t, c.reader.SetMode(cache.ModeOn)) }
+	}},
 	"no loader": {noLoader: true, read: readByGet},
 	"GetCached": {read: func(ctx context.Context, i *instance) string {
 		v, _ := i.GetCached(ctx, "k")

@@ -75,6 +75,7 @@ func randomPolicy(r *rand.Rand) cache.Policy {
 	if soft := r.IntN(2) == 0; soft && p.StaleTTL != 0 {
 		p.SoftTimeout, p.Fallback = 300*ms, cache.FallbackStale
 	}
+	p.Mode = pick(r, "", "", "", "", "", cache.ModeOff)
 	return p
 }
 

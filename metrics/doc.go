@@ -18,6 +18,7 @@
 //	cache.get, cache.get_many   a read that missed both tiers; links to the load if it joined one
 //	cache.load                  a loader call, and the parent of its queries
 //	cache.refresh               a background reload, in a new trace linked to the triggering request
+//	cache.audit                 the load of an audit, linked in the same way
 //	lock.acquire, lock.hold     acquiring and holding a lock
 //	limit.allow                 a rate limit decision sent to Redis
 package metrics

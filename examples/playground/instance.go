@@ -27,6 +27,7 @@ type instance interface {
 	get(ctx context.Context, id int64) (answer, error)
 	invalidate(ctx context.Context, id int64) error // after a commit
 	busLive() bool                                  // whether it receives invalidations
+	audit() (mismatches uint64, recent []cache.Mismatch)
 	close() error
 }
 
@@ -51,6 +52,7 @@ func openNear(addr string, db *database) (instance, error) {
 	}
 	policy := cache.Resilient(ttl)
 	policy.Fallback = cache.FallbackStale
+	policy.AuditRate, policy.AuditDelay = 0.02, 4*time.Second
 	rows, err := cache.New(client, "row", cache.Single(db.load), policy)
 	if err != nil {
 		return nil, errors.Join(err, client.Close(), rdb.Close())
@@ -70,6 +72,10 @@ func (n *near) get(ctx context.Context, id int64) (answer, error) {
 func (n *near) invalidate(ctx context.Context, id int64) error { return n.rows.Invalidate(ctx, id) }
 
 func (n *near) busLive() bool { return n.client.Bus().Live() }
+
+func (n *near) audit() (uint64, []cache.Mismatch) {
+	return n.rows.Stats().AuditMismatches, n.rows.Mismatches()
+}
 
 func (n *near) close() error {
 	err := n.client.Close()
@@ -117,6 +123,8 @@ func (h *byHand) invalidate(ctx context.Context, id int64) error {
 }
 
 func (h *byHand) busLive() bool { return false }
+
+func (h *byHand) audit() (uint64, []cache.Mismatch) { return 0, nil }
 
 func (h *byHand) close() error { return h.rdb.Close() }
 

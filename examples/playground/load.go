@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/go-nearside/nearside/cache"
 )
 
 const (
@@ -22,7 +24,8 @@ type side struct {
 	name        string
 	db          *database
 	instances   []instance
-	invalidated [rows]atomic.Int64 // versions that were committed and invalidated
+	invalidated [rows]atomic.Int64 // versions that were committed, and invalidated unless forgetful is set
+	forgetful   atomic.Bool        // writes skip their invalidation
 	waiting     atomic.Int64
 	work        sync.WaitGroup
 
@@ -34,7 +37,7 @@ type side struct {
 type counts struct {
 	from   map[string]int // local, redis, loader, stale
 	failed int
-	old    int // older than a write that was invalidated before the read began
+	old    int // older than a write that had finished before the read began
 	marked int // the old answers that were marked stale
 	waits  []time.Duration
 }
@@ -124,7 +127,9 @@ func (s *side) write(ctx context.Context) {
 	version := s.db.versions[id].Add(1)
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
-	_ = s.instances[0].invalidate(ctx, id) // the application does not retry
+	if !s.forgetful.Load() {
+		_ = s.instances[0].invalidate(ctx, id) // the application does not retry
+	}
 	for invalidated := s.invalidated[id].Load(); invalidated < version && !s.invalidated[id].CompareAndSwap(invalidated, version); invalidated = s.invalidated[id].Load() {
 	}
 }
@@ -150,12 +155,16 @@ type switches struct {
 	Redis    string `json:"redis"`
 	Database string `json:"database"`
 	Bus      string `json:"bus"`
+	Writes   string `json:"writes"`
 }
 
 type sideState struct {
 	Name      string          `json:"name"`
 	Queries   int64           `json:"queries"`
 	Instances []instanceState `json:"instances"`
+
+	Mismatches uint64         `json:"mismatches"`
+	Latest     cache.Mismatch `json:"latest"`
 }
 
 type instanceState struct {
@@ -180,13 +189,20 @@ func (s *side) cut() sideState {
 			one.P99 = float64(c.waits[len(c.waits)*99/100].Microseconds()) / 1000
 		}
 		state.Instances = append(state.Instances, one)
+		n, recent := s.instances[i].audit()
+		if state.Mismatches += n; len(recent) > 0 && recent[0].At.After(state.Latest.At) {
+			state.Latest = recent[0]
+		}
 	}
 	return state
 }
 
 func (w *world) snapshot() snapshot {
 	w.mu.Lock()
-	s := snapshot{Redis: w.redis.name, Switches: switches{Redis: w.proxy.current(), Database: w.database, Bus: "ok"}}
+	s := snapshot{Redis: w.redis.name, Switches: switches{Redis: w.proxy.current(), Database: w.database, Bus: "ok", Writes: "ok"}}
+	if w.sides[0].forgetful.Load() {
+		s.Switches.Writes = "forgetful"
+	}
 	if w.busCut {
 		s.Switches.Bus = "cut"
 	}

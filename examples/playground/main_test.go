@@ -131,7 +131,7 @@ func TestPage_SwitchesAffectFigures(t *testing.T) {
 }
 
 // TestPage_IsAccessible checks that each control has a name and is reachable by keyboard, and that the page
-// supports dark mode. Set PLAYGROUND_PICTURES to a directory to save screenshots.
+// supports dark mode.
 func TestPage_IsAccessible(t *testing.T) {
 	page := open(t)
 	var unnamed int
@@ -149,15 +149,10 @@ func TestPage_IsAccessible(t *testing.T) {
 	backgrounds := map[string]string{}
 	for _, scheme := range []string{"light", "dark"} {
 		var background string
-		var picture []byte
 		do(t, page, emulation.SetEmulatedMedia().WithFeatures([]*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}}),
-			chromedp.Evaluate(`getComputedStyle(document.body).backgroundColor`, &background), chromedp.FullScreenshot(&picture, 100))
+			chromedp.Evaluate(`getComputedStyle(document.body).backgroundColor`, &background))
 		backgrounds[scheme] = background
-		if dir := os.Getenv("PLAYGROUND_PICTURES"); dir != "" {
-			if err := os.WriteFile(filepath.Join(dir, scheme+".png"), picture, 0o600); err != nil {
-				t.Error(err)
-			}
-		}
+		savePicture(t, page, scheme)
 	}
 	if backgrounds["light"] == backgrounds["dark"] {
 		t.Errorf("the background is %s in both color schemes", backgrounds["light"])
@@ -175,4 +170,24 @@ func TestPage_LinesDoNotCrossEventLabels(t *testing.T) {
 			const text = label.getBBox(), { x, y } = line.getBBox()
 			return x < text.x || x > text.x + text.width || y > Number(label.getAttribute('y'))
 		}))`)
+}
+
+func TestPage_ShowsMissingInvalidations(t *testing.T) {
+	page := open(t)
+	do(t, page, chromedp.Click(`input[name="writes"][value="forgetful"]`))
+	until(t, page, "responses are outdated", `document.querySelector('#side-nearside [data-total=old]').className === 'bad'`)
+	until(t, page, "the audit names the field", `document.querySelector('#side-nearside [data-audit]').textContent.includes('field .Version')`)
+	savePicture(t, page, "audit")
+}
+
+// savePicture saves a screenshot if PLAYGROUND_PICTURES names a directory.
+func savePicture(t *testing.T, page context.Context, name string) {
+	t.Helper()
+	if dir := os.Getenv("PLAYGROUND_PICTURES"); dir != "" {
+		var picture []byte
+		do(t, page, chromedp.FullScreenshot(&picture, 100))
+		if err := os.WriteFile(filepath.Join(dir, name+".png"), picture, 0o600); err != nil {
+			t.Error(err)
+		}
+	}
 }

@@ -69,6 +69,10 @@ func (w *world) flip(what, state string) error {
 		for _, s := range w.sides {
 			s.db.set(state)
 		}
+	case "writes ok", "writes forgetful":
+		for _, s := range w.sides {
+			s.forgetful.Store(state != "ok")
+		}
 	case "failover now":
 		return w.failover()
 	default:

@@ -40,11 +40,13 @@ func TestTelemetry_EveryAlertFires(t *testing.T) {
 		missing[found[1]] = true
 	}
 
-	servers := realServers(t)
-	server, s := servers.redis, servers.startFed(t)
+	all := realServers(t)
+	server, s := all.redis, all.startFed(t)
 	s.awaitBus(t, true)
 	worker, lease := startWorker(t, server)
-	ask := startPrometheus(t, rules, s.inside, worker)
+	audited := (&servers{redis: redistest.Start(t), postgres: all.postgres}).startAudited(t) // the feed does not reach its Redis
+	audited.awaitBus(t, true)
+	ask := startPrometheus(t, rules, s.inside, worker, audited.inside)
 	fires := func(name string, meanwhile func()) {
 		t.Helper()
 		query := fmt.Sprintf(`ALERTS{alertname=%q,alertstate="firing"}`, name)
@@ -56,7 +58,7 @@ func TestTelemetry_EveryAlertFires(t *testing.T) {
 		})
 		delete(missing, name)
 	}
-	redistest.Eventually(t, "the worker and the shop are read", func() bool { return ask(`nearside_lock_held == 1`) > 0 && ask(`nearside_bus_live == 1`) > 0 })
+	redistest.Eventually(t, "the worker and the shops are read", func() bool { return ask(`nearside_lock_held == 1`) > 0 && ask(`nearside_bus_live == 1`) > 1 })
 	if n := ask(`ALERTS`); n > 0 {
 		t.Errorf("%d alerts without a fault", n)
 	}
@@ -67,12 +69,19 @@ func TestTelemetry_EveryAlertFires(t *testing.T) {
 	<-lease.Context().Done()
 	fires("NearsideLockLost", nil)
 
+	fires("NearsideCacheDiffersFromSource", func() {
+		audited.get(t, 20)
+		if _, err := all.db.Exec("UPDATE product SET cents = cents + 1 WHERE id = 20"); err != nil {
+			t.Fatal(err)
+		}
+	})
+
 	server.Config(t, "maxmemory", "1")
 	id := int64(100)
 	fires("NearsideRedisFull", func() { id++; s.get(t, id) })
 	server.Config(t, "maxmemory", "0")
 
-	held, err := servers.db.Begin()
+	held, err := all.db.Begin()
 	if err != nil {
 		t.Fatal(err)
 	}

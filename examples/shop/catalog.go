@@ -26,8 +26,9 @@ type page struct {
 // putTimeout bounds a commit.
 const putTimeout = 5 * time.Second
 
-func newCatalog(client *cache.Client, store *store, replicaLag time.Duration) (*catalog, error) {
-	policy := cache.Policy{TTL: 10 * time.Minute, LoadTimeout: 5 * time.Second, ReplicaLag: replicaLag}
+func newCatalog(client *cache.Client, store *store, config config) (*catalog, error) {
+	policy := cache.Policy{TTL: 10 * time.Minute, LoadTimeout: 5 * time.Second, ReplicaLag: config.replicaLag}
+	policy.Mode, policy.AuditRate, policy.AuditDelay = config.mode, config.auditRate, config.auditDelay
 	products, err := cache.New(client, "product", store.findProducts, policy)
 	if err != nil {
 		return nil, err

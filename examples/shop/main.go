@@ -14,8 +14,9 @@
 //
 // Operators have a private address (-operators, localhost:6060):
 //
-//	GET /         the inspect page, as HTML or JSON
-//	GET /metrics  Prometheus metrics; traces go to OTEL_EXPORTER_OTLP_ENDPOINT if it is set
+//	GET /             the inspect page, as HTML or JSON
+//	GET /metrics      Prometheus metrics; traces go to OTEL_EXPORTER_OTLP_ENDPOINT if it is set
+//	PUT /mode/{mode}  switches the caches of this instance to on, shadow or off
 //
 // Start reading at catalog.go, which has the caches. This file handles startup and shutdown.
 package main
@@ -52,6 +53,8 @@ func main() {
 	rate := flag.Int64("rate", 100, "requests per second per client; 0 disables the limit")
 	lag := flag.Duration("replica-lag", time.Second, "maximum delay of REPLICA_URL")
 	sessions := flag.Bool("sessions", true, "let clients read their own writes on every instance")
+	mode := flag.String("mode", "on", "initial mode of the caches: on, shadow or off")
+	audit := flag.Float64("audit", 0.001, "fraction of the hits that are compared with the database")
 	var proxies []netip.Prefix // without them, all clients of a proxy share one limit
 	flag.Func("proxy", "trusted proxy network, such as 10.0.0.0/8; repeatable", func(text string) error {
 		network, err := netip.ParsePrefix(text)
@@ -64,7 +67,7 @@ func main() {
 	context.AfterFunc(ctx, stop) // a second signal exits immediately
 	log := slog.New(slog.NewJSONHandler(os.Stdout, nil))
 	config := config{addr: *addr, operators: *operators, rate: *rate, proxies: proxies, redisURL: os.Getenv("REDIS_URL"), databaseURL: os.Getenv("DATABASE_URL"), feed: *feed, log: log}
-	config.sessions = *sessions
+	config.sessions, config.mode, config.auditRate = *sessions, cache.Mode(*mode), *audit
 	if config.replicaURL = os.Getenv("REPLICA_URL"); config.replicaURL != "" {
 		config.replicaLag = *lag
 	}
@@ -83,6 +86,9 @@ type config struct {
 	replicaURL            string
 	replicaLag            time.Duration
 	sessions              bool
+	mode                  cache.Mode
+	auditRate             float64
+	auditDelay            time.Duration
 	log                   *slog.Logger
 }
 
@@ -145,7 +151,7 @@ func run(ctx context.Context, config config, ready func(public, operators net.Ad
 		return err
 	}
 	defer end(client.Close)
-	products, err := newCatalog(client, db, config.replicaLag)
+	products, err := newCatalog(client, db, config)
 	if err != nil {
 		return err
 	}
@@ -213,10 +219,19 @@ func run(ctx context.Context, config config, ready func(public, operators net.Ad
 	return err
 }
 
-// operatorPages serves the inspect page and the metrics.
+// operatorPages serves the inspect page, the metrics and the switch for the caches.
 func operatorPages(client *cache.Client, tel *telemetry) http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", tel.page)
+	mux.HandleFunc("PUT /mode/{mode}", func(w http.ResponseWriter, r *http.Request) {
+		for _, c := range client.Caches() {
+			if err := c.SetMode(cache.Mode(r.PathValue("mode"))); err != nil {
+				writeError(w, http.StatusBadRequest, err.Error())
+				return
+			}
+		}
+		w.WriteHeader(http.StatusNoContent)
+	})
 	mux.Handle("/{$}", inspect.Handler(client, inspect.Options{Values: true, Drop: true}))
 	return mux
 }

@@ -17,6 +17,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/internal/dev/pgtest"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
@@ -36,6 +37,8 @@ type shop struct {
 	joined func() uint64 // counts the callers that joined another's load
 	stop   func() error  // shuts it down and waits; idempotent
 	client *http.Client
+
+	products cache.Untyped
 }
 
 func start(t *testing.T, redisURL, databaseURL string) *shop {
@@ -57,7 +60,7 @@ func startConfigured(t *testing.T, config config) *shop {
 	s := &shop{client: &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 16}, Timeout: 20 * time.Second}}
 	go func() {
 		ended <- run(ctx, config, func(a, inside net.Addr, c *catalog) {
-			s.inside = inside.String()
+			s.inside, s.products = inside.String(), c.cache
 			s.joined = func() uint64 { return c.cache.Stats().Joined }
 			addr <- a
 		})

@@ -134,3 +134,29 @@ func ExampleOptions_Address() {
 	// wrong 403
 	// right 429
 }
+
+// A shadow limit reports the clients that it would reject, and does not appear in the headers.
+func Example_shadow() {
+	limiter, end := newLimiter()
+	defer end()
+
+	limit, err := httplimit.New(limiter, httplimit.Options{
+		Limits: []ratelimit.Limit{ratelimit.PerMinute(100), ratelimit.PerHour(1).Named("proposed").Shadow()},
+		ShadowRefused: func(r *http.Request, result ratelimit.Result) {
+			fmt.Println(r.RemoteAddr, "would exceed", result.ShadowRefused)
+		},
+	})
+	if err != nil {
+		panic(err)
+	}
+	handler := limit(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	for range 2 {
+		answer := httptest.NewRecorder()
+		handler.ServeHTTP(answer, httptest.NewRequest("GET", "/", nil))
+		fmt.Println(answer.Code, answer.Header().Values("RateLimit-Policy"))
+	}
+	// Output:
+	// 200 ["100/1m0s";q=100;w=60]
+	// 192.0.2.1:1234 would exceed [proposed]
+	// 200 ["100/1m0s";q=100;w=60]
+}

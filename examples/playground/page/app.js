@@ -9,6 +9,8 @@ const hints = {
   'database ok': 'The databases have recovered.',
   'database slow': 'Queries take a second. nearside serves the stale row after 0.3 s and finishes the query in the background. The hand-written cache waits.',
   'database dead': 'nearside serves expired rows marked as stale. Requests to the hand-written cache fail as its rows expire.',
+  'writes ok': 'Writes invalidate their rows again.',
+  'writes forgetful': 'Writes skip their invalidation, so both services return outdated rows. nearside compares 2 % of its hits with the database, and reports and repairs those that still differ after 4 s.',
   'failover now': 'The replica was promoted. nearside clears its local tiers and replays the invalidations of the last minute.',
 }
 
@@ -123,6 +125,12 @@ function sideOf(name) {
   return $(id)
 }
 
+function auditText({ name, mismatches, latest }) {
+  if (name !== 'nearside') return 'Audit: none.'
+  if (!mismatches) return 'Audit: no mismatch with the database.'
+  return `Audit: ${mismatches} found and repaired. Latest: row ${latest.key}, field ${latest.fields.join(', ')}.`
+}
+
 function show(side, switches) {
   const at = sideOf(side.name)
   const sum = totals[side.name] ??= { old: 0, marked: 0, failed: 0 }
@@ -142,6 +150,7 @@ function show(side, switches) {
   })
   at.querySelector('tbody').replaceChildren(...rows)
   map(at.querySelector('.map'), side, switches)
+  at.querySelector('[data-audit]').textContent = auditText(side)
   const total = (name, text, bad) => {
     const field = at.querySelector(`[data-total=${name}]`)
     field.textContent = text

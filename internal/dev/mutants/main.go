@@ -18,7 +18,7 @@ import (
 	"time"
 )
 
-var mutants = slices.Concat(simulationMutants, cacheMutants, consistencyMutants, dataMutants, transportMutants, otherMutants)
+var mutants = slices.Concat(simulationMutants, cacheMutants, consistencyMutants, dataMutants, rolloutMutants, transportMutants, otherMutants)
 
 func main() {
 	pick := flag.String("run", "", "run only the mutants whose name matches")

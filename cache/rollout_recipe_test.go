@@ -1,0 +1,53 @@
+package cache_test
+
+import (
+	"log"
+	"reflect"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/cache/cachetest"
+)
+
+// The steps of docs/rollout.md.
+func TestRollout_Recipe(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		type Product struct{ Cents, Views int }
+		var output strings.Builder
+		log, client, db := log.New(&output, "", 0), cachetest.NewRedis(t).Open(cache.Config{}), cachetest.NewSource(map[int64]Product{})
+		products, err := cache.New(client, "product", db.Load, cache.Policy{
+			TTL:       time.Hour,
+			Mode:      cache.ModeShadow,
+			AuditRate: 0.001, // once the cache is on
+		}, cache.Hooks[int64, Product]{
+			Equal: func(cached, loaded Product) bool {
+				cached.Views = loaded.Views // it changes without an invalidation, on purpose
+				return reflect.DeepEqual(cached, loaded)
+			},
+		})
+		mustDo(t, err)
+		for _, row := range []Product{{100, 0}, {100, 1}, {100, 2}, {90, 0}} {
+			db.Put(42, row)
+			if got, err := products.Get(t.Context(), 42); got != row {
+				t.Errorf("got %v, %v, want %v", got, err, row)
+			}
+			time.Sleep(2 * auditDelay)
+		}
+
+		log.Printf("hit ratio %.2f", products.Stats().HitRatio())
+		for _, m := range products.Mismatches() {
+			log.Println(m.Key, m.Kind, m.Fields) // 42 changed [.Cents]
+		}
+
+		flag := "on"
+		if err := products.SetMode(cache.Mode(flag)); err != nil { // "on", "shadow" or "off"
+			log.Print(err) // the mode is unchanged
+		}
+		if got := output.String(); got != "hit ratio 0.75\n42 changed [.Cents]\n" || products.Mode() != cache.ModeOn {
+			t.Errorf("mode %s after:\n%s", products.Mode(), got)
+		}
+	})
+}

@@ -1,0 +1,207 @@
+package cache_test
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/go-nearside/nearside/cache"
+)
+
+func inUncachedModes(t *testing.T, test func(*testing.T, *newsroom)) {
+	for _, mode := range []cache.Mode{cache.ModeShadow, cache.ModeOff} {
+		t.Run(string(mode), func(t *testing.T) {
+			inNewsroom(t, func(t *testing.T, n *newsroom) {
+				n.policy = cache.Policy{TTL: time.Hour, Mode: mode}
+				test(t, n)
+			})
+		})
+	}
+}
+
+func TestShadow_MeasuresAndComparesWithOneLoadPerRead(t *testing.T) {
+	inNewsroom(t, func(t *testing.T, n *newsroom) {
+		n.policy = cache.Policy{TTL: time.Hour, Mode: cache.ModeShadow}
+		c := n.open()
+		for _, row := range []article{draft, draft, edited, edited} {
+			n.Put(1, row)
+			n.read(c, row)
+		}
+		if s := c.Stats(); s.HitRatio() != 0.75 || s.LocalHits != 3 || n.Calls() != 4 {
+			t.Errorf("hit ratio %v, %d local hits and %d queries, want 0.75, 3 and 4", s.HitRatio(), s.LocalHits, n.Calls())
+		}
+		wantAudits(t, c, auditCounts{matches: 1, mismatches: 1, skipped: 1})
+		n.read(c, edited)
+		mustDo(t, c.SetMode(cache.ModeOn))
+		if r, err := c.GetResult(t.Context(), 1); r.Value != edited || r.Tier != cache.TierLocal {
+			t.Errorf("after switching on: %+v, %v, want a warm cache", r, err)
+		}
+	})
+}
+
+func TestOff_ReadsWithoutRedis(t *testing.T) {
+	inNewsroom(t, func(t *testing.T, n *newsroom) {
+		n.policy.Mode, n.loader = cache.ModeOff, nil
+		n.policy.AuditRate = 0
+		c := n.open()
+		mustDo(t, c.Set(t.Context(), 1, edited))
+		time.Sleep(time.Millisecond)
+		trips := c.Client().Stats().RoundTrips
+		if rows, err := c.FetchMany(t.Context(), []int{1, 2}, n.Load); len(rows) != 1 || rows[1] != draft || err != nil {
+			t.Errorf("FetchMany: %v, %v", rows, err)
+		}
+		if _, err := c.Get(t.Context(), 1); !errors.Is(err, cache.ErrNotCached) {
+			t.Errorf("Get without a loader: %v", err)
+		}
+		if more := c.Client().Stats().RoundTrips - trips; more != 0 {
+			t.Errorf("%d round trips", more)
+		}
+		if err := c.SetMode(cache.ModeShadow); err == nil || c.Mode() != cache.ModeOff {
+			t.Errorf("SetMode returned %v and left the mode %s", err, c.Mode())
+		}
+	})
+}
+
+func TestMode_ReturnsTheResultOfTheLoader(t *testing.T) {
+	inUncachedModes(t, func(t *testing.T, n *newsroom) {
+		n.policy.TTL, n.policy.StaleTTL, n.policy.Fallback = time.Second, time.Hour, cache.FallbackError
+		n.hooks.Codec = cache.NewCodec[article]("lossy", json.Marshal, func([]byte, any) error { return nil })
+		c, failure := n.open(), errors.New("database is down")
+		n.read(c, draft)
+		n.read(c, draft)
+		if _, err := c.GetCached(t.Context(), 1); !errors.Is(err, cache.ErrNotCached) {
+			t.Errorf("GetCached: %v", err)
+		}
+		n.Fail(failure)
+		for range 2 { // with a fresh entry, and then with a stale one
+			if r, err := c.GetResult(t.Context(), 1); !errors.Is(err, failure) || string(r.Why) != string(c.Mode()) {
+				t.Errorf("got %+v, %v", r, err)
+			}
+			time.Sleep(2 * time.Second)
+		}
+		n.Fail(nil)
+		n.redis.Down()
+		n.read(c, draft)
+	})
+}
+
+func TestMode_SharesAndLimitsLoads(t *testing.T) {
+	inUncachedModes(t, func(t *testing.T, n *newsroom) {
+		var running atomic.Int64
+		n.config.MaxLoads = 2
+		n.loader = func(ctx context.Context, keys []int) (map[int]article, error) {
+			if running.Add(1) > 2 {
+				t.Error("MaxLoads was exceeded")
+			}
+			defer running.Add(-1)
+			defer time.Sleep(100 * time.Millisecond)
+			return n.Load(ctx, keys)
+		}
+		c := n.open()
+		var readers sync.WaitGroup
+		for i := range 90 {
+			n.Put(i%3, article{Views: i})
+			readers.Go(func() {
+				if got, err := c.Get(t.Context(), i%3); got.Views < i || err != nil {
+					t.Errorf("got %v, %v after write %d", got, err, i)
+				}
+			})
+			time.Sleep(time.Millisecond)
+		}
+		if readers.Wait(); n.Calls() != 6 {
+			t.Errorf("%d queries for three keys, want two each", n.Calls())
+		}
+	})
+}
+
+func TestMode_DeliversInvalidations(t *testing.T) {
+	inUncachedModes(t, func(t *testing.T, n *newsroom) {
+		a, b := n.open(), n.open()
+		mustDo(t, errors.Join(a.SetMode(cache.ModeOn), b.SetMode("")))
+		for i, writer := range []*articles{a, b, a, b} {
+			mustDo(t, a.SetMode(n.policy.Mode))
+			n.Put(1, article{Views: i})
+			mustDo(t, writer.Invalidate(t.Context(), 1))
+			time.Sleep(time.Millisecond)
+			mustDo(t, a.SetMode(cache.ModeOn))
+			n.read(a, article{Views: i})
+			n.read(b, article{Views: i})
+		}
+	})
+}
+
+// Sending every read to the primary during an incident would cause another one.
+func TestMode_KeepsReadingTheReplica(t *testing.T) {
+	inUncachedModes(t, func(t *testing.T, n *newsroom) {
+		n.policy.ReplicaLag = time.Second
+		n.loader = cache.Single(func(ctx context.Context, _ int) (article, error) {
+			if cache.RecentlyInvalidated(ctx) {
+				return edited, nil
+			}
+			return draft, nil
+		})
+		c := n.open()
+		for _, want := range []article{draft, edited} {
+			n.read(c, want)
+			n.read(c, want)
+			mustDo(t, c.Invalidate(t.Context(), 1))
+		}
+	})
+}
+
+func TestMode_AppliesToIndexes(t *testing.T) {
+	inUncachedModes(t, func(t *testing.T, n *newsroom) {
+		c := n.open()
+		var finds, owner atomic.Int64
+		index, err := cache.NewIndex(c, "title", func(context.Context, string) (int, error) {
+			if finds.Add(1); owner.Load() == 0 {
+				return 0, cache.ErrNotFound
+			}
+			return int(owner.Load()), nil
+		}, func(a article) string { return a.Title }, cache.IndexHooks[string]{NegativeTTL: time.Hour})
+		mustDo(t, errors.Join(err, c.SetMode(cache.ModeOn)))
+		lookup := func(want article, queries int64) {
+			t.Helper()
+			if got, err := index.Get(t.Context(), draft.Title); got != want || finds.Swap(0) != queries {
+				t.Errorf("got %v, %v, want %v after %d queries", got, err, want, queries)
+			}
+			time.Sleep(time.Millisecond)
+		}
+		lookup(article{}, 1)
+		owner.Store(1)
+		lookup(article{}, 0)
+		mustDo(t, c.SetMode(n.policy.Mode))
+		lookup(draft, 1)
+		lookup(draft, 1)
+	})
+}
+
+func TestMode_OfAnInnerCache(t *testing.T) {
+	inUncachedModes(t, func(t *testing.T, n *newsroom) {
+		inner := n.open()
+		outer, err := cache.New(inner.Client(), "page", cache.Single(inner.Get), cache.Policy{TTL: time.Hour, TrackDependencies: true})
+		mustDo(t, err)
+		n.read(inner, draft)
+		n.read(outer, draft)
+		n.read(outer, draft)
+		if hit := outer.Stats().LocalHits == 1; hit != (inner.Mode() == cache.ModeShadow) || n.log.Count("WARN") > 0 {
+			t.Errorf("the page was cached: %v; log: %s", hit, &n.log)
+		}
+		n.Put(1, edited)
+		mustDo(t, inner.Invalidate(t.Context(), 1))
+		n.read(outer, edited)
+	})
+}
+
+func TestMode_UnmarshalText(t *testing.T) {
+	for text, want := range map[string]cache.Mode{"Shadow": cache.ModeShadow, "ModeOff": cache.ModeOff, "mode": "", "dark": ""} {
+		var got cache.Mode
+		if err := got.UnmarshalText([]byte(text)); got != want || (err != nil) != (want == "") {
+			t.Errorf("%q: got %q, %v", text, got, err)
+		}
+	}
+}

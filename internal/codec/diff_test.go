@@ -1,0 +1,50 @@
+package codec_test
+
+import (
+	"math"
+	bignum "math/big"
+	"net/netip"
+	"reflect"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/go-nearside/nearside/internal/codec"
+)
+
+func TestDiff_ReturnsPaths(t *testing.T) {
+	type node struct {
+		Price    float64
+		At       time.Time
+		Addr     netip.Addr
+		Big      *bignum.Int
+		Raw      []byte
+		Extra    map[string]any
+		Children []*node
+		Parent   *node
+		Scratch  int `nearside:"transient"`
+	}
+	family := func(price float64) node {
+		parent := new(node)
+		parent.Children = []*node{{Price: price, Parent: parent}}
+		return *parent
+	}
+	now := time.Now()
+	for _, c := range []struct {
+		a, b node
+		want []string
+	}{
+		{node{Price: math.NaN(), At: now, Raw: []byte{}, Children: []*node{}, Scratch: 1}, node{Price: math.NaN(), At: now.UTC()}, nil},
+		{node{}, node{Price: 1, At: now, Addr: netip.IPv6Loopback(), Big: new(bignum.Int), Raw: []byte{0}}, []string{".Price", ".At", ".Addr", ".Big", ".Raw"}},
+		{node{Big: bignum.NewInt(1)}, node{Big: bignum.NewInt(2)}, []string{".Big"}},
+		{node{Extra: map[string]any{"a": 1}}, node{Extra: map[string]any{"b": 1}}, []string{".Extra"}},
+		{node{Extra: map[string]any{"a": 1}}, node{Extra: map[string]any{"a": "1"}}, []string{".Extra[]"}},
+		{node{}, family(1), []string{".Children"}},
+		{family(1), family(2), []string{".Children[].Price"}},
+	} {
+		a, b := reflect.ValueOf(c.a), reflect.ValueOf(c.b)
+		if got, back := codec.Diff(a, b), codec.Diff(b, a); !slices.Equal(got, c.want) || !slices.Equal(back, c.want) {
+			t.Errorf("got %q and in reverse %q, want %q", got, back, c.want)
+		}
+	}
+}

@@ -1,0 +1,31 @@
+package main
+
+// rolloutMutants cover audits and the modes of a cache.
+var rolloutMutants = []mutant{
+	{
+		name:  "rollout: local hits ignore the mode",
+		edits: []edit{{"cache/internal/engine/rollout.go", "tier = nil", "_ = tier"}},
+	},
+	{
+		name:  "rollout: a cache that is off shares an earlier load",
+		edits: []edit{{"cache/internal/engine/rollout.go", "LoadedAfter: e.rt.Clock.Now()", "LoadedAfter: 1"}},
+	},
+	{
+		name:  "rollout: shadow mode shares an earlier load",
+		edits: []edit{{"cache/internal/engine/rollout.go", "a.Loaded >= began", "began != 0"}},
+	},
+	{
+		name:  "rollout: an audit does not wait for the invalidation",
+		edits: []edit{{"cache/internal/engine/audit_verify.go", "e.policy.AuditDelay/auditPolls", "1"}},
+	},
+	{
+		name:  "rollout: an audit confirms a replaced entry",
+		edits: []edit{{"cache/internal/engine/audit_verify.go", "found.Origin == a.cached.Origin && ", ""}},
+		test:  "TestAudit_IsInconclusiveUnlessTheEntryStaysStale",
+	},
+	{
+		name:  "rollout: an audit overlooks an outage",
+		edits: []edit{{"cache/internal/engine/audit_verify.go", "audits = e.keepStored(audits); ", ""}},
+		test:  "TestAudit_IsInconclusiveUnlessTheEntryStaysStale",
+	},
+}
