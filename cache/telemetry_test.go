@@ -289,7 +289,7 @@ func TestTelemetry_ClientsHaveSeparateGauges(t *testing.T) {
 	r := telemetrytest.New(t)
 	w := newWorld(t)
 	named := func(name string) func(*setup) { return func(s *setup) { s.config.Telemetry.Name = name } }
-	w.instance(t, withTelemetry(r), named("a"), withHeartbeat(fastHeartbeat)).awaitLive(t)
+	w.instance(t, withTelemetry(r), named("a"), withHeartbeat(slowHeartbeat)).awaitLive(t)
 	w.instance(t, withTelemetry(r), named("b"), withHeartbeat(slowHeartbeat), func(s *setup) { s.redis.Addr = "127.0.0.1:1" })
 	points := r.Points(t)
 	if a, b := points["nearside.bus.live{nearside.instance=a}"], points["nearside.bus.live{nearside.instance=b}"]; a != 1 || b != 0 {

@@ -7,10 +7,12 @@ import (
 	"math/rand/v2"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/go-nearside/nearside/cache/cachetest"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/lock"
 )
@@ -98,29 +100,31 @@ func TestAcquire_RefusedConnectionHasKnownOutcome(t *testing.T) {
 // TestRelease_WorksWithCanceledContext checks that Release does not depend on the request's context, so a
 // deferred release works after the request has ended. The end of the request does not end the lease either.
 func TestRelease_WorksWithCanceledContext(t *testing.T) {
-	type trace struct{} // a context key
-	l := newLocker(t, redistest.Shared(t).Client(t), lock.Options{TTL: 300 * time.Millisecond})
-	ctx, cancel := context.WithCancel(context.WithValue(t.Context(), trace{}, 7))
-	lease, err := l.Acquire(ctx, "job")
-	if err != nil {
-		t.Fatal(err)
-	}
-	cancel()
-	if lease.Context().Value(trace{}) != 7 {
-		t.Error("the lease's context lacks the caller's values")
-	}
-	time.Sleep(600 * time.Millisecond) // two TTLs
-	if err := lease.Err(); err != nil {
-		t.Errorf("the lease ended with the request: %v", err)
-	}
-	if err := lease.Release(ctx); err != nil {
-		t.Error(err)
-	}
-	next, err := l.TryAcquire(t.Context(), "job")
-	if err != nil {
-		t.Fatal(err)
-	}
-	mustRelease(t, next)
+	synctest.Test(t, func(t *testing.T) {
+		type trace struct{} // a context key
+		l := newLocker(t, cachetest.NewRedis(t).Client(), lock.Options{TTL: 300 * time.Millisecond})
+		ctx, cancel := context.WithCancel(context.WithValue(t.Context(), trace{}, 7))
+		lease, err := l.Acquire(ctx, "job")
+		if err != nil {
+			t.Fatal(err)
+		}
+		cancel()
+		if lease.Context().Value(trace{}) != 7 {
+			t.Error("the lease's context lacks the caller's values")
+		}
+		time.Sleep(600 * time.Millisecond) // two TTLs
+		if err := lease.Err(); err != nil {
+			t.Errorf("the lease ended with the request: %v", err)
+		}
+		if err := lease.Release(ctx); err != nil {
+			t.Error(err)
+		}
+		next, err := l.TryAcquire(t.Context(), "job")
+		if err != nil {
+			t.Fatal(err)
+		}
+		mustRelease(t, next)
+	})
 }
 
 // TestRelease_AfterExpirySparesNextOwner checks that releasing an expired lease does nothing and reports the

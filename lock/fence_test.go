@@ -142,7 +142,7 @@ func TestAcquire_AnyNameWorksOnCluster(t *testing.T) {
 // prefix.
 func TestLease_OwnerIsComparedInFull(t *testing.T) {
 	server := redistest.Shared(t)
-	l := newLocker(t, server.Client(t), lock.Options{TTL: 200 * time.Millisecond})
+	l := newLocker(t, server.Client(t), noticesLossSoon)
 	lease := mustAcquire(t, l, "job")
 	key, _, _ := l.Keys("job")
 	stored := server.Admin().Get(t.Context(), key).Val()

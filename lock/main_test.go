@@ -31,6 +31,10 @@ func TestMain(m *testing.M) {
 
 var namespaces sync.Map // by test
 
+// noticesLossSoon is for tests in real time that wait for a renewal to find the lock gone. With a short TTL instead, a
+// brief stall of the machine would expire the lease first.
+var noticesLossSoon = lock.Options{TTL: time.Minute, RenewEvery: 30 * time.Millisecond}
+
 // newLocker returns a locker that is closed when the test ends.
 func newLocker(t testing.TB, rdb redis.UniversalClient, options lock.Options) *lock.Locker {
 	t.Helper()

@@ -218,7 +218,7 @@ func TestOnce_LateRunDoesNotSkipNextPeriod(t *testing.T) {
 }
 
 func TestOnce_RunCanBeInspectedAndFreed(t *testing.T) {
-	l := newLocker(t, redistest.Shared(t).Client(t), lock.Options{TTL: 300 * time.Millisecond})
+	l := newLocker(t, redistest.Shared(t).Client(t), noticesLossSoon)
 	ran, err := l.Once(t.Context(), "job", time.Hour, func(ctx context.Context, lease *lock.Lease) error {
 		if s, err := l.Look(ctx, "job"); !s.Held || s.Fence != lease.Fence() || err != nil {
 			t.Errorf("%+v, %v", s, err)

@@ -25,7 +25,7 @@ func deleteKey(server *redistest.Server) func(*testing.T, *redistest.Proxy, *loc
 // is free, and that the holder learns of the loss.
 func TestRenewal_NeverRecreatesLock(t *testing.T) {
 	server := redistest.Shared(t)
-	l := newLocker(t, server.Client(t), lock.Options{TTL: 200 * time.Millisecond, RenewEvery: 40 * time.Millisecond})
+	l := newLocker(t, server.Client(t), noticesLossSoon)
 	key, _, _ := l.Keys("job")
 	for name, meanwhile := range map[string]func(){
 		"not reacquired": func() {},
@@ -50,10 +50,11 @@ func TestRenewal_NeverRecreatesLock(t *testing.T) {
 // TestRenewal_WorksWhenOutOfMemory checks that renewals and releases succeed on a full Redis.
 func TestRenewal_WorksWhenOutOfMemory(t *testing.T) {
 	server := redistest.Start(t)
-	l := newLocker(t, server.Client(t), lock.Options{TTL: 300 * time.Millisecond})
+	l := newLocker(t, server.Client(t), noticesLossSoon)
 	lease := mustAcquire(t, l, "job")
 	server.Config(t, "maxmemory", "1")
-	time.Sleep(700 * time.Millisecond)
+	earliest := time.Now().Add(noticesLossSoon.TTL)
+	redistest.Eventually(t, "a later renewal is confirmed", func() bool { return lease.ValidUntil().After(earliest) })
 	_, err := l.TryAcquire(t.Context(), "other")
 	is(t, err, lock.ErrUnavailable)
 	mustRelease(t, lease)

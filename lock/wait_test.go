@@ -242,7 +242,7 @@ func TestWait_StarvesNoProcess(t *testing.T) {
 // that it reports a lock lost during the run.
 func TestDo_RunsOnlyWithLock(t *testing.T) {
 	server := redistest.Shared(t)
-	a, b := newLocker(t, server.Client(t), lock.Options{}), newLocker(t, server.Client(t), lock.Options{TTL: 100 * time.Millisecond})
+	a, b := newLocker(t, server.Client(t), lock.Options{}), newLocker(t, server.Client(t), noticesLossSoon)
 	lease := mustAcquire(t, a, "job")
 	err := b.Do(withTimeout(t, 200*time.Millisecond), "job", func(context.Context, *lock.Lease) error {
 		t.Error("it ran without the lock")

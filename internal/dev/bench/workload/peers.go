@@ -27,14 +27,18 @@ type peer struct {
 var peers = map[string]func(addr string, capacity int) peer{
 	"naive": naive, "go-redis/cache": goRedisCache, "tuned": tuned, "rueidisaside": aside,
 	"nearside": func(addr string, capacity int) peer {
-		p, _ := nearside(addr, capacity)
+		p, _ := nearside(addr, capacity, 0)
+		return p
+	},
+	"audited": func(addr string, capacity int) peer {
+		p, _ := nearside(addr, capacity, 0.001)
 		return p
 	},
 }
 
 func key(id int64) string { return "shop:product:" + strconv.FormatInt(id, 10) }
 
-func nearside(addr string, capacity int) (peer, *cache.Cache[int64, Product]) {
+func nearside(addr string, capacity int, auditRate float64) (peer, *cache.Cache[int64, Product]) {
 	client := must(cache.Open(redis.NewClient(&redis.Options{Addr: addr}), cache.Config{}))
 	c := must(cache.New(client, "product", func(_ context.Context, ids []int64) (map[int64]Product, error) {
 		rows := make(map[int64]Product, len(ids))
@@ -42,7 +46,7 @@ func nearside(addr string, capacity int) (peer, *cache.Cache[int64, Product]) {
 			rows[id] = load(id)
 		}
 		return rows, nil
-	}, cache.Policy{TTL: time.Hour, LocalTTL: time.Hour, LocalEntries: int64(capacity)}))
+	}, cache.Policy{TTL: time.Hour, LocalTTL: time.Hour, LocalEntries: int64(capacity), AuditRate: auditRate}))
 	for !client.Bus().Live() {
 		time.Sleep(time.Millisecond)
 	}

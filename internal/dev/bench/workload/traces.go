@@ -21,7 +21,7 @@ func hitRatios(addr string, specs []string) {
 	for _, spec := range specs {
 		name, size, _ := strings.Cut(spec, ":")
 		ids, capacity := readTrace(name), must(strconv.Atoi(size))
-		p, c := nearside(addr, capacity)
+		p, c := nearside(addr, capacity, 0)
 		for _, id := range ids {
 			p.get(id)
 		}
