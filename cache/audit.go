@@ -56,19 +56,21 @@ func (p *Policy) applyAudit() error {
 	case !(p.AuditRate > 0 && p.AuditRate <= 1):
 		err = errors.Join(err, option.Refuse("Policy.AuditRate", p.AuditRate, "must be a fraction up to 1, such as 0.001, or cache.Off"))
 	case p.expiresBeforeAudit():
-		err = errors.Join(err, option.Refuse("Policy.AuditDelay", p.AuditDelay, "must be shorter than TTL minus ReplicaLag, or entries expire before a mismatch is confirmed"))
+		err = errors.Join(err, option.Refuse("Policy.AuditDelay", p.AuditDelay, "must be shorter than TTL (or the LocalTTL of live objects) minus ReplicaLag, or entries expire before a mismatch is confirmed"))
 	}
 	return err
 }
 
-func (p *Policy) expiresBeforeAudit() bool { return p.TTL <= p.AuditDelay+max(0, p.ReplicaLag) }
+func (p *Policy) expiresBeforeAudit() bool {
+	earliest := p.AuditDelay + max(0, p.ReplicaLag)
+	return p.TTL <= earliest || p.LocalOnly && p.LocalTTL <= earliest
+}
 
-// minFruitlessAudits is the number of audits without any result from which Check reports them.
-const minFruitlessAudits = 20
+// minAuditFailures is the number of consecutive failed audits from which Check reports them.
+const minAuditFailures = 5
 
 // auditFindings returns the recent mismatches of a cache, and the reasons for which it could not find any.
 func (c *core) auditFindings() (found []Finding) {
-	counts := &c.Counters.Audits
 	if recent := c.Mismatches(); len(recent) > 0 && time.Since(recent[0].At) < reportFailureFor {
 		m := recent[0]
 		what := fmt.Sprintf("had an entry that differs from its source: the row of key %q was %s", m.Key, m.Kind)
@@ -80,9 +82,9 @@ func (c *core) auditFindings() (found []Finding) {
 	const blind = "missing invalidations go unnoticed"
 	if c.mode() == ModeShadow && c.policy.expiresBeforeAudit() {
 		found = append(found, c.warning("has entries that expire before an audit can confirm a mismatch", blind, "set Policy.AuditDelay well below the TTL"))
-	} else if n := counts.Inconclusive.Load(); n >= minFruitlessAudits && counts.Matches.Load()+counts.Mismatches.Load() == 0 {
-		found = append(found, c.warning(fmt.Sprintf("has had %d audits, all inconclusive", n), blind,
-			"check that the loader works with the context from Hooks.BackgroundContext, and whether the values need Hooks.Equal"))
+	} else if n, age := c.AuditFailures(); n >= minAuditFailures && age < reportFailureFor {
+		found = append(found, c.warning(fmt.Sprintf("could not load or compare the rows of its last %d audits", n), blind,
+			"check the database and the log; if the loader needs context values such as a tenant, set Hooks.BackgroundContext"))
 	}
 	return found
 }

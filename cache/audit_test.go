@@ -111,6 +111,7 @@ func TestAudit_ReportsAndRepairsAMissingInvalidation(t *testing.T) {
 			t.Run(name+"/"+string(kind), func(t *testing.T) {
 				inNewsroom(t, func(t *testing.T, n *newsroom) {
 					change(n)
+					n.hooks.BackgroundContext = func(ctx context.Context, _ int) context.Context { return ctx }
 					c := n.open()
 					for _, row := range rows {
 						if n.Put(1, row); row == (article{}) {
@@ -205,7 +206,7 @@ func TestAudit_KeepsValuesThatAStubLoaderCannotReplace(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		wantAudits(t, c, auditCounts{inconclusive: 20})
-		if found := fmt.Sprint(c.Client().Check(t.Context())); !strings.Contains(found, "20 audits, all inconclusive") {
+		if found := fmt.Sprint(c.Client().Check(t.Context())); !strings.Contains(found, "its last 20 audits") {
 			t.Errorf("findings: %s", found)
 		}
 	})
@@ -305,5 +306,94 @@ func TestAudit_RejectsInvalidOptions(t *testing.T) {
 				t.Errorf("got %v, want an error about %s", err, c.field)
 			}
 		}
+	})
+}
+
+// The first ten keys of the batch must not use up the limit every time.
+func TestAudit_ReachesEveryKeyOfARepeatedBatch(t *testing.T) {
+	inNewsroom(t, func(t *testing.T, n *newsroom) {
+		n.policy.NegativeTTL = time.Hour
+		c, keys := n.open(), make([]int, 50)
+		for i := range keys {
+			keys[i] = i
+		}
+		for range 300 {
+			_, err := c.GetMany(t.Context(), keys)
+			mustDo(t, err)
+			for _, key := range keys[20:] {
+				n.Put(key, edited)
+			}
+			time.Sleep(time.Second)
+		}
+		if got := c.Stats().AuditMismatches; got != 30 {
+			t.Errorf("%d mismatches, want 30", got)
+		}
+	})
+}
+
+func TestAudit_LeavesSlotsWhenTheSourceHangs(t *testing.T) {
+	inNewsroom(t, func(t *testing.T, n *newsroom) {
+		n.config.MaxLoads = 8
+		n.loader = cache.Single(func(ctx context.Context, _ int) (article, error) { <-ctx.Done(); return article{}, ctx.Err() })
+		c := n.open()
+		for key := range 5 {
+			mustDo(t, c.SetMany(t.Context(), map[int]article{key: draft, ^key: draft}))
+			_, err := c.GetMany(t.Context(), []int{key, ^key})
+			mustDo(t, err)
+		}
+		if synctest.Wait(); c.Client().Stats().LoadsRunning != 2 {
+			t.Errorf("audits hold %d slots, want 2", c.Client().Stats().LoadsRunning)
+		}
+	})
+}
+
+func TestAudit_ReportsALoaderThatNeedsTheCallersContext(t *testing.T) {
+	for name, c := range map[string]struct {
+		mode          cache.Mode
+		withoutTenant error
+	}{"empty": {cache.ModeOn, nil}, "not found": {cache.ModeOn, cache.ErrNotFound}, "error in shadow mode": {cache.ModeShadow, errors.New("no tenant")}} {
+		t.Run(name, func(t *testing.T) {
+			inNewsroom(t, func(t *testing.T, n *newsroom) {
+				type tenant struct{}
+				n.policy.Mode, n.loader = c.mode, cache.Single(func(ctx context.Context, _ int) (article, error) {
+					if views, ok := ctx.Value(tenant{}).(int); ok {
+						return article{"title", views}, nil
+					}
+					return article{}, c.withoutTenant
+				})
+				rows := n.open()
+				for i := range 6 {
+					_, err := rows.Get(context.WithValue(t.Context(), tenant{}, i), 1)
+					mustDo(t, err)
+					wantAudits(t, rows, auditCounts{inconclusive: uint64(i)})
+				}
+				if found := fmt.Sprint(rows.Client().Check(t.Context())); !strings.Contains(found, "BackgroundContext") {
+					t.Errorf("findings: %s", found)
+				}
+			})
+		})
+	}
+}
+
+// With a cycle in the data, one hit would keep causing loads.
+func TestAudit_CausesNoFurtherAudits(t *testing.T) {
+	inNewsroom(t, func(t *testing.T, n *newsroom) {
+		var c *articles
+		n.loader = cache.Single(func(ctx context.Context, key int) (article, error) { return c.Get(ctx, 1-key) })
+		c = n.open()
+		mustDo(t, c.SetMany(t.Context(), map[int]article{0: draft, 1: draft}))
+		n.read(c, draft)
+		wantAudits(t, c, auditCounts{matches: 1, skipped: 1})
+	})
+}
+
+func TestAudit_FindsADeletedRowAfterAnyMatch(t *testing.T) {
+	inNewsroom(t, func(t *testing.T, n *newsroom) {
+		c := n.open()
+		n.read(c, draft)
+		n.read(c, draft)
+		n.Delete(1)
+		n.read(c, draft)
+		wantAudits(t, c, auditCounts{matches: 1, mismatches: 1})
 	})
 }

@@ -187,7 +187,7 @@ type Policy struct {
 	AuditRate float64
 
 	// AuditLimit is the most keys per second that each process audits. A key that differs is loaded twice. In
-	// ModeShadow, it applies only to hits whose encoding differs from that of the loader's value.
+	// ModeShadow, it applies only to the hits that differ.
 	//
 	// Default: 10. Range: up to 1,000,000.
 	AuditLimit int64
@@ -235,7 +235,6 @@ func (p Policy) withDefaults() (Policy, error) {
 	p.Mode = cmp.Or(p.Mode, ModeOn)
 	err := errors.Join(
 		p.applyKind(),
-		p.applyAudit(),
 		option.Duration("Policy.LocalTTL", &p.LocalTTL, min(p.TTL, time.Minute), option.Range{Min: minTTL, Max: p.TTL, Off: true}),
 		option.Duration("Policy.NegativeTTL", &p.NegativeTTL, min(p.TTL, 30*time.Second), option.Range{Min: minTTL, Max: maxTTL, Off: true}),
 		option.Duration("Policy.LoadTimeout", &p.LoadTimeout, 10*time.Second, option.Range{Min: minTTL, Max: maxTTL}),
@@ -244,6 +243,7 @@ func (p Policy) withDefaults() (Policy, error) {
 		option.Count("Policy.LocalBytes", &p.LocalBytes, 64<<20, 1<<40),
 		option.Count("Policy.MaxValueBytes", &p.MaxValueBytes, 512<<20, 512<<20),
 		option.Count("Policy.LocalEntries", &p.LocalEntries, 100_000, 100_000_000),
+		p.applyAudit(),
 	)
 	if p.ReplicaLag != 0 {
 		err = errors.Join(err, option.Duration("Policy.ReplicaLag", &p.ReplicaLag, 0, option.Range{Min: minTTL, Max: time.Hour, Off: true}))

@@ -1,7 +1,6 @@
 package cache
 
 import (
-	"cmp"
 	"slices"
 	"strconv"
 	"strings"
@@ -41,8 +40,9 @@ func errUnknownMode(m Mode) error {
 // Mode returns the current mode.
 func (c *Cache[K, V]) Mode() Mode { return c.core.mode() }
 
-// SetMode changes the mode of this cache in this process, for the reads that begin afterwards. The empty
-// mode means ModeOn. The cache's indexes are off unless it is on. Caches built from it keep their entries.
+// SetMode changes the mode of this cache in this process, for the reads that begin afterwards. It accepts
+// any case, but not the empty mode, so that a missing flag cannot switch a cache on. Caches built from it keep
+// their entries. Its indexes are off unless it is on; they appear in [Client.Caches], but ignore SetMode.
 //
 // ModeShadow requires a loader, and an authoritative cache is always on. After a *ConfigError, the mode is
 // unchanged.
@@ -51,6 +51,7 @@ func (c *Cache[K, V]) SetMode(mode Mode) error { return c.core.setMode(mode) }
 func (c *core) mode() Mode { return modes[c.Rollout()] }
 
 func (c *core) setMode(m Mode) error {
+	_ = m.UnmarshalText([]byte(m)) // rolloutOf reports an unknown mode
 	r, err := c.rolloutOf(m)
 	if err != nil {
 		return wrap("set mode of %s: %w", c.Name, err)
@@ -63,7 +64,6 @@ func (c *core) setMode(m Mode) error {
 
 // rolloutOf converts a mode, if the cache supports it.
 func (c *core) rolloutOf(m Mode) (engine.Rollout, error) {
-	m = cmp.Or(m, ModeOn)
 	switch i := slices.Index(modes[:], m); {
 	case i < 0:
 		return 0, errUnknownMode(m)

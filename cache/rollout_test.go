@@ -43,6 +43,20 @@ func TestShadow_MeasuresAndComparesWithOneLoadPerRead(t *testing.T) {
 	})
 }
 
+func TestShadow_VolatileFieldsDoNotUseUpTheLimit(t *testing.T) {
+	inNewsroom(t, func(t *testing.T, n *newsroom) {
+		n.policy.Mode, n.hooks.Equal = cache.ModeShadow, func(a, b article) bool { return a.Title == b.Title }
+		c := n.open()
+		for views := range 100 {
+			n.Put(1, article{draft.Title, views})
+			n.read(c, article{draft.Title, views})
+		}
+		n.Put(1, edited)
+		n.read(c, edited)
+		wantAudits(t, c, auditCounts{matches: 99, mismatches: 1})
+	})
+}
+
 func TestOff_ReadsWithoutRedis(t *testing.T) {
 	inNewsroom(t, func(t *testing.T, n *newsroom) {
 		n.policy.Mode, n.loader = cache.ModeOff, nil
@@ -60,8 +74,10 @@ func TestOff_ReadsWithoutRedis(t *testing.T) {
 		if more := c.Client().Stats().RoundTrips - trips; more != 0 {
 			t.Errorf("%d round trips", more)
 		}
-		if err := c.SetMode(cache.ModeShadow); err == nil || c.Mode() != cache.ModeOff {
-			t.Errorf("SetMode returned %v and left the mode %s", err, c.Mode())
+		for _, mode := range []cache.Mode{cache.ModeShadow, "", "dark"} {
+			if err := c.SetMode(mode); err == nil || c.Mode() != cache.ModeOff {
+				t.Errorf("SetMode(%q) returned %v and left the mode %s", mode, err, c.Mode())
+			}
 		}
 	})
 }
@@ -82,6 +98,9 @@ func TestMode_ReturnsTheResultOfTheLoader(t *testing.T) {
 				t.Errorf("got %+v, %v", r, err)
 			}
 			time.Sleep(2 * time.Second)
+		}
+		if n.Calls() != 4 {
+			t.Errorf("%d queries for four reads", n.Calls())
 		}
 		n.Fail(nil)
 		n.redis.Down()
@@ -115,13 +134,16 @@ func TestMode_SharesAndLimitsLoads(t *testing.T) {
 		if readers.Wait(); n.Calls() != 6 {
 			t.Errorf("%d queries for three keys, want two each", n.Calls())
 		}
+		if s := c.Stats(); s.Joined+s.Loads-s.AuditLoads != 90 {
+			t.Errorf("the reads are not counted once each: %+v", s)
+		}
 	})
 }
 
 func TestMode_DeliversInvalidations(t *testing.T) {
 	inUncachedModes(t, func(t *testing.T, n *newsroom) {
 		a, b := n.open(), n.open()
-		mustDo(t, errors.Join(a.SetMode(cache.ModeOn), b.SetMode("")))
+		mustDo(t, errors.Join(a.SetMode(cache.ModeOn), b.SetMode("ON")))
 		for i, writer := range []*articles{a, b, a, b} {
 			mustDo(t, a.SetMode(n.policy.Mode))
 			n.Put(1, article{Views: i})
@@ -174,9 +196,13 @@ func TestMode_AppliesToIndexes(t *testing.T) {
 		lookup(article{}, 1)
 		owner.Store(1)
 		lookup(article{}, 0)
-		mustDo(t, c.SetMode(n.policy.Mode))
+		for _, each := range c.Client().Caches() {
+			mustDo(t, each.SetMode(n.policy.Mode))
+		}
 		lookup(draft, 1)
 		lookup(draft, 1)
+		mustDo(t, c.SetMode(cache.ModeOn))
+		lookup(article{}, 0) // the failed lookup was never invalidated
 	})
 }
 
@@ -204,4 +230,17 @@ func TestMode_UnmarshalText(t *testing.T) {
 			t.Errorf("%q: got %q, %v", text, got, err)
 		}
 	}
+}
+
+func TestMode_DoesNotWaitForAnotherProcess(t *testing.T) {
+	inUncachedModes(t, func(t *testing.T, n *newsroom) {
+		slow, c := n.open(), n.open()
+		mustDo(t, slow.SetMode(cache.ModeOn))
+		_, err := slow.Fetch(t.Context(), 1, func(context.Context) (article, error) {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+			defer cancel()
+			return c.Get(ctx, 1)
+		})
+		mustDo(t, err)
+	})
 }

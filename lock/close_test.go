@@ -35,9 +35,8 @@ func TestClose_DuringAcquireLeavesNoLock(t *testing.T) {
 	server := redistest.Shared(t)
 	proxy := redistest.NewProxy(t, server.Addr())
 	for range 5 {
-		// The locker connects without the delay, because a slow handshake can use up the timeout of the acquire.
 		proxy.Delay(redistest.ToClient, 0)
-		l := newLocker(t, server.Client(t, through(proxy)), lock.Options{TTL: time.Minute})
+		l := newLocker(t, server.Client(t, through(proxy)), lock.Options{TTL: time.Minute, Budget: 10 * time.Second})
 		mustRelease(t, mustAcquire(t, l, "warm-up"))
 		proxy.Delay(redistest.ToClient, 100*time.Millisecond)
 		errs := make(chan error, 1)

@@ -252,7 +252,7 @@ func TestAcquire_AbandonedCallLeavesNoLock(t *testing.T) {
 }
 
 // TestLease_EndsBeforeNextOwnerAcquires checks that the context of a holder that is cut off from Redis, even
-// silently, ends before another process can acquire the lock.
+// silently, ends before another process can acquire the lock. TestLease_EndsExactlyAtItsExpiry checks when.
 func TestLease_EndsBeforeNextOwnerAcquires(t *testing.T) {
 	redistest.Slow(t)
 	const ttl = 600 * time.Millisecond
@@ -288,14 +288,10 @@ func TestLease_EndsBeforeNextOwnerAcquires(t *testing.T) {
 			case <-time.After(10 * time.Second):
 				t.Fatal("the holder was not notified")
 			}
-			notified := time.Now()
 			lostBy(t, context.Cause(lease.Context()), fault.reason)
 			if name != "deleted by hand" {
 				if at := <-taken; at.Before(lease.ValidUntil()) {
 					t.Errorf("the next owner had the lock %v before the first one's ended", lease.ValidUntil().Sub(at))
-				}
-				if late := notified.Sub(lease.ValidUntil()); late > 100*time.Millisecond {
-					t.Errorf("the holder was notified %v late", late)
 				}
 			}
 			proxy.Thaw()

@@ -68,12 +68,7 @@ func (l *Limiter) allowAll(ctx context.Context, requests []Request) (Result, err
 	}
 	all := combine(calls)
 	if all.Allowed && ctx.Err() == nil {
-		l.decideShadows(ctx, calls)
-		for _, c := range calls {
-			if all.ShadowRefused = append(all.ShadowRefused, c.result.ShadowRefused...); c.result.shadowCharged != nil {
-				c.shadow.next, all.shadowCharged = all.shadowCharged, c.shadow
-			}
-		}
+		l.decideShadowsTogether(ctx, calls, &all)
 		return all, nil
 	}
 	now, err := l.settle(uncanceled, all, 0)

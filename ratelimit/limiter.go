@@ -35,7 +35,6 @@ type Limiter struct {
 	options    Options
 	prefix     string
 	calls      *transport.Client
-	shadow     *Limiter // see shadow.go
 	refusals   refusals
 	locals     *localLimits            // nil unless the policy is FailLocal
 	waits      *localLimits            // the fallback of Wait; the same as locals under FailLocal
@@ -49,6 +48,10 @@ type Limiter struct {
 	warned     sync.Once
 	open       context.Context // canceled by Close
 	cancelOpen context.CancelFunc
+
+	rdb           redis.UniversalClient
+	shadow        *Limiter // see shadow.go
+	shadowStarted sync.Once
 }
 
 // New returns a Limiter that shares its state with all limiters of the same name. It does not wait for
@@ -62,7 +65,7 @@ func New(rdb redis.UniversalClient, name string, options Options) (*Limiter, err
 		return nil, fmt.Errorf("ratelimit: %w", err)
 	}
 	l := &Limiter{
-		name: strings.Clone(name), options: options, prefix: option.Escape(options.Namespace) + ":r:" + option.Escape(name) + ":",
+		rdb: rdb, name: strings.Clone(name), options: options, prefix: option.Escape(options.Namespace) + ":r:" + option.Escape(name) + ":",
 		calls: transport.New(rdb, options.Budget), refusals: refusals{byKey: map[refusalKey]refusal{}},
 		queues: perkey.New(newWaitQueue), waits: newLocals(0), outage: outage.Tracker{Grace: time.Second},
 	}
@@ -87,7 +90,12 @@ func (l *Limiter) Options() Options { return l.options }
 func (l *Limiter) Close() error {
 	l.cancelOpen()
 	err := l.stop()
-	if left := l.calls.Close(l.options.Budget + time.Second); left > 0 {
+	deadline := time.Now().Add(l.options.Budget + time.Second)
+	left := l.calls.Close(time.Until(deadline))
+	if l.shadowStarted.Do(func() {}); l.shadow.calls != nil {
+		left += l.shadow.calls.Close(time.Until(deadline))
+	}
+	if left > 0 {
 		err = errors.Join(err, fmt.Errorf("ratelimit: close: %d Redis calls are still running", left))
 	}
 	return err
@@ -123,19 +131,6 @@ func (l *Limiter) Peek(ctx context.Context, id string, limits ...Limit) (Result,
 
 func (l *Limiter) decideOne(ctx context.Context, op string, r Request, peek bool) (Result, error) {
 	c, err := l.prepare(r, peek)
-	return l.result(ctx, op, c, err)
-}
-
-// decideWaiting is like decideOne, and optionally marks the call as coming from Wait.
-func (l *Limiter) decideWaiting(ctx context.Context, op string, r Request, waits bool) (Result, error) {
-	c, err := l.prepare(r, false)
-	if err == nil {
-		c.waits = waits
-	}
-	return l.result(ctx, op, c, err)
-}
-
-func (l *Limiter) result(ctx context.Context, op string, c *call, err error) (Result, error) {
 	if err == nil {
 		err = l.decide(ctx, []*call{c})
 	}

@@ -1,6 +1,7 @@
 package ratelimit
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -51,6 +52,12 @@ func (l *Limiter) Settle(ctx context.Context, r Result, actual int64) error {
 			return opError("settle", option.Refuse("the result", "for requests with different costs", "reserve the variable cost in a separate call"))
 		}
 	}
+	for c := r.shadowCharged; c != nil; c = c.next {
+		if c.cost != cmp.Or(r.charged, r.shadowCharged).cost { // that must not fail the call
+			r.shadowCharged = nil
+			break
+		}
+	}
 	if _, err := l.settle(context.WithoutCancel(ctx), r, actual); err != nil {
 		return opError("settle", err)
 	}
@@ -59,9 +66,7 @@ func (l *Limiter) Settle(ctx context.Context, r Result, actual int64) error {
 
 // settle corrects each charge of a result to the actual cost. It returns the corrections by charge.
 func (l *Limiter) settle(ctx context.Context, r Result, actual int64) (now map[*call]*call, err error) {
-	if r.shadowCharged != nil { // last, and without a result, so that it cannot affect the enforced limits
-		defer func() { _, _ = l.shadow.settle(ctx, Result{charged: r.shadowCharged}, actual) }()
-	}
+	defer l.settleShadows(ctx, r.shadowCharged, actual)
 	now = map[*call]*call{}
 	var commands []*transport.Command
 	for c := r.charged; c != nil; c = c.next {

@@ -13,7 +13,8 @@ type Result struct {
 	// State describes the deciding limit: the denial with the longest wait, or else the limit with the
 	// least remaining.
 	State
-	// Limits holds the state of every enforced limit, in order. It is empty if FailOpen or FailClosed decided.
+	// Limits holds the state of every enforced limit, in order. It is empty if FailOpen or FailClosed decided. With
+	// SourceShadow, State is zero too.
 	Limits []State
 	// ShadowRefused lists the shadow limits that would have denied this allowed call. They affect no other field.
 	ShadowRefused []Limit

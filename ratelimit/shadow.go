@@ -4,10 +4,12 @@ import (
 	"context"
 	"log/slog"
 	"slices"
+
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// Shadow limits are decided by a second Limiter, with its own keys, cached denials and counters, and only after the
-// enforced limits have allowed a call. They therefore have no state in common with those.
+// Shadow limits are decided by a second Limiter, with its own keys, cached denials and circuit breaker, and only after
+// the enforced limits have allowed a call. They therefore have no state in common with those.
 
 // Shadow returns the limit as a shadow limit, which is counted but never denies a call. Use it to see who a new limit
 // would affect: [Result].ShadowRefused lists it for the calls that it would have denied.
@@ -34,12 +36,12 @@ func splitShadow(limits []Limit) (enforced, shadow []Limit) {
 	return enforced, shadow
 }
 
-// newShadow returns the Limiter for the shadow limits. It shares the connections and the lifetime of l.
+// newShadow returns the Limiter for the shadow limits. It shares the lifetime of l, and gets its transport on first use.
 func (l *Limiter) newShadow() *Limiter {
 	return &Limiter{
 		name: l.name, options: Options{Budget: l.options.Budget, Logger: slog.New(slog.DiscardHandler)},
-		prefix: l.prefix + "%~", // no escaped identity has this prefix
-		calls:  l.calls, refusals: refusals{byKey: map[refusalKey]refusal{}}, waits: newLocals(0), scope: l.scope, open: l.open,
+		prefix:   l.prefix + "%~", // no escaped identity has this prefix
+		refusals: refusals{byKey: map[refusalKey]refusal{}}, waits: newLocals(0), scope: l.scope, open: l.open,
 	}
 }
 
@@ -65,6 +67,10 @@ func (l *Limiter) decideShadows(ctx context.Context, calls []*call) {
 	if len(asked) == 0 {
 		return
 	}
+	l.shadowStarted.Do(func() {
+		l.shadow.calls = transport.New(l.rdb, l.options.Budget)
+		l.shadow.calls.MergeScripts(l.shadow.prefix)
+	})
 	err := l.shadow.decide(ctx, asked)
 	for _, c := range owners {
 		switch r := &c.shadow.result; {
@@ -81,6 +87,26 @@ func (l *Limiter) decideShadows(ctx context.Context, calls []*call) {
 			}
 			l.countShadow(c, shadowRefused)
 		}
+	}
+}
+
+// decideShadowsTogether is decideShadows for the calls of an allowed AllowAll, whose result is all.
+func (l *Limiter) decideShadowsTogether(ctx context.Context, calls []*call, all *Result) {
+	l.decideShadows(ctx, calls)
+	for _, c := range calls {
+		if all.ShadowRefused = append(all.ShadowRefused, c.result.ShadowRefused...); c.result.shadowCharged != nil {
+			c.shadow.next, all.shadowCharged = all.shadowCharged, c.shadow
+		}
+	}
+	if all.ShadowRefused != nil {
+		l.settleShadows(ctx, all.shadowCharged, 0)
+	}
+}
+
+// settleShadows corrects a list of charges. A failure only affects the counts, so it is ignored.
+func (l *Limiter) settleShadows(ctx context.Context, charged *call, actual int64) {
+	if charged != nil {
+		_, _ = l.shadow.settle(ctx, Result{charged: charged}, actual)
 	}
 }
 

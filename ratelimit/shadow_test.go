@@ -90,5 +90,24 @@ func TestShadow_DoesNotFailClosed(t *testing.T) {
 		if r := allow(t, l, "ada", 1, ratelimit.PerHour(1).Shadow()); !r.Allowed || r.Source != ratelimit.SourceShadow || l.Stats().ShadowUndecided != 1 {
 			t.Errorf("%+v, %+v", r, l.Stats())
 		}
+		for range 8 { // enough failures to open a circuit breaker
+			allow(t, l, "ada", 1, ratelimit.PerHour(1).Shadow())
+		}
+		server.Up()
+		if r := allow(t, l, "grace", 1, ratelimit.PerHour(1)); !r.Allowed {
+			t.Errorf("an enforced limit after the outage: %+v", r)
+		}
 	})
+}
+
+func TestShadow_AllowAllChargesAllOrNone(t *testing.T) {
+	l := newLimiter(t, redistest.Shared(t).Client(t), ratelimit.Options{Budget: time.Minute})
+	user, team := []ratelimit.Limit{ratelimit.PerHour(1).Shadow()}, []ratelimit.Limit{ratelimit.PerHour(5).Fixed().Shadow()}
+	for i := range 10 {
+		r, err := l.AllowAll(t.Context(), ratelimit.Request{ID: "ada", Limits: user}, ratelimit.Request{ID: "team", Limits: team},
+			ratelimit.Request{ID: "tokens", Cost: 100, Limits: []ratelimit.Limit{ratelimit.PerHour(100_000)}})
+		if err = errors.Join(err, l.Settle(t.Context(), r, 900)); err != nil || !slices.Equal(r.ShadowRefused, user[:min(i, 1)]) {
+			t.Fatalf("call %d: %v, %v", i, r.ShadowRefused, err)
+		}
+	}
 }

@@ -26,7 +26,20 @@ func (l *Limiter) Wait(ctx context.Context, id string, limits ...Limit) error {
 
 // WaitN is like Wait with a cost of n.
 func (l *Limiter) WaitN(ctx context.Context, id string, n int64, limits ...Limit) error {
-	queue, leave := l.queues.Enter(queueKey(id, limits)) // only the first waiter asks Redis, since the others would be denied
+	c, err := l.prepare(Request{ID: id, Cost: n, Limits: limits}, false)
+	if err != nil {
+		return opError("wait", err)
+	}
+	if err = l.wait(ctx, queueKey(id, limits), c); err == nil {
+		l.decideShadows(ctx, []*call{c}) // after leaving the queue, so that it delays no other waiter
+	}
+	return err
+}
+
+// wait repeats a call until it is allowed.
+func (l *Limiter) wait(ctx context.Context, key string, c *call) error {
+	c.waits = true
+	queue, leave := l.queues.Enter(key) // only the first waiter asks Redis, since the others would be denied
 	defer leave()
 	open, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -36,9 +49,12 @@ func (l *Limiter) WaitN(ctx context.Context, id string, n int64, limits ...Limit
 	}
 	defer queue.leave()
 	for {
-		r, err := l.decideWaiting(ctx, "wait", Request{ID: id, Cost: n, Limits: limits}, true)
-		if err != nil || r.Allowed {
-			return err
+		if err := l.decide(ctx, []*call{c}); err != nil {
+			return opError("wait", err)
+		}
+		r := c.result
+		if r.Allowed {
+			return nil
 		}
 		wait := max(r.RetryAfter, time.Millisecond)
 		if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < wait {

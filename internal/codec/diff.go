@@ -51,8 +51,8 @@ func (d *differ) diff(a, b reflect.Value, path []string) {
 		}
 	case reflect.Map:
 		if same = a.Len() == b.Len(); same && d.enter(a, b, 0) {
-			for entry := a.MapRange(); entry.Next(); {
-				if other := b.MapIndex(entry.Key()); other.IsValid() {
+			for entry := a.MapRange(); same && entry.Next(); {
+				if other := lookUp(b, entry.Key()); other.IsValid() {
 					d.diff(entry.Value(), other, append(path, "[]"))
 				} else {
 					same = false
@@ -65,6 +65,19 @@ func (d *differ) diff(a, b reflect.Value, path []string) {
 	if !same {
 		d.found.report(path)
 	}
+}
+
+// lookUp is MapIndex for keys that can be equal without being identical, as times with a zone are.
+func lookUp(m, key reflect.Value) reflect.Value {
+	found := m.MapIndex(key)
+	if !found.IsValid() && key.Kind() == reflect.Struct {
+		for other, value := range m.Seq2() {
+			if Diff(key, other) == nil {
+				return value
+			}
+		}
+	}
+	return found
 }
 
 // diffStruct prefers a type's own notion of equality, and reports a type like time.Time without its internal fields.

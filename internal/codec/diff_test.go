@@ -20,6 +20,7 @@ func TestDiff_ReturnsPaths(t *testing.T) {
 		Big      *bignum.Int
 		Raw      []byte
 		Extra    map[string]any
+		Days     map[time.Time]int
 		Children []*node
 		Parent   *node
 		Scratch  int `nearside:"transient"`
@@ -39,6 +40,7 @@ func TestDiff_ReturnsPaths(t *testing.T) {
 		{node{Big: bignum.NewInt(1)}, node{Big: bignum.NewInt(2)}, []string{".Big"}},
 		{node{Extra: map[string]any{"a": 1}}, node{Extra: map[string]any{"b": 1}}, []string{".Extra"}},
 		{node{Extra: map[string]any{"a": 1}}, node{Extra: map[string]any{"a": "1"}}, []string{".Extra[]"}},
+		{node{Days: map[time.Time]int{now: 1}}, node{Days: map[time.Time]int{now.UTC(): 1}}, nil},
 		{node{}, family(1), []string{".Children"}},
 		{family(1), family(2), []string{".Children[].Price"}},
 	} {

@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"go.opentelemetry.io/otel/trace"
 
@@ -19,21 +18,19 @@ import (
 //
 // A difference alone proves nothing, because the invalidation may be on its way. It does show that the write has
 // committed, so its invalidation is overdue if the store still has the same entry after AuditDelay. This file selects
-// the hits, audit_verify.go judges them, and audit_report.go handles the mismatches.
+// the hits, audit_limit.go bounds the work, audit_verify.go judges them, and audit_report.go handles the mismatches.
 
-const (
-	// maxAuditLoads limits the audits of a cache that are in their first load, so that they back off from a slow source.
-	maxAuditLoads = 16
-	// maxAudits limits the keys of a cache that are being audited. Each holds a value, and at most one goroutine.
-	maxAudits = 256
-)
+// maxAudits limits the keys of a cache that are being audited. Each holds a value, and at most one goroutine.
+const maxAudits = 256
 
 // AuditCounters count each sampled hit once.
 type AuditCounters struct{ Matches, Mismatches, Inconclusive, Skipped atomic.Uint64 }
 
 type auditor struct {
-	due     atomic.Int64 // when the rate limit will have its full burst again, on the client's clock
-	loading atomic.Int64
+	limiter  auditLimiter
+	proven   atomic.Bool  // the loader has found a row for an audit, so it works without a caller's context
+	failures atomic.Int64 // consecutive audits whose load or comparison had no usable result
+	failedAt atomic.Int64 // the last of them, on the client's clock
 
 	mu     sync.Mutex
 	active map[uint64]bool // guarded by mu; by the hash of the key
@@ -85,7 +82,7 @@ func (e *Engine) auditResults(ctx context.Context, ops []*Op) {
 func (e *Engine) Audit(ctx context.Context, rows ...*Row) {
 	var audits []*audit
 	for _, row := range rows {
-		if a := e.admitAudit(row); a != nil {
+		if a := e.admitAudit(ctx, row); a != nil {
 			audits = append(audits, a)
 		}
 	}
@@ -94,14 +91,14 @@ func (e *Engine) Audit(ctx context.Context, rows ...*Row) {
 	}
 }
 
-// auditShadow is Audit for a hit whose key has been loaded since. It reports whether both have the same encoding,
-// which needs no further work.
+// auditShadow is Audit for a hit whose key has been loaded since. It reports whether they match. That is decided
+// in the caller's goroutine, so that only differences count toward AuditLimit.
 func (e *Engine) auditShadow(ctx context.Context, cached *Row, loaded *Answer) (same bool) {
-	if cached.Negative && loaded.Err == ErrNotFound || loaded.Err == nil && cached.Digest != 0 && cached.Digest == loaded.Row.Digest {
+	if loaded.Err == nil && cached.Digest != 0 && cached.Digest == loaded.Row.Digest || e.compare(cached, loaded).matches() {
 		e.Counters.Audits.Matches.Add(1)
 		return true
 	}
-	if a := e.admitAudit(cached); a != nil {
+	if a := e.admitAudit(ctx, cached); a != nil {
 		a.loaded = &Answer{Row: loaded.Row, Err: loaded.Err, expires: loaded.expires} // loaded refers to the caller's context
 		e.startAudits(ctx, []*audit{a})
 	}
@@ -109,18 +106,15 @@ func (e *Engine) auditShadow(ctx context.Context, cached *Row, loaded *Answer) (
 }
 
 // admitAudit registers the audit of a hit, or counts it as skipped and returns nil.
-func (e *Engine) admitAudit(row *Row) *audit {
+func (e *Engine) admitAudit(ctx context.Context, row *Row) *audit {
 	s, now := &e.auditor, e.rt.Clock.Now()
-	interval := int64(time.Second) / e.policy.AuditLimit
-	limited := func() bool { return s.due.Load()+interval > now+int64(time.Second) }
 	// A replica may be behind a recent entry, or the entry behind the replica.
 	mayDiffer := row.StaleReason != 0 || row.Lagging || e.policy.ReplicaLag > 0 && now-row.Loaded < int64(e.policy.ReplicaLag)
-	if !mayDiffer && !limited() {
+	if !mayDiffer && !enclosingLoad(ctx).inAudit() && s.limiter.allow(now, e.policy.AuditLimit) {
 		physical, hash, err := e.keys.Encode(e.keys.Of(row))
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if err == nil && !limited() && !s.active[hash] && len(s.active) < maxAudits {
-			s.due.Store(max(now, s.due.Load()) + interval)
+		if err == nil && !s.active[hash] && len(s.active) < maxAudits {
 			s.active[hash] = true
 			return &audit{cached: row, physical: physical, hash: hash, outcome: &e.Counters.Audits.Inconclusive}
 		}

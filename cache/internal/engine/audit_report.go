@@ -58,3 +58,8 @@ func (e *Engine) Mismatches() []Mismatch {
 	defer e.auditor.mu.Unlock()
 	return slices.Clone(e.auditor.recent)
 }
+
+// AuditFailures returns the number of consecutive audits that could not compare their entry, and the age of the last.
+func (e *Engine) AuditFailures() (n int64, age time.Duration) {
+	return e.auditor.failures.Load(), time.Duration(e.rt.Clock.Now() - e.auditor.failedAt.Load())
+}

@@ -1,15 +1,11 @@
 package engine
 
 import (
-	"bytes"
 	"context"
-	"errors"
 
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/go-nearside/nearside/cache/internal/mode"
-	"github.com/go-nearside/nearside/internal/codec"
-	"github.com/go-nearside/nearside/internal/guard"
 	"github.com/go-nearside/nearside/internal/retry"
 )
 
@@ -19,35 +15,48 @@ const auditPolls = 10
 
 // runAudits takes audits through their steps. One that a step drops is inconclusive.
 func (e *Engine) runAudits(trigger trace.SpanContext, audits []*audit) {
-	if audits[0].loaded == nil {
-		loaded := e.auditor.loading.Add(1) <= maxAuditLoads && e.loadForAudit(trigger, audits, false)
-		if e.auditor.loading.Add(-1); !loaded {
-			for _, a := range audits {
-				a.outcome = &e.Counters.Audits.Skipped
-			}
-			return
+	shadow := audits[0].loaded != nil
+	if !shadow && !e.loadForAudit(trigger, audits, false) {
+		for _, a := range audits {
+			a.outcome = &e.Counters.Audits.Skipped
 		}
+		return
 	}
 	audits = e.keepAudits(audits, func(_ int, a *audit) bool {
-		d := e.compare(a.cached, a.loaded)
-		if a.loaded = nil; d.known && d.kind == "" {
+		d := e.judge(a, shadow)
+		if a.loaded = nil; d.matches() {
 			a.outcome = &e.Counters.Audits.Matches
 		}
 		return d.kind != ""
 	})
-	for range auditPolls {
-		if audits = e.keepStored(audits); len(audits) == 0 || !retry.Sleep(e.rt.Closing, e.policy.AuditDelay/auditPolls) {
+	for polls := 0; polls < auditPolls || !e.loadForAudit(trigger, audits, true); polls++ { // waits as long again for a slot
+		if audits = e.keepStored(audits); len(audits) == 0 || polls == 2*auditPolls || !retry.Sleep(e.rt.Closing, e.policy.AuditDelay/auditPolls) {
 			return
 		}
 	}
-	if e.loadForAudit(trigger, audits, true) {
-		for _, a := range e.keepStored(audits) {
-			if d := e.compare(a.cached, a.loaded); d.kind != "" {
-				a.outcome = &e.Counters.Audits.Mismatches
-				e.reportMismatch(a, d)
-			}
+	for _, a := range e.keepStored(audits) {
+		if d := e.judge(a, shadow); d.kind != "" {
+			a.outcome = &e.Counters.Audits.Mismatches
+			e.reportMismatch(a, d)
 		}
 	}
+}
+
+// judge compares the entry of an audit with the latest load, unless that may have found nothing because the loader is a
+// stub (design rule 13) or lacks a caller's context. In shadow mode, a load with that context has differed too.
+func (e *Engine) judge(a *audit, shadow bool) difference {
+	s, d, background := &e.auditor, e.compare(a.cached, a.loaded), a.loaded.Why == whyAudit
+	trusted := !e.Pending.MayHaveOnlyCopies.Load() && (shadow || s.proven.Load() || e.values.BackgroundContext != nil)
+	if d.kind != "" && !a.cached.Negative && !trusted {
+		d = difference{}
+	}
+	if !d.known && (background || a.loaded.describesRow()) {
+		s.failedAt.Store(e.rt.Clock.Now())
+		s.failures.Add(1)
+	} else if background && !a.cached.Negative {
+		s.failures.Store(0)
+	}
+	return d
 }
 
 // keepAudits returns the audits that meet a condition, and ends the others.
@@ -68,10 +77,10 @@ func (e *Engine) mayAudit() bool { return !e.ended() && e.Rollout() != RolloutOf
 // loadForAudit loads the keys of audits like a refresh, but stores nothing. It reports false if no slot is idle. primary
 // is the result of RecentlyInvalidated.
 func (e *Engine) loadForAudit(trigger trace.SpanContext, audits []*audit, primary bool) bool {
-	if !e.mayAudit() || !e.rt.Limiter.TryAcquire() {
+	if !e.mayAudit() || !e.rt.acquireAuditSlot() {
 		return false
 	}
-	g := newBackgroundGroup(trigger, e.rt.Limiter.Release)
+	g := newBackgroundGroup(trigger, e.rt.releaseAuditSlot)
 	g.begin(context.Background(), e.backgroundLoader())
 	defer g.values.Release()
 	defer g.endBackground()
@@ -83,6 +92,9 @@ func (e *Engine) loadForAudit(trigger trace.SpanContext, audits []*audit, primar
 	scope := &loadScope{mode: mode.Nested, recent: primary, repeats: true}
 	out := e.callLoader(ctx, g, scope, keys)
 	span.End(kindOf(out.Err))
+	if !e.auditor.proven.Load() && e.foundData(&out) {
+		e.auditor.proven.Store(true)
+	}
 	for i, a := range audits {
 		a.loaded = new(e.loadedAnswer(out.at(i), whyAudit, 0))
 		if a.loaded.expires = scope.expires.Load(); a.loaded.reads != nil {
@@ -107,65 +119,4 @@ func (e *Engine) keepStored(audits []*audit) []*audit {
 		found := &flights[i].answer
 		return found.Why == WhyHit && found.Origin == a.cached.Origin && found.Row.Digest == a.cached.Digest
 	})
-}
-
-// difference is the result of a comparison.
-type difference struct {
-	known  bool
-	kind   MismatchKind // empty if there is no known difference
-	fields []string
-}
-
-// compare compares an entry with a later result of the loader.
-func (e *Engine) compare(cached *Row, loaded *Answer) (d difference) {
-	switch missing := loaded.Err != nil; {
-	case !loaded.describesRow(), loaded.expires != 0: // the latter may come from a lagging replica
-	case cached.Negative && missing:
-		d.known = true
-	case cached.Negative:
-		d = difference{known: true, kind: MismatchInserted}
-	case missing:
-		d = difference{known: true, kind: MismatchDeleted}
-	default:
-		guard.Run(func() (err error) { d, err = e.compareValues(cached, loaded.Row); return err }, func(err error) {
-			if err != nil {
-				e.warnHook("an audit failed to compare two values", err)
-			}
-		})
-	}
-	if d.kind != "" && !cached.Negative && e.Pending.MayHaveOnlyCopies.Load() { // the loader may be a stub (design rule 13)
-		return difference{}
-	}
-	return d
-}
-
-var errNoEqual = errors.New("Policy.LocalOnly requires Hooks.Equal")
-
-// compareValues compares private copies from the codec. What that omits is not cached, and callers may be initializing
-// it in the shared value.
-func (e *Engine) compareValues(cached, loaded *Row) (d difference, err error) {
-	rows := [2]*Row{cached, loaded}
-	if !e.policy.LocalOnly {
-		var payloads [2][]byte
-		for i, row := range rows {
-			if payloads[i], err = e.values.Encode(row); err != nil {
-				return d, err
-			}
-		}
-		if bytes.Equal(payloads[0], payloads[1]) {
-			return difference{known: true}, nil
-		}
-		for i, payload := range payloads {
-			if rows[i], err = e.decode(e.keys.Of(cached), payload); err != nil {
-				return d, err
-			}
-		}
-		d.fields = codec.Diff(e.values.Of(rows[0]), e.values.Of(rows[1]))
-	} else if e.values.Equal == nil {
-		return d, errNoEqual
-	}
-	if d.known = true; e.values.Equal != nil && !e.values.Equal(rows[0], rows[1]) || e.values.Equal == nil && len(d.fields) > 0 {
-		d.kind = MismatchChanged
-	}
-	return d, nil
 }

@@ -90,7 +90,7 @@ func (e *Engine) callWithLagCheck(g *loadGroup, flights []*flight, run *loadRun,
 	ctx, span := e.startLoadSpan(g, flights[0].why(), len(keys))
 	need := &flights[0].need
 	primary := need.direct && need.rollout == RolloutOn // switching a cache off must not move all its reads there
-	scope := &loadScope{mode: nested, recent: primary || e.capByMarkers(ctx, flights), repeats: !need.countsAsRequest()}
+	scope := &loadScope{mode: nested, recent: primary || e.capByMarkers(ctx, flights), repeats: need.rollout == RolloutShadow}
 	run.Loaded = e.callLoader(ctx, g, scope, keys)
 	// Tags are known only now. A loader that chose the replica gets a second call.
 	if e.capByTags(ctx, flights, run) && !scope.recent && scope.askedRecent.Load() {

@@ -213,7 +213,7 @@ func Each(ctx context.Context, n int, load func(i int) error) []error {
 	if scope := enclosingLoad(ctx); scope != nil {
 		limiter = scope.limiter
 	}
-	errs, concurrent := make([]error, n), !mode.Of(ctx).Bypasses()
+	errs, concurrent := make([]error, n), !mode.Of(ctx).Bypasses() && !enclosingLoad(ctx).inAudit()
 	free, held := make(chan struct{}, maxEach), 1 // free has the slots that are held but not in use
 	free <- struct{}{}                            // the slot of the whole load
 	var calls sync.WaitGroup

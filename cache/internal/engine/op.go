@@ -19,6 +19,7 @@ type Plan struct {
 	// a read skips both tiers. Unlike under Bypass, its load is shared and counts toward Config.MaxLoads.
 	LoadedAfter int64
 
+	trial   bool              // it is the cached read of shadow mode, for which stale values and the loads of other processes are useless
 	rollout Rollout           // the mode that has set LoadedAfter, if any
 	filling []<-chan struct{} // the fills of the previous part
 }

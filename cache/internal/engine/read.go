@@ -88,7 +88,7 @@ func (e *Engine) round(ctx context.Context, p *Plan, ops []*Op, arrived arrival)
 func (e *Engine) resolve(g *loadGroup, flights []*flight) {
 	var waiting []*flight
 	flights = slices.DeleteFunc(e.lease(g, flights), func(f *flight) bool {
-		waits := e.mayWait(f)
+		waits := !f.need.trial && e.mayWait(f)
 		if waits {
 			waiting = append(waiting, f)
 		}
@@ -111,7 +111,7 @@ func (e *Engine) prepare(p *Plan, ops []*Op, level level) bool {
 				return false
 			}
 		}
-		op.need = freshness{since: p.LoadedAfter, direct: p.LoadedAfter != 0, source: level == levelSource, origin: p.Origin, rollout: p.rollout}
+		op.need = freshness{since: p.LoadedAfter, direct: p.LoadedAfter != 0, source: level == levelSource, origin: p.Origin, rollout: p.rollout, trial: p.trial}
 	}
 	return true
 }
@@ -149,7 +149,7 @@ func (e *Engine) join(ctx context.Context, g *loadGroup, ops []*Op, arrived arri
 			started = append(started, mine)
 			continue
 		}
-		if op.need.countsAsRequest() {
+		if op.need.rollout == RolloutOn { // shadow mode has counted the key already; for off, see await
 			e.Counters.Joined.Add(1)
 		}
 		if waiting {
@@ -241,6 +241,9 @@ func (e *Engine) await(ctx context.Context, p *Plan, own *loadGroup, ops []*Op, 
 			foreign && e.mustRepeat(ctx, f, a, joined, arrived, &op.need):
 			op.need.repeated, repeat = true, append(repeat, op)
 		default:
+			if foreign && p.rollout == RolloutOff { // most callers first wait for a load that they cannot use
+				e.Counters.Joined.Add(1)
+			}
 			if op.Result = a; foreign && a == &f.answer && linked != f.group {
 				linked = f.group
 				telemetry.Link(ctx, linked.span().Context())

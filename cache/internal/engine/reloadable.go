@@ -8,11 +8,16 @@ import (
 // noteReloadable lets repairs delete any value once the cache's own loader has returned one. Until then it may be a
 // stub for values that come from Set, because the first release required a loader.
 func (e *Engine) noteReloadable(out *Loaded) {
-	if out.Own && e.Pending.MayHaveOnlyCopies.Load() && slices.ContainsFunc(out.Results, func(r Result) bool {
-		return r.Err == nil && (e.policy.LocalOnly || !isBlank(e.values.Of(r.Row), maxBlankDepth)) // a live object may be in use
-	}) && e.Pending.MayHaveOnlyCopies.Swap(false) && e.values.Tags != nil {
+	if out.Own && e.Pending.MayHaveOnlyCopies.Load() && e.foundData(out) && e.Pending.MayHaveOnlyCopies.Swap(false) && e.values.Tags != nil {
 		e.rt.Tags.NoteReloadable()
 	}
+}
+
+// foundData reports whether a load has returned a value that is not blank.
+func (e *Engine) foundData(out *Loaded) bool {
+	return slices.ContainsFunc(out.Results, func(r Result) bool {
+		return r.Err == nil && (e.policy.LocalOnly || !isBlank(e.values.Of(r.Row), maxBlankDepth)) // a live object may be in use
+	})
 }
 
 // maxBlankDepth ends the search in a cyclic value.

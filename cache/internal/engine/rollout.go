@@ -31,44 +31,42 @@ type rolloutState struct {
 	served  atomic.Pointer[local.Tier] // Engine.Local while the cache is on, so that a hit needs no further check
 
 	// These fields are guarded by Runtime.rollouts.
-	requested Rollout
-	rows      *Engine // of an index
-	indexes   []*Engine
+	isIndex bool
+	indexes []*Engine
 }
 
-// Rollout returns the mode that is in effect.
+// Rollout returns the current mode.
 func (e *Engine) Rollout() Rollout { return Rollout(e.rollout.current.Load()) }
 
-// SetRollout sets the mode, and reports whether that has changed it.
+// SetRollout sets the mode, and reports whether that has changed it. An index ignores it.
 func (e *Engine) SetRollout(r Rollout) (changed bool) {
 	e.rt.rollouts.Lock()
 	defer e.rt.rollouts.Unlock()
-	changed, e.rollout.requested = e.rollout.requested != r, r
-	e.applyRolloutLocked()
-	return changed
+	before := e.Rollout()
+	if !e.rollout.isIndex {
+		e.setRolloutLocked(r)
+	}
+	return e.Rollout() != before
 }
 
 // AddIndex makes an index of this cache follow its mode.
 func (e *Engine) AddIndex(index *Engine) {
 	e.rt.rollouts.Lock()
 	defer e.rt.rollouts.Unlock()
-	index.rollout.rows, e.rollout.indexes = e, append(slices.DeleteFunc(e.rollout.indexes, (*Engine).Stopped), index)
-	index.applyRolloutLocked()
+	index.rollout.isIndex, e.rollout.indexes = true, append(slices.DeleteFunc(e.rollout.indexes, (*Engine).Stopped), index)
+	e.setRolloutLocked(e.Rollout())
 }
 
-func (e *Engine) applyRolloutLocked() {
-	s, tier := &e.rollout, e.Local
-	r := s.requested
-	if s.rows != nil && (r != RolloutOn || s.rows.Rollout() != RolloutOn) {
-		r = RolloutOff // index entries become outdated without an invalidation, so comparing them proves nothing
-	}
+func (e *Engine) setRolloutLocked(r Rollout) {
+	tier, ofIndexes := e.Local, RolloutOn
 	if r != RolloutOn {
 		tier = nil
+		ofIndexes = RolloutOff // their entries become outdated without an invalidation, so comparing them proves nothing
 	}
-	s.current.Store(uint32(r))
-	s.served.Store(tier)
-	for _, index := range s.indexes {
-		index.applyRolloutLocked()
+	e.rollout.current.Store(uint32(r))
+	e.rollout.served.Store(tier)
+	for _, index := range e.rollout.indexes {
+		index.setRolloutLocked(ofIndexes)
 	}
 }
 
@@ -101,7 +99,9 @@ func (e *Engine) readShadow(ctx context.Context, m *mode.Mode, p *Plan, ops []*O
 		return
 	}
 	if missed := e.serveLocal(ctx, p, ops, level); len(missed) > 0 {
+		p.trial = true
 		e.read(ctx, m, p, missed)
+		p.trial = false
 	}
 	var served, repeated []*Op
 	for _, op := range ops {

@@ -40,8 +40,10 @@ type Runtime struct {
 	Started  chan struct{}
 
 	Heartbeat, DegradedTTL, WriteBudget time.Duration
+	MaxLoads                            int
 
 	longestLocalTTL atomic.Int64 // among all caches
+	auditSlots      atomic.Int64 // the load slots that audits hold
 	invalidated     missHints
 	rollouts        sync.Mutex // see rolloutState
 }

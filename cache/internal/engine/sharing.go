@@ -22,16 +22,14 @@ type freshness struct {
 	direct     bool        // see Plan.LoadedAfter
 	source     bool        // it has levelSource, which the reads of its loader inherit
 	repeated   bool        // an ordinary flight has already proved useless
+	trial      bool        // see Plan.trial
 	rollout    Rollout     // see Plan.rollout
 }
-
-// countsAsRequest is false for the second read of a call in shadow mode, which would distort the hit ratio.
-func (need *freshness) countsAsRequest() bool { return need.rollout != RolloutShadow }
 
 // sameKind reports whether two reads can share a flight at all.
 func (need *freshness) sameKind(other *freshness) bool {
 	return need.unverified == other.unverified && need.bypassed == other.bypassed && need.direct == other.direct && need.source == other.source && need.origin == other.origin &&
-		need.rollout == other.rollout
+		need.rollout == other.rollout && need.trial == other.trial
 }
 
 func (need *freshness) acceptsOrigin(origin uint64) bool {

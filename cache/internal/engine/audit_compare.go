@@ -1,0 +1,72 @@
+package engine
+
+import (
+	"bytes"
+	"errors"
+
+	"github.com/go-nearside/nearside/internal/codec"
+	"github.com/go-nearside/nearside/internal/guard"
+)
+
+// difference is the result of a comparison.
+type difference struct {
+	known  bool
+	kind   MismatchKind // empty if there is no known difference
+	fields []string
+}
+
+func (d difference) matches() bool { return d.known && d.kind == "" }
+
+// compare compares an entry with a later result of the loader.
+func (e *Engine) compare(cached *Row, loaded *Answer) (d difference) {
+	switch missing := loaded.Err != nil; {
+	case !loaded.describesRow(), loaded.expires != 0: // the latter may come from a lagging replica
+	case cached.Negative && missing:
+		d.known = true
+	case cached.Negative:
+		d = difference{known: true, kind: MismatchInserted}
+	case missing:
+		d = difference{known: true, kind: MismatchDeleted}
+	default:
+		guard.Run(func() (err error) { d, err = e.compareValues(cached, loaded.Row); return err }, func(err error) {
+			if err != nil && err != errNoEqual && !isPanic(err) {
+				err = ErrCodec // its own error may quote a value
+			}
+			if err != nil {
+				e.warnHook("an audit failed to compare two values", err)
+			}
+		})
+	}
+	return d
+}
+
+var errNoEqual = errors.New("Policy.LocalOnly requires Hooks.Equal")
+
+// compareValues compares private copies from the codec. What that omits is not cached, and callers may be initializing
+// it in the shared value.
+func (e *Engine) compareValues(cached, loaded *Row) (d difference, err error) {
+	rows := [2]*Row{cached, loaded}
+	if !e.policy.LocalOnly {
+		var payloads [2][]byte
+		for i, row := range rows {
+			if payloads[i], err = e.values.Encode(row); err != nil {
+				return d, err
+			}
+		}
+		if bytes.Equal(payloads[0], payloads[1]) {
+			return difference{known: true}, nil
+		}
+		for i, payload := range payloads {
+			if rows[i], err = e.decode(e.keys.Of(cached), payload); err != nil {
+				return d, err
+			}
+		}
+		d.fields = codec.Diff(e.values.Of(rows[0]), e.values.Of(rows[1]))
+	} else if e.values.Equal == nil {
+		return d, errNoEqual
+	}
+	if d.known = true; e.values.Equal != nil && !e.values.Equal(rows[0], rows[1]) || e.values.Equal == nil && len(d.fields) > 0 {
+		d.kind = MismatchChanged
+	}
+	return d, nil
+}

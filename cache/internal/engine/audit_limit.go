@@ -1,0 +1,64 @@
+package engine
+
+import (
+	"math/rand/v2"
+	"sync/atomic"
+	"time"
+)
+
+// auditLimiter enforces Policy.AuditLimit, with a burst of one second. Times are on the client's clock.
+type auditLimiter struct {
+	full atomic.Int64 // when the whole burst will be available again
+
+	windowEnd         atomic.Int64
+	offered, previous atomic.Int64 // the sampled hits in this second, and in the last one that had any
+}
+
+// allow reports whether a hit may be audited. Excess hits are dropped at random, because the first keys of a repeated
+// batch would otherwise use up the limit every time.
+func (l *auditLimiter) allow(now, perSecond int64) bool {
+	const second = int64(time.Second)
+	if end := l.windowEnd.Load(); now >= end && l.windowEnd.CompareAndSwap(end, now+second) {
+		l.previous.Store(l.offered.Swap(0))
+	}
+	l.offered.Add(1)
+	if demand := l.previous.Load(); demand > perSecond && rand.Int64N(demand) >= perSecond {
+		return false
+	}
+	for {
+		full := l.full.Load()
+		next := max(now, full) + second/perSecond
+		if next > now+second {
+			return false
+		}
+		if l.full.CompareAndSwap(full, next) {
+			return true
+		}
+	}
+}
+
+// acquireAuditSlot takes an idle load slot. A client's audits hold at most a quarter of them, so that a hung source
+// leaves slots for the callers of other caches.
+func (rt *Runtime) acquireAuditSlot() bool {
+	acquired := rt.auditSlots.Add(1) <= int64(max(1, rt.MaxLoads/4)) && rt.Limiter.TryAcquire()
+	if !acquired {
+		rt.auditSlots.Add(-1)
+	}
+	return acquired
+}
+
+func (rt *Runtime) releaseAuditSlot() {
+	rt.Limiter.Release()
+	rt.auditSlots.Add(-1)
+}
+
+// inAudit reports whether s or a load around it belongs to an audit. s may be nil. The reads of such a load take no
+// further slots, and are not audited, which could continue forever.
+func (s *loadScope) inAudit() bool {
+	for ; s != nil; s = s.outer {
+		if s.repeats && s.group.inBackground() {
+			return true
+		}
+	}
+	return false
+}
