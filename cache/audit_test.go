@@ -397,3 +397,21 @@ func TestAudit_FindsADeletedRowAfterAnyMatch(t *testing.T) {
 		wantAudits(t, c, auditCounts{matches: 1, mismatches: 1})
 	})
 }
+
+// A new or rarely read cache must be sampled too. About 50 of these 1,000 hits are.
+func TestAudit_SamplesTheFirstHits(t *testing.T) {
+	inNewsroom(t, func(t *testing.T, n *newsroom) {
+		client, sampled := n.redis.Open(n.config), uint64(0)
+		for i := range 100 {
+			c, err := cache.New(client, fmt.Sprint(i), n.Load, cache.Policy{TTL: time.Hour, AuditRate: 0.05})
+			mustDo(t, err)
+			for range 11 {
+				n.read(c, draft)
+			}
+			sampled += c.Stats().AuditMatches
+		}
+		if sampled == 0 {
+			t.Error("no hit was sampled")
+		}
+	})
+}

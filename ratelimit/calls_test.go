@@ -7,8 +7,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/cachetest"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/ratelimit"
 )
@@ -50,8 +52,6 @@ func TestPeek_WritesNothing(t *testing.T) {
 // requests, including in periods shorter than a second. The default token bucket admits its capacity and then
 // its rate in any interval. Only a fixed window admits up to twice its count around its boundary.
 func TestLimit_AdmitsDocumentedCountPerPeriod(t *testing.T) {
-	redistest.Slow(t)
-	l := newLimiter(t, redistest.Shared(t).Client(t), ample)
 	for name, test := range map[string]struct {
 		limit       ratelimit.Limit
 		least, most int
@@ -61,15 +61,17 @@ func TestLimit_AdmitsDocumentedCountPerPeriod(t *testing.T) {
 		"a fixed window":         {ratelimit.Per(20, 500*time.Millisecond).Fixed(), 20, 20},
 	} {
 		t.Run(name, func(t *testing.T) {
-			passed := 0
-			for began := time.Now(); time.Since(began) < 495*time.Millisecond; time.Sleep(time.Millisecond) {
-				if allow(t, l, name, 1, test.limit).Allowed {
-					passed++
+			synctest.Test(t, func(t *testing.T) {
+				l, passed := newLimiter(t, cachetest.NewRedis(t).Client(), ample), 0
+				for began := time.Now(); time.Since(began) < 495*time.Millisecond; time.Sleep(time.Millisecond) {
+					if allow(t, l, name, 1, test.limit).Allowed {
+						passed++
+					}
 				}
-			}
-			if passed < test.least || passed > test.most {
-				t.Errorf("%d passed in a period, want %d to %d", passed, test.least, test.most)
-			}
+				if passed < test.least || passed > test.most {
+					t.Errorf("%d passed in a period, want %d to %d", passed, test.least, test.most)
+				}
+			})
 		})
 	}
 }

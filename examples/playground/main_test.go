@@ -175,7 +175,7 @@ func TestPage_LinesDoNotCrossEventLabels(t *testing.T) {
 func TestPage_ShowsMissingInvalidations(t *testing.T) {
 	page := open(t)
 	do(t, page, chromedp.Click(`input[name="writes"][value="forgetful"]`))
-	until(t, page, "responses are outdated", `document.querySelector('#side-nearside [data-total=old]').className === 'bad'`)
+	until(t, page, "responses are outdated", `Number(document.querySelector('#side-nearside [data-total=old]').textContent) > 100`)
 	until(t, page, "the audit names the field", `document.querySelector('#side-nearside [data-audit]').textContent.includes('field .Version')`)
 	savePicture(t, page, "audit")
 }

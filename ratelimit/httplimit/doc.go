@@ -9,7 +9,7 @@
 //
 // # Responses
 //
-// Every response has the headers of draft-ietf-httpapi-ratelimit-headers. In the policy, q is the
+// Enforced limits set the headers of draft-ietf-httpapi-ratelimit-headers. In the policy, q is the
 // capacity and w the seconds needed to refill it. In the state, r is the remaining quota and t the
 // seconds until it grows; draft 12 calls them a and w.
 //

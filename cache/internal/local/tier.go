@@ -91,8 +91,12 @@ func (l *Tier) record(s *store, hash uint64) {
 	}
 }
 
-// CountHits counts entries that were served. It returns a number that rises by n among similar calls, for sampling.
-func (l *Tier) CountHits(n int) (serial uint64) { return l.reader().hits.Add(uint64(n)) }
+// CountHits counts entries that were served. For sampling, it returns a serial number, which starts at a different value
+// for each counter so that the first hits are sampled as often as later ones.
+func (l *Tier) CountHits(n int) (serial uint64) {
+	r := l.reader()
+	return r.hits.Add(uint64(n)) + uint64(uintptr(unsafe.Pointer(r)))<<16
+}
 
 // Prefetch loads the memory that Find will read for a batch. Its loops have independent iterations, so
 // the CPU overlaps their cache misses.
