@@ -56,7 +56,9 @@ func auditThreshold(rate float64) uint64 {
 
 // Sampled reports whether the caller must pass the hit with a serial number to Audit. Multiples of the golden ratio
 // are spread evenly even if keys are read in a cycle, and are cheaper than random numbers.
-func (e *Engine) Sampled(serial uint64) bool { return serial*0x9e3779b97f4a7c15 < e.auditBelow }
+func (e *Engine) Sampled(serial uint64) bool {
+	return e.auditBelow != 0 && serial*0x9e3779b97f4a7c15 < e.auditBelow
+}
 
 // FirstSerial returns the serial number for the first hit of a batch.
 func (e *Engine) FirstSerial() uint64 {
