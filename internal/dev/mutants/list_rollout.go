@@ -25,7 +25,7 @@ var rolloutMutants = []mutant{
 	},
 	{
 		name:  "rollout: an audit overlooks an outage",
-		edits: []edit{{"cache/internal/engine/audit_verify.go", "audits = e.keepStored(audits); ", ""}},
+		edits: []edit{{"cache/internal/engine/audit_verify.go", "audits = e.keepStored(audits); len(audits) == 0", "!e.mayAudit()"}},
 		test:  "TestAudit_IsInconclusiveUnlessTheEntryStaysStale",
 	},
 }
