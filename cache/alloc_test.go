@@ -41,7 +41,7 @@ func TestGet_RedisHitAllocations(t *testing.T) {
 // A local hit needs no allocation and no command, for any key type.
 func TestGet_LocalHitAllocatesNothing(t *testing.T) {
 	server := redistest.Shared(t)
-	client := open(t, server.Client(t), cache.Config{Namespace: server.Prefix(t)})
+	client := open(t, server.Client(t), patient(cache.Config{Namespace: server.Prefix(t)}))
 	ints := mustNew(t, client, "int", loadText[int], cache.Policy{TTL: time.Hour})
 	strings := mustNew(t, client, "string", loadText[string], cache.Policy{TTL: time.Hour})
 	structs := mustNew(t, client, "struct", loadText[structKey], cache.Policy{TTL: time.Hour}, cache.Hooks[structKey, string]{

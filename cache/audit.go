@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -44,11 +45,20 @@ func (c *core) mismatches() (all []Mismatch) {
 
 const needsLoader = "requires a loader, because the function of a Fetch cannot be called again later"
 
-// applyAudit sets the defaults of the audit options, and validates them.
+const (
+	defaultAuditLimit = 10
+	defaultAuditDelay = 10 * time.Second
+)
+
+// applyAudit validates the audit options and sets their defaults. If none is set they stay zero, because programs that
+// predate them may compare Cache.Policy with a literal.
 func (p *Policy) applyAudit() error {
+	if p.AuditRate == 0 && p.AuditLimit == 0 && p.AuditDelay == 0 {
+		return nil
+	}
 	err := errors.Join(
-		option.Count("Policy.AuditLimit", &p.AuditLimit, 10, 1_000_000),
-		option.Duration("Policy.AuditDelay", &p.AuditDelay, 10*time.Second, option.Range{Min: 10 * time.Millisecond, Max: time.Hour}),
+		option.Count("Policy.AuditLimit", &p.AuditLimit, defaultAuditLimit, 1_000_000),
+		option.Duration("Policy.AuditDelay", &p.AuditDelay, defaultAuditDelay, option.Range{Min: 10 * time.Millisecond, Max: time.Hour}),
 	)
 	switch {
 	case p.AuditRate == 0 || p.AuditRate == Off:
@@ -62,7 +72,7 @@ func (p *Policy) applyAudit() error {
 }
 
 func (p *Policy) expiresBeforeAudit() bool {
-	earliest := p.AuditDelay + max(0, p.ReplicaLag)
+	earliest := cmp.Or(p.AuditDelay, defaultAuditDelay) + max(0, p.ReplicaLag)
 	return p.TTL <= earliest || p.LocalOnly && p.LocalTTL <= earliest
 }
 

@@ -195,7 +195,7 @@ func newCore(s *settings, p Policy, parseKey func(string) (string, error), keys 
 		p.LocalTTL = p.TTL // the local tier holds the only copy
 	}
 	c.policy, c.hasLoader = p, s.loader != nil
-	rollout, err := c.rolloutOf(p.Mode)
+	rollout, err := c.rolloutOf(cmp.Or(p.Mode, ModeOn))
 	if err != nil {
 		return nil, err
 	}
@@ -206,7 +206,8 @@ func newCore(s *settings, p Policy, parseKey func(string) (string, error), keys 
 		Budget: s.client.budgetFor(p), LocalBytes: p.LocalBytes, LocalEntries: p.LocalEntries, MaxValueBytes: p.MaxValueBytes, CompressAbove: p.CompressAbove, Schema: schema,
 		FallbackError: p.Fallback == FallbackError, FallbackStale: p.Fallback == FallbackStale, TrackDependencies: p.TrackDependencies,
 		Authoritative: p.Authoritative, LocalOnly: p.LocalOnly,
-		AuditRate: p.AuditRate, AuditLimit: p.AuditLimit, AuditDelay: p.AuditDelay, AuditReportOnly: p.AuditReportOnly,
+		AuditRate: p.AuditRate, AuditLimit: cmp.Or(p.AuditLimit, defaultAuditLimit), AuditDelay: cmp.Or(p.AuditDelay, defaultAuditDelay),
+		AuditReportOnly: p.AuditReportOnly,
 	}, keys, values, s.loader)
 	c.SetRollout(rollout)
 	return c, nil

@@ -169,7 +169,7 @@ func TestClose_LeavesTheRedisClientOpen(t *testing.T) {
 		rdb := w.server.Client(t)
 		open := func(name string) *instance {
 			return openInstance(t, rdb, setup{
-				config: cache.Config{Namespace: w.namespace + name}, policy: cache.Policy{TTL: time.Minute}, loader: w.load,
+				config: patient(cache.Config{Namespace: w.namespace + name}), policy: cache.Policy{TTL: time.Minute}, loader: w.load,
 			})
 		}
 		w.put("k", v1)
@@ -191,7 +191,7 @@ func TestClose_LeavesTheRedisClientOpen(t *testing.T) {
 	t.Run("the Redis client closes first", func(t *testing.T) {
 		w := newWorld(t)
 		rdb := w.server.Client(t)
-		i := openInstance(t, rdb, setup{config: cache.Config{Namespace: w.namespace, DegradedTTL: time.Millisecond}, policy: cache.Policy{TTL: time.Minute}, loader: w.load})
+		i := openInstance(t, rdb, setup{config: patient(cache.Config{Namespace: w.namespace, DegradedTTL: time.Millisecond}), policy: cache.Policy{TTL: time.Minute}, loader: w.load})
 		w.put("warm", v1)
 		w.put("cold", v1)
 		i.mustGet(t, "warm", v1)

@@ -18,7 +18,7 @@ import (
 // The test lists the exact commands that a Get sends to Redis.
 func TestGet_ExactCommands(t *testing.T) {
 	server := redistest.Start(t) // dedicated, because the server counts all clients
-	a := open(t, server.Client(t, countedClient), cache.Config{Namespace: server.Prefix(t)})
+	a := open(t, server.Client(t, countedClient), patient(cache.Config{Namespace: server.Prefix(t)}))
 	users := mustNew(t, a, "user", loadText[int], cache.Policy{TTL: time.Hour})
 	ctx := context.Background()
 	expect := func(what string, trips int, want map[string]int, f func() error) {
@@ -83,6 +83,12 @@ func open(t *testing.T, rdb redis.UniversalClient, config cache.Config) *cache.C
 	})
 	client.Idle(t)
 	return client
+}
+
+// patient is for tests on a real, healthy Redis. On a busy machine, the default timeouts would inject faults.
+func patient(config cache.Config) cache.Config {
+	config.ReadBudget, config.WriteBudget = patience, patience
+	return config
 }
 
 func mustNew[K comparable, V any](t *testing.T, client *cache.Client, name string, loader cache.Loader[K, V], policy cache.Policy, hooks ...cache.Hooks[K, V]) *cache.Cache[K, V] {

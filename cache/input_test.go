@@ -132,7 +132,7 @@ func TestPolicy_DefaultsAreReported(t *testing.T) {
 }
 
 func TestInput_EveryCallRejectsInvalidKeys(t *testing.T) {
-	client := open(t, redistest.Shared(t).Client(t), cache.Config{Namespace: t.Name()})
+	client := open(t, redistest.Shared(t).Client(t), patient(cache.Config{Namespace: t.Name()}))
 	users := mustNew(t, client, "user", loadText[string], cache.Policy{TTL: time.Minute})
 	ctx := context.Background()
 	longest := strings.Repeat("x", cache.MaxKeyBytes)
@@ -178,7 +178,7 @@ func TestInput_EveryCallRejectsInvalidKeys(t *testing.T) {
 }
 
 func TestInput_NilFunctionsAreRejected(t *testing.T) {
-	client := open(t, redistest.Shared(t).Client(t), cache.Config{Namespace: t.Name()})
+	client := open(t, redistest.Shared(t).Client(t), patient(cache.Config{Namespace: t.Name()}))
 	users := mustNew(t, client, "user", loadText[int], cache.Policy{TTL: time.Minute})
 	_, err := users.Fetch(context.Background(), 1, nil)
 	var config *cache.ConfigError
@@ -191,7 +191,7 @@ func TestInput_NilFunctionsAreRejected(t *testing.T) {
 }
 
 func TestClose_LaterCallsReturnErrClosed(t *testing.T) {
-	client := open(t, redistest.Shared(t).Client(t), cache.Config{Namespace: t.Name()})
+	client := open(t, redistest.Shared(t).Client(t), patient(cache.Config{Namespace: t.Name()}))
 	users := mustNew(t, client, "user", loadText[int], cache.Policy{TTL: time.Minute})
 	ctx := context.Background()
 	if _, err := users.Get(ctx, 1); err != nil {

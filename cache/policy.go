@@ -232,7 +232,6 @@ func (p Policy) withDefaults() (Policy, error) {
 	if err := option.Duration("Policy.TTL", &p.TTL, 0, option.Range{Min: minTTL, Max: maxTTL}); err != nil {
 		return p, err
 	}
-	p.Mode = cmp.Or(p.Mode, ModeOn)
 	err := errors.Join(
 		p.applyKind(),
 		option.Duration("Policy.LocalTTL", &p.LocalTTL, min(p.TTL, time.Minute), option.Range{Min: minTTL, Max: p.TTL, Off: true}),

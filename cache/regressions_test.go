@@ -34,7 +34,7 @@ func TestErrors_KeyErrorsMessageIsDeterministic(t *testing.T) {
 
 // A loader that forwards the error of another cache's GetMany has no result for any of its own keys.
 func TestGetMany_WrappedKeyErrorsFailsAllKeys(t *testing.T) {
-	client := open(t, redistest.Shared(t).Client(t), cache.Config{Namespace: newNamespace(t)})
+	client := open(t, redistest.Shared(t).Client(t), patient(cache.Config{Namespace: newNamespace(t)}))
 	users := mustNew(t, client, "user", func(_ context.Context, keys []string) (map[string]string, error) {
 		return map[string]string{"a": "row"}, &cache.KeyErrors[string]{ByKey: map[string]error{"b": errDatabase}}
 	}, cache.Policy{TTL: time.Minute})
@@ -57,7 +57,7 @@ func TestGetMany_WrappedKeyErrorsFailsAllKeys(t *testing.T) {
 
 // A panic is an error even if its value wraps ErrNotFound.
 func TestNotFound_NotInferredFromAPanic(t *testing.T) {
-	client := open(t, redistest.Shared(t).Client(t), cache.Config{Namespace: newNamespace(t)})
+	client := open(t, redistest.Shared(t).Client(t), patient(cache.Config{Namespace: newNamespace(t)}))
 	boom := func() { panic(fmt.Errorf("must: %w", cache.ErrNotFound)) }
 	many := mustNew(t, client, "many", func(context.Context, []int) (map[int]string, error) { boom(); return nil, nil },
 		cache.Policy{TTL: time.Minute})
@@ -155,8 +155,8 @@ func TestInvalidate_TakesEffectDuringClose(t *testing.T) {
 func TestUpdate_DoesNotBlockReaders(t *testing.T) {
 	namespace := newNamespace(t)
 	rdb := redistest.Shared(t).Client(t)
-	here := mustNew(t, open(t, rdb, cache.Config{Namespace: namespace}), "row", loadText[int], cache.Policy{TTL: time.Minute})
-	there := mustNew(t, open(t, rdb, cache.Config{Namespace: namespace}), "row", loadText[int], cache.Policy{TTL: time.Minute})
+	here := mustNew(t, open(t, rdb, patient(cache.Config{Namespace: namespace})), "row", loadText[int], cache.Policy{TTL: time.Minute})
+	there := mustNew(t, open(t, rdb, patient(cache.Config{Namespace: namespace})), "row", loadText[int], cache.Policy{TTL: time.Minute})
 	_, err := here.Update(t.Context(), 1, func(ctx context.Context) (string, error) {
 		for _, c := range []*cache.Cache[int, string]{here, there} {
 			if r, err := c.GetResult(ctx, 1); r.Value != "a row" || r.Why != cache.WhyWriting || err != nil {
@@ -212,7 +212,7 @@ func TestGetMany_PollsForeignLeasesTogether(t *testing.T) {
 // A key that is not equal to itself could never be found in a map.
 func TestKeys_NaNIsRejected(t *testing.T) {
 	type point struct{ X float64 }
-	client := open(t, redistest.Shared(t).Client(t), cache.Config{Namespace: newNamespace(t)})
+	client := open(t, redistest.Shared(t).Client(t), patient(cache.Config{Namespace: newNamespace(t)}))
 	points := mustNew(t, client, "point", loadText[point], cache.Policy{TTL: time.Minute}, cache.Hooks[point, string]{
 		Key: func(dst []byte, p point) ([]byte, error) { return fmt.Append(dst, p.X), nil },
 	})
@@ -226,7 +226,7 @@ func TestKeys_NaNIsRejected(t *testing.T) {
 
 // The value is served, but not stored locally.
 func TestHooks_CostPanicDoesNotFailTheRead(t *testing.T) {
-	client := open(t, redistest.Shared(t).Client(t), cache.Config{Namespace: newNamespace(t)})
+	client := open(t, redistest.Shared(t).Client(t), patient(cache.Config{Namespace: newNamespace(t)}))
 	rows := mustNew(t, client, "row", loadText[int], cache.Policy{TTL: time.Minute}, cache.Hooks[int, string]{
 		Cost: func(string) int64 { panic("boom") },
 	})
@@ -243,7 +243,7 @@ func TestHooks_CostPanicDoesNotFailTheRead(t *testing.T) {
 func TestServerClock_ForwardStepIsDetected(t *testing.T) {
 	namespace := newNamespace(t)
 	rdb := redistest.Shared(t).Client(t)
-	filler, late := open(t, rdb, cache.Config{Namespace: namespace}), open(t, rdb, cache.Config{Namespace: namespace})
+	filler, late := open(t, rdb, patient(cache.Config{Namespace: namespace})), open(t, rdb, patient(cache.Config{Namespace: namespace}))
 	rows := mustNew(t, filler, "row", loadText[int], cache.Policy{TTL: time.Hour})
 	if _, err := rows.Get(t.Context(), 1); err != nil {
 		t.Fatal(err)

@@ -33,7 +33,7 @@ func TestSchema_DifferentTypesNeverShareValues(t *testing.T) {
 	namespace, server := newNamespace(t), redistest.Shared(t)
 	var log redistest.Log
 	logger := slog.New(slog.NewTextHandler(&log, nil))
-	config := cache.Config{Namespace: namespace, Logger: logger}
+	config := patient(cache.Config{Namespace: namespace, Logger: logger})
 	users := mustNew(t, open(t, server.Client(t), config), "row", cache.Single(func(_ context.Context, id int) (userRow, error) {
 		return userRow{id, "Ada"}, nil
 	}), cache.Policy{TTL: time.Minute, LocalTTL: cache.Off})
@@ -68,7 +68,7 @@ type release struct {
 
 func newRelease(t *testing.T, namespace string, schema uint16, loads *atomic.Int64, row *atomic.Value, change ...func(*cache.Policy)) *release {
 	t.Helper()
-	r := &release{loads: loads, client: open(t, redistest.Shared(t).Client(t), cache.Config{Namespace: namespace, Heartbeat: fastHeartbeat})}
+	r := &release{loads: loads, client: open(t, redistest.Shared(t).Client(t), patient(cache.Config{Namespace: namespace, Heartbeat: fastHeartbeat}))}
 	policy := cache.Policy{TTL: time.Minute, Schema: schema, LocalTTL: cache.Off}
 	for _, c := range change {
 		c(&policy)

@@ -64,7 +64,7 @@ func TestVersion_NeverDecreases(t *testing.T) {
 	var clients []*cache.Client
 	var caches []*cache.Cache[int, string]
 	for range 2 {
-		client := open(t, server.Client(t), cache.Config{Namespace: namespace})
+		client := open(t, server.Client(t), patient(cache.Config{Namespace: namespace}))
 		c := mustNew(t, client, "row", lazily(func() string { return version(next) }), cache.Policy{TTL: time.Hour}, byNumber)
 		clients, caches = append(clients, client), append(caches, c)
 	}

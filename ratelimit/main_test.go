@@ -20,7 +20,7 @@ func TestMain(m *testing.M) { redistest.Run(m) }
 
 var namespaces sync.Map // by test
 
-// newLimiter returns a limiter with a generous budget, which is closed when the test ends.
+// newLimiter returns a limiter that is closed when the test ends.
 func newLimiter(t testing.TB, rdb redis.UniversalClient, options ratelimit.Options) *ratelimit.Limiter {
 	t.Helper()
 	if options.Namespace == "" {

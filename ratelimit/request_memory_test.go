@@ -10,7 +10,7 @@ import (
 
 func TestRequest_NotUsedAfterReturn(t *testing.T) {
 	server := redistest.Shared(t)
-	l := newLimiter(t, server.Client(t), ratelimit.Options{Namespace: server.Prefix(t)})
+	l := newLimiter(t, server.Client(t), ratelimit.Options{Namespace: server.Prefix(t), Budget: ample.Budget})
 	request := redistest.NewRequest(t, t.Context())
 	limits := []ratelimit.Limit{ratelimit.PerHour(1).Named(request.Param("plan"))}
 	r, err := l.Allow(request, request.Param("ada"), limits...)
