@@ -19,7 +19,7 @@ func (g *generator) addRollout() {
 		return
 	}
 	c.Policy.AuditDelay, c.Policy.AuditLimit = min(c.Policy.TTL/4, 4*time.Second), pick[int64](g, 5, 1000)
-	c.Policy.AuditReportOnly = true // a repair would be an invalidation that the history lacks
+	c.Policy.AuditReportOnly = true                                     // a repair would be an invalidation that the history lacks
 	if g.chance(0.5) && (c.LocalOnly == "" || c.Policy.LocalTTL == 0) { // live objects must outlast the delay
 		c.Policy.AuditRate = 1
 	}
