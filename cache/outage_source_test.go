@@ -130,7 +130,7 @@ func TestOutage_DatabaseLoadStaysBounded_Long(t *testing.T) {
 	t.Parallel()
 	server := redistest.Start(t)
 	db := &limitedDB{capacity: 20, takes: 20 * time.Millisecond}
-	i := openLimited(t, server.Client(t), db, 20, time.Second/2) // so that keys are read from Redis repeatedly
+	i := openLimited(t, server.Client(t), db, cache.Config{MaxLoads: 20}, cache.Policy{LocalTTL: time.Second / 2}) // so that keys are read from Redis repeatedly
 	tr := startTraffic(500, []*instance{i}, hotKey)
 	defer tr.stop()
 	redisHits := func(since uint64) bool { return i.Stats().RedisHits > since+20 }
@@ -155,14 +155,16 @@ func TestOutage_DatabaseLoadStaysBounded_Long(t *testing.T) {
 	}
 }
 
-// openLimited opens an instance on a limitedDB, with default budgets. A zero localTTL selects the default.
-func openLimited(t testing.TB, rdb redis.UniversalClient, db *limitedDB, loads int, localTTL time.Duration) *instance {
+// openLimited opens an instance on a limitedDB.
+func openLimited(t testing.TB, rdb redis.UniversalClient, db *limitedDB, config cache.Config, policy cache.Policy) *instance {
 	t.Helper()
-	client, err := cache.Open(rdb, cache.Config{Namespace: "scarce", MaxLoads: loads, Logger: slog.New(slog.DiscardHandler)})
+	config.Namespace, config.Logger = "scarce", slog.New(slog.DiscardHandler)
+	policy.TTL, policy.LocalEntries = time.Hour, 10_000
+	client, err := cache.Open(rdb, config)
 	mustDo(t, err)
 	t.Cleanup(func() { mustDo(t, client.Close()) })
 	i := &instance{client: client}
-	i.Cache, err = cache.New(client, "rows", cache.Single(db.load), cache.Policy{TTL: time.Hour, LocalTTL: localTTL, LocalEntries: 10_000})
+	i.Cache, err = cache.New(client, "rows", cache.Single(db.load), policy)
 	mustDo(t, err)
 	eventually(t, "the bus is live", i.live)
 	return i
@@ -177,7 +179,9 @@ func TestOutage_EmptyRedisCausesNoStampede(t *testing.T) {
 	db := &limitedDB{capacity: 20, takes: 200 * time.Millisecond}
 	var instances []*instance
 	for range 10 {
-		instances = append(instances, openLimited(t, server.Client(t), db, 2, 0))
+		// Timeouts and hedging repeat loads on purpose. Setting LeaseWait turns hedging off.
+		policy := cache.Policy{LoadTimeout: patience, LeaseWait: patience, LeaseTTL: patience}
+		instances = append(instances, openLimited(t, server.Client(t), db, patient(cache.Config{MaxLoads: 2}), policy))
 	}
 	key := func() string { return fmt.Sprint("hot-", rand.N(200)) }
 	ratio := func() float64 { // the share of Gets in 100 ms that needed no load
@@ -214,12 +218,8 @@ func TestOutage_EmptyRedisCausesNoStampede(t *testing.T) {
 		if first := tr.first.Load(); first != nil && !errors.Is(*first, cache.ErrOverloaded) {
 			t.Errorf("%s: %d of %d Gets failed, first: %v", what, tr.failed.Load(), tr.asked.Load(), *first)
 		}
-		var degraded uint64 // a busy machine can cause loads without a lease
-		for _, i := range instances {
-			degraded += i.Stats().Degraded
-		}
-		if n := db.takeDuplicates(); uint64(n) > degraded {
-			t.Errorf("%s: %d overlapping loads of a key, %d without a lease", what, n, degraded)
+		if n := db.takeDuplicates(); n > 0 {
+			t.Errorf("%s: %d overlapping loads of a key", what, n)
 		}
 	}
 }

@@ -192,7 +192,7 @@ func TestOutage_GoroutineCountIsBounded(t *testing.T) {
 	server := redistest.Start(t)
 	proxy := redistest.NewProxy(t, server.Addr())
 	db := &limitedDB{capacity: 1000, takes: 5 * time.Millisecond}
-	i := openLimited(t, server.Client(t, func(o *redis.Options) { o.Addr = proxy.Addr() }), db, 256, 0)
+	i := openLimited(t, server.Client(t, func(o *redis.Options) { o.Addr = proxy.Addr() }), db, cache.Config{MaxLoads: 256}, cache.Policy{})
 	base := runtime.NumGoroutine()
 	proxy.BlackHole()
 	var key atomic.Int64
