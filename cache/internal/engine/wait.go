@@ -34,19 +34,18 @@ func (e *Engine) mayWait(f *flight) bool {
 // after LeaseWait are loaded without a lease.
 func (e *Engine) wait(g *loadGroup, waiting []*flight) {
 	e.Counters.LeaseWaits.Add(uint64(len(waiting)))
-	wake := make(chan struct{}, 1)
+	wake, began := make(chan struct{}, 1), time.Now()
 	for _, f := range waiting {
-		f.waiter.notify, f.outdated = wake, false
+		f.waiter.notify, f.waiter.holder, f.outdated = wake, f.Holder(), false
 		defer e.waiters.add(f.Physical[len(e.keys.Prefix):], &f.waiter)()
 	}
-	began := time.Now()
 	timeout, poll := time.After(e.policy.LeaseWait), time.NewTimer(retry.Shorten(minPoll, pollJitter))
 	defer poll.Stop()
 	var soft <-chan time.Time
 	if e.policy.SoftTimeout != Off {
 		soft = time.After(e.policy.SoftTimeout)
 	}
-	urgent, servedStale, hedgeAt := g.priority.Context().Done(), false, began.Add(e.loads.hedgeDelay())
+	urgent, servedStale := g.priority.Context().Done(), false
 	blocksLoader := g.outer.holdsSlot(e.rt.Limiter)
 	for len(waiting) > 0 {
 		if blocksLoader && e.mayBlockHolder(time.Since(began)) {
@@ -79,19 +78,20 @@ func (e *Engine) wait(g *loadGroup, waiting []*flight) {
 			e.fail(waiting, ErrClosed)
 			return
 		}
-		hedge := e.policy.Hedge && time.Now().After(hedgeAt)
-		if hedge {
-			hedgeAt = time.Now().Add(e.loads.hedgeDelay())
-		}
+		waited, hedgeDelay := time.Since(began), e.loads.hedgeDelay()
 		var again, still, toLoad []*flight
 		for _, f := range waiting {
-			if f.waiter.woken.Swap(false) || all || hedge {
-				f.overdue, f.hedge, again = time.Since(began) > e.policy.LeaseTTL, hedge, append(again, f)
+			if f.waiter.woken.Swap(false) || all {
+				f.overdue, again = waited > e.policy.LeaseTTL, append(again, f)
 			} else {
 				still = append(still, f)
 			}
 		}
-		for _, f := range e.lease(g, e.lookup(g.ctx, again, lookupOptions{})) {
+		again = e.lookup(g.ctx, again, lookupOptions{})
+		for _, f := range again {
+			f.hedge = e.policy.Hedge && f.waiter.hedgeDue(f.Holder(), waited, hedgeDelay)
+		}
+		for _, f := range e.lease(g, again) {
 			if f.State == store.StateLeased && !f.outdated { // otherwise an inner key may change faster than this one loads
 				still = append(still, f)
 			} else {
@@ -119,6 +119,23 @@ type waiters struct {
 type waiter struct {
 	woken  atomic.Bool
 	notify chan<- struct{} // shared by the waiters of one goroutine; has a buffer of one
+	holder store.Token     // the lease that was seen last, or zero
+	since  time.Duration   // how far into the wait the hedge delay began
+}
+
+// hedgeDue reports whether a lease has been awaited for the hedge delay, which then starts again. It also starts again
+// with a new lease, whose load has only just begun.
+func (w *waiter) hedgeDue(holder store.Token, waited, delay time.Duration) bool {
+	var unknown store.Token
+	if holder == unknown {
+		return false
+	}
+	replaced := w.holder != unknown && w.holder != holder
+	due := !replaced && waited-w.since > delay
+	if w.holder = holder; replaced || due {
+		w.since = waited
+	}
+	return due
 }
 
 // add registers a waiter until remove is called.

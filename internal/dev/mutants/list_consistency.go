@@ -75,6 +75,11 @@ var consistencyMutants = []mutant{
 		test:  "TestNested_LagMarkerAppliesToAKeyOfTheSameBatch$",
 	},
 	{
+		name:  "hedge: a new lease inherits the delay of the previous one",
+		edits: []edit{{"cache/internal/engine/wait.go", "w.holder != unknown && w.holder != holder", "false"}},
+		test:  "TestHedge_DelayRestartsWithEachLease$",
+	},
+	{
 		name:  "nested: a loader never waits for a lease",
 		edits: []edit{{"cache/internal/engine/wait.go", " || !e.mayBlockHolder(0)", ""}},
 		test:  "TestNested_InstancesShareTheLoadOfAnInnerKey$",
