@@ -4,6 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -242,5 +244,18 @@ func TestMode_DoesNotWaitForAnotherProcess(t *testing.T) {
 			return c.Get(ctx, 1)
 		})
 		mustDo(t, err)
+	})
+}
+
+func TestShadow_CheckReportsATTLTooShortForAudits(t *testing.T) {
+	inNewsroom(t, func(t *testing.T, n *newsroom) {
+		n.policy = cache.Policy{TTL: auditDelay}
+		c := n.open()
+		for mode, want := range map[cache.Mode]bool{cache.ModeOn: false, cache.ModeShadow: true} {
+			mustDo(t, c.SetMode(mode))
+			if report := fmt.Sprint(c.Client().Check(t.Context())); strings.Contains(report, "expire before an audit") != want {
+				t.Errorf("mode %s: %s", mode, report)
+			}
+		}
 	})
 }

@@ -32,7 +32,7 @@ type auditor struct {
 	failures atomic.Int64 // consecutive audits whose load or comparison had no usable result
 	failedAt atomic.Int64 // the last of them, on the client's clock
 
-	mu     sync.Mutex
+	mu     sync.RWMutex
 	active map[uint64]bool // guarded by mu; by the hash of the key
 	recent []Mismatch      // guarded by mu; newest first
 }
@@ -112,17 +112,32 @@ func (e *Engine) admitAudit(ctx context.Context, row *Row) *audit {
 	s, now := &e.auditor, e.rt.Clock.Now()
 	// A replica may be behind a recent entry, or the entry behind the replica.
 	mayDiffer := row.StaleReason != 0 || row.Lagging || e.policy.ReplicaLag > 0 && now-row.Loaded < int64(e.policy.ReplicaLag)
-	if !mayDiffer && !enclosingLoad(ctx).inAudit() && s.limiter.allow(now, e.policy.AuditLimit) {
+	if !mayDiffer && !enclosingLoad(ctx).inAudit() {
 		physical, hash, err := e.keys.Encode(e.keys.Of(row))
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		if err == nil && !s.active[hash] && len(s.active) < maxAudits {
-			s.active[hash] = true
+		// A key that is already being audited must not use up the limit.
+		if err == nil && !s.isActive(hash) && s.limiter.allow(now, e.policy.AuditLimit) && s.activate(hash) {
 			return &audit{cached: row, physical: physical, hash: hash, outcome: &e.Counters.Audits.Inconclusive}
 		}
 	}
 	e.Counters.Audits.Skipped.Add(1)
 	return nil
+}
+
+func (s *auditor) isActive(hash uint64) bool {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.active[hash]
+}
+
+// activate registers the audit of a key, unless it has one or maxAudits is reached.
+func (s *auditor) activate(hash uint64) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.active[hash] || len(s.active) >= maxAudits {
+		return false
+	}
+	s.active[hash] = true
+	return true
 }
 
 // endAudit counts the outcome of an audit, and lets its key be audited again. Further calls do nothing.

@@ -24,6 +24,11 @@ var rolloutMutants = []mutant{
 		test:  "TestAudit_IsInconclusiveUnlessTheEntryStaysStale",
 	},
 	{
+		name:  "rollout: a key under audit uses up the limit",
+		edits: []edit{{"cache/internal/engine/audit.go", "!s.isActive(hash) && ", ""}},
+		test:  "TestAudit_KeyUnderAuditDoesNotUseUpTheLimit",
+	},
+	{
 		name:  "rollout: an audit overlooks an outage",
 		edits: []edit{{"cache/internal/engine/audit_verify.go", "audits = e.keepStored(audits); len(audits) == 0", "!e.mayAudit()"}},
 		test:  "TestAudit_IsInconclusiveUnlessTheEntryStaysStale",
