@@ -214,11 +214,14 @@ func (c *Client) checkBus(ctx context.Context) []Finding {
 	if c.bus.Live() {
 		return nil
 	}
-	if r, ok := transport.Diagnose(c.bus.Health().Problem); ok {
+	problem := c.bus.Health().Problem
+	if problem == nil { // the subscription has not timed out yet
+		problem = errors.New("the heartbeat is overdue")
+	} else if r, ok := transport.Diagnose(problem); ok {
 		return []Finding{findingOf(r)}
 	}
 	return []Finding{{
-		SeverityError, fmt.Sprintf("this process is not receiving invalidations: %v", c.bus.Health().Problem),
+		SeverityError, fmt.Sprintf("this process is not receiving invalidations: %v", problem),
 		fmt.Sprintf("local entries expire after at most %v", c.config.DegradedTTL), "check that Redis is reachable and that the user may subscribe",
 	}}
 }
