@@ -67,9 +67,15 @@ func (l *listener) await(t *testing.T, what string, ok func(keys, gaps []string)
 	}
 }
 
+// openBus opens a bus for which a stall of the machine causes no gap.
 func openBus(t *testing.T, rdb redis.UniversalClient, namespace string) *invalidation.Bus {
 	t.Helper()
-	bus, err := invalidation.Open(rdb, invalidation.Config{Namespace: namespace, Heartbeat: 30 * time.Millisecond, Silence: 200 * time.Millisecond})
+	return openBusWithSilence(t, rdb, namespace, 10*time.Second)
+}
+
+func openBusWithSilence(t *testing.T, rdb redis.UniversalClient, namespace string, silence time.Duration) *invalidation.Bus {
+	t.Helper()
+	bus, err := invalidation.Open(rdb, invalidation.Config{Namespace: namespace, Heartbeat: 30 * time.Millisecond, Silence: silence})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -106,7 +112,7 @@ func TestGap_DetectedWithinSilenceTimeout(t *testing.T) {
 	server := redistest.Start(t)
 	proxy := redistest.NewProxy(t, server.Addr())
 	proxy.Only("subscribe")
-	bus := openBus(t, server.Client(t, func(o *redis.Options) { o.Addr = proxy.Addr() }), "gap")
+	bus := openBusWithSilence(t, server.Client(t, func(o *redis.Options) { o.Addr = proxy.Addr() }), "gap", time.Second)
 	l := listen(t, bus, "user")
 	lives := 0
 	live := func(_, gaps []string) bool {

@@ -2,6 +2,7 @@ package invalidation_test
 
 import (
 	"testing"
+	"time"
 
 	"github.com/go-nearside/nearside/internal/dev/feedtest"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
@@ -13,7 +14,7 @@ func TestBus_FollowsClusterFailoverWhileIdle(t *testing.T) {
 	for name, unreachable := range map[string]bool{"connection refused": false, "unreachable": true} {
 		t.Run(name, func(t *testing.T) {
 			takeover := redistest.StartTakeover(t)
-			bus := openBus(t, takeover.Client, "shop")
+			bus := openBusWithSilence(t, takeover.Client, "shop", 200*time.Millisecond)
 			feedtest.Eventually(t, "the bus is live", bus.Live)
 			takeover.Fail(t, unreachable)
 			feedtest.Eventually(t, "the bus is down", func() bool { return !bus.Live() })

@@ -18,7 +18,7 @@ import (
 func TestHandler_BlockingDoesNotDelayOthers(t *testing.T) {
 	server := redistest.Start(t)
 	proxy := redistest.NewProxy(t, server.Addr())
-	bus := openBus(t, server.Client(t, func(o *redis.Options) { o.Addr = proxy.Addr() }), "c40")
+	bus := openBusWithSilence(t, server.Client(t, func(o *redis.Options) { o.Addr = proxy.Addr() }), "c40", time.Second)
 	other := openBus(t, server.Client(t), "c40")
 	l := listen(t, bus, "user")
 	blocked, release := make(chan struct{}), make(chan struct{})

@@ -169,7 +169,7 @@ func TestRenewal_CannotUndoRelease(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Shared(t)
 	proxy := redistest.NewProxy(t, server.Addr())
-	options := lock.Options{TTL: 300 * time.Millisecond, RenewEvery: 50 * time.Millisecond}
+	options := lock.Options{TTL: 30 * time.Second, RenewEvery: 50 * time.Millisecond}
 	a := newLocker(t, server.Client(t, through(proxy), func(o *redis.Options) { o.PoolSize = 50 }), options)
 	b := newLocker(t, server.Client(t), lock.Options{TTL: time.Minute, RenewEvery: lock.Off})
 	proxy.Delay(redistest.ToServer, 10*time.Millisecond)

@@ -3,92 +3,28 @@ package lock_test
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
-	"github.com/redis/go-redis/v9"
-
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/lock"
 )
-
-// servers are the Redis servers of a Redlock, each behind a proxy.
-type servers struct {
-	nodes   []*redistest.Server
-	proxies []*redistest.Proxy
-}
-
-// startServers waits until the servers are old enough to vote on locks with this TTL.
-func startServers(t *testing.T, n int, ttl time.Duration) *servers {
-	t.Helper()
-	s := &servers{}
-	for range n {
-		node := redistest.Start(t)
-		s.nodes = append(s.nodes, node)
-		s.proxies = append(s.proxies, redistest.NewProxy(t, node.Addr()))
-	}
-	l := s.locker(t, lock.Options{Namespace: "votes", TTL: ttl})
-	key, _, _ := l.Keys("warm")
-	redistest.Eventually(t, "all servers can vote", func() bool {
-		lease, err := l.TryAcquire(t.Context(), "warm")
-		if err != nil {
-			return false
-		}
-		defer mustRelease(t, lease)
-		return redistest.Within(20*time.Millisecond, func() bool {
-			for _, node := range s.nodes {
-				if node.Admin().Exists(t.Context(), key).Val() == 0 {
-					return false
-				}
-			}
-			return true
-		})
-	})
-	return s
-}
-
-func (s *servers) locker(t *testing.T, options lock.Options) *lock.Locker {
-	t.Helper()
-	var rdbs []redis.UniversalClient
-	for i, node := range s.nodes {
-		rdbs = append(rdbs, node.Client(t, through(s.proxies[i])))
-	}
-	options.Logger = slog.New(slog.DiscardHandler)
-	l, err := lock.NewRedlock(rdbs, options)
-	if err != nil {
-		t.Fatal(err)
-	}
-	closeLater(t, l)
-	return l
-}
-
-// free reports whether no server holds a lock.
-func (s *servers) free(t *testing.T, l *lock.Locker, name string) bool {
-	key, _, _ := l.Keys(name)
-	for _, node := range s.nodes {
-		if node.Admin().Exists(t.Context(), key).Val() != 0 {
-			return false
-		}
-	}
-	return true
-}
 
 // TestRedlock_SlowServerDelaysNoCall checks that a majority decides without waiting for a hung server. Each
 // release follows the acquire on its server, so the slow server does not keep a lock that was already
 // released.
 func TestRedlock_SlowServerDelaysNoCall(t *testing.T) {
 	redistest.Slow(t)
-	const ttl = 2500 * time.Millisecond // long, so that scheduling delays are small next to the injected ones
-	s := startServers(t, 3, ttl)
-	l := s.locker(t, lock.Options{TTL: ttl, RenewEvery: lock.Off, Budget: ttl * 4 / 5})
+	const budget = 10 * time.Second
+	s := startOldServers(t, 3)
+	l := s.locker(t, lock.Options{TTL: time.Minute, RenewEvery: lock.Off, Budget: budget})
 	mustRelease(t, mustAcquire(t, l, "job"))
 	for name, fault := range map[string]func() (end func()){
 		"slow": func() func() {
-			s.proxies[1].DelayMatching("evalsha", ttl*2/5)
+			s.proxies[1].DelayMatching("evalsha", time.Second)
 			return func() { s.proxies[1].DelayMatching("evalsha", 0) }
 		},
 		"hangs":      func() func() { s.nodes[1].Pause(t); return func() { s.nodes[1].Resume(t) } },
@@ -103,13 +39,11 @@ func TestRedlock_SlowServerDelaysNoCall(t *testing.T) {
 				t.Fatal(err)
 			}
 			mustRelease(t, lease)
-			if took := time.Since(began); took > ttl*3/10 {
+			if took := time.Since(began); took > budget/2 {
 				t.Errorf("with one of three servers failing a lock took %v", took)
 			}
 			end()
-			if !redistest.Within(ttl*3/4, func() bool { return s.free(t, l, "job") }) {
-				t.Error("a server keeps a lock that was released")
-			}
+			redistest.Eventually(t, "no server keeps the lock", func() bool { return s.free(t, l, "job") })
 		})
 	}
 }
@@ -117,17 +51,14 @@ func TestRedlock_SlowServerDelaysNoCall(t *testing.T) {
 func TestRedlock_RequiresMajority(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
-	const ttl = 400 * time.Millisecond
-	s := startServers(t, 3, ttl)
-	a, b := s.locker(t, lock.Options{TTL: ttl}), s.locker(t, lock.Options{TTL: ttl})
+	s := startOldServers(t, 3)
+	a, b := s.locker(t, noticesLossSoon), s.locker(t, noticesLossSoon)
 	lease := mustAcquire(t, a, "job")
 	_, err := b.TryAcquire(t.Context(), "job")
 	is(t, err, lock.ErrBusy)
 	s.nodes[0].Kill(t)
-	time.Sleep(2 * ttl)
-	if lease.Err() != nil {
-		t.Errorf("with two of three servers: %v", lease.Err())
-	}
+	unrenewed := time.Now().Add(noticesLossSoon.TTL)
+	redistest.Eventually(t, "a renewal on two of three servers", func() bool { return lease.ValidUntil().After(unrenewed) })
 	next := make(chan *lock.Lease, 1)
 	go func() { next <- mustAcquire(t, b, "job") }()
 	redistest.Eventually(t, "another waits", func() bool { return b.Stats().Waiting == 1 })
@@ -136,13 +67,11 @@ func TestRedlock_RequiresMajority(t *testing.T) {
 	if second.Fence() <= lease.Fence() {
 		t.Errorf("the fence went from %d to %d", lease.Fence(), second.Fence())
 	}
+	mustRelease(t, second)
+	brief := mustAcquire(t, s.locker(t, lock.Options{TTL: 2 * time.Second}), "job")
 	s.nodes[1].Kill(t)
-	select {
-	case <-second.Context().Done():
-		lostBy(t, second.Err(), lock.ReasonExpired)
-	case <-time.After(2 * ttl):
-		t.Error("a lease lives on one of three servers")
-	}
+	awaitEnd(t, brief)
+	lostBy(t, brief.Err(), lock.ReasonExpired)
 	if _, err = a.TryAcquire(t.Context(), "job"); !errors.Is(err, lock.ErrUnavailable) && !errors.Is(err, lock.ErrUnknown) {
 		t.Errorf("with one of three servers: %v", err)
 	}

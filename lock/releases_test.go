@@ -78,8 +78,8 @@ func TestRenewal_DetectsOverwrittenLock(t *testing.T) {
 	for name, overwrite := range map[string]func(key string) error{
 		"a text": func(key string) error { return server.Admin().Set(t.Context(), key, "something else", 0).Err() },
 		"a set": func(key string) error {
-			server.Admin().Del(t.Context(), key)
-			return server.Admin().SAdd(t.Context(), key, "x").Err()
+			server.Admin().SAdd(t.Context(), key+":set", "x")
+			return server.Admin().Rename(t.Context(), key+":set", key).Err() // a renewal must never find the key missing
 		},
 	} {
 		lease := mustAcquire(t, l, name)

@@ -3,10 +3,11 @@ package ratelimit_test
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/redis/go-redis/v9"
-
+	"github.com/go-nearside/nearside/cache/cachetest"
+	"github.com/go-nearside/nearside/internal/dev/faketime"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/ratelimit"
 )
@@ -14,25 +15,20 @@ import (
 // TestAllow_WorksWithDistantRedis checks that Redis decides when the default budget allows one round trip but
 // not the setup of a connection.
 func TestAllow_WorksWithDistantRedis(t *testing.T) {
-	server := redistest.Shared(t)
-	proxy := redistest.NewProxy(t, server.Addr())
-	proxy.Delay(redistest.ToServer, 10*time.Millisecond)
-	proxy.Delay(redistest.ToClient, 10*time.Millisecond)
-	rdb := redis.NewClient(&redis.Options{Addr: proxy.Addr()}) // with the whole handshake
-	t.Cleanup(func() { rdb.Close() })
-	l := newLimiter(t, rdb, ratelimit.Options{})
-	decided := func(id string) bool {
-		r, err := l.Allow(t.Context(), id, ratelimit.PerMinute(100))
-		return r.Source == ratelimit.SourceRedis && err == nil
-	}
-	redistest.Eventually(t, "Redis decides", func() bool { return decided("first") })
-	by := 0
-	for n := range 60 {
-		if decided(fmt.Sprint(n)) {
-			by++
+	synctest.Test(t, func(t *testing.T) {
+		l := newLimiter(t, faketime.Distant(t, cachetest.NewRedis(t).Client(), 20*time.Millisecond), ratelimit.Options{})
+		decided := func(id string) bool {
+			r, err := l.Allow(t.Context(), id, ratelimit.PerMinute(100))
+			return r.Source == ratelimit.SourceRedis && err == nil
 		}
-	}
-	if by < 55 { // a busy machine may exceed the remaining 30 ms
-		t.Errorf("Redis has decided %d of 60", by)
-	}
+		if decided("first") {
+			t.Fatal("connecting fits into the budget, so the test is ineffective")
+		}
+		redistest.Eventually(t, "Redis decides", func() bool { return decided("first") })
+		for n := range 60 {
+			if !decided(fmt.Sprint(n)) {
+				t.Errorf("Redis has not decided call %d", n)
+			}
+		}
+	})
 }

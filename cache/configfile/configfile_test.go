@@ -42,3 +42,13 @@ func TestOptions_RespectsTags(t *testing.T) {
 		t.Errorf("Marshal = %s, %v", got, err)
 	}
 }
+
+// A YAML 1.1 parser turns "mode: off" into false, which must still switch the cache off.
+func TestOptions_ModeAcceptsBooleans(t *testing.T) {
+	for text, want := range map[string]cache.Mode{`{"mode":false}`: cache.ModeOff, `{"mode":true}`: cache.ModeOn} {
+		var o configfile.Options[cache.Policy]
+		if err := json.Unmarshal([]byte(text), &o); err != nil || o.Value.Mode != want {
+			t.Errorf("%s: got %q, %v, want %q", text, o.Value.Mode, err, want)
+		}
+	}
+}

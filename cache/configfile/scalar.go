@@ -30,7 +30,11 @@ func decodeScalar(path string, tree any, v reflect.Value) (remedy string) {
 	case v.Type() == reflect.TypeFor[netip.Prefix]():
 		return setPrefix(text, v)
 	case decodesItself(v.Type()):
-		return remedyOf(decodeJSON(tree, v))
+		err := decodeJSON(tree, v)
+		if on, isBool := tree.(bool); err != nil && isBool && v.Kind() == reflect.String { // YAML 1.1 reads on and off as booleans
+			err = decodeJSON(map[bool]string{true: "on", false: "off"}[on], v)
+		}
+		return remedyOf(err)
 	case (v.CanInt() || v.CanFloat()) && (strings.EqualFold(text, "off") || tree == false): // YAML 1.1 reads off as false
 		v.Set(reflect.ValueOf(option.Off).Convert(v.Type()))
 	case v.Type() == durationType && quoted:

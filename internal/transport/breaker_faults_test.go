@@ -5,10 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/go-nearside/nearside/cache/cachetest"
+	"github.com/go-nearside/nearside/internal/dev/faketime"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/internal/transport"
 )
@@ -105,24 +108,23 @@ func TestBreaker_OpensAndRecovers(t *testing.T) {
 // TestBreaker_IgnoresSlowRedis checks that the breaker stays closed when replies take longer than
 // directTimeout and some callers give up.
 func TestBreaker_IgnoresSlowRedis(t *testing.T) {
-	redistest.Slow(t)
-	server := redistest.Start(t)
-	proxy := redistest.NewProxy(t, server.Addr())
-	c := open(t, server.Client(t, func(o *redis.Options) { o.Addr = proxy.Addr() }), ample)
-	fill(t, server.Admin(), "k", 1)
-	proxy.Delay(redistest.ToClient, 30*time.Millisecond)
-	for n := range 30 {
-		ctx, cancel := context.WithTimeout(context.Background(), 15*time.Millisecond)
-		_, err := c.Get(ctx, "k0")
-		cancel()
-		if !errors.Is(err, context.DeadlineExceeded) {
-			t.Errorf("read %d with a short deadline: %v", n, err)
+	synctest.Test(t, func(t *testing.T) {
+		near := cachetest.NewRedis(t).Client()
+		c := open(t, faketime.Distant(t, near, 30*time.Millisecond), ample)
+		fill(t, near, "k", 1)
+		for n := range 30 {
+			ctx, cancel := context.WithTimeout(context.Background(), 15*time.Millisecond)
+			_, err := c.Get(ctx, "k0")
+			cancel()
+			if !errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("read %d with a short deadline: %v", n, err)
+			}
+			if v, err := c.Get(context.Background(), "k0"); v != "k0" || err != nil {
+				t.Errorf("read %d: %q, %v", n, v, err)
+			}
+			checkOpenBreakers(t, c, 0, "a slow Redis")
 		}
-		if v, err := c.Get(context.Background(), "k0"); v != "k0" || err != nil {
-			t.Errorf("read %d: %q, %v", n, v, err)
-		}
-		checkOpenBreakers(t, c, 0, "a slow Redis")
-	}
+	})
 }
 
 func TestBreaker_IgnoresClosedClient(t *testing.T) {

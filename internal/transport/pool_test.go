@@ -1,7 +1,6 @@
 package transport_test
 
 import (
-	"context"
 	"errors"
 	"io"
 	"net"
@@ -13,9 +12,9 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
-	"github.com/redis/go-redis/v9/maintnotifications"
 
 	"github.com/go-nearside/nearside/cache/cachetest"
+	"github.com/go-nearside/nearside/internal/dev/faketime"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/internal/transport"
 )
@@ -32,39 +31,6 @@ func distant(t testing.TB, server *redistest.Server, trip time.Duration) (*redis
 	}
 }
 
-// slowConn delays each request by a round-trip time.
-type slowConn struct {
-	net.Conn
-	trip time.Duration
-}
-
-func (c slowConn) Write(p []byte) (int, error) {
-	time.Sleep(c.trip)
-	return c.Conn.Write(p)
-}
-
-// distantInFakeTime returns a client that takes three round trips to connect: the dial and two for the handshake.
-func distantInFakeTime(t *testing.T, server *cachetest.Redis, trip time.Duration) *redis.Client {
-	near := server.Client().Options()
-	rdb := redis.NewClient(&redis.Options{
-		Addr:                     near.Addr,
-		MaintNotificationsConfig: &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}, // its mutex would stop the clock
-		Dialer: func(ctx context.Context, network, addr string) (net.Conn, error) {
-			time.Sleep(trip)
-			conn, err := near.Dialer(ctx, network, addr)
-			if err != nil {
-				return nil, err
-			}
-			return slowConn{conn, trip}, nil
-		},
-	})
-	t.Cleanup(func() {
-		rdb.Close()
-		time.Sleep(time.Minute) // lets the dials end
-	})
-	return rdb
-}
-
 // TestConnection_SetupMayExceedBudget checks that commands succeed once a connection exists, if a round trip
 // fits into the budget but connecting does not.
 func TestConnection_SetupMayExceedBudget(t *testing.T) {
@@ -72,7 +38,7 @@ func TestConnection_SetupMayExceedBudget(t *testing.T) {
 		t.Run(shape.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				server := cachetest.NewRedis(t)
-				r := newRunner(t, distantInFakeTime(t, server, 40*time.Millisecond), 100*time.Millisecond)
+				r := newRunner(t, faketime.Distant(t, server.Client(), 40*time.Millisecond), 100*time.Millisecond)
 				script, keys := counter("count"), shape.keys("k")
 				if r.Warm(); r.Do(background, transport.NewCommand(background, "ping")) == nil {
 					t.Fatal("connecting fits into the budget, so the test is ineffective")
@@ -118,28 +84,23 @@ func TestConnection_SetupMayUseLongBudget(t *testing.T) {
 // TestConnection_SmallPoolIsShared checks that the application and the runner can both use a small pool of
 // connections to a distant server.
 func TestConnection_SmallPoolIsShared(t *testing.T) {
-	redistest.Slow(t)
-	server := redistest.Shared(t)
-	_, far := distant(t, server, 30*time.Millisecond)
-	rdb := server.Client(t, far, func(o *redis.Options) { o.PoolSize = 1 })
-	a, b := newRunner(t, rdb, 100*time.Millisecond), newRunner(t, rdb, 100*time.Millisecond)
-	for _, r := range []*transport.Runner{a, b} {
-		eventually(t, "an answer", func() bool { return r.Do(background, transport.NewCommand(background, "get", "nothing")) == nil })
-	}
-	answered := 0
-	for range 10 {
-		if err := rdb.Ping(background).Err(); err != nil {
-			t.Errorf("the application: %v", err)
+	synctest.Test(t, func(t *testing.T) {
+		rdb := faketime.Distant(t, cachetest.NewRedis(t).Client(), 30*time.Millisecond, func(o *redis.Options) { o.PoolSize = 1 })
+		runners := []*transport.Runner{newRunner(t, rdb, 100*time.Millisecond), newRunner(t, rdb, 100*time.Millisecond)}
+		for _, r := range runners {
+			eventually(t, "an answer", func() bool { return r.Do(background, transport.NewCommand(background, "get", "nothing")) == nil })
 		}
-		for _, r := range []*transport.Runner{a, b} {
-			if r.Do(background, transport.NewCommand(background, "get", "nothing")) == nil {
-				answered++
+		for round := range 10 {
+			if err := rdb.Ping(background).Err(); err != nil {
+				t.Errorf("round %d, the application: %v", round, err)
+			}
+			for i, r := range runners {
+				if err := r.Do(background, transport.NewCommand(background, "get", "nothing")); err != nil {
+					t.Errorf("round %d, runner %d: %v", round, i, err)
+				}
 			}
 		}
-	}
-	if answered < 15 {
-		t.Errorf("%d of 20 commands were answered", answered)
-	}
+	})
 }
 
 // TestConnection_ClosedWhileIdleIsReplaced_Long checks that connections closed while idle neither fail a call

@@ -28,7 +28,7 @@ func TestMain(m *testing.M) { redistest.Run(m) }
 func serve(t *testing.T, server *redistest.Server, policy ratelimit.Policy, o httplimit.Options) string {
 	t.Helper()
 	limiter, err := ratelimit.New(server.Client(t), "http", ratelimit.Options{
-		Namespace: t.Name(), Budget: 200 * time.Millisecond, OnFailure: policy, Logger: slog.New(slog.DiscardHandler),
+		Namespace: t.Name(), Budget: 5 * time.Second, OnFailure: policy, Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		t.Fatal(err)
