@@ -136,10 +136,8 @@ func TestBus_DeleteOnADemotedPrimaryIsRetried(t *testing.T) {
 		mustDo(t, demoted.Admin().ReplicaOf(t.Context(), "no", "one").Err())
 		w.change(t, a, "k", v2)
 		b.awaitValue(t, "k", v2)
+		eventually(t, "a silence gap", func() bool { return b.client.Bus().Health().Gaps["silence"] > 0 })
 		b.awaitLive(t)
-		if b.client.Bus().Health().Gaps["silence"] == 0 {
-			t.Error("no silence gap was reported")
-		}
 	})
 }
 

@@ -2,6 +2,7 @@ package cache_test
 
 import (
 	"testing"
+	"time"
 
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
@@ -19,10 +20,11 @@ func TestBus_LeavesAReplacedServerThatStillRuns(t *testing.T) {
 
 func testReplacedServer(t *testing.T, reconnect bool, options ...func(*setup)) {
 	t.Parallel()
+	const heartbeat = 30 * time.Millisecond // the server is identified every sixty heartbeats
 	before, after := redistest.Start(t), redistest.Start(t)
 	w := newWorldOn(t, before)
 	address := redistest.NewProxy(t, before.Addr())
-	old := w.instance(t, append(options, withHeartbeat(fastHeartbeat), through(address))...)
+	old := w.instance(t, append(options, withHeartbeat(heartbeat), through(address))...)
 	w.put("k", v1)
 	old.awaitLive(t)
 	old.awaitLocal(t, "k", v1)
@@ -30,7 +32,7 @@ func testReplacedServer(t *testing.T, reconnect bool, options ...func(*setup)) {
 	if reconnect {
 		before.KillClients(t, "pubsub")
 	}
-	young := w.instance(t, withHeartbeat(fastHeartbeat), through(address))
+	young := w.instance(t, withHeartbeat(heartbeat), through(address))
 	young.awaitLive(t)
 	w.change(t, young, "k", v2)
 	old.awaitValue(t, "k", v2)

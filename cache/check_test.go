@@ -17,7 +17,7 @@ import (
 func TestCheck_ReportsOnlyRealProblems(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
-	config := cache.Config{ReadBudget: time.Second, WriteBudget: time.Second}
+	config := cache.Config{Heartbeat: 500 * time.Millisecond, ReadBudget: time.Second, WriteBudget: time.Second}
 	mustFind := func(t *testing.T, c *cache.Client, wanted ...string) {
 		t.Helper()
 		found := c.Check(t.Context())

@@ -33,8 +33,8 @@ func TestClose_LeaksNoGoroutinesOrConnections(t *testing.T) {
 		rdb := redis.NewClient(&redis.Options{Addr: w.server.Addr(), ClientName: name, DisableIdentity: true, PoolSize: 4, PipelinePoolSize: 2})
 		for n := range 20 {
 			i := openInstance(t, rdb, setup{
-				config: cache.Config{Namespace: w.namespace},
-				policy: cache.Policy{TTL: time.Minute, LeaseTTL: 100 * time.Millisecond},
+				config: patient(cache.Config{Namespace: w.namespace}),
+				policy: cache.Policy{TTL: time.Minute},
 				loader: w.load,
 			})
 			useAll(t, i, fmt.Sprintf("k%d", n))

@@ -142,7 +142,7 @@ func TestFallback_DegradedEntryIsKeptBriefly(t *testing.T) {
 	})
 	t.Run("with a bus that is down", func(t *testing.T) {
 		w := newWorld(t)
-		a, _, disconnect := w.cutOff(t, withHeartbeat(fastHeartbeat))
+		a, _, disconnect := w.cutOff(t, withHeartbeat(slowHeartbeat))
 		w.put("k", v1)
 		a.awaitLive(t)
 		disconnect()

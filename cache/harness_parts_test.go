@@ -267,8 +267,8 @@ func (i *instance) deleteOf(t testing.TB, key string) func(context.Context, redi
 }
 
 const (
-	// fastHeartbeat makes a bus detect silence within 100 ms.
-	fastHeartbeat = 30 * time.Millisecond
+	// fastHeartbeat makes a bus detect silence within half a second. With less, a stall of the machine causes gaps.
+	fastHeartbeat = 150 * time.Millisecond
 	// slowHeartbeat is longer than any test, so a bus detects only connection errors.
 	slowHeartbeat = time.Minute
 )

@@ -325,7 +325,7 @@ func TestInvalidateAll_LeavesNoStaleValues(t *testing.T) {
 			}
 			change := func(s *setup) {
 				s.policy, s.loader = cache.Policy{TTL: time.Hour, LocalTTL: time.Hour, StaleTTL: time.Hour, Fallback: fallback}, load
-				s.config.Heartbeat, s.redis.DialerRetries = fastHeartbeat, 1
+				s.config.Heartbeat, s.redis.DialerRetries = slowHeartbeat, 1
 				shortBudgets(s)
 			}
 			a, b := w.instance(t, change), w.instance(t, change)

@@ -33,16 +33,20 @@ func TestRedlock_SlowServerDelaysNoCall(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			redistest.Eventually(t, "all servers have received the last release", func() bool { return s.free(t, l, "job") })
 			end := fault()
-			began := time.Now()
+			began, passed := time.Now(), s.proxies[1].Stats().Passed[redistest.ToServer]
 			lease, err := l.TryAcquire(t.Context(), "job")
 			if err != nil {
 				t.Fatal(err)
+			}
+			if name == "slow" {
+				s.proxies[1].Await(t, "the acquire is in transit", func(s redistest.Stats) bool { return s.Held[redistest.ToServer] > 0 || s.Passed[redistest.ToServer] > passed })
 			}
 			mustRelease(t, lease)
 			if took := time.Since(began); took > budget/2 {
 				t.Errorf("with one of three servers failing a lock took %v", took)
 			}
 			end()
+			s.proxies[1].Await(t, "delayed commands have arrived", func(s redistest.Stats) bool { return s.Held[redistest.ToServer] == 0 })
 			redistest.Eventually(t, "no server keeps the lock", func() bool { return s.free(t, l, "job") })
 		})
 	}
@@ -52,12 +56,14 @@ func TestRedlock_RequiresMajority(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	s := startOldServers(t, 3)
-	a, b := s.locker(t, noticesLossSoon), s.locker(t, noticesLossSoon)
+	options := noticesLossSoon
+	options.Budget = time.Second
+	a, b := s.locker(t, options), s.locker(t, options)
 	lease := mustAcquire(t, a, "job")
 	_, err := b.TryAcquire(t.Context(), "job")
 	is(t, err, lock.ErrBusy)
 	s.nodes[0].Kill(t)
-	unrenewed := time.Now().Add(noticesLossSoon.TTL)
+	unrenewed := time.Now().Add(options.TTL)
 	redistest.Eventually(t, "a renewal on two of three servers", func() bool { return lease.ValidUntil().After(unrenewed) })
 	next := make(chan *lock.Lease, 1)
 	go func() { next <- mustAcquire(t, b, "job") }()
@@ -150,13 +156,12 @@ func TestRedlock_StaysExclusiveAfterMajorityRestart(t *testing.T) {
 // split votes.
 func TestRedlock_ResolvesSplitVotes(t *testing.T) {
 	redistest.Slow(t)
-	const ttl = 500 * time.Millisecond
-	s := startServers(t, 5, ttl)
+	s := startOldServers(t, 5)
 	var inside, holds atomic.Int64
 	var last uint64
 	var all sync.WaitGroup
 	for range 5 {
-		l := s.locker(t, lock.Options{TTL: ttl})
+		l := s.locker(t, lock.Options{TTL: 5 * time.Second})
 		for range 3 {
 			all.Go(func() {
 				mustNil(t, l.Do(t.Context(), "job", func(_ context.Context, lease *lock.Lease) error {

@@ -85,8 +85,9 @@ func TestShadow_CountsLikeAnEnforcedLimit(t *testing.T) {
 func TestShadow_DoesNotFailClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := cachetest.NewRedis(t)
+		server.Down() // first, or the limiter could keep a closed connection for after the outage
 		l := newLimiter(t, server.Client(), ratelimit.Options{OnFailure: ratelimit.FailClosed})
-		server.Down()
+		synctest.Wait()
 		if r := allow(t, l, "ada", 1, ratelimit.PerHour(1).Shadow()); !r.Allowed || r.Source != ratelimit.SourceShadow || l.Stats().ShadowUndecided != 1 {
 			t.Errorf("%+v, %+v", r, l.Stats())
 		}

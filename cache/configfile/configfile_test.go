@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/configfile"
 )
 

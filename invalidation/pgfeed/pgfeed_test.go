@@ -32,24 +32,27 @@ func TestRun_InvalidatesEveryKindOfChange(t *testing.T) {
 		}
 		return strings.Join(all, " ")
 	}
-	for _, step := range []struct{ sql, want string }{
-		{"SELECT 1", "old old old "},
-		{"UPDATE products SET name = 'new' WHERE id = 1", "new old old "},
-		{"INSERT INTO products VALUES (1000, 'more')", "new old old more"},
-		{"DELETE FROM products WHERE id = 2", "new  old more"},
-		{"UPDATE products SET id = 2 WHERE id = 3", "new old  more"},
-		{"BEGIN; UPDATE products SET name = 'x'; ROLLBACK", "new old  more"},
-		{"BEGIN; SAVEPOINT a; UPDATE products SET name = 'x' WHERE id = 1; ROLLBACK TO a; UPDATE products SET name = 'y' WHERE id = 2; COMMIT", "new y  more"},
-		{"TRUNCATE products", "   "},
-		{"INSERT INTO products VALUES (1, repeat('long', 5000))", strings.Repeat("long", 5000) + "   "},
-		{"ALTER TABLE products RENAME id TO number; UPDATE products SET name = 'z'; ALTER TABLE products RENAME number TO id", "z   "},
-	} {
-		w.postgres.SQL(t, step.sql)
-		feedtest.Eventually(t, fmt.Sprintf("%.60q after %.60s", step.want, step.sql), func() bool { return both(1, 2, 3, 1000) == step.want })
+	run := func(sql, want string) {
+		t.Helper()
+		w.postgres.SQL(t, sql)
+		feedtest.Eventually(t, fmt.Sprintf("%.60q after %.60s", want, sql), func() bool { return both(1, 2, 3, 1000) == want })
 	}
-	if n := f.Stats().Whole; n != 3 {
-		t.Errorf("%d full invalidations, want 3: at startup, for the TRUNCATE and for the unknown column", n)
+	feedtest.Eventually(t, "the feed has caught up", func() bool { return f.Stats().CaughtUp })
+	run("SELECT 1", "old old old ")
+	run("UPDATE products SET name = 'new' WHERE id = 1", "new old old ")
+	run("INSERT INTO products VALUES (1000, repeat('long', 5000))", "new old old "+strings.Repeat("long", 5000))
+	run("UPDATE products SET name = 'more' WHERE id = 1000", "new old old more")
+	run("DELETE FROM products WHERE id = 2", "new  old more")
+	run("UPDATE products SET id = 2 WHERE id = 3", "new old  more")
+	run("BEGIN; UPDATE products SET name = 'x'; ROLLBACK", "new old  more")
+	run("BEGIN; SAVEPOINT a; UPDATE products SET name = 'x' WHERE id = 1; ROLLBACK TO a; UPDATE products SET name = 'y' WHERE id = 2; COMMIT", "new y  more")
+	run("ALTER TABLE products RENAME id TO number; UPDATE products SET name = 'z'; ALTER TABLE products RENAME number TO id", "z z  z")
+	if n := f.Stats().Whole; n != 2 {
+		t.Errorf("%d full invalidations, want 2: at startup and for the unknown column", n)
 	}
+	// This is not counted, because the next poll of the catalog finds a new file and invalidates the table again.
+	run("TRUNCATE products", "   ")
+	run("INSERT INTO products VALUES (1, 'again')", "again   ")
 }
 
 func TestSetup_ResolvesTableNames(t *testing.T) {
