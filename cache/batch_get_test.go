@@ -219,7 +219,8 @@ func TestBatch_EmptyBatchMakesNoCalls(t *testing.T) {
 func TestSetMany_FillsBothTiersInFewRoundTrips(t *testing.T) {
 	server := redistest.Start(t)
 	namespace := server.Prefix(t)
-	a := open(t, server.Client(t), cache.Config{Namespace: namespace, ReadBudget: patience, WriteBudget: patience})
+	a := open(t, server.Client(t), patient(cache.Config{Namespace: namespace, Heartbeat: slowHeartbeat}))
+	eventually(t, "the bus is live", a.Bus().Live) // without one, a slow call reads the epoch again
 	b := open(t, server.Client(t), cache.Config{Namespace: namespace, ReadBudget: patience, WriteBudget: patience})
 	none := func(context.Context, []string) (map[string]string, error) { return nil, nil }
 	policy := cache.Policy{TTL: time.Hour}
@@ -229,7 +230,8 @@ func TestSetMany_FillsBothTiersInFewRoundTrips(t *testing.T) {
 	for i := range 1200 {
 		values[fmt.Sprintf("k%d", i)] = fmt.Sprintf("v%d", i)
 	}
-	mustDo(t, here.Set(ctx, "k0", "")) // loads the scripts
+	eventually(t, "the scripts are loaded and the epoch is known", func() bool { return here.Set(ctx, "k0", "") == nil && here.TrustsEpoch() && here.KnowsEpoch() })
+	fills := here.Stats()
 	trips := a.Stats().RoundTrips
 	mustDo(t, here.SetMany(ctx, values))
 	if n := a.Stats().RoundTrips - trips; n != 6 {
@@ -240,7 +242,7 @@ func TestSetMany_FillsBothTiersInFewRoundTrips(t *testing.T) {
 		t.Errorf("%v, %v", got, err)
 	}
 	// Generation collisions and a busy store can keep a few entries out of the local tier.
-	if s := here.Stats(); s.LocalFills < 1100 || s.LocalFills+s.LocalOvertaken+s.LocalRejected > 1201 {
+	if s := here.Stats(); s.LocalFills < 1100 || s.LocalFills+s.LocalOvertaken+s.LocalRejected > 1200+fills.LocalFills+fills.LocalOvertaken+fills.LocalRejected {
 		t.Errorf("%+v; want nearly all 1200 in the local tier", s)
 	}
 	if ttl := server.Admin().TTL(ctx, here.PhysicalKey(t, "k5")).Val(); ttl < 50*time.Minute || ttl > time.Hour {

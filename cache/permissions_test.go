@@ -77,13 +77,13 @@ func aclClient(t *testing.T, server *redistest.Server) *cache.Client {
 func TestBus_RejectedInvalidationsDoNotStopTheHeartbeat(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
-	const beat = 100 * time.Millisecond
+	const beat = 250 * time.Millisecond
 	server := redistest.Start(t)
 	proxy := redistest.NewProxy(t, server.Addr())
 	w := newWorldOn(t, server)
 	i := w.instance(t, through(proxy), withHeartbeat(beat))
 	i.awaitLive(t)
-	proxy.Delay(redistest.ToClient, 5*time.Millisecond)
+	proxy.Delay(redistest.ToClient, beat/20) // a round trip for each rejected call would take five heartbeats
 	mustDo(t, server.Admin().Do(t.Context(), "replicaof", "127.0.0.1", "1").Err())
 	for n := range 1000 {
 		if n%10 == 0 {
@@ -99,7 +99,7 @@ func TestBus_RejectedInvalidationsDoNotStopTheHeartbeat(t *testing.T) {
 	mustDo(t, server.Admin().Do(t.Context(), "replicaof", "no", "one").Err())
 	i.awaitLive(t)
 	down := 0
-	const checks = 60
+	const checks = 30
 	for range checks {
 		if !i.client.Bus().Live() {
 			down++

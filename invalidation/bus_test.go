@@ -75,7 +75,7 @@ func openBus(t *testing.T, rdb redis.UniversalClient, namespace string) *invalid
 
 func openBusWithSilence(t *testing.T, rdb redis.UniversalClient, namespace string, silence time.Duration) *invalidation.Bus {
 	t.Helper()
-	bus, err := invalidation.Open(rdb, invalidation.Config{Namespace: namespace, Heartbeat: 30 * time.Millisecond, Silence: silence})
+	bus, err := invalidation.Open(rdb, invalidation.Config{Namespace: namespace, Heartbeat: 30 * time.Millisecond, Silence: silence, Budget: min(silence, time.Second)})
 	if err != nil {
 		t.Fatal(err)
 	}

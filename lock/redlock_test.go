@@ -39,7 +39,9 @@ func TestRedlock_SlowServerDelaysNoCall(t *testing.T) {
 				t.Fatal(err)
 			}
 			if name == "slow" {
-				s.proxies[1].Await(t, "the acquire is in transit", func(s redistest.Stats) bool { return s.Held[redistest.ToServer] > 0 || s.Passed[redistest.ToServer] > passed })
+				s.proxies[1].Await(t, "the acquire is in transit", func(s redistest.Stats) bool {
+					return s.Held[redistest.ToServer] > 0 || s.Passed[redistest.ToServer] > passed
+				})
 			}
 			mustRelease(t, lease)
 			if took := time.Since(began); took > budget/2 {

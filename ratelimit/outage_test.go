@@ -52,13 +52,17 @@ func TestOutage_PolicyDecidesWithinBudget(t *testing.T) {
 			limiters := map[ratelimit.Source]*ratelimit.Limiter{}
 			for source, policy := range policies {
 				limiters[source] = newLimiter(t, server.Client(t), ratelimit.Options{Namespace: string(source), Budget: budget, OnFailure: policy})
+				redistest.Eventually(t, "a connection, which may take longer than the budget", func() bool {
+					r, _ := limiters[source].Allow(t.Context(), "other", ratelimit.PerSecond(1000))
+					return r.Source == ratelimit.SourceRedis
+				})
 				for range 2 {
 					allow(t, limiters[source], "id", 1, limit)
 				}
 			}
 			fault(t, server)
 			for source, l := range limiters {
-				passed, slow := 0, 0
+				passed, slow, undecided := 0, 0, l.Stats().Undecided
 				for i := range 30 {
 					began := time.Now()
 					r, err := l.Allow(t.Context(), "id", limit)
@@ -78,7 +82,7 @@ func TestOutage_PolicyDecidesWithinBudget(t *testing.T) {
 				if want := map[ratelimit.Source]int{ratelimit.SourceOpen: 30, ratelimit.SourceLocal: 4}[source]; passed != want {
 					t.Errorf("%s: %d passed, want %d", source, passed, want)
 				}
-				if s := l.Stats(); s.Undecided != 30 || len(s.RedisErrors) == 0 {
+				if s := l.Stats(); s.Undecided != undecided+30 || len(s.RedisErrors) == 0 {
 					t.Errorf("%s: %+v", source, s)
 				}
 				if slow > 3 && (name == "killed" || name == "stopped") {

@@ -37,7 +37,7 @@ func TestRun_InvalidatesEveryKindOfChange(t *testing.T) {
 		w.postgres.SQL(t, sql)
 		feedtest.Eventually(t, fmt.Sprintf("%.60q after %.60s", want, sql), func() bool { return both(1, 2, 3, 1000) == want })
 	}
-	feedtest.Eventually(t, "the feed has caught up", func() bool { return f.Stats().CaughtUp })
+	awaitCaughtUp(t, f)
 	run("SELECT 1", "old old old ")
 	run("UPDATE products SET name = 'new' WHERE id = 1", "new old old ")
 	run("INSERT INTO products VALUES (1000, repeat('long', 5000))", "new old old "+strings.Repeat("long", 5000))
