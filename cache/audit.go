@@ -92,6 +92,8 @@ func (c *core) auditFindings() (found []Finding) {
 	const blind = "missing invalidations go unnoticed"
 	if c.mode() == ModeShadow && c.policy.expiresBeforeAudit() {
 		found = append(found, c.warning("has entries that expire before an audit can confirm a mismatch", blind, "set Policy.AuditDelay well below the TTL"))
+	} else if c.mode() == ModeShadow && !c.CanCompare() {
+		found = append(found, c.warning("cannot compare its live objects with the loader's", blind, "set Hooks.Equal"))
 	} else if n, age := c.AuditFailures(); n >= minAuditFailures && age < reportFailureFor {
 		found = append(found, c.warning(fmt.Sprintf("could not load or compare the rows of its last %d audits", n), blind,
 			"check the database and the log; if the loader needs context values such as a tenant, set Hooks.BackgroundContext"))

@@ -254,7 +254,8 @@ func (c *Cache[K, V]) Invalidate(ctx context.Context, keys ...K) error {
 
 // InvalidateAll invalidates every key of this cache in all processes, with one command regardless of
 // the number of keys. Old entries stay in Redis until they are replaced or expire, and reloads are
-// limited by Config.MaxLoads.
+// limited by Config.MaxLoads. It also invalidates each index with [IndexHooks].NegativeTTL that this
+// process has opened on the cache, with one more command.
 //
 // Errors and cancellation behave as for Invalidate. After ErrUnconfirmed, this process bypasses Redis
 // for the whole cache until a retry succeeds. If Redis is out of memory, no process can use it for

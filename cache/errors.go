@@ -52,7 +52,8 @@ var (
 	ErrOverloaded = loadlimit.ErrOverloaded
 
 	// ErrNested means that loading a key requires that same key, directly or through other loaders. Read one
-	// row of the cycle from the source instead.
+	// row of the cycle from the source instead, or return the error. A loader that skips the key returns a
+	// partial result, which is cached unless Policy.TrackDependencies is set.
 	ErrNested = engine.ErrNested
 
 	// ErrUnavailable means that Redis is unavailable and Policy.Fallback forbids calling the loader. From

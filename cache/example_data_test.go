@@ -23,7 +23,7 @@ func ExampleAuthoritative() {
 	ctx, client := context.Background(), must(cache.OpenLocal(cache.Config{}))
 	defer client.Close()
 
-	revoked, err := cache.New[string, bool](client, "revoked", nil, cache.Authoritative(24*time.Hour)) // the longest life of a token
+	revoked, err := cache.New[string, bool](client, "revoked", nil, cache.Authoritative(25*time.Hour)) // tokens live for 24h, and clocks differ
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -36,7 +36,7 @@ func ExampleAuthoritative() {
 		return errors.Is(err, cache.ErrNotCached) // during an outage, the error is ErrUnavailable
 	}
 
-	fmt.Println(isAllowed("a"), revoke("a", time.Now().Add(time.Hour)), isAllowed("a"))
+	fmt.Println(isAllowed("a"), revoke("a", time.Now().Add(24*time.Hour+time.Minute)), isAllowed("a"))
 	// Output: true <nil> false
 }
 

@@ -109,7 +109,7 @@ func (x *Index[S, K, V]) Invalidate(ctx context.Context, keys ...S) error {
 	return x.ids.Invalidate(ctx, x.normalizeAll(keys)...)
 }
 
-// InvalidateAll removes all cached lookups, like [Cache.InvalidateAll], for example after an import.
+// InvalidateAll removes all cached lookups but keeps the rows, for example after an import.
 func (x *Index[S, K, V]) InvalidateAll(ctx context.Context) error { return x.ids.InvalidateAll(ctx) }
 
 func (x *Index[S, K, V]) normalizeAll(keys []S) []S {

@@ -16,13 +16,14 @@ import (
 // hostIndex finds the rows "a" and "b" by any word of their values.
 type hostIndex struct {
 	*cache.Index[string, string, string]
+	rows    cache.Untyped
 	queries atomic.Int64
 }
 
 var errBadHost = errors.New("the query failed")
 
 func (w *world) hostIndex(i *instance, negativeTTL time.Duration) *hostIndex {
-	x := new(hostIndex)
+	x := &hostIndex{rows: i.Cache}
 	x.Index = must(cache.NewMultiIndex(i.Cache, "host", func(_ context.Context, host string) (string, error) {
 		if x.queries.Add(1); host == "bad" {
 			return "", errBadHost
@@ -79,8 +80,9 @@ func TestIndex_GetManyReadsTwoBatches(t *testing.T) {
 
 func TestIndex_CachesFailedLookupsUntilInvalidated(t *testing.T) {
 	for name, invalidate := range map[string]func(context.Context, *hostIndex) error{
-		"Invalidate":    func(ctx context.Context, x *hostIndex) error { return x.Invalidate(ctx, "NEW") },
-		"InvalidateAll": func(ctx context.Context, x *hostIndex) error { return x.InvalidateAll(ctx) },
+		"Invalidate":                func(ctx context.Context, x *hostIndex) error { return x.Invalidate(ctx, "NEW") },
+		"InvalidateAll":             func(ctx context.Context, x *hostIndex) error { return x.InvalidateAll(ctx) },
+		"InvalidateAll of the rows": func(ctx context.Context, x *hostIndex) error { return x.rows.InvalidateAll(ctx) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			inFakeModes(t, func(t *testing.T, w *world, open opener) {

@@ -23,13 +23,23 @@ const (
 
 var modes = [...]Mode{engine.RolloutOn: ModeOn, engine.RolloutShadow: ModeShadow, engine.RolloutOff: ModeOff}
 
-// UnmarshalText accepts the value or the name of a constant, in any case.
+var modesByName = map[string]Mode{
+	"on": ModeOn, "true": ModeOn, "yes": ModeOn,
+	"shadow": ModeShadow,
+	"off":    ModeOff, "false": ModeOff, "no": ModeOff,
+}
+
+// UnmarshalText accepts the value or the name of a constant, or true, yes, false or no. It ignores case and
+// surrounding space. An empty text leaves m unchanged, so that a missing flag cannot switch a cache on.
 func (m *Mode) UnmarshalText(text []byte) error {
-	name := Mode(strings.TrimPrefix(option.Fold(string(text)), "mode"))
-	if len(text) > 0 && !slices.Contains(modes[:], name) {
+	if len(text) == 0 {
+		return nil
+	}
+	known, ok := modesByName[strings.TrimPrefix(option.Fold(strings.TrimSpace(string(text))), "mode")]
+	if !ok {
 		return errUnknownMode(Mode(text))
 	}
-	*m = name
+	*m = known
 	return nil
 }
 
@@ -41,7 +51,7 @@ func errUnknownMode(m Mode) error {
 func (c *Cache[K, V]) Mode() Mode { return c.core.mode() }
 
 // SetMode changes the mode of this cache in this process, for the reads that begin afterwards. It accepts
-// any case, but not the empty mode, so that a missing flag cannot switch a cache on. Caches built from it keep
+// the forms of [Mode.UnmarshalText], but returns an error for the empty mode. Caches built from it keep
 // their entries. Its indexes are off unless it is on; they appear in [Client.Caches], but ignore SetMode.
 //
 // ModeShadow requires a loader, and an authoritative cache is always on. After a *ConfigError, the mode is
@@ -74,4 +84,12 @@ func (c *core) rolloutOf(m Mode) (engine.Rollout, error) {
 	default:
 		return engine.Rollout(i), nil
 	}
+}
+
+// modeFindings reports a cache that is off, which is meant to be temporary.
+func (c *core) modeFindings() []Finding {
+	if c.mode() != ModeOff || c.IsIndex() {
+		return nil
+	}
+	return []Finding{c.warning("is switched off", "every read calls the loader", "call SetMode with ModeOn once the incident is over")}
 }

@@ -1,6 +1,8 @@
 package cache_test
 
 import (
+	"context"
+	"errors"
 	"log"
 	"reflect"
 	"strings"
@@ -48,6 +50,36 @@ func TestRollout_Recipe(t *testing.T) {
 		}
 		if got := output.String(); got != "hit ratio 0.75\n42 changed [.Cents]\n" || products.Mode() != cache.ModeOn {
 			t.Errorf("mode %s after:\n%s", products.Mode(), got)
+		}
+	})
+}
+
+func switchAll(client *cache.Client, mode cache.Mode) (err error) { // ModeOn or ModeOff
+	for _, c := range client.Caches() {
+		if !c.Policy().Authoritative { // sessions and revocations have no other copy
+			err = errors.Join(err, c.SetMode(mode))
+		}
+	}
+	return err
+}
+
+func TestRollout_RecipeForAWholeService(t *testing.T) {
+	inNewsroom(t, func(t *testing.T, n *newsroom) {
+		c, ctx := n.open(), t.Context()
+		must(cache.NewIndex(c, "title", func(context.Context, string) (int, error) { return 1, nil }, func(a article) string { return a.Title }))
+		must(cache.New[string, string](c.Client(), "fetched", nil, cache.Policy{TTL: time.Hour}))
+		revoked := must(cache.New[string, bool](c.Client(), "revoked", nil, cache.Authoritative(time.Hour)))
+		mustDo(t, revoked.Set(ctx, "token", true))
+		for _, mode := range []cache.Mode{cache.ModeOff, cache.ModeOn} {
+			mustDo(t, switchAll(c.Client(), mode))
+			for _, each := range c.Client().Caches() {
+				if each.Mode() != mode && each.Name() != "revoked" {
+					t.Errorf("%s is %s, want %s", each.Name(), each.Mode(), mode)
+				}
+			}
+			if !must(revoked.Get(ctx, "token")) {
+				t.Errorf("mode %s: the token is not revoked", mode)
+			}
 		}
 	})
 }

@@ -226,7 +226,10 @@ func TestMode_OfAnInnerCache(t *testing.T) {
 }
 
 func TestMode_UnmarshalText(t *testing.T) {
-	for text, want := range map[string]cache.Mode{"Shadow": cache.ModeShadow, "ModeOff": cache.ModeOff, "mode": "", "dark": ""} {
+	for text, want := range map[string]cache.Mode{
+		"Shadow": cache.ModeShadow, "ModeOff": cache.ModeOff, "off\n": cache.ModeOff, "false": cache.ModeOff, "No": cache.ModeOff, "true": cache.ModeOn,
+		"mode": "", "dark": "", " ": "",
+	} {
 		var got cache.Mode
 		if err := got.UnmarshalText([]byte(text)); got != want || (err != nil) != (want == "") {
 			t.Errorf("%q: got %q, %v", text, got, err)
@@ -255,6 +258,33 @@ func TestShadow_CheckReportsATTLTooShortForAudits(t *testing.T) {
 			mustDo(t, c.SetMode(mode))
 			if report := fmt.Sprint(c.Client().Check(t.Context())); strings.Contains(report, "expire before an audit") != want {
 				t.Errorf("mode %s: %s", mode, report)
+			}
+		}
+	})
+}
+
+func TestShadow_CheckAsksForEqualToCompareLiveObjects(t *testing.T) {
+	inNewsroom(t, func(t *testing.T, n *newsroom) {
+		n.policy = cache.Policy{TTL: time.Hour, LocalOnly: true, Mode: cache.ModeShadow}
+		if found := n.open().Client().Check(t.Context()); len(found) != 1 || found[0].Do != "set Hooks.Equal" {
+			t.Errorf("without Equal: %v", found)
+		}
+		n.hooks.Equal = func(a, b article) bool { return a == b }
+		if found := n.open().Client().Check(t.Context()); len(found) != 0 {
+			t.Errorf("with Equal: %v", found)
+		}
+	})
+}
+
+// A cache that is left off after an incident would otherwise look healthy.
+func TestOff_IsReportedByCheck(t *testing.T) {
+	inNewsroom(t, func(t *testing.T, n *newsroom) {
+		c := n.open()
+		must(cache.NewIndex(c, "title", func(context.Context, string) (int, error) { return 1, nil }, func(a article) string { return a.Title }))
+		for mode, want := range map[cache.Mode]int{cache.ModeOn: 0, cache.ModeShadow: 0, cache.ModeOff: 1} {
+			mustDo(t, c.SetMode(mode))
+			if found := c.Client().Check(t.Context()); len(found) != want || want == 1 && found[0].What != `cache "article" is switched off` {
+				t.Errorf("mode %s: %v", mode, found)
 			}
 		}
 	})

@@ -29,8 +29,9 @@ import (
 // the whole file if they should name the section. Within another struct, use it as a named field.
 //
 // Field names are written in snake_case, and read regardless of case, underscores and hyphens; the
-// names in json and yaml tags are read too. Unknown or repeated names are errors, and absent fields
-// keep their values. Functions, loggers and telemetry providers are omitted, and fields tagged "-" are not written.
+// names in json and yaml tags are read too. Unknown or repeated names are errors, except that names
+// starting with "x-" are ignored. Absent fields keep their values. Functions, loggers and telemetry
+// providers are omitted, and fields tagged "-" are not written.
 //
 // Durations are written like "90s" or "1d", sizes like "64MiB", and "off" means Off. Numbers may be
 // quoted. A number for a duration is in nanoseconds, and is reported to slog.Default as a likely mistake.

@@ -46,10 +46,18 @@ func TestOptions_RespectsTags(t *testing.T) {
 
 // A YAML 1.1 parser turns "mode: off" into false, which must still switch the cache off.
 func TestOptions_ModeAcceptsBooleans(t *testing.T) {
-	for text, want := range map[string]cache.Mode{`{"mode":false}`: cache.ModeOff, `{"mode":true}`: cache.ModeOn} {
+	for text, want := range map[string]cache.Mode{`{"mode":false}`: cache.ModeOff, `{"mode":"no"}`: cache.ModeOff, `{"mode":true}`: cache.ModeOn} {
 		var o configfile.Options[cache.Policy]
 		if err := json.Unmarshal([]byte(text), &o); err != nil || o.Value.Mode != want {
 			t.Errorf("%s: got %q, %v, want %q", text, o.Value.Mode, err, want)
 		}
+	}
+}
+
+// A template with an unset variable must not switch a cache on.
+func TestOptions_EmptyModeKeepsThePreset(t *testing.T) {
+	o := configfile.Options[cache.Policy]{Value: cache.Policy{Mode: cache.ModeShadow}}
+	if err := json.Unmarshal([]byte(`{"mode":""}`), &o); err != nil || o.Value.Mode != cache.ModeShadow {
+		t.Errorf("got %q, %v", o.Value.Mode, err)
 	}
 }

@@ -75,14 +75,11 @@ func decodeMap(path string, object, v reflect.Value) (err error) {
 
 func decodeStruct(path string, object, v reflect.Value) (err error) {
 	indexes := map[string]int{} // by folded name
-	var names []string
 	for field := range v.Type().Fields() {
 		if !field.IsExported() {
 			continue
 		}
-		if indexes[option.Fold(field.Name)] = field.Index[0]; isData(field.Type) {
-			names = append(names, snakeCase(field.Name))
-		}
+		indexes[option.Fold(field.Name)] = field.Index[0]
 		for _, format := range []string{"json", "yaml"} {
 			name, _, _ := strings.Cut(field.Tag.Get(format), ",")
 			if _, taken := indexes[option.Fold(name)]; !taken && option.Fold(name) != "" {
@@ -94,11 +91,25 @@ func decodeStruct(path string, object, v reflect.Value) (err error) {
 	for key, node := range object.Seq2() {
 		name := fmt.Sprint(key)
 		i, known := indexes[option.Fold(name)]
+		if !known && strings.HasPrefix(name, "x-") { // the convention for a section that only holds YAML anchors
+			continue
+		}
 		if !known || seen[i] {
-			return option.Refuse(join(path, name), "unknown or repeated", "the fields are "+strings.Join(names, ", "))
+			return option.Refuse(join(path, name), "unknown or repeated", listFields(v.Type()))
 		}
 		seen[i] = true
 		err = errors.Join(err, decode(join(path, name), node.Interface(), v.Field(i)))
 	}
 	return err
+}
+
+// listFields names the fields of a struct that a file can set.
+func listFields(t reflect.Type) string {
+	var names []string
+	for field := range t.Fields() {
+		if field.IsExported() && isData(field.Type) {
+			names = append(names, snakeCase(field.Name))
+		}
+	}
+	return "the fields are " + strings.Join(names, ", ")
 }

@@ -47,7 +47,10 @@ func decodeScalar(path string, tree any, v reflect.Value) (remedy string) {
 			slog.Warn("nearside: a duration in a configuration file has no unit, so it is read as nanoseconds; write it like 90s or 1h", "key", path, "value", text, "read_as", d.String())
 		}
 	case (v.CanInt() || v.CanUint()) && isSize(path):
-		return setSize(text, v)
+		if remedy = setSize(text, v); remedy == "" && lacksSizeUnit(path, text) {
+			slog.Warn("nearside: a memory limit in a configuration file has no unit, so it is read as bytes; write it like 64MiB", "key", path, "value", text)
+		}
+		return remedy
 	case v.CanInt() || v.CanUint():
 		if !setInteger(text, 1, v) {
 			return fmt.Sprintf("must be a whole number that fits into %v, such as 20", v.Kind())
@@ -66,8 +69,10 @@ func decodeScalar(path string, tree any, v reflect.Value) (remedy string) {
 		v.SetBool(b)
 	case v.Kind() == reflect.String && !quoted:
 		return `must be text; put it in quotes, such as "1"`
-	case v.Kind() == reflect.Struct, v.Kind() == reflect.Map && reflect.ValueOf(tree).Kind() != reflect.Map:
-		return "must be a section with keys, such as {ttl: 5m}"
+	case v.Kind() == reflect.Struct:
+		return "must be a section; " + listFields(v.Type())
+	case v.Kind() == reflect.Map && reflect.ValueOf(tree).Kind() != reflect.Map:
+		return "must be a section, such as {name: value}"
 	default:
 		return remedyOf(decodeJSON(tree, v))
 	}
@@ -112,6 +117,12 @@ func setInteger(text string, unit int64, v reflect.Value) bool {
 func isSize(path string) bool {
 	name := option.Fold(path)
 	return strings.HasSuffix(name, "bytes") || strings.HasSuffix(name, "compressabove")
+}
+
+// lacksSizeUnit reports whether a limit of the local tier is a plain number, and so small that it probably means megabytes.
+func lacksSizeUnit(path, text string) bool {
+	n, err := strconv.ParseFloat(text, 64)
+	return err == nil && n > 0 && n <= 64<<10 && strings.HasSuffix(option.Fold(path), "localbytes")
 }
 
 var sizeUnits = map[string]int64{"": 1, "b": 1, "kb": 1e3, "mb": 1e6, "gb": 1e9, "tb": 1e12, "kib": 1 << 10, "mib": 1 << 20, "gib": 1 << 30, "tib": 1 << 40, "ki": 1 << 10, "mi": 1 << 20, "gi": 1 << 30, "ti": 1 << 40}

@@ -9,7 +9,7 @@
 //	curl -d drop=key -d cache=user -d key=42 localhost:6060/debug/nearside  # invalidate a key,
 //	curl -d drop=cache -d cache=user localhost:6060/debug/nearside          # a cache,
 //	curl -d drop=tag -d tag=category:7 localhost:6060/debug/nearside        # a tag
-//	curl -d drop=everything localhost:6060/debug/nearside                   # or all caches
+//	curl -d drop=everything localhost:6060/debug/nearside                   # or all but authoritative caches
 //
 // The handler has no authentication, so protect it as you would pprof. GET requests change nothing except
 // the probe entry of [cache.Client.Check]. Invalidation requires Options.Drop and rejects cross-origin
@@ -214,10 +214,12 @@ func (h *handler) drop(r *http.Request) (any, error) {
 		var errs []error
 		var names []string
 		for _, c := range h.client.Caches() {
-			names = append(names, c.Name())
-			errs = append(errs, c.InvalidateAll(ctx))
+			if !c.Policy().Authoritative { // that would end every session and undo every revocation
+				names = append(names, c.Name())
+				errs = append(errs, c.InvalidateAll(ctx))
+			}
 		}
-		return dropped{Dropped: "all keys of " + strings.Join(names, ", ")}, errors.Join(errs...)
+		return dropped{Dropped: "all keys of " + cmp.Or(strings.Join(names, ", "), "no cache")}, errors.Join(errs...)
 	default:
 		return nil, &httpError{http.StatusBadRequest, fmt.Sprintf("drop is %q: must be key, cache, tag or everything", what)}
 	}

@@ -149,7 +149,6 @@ func dropping(t *testing.T) {
 			source.Put(7+id, product{name})
 		}
 	}
-	drop := func(form string) url.Values { v, _ := url.ParseQuery(form); return v }
 	s.get(t, 7, "old")
 	s.get(t, 8, "old")
 	fill("new")
@@ -187,6 +186,31 @@ func dropping(t *testing.T) {
 		s.get(t, 7, form)
 		s.get(t, 8, form)
 	}
+}
+
+func drop(form string) url.Values { v, _ := url.ParseQuery(form); return v }
+
+// Dropping everything is a routine step in an incident, and must not undo a revocation.
+func TestDrop_EverythingSparesAuthoritativeCaches(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newService(t, cachetest.NewRedis(t), cachetest.NewSource(map[int64]product{}))
+		revoked, err := cache.New[string, bool](s.client, "revoked", nil, cache.Authoritative(time.Hour))
+		if err == nil {
+			err = revoked.Set(t.Context(), "token", true)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, step := range []struct {
+			form string
+			kept bool
+		}{{"drop=everything", true}, {"drop=cache&cache=revoked", false}} {
+			status, body := s.ask(t, inspect.Options{Drop: true}, false, "", drop(step.form))
+			if kept, _ := revoked.Get(t.Context(), "token"); status != http.StatusOK || kept != step.kept || strings.Contains(body, "revoked") == kept {
+				t.Errorf("%s: %d %s, and the value was kept: %v", step.form, status, body, kept)
+			}
+		}
+	})
 }
 
 func TestPage_RendersEscapedHTML(t *testing.T) { synctest.Test(t, thePageIsForPeople) }

@@ -42,6 +42,9 @@ func (e *Engine) compare(cached *Row, loaded *Answer) (d difference) {
 
 var errNoEqual = errors.New("Policy.LocalOnly requires Hooks.Equal")
 
+// CanCompare reports whether audits have a way to compare two values.
+func (e *Engine) CanCompare() bool { return !e.policy.LocalOnly || e.values.Equal != nil }
+
 // compareValues compares private copies from the codec. What that omits is not cached, and callers may be initializing
 // it in the shared value.
 func (e *Engine) compareValues(cached, loaded *Row) (d difference, err error) {
@@ -62,7 +65,7 @@ func (e *Engine) compareValues(cached, loaded *Row) (d difference, err error) {
 			}
 		}
 		d.fields = codec.Diff(e.values.Of(rows[0]), e.values.Of(rows[1]))
-	} else if e.values.Equal == nil {
+	} else if !e.CanCompare() {
 		return d, errNoEqual
 	}
 	if d.known = true; e.values.Equal != nil && !e.values.Equal(rows[0], rows[1]) || e.values.Equal == nil && len(d.fields) > 0 {

@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"sync/atomic"
 
@@ -16,10 +17,17 @@ func (e *Engine) Invalidate(ctx context.Context, physical []string) []error {
 	return e.rt.Submit(e.Immediate(ctx), e.Pending, physical)
 }
 
-// InvalidateAll invalidates every key.
+// InvalidateAll invalidates every key, and the indexes that cache failed lookups. The other entries of an index are
+// checked against their rows.
 func (e *Engine) InvalidateAll(ctx context.Context) error {
 	e.Counters.InvalidatedAll.Add(1)
-	return e.rt.Submit(e.Immediate(ctx), e.Pending, nil)[0]
+	err := e.rt.Submit(e.Immediate(ctx), e.Pending, nil)[0]
+	for _, index := range e.openIndexes() {
+		if index.policy.NegativeTTL != Off {
+			err = cmp.Or(err, index.InvalidateAll(ctx))
+		}
+	}
+	return err
 }
 
 func (e *Engine) evictInvalidated(encoded string) {

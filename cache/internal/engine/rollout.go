@@ -57,6 +57,19 @@ func (e *Engine) AddIndex(index *Engine) {
 	e.setRolloutLocked(e.Rollout())
 }
 
+// IsIndex reports whether the mode follows that of another cache.
+func (e *Engine) IsIndex() bool {
+	e.rt.rollouts.Lock()
+	defer e.rt.rollouts.Unlock()
+	return e.rollout.isIndex
+}
+
+func (e *Engine) openIndexes() []*Engine {
+	e.rt.rollouts.Lock()
+	defer e.rt.rollouts.Unlock()
+	return slices.DeleteFunc(slices.Clone(e.rollout.indexes), (*Engine).Stopped)
+}
+
 func (e *Engine) setRolloutLocked(r Rollout) {
 	tier, ofIndexes := e.Local, RolloutOn
 	if r != RolloutOn {

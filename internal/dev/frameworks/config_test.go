@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"net/netip"
+	"os"
 	"reflect"
 	"strings"
 	"testing"
@@ -123,7 +124,8 @@ func TestConfig_ErrorsNameTheKeyAndAValidForm(t *testing.T) {
 		"users: {track_dependencies: 2}":   {"users.track_dependencies", "yes"},
 		"users: {fallback: x}":             {"users.fallback", "loader"},
 		"users: {tll: 5m}":                 {"users.tll", "local_ttl"},
-		"users: 5m":                        {"users", "{ttl: 5m}"},
+		"users: 5m":                        {"users", "local_ttl"},
+		"http: {limits: 100/m}":            {"http.limits[0]", "count, period"},
 		"login: {on_failure: closd}":       {"login.on_failure", "FailClosed"},
 		"http: {trusted_proxies: [proxy]}": {"http.trusted_proxies[0]", "10.0.0.0/8"},
 	} {
@@ -145,6 +147,38 @@ func TestConfig_DurationWithoutUnitLoadsWithAWarning(t *testing.T) {
 	s, err := loadSettings([]byte("users: {ttl: 3600000, local_ttl: -1, stale_ttl: 0}"))
 	if text := log.String(); err != nil || s.Users.TTL != 3600*time.Microsecond || strings.Count(text, "no unit") != 1 || !strings.Contains(text, "users.ttl") || !strings.Contains(text, "3.6ms") {
 		t.Errorf("TTL %v, error %v, log %q", s.Users.TTL, err, text)
+	}
+}
+
+func TestConfig_SmallMemoryLimitWithoutUnitLoadsWithAWarning(t *testing.T) {
+	var log strings.Builder
+	defer slog.SetDefault(slog.Default())
+	slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
+	for text, warns := range map[string]bool{"local_bytes: 256": true, "local_bytes: 256B": false, "local_bytes: 67108864": false, "max_value_bytes: 256": false} {
+		log.Reset()
+		if _, err := loadSettings([]byte("users: {" + text + "}")); err != nil || strings.Contains(log.String(), "no unit") != warns {
+			t.Errorf("%s: error %v, log %q", text, err, log.String())
+		}
+	}
+}
+
+func TestConfig_FileInTheManual(t *testing.T) {
+	page, err := os.ReadFile("../../../docs/configuration.md")
+	must(t, err)
+	_, file, _ := strings.Cut(string(page), "```yaml\n")
+	file, _, _ = strings.Cut(file, "```")
+	s, err := loadSettings([]byte(file))
+	must(t, err)
+	want := []ratelimit.Limit{
+		ratelimit.PerMinute(100).Burst(20),
+		ratelimit.PerHour(500).Strict().Named("proposed").Shadow(),
+		{Count: 100_000, Calendar: ratelimit.PerCalendarMonth(1, time.UTC).RenewsOn(15).Calendar},
+	}
+	if !reflect.DeepEqual(s.HTTP.Limits, want) || s.Users != (cache.Policy{TTL: 24 * time.Hour, LocalBytes: 64 << 20, Fallback: cache.FallbackError}) {
+		t.Errorf("%+v", s)
+	}
+	for _, limit := range s.HTTP.Limits {
+		must(t, limit.Check())
 	}
 }
 
