@@ -47,19 +47,28 @@ func (l *Limiter) newShadow() *Limiter {
 
 // decideShadows applies the shadow limits of decided calls. A failure is only counted.
 func (l *Limiter) decideShadows(ctx context.Context, calls []*call) {
+	l.applyShadows(ctx, calls, func(c *call, outcome int) {
+		if !c.peek {
+			l.stats.shadow[outcome].Add(1)
+		}
+	})
+}
+
+// applyShadows reports the outcome of each allowed call that has shadow limits.
+func (l *Limiter) applyShadows(ctx context.Context, calls []*call, report func(c *call, outcome int)) {
 	var owners, asked []*call
 	for _, c := range calls {
 		switch s := c.shadow; {
 		case s == nil || !c.result.Allowed:
 		case c.result.Err != nil: // a second timeout would delay the caller
-			l.countShadow(c, shadowUndecided)
+			report(c, shadowUndecided)
 		case s.neverFits() != nil:
 			for _, limit := range s.limits {
 				if s.cost > limit.capacity() {
 					c.result.ShadowRefused = append(c.result.ShadowRefused, limit.Shadow())
 				}
 			}
-			l.countShadow(c, shadowRefused)
+			report(c, shadowRefused)
 		default:
 			owners, asked = append(owners, c), append(asked, s)
 		}
@@ -75,24 +84,27 @@ func (l *Limiter) decideShadows(ctx context.Context, calls []*call) {
 	for _, c := range owners {
 		switch r := &c.shadow.result; {
 		case err != nil || r.Err != nil:
-			l.countShadow(c, shadowUndecided)
+			report(c, shadowUndecided)
 		case r.Allowed:
 			c.result.shadowCharged = r.charged
-			l.countShadow(c, shadowAllowed)
+			report(c, shadowAllowed)
 		default:
 			for _, s := range r.Limits {
 				if s.RetryAfter > 0 {
 					c.result.ShadowRefused = append(c.result.ShadowRefused, s.Limit.Shadow())
 				}
 			}
-			l.countShadow(c, shadowRefused)
+			report(c, shadowRefused)
 		}
 	}
 }
 
-// decideShadowsTogether is decideShadows for the calls of an allowed AllowAll, whose result is all.
+// decideShadowsTogether is decideShadows for the calls of an allowed AllowAll, whose result is all. It counts as one call.
 func (l *Limiter) decideShadowsTogether(ctx context.Context, calls []*call, all *Result) {
-	l.decideShadows(ctx, calls)
+	worst := -1
+	if l.applyShadows(ctx, calls, func(_ *call, outcome int) { worst = max(worst, outcome) }); worst >= 0 {
+		l.stats.shadow[worst].Add(1)
+	}
 	for _, c := range calls {
 		if all.ShadowRefused = append(all.ShadowRefused, c.result.ShadowRefused...); c.result.shadowCharged != nil {
 			c.shadow.next, all.shadowCharged = all.shadowCharged, c.shadow
@@ -110,17 +122,11 @@ func (l *Limiter) settleShadows(ctx context.Context, charged *call, actual int64
 	}
 }
 
-// The indexes of shadowOutcomes.
+// The indexes of shadowOutcomes. The highest one among the parts of a call is its outcome.
 const (
 	shadowAllowed = iota
-	shadowRefused
 	shadowUndecided
+	shadowRefused
 )
 
-var shadowOutcomes = [...]string{"allowed", "refused", "undecided"}
-
-func (l *Limiter) countShadow(c *call, outcome int) {
-	if !c.peek {
-		l.stats.shadow[outcome].Add(1)
-	}
-}
+var shadowOutcomes = [...]string{"allowed", "undecided", "refused"}

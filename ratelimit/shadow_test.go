@@ -111,4 +111,7 @@ func TestShadow_AllowAllChargesAllOrNone(t *testing.T) {
 			t.Fatalf("call %d: %v, %v", i, r.ShadowRefused, err)
 		}
 	}
+	if s := l.Stats(); s.Allowed != 10 || s.ShadowAllowed != 1 || s.ShadowRefused != 9 {
+		t.Errorf("each call must count once: %+v", s)
+	}
 }

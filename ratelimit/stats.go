@@ -17,8 +17,8 @@ type Stats struct {
 	Undecided uint64
 	// RedisErrors counts Redis errors by kind, such as timeout, transport and breaker_open.
 	RedisErrors map[string]uint64
-	// ShadowAllowed, ShadowRefused and ShadowUndecided count the allowed requests that had shadow limits, by what
-	// those would have decided. A request is undecided if Redis has failed.
+	// ShadowAllowed, ShadowRefused and ShadowUndecided count the allowed calls that had shadow limits, by what
+	// those would have decided. A call is undecided if Redis has failed.
 	ShadowAllowed, ShadowRefused, ShadowUndecided uint64
 }
 
