@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -18,7 +19,7 @@ func decode(path string, tree any, v reflect.Value) (err error) {
 	case tree == nil:
 	case isWrapper(v.Type()):
 		return decode(path, tree, v.Field(0))
-	case v.Kind() == reflect.Struct && node.Kind() == reflect.Map:
+	case v.Kind() == reflect.Struct && node.Kind() == reflect.Map && (node.Len() == 0 || !isOpaque(v.Type())): // releases wrote those as {}
 		return decodeStruct(path, node, v)
 	case isStringMap(v.Type()) && node.Kind() == reflect.Map:
 		return decodeMap(path, node, v)
@@ -112,4 +113,9 @@ func listFields(t reflect.Type) string {
 		}
 	}
 	return "the fields are " + strings.Join(names, ", ")
+}
+
+// isOpaque reports whether a struct has only a form of its own, like netip.Prefix.
+func isOpaque(t reflect.Type) bool {
+	return decodesItself(t) && !slices.ContainsFunc(reflect.VisibleFields(t), reflect.StructField.IsExported)
 }

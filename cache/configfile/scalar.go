@@ -31,8 +31,8 @@ func decodeScalar(path string, tree any, v reflect.Value) (remedy string) {
 		return setPrefix(text, v)
 	case decodesItself(v.Type()):
 		err := decodeJSON(tree, v)
-		if on, isBool := tree.(bool); err != nil && isBool && v.Kind() == reflect.String { // YAML 1.1 reads on and off as booleans
-			err = decodeJSON(map[bool]string{true: "on", false: "off"}[on], v)
+		if self, ok := v.Addr().Interface().(encoding.TextUnmarshaler); ok && err != nil && !quoted {
+			err = self.UnmarshalText([]byte(text)) // its error has the valid forms, and YAML 1.1 reads off as false
 		}
 		return remedyOf(err)
 	case (v.CanInt() || v.CanFloat()) && (strings.EqualFold(text, "off") || tree == false): // YAML 1.1 reads off as false
