@@ -97,7 +97,9 @@ type Hooks[K comparable, V any] struct {
 
 	// Equal reports whether an audit accepts a cached value in place of the one that it has loaded. Set it if
 	// values have volatile fields, such as a view counter, or lists in no fixed order. It gets private copies
-	// that it may modify, except with Policy.LocalOnly. Default: all fields that the codec preserves are
-	// compared.
+	// that it may modify, except with Policy.LocalOnly. In shadow mode, the caller waits for it.
+	//
+	// Default: all fields that the codec preserves are compared. A type with its own encoding, such as time.Time,
+	// compares its unexported fields with its Equal or Cmp method.
 	Equal func(cached, loaded V) bool
 }

@@ -13,7 +13,11 @@ func Diff(a, b reflect.Value) []string {
 type differ struct {
 	found   comparison
 	visited map[visit]bool // a decoder can create cycles, such as pointers to parents
+	depth   int            // of the map keys that are being compared
 }
+
+// maxKeyDepth ends the comparison of a key that points to its own map.
+const maxKeyDepth = 2
 
 type visit struct {
 	a, b   uintptr
@@ -52,7 +56,7 @@ func (d *differ) diff(a, b reflect.Value, path []string) {
 	case reflect.Map:
 		if same = a.Len() == b.Len(); same && d.enter(a, b, 0) {
 			for entry := a.MapRange(); same && entry.Next(); {
-				if other := lookUp(b, entry.Key()); other.IsValid() {
+				if other := d.lookUp(b, entry.Key()); other.IsValid() {
 					d.diff(entry.Value(), other, append(path, "[]"))
 				} else {
 					same = false
@@ -67,12 +71,13 @@ func (d *differ) diff(a, b reflect.Value, path []string) {
 	}
 }
 
-// lookUp is MapIndex for keys that can be equal without being identical, as times with a zone are.
-func lookUp(m, key reflect.Value) reflect.Value {
+// lookUp is MapIndex for keys that can be equal without being identical, as pointers, NaNs and times with a zone are.
+func (d *differ) lookUp(m, key reflect.Value) reflect.Value {
 	found := m.MapIndex(key)
-	if !found.IsValid() && key.Kind() == reflect.Struct {
+	if !found.IsValid() && d.depth < maxKeyDepth {
 		for other, value := range m.Seq2() {
-			if Diff(key, other) == nil {
+			keys := differ{visited: map[visit]bool{}, depth: d.depth + 1}
+			if keys.diff(key, other, nil); keys.found.reports == 0 {
 				return value
 			}
 		}
@@ -80,23 +85,21 @@ func lookUp(m, key reflect.Value) reflect.Value {
 	return found
 }
 
-// diffStruct prefers a type's own notion of equality, and reports a type like time.Time without its internal fields.
+// diffStruct reports a type like time.Time without its internal fields. A type's own notion of equality replaces only
+// the comparison of its unexported fields, because it may be one of identity or order.
 func (d *differ) diffStruct(a, b reflect.Value, path []string) {
 	s, reports := describe(a.Type()), d.found.reports
 	asked := s.equal != nil && a.CanInterface()
-	if asked && s.equal(a, b) {
-		return
-	}
 	fields := d
 	if s.opaque {
-		fields = &differ{visited: d.visited}
+		fields = &differ{visited: d.visited, depth: d.depth}
 	}
 	for _, f := range s.fields {
 		if f.exported || !asked {
 			fields.diff(a.Field(f.index), b.Field(f.index), append(path, f.path))
 		}
 	}
-	if asked && d.found.reports == reports || s.opaque && fields.found.reports > 0 {
+	if asked && d.found.reports == reports && !s.equal(a, b) || s.opaque && fields.found.reports > 0 {
 		d.found.report(path)
 	}
 }

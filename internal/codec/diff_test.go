@@ -12,6 +12,16 @@ import (
 	"github.com/go-nearside/nearside/internal/codec"
 )
 
+// entity has its own encoding, and an Equal method that compares identities.
+type entity struct {
+	ID    int
+	Email string
+}
+
+func (e entity) Equal(other entity) bool      { return e.ID == other.ID }
+func (e entity) MarshalJSON() ([]byte, error) { return nil, nil }
+func (e *entity) UnmarshalJSON([]byte) error  { return nil }
+
 func TestDiff_ReturnsPaths(t *testing.T) {
 	type node struct {
 		Price    float64
@@ -21,6 +31,10 @@ func TestDiff_ReturnsPaths(t *testing.T) {
 		Raw      []byte
 		Extra    map[string]any
 		Days     map[time.Time]int
+		Spans    map[[2]time.Time]int
+		Ratios   map[float64]int
+		Links    map[*node]int
+		Owner    entity
 		Children []*node
 		Parent   *node
 		Scratch  int `nearside:"transient"`
@@ -29,6 +43,11 @@ func TestDiff_ReturnsPaths(t *testing.T) {
 		parent := new(node)
 		parent.Children = []*node{{Price: price, Parent: parent}}
 		return *parent
+	}
+	linked := func() node {
+		n := &node{Links: map[*node]int{}}
+		n.Links[n] = 1
+		return *n
 	}
 	now := time.Now()
 	for _, c := range []struct {
@@ -41,6 +60,11 @@ func TestDiff_ReturnsPaths(t *testing.T) {
 		{node{Extra: map[string]any{"a": 1}}, node{Extra: map[string]any{"b": 1}}, []string{".Extra"}},
 		{node{Extra: map[string]any{"a": 1}}, node{Extra: map[string]any{"a": "1"}}, []string{".Extra[]"}},
 		{node{Days: map[time.Time]int{now: 1}}, node{Days: map[time.Time]int{now.UTC(): 1}}, nil},
+		{node{Spans: map[[2]time.Time]int{{now, now}: 1}}, node{Spans: map[[2]time.Time]int{{now.UTC(), now}: 1}}, nil},
+		{node{Ratios: map[float64]int{math.NaN(): 1}}, node{Ratios: map[float64]int{math.NaN(): 1}}, nil},
+		{node{Links: map[*node]int{{Price: 1}: 1}}, node{Links: map[*node]int{{Price: 1}: 1}}, nil},
+		{linked(), linked(), []string{".Links"}}, // the comparison gives up instead of overflowing the stack
+		{node{Owner: entity{1, "a"}}, node{Owner: entity{1, "b"}}, []string{".Owner.Email"}},
 		{node{}, family(1), []string{".Children"}},
 		{family(1), family(2), []string{".Children[].Price"}},
 	} {
