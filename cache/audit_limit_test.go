@@ -16,6 +16,7 @@ func TestAudit_RespectsItsRateAndLimit(t *testing.T) {
 		c, keys := n.open(), make([]int, 1000)
 		for i := range keys {
 			keys[i] = i
+			n.Put(i, draft)
 		}
 		for range 2 {
 			_, err := c.GetMany(t.Context(), keys)

@@ -316,3 +316,34 @@ func TestAudit_FindsADeletedRowAfterAnyMatch(t *testing.T) {
 		wantAudits(t, c, auditCounts{matches: 1, mismatches: 1})
 	})
 }
+
+// A loader without its tenant finds no row either, so "not found" proves nothing until it has found one.
+func TestAudit_CountsNoMatchBeforeTheLoaderHasFoundARow(t *testing.T) {
+	inNewsroom(t, func(t *testing.T, n *newsroom) {
+		c := n.open()
+		for range 11 {
+			_, err := c.Get(t.Context(), 2)
+			mustBe(t, err, cache.ErrNotFound)
+			time.Sleep(200 * time.Millisecond)
+		}
+		wantAudits(t, c, auditCounts{inconclusive: 10})
+		if found := c.Client().Check(t.Context()); len(found) != 0 {
+			t.Error(found)
+		}
+		n.read(c, draft)
+		n.read(c, draft)
+		_, err := c.Get(t.Context(), 2)
+		mustBe(t, err, cache.ErrNotFound)
+		wantAudits(t, c, auditCounts{inconclusive: 10, matches: 2})
+	})
+}
+
+func TestAudit_EndsWithItsCache(t *testing.T) {
+	inNewsroom(t, func(t *testing.T, n *newsroom) {
+		c := n.suspect()
+		mustDo(t, c.Close())
+		if synctest.Wait(); c.Stats().AuditsInconclusive != 1 {
+			t.Error("the audit is still waiting")
+		}
+	})
+}

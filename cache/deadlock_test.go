@@ -13,6 +13,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/cachetest"
+	"github.com/go-nearside/nearside/internal/dev/faketime"
 )
 
 // inFakeTimeInBothModes runs a test in a bubble with the in-memory Redis, and with OpenLocal.
@@ -185,4 +186,41 @@ func TestNested_ContextLookupIsLinearInDepth(t *testing.T) {
 			t.Errorf("one lookup searched the caller's context %d times: %v", ctx.lookups.Load(), err)
 		}
 	})
+}
+
+// Key 3 grants access, and 1 and 2 inherit it through 4. The checks that run within the check of 1 must skip that key, so
+// their results are wrong for any other caller, whenever it arrives.
+func TestNested_TrackedLoaderMaySkipACycle(t *testing.T) {
+	const trip = 10 * time.Millisecond
+	parents := map[int][]int{1: {2, 3}, 2: {4}, 4: {1}}
+	for delay := trip / 2; delay < 12*trip; delay += trip {
+		synctest.Test(t, func(t *testing.T) {
+			client := must(cache.Open(faketime.Distant(t, cachetest.NewRedis(t).Client(), trip), cache.Config{}))
+			defer client.Close()
+			var c *cache.Cache[int, bool]
+			c = must(cache.New(client, "allowed", cache.Single(func(ctx context.Context, key int) (bool, error) {
+				time.Sleep(trip)
+				for _, parent := range parents[key] {
+					if allowed, err := c.Get(ctx, parent); allowed || err != nil && !errors.Is(err, cache.ErrNested) {
+						return allowed, err
+					}
+				}
+				return key == 3, nil
+			}), cache.Policy{TTL: time.Hour, TrackDependencies: true}))
+			check := func(key int) {
+				if allowed, err := c.Get(t.Context(), key); !allowed || err != nil {
+					t.Errorf("key %d, requested %v after key 1: %v, %v", key, delay, allowed, err)
+				}
+			}
+			check(3)
+			time.Sleep(time.Second)
+			var calls sync.WaitGroup
+			calls.Go(func() { check(1) })
+			time.Sleep(delay)
+			calls.Go(func() { check(2) })
+			calls.Go(func() { check(4) })
+			calls.Wait()
+			check(2)
+		})
+	}
 }

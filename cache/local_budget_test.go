@@ -136,3 +136,13 @@ func TestClientLimit_LargeValueOfANewCacheIsKept(t *testing.T) {
 		t.Errorf("the caches hold %d of %d bytes", total, limit)
 	}
 }
+
+func TestClientLimit_NegativeCostFreesNothing(t *testing.T) {
+	inNewsroom(t, func(t *testing.T, n *newsroom) {
+		n.config.LocalBytes, n.hooks.Cost = 1<<20, func(article) int64 { return -5 }
+		c := n.open()
+		if n.read(c, draft); c.Stats().LocalBytes < 0 {
+			t.Errorf("the local tier has %d bytes", c.Stats().LocalBytes)
+		}
+	})
+}

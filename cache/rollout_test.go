@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/cache/session"
 )
 
 func inUncachedModes(t *testing.T, test func(*testing.T, *newsroom)) {
@@ -107,6 +108,29 @@ func TestMode_ReturnsTheResultOfTheLoader(t *testing.T) {
 		n.Fail(nil)
 		n.redis.Down()
 		n.read(c, draft)
+	})
+}
+
+// These reads go to the source in every mode, but use the codec if the cache is on.
+func TestMode_DirectReadsSkipTheCodec(t *testing.T) {
+	inUncachedModes(t, func(t *testing.T, n *newsroom) {
+		n.hooks.Codec = cache.NewCodec[article]("lossy", json.Marshal, func([]byte, any) error { return nil })
+		c := n.open()
+		tx, finish := cache.InTx(session.Resume(t.Context(), ""))
+		mustDo(t, c.Invalidate(tx, 1))
+		job := session.Resume(t.Context(), session.Token(tx))
+		mustDo(t, finish())
+		if got, err := c.Get(job, 1); got != draft {
+			t.Errorf("the job of a transaction got %v, %v", got, err)
+		}
+		owners := []int{9, 1} // the key moves between two queries
+		index := must(cache.NewIndex(c, "title", func(context.Context, string) (owner int, _ error) {
+			owner, owners = owners[0], owners[len(owners)-1:]
+			return owner, nil
+		}, func(a article) string { return a.Title }))
+		if got, err := index.Get(t.Context(), draft.Title); got != draft {
+			t.Errorf("the index found %v, %v", got, err)
+		}
 	})
 }
 

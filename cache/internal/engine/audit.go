@@ -101,7 +101,7 @@ func (e *Engine) auditShadow(ctx context.Context, cached *Row, loaded *Answer) (
 		return true
 	}
 	if a := e.admitAudit(ctx, cached); a != nil {
-		a.loaded = &Answer{Row: loaded.Row, Err: loaded.Err, expires: loaded.expires} // loaded refers to the caller's context
+		a.loaded = &Answer{Row: loaded.Row, Err: loaded.Err, expires: loaded.expires, reads: loaded.reads} // loaded refers to the caller's context
 		e.startAudits(ctx, []*audit{a})
 	}
 	return false

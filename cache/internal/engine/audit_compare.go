@@ -20,7 +20,7 @@ func (d difference) matches() bool { return d.known && d.kind == "" }
 // compare compares an entry with a later result of the loader.
 func (e *Engine) compare(cached *Row, loaded *Answer) (d difference) {
 	switch missing := loaded.Err != nil; {
-	case !loaded.describesRow(), loaded.expires != 0: // the latter may come from a lagging replica
+	case !loaded.describesRow():
 	case cached.Negative && missing:
 		d.known = true
 	case cached.Negative:
@@ -38,6 +38,17 @@ func (e *Engine) compare(cached *Row, loaded *Answer) (d difference) {
 		})
 	}
 	return d
+}
+
+// explainsDifference reports whether a load may differ from an entry although every write was invalidated. It may have
+// read a lagging replica, or other inner entries than the cached one did: those can return to their old values, which
+// makes that entry valid again.
+func explainsDifference(cached *Row, loaded *Answer) bool {
+	if loaded.expires != 0 || loaded.reads.degraded() {
+		return true
+	}
+	before, _ := dependenciesOf(cached.Tags)
+	return before != nil && loaded.reads != nil && before.conflictsWith(loaded.reads.deps)
 }
 
 var errNoEqual = errors.New("Policy.LocalOnly requires Hooks.Equal")

@@ -6,7 +6,6 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/go-nearside/nearside/cache/internal/mode"
-	"github.com/go-nearside/nearside/internal/retry"
 )
 
 // auditPolls is how often a differing entry is read from the store during AuditDelay. A single read at the end would
@@ -30,7 +29,7 @@ func (e *Engine) runAudits(trigger trace.SpanContext, audits []*audit) {
 		return d.kind != ""
 	})
 	for polls := 0; polls < auditPolls || !e.loadForAudit(trigger, audits, true); polls++ { // waits as long again for a slot
-		if audits = e.keepStored(audits); len(audits) == 0 || polls == 2*auditPolls || !retry.Sleep(e.rt.Closing, e.policy.AuditDelay/auditPolls) {
+		if audits = e.keepStored(audits); len(audits) == 0 || polls == 2*auditPolls || !e.sleep(e.policy.AuditDelay/auditPolls) {
 			return
 		}
 	}
@@ -47,7 +46,10 @@ func (e *Engine) runAudits(trigger trace.SpanContext, audits []*audit) {
 func (e *Engine) judge(a *audit, shadow bool) difference {
 	s, d, background := &e.auditor, e.compare(a.cached, a.loaded), a.loaded.Why == whyAudit
 	trusted := !e.Pending.MayHaveOnlyCopies.Load() && (shadow || s.proven.Load() || e.values.BackgroundContext != nil)
-	if d.kind != "" && !a.cached.Negative && !trusted {
+	switch {
+	case d.matches() && !trusted, d.kind != "" && explainsDifference(a.cached, a.loaded): // neither is a failure of the loader
+		return difference{}
+	case d.kind != "" && !a.cached.Negative && !trusted:
 		d = difference{}
 	}
 	if !d.known && (background || a.loaded.describesRow()) {
@@ -104,7 +106,8 @@ func (e *Engine) loadForAudit(trigger trace.SpanContext, audits []*audit, primar
 	return true
 }
 
-// keepStored returns the audits whose entries a consistent read would still return.
+// keepStored returns the audits whose entries a consistent read would still return, although an invalidation could have
+// removed them.
 func (e *Engine) keepStored(audits []*audit) []*audit {
 	if len(audits) == 0 || !e.mayAudit() {
 		return nil
@@ -115,8 +118,14 @@ func (e *Engine) keepStored(audits []*audit) []*audit {
 		e.begin(flights[i], e.keys.Of(a.cached), a.physical, a.hash)
 	}
 	e.lookup(context.Background(), flights, lookupOptions{probe: true, latest: true})
-	return e.keepAudits(audits, func(i int, a *audit) bool {
+	audits = e.keepAudits(audits, func(i int, a *audit) bool {
 		found := &flights[i].answer
 		return found.Why == WhyHit && found.Origin == a.cached.Origin && found.Row.Digest == a.cached.Digest
 	})
+	physical := make([]string, len(audits))
+	for i, a := range audits {
+		physical[i] = a.physical
+	}
+	deletable := e.store.AcceptsDeletes(context.Background(), physical)
+	return e.keepAudits(audits, func(int, *audit) bool { return deletable })
 }

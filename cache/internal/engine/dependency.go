@@ -136,6 +136,18 @@ func (d *dependencies) unchanged() bool {
 	return true
 }
 
+// conflictsWith reports whether two sorted lists have different digests for the same entry.
+func (d *dependencies) conflictsWith(other *dependencies) bool {
+	for i := range d.list {
+		item := &d.list[i].Item
+		at, found := slices.BinarySearchFunc(other.list, item, func(o dependency, item *depend.Item) int { return depend.Compare(&o.Item, item) })
+		if found && other.list[at].Digest != item.Digest {
+			return true
+		}
+	}
+	return false
+}
+
 // changes returns a number above 0 that rises with every event that can affect a dependency.
 func (d *dependencies) changes() uint64 {
 	rt := d.caches[0].rt

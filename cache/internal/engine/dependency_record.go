@@ -29,6 +29,7 @@ type recorder struct {
 	localOnlyUntil int64 // when the first of those does
 
 	problem error // why the result must not be stored
+	cyclic  bool  // a read, or one by an inner loader, has failed with ErrNested
 }
 
 type readID struct {
@@ -116,14 +117,14 @@ func (e *Engine) ObserveLookupFailure(ctx context.Context, a *Answer) {
 		problem = fmt.Errorf("the index %q %w", e.Name, errUnusedKey)
 	}
 	if r := recorderOf(ctx, mode.Of(ctx)); r != nil {
-		r.record(dependency{}, nil, problem)
+		r.record(dependency{}, a, problem)
 	}
 }
 
 // dependencyOn describes the entry that an answer came from or will be stored in.
 func (e *Engine) dependencyOn(key Key, a *Answer, byOrigin bool) (d dependency, err error) {
 	switch {
-	case a.Stale, a.Uncached(), byOrigin && a.Origin == 0, a.Err == ErrNotCached && !a.noEntry:
+	case a.Stale, a.Uncached(), a.unencoded, byOrigin && a.Origin == 0, a.Err == ErrNotCached && !a.noEntry:
 		return d, errTransient
 	case a.noEntry:
 		d.Digest = depend.NoEntry
@@ -153,7 +154,10 @@ func (e *Engine) dependencyOn(key Key, a *Answer, byOrigin bool) (d dependency, 
 func (r *recorder) record(d dependency, a *Answer, problem error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.done || r.problem != nil {
+	if r.done {
+		return
+	}
+	if r.cyclic = r.cyclic || errors.Is(a.Err, ErrNested) || a.reads.inCycle(); r.problem != nil {
 		return
 	}
 	if r.problem = problem; problem != nil {
@@ -220,6 +224,9 @@ func (r *recorder) storable() bool {
 
 // degraded reports whether a finished recording, which may be nil, includes a read that failed or was stale.
 func (r *recorder) degraded() bool { return r != nil && r.problem == errTransient }
+
+// inCycle reports whether the loader of a finished recording, which may be nil, had to do without a key of a cycle.
+func (r *recorder) inCycle() bool { return r != nil && r.cyclic }
 
 // awaitInnerFills waits until the entries that a load has read are stored. Until then, other processes would reject
 // its results.

@@ -46,6 +46,7 @@ type Engine struct {
 	churn     tagChurn
 	sizes     *local.Sizes
 	closed    atomic.Bool
+	stopped   chan struct{} // closed by Stop
 	tickets   atomic.Uint64 // see Answer.ticket
 	recursive atomic.Bool   // a load of this cache has read this cache; see nested.go
 	fetched   atomic.Bool   // the cache has no loader, but a read has brought one
@@ -84,7 +85,7 @@ type Counters struct {
 // New returns the engine of a cache. loader may be nil.
 func New(rt *Runtime, name string, p Policy, keys Keys, values Values, loader Loader) *Engine {
 	e := &Engine{
-		Name: name, rt: rt, policy: p, keys: keys, values: values, loader: loader, flights: new(flightTable), sizes: local.NewSizes(values.RowSize),
+		Name: name, rt: rt, policy: p, keys: keys, values: values, loader: loader, flights: new(flightTable), sizes: local.NewSizes(values.RowSize), stopped: make(chan struct{}),
 		log: rt.Log.With("cache", name), loadTimer: rt.Telemetry.Timer(telemetry.LoadTime), ageTimer: rt.Telemetry.Timer(telemetry.Age),
 	}
 	rt.observeLocalTTL(p.LocalTTL)
@@ -129,7 +130,9 @@ func New(rt *Runtime, name string, p Policy, keys Keys, values Values, loader Lo
 
 // Stop makes further calls fail with ErrClosed. That includes local hits, because invalidations no longer arrive.
 func (e *Engine) Stop() {
-	e.closed.Store(true)
+	if !e.closed.Swap(true) {
+		close(e.stopped)
+	}
 	e.Validity.Epochs.MarkUnverified()
 }
 
@@ -137,6 +140,17 @@ func (e *Engine) Stop() {
 func (e *Engine) Stopped() bool { return e.closed.Load() }
 
 func (e *Engine) ended() bool { return e.closed.Load() || e.rt.Closed.Load() }
+
+// sleep waits for a duration. It reports false if the cache or its client is closed first.
+func (e *Engine) sleep(d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-e.stopped:
+	case <-e.rt.Closing:
+	}
+	return false
+}
 
 // usable returns an error if a call that needs more than the local tier must not continue.
 func (e *Engine) usable(ctx context.Context) error {

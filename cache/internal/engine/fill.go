@@ -19,6 +19,7 @@ func (e *Engine) answerAll(g *loadGroup, flights []*flight, run *loadRun, filled
 		a := &answers[i]
 		*a = e.loadedAnswer(run.at(i), f.why(), run.began)
 		a.tagSequence, a.ticket, a.filled = run.tags.Sequence, run.ticket, filled
+		a.doubtful = g.outer.lacksContext() && e.foundNothing(a)
 		fill, ttl := e.prepareFill(f, a, run), e.policy.TTL
 		if fill != nil && !f.degraded() && e.superseded(&f.target) { // the store would refuse it too, unless the delete was lost
 			e.Counters.FillsRefused.Add(1)
@@ -27,7 +28,7 @@ func (e *Engine) answerAll(g *loadGroup, flights []*flight, run *loadRun, filled
 		switch {
 		case fill == nil:
 			stale := a.Stale || a.Err == nil && a.reads.degraded() // it is no better than the entry that is kept for errors
-			unused = e.discard(f, a.describesRow() && !stale && !f.need.direct, unused)
+			unused = e.discard(f, a.describesRow() && !stale && !f.need.direct && !f.need.audit, unused)
 			if _, own := dependenciesOf(a.tags); own != nil && !own.Valid() || untrackable(a.tags) {
 				e.churn.record(f.Hash, now+max(int64(time.Second), now-run.began))
 				readAgain = true
@@ -68,7 +69,8 @@ func (e *Engine) answerAll(g *loadGroup, flights []*flight, run *loadRun, filled
 // prepareFill returns the entry to store for a loaded answer, or nil. It updates the answer with the decoded value
 // and its tags, or replaces it with a stale one if the load failed.
 func (e *Engine) prepareFill(f *flight, a *Answer, run *loadRun) *store.Fill {
-	if f.need.rollout == RolloutOff { // the codec or a hook may be the reason for that
+	// The codec or a hook may be the reason that the cache is not on.
+	if a.unencoded = f.need.rollout == RolloutOff || f.why() == WhyDirect && e.Rollout() != RolloutOn; a.unencoded {
 		return nil
 	}
 	if !a.describesRow() {
@@ -80,7 +82,7 @@ func (e *Engine) prepareFill(f *flight, a *Answer, run *loadRun) *store.Fill {
 		return nil
 	}
 	// Only a lease allows a fill (design rule 3). Without the store, the entry stays in this process.
-	keep := !e.distrustRefresh(f, a) && (f.State == store.StateGranted || f.degraded())
+	keep := !e.distrustRefresh(f, a) && !a.doubtful && !f.need.audit && (f.State == store.StateGranted || f.degraded())
 	fill := &store.Fill{Request: &f.Request, TagNumber: run.tags.Number}
 	if a.Err == ErrNotFound && run.Foreign == 0 { // a foreign key may be that of this row
 		fill.TTL = e.negativeTTL(f.group.refresh != nil)

@@ -23,6 +23,8 @@ func (e *Engine) lease(g *loadGroup, flights []*flight) (rest []*flight) {
 		}
 		leased := f.State == store.StateLeased
 		switch {
+		case f.need.audit:
+			rest = append(rest, f)
 		case leased && f.hedge && e.rt.Clock.Reading().Known:
 			hedged, rest = append(hedged, &f.Request), append(rest, f)
 		case f.State == store.StateMiss, leased && (f.Unannounced || f.overdue):

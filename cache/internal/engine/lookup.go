@@ -180,7 +180,7 @@ func (e *Engine) probe(ctx context.Context, p *Plan, ops []*Op, consistent bool)
 			op.own, rest = flight{}, append(rest, op)
 		case p.Loader != nil:
 			unverified := f.State == store.StateUnknown
-			if op.need = (freshness{since: since, trial: p.trial, unverified: unverified, bypassed: unverified && f.deletePending}); f.State == store.StateLeased || e.placeholders {
+			if op.need = (freshness{since: since, trial: p.trial, audit: p.audit, unverified: unverified, bypassed: unverified && f.deletePending}); f.State == store.StateLeased || e.placeholders {
 				op.need.lease = f.Holder()
 			}
 			op.own, rest = flight{}, append(rest, op)

@@ -20,6 +20,7 @@ type Plan struct {
 	LoadedAfter int64
 
 	trial   bool              // it is the cached read of shadow mode, for which stale values and the loads of other processes are useless
+	audit   bool              // it is made by the loader of an audit, so its loads are neither stored nor shared with callers
 	rollout Rollout           // the mode that has set LoadedAfter, if any
 	filling []<-chan struct{} // the fills of the previous part
 }
@@ -82,6 +83,8 @@ type Answer struct {
 	expires     int64           // see flight.expires
 	filled      <-chan struct{} // for a load, closed once its fills have ended
 	handedOff   bool            // see store.Lookup.HandedOff
+	doubtful    bool            // it may be due to the missing context of an enclosing refresh; see refresh_context.go
+	unencoded   bool            // it has skipped the codec, because the cache is not on
 	tags        local.Tags
 	tagSequence uint64 // the answer reflects the tag invalidations up to this one
 

@@ -50,7 +50,7 @@ func (e *Engine) read(ctx context.Context, m *mode.Mode, p *Plan, ops []*Op) {
 		e.fetched.Store(true)
 	}
 	level := e.rt.levelOf(ctx, m)
-	if level == levelSource && p.Loader != nil {
+	if p.audit = enclosingLoad(ctx).inAudit(); level == levelSource && p.Loader != nil {
 		p.LoadedAfter = e.rt.Clock.Now()
 	}
 	if !e.prepare(p, ops, level) {
@@ -88,7 +88,7 @@ func (e *Engine) round(ctx context.Context, p *Plan, ops []*Op, arrived arrival)
 func (e *Engine) resolve(g *loadGroup, flights []*flight) {
 	var waiting []*flight
 	flights = slices.DeleteFunc(e.lease(g, flights), func(f *flight) bool {
-		waits := !f.need.trial && e.mayWait(f)
+		waits := !f.need.trial && !f.need.audit && e.mayWait(f)
 		if waits {
 			waiting = append(waiting, f)
 		}
@@ -111,7 +111,7 @@ func (e *Engine) prepare(p *Plan, ops []*Op, level level) bool {
 				return false
 			}
 		}
-		op.need = freshness{since: p.LoadedAfter, direct: p.LoadedAfter != 0, source: level == levelSource, origin: p.Origin, rollout: p.rollout, trial: p.trial}
+		op.need = freshness{since: p.LoadedAfter, direct: p.LoadedAfter != 0, source: level == levelSource, origin: p.Origin, rollout: p.rollout, trial: p.trial, audit: p.audit}
 	}
 	return true
 }
@@ -174,7 +174,7 @@ func (e *Engine) lead(ctx context.Context, p *Plan, g *loadGroup, started []*fli
 			e.fail(started, &guard.PanicError{Value: errLeaderEnded, Stack: debug.Stack()})
 		}
 	}()
-	missed := e.lookup(ctx, started, lookupOptions{mayLease: !p.Batch})
+	missed := e.lookup(ctx, started, lookupOptions{mayLease: !p.Batch && !p.audit})
 	e.refreshHits(ctx, p.Loader, started)
 	if len(missed) > 0 {
 		e.resolveAsync(ctx, p, g, missed)

@@ -10,7 +10,9 @@ import (
 )
 
 // A refresh runs without a caller's context. A loader that takes the tenant from there finds no rows, so a
-// refresh that finds nothing only removes the entry, and the next caller's load decides.
+// refresh that finds nothing only removes the entry, and the next caller's load decides. The loads that its loader
+// starts in other caches lack that context too, so their failures and empty results are neither stored nor given to
+// callers. Those of an audit are never stored; see Plan.audit.
 
 var errNilContext = errors.New("Hooks.BackgroundContext returned nil")
 
@@ -42,7 +44,7 @@ func (e *Engine) distrustRefresh(f *flight, a *Answer) bool {
 	if e.refreshes == nil || e.loader == nil {
 		return false
 	}
-	nothing := a.Err != nil || isEmpty(e.values.Of(a.Row))
+	nothing := e.foundNothing(a)
 	if f.group.refresh == nil {
 		if !nothing && e.refreshes.doubts.contradicted(f.Hash, f.Stamp.Key) {
 			e.log.Warn("nearside: a background refresh found nothing, but a caller's load found the row; " +
@@ -62,6 +64,19 @@ func (e *Engine) distrustRefresh(f *flight, a *Answer) bool {
 		e.refreshes.doubts.record(f.Hash, generation)
 	}
 	return nothing
+}
+
+// foundNothing reports whether a load has failed, or has found no row or an empty value.
+func (e *Engine) foundNothing(a *Answer) bool { return a.Err != nil || isEmpty(e.values.Of(a.Row)) }
+
+// lacksContext reports whether s, which may be nil, is part of a background load without Hooks.BackgroundContext.
+func (s *loadScope) lacksContext() bool {
+	for ; s != nil; s = s.outer {
+		if s.group.inBackground() && s.engine.loader != nil { // otherwise it has the context of a Fetch
+			return s.engine.values.BackgroundContext == nil
+		}
+	}
+	return false
 }
 
 // isEmpty reports whether a value is a nil pointer, or an empty slice or map.

@@ -23,13 +23,14 @@ type freshness struct {
 	source     bool        // it has levelSource, which the reads of its loader inherit
 	repeated   bool        // an ordinary flight has already proved useless
 	trial      bool        // see Plan.trial
+	audit      bool        // see Plan.audit
 	rollout    Rollout     // see Plan.rollout
 }
 
 // sameKind reports whether two reads can share a flight at all.
 func (need *freshness) sameKind(other *freshness) bool {
 	return need.unverified == other.unverified && need.bypassed == other.bypassed && need.direct == other.direct && need.source == other.source && need.origin == other.origin &&
-		need.rollout == other.rollout && need.trial == other.trial
+		need.rollout == other.rollout && need.trial == other.trial && need.audit == other.audit
 }
 
 func (need *freshness) acceptsOrigin(origin uint64) bool {
@@ -116,6 +117,9 @@ func (e *Engine) arrive() arrival {
 // LoadTimeout.
 func (e *Engine) mustRepeat(ctx context.Context, f *flight, a *Answer, joined time.Time, arrived arrival, need *freshness) bool {
 	if !f.satisfies(need, a) || a.expires != 0 && arrived.at > max(a.expires, a.Loaded) {
+		return true
+	}
+	if a.doubtful && !enclosingLoad(ctx).lacksContext() || a.reads.inCycle() && f.group.outer != nil { // it suits only the enclosing load
 		return true
 	}
 	if !a.validFor(arrived) {

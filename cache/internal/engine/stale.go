@@ -37,7 +37,7 @@ func (e *Engine) servesUnverified(bus store.BusState) bool {
 
 // serveStale returns the last value of a key in place of a fresh one, and serves it locally for Policy.RetryAfter.
 func (e *Engine) serveStale(f *flight, why Why) (a Answer, ok bool) {
-	if e.policy.StaleTTL == Off || f.group.refresh != nil || f.need.direct || f.need.trial || e.superseded(&f.target) {
+	if e.policy.StaleTTL == Off || f.group.refresh != nil || f.need.direct || f.need.trial || f.need.audit || e.superseded(&f.target) {
 		return a, false
 	}
 	now, ticket, unverified := e.rt.Clock.Now(), e.tickets.Add(1), false

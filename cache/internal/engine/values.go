@@ -128,7 +128,7 @@ func (e *Engine) cost(t *target, row *Row, payload []byte) int64 {
 	deps, own := dependenciesOf(row.Tags)
 	if e.values.Cost != nil && !row.Negative {
 		cost := int64(math.MaxInt64)
-		guard.Run(func() error { cost = e.values.Cost(row); return nil }, func(error) {})
+		guard.Run(func() error { cost = max(0, e.values.Cost(row)); return nil }, func(error) {})
 		cost = max(cost, cost+int64(deps.bytes())) // the sum may overflow
 		if e.policy.LocalOnly && !e.Local.Fits(cost) && !e.warnedCost.Swap(true) {
 			e.log.Warn("nearside: live object exceeds LocalBytes and is rebuilt on every read", "bytes", cost, "limit", e.policy.LocalBytes)

@@ -60,6 +60,11 @@ func (l Layout) HandoffKey(physical string, token [16]byte, sameSlot bool) strin
 	return key
 }
 
+// ProbeKey returns a key that is never written, in the cluster slot of an entry.
+func (l Layout) ProbeKey(physical string) string {
+	return l.namespace + ":c:::probe:{" + slot.Tag(slot.Of(physical)) + "}"
+}
+
 // TagSetKey returns the key of a namespace's set of invalidated tags.
 func TagSetKey(namespace string) string { return option.Escape(namespace) + ":s:tags" }
 

@@ -258,6 +258,18 @@ func TestStore_InvalidationRemovesValuesAndRevokesLeases(t *testing.T) {
 	}
 }
 
+func TestStore_AcceptsDeletesChangesNothing(t *testing.T) {
+	conform(t, func(t *testing.T, s *subject) {
+		s.set("stored", "old")
+		w := s.lease(LeaseToWrite, "leased", StateGranted)
+		if !s.AcceptsDeletes(s.ctx, []string{s.begin("stored").Physical, w.Physical}) {
+			t.Error("a working store refuses deletes")
+		}
+		s.holds("stored", "old")
+		s.fill(w, "new", nil)
+	})
+}
+
 func TestStore_RestoringTheEpochKeepsEntries(t *testing.T) {
 	conform(t, func(t *testing.T, s *subject) {
 		s.set("k", "v")

@@ -219,6 +219,8 @@ func (m *memoryStore) Delete(_ context.Context, _ Sender, physical []string, cut
 	return make([]Outcome, len(physical)), nil
 }
 
+func (m *memoryStore) AcceptsDeletes(context.Context, []string) bool { return true }
+
 // ClaimRepair and AnnounceRepair do nothing, because there are no other processes.
 func (m *memoryStore) ClaimRepair(context.Context, Sender, bool, time.Duration) bool { return true }
 

@@ -78,6 +78,16 @@ func (s *redisStore) sendDeletes(ctx context.Context, send Sender, physical []st
 	return nil
 }
 
+// AcceptsDeletes deletes a key that never exists in the slot of each. A server can answer reads but refuse or delay writes, as
+// when it lacks replicas or is paused for a failover.
+func (s *redisStore) AcceptsDeletes(ctx context.Context, physical []string) bool {
+	var commands []*transport.Command
+	for _, key := range physical {
+		commands = append(commands, deleteScript.Command(ctx, s.ProbeKey(key), "", ""))
+	}
+	return len(commands) == 0 || s.runScripts(ctx, commands) == nil && !slices.ContainsFunc(commands, func(c *transport.Command) bool { return c.Err() != nil })
+}
+
 // refusesKeys reports whether Redis rejected a multi-key command because a proxy has its keys in several slots, or
 // because the ACL denies one of them.
 func refusesKeys(c *transport.Command) bool {

@@ -69,6 +69,8 @@ type Store interface {
 	// Delete removes one batch of keys with their leases, and notifies other processes. cutoffs is nil or has one
 	// element per key. It returns an outcome per key, or an error for all.
 	Delete(ctx context.Context, send Sender, physical []string, cutoffs []Cutoff) ([]Outcome, error)
+	// AcceptsDeletes reports whether a Delete of the keys would be applied now. It changes nothing.
+	AcceptsDeletes(ctx context.Context, physical []string) bool
 	// ClaimRepair reports false if another process has claimed the same kind of repair of the cache within ttl.
 	ClaimRepair(ctx context.Context, send Sender, onlyLoaded bool, ttl time.Duration) bool
 	// AnnounceRepair publishes keys under RepairName, and renews the claim.

@@ -33,4 +33,28 @@ var rolloutMutants = []mutant{
 		edits: []edit{{"cache/internal/engine/audit_verify.go", "audits = e.keepStored(audits); len(audits) == 0", "!e.mayAudit()"}},
 		test:  "TestAudit_IsInconclusiveUnlessTheEntryStaysStale",
 	},
+	{
+		name:  "rollout: callers share the inner loads of an audit",
+		edits: []edit{{"cache/internal/engine/read.go", "p.audit = enclosingLoad(ctx).inAudit()", "p.audit = false"}},
+	},
+	{
+		name:  "rollout: an audit overlooks refused deletes",
+		edits: []edit{{"cache/internal/engine/audit_verify.go", "return deletable })", "return deletable || true })"}},
+		test:  "TestAudit_IsInconclusiveWhileRedisRefusesDeletes",
+	},
+	{
+		name:  "rollout: an audit overlooks a changed dependency",
+		edits: []edit{{"cache/internal/engine/dependency.go", "if found && other.list[at].Digest != item.Digest {", "if found && other.list[at].Digest == 0 {"}},
+		test:  "TestAudit_IsInconclusiveIfADependencyChangesBack",
+	},
+	{
+		name:  "rollout: a refresh stores an empty inner result",
+		edits: []edit{{"cache/internal/engine/fill.go", "&& !a.doubtful ", ""}},
+		test:  "TestBackground_InnerLoadWithoutContextReachesNoCaller",
+	},
+	{
+		name:  "rollout: a refresh shares an empty inner result",
+		edits: []edit{{"cache/internal/engine/sharing.go", "a.doubtful && !enclosingLoad(ctx).lacksContext() || ", ""}},
+		test:  "TestBackground_InnerLoadWithoutContextReachesNoCaller",
+	},
 }

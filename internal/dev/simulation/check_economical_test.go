@@ -55,7 +55,7 @@ func (k *checker) checkRepeatedLoads() {
 		if !o.loaded || o.call != nil && (o.call.bypasses() || o.call.action == lookup || o.call.direct) {
 			continue
 		}
-		if o.call == nil && k.config.Policy.AuditDelay != 0 || o.call != nil && o.call.mayBeUncached() { // these may store nothing
+		if o.inBackground() && k.config.Policy.AuditDelay != 0 || o.call != nil && o.call.mayBeUncached() { // these may store nothing
 			continue
 		}
 		id := entry{o.cache, o.key, o.process.schema, nil}
@@ -90,6 +90,9 @@ func (k *checker) suffices(first, second *origin) bool {
 	began := second.start
 	for _, o := range append(k.runningAt(first), first) {
 		if o.call == nil || o.failed || o.call.canceled || o.call.err != nil && !o.absent || o.call.timeout > 0 {
+			return false
+		}
+		if o.inBackground() && (o.absent || k.config.Policy.AuditDelay != 0) { // it may not have been stored
 			return false
 		}
 		began = min(began, o.call.start)

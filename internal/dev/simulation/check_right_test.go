@@ -39,6 +39,8 @@ func (k *checker) checkValue(c *call, r result) {
 		k.failCall("Right: rejected value", c, "returned %v, which %v did not store", o, o.call)
 	case o.uncommitted:
 		k.failCall("Right: uncommitted value", c, "returned %v, which a transaction had not committed", o)
+	case o.inBackground() && !c.background && k.policy.RefreshAfter == cache.Off:
+		k.failCall("Audited: leaked value", c, "returned %v, which was loaded for an audit", o)
 	case c.action == lookup && r.value.Email != r.key, c.action != lookup && o.key != r.key:
 		k.failCall("Right: wrong key", c, "returned %v for key %d", o, r.key)
 	case c.action == lookup:

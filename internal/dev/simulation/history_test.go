@@ -43,10 +43,11 @@ type call struct {
 	timeout time.Duration
 	tags    []string // of InvalidateTags
 
-	acquired time.Duration // when the lock of underLock was acquired
-	mustSee  row           // for inJob, the version that the transaction committed
-	tracked  bool          // it is a nested read that becomes a dependency
-	direct   bool          // it is inJob, or a nested read caused by such a call
+	acquired   time.Duration // when the lock of underLock was acquired
+	mustSee    row           // for inJob, the version that the transaction committed
+	tracked    bool          // it is a nested read that becomes a dependency
+	direct     bool          // it is inJob, or a nested read caused by such a call
+	background bool          // it is a nested read caused by a refresh or an audit
 
 	breakerOpen bool          // at its start or end
 	canceled    bool          // it is a nested read whose loader's context ended
@@ -64,6 +65,9 @@ func (c *call) isRead() bool              { return c.is(get, getResult, getMany,
 func (c *call) concerns(key int) bool { return c.action == lookup || slices.Contains(c.keys, key) }
 
 func (c *call) bypasses() bool { return c.mode == bypass || c.mode == inTx }
+
+// inBackground reports whether a load was made for a refresh or an audit.
+func (o *origin) inBackground() bool { return o.loaded && (o.call == nil || o.call.background) }
 
 // result is the outcome of a read for one key.
 type result struct {

@@ -90,6 +90,7 @@ func (p *process) read(ctx context.Context, s *step) *call {
 	c := call{
 		action: s.action, cache: s.cache, keys: s.keys, mode: s.mode, timeout: s.timeout, acquired: p.w.now() - s.heldFor,
 		tracked: p.w.config.tracks(s.outer), direct: s.mode == inJob || s.enclosing != nil && s.enclosing.direct,
+		background: s.outer != "" && (s.enclosing == nil || s.enclosing.background),
 	}
 	return p.record(ctx, c, func(ctx context.Context, c *call) error {
 		from, r := p.caches[s.cache], result{key: s.keys[0]}
