@@ -28,7 +28,7 @@ func (e *Engine) answerAll(g *loadGroup, flights []*flight, run *loadRun, filled
 		switch {
 		case fill == nil:
 			stale := a.Stale || a.Err == nil && a.reads.degraded() // it is no better than the entry that is kept for errors
-			unused = e.discard(f, a.describesRow() && !stale && !f.need.direct && !f.need.audit, unused)
+			unused = e.discard(f, a.describesRow() && !stale && !a.doubtful && !f.need.direct && !f.need.audit, unused)
 			if _, own := dependenciesOf(a.tags); own != nil && !own.Valid() || untrackable(a.tags) {
 				e.churn.record(f.Hash, now+max(int64(time.Second), now-run.began))
 				readAgain = true

@@ -111,6 +111,9 @@ func (k *checker) suffices(first, second *origin) bool {
 		if life = min(life, k.policy.LocalTTL-k.notice()); k.config.tracks(first.cache) && second.call != nil && second.call.start < first.end {
 			return false // a consistent read cannot share a tracked load, and has no lease to wait for
 		}
+		if k.policy.SoftTimeout != cache.Off && second.start >= first.start+k.policy.SoftTimeout && second.start < first.end && second.call != nil && second.call.mode != ordinary {
+			return false // nor can it share a load whose callers have been given a stale value
+		}
 	}
 	if k.policy.RefreshAfter != cache.Off && (!first.absent || second.call == nil || second.cache == fetched) { // an outdated local copy can refresh an absence
 		life = time.Duration(float64(life) * k.policy.RefreshAfter)
@@ -133,7 +136,10 @@ func (k *checker) innerEntriesLast(first, second *origin) bool {
 	if first.cache == pages && k.config.PageOwners { // the lookup may have found nothing
 		return false
 	}
-	read := first.inner
+	read, margins := first.inner, tick
+	if first.cache == tree { // each level of live objects expires a tick before the one below
+		margins *= time.Duration(k.config.Keys)
+	}
 	for _, o := range k.origins { // without tracking, a lag marker applies to the whole batch
 		if !k.config.Tracked && o != first && o.call == first.call && o.cache == first.cache && len(o.inner) > 0 {
 			if o.cache == tree { // the batch may contain its own inner keys
@@ -146,7 +152,7 @@ func (k *checker) innerEntriesLast(first, second *origin) bool {
 		if inner == nil || inner.call == nil || inner.call.bypasses() || inner.call.direct || inner.call.mayBeUncached() || !inner.loaded || inner.start >= min(first.end, second.start) || !k.suffices(inner, second) {
 			return true
 		}
-		if first.cache == k.config.LocalOnly && k.config.tracks(first.cache) && !k.config.OpenLocal && second.start >= inner.call.start+k.policy.LocalTTL-k.notice()-tick {
+		if first.cache == k.config.LocalOnly && k.config.tracks(first.cache) && !k.config.OpenLocal && second.start >= inner.call.start+k.policy.LocalTTL-k.notice()-margins {
 			return true // a live object expires with the local copy of an inner entry
 		}
 		return k.mayBeLoadedSeparately(inner) || slices.ContainsFunc(k.origins, func(o *origin) bool {

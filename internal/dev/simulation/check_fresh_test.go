@@ -58,7 +58,8 @@ func (k *checker) staleness(c *call, r result, o *origin, parts []part) (v verdi
 		return verdict{rule: "Fresh: expired", text: "it expired by " + seconds(expiry)}
 	}
 	for _, p := range parts {
-		if k.config.tracks(o.cache) && p.exists && p.readBy != o && c.start > max(o.end, k.expiry(p.readBy)+max(0, k.policy.StaleTTL)) {
+		if k.config.tracks(o.cache) && p.exists && p.readBy != o && c.start > max(o.end, k.expiry(p.readBy)+max(0, k.policy.StaleTTL)) &&
+			!allowed([]exception{ownBatch}) {
 			return verdict{rule: "Fresh: expired dependency", text: fmt.Sprintf("it was built from %v, which expired by %s", p.readBy, seconds(k.expiry(p.readBy)))}
 		}
 	}
