@@ -114,6 +114,27 @@ func TestLocalOnly_IsADependencyOfSharedEntries(t *testing.T) {
 	}
 }
 
+// Invalidating a tag leaves the placeholder, and the new object has no invalidated tag that would replace it.
+func TestLocalOnly_ObjectWithOtherTagsIsAnotherDependency(t *testing.T) {
+	inFakeWorld(t, func(t *testing.T, w *world) {
+		a, b, ctx := w.liveInstance(t, localOnly, tagged), w.liveInstance(t, localOnly, tagged), t.Context()
+		pagesOfA, pagesOfB := track(t, a, "pages", a.Get), track(t, b, "pages", b.Get)
+		w.put("k", "old|red")
+		pagesOfA.mustGet(t, "k", "old|red")
+		a.client.Idle(t)
+		w.put("k", "new|blue,round")
+		mustDo(t, a.client.InvalidateTags(ctx, "red"))
+		synctest.Wait()
+		for _, i := range []*instance{a, b, pagesOfA.instance, pagesOfB.instance} {
+			i.mustGet(t, "k", "new|blue,round")
+			i.client.Idle(t)
+		}
+		if n := pagesOfB.loads.Load(); n != 0 {
+			t.Errorf("the second instance built the page %d times", n)
+		}
+	})
+}
+
 func TestLocalOnly_BuiltFromRowsFollowsThem(t *testing.T) {
 	inFakeWorld(t, func(t *testing.T, w *world) {
 		reader, writer, ctx := w.liveInstance(t), w.liveInstance(t), cache.Consistent(t.Context())

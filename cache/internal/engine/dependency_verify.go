@@ -206,7 +206,7 @@ func (v *verification) compareEntry(c innerCheck) validity.Verdict {
 	case f.State == store.StateUnknown:
 		return validity.Unknown
 	case f.State == store.StateFound && c.engine.placeholders:
-		digest, origin = placeholderDigest(f.Origin()), f.Origin()
+		digest, origin = placeholderDigest(f.Origin(), c.Tags), f.Origin()
 	case f.State == store.StateFound, v.stale && f.Stale && c.Digest != depend.NoEntry:
 		payload, _, err := f.Payload()
 		if err != nil {

@@ -16,15 +16,30 @@ import (
 // localOnlyCost is the assumed size of a value. Measuring it would read memory that other goroutines may be changing.
 const localOnlyCost = 4 << 10
 
-// placeholderDigest mixes the bits of the origin, which would otherwise cancel out in a dependency that has both.
-func placeholderDigest(origin uint64) uint64 {
-	return depend.Digest(0, binary.BigEndian.AppendUint64(make([]byte, 0, 8), origin), "")
+// placeholderDigest identifies a value by its placeholder and its tags, in any order. The placeholder alone would not do,
+// because it stays if a tag is invalidated and the next value has other tags. Hashing also keeps the origin from
+// canceling out in a dependency that has both.
+func placeholderDigest(origin uint64, tags []uint64) uint64 {
+	var sum uint64
+	for _, hash := range tags {
+		sum += hash
+	}
+	return depend.Digest(0, binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(make([]byte, 0, 16), origin), sum), "")
+}
+
+// tagHashes returns the hashes of a row's own tags.
+func tagHashes(row *Row) []uint64 {
+	_, own := dependenciesOf(row.Tags)
+	if tags, ok := own.(*validity.Tagged); ok {
+		return tags.Hashes()
+	}
+	return nil
 }
 
 // digest returns local.Entry.Digest for a value or its absence. Without a payload, each one counts as different.
 func (e *Engine) digest(fill *store.Fill, negative bool) uint64 {
 	if e.policy.LocalOnly {
-		return placeholderDigest(rand.Uint64())
+		return placeholderDigest(rand.Uint64(), nil)
 	}
 	return fill.Digest(negative)
 }
@@ -38,7 +53,7 @@ func (e *Engine) tieToPlaceholder(f *flight, fill *store.Fill, row *Row) {
 		origin = store.NewOrigin()
 		fill.Placeholder = origin
 	}
-	row.Digest = placeholderDigest(origin)
+	row.Digest = placeholderDigest(origin, tagHashes(row))
 }
 
 // acceptPlaceholders is acceptAll for placeholders. Each confirms the local value that belongs to it.
@@ -58,7 +73,7 @@ func (e *Engine) acceptPlaceholders(ctx context.Context, flights []*flight) (res
 
 func (e *Engine) confirmedRow(ctx context.Context, f *flight) *Row {
 	row := e.Local.Get(f.Hash, f.Key)
-	if row == nil || row.Digest != placeholderDigest(f.Origin()) || !f.TagsSynced || !f.need.acceptsOrigin(row.Origin) {
+	if row == nil || row.Digest != placeholderDigest(f.Origin(), tagHashes(row)) || !f.TagsSynced || !f.need.acceptsOrigin(row.Origin) {
 		return nil
 	}
 	if deps, _ := dependenciesOf(row.Tags); deps != nil && !e.verifyList(ctx, deps.encoded) {

@@ -141,7 +141,7 @@ func (e *Engine) prepareWrite(w *write) bool {
 	}
 	row.Loaded, row.Origin, row.Stamp, row.Digest = w.began.Now, w.Granted.NewOrigin(), w.Stamp, e.digest(&w.fill, false)
 	if e.placeholders {
-		row.Digest = placeholderDigest(row.Origin)
+		row.Digest = placeholderDigest(row.Origin, tagHashes(row))
 	}
 	w.fill.Request, w.fill.TagNumber, w.fill.Cost = &w.Request, w.Tags.Number, e.cost(&w.target, row, w.fill.Payload)
 	if w.lastWins {

@@ -51,12 +51,17 @@ var dataMutants = []mutant{
 	},
 	{
 		name:  "data: any placeholder confirms a live object",
-		edits: []edit{{"cache/internal/engine/local_only.go", "row.Digest != placeholderDigest(f.Origin()) || ", ""}},
+		edits: []edit{{"cache/internal/engine/local_only.go", "row.Digest != placeholderDigest(f.Origin(), tagHashes(row)) || ", ""}},
 	},
 	{
 		name:  "data: a placeholder outlasts the invalidation of a tag",
 		edits: []edit{{"cache/internal/engine/local_only.go", "fill.Placeholder = origin", ""}},
 		test:  "TestLocalOnly_IsADependency",
+	},
+	{
+		name:  "data: live objects with different tags have one digest",
+		edits: []edit{{"cache/internal/engine/local_only.go", "sum += hash", "_ = hash"}},
+		test:  "TestLocalOnly_ObjectWithOtherTags",
 	},
 	{
 		name:  "data: the dependencies of a live object are not verified",

@@ -49,7 +49,7 @@ var rolloutMutants = []mutant{
 	},
 	{
 		name:  "rollout: a refresh stores an empty inner result",
-		edits: []edit{{"cache/internal/engine/fill.go", "&& !a.doubtful ", ""}},
+		edits: []edit{{"cache/internal/engine/fill.go", "(f, a) && !a.doubtful", "(f, a)"}},
 		test:  "TestBackground_InnerLoadWithoutContextReachesNoCaller",
 	},
 	{

@@ -111,9 +111,9 @@ func (k *checker) suffices(first, second *origin) bool {
 		if life = min(life, k.policy.LocalTTL-k.notice()); k.config.tracks(first.cache) && second.call != nil && second.call.start < first.end {
 			return false // a consistent read cannot share a tracked load, and has no lease to wait for
 		}
-		if k.policy.SoftTimeout != cache.Off && second.start >= first.start+k.policy.SoftTimeout && second.start < first.end && second.call != nil && second.call.mode != ordinary {
-			return false // nor can it share a load whose callers have been given a stale value
-		}
+	}
+	if k.cannotAwaitSlowLoad(first, second) {
+		return false
 	}
 	if k.policy.RefreshAfter != cache.Off && (!first.absent || second.call == nil || second.cache == fetched) { // an outdated local copy can refresh an absence
 		life = time.Duration(float64(life) * k.policy.RefreshAfter)
@@ -125,6 +125,24 @@ func (k *checker) suffices(first, second *origin) bool {
 	return k.innerEntriesLast(first, second) && second.start < first.call.start+life-tick && k.healthy(since) && !k.writesDuring(first.cache, first.key, span{0, since.end}, func(c *call) bool {
 		return c.end >= since.start || !c.confirmed() && k.lastEffect(c) >= since.start
 	})
+}
+
+// cannotAwaitSlowLoad reports whether the callers of a load without a lease had been given a stale value when a second
+// load began, and that value was of no use to the second caller.
+func (k *checker) cannotAwaitSlowLoad(first, second *origin) bool {
+	leased := !k.config.OpenLocal && first.cache != k.config.LocalOnly
+	if leased || k.policy.SoftTimeout == cache.Off || second.call == nil || second.start < first.start+k.policy.SoftTimeout || second.start >= first.end {
+		return false
+	}
+	if second.call.mode != ordinary && !k.config.OpenLocal {
+		return true
+	}
+	for _, stale := range slices.Backward(k.origins) {
+		if stale.cache == first.cache && stale.key == first.key && stale.process == first.process && !stale.failed && stale.end <= first.start {
+			return second.start >= stale.start+k.shortestLife(k.policy.TTL)+k.policy.StaleTTL-tick
+		}
+	}
+	return false
 }
 
 // innerEntriesLast reports whether the entries from which a load was built cannot have ended its entry before a second
