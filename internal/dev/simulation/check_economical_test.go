@@ -108,8 +108,11 @@ func (k *checker) suffices(first, second *origin) bool {
 		life = first.deadline - first.end - k.clockError()
 	}
 	if first.cache == k.config.LocalOnly && !k.config.OpenLocal {
-		if life = min(life, k.policy.LocalTTL-k.notice()); k.config.tracks(first.cache) && second.call != nil && second.call.start < first.end {
+		if life = min(life, k.policy.LocalTTL-k.notice()); k.config.tracks(first.cache) && second.call != nil && second.call.start < k.loadEnd(first) {
 			return false // a consistent read cannot share a tracked load, and has no lease to wait for
+		}
+		if k.mayHaveLostPlaceholder(first) {
+			return false
 		}
 	}
 	if k.cannotAwaitSlowLoad(first, second) {
@@ -125,6 +128,15 @@ func (k *checker) suffices(first, second *origin) bool {
 	return k.innerEntriesLast(first, second) && second.start < first.call.start+life-tick && k.healthy(since) && !k.writesDuring(first.cache, first.key, span{0, since.end}, func(c *call) bool {
 		return c.end >= since.start || !c.confirmed() && k.lastEffect(c) >= since.start
 	})
+}
+
+// mayHaveLostPlaceholder reports whether two processes have loaded a live object concurrently after a tag was invalidated.
+// Each then tries to replace the placeholder, and only one object belongs to the new one.
+func (k *checker) mayHaveLostPlaceholder(o *origin) bool {
+	return k.writesDuring(o.cache, o.key, span{0, o.start}, func(c *call) bool { return c.action == invalidateTags }) &&
+		slices.ContainsFunc(k.origins, func(other *origin) bool {
+			return other.loaded && other.process != o.process && other.cache == o.cache && other.key == o.key && other.start < k.stored(o) && k.stored(other) > o.call.start
+		})
 }
 
 // cannotAwaitSlowLoad reports whether the callers of a load without a lease had been given a stale value when a second
