@@ -120,8 +120,10 @@ func TestLocalOnly_ObjectWithOtherTagsIsAnotherDependency(t *testing.T) {
 		a, b, ctx := w.liveInstance(t, localOnly, tagged), w.liveInstance(t, localOnly, tagged), t.Context()
 		pagesOfA, pagesOfB := track(t, a, "pages", a.Get), track(t, b, "pages", b.Get)
 		w.put("k", "old|red")
-		pagesOfA.mustGet(t, "k", "old|red")
-		a.client.Idle(t)
+		for _, pages := range []*tracked{pagesOfA, pagesOfB} { // an instance that has not followed the tags yet would replace the placeholder
+			pages.mustGet(t, "k", "old|red")
+			pages.client.Idle(t)
+		}
 		w.put("k", "new|blue,round")
 		mustDo(t, a.client.InvalidateTags(ctx, "red"))
 		synctest.Wait()
