@@ -44,7 +44,7 @@ func TestAudit_IsInconclusiveIfADependencyChangesBack(t *testing.T) {
 // The reads of the audit succeed, but no process can deliver an invalidation.
 func TestAudit_IsInconclusiveWhileRedisRefusesDeletes(t *testing.T) {
 	server, rows, ctx := redistest.Start(t), cachetest.NewSource(map[int]article{1: draft}), t.Context()
-	client := must(cache.Open(server.Client(t), cache.Config{ReadBudget: time.Minute, WriteBudget: time.Minute, Logger: slog.New(slog.DiscardHandler)}))
+	client := must(cache.Open(server.Client(t), cache.Config{ReadBudget: patience, WriteBudget: patience, Logger: slog.New(slog.DiscardHandler)}))
 	defer client.Close()
 	c := mustNew(t, client, "article", rows.Load, cache.Policy{TTL: time.Hour, LocalTTL: cache.Off, AuditRate: 1, AuditDelay: 10 * time.Millisecond})
 	must(c.Get(ctx, 1))
@@ -57,6 +57,25 @@ func TestAudit_IsInconclusiveWhileRedisRefusesDeletes(t *testing.T) {
 		if s := c.Stats(); s.AuditsInconclusive != 1 || s.AuditMismatches != uint64(i) {
 			t.Errorf("min-replicas-to-write %s: %d inconclusive, %d mismatches", replicas, s.AuditsInconclusive, s.AuditMismatches)
 		}
+	}
+}
+
+// The keys of the batch are in different slots, so the check for refused deletes must not combine them.
+func TestAudit_ConfirmsABatchOnACluster(t *testing.T) {
+	rows, ctx, keys := cachetest.NewSource(map[int]article{}), t.Context(), []int{1, 2, 3, 4, 5, 6}
+	config := cache.Config{Namespace: newNamespace(t), ReadBudget: patience, WriteBudget: patience, Logger: slog.New(slog.DiscardHandler)}
+	client := must(cache.Open(redistest.SharedCluster(t).Client(t), config))
+	defer client.Close()
+	c := mustNew(t, client, "article", rows.Load, cache.Policy{TTL: time.Hour, LocalTTL: cache.Off, AuditRate: 1, AuditDelay: 10 * time.Millisecond})
+	for _, row := range []article{draft, edited} {
+		for _, key := range keys {
+			rows.Put(key, row)
+		}
+		must(c.GetMany(ctx, keys))
+		client.Idle(t)
+	}
+	if n := c.Stats().AuditMismatches; n != uint64(len(keys)) {
+		t.Errorf("%d mismatches for %d changed rows", n, len(keys))
 	}
 }
 

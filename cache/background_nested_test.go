@@ -3,6 +3,7 @@ package cache_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"time"
 
@@ -84,4 +85,22 @@ func TestRefresh_FillsInnerCaches(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A cache without a loader is refreshed by the function of a Fetch, with the context of that call.
+func TestAudit_DoesNotRefreshAnInnerFetch(t *testing.T) {
+	withLog(t, func(t *testing.T, client *cache.Client, _ *redistest.Log) {
+		ctx := context.WithValue(t.Context(), tenantKey{}, "acme")
+		inner := mustNew[int, string](t, client, "inner", nil, cache.Policy{TTL: time.Minute, RefreshAfter: 0.25})
+		outer := mustNew(t, client, "outer", cache.Single(func(ctx context.Context, key int) (string, error) {
+			return inner.Fetch(ctx, key, func(ctx context.Context) (string, error) { return fmt.Sprint(ctx.Value(tenantKey{})), nil })
+		}), cache.Policy{TTL: time.Hour, AuditRate: 1})
+		must(outer.Get(ctx, 1))
+		time.Sleep(30 * time.Second)
+		must(outer.Get(ctx, 1))
+		wantAudits(t, outer, auditCounts{matches: 1})
+		if got, err := inner.Get(ctx, 1); got != "acme" || err != nil {
+			t.Errorf("the inner cache has %q, %v", got, err)
+		}
+	})
 }

@@ -50,7 +50,8 @@ func (e *Engine) read(ctx context.Context, m *mode.Mode, p *Plan, ops []*Op) {
 		e.fetched.Store(true)
 	}
 	level := e.rt.levelOf(ctx, m)
-	if p.audit = enclosingLoad(ctx).inAudit(); level == levelSource && p.Loader != nil {
+	p.audit = enclosingLoad(ctx).inAudit()
+	if level == levelSource && p.Loader != nil {
 		p.LoadedAfter = e.rt.Clock.Now()
 	}
 	if !e.prepare(p, ops, level) {

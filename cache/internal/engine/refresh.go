@@ -76,7 +76,10 @@ func (e *Engine) refreshHits(ctx context.Context, loader Loader, flights []*flig
 // A cache without a loader uses fetch, and the caller waits, because that closure may depend on the caller's context
 // and memory.
 func (e *Engine) Refresh(ctx context.Context, fetch Loader, rows []*Row) {
-	if len(rows) == 0 || e.loader == nil && enclosingLoad(ctx).inAudit() || !e.rt.Limiter.TryAcquire() { // loads that have callers take precedence
+	if len(rows) == 0 || e.loader == nil && enclosingLoad(ctx).inAudit() { // fetch would get the context of the audit
+		return
+	}
+	if !e.rt.Limiter.TryAcquire() { // loads that have callers take precedence
 		return
 	}
 	e.refreshes.running.Add(1)
