@@ -31,24 +31,36 @@ func (b *Batch) Row(table string, row Row) {
 	for i := range rules {
 		r := &rules[i]
 		d := b.of(r)
+		if d.isAll() {
+			continue
+		}
 		guard.Run(func() error { return r.add(d, row) }, func(err error) {
-			if err != nil && d.addAll() {
-				b.feed.wholeInvalidated(r.name, "no key could be derived from a row", err, "table", r.table)
+			if err == nil || errors.Is(err, ErrSkip) {
+				return
 			}
+			d.addAll()
+			cause := flushCause{target: r.name, why: "no key could be derived from a row"}
+			if old, ok := errors.AsType[*oldValueError](err); ok {
+				cause.why, cause.remedy, err = fmt.Sprintf("%v of %s", old, r.table), old.remedy(r.table), nil
+			}
+			b.feed.wholeInvalidated(cause, err, "table", r.table)
 		})
 	}
 }
 
 // All invalidates every row of the given tables, or of all tables if none is given. Use it when the
-// changed rows are unknown. The reason is logged.
-func (b *Batch) All(why string, tables ...string) {
+// changed rows are unknown. The reason is logged, and reported by Check if it recurs.
+func (b *Batch) All(why string, tables ...string) { b.Warn(why, "", tables...) }
+
+// Warn is All for a cause that an operator should remove. Check reports it with the remedy for five minutes.
+func (b *Batch) Warn(why, remedy string, tables ...string) {
 	for table, rules := range b.feed.rules {
 		if len(tables) > 0 && !slices.Contains(tables, table) {
 			continue
 		}
 		for i := range rules {
 			if b.of(&rules[i]).addAll() {
-				b.feed.wholeInvalidated(rules[i].name, why, nil, "table", table)
+				b.feed.wholeInvalidated(flushCause{rules[i].name, why, remedy}, nil, "table", table)
 			}
 		}
 	}
@@ -58,7 +70,7 @@ func (b *Batch) of(r *rule) drops {
 	d, known := b.drops[r.to]
 	if !known {
 		d = r.drops(func() {
-			b.feed.wholeInvalidated(r.name, fmt.Sprintf("more than %d keys changed in one batch", maxKeys), nil)
+			b.feed.wholeInvalidated(flushCause{target: r.name, why: fmt.Sprintf("more than %d keys changed in one batch", maxKeys)}, nil)
 		})
 		b.drops[r.to] = d
 	}

@@ -2,6 +2,7 @@ package feed
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"slices"
@@ -16,6 +17,9 @@ import (
 // table may have been unpublished. Redis therefore stores a checkpoint with the table state of each target
 // that was followed continuously. A target with a missing or mismatched entry is invalidated completely, so
 // losing the checkpoint only costs an InvalidateAll.
+//
+// A source that allows concurrent consumers, such as a binary log, stores the state of each target under its
+// own key instead, so that releases with different rules do not overwrite each other's progress.
 
 // checkpointCache stores the checkpoint of one client, as a map from target to table state.
 type checkpointCache = cache.Cache[string, map[string]string]
@@ -31,11 +35,13 @@ func (r *rule) target() string {
 
 // openCheckpoints creates the checkpoint caches on first use.
 func (f *Feed) openCheckpoints() error {
-	if len(f.checkpoints) > 0 {
-		return nil
-	}
+	f.opening.Lock()
+	defer f.opening.Unlock()
 	absent := func(context.Context, string) (map[string]string, error) { return nil, cache.ErrNotFound }
 	for client := range f.clients {
+		if f.checkpoints[client] != nil {
+			continue
+		}
 		c, err := cache.New(client, "feed "+f.config.Name, cache.Single(absent), cache.Policy{
 			TTL: checkpointTTL, NegativeTTL: cache.Off, LocalTTL: cache.Off, LeaseWait: cache.Off, Fallback: cache.FallbackError,
 		})
@@ -100,12 +106,74 @@ func (s *Sink) Follow(ctx context.Context, states map[string]string, position ui
 				}
 			}
 		}
-		switch err := c.Set(ctx, checkpointKey, followed); {
-		case err == nil, errors.Is(err, cache.ErrUnpublished):
-		case errors.Is(err, cache.ErrNotKept) && !errors.Is(err, cache.ErrUnconfirmed): // Redis is full; the missing checkpoint costs an InvalidateAll later
-		default:
+		if err := checkpointError(c.Set(ctx, checkpointKey, followed)); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// checkpointError ignores the errors of a write that Redis has answered. If it is full, the missing checkpoint
+// costs an InvalidateAll later.
+func checkpointError(err error) error {
+	if errors.Is(err, cache.ErrUnpublished) || errors.Is(err, cache.ErrNotKept) && !errors.Is(err, cache.ErrUnconfirmed) {
+		return nil
+	}
+	return err
+}
+
+// Save is Follow for a source with concurrent consumers. It stores a state, which includes the position, for each
+// target of the given tables. Other targets keep theirs.
+func (s *Sink) Save(ctx context.Context, states map[string]string) error {
+	if err := s.feed.openCheckpoints(); err != nil {
+		return err
+	}
+	var errs []error
+	for client, c := range s.feed.checkpoints {
+		entries := map[string]map[string]string{}
+		for table, state := range states {
+			for _, key := range s.stateKeys(client, table) {
+				entries[key] = map[string]string{stateField: state}
+			}
+		}
+		errs = append(errs, checkpointError(c.SetMany(ctx, entries)))
+	}
+	return errors.Join(errs...)
+}
+
+// Saved returns, by table, the state that [Sink.Save] last stored for each of its targets, or "" if there is none.
+func (s *Sink) Saved(ctx context.Context) (map[string][]string, error) {
+	if err := s.feed.openCheckpoints(); err != nil {
+		return nil, err
+	}
+	states := map[string][]string{}
+	for client, c := range s.feed.checkpoints {
+		var keys []string
+		for table := range s.feed.rules {
+			keys = append(keys, s.stateKeys(client, table)...)
+		}
+		entries, err := c.GetMany(ctx, keys)
+		if err != nil {
+			return nil, err
+		}
+		for table := range s.feed.rules {
+			for _, key := range s.stateKeys(client, table) {
+				states[table] = append(states[table], entries[key][stateField])
+			}
+		}
+	}
+	return states, nil
+}
+
+// stateField is the only entry of a target's own checkpoint.
+const stateField = "state"
+
+// stateKeys returns the checkpoint keys of a table's targets in one client. They are hashed to bound their length.
+func (s *Sink) stateKeys(client *cache.Client, table string) (keys []string) {
+	for _, r := range s.feed.rules[table] {
+		if r.client == client {
+			keys = append(keys, fmt.Sprintf("%.16x", sha256.Sum256([]byte(r.target()))))
+		}
+	}
+	return keys
 }

@@ -1,8 +1,8 @@
 // Package feed invalidates caches through change data capture (CDC). It covers writes that never call
 // Invalidate, such as an UPDATE in psql, a migration or a process that dies right after its commit.
 //
-// Packages pgfeed, kafkafeed and streamfeed provide the sources. [Keys] and [Tags] map changed rows to
-// invalidations. Run the feed in every instance, and stop it before closing the caches:
+// Packages pgfeed, mysqlfeed, kafkafeed and streamfeed provide the sources. [Keys] and [Tags] map changed
+// rows to invalidations. Run the feed in every instance, and stop it before closing the caches:
 //
 //	f, err := pgfeed.New(pgfeed.Config{ConnString: dsn, Slot: "shop"})
 //	feed.Keys(f, "products", products, func(r feed.Row) (int64, error) { return r.Int64("id") })
@@ -18,7 +18,7 @@
 //
 //   - more than 100,000 keys change in one batch;
 //   - a table is truncated;
-//   - a rule returns an error other than [ErrSkip];
+//   - a rule returns an error other than [ErrSkip], or needs an old value that the source does not provide;
 //   - the source is new or has discarded unread changes.
 //
 // If a release changes a rule's result, call InvalidateAll after the rollout, because old instances may

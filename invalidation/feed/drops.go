@@ -47,6 +47,8 @@ func (d *dropSet[K]) addAll() (first bool) {
 
 func (d *dropSet[K]) size() int { return len(d.keys) }
 
+func (d *dropSet[K]) isAll() bool { return d.whole }
+
 // merge adds another batch's invalidations for the same target.
 func (d *dropSet[K]) merge(other drops) {
 	if o := other.(*dropSet[K]); o.whole {

@@ -38,24 +38,26 @@ type Feed struct {
 	rowsDone   atomic.Uint64
 	flushCount atomic.Uint64
 	outage     outage.Tracker
+	opening    sync.Mutex // serializes openCheckpoints
 
 	mu            sync.Mutex
 	running       bool                               // guarded by mu
 	rules         map[string][]rule                  // by table; guarded by mu; immutable while running
 	clients       map[*cache.Client]bool             // guarded like rules
-	checkpoints   map[*cache.Client]*checkpointCache // owned by the source, and by Run after the source returns
+	checkpoints   map[*cache.Client]*checkpointCache // immutable between openCheckpoints and the end of Run
 	errs          []error                            // errors from invalid rules; guarded by mu
 	progress      Progress                           // guarded by mu
 	reported      time.Time                          // the last report, or the start of Run; zero when stopped; guarded by mu
 	problem       error                              // the current failure; guarded by mu
+	lastProblem   error                              // the latest failure, until the source has caught up again; guarded by mu
 	flushes       map[flushCause]*flushHistory       // guarded by mu
 	warned        map[string]bool                    // the remedies that have been logged; guarded by mu
 	checkRemovers []func()                           // guarded by mu
 	everWorked    bool                               // guarded by mu
 }
 
-// New returns a feed for a custom source. The pgfeed, kafkafeed and streamfeed packages have their own
-// constructors.
+// New returns a feed for a custom source. The pgfeed, mysqlfeed, kafkafeed and streamfeed packages
+// have their own constructors.
 func New(source Source, config Config) (*Feed, error) {
 	var errs []error
 	if v := reflect.ValueOf(source); !v.IsValid() || v.Kind() == reflect.Pointer && v.IsNil() {
@@ -117,7 +119,7 @@ func (f *Feed) begin() error {
 	}
 	f.running = true
 	f.outage.Recover()
-	f.progress, f.reported, f.problem, f.everWorked = Progress{}, time.Now(), nil, false
+	f.progress, f.reported, f.problem, f.lastProblem, f.everWorked = Progress{}, time.Now(), nil, nil, false
 	return nil
 }
 
@@ -159,7 +161,7 @@ func (f *Feed) recordFailure(err error) (final bool) {
 	if !final && f.outage.Fail() {
 		f.config.Logger.Warn("nearside: the feed stopped and will be retried; external writes are not invalidated until it recovers", "error", err)
 	}
-	f.problem = err
+	f.problem, f.lastProblem = err, err
 	f.progress.Active = false
 	return final
 }
@@ -170,6 +172,9 @@ func (f *Feed) report(p Progress) {
 	defer f.mu.Unlock()
 	if _, report := f.outage.Recover(); report {
 		f.config.Logger.Info("nearside: the feed recovered")
+	}
+	if p.CaughtUp {
+		f.lastProblem = nil
 	}
 	p.CaughtUp = p.CaughtUp || f.progress.CaughtUp
 	f.progress, f.reported, f.problem, f.everWorked = p, time.Now(), nil, true

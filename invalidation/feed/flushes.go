@@ -1,6 +1,7 @@
 package feed
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -18,7 +19,8 @@ const (
 	flushWindow = 5 * time.Minute
 )
 
-type flushCause struct{ target, why string }
+// flushCause is a reason for invalidating a whole target. One with a remedy is reported the first time.
+type flushCause struct{ target, why, remedy string }
 
 type flushHistory struct {
 	times  [flushLimit]time.Time // newest first
@@ -27,9 +29,9 @@ type flushHistory struct {
 }
 
 // wholeInvalidated records that a whole target is invalidated, and logs each cause once a minute.
-func (f *Feed) wholeInvalidated(target, why string, err error, attrs ...any) {
+func (f *Feed) wholeInvalidated(cause flushCause, err error, attrs ...any) {
 	f.flushCount.Add(1)
-	cause, now := flushCause{target, why}, time.Now()
+	now := time.Now()
 	f.mu.Lock()
 	h := f.flushes[cause]
 	if h == nil {
@@ -50,23 +52,28 @@ func (f *Feed) wholeInvalidated(target, why string, err error, attrs ...any) {
 	level := slog.LevelInfo
 	if err != nil { // a rule's error is likely to recur
 		level, attrs = slog.LevelWarn, append(attrs, "error", err)
+	} else if cause.remedy != "" {
+		level, attrs = slog.LevelWarn, append(attrs, "remedy", cause.remedy)
 	}
-	f.config.Logger.Log(context.Background(), level, "nearside: the feed is invalidating all entries", append([]any{"what", target, "why", why}, attrs...)...)
+	f.config.Logger.Log(context.Background(), level, "nearside: the feed is invalidating all entries", append([]any{"what", cause.target, "why", cause.why}, attrs...)...)
 }
 
-// flushFindings reports the targets that are invalidated repeatedly. f.mu must be held.
+// flushFindings reports the targets that were invalidated for an avoidable cause or repeatedly. f.mu must be held.
 func (f *Feed) flushFindings() (found []cache.Finding) {
 	for cause, h := range f.flushes {
+		verb := "repeatedly invalidates"
 		if time.Since(h.times[flushLimit-1]) > flushWindow {
-			continue
+			if verb = "invalidated"; cause.remedy == "" || time.Since(h.times[0]) > flushWindow {
+				continue
+			}
 		}
-		what := fmt.Sprintf("the feed %s repeatedly invalidates all of %s: %s", f.config.Name, cause.target, cause.why)
+		what := fmt.Sprintf("the feed %s %s all of %s: %s", f.config.Name, verb, cause.target, cause.why)
 		if h.err != nil {
 			what += ": " + h.err.Error()
 		}
 		found = append(found, cache.Finding{
 			Severity: cache.SeverityWarning, What: what, Why: "every entry is reloaded from the database each time",
-			Do: "fix the cause; if it is an error from a rule, return feed.ErrSkip for rows that affect no entry",
+			Do: cmp.Or(cause.remedy, "fix the cause; if it is an error from a rule, return feed.ErrSkip for rows that affect no entry"),
 		})
 	}
 	slices.SortFunc(found, func(a, b cache.Finding) int { return strings.Compare(a.What, b.What) })

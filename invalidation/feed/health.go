@@ -54,7 +54,11 @@ func (f *Feed) check(context.Context) (found []cache.Finding) {
 		if slices.ContainsFunc(found, func(f cache.Finding) bool { return f.Severity == cache.SeverityError }) {
 			do = "resolve the feed's other findings first"
 		}
-		report(fmt.Sprintf("is %v behind", s.Lag.Round(time.Second)), do)
+		what := fmt.Sprintf("is %v behind", s.Lag.Round(time.Second))
+		if f.lastProblem != nil {
+			what += fmt.Sprint(", and last failed with: ", f.lastProblem)
+		}
+		report(what, do)
 	}
 	for _, err := range f.errs {
 		report(fmt.Sprint("ignores a rule: ", err), "add all rules before Run")

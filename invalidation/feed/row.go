@@ -1,6 +1,7 @@
 package feed
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -13,30 +14,51 @@ import (
 type Row struct {
 	columns []string
 	values  [][]byte
+	decode  func(column int) ([]byte, error) // replaces values; see NewLazyRow
 
 	reliable []string // nil if all columns are; see Updated
+	oldOnly  bool     // hide the other columns
 	integers func(column, text string) (int64, bool)
 	reads    *columnReads
 }
 
-// columnReads records the doubtful columns that a rule has read.
+// columnReads records which kinds of columns a rule has read.
 type columnReads struct {
+	reliable   bool   // its old value is known
 	unreliable string // its old value is unknown
 	missing    string // the row does not have it
+	err        error  // it could not be decoded
 }
 
 // NewRow returns a row with the given columns and their values as text. A nil value is NULL or
 // unknown.
 func NewRow(columns []string, values [][]byte) Row { return Row{columns: columns, values: values} }
 
+// NewLazyRow returns a row that decodes a column when a rule reads it. decode receives the index of the column,
+// and returns its text, or nil for NULL. If it fails, the rule invalidates its whole cache.
+func NewLazyRow(columns []string, decode func(column int) ([]byte, error)) Row {
+	return Row{columns: columns, decode: decode}
+}
+
 // Updated marks the row as part of an update or delete for which the source knows the old values of
-// only the given columns. A [Keys] rule that reads another column invalidates its whole cache.
+// only the given columns. See [Keys] and [Tags] for rules that read another column.
 func (r Row) Updated(same []string) Row {
 	r.reliable = append(make([]string, 0, len(same)), same...)
 	return r
 }
 
-// WithIntegers returns a row whose Int64 tries decode first, for a source that encodes some numbers
+// Immutable declares that no UPDATE ever changes the given columns, so their new values are also their old
+// ones. A rule that reads them from the result needs the whole old row only for deletes and NULLs.
+func (r Row) Immutable(columns ...string) Row {
+	for _, column := range columns {
+		if i := slices.Index(r.columns, column); r.reliable != nil && i >= 0 && r.value(i) != nil {
+			r.reliable = append(slices.Clip(r.reliable), column)
+		}
+	}
+	return r
+}
+
+// WithIntegers returns a row whose Int64 and Uint64 try decode first, for a source that encodes some numbers
 // in another form than decimal digits.
 func (r Row) WithIntegers(decode func(column, text string) (n int64, ok bool)) Row {
 	r.integers = decode
@@ -47,17 +69,38 @@ func (r Row) WithIntegers(decode func(column, text string) (n int64, ok bool)) R
 // omit columns that an update did not change, and all but the key of an old row.
 func (r Row) Lookup(column string) (text string, known bool) {
 	i := slices.Index(r.columns, column)
-	if r.reads != nil {
-		if r.reliable != nil && !slices.Contains(r.reliable, column) {
-			r.reads.unreliable = column
-		} else if i < 0 {
-			r.reads.missing = column
-		}
+	unreliable := r.reliable != nil && !slices.Contains(r.reliable, column)
+	switch {
+	case r.reads == nil:
+	case unreliable:
+		r.reads.unreliable = column
+	case i < 0:
+		r.reads.missing = column
+	default:
+		r.reads.reliable = true
 	}
-	if i < 0 || i >= len(r.values) || r.values[i] == nil {
+	if i < 0 || unreliable && r.oldOnly {
 		return "", false
 	}
-	return string(r.values[i]), true
+	value := r.value(i)
+	return string(value), value != nil
+}
+
+func (r Row) value(i int) []byte {
+	if r.decode == nil {
+		if i < len(r.values) {
+			return r.values[i]
+		}
+		return nil
+	}
+	value, err := r.decode(i)
+	if err == nil {
+		return value
+	}
+	if r.reads != nil {
+		r.reads.err = cmp.Or(r.reads.err, fmt.Errorf("the column %q: %w", r.columns[i], err))
+	}
+	return nil
 }
 
 // Text returns a column as text, and an error if Lookup reports false.
@@ -73,17 +116,22 @@ func (r Row) Text(column string) (string, error) {
 }
 
 // Int64 returns an integer column.
-func (r Row) Int64(column string) (int64, error) {
+func (r Row) Int64(column string) (int64, error) { return integer(r, column, strconv.ParseInt) }
+
+// Uint64 returns an unsigned integer column.
+func (r Row) Uint64(column string) (uint64, error) { return integer(r, column, strconv.ParseUint) }
+
+func integer[N int64 | uint64](r Row, column string, parse func(string, int, int) (N, error)) (N, error) {
 	text, err := r.Text(column)
 	if err != nil {
 		return 0, err
 	}
 	if r.integers != nil {
 		if n, ok := r.integers(column, text); ok {
-			return n, nil
+			text = strconv.FormatInt(n, 10)
 		}
 	}
-	n, err := strconv.ParseInt(text, 10, 64)
+	n, err := parse(text, 10, 64)
 	if err != nil {
 		return 0, fmt.Errorf("the column %q: %w", column, err)
 	}

@@ -2,7 +2,6 @@ package feed
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/go-nearside/nearside/cache"
@@ -30,6 +29,7 @@ type drops interface {
 	addAll() (first bool)
 	merge(drops)
 	size() int
+	isAll() bool
 	invalidate(ctx context.Context, keep bool) error
 }
 
@@ -48,8 +48,8 @@ func Keys[K comparable, V any](f *Feed, table string, c *cache.Cache[K, V], key 
 		table: table, to: target{c.Client(), c}, name: fmt.Sprintf("cache %q", c.Name()),
 		drops: func(full func()) drops { return &dropSet[K]{some: c.Invalidate, all: c.InvalidateAll, full: full} },
 		add: func(d drops, row Row) error {
-			k, skip, err := evaluate(key, row, true)
-			if err == nil && !skip {
+			k, err := keyOf(key, row)
+			if err == nil {
 				d.(*dropSet[K]).add(k)
 			}
 			return err
@@ -60,9 +60,13 @@ func Keys[K comparable, V any](f *Feed, table string, c *cache.Cache[K, V], key 
 // Tags adds a rule that invalidates tags for each changed row of a table, after the keys of the
 // same batch. If tags returns an error other than [ErrSkip], all tagged entries are invalidated.
 //
-// The source may know only the primary key of an old row. Either make it send whole rows, which
-// paged lists need (see docs/lists.md), or return a tag for the row itself and read the other
-// columns with [Row.Lookup].
+// The source may know only the primary key of an old row. A rule that reads another column then
+// invalidates all tagged entries, and Check reports it. There are three ways to avoid that:
+//
+//   - Make the source send whole old rows, which paged lists need (see docs/lists.md).
+//   - Read a column that never changes through [Row.Immutable].
+//   - Tag entries with each row that they show. Return that tag, and read the other columns with
+//     [Row.Lookup]. tags is then called once more, with only the primary key.
 func Tags(f *Feed, table string, client *cache.Client, tags func(Row) ([]string, error)) {
 	if client == nil || tags == nil {
 		f.refuse("Tags of "+table, "without a client or a function", "both are required")
@@ -74,36 +78,13 @@ func Tags(f *Feed, table string, client *cache.Client, tags func(Row) ([]string,
 			return &dropSet[string]{some: client.InvalidateTags, all: client.InvalidateAllTags, full: full}
 		},
 		add: func(d drops, row Row) error {
-			names, skip, err := evaluate(tags, row, false)
-			if err == nil && !skip {
+			names, err := tagsOf(tags, row)
+			if err == nil {
 				d.(*dropSet[string]).add(names...)
 			}
 			return err
 		},
 	})
-}
-
-// ErrSkip is returned by the function of a rule for a row that affects no entry, such as a user
-// without an email address in a cache keyed by email. If the function read a column that the source
-// did not provide, the row cannot safely be skipped, and everything is invalidated instead.
-var ErrSkip = errors.New("feed: skip this row")
-
-// evaluate calls the function of a rule. With needsOld, its result is rejected if it depends on a
-// column whose old value is unknown.
-func evaluate[T any](f func(Row) (T, error), row Row, needsOld bool) (result T, skip bool, err error) {
-	var reads columnReads
-	row.reads = &reads
-	result, err = f(row)
-	skip = errors.Is(err, ErrSkip)
-	switch {
-	case reads.unreliable != "" && (err != nil || needsOld):
-		return result, false, fmt.Errorf("the source does not provide the old value of column %q (PostgreSQL: ALTER TABLE ... REPLICA IDENTITY FULL, on each partition too)", reads.unreliable)
-	case skip && reads.missing != "":
-		return result, false, fmt.Errorf("the source does not provide column %q", reads.missing)
-	case skip:
-		return result, true, nil
-	}
-	return result, false, err
 }
 
 // refuse records an invalid rule. Run returns the error, unless it has already started.

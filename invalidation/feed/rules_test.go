@@ -78,10 +78,10 @@ func TestKeys_ErrSkipIgnoresOnlyNullRows(t *testing.T) {
 	})
 	null := feed.NewRow([]string{"id", "badge"}, [][]byte{[]byte("1"), nil})
 	// Only the first row is known to be NULL. Each of the others invalidates the cache.
-	for n, row := range []feed.Row{null, null.Updated([]string{"id"}), {}, {}} {
+	for n, row := range []feed.Row{null, null.Updated([]string{"id"}), {}, {}, {}} {
 		deliver(t, sink, row)
 		reported := strings.Contains(fmt.Sprint(w.client.Check(t.Context())), "repeatedly invalidates")
-		if got := f.Stats().Whole; got != uint64(n) || reported != (n == 3) {
+		if got := f.Stats().Whole; got != uint64(n) || reported != (n == 4) {
 			t.Errorf("row %d: %d whole-cache invalidations, reported: %v", n, got, reported)
 		}
 	}

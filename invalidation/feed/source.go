@@ -62,7 +62,7 @@ func (s *Sink) Report(p Progress) { s.feed.report(p) }
 type Progress struct {
 	Active   bool            // this process is consuming changes
 	CaughtUp bool            // all changes from before Stream started have been invalidated
-	Lag      time.Duration   // age of the oldest unprocessed change
+	Lag      time.Duration   // age of the oldest unprocessed change, across calls of Stream; see [Backlog]
 	Held     int64           // bytes that the source retains for the feed
 	Findings []cache.Finding // problems to report through cache.Client.Check
 }

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"strconv"
 	"strings"
 	"time"
 
@@ -34,7 +32,7 @@ func (r *reader) follow(ctx context.Context, position, walEnd uint64) error {
 		if err := pause(ctx, pollInterval); err != nil {
 			return err
 		}
-		if r.confirmed.Load() != r.checkpointed.Load() || time.Since(checkpointed) > checkpointEvery {
+		if r.queue.Confirmed() != r.checkpointed.Load() || time.Since(checkpointed) > checkpointEvery {
 			if err := r.checkpoint(ctx); err != nil {
 				return err
 			}
@@ -51,11 +49,8 @@ const checkpointEvery = time.Minute
 // invalidated in the meantime.
 func (r *reader) begin(ctx context.Context, position, walEnd uint64) (late []string, err error) {
 	continuous := func(stored, current string) bool {
-		state, server, recorded := strings.Cut(stored, "@") // older releases do not record the server
-		start, text, _ := strings.Cut(server, " ")
-		lsn, _ := strconv.ParseUint(text, 10, 64)
-		// A restart is indistinguishable from the restore of a snapshot, which undoes changes silently.
-		return leads(state, current) && (!recorded || start == r.serverStart && lsn <= walEnd)
+		state, mark, recorded := strings.Cut(stored, "@") // older releases do not record the server
+		return leads(state, current) && (!recorded || r.run.continues(mark, walEnd))
 	}
 	for {
 		if late, err = r.to.Unfollowed(ctx, r.tables.Load().states(), position, continuous); err == nil {
@@ -74,7 +69,7 @@ func (r *reader) begin(ctx context.Context, position, walEnd uint64) (late []str
 func (r *reader) followed(lsn uint64) map[string]string {
 	states := r.tables.Load().states()
 	for name := range states {
-		states[name] += fmt.Sprintf("@%s %d", r.serverStart, lsn)
+		states[name] += "@" + r.run.mark(lsn)
 	}
 	if late := r.unfollowed.Load(); late != nil {
 		for _, table := range *late {
@@ -86,7 +81,7 @@ func (r *reader) followed(lsn uint64) map[string]string {
 
 // checkpoint stores the checkpoint and then advances the slot.
 func (r *reader) checkpoint(ctx context.Context) error {
-	position := r.confirmed.Load()
+	position := r.queue.Confirmed()
 	for range r.newPartitions.Range {
 		// Until the checkpoint lists a partition, only a replay of its rows covers its removal.
 		position = r.checkpointed.Load()
@@ -111,7 +106,7 @@ func (r *reader) checkSlot(ctx context.Context) error {
 	var standbys string
 	err := r.db.do(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		return conn.QueryRow(ctx, `SELECT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = $1 AND active_pid = $2), current_setting('synchronous_standby_names')`,
-			r.slot, int64(r.conn.PID())).Scan(&mine, &standbys)
+			r.slot, r.pid).Scan(&mine, &standbys)
 	})
 	if err == nil && !mine {
 		err = errors.New("another process reads the slot")
@@ -136,7 +131,7 @@ func (r *reader) catchUp(ctx context.Context, late []string) error {
 		}
 		if over := oldest >= since; first || over {
 			batch := r.to.Batch()
-			batch.All("the feed did not follow the table until now, its definition changed, or PostgreSQL restarted", late...)
+			batch.All("the feed did not follow the table until now, its definition changed, or PostgreSQL restarted or crashed", late...)
 			if err := batch.Invalidate(ctx); err != nil {
 				return err
 			}
@@ -145,7 +140,7 @@ func (r *reader) catchUp(ctx context.Context, late []string) error {
 				return nil
 			}
 		}
-		if r.confirmed.Load() != r.checkpointed.Load() { // a transaction may stay open for hours
+		if r.queue.Confirmed() != r.checkpointed.Load() { // a transaction may stay open for hours
 			if err := r.checkpoint(ctx); err != nil {
 				return err
 			}

@@ -21,23 +21,14 @@ func (r *reader) add(ctx context.Context, message pglogrepl.Message) error {
 	r.parent = nil
 	switch m := message.(type) {
 	case *pglogrepl.BeginMessage:
-		r.tx = &changeSet{batch: r.to.Batch(), ids: []uint32{m.Xid}}
+		if r.xid == 0 {
+			r.first.Store(m)
+		}
+		r.tx, r.xid = r.to.Batch(), m.Xid
 	case *pglogrepl.CommitMessage:
-		all := <-r.pending
-		defer func() { r.putPending(all) }()
-		all.end = max(all.end, m.TransactionEndLSN)
-		if !r.tx.batch.Empty() {
-			all.batch.Add(r.tx.batch)
-			all.ids = append(all.ids, r.tx.ids...)
-		}
+		tx := r.tx
 		r.tx = nil
-		if len(all.ids) >= maxIDs { // IDs accumulate during a Redis outage
-			invisible, err := r.invisible(ctx, all.ids)
-			if err != nil {
-				return err
-			}
-			all.ids = invisible
-		}
+		return r.queue.Add(ctx, tx, uint64(m.TransactionEndLSN), r.xid)
 	case *pglogrepl.RelationMessage:
 		r.describe(m, parent)
 	case *pglogrepl.InsertMessage:
@@ -52,7 +43,7 @@ func (r *reader) add(ctx context.Context, message pglogrepl.Message) error {
 	case *pglogrepl.TruncateMessage:
 		for _, id := range m.RelationIDs {
 			if of := r.relations[id]; len(of.tables) > 0 {
-				r.tx.batch.All("a TRUNCATE", of.tables...)
+				r.tx.All("a TRUNCATE", of.tables...)
 			}
 		}
 	}
@@ -81,9 +72,6 @@ func (r *reader) describe(m *pglogrepl.RelationMessage, parent []string) {
 	r.relations[m.RelationID] = rel
 }
 
-// maxIDs is the number of pending transaction IDs at which the visible ones are pruned.
-const maxIDs = 10_000
-
 // isKey flags a column of the replica identity.
 const isKey = 1
 
@@ -108,6 +96,6 @@ func (r *reader) row(id uint32, tuple, old *pglogrepl.TupleData, existed bool) {
 		row = row.Updated(of.keys)
 	}
 	for _, table := range of.tables {
-		r.tx.batch.Row(table, row)
+		r.tx.Row(table, row)
 	}
 }

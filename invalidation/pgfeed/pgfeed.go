@@ -1,6 +1,7 @@
 package pgfeed
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -22,11 +23,32 @@ type Config struct {
 	// of up to 40 lowercase letters, digits and underscores. Required.
 	Slot string
 
+	// BeforeConnect can change the configuration of each connection, for example to set a password that
+	// expires. See [ConnectFunc]. Default: none.
+	BeforeConnect ConnectHook `json:"-" yaml:"-"`
+
 	// Telemetry receives metrics. Default: the global OpenTelemetry providers.
 	Telemetry metrics.Providers
 
 	// Logger is passed to [feed.Config]. Default: slog.Default().
 	Logger *slog.Logger
+}
+
+// ConnectHook runs before each connection, with a copy of the parsed Config.ConnString. If it fails, the feed
+// reports the error and tries again.
+type ConnectHook interface {
+	BeforeConnect(context.Context, *pgx.ConnConfig) error
+}
+
+// ConnectFunc adapts a function, such as the BeforeConnect of a pgxpool.Config, to a [ConnectHook].
+type ConnectFunc func(context.Context, *pgx.ConnConfig) error
+
+// BeforeConnect calls f, unless it is nil.
+func (f ConnectFunc) BeforeConnect(ctx context.Context, config *pgx.ConnConfig) error {
+	if f == nil {
+		return nil
+	}
+	return f(ctx, config)
 }
 
 // Feed is an alias for [feed.Feed].
@@ -52,7 +74,7 @@ func New(config Config) (*Feed, error) {
 	if len(errs) > 0 {
 		return nil, fmt.Errorf("pgfeed: %w", errors.Join(errs...))
 	}
-	return feed.New(&source{config: withoutPool(parsed), slot: config.Slot}, feed.Config{Name: config.Slot, Telemetry: config.Telemetry, Logger: config.Logger})
+	return feed.New(&source{config: withoutPool(parsed), hook: config.BeforeConnect, slot: config.Slot}, feed.Config{Name: config.Slot, Telemetry: config.Telemetry, Logger: config.Logger})
 }
 
 // Keys is [feed.Keys]. The table is named as in SQL: products, shop.products, "Products".

@@ -15,36 +15,19 @@ import (
 	"github.com/go-nearside/nearside/invalidation/feed"
 )
 
-// reader consumes the WAL with two goroutines: receive collects changes while invalidate applies earlier
-// ones. They exchange the pending changes through a channel, and each holds them only briefly. Batches are
-// deduplicated, so memory stays bounded while Redis is slow.
+// reader consumes the WAL: receive collects changes while the queue invalidates earlier ones.
 type reader struct {
 	conn      *pgconn.PgConn // read by receive
 	relations map[uint32]relation
-	parent    []string   // the partitioned tables that the previous message described, if any
-	tx        *changeSet // the transaction being received, or nil
+	parent    []string    // the partitioned tables that the previous message described, if any
+	tx        *feed.Batch // the transaction being received, or nil
+	xid       uint32      // the ID of the latest transaction, or 0
 
 	*session
-	pending      chan *changeSet          // holds the pending changes while neither goroutine does
-	ready        chan struct{}            // signals changes to invalidate
-	busy         atomic.Bool              // a batch is being invalidated
-	confirmed    atomic.Uint64            // the LSN up to which all changes are invalidated
+	pid          int64 // of the backend
+	queue        *feed.Queue[uint32]
 	checkpointed atomic.Uint64            // the LSN in the checkpoint, which the slot may advance to; see follow
 	unfollowed   atomic.Pointer[[]string] // tables missing from the checkpoint, or nil
-}
-
-// changeSet holds the changes received since the last batch.
-type changeSet struct {
-	batch *feed.Batch
-	ids   []uint32      // of its transactions
-	end   pglogrepl.LSN // the LSN that it extends to
-}
-
-func (s *session) newReader(conn *pgconn.PgConn, position uint64) *reader {
-	r := &reader{conn: conn, session: s, relations: make(map[uint32]relation), pending: make(chan *changeSet, 1), ready: make(chan struct{}, 1)}
-	r.confirmed.Store(position)
-	r.pending <- &changeSet{batch: s.to.Batch(), end: pglogrepl.LSN(position)}
-	return r
 }
 
 // statusEvery is the interval between keepalives.
@@ -95,7 +78,7 @@ func (r *reader) receive(ctx context.Context) error {
 
 // leave stores a final checkpoint, so that the next reader does not repeat finished work.
 func (r *reader) leave(ctx context.Context) error {
-	if r.checkpointed.Load() > 0 && r.checkpointed.Load() != r.confirmed.Load() {
+	if r.checkpointed.Load() > 0 && r.checkpointed.Load() != r.queue.Confirmed() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 		defer cancel()
 		return r.checkpoint(ctx)
@@ -114,9 +97,7 @@ func (r *reader) handleData(ctx context.Context, data []byte) error {
 		if err != nil || r.tx != nil {
 			return err
 		}
-		all := <-r.pending
-		all.end = max(all.end, alive.ServerWALEnd) // the WAL up to there has no relevant changes
-		r.putPending(all)
+		r.queue.Advance(uint64(alive.ServerWALEnd)) // the WAL up to there has no relevant changes
 	case pglogrepl.XLogDataByteID:
 		log, err := pglogrepl.ParseXLogData(data[1:])
 		if err != nil {
@@ -129,22 +110,4 @@ func (r *reader) handleData(ctx context.Context, data []byte) error {
 		return r.add(ctx, message)
 	}
 	return nil
-}
-
-// putPending returns the pending changes to the channel. If there is nothing to invalidate, it confirms their
-// position.
-func (r *reader) putPending(all *changeSet) {
-	if all.batch.Empty() {
-		all.ids = nil
-		if !r.busy.Load() {
-			r.confirmed.Store(uint64(all.end))
-		}
-		r.pending <- all
-		return
-	}
-	r.pending <- all
-	select {
-	case r.ready <- struct{}{}:
-	default:
-	}
 }

@@ -52,41 +52,6 @@ func (s *source) setup(ctx context.Context, db *database, names []string) (follo
 	return follow, err
 }
 
-// checkServer returns the problems of the server and role, and records the start time of the
-// server.
-func (s *source) checkServer(ctx context.Context, conn *pgx.Conn) (errs []error, err error) {
-	var version int
-	var pid int64
-	var level, role, standbys string
-	var mayReplicate, standby bool
-	if err := conn.QueryRow(ctx, `
-		SELECT current_setting('server_version_num')::int, current_setting('wal_level'), quote_ident(current_user), rolsuper OR rolreplication
-			OR EXISTS (SELECT FROM pg_roles WHERE rolname = 'rds_replication' AND pg_has_role(oid, 'USAGE')),
-			pg_is_in_recovery(), pg_backend_pid(), current_setting('synchronous_standby_names'), extract(epoch FROM pg_postmaster_start_time())::text
-		FROM pg_roles WHERE rolname = current_user`).Scan(&version, &level, &role, &mayReplicate, &standby, &pid, &standbys, &s.serverStart); err != nil {
-		return nil, err
-	}
-	if version < 140000 {
-		return nil, setupError("PostgreSQL is older than 14: upgrade it")
-	}
-	if standby {
-		return nil, setupError("Config.ConnString leads to a standby: connect to the primary")
-	}
-	if pid != int64(conn.PgConn().PID()) {
-		return nil, setupError(poolerAdvice)
-	}
-	if err := checkStandbyNames(standbys); err != nil {
-		errs = append(errs, err)
-	}
-	if level != "logical" {
-		errs = append(errs, setupError("wal_level is %s: run ALTER SYSTEM SET wal_level = 'logical' as a superuser, and restart PostgreSQL", level))
-	}
-	if !mayReplicate {
-		errs = append(errs, setupError("%s lacks the replication privilege: run ALTER ROLE %[1]s REPLICATION as a superuser", role))
-	}
-	return errs, nil
-}
-
 const options = `(publish = 'insert, update, delete, truncate', publish_via_partition_root = true)`
 
 // publish creates the publication or completes it. Tables are added one at a time, because one may

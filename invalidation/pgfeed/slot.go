@@ -21,11 +21,12 @@ type slot struct {
 	pid            int   // the backend that reads it
 	since          int64 // the start time of the reading process in ms, or 0 if it is not a feed
 
-	now, confirmed, kept int64   // LSNs: the end of the WAL, confirmed_flush_lsn and restart_lsn
-	bound                string  // max_slot_wal_keep_size
-	standbys             string  // synchronous_standby_names
-	blockers             []int32 // the backends that the creation of the slot waits for
-	snapshot             string  // changes whenever a transaction ends
+	now, confirmed, kept int64     // LSNs: the end of the WAL, confirmed_flush_lsn and restart_lsn
+	bound                string    // max_slot_wal_keep_size
+	standbys             string    // synchronous_standby_names
+	blockers             []int32   // the backends that the creation of the slot waits for
+	clock                time.Time // of the server
+	snapshot             string    // changes whenever a transaction ends
 }
 
 // readSlot returns the state of the slot.
@@ -36,10 +37,10 @@ func (s *source) readSlot(ctx context.Context, db *database) (state slot, err er
 			SELECT s.active, coalesce(s.wal_status, '') = 'lost', coalesce(s.active_pid, 0), coalesce(substring(a.application_name from '^nearside (\d+)$')::bigint, 0),
 				(pg_current_wal_lsn() - '0/0')::bigint, coalesce((s.confirmed_flush_lsn - '0/0')::bigint, 0), coalesce((s.restart_lsn - '0/0')::bigint, 0),
 				current_setting('max_slot_wal_keep_size'), coalesce(s.plugin, ''), coalesce(s.database, ''), current_database(),
-				current_setting('synchronous_standby_names'), CASE WHEN s.confirmed_flush_lsn IS NULL THEN pg_blocking_pids(s.active_pid) END, pg_current_snapshot()::text
+				current_setting('synchronous_standby_names'), CASE WHEN s.confirmed_flush_lsn IS NULL THEN pg_blocking_pids(s.active_pid) END, pg_current_snapshot()::text, now()
 			FROM pg_replication_slots s LEFT JOIN pg_stat_activity a ON a.pid = s.active_pid WHERE s.slot_name = $1`, s.slot).
 			Scan(&state.active, &state.lost, &state.pid, &state.since, &state.now, &state.confirmed, &state.kept, &state.bound, &plugin, &in, &here,
-				&state.standbys, &state.blockers, &state.snapshot)
+				&state.standbys, &state.blockers, &state.snapshot, &state.clock)
 		if errors.Is(err, pgx.ErrNoRows) {
 			return nil
 		}
@@ -58,7 +59,7 @@ func (s *session) create(ctx context.Context, state slot) error {
 	if err := s.to.Follow(ctx, nil, 0); err != nil {
 		return err
 	}
-	conn, err := connect(ctx, s.config) // a separate connection, because creation waits for open transactions
+	conn, err := s.connect(ctx) // a separate connection, because creation waits for open transactions
 	if err != nil {
 		return err
 	}

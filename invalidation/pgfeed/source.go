@@ -1,15 +1,13 @@
 package pgfeed
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"maps"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
 	"golang.org/x/sync/errgroup"
 
@@ -25,17 +23,23 @@ import (
 //	concurrently, watch reports progress and polls the catalog for DDL
 type source struct {
 	config *pgx.ConnConfig
-	slot   string // also names the publication
-	worked bool   // setup has succeeded once
+	hook   ConnectHook // or nil
+	slot   string      // also names the publication
 
-	serverStart string // identifies the current run of the server
+	worked                bool // setup has succeeded once
+	hasTransactionTimeout bool // the server has that setting
+	run                   serverRun
+	backlog               feed.Backlog[int64] // of LSNs; owned by watch
+
+	// first is the first transaction of the latest stream that had one, or nil.
+	first atomic.Pointer[pglogrepl.BeginMessage]
 }
 
 // Stream reads the slot, starting a new session whenever the tables change.
 func (s *source) Stream(ctx context.Context, to *feed.Sink) error {
 	for {
 		err := s.session(ctx, to)
-		if errors.Is(err, errNoRedis) {
+		if errors.Is(err, feed.ErrStalled) {
 			return errors.Join(err, pause(ctx, 4*pollInterval)) // lets another instance take the slot
 		}
 		if !errors.Is(err, errChanged) || ctx.Err() != nil {
@@ -52,7 +56,7 @@ type session struct {
 	*source
 	db       *database
 	to       *feed.Sink
-	encoding string // of the row values
+	encoding string // overrides client_encoding for the row values, if not empty
 
 	reads  atomic.Bool                   // this process reads the slot
 	late   atomic.Bool                   // a whole table has yet to be invalidated
@@ -67,7 +71,7 @@ type session struct {
 }
 
 func (s *source) session(ctx context.Context, to *feed.Sink) error {
-	conn, err := connect(ctx, s.config)
+	conn, err := s.connect(ctx)
 	if err != nil {
 		return err
 	}
@@ -78,7 +82,6 @@ func (s *source) session(ctx context.Context, to *feed.Sink) error {
 		return err
 	}
 	run.tables.Store(&followed)
-	run.encoding = cmp.Or(s.config.RuntimeParams["client_encoding"], "UTF8")
 	if server := conn.PgConn().ParameterStatus("server_encoding"); server == "SQL_ASCII" {
 		run.encoding = server // one invalid byte would otherwise stop the stream for good
 	}
@@ -131,52 +134,3 @@ func pause(ctx context.Context, d time.Duration) error {
 	retry.Sleep(ctx.Done(), d)
 	return ctx.Err()
 }
-
-// queryTimeout bounds a query or a connection attempt, neither of which should be slow.
-const queryTimeout = 10 * time.Second
-
-// connect opens a connection for queries, with keepalives that let PostgreSQL detect a dead client within
-// seconds.
-func connect(ctx context.Context, config *pgx.ConnConfig) (*pgx.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
-	defer cancel()
-	config = config.Copy()
-	maps.Copy(config.RuntimeParams, parameters)
-	// Catalog statistics are out of date after many partitions are created, which leads to quadratic plans.
-	config.RuntimeParams["enable_seqscan"], config.RuntimeParams["jit"] = "off", "off"
-	config.RuntimeParams["client_encoding"] = cmp.Or(config.RuntimeParams["client_encoding"], "UTF8")
-	return pgx.ConnectConfig(ctx, config)
-}
-
-// parameters apply to all connections. They override the role's timeouts, which are meant for other
-// workloads.
-var parameters = map[string]string{
-	"statement_timeout": "0", "lock_timeout": "0", "idle_in_transaction_session_timeout": "0",
-	"tcp_keepalives_idle": "5", "tcp_keepalives_interval": "1", "tcp_keepalives_count": "4",
-}
-
-// withoutPool removes the pgxpool parameters, which PostgreSQL would reject.
-func withoutPool(config *pgx.ConnConfig) *pgx.ConnConfig {
-	for name := range config.RuntimeParams {
-		if strings.HasPrefix(name, "pool_") {
-			delete(config.RuntimeParams, name)
-		}
-	}
-	return config
-}
-
-// database serializes queries on one connection.
-type database struct {
-	mu   sync.Mutex
-	conn *pgx.Conn // guarded by mu
-}
-
-func (d *database) do(ctx context.Context, query func(context.Context, *pgx.Conn) error) error {
-	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
-	defer cancel()
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return query(ctx, d.conn)
-}
-
-func (d *database) close() { closeConn(d.conn.PgConn()) }

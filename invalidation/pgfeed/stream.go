@@ -3,21 +3,22 @@ package pgfeed
 import (
 	"context"
 	"fmt"
-	"maps"
 	"strconv"
-	"time"
+	"strings"
 
 	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/go-nearside/nearside/invalidation/feed"
 )
 
 // stream reads the slot until something fails. It returns nil if another process took the slot
 // first.
 func (s *session) stream(ctx context.Context, state slot) error {
 	position := uint64(state.confirmed)
-	conn, err := s.start(ctx)
+	conn, pid, err := s.start(ctx)
 	if err != nil {
 		if code(err) == objectInUse {
 			return pause(ctx, pollInterval)
@@ -28,10 +29,10 @@ func (s *session) stream(ctx context.Context, state slot) error {
 	s.late.Store(true) // until follow has read the checkpoint
 	s.reads.Store(true)
 	defer s.reads.Store(false)
-	r := s.newReader(conn, position)
+	r := &reader{session: s, conn: conn, pid: pid, relations: make(map[uint32]relation), queue: feed.NewQueue(s.to, position, s.invisible)}
 	work, working := errgroup.WithContext(ctx)
 	work.Go(func() error { return r.receive(working) })
-	work.Go(func() error { return r.invalidate(working) })
+	work.Go(func() error { return r.queue.Run(working) })
 	work.Go(func() error { return r.follow(working, position, uint64(state.now)) })
 	err = work.Wait()
 	if code(err) == undefinedObject {
@@ -47,43 +48,34 @@ func (s *session) stream(ctx context.Context, state slot) error {
 	return err
 }
 
-func closeConn(conn *pgconn.PgConn) {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-	defer cancel()
-	conn.Close(ctx)
-}
-
-// walTimeout is how long either end of the replication connection waits for a silent peer.
-const walTimeout = 10 * time.Second
-
-// start begins replication from the last confirmed position.
-func (s *session) start(ctx context.Context) (*pgconn.PgConn, error) {
+// start begins replication from the last confirmed position. It also returns the PID of the backend, which a
+// proxy may hide from the handshake.
+func (s *session) start(ctx context.Context) (conn *pgconn.PgConn, pid int64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	config := s.config.Config.Copy()
-	maps.Copy(config.RuntimeParams, parameters)
-	config.RuntimeParams["client_encoding"] = s.encoding
-	config.RuntimeParams["replication"] = "database"
-	config.RuntimeParams["wal_sender_timeout"] = strconv.FormatInt(walTimeout.Milliseconds(), 10)
-	config.RuntimeParams["application_name"] = applicationName()
-	conn, err := pgconn.ConnectConfig(ctx, config)
-	if err != nil {
-		return nil, err
+	if conn, err = s.connectReplication(ctx, s.encoding); err != nil {
+		return nil, 0, err
 	}
-	if err := s.startOn(ctx, conn); err != nil {
+	if pid, err = s.startOn(ctx, conn); err != nil {
 		closeConn(conn)
-		return nil, err
+		return nil, 0, err
 	}
-	return conn, nil
+	return conn, pid, nil
 }
 
-func (s *session) startOn(ctx context.Context, conn *pgconn.PgConn) error {
+func (s *session) startOn(ctx context.Context, conn *pgconn.PgConn) (pid int64, err error) {
+	statements := []string{"SELECT pg_backend_pid()", resetFormats}
 	for _, target := range s.to.Targets() { // see replace
-		if _, err := conn.Exec(ctx, fmt.Sprintf(`SELECT pg_advisory_lock_shared(hashtext(%s), hashtext(%s))`, literal(s.prefix()), literal(target))).ReadAll(); err != nil {
-			return err
-		}
+		statements = append(statements, fmt.Sprintf(`SELECT pg_advisory_lock_shared(hashtext(%s), hashtext(%s))`, literal(s.prefix()), literal(target)))
 	}
-	return pglogrepl.StartReplication(ctx, conn, pgx.Identifier{s.slot}.Sanitize(), 0, pglogrepl.StartReplicationOptions{
+	results, err := conn.Exec(ctx, strings.Join(statements, ";")).ReadAll()
+	if err != nil {
+		return 0, err
+	}
+	if pid, err = strconv.ParseInt(string(results[0].Rows[0][0]), 10, 64); err != nil {
+		return 0, err
+	}
+	return pid, pglogrepl.StartReplication(ctx, conn, pgx.Identifier{s.slot}.Sanitize(), 0, pglogrepl.StartReplicationOptions{
 		PluginArgs: []string{"proto_version '1'", "publication_names " + literal(s.publication())},
 	})
 }

@@ -6,33 +6,14 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 )
 
-// awaitVisible waits briefly for committed transactions to become visible, and returns those that are not. A
-// commit reaches the WAL before it is visible, and long before if it waits for a synchronous standby. A load
-// in between would cache the old row.
-func (r *reader) awaitVisible(ctx context.Context, ids []uint32) (invisible []uint32, err error) {
-	for wait := 100 * time.Microsecond; len(ids) > 0; wait *= 2 {
-		if ids, err = r.invisible(ctx, ids); err != nil || len(ids) == 0 || wait > 10*time.Millisecond {
-			return ids, err
-		}
-		if err := pause(ctx, wait); err != nil {
-			return ids, err
-		}
-	}
-	return nil, nil
-}
-
 // invisible returns the transactions that are not yet visible to other sessions.
-func (r *reader) invisible(ctx context.Context, ids []uint32) ([]uint32, error) {
-	if len(ids) == 0 {
-		return nil, nil
-	}
+func (s *session) invisible(ctx context.Context, ids []uint32) ([]uint32, error) {
 	var snapshot string
-	err := r.db.do(ctx, func(ctx context.Context, conn *pgx.Conn) error {
+	err := s.db.do(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		return conn.QueryRow(ctx, `SELECT pg_current_snapshot()::text`).Scan(&snapshot)
 	})
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 // watch reports the progress of the slot, and ends the session when a table changes in a way that
 // the WAL does not show. It calls polled after each poll.
 func (s *session) watch(ctx context.Context, polled func()) error {
-	var behind lag
+	began := time.Now()
 	poller := catalogPoller{session: s, published: time.Now()}
 	for {
 		state, err := s.readSlot(ctx, s.db)
@@ -33,8 +33,8 @@ func (s *session) watch(ctx context.Context, polled func()) error {
 			})
 		}
 		if state.exists { // otherwise the feed has not started, and may never do so
-			lag := behind.at(time.Now(), state)
-			caughtUp := !behind.done.IsZero() && !s.late.Load() && len(poller.problems) == 0 && (s.reads.Load() || s.reader.Load() == nil)
+			lag := s.lag(state)
+			caughtUp := s.backlog.CaughtUp(began) && !s.late.Load() && len(poller.problems) == 0 && (s.reads.Load() || s.reader.Load() == nil)
 			s.to.Report(feed.Progress{Active: s.reads.Load(), Lag: lag, CaughtUp: caughtUp, Held: state.held(), Findings: findings})
 		}
 		polled()
@@ -72,41 +72,13 @@ func (s *slot) findings(name string) []cache.Finding {
 	}}
 }
 
-// lag estimates the age of unconfirmed changes from samples of the WAL position.
-type lag struct {
-	samples []sample  // positions that are not confirmed yet
-	done    time.Time // all earlier changes are confirmed; zero if unknown
-}
-
-type sample struct {
-	end int64 // the end of the WAL
-	at  time.Time
-}
-
-// maxSamples bounds the samples. At the limit, every second one is dropped.
-const maxSamples = 1000
-
-// at returns an upper bound for the age of the oldest unconfirmed change. Changes that precede the first
-// sample are dated at that sample.
-func (l *lag) at(now time.Time, s slot) time.Duration {
-	l.samples = append(l.samples, sample{s.now, now})
-	reached := 0
-	for reached < len(l.samples) && l.samples[reached].end <= s.confirmed {
-		l.done = l.samples[reached].at
-		reached++
+// lag returns the age of the oldest change that has not been invalidated.
+func (s *session) lag(state slot) time.Duration {
+	late := s.late.Load()
+	lag := s.backlog.Observe(state.now, func(end int64) bool { return !late && end <= state.confirmed })
+	// The samples cannot date the changes from before this process started.
+	if first := s.first.Load(); first != nil && int64(first.FinalLSN) >= state.confirmed {
+		lag = max(lag, state.clock.Sub(first.CommitTime))
 	}
-	l.samples = l.samples[reached:]
-	if len(l.samples) >= maxSamples {
-		for i := range maxSamples / 2 {
-			l.samples[i] = l.samples[2*i]
-		}
-		l.samples = l.samples[:maxSamples/2]
-	}
-	switch {
-	case len(l.samples) == 0:
-		return 0
-	case l.done.IsZero():
-		return now.Sub(l.samples[0].at)
-	}
-	return now.Sub(l.done)
+	return lag
 }

@@ -284,3 +284,16 @@ func mustDo(t *testing.T, err error) {
 		t.Fatal(err)
 	}
 }
+
+func TestLag_GrowsAcrossReconnects(t *testing.T) {
+	redistest.Slow(t)
+	w := newWorld(t, redistest.Start(t))
+	f, _ := w.run(t, w.process(t))
+	w.settled(t, f)
+	if err := w.rdb.Do(t.Context(), "ACL", "SETUSER", "default", "-xack").Err(); err != nil {
+		t.Fatal(err)
+	}
+	w.add(t, 1)
+	feedtest.Eventually(t, "the feed fails", func() bool { return f.Stats().Problem != nil })
+	feedtest.Eventually(t, "the next connection reports the lag", func() bool { s := f.Stats(); return s.Problem == nil && s.Lag > time.Second })
+}

@@ -54,12 +54,12 @@ var otherMutants = []mutant{
 	},
 	{
 		name:  "a change is invalidated before it is visible",
-		edits: []edit{{"invalidation/pgfeed/invalidate.go", "r.awaitVisible(ctx, append(all.ids, more.ids...))", "r.awaitVisible(ctx, nil)"}},
+		edits: []edit{{"invalidation/feed/queue.go", "q.awaitVisible(ctx, more.ids)", "q.awaitVisible(ctx, nil)"}},
 		test:  "TestRun_WaitsUntilCommitIsVisible$", in: ".", module: "invalidation/pgfeed",
 	},
 	{
 		name:  "a slot advances while a batch is in progress",
-		edits: []edit{{"invalidation/pgfeed/reader.go", "if !r.busy.Load() {", "if true {"}},
+		edits: []edit{{"invalidation/feed/queue.go", "if !q.busy.Load() {", "if true {"}},
 		test:  "TestRun_WaitsUntilCommitIsVisible$", in: ".", module: "invalidation/pgfeed",
 	},
 	{

@@ -1,0 +1,66 @@
+package feed
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+)
+
+// ErrSkip is returned by the function of a rule for a row that affects no entry, such as a user
+// without an email address in a cache keyed by email. If the function read a column that the source
+// did not provide, the row cannot safely be skipped, and everything is invalidated instead.
+var ErrSkip = errors.New("feed: skip this row")
+
+// oldValueError means that the result of a rule depends on a column whose old value is unknown.
+type oldValueError struct{ column string }
+
+func (e *oldValueError) Error() string {
+	return fmt.Sprintf("the source does not provide the old value of column %q", e.column)
+}
+
+func (e *oldValueError) remedy(table string) string {
+	return fmt.Sprintf("make the source send whole old rows (PostgreSQL: ALTER TABLE %s REPLICA IDENTITY FULL, on each partition too), "+
+		"or read the column through Row.Immutable if no update changes it", table)
+}
+
+// evaluate calls the function of a rule and records the columns that it reads. It returns ErrSkip only if the
+// row can safely be skipped.
+func evaluate[T any](f func(Row) (T, error), row Row) (result T, reads *columnReads, err error) {
+	reads = new(columnReads)
+	row.reads = reads
+	result, err = f(row)
+	switch {
+	case reads.err != nil:
+		err = reads.err
+	case reads.unreliable != "" && err != nil:
+		err = &oldValueError{reads.unreliable}
+	case reads.missing != "" && errors.Is(err, ErrSkip):
+		err = fmt.Errorf("the source does not provide column %q", reads.missing)
+	}
+	return result, reads, err
+}
+
+// keyOf returns the key of a row, unless it may have had another one before.
+func keyOf[K any](key func(Row) (K, error), row Row) (K, error) {
+	k, reads, err := evaluate(key, row)
+	if err == nil && reads.unreliable != "" {
+		err = &oldValueError{reads.unreliable}
+	}
+	return k, err
+}
+
+// tagsOf returns the tags of a row. If they depend on a column whose old value is unknown, the rule must also
+// derive a tag from the known columns alone, because nothing else reaches the entries that show the old row.
+func tagsOf(tags func(Row) ([]string, error), row Row) ([]string, error) {
+	names, reads, err := evaluate(tags, row)
+	if err != nil || reads.unreliable == "" {
+		return names, err
+	}
+	names = slices.Clone(names) // the function may reuse its slice
+	row.oldOnly = true
+	old, oldReads, err := evaluate(tags, row)
+	if err != nil || len(old) == 0 || !oldReads.reliable {
+		return nil, &oldValueError{reads.unreliable}
+	}
+	return append(names, old...), nil
+}

@@ -1,0 +1,64 @@
+package feed_test
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/go-nearside/nearside/internal/dev/redistest"
+	"github.com/go-nearside/nearside/invalidation/feed"
+)
+
+// With a slow synchronous replica and steady writes, the latest commit is never visible yet.
+func TestQueue_AdvancesWhileSomeCommitIsAlwaysInvisible(t *testing.T) {
+	w := newWorld(t, redistest.Shared(t))
+	_, sink := startSink(t, func(f *feed.Feed) { feed.Keys(f, "rows", w.rows, byID) })
+	var visible atomic.Uint64
+	q := feed.NewQueue(sink, 0, func(_ context.Context, ids []uint64) ([]uint64, error) {
+		return slices.DeleteFunc(ids, func(id uint64) bool { return id <= visible.Load() }), nil
+	})
+	var running sync.WaitGroup
+	t.Cleanup(running.Wait)
+	running.Go(func() { q.Run(t.Context()) })
+	for id := uint64(1); id <= 5; id++ {
+		invalidated := w.rows.Stats().Invalidated
+		batch := sink.Batch()
+		batch.Row("rows", row(int64(id)))
+		if err := q.Add(t.Context(), batch, id, id); err != nil {
+			t.Fatal(err)
+		}
+		redistest.Eventually(t, "the queue takes the commit", func() bool { return w.rows.Stats().Invalidated > invalidated })
+		visible.Store(id - 1)
+		redistest.Eventually(t, "the previous commit is confirmed", func() bool { return q.Confirmed() == id-1 })
+	}
+}
+
+func TestBacklog_DatesTheOldestUnprocessedChange(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var b feed.Backlog[int]
+		began := time.Now()
+		observe := func(end, processed int, want time.Duration) {
+			t.Helper()
+			if got := b.Observe(end, func(end int) bool { return end <= processed }); got != want*time.Second {
+				t.Fatalf("end %d, processed %d: lag %v, want %d s", end, processed, got, want)
+			}
+			time.Sleep(time.Second)
+		}
+		for n := range 1000 { // more than the samples that are kept
+			observe(100+n, 99, time.Duration(n))
+		}
+		if b.CaughtUp(began) {
+			t.Error("caught up without progress")
+		}
+		observe(5, 5, 0) // a new log
+		observe(6, 5, 1)
+		observe(7, 6, 1)
+		if !b.CaughtUp(began) || b.CaughtUp(time.Now()) {
+			t.Error("CaughtUp does not compare the time")
+		}
+	})
+}

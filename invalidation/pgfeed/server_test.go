@@ -1,0 +1,24 @@
+package pgfeed
+
+import "testing"
+
+func TestServerRun_ContinuesCheckpointsOfEveryRelease(t *testing.T) {
+	clean, crashed := serverRun{start: "100.5", reset: "90.1"}, serverRun{start: "100.5", reset: "200.2"}
+	for _, tc := range []struct {
+		run  serverRun
+		mark string
+		want bool
+	}{
+		{clean, clean.mark(7), true},
+		{crashed, crashed.mark(7), true},
+		{crashed, clean.mark(7), false},
+		{clean, clean.mark(9), false},
+		{clean, "100.5 7", true},
+		{clean, "99.5 7", false},
+		{crashed, "100.5 7", false},
+	} {
+		if got := tc.run.continues(tc.mark, 8); got != tc.want {
+			t.Errorf("%v continues %q: %v", tc.run, tc.mark, got)
+		}
+	}
+}
