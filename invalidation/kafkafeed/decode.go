@@ -3,6 +3,7 @@ package kafkafeed
 import (
 	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -17,21 +18,34 @@ import (
 	"github.com/go-nearside/nearside/invalidation/feed"
 )
 
+// formats holds the options that describe the records.
+type formats struct {
+	convert     func(topic string, data []byte) ([]byte, error) // Config.Decode
+	mapTable    func(string) string                             // Config.TableOf
+	primaryKeys map[string][]string
+}
+
 // decoder converts records to invalidations. When in doubt, it invalidates a whole table.
 type decoder struct {
 	matcher
-	convert func(topic string, data []byte) ([]byte, error) // Config.Decode
+	formats
 
 	snapshots  map[tableID]string        // the position of each snapshot in progress
 	keyOnly    map[tableID]bool          // the last update had no old row, so a delete has only the key
+	likelyKeys map[string][]string       // by table, the ID columns that its records' keys lack
 	deleted    map[topicPartition]string // the key of a partition's previous record, if that was a delete
 	hasDeletes map[string]bool           // for each topic with flattened events
 }
 
-func newDecoder(rules []string, convert func(string, []byte) ([]byte, error)) *decoder {
+type topicPartition struct {
+	topic     string
+	partition int32
+}
+
+func newDecoder(rules []string, formats formats) *decoder {
 	return &decoder{
-		matcher: matcher{rules, map[string]bool{}, map[string]string{}}, convert: convert,
-		snapshots: map[tableID]string{}, keyOnly: map[tableID]bool{}, deleted: map[topicPartition]string{}, hasDeletes: map[string]bool{},
+		matcher: newMatcher(rules, formats.mapTable), formats: formats, snapshots: map[tableID]string{}, keyOnly: map[tableID]bool{},
+		likelyKeys: map[string][]string{}, deleted: map[topicPartition]string{}, hasDeletes: map[string]bool{},
 	}
 }
 
@@ -49,36 +63,6 @@ func (d *decoder) parse(topic string, data []byte) (o object, s schema, err erro
 	return parse(data)
 }
 
-// change is a record with the rules that it matches.
-type change struct {
-	batch     *feed.Batch
-	rules     []string
-	key       object
-	keySchema schema
-}
-
-func (c *change) row(row feed.Row) {
-	for _, rule := range c.rules {
-		c.batch.Row(rule, row)
-	}
-}
-
-func (c *change) all(why string) {
-	if len(c.rules) > 0 {
-		c.batch.All(why, c.rules...)
-	}
-}
-
-// partialRow adds a row of which only the key is known not to have changed. Debezium turns a change
-// of key into a delete and an insert.
-func (c *change) partialRow(row object, s schema) {
-	if len(row) == 0 {
-		c.all("an event has neither a row nor a key")
-		return
-	}
-	c.row(newRow(row, s).Updated(slices.Collect(maps.Keys(c.key))))
-}
-
 // add adds a record to a batch and returns the time of its change.
 func (d *decoder) add(batch *feed.Batch, record *kgo.Record) time.Time {
 	partition := topicPartition{record.Topic, record.Partition}
@@ -86,22 +70,30 @@ func (d *decoder) add(batch *feed.Batch, record *kgo.Record) time.Time {
 	delete(d.deleted, partition)
 	c := &change{batch: batch}
 	c.key, c.keySchema, _ = d.parse(record.Topic, record.Key) // without a key, more is invalidated
+	delete(c.key, "__dbz__physicalTableIdentifier")           // added by topic routing
 	value, s, err := d.parse(record.Topic, record.Value)
 	source := value.object("source")
+	if isCloudEvent(value) {
+		if value, source, s = fromCloudEvent(value); value == nil {
+			err = errors.ErrUnsupported
+		}
+	}
 	switch {
 	case strings.HasPrefix(record.Topic, "__debezium-heartbeat"), len(value) == 1 && value.has("ts_ms"):
 	case err != nil:
-		batch.All("a record of " + record.Topic + " cannot be decoded (see Config.Decode)")
+		undecodable(batch, record.Topic)
 	case value.has("status", "id", "event_count", "data_collections"): // transaction metadata
 	case value == nil: // a tombstone, which may be the only trace of a delete after compaction
 		d.hasDeletes[record.Topic] = true
 		if !afterDelete || deletedKey != string(record.Key) {
-			if c.rules = d.match(tableOf(record.Topic)); len(c.rules) == 0 {
+			if d.identify(c, tableOf(record.Topic), nil); len(c.rules) == 0 && c.table != "" {
 				c.rules = d.rules // a routed topic may carry any table
 			}
 			c.partialRow(c.key, c.keySchema)
 		}
-	case source != nil && (value.has("op") || value.has("ddl")):
+	case source != nil && value.has("ddl"):
+		d.addSchemaChange(c, value, source)
+	case source != nil && value.has("op"):
 		d.addEnvelope(c, value, source, s)
 		if value.text("op") == "d" {
 			d.deleted[partition] = string(record.Key)
@@ -109,16 +101,44 @@ func (d *decoder) add(batch *feed.Batch, record *kgo.Record) time.Time {
 		if ms, _ := strconv.ParseInt(source.text("ts_ms"), 10, 64); ms > 0 && ms < record.Timestamp.UnixMilli() && value.text("op") != "r" {
 			return time.UnixMilli(ms)
 		}
+	case value.object("before") != nil || value.object("after") != nil || !c.matchesKey(value): // another kind of envelope
+		undecodable(batch, record.Topic)
 	default:
 		d.addFlattened(c, record.Topic, value, s)
 	}
 	return record.Timestamp
 }
 
+func undecodable(batch *feed.Batch, topic string) {
+	batch.Warn("a record of "+topic+" cannot be decoded", "convert it to Debezium's JSON in Config.Decode")
+}
+
+func tableOfSource(source object) tableID {
+	return tableID{source.text("db"), source.text("schema"), cmp.Or(source.text("table"), source.text("collection"))}
+}
+
+// addSchemaChange adds an event of the schema change topic, which lists its tables with commas.
+func (d *decoder) addSchemaChange(c *change, event, source object) {
+	id := tableOfSource(source)
+	if words := strings.Fields(strings.ToUpper(event.text("ddl"))); id.table == "" && slices.Contains(words, "DROP") {
+		c.rules = d.rules // such as DROP DATABASE
+	}
+	for table := range strings.SplitSeq(id.table, ",") {
+		id.table = table
+		delete(d.snapshots, id)
+		c.rules = append(slices.Clip(c.rules), d.match(id)...)
+	}
+	c.all("a schema change")
+}
+
 func (d *decoder) addEnvelope(c *change, event, source object, s schema) {
-	id := tableID{source.text("db"), source.text("schema"), cmp.Or(source.text("table"), source.text("collection"))}
+	id := tableOfSource(source)
 	op, before, after := event.text("op"), event.object("before"), event.object("after")
-	if c.rules = d.match(id); id.table == "" && op != "m" && op != "" {
+	sample := after
+	if sample == nil {
+		sample = before
+	}
+	if d.identify(c, id, sample); id.table == "" && op != "m" && op != "" {
 		c.batch.All("an event does not name its table")
 	}
 	if op != "r" {
@@ -127,59 +147,40 @@ func (d *decoder) addEnvelope(c *change, event, source object, s schema) {
 		c.all("Debezium is taking a snapshot, which omits deleted rows")
 	}
 	postgres := cmp.Or(source.text("connector"), "postgresql") == "postgresql"
-	if postgres && onlyPlaceholders(before, c.key, s.field("before")) {
-		before = nil
-	}
+	keyOnly := before == nil || postgres && onlyFillers(before, c.primaryKey, s.field("before"))
 	switch {
 	case op == "t":
 		c.all("a TRUNCATE")
 	case (op == "c" || op == "r") && after != nil:
 		c.row(newRow(after, s.field("after")))
 	case op == "u" && after != nil:
-		if d.keyOnly[id] = before == nil; before == nil {
+		if d.keyOnly[id] = keyOnly; keyOnly {
+			if before != nil { // with a custom record key, the primary key may have changed
+				c.partialRow(before.only(c.primaryKey), s.field("before"))
+			}
 			c.partialRow(after, s.field("after"))
 			return
 		}
 		for column, value := range after {
-			if string(value) == unavailable && before.has(column) {
+			if isUnavailable(value) && before.has(column) {
 				after[column] = before[column]
 			}
 		}
-		c.row(newRow(before, s.field("before")))
+		c.oldRow(before, s.field("before"))
 		c.row(newRow(after, s.field("after")))
 	case op == "d" && before == nil:
 		c.partialRow(c.key, c.keySchema)
+	case op == "d" && keyOnly:
+		c.partialRow(before.only(c.primaryKey), s.field("before"))
 	case op == "d":
-		partial, known := d.keyOnly[id]
-		if partial || !known && postgres {
+		if partial, known := d.keyOnly[id]; partial || !known && postgres {
 			maps.DeleteFunc(before, func(column string, value json.RawMessage) bool {
-				return !c.key.has(column) && (partial && c.key != nil || isPlaceholder(value, s.field("before").field(column)))
+				return !slices.Contains(c.primaryKey, column) && (partial && c.primaryKey != nil || isFiller(value, s.field("before").field(column)))
 			})
 		}
-		c.row(newRow(before, s.field("before")).Updated(slices.Collect(maps.Keys(before))))
+		c.oldRow(before, s.field("before"))
 	default:
-		c.all("a schema change, or an event without a row")
-	}
-}
-
-// onlyPlaceholders reports whether a row has columns besides its key, and all may be placeholders.
-func onlyPlaceholders(row, key object, s schema) bool {
-	for column, value := range row {
-		if !key.has(column) && !isPlaceholder(value, s.field(column)) {
-			return false
-		}
-	}
-	return len(row) > len(key)
-}
-
-// isPlaceholder reports whether a value in a delete may be a filler for a column that PostgreSQL did
-// not log.
-func isPlaceholder(value json.RawMessage, field schema) bool {
-	switch text := string(value); text {
-	case "null", `""`, "0", "0.0", `"0"`, "false", `"AA=="`, "[]", `"{}"`, `"00000000-0000-0000-0000-000000000000"`, string(field.Default):
-		return true
-	default:
-		return strings.HasPrefix(text, `"1970-01-01`)
+		c.warn("an event has an unknown operation or no row", "convert it to Debezium's JSON in Config.Decode")
 	}
 }
 
@@ -203,11 +204,15 @@ func (d *decoder) addFlattened(c *change, topic string, row object, s schema) {
 	id.schema = cmp.Or(row.text("__schema"), row.text("__source_schema"), id.schema)
 	id.db = cmp.Or(row.text("__db"), row.text("__source_db"), id.db)
 	d.hasDeletes[topic] = d.hasDeletes[topic] || row.has("__deleted")
-	switch c.rules = d.match(id); {
-	case len(c.rules) == 0 && !row.has("__table") && !row.has("__source_table"):
+	switch d.identify(c, id, row); {
+	case len(c.rules) == 0 && c.table != "" && !row.has("__table") && !row.has("__source_table"):
 		c.batch.All("no rule matches the name of " + topic + ", and its records do not name a table")
-	case row.text("__deleted") == "true":
-		c.partialRow(c.key, c.keySchema)
+	case row.text("__deleted") == "true" || row.text("__op") == "d":
+		if d.hasDeletes[topic] = true; c.key.has(c.primaryKey...) {
+			c.partialRow(c.key, c.keySchema)
+		} else {
+			c.partialRow(row.only(c.primaryKey), s)
+		}
 	case row.text("__op") == "c":
 		c.row(newRow(row, s))
 	default:

@@ -9,7 +9,7 @@
 //
 // # Multiple instances
 //
-// All instances share a consumer group, and CaughtUp and Lag describe an instance's own partitions.
+// All instances share a consumer group, and CaughtUp and Lag describe the whole group.
 // An offset is committed once Redis has confirmed its invalidations.
 //
 // The group's name consists of Config.Group and a hash of the rules' tables and caches. A release

@@ -3,6 +3,7 @@ package kafkafeed
 import (
 	"encoding/base64"
 	"encoding/json"
+	"maps"
 	"math/big"
 	"slices"
 	"strconv"
@@ -32,6 +33,13 @@ func (o object) object(name string) (field object) {
 
 func (o object) has(names ...string) bool {
 	return !slices.ContainsFunc(names, func(name string) bool { return o[name] == nil })
+}
+
+// only returns the given fields.
+func (o object) only(names []string) object {
+	part := maps.Clone(o)
+	maps.DeleteFunc(part, func(name string, _ json.RawMessage) bool { return !slices.Contains(names, name) })
+	return part
 }
 
 // schema is the part of a Kafka Connect schema that the feed uses.
@@ -70,16 +78,13 @@ func parse(data []byte) (o object, s schema, err error) {
 	return o, schema{}, nil
 }
 
-// unavailable is Debezium's default placeholder for an unchanged TOAST value.
-const unavailable = `"__debezium_unavailable_value"`
-
 // newRow converts the columns of a row to text.
 func newRow(o object, s schema) feed.Row {
 	columns, values := make([]string, 0, len(o)), make([][]byte, 0, len(o))
 	for column, value := range o {
-		switch string(value) {
-		case unavailable:
-		case "null":
+		switch {
+		case isUnavailable(value):
+		case string(value) == "null":
 			columns, values = append(columns, column), append(values, nil)
 		default:
 			columns, values = append(columns, column), append(values, []byte(o.text(column)))

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -32,6 +33,15 @@ type Config struct {
 	// that Debezium's JSON converter would write. It is not called for empty data. If it fails for a
 	// value, all caches of the feed are invalidated. Default: the data is JSON.
 	Decode func(topic string, data []byte) (json []byte, err error) `json:"-" yaml:"-"`
+
+	// TableOf maps the unqualified name of a partition to that of its table, and returns other names
+	// unchanged, or "" to ignore them. The feed then also reads the topics of partitions that have the same
+	// prefix as one of Topics. Default: a table whose name suggests a partition is reported.
+	TableOf func(name string) string `json:"-" yaml:"-"`
+
+	// PrimaryKeys lists the primary key columns of tables, by unqualified name. It is needed for tables in
+	// Debezium's message.key.columns. Default: the columns of a record's key, unless the row suggests otherwise.
+	PrimaryKeys map[string][]string
 
 	// Telemetry receives metrics. Default: the global OpenTelemetry providers.
 	Telemetry metrics.Providers
@@ -62,6 +72,12 @@ func New(config Config) (*Feed, error) {
 			errs = append(errs, &cache.ConfigError{Field: field.name, Value: "empty", Remedy: field.remedy})
 		}
 	}
+	primaryKeys := map[string][]string{}
+	for table, columns := range config.PrimaryKeys {
+		if primaryKeys[table] = slices.Clone(columns); len(columns) == 0 || strings.Contains(table, ".") {
+			errs = append(errs, &cache.ConfigError{Field: "Config.PrimaryKeys", Value: fmt.Sprintf("%q: %q", table, columns), Remedy: `must map an unqualified table to its columns, such as "users": {"id"}`})
+		}
+	}
 	options := append([]kgo.Opt{kgo.SeedBrokers(slices.Clone(config.Brokers)...)}, config.Options...)
 	if err := kgo.ValidateOpts(options...); err != nil {
 		errs = append(errs, fmt.Errorf("Config.Options: %w", err))
@@ -78,7 +94,8 @@ func New(config Config) (*Feed, error) {
 			options = with
 		}
 	}
-	return feed.New(&source{options: options, topics: slices.Clone(config.Topics), group: config.Group, decode: config.Decode}, feed.Config{Name: config.Group, Telemetry: config.Telemetry, Logger: config.Logger})
+	s := &source{options: options, topics: slices.Clone(config.Topics), group: config.Group, formats: formats{config.Decode, config.TableOf, primaryKeys}}
+	return feed.New(s, feed.Config{Name: config.Group, Telemetry: config.Telemetry, Logger: config.Logger})
 }
 
 // Keys is [feed.Keys]. The table name is case-sensitive and may be qualified by schema, database or

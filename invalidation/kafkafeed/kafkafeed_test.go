@@ -240,8 +240,8 @@ func TestCaughtUp_CoversEarlierChanges(t *testing.T) {
 
 func TestNew_RejectsInvalidInput(t *testing.T) {
 	var wrong *cache.ConfigError
-	_, err := kafkafeed.New(kafkafeed.Config{})
-	for _, field := range []string{"Brokers", "Topics", "Group"} {
+	_, err := kafkafeed.New(kafkafeed.Config{PrimaryKeys: map[string][]string{"public.users": {"id"}}})
+	for _, field := range []string{"Brokers", "Topics", "Group", "PrimaryKeys"} {
 		if !errors.As(err, &wrong) || !strings.Contains(err.Error(), "Config."+field) {
 			t.Errorf("%s: err = %v", field, err)
 		}

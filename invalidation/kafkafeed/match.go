@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -21,31 +22,99 @@ func tableOf(topic string) tableID {
 	return tableID{parts[0], parts[1], parts[2]}
 }
 
-// matcher finds the rules for a table, and remembers those that are probably misspelled.
+// matcher finds the rules for a table, and remembers the tables that a rule probably should have matched.
 type matcher struct {
-	rules      []string
+	rules   []string
+	tableOf func(string) string // Config.TableOf
+
 	matched    map[string]bool
 	nearMisses map[string]string // the likely table, by rule
+	partitions map[string]string // a likely partition, by rule
 }
 
-func (m *matcher) match(id tableID) (rules []string) {
+func newMatcher(rules []string, tableOf func(string) string) matcher {
+	return matcher{rules, tableOf, map[string]bool{}, map[string]string{}, map[string]string{}}
+}
+
+// mapped applies Config.TableOf. If it panics, the table is treated as unmapped.
+func (m *matcher) mapped(id tableID) (mapped tableID) {
+	if mapped = id; m.tableOf != nil && id.table != "" {
+		defer func() { _ = recover() }()
+		mapped.table = m.tableOf(id.table)
+	}
+	return mapped
+}
+
+// exact returns the rules that name a table.
+func (m *matcher) exact(id tableID) (rules []string) {
 	names := []string{id.table, id.schema + "." + id.table, id.db + "." + id.table, id.db + "." + id.schema + "." + id.table}
 	for _, rule := range m.rules {
 		if slices.Contains(names, rule) {
-			rules, m.matched[rule] = append(rules, rule), true
-			delete(m.nearMisses, rule)
-		} else if !m.matched[rule] && strings.EqualFold(strings.Trim(tableOf(rule).table, "\"`"), id.table) {
-			m.nearMisses[rule] = cmp.Or(id.schema, id.db) + "." + id.table
+			rules = append(rules, rule)
 		}
 	}
 	return rules
 }
 
+// partitionSuffix matches the usual endings of a partition's name, such as _2026_12, _p3, _y2026m12 and _default.
+var partitionSuffix = regexp.MustCompile(`(?i)^_((p|y|part|partition)_?)?\d|^_default$`)
+
+// likelyParents returns the rules for the tables of which id is a partition, judging by its name.
+func (m *matcher) likelyParents(id tableID) (rules []string) {
+	for _, rule := range m.rules {
+		parent := tableID{id.db, id.schema, tableOf(rule).table}
+		if suffix, ok := strings.CutPrefix(id.table, parent.table); ok && partitionSuffix.MatchString(suffix) && slices.Contains(m.exact(parent), rule) {
+			rules = append(rules, rule)
+		}
+	}
+	return rules
+}
+
+// match returns the rules for the table of an event. A likely partition gets the rules of its table, because
+// a wrong guess only invalidates more.
+func (m *matcher) match(event tableID) []string {
+	id := m.mapped(event)
+	if id.table == "" {
+		return nil
+	}
+	rules := m.exact(id)
+	if id != event {
+		rules = append(rules, m.exact(event)...)
+	}
+	for _, rule := range rules {
+		m.matched[rule] = true
+		delete(m.nearMisses, rule)
+	}
+	for _, rule := range m.rules {
+		table := strings.Trim(tableOf(rule).table, "\"`")
+		if !m.matched[rule] && (strings.EqualFold(table, id.table) || len(rules) == 0 && strings.HasPrefix(id.table, table+"_")) {
+			m.nearMisses[rule] = cmp.Or(id.schema, id.db) + "." + id.table
+		}
+	}
+	if len(rules) == 0 {
+		rules = m.likelyParents(id)
+		for _, rule := range rules {
+			m.partitions[rule] = id.table
+		}
+	}
+	return rules
+}
+
+const partitionAdvice = `map partitions to their table in Config.TableOf, or return "" there for an unrelated table`
+
 func (m *matcher) findings() (found []cache.Finding) {
 	for _, rule := range slices.Sorted(maps.Keys(m.nearMisses)) {
+		if m.partitions[rule] == "" {
+			found = append(found, cache.Finding{
+				Severity: cache.SeverityWarning, What: fmt.Sprintf("the rule for %s has matched no event", rule), Why: "table names are compared exactly",
+				Do: "if you meant " + m.nearMisses[rule] + ", use that name, or map it in Config.TableOf if it is a partition",
+			})
+		}
+	}
+	for _, rule := range slices.Sorted(maps.Keys(m.partitions)) {
 		found = append(found, cache.Finding{
-			Severity: cache.SeverityWarning, What: fmt.Sprintf("the rule for %s has matched no event", rule),
-			Why: "table names are compared exactly", Do: "if you meant " + m.nearMisses[rule] + ", use that name",
+			Severity: cache.SeverityWarning, What: fmt.Sprintf("%s looks like a partition of %s, and is treated as one", m.partitions[rule], rule),
+			Why: "the topics of further partitions are not read", Do: partitionAdvice,
 		})
 	}
 	return found

@@ -65,7 +65,7 @@ func (g *gaps) take() offsets {
 // find returns where to start reading newly assigned partitions. A committed offset that is
 // missing, deleted or beyond the end of the log is a gap, and the partition is read from shortly
 // before now.
-func (g *gaps) find(ctx context.Context, admin *kadm.Client, committed map[string]map[int32]kgo.Offset, pending *backlog) (map[string]map[int32]kgo.Offset, error) {
+func (g *gaps) find(ctx context.Context, admin *kadm.Client, committed map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
 	if len(committed) == 0 { // the requests below would cover all topics
 		return committed, nil
 	}
@@ -92,14 +92,36 @@ func (g *gaps) find(ctx context.Context, admin *kadm.Client, committed map[strin
 			end, _ := ends.Lookup(topic, partition)
 			start, known := first.Lookup(topic, partition)
 			if at := offset.EpochOffset().Offset; at >= 0 && (!known || at >= start.Offset) && at <= end.Offset {
-				pending.setRange(topicPartition{topic, partition}, at, end.Offset)
 				continue
 			}
 			from, _ := recent.Lookup(topic, partition)
-			pending.setRange(topicPartition{topic, partition}, from.Offset, end.Offset)
 			partitions[partition] = kgo.NewOffset().At(from.Offset)
 			g.from.set(topic, partition, kgo.EpochOffset{Epoch: -1, Offset: from.Offset})
 		}
 	}
 	return committed, nil
+}
+
+// lag returns the age of the oldest record that the group has not committed, whichever instance should read it.
+func (s *source) lag(ctx context.Context, admin *kadm.Client, group string, topics []string) (time.Duration, error) {
+	ctx, cancel := context.WithTimeout(ctx, lagTimeout)
+	defer cancel()
+	committed, err := admin.FetchOffsets(ctx, group)
+	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
+		return 0, explain(err)
+	}
+	ends, err := admin.ListEndOffsets(ctx, topics...)
+	if err := errors.Join(err, ends.Error()); err != nil {
+		return 0, explain(err)
+	}
+	return s.backlog.Observe(ends, func(sample kadm.ListedOffsets) bool {
+		processed := true
+		sample.Each(func(then kadm.ListedOffset) {
+			at, known := committed.Lookup(then.Topic, then.Partition)
+			now, _ := ends.Lookup(then.Topic, then.Partition)
+			// An offset beyond the end is a gap that has yet to be invalidated.
+			processed = processed && known && then.Offset <= at.At && at.At <= now.Offset
+		})
+		return processed
+	}), nil
 }

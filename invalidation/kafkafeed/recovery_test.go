@@ -7,12 +7,15 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/internal/dev/feedtest"
@@ -138,4 +141,77 @@ func TestPartitions_TakenOverFromFailedInstance_Long(t *testing.T) {
 			w.awaitChange(t, topic, 1)
 		})
 	}
+}
+
+// After a failed commit, the next session starts without an error, and its fetches return nothing.
+func TestLag_GrowsAcrossSessions_Long(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	f, _ := w.run(t)
+	w.settled(t, f)
+	var broken atomic.Bool
+	broken.Store(true)
+	w.kafka.ControlKey(int16(kmsg.OffsetCommit), func(request kmsg.Request) (kmsg.Response, error, bool) {
+		w.kafka.KeepControl()
+		response := request.ResponseKind().(*kmsg.OffsetCommitResponse)
+		for _, topic := range request.(*kmsg.OffsetCommitRequest).Topics {
+			refused := kmsg.OffsetCommitResponseTopic{Topic: topic.Topic, TopicID: topic.TopicID}
+			for _, p := range topic.Partitions {
+				refused.Partitions = append(refused.Partitions, kmsg.OffsetCommitResponseTopicPartition{Partition: p.Partition, ErrorCode: kerr.UnknownServerError.Code})
+			}
+			response.Topics = append(response.Topics, refused)
+		}
+		return response, nil, broken.Load()
+	})
+	w.produce(t, "", event("u"))
+	feedtest.Eventually(t, "the feed fails", func() bool { return f.Stats().Problem != nil })
+	w.kafka.ControlKey(int16(kmsg.Fetch), func(request kmsg.Request) (kmsg.Response, error, bool) {
+		w.kafka.KeepControl()
+		w.kafka.SleepControl(func() { time.Sleep(100 * time.Millisecond) })
+		return request.ResponseKind(), nil, broken.Load()
+	})
+	feedtest.Eventually(t, "the lag is reported without an error", func() bool {
+		return f.Stats().Problem == nil && strings.Contains(fmt.Sprint(w.products.Client().Check(t.Context())), "behind, and last failed with")
+	})
+	broken.Store(false)
+	feedtest.Eventually(t, "the lag ends", func() bool { return f.Stats().Lag == 0 })
+}
+
+// The marker that ends a transaction has an offset, but is not a change.
+func TestCaughtUp_AfterATransactionMarker(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	producer, err := kgo.NewClient(kgo.SeedBrokers(w.kafka.ListenAddrs()...), kgo.TransactionalID("debezium"))
+	must(t, err)
+	defer producer.Close()
+	must(t, producer.BeginTransaction())
+	must(t, producer.ProduceSync(t.Context(), &kgo.Record{Topic: topic, Key: []byte(`{"id":1}`), Value: []byte(event("u"))}).FirstErr())
+	must(t, producer.EndTransaction(t.Context(), kgo.TryCommit))
+	f, _ := w.run(t)
+	feedtest.Eventually(t, "the feed catches up", func() bool { return f.Stats().CaughtUp })
+	if found := fmt.Sprint(w.products.Client().Check(t.Context())); strings.Contains(found, "decoded") {
+		t.Errorf("Check = %s", found)
+	}
+}
+
+func TestTableOf_ReadsTheTopicsOfPartitions_Long(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	create := func(topic string) {
+		_, err := kadm.NewClient(w.producer).CreateTopic(t.Context(), 1, 1, nil, topic)
+		must(t, err)
+	}
+	create(topic + "_2026_12")
+	f := w.runWith(t, w.products, kafkafeed.Config{TableOf: func(name string) string {
+		table, _, _ := strings.Cut(name, "_20")
+		return table
+	}})
+	feedtest.Eventually(t, "the feed catches up", func() bool { return f.Stats().CaughtUp })
+	w.awaitChange(t, topic+"_2026_12", 0)
+	create(topic + "_2027_01")
+	w.awaitChange(t, topic+"_2027_01", 0)
+	create(topic + "_default")
+	feedtest.Eventually(t, "the unmapped partition is reported", func() bool {
+		return strings.Contains(fmt.Sprint(w.products.Client().Check(t.Context())), "products_default looks like that of a partition")
+	})
 }

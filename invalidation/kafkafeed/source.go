@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -21,14 +22,16 @@ type source struct {
 	options []kgo.Opt
 	topics  []string
 	group   string
-	decode  func(topic string, data []byte) ([]byte, error)
+	formats formats
 
 	unconfirmed *feed.Batch // left by the previous session
+	backlog     feed.Backlog[kadm.ListedOffsets]
 }
 
 const (
 	pollTimeout    = time.Second
 	requestTimeout = 10 * time.Second // for a request to the brokers
+	lagTimeout     = 3 * time.Second  // for reading the offsets, which delays the next poll
 	maxRecords     = 5000             // per batch
 
 	// These timeouts make another instance pick up a partition within 15 seconds.
@@ -49,16 +52,16 @@ func (s *source) Stream(ctx context.Context, to *feed.Sink) error {
 		s.unconfirmed = nil
 	}
 	gaps := new(gaps)
-	pending := &backlog{began: time.Now()}
+	began, group := time.Now(), to.Group(s.group)
 	var admin *kadm.Client
 	made := make(chan bool) // closed once admin is set; callbacks can run before NewClient returns
 	client, err := kgo.NewClient(append([]kgo.Opt{
-		kgo.ConsumerGroup(to.Group(s.group)), kgo.ConsumeTopics(s.topics...), kgo.DisableAutoCommit(), kgo.ConsumeResetOffset(kgo.NoResetOffset()),
+		kgo.ConsumerGroup(group), kgo.ConsumeTopics(s.topics...), kgo.DisableAutoCommit(), kgo.ConsumeResetOffset(kgo.NoResetOffset()),
 		kgo.AdjustFetchOffsetsFn(func(ctx context.Context, committed map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
 			<-made
-			return gaps.find(ctx, admin, committed, pending)
+			return gaps.find(ctx, admin, committed)
 		}),
-		kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, partitions map[string][]int32) { pending.assigned(partitions) }),
+		kgo.KeepControlRecords(), // so that the committed offset reaches the end of a partition
 	}, s.options...)...)
 	if err != nil {
 		return err
@@ -66,16 +69,15 @@ func (s *source) Stream(ctx context.Context, to *feed.Sink) error {
 	defer client.Close()
 	admin = kadm.NewClient(client)
 	close(made)
-	decoder := newDecoder(to.Tables(), s.decode)
-	var missing []cache.Finding
+	decoder := newDecoder(to.Tables(), s.formats)
+	topics := &topics{client: client, admin: admin, matcher: &decoder.matcher, names: slices.Clone(s.topics)}
 	var checked time.Time
+	var groupLag time.Duration
+	var lagErr error
+	if err := topics.check(ctx); err != nil {
+		return err
+	}
 	for {
-		if time.Since(checked) >= pollTimeout {
-			if missing, err = s.checkTopics(ctx, client, admin); err != nil {
-				return err
-			}
-			checked = time.Now()
-		}
 		records, err := poll(ctx, client)
 		if _, truncated := errors.AsType[*kgo.ErrDataLoss](err); truncated || errors.Is(err, kerr.OffsetOutOfRange) {
 			// The log may have grown past the offset again by the time the next session looks.
@@ -87,42 +89,29 @@ func (s *source) Stream(ctx context.Context, to *feed.Sink) error {
 		}
 		batch, lag := to.Batch(), time.Duration(0)
 		for _, record := range records {
-			lag = max(lag, time.Since(decoder.add(batch, record)))
+			if !record.Attrs.IsControl() {
+				lag = max(lag, time.Since(decoder.add(batch, record)))
+			}
 		}
 		if err := s.invalidate(ctx, client, gaps.take(), records, batch); err != nil {
 			return err
 		}
-		pending.done(records)
-		to.Report(feed.Progress{Active: true, CaughtUp: pending.caughtUp() && !gaps.any(), Lag: lag, Findings: append(decoder.findings(), missing...)})
-	}
-}
-
-// checkTopics verifies that the brokers are reachable, which polling does not report, and returns a
-// finding for each missing topic. It is a setup error if all are missing.
-func (s *source) checkTopics(ctx context.Context, client *kgo.Client, admin *kadm.Client) (missing []cache.Finding, err error) {
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	if err := client.Ping(ctx); err != nil {
-		return nil, explain(err)
-	}
-	topics, err := admin.ListTopics(ctx, s.topics...)
-	if err != nil {
-		return nil, explain(err)
-	}
-	for _, topic := range topics.Sorted() {
-		if errors.Is(topic.Err, kerr.UnknownTopicOrPartition) {
-			missing = append(missing, cache.Finding{
-				Severity: cache.SeverityWarning, What: "there is no topic " + topic.Topic, Why: "its table is followed only once it exists",
-				Do: "check that Debezium writes to " + topic.Topic + "; it may create the topic with the first change",
-			})
-		} else if topic.Err != nil {
-			return nil, explain(topic.Err)
+		if time.Since(checked) >= pollTimeout {
+			if err := topics.check(ctx); err != nil {
+				return err
+			}
+			groupLag, lagErr = s.lag(ctx, admin, group, topics.existing)
+			checked = time.Now()
 		}
+		findings := append(decoder.findings(), topics.findings()...)
+		if lagErr != nil { // the other partitions may still work
+			findings = append(findings, cache.Finding{
+				Severity: cache.SeverityError, What: fmt.Sprintf("the offsets of the group %s cannot be read: %v", group, lagErr),
+				Why: "the feed may be missing changes", Do: "check that every partition has a leader",
+			})
+		}
+		to.Report(feed.Progress{Active: true, CaughtUp: s.backlog.CaughtUp(began), Lag: max(lag, groupLag), Findings: findings})
 	}
-	if len(missing) > 0 && len(missing) == len(topics) {
-		return nil, fmt.Errorf("%w: %s: %s", feed.ErrSetup, missing[0].What, missing[0].Do)
-	}
-	return missing, nil
 }
 
 // poll returns the next records, or none after pollTimeout.

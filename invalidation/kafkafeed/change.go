@@ -1,0 +1,88 @@
+package kafkafeed
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/go-nearside/nearside/invalidation/feed"
+)
+
+// change is a record with the rules that it matches.
+type change struct {
+	batch     *feed.Batch
+	rules     []string
+	key       object
+	keySchema schema
+
+	table      string
+	primaryKey []string // Debezium turns a change of it into a delete and an insert
+	guessed    bool     // the record's key is probably not the primary key
+}
+
+// identify determines the primary key. It is normally the record's key, but message.key.columns can replace that
+// with columns that change without a trace, so a row with an ID column outside its key is suspect.
+func (d *decoder) identify(c *change, id tableID, row object) {
+	c.rules, c.table = d.match(id), d.mapped(id).table
+	if c.primaryKey = d.primaryKeys[c.table]; c.primaryKey != nil {
+		return
+	}
+	c.primaryKey = slices.Collect(maps.Keys(c.key))
+	isID := func(column string) bool {
+		owner, ok := strings.CutSuffix(strings.ToLower(column), "id")
+		owner, table := strings.TrimSuffix(owner, "_"), strings.ToLower(c.table)
+		return ok && (owner == "" || owner == table || owner+"s" == table)
+	}
+	if len(c.key) == 0 || slices.ContainsFunc(c.primaryKey, isID) {
+		delete(d.likelyKeys, c.table)
+		return
+	}
+	if row != nil {
+		d.likelyKeys[c.table] = slices.DeleteFunc(slices.Sorted(maps.Keys(row)), func(column string) bool { return !isID(column) })
+	}
+	if likely := d.likelyKeys[c.table]; len(likely) > 0 {
+		c.primaryKey, c.guessed = likely, true
+	}
+}
+
+func (c *change) row(row feed.Row) {
+	for _, rule := range c.rules {
+		c.batch.Row(rule, row)
+	}
+}
+
+func (c *change) all(why string) { c.warn(why, "") }
+
+func (c *change) warn(why, remedy string) {
+	if len(c.rules) > 0 {
+		c.batch.Warn(why, remedy, c.rules...)
+	}
+}
+
+// partialRow adds a row of which only the primary key is known not to have changed.
+func (c *change) partialRow(row object, s schema) {
+	switch {
+	case len(row) == 0:
+		c.all("an event has neither a row nor a key")
+	case c.guessed:
+		c.warn("the events of "+c.table+" have no old row, and their key may not be the primary key",
+			"list the primary key of "+c.table+" in Config.PrimaryKeys, or remove the table from message.key.columns")
+	default:
+		c.row(newRow(row, s).Updated(c.primaryKey))
+	}
+}
+
+// oldRow adds a row whose columns may be missing or unavailable.
+func (c *change) oldRow(row object, s schema) {
+	c.row(newRow(row, s).Updated(slices.DeleteFunc(slices.Collect(maps.Keys(row)), func(column string) bool { return isUnavailable(row[column]) })))
+}
+
+// matchesKey reports whether a value agrees with the record's key, as a flattened row does.
+func (c *change) matchesKey(row object) bool {
+	for column := range c.key {
+		if row.has(column) && row.text(column) != c.key.text(column) {
+			return false
+		}
+	}
+	return true
+}

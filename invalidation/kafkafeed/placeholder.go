@@ -1,0 +1,56 @@
+package kafkafeed
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// unavailable is Debezium's default placeholder for a large value that the database did not log.
+const unavailable = "__debezium_unavailable_value"
+
+// unavailableForms holds the JSON of that placeholder in a column of each type, without spaces.
+var unavailableForms = func() map[string]bool {
+	hstore := fmt.Sprintf("{%q:%[1]q}", unavailable)
+	forms := map[string]bool{
+		hstore: true, fmt.Sprintf("%q", hstore): true,
+		strings.ReplaceAll(fmt.Sprint([]byte(unavailable)), " ", ","): true, // an array of integers
+		`["b68a35a7-17ad-35b3-af2a-ae46edb4545a"]`:                    true, // an array of UUIDs
+	}
+	for _, text := range []string{unavailable, base64.StdEncoding.EncodeToString([]byte(unavailable)), hex.EncodeToString([]byte(unavailable))} {
+		forms[fmt.Sprintf("%q", text)], forms[fmt.Sprintf("[%q]", text)] = true, true
+	}
+	return forms
+}()
+
+func isUnavailable(value json.RawMessage) bool {
+	var compact bytes.Buffer
+	return len(value) > len(unavailable) && len(value) < 1024 && json.Compact(&compact, value) == nil && unavailableForms[compact.String()]
+}
+
+// isFiller reports whether a value in an old row may stand for a column that PostgreSQL did not log.
+func isFiller(value json.RawMessage, field schema) bool {
+	switch text := string(value); text {
+	case "null", `""`, "0", "0.0", `"0"`, "false", `"AA=="`, "[]", "{}", `"{}"`, `"00000000-0000-0000-0000-000000000000"`, string(field.Default):
+		return true
+	default:
+		return strings.HasPrefix(text, `"1970-01-01`) || strings.HasPrefix(text, `"0.0`) && strings.Trim(text, `"0.`) == ""
+	}
+}
+
+// onlyFillers reports whether a row has columns besides its primary key, and all may be fillers.
+func onlyFillers(row object, primaryKey []string, s schema) bool {
+	others := false
+	for column, value := range row {
+		if !slices.Contains(primaryKey, column) {
+			if others = true; !isFiller(value, s.field(column)) {
+				return false
+			}
+		}
+	}
+	return others
+}

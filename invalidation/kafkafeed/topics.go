@@ -1,0 +1,115 @@
+package kafkafeed
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/invalidation/feed"
+)
+
+// topics tracks the topics of a session. Debezium writes each partition of a table to its own topic, so new
+// ones can appear at any time.
+type topics struct {
+	client  *kgo.Client
+	admin   *kadm.Client
+	matcher *matcher
+
+	names             []string // Config.Topics, and the discovered topics of partitions
+	existing, missing []string // of names
+	unread            []string // likely topics of partitions that Config.TableOf does not map
+	discovered        time.Time
+}
+
+// discoverEvery is how often all topics of the cluster are listed if Config.TableOf is not set.
+const discoverEvery = time.Minute
+
+// check verifies that the brokers are reachable, which polling does not report, and updates the topics. It is a
+// setup error if all are missing.
+func (t *topics) check(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	if err := t.client.Ping(ctx); err != nil {
+		return explain(err)
+	}
+	if err := t.discover(ctx); err != nil {
+		return explain(err)
+	}
+	details, err := t.admin.ListTopics(ctx, t.names...)
+	if err != nil {
+		return explain(err)
+	}
+	t.existing, t.missing = nil, nil
+	for _, topic := range details.Sorted() {
+		switch {
+		case topic.Err == nil:
+			t.existing = append(t.existing, topic.Topic)
+		case !errors.Is(topic.Err, kerr.UnknownTopicOrPartition):
+			return explain(topic.Err)
+		default:
+			t.missing = append(t.missing, topic.Topic)
+		}
+	}
+	if len(t.existing) == 0 {
+		var advice []string
+		for _, finding := range t.findings() {
+			advice = append(advice, finding.What+": "+finding.Do)
+		}
+		return fmt.Errorf("%w: %s", feed.ErrSetup, strings.Join(advice, "; "))
+	}
+	return nil
+}
+
+// discover starts to read the topics of new partitions.
+func (t *topics) discover(ctx context.Context) error {
+	if age := time.Since(t.discovered); age < metadataMaxAge || t.matcher.tableOf == nil && age < discoverEvery {
+		return nil
+	}
+	all, err := t.admin.ListTopics(ctx)
+	if err != nil {
+		return err
+	}
+	t.discovered, t.unread = time.Now(), nil
+	for _, topic := range all.Names() {
+		if slices.Contains(t.names, topic) || !slices.ContainsFunc(t.names, func(name string) bool { return prefixOf(name) == prefixOf(topic) }) {
+			continue
+		}
+		id := tableOf(topic)
+		if mapped := t.matcher.mapped(id); mapped != id && len(t.matcher.exact(mapped)) > 0 {
+			t.names = append(t.names, topic)
+			t.client.AddConsumeTopics(topic)
+		} else if mapped == id && len(t.matcher.exact(id)) == 0 && len(t.matcher.likelyParents(id)) > 0 {
+			t.unread = append(t.unread, topic)
+		}
+	}
+	return nil
+}
+
+func prefixOf(topic string) string { return topic[:strings.LastIndex(topic, ".")+1] }
+
+func (t *topics) findings() (found []cache.Finding) {
+	for _, topic := range t.missing {
+		if slices.ContainsFunc(t.existing, func(other string) bool { return t.matcher.mapped(tableOf(other)) == tableOf(topic) }) {
+			continue // a partitioned table has no topic of its own
+		}
+		found = append(found, cache.Finding{
+			Severity: cache.SeverityWarning, What: "there is no topic " + topic, Why: "its table is followed only once it exists",
+			Do: "check that Debezium writes to " + topic + "; it may create the topic with the first change",
+		})
+	}
+	if len(t.unread) > 0 {
+		found = append(found, cache.Finding{
+			Severity: cache.SeverityWarning, What: fmt.Sprintf("the topic %s looks like that of a partition, but is not read (%d such topics)", t.unread[0], len(t.unread)),
+			Why: "changes to its rows are not invalidated", Do: partitionAdvice,
+		})
+	}
+	return found
+}
