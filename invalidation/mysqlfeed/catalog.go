@@ -1,0 +1,160 @@
+package mysqlfeed
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/go-nearside/nearside/invalidation/feed"
+)
+
+// catalog describes the tables of the rules, and those whose changes cascade to them. It may be newer than the
+// events being read. That is safe, because the DDL in between invalidates the tables when it is reached.
+type catalog struct {
+	foldCase bool // the server ignores the case of table names
+	tables   map[tableName]*table
+	problems map[string]error // by rule, why its changes may be missed
+}
+
+// table is a table whose changes matter.
+type table struct {
+	definition
+	rules    []string  // its names in the rules
+	cascades []cascade // from it to the tables of rules
+}
+
+// definition holds the parts of SHOW CREATE TABLE that the binary log lacks.
+type definition struct {
+	foreignKeys []foreignKey
+	types       map[string]string // by column, the types of MariaDB that are logged as binary strings
+	versioned   bool              // a delete is logged as an update
+	engine      string
+}
+
+// affected returns the rules that a change to the table may concern.
+func (t *table) affected() []string {
+	rules := slices.Clone(t.rules)
+	for _, c := range t.cascades {
+		rules = append(rules, c.rule)
+	}
+	return rules
+}
+
+func (c *catalog) key(name tableName) tableName {
+	if c.foldCase {
+		return tableName{strings.ToLower(name.database), strings.ToLower(name.table)}
+	}
+	return name
+}
+
+// readCatalog looks up the tables of the rules.
+func (s *session) readCatalog(ctx context.Context, server *serverState) (*catalog, error) {
+	c := &catalog{foldCase: server.settings["lower_case_table_names"] != "0", tables: map[tableName]*table{}, problems: map[string]error{}}
+	failures := map[tableName]error{}
+	lookup := func(name tableName) (*table, error) {
+		if name = c.key(name); c.tables[name] == nil {
+			t := new(table)
+			t.definition, failures[name] = s.db.readDefinition(ctx, name)
+			if c.tables[name] = t; !server.logs(name.database) {
+				failures[name] = setupError("the binary log omits the database of %v: change binlog-do-db or binlog-ignore-db, and restart the server", name)
+			}
+		}
+		return c.tables[name], failures[name]
+	}
+	for _, rule := range s.to.Tables() {
+		name, err := parseName(rule, s.config.DBName)
+		if err == nil {
+			var t *table
+			t, err = lookup(name)
+			t.rules = append(t.rules, rule)
+			if err == nil && server.settings["innodb_native_foreign_keys"] != "OFF" { // otherwise cascades are logged
+				err = addCascades(rule, t, lookup)
+			}
+		}
+		if errors.Is(err, feed.ErrSetup) {
+			c.problems[rule] = err
+		} else if err != nil {
+			return nil, err
+		}
+	}
+	return c, nil
+}
+
+func (s *serverState) logs(database string) bool {
+	if len(s.only) > 0 {
+		return slices.Contains(s.only, database)
+	}
+	return !slices.Contains(s.ignored, database)
+}
+
+// resolves reports whether a problem of an earlier catalog has gone.
+func (c *catalog) resolves(earlier *catalog) bool {
+	for rule := range earlier.problems {
+		if c.problems[rule] == nil {
+			return true
+		}
+	}
+	return false
+}
+
+// unloggedEngines store their rows elsewhere, so these can change without events under the table's name.
+var unloggedEngines = []string{"FEDERATED", "MRG_MYISAM", "CONNECT", "SPIDER"}
+
+// readDefinition uses SHOW CREATE TABLE, because information_schema silently omits what the user may not see.
+func (d *database) readDefinition(ctx context.Context, name tableName) (definition, error) {
+	row, err := d.row(ctx, "SHOW CREATE TABLE "+name.String())
+	const view = "%v is a view: name the tables that it reads"
+	switch {
+	case code(err) == tableDenied && strings.Contains(err.Error(), "SHOW VIEW"), err == nil && len(row) > 2:
+		return definition{}, setupError(view, name)
+	case code(err) == tableDenied, code(err) == databaseDenied:
+		return definition{}, setupError("%w: check the name, and run GRANT SELECT ON %v TO %s", err, name, d.account(ctx))
+	case code(err) == noTable, code(err) == noDatabase, code(err) == badTableName:
+		return definition{}, setupError("there is no table %v: %w", name, err)
+	case err != nil:
+		return definition{}, fmt.Errorf("reading the definition of %v: %w", name, err)
+	}
+	def := parseDefinition(row[1], name.database)
+	if slices.Contains(unloggedEngines, def.engine) {
+		return def, setupError("%v has the engine %s, whose changes may not be logged: name the tables that store its rows", name, def.engine)
+	}
+	return def, nil
+}
+
+var (
+	quotedName     = regexp.MustCompile(quoted)
+	quotedList     = `\(((?:` + quoted + `(?:, ?)?)+)\)`
+	foreignKeyLine = regexp.MustCompile(`^  CONSTRAINT ` + quoted + ` FOREIGN KEY ` + quotedList + ` REFERENCES (?:(` + quoted + `)\.)?(` + quoted + `) ` + quotedList + `(.*)`)
+	typedColumn    = regexp.MustCompile(`^  (` + quoted + `) (uuid|inet4|inet6)\b`)
+	optionsLine    = regexp.MustCompile(`^\).*? ENGINE=(\w+)`)
+)
+
+// parseDefinition parses the output of SHOW CREATE TABLE, which has one line for each column and constraint.
+func parseDefinition(text, database string) definition {
+	def := definition{types: map[string]string{}}
+	columns := func(list string) (names []string) {
+		for _, name := range quotedName.FindAllString(list, -1) {
+			names = append(names, strings.ToLower(unquote(name)))
+		}
+		return names
+	}
+	for line := range strings.Lines(text) {
+		if m := foreignKeyLine.FindStringSubmatch(line); m != nil {
+			key := foreignKey{columns: columns(m[1]), parent: tableName{database, unquote(m[3])}, referenced: columns(m[4])}
+			if m[2] != "" {
+				key.parent.database = unquote(m[2])
+			}
+			key.deletes, key.clears = strings.Contains(m[5], "ON DELETE CASCADE"), strings.Contains(m[5], "ON DELETE SET")
+			key.updates = strings.Contains(m[5], "ON UPDATE CASCADE") || strings.Contains(m[5], "ON UPDATE SET")
+			def.foreignKeys = append(def.foreignKeys, key)
+		} else if m := typedColumn.FindStringSubmatch(line); m != nil {
+			def.types[unquote(m[1])] = m[2]
+		} else if m := optionsLine.FindStringSubmatch(line); m != nil {
+			def.engine, def.versioned = strings.ToUpper(m[1]), strings.Contains(line, "WITH SYSTEM VERSIONING")
+		}
+	}
+	return def
+}

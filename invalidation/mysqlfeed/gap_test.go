@@ -1,0 +1,198 @@
+package mysqlfeed_test
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/go-sql-driver/mysql"
+
+	"github.com/go-nearside/nearside/internal/dev/feedtest"
+	"github.com/go-nearside/nearside/internal/dev/redistest"
+	"github.com/go-nearside/nearside/invalidation/mysqlfeed"
+	"github.com/go-nearside/nearside/invalidation/mysqlfeed/internal/mysqltest"
+)
+
+// awaitCheckpoint waits until the stored checkpoint covers all changes, as a standby sees it.
+func (w *world) awaitCheckpoint(t *testing.T) { w.withFeed(t).stop() }
+
+func TestGap_OnlyIfTheLogIsIncomplete_Long(t *testing.T) {
+	w := newWorld(t)
+	p := w.withFeed(t)
+	grow := func() { w.SQL(t, strings.Repeat("UPDATE marks SET name = CONCAT('x', RAND());", 50)) }
+	for _, tc := range []struct {
+		name    string
+		offline func()
+		whole   bool
+	}{
+		{"rotation", func() { w.SQL(t, "FLUSH BINARY LOGS; FLUSH BINARY LOGS") }, false},
+		{"purge", func() { w.purgeLog(t) }, true},
+		{"reset", func() { feedtest.Eventually(t, "the reset", func() bool { return w.resetLog(t) == nil }) }, true},
+		{"reset and growth", func() { feedtest.Eventually(t, "the reset", func() bool { return w.resetLog(t) == nil }); grow() }, true},
+		{"crash", func() { w.Kill(); w.StartAgain(t) }, true},
+		{"nothing", func() {}, false},
+	} {
+		w.awaitCheckpoint(t)
+		cached(t, p.products, 1)
+		p.stop()
+		w.SQL(t, "UPDATE products SET name = '"+tc.name+"'")
+		tc.offline()
+		p.start(t, mysqlfeed.Config{}).checkCurrent(t, tc.name, 1)
+		if whole := p.feed.Stats().Whole > 0; whole != tc.whole {
+			t.Errorf("%s: whole cache invalidated: %v", tc.name, whole)
+		}
+	}
+}
+
+func TestGap_ResetWhileReading_Long(t *testing.T) {
+	w := newWorld(t)
+	p := w.withFeed(t)
+	for round := range 3 {
+		p.sync(t)
+		cached(t, p.products, 1)
+		feedtest.Eventually(t, "the reset", func() bool {
+			if mysqltest.MariaDB() {
+				for _, id := range w.column(t, "SELECT id FROM information_schema.processlist WHERE command = 'Binlog Dump'") {
+					w.Try(t, "KILL "+id)
+				}
+			}
+			return w.resetLog(t) == nil
+		})
+		w.SQL(t, fmt.Sprintf("UPDATE products SET name = %d;", round)+strings.Repeat("UPDATE marks SET name = RAND();", 20*round))
+		await(t, p.products, 1, fmt.Sprint(round))
+	}
+}
+
+func TestGap_RestoredSnapshot_Long(t *testing.T) {
+	w := newWorld(t, "--innodb-flush-log-at-trx-commit=1")
+	w.Kill()
+	snapshot := t.TempDir() + "/data"
+	must(t, os.CopyFS(snapshot, os.DirFS(w.DataDir())))
+	w.StartAgain(t)
+	p := w.withFeed(t)
+	p.change(t, "UPDATE products SET name = 'lost'")
+	w.awaitCheckpoint(t)
+	cached(t, p.products, 1)
+	w.Kill()
+	must(t, os.RemoveAll(w.DataDir()))
+	must(t, os.CopyFS(w.DataDir(), os.DirFS(snapshot)))
+	w.StartAgain(t)
+	await(t, p.products, 1, "old")
+}
+
+// The new primary lacks a change, and the old one keeps its connections.
+func TestFailover_InvalidatesAll_Long(t *testing.T) {
+	w := newWorld(t)
+	promoted := mysqltest.Start(t)
+	promoted.SQL(t, schema)
+	var primary atomic.Pointer[mysqltest.Server]
+	primary.Store(w.Server)
+	p := w.process(t).start(t, mysqlfeed.Config{BeforeConnect: func(_ context.Context, config *mysql.Config) error {
+		config.Addr = primary.Load().Addr
+		return nil
+	}})
+	p.change(t, "UPDATE products SET name = 'lost'")
+	cached(t, p.products, 1)
+	primary.Store(promoted)
+	p.db.Store(promoted.DB)
+	await(t, p.products, 1, "old")
+	p.sync(t)
+
+	cached(t, p.products, 1)
+	promoted.SQL(t, "SET GLOBAL read_only = ON")
+	p.awaitFinding(t, "read-only")
+	primary.Store(w.Server)
+	p.db.Store(w.DB)
+	await(t, p.products, 1, "lost")
+}
+
+func TestTakeover_ContinuesFromTheCheckpoint_Long(t *testing.T) {
+	w := newWorld(t)
+	toDatabase, toRedis := redistest.NewProxy(t, w.Addr), redistest.NewProxy(t, w.redisAddr)
+	for name, fault := range map[string]func(*process){
+		"exit":                 func(p *process) { p.stop() },
+		"host disappears":      func(*process) { toDatabase.BlackHole() },
+		"Redis is unreachable": func(*process) { toRedis.Refuse(true); toRedis.Cut() },
+	} {
+		first := w.processAt(t, toRedis.Addr()).start(t, mysqlfeed.Config{DSN: "root@tcp(" + toDatabase.Addr() + ")/shop"})
+		feedtest.Eventually(t, "the first instance reads", func() bool { return first.feed.Stats().Active })
+		second := w.withFeed(t)
+		if second.feed.Stats().Active {
+			t.Errorf("%s: both instances read", name)
+		}
+		fault(first)
+		if second.change(t, "UPDATE products SET name = '"+name+"'") {
+			t.Errorf("%s: a whole cache was invalidated", name)
+		}
+		first.stop()
+		second.stop()
+		toDatabase.Heal()
+		toRedis.Refuse(false)
+	}
+}
+
+func TestReleases_WithOtherRulesReadSideBySide_Long(t *testing.T) {
+	w := newWorld(t)
+	old := w.withFeed(t)
+	w.awaitCheckpoint(t)
+	p := w.process(t)
+	added := p.cacheOf(t, "added", "marks")
+	cached(t, added, 1)
+	w.SQL(t, "UPDATE marks SET name = 'new'")
+	old.sync(t)
+	cached(t, p.products, 1)
+	p.start(t, mysqlfeed.Config{}, func(f *mysqlfeed.Feed) { mysqlfeed.Keys(f, "marks", added, byID) })
+	if got, want := cached(t, added, 1), w.Value(t, "SELECT name FROM marks"); got != want {
+		t.Errorf("the added cache has %q, want %q", got, want)
+	}
+	if _, err := p.products.GetCached(t.Context(), 1); err != nil || !p.feed.Stats().Active || !old.feed.Stats().Active {
+		t.Errorf("products: %v; stats: %+v, %+v", err, p.feed.Stats(), old.feed.Stats())
+	}
+}
+
+// The log is cut at the same transaction on every connection.
+func TestLag_GrowsAcrossReconnects_Long(t *testing.T) {
+	w := newWorld(t)
+	p := w.process(t).start(t, mysqlfeed.Config{BeforeConnect: cutAt("poison")})
+	w.awaitCheckpoint(t)
+	w.SQL(t, "UPDATE products SET name = 'poison'")
+	feedtest.Eventually(t, "the lag exceeds 11 s", func() bool { return p.feed.Stats().Lag.Seconds() > 11 })
+	for range 20 {
+		if found := p.findings(t); !strings.Contains(found, "the feed shop") {
+			t.Fatalf("Check = %s", found)
+		}
+		time.Sleep(100 * time.Millisecond) // spreads the calls over several connections
+	}
+}
+
+// cutAt returns a hook whose connections fail when they receive a text.
+func cutAt(text string) func(context.Context, *mysql.Config) error {
+	return func(_ context.Context, config *mysql.Config) error {
+		config.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
+			conn, err := new(net.Dialer).DialContext(ctx, network, address)
+			return cuttingConn{conn, []byte(text)}, err
+		}
+		return nil
+	}
+}
+
+type cuttingConn struct {
+	net.Conn
+	text []byte
+}
+
+func (c cuttingConn) Read(p []byte) (int, error) {
+	n, err := c.Conn.Read(p)
+	if bytes.Contains(p[:n], c.text) {
+		c.Close()
+		return 0, io.ErrUnexpectedEOF
+	}
+	return n, err
+}

@@ -1,0 +1,146 @@
+package mysqlfeed
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// serverState is a sample of the server's binary log and settings.
+type serverState struct {
+	run      string // see checkpoint
+	clock    time.Time
+	base     string // of the names of the log files
+	end      position
+	settings map[string]string
+
+	only, ignored []string // the databases of binlog-do-db and binlog-ignore-db
+}
+
+func (s *serverState) fileName(p position) string { return fmt.Sprintf("%s.%06d", s.base, p.file()) }
+
+// runQuery returns a query for a text that identifies the server and its start, and for its clock. A restart can
+// lose the end of the log or restore a snapshot, so no checkpoint outlasts it.
+func (d *database) runQuery() string {
+	server, schema := "@@server_uuid", "performance_schema"
+	if d.mariaDB {
+		server, schema = "@@hostname, @@port, @@server_id", "information_schema"
+	}
+	return fmt.Sprintf(`SELECT CONCAT_WS(' ', %s, UNIX_TIMESTAMP() - CAST(variable_value AS SIGNED)), UNIX_TIMESTAMP()
+		FROM %s.global_status WHERE variable_name = 'Uptime' LIMIT 1`, server, schema)
+}
+
+// runID shortens the result of runQuery. It includes the default database, which gives the rules their meaning.
+func (c *connector) runID(server string) string {
+	return fmt.Sprintf("%.12x", sha256.Sum256([]byte(server+"\x00"+c.config.DBName)))
+}
+
+const settingsQuery = `SHOW GLOBAL VARIABLES WHERE variable_name IN ('log_bin', 'binlog_format', 'binlog_row_image', 'binlog_row_metadata',
+	'gtid_mode', 'read_only', 'log_slave_updates', 'log_replica_updates', 'wsrep_on', 'lower_case_table_names', 'innodb_native_foreign_keys')`
+
+// readServer samples the server. If the error is a setup error, the settings are valid.
+func (s *session) readServer(ctx context.Context) (*serverState, error) {
+	state := new(serverState)
+	var err error
+	if state.settings, err = s.db.pairs(ctx, settingsQuery); err != nil {
+		return state, err
+	}
+	if state.settings["log_bin"] != "ON" {
+		return state, setupError("the binary log is off: add log_bin to the [mysqld] section of the configuration, remove skip-log-bin, and restart the server")
+	}
+	row, err := s.db.row(ctx, s.db.runQuery())
+	if err != nil {
+		return state, err
+	}
+	seconds, _ := strconv.ParseInt(row[1], 10, 64)
+	state.run, state.clock = s.runID(row[0]), time.Unix(seconds, 0)
+	if row, err = s.db.row(ctx, "SHOW MASTER STATUS"); code(err) == syntaxError { // removed in MySQL 8.4
+		row, err = s.db.row(ctx, "SHOW BINARY LOG STATUS")
+	}
+	if err != nil {
+		return state, s.explainDenied(ctx, err)
+	}
+	state.base = row[0][:max(0, strings.LastIndex(row[0], "."))]
+	isComma := func(r rune) bool { return r == ',' }
+	state.only, state.ignored = strings.FieldsFunc(row[2], isComma), strings.FieldsFunc(row[3], isComma)
+	if state.end, err = parsePosition(row[0], row[1]); err != nil {
+		return state, err
+	}
+	return state, s.checkRole(ctx, state.settings)
+}
+
+// checkRole returns an error if the feed cannot rely on the log of this server.
+func (s *session) checkRole(ctx context.Context, settings map[string]string) error {
+	if settings["read_only"] != "OFF" {
+		return setupError("Config.DSN leads to a read-only server, such as a replica: connect to the primary")
+	}
+	if settings["log_slave_updates"] == "OFF" || settings["log_replica_updates"] == "OFF" {
+		query := "SELECT 1 FROM information_schema.global_status WHERE variable_name = 'Slaves_running' AND variable_value > 0"
+		if !s.db.mariaDB {
+			query = "SHOW REPLICA STATUS"
+		}
+		sources, err := s.db.rows(ctx, query)
+		if err != nil {
+			return err
+		}
+		if len(sources) > 0 || settings["wsrep_on"] == "ON" {
+			return setupError("the server does not log the changes that it replicates: connect to the primary, or set log_slave_updates = ON and restart the server")
+		}
+	}
+	if !s.db.mariaDB {
+		return checkGTIDMode(settings["gtid_mode"])
+	}
+	return nil
+}
+
+// checkGTIDMode returns an error with the steps that enable GTIDs on a running server.
+func checkGTIDMode(mode string) error {
+	if mode == "ON" {
+		return nil
+	}
+	modes := []string{"OFF", "OFF_PERMISSIVE", "ON_PERMISSIVE", "ON"}
+	steps := "SET PERSIST enforce_gtid_consistency = ON"
+	for _, next := range modes[slices.Index(modes, mode)+1:] {
+		steps += "; SET PERSIST gtid_mode = " + next
+	}
+	return setupError("gtid_mode is %s, so the feed cannot tell when a commit is visible: on the primary and its replicas, step by step, run %s", mode, steps)
+}
+
+// formatProblems returns the settings that turn changes into invalidations of whole caches.
+func (s *session) formatProblems(settings map[string]string) (problems []error) {
+	for _, want := range [][2]string{{"binlog_format", "ROW"}, {"binlog_row_image", "FULL"}, {"binlog_row_metadata", "FULL"}} {
+		if got, known := settings[want[0]]; known && !strings.HasPrefix(got, want[1]) {
+			problems = append(problems, setupError("%s is %s: %s", want[0], got, s.db.setAdvice(want[0], want[1])))
+		}
+	}
+	return problems
+}
+
+func (d *database) setAdvice(name, value string) string {
+	if d.mariaDB {
+		return fmt.Sprintf("set it in the configuration file, and run SET GLOBAL %s = '%s'", name, value)
+	}
+	return fmt.Sprintf("run SET PERSIST %s = '%s'", name, value)
+}
+
+// explainDenied adds the statement that grants access to the binary log, if that was denied.
+func (s *session) explainDenied(ctx context.Context, err error) error {
+	if code(err) == missingPrivilege || code(err) == accessDenied {
+		return setupError("%w: run GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO %s", err, s.db.account(ctx))
+	}
+	return err
+}
+
+// account returns the current account as GRANT expects it.
+func (d *database) account(ctx context.Context) string {
+	row, err := d.row(ctx, "SELECT CURRENT_USER()")
+	if err != nil || !strings.Contains(row[0], "@") {
+		return "the user of Config.DSN"
+	}
+	i := strings.LastIndex(row[0], "@")
+	return quote(row[0][:i]) + "@" + quote(row[0][i+1:])
+}

@@ -1,0 +1,142 @@
+package mysqlfeed
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/go-nearside/nearside/internal/retry"
+	"github.com/go-nearside/nearside/invalidation/feed"
+)
+
+// source reads the binary log. A session restarts after an error. Its steps are:
+//
+//	check the server -> take the lock -> find the checkpoint -> read transactions into a queue
+//	  -> wait until they are visible -> invalidate -> store the checkpoint
+//	concurrently, watch reports progress
+type source struct {
+	connector
+	name string
+
+	worked  bool                     // a session has started
+	lost    checkpoint               // the log is unreadable from checkpoints up to this one; owned by stream
+	backlog feed.Backlog[checkpoint] // owned by watch
+
+	// first is the first transaction of the latest stream that had one, or nil.
+	first atomic.Pointer[datedChange]
+}
+
+// datedChange is the start of a transaction, with its time on the server's clock.
+type datedChange struct {
+	checkpoint
+	time time.Time
+}
+
+// errResolved ends a session, so that the next one invalidates a table that can be followed again.
+var errResolved = errors.New("a table can be followed again")
+
+// Stream reads the binary log until an error occurs.
+func (s *source) Stream(ctx context.Context, to *feed.Sink) error {
+	for {
+		err := s.session(ctx, to)
+		if errors.Is(err, feed.ErrStalled) {
+			return errors.Join(err, pause(ctx, 4*pollInterval)) // lets another instance take the lock
+		}
+		if !errors.Is(err, errResolved) || ctx.Err() != nil {
+			return explain(err)
+		}
+	}
+}
+
+// session is the state shared by the goroutines of one session.
+type session struct {
+	*source
+	db *database
+	to *feed.Sink
+
+	catalog atomic.Pointer[catalog]
+	reader  atomic.Pointer[reader] // nil while another instance reads the log
+}
+
+func (s *source) session(ctx context.Context, to *feed.Sink) error {
+	db, err := s.connect(ctx)
+	if err != nil {
+		return err
+	}
+	defer db.close()
+	run := &session{source: s, db: db, to: to}
+	if err := run.setup(ctx); err != nil {
+		return err
+	}
+	s.worked = true
+	work, ctx := errgroup.WithContext(ctx)
+	started := make(chan struct{})
+	work.Go(func() error { return run.read(ctx, started) })
+	work.Go(func() error {
+		select { // the first report ends the phase in which Run returns setup errors
+		case <-started:
+			return run.watch(ctx)
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	})
+	return work.Wait()
+}
+
+// setup checks the server and the tables. The first time, all problems are returned together. Later, those that
+// leave the feed partly working are only findings.
+func (s *session) setup(ctx context.Context) error {
+	server, serverErr := s.readServer(ctx)
+	if serverErr != nil && (s.worked || !errors.Is(serverErr, feed.ErrSetup)) {
+		return serverErr
+	}
+	c, err := s.readCatalog(ctx, server)
+	if err != nil {
+		return err
+	}
+	if s.catalog.Store(c); s.worked {
+		return nil
+	}
+	errs := append(s.formatProblems(server.settings), serverErr)
+	for _, rule := range slices.Sorted(maps.Keys(c.problems)) {
+		errs = append(errs, c.problems[rule])
+	}
+	return errors.Join(errs...)
+}
+
+// read waits for the lock, and then reads the log. It closes started once it is reading or standing by.
+//
+// The lock only saves work. Each checkpoint is true whoever stores it, so two readers are harmless.
+func (s *session) read(ctx context.Context, started chan<- struct{}) error {
+	lock := fmt.Sprintf("nearside %s %.6x", s.name, sha256.Sum256([]byte(s.to.Group(s.config.DBName))))
+	start := sync.OnceFunc(func() { close(started) })
+	for {
+		row, err := s.db.row(ctx, fmt.Sprintf("SELECT GET_LOCK(%s, 0)", literal(lock)))
+		if err != nil {
+			return err
+		}
+		if row[0] == "1" {
+			return s.stream(ctx, start)
+		}
+		start()
+		if err := pause(ctx, pollInterval); err != nil {
+			return err
+		}
+	}
+}
+
+// pollInterval is the interval between attempts to take the lock, and between checkpoints.
+const pollInterval = 500 * time.Millisecond
+
+func pause(ctx context.Context, d time.Duration) error {
+	retry.Sleep(ctx.Done(), d)
+	return ctx.Err()
+}

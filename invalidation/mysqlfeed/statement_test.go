@@ -1,0 +1,42 @@
+package mysqlfeed
+
+import "testing"
+
+func TestStatement_Classification(t *testing.T) {
+	products := tableName{"shop", "Products"}
+	for text, want := range map[string]string{
+		"TRUNCATE products":                                "table",
+		"truncate`products`":                               "table",
+		"-- why\n# how\nDROP TABLE a,products":             "table",
+		"/*!40000 ALTER TABLE products DISABLE KEYS */":    "table",
+		"/*M!100000 ALTER*/ TABLE /*!50000products*/ x":    "table",
+		"DROP DATABASE IF EXISTS `shop`":                   "table",
+		"CREATE OR REPLACE DATABASE shop":                  "table",
+		"CREATE OR REPLACE TABLE products (id INT)":        "table",
+		"DROP DATABASE shop2":                              "none",
+		"ALTER TABLE products_old ADD old_products INT":    "none",
+		"CREATE UNIQUE INDEX i ON products (a)":            "none",
+		"CREATE DEFINER=`a`@`b` PROCEDURE p() DO products": "none",
+		"ROLLBACK TO `products`":                           "none",
+		"INSERT INTO mysql.rds_heartbeat2(id) values (1)":  "none",
+		"/* GRANT */ UPDATE other SET a = 1":               "all",
+		"CREATE TABLE other AS SELECT f()":                 "all",
+		"SELECT `shop`.`f`()":                              "all",
+		"WITH a AS (SELECT 1) DELETE FROM products":        "all",
+		"SET STATEMENT sql_mode='' FOR TRUNCATE products":  "all",
+		"": "all",
+	} {
+		s, got := parseStatement(text, "shop"), "none"
+		if s.kind == changesRows {
+			got = "all"
+		} else if s.kind == definesTables && s.mentions(products) {
+			got = "table"
+		}
+		if got != want {
+			t.Errorf("%s invalidates %s, want %s", text, got, want)
+		}
+	}
+	if s := parseStatement("TRUNCATE products", "other"); s.mentions(products) || !s.mentions(tableName{"other", "größe"}) {
+		t.Error("the default database or the client's character set is ignored")
+	}
+}

@@ -1,0 +1,138 @@
+package mysqlfeed
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/invalidation/feed"
+)
+
+// recheckEvery is the interval between the checks that need a new connection or the catalog.
+const recheckEvery = 5 * time.Second
+
+// errMoved means that the DSN no longer leads to the server of a session.
+var errMoved = errors.New("Config.DSN now leads to another server")
+
+// watch reports progress, and ends the session when the server or its log is replaced.
+func (s *session) watch(ctx context.Context) error {
+	began := time.Now()
+	for rechecked := began; ; {
+		r := s.reader.Load()
+		var confirmed position
+		if r != nil {
+			confirmed = position(r.queue.Confirmed()) // before the end is read, which it cannot exceed
+		}
+		server, err := s.readServer(ctx)
+		switch {
+		case err != nil:
+			return err
+		case confirmed > server.end:
+			return errReset
+		case r != nil:
+			r.clock.Store(server.clock.Unix())
+		default:
+			if confirmed, err = s.storedPosition(ctx, server); err != nil {
+				return err
+			}
+		}
+		if time.Since(rechecked) > recheckEvery {
+			if err := s.recheck(ctx, server); err != nil {
+				return err
+			}
+			rechecked = time.Now()
+		}
+		lag := s.lag(server, confirmed)
+		s.to.Report(feed.Progress{Active: r != nil, Lag: lag, CaughtUp: s.backlog.CaughtUp(began) && len(s.catalog.Load().problems) == 0, Findings: s.findings(server)})
+		if err := pause(ctx, 2*pollInterval); err != nil {
+			return err
+		}
+	}
+}
+
+// storedPosition returns the position that the reading instance has reached for all targets, or 0.
+func (s *session) storedPosition(ctx context.Context, server *serverState) (position, error) {
+	saved, err := s.to.Saved(ctx)
+	if err != nil {
+		return 0, fmt.Errorf("reading the checkpoint: %w", err)
+	}
+	// The checkpoints may be newer than the sample of the server.
+	latest, err := s.readServer(ctx)
+	if err != nil {
+		return 0, err
+	}
+	reached := server.end
+	for _, states := range saved {
+		for _, state := range states {
+			c, ok := parseCheckpoint(state, latest)
+			if !ok {
+				return 0, nil
+			}
+			reached = min(reached, c.at)
+		}
+	}
+	return reached, nil
+}
+
+// lag returns the age of the oldest change after confirmed.
+func (s *session) lag(server *serverState, confirmed position) time.Duration {
+	lag := s.backlog.Observe(checkpoint{run: server.run, at: server.end}, func(end checkpoint) bool {
+		return end.run == server.run && end.at <= confirmed
+	})
+	// The samples cannot date the changes from before this process started.
+	if first := s.first.Load(); first != nil && (first.run != server.run || first.at < confirmed || lag == 0 && confirmed == server.end) {
+		s.first.CompareAndSwap(first, nil)
+	} else if first != nil {
+		lag = max(lag, server.clock.Sub(first.time))
+	}
+	return lag
+}
+
+// recheck detects a failover that leaves the old primary running, and tables whose problem has been fixed.
+func (s *session) recheck(ctx context.Context, server *serverState) error {
+	// A full server may refuse the connection, which is no reason to stop reading. The attempt must end before
+	// the idle connection of the session does.
+	brief, cancel := context.WithTimeout(ctx, timeout/4)
+	defer cancel()
+	if db, err := s.connect(brief); err == nil {
+		row, err := db.row(brief, db.runQuery())
+		if db.close(); err == nil && s.runID(row[0]) != server.run {
+			return errMoved
+		}
+	}
+	if known := s.catalog.Load(); len(known.problems) > 0 {
+		c, err := s.readCatalog(ctx, server)
+		if err == nil && c.resolves(known) {
+			return errResolved
+		}
+		return err
+	}
+	return nil
+}
+
+func (s *session) findings(server *serverState) (found []cache.Finding) {
+	problems := s.catalog.Load().problems
+	for _, rule := range slices.Sorted(maps.Keys(problems)) {
+		found = append(found, cache.Finding{
+			Severity: cache.SeverityError, What: fmt.Sprintf("the feed %s cannot follow %s: %v", s.name, rule, problems[rule]),
+			Why: "external changes to it may not be visible until the entries expire", Do: "fix the table; the feed resumes by itself",
+		})
+	}
+	for _, problem := range s.formatProblems(server.settings) {
+		found = append(found, cache.Finding{
+			Severity: cache.SeverityWarning, What: fmt.Sprintf("the feed %s lacks row details: %v", s.name, problem),
+			Why: "each write may invalidate whole caches", Do: "restore the setting, and reconnect the writers",
+		})
+	}
+	if len(server.only)+len(server.ignored) > 0 {
+		found = append(found, cache.Finding{
+			Severity: cache.SeverityWarning, What: "the binary log is filtered by database",
+			Why: "a TRUNCATE or DDL statement is missed if the default database of its session is filtered out", Do: "remove binlog-do-db and binlog-ignore-db",
+		})
+	}
+	return found
+}
