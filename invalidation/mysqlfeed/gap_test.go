@@ -51,6 +51,20 @@ func TestGap_OnlyIfTheLogIsIncomplete_Long(t *testing.T) {
 	}
 }
 
+// The checkpoint is a valid position in the new log too.
+func TestGap_ResetLogOfTheSameLength_Long(t *testing.T) {
+	w := newWorld(t)
+	p := w.process(t)
+	for _, name := range []string{"one", "two"} {
+		cached(t, p.products, 1)
+		feedtest.Eventually(t, "the reset", func() bool { return w.resetLog(t) == nil })
+		w.SQL(t, "UPDATE products SET name = '"+name+"'")
+		p.start(t, mysqlfeed.Config{}).checkCurrent(t, name, 1)
+		w.awaitCheckpoint(t)
+		p.stop()
+	}
+}
+
 func TestGap_ResetWhileReading_Long(t *testing.T) {
 	w := newWorld(t)
 	p := w.withFeed(t)

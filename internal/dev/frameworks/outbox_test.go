@@ -4,12 +4,16 @@ import (
 	"context"
 	"database/sql"
 	"testing"
+	"time"
 
 	_ "github.com/jackc/pgx/v5/stdlib"
 	"github.com/redis/go-redis/v9"
 
+	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/internal/dev/feedtest"
 	"github.com/go-nearside/nearside/internal/dev/pgtest"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
+	"github.com/go-nearside/nearside/invalidation/feed"
 	"github.com/go-nearside/nearside/invalidation/streamfeed"
 )
 
@@ -50,6 +54,19 @@ func TestOutbox_RelaysChangeToStream(t *testing.T) {
 	defer db.Close()
 	rdb := server.Client(t)
 
+	client, err := cache.OpenLocal(cache.Config{})
+	must(t, err)
+	t.Cleanup(func() { client.Close() })
+	products, err := cache.New(client, "products", cache.Single(func(context.Context, int64) (string, error) { return "new", nil }), cache.Policy{TTL: time.Hour})
+	must(t, err)
+	f, err := streamfeed.New(rdb, streamfeed.Config{Stream: "shop:changes", Group: "shop"})
+	must(t, err)
+	feed.Keys(f, "products", products, func(r feed.Row) (int64, error) { return r.Int64("id") })
+	stop := feedtest.Run(t, f)
+	feedtest.Eventually(t, "the feed catches up", func() bool { return f.Stats().CaughtUp })
+	stop()
+	must(t, products.Set(t.Context(), 42, "old"))
+
 	server.Config(t, "maxmemory", "1")
 	if moveOutbox(t.Context(), db, rdb) == nil {
 		t.Error("no error although Redis is full")
@@ -61,4 +78,6 @@ func TestOutbox_RelaysChangeToStream(t *testing.T) {
 	if entries := rdb.XRange(t.Context(), "shop:changes", "-", "+").Val(); len(entries) != 1 || entries[0].Values["id"] != "42" {
 		t.Errorf("stream = %v, want product 42 once", entries)
 	}
+	feedtest.Run(t, f)
+	feedtest.Eventually(t, "the product is invalidated", func() bool { name, _ := products.Get(t.Context(), 42); return name == "new" })
 }

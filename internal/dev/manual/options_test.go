@@ -22,7 +22,8 @@ func TestOptions_PageIsCurrent(t *testing.T) {
 	for _, of := range [][2]string{
 		{"Policy", "cache/policy.go"}, {"Config", "cache/config.go"}, {"Hooks", "cache/hooks.go"}, {"Options", "lock/options.go"},
 		{"Options", "ratelimit/options.go"}, {"Options", "ratelimit/httplimit/middleware.go"}, {"Config", "invalidation/config.go"},
-		{"Config", "invalidation/feed/feed.go"}, {"Config", "invalidation/pgfeed/pgfeed.go"}, {"Config", "invalidation/kafkafeed/kafkafeed.go"},
+		{"Config", "invalidation/feed/feed.go"}, {"Config", "invalidation/pgfeed/pgfeed.go"}, {"Config", "invalidation/mysqlfeed/mysqlfeed.go"},
+		{"Config", "invalidation/kafkafeed/kafkafeed.go"},
 		{"Config", "invalidation/streamfeed/streamfeed.go"}, {"Options", "cache/inspect/inspect.go"},
 	} {
 		source := read(t, of[1])

@@ -73,6 +73,26 @@ var otherMutants = []mutant{
 		test:  "TestSetup_CoversTransactionOpenDuringPublish$", in: ".", module: "invalidation/pgfeed",
 	},
 	{
+		name:  "a feed overlooks crash recovery",
+		edits: []edit{{"invalidation/pgfeed/server.go", "return reset == r.reset", "return reset != \"\""}},
+		test:  "TestCrash_OfOneBackendCountsAsRestart$", in: ".", module: "invalidation/pgfeed",
+	},
+	{
+		name:  "a feed trusts tags from an unknown old value",
+		edits: []edit{{"invalidation/feed/evaluate.go", "err != nil || len(old) == 0 || !oldReads.reliable", "oldReads == nil"}},
+		test:  "TestTags_UnknownOldValue$", in: "./invalidation/feed",
+	},
+	{
+		name:  "a feed trusts every snapshot position of MariaDB",
+		edits: []edit{{"invalidation/mysqlfeed/visible.go", "if endsTransaction {", "if true {"}},
+		test:  "TestCommit_IsInvalidatedOnceVisible_Long$", in: ".", module: "invalidation/mysqlfeed",
+	},
+	{
+		name:  "a feed resumes in a binary log that was reset",
+		edits: []edit{{"invalidation/mysqlfeed/reader.go", "r.from.created != 0 && r.from.created != r.created", "false"}},
+		test:  "TestGap_ResetLogOfTheSameLength_Long$", in: ".", module: "invalidation/mysqlfeed",
+	},
+	{
 		name:  "a trimmed stream reports no gap",
 		edits: []edit{{"invalidation/streamfeed/lua/read.lua", "removed > group['entries-read'] or ", ""}},
 		test:  "TestGap_InvalidatesAll$", in: "./invalidation/streamfeed",
