@@ -197,9 +197,9 @@ func (c *Cache[K, V]) Update(ctx context.Context, key K, write func(context.Cont
 //
 // ErrNotKept and ErrCodec mean that the value was not stored; the previous entry is removed unless it
 // has a higher version. After ErrUnconfirmed, Redis may hold either value until the removal is confirmed,
-// and this process serves neither. In a cache without a loader, a Set that failed never replaces the value
-// of a later one; docs/loading.md lists the rare cases in which it removes that value. After ErrUnpublished,
-// the value is stored but other processes were not notified.
+// and this process serves neither. In a cache without a loader, a Set that failed never replaces or removes
+// the value of a later one. After ErrUnpublished, the value is stored but other processes were not
+// notified.
 //
 // Under [Bypass], Set invalidates the key instead of storing the value.
 func (c *Cache[K, V]) Set(ctx context.Context, key K, value V) error {

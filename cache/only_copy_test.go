@@ -211,6 +211,34 @@ func TestRule13_FailedSetNeverReplacesALaterOne(t *testing.T) {
 	})
 }
 
+// A cutoff that is sent as an age would move forward with the delay of the delete.
+func TestRule13_FailedSetWithoutServerTimeSparesALaterOne(t *testing.T) {
+	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
+		w := newWorldOn(t, redistest.Start(t))
+		a, b := w.instance(t, withoutLoader, valved, once), w.instance(t, withoutLoader)
+		mustDo(t, errors.Join(a.Set(t.Context(), "k", v0), a.Invalidate(t.Context(), "other")))
+		ctx, cancel := context.WithCancel(t.Context())
+		lease, removal := a.valve.before(t, func(_ context.Context, cmd redis.Cmder) bool { return holds(cmd, "write") }), a.valve.before(t, a.deleteOf(t, "k"))
+		defer lease.open()
+		a.client.ForgetServerClock()
+		began := time.Now()
+		first := start(func() (string, error) { return "", a.Set(ctx, "k", v1) })
+		lease.await(t, "the lease of the first Set")
+		cancel()
+		if removal.await(t, "its delete"); (<-first).err == nil {
+			t.Fatal("the first Set succeeded")
+		}
+		age := time.Since(began)
+		mustDo(t, b.Set(t.Context(), "k", v2))
+		time.Sleep(2 * age) // the delay of the delete
+		answered := a.valve.after(t, a.deleteOf(t, "k"))
+		removal.open()
+		answered.await(t, "the reply to the delete")
+		answered.open()
+		w.holds(t, a, "k", v2)
+	})
+}
+
 func TestNoLoader_RetrySparesOnlyLaterValues(t *testing.T) {
 	inFakeWorld(t, testRetrySparesOnlyLaterValues)
 }

@@ -97,8 +97,7 @@ func physicalKeys(ops []setOp) []string {
 }
 
 // removeUnwritten deletes the keys of failed Sets and sets their errors. If their values would have been the only
-// copies, the deletes spare the values of later Sets, however late they arrive (design rule 13). That needs the
-// server's time: without it the cutoff is sent as an age, which a delay in the network moves forward.
+// copies, the deletes spare the values of later Sets, however late they arrive (design rule 13).
 func (e *Engine) removeUnwritten(ctx context.Context, ops []setOp) {
 	if len(ops) == 0 {
 		return

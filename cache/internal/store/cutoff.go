@@ -15,7 +15,7 @@ type Cutoff struct {
 	// Server is a time on the server's clock in microseconds, or 0. When the invalidation of a cache or a tag
 	// is replayed, it is the epoch or the tag's number.
 	Server int64
-	// Local is a time on the client's clock, or 0. It is sent as an age.
+	// Local is a time on the client's clock, or 0. It is sent as an age, or converted first if Server is 0.
 	Local int64
 }
 
@@ -30,6 +30,8 @@ func (c Cutoff) unlimited() bool { return c == Cutoff{} || c == Unlimited }
 
 // Exact reports whether the cutoff is known without asking Redis.
 func (c Cutoff) Exact() bool { return c.Server != 0 && c.Local == 0 }
+
+func (c Cutoff) undated() bool { return c.Server == 0 && c.Local != 0 }
 
 // Later returns a cutoff that deletes whatever c or other would.
 func (c Cutoff) Later(other Cutoff) Cutoff {

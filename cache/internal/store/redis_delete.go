@@ -20,6 +20,11 @@ func (s *redisStore) Delete(ctx context.Context, send Sender, physical []string,
 			perKey[i].Err = marked[i]
 		}
 	}
+	if slices.ContainsFunc(cutoffs, Cutoff.undated) {
+		if cutoffs, err = s.date(ctx, send, physical, cutoffs, perKey); err != nil {
+			return nil, err
+		}
+	}
 	split := oneKey
 	if len(physical) > 1 && s.redis.Topology.SingleAddress {
 		if safe, err := s.redis.Topology.MultiKey.Safe(ctx, send, s.Prefix); err != nil {
@@ -33,6 +38,32 @@ func (s *redisStore) Delete(ctx context.Context, send Sender, physical []string,
 		return nil, err
 	}
 	return perKey, nil
+}
+
+// date converts the cutoffs that lack a server time, by asking the node of each key for it. A delete that carried only
+// an age would remove later values if the network delayed it, whereas a delayed question just times out.
+func (s *redisStore) date(ctx context.Context, send Sender, physical []string, cutoffs []Cutoff, outcomes []Outcome) ([]Cutoff, error) {
+	var commands []*transport.Command
+	var indexes []int
+	for i, cutoff := range cutoffs {
+		if cutoff.undated() {
+			commands, indexes = append(commands, deleteScript.Command(ctx, s.ProbeKey(physical[i]), "", "")), append(indexes, i)
+		}
+	}
+	now := s.redis.Clock.Now()
+	sent, err := s.redis.send(ctx, send, commands, nil)
+	if err != nil {
+		return nil, err
+	}
+	cutoffs = slices.Clone(cutoffs)
+	for n, i := range indexes {
+		if reply, err := s.redis.reply(commands[n], sent, 2); err != nil {
+			cutoffs[i], outcomes[i].Err = OnlyLoaded, err // the retry deletes the rest
+		} else {
+			cutoffs[i] = Cutoff{Server: cutoffs[i].applied(now, reply[1].(int64))}
+		}
+	}
+	return cutoffs, nil
 }
 
 // sendDeletes deletes keys in one round trip. last returns the end of the keys that share a command.
