@@ -42,6 +42,8 @@ func (b *Batch) Row(table string, row Row) {
 			cause := flushCause{target: r.name, why: "no key could be derived from a row"}
 			if old, ok := errors.AsType[*oldValueError](err); ok {
 				cause.why, cause.remedy, err = fmt.Sprintf("%v of %s", old, r.table), old.remedy(r.table), nil
+			} else if errors.Is(err, errUndecodable) {
+				cause.remedy = "fix the cause named in the error"
 			}
 			b.feed.wholeInvalidated(cause, err, "table", r.table)
 		})

@@ -29,8 +29,14 @@ const (
 	checkpointTTL = 365 * 24 * time.Hour
 )
 
+// target names what a rule covers. Further rules for the same table and cache, or for its tags, are numbered, so
+// that a release that adds one is not mistaken for the previous release.
 func (r *rule) target() string {
-	return fmt.Sprintf("%s > %s, %s", r.table, r.client.Config().Namespace, r.name)
+	name := fmt.Sprintf("%s > %s, %s", r.table, r.client.Config().Namespace, r.name)
+	if r.earlier > 0 {
+		name += fmt.Sprintf(" (rule %d)", r.earlier+1)
+	}
+	return name
 }
 
 // openCheckpoints creates the checkpoint caches on first use.

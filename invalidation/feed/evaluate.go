@@ -11,6 +11,9 @@ import (
 // did not provide, the row cannot safely be skipped, and everything is invalidated instead.
 var ErrSkip = errors.New("feed: skip this row")
 
+// errUndecodable means that the source could not provide a column that a rule has read.
+var errUndecodable = errors.New("a row cannot be decoded")
+
 // oldValueError means that the result of a rule depends on a column whose old value is unknown.
 type oldValueError struct{ column string }
 
@@ -20,7 +23,7 @@ func (e *oldValueError) Error() string {
 
 func (e *oldValueError) remedy(table string) string {
 	return fmt.Sprintf("make the source send whole old rows (PostgreSQL: ALTER TABLE %s REPLICA IDENTITY FULL, on each partition too), "+
-		"or read the column through Row.Immutable if no update changes it", table)
+		"or see docs/cdc.md for rules that avoid old values: a tag for each row, or Row.Immutable for updates", table)
 }
 
 // evaluate calls the function of a rule and records the columns that it reads. It returns ErrSkip only if the
@@ -31,7 +34,7 @@ func evaluate[T any](f func(Row) (T, error), row Row) (result T, reads *columnRe
 	result, err = f(row)
 	switch {
 	case reads.err != nil:
-		err = reads.err
+		err = fmt.Errorf("%w: %w", errUndecodable, reads.err)
 	case reads.unreliable != "" && err != nil:
 		err = &oldValueError{reads.unreliable}
 	case reads.missing != "" && errors.Is(err, ErrSkip):

@@ -158,7 +158,9 @@ func (f *Feed) recordFailure(err error) (final bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	final = errors.Is(err, cache.ErrClosed) || errors.Is(err, ErrSetup) && !f.everWorked
-	if !final && f.outage.Fail() {
+	// The first error of an outage is often just a closed connection, and a later one names the lasting cause.
+	needsOperator := errors.Is(err, ErrSetup) && !errors.Is(f.lastProblem, ErrSetup)
+	if !final && (f.outage.Fail() || needsOperator) {
 		f.config.Logger.Warn("nearside: the feed stopped and will be retried; external writes are not invalidated until it recovers", "error", err)
 	}
 	f.problem, f.lastProblem = err, err

@@ -303,3 +303,21 @@ func TestRun_EndsWhenCacheIsClosed(t *testing.T) {
 		t.Errorf("err = %v", err)
 	}
 }
+
+func TestRun_LogsTheLastingCauseOfAnOutageOnce(t *testing.T) {
+	w := newWorld(t, redistest.Shared(t))
+	var calls atomic.Int64
+	f := w.feed(t, func(_ context.Context, to *feed.Sink) error {
+		if calls.Add(1) == 1 {
+			to.Report(feed.Progress{Active: true})
+			return errors.New("connection closed")
+		}
+		return fmt.Errorf("%w: the log is off", feed.ErrSetup)
+	})
+	feed.Keys(f, "t", w.rows, byID)
+	feedtest.Run(t, f)
+	feedtest.Eventually(t, "several attempts fail", func() bool { return calls.Load() > 3 })
+	if w.log.Count("connection closed") != 1 || w.log.Count("the log is off") != 1 {
+		t.Errorf("log: %s", w.log)
+	}
+}

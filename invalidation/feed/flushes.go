@@ -68,12 +68,13 @@ func (f *Feed) flushFindings() (found []cache.Finding) {
 			}
 		}
 		what := fmt.Sprintf("the feed %s %s all of %s: %s", f.config.Name, verb, cause.target, cause.why)
+		do := "nothing if this is expected, as during a migration; otherwise remove the cause"
 		if h.err != nil {
-			what += ": " + h.err.Error()
+			what, do = what+": "+h.err.Error(), "fix the rule, or return feed.ErrSkip for rows that affect no entry"
 		}
 		found = append(found, cache.Finding{
 			Severity: cache.SeverityWarning, What: what, Why: "every entry is reloaded from the database each time",
-			Do: cmp.Or(cause.remedy, "fix the cause; if it is an error from a rule, return feed.ErrSkip for rows that affect no entry"),
+			Do: cmp.Or(cause.remedy, do),
 		})
 	}
 	slices.SortFunc(found, func(a, b cache.Finding) int { return strings.Compare(a.What, b.What) })

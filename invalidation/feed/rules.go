@@ -10,12 +10,13 @@ import (
 
 // rule maps a changed row to invalidations.
 type rule struct {
-	table  string
-	to     target // rules with the same target share a drop set
-	name   string
-	client *cache.Client
-	drops  func(full func()) drops // creates the set for a new batch; it calls full on overflow
-	add    func(drops, Row) error  // adds the invalidations for a row
+	table   string
+	to      target // rules with the same target share a drop set
+	name    string
+	earlier int // the number of earlier rules with the same table and target
+	client  *cache.Client
+	drops   func(full func()) drops // creates the set for a new batch; it calls full on overflow
+	add     func(drops, Row) error  // adds the invalidations for a row
 }
 
 // target is a cache, or the tags of a client if cache is nil.
@@ -107,6 +108,11 @@ func (f *Feed) add(client *cache.Client, r rule) {
 	f.mu.Lock()
 	running := f.running
 	if !running { // sources read the rules without a lock
+		for _, other := range f.rules[r.table] {
+			if other.to == r.to {
+				r.earlier++
+			}
+		}
 		f.rules[r.table] = append(f.rules[r.table], r)
 		f.clients[client] = true
 	}

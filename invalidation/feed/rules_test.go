@@ -98,3 +98,18 @@ func TestKeys_AfterRunIsReported(t *testing.T) {
 		t.Errorf("Check = %s", found)
 	}
 }
+
+// Otherwise the previous release would keep consuming changes without invalidating the new rule's tags.
+func TestTargets_CountRulesForTheSameTags(t *testing.T) {
+	client, groups := openLocal(t), map[string]bool{}
+	for rules := 1; rules <= 3; rules++ {
+		_, sink := startSink(t, func(f *feed.Feed) {
+			for range rules {
+				feed.Tags(f, "rows", client, func(feed.Row) ([]string, error) { return nil, nil })
+			}
+		})
+		if groups[sink.Group("shop")] = true; len(sink.Targets()) != rules || len(groups) != rules {
+			t.Errorf("%d rules have the targets %q and %d groups", rules, sink.Targets(), len(groups))
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package kafkafeed
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -17,6 +18,7 @@ type change struct {
 
 	table      string
 	primaryKey []string // Debezium turns a change of it into a delete and an insert
+	declared   bool     // in Config.PrimaryKeys
 	guessed    bool     // the record's key is probably not the primary key
 }
 
@@ -24,7 +26,7 @@ type change struct {
 // with columns that change without a trace, so a row with an ID column outside its key is suspect.
 func (d *decoder) identify(c *change, id tableID, row object) {
 	c.rules, c.table = d.match(id), d.mapped(id).table
-	if c.primaryKey = d.primaryKeys[c.table]; c.primaryKey != nil {
+	if c.primaryKey, c.declared = d.primaryKeys[c.table]; c.declared {
 		return
 	}
 	c.primaryKey = slices.Collect(maps.Keys(c.key))
@@ -64,6 +66,8 @@ func (c *change) partialRow(row object, s schema) {
 	switch {
 	case len(row) == 0:
 		c.all("an event has neither a row nor a key")
+	case c.declared && !row.has(c.primaryKey...):
+		c.warn(fmt.Sprintf("an event of %s lacks the columns %q", c.table, c.primaryKey), "check Config.PrimaryKeys, and that deletes include the primary key")
 	case c.guessed:
 		c.warn("the events of "+c.table+" have no old row, and their key may not be the primary key",
 			"list the primary key of "+c.table+" in Config.PrimaryKeys, or remove the table from message.key.columns")

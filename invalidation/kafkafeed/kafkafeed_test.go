@@ -255,4 +255,10 @@ func TestNew_RejectsInvalidInput(t *testing.T) {
 	if err := f.Run(t.Context()); !errors.Is(err, feed.ErrSetup) || !strings.Contains(err.Error(), "there is no topic nothing") {
 		t.Errorf("err = %v", err)
 	}
+	f, err = kafkafeed.New(kafkafeed.Config{Brokers: w.kafka.ListenAddrs(), Topics: []string{topic}, Group: "shop", PrimaryKeys: map[string][]string{"product": {"id"}}})
+	must(t, err)
+	kafkafeed.Tags(f, "products", w.products.Client(), func(kafkafeed.Row) ([]string, error) { return nil, nil })
+	if err := f.Run(t.Context()); !errors.Is(err, feed.ErrSetup) || !strings.Contains(err.Error(), `lists "product"`) {
+		t.Errorf("err = %v", err)
+	}
 }

@@ -45,6 +45,11 @@ const (
 
 // Stream runs one session.
 func (s *source) Stream(ctx context.Context, to *feed.Sink) error {
+	for table := range s.formats.primaryKeys {
+		if !slices.ContainsFunc(to.Tables(), func(rule string) bool { return tableOf(rule).table == table }) {
+			return fmt.Errorf("%w: Config.PrimaryKeys lists %q, which is not among the tables of the rules, %q", feed.ErrSetup, table, to.Tables())
+		}
+	}
 	if s.unconfirmed != nil { // stay out of the group until Redis is reachable
 		if err := s.unconfirmed.Invalidate(ctx); err != nil {
 			return err

@@ -210,3 +210,13 @@ func (c cuttingConn) Read(p []byte) (int, error) {
 	}
 	return n, err
 }
+
+func TestStandby_ReportsAReaderWithAnotherRedis_Long(t *testing.T) {
+	w := newWorld(t)
+	w.withFeed(t)
+	p := w.processAt(t, redistest.Start(t).Addr())
+	p.run(t, mysqlfeed.Config{})
+	if p.awaitFinding(t, "its own Config.Name"); p.feed.Stats().CaughtUp {
+		t.Error("the standby reports that it has caught up")
+	}
+}

@@ -74,7 +74,7 @@ func (r *reader) rows(ctx context.Context, data []byte) {
 	e := event.(*replication.RowsEvent)
 	if rules := t.cascaded(e); len(rules) > 0 {
 		tx.batch.Warn(fmt.Sprintf("a change of %v may have cascaded through a foreign key, which this server does not log", t.name),
-			"replace the cascading action with RESTRICT and explicit statements, or use MySQL 9.6 or later", rules...)
+			"replace the cascading action with RESTRICT and explicit statements, or use MySQL 9.6 or later without innodb_native_foreign_keys", rules...)
 	}
 	if len(t.rules) == 0 {
 		return

@@ -3,6 +3,7 @@ package mysqlfeed
 import (
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -62,7 +63,7 @@ func (s *session) readServer(ctx context.Context) (*serverState, error) {
 		row, err = s.db.row(ctx, "SHOW BINARY LOG STATUS")
 	}
 	if err != nil {
-		return state, s.explainDenied(ctx, err)
+		return state, errors.Join(s.explainDenied(ctx, err), s.checkRole(ctx, state.settings))
 	}
 	state.base = row[0][:max(0, strings.LastIndex(row[0], "."))]
 	isComma := func(r rune) bool { return r == ',' }
@@ -122,7 +123,7 @@ func (s *session) formatProblems(settings map[string]string) (problems []error) 
 
 func (d *database) setAdvice(name, value string) string {
 	if d.mariaDB {
-		return fmt.Sprintf("set it in the configuration file, and run SET GLOBAL %s = '%s'", name, value)
+		return fmt.Sprintf("set %s in the configuration file, and run SET GLOBAL %[1]s = '%s'", name, value)
 	}
 	return fmt.Sprintf("run SET PERSIST %s = '%s'", name, value)
 }

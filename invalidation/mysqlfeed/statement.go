@@ -96,16 +96,20 @@ var (
 
 	// harmlessStart matches statements that change no rows, including the heartbeats of Amazon RDS.
 	harmlessStart = regexp.MustCompile(`^(?:(?:savepoint|release|rollback to|grant|revoke|flush|analyze|optimize|set password|set default role|install|uninstall)` +
-		`|(?:create|create or replace|alter|drop|rename) (?:user|role|trigger|procedure|function|event|definer|server)` +
+		`|(?:create|create or replace|alter|drop|rename) (?:user|role|trigger|procedure|function|event|definer|server|view|algorithm)` +
 		`|(?:create|create unique|create fulltext|create spatial) index) `)
-	rdsHeartbeat = regexp.MustCompile("^\\s*(?:insert into|replace into|delete from|update) `?mysql`?\\.`?rds_\\w+`?[\\s(]")
-	ddlStart     = regexp.MustCompile(`^(?:alter|create|drop|rename|truncate|repair|import) `)
-	databaseDDL  = regexp.MustCompile(`^(?:drop|create or replace) (?:database|schema) `)
+	rdsHeartbeat      = regexp.MustCompile("^\\s*(?:insert into|replace into|delete from|update) `?mysql`?\\.`?rds_\\w+`?[\\s(]")
+	statementSettings = regexp.MustCompile(`^\s*set\s+statement(?:\s*\w+\s*=\s*(?:[\w.]+|'\w*')\s*,?)+\s+for\s`)
+	ddlStart          = regexp.MustCompile(`^(?:alter|create|drop|rename|truncate|repair|import) `)
+	databaseDDL       = regexp.MustCompile(`^(?:drop|create or replace) (?:database|schema) `)
 )
 
 func parseStatement(text, database string) statement {
 	s := statement{text: strings.ToLower(text), database: strings.ToLower(database)}
 	start := firstWords(s.text, 5)
+	if strings.HasPrefix(start, "set statement ") { // MariaDB's SET STATEMENT name = value FOR ...
+		start = firstWords(s.text[len(statementSettings.FindString(s.text)):], 5)
+	}
 	switch {
 	case harmlessStart.MatchString(start), rdsHeartbeat.MatchString(s.text):
 		s.kind = harmless

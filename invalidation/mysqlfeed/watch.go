@@ -24,8 +24,12 @@ func (s *session) watch(ctx context.Context) error {
 	for rechecked := began; ; {
 		r := s.reader.Load()
 		var confirmed position
-		if r != nil {
-			confirmed = position(r.queue.Confirmed()) // before the end is read, which it cannot exceed
+		var saved map[string][]string
+		var err error
+		if r != nil { // progress is read before the end of the log, which it therefore cannot exceed
+			confirmed = position(r.queue.Confirmed())
+		} else if saved, err = s.to.Saved(ctx); err != nil {
+			return fmt.Errorf("reading the checkpoint: %w", err)
 		}
 		server, err := s.readServer(ctx)
 		switch {
@@ -36,9 +40,7 @@ func (s *session) watch(ctx context.Context) error {
 		case r != nil:
 			r.clock.Store(server.clock.Unix())
 		default:
-			if confirmed, err = s.storedPosition(ctx, server); err != nil {
-				return err
-			}
+			confirmed = storedPosition(saved, server)
 		}
 		if time.Since(rechecked) > recheckEvery {
 			if err := s.recheck(ctx, server); err != nil {
@@ -46,8 +48,14 @@ func (s *session) watch(ctx context.Context) error {
 			}
 			rechecked = time.Now()
 		}
-		lag := s.lag(server, confirmed)
-		s.to.Report(feed.Progress{Active: r != nil, Lag: lag, CaughtUp: s.backlog.CaughtUp(began) && len(s.catalog.Load().problems) == 0, Findings: s.findings(server)})
+		lag, findings := s.lag(server, confirmed), s.findings(server)
+		if r == nil && confirmed == 0 && lag > timeout {
+			findings = append(findings, cache.Finding{
+				Severity: cache.SeverityError, What: fmt.Sprintf("another instance reads the log for the feed %s, but this Redis has no checkpoint of it", s.name),
+				Why: "it may be invalidating other caches than these", Do: "see the findings of that instance; if it uses another Redis, give each its own Config.Name",
+			})
+		}
+		s.to.Report(feed.Progress{Active: r != nil, Lag: lag, CaughtUp: s.backlog.CaughtUp(began) && len(s.catalog.Load().problems) == 0, Findings: findings})
 		if err := pause(ctx, 2*pollInterval); err != nil {
 			return err
 		}
@@ -55,27 +63,18 @@ func (s *session) watch(ctx context.Context) error {
 }
 
 // storedPosition returns the position that the reading instance has reached for all targets, or 0.
-func (s *session) storedPosition(ctx context.Context, server *serverState) (position, error) {
-	saved, err := s.to.Saved(ctx)
-	if err != nil {
-		return 0, fmt.Errorf("reading the checkpoint: %w", err)
-	}
-	// The checkpoints may be newer than the sample of the server.
-	latest, err := s.readServer(ctx)
-	if err != nil {
-		return 0, err
-	}
+func storedPosition(saved map[string][]string, server *serverState) position {
 	reached := server.end
 	for _, states := range saved {
 		for _, state := range states {
-			c, ok := parseCheckpoint(state, latest)
+			c, ok := parseCheckpoint(state, server)
 			if !ok {
-				return 0, nil
+				return 0
 			}
 			reached = min(reached, c.at)
 		}
 	}
-	return reached, nil
+	return reached
 }
 
 // lag returns the age of the oldest change after confirmed.
