@@ -66,6 +66,15 @@ func (f *Feed) closeCheckpoints() {
 	}
 }
 
+// readCheckpoint returns nil for a missing checkpoint. It takes no lease, which a full Redis would refuse.
+func readCheckpoint(ctx context.Context, c *checkpointCache, key string) (map[string]string, error) {
+	entry, err := c.GetCached(ctx, key)
+	if errors.Is(err, cache.ErrNotCached) || errors.Is(err, cache.ErrNotFound) {
+		return nil, nil
+	}
+	return entry, err
+}
+
 // positionField is the checkpoint entry that holds the source position.
 const positionField = "place"
 
@@ -78,8 +87,8 @@ func (s *Sink) Unfollowed(ctx context.Context, states map[string]string, positio
 		return nil, err
 	}
 	for client, c := range s.feed.checkpoints {
-		known, err := c.Get(ctx, checkpointKey)
-		if err != nil && !errors.Is(err, cache.ErrNotFound) {
+		known, err := readCheckpoint(ctx, c, checkpointKey)
+		if err != nil {
 			return nil, err
 		}
 		at, _ := strconv.ParseUint(known[positionField], 10, 64)
@@ -154,17 +163,13 @@ func (s *Sink) Saved(ctx context.Context) (map[string][]string, error) {
 	}
 	states := map[string][]string{}
 	for client, c := range s.feed.checkpoints {
-		var keys []string
-		for table := range s.feed.rules {
-			keys = append(keys, s.stateKeys(client, table)...)
-		}
-		entries, err := c.GetMany(ctx, keys)
-		if err != nil {
-			return nil, err
-		}
 		for table := range s.feed.rules {
 			for _, key := range s.stateKeys(client, table) {
-				states[table] = append(states[table], entries[key][stateField])
+				entry, err := readCheckpoint(ctx, c, key)
+				if err != nil {
+					return nil, err
+				}
+				states[table] = append(states[table], entry[stateField])
 			}
 		}
 	}

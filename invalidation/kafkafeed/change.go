@@ -35,12 +35,13 @@ func (d *decoder) identify(c *change, id tableID, row object) {
 		owner, table := strings.TrimSuffix(owner, "_"), strings.ToLower(c.table)
 		return ok && (owner == "" || owner == table || owner+"s" == table)
 	}
-	if len(c.key) == 0 || slices.ContainsFunc(c.primaryKey, isID) {
+	// A column named after the table counts only if there is no plain id.
+	if len(c.key) == 0 || c.key.has("id") || slices.ContainsFunc(c.primaryKey, isID) && !row.has("id") && !slices.Contains(d.likelyKeys[c.table], "id") {
 		delete(d.likelyKeys, c.table)
 		return
 	}
 	if row != nil {
-		d.likelyKeys[c.table] = slices.DeleteFunc(slices.Sorted(maps.Keys(row)), func(column string) bool { return !isID(column) })
+		d.likelyKeys[c.table] = slices.DeleteFunc(slices.Sorted(maps.Keys(row)), func(column string) bool { return !isID(column) || c.key.has(column) })
 	}
 	if likely := d.likelyKeys[c.table]; len(likely) > 0 {
 		c.primaryKey, c.guessed = likely, true
@@ -81,12 +82,16 @@ func (c *change) oldRow(row object, s schema) {
 	c.row(newRow(row, s).Updated(slices.DeleteFunc(slices.Collect(maps.Keys(row)), func(column string) bool { return isUnavailable(row[column]) })))
 }
 
-// matchesKey reports whether a value agrees with the record's key, as a flattened row does.
-func (c *change) matchesKey(row object) bool {
+// isRow reports whether a value can be a flattened row. It must agree with the record's key, and include that key
+// if it has fields like those of an envelope.
+func (c *change) isRow(value object) bool {
+	keyed := false
 	for column := range c.key {
-		if row.has(column) && row.text(column) != c.key.text(column) {
-			return false
+		if value.has(column) {
+			if keyed = true; value.text(column) != c.key.text(column) {
+				return false
+			}
 		}
 	}
-	return true
+	return keyed || value.object("before") == nil && value.object("after") == nil
 }

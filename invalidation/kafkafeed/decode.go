@@ -101,7 +101,7 @@ func (d *decoder) add(batch *feed.Batch, record *kgo.Record) time.Time {
 		if ms, _ := strconv.ParseInt(source.text("ts_ms"), 10, 64); ms > 0 && ms < record.Timestamp.UnixMilli() && value.text("op") != "r" {
 			return time.UnixMilli(ms)
 		}
-	case value.object("before") != nil || value.object("after") != nil || !c.matchesKey(value): // another kind of envelope
+	case !c.isRow(value): // another kind of envelope
 		undecodable(batch, record.Topic)
 	default:
 		d.addFlattened(c, record.Topic, value, s)

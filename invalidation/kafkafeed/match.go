@@ -57,7 +57,7 @@ func (m *matcher) exact(id tableID) (rules []string) {
 }
 
 // partitionSuffix matches the usual endings of a partition's name, such as _2026_12, _p3, _y2026m12 and _default.
-var partitionSuffix = regexp.MustCompile(`(?i)^_((p|y|part|partition)_?)?\d|^_default$`)
+var partitionSuffix = regexp.MustCompile(`(?i)^_((p|y|part|partition)_?)?\d+(_?[mdwq]?\d+)*$|^_default$`)
 
 // likelyParents returns the rules for the tables of which id is a partition, judging by its name.
 func (m *matcher) likelyParents(id tableID) (rules []string) {
@@ -74,8 +74,10 @@ func (m *matcher) likelyParents(id tableID) (rules []string) {
 // a wrong guess only invalidates more.
 func (m *matcher) match(event tableID) []string {
 	id := m.mapped(event)
-	if id.table == "" {
-		return nil
+	if id.table == "" { // a rule for the very name outranks Config.TableOf
+		if id = event; len(m.exact(event)) == 0 {
+			return nil
+		}
 	}
 	rules := m.exact(id)
 	if id != event {

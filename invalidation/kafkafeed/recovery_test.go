@@ -210,8 +210,13 @@ func TestTableOf_ReadsTheTopicsOfPartitions_Long(t *testing.T) {
 	w.awaitChange(t, topic+"_2026_12", 0)
 	create(topic + "_2027_01")
 	w.awaitChange(t, topic+"_2027_01", 0)
+	_, err := kadm.NewClient(w.producer).DeleteTopic(t.Context(), topic+"_2026_12")
+	must(t, err)
 	create(topic + "_default")
 	feedtest.Eventually(t, "the unmapped partition is reported", func() bool {
 		return strings.Contains(fmt.Sprint(w.products.Client().Check(t.Context())), "products_default looks like that of a partition")
 	})
+	if found := fmt.Sprint(w.products.Client().Check(t.Context())); strings.Contains(found, "no topic") {
+		t.Errorf("the topic of a dropped partition is reported: %s", found)
+	}
 }

@@ -75,7 +75,7 @@ func (s *source) Stream(ctx context.Context, to *feed.Sink) error {
 	admin = kadm.NewClient(client)
 	close(made)
 	decoder := newDecoder(to.Tables(), s.formats)
-	topics := &topics{client: client, admin: admin, matcher: &decoder.matcher, names: slices.Clone(s.topics)}
+	topics := &topics{client: client, admin: admin, matcher: &decoder.matcher, configured: s.topics, names: slices.Clone(s.topics)}
 	var checked time.Time
 	var groupLag time.Duration
 	var lagErr error

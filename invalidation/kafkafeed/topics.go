@@ -23,7 +23,8 @@ type topics struct {
 	admin   *kadm.Client
 	matcher *matcher
 
-	names             []string // Config.Topics, and the discovered topics of partitions
+	configured        []string // Config.Topics
+	names             []string // those, and the discovered topics of partitions
 	existing, missing []string // of names
 	unread            []string // likely topics of partitions that Config.TableOf does not map
 	discovered        time.Time
@@ -54,7 +55,7 @@ func (t *topics) check(ctx context.Context) error {
 			t.existing = append(t.existing, topic.Topic)
 		case !errors.Is(topic.Err, kerr.UnknownTopicOrPartition):
 			return explain(topic.Err)
-		default:
+		case slices.Contains(t.configured, topic.Topic): // a discovered one may be deleted with its partition
 			t.missing = append(t.missing, topic.Topic)
 		}
 	}

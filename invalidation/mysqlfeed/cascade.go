@@ -3,6 +3,7 @@ package mysqlfeed
 import (
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/go-mysql-org/go-mysql/replication"
@@ -95,4 +96,10 @@ func updatesAny(e *replication.RowsEvent, columns []string) bool {
 		}
 	}
 	return false
+}
+
+// logsCascades reports whether the changes that originate at a server include their cascades. That is known only
+// for the server itself, and not for one that it replicates.
+func (s *serverState) logsCascades(origin uint32) bool {
+	return s.settings["innodb_native_foreign_keys"] == "OFF" && s.settings["server_id"] == strconv.FormatUint(uint64(origin), 10)
 }

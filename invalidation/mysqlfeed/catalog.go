@@ -1,6 +1,7 @@
 package mysqlfeed
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,10 +30,12 @@ type table struct {
 // definition holds the parts of SHOW CREATE TABLE that the binary log lacks.
 type definition struct {
 	foreignKeys []foreignKey
-	types       map[string]string // by column, the types of MariaDB that are logged as binary strings
+	types       map[string]string // by column, zeroFill or a type of MariaDB that is logged as a binary string
 	versioned   bool              // a delete is logged as an update
 	engine      string
 }
+
+const zeroFill = "zerofill"
 
 // affected returns the rules that a change to the table may concern.
 func (t *table) affected() []string {
@@ -70,7 +73,7 @@ func (s *session) readCatalog(ctx context.Context, server *serverState) (*catalo
 			var t *table
 			t, err = lookup(name)
 			t.rules = append(t.rules, rule)
-			if err == nil && server.settings["innodb_native_foreign_keys"] != "OFF" { // otherwise cascades are logged
+			if err == nil {
 				err = addCascades(rule, t, lookup)
 			}
 		}
@@ -127,9 +130,9 @@ func (d *database) readDefinition(ctx context.Context, name tableName) (definiti
 var (
 	quotedName     = regexp.MustCompile(quoted)
 	quotedList     = `\(((?:` + quoted + `(?:, ?)?)+)\)`
-	foreignKeyLine = regexp.MustCompile(`^  CONSTRAINT ` + quoted + ` FOREIGN KEY ` + quotedList + ` REFERENCES (?:(` + quoted + `)\.)?(` + quoted + `) ` + quotedList + `(.*)`)
-	typedColumn    = regexp.MustCompile(`^  (` + quoted + `) (uuid|inet4|inet6)\b`)
-	optionsLine    = regexp.MustCompile(`^\).*? ENGINE=(\w+)`)
+	foreignKeyLine = regexp.MustCompile(`(?m)^  CONSTRAINT ` + quoted + ` FOREIGN KEY ` + quotedList + ` REFERENCES (?:(` + quoted + `)\.)?(` + quoted + `) ` + quotedList + `(.*)`)
+	typedColumn    = regexp.MustCompile(`(?m)^  (` + quoted + `) (?:decimal\S+ unsigned )?(uuid|inet4|inet6|zerofill)\b`)
+	optionsLine    = regexp.MustCompile(`(?m)^\).*? ENGINE=(\w+).*`)
 )
 
 // parseDefinition parses the output of SHOW CREATE TABLE, which has one line for each column and constraint.
@@ -141,20 +144,17 @@ func parseDefinition(text, database string) definition {
 		}
 		return names
 	}
-	for line := range strings.Lines(text) {
-		if m := foreignKeyLine.FindStringSubmatch(line); m != nil {
-			key := foreignKey{columns: columns(m[1]), parent: tableName{database, unquote(m[3])}, referenced: columns(m[4])}
-			if m[2] != "" {
-				key.parent.database = unquote(m[2])
-			}
-			key.deletes, key.clears = strings.Contains(m[5], "ON DELETE CASCADE"), strings.Contains(m[5], "ON DELETE SET")
-			key.updates = strings.Contains(m[5], "ON UPDATE CASCADE") || strings.Contains(m[5], "ON UPDATE SET")
-			def.foreignKeys = append(def.foreignKeys, key)
-		} else if m := typedColumn.FindStringSubmatch(line); m != nil {
-			def.types[unquote(m[1])] = m[2]
-		} else if m := optionsLine.FindStringSubmatch(line); m != nil {
-			def.engine, def.versioned = strings.ToUpper(m[1]), strings.Contains(line, "WITH SYSTEM VERSIONING")
-		}
+	for _, m := range foreignKeyLine.FindAllStringSubmatch(text, -1) {
+		key := foreignKey{columns: columns(m[1]), parent: tableName{cmp.Or(unquote(m[2]), database), unquote(m[3])}, referenced: columns(m[4])}
+		key.deletes, key.clears = strings.Contains(m[5], "ON DELETE CASCADE"), strings.Contains(m[5], "ON DELETE SET")
+		key.updates = strings.Contains(m[5], "ON UPDATE CASCADE") || strings.Contains(m[5], "ON UPDATE SET")
+		def.foreignKeys = append(def.foreignKeys, key)
+	}
+	for _, m := range typedColumn.FindAllStringSubmatch(text, -1) {
+		def.types[unquote(m[1])] = m[2]
+	}
+	if m := optionsLine.FindStringSubmatch(text); m != nil {
+		def.engine, def.versioned = strings.ToUpper(m[1]), strings.Contains(m[0], "WITH SYSTEM VERSIONING")
 	}
 	return def
 }

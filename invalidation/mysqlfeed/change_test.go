@@ -119,9 +119,23 @@ func TestPartialRows_InvalidateTheCachesThatNeedMore_Long(t *testing.T) {
 	p.awaitFinding(t, "set binlog_row_image to FULL")
 }
 
+// Converting the value would exceed the packet limit, and close the connection at every attempt.
+func TestHugeValue_InvalidatesTheCache_Long(t *testing.T) {
+	w := newWorld(t, "--max-allowed-packet=1M")
+	w.SQL(t, "ALTER TABLE products ADD note LONGTEXT CHARSET latin1")
+	p := w.process(t)
+	p.start(t, mysqlfeed.Config{}, func(f *mysqlfeed.Feed) {
+		mysqlfeed.Tags(f, "products", p.client, func(r mysqlfeed.Row) ([]string, error) {
+			r.Lookup("note")
+			return nil, nil
+		})
+	})
+	p.apply(t, step{"UPDATE products SET name = NEW, note = REPEAT(_latin1 X'fc', 600000)", true})
+}
+
 func TestCascades_AreCovered_Long(t *testing.T) {
 	w := newWorld(t)
-	w.SQL(t, "CREATE DATABASE world; CREATE TABLE world.`the regions` (id INT PRIMARY KEY, note INT); INSERT INTO world.`the regions` VALUES (1, 0), (2, 0);"+`
+	w.SQL(t, "CREATE DATABASE world; CREATE TABLE world.`the\nregions` (id INT PRIMARY KEY, note INT); INSERT INTO world.`the\nregions` VALUES (1, 0), (2, 0);"+`
 		CREATE TABLE owners (id INT PRIMARY KEY); INSERT INTO owners VALUES (1);
 		CREATE TABLE shops (name VARCHAR(100) PRIMARY KEY, region INT, owner INT, note INT, FOREIGN KEY (owner) REFERENCES owners (id) ON DELETE SET NULL);
 		INSERT INTO shops VALUES ('old', 1, 1, 0), ('other', 2, 1, 0); UPDATE products SET name = 'other' WHERE id = 2`)
@@ -129,10 +143,10 @@ func TestCascades_AreCovered_Long(t *testing.T) {
 	unlogged := len(w.column(t, "SHOW VARIABLES LIKE 'innodb_native_foreign_keys'")) == 0
 	p.apply(t,
 		step{"ALTER TABLE products ADD FOREIGN KEY (name) REFERENCES shops (name) ON DELETE CASCADE ON UPDATE CASCADE", true},
-		step{"ALTER TABLE shops ADD FOREIGN KEY (region) REFERENCES world.`the regions` (id) ON DELETE CASCADE ON UPDATE CASCADE", unlogged},
-		step{sql: "UPDATE shops SET note = 1; INSERT INTO shops (name) VALUES ('third'); DELETE FROM owners; UPDATE world.`the regions` SET id = 3 WHERE id = 1"},
+		step{"ALTER TABLE shops ADD FOREIGN KEY (region) REFERENCES world.`the\nregions` (id) ON DELETE CASCADE ON UPDATE CASCADE", true},
+		step{sql: "UPDATE shops SET note = 1; INSERT INTO shops (name) VALUES ('third'); DELETE FROM owners; UPDATE world.`the\nregions` SET id = 3 WHERE id = 1"},
 		step{"UPDATE shops SET name = NEW WHERE region = 3", unlogged},
-		step{"DELETE FROM world.`the regions` WHERE id = 2", unlogged},
+		step{"DELETE FROM world.`the\nregions` WHERE id = 2", unlogged},
 	)
 	if unlogged {
 		p.awaitFinding(t, "may have cascaded")
@@ -141,6 +155,6 @@ func TestCascades_AreCovered_Long(t *testing.T) {
 	// The foreign key no longer exists when the feed reads the delete.
 	cached(t, p.products, 1)
 	p.stop()
-	w.SQL(t, "DELETE FROM world.`the regions`; ALTER TABLE shops DROP FOREIGN KEY shops_ibfk_2")
+	w.SQL(t, "DELETE FROM world.`the\nregions`; ALTER TABLE shops DROP FOREIGN KEY shops_ibfk_2")
 	p.start(t, mysqlfeed.Config{}).checkCurrent(t, "the restart", 1)
 }

@@ -47,6 +47,7 @@ type database struct {
 	mariaDB bool
 	charset string // that the DSN selects for results; "binary" for no conversion
 
+	life context.Context // interrupts queries; see rows
 	mu   sync.Mutex
 	pool *sql.DB
 	conn *sql.Conn // guarded by mu
@@ -54,8 +55,8 @@ type database struct {
 
 // connect opens a connection for queries. The server closes it after ten idle seconds, which releases the lock of
 // an instance that hangs.
-func (c *connector) connect(ctx context.Context) (*database, error) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+func (c *connector) connect(life context.Context) (*database, error) {
+	ctx, cancel := context.WithTimeout(life, timeout)
 	defer cancel()
 	config, err := c.configure(ctx)
 	if err != nil {
@@ -65,7 +66,7 @@ func (c *connector) connect(ctx context.Context) (*database, error) {
 	if err != nil {
 		return nil, setupError("%w: check Config.BeforeConnect", err)
 	}
-	d := &database{pool: sql.OpenDB(driver)}
+	d := &database{life: life, pool: sql.OpenDB(driver)}
 	if d.conn, err = d.pool.Conn(ctx); err == nil {
 		err = d.prepare(ctx)
 	}
@@ -104,11 +105,15 @@ func (d *database) close() {
 	d.pool.Close()
 }
 
-// rows runs a query and returns its values as text, with "" for NULL.
+// rows runs a query and returns its values as text, with "" for NULL. ctx does not interrupt a running query,
+// because that would close the connection, and the errors of its other users would hide the cause.
 func (d *database) rows(ctx context.Context, query string) (all [][]string, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(d.life, timeout)
 	defer cancel()
 	rows, err := d.conn.QueryContext(ctx, query)
 	if err != nil {

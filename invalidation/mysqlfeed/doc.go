@@ -10,7 +10,7 @@
 // # Multiple instances
 //
 // Of the instances with the same name and rules, the one that holds a named lock reads the log. Another takes
-// over within two seconds if it exits, or about ten if it hangs or its host disappears.
+// over within two seconds if it exits, or about ten if its process or host freezes.
 //
 // Releases with different rules read the log side by side. Each cache has its own checkpoint in Redis, in a
 // cache named "feed " plus the name, so a release invalidates only the caches that no feed has covered. The feed

@@ -30,7 +30,7 @@ func (r *reader) add(ctx context.Context, header *replication.EventHeader, data 
 	case replication.WRITE_ROWS_EVENTv1, replication.UPDATE_ROWS_EVENTv1, replication.DELETE_ROWS_EVENTv1,
 		replication.WRITE_ROWS_EVENTv2, replication.UPDATE_ROWS_EVENTv2, replication.DELETE_ROWS_EVENTv2, replication.PARTIAL_UPDATE_ROWS_EVENT,
 		replication.MARIADB_WRITE_ROWS_COMPRESSED_EVENT_V1, replication.MARIADB_UPDATE_ROWS_COMPRESSED_EVENT_V1, replication.MARIADB_DELETE_ROWS_COMPRESSED_EVENT_V1:
-		r.rows(ctx, data)
+		r.rows(ctx, header, data)
 	case replication.TRANSACTION_PAYLOAD_EVENT:
 		return r.payload(ctx, r.body(data))
 	case replication.HEARTBEAT_EVENT, replication.HEARTBEAT_LOG_EVENT_V2, replication.STOP_EVENT, replication.PREVIOUS_GTIDS_EVENT,

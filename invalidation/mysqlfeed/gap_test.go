@@ -127,6 +127,59 @@ func TestFailover_InvalidatesAll_Long(t *testing.T) {
 	await(t, p.products, 1, "lost")
 }
 
+// replicate makes the server a replica of source, from the current end of its log.
+func (w *world) replicate(t *testing.T, source *mysqltest.Server) {
+	host, port, _ := net.SplitHostPort(source.Addr)
+	if mysqltest.MariaDB() {
+		w.SQL(t, fmt.Sprintf("SET GLOBAL gtid_slave_pos = '%s'; CHANGE MASTER TO MASTER_HOST = '%s', MASTER_PORT = %s, MASTER_USER = 'root', MASTER_USE_GTID = slave_pos",
+			source.Value(t, "SELECT @@gtid_binlog_pos"), host, port))
+	} else {
+		w.SQL(t, fmt.Sprintf("SET GLOBAL gtid_purged = '+%s'; CHANGE REPLICATION SOURCE TO SOURCE_HOST = '%s', SOURCE_PORT = %s, SOURCE_USER = 'root', SOURCE_AUTO_POSITION = 1",
+			source.Value(t, "SELECT @@gtid_executed"), host, port))
+	}
+	w.SQL(t, "START REPLICA")
+}
+
+// The server is demoted and promoted again without a restart, and does not log what it replicates in between.
+func TestFailover_AndBackInvalidatesAll_Long(t *testing.T) {
+	w := newWorld(t, "--log-slave-updates=OFF", flavor("--replica-preserve-commit-order=OFF", "--skip-slave-start"))
+	other := mysqltest.Start(t)
+	other.SQL(t, schema)
+	p := w.withFeed(t)
+	w.awaitCheckpoint(t)
+	cached(t, p.products, 1)
+	w.replicate(t, other)
+	p.awaitFinding(t, "does not log the changes that it replicates")
+	other.SQL(t, "UPDATE products SET name = 'new'")
+	feedtest.Eventually(t, "the change is replicated", func() bool { return w.Value(t, "SELECT name FROM products") == "new" })
+	w.SQL(t, "STOP REPLICA; RESET REPLICA ALL")
+	await(t, p.products, 1, "new")
+}
+
+// The source of a replicated change may not log cascades, even if the server does.
+func TestCascades_OfReplicatedChangesAreCovered_Long(t *testing.T) {
+	w := newWorld(t, "--log-slave-updates=ON")
+	source := mysqltest.Start(t, "--loose-innodb-native-foreign-keys=ON")
+	source.SQL(t, schema)
+	for _, server := range []*mysqltest.Server{w.Server, source} {
+		server.SQL(t, "CREATE TABLE parents (id BIGINT PRIMARY KEY); INSERT INTO parents VALUES (1), (2); ALTER TABLE products ADD FOREIGN KEY (id) REFERENCES parents (id) ON DELETE CASCADE")
+	}
+	w.replicate(t, source)
+	p := w.withFeed(t)
+	cached(t, p.products, 1)
+	source.SQL(t, "DELETE FROM parents")
+	await(t, p.products, 1, "none")
+}
+
+func TestFullRedis_DoesNotPreventAStart_Long(t *testing.T) {
+	w, server := newWorld(t), redistest.Start(t)
+	p := w.processAt(t, server.Addr())
+	cached(t, p.products, 1)
+	server.Config(t, "maxmemory", "1")
+	w.SQL(t, "UPDATE products SET name = 'new'")
+	p.start(t, mysqlfeed.Config{}).checkCurrent(t, "the start", 1)
+}
+
 func TestTakeover_ContinuesFromTheCheckpoint_Long(t *testing.T) {
 	w := newWorld(t)
 	toDatabase, toRedis := redistest.NewProxy(t, w.Addr), redistest.NewProxy(t, w.redisAddr)

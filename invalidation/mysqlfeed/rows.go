@@ -60,7 +60,7 @@ func (t *mappedTable) undecodable(batch *feed.Batch, err error) {
 }
 
 // rows adds the rows of an event, and invalidates the tables that they may cascade to.
-func (r *reader) rows(ctx context.Context, data []byte) {
+func (r *reader) rows(ctx context.Context, header *replication.EventHeader, data []byte) {
 	tx, body := r.open(), r.body(data)
 	t := tx.tables[protocol.FixedLengthInt(body[:min(len(body), tableIDSize)])]
 	if t == nil {
@@ -72,8 +72,8 @@ func (r *reader) rows(ctx context.Context, data []byte) {
 		return
 	}
 	e := event.(*replication.RowsEvent)
-	if rules := t.cascaded(e); len(rules) > 0 {
-		tx.batch.Warn(fmt.Sprintf("a change of %v may have cascaded through a foreign key, which this server does not log", t.name),
+	if rules := t.cascaded(e); len(rules) > 0 && !r.server.logsCascades(header.ServerID) {
+		tx.batch.Warn(fmt.Sprintf("a change of %v may have cascaded through a foreign key, which is not logged", t.name),
 			"replace the cascading action with RESTRICT and explicit statements, or use MySQL 9.6 or later without innodb_native_foreign_keys", rules...)
 	}
 	if len(t.rules) == 0 {

@@ -25,11 +25,13 @@ type serverState struct {
 func (s *serverState) fileName(p position) string { return fmt.Sprintf("%s.%06d", s.base, p.file()) }
 
 // runQuery returns a query for a text that identifies the server and its start, and for its clock. A restart can
-// lose the end of the log or restore a snapshot, so no checkpoint outlasts it.
+// lose the end of the log or restore a snapshot, so no checkpoint outlasts it. The text also changes when the
+// server replicates transactions without logging them, as it may between two failovers.
 func (d *database) runQuery() string {
-	server, schema := "@@server_uuid", "performance_schema"
+	server, schema := `@@server_uuid, (SELECT GTID_SUBTRACT(@@global.gtid_executed, CONCAT(@@server_uuid, ':1-9223372036854775806'))
+		FROM performance_schema.global_variables WHERE variable_name IN ('log_slave_updates', 'log_replica_updates') AND variable_value = 'OFF' LIMIT 1)`, "performance_schema"
 	if d.mariaDB {
-		server, schema = "@@hostname, @@port, @@server_id", "information_schema"
+		server, schema = "@@hostname, @@port, @@server_id, IF(@@log_slave_updates, '', @@gtid_slave_pos)", "information_schema"
 	}
 	return fmt.Sprintf(`SELECT CONCAT_WS(' ', %s, UNIX_TIMESTAMP() - CAST(variable_value AS SIGNED)), UNIX_TIMESTAMP()
 		FROM %s.global_status WHERE variable_name = 'Uptime' LIMIT 1`, server, schema)
@@ -41,7 +43,7 @@ func (c *connector) runID(server string) string {
 }
 
 const settingsQuery = `SHOW GLOBAL VARIABLES WHERE variable_name IN ('log_bin', 'binlog_format', 'binlog_row_image', 'binlog_row_metadata',
-	'gtid_mode', 'read_only', 'log_slave_updates', 'log_replica_updates', 'wsrep_on', 'lower_case_table_names', 'innodb_native_foreign_keys')`
+	'gtid_mode', 'read_only', 'log_slave_updates', 'log_replica_updates', 'wsrep_on', 'lower_case_table_names', 'innodb_native_foreign_keys', 'server_id')`
 
 // readServer samples the server. If the error is a setup error, the settings are valid.
 func (s *session) readServer(ctx context.Context) (*serverState, error) {

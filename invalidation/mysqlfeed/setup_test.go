@@ -69,9 +69,7 @@ func TestSetup_ErrorsGiveWorkingRemedies_Long(t *testing.T) {
 	w.SQL(t, "REVOKE REPLICATION SLAVE ON *.* FROM app")
 	p.follow(t, p.refuses(t, app, "marks", "GRANT REPLICATION SLAVE"))
 	p.follow(t, p.refuses(t, app, "products", "GRANT SELECT ON `shop`.`products`"))
-	if len(w.column(t, "SHOW VARIABLES LIKE 'innodb_native_foreign_keys'")) == 0 {
-		p.follow(t, p.refuses(t, app, "products", "GRANT SELECT ON `shop`.`shops`"))
-	}
+	p.follow(t, p.refuses(t, app, "products", "GRANT SELECT ON `shop`.`shops`"))
 	w.SQL(t, "GRANT SELECT ON names TO app")
 	for _, dsn := range []string{"", app} {
 		p.refuses(t, dsn, "names", "is a view")

@@ -34,12 +34,15 @@ func (r *reader) query(ctx context.Context, data []byte) error {
 	case strings.HasPrefix(text, "XA ROLLBACK "):
 		delete(r.prepared, strings.TrimPrefix(text, "XA ROLLBACK "))
 		return r.commit(ctx)
-	case s.kind == definesTables:
-		if err := r.define(ctx, s); err != nil {
-			return err
+	default:
+		if s.changesRows {
+			r.loggedAsStatement()
 		}
-	case s.kind == changesRows:
-		r.loggedAsStatement()
+		if s.definesTables {
+			if err := r.define(ctx, s); err != nil {
+				return err
+			}
+		}
 	}
 	return r.endStatement(ctx)
 }
@@ -76,30 +79,26 @@ func (r *reader) define(ctx context.Context, s statement) error {
 // statement is logged SQL. It is classified by its first words and searched for names, which errs on the side of
 // invalidating more, whereas a parser would fail on syntax that it does not know.
 type statement struct {
-	kind           statementKind
 	text, database string // in lowercase
-	dropsDatabase  bool
+
+	// What it may do. An unknown statement may both change rows and define tables.
+	changesRows, definesTables, dropsDatabase bool
 }
-
-type statementKind int
-
-const (
-	changesRows statementKind = iota // or is unknown
-	definesTables
-	harmless
-)
 
 var (
 	// skipped matches comments, and the delimiters of those that the server executes.
-	skipped = regexp.MustCompile(`^(?:\s+|/\*m?!\d*|\*/|/\*(?s:.*?)\*/|(?:--\s|#)[^\n]*)`)
+	skipped = regexp.MustCompile(`^(?:\s+|/\*m?!\d*|\*/|/\*(?s:.*?)\*/|--\n|(?:--[\x00- ]|#)[^\n]*)`)
 	word    = regexp.MustCompile(`^\w+`)
 
 	// harmlessStart matches statements that change no rows, including the heartbeats of Amazon RDS.
-	harmlessStart = regexp.MustCompile(`^(?:(?:savepoint|release|rollback to|grant|revoke|flush|analyze|optimize|set password|set default role|install|uninstall)` +
+	harmlessStart = regexp.MustCompile(`^(?:(?:savepoint|release|rollback to|grant|revoke|flush|analyze (?:local |no_write_to_binlog )?tables?|optimize|set password|set default role|install|uninstall)` +
 		`|(?:create|create or replace|alter|drop|rename) (?:user|role|trigger|procedure|function|event|definer|server|view|algorithm)` +
 		`|(?:create|create unique|create fulltext|create spatial) index) `)
 	rdsHeartbeat      = regexp.MustCompile("^\\s*(?:insert into|replace into|delete from|update) `?mysql`?\\.`?rds_\\w+`?[\\s(]")
 	statementSettings = regexp.MustCompile(`^\s*set\s+statement(?:\s*\w+\s*=\s*(?:[\w.]+|'\w*')\s*,?)+\s+for\s`)
+	quotedText        = regexp.MustCompile(`(?s)'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"|` + quoted + `|-- [^\n]*|/\*\s.*?\*/`)
+	selectWord        = regexp.MustCompile(`\bselect\b`)
+	dmlStart          = regexp.MustCompile(`^(?:insert|update|delete|replace) `)
 	ddlStart          = regexp.MustCompile(`^(?:alter|create|drop|rename|truncate|repair|import) `)
 	databaseDDL       = regexp.MustCompile(`^(?:drop|create or replace) (?:database|schema) `)
 )
@@ -112,10 +111,14 @@ func parseStatement(text, database string) statement {
 	}
 	switch {
 	case harmlessStart.MatchString(start), rdsHeartbeat.MatchString(s.text):
-		s.kind = harmless
-	case strings.HasPrefix(start, "create ") && strings.Contains(start, " table ") && s.hasWord("select"): // may call functions
+	case dmlStart.MatchString(start):
+		s.changesRows = true
 	case ddlStart.MatchString(start):
-		s.kind, s.dropsDatabase = definesTables, databaseDDL.MatchString(start)
+		s.definesTables, s.dropsDatabase = true, databaseDDL.MatchString(start)
+		// CREATE TABLE ... SELECT may call functions that write.
+		s.changesRows = strings.HasPrefix(start, "create ") && strings.Contains(start, " table ") && selectWord.MatchString(quotedText.ReplaceAllString(s.text, " "))
+	default:
+		s.changesRows, s.definesTables = true, true
 	}
 	return s
 }

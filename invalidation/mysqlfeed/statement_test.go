@@ -6,6 +6,11 @@ func TestStatement_Classification(t *testing.T) {
 	products := tableName{"shop", "Products"}
 	for text, want := range map[string]string{
 		"TRUNCATE products":                                           "table",
+		"--\nALTER TABLE products\n DROP role":                        "table",
+		"--\r\n-- why\r\n--\r\nCREATE TABLE other (id INT)":           "none",
+		"CREATE TABLE fields (`select` ENUM('it''s', 'select'))":      "none",
+		"ANALYZE TABLE products":                                      "none",
+		"ANALYZE UPDATE other SET a = 1":                              "all",
 		"truncate`products`":                                          "table",
 		"-- why\n# how\nDROP TABLE a,products":                        "table",
 		"/*!40000 ALTER TABLE products DISABLE KEYS */":               "table",
@@ -30,14 +35,17 @@ func TestStatement_Classification(t *testing.T) {
 		"": "all",
 	} {
 		s, got := parseStatement(text, "shop"), "none"
-		if s.kind == changesRows {
+		if s.changesRows {
 			got = "all"
-		} else if s.kind == definesTables && s.mentions(products) {
+		} else if s.definesTables && s.mentions(products) {
 			got = "table"
 		}
 		if got != want {
 			t.Errorf("%s invalidates %s, want %s", text, got, want)
 		}
+	}
+	if !parseStatement("SET STATEMENT a='x y' FOR ALTER TABLE products ADD b INT", "shop").definesTables {
+		t.Error("an unknown statement does not count as DDL")
 	}
 	if s := parseStatement("TRUNCATE products", "other"); s.mentions(products) || !s.mentions(tableName{"other", "größe"}) {
 		t.Error("the default database or the client's character set is ignored")

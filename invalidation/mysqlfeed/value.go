@@ -1,6 +1,7 @@
 package mysqlfeed
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"encoding/hex"
@@ -26,7 +27,10 @@ func (f *rowFormat) collation(column int) uint64 {
 		return f.EnumSetCollationMap()[column]
 	}
 	if f.collations == nil {
-		f.collations = f.CollationMap()
+		// The log has a collation for vectors too, which go-mysql does not expect.
+		asBlobs := *f.TableMapEvent
+		asBlobs.ColumnType = bytes.ReplaceAll(f.ColumnType, []byte{protocol.MYSQL_TYPE_VECTOR}, []byte{protocol.MYSQL_TYPE_BLOB})
+		f.collations = asBlobs.CollationMap()
 	}
 	return f.collations[column]
 }
@@ -102,6 +106,9 @@ func (c *converter) text(ctx context.Context, f *rowFormat, column int, value an
 	case kind == protocol.MYSQL_TYPE_STRING && f.collation(column) == binaryCollation:
 		text += strings.Repeat("\x00", max(0, int(meta&0xff)-len(text))) // the log omits the padding
 		text, err = c.typed(ctx, text, f.types[f.ColumnNameString()[column]])
+	case kind == protocol.MYSQL_TYPE_NEWDECIMAL && f.types[f.ColumnNameString()[column]] == zeroFill:
+		width := int(meta>>8) + min(1, int(meta&0xff)) // digits and decimal point
+		text = strings.Repeat("0", max(0, width-len(text))) + text
 	case kind == protocol.MYSQL_TYPE_JSON:
 		text, err = c.convert(ctx, text, utf8Collation)
 	case f.IsCharacterColumn(column) && !f.IsGeometryColumn(column):
@@ -113,7 +120,7 @@ func (c *converter) text(ctx context.Context, f *rowFormat, column int, value an
 // typed formats the types of MariaDB that are logged as binary strings.
 func (c *converter) typed(ctx context.Context, value, kind string) (string, error) {
 	switch {
-	case kind == "":
+	case kind == "", kind == zeroFill: // the definition may be newer than the event
 		return value, nil
 	case kind == "uuid" && len(value) == 16:
 		return fmt.Sprintf("%x-%x-%x-%x-%x", value[:4], value[4:6], value[6:8], value[8:10], value[10:]), nil
@@ -126,6 +133,9 @@ const utf8Collation, binaryCollation = 45, 63
 
 // notASCII lists the character sets in which ASCII bytes can mean something else.
 var notASCII = []string{"ucs2", "utf16", "utf16le", "utf32", "swe7"}
+
+// maxConvertedBytes keeps a query below max_allowed_packet, which would close the connection at the same row every time.
+const maxConvertedBytes = 64 << 10
 
 // convert converts a string to the character set of the DSN.
 func (c *converter) convert(ctx context.Context, text string, collation uint64) (string, error) {
@@ -144,6 +154,9 @@ func (c *converter) convert(ctx context.Context, text string, collation uint64) 
 	ascii := !strings.ContainsFunc(text, func(r rune) bool { return r >= utf8.RuneSelf })
 	if from == to || to == "utf8mb4" && strings.HasPrefix(from, "utf8") || ascii && !slices.Contains(notASCII, from) && !slices.Contains(notASCII, to) {
 		return text, nil
+	}
+	if len(text) > maxConvertedBytes {
+		return "", fmt.Errorf("its %d bytes are too many to convert from %s", len(text), from)
 	}
 	encoded, err := c.ask(ctx, fmt.Sprintf("SELECT HEX(CONVERT(_%s X'%x' USING %s))", from, text, to))
 	if err != nil {

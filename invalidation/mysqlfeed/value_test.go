@@ -15,7 +15,7 @@ func TestValues_MatchTheDriver_Long(t *testing.T) {
 	columns := [][2]string{
 		{"YEAR", "2026"}, {"BIT(1)", "1"}, {"POINT", "POINT(1, 2)"}, {"TINYINT UNSIGNED", "255"}, {"TINYINT", "-128"}, {"MEDIUMINT", "-1"}, {"MEDIUMINT UNSIGNED", "16777215"},
 		{"INT UNSIGNED", "4000000000"}, {"INT(5) ZEROFILL", "42"}, {"BIGINT UNSIGNED", "18446744073709551615"}, {"BIGINT", "-9223372036854775808"}, {"INT", "NULL"},
-		{"DECIMAL(30,4)", "-12345678901234567890.5"}, {"DECIMAL(5,2)", "0"}, {"DECIMAL(10)", "7"}, {"DOUBLE", "0.1"}, {"FLOAT", "1.5"},
+		{"DECIMAL(30,4)", "-12345678901234567890.5"}, {"DECIMAL(5,2)", "0"}, {"DECIMAL(10)", "7"}, {"DECIMAL(8,2) ZEROFILL", "1.5"}, {"DOUBLE", "0.1"}, {"FLOAT", "1.5"},
 		{"BIT(12)", "258"}, {"BIT(64)", "18446744073709551615"},
 		{"BINARY(16)", "X'ff00aa00'"}, {"BINARY(255)", "''"}, {"VARBINARY(9)", "X'ff2000'"}, {"BLOB", "X'00ff'"},
 		{"ENUM('a','grün') CHARSET latin1", "'grün'"}, {"ENUM('a','b')", "'b'"}, {"ENUM('a','ü') CHARSET utf16", "'ü'"}, {"SET('x','ü','z')", "'z,ü'"}, {"SET('x')", "''"},
@@ -25,6 +25,9 @@ func TestValues_MatchTheDriver_Long(t *testing.T) {
 		{"VARCHAR(9)", "''"}, {"VARCHAR(9)", "'ü🙂 '"}, {"CHAR(100)", "'a  '"}, {"TEXT CHARSET utf8mb3", "'ü'"}, {"VARCHAR(9) CHARSET latin1", "'müller €'"},
 		{"CHAR(9) CHARSET cp1251", "'Ключ'"}, {"VARCHAR(9) CHARSET sjis", `'表\\~'`}, {"VARCHAR(9) CHARSET gbk", "'键'"}, {"CHAR(9) CHARSET utf16", "'ab'"}, {"TEXT CHARSET utf32", "'ü'"},
 		{"JSON", `'"ü"'`}, {"INT AS (c3 + 1) VIRTUAL", "DEFAULT"}, {"INT AS (c3 + 2) STORED", "DEFAULT"},
+	}
+	if strings.HasPrefix(w.Value(t, "SELECT VERSION()"), "9.") {
+		columns[2] = [2]string{"VECTOR(2)", "STRING_TO_VECTOR('[1,2]')"} // before the strings, whose collations it shifts
 	}
 	if mysqltest.MariaDB() {
 		columns = append(columns, [][2]string{

@@ -16,7 +16,7 @@ import (
 const recheckEvery = 5 * time.Second
 
 // errMoved means that the DSN no longer leads to the server of a session.
-var errMoved = errors.New("Config.DSN now leads to another server")
+var errMoved = errors.New("Config.DSN now leads to another server, or the server has replicated changes without logging them")
 
 // watch reports progress, and ends the session when the server or its log is replaced.
 func (s *session) watch(ctx context.Context) error {
@@ -35,6 +35,8 @@ func (s *session) watch(ctx context.Context) error {
 		switch {
 		case err != nil:
 			return err
+		case r != nil && server.run != r.server.run:
+			return errMoved
 		case confirmed > server.end:
 			return errReset
 		case r != nil:

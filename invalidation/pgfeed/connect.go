@@ -124,12 +124,18 @@ func withoutPool(config *pgx.ConnConfig) *pgx.ConnConfig {
 
 // database serializes queries on one connection.
 type database struct {
+	life context.Context // interrupts queries
 	mu   sync.Mutex
 	conn *pgx.Conn // guarded by mu
 }
 
+// do runs a query unless ctx is done. ctx does not interrupt it, because that would close the connection, and the
+// errors of its other users would hide the cause.
 func (d *database) do(ctx context.Context, query func(context.Context, *pgx.Conn) error) error {
-	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(d.life, queryTimeout)
 	defer cancel()
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -75,7 +75,7 @@ func (s *source) session(ctx context.Context, to *feed.Sink) error {
 	if err != nil {
 		return err
 	}
-	run := &session{source: s, db: &database{conn: conn}, to: to}
+	run := &session{source: s, db: &database{life: ctx, conn: conn}, to: to}
 	defer run.db.close()
 	followed, err := s.setup(ctx, run.db, to.Tables())
 	if err != nil {
