@@ -48,12 +48,6 @@ type gaps struct {
 	from offsets // guarded by mu
 }
 
-func (g *gaps) any() bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return len(g.from) > 0
-}
-
 func (g *gaps) take() offsets {
 	g.mu.Lock()
 	defer g.mu.Unlock()
