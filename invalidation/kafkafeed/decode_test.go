@@ -98,6 +98,7 @@ func TestDecoder_MapsRecordsToEntries(t *testing.T) {
 		"flattened with a column named before": {[]string{`{"id":1,"email":"a","before":{},"__op":"c"}`}, "1a", ""},
 		"unrelated table with a digit":         {[]string{of("users_2fa")}, "", ""},
 		"ignored table with a rule":            {[]string{insert}, "1a", ""},
+		"TableOf panics":                       {[]string{of("unexpected")}, "1a", "Config.TableOf failed for unexpected"},
 		"likely partition":                     {[]string{of("users_2026_12")}, "1a", "users_2026_12 looks like a partition of users"},
 		"possible partition":                   {[]string{of("users_eu")}, "", "map it in Config.TableOf"},
 		"mapped partition":                     {[]string{of("archive")}, "1a", ""},
@@ -139,6 +140,9 @@ func TestDecoder_MapsRecordsToEntries(t *testing.T) {
 			feedtest.Run(t, f)
 			sink := <-sinks
 			formats := formats{mapTable: func(name string) string {
+				if name == "unexpected" {
+					panic("index out of range")
+				}
 				if table, ok := map[string]string{"archive": "users", "users_1": ""}[name]; ok {
 					return table
 				}

@@ -30,16 +30,25 @@ type matcher struct {
 	matched    map[string]bool
 	nearMisses map[string]string // the likely table, by rule
 	partitions map[string]string // a likely partition, by rule
+	panics     map[string]string // of tableOf, by table
 }
 
 func newMatcher(rules []string, tableOf func(string) string) matcher {
-	return matcher{rules, tableOf, map[string]bool{}, map[string]string{}, map[string]string{}}
+	return matcher{
+		rules: rules, tableOf: tableOf,
+		matched: map[string]bool{}, nearMisses: map[string]string{}, partitions: map[string]string{}, panics: map[string]string{},
+	}
 }
 
-// mapped applies Config.TableOf. If it panics, the table is treated as unmapped.
+// mapped applies Config.TableOf. If that panics, it records the panic and returns the table unchanged.
 func (m *matcher) mapped(id tableID) (mapped tableID) {
 	if mapped = id; m.tableOf != nil && id.table != "" {
-		defer func() { _ = recover() }()
+		delete(m.panics, id.table)
+		defer func() {
+			if value := recover(); value != nil {
+				m.panics[id.table] = fmt.Sprint("panic: ", value)
+			}
+		}()
 		mapped.table = m.tableOf(id.table)
 	}
 	return mapped
@@ -74,6 +83,9 @@ func (m *matcher) likelyParents(id tableID) (rules []string) {
 // a wrong guess only invalidates more.
 func (m *matcher) match(event tableID) []string {
 	id := m.mapped(event)
+	if m.panics[event.table] != "" { // it may be a partition of any table
+		return m.rules
+	}
 	if id.table == "" { // a rule for the very name outranks Config.TableOf
 		if id = event; len(m.exact(event)) == 0 {
 			return nil
@@ -105,6 +117,12 @@ func (m *matcher) match(event tableID) []string {
 const partitionAdvice = `map partitions to their table in Config.TableOf, or return "" there for an unrelated table`
 
 func (m *matcher) findings() (found []cache.Finding) {
+	if tables := slices.Sorted(maps.Keys(m.panics)); len(tables) > 0 {
+		found = append(found, cache.Finding{
+			Severity: cache.SeverityError, What: fmt.Sprintf("Config.TableOf failed for %s: %s", tables[0], m.panics[tables[0]]),
+			Why: "its events are passed to all rules, and its topic is read only if it is in Config.Topics", Do: "return unknown names unchanged",
+		})
+	}
 	for _, rule := range slices.Sorted(maps.Keys(m.nearMisses)) {
 		if m.partitions[rule] == "" {
 			found = append(found, cache.Finding{

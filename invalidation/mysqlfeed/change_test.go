@@ -1,12 +1,17 @@
 package mysqlfeed_test
 
 import (
+	"context"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/internal/dev/feedtest"
 	"github.com/go-nearside/nearside/invalidation/mysqlfeed"
 	"github.com/go-nearside/nearside/invalidation/mysqlfeed/internal/mysqltest"
 )
@@ -53,6 +58,41 @@ func TestRows_AreInvalidatedByKey_Long(t *testing.T) {
 	)
 	if found := p.findings(t); strings.Contains(found, "feed") {
 		t.Errorf("Check = %s", found)
+	}
+}
+
+func TestTags_RowMovesBetweenLists_Long(t *testing.T) {
+	p := newWorld(t).process(t)
+	counts, err := cache.New(p.client, "counts", cache.Single(func(ctx context.Context, name string) (n int, err error) {
+		err = p.DB.QueryRowContext(ctx, "SELECT COUNT(*) FROM products WHERE name = ?", name).Scan(&n)
+		return n, err
+	}), cache.Policy{TTL: time.Hour}, cache.Hooks[string, int]{Tags: func(name string, _ int) []string { return []string{name} }})
+	must(t, err)
+	p.start(t, mysqlfeed.Config{}, func(f *mysqlfeed.Feed) {
+		mysqlfeed.Tags(f, "products", p.client, func(r mysqlfeed.Row) ([]string, error) {
+			name, err := r.Text("name")
+			return []string{name}, err
+		})
+	})
+	for _, tc := range []struct {
+		step
+		want map[string]int
+	}{
+		{step{sql: "UPDATE products SET name = 'new' WHERE id = 1"}, map[string]int{"old": 1, "new": 1}},
+		{step{"SET binlog_row_image = MINIMAL; UPDATE products SET name = 'new' WHERE id = 2", true}, map[string]int{"old": 0, "new": 2}},
+		{step{sql: "DELETE FROM products WHERE id = 1"}, map[string]int{"old": 0, "new": 1}},
+	} {
+		for name := range tc.want {
+			feedtest.Eventually(t, "the list is cached", func() bool {
+				_, loadErr := counts.Get(t.Context(), name)
+				_, err := counts.GetCached(t.Context(), name)
+				return loadErr == nil && err == nil
+			})
+		}
+		p.apply(t, tc.step)
+		if got, err := counts.GetMany(t.Context(), []string{"old", "new"}); err != nil || !maps.Equal(got, tc.want) {
+			t.Errorf("%s: counts = %v, %v; want %v", tc.sql, got, err, tc.want)
+		}
 	}
 }
 
