@@ -1,4 +1,4 @@
-package frameworks
+package heap
 
 import (
 	"context"
@@ -17,6 +17,13 @@ import (
 
 	"github.com/go-nearside/nearside/cache"
 )
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
 
 // measured keeps the caches reachable. The runtime releases stopped timers lazily, so a closed cache could otherwise
 // be freed during the next measurement.
