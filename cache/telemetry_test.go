@@ -31,7 +31,7 @@ func request(r *telemetrytest.Recorder, name string) (context.Context, trace.Spa
 func attributesOf(s tracetest.SpanStub) string {
 	var texts []string
 	for _, a := range s.Attributes {
-		texts = append(texts, fmt.Sprintf("%s=%s", a.Key, a.Value.String()))
+		texts = append(texts, fmt.Sprintf("%s=%s", a.Key, a.Value.Emit()))
 	}
 	return strings.Join(texts, " ")
 }
