@@ -125,7 +125,7 @@ func TestAudit_KeyUnderAuditDoesNotUseUpTheLimit(t *testing.T) {
 	})
 }
 
-func TestAudit_BoundsTheKeysUnderAudit(t *testing.T) {
+func TestAudit_BoundsTheKeysUnderAudit_Long(t *testing.T) {
 	inNewsroom(t, func(t *testing.T, n *newsroom) {
 		n.policy.AuditLimit = 1000
 		c, keys := n.open(), make([]int, 300)

@@ -94,7 +94,7 @@ func wantAudits(t *testing.T, c cache.Untyped, want auditCounts) {
 	}
 }
 
-func TestAudit_ReportsAndRepairsAMissingInvalidation(t *testing.T) {
+func TestAudit_ReportsAndRepairsAMissingInvalidation_Long(t *testing.T) {
 	for name, change := range map[string]func(*newsroom){
 		"local hit":      func(*newsroom) {},
 		"Redis hit":      func(n *newsroom) { n.policy.LocalTTL = cache.Off },

@@ -50,7 +50,7 @@ func checkInnerLoadWithoutTenant(t *testing.T, outerPolicy cache.Policy, innerMo
 	})
 }
 
-func TestBackground_InnerLoadWithoutContextReachesNoCaller(t *testing.T) {
+func TestBackground_InnerLoadWithoutContextReachesNoCaller_Long(t *testing.T) {
 	audited, refreshed := cache.Policy{TTL: time.Minute, AuditRate: 1}, cache.Policy{TTL: time.Minute, RefreshAfter: 0.25}
 	for _, mode := range []cache.Mode{cache.ModeOn, cache.ModeOff} {
 		for name, err := range map[string]error{"empty": nil, "not found": cache.ErrNotFound, "error": errors.New("no tenant")} {

@@ -201,7 +201,7 @@ func TestBatch_WrongTypeAffectsOnlyItsKey(t *testing.T) {
 	}
 }
 
-func TestBatch_RoundTripsAreBoundedAndCancelable(t *testing.T) {
+func TestBatch_RoundTripsAreBoundedAndCancelable_Long(t *testing.T) {
 	redistest.Slow(t)
 	onBothTransports(t, func(t *testing.T, valved func(*setup)) {
 		const many, part = 10_000, 500

@@ -233,7 +233,7 @@ func (w *batchWorld) settle(ctx context.Context) error {
 
 // A batch returns what single Gets could have returned, for any placement of its keys in the tiers and any
 // concurrent invalidations and faults.
-func TestGetMany_MatchesSingleGets(t *testing.T) {
+func TestGetMany_MatchesSingleGets_Long(t *testing.T) {
 	redistest.Slow(t)
 	server := redistest.Shared(t)
 	proxy := redistest.NewProxy(t, server.Addr())

@@ -176,7 +176,7 @@ func (c *cutConn) Read(b []byte) (int, error) {
 }
 
 // When a connection breaks in the middle of a batch, the replies that have already arrived are used.
-func TestBatch_BrokenConnectionKeepsReceivedReplies(t *testing.T) {
+func TestBatch_BrokenConnectionKeepsReceivedReplies_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	const size, part = 10 << 10, 500 // part is the number of keys per round trip

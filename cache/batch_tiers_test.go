@@ -137,7 +137,7 @@ func TestGetMany_CompleteForAnyKeyOrderAndTier(t *testing.T) {
 }
 
 // Entries that are written in a batch could otherwise stay in Redis forever, so each must have its own TTL.
-func TestBatch_EveryEntryHasATTL(t *testing.T) {
+func TestBatch_EveryEntryHasATTL_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	server := redistest.Start(t) // dedicated, because its connections are killed

@@ -176,7 +176,7 @@ func TestBus_PublishFollowsTheDelete(t *testing.T) {
 }
 
 // Thousands of keys in one command would block Redis, so they are sent in parts of bounded size.
-func TestBus_LargeInvalidationIsSplit(t *testing.T) {
+func TestBus_LargeInvalidationIsSplit_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	const many, part = 5000, 500

@@ -86,7 +86,7 @@ var readPaths = map[string]readPath{
 	}},
 }
 
-// combination is one case of TestInvalidate_HoldsOnEveryReadPath.
+// combination is one case of TestInvalidate_HoldsOnEveryReadPath_Long.
 type combination struct {
 	*world
 	t          *testing.T
@@ -167,7 +167,7 @@ var conditions = map[string]func(*combination) *instance{
 
 // No read path returns an invalidated value, under any condition. A new feature adds an entry to one
 // of the three tables.
-func TestInvalidate_HoldsOnEveryReadPath(t *testing.T) {
+func TestInvalidate_HoldsOnEveryReadPath_Long(t *testing.T) {
 	for scope, invalidate := range invalidationScopes {
 		for name, path := range readPaths {
 			for condition, apply := range conditions {

@@ -72,9 +72,9 @@ func TestDeadline_IsExact(t *testing.T) {
 
 func TestDeadline_OutOfRange(t *testing.T) {
 	inFakeModes(t, func(t *testing.T, _ *world, open opener) {
-		i, ctx, past := open(withoutLoader, func(s *setup) { s.policy.TTL = time.Hour }), t.Context(), time.Now().Add(-time.Second)
-		mustDo(t, i.SetUntil(ctx, "k", v1, time.Now().Add(time.Hour)))
-		for _, deadline := range []time.Time{{}, time.Now().Add(time.Hour + time.Second), time.Unix(1<<40, 0)} {
+		i, ctx, past := open(withoutLoader, func(s *setup) { s.policy.TTL = time.Minute }), t.Context(), time.Now().Add(-time.Second)
+		mustDo(t, i.SetUntil(ctx, "k", v1, time.Now().Add(time.Minute)))
+		for _, deadline := range []time.Time{{}, time.Now().Add(time.Minute + time.Second), time.Unix(1<<40, 0)} {
 			mustRefuse(t, i.SetUntil(ctx, "k", v2, deadline))
 			_, err := i.ReplaceUntil(ctx, "k", v2, deadline)
 			mustRefuse(t, err)
@@ -92,7 +92,7 @@ func TestDeadline_OutOfRange(t *testing.T) {
 			if _, miss := i.Get(ctx, "k"); v != v3 || err != nil || (miss == nil) != cached {
 				t.Errorf("a life of %v: %q, %v, and then %v", life, v, err, miss)
 			}
-			time.Sleep(time.Hour + time.Second)
+			time.Sleep(time.Minute + time.Second)
 			i.mustMiss(t, "k")
 		}
 	})

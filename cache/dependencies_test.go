@@ -294,7 +294,7 @@ func TestDependencies_InvalidatedPageIsNotServedStale(t *testing.T) {
 	})
 }
 
-func TestDependencies_ValueIsNotCachedIfAReadCannotBeTracked(t *testing.T) {
+func TestDependencies_ValueIsNotCachedIfAReadCannotBeTracked_Long(t *testing.T) {
 	inFakeWorld(t, func(t *testing.T, w *world) {
 		w.put("k", v0)
 		rows, foreign := w.liveInstance(t), w.liveInstance(t)

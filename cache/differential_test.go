@@ -18,12 +18,20 @@ import (
 	"github.com/go-nearside/nearside/cache/cachetest"
 )
 
+const quickDifferentialSeeds = 4
+
 var differentialSeeds = flag.Int("differential.seeds", 40, "number of call sequences that compare OpenLocal with Redis")
 
 // TestOpenLocal_MatchesRedis runs the same random calls, with random options and hooks, against both kinds
 // of client. It compares the results and the loader calls.
-func TestOpenLocal_MatchesRedis(t *testing.T) {
-	for seed := range uint64(*differentialSeeds) {
+func TestOpenLocal_MatchesRedis(t *testing.T) { compareOpenLocal(t, 0, quickDifferentialSeeds) }
+
+func TestOpenLocal_MatchesRedis_Long(t *testing.T) {
+	compareOpenLocal(t, quickDifferentialSeeds, uint64(*differentialSeeds))
+}
+
+func compareOpenLocal(t *testing.T, from, to uint64) {
+	for seed := from; seed < to; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			var logs [2][]string
 			for i, local := range []bool{false, true} {

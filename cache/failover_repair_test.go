@@ -101,7 +101,7 @@ func (w *world) fakeFailover() {
 	time.Sleep(5 * time.Second)
 }
 
-func TestRepair_SubscribersTakeTurns(t *testing.T) {
+func TestRepair_SubscribersTakeTurns_Long(t *testing.T) {
 	inFakeWorld(t, func(t *testing.T, w *world) {
 		const subscribers, keys = 10, 1200
 		writer := w.liveInstance(t)

@@ -83,7 +83,7 @@ func TestInvalidate_DeletesFromRedisBeforeLocalRefill(t *testing.T) {
 }
 
 // A late message must not overwrite newer state, so messages carry keys and no values.
-func TestInvalidate_BetweenSetsLeavesTheLastValue(t *testing.T) {
+func TestInvalidate_BetweenSetsLeavesTheLastValue_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	rounds := 1000
@@ -155,7 +155,7 @@ func TestInvalidate_BetweenSetsLeavesTheLastValue(t *testing.T) {
 }
 
 // A Get that follows a write in the same process must not return the old value.
-func TestInvalidate_WriterReadsItsOwnWrite(t *testing.T) {
+func TestInvalidate_WriterReadsItsOwnWrite_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	rounds := 4000

@@ -14,7 +14,7 @@ import (
 
 // Ristretto applies writes asynchronously, and can keep a fill instead of a value that was set right after
 // it. The local tier must serve the newer value or none.
-func TestSet_ReplacesAQueuedLocalFill(t *testing.T) {
+func TestSet_ReplacesAQueuedLocalFill_Long(t *testing.T) {
 	redistest.Slow(t)
 	for flooded, rounds := range map[bool]int{false: 400, true: 100} {
 		t.Run(fmt.Sprintf("flooded=%v", flooded), func(t *testing.T) {
@@ -103,7 +103,7 @@ func caseFlood(t *testing.T, rows *cache.Cache[string, record]) (stop func()) {
 
 // The local tier must not serve the old value to any Get that begins after Invalidate has returned, not even
 // briefly.
-func TestInvalidate_TakesEffectLocallyBeforeItReturns(t *testing.T) {
+func TestInvalidate_TakesEffectLocallyBeforeItReturns_Long(t *testing.T) {
 	redistest.Slow(t)
 	const workers, keysEach, rounds = 4, 25, 400
 	in, source := openPeer(t, newNamespace(t)), newRecords()

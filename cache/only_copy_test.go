@@ -45,7 +45,7 @@ func mustRetain(t *testing.T, c *cache.Cache[int, int], keys []int) {
 	}
 }
 
-func TestOpenLocal_RetainsValuesBelowItsLimits(t *testing.T) {
+func TestOpenLocal_RetainsValuesBelowItsLimits_Long(t *testing.T) {
 	redistest.Slow(t)
 	client, policy := openLocal(t), cache.Policy{TTL: time.Hour, LocalEntries: 100_000}
 	c, other := mustNew[int, int](t, client, "kept", nil, policy), mustNew[int, int](t, client, "other", nil, policy)
@@ -284,7 +284,7 @@ func testRetrySparesOnlyLaterValues(t *testing.T, w *world) {
 
 // The in-memory server does not identify itself, so each new subscription counts as a failover. The first release
 // required a loader, so its programs pass a stub.
-func TestReplay_SparesValuesAfterEveryKindOfInvalidation(t *testing.T) {
+func TestReplay_SparesValuesAfterEveryKindOfInvalidation_Long(t *testing.T) {
 	loaders := map[string]cache.Loader[string, string]{
 		"no loader":               nil,
 		"a stub without rows":     cache.Single(func(context.Context, string) (string, error) { return "", cache.ErrNotFound }),

@@ -172,7 +172,7 @@ func openLimited(t testing.TB, rdb redis.UniversalClient, db *limitedDB, config 
 
 // When Redis restarts empty, ten instances could load everything at once. Each key must be loaded once, and
 // each instance stays within MaxLoads, which is its share of the database's capacity.
-func TestOutage_EmptyRedisCausesNoStampede(t *testing.T) {
+func TestOutage_EmptyRedisCausesNoStampede_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	server := redistest.Start(t)

@@ -18,7 +18,7 @@ var refreshPolicy = cache.Policy{TTL: time.Minute, Jitter: cache.Off, RefreshAft
 
 // Hits on an aging value must not each start a refresh. Three processes read a hot key continuously; it is
 // loaded once per period, and no reader waits.
-func TestRefresh_RunsOnceAcrossProcesses(t *testing.T) {
+func TestRefresh_RunsOnceAcrossProcesses_Long(t *testing.T) {
 	t.Run("plain", func(t *testing.T) { oneRefreshForAll(t, cache.Hooks[int, string]{}) })
 	t.Run("with tags", func(t *testing.T) {
 		oneRefreshForAll(t, cache.Hooks[int, string]{Tags: func(int, string) []string { return []string{"a tag"} }})

@@ -127,7 +127,7 @@ func TestFallback_StaleDoesNotCallTheLoader(t *testing.T) {
 }
 
 // The caller was waiting for another process's load when it returned the stale value.
-func TestStale_ServedWaiterLeavesNoFlight(t *testing.T) {
+func TestStale_ServedWaiterLeavesNoFlight_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	inFakeTime(t, func(t *testing.T, _ *miniredis.Miniredis, dial func() *cache.Client) {

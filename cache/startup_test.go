@@ -17,7 +17,7 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-func TestStartup_WarmUpStaysInTheLocalTier(t *testing.T) {
+func TestStartup_WarmUpStaysInTheLocalTier_Long(t *testing.T) {
 	for _, busyFleet := range []bool{false, true} {
 		for offset := range 5 { // relative to the heartbeats of the other process
 			t.Run(fmt.Sprint("busy fleet ", busyFleet, ", offset ", offset), func(t *testing.T) {

@@ -176,7 +176,7 @@ func TestTelemetry_OmitsKeysValuesAndAddresses(t *testing.T) {
 }
 
 // The number of series is independent of the number of keys, and Close removes them.
-func TestTelemetry_CardinalityIsBounded(t *testing.T) {
+func TestTelemetry_CardinalityIsBounded_Long(t *testing.T) {
 	redistest.Slow(t)
 	r := telemetrytest.New(t)
 	w := newWorld(t)

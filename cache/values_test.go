@@ -80,7 +80,7 @@ func sameValue[V any](value V) func(*testing.T) { return throughTheTiers(value, 
 
 // An empty string, nil or zero must not be mistaken for a miss in either tier. Each type takes seconds to
 // compile, so one type represents all that share a code path.
-func TestValues_EmptyValuesAreCached(t *testing.T) {
+func TestValues_EmptyValuesAreCached_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Run("string", sameValue(""))
 	t.Run("int", sameValue(int64(0)))

@@ -23,7 +23,7 @@ const day = 24 * time.Hour
 
 func succeed(context.Context, *lock.Lease, lock.Period) error { return nil }
 
-func TestJobs_RunsPerSchedule(t *testing.T) {
+func TestJobs_RunsPerSchedule_Long(t *testing.T) {
 	berlin, err := time.LoadLocation("Europe/Berlin")
 	mustNil(t, err)
 	type schedule func(l *lock.Locker, call int) (bool, error)

@@ -24,9 +24,9 @@ func TestRelease_RetriesAfterErrorReply(t *testing.T) {
 	mustRelease(t, mustAcquire(t, other, "job"))
 }
 
-// TestRelease_BacklogCompletesAfterOutage checks that all pending releases complete when Redis returns, so
+// TestRelease_BacklogCompletesAfterOutage_Long checks that all pending releases complete when Redis returns, so
 // that no lock waits for its TTL.
-func TestRelease_BacklogCompletesAfterOutage(t *testing.T) {
+func TestRelease_BacklogCompletesAfterOutage_Long(t *testing.T) {
 	redistest.Slow(t)
 	const locks = 3000
 	server := redistest.Start(t)

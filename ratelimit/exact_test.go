@@ -76,9 +76,9 @@ func (m *model) remaining() int64 {
 	return new(big.Int).Div(left.Num(), left.Denom()).Int64()
 }
 
-// TestLimit_MatchesModel checks that arbitrary calls at arbitrary times get the model's results, to the
+// TestLimit_MatchesModel_Long checks that arbitrary calls at arbitrary times get the model's results, to the
 // microsecond.
-func TestLimit_MatchesModel(t *testing.T) {
+func TestLimit_MatchesModel_Long(t *testing.T) {
 	redistest.Slow(t)
 	rapid.Check(t, func(rt *rapid.T) {
 		var models []*model

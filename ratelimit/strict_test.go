@@ -13,10 +13,10 @@ import (
 	"github.com/go-nearside/nearside/ratelimit"
 )
 
-// TestStrict_NoIntervalExceedsLimit checks that no interval of one period exceeds the limit, wherever it
+// TestStrict_NoIntervalExceedsLimit_Long checks that no interval of one period exceeds the limit, wherever it
 // starts. A rejected call is admitted exactly at RetryAfter, which is at most a sixtieth of the period later
 // than necessary.
-func TestStrict_NoIntervalExceedsLimit(t *testing.T) {
+func TestStrict_NoIntervalExceedsLimit_Long(t *testing.T) {
 	redistest.Slow(t)
 	rapid.Check(t, func(rt *rapid.T) {
 		count := rapid.Int64Range(1, 20).Draw(rt, "count")

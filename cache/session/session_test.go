@@ -141,8 +141,13 @@ func TestResume_JobOfATransactionSeesItsCommit(t *testing.T) {
 		expect("third job of the chain", session.Resume(t.Context(), inherited), "new", cache.TierRedis)
 		time.Sleep(10 * time.Second)
 		expect("long job", job, "new", cache.TierLocal)
+		writer.Client().Close() // an hour of heartbeats would take half a minute to simulate
+		worker.Client().Close()
 		time.Sleep(time.Hour)
-		expect("late job", session.Resume(t.Context(), token), "new", cache.TierRedis)
+		worker = open()
+		expect("read without a token", t.Context(), "new", cache.TierRedis)
+		expect("second read without a token", t.Context(), "new", cache.TierLocal)
+		expect("late job", session.Resume(t.Context(), token), "new", cache.TierLocal)
 	})
 }
 

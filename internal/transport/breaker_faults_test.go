@@ -66,7 +66,7 @@ func hang(_ *testing.T, _ *redistest.Server, p *redistest.Proxy, _ *redis.Client
 
 // The breaker opens after a few failed calls, sends nothing while open, and closes when Redis
 // recovers.
-func TestBreaker_OpensAndRecovers(t *testing.T) {
+func TestBreaker_OpensAndRecovers_Long(t *testing.T) {
 	redistest.Slow(t)
 	for _, f := range faults {
 		t.Run(f.name, func(t *testing.T) {

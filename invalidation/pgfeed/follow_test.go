@@ -140,9 +140,9 @@ func TestKeys_OneTableFeedsTwoCaches(t *testing.T) {
 	}
 }
 
-// TestSlot_ReadByReleaseWithMoreTables checks that the release that follows more tables reads the slot,
+// TestSlot_ReadByReleaseWithMoreTables_Long checks that the release that follows more tables reads the slot,
 // whichever started first, and that changes skipped by the other are invalidated.
-func TestSlot_ReadByReleaseWithMoreTables(t *testing.T) {
+func TestSlot_ReadByReleaseWithMoreTables_Long(t *testing.T) {
 	redistest.Slow(t)
 	for _, older := range []bool{true, false} {
 		t.Run(fmt.Sprint("the release with fewer tables is older: ", older), func(t *testing.T) {
@@ -258,9 +258,9 @@ func TestRun_RedisOutageDoesNotDelayOtherCaches(t *testing.T) {
 	feedtest.Eventually(t, "the other one has it too", func() bool { return q.get(t, 1) == "newer" })
 }
 
-// TestCaughtUp_CoversEarlierChanges checks that all changes made before the feed started are invalidated once
+// TestCaughtUp_CoversEarlierChanges_Long checks that all changes made before the feed started are invalidated once
 // it has caught up, even while changes keep arriving.
-func TestCaughtUp_CoversEarlierChanges(t *testing.T) {
+func TestCaughtUp_CoversEarlierChanges_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w := newWorld(t)
@@ -308,8 +308,8 @@ func TestGap_SlotAdvancedExternally(t *testing.T) {
 	}
 }
 
-// TestGap_NotCausedByRoutineActivity checks that routine database activity causes no InvalidateAll.
-func TestGap_NotCausedByRoutineActivity(t *testing.T) {
+// TestGap_NotCausedByRoutineActivity_Long checks that routine database activity causes no InvalidateAll.
+func TestGap_NotCausedByRoutineActivity_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w := newWorld(t)

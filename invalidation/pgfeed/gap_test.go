@@ -101,9 +101,9 @@ func TestRun_WaitsUntilCommitIsVisible(t *testing.T) {
 	feedtest.Eventually(t, "the new row is there", func() bool { return p.get(t, 1) == "new" })
 }
 
-// TestRun_HugeTransactionUsesBoundedMemory checks that a huge transaction needs little memory and one
+// TestRun_HugeTransactionUsesBoundedMemory_Long checks that a huge transaction needs little memory and one
 // InvalidateAll. It measures the whole process, so it does not run in parallel.
-func TestRun_HugeTransactionUsesBoundedMemory(t *testing.T) {
+func TestRun_HugeTransactionUsesBoundedMemory_Long(t *testing.T) {
 	redistest.Slow(t)
 	w := newWorld(t)
 	p, f, _ := w.withFeed(t)
@@ -198,7 +198,7 @@ func TestRun_RetriesDeniedReplication(t *testing.T) {
 }
 
 // The WAL would grow without limit if the slot advanced only for the feed's own tables.
-func TestSlot_AdvancesWhileTablesAreIdle(t *testing.T) {
+func TestSlot_AdvancesWhileTablesAreIdle_Long(t *testing.T) {
 	w := newWorld(t)
 	p, _, _ := w.withFeed(t)
 	w.postgres.SQL(t, "CREATE TABLE other (id BIGINT)")

@@ -85,9 +85,9 @@ func (w *world) start(t *testing.T, args ...string) *exec.Cmd {
 // kills is how many processes die in each test.
 var kills = flag.Int("pgfeed.kills", 25, "how many processes die in each test")
 
-// TestCrash_WriterAfterCommit checks that other processes usually see the row within a second, rather than
+// TestCrash_WriterAfterCommit_Long checks that other processes usually see the row within a second, rather than
 // after the one-hour TTL.
-func TestCrash_WriterAfterCommit(t *testing.T) {
+func TestCrash_WriterAfterCommit_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w := newWorld(t)
@@ -107,9 +107,9 @@ func TestCrash_WriterAfterCommit(t *testing.T) {
 	t.Logf("%d writers died; the others had the new row after %v at most", *kills, longest)
 }
 
-// TestCrash_FeedLeavesNoStaleEntries checks that no stale entry remains when the feed's process dies in the
+// TestCrash_FeedLeavesNoStaleEntries_Long checks that no stale entry remains when the feed's process dies in the
 // middle of its work.
-func TestCrash_FeedLeavesNoStaleEntries(t *testing.T) {
+func TestCrash_FeedLeavesNoStaleEntries_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w := newWorld(t)

@@ -113,7 +113,7 @@ func TestReplicaIdentity_UnsafeTablesAreRefused(t *testing.T) {
 	}
 }
 
-func TestReplicaIdentity_TableThatBecomesUnsafeIsUnpublished(t *testing.T) {
+func TestReplicaIdentity_TableThatBecomesUnsafeIsUnpublished_Long(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
 	p, _, _ := w.withFeed(t)

@@ -222,7 +222,7 @@ func TestGap_SurvivesCrashOfDetectingWorker(t *testing.T) {
 	feedtest.Eventually(t, "the new row is there", func() bool { return p.get(t, 1) == 1 })
 }
 
-func TestRun_ClaimsEntriesOfDeadWorker(t *testing.T) {
+func TestRun_ClaimsEntriesOfDeadWorker_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	w := newWorld(t, redistest.Shared(t))

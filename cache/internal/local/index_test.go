@@ -7,7 +7,7 @@ import (
 )
 
 // A miss could make a tier that holds the only copies report a value as absent.
-func TestIndex_FindsEveryNodeWhileItGrows(t *testing.T) {
+func TestIndex_FindsEveryNodeWhileItGrows_Long(t *testing.T) {
 	// These hashes share few buckets, so a reader spends its time in a long chain that growth splits.
 	hash := func(key int) uint64 { return uint64(key) << 9 }
 	for range 50 {

@@ -129,7 +129,7 @@ func TestSizes_MeasurementTimeIsBounded(t *testing.T) {
 }
 
 // Two values of equal encoded size can differ twentyfold once decoded, so one ratio does not fit both.
-func TestSizes_MixedShapes(t *testing.T) {
+func TestSizes_MixedShapes_Long(t *testing.T) {
 	const encoded, fills, window = 900, 40_000, 4000
 	text, objects := []any{strings.Repeat("x", encoded)}, make([]any, encoded/3)
 	for i := range objects {

@@ -175,7 +175,7 @@ var cacheMutants = []mutant{
 	{
 		name:  "tags of old entries are not looked up",
 		edits: []edit{{"cache/internal/validity/tags_sync.go", "t.apply(&found)", "_ = found"}},
-		test:  "TestInvalidate_HoldsOnEveryReadPath/tag",
+		test:  "TestInvalidate_HoldsOnEveryReadPath_Long/tag",
 	},
 	{
 		name:  "unverifiable tags count as valid",

@@ -47,7 +47,7 @@ var consistencyMutants = []mutant{
 	{
 		name:  "dependencies: a value with an untrackable read is stored",
 		edits: []edit{{"cache/internal/engine/dependency_record.go", "if r.problem = problem; problem != nil {", "if problem != nil {"}},
-		test:  "TestDependencies_ValueIsNotCachedIfAReadCannotBeTracked$",
+		test:  "TestDependencies_ValueIsNotCachedIfAReadCannotBeTracked_Long$",
 	},
 	{
 		name:  "dependencies: a refresh changes a row unnoticed",
@@ -91,7 +91,7 @@ var consistencyMutants = []mutant{
 	{
 		name:  "repair: every subscriber repeats every delete",
 		edits: []edit{{"cache/internal/pending/replay.go", "r.shared && (!onlyLoaded", "false && (!onlyLoaded"}},
-		test:  "TestRepair_SubscribersTakeTurns$",
+		test:  "TestRepair_SubscribersTakeTurns_Long$",
 	},
 	{
 		name:  "repair: a value that was set is deleted",
@@ -101,7 +101,7 @@ var consistencyMutants = []mutant{
 	{
 		name:  "repair: a stub counts as a loader",
 		edits: []edit{{"cache/internal/engine/reloadable.go", "!isBlank(e.values.Of(r.Row), maxBlankDepth)", "true"}},
-		test:  "TestReplay_SparesValuesAfterEveryKindOfInvalidation$",
+		test:  "TestReplay_SparesValuesAfterEveryKindOfInvalidation_Long$",
 	},
 	{
 		name:  "repair: a loader that works counts as a stub",

@@ -35,12 +35,12 @@ var otherMutants = []mutant{
 	{
 		name:  "a strict window expires requests early",
 		edits: []edit{{"ratelimit/limit.go", "strictTicks+1, l.Count", "strictTicks, l.Count"}},
-		test:  "TestStrict_NoIntervalExceedsLimit$", in: "./ratelimit",
+		test:  "TestStrict_NoIntervalExceedsLimit_Long$", in: "./ratelimit",
 	},
 	{
 		name:  "a denied call is charged",
 		edits: []edit{{"ratelimit/lua/batch.lua", "if passes and r.mode == '' then", "if r.mode == '' then"}},
-		test:  "TestLimit_MatchesModel$", in: "./ratelimit",
+		test:  "TestLimit_MatchesModel_Long$", in: "./ratelimit",
 	},
 	{
 		name:  "codec: the fast path reuses a block of strings",

@@ -50,11 +50,11 @@ var rolloutMutants = []mutant{
 	{
 		name:  "rollout: a refresh stores an empty inner result",
 		edits: []edit{{"cache/internal/engine/fill.go", "(f, a) && !a.doubtful", "(f, a)"}},
-		test:  "TestBackground_InnerLoadWithoutContextReachesNoCaller",
+		test:  "TestBackground_InnerLoadWithoutContextReachesNoCaller_Long",
 	},
 	{
 		name:  "rollout: a refresh shares an empty inner result",
 		edits: []edit{{"cache/internal/engine/sharing.go", "a.doubtful && !enclosingLoad(ctx).lacksContext() || ", ""}},
-		test:  "TestBackground_InnerLoadWithoutContextReachesNoCaller",
+		test:  "TestBackground_InnerLoadWithoutContextReachesNoCaller_Long",
 	},
 }
