@@ -39,7 +39,7 @@ func (l *Locker) attempt(ctx context.Context, p lockSpec, owner string, waits bo
 			l.releaseInBackground(p, owner, count.mayHold)
 		}
 	}()
-	err := error(nil)
+	var err error
 	if count.agreed {
 		lease, err = l.lease(ctx, p, owner, count)
 	} else {

@@ -37,7 +37,7 @@ const memberVariable = "LEADER_MEMBER"
 func main() {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
-	err := error(nil)
+	var err error
 	if os.Getenv(memberVariable) != "" {
 		err = member(ctx, os.Getenv("REDIS_URL"), os.Stdout)
 	} else {

@@ -36,7 +36,7 @@ const aheadVariable = "ONCE_AHEAD"
 func main() {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
-	err := error(nil)
+	var err error
 	if ahead := os.Getenv(aheadVariable); ahead != "" {
 		err = member(ctx, ahead, os.Getenv("REDIS_URL"), os.Stdout)
 	} else {

@@ -68,6 +68,8 @@ func run(ctx context.Context, addr string, ready func(net.Addr)) (err error) {
 	end, stop := context.WithTimeout(context.Background(), 5*time.Second)
 	defer stop()
 	err = server.Shutdown(end)
-	<-served
+	if stopped := <-served; !errors.Is(stopped, http.ErrServerClosed) {
+		return stopped
+	}
 	return err
 }

@@ -158,7 +158,7 @@ func (d *doctor) testFeed(ctx context.Context, s *service) error {
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer cancel()
-	running.Go(func() { f.Run(ctx) }) // Stats has its error
+	running.Go(func() { _ = f.Run(ctx) }) // Stats has its error
 	// Entries from before the group was created count as a gap, so changes are added until one arrives.
 	if !await(ctx, func() bool {
 		err = cmp.Or(err, f.Stats().Problem, streamfeed.Add(ctx, d.rdb, d.stream(), 0, streamfeed.Change{Table: "rows", Row: map[string]string{"id": "0"}}))
