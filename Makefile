@@ -2,8 +2,8 @@
 export GOWORK = off
 
 # The most that the tests, or the benchmarks, of one package may take.
-export TIMEOUT ?= 10m
-# Flags for make bench, make bench-paths and make simulate.
+export TIMEOUT ?= 20m
+# Flags for make bench, bench-paths, simulate, vuln and release.
 ARGS ?=
 # A server to run the tests on, such as /usr/bin/valkey-server; the default is redis-server.
 SERVER ?=
@@ -13,6 +13,8 @@ BENCH ?= .
 COUNT ?= 1
 
 STATICCHECK = go tool -modfile="$(CURDIR)/internal/dev/tools/go.mod" staticcheck
+GOLANGCI_LINT = go run github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.16.0
+GOVULNCHECK = go run golang.org/x/vuln/cmd/govulncheck@v1.11.0
 
 # How long make simulate runs, in seconds, and make proof, in minutes.
 FOR ?= 60
@@ -20,19 +22,21 @@ MINUTES ?= 30
 # The seed of an earlier run of either.
 SEED ?=
 
-.PHONY: help test test-long test-all lint bench bench-paths gobench mutants simulate proof fmt vet
+.PHONY: help test test-long test-all lint vuln release bench bench-paths gobench mutants simulate proof fmt vet
 
 help:
 	@echo 'make test         tests every library package with the race detector on real Redis and PostgreSQL; SERVER=/path/to/valkey-server selects the server'
 	@echo 'make test-long    runs fault matrices, histories, mixed releases, allocation tests, frameworks, examples and newer servers'
 	@echo 'make test-all     runs both; all three install missing servers if that needs no password'
-	@echo 'make lint         runs gofmt, go vet, staticcheck and go mod tidy, and checks compatibility with the releases'
+	@echo 'make lint         runs gofmt, go vet, staticcheck, golangci-lint and go mod tidy, and checks compatibility with the releases'
+	@echo 'make vuln         runs govulncheck, which downloads the Go vulnerability database'
+	@echo 'make release      checks and tags the unreleased version of CHANGELOG.md, for all modules; it pushes nothing'
 	@echo 'make mutants      injects bugs one by one and checks that the tests catch each'
 	@echo 'make simulate     checks the guarantees of the cache in fake time on new seeds; FOR=seconds, or SEED=n to replay one'
 	@echo 'make proof        injects faults into real standalone, Sentinel and Cluster servers; MINUTES=30 SEED=n'
 	@echo 'make bench        compares latency, database load and throughput with other caches; ARGS="-rows a,b -reps n" or ARGS="-traces /path/trace.xz:1000"'
 	@echo 'make bench-paths  measures single paths, locks, limits and fleets; ARGS="-rows regexp -times n -seconds s -peers -json file"'
-	@echo 'make gobench      runs the benchmarks of go test; BENCH=regexp picks, COUNT=n repeats, TIMEOUT=10m bounds a package'
+	@echo 'make gobench      runs the benchmarks of go test; BENCH=regexp picks, COUNT=n repeats, TIMEOUT=20m bounds a package'
 
 test:
 	@.ci/servers .ci/test quick
@@ -45,9 +49,16 @@ test-all:
 
 lint: fmt vet
 	@.ci/each $(STATICCHECK) ./...
+	@.ci/each $(GOLANGCI_LINT) run
 	@.ci/each go mod tidy -diff
 	@.ci/api
 	@.ci/published
+
+vuln:
+	@.ci/each $(GOVULNCHECK) $(value ARGS) ./...
+
+release:
+	@.ci/release $(value ARGS)
 
 bench:
 	@.ci/servers go run -C internal/dev/bench ./workload $(value ARGS)

@@ -2,6 +2,8 @@ module github.com/go-nearside/nearside
 
 go 1.26.0
 
+retract v0.2.0 // It cannot read the entries of v0.1.0.
+
 require (
 	github.com/alicebob/miniredis/v2 v2.40.0
 	github.com/anishathalye/porcupine v1.0.0
