@@ -78,7 +78,7 @@ type Config struct {
 }
 
 // EntryFormat is a choice between the compact format of Redis entries, with a 32-byte header, and the
-// formats that releases up to da6c672 can read, with 112 bytes and a copy of the key. Values of more
+// formats that releases up to v0.4.0 can read, with 112 bytes and a copy of the key. Values of more
 // than 4 KiB are never compact, nor are those from Add and Replace in a cache without a loader.
 type EntryFormat string
 

@@ -5,6 +5,7 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"log"
 	"net/http"
 	"net/http/httptest"
 	"strconv"
@@ -50,6 +51,34 @@ func ExampleLoader() {
 	many, err := users.GetMany(context.Background(), []int64{42, 43, 404})
 	fmt.Println(len(many), many[42].Name, err)
 	// Output: 2 Ada <nil>
+}
+
+// A loader for one row reports a missing one with ErrNotFound.
+func ExampleSingle_sql() {
+	db := exampleDB()
+	defer db.Close()
+	client, done := exampleClient()
+	defer done()
+
+	users, err := cache.New(client, "user", cache.Single(func(ctx context.Context, id int64) (u User, err error) {
+		err = db.QueryRowContext(ctx, "SELECT id, name FROM users WHERE id = ?", id).Scan(&u.ID, &u.Name)
+		if errors.Is(err, sql.ErrNoRows) {
+			err = cache.ErrNotFound
+		}
+		return u, err
+	}), cache.Policy{TTL: time.Minute})
+	if err != nil {
+		fmt.Println(err)
+		return
+	}
+
+	u, err := users.Get(context.Background(), 42)
+	fmt.Println(u.Name, err)
+	_, err = users.Get(context.Background(), 404)
+	fmt.Println(errors.Is(err, cache.ErrNotFound))
+	// Output:
+	// Ada <nil>
+	// true
 }
 
 // A handler maps cache errors to HTTP status codes.
@@ -135,7 +164,11 @@ func ExampleInTx() {
 	type txKey struct{}
 	transact := func(ctx context.Context, work func(context.Context, *sql.Tx) error) error {
 		ctx, finish := cache.InTx(ctx)
-		defer finish() // runs after the commit or rollback
+		defer func() { // runs after the commit or rollback
+			if err := finish(); err != nil {
+				log.Print(err) // do not fail the request; unconfirmed invalidations are retried
+			}
+		}()
 		tx, err := db.BeginTx(ctx, nil)
 		if err != nil {
 			return err

@@ -151,18 +151,17 @@ const (
 	written     = "nil"
 	unconfirmed = "ErrUnconfirmed"
 	opens       = "opens"
-	closed      = "-"
+	closed      = "stays closed"
 )
 
 // row returns the fault's line in the documented table.
 func (f *fault) row() string {
-	return strings.TrimRight(fmt.Sprintf("%-46s %-8s %-15s %-38s %s", f.name, f.reads, f.writes, f.counted, f.breaker), " ")
+	return fmt.Sprintf("| %s | %s | %s | %s | %s |", f.name, f.reads, f.writes, f.counted, f.breaker)
 }
 
 // The documented table must state what TestFaultMatrix_EveryFaultAndCall_Long verifies.
 func TestFaultMatrix_MatchesTheDocumentation(t *testing.T) {
-	head := fault{name: "fault", reads: "Get", writes: "writes", counted: "counted as", breaker: "breaker"}
-	table := head.row() + "\n"
+	table := "| Fault | Reads come from | Writes return | Counted as | Circuit breaker |\n|---|---|---|---|---|\n"
 	for _, f := range faults {
 		table += f.row() + "\n"
 	}

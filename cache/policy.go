@@ -59,9 +59,8 @@ type Policy struct {
 	LeaseTTL time.Duration
 
 	// LeaseWait is how long to wait for another process's load before loading the key here, without
-	// storing it. If it is not set, one waiter among all processes also repeats a load that has taken
-	// ten times the average, so that a hung process does not block the others. That delay is between
-	// 500ms and 1.5 seconds, but at least 1.5 times the average.
+	// storing it. Setting it turns off hedging, in which one waiter repeats a slow load so that a hung
+	// process does not block the others.
 	//
 	// Default: LoadTimeout. Range: up to LoadTimeout. Off: no wait.
 	LeaseWait time.Duration

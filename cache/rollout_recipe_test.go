@@ -14,6 +14,27 @@ import (
 	"github.com/go-nearside/nearside/cache/cachetest"
 )
 
+// The first example of docs/rollout.md.
+func TestAudit_Recipe(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client, db := cachetest.NewRedis(t).Open(cache.Config{}), cachetest.NewSource(map[int64]int{42: 100})
+		products, err := cache.New(client, "product", db.Load, cache.Policy{TTL: time.Hour, AuditRate: 0.001})
+		mustDo(t, err)
+		_, err = products.Get(t.Context(), 42)
+		mustDo(t, err)
+		synctest.Wait()
+		db.Put(42, 90)
+		for range 50_000 {
+			_, err = products.Get(t.Context(), 42)
+			mustDo(t, err)
+		}
+		time.Sleep(2 * auditDelay)
+		if cents, err := products.Get(t.Context(), 42); cents != 90 || err != nil || len(products.Mismatches()) != 1 {
+			t.Errorf("got %d, %v after the mismatches %v", cents, err, products.Mismatches())
+		}
+	})
+}
+
 // The steps of docs/rollout.md.
 func TestRollout_Recipe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -16,7 +16,11 @@ import (
 // rollback:
 //
 //	ctx, finish := cache.InTx(ctx)
-//	defer finish()
+//	defer func() {
+//		if err := finish(); err != nil {
+//			log.Print(err)
+//		}
+//	}()
 //
 // Until then, reads in all caches behave as under [Bypass]; see [OutsideTx] for exceptions.
 // Invalidations are collected, and Set, SetMany and Update count as invalidations, so nothing

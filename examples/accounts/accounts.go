@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"strings"
 	"time"
 
@@ -89,7 +90,11 @@ type txKey struct{}
 
 func (s *accounts) transaction(ctx context.Context, work func(context.Context) error) error {
 	ctx, finish := cache.InTx(ctx)
-	defer finish() // runs after the commit or rollback
+	defer func() { // runs after the commit or rollback
+		if err := finish(); err != nil {
+			log.Print(err) // do not fail the request; unconfirmed invalidations are retried
+		}
+	}()
 	return s.conn(ctx).Transaction(func(tx *gorm.DB) error { return work(context.WithValue(ctx, txKey{}, tx)) })
 }
 

@@ -1,0 +1,34 @@
+package recipes
+
+import (
+	"context"
+	"errors"
+	"log"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/go-nearside/nearside/cache"
+)
+
+func setPrice(ctx context.Context, db *pgxpool.Pool, products *Products, id, cents int64) error {
+	_, err := db.Exec(ctx, "UPDATE products SET cents = $2 WHERE id = $1", id, cents)
+	// Invalidate even after an error or a cancellation, because the write may have been committed.
+	if err := products.Invalidate(context.WithoutCancel(ctx), id); err != nil {
+		log.Print(err) // do not fail the request
+	}
+	return err
+}
+
+func rename(ctx context.Context, db *pgxpool.Pool, products *Products, id int64, name string) (Product, error) {
+	p, err := products.Update(ctx, id, func(ctx context.Context) (p Product, err error) {
+		// Return the row as the database stored it.
+		err = db.QueryRow(ctx, "UPDATE products SET name = $2 WHERE id = $1 RETURNING id, name, category, cents", id, name).
+			Scan(&p.ID, &p.Name, &p.Category, &p.Cents)
+		return p, err
+	})
+	if errors.Is(err, cache.ErrUnconfirmed) || errors.Is(err, cache.ErrUnpublished) || errors.Is(err, cache.ErrCodec) {
+		log.Print(err) // the row was committed
+		return p, nil
+	}
+	return p, err
+}
