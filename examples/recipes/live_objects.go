@@ -13,21 +13,29 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// Templates caches compiled templates by name.
-type Templates = cache.Cache[string, *template.Template]
+// Template is a compiled html/template with its source.
+type Template struct {
+	*template.Template
+	Source string
+}
+
+// Templates caches them by name.
+type Templates = cache.Cache[string, Template]
 
 func newTemplates(client *cache.Client, db *pgxpool.Pool) (*Templates, error) {
-	compile := func(ctx context.Context, name string) (*template.Template, error) {
-		var source string
-		err := db.QueryRow(ctx, "SELECT source FROM templates WHERE name = $1", name).Scan(&source)
+	compile := func(ctx context.Context, name string) (t Template, err error) {
+		err = db.QueryRow(ctx, "SELECT source FROM templates WHERE name = $1", name).Scan(&t.Source)
 		if errors.Is(err, pgx.ErrNoRows) {
-			return nil, cache.ErrNotFound
+			return t, cache.ErrNotFound
 		} else if err != nil {
-			return nil, err
+			return t, err
 		}
-		return template.New(name).Parse(source)
+		t.Template, err = template.New(name).Parse(t.Source)
+		return t, err
 	}
-	return cache.New(client, "template", cache.Single(compile), cache.Policy{TTL: 24 * time.Hour, LocalOnly: true})
+	return cache.New(client, "template", cache.Single(compile), cache.Policy{TTL: 24 * time.Hour, LocalOnly: true}, cache.Hooks[string, Template]{
+		Equal: func(cached, loaded Template) bool { return cached.Source == loaded.Source }, // needed only for audits
+	})
 }
 
 func saveTemplate(ctx context.Context, db *pgxpool.Pool, templates *Templates, name, source string) error {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/go-nearside/nearside/cache"
@@ -31,4 +32,16 @@ func rename(ctx context.Context, db *pgxpool.Pool, products *Products, id int64,
 		return p, nil
 	}
 	return p, err
+}
+
+type txKey struct{}
+
+func transact(ctx context.Context, db *pgxpool.Pool, work func(context.Context, pgx.Tx) error) error {
+	ctx, finish := cache.InTx(ctx)
+	defer func() { // runs after the commit or rollback
+		if err := finish(); err != nil {
+			log.Print(err) // do not fail the request; unconfirmed invalidations are retried
+		}
+	}()
+	return pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error { return work(context.WithValue(ctx, txKey{}, tx), tx) })
 }
