@@ -8,7 +8,7 @@ updates:
     open-pull-requests-limit: 0
 
   - package-ecosystem: gomod
-    directories: [/examples, /internal/dev/bench, /internal/dev/frameworks, /internal/dev/tools]
+    directories: [/examples, /internal/dev/bench, /internal/dev/frameworks]
     schedule:
       interval: monthly
     ignore:

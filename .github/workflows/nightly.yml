@@ -31,6 +31,7 @@ jobs:
           # The published modules require the oldest versions that work, but most users have newer ones.
           - name: newest dependencies
             command: |
+              export GOTOOLCHAIN=auto
               for module in . $(dirname invalidation/*/go.mod); do go get -C "$module" -t -u ./...; done
               .ci/each go mod tidy
               make test-all
