@@ -216,7 +216,7 @@ func TestReleases_WithOtherRulesReadSideBySide_Long(t *testing.T) {
 	old.sync(t)
 	cached(t, p.products, 1)
 	p.start(t, mysqlfeed.Config{}, func(f *mysqlfeed.Feed) { mysqlfeed.Keys(f, "marks", added, byID) })
-	if got, want := cached(t, added, 1), w.Value(t, "SELECT name FROM marks"); got != want {
+	if got, want := cached(t, added, 1), w.Value(t, "SELECT name FROM marks WHERE id = 1"); got != want {
 		t.Errorf("the added cache has %q, want %q", got, want)
 	}
 	if _, err := p.products.GetCached(t.Context(), 1); err != nil || !p.feed.Stats().Active || !old.feed.Stats().Active {

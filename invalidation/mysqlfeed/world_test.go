@@ -159,14 +159,15 @@ func await(t *testing.T, c *cache.Cache[int64, string], id int64, want string) {
 var marks atomic.Int64
 
 // sync waits until the feed has invalidated all earlier changes. The second mark is in a later batch than they are.
+// Each mark is a new row, because a restarted feed repeats the invalidations of earlier marks.
 func (p *process) sync(t *testing.T) {
 	t.Helper()
 	for range 2 {
-		cached(t, p.marks, 1)
-		mark := fmt.Sprint(marks.Add(1))
-		_, err := p.db.Load().Exec("UPDATE marks SET name = " + mark)
+		id := 1 + marks.Add(1)
+		cached(t, p.marks, id)
+		_, err := p.db.Load().Exec(fmt.Sprintf("INSERT INTO marks VALUES (%d, 'marked')", id))
 		must(t, err)
-		await(t, p.marks, 1, mark)
+		await(t, p.marks, id, "marked")
 	}
 }
 
