@@ -4,7 +4,7 @@ description: Trusts the checkout and installs micromamba, which provides the new
 runs:
   using: composite
   steps:
-    - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+    - run: git config --system --add safe.directory "*" # the test of releases clones the checkout without the global configuration
       shell: bash
     - uses: mamba-org/setup-micromamba@v2
       with:
