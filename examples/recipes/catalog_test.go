@@ -66,6 +66,27 @@ func TestPages_FollowRowsListsAndTemplates(t *testing.T) {
 	expect("tools", "2")
 }
 
+// Shadow mode compares every hit with the source, as an audit does.
+func TestTemplates_AreComparedBySource(t *testing.T) {
+	ctx, db := t.Context(), openDB(t)
+	templates := newCatalog(t, redistest.Start(t), db).templates
+	must(t, saveTemplate(ctx, db, templates, "category", "old"))
+	must(t, templates.SetMode(cache.ModeShadow))
+	redistest.Eventually(t, "an unchanged template matches", func() bool {
+		_, err := templates.Get(ctx, "category")
+		return err == nil && templates.Stats().AuditMatches > 0
+	})
+	_, err := db.Exec(ctx, "UPDATE templates SET source = 'new'")
+	must(t, err)
+	before := templates.Stats().AuditMatches
+	if got, err := templates.Get(ctx, "category"); got.Source != "new" || err != nil {
+		t.Fatalf("got %q, %v", got.Source, err)
+	}
+	if templates.Stats().AuditMatches != before {
+		t.Error("a changed template matches")
+	}
+}
+
 func TestProducts_WorkWithoutRedis(t *testing.T) {
 	ctx, db, server := t.Context(), openDB(t), redistest.Start(t)
 	products := newCatalog(t, server, db).products
