@@ -12,6 +12,33 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
+// The outer loader returns at its timeout, but the innermost one ignores its context.
+func TestNested_SlotIsHeldUntilTheInnerLoaderReturns(t *testing.T) {
+	for depth := 1; depth <= 2; depth++ {
+		inNewsroom(t, func(t *testing.T, n *newsroom) {
+			var started atomic.Int64
+			hung := make(chan struct{})
+			n.config.MaxLoads, n.policy.AuditRate = 2, 0
+			n.loader = cache.Single(func(context.Context, int) (article, error) { started.Add(1); <-hung; return draft, nil })
+			c := n.open()
+			for i := range depth {
+				c = mustNew(t, c.Client(), fmt.Sprint("page", i), cache.Single(c.Get), n.policy)
+			}
+			var err error
+			for key := range 5 {
+				_, err = c.Get(t.Context(), key)
+			}
+			if started.Load() != 2 || !errors.Is(err, cache.ErrOverloaded) {
+				t.Errorf("depth %d: %d loaders are running with MaxLoads 2, and the last read returned %v", depth, started.Load(), err)
+			}
+			close(hung)
+			if n.read(c, draft); c.Client().Stats().LoadsRunning != 0 {
+				t.Errorf("depth %d: %d slots were not released", depth, c.Client().Stats().LoadsRunning)
+			}
+		})
+	}
+}
+
 // After a bus gap, a nested read cannot join the load that holds the key's lease and is queued for the outer
 // load's slot.
 func TestNested_NoDeadlockWithAQueuedLeaseHolder(t *testing.T) {

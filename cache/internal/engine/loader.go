@@ -52,7 +52,10 @@ func (e *Engine) callLoader(ctx context.Context, g *loadGroup, scope *loadScope,
 	ctx, cancel := context.WithTimeout(ctx, e.policy.LoadTimeout)
 	defer cancel()
 	limiter, release := e.rt.Limiter, g.takeSlot()
-	if release == nil && !g.outer.holdsSlot(limiter) {
+	if release == nil {
+		release = g.outer.shareSlot(limiter)
+	}
+	if release == nil {
 		acquired, err := limiter.Acquire(ctx, &g.priority)
 		if err != nil {
 			return Loaded{Err: err}
@@ -61,18 +64,17 @@ func (e *Engine) callLoader(ctx context.Context, g *loadGroup, scope *loadScope,
 			release = limiter.Release
 		}
 	}
-	if release == nil {
-		release = func() {}
-	}
+	scope.release = release
+	scope.slotUsers.Store(1)
 	scope.Context, scope.engine, scope.keys, scope.limiter = g.values.Retain(ctx, g.caller), e, keys, limiter
 	scope.group, scope.outer, scope.inTx = g, g.outer, g.inTx
 	done := make(chan Loaded, 1)
 	if e.rt.Closed.Load() || !e.rt.Loaders.Go(func() { // Close frees all slots, which must not start the queued loads
-		defer release()
+		defer scope.leaveSlot()
 		pprof.SetGoroutineLabels(ctx)
 		e.runLoader(ctx, scope, g.loader, func(out Loaded) { done <- out })
 	}) {
-		release()
+		scope.leaveSlot()
 		return Loaded{Err: ErrClosed}
 	}
 	select {

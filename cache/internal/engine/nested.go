@@ -14,7 +14,7 @@ import (
 // A loader may read other keys through a cache, and those reads may need loads too. To prevent a
 // deadlock on the slots of Config.MaxLoads:
 //
-//   - a nested load runs in the slot of the enclosing one (holdsSlot);
+//   - a nested load runs in the slot of the enclosing one (shareSlot);
 //   - a load that a slot holder waits for skips the queue (awaitedFrom);
 //   - both stop waiting for another process's lease if that process may be waiting for this one (mayBlockHolder).
 //
@@ -36,6 +36,9 @@ type loadScope struct {
 	repeats bool       // its keys have already been counted as requests
 	inTx    bool       // the load was started inside InTx
 	reads   *recorder  // set in the scope of one key of a load with tracked dependencies, which has no engine or group
+
+	release   func()       // frees its slot, or its share of an outer one; nil if it skipped the queue
+	slotUsers atomic.Int32 // its loader, and the nested ones that are still running
 
 	expires        atomic.Int64 // the earliest lag limit of the entries that the loader has read, or 0
 	askedRecent    atomic.Bool
@@ -66,14 +69,37 @@ func LoadsInTurn(ctx context.Context) bool {
 	return enclosingLoad(ctx) != nil || mode.Of(ctx).Bypasses()
 }
 
-// holdsSlot reports whether s or a load around it holds a slot of the limiter. s may be nil.
-func (s *loadScope) holdsSlot(limiter *loadlimit.Limiter) bool {
-	for ; s != nil; s = s.outer {
-		if s.limiter == limiter {
-			return !s.ended.Load()
+// slotHolder returns s or the load around it that holds a slot of the limiter, or nil. s may be nil.
+func (s *loadScope) slotHolder(limiter *loadlimit.Limiter) *loadScope {
+	for s != nil && s.limiter != limiter {
+		s = s.outer
+	}
+	if s == nil || s.ended.Load() {
+		return nil
+	}
+	return s
+}
+
+func (s *loadScope) holdsSlot(limiter *loadlimit.Limiter) bool { return s.slotHolder(limiter) != nil }
+
+// shareSlot keeps the slot of an enclosing load until leave is called, because a nested loader that ignores its context
+// outlives that load. It returns nil if there is no such slot.
+func (s *loadScope) shareSlot(limiter *loadlimit.Limiter) (leave func()) {
+	if s = s.slotHolder(limiter); s != nil {
+		for n := s.slotUsers.Load(); n > 0; n = s.slotUsers.Load() {
+			if s.slotUsers.CompareAndSwap(n, n+1) {
+				return s.leaveSlot
+			}
 		}
 	}
-	return false
+	return nil
+}
+
+// leaveSlot frees the slot of s once its last user has returned.
+func (s *loadScope) leaveSlot() {
+	if s.slotUsers.Add(-1) == 0 && s.release != nil {
+		s.release()
+	}
 }
 
 // isLoading reports whether s or a load around it is loading key, and whether one of them loads nothing else.

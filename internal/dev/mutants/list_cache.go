@@ -163,8 +163,13 @@ var cacheMutants = []mutant{
 		test:  "TestRule9",
 	},
 	{
+		name:  "a nested loader outlives its slot",
+		edits: []edit{{"cache/internal/engine/nested.go", "return s.leaveSlot", "s.leaveSlot()\n\t\t\t\treturn func() {}"}},
+		test:  "TestNested_SlotIsHeldUntilTheInnerLoaderReturns",
+	},
+	{
 		name:  "a load slot is released early",
-		edits: []edit{{"cache/internal/engine/loader.go", "\t\tdefer release()\n", "\t\trelease()\n"}},
+		edits: []edit{{"cache/internal/engine/loader.go", "\t\tdefer scope.leaveSlot()\n", "\t\tscope.leaveSlot()\n"}},
 		test:  "TestRule12_SlotIsHeldUntilTheLoaderReturns$",
 	},
 	{
