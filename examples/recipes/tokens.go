@@ -27,7 +27,7 @@ func logIn(w http.ResponseWriter, r *http.Request, sessions *Sessions, userID in
 		unavailable(w, err) // the session may not exist
 		return
 	}
-	http.SetCookie(w, &http.Cookie{Name: "login", Value: token, Path: "/", HttpOnly: true, Secure: true, SameSite: http.SameSiteLaxMode})
+	http.SetCookie(w, &http.Cookie{Name: "login", Value: token, Path: "/", HttpOnly: true, Secure: true, SameSite: http.SameSiteLaxMode}) // needs HTTPS
 }
 
 func requireLogin(sessions *Sessions, next func(http.ResponseWriter, *http.Request, Session)) http.HandlerFunc {
