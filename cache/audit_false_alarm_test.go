@@ -41,6 +41,27 @@ func TestAudit_IsInconclusiveIfADependencyChangesBack(t *testing.T) {
 	}
 }
 
+// The page is built while the inner cache is off, so it is newer than the inner entry, which has missed a write. The
+// page is reported first, and converges once the row has been repaired.
+func TestAudit_ComparesAPageWithItsInnerEntries(t *testing.T) {
+	inNewsroom(t, func(t *testing.T, n *newsroom) {
+		inner := n.open()
+		page := mustNew(t, inner.Client(), "page", cache.Single(inner.Get), n.policy)
+		n.read(inner, draft)
+		n.Put(1, edited)
+		mustDo(t, inner.SetMode(cache.ModeOff))
+		n.read(page, edited)
+		mustDo(t, inner.SetMode(cache.ModeOn))
+		n.read(page, edited)
+		wantAudits(t, page, auditCounts{mismatches: 1})
+		n.read(page, draft) // the rebuild samples the row
+		wantAudits(t, inner, auditCounts{mismatches: 1, skipped: 2})
+		n.read(page, draft)
+		wantAudits(t, page, auditCounts{mismatches: 2})
+		n.read(page, edited)
+	})
+}
+
 // The reads of the audit succeed, but no process can deliver an invalidation.
 func TestAudit_IsInconclusiveWhileRedisRefusesDeletes(t *testing.T) {
 	server, rows, ctx := redistest.Start(t), cachetest.NewSource(map[int]article{1: draft}), t.Context()

@@ -152,3 +152,44 @@ func TestAudit_ConfirmationWaitsForASlot(t *testing.T) {
 		})
 	}
 }
+
+// Audits have one slot here, and each request reads three rows before the first audit has ended.
+func TestAudit_WaitsBehindOtherAudits(t *testing.T) {
+	for query, want := range map[time.Duration]auditCounts{time.Millisecond: {matches: 3}, auditDelay / 5: {matches: 1, skipped: 2}} {
+		inNewsroom(t, func(t *testing.T, n *newsroom) {
+			n.config.MaxLoads = 4
+			n.loader = cache.Single(func(context.Context, int) (article, error) { time.Sleep(query); return draft, nil })
+			c := n.open()
+			for range 2 {
+				for key := range 3 {
+					must(c.Get(t.Context(), key))
+				}
+				synctest.Wait()
+			}
+			wantAudits(t, c, want)
+		})
+	}
+}
+
+// The audits of another cache arrive faster than the only slot serves them, and can wait ten times as long.
+func TestAudit_ConfirmationGoesBeforeNewAudits(t *testing.T) {
+	inNewsroom(t, func(t *testing.T, n *newsroom) {
+		n.config.MaxLoads, n.policy.AuditDelay = 4, time.Second
+		c := n.suspect()
+		slow := cache.Single(func(context.Context, int) (article, error) { time.Sleep(130 * time.Millisecond); return draft, nil })
+		busy := mustNew(t, c.Client(), "busy", slow, cache.Policy{TTL: time.Hour, AuditRate: 1, AuditLimit: 100})
+		for key := range 100 {
+			mustDo(t, busy.Set(t.Context(), key, draft))
+			must(busy.Get(t.Context(), key))
+			time.Sleep(53 * time.Millisecond)
+		}
+		wantAudits(t, c, auditCounts{mismatches: 1})
+		before := busy.Stats().AuditMatches
+		if n.read(busy, draft); before == 0 {
+			t.Error("the other cache was not audited")
+		}
+		if time.Sleep(time.Second); busy.Stats().AuditMatches != before+1 {
+			t.Error("audits did not resume after the confirmation")
+		}
+	})
+}

@@ -96,9 +96,9 @@ const idleGoroutines = 32
 func open(rdb redis.UniversalClient, config Config) (*Client, error) {
 	rt := &engine.Runtime{
 		Clock: servertime.NewClock(), Log: config.Logger, Telemetry: telemetry.Open(config.Telemetry, scopeName),
-		Limiter: loadlimit.New(config.MaxLoads), Generations: new(local.Generations),
+		Limiter: loadlimit.New(config.MaxLoads), AuditSlots: engine.NewAuditSlots(config.MaxLoads), Generations: new(local.Generations),
 		Work: group.NewPool(idleGoroutines), Loaders: group.NewPool(idleGoroutines), Closing: make(chan struct{}),
-		Heartbeat: config.Heartbeat, DegradedTTL: config.DegradedTTL, WriteBudget: config.WriteBudget, MaxLoads: config.MaxLoads,
+		Heartbeat: config.Heartbeat, DegradedTTL: config.DegradedTTL, WriteBudget: config.WriteBudget,
 	}
 	c := &Client{rdb: rdb, config: config, rt: rt, ended: make(chan struct{}), caches: map[string]*core{}}
 	if config.LocalBytes != Off {

@@ -37,19 +37,33 @@ func (l *auditLimiter) allow(now, perSecond int64) bool {
 	}
 }
 
-// acquireAuditSlot takes an idle load slot. A client's audits hold at most a quarter of them, so that a hung source
-// leaves slots for the callers of other caches.
-func (rt *Runtime) acquireAuditSlot() bool {
-	acquired := rt.auditSlots.Add(1) <= int64(max(1, rt.MaxLoads/4)) && rt.Limiter.TryAcquire()
+// NewAuditSlots returns Runtime.AuditSlots. A client's audits hold at most a quarter of its load slots, so that a hung
+// source leaves slots for the callers of other caches.
+func NewAuditSlots(maxLoads int) chan struct{} { return make(chan struct{}, max(1, maxLoads/4)) }
+
+// acquireAuditSlot takes an idle load slot. It waits briefly behind other audits, because the later reads of a request
+// would otherwise never be audited with a small MaxLoads. It never waits behind callers. New audits give up while a
+// confirmation lacks a slot, so that their queue cannot starve it.
+func (e *Engine) acquireAuditSlot(confirming bool) bool {
+	select {
+	case e.rt.AuditSlots <- struct{}{}:
+	case <-time.After(e.pollInterval()):
+		return false
+	case <-e.stopped:
+		return false
+	case <-e.rt.Closing:
+		return false
+	}
+	acquired := e.mayAudit() && (confirming || e.rt.lateAudits.Load() == 0) && e.rt.Limiter.TryAcquire()
 	if !acquired {
-		rt.auditSlots.Add(-1)
+		<-e.rt.AuditSlots
 	}
 	return acquired
 }
 
 func (rt *Runtime) releaseAuditSlot() {
 	rt.Limiter.Release()
-	rt.auditSlots.Add(-1)
+	<-rt.AuditSlots
 }
 
 // inAudit reports whether s or a load around it belongs to an audit. s may be nil. The reads of such a load take no

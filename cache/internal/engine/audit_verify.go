@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"time"
 
 	"go.opentelemetry.io/otel/trace"
 
@@ -11,6 +12,8 @@ import (
 // auditPolls is how often a differing entry is read from the store during AuditDelay. A single read at the end would
 // miss an outage that has delayed the invalidation, and a failover that has just undone it.
 const auditPolls = 10
+
+func (e *Engine) pollInterval() time.Duration { return e.policy.AuditDelay / auditPolls }
 
 // runAudits takes audits through their steps. One that a step drops is inconclusive.
 func (e *Engine) runAudits(trigger trace.SpanContext, audits []*audit) {
@@ -28,8 +31,12 @@ func (e *Engine) runAudits(trigger trace.SpanContext, audits []*audit) {
 		}
 		return d.kind != ""
 	})
-	for polls := 0; polls < auditPolls || !e.loadForAudit(trigger, audits, true); polls++ { // waits as long again for a slot
-		if audits = e.keepStored(audits); len(audits) == 0 || polls == 2*auditPolls || !e.sleep(e.policy.AuditDelay/auditPolls) {
+	for polls := 0; polls < auditPolls || !e.loadForAudit(trigger, audits, true); polls++ { // tries as often again for a slot
+		if polls == auditPolls {
+			e.rt.lateAudits.Add(1)
+			defer e.rt.lateAudits.Add(-1)
+		}
+		if audits = e.keepStored(audits); len(audits) == 0 || polls == 2*auditPolls || !e.sleep(e.pollInterval()) {
 			return
 		}
 	}
@@ -76,10 +83,10 @@ func (e *Engine) keepAudits(audits []*audit, keep func(int, *audit) bool) (kept 
 // mayAudit reports whether audits may still cause work.
 func (e *Engine) mayAudit() bool { return !e.ended() && e.Rollout() != RolloutOff }
 
-// loadForAudit loads the keys of audits like a refresh, but stores nothing. It reports false if no slot is idle. primary
-// is the result of RecentlyInvalidated.
-func (e *Engine) loadForAudit(trigger trace.SpanContext, audits []*audit, primary bool) bool {
-	if !e.mayAudit() || !e.rt.acquireAuditSlot() {
+// loadForAudit loads the keys of audits like a refresh, but stores nothing. It reports false if it gets no slot. The load
+// that confirms a difference reads the primary; see RecentlyInvalidated.
+func (e *Engine) loadForAudit(trigger trace.SpanContext, audits []*audit, confirming bool) bool {
+	if !e.acquireAuditSlot(confirming) {
 		return false
 	}
 	g := newBackgroundGroup(trigger, e.rt.releaseAuditSlot)
@@ -91,7 +98,7 @@ func (e *Engine) loadForAudit(trigger trace.SpanContext, audits []*audit, primar
 		keys[i] = e.keys.Of(a.cached)
 	}
 	ctx, span := e.startLoadSpan(g, whyAudit, len(keys))
-	scope := &loadScope{mode: mode.Nested, recent: primary, repeats: true}
+	scope := &loadScope{mode: mode.Nested, recent: confirming, repeats: true}
 	out := e.callLoader(ctx, g, scope, keys)
 	span.End(kindOf(out.Err))
 	if !e.auditor.proven.Load() && e.foundData(&out) {

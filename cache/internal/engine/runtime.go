@@ -40,10 +40,11 @@ type Runtime struct {
 	Started  chan struct{}
 
 	Heartbeat, DegradedTTL, WriteBudget time.Duration
-	MaxLoads                            int
+
+	AuditSlots chan struct{} // has an element for each load slot that audits hold; see NewAuditSlots
 
 	longestLocalTTL atomic.Int64 // among all caches
-	auditSlots      atomic.Int64 // the load slots that audits hold
+	lateAudits      atomic.Int64 // the confirmations that have failed to get a load slot
 	invalidated     missHints
 	rollouts        sync.Mutex // see rolloutState
 }

@@ -16,7 +16,7 @@ var rolloutMutants = []mutant{
 	},
 	{
 		name:  "rollout: an audit does not wait for the invalidation",
-		edits: []edit{{"cache/internal/engine/audit_verify.go", "e.policy.AuditDelay/auditPolls", "1"}},
+		edits: []edit{{"cache/internal/engine/audit_verify.go", "e.sleep(e.pollInterval())", "e.sleep(1)"}},
 	},
 	{
 		name:  "rollout: an audit confirms a replaced entry",
@@ -46,6 +46,11 @@ var rolloutMutants = []mutant{
 		name:  "rollout: an audit overlooks a changed dependency",
 		edits: []edit{{"cache/internal/engine/dependency.go", "if found && other.list[at].Digest != item.Digest {", "if found && other.list[at].Digest == 0 {"}},
 		test:  "TestAudit_IsInconclusiveIfADependencyChangesBack",
+	},
+	{
+		name:  "rollout: new audits starve a confirmation",
+		edits: []edit{{"cache/internal/engine/audit_verify.go", "if polls == auditPolls {", "if false {"}},
+		test:  "TestAudit_ConfirmationGoesBeforeNewAudits",
 	},
 	{
 		name:  "rollout: a refresh stores an empty inner result",

@@ -54,7 +54,7 @@ func (k *checker) excuse(exceptions []exception, s *suspect) bool {
 // allExceptions returns the names of all exceptions.
 func allExceptions() (names []string) {
 	for _, e := range slices.Concat(staleExceptions, expiryExceptions, lookupExceptions, mismatchExceptions, lossExceptions,
-		takeExceptions, writeExceptions, slowExceptions, budgetExceptions, limitExceptions, loadExceptions) {
+		takeExceptions, writeExceptions, slowExceptions, budgetExceptions, limitExceptions, loadExceptions, auditExceptions) {
 		names = append(names, e.name)
 	}
 	return slices.Compact(slices.Sorted(slices.Values(names)))
@@ -522,4 +522,10 @@ func (k *checker) overlapsOtherRead(o *origin) bool {
 		return c != o.call && c.cache == o.cache && c.concerns(o.key) &&
 			span{c.start, c.end + fillTrips*k.config.roundTrip()}.overlaps(span{o.call.start, o.start})
 	})
+}
+
+// auditExceptions allow the report of an entry that was current. origin is a load that confirmed it, if that used a
+// row which was outdated for all of AuditDelay.
+var auditExceptions = []exception{
+	{"page newer than an inner entry", func(s *suspect) bool { return s.origin != nil && s.origin.cache != rows }},
 }

@@ -125,13 +125,19 @@ func (l mismatchLog) Handle(_ context.Context, r slog.Record) error {
 func (k *checker) checkMismatches() {
 	for _, m := range k.mismatches {
 		suspected := m.at - k.policy.AuditDelay
-		outdated := func(o *origin) bool {
-			return o.start < suspected && (m.cache == pages && k.config.PageOwners || // the page may lack a new owner
-				slices.ContainsFunc(o.parts, func(p part) bool { return p.version < k.db.row(p.id, suspected).version }))
+		outdated, confirmed := false, (*origin)(nil)
+		for _, o := range k.origins {
+			if o.cache != m.cache || o.key != m.key {
+				continue
+			}
+			old := slices.ContainsFunc(o.parts, func(p part) bool { return p.version < k.db.row(p.id, suspected).version })
+			if o.start < suspected && o == cmp.Or(m.cached, o) {
+				outdated = outdated || old || m.cache == pages && k.config.PageOwners // the page may lack a new owner
+			} else if old && o.process == m.process && o.call == nil && suspected <= o.start && o.start <= m.at {
+				confirmed = o
+			}
 		}
-		if !slices.ContainsFunc(k.origins, func(o *origin) bool {
-			return o.cache == m.cache && o.key == m.key && o == cmp.Or(m.cached, o) && outdated(o)
-		}) {
+		if !outdated && !k.excuse(auditExceptions, &suspect{checker: k, origin: confirmed}) {
 			k.fail("Audited: false alarm", span{suspected, m.at}, "%s at %s: reported %s %d, which was current at %s", m.process.name, seconds(m.at), m.cache, m.key, seconds(suspected))
 		}
 	}
