@@ -2,6 +2,7 @@ package cache_test
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -30,6 +31,55 @@ func TestNested_OuterEntryExpiresWithTheLagMarkerOfAnInnerOne(t *testing.T) {
 				pages.expect(t, "k", v1, cache.TierLoader)
 				time.Sleep(10 * time.Second)
 				pages.expect(t, "k", v1, cache.TierLocal)
+			})
+		})
+	}
+}
+
+// A lagging replica returns the row as it was before the write, so the reloaded row confirms the old page. That must
+// count only until the lag has passed, also for stale-if-error and for the entries that are built from the page.
+func TestNested_LaggingRowConfirmsAnOlderPageOnlyDuringTheLag(t *testing.T) {
+	for name, c := range map[string]struct{ local, remoteRows, readPage, failEarly bool }{
+		"local copies": {}, "local copies, page read": {readPage: true}, "rows in Redis": {remoteRows: true, readPage: true},
+		"OpenLocal": {local: true}, "OpenLocal, page read": {local: true, readPage: true}, "served stale during the lag": {failEarly: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inFakeWorld(t, func(t *testing.T, w *world) {
+				w.put("k", v0)
+				rows := w.liveInstance(t, replicaLag(time.Second), func(s *setup) {
+					if s.local, s.policy.TTL = c.local, 10*time.Second; c.remoteRows {
+						s.policy.LocalTTL = cache.Off
+					}
+				})
+				var failure error
+				pages := track(t, rows, "pages", func(ctx context.Context, key string) (string, error) {
+					row, _ := rows.Get(ctx, key)
+					return row, failure
+				}, func(s *setup) {
+					s.policy.TTL, s.policy.StaleTTL, s.policy.RetryAfter, s.policy.Jitter = 20*time.Second, time.Hour, 30*time.Second, cache.Off
+				})
+				site := track(t, rows, "site", pages.Get, func(s *setup) { s.policy.TrackDependencies = false })
+				pages.expect(t, "k", v0, cache.TierLoader)
+				if time.Sleep(15 * time.Second); c.failEarly {
+					time.Sleep(6 * time.Second)
+				}
+
+				mustDo(t, rows.Invalidate(t.Context(), "k"))
+				rows.mustGet(t, "k", v0) // the replica lags
+				if synctest.Wait(); c.readPage {
+					pages.mustGet(t, "k", v0)
+					site.mustGet(t, "k", v0)
+				}
+				if failure = errors.New("the database is down"); c.failEarly {
+					pages.mustGet(t, "k", v0)
+				}
+				w.put("k", v1)
+				time.Sleep(1010 * time.Millisecond)
+				for _, outer := range []*tracked{pages, site} {
+					if v, err := outer.Get(t.Context(), "k"); !errors.Is(err, failure) {
+						t.Errorf("%s returned %q, %v after the lag", outer.Name(), v, err)
+					}
+				}
 			})
 		})
 	}

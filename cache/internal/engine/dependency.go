@@ -35,7 +35,8 @@ type dependency struct {
 func packStamp(s local.Stamp) uint64 { return uint64(s.Cache)<<32 | uint64(s.Key) }
 
 // unchanged reports whether the inner entry is not known to have changed. Generations collide, and a reload often
-// returns the same value, so an equal local copy also counts if it lasts until the given time.
+// returns the same value, so an equal local copy also counts if it lasts until the given time. One from a
+// lagging replica does not, because it may predate the write.
 func (d *dependency) unchanged(until int64) bool {
 	if d.tags != nil && !d.tags.Valid() {
 		return false
@@ -48,7 +49,7 @@ func (d *dependency) unchanged(until int64) bool {
 		return false
 	}
 	row := d.engine.Local.Peek(d.hash)
-	if row == nil || row.Expires < until || !d.matches(row.Digest, row.Origin) {
+	if row == nil || row.Lagging || row.Expires < until || !d.matches(row.Digest, row.Origin) {
 		return false
 	}
 	atomic.StoreUint64(&d.stamp, now)

@@ -15,6 +15,7 @@ type verified struct {
 	deps    *dependencies // nil if the entry has no list
 	verdict validity.Verdict
 	ticket  uint64 // see Answer.ticket
+	expires int64  // the earliest lag limit of the inner entries, or 0; they may equal the recorded ones only until then
 }
 
 // verifyOptions modify a verification.
@@ -115,7 +116,7 @@ func (v *verification) add(result *verified, list string) {
 			v.judge(result, d, validity.Invalid) // this process cannot tell whether it was invalidated
 			continue
 		}
-		if d.hash = d.engine.keys.Hash(d.Key); v.matchLocally(d, deps) {
+		if d.hash = d.engine.keys.Hash(d.Key); v.matchLocally(d, result) {
 			v.judge(result, d, validity.Valid)
 		} else {
 			v.checks = append(v.checks, innerCheck{d, result, v.readOf(d)})
@@ -125,7 +126,7 @@ func (v *verification) add(result *verified, list string) {
 
 // matchLocally reports whether a local copy confirms a dependency. One that differs proves nothing, because it may
 // be older than the outer entry.
-func (v *verification) matchLocally(d *dependency, deps *dependencies) bool {
+func (v *verification) matchLocally(d *dependency, result *verified) bool {
 	if v.consistent || d.engine.Local == nil {
 		return false
 	}
@@ -135,7 +136,10 @@ func (v *verification) matchLocally(d *dependency, deps *dependencies) bool {
 	}
 	_, own := dependenciesOf(row.Tags)
 	d.tags, _ = own.(*validity.Tagged)
-	d.stamp, deps.until = packStamp(row.Stamp), min(deps.until, row.Expires)
+	d.stamp, result.deps.until = packStamp(row.Stamp), min(result.deps.until, row.Expires)
+	if row.Lagging {
+		result.expires = earlier(result.expires, row.Expires)
+	}
 	return true
 }
 
@@ -191,6 +195,9 @@ func (v *verification) compare(ctx context.Context) {
 		life := lifetime{from: v.now, ttl: c.engine.policy.TTL}
 		if c.Digest != depend.NoEntry {
 			life = lifetime{from: f.ServerTime.Now, ttl: f.TTL()}
+			if f.State == store.StateFound {
+				c.result.expires = earlier(c.result.expires, c.engine.lagExpiry(f.Loaded(), life.from+int64(life.ttl)))
+			}
 		}
 		c.stamp, c.result.deps.until = packStamp(f.Stamp), min(c.result.deps.until, c.engine.localExpiry(&f.target, life))
 		v.judge(c.result, c.dependency, verdict)

@@ -134,7 +134,10 @@ func (e *Engine) accept(f *flight) {
 			e.recordAge(&a)
 		}
 		life := lifetime{from: f.ServerTime.Now, ttl: f.TTL(), staleEnd: f.StaleEnd(e.policy.StaleTTL)}
-		a.expires = e.lagExpiry(a.Loaded, life.from+int64(life.ttl))
+		if a.expires != 0 { // an inner entry that has confirmed it may come from a lagging replica
+			life.staleEnd = 0
+		}
+		a.expires = earlier(a.expires, e.lagExpiry(a.Loaded, life.from+int64(life.ttl)))
 		if a.Row.Lagging = a.expires != 0; f.HandedOff {
 			a.Origin, a.handedOff = 0, true
 		} else {

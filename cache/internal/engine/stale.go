@@ -59,7 +59,8 @@ func (e *Engine) serveStale(f *flight, why Why) (a Answer, ok bool) {
 		e.Counters.Stale[reason].Add(1)
 		e.recordAge(&a)
 	}
-	if why == WhySlow || unverified || e.Local == nil { // a slow load continues, and serving a value does not verify it
+	// A slow load continues, serving a value does not verify it, and a lagging inner entry confirms it only briefly.
+	if why == WhySlow || unverified || a.expires != 0 || e.Local == nil {
 		return a, true
 	}
 	row := e.values.NewRow(f.Key, a.Row)

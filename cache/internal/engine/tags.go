@@ -79,6 +79,7 @@ func (e *Engine) verify(t *target, l *store.Lookup, inner verified) (a Answer, p
 	inner.deps.attach(row)
 	return Answer{
 		Row: row, Err: Absence(row), Tier: TierRedis, Why: WhyHit, Loaded: row.Loaded, Origin: row.Origin, tags: row.Tags, tagSequence: t.Tags.Sequence, ticket: inner.ticket,
+		expires: inner.expires,
 	}, payload, verdict, nil
 }
 

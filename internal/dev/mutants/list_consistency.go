@@ -4,6 +4,26 @@ package main
 // Those that name no test must be found by the simulation.
 var consistencyMutants = []mutant{
 	{
+		name:  "a lagging local row confirms a page",
+		edits: []edit{{"cache/internal/engine/dependency.go", "row.Lagging || ", ""}},
+		test:  "TestNested_LaggingRowConfirmsAnOlderPageOnlyDuringTheLag",
+	},
+	{
+		name:  "a lagging row confirms a stale page for RetryAfter",
+		edits: []edit{{"cache/internal/engine/stale.go", "a.expires != 0 || ", ""}},
+		test:  "TestNested_LaggingRowConfirmsAnOlderPageOnlyDuringTheLag",
+	},
+	{
+		name:  "a page that a lagging row confirmed is kept as stale",
+		edits: []edit{{"cache/internal/engine/lookup.go", "life.staleEnd = 0", "_ = life"}},
+		test:  "TestNested_LaggingRowConfirmsAnOlderPageOnlyDuringTheLag",
+	},
+	{
+		name:  "a verified page forgets the lag of its rows",
+		edits: []edit{{"cache/internal/engine/tags.go", "expires: inner.expires,", ""}},
+		test:  "TestNested_LaggingRowConfirmsAnOlderPageOnlyDuringTheLag",
+	},
+	{
 		name:  "dependencies: an entry from Redis is not verified",
 		edits: []edit{{"cache/internal/engine/dependency_verify.go", "if !c.matches(digest, origin) {", "if !c.matches(digest, origin) && false {"}},
 	},
