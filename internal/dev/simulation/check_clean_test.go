@@ -71,6 +71,9 @@ func (w *world) checkIdle(p *process) {
 	}
 	// A gap discards the local tier. A call that its context ends may leave the fate of its message unknown.
 	gaps, timeouts := p.client.Bus().Health().Gaps, slices.ContainsFunc(w.calls, func(c *call) bool { return !c.isRead() && c.err != nil })
+	if w.racesWithSubscription(p) {
+		delete(gaps, bus.CauseMissing)
+	}
 	if delete(gaps, bus.CauseSubscribed); len(gaps) > 0 && len(w.faults) == 0 && !timeouts {
 		w.unclean("the bus of %s reported gaps without a fault: %v", p.name, gaps)
 	}
@@ -99,4 +102,18 @@ func (w *world) shutDown() {
 	if w.server != nil {
 		w.server.data.Close()
 	}
+}
+
+// racesWithSubscription reports whether another process may have sent several messages at once while p subscribed. They
+// can reach Redis out of order, so p cannot tell one that preceded its subscription from a lost one.
+func (w *world) racesWithSubscription(p *process) bool {
+	const subscribeTrips = 4 // connect, HELLO, CLIENT SETINFO and SUBSCRIBE
+	joining, sending := span{p.life.start, p.life.start + subscribeTrips*w.config.roundTrip()}, map[*process]int{}
+	return slices.ContainsFunc(w.calls, func(c *call) bool {
+		if c.process == p || c.isRead() || !c.overlaps(joining) {
+			return false
+		}
+		sending[c.process]++
+		return sending[c.process] > 1 || c.action == invalidateAll // which also covers the index
+	})
 }

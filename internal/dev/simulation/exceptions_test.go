@@ -508,8 +508,10 @@ func (k *checker) tagChurn(o *origin) bool {
 		if last.call != nil && k.config.Replica == unlessRecent { // the loader may have been called again
 			end = max(end, last.call.end)
 		}
+		during := span{last.start - recovery, end}
+		lostTagSet := slices.ContainsFunc(k.faults, func(f *step) bool { return f.losesData() && during.overlaps(span{f.at, f.end()}) }) // a new one invalidates every tag
 		return o.call.start < end+max(time.Second, end-last.start)+k.config.roundTrip() && k.config.tagged(o.cache) &&
-			k.writesDuring(o.cache, o.key, span{last.start - recovery, end}, func(c *call) bool { return c.is(invalidateTags, finishTx) })
+			(lostTagSet || k.writesDuring(o.cache, o.key, during, func(c *call) bool { return c.is(invalidateTags, finishTx) }))
 	})
 }
 
