@@ -31,6 +31,7 @@ func (k *checker) checkCondition(c *call) {
 	key := c.keys[0]
 	switch foundValue := c.applied != (c.action == add); {
 	case c.err != nil:
+	case c.action == add && !c.applied && c.written[0].deadline != 0 && c.written[0].deadline <= c.end: // it may have passed before the write
 	case c.action == take && foundValue:
 		k.checkOnlyTaker(c)
 	case !foundValue && c.action != take: // the result of a Take is checked like that of a read

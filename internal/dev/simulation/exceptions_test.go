@@ -278,8 +278,12 @@ func (s *suspect) repeatedlyAbandoned() bool {
 var lookupExceptions = []exception{laggingLookup}
 
 var laggingLookup = exception{"lagging replica", func(s *suspect) bool {
-	return s.call.action == lookup && s.config.Replica == alwaysReplica && s.commitsDuring(span{s.call.start - s.policy.ReplicaLag, s.call.end}) > 0
+	return s.call.action == lookup && s.replicaMayLag()
 }}
+
+func (s *suspect) replicaMayLag() bool {
+	return s.config.Replica == alwaysReplica && s.commitsDuring(span{s.call.start - s.policy.ReplicaLag, s.call.end}) > 0
+}
 
 // mismatchExceptions allow ErrIndexMismatch.
 var mismatchExceptions = append(slices.Clip(lookupExceptions),
@@ -375,7 +379,10 @@ var writeExceptions = []exception{
 			return false
 		}
 		newerVersion := s.config.Versions && c.written[0].value.Version < s.db.row(c.keys[0], c.end).version
-		return newerVersion || s.config.TwoSchemas && c.process.schema == 0 || s.keyWasWritten()
+		inTransit := s.writesDuring(rows, c.keys[0], span{c.start - writeTrips*s.config.roundTrip(), c.start}, func(w *call) bool {
+			return w != c && errors.Is(w.err, cache.ErrUnconfirmed) // it continues after its call has returned
+		})
+		return newerVersion || s.config.TwoSchemas && c.process.schema == 0 || s.keyWasWritten() || inTransit
 	}},
 }
 
@@ -420,6 +427,11 @@ var slowExceptions = []exception{
 		return c.isRead() && awaited > 1 && c.length() <= time.Duration(awaited)*s.healthyLimit(c)
 	}},
 	laggingLookup,
+	{laggingLookup.name, func(s *suspect) bool { // the loader of a page waits for such a lookup
+		return s.call.cache == pages && s.call.isRead() && s.replicaMayLag() && slices.ContainsFunc(s.calls, func(c *call) bool {
+			return c.action == lookup && c.mode == nested && c.overlaps(s.call.span)
+		})
+	}},
 }
 
 // budgetExceptions allow a read to take longer than its read budgets.
