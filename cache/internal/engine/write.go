@@ -130,8 +130,13 @@ func (e *Engine) fillWrites(ctx context.Context, writes ...*write) {
 }
 
 // prepareWrite completes the fill of a write. It reports false if a tag was or may have been invalidated since the
-// write began.
+// write began. For a write that is repeated, that also applies to the whole cache, because its invalid value could
+// replace that of a later write.
 func (e *Engine) prepareWrite(w *write) bool {
+	if w.lastWins && e.Validity.All.InvalidatedSince(w.Stamp.Cache) {
+		w.result = writeRefused
+		return false
+	}
 	row := w.fill.Entry
 	if verdict := e.checkTags(row, w.Tags); verdict != validity.Valid {
 		if row.Tags != nil && e.loader == nil { // otherwise the hook has failed, or the value can be loaded

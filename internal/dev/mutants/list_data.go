@@ -3,6 +3,11 @@ package main
 // dataMutants are bugs in conditional writes, deadlines and live objects.
 var dataMutants = []mutant{
 	{
+		name:  "a Set with an outdated epoch replaces a later value",
+		edits: []edit{{"cache/internal/engine/write.go", "if w.lastWins && e.Validity", "if false && e.Validity"}},
+		test:  "TestOnlyCopy_SetWithAnOutdatedEpochKeepsALaterValue",
+	},
+	{
 		name:  "data: a swap does not compare",
 		edits: []edit{{"cache/internal/store/lua/swap.lua", "(current and redis.sha1hex(current) or '') ~= ARGV[1] or ", ""}},
 	},
