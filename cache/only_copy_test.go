@@ -476,24 +476,31 @@ func TestSet_RepeatsAfterSkippedTagInvalidations(t *testing.T) {
 
 // A Set that began before an InvalidateAll has an outdated epoch. If its lease arrives after a later Set, it must not
 // replace that value with one that is invalid from the start.
-func TestOnlyCopy_SetWithAnOutdatedEpochKeepsALaterValue(t *testing.T) {
-	w, ctx := newWorld(t), t.Context()
-	a, b := w.instance(t, withoutLoader, valved), w.instance(t, withoutLoader, func(s *setup) { s.policy.LocalTTL = cache.Off })
-	mustDo(t, a.Set(ctx, "k", v0))
-	isLease := func(ctx context.Context, cmd redis.Cmder) bool {
-		return a.scriptOn(t, "k")(ctx, cmd) && holds(cmd, "write")
-	}
-	first := a.valve.before(t, isLease)
-	delayed := start(func() (string, error) { return v1, a.Set(ctx, "k", v1) })
-	first.await(t, "the lease of the delayed Set")
-	mustDo(t, a.InvalidateAll(ctx))
-	mustDo(t, b.Set(ctx, "k", v2))
+func TestSet_WithAnOutdatedEpochKeepsALaterValue(t *testing.T) {
+	for _, notified := range []bool{true, false} {
+		for _, format := range []cache.EntryFormat{cache.FormatCompact, cache.FormatCompatible} {
+			w, ctx := newWorld(t), t.Context()
+			plain := func(s *setup) {
+				s.config.Heartbeat, s.config.EntryFormat, s.policy.LocalTTL = cache.Off, format, cache.Off
+			}
+			a, b := w.instance(t, withoutLoader, plain, valved), w.instance(t, withoutLoader, plain)
+			mustDo(t, a.Set(ctx, "k", v0))
+			isLease := func(ctx context.Context, cmd redis.Cmder) bool {
+				return a.scriptOn(t, "k")(ctx, cmd) && holds(cmd, "write")
+			}
+			first := a.valve.before(t, isLease)
+			delayed := start(func() (string, error) { return v1, a.Set(ctx, "k", v1) })
+			first.await(t, "the lease of the delayed Set")
+			mustDo(t, map[bool]*instance{true: a, false: b}[notified].InvalidateAll(ctx))
+			mustDo(t, b.Set(ctx, "k", v2))
 
-	second := a.valve.before(t, isLease)
-	first.open()
-	second.await(t, "its second attempt")
-	b.mustGet(t, "k", v2)
-	second.open()
-	(<-delayed).must(t, v1)
-	b.mustGet(t, "k", v1)
+			second := a.valve.before(t, isLease)
+			first.open()
+			second.await(t, "its second attempt")
+			b.mustGet(t, "k", v2)
+			second.open()
+			(<-delayed).must(t, v1)
+			b.mustGet(t, "k", v1)
+		}
+	}
 }

@@ -101,10 +101,15 @@ func (e *Engine) beginWrites(ctx context.Context, writes ...*write) *store.Renew
 	}
 	e.store.Lease(ctx, store.LeaseToWrite, requests)
 	var held []store.HeldLease
+	outdated := false
 	for _, w := range writes {
 		if w.State == store.StateGranted {
 			held = append(held, w.Granted.Held())
+			outdated = outdated || w.lastWins && w.Granted.NewerEpoch
 		}
+	}
+	if outdated { // prepareWrite must know of that InvalidateAll, even if its message is late
+		e.Validity.Epochs.Fetch(ctx, nil)
 	}
 	return e.store.KeepRenewed(ctx, held)
 }

@@ -148,12 +148,13 @@ func (s *redisStore) leaseReply(a *leaseAttempt, c *transport.Command, sent int6
 	}
 	s.Counters.WrongTypes.Add(uint64(reply[2].(int64)))
 	serverTime := reply[1].(int64)
-	extra, _ := reply[len(reply)-1].(string)
+	extra, _ := reply[min(3, len(reply)-1)].(string)
 	switch reply[0].(int64) {
 	case outcomeGranted:
 		if a.grant(serverTime, sent); len(extra) == 8 {
 			a.Granted.Origin = binary.BigEndian.Uint64([]byte(extra)) &^ writtenBit
 		}
+		a.Granted.NewerEpoch = reply[len(reply)-1] == int64(1)
 	case outcomeNewer:
 		a.State = StateNewer
 	case outcomeWriting:

@@ -74,6 +74,8 @@ type Grant struct {
 	At int64
 	// Origin is that of the valid entry under the lease, or 0 if there is none.
 	Origin uint64
+	// NewerEpoch means that the previous entry or lease had a later epoch than the request.
+	NewerEpoch bool
 	// TagNumber is that of a placeholder; see placeholder.go.
 	TagNumber uint64
 

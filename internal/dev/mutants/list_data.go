@@ -5,7 +5,12 @@ var dataMutants = []mutant{
 	{
 		name:  "a Set with an outdated epoch replaces a later value",
 		edits: []edit{{"cache/internal/engine/write.go", "if w.lastWins && e.Validity", "if false && e.Validity"}},
-		test:  "TestOnlyCopy_SetWithAnOutdatedEpochKeepsALaterValue",
+		test:  "TestSet_WithAnOutdatedEpochKeepsALaterValue",
+	},
+	{
+		name:  "a Set ignores the newer epoch under its lease",
+		edits: []edit{{"cache/internal/engine/write.go", "w.lastWins && w.Granted.NewerEpoch", "false"}},
+		test:  "TestSet_WithAnOutdatedEpochKeepsALaterValue",
 	},
 	{
 		name:  "data: a swap does not compare",

@@ -7,7 +7,8 @@
 --          10 the fraction of its TTL after which a value is refreshed  11 the maximum clock skew, microseconds
 --          12 the checksum of a compact entry, less its length
 -- Returns  {outcome, time, 1 if something that is not a string was removed, and then
---          the frame if FOUND, the holder's token if LEASED, or the fill id of a value that stays if GRANTED}
+--          the frame if FOUND, the holder's token if LEASED, or if GRANTED the fill id of a value that stays or '', and then
+--          1 if the previous frame had a newer epoch than the caller's, or 0}
 local GRANTED, FOUND, LEASED, NEWER, WRITING = 1, 2, 3, 4, 5
 local token, earlier, ttl, schema = ARGV[1], ARGV[2], tonumber(ARGV[3]), tonumber(ARGV[4])
 local t = now()
@@ -83,13 +84,14 @@ if framed then
   end
 end
 
+local newer = framed and read64(current, 65) > read64(ARGV[7], 65) and 1 or 0
 local lease = token .. write64(t + ttl * 1000)
 if keep then
   if string.byte(stored, 4) == 51 then redis.call('SET', KEYS[1], current .. stored, 'KEEPTTL') end -- makes room for the lease
   redis.call('SETRANGE', KEYS[1], 72, lease)
   if flags >= 2 then redis.call('SETRANGE', KEYS[1], 5, string.char(flags - 2)) end
   if redis.call('PTTL', KEYS[1]) < ttl then redis.call('PEXPIRE', KEYS[1], ARGV[3]) end
-  return {GRANTED, t, repaired, string.sub(current, 49, 56)}
+  return {GRANTED, t, repaired, string.sub(current, 49, 56), newer}
 end
 local head = ARGV[7]
 if ARGV[5] == 'write' then -- in place of a load time: since when writers have held the lease without a delete in between
@@ -97,4 +99,4 @@ if ARGV[5] == 'write' then -- in place of a load time: since when writers have h
   head = string.sub(head, 1, 8) .. (continued and string.sub(current, 9, 16) or write64(t)) .. string.sub(head, 17)
 end
 redis.call('SET', KEYS[1], head .. lease .. ARGV[8], 'PX', ARGV[3])
-return {GRANTED, t, repaired}
+return {GRANTED, t, repaired, '', newer}
