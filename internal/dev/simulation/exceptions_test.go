@@ -337,6 +337,10 @@ var lossExceptions = []exception{
 			if s.origin.call.action == replace && c.action != replace && (lost || c.err != nil) && max(at, s.lastEffect(c)) > s.origin.start {
 				return true // it was meant for the value that has been replaced
 			}
+			if c.err != nil && c.is(set, setMany, invalidate) && s.origin.start < c.start+2*readBudget &&
+				s.faultDuring(c.span, func(f *step) bool { return f.affects(c.process.slot) && f.is(slow) }) {
+				return true // the time of the call is known only to within a slow round trip
+			}
 			// The retry of a key spares later values by their age, so only a delayed command can remove one.
 			delayed := c.timeout > 0 || s.faultDuring(span{c.start, max(c.end, s.origin.end)}, func(f *step) bool { return f.affects(c.process.slot) && f.is(stall, slow, flaky, pause) })
 			late := !c.confirmed() && (c.is(invalidateAll, invalidateTags) || c.is(invalidate, update) && delayed) || lost && c.action == invalidateTags
@@ -488,6 +492,14 @@ var loadExceptions = []exception{
 					!s.innerEntriesLast(awaited, o)
 			})
 		})
+	}},
+	{"live object read in two modes", func(s *suspect) bool {
+		isOrdinary := func(o *origin) bool { return o.call == nil || o.call.mode == ordinary }
+		began := s.origin.start
+		if s.origin.call != nil {
+			began = s.origin.call.start
+		}
+		return s.config.LocalOnly == s.origin.cache && isOrdinary(s.earlier) != isOrdinary(s.origin) && began < s.earlier.end
 	}},
 	{"new tag set", func(s *suspect) bool {
 		tagged := s.config.tagged(s.origin.cache) || slices.ContainsFunc(s.earlier.inner, func(o *origin) bool { return o != nil && s.config.tagged(o.cache) })
