@@ -2,6 +2,7 @@ package cache_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"testing"
 	"testing/synctest"
@@ -92,6 +93,35 @@ func TestReplay_OverflowOfTagsSparesSetValues(t *testing.T) {
 				w.fakeFailover()
 				w.instance(t, tagged, kind).mustGet(t, "k", newRow)
 			})
+		})
+	}
+}
+
+// A Set that yields to a concurrent one has still replaced the previous value, even if the other writer is gone. Its
+// replay must remove that value, and spare the later one.
+func TestReplay_CoversASupersededSet(t *testing.T) {
+	for _, lost := range []bool{true, false} {
+		inFakeWorld(t, func(t *testing.T, w *world) {
+			a, b, ctx := w.liveInstance(t, withoutLoader, valved), w.liveInstance(t, withoutLoader), t.Context()
+			mustDo(t, b.Set(ctx, "k", v0))
+			key := a.PhysicalKey(t, "k")
+			previous := must(a.rdb.Get(ctx, key).Result())
+			time.Sleep(time.Second)
+			fill := a.valve.before(t, aFill(v1))
+			superseded := start(func() (string, error) { return v1, a.Set(ctx, "k", v1) })
+			fill.await(t, "the fill of the first Set")
+			time.Sleep(time.Millisecond)
+			mustDo(t, errors.Join(b.Set(ctx, "k", v2), b.client.Close()))
+			fill.open()
+			(<-superseded).must(t, v1)
+			if lost {
+				mustDo(t, a.rdb.Set(ctx, key, previous, time.Hour).Err())
+			}
+			if w.fakeFailover(); lost {
+				a.mustMiss(t, "k")
+			} else {
+				a.mustGet(t, "k", v2)
+			}
 		})
 	}
 }

@@ -175,7 +175,12 @@ func (e *Engine) replaceInvalidVersion(ctx context.Context, w *write) {
 // finishWrite records the outcome of a fill that was sent at now, and keeps a local copy.
 func (e *Engine) finishWrite(ctx context.Context, w *write, now int64) {
 	after := e.evict(w.Hash) // a concurrent read may have fetched the previous value
-	switch err := w.fill.Err; {
+	err := w.fill.Err
+	// A failover can also lose the write that has superseded this one, whose process may be gone by then.
+	if (store.Applied(err) || err == store.ErrSuperseded) && w.fill.ReplayCutoff != 0 {
+		e.Pending.Confirm(w.Physical, w.sequence, w.fill.ReplayCutoff)
+	}
+	switch {
 	case err == store.ErrOlder:
 		w.result = writeOlder
 		e.store.Abandon(ctx, []store.HeldLease{w.Granted.Held()})
@@ -184,9 +189,6 @@ func (e *Engine) finishWrite(ctx context.Context, w *write, now int64) {
 	case err == store.ErrLeaseLost:
 		w.result = writeRefused
 	case store.Applied(err):
-		if w.fill.ReplayCutoff != 0 {
-			e.Pending.Confirm(w.Physical, w.sequence, w.fill.ReplayCutoff)
-		}
 		if w.result, w.err = writeStored, err; e.Validity.All.InvalidatedSince(w.Stamp.Cache) {
 			w.result = writeRefused
 		}

@@ -3,6 +3,11 @@ package main
 // dataMutants are bugs in conditional writes, deadlines and live objects.
 var dataMutants = []mutant{
 	{
+		name:  "a superseded Set is not replayed",
+		edits: []edit{{"cache/internal/engine/write.go", " || err == store.ErrSuperseded) &&", ") &&"}},
+		test:  "TestReplay_CoversASupersededSet",
+	},
+	{
 		name:  "a Set with an outdated epoch replaces a later value",
 		edits: []edit{{"cache/internal/engine/write.go", "if w.lastWins && e.Validity", "if false && e.Validity"}},
 		test:  "TestSet_WithAnOutdatedEpochKeepsALaterValue",
