@@ -470,7 +470,10 @@ var loadExceptions = []exception{
 	{"slow load", func(s *suspect) bool { // one waiter repeats it
 		const minHedgeDelay = 500 * time.Millisecond
 		first := s.earlier
-		third := slices.ContainsFunc(s.runningAt(first), func(o *origin) bool { return o.end > s.origin.start })
+		third := slices.ContainsFunc(s.runningAt(first), func(o *origin) bool {
+			// If o repeats a load that has ended since, first has a new lease.
+			return o.end > s.origin.start && !slices.ContainsFunc(s.runningAt(o), func(holder *origin) bool { return holder.end < first.start })
+		})
 		return !third && s.origin.start >= first.call.start+minHedgeDelay && s.origin.start < s.stored(first)
 	}},
 	{"tag invalidated during a recent load", func(s *suspect) bool {
