@@ -139,3 +139,34 @@ func TestSubmit_LargeGroupIsSentAlone(t *testing.T) {
 		}
 	})
 }
+
+// A failed Set deletes only the values from before it began. That does not replace an Invalidate that was called in the
+// meantime, although the delete is submitted later.
+func TestSubmit_LimitedDeleteDoesNotConfirmAWiderOne(t *testing.T) {
+	for _, retried := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			target := gatedTarget{make(chan []string, 9), make(chan []error)}
+			q := New(&Runtime{
+				Redis: unusedRedis(), Clock: servertime.NewClock(), Sends: new(group.Group), Retries: new(group.Group), Closing: t.Context().Done(), RetryInterval: time.Hour,
+			}, target, "test", time.Hour)
+			invalidation, limited := q.Next(), store.Cutoff{Server: 10}
+			if retried {
+				q.remember(q.Next(), limited, "key")
+				go q.Flush(t.Context(), 0)
+			} else {
+				go q.SubmitBefore(t.Context(), []string{"key"}, []store.Cutoff{limited})
+			}
+			<-target.batches
+			q.remember(invalidation, store.Cutoff{Server: 20}, "key")
+			target.results <- nil
+			if synctest.Wait(); !q.Has("key") {
+				t.Errorf("retried %v: the invalidation was dropped", retried)
+			}
+			go q.Flush(t.Context(), 0)
+			synctest.Wait()
+			close(target.results)
+			synctest.Wait()
+			checkLen(t, q, 0)
+		})
+	}
+}

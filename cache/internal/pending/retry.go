@@ -107,7 +107,7 @@ func (q *Queue) resend(ctx context.Context, do store.Sender, keys []string, reco
 			}
 			if store.Applied(outcome.Err) {
 				q.Retried.Add(1)
-				q.Confirm(keys[i], records[i].sequence, outcome.At)
+				q.confirmDelete(keys[i], records[i].sequence, records[i].cutoff, outcome.At)
 				if left, stop = left-1, nil; records[i].shared || keys[i] == everything && q.Peers != nil {
 					repaired = append(repaired, keys[i])
 				}

@@ -229,6 +229,8 @@ func (s *submission) settle(from, to int, perKey []store.Outcome, outcome store.
 			unconfirmed = append(unconfirmed, key...)
 		case len(s.keys) == 0:
 			q.confirmAll(s.sequence, outcome.At)
+		case s.cutoffs != nil:
+			q.confirmDelete(s.keys[i], s.sequence, s.cutoffs[i], outcome.At)
 		default:
 			q.Confirm(s.keys[i], s.sequence, outcome.At)
 		}

@@ -95,13 +95,19 @@ func (q *Queue) sweep(now int64) {
 // Confirm records that Redis confirmed a write or invalidation of a key. A newer unconfirmed
 // invalidation remains. After a failover, the key is deleted unless it was written after cutoff.
 func (q *Queue) Confirm(physical string, sequence uint64, cutoff int64) {
+	q.confirmDelete(physical, sequence, store.Unlimited, cutoff)
+}
+
+// confirmDelete is Confirm for a delete that was sent with a limit. An invalidation with a later one remains, because
+// the delete may have spared its value.
+func (q *Queue) confirmDelete(physical string, sequence uint64, limit store.Cutoff, cutoff int64) {
 	q.recent.add(physical, q.rt.Clock.Now(), cutoff, q.MaxRecent)
 	if !q.nonEmpty.Load() {
 		return
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if r, ok := q.keys[physical]; ok && r.sequence <= sequence {
+	if r, ok := q.keys[physical]; ok && r.sequence <= sequence && limit.Covers(r.cutoff) {
 		delete(q.keys, physical)
 		q.updateLocked(q.rt.Clock.Now())
 	}

@@ -38,6 +38,11 @@ func (c Cutoff) Later(other Cutoff) Cutoff {
 	return Cutoff{max(c.Server, other.Server), max(c.Local, other.Local)}
 }
 
+// Covers reports whether a delete with c removes everything that one with other would.
+func (c Cutoff) Covers(other Cutoff) bool {
+	return c.unlimited() || !other.unlimited() && c.Later(other) == c
+}
+
 // spares reports whether a delete with this cutoff certainly leaves a frame in place, as in lua/delete.lua.
 func (c Cutoff) spares(f *Frame) bool {
 	unmarked := !f.compact && f.Lease == Token{} && f.leaseExpiry == 0 // it has no stamp; see frame_older.go

@@ -3,6 +3,12 @@ package main
 // dataMutants are bugs in conditional writes, deadlines and live objects.
 var dataMutants = []mutant{
 	{
+		name:  "a limited delete confirms a wider one",
+		edits: []edit{{"cache/internal/pending/unconfirmed.go", " && limit.Covers(r.cutoff)", ""}},
+		in:    "./cache/internal/pending",
+		test:  "TestSubmit_LimitedDeleteDoesNotConfirmAWiderOne",
+	},
+	{
 		name:  "a superseded Set is not replayed",
 		edits: []edit{{"cache/internal/engine/write.go", " || err == store.ErrSuperseded) &&", ") &&"}},
 		test:  "TestReplay_CoversASupersededSet",
