@@ -46,7 +46,7 @@ func transact(ctx context.Context, db *pgxpool.Pool, work func(context.Context, 
 	return pgx.BeginFunc(ctx, db, func(tx pgx.Tx) error { return work(context.WithValue(ctx, txKey{}, tx), tx) })
 }
 
-func setPrice(ctx context.Context, db *pgxpool.Pool, prices *cache.Cache[int64, int64], id, cents int64) error {
+func setPriceInTx(ctx context.Context, db *pgxpool.Pool, prices *cache.Cache[int64, int64], id, cents int64) error {
 	return transact(ctx, db, func(ctx context.Context, tx pgx.Tx) error {
 		_, err := tx.Exec(ctx, "UPDATE products SET cents = $2 WHERE id = $1", id, cents)
 		return errors.Join(err, prices.Invalidate(ctx, id)) // it is sent after the commit

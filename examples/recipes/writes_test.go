@@ -45,6 +45,6 @@ func TestTransact_InvalidatesAfterTheCommit(t *testing.T) {
 		}
 		expect(t.Context(), step.after)
 	}
-	must(t, setPrice(t.Context(), db, prices, 1, 200))
+	must(t, setPriceInTx(t.Context(), db, prices, 1, 200))
 	expect(t.Context(), 200)
 }
