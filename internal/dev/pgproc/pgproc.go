@@ -4,8 +4,6 @@ package pgproc
 import (
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"os/user"
@@ -14,9 +12,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/go-nearside/nearside/internal/dev/testport"
 )
 
 // patience bounds each wait for the server.
@@ -28,7 +27,7 @@ type Server struct {
 
 	dir, bin string
 	settings []string // passed on the command line
-	port     int
+	port     testport.Port
 	owner    *syscall.Credential // nil for the current user
 	process  *exec.Cmd           // nil while it is stopped
 	exited   chan struct{}       // closed when process has ended
@@ -62,13 +61,17 @@ func start(primary *Server, settings []string) (*Server, error) {
 		err = s.Start()
 	}
 	if err != nil {
+		s.port.Release()
 		return nil, errors.Join(err, os.RemoveAll(s.dir))
 	}
 	return s, nil
 }
 
 // Close stops the server and deletes its data.
-func (s *Server) Close() error { return errors.Join(s.Kill(), os.RemoveAll(s.dir)) }
+func (s *Server) Close() error {
+	defer s.port.Release()
+	return errors.Join(s.Kill(), os.RemoveAll(s.dir))
+}
 
 func (s *Server) create(primary *Server) (err error) {
 	initdb, err := find("initdb")
@@ -90,10 +93,10 @@ func (s *Server) create(primary *Server) (err error) {
 			return err
 		}
 	}
-	if s.port, err = freePort(); err != nil {
+	if s.port, err = testport.Reserve(firstPort, ports); err != nil {
 		return err
 	}
-	s.URL = fmt.Sprintf("postgres://postgres@127.0.0.1:%d/postgres?sslmode=disable&connect_timeout=5", s.port)
+	s.URL = fmt.Sprintf("postgres://postgres@127.0.0.1:%d/postgres?sslmode=disable&connect_timeout=5", s.port.Number)
 	if primary == nil {
 		return s.initData()
 	}
@@ -134,26 +137,8 @@ func unprivileged() (*syscall.Credential, error) {
 	return nil, fmt.Errorf("there is no user postgres and no user nobody to run PostgreSQL as")
 }
 
-// Ports lie between those of package redistest and the ephemeral ones, which any outgoing connection
-// could take while a server is starting or stopped. They are used in sequence, so that the servers of
-// one process never collide.
+// Ports lie between those of package redistest and the ephemeral ones.
 const firstPort, ports = 30000, 2768
-
-var (
-	portOffset = rand.IntN(ports)
-	portsUsed  atomic.Int32
-)
-
-func freePort() (port int, err error) {
-	for range ports {
-		port = firstPort + (portOffset+int(portsUsed.Add(1)))%ports
-		var l net.Listener
-		if l, err = net.Listen("tcp", fmt.Sprint("127.0.0.1:", port)); err == nil {
-			return port, l.Close()
-		}
-	}
-	return 0, err
-}
 
 func (s *Server) command(name string, args ...string) *exec.Cmd {
 	cmd := exec.Command(filepath.Join(s.bin, name), args...)
@@ -164,7 +149,7 @@ func (s *Server) command(name string, args ...string) *exec.Cmd {
 
 // Start starts the server with its existing data, and waits until it is ready.
 func (s *Server) Start() error {
-	s.process = s.command("postgres", append([]string{"-D", s.dir + "/data", "-p", strconv.Itoa(s.port), "-k", s.dir, "-h", "127.0.0.1"}, s.settings...)...)
+	s.process = s.command("postgres", append([]string{"-D", s.dir + "/data", "-p", strconv.Itoa(s.port.Number), "-k", s.dir, "-h", "127.0.0.1"}, s.settings...)...)
 	if err := s.process.Start(); err != nil {
 		return err
 	}
@@ -189,7 +174,7 @@ func (s *Server) Start() error {
 
 // Answers reports whether the server accepts connections.
 func (s *Server) Answers() bool {
-	return s.command("pg_isready", "-q", "-h", "127.0.0.1", "-p", strconv.Itoa(s.port)).Run() == nil
+	return s.command("pg_isready", "-q", "-h", "127.0.0.1", "-p", strconv.Itoa(s.port.Number)).Run() == nil
 }
 
 // SQL runs statements through psql, and returns one line per row, with | between columns.

@@ -1,6 +1,10 @@
 package redistest
 
-import "time"
+import (
+	"time"
+
+	"github.com/go-nearside/nearside/internal/dev/testport"
+)
 
 // ShortenPatience bounds waits by d, until restore is called.
 func ShortenPatience(d time.Duration) (restore func()) {
@@ -11,14 +15,14 @@ func ShortenPatience(d time.Duration) (restore func()) {
 
 // OfferPorts makes the next servers try these ports first, until restore is called.
 func OfferPorts(ports ...int) (restore func()) {
-	drawn := freePort
-	freePort = func() int {
+	drawn := reservePort
+	reservePort = func() (testport.Port, error) {
 		if len(ports) == 0 {
 			return drawn()
 		}
 		port := ports[0]
 		ports = ports[1:]
-		return port
+		return testport.Port{Number: port}, nil
 	}
-	return func() { freePort = drawn }
+	return func() { reservePort = drawn }
 }

@@ -3,7 +3,6 @@ package redistest
 import (
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"os"
 	"path/filepath"
@@ -15,6 +14,8 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/go-nearside/nearside/internal/dev/testport"
 )
 
 // patience bounds every wait. It is a variable so that a test can shorten it.
@@ -31,6 +32,7 @@ type Server struct {
 	config string   // a configuration file, or empty
 	args   []string // the caller's
 	dir    string
+	port   testport.Port
 	addr   string
 	shared bool
 	admin  *redis.Client
@@ -79,11 +81,14 @@ func (s *Server) start() error {
 		return err
 	}
 	for deadline := time.Now().Add(patience); ; {
-		s.addr = net.JoinHostPort("127.0.0.1", strconv.Itoa(freePort()))
-		err := s.launch(nil)
+		if s.port, err = reservePort(); err == nil {
+			s.addr = net.JoinHostPort("127.0.0.1", strconv.Itoa(s.port.Number))
+			err = s.launch(nil)
+		}
 		if err == nil {
 			break
 		}
+		s.port.Release()
 		if !errors.Is(err, errPortTaken) || time.Now().After(deadline) {
 			os.RemoveAll(s.dir)
 			return err
@@ -97,22 +102,13 @@ func (s *Server) start() error {
 	return nil
 }
 
-// freePort picks a port below the ephemeral range, so that no client can take it while the server is down.
-// The cluster bus port, 10000 higher, is below that range too. It is a variable so that a test can return a
-// port in use.
-var freePort = func() int {
-	for {
-		port := 10000 + rand.IntN(10000)
-		if l, err := net.Listen("tcp", net.JoinHostPort("127.0.0.1", strconv.Itoa(port))); err == nil {
-			l.Close()
-			return port
-		}
-	}
-}
+// reservePort picks a port whose cluster bus port, 10000 higher, is below the ephemeral range too. It is a variable so
+// that a test can return a port in use.
+var reservePort = func() (testport.Port, error) { return testport.Reserve(10000, 10000) }
 
 var errPortTaken = errors.New("the port was taken")
 
-// launch starts the process and waits for any reply, even LOADING. It checks the PID, because another test's
+// launch starts the process and waits for any reply, even LOADING. It checks the PID, because another program's
 // server may have taken the port.
 func (s *Server) launch(extra []string) error {
 	_, port, _ := net.SplitHostPort(s.addr)
@@ -195,6 +191,7 @@ func (s *Server) Close() {
 	if s.admin != nil {
 		s.admin.Close()
 	}
+	s.port.Release()
 	os.RemoveAll(s.dir)
 }
 

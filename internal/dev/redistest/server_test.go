@@ -17,6 +17,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/internal/dev/redistest"
+	"github.com/go-nearside/nearside/internal/dev/testport"
 )
 
 var ctx = context.Background()
@@ -311,6 +312,19 @@ func TestServer_SkipsPortsInUse(t *testing.T) {
 	if err := server.Admin().Ping(ctx).Err(); err != nil {
 		t.Error(err)
 	}
+}
+
+// Clients of a stopped server would otherwise reach the server of another test.
+func TestServer_KeepsItsPortWhileStopped(t *testing.T) {
+	server := redistest.Start(t)
+	_, port, _ := net.SplitHostPort(server.Addr())
+	number, _ := strconv.Atoi(port)
+	server.Kill(t)
+	if taken, err := testport.Reserve(number, 1); !errors.Is(err, syscall.EADDRINUSE) {
+		taken.Release()
+		t.Errorf("reserving the port of a stopped server: %v, want it to be in use", err)
+	}
+	server.StartAgain(t)
 }
 
 func TestServer_ExitsWithTestProcess(t *testing.T) {

@@ -16,7 +16,6 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/fstest"
 	"time"
@@ -96,12 +95,17 @@ func must(t testing.TB, err error) {
 // Ports lie below the ephemeral ones, which any outgoing connection could take while a server is stopped.
 const firstPort, ports = 30000, 2768
 
-var portOffset, portsUsed = rand.IntN(ports), new(atomic.Int32)
-
-func freePort(t testing.TB) int {
-	for range ports {
-		port := firstPort + (portOffset+int(portsUsed.Add(1)))%ports
-		if l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port)); err == nil {
+// reservePort returns a free port, and holds the UDP port with the same number until the test ends, so that no other
+// test takes it while the server is stopped. The root version that this module requires lacks package testport.
+func reservePort(t testing.TB) int {
+	for i, offset := 0, rand.IntN(ports); i < ports; i++ {
+		port := firstPort + (offset+i)%ports
+		claim, err := net.ListenPacket("udp", fmt.Sprint("127.0.0.1:", port))
+		if err != nil {
+			continue
+		}
+		t.Cleanup(func() { claim.Close() })
+		if l, err := net.Listen("tcp", claim.LocalAddr().String()); err == nil {
 			must(t, l.Close())
 			return port
 		}
@@ -118,7 +122,7 @@ func Start(t testing.TB, options ...string) *Server {
 	dir, err := os.MkdirTemp("", "mysqltest") // short enough for the socket
 	must(t, err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	port := freePort(t)
+	port := reservePort(t)
 	s := &Server{Addr: fmt.Sprint("127.0.0.1:", port), dir: dir}
 	must(t, os.CopyFS(s.DataDir(), files))
 	s.args = append(baseArgs(s.DataDir()), fmt.Sprint("--port=", port), fmt.Sprint("--server-id=", port), "--bind-address=127.0.0.1",
