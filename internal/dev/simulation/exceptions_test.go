@@ -430,6 +430,11 @@ var slowExceptions = []exception{
 		}
 		return c.isRead() && awaited > 1 && c.length() <= time.Duration(awaited)*s.healthyLimit(c)
 	}},
+	{"two schemas", func(s *suspect) bool { // the awaited result became invalid, so the call waits for one more load
+		c := s.call
+		return c.isRead() && c.length() <= s.healthyLimit(c)+s.config.MaxQuery &&
+			slices.ContainsFunc(c.keys, func(key int) bool { return s.newerSchemaUses(c.process, c.cache, key, c.span) })
+	}},
 	laggingLookup,
 	{laggingLookup.name, func(s *suspect) bool { // the loader of a page waits for such a lookup
 		return s.call.cache == pages && s.call.isRead() && s.replicaMayLag() && slices.ContainsFunc(s.calls, func(c *call) bool {
@@ -515,14 +520,20 @@ var loadExceptions = []exception{
 	}},
 	{"two schemas", func(s *suspect) bool {
 		o := s.origin
-		return slices.ContainsFunc(s.calls, func(c *call) bool { // the newer schema replaces the entry, and may refresh its own
-			return c.cache == o.cache && c.concerns(o.key) && c.process.schema > o.process.schema &&
-				c.overlaps(span{s.earlier.call.start - s.policy.TTL - max(0, s.policy.StaleTTL) - max(0, s.policy.NegativeTTL), o.end})
-		})
+		return s.newerSchemaUses(o.process, o.cache, o.key, span{s.earlier.call.start, o.end})
 	}},
 	{"lost epoch without a bus", func(s *suspect) bool {
 		return !s.config.hasBus() && slices.ContainsFunc(s.faults, func(f *step) bool { return f.losesData() && f.at < s.origin.start })
 	}},
+}
+
+// newerSchemaUses reports whether a process with a higher schema than p may have had an entry for a key during a span.
+// Each time that entry is stored, refreshed or expires, the entry of p's schema becomes invalid.
+func (k *checker) newerSchemaUses(p *process, name cacheName, key int, during span) bool {
+	during.start -= k.policy.TTL + max(0, k.policy.StaleTTL) + max(0, k.policy.NegativeTTL)
+	return slices.ContainsFunc(k.calls, func(c *call) bool {
+		return c.cache == name && c.concerns(key) && c.process.schema > p.schema && c.overlaps(during)
+	})
 }
 
 // tagChurn reports whether a process had stopped waiting for leases, because a tag had made its last load useless.

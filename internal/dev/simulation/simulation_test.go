@@ -92,7 +92,7 @@ func TestExceptions_AreDocumented(t *testing.T) {
 	for _, match := range regexp.MustCompile(`\*"([^"]+)"\*`).FindAllStringSubmatch(string(page), -1) {
 		documented = append(documented, match[1])
 	}
-	if slices.Sort(documented); !slices.Equal(documented, allExceptions()) {
+	if documented = slices.Compact(slices.Sorted(slices.Values(documented))); !slices.Equal(documented, allExceptions()) {
 		t.Errorf("docs/verification.md lists\n%q\nbut the checker has\n%q", documented, allExceptions())
 	}
 }
