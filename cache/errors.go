@@ -67,7 +67,8 @@ var (
 
 	// ErrUnpublished means that Redis applied a change but did not publish the invalidation, usually
 	// because the user lacks channel permissions. Other processes may serve the old value for up to
-	// LocalTTL. Retry after fixing the permissions.
+	// LocalTTL, and after InvalidateAll or InvalidateTags until their next poll. Retry after fixing
+	// the permissions.
 	ErrUnpublished = store.ErrUnpublished
 )
 

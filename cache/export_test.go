@@ -39,6 +39,9 @@ func (c *Cache[K, V]) Invalidated(since uint32) bool {
 	return c.core.Validity.Epochs.Local.InvalidatedSince(since) && c.Generation() != since
 }
 
+// Poll runs the periodic check of the epochs and tags.
+func (c *Client) Poll(ctx context.Context) { c.poll(ctx) }
+
 // MissAnything simulates a gap of the bus.
 func (c *Client) MissAnything() {
 	c.markUnverified()

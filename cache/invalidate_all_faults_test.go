@@ -4,7 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -286,6 +292,177 @@ func TestInvalidateAll_EpochNodeIsDown(t *testing.T) {
 		p.a.client.Idle(t)
 		return r.Value == v1 && r.Tier == cache.TierRedis && err == nil
 	})
+}
+
+// interceptor is a go-redis hook that sees each command before it is sent. An error fails the command's round trip.
+type interceptor func(redis.Cmder) error
+
+func (interceptor) DialHook(next redis.DialHook) redis.DialHook { return next }
+
+func (see interceptor) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
+	return func(ctx context.Context, cmd redis.Cmder) error {
+		if err := see(cmd); err != nil {
+			return err
+		}
+		return next(ctx, cmd)
+	}
+}
+
+func (see interceptor) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return func(ctx context.Context, cmds []redis.Cmder) error {
+		for _, cmd := range cmds {
+			if err := see(cmd); err != nil {
+				for _, cmd := range cmds {
+					cmd.SetErr(err)
+				}
+				return err
+			}
+		}
+		return next(ctx, cmds)
+	}
+}
+
+// interceptedCluster returns a topology whose clients pass their commands for every node to a hook.
+func interceptedCluster(c *redistest.Cluster, hook interceptor) *topology {
+	direct := clusterOf(c, patience)
+	return &topology{nodes: direct.nodes, client: func(t testing.TB, d *dialGate, db int) redis.UniversalClient {
+		rdb := direct.client(t, d, db).(*redis.ClusterClient)
+		rdb.OnNewNode(func(node *redis.Client) { node.AddHook(hook) })
+		return rdb
+	}}
+}
+
+// On a cluster, the message has its own round trip. If that fails, the call is unconfirmed and a retry sends the message.
+func TestInvalidateAll_RetriesFailedMessageOnCluster(t *testing.T) {
+	var failing atomic.Bool
+	p := newPair(t, interceptedCluster(redistest.SharedCluster(t), func(cmd redis.Cmder) error {
+		if failing.Load() && holds(cmd, "restore") { // the mode of the epoch script that publishes
+			return io.ErrUnexpectedEOF
+		}
+		return nil
+	}), mode{local: true, bus: true}, withHeartbeat(slowHeartbeat))
+	p.both(t, "k", v0)
+	p.put("k", v1)
+	failing.Store(true)
+	isUnconfirmed(t, "InvalidateAll", p.a.InvalidateAll(t.Context()))
+	p.a.expect(t, "k", v1)
+	failing.Store(false)
+	p.b.awaitChange(t, "k", v1) // the slow heartbeat rules out a poll of the epoch
+	eventually(t, "nothing is pending", func() bool { return !p.a.Stats().Bypassed })
+}
+
+// A process that cannot reach the epoch's node reads the copies when it is notified, so they must be written by then.
+func TestInvalidateAll_ReachesProcessThatReadsEpochCopies(t *testing.T) {
+	c := redistest.SharedCluster(t)
+	var oldEpoch atomic.Pointer[string]
+	copying := newGate(t)
+	defer copying.open()
+	reached := sync.OnceFunc(func() { close(copying.reached) })
+	p := newPair(t, interceptedCluster(c, func(cmd redis.Cmder) error { // every process that sees a new epoch copies it
+		isCopy := slices.ContainsFunc(stringArgs(cmd), func(arg string) bool { return strings.Contains(arg, ":s::users:{") })
+		if old := oldEpoch.Load(); old != nil && isCopy && aScript(t.Context(), cmd) && !holds(cmd, *old) {
+			reached()
+			<-copying.opened
+		}
+		return nil
+	}), mode{local: true, bus: true}, withHeartbeat(slowHeartbeat))
+	epochKey := cache.EpochKey(p.namespace, "users")
+	epochNode := c.NodeFor(epochKey)
+	here := p.keyOn(t, c, func(s *redistest.Server) bool { return s != epochNode })
+	p.both(t, here, v0)
+	oldEpoch.Store(new(epochNode.Admin().Get(t.Context(), epochKey).Val()))
+
+	var healed atomic.Bool
+	defer healed.Store(true)
+	p.topology = interceptedCluster(c, func(cmd redis.Cmder) error {
+		if holds(cmd, epochKey) && !healed.Load() {
+			return io.ErrUnexpectedEOF
+		}
+		return nil
+	})
+	reader := p.open(t, new(dialGate), 0)
+	p.awaitNearest(t, reader, here, v0)
+	awaitMessages := func() { // those of one node arrive in order
+		received, m := reader.Stats().Received, p.a.client.Bus().Prepare("users", "another key")
+		defer m.Done()
+		mustDo(t, epochNode.Admin().Publish(t.Context(), m.Channel, m.Payload).Err())
+		eventually(t, "the reader is notified", func() bool { return reader.Stats().Received > received })
+	}
+
+	p.put(here, v1)
+	done := make(chan error, 1)
+	go func() { done <- p.a.InvalidateAll(t.Context()) }()
+	copying.await(t, "the write of the copies")
+	awaitMessages()
+	reader.expect(t, here, v0)
+	copying.open()
+	mustDo(t, receive(t, "InvalidateAll", done))
+	awaitMessages()
+	reader.expect(t, here, v1)
+}
+
+// Without a message, only the poll reveals an InvalidateAll, so it must read the copies if the epoch's node is unreachable.
+func TestInvalidateAll_PollReadsEpochCopies(t *testing.T) {
+	c := redistest.SharedCluster(t)
+	p := newPair(t, clusterOf(c, patience), mode{}) // without a bus, these publish nothing
+	epochKey := cache.EpochKey(p.namespace, "users")
+	here := p.keyOn(t, c, func(s *redistest.Server) bool { return s != c.NodeFor(epochKey) })
+	mustDo(t, p.a.InvalidateAll(t.Context())) // writes the copies
+	p.both(t, here, v0)
+
+	p.mode, p.topology = mode{local: true, bus: true}, interceptedCluster(c, func(cmd redis.Cmder) error {
+		if holds(cmd, epochKey) {
+			return io.ErrUnexpectedEOF
+		}
+		return nil
+	})
+	open := func(change ...func(*setup)) *instance {
+		i := p.open(t, new(dialGate), 0, append(change, withHeartbeat(slowHeartbeat))...)
+		p.awaitNearest(t, i, here, v0)
+		return i
+	}
+	single, batch, noLoader := open(), open(), open(withoutLoader)
+	pollAfterLocalHit := func() {
+		for _, i := range []*instance{single, batch, noLoader} {
+			i.mustGetFrom(t, here, v0, cache.TierLocal)
+			i.client.Poll(t.Context())
+		}
+	}
+	pollAfterLocalHit() // unchanged copies must keep the local entries
+
+	p.put(here, v1)
+	mustDo(t, p.a.InvalidateAll(t.Context()))
+	pollAfterLocalHit()
+	noLoader.mustMiss(t, here)
+	if got, err := batch.GetMany(t.Context(), []string{here, "absent"}); got[here] != v1 || err != nil {
+		t.Errorf("GetMany = %v, %v; want %s", got, err, v1)
+	}
+	single.expect(t, here, v1)
+}
+
+// The poll runs every four heartbeats, but not more often than every two seconds.
+func TestInvalidateAll_UnpublishedCallIsFoundByNextPoll(t *testing.T) {
+	for name, invalidate := range map[string]func(context.Context, *instance) error{
+		"InvalidateAll":  func(ctx context.Context, i *instance) error { return i.InvalidateAll(ctx) },
+		"InvalidateTags": func(ctx context.Context, i *instance) error { return i.client.InvalidateTags(ctx, "red") },
+	} {
+		for heartbeat, bound := range map[time.Duration]time.Duration{100 * time.Millisecond: 2 * time.Second, time.Second: 4 * time.Second} {
+			t.Run(fmt.Sprint(name, " ", heartbeat), func(t *testing.T) {
+				inFakeWorld(t, func(t *testing.T, w *world) {
+					writer, reader := w.instance(t, tagged), w.instance(t, tagged, withHeartbeat(heartbeat)) // the writer has no bus
+					w.put("k", "old|red")
+					reader.awaitLocal(t, "k", "old|red")
+					w.put("k", "new|red")
+					mustDo(t, invalidate(t.Context(), writer))
+					synctest.Wait()
+					reader.mustGetFrom(t, "k", "old|red", cache.TierLocal)
+					time.Sleep(bound)
+					synctest.Wait()
+					reader.mustGet(t, "k", "new|red")
+				})
+			})
+		}
+	}
 }
 
 // An operator deletes all keys, or the epoch of one cache, and no message announces it.

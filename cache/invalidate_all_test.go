@@ -97,6 +97,8 @@ func TestInvalidateAll_KeysAreReloadedOnce(t *testing.T) {
 			if n := w.loads() - before; n != 1 {
 				t.Errorf("%d loads, want 1", n)
 			}
+			b.client.Idle(t)
+			w.holds(t, b, "k", v2) // the waiters would also get the result of a discarded load
 			if name == "without" {
 				return // local entries are short-lived in this mode
 			}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/pending"
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/validity"
 	"github.com/go-nearside/nearside/internal/retry"
 )
@@ -37,15 +38,33 @@ func (c *Client) monitor() {
 // protects them from LRU eviction.
 func (c *Client) poll(ctx context.Context) {
 	c.rt.Tags.Poll(ctx)
-	var polled []*validity.Epochs
+	var polled []*core
 	var keys []string
 	var seen []uint64
 	for _, cache := range c.members() {
-		if epochs := &cache.Validity.Epochs; epochs.Seen() != 0 {
-			polled, keys, seen = append(polled, epochs), append(keys, cache.layout.EpochKey), append(seen, epochs.Seen())
+		if epoch := cache.Validity.Epochs.Seen(); epoch != 0 {
+			polled, keys, seen = append(polled, cache), append(keys, cache.layout.EpochKey), append(seen, epoch)
 		}
 	}
-	c.redis.StoredEpochs(ctx, keys, func(i int, epoch uint64) { polled[i].Reconcile(ctx, epoch, seen[i]) })
+	answered := make([]bool, len(polled))
+	c.redis.StoredEpochs(ctx, keys, func(i int, epoch uint64) {
+		answered[i] = true
+		polled[i].Validity.Epochs.Reconcile(ctx, epoch, seen[i])
+	})
+	if !c.redis.Topology.Clustered {
+		return
+	}
+	// The other nodes keep serving entries while the node of an epoch is unreachable, so its copies are read instead.
+	var copies []string
+	var owners []*validity.Epochs
+	for i, cache := range polled {
+		if !answered[i] {
+			for _, key := range store.EpochCopyKeys(cache.layout) {
+				copies, owners = append(copies, key), append(owners, &cache.Validity.Epochs)
+			}
+		}
+	}
+	c.redis.StoredEpochs(ctx, copies, func(i int, epoch uint64) { owners[i].Observe(epoch) })
 }
 
 // maxStartupWait limits how long the first calls wait for the bus to subscribe.

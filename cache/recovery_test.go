@@ -3,7 +3,6 @@ package cache_test
 import (
 	"context"
 	"os"
-	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -107,34 +106,19 @@ func TestRecovery_ProcessesAgreeAfterALostInvalidation(t *testing.T) {
 	}
 }
 
-// failOnce is a go-redis hook that fails the first pipeline that mentions a key.
-type failOnce struct {
-	valve
-	key    string
-	failed atomic.Bool
-}
-
-func (h *failOnce) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return func(ctx context.Context, cmds []redis.Cmder) error {
-		if !slices.ContainsFunc(cmds, func(cmd redis.Cmder) bool { return holds(cmd, h.key) }) || h.failed.Swap(true) {
-			return next(ctx, cmds)
-		}
-		for _, cmd := range cmds {
-			cmd.SetErr(os.ErrDeadlineExceeded)
-		}
-		return os.ErrDeadlineExceeded
-	}
-}
-
 // If Redis has lost the tag set, a value with the old tag number is invalid from the start. A Set must therefore not
 // continue with that number after it failed to read the current one.
 func TestRecovery_SetReadsTheTagsAgainAfterATimeout(t *testing.T) {
 	inFakeWorld(t, func(t *testing.T, w *world) {
 		tagged := func(s *setup) { s.hooks.Tags = func(string, string) []string { return []string{"tag"} } }
-		rdb, hook := w.fake.Client(), new(failOnce)
-		hook.key = "test:s:tags"
-		hook.failed.Store(true)
-		rdb.AddHook(hook)
+		var failNext atomic.Bool
+		rdb := w.fake.Client()
+		rdb.AddHook(interceptor(func(cmd redis.Cmder) error {
+			if holds(cmd, "test:s:tags") && failNext.Swap(false) {
+				return os.ErrDeadlineExceeded
+			}
+			return nil
+		}))
 		s := setup{config: cache.Config{Namespace: w.namespace}}
 		tagged(&s)
 		withHeartbeat(slowHeartbeat)(&s)
@@ -143,9 +127,9 @@ func TestRecovery_SetReadsTheTagsAgainAfterATimeout(t *testing.T) {
 		mustDo(t, i.Set(t.Context(), "other", v0))
 		time.Sleep(time.Second)
 		mustDo(t, rdb.Del(t.Context(), i.client.TagsKey()).Err())
-		hook.failed.Store(false)
+		failNext.Store(true)
 		mustDo(t, i.Set(t.Context(), "k", v1))
-		if !hook.failed.Load() {
+		if failNext.Load() {
 			t.Fatal("no read of the tags failed")
 		}
 		w.instance(t, withoutLoader, tagged).mustGet(t, "k", v1)

@@ -3,7 +3,6 @@ package store
 import (
 	"cmp"
 	"context"
-	"errors"
 	"strconv"
 
 	"github.com/go-nearside/nearside/internal/transport"
@@ -57,19 +56,19 @@ func (s *redisStore) checkEpoch(ctx context.Context, text string, err error, see
 		return s.epochFromCopies(ctx)
 	}
 	if epoch == 0 {
-		if epoch, err = s.runEpochScript(ctx, s.redis.Read.Do, epochRead); err != nil || epoch == 0 {
+		if epoch, err = s.runEpochScript(ctx, s.redis.Read.Do, epochRead, false); err != nil || epoch == 0 {
 			return 0, false
 		}
 	}
 	if highest := s.Epochs.Seen(); highest != 0 && epoch > highest && s.mayReviveEntries(epoch) {
 		// The epoch was lost, and recreated by a process that was unaware of the old one.
-		if epoch, err = s.runEpochScript(ctx, s.redis.Read.Do, epochAll); !Applied(err) || epoch == 0 {
+		if epoch, err = s.runEpochScript(ctx, s.redis.Read.Do, epochAll, true); !Applied(err) || epoch == 0 {
 			return 0, false
 		}
 	} else if epoch < seen {
 		// A failover has lost the newest epoch. Processes that never saw it would keep storing entries that this
 		// one rejects. A failure is left to the next poll.
-		if restored, err := s.runEpochScript(ctx, s.redis.Read.Do, epochRestore); Applied(err) {
+		if restored, err := s.runEpochScript(ctx, s.redis.Read.Do, epochRestore, true); Applied(err) {
 			epoch = max(epoch, restored)
 		}
 	}
@@ -86,8 +85,10 @@ func (s *redisStore) AdvanceEpoch(ctx context.Context, send Sender, restore bool
 	if restore {
 		mode = epochRestore
 	}
-	if epoch, err = s.runEpochScript(ctx, send, mode); Applied(err) && !s.copyEpoch(ctx, send, epoch) {
-		err = errors.New("not confirmed by a majority of nodes")
+	if s.redis.Topology.Clustered {
+		epoch, err = s.advanceWithCopies(ctx, send, mode)
+	} else {
+		epoch, err = s.runEpochScript(ctx, send, mode, true)
 	}
 	return epoch, cmp.Or(marked[0], err)
 }
@@ -99,10 +100,11 @@ const (
 	epochRestore = "restore" // raises the epoch to the highest one seen
 )
 
-// runEpochScript returns the resulting epoch, or 0 if Redis is too full to store it.
-func (s *redisStore) runEpochScript(ctx context.Context, send Sender, mode string) (epoch uint64, err error) {
+// runEpochScript returns the resulting epoch, or 0 if Redis is too full to store it. With notify, the script also tells
+// the other processes that everything is invalid.
+func (s *redisStore) runEpochScript(ctx context.Context, send Sender, mode string, notify bool) (epoch uint64, err error) {
 	var m invalidation.Outgoing
-	if mode != epochRead && s.redis.Bus != nil {
+	if notify && s.redis.Bus != nil {
 		m = s.redis.Bus.PrepareAll(s.Name)
 	}
 	seen := s.Epochs.Seen()

@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"errors"
 	"strconv"
 	"sync"
 	"time"
@@ -38,11 +39,24 @@ func EpochCopyKeys(layout keys.Layout) (all []string) {
 	return all
 }
 
+// advanceWithCopies runs the epoch script, writes the copies and then notifies the other processes. If they were
+// notified first, one that cannot reach the epoch's node could read the old copies and keep using them.
+func (s *redisStore) advanceWithCopies(ctx context.Context, send Sender, mode string) (epoch uint64, err error) {
+	if epoch, err = s.runEpochScript(ctx, send, mode, false); err != nil {
+		return 0, err
+	}
+	copied := s.copyEpoch(ctx, send, epoch)
+	if s.redis.Bus != nil {
+		_, err = s.runEpochScript(ctx, send, epochRestore, true) // leaves the new epoch unchanged
+	}
+	if Applied(err) && !copied {
+		err = errors.New("not confirmed by a majority of nodes")
+	}
+	return epoch, err
+}
+
 // copyEpoch writes the copies of an epoch, and reports whether a majority is confirmed.
 func (s *redisStore) copyEpoch(ctx context.Context, send Sender, epoch uint64) bool {
-	if !s.redis.Topology.Clustered {
-		return true
-	}
 	commands := make([]*transport.Command, epochCopies)
 	for i, key := range EpochCopyKeys(s.Layout) {
 		commands[i] = epochCopyScript.Command(ctx, key, strconv.FormatUint(epoch, 10))

@@ -74,7 +74,7 @@ func (e *Epochs) invalidateLocked() {
 	e.Local.Invalidate()
 }
 
-// Observe records the epoch of an entry, which may reveal an invalidation.
+// Observe records the epoch of an entry or of a copy, which may reveal an invalidation.
 func (e *Epochs) Observe(epoch uint64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

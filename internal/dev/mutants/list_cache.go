@@ -8,6 +8,11 @@ var cacheMutants = []mutant{
 		test:  "TestGet_SharedFlightIsNotReused$",
 	},
 	{
+		name:  "a handoff is kept in the local tier",
+		edits: []edit{{"cache/internal/engine/lookup.go", "; f.HandedOff {", "; false {"}},
+		test:  "TestHotKey_WaitersGetTheResultOfARevokedLease$",
+	},
+	{
 		name:  "a handoff is shared with a caller that arrived much later",
 		edits: []edit{{"cache/internal/engine/sharing.go", "case a.handedOff:", "case false:"}},
 		test:  "TestHotKey_HandoffIsNotSharedWithLaterCallers$",
@@ -116,6 +121,19 @@ var cacheMutants = []mutant{
 		name:  "a batch that loses its leases",
 		edits: []edit{{"cache/internal/engine/read.go", "const MaxBatch = 5_000\n", "const MaxBatch = 5_000_000\n"}},
 		test:  "TestBatch_LargeBatchOutlastsItsLeaseTTL_Long$",
+	},
+	{
+		name: "an epoch is announced before it is copied",
+		edits: []edit{
+			{"cache/internal/store/redis_epoch_copies.go", "send, mode, false)", "send, mode, true)"},
+			{"cache/internal/store/redis_epoch_copies.go", "epochRestore, true)", "epochRestore, false)"},
+		},
+		test: "TestInvalidateAll_ReachesProcessThatReadsEpochCopies$",
+	},
+	{
+		name:  "the poll ignores the copies of an epoch",
+		edits: []edit{{"cache/monitor.go", "if !answered[i] {", "if answered[i] {"}},
+		test:  "TestInvalidateAll_PollReadsEpochCopies$",
 	},
 	{
 		name:  "a load is discarded because of the epoch that it read",

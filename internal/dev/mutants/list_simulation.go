@@ -22,10 +22,6 @@ var simulationMutants = []mutant{
 		edits: []edit{{"cache/internal/engine/load.go", "e.store.HandOff(g.values, revoked)", ""}},
 	},
 	{
-		name:  "a handoff is kept in the local tier",
-		edits: []edit{{"cache/internal/engine/lookup.go", "; f.HandedOff {", "; false {"}},
-	},
-	{
 		name:  "a compare-and-set does not compare",
 		edits: []edit{{"cache/internal/store/redis_fill_swap.go", `"ifeq", fill.Request.Granted.frame, `, ""}},
 	},
