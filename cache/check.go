@@ -179,7 +179,7 @@ func (c *Client) checkEntry(ctx context.Context) []Finding {
 	}
 	what, do := "Redis is unavailable", cmp.Or(transport.Remedy(err, "cache"), "check that Redis is running and reachable, and that any proxy accepts HELLO")
 	if errors.Is(err, ErrNotKept) {
-		what, do = "Redis is full or is not storing values", "check its free memory; if that is sufficient, "+transport.Denied.Remedy("cache")
+		what, do = "Redis is full or is not storing values", "check its free memory, and that WriteBudget covers several round trips; otherwise, "+transport.Denied.Remedy("cache")
 	}
 	return []Finding{{SeverityError, fmt.Sprintf("%s: %v", what, err), "reads fall back to the loaders", do}}
 }

@@ -119,29 +119,36 @@ func cancelCalls(t *testing.T, c *transport.Client, release func()) {
 	checkOpenBreakers(t, c, 0, "after many canceled calls")
 }
 
-// slowDialer connects to fake servers that reply "v" after a delay. With a delay of zero, they reply only to TIME.
-func slowDialer(takes time.Duration) dialer {
+// fakeDialer connects to fake servers that reject HELLO and pass every other request, or pipeline, to serve.
+func fakeDialer(serve func(request []byte, reply func(string))) dialer {
 	return func(context.Context, string, string) (net.Conn, error) {
 		client, node := net.Pipe()
+		reply := func(text string) { _, _ = io.WriteString(node, text+"\r\n") }
 		go func() {
 			defer node.Close()
-			for command := make([]byte, 1024); ; {
-				n, err := node.Read(command)
-				switch {
+			for request := make([]byte, 1024); ; {
+				switch n, err := node.Read(request); {
 				case err != nil:
 					return
-				case bytes.Contains(command[:n], []byte("hello")):
-					_, _ = io.WriteString(node, "-ERR unknown command\r\n")
-				case takes == 0 && bytes.Contains(command[:n], []byte("time")):
-					_, _ = io.WriteString(node, "$1\r\nv\r\n")
-				case takes > 0:
-					time.Sleep(takes)
-					_, _ = io.WriteString(node, "$1\r\nv\r\n")
+				case bytes.Contains(request[:n], []byte("hello")):
+					reply("-ERR unknown command")
+				default:
+					serve(request[:n], reply)
 				}
 			}
 		}()
 		return client, nil
 	}
+}
+
+// slowDialer connects to fake servers that reply "v" after a delay. With a delay of zero, they reply only to TIME.
+func slowDialer(takes time.Duration) dialer {
+	return fakeDialer(func(request []byte, reply func(string)) {
+		if takes > 0 || bytes.Contains(request, []byte("time")) {
+			time.Sleep(takes)
+			reply("$1\r\nv")
+		}
+	})
 }
 
 type dialer func(context.Context, string, string) (net.Conn, error)

@@ -17,7 +17,6 @@ import (
 const (
 	distantTrips = 10 // a server is distant if fewer round trips fit into the budget
 	maxIdle      = 2  // connections held while unused
-	minPoolSize  = 8  // a smaller go-redis pool cannot spare any
 	// idleCheckAfter is how long a connection is trusted after a reply. No server closes one sooner.
 	idleCheckAfter = 500 * time.Millisecond
 	// maxHold is how long a connection may stay out of the go-redis pool.
@@ -35,6 +34,7 @@ const (
 //
 // go-redis applies new credentials, lifetimes and maintenance notifications only to connections that
 // pass through its pool. Held connections are therefore replaced regularly; see maintain.
+// They are also returned when the go-redis pool runs low; see pool_crowded.go.
 type connPool struct {
 	topology *Topology
 	rdb      *redis.Client // a clone whose commands end with their contexts
@@ -56,6 +56,8 @@ type connPool struct {
 	openingSince time.Time // the first attempt since the last successful one
 	lastOpen     time.Time // the latest attempt
 	lastUse      time.Time
+	crowded      bool          // the go-redis pool could not spare the connection that was last released
+	lastLow      time.Time     // when there last was no room for a connection and its replacement
 	rtt          time.Duration // close to the minimum; 0 if unknown
 	rttCurrent   bool
 	timer        *time.Timer // runs maintain
@@ -67,6 +69,7 @@ type connPool struct {
 type conn struct {
 	*redis.Conn
 	borrowed, lastReply time.Time
+	connected           atomic.Pointer[time.Time] // when its handshake ended; go-redis may repeat one in the background
 }
 
 func newConnPool(t *Topology, budget time.Duration) *connPool {
@@ -84,18 +87,33 @@ func newConnPool(t *Topology, budget time.Duration) *connPool {
 // exchange makes one round trip. verified requests a connection that has recently replied.
 func (p *connPool) exchange(ctx context.Context, timeout time.Duration, cmds []*Command, verified bool) error {
 	p.awaitRenewal(ctx)
-	if !p.distant.Load() && !(verified && p.usesTLS) {
-		err := exchange(ctx, p.rdb, cmds)
-		if timeout >= p.budget && (errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)) {
-			p.forgetLatency()
-			if len(cmds) > 1 {
-				p.warmPipelines()
-			}
-		} else if isConnClosed(err) {
-			p.returnIdle()
+	if !verified || !p.usesTLS {
+		if !p.distant.Load() {
+			return p.exchangePooled(ctx, timeout, cmds)
 		}
-		return err
+		if p.exhausted() && p.canDelegate(len(cmds) > 1) {
+			return p.exchangeCrowded(ctx, timeout, cmds)
+		}
 	}
+	return p.exchangeHeld(ctx, cmds, verified)
+}
+
+// exchangePooled makes a round trip on a connection that go-redis chooses.
+func (p *connPool) exchangePooled(ctx context.Context, timeout time.Duration, cmds []*Command) error {
+	err := exchange(ctx, p.rdb, cmds)
+	if timeout >= p.budget && (errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)) {
+		p.forgetLatency()
+		if len(cmds) > 1 {
+			p.warmPipelines()
+		}
+	} else if isConnClosed(err) {
+		p.returnIdle()
+	}
+	return err
+}
+
+// exchangeHeld makes a round trip on a connection that is known to be established.
+func (p *connPool) exchangeHeld(ctx context.Context, cmds []*Command, verified bool) error {
 	c, err := p.acquire(ctx, verified)
 	if err != nil {
 		return &unsentError{err}
@@ -124,7 +142,7 @@ func (p *connPool) observeLatencyLocked(took time.Duration) {
 		took = p.rtt + (took-p.rtt)/64 // rises slowly, because large or slow commands say little about the link
 	}
 	p.rtt, p.rttCurrent = max(1, took), true
-	p.distant.Store(distantTrips*p.rtt >= p.budget && p.canHold())
+	p.distant.Store(distantTrips*p.rtt >= p.budget)
 }
 
 // measuredDistant reports whether the server is distant by its measured latency, rather than for lack of one.
@@ -132,16 +150,6 @@ func (p *connPool) measuredDistant() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.rttCurrent && p.distant.Load()
-}
-
-// canHold reports whether the go-redis pool can spare connections. The application and any number of
-// other connPools share it, so a quarter must remain available.
-func (p *connPool) canHold() bool {
-	if p.capacity < minPoolSize {
-		return false
-	}
-	stats := p.rdb.PoolStats()
-	return int(stats.TotalConns)-int(stats.IdleConns) <= p.capacity*3/4
 }
 
 // forgetLatency handles a timeout, after which the address may lead to a more distant server.
@@ -179,35 +187,37 @@ func (p *connPool) acquire(ctx context.Context, verified bool) (*conn, error) {
 	return p.await(ctx, result)
 }
 
-// release hands a working connection to a waiter, holds it, or returns it to go-redis.
+// release hands a used connection to a waiter, holds it, or returns it to go-redis. Without room, handovers
+// end sooner, so that the application takes its turn.
 func (p *connPool) release(c *conn) {
 	p.mu.Lock()
-	if len(p.waiters) > 0 && time.Since(c.borrowed) < maxHold {
+	if held := time.Since(c.borrowed); len(p.waiters) > 0 && held < maxHold && (held < crowdedHold || p.room() >= 0) {
 		p.wakeLocked(openResult{conn: c})
 	} else {
 		p.idle = append(p.idle, c)
 	}
-	p.trimAndUnlock()
+	p.trimAndUnlock(0)
 }
 
 // trimAndUnlock returns the idle connections that need not or must not be held, and schedules maintain
-// for the rest.
-func (p *connPool) trimAndUnlock() {
+// for the rest. reserve is the number of connections that are about to be borrowed.
+func (p *connPool) trimAndUnlock(reserve int) {
 	var surplus []*conn
-	distant := p.distant.Load()
-	hold := len(p.idle) > 0 && !p.closed && (distant || p.usesTLS)
-	if hold && !p.canHold() {
-		hold = false
-		p.distant.Store(false) // go-redis chooses the connections until the latency is measured again
+	distant, keep := p.distant.Load(), 0
+	if len(p.idle) > 0 && !p.closed && (distant || p.usesTLS) {
+		keep = min(max(0, len(p.idle)+p.room()-reserve), maxIdle)
+		if p.crowded = keep == 0; p.crowded {
+			p.lastLow = time.Now()
+		}
 	}
 	p.idle = slices.DeleteFunc(p.idle, func(c *conn) bool {
-		if hold && time.Since(c.borrowed) < maxHold && (distant || time.Since(c.lastReply) < idleCheckAfter) {
+		if time.Since(c.borrowed) < maxHold && (distant || time.Since(c.lastReply) < idleCheckAfter) {
 			return false
 		}
 		surplus = append(surplus, c)
 		return true
 	})
-	if len(p.idle) > maxIdle {
+	for len(p.idle) > keep {
 		oldest := slices.Index(p.idle, slices.MinFunc(p.idle, func(a, b *conn) int { return a.borrowed.Compare(b.borrowed) }))
 		surplus = append(surplus, p.idle[oldest])
 		p.idle = slices.Delete(p.idle, oldest, oldest+1)
@@ -221,22 +231,32 @@ func (p *connPool) trimAndUnlock() {
 			p.timer.Reset(interval)
 		}
 	}
+	pooled := !distant || p.crowded // go-redis chooses the connections
 	p.mu.Unlock()
 	for _, c := range surplus {
 		_ = c.Close()
+	}
+	if pooled {
+		p.warmOnce.Do(p.warmPipelines)
 	}
 }
 
 // maintain runs periodically while connections are idle. For a distant server it borrows another
 // connection, which then displaces the oldest. This verifies idle connections, for which a call has no
-// time, and passes each through the go-redis pool without ever leaving calls with fewer.
+// time, and passes each through the go-redis pool. Calls are left with fewer only if that pool runs low.
 func (p *connPool) maintain() {
 	p.mu.Lock()
 	p.armed = false
-	if p.distant.Load() && p.opening == 0 {
+	if !p.distant.Load() || p.opening > 0 {
+		p.trimAndUnlock(0)
+		return
+	}
+	p.trimAndUnlock(1)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.crowded {
 		p.startOpenLocked()
 	}
-	p.trimAndUnlock()
 }
 
 // returnIdle returns all idle connections, so that each is verified before its next use here.
@@ -256,7 +276,7 @@ func (p *connPool) close(d time.Duration) (left int) {
 	if p.closed = true; p.timer != nil {
 		p.timer.Stop()
 	}
-	p.trimAndUnlock()
+	p.trimAndUnlock(0)
 	p.cancel()
 	return p.work.Close(d)
 }

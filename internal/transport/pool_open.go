@@ -32,11 +32,11 @@ func (p *connPool) clone(rdb *redis.Client, timeout time.Duration) *redis.Client
 }
 
 // open borrows a connection that replies, skipping those that were closed while idle. timeout bounds
-// each read and write until then. It also returns how long the successful attempt took.
+// each read and write until then. It also returns the latency of the successful attempt.
 func (p *connPool) open(ctx context.Context, timeout time.Duration, attempts uint32) (c *conn, took time.Duration, err error) {
 	for range p.rdb.PoolStats().IdleConns + attempts {
 		rdb := p.clone(p.rdb, timeout) // not shared, because a handshake can modify the options
-		c = &conn{Conn: rdb.Conn()}
+		c = newConn(rdb)
 		if took, err = c.verify(ctx); err == nil {
 			o := rdb.Options()
 			c.borrowed, o.ReadTimeout, o.WriteTimeout = c.lastReply, p.rdb.Options().ReadTimeout, p.rdb.Options().WriteTimeout
@@ -49,13 +49,30 @@ func (p *connPool) open(ctx context.Context, timeout time.Duration, attempts uin
 	return nil, 0, err
 }
 
-// verify makes one round trip, and closes the connection if that fails.
+// newConn returns a connection of a client that has no other use. It is borrowed by its first command.
+func newConn(rdb *redis.Client) *conn {
+	c, onConnect := new(conn), rdb.Options().OnConnect
+	rdb.Options().OnConnect = func(ctx context.Context, cn *redis.Conn) (err error) {
+		if onConnect != nil {
+			err = onConnect(ctx, cn)
+		}
+		c.connected.Store(new(time.Now()))
+		return err
+	}
+	c.Conn = rdb.Conn()
+	return c
+}
+
+// verify makes one round trip, and closes the connection if that fails. took excludes any handshake.
 func (c *conn) verify(ctx context.Context) (took time.Duration, err error) {
 	began := time.Now()
 	err = c.Process(ctx, NewCommand(ctx, "time"))
 	if err != nil && Classify(err) != Denied && !redis.HasErrorPrefix(err, "unknown command") && !redis.HasErrorPrefix(err, "unsupported command") {
 		_ = c.Close()
 		return 0, err
+	}
+	if connected := c.connected.Load(); connected != nil && connected.After(began) {
+		began = *connected
 	}
 	c.lastReply = time.Now()
 	return c.lastReply.Sub(began), nil
@@ -99,7 +116,7 @@ func (p *connPool) startOpenLocked() {
 		p.mu.Lock()
 		measure := err == nil && !p.rttCurrent && len(p.waiters) == 0
 		p.mu.Unlock()
-		if measure { // the first round trip may have included a handshake
+		if measure { // the first round trip may have waited for the go-redis pool
 			ctx, cancel := context.WithTimeout(ctx, p.budget+handshakeGrace)
 			defer cancel()
 			took, err = c.verify(ctx)
@@ -113,11 +130,12 @@ func (p *connPool) startOpenLocked() {
 		if p.openingSince = (time.Time{}); !p.rttCurrent || took < p.rtt {
 			p.observeLatencyLocked(took)
 		}
-		p.mu.Unlock()
-		p.release(c)
-		if !p.distant.Load() { // from now on, go-redis chooses the connections
-			p.warmOnce.Do(p.warmPipelines)
+		if len(p.waiters) > 0 {
+			p.wakeLocked(openResult{conn: c})
+		} else {
+			p.idle = append(p.idle, c)
 		}
+		p.trimAndUnlock(0)
 	})
 }
 

@@ -1,6 +1,7 @@
 package transport_test
 
 import (
+	"context"
 	"errors"
 	"io"
 	"net"
@@ -67,6 +68,20 @@ func TestConnection_SetupMayExceedBudget(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The first call must not mistake the duration of the handshake for the latency, and give up while it has time.
+func TestConnection_FirstCallUsesRestOfBudget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const trip = 50 * time.Millisecond // connecting and verifying take four, and the command one
+		var connects atomic.Int64
+		r := newRunner(t, faketime.Distant(t, cachetest.NewRedis(t).Client(), trip, func(o *redis.Options) {
+			o.OnConnect = func(context.Context, *redis.Conn) error { connects.Add(1); return nil }
+		}), 6*trip)
+		if err := doOne(r, transport.NewCommand(background, "incr", "k")); err != nil || connects.Load() != 1 {
+			t.Errorf("the first call returned %v, and OnConnect ran %d times", err, connects.Load())
+		}
+	})
 }
 
 // TestConnection_SetupMayUseLongBudget checks that a call with a long budget gets a reply from a very distant

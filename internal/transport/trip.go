@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -32,12 +33,13 @@ func (q *queue) roundTrip(calls []*call, timeout time.Duration) (result, err err
 		}
 	}
 	took := time.Since(began)
-	if timeout < q.budget && isTimeout(err) {
-		return errInconclusive, err // the call is sent again with its full budget
+	// A pipeline that is answered in part reports the timeout only in its remaining commands.
+	late := isTimeout(err) || err == nil && slices.ContainsFunc(cmds, func(c *Command) bool { return isTimeout(c.Err()) })
+	if late && timeout < q.budget {
+		return errInconclusive, cmp.Or(err, ErrBudget) // the call is sent again with its full budget
 	}
 	q.client.server.onTrip(took, n+keys, err)
 
-	late := isTimeout(err) || err == nil && slices.ContainsFunc(cmds, func(c *Command) bool { return isTimeout(c.Err()) })
 	if late {
 		q.client.pace.observeTimeout(bytes)
 		var read []string

@@ -74,7 +74,7 @@ var topologies = map[string]func(testing.TB, link) redis.UniversalClient{
 	},
 	"cluster": func(t testing.TB, l link) redis.UniversalClient {
 		proxies, config := map[string]string{}, (*tls.Config)(nil)
-		o := &redis.ClusterOptions{}
+		o := &redis.ClusterOptions{PoolSize: 10} // the default on two cores, which the packages nearly fill
 		for _, node := range redistest.SharedCluster(t).Nodes() {
 			proxies[node.Addr()], config = l.proxyTo(t, node.Addr())
 			o.Addrs = append(o.Addrs, node.Addr())

@@ -48,6 +48,11 @@ var transportMutants = []mutant{
 		test:  "TestTransport_DeniedKeyDoesNotFailMergedCalls/Get$",
 	},
 	{
+		name:  "a partly answered direct read is not repeated",
+		edits: []edit{{"internal/transport/trip.go", "late && timeout < q.budget", "isTimeout(err) && timeout < q.budget"}},
+		test:  "TestDirect_PartlyAnsweredReadGetsItsBudget$", in: "./internal/transport",
+	},
+	{
 		name:  "group commit combines the keys of different cluster nodes",
 		edits: []edit{{"cache/internal/pending/submit.go", " && (q.OneNode || !q.rt.Redis.Topology().Clustered)", ""}},
 		test:  "TestTransport_PausedNodeDoesNotDelayOtherInvalidations$",
@@ -60,10 +65,20 @@ var transportMutants = []mutant{
 	{
 		name: "held connections never return to the go-redis pool",
 		edits: []edit{
-			{"internal/transport/pool.go", "if p.distant.Load() && p.opening == 0 {", "if false {"},
+			{"internal/transport/pool.go", "if !p.distant.Load() || p.opening > 0 {", "if true {"},
 			{"internal/transport/pool.go", "maxHold = 5 * time.Second", "maxHold = time.Hour"},
 		},
 		test: "TestTransport_HeldConnectionsFollowPoolSettings$",
+	},
+	{
+		name:  "a distant server counts as near while the go-redis pool is low",
+		edits: []edit{{"internal/transport/pool.go", "distantTrips*p.rtt >= p.budget)", "distantTrips*p.rtt >= p.budget && p.room() >= 0)"}},
+		test:  "TestCrowdedPool_CallsTakeOneRoundTrip$", in: "./internal/transport",
+	},
+	{
+		name:  "a call to a distant server connects within its budget while the go-redis pool is low",
+		edits: []edit{{"internal/transport/pool.go", " && p.canDelegate(len(cmds) > 1)", ""}},
+		test:  "TestCrowdedPool_GrowsWithConcurrentCalls$", in: "./internal/transport",
 	},
 	{
 		name:  "deadlines are set on a connection that does not support them",
