@@ -7,7 +7,8 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/go-nearside/nearside/cache"
 )
@@ -21,13 +22,8 @@ import (
 // A source that allows concurrent consumers, such as a binary log, stores the state of each target under its
 // own key instead, so that releases with different rules do not overwrite each other's progress.
 
-// checkpointCache stores the checkpoint of one client, as a map from target to table state.
-type checkpointCache = cache.Cache[string, map[string]string]
-
-const (
-	checkpointKey = "followed"
-	checkpointTTL = 365 * 24 * time.Hour
-)
+// checkpointKey is the key of the checkpoint for a single consumer.
+const checkpointKey = "followed"
 
 // target names what a rule covers. Further rules for the same table and cache, or for its tags, are numbered, so
 // that a release that adds one is not mistaken for the previous release.
@@ -39,55 +35,19 @@ func (r *rule) target() string {
 	return name
 }
 
-// openCheckpoints creates the checkpoint caches on first use.
-func (f *Feed) openCheckpoints() error {
-	f.opening.Lock()
-	defer f.opening.Unlock()
-	absent := func(context.Context, string) (map[string]string, error) { return nil, cache.ErrNotFound }
-	for client := range f.clients {
-		if f.checkpoints[client] != nil {
-			continue
-		}
-		c, err := cache.New(client, "feed "+f.config.Name, cache.Single(absent), cache.Policy{
-			TTL: checkpointTTL, NegativeTTL: cache.Off, LocalTTL: cache.Off, LeaseWait: cache.Off, Fallback: cache.FallbackError,
-		})
-		if err != nil {
-			return err
-		}
-		f.checkpoints[client] = c
-	}
-	return nil
-}
-
-func (f *Feed) closeCheckpoints() {
-	for client, c := range f.checkpoints {
-		_ = c.Close() // an unconfirmed checkpoint only costs an InvalidateAll later
-		delete(f.checkpoints, client)
-	}
-}
-
-// readCheckpoint returns nil for a missing checkpoint. It takes no lease, which a full Redis would refuse.
-func readCheckpoint(ctx context.Context, c *checkpointCache, key string) (map[string]string, error) {
-	entry, err := c.GetCached(ctx, key)
-	if errors.Is(err, cache.ErrNotCached) || errors.Is(err, cache.ErrNotFound) {
-		return nil, nil
-	}
-	return entry, err
-}
-
 // positionField is the checkpoint entry that holds the source position.
 const positionField = "place"
 
 // Unfollowed returns the tables whose changes may have been missed, because they have no checkpoint or
 // their checkpoint does not lead to the current state. If the source has advanced beyond the
 // checkpointed position, another consumer moved it and all tables are returned. Only the active
-// consumer may call it.
+// consumer may call it. It returns an error if a Redis server is unavailable.
 func (s *Sink) Unfollowed(ctx context.Context, states map[string]string, position uint64, leads func(from, to string) bool) (tables []string, err error) {
 	if err := s.feed.openCheckpoints(); err != nil {
 		return nil, err
 	}
 	for client, c := range s.feed.checkpoints {
-		known, err := readCheckpoint(ctx, c, checkpointKey)
+		known, err := c.read(ctx, checkpointKey)
 		if err != nil {
 			return nil, err
 		}
@@ -106,7 +66,8 @@ func (s *Sink) Unfollowed(ctx context.Context, states map[string]string, positio
 }
 
 // Follow stores a checkpoint with the followed tables, their states and the source position. If it
-// fails, the source must not acknowledge anything beyond the previous position.
+// fails, the previous checkpoint may remain, and the source must not acknowledge anything beyond its
+// position. If Redis is full, Follow deletes the previous one instead, so that the source can continue.
 func (s *Sink) Follow(ctx context.Context, states map[string]string, position uint64) error {
 	if err := s.feed.openCheckpoints(); err != nil {
 		return err
@@ -121,56 +82,56 @@ func (s *Sink) Follow(ctx context.Context, states map[string]string, position ui
 				}
 			}
 		}
-		if err := checkpointError(c.Set(ctx, checkpointKey, followed)); err != nil {
+		if err := c.writeOrDelete(ctx, checkpointKey, followed); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// checkpointError ignores the errors of a write that Redis has answered. If it is full, the missing checkpoint
-// costs an InvalidateAll later.
-func checkpointError(err error) error {
-	if errors.Is(err, cache.ErrUnpublished) || errors.Is(err, cache.ErrNotKept) && !errors.Is(err, cache.ErrUnconfirmed) {
-		return nil
-	}
-	return err
-}
-
 // Save is Follow for a source with concurrent consumers. It stores a state, which includes the position, for each
-// target of the given tables. Other targets keep theirs.
+// target of the given tables. Other targets keep theirs. After an error, including a full Redis, each target has
+// either its previous state or the new one.
 func (s *Sink) Save(ctx context.Context, states map[string]string) error {
 	if err := s.feed.openCheckpoints(); err != nil {
 		return err
 	}
-	var errs []error
+	var writes errgroup.Group // concurrent writes share their round trips
 	for client, c := range s.feed.checkpoints {
-		entries := map[string]map[string]string{}
 		for table, state := range states {
 			for _, key := range s.stateKeys(client, table) {
-				entries[key] = map[string]string{stateField: state}
+				writes.Go(func() error { return c.write(ctx, key, map[string]string{stateField: state}) })
 			}
 		}
-		errs = append(errs, checkpointError(c.SetMany(ctx, entries)))
 	}
-	return errors.Join(errs...)
+	return writes.Wait()
 }
 
 // Saved returns, by table, the state that [Sink.Save] last stored for each of its targets, or "" if there is none.
+//
+// The error wraps cache.ErrUnavailable if no Redis server is available. If only some are not, their targets have no
+// state, so that the source can continue for the others.
 func (s *Sink) Saved(ctx context.Context) (map[string][]string, error) {
 	if err := s.feed.openCheckpoints(); err != nil {
 		return nil, err
 	}
-	states := map[string][]string{}
+	states, unavailable := map[string][]string{}, 0
 	for client, c := range s.feed.checkpoints {
+		var err error
 		for table := range s.feed.rules {
 			for _, key := range s.stateKeys(client, table) {
-				entry, err := readCheckpoint(ctx, c, key)
-				if err != nil {
-					return nil, err
+				var entry map[string]string
+				if err == nil {
+					entry, err = c.read(ctx, key)
 				}
 				states[table] = append(states[table], entry[stateField])
 			}
+		}
+		if err == nil {
+			continue
+		}
+		if unavailable++; unavailable == len(s.feed.checkpoints) || !errors.Is(err, cache.ErrUnavailable) {
+			return nil, err
 		}
 	}
 	return states, nil

@@ -44,7 +44,7 @@ type Feed struct {
 	running       bool                               // guarded by mu
 	rules         map[string][]rule                  // by table; guarded by mu; immutable while running
 	clients       map[*cache.Client]bool             // guarded like rules
-	checkpoints   map[*cache.Client]*checkpointCache // immutable between openCheckpoints and the end of Run
+	checkpoints   map[*cache.Client]*checkpointStore // immutable between openCheckpoints and the end of Run
 	errs          []error                            // errors from invalid rules; guarded by mu
 	progress      Progress                           // guarded by mu
 	reported      time.Time                          // the last report, or the start of Run; zero when stopped; guarded by mu
@@ -73,7 +73,7 @@ func New(source Source, config Config) (*Feed, error) {
 		config.Logger = slog.Default()
 	}
 	config.Logger = config.Logger.With("feed", config.Name)
-	return &Feed{source: source, config: config, rules: make(map[string][]rule), clients: make(map[*cache.Client]bool), checkpoints: make(map[*cache.Client]*checkpointCache), flushes: make(map[flushCause]*flushHistory), warned: make(map[string]bool)}, nil
+	return &Feed{source: source, config: config, rules: make(map[string][]rule), clients: make(map[*cache.Client]bool), checkpoints: make(map[*cache.Client]*checkpointStore), flushes: make(map[flushCause]*flushHistory), warned: make(map[string]bool)}, nil
 }
 
 // Run processes changes until ctx is done, and then returns nil.

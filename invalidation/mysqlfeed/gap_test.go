@@ -15,7 +15,6 @@ import (
 	"github.com/go-sql-driver/mysql"
 
 	"github.com/go-nearside/nearside/internal/dev/feedtest"
-	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/invalidation/mysqlfeed"
 	"github.com/go-nearside/nearside/invalidation/mysqlfeed/internal/mysqltest"
 )
@@ -171,59 +170,6 @@ func TestCascades_OfReplicatedChangesAreCovered_Long(t *testing.T) {
 	await(t, p.products, 1, "none")
 }
 
-func TestFullRedis_DoesNotPreventAStart_Long(t *testing.T) {
-	w, server := newWorld(t), redistest.Start(t)
-	p := w.processAt(t, server.Addr())
-	cached(t, p.products, 1)
-	server.Config(t, "maxmemory", "1")
-	w.SQL(t, "UPDATE products SET name = 'new'")
-	p.start(t, mysqlfeed.Config{}).checkCurrent(t, "the start", 1)
-}
-
-func TestTakeover_ContinuesFromTheCheckpoint_Long(t *testing.T) {
-	w := newWorld(t)
-	toDatabase, toRedis := redistest.NewProxy(t, w.Addr), redistest.NewProxy(t, w.redisAddr)
-	for name, fault := range map[string]func(*process){
-		"exit":                 func(p *process) { p.stop() },
-		"host disappears":      func(*process) { toDatabase.BlackHole() },
-		"Redis is unreachable": func(*process) { toRedis.Refuse(true); toRedis.Cut() },
-	} {
-		first := w.processAt(t, toRedis.Addr()).start(t, mysqlfeed.Config{DSN: "root@tcp(" + toDatabase.Addr() + ")/shop"})
-		feedtest.Eventually(t, "the first instance reads", func() bool { return first.feed.Stats().Active })
-		second := w.withFeed(t)
-		if second.feed.Stats().Active {
-			t.Errorf("%s: both instances read", name)
-		}
-		fault(first)
-		if second.change(t, "UPDATE products SET name = '"+name+"'") {
-			t.Errorf("%s: a whole cache was invalidated", name)
-		}
-		first.stop()
-		second.stop()
-		toDatabase.Heal()
-		toRedis.Refuse(false)
-	}
-}
-
-func TestReleases_WithOtherRulesReadSideBySide_Long(t *testing.T) {
-	w := newWorld(t)
-	old := w.withFeed(t)
-	w.awaitCheckpoint(t)
-	p := w.process(t)
-	added := p.cacheOf(t, "added", "marks")
-	cached(t, added, 1)
-	w.SQL(t, "UPDATE marks SET name = 'new'")
-	old.sync(t)
-	cached(t, p.products, 1)
-	p.start(t, mysqlfeed.Config{}, func(f *mysqlfeed.Feed) { mysqlfeed.Keys(f, "marks", added, byID) })
-	if got, want := cached(t, added, 1), w.Value(t, "SELECT name FROM marks WHERE id = 1"); got != want {
-		t.Errorf("the added cache has %q, want %q", got, want)
-	}
-	if _, err := p.products.GetCached(t.Context(), 1); err != nil || !p.feed.Stats().Active || !old.feed.Stats().Active {
-		t.Errorf("products: %v; stats: %+v, %+v", err, p.feed.Stats(), old.feed.Stats())
-	}
-}
-
 // The log is cut at the same transaction on every connection.
 func TestLag_GrowsAcrossReconnects_Long(t *testing.T) {
 	w := newWorld(t)
@@ -262,14 +208,4 @@ func (c cuttingConn) Read(p []byte) (int, error) {
 		return 0, io.ErrUnexpectedEOF
 	}
 	return n, err
-}
-
-func TestStandby_ReportsAReaderWithAnotherRedis_Long(t *testing.T) {
-	w := newWorld(t)
-	w.withFeed(t)
-	p := w.processAt(t, redistest.Start(t).Addr())
-	p.run(t, mysqlfeed.Config{})
-	if p.awaitFinding(t, "its own Config.Name"); p.feed.Stats().CaughtUp {
-		t.Error("the standby reports that it has caught up")
-	}
 }

@@ -25,11 +25,11 @@ func (s *session) watch(ctx context.Context) error {
 		r := s.reader.Load()
 		var confirmed position
 		var saved map[string][]string
-		var err error
+		var redisErr error // a standby keeps waiting for the lock while Redis is unavailable
 		if r != nil { // progress is read before the end of the log, which it therefore cannot exceed
 			confirmed = position(r.queue.Confirmed())
-		} else if saved, err = s.to.Saved(ctx); err != nil {
-			return fmt.Errorf("reading the checkpoint: %w", err)
+		} else if saved, redisErr = s.to.Saved(ctx); redisErr != nil && !errors.Is(redisErr, cache.ErrUnavailable) {
+			return fmt.Errorf("reading the checkpoint: %w", redisErr)
 		}
 		server, err := s.readServer(ctx)
 		switch {
@@ -41,7 +41,7 @@ func (s *session) watch(ctx context.Context) error {
 			return errReset
 		case r != nil:
 			r.clock.Store(server.clock.Unix())
-		default:
+		case redisErr == nil:
 			confirmed = storedPosition(saved, server)
 		}
 		if time.Since(rechecked) > recheckEvery {
@@ -51,7 +51,7 @@ func (s *session) watch(ctx context.Context) error {
 			rechecked = time.Now()
 		}
 		lag, findings := s.lag(server, confirmed), s.findings(server)
-		if r == nil && confirmed == 0 && lag > timeout {
+		if r == nil && redisErr == nil && confirmed == 0 && lag > timeout {
 			findings = append(findings, cache.Finding{
 				Severity: cache.SeverityError, What: fmt.Sprintf("another instance reads the log for the feed %s, but this Redis has no checkpoint of it", s.name),
 				Why: "it may be invalidating other caches than these", Do: "see the findings of that instance; if it uses another Redis, give each its own Config.Name",

@@ -154,6 +154,34 @@ func TestSlot_WaitsForRedis(t *testing.T) {
 	feedtest.Eventually(t, "nothing lags", func() bool { return f.Stats().Lag < time.Second })
 }
 
+// An instance fails to store a checkpoint and exits. Its successor continues from the previous one.
+func TestFailedCheckpoint_DoesNotInvalidateAll_Long(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	proxy := redistest.NewProxy(t, w.redis.Addr())
+	p, err := openProcess(w.postgres.URL, proxy.Addr(), w.namespace)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(p.close)
+	f := w.feed(t, slog.DiscardHandler)
+	pgfeed.Keys(f, "products", p.products, byID)
+	stop := feedtest.Run(t, f)
+	awaitCaughtUp(t, f)
+	w.postgres.SQL(t, "UPDATE products SET name = 'checkpointed'")
+	w.awaitCheckpoint(t)
+	p.get(t, 1)
+	proxy.DropReply(1000, ":followed", false)
+	w.postgres.SQL(t, "UPDATE products SET name = 'new'")
+	proxy.Await(t, "a checkpoint fails", func(s redistest.Stats) bool { return s.Dropped > 0 })
+	stop()
+	q, f, _ := w.withFeed(t)
+	awaitCaughtUp(t, f)
+	if got, whole := q.get(t, 1), f.Stats().Whole; got != "new" || whole > 0 {
+		t.Errorf("the product is %q, and %d whole caches were invalidated", got, whole)
+	}
+}
+
 func TestRun_SurvivesPostgreSQLCrash(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()

@@ -53,6 +53,16 @@ var otherMutants = []mutant{
 		test:  "TestBatch_WaitsForRedis$", in: "./invalidation/feed",
 	},
 	{
+		name:  "a failed write deletes a feed's checkpoint",
+		edits: []edit{{"invalidation/feed/checkpoint_store.go", "transport.Classify(err) != transport.OOM && ", "false && "}},
+		test:  "TestCheckpoint_SurvivesFailedWrite$", in: "./invalidation/feed",
+	},
+	{
+		name:  "an unreadable checkpoint counts as missing",
+		edits: []edit{{"invalidation/feed/checkpoint_store.go", "s.cache.Get(ctx, key)", "s.cache.GetCached(ctx, key)"}},
+		test:  "TestCheckpoint_UnavailableIsNotMissing$", in: "./invalidation/feed",
+	},
+	{
 		name:  "a change is invalidated before it is visible",
 		edits: []edit{{"invalidation/feed/queue.go", "q.awaitVisible(ctx, more.ids)", "q.awaitVisible(ctx, nil)"}},
 		test:  "TestRun_WaitsUntilCommitIsVisible$", in: ".", module: "invalidation/pgfeed",

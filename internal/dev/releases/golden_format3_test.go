@@ -67,7 +67,15 @@ func testGoldenCheckpoint(t *testing.T, set map[string][]byte) {
 				t.Errorf("Unfollowed at %d = %v, %v; want %v", position, got, err, want)
 			}
 		}
-		return nil
+		// The next checkpoint replaces that of the release.
+		if err := sink.Follow(t.Context(), tableStates, checkpointPosition+1); err != nil {
+			return err
+		}
+		got, err := sink.Unfollowed(t.Context(), tableStates, checkpointPosition+1, func(from, to string) bool { return from == to })
+		if len(got) > 0 {
+			t.Errorf("Unfollowed after Follow = %v", got)
+		}
+		return err
 	})
 	if err != nil {
 		t.Fatal(err)
