@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/internal/cacheerr"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -54,10 +55,14 @@ func (s *checkpointStore) read(ctx context.Context, key string) (map[string]stri
 	return entry, err
 }
 
-// lacksEpoch reports whether Redis answers, but is too full to store the cache's epoch, without which no entry is
-// valid. That is the only error of Look that does not come from Redis or the connection.
+// lacksEpoch reports whether Redis answers, but is too full to store the cache's epoch, without which no entry is valid.
 func (s *checkpointStore) lacksEpoch(ctx context.Context, key string) bool {
-	return transport.Classify(s.cache.Look(ctx, key).Error) == transport.Other
+	for range 2 { // an outage that ends between the two reads of one Look gives the same error
+		if !errors.Is(s.cache.Look(ctx, key).Error, cacheerr.ErrNoEpoch) {
+			return false
+		}
+	}
+	return true
 }
 
 // write stores a checkpoint. It avoids Set, which deletes the key after a failure. That delete is retried until Redis
@@ -66,6 +71,9 @@ func (s *checkpointStore) write(ctx context.Context, key string, checkpoint map[
 	replaced, err := s.cache.Replace(ctx, key, checkpoint)
 	if !replaced && err == nil {
 		_, err = s.cache.Add(ctx, key, checkpoint) // losing a race is the same as being overwritten
+	}
+	if errors.Is(err, cache.ErrNotKept) { // an entry of a newer release would block every later write
+		return errors.Join(err, s.delete(ctx, key))
 	}
 	return ignoreUnpublished(err)
 }
@@ -79,6 +87,10 @@ func (s *checkpointStore) writeOrDelete(ctx context.Context, key string, checkpo
 	if errors.Is(err, cache.ErrUnavailable) && transport.Classify(err) != transport.OOM && !s.lacksEpoch(ctx, key) {
 		return err
 	}
+	return s.delete(ctx, key)
+}
+
+func (s *checkpointStore) delete(ctx context.Context, key string) error {
 	return ignoreUnpublished(s.cache.Invalidate(ctx, key))
 }
 

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -29,7 +30,12 @@ func must(t *testing.T, err error) {
 // openAt returns a client that does not retry, so that a refused connection fails at once.
 func openAt(t *testing.T, addr string) *cache.Client {
 	t.Helper()
-	rdb := redis.NewClient(&redis.Options{Addr: addr, MaxRetries: -1, DialerRetries: 1})
+	return openWith(t, &redis.Options{Addr: addr, MaxRetries: -1, DialerRetries: 1})
+}
+
+func openWith(t *testing.T, options *redis.Options) *cache.Client {
+	t.Helper()
+	rdb := redis.NewClient(options)
 	t.Cleanup(func() { rdb.Close() })
 	client, err := cache.Open(rdb, cache.Config{ReadBudget: 5 * time.Second, WriteBudget: 5 * time.Second, Logger: slog.New(slog.DiscardHandler)})
 	must(t, err)
@@ -182,6 +188,49 @@ func TestCheckpoint_UnavailableIsNotMissing(t *testing.T) {
 				}
 			}
 		}
+	})
+}
+
+// The error of a credentials provider is neither a network error nor a reply.
+func TestCheckpoint_SurvivesMissingCredentials(t *testing.T) {
+	eachCheckpointKind(t, func(t *testing.T, kind checkpointKind) {
+		proxy := redistest.NewProxy(t, redistest.Start(t).Addr())
+		var expired atomic.Bool
+		client := openWith(t, &redis.Options{Addr: proxy.Addr(), CredentialsProviderContext: func(context.Context) (user, password string, err error) {
+			if expired.Load() {
+				return "", "", errors.New("the token service is unavailable")
+			}
+			return "", "", nil
+		}})
+		sink := sinkOf(t, client)
+		must(t, kind.write(t.Context(), sink, "first"))
+		expired.Store(true)
+		for range 10 {
+			proxy.Cut() // also the connections that were being opened
+			if got, err := kind.read(t.Context(), sink); err == nil && got == "" {
+				t.Fatal("the checkpoint is missing")
+			}
+			_ = kind.write(t.Context(), sink, "first")
+		}
+		checkNoDeletes(t, client)
+	})
+}
+
+func TestCheckpoint_ReplacesEntryOfNewerRelease(t *testing.T) {
+	eachCheckpointKind(t, func(t *testing.T, kind checkpointKind) {
+		server := redistest.Start(t)
+		sink := sinkOf(t, openAt(t, server.Addr()))
+		must(t, kind.write(t.Context(), sink, "first"))
+		newer, err := cache.New[string, map[string]string](openAt(t, server.Addr()), "feed test", nil, cache.Policy{TTL: time.Hour, Schema: 5})
+		must(t, err)
+		const prefix = "nearside:c:feed test:"
+		for _, key := range server.Admin().Keys(t.Context(), prefix+"*").Val() {
+			must(t, newer.Set(t.Context(), strings.TrimPrefix(key, prefix), map[string]string{}))
+		}
+		kind.expect(t, sink, "")
+		_ = kind.write(t.Context(), sink, "second") // only deletes the entry
+		must(t, kind.write(t.Context(), sink, "third"))
+		kind.expect(t, sink, "third")
 	})
 }
 

@@ -172,8 +172,12 @@ func (f *Feed) recordFailure(err error) (final bool) {
 func (f *Feed) report(p Progress) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if _, report := f.outage.Recover(); report {
-		f.config.Logger.Info("nearside: the feed recovered")
+	// A source can reconnect while Redis is still down, so only progress ends that kind of outage.
+	redisFailed := errors.Is(f.lastProblem, ErrStalled) || errors.Is(f.lastProblem, cache.ErrUnavailable)
+	if !redisFailed || p.CaughtUp || p.Lag == 0 {
+		if _, report := f.outage.Recover(); report {
+			f.config.Logger.Info("nearside: the feed recovered")
+		}
 	}
 	if p.CaughtUp {
 		f.lastProblem = nil

@@ -321,3 +321,34 @@ func TestRun_LogsTheLastingCauseOfAnOutageOnce(t *testing.T) {
 		t.Errorf("log: %s", w.log)
 	}
 }
+
+func TestRun_LogsRecoveryOnlyOnceRedisIsBack(t *testing.T) {
+	for name, test := range map[string]struct {
+		failure  error
+		progress feed.Progress
+	}{
+		"caught up under load": {feed.ErrStalled, feed.Progress{CaughtUp: true, Lag: time.Second}},
+		"no lag":               {cache.ErrUnavailable, feed.Progress{}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t, redistest.Shared(t))
+			calls, early := 0, make(chan int, 1)
+			f := w.feed(t, func(ctx context.Context, to *feed.Sink) error {
+				to.Report(feed.Progress{Active: true, Lag: 10 * time.Second})
+				if calls++; calls < 3 {
+					return fmt.Errorf("reading: %w", test.failure)
+				}
+				recoveries := w.log.Count("recovered")
+				to.Report(test.progress)
+				early <- recoveries
+				<-ctx.Done()
+				return ctx.Err()
+			})
+			feed.Keys(f, "t", w.rows, byID)
+			feedtest.Run(t, f)
+			if <-early != 0 || w.log.Count("the feed stopped") != 1 || w.log.Count("recovered") != 1 {
+				t.Errorf("log: %s", w.log)
+			}
+		})
+	}
+}

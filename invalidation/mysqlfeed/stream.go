@@ -51,7 +51,7 @@ func (s *session) stream(ctx context.Context, started func()) error {
 			s.reader.Store(r)
 			batch := s.to.Batch()
 			if len(late) > 0 {
-				batch.All("the feed did not follow the table until now, the binary log was purged or reset, or the server restarted or failed over", late...)
+				batch.All("the feed did not follow the table until now, Redis lost the checkpoint, the binary log was purged or reset, or the server restarted or failed over", late...)
 			}
 			return r.queue.Add(working, batch, uint64(from.at), committing...)
 		})

@@ -26,7 +26,7 @@ func (s *session) watch(ctx context.Context) error {
 		var confirmed position
 		var saved map[string][]string
 		var redisErr error // a standby keeps waiting for the lock while Redis is unavailable
-		if r != nil { // progress is read before the end of the log, which it therefore cannot exceed
+		if r != nil {      // progress is read before the end of the log, which it therefore cannot exceed
 			confirmed = position(r.queue.Confirmed())
 		} else if saved, redisErr = s.to.Saved(ctx); redisErr != nil && !errors.Is(redisErr, cache.ErrUnavailable) {
 			return fmt.Errorf("reading the checkpoint: %w", redisErr)

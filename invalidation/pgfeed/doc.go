@@ -10,7 +10,7 @@
 // # Multiple instances
 //
 // One instance reads the slot at a time. Another takes over within two seconds if it exits, or ten
-// if its host disappears.
+// if its host disappears or it cannot reach Redis.
 //
 // An instance with more rules takes the slot from one with fewer, and first invalidates the caches
 // that were not covered. The checkpoint is stored in Redis, in a cache named "feed " plus the slot.

@@ -154,7 +154,7 @@ func TestSlot_WaitsForRedis(t *testing.T) {
 	feedtest.Eventually(t, "nothing lags", func() bool { return f.Stats().Lag < time.Second })
 }
 
-// An instance fails to store a checkpoint and exits. Its successor continues from the previous one.
+// An instance gets no reply when it stores a checkpoint, and exits.
 func TestFailedCheckpoint_DoesNotInvalidateAll_Long(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t)
@@ -171,7 +171,7 @@ func TestFailedCheckpoint_DoesNotInvalidateAll_Long(t *testing.T) {
 	w.postgres.SQL(t, "UPDATE products SET name = 'checkpointed'")
 	w.awaitCheckpoint(t)
 	p.get(t, 1)
-	proxy.DropReply(1000, ":followed", false)
+	proxy.DropReply(1000, `"place":`, false) // a field of the checkpoint
 	w.postgres.SQL(t, "UPDATE products SET name = 'new'")
 	proxy.Await(t, "a checkpoint fails", func(s redistest.Stats) bool { return s.Dropped > 0 })
 	stop()

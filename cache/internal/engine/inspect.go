@@ -3,12 +3,12 @@ package engine
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/validity"
+	"github.com/go-nearside/nearside/internal/cacheerr"
 )
 
 // KeyState is a cache.KeyState.
@@ -40,8 +40,6 @@ type Dependency struct {
 	Current    bool
 }
 
-var errNoEpoch = errors.New("entries cannot be validated, usually because Redis is full or read-only")
-
 // Inspect describes a key in both tiers without changing it. text is what the encoding was derived from; unlike a
 // digest, it may yield the key for Hooks.Tags.
 func (e *Engine) Inspect(ctx context.Context, encoded, text string) (out KeyState) {
@@ -55,7 +53,7 @@ func (e *Engine) Inspect(ctx context.Context, encoded, text string) (out KeyStat
 	t.Snapshot, t.Epoch = e.Validity.Fetch(ctx, false)
 	found, err := e.store.Inspect(ctx, &t.Request)
 	if err != nil || t.Epoch == 0 {
-		out.Err = cmp.Or(err, errNoEpoch)
+		out.Err = cmp.Or(err, cacheerr.ErrNoEpoch)
 		return out
 	}
 	out.Store, out.Loading, out.Writing = e.inspectStored(ctx, &t, text, &found), found.Loading, found.Writing
