@@ -50,8 +50,8 @@ type connPool struct {
 	work     group.Group
 
 	mu           sync.Mutex
-	idle         []*conn           // the most recently used is last
-	waiters      []chan openResult // the oldest is first
+	idle         []*conn  // the most recently used is last
+	waiters      []waiter // the oldest is first
 	opening      int
 	openingSince time.Time // the first attempt since the last successful one
 	lastOpen     time.Time // the latest attempt
@@ -178,13 +178,15 @@ func (p *connPool) acquire(ctx context.Context, verified bool) (*conn, error) {
 		c, _, err := p.open(ctx, noTimeout, 1)
 		return c, err
 	}
-	result := make(chan openResult, 1)
-	p.waiters = append(p.waiters, result)
-	if p.opening < len(p.waiters) || p.opening < maxOpening && time.Since(p.lastOpen) > p.expectedOpenTimeLocked() {
+	w := waiter{result: make(chan openResult, 1), since: time.Now()}
+	p.waiters = append(p.waiters, w)
+	if overdue := p.lastOpen.Add(p.expectedOpenTimeLocked()); p.opening < len(p.waiters) || p.opening < maxOpening && w.since.After(overdue) {
 		p.startOpenLocked()
+	} else { // the attempt that it relies on may have begun during an outage, and then hangs beyond its end
+		defer time.AfterFunc(time.Until(overdue), func() { p.openFor(w) }).Stop()
 	}
 	p.mu.Unlock()
-	return p.await(ctx, result)
+	return p.await(ctx, w)
 }
 
 // release hands a used connection to a waiter, holds it, or returns it to go-redis. Without room, handovers

@@ -24,6 +24,12 @@ type openResult struct {
 	err  error
 }
 
+// waiter is a call that waits for a connection.
+type waiter struct {
+	result chan openResult
+	since  time.Time
+}
+
 // clone returns a client with the same pool that honors context deadlines and never retries.
 func (p *connPool) clone(rdb *redis.Client, timeout time.Duration) *redis.Client {
 	rdb = rdb.WithTimeout(p.topology.SocketTimeout(timeout))
@@ -109,6 +115,7 @@ func (p *connPool) startOpenLocked() {
 	if p.lastOpen = time.Now(); p.openingSince.IsZero() {
 		p.openingSince = p.lastOpen
 	}
+	began := p.lastOpen
 	p.work.Go(func() {
 		ctx, cancel := context.WithTimeout(p.ctx, openTimeout)
 		defer cancel()
@@ -123,7 +130,7 @@ func (p *connPool) startOpenLocked() {
 		}
 		p.mu.Lock()
 		if p.opening--; err != nil {
-			p.wakeLocked(openResult{err: err})
+			p.failOpenLocked(began, err)
 			p.mu.Unlock()
 			return
 		}
@@ -139,9 +146,28 @@ func (p *connPool) startOpenLocked() {
 	})
 }
 
+// openFor opens a connection for a call that is still waiting, unless an attempt has begun since it arrived.
+func (p *connPool) openFor(w waiter) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.opening < maxOpening && !p.lastOpen.After(w.since) && slices.Contains(p.waiters, w) {
+		p.startOpenLocked()
+	}
+}
+
+// failOpenLocked passes the error of an attempt to the first waiter. The timeout of an attempt that is older than the
+// waiter says nothing about the server's current state, and could open the circuit breaker after an outage has ended.
+func (p *connPool) failOpenLocked(began time.Time, err error) {
+	if len(p.waiters) == 0 || !isTimeout(err) || !began.Before(p.waiters[0].since) {
+		p.wakeLocked(openResult{err: err})
+	} else if p.opening < len(p.waiters) {
+		p.startOpenLocked()
+	}
+}
+
 func (p *connPool) wakeLocked(result openResult) {
 	if len(p.waiters) > 0 {
-		p.waiters[0] <- result
+		p.waiters[0].result <- result
 		p.waiters = slices.Delete(p.waiters, 0, 1)
 	}
 }
@@ -155,18 +181,18 @@ func (p *connPool) expectedOpenTimeLocked() time.Duration {
 }
 
 // await waits for the connection of a registered waiter, until the deadline of ctx.
-func (p *connPool) await(ctx context.Context, result chan openResult) (*conn, error) {
+func (p *connPool) await(ctx context.Context, w waiter) (*conn, error) {
 	var r openResult
 	select {
-	case r = <-result:
+	case r = <-w.result:
 	case <-ctx.Done():
 	}
 	p.mu.Lock()
-	p.waiters = slices.DeleteFunc(p.waiters, func(other chan openResult) bool { return other == result })
+	p.waiters = slices.DeleteFunc(p.waiters, func(other waiter) bool { return other == w })
 	rtt, connecting := p.rtt, time.Since(p.openingSince) < p.expectedOpenTimeLocked()
 	p.mu.Unlock()
-	if len(result) > 0 { // it arrived together with the deadline
-		r = <-result
+	if len(w.result) > 0 { // it arrived together with the deadline
+		r = <-w.result
 	}
 	deadline, _ := ctx.Deadline()
 	switch {

@@ -71,6 +71,16 @@ var transportMutants = []mutant{
 		test: "TestTransport_HeldConnectionsFollowPoolSettings$",
 	},
 	{
+		name:  "a call receives the timeout of an earlier handshake",
+		edits: []edit{{"internal/transport/pool_open.go", "|| !isTimeout(err) ||", "|| true ||"}},
+		test:  "TestConnection_HungHandshakeDoesNotFailLaterCall$", in: "./internal/transport",
+	},
+	{
+		name:  "a call keeps waiting for a hung handshake",
+		edits: []edit{{"internal/transport/pool.go", "func() { p.openFor(w) }", "func() {}"}},
+		test:  "TestConnection_HungHandshakeDoesNotFailLaterCall$", in: "./internal/transport",
+	},
+	{
 		name:  "a distant server counts as near while the go-redis pool is low",
 		edits: []edit{{"internal/transport/pool.go", "distantTrips*p.rtt >= p.budget)", "distantTrips*p.rtt >= p.budget && p.room() >= 0)"}},
 		test:  "TestCrowdedPool_CallsTakeOneRoundTrip$", in: "./internal/transport",
