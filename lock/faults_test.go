@@ -84,8 +84,8 @@ func TestAcquire_TimedOutAttemptIsReleased(t *testing.T) {
 // No command was sent, so the lock cannot have been taken.
 func TestAcquire_RefusedConnectionHasKnownOutcome(t *testing.T) {
 	server := redistest.Start(t)
+	server.Kill(t) // first, because a new locker connects in the background and could send the command on that connection
 	l := newLocker(t, server.Client(t), lock.Options{Budget: 3 * time.Second})
-	server.Kill(t)
 	_, err := l.TryAcquire(t.Context(), "job")
 	is(t, err, lock.ErrUnavailable)
 	if errors.Is(err, lock.ErrUnknown) || l.Releasing() != 0 {
