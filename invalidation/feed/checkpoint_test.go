@@ -205,14 +205,19 @@ func TestCheckpoint_SurvivesMissingCredentials(t *testing.T) {
 		sink := sinkOf(t, client)
 		must(t, kind.write(t.Context(), sink, "first"))
 		expired.Store(true)
+		failed := 0
 		for range 10 {
 			proxy.Cut() // also the connections that were being opened
 			if got, err := kind.read(t.Context(), sink); err == nil && got == "" {
 				t.Fatal("the checkpoint is missing")
 			}
-			_ = kind.write(t.Context(), sink, "first")
+			if kind.write(t.Context(), sink, "first") != nil {
+				failed++
+			}
 		}
-		checkNoDeletes(t, client)
+		if checkNoDeletes(t, client); failed == 0 {
+			t.Error("no write failed, so the test is ineffective")
+		}
 	})
 }
 
