@@ -228,7 +228,8 @@ func (c *Client) checkBus(ctx context.Context) []Finding {
 
 // checkServer checks the fields of INFO that the server provides.
 func (c *Client) checkServer(ctx context.Context) (found []Finding) {
-	info := c.askText(ctx, "info")
+	// For Redis, "default" is the same as no section. Without one, a miniredis that is being closed panics.
+	info := c.askText(ctx, "info", "default")
 	if transport.IsTooOld(info) {
 		found = append(found, findingOf(transport.TooOld))
 	}

@@ -6,12 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/alicebob/miniredis/v2"
+	miniserver "github.com/alicebob/miniredis/v2/server"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/cache"
@@ -87,5 +90,30 @@ func TestStartup_ReadWaitsForASlowSubscription(t *testing.T) {
 		if hits := i.Stats().LocalHits; hits != 200 {
 			t.Errorf("%d of 200 keys stayed", hits)
 		}
+	})
+}
+
+// A user's short test can close its miniredis while the new client is still checking the server. miniredis then
+// panics in some forms of INFO.
+func TestStartup_MiniredisCanCloseDuringTheServerCheck(t *testing.T) {
+	inFakeTime(t, func(t *testing.T, server *miniredis.Miniredis, _ func() *cache.Client) {
+		rdb := dialFake(t, server)
+		mustDo(t, rdb.Ping(t.Context()).Err()) // starts the server
+		var held atomic.Int64
+		server.Server().SetPreHook(func(_ *miniserver.Peer, name string, args ...string) bool {
+			if name == "INFO" && !slices.Contains(args, "server") { // scripts ask for that section, and must not block
+				held.Add(1)
+				<-server.Ctx.Done() // until Close
+			}
+			return false
+		})
+		client, err := cache.Open(rdb, cache.Config{})
+		mustDo(t, err)
+		synctest.Wait()
+		if n := held.Load(); n != 1 {
+			t.Errorf("%d INFO commands are running, want 1", n)
+		}
+		server.Close()
+		mustDo(t, client.Close())
 	})
 }
