@@ -6,7 +6,7 @@ replace github.com/go-nearside/nearside => ../..
 
 require (
 	github.com/alicebob/miniredis/v2 v2.40.0
-	github.com/go-nearside/nearside v0.0.0-20261229071254-4e3fbb3093a9
+	github.com/go-nearside/nearside v0.0.0-20261230040834-47e802f341cd
 	github.com/redis/go-redis/v9 v9.24.0
 	github.com/twmb/franz-go v1.22.0
 	github.com/twmb/franz-go/pkg/kadm v1.18.0

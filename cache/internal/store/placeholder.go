@@ -45,8 +45,15 @@ func grantPlaceholder(origin, tagNumber uint64) Lookup {
 	return Lookup{State: StateGranted, Granted: Grant{Token: placeholderToken(origin), Origin: origin, TagNumber: tagNumber}}
 }
 
+// Read is always final. Otherwise a placeholder would count as a miss while the server's time is unknown, and Lease
+// would replace it.
+func (p *placeholders) Read(ctx context.Context, requests []*Request, options ReadOptions) {
+	options.Final = true
+	p.Store.Read(ctx, requests, options)
+}
+
 func (p *placeholders) ReadOrLease(ctx context.Context, r *Request, _ bool) {
-	p.Read(ctx, []*Request{r}, ReadOptions{Final: true})
+	p.Read(ctx, []*Request{r}, ReadOptions{})
 }
 
 // maxPlaceholderRounds allows for an invalidation between a read and its swap.
@@ -59,7 +66,7 @@ func (p *placeholders) Lease(ctx context.Context, mode LeaseMode, requests []*Re
 		return
 	}
 	if mode == LeaseToRefresh {
-		p.Read(ctx, requests, ReadOptions{Final: true})
+		p.Read(ctx, requests, ReadOptions{})
 	}
 	for range maxPlaceholderRounds {
 		var swaps []*Swap
@@ -74,7 +81,7 @@ func (p *placeholders) Lease(ctx context.Context, mode LeaseMode, requests []*Re
 		if requests = p.apply(ctx, swaps); len(requests) == 0 {
 			return
 		}
-		p.Read(ctx, requests, ReadOptions{Final: true})
+		p.Read(ctx, requests, ReadOptions{})
 		for _, r := range requests {
 			if r.State == StateFound {
 				r.Lookup = grantPlaceholder(r.Origin(), r.frame.Tags)
@@ -128,7 +135,7 @@ func (p *placeholders) Fill(ctx context.Context, fills []*Fill, done func(from, 
 		}
 	}
 	if len(reads) > 0 {
-		p.Read(ctx, reads, ReadOptions{Final: true})
+		p.Read(ctx, reads, ReadOptions{})
 	}
 	var swaps []*Swap
 	for i, f := range replaced {

@@ -35,7 +35,7 @@ func (f *fleet) shareOtherKindsOfData(release string) {
 			return got == want || err != nil && strings.Contains(err.Error(), want)
 		})
 	}
-	applied := func(want bool) func(bool, error) {
+	mustReport := func(want bool) func(bool, error) {
 		return func(got bool, err error) {
 			t.Helper()
 			if got != want || err != nil {
@@ -44,17 +44,17 @@ func (f *fleet) shareOtherKindsOfData(release string) {
 		}
 	}
 	tokens := open(nil, cache.Policy{TTL: time.Hour, Authoritative: true})
-	applied(true)(tokens.AddUntil(ctx, "token", "added", time.Now().Add(time.Minute)))
+	mustReport(true)(tokens.AddUntil(ctx, "token", "added", time.Now().Add(time.Minute)))
 	expect("added")
-	applied(true)(tokens.Replace(ctx, "token", "replaced"))
+	mustReport(true)(tokens.Replace(ctx, "token", "replaced"))
 	expect("replaced")
 	_, err := tokens.Take(ctx, "token")
-	applied(true)(true, err)
+	mustReport(true)(true, err)
 	expect("not found")
-	applied(true)(tokens.Add(ctx, "token", "again"))
+	mustReport(true)(tokens.Add(ctx, "token", "again"))
 	_, err = older.call("write token row")
-	applied(true)(true, err)
-	applied(false)(tokens.Replace(ctx, "token", "revived"))
+	mustReport(true)(true, err)
+	mustReport(false)(tokens.Replace(ctx, "token", "revived"))
 
 	live := open(cache.Single(func(ctx context.Context, key string) (string, error) {
 		return f.source.Admin().Get(ctx, "row:"+key).Result()

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -224,61 +223,92 @@ func (f *fleet) deploy(from, to string) (loads float64) {
 	return loads * (memberTTL.Seconds() + untilRead) / memberKeys
 }
 
-// TestRollingDeploy_AddsFewLoads_Long checks that a service that moves from a release to the current code and
-// back loads hardly more than a service that runs one release, and that one which began with the current code
-// can roll back too.
-func TestRollingDeploy_AddsFewLoads_Long(t *testing.T) {
+// releaseList returns the releases, oldest first.
+func releaseList(t *testing.T) []string {
+	t.Helper()
+	list, err := os.ReadFile("../../../.ci/releases")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return strings.Fields(string(list))
+}
+
+// The positions in releaseList of the first release with each feature.
+const (
+	firstWithJobs           = 2 // c8a2be9
+	firstWithCalendarQuotas = 3 // da6c672
+	firstWithCompactEntries = 4 // 47e802f
+)
+
+func TestRollingDeploy_FromLastRelease_Long(t *testing.T) {
 	redistest.Slow(t)
-	sets := golden(t)
-	delete(sets, "unreleased")
-	releases := slices.Sorted(maps.Keys(sets))
-	dir := t.TempDir() // outlives the builds
-	bins, loads := map[string]string{}, map[string]float64{}
-	var mu sync.Mutex
-	t.Run("build", func(t *testing.T) {
-		for _, release := range releases {
-			t.Run(release, func(t *testing.T) {
-				t.Parallel()
-				bin := build(t, release, filepath.Join(dir, release), "main.go", "write.go", "member.go")
-				mu.Lock()
-				defer mu.Unlock()
-				bins[release] = bin
-			})
-		}
-	})
-	if len(bins) < len(releases) {
-		t.SkipNow()
+	testRollingDeploy(t, len(releaseList(t))-1)
+}
+
+func TestRollingDeploy_FromOlderReleases_Long(t *testing.T) {
+	redistest.Slow(t)
+	releases := releaseList(t)
+	for position, release := range releases[:len(releases)-1] {
+		t.Run(release, func(t *testing.T) { testRollingDeploy(t, position) })
 	}
+}
+
+// testRollingDeploy runs the current code together with the release at a position of releaseList.
+func testRollingDeploy(t *testing.T, position int) {
+	release := releaseList(t)[position]
+	files := []string{"main.go", "write.go", "member.go"}
+	if position >= firstWithJobs {
+		files = append(files, "coordinate.go")
+	}
+	if position >= firstWithCalendarQuotas {
+		files = append(files, "calendar.go")
+	}
+	bin := build(t, release, t.TempDir(), files...)
+
+	t.Run("loads", func(t *testing.T) { compareLoads(t, release, bin) })
+	t.Run("dependencies", func(t *testing.T) { newFleet(t, bin).followWriter(release) })
+	if position < firstWithCompactEntries {
+		t.Run("rollback from compact entries", func(t *testing.T) { newFleet(t, bin).rollBack(release) })
+	}
+	if position >= firstWithJobs {
+		t.Run("jobs and limits", func(t *testing.T) { shareJobsAndLimits(t, bin) })
+	}
+	if position >= firstWithCalendarQuotas {
+		t.Run("conditional writes and live objects", func(t *testing.T) { newFleet(t, bin).shareOtherKindsOfData(release) })
+		t.Run("periods and calendar quotas", func(t *testing.T) {
+			takeTurns(t, bin, "schedule", func(turn int) string { return fmt.Sprint(turn == 0, 9-turn) })
+			keepBillingQuota(t, bin)
+		})
+	}
+}
+
+// newFleet returns an empty fleet, in which any release other than "today" runs the program bin.
+func newFleet(t *testing.T, bin string) *fleet {
 	program := func(release string) *exec.Cmd {
-		if bin := bins[release]; bin != "" {
-			return exec.Command(bin)
+		if release == "today" {
+			return today()
 		}
-		return today()
+		return exec.Command(bin)
 	}
+	return &fleet{t: t, redis: redistest.Start(t), source: redistest.Start(t), program: program}
+}
+
+// compareLoads checks that a service that moves from a release to the current code and back loads hardly more than a
+// service that runs only the current code. Both run at the same time, so that a busy machine affects them alike.
+func compareLoads(t *testing.T, release, bin string) {
+	var mixed, alone float64
 	t.Run("from", func(t *testing.T) {
-		for _, release := range append([]string{"today"}, releases...) {
-			t.Run(release, func(t *testing.T) {
+		for from, loads := range map[string]*float64{release: &mixed, "today": &alone} {
+			t.Run(from, func(t *testing.T) {
 				t.Parallel()
-				f := &fleet{t: t, redis: redistest.Start(t), source: redistest.Start(t), program: program}
-				n := f.deploy(release, "today")
-				if release != "today" {
-					(&fleet{t: t, redis: redistest.Start(t), source: redistest.Start(t), program: program}).rollBack(release)
-					(&fleet{t: t, redis: redistest.Start(t), source: redistest.Start(t), program: program}).followWriter(release)
-				}
-				if release == "da6c672" {
-					(&fleet{t: t, redis: redistest.Start(t), source: redistest.Start(t), program: program}).shareOtherKindsOfData(release)
-				}
-				mu.Lock()
-				defer mu.Unlock()
-				loads[release] = n
-				t.Logf("%.2f loads per necessary load; a new value reached all processes within %v", n, f.slowest)
+				f := newFleet(t, bin)
+				*loads = f.deploy(from, "today")
+				t.Logf("%.2f loads per necessary load; a new value reached all processes within %v", *loads, f.slowest)
 			})
 		}
 	})
-	for release, n := range loads {
-		if most := loads["today"] * 1.2; n > most || n == 0 {
-			t.Errorf("from %s: %.2f loads per necessary load, want at most %.2f", release, n, most)
-		}
+	if most := alone * 1.2; mixed > most || mixed == 0 {
+		t.Errorf("%.2f loads per necessary load, want at most %.2f", mixed, most)
 	}
 }
 
@@ -291,7 +321,7 @@ func (f *fleet) rollBack(to string) {
 	f.processes = []*process{f.start("today"), f.start("today")}
 	compact := func() (n int) {
 		for _, key := range f.redis.Admin().Keys(f.t.Context(), "fleet:c:row:*").Val() {
-			if strings.HasPrefix(f.redis.Admin().Get(f.t.Context(), key).Val(), "\x9fNS3") {
+			if strings.HasPrefix(f.redis.Admin().Get(f.t.Context(), key).Val(), compactMagic) {
 				n++
 			}
 		}
@@ -308,19 +338,6 @@ func (f *fleet) rollBack(to string) {
 	for _, p := range f.processes {
 		f.stop(p)
 	}
-}
-
-func TestRollingDeploy_JobsAndLimits_Long(t *testing.T) {
-	redistest.Slow(t)
-	t.Run("c8a2be9", func(t *testing.T) {
-		shareJobsAndLimits(t, build(t, "c8a2be9", t.TempDir(), "main.go", "write.go", "member.go", "coordinate.go"))
-	})
-	t.Run("da6c672", func(t *testing.T) {
-		released := build(t, "da6c672", t.TempDir(), "main.go", "write.go", "member.go", "coordinate.go", "calendar.go")
-		shareJobsAndLimits(t, released)
-		takeTurns(t, released, "schedule", func(turn int) string { return fmt.Sprint(turn == 0, 9-turn) })
-		keepBillingQuota(t, released)
-	})
 }
 
 // keepBillingQuota checks that a release and a quota with a billing day leave each other's usage of one identity alone.

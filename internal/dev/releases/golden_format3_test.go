@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"slices"
 	"testing"
@@ -14,7 +13,7 @@ import (
 )
 
 func TestGolden_Once(t *testing.T) {
-	for _, release := range []string{"c8a2be9", "da6c672"} {
+	for _, release := range []string{"c8a2be9", "da6c672", "47e802f"} {
 		t.Run(release, func(t *testing.T) { testGoldenOnce(t, golden(t)[release]) })
 	}
 }
@@ -47,16 +46,13 @@ func TestGolden_StrictLimit(t *testing.T) {
 }
 
 func TestGolden_FeedCheckpoint(t *testing.T) {
-	for _, release := range []string{"c8a2be9", "da6c672"} {
+	for _, release := range []string{"c8a2be9", "da6c672", "47e802f"} {
 		t.Run(release, func(t *testing.T) { testGoldenCheckpoint(t, golden(t)[release]) })
 	}
 }
 
 func testGoldenCheckpoint(t *testing.T, set map[string][]byte) {
-	// A checkpoint expires after a year. Move its two expiry times so that the test does not.
-	for _, offset := range []int{16, 24} {
-		binary.BigEndian.PutUint64(set["golden:c:feed shop:followed"][offset:], uint64(time.Now().Add(time.Hour).UnixMicro()))
-	}
+	renewCheckpoints(set)
 	err := withSink(t.Context(), restore(t, set), func(sink *feed.Sink) error {
 		if got, want := sink.Group("shop"), string(set[groupKey]); got != want {
 			t.Errorf("consumer group = %q, want %q", got, want)

@@ -25,7 +25,12 @@ func openGolden(t *testing.T, release string) *cache.Client {
 }
 
 func TestGolden_CompositeKeyNamedCodecAndIndex(t *testing.T) {
-	client := openGolden(t, "da6c672")
+	for _, release := range []string{"da6c672", "47e802f"} {
+		t.Run(release, func(t *testing.T) { testGoldenAccounts(t, openGolden(t, release)) })
+	}
+}
+
+func testGoldenAccounts(t *testing.T, client *cache.Client) {
 	accounts, byName, err := openAccounts(client,
 		func(context.Context, accountKey) (row, error) { return row{}, errLoaded },
 		func(context.Context, string) (accountKey, error) { return adaKey, nil })
@@ -73,7 +78,7 @@ func TestGolden_OncePer(t *testing.T) {
 }
 
 func TestGolden_Quotas(t *testing.T) {
-	for _, release := range []string{"da6c672", "unreleased"} {
+	for _, release := range []string{"da6c672", "47e802f"} {
 		set := golden(t)[release]
 		// Move the stored period to the current month, so that the test does not expire.
 		const key = "golden:r:limits:calendar"

@@ -270,11 +270,11 @@ var numbers, owners = regexp.MustCompile(`\b[0-9]+\b`), regexp.MustCompile(`\b[0
 // formOf returns a signature of an entry's format: for a frame, its format, kind, flags and header length or sections;
 // for text, everything but its numbers.
 func formOf(raw string) string {
-	const compact, leased = "\x9fNS3", "\x9fNS4"
+	const leased = "\x9fNS4"
 	if strings.HasPrefix(raw, leased) {
 		return "a lease on " + formOf(raw[112:])
 	}
-	if strings.HasPrefix(raw, compact) {
+	if strings.HasPrefix(raw, compactMagic) {
 		var sections []byte
 		for at := 32; raw[4]&8 != 0 && raw[at] != 0; at += 2 + int(raw[at+1]) {
 			sections = append(sections, raw[at])
