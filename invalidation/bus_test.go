@@ -24,6 +24,7 @@ type listener struct {
 	change chan struct{}
 }
 
+// listen subscribes a listener. It may miss the gap of the first subscription, which runs in the background.
 func listen(t *testing.T, bus *invalidation.Bus, name string) *listener {
 	t.Helper()
 	l := &listener{change: make(chan struct{}, 1)}
@@ -93,7 +94,7 @@ func TestPublish_ReachesOnlyOtherBuses(t *testing.T) {
 	a, b := openBus(t, server.Client(t), namespace), openBus(t, server.Client(t), namespace)
 	la, lb := listen(t, a, "user"), listen(t, b, "user")
 	other := listen(t, b, "order")
-	la.await(t, "the subscription of a", func(_, _ []string) bool { return a.Live() }) // later handlers do not see this gap
+	la.await(t, "the subscription of a", func(_, _ []string) bool { return a.Live() })
 	lb.await(t, "the subscription of b", func(_, _ []string) bool { return b.Live() })
 	if err := a.Publish(context.Background(), "user", "1", "", "\x00"); err != nil {
 		t.Fatal(err)
@@ -114,16 +115,6 @@ func TestGap_DetectedWithinSilenceTimeout(t *testing.T) {
 	proxy.Only("subscribe")
 	bus := openBusWithSilence(t, server.Client(t, func(o *redis.Options) { o.Addr = proxy.Addr() }), "gap", time.Second)
 	l := listen(t, bus, "user")
-	lives := 0
-	live := func(_, gaps []string) bool {
-		n := 0
-		for _, cause := range gaps {
-			if cause == invalidation.CauseSubscribed {
-				n++
-			}
-		}
-		return n > lives && bus.Live()
-	}
 	for _, fault := range []struct {
 		name  string
 		cause string
@@ -137,22 +128,18 @@ func TestGap_DetectedWithinSilenceTimeout(t *testing.T) {
 		{"a stopped server", "silence", func() { server.Pause(t) }, func() { server.Resume(t) }},
 	} {
 		t.Run(fault.name, func(t *testing.T) {
-			l.await(t, "a live subscription", live)
+			l.await(t, "a live subscription", func(_, _ []string) bool { return bus.Live() })
 			l.mu.Lock()
 			before := len(l.gaps)
-			lives = 0
-			for _, cause := range l.gaps {
-				if cause == invalidation.CauseSubscribed {
-					lives++
-				}
-			}
 			l.mu.Unlock()
 			began := time.Now()
 			fault.begin()
 			l.await(t, "a gap", func(_, gaps []string) bool { return slices.Contains(gaps[before:], fault.cause) })
 			t.Logf("known after %v", time.Since(began))
 			fault.end()
-			l.await(t, "a new subscription", live)
+			l.await(t, "a new subscription", func(_, gaps []string) bool {
+				return gaps[len(gaps)-1] == invalidation.CauseSubscribed && bus.Live()
+			})
 		})
 	}
 }
@@ -189,7 +176,7 @@ func TestGap_ReportedAfterServerRestart(t *testing.T) {
 	l := listen(t, bus, "user")
 	l.await(t, "a live subscription", func(_, _ []string) bool { return bus.Live() })
 	server.Kill(t)
-	l.await(t, "a gap", func(_, gaps []string) bool { return len(gaps) > 1 && !bus.Live() })
+	l.await(t, "a gap", func(_, gaps []string) bool { return slices.Contains(gaps, invalidation.CauseError) && !bus.Live() })
 	server.StartAgain(t)
 	l.await(t, "a live subscription", func(_, _ []string) bool { return bus.Live() })
 }
