@@ -71,14 +71,35 @@ func (g *Group) Wait(d time.Duration) (left int) {
 	idle := g.idle
 	g.mu.Unlock()
 
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-idle:
+	if awaitClose(idle, d) {
 		return 0
-	case <-timer.C:
-		return int(g.running.Load())
 	}
+	return int(g.running.Load())
+}
+
+// When a process resumes after a pause, all its overdue timers fire together. Goroutines that would have ended long
+// before a timeout then need a moment to run.
+const (
+	pauseThreshold = 10 * time.Millisecond // a timer that is later than this reveals a pause
+	afterPause     = 100 * time.Millisecond
+	maxPauses      = 3
+)
+
+// awaitClose reports whether a channel is closed within d, or soon after a pause that lasted beyond d.
+func awaitClose(ch <-chan struct{}, d time.Duration) bool {
+	for range 1 + maxPauses {
+		due := time.Now().Add(max(0, d))
+		select {
+		case <-ch:
+			return true
+		case <-time.After(d):
+		}
+		if time.Since(due) < pauseThreshold {
+			break
+		}
+		d = afterPause
+	}
+	return false
 }
 
 // Close rejects further goroutines and calls Wait. It may be called more than once.
