@@ -62,7 +62,6 @@ func (c *Client) watchNodes() {
 // onFailover recovers from a server that may lack confirmed writes and may have a different clock.
 func (c *Client) onFailover(replay func(*pending.Queue)) {
 	c.rt.Clock.Doubt()
-	c.redis.Read.Renew()
 	for _, queue := range c.queues() {
 		replay(queue)
 	}

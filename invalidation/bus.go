@@ -59,7 +59,7 @@ type Bus struct {
 	closing      sync.Once
 
 	live          atomic.Bool
-	neverLive     atomic.Bool  // a confirmed subscription has ended without receiving any heartbeat
+	untested      atomic.Bool  // no heartbeat has been published since the subscription was confirmed
 	replaced      atomic.Bool  // the server changed, and the gap has not been reported yet
 	lastBeatSent  atomic.Int64 // the send time of the newest heartbeat received, in nanoseconds since opened
 	anonymous     atomic.Bool  // the server does not identify itself, so any reconnect may be a failover
@@ -166,6 +166,7 @@ func (b *Bus) Close() error {
 		close(b.stop)
 	})
 	deadline := time.Now().Add(b.config.Budget + time.Second)
+	b.loop.Close(0) // first, because a handshake that it has begun can take a second
 	left := b.work.Close(time.Until(deadline))
 	left += b.loop.Close(time.Until(deadline)) + b.calls.Close(time.Until(deadline))
 	b.setLive(false)
@@ -277,33 +278,53 @@ func (b *Bus) sendAnnouncement(l announcement) {
 
 // sendBeat publishes a heartbeat over a command connection, and detects a server change from the reply.
 func (b *Bus) sendBeat() {
-	server, err := b.send(b.beatChannel, message{kind: beatMessage, from: b.id, first: uint64(time.Since(b.opened))})
+	first := b.untested.Swap(false)
+	reply, err := b.send(b.beatChannel, message{kind: beatMessage, from: b.id, first: uint64(time.Since(b.opened))})
 	if err != nil {
 		b.problem(fmt.Errorf("invalidation: publish a heartbeat (eval, evalsha, publish, time): %w", err))
-	}
-	if err != nil || server == "" {
+		b.untested.CompareAndSwap(false, first)
 		return
 	}
+	if reply.server == "" {
+		return
+	}
+
 	b.mu.Lock()
-	changed := b.server != "" && b.server != server
-	b.server = server
+	changed := b.server != "" && b.server != reply.server
+	b.server = reply.server
 	b.mu.Unlock()
-	if changed {
-		b.replaced.Store(true)
-		b.loop.Doubt(CauseNewServer, errors.New("invalidation: the Redis server changed"))
+	switch {
+	case changed:
+		b.leaveServer(errors.New("invalidation: the Redis server changed"))
+	case first && b.oneServer && !reply.delivered:
+		b.followSubscription()
 	}
 }
 
-func (b *Bus) send(channel string, m message) (server string, err error) {
+// requestBeat makes the bus send a heartbeat now.
+func (b *Bus) requestBeat() {
+	select {
+	case b.beatNow <- struct{}{}:
+	default:
+	}
+}
+
+// beatReply is the result of beat.lua.
+type beatReply struct {
+	server    string // "anonymous" if the server does not identify itself, and "" if the reply is malformed
+	delivered bool   // the channel has a subscriber on that server
+}
+
+func (b *Bus) send(channel string, m message) (beatReply, error) {
 	ctx := context.Background()
 	c := beatScript.Command(ctx, channel, m.text())
 	sent := time.Now()
 	if err := b.calls.Do(ctx, c); err != nil {
-		return "", err
+		return beatReply{}, err
 	}
 	reply, err := c.StringSlice()
-	if err != nil || len(reply) != 4 {
-		return "", err
+	if err != nil || len(reply) != 5 {
+		return beatReply{}, err
 	}
 	b.anonymous.Store(reply[0] == "")
 	if transport.Restricted(reply[3]) && !b.warnedInfo.Swap(true) {
@@ -314,5 +335,6 @@ func (b *Bus) send(channel string, m message) (server string, err error) {
 	if err1 == nil && err2 == nil && b.config.ServerTime != nil {
 		b.config.ServerTime(time.Unix(seconds, micros*1000), sent, time.Now())
 	}
-	return cmp.Or(reply[0], "anonymous"), nil // a server that stops identifying itself may be a new one
+	// A server that stops identifying itself may be a new one.
+	return beatReply{server: cmp.Or(reply[0], "anonymous"), delivered: reply[4] != "0"}, nil
 }

@@ -9,7 +9,6 @@ import (
 // The subscription loop calls lost, subscribed and received sequentially.
 
 func (b *Bus) lost(cause string, err error) {
-	b.neverLive.Store(cause == CauseSilence && !b.live.Load())
 	b.mu.Lock()
 	switch {
 	case cause == CauseSilence || cause == CauseUnconfirmed:
@@ -26,6 +25,9 @@ func (b *Bus) lost(cause string, err error) {
 		if cause == CauseNewServer {
 			b.replaced.Store(false)
 		}
+		if cause == CauseSilence && b.anonymous.Load() {
+			b.calls.Renew() // only some connections may have moved to a new server, which nothing else would reveal
+		}
 		b.gap(cause)
 	}
 }
@@ -39,10 +41,8 @@ func (b *Bus) subscribed() {
 		b.in.joining = time.Now().Add(5 * b.config.Heartbeat / 2)
 	}
 	b.subscribedBefore = true
-	select {
-	case b.beatNow <- struct{}{}: // the bus becomes live when the first heartbeat returns
-	default:
-	}
+	b.untested.Store(true)
+	b.requestBeat() // the bus becomes live when the first heartbeat returns
 }
 
 func (b *Bus) received(channel, payload string) {
@@ -106,6 +106,9 @@ func (b *Bus) receivedBeat(sent time.Time) {
 	b.lastBeatSent.Store(max(b.lastBeatSent.Load(), int64(sent.Sub(b.opened))))
 	now := time.Now()
 	if lag := now.Sub(sent); lag < b.config.Silence && !b.live.Load() && !b.wrongDatabase.Load() {
+		if b.replaced.Swap(false) { // see followSubscription
+			b.gap(CauseNewServer)
+		}
 		b.gap(CauseSubscribed)
 		b.setLive(true)
 	}

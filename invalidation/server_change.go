@@ -29,15 +29,27 @@ func (b *Bus) watchServer(topology *transport.Topology) {
 			return
 		}
 		if b.live.Load() && b.serverReplaced(topology) {
-			b.calls.Renew()
-			b.replaced.Store(true)
-			b.loop.Doubt(CauseNewServer, errors.New("invalidation: new connections reach a different server"))
-		} else if !b.live.Load() && b.neverLive.Load() {
-			// The subscription may have reconnected to the new server while heartbeats still go to the old
-			// one. The first heartbeat on a new connection then detects the change.
-			b.calls.Renew()
+			b.leaveServer(errors.New("invalidation: new connections reach a different server"))
 		}
 	}
+}
+
+// leaveServer replaces all connections, and reports a new server.
+func (b *Bus) leaveServer(reason error) {
+	b.calls.Renew()
+	b.replaced.Store(true)
+	b.loop.Doubt(CauseNewServer, reason)
+}
+
+// followSubscription handles a first heartbeat that had no receiver. The subscription has a new connection, so the
+// connections for commands are the ones that lead to a replaced server. The subscription is kept, because a proxy may
+// always report no receivers.
+func (b *Bus) followSubscription() {
+	b.calls.Renew()
+	if b.anonymous.Load() { // otherwise the next heartbeat identifies the new server
+		b.replaced.Store(true)
+	}
+	b.requestBeat()
 }
 
 // serverReplaced subscribes to the bus's heartbeats on a new connection, and reports whether they reach only

@@ -91,8 +91,6 @@ func (b *breaker) probe(next time.Time, key string) {
 		case result == nil || b.server.reassigned(key, b):
 			b.close()
 			return
-		case errors.Is(err, ErrConnecting):
-			next = time.Now().Add(probeInterval / 10)
 		case result != errInconclusive:
 			b.mu.Lock()
 			b.lastErr = result

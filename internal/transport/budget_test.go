@@ -88,9 +88,8 @@ func checkTimeouts(t *testing.T, server *redistest.Server, fault func(*redistest
 	heal()
 	<-ended
 	for _, a := range attempts {
-		// The wait for a connection ends at the same time as the caller's timer, and knows that nothing was sent.
-		if transport.Classify(a.err) != transport.Timeout || transport.Unknown(a.err) == errors.Is(a.err, transport.ErrConnecting) {
-			t.Errorf("%s: got %v, want a timeout whose outcome is unknown unless it was still connecting", a.name, a.err)
+		if transport.Classify(a.err) != transport.Timeout || !transport.Unknown(a.err) {
+			t.Errorf("%s: got %v, want a timeout whose outcome is unknown", a.name, a.err)
 		}
 		within(t, a.name+": Do returned", a.took, a.least, short+slack)
 		awaitNoneStuck(t, a.runner)

@@ -114,9 +114,6 @@ func (c *Client) Large(ctx context.Context, key string) bool {
 	return c.queueFor(ctx, key).large.has(key)
 }
 
-// Renew starts to replace the connections, so that later commands reach the server that the address leads to now.
-func (c *Client) Renew() { c.root.runner.Renew() }
-
 // Replaced returns a channel that receives a value when a cluster node may have been replaced by
 // one that lacks confirmed writes. It is nil unless the server is a cluster.
 func (c *Client) Replaced() <-chan struct{} { return c.server.replaced }

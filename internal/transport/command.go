@@ -106,8 +106,14 @@ func (c *Command) failed() bool { return c.Err() != nil && c.Err() != redis.Nil 
 
 // brokeConn reports whether the command's error makes go-redis discard the connection.
 func (c *Command) brokeConn() bool {
-	return c.failed() && (!isReply(c.Err()) || redis.IsReadOnlyError(c.Err()) || redis.HasErrorPrefix(c.Err(), "MOVED"))
+	return c.failed() && (!isReply(c.Err()) || c.reachedReplica() || redis.HasErrorPrefix(c.Err(), "MOVED"))
 }
+
+// foundConnClosed reports whether the server or a proxy had closed the command's connection.
+func (c *Command) foundConnClosed() bool { return isConnClosed(c.Err()) }
+
+// reachedReplica reports whether the command was refused by a replica, and so has written nothing.
+func (c *Command) reachedReplica() bool { return c.failed() && redis.IsReadOnlyError(c.Err()) }
 
 // scriptMissing reports whether a script call did not run because the server lacks the script.
 func (c *Command) scriptMissing() bool {

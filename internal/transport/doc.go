@@ -6,6 +6,8 @@
 //	Client -> node of the key -> breaker -> queue -> worker -> Runner -> connPool -> go-redis
 //	          cluster.go                    or direct.go       exchange.go
 //
+// A connPool is shared by all runners on one *redis.Client; pool.go describes it.
+//
 // # Batching
 //
 // Calls are never delayed to form a batch. If fewer than minWorkers round trips are in progress, a

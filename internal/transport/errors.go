@@ -16,7 +16,7 @@ var (
 	ErrBreakerOpen = errors.New("not sent to Redis: the circuit breaker is open")
 	// ErrTooLarge means that a read or write was not sent because its value recently timed out.
 	ErrTooLarge = errors.New("not sent to Redis: value too large to transfer within the timeout")
-	// ErrConnecting means that a call was not sent because its connection is still being established.
+	// ErrConnecting means that a call was not sent because it spent its budget on getting a connection.
 	ErrConnecting = errors.New("no connection to Redis yet")
 	// ErrWaited means that a call was not sent because it spent its whole budget behind other calls.
 	ErrWaited error = &unsentError{errors.New("not sent to Redis: timed out in the local queue")}

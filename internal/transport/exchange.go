@@ -16,9 +16,11 @@ import (
 func (r *Runner) send(ctx context.Context, timeout time.Duration, cmds []*Command) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+	renewals := r.renewals()
 	err := r.attempt(ctx, timeout, cmds, false)
 	if err != nil || slices.ContainsFunc(cmds, (*Command).failed) {
-		err = r.resend(ctx, timeout, cmds, err)
+		renewed := r.renewals() != renewals
+		err = r.resend(ctx, timeout, cmds, err, renewed)
 	}
 	if errors.Is(err, context.DeadlineExceeded) {
 		return ErrBudget
@@ -32,8 +34,8 @@ func (r *Runner) send(ctx context.Context, timeout time.Duration, cmds []*Comman
 }
 
 // resend repeats the commands of a failed attempt where that is safe and useful. err is the error of
-// that attempt.
-func (r *Runner) resend(ctx context.Context, timeout time.Duration, cmds []*Command, err error) error {
+// that attempt, and renewed reports whether the connections have been replaced since it began.
+func (r *Runner) resend(ctx context.Context, timeout time.Duration, cmds []*Command, err error, renewed bool) error {
 	// retry sends the replacements that replace returns, and copies their results. It uses a verified
 	// connection, because the pool may contain more closed ones.
 	retry := func(replace func(*Command) *Command) {
@@ -59,6 +61,14 @@ func (r *Runner) resend(ctx context.Context, timeout time.Duration, cmds []*Comm
 	for i := 0; i < r.resends && (err == nil || isConnClosed(err)); i++ {
 		retry(func(c *Command) *Command {
 			if isConnClosed(c.Err()) && (c.repeatable() || strings.HasPrefix(c.Err().Error(), closedBeforeWrite)) {
+				return c.Copy(ctx)
+			}
+			return nil
+		})
+	}
+	if renewed && err == nil { // the address may lead to a new primary
+		retry(func(c *Command) *Command {
+			if c.reachedReplica() {
 				return c.Copy(ctx)
 			}
 			return nil

@@ -40,6 +40,9 @@ func (r *Runner) Abandoned() int { return int(r.abandoned.Load()) }
 // Trips returns the number of round trips.
 func (r *Runner) Trips() uint64 { return r.trips.Load() }
 
+// Renewals returns how often the connections have been replaced.
+func (r *Runner) Renewals() uint64 { return r.renewals() }
+
 // DelayTimer makes the timer of the root queue appear to be late by d, as it is in a process that is short of CPU.
 func (c *Client) DelayTimer(d time.Duration) {
 	c.root.mu.Lock()

@@ -19,6 +19,7 @@ func TestDo_PartlyAnsweredPipelineIsATimeout(t *testing.T) {
 	server.Admin().Set(ctx, "large", strings.Repeat("x", 2*transport.LargeBytes), 0)
 	c := transport.New(server.Client(t), 500*time.Millisecond)
 	defer c.Close(10 * time.Second)
+	eventually(t, "a connection, without which no call is direct", func() bool { return c.Distance() > 0 })
 	cmds := []*transport.Command{
 		transport.NewCommand(ctx, "get", "small"), transport.NewCommand(ctx, "blpop", "never", 0), transport.NewCommand(ctx, "get", "large"),
 	}

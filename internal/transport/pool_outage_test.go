@@ -70,7 +70,7 @@ func TestConnection_HungHandshakeDoesNotFailLaterCall(t *testing.T) {
 	}
 }
 
-// A dial times out while a later call waits for it, before it is overdue.
+// The dial of the warm-up times out, which must not affect a call.
 func TestConnection_DialTimeoutOfEarlierAttemptIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var dials atomic.Int64

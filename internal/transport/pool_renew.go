@@ -2,67 +2,128 @@ package transport
 
 import (
 	"context"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-nearside/nearside/internal/retry"
 )
 
-// drainPoll is how often a renewal checks whether the connections in use have been returned.
-const drainPoll = time.Millisecond
+// After a failover, an address can lead to the new primary while existing connections stay with the old one. A renewal
+// closes them, including those that the application opened. It can close only idle connections, so round trips wait
+// until it has finished.
 
-// renewal is a replacement of all connections. Round trips wait for it, because it can close only idle ones.
-type renewal struct {
-	done  chan struct{}
-	until time.Time // when round trips stop waiting
+const (
+	// minRenewInterval limits the renewals that READONLY causes, because the address may still lead to a replica.
+	minRenewInterval = 500 * time.Millisecond
+	// drainPoll is how often a renewal checks whether the connections in use have been returned.
+	drainPoll = time.Millisecond
+)
+
+// renewals is the state of the renewals of a connPool.
+type renewals struct {
+	count   atomic.Uint64                 // of those that have begun
+	running atomic.Pointer[chan struct{}] // closed when the current one ends; nil if there is none
+
+	mu    sync.Mutex
+	ended time.Time // when the latest one did
 }
 
-// renew closes all connections in the background, including those of go-redis. It waits for a quarter of the budget
-// for those in use.
+// renew starts a renewal.
 func (p *connPool) renew() {
-	began := time.Now()
-	r := &renewal{done: make(chan struct{}), until: began.Add(p.budget / 2)}
-	finish := func() {
-		p.renewal.CompareAndSwap(r, nil)
-		close(r.done)
+	p.renewals.mu.Lock()
+	defer p.renewals.mu.Unlock()
+	p.renewLocked()
+}
+
+// renewAtLimitedRate starts a renewal, unless one is running or has just ended.
+func (p *connPool) renewAtLimitedRate() {
+	p.renewals.mu.Lock()
+	defer p.renewals.mu.Unlock()
+	if p.renewals.running.Load() == nil && time.Since(p.renewals.ended) >= minRenewInterval {
+		p.renewLocked()
 	}
-	p.renewal.Store(r)
-	if !p.work.Go(func() {
-		defer finish()
-		for p.returnIdle(); p.inUse() && time.Since(began) < p.budget/4 && retry.Sleep(p.ctx.Done(), drainPoll); {
-			p.returnIdle()
+}
+
+func (p *connPool) renewLocked() {
+	if !p.work.Enter() {
+		return
+	}
+	done := make(chan struct{})
+	previous := p.renewals.running.Swap(&done)
+	p.renewals.count.Add(1)
+
+	go func() {
+		defer p.work.Leave()
+		if previous != nil {
+			<-*previous
 		}
+		p.drain()
 		p.closeIdle()
-	}) {
-		finish()
-	}
+		p.endRenewal(&done)
+		if p.distant() {
+			p.warm()
+		}
+	}()
+}
+
+func (p *connPool) endRenewal(done *chan struct{}) {
+	p.renewals.mu.Lock()
+	defer p.renewals.mu.Unlock()
+	p.renewals.ended = time.Now()
+	p.renewals.running.CompareAndSwap(done, nil)
+	close(*done)
 }
 
 // awaitRenewal waits for the current renewal, if there is one.
-func (p *connPool) awaitRenewal(ctx context.Context) {
-	if r := p.renewal.Load(); r != nil {
-		ctx, cancel := context.WithDeadline(ctx, r.until)
-		defer cancel()
-		select {
-		case <-r.done:
-		case <-ctx.Done():
+func (p *connPool) awaitRenewal(ctx context.Context) error {
+	done := p.renewals.running.Load()
+	if done == nil {
+		return nil
+	}
+	select {
+	case <-*done:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// drain waits until all connections are idle, for at most a quarter of the budget. The application may be using one
+// for a blocking command.
+func (p *connPool) drain() {
+	deadline := time.Now().Add(p.shortestBudget() / 4)
+	for {
+		p.returnHeld()
+		if p.allIdle() || time.Now().After(deadline) {
+			return
+		}
+		if !retry.Sleep(p.ctx.Done(), drainPoll) {
+			return
 		}
 	}
 }
 
-func (p *connPool) inUse() bool {
-	stats := p.rdb.PoolStats()
-	return stats.TotalConns > stats.IdleConns || stats.PipelineStats != nil && stats.PipelineStats.TotalConns > stats.PipelineStats.IdleConns
+func (p *connPool) allIdle() bool {
+	stats := p.stats()
+	pipelines := stats.PipelineStats
+	pipelinesIdle := pipelines == nil || pipelines.IdleConns >= pipelines.TotalConns
+	return inUse(stats) <= 0 && pipelinesIdle
 }
 
 // closeIdle closes the idle connections of go-redis. It has no API for that, but it discards a connection after a timeout.
 func (p *connPool) closeIdle() {
-	failing, stats := p.rdb.WithTimeout(time.Nanosecond), p.rdb.PoolStats()
+	failing := p.topology.single.WithTimeout(time.Nanosecond)
+	failing.Options().Limiter = nil // the application's circuit breaker must not count these timeouts
+	ping := func() *Command { return NewCommand(p.ctx, "ping") }
+
+	stats := p.stats()
 	for range stats.IdleConns {
-		_ = failing.Process(p.ctx, NewCommand(p.ctx, "ping"))
+		_ = exchange(p.ctx, failing, []*Command{ping()})
 	}
 	if pipelines := stats.PipelineStats; pipelines != nil {
 		for range pipelines.IdleConns {
-			_ = exchange(p.ctx, failing, []*Command{NewCommand(p.ctx, "ping"), NewCommand(p.ctx, "ping")})
+			_ = exchange(p.ctx, failing, []*Command{ping(), ping()})
 		}
 	}
 }

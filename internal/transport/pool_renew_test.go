@@ -1,11 +1,16 @@
 package transport_test
 
 import (
+	"context"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/go-nearside/nearside/cache/cachetest"
+	"github.com/go-nearside/nearside/internal/dev/faketime"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/internal/transport"
 )
@@ -34,5 +39,42 @@ func TestRenew_ReplacesAConnectionThatIsInUse(t *testing.T) {
 	}
 	if got := after.Admin().Get(background, "key").Val(); got != "value" {
 		t.Errorf("the new server has %q, so the write went to the replaced one", got)
+	}
+}
+
+// The address may keep leading to a replica, which the application may be using for reads.
+func TestRenew_RateIsLimitedOnAReplica(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var refusals atomic.Int64
+		rdb := faketime.Distant(t, cachetest.NewRedis(t).Client(), 0)
+		rdb.AddHook(replicaHook{&refusals})
+		r := newRunner(t, rdb, time.Second)
+		const calls = 100
+		for range calls {
+			checkClass(t, doOne(r, transport.NewCommand(background, "incr", "k")), transport.ReadOnly)
+			time.Sleep(20 * time.Millisecond)
+		}
+		if n := r.Renewals(); n != 4 || refusals.Load() != calls+4 { // each renewal repeats one call
+			t.Errorf("%d renewals and %d commands in two seconds, want 4 and %d", n, refusals.Load(), calls+4)
+		}
+	})
+}
+
+// replicaHook refuses INCR as a replica does.
+type replicaHook struct{ refusals *atomic.Int64 }
+
+func (replicaHook) DialHook(next redis.DialHook) redis.DialHook { return next }
+
+func (replicaHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
+	return next
+}
+
+func (h replicaHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
+	return func(ctx context.Context, cmd redis.Cmder) error {
+		if cmd.Name() != "incr" {
+			return next(ctx, cmd)
+		}
+		h.refusals.Add(1)
+		return transport.ScriptError("READONLY You can't write against a read only replica.")
 	}
 }

@@ -3,6 +3,7 @@ package transport_test
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"io"
 	"net"
 	"strings"
@@ -69,8 +70,7 @@ func TestConnection_PipelineSetupMayExceedBudget(t *testing.T) {
 	})
 }
 
-// Each cache client, bus, locker and limiter holds connections to a distant server. Together they must leave
-// some for the application and for each other.
+// Any number of cache clients, buses, lockers and limiters must leave connections to the application, from the start.
 func TestConnection_HeldConnectionsDoNotExhaustPool(t *testing.T) {
 	const rtt = 30 * time.Millisecond
 	for name, test := range map[string]struct{ conns, clients int }{
@@ -78,26 +78,27 @@ func TestConnection_HeldConnectionsDoNotExhaustPool(t *testing.T) {
 		"small pool":   {8, 4},
 		"many clients": {20, 16},
 	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				// Reaching PoolSize would wait on a pooled timer of go-redis, which must not be shared between bubbles.
-				rdb := pipeClient(t, redis.Options{PoolSize: 100, MaxActiveConns: test.conns}, rtt)
-				clients := make([]*transport.Client, test.clients)
-				for i := range clients {
-					clients[i] = transport.New(rdb, 100*time.Millisecond)
-					defer clients[i].Close(time.Minute)
-				}
-				time.Sleep(time.Second)
-				for i := range 100 {
-					time.Sleep(100 * time.Millisecond)
-					if err := rdb.Ping(background).Err(); err != nil {
-						t.Fatalf("the application's command %d: %v", i, err)
+		for link, config := range map[string]*tls.Config{"plain": nil, "TLS": new(tls.Config)} { // the Dialer ignores it
+			t.Run(name+"/"+link, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					// Reaching PoolSize would wait on a pooled timer of go-redis, which must not be shared between bubbles.
+					rdb := pipeClient(t, redis.Options{PoolSize: 100, MaxActiveConns: test.conns, TLSConfig: config}, rtt)
+					clients := make([]*transport.Client, test.clients)
+					for i := range clients {
+						clients[i] = transport.New(rdb, 100*time.Millisecond)
+						defer clients[i].Close(time.Minute)
 					}
-					if err := get(clients[i%len(clients)]); err != nil {
-						t.Fatalf("read %d: %v", i, err)
+					for i := range 100 {
+						if err := rdb.Ping(background).Err(); err != nil {
+							t.Fatalf("the application's command %d: %v", i, err)
+						}
+						if err := get(clients[i%len(clients)]); err != nil {
+							t.Fatalf("read %d: %v", i, err)
+						}
+						time.Sleep(100 * time.Millisecond)
 					}
-				}
+				})
 			})
-		})
+		}
 	}
 }

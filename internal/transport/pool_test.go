@@ -51,7 +51,7 @@ func TestConnection_SetupMayExceedBudget(t *testing.T) {
 					if n%20 == 19 { // losing all connections may cost only one reconnect
 						server.Down()
 						server.Up()
-						eventually(t, "another connection", func() bool { return r.Do(background, transport.NewCommand(background, "get", keys[0])) == nil })
+						eventually(t, "another connection", func() bool { return r.Do(background, gets(keys)...) == nil })
 					}
 					if r.Do(background, calls(script, keys)...) == nil {
 						runs++
@@ -70,10 +70,19 @@ func TestConnection_SetupMayExceedBudget(t *testing.T) {
 	}
 }
 
-// The first call must not mistake the duration of the handshake for the latency, and give up while it has time.
+// gets returns a GET of each key.
+func gets(keys []string) []*transport.Command {
+	commands := make([]*transport.Command, len(keys))
+	for i, key := range keys {
+		commands[i] = transport.NewCommand(background, "get", key)
+	}
+	return commands
+}
+
+// The first call connects by itself if it has the time.
 func TestConnection_FirstCallUsesRestOfBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const trip = 50 * time.Millisecond // connecting and verifying take four, and the command one
+		const trip = 50 * time.Millisecond // connecting takes three, and the command one
 		var connects atomic.Int64
 		r := newRunner(t, faketime.Distant(t, cachetest.NewRedis(t).Client(), trip, func(o *redis.Options) {
 			o.OnConnect = func(context.Context, *redis.Conn) error { connects.Add(1); return nil }
@@ -175,7 +184,7 @@ func TestConnection_ScriptIsLoadedAfterClosedConnections(t *testing.T) {
 	config := proxy.TLS(t)
 	rdb := server.Client(t, func(o *redis.Options) { o.Addr, o.TLSConfig, o.PoolSize = proxy.Addr(), config, 16 })
 	r := newRunner(t, rdb, ample)
-	mustDo(t, r, transport.NewCommand(background, "ping")) // the runner holds this connection, which stays open
+	mustDo(t, r, transport.NewCommand(background, "echo", "hello")) // the runner holds this connection, which stays open
 	var pooled []*redis.Conn
 	for range 3 {
 		conn := rdb.Conn()
@@ -279,21 +288,25 @@ type countingLimiter struct{ allowed atomic.Int64 }
 func (l *countingLimiter) Allow() error     { l.allowed.Add(1); return nil }
 func (*countingLimiter) ReportResult(error) {}
 
-// Commands on a held connection must pass the hooks and the Limiter of the user's client.
+// Under TLS, commands on a held connection must pass the hooks and the Limiter of the user's client.
 func TestConnection_HeldConnectionUsesHooks(t *testing.T) {
 	server := redistest.Shared(t)
 	limiter, counter := new(countingLimiter), new(redistest.Counter)
-	rdb := server.Client(t, func(o *redis.Options) { o.Limiter, o.PoolSize = limiter, 16 })
+	proxy := redistest.NewProxy(t, server.Addr())
+	config := proxy.TLS(t)
+	rdb := server.Client(t, func(o *redis.Options) { o.Addr, o.TLSConfig, o.Limiter, o.PoolSize = proxy.Addr(), config, limiter, 16 })
 	rdb.AddHook(counter)
-	r := newRunner(t, rdb, ample) // holds its first connection, because the latency is unknown
-	mustDo(t, r, transport.NewCommand(background, "echo", "hello"))
-	if n := counter.Snapshot().Commands["echo"]; n != 1 || limiter.allowed.Load() < 2 {
-		t.Errorf("the hook saw %d commands and the limiter %d, want 1 and at least 2", n, limiter.allowed.Load())
+	r := newRunner(t, rdb, ample)
+	for range 2 { // the second command uses the connection of the first
+		mustDo(t, r, transport.NewCommand(background, "echo", "hello"))
+	}
+	if n := counter.Snapshot().Commands["echo"]; n != 2 || limiter.allowed.Load() < 2 {
+		t.Errorf("the hook saw %d commands and the limiter %d, want 2 and at least 2", n, limiter.allowed.Load())
 	}
 }
 
-// Replacing the held connections to a distant server must never make a call wait for one.
-func TestConnection_ReplacementDoesNotDelayCalls(t *testing.T) {
+// After any pause, a call to a distant server must find an established connection.
+func TestConnection_PauseDoesNotDelayCalls(t *testing.T) {
 	const rtt = 60 * time.Millisecond
 	withDialer(t, slowDialer(rtt), 100*time.Millisecond, func(t *testing.T, c *transport.Client) {
 		time.Sleep(time.Second)

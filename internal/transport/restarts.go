@@ -79,7 +79,7 @@ func (w *RestartWatch) masters(ctx context.Context) (nodes []*redis.Client) {
 // runID returns "" if the node does not tell. It bypasses the circuit breaker, which describes the application's calls.
 func (w *RestartWatch) runID(ctx context.Context, node *redis.Client) string {
 	command := NewCommand(ctx, "info", "server")
-	if w.server.breakerFor(node).runner.doAside(ctx, command) != nil {
+	if w.server.breakerFor(node).runner.Do(ctx, command) != nil {
 		return ""
 	}
 	info, err := command.Text()

@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -24,6 +25,7 @@ type Runner struct {
 	budget  time.Duration
 
 	calls     group.Group
+	leavePool func() (last bool) // nil if pool is nil or belongs to another runner
 	abandoned atomic.Int64
 	trips     atomic.Uint64
 }
@@ -34,7 +36,8 @@ func NewRunner(rdb redis.UniversalClient, budget time.Duration) *Runner {
 	r := &Runner{rdb: rdb, budget: budget}
 	switch t := TopologyOf(rdb); {
 	case t.SingleAddress:
-		r.pool, r.resends = newConnPool(t, budget), 1
+		r.pool, r.resends = joinPool(t, budget), 1
+		r.leavePool = sync.OnceValue(r.pool.leave)
 	case t.Clustered:
 		r.slots, r.resends = newReloader(t.cluster), 3 // a resend may get another closed connection
 	}
@@ -46,51 +49,47 @@ func (r *Runner) with(budget time.Duration) *Runner {
 	return &Runner{rdb: r.rdb, pool: r.pool, slots: r.slots, derived: true, resends: r.resends, budget: budget}
 }
 
-// Warm starts to connect in the background.
+// Warm starts to connect in the background, unless the server is known to be near.
 func (r *Runner) Warm() {
-	if r.pool != nil {
+	if r.pool != nil && (r.roundTripTime() == 0 || r.distant()) {
 		r.pool.warm()
 	}
 }
 
-// Renew starts to replace the connections, so that later commands reach the server that the address leads to now.
+// Renew starts to replace the connections of a *redis.Client, so that the later commands of all its runners reach the
+// server that the address leads to now.
 func (r *Runner) Renew() {
 	if r.pool != nil {
 		r.pool.renew()
 	}
 }
 
+// renewals returns the number of times that the connections have been replaced.
+func (r *Runner) renewals() uint64 {
+	if r.pool == nil {
+		return 0
+	}
+	return r.pool.renewals.count.Load()
+}
+
 // interruptible reports whether send returns when its timeout ends.
 func (r *Runner) interruptible() bool { return r.pool != nil && !r.pool.topology.NoDeadlines }
 
 // distant reports whether connecting may take longer than the budget.
-func (r *Runner) distant() bool { return r.pool != nil && r.pool.distant.Load() }
+func (r *Runner) distant() bool { return r.pool != nil && r.pool.distant() }
 
 // roundTripTime returns the latency of the link, or 0 if it is unknown.
 func (r *Runner) roundTripTime() time.Duration {
 	if r.pool == nil {
 		return 0
 	}
-	r.pool.mu.Lock()
-	defer r.pool.mu.Unlock()
-	return r.pool.rtt
+	return r.pool.roundTripTime()
 }
 
 // Do sends commands in one round trip, or two if the server lacks a script, and waits until the budget
 // ends or ctx is done. If it returns nil, each command holds its own reply or error. Otherwise the
 // commands may still be in use and must not be accessed.
 func (r *Runner) Do(ctx context.Context, cmds ...*Command) error { return r.do(ctx, r.budget, cmds) }
-
-// doAside is Do for a periodic command. If the server is known to be distant, it leaves the held connections to the
-// application's calls, which could not open another one within their budget.
-func (r *Runner) doAside(ctx context.Context, cmd *Command) error {
-	if r.pool == nil || !r.pool.measuredDistant() {
-		return r.Do(ctx, cmd)
-	}
-	ctx, cancel := context.WithTimeout(ctx, r.budget+handshakeGrace)
-	defer cancel()
-	return exchange(ctx, r.pool.clone(r.pool.rdb, r.budget+handshakeGrace), []*Command{cmd})
-}
 
 func (r *Runner) do(ctx context.Context, timeout time.Duration, cmds []*Command) error {
 	if err := ctx.Err(); err != nil || len(cmds) == 0 {
@@ -139,11 +138,20 @@ func (r *Runner) do(ctx context.Context, timeout time.Duration, cmds []*Command)
 func (r *Runner) Close(d time.Duration) (left int) {
 	deadline := time.Now().Add(d)
 	left = r.calls.Close(d)
-	if r.pool != nil && !r.derived {
-		left += r.pool.close(time.Until(deadline))
+	if r.leavePool != nil && r.leavePool() {
+		left += r.pool.work.Close(poolWait(deadline, left))
 	}
 	if r.slots != nil && !r.derived {
 		r.slots.close(time.Until(deadline))
 	}
 	return left
+}
+
+// poolWait returns how long Close waits for the pool's background work. The timeout of the last call may just have
+// started a handshake, which gets its full time unless calls have already missed the deadline.
+func poolWait(deadline time.Time, callsLeft int) time.Duration {
+	if callsLeft > 0 {
+		return time.Until(deadline)
+	}
+	return max(time.Until(deadline), handshakeTimeout+100*time.Millisecond)
 }

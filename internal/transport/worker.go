@@ -107,8 +107,12 @@ func (q *queue) dequeueLocked(n int) {
 	q.waiting = q.waiting[n:]
 }
 
-// maxQueueDelay is how long a call waits before a worker is added, in case all the others hang.
-func (q *queue) maxQueueDelay() time.Duration { return q.budget / 8 }
+// maxQueueDelay is how long a call waits before a worker is added, in case all the others hang. With a distant server,
+// it lets a round trip end first, because another worker may need a new connection.
+func (q *queue) maxQueueDelay() time.Duration {
+	oneTrip := q.runner.roundTripTime() * 5 / 4
+	return min(max(q.budget/8, oneTrip), q.budget/4)
+}
 
 func (q *queue) armLocked(d time.Duration) {
 	q.armed, q.timerDue = true, q.now()+d

@@ -1,5 +1,5 @@
 // Package links tests the public packages over realistic network links: with TLS, latency, limited
-// bandwidth and idle timeouts.
+// bandwidth, idle timeouts and addresses that move to another server.
 package links
 
 import (
@@ -142,12 +142,6 @@ type user struct {
 func newUser(t testing.TB, l link, rdb redis.UniversalClient) *user {
 	t.Helper()
 	u := new(user)
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	namespace, log := redistest.Shared(t).Prefix(t), slog.New(slog.DiscardHandler)
 	budget, writeBudget := l.budget*slack, time.Duration(0) // 0: the defaults
 	if slack > 1 {
@@ -155,8 +149,8 @@ func newUser(t testing.TB, l link, rdb redis.UniversalClient) *user {
 	}
 	var err error
 	u.client, err = cache.Open(rdb, cache.Config{Namespace: namespace, ReadBudget: budget, WriteBudget: writeBudget, Logger: log})
-	must(err)
-	t.Cleanup(func() { must(u.client.Close()) })
+	must(t, err)
+	t.Cleanup(func() { must(t, u.client.Close()) })
 	load := func(_ context.Context, keys []int) (map[int]string, error) {
 		u.loads.Add(int64(len(keys)))
 		rows := make(map[int]string, len(keys))
@@ -166,17 +160,17 @@ func newUser(t testing.TB, l link, rdb redis.UniversalClient) *user {
 		return rows, nil
 	}
 	u.rows, err = cache.New(u.client, "rows", load, cache.Policy{TTL: time.Hour, LocalTTL: cache.Off, LocalEntries: 100})
-	must(err)
+	must(t, err)
 	// Storing the pages takes about a second, when leases of the default length are renewed. That renewal can outlast
 	// the warm-up, and takes four round trips if it needs both a new connection and a script that Redis lacks.
 	u.pages, err = cache.New(u.client, "pages", load, cache.Policy{TTL: time.Hour, LocalTTL: cache.Off, LocalEntries: 100, LeaseTTL: 30 * time.Second})
-	must(err)
+	must(t, err)
 	u.locker, err = lock.New(rdb, lock.Options{Namespace: namespace, Logger: log})
-	must(err)
-	t.Cleanup(func() { must(u.locker.Close()) })
+	must(t, err)
+	t.Cleanup(func() { must(t, u.locker.Close()) })
 	u.limiter, err = ratelimit.New(rdb, "calls", ratelimit.Options{Namespace: namespace, Budget: budget, Logger: log})
-	must(err)
-	t.Cleanup(func() { must(u.limiter.Close()) })
+	must(t, err)
+	t.Cleanup(func() { must(t, u.limiter.Close()) })
 	return u
 }
 

@@ -78,9 +78,9 @@ func inUse(rdb *redis.Client) int {
 	return int(stats.TotalConns - stats.IdleConns)
 }
 
-// A cache, a locker and each limiter have their own transport but share one go-redis pool. By default, that has five
+// A cache, a locker and each limiter have their own client but share one go-redis pool. By default, that has five
 // connections per core for a cluster node.
-func TestCrowdedPool_CallsTakeOneRoundTrip(t *testing.T) {
+func TestSharedPool_CallsTakeOneRoundTrip(t *testing.T) {
 	for _, size := range []int{1, 5, 10, 20} {
 		for _, n := range []int{1, 3, 6, 12} {
 			t.Run(fmt.Sprintf("%d connections, %d clients", size, n), func(t *testing.T) {
@@ -108,24 +108,31 @@ func TestCrowdedPool_CallsTakeOneRoundTrip(t *testing.T) {
 	}
 }
 
-func TestCrowdedPool_HeldConnectionsYieldToApplication(t *testing.T) {
+func TestSharedPool_HeldConnectionsYieldToApplication(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const size = 12 // of which nine may be in use
-		rdb, _ := farPool(t, farTrip, poolSize(size))
+		const size = 12 // of which four may be held, and nine may be in use
+		rdb, _ := farPool(t, farTrip, func(o *redis.Options) {
+			o.PoolSize = size
+			withTLS(farTrip, 0)(o)
+		})
 		borrow(t, rdb, size)()
-		c := open(t, rdb, farBudget)
+		clients := []*transport.Client{open(t, rdb, 6*farTrip), open(t, rdb, 6*farTrip), open(t, rdb, 6*farTrip)}
 		for _, step := range []struct{ application, least, most int }{
-			{0, 2, 3}, // one more while a connection is being replaced
-			{7, 1, 2},
+			{0, 4, 5}, // one more while a connection is being replaced
+			{7, 2, 3},
 			{9, 0, 0},
-			{0, 2, 3},
+			{0, 4, 5},
 		} {
 			release := borrow(t, rdb, step.application)
 			time.Sleep(time.Second)
-			checkOneTrip(t, c)
-			time.Sleep(time.Second)
-			for range 20 {
-				checkOneTrip(t, c)
+			if err := readOrWrite(clients[0], true); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(2 * time.Second)
+			for i := range 20 {
+				if err := readOrWrite(clients[i%len(clients)], true); err != nil {
+					t.Fatal(err)
+				}
 				if held := inUse(rdb) - step.application; held < step.least || held > step.most {
 					t.Fatalf("%d connections are held while the application uses %d, want %d to %d", held, step.application, step.least, step.most)
 				}
@@ -155,9 +162,8 @@ func overlap(r *transport.Runner, n int, shape shape) int64 {
 	return failed.Load()
 }
 
-// A call that would have to connect waits for a connection that is opened in the background. Otherwise its timeout
-// would end the handshake, and the pool would never grow.
-func TestCrowdedPool_GrowsWithConcurrentCalls(t *testing.T) {
+// The timeout of a call that has to connect ends its handshake, so the pool grows only through the warm-up that follows.
+func TestSharedPool_GrowsWithConcurrentCalls(t *testing.T) {
 	for name, pipelines := range map[string]int{"default pipeline pool": 0, "full pipeline pool": 1, "no pipeline pool": -1} {
 		for _, shape := range shapes {
 			t.Run(name+"/"+shape.name, func(t *testing.T) {
@@ -177,29 +183,24 @@ func TestCrowdedPool_GrowsWithConcurrentCalls(t *testing.T) {
 	}
 }
 
-// With MaxActiveConns, go-redis fails a command instead of waiting, so a lull must not be used to hold connections again.
-func TestCrowdedPool_HoldsNothingBetweenBursts(t *testing.T) {
+// With MaxActiveConns, go-redis fails a command instead of waiting for a connection.
+func TestSharedPool_HoldsNothingWithoutTLS(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rdb, _ := farPool(t, farTrip, func(o *redis.Options) { o.PoolSize, o.MaxActiveConns = 20, 8 })
-		release := borrow(t, rdb, 7)
 		c := open(t, rdb, farBudget)
-		time.Sleep(time.Second)
-		for burst := range 5 {
-			checkOneTrip(t, c)
-			release()
+		for range 5 {
+			time.Sleep(time.Second)
 			checkOneTrip(t, c)
 			if held := inUse(rdb); held != 0 {
-				t.Fatalf("%d connections are held after burst %d", held, burst)
+				t.Fatalf("%d connections are held", held)
 			}
-			release = borrow(t, rdb, 7)
 		}
-		release()
 	})
 }
 
 // Over TLS, a command that must not run twice needs a connection that has just replied. A waiting call takes over such
 // a connection, even in a pool that cannot spare it afterwards.
-func TestCrowdedPool_WaiterTakesOverVerifiedConnection(t *testing.T) {
+func TestSharedPool_WaiterTakesOverVerifiedConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const trip = 30 * time.Millisecond // one verification and two commands fit into the budget
 		rdb, _ := farPool(t, trip, func(o *redis.Options) {

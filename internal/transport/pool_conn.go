@@ -1,0 +1,60 @@
+package transport
+
+import (
+	"context"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+)
+
+// conn is a connection borrowed from the go-redis pool. Close returns it.
+type conn struct {
+	*redis.Conn
+	topology            *Topology
+	options             *redis.Options // belong to this connection alone, because a handshake can modify them
+	borrowed, lastReply time.Time
+}
+
+// newConn returns a connection that its first command borrows.
+func (p *connPool) newConn() *conn {
+	rdb := p.clone(noTimeout)
+	return &conn{Conn: rdb.Conn(), topology: p.topology, options: rdb.Options(), borrowed: time.Now()}
+}
+
+// borrow returns a connection that has just replied, and skips those that were closed while idle. timeout bounds each
+// read and write until then.
+func (p *connPool) borrow(ctx context.Context, timeout time.Duration) (*conn, error) {
+	for left := p.stats().IdleConns; ; left-- {
+		c := p.newConn()
+		err := c.verify(ctx, timeout)
+		if err == nil {
+			return c, nil
+		}
+		if left == 0 || !isConnClosed(err) {
+			return nil, err
+		}
+	}
+}
+
+// verify makes one round trip, and closes the connection if that fails. timeout bounds each read and write.
+func (c *conn) verify(ctx context.Context, timeout time.Duration) error {
+	c.setTimeout(timeout)
+	err := c.Process(ctx, NewCommand(ctx, "time"))
+	if err != nil && !commandRefused(err) {
+		_ = c.Close()
+		return err
+	}
+	c.setTimeout(noTimeout)
+	c.lastReply = time.Now()
+	return nil
+}
+
+func (c *conn) setTimeout(timeout time.Duration) {
+	c.options.ReadTimeout = c.topology.SocketTimeout(timeout)
+	c.options.WriteTimeout = c.options.ReadTimeout
+}
+
+// commandRefused reports whether a working server or proxy does not permit or know a command.
+func commandRefused(err error) bool {
+	return Classify(err) == Denied || redis.HasErrorPrefix(err, "unknown command") || redis.HasErrorPrefix(err, "unsupported command")
+}
