@@ -15,13 +15,16 @@ func exampleDB() *sql.DB { return sql.OpenDB(connector{}) }
 type connector struct{}
 
 func (connector) Connect(context.Context) (driver.Conn, error) { return connection{}, nil }
-func (connector) Driver() driver.Driver                        { return nil }
+
+func (connector) Driver() driver.Driver { return nil }
 
 type connection struct{}
 
-func (connection) Begin() (driver.Tx, error)           { return transaction{}, nil }
+func (connection) Begin() (driver.Tx, error) { return transaction{}, nil }
+
 func (connection) Prepare(string) (driver.Stmt, error) { return nil, errors.ErrUnsupported }
-func (connection) Close() error                        { return nil }
+
+func (connection) Close() error { return nil }
 
 func (connection) QueryContext(_ context.Context, _ string, ids []driver.NamedValue) (driver.Rows, error) {
 	found := new(resultSet)
@@ -37,7 +40,8 @@ func (connection) QueryContext(_ context.Context, _ string, ids []driver.NamedVa
 type resultSet struct{ users []User }
 
 func (*resultSet) Columns() []string { return []string{"id", "name"} }
-func (*resultSet) Close() error      { return nil }
+
+func (*resultSet) Close() error { return nil }
 
 func (r *resultSet) Next(row []driver.Value) error {
 	if len(r.users) == 0 {
@@ -49,5 +53,6 @@ func (r *resultSet) Next(row []driver.Value) error {
 
 type transaction struct{}
 
-func (transaction) Commit() error   { return nil }
+func (transaction) Commit() error { return nil }
+
 func (transaction) Rollback() error { return nil }

@@ -11,10 +11,9 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/cache"
+	. "github.com/go-nearside/nearside/cache/internal/suite"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
-
-type structKey struct{ Tenant, ID int }
 
 // refused checks that err is a ConfigError with the field and a remedy.
 func refused(t *testing.T, err error, field string) {
@@ -54,21 +53,21 @@ func TestInput_OpenRejectsInvalidArguments(t *testing.T) {
 }
 
 func TestInput_NewRejectsInvalidArguments(t *testing.T) {
-	client := open(t, redistest.Shared(t).Client(t), cache.Config{})
+	client := Open(t, redistest.Shared(t).Client(t), cache.Config{})
 	minute := cache.Policy{TTL: time.Minute}
 	try := func(client *cache.Client, name string, loader cache.Loader[int, string], policy cache.Policy, hooks ...cache.Hooks[int, string]) error {
 		_, err := cache.New(client, name, loader, policy, hooks...)
 		return err
 	}
-	refused(t, try(nil, "user", loadText, minute), "the client")
-	refused(t, try(client, "", loadText, minute), "the name")
-	refused(t, try(client, strings.Repeat("x", 201), loadText, minute), "the name")
-	refused(t, try(client, "user", loadText, minute, cache.Hooks[int, string]{}, cache.Hooks[int, string]{}), "hooks")
+	refused(t, try(nil, "user", LoadText, minute), "the client")
+	refused(t, try(client, "", LoadText, minute), "the name")
+	refused(t, try(client, strings.Repeat("x", 201), LoadText, minute), "the name")
+	refused(t, try(client, "user", LoadText, minute, cache.Hooks[int, string]{}, cache.Hooks[int, string]{}), "hooks")
 
-	mustNew(t, client, "taken", loadText[int], minute)
-	refused(t, try(client, "taken", loadText, minute), "the name")
+	MustNew(t, client, "taken", LoadText[int], minute)
+	refused(t, try(client, "taken", LoadText, minute), "the name")
 
-	_, err := cache.New(client, "struct", loadText[struct{ ID *int }], minute)
+	_, err := cache.New(client, "struct", LoadText[struct{ ID *int }], minute)
 	refused(t, err, "the key type")
 
 	for name, test := range map[string]struct {
@@ -101,12 +100,12 @@ func TestInput_NewRejectsInvalidArguments(t *testing.T) {
 		"too many entries":                      {cache.Policy{TTL: time.Minute, LocalEntries: math.MaxInt64}, "Policy.LocalEntries"},
 		"two errors":                            {cache.Policy{TTL: time.Minute, LocalBytes: -1, Jitter: 7}, "Policy.LocalBytes"},
 	} {
-		t.Run(name, func(t *testing.T) { refused(t, try(client, "policy", loadText, test.policy), test.field) })
+		t.Run(name, func(t *testing.T) { refused(t, try(client, "policy", LoadText, test.policy), test.field) })
 	}
 }
 
 func TestPolicy_DefaultsAreReported(t *testing.T) {
-	client := open(t, redistest.Shared(t).Client(t), cache.Config{})
+	client := Open(t, redistest.Shared(t).Client(t), cache.Config{})
 	if got, want := client.Config().ReadBudget, 100*time.Millisecond; got != want {
 		t.Errorf("read budget %v, want %v", got, want)
 	}
@@ -114,8 +113,8 @@ func TestPolicy_DefaultsAreReported(t *testing.T) {
 		t.Errorf("%d loads at most, want 256", got)
 	}
 	given := cache.Policy{TTL: time.Hour}
-	users, err := cache.New(client, "user", loadText[int], given)
-	mustDo(t, err)
+	users, err := cache.New(client, "user", LoadText[int], given)
+	MustDo(t, err)
 	got := users.Policy()
 	want := cache.Policy{
 		TTL: time.Hour, LocalTTL: time.Minute, NegativeTTL: 30 * time.Second, Jitter: 0.1, LoadTimeout: 10 * time.Second,
@@ -125,15 +124,15 @@ func TestPolicy_DefaultsAreReported(t *testing.T) {
 	if got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
-	short := mustNew(t, client, "short", loadText[int], cache.Policy{TTL: time.Second, LoadTimeout: time.Second}).Policy()
+	short := MustNew(t, client, "short", LoadText[int], cache.Policy{TTL: time.Second, LoadTimeout: time.Second}).Policy()
 	if short.LocalTTL != time.Second || short.NegativeTTL != time.Second || short.LeaseWait != time.Second {
 		t.Errorf("got %+v, want no default above TTL or LoadTimeout", short)
 	}
 }
 
 func TestInput_EveryCallRejectsInvalidKeys(t *testing.T) {
-	client := open(t, redistest.Shared(t).Client(t), patient(cache.Config{Namespace: t.Name()}))
-	users := mustNew(t, client, "user", loadText[string], cache.Policy{TTL: time.Minute})
+	client := Open(t, redistest.Shared(t).Client(t), Patient(cache.Config{Namespace: t.Name()}))
+	users := MustNew(t, client, "user", LoadText[string], cache.Policy{TTL: time.Minute})
 	ctx := context.Background()
 	longest := strings.Repeat("x", cache.MaxKeyBytes)
 	if v, err := users.Get(ctx, longest); v != "a row" || err != nil {
@@ -178,8 +177,8 @@ func TestInput_EveryCallRejectsInvalidKeys(t *testing.T) {
 }
 
 func TestInput_NilFunctionsAreRejected(t *testing.T) {
-	client := open(t, redistest.Shared(t).Client(t), patient(cache.Config{Namespace: t.Name()}))
-	users := mustNew(t, client, "user", loadText[int], cache.Policy{TTL: time.Minute})
+	client := Open(t, redistest.Shared(t).Client(t), Patient(cache.Config{Namespace: t.Name()}))
+	users := MustNew(t, client, "user", LoadText[int], cache.Policy{TTL: time.Minute})
 	_, err := users.Fetch(context.Background(), 1, nil)
 	var config *cache.ConfigError
 	if !errors.As(err, &config) {
@@ -191,8 +190,8 @@ func TestInput_NilFunctionsAreRejected(t *testing.T) {
 }
 
 func TestClose_LaterCallsReturnErrClosed(t *testing.T) {
-	client := open(t, redistest.Shared(t).Client(t), patient(cache.Config{Namespace: t.Name()}))
-	users := mustNew(t, client, "user", loadText[int], cache.Policy{TTL: time.Minute})
+	client := Open(t, redistest.Shared(t).Client(t), Patient(cache.Config{Namespace: t.Name()}))
+	users := MustNew(t, client, "user", LoadText[int], cache.Policy{TTL: time.Minute})
 	ctx := context.Background()
 	if _, err := users.Get(ctx, 1); err != nil {
 		t.Fatal(err)
@@ -209,7 +208,7 @@ func TestClose_LaterCallsReturnErrClosed(t *testing.T) {
 		"Set":        func() error { return users.Set(ctx, 1, "v") },
 		"Invalidate": func() error { return users.Invalidate(ctx, 1) },
 		"New": func() error {
-			_, err := cache.New(client, "late", loadText[int], cache.Policy{TTL: time.Minute})
+			_, err := cache.New(client, "late", LoadText[int], cache.Policy{TTL: time.Minute})
 			return err
 		},
 		"Fetch": func() error {

@@ -38,7 +38,7 @@ var mayImport = map[string][]string{
 }
 
 // testOnly are the packages that only tests, and each other, may import.
-var testOnly = []string{"internal/dev/redistest", "internal/dev/telemetrytest", "internal/dev/pgtest", "internal/dev/feedtest", "internal/dev/pgproc", "internal/dev/faketime", "cache/cachetest"}
+var testOnly = []string{"internal/dev/redistest", "internal/dev/telemetrytest", "internal/dev/pgtest", "internal/dev/feedtest", "internal/dev/pgproc", "internal/dev/faketime", "cache/cachetest", "cache/internal/suite"}
 
 // coreModules are the allowed dependencies of the library.
 var coreModules = []string{

@@ -1,10 +1,6 @@
 package main
 
 import (
-	"cmp"
-	"os/exec"
-	"path/filepath"
-	"strings"
 	"testing"
 )
 
@@ -17,12 +13,9 @@ func TestMutants_MatchTheCode(t *testing.T) {
 			t.Errorf("%s: duplicate name", m.name)
 		}
 		names[m.name] = true
-		if name, _, _ := strings.Cut(strings.NewReplacer("^", "", "$", "").Replace(m.test), "/"); name != "" {
-			if exec.Command("grep", "-rqE", "--include=*_test.go", "^func .*("+name+")", filepath.Join(m.module, cmp.Or(m.in, "cache"))).Run() != nil {
-				t.Errorf("%s: test %s does not exist", m.name, name)
-			}
+		if m.test != "" && len(m.packages()) == 0 {
+			t.Errorf("%s: test %s does not exist", m.name, m.test)
 		}
-		m.test = "" // skips parsing the test files
 		if _, err := m.overlay(t.TempDir()); err != nil {
 			t.Errorf("%s: %v", m.name, err)
 		}

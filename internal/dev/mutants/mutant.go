@@ -1,11 +1,12 @@
 package main
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -15,7 +16,7 @@ type mutant struct {
 	edits  []edit
 	test   string   // the pattern of the test that must fail; empty for the simulation
 	flags  []string // of that test
-	in     string   // its package, if that is not ./cache
+	in     string   // its package, if that is not in the cache's suite
 	module string   // its module's directory, if that is not the root
 }
 
@@ -24,14 +25,51 @@ func (m mutant) arguments() []string {
 	if m.test == "" { // 800 seeds take less than a minute
 		return []string{"-run=TestSimulation_MeetsGuarantees$", "./internal/dev/simulation", "-simulation.seeds=800", "-simulation.shrink=0"}
 	}
-	return append([]string{"-run=" + m.test, cmp.Or(m.in, "./cache")}, m.flags...)
+	return slices.Concat([]string{"-run=" + m.test}, m.packages(), m.flags)
+}
+
+// packages returns the packages that declare the mutant's tests, relative to its module.
+func (m mutant) packages() (found []string) {
+	candidates := []string{m.in}
+	if m.in == "" {
+		suites, _ := filepath.Glob("cache/internal/suite/*")
+		candidates = append(suites, "cache")
+	}
+	name, _, _ := strings.Cut(m.test, "/")
+	selected := regexp.MustCompile(name)
+	for _, dir := range candidates {
+		if slices.ContainsFunc(testsIn(filepath.Join(m.module, dir)), selected.MatchString) {
+			found = append(found, "./"+filepath.Clean(dir))
+		}
+	}
+	return found
+}
+
+// testNames caches the results of testsIn, by directory.
+var testNames = map[string][]string{}
+
+// testsIn returns the names of the tests in a directory.
+func testsIn(dir string) []string {
+	if names, ok := testNames[dir]; ok {
+		return names
+	}
+	files, _ := filepath.Glob(filepath.Join(dir, "*_test.go"))
+	for _, file := range files {
+		source, _ := os.ReadFile(file)
+		for _, declaration := range strings.Split(string(source), "\nfunc ")[1:] {
+			name, _, _ := strings.Cut(declaration, "(")
+			if strings.HasPrefix(name, "Test") {
+				testNames[dir] = append(testNames[dir], name)
+			}
+		}
+	}
+	return testNames[dir]
 }
 
 // edit replaces a text that occurs exactly once in a file.
 type edit struct{ file, old, new string }
 
-// overlay writes the mutated files and returns the argument for go test -overlay. It also hides the test files that
-// are not needed, to save compile time.
+// overlay writes the mutated files and returns the argument for go test -overlay.
 func (m mutant) overlay(dir string) (path string, err error) {
 	texts := map[string]string{}
 	for _, e := range m.edits {
@@ -59,18 +97,6 @@ func (m mutant) overlay(dir string) (path string, err error) {
 			return "", err
 		}
 		replace[file] = mutated
-	}
-	if m.test != "" {
-		files, err := spared(filepath.Join(m.module, cmp.Or(m.in, "./cache")), m.test)
-		if err != nil {
-			return "", err
-		}
-		for _, file := range files {
-			if file, err = filepath.Abs(file); err != nil {
-				return "", err
-			}
-			replace[file] = "" // hides the file
-		}
 	}
 	list, err := json.Marshal(map[string]any{"Replace": replace})
 	if err != nil {

@@ -1,0 +1,174 @@
+package suite
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/cache/internal/engine"
+	"github.com/go-nearside/nearside/cache/internal/keys"
+	"github.com/go-nearside/nearside/cache/internal/local"
+	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/cache/internal/testhook"
+)
+
+// The functions in this file observe and change the state that the public API hides.
+
+func runtimeOf(c *cache.Client) *engine.Runtime { return testhook.OfClient(c).Runtime }
+
+func inside[K comparable, V any](c *cache.Cache[K, V]) testhook.Cache[K] {
+	return testhook.OfCache(c).(testhook.Cache[K])
+}
+
+// AwaitIdle waits until no flight, fill, delete or loader is in progress.
+func AwaitIdle(t testing.TB, c *cache.Client) {
+	t.Helper()
+	client := testhook.OfClient(c)
+	left := client.Runtime.Work.Wait(Patience) + client.Deletes.Wait(Patience) + client.Runtime.Loaders.Wait(Patience)
+	if left > 0 {
+		t.Fatalf("%d goroutines of the client are still busy", left)
+	}
+}
+
+// DropLocal makes all local entries of a client unusable, and changes nothing else.
+func DropLocal(c *cache.Client) {
+	for _, member := range c.Caches() {
+		runtimeOf(c).Lookup(member.Name()).Validity.All.MarkUnverified()
+	}
+}
+
+// KnowsEpoch reports whether the epoch is cached.
+func KnowsEpoch[K comparable, V any](c *cache.Cache[K, V]) bool {
+	_, epoch := inside(c).Engine.Validity.Epochs.Current()
+	return epoch != 0
+}
+
+// Generation returns the generation of the local tier.
+func Generation[K comparable, V any](c *cache.Cache[K, V]) uint32 {
+	return inside(c).Engine.Validity.Epochs.Local.Now()
+}
+
+// Invalidated reports whether the process has learned of an InvalidateAll since a generation.
+func Invalidated[K comparable, V any](c *cache.Cache[K, V], since uint32) bool {
+	return inside(c).Engine.Validity.Epochs.Local.InvalidatedSince(since) && Generation(c) != since
+}
+
+// Poll runs the periodic check of the epochs and tags.
+func Poll(ctx context.Context, c *cache.Client) { testhook.OfClient(c).Poll(ctx) }
+
+// MissAnything simulates a gap of the bus.
+func MissAnything(c *cache.Client) {
+	testhook.OfClient(c).MarkUnverified()
+}
+
+// EpochKey returns the Redis key of a cache's epoch.
+func EpochKey(namespace, name string) string { return keys.NewLayout(namespace, name).EpochKey }
+
+// DeleteDigest returns the SHA-1 with which the delete script is called.
+func DeleteDigest() string { return store.Digest(store.PreludeLua + store.DeleteLua) }
+
+// ParseFrame parses the content of a Redis key.
+var ParseFrame = store.ParseFrame
+
+// PhysicalKey returns the key under which Redis holds an entry.
+func PhysicalKey[K comparable, V any](t testing.TB, c *cache.Cache[K, V], key K) string {
+	t.Helper()
+	physical, _, err := inside(c).Keys.Physical(key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return physical
+}
+
+// ShiftServerClock makes the client's estimate of the server's clock wrong by d, as if that clock had been set since
+// the client last read it.
+func ShiftServerClock(c *cache.Client, d time.Duration) {
+	then := runtimeOf(c).Clock.Now() - int64(2*time.Second)
+	runtimeOf(c).Clock.Observe((then+runtimeOf(c).Clock.Server.Load().Lower+int64(d))/1000, then, then)
+}
+
+// RetryEvery sets the interval between retries of unconfirmed invalidations, which then also applies after a circuit breaker
+// has closed. It must precede the first cache.
+func RetryEvery(c *cache.Client, d time.Duration) {
+	runtimeOf(c).Delivery.RetryInterval, runtimeOf(c).Delivery.RecoveryDelay = d, d
+}
+
+// Remember sets the limit of unconfirmed deletes. It must precede the first one.
+func Remember[K comparable, V any](c *cache.Cache[K, V], n int) { inside(c).Engine.Pending.MaxKeys = n }
+
+// DisableSwap makes all fills use scripts, whatever the server supports.
+func DisableSwap(c *cache.Client) { testhook.OfClient(c).Redis.DisableSwap() }
+
+// ForgetServerClock discards the estimate of the server's clock.
+func ForgetServerClock(c *cache.Client) { runtimeOf(c).Clock.Doubt() }
+
+// RefreshesRunning returns the number of refreshes in progress.
+func RefreshesRunning[K comparable, V any](c *cache.Cache[K, V]) int {
+	return inside(c).Engine.RefreshesRunning()
+}
+
+// StartRefresh starts the refresh of a key, whether or not it is due.
+func StartRefresh[K comparable, V any](ctx context.Context, c *cache.Cache[K, V], key K) {
+	row := new(local.Row[K, V])
+	row.Key = key
+	inside(c).Engine.Refresh(ctx, inside(c).Loader, []*engine.Row{&row.Entry})
+}
+
+// FillScripts are the sources of the two fill scripts.
+var FillScripts = []string{store.FillLua, store.PreludeLua + store.CompactLua + store.FillTimedLua}
+
+// TagCalls counts the tag invalidations that this process has seen.
+func TagCalls(c *cache.Client) uint64 { return runtimeOf(c).Tags.Pending.Sequence() }
+
+// KeepTags changes how many tags Redis remembers.
+func KeepTags(c *cache.Client, n int) {
+	runtimeOf(c).Tags.Set = runtimeOf(c).Backend.NewTagSet(TagsKey(c), n)
+}
+
+// TagsKey returns the Redis key of the tag set.
+func TagsKey(c *cache.Client) string { return keys.TagSetKey(c.Config().Namespace) }
+
+// RememberTags sets the limit of unconfirmed tag invalidations.
+func RememberTags(c *cache.Client, n int) { runtimeOf(c).Tags.Pending.MaxKeys = n }
+
+// TagsPending reports whether an invalidation of tags is not confirmed.
+func TagsPending(c *cache.Client) bool { return runtimeOf(c).Tags.Pending.Any() }
+
+// Closed reports whether Close has been called.
+func Closed(c *cache.Client) bool { return runtimeOf(c).Closed.Load() }
+
+// ProbeShards runs the probe that precedes the first multi-key delete of each minute.
+func ProbeShards[K comparable, V any](t testing.TB, c *cache.Cache[K, V]) {
+	t.Helper()
+	redis := testhook.OfClient(c.Client()).Redis
+	if safe, err := redis.Topology.MultiKey.Safe(t.Context(), redis.Read.Do, inside(c).Layout.Prefix); !safe || err != nil {
+		t.Fatalf("multi-key scripts are safe: %v, %v", safe, err)
+	}
+}
+
+// ChangeOtherKey has the effect that an unrelated invalidation has on local entries.
+func ChangeOtherKey(c *cache.Client) { runtimeOf(c).Generations.Bump(0) }
+
+// RememberRecent sets how many keys are remembered for a failover. It must precede the first write.
+func RememberRecent[K comparable, V any](c *cache.Cache[K, V], n int) {
+	inside(c).Engine.Pending.MaxRecent = n
+}
+
+// RememberRecentTags is RememberRecent for tags.
+func RememberRecentTags(c *cache.Client, n int) { runtimeOf(c).Tags.Pending.MaxRecent = n }
+
+// HasRecent reports whether the cache or its client remembers an invalidation for a failover.
+func HasRecent[K comparable, V any](c *cache.Cache[K, V]) bool {
+	return inside(c).Engine.Pending.Remembers() || runtimeOf(c.Client()).Tags.Pending.Remembers()
+}
+
+// TrustsEpoch reports whether the cache has cached its epoch, which it stops doing once it has handled a gap.
+func TrustsEpoch[K comparable, V any](c *cache.Cache[K, V]) bool {
+	epochs := &inside(c).Engine.Validity.Epochs
+	_, epoch := epochs.Current()
+	return epochs.Seen() != 0 && epoch != 0 // Seen waits for a gap that is being handled
+}
+
+// KnownMasters returns the number of cluster nodes whose restart the client would notice.
+func KnownMasters(c *cache.Client) int { return testhook.OfClient(c).Restarts.Known() }

@@ -1,0 +1,40 @@
+// Package testhook gives the tests in cache/internal/suite access to the parts of a client and a cache.
+//
+// Package cache sets its variables. It imports this package, so their arguments cannot have precise types.
+package testhook
+
+import (
+	"context"
+
+	"github.com/go-nearside/nearside/cache/internal/engine"
+	"github.com/go-nearside/nearside/cache/internal/keys"
+	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/group"
+	"github.com/go-nearside/nearside/internal/transport"
+)
+
+// Client is the inside of a cache.Client.
+type Client struct {
+	Runtime  *engine.Runtime
+	Redis    *store.Redis            // nil under OpenLocal
+	Restarts *transport.RestartWatch // nil unless Redis is a cluster
+	Deletes  *group.Group
+
+	Poll           func(context.Context)
+	MarkUnverified func()
+}
+
+// Cache is the inside of a cache.Cache with keys of type K.
+type Cache[K comparable] struct {
+	Engine *engine.Engine
+	Layout keys.Layout
+	Keys   *keys.Encoder[K]
+	Loader engine.Loader
+}
+
+var (
+	// OfClient returns the inside of a *cache.Client.
+	OfClient func(client any) Client
+	// OfCache returns the inside of a *cache.Cache[K, V], as a Cache[K].
+	OfCache func(cache any) any
+)
