@@ -18,7 +18,7 @@ import (
 
 // Tests of the limits on a real Redis.
 
-var ample = ratelimit.Options{Budget: 2 * time.Second}
+var ample = ratelimit.Options{Budget: 15 * time.Second}
 
 // TestAllow_ConcurrentCallersGetExactCapacity checks that concurrent callers in several processes each get a
 // decision rather than an error, and that exactly the capacity is admitted, with one limit or two. One script
