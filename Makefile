@@ -22,12 +22,13 @@ MINUTES ?= 30
 # The seed of an earlier run of either.
 SEED ?=
 
-.PHONY: help test test-long test-all lint vuln release bench bench-paths gobench mutants simulate proof fmt vet
+.PHONY: help test test-merge test-long test-all lint vuln release bench bench-paths gobench mutants simulate proof fmt vet staticcheck
 
 help:
-	@echo 'make test         tests every library package with the race detector on real Redis and PostgreSQL; SERVER=/path/to/valkey-server selects the server'
-	@echo 'make test-long    runs fault matrices, histories, mixed releases, allocation tests, frameworks, examples and newer servers'
-	@echo 'make test-all     runs both; all three install missing servers if that needs no password'
+	@echo 'make test         tests the root module with the race detector on real Redis; SERVER=/path/to/valkey-server selects the server'
+	@echo 'make test-merge   runs the feeds on PostgreSQL and MariaDB, 500 simulation seeds, allocation tests, recipes and a fleet with the last release'
+	@echo 'make test-long    runs fault matrices, histories, older releases, frameworks, examples and newer servers'
+	@echo 'make test-all     runs those three; each installs missing servers if that needs no password'
 	@echo 'make lint         runs gofmt, go vet, staticcheck, golangci-lint and go mod tidy, and checks compatibility with the releases'
 	@echo 'make vuln         runs govulncheck, which downloads the Go vulnerability database'
 	@echo 'make release      checks and tags the unreleased version of CHANGELOG.md, for all modules; it pushes nothing'
@@ -41,17 +42,19 @@ help:
 test:
 	@.ci/servers .ci/test quick
 
+test-merge:
+	@.ci/servers --databases .ci/test merge
+
 test-long:
 	@.ci/servers --all .ci/test long
 
 test-all:
-	@.ci/servers --all .ci/test quick long
+	@.ci/servers --all .ci/test quick merge long
 
-lint: fmt vet
-	@.ci/each $(STATICCHECK) ./...
+lint: fmt vet staticcheck
 	@.ci/each $(GOLANGCI_LINT) run
 	@.ci/each go mod tidy -diff
-	@.ci/api
+	@.ci/api --all
 	@.ci/published
 
 vuln:
@@ -61,16 +64,16 @@ release:
 	@.ci/release $(value ARGS)
 
 bench:
-	@.ci/servers go run -C internal/dev/bench ./workload $(value ARGS)
+	@.ci/servers --databases go run -C internal/dev/bench ./workload $(value ARGS)
 
 bench-paths:
-	@.ci/servers go run -C internal/dev/bench ./workload paths $(value ARGS)
+	@.ci/servers --databases go run -C internal/dev/bench ./workload paths $(value ARGS)
 
 gobench:
-	@.ci/servers .ci/each go test -run='^$$' -bench='$(BENCH)' -benchmem -count=$(COUNT) -timeout=$(TIMEOUT) ./...
+	@.ci/servers --databases .ci/each go test -run='^$$' -bench='$(BENCH)' -benchmem -count=$(COUNT) -timeout=$(TIMEOUT) ./...
 
 mutants:
-	@.ci/servers go run ./internal/dev/mutants
+	@.ci/servers --databases go run ./internal/dev/mutants
 
 simulate:
 	@.ci/simulate "$(FOR)" "$(SEED)" $(value ARGS)
@@ -83,3 +86,6 @@ fmt:
 
 vet:
 	@.ci/each go vet ./...
+
+staticcheck:
+	@.ci/each $(STATICCHECK) ./...

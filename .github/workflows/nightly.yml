@@ -20,6 +20,10 @@ jobs:
       fail-fast: false
       matrix:
         include:
+          - name: long tests
+            command: make test-long
+          - name: linters
+            command: make lint
           - name: simulation
             command: make simulate FOR=1800
           - name: fault injection

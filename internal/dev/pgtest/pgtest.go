@@ -21,7 +21,7 @@ func Start(t testing.TB, settings ...string) *Server {
 	t.Helper()
 	process, err := pgproc.New(settings...)
 	if errors.Is(err, pgproc.ErrMissing) {
-		t.Fatalf("pgtest: %v: make test installs it, or says how", err)
+		t.Fatalf("pgtest: %v: make test-merge installs it, or says how", err)
 	}
 	must(t, err)
 	t.Cleanup(func() { must(t, process.Close()) })

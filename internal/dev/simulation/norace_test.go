@@ -4,15 +4,15 @@ package simulation
 
 import "testing"
 
-// The simulation is seven times as fast without the race detector, so the long tier runs more seeds that way.
+// The simulation is seven times as fast without the race detector, so the rest of the 500 fixed seeds run that way.
 func TestSimulation_FurtherSeeds(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes half a minute")
 	}
-	simulate(t, defaultSeeds+1, 450, 0)
+	simulate(t, defaultSeeds+1, 500-defaultSeeds, 0)
 }
 
-func TestAudit_RaisesNoFalseAlarmInAMillionReads(t *testing.T) {
+func TestAudit_RaisesNoFalseAlarmInAMillionReads_Long(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes half a minute")
 	}

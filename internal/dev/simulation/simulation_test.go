@@ -28,8 +28,8 @@ var (
 	trace          = flag.Bool("simulation.trace", false, "include Redis commands in the history of a failure")
 )
 
-// defaultSeeds take about 20 seconds with the race detector.
-const defaultSeeds = 50
+// defaultSeeds is small, because the race detector slows the simulation down. TestSimulation_FurtherSeeds runs without it.
+const defaultSeeds = 10
 
 type discardLog struct{}
 

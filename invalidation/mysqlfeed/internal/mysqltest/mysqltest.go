@@ -71,7 +71,7 @@ var template = sync.OnceValues(func() (fs.FS, error) {
 		install = exec.Command("mariadb-install-db", append(baseArgs(dir), "--auth-root-authentication-method=normal", "--skip-test-db")...)
 	}
 	if out, err := install.CombinedOutput(); err != nil {
-		return nil, fmt.Errorf("%v: %w: %s (make test-long installs MariaDB, or says how)", install, err, out)
+		return nil, fmt.Errorf("%v: %w: %s (make test-merge installs MariaDB, or says how)", install, err, out)
 	}
 	files := fstest.MapFS{}
 	return files, fs.WalkDir(os.DirFS(dir), ".", func(path string, entry fs.DirEntry, err error) error {
