@@ -130,7 +130,7 @@ var Changes = map[string]func(context.Context, *World, *Instance, string, string
 			return "", failure
 		})
 		if !errors.Is(err, failure) {
-			return errors.Join(errors.New("Update lost the error of its writer"), err)
+			return errors.Join(errors.New("the error of the writer was lost"), err)
 		}
 		return nil
 	},

@@ -44,7 +44,7 @@ func main() {
 func run(args []string) error {
 	kinds := map[string]server{"standalone": standalone, "topologies": topologies}
 	if len(args) < 3 || kinds[args[0]] == none {
-		return errors.New("usage: servertests standalone|topologies HARNESS DIR...")
+		return errors.New("usage: servertests standalone|topologies HARNESS DIR [more directories]")
 	}
 	for _, dir := range args[2:] {
 		tests, err := testsByServer(args[1], dir)

@@ -98,6 +98,7 @@ func TestUpgrade_FirstReleaseStatsAreKept(t *testing.T) {
 		_, _ = i.Get(t.Context(), fmt.Sprint(time.Now()))
 		return stats().OpenBreakers == 1
 	})
+	//lint:ignore SA1019 the deprecated field must keep working
 	if s := stats(); s.SickNodes != 1 {
 		t.Errorf("%+v", s)
 	}
