@@ -170,7 +170,7 @@ func TestGiveBack_CountsOnlyFailedAttempts(t *testing.T) {
 // uncertain outcome is reported on every call.
 func TestGiveBack_WorksWithCanceledContext(t *testing.T) {
 	server := redistest.Start(t)
-	l := newLimiter(t, server.Client(t), ample)
+	l := newLimiter(t, server.Client(t), ratelimit.Options{Budget: 2 * time.Second}) // one call waits for all of it
 	charge := func() ratelimit.Result {
 		t.Helper()
 		r, err := l.Allow(t.Context(), "x", ratelimit.PerHour(3))

@@ -222,7 +222,7 @@ func TestBreaker_IgnoresDirectTimeout(t *testing.T) {
 // and only once, and waits no longer than the budget.
 func TestDirect_UncancelableReadIsSentOnce(t *testing.T) {
 	const budget = 200 * time.Millisecond
-	for takes, class := range map[time.Duration]transport.Class{0: transport.Timeout, 30 * time.Millisecond: transport.OK} {
+	for takes, class := range map[time.Duration]transport.Class{0: transport.Timeout, 15 * time.Millisecond: transport.OK} {
 		withDialer(t, slowDialer(takes), budget, func(t *testing.T, c *transport.Client) {
 			time.Sleep(budget) // lets the client connect
 			began := time.Now()

@@ -25,7 +25,7 @@ func (q *queue) beginDirect(ctx context.Context, c *call, now time.Duration) boo
 	if q.batching.Load() || !q.runner.interruptible() || len(c.keys) > 1 && !q.useMGET() {
 		return false
 	}
-	if q.runner.roundTripTime() == 0 { // the call may need a handshake, whose callbacks cannot be interrupted
+	if !q.runner.near() { // a read would time out, and any call might need a handshake, whose callbacks cannot be interrupted
 		return false
 	}
 	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < directTimeout {

@@ -31,7 +31,7 @@ type connPool struct {
 	rdb      atomic.Pointer[redis.Client] // a clone whose commands end with their contexts
 	budget   atomic.Int64                 // the shortest of any user
 	latency  atomic.Int64                 // the shortest round trip since the last warm-up; 0 if unknown
-	users    int                          // guarded by pools.mu
+	users    atomic.Int64                 // written under pools.mu
 
 	ctx    context.Context // canceled when the last user leaves
 	cancel context.CancelFunc
@@ -61,7 +61,7 @@ func joinPool(t *Topology, budget time.Duration) *connPool {
 		p.budget.Store(int64(budget))
 		pools.byClient[t.single] = p
 	}
-	p.users++
+	p.users.Add(1)
 	p.budget.Store(min(p.budget.Load(), int64(budget)))
 	p.rdb.Store(p.clone(noTimeout)) // again for each user, because hooks may have been added
 	return p
@@ -70,8 +70,7 @@ func joinPool(t *Topology, budget time.Duration) *connPool {
 // leave ends one use of the pool. The last user stops its background work, and must then wait for p.work.
 func (p *connPool) leave() (last bool) {
 	pools.mu.Lock()
-	p.users--
-	last = p.users == 0
+	last = p.users.Add(-1) == 0
 	if last {
 		delete(pools.byClient, p.topology.single)
 	}
@@ -114,6 +113,9 @@ func (p *connPool) exchange(ctx context.Context, timeout time.Duration, cmds []*
 		err = p.exchangeTLS(ctx, cmds, verified)
 	} else {
 		err = exchange(ctx, p.rdb.Load(), cmds)
+	}
+	if ctx.Err() != nil && isConnClosed(err) { // go-redis ends a handshake by closing its connection
+		err = ctx.Err()
 	}
 
 	timedOut := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)

@@ -3,6 +3,7 @@ package transport_test
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -58,8 +59,11 @@ func withTLS(trip, idleLimit time.Duration) func(*redis.Options) {
 	}
 }
 
-// extraHandshakeStep stands in for go-redis's request for maintenance notifications, which cannot run in fake time.
-func extraHandshakeStep(ctx context.Context, conn *redis.Conn) error { return conn.Ping(ctx).Err() }
+// longHandshake adds two round trips. They stand in for selecting a database, and for go-redis's request for maintenance
+// notifications, which cannot run in fake time. A call that has to connect then always fails.
+func longHandshake(ctx context.Context, conn *redis.Conn) error {
+	return errors.Join(conn.Ping(ctx).Err(), conn.Ping(ctx).Err())
+}
 
 // load is a sequence of bursts. The calls of a burst begin at random times within its length.
 type load struct {
@@ -121,7 +125,7 @@ func TestDistantServer_PrescribedSettingsServeEveryCall(t *testing.T) {
 					synctest.Test(t, func(t *testing.T) {
 						rdb, _ := farPool(t, trip, func(o *redis.Options) {
 							o.PoolSize, o.MaxActiveConns = 16, 16
-							o.OnConnect = extraHandshakeStep
+							o.OnConnect = longHandshake
 							settings(o)
 						})
 						if err := rdb.Set(background, "present", "value", 0).Err(); err != nil {

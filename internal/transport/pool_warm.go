@@ -23,10 +23,11 @@ const (
 
 	// A server is distant if fewer than distantTrips round trips fit into the budget.
 	distantTrips = 10
-	// distantConns is the number of connections of each kind that a warm-up opens to a distant server.
-	distantConns = 3
-	// maxWarmConns limits how far timeouts can raise that number.
-	maxWarmConns = 8
+	// connsPerUser is the number of connections of each kind that a warm-up opens to a distant server for each user: one
+	// for each worker of a queue, and a spare.
+	connsPerUser = minWorkers + 1
+	// maxWarmConns limits the connections of each kind.
+	maxWarmConns = 10
 )
 
 // distant reports whether a call may have no time for a handshake.
@@ -58,7 +59,7 @@ func (p *connPool) warmUp() {
 	wanted := func(idle uint32) int {
 		n := 1
 		if p.distant() {
-			n = distantConns
+			n = connsPerUser * int(p.users.Load())
 		}
 		if timeouts > 0 {
 			n = max(n, int(idle)+timeouts)

@@ -106,7 +106,7 @@ func (q *queue) run(ctx context.Context, c *call, flags callFlags) error {
 		if ctx.Done() == nil && q.beginDirect(ctx, c, began) {
 			return q.runDirect(c, began, q.budget)
 		}
-	} else if !q.runner.distant() && q.beginDirect(ctx, c, began) { // a distant server would always time out
+	} else if q.beginDirect(ctx, c, began) {
 		err := q.runDirect(c, began, min(directTimeout, q.budget))
 		if Classify(err) != Timeout || q.timeLeft(c, deadline) <= 0 {
 			return err

@@ -51,7 +51,7 @@ func (r *Runner) with(budget time.Duration) *Runner {
 
 // Warm starts to connect in the background, unless the server is known to be near.
 func (r *Runner) Warm() {
-	if r.pool != nil && (r.roundTripTime() == 0 || r.distant()) {
+	if r.pool != nil && !r.near() {
 		r.pool.warm()
 	}
 }
@@ -75,8 +75,8 @@ func (r *Runner) renewals() uint64 {
 // interruptible reports whether send returns when its timeout ends.
 func (r *Runner) interruptible() bool { return r.pool != nil && !r.pool.topology.NoDeadlines }
 
-// distant reports whether connecting may take longer than the budget.
-func (r *Runner) distant() bool { return r.pool != nil && r.pool.distant() }
+// near reports whether the latency is known, and leaves a call enough time to connect.
+func (r *Runner) near() bool { return r.roundTripTime() > 0 && !r.pool.distant() }
 
 // roundTripTime returns the latency of the link, or 0 if it is unknown.
 func (r *Runner) roundTripTime() time.Duration {

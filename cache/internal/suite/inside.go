@@ -147,8 +147,11 @@ func ProbeShards[K comparable, V any](t testing.TB, c *cache.Cache[K, V]) {
 	}
 }
 
-// ChangeOtherKey has the effect that an unrelated invalidation has on local entries.
-func ChangeOtherKey(c *cache.Client) { runtimeOf(c).Generations.Bump(0) }
+// OtherKeyChanger returns a function that has the effect of an unrelated invalidation on local entries, and does not allocate.
+func OtherKeyChanger(c *cache.Client) func() {
+	generations := runtimeOf(c).Generations
+	return func() { generations.Bump(0) }
+}
 
 // RememberRecent sets how many keys are remembered for a failover. It must precede the first write.
 func RememberRecent[K comparable, V any](c *cache.Cache[K, V], n int) {

@@ -87,9 +87,9 @@ func TestGet_LocalHitAllocatesNothing(t *testing.T) {
 
 func TestDependencies_LocalHitAllocatesNothing(t *testing.T) {
 	_, pages := pageOfRows(t, 50, func(*Setup) {}, func(*Setup) {})
-	ctx := t.Context()
+	ctx, changeOtherKey := t.Context(), OtherKeyChanger(pages.Client)
 	if n := testing.AllocsPerRun(100, func() {
-		ChangeOtherKey(pages.Client)
+		changeOtherKey()
 		_, _ = pages.Get(ctx, "page")
 	}); n != 0 {
 		t.Errorf("%v allocations", n)

@@ -405,10 +405,11 @@ func BenchmarkDependencies_Hit(b *testing.B) {
 		for _, n := range []int{0, 1, 50, 1000} {
 			b.Run(fmt.Sprint(c.name, "/", n), func(b *testing.B) {
 				_, pages := pageOfRows(b, n, c.inner, c.outer)
+				changeOtherKey := OtherKeyChanger(pages.Client)
 				b.ReportAllocs()
 				for b.Loop() {
 					if c.changed {
-						ChangeOtherKey(pages.Client)
+						changeOtherKey()
 					}
 					pages.Get(b.Context(), "page")
 				}

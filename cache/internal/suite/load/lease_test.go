@@ -300,8 +300,12 @@ func TestRule3_DelayedAcquireAdmitsNoStaleValue(t *testing.T) {
 	w.WarmUp(t, teacher) // loads the scripts without using the proxy
 	AwaitIdle(t, a.Client)
 	w.Put("k", V1)
-	MustDo(t, a.RDB.Ping(t.Context()).Err())
-	slow.Await(t, "the connections for a read and the first acquire, and for pipelines", func(s redistest.Stats) bool { return s.Live == 2 })
+	Eventually(t, "the warm-up ends with a connection for pipelines", func() bool { return a.RDB.PoolStats().PipelineStats.IdleConns == 1 })
+	for a.RDB.PoolStats().IdleConns > 1 { // a second one would freeze the second acquire too
+		surplus := a.RDB.EphemeralConn()
+		MustDo(t, surplus.Ping(t.Context()).Err())
+		MustDo(t, surplus.Close())
+	}
 
 	slow.Freeze(redistest.ToServer)
 	straight.Store(true) // new connections bypass the proxy
