@@ -40,6 +40,9 @@ func (r *Runner) Abandoned() int { return int(r.abandoned.Load()) }
 // Trips returns the number of round trips.
 func (r *Runner) Trips() uint64 { return r.trips.Load() }
 
+// SetDistance replaces the measured latency.
+func (c *Client) SetDistance(d time.Duration) { c.root.runner.pool.latency.Store(int64(d)) }
+
 // Renewals returns how often the connections have been replaced.
 func (r *Runner) Renewals() uint64 { return r.renewals() }
 

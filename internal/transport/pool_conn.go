@@ -28,6 +28,7 @@ func (p *connPool) borrow(ctx context.Context, timeout time.Duration) (*conn, er
 		c := p.newConn()
 		err := c.verify(ctx, timeout)
 		if err == nil {
+			p.observeLatency(time.Since(c.borrowed)) // corrects a measurement that a busy machine has inflated
 			return c, nil
 		}
 		if left == 0 || !isConnClosed(err) {

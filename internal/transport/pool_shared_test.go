@@ -142,6 +142,23 @@ func TestSharedPool_HeldConnectionsYieldToApplication(t *testing.T) {
 	})
 }
 
+// If one slow measurement made the server count as distant for good, an unused client would hold connections forever.
+func TestSharedPool_SlowMeasurementIsCorrectedWithoutCalls(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rdb, _ := farPool(t, time.Millisecond, func(o *redis.Options) {
+			o.PoolSize = 16
+			withTLS(0, 0)(o)
+		})
+		c := open(t, rdb, farBudget)
+		time.Sleep(100 * time.Millisecond)
+		c.SetDistance(farTrip)
+		time.Sleep(3 * time.Second)
+		if held := inUse(rdb); held != 0 || 10*c.Distance() >= farBudget {
+			t.Errorf("%d connections are held, and the latency is %v", held, c.Distance())
+		}
+	})
+}
+
 // overlap makes n calls that overlap, and returns the number that failed.
 func overlap(r *transport.Runner, n int, shape shape) int64 {
 	var callers sync.WaitGroup
