@@ -71,7 +71,7 @@ func (g *Group) Wait(d time.Duration) (left int) {
 	idle := g.idle
 	g.mu.Unlock()
 
-	if awaitClose(idle, d) {
+	if awaitClose(idle, d, time.After) {
 		return 0
 	}
 	return int(g.running.Load())
@@ -85,14 +85,15 @@ const (
 	maxPauses      = 3
 )
 
-// awaitClose reports whether a channel is closed within d, or soon after a pause that lasted beyond d.
-func awaitClose(ch <-chan struct{}, d time.Duration) bool {
+// awaitClose reports whether a channel is closed within d, or soon after a pause that lasted beyond d. after is
+// time.After, except in tests.
+func awaitClose(ch <-chan struct{}, d time.Duration, after func(time.Duration) <-chan time.Time) bool {
 	for range 1 + maxPauses {
 		due := time.Now().Add(max(0, d))
 		select {
 		case <-ch:
 			return true
-		case <-time.After(d):
+		case <-after(d):
 		}
 		if time.Since(due) < pauseThreshold {
 			break
