@@ -21,20 +21,35 @@ func (p *connPool) newConn() *conn {
 	return &conn{Conn: rdb.Conn(), topology: p.topology, options: rdb.Options(), borrowed: time.Now()}
 }
 
-// borrow returns a connection that has just replied, and skips those that were closed while idle. timeout bounds each
-// read and write until then.
+// borrow returns a connection that has just replied. timeout bounds each read and write until then.
 func (p *connPool) borrow(ctx context.Context, timeout time.Duration) (*conn, error) {
-	for left := p.stats().IdleConns; ; left-- {
-		c := p.newConn()
-		err := c.verify(ctx, timeout)
-		if err == nil {
-			p.observeLatency(time.Since(c.borrowed)) // corrects a measurement that a busy machine has inflated
-			return c, nil
-		}
-		if left == 0 || !isConnClosed(err) {
-			return nil, err
+	c, err := p.borrowIdle(ctx, timeout)
+	if c != nil || err != nil {
+		return c, err
+	}
+	return p.borrowNext(ctx, timeout)
+}
+
+// borrowIdle is borrow for the connections that are idle now. It discards those that were closed, and returns nil if
+// that leaves none.
+func (p *connPool) borrowIdle(ctx context.Context, timeout time.Duration) (*conn, error) {
+	for range p.stats().IdleConns {
+		c, err := p.borrowNext(ctx, timeout)
+		if !isConnClosed(err) {
+			return c, err
 		}
 	}
+	return nil, nil
+}
+
+// borrowNext verifies the connection that go-redis chooses, which may be a new one.
+func (p *connPool) borrowNext(ctx context.Context, timeout time.Duration) (*conn, error) {
+	c := p.newConn()
+	if err := c.verify(ctx, timeout); err != nil {
+		return nil, err
+	}
+	p.observeLatency(time.Since(c.borrowed)) // corrects a measurement that a busy machine has inflated
+	return c, nil
 }
 
 // verify makes one round trip, and closes the connection if that fails. timeout bounds each read and write.

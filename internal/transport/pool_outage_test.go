@@ -31,6 +31,17 @@ func (c lossyConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
+// lossy makes all connections of a client lossyConns.
+func lossy(outage *atomic.Bool) func(*redis.Options) {
+	return func(o *redis.Options) {
+		dial := o.Dialer
+		o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			conn, err := dial(ctx, network, addr)
+			return lossyConn{conn, outage}, err
+		}
+	}
+}
+
 // A handshake that began during an outage hangs beyond its end. A later call must neither wait for it until its
 // own deadline, nor receive its timeout.
 func TestConnection_HungHandshakeDoesNotFailLaterCall(t *testing.T) {
@@ -40,13 +51,7 @@ func TestConnection_HungHandshakeDoesNotFailLaterCall(t *testing.T) {
 			t.Run(fmt.Sprint(length, "+", delay), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					var outage atomic.Bool
-					r := newRunner(t, faketime.Distant(t, cachetest.NewRedis(t).Client(), trip, func(o *redis.Options) {
-						dial := o.Dialer
-						o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
-							conn, err := dial(ctx, network, addr)
-							return lossyConn{conn, &outage}, err
-						}
-					}), budget)
+					r := newRunner(t, faketime.Distant(t, cachetest.NewRedis(t).Client(), trip, lossy(&outage)), budget)
 					ping := func() error { return doOne(r, transport.NewCommand(background, "ping")) }
 					eventually(t, "a connection", func() bool { return ping() == nil })
 
@@ -68,6 +73,24 @@ func TestConnection_HungHandshakeDoesNotFailLaterCall(t *testing.T) {
 			})
 		}
 	}
+}
+
+// The timeout of a call starts a warm-up, whose handshake cannot be interrupted and outlasts the deadline of Close.
+func TestClose_WaitsForTheHandshakeOfAWarmUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const budget = 100 * time.Millisecond
+		var outage atomic.Bool
+		outage.Store(true)
+		r := transport.NewRunner(faketime.Distant(t, cachetest.NewRedis(t).Client(), time.Millisecond, lossy(&outage)), budget)
+		checkClass(t, doOne(r, transport.NewCommand(background, "ping")), transport.Timeout)
+		time.Sleep(10 * time.Millisecond)
+
+		began := time.Now()
+		left := r.Close(budget)
+		if took := time.Since(began); left != 0 || took > time.Second {
+			t.Errorf("Close left %d goroutines after %v", left, took)
+		}
+	})
 }
 
 // The dial of the warm-up times out, which must not affect a call.

@@ -33,11 +33,12 @@ const (
 type heldConns struct {
 	mu      sync.Mutex
 	conns   []*conn     // the most recently used is last
-	timer   *time.Timer // runs maintain; nil unless that is scheduled or running
+	timer   *time.Timer // runs maintain; nil unless that is scheduled
 	stopped bool
 
-	inFlight atomic.Int64 // the connections that calls have taken, and will release
-	handover chan *conn   // unbuffered; from release to awaitHeld
+	inFlight  atomic.Int64 // the connections that calls have taken, and will release
+	handover  chan *conn   // unbuffered; from release to awaitHeld
+	replacing atomic.Bool  // replaceOldest is running
 }
 
 func (p *connPool) usesTLS() bool { return p.options().TLSConfig != nil }
@@ -80,38 +81,33 @@ func (p *connPool) connFor(ctx context.Context, verified bool) (*conn, error) {
 
 // borrowForCall returns a connection of the go-redis pool that is known to be open.
 func (p *connPool) borrowForCall(ctx context.Context) (*conn, error) {
-	for range p.stats().IdleConns {
-		c := p.newConn()
-		err := c.verify(ctx, noTimeout)
-		if isConnClosed(err) {
-			continue
-		}
-		if err != nil {
-			return nil, err
-		}
-
-		deadline, _ := ctx.Deadline()
-		if time.Until(deadline) < p.roundTripTime() { // a timeout would only cost the connection
-			p.release(c)
-			return nil, ErrConnecting
-		}
-		return c, nil
-	}
-	if p.stats().IdleConns > 0 {
+	c, err := p.borrowIdle(ctx, noTimeout)
+	switch {
+	case err != nil:
+		return nil, err
+	case c == nil && p.stats().IdleConns == 0:
+		return p.newConn(), nil // it will be new, or was just in use
+	case c == nil:
 		return p.borrow(ctx, noTimeout)
 	}
-	return p.newConn(), nil // it will be new, or was just in use
+
+	deadline, _ := ctx.Deadline()
+	if time.Until(deadline) < p.roundTripTime() { // a timeout would only cost the connection
+		p.release(c)
+		return nil, ErrConnecting
+	}
+	return c, nil
 }
 
 // awaitHeld is takeHeld, but waits for a connection that another call is using, which takes less time than a handshake.
-// It leaves half of the remaining time, in case that call hangs.
+// That call may hang or lose its connection, so the wait leaves half of the remaining time, and of the shortest budget.
 func (p *connPool) awaitHeld(ctx context.Context) *conn {
 	if c := p.takeHeld(); c != nil || p.held.inFlight.Load() == 0 {
 		return c
 	}
 
 	deadline, _ := ctx.Deadline()
-	timer := time.NewTimer(time.Until(deadline) / 2)
+	timer := time.NewTimer(min(time.Until(deadline), p.shortestBudget()) / 2)
 	defer timer.Stop()
 	select {
 	case c := <-p.held.handover:
@@ -211,19 +207,31 @@ func (p *connPool) holdLimitLocked() int {
 	return min(maxHeld, capacity/3, capacity*3/4-usedByOthers)
 }
 
-// maintain runs periodically while connections are held. For a distant server it borrows another, which displaces the
-// least recently used one, so that calls find a verified connection even after a pause.
+// maintain runs periodically while connections are held. It trims them first, which schedules the next run, because
+// a replacement can hang.
 func (p *connPool) maintain() {
-	if p.distant() && p.spareConns() > 0 {
-		ctx, cancel := context.WithTimeout(p.ctx, maxHold)
-		p.establish(ctx)
-		cancel()
-	}
 	p.held.mu.Lock()
 	p.held.timer = nil
 	surplus := p.trimLocked()
 	p.held.mu.Unlock()
 	closeAll(surplus)
+
+	if p.distant() && p.spareConns() > 0 {
+		p.replaceOldest()
+	}
+}
+
+// replaceOldest borrows a connection, which displaces the least recently used one. Calls therefore find a verified
+// connection even after a pause.
+func (p *connPool) replaceOldest() {
+	if !p.held.replacing.CompareAndSwap(false, true) {
+		return
+	}
+	defer p.held.replacing.Store(false)
+
+	ctx, cancel := context.WithTimeout(p.ctx, maxHold)
+	defer cancel()
+	p.establish(ctx)
 }
 
 // returnHeld returns all held connections to go-redis.
