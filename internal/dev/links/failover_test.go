@@ -8,6 +8,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -124,6 +125,34 @@ func TestFailover_OneReadOnlyReplyRenewsThePool(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// Concurrent calls of a limiter are merged into one script. A call that was resent must be counted once.
+func TestFailover_MergedCallsAreResentOnce(t *testing.T) {
+	const callers, limit = 50, 100
+	e := newEndpoint(t, 0)
+	limiter, err := ratelimit.New(e.client(t, 60), "calls", ratelimit.Options{Budget: patience, Logger: discard})
+	must(t, err)
+	t.Cleanup(func() { must(t, limiter.Close()) })
+	allow := func() ratelimit.Result {
+		r, err := limiter.Allow(t.Context(), "customer", ratelimit.Per(limit, 24*time.Hour))
+		if err := errors.Join(err, r.Err); err != nil {
+			t.Error(err)
+		}
+		return r
+	}
+	allow()
+
+	e.promote(t, 0)
+	e.demote(t)
+	var running sync.WaitGroup
+	for range callers {
+		running.Go(func() { allow() })
+	}
+	running.Wait()
+	if got, want := allow().Remaining, limit-callers-2; int(got) != want {
+		t.Errorf("%d calls remain, want %d", got, want)
 	}
 }
 

@@ -143,9 +143,13 @@ func newUser(t testing.TB, l link, rdb redis.UniversalClient) *user {
 	t.Helper()
 	u := new(user)
 	namespace, log := redistest.Shared(t).Prefix(t), slog.New(slog.DiscardHandler)
-	budget, writeBudget := l.budget*slack, time.Duration(0) // 0: the defaults
+	budget := l.budget * slack
+	var writeBudget, lockBudget time.Duration // 0: the defaults
 	if slack > 1 {
+		// The shortest budget decides the size of a warm-up. With the locker's default, each of its timeouts would
+		// start 60 TLS handshakes on a cluster, which starve the other calls under the race detector.
 		budget, writeBudget = max(budget, time.Second), 5*time.Second
+		lockBudget = budget
 	}
 	var err error
 	u.client, err = cache.Open(rdb, cache.Config{Namespace: namespace, ReadBudget: budget, WriteBudget: writeBudget, Logger: log})
@@ -165,7 +169,7 @@ func newUser(t testing.TB, l link, rdb redis.UniversalClient) *user {
 	// the warm-up, and takes four round trips if it needs both a new connection and a script that Redis lacks.
 	u.pages, err = cache.New(u.client, "pages", load, cache.Policy{TTL: time.Hour, LocalTTL: cache.Off, LocalEntries: 100, LeaseTTL: 30 * time.Second})
 	must(t, err)
-	u.locker, err = lock.New(rdb, lock.Options{Namespace: namespace, Logger: log})
+	u.locker, err = lock.New(rdb, lock.Options{Namespace: namespace, Budget: lockBudget, Logger: log})
 	must(t, err)
 	t.Cleanup(func() { must(t, u.locker.Close()) })
 	u.limiter, err = ratelimit.New(rdb, "calls", ratelimit.Options{Namespace: namespace, Budget: budget, Logger: log})
