@@ -28,6 +28,9 @@ func (q *queue) beginDirect(ctx context.Context, c *call, now time.Duration) boo
 	if !q.runner.near() { // a read would time out, and any call might need a handshake, whose callbacks cannot be interrupted
 		return false
 	}
+	if q.runner.pool.options().Limiter != nil { // it would count the short timeout as a failure
+		return false
+	}
 	if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < directTimeout {
 		return false
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -19,8 +18,8 @@ func (r *Runner) send(ctx context.Context, timeout time.Duration, cmds []*Comman
 	renewals := r.renewals()
 	err := r.attempt(ctx, timeout, cmds, false)
 	if err != nil || slices.ContainsFunc(cmds, (*Command).failed) {
-		renewed := r.renewals() != renewals
-		err = r.resend(ctx, timeout, cmds, err, renewed)
+		again := resender{runner: r, ctx: ctx, timeout: timeout, cmds: cmds, err: err, renewals: renewals}
+		err = again.run()
 	}
 	if errors.Is(err, context.DeadlineExceeded) {
 		return ErrBudget
@@ -32,71 +31,6 @@ func (r *Runner) send(ctx context.Context, timeout time.Duration, cmds []*Comman
 	}
 	return err
 }
-
-// resend repeats the commands of a failed attempt where that is safe and useful. err is the error of
-// that attempt, and renewed reports whether the connections have been replaced since it began.
-func (r *Runner) resend(ctx context.Context, timeout time.Duration, cmds []*Command, err error, renewed bool) error {
-	// retry sends the replacements that replace returns, and copies their results. It uses a verified
-	// connection, because the pool may contain more closed ones.
-	retry := func(replace func(*Command) *Command) {
-		var originals, replacements []*Command
-		for _, c := range cmds {
-			if replacement := replace(c); replacement != nil {
-				originals, replacements = append(originals, c), append(replacements, replacement)
-			}
-		}
-		if len(originals) == 0 {
-			return
-		}
-		switch next := r.attempt(ctx, timeout, replacements, true); {
-		case next == nil:
-			err = nil
-			for i, c := range originals {
-				c.setResult(replacements[i])
-			}
-		case err == nil || isTimeout(next) || Classify(next) == Caller:
-			err = afterSend(next) // otherwise the first error remains, which shows that the commands may have run
-		}
-	}
-	for i := 0; i < r.resends && (err == nil || isConnClosed(err)); i++ {
-		retry(func(c *Command) *Command {
-			if isConnClosed(c.Err()) && (c.repeatable() || strings.HasPrefix(c.Err().Error(), closedBeforeWrite)) {
-				return c.Copy(ctx)
-			}
-			return nil
-		})
-	}
-	if renewed && err == nil { // the address may lead to a new primary
-		retry(func(c *Command) *Command {
-			if c.reachedReplica() {
-				return c.Copy(ctx)
-			}
-			return nil
-		})
-	}
-	// The first call of a missing script loads it for the others. On a cluster that reaches only one
-	// node, so the calls that fail again all carry the source.
-	for _, alwaysSource := range []bool{false, true} {
-		if err != nil || !slices.ContainsFunc(cmds, (*Command).scriptMissing) {
-			break
-		}
-		loaded := map[*Script]bool{}
-		retry(func(c *Command) *Command {
-			switch {
-			case !c.scriptMissing():
-				return nil
-			case loaded[c.script] && !alwaysSource:
-				return c.Copy(ctx)
-			}
-			loaded[c.script] = true
-			return c.withSource(ctx)
-		})
-	}
-	return err
-}
-
-// closedBeforeWrite begins the error of go-redis for a connection that had already failed.
-const closedBeforeWrite = "redis: Conn is in a bad state"
 
 // attempt makes one round trip. verified requests a connection that has recently replied, which
 // commands that must not run twice always get.

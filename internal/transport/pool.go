@@ -22,7 +22,8 @@ const noTimeout = time.Hour
 //
 //   - It opens connections in the background, because a call may have no time for a handshake (pool_warm.go).
 //   - Under TLS, it checks a connection before a command that must not run twice (pool_tls.go).
-//   - It closes the connections to a server that was replaced (pool_renew.go).
+//   - It closes the connections to a server that was replaced (pool_renew.go), and avoids those that it could not
+//     close (pool_suspect.go).
 //
 // All caches, buses, lockers and limiters on one *redis.Client share its connPool, so that together they disturb the
 // application no more than one of them does, and a failover that one of them detects applies to all.
@@ -41,6 +42,7 @@ type connPool struct {
 	timeouts atomic.Int64 // since the last warm-up; each has cost a connection
 	held     heldConns
 	renewals renewals
+	suspects suspects
 }
 
 // pools has the connPool of each go-redis client that is in use.
@@ -109,8 +111,8 @@ func (p *connPool) exchange(ctx context.Context, timeout time.Duration, cmds []*
 
 	began := time.Now()
 	var err error
-	if p.usesTLS() {
-		err = p.exchangeTLS(ctx, cmds, verified)
+	if p.usesTLS() || p.suspects.remain() {
+		err = p.exchangeChecked(ctx, cmds, verified)
 	} else {
 		err = exchange(ctx, p.rdb.Load(), cmds)
 	}
@@ -130,6 +132,36 @@ func (p *connPool) exchange(ctx context.Context, timeout time.Duration, cmds []*
 		p.renewAtLimitedRate()
 	}
 	return err
+}
+
+// exchangeChecked makes a round trip for which the connection that go-redis would choose may be unfit.
+func (p *connPool) exchangeChecked(ctx context.Context, cmds []*Command, verified bool) error {
+	c, err := p.connFor(ctx, verified)
+	if err != nil {
+		return &unsentError{err}
+	}
+
+	if c == nil {
+		err = exchange(ctx, p.rdb.Load(), cmds)
+	} else {
+		p.held.inFlight.Add(1)
+		err = exchange(ctx, c, cmds)
+		p.releaseAfter(c, cmds)
+		p.held.inFlight.Add(-1)
+	}
+	if slices.ContainsFunc(cmds, (*Command).foundConnClosed) {
+		p.returnHeld() // they may have been closed too
+	}
+	return err
+}
+
+// connFor returns the connection for a round trip, or nil if go-redis may choose it.
+func (p *connPool) connFor(ctx context.Context, verified bool) (*conn, error) {
+	c, err := p.borrowUnsuspected(ctx)
+	if c != nil || err != nil || !p.usesTLS() {
+		return c, err
+	}
+	return p.connForTLS(ctx, verified)
 }
 
 // roundTripTime returns the latency of the link, or 0 if it is unknown.

@@ -65,6 +65,21 @@ func (c *conn) verify(ctx context.Context, timeout time.Duration) error {
 	return nil
 }
 
+// discard closes the connection instead of returning it to the pool.
+func (c *conn) discard(ctx context.Context) {
+	provokeTimeouts(c.options)
+	_ = c.Process(ctx, NewCommand(ctx, "ping"))
+	_ = c.Close()
+}
+
+// provokeTimeouts makes each command of a client close its connection. go-redis has no API for that, but it discards a
+// connection after a timeout.
+func provokeTimeouts(options *redis.Options) {
+	options.ReadTimeout, options.WriteTimeout = time.Nanosecond, time.Nanosecond
+	options.MaxRetries = 0 // a handshake would be retried
+	options.Limiter = nil  // the application's circuit breaker must not count these timeouts
+}
+
 func (c *conn) setTimeout(timeout time.Duration) {
 	c.options.ReadTimeout = c.topology.SocketTimeout(timeout)
 	c.options.WriteTimeout = c.options.ReadTimeout

@@ -36,10 +36,11 @@ func (p *connPool) renew() {
 	p.renewLocked()
 }
 
-// renewAtLimitedRate starts a renewal, unless one is running or has just ended.
+// renewAtLimitedRate handles a READONLY reply. It starts a renewal, unless one is running or has just ended.
 func (p *connPool) renewAtLimitedRate() {
 	p.renewals.mu.Lock()
 	defer p.renewals.mu.Unlock()
+	p.suspects.until.Store(new(time.Now().Add(suspectFor)))
 	if p.renewals.running.Load() == nil && time.Since(p.renewals.ended) >= minRenewInterval {
 		p.renewLocked()
 	}
@@ -60,6 +61,7 @@ func (p *connPool) renewLocked() {
 		}
 		p.drain()
 		p.closeIdle()
+		p.suspectOpenConns()
 		p.endRenewal(&done)
 		if p.distant() {
 			p.warm()
@@ -111,10 +113,10 @@ func (p *connPool) allIdle() bool {
 	return inUse(stats) <= 0 && pipelinesIdle
 }
 
-// closeIdle closes the idle connections of go-redis. It has no API for that, but it discards a connection after a timeout.
+// closeIdle closes the idle connections of go-redis.
 func (p *connPool) closeIdle() {
-	failing := p.topology.single.WithTimeout(time.Nanosecond)
-	failing.Options().Limiter = nil // the application's circuit breaker must not count these timeouts
+	failing := p.clone(noTimeout)
+	provokeTimeouts(failing.Options())
 	ping := func() *Command { return NewCommand(p.ctx, "ping") }
 
 	stats := p.stats()

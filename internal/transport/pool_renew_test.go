@@ -60,6 +60,27 @@ func TestRenew_RateIsLimitedOnAReplica(t *testing.T) {
 	})
 }
 
+// The application keeps one connection, so the renewal cannot tell whether that leads to the old primary.
+func TestRenew_RoleChecksEndAfterAMinute(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const trip = 10 * time.Millisecond
+		rdb := faketime.Distant(t, cachetest.NewRedis(t).Client(), trip)
+		rdb.AddHook(replicaHook{new(atomic.Int64)})
+		defer borrow(t, rdb, 1)()
+		r := newRunner(t, rdb, time.Second)
+		checkClass(t, doOne(r, transport.NewCommand(background, "incr", "k")), transport.ReadOnly)
+
+		for _, want := range []time.Duration{2 * trip, trip} {
+			time.Sleep(40 * time.Second)
+			began := time.Now()
+			mustDo(t, r, transport.NewCommand(background, "ping"))
+			if took := time.Since(began); took != want {
+				t.Errorf("a command took %v, want %v", took, want)
+			}
+		}
+	})
+}
+
 // replicaHook refuses INCR as a replica does.
 type replicaHook struct{ refusals *atomic.Int64 }
 

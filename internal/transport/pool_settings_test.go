@@ -4,9 +4,11 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
+	"errors"
 	"io"
 	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -66,6 +68,30 @@ func TestConnection_PipelineSetupMayExceedBudget(t *testing.T) {
 			if err := do(c); err != nil && i > 0 {
 				t.Errorf("pipeline %d: %v", i, err)
 			}
+		}
+	})
+}
+
+// failureCounter is a go-redis Limiter, as applications use for a circuit breaker.
+type failureCounter struct{ failures atomic.Int64 }
+
+func (*failureCounter) Allow() error { return nil }
+
+func (c *failureCounter) ReportResult(err error) {
+	if _, reply := errors.AsType[redis.Error](err); err != nil && !reply {
+		c.failures.Add(1)
+	}
+}
+
+// A direct call would time out after 10 ms, and be sent again.
+func TestConnection_LimiterSeesNoFailureWithinTheBudget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		counter := new(failureCounter)
+		c := transport.New(pipeClient(t, redis.Options{Limiter: counter}, 30*time.Millisecond), time.Second)
+		defer c.Close(time.Minute)
+		time.Sleep(time.Second)
+		if err := get(c); err != nil || counter.failures.Load() != 0 {
+			t.Errorf("the read returned %v, and the Limiter saw %d failures", err, counter.failures.Load())
 		}
 	})
 }

@@ -43,29 +43,8 @@ type heldConns struct {
 
 func (p *connPool) usesTLS() bool { return p.options().TLSConfig != nil }
 
-// exchangeTLS is exchange for a client with TLS.
-func (p *connPool) exchangeTLS(ctx context.Context, cmds []*Command, verified bool) error {
-	c, err := p.connFor(ctx, verified)
-	if err != nil {
-		return &unsentError{err}
-	}
-
-	if c == nil {
-		err = exchange(ctx, p.rdb.Load(), cmds)
-	} else {
-		p.held.inFlight.Add(1)
-		err = exchange(ctx, c, cmds)
-		p.releaseAfter(c, cmds)
-		p.held.inFlight.Add(-1)
-	}
-	if slices.ContainsFunc(cmds, (*Command).foundConnClosed) {
-		p.returnHeld() // they may have been closed too
-	}
-	return err
-}
-
-// connFor returns the connection for a round trip, or nil if go-redis may choose it.
-func (p *connPool) connFor(ctx context.Context, verified bool) (*conn, error) {
+// connForTLS is connFor for a client with TLS.
+func (p *connPool) connForTLS(ctx context.Context, verified bool) (*conn, error) {
 	var c *conn
 	switch {
 	case p.distant(): // even a repeatable command may have no time to find a closed connection and replace it

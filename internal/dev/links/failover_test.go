@@ -49,15 +49,22 @@ func newEndpoint(t *testing.T, profile redistest.Profile) *endpoint {
 // client returns a client with the given number of idle connections.
 func (e *endpoint) client(t *testing.T, idle int, options ...func(*redis.Options)) *redis.Client {
 	rdb := e.old.Client(t, append(options, func(o *redis.Options) { o.Addr, o.PoolSize = e.proxy.Addr(), idle+10 })...)
-	conns := make([]*redis.Conn, idle)
+	use(t, rdb, idle)()
+	return rdb
+}
+
+// use takes connections from a pool until release is called, as the commands of an application do.
+func use(t *testing.T, rdb *redis.Client, n int) (release func()) {
+	conns := make([]*redis.Conn, n)
 	for i := range conns {
 		conns[i] = rdb.Conn()
 		must(t, conns[i].Ping(t.Context()).Err())
 	}
-	for _, conn := range conns {
-		must(t, conn.Close())
+	return func() {
+		for _, conn := range conns {
+			must(t, conn.Close())
+		}
 	}
-	return rdb
 }
 
 // promote makes the replica a primary, and moves the address to it.
@@ -210,6 +217,70 @@ func TestFailover_ProcessThatOnlyReadsLeavesTheDemotedPrimary(t *testing.T) {
 	for n := range 100 {
 		if user, err := reader.Get(ctx, "token"); !errors.Is(err, cache.ErrNotCached) && !errors.Is(err, cache.ErrNotFound) {
 			t.Fatalf("read %d: %q, %v; want no session", n, user, err)
+		}
+	}
+}
+
+// A renewal cannot close the connections that the application is using, or all that MinIdleConns has opened.
+func TestFailover_ConnectionsThatTheRenewalMissesAreAvoided(t *testing.T) {
+	for name, test := range map[string]struct {
+		inUse   int
+		options func(*testing.T, *endpoint, *redis.Options)
+	}{
+		"in use":       {8, func(*testing.T, *endpoint, *redis.Options) {}},
+		"in use RESP2": {8, func(_ *testing.T, _ *endpoint, o *redis.Options) { o.Protocol = 2 }},
+		"in use TLS":   {8, func(t *testing.T, e *endpoint, o *redis.Options) { o.TLSConfig = e.proxy.TLS(t) }},
+		"MinIdleConns": {0, func(_ *testing.T, _ *endpoint, o *redis.Options) { o.MinIdleConns = 10 }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			ctx, e, counter := t.Context(), newEndpoint(t, 0), new(failureCounter)
+			rdb := e.old.Client(t, func(o *redis.Options) {
+				o.Addr, o.PoolSize, o.Limiter = e.proxy.Addr(), 20, counter
+				test.options(t, e, o)
+			})
+			_, sessions := openSessions(t, rdb, cache.Off)
+			must(t, sessions.Set(ctx, "token", "Ada"))
+			release := use(t, rdb, test.inUse)
+			use(t, rdb, 1)() // for the command that is refused
+
+			e.promote(t, 0)
+			e.demote(t)
+			must(t, sessions.Invalidate(ctx, "token")) // both servers lack its script, so READONLY follows NOSCRIPT
+			release()
+			for n := range 12 { // each read gets a connection from further down in the pool
+				release := use(t, rdb, n)
+				user, err := sessions.Get(ctx, "token")
+				release()
+				if !errors.Is(err, cache.ErrNotCached) && !errors.Is(err, cache.ErrNotFound) {
+					t.Fatalf("read %d: %q, %v; want no session", n, user, err)
+				}
+			}
+			must(t, sessions.Set(ctx, "token", "Grace"))
+			if n := counter.failures.Load(); n > 0 {
+				t.Errorf("the Limiter saw %d failures", n)
+			}
+		})
+	}
+}
+
+// The manual promises that a read-only Redis serves its entries, so the checks must end.
+func TestFailover_ReplicaIsReadIfTheAddressHasNotMoved(t *testing.T) {
+	ctx, e := t.Context(), newEndpoint(t, 0)
+	rdb := e.client(t, 10, func(o *redis.Options) { o.MinIdleConns = 3 })
+	_, sessions := openSessions(t, rdb, cache.Off)
+	must(t, sessions.Set(ctx, "token", "Ada"))
+	limiter, err := ratelimit.New(rdb, "calls", ratelimit.Options{Budget: patience, Logger: discard})
+	must(t, err)
+	t.Cleanup(func() { must(t, limiter.Close()) })
+
+	e.demote(t)
+	if r, _ := limiter.Allow(ctx, "customer", ratelimit.PerMinute(10)); r.Source == ratelimit.SourceRedis {
+		t.Fatal("a replica accepted a write")
+	}
+	for n := range 20 {
+		if user, err := sessions.Get(ctx, "token"); user != "Ada" {
+			t.Fatalf("read %d: %q, %v", n, user, err)
 		}
 	}
 }

@@ -87,8 +87,13 @@ var transportMutants = []mutant{
 	},
 	{
 		name:  "pool: a renewal reports failures to the application's Limiter",
-		edits: []edit{{"internal/transport/pool_renew.go", "failing.Options().Limiter = nil", ""}},
+		edits: []edit{{"internal/transport/pool_conn.go", "options.Limiter = nil", ""}},
 		test:  "TestReconnect_LeavesAReplacedServer$", in: "./internal/dev/links",
+	},
+	{
+		name:  "pool: the connections that a renewal misses are trusted",
+		edits: []edit{{"internal/transport/pool_renew.go", "\t\tp.suspectOpenConns()\n", ""}},
+		test:  "TestFailover_ConnectionsThatTheRenewalMissesAreAvoided$", in: "./internal/dev/links",
 	},
 	{
 		name:  "pool: every reconnect renews the connections",
