@@ -183,7 +183,10 @@ func TestBus_LargeInvalidationIsSplit_Long(t *testing.T) {
 	const many, part = 5000, 500
 	w := NewWorldOn(t, redistest.Start(t))
 	proxy := redistest.NewProxy(t, w.Server.Addr())
-	a, b := w.Instance(t, WithHeartbeat(SlowHeartbeat), Through(proxy)), w.Instance(t, WithHeartbeat(SlowHeartbeat))
+	a := w.Instance(t, WithHeartbeat(SlowHeartbeat), Through(proxy))
+	b := w.Instance(t, WithHeartbeat(SlowHeartbeat), func(s *Setup) {
+		s.Policy.LeaseTTL = 10 * time.Minute // under the race detector, renewing this many leases can outlast the default
+	})
 	b.AwaitLive(t)
 	keys := make([]string, many)
 	puts := func(value string) {
