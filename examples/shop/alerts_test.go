@@ -122,7 +122,7 @@ func startWorker(t *testing.T, server *redistest.Server) (target string, lease *
 		t.Fatal(err)
 	}
 	rdb := redis.NewClient(&redis.Options{Addr: server.Addr()})
-	locker, err := lock.New(rdb, lock.Options{TTL: time.Second, Telemetry: tel.Providers})
+	locker, err := lock.New(rdb, lock.Options{TTL: time.Minute, RenewEvery: 300 * time.Millisecond, Telemetry: tel.Providers})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -21,7 +21,8 @@ func startPrometheus(t *testing.T, rules string, targets ...string) (ask func(qu
 	t.Helper()
 	dir := t.TempDir()
 	config := filepath.Join(dir, "prometheus.yml")
-	text := "global: {scrape_interval: 100ms, scrape_timeout: 100ms, evaluation_interval: 100ms}\n"
+	// Under the race detector a scrape can take over 100 ms, and its timeout cannot exceed the interval.
+	text := "global: {scrape_interval: 1s, scrape_timeout: 1s, evaluation_interval: 100ms}\n"
 	if rules != "" {
 		text += fmt.Sprintf("rule_files: [%q]\n", rules)
 	}
