@@ -41,17 +41,10 @@ func (l *auditLimiter) allow(now, perSecond int64) bool {
 // source leaves slots for the callers of other caches.
 func NewAuditSlots(maxLoads int) chan struct{} { return make(chan struct{}, max(1, maxLoads/4)) }
 
-// acquireAuditSlot takes an idle load slot. It waits briefly behind other audits, because the later reads of a request
-// would otherwise never be audited with a small MaxLoads. It never waits behind callers. New audits give up while a
-// confirmation lacks a slot, so that their queue cannot starve it.
+// acquireAuditSlot takes an idle load slot. It never waits behind callers. New audits give up while a confirmation
+// lacks a slot, so that their queue cannot starve it.
 func (e *Engine) acquireAuditSlot(confirming bool) bool {
-	select {
-	case e.rt.AuditSlots <- struct{}{}:
-	case <-time.After(e.pollInterval()):
-		return false
-	case <-e.stopped:
-		return false
-	case <-e.rt.Closing:
+	if !e.awaitAuditTurn() {
 		return false
 	}
 	acquired := e.mayAudit() && (confirming || e.rt.lateAudits.Load() == 0) && e.rt.Limiter.TryAcquire()
@@ -59,6 +52,26 @@ func (e *Engine) acquireAuditSlot(confirming bool) bool {
 		<-e.rt.AuditSlots
 	}
 	return acquired
+}
+
+// awaitAuditTurn adds an element to Runtime.AuditSlots. It waits briefly behind other audits, because the later reads
+// of a request would otherwise never be audited with a small MaxLoads.
+func (e *Engine) awaitAuditTurn() bool {
+	// On a busy machine, the timer below can expire before its select begins, which then chooses at random.
+	select {
+	case e.rt.AuditSlots <- struct{}{}:
+		return true
+	default:
+	}
+
+	select {
+	case e.rt.AuditSlots <- struct{}{}:
+		return true
+	case <-time.After(e.pollInterval()):
+	case <-e.stopped:
+	case <-e.rt.Closing:
+	}
+	return false
 }
 
 func (rt *Runtime) releaseAuditSlot() {

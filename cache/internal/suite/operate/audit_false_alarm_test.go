@@ -96,8 +96,8 @@ func TestAudit_ConfirmsABatchOnACluster(t *testing.T) {
 		Must(c.GetMany(ctx, keys))
 		AwaitIdle(t, client)
 	}
-	if n := c.Stats().AuditMismatches; n != uint64(len(keys)) {
-		t.Errorf("%d mismatches for %d changed rows", n, len(keys))
+	if s := c.Stats(); s.AuditMismatches != uint64(len(keys)) {
+		t.Errorf("%d mismatches for %d changed rows; %d audits were skipped and %d inconclusive", s.AuditMismatches, len(keys), s.AuditsSkipped, s.AuditsInconclusive)
 	}
 }
 
