@@ -46,6 +46,9 @@ func (c *Client) SetDistance(d time.Duration) { c.root.runner.pool.latency.Store
 // Renewals returns how often the connections have been replaced.
 func (r *Runner) Renewals() uint64 { return r.renewals() }
 
+// EndRoleChecks has the effect of a minute without a READONLY reply.
+func (r *Runner) EndRoleChecks() { r.pool.suspects.until.Store(new(time.Now())) }
+
 // DelayTimer makes the timer of the root queue appear to be late by d, as it is in a process that is short of CPU.
 func (c *Client) DelayTimer(d time.Duration) {
 	c.root.mu.Lock()

@@ -111,7 +111,7 @@ func (p *connPool) exchange(ctx context.Context, timeout time.Duration, cmds []*
 
 	began := time.Now()
 	var err error
-	if p.usesTLS() || p.suspects.remain() {
+	if p.usesTLS() || p.suspects.remain() || p.suspects.requireMainPool(cmds) {
 		err = p.exchangeChecked(ctx, cmds, verified)
 	} else {
 		err = exchange(ctx, p.rdb.Load(), cmds)
@@ -139,6 +139,9 @@ func (p *connPool) exchangeChecked(ctx context.Context, cmds []*Command, verifie
 	c, err := p.connFor(ctx, verified)
 	if err != nil {
 		return &unsentError{err}
+	}
+	if c == nil && p.suspects.requireMainPool(cmds) {
+		c = p.newConn()
 	}
 
 	if c == nil {

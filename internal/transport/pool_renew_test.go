@@ -42,6 +42,30 @@ func TestRenew_ReplacesAConnectionThatIsInUse(t *testing.T) {
 	}
 }
 
+// The application's pipelines are in progress during the renewal, so their connections stay with the demoted primary.
+func TestRenew_PipelinesAvoidTheConnectionsThatItMissed(t *testing.T) {
+	t.Parallel()
+	demoted, promoted := redistest.Start(t), redistest.Start(t)
+	address := redistest.NewProxy(t, demoted.Addr())
+	rdb := demoted.Client(t, func(o *redis.Options) { o.Addr, o.PipelinePoolSize = address.Addr(), 2 })
+	r := newRunner(t, rdb, 10*time.Second)
+	mustDo(t, r, transport.NewCommand(background, "set", "key", "old"))
+	release := redistest.ExhaustPipelinePool(t, rdb)
+
+	address.Lead(promoted.Addr())
+	if err := demoted.Admin().ReplicaOf(background, "127.0.0.1", "0").Err(); err != nil {
+		t.Fatal(err)
+	}
+	mustDo(t, r, transport.NewCommand(background, "set", "key", "new"))
+	release()
+
+	r.EndRoleChecks()
+	get := transport.NewCommand(background, "get", "key")
+	if err := r.Do(background, get, transport.NewCommand(background, "ping")); err != nil || get.Val() != "new" {
+		t.Errorf("a pipeline read %v, %v; want the value of the new primary", get.Val(), err)
+	}
+}
+
 // The address may keep leading to a replica, which the application may be using for reads.
 func TestRenew_RateIsLimitedOnAReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

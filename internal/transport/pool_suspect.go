@@ -10,14 +10,18 @@ import (
 // A renewal misses the connections that the application is using, and those that MinIdleConns hides below new ones.
 // A read on one of them would return the data of the demoted primary. After a READONLY reply, round trips therefore
 // ask their connection for the server's role, until they have discarded as many as the renewal left open.
+//
+// go-redis has a separate pool for pipelines, whose connections cannot be borrowed for that check. If the renewal has
+// left one of them open, pipelines use the main pool instead, until a later renewal leaves none.
 
 // suspectFor limits those checks, because go-redis may have closed the suspect connections itself.
 const suspectFor = time.Minute
 
 // suspects are the connections that may still lead to a demoted primary.
 type suspects struct {
-	count atomic.Int64              // an upper bound
-	until atomic.Pointer[time.Time] // nil before the first READONLY reply
+	count          atomic.Int64              // an upper bound for the main pool
+	until          atomic.Pointer[time.Time] // nil before the first READONLY reply
+	inPipelinePool atomic.Bool
 }
 
 // remain reports whether connections must be checked.
@@ -29,14 +33,19 @@ func (s *suspects) remain() bool {
 	return until != nil && time.Now().Before(*until)
 }
 
-// suspectOpenConns counts the connections that a renewal has left open.
+// requireMainPool reports whether commands form a pipeline that must avoid the pool for pipelines.
+func (s *suspects) requireMainPool(cmds []*Command) bool {
+	return len(cmds) > 1 && s.inPipelinePool.Load()
+}
+
+// suspectOpenConns records the connections that a renewal has left open.
 func (p *connPool) suspectOpenConns() {
 	stats := p.stats()
-	open := stats.TotalConns
-	if stats.PipelineStats != nil {
-		open += stats.PipelineStats.TotalConns
-	}
-	p.suspects.count.Store(int64(open))
+	p.suspects.count.Store(int64(stats.TotalConns))
+
+	sawReadOnly := p.suspects.until.Load() != nil
+	pipelinesOpen := stats.PipelineStats != nil && stats.PipelineStats.TotalConns > 0
+	p.suspects.inPipelinePool.Store(sawReadOnly && pipelinesOpen)
 }
 
 // borrowUnsuspected returns a connection whose server is not a replica, and discards those whose server is. It returns

@@ -73,16 +73,39 @@ func (s *Server) Prefix(t testing.TB) string {
 // client's hooks.
 func ExhaustPool(t testing.TB, client *redis.Client) (release func()) {
 	t.Helper()
-	ctx := context.Background()
 	var conns []*redis.Conn
+	releasePipelines := ExhaustPipelinePool(t, client)
+	release = sync.OnceFunc(func() {
+		releasePipelines()
+		for _, conn := range conns {
+			conn.Close()
+		}
+	})
+	t.Cleanup(release)
+
+	for range client.Options().PoolSize {
+		conn := client.Conn()
+		conns = append(conns, conn)
+		err := conn.Ping(context.Background()).Err()
+		if errors.Is(err, redis.ErrPoolTimeout) || errors.Is(err, redis.ErrPoolExhausted) {
+			return release // others hold the rest
+		}
+		if err != nil {
+			t.Fatalf("redistest: exhaust the pool: %v", err)
+		}
+	}
+	return release
+}
+
+// ExhaustPipelinePool is ExhaustPool for the pipeline pool alone.
+func ExhaustPipelinePool(t testing.TB, client *redis.Client) (release func()) {
+	t.Helper()
+	ctx := context.Background()
 	var pipelines sync.WaitGroup
 	open := make(chan struct{})
 	release = sync.OnceFunc(func() {
 		close(open)
 		pipelines.Wait()
-		for _, conn := range conns {
-			conn.Close()
-		}
 	})
 	t.Cleanup(release)
 
@@ -101,17 +124,6 @@ func ExhaustPool(t testing.TB, client *redis.Client) (release func()) {
 			t.Fatalf("redistest: exhaust the pool for pipelines: %v", err)
 		case <-time.After(patience):
 			t.Fatalf("redistest: exhaust the pool for pipelines: no connection within %v", patience)
-		}
-	}
-	for range client.Options().PoolSize {
-		conn := client.Conn()
-		conns = append(conns, conn)
-		err := conn.Ping(ctx).Err()
-		if errors.Is(err, redis.ErrPoolTimeout) || errors.Is(err, redis.ErrPoolExhausted) {
-			return release // others hold the rest
-		}
-		if err != nil {
-			t.Fatalf("redistest: exhaust the pool: %v", err)
 		}
 	}
 	return release
