@@ -4,11 +4,9 @@ import (
 	"bytes"
 	"context"
 	"crypto/tls"
-	"errors"
 	"io"
 	"net"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,6 +14,7 @@ import (
 	"github.com/redis/go-redis/v9"
 	"github.com/redis/go-redis/v9/maintnotifications"
 
+	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -72,26 +71,15 @@ func TestConnection_PipelineSetupMayExceedBudget(t *testing.T) {
 	})
 }
 
-// failureCounter is a go-redis Limiter, as applications use for a circuit breaker.
-type failureCounter struct{ failures atomic.Int64 }
-
-func (*failureCounter) Allow() error { return nil }
-
-func (c *failureCounter) ReportResult(err error) {
-	if _, reply := errors.AsType[redis.Error](err); err != nil && !reply {
-		c.failures.Add(1)
-	}
-}
-
 // A direct call would time out after 10 ms, and be sent again.
 func TestConnection_LimiterSeesNoFailureWithinTheBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		counter := new(failureCounter)
+		counter := new(redistest.FailureCounter)
 		c := transport.New(pipeClient(t, redis.Options{Limiter: counter}, 30*time.Millisecond), time.Second)
 		defer c.Close(time.Minute)
 		time.Sleep(time.Second)
-		if err := get(c); err != nil || counter.failures.Load() != 0 {
-			t.Errorf("the read returned %v, and the Limiter saw %d failures", err, counter.failures.Load())
+		if err := get(c); err != nil || counter.Failures() != 0 {
+			t.Errorf("the read returned %v, and the Limiter saw %d failures", err, counter.Failures())
 		}
 	})
 }

@@ -26,7 +26,13 @@ func (s *resender) run() error {
 	s.afterClosedConn()
 	resent := s.afterReadOnly()
 	s.afterMissingScript()
-	if !resent && s.afterReadOnly() { // a replica refuses a script only once it has the source
+	if resent {
+		return s.err
+	}
+
+	// A replica refuses a script only once it has the source.
+	resent = s.afterReadOnly()
+	if resent {
 		s.afterMissingScript()
 	}
 	return s.err

@@ -234,7 +234,7 @@ func TestFailover_ConnectionsThatTheRenewalMissesAreAvoided(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			ctx, e, counter := t.Context(), newEndpoint(t, 0), new(failureCounter)
+			ctx, e, counter := t.Context(), newEndpoint(t, 0), new(redistest.FailureCounter)
 			rdb := e.old.Client(t, func(o *redis.Options) {
 				o.Addr, o.PoolSize, o.Limiter = e.proxy.Addr(), 20, counter
 				test.options(t, e, o)
@@ -257,7 +257,7 @@ func TestFailover_ConnectionsThatTheRenewalMissesAreAvoided(t *testing.T) {
 				}
 			}
 			must(t, sessions.Set(ctx, "token", "Grace"))
-			if n := counter.failures.Load(); n > 0 {
+			if n := counter.Failures(); n > 0 {
 				t.Errorf("the Limiter saw %d failures", n)
 			}
 		})
@@ -285,17 +285,6 @@ func TestFailover_ReplicaIsReadIfTheAddressHasNotMoved(t *testing.T) {
 	}
 }
 
-// failureCounter is a go-redis Limiter, as applications use for a circuit breaker.
-type failureCounter struct{ failures atomic.Int64 }
-
-func (*failureCounter) Allow() error { return nil }
-
-func (c *failureCounter) ReportResult(err error) {
-	if _, reply := errors.AsType[redis.Error](err); err != nil && !reply {
-		c.failures.Add(1)
-	}
-}
-
 // connectionIDs returns the ids of a server's connections for commands.
 func connectionIDs(t *testing.T, server *redistest.Server) (ids []string) {
 	list, err := server.Admin().Do(t.Context(), "client", "list", "type", "normal").Text()
@@ -319,7 +308,7 @@ func awaitResubscription(t *testing.T, server *redistest.Server, bus *invalidati
 // A bus that cannot identify the server treats every reconnect as a failover, but its heartbeat shows that the other
 // connections still lead to the right server.
 func TestReconnect_KeepsTheConnectionsToAnUnchangedServer(t *testing.T) {
-	e, counter := newEndpoint(t, redistest.NoScriptInfo), new(failureCounter)
+	e, counter := newEndpoint(t, redistest.NoScriptInfo), new(redistest.FailureCounter)
 	client, _ := openSessions(t, e.client(t, 20, func(o *redis.Options) { o.Limiter = counter }), time.Minute)
 	eventually(t, "the bus is live", client.Bus().Live)
 	before := connectionIDs(t, e.old)
@@ -327,8 +316,8 @@ func TestReconnect_KeepsTheConnectionsToAnUnchangedServer(t *testing.T) {
 	awaitResubscription(t, e.old, client.Bus())
 	after := connectionIDs(t, e.old)
 	closed := slices.DeleteFunc(before, func(id string) bool { return slices.Contains(after, id) })
-	if len(closed) > 0 || counter.failures.Load() > 0 {
-		t.Errorf("%d connections were closed, and the Limiter saw %d failures", len(closed), counter.failures.Load())
+	if len(closed) > 0 || counter.Failures() > 0 {
+		t.Errorf("%d connections were closed, and the Limiter saw %d failures", len(closed), counter.Failures())
 	}
 }
 
@@ -336,7 +325,7 @@ func TestReconnect_KeepsTheConnectionsToAnUnchangedServer(t *testing.T) {
 func TestReconnect_LeavesAReplacedServer(t *testing.T) {
 	for name, profile := range map[string]redistest.Profile{"with INFO": 0, "without INFO in scripts": redistest.NoScriptInfo} {
 		t.Run(name, func(t *testing.T) {
-			ctx, e, counter := t.Context(), newEndpoint(t, profile), new(failureCounter)
+			ctx, e, counter := t.Context(), newEndpoint(t, profile), new(redistest.FailureCounter)
 			client, sessions := openSessions(t, e.client(t, 20, func(o *redis.Options) { o.Limiter = counter }), time.Minute)
 			eventually(t, "the bus is live", client.Bus().Live)
 			must(t, sessions.Set(ctx, "token", "Ada"))
@@ -349,7 +338,7 @@ func TestReconnect_LeavesAReplacedServer(t *testing.T) {
 				_, err := direct.Get(ctx, "token")
 				return errors.Is(err, cache.ErrNotCached) || errors.Is(err, cache.ErrNotFound)
 			})
-			if n := counter.failures.Load(); n > 0 {
+			if n := counter.Failures(); n > 0 {
 				t.Errorf("the Limiter saw %d failures", n)
 			}
 		})

@@ -26,8 +26,9 @@ func holdsKey(t testing.TB, i *Instance, key string) func(context.Context, redis
 
 func TestBatch_SurvivesScriptFlush(t *testing.T) {
 	redistest.Slow(t)
-	w := NewWorldOn(t, redistest.Start(t))                                              // dedicated, because the test flushes its scripts
-	i := w.Instance(t, Valved, func(s *Setup) { s.Policy.LeaseTTL = 10 * time.Minute }) // an expired lease would refuse a fill
+	w := NewWorldOn(t, redistest.Start(t)) // dedicated, because the test flushes its scripts
+	// An expired lease would refuse a fill.
+	i := w.Instance(t, Valved, func(s *Setup) { s.Policy.LeaseTTL = 10 * time.Minute })
 	elsewhere, ctx := w.Instance(t), t.Context()
 	keys, values := BatchNames(1, 1000), map[string]string{}
 	for _, key := range keys {
