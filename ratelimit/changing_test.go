@@ -25,6 +25,102 @@ func TestChangingCount_WindowStillEnds(t *testing.T) {
 	}
 }
 
+// algorithms convert a token bucket to each kind of limit that can have any period.
+var algorithms = map[string]func(ratelimit.Limit) ratelimit.Limit{
+	"bucket": func(l ratelimit.Limit) ratelimit.Limit { return l },
+	"fixed":  ratelimit.Limit.Fixed,
+	"strict": ratelimit.Limit.Strict,
+}
+
+// forEachChange runs a test in fake time for each pair of algorithms, with an hourly and a per-second version of one limit.
+func forEachChange(t *testing.T, hourlyCount int64, test func(t *testing.T, hourly, perSecond ratelimit.Limit)) {
+	for from, before := range algorithms {
+		for to, after := range algorithms {
+			t.Run(from+" to "+to, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					test(t, before(ratelimit.PerHour(hourlyCount).Named("export")), after(ratelimit.PerSecond(5).Named("export")))
+				})
+			})
+		}
+	}
+}
+
+// TestChangingPeriod_UpgradeEndsTheLockout checks that requests older than the new period do not count. The call with
+// another limit rewrites the identity's state in between.
+func TestChangingPeriod_UpgradeEndsTheLockout(t *testing.T) {
+	forEachChange(t, 5, func(t *testing.T, hourly, perSecond ratelimit.Limit) {
+		l := newLimiter(t, dialFake(t), ample)
+		allow(t, l, "id", 5, hourly)
+		for call := range 6 {
+			time.Sleep(1200 * time.Millisecond)
+			allow(t, l, "id", 1, ratelimit.PerMinute(100))
+			if r := allow(t, l, "id", 1, perSecond); !r.Allowed || r.Remaining != 4 {
+				t.Errorf("call %d: %+v", call, r)
+			}
+		}
+		if r := allow(t, l, "id", 1, hourly); r.Allowed {
+			t.Errorf("a downgrade restored the hourly quota: %+v", r)
+		}
+	})
+}
+
+// TestChangingPeriod_BothVersionsInUse checks a rolling deploy: the hourly usage carries over once, not after each pause.
+func TestChangingPeriod_BothVersionsInUse(t *testing.T) {
+	forEachChange(t, 1000, func(t *testing.T, hourly, perSecond ratelimit.Limit) {
+		l := newLimiter(t, dialFake(t), ample)
+		allow(t, l, "id", 500, hourly)
+		if r := allow(t, l, "id", 1, perSecond); r.Allowed {
+			t.Errorf("requests of the same second do not count: %+v", r)
+		}
+		for call := range 6 {
+			time.Sleep(3 * time.Second)
+			allow(t, l, "id", 1, ratelimit.PerMinute(100))
+			allow(t, l, "id", 1, hourly)
+			if r := allow(t, l, "id", 1, perSecond); !r.Allowed || r.Remaining != 3 {
+				t.Errorf("call %d: %+v", call, r)
+			}
+		}
+	})
+}
+
+func TestChangingPeriod_UpgradeDuringAnOutage(t *testing.T) {
+	forEachChange(t, 1000, func(t *testing.T, hourly, perSecond ratelimit.Limit) {
+		rdb := dialFake(t)
+		l := newLimiter(t, rdb, ratelimit.Options{OnFailure: ratelimit.FailLocal(1)})
+		allow(t, l, "id", 1000, hourly)
+		rdb.Close()
+		time.Sleep(1200 * time.Millisecond)
+		if r, err := l.Allow(t.Context(), "id", perSecond); err != nil || !r.Allowed || r.Source != ratelimit.SourceLocal {
+			t.Errorf("%+v, %v", r, err)
+		}
+	})
+}
+
+// TestChangingPeriod_WindowKeepsItsEnd checks named fixed windows whose period is different in each call.
+func TestChangingPeriod_WindowKeepsItsEnd(t *testing.T) {
+	for name, period := range map[string]func(left time.Duration) time.Duration{
+		"until a deadline":         func(left time.Duration) time.Duration { return left },
+		"until a rounded deadline": func(left time.Duration) time.Duration { return left.Truncate(time.Minute) },
+		"about an hour":            func(left time.Duration) time.Duration { return time.Hour - left.Truncate(time.Second)/1000 },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			l, end := newLimiter(t, dialFake(t), ample), time.Now().Add(time.Hour)
+			limit := func() ratelimit.Limit { return ratelimit.Per(3, period(time.Until(end))).Fixed().Named("plan") }
+			for call, pause := range []time.Duration{1, 7, 2400, 100, 500, 300} {
+				time.Sleep(pause * time.Second)
+				if r := allow(t, l, "id", 1, limit()); r.Allowed != (call < 3) {
+					t.Errorf("%s: call %d: %+v", name, call, r)
+				}
+			}
+			time.Sleep(time.Until(end) + 2*time.Second)
+			end = end.Add(time.Hour)
+			if r := allow(t, l, "id", 1, limit()); r.Remaining != 2 {
+				t.Errorf("%s: after the end: %+v", name, r)
+			}
+		})
+	}
+}
+
 func TestSettle_AfterTheLimitChanged(t *testing.T) {
 	for name, limit := range map[string]func(end time.Time, call int64) ratelimit.Limit{
 		"deadline": func(end time.Time, _ int64) ratelimit.Limit { return ratelimit.Per(100, time.Until(end)).Fixed() },

@@ -71,9 +71,11 @@ func (m *localLimits) usages(c *call, now time.Time) []*usage {
 		if all[group] == nil {
 			all[group] = new(usage)
 		}
-		if usages[i] = all[group]; b.kind == kindCalendar {
+		usages[i] = all[group]
+		if b.kind == kindCalendar {
 			usages[i].end = time.Unix(b.n+b.u, 0)
 		}
+		usages[i].adopt(c.limits[i], b)
 		usages[i].advance(c.limits[i], now)
 	}
 	return usages
@@ -88,7 +90,7 @@ func (m *localLimits) learn(c *call, now time.Time) {
 		s := c.result.Limits[i]
 		used, at := float64(s.Limit.capacity()-s.Remaining), now
 		if s.Limit.window() && used > 0 {
-			at = now.Add(s.ResetAfter - s.Limit.Period)
+			at = now.Add(min(0, s.ResetAfter-s.Limit.Period)) // a strict window lasts one step longer than its period
 		}
 		if charged {
 			u.count(s.Limit, float64(c.cost), now)

@@ -8,6 +8,8 @@ import (
 
 // usage is this process's estimate of how much of a limit all processes have used.
 type usage struct {
+	version bucket // the numbers that the limit had in the last call
+
 	used float64
 	at   time.Time // when used was computed for a bucket, or when a fixed window began
 	end  time.Time // of a calendar period
@@ -26,6 +28,14 @@ type usage struct {
 type logged struct {
 	first, last time.Time
 	cost        float64
+}
+
+// adopt switches to other numbers of the limit. As in Redis, at most their capacity carries over.
+func (u *usage) adopt(l Limit, version bucket) {
+	if version != u.version {
+		u.version = version
+		u.set(l, min(u.used, float64(l.capacity())), u.at)
+	}
 }
 
 // advance restores the capacity that has become available by now.

@@ -6,8 +6,10 @@ import (
 	"math"
 	"net/http"
 	"net/http/httptest"
+	"strconv"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/go-nearside/nearside/cache/cachetest"
 	"github.com/go-nearside/nearside/ratelimit"
@@ -24,13 +26,14 @@ func TestAllow_LimitsEachUser(t *testing.T) {
 		}
 		defer limiter.Close()
 
+		limit := ratelimit.PerMinute(2)
 		export := func(w http.ResponseWriter, r *http.Request, user string) {
-			result, err := limiter.Allow(r.Context(), user, ratelimit.PerMinute(2))
+			result, err := limiter.Allow(r.Context(), user, limit)
 			switch {
 			case err != nil: // an invalid argument or a canceled request, but never a Redis failure
 				http.Error(w, "internal error", http.StatusInternalServerError)
 			case !result.Allowed:
-				w.Header().Set("Retry-After", fmt.Sprint(math.Ceil(result.RetryAfter.Seconds())))
+				w.Header().Set("Retry-After", strconv.Itoa(int(math.Ceil(result.RetryAfter.Seconds()))))
 				http.Error(w, "too many requests", http.StatusTooManyRequests)
 			default:
 				fmt.Fprintln(w, "your export")
@@ -49,6 +52,9 @@ func TestAllow_LimitsEachUser(t *testing.T) {
 		expect("ada", 200, "")
 		expect("ada", 429, "30")
 		expect("grace", 200, "")
+		limit = ratelimit.PerCalendarMonth(1, time.UTC) // fake time starts on January 1
+		expect("ada", 200, "")
+		expect("ada", 429, "2678400")
 		server.Down()
 		for range 3 {
 			expect("grace", 200, "")

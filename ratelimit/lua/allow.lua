@@ -19,7 +19,7 @@ local function decide(key, stored, request, now)
   local cost, peek, force = request.cost, request.mode == 'peek', request.mode == 'force'
   local floor, ceil, max, min = math.floor, math.ceil, math.max, math.min
   local maxUnnamed, maxVersions = 32, 16
-  local skew = 60 -- seconds for which a calendar period is retained for processes whose clocks are behind
+  local skew = 60 -- seconds by which the callers' clocks may differ from the server's
   local refunded = tonumber(string.match(stored or '', '!(%d+);$') or 0)
   local changed, receipt = false, {}
   if force or cost < 0 then
@@ -102,7 +102,7 @@ local function decide(key, stored, request, now)
       e.at, e.debt = e.now, max(0, e.debt - passed * e.n)
     elseif kind == 'c' then
       e.at = e.now
-    elseif passed >= e.u then
+    elseif passed >= e.u or e.debt == 0 then
       e.at, e.debt = e.now, 0
     end
     entries[id] = e
@@ -130,6 +130,34 @@ local function decide(key, stored, request, now)
     return found
   end
 
+  -- requestsOf returns {time, count} for the requests that count in an entry, oldest first. A window dates them at its start, or at
+  -- the start of their step, and a bucket at its last use.
+  local function requestsOf(e)
+    if not e.log then return {{(e.kind == 'b' and e.seen or e.at) * e.unit, e.debt / e.each}} end
+    local requests = {}
+    for i = #e.log, 1, -1 do requests[#requests + 1] = {(e.now - e.log[i][1]) * e.unit, e.log[i][2]} end
+    return requests
+  end
+
+  -- carryOver charges a new entry with the requests of another version that are recent enough to count under its numbers.
+  local function carryOver(e, old)
+    local requests = requestsOf(old)
+    if e.kind == 'w' and old.kind == 'w' then -- a window keeps its end if that is near, as for a period that is computed from a deadline
+      local period, ends = e.u * e.unit, (old.at + old.u) * old.unit
+      local isNear = ends <= now + period + min(period, skew * 1e6)
+      if isNear then requests[1][1] = max(requests[1][1], min(now, ends - period)) end
+    end
+    for _, request in ipairs(requests) do
+      local age, owed = max(0, e.now - floor(request[1] / e.unit)), ceil(request[2] * e.each)
+      if e.kind == 'b' then
+        e.debt = max(e.debt, min(e.debt + owed, e.capacity - age * e.n))
+      elseif age < e.u then
+        if e.kind == 'w' and e.debt == 0 then e.at = e.now - age end
+        charge(e, owed, age)
+      end
+    end
+  end
+
   -- lookup returns the entry of the limit at fields[i], and creates it if necessary.
   local function lookup(i, slot, used)
     local id = slot .. ',' .. table.concat(fields, ',', i + 1, i + 5) .. ','
@@ -147,21 +175,15 @@ local function decide(key, stored, request, now)
       for k = maxUnnamed + 1, #ids do entries[ids[k]] = nil end
       if active or #ids >= maxUnnamed then return lookup(i, shared, active and 0 or ceil(total * e.each)) end
     end
-    local twin = {debt = 0} -- the fullest version that is a window of the same kind and period
-    for _, old in pairs(entries) do -- requests made under other numbers still count
-      if old.group == e.group then
-        used = max(used, ceil(old.debt / old.each * e.each))
-        if e.kind ~= 'b' and old.kind == e.kind and old.unit == e.unit and old.u == e.u and old.debt > twin.debt then twin = old end
+    if used > 0 then charge(e, used) end
+    for _, old in pairs(entries) do -- the fullest version determines the usage
+      if old.group == e.group and old.debt > 0 then
+        local carried = entry(id, slot, unpack(fields, i + 1, i + 5))
+        carryOver(carried, old)
+        if carried.debt > e.debt then e = carried end
       end
     end
-    changed = changed or used > 0
-    if used > 0 and twin.debt == used then -- requests keep their age; otherwise a window whose count keeps changing would never end
-      local log = twin.log or {{0, used}}
-      for k = #log, 1, -1 do charge(e, log[k][2], log[k][1]) end
-      e.at = twin.at
-    elseif used > 0 then
-      charge(e, used)
-    end
+    changed = changed or e.debt > 0
     entries[id] = e
     return e
   end
@@ -218,27 +240,40 @@ local function decide(key, stored, request, now)
     return table.concat(parts, '.')
   end
 
-  -- An entry is dropped when no call has named it for a full refill, or when its group has enough newer versions.
+  -- memory returns the time after which an entry has forgotten the call that last named it.
+  local function memory(e)
+    if e.kind == 'b' then return ceil(e.capacity / e.n) * e.unit end
+    if e.kind == 'c' then return (max(0, e.n + e.u - e.seen) + skew) * e.unit end
+    return e.u * e.unit
+  end
+
+  -- An entry is dropped when its debt is gone, when no call has named it for a full refill, or when its group has enough newer versions.
+  -- While a version with a longer memory has a debt, that memory applies, because a dropped entry would be carried over again.
   local texts, life = {}, 0
   for id, e in pairs(entries) do
-    local newer = 0
+    local newer, idle = 0, (e.now - e.seen) * e.unit
+    local needed = e.debt > 0 and idle <= memory(e)
     for otherID, other in pairs(e.unnamed and {} or entries) do
-      local ahead = other.seen * other.unit - e.seen * e.unit
-      if other.group == e.group and not e.index and (ahead > 0 or ahead == 0 and otherID > id) then newer = newer + 1 end
+      if other.group == e.group then
+        local ahead = other.seen * other.unit - e.seen * e.unit
+        if not e.index and (ahead > 0 or ahead == 0 and otherID > id) then newer = newer + 1 end
+        needed = needed or other.debt > 0 and memory(other) > memory(e) and idle <= memory(other)
+      end
     end
-    local idle, lasts = e.u, 0
+    local overdrawn = e.kind == 'b' and e.debt > 0 and newer == 0 -- an overdraft takes longer
+    local lasts = 0
     if e.kind == 'b' then
-      idle, lasts = ceil(e.capacity / e.n), e.debt / e.n * e.unit
+      lasts = e.debt / e.n * e.unit
       if refunded > 0 then life = max(life, e.capacity / e.n * e.unit) end -- the total must outlive all refundable charges
     elseif e.kind == 'c' then
-      idle = max(0, e.n + e.u - e.seen) + skew
-      lasts = (e.seen + idle - e.now) * e.unit
+      lasts = memory(e) - idle
     elseif e.debt > 0 then
       lasts = left(e, e.log and e.log[1][1] or e.now - e.at)
     end
-    if e.debt > 0 and newer < maxVersions and (e.now - e.seen <= idle or e.kind == 'b' and newer == 0) then -- an overdraft takes longer
+    if (needed or overdrawn) and newer < maxVersions then
+      local debt = e.log and e.debt > 0 and encodeLog(e.log) or string.format('%d', e.debt)
       local seen = e.seen < e.at and string.format(',%d', e.seen) or ''
-      texts[#texts + 1] = id .. string.format('%d,', e.at) .. (e.log and encodeLog(e.log) or string.format('%d', e.debt)) .. seen .. ';'
+      texts[#texts + 1] = id .. string.format('%d,', e.at) .. debt .. seen .. ';'
       if e.withheld and e.withheld > 0 and e.withheld < 2^52 then
         texts[#texts + 1] = '~' .. string.gsub(id, ',', '/') .. string.format('=%d=%d;', e.from, e.withheld)
       end
