@@ -109,6 +109,35 @@ func TestMergedDecisions_OneKeyFails(t *testing.T) {
 	}
 }
 
+// TestMergedDecisions_DamagedValueCostsNoRoundTrip checks that the error of one key arrives with the other decisions. A
+// second round trip for it would exceed the budget of all.
+func TestMergedDecisions_DamagedValueCostsNoRoundTrip(t *testing.T) {
+	server := redistest.Start(t)
+	admin, ctx := server.Admin(), t.Context()
+	l := probed(t, server.Client(t), ample)
+	for name, damage := range map[string]func(key string) error{
+		"list":   func(key string) error { return admin.LPush(ctx, key, "x").Err() },
+		"hash":   func(key string) error { return admin.HSet(ctx, key, "x", "y").Err() },
+		"string": func(key string) error { return admin.Set(ctx, key, "a,x,1,1,1,1,1,1;", 0).Err() },
+	} {
+		requests := mixedRequests(name)[:10]
+		if err := damage(l.Key(requests[3].ID)); err != nil {
+			t.Fatal(err)
+		}
+		var results []ratelimit.Result
+		commands := server.Commands(t, func() { results = allowMany(t, l, requests) })
+		if scripts := commands["eval"] + commands["evalsha"]; scripts != 1 {
+			t.Errorf("%s: %d script calls, want 1", name, scripts)
+		}
+		for i, r := range results {
+			decided := r.Source == ratelimit.SourceRedis && r.Remaining == 1
+			if wrongType := i == 3 && name != "string"; decided == wrongType {
+				t.Errorf("%s: request %d: %+v", name, i, r)
+			}
+		}
+	}
+}
+
 func TestMergedDecisions_OutOfMemory(t *testing.T) {
 	server := redistest.Start(t)
 	l := probed(t, server.Client(t), ample)

@@ -13,7 +13,7 @@ import (
 // a flat array with one of these for each call:
 //
 //   - a count and that many elements, which together are the reply that the call would get alone;
-//   - -1, if the call failed without any effect. It is then sent alone, to obtain its error.
+//   - an error, which fails only that call.
 func (s *Script) Mergeable() *Script {
 	s.mergeable = true
 	return s
@@ -76,7 +76,12 @@ func (q *queue) sendMerged(ctx context.Context, timeout time.Duration, cmds []*C
 	}
 	for i, m := range merged {
 		q.client.Topology().MultiKey.Observe(m.Err())
-		alone = append(alone, m.split(cmds[i*maxMerged:][:m.keys])...)
+		parts := cmds[i*maxMerged:][:m.keys]
+		if IsCrossSlot(m.Err()) || Classify(m.Err()) == Denied { // the script did not run, possibly because of one key
+			alone = append(alone, parts...)
+		} else {
+			m.split(parts)
+		}
 	}
 	if len(alone) > 0 {
 		if err := q.runner.send(ctx, timeout, alone); err != nil {
@@ -96,29 +101,38 @@ func merge(ctx context.Context, cmds []*Command) *Command {
 
 var errMergedReply = errors.New("unexpected reply to a merged script call")
 
-// split distributes the result of a merged call, and returns the commands that have to be sent alone.
-func (c *Command) split(cmds []*Command) (alone []*Command) {
+// split distributes the result of a merged call.
+func (c *Command) split(cmds []*Command) {
 	reply, err := c.Slice()
-	if IsCrossSlot(err) || Classify(err) == Denied { // the script did not run, possibly because of one key
-		return cmds
+	if err != nil {
+		setErr(cmds, err)
+		return
 	}
-	for _, cmd := range cmds {
-		n, ok := int64(0), false
-		if err == nil && len(reply) > 0 {
-			n, ok = reply[0].(int64)
+	for i, cmd := range cmds {
+		n := cmd.takeReply(reply)
+		if n == 0 {
+			setErr(cmds[i:], errMergedReply)
+			return
 		}
-		if err == nil && (!ok || n < -1 || n >= int64(len(reply))) {
-			err = errMergedReply
-		}
-		switch {
-		case err != nil:
-			cmd.SetErr(err)
-		case n == -1:
-			alone, reply = append(alone, cmd), reply[1:]
-		default:
-			cmd.SetVal(reply[: n+1 : n+1])
-			reply = reply[n+1:]
+		reply = reply[n:]
+	}
+}
+
+// takeReply sets the command's result from the start of a merged reply. It returns the number of elements that it has used,
+// which is 0 if the reply is malformed.
+func (c *Command) takeReply(reply []any) (used int) {
+	if len(reply) == 0 {
+		return 0
+	}
+	switch first := reply[0].(type) {
+	case error:
+		c.SetErr(first)
+		return 1
+	case int64:
+		if first >= 0 && first < int64(len(reply)) {
+			used = 1 + int(first)
+			c.SetVal(reply[:used:used])
 		}
 	}
-	return alone
+	return used
 }

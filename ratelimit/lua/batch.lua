@@ -6,7 +6,7 @@
 --          mode     'peek' to charge nothing, 'force' to charge regardless of the limits, or ''
 --          receipt  for a refund or 'force', these numbers from the reply to the charge: time, total of refunds, and each limit's debt
 --          limits   "slot,kind,unit,n,u,capacity," for each limit
--- Returns  for each key, the length of the result of decide or simple, and then its elements; see transport.Script.Mergeable
+-- Returns  for each key, the length of the result of decide or simple, and then its elements, or else an error; see transport.Script.Mergeable
 local call, find, format, match, floor = redis.call, string.find, string.format, string.match, math.floor
 local time = call('TIME')
 local now = time[1] * 1000000 + time[2]
@@ -36,7 +36,7 @@ local function simple(key, stored, r)
     if debt < 0 then debt = 0 end
     at, owed = t, owed * r.u
   else
-    if t - at >= r.u then at, debt = t, 0 end
+    if t - at >= r.u or debt == 0 then at, debt = t, 0 end
     left = (at + r.u) * r.unit - now
   end
   local passes = debt + owed <= r.capacity
@@ -67,9 +67,10 @@ if #KEYS == 1 then
 end
 reply = {}
 for i = 1, #KEYS do
-  if not pcall(run, KEYS[i], ARGV[i]) then
+  local ok, failure = pcall(run, KEYS[i], ARGV[i])
+  if not ok then
     length = length + 1
-    reply[length] = -1
+    reply[length] = {err = type(failure) == 'table' and failure.err or failure}
   end
 end
 return reply
