@@ -90,11 +90,12 @@ func compare(t rapid.TB, d *fastDecoder, data []byte) bool {
 }
 
 func TestFastDecoder_MatchesEncodingJSON(t *testing.T) {
-	compared := 0
+	documents, compared := 0, 0
 	rapid.Check(t, func(t *rapid.T) {
 		for range 20 {
 			typ, text := typeAndJSON(t, 3)
 			d, damaged := compile(typ), []byte(text)
+			documents++
 			if compare(t, d, []byte(text)) {
 				compared++
 			}
@@ -104,8 +105,8 @@ func TestFastDecoder_MatchesEncodingJSON(t *testing.T) {
 			compare(t, d, damaged)
 		}
 	})
-	if compared < 200 {
-		t.Errorf("only %d documents took the fast path", compared)
+	if compared < documents/10 { // -short makes fewer checks
+		t.Errorf("only %d of %d documents took the fast path", compared, documents)
 	}
 }
 
