@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/engine"
 	"github.com/go-nearside/nearside/internal/option"
 )
 
@@ -17,13 +18,13 @@ type Mismatch struct {
 	Key  string       `json:"key"` // in its encoded form; see Untyped
 	Kind MismatchKind `json:"kind"`
 	// Fields has up to 32 paths that differ, such as ".Items[].Price", including those that Hooks.Equal
-	// ignores. It is empty unless Kind is MismatchChanged, and with Policy.LocalOnly.
+	// ignores. It is empty unless Kind is MismatchChanged or MismatchCodec, and with Policy.LocalOnly.
 	Fields      []string  `json:"fields,omitempty"`
 	At          time.Time `json:"at"`          // when it was confirmed
-	Invalidated bool      `json:"invalidated"` // false with Policy.AuditReportOnly
+	Invalidated bool      `json:"invalidated"` // false with Policy.AuditReportOnly, and for MismatchCodec
 }
 
-// MismatchKind is what has happened to a row without an invalidation.
+// MismatchKind is the way in which an entry differs from its source.
 type MismatchKind string
 
 // The kinds of mismatch.
@@ -31,6 +32,7 @@ const (
 	MismatchChanged  MismatchKind = "changed"  // the values differ
 	MismatchInserted MismatchKind = "inserted" // the cache has "not found", but the loader returns a row
 	MismatchDeleted  MismatchKind = "deleted"  // the cache has a value, but the loader finds no row
+	MismatchCodec    MismatchKind = "codec"    // the entry is current, but the codec has changed or dropped fields of the row
 )
 
 // Mismatches returns the latest mismatch that this process has found for each of up to 20 keys, newest first.
@@ -81,7 +83,8 @@ const minAuditFailures = 5
 
 // auditFindings returns the recent mismatches of a cache, and the reasons for which it could not find any.
 func (c *core) auditFindings() (found []Finding) {
-	if recent := c.Mismatches(); len(recent) > 0 && time.Since(recent[0].At) < reportFailureFor {
+	recent := slices.DeleteFunc(c.Mismatches(), func(m engine.Mismatch) bool { return m.Kind == engine.MismatchCodec }) // findings reports those
+	if len(recent) > 0 && time.Since(recent[0].At) < reportFailureFor {
 		m := recent[0]
 		what := fmt.Sprintf("had an entry that differs from its source: the row of key %q was %s", m.Key, m.Kind)
 		if len(m.Fields) > 0 {

@@ -23,9 +23,9 @@ func build[K comparable, V any](client *Client, name string, loader Loader[K, V]
 	if len(hooks) > 0 {
 		h = hooks[0]
 	}
-	c, s := &Cache[K, V]{clone: h.Clone}, settings{client: client, name: strings.Clone(name), policy: policy, hooks: len(hooks)}
+	c, s := &Cache[K, V]{clone: h.Clone}, settings{client: client, name: name, policy: policy, hooks: len(hooks)}
 	if loader != nil {
-		c.loader = batchLoader[K, V](loader)
+		c.loader = batchLoader[K, V](normalizing(loader, h.Normalize))
 	}
 	coder := h.Codec
 	if s.defaultCodec = coder == nil; s.defaultCodec {
@@ -67,6 +67,7 @@ func build[K comparable, V any](client *Client, name string, loader Loader[K, V]
 	}
 	s.codecName, s.codecErr = codec.NameOf(coder)
 	s.loader, s.typed = c.loader, c
+	c.keyed.normalize = h.Normalize
 	err := c.keyed.init(&s, h.Key, h.BackgroundContext)
 	c.core = c.keyed.core
 	return c, err
@@ -116,6 +117,7 @@ func (k *keyed[K]) init(s *settings, encode func([]byte, K) ([]byte, error), bac
 	case s.policy.AuditRate > 0 && s.policy.LocalOnly && s.values.Equal == nil:
 		return option.Refuse("Hooks.Equal", "nil", "is required to audit a cache with Policy.LocalOnly, because the values are never encoded")
 	}
+	s.name = strings.Clone(s.name)
 	policy, err := s.client.adapt(s.policy).withDefaults()
 	if err != nil {
 		return err
@@ -123,6 +125,7 @@ func (k *keyed[K]) init(s *settings, encode func([]byte, K) ([]byte, error), bac
 	if k.keys, err = keys.New(s.client.config.Namespace, s.name, encode); err != nil {
 		return err
 	}
+	k.keys.NormalizeText(k.normalize)
 	if policy.HashKeys {
 		k.keys = k.keys.Hashed()
 	}
@@ -172,7 +175,7 @@ func (c *Client) budgetFor(p Policy) *local.Budget {
 // newCore creates the engine for a policy whose defaults are filled in.
 func newCore(s *settings, p Policy, parseKey func(string) (string, error), keys engine.Keys) (*core, error) {
 	values := s.values
-	c := &core{client: s.client, typed: s.typed, hedges: s.policy.LeaseWait == 0, layout: keys.Layout, parseKey: parseKey, valueType: values.Type, notFound: values.NotFound}
+	c := &core{client: s.client, typed: s.typed, layout: keys.Layout, parseKey: parseKey, valueType: values.Type, notFound: values.NotFound}
 	values.Transient, values.ShapeName = nil, store.ShapeNameOf(values.Type)
 	for _, path := range s.values.Transient {
 		if path == "" {
@@ -190,9 +193,9 @@ func newCore(s *settings, p Policy, parseKey func(string) (string, error), keys 
 	} else if s.codecName != "" {
 		values.ShapeName += "/" + s.codecName
 	}
-	staleLocalTTL := min(p.RetryAfter, max(0, p.LocalTTL))
+	localTTL, staleLocalTTL := p.LocalTTL, min(p.RetryAfter, max(0, p.LocalTTL))
 	if s.client.Local() {
-		p.LocalTTL = p.TTL // the local tier holds the only copy
+		localTTL = p.TTL // the local tier holds the only copy
 	}
 	c.policy, c.hasLoader = p, s.loader != nil
 	rollout, err := c.rolloutOf(cmp.Or(p.Mode, ModeOn))
@@ -200,9 +203,9 @@ func newCore(s *settings, p Policy, parseKey func(string) (string, error), keys 
 		return nil, err
 	}
 	c.Engine = engine.New(s.client.rt, s.name, engine.Policy{
-		TTL: p.TTL, LocalTTL: p.LocalTTL, NegativeTTL: p.NegativeTTL, StaleTTL: p.StaleTTL, StaleLocalTTL: staleLocalTTL,
+		TTL: p.TTL, LocalTTL: localTTL, NegativeTTL: p.NegativeTTL, StaleTTL: p.StaleTTL, StaleLocalTTL: staleLocalTTL,
 		LoadTimeout: p.LoadTimeout, SoftTimeout: p.SoftTimeout, RetryAfter: p.RetryAfter, Jitter: p.Jitter, RefreshAfter: p.RefreshAfter,
-		LeaseTTL: p.LeaseTTL, LeaseWait: p.LeaseWait, Hedge: c.hedges, ReplicaLag: p.ReplicaLag,
+		LeaseTTL: p.LeaseTTL, LeaseWait: cmp.Or(p.LeaseWait, p.LoadTimeout), Hedge: p.LeaseWait == 0, ReplicaLag: p.ReplicaLag,
 		Budget: s.client.budgetFor(p), LocalBytes: p.LocalBytes, LocalEntries: p.LocalEntries, MaxValueBytes: p.MaxValueBytes, CompressAbove: p.CompressAbove, Schema: schema,
 		FallbackError: p.Fallback == FallbackError, FallbackStale: p.Fallback == FallbackStale, TrackDependencies: p.TrackDependencies,
 		Authoritative: p.Authoritative, LocalOnly: p.LocalOnly,

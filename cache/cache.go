@@ -30,7 +30,7 @@ type Cache[K comparable, V any] struct {
 func New[K comparable, V any](client *Client, name string, loader Loader[K, V], policy Policy, hooks ...Hooks[K, V]) (*Cache[K, V], error) {
 	c, err := build(client, name, loader, policy, hooks...)
 	if err != nil {
-		return nil, wrap("%w", err)
+		return nil, wrap("new %s: %w", option.Quote(name), err)
 	}
 	if err := client.register(c.core); err != nil {
 		return nil, err
@@ -47,7 +47,8 @@ func (c *Cache[K, V]) Name() string { return c.core.Name }
 // Client returns the client that the cache belongs to.
 func (c *Cache[K, V]) Client() *Client { return c.core.client }
 
-// Policy returns the policy with its defaults filled in.
+// Policy returns the policy with its defaults filled in, except that the default LeaseWait remains zero.
+// A cache that is created with the result behaves the same.
 func (c *Cache[K, V]) Policy() Policy { return c.core.policy }
 
 // Stats returns the counters of the cache.
@@ -64,7 +65,7 @@ func (c *Cache[K, V]) Get(ctx context.Context, key K) (V, error) {
 
 // GetResult is like Get but also reports the source and age of the value, even with ErrNotFound.
 func (c *Cache[K, V]) GetResult(ctx context.Context, key K) (Result[V], error) {
-	a := c.keyed.answer(ctx, "get", key, c.loader)
+	a := c.keyed.answer(ctx, "get", c.keyed.normal(key), c.loader)
 	v, err := c.deliver(ctx, a.Row, a.Err)
 	return Result[V]{Value: v, Tier: Tier(a.Tier), Age: c.core.age(a.Loaded), Why: Why(a.Why), Stale: a.Stale}, err
 }
@@ -107,6 +108,7 @@ func (c *Cache[K, V]) FetchUntil(ctx context.Context, key K, load func(context.C
 }
 
 func (c *Cache[K, V]) get(ctx context.Context, op string, key K, loader engine.Loader) (V, error) {
+	key = c.keyed.normal(key)
 	row := c.keyed.hit(ctx, key, loader)
 	if row == nil {
 		a := c.keyed.read(ctx, op, key, engine.Plan{Loader: loader})
@@ -147,7 +149,7 @@ func (c *Cache[K, V]) FetchMany(ctx context.Context, keys []K, load Loader[K, V]
 	if err := c.core.checkFetch(load != nil); err != nil {
 		return nil, wrap("fetch many %s: %w", c.core.Name, err)
 	}
-	return c.getMany(ctx, keys, fetchManyLoader[K, V](load))
+	return c.getMany(ctx, keys, fetchManyLoader[K, V](normalizing(load, c.keyed.normalize)))
 }
 
 func (c *Cache[K, V]) getMany(ctx context.Context, keys []K, loader engine.Loader) (map[K]V, error) {
@@ -181,7 +183,7 @@ func (c *Cache[K, V]) Update(ctx context.Context, key K, write func(context.Cont
 	if write == nil {
 		return v, c.keyed.opError("update", key, option.Refuse("write", "nil", "must be a function that commits and returns the value"))
 	}
-	source := newRow(c.keyed.keys.Clone(key), v)
+	source := newRow(c.keyed.own(key), v)
 	row, err := c.core.Update(ctx, source, func(ctx context.Context) (err error) {
 		*local.ValueOf[K, V](source), err = write(ctx)
 		return err
@@ -203,7 +205,7 @@ func (c *Cache[K, V]) Update(ctx context.Context, key K, write func(context.Cont
 //
 // Under [Bypass], Set invalidates the key instead of storing the value.
 func (c *Cache[K, V]) Set(ctx context.Context, key K, value V) error {
-	return c.keyed.set(ctx, newRow(c.keyed.keys.Clone(key), value))
+	return c.keyed.set(ctx, newRow(c.keyed.own(key), value))
 }
 
 // SetUntil is Set for a value that expires at a deadline. Jitter and the hooks for lifetimes do not
@@ -211,7 +213,7 @@ func (c *Cache[K, V]) Set(ctx context.Context, key K, value V) error {
 //
 // A deadline that is zero or beyond Policy.TTL is a *ConfigError, and nothing changes.
 func (c *Cache[K, V]) SetUntil(ctx context.Context, key K, value V, deadline time.Time) error {
-	row := newRow(c.keyed.keys.Clone(key), value)
+	row := newRow(c.keyed.own(key), value)
 	if row.Expires = c.core.Deadline(deadline); row.Expires == 0 {
 		return c.keyed.opError("set", key, errNoDeadline)
 	}
@@ -221,11 +223,12 @@ func (c *Cache[K, V]) SetUntil(ctx context.Context, key K, value V, deadline tim
 var errNoDeadline = option.Refuse("the deadline", "the zero time", "must be the time at which the value expires")
 
 // SetMany is a pipelined Set. If some keys fail, the error wraps a *KeyErrors[K] and the rest are
-// stored.
+// stored. Keys that [Hooks].Normalize maps to the same one fail with ErrBadKey, and their entry is unchanged.
 func (c *Cache[K, V]) SetMany(ctx context.Context, values map[K]V) error {
-	return c.keyed.setMany(ctx, c.rowsOf(values))
+	return c.keyed.writeMany(ctx, "set many", c.rowsOf(values), c.core.Set)
 }
 
+// rowsOf returns rows whose keys are not normalized yet.
 func (c *Cache[K, V]) rowsOf(values map[K]V) []*engine.Row {
 	rows := make([]*engine.Row, 0, len(values))
 	for key, value := range values {

@@ -173,7 +173,7 @@ func (c *Client) register(cache *core) error {
 		return ErrClosed
 	}
 	if _, taken := c.caches[cache.Name]; taken {
-		return wrap("%w", option.Refuse("the name", fmt.Sprintf("%q, which another cache of this client uses", cache.Name), "each cache needs a unique name"))
+		return wrap("new %q: %w", cache.Name, option.Refuse("the name", fmt.Sprintf("%q, which another cache of this client uses", cache.Name), "each cache needs a unique name"))
 	}
 	if c.bus != nil {
 		cache.unsubscribe = cache.Subscribe(c.bus)

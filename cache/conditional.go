@@ -19,19 +19,19 @@ import (
 // within Policy.ReplicaLag of an invalidation, or inside [InTx]. Like Set, it cannot tell whether the row has
 // been changed and invalidated since it was read.
 func (c *Cache[K, V]) Add(ctx context.Context, key K, value V) (added bool, err error) {
-	return c.keyed.change(ctx, engine.Add, newRow(c.keyed.keys.Clone(key), value))
+	return c.keyed.change(ctx, engine.Add, newRow(c.keyed.own(key), value))
 }
 
 // AddUntil is Add with a deadline, as in [Cache.SetUntil]. If that has passed, it stores nothing and
 // reports false.
 func (c *Cache[K, V]) AddUntil(ctx context.Context, key K, value V, deadline time.Time) (added bool, err error) {
-	return c.keyed.changeUntil(ctx, engine.Add, newRow(c.keyed.keys.Clone(key), value), deadline)
+	return c.keyed.changeUntil(ctx, engine.Add, newRow(c.keyed.own(key), value), deadline)
 }
 
 // AddMany is a pipelined Add, with which a list query can fill the cache of its rows. Rows that are in the
 // local tier cost no Redis command. If some keys fail, the error wraps a *KeyErrors[K].
 func (c *Cache[K, V]) AddMany(ctx context.Context, values map[K]V) error {
-	return c.keyed.addMany(ctx, c.rowsOf(values))
+	return c.keyed.writeMany(ctx, "add many", c.rowsOf(values), c.core.addMany)
 }
 
 // Replace stores a value only if the key has one, and reports whether it did. A value that was
@@ -40,13 +40,13 @@ func (c *Cache[K, V]) AddMany(ctx context.Context, values map[K]V) error {
 // The value keeps the expiry of the previous one, unless [Hooks].ExpiresAt or TTLFor gives it another.
 // The errors are those of [Cache.Add]. The cache must not have a loader.
 func (c *Cache[K, V]) Replace(ctx context.Context, key K, value V) (replaced bool, err error) {
-	return c.keyed.change(ctx, engine.Replace, newRow(c.keyed.keys.Clone(key), value))
+	return c.keyed.change(ctx, engine.Replace, newRow(c.keyed.own(key), value))
 }
 
 // ReplaceUntil is Replace with a new deadline, as in [Cache.SetUntil], for example to extend a session.
 // One that has passed removes the value.
 func (c *Cache[K, V]) ReplaceUntil(ctx context.Context, key K, value V, deadline time.Time) (replaced bool, err error) {
-	return c.keyed.changeUntil(ctx, engine.Replace, newRow(c.keyed.keys.Clone(key), value), deadline)
+	return c.keyed.changeUntil(ctx, engine.Replace, newRow(c.keyed.own(key), value), deadline)
 }
 
 // Take removes a key's value and returns it. Of concurrent calls in all instances, one gets the value and
@@ -56,7 +56,7 @@ func (c *Cache[K, V]) ReplaceUntil(ctx context.Context, key K, value V, deadline
 // returned along with the value. After any other error, including ErrUnavailable, nothing has changed.
 func (c *Cache[K, V]) Take(ctx context.Context, key K) (V, error) {
 	var v V
-	change := &engine.Change{Row: newRow(c.keyed.keys.Clone(key), v)}
+	change := &engine.Change{Row: newRow(c.keyed.own(key), v)}
 	if c.core.Change(ctx, engine.Take, []*engine.Change{change}); change.Applied {
 		v, _ = c.deliver(ctx, change.Row, nil)
 	} else if change.Err == nil {
@@ -80,15 +80,15 @@ func (k *keyed[K]) changeUntil(ctx context.Context, condition engine.Condition, 
 	return k.change(ctx, condition, row)
 }
 
-func (k *keyed[K]) addMany(ctx context.Context, rows []*engine.Row) error {
+func (c *core) addMany(ctx context.Context, rows []*engine.Row) []error {
 	changes := make([]*engine.Change, len(rows))
 	for i, row := range rows {
 		changes[i] = &engine.Change{Row: row}
 	}
-	k.core.Change(ctx, engine.Add, changes)
-	var failed map[K]error
-	for _, c := range changes {
-		failed = withError(failed, *local.KeyOf[K](c.Row), c.Err)
+	c.Change(ctx, engine.Add, changes)
+	errs := make([]error, len(rows))
+	for i, change := range changes {
+		errs[i] = change.Err
 	}
-	return k.batchError("add many", failed)
+	return errs
 }

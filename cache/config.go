@@ -3,7 +3,6 @@ package cache
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"log/slog"
 	"time"
 
@@ -116,7 +115,7 @@ func (c Config) withDefaults() (Config, error) {
 		c.EntryFormat = FormatAuto
 	case FormatAuto, FormatCompact, FormatCompatible:
 	default:
-		err = errors.Join(err, option.Refuse("Config.EntryFormat", fmt.Sprintf("%q", c.EntryFormat),
+		err = errors.Join(err, option.Refuse("Config.EntryFormat", option.Quote(c.EntryFormat),
 			"must be cache.FormatAuto, cache.FormatCompact, cache.FormatCompatible, or empty for the default"))
 	}
 	return c, err

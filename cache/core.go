@@ -17,7 +17,6 @@ type core struct {
 	client *Client
 	typed  Untyped // the Cache
 	policy Policy
-	hedges bool // Policy.LeaseWait has its default
 
 	hasLoader   bool
 	layout      keys.Layout

@@ -136,9 +136,9 @@ func keyText(key any) string {
 	} else if reflect.ValueOf(key).CanUint() {
 		verb = "%d"
 	}
-	text := fmt.Sprintf(verb, key)
-	if len(text) > 100 {
-		text = text[:100] + "..."
+	text := fmt.Sprintf(verb, keys.Abbreviate(key, option.MaxShown))
+	if len(text) > option.MaxShown {
+		text = text[:option.MaxShown] + "..."
 	}
 	return text
 }

@@ -19,7 +19,11 @@ import (
 // seconds. A struct that embeds time.Time encodes as only that time, so use a named field.
 //
 // With any codec, each field that loses data in a round trip is logged once and reported by
-// [Client.Check]. If the loss is intended, tag the field `nearside:"transient"` or set [Hooks].Transient.
+// [Client.Check] and by audits. That includes a rounded number, and a time whose offset has changed, as
+// msgpack's do. If the loss is intended, tag the field `nearside:"transient"` or set [Hooks].Transient.
+//
+// A codec's error or panic may quote a value, so errors and logs show only its type. Use errors.As or
+// errors.Unwrap to get the cause.
 type Codec[V any] = codec.Codec[V]
 
 // NewCodec returns a codec for a library's Marshal and Unmarshal functions:
@@ -99,7 +103,19 @@ type Hooks[K comparable, V any] struct {
 	// values have volatile fields, such as a view counter, or lists in no fixed order. It gets private copies
 	// that it may modify, except with Policy.LocalOnly. In shadow mode, the caller waits for it.
 	//
-	// Default: all fields that the codec preserves are compared. A type with its own encoding, such as time.Time,
-	// compares its unexported fields with its Equal or Cmp method.
+	// Both copies have passed through the codec. What that loses is a [MismatchCodec] regardless of Equal,
+	// unless it is transient.
+	//
+	// Default: all fields are compared. A type with its own encoding, such as time.Time, compares its unexported
+	// fields with its Equal or Cmp method.
 	Equal func(cached, loaded V) bool
+
+	// Normalize maps every spelling of a key to one, such as strings.ToLower. Set it if the source finds a row
+	// under several, as a uuid or case-insensitive column does; otherwise invalidating one spelling leaves the
+	// others cached. It applies to every call, feed rule and index, and to the keys that a loader returns. The
+	// loader and the other hooks get the normalized key, whereas result maps and KeyErrors have the keys as
+	// they were passed.
+	//
+	// It must return a normalized key unchanged, and all processes need the same function. Default: none.
+	Normalize func(K) K
 }

@@ -72,7 +72,7 @@ func (x *Index[S, K, V]) open(name string, find func(context.Context, S) (K, err
 		err = option.Refuse("hooks", fmt.Sprintf("%d values", len(hooks)), "must be at most one IndexHooks")
 	}
 	if err != nil {
-		return nil, wrap("%w", err)
+		return nil, wrap("new index %s: %w", option.Quote(name), err)
 	}
 	var h IndexHooks[S]
 	if len(hooks) == 1 {
@@ -80,7 +80,7 @@ func (x *Index[S, K, V]) open(name string, find func(context.Context, S) (K, err
 	}
 	if h.NegativeTTL != 0 {
 		if err := option.Duration("IndexHooks.NegativeTTL", &h.NegativeTTL, 0, option.Range{Min: minTTL, Max: maxTTL, Off: true}); err != nil {
-			return nil, wrap("%w", err)
+			return nil, wrap("new index %s: %w", option.Quote(name), err)
 		}
 	}
 	if x.normalize = h.Normalize; x.normalize == nil {
@@ -90,10 +90,14 @@ func (x *Index[S, K, V]) open(name string, find func(context.Context, S) (K, err
 	policy.NegativeTTL, policy.ReplicaLag, policy.TrackDependencies, policy.LocalOnly = cmp.Or(h.NegativeTTL, Off), Off, false, false
 	policy.HashKeys = policy.HashKeys || h.HashKeys
 	policy.Mode, policy.AuditRate = ModeOn, Off // lookups verify the entries, which are never invalidated
-	if rows.core.hedges {
-		policy.LeaseWait = 0
+	findNormal := func(ctx context.Context, key S) (K, error) {
+		primary, err := find(ctx, key)
+		if err != nil {
+			return primary, err
+		}
+		return rows.keyed.normal(primary), nil
 	}
-	x.ids, err = New(rows.core.client, rows.core.Name+"/"+name, Single(find), policy, Hooks[S, K]{
+	x.ids, err = New(rows.core.client, rows.core.Name+"/"+name, Single(findNormal), policy, Hooks[S, K]{
 		Key: h.Key, BackgroundContext: h.BackgroundContext, NotFound: rows.core.notFound, Codec: keys.NewCodec(rows.keyed.keys),
 	})
 	if err != nil {

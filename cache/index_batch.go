@@ -7,7 +7,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/go-nearside/nearside/cache/internal/engine"
-	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/internal/guard"
 )
 
@@ -43,7 +42,7 @@ func (x *Index[S, K, V]) lookupMany(ctx context.Context, keys []S) map[S]*lookup
 	var primaries []K
 	for _, key := range keys {
 		if id := ids[key]; id != nil && id.Err == nil {
-			primaries = append(primaries, *local.ValueOf[S, K](id.Row))
+			primaries = append(primaries, x.primaryOf(id.Row))
 		}
 	}
 	rows := x.rows.keyed.answers(own, primaries, x.rows.loader)
@@ -59,7 +58,7 @@ func (x *Index[S, K, V]) lookupMany(ctx context.Context, keys []S) map[S]*lookup
 		a, id := new(lookupAnswer), *ids[key]
 		var row *engine.Answer
 		if answers[key] = a; id.Err == nil {
-			row = rows[*local.ValueOf[S, K](id.Row)]
+			row = rows[x.primaryOf(id.Row)]
 		}
 		resolve := func() error {
 			guard.Run(func() error {

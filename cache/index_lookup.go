@@ -68,6 +68,11 @@ func (x *Index[S, K, V]) observe(ctx context.Context, key S, a *lookupAnswer) {
 
 func (x *Index[S, K, V]) cachesMisses() bool { return x.ids.core.policy.NegativeTTL != Off }
 
+// primaryOf returns the normalized primary key in an entry of the index, which may predate Hooks.Normalize.
+func (x *Index[S, K, V]) primaryOf(entry *engine.Row) K {
+	return x.rows.keyed.normal(*local.ValueOf[S, K](entry))
+}
+
 // hasKey reports whether a row has a normalized secondary key.
 func (x *Index[S, K, V]) hasKey(row *engine.Row, key S) bool {
 	v := *local.ValueOf[K, V](row)
@@ -86,7 +91,7 @@ func (x *Index[S, K, V]) resolve(ctx context.Context, key S, id engine.Answer, f
 		if attempt > indexAttempts {
 			return lookupAnswer{Answer: engine.Answer{Err: x.ids.keyed.opError("get", key, ErrIndexMismatch)}}
 		}
-		primary := *local.ValueOf[S, K](id.Row)
+		primary := x.primaryOf(id.Row)
 		var row engine.Answer
 		if attempt == 1 && first != nil {
 			row = *first
@@ -102,7 +107,7 @@ func (x *Index[S, K, V]) resolve(ctx context.Context, key S, id engine.Answer, f
 		uncached := bypassed || id.Uncached() && row.Uncached()
 		if !uncached && (row.Origin == 0 || row.Origin != id.Origin) {
 			id.AwaitFill(ctx) // otherwise the confirmation would find its lease
-			if id = x.confirm(ctx, key, row.Origin); id.Err != nil || *local.ValueOf[S, K](id.Row) != primary {
+			if id = x.confirm(ctx, key, row.Origin); id.Err != nil || x.primaryOf(id.Row) != primary {
 				direct = direct || attempt >= cachedAttempts
 				continue
 			}

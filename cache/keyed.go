@@ -13,10 +13,11 @@ import (
 )
 
 // keyed is the part of a Cache that depends only on its key type. It serves local hits, and passes everything else to
-// the engine.
+// the engine. Its methods for one key take a normalized key; those for a batch normalize the keys themselves.
 type keyed[K comparable] struct {
-	core *core
-	keys *keys.Encoder[K]
+	core      *core
+	keys      *keys.Encoder[K]
+	normalize func(K) K // Hooks.Normalize
 }
 
 // hit returns a key's local entry or nil, and starts a refresh or an audit if one is due.
@@ -86,6 +87,15 @@ func isFailure(err error, loader engine.Loader) bool {
 
 // readMany reads keys, and calls found for each distinct one that has a value.
 func (k *keyed[K]) readMany(ctx context.Context, keys []K, loader engine.Loader, found func(K, *engine.Row)) error {
+	keys, passed := k.normalAll(keys)
+	if passed != nil {
+		foundAs := found
+		found = func(key K, row *engine.Row) {
+			for _, spelling := range passed[key] {
+				foundAs(spelling, row)
+			}
+		}
+	}
 	var failed map[K]error
 	hit := func(key K, row *engine.Row) {
 		if !row.Negative {
@@ -99,10 +109,10 @@ func (k *keyed[K]) readMany(ctx context.Context, keys []K, loader engine.Loader,
 			failed = withError(failed, key, a.Err)
 		}
 	})
-	return k.batchError("get many", failed)
+	return k.batchError("get many", passed.restore(failed))
 }
 
-// answers is like readMany, but returns the complete answer for each key.
+// answers is like readMany, but takes normalized keys, and returns the complete answer for each.
 func (k *keyed[K]) answers(ctx context.Context, keys []K, loader engine.Loader) map[K]*engine.Answer {
 	answers := make(map[K]*engine.Answer, len(keys))
 	add := func(key K, a engine.Answer) { answers[key] = &a }
@@ -225,18 +235,34 @@ func (k *keyed[K]) set(ctx context.Context, row *engine.Row) error {
 	return k.opError("set", *local.KeyOf[K](row), k.core.Set(ctx, []*engine.Row{row})[0])
 }
 
-func (k *keyed[K]) setMany(ctx context.Context, rows []*engine.Row) error {
-	var failed map[K]error
-	for i, err := range k.core.Set(ctx, rows) {
-		failed = withError(failed, *local.KeyOf[K](rows[i]), err)
+// writeMany normalizes the keys of rows, and passes the rows to write, which returns an error for each.
+func (k *keyed[K]) writeMany(ctx context.Context, op string, rows []*engine.Row, write func(context.Context, []*engine.Row) []error) error {
+	keys := make([]K, len(rows))
+	for i, row := range rows {
+		keys[i] = *local.KeyOf[K](row)
 	}
-	return k.batchError("set many", failed)
+	keys, passed := k.normalAll(keys)
+	var failed map[K]error
+	unambiguous := rows[:0]
+	for i, row := range rows {
+		if len(passed[keys[i]]) > 1 { // a map has no order, so neither value is the later one
+			failed = withError(failed, keys[i], errAmbiguous)
+			continue
+		}
+		*local.KeyOf[K](row) = keys[i]
+		unambiguous = append(unambiguous, row)
+	}
+	for i, err := range write(ctx, unambiguous) {
+		failed = withError(failed, *local.KeyOf[K](unambiguous[i]), err)
+	}
+	return k.batchError(op, passed.restore(failed))
 }
 
 func (k *keyed[K]) invalidate(ctx context.Context, keys []K) error {
 	if k.core.Stopped() {
 		return wrap("invalidate %s: %w", k.core.Name, ErrClosed)
 	}
+	keys, passed := k.normalAll(keys)
 	if len(keys) > 1 {
 		keys = distinct(keys)
 	}
@@ -254,7 +280,7 @@ func (k *keyed[K]) invalidate(ctx context.Context, keys []K) error {
 			failed = withError(failed, k.keys.Clone(valid[i]), err)
 		}
 	}
-	return k.batchError("invalidate", failed)
+	return k.batchError("invalidate", passed.restore(failed))
 }
 
 // distinct returns each key once.

@@ -9,8 +9,8 @@ import (
 
 // Loader reads rows from the source. Omit a key from the map if it has no row: its callers get
 // ErrNotFound, and the absence is cached. Use the keys exactly as given. If the map contains other
-// keys, such as a time.Time in another location, no absence is cached. A nil pointer is cached as a
-// value.
+// keys, such as a time.Time in another location, no absence is cached. A nil pointer or interface is
+// returned to callers without an error, but like an absence it is cached only for Policy.NegativeTTL.
 //
 // To fail only some keys, return an unwrapped *KeyErrors along with the other values. Any other
 // error fails all keys and is not cached.
@@ -29,9 +29,9 @@ import (
 // pooled context such as *gin.Context: use c.Request.Context().
 type Loader[K comparable, V any] func(ctx context.Context, keys []K) (map[K]V, error)
 
-// Single adapts a function that loads one row. The function must report a missing row with
-// ErrNotFound, because a nil pointer would be cached as a value. A batch runs up to 16 calls
-// concurrently, and each counts toward Config.MaxLoads.
+// Single adapts a function that loads one row. The function reports a missing row with ErrNotFound;
+// see [Loader] for a nil pointer. A batch runs up to 16 calls concurrently, and each counts toward
+// Config.MaxLoads.
 func Single[K comparable, V any](load func(ctx context.Context, key K) (V, error)) Loader[K, V] {
 	if load == nil {
 		return nil

@@ -3,8 +3,6 @@ package cache
 import (
 	"cmp"
 	"errors"
-	"fmt"
-	"strconv"
 	"strings"
 	"time"
 
@@ -34,8 +32,9 @@ type Policy struct {
 	// Default: TTL, at most 1 minute. Off: no local tier.
 	LocalTTL time.Duration
 
-	// NegativeTTL is how long "not found" is cached. Invalidate after an INSERT too, or the new row can
-	// appear missing for this long.
+	// NegativeTTL is how long "not found" is cached, and also a nil pointer from a loader, unless that has
+	// a deadline or the cache has [Hooks].TTLFor. Invalidate after an INSERT too, or the new row can appear
+	// missing for this long.
 	//
 	// Default: TTL, at most 30 seconds. Off: no negative caching.
 	NegativeTTL time.Duration
@@ -62,7 +61,7 @@ type Policy struct {
 	// storing it. Setting it turns off hedging, in which one waiter repeats a slow load so that a hung
 	// process does not block the others.
 	//
-	// Default: LoadTimeout. Range: up to LoadTimeout. Off: no wait.
+	// Default: hedging, for up to LoadTimeout. Range: up to LoadTimeout. Off: no wait.
 	LeaseWait time.Duration
 
 	// Fallback selects how reads behave while Redis is unavailable. See [FallbackLoader], [FallbackError]
@@ -223,7 +222,7 @@ func (f *Fallback) UnmarshalText(text []byte) error {
 		*f = name
 		return nil
 	}
-	return option.Refuse("Policy.Fallback", strconv.Quote(string(text)), "must be loader, error or stale")
+	return option.Refuse("Policy.Fallback", option.Quote(text), "must be loader, error or stale")
 }
 
 // withDefaults returns the policy with its defaults filled in, or an error for its invalid fields.
@@ -237,12 +236,14 @@ func (p Policy) withDefaults() (Policy, error) {
 		option.Duration("Policy.NegativeTTL", &p.NegativeTTL, min(p.TTL, 30*time.Second), option.Range{Min: minTTL, Max: maxTTL, Off: true}),
 		option.Duration("Policy.LoadTimeout", &p.LoadTimeout, 10*time.Second, option.Range{Min: minTTL, Max: maxTTL}),
 		option.Duration("Policy.LeaseTTL", &p.LeaseTTL, 3*time.Second, option.Range{Min: 100 * time.Millisecond, Max: time.Hour}),
-		option.Duration("Policy.LeaseWait", &p.LeaseWait, p.LoadTimeout, option.Range{Min: minTTL, Max: p.LoadTimeout, Off: true}),
 		option.Count("Policy.LocalBytes", &p.LocalBytes, 64<<20, 1<<40),
 		option.Count("Policy.MaxValueBytes", &p.MaxValueBytes, 512<<20, 512<<20),
 		option.Count("Policy.LocalEntries", &p.LocalEntries, 100_000, 100_000_000),
 		p.applyAudit(),
 	)
+	if p.LeaseWait != 0 { // zero stays, because no duration stands for hedging
+		err = errors.Join(err, option.Duration("Policy.LeaseWait", &p.LeaseWait, p.LoadTimeout, option.Range{Min: minTTL, Max: p.LoadTimeout, Off: true}))
+	}
 	if p.ReplicaLag != 0 {
 		err = errors.Join(err, option.Duration("Policy.ReplicaLag", &p.ReplicaLag, 0, option.Range{Min: minTTL, Max: time.Hour, Off: true}))
 	}
@@ -287,7 +288,7 @@ func (p Policy) withDefaults() (Policy, error) {
 			err = errors.Join(err, option.Refuse("Policy.Fallback", p.Fallback, "requires Policy.StaleTTL"))
 		}
 	default:
-		err = errors.Join(err, option.Refuse("Policy.Fallback", fmt.Sprintf("%q", p.Fallback), "must be cache.FallbackLoader, cache.FallbackError, cache.FallbackStale, or empty for the default"))
+		err = errors.Join(err, option.Refuse("Policy.Fallback", option.Quote(p.Fallback), "must be cache.FallbackLoader, cache.FallbackError, cache.FallbackStale, or empty for the default"))
 	}
 	return p, err
 }

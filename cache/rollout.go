@@ -2,7 +2,6 @@ package cache
 
 import (
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/go-nearside/nearside/cache/internal/engine"
@@ -44,7 +43,7 @@ func (m *Mode) UnmarshalText(text []byte) error {
 }
 
 func errUnknownMode(m Mode) error {
-	return option.Refuse("Policy.Mode", strconv.Quote(string(m)), "must be on, shadow or off")
+	return option.Refuse("Policy.Mode", option.Quote(m), "must be on, shadow or off")
 }
 
 // Mode returns the current mode.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/go-nearside/nearside/internal/option"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -13,7 +14,7 @@ import (
 func (b *Bus) Publish(ctx context.Context, name string, keys ...string) error {
 	select {
 	case <-b.stop:
-		return fmt.Errorf("invalidation: publish %q: %w", name, ErrClosed)
+		return fmt.Errorf("invalidation: publish %s: %w", option.Quote(name), ErrClosed)
 	default:
 	}
 	for len(keys) > 0 {
@@ -23,10 +24,10 @@ func (b *Bus) Publish(ctx context.Context, name string, keys ...string) error {
 			n++
 		}
 		if n == 0 {
-			return fmt.Errorf("invalidation: publish %q: key of %d bytes exceeds the limit of %d", name, len(keys[0]), maxMessageBytes-size-4)
+			return fmt.Errorf("invalidation: publish %s: key of %d bytes exceeds the limit of %d", option.Quote(name), len(keys[0]), maxMessageBytes-size-4)
 		}
 		if err := ctx.Err(); err != nil {
-			return fmt.Errorf("invalidation: publish %q: %w", name, err)
+			return fmt.Errorf("invalidation: publish %s: %w", option.Quote(name), err)
 		}
 		if err := b.publish(ctx, name, b.Prepare(name, keys[:n]...)); err != nil {
 			return err
@@ -40,11 +41,11 @@ func (b *Bus) Publish(ctx context.Context, name string, keys ...string) error {
 func (b *Bus) PublishAll(ctx context.Context, name string) error {
 	select {
 	case <-b.stop:
-		return fmt.Errorf("invalidation: publish %q: %w", name, ErrClosed)
+		return fmt.Errorf("invalidation: publish %s: %w", option.Quote(name), ErrClosed)
 	default:
 	}
 	if err := ctx.Err(); err != nil {
-		return fmt.Errorf("invalidation: publish %q: %w", name, err)
+		return fmt.Errorf("invalidation: publish %s: %w", option.Quote(name), err)
 	}
 	return b.publish(ctx, name, b.PrepareAll(name))
 }
@@ -57,7 +58,7 @@ func (b *Bus) publish(ctx context.Context, name string, out Outgoing) error {
 		err = c.Err()
 	}
 	if err != nil {
-		return fmt.Errorf("invalidation: publish %q: %w", name, err)
+		return fmt.Errorf("invalidation: publish %s: %w", option.Quote(name), err)
 	}
 	return nil
 }

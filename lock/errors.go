@@ -65,8 +65,5 @@ func (e *LostError) Is(target error) bool { return target == ErrLost }
 
 // opError wraps the error of an operation once, with the operation and the name.
 func opError(op, name string, err error) error {
-	if len(name) > 100 {
-		name = name[:100] + "..."
-	}
-	return fmt.Errorf("lock: %s %q: %w", op, name, err)
+	return fmt.Errorf("lock: %s %s: %w", op, option.Quote(name), err)
 }

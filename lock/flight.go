@@ -202,10 +202,13 @@ func (f *Flight[T]) lead(ctx context.Context, lease *Lease, waitedFor uint64, ru
 func (f *Flight[T]) encode(v T) (data []byte, ok bool) {
 	log := f.locker.options.Logger
 	var decoded T
-	data, err := f.codec.Append(nil, v)
-	if err == nil {
-		decoded, err = f.codec.Decode(data)
-	}
+	err := codec.Call(func() (err error) {
+		data, err = f.codec.Append(nil, v)
+		if err == nil {
+			decoded, err = f.codec.Decode(data)
+		}
+		return err
+	})
 	if err != nil {
 		f.warned.Do(func() {
 			log.Warn("nearside: flight result cannot be shared as JSON; each process runs the function", "type", reflect.TypeFor[T](), "error", err)
@@ -233,6 +236,9 @@ func (f *Flight[T]) resultOf(ctx context.Context, p lockSpec, fence uint64) (v T
 	if _, err := fmt.Sscan(number, &of); err != nil || of < fence {
 		return v, false
 	}
-	v, err = f.codec.Decode([]byte(data))
+	err = codec.Call(func() (err error) {
+		v, err = f.codec.Decode([]byte(data))
+		return err
+	})
 	return v, err == nil
 }

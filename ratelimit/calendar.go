@@ -100,7 +100,7 @@ func (c *Calendar) UnmarshalText(text []byte) error {
 		parsed.extraDays, err = day-1, errors.Join(err, dayErr)
 	}
 	if _, known := nominalPeriods[parsed.unit]; !known || err != nil || zone == "" || !parsed.validDay() {
-		return option.Refuse("Limit.Calendar", strconv.Quote(string(text)),
+		return option.Refuse("Limit.Calendar", option.Quote(text),
 			`must be hour, day or month and an IANA time zone, such as "day UTC", or "month UTC 15" with a billing day`)
 	}
 	*c = parsed

@@ -117,6 +117,8 @@ func (l Limit) bucket() (b bucket, err error) {
 	l = l.complete()
 	field := func() string { return "the limit " + l.String() } // formatted only for an error
 	switch {
+	case len(l.Name) > 64 || strings.ContainsFunc(l.Name, func(r rune) bool { return r < '!' || r > '~' || strings.ContainsRune(`,;"\%`, r) }):
+		return b, option.Refuse("the name of a limit", option.Quote(l.Name), `must be at most 64 visible ASCII characters, excluding , ; " \ %`)
 	case !l.Calendar.validDay():
 		return b, option.Refuse("the billing day of "+field(), 1+l.Calendar.extraDays, "must be 1 to 31, in a limit from PerCalendarMonth")
 	case l.Count < 1:
@@ -129,8 +131,6 @@ func (l Limit) bucket() (b bucket, err error) {
 		return b, option.Refuse(field(), "both a fixed and a strict window", "use Fixed or Strict")
 	case l.window() && l.Capacity != 0 && l.Capacity != l.Count:
 		return b, option.Refuse("the capacity of "+field(), l.Capacity, "Burst applies only to token buckets")
-	case strings.ContainsFunc(l.Name, func(r rune) bool { return r < '!' || r > '~' || strings.ContainsRune(`,;"\%`, r) }) || len(l.Name) > 64:
-		return b, option.Refuse("the name of a limit", strconv.Quote(l.Name), `must be at most 64 visible ASCII characters, excluding , ; " \ %`)
 	}
 	b.slot, b.kind = l.Name, kindBucket
 	if b.slot == "" {

@@ -3,7 +3,6 @@ package ratelimit
 import (
 	"fmt"
 	"slices"
-	"strconv"
 	"sync"
 	"sync/atomic"
 
@@ -40,7 +39,7 @@ func appendBuckets(buckets []bucket, limits []Limit) ([]bucket, error) {
 			return nil, err
 		}
 		if slices.ContainsFunc(buckets, func(other bucket) bool { return other == b || other.slot == limit.Name }) {
-			return nil, option.Refuse("the name of a limit", strconv.Quote(limit.Name), "the call has it twice: name each limit differently with Named")
+			return nil, option.Refuse("the name of a limit", option.Quote(limit.Name), "the call has it twice: name each limit differently with Named")
 		}
 		buckets = append(buckets, b)
 	}

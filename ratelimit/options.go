@@ -95,7 +95,7 @@ func (p *Policy) UnmarshalText(text []byte) error {
 	case name == "faillocal" && closed && err == nil:
 		*p = FailLocal(share)
 	default:
-		return option.Refuse("Options.OnFailure", strconv.Quote(string(text)), "must be FailOpen, FailClosed or FailLocal(share)")
+		return option.Refuse("Options.OnFailure", option.Quote(text), "must be FailOpen, FailClosed or FailLocal(share)")
 	}
 	return nil
 }

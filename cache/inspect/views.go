@@ -11,6 +11,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/internal/keys"
+	"github.com/go-nearside/nearside/internal/codec"
 )
 
 // failure and dropped are the responses to a failed request and a successful POST.
@@ -187,13 +188,21 @@ func (h *handler) entry(e *cache.EntryState) entryView {
 		}
 	}
 	if e.Usable && !e.NotFound && h.options.Values {
-		text, err := json.Marshal(e.Value)
-		if err != nil {
-			text, _ = json.Marshal("no JSON: " + err.Error())
-		}
-		out.Value = text
+		out.Value = valueJSON(e.Value)
 	}
 	return out
+}
+
+// valueJSON returns the JSON of a value, or a JSON string that explains why there is none.
+func valueJSON(value any) (text json.RawMessage) {
+	err := codec.Call(func() (err error) {
+		text, err = json.Marshal(value)
+		return err
+	})
+	if err != nil {
+		text, _ = json.Marshal("no JSON: " + err.Error())
+	}
+	return text
 }
 
 // span formats a remaining duration, or returns "" if it has passed.

@@ -4,7 +4,6 @@ package codec
 import (
 	"bytes"
 	"encoding/json"
-	"errors"
 	"io"
 	"reflect"
 )
@@ -53,7 +52,7 @@ type JSON[V any] struct {
 	fast  *fastDecoder // nil if V has no fast path
 }
 
-var errInvalidUTF8 = errors.New("JSON cannot store a string that is not valid UTF-8; use another codec")
+const errInvalidUTF8 = Error("JSON cannot store a string that is not valid UTF-8; use another codec")
 
 // Append appends the JSON of v.
 func (JSON[V]) Append(dst []byte, v V) ([]byte, error) {
@@ -89,7 +88,7 @@ func (j JSON[V]) decodeStandard(data []byte) (v V, err error) {
 		return v, err
 	}
 	if _, err := dec.Token(); err != io.EOF {
-		return v, errors.New("bytes after the JSON value")
+		return v, Error("bytes after the JSON value")
 	}
 	return v, nil
 }

@@ -2,8 +2,11 @@ package codec
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
+	"math/big"
 	"reflect"
+	"strconv"
 	"time"
 )
 
@@ -29,10 +32,12 @@ func sameContent(before, after reflect.Value, depth int) bool {
 		return true
 	case !after.IsValid():
 		return empty(before)
+	case isNumber(before) || isNumber(after):
+		return isNumber(before) && isNumber(after) && sameNumber(before, after)
+	case before.Type() == timeType && after.Type() == timeType:
+		return !changesOffset(before, after)
 	case before.Type() == after.Type() && kind != reflect.Slice && kind != reflect.Map:
 		return true
-	case isNumber(before) || isNumber(after):
-		return isNumber(before) && isNumber(after)
 	case kind == reflect.Slice, kind == reflect.Array:
 		if after.Kind() != reflect.Slice || after.Len() < before.Len() {
 			return before.Len() == 0
@@ -62,14 +67,59 @@ func isNumber(v reflect.Value) bool {
 	return v.CanInt() || v.CanUint() || v.CanFloat() || v.Type() == reflect.TypeFor[json.Number]()
 }
 
+// sameNumber reports whether two numbers of any types are equal. A float counts as its shortest decimal form, so the
+// text 0.1 survives as a float, and an integer above 2^53 usually does not.
+func sameNumber(a, b reflect.Value) bool {
+	if a.CanFloat() && b.CanFloat() && a.Float() == b.Float() {
+		return true
+	}
+	textA, textB := decimal(a), decimal(b)
+	if textA == textB {
+		return true
+	}
+	x, okA := new(big.Rat).SetString(textA)
+	y, okB := new(big.Rat).SetString(textB)
+	return okA && okB && x.Cmp(y) == 0
+}
+
+func decimal(number reflect.Value) string {
+	switch {
+	case number.CanInt():
+		return strconv.FormatInt(number.Int(), 10)
+	case number.CanUint():
+		return strconv.FormatUint(number.Uint(), 10)
+	case number.CanFloat():
+		return strconv.FormatFloat(number.Float(), 'g', -1, number.Type().Bits())
+	}
+	return cmp.Or(number.String(), "0") // encoding/json writes an empty Number as 0
+}
+
+var timeType = reflect.TypeFor[time.Time]()
+
+// changesOffset reports whether two times are the same instant with different offsets from UTC, so that they have
+// different clock times, and possibly different dates.
+func changesOffset(before, after reflect.Value) bool {
+	if !before.CanInterface() {
+		return false
+	}
+	x, y := timeOf(before), timeOf(after)
+	_, offsetX := x.Zone()
+	_, offsetY := y.Zone()
+	return offsetX != offsetY && x.Equal(y) && !x.IsZero()
+}
+
+func timeOf(v reflect.Value) time.Time {
+	if v.Type() != timeType {
+		v = v.Convert(timeType)
+	}
+	t, _ := reflect.TypeAssert[time.Time](v)
+	return t
+}
+
 // equalMethod returns a function that calls Equal or Cmp, if t has one that takes its own type.
 func equalMethod(t reflect.Type) func(a, b reflect.Value) bool {
-	if t == reflect.TypeFor[time.Time]() { // common enough to avoid the cost of a reflective call
-		return func(a, b reflect.Value) bool {
-			x, _ := reflect.TypeAssert[time.Time](a)
-			y, _ := reflect.TypeAssert[time.Time](b)
-			return x.Equal(y)
-		}
+	if t == timeType { // common enough to avoid the cost of a reflective call
+		return func(a, b reflect.Value) bool { return timeOf(a).Equal(timeOf(b)) }
 	}
 	// The names are constants, because the linker would otherwise retain every method of the program.
 	m, ok := reflect.PointerTo(t).MethodByName("Equal")

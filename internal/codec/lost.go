@@ -19,9 +19,10 @@ const (
 // Losses is a LossDetector for values of one type.
 type Losses[V any] struct{ LossDetector }
 
-// Compare is LossDetector.Compare.
+// Compare returns the paths that LossDetector.Compare finds for the first time.
 func (l *Losses[V]) Compare(before, after V) (added []string) {
-	return l.LossDetector.Compare(reflect.ValueOf(&before).Elem(), reflect.ValueOf(&after).Elem())
+	_, added = l.LossDetector.Compare(reflect.ValueOf(&before).Elem(), reflect.ValueOf(&after).Elem())
+	return added
 }
 
 // LossDetector detects data that does not survive a codec round trip. The zero value is ready to use, and
@@ -34,9 +35,9 @@ type LossDetector struct {
 	paths []string // guarded by mu
 }
 
-// Compare returns the paths, such as ".Rows[].Name", of the non-zero parts of before that are
-// missing or different in after. Each path is returned only the first time it is found. Both must be addressable.
-func (l *LossDetector) Compare(before, after reflect.Value) (added []string) {
+// Compare returns the paths, such as ".Rows[].Name", of the non-zero parts of before that are missing or different in
+// after. Both must be addressable. added has those paths that no earlier call has found.
+func (l *LossDetector) Compare(before, after reflect.Value) (lost, added []string) {
 	c := comparison{ignored: l.Ignored}
 	// An IsZero or Equal method may panic, which must not fail the read.
 	guard.Run(func() error {
@@ -44,16 +45,17 @@ func (l *LossDetector) Compare(before, after reflect.Value) (added []string) {
 		return nil
 	}, func(error) {})
 	if len(c.lost) == 0 {
-		return nil
+		return nil, nil
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, path := range c.lost {
 		if len(l.paths) < maxPaths && !slices.Contains(l.paths, path) {
-			l.paths, added = append(l.paths, path), append(added, path)
+			l.paths = append(l.paths, path)
+			added = append(added, path)
 		}
 	}
-	return added
+	return c.lost, added
 }
 
 // Paths returns all paths found so far.
@@ -91,12 +93,23 @@ func (c *comparison) compare(before, after reflect.Value, path []string, exact b
 	}
 	kind := before.Kind()
 	if kind == reflect.Struct {
-		if s := describe(before.Type()); !s.opaque || s.equal != nil && before.CanInterface() {
+		s := describe(before.Type())
+		if s.isTime && changesOffset(before, after) {
+			c.report(path)
+			return
+		}
+		if !s.opaque || s.equal != nil && before.CanInterface() {
 			c.compareStruct(s, before, after, path, exact)
 			return
 		}
 	}
 	if empty(before) {
+		return
+	}
+	if kind == reflect.Interface && !after.IsNil() && before.Elem().Type() != after.Elem().Type() {
+		if !sameContent(before.Elem(), after.Elem(), 0) { // after may be empty: json.Number("0") can become 0.0
+			c.report(path)
+		}
 		return
 	}
 	if empty(after) {
@@ -110,11 +123,7 @@ func (c *comparison) compare(before, after reflect.Value, path []string, exact b
 			c.compare(before.Elem(), after.Elem(), append(path, ""), exact)
 		}
 	case reflect.Interface:
-		if before.Elem().Type() == after.Elem().Type() {
-			c.compare(before.Elem(), after.Elem(), path, exact)
-		} else if !sameContent(before.Elem(), after.Elem(), 0) {
-			c.report(path)
-		}
+		c.compare(before.Elem(), after.Elem(), path, exact)
 	case reflect.Slice, reflect.Array:
 		if before.Type().Elem().Kind() == reflect.Uint8 {
 			// Types such as json.RawMessage may be reformatted.
@@ -188,6 +197,7 @@ func empty(v reflect.Value) bool {
 type structInfo struct {
 	custom bool // the type has a custom encoding
 	opaque bool // and no exported or embedded fields, like time.Time
+	isTime bool // it is time.Time, or is defined as that
 	fields []fieldInfo
 	// equal calls the Equal or Cmp method of a type with a custom encoding. It is nil if there is none.
 	equal func(a, b reflect.Value) bool
@@ -205,7 +215,7 @@ func describe(t reflect.Type) *structInfo {
 	if s, ok := structInfos.Load(t); ok {
 		return s.(*structInfo)
 	}
-	s := &structInfo{custom: hasCustomEncoding(t)}
+	s := &structInfo{custom: hasCustomEncoding(t), isTime: t.ConvertibleTo(timeType)}
 	if s.opaque = s.custom; s.custom {
 		s.equal = equalMethod(t)
 	}

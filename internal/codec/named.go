@@ -75,7 +75,7 @@ func (n *Named[V]) Decode(data []byte) (v V, err error) {
 	case n.Err != nil, len(data) == 1 && data[0] == prefixNil:
 		return v, n.Err
 	case len(data) == 0 || data[0] != prefixValue:
-		return v, fmt.Errorf("the value was not written by the codec %q", n.Name)
+		return v, Error(fmt.Sprintf("the value was not written by the codec %q", n.Name))
 	case n.pointer:
 		reflect.ValueOf(&v).Elem().Set(reflect.New(reflect.TypeFor[V]().Elem()))
 	}

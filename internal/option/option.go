@@ -6,6 +6,7 @@ import (
 	"cmp"
 	"fmt"
 	"reflect"
+	"strconv"
 	"strings"
 	"time"
 
@@ -26,6 +27,17 @@ func (e *Error) Error() string { return fmt.Sprintf("%s is %v: %s", e.Field, e.V
 
 // Refuse returns an *Error.
 func Refuse(field string, value any, remedy string) error { return &Error{field, value, remedy} }
+
+// MaxShown is the number of bytes of a caller's text that an error shows.
+const MaxShown = 100
+
+// Quote quotes the start of a text for an error, so that refusing a large input is cheap.
+func Quote[T ~string | ~[]byte](text T) string {
+	if len(text) > MaxShown {
+		return strconv.Quote(string(text[:MaxShown]) + "...")
+	}
+	return strconv.Quote(string(text))
+}
 
 // Range is the set of valid durations for a field.
 type Range struct {

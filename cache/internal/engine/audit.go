@@ -93,18 +93,23 @@ func (e *Engine) Audit(ctx context.Context, rows ...*Row) {
 	}
 }
 
-// auditShadow is Audit for a hit whose key has been loaded since. It reports whether they match. That is decided
-// in the caller's goroutine, so that only differences count toward AuditLimit.
-func (e *Engine) auditShadow(ctx context.Context, cached *Row, loaded *Answer) (same bool) {
-	if loaded.Err == nil && cached.Digest != 0 && cached.Digest == loaded.Row.Digest || e.compare(cached, loaded).matches() {
+// auditShadow is Audit for a hit whose key has been loaded since. It reports whether the entry is current. They are
+// compared in the caller's goroutine, so that only differences count toward AuditLimit.
+func (e *Engine) auditShadow(ctx context.Context, cached *Row, loaded *Answer) (current bool) {
+	d := difference{known: true}
+	identical := loaded.Err == nil && cached.Digest != 0 && cached.Digest == loaded.Row.Digest && len(loaded.lost) == 0
+	if !identical {
+		d = e.compare(cached, loaded)
+	}
+	if d.matches() {
 		e.Counters.Audits.Matches.Add(1)
 		return true
 	}
 	if a := e.admitAudit(ctx, cached); a != nil {
-		a.loaded = &Answer{Row: loaded.Row, Err: loaded.Err, expires: loaded.expires, reads: loaded.reads} // loaded refers to the caller's context
+		a.loaded = &Answer{Row: loaded.Row, Err: loaded.Err, lost: loaded.lost, expires: loaded.expires, reads: loaded.reads} // loaded refers to the caller's context
 		e.startAudits(ctx, []*audit{a})
 	}
-	return false
+	return d.kind == MismatchCodec
 }
 
 // admitAudit registers the audit of a hit, or counts it as skipped and returns nil.

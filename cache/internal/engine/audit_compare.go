@@ -2,10 +2,8 @@ package engine
 
 import (
 	"bytes"
-	"errors"
 
 	"github.com/go-nearside/nearside/internal/codec"
-	"github.com/go-nearside/nearside/internal/guard"
 )
 
 // difference is the result of a comparison.
@@ -17,7 +15,8 @@ type difference struct {
 
 func (d difference) matches() bool { return d.known && d.kind == "" }
 
-// compare compares an entry with a later result of the loader.
+// compare compares an entry with a later result of the loader, in two steps: the entry with the decoded copy of that
+// result, and the copy with the original. encode has taken the second step, before any caller could modify the original.
 func (e *Engine) compare(cached *Row, loaded *Answer) (d difference) {
 	switch missing := loaded.Err != nil; {
 	case !loaded.describesRow():
@@ -28,14 +27,16 @@ func (e *Engine) compare(cached *Row, loaded *Answer) (d difference) {
 	case missing:
 		d = difference{known: true, kind: MismatchDeleted}
 	default:
-		guard.Run(func() (err error) { d, err = e.compareValues(cached, loaded.Row); return err }, func(err error) {
-			if err != nil && err != errNoEqual && !isPanic(err) {
-				err = ErrCodec // its own error may quote a value
-			}
-			if err != nil {
-				e.warnHook("an audit failed to compare two values", err)
-			}
+		err := codec.Call(func() (err error) {
+			d, err = e.compareValues(cached, loaded.Row)
+			return err
 		})
+		if err != nil {
+			e.warnHook("an audit failed to compare two values", err)
+		}
+		if d.matches() && len(loaded.lost) > 0 {
+			d.kind, d.fields = MismatchCodec, loaded.lost
+		}
 	}
 	return d
 }
@@ -51,13 +52,13 @@ func explainsDifference(cached *Row, loaded *Answer) bool {
 	return before != nil && loaded.reads != nil && before.conflictsWith(loaded.reads.deps)
 }
 
-var errNoEqual = errors.New("Policy.LocalOnly requires Hooks.Equal")
+const errNoEqual = codec.Error("Policy.LocalOnly requires Hooks.Equal")
 
 // CanCompare reports whether audits have a way to compare two values.
 func (e *Engine) CanCompare() bool { return !e.policy.LocalOnly || e.values.Equal != nil }
 
-// compareValues compares private copies from the codec. What that omits is not cached, and callers may be initializing
-// it in the shared value.
+// compareValues compares private copies from the codec. Callers may be initializing the fields that it omits
+// in the shared value.
 func (e *Engine) compareValues(cached, loaded *Row) (d difference, err error) {
 	rows := [2]*Row{cached, loaded}
 	if !e.policy.LocalOnly {
@@ -71,7 +72,8 @@ func (e *Engine) compareValues(cached, loaded *Row) (d difference, err error) {
 			return difference{known: true}, nil
 		}
 		for i, payload := range payloads {
-			if rows[i], err = e.decode(e.keys.Of(cached), payload); err != nil {
+			rows[i] = e.values.NewRow(e.keys.Of(cached), nil)
+			if err := e.values.Decode(rows[i], payload); err != nil {
 				return d, err
 			}
 		}

@@ -13,11 +13,14 @@ const (
 	MismatchChanged  MismatchKind = "changed"
 	MismatchInserted MismatchKind = "inserted"
 	MismatchDeleted  MismatchKind = "deleted"
+	MismatchCodec    MismatchKind = "codec"
 )
 
 // Remedy returns the advice for a mismatch.
 func (k MismatchKind) Remedy() string {
 	switch k {
+	case MismatchCodec:
+		return LossRemedy
 	case MismatchInserted:
 		return "invalidate the key after its row is inserted"
 	case MismatchDeleted:
@@ -40,7 +43,8 @@ const maxMismatches = 20
 
 // reportMismatch invalidates, records and logs the entry of an audit.
 func (e *Engine) reportMismatch(a *audit, d difference) {
-	m := Mismatch{Key: a.physical[len(e.keys.Prefix):], Kind: d.kind, Fields: d.fields, At: time.Now(), Invalidated: !e.policy.AuditReportOnly}
+	m := Mismatch{Key: a.physical[len(e.keys.Prefix):], Kind: d.kind, Fields: d.fields, At: time.Now()}
+	m.Invalidated = !e.policy.AuditReportOnly && d.kind != MismatchCodec // a new entry would lose the same fields
 	s := &e.auditor
 	s.mu.Lock()
 	older := slices.DeleteFunc(s.recent, func(other Mismatch) bool { return other.Key == m.Key })

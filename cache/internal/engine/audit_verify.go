@@ -7,6 +7,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/go-nearside/nearside/cache/internal/mode"
+	"github.com/go-nearside/nearside/cache/internal/store"
 )
 
 // auditPolls is how often a differing entry is read from the store during AuditDelay. A single read at the end would
@@ -106,6 +107,9 @@ func (e *Engine) loadForAudit(trigger trace.SpanContext, audits []*audit, confir
 	}
 	for i, a := range audits {
 		a.loaded = new(e.loadedAnswer(out.at(i), whyAudit, 0))
+		if a.loaded.Err == nil {
+			a.loaded.lost, _ = e.encode(new(store.Fill), a.loaded.Row) // compare reports a failure
+		}
 		if a.loaded.expires = scope.expires.Load(); a.loaded.reads != nil {
 			a.loaded.expires = a.loaded.reads.expires
 		}

@@ -130,7 +130,7 @@ func (e *Engine) prepareChange(condition Condition, c *Change) {
 
 func (e *Engine) encodeChange(condition Condition, c *Change) {
 	w := &c.swap
-	switch err := e.encode(&w.Fill, c.Row); {
+	switch _, err := e.encode(&w.Fill, c.Row); {
 	case err != nil:
 		c.finish(false, err)
 	case e.admit(&w.Fill):

@@ -65,7 +65,7 @@ func (e *Engine) loadTracked(scope *loadScope, loader Loader) Loaded {
 	var foreign atomic.Int64
 	load := func(key Key) Loaded {
 		reads := &recorder{owner: e, deps: newDependencies()}
-		one := &loadScope{Context: scope, outer: scope, mode: &tracked, recent: scope.recent, reads: reads}
+		one := &loadScope{Context: scope, outer: scope, depth: scope.depth, mode: &tracked, recent: scope.recent, reads: reads}
 		out := e.loadAndClassify(one, loader, []Key{key})
 		if one.askedRecent.Load() {
 			scope.askedRecent.Store(true)

@@ -129,7 +129,7 @@ func (e *Engine) unverifiableUntil(a *Answer) (until int64, limited bool) {
 // be set if it may.
 func (e *Engine) prepareEntry(key Key, fill *store.Fill, a *Answer, tags validity.TagStamp) (storable bool) {
 	if storable = fill.TTL > 0; a.Err == nil {
-		storable = e.encodeAnswer(fill, a) && e.admit(fill)
+		storable = e.encodeAnswer(fill, a) && e.admit(fill) && e.limitNilLifetime(fill)
 	}
 	if a.Err != nil {
 		a.Row = e.values.NewRow(key, nil)

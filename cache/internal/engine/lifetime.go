@@ -2,6 +2,7 @@ package engine
 
 import (
 	"fmt"
+	"reflect"
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/store"
@@ -85,6 +86,25 @@ func (e *Engine) setLifetime(fill *store.Fill) (ok bool) {
 		fill.Stale = min(fill.Stale, left-fill.TTL)
 	}
 	return fill.TTL > 0
+}
+
+// limitNilLifetime gives a loaded nil pointer the lifetime of a missing row, which is what many loaders mean by it. A
+// deadline or Hooks.TTLFor takes precedence. It reports false if the value must not be stored.
+func (e *Engine) limitNilLifetime(fill *store.Fill) bool {
+	chosen := fill.Expires != 0 || e.values.TTLFor != nil
+	if chosen || !isNil(e.values.Of(fill.Entry)) {
+		return true
+	}
+	if e.policy.NegativeTTL == Off {
+		return false
+	}
+	fill.TTL = min(fill.TTL, e.policy.jittered(e.policy.NegativeTTL))
+	fill.Stale = 0
+	return true
+}
+
+func isNil(v reflect.Value) bool {
+	return (v.Kind() == reflect.Pointer || v.Kind() == reflect.Interface) && v.IsNil()
 }
 
 // jittered shortens a TTL by a random fraction of up to Jitter.

@@ -94,6 +94,13 @@ func (e *Engine) callLoader(ctx context.Context, g *loadGroup, scope *loadScope,
 // calls runtime.Goexit. ctx is for telemetry.
 func (e *Engine) runLoader(ctx context.Context, scope *loadScope, loader Loader, done func(Loaded)) {
 	defer scope.ended.Store(true)
+	if scope.outer != nil {
+		scope.depth = scope.outer.depth + 1
+	}
+	if scope.depth > MaxDepth {
+		done(Loaded{Err: errTooDeep})
+		return
+	}
 	mode.Loaders.Add(1)
 	defer mode.Loaders.Add(-1)
 	e.Counters.LoaderCalls.Add(1)
@@ -170,6 +177,9 @@ func (e *Engine) loadAndClassify(scope *loadScope, loader Loader, keys []Key) Lo
 func (e *Engine) classify(err error) error {
 	if err == nil || absent(err) || isPanic(err) {
 		return err
+	}
+	if errors.Is(err, errTooDeep) {
+		return errTooDeep // without the key of every level
 	}
 	switch _, forwarded := errors.AsType[possiblyAbsentError](err); {
 	case forwarded:

@@ -2,6 +2,8 @@ package engine
 
 import (
 	"context"
+	"fmt"
+	"reflect"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -9,6 +11,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/loadlimit"
 	"github.com/go-nearside/nearside/cache/internal/mode"
+	"github.com/go-nearside/nearside/internal/option"
 )
 
 // A loader may read other keys through a cache, and those reads may need loads too. To prevent a
@@ -31,6 +34,7 @@ type loadScope struct {
 	limiter *loadlimit.Limiter // whose slot the load holds; nil under Bypass
 	group   *loadGroup         // that other callers may wait for; nil if the load is not shared
 	outer   *loadScope
+	depth   int        // the number of loader calls around it
 	mode    *mode.Mode // nil under Bypass, which keeps the mode of the caller
 	recent  bool       // the result of RecentlyInvalidated
 	repeats bool       // its keys have already been counted as requests
@@ -45,17 +49,34 @@ type loadScope struct {
 	ended          atomic.Bool
 	nestedNotFound atomic.Bool // a read by the loader returned ErrNotFound
 	separate       sync.Map    // answers by separateKey; see loadSeparately
+	values         sync.Map    // of the context, by key; see Value
 }
 
-// Value answers this package's own keys without consulting the caller's context.
+// MaxDepth is the deepest nesting of loads. Each load checks those around it for a cycle, so their cost grows with it.
+const MaxDepth = 2000
+
+var errTooDeep = option.Refuse("the nesting of loads", fmt.Sprintf("deeper than %d levels", MaxDepth), "read a long chain of rows in a loop, or with one query")
+
+// shallowDepth is the nesting up to which searching the enclosing contexts is cheaper than remembering their values.
+const shallowDepth = 8
+
+// Value answers this package's own keys without consulting the caller's context. A deeply nested load remembers the
+// other answers, because each would otherwise pass through the contexts of all enclosing loads.
 func (s *loadScope) Value(key any) any {
 	switch {
 	case key == ScopeKey{}:
 		return s
 	case key == mode.Key{} && s.mode != nil:
 		return s.mode
+	case s.depth <= shallowDepth || !reflect.ValueOf(key).Comparable():
+		return s.Context.Value(key)
 	}
-	return s.Context.Value(key)
+	value, known := s.values.Load(key)
+	if !known {
+		value = s.Context.Value(key)
+		s.values.Store(key, value)
+	}
+	return value
 }
 
 // enclosingLoad returns the innermost load that ctx derives from, or nil.

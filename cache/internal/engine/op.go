@@ -79,6 +79,7 @@ type Answer struct {
 	Origin uint64 // see local.Entry.Origin; 0 if the answer is not stored
 
 	source      *Row            // of a successful load: the row from before the codec
+	lost        []string        // the paths at which Row differs from source
 	end         int64           // until when later callers may share it, on the client's clock
 	expires     int64           // see flight.expires
 	filled      <-chan struct{} // for a load, closed once its fills have ended

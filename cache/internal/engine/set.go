@@ -70,7 +70,7 @@ func (e *Engine) setPart(ctx context.Context, part []setOp, last bool) (repeat [
 	defer e.rt.Work.Leave()
 	defer e.beginWrites(ctx, writes...).Stop()
 	for _, op := range ops {
-		op.write.err = e.encode(&op.fill, op.row)
+		_, op.write.err = e.encode(&op.fill, op.row)
 	}
 	e.fillWrites(ctx, writes...)
 	for _, op := range ops {

@@ -10,10 +10,12 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/validity"
+	"github.com/go-nearside/nearside/internal/codec"
 	"github.com/go-nearside/nearside/internal/guard"
 )
 
-// The functions in this file call the application's codec and hooks, and contain their panics.
+// The functions in this file call the application's codec and hooks, and contain their panics. Their errors are
+// redacted, because they may quote a value.
 
 // LossRemedy is the advice for a codec that loses data.
 const LossRemedy = "cache a type that the codec preserves, set Hooks.Codec or Policy.LocalOnly, or, if the loss is intended, tag the field `nearside:\"transient\"` or add its path to Hooks.Transient"
@@ -25,41 +27,63 @@ type CodecFailure struct {
 }
 
 // encode sets the payload of a fill, and its entry to a new row with the decoded payload. Callers get that row, so
-// that the first read returns the same value as later ones. The error is a *guard.PanicError or wraps ErrCodec.
-func (e *Engine) encode(fill *store.Fill, source *Row) (err error) {
-	if fill.Expires = source.Expires; e.policy.LocalOnly {
+// that the first read returns the same value as later ones. lost has the paths at which it differs from the source.
+// The error wraps a *guard.PanicError or ErrCodec.
+func (e *Engine) encode(fill *store.Fill, source *Row) (lost []string, err error) {
+	fill.Expires = source.Expires
+	if e.policy.LocalOnly {
 		fill.Entry = e.values.NewRow(e.keys.Of(source), source)
-		return nil
+		return nil, nil
 	}
-	decoded := e.values.NewRow(e.keys.Of(source), nil)
-	if fill.Nil = e.values.KeepsNil && e.values.Of(source).IsNil(); !fill.Nil {
-		guard.Run(func() (err error) {
-			if fill.Payload, err = e.values.Encode(source); err != nil {
-				return fmt.Errorf("%w: encode: %w", ErrCodec, err)
-			}
-			if err = e.values.Decode(decoded, fill.Payload); err != nil {
-				return fmt.Errorf("%w: read back: %w", ErrCodec, err)
-			}
-			return nil
-		}, func(failure error) { err = failure })
+	fill.Nil = e.values.KeepsNil && e.values.Of(source).IsNil()
+	if fill.Nil {
+		fill.Entry = e.values.NewRow(e.keys.Of(source), nil)
+		return nil, nil
 	}
+	payload, decoded, err := e.roundTrip(source)
 	if err != nil {
 		e.Counters.EncodeErrors.Add(1)
 		e.CodecFailure.Store(&CodecFailure{err, time.Now()})
-		return err
+		return nil, err
 	}
-	for _, path := range e.Losses.Compare(e.values.Of(source), e.values.Of(decoded)) {
+	lost, added := e.Losses.Compare(e.values.Of(source), e.values.Of(decoded))
+	for _, path := range added {
 		e.log.Warn("nearside: codec loses part of the value, so callers receive it incomplete; "+LossRemedy, "type", e.values.Type, "lost", path)
 	}
-	fill.Entry = decoded
-	return nil
+	fill.Payload, fill.Entry = payload, decoded
+	return lost, nil
+}
+
+// roundTrip encodes a value, and decodes the payload into a new row.
+func (e *Engine) roundTrip(source *Row) (payload []byte, decoded *Row, err error) {
+	err = codec.Call(func() (err error) {
+		payload, err = e.values.Encode(source)
+		return err
+	})
+	if err != nil {
+		return nil, nil, codecError("encode", err)
+	}
+	decoded, err = e.decode(e.keys.Of(source), payload)
+	if err != nil {
+		return nil, nil, codecError("read back", err)
+	}
+	return payload, decoded, nil
+}
+
+// codecError wraps the failure of a step with ErrCodec, unless it is a panic.
+func codecError(step string, err error) error {
+	if isPanic(err) {
+		return err
+	}
+	return fmt.Errorf("%w: %s: %w", ErrCodec, step, err)
 }
 
 // encodeAnswer is encode for a loaded value. One that cannot be encoded is still returned, unless the codec panicked.
 func (e *Engine) encodeAnswer(fill *store.Fill, a *Answer) (ok bool) {
-	switch err := e.encode(fill, a.Row); {
+	lost, err := e.encode(fill, a.Row)
+	switch {
 	case err == nil:
-		a.Row = fill.Entry
+		a.Row, a.lost = fill.Entry, lost
 		return true
 	case isPanic(err):
 		a.Row, a.Err = nil, err
@@ -71,8 +95,7 @@ func (e *Engine) encodeAnswer(fill *store.Fill, a *Answer) (ok bool) {
 
 func (e *Engine) decode(key Key, payload []byte) (row *Row, err error) {
 	row = e.values.NewRow(key, nil)
-	guard.Run(func() error { return e.values.Decode(row, payload) }, func(failure error) { err = failure })
-	return row, err
+	return row, codec.Call(func() error { return e.values.Decode(row, payload) })
 }
 
 // decodeLookup returns an encoded entry as a row with all fields set except for its tags and lifetime.
@@ -87,10 +110,14 @@ func (e *Engine) decodeLookup(key Key, l *store.Lookup) (row *Row, payload []byt
 	return row, payload, err
 }
 
-// hookFailed counts and logs a hook's error, if there is one.
+// hookFailed calls a hook, and counts and logs its panic or the error that hook has derived from its result.
 func (e *Engine) hookFailed(message string, hook func() error) (failed bool) {
 	guard.Run(hook, func(err error) {
-		if failed = err != nil; failed {
+		if isPanic(err) {
+			err = codec.Redact(err)
+		}
+		failed = err != nil
+		if failed {
 			e.Counters.EncodeErrors.Add(1)
 			e.warnHook(message, err)
 		}

@@ -79,7 +79,7 @@ func (e *Engine) Update(ctx context.Context, row *Row, commit func(context.Conte
 	if onlyInvalidate {
 		return row, nil
 	}
-	if err := e.encode(&w.fill, row); err != nil {
+	if _, err := e.encode(&w.fill, row); err != nil {
 		return row, err
 	}
 	e.fillWrites(ctx, w)

@@ -8,8 +8,12 @@ import (
 
 // Clone returns an equal key whose strings have their own memory. Any key that outlives a call must
 // be cloned, because frameworks built on fasthttp reuse the memory behind request strings. Pointers
-// are not followed, because a copy would be a different key.
+// are not followed, because a copy would be a different key. A key that is too long is not cloned,
+// because it is refused during the call.
 func (k *Encoder[K]) Clone(key K) K {
+	if k.minLength(key) > MaxBytes {
+		return key
+	}
 	if len(k.cloner.interfaces) > 0 {
 		onHeap := key // so that other keys do not escape
 		k.cloner.cloneInterfaces(unsafe.Pointer(&onHeap))
@@ -17,6 +21,20 @@ func (k *Encoder[K]) Clone(key K) K {
 	}
 	k.cloner.cloneStrings(unsafe.Pointer(&key))
 	return key
+}
+
+// Abbreviate returns a copy of a key in which each string has at most n bytes.
+func Abbreviate(key any, n int) any {
+	if key == nil {
+		return nil
+	}
+	short := reflect.New(reflect.TypeOf(key))
+	short.Elem().Set(reflect.ValueOf(key))
+	for _, offset := range newCloner(reflect.TypeOf(key)).strings {
+		s := (*string)(unsafe.Add(short.UnsafePointer(), offset))
+		*s = (*s)[:min(len(*s), n)]
+	}
+	return short.Elem().Interface()
 }
 
 // cloner locates the strings within a type, and the interfaces that may hold more.

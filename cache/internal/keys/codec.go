@@ -2,7 +2,6 @@ package keys
 
 import (
 	"cmp"
-	"errors"
 
 	"github.com/go-nearside/nearside/internal/codec"
 )
@@ -21,7 +20,7 @@ func NewCodec[K comparable](e *Encoder[K]) Codec[K] {
 	return Codec[K]{cmp.Or(e.plain, e), codec.Default[K]()}
 }
 
-var errLossy = errors.New("the primary key does not survive a round trip as text or JSON")
+const errLossy = codec.Error("the primary key does not survive a round trip as text or JSON")
 
 // Append fails unless the key reads back unchanged, because it would otherwise name another row.
 func (c Codec[K]) Append(dst []byte, key K) ([]byte, error) {

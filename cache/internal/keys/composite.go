@@ -79,6 +79,16 @@ func (c *composite[K]) add(t reflect.Type, offset uintptr, path string) error {
 	return nil
 }
 
+// stringOffsets returns the offsets of the string fields within K itself.
+func (c *composite[K]) stringOffsets() (offsets []uintptr) {
+	for _, f := range c.fields {
+		if f.kind == reflect.String && !c.pointer {
+			offsets = append(offsets, f.offset)
+		}
+	}
+	return offsets
+}
+
 // base returns the address that the field offsets are relative to.
 func (c *composite[K]) base(key *K) unsafe.Pointer {
 	if c.pointer {

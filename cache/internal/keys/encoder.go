@@ -30,6 +30,7 @@ type Encoder[K comparable] struct {
 	parse  func(text string) (K, error) // inverse of encode; nil if there is none
 	sum    func(key K) uint64           // xxhash of the encoded key without a buffer; may be nil
 	cloner cloner
+	copied []uintptr   // the offsets of the strings that the encoding contains in full
 	plain  *Encoder[K] // set if the encoding is a digest; see hashed.go
 }
 
@@ -49,7 +50,7 @@ func New[K comparable](namespace, name string, hook func([]byte, K) ([]byte, err
 		}
 	case kind == reflect.String:
 		k.encode = func(dst []byte, key K) ([]byte, error) { return append(dst, asString(key)...), nil }
-		k.parse = parseScalar[K]
+		k.parse, k.copied = parseScalar[K], []uintptr{0}
 		k.sum = func(key K) uint64 { return xxhash.Sum64String(asString(key)) }
 	case kind >= reflect.Int && kind <= reflect.Int64:
 		k.encode = func(dst []byte, key K) ([]byte, error) { return strconv.AppendInt(dst, asInt(key), 10), nil }
@@ -70,7 +71,8 @@ func New[K comparable](namespace, name string, hook func([]byte, K) ([]byte, err
 		if err != nil {
 			return nil, option.Refuse("the key type", t, err.Error()+"; set Hooks.Key")
 		}
-		if k.encode = c.append; c.parsable {
+		k.encode, k.copied = c.append, c.stringOffsets()
+		if c.parsable {
 			k.parse = c.parse
 		}
 	default:
@@ -79,19 +81,42 @@ func New[K comparable](namespace, name string, hook func([]byte, K) ([]byte, err
 	return k, nil
 }
 
+// NormalizeText applies a function, unless it is nil, to the keys that are parsed from text. It must be called before
+// the encoder is used.
+func (k *Encoder[K]) NormalizeText(normalize func(K) K) {
+	parse := k.parse
+	if normalize == nil || parse == nil {
+		return
+	}
+	k.parse = func(text string) (K, error) {
+		key, err := parse(text)
+		if err != nil {
+			return key, err
+		}
+		return normalize(key), nil
+	}
+}
+
 // FromText returns the canonical encoding of a key typed by an operator. The text is parsed and
 // re-encoded where possible, so that a UUID may be in upper case, for example.
 func (k *Encoder[K]) FromText(text string) (encoded string, err error) {
 	if k.plain != nil {
 		return k.digestFromText(text)
 	}
+	if err := checkLength(text); err != nil {
+		return "", err
+	}
 	if encoded, err = k.canonical(text); err != nil {
 		return "", err
 	}
-	if n := len(encoded); n == 0 || n > MaxBytes {
-		return "", fmt.Errorf("%w: length is %d bytes, must be 1 to %d", ErrBadKey, n, MaxBytes)
+	return encoded, checkLength(encoded)
+}
+
+func checkLength(text string) error {
+	if n := len(text); n == 0 || n > MaxBytes {
+		return fmt.Errorf("%w: length is %d bytes, must be 1 to %d", ErrBadKey, n, MaxBytes)
 	}
-	return encoded, nil
+	return nil
 }
 
 func (k *Encoder[K]) canonical(text string) (encoded string, err error) {
@@ -100,7 +125,7 @@ func (k *Encoder[K]) canonical(text string) (encoded string, err error) {
 	}
 	key, err := k.parse(text)
 	if err != nil {
-		return "", fmt.Errorf("%w: %q is not a valid %v", ErrBadKey, text, reflect.TypeFor[K]())
+		return "", fmt.Errorf("%w: %s is not a valid %v", ErrBadKey, option.Quote(text), reflect.TypeFor[K]())
 	}
 	raw, err := k.encode(nil, key)
 	if err != nil {
@@ -137,6 +162,9 @@ func (k *Encoder[K]) Hash(key K) (uint64, bool) {
 	if k.sum != nil {
 		return k.mix(k.sum(key)), true
 	}
+	if k.minLength(key) > MaxBytes {
+		return 0, false
+	}
 	buffer := keyBuffers.Get().(*[]byte)
 	defer keyBuffers.Put(buffer)
 	encoded, err := k.encode((*buffer)[:0], key)
@@ -167,6 +195,9 @@ func (k *Encoder[K]) AppendPhysical(dst []byte, key K) (longer []byte, hash uint
 	if key != key {
 		return dst, 0, fmt.Errorf("%w: key contains a NaN and is not equal to itself", ErrBadKey)
 	}
+	if n := k.minLength(key); n > MaxBytes {
+		return dst, 0, errTooLong(n)
+	}
 	buffer := keyBuffers.Get().(*[]byte)
 	defer keyBuffers.Put(buffer)
 	encoded, err := k.encode((*buffer)[:0], key) // hooks are guaranteed an empty buffer
@@ -176,9 +207,21 @@ func (k *Encoder[K]) AppendPhysical(dst []byte, key K) (longer []byte, hash uint
 	case n == 0:
 		return dst, 0, fmt.Errorf("%w: key is empty", ErrBadKey)
 	case n > MaxBytes:
-		return dst, 0, fmt.Errorf("%w: length is %d bytes, must be at most %d; set Policy.HashKeys", ErrBadKey, n, MaxBytes)
+		return dst, 0, errTooLong(n)
 	}
 	return append(append(dst, k.Prefix...), encoded...), k.mix(xxhash.Sum64(encoded)), nil
+}
+
+// minLength returns a lower bound for the length of a key's encoding, so that a huge key is refused without a copy.
+func (k *Encoder[K]) minLength(key K) (n int) {
+	for _, offset := range k.copied {
+		n += len(*(*string)(unsafe.Add(unsafe.Pointer(&key), offset)))
+	}
+	return n
+}
+
+func errTooLong(n int) error {
+	return fmt.Errorf("%w: length is %d bytes, must be at most %d; set Policy.HashKeys", ErrBadKey, n, MaxBytes)
 }
 
 var errNilKey = errors.New("it is nil")

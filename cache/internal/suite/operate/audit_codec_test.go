@@ -1,0 +1,63 @@
+package operate
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/go-nearside/nearside/cache"
+	. "github.com/go-nearside/nearside/cache/internal/suite"
+)
+
+type meeting struct {
+	At    time.Time
+	notes string
+}
+
+// inUTC is a codec that, like msgpack, stores no offset.
+var inUTC = cache.NewCodec[meeting]("utc", func(m *meeting) ([]byte, error) { return json.Marshal(meeting{At: m.At.UTC()}) },
+	func(data []byte, m *meeting) error { return json.Unmarshal(data, m) })
+
+// TestAudit_ComparesWithTheLoadersOriginal checks that audits see what the codec changes. Comparing two decoded copies
+// would approve a cache whose callers get other values than before.
+func TestAudit_ComparesWithTheLoadersOriginal(t *testing.T) {
+	tokyo := time.Date(2026, 1, 2, 15, 34, 0, 0, time.FixedZone("", 9*60*60))
+	always := func(_, _ meeting) bool { return true }
+	for name, c := range map[string]struct {
+		row    meeting
+		hooks  cache.Hooks[int, meeting]
+		fields []string
+	}{
+		"changed offset":   {meeting{At: tokyo}, cache.Hooks[int, meeting]{Codec: inUTC}, []string{".At"}},
+		"with Equal":       {meeting{At: tokyo}, cache.Hooks[int, meeting]{Codec: inUTC, Equal: always}, []string{".At"}},
+		"unexported field": {meeting{tokyo, "notes"}, cache.Hooks[int, meeting]{}, []string{".notes"}},
+		"transient":        {meeting{At: tokyo}, cache.Hooks[int, meeting]{Codec: inUTC, Transient: []string{".At"}}, nil},
+		"already in UTC":   {meeting{At: tokyo.UTC()}, cache.Hooks[int, meeting]{Codec: inUTC}, nil},
+	} {
+		for _, mode := range []cache.Mode{cache.ModeOn, cache.ModeShadow} {
+			t.Run(name+"/"+string(mode), func(t *testing.T) {
+				InFakeTimeInBothModes(t, func(t *testing.T, client *cache.Client) {
+					load := func(context.Context, int) (meeting, error) { return c.row, nil }
+					meetings := MustNew(t, client, "meeting", cache.Single(load), cache.Policy{TTL: time.Hour, AuditRate: 1, Mode: mode}, c.hooks)
+					for range 2 {
+						Must(meetings.Get(t.Context(), 1))
+						time.Sleep(time.Second)
+					}
+					if c.fields == nil {
+						WantAudits(t, meetings, AuditCounts{Matches: 1})
+						return
+					}
+					WantAudits(t, meetings, AuditCounts{Mismatches: 1})
+					if m := meetings.Mismatches(); len(m) != 1 || m[0].Kind != cache.MismatchCodec || !slices.Equal(m[0].Fields, c.fields) || m[0].Invalidated {
+						t.Errorf("mismatches: %+v", m)
+					}
+					if found := client.Check(t.Context()); len(found) != 1 {
+						t.Errorf("findings: %v, want only the codec's", found)
+					}
+				})
+			})
+		}
+	}
+}
