@@ -6,6 +6,8 @@ import (
 	"cmp"
 	"fmt"
 	"reflect"
+	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -75,7 +77,7 @@ func Count[N int | int64](field string, n *N, def, limit N) error {
 	return nil
 }
 
-// Client returns an error for a nil or unsupported Redis client.
+// Client returns an error for a nil or unsupported Redis client, and for one whose address contains a password.
 func Client(rdb redis.UniversalClient) error {
 	const remedy = "must be a *redis.Client or *redis.ClusterClient"
 	if v := reflect.ValueOf(rdb); !v.IsValid() || v.Kind() == reflect.Pointer && v.IsNil() {
@@ -83,6 +85,22 @@ func Client(rdb redis.UniversalClient) error {
 	}
 	if _, ring := rdb.(*redis.Ring); ring {
 		return &Error{"the Redis client", "a *redis.Ring", "a Ring remaps keys when a shard fails, which would lose deletes and writes: " + remedy}
+	}
+	if slices.ContainsFunc(addressesOf(rdb), hasPassword.MatchString) { // every dial error would quote it
+		return &Error{"the address of the Redis client", "a URL with a password", "must be host:port; convert a URL with redis.ParseURL or redis.ParseClusterURL"}
+	}
+	return nil
+}
+
+// hasPassword matches "user:password@host" in a URL or alone, and the password parameter of a URL or connection string.
+var hasPassword = regexp.MustCompile(`(?is)^([^/].*)?:.*@|[?&,;]\s*password=`)
+
+func addressesOf(rdb redis.UniversalClient) []string {
+	switch c := rdb.(type) {
+	case interface{ Options() *redis.Options }:
+		return []string{c.Options().Addr}
+	case interface{ Options() *redis.ClusterOptions }:
+		return c.Options().Addrs
 	}
 	return nil
 }

@@ -78,6 +78,10 @@ func New(config Config) (*Feed, error) {
 			errs = append(errs, &cache.ConfigError{Field: "Config.PrimaryKeys", Value: fmt.Sprintf("%q: %q", table, columns), Remedy: `must map an unqualified table to its columns, such as "users": {"id"}`})
 		}
 	}
+	if slices.ContainsFunc(config.Brokers, func(broker string) bool { return strings.Contains(broker, "@") }) { // the errors of kgo would quote it
+		errs = append(errs, &cache.ConfigError{Field: "a broker in Config.Brokers", Value: "a URL with credentials", Remedy: "must be host:port; pass kgo.SASL in Config.Options"})
+		config.Brokers = nil
+	}
 	options := append([]kgo.Opt{kgo.SeedBrokers(slices.Clone(config.Brokers)...)}, config.Options...)
 	if err := kgo.ValidateOpts(options...); err != nil {
 		errs = append(errs, fmt.Errorf("Config.Options: %w", err))

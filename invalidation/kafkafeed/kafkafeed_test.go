@@ -246,6 +246,10 @@ func TestNew_RejectsInvalidInput(t *testing.T) {
 			t.Errorf("%s: err = %v", field, err)
 		}
 	}
+	_, err = kafkafeed.New(kafkafeed.Config{Brokers: []string{"kafka://app:secret@127.0.0.1:1"}, Topics: []string{"products"}, Group: "shop"})
+	if !errors.As(err, &wrong) || strings.Contains(err.Error(), "secret") {
+		t.Errorf("a broker with a password: err = %v", err)
+	}
 	w := newWorld(t)
 	f, err := kafkafeed.New(kafkafeed.Config{Brokers: w.kafka.ListenAddrs(), Topics: []string{"nothing"}, Group: "shop"})
 	if err != nil {

@@ -34,7 +34,7 @@ func (c *connector) configure(ctx context.Context) (*mysql.Config, error) {
 	}
 	if config.DialFunc == nil {
 		if !strings.HasPrefix(config.Net, "tcp") && config.Net != "unix" {
-			return nil, setupError("the network %q of Config.DSN needs a dialer: set DialFunc in Config.BeforeConnect", config.Net)
+			return nil, setupError("the network of Config.DSN is neither tcp nor unix, so it needs a dialer: set DialFunc in Config.BeforeConnect")
 		}
 		config.DialFunc = new(net.Dialer).DialContext
 	}

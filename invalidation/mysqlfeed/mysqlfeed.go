@@ -59,26 +59,6 @@ func New(config Config) (*Feed, error) {
 	return feed.New(s, feed.Config{Name: config.Name, Telemetry: config.Telemetry, Logger: config.Logger})
 }
 
-var urlScheme = regexp.MustCompile(`^(jdbc:)?(mysql|mariadb)\w*://`)
-
-// parseDSN parses a DSN without showing it in errors, because it contains a password.
-func parseDSN(dsn string) (*mysql.Config, error) {
-	invalid := &cache.ConfigError{Field: "Config.DSN", Value: "invalid", Remedy: "must have the form user:password@tcp(host:3306)/database"}
-	switch {
-	case dsn == "":
-		invalid.Value = `""`
-	case urlScheme.MatchString(dsn):
-		invalid.Value = "a URL"
-	default:
-		parsed, err := mysql.ParseDSN(dsn)
-		if err != nil {
-			return nil, fmt.Errorf("%w: %w", invalid, err)
-		}
-		return parsed, nil
-	}
-	return nil, invalid
-}
-
 // Keys is [feed.Keys]. The table is named as in SQL: products, shop.products, `big table`.
 func Keys[K comparable, V any](f *Feed, table string, c *cache.Cache[K, V], key func(Row) (K, error)) {
 	feed.Keys(f, table, c, key)

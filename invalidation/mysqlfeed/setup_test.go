@@ -19,7 +19,11 @@ import (
 )
 
 func TestNew_RejectsInvalidInput(t *testing.T) {
-	for _, dsn := range []string{"", "mysql://app:secret@db:3306/shop", "app:secret@tcp(db", "app:secret@/shop?tls=unknown"} {
+	for _, dsn := range []string{
+		"", "mysql://app:secret@db:3306/shop", "app:secret@tcp(db", "app:secret@/shop?tls=unknown",
+		"app:secret/x@tcp(host)", "app:x@secret/x@tcp(host)", "app:x/secret%@tcp(host)", "app:secret(x)/x@tcp(host)", "app:x@tcp/secret@tcp(host)",
+		"app:secrettcp(host)/shop", "app@tcp(host)/shop?password=secret", "mysql+pymysql://app:secret@db/shop",
+	} {
 		_, err := mysqlfeed.New(mysqlfeed.Config{DSN: dsn, Name: "My Shop"})
 		if _, ok := errors.AsType[*cache.ConfigError](err); !ok || !strings.Contains(err.Error(), "Config.DSN") || !strings.Contains(err.Error(), "Config.Name") || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%q: %v", dsn, err)

@@ -65,11 +65,9 @@ func New(config Config) (*Feed, error) {
 	if !slotName.MatchString(config.Slot) {
 		errs = append(errs, &cache.ConfigError{Field: "Config.Slot", Value: fmt.Sprintf("%q", config.Slot), Remedy: "must be 1 to 40 characters from a-z, 0-9 and _; use the service name"})
 	}
-	parsed, err := pgx.ParseConfig(config.ConnString)
-	if config.ConnString == "" {
-		errs = append(errs, &cache.ConfigError{Field: "Config.ConnString", Value: `""`, Remedy: "must be the URL of the primary"})
-	} else if err != nil {
-		errs = append(errs, fmt.Errorf("Config.ConnString: %w", err)) // pgx redacts the password
+	parsed, err := parseConnString(config.ConnString)
+	if err != nil {
+		errs = append(errs, err)
 	}
 	if len(errs) > 0 {
 		return nil, fmt.Errorf("pgfeed: %w", errors.Join(errs...))

@@ -1,0 +1,83 @@
+package pgfeed
+
+import (
+	"errors"
+	"io/fs"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/go-nearside/nearside/cache"
+)
+
+// parseConnString parses a connection string. Its errors do not show it, because in a malformed one any part may belong
+// to the password, and pgx masks only the usual places.
+func parseConnString(text string) (*pgx.ConnConfig, error) {
+	if text == "" {
+		return nil, &cache.ConfigError{Field: "Config.ConnString", Value: `""`, Remedy: "must be the URL of the primary"}
+	}
+	parsed, err := pgx.ParseConfig(text)
+	if err != nil {
+		return nil, connStringError{refuseConnString(describeParseError(err)), err}
+	}
+	if hasStrayPassword(text, parsed) {
+		return nil, refuseConnString("a part of the password seems to be in another setting")
+	}
+	return parsed, nil
+}
+
+func refuseConnString(cause string) *cache.ConfigError {
+	return &cache.ConfigError{
+		Field: "Config.ConnString", Value: "invalid (" + cause + ")",
+		Remedy: "must be postgres://user:password@host:5432/database with special characters percent-encoded, or keyword='value' pairs",
+	}
+}
+
+// describeParseError returns the constant part of an error from pgx.ParseConfig, such as "invalid port".
+func describeParseError(err error) string {
+	parse, ok := errors.AsType[*pgconn.ParseConfigError](err)
+	if !ok {
+		return "it cannot be parsed"
+	}
+	withoutInput := *parse
+	withoutInput.ConnString = ""
+	_, cause, _ := strings.Cut(withoutInput.Error(), ": ")
+	if end := strings.IndexAny(cause, `:("`); end >= 0 {
+		cause = strings.TrimSpace(cause[:end])
+	}
+	if file, ok := errors.AsType[*fs.PathError](err); ok {
+		cause += ": " + file.Err.Error()
+	}
+	return cause
+}
+
+var (
+	passwordSetting = regexp.MustCompile(`(?i)password\s*=`)
+	malformedName   = regexp.MustCompile(`[\s:/?@]`)
+	// unescapedURL matches a URL whose password contains a slash or an @, so that it ends early.
+	unescapedURL = regexp.MustCompile(`^postgres(ql)?://([^/?@]*:[^/?@]*/[^?]*@|[^/?@]*:[^/?@]*@[^/?@]*/[^?]*@[^?]*/)`)
+)
+
+// hasStrayPassword reports whether a mistake has moved the password into a setting that the errors of a connection quote.
+// In "user= password=secret", for example, the second pair is the user.
+func hasStrayPassword(text string, config *pgx.ConnConfig) bool {
+	names, values := slices.Collect(maps.Keys(config.RuntimeParams)), slices.Collect(maps.Values(config.RuntimeParams))
+	values = append(values, config.User, config.Database, config.Host)
+	isSocket := strings.HasPrefix(config.Host, "/") || strings.HasPrefix(config.Host, "@")
+	return unescapedURL.MatchString(text) ||
+		!isSocket && strings.Contains(config.Host, "@") ||
+		slices.ContainsFunc(names, malformedName.MatchString) ||
+		slices.ContainsFunc(values, passwordSetting.MatchString)
+}
+
+// connStringError wraps the error of pgx without showing it.
+type connStringError struct {
+	*cache.ConfigError
+	cause error
+}
+
+func (e connStringError) Unwrap() []error { return []error{e.ConfigError, e.cause} }

@@ -1,0 +1,53 @@
+package pgfeed_test
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/invalidation/pgfeed"
+)
+
+func TestNew_MalformedConnStringHidesThePassword(t *testing.T) {
+	for text, cause := range map[string]string{
+		"password = secret port=x":                               "invalid port",
+		"password='x secret":                                     "keyword/value",
+		`password='x\' secret' port=x`:                           "invalid port",
+		"password=x secret":                                      "keyword/value",
+		"password=x secret port=5432":                            "invalid",
+		"user= password=secret":                                  "another setting",
+		"host=db;Password=secret":                                "another setting",
+		"target_session_attrs= password=secret":                  "target_session_attrs",
+		"host=db sslmode=verify-ca sslrootcert= password=secret": "no such file",
+		" postgres://app:secret@db/shop?sslmode=require":         "another setting",
+		"postgres://app:secret/x@db/shop":                        "invalid",
+		"postgres://app:1234/secret@db/shop":                     "invalid",
+		"postgres://app:x@y/secret@db/shop":                      "invalid",
+		"postgres://app:secret%zz@db/shop":                       "URL",
+	} {
+		_, err := pgfeed.New(pgfeed.Config{Slot: "shop", ConnString: text})
+		if _, ok := errors.AsType[*cache.ConfigError](err); !ok || !strings.Contains(err.Error(), cause) || strings.Contains(err.Error(), "secret") {
+			t.Errorf("%s: %v", text, err)
+		}
+	}
+	_, err := pgfeed.New(pgfeed.Config{Slot: "shop", ConnString: "port=x"})
+	if _, ok := errors.AsType[*pgconn.ParseConfigError](err); !ok {
+		t.Errorf("%v does not wrap the error of pgx", err)
+	}
+}
+
+func TestNew_AcceptsUnusualConnStrings(t *testing.T) {
+	for _, text := range []string{
+		"postgres://app%40corp:a%2Fb%40c@db:5432/shop?application_name=a@b&options=-c%20search_path%3Dshop",
+		"postgres://db:5432/shop?user=app@corp",
+		"postgres://app:secret@db:5432/shop@eu",
+		"user=app@corp password='a b=/@' host=/run/postgresql@15 shop.tenant=acme",
+	} {
+		if _, err := pgfeed.New(pgfeed.Config{Slot: "shop", ConnString: text}); err != nil {
+			t.Errorf("%s: %v", text, err)
+		}
+	}
+}
