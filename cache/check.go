@@ -178,8 +178,9 @@ func (c *Client) checkEntry(ctx context.Context) []Finding {
 		return nil
 	}
 	what, do := "Redis is unavailable", cmp.Or(transport.Remedy(err, "cache"), "check that Redis is running and reachable, and that any proxy accepts HELLO")
-	if errors.Is(err, ErrNotKept) {
-		what, do = "Redis is full or is not storing values", "check its free memory, and that WriteBudget covers several round trips; otherwise, "+transport.Denied.Remedy("cache")
+	if errors.Is(err, ErrNotKept) || transport.Classify(err) == transport.OOM {
+		what = "Redis is full or is not storing values"
+		do = fmt.Sprintf("if it is full, %s. Otherwise check that WriteBudget covers several round trips, and %s", c.memoryRemedy(), transport.Denied.Remedy("cache"))
 	}
 	return []Finding{{SeverityError, fmt.Sprintf("%s: %v", what, err), "reads fall back to the loaders", do}}
 }
@@ -226,18 +227,21 @@ func (c *Client) checkBus(ctx context.Context) []Finding {
 	}}
 }
 
-// checkServer checks the fields of INFO that the server provides.
+// checkServer checks the fields of INFO that the primaries provide.
 func (c *Client) checkServer(ctx context.Context) (found []Finding) {
 	// For Redis, "default" is the same as no section. Without one, a miniredis that is being closed panics.
-	info := c.askText(ctx, "info", "default")
-	if transport.IsTooOld(info) {
+	infos, _ := c.redis.Read.Info(ctx, "default") // checkEntry reports a failure
+	anyHas := func(field, value string) bool {
+		return slices.ContainsFunc(infos, func(info string) bool { return transport.InfoField(info, field) == value })
+	}
+	if slices.ContainsFunc(infos, transport.IsTooOld) {
 		found = append(found, findingOf(transport.TooOld))
 	}
-	found = append(found, c.checkEviction(info)...)
-	if transport.InfoField(info, "role") == "slave" {
+	found = append(found, c.checkEviction(infos)...)
+	if anyHas("role", "slave") && !c.redis.Topology.Clustered {
 		found = append(found, Finding{SeverityError, "the Redis server is a replica", "replicas reject writes", "connect to the primary, or use Sentinel"})
 	}
-	if transport.InfoField(info, "cluster_enabled") == "1" {
+	if anyHas("cluster_enabled", "1") {
 		const all = "16384"
 		if slots := transport.InfoField(c.askText(ctx, "cluster", "info"), "cluster_slots_ok"); slots != "" && slots != all {
 			found = append(found, Finding{
@@ -256,31 +260,34 @@ func (c *Client) checkServer(ctx context.Context) (found []Finding) {
 	return found
 }
 
-// checkEviction compares the server's eviction policy with what the caches need.
-func (c *Client) checkEviction(info string) []Finding {
-	memory, policy := transport.InfoField(info, "maxmemory"), transport.InfoField(info, "maxmemory_policy")
-	if memory == "" || memory == "0" || policy == "" {
+// checkEviction warns if a primary may evict the values of authoritative caches. It does not warn of noeviction, which
+// locks or the caches of other processes may need.
+func (c *Client) checkEviction(infos []string) []Finding {
+	policy, authoritative := transport.EvictionPolicy(infos), c.authoritativeCaches()
+	if policy == "" || authoritative == nil {
 		return nil
 	}
-	var authoritative []string
+	return []Finding{{
+		SeverityWarning, fmt.Sprintf("the Redis maxmemory-policy is %s, but the caches %q are authoritative", policy, authoritative),
+		"once memory is full, their values disappear without an error", "open them on a Redis with noeviction",
+	}}
+}
+
+// memoryRemedy returns the advice for a full Redis.
+func (c *Client) memoryRemedy() string {
+	if authoritative := c.authoritativeCaches(); authoritative != nil {
+		return fmt.Sprintf("raise maxmemory or shorten the TTLs; keep maxmemory-policy noeviction, because the caches %q are authoritative", authoritative)
+	}
+	return transport.OOM.Remedy("cache")
+}
+
+func (c *Client) authoritativeCaches() (names []string) {
 	for _, cache := range c.members() {
 		if cache.policy.Authoritative {
-			authoritative = append(authoritative, cache.Name)
+			names = append(names, cache.Name)
 		}
 	}
-	switch evicts := policy != "noeviction"; {
-	case evicts && authoritative != nil:
-		return []Finding{{
-			SeverityWarning, fmt.Sprintf("the Redis maxmemory-policy is %s, but the caches %q are authoritative", policy, authoritative),
-			"once memory is full, their values disappear without an error", "open them on a Redis with noeviction",
-		}}
-	case !evicts && authoritative == nil:
-		return []Finding{{
-			SeverityWarning, "the Redis maxmemory-policy is noeviction", "new values cannot be cached once memory is full",
-			"unless it holds authoritative caches, set it to allkeys-lru, or to volatile-lru if the server holds other data",
-		}}
-	}
-	return nil
+	return names
 }
 
 // checkDistance compares the round-trip time with the read timeout.

@@ -35,7 +35,7 @@ func (c *Client) logOutages(h *redisHealth) {
 	outOfMemory := c.errors[transport.OOM].Load()
 	if outOfMemory > h.outOfMemory {
 		if h.full.Fail() {
-			c.rt.Log.Warn("nearside: Redis is out of memory, so loaded values are not stored: " + transport.OOM.Remedy("cache"))
+			c.rt.Log.Warn("nearside: Redis is out of memory, so values are not stored: " + c.memoryRemedy())
 		}
 	} else if fills > h.fills {
 		if s, report := h.full.Recover(); report {

@@ -85,19 +85,15 @@ func (l *Locker) checkJob(ctx context.Context, j job, owner string, called time.
 		strconv.FormatInt(j.length.Microseconds(), 10), strconv.FormatInt(serverTime, 10), transport.Millis(j.retention))
 }
 
-// warnOfEviction checks once whether Redis may evict completion records. They have a TTL, so every
-// policy but noeviction can.
+// warnOfEviction checks once whether Redis may evict completion records.
 func (l *Locker) warnOfEviction(ctx context.Context) {
 	if l.evictionChecked.Swap(true) {
 		return
 	}
-	command := transport.NewCommand(ctx, "info", "memory")
-	if l.nodes[0].calls.Do(ctx, command) != nil {
+	infos, err := l.nodes[0].calls.Info(ctx, "memory")
+	if policy := transport.EvictionPolicy(infos); policy != "" {
+		l.options.Logger.Warn("nearside: Redis may evict the completion records of jobs, which then run again; "+transport.EvictionRule, "policy", policy)
+	} else if err != nil {
 		l.evictionChecked.Store(false)
-		return
-	}
-	info, _ := command.Text() // empty without the permission
-	if policy := transport.InfoField(info, "maxmemory_policy"); policy != "" && policy != "noeviction" && transport.InfoField(info, "maxmemory") != "0" {
-		l.options.Logger.Warn("nearside: Redis may evict the completion records of jobs, which then run again; use maxmemory-policy noeviction", "policy", policy)
 	}
 }

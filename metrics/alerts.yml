@@ -17,7 +17,7 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Redis is out of memory and rejects writes from {{ $labels.instance }}"
-          description: Uncached rows are loaded repeatedly. Raise maxmemory, or set maxmemory-policy to allkeys-lru (volatile-lru if the server holds other data).
+          description: Uncached rows are loaded repeatedly, and logins and new locks fail. Raise maxmemory or shorten the TTLs; a Redis with authoritative caches, locks or jobs needs maxmemory-policy noeviction, and any other can use allkeys-lru (volatile-lru if it holds data of other programs).
 
       - alert: NearsideDatabaseAtItsLimit
         expr: sum by (job, instance) (nearside_loads_waiting) > 0

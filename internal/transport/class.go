@@ -58,7 +58,7 @@ func (c Class) Remedy(pkg string) string {
 	case Unauthenticated:
 		return "check the Username and Password of the Redis client"
 	case OOM:
-		return "raise maxmemory, or set maxmemory-policy to allkeys-lru (volatile-lru if the server holds other data)"
+		return "raise maxmemory or shorten the TTLs; " + EvictionRule
 	case ReadOnly:
 		return "connect to the primary, or use Sentinel"
 	}

@@ -75,13 +75,3 @@ func IsTooOld(info string) bool {
 	major, err := strconv.Atoi(text)
 	return err == nil && major < 7
 }
-
-// InfoField returns a field of the reply to INFO or CLUSTER INFO, or "" if it is missing.
-func InfoField(info, name string) string {
-	for line := range strings.Lines(info) {
-		if field, value, _ := strings.Cut(strings.TrimSpace(line), ":"); field == name {
-			return value
-		}
-	}
-	return ""
-}

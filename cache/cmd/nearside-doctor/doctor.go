@@ -33,6 +33,7 @@ type verdict string
 
 const (
 	works    verdict = "ok"
+	note     verdict = "note"
 	degraded verdict = "DEGRADED"
 	fails    verdict = "FAIL"
 )
@@ -124,16 +125,25 @@ func (d *doctor) describe(ctx context.Context) error {
 	}
 	slices.Sort(trips)
 	latency, info := trips[len(trips)/2], d.rdb.Info(ctx).Val()
-	policy := cmp.Or(transport.InfoField(info, "maxmemory_policy"), "unknown")
+	evicting := d.evictionPolicy(ctx)
+	policy := cmp.Or(evicting, transport.InfoField(info, "maxmemory_policy"), "unknown")
 	d.report(works, "connection", fmt.Sprintf("version %s, median latency %v, eviction policy %s",
 		cmp.Or(transport.InfoField(info, "valkey_version"), transport.InfoField(info, "redis_version"), "unknown"), latency, policy))
 	if latency > 20*time.Millisecond {
 		d.report(degraded, "latency", fmt.Sprintf("set the Budget options to at least %v; the defaults start at 50ms", (3*latency).Round(time.Millisecond)))
 	}
-	if policy != "noeviction" && policy != "unknown" && transport.InfoField(info, "maxmemory") != "0" {
-		d.report(degraded, "eviction", "when Redis is full, it may evict locks, job records and rate limits; use a separate server for those")
+	if evicting != "" { // that is right or wrong depending on the application, which the doctor does not know
+		d.report(note, "eviction", "when full, this server evicts keys: "+transport.EvictionRule)
 	}
 	return nil
+}
+
+// evictionPolicy returns the policy of a primary that may evict keys, or "".
+func (d *doctor) evictionPolicy(ctx context.Context) string {
+	calls := transport.New(d.rdb, d.budget())
+	defer calls.Close(d.timeout)
+	infos, _ := calls.Info(ctx, "memory") // the steps report an unreachable primary
+	return transport.EvictionPolicy(infos)
 }
 
 // cleanUp deletes the keys without a TTL by name, and scans for the others. In an existing namespace,

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -37,11 +39,74 @@ func TestDoctor_ReportsProblemsWithoutThePassword(t *testing.T) {
 		"redis://app:hunter2@":                 "pass -namespace",
 		"-namespace=shop redis://app:hunter2@": "FAIL     tags",
 		"redis://app:hunter22@":                "user:password@",
-		"redis://app:hunter2%zz@":              "usage",
-		"-timeout redis://app:hunter2@":        "usage",
+		"redis://app:hunter2%zz@":              "percent-encode",
+		"-timeout redis://app:hunter2@":        "-timeout must be",
 	} {
 		if out, status := diagnose(t, strings.Fields(args+server.Addr())...); status == 0 || !strings.Contains(out, want) || strings.Contains(out, "hunter2") {
 			t.Errorf("%s: status %d, want %q in\n%s", args, status, want, out)
+		}
+	}
+}
+
+func TestDoctor_AcceptsUsualAddresses(t *testing.T) {
+	redistest.Slow(t)
+	dir, err := os.MkdirTemp("", "doctor") // the path of t.TempDir can be too long for a socket
+	must(t, err)
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	socket := filepath.Join(dir, "redis.sock")
+	addr := redistest.Start(t, "--unixsocket", socket).Addr()
+	nodes := redistest.SharedCluster(t).Nodes()
+	t.Setenv("REDIS_URL", `"redis://`+addr+"\"\r\n")
+	for _, args := range [][]string{
+		{}, {addr}, {"VALKEY://" + addr + "/1"}, {"default:any@" + addr}, {"unix://" + socket + "?db=1"}, {socket},
+		{"-timeout", "30s", addr}, {addr, "--namespace", "shop"},
+		{"redis://" + nodes[0].Addr() + "?addr=" + nodes[1].Addr()},
+	} {
+		if out, status := diagnose(t, args...); status != 0 || strings.Count(out, "ok ") != 7 {
+			t.Errorf("%q: status %d:\n%s", args, status, out)
+		}
+	}
+}
+
+func TestDoctor_NamesTheCauseOfAnInvalidArgument(t *testing.T) {
+	t.Setenv("REDIS_URL", "")
+	for args, want := range map[string]string{
+		"":                                  "set REDIS_URL",
+		"-timeout 30 127.0.0.1:1":           "with a unit",
+		"-h 127.0.0.1 -a hunter2":           "the only flags",
+		"-a=hunter2 127.0.0.1:1":            "the only flags",
+		"127.0.0.1:1 hunter2":               "more than one address",
+		"127.0.0.1:1,127.0.0.1:2":           "pass one node",
+		"127.0.0.1:1,password=hunter2":      "give a password as",
+		"https://app:hunter2@127.0.0.1:1":   "the scheme must be",
+		"redis://":                          "no host",
+		"redis://app:hunter2/x@127.0.0.1:1": "percent-encode",
+		"redis://app:1/hunter2@127.0.0.1:1": "percent-encode",
+		"redis://app:1#hunter2@127.0.0.1:1": "percent-encode",
+		"redis://app:1?hunter2@127.0.0.1:1": "unexpected option",
+		"redis://127.0.0.1:1/hunter2":       "invalid database number",
+		"redis://127.0.0.1:1?ssl=hunter2":   "does not know: ssl",
+		"redis://127.0.0.1:1?addr=hunter2":  "addr param",
+	} {
+		out, status := diagnose(t, strings.Fields(args)...)
+		if cause, _, _ := strings.Cut(out, "usage:"); status != 2 || !strings.Contains(cause, want) || strings.Contains(out, "hunter2") {
+			t.Errorf("%s: status %d, want %q in\n%s", args, status, want, out)
+		}
+	}
+	if out, _ := diagnose(t, "-h"); out != usage {
+		t.Errorf("-h printed %q", out)
+	}
+}
+
+func TestDoctor_UsualEvictionPoliciesAreNotDegraded(t *testing.T) {
+	t.Parallel()
+	nodes := redistest.StartCluster(t).Nodes()
+	nodes[2].Config(t, "maxmemory", "100mb")
+	for policy, noted := range map[string]bool{"noeviction": false, "allkeys-lru": true, "volatile-lru": true} {
+		nodes[2].Config(t, "maxmemory-policy", policy)
+		out, status := diagnose(t, nodes[0].Addr())
+		if status != 0 || strings.Contains(out, "DEGRADED") || !strings.Contains(out, "eviction policy "+policy) || strings.Contains(out, "evicts keys") != noted {
+			t.Errorf("%s: status %d:\n%s", policy, status, out)
 		}
 	}
 }

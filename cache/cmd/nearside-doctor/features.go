@@ -31,10 +31,13 @@ type service struct {
 	clients        []*cache.Client
 }
 
+// budget returns the timeout of one call to Redis. The packages accept none above ten seconds.
+func (d *doctor) budget() time.Duration { return min(d.timeout, 10*time.Second) }
+
 func (d *doctor) openService() (*service, error) {
 	s := new(service)
 	for _, c := range []**cache.Cache[int, int]{&s.writer, &s.reader} {
-		client, err := cache.Open(d.rdb, cache.Config{Namespace: d.namespace, ReadBudget: d.timeout, WriteBudget: d.timeout, Logger: silent})
+		client, err := cache.Open(d.rdb, cache.Config{Namespace: d.namespace, ReadBudget: d.budget(), WriteBudget: d.budget(), Logger: silent})
 		if err != nil {
 			return s, err
 		}
@@ -109,7 +112,7 @@ func (s *service) testBus(ctx context.Context) error {
 }
 
 func (d *doctor) testLocks(ctx context.Context) error {
-	locker, err := lock.New(d.rdb, lock.Options{Namespace: d.namespace, Budget: d.timeout, Logger: silent})
+	locker, err := lock.New(d.rdb, lock.Options{Namespace: d.namespace, Budget: d.budget(), Logger: silent})
 	if err != nil {
 		return err
 	}
@@ -132,7 +135,7 @@ func (d *doctor) testLocks(ctx context.Context) error {
 }
 
 func (d *doctor) testLimits(ctx context.Context) error {
-	limiter, err := ratelimit.New(d.rdb, d.id, ratelimit.Options{Namespace: d.namespace, Budget: d.timeout, Logger: silent})
+	limiter, err := ratelimit.New(d.rdb, d.id, ratelimit.Options{Namespace: d.namespace, Budget: d.budget(), Logger: silent})
 	if err != nil {
 		return err
 	}

@@ -7,21 +7,17 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
 	"flag"
 	"fmt"
 	"io"
-	"net/url"
 	"os"
 	"os/signal"
-	"strings"
 	"syscall"
 	"time"
 
-	"github.com/redis/go-redis/v9"
 	"github.com/redis/go-redis/v9/logging"
 )
 
@@ -32,61 +28,68 @@ func main() {
 	os.Exit(run(ctx, os.Args[1:], os.Stdout))
 }
 
-const usage = `usage: nearside-doctor [flags] redis[s]://[user:password@]host:port[/db]
+const usage = `usage: nearside-doctor [flags] ADDRESS
   -namespace NAME  test in this namespace, for a user whose ACL covers only that one
   -timeout 2s      limit for each step
-Percent-encode special characters in the password.
+ADDRESS is host:port, redis[s]://[user:password@]host:port[/db] or unix:///path, and defaults to
+$REDIS_URL. Percent-encode special characters in the password.
 For Sentinel, append ?master_name=NAME&username=USER&password=PASSWORD with the primary's
 credentials, if any. Credentials before the @ are sent only to Sentinel.
 `
 
+const minTimeout = 10 * time.Millisecond
+
 func run(ctx context.Context, args []string, out io.Writer) (status int) {
-	flags := flag.NewFlagSet("", flag.ContinueOnError)
-	flags.SetOutput(io.Discard) // parse errors would echo the URL
 	d := &doctor{out: out, id: "nearside-doctor-" + rand.Text()}
-	flags.StringVar(&d.namespace, "namespace", d.id, "")
-	flags.DurationVar(&d.timeout, "timeout", 2*time.Second, "")
-	if flags.Parse(args) != nil || flags.NArg() > 1 || d.namespace == "" || d.timeout < 10*time.Millisecond || d.timeout > 10*time.Second ||
-		d.connect(ctx, cmp.Or(flags.Arg(0), os.Getenv("REDIS_URL"))) != nil {
+	address, err := d.parseArgs(args)
+	if err == nil {
+		err = d.connect(ctx, address)
+	}
+	if err != nil {
+		if err != flag.ErrHelp {
+			fmt.Fprintf(out, "nearside-doctor: %v\n", err)
+		}
 		fmt.Fprint(out, usage)
 		return 2
 	}
 	defer d.rdb.Close()
-	if d.examine(ctx); d.failed {
+	d.examine(ctx)
+	if d.failed {
 		return 1
 	}
 	return 0
 }
 
-// connect creates the client that suits the server. It fails only for an invalid URL.
-func (d *doctor) connect(ctx context.Context, address string) error {
-	u, err := url.Parse(address)
-	if err != nil || u.Hostname() == "" || u.User == nil && strings.Contains(address, "@") {
-		return errors.New("invalid URL")
-	}
-	password, _ := u.User.Password()
-	d.secrets = []string{password, u.Query().Get("password")}
-	if u.Query().Has("master_name") {
-		options, err := redis.ParseFailoverURL(address)
-		if err == nil {
-			options.ContextTimeoutEnabled = true
-			d.rdb = redis.NewFailoverClient(options)
+// parseArgs sets the flags, which may precede or follow the address. Its errors quote no argument, because any may
+// contain the password.
+func (d *doctor) parseArgs(args []string) (address string, err error) {
+	flags := flag.NewFlagSet("", flag.ContinueOnError)
+	flags.SetOutput(io.Discard)
+	flags.StringVar(&d.namespace, "namespace", d.id, "")
+	timeout := flags.String("timeout", "2s", "")
+	var addresses []string
+	for len(args) > 0 {
+		err := flags.Parse(args)
+		if err == flag.ErrHelp && flags.NArg() == 0 {
+			return "", err
+		} else if err != nil {
+			return "", errors.New("the only flags are -namespace and -timeout, and each needs a value; give the host, port and password in the address")
 		}
-		return err
+		args = flags.Args()
+		if len(args) > 0 {
+			addresses, args = append(addresses, args[0]), args[1:]
+		}
 	}
-	options, err := redis.ParseURL(address)
-	if err != nil {
-		return err
+	d.timeout, err = time.ParseDuration(*timeout)
+	switch {
+	case err != nil || d.timeout < minTimeout:
+		return "", fmt.Errorf("-timeout must be a duration of at least %v, with a unit, such as 30s", minTimeout)
+	case d.namespace == "":
+		return "", errors.New("-namespace is empty")
+	case len(addresses) > 1:
+		return "", errors.New("there is more than one address; pass one node, in quotes if it contains a space")
+	case len(addresses) == 1:
+		return addresses[0], nil
 	}
-	options.ContextTimeoutEnabled = true
-	d.rdb = redis.NewClient(options)
-	ctx, cancel := context.WithTimeout(ctx, d.timeout)
-	defer cancel()
-	if len(d.rdb.ClusterSlots(ctx).Val()) > 0 {
-		d.rdb.Close()
-		d.rdb = redis.NewClusterClient(&redis.ClusterOptions{
-			Addrs: []string{options.Addr}, Username: options.Username, Password: options.Password, TLSConfig: options.TLSConfig, ContextTimeoutEnabled: true,
-		})
-	}
-	return nil
+	return os.Getenv("REDIS_URL"), nil
 }

@@ -78,9 +78,9 @@ func TestCheck_ReportsOnlyRealProblems(t *testing.T) {
 	t.Run("settings of Redis", func(t *testing.T) {
 		server := redistest.Start(t, "--maxmemory", "100mb")
 		c := Open(t, server.Client(t), config)
-		mustFind(t, c, "volatile-lru")
+		mustFind(t, c)
 		server.Config(t, "maxmemory", "1")
-		mustFind(t, c, "not storing values", "volatile-lru")
+		mustFind(t, c, "not storing values")
 	})
 	t.Run("missing permission", func(t *testing.T) {
 		server := redistest.Start(t)
@@ -91,9 +91,10 @@ func TestCheck_ReportsOnlyRealProblems(t *testing.T) {
 	t.Run("missing permission for tags", func(t *testing.T) {
 		server := redistest.Start(t)
 		MustDo(t, server.Admin().Do(t.Context(), "acl", "setuser", "app", "on", ">secret", "~*", "&*", "+@all", "-zadd").Err())
-		MustDo(t, server.Admin().ConfigSet(t.Context(), "maxmemory", "100mb").Err()) // a second finding must not hide the first
+		MustDo(t, server.Admin().Do(t.Context(), "config", "set", "maxmemory", "100mb", "maxmemory-policy", "allkeys-lru").Err())
 		c := Open(t, server.Client(t, func(o *redis.Options) { o.Username, o.Password = "app", "secret" }), config)
 		MustNew(t, c, "rows", LoadText[int], cache.Policy{TTL: time.Minute}, cache.Hooks[int, string]{Tags: func(int, string) []string { return nil }})
+		MustNew[int, string](t, c, "codes", nil, cache.Authoritative(time.Minute)) // a second finding must not hide the first
 		mustFind(t, c, "tag invalidations", "noeviction")
 	})
 	t.Run("no bus", func(t *testing.T) {

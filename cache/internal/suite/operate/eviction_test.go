@@ -1,0 +1,65 @@
+package operate
+
+import (
+	"log/slog"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/go-nearside/nearside/cache"
+	. "github.com/go-nearside/nearside/cache/internal/suite"
+	"github.com/go-nearside/nearside/internal/dev/redistest"
+	"github.com/go-nearside/nearside/internal/transport"
+)
+
+// TestCheck_AcceptsEveryEvictionPolicyForRows checks that Check advises no policy for a server whose other contents it
+// cannot see, such as locks.
+func TestCheck_AcceptsEveryEvictionPolicyForRows(t *testing.T) {
+	w := NewWorldOn(t, redistest.Start(t, "--maxmemory", "100mb"))
+	i := w.Instance(t, LocalTTL(time.Second))
+	for _, policy := range []string{"noeviction", "allkeys-lru", "volatile-lru"} {
+		w.Server.Config(t, "maxmemory-policy", policy)
+		if found := i.Client.Check(t.Context()); len(found) > 0 {
+			t.Errorf("%s: %v", policy, found)
+		}
+	}
+}
+
+func TestCheck_AsksEveryPrimaryForItsEvictionPolicy(t *testing.T) {
+	redistest.Slow(t)
+	cluster := redistest.StartCluster(t)
+	client := Open(t, cluster.Client(t), Patient(cache.Config{}))
+	MustNew[int, string](t, client, "codes", nil, cache.Authoritative(time.Minute))
+	for n, node := range cluster.Nodes() {
+		node.Config(t, "maxmemory", "100mb")
+		node.Config(t, "maxmemory-policy", "volatile-ttl")
+		for range 3 { // a command without a key goes to any node
+			if found := texts(client.Check(t.Context())); !strings.Contains(found, "maxmemory-policy is volatile-ttl") {
+				t.Errorf("node %d: %s", n, found)
+			}
+		}
+		node.Config(t, "maxmemory-policy", "noeviction")
+	}
+}
+
+func TestFullRedis_AdviceProtectsAuthoritativeCaches(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	var log redistest.Log
+	w := NewWorldOn(t, redistest.Start(t))
+	i := w.Instance(t, Authoritative, func(s *Setup) { s.Config.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
+	w.Server.Config(t, "maxmemory", "1")
+	Eventually(t, "the advice is logged", func() bool {
+		return i.Set(t.Context(), "k", V1) != nil && log.Count("keep maxmemory-policy noeviction") == 1
+	})
+	if advice := log.String() + texts(i.Client.Check(t.Context())); strings.Contains(advice, "allkeys-lru") {
+		t.Errorf("eviction is advised: %s", advice)
+	}
+}
+
+func TestFullRedis_AlertStatesTheEvictionRule(t *testing.T) {
+	if alerts := Must(os.ReadFile("../../../../metrics/alerts.yml")); !strings.Contains(string(alerts), transport.EvictionRule) {
+		t.Errorf("metrics/alerts.yml lacks %q", transport.EvictionRule)
+	}
+}
