@@ -201,3 +201,14 @@ func ExampleClient_Check() {
 	}
 	// Output:
 }
+
+func ExampleConsistent() {
+	ctx, client := context.Background(), must(cache.OpenLocal(cache.Config{}))
+	defer client.Close()
+	loadRole := func(context.Context, int64) (string, error) { return "viewer", nil }
+	roles, userID := must(cache.New(client, "role", cache.Single(loadRole), cache.Policy{TTL: time.Hour})), int64(1)
+
+	role, err := roles.Get(cache.Consistent(ctx), userID)
+	fmt.Println(role, err)
+	// Output: viewer <nil>
+}

@@ -23,12 +23,13 @@ func ExampleAuthoritative() {
 	ctx, client := context.Background(), must(cache.OpenLocal(cache.Config{}))
 	defer client.Close()
 
-	revoked, err := cache.New[string, bool](client, "revoked", nil, cache.Authoritative(25*time.Hour)) // tokens live for 24h, and clocks differ
+	revoked, err := cache.New[string, bool](client, "revoked", nil, cache.Authoritative(25*time.Hour)) // more than the longest deadline
 	if err != nil {
 		log.Fatal(err)
 	}
 	revoke := func(tokenID string, expires time.Time) error {
-		_, err := revoked.AddUntil(ctx, tokenID, true, expires)
+		const leeway, clockSkew = time.Minute, time.Minute // verifiers accept an expired token for that long
+		_, err := revoked.AddUntil(ctx, tokenID, true, expires.Add(leeway+clockSkew))
 		return err
 	}
 	isAllowed := func(tokenID string) bool {
@@ -36,26 +37,31 @@ func ExampleAuthoritative() {
 		return errors.Is(err, cache.ErrNotCached) // during an outage, the error is ErrUnavailable
 	}
 
-	fmt.Println(isAllowed("a"), revoke("a", time.Now().Add(24*time.Hour+time.Minute)), isAllowed("a"))
+	fmt.Println(isAllowed("a"), revoke("a", time.Now().Add(24*time.Hour)), isAllowed("a"))
 	// Output: true <nil> false
 }
 
 func ExampleAuthoritative_logOutEverywhere() {
 	ctx, client := context.Background(), must(cache.OpenLocal(cache.Config{}))
 	defer client.Close()
-	type User struct{ Logouts int }
+	type User struct {
+		PasswordHash string
+		Logouts      int
+	}
+	matches := func(hash, password string) bool { return hash == "hash of "+password }
 	type Session struct {
 		UserID  int64
 		Logouts int // of the user, at the login
 	}
-	var stored User
-	users := must(cache.New(client, "user", cache.Single(func(context.Context, int64) (User, error) { return stored, nil }), cache.Policy{TTL: time.Hour}))
+	stored := User{PasswordHash: "hash of old"}
+	counters := must(cache.New(client, "logouts", cache.Single(func(context.Context, int64) (int, error) { return stored.Logouts, nil }), cache.Policy{TTL: time.Hour}))
 	sessions := must(cache.New[string, Session](client, "session", nil, cache.Authoritative(24*time.Hour)))
 
-	logIn := func(token string, id int64) error {
-		user, err := users.Get(cache.Consistent(ctx), id) // an outdated counter would end the new session
-		if err != nil {
-			return err
+	logIn := func(token string, id int64, password string) error {
+		// One query reads the hash and the counter, so that a reset during the check ends this session too.
+		user := stored
+		if !matches(user.PasswordHash, password) {
+			return errors.New("wrong password")
 		}
 		return sessions.Set(ctx, token, Session{id, user.Logouts})
 	}
@@ -64,14 +70,14 @@ func ExampleAuthoritative_logOutEverywhere() {
 		if err != nil {
 			return false
 		}
-		user, err := users.Get(ctx, session.UserID)
-		return err == nil && session.Logouts >= user.Logouts
+		logouts, err := counters.Get(ctx, session.UserID)
+		return err == nil && session.Logouts >= logouts
 	}
 
-	fmt.Println(logIn("laptop", 1), logIn("phone", 1), isLoggedIn("laptop"), isLoggedIn("phone"))
-	stored.Logouts++
-	fmt.Println(users.Invalidate(ctx, 1), isLoggedIn("laptop"), isLoggedIn("phone"))
-	fmt.Println(logIn("tablet", 1), isLoggedIn("tablet"))
+	fmt.Println(logIn("laptop", 1, "old"), logIn("phone", 1, "old"), isLoggedIn("laptop"), isLoggedIn("phone"))
+	stored = User{PasswordHash: "hash of new", Logouts: stored.Logouts + 1}
+	fmt.Println(counters.Invalidate(ctx, 1), isLoggedIn("laptop"), isLoggedIn("phone"))
+	fmt.Println(logIn("tablet", 1, "new"), isLoggedIn("tablet"))
 	// Output:
 	// <nil> <nil> true true
 	// <nil> false false

@@ -1,7 +1,9 @@
-// Package recipes contains the examples of the manual, one file per page. Its tests run them on PostgreSQL and Redis,
+// Package recipes contains the examples of the manual, in files that are named after its pages. Its tests run them on PostgreSQL and Redis,
 // with these tables:
 //
 //	CREATE TABLE products (id bigint PRIMARY KEY, name text, category text, cents bigint);
 //	CREATE TABLE templates (name text PRIMARY KEY, source text);
 //	CREATE TABLE accounts (id bigint PRIMARY KEY, balance bigint, fence bigint NOT NULL DEFAULT 0);
+//	CREATE TABLE devices (id uuid PRIMARY KEY, name text);
+//	CREATE TABLE users (id bigint PRIMARY KEY, password_hash text, logouts bigint NOT NULL DEFAULT 0);
 package recipes

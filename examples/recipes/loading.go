@@ -2,6 +2,7 @@ package recipes
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -48,3 +49,20 @@ func getInOrder(ctx context.Context, products *Products, ids []int64) (list []Pr
 	}
 	return list, nil
 }
+
+// Device is a row whose key is a uuid column.
+type Device struct{ Name string }
+
+func newDevices(client *cache.Client, db *pgxpool.Pool) (*cache.Cache[string, Device], error) {
+	load := func(ctx context.Context, id string) (d Device, err error) {
+		err = db.QueryRow(ctx, "SELECT name FROM devices WHERE id = $1", id).Scan(&d.Name)
+		return d, err
+	}
+	hooks := cache.Hooks[string, Device]{Normalize: normalizeUUID}
+	return cache.New(client, "device", cache.Single(load), cache.Policy{TTL: time.Hour}, hooks)
+}
+
+var notHex = strings.NewReplacer("-", "", "{", "", "}", "")
+
+// normalizeUUID covers the forms that PostgreSQL accepts: upper case, braces, and other hyphens.
+func normalizeUUID(id string) string { return strings.ToLower(notHex.Replace(id)) }

@@ -29,6 +29,9 @@ func openDB(t *testing.T) *pgxpool.Pool {
 		CREATE TABLE products (id bigint PRIMARY KEY, name text, category text, cents bigint);
 		CREATE TABLE templates (name text PRIMARY KEY, source text);
 		CREATE TABLE accounts (id bigint PRIMARY KEY, balance bigint, fence bigint NOT NULL DEFAULT 0);
+		CREATE TABLE devices (id uuid PRIMARY KEY, name text);
+		CREATE TABLE users (id bigint PRIMARY KEY, password_hash text, logouts bigint NOT NULL DEFAULT 0);
+		INSERT INTO users VALUES (1, 'hash of old');
 		INSERT INTO products VALUES (1, 'kite', 'toys', 100), (2, 'ball', 'toys', 200), (3, 'saw', 'tools', 300);
 		INSERT INTO accounts VALUES (1, 100)`)
 	db, err := pgxpool.New(t.Context(), server.URL)

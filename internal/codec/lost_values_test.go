@@ -79,3 +79,16 @@ func TestLosses_ChangedOffset(t *testing.T) {
 		t.Errorf("the name of the zone: reported %q", got)
 	}
 }
+
+// jsonMap decodes like GORM's datatypes.JSONMap, without json.Number.
+type jsonMap map[string]any
+
+func (m *jsonMap) UnmarshalJSON(data []byte) error { return json.Unmarshal(data, (*map[string]any)(m)) }
+
+func TestLosses_MapWithItsOwnDecoder(t *testing.T) {
+	for number, want := range map[json.Number]string{"9007199254740993": "[]", "0": "", "19.90": ""} {
+		if got := after(t, jsonMap{"n": number}); got != want {
+			t.Errorf("%s: reported %q, want %q", number, got, want)
+		}
+	}
+}

@@ -113,3 +113,22 @@ func TestTargets_CountRulesForTheSameTags(t *testing.T) {
 		}
 	}
 }
+
+// TestKeys_AreNormalized checks that a rule which returns the database's spelling reaches the entry of a reader's.
+func TestKeys_AreNormalized(t *testing.T) {
+	w, stored := newWorld(t, redistest.Shared(t)), "old"
+	load := func(context.Context, string) (string, error) { return stored, nil }
+	rows, err := cache.New(w.client, "spelled", cache.Single(load), cache.Policy{TTL: time.Hour}, cache.Hooks[string, string]{Normalize: strings.ToLower})
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, sink := startSink(t, func(f *feed.Feed) {
+		feed.Keys(f, "rows", rows, func(feed.Row) (string, error) { return "Ada", nil })
+	})
+	for _, stored = range []string{"old", "new"} {
+		deliver(t, sink, feed.Row{})
+		if got, err := rows.Get(t.Context(), "ADA"); got != stored {
+			t.Errorf("got %q, %v; want %q", got, err, stored)
+		}
+	}
+}

@@ -66,3 +66,24 @@ func TestMsgpack_KeepsHiddenFieldsDuringRollingDeploy(t *testing.T) {
 		}
 	}
 }
+
+// findingsFor returns what Check reports after a value was loaded.
+func findingsFor[V any](t *testing.T, value V, hooks ...cache.Hooks[int, V]) string {
+	c := newInstance(t, newService(t), func(context.Context, int) (V, error) { return value, nil }, hour, hooks...)
+	_, err := c.Get(t.Context(), 1)
+	must(t, err)
+	return fmt.Sprint(c.Client().Check(t.Context()))
+}
+
+func TestMsgpack_ChangedOffsetIsReported(t *testing.T) {
+	type meeting struct{ At time.Time }
+	hooks := cache.Hooks[int, meeting]{Codec: cache.NewCodec[meeting]("msgpack", msgpack.Marshal, msgpack.Unmarshal)}
+	now := time.Now()
+	_, local := now.Zone()
+	if found := findingsFor(t, meeting{now.In(time.FixedZone("", local+3600))}, hooks); !strings.Contains(found, "loses .At") {
+		t.Errorf("another zone: Check = %s", found)
+	}
+	if found := findingsFor(t, meeting{now}, hooks); found != "[]" {
+		t.Errorf("the local zone: Check = %s", found)
+	}
+}

@@ -89,4 +89,9 @@ var dataMutants = []mutant{
 		edits: []edit{{"cache/internal/engine/local_only.go", "deps != nil && !e.verifyList(ctx, deps.encoded)", "deps != nil && false"}},
 		test:  "TestLocalOnly_BuiltFromRows",
 	},
+	{
+		name:  "normalize: an invalidation keeps its spelling",
+		edits: []edit{{"cache/keyed.go", "keys, passed := k.normalAll(keys)\n\tif len(keys) > 1", "var passed spellings[K]\n\tif len(keys) > 1"}},
+		test:  "TestNormalize_EveryWriteReachesEverySpelling$", in: "./cache/internal/suite/data",
+	},
 }

@@ -43,6 +43,21 @@ var otherMutants = []mutant{
 		test:  "TestLimit_MatchesModel_Long$", in: "./ratelimit",
 	},
 	{
+		name:  "plan: a bucket carries over requests of any age",
+		edits: []edit{{"ratelimit/lua/allow.lua", "e.capacity - age * e.n", "e.capacity"}},
+		test:  "TestChangingPeriod_UpgradeEndsTheLockout$", in: "./ratelimit",
+	},
+	{
+		name:  "plan: a drained version is carried over again",
+		edits: []edit{{"ratelimit/lua/allow.lua", "needed = needed or other.debt > 0", "needed = needed or false and other.debt > 0"}},
+		test:  "TestChangingPeriod_BothVersionsInUse$", in: "./ratelimit",
+	},
+	{
+		name:  "plan: a window forgets its deadline",
+		edits: []edit{{"ratelimit/lua/allow.lua", "if isNear then", "if false then"}},
+		test:  "TestChangingPeriod_WindowKeepsItsEnd$", in: "./ratelimit",
+	},
+	{
 		name:  "codec: the fast path reuses a block of strings",
 		edits: []edit{{"internal/codec/fast.go", "s.block, s.expected, s.copied = nil,", "s.block, s.expected, s.copied = s.block[:0],"}},
 		test:  "TestDecode_ValuesShareNoMemory", in: "./internal/codec",

@@ -39,7 +39,7 @@ var transportMutants = []mutant{
 	},
 	{
 		name:  "merge: one denied key fails the other decisions",
-		edits: []edit{{"internal/transport/merge.go", " || Classify(err) == Denied", ""}},
+		edits: []edit{{"internal/transport/merge.go", " || Classify(m.Err()) == Denied", ""}},
 		test:  "TestMergedDecisions_OneKeyFails", in: "./ratelimit",
 	},
 	{

@@ -94,21 +94,21 @@ func (p *process) read(ctx context.Context, s *step) *call {
 	}
 	return p.record(ctx, c, func(ctx context.Context, c *call) error {
 		from, r := p.caches[s.cache], result{key: s.keys[0]}
-		switch key := r.key; {
+		switch key, spelled := r.key, p.spell(r.key)[0]; {
 		case len(s.keys) > 1 || s.action == getMany:
 			return p.readMany(ctx, c)
 		case s.action == get:
-			r.value, r.err = from.Get(ctx, key)
+			r.value, r.err = from.Get(ctx, spelled)
 		case s.action == getCached:
-			r.value, r.err = from.GetCached(ctx, key)
+			r.value, r.err = from.GetCached(ctx, spelled)
 		case s.action == lookup:
 			r.value, r.err = p.index.Get(ctx, p.indexKey(key))
 		case s.action == fetch && s.cache == fetched && p.w.config.Deadlines && !p.w.config.DeadlineHook:
-			r.value, r.err = from.FetchUntil(ctx, key, func(ctx context.Context) (value, time.Time, error) { return p.loadUntil(ctx, s.cache, key) })
+			r.value, r.err = from.FetchUntil(ctx, spelled, func(ctx context.Context) (value, time.Time, error) { return p.loadUntil(ctx, s.cache, key) })
 		case s.action == fetch:
-			r.value, r.err = from.Fetch(ctx, key, func(ctx context.Context) (value, error) { return p.loadOne(ctx, s.cache, key) })
+			r.value, r.err = from.Fetch(ctx, spelled, func(ctx context.Context) (value, error) { return p.loadOne(ctx, s.cache, key) })
 		case s.action == getResult:
-			full, err := from.GetResult(ctx, key)
+			full, err := from.GetResult(ctx, spelled)
 			r.value, r.tier, r.stale, r.err = full.Value, full.Tier, full.Stale, err
 		}
 		c.results = []result{r}
@@ -119,10 +119,10 @@ func (p *process) read(ctx context.Context, s *step) *call {
 // readMany makes the batch form of a read.
 func (p *process) readMany(ctx context.Context, c *call) (err error) {
 	var found map[int]value
-	keys := slices.Clone(c.keys)
+	keys := p.spell(c.keys...)
 	switch c.action {
 	case lookup:
-		for i, email := range keys {
+		for i, email := range c.keys {
 			keys[i] = p.indexKey(email)
 		}
 		found, err = p.index.GetMany(ctx, keys)
@@ -163,7 +163,7 @@ func (p *process) invalidate(ctx context.Context, c call) *call {
 		case invalidateTags:
 			return p.client.InvalidateTags(ctx, c.tags...)
 		}
-		return p.caches[c.cache].Invalidate(ctx, c.keys...)
+		return p.caches[c.cache].Invalidate(ctx, p.spell(c.keys...)...)
 	})
 }
 
@@ -183,7 +183,7 @@ func (p *process) commit(s *step) (before, after row, ok bool) {
 // update calls Update with a function that commits the step's change.
 func (p *process) update(ctx context.Context, s *step, name cacheName) (c *call, before, after row, ok bool) {
 	c = p.record(ctx, call{action: update, cache: name, keys: s.keys, timeout: s.timeout, inCallback: s.duration}, func(ctx context.Context, c *call) error {
-		_, err := p.caches[name].Update(ctx, s.keys[0], func(context.Context) (value, error) {
+		_, err := p.caches[name].Update(ctx, p.spell(s.keys...)[0], func(context.Context) (value, error) {
 			time.Sleep(s.duration / 2)
 			if before, after, ok = p.commit(s); !ok {
 				return value{}, errDatabase

@@ -106,6 +106,9 @@ func (p *process) openCache(name cacheName) *cache.Cache[int, value] {
 	if c.Versions && (name == rows || name == fetched) {
 		hooks.Version = func(v value) uint64 { return v.Version }
 	}
+	if c.Spellings {
+		hooks.Normalize = func(key int) int { return key % spellingStep }
+	}
 	if c.DeadlineHook {
 		hooks.ExpiresAt = p.w.expiresAt
 	}
@@ -122,6 +125,20 @@ func (p *process) openCache(name cacheName) *cache.Cache[int, value] {
 		loader = func(ctx context.Context, keys []int) (map[int]value, error) { return p.load(ctx, name, keys) }
 	}
 	return must1(cache.New(p.client, string(name), loader, policy, hooks))
+}
+
+// spellingStep is the difference between the spellings of a key. It exceeds every key.
+const spellingStep = 1 << 20
+
+// spell returns keys as the process passes them to its reads and invalidations.
+func (p *process) spell(keys ...int) []int {
+	keys = slices.Clone(keys)
+	for i := range keys {
+		if p.w.config.Spellings {
+			keys[i] += p.slot * spellingStep
+		}
+	}
+	return keys
 }
 
 // firstAlias plus an email is the second key of its row, which processes in odd slots look up.

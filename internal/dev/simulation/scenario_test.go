@@ -78,6 +78,7 @@ type config struct {
 	LocalOnly        cacheName // the cache that has that option
 	LocalBytes       int64     // of each client
 	Aliases          bool      // the index has a second key for each email
+	Spellings        bool      // each process has its own spelling of a key, which Hooks.Normalize removes
 	IndexNegativeTTL time.Duration
 
 	MaxDelay      time.Duration        // of a message in one direction, without faults

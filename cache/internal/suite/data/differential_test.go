@@ -101,6 +101,9 @@ func randomHooks(r *rand.Rand, policy cache.Policy) (hooks cache.Hooks[int, item
 	if use("Key") {
 		hooks.Key = func(dst []byte, key int) ([]byte, error) { return fmt.Appendf(dst, "item-%d", key), nil }
 	}
+	if use("Normalize") {
+		hooks.Normalize = func(key int) int { return min(key, 2) } // the keys of the batches stay distinct
+	}
 	if use("Codec") {
 		hooks.Codec = cache.NewCodec[item]("json", json.Marshal, json.Unmarshal)
 	}
