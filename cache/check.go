@@ -125,7 +125,7 @@ const reportFailureFor = 10 * time.Minute
 func (c *core) findings() (found []Finding) {
 	warn := func(what, why, do string) { found = append(found, c.warning(what, why, do)) }
 	for _, path := range c.Losses.Paths() {
-		warn(fmt.Sprintf("loses %s of %v in its codec", path, c.valueType), "callers receive incomplete values, and saving one can erase data", engine.LossRemedy)
+		warn(fmt.Sprintf("loses %s of %v in its codec", path, c.valueType), "callers receive changed or incomplete values, and saving one can erase data", engine.LossRemedy)
 	}
 	if c.policy.Authoritative && c.client.Local() && c.Local.Lost.Load() > 0 {
 		warn(fmt.Sprintf("is authoritative, but has evicted %d values", c.Local.Lost.Load()), "they are lost", "raise Policy.LocalEntries and LocalBytes")

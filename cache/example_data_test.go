@@ -178,3 +178,21 @@ func ExampleNewMultiIndex() {
 	// {[]} cache: not found
 	// {[new]} <nil>
 }
+
+func ExampleNewCodec_cause() {
+	ctx, client := context.Background(), must(cache.OpenLocal(cache.Config{}))
+	defer client.Close()
+	marshal := func(card *string) ([]byte, error) { return nil, fmt.Errorf("invalid card %s", *card) }
+	codec := cache.NewCodec[string]("card", marshal, func([]byte, *string) error { return nil })
+	cards := must(cache.New(client, "card", nil, cache.Policy{TTL: time.Hour}, cache.Hooks[int, string]{Codec: codec}))
+
+	err := cards.Set(ctx, 1, "4242")
+	fmt.Println(err)
+	var hidden interface{ Cause() error }
+	if errors.As(err, &hidden) {
+		fmt.Println(hidden.Cause())
+	}
+	// Output:
+	// cache: set card 1: codec failed: encode: an error of type *errors.errorString, which is not shown because it may quote the value
+	// invalid card 4242
+}

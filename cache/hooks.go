@@ -22,8 +22,8 @@ import (
 // [Client.Check] and by audits. That includes a rounded number, and a time whose offset has changed, as
 // msgpack's do. If the loss is intended, tag the field `nearside:"transient"` or set [Hooks].Transient.
 //
-// A codec's error or panic may quote a value, so errors and logs show only its type. Use errors.As or
-// errors.Unwrap to get the cause.
+// A codec's error or panic may quote a value, so errors and logs show only its type. errors.Is and errors.As
+// still find the cause, and the error that hides it has the method Cause() error.
 type Codec[V any] = codec.Codec[V]
 
 // NewCodec returns a codec for a library's Marshal and Unmarshal functions:

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/go-nearside/nearside/cache"
@@ -30,6 +31,9 @@ func newPasswordLogins(client *cache.Client, db *pgxpool.Pool, matches func(hash
 	}
 	load := func(ctx context.Context, userID int64) (logouts int64, err error) {
 		err = db.QueryRow(ctx, "SELECT logouts FROM users WHERE id = $1", userID).Scan(&logouts)
+		if errors.Is(err, pgx.ErrNoRows) {
+			return 0, cache.ErrNotFound
+		}
 		return logouts, err
 	}
 	logouts, err := cache.New(client, "logouts", cache.Single(load), cache.Policy{TTL: 5 * time.Minute})
@@ -41,10 +45,10 @@ func (l *passwordLogins) logIn(ctx context.Context, userID int64, password strin
 	login := Login{UserID: userID}
 	// One query reads both, so that a reset during the check ends this session too.
 	err = l.db.QueryRow(ctx, "SELECT password_hash, logouts FROM users WHERE id = $1", userID).Scan(&hash, &login.Logouts)
-	if err != nil {
+	if err != nil && !errors.Is(err, pgx.ErrNoRows) {
 		return "", err
 	}
-	if !l.matches(hash, password) {
+	if err != nil || !l.matches(hash, password) {
 		return "", errWrongPassword
 	}
 	token = rand.Text()
@@ -56,14 +60,11 @@ func (l *passwordLogins) authenticate(ctx context.Context, token string) (Login,
 	if err != nil {
 		return Login{}, err
 	}
-	logouts, err := l.logouts.Get(ctx, login.UserID)
-	if err != nil {
-		return Login{}, err
+	logouts, err := l.logouts.Get(cache.Consistent(ctx), login.UserID) // a local copy could be milliseconds behind
+	if errors.Is(err, cache.ErrNotFound) || err == nil && login.Logouts < logouts {
+		return Login{}, cache.ErrNotCached // deleted or logged out
 	}
-	if login.Logouts < logouts {
-		return Login{}, cache.ErrNotCached // logged out
-	}
-	return login, nil
+	return login, err
 }
 
 func (l *passwordLogins) resetPassword(ctx context.Context, userID int64, hash string) error {

@@ -2,7 +2,6 @@ package recipes
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"sync"
 	"testing"
@@ -49,6 +48,14 @@ func TestLogOutEverywhere_EndsALoginThatOverlapsTheReset(t *testing.T) {
 	must(t, err)
 	_, err = logins.authenticate(ctx, after)
 	must(t, err)
+
+	_, err = db.Exec(ctx, "DELETE FROM users")
+	must(t, errors.Join(err, logins.logouts.Invalidate(ctx, 1)))
+	_, err = logins.authenticate(ctx, after)
+	mustBeLoggedOut(t, "a deleted user", err)
+	if _, err := logins.logIn(ctx, 1, "new"); !errors.Is(err, errWrongPassword) {
+		t.Errorf("a deleted user: %v", err)
+	}
 }
 
 // TestRevocation_OutlastsTheLeeway checks that a token stays revoked for as long as a verifier with a slow clock accepts it.
@@ -59,6 +66,9 @@ func TestRevocation_OutlastsTheLeeway(t *testing.T) {
 			revoked, err := newRevoked(server.Open(cache.Config{}))
 			must(t, err)
 			must(t, revoke(t.Context(), revoked, "issued by a fast clock", time.Now().Add(tokenLifetime+clockSkew)))
+			if revoke(t.Context(), revoked, "endless", time.Time{}) == nil {
+				t.Error("a token without an expiry counts as revoked")
+			}
 			expires := time.Now().Add(expiresIn)
 			must(t, revoke(t.Context(), revoked, "stolen", expires))
 			time.Sleep(time.Until(expires) + leeway + clockSkew - time.Second)
@@ -73,86 +83,108 @@ func TestRevocation_OutlastsTheLeeway(t *testing.T) {
 	}
 }
 
-// openRotating returns the sessions of one instance, and a function that creates one.
-func openRotating(t *testing.T, client *cache.Client) (r *rotatingSessions, logIn func() string) {
+func openRotating(t *testing.T, client *cache.Client) *rotatingSessions {
 	sessions, err := newSessions(client)
 	must(t, err)
-	r, err = newRotatingSessions(client, sessions)
+	r, err := newRotatingSessions(client, sessions)
 	must(t, err)
-	return r, func() string {
-		token := rand.Text()
-		must(t, sessions.Set(t.Context(), token, Session{42}))
-		return token
+	return r
+}
+
+func mustLogIn(t *testing.T, r *rotatingSessions) (token string) {
+	token, err := r.logIn(t.Context(), Session{42})
+	must(t, err)
+	return token
+}
+
+func checkLoggedIn(t *testing.T, r *rotatingSessions, token string) {
+	t.Helper()
+	if session, _, err := r.get(t.Context(), token); err != nil || session.UserID != 42 {
+		t.Errorf("got %+v, %v", session, err)
 	}
 }
 
 func TestRotation_ParallelRequestsStayLoggedIn(t *testing.T) {
 	server, ctx := redistest.Start(t), t.Context()
-	here, logIn := openRotating(t, openClient(t, server))
-	there, _ := openRotating(t, openClient(t, server))
+	instances := []*rotatingSessions{openRotating(t, openClient(t, server)), openRotating(t, openClient(t, server))}
 	for range 20 {
-		old, successors := logIn(), make([]string, 6)
+		old, successors := mustLogIn(t, instances[0]), make([]string, 6)
 		var requests sync.WaitGroup
 		for i := range successors {
-			r := []*rotatingSessions{here, there}[i%2]
+			requests.Go(func() { checkLoggedIn(t, instances[i%2], old) })
 			requests.Go(func() {
-				var err error
-				successors[i], err = r.rotate(ctx, old)
-				if err != nil {
-					t.Errorf("rotate: %v", err)
+				next, err := instances[i%2].rotate(ctx, old)
+				if err != nil || next == old {
+					t.Errorf("rotate returned %q, %v", next, err)
 				}
-			})
-			requests.Go(func() {
-				if session, _, err := r.get(ctx, old); err != nil || session.UserID != 42 {
-					t.Errorf("get: %+v, %v", session, err)
-				}
+				successors[i] = next
 			})
 		}
 		requests.Wait()
-		_, current, err := there.get(ctx, old)
-		must(t, err)
-		for _, successor := range successors {
-			if successor != current || successor == old {
-				t.Fatalf("%s has the successors %q, and leads to %s", old, successors, current)
-			}
+		for _, next := range successors { // the browser may keep any of them
+			checkLoggedIn(t, instances[1], next)
+		}
+		must(t, instances[0].logOut(ctx, old))
+		for _, next := range successors {
+			_, _, err := instances[1].get(ctx, next)
+			mustBeLoggedOut(t, "a successor", err)
 		}
 	}
 }
 
-// TestRotation_LogoutWinsAtEveryStep logs out before each of a rotation's calls, and after the last.
+// interruptRotation rotates a token once for each of that function's calls, and runs an event before that call. check
+// gets another instance, and the result.
+func interruptRotation(t *testing.T, event func(other *rotatingSessions, old string, cancel func()), check func(other *rotatingSessions, old, next string, err error)) {
+	server := cachetest.NewRedis(t)
+	there, beforeCall := openRotating(t, server.Open(cache.Config{})), func() {}
+	hook := func(token string) string { // a cache calls Normalize at the start of each call
+		beforeCall()
+		return token
+	}
+	tokens, err := cache.New(server.Open(cache.Config{}), "token", nil, there.tokens.Policy(), cache.Hooks[string, Token]{Normalize: hook})
+	must(t, err)
+	here := &rotatingSessions{tokens, there.sessions}
+	for step := range 3 {
+		ctx, cancel := context.WithCancel(t.Context())
+		old, calls := mustLogIn(t, there), 0
+		beforeCall = func() {
+			if calls == step {
+				event(there, old, cancel)
+			}
+			calls++
+		}
+		next, err := here.rotate(ctx, old)
+		cancel()
+		check(there, old, next, err)
+	}
+}
+
 func TestRotation_LogoutWinsAtEveryStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		server, ctx := cachetest.NewRedis(t), t.Context()
-		there, logIn := openRotating(t, server.Open(cache.Config{}))
-		client := server.Open(cache.Config{})
-		beforeCall := func() {}
-		hook := func(token string) string { // a cache calls Normalize at the start of each call
-			beforeCall()
-			return token
-		}
-		sessions, err := cache.New(client, "session", nil, there.sessions.Policy(), cache.Hooks[string, Session]{Normalize: hook})
-		must(t, err)
-		successors, err := cache.New(client, "successor", nil, there.successors.Policy(), cache.Hooks[string, string]{Normalize: hook})
-		must(t, err)
-		here := &rotatingSessions{sessions, successors}
-		for step := range 5 {
-			old, calls := logIn(), 0
-			logOut := sync.OnceFunc(func() { must(t, there.logOut(ctx, old)) })
-			beforeCall = func() {
-				if calls == step {
-					logOut()
-				}
-				calls++
+		interruptRotation(t, func(r *rotatingSessions, old string, _ func()) {
+			must(t, r.logOut(t.Context(), old))
+		}, func(r *rotatingSessions, old, next string, err error) {
+			must(t, err)
+			again, err := r.rotate(t.Context(), next)
+			must(t, err)
+			for _, token := range []string{old, next, again} {
+				_, _, err := r.get(t.Context(), token)
+				mustBeLoggedOut(t, "after the logout", err)
 			}
-			next, err := here.rotate(ctx, old)
-			logOut()
-			if err == nil {
-				_, _, err = there.get(ctx, next)
-			}
-			mustBeLoggedOut(t, "the successor", err)
-			_, _, err = there.get(ctx, old)
-			mustBeLoggedOut(t, "the old token", err)
-		}
+		})
+	})
+}
+
+func TestRotation_CanBeRepeatedAfterAnAbortedRequest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		interruptRotation(t, func(_ *rotatingSessions, _ string, cancel func()) {
+			cancel()
+		}, func(r *rotatingSessions, old, _ string, _ error) {
+			next, err := r.rotate(t.Context(), old)
+			must(t, err)
+			time.Sleep(time.Minute)
+			checkLoggedIn(t, r, next)
+		})
 	})
 }
 
@@ -165,12 +197,12 @@ func TestRotation_OldTokenEnds(t *testing.T) {
 		"with its successor": func(ctx context.Context, r *rotatingSessions, next string) error { return r.logOut(ctx, next) },
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			r, logIn := openRotating(t, cachetest.NewRedis(t).Open(cache.Config{}))
-			old := logIn()
+			r := openRotating(t, cachetest.NewRedis(t).Open(cache.Config{}))
+			old := mustLogIn(t, r)
 			next, err := r.rotate(t.Context(), old)
 			must(t, err)
 			must(t, end(t.Context(), r, next))
-			_, err = r.rotate(t.Context(), old)
+			_, _, err = r.get(t.Context(), old)
 			mustBeLoggedOut(t, name, err)
 		})
 	}

@@ -22,6 +22,9 @@ func newRevoked(client *cache.Client) (*Revoked, error) {
 }
 
 func revoke(ctx context.Context, revoked *Revoked, tokenID string, expires time.Time) error {
+	if expires.IsZero() {
+		return errors.New("a token without an expiry would outlive its revocation")
+	}
 	_, err := revoked.AddUntil(ctx, tokenID, true, expires.Add(leeway+clockSkew))
 	return err
 }

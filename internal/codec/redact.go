@@ -3,6 +3,8 @@ package codec
 import (
 	"encoding/json"
 	"fmt"
+	"runtime"
+	"strings"
 
 	"github.com/go-nearside/nearside/internal/guard"
 )
@@ -27,14 +29,20 @@ type redactedError struct{ cause error }
 
 func (e *redactedError) Unwrap() error { return e.cause }
 
+// Cause lets a developer print an error whose type is not exported.
+func (e *redactedError) Cause() error { return e.cause }
+
 func (e *redactedError) Error() string { return describeFailure(e.cause) }
 
-// describeFailure calls no method of err.
+// describeFailure returns no text of err, unless that is an Error.
 func describeFailure(err error) string {
 	switch err := err.(type) {
 	case Error:
 		return string(err)
 	case *guard.PanicError:
+		if cause, ok := err.Value.(runtime.Error); ok && strings.HasSuffix(cause.Error(), "nil pointer dereference") {
+			return "panic: nil pointer dereference"
+		}
 		return fmt.Sprintf("panic with a %T, which is not shown because it may quote the value", err.Value)
 	case *json.UnsupportedTypeError:
 		return fmt.Sprintf("JSON cannot store the type %v", err.Type)

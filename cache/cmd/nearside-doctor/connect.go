@@ -30,7 +30,7 @@ func parseAddress(address string) (*url.URL, error) {
 		return nil, errors.New("there is no address; pass one, or set REDIS_URL")
 	case strings.HasPrefix(address, "/"):
 		address = "unix://" + address
-	case !strings.Contains(address, "://"):
+	case !strings.Contains(address, "://") && !strings.HasPrefix(address, "unix:/"):
 		address = "redis://" + address
 	}
 	_, afterScheme, _ := strings.Cut(address, "://")

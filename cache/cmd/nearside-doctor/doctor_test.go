@@ -58,7 +58,7 @@ func TestDoctor_AcceptsUsualAddresses(t *testing.T) {
 	nodes := redistest.SharedCluster(t).Nodes()
 	t.Setenv("REDIS_URL", `"redis://`+addr+"\"\r\n")
 	for _, args := range [][]string{
-		{}, {addr}, {"VALKEY://" + addr + "/1"}, {"default:any@" + addr}, {"unix://" + socket + "?db=1"}, {socket},
+		{}, {addr}, {"VALKEY://" + addr + "/1"}, {"default:any@" + addr}, {"unix://" + socket + "?db=1"}, {socket}, {"unix:" + socket},
 		{"-timeout", "30s", addr}, {addr, "--namespace", "shop"},
 		{"redis://" + nodes[0].Addr() + "?addr=" + nodes[1].Addr()},
 	} {

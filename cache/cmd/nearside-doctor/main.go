@@ -32,7 +32,7 @@ const usage = `usage: nearside-doctor [flags] ADDRESS
   -namespace NAME  test in this namespace, for a user whose ACL covers only that one
   -timeout 2s      limit for each step
 ADDRESS is host:port, redis[s]://[user:password@]host:port[/db] or unix:///path, and defaults to
-$REDIS_URL. Percent-encode special characters in the password.
+$REDIS_URL. Use rediss:// for TLS, and percent-encode special characters in the password.
 For Sentinel, append ?master_name=NAME&username=USER&password=PASSWORD with the primary's
 credentials, if any. Credentials before the @ are sent only to Sentinel.
 `

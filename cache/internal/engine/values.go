@@ -28,7 +28,7 @@ type CodecFailure struct {
 
 // encode sets the payload of a fill, and its entry to a new row with the decoded payload. Callers get that row, so
 // that the first read returns the same value as later ones. lost has the paths at which it differs from the source.
-// The error wraps a *guard.PanicError or ErrCodec.
+// The error wraps ErrCodec, and after a panic also a *guard.PanicError.
 func (e *Engine) encode(fill *store.Fill, source *Row) (lost []string, err error) {
 	fill.Expires = source.Expires
 	if e.policy.LocalOnly {
@@ -61,21 +61,13 @@ func (e *Engine) roundTrip(source *Row) (payload []byte, decoded *Row, err error
 		return err
 	})
 	if err != nil {
-		return nil, nil, codecError("encode", err)
+		return nil, nil, fmt.Errorf("%w: encode: %w", ErrCodec, err)
 	}
 	decoded, err = e.decode(e.keys.Of(source), payload)
 	if err != nil {
-		return nil, nil, codecError("read back", err)
+		return nil, nil, fmt.Errorf("%w: read back: %w", ErrCodec, err)
 	}
 	return payload, decoded, nil
-}
-
-// codecError wraps the failure of a step with ErrCodec, unless it is a panic.
-func codecError(step string, err error) error {
-	if isPanic(err) {
-		return err
-	}
-	return fmt.Errorf("%w: %s: %w", ErrCodec, step, err)
 }
 
 // encodeAnswer is encode for a loaded value. One that cannot be encoded is still returned, unless the codec panicked.
@@ -88,7 +80,7 @@ func (e *Engine) encodeAnswer(fill *store.Fill, a *Answer) (ok bool) {
 	case isPanic(err):
 		a.Row, a.Err = nil, err
 	default:
-		e.warnHook("failed to encode a value; it is returned without being cached; set Hooks.Codec or Policy.LocalOnly if JSON cannot represent its type", err)
+		e.warnHook("failed to encode a value; it is returned without being cached; if the codec cannot represent its type, change Hooks.Codec or set Policy.LocalOnly", err)
 	}
 	return false
 }

@@ -75,6 +75,7 @@ func TestRedaction_CodecFailures(t *testing.T) {
 				_, addErr := c.Add(ctx, 3, value)
 				writeErrs := []error{updateErr, addErr, c.Set(ctx, 4, value), c.SetMany(ctx, map[int]quoting{5: value})}
 				for _, err := range writeErrs {
+					MustBe(t, err, cache.ErrCodec)
 					if cause, ok := errors.AsType[*quotingError](err); !ok || cause.text != value.text {
 						t.Errorf("%v does not wrap its cause", err)
 					}

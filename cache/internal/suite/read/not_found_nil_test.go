@@ -7,6 +7,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache"
 	. "github.com/go-nearside/nearside/cache/internal/suite"
+	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
 // TestNilPointer_IsCachedLikeAMissingRow checks that a row that is inserted without an invalidation appears after
@@ -58,6 +59,17 @@ func TestNilPointer_IsNotServedStale(t *testing.T) {
 		time.Sleep(time.Minute)
 		_, err := c.Fetch(t.Context(), 1, func(context.Context) (*Article, error) { return nil, ErrDatabase })
 		MustBe(t, err, ErrDatabase)
+	})
+}
+
+func TestNilPointer_DereferenceInAHookIsNamed(t *testing.T) {
+	WithLog(t, func(t *testing.T, client *cache.Client, log *redistest.Log) {
+		version := func(a *Article) uint64 { return uint64(a.Views) }
+		c := MustNew(t, client, "article", nil, cache.Policy{TTL: time.Hour}, cache.Hooks[int, *Article]{Version: version})
+		Must(c.Fetch(t.Context(), 1, func(context.Context) (*Article, error) { return nil, nil }))
+		if log.Count("nil pointer dereference") != 1 {
+			t.Errorf("the log has %q", log.String())
+		}
 	})
 }
 
