@@ -121,6 +121,51 @@ func TestChangingPeriod_WindowKeepsItsEnd(t *testing.T) {
 	}
 }
 
+func TestChangingPeriod_StrictWindowHoldsUntilItsDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, end, admitted := newLimiter(t, dialFake(t), ample), time.Now().Add(24*time.Hour), 0
+		for left := time.Until(end); left > time.Second; left = time.Until(end) {
+			if allow(t, l, "id", 1, ratelimit.Per(5, left).Strict().Named("plan")).Allowed {
+				admitted++
+			}
+			time.Sleep(left / 5)
+		}
+		if admitted != 5 {
+			t.Errorf("%d calls were admitted, want 5", admitted)
+		}
+	})
+}
+
+// TestChangingCount_BucketKeepsItsDebt checks that a change within one period frees nothing, however old the usage is.
+func TestChangingCount_BucketKeepsItsDebt(t *testing.T) {
+	for name, algorithm := range algorithms {
+		synctest.Test(t, func(t *testing.T) {
+			l := newLimiter(t, dialFake(t), ample)
+			allow(t, l, "id", 1000, algorithm(ratelimit.PerSecond(1000).Named("plan")))
+			time.Sleep(500 * time.Millisecond)
+			if r := allow(t, l, "id", 1, ratelimit.PerSecond(100).Named("plan")); r.Allowed {
+				t.Errorf("%s: %+v", name, r)
+			}
+		})
+	}
+}
+
+func TestGiveBack_AfterThePeriodChanged(t *testing.T) {
+	for _, name := range []string{"fixed", "strict"} {
+		synctest.Test(t, func(t *testing.T) {
+			l, hourly, perMinute := newLimiter(t, dialFake(t), ample), algorithms[name](ratelimit.PerHour(9).Named("plan")), ratelimit.PerMinute(9).Strict().Named("plan")
+			allow(t, l, "id", 1, hourly)
+			time.Sleep(20 * time.Second)
+			charged := allow(t, l, "id", 4, hourly)
+			allow(t, l, "id", 1, perMinute)
+			err := l.GiveBack(t.Context(), charged)
+			if r := allow(t, l, "id", 1, perMinute); err != nil || r.Remaining != 6 {
+				t.Errorf("%s: %d remaining, %v", name, r.Remaining, err)
+			}
+		})
+	}
+}
+
 func TestSettle_AfterTheLimitChanged(t *testing.T) {
 	for name, limit := range map[string]func(end time.Time, call int64) ratelimit.Limit{
 		"deadline": func(end time.Time, _ int64) ratelimit.Limit { return ratelimit.Per(100, time.Until(end)).Fixed() },

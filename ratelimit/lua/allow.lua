@@ -59,14 +59,13 @@ local function decide(key, stored, request, now)
   local function refund(e, owed, chargedAt, level)
     local age = max(0, e.now - floor(chargedAt / e.unit))
     if e.log then
-      for i = #e.log, 1, -1 do
-        local part = e.log[i]
-        if part[1] == age then
-          local gone = min(owed, part[2])
-          part[2], owed, e.debt = part[2] - gone, owed - gone, e.debt - gone
-          if part[2] == 0 then table.remove(e.log, i) end
-        end
+      local kept = {}
+      for _, part in ipairs(e.log) do
+        local gone = part[1] >= age and min(owed, part[2]) or 0 -- carryOver may have dated the charge earlier
+        part[2], owed, e.debt = part[2] - gone, owed - gone, e.debt - gone
+        if part[2] > 0 then kept[#kept + 1] = part end
       end
+      e.log = kept
     elseif e.kind == 'b' then
       -- Without the charge, the debt would now be lower by at most its minimum since then. This is a lower bound of that minimum.
       local withheld = owed - max(0, min(owed, max(owed, level) - age * e.n))
@@ -130,6 +129,13 @@ local function decide(key, stored, request, now)
     return found
   end
 
+  -- memory returns the time after which an entry has forgotten the call that last named it.
+  local function memory(e)
+    if e.kind == 'b' then return ceil(e.capacity / e.n) * e.unit end
+    if e.kind == 'c' then return (max(0, e.n + e.u - e.seen) + skew) * e.unit end
+    return e.u * e.unit
+  end
+
   -- requestsOf returns {time, count} for the requests that count in an entry, oldest first. A window dates them at its start, or at
   -- the start of their step, and a bucket at its last use.
   local function requestsOf(e)
@@ -139,23 +145,35 @@ local function decide(key, stored, request, now)
     return requests
   end
 
+  -- dateIn returns the unit of time at which a new window counts a request of another version. If the request would have left an old
+  -- window about when the new period ends, both periods were computed from one deadline, and the request keeps that end.
+  local function dateIn(e, old, time)
+    local period, ends = e.u * e.unit, time + old.u * old.unit
+    local sameEnd = old.kind ~= 'b' and math.abs(now + period - ends) <= min(period, skew * 1e6) + old.unit
+    if sameEnd then return max(floor(time / e.unit), ceil((ends - period) / e.unit)) end
+    return floor(time / e.unit)
+  end
+
   -- carryOver charges a new entry with the requests of another version that are recent enough to count under its numbers.
+  -- It returns the age of the oldest.
   local function carryOver(e, old)
-    local requests = requestsOf(old)
-    if e.kind == 'w' and old.kind == 'w' then -- a window keeps its end if that is near, as for a period that is computed from a deadline
-      local period, ends = e.u * e.unit, (old.at + old.u) * old.unit
-      local isNear = ends <= now + period + min(period, skew * 1e6)
-      if isNear then requests[1][1] = max(requests[1][1], min(now, ends - period)) end
-    end
-    for _, request in ipairs(requests) do
-      local age, owed = max(0, e.now - floor(request[1] / e.unit)), ceil(request[2] * e.each)
+    local oldest = 0
+    local shorter = memory(e) + 2 * old.unit < memory(old) -- by more than the step of a strict window
+    for _, request in ipairs(requestsOf(old)) do
+      local time, owed = request[1], ceil(request[2] * e.each)
       if e.kind == 'b' then
-        e.debt = max(e.debt, min(e.debt + owed, e.capacity - age * e.n))
-      elseif age < e.u then
-        if e.kind == 'w' and e.debt == 0 then e.at = e.now - age end
-        charge(e, owed, age)
+        local refill = shorter and max(0, e.now - floor(time / e.unit)) * e.n or 0
+        e.debt = max(e.debt, min(e.debt + owed, e.capacity - refill))
+      else
+        local age = max(0, e.now - dateIn(e, old, time))
+        if age < e.u then
+          charge(e, owed, age)
+          oldest = max(oldest, age)
+        end
       end
     end
+    if e.kind == 'w' then e.at = e.now - oldest end
+    return oldest
   end
 
   -- lookup returns the entry of the limit at fields[i], and creates it if necessary.
@@ -176,11 +194,12 @@ local function decide(key, stored, request, now)
       if active or #ids >= maxUnnamed then return lookup(i, shared, active and 0 or ceil(total * e.each)) end
     end
     if used > 0 then charge(e, used) end
-    for _, old in pairs(entries) do -- the fullest version determines the usage
+    local age = 0
+    for _, old in pairs(entries) do -- the fullest version determines the usage, or of equal ones that whose requests count longest
       if old.group == e.group and old.debt > 0 then
         local carried = entry(id, slot, unpack(fields, i + 1, i + 5))
-        carryOver(carried, old)
-        if carried.debt > e.debt then e = carried end
+        local carriedAge = carryOver(carried, old)
+        if carried.debt > e.debt or carried.debt == e.debt and carriedAge < age then e, age = carried, carriedAge end
       end
     end
     changed = changed or e.debt > 0
@@ -238,13 +257,6 @@ local function decide(key, stored, request, now)
       end
     end
     return table.concat(parts, '.')
-  end
-
-  -- memory returns the time after which an entry has forgotten the call that last named it.
-  local function memory(e)
-    if e.kind == 'b' then return ceil(e.capacity / e.n) * e.unit end
-    if e.kind == 'c' then return (max(0, e.n + e.u - e.seen) + skew) * e.unit end
-    return e.u * e.unit
   end
 
   -- An entry is dropped when its debt is gone, when no call has named it for a full refill, or when its group has enough newer versions.

@@ -44,7 +44,7 @@ var otherMutants = []mutant{
 	},
 	{
 		name:  "plan: a bucket carries over requests of any age",
-		edits: []edit{{"ratelimit/lua/allow.lua", "e.capacity - age * e.n", "e.capacity"}},
+		edits: []edit{{"ratelimit/lua/allow.lua", "e.capacity - refill", "e.capacity"}},
 		test:  "TestChangingPeriod_UpgradeEndsTheLockout$", in: "./ratelimit",
 	},
 	{
@@ -54,7 +54,7 @@ var otherMutants = []mutant{
 	},
 	{
 		name:  "plan: a window forgets its deadline",
-		edits: []edit{{"ratelimit/lua/allow.lua", "if isNear then", "if false then"}},
+		edits: []edit{{"ratelimit/lua/allow.lua", "if sameEnd then", "if false then"}},
 		test:  "TestChangingPeriod_WindowKeepsItsEnd$", in: "./ratelimit",
 	},
 	{
