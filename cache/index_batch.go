@@ -7,6 +7,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/go-nearside/nearside/cache/internal/engine"
+	"github.com/go-nearside/nearside/internal/codec"
 	"github.com/go-nearside/nearside/internal/guard"
 )
 
@@ -64,7 +65,7 @@ func (x *Index[S, K, V]) lookupMany(ctx context.Context, keys []S) map[S]*lookup
 			guard.Run(func() error {
 				*a = x.resolve(own, key, x.recheckAbsence(own, key, id, fresh), row)
 				return nil
-			}, func(panicked error) { a.Err = cmp.Or(panicked, a.Err) })
+			}, func(panicked error) { a.Err = cmp.Or(codec.Redact(panicked), a.Err) })
 			return nil
 		}
 		if row != nil && row.Origin != 0 && row.Origin == id.Origin { // it usually needs no query

@@ -59,24 +59,32 @@ func (s spellings[K]) restore(failed map[K]error) (restored map[K]error) {
 
 var errAmbiguous = fmt.Errorf("%w: Hooks.Normalize maps another key of the batch to the same one", ErrBadKey)
 
-// normalizing returns a loader that normalizes the keys of its rows, because a source may return its own spelling.
+// normalizing returns a loader that normalizes the keys of its rows and errors, because a source may return its own spelling.
 func normalizing[K comparable, V any](load Loader[K, V], normalize func(K) K) Loader[K, V] {
 	if normalize == nil {
 		return load
 	}
 	return func(ctx context.Context, keys []K) (map[K]V, error) {
 		found, err := load(ctx, keys)
-		if len(found) == 0 {
-			return found, err
+		if failed, ok := err.(*KeyErrors[K]); ok && failed != nil {
+			err = &KeyErrors[K]{ByKey: withNormalKeys(failed.ByKey, normalize)}
 		}
-		normalized := make(map[K]V, len(found))
-		for key, value := range found {
-			normal := normalize(key)
-			if exact, ok := found[normal]; ok {
-				value = exact
-			}
-			normalized[normal] = value
-		}
-		return normalized, err
+		return withNormalKeys(found, normalize), err
 	}
+}
+
+// withNormalKeys returns a copy of a map with normalized keys. Of several spellings, the normal one takes precedence.
+func withNormalKeys[K comparable, V any](byKey map[K]V, normalize func(K) K) map[K]V {
+	if len(byKey) == 0 {
+		return byKey
+	}
+	normalized := make(map[K]V, len(byKey))
+	for key, value := range byKey {
+		normal := normalize(key)
+		if exact, ok := byKey[normal]; ok {
+			value = exact
+		}
+		normalized[normal] = value
+	}
+	return normalized
 }

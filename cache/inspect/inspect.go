@@ -161,7 +161,7 @@ func (h *handler) cache(name string) (cache.Untyped, error) {
 			return c, nil
 		}
 	}
-	return nil, &httpError{http.StatusNotFound, fmt.Sprintf("unknown cache %q; this process has %q", name, names)}
+	return nil, &httpError{http.StatusNotFound, fmt.Sprintf("unknown cache %.200q; this process has %q", name, names)}
 }
 
 // drop handles a POST request.
@@ -221,6 +221,6 @@ func (h *handler) drop(r *http.Request) (any, error) {
 		}
 		return dropped{Dropped: "all keys of " + cmp.Or(strings.Join(names, ", "), "no cache")}, errors.Join(errs...)
 	default:
-		return nil, &httpError{http.StatusBadRequest, fmt.Sprintf("drop is %q: must be key, cache, tag or everything", what)}
+		return nil, &httpError{http.StatusBadRequest, fmt.Sprintf("drop is %.100q: must be key, cache, tag or everything", what)}
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"strconv"
 	"strings"
 
 	"github.com/go-nearside/nearside/internal/option"
@@ -62,13 +61,13 @@ func (o Options) validate() error {
 		}
 	}
 	c := o.cookie()
-	name, lowerName := strconv.Quote(c.Name), strings.ToLower(c.Name)
+	name, lowerName := option.Quote(c.Name), strings.ToLower(c.Name)
 	host := strings.HasPrefix(lowerName, "__host-")
 	require((&http.Cookie{Name: c.Name}).Valid() == nil, "CookieName", name, "must be a valid cookie name")
 	require(c.Secure || !host && !strings.HasPrefix(lowerName, "__secure-"), "CookieName", name, "this prefix requires Options.Secure")
 	require(!host || c.Domain == "" && c.Path == "/", "CookieName", name, `this prefix requires the path "/" and no domain`)
-	require((&http.Cookie{Name: Cookie, Domain: c.Domain}).Valid() == nil, "Domain", strconv.Quote(c.Domain), "must be a domain name, without a scheme or port")
-	require(c.Path[0] == '/' && (&http.Cookie{Name: Cookie, Path: c.Path}).Valid() == nil, "Path", strconv.Quote(c.Path), "must be a URL path that starts with a slash")
+	require((&http.Cookie{Name: Cookie, Domain: c.Domain}).Valid() == nil, "Domain", option.Quote(c.Domain), "must be a domain name, without a scheme or port")
+	require(c.Path[0] == '/' && (&http.Cookie{Name: Cookie, Path: c.Path}).Valid() == nil, "Path", option.Quote(c.Path), "must be a URL path that starts with a slash")
 	require(c.SameSite >= http.SameSiteDefaultMode && c.SameSite <= http.SameSiteNoneMode, "SameSite", int(c.SameSite), "must be a constant of net/http")
 	require(c.Secure || c.SameSite != http.SameSiteNoneMode, "SameSite", "http.SameSiteNoneMode", "requires Options.Secure")
 	require(c.Secure || !c.Partitioned, "Partitioned", true, "requires Options.Secure")

@@ -2,11 +2,10 @@ package codec
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/json"
-	"math/big"
 	"reflect"
 	"strconv"
+	"strings"
 	"time"
 )
 
@@ -73,13 +72,27 @@ func sameNumber(a, b reflect.Value) bool {
 	if a.CanFloat() && b.CanFloat() && a.Float() == b.Float() {
 		return true
 	}
-	textA, textB := decimal(a), decimal(b)
-	if textA == textB {
-		return true
+	return scientific(decimal(a)) == scientific(decimal(b))
+}
+
+// scientificForm is the same for all spellings of a decimal number: 0.digits times ten to the power of exponent.
+type scientificForm struct {
+	negative bool
+	digits   string // without leading and trailing zeros
+	exponent int64
+}
+
+// scientific works on the text, because arithmetic on a number such as 1e-999999 would be slow.
+func scientific(text string) scientificForm {
+	text, negative := strings.CutPrefix(strings.ToLower(text), "-")
+	mantissa, power, _ := strings.Cut(text, "e")
+	whole, fraction, _ := strings.Cut(mantissa, ".")
+	digits := strings.TrimLeft(whole+fraction, "0")
+	if digits == "" {
+		return scientificForm{}
 	}
-	x, okA := new(big.Rat).SetString(textA)
-	y, okB := new(big.Rat).SetString(textB)
-	return okA && okB && x.Cmp(y) == 0
+	exponent, _ := strconv.ParseInt(power, 10, 32) // 0 if there is none, and capped if it is huge
+	return scientificForm{negative, strings.TrimRight(digits, "0"), exponent + int64(len(digits)-len(fraction))}
 }
 
 func decimal(number reflect.Value) string {
@@ -91,7 +104,7 @@ func decimal(number reflect.Value) string {
 	case number.CanFloat():
 		return strconv.FormatFloat(number.Float(), 'g', -1, number.Type().Bits())
 	}
-	return cmp.Or(number.String(), "0") // encoding/json writes an empty Number as 0
+	return number.String()
 }
 
 var timeType = reflect.TypeFor[time.Time]()

@@ -25,7 +25,12 @@ type Error struct {
 	Remedy string
 }
 
-func (e *Error) Error() string { return fmt.Sprintf("%s is %v: %s", e.Field, e.Value, e.Remedy) }
+func (e *Error) Error() string {
+	if text, ok := e.Value.(string); ok { // the field and the value can come from a file
+		return fmt.Sprintf("%.300s is %.500s: %s", e.Field, text, e.Remedy)
+	}
+	return fmt.Sprintf("%.300s is %v: %s", e.Field, e.Value, e.Remedy)
+}
 
 // Refuse returns an *Error.
 func Refuse(field string, value any, remedy string) error { return &Error{field, value, remedy} }
@@ -92,13 +97,18 @@ func Client(rdb redis.UniversalClient) error {
 	return nil
 }
 
-// hasPassword matches "user:password@host" in a URL or alone, and the password parameter of a URL or connection string.
-var hasPassword = regexp.MustCompile(`(?is)^([^/].*)?:.*@|[?&,;]\s*password=`)
+// hasPassword matches "user:password@host" in a URL or alone, and the parameters of a URL or connection string that can hold a password.
+var hasPassword = regexp.MustCompile(`(?is):.*(@|%40)|[?&,;]\s*(password|pwd|auth)=`)
 
+// addressesOf returns the addresses of a client, except for the path of a socket.
 func addressesOf(rdb redis.UniversalClient) []string {
 	switch c := rdb.(type) {
 	case interface{ Options() *redis.Options }:
-		return []string{c.Options().Addr}
+		o := c.Options()
+		if o.Network == "unix" && !strings.Contains(o.Addr, "://") {
+			return nil
+		}
+		return []string{o.Addr}
 	case interface{ Options() *redis.ClusterOptions }:
 		return c.Options().Addrs
 	}

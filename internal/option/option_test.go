@@ -18,8 +18,8 @@ func TestClient_RefusesAnAddressWithAPassword(t *testing.T) {
 		"127.0.0.1:1,ssl=true, Password=hunter2": true,
 		"127.0.0.1:1":                            false,
 		"[::1]:1":                                false,
-		"/run/redis:1/redis@main.sock":           false,
-		"@redis":                                 false,
+		"redis://app:hunter2%40127.0.0.1:1":      true,
+		"redis://127.0.0.1:1?auth=hunter2":       true,
 	} {
 		for _, rdb := range []redis.UniversalClient{
 			redis.NewClient(&redis.Options{Addr: address}), // neither connects before its first command
@@ -30,6 +30,16 @@ func TestClient_RefusesAnAddressWithAPassword(t *testing.T) {
 			}
 			rdb.Close()
 		}
+	}
+}
+
+func TestClient_AcceptsAnySocketPath(t *testing.T) {
+	for _, path := range []string{"/run:1/redis@main.sock", "./run:1/redis@main.sock", "@redis:1@main"} {
+		rdb := redis.NewClient(&redis.Options{Network: "unix", Addr: path})
+		if err := Client(rdb); err != nil {
+			t.Errorf("%s: %v", path, err)
+		}
+		rdb.Close()
 	}
 }
 

@@ -118,7 +118,7 @@ func TestBatch_InvalidatesAffectedEntries(t *testing.T) {
 		"all":                          {fill: func(b *feed.Batch) { b.All("a gap") }, log: "a gap"},
 		"all tags":                     {tags: true, fill: func(b *feed.Batch) { b.All("a gap") }, log: "a gap"},
 		"a row without its key column": {fill: func(b *feed.Batch) { b.Row("t", feed.NewRow([]string{"name"}, [][]byte{nil})) }, log: `no column \"id\"`},
-		"a key that is no number":      {fill: func(b *feed.Batch) { b.Row("t", feed.NewRow([]string{"id"}, [][]byte{[]byte("x")})) }, log: "invalid syntax"},
+		"a key that is no number":      {fill: func(b *feed.Batch) { b.Row("t", feed.NewRow([]string{"id"}, [][]byte{[]byte("x")})) }, log: `parsing \"...\": invalid syntax`},
 		"a key that is NULL":           {fill: func(b *feed.Batch) { b.Row("t", feed.NewRow([]string{"id"}, [][]byte{nil})) }, log: "NULL or unavailable"},
 		"more rows than fit": {log: "more than 100000", fill: func(b *feed.Batch) {
 			for id := range int64(100_001) {

@@ -2,6 +2,7 @@ package feed
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -132,8 +133,9 @@ func integer[N int64 | uint64](r Row, column string, parse func(string, int, int
 		}
 	}
 	n, err := parse(text, 10, 64)
-	if err != nil {
-		return 0, fmt.Errorf("the column %q: %w", column, err)
+	if failure, ok := errors.AsType[*strconv.NumError](err); ok {
+		failure.Num = "..." // feeds log the error, and the content may be secret
+		return 0, fmt.Errorf("the column %q: %w", column, failure)
 	}
 	return n, nil
 }

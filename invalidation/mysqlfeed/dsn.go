@@ -12,7 +12,7 @@ import (
 var (
 	urlScheme = regexp.MustCompile(`^\s*(jdbc:)?(mysql|mariadb)[\w+]*://`)
 	// serverInName matches the database name of a DSN whose last slash is in the password.
-	serverInName = regexp.MustCompile(`@\w*\(`)
+	serverInName = regexp.MustCompile(`@(tcp[46]?|unix)\(`)
 )
 
 // parseDSN parses a DSN. Its errors show no part of it, because in a malformed one any part may belong to the password.

@@ -49,7 +49,7 @@ var feedName = regexp.MustCompile(`^[a-z0-9_-]{1,40}$`)
 func New(config Config) (*Feed, error) {
 	var errs []error
 	if !feedName.MatchString(config.Name) {
-		errs = append(errs, &cache.ConfigError{Field: "Config.Name", Value: fmt.Sprintf("%q", config.Name), Remedy: "must be 1 to 40 characters from a-z, 0-9, - and _; use the service name"})
+		errs = append(errs, &cache.ConfigError{Field: "Config.Name", Value: fmt.Sprintf("%.100q", config.Name), Remedy: "must be 1 to 40 characters from a-z, 0-9, - and _; use the service name"})
 	}
 	parsed, err := parseDSN(config.DSN)
 	if errs = append(errs, err); errors.Join(errs...) != nil {

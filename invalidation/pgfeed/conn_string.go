@@ -56,10 +56,11 @@ func describeParseError(err error) string {
 }
 
 var (
-	passwordSetting = regexp.MustCompile(`(?i)password\s*=`)
-	malformedName   = regexp.MustCompile(`[\s:/?@]`)
-	// unescapedURL matches a URL whose password contains a slash or an @, so that it ends early.
-	unescapedURL = regexp.MustCompile(`^postgres(ql)?://([^/?@]*:[^/?@]*/[^?]*@|[^/?@]*:[^/?@]*@[^/?@]*/[^?]*@[^?]*/)`)
+	// strayPassword matches a setting that has swallowed the password's pair, or a whole URL.
+	strayPassword = regexp.MustCompile(`(?i)(^|[;,&?])\s*(password|pwd)\s*=|://.*:.*@`)
+	malformedName = regexp.MustCompile(`[\s:/?@]`)
+	// unescapedURL matches a URL whose password contains a slash, so that the server becomes part of the database's name.
+	unescapedURL = regexp.MustCompile(`^postgres(ql)?://[^/?]*/[^?]*@[^?]*[/:]`)
 )
 
 // hasStrayPassword reports whether a mistake has moved the password into a setting that the errors of a connection quote.
@@ -71,7 +72,7 @@ func hasStrayPassword(text string, config *pgx.ConnConfig) bool {
 	return unescapedURL.MatchString(text) ||
 		!isSocket && strings.Contains(config.Host, "@") ||
 		slices.ContainsFunc(names, malformedName.MatchString) ||
-		slices.ContainsFunc(values, passwordSetting.MatchString)
+		slices.ContainsFunc(values, strayPassword.MatchString)
 }
 
 // connStringError wraps the error of pgx without showing it.

@@ -19,6 +19,8 @@ func TestNew_MalformedConnStringHidesThePassword(t *testing.T) {
 		"password=x secret":                                      "keyword/value",
 		"password=x secret port=5432":                            "invalid",
 		"user= password=secret":                                  "another setting",
+		"dbname=postgres://app:secret@db/shop":                   "another setting",
+		"user=app;pwd=secret":                                    "another setting",
 		"host=db;Password=secret":                                "another setting",
 		"target_session_attrs= password=secret":                  "target_session_attrs",
 		"host=db sslmode=verify-ca sslrootcert= password=secret": "no such file",
@@ -42,6 +44,8 @@ func TestNew_MalformedConnStringHidesThePassword(t *testing.T) {
 func TestNew_AcceptsUnusualConnStrings(t *testing.T) {
 	for _, text := range []string{
 		"postgres://app%40corp:a%2Fb%40c@db:5432/shop?application_name=a@b&options=-c%20search_path%3Dshop",
+		"postgres://db:5432/shop@eu",
+		"options='-c app.require_password=off'",
 		"postgres://db:5432/shop?user=app@corp",
 		"postgres://app:secret@db:5432/shop@eu",
 		"user=app@corp password='a b=/@' host=/run/postgresql@15 shop.tenant=acme",

@@ -63,7 +63,7 @@ var slotName = regexp.MustCompile(`^[a-z0-9_]{1,40}$`)
 func New(config Config) (*Feed, error) {
 	var errs []error
 	if !slotName.MatchString(config.Slot) {
-		errs = append(errs, &cache.ConfigError{Field: "Config.Slot", Value: fmt.Sprintf("%q", config.Slot), Remedy: "must be 1 to 40 characters from a-z, 0-9 and _; use the service name"})
+		errs = append(errs, &cache.ConfigError{Field: "Config.Slot", Value: fmt.Sprintf("%.100q", config.Slot), Remedy: "must be 1 to 40 characters from a-z, 0-9 and _; use the service name"})
 	}
 	parsed, err := parseConnString(config.ConnString)
 	if err != nil {

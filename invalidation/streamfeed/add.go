@@ -22,6 +22,9 @@ type Change struct {
 // Add appends changes to a stream and trims it to approximately length entries (100,000 if length is
 // 0). After an error, some changes may have been added; it is safe to add them all again.
 func Add(ctx context.Context, rdb redis.UniversalClient, stream string, length int64, changes ...Change) error {
+	if err := option.Client(rdb); err != nil {
+		return fmt.Errorf("streamfeed: add to %s: %w", stream, err)
+	}
 	pipe := rdb.Pipeline()
 	for _, c := range changes {
 		if c.Table == "" {

@@ -45,8 +45,10 @@ func parseAddress(address string) (*url.URL, error) {
 	switch {
 	case u.Scheme == "":
 		return nil, errors.New("the scheme must be redis, rediss, valkey, valkeys or unix; for Sentinel, use redis:// with ?master_name=NAME")
-	case u.Fragment != "", u.Scheme != "unix" && strings.Contains(u.Path, "@"): // the password has ended the host early
+	case strings.Contains(u.Fragment, "@"), u.Scheme != "unix" && strings.Contains(u.Path, "@"): // the password has ended the host early
 		return nil, errUnescaped
+	case u.Scheme == "unix" && strings.Contains(u.Path, "&"):
+		return nil, errors.New("the parameters after the path must start with ?")
 	case u.Scheme != "unix" && u.Host == "":
 		return nil, errors.New("the address has no host")
 	}
@@ -78,7 +80,8 @@ func (d *doctor) connect(ctx context.Context, address string) error {
 // describeURLError shortens an error of go-redis, which has the form "redis: cause: input".
 func describeURLError(err error, u *url.URL) error {
 	cause, input, _ := strings.Cut(strings.TrimPrefix(err.Error(), "redis: "), ": ")
-	if cause == "unexpected option" && !strings.Contains(u.RawQuery, "@") { // otherwise the names may be part of the password
+	hasOnlyNames := strings.Count(u.RawQuery, "=") > strings.Count(u.RawQuery, "&") && !strings.Contains(u.RawQuery, "@") // otherwise one may be a password
+	if cause == "unexpected option" && hasOnlyNames {
 		return fmt.Errorf("the address has a parameter that go-redis does not know: %s", input)
 	}
 	return fmt.Errorf("go-redis rejects the address: %s", cause)

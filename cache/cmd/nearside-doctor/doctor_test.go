@@ -58,7 +58,7 @@ func TestDoctor_AcceptsUsualAddresses(t *testing.T) {
 	nodes := redistest.SharedCluster(t).Nodes()
 	t.Setenv("REDIS_URL", `"redis://`+addr+"\"\r\n")
 	for _, args := range [][]string{
-		{}, {addr}, {"VALKEY://" + addr + "/1"}, {"default:any@" + addr}, {"unix://" + socket + "?db=1"}, {socket}, {"unix:" + socket},
+		{}, {addr}, {"VALKEY://" + addr + "/1#label"}, {"default:any@" + addr}, {"unix://" + socket + "?db=1"}, {socket}, {"unix:" + socket},
 		{"-timeout", "30s", addr}, {addr, "--namespace", "shop"},
 		{"redis://" + nodes[0].Addr() + "?addr=" + nodes[1].Addr()},
 	} {
@@ -84,6 +84,8 @@ func TestDoctor_NamesTheCauseOfAnInvalidArgument(t *testing.T) {
 		"redis://app:1/hunter2@127.0.0.1:1": "percent-encode",
 		"redis://app:1#hunter2@127.0.0.1:1": "percent-encode",
 		"redis://app:1?hunter2@127.0.0.1:1": "unexpected option",
+		"redis://127.0.0.1:1?hunter2":       "unexpected option",
+		"unix:///none&password=hunter2":     "must start with ?",
 		"redis://127.0.0.1:1/hunter2":       "invalid database number",
 		"redis://127.0.0.1:1?ssl=hunter2":   "does not know: ssl",
 		"redis://127.0.0.1:1?addr=hunter2":  "addr param",

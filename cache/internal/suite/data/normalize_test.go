@@ -102,7 +102,7 @@ func TestNormalize_BatchesUseTheCallersKeys(t *testing.T) {
 			if len(keys) != 3 {
 				t.Errorf("the loader got %q", keys)
 			}
-			return map[string]string{"Ada": V0}, &cache.KeyErrors[string]{ByKey: map[string]error{"bad": ErrDatabase}}
+			return map[string]string{"Ada": V0}, &cache.KeyErrors[string]{ByKey: map[string]error{"bAd": ErrDatabase}}
 		}
 		c := MustNew(t, client, "user", load, cache.Policy{TTL: time.Hour}, cache.Hooks[string, string]{Normalize: strings.ToLower})
 		got, err := c.GetMany(t.Context(), []string{"ADA", "ada", "aDa", "ADA", "Missing", "BAD", "Bad"})

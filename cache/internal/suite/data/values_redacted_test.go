@@ -111,6 +111,18 @@ func TestRedaction_HookPanics(t *testing.T) {
 	}
 }
 
+func TestRedaction_PanicOfAnIndexInABatch(t *testing.T) {
+	WithLog(t, func(t *testing.T, client *cache.Client, log *redistest.Log) {
+		rows := MustNew(t, client, "rows", LoadText[int], cache.Policy{TTL: time.Hour})
+		index := Must(cache.NewIndex(rows, "name", func(context.Context, int) (int, error) { return 1, nil }, func(string) int { panic(confidential) }))
+		_, err := index.GetMany(t.Context(), []int{1})
+		if !errors.As(err, new(*cache.PanicError)) {
+			t.Errorf("got %v, want a PanicError", err)
+		}
+		checkNothingQuoted(t, client, log, err)
+	})
+}
+
 // TestRedaction_ChangedFieldType checks a deploy after which the stored text no longer parses.
 func TestRedaction_ChangedFieldType(t *testing.T) {
 	for name, policy := range map[string]cache.Policy{"ordinary": {TTL: time.Hour}, "authoritative": cache.Authoritative(time.Hour)} {
