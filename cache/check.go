@@ -238,7 +238,7 @@ func (c *Client) checkServer(ctx context.Context) (found []Finding) {
 		found = append(found, findingOf(transport.TooOld))
 	}
 	found = append(found, c.checkEviction(infos)...)
-	if anyHas("role", "slave") && !c.redis.Topology.Clustered {
+	if anyHas("role", "slave") && !c.redis.Topology.Clustered { // a cluster's replies include former primaries
 		found = append(found, Finding{SeverityError, "the Redis server is a replica", "replicas reject writes", "connect to the primary, or use Sentinel"})
 	}
 	if anyHas("cluster_enabled", "1") {

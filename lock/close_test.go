@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -97,8 +98,8 @@ func TestFlight_SurvivesCodecPanicAndLostLock(t *testing.T) {
 	mustNil(t, err)
 	_, err = f.Do(t.Context(), "report", func(context.Context) (panicky, error) { return panicky{7}, nil })
 	var panicked *lock.PanicError
-	if !errors.As(err, &panicked) {
-		t.Errorf("got %v, want the panic of the codec", err)
+	if !errors.As(err, &panicked) || strings.Contains(err.Error(), "a bug") { // the text could quote the result
+		t.Errorf("got %v, want the panic of the codec without its text", err)
 	}
 	// The result is returned even if the lock expires while the function runs.
 	short := newFlight(t, newLocker(t, server.Client(t), lock.Options{TTL: 100 * time.Millisecond, RenewEvery: lock.Off}))

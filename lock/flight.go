@@ -192,17 +192,21 @@ func (f *Flight[T]) lead(ctx context.Context, lease *Lease, waitedFor uint64, ru
 	if v, err = run(ctx); err != nil {
 		return v, err
 	}
-	if data, ok := f.encode(v); ok {
+	data, err := f.encode(v)
+	if _, panicked := errors.AsType[*PanicError](err); panicked {
+		return v, err
+	}
+	if err == nil {
 		lease.releaseArgs.result, lease.releaseArgs.keep = fmt.Sprintf("%d %s", lease.fence, data), keepResult
 	}
 	return v, nil
 }
 
 // encode encodes a result for other processes, and logs once if they cannot get all of it.
-func (f *Flight[T]) encode(v T) (data []byte, ok bool) {
+func (f *Flight[T]) encode(v T) (data []byte, err error) {
 	log := f.locker.options.Logger
 	var decoded T
-	err := codec.Call(func() (err error) {
+	err = codec.Call(func() (err error) {
 		data, err = f.codec.Append(nil, v)
 		if err == nil {
 			decoded, err = f.codec.Decode(data)
@@ -213,12 +217,12 @@ func (f *Flight[T]) encode(v T) (data []byte, ok bool) {
 		f.warned.Do(func() {
 			log.Warn("nearside: flight result cannot be shared as JSON; each process runs the function", "type", reflect.TypeFor[T](), "error", err)
 		})
-		return nil, false
+		return nil, err
 	}
 	for _, path := range f.losses.Compare(v, decoded) {
 		log.Warn("nearside: JSON loses part of a flight result; other processes receive it incomplete", "type", reflect.TypeFor[T](), "lost", path)
 	}
-	return data, true
+	return data, nil
 }
 
 // resultOf reads the result stored by the holder of fence or a later holder.

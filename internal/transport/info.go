@@ -3,13 +3,9 @@ package transport
 import (
 	"context"
 	"errors"
-	"slices"
 	"strings"
 	"sync"
-
-	"github.com/redis/go-redis/v9"
-
-	"github.com/go-nearside/nearside/internal/slot"
+	"time"
 )
 
 // EvictionRule is the only advice on maxmemory-policy. It has no default, because no process knows what the others
@@ -29,46 +25,47 @@ func EvictionPolicy(infos []string) string {
 	return ""
 }
 
-// Info returns a section of INFO from each primary. A reply is empty if the server refuses the command. The error is
-// that of the primaries that were not reached.
-func (c *Client) Info(ctx context.Context, section string) ([]string, error) {
-	if c.server.topology.Clustered && !c.server.discovered.Load() {
-		_ = c.Do(ctx, NewCommand(ctx, "info", section)) // loads the slot map; a failure recurs below
-	}
-	var senders []Sender
-	for _, node := range c.server.primaries(ctx) {
-		senders = append(senders, c.server.breakerFor(node).runner.Do)
-	}
-	if senders == nil {
-		senders = []Sender{c.Do}
-	}
-	infos, errs := make([]string, len(senders)), make([]error, len(senders))
+// Info returns a section of INFO from each primary that replies. A reply is empty if the server refuses the command.
+// It returns an error only if none replies.
+func (c *Client) Info(ctx context.Context, section string) (replies []string, err error) {
+	senders := c.primaries(ctx)
+	commands, errs := make([]*Command, len(senders)), make([]error, len(senders))
 	var calls sync.WaitGroup
 	for i, send := range senders {
-		calls.Go(func() {
-			command := NewCommand(ctx, "info", section)
-			errs[i] = send(ctx, command)
-			if errs[i] == nil {
-				infos[i], _ = command.Text()
-			}
-		})
+		commands[i] = NewCommand(ctx, "info", section)
+		calls.Go(func() { errs[i] = send(ctx, commands[i]) })
 	}
 	calls.Wait()
-	return infos, errors.Join(errs...)
-}
-
-// primaries returns the owners of a cluster's slots. It returns nil for a single server, and until the slot map is known.
-func (s *server) primaries(ctx context.Context) (nodes []*redis.Client) {
-	if !s.discovered.Load() {
-		return nil
-	}
-	for n := range slot.Count {
-		node := s.master(ctx, slot.Tag(n))
-		if node != nil && !slices.Contains(nodes, node) {
-			nodes = append(nodes, node)
+	for i, command := range commands {
+		if errs[i] == nil {
+			text, _ := command.Text()
+			replies = append(replies, text)
 		}
 	}
-	return nodes
+	if replies == nil {
+		return nil, errors.Join(errs...)
+	}
+	return replies, nil
+}
+
+// primaries returns a sender for each node of a cluster that is or was a primary, or else one for the client itself.
+func (c *Client) primaries(ctx context.Context) (senders []Sender) {
+	if c.server.topology.Clustered {
+		select {
+		case <-c.server.discoveryEnded:
+		case <-time.After(c.budget):
+		case <-ctx.Done():
+		}
+	}
+	for b := range c.server.breakers {
+		if b != c.server.root {
+			senders = append(senders, b.runner.Do)
+		}
+	}
+	if senders == nil {
+		return []Sender{c.Do}
+	}
+	return senders
 }
 
 // InfoField returns a field of the reply to INFO or CLUSTER INFO, or "" if it is missing.

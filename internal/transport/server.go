@@ -28,10 +28,11 @@ type server struct {
 	background group.Group // probes and cluster discovery
 
 	// These are used only for a cluster.
-	owners     []atomic.Pointer[redis.Client] // the last known master of each slot
-	replaced   chan struct{}                  // see Client.Replaced
-	discovered atomic.Bool                    // until go-redis has a slot map, looking up a node can block
-	failed     atomic.Bool                    // a node has failed, so a new one may be a promoted replica
+	owners         []atomic.Pointer[redis.Client] // the last known master of each slot
+	replaced       chan struct{}                  // see Client.Replaced
+	discovered     atomic.Bool                    // until go-redis has a slot map, looking up a node can block
+	discoveryEnded chan struct{}                  // closed when discover returns, whether or not it has succeeded
+	failed         atomic.Bool                    // a node has failed, so a new one may be a promoted replica
 
 	mu        sync.Mutex
 	nodes     map[*redis.Client]*breaker // root is stored under nil
@@ -45,6 +46,7 @@ func newServer(rdb redis.UniversalClient, budget time.Duration) *server {
 	s.nodes = map[*redis.Client]*breaker{nil: s.root}
 	if s.topology.Clustered {
 		s.replaced, s.owners = make(chan struct{}, 1), make([]atomic.Pointer[redis.Client], slot.Count)
+		s.discoveryEnded = make(chan struct{})
 		s.background.Go(s.discover)
 	}
 	return s
@@ -58,6 +60,7 @@ func (s *server) newBreaker(rdb redis.UniversalClient, budget time.Duration) *br
 
 // discover loads the slot map and connects to each master before the first call needs them.
 func (s *server) discover() {
+	defer close(s.discoveryEnded)
 	err := s.topology.cluster.ForEachMaster(s.ctx, func(_ context.Context, node *redis.Client) error {
 		s.breakerFor(node)
 		return nil
