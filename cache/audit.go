@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/go-nearside/nearside/cache/internal/engine"
+	"github.com/go-nearside/nearside/cache/internal/engine/auditing"
 	"github.com/go-nearside/nearside/internal/option"
 )
 
@@ -39,7 +39,7 @@ const (
 func (c *Cache[K, V]) Mismatches() []Mismatch { return c.core.mismatches() }
 
 func (c *core) mismatches() (all []Mismatch) {
-	for _, m := range c.Mismatches() {
+	for _, m := range c.Auditor.Mismatches() {
 		all = append(all, Mismatch{m.Key, MismatchKind(m.Kind), slices.Clone(m.Fields), m.At, m.Invalidated})
 	}
 	return all
@@ -83,7 +83,7 @@ const minAuditFailures = 5
 
 // auditFindings returns the recent mismatches of a cache, and the reasons for which it could not find any.
 func (c *core) auditFindings() (found []Finding) {
-	recent := slices.DeleteFunc(c.Mismatches(), func(m engine.Mismatch) bool { return m.Kind == engine.MismatchCodec }) // findings reports those
+	recent := slices.DeleteFunc(c.Auditor.Mismatches(), func(m auditing.Mismatch) bool { return m.Kind == auditing.MismatchCodec }) // findings reports those
 	if len(recent) > 0 && time.Since(recent[0].At) < reportFailureFor {
 		m := recent[0]
 		what := fmt.Sprintf("had an entry that differs from its source: the row of key %q was %s", m.Key, m.Kind)
@@ -95,9 +95,9 @@ func (c *core) auditFindings() (found []Finding) {
 	const blind = "missing invalidations go unnoticed"
 	if c.mode() == ModeShadow && c.policy.expiresBeforeAudit() {
 		found = append(found, c.warning("has entries that expire before an audit can confirm a mismatch", blind, "set Policy.AuditDelay well below the TTL"))
-	} else if c.mode() == ModeShadow && !c.CanCompare() {
+	} else if c.mode() == ModeShadow && !c.Auditor.CanCompare() {
 		found = append(found, c.warning("cannot compare its live objects with the loader's", blind, "set Hooks.Equal"))
-	} else if n, age := c.AuditFailures(); n >= minAuditFailures && age < reportFailureFor {
+	} else if n, age := c.Auditor.Failures(); n >= minAuditFailures && age < reportFailureFor {
 		found = append(found, c.warning(fmt.Sprintf("could not load or compare the rows of its last %d audits", n), blind,
 			"check the database and the log; if the loader needs context values such as a tenant, set Hooks.BackgroundContext"))
 	}

@@ -10,6 +10,9 @@ import (
 	"unsafe"
 
 	"github.com/go-nearside/nearside/cache/internal/engine"
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/cache/internal/engine/loading"
+	"github.com/go-nearside/nearside/cache/internal/engine/reading"
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/cache/internal/store"
@@ -23,57 +26,77 @@ func build[K comparable, V any](client *Client, name string, loader Loader[K, V]
 	if len(hooks) > 0 {
 		h = hooks[0]
 	}
-	c, s := &Cache[K, V]{clone: h.Clone}, settings{client: client, name: name, policy: policy, hooks: len(hooks)}
+	coder := h.Codec
+	if coder == nil {
+		coder = codec.Default[V]()
+	}
+
+	c := &Cache[K, V]{clone: h.Clone}
+	c.keyed.normalize = h.Normalize
 	if loader != nil {
 		c.loader = batchLoader[K, V](normalizing(loader, h.Normalize))
 	}
-	coder := h.Codec
-	if s.defaultCodec = coder == nil; s.defaultCodec {
-		coder = codec.Default[V]()
-	}
-	s.values = engine.Values{
-		Type: reflect.TypeFor[V](), RowSize: unsafe.Sizeof(local.Row[K, V]{}), NotFound: h.NotFound, Transient: h.Transient,
-		NewRow: func(key engine.Key, from *engine.Row) *engine.Row {
-			row := new(local.Row[K, V])
-			if row.Key = *key.(*K); from != nil {
-				row.Value = *local.ValueOf[K, V](from)
-			}
-			return &row.Entry
-		},
-		Of:     func(row *engine.Row) reflect.Value { return reflect.ValueOf(local.ValueOf[K, V](row)).Elem() },
-		Encode: func(row *engine.Row) ([]byte, error) { return coder.Append(nil, *local.ValueOf[K, V](row)) },
-		Decode: func(row *engine.Row, payload []byte) (err error) {
-			*local.ValueOf[K, V](row), err = coder.Decode(payload)
-			return err
-		},
-	}
-	if h.Version != nil {
-		s.values.Version = func(row *engine.Row) uint64 { return h.Version(*local.ValueOf[K, V](row)) }
-	}
-	if h.Equal != nil {
-		s.values.Equal = func(a, b *engine.Row) bool { return h.Equal(*local.ValueOf[K, V](a), *local.ValueOf[K, V](b)) }
-	}
-	if h.Cost != nil {
-		s.values.Cost = func(row *engine.Row) int64 { return h.Cost(*local.ValueOf[K, V](row)) }
-	}
-	if h.TTLFor != nil {
-		s.values.TTLFor = func(row *engine.Row) time.Duration { return h.TTLFor(*local.KeyOf[K](row), *local.ValueOf[K, V](row)) }
-	}
-	if h.ExpiresAt != nil {
-		s.values.ExpiresAt = func(row *engine.Row) time.Time { return h.ExpiresAt(*local.KeyOf[K](row), *local.ValueOf[K, V](row)) }
-	}
-	if h.Tags != nil {
-		s.values.Tags = func(row *engine.Row) []string { return h.Tags(*local.KeyOf[K](row), *local.ValueOf[K, V](row)) }
+
+	s := settings{
+		client:       client,
+		name:         name,
+		policy:       policy,
+		hooks:        len(hooks),
+		loader:       c.loader,
+		values:       untypedValues(coder, h),
+		defaultCodec: h.Codec == nil,
+		typed:        c,
 	}
 	s.codecName, s.codecErr = codec.NameOf(coder)
-	s.loader, s.typed = c.loader, c
-	c.keyed.normalize = h.Normalize
 	err := c.keyed.init(&s, h.Key, h.BackgroundContext)
 	c.core = c.keyed.core
 	return c, err
 }
 
-func newRow[K comparable, V any](key K, value V) *engine.Row {
+// untypedValues adapts a codec and the hooks for values to the engine.
+func untypedValues[K comparable, V any](coder Codec[V], h Hooks[K, V]) base.Values {
+	values := base.Values{
+		Type:      reflect.TypeFor[V](),
+		RowSize:   unsafe.Sizeof(local.Row[K, V]{}),
+		NotFound:  h.NotFound,
+		Transient: h.Transient,
+		NewRow: func(key base.Key, from *base.Row) *base.Row {
+			row := new(local.Row[K, V])
+			row.Key = *key.(*K)
+			if from != nil {
+				row.Value = *local.ValueOf[K, V](from)
+			}
+			return &row.Entry
+		},
+		Of:     func(row *base.Row) reflect.Value { return reflect.ValueOf(local.ValueOf[K, V](row)).Elem() },
+		Encode: func(row *base.Row) ([]byte, error) { return coder.Append(nil, *local.ValueOf[K, V](row)) },
+		Decode: func(row *base.Row, payload []byte) (err error) {
+			*local.ValueOf[K, V](row), err = coder.Decode(payload)
+			return err
+		},
+	}
+	if h.Version != nil {
+		values.Version = func(row *base.Row) uint64 { return h.Version(*local.ValueOf[K, V](row)) }
+	}
+	if h.Equal != nil {
+		values.Equal = func(a, b *base.Row) bool { return h.Equal(*local.ValueOf[K, V](a), *local.ValueOf[K, V](b)) }
+	}
+	if h.Cost != nil {
+		values.Cost = func(row *base.Row) int64 { return h.Cost(*local.ValueOf[K, V](row)) }
+	}
+	if h.TTLFor != nil {
+		values.TTLFor = func(row *base.Row) time.Duration { return h.TTLFor(*local.KeyOf[K](row), *local.ValueOf[K, V](row)) }
+	}
+	if h.ExpiresAt != nil {
+		values.ExpiresAt = func(row *base.Row) time.Time { return h.ExpiresAt(*local.KeyOf[K](row), *local.ValueOf[K, V](row)) }
+	}
+	if h.Tags != nil {
+		values.Tags = func(row *base.Row) []string { return h.Tags(*local.KeyOf[K](row), *local.ValueOf[K, V](row)) }
+	}
+	return values
+}
+
+func newRow[K comparable, V any](key K, value V) *base.Row {
 	row := &local.Row[K, V]{Value: value}
 	row.Key = key
 	return &row.Entry
@@ -85,18 +108,23 @@ type settings struct {
 	name         string
 	policy       Policy
 	hooks        int // how many were passed
-	loader       engine.Loader
-	values       engine.Values
+	loader       loading.Loader
+	values       base.Values
 	defaultCodec bool
 	codecName    string // empty unless the codec comes from NewCodec
 	codecErr     error
 	typed        Untyped
+
+	// These fields are set by keyed.init.
+	keys     base.Keys
+	parseKey func(text string) (encoded string, err error)
+	newOp    func() *reading.Op
 }
 
 const maxNameBytes = 200
 
-// init creates the key encoder and the core of a cache.
-func (k *keyed[K]) init(s *settings, encode func([]byte, K) ([]byte, error), background func(context.Context, K) context.Context) (err error) {
+// check rejects the arguments that contradict each other.
+func (s *settings) check() error {
 	switch {
 	case s.client == nil:
 		return option.Refuse("the client", "nil", "must be a client returned by cache.Open or cache.OpenLocal")
@@ -117,40 +145,63 @@ func (k *keyed[K]) init(s *settings, encode func([]byte, K) ([]byte, error), bac
 	case s.policy.AuditRate > 0 && s.policy.LocalOnly && s.values.Equal == nil:
 		return option.Refuse("Hooks.Equal", "nil", "is required to audit a cache with Policy.LocalOnly, because the values are never encoded")
 	}
+	return nil
+}
+
+// init creates the key encoder and the core of a cache.
+func (k *keyed[K]) init(s *settings, encode func([]byte, K) ([]byte, error), background func(context.Context, K) context.Context) error {
+	if err := s.check(); err != nil {
+		return err
+	}
 	s.name = strings.Clone(s.name)
 	policy, err := s.client.adapt(s.policy).withDefaults()
 	if err != nil {
 		return err
 	}
-	if k.keys, err = keys.New(s.client.config.Namespace, s.name, encode); err != nil {
+
+	k.keys, err = keys.New(s.client.config.Namespace, s.name, encode)
+	if err != nil {
 		return err
 	}
 	k.keys.NormalizeText(k.normalize)
 	if policy.HashKeys {
 		k.keys = k.keys.Hashed()
 	}
+
+	s.keys = k.untypedKeys()
+	s.keys.Hooked = encode != nil || policy.HashKeys
+	s.parseKey = k.keys.FromText
+	s.newOp = allocateOp[K]
 	if background != nil {
-		s.values.BackgroundContext = func(ctx context.Context, key engine.Key) context.Context { return background(ctx, *key.(*K)) }
+		s.values.BackgroundContext = func(ctx context.Context, key base.Key) context.Context { return background(ctx, *key.(*K)) }
 	}
-	k.core, err = newCore(s, policy, k.keys.FromText, engine.Keys{
-		Layout: k.keys.Layout, Hooked: encode != nil || policy.HashKeys, Hash: k.keys.HashEncoded,
-		NewOp: func() *engine.Op {
-			op := new(struct {
-				engine.Op
-				key K
-			})
-			op.Key = &op.key
-			return &op.Op
-		},
-		Of:     func(row *engine.Row) engine.Key { return local.KeyOf[K](row) },
-		Equal:  func(a, b engine.Key) bool { return *a.(*K) == *b.(*K) },
-		Encode: func(key engine.Key) (string, uint64, error) { return k.keys.Physical(*key.(*K)) },
-		Decode: func(encoded string) (engine.Key, bool) {
+	k.core, err = newCore(s, policy)
+	return err
+}
+
+// untypedKeys adapts the key encoder to the engine.
+func (k *keyed[K]) untypedKeys() base.Keys {
+	return base.Keys{
+		Layout: k.keys.Layout,
+		Hash:   k.keys.HashEncoded,
+		Of:     func(row *base.Row) base.Key { return local.KeyOf[K](row) },
+		Equal:  func(a, b base.Key) bool { return *a.(*K) == *b.(*K) },
+		Encode: func(key base.Key) (string, uint64, error) { return k.keys.Physical(*key.(*K)) },
+		Decode: func(encoded string) (base.Key, bool) {
 			key, ok := k.keys.Decode(encoded)
 			return &key, ok
 		},
+	}
+}
+
+// allocateOp returns an Op that shares its allocation with its key.
+func allocateOp[K comparable]() *reading.Op {
+	op := new(struct {
+		reading.Op
+		key K
 	})
-	return err
+	op.Key = &op.key
+	return &op.Op
 }
 
 // adapt fills in the defaults of a policy that depend on the client.
@@ -173,45 +224,99 @@ func (c *Client) budgetFor(p Policy) *local.Budget {
 }
 
 // newCore creates the engine for a policy whose defaults are filled in.
-func newCore(s *settings, p Policy, parseKey func(string) (string, error), keys engine.Keys) (*core, error) {
-	values := s.values
-	c := &core{client: s.client, typed: s.typed, layout: keys.Layout, parseKey: parseKey, valueType: values.Type, notFound: values.NotFound}
-	values.Transient, values.ShapeName = nil, store.ShapeNameOf(values.Type)
-	for _, path := range s.values.Transient {
-		if path == "" {
-			return nil, option.Refuse("a path in Hooks.Transient", `""`, `must be a path as it is logged, such as ".Spec.Limit"`)
-		}
-		values.Transient = append(values.Transient, strings.Clone(path))
-	}
-	schema := p.Schema
-	if p.LocalOnly { // placeholders do not depend on the type of the values
-		values.ShapeName, schema = "placeholder", 0
-	} else if s.defaultCodec {
-		c.unsupported, values.KeepsNil = codec.UnsupportedByJSON(values.Type), values.Type == reflect.TypeFor[[]byte]()
-	} else if s.codecErr != nil {
-		return nil, s.codecErr
-	} else if s.codecName != "" {
-		values.ShapeName += "/" + s.codecName
-	}
-	localTTL, staleLocalTTL := p.LocalTTL, min(p.RetryAfter, max(0, p.LocalTTL))
-	if s.client.Local() {
-		localTTL = p.TTL // the local tier holds the only copy
-	}
-	c.policy, c.hasLoader = p, s.loader != nil
-	rollout, err := c.rolloutOf(cmp.Or(p.Mode, ModeOn))
+func newCore(s *settings, p Policy) (*core, error) {
+	values, err := s.storedValues(p)
 	if err != nil {
 		return nil, err
 	}
-	c.Engine = engine.New(s.client.rt, s.name, engine.Policy{
-		TTL: p.TTL, LocalTTL: localTTL, NegativeTTL: p.NegativeTTL, StaleTTL: p.StaleTTL, StaleLocalTTL: staleLocalTTL,
-		LoadTimeout: p.LoadTimeout, SoftTimeout: p.SoftTimeout, RetryAfter: p.RetryAfter, Jitter: p.Jitter, RefreshAfter: p.RefreshAfter,
-		LeaseTTL: p.LeaseTTL, LeaseWait: cmp.Or(p.LeaseWait, p.LoadTimeout), Hedge: p.LeaseWait == 0, ReplicaLag: p.ReplicaLag,
-		Budget: s.client.budgetFor(p), LocalBytes: p.LocalBytes, LocalEntries: p.LocalEntries, MaxValueBytes: p.MaxValueBytes, CompressAbove: p.CompressAbove, Schema: schema,
-		FallbackError: p.Fallback == FallbackError, FallbackStale: p.Fallback == FallbackStale, TrackDependencies: p.TrackDependencies,
-		Authoritative: p.Authoritative, LocalOnly: p.LocalOnly,
-		AuditRate: p.AuditRate, AuditLimit: cmp.Or(p.AuditLimit, defaultAuditLimit), AuditDelay: cmp.Or(p.AuditDelay, defaultAuditDelay),
-		AuditReportOnly: p.AuditReportOnly,
-	}, keys, values, s.loader)
-	c.SetRollout(rollout)
+	rollout, err := rolloutOf(cmp.Or(p.Mode, ModeOn), p.Authoritative, s.loader != nil)
+	if err != nil {
+		return nil, err
+	}
+
+	c := &core{client: s.client, typed: s.typed, policy: p, parseKey: s.parseKey}
+	if s.defaultCodec && !p.LocalOnly {
+		c.unsupported = codec.UnsupportedByJSON(values.Type)
+	}
+	config := base.Config{
+		Name:              s.name,
+		Policy:            s.client.enginePolicy(p),
+		Keys:              s.keys,
+		Values:            values,
+		HasLoader:         s.loader != nil,
+		Authoritative:     p.Authoritative,
+		LocalOnly:         p.LocalOnly,
+		TrackDependencies: p.TrackDependencies,
+	}
+	c.Engine = engine.New(s.client.rt, config, s.loader, s.newOp)
+	c.Modes.Set(rollout)
 	return c, nil
+}
+
+// storedValues returns s.values with the fields that describe how the values are stored.
+func (s *settings) storedValues(p Policy) (base.Values, error) {
+	values := s.values
+	values.Transient = nil
+	for _, path := range s.values.Transient {
+		if path == "" {
+			return values, option.Refuse("a path in Hooks.Transient", `""`, `must be a path as it is logged, such as ".Spec.Limit"`)
+		}
+		values.Transient = append(values.Transient, strings.Clone(path))
+	}
+
+	values.ShapeName = store.ShapeNameOf(values.Type)
+	switch {
+	case p.LocalOnly: // placeholders do not depend on the type of the values
+		values.ShapeName = "placeholder"
+	case s.defaultCodec:
+		values.KeepsNil = values.Type == reflect.TypeFor[[]byte]()
+	case s.codecErr != nil:
+		return values, s.codecErr
+	case s.codecName != "":
+		values.ShapeName += "/" + s.codecName
+	}
+	return values, nil
+}
+
+// enginePolicy converts a policy whose defaults are filled in.
+func (c *Client) enginePolicy(p Policy) base.Policy {
+	converted := base.Policy{
+		TTL:         p.TTL,
+		LocalTTL:    p.LocalTTL,
+		NegativeTTL: p.NegativeTTL,
+		Jitter:      p.Jitter,
+
+		StaleTTL:      p.StaleTTL,
+		StaleLocalTTL: min(p.RetryAfter, max(0, p.LocalTTL)),
+		RetryAfter:    p.RetryAfter,
+		RefreshAfter:  p.RefreshAfter,
+		FallbackError: p.Fallback == FallbackError,
+		FallbackStale: p.Fallback == FallbackStale,
+
+		LoadTimeout: p.LoadTimeout,
+		SoftTimeout: p.SoftTimeout,
+		LeaseTTL:    p.LeaseTTL,
+		LeaseWait:   cmp.Or(p.LeaseWait, p.LoadTimeout),
+		Hedge:       p.LeaseWait == 0,
+		ReplicaLag:  p.ReplicaLag,
+
+		Budget:        c.budgetFor(p),
+		LocalBytes:    p.LocalBytes,
+		LocalEntries:  p.LocalEntries,
+		MaxValueBytes: p.MaxValueBytes,
+		CompressAbove: p.CompressAbove,
+		Schema:        p.Schema,
+
+		AuditRate:       p.AuditRate,
+		AuditLimit:      cmp.Or(p.AuditLimit, defaultAuditLimit),
+		AuditDelay:      cmp.Or(p.AuditDelay, defaultAuditDelay),
+		AuditReportOnly: p.AuditReportOnly,
+	}
+	if c.Local() {
+		converted.LocalTTL = p.TTL // the local tier holds the only copy
+	}
+	if p.LocalOnly {
+		converted.Schema = 0 // placeholders do not depend on it
+	}
+	return converted
 }

@@ -5,20 +5,34 @@ import (
 	"errors"
 	"time"
 
-	"github.com/go-nearside/nearside/cache/internal/engine"
-	"github.com/go-nearside/nearside/cache/internal/keys"
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/cache/internal/engine/loading"
+	"github.com/go-nearside/nearside/cache/internal/engine/reading"
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/internal/option"
 )
 
 // Cache is a typed two-tier cache in front of a loader. It is safe for concurrent use.
+//
+// The loader and three fields of [Policy] decide the kind of a cache, and each kind supports some of the methods
+// below. With "no", a call returns a *ConfigError and changes nothing. With "deletes", it invalidates the key instead of
+// storing the value, and the forms of Set then return ErrNotKept. All other methods work in every kind.
+//
+//	                             loader  no loader  Authoritative  LocalOnly  TrackDependencies
+//	Fetch FetchUntil FetchMany   yes     yes        no             yes        yes
+//	Set SetUntil SetMany         yes     yes        yes            yes        deletes
+//	Update                       yes     yes        no             yes        deletes
+//	Add AddUntil AddMany         yes     yes        yes            no         no
+//	Replace ReplaceUntil Take    no      yes        yes            no         no
+//
+// The last two columns apply with or without a loader. A cache with both options has the limits of each.
 type Cache[K comparable, V any] struct {
 	// Code that depends on V is compiled once per value type of the application, so Cache only converts values.
 	// keyed has what depends on K alone, and core the rest.
 	keyed  keyed[K]
 	core   *core
-	loader engine.Loader // nil if there is none
-	clone  func(V) V     // Hooks.Clone
+	loader loading.Loader // nil if there is none
+	clone  func(V) V      // Hooks.Clone
 }
 
 // New creates a cache. The name is part of its Redis keys: it must be unique within the client, and
@@ -39,7 +53,7 @@ func New[K comparable, V any](client *Client, name string, loader Loader[K, V], 
 }
 
 // MaxKeyBytes is the maximum length of an encoded key.
-const MaxKeyBytes = keys.MaxBytes
+const MaxKeyBytes = 16384
 
 // Name returns the cache's name.
 func (c *Cache[K, V]) Name() string { return c.core.Name }
@@ -104,27 +118,27 @@ func (c *Cache[K, V]) FetchUntil(ctx context.Context, key K, load func(context.C
 	if err := c.core.checkFetch(load != nil); err != nil {
 		return c.deliver(ctx, nil, c.keyed.opError("fetch", key, err))
 	}
-	return c.get(ctx, "fetch", key, deadlineLoader[K, V]{load, c.core.Engine})
+	return c.get(ctx, "fetch", key, deadlineLoader[K, V]{load, c.core.Cache})
 }
 
-func (c *Cache[K, V]) get(ctx context.Context, op string, key K, loader engine.Loader) (V, error) {
+func (c *Cache[K, V]) get(ctx context.Context, op string, key K, loader loading.Loader) (V, error) {
 	key = c.keyed.normal(key)
 	row := c.keyed.hit(ctx, key, loader)
 	if row == nil {
-		a := c.keyed.read(ctx, op, key, engine.Plan{Loader: loader})
+		a := c.keyed.read(ctx, op, key, reading.Plan{Loader: loader})
 		return c.deliver(ctx, a.Row, a.Err)
 	}
 	if c.clone == nil && !row.Negative {
 		return *local.ValueOf[K, V](row), nil // avoids copying the value again
 	}
-	return c.deliver(ctx, row, engine.Absence(row))
+	return c.deliver(ctx, row, base.Absence(row))
 }
 
 // deliver returns the value of a row, or an error, to the caller with ctx.
-func (c *Cache[K, V]) deliver(ctx context.Context, row *engine.Row, err error) (v V, _ error) {
+func (c *Cache[K, V]) deliver(ctx context.Context, row *base.Row, err error) (v V, _ error) {
 	switch {
 	case err == ErrNotFound:
-		engine.SetNestedNotFound(ctx, true)
+		loading.SetNestedNotFound(ctx, true)
 	case err != nil:
 	case c.clone != nil:
 		v = c.clone(*local.ValueOf[K, V](row))
@@ -152,9 +166,9 @@ func (c *Cache[K, V]) FetchMany(ctx context.Context, keys []K, load Loader[K, V]
 	return c.getMany(ctx, keys, fetchManyLoader[K, V](normalizing(load, c.keyed.normalize)))
 }
 
-func (c *Cache[K, V]) getMany(ctx context.Context, keys []K, loader engine.Loader) (map[K]V, error) {
+func (c *Cache[K, V]) getMany(ctx context.Context, keys []K, loader loading.Loader) (map[K]V, error) {
 	values := make(map[K]V, len(keys))
-	return values, c.keyed.readMany(ctx, keys, loader, func(key K, row *engine.Row) {
+	return values, c.keyed.readMany(ctx, keys, loader, func(key K, row *base.Row) {
 		if c.clone == nil {
 			values[key] = *local.ValueOf[K, V](row)
 		} else {
@@ -171,8 +185,8 @@ func (c *Cache[K, V]) getMany(ctx context.Context, keys []K, loader engine.Loade
 // or panic reaches the caller. write runs with ctx on the calling goroutine. It does not run if ctx is
 // done, the key is invalid or the client is closed.
 //
-// ErrUnconfirmed, ErrUnpublished and ErrCodec are returned along with the value. They mean that the
-// write committed but the cache may lag; see [Cache.Invalidate].
+// An error can also mean that write has succeeded but the cache may lag, which [Committed] reports. Such an error
+// is returned along with the value, and wraps ErrUnconfirmed, ErrUnpublished or ErrCodec; see [Cache.Invalidate].
 //
 // If Update loses its lease, to a concurrent write or a Redis failure, it invalidates the key instead and returns
 // nil. Use Set for a value that exists only in the cache.
@@ -181,18 +195,21 @@ func (c *Cache[K, V]) getMany(ctx context.Context, keys []K, loader engine.Loade
 func (c *Cache[K, V]) Update(ctx context.Context, key K, write func(context.Context) (V, error)) (V, error) {
 	var v V
 	if write == nil {
-		return v, c.keyed.opError("update", key, option.Refuse("write", "nil", "must be a function that commits and returns the value"))
+		return v, c.keyed.updateError(key, errNoWrite, false)
 	}
 	source := newRow(c.keyed.own(key), v)
-	row, err := c.core.Update(ctx, source, func(ctx context.Context) (err error) {
+	row, err := c.core.Writer.Update(ctx, source, func(ctx context.Context) (err error) {
 		*local.ValueOf[K, V](source), err = write(ctx)
 		return err
 	})
-	if row != nil {
+	committed := row != nil
+	if committed {
 		v, _ = c.deliver(ctx, row, nil)
 	}
-	return v, c.keyed.opError("update", key, err)
+	return v, c.keyed.updateError(key, err, committed)
 }
+
+var errNoWrite = option.Refuse("write", "nil", "must be a function that commits and returns the value")
 
 // Set stores a value in both tiers, for example to warm the cache. After a database write, use
 // Invalidate or Update instead, because Set cannot tell whether its value is still current.
@@ -214,7 +231,8 @@ func (c *Cache[K, V]) Set(ctx context.Context, key K, value V) error {
 // A deadline that is zero or beyond Policy.TTL is a *ConfigError, and nothing changes.
 func (c *Cache[K, V]) SetUntil(ctx context.Context, key K, value V, deadline time.Time) error {
 	row := newRow(c.keyed.own(key), value)
-	if row.Expires = c.core.Deadline(deadline); row.Expires == 0 {
+	row.Expires = c.core.Deadline(deadline)
+	if row.Expires == 0 {
 		return c.keyed.opError("set", key, errNoDeadline)
 	}
 	return c.keyed.set(ctx, row)
@@ -225,12 +243,12 @@ var errNoDeadline = option.Refuse("the deadline", "the zero time", "must be the 
 // SetMany is a pipelined Set. If some keys fail, the error wraps a *KeyErrors[K] and the rest are
 // stored. Keys that [Hooks].Normalize maps to the same one fail with ErrBadKey, and their entry is unchanged.
 func (c *Cache[K, V]) SetMany(ctx context.Context, values map[K]V) error {
-	return c.keyed.writeMany(ctx, "set many", c.rowsOf(values), c.core.Set)
+	return c.keyed.writeMany(ctx, "set many", c.rowsOf(values), c.core.Writer.Set)
 }
 
 // rowsOf returns rows whose keys are not normalized yet.
-func (c *Cache[K, V]) rowsOf(values map[K]V) []*engine.Row {
-	rows := make([]*engine.Row, 0, len(values))
+func (c *Cache[K, V]) rowsOf(values map[K]V) []*base.Row {
+	rows := make([]*base.Row, 0, len(values))
 	for key, value := range values {
 		rows = append(rows, newRow(c.keyed.keys.Clone(key), value))
 	}

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/go-nearside/nearside/cache/internal/engine"
+	"github.com/go-nearside/nearside/cache/internal/engine/entry"
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/internal/guard"
 	"github.com/go-nearside/nearside/internal/retry"
@@ -99,7 +99,7 @@ func (c *Client) checkOthers(ctx context.Context) (found []Finding) {
 func (c *Client) checkRedis(ctx context.Context) []Finding {
 	channel := ""
 	if c.bus != nil {
-		channel = c.bus.PrepareWake("").Channel + ":probe"
+		channel = c.redis.Channel() + ":probe"
 	}
 	report, _ := transport.Probe(ctx, c.redis.Read.Do, keys.NewLayout(c.config.Namespace, keys.CanaryName).Prefix, channel) // checkEntry reports a failure
 	if slices.Contains(report.Restrictions, transport.NoScriptTime) {                                                       // it would make every other check fail
@@ -124,17 +124,17 @@ const reportFailureFor = 10 * time.Minute
 // findings returns the problems that a cache's codec has with its values.
 func (c *core) findings() (found []Finding) {
 	warn := func(what, why, do string) { found = append(found, c.warning(what, why, do)) }
-	for _, path := range c.Losses.Paths() {
-		warn(fmt.Sprintf("loses %s of %v in its codec", path, c.valueType), "callers receive changed or incomplete values, and saving one can erase data", engine.LossRemedy)
+	for _, path := range c.Entries.LostPaths() {
+		warn(fmt.Sprintf("loses %s of %v in its codec", path, c.Values.Type), "callers receive changed or incomplete values, and saving one can erase data", entry.LossRemedy)
 	}
-	if c.policy.Authoritative && c.client.Local() && c.Local.Lost.Load() > 0 {
-		warn(fmt.Sprintf("is authoritative, but has evicted %d values", c.Local.Lost.Load()), "they are lost", "raise Policy.LocalEntries and LocalBytes")
+	if c.policy.Authoritative && c.client.Local() && c.Tiers.Local.Lost.Load() > 0 {
+		warn(fmt.Sprintf("is authoritative, but has evicted %d values", c.Tiers.Local.Lost.Load()), "they are lost", "raise Policy.LocalEntries and LocalBytes")
 	}
 	const why, do = "every read of such a value calls the loader", "set Hooks.Codec to a codec that supports the type, such as proto.Marshal for protobuf, or set Policy.LocalOnly"
 	if c.unsupported != "" {
-		warn(fmt.Sprintf("cannot store %s of %v as JSON", c.unsupported, c.valueType), why, do)
-	} else if f := c.CodecFailure.Load(); f != nil && time.Since(f.At) < reportFailureFor {
-		warn(fmt.Sprintf("cannot store a value of type %v: %v", c.valueType, f.Err), why, do)
+		warn(fmt.Sprintf("cannot store %s of %v as JSON", c.unsupported, c.Values.Type), why, do)
+	} else if f := c.Entries.LastFailure(); f != nil && time.Since(f.At) < reportFailureFor {
+		warn(fmt.Sprintf("cannot store a value of type %v: %v", c.Values.Type, f.Err), why, do)
 	}
 	return found
 }
@@ -177,7 +177,8 @@ func (c *Client) checkEntry(ctx context.Context) []Finding {
 	if err == nil {
 		return nil
 	}
-	what, do := "Redis is unavailable", cmp.Or(transport.Remedy(err, "cache"), "check that Redis is running and reachable, and that any proxy accepts HELLO")
+	what := "Redis is unavailable"
+	do := cmp.Or(transport.Remedy(err, "cache"), "check that Redis is running and reachable, and that any proxy accepts HELLO")
 	if errors.Is(err, ErrNotKept) || transport.Classify(err) == transport.OOM {
 		what = "Redis is full or is not storing values"
 		do = fmt.Sprintf("if it is full, %s. Otherwise check that WriteBudget covers several round trips, and %s", c.memoryRemedy(), transport.Denied.Remedy("cache"))
@@ -263,7 +264,8 @@ func (c *Client) checkServer(ctx context.Context) (found []Finding) {
 // checkEviction warns if a primary may evict the values of authoritative caches. It does not warn of noeviction, which
 // locks or the caches of other processes may need.
 func (c *Client) checkEviction(infos []string) []Finding {
-	policy, authoritative := transport.EvictionPolicy(infos), c.authoritativeCaches()
+	policy := transport.EvictionPolicy(infos)
+	authoritative := c.authoritativeCaches()
 	if policy == "" || authoritative == nil {
 		return nil
 	}
@@ -307,7 +309,8 @@ func (c *Client) tooFar(trip time.Duration) Finding {
 
 // checkLoads reports loads that are waiting for a slot.
 func (c *Client) checkLoads() []Finding {
-	running, waiting := c.rt.Limiter.Running(), c.rt.Limiter.Waiting()
+	running := c.rt.Limiter.Running()
+	waiting := c.rt.Limiter.Waiting()
 	if waiting == 0 {
 		return nil
 	}

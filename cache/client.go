@@ -13,6 +13,9 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/cache/internal/engine"
+	"github.com/go-nearside/nearside/cache/internal/engine/auditing"
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/loadlimit"
 	"github.com/go-nearside/nearside/cache/internal/local"
@@ -94,45 +97,80 @@ func (c *Client) Local() bool { return c.rdb == nil }
 const idleGoroutines = 32
 
 func open(rdb redis.UniversalClient, config Config) (*Client, error) {
-	rt := &engine.Runtime{
-		Clock: servertime.NewClock(), Log: config.Logger, Telemetry: telemetry.Open(config.Telemetry, scopeName),
-		Limiter: loadlimit.New(config.MaxLoads), AuditSlots: engine.NewAuditSlots(config.MaxLoads), Generations: new(local.Generations),
-		Work: group.NewPool(idleGoroutines), Loaders: group.NewPool(idleGoroutines), Closing: make(chan struct{}),
-		Heartbeat: config.Heartbeat, DegradedTTL: config.DegradedTTL, WriteBudget: config.WriteBudget,
-	}
-	c := &Client{rdb: rdb, config: config, rt: rt, ended: make(chan struct{}), caches: map[string]*core{}}
+	c := &Client{rdb: rdb, config: config, ended: make(chan struct{}), caches: map[string]*core{}}
+	c.rt = c.newRuntime()
+	c.canary = sync.OnceValues(c.newCanary)
 	if config.LocalBytes != Off {
 		c.budget = local.NewBudget(config.LocalBytes)
 	}
-	c.canary, rt.Lookup = sync.OnceValues(c.newCanary), c.engineOf
-	rt.Delivery = &pending.Runtime{Clock: rt.Clock, Log: rt.Log, Sends: &c.deletes, Retries: &c.retries, Closing: rt.Closing, RetryInterval: 500 * time.Millisecond}
+
 	if c.Local() {
-		rt.Backend = store.Memory{Clock: rt.Clock}
+		c.rt.Backend = store.Memory{Clock: c.rt.Clock}
 	} else if err := c.connect(); err != nil {
 		return nil, err
 	}
-	rt.Tags = validity.NewTags(rt.Backend, rt.Delivery, keys.TagSetKey(config.Namespace))
+	c.rt.Tags = validity.NewTags(c.rt.Backend, c.rt.Delivery, keys.TagSetKey(config.Namespace))
 	if err := c.observe(); err != nil {
 		return nil, errors.Join(err, c.bus.Close())
 	}
+	c.start()
+	return c, nil
+}
+
+// newRuntime returns the state that the client's caches share, without its backend and tags.
+func (c *Client) newRuntime() *engine.Runtime {
+	config := &c.config
+	limiter := loadlimit.New(config.MaxLoads)
+	rt := &engine.Runtime{
+		Client: base.Client{
+			Clock:       servertime.NewClock(),
+			Log:         config.Logger,
+			Telemetry:   telemetry.Open(config.Telemetry, scopeName),
+			Limiter:     limiter,
+			Generations: new(local.Generations),
+			Work:        group.NewPool(idleGoroutines),
+			Loaders:     group.NewPool(idleGoroutines),
+			Closing:     make(chan struct{}),
+			Heartbeat:   config.Heartbeat,
+			DegradedTTL: config.DegradedTTL,
+			WriteBudget: config.WriteBudget,
+		},
+		FindTiers:  c.tiersOf,
+		AuditSlots: auditing.NewSlots(limiter, config.MaxLoads),
+	}
+	rt.Delivery = &pending.Runtime{
+		Clock:         rt.Clock,
+		Log:           rt.Log,
+		Sends:         &c.deletes,
+		Retries:       &c.retries,
+		Closing:       rt.Closing,
+		RetryInterval: 500 * time.Millisecond,
+	}
+	return rt
+}
+
+// start subscribes to the bus and starts the client's goroutines.
+func (c *Client) start() {
+	rt := c.rt
 	if c.bus != nil {
 		c.bus.Subscribe(store.TagsName, invalidation.Handler{Inline: true, Keys: rt.Tags.Receive, Gap: c.onGap})
-		rt.Clock.OnResume(config.Heartbeat, c.markUnverified) // a paused process has unread messages
+		rt.Clock.OnResume(c.config.Heartbeat, c.markUnverified) // a paused process has unread messages
 		rt.Started = make(chan struct{})
 		rt.Starting.Store(true)
 		c.ticking.Go(c.watchStartup)
 	}
 	c.ticking.Go(func() { rt.Clock.Run(rt.Closing) })
-	if c.redis != nil {
-		if c.redis.Topology.Clustered {
-			c.restarts = c.redis.Read.WatchRestarts()
-			c.ticking.Go(c.watchNodes)
-			c.ticking.Go(c.watchRestarts)
-		}
-		c.ticking.Go(c.monitor)
-		rt.Work.Go(c.inspect)
+	if c.Local() {
+		return
 	}
-	return c, nil
+
+	if c.redis.Topology.Clustered {
+		c.restarts = c.redis.Read.WatchRestarts()
+		c.ticking.Go(c.watchNodes)
+		c.ticking.Go(c.watchRestarts)
+	}
+	c.ticking.Go(c.monitor)
+	rt.Work.Go(c.inspect)
 }
 
 // connect creates the transport, the bus and the Redis backend.
@@ -142,18 +180,24 @@ func (c *Client) connect() (err error) {
 	read.AbsorbBursts() // a read that fails here becomes a query
 	read.Watch(c.watchTrips())
 	if config.Heartbeat != Off {
-		c.bus, err = invalidation.Open(c.rdb, invalidation.Config{
-			Namespace: config.Namespace, Heartbeat: config.Heartbeat, Budget: config.WriteBudget, Logger: config.Logger,
-			ServerTime: func(server, sent, answered time.Time) {
-				rt.Clock.Observe(server.UnixMicro(), rt.Clock.At(sent), rt.Clock.At(answered))
-			},
-		})
+		busConfig := invalidation.Config{Namespace: config.Namespace, Heartbeat: config.Heartbeat, Budget: config.WriteBudget, Logger: config.Logger}
+		c.bus, err = invalidation.Open(c.rdb, store.WithClock(busConfig, rt.Clock))
 	}
 	c.redis = &store.Redis{
-		Read: read, Write: read.With(config.WriteBudget), Topology: read.Topology(), Clock: rt.Clock, Bus: c.bus, Log: rt.Log,
-		Deletes: &c.deletes, Retries: &c.retries, Closing: rt.Closing, CountError: c.countError, Format: store.Format(config.EntryFormat),
+		Read:       read,
+		Write:      read.With(config.WriteBudget),
+		Topology:   read.Topology(),
+		Clock:      rt.Clock,
+		Bus:        c.bus,
+		Log:        rt.Log,
+		Deletes:    &c.deletes,
+		Retries:    &c.retries,
+		Closing:    rt.Closing,
+		CountError: c.countError,
+		Format:     store.Format(config.EntryFormat),
 	}
-	rt.Backend, rt.Delivery.Redis = c.redis, c.redis.Write
+	rt.Backend = c.redis
+	rt.Delivery.Redis = c.redis.Write
 	return err
 }
 
@@ -191,12 +235,12 @@ func (c *Client) unregister(cache *core) {
 	delete(c.caches, cache.Name)
 }
 
-// engineOf returns the engine of the cache with a name, or nil.
-func (c *Client) engineOf(name string) *engine.Engine {
+// tiersOf returns the tiers of the cache with a name, or nil.
+func (c *Client) tiersOf(name string) *tiers.Tiers {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if cache := c.caches[name]; cache != nil {
-		return cache.Engine
+		return cache.Tiers
 	}
 	return nil
 }

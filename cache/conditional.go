@@ -4,7 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/go-nearside/nearside/cache/internal/engine"
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/cache/internal/engine/writing"
 	"github.com/go-nearside/nearside/cache/internal/local"
 )
 
@@ -19,13 +20,13 @@ import (
 // within Policy.ReplicaLag of an invalidation, or inside [InTx]. Like Set, it cannot tell whether the row has
 // been changed and invalidated since it was read.
 func (c *Cache[K, V]) Add(ctx context.Context, key K, value V) (added bool, err error) {
-	return c.keyed.change(ctx, engine.Add, newRow(c.keyed.own(key), value))
+	return c.keyed.change(ctx, writing.Add, newRow(c.keyed.own(key), value))
 }
 
 // AddUntil is Add with a deadline, as in [Cache.SetUntil]. If that has passed, it stores nothing and
 // reports false.
 func (c *Cache[K, V]) AddUntil(ctx context.Context, key K, value V, deadline time.Time) (added bool, err error) {
-	return c.keyed.changeUntil(ctx, engine.Add, newRow(c.keyed.own(key), value), deadline)
+	return c.keyed.changeUntil(ctx, writing.Add, newRow(c.keyed.own(key), value), deadline)
 }
 
 // AddMany is a pipelined Add, with which a list query can fill the cache of its rows. Rows that are in the
@@ -40,13 +41,13 @@ func (c *Cache[K, V]) AddMany(ctx context.Context, values map[K]V) error {
 // The value keeps the expiry of the previous one, unless [Hooks].ExpiresAt or TTLFor gives it another.
 // The errors are those of [Cache.Add]. The cache must not have a loader.
 func (c *Cache[K, V]) Replace(ctx context.Context, key K, value V) (replaced bool, err error) {
-	return c.keyed.change(ctx, engine.Replace, newRow(c.keyed.own(key), value))
+	return c.keyed.change(ctx, writing.Replace, newRow(c.keyed.own(key), value))
 }
 
 // ReplaceUntil is Replace with a new deadline, as in [Cache.SetUntil], for example to extend a session.
 // One that has passed removes the value.
 func (c *Cache[K, V]) ReplaceUntil(ctx context.Context, key K, value V, deadline time.Time) (replaced bool, err error) {
-	return c.keyed.changeUntil(ctx, engine.Replace, newRow(c.keyed.own(key), value), deadline)
+	return c.keyed.changeUntil(ctx, writing.Replace, newRow(c.keyed.own(key), value), deadline)
 }
 
 // Take removes a key's value and returns it. Of concurrent calls in all instances, one gets the value and
@@ -56,8 +57,9 @@ func (c *Cache[K, V]) ReplaceUntil(ctx context.Context, key K, value V, deadline
 // returned along with the value. After any other error, including ErrUnavailable, nothing has changed.
 func (c *Cache[K, V]) Take(ctx context.Context, key K) (V, error) {
 	var v V
-	change := &engine.Change{Row: newRow(c.keyed.own(key), v)}
-	if c.core.Change(ctx, engine.Take, []*engine.Change{change}); change.Applied {
+	change := &writing.Change{Row: newRow(c.keyed.own(key), v)}
+	c.core.Swapper.Change(ctx, writing.Take, []*writing.Change{change})
+	if change.Applied {
 		v, _ = c.deliver(ctx, change.Row, nil)
 	} else if change.Err == nil {
 		return v, ErrNotCached
@@ -65,27 +67,28 @@ func (c *Cache[K, V]) Take(ctx context.Context, key K) (V, error) {
 	return v, c.keyed.opError("take", key, change.Err)
 }
 
-var conditionNames = [...]string{engine.Add: "add", engine.Replace: "replace"}
+var conditionNames = [...]string{writing.Add: "add", writing.Replace: "replace"}
 
-func (k *keyed[K]) change(ctx context.Context, condition engine.Condition, row *engine.Row) (applied bool, err error) {
-	change := &engine.Change{Row: row}
-	k.core.Change(ctx, condition, []*engine.Change{change})
+func (k *keyed[K]) change(ctx context.Context, condition writing.Condition, row *base.Row) (applied bool, err error) {
+	change := &writing.Change{Row: row}
+	k.core.Swapper.Change(ctx, condition, []*writing.Change{change})
 	return change.Applied, k.opError(conditionNames[condition], *local.KeyOf[K](row), change.Err)
 }
 
-func (k *keyed[K]) changeUntil(ctx context.Context, condition engine.Condition, row *engine.Row, deadline time.Time) (applied bool, err error) {
-	if row.Expires = k.core.Deadline(deadline); row.Expires == 0 {
+func (k *keyed[K]) changeUntil(ctx context.Context, condition writing.Condition, row *base.Row, deadline time.Time) (applied bool, err error) {
+	row.Expires = k.core.Deadline(deadline)
+	if row.Expires == 0 {
 		return false, k.opError(conditionNames[condition], *local.KeyOf[K](row), errNoDeadline)
 	}
 	return k.change(ctx, condition, row)
 }
 
-func (c *core) addMany(ctx context.Context, rows []*engine.Row) []error {
-	changes := make([]*engine.Change, len(rows))
+func (c *core) addMany(ctx context.Context, rows []*base.Row) []error {
+	changes := make([]*writing.Change, len(rows))
 	for i, row := range rows {
-		changes[i] = &engine.Change{Row: row}
+		changes[i] = &writing.Change{Row: row}
 	}
-	c.Change(ctx, engine.Add, changes)
+	c.Swapper.Change(ctx, writing.Add, changes)
 	errs := make([]error, len(rows))
 	for i, change := range changes {
 		errs[i] = change.Err

@@ -107,7 +107,8 @@ func (c Config) withDefaults() (Config, error) {
 		option.Duration("Config.DegradedTTL", &c.DegradedTTL, 5*time.Second, option.Range{Min: minTTL, Max: maxTTL}),
 		option.Count("Config.MaxLoads", &c.MaxLoads, 256, 1_000_000),
 	)
-	if c.LocalBytes = cmp.Or(c.LocalBytes, Off); c.LocalBytes != Off {
+	c.LocalBytes = cmp.Or(c.LocalBytes, Off)
+	if c.LocalBytes != Off {
 		err = errors.Join(err, option.Count("Config.LocalBytes", &c.LocalBytes, Off, 1<<40))
 	}
 	switch c.EntryFormat {

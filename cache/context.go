@@ -3,7 +3,7 @@ package cache
 import (
 	"context"
 
-	"github.com/go-nearside/nearside/cache/internal/engine"
+	"github.com/go-nearside/nearside/cache/internal/engine/loading"
 	"github.com/go-nearside/nearside/cache/internal/mode"
 )
 
@@ -32,7 +32,7 @@ func Consistent(ctx context.Context) context.Context {
 
 // MaxDependencies is the maximum number of entries that an entry can depend on, directly or indirectly; see
 // [Policy].TrackDependencies. A value with more is returned without being cached.
-const MaxDependencies = engine.MaxDependencies
+const MaxDependencies = 5000
 
 // Untracked returns a context whose reads do not become dependencies of the enclosing load; see
 // [Policy].TrackDependencies. They are consistent, like the reads of any other loader, and the writer
@@ -50,4 +50,4 @@ func Untracked(ctx context.Context) context.Context {
 //
 // The tags of a value are known only after its load. If one turns out to be recently invalidated, a
 // loader that got false is called again and gets true.
-func RecentlyInvalidated(ctx context.Context) bool { return engine.RecentlyInvalidated(ctx) }
+func RecentlyInvalidated(ctx context.Context) bool { return loading.RecentlyInvalidated(ctx) }

@@ -2,12 +2,10 @@ package cache
 
 import (
 	"context"
-	"reflect"
 	"sync"
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/engine"
-	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/internal/option"
 )
 
@@ -18,12 +16,8 @@ type core struct {
 	typed  Untyped // the Cache
 	policy Policy
 
-	hasLoader   bool
-	layout      keys.Layout
 	parseKey    func(text string) (encoded string, err error)
-	valueType   reflect.Type
-	unsupported string           // the path of a field that the default codec can never handle
-	notFound    func(error) bool // Hooks.NotFound
+	unsupported string // the path of a field that the default codec can never handle
 
 	unsubscribe func() // nil without a bus
 	closing     sync.Once
@@ -43,18 +37,17 @@ func (c *core) checkFetch(hasLoader bool) error {
 	switch {
 	case !hasLoader:
 		return option.Refuse("the loader", "nil", "must be a function that loads the row")
-	case c.policy.Authoritative:
+	case c.Kind.Authoritative:
 		return option.Refuse("Policy.Authoritative", true, "a fetched value may not be stored; use Get and Add")
 	}
 	return nil
 }
 
 func (c *core) invalidateAll(ctx context.Context) error {
-	err := ErrClosed
-	if !c.Stopped() {
-		err = c.InvalidateAll(ctx)
+	if c.Stopped() {
+		return wrap("invalidate all %s: %w", c.Name, ErrClosed)
 	}
-	if err != nil {
+	if err := c.InvalidateAll(ctx); err != nil {
 		return wrap("invalidate all %s: %w", c.Name, err)
 	}
 	return nil
@@ -62,16 +55,18 @@ func (c *core) invalidateAll(ctx context.Context) error {
 
 func (c *core) invalidateText(ctx context.Context, text string) error {
 	encoded, err := c.parseKey(text)
-	if err == nil {
-		if err = ErrClosed; !c.Stopped() {
-			err = c.Invalidate(ctx, []string{c.layout.Prefix + encoded})[0]
-		}
-	}
+	shown := text
 	if c.policy.HashKeys {
-		text = encoded
+		shown = encoded
 	}
 	if err != nil {
-		return opError("invalidate", c.Name, text, err)
+		return opError("invalidate", c.Name, shown, err)
+	}
+	if c.Stopped() {
+		return opError("invalidate", c.Name, shown, ErrClosed)
+	}
+	if err := c.Invalidator.Invalidate(ctx, []string{c.Keys.Prefix + encoded})[0]; err != nil {
+		return opError("invalidate", c.Name, shown, err)
 	}
 	return nil
 }
@@ -81,7 +76,7 @@ func (c *core) close() error {
 		c.Stop()
 		ctx, cancel := context.WithTimeout(context.Background(), closeGrace+c.client.config.WriteBudget)
 		defer cancel()
-		if left := c.Pending.Flush(ctx, closeGrace); left > 0 {
+		if left := c.Tiers.Pending.Flush(ctx, closeGrace); left > 0 {
 			c.closeErr = wrap("close %s: %d deletes are lost: %w", c.Name, left, ErrUnconfirmed)
 		}
 		c.client.unregister(c)
@@ -91,7 +86,7 @@ func (c *core) close() error {
 }
 
 func (c *core) freeLocal() {
-	if c.Local != nil {
-		c.Local.Close()
+	if c.Tiers.Local != nil {
+		c.Tiers.Local.Close()
 	}
 }

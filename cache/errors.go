@@ -1,13 +1,14 @@
 package cache
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"reflect"
 	"slices"
 	"strings"
 
-	"github.com/go-nearside/nearside/cache/internal/engine"
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/loadlimit"
 	"github.com/go-nearside/nearside/cache/internal/pending"
@@ -19,10 +20,10 @@ import (
 var (
 	// ErrNotFound means that the row does not exist. A loader reports this by omitting the key or
 	// returning ErrNotFound, possibly wrapped. The result is cached for Policy.NegativeTTL.
-	ErrNotFound = engine.ErrNotFound
+	ErrNotFound = base.ErrNotFound
 
 	// ErrNotCached reports that neither tier has a fresh entry, and that no loader was called.
-	ErrNotCached = engine.ErrNotCached
+	ErrNotCached = base.ErrNotCached
 
 	// ErrClosed means that the client or cache is closed.
 	ErrClosed = pending.ErrClosed
@@ -32,7 +33,7 @@ var (
 
 	// ErrCodec means that a value could not be encoded, or that an authoritative cache cannot read the
 	// stored one.
-	ErrCodec = engine.ErrCodec
+	ErrCodec = base.ErrCodec
 
 	// ErrUnconfirmed means that Redis did not confirm a delete, so other processes may serve the old
 	// value. This process bypasses Redis for the key and retries the delete about twice a second and
@@ -45,7 +46,7 @@ var (
 	// ErrNotKept means that Set did not store its value, because Redis rejected it (usually when full or
 	// read-only) or the key was written or invalidated concurrently. The previous entry is deleted unless
 	// it has a higher version. Add and Replace also return it, and then leave the previous entry.
-	ErrNotKept = engine.ErrNotKept
+	ErrNotKept = base.ErrNotKept
 
 	// ErrOverloaded reports that a load was shed because the queue for [Config].MaxLoads is not
 	// moving fast enough. Respond with 503 or an equivalent status.
@@ -54,16 +55,16 @@ var (
 	// ErrNested means that loading a key requires that same key, directly or through other loaders. Read one
 	// row of the cycle from the source instead, or return the error. A loader that skips the key returns a
 	// partial result, which is cached unless Policy.TrackDependencies is set.
-	ErrNested = engine.ErrNested
+	ErrNested = base.ErrNested
 
 	// ErrUnavailable means that Redis is unavailable and Policy.Fallback forbids calling the loader. From
 	// Add, Replace and Take, it means that Redis is unavailable or refuses writes, and nothing has changed.
-	ErrUnavailable = engine.ErrUnavailable
+	ErrUnavailable = base.ErrUnavailable
 
 	// ErrUnknown means that Add, Replace or Take got no reply, so its change may or may not have been
 	// applied. It is not retried. Redis rejects a command that arrives after Config.WriteBudget, or on a
 	// cluster a minute later.
-	ErrUnknown = engine.ErrUnknown
+	ErrUnknown = base.ErrUnknown
 
 	// ErrUnpublished means that Redis applied a change but did not publish the invalidation, usually
 	// because the user lacks channel permissions. Other processes may serve the old value for up to
@@ -71,6 +72,28 @@ var (
 	// the permissions.
 	ErrUnpublished = store.ErrUnpublished
 )
+
+// Committed reports whether the write function of a [Cache.Update] has succeeded, given the error of that Update. If
+// so, the request has succeeded too, and an error only means that the cache may lag.
+//
+// It is true for nil, and false for an error that does not come from Update. Unlike errors.Is, it is not misled by a
+// write function that has failed with the error of another cache.
+func Committed(err error) bool {
+	if err == nil {
+		return true
+	}
+	update, ok := errors.AsType[*updateError](err)
+	return ok && update.committed
+}
+
+// updateError records for Committed how far an Update has come.
+type updateError struct {
+	error
+	committed bool
+}
+
+// Unwrap skips the wrapped error, which only adds the operation to the text.
+func (e *updateError) Unwrap() error { return errors.Unwrap(e.error) }
 
 // ConfigError describes an invalid field or argument and how to correct it.
 type ConfigError = option.Error
@@ -106,7 +129,8 @@ func (e *KeyErrors[K]) text(shown func(K) any) string {
 	slices.Sort(texts) // makes the message deterministic
 	more := ""
 	if n := len(texts) - most; n > 0 {
-		texts, more = texts[:most], fmt.Sprintf("; and %d more", n)
+		texts = texts[:most]
+		more = fmt.Sprintf("; and %d more", n)
 	}
 	return fmt.Sprintf("%d keys failed; %s%s", len(e.ByKey), strings.Join(texts, "; "), more)
 }

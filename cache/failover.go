@@ -32,11 +32,18 @@ func (c *Client) watchRestarts() {
 		<-c.rt.Closing
 		cancel()
 	})
-	for !c.restarts.Ready() && retry.Sleep(c.rt.Closing, discoveryPoll) {
+	for !c.restarts.Ready() {
+		if !retry.Sleep(c.rt.Closing, discoveryPoll) {
+			return
+		}
 	}
-	for open := c.restarts.Ready(); open; open = retry.Sleep(c.rt.Closing, monitorInterval) {
-		if c.restarts.Check(ctx) {
+	for {
+		restarted := c.restarts.Check(ctx)
+		if restarted {
 			c.onFailover((*pending.Queue).Replay)
+		}
+		if !retry.Sleep(c.rt.Closing, monitorInterval) {
+			return
 		}
 	}
 }

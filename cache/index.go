@@ -83,13 +83,18 @@ func (x *Index[S, K, V]) open(name string, find func(context.Context, S) (K, err
 			return nil, wrap("new index %s: %w", option.Quote(name), err)
 		}
 	}
-	if x.normalize = h.Normalize; x.normalize == nil {
+	x.normalize = h.Normalize
+	if x.normalize == nil {
 		x.normalize = func(key S) S { return key }
 	}
 	policy := rows.core.policy
-	policy.NegativeTTL, policy.ReplicaLag, policy.TrackDependencies, policy.LocalOnly = cmp.Or(h.NegativeTTL, Off), Off, false, false
+	policy.NegativeTTL = cmp.Or(h.NegativeTTL, Off)
+	policy.ReplicaLag = Off
+	policy.TrackDependencies = false
+	policy.LocalOnly = false
 	policy.HashKeys = policy.HashKeys || h.HashKeys
-	policy.Mode, policy.AuditRate = ModeOn, Off // lookups verify the entries, which are never invalidated
+	policy.Mode = ModeOn
+	policy.AuditRate = Off // lookups verify the entries, which are never invalidated
 	findNormal := func(ctx context.Context, key S) (K, error) {
 		primary, err := find(ctx, key)
 		if err != nil {
@@ -98,12 +103,12 @@ func (x *Index[S, K, V]) open(name string, find func(context.Context, S) (K, err
 		return rows.keyed.normal(primary), nil
 	}
 	x.ids, err = New(rows.core.client, rows.core.Name+"/"+name, Single(findNormal), policy, Hooks[S, K]{
-		Key: h.Key, BackgroundContext: h.BackgroundContext, NotFound: rows.core.notFound, Codec: keys.NewCodec(rows.keyed.keys),
+		Key: h.Key, BackgroundContext: h.BackgroundContext, NotFound: rows.core.Values.NotFound, Codec: keys.NewCodec(rows.keyed.keys),
 	})
 	if err != nil {
 		return nil, err
 	}
-	rows.core.AddIndex(x.ids.core.Engine)
+	rows.core.Modes.AddIndex(x.ids.core.Engine)
 	return x, nil
 }
 

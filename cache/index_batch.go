@@ -6,7 +6,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/go-nearside/nearside/cache/internal/engine"
+	"github.com/go-nearside/nearside/cache/internal/engine/loading"
+	"github.com/go-nearside/nearside/cache/internal/engine/reading"
 	"github.com/go-nearside/nearside/internal/codec"
 	"github.com/go-nearside/nearside/internal/guard"
 )
@@ -38,7 +39,8 @@ const maxConfirmations = 16
 
 // lookupMany returns the answers for normalized keys.
 func (x *Index[S, K, V]) lookupMany(ctx context.Context, keys []S) map[S]*lookupAnswer {
-	own, fresh := withoutTracking(ctx), x.direct()
+	own := withoutTracking(ctx)
+	fresh := x.direct()
 	ids := x.ids.keyed.answers(own, keys, x.ids.loader)
 	var primaries []K
 	for _, key := range keys {
@@ -48,7 +50,8 @@ func (x *Index[S, K, V]) lookupMany(ctx context.Context, keys []S) map[S]*lookup
 	}
 	rows := x.rows.keyed.answers(own, primaries, x.rows.loader)
 	var confirming errgroup.Group
-	if confirming.SetLimit(maxConfirmations); engine.LoadsInTurn(ctx) {
+	confirming.SetLimit(maxConfirmations)
+	if loading.LoadsInTurn(ctx) {
 		confirming.SetLimit(1)
 	}
 	answers := make(map[S]*lookupAnswer, len(keys))
@@ -56,9 +59,11 @@ func (x *Index[S, K, V]) lookupMany(ctx context.Context, keys []S) map[S]*lookup
 		if ids[key] == nil || answers[key] != nil { // it is not equal to itself, or is repeated
 			continue
 		}
-		a, id := new(lookupAnswer), *ids[key]
-		var row *engine.Answer
-		if answers[key] = a; id.Err == nil {
+		a := new(lookupAnswer)
+		id := *ids[key]
+		var row *reading.Answer
+		answers[key] = a
+		if id.Err == nil {
 			row = rows[x.primaryOf(id.Row)]
 		}
 		resolve := func() error {

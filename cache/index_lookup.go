@@ -5,7 +5,8 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/go-nearside/nearside/cache/internal/engine"
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/cache/internal/engine/reading"
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/cache/internal/mode"
 )
@@ -31,7 +32,7 @@ func (x *Index[S, K, V]) Get(ctx context.Context, key S) (V, error) {
 	own := withoutTracking(ctx)
 	id := x.ids.keyed.local(own, key, x.ids.loader)
 	if id.Row == nil || id.Err != nil && !x.cachesMisses() {
-		id = x.find(own, key, engine.Plan{})
+		id = x.find(own, key, reading.Plan{})
 	}
 	a := x.resolve(own, key, id, nil)
 	x.observe(ctx, key, &a)
@@ -40,7 +41,7 @@ func (x *Index[S, K, V]) Get(ctx context.Context, key S) (V, error) {
 
 // lookupAnswer is the result of a lookup.
 type lookupAnswer struct {
-	engine.Answer
+	reading.Answer
 	ofIndex bool // it is the answer of the index's own cache, which has found no primary key
 }
 
@@ -58,23 +59,23 @@ func (x *Index[S, K, V]) observe(ctx context.Context, key S, a *lookupAnswer) {
 	switch {
 	case !mode.Of(ctx).Tracked:
 	case a.Err == nil:
-		x.rows.core.Observe(ctx, local.KeyOf[K](a.Row), &a.Answer, true)
+		x.rows.core.Reader.ObserveByOrigin(ctx, local.KeyOf[K](a.Row), &a.Answer)
 	case a.ofIndex && x.cachesMisses():
-		x.ids.core.Observe(ctx, new(key), &a.Answer, false)
+		x.ids.core.Reader.Observe(ctx, new(key), &a.Answer)
 	default:
-		x.ids.core.ObserveLookupFailure(ctx, &a.Answer)
+		x.ids.core.Reader.ObserveLookupFailure(ctx, &a.Answer)
 	}
 }
 
 func (x *Index[S, K, V]) cachesMisses() bool { return x.ids.core.policy.NegativeTTL != Off }
 
 // primaryOf returns the normalized primary key in an entry of the index, which may predate Hooks.Normalize.
-func (x *Index[S, K, V]) primaryOf(entry *engine.Row) K {
+func (x *Index[S, K, V]) primaryOf(entry *base.Row) K {
 	return x.rows.keyed.normal(*local.ValueOf[S, K](entry))
 }
 
 // hasKey reports whether a row has a normalized secondary key.
-func (x *Index[S, K, V]) hasKey(row *engine.Row, key S) bool {
+func (x *Index[S, K, V]) hasKey(row *base.Row, key S) bool {
 	v := *local.ValueOf[K, V](row)
 	if x.keyOf != nil {
 		return x.normalize(x.keyOf(v)) == key
@@ -84,15 +85,15 @@ func (x *Index[S, K, V]) hasKey(row *engine.Row, key S) bool {
 
 // resolve returns the row with a secondary key, given the index's answer for that key. first is the answer for the
 // row that it names, or nil if that has yet to be read.
-func (x *Index[S, K, V]) resolve(ctx context.Context, key S, id engine.Answer, first *engine.Answer) lookupAnswer {
+func (x *Index[S, K, V]) resolve(ctx context.Context, key S, id reading.Answer, first *reading.Answer) lookupAnswer {
 	bypassed := mode.Of(ctx).Bypasses()
 	direct := bypassed
 	for attempt := 1; id.Err == nil; attempt++ {
 		if attempt > indexAttempts {
-			return lookupAnswer{Answer: engine.Answer{Err: x.ids.keyed.opError("get", key, ErrIndexMismatch)}}
+			return lookupAnswer{Answer: reading.Answer{Err: x.ids.keyed.opError("get", key, ErrIndexMismatch)}}
 		}
 		primary := x.primaryOf(id.Row)
-		var row engine.Answer
+		var row reading.Answer
 		if attempt == 1 && first != nil {
 			row = *first
 		} else {
@@ -104,19 +105,27 @@ func (x *Index[S, K, V]) resolve(ctx context.Context, key S, id engine.Answer, f
 		if row.Err != nil && !row.Missing() {
 			return lookupAnswer{Answer: row}
 		}
+
 		uncached := bypassed || id.Uncached() && row.Uncached()
-		if !uncached && (row.Origin == 0 || row.Origin != id.Origin) {
+		confirmed := row.Origin != 0 && row.Origin == id.Origin
+		if !uncached && !confirmed {
 			id.AwaitFill(ctx) // otherwise the confirmation would find its lease
-			if id = x.confirm(ctx, key, row.Origin); id.Err != nil || x.primaryOf(id.Row) != primary {
+			id = x.confirm(ctx, key, row.Origin)
+			if id.Err != nil || x.primaryOf(id.Row) != primary {
 				direct = direct || attempt >= cachedAttempts
 				continue
 			}
 		}
-		if row.Err == nil && x.hasKey(row.Row, key) || row.Err != nil && direct {
+
+		matches := row.Err == nil && x.hasKey(row.Row, key)
+		missingInSource := row.Err != nil && direct
+		if matches || missingInSource {
 			return lookupAnswer{Answer: row}
 		}
+
 		// The writer has not invalidated the row yet. For a row without an origin, confirm has just queried the source.
-		if direct = true; uncached || row.Origin != 0 {
+		direct = true
+		if uncached || row.Origin != 0 {
 			id = x.find(ctx, key, x.direct())
 		}
 	}
@@ -128,12 +137,12 @@ func isNilPointer[V any](v *V) bool {
 }
 
 // direct returns the plan for a read from the source.
-func (x *Index[S, K, V]) direct() engine.Plan {
-	return engine.Plan{LoadedAfter: x.rows.core.client.rt.Clock.Now()}
+func (x *Index[S, K, V]) direct() reading.Plan {
+	return reading.Plan{Kind: reading.Direct, LoadedAfter: x.rows.core.Now()}
 }
 
 // row reads a row through its cache, or directly from the source.
-func (x *Index[S, K, V]) row(ctx context.Context, id K, direct bool) engine.Answer {
+func (x *Index[S, K, V]) row(ctx context.Context, id K, direct bool) reading.Answer {
 	if !direct {
 		return x.rows.keyed.answer(ctx, "get", id, x.rows.loader)
 	}
@@ -144,19 +153,19 @@ func (x *Index[S, K, V]) row(ctx context.Context, id K, direct bool) engine.Answ
 
 // confirm returns the primary key as of a time after the row with the given origin was read. A row that
 // was not stored has none.
-func (x *Index[S, K, V]) confirm(ctx context.Context, key S, origin uint64) engine.Answer {
+func (x *Index[S, K, V]) confirm(ctx context.Context, key S, origin uint64) reading.Answer {
 	if origin == 0 {
 		return x.find(ctx, key, x.direct())
 	}
-	return x.find(ctx, key, engine.Plan{Origin: origin})
+	return x.find(ctx, key, reading.Plan{Origin: origin})
 }
 
 // find reads the primary key from Redis or the source.
-func (x *Index[S, K, V]) find(ctx context.Context, key S, plan engine.Plan) engine.Answer {
+func (x *Index[S, K, V]) find(ctx context.Context, key S, plan reading.Plan) reading.Answer {
 	fresh := x.direct()
 	plan.Loader = x.ids.loader
 	a := x.ids.keyed.read(ctx, "get", key, plan)
-	if plan.LoadedAfter != 0 {
+	if plan.Kind == reading.Direct {
 		return a
 	}
 	return x.recheckAbsence(ctx, key, a, fresh)
@@ -164,8 +173,12 @@ func (x *Index[S, K, V]) find(ctx context.Context, key S, plan engine.Plan) engi
 
 // recheckAbsence repeats a query that found nothing, unless it began at the time of fresh or later. That is needed
 // because inserts do not invalidate an index that caches no failed lookups.
-func (x *Index[S, K, V]) recheckAbsence(ctx context.Context, key S, a engine.Answer, fresh engine.Plan) engine.Answer {
-	if !a.Missing() || x.cachesMisses() || mode.Of(ctx).Bypasses() || a.Tier == engine.TierLoader && a.Loaded >= fresh.LoadedAfter {
+func (x *Index[S, K, V]) recheckAbsence(ctx context.Context, key S, a reading.Answer, fresh reading.Plan) reading.Answer {
+	if !a.Missing() || x.cachesMisses() {
+		return a
+	}
+	justLoaded := a.Tier == base.TierLoader && a.Loaded >= fresh.LoadedAfter
+	if justLoaded || mode.Of(ctx).Bypasses() {
 		return a
 	}
 	fresh.Loader = x.ids.loader

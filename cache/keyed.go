@@ -6,7 +6,9 @@ import (
 	"slices"
 	"unsafe"
 
-	"github.com/go-nearside/nearside/cache/internal/engine"
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/cache/internal/engine/loading"
+	"github.com/go-nearside/nearside/cache/internal/engine/reading"
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/cache/internal/mode"
@@ -21,7 +23,7 @@ type keyed[K comparable] struct {
 }
 
 // hit returns a key's local entry or nil, and starts a refresh or an audit if one is due.
-func (k *keyed[K]) hit(ctx context.Context, key K, loader engine.Loader) *engine.Row {
+func (k *keyed[K]) hit(ctx context.Context, key K, loader loading.Loader) *base.Row {
 	e := k.core.Engine
 	tier, observed := e.LocalFor(ctx)
 	if tier == nil {
@@ -32,77 +34,84 @@ func (k *keyed[K]) hit(ctx context.Context, key K, loader engine.Loader) *engine
 		return nil
 	}
 	row := tier.Find(hash, tier.Now())
-	if row == nil || *local.KeyOf[K](row) != key || !engine.Serves(ctx, row) {
+	if row == nil || *local.KeyOf[K](row) != key || !reading.Serves(ctx, row) {
 		return nil
 	}
 	if observed {
-		e.ObserveHit(ctx, row)
+		e.Reader.ObserveHit(ctx, row)
 	}
-	if e.Sampled(tier.CountHits(1)) && loader != nil {
-		e.Audit(ctx, row)
+	if e.Auditor.Sampled(tier.CountHits(1)) && loader != nil {
+		e.Auditor.Audit(ctx, row)
 	}
-	if row.Refreshable() && loader != nil && e.ClaimRefresh(row, hash) {
-		e.Refresh(ctx, loader, []*engine.Row{row})
+	if row.Refreshable() && loader != nil && e.Reader.Refresher.Claim(row, hash) {
+		e.Reader.Refresher.Refresh(ctx, loader, []*base.Row{row})
 	}
 	return row
 }
 
 // local is like hit, but returns an answer, which is zero for a miss.
-func (k *keyed[K]) local(ctx context.Context, key K, loader engine.Loader) engine.Answer {
+func (k *keyed[K]) local(ctx context.Context, key K, loader loading.Loader) reading.Answer {
 	if row := k.hit(ctx, key, loader); row != nil {
-		return engine.LocalAnswer(row)
+		return reading.LocalAnswer(row)
 	}
-	return engine.Answer{}
+	return reading.Answer{}
 }
 
 // answer reads a key from any tier.
-func (k *keyed[K]) answer(ctx context.Context, name string, key K, loader engine.Loader) engine.Answer {
+func (k *keyed[K]) answer(ctx context.Context, name string, key K, loader loading.Loader) reading.Answer {
 	if a := k.local(ctx, key, loader); a.Row != nil {
 		return a
 	}
-	return k.read(ctx, name, key, engine.Plan{Loader: loader})
+	return k.read(ctx, name, key, reading.Plan{Loader: loader})
 }
 
 // read reads a key that the local tier did not serve. It wraps a failure with the name of the operation.
-func (k *keyed[K]) read(ctx context.Context, name string, key K, plan engine.Plan) engine.Answer {
+func (k *keyed[K]) read(ctx context.Context, name string, key K, plan reading.Plan) reading.Answer {
 	op := k.newOp(key)
 	k.core.Read(ctx, &plan, op)
 	a := *op.Result
-	if k.core.Release(op); isFailure(a.Err, plan.Loader) {
+	k.core.Reader.Release(op)
+	if isFailure(a.Err, plan.Loader) {
 		a.Err = k.opError(name, key, a.Err)
 	}
 	return a
 }
 
-func (k *keyed[K]) newOp(key K) *engine.Op {
-	op := k.core.NewOp()
+func (k *keyed[K]) newOp(key K) *reading.Op {
+	op := k.core.Reader.NewOp()
 	*op.Key.(*K) = k.keys.Clone(key)
 	return op
 }
 
 // isFailure reports whether the error of a read is more than the absence of a value.
-func isFailure(err error, loader engine.Loader) bool {
-	return err != nil && err != ErrNotFound && (err != ErrNotCached || loader != nil)
+func isFailure(err error, loader loading.Loader) bool {
+	switch err {
+	case nil, ErrNotFound:
+		return false
+	case ErrNotCached:
+		return loader != nil // the loader has returned it
+	}
+	return true
 }
 
 // readMany reads keys, and calls found for each distinct one that has a value.
-func (k *keyed[K]) readMany(ctx context.Context, keys []K, loader engine.Loader, found func(K, *engine.Row)) error {
+func (k *keyed[K]) readMany(ctx context.Context, keys []K, loader loading.Loader, found func(K, *base.Row)) error {
 	keys, passed := k.normalAll(keys)
 	if passed != nil {
 		foundAs := found
-		found = func(key K, row *engine.Row) {
+		found = func(key K, row *base.Row) {
 			for _, spelling := range passed[key] {
 				foundAs(spelling, row)
 			}
 		}
 	}
 	var failed map[K]error
-	hit := func(key K, row *engine.Row) {
+	hit := func(key K, row *base.Row) {
 		if !row.Negative {
 			found(key, row)
 		}
 	}
-	k.readEach(ctx, keys, loader, hit, func(key K, a engine.Answer) {
+	k.readEach(ctx, keys, loader, hit, func(key K, a reading.Answer) {
 		if a.Err == nil {
 			found(key, a.Row)
 		} else if isFailure(a.Err, loader) {
@@ -113,35 +122,41 @@ func (k *keyed[K]) readMany(ctx context.Context, keys []K, loader engine.Loader,
 }
 
 // answers is like readMany, but takes normalized keys, and returns the complete answer for each.
-func (k *keyed[K]) answers(ctx context.Context, keys []K, loader engine.Loader) map[K]*engine.Answer {
-	answers := make(map[K]*engine.Answer, len(keys))
-	add := func(key K, a engine.Answer) { answers[key] = &a }
-	k.readEach(ctx, keys, loader, func(key K, row *engine.Row) { add(key, engine.LocalAnswer(row)) }, add)
+func (k *keyed[K]) answers(ctx context.Context, keys []K, loader loading.Loader) map[K]*reading.Answer {
+	answers := make(map[K]*reading.Answer, len(keys))
+	add := func(key K, a reading.Answer) { answers[key] = &a }
+	k.readEach(ctx, keys, loader, func(key K, row *base.Row) { add(key, reading.LocalAnswer(row)) }, add)
 	return answers
 }
 
 // readEach reads keys in parts. For each distinct one, it calls hit if the local tier has an entry, which avoids the cost
 // of building an answer, and otherwise answered.
-func (k *keyed[K]) readEach(ctx context.Context, keys []K, loader engine.Loader, hit func(K, *engine.Row), answered func(K, engine.Answer)) {
+func (k *keyed[K]) readEach(ctx context.Context, keys []K, loader loading.Loader, hit func(K, *base.Row), answered func(K, reading.Answer)) {
 	ctx = k.core.Immediate(ctx)
-	bypassed, plan := mode.Of(ctx).Bypasses(), engine.Plan{Loader: loader, Batch: true}
-	if bypassed || len(keys) > engine.MaxBatch {
+	bypassed := mode.Of(ctx).Bypasses()
+	plan := reading.Plan{Loader: loader, Batch: true}
+	if bypassed || len(keys) > reading.MaxBatch {
 		keys = distinct(keys)
 	}
 	for len(keys) > 0 {
-		var ops []*engine.Op
-		part := keys[:min(len(keys), engine.MaxBatch)]
-		if keys = keys[len(part):]; bypassed { // such keys need no encoding
+		var ops []*reading.Op
+		part := keys[:min(len(keys), reading.MaxBatch)]
+		keys = keys[len(part):]
+		if bypassed { // such keys need no encoding
 			for _, key := range part {
 				ops = append(ops, k.newOp(key))
 			}
-		} else if ops = k.hitMany(ctx, part, loader, hit, answered); len(ops) == 0 {
+		} else {
+			ops = k.hitMany(ctx, part, loader, hit, answered)
+		}
+		if len(ops) == 0 {
 			continue
 		}
+
 		k.core.Read(ctx, &plan, ops...)
 		for _, op := range ops {
 			answered(*op.Key.(*K), *op.Result)
-			k.core.Release(op)
+			k.core.Reader.Release(op)
 		}
 	}
 }
@@ -150,49 +165,51 @@ func (k *keyed[K]) readEach(ctx context.Context, keys []K, loader engine.Loader,
 const smallBatch = 128
 
 // hitMany is hit for a batch. It returns an op for each distinct key that has missed, and passes invalid ones to fail.
-func (k *keyed[K]) hitMany(ctx context.Context, keys []K, loader engine.Loader, hit func(K, *engine.Row), fail func(K, engine.Answer)) []*engine.Op {
+func (k *keyed[K]) hitMany(ctx context.Context, keys []K, loader loading.Loader, hit func(K, *base.Row), fail func(K, reading.Answer)) []*reading.Op {
 	e := k.core.Engine
 	hashes, positions := k.hashDistinct(keys, make([]uint64, 0, smallBatch), make([]int32, 0, smallBatch), fail)
 	tier, observed := e.LocalFor(ctx)
 	if tier == nil {
 		return k.newOps(keys, positions, fail)
 	}
-	var due, sampled []*engine.Row
-	now, serial, missing := tier.Now(), e.FirstSerial(), positions[:0]
+	var due, sampled []*base.Row
+	now := tier.Now()
+	serial := e.Auditor.FirstSerial()
+	missing := positions[:0]
 	tier.Prefetch(hashes)
 	for i, at := range positions {
 		row := tier.Find(hashes[i], now)
-		if row == nil || *local.KeyOf[K](row) != keys[at] || !engine.Serves(ctx, row) {
+		if row == nil || *local.KeyOf[K](row) != keys[at] || !reading.Serves(ctx, row) {
 			missing = append(missing, at)
 			continue
 		}
 		if observed {
-			e.ObserveHit(ctx, row)
+			e.Reader.ObserveHit(ctx, row)
 		}
-		if row.Refreshable() && loader != nil && e.ClaimRefresh(row, hashes[i]) {
+		if row.Refreshable() && loader != nil && e.Reader.Refresher.Claim(row, hashes[i]) {
 			due = append(due, row)
 		}
-		if e.Sampled(serial+uint64(i)) && loader != nil {
+		if e.Auditor.Sampled(serial+uint64(i)) && loader != nil {
 			sampled = append(sampled, row)
 		}
 		hit(keys[at], row)
 	}
 	tier.CountHits(len(positions) - len(missing))
-	e.Refresh(ctx, loader, due)
-	e.Audit(ctx, sampled...)
+	e.Reader.Refresher.Refresh(ctx, loader, due)
+	e.Auditor.Audit(ctx, sampled...)
 	return k.newOps(keys, missing, fail)
 }
 
 // hashDistinct appends the hash and position of each distinct key. It uses an open-addressing table, which is
 // cheaper than a map because the hashes are needed anyway.
-func (k *keyed[K]) hashDistinct(keys []K, hashes []uint64, positions []int32, fail func(K, engine.Answer)) ([]uint64, []int32) {
+func (k *keyed[K]) hashDistinct(keys []K, hashes []uint64, positions []int32, fail func(K, reading.Answer)) ([]uint64, []int32) {
 	size := 1 << bits.Len(uint(2*len(keys)))
 	slots := slices.Grow(make([]int32, 0, 4*smallBatch), size)[:size] // a position plus one; mostly 0
 	for at, key := range keys {
 		hash, ok := k.keys.Hash(key)
 		if !ok {
 			if _, _, err := k.keys.Physical(key); err != nil {
-				fail(key, engine.Answer{Err: err})
+				fail(key, reading.Answer{Err: err})
 				continue
 			}
 		}
@@ -201,7 +218,9 @@ func (k *keyed[K]) hashDistinct(keys []K, hashes []uint64, positions []int32, fa
 			i = (i + 1) & (size - 1)
 		}
 		if slots[i] == 0 {
-			slots[i], hashes, positions = int32(at+1), append(hashes, hash), append(positions, int32(at))
+			slots[i] = int32(at + 1)
+			hashes = append(hashes, hash)
+			positions = append(positions, int32(at))
 		}
 	}
 	return hashes, positions
@@ -211,32 +230,34 @@ func (k *keyed[K]) hashDistinct(keys []K, hashes []uint64, positions []int32, fa
 const maxGuess = 64 << 10
 
 // newOps returns an op for the key at each position. Their physical keys share one allocation.
-func (k *keyed[K]) newOps(keys []K, positions []int32, fail func(K, engine.Answer)) []*engine.Op {
-	ops := make([]*engine.Op, 0, len(positions))
+func (k *keyed[K]) newOps(keys []K, positions []int32, fail func(K, reading.Answer)) []*reading.Op {
+	ops := make([]*reading.Op, 0, len(positions))
 	var physical []byte
 	for i, at := range positions {
 		from := len(physical)
 		longer, hash, err := k.keys.AppendPhysical(physical, keys[at])
 		if err != nil {
-			fail(keys[at], engine.Answer{Err: err})
+			fail(keys[at], reading.Answer{Err: err})
 			continue
 		}
-		if physical = longer; from == 0 { // the others are probably about as long
+		physical = longer
+		if from == 0 { // the others are probably about as long
 			physical = slices.Grow(physical, min((len(positions)-i-1)*(len(physical)+2), maxGuess))
 		}
 		op := k.newOp(keys[at])
-		op.Physical, op.Hash = unsafe.String(&physical[from], len(physical)-from), hash // later appends do not change these bytes
+		op.Physical = unsafe.String(&physical[from], len(physical)-from) // later appends do not change these bytes
+		op.Hash = hash
 		ops = append(ops, op)
 	}
 	return ops
 }
 
-func (k *keyed[K]) set(ctx context.Context, row *engine.Row) error {
-	return k.opError("set", *local.KeyOf[K](row), k.core.Set(ctx, []*engine.Row{row})[0])
+func (k *keyed[K]) set(ctx context.Context, row *base.Row) error {
+	return k.opError("set", *local.KeyOf[K](row), k.core.Writer.Set(ctx, []*base.Row{row})[0])
 }
 
 // writeMany normalizes the keys of rows, and passes the rows to write, which returns an error for each.
-func (k *keyed[K]) writeMany(ctx context.Context, op string, rows []*engine.Row, write func(context.Context, []*engine.Row) []error) error {
+func (k *keyed[K]) writeMany(ctx context.Context, op string, rows []*base.Row, write func(context.Context, []*base.Row) []error) error {
 	keys := make([]K, len(rows))
 	for i, row := range rows {
 		keys[i] = *local.KeyOf[K](row)
@@ -267,15 +288,17 @@ func (k *keyed[K]) invalidate(ctx context.Context, keys []K) error {
 		keys = distinct(keys)
 	}
 	var failed map[K]error
-	valid, physical := make([]K, 0, 1), make([]string, 0, len(keys)) // the former is on the stack for a single key
+	valid := make([]K, 0, 1) // on the stack for a single key
+	physical := make([]string, 0, len(keys))
 	for _, key := range keys {
 		if p, _, err := k.keys.Physical(key); err != nil {
 			failed = withError(failed, key, err)
 		} else {
-			valid, physical = append(valid, key), append(physical, p)
+			valid = append(valid, key)
+			physical = append(physical, p)
 		}
 	}
-	for i, err := range k.core.Invalidate(ctx, physical) {
+	for i, err := range k.core.Invalidator.Invalidate(ctx, physical) {
 		if err != nil {
 			failed = withError(failed, k.keys.Clone(valid[i]), err)
 		}
@@ -289,7 +312,8 @@ func distinct[K comparable](keys []K) []K {
 	once := make([]K, 0, len(keys))
 	for _, key := range keys {
 		if _, again := seen[key]; !again {
-			seen[key], once = struct{}{}, append(once, key)
+			seen[key] = struct{}{}
+			once = append(once, key)
 		}
 	}
 	return once

@@ -33,6 +33,14 @@ func (k *keyed[K]) opError(op string, key K, err error) error {
 	return opError(op, k.core.Name, k.shown(key), k.hideKeys(err))
 }
 
+// updateError is opError for Update. committed means that its write function has succeeded.
+func (k *keyed[K]) updateError(key K, err error, committed bool) error {
+	if err == nil {
+		return nil
+	}
+	return &updateError{error: k.opError("update", key, err), committed: committed}
+}
+
 // hideKeys rewrites the text of a *KeyErrors that a loader has returned for a whole call, if the keys are secret.
 func (k *keyed[K]) hideKeys(err error) error {
 	if k.keys.IsHashed() {

@@ -4,7 +4,8 @@ import (
 	"context"
 	"time"
 
-	"github.com/go-nearside/nearside/cache/internal/engine"
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/cache/internal/engine/loading"
 )
 
 // Loader reads rows from the source. Omit a key from the map if it has no row: its callers get
@@ -64,10 +65,11 @@ func Single[K comparable, V any](load func(ctx context.Context, key K) (V, error
 // loadSingly calls load for n keys. It returns the error of a single key as that of the whole call.
 func loadSingly(ctx context.Context, n int, load func(i int) error) (perKey []error, err error) {
 	if n != 1 {
-		return engine.Each(ctx, n, load), nil
+		return loading.Each(ctx, n, load), nil
 	}
-	if err = load(0); err != nil {
-		engine.SetNestedNotFound(ctx, false) // a function for one key reports on that key
+	err = load(0)
+	if err != nil {
+		loading.SetNestedNotFound(ctx, false) // a function for one key reports on that key
 	}
 	return nil, err
 }
@@ -75,7 +77,7 @@ func loadSingly(ctx context.Context, n int, load func(i int) error) (perKey []er
 // batchLoader adapts a Loader to the engine.
 type batchLoader[K comparable, V any] Loader[K, V]
 
-func (load batchLoader[K, V]) Load(ctx context.Context, keys []engine.Key) engine.Loaded {
+func (load batchLoader[K, V]) Load(ctx context.Context, keys []base.Key) loading.Loaded {
 	values, err := load(ctx, typedKeys[K](keys))
 	out := keyErrors[K](keys, err, values != nil)
 	out.Own = true
@@ -83,7 +85,8 @@ func (load batchLoader[K, V]) Load(ctx context.Context, keys []engine.Key) engin
 	for i := range out.Results {
 		key := *keys[i].(*K)
 		if v, found := values[key]; found {
-			if out.Foreign--; out.Results[i].Err == nil {
+			out.Foreign--
+			if out.Results[i].Err == nil {
 				out.Results[i].Row = newRow(key, v)
 			}
 		} else if out.Results[i].Err == nil {
@@ -96,7 +99,7 @@ func (load batchLoader[K, V]) Load(ctx context.Context, keys []engine.Key) engin
 	return out
 }
 
-func typedKeys[K comparable](keys []engine.Key) []K {
+func typedKeys[K comparable](keys []base.Key) []K {
 	typed := make([]K, len(keys))
 	for i, key := range keys {
 		typed[i] = *key.(*K)
@@ -106,16 +109,18 @@ func typedKeys[K comparable](keys []engine.Key) []K {
 
 // keyErrors distributes a loader's error. An unwrapped *KeyErrors that comes with values concerns single keys, and
 // any other error concerns all.
-func keyErrors[K comparable](keys []engine.Key, err error, hasValues bool) (out engine.Loaded) {
+func keyErrors[K comparable](keys []base.Key, err error, hasValues bool) (out loading.Loaded) {
 	byKey, ok := err.(*KeyErrors[K])
-	if err != nil && (!ok || byKey != nil && !hasValues) { // a nil pointer means that no key failed
-		return engine.Loaded{Err: err}
+	perKey := ok && (hasValues || byKey == nil) // a nil pointer means that no key failed
+	if err != nil && !perKey {
+		return loading.Loaded{Err: err}
 	}
-	out.Results = make([]engine.Result, len(keys))
+	out.Results = make([]loading.Result, len(keys))
 	if byKey != nil {
 		out.Foreign = len(byKey.ByKey)
 		for i, key := range keys {
-			if out.Results[i].Err, ok = byKey.ByKey[*key.(*K)]; ok {
+			out.Results[i].Err, ok = byKey.ByKey[*key.(*K)]
+			if ok {
 				out.Foreign--
 			}
 		}
@@ -126,29 +131,29 @@ func keyErrors[K comparable](keys []engine.Key, err error, hasValues bool) (out 
 // fetchLoader adapts the argument of Fetch, which is called for one key.
 type fetchLoader[K comparable, V any] func(context.Context) (V, error)
 
-func (load fetchLoader[K, V]) Load(ctx context.Context, keys []engine.Key) engine.Loaded {
+func (load fetchLoader[K, V]) Load(ctx context.Context, keys []base.Key) loading.Loaded {
 	v, err := load(ctx)
 	if err != nil {
-		engine.SetNestedNotFound(ctx, false)
-		return engine.Loaded{Err: err}
+		loading.SetNestedNotFound(ctx, false)
+		return loading.Loaded{Err: err}
 	}
-	return engine.Loaded{Results: []engine.Result{{Row: newRow(*keys[0].(*K), v)}}}
+	return loading.Loaded{Results: []loading.Result{{Row: newRow(*keys[0].(*K), v)}}}
 }
 
 // deadlineLoader adapts the argument of FetchUntil.
 type deadlineLoader[K comparable, V any] struct {
-	load   func(context.Context) (V, time.Time, error)
-	engine *engine.Engine
+	load  func(context.Context) (V, time.Time, error)
+	cache *base.Cache
 }
 
-func (l deadlineLoader[K, V]) Load(ctx context.Context, keys []engine.Key) engine.Loaded {
+func (l deadlineLoader[K, V]) Load(ctx context.Context, keys []base.Key) loading.Loaded {
 	var deadline time.Time
 	out := fetchLoader[K, V](func(ctx context.Context) (v V, err error) {
 		v, deadline, err = l.load(ctx)
 		return v, err
 	}).Load(ctx, keys)
 	if out.Err == nil {
-		out.Results[0].Row.Expires = l.engine.Deadline(deadline)
+		out.Results[0].Row.Expires = l.cache.Deadline(deadline)
 	}
 	return out
 }
@@ -156,7 +161,7 @@ func (l deadlineLoader[K, V]) Load(ctx context.Context, keys []engine.Key) engin
 // fetchManyLoader adapts the argument of FetchMany.
 type fetchManyLoader[K comparable, V any] Loader[K, V]
 
-func (load fetchManyLoader[K, V]) Load(ctx context.Context, keys []engine.Key) engine.Loaded {
+func (load fetchManyLoader[K, V]) Load(ctx context.Context, keys []base.Key) loading.Loaded {
 	out := batchLoader[K, V](load).Load(ctx, keys)
 	out.Own = false
 	return out

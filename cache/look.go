@@ -108,9 +108,10 @@ func (c *core) look(ctx context.Context, text string) KeyState {
 	if err != nil {
 		return KeyState{Error: err}
 	}
-	s, physical := c.Inspect(ctx, encoded, text), c.layout.Prefix+encoded
+	s := c.Inspector.Inspect(ctx, encoded, text)
+	physical := c.Keys.Prefix + encoded
 	return KeyState{
 		RedisKey: physical, Local: entryState(s.Local), Redis: entryState(s.Store), Error: s.Err,
-		LoadingHere: s.InFlight, LoadingElsewhere: s.Loading, Writing: s.Writing, DeletePending: c.Pending.Has(physical),
+		LoadingHere: s.InFlight, LoadingElsewhere: s.Loading, Writing: s.Writing, DeletePending: c.Tiers.Pending.Has(physical),
 	}
 }

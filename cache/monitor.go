@@ -19,11 +19,15 @@ const (
 // closes. Without a bus, reads refresh the epochs and tags themselves.
 func (c *Client) monitor() {
 	var health redisHealth
-	health.down.Grace, health.full.Grace = monitorInterval/2, monitorInterval/2 // two consecutive ticks
-	ticks, ticksPerPoll := 0, max(2, int(4*c.config.Heartbeat/monitorInterval))
+	const twoTicks = monitorInterval / 2 // a problem must last for two consecutive ones
+	health.down.Grace = twoTicks
+	health.full.Grace = twoTicks
+	ticks := 0
+	ticksPerPoll := max(2, int(4*c.config.Heartbeat/monitorInterval))
 	for range retry.Every(c.rt.Closing, monitorInterval) {
 		c.logOutages(&health)
-		if ticks++; ticks%ticksPerPoll == 0 && c.bus != nil {
+		ticks++
+		if ticks%ticksPerPoll == 0 && c.bus != nil {
 			c.poll(context.Background())
 		}
 		if ticks%ticksPerExpiry == 0 {
@@ -42,14 +46,16 @@ func (c *Client) poll(ctx context.Context) {
 	var keys []string
 	var seen []uint64
 	for _, cache := range c.members() {
-		if epoch := cache.Validity.Epochs.Seen(); epoch != 0 {
-			polled, keys, seen = append(polled, cache), append(keys, cache.layout.EpochKey), append(seen, epoch)
+		if epoch := cache.Tiers.Validity.Epochs.Seen(); epoch != 0 {
+			polled = append(polled, cache)
+			keys = append(keys, cache.Keys.EpochKey)
+			seen = append(seen, epoch)
 		}
 	}
 	answered := make([]bool, len(polled))
 	c.redis.StoredEpochs(ctx, keys, func(i int, epoch uint64) {
 		answered[i] = true
-		polled[i].Validity.Epochs.Reconcile(ctx, epoch, seen[i])
+		polled[i].Tiers.Validity.Epochs.Reconcile(ctx, epoch, seen[i])
 	})
 	if !c.redis.Topology.Clustered {
 		return
@@ -59,8 +65,9 @@ func (c *Client) poll(ctx context.Context) {
 	var owners []*validity.Epochs
 	for i, cache := range polled {
 		if !answered[i] {
-			for _, key := range store.EpochCopyKeys(cache.layout) {
-				copies, owners = append(copies, key), append(owners, &cache.Validity.Epochs)
+			for _, key := range store.EpochCopyKeys(cache.Keys.Layout) {
+				copies = append(copies, key)
+				owners = append(owners, &cache.Tiers.Validity.Epochs)
 			}
 		}
 	}
@@ -75,7 +82,11 @@ func (c *Client) watchStartup() {
 	defer close(c.rt.Started)
 	defer c.rt.Starting.Store(false)
 	deadline := time.Now().Add(min(2*c.config.ReadBudget, maxStartupWait))
-	for !c.bus.Live() && c.bus.Health().Problem == nil && time.Now().Before(deadline) && retry.Sleep(c.rt.Closing, time.Millisecond) {
+	for time.Now().Before(deadline) {
+		settled := c.bus.Live() || c.bus.Health().Problem != nil
+		if settled || !retry.Sleep(c.rt.Closing, time.Millisecond) {
+			return
+		}
 	}
 }
 
@@ -83,7 +94,7 @@ func (c *Client) watchStartup() {
 func (c *Client) markUnverified() {
 	c.rt.Tags.MarkGap()
 	for _, cache := range c.members() {
-		cache.Validity.Epochs.MarkUnverified()
+		cache.Tiers.Validity.Epochs.MarkUnverified()
 	}
 }
 
@@ -91,7 +102,7 @@ func (c *Client) markUnverified() {
 func (c *Client) queues() []*pending.Queue {
 	queues := []*pending.Queue{c.rt.Tags.Pending}
 	for _, cache := range c.members() {
-		queues = append(queues, cache.Pending)
+		queues = append(queues, cache.Tiers.Pending)
 	}
 	return queues
 }

@@ -26,7 +26,8 @@ func (k *keyed[K]) normalAll(keys []K) ([]K, spellings[K]) {
 	if k.normalize == nil {
 		return keys, nil
 	}
-	normalized, changed := make([]K, len(keys)), false
+	normalized := make([]K, len(keys))
+	changed := false
 	for i, key := range keys {
 		normalized[i] = k.normalize(key)
 		changed = changed || normalized[i] != key

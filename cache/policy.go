@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/go-nearside/nearside/cache/internal/engine"
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/internal/option"
 )
 
@@ -14,13 +14,15 @@ import (
 const Off = -1
 
 const (
-	minTTL = engine.MinTTL
+	minTTL = base.MinTTL
 	maxTTL = 10 * 365 * 24 * time.Hour
 )
 
 // Policy configures a cache's expiry, size and failure behavior. Only TTL is required. Policies are
 // comparable and can be shared. [Cache.Policy] returns the effective values.
 type Policy struct {
+	// Lifetimes. Most caches need only these.
+
 	// TTL is the lifetime of a value in Redis. It also bounds staleness if an invalidation is lost.
 	//
 	// Required. Range: 1ms to 10 years.
@@ -45,30 +47,42 @@ type Policy struct {
 	// Default: 0.1. Range: up to 0.5. Off: no jitter.
 	Jitter float64
 
+	// The kind of cache. The comment of Cache lists the methods that each kind supports.
+
+	// Authoritative declares that the cache holds the only copy of its values, such as login sessions; see
+	// the function [Authoritative]. Values live for their whole TTL, a failed read is ErrUnavailable, and
+	// there is no local tier unless LocalTTL is set. Calls take effect immediately inside [InTx], and
+	// [Client.Check] warns if Redis may evict the values. It rules out a loader, Fetch, tags, Update, Jitter,
+	// StaleTTL, RefreshAfter, TrackDependencies and LocalOnly.
+	//
+	// Default: false.
+	Authoritative bool
+
+	// LocalOnly keeps values in the process that loaded them, without a codec, as is needed for compiled
+	// templates or parsed keys. Invalidations still reach every instance. Each instance loads a key itself.
+	// LocalTTL defaults to TTL unless the bus is disabled, and a value counts as 4 KiB unless [Hooks].Cost
+	// is set.
+	//
+	// Default: false.
+	LocalOnly bool
+
+	// TrackDependencies records the loader's reads of the client's caches, and keeps each entry valid
+	// only while those entries are cached and unchanged. Writers then invalidate only the inner caches.
+	// The loader gets one key per call, and Set and Update invalidate instead of storing their values.
+	// Reads must use the loader's context, and an inner cache whose loader reads caches needs the option
+	// too. Give inner caches a much longer TTL, because each of their expiries rebuilds the entry.
+	// See [Untracked] and [MaxDependencies].
+	//
+	// Default: false.
+	TrackDependencies bool
+
+	// Slow and failing sources.
+
 	// LoadTimeout is the timeout for a loader call, including the wait for a load slot
 	// ([Config].MaxLoads).
 	//
 	// Default: 10 seconds.
 	LoadTimeout time.Duration
-
-	// LeaseTTL is how long other processes wait if the loading process dies. The lease is renewed during
-	// the load, so it may be shorter than a load.
-	//
-	// Default: 3 seconds. Range: 100ms to 1 hour.
-	LeaseTTL time.Duration
-
-	// LeaseWait is how long to wait for another process's load before loading the key here, without
-	// storing it. Setting it turns off hedging, in which one waiter repeats a slow load so that a hung
-	// process does not block the others.
-	//
-	// Default: hedging, for up to LoadTimeout. Range: up to LoadTimeout. Off: no wait.
-	LeaseWait time.Duration
-
-	// Fallback selects how reads behave while Redis is unavailable. See [FallbackLoader], [FallbackError]
-	// and [FallbackStale].
-	//
-	// Default: FallbackLoader.
-	Fallback Fallback
 
 	// StaleTTL enables stale-if-error: for this long after its TTL, a value is served if the loader fails,
 	// times out or is shed. [Result].Stale marks such values. Invalidated values and "not found" are never
@@ -77,17 +91,17 @@ type Policy struct {
 	// Default: Off.
 	StaleTTL time.Duration
 
-	// RetryAfter is how long a stale value is served before the loader is retried. Values above LocalTTL
-	// act as LocalTTL, and without a local tier every Get retries.
-	//
-	// Default: 1 second.
-	RetryAfter time.Duration
-
 	// SoftTimeout is how long a caller waits for a load when a stale value exists. The caller then
 	// receives the stale value while the load continues in the background. It requires StaleTTL.
 	//
 	// Default: Off.
 	SoftTimeout time.Duration
+
+	// RetryAfter is how long a stale value is served before the loader is retried. Values above LocalTTL
+	// act as LocalTTL, and without a local tier every Get retries.
+	//
+	// Default: 1 second.
+	RetryAfter time.Duration
 
 	// RefreshAfter enables refresh-ahead: the first read after this fraction of the TTL starts one
 	// background reload across all processes. The reload's context has only the values from
@@ -97,6 +111,21 @@ type Policy struct {
 	//
 	// Default: Off. Range: a fraction, such as 0.8.
 	RefreshAfter float64
+
+	// ReplicaLag is the maximum delay of the replica that the loader reads. A value whose load starts
+	// within this time after an invalidation expires when the time is up. See [RecentlyInvalidated].
+	// Processes that only invalidate need the same setting.
+	//
+	// Default: Off. Range: 1ms to 1 hour.
+	ReplicaLag time.Duration
+
+	// Fallback selects how reads behave while Redis is unavailable. See [FallbackLoader], [FallbackError]
+	// and [FallbackStale].
+	//
+	// Default: FallbackLoader.
+	Fallback Fallback
+
+	// Size and storage.
 
 	// LocalBytes limits the heap used by local keys and decoded values, as estimated from samples or
 	// reported by [Hooks].Cost.
@@ -130,46 +159,14 @@ type Policy struct {
 	// Default: 0.
 	Schema uint16
 
-	// ReplicaLag is the maximum delay of the replica that the loader reads. A value whose load starts
-	// within this time after an invalidation expires when the time is up. See [RecentlyInvalidated].
-	// Processes that only invalidate need the same setting.
-	//
-	// Default: Off. Range: 1ms to 1 hour.
-	ReplicaLag time.Duration
-
-	// TrackDependencies records the loader's reads of the client's caches, and keeps each entry valid
-	// only while those entries are cached and unchanged. Writers then invalidate only the inner caches.
-	// The loader gets one key per call, and Set and Update invalidate instead of storing their values.
-	// Reads must use the loader's context, and an inner cache whose loader reads caches needs the option
-	// too. Give inner caches a much longer TTL, because each of their expiries rebuilds the entry.
-	// See [Untracked] and [MaxDependencies].
-	//
-	// Default: false.
-	TrackDependencies bool
-
-	// Authoritative declares that the cache holds the only copy of its values, such as login sessions; see
-	// the function [Authoritative]. Values live for their whole TTL, a failed read is ErrUnavailable, and
-	// there is no local tier unless LocalTTL is set. Calls take effect immediately inside [InTx], and
-	// [Client.Check] warns if Redis may evict the values. It rules out a loader, Fetch, tags, Update, Jitter,
-	// StaleTTL, RefreshAfter, TrackDependencies and LocalOnly.
-	//
-	// Default: false.
-	Authoritative bool
-
-	// LocalOnly keeps values in the process that loaded them, without a codec, as is needed for compiled
-	// templates or parsed keys. Invalidations still reach every instance. Each instance loads a key itself.
-	// LocalTTL defaults to TTL unless the bus is disabled, and a value counts as 4 KiB unless [Hooks].Cost
-	// is set.
-	//
-	// Default: false.
-	LocalOnly bool
-
 	// HashKeys replaces each key with its SHA-256 digest in Redis key names, messages, errors, logs and the
 	// debug page. Use it for keys that are secret or longer than MaxKeyBytes. Instances with different
 	// settings share neither entries nor invalidations of keys.
 	//
 	// Default: false.
 	HashKeys bool
+
+	// Rollouts and audits.
 
 	// Mode is the mode in which the cache starts. [Cache.SetMode] changes it at run time.
 	//
@@ -201,6 +198,21 @@ type Policy struct {
 	//
 	// Default: false.
 	AuditReportOnly bool
+
+	// Loads that other processes wait for. The defaults rarely need to change.
+
+	// LeaseTTL is how long other processes wait if the loading process dies. The lease is renewed during
+	// the load, so it may be shorter than a load.
+	//
+	// Default: 3 seconds. Range: 100ms to 1 hour.
+	LeaseTTL time.Duration
+
+	// LeaseWait is how long to wait for another process's load before loading the key here, without
+	// storing it. Setting it turns off hedging, in which one waiter repeats a slow load so that a hung
+	// process does not block the others.
+	//
+	// Default: hedging, for up to LoadTimeout. Range: up to LoadTimeout. Off: no wait.
+	LeaseWait time.Duration
 }
 
 // Fallback selects how reads behave while Redis is unavailable.
@@ -301,14 +313,22 @@ func (p *Policy) applyKind() (err error) {
 	if !p.Authoritative {
 		return err
 	}
-	p.Jitter, p.LocalTTL, p.Fallback = cmp.Or(p.Jitter, Off), cmp.Or(p.LocalTTL, Off), cmp.Or(p.Fallback, FallbackError)
-	for _, o := range []struct {
+	p.Jitter = cmp.Or(p.Jitter, Off)
+	p.LocalTTL = cmp.Or(p.LocalTTL, Off)
+	p.Fallback = cmp.Or(p.Fallback, FallbackError)
+
+	options := []struct {
 		name     string
 		conflict bool
 	}{
-		{"Jitter", p.Jitter != Off}, {"Fallback", p.Fallback != FallbackError}, {"StaleTTL", p.StaleTTL > 0}, {"RefreshAfter", p.RefreshAfter > 0},
-		{"TrackDependencies", p.TrackDependencies}, {"LocalOnly", p.LocalOnly},
-	} {
+		{"Jitter", p.Jitter != Off},
+		{"Fallback", p.Fallback != FallbackError},
+		{"StaleTTL", p.StaleTTL > 0},
+		{"RefreshAfter", p.RefreshAfter > 0},
+		{"TrackDependencies", p.TrackDependencies},
+		{"LocalOnly", p.LocalOnly},
+	}
+	for _, o := range options {
 		if o.conflict {
 			err = errors.Join(err, option.Refuse("Policy."+o.name, "set", "must be left unset with Policy.Authoritative"))
 		}

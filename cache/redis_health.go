@@ -21,7 +21,8 @@ type redisHealth struct {
 func (c *Client) logOutages(h *redisHealth) {
 	var loads, fills uint64
 	for _, cache := range c.members() {
-		loads, fills = loads+cache.Counters.Degraded.Load(), fills+cache.Counters.Fills.Load()
+		loads += cache.Counters.Degraded.Load()
+		fills += cache.Counters.Fills.Load()
 	}
 	if c.redis.Read.OpenBreakers() == 0 {
 		if s, report := h.down.Recover(); report {
@@ -42,7 +43,8 @@ func (c *Client) logOutages(h *redisHealth) {
 			c.rt.Log.Warn("nearside: Redis is storing values again", "after", s.Duration.String())
 		}
 	}
-	h.outOfMemory, h.fills = outOfMemory, fills
+	h.outOfMemory = outOfMemory
+	h.fills = fills
 }
 
 // countError counts a Redis error by its class, and warns about one that needs an operator. The cancellation of a

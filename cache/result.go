@@ -3,7 +3,7 @@ package cache
 import (
 	"time"
 
-	"github.com/go-nearside/nearside/cache/internal/engine"
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
 )
 
 // Tier is the source of a result.
@@ -16,7 +16,7 @@ const (
 	TierLoader                 // the loader
 )
 
-func (t Tier) String() string { return engine.Tier(t).String() }
+func (t Tier) String() string { return base.Tier(t).String() }
 
 // Why is the reason a result came from its tier.
 type Why string

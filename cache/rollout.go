@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/go-nearside/nearside/cache/internal/engine"
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/internal/option"
 )
 
@@ -20,7 +20,7 @@ const (
 	ModeOff    Mode = "off"    // reads only call the loader
 )
 
-var modes = [...]Mode{engine.RolloutOn: ModeOn, engine.RolloutShadow: ModeShadow, engine.RolloutOff: ModeOff}
+var modes = [...]Mode{base.RolloutOn: ModeOn, base.RolloutShadow: ModeShadow, base.RolloutOff: ModeOff}
 
 var modesByName = map[string]Mode{
 	"on": ModeOn, "true": ModeOn, "yes": ModeOn,
@@ -61,33 +61,34 @@ func (c *core) mode() Mode { return modes[c.Rollout()] }
 
 func (c *core) setMode(m Mode) error {
 	_ = m.UnmarshalText([]byte(m)) // rolloutOf reports an unknown mode
-	r, err := c.rolloutOf(m)
+	r, err := rolloutOf(m, c.Kind.Authoritative, c.Kind.LoadsInBackground)
 	if err != nil {
 		return wrap("set mode of %s: %w", c.Name, err)
 	}
-	if c.SetRollout(r) {
+	changed := c.Modes.Set(r)
+	if changed {
 		c.client.rt.Log.Info("nearside: cache mode changed", "cache", c.Name, "mode", string(c.mode()))
 	}
 	return nil
 }
 
-// rolloutOf converts a mode, if the cache supports it.
-func (c *core) rolloutOf(m Mode) (engine.Rollout, error) {
-	switch i := slices.Index(modes[:], m); {
+// rolloutOf converts a mode, if such a cache supports it.
+func rolloutOf(m Mode, authoritative, hasLoader bool) (base.Rollout, error) {
+	i := slices.Index(modes[:], m)
+	switch {
 	case i < 0:
 		return 0, errUnknownMode(m)
-	case m != ModeOn && c.policy.Authoritative:
+	case m != ModeOn && authoritative:
 		return 0, option.Refuse("Policy.Mode", m, "must be on with Policy.Authoritative, because the values have no other source")
-	case m == ModeShadow && !c.hasLoader:
+	case m == ModeShadow && !hasLoader:
 		return 0, option.Refuse("Policy.Mode", m, needsLoader)
-	default:
-		return engine.Rollout(i), nil
 	}
+	return base.Rollout(i), nil
 }
 
 // modeFindings reports a cache that is off, which is meant to be temporary.
 func (c *core) modeFindings() []Finding {
-	if c.mode() != ModeOff || c.IsIndex() {
+	if c.mode() != ModeOff || c.Modes.IsIndex() {
 		return nil
 	}
 	return []Finding{c.warning("is switched off", "every read calls the loader", "call SetMode with ModeOn once the incident is over")}

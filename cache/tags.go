@@ -5,13 +5,13 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/go-nearside/nearside/cache/internal/engine"
+	"github.com/go-nearside/nearside/cache/internal/engine/entry"
 	"github.com/go-nearside/nearside/cache/internal/pending"
 	"github.com/go-nearside/nearside/cache/internal/store"
 )
 
 // MaxTags is the maximum number of tags per entry.
-const MaxTags = engine.MaxTags
+const MaxTags = 1000
 
 // InvalidateTags invalidates every entry that has one of the tags (see [Hooks].Tags), in all caches
 // of the namespace and all processes. Its cost does not depend on the number of entries. Call it
@@ -25,8 +25,9 @@ func (c *Client) InvalidateTags(ctx context.Context, tags ...string) error {
 	if c.rt.Closed.Load() {
 		return wrap("invalidate tags: %w", ErrClosed)
 	}
-	hashes, err := engine.HashTags(tags)
-	if slices.Sort(hashes); len(hashes) > 0 {
+	hashes, err := entry.HashTags(tags)
+	slices.Sort(hashes)
+	if len(hashes) > 0 {
 		members := store.TagMembers(slices.Compact(hashes))
 		c.rt.Tags.Invalidated.Add(uint64(len(members)))
 		err = errors.Join(pending.Worst(c.rt.Submit(ctx, c.rt.Tags.Pending, members)), err)

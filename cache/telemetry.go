@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/go-nearside/nearside/cache/internal/engine"
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/internal/telemetry"
 	"github.com/go-nearside/nearside/internal/transport"
 )
@@ -54,7 +54,8 @@ func (c *Client) observe() (err error) {
 
 // watchTrips records the round trips to Redis.
 func (c *Client) watchTrips() func(took time.Duration, commands int, err error) {
-	duration, size := c.rt.Telemetry.Timer(telemetry.RedisTime), c.rt.Telemetry.Timer(telemetry.RedisKeys)
+	duration := c.rt.Telemetry.Timer(telemetry.RedisTime)
+	size := c.rt.Telemetry.Timer(telemetry.RedisKeys)
 	return func(took time.Duration, commands int, err error) {
 		ctx := context.Background()
 		if err != nil {
@@ -99,7 +100,7 @@ func (c *core) report(r *telemetry.Reading) {
 	} {
 		r.Count(name, n, telemetry.CacheName, c.Name)
 	}
-	for i, why := range engine.StaleReasons {
+	for i, why := range base.StaleReasons {
 		if i > 0 {
 			r.Count(telemetry.StaleAnswers, c.Counters.Stale[i].Load(), telemetry.CacheName, c.Name, telemetry.Why, string(why))
 		}

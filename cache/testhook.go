@@ -12,5 +12,5 @@ func (c *Client) inside() testhook.Client {
 }
 
 func (c *Cache[K, V]) inside() any {
-	return testhook.Cache[K]{Engine: c.core.Engine, Layout: c.core.layout, Keys: c.keyed.keys, Loader: c.loader}
+	return testhook.Cache[K]{Engine: c.core.Engine, Layout: c.core.Keys.Layout, Keys: c.keyed.keys, Loader: c.loader}
 }

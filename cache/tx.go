@@ -6,7 +6,7 @@ import (
 
 	"go.opentelemetry.io/otel/trace"
 
-	"github.com/go-nearside/nearside/cache/internal/engine"
+	"github.com/go-nearside/nearside/cache/internal/engine/loading"
 	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/internal/barrier"
 	"github.com/go-nearside/nearside/internal/detach"
@@ -34,7 +34,8 @@ func InTx(ctx context.Context) (_ context.Context, finish func() error) {
 	outer := mode.Of(ctx)
 	tx := &mode.Tx{Before: ctx}
 	if outer.Tx.Open() {
-		tx.Outer, tx.Before = outer.Tx, outer.Tx.Before
+		tx.Outer = outer.Tx
+		tx.Before = outer.Tx.Before
 	}
 	background := mode.With(detach.Trace(ctx), func(m *mode.Mode) { m.Session = outer.Session })
 	return mode.With(ctx, func(m *mode.Mode) { m.Tx, m.OutsideTx = tx, false }), sync.OnceValue(func() error { return tx.Finish(background) })
@@ -63,7 +64,7 @@ type beforeTx struct {
 }
 
 func (c *beforeTx) Value(key any) any {
-	if key == (mode.Key{}) || key == (engine.ScopeKey{}) || key == (barrier.Key{}) {
+	if key == (mode.Key{}) || key == (loading.ScopeKey{}) || key == (barrier.Key{}) {
 		return c.Context.Value(key)
 	}
 	return c.values.Value(key)

@@ -34,6 +34,8 @@ type Handler struct {
 	// All is called when another process invalidates every key under the name.
 	All func()
 	// Wake is a hint that waiters should check these keys again. It can be lost without a gap.
+	//
+	// Deprecated: only package cache needs it. Use a Redis channel of your own for hints.
 	Wake func(keys []string)
 	// Gap is called with a cause when messages may have been missed. Discard or revalidate all
 	// local data.

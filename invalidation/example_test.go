@@ -154,15 +154,3 @@ func ExampleBus_Health() {
 	fmt.Println(h.Live, h.Problem)
 	// Output: true <nil>
 }
-
-// A script can change the data and publish the invalidation atomically.
-func ExampleBus_Prepare() {
-	bus, end := exampleBus()
-	defer end()
-
-	out := bus.Prepare("prices", "bread")
-	defer out.Done()                                                                   // always call it, or subscribers cannot detect later losses
-	_ = `redis.call("SET", KEYS[1], ARGV[1]); redis.call("PUBLISH", ARGV[2], ARGV[3])` // with out.Channel and out.Payload
-	fmt.Println(out.Channel != "", out.Payload != "")
-	// Output: true true
-}

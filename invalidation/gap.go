@@ -1,13 +1,11 @@
 package invalidation
 
-import "github.com/go-nearside/nearside/internal/subscribe"
-
 // The causes of a gap.
 const (
-	CauseError       = subscribe.CauseError       // connection or protocol error
-	CauseSilence     = subscribe.CauseSilence     // heartbeat timeout
-	CauseUnconfirmed = subscribe.CauseUnconfirmed // Redis did not confirm the subscription in time
-	CauseUnsubscribe = subscribe.CauseUnsubscribe // Redis canceled the subscription
+	CauseError       = "error"        // connection or protocol error
+	CauseSilence     = "silence"      // heartbeat timeout
+	CauseUnconfirmed = "unconfirmed"  // Redis did not confirm the subscription in time
+	CauseUnsubscribe = "unsubscribed" // Redis canceled the subscription
 
 	CauseSubscribed = "subscribed" // the subscription started, so earlier messages were missed
 	CauseMissing    = "missing"    // a publisher's sequence number was skipped, possibly just before subscribing

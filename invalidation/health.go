@@ -40,7 +40,8 @@ func (b *Bus) Health() Health {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	h := b.health
-	h.Live, h.Gaps = b.Live(), maps.Clone(h.Gaps)
+	h.Live = b.Live()
+	h.Gaps = maps.Clone(h.Gaps)
 	if b.wrongDatabase.Load() {
 		h.Problem = errHiddenDatabase
 	}

@@ -78,7 +78,8 @@ func (i *inbox) missing(m *message, now time.Time) bool {
 		return true
 	}
 	if !h.known {
-		h.known, h.base = true, max(m.first, 1)-1
+		h.known = true
+		h.base = max(m.first, 1) - 1
 		if now.Before(i.graceUntil) {
 			h.base = max(h.base, m.number)
 		}
@@ -94,7 +95,8 @@ func (i *inbox) missing(m *message, now time.Time) bool {
 	missing := false
 	for ; h.base < m.number; h.base++ {
 		if _, ok := h.above[h.base+1]; !ok {
-			h.base, missing = m.number, true
+			h.base = m.number
+			missing = true
 			break
 		}
 		delete(h.above, h.base+1)

@@ -125,12 +125,14 @@ func parseMessage(payload string) (message, error) {
 		return message{}, errNewerMessage
 	}
 	var ok bool
-	if m.name, rest, ok = cutText(rest); !ok {
+	m.name, rest, ok = cutText(rest)
+	if !ok {
 		return message{}, errBrokenMessage
 	}
 	for rest != "" {
 		var key string
-		if key, rest, ok = cutText(rest); !ok {
+		key, rest, ok = cutText(rest)
+		if !ok {
 			return message{}, errBrokenMessage
 		}
 		m.keys = append(m.keys, key)
@@ -143,7 +145,8 @@ func cutText(s string) (text, rest string, ok bool) {
 		return "", "", false
 	}
 	n := uint64(s[0])<<24 | uint64(s[1])<<16 | uint64(s[2])<<8 | uint64(s[3])
-	if s = s[4:]; n > uint64(len(s)) {
+	s = s[4:]
+	if n > uint64(len(s)) {
 		return "", "", false
 	}
 	return s[:n], s[n:], true

@@ -63,9 +63,11 @@ func (o *outbox) announce() (l announcement) {
 	l.skipped = slices.Clone(o.skipped)
 	switch {
 	case due > o.latest:
-		l.number, l.first = due, o.first
+		l.number = due
+		l.first = o.first
 	case o.again:
-		l.number, l.first = o.latest, o.first
+		l.number = o.latest
+		l.first = o.first
 	case o.latest == o.last:
 		o.first = o.last + 1
 	}
@@ -77,7 +79,8 @@ func (o *outbox) announceAll() (l announcement) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.last > o.latest || o.again {
-		l.number, l.first = o.last, o.first
+		l.number = o.last
+		l.first = o.first
 	}
 	l.skipped = slices.Clone(o.skipped)
 	return l

@@ -18,7 +18,8 @@ func (b *Bus) Publish(ctx context.Context, name string, keys ...string) error {
 	default:
 	}
 	for len(keys) > 0 {
-		n, size := 0, headerBytes+4+len(name)
+		n := 0
+		size := headerBytes + 4 + len(name)
 		for n < len(keys) && size+4+len(keys[n]) <= maxMessageBytes {
 			size += 4 + len(keys[n])
 			n++
@@ -64,6 +65,8 @@ func (b *Bus) publish(ctx context.Context, name string, out Outgoing) error {
 }
 
 // Outgoing is a message that the caller publishes, typically in the script that makes the change.
+//
+// Deprecated: only package cache needs it. Use [Bus.Publish].
 type Outgoing struct {
 	Channel, Payload string
 	done             func(skipped bool)
@@ -71,12 +74,16 @@ type Outgoing struct {
 
 // Prepare assigns a sequence number to a message. The caller must call Done or Void. Until then,
 // heartbeats do not announce this or any later number, so subscribers cannot detect their loss.
+//
+// Deprecated: only package cache needs it. Use [Bus.Publish].
 func (b *Bus) Prepare(name string, keys ...string) Outgoing {
 	m := message{kind: keysMessage, from: b.id, number: b.out.next(), name: name, keys: keys}
 	return Outgoing{b.channel, m.text(), func(skipped bool) { b.out.done(m.number, skipped) }}
 }
 
 // PrepareAll is like Prepare for a message to Handler.All.
+//
+// Deprecated: only package cache needs it. Use [Bus.PublishAll].
 func (b *Bus) PrepareAll(name string) Outgoing {
 	m := message{kind: allMessage, from: b.id, number: b.out.next(), name: name}
 	return Outgoing{b.channel, m.text(), func(skipped bool) { b.out.done(m.number, skipped) }}
@@ -84,6 +91,8 @@ func (b *Bus) PrepareAll(name string) Outgoing {
 
 // PrepareWake returns a message for Handler.Wake. It has no sequence number, so publishing it is
 // optional.
+//
+// Deprecated: only package cache needs it. Use a Redis channel of your own for hints.
 func (b *Bus) PrepareWake(name string, keys ...string) Outgoing {
 	m := message{kind: wakeMessage, from: b.id, name: name, keys: keys}
 	return Outgoing{Channel: b.channel, Payload: m.text()}

@@ -36,7 +36,8 @@ func (b *Bus) subscribed() {
 	if b.replaced.Swap(false) || b.subscribedBefore && b.anonymous.Load() {
 		b.gap(CauseNewServer)
 	}
-	if b.in = newInbox(b.config.Heartbeat); b.oneServer && !b.subscribedBefore {
+	b.in = newInbox(b.config.Heartbeat)
+	if b.oneServer && !b.subscribedBefore {
 		// A message is announced within two heartbeats. A gap for it would discard the warm-up of a new process.
 		b.in.joining = time.Now().Add(5 * b.config.Heartbeat / 2)
 	}
@@ -121,5 +122,6 @@ func (b *Bus) receivedBeat(sent time.Time) {
 	b.earlyCloses = 0
 	b.outage.Recover()
 	b.health.Problem = nil
-	b.health.LastBeat, b.health.Lag = now, now.Sub(sent)
+	b.health.LastBeat = now
+	b.health.Lag = now.Sub(sent)
 }

@@ -45,7 +45,8 @@ func (s *subscription) deliver(e event) (kept bool) {
 	kept = len(s.queue) < maxQueued
 	if !kept {
 		clear(s.queue)
-		s.queue, e = s.queue[:0], event{kind: gapEvent, cause: CauseSlow}
+		s.queue = s.queue[:0]
+		e = event{kind: gapEvent, cause: CauseSlow}
 	}
 	s.queue = append(s.queue, e)
 	select {
@@ -89,7 +90,8 @@ func (s *subscription) next() (e event, state int) {
 	case len(s.queue) == 0:
 		return e, idle
 	}
-	e, s.queue = s.queue[0], s.queue[1:]
+	e = s.queue[0]
+	s.queue = s.queue[1:]
 	return e, busy
 }
 

@@ -132,7 +132,8 @@ func (l Limit) bucket() (b bucket, err error) {
 	case l.window() && l.Capacity != 0 && l.Capacity != l.Count:
 		return b, option.Refuse("the capacity of "+field(), l.Capacity, "Burst applies only to token buckets")
 	}
-	b.slot, b.kind = l.Name, kindBucket
+	b.slot = l.Name
+	b.kind = kindBucket
 	if b.slot == "" {
 		b.slot = noName
 	}
@@ -143,7 +144,10 @@ func (l Limit) bucket() (b bucket, err error) {
 		if l.Count >= maxExact {
 			return b, option.Refuse(field(), "too large for exact arithmetic", "use a smaller count")
 		}
-		b.kind, b.n, b.u, b.capacity = kindStrict, 1, strictTicks+1, l.Count
+		b.kind = kindStrict
+		b.n = 1
+		b.u = strictTicks + 1
+		b.capacity = l.Count
 		b.unit = (l.Period.Microseconds() + strictTicks - 1) / strictTicks
 		return b, nil
 	}
@@ -154,11 +158,15 @@ func (l Limit) bucket() (b bucket, err error) {
 			if l.Count >= maxExact {
 				break
 			}
-			b.kind, b.n, b.u, b.capacity = kindWindow, 1, ticks, l.Count
+			b.kind = kindWindow
+			b.n = 1
+			b.u = ticks
+			b.capacity = l.Count
 			return b, nil
 		}
 		common := gcd(l.Count, ticks)
-		b.n, b.u = l.Count/common, ticks/common
+		b.n = l.Count / common
+		b.u = ticks / common
 		if l.capacity() < maxExact/b.u && b.n < maxExact/1000 {
 			b.capacity = l.capacity() * b.u
 			if float64(b.capacity)/float64(b.n)*float64(b.unit) > maxPeriod.Seconds()*1e6 {
@@ -228,9 +236,12 @@ func (b *bucket) state(cost int64, reply []int64) State {
 			s.MoreAfter = after(max((debt-1)%b.u+1, debt-b.capacity+b.u))
 		}
 	case b.kind == kindStrict:
-		s.MoreAfter, s.RetryAfter, s.ResetAfter = micros(left), micros(reply[2]), micros(reply[3])
+		s.MoreAfter = micros(left)
+		s.RetryAfter = micros(reply[2])
+		s.ResetAfter = micros(reply[3])
 	case debt > 0:
-		s.ResetAfter, s.MoreAfter = micros(left), micros(left)
+		s.ResetAfter = micros(left)
+		s.MoreAfter = micros(left)
 		if over > 0 {
 			s.RetryAfter = micros(left)
 		}

@@ -27,8 +27,8 @@ func rename(ctx context.Context, db *pgxpool.Pool, products *Products, id int64,
 			Scan(&p.ID, &p.Name, &p.Category, &p.Cents)
 		return p, err
 	})
-	if errors.Is(err, cache.ErrUnconfirmed) || errors.Is(err, cache.ErrUnpublished) || errors.Is(err, cache.ErrCodec) {
-		log.Print(err) // the row was committed
+	if err != nil && cache.Committed(err) {
+		log.Print(err) // only the cache lags, so do not fail the request
 		return p, nil
 	}
 	return p, err

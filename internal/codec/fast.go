@@ -59,7 +59,9 @@ func (d *fastDecoder) read(data []byte, use func(pointer reflect.Value)) (ok boo
 	} else {
 		s.value = reflect.Value{}
 	}
-	s.block, s.expected, s.copied = nil, min(s.copied, s.expected+maxRise), 0
+	s.block = nil
+	s.expected = min(s.copied, s.expected+maxRise)
+	s.copied = 0
 	d.pool.Put(s)
 	return ok
 }
@@ -96,7 +98,8 @@ func (s *scratch) copyString(text []byte, unread int) string {
 		size := max(len(text), min(s.expected-s.copied, len(text)+unread, maxBlock))
 		s.block = make([]byte, 0, (size+15)&^15)
 	}
-	s.block, s.copied = append(s.block, text...), s.copied+len(text)
+	s.block = append(s.block, text...)
+	s.copied += len(text)
 	return unsafe.String(&s.block[len(s.block)-len(text)], len(text)) // these bytes are never written again
 }
 

@@ -56,6 +56,20 @@ func Digest(kind uint64, payload []byte, list string) uint64 {
 // WithOrigin combines the digest of an entry with its origin.
 func WithOrigin(digest, origin uint64) uint64 { return max(digest^origin, NoEntry+1) }
 
+// PlaceholderDigest identifies a live object by the origin of its placeholder and by its tags, in any order. The
+// placeholder alone would not do, because it stays if a tag is invalidated and the next object has other tags. Hashing
+// also keeps the origin from canceling out in WithOrigin.
+func PlaceholderDigest(origin uint64, tags []uint64) uint64 {
+	var sum uint64
+	for _, hash := range tags {
+		sum += hash
+	}
+	var text [16]byte
+	binary.BigEndian.PutUint64(text[:8], origin)
+	binary.BigEndian.PutUint64(text[8:], sum)
+	return Digest(0, text[:], "")
+}
+
 const (
 	version      = 1
 	flagTagged   = 1
@@ -113,7 +127,8 @@ func Decode(list string, add func(it Item, remaining int)) error {
 		for left := r.limit(r.varint(), minItemBytes); left > 0 && !r.failed; left-- {
 			it := Item{Cache: cache, Key: r.take(r.varint()), Digest: r.hash()}
 			flags := r.varint()
-			it.Tagged, it.ByOrigin = flags&flagTagged != 0, flags&flagByOrigin != 0
+			it.Tagged = flags&flagTagged != 0
+			it.ByOrigin = flags&flagByOrigin != 0
 			for range r.limit(flags>>flagBits, 8) {
 				it.Tags = append(it.Tags, r.hash())
 			}
@@ -136,7 +151,8 @@ type reader struct {
 
 // limit returns a count, if the input has room for that many things of a size.
 func (r *reader) limit(count uint64, size int) int {
-	if r.failed = r.failed || count > uint64(len(r.rest)/size); r.failed {
+	r.failed = r.failed || count > uint64(len(r.rest)/size)
+	if r.failed {
 		return 0
 	}
 	return int(count)
@@ -144,13 +160,15 @@ func (r *reader) limit(count uint64, size int) int {
 
 func (r *reader) take(n uint64) (text string) {
 	length := r.limit(n, 1)
-	text, r.rest = r.rest[:length], r.rest[length:]
+	text = r.rest[:length]
+	r.rest = r.rest[length:]
 	return text
 }
 
 func (r *reader) varint() uint64 {
 	n, size := binary.Uvarint([]byte(r.rest[:min(len(r.rest), binary.MaxVarintLen64)]))
-	if r.failed = r.failed || size <= 0; r.failed {
+	r.failed = r.failed || size <= 0
+	if r.failed {
 		return 0
 	}
 	r.rest = r.rest[size:]

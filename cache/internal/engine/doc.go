@@ -1,20 +1,22 @@
-// Package engine implements the reads and writes of a cache. It has no type parameters, so it is compiled once:
-// keys and values are opaque, and Types converts them.
+// Package engine assembles the parts that run one cache. It has no type parameters, so it is compiled once: keys and
+// values are opaque, and base.Keys and base.Values convert them.
 //
-// Every kind of read uses a subset of the same steps. Engine.Read has the outline; a refresh starts in Engine.Refresh.
+// Each part is in a package that imports only those below it:
 //
-//	step     file       ordinary  consistent  cached only  refresh  bypass
-//	begin    read.go    yes       yes         yes          yes
-//	probe    lookup.go            yes         yes
-//	join     flight.go  yes       yes
-//	lookup   lookup.go  yes       yes         in probe
-//	lease    lease.go   yes       yes                      yes
-//	wait     wait.go    yes       yes
-//	load     load.go    yes       yes                      yes      yes
-//	fill     fill.go    yes       yes                      yes
+//	engine     Engine.Read wraps a read in the cache's mode and its audits; Inspector describes a key
+//	auditing   Auditor compares hits with the source
+//	writing    Writer has Set and Update; Swapper has Add, Replace and Take
+//	reading    Reader takes a miss through the store and the loader; Refresher reloads old hits
+//	loading    Runner calls loaders, within their limits and without deadlocks
+//	entry      Converter turns values into entries and back, and sets their lifetimes
+//	tracking   Recorder and Verifier handle the dependencies of an entry on other caches
+//	tiers      Tiers holds the store and the local tier; Invalidator removes keys from both
+//	base       Cache has the policy and the Kind, which names what the cache can do
 //
-// The steps up to lookup run in the caller's goroutine. So does a bypassed load, which is not shared. The other
-// steps run in the background, so that each caller can leave at its own deadline. A local hit (local.go) precedes
-// all of them. Writes are in write.go, set.go and conditional.go, dependencies between caches in dependency.go,
-// values without a codec in local_only.go, the modes shadow and off in rollout.go, and audits in audit.go.
+// To follow a call, start in:
+//
+//	a local hit       keyed.go in package cache
+//	a miss            reading/read.go
+//	a Set             writing/set.go
+//	an invalidation   tiers/invalidate.go
 package engine

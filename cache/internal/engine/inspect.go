@@ -1,15 +1,28 @@
 package engine
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/cache/internal/engine/entry"
+	"github.com/go-nearside/nearside/cache/internal/engine/reading"
+	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
+	"github.com/go-nearside/nearside/cache/internal/engine/tracking"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/validity"
 	"github.com/go-nearside/nearside/internal/cacheerr"
 )
+
+// Inspector implements Cache.Look.
+type Inspector struct {
+	*base.Cache
+	tiers    *tiers.Tiers
+	entries  *entry.Converter
+	verifier *tracking.Verifier
+	reader   *reading.Reader
+}
 
 // KeyState is a cache.KeyState.
 type KeyState struct {
@@ -31,115 +44,135 @@ type EntryState struct {
 	Timed                   bool
 	Age, FreshFor, StaleFor time.Duration
 
-	Dependencies []Dependency
-}
-
-// Dependency is convertible to cache.Dependency.
-type Dependency struct {
-	Cache, Key string
-	Current    bool
+	Dependencies []tracking.Status
 }
 
 // Inspect describes a key in both tiers without changing it. text is what the encoding was derived from; unlike a
 // digest, it may yield the key for Hooks.Tags.
-func (e *Engine) Inspect(ctx context.Context, encoded, text string) (out KeyState) {
-	var t target
-	t.Physical, t.Hash = e.keys.Prefix+encoded, e.keys.Hash(encoded)
-	out.Local = e.inspectLocal(&t)
-	out.InFlight = e.flights.count(t.Hash, func(f *flight) bool { return f.Hash == t.Hash && !f.completed.Load() }) > 0
-	if out.Err = e.usable(ctx); out.Err != nil {
-		return out
+func (in *Inspector) Inspect(ctx context.Context, encoded, text string) (state KeyState) {
+	target := new(tiers.Target)
+	target.Physical = in.Keys.Prefix + encoded
+	target.Hash = in.Keys.Hash(encoded)
+	state.Local = in.inspectLocal(target)
+	state.InFlight = in.reader.IsReading(target.Hash)
+
+	found, err := in.readStore(ctx, target)
+	if err != nil {
+		state.Err = err
+		return state
 	}
-	t.Snapshot, t.Epoch = e.Validity.Fetch(ctx, false)
-	found, err := e.store.Inspect(ctx, &t.Request)
-	if err != nil || t.Epoch == 0 {
-		out.Err = cmp.Or(err, cacheerr.ErrNoEpoch)
-		return out
+	state.Store = in.inspectStored(ctx, target, text, &found)
+	state.Loading = found.Loading
+	state.Writing = found.Writing
+	return state
+}
+
+func (in *Inspector) readStore(ctx context.Context, target *tiers.Target) (found store.Description, err error) {
+	if err := in.Usable(ctx); err != nil {
+		return found, err
 	}
-	out.Store, out.Loading, out.Writing = e.inspectStored(ctx, &t, text, &found), found.Loading, found.Writing
-	return out
+	target.Snapshot, target.Epoch = in.tiers.Validity.Fetch(ctx, false)
+	found, err = in.tiers.Store.Inspect(ctx, &target.Request)
+	if err == nil && target.Epoch == 0 {
+		err = cacheerr.ErrNoEpoch
+	}
+	return found, err
 }
 
 // inspectStored applies the same checks as a read.
-func (e *Engine) inspectStored(ctx context.Context, t *target, text string, found *store.Description) EntryState {
-	var listed []Dependency
-	unusable := func(what string) EntryState { return EntryState{What: what, Bytes: found.Bytes, Dependencies: listed} }
-	var decoded bool
-	switch t.Key, decoded = e.keys.Decode(text); {
-	case t.State != store.StateFound:
+func (in *Inspector) inspectStored(ctx context.Context, target *tiers.Target, text string, found *store.Description) EntryState {
+	var dependencies []tracking.Status
+	unusable := func(what string) EntryState {
+		return EntryState{What: what, Bytes: found.Bytes, Dependencies: dependencies}
+	}
+
+	key, parsed := in.Keys.Decode(text)
+	target.Key = key
+	switch {
+	case target.State != store.StateFound:
 		return unusable(found.What)
-	case e.placeholders:
+	case in.Kind.Placeholders:
 		return unusable("a placeholder; each process keeps its own value")
-	case e.Pending.Has(t.Physical):
+	case in.tiers.Pending.Has(target.Physical):
 		return unusable("an entry whose invalidation is unconfirmed")
-	case e.values.Tags != nil && !decoded:
+	case in.Kind.Tagged && !parsed:
 		return unusable("an entry whose tags cannot be checked, because the key cannot be parsed from text")
 	}
-	e.resolveTags(ctx, t)
-	inner := e.verifyDependencies(ctx, verifyOptions{consistent: true, stale: found.Timed && found.FreshFor <= 0, each: func(d *dependency, verdict validity.Verdict) {
-		listed = append(listed, Dependency{d.Cache, d.Key, verdict == validity.Valid})
-	}}, &t.Lookup)[0]
-	a, _, verdict, err := e.verify(t, &t.Lookup, inner)
+
+	in.entries.ResolveTags(ctx, target)
+	options := tracking.Options{
+		Consistent: true,
+		Stale:      found.Timed && found.FreshFor <= 0,
+		Each:       func(s tracking.Status) { dependencies = append(dependencies, s) },
+	}
+	inner := in.verifier.Verify(ctx, options, &target.Lookup)[0]
+	decoded, err := in.entries.Decode(target, &target.Lookup, inner)
 	switch {
-	case inner.verdict == validity.Invalid && t.Dependencies() == "":
+	case inner.Verdict == validity.Invalid && target.Dependencies() == "":
 		return unusable("an entry whose dependencies were not tracked")
-	case inner.verdict == validity.Invalid:
+	case inner.Verdict == validity.Invalid:
 		return unusable("an entry with a dependency that has changed or is gone")
-	case inner.verdict == validity.Unknown:
+	case inner.Verdict == validity.Unknown:
 		return unusable("an entry whose dependencies cannot be checked")
 	case err != nil:
 		return unusable("an entry that cannot be decoded")
-	case verdict == validity.Invalid:
+	case decoded.Verdict == validity.Invalid:
 		return unusable("an entry invalidated by InvalidateTags")
-	case verdict == validity.Unknown:
+	case decoded.Verdict == validity.Unknown:
 		return unusable("an entry whose tags cannot be checked, because the tag set is unavailable")
 	}
-	out := e.describe(a.Row)
-	out.Dependencies = listed
-	out.Version, out.Bytes, out.Timed, out.Age, out.FreshFor, out.StaleFor = t.Version(), found.Bytes, found.Timed, found.Age, found.FreshFor, found.StaleFor
-	return out
+
+	state := in.describe(decoded.Row)
+	state.Dependencies = dependencies
+	state.Version = target.Version()
+	state.Bytes = found.Bytes
+	state.Timed = found.Timed
+	state.Age = found.Age
+	state.FreshFor = found.FreshFor
+	state.StaleFor = found.StaleFor
+	return state
 }
 
-func (e *Engine) inspectLocal(t *target) EntryState {
-	if e.Local == nil {
+func (in *Inspector) inspectLocal(target *tiers.Target) EntryState {
+	if !in.Kind.HasLocal {
 		return EntryState{}
 	}
-	row, invalidated := e.Local.Look(t.Hash)
+	row, invalidated := in.tiers.Local.Look(target.Hash)
 	if row == nil {
 		return EntryState{}
 	}
-	if physical, _, err := e.keys.Encode(e.keys.Of(row)); err != nil || physical != t.Physical {
+	address, err := in.Keys.Locate(in.Keys.Of(row))
+	if err != nil || address.Physical != target.Physical {
 		return EntryState{} // it belongs to another key with the same hash
 	}
-	var listed []Dependency
-	if deps, _ := dependenciesOf(row.Tags); deps != nil {
-		for i := range deps.list {
-			d := &deps.list[i]
-			listed = append(listed, Dependency{d.Cache, d.Key, d.unchanged(deps.until)})
-		}
-	}
+	dependencies := tracking.ListOf(row.Tags).Statuses()
 	if invalidated {
-		return EntryState{What: "an entry that was invalidated", Dependencies: listed}
+		return EntryState{What: "an entry that was invalidated", Dependencies: dependencies}
 	}
-	out, now := e.describe(row), e.rt.Clock.Now()
-	out.Dependencies = listed
-	out.Timed, out.Age, out.FreshFor, out.StaleFor = true, time.Duration(now-row.Loaded), time.Duration(row.Expires-now), time.Duration(row.End()-now)
+
+	now := in.Now()
+	state := in.describe(row)
+	state.Dependencies = dependencies
+	state.Timed = true
+	state.Age = time.Duration(now - row.Loaded)
+	state.FreshFor = time.Duration(row.Expires - now)
+	state.StaleFor = time.Duration(row.End() - now)
 	if row.StaleReason > 0 {
-		out.What = fmt.Sprintf("a stale entry (%s)", StaleReasons[row.StaleReason])
+		state.What = fmt.Sprintf("a stale entry (%s)", base.StaleReasons[row.StaleReason])
 	}
 	if !row.Negative {
-		out.Version = e.version(row)
+		state.Version = in.VersionOf(row)
 	}
-	return out
+	return state
 }
 
-func (e *Engine) describe(row *Row) EntryState {
-	out := EntryState{What: "an entry", Usable: true, NotFound: row.Negative}
+func (in *Inspector) describe(row *base.Row) EntryState {
+	state := EntryState{What: "an entry", Usable: true, NotFound: row.Negative}
 	if row.Tags != nil {
-		out.Tags = row.Tags.Len()
+		state.Tags = row.Tags.Len()
 	}
 	if !row.Negative {
-		out.Value = e.values.Of(row).Interface()
+		state.Value = in.Values.Of(row).Interface()
 	}
-	return out
+	return state
 }

@@ -2,280 +2,125 @@ package engine
 
 import (
 	"context"
-	"errors"
-	"runtime/debug"
-	"runtime/pprof"
-	"slices"
-	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/cache/internal/engine/reading"
+	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/cache/internal/mode"
-	"github.com/go-nearside/nearside/cache/internal/store"
-	"github.com/go-nearside/nearside/cache/internal/validity"
-	"github.com/go-nearside/nearside/internal/guard"
-	"github.com/go-nearside/nearside/internal/telemetry"
+	"github.com/go-nearside/nearside/internal/barrier"
 )
 
-// MaxBatch is the number of keys that are read, leased, loaded and filled together. It lets their leases be renewed
-// in time even if each round trip takes its whole timeout.
-const MaxBatch = 5_000
-
-// Read sets the Result of each op. Their keys are distinct and were not served by the local tier.
-func (e *Engine) Read(ctx context.Context, p *Plan, ops ...*Op) {
-	ctx = e.Immediate(ctx)
+// LocalFor returns the local tier, or nil if a read with ctx must not use it. The caller finds an entry there and
+// compares its key, which needs the key's type, and then calls reading.Serves. If observed is set, it passes its hits
+// to Reader.ObserveHit.
+func (e *Engine) LocalFor(ctx context.Context) (tier *local.Tier, observed bool) {
 	m := mode.Of(ctx)
-	switch r := e.rolloutFor(ctx, m, p); r {
-	case RolloutOn:
-		if e.read(ctx, m, p, ops); e.auditBelow != 0 && p.Loader != nil {
-			e.auditResults(ctx, ops)
-		}
-	case RolloutOff:
-		e.readUncached(ctx, m, p, r, ops)
-	case RolloutShadow:
-		e.readShadow(ctx, m, p, ops) // calls Observe itself
-		return
+	if m == mode.Default && !barrier.Used() {
+		return e.Modes.served.Load(), false
 	}
-	for _, op := range ops {
-		if m.Tracked || op.Result.expires != 0 {
-			e.Observe(ctx, op.Key, op.Result, false)
-		}
+	if m.Bypasses() || e.Client.LevelOf(ctx, m) != base.LevelOrdinary {
+		return nil, false
 	}
+	return e.Modes.served.Load(), m.Tracked || m.Consistent // the latter is a loader under OpenLocal, which needs the lag limits
 }
 
-func (e *Engine) read(ctx context.Context, m *mode.Mode, p *Plan, ops []*Op) {
+// Read sets the Result of each op. Their keys are distinct and were not served by the local tier. The cache's mode
+// decides which reads that takes:
+//
+//	on       the planned read, whose hits may be audited
+//	shadow   the planned read, and then an uncached one unless the first has called the loader
+//	off      an uncached read
+func (e *Engine) Read(ctx context.Context, p *reading.Plan, ops ...*reading.Op) {
+	ctx = e.Immediate(ctx)
+	switch rollout := e.Rollout(); {
+	case rollout == base.RolloutOn, e.readsSourceAnyway(ctx, p):
+		e.Reader.Read(ctx, p, ops)
+		if p.Loader != nil {
+			e.Auditor.AuditResults(ctx, ops)
+		}
+	case p.Loader == nil:
+		e.Reader.ReadNothing(ctx, ops)
+	case rollout == base.RolloutShadow:
+		e.readShadow(ctx, p, ops) // calls Observe itself
+		return
+	default:
+		e.readUncached(ctx, p, reading.Off, ops)
+	}
+	e.Reader.ObserveAll(ctx, ops)
+}
+
+// readsSourceAnyway reports whether a read skips both tiers in every mode.
+func (e *Engine) readsSourceAnyway(ctx context.Context, p *reading.Plan) bool {
+	m := mode.Of(ctx)
 	if m.Bypasses() {
-		e.loadUnshared(ctx, p, ops)
-		return
+		return true
 	}
-	if e.loader == nil && p.Loader != nil && !e.fetched.Load() {
-		e.fetched.Store(true)
+	if p.Loader == nil {
+		return false
 	}
-	level := e.rt.levelOf(ctx, m)
-	p.audit = enclosingLoad(ctx).inAudit()
-	if level == levelSource && p.Loader != nil {
-		p.LoadedAfter = e.rt.Clock.Now()
-	}
-	if !e.prepare(p, ops, level) {
-		return
-	}
-	if p.rollout == RolloutOn {
-		e.rt.awaitStartup(ctx)
-	}
-	mayProbe := p.Origin == 0 && p.LoadedAfter == 0
-	if consistent := mayProbe && level != levelOrdinary; consistent || p.Loader == nil || mayProbe && e.maySpareSetValue(ops) {
-		ops = e.probe(ctx, p, ops, consistent) // answers from the store, without sharing or leasing
-	}
+	return p.Kind == reading.Direct || e.Client.LevelOf(ctx, m) == base.LevelSource
+}
+
+// readUncached answers ops with loads that begin from now on. That needs no invalidation to be correct, and neither the
+// bus nor the store.
+func (e *Engine) readUncached(ctx context.Context, p *reading.Plan, kind reading.Kind, ops []*reading.Op) {
 	if len(ops) > 0 {
-		p.awaitPreviousPart(ctx)
-	}
-	for arrived := e.arrive(); len(ops) > 0; {
-		ops = e.round(ctx, p, ops, arrived) // usually once
+		e.Reader.Read(ctx, &reading.Plan{Kind: kind, Loader: p.Loader, Batch: p.Batch, LoadedAfter: e.Now()}, ops)
 	}
 }
 
-// round starts or joins a flight for each op and waits for it. It returns the ops whose shared answers were too old.
-func (e *Engine) round(ctx context.Context, p *Plan, ops []*Op, arrived arrival) (repeat []*Op) {
-	if err := e.usable(ctx); err != nil {
-		failOps(ops, err)
-		return nil
+// readShadow answers ops with the loader's results, and compares those with the hits.
+func (e *Engine) readShadow(ctx context.Context, p *reading.Plan, ops []*reading.Op) {
+	began := e.Now()
+	if !e.Reader.Locate(ops) {
+		return
 	}
-	group := newGroup(p, ops)
-	defer e.leave(p, group, ops)
-	started := e.join(ctx, group, ops, arrived, make([]*flight, 0, 1))
-	e.lead(ctx, p, group, started) // lookup, and then resolve in the background
-	return e.await(ctx, p, group, ops, arrived)
-}
+	e.readTrial(ctx, p, ops)
 
-// resolve takes the flights that the store has not answered through the remaining steps.
-func (e *Engine) resolve(g *loadGroup, flights []*flight) {
-	var waiting []*flight
-	flights = slices.DeleteFunc(e.lease(g, flights), func(f *flight) bool {
-		waits := !f.need.trial && !f.need.audit && e.mayWait(f)
-		if waits {
-			waiting = append(waiting, f)
-		}
-		return waits || g.refresh != nil && f.State != store.StateGranted
-	})
-	if len(waiting) > 0 {
-		e.startAsync(g.ctx, waiting, func() { e.wait(g, waiting) }) // continues with load if necessary
-	}
-	e.load(g, flights) // answers the callers, and continues with fill
-}
-
-// prepare encodes the keys that are not encoded yet, and records which shared answers the plan accepts. It reports
-// false, and fails the ops, if a key is invalid.
-func (e *Engine) prepare(p *Plan, ops []*Op, level level) bool {
+	var tried, repeated []*reading.Op
 	for _, op := range ops {
-		if op.Physical == "" {
-			var err error
-			if op.Physical, op.Hash, err = e.keys.Encode(op.Key); err != nil {
-				failOps(ops, err)
-				return false
-			}
-		}
-		op.need = freshness{since: p.LoadedAfter, direct: p.LoadedAfter != 0, source: level == levelSource, origin: p.Origin, rollout: p.rollout, trial: p.trial, audit: p.audit}
-	}
-	return true
-}
-
-// target is a key that is being read or written, with the invalidation state from before that began.
-type target struct {
-	store.Request
-	validity.Snapshot
-}
-
-// begin starts the flight of a key. Taking the snapshot first ensures that a concurrent invalidation is either seen
-// as pending or supersedes the flight (design rules 2 and 11).
-func (e *Engine) begin(f *flight, key Key, physical string, hash uint64) {
-	f.Key, f.Physical, f.Hash = key, physical, hash
-	f.Snapshot, f.Epoch = e.Validity.Snapshot(hash)
-	sequence, cutoff := e.Pending.Newest(physical)
-	f.deletePending, f.Cutoff = sequence != 0, cutoff
-}
-
-// superseded reports whether the key or the whole cache was invalidated since the work began.
-func (e *Engine) superseded(t *target) bool { return e.Validity.Invalidated(t.Stamp, t.Hash) }
-
-// join gives each op a flight, and appends the new ones to started.
-func (e *Engine) join(ctx context.Context, g *loadGroup, ops []*Op, arrived arrival, started []*flight) []*flight {
-	started = slices.Grow(started, len(ops))
-	for _, op := range ops {
-		mine := &op.own
-		if op.awaited != nil {
-			mine, op.pinned = new(flight), true
-		}
-		e.begin(mine, op.Key, op.Physical, op.Hash)
-		mine.need, mine.group = op.need, g
-		var waiting bool
-		if op.awaited, waiting = e.joinFlight(mine, arrived); op.awaited == mine {
-			started = append(started, mine)
+		a := op.Result
+		if justLoaded := a.Tier == base.TierLoader && a.Loaded >= began; justLoaded {
+			e.Reader.Observe(ctx, op.Key, a)
+			op.Result = shadowAnswer(a)
 			continue
 		}
-		if op.need.rollout == RolloutOn { // shadow mode has counted the key already; for off, see await
-			e.Counters.Joined.Add(1)
-		}
-		if waiting {
-			op.joined = op.awaited.group
-			e.awaitedFrom(ctx, op.joined)
-		}
+		tried = append(tried, op)
+		repeated = append(repeated, op.Again())
 	}
-	return started
+	e.readUncached(ctx, p, reading.Shadow, repeated)
+
+	for i, op := range tried {
+		cached, loaded := op.Result, repeated[i].Result
+		op.Result = shadowAnswer(loaded)
+
+		observed := loaded
+		if cached.Why == base.WhyHit {
+			if current := e.Auditor.AuditLoaded(ctx, cached.Row, loaded); current {
+				observed = cached // an enclosing load can depend on the equal entry
+			}
+		}
+		e.Reader.Observe(ctx, op.Key, observed)
+	}
 }
 
-var errLeaderEnded = errors.New("a shared read panicked or called runtime.Goexit")
-
-// lead reads the flights that a caller has started from the store, and resolves the misses in the background.
-func (e *Engine) lead(ctx context.Context, p *Plan, g *loadGroup, started []*flight) {
-	if !e.rt.Work.Enter() {
-		e.fail(started, ErrClosed)
+// readTrial answers ops as if the cache were on.
+func (e *Engine) readTrial(ctx context.Context, p *reading.Plan, ops []*reading.Op) {
+	missed := e.Reader.ReadLocal(ctx, p, ops)
+	if len(missed) == 0 {
 		return
 	}
-	returned := false
-	defer func() {
-		if e.rt.Work.Leave(); !returned {
-			e.fail(started, &guard.PanicError{Value: errLeaderEnded, Stack: debug.Stack()})
-		}
-	}()
-	missed := e.lookup(ctx, started, lookupOptions{mayLease: !p.Batch && !p.audit})
-	e.refreshHits(ctx, p.Loader, started)
-	if len(missed) > 0 {
-		e.resolveAsync(ctx, p, g, missed)
-	}
-	returned = true
+	planned := p.Kind
+	p.Kind = reading.Trial
+	e.Reader.Read(ctx, p, missed)
+	p.Kind = planned // the next part of a batch may find another mode
 }
 
-func (e *Engine) resolveAsync(ctx context.Context, p *Plan, g *loadGroup, flights []*flight) {
-	for _, f := range flights {
-		e.flights.expectWait(f)
+// shadowAnswer returns a loaded answer with the value from before the codec, whose defects must not reach callers yet.
+func shadowAnswer(a *reading.Answer) *reading.Answer {
+	out := &reading.Answer{Row: a.Source, Tier: a.Tier, Why: base.WhyShadow, Loaded: a.Loaded}
+	if out.Row == nil {
+		out.Err = a.Err
 	}
-	if ctx.Err() != nil {
-		g.leaderLeft = make(chan struct{})
-	}
-	g.begin(e.startReadSpan(ctx, p, g, len(flights)), p.Loader)
-	if !e.startAsync(g.ctx, flights, func() {
-		rest := flights
-		if g.leaderLeft != nil { // the lookup may have been interrupted, so it is repeated if there are other callers
-			<-g.leaderLeft
-			rest = e.lookup(g.ctx, rest, lookupOptions{})
-		}
-		for _, f := range rest {
-			if f.State == store.StateMiss || f.State == store.StateGranted {
-				e.Counters.Misses.Add(1)
-			}
-		}
-		e.resolve(g, rest)
-	}) {
-		e.store.Abandon(ctx, heldLeases(flights))
-	}
-}
-
-// startAsync runs steps for some flights in another goroutine, with the profiler labels of ctx. If they panic, the
-// flights fail with that error. It reports false, and fails them, if the client is closing.
-func (e *Engine) startAsync(ctx context.Context, flights []*flight, steps func()) (started bool) {
-	started = e.rt.Work.Go(func() {
-		pprof.SetGoroutineLabels(ctx)
-		guard.Run(func() error { steps(); return nil }, func(err error) {
-			if err != nil {
-				e.fail(flights, err)
-			}
-		})
-	})
-	if !started {
-		e.fail(flights, ErrClosed)
-	}
-	return started
-}
-
-// await sets the result of each op from its flight, and returns the ops that must be repeated.
-func (e *Engine) await(ctx context.Context, p *Plan, own *loadGroup, ops []*Op, arrived arrival) (repeat []*Op) {
-	var joined time.Time
-	var linked *loadGroup
-	for _, op := range ops {
-		f := op.awaited
-		foreign := f.group != own
-		if joined.IsZero() && (foreign || len(ops) > 1) {
-			joined = time.Now()
-		}
-		switch a := e.awaitFlight(ctx, f, foreign); {
-		case a.Err == errWouldDeadlock && (!foreign || a != &f.answer):
-			op.Result = e.loadSeparately(ctx, p.Loader, op)
-		case a.Err == errWouldDeadlock, // only for the caller that started the flight
-			foreign && e.mustRepeat(ctx, f, a, joined, arrived, &op.need):
-			op.need.repeated, repeat = true, append(repeat, op)
-		default:
-			if foreign && p.rollout == RolloutOff { // most callers first wait for a load that they cannot use
-				e.Counters.Joined.Add(1)
-			}
-			if op.Result = a; foreign && a == &f.answer && linked != f.group {
-				linked = f.group
-				telemetry.Link(ctx, linked.span().Context())
-			}
-			if p.Batch && !foreign && a.filled != nil && !slices.Contains(p.filling, a.filled) {
-				p.filling = append(p.filling, a.filled)
-			}
-		}
-	}
-	return repeat
-}
-
-// leave ends a round. Loads that have no other waiters are canceled.
-func (e *Engine) leave(p *Plan, own *loadGroup, ops []*Op) {
-	endReadSpan(p, own, ops)
-	own.values.Release()
-	if own.leave(); own.leaderLeft != nil {
-		close(own.leaderLeft)
-	}
-	for _, op := range ops {
-		if op.joined != nil {
-			op.joined.leave()
-			op.joined = nil
-		}
-	}
-}
-
-// awaitPreviousPart waits until the previous part of a batch is stored, so that at most two are in memory.
-func (p *Plan) awaitPreviousPart(ctx context.Context) {
-	for _, filled := range p.filling {
-		awaitFill(ctx, filled)
-	}
-	p.filling = nil
+	return out
 }

@@ -63,7 +63,8 @@ func (b *Budget) enforce(grown *Tier, added int64) {
 		if victim == nil { // the excess belongs to a tier that is about to join
 			return
 		}
-		if b.evicted += victim.evictBytes(1 + b.limit/evictShare); b.evicted >= b.limit/halfLifeShare {
+		b.evicted += victim.evictBytes(1 + b.limit/evictShare)
+		if b.evicted >= b.limit/halfLifeShare {
 			b.evicted = 0
 			for _, m := range b.members {
 				m.recent /= 2
@@ -78,13 +79,15 @@ func (b *Budget) victimLocked(grown *Tier, spared int64) (victim *Tier) {
 	lowest := math.Inf(1)
 	for _, m := range b.members {
 		hits := m.tier.Hits() + m.tier.Stored.Load()/storesPerHit
-		m.recent, m.counted = m.recent+float64(hits-m.counted), hits
+		m.recent = m.recent + float64(hits-m.counted)
+		m.counted = hits
 		floor := b.limit / int64(floorShare*len(b.members))
 		if m.tier == grown {
 			floor += spared
 		}
 		if bytes := m.tier.budgetBytes(); bytes > floor && m.recent/float64(bytes) < lowest {
-			victim, lowest = m.tier, m.recent/float64(bytes)
+			victim = m.tier
+			lowest = m.recent / float64(bytes)
 		}
 	}
 	return victim
@@ -112,7 +115,8 @@ func (l *Tier) evictBytes(bytes int64) (evicted int64) {
 		return count * MinEntryBytes
 	}
 	before := s.bytes
-	if s.applyExits(); l.onlyCopies && s.valuePurge.due(bytes, s.maxCost, s.maxCost, l.clock.Coarse.Load()) {
+	s.applyExits()
+	if l.onlyCopies && s.valuePurge.due(bytes, s.maxCost, s.maxCost, l.clock.Coarse.Load()) {
 		s.purge(&s.index, s.delete)
 	}
 	if left := bytes - (before - s.bytes); left > 0 && s.bytes > 0 {

@@ -7,5 +7,5 @@
 //	Stamps  detect invalidations while a read or write is in flight
 //	Sizes   estimate the heap that an entry retains
 //
-// Package engine decides which entries to store, and for how long.
+// Package tiers of the engine decides which entries to store, and for how long.
 package local

@@ -16,7 +16,7 @@ type Entry struct {
 	Stamp       Stamp         // from before the store was read
 	StaleTicks  uint32        // how long it may be served stale after Expires
 	Negative    bool          // the row does not exist
-	StaleReason uint8         // not 0 if it is being served stale; defined by package engine
+	StaleReason uint8         // not 0 if it is being served stale; an index into base.StaleReasons
 	refresh     uint16        // the fraction of its local life, in 65,536ths, after which to refresh it; 0 for never
 	marks       atomic.Uint32 // markInvalidated and markHidden
 	Lagging     bool          // it may come from a lagging replica, and expires early for that reason
@@ -71,7 +71,8 @@ func (e *Entry) tagsValid() bool { return e.Tags == nil || e.Tags.Valid() }
 
 // SetLifetime sets when an entry expires, and until when it may be served stale.
 func (e *Entry) SetLifetime(expires, staleEnd int64) {
-	e.Expires, e.StaleTicks = expires, uint32(min(math.MaxUint32, max(0, staleEnd-expires)/int64(servertime.Tick)))
+	e.Expires = expires
+	e.StaleTicks = uint32(min(math.MaxUint32, max(0, staleEnd-expires)/int64(servertime.Tick)))
 }
 
 // End returns when an entry may no longer be served stale.

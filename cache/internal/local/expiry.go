@@ -33,7 +33,8 @@ func (l *Tier) expireLocked(end int64) {
 	if end >= x.earliest {
 		return
 	}
-	if x.earliest = end; x.running {
+	x.earliest = end
+	if x.running {
 		return
 	}
 	wait := time.Duration(max(end, x.notBefore)-l.clock.Now()) + expiryDelay
@@ -48,12 +49,15 @@ func (l *Tier) expireLocked(end int64) {
 func (l *Tier) removeExpired() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	s, x := l.store.Load(), &l.expiry
+	s := l.store.Load()
+	x := &l.expiry
 	if s == nil || x.running {
 		return
 	}
-	x.running, x.earliest = true, never
-	now, earliest := l.clock.Now(), int64(never)
+	x.running = true
+	x.earliest = never
+	now := l.clock.Now()
+	earliest := int64(never)
 	pass := func(table *index, remove func(*node)) {
 		for i := uint64(0); i < table.buckets() && !l.closed.Load(); i++ { // growth moves nodes only to later buckets
 			for n := table.bucket(i).Load(); n != nil; n = n.chain.Load() {
@@ -74,7 +78,9 @@ func (l *Tier) removeExpired() {
 
 	left := s.index.count + s.negatives.index.count
 	earliest = min(earliest, x.earliest)
-	x.running, x.earliest, x.notBefore = false, never, now+int64(left)*int64(pausePerEntry)
+	x.running = false
+	x.earliest = never
+	x.notBefore = now + int64(left)*int64(pausePerEntry)
 	if left == 0 {
 		l.freeLocked()
 	} else if !l.closed.Load() {

@@ -80,7 +80,8 @@ func (x *index) find(hash uint64) *node {
 }
 
 func (x *index) add(n *node) {
-	if x.count++; uint64(x.count+x.count/4) > x.buckets() {
+	x.count++
+	if uint64(x.count+x.count/4) > x.buckets() {
 		x.grow()
 	}
 	head := x.bucket(n.hash)

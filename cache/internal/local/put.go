@@ -24,7 +24,8 @@ func (l *Tier) PutWritten(hash uint64, e *Entry, cost int64, leased func() bool)
 	result := l.putNewest(hash, e, cost, leased)
 	switch result {
 	case Stored:
-		if l.Stored.Add(1); l.budget != nil {
+		l.Stored.Add(1)
+		if l.budget != nil {
 			l.budget.enforce(l, cost)
 		}
 	case Rejected:
@@ -41,7 +42,8 @@ func (l *Tier) putNewest(hash uint64, e *Entry, cost int64, leased func() bool) 
 	for {
 		var last *Entry
 		if version != 0 {
-			if last = l.Last(hash); last != nil && l.outranks(last, e, version) {
+			last = l.Last(hash)
+			if last != nil && l.outranks(last, e, version) {
 				return Older
 			}
 		}
@@ -109,7 +111,11 @@ func (l *Tier) ReportChanges() {
 
 func (l *Tier) changesValue(hash uint64, e *Entry) bool {
 	old := l.Peek(hash)
-	return old != nil && old.Digest != 0 && e.Digest != 0 && old.Digest != e.Digest && old.Expires > l.clock.Now()
+	if old == nil || old.Expires <= l.clock.Now() {
+		return false
+	}
+	bothKnown := old.Digest != 0 && e.Digest != 0
+	return bothKnown && old.Digest != e.Digest
 }
 
 func (l *Tier) storeLocked(hash uint64, e *Entry, cost int64) bool {
@@ -118,7 +124,9 @@ func (l *Tier) storeLocked(hash uint64, e *Entry, cost int64) bool {
 		return false
 	} else if s == nil {
 		s = newStore(l.entries, l.maxCost, l.dead)
-		if s.budget, s.negatives.budget = l.budget, l.budget; l.onlyCopies {
+		s.budget = l.budget
+		s.negatives.budget = l.budget
+		if l.onlyCopies {
 			s.lost = &l.Lost
 		}
 		l.store.Store(s)

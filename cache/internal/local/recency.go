@@ -24,7 +24,8 @@ const (
 
 // advance counts an insertion into a store of the given length.
 func (r *recency) advance(entries int) {
-	if r.now++; int32(r.now-r.periodEnd.Load()) >= 0 {
+	r.now++
+	if int32(r.now-r.periodEnd.Load()) >= 0 {
 		r.periodEnd.Store(r.now + uint32(entries/periodShare+1))
 	}
 }
@@ -35,8 +36,10 @@ func (r *recency) since(used uint32) int { return max(0, int(int32(r.now-used)))
 // sample records the last use of an entry in the main region.
 func (r *recency) sample(used uint32) {
 	r.longest = max(r.longest, r.since(used))
-	if r.sampled++; r.sampled == sampleSize {
+	r.sampled++
+	if r.sampled == sampleSize {
 		r.cold += (r.longest - r.cold) / 8
-		r.longest, r.sampled = 0, 0
+		r.longest = 0
+		r.sampled = 0
 	}
 }

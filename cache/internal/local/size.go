@@ -52,7 +52,8 @@ func (s *Sizes) Of(value reflect.Value, key, encoded int, decodeAgain func() ref
 	if e := s.encoded.Load(); e > 0 {
 		ratio = float64(s.decoded.Load()) / float64(e)
 	}
-	estimate, n := int64(ratio*float64(encoded)), s.fills.Add(1)
+	estimate := int64(ratio * float64(encoded))
+	n := s.fills.Add(1)
 	if n > max(measureRun, s.measureUntil.Load()) && n*goldenRatio > math.MaxUint64/sampleEvery {
 		return s.entry + int64(key) + estimate
 	}
@@ -69,12 +70,25 @@ func Retained(value reflect.Value) int64 {
 	return newWalker(new(ownerships), true).beyond(value, reflect.Value{}, sampleMost)
 }
 
+// needsTwin reports whether a walk must be repeated with a second copy of its value, to find the memory that values
+// share. Some walks are repeated although that is known, because it may change.
+func (s *Sizes) needsTwin(w *walker) bool {
+	if w.undecided {
+		return true
+	}
+	if !w.references {
+		return false
+	}
+	walks := s.walks.Add(1)
+	return walks%sampleEvery == 0
+}
+
 // measure is like Retained for a value whose encoded size is known. That size is the minimum if the
 // walk was partial, because a skipped element may hold most of the data.
 func (s *Sizes) measure(value reflect.Value, encoded int, decodeAgain func() reflect.Value) int64 {
 	w := newWalker(&s.ownerships, decodeAgain == nil)
 	size := w.beyond(value, reflect.Value{}, sampleMost)
-	if decodeAgain != nil && (w.undecided || w.references && s.walks.Add(1)%sampleEvery == 0) {
+	if decodeAgain != nil && s.needsTwin(w) {
 		twin := decodeAgain()
 		w = newWalker(&s.ownerships, true)
 		size = w.beyond(value, twin, sampleMost)

@@ -88,7 +88,9 @@ func (s *store) openMain() {
 // closeMain undoes openMain, and moves the entries of the main region to the window.
 func (s *store) closeMain() {
 	s.main.Swap(nil).Close() // joins the goroutine that calls onExit
-	s.exits, s.spare, s.ghosts = nil, nil, nil
+	s.exits = nil
+	s.spare = nil
+	s.ghosts = nil
 	for i := range s.index.buckets() {
 		for n := s.index.bucket(i).Load(); n != nil; n = n.chain.Load() {
 			if !n.inWindow {
@@ -121,7 +123,8 @@ func (s *store) put(hash uint64, e *Entry, bytes, cost int64) {
 		old.entry.Store(e)
 		s.addBytes(bytes - old.bytes)
 		old.bytes = bytes
-		old.reused, old.rewritten = true, true
+		old.reused = true
+		old.rewritten = true
 		if old.touch(&s.recency) {
 			s.main.Load().Get(hash)
 		}
@@ -263,7 +266,8 @@ func (s *store) delete(n *node) {
 		return
 	}
 	inMain := !n.inWindow
-	if s.unlink(n); inMain {
+	s.unlink(n)
+	if inMain {
 		s.main.Load().Del(n.hash)
 	}
 }

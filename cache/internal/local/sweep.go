@@ -17,7 +17,8 @@ func (s *store) reclaim() {
 	if s.recency.now%sweepEvery == 0 {
 		s.sweepBacklog++
 	}
-	steps, before := min(s.sweepBacklog, maxSteps), s.index.count
+	steps := min(s.sweepBacklog, maxSteps)
+	before := s.index.count
 	for range steps {
 		for n := s.nextBucket(); n != nil; n = n.chain.Load() {
 			switch {
@@ -37,10 +38,18 @@ func (s *store) reclaim() {
 func (s *store) shrinkMain(limit int64) {
 	for start := s.cursor; s.cost-s.window.cost > limit; {
 		for n := s.nextBucket(); n != nil; n = n.chain.Load() {
-			if !n.inWindow && (s.dead(n.entry.Load()) || !n.takeHit() || s.cursor-start > s.index.buckets()) {
-				s.evict(n, mainRegion)
-				s.main.Load().Del(n.hash)
+			if n.inWindow {
+				continue
 			}
+			if !s.dead(n.entry.Load()) {
+				wasHit := n.takeHit()
+				firstPass := s.cursor-start <= s.index.buckets()
+				if wasHit && firstPass {
+					continue
+				}
+			}
+			s.evict(n, mainRegion)
+			s.main.Load().Del(n.hash)
 		}
 	}
 }
@@ -64,10 +73,12 @@ type purgeSchedule struct {
 
 // due records an addition to a store with the given usage, and reports whether a pass must precede it.
 func (p *purgeSchedule) due(added, used, limit, now int64) bool {
-	if p.added += added; used+added <= limit || p.added < limit/32 && now < p.next {
+	p.added += added
+	if used+added <= limit || p.added < limit/32 && now < p.next {
 		return false
 	}
-	p.added, p.next = 0, now+int64(time.Second)
+	p.added = 0
+	p.next = now + int64(time.Second)
 	return true
 }
 

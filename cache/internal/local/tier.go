@@ -51,7 +51,8 @@ func New(entries, bytes int64, clock *servertime.Clock, s Stamps, rows Rows) *Ti
 // HoldOnlyCopies must be called before use if there is no Redis. The tier then removes all dead entries before
 // it evicts a live one, and rounds its limit of entries up instead of down.
 func (l *Tier) HoldOnlyCopies() {
-	l.onlyCopies, l.minCost = true, max(1, l.maxCost/l.entries)
+	l.onlyCopies = true
+	l.minCost = max(1, l.maxCost/l.entries)
 }
 
 // reader selects counters by the address of the goroutine's stack, so that goroutines reading the same
@@ -72,7 +73,10 @@ func (l *Tier) Find(hash uint64, now int64) *Entry {
 		return nil
 	}
 	n, e := s.find(hash)
-	if e == nil || e.Expires <= now || !l.Current(e) || !e.tagsValid() || e.marked(markHidden) {
+	if e == nil || e.Expires <= now {
+		return nil
+	}
+	if !l.Current(e) || !e.tagsValid() || e.marked(markHidden) {
 		return nil
 	}
 	if n != nil && n.touch(&s.recency) {
@@ -196,7 +200,13 @@ func (l *Tier) Stale(hash uint64, key Key, unverified bool) *Entry {
 
 // dead reports whether an entry can never be served again.
 func (l *Tier) dead(e *Entry) bool {
-	return e.End() <= l.clock.Coarse.Load() || !e.tagsValid() || !l.Current(e) && (e.StaleTicks == 0 || l.invalid(e))
+	if e.End() <= l.clock.Coarse.Load() || !e.tagsValid() {
+		return true
+	}
+	if l.Current(e) {
+		return false
+	}
+	return e.StaleTicks == 0 || l.invalid(e) // an unverified entry may still be served stale
 }
 
 // Last returns the stored value of a hash, whether or not it may be served.
@@ -262,7 +272,8 @@ func (l *Tier) Close() {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.closed.Store(true); l.expiry.timer != nil {
+	l.closed.Store(true)
+	if l.expiry.timer != nil {
 		l.expiry.timer.Stop()
 	}
 	l.freeLocked()
@@ -297,7 +308,10 @@ func (l *Tier) Hits() (n uint64) {
 // Look returns the entry of a hash for inspection, and whether it has been invalidated.
 func (l *Tier) Look(hash uint64) (e *Entry, invalidated bool) {
 	e = l.peek(hash)
-	return e, e != nil && (!l.Current(e) || !e.tagsValid() || e.marked(markHidden))
+	if e == nil {
+		return nil, false
+	}
+	return e, !l.Current(e) || !e.tagsValid() || e.marked(markHidden)
 }
 
 // Bytes returns the total cost of the entries.

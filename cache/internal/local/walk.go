@@ -33,7 +33,8 @@ func newWalker(o *ownerships, final bool) *walker {
 // beyond returns the bytes that v refers to, excluding its own. twin is the same part of a second copy, or
 // the zero Value.
 func (w *walker) beyond(v, twin reflect.Value, sample int) int64 {
-	if w.left--; w.left < 0 || !v.IsValid() {
+	w.left--
+	if w.left < 0 || !v.IsValid() {
 		return 0
 	}
 	switch v.Kind() {
@@ -104,7 +105,8 @@ func (w *walker) elements(v, twin reflect.Value, sample int) int64 {
 // seven eighths full.
 func (w *walker) table(v, twin reflect.Value, sample int) int64 {
 	const header, slots = 48, 8
-	t, n := v.Type(), v.Len()
+	t := v.Type()
+	n := v.Len()
 	if n == 0 {
 		return header
 	}
@@ -116,7 +118,8 @@ func (w *walker) table(v, twin reflect.Value, sample int) int64 {
 	if !refers(t.Key().Kind()) && !refers(t.Elem().Kind()) {
 		return size
 	}
-	looked, sum := 0, int64(0)
+	looked := 0
+	sum := int64(0)
 	for iter := v.MapRange(); looked < max(2, sample) && iter.Next(); looked++ {
 		key := iter.Key()
 		other := twinMapIndex(twin, key)

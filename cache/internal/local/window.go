@@ -9,14 +9,16 @@ type window struct {
 }
 
 func (w *window) push(n *node) {
-	n.inWindow, n.older = true, w.newest
+	n.inWindow = true
+	n.older = w.newest
 	if w.newest == nil {
 		w.oldest = n
 	} else {
 		w.newest.newer = n
 	}
 	w.newest = n
-	w.cost, w.count = w.cost+n.cost, w.count+1
+	w.cost += n.cost
+	w.count++
 }
 
 func (w *window) remove(n *node) {
@@ -30,8 +32,11 @@ func (w *window) remove(n *node) {
 	} else {
 		n.newer.older = n.older
 	}
-	n.inWindow, n.older, n.newer = false, nil, nil
-	w.cost, w.count = w.cost-n.cost, w.count-1
+	n.inWindow = false
+	n.older = nil
+	n.newer = nil
+	w.cost -= n.cost
+	w.count--
 }
 
 // ghosts remembers evicted keys, to decide their admission and the size of the window when they

@@ -35,14 +35,20 @@ func (r *recentWrites) add(key string, now, cutoff int64, limit int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	w := r.findLocked(key, now, limit)
-	switch {
-	case !isRecent(w.at, now):
-	case key == everything && cutoff == 0: // Redis was too full to record it, so the replay is unconditional
-	case cutoff < w.cutoff-1 || key == everything: // the cutoff of a Set precedes its value by a microsecond, so it can tie with an earlier delete
+	if isRecent(w.at, now) && keepsEarlierCutoff(key, w.cutoff, cutoff) {
 		cutoff = max(cutoff, w.cutoff)
 	}
-	w.at, w.cutoff = now, cutoff
+	w.at = now
+	w.cutoff = cutoff
 	r.keys[key] = w
+}
+
+// keepsEarlierCutoff reports whether the cutoff of a key's last write still counts after the next one.
+func keepsEarlierCutoff(key string, last, next int64) bool {
+	if key == everything {
+		return next != 0 // otherwise Redis was too full to record it, so the replay is unconditional
+	}
+	return next < last-1 // the cutoff of a Set precedes its value by a microsecond, so it can tie with an earlier delete
 }
 
 // hear records a write of another process.
@@ -83,13 +89,19 @@ func (r *recentWrites) makeRoomLocked(now int64, limit int) {
 		for _, w := range r.keys {
 			oldest = min(oldest, w.latest())
 		}
-		maps.DeleteFunc(r.keys, func(key string, w recentWrite) bool {
-			forget := key != everything && w.latest() <= oldest+(now-oldest)/parts
-			if forget {
-				r.forgot = recentWrite{at: max(r.forgot.at, w.latest()), cutoff: max(r.forgot.cutoff, w.cutoff)}
-			}
-			return forget
-		})
+		r.forgetLocked(oldest + (now-oldest)/parts)
+	}
+}
+
+// forgetLocked removes the keys that were last written at or before a time.
+func (r *recentWrites) forgetLocked(until int64) {
+	for key, w := range r.keys {
+		if key == everything || w.latest() > until {
+			continue
+		}
+		r.forgot.at = max(r.forgot.at, w.latest())
+		r.forgot.cutoff = max(r.forgot.cutoff, w.cutoff)
+		delete(r.keys, key)
 	}
 }
 
@@ -97,7 +109,8 @@ func (r *recentWrites) makeRoomLocked(now int64, limit int) {
 func (r *recentWrites) expire(now int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.expireLocked(now); len(r.keys) == 0 {
+	r.expireLocked(now)
+	if len(r.keys) == 0 {
 		r.keys = nil
 	}
 }
@@ -110,10 +123,12 @@ func (r *recentWrites) expireLocked(now int64) {
 func (r *recentWrites) takeAll(now int64) (keys map[string]recentWrite, forgot recentWrite) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if keys = r.keys; isRecent(r.forgot.at, now) {
+	keys = r.keys
+	if isRecent(r.forgot.at, now) {
 		forgot = r.forgot
 	}
-	r.keys, r.forgot = nil, recentWrite{}
+	r.keys = nil
+	r.forgot = recentWrite{}
 	return keys, forgot
 }
 
@@ -123,7 +138,8 @@ func (r *recentWrites) takeOwn() (keys map[string]recentWrite) {
 	defer r.mu.Unlock()
 	keys = map[string]recentWrite{}
 	for key, w := range r.keys {
-		keys[key], r.keys[key] = recentWrite{at: w.at, cutoff: w.cutoff}, recentWrite{heardAt: w.heardAt}
+		keys[key] = recentWrite{at: w.at, cutoff: w.cutoff}
+		r.keys[key] = recentWrite{heardAt: w.heardAt}
 	}
 	return keys
 }

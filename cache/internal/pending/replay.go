@@ -58,8 +58,9 @@ func (q *Queue) Replay() {
 	now := q.rt.Clock.Now()
 	writes, forgot := q.recent.takeAll(now)
 	if forgot.at != 0 {
+		q.ReplayOverflows.Add(1)
 		outcome := "everything is invalidated instead"
-		switch q.ReplayOverflows.Add(1); {
+		switch {
 		case q.MayHaveOnlyCopies.Load():
 			outcome = "the oldest are not replayed, because the cache may hold values that cannot be reloaded"
 		case q.Peers != nil:
@@ -73,25 +74,34 @@ func (q *Queue) Replay() {
 }
 
 func (q *Queue) replay(writes map[string]recentWrite) {
-	sequence, now, reloadable := q.Next(), q.rt.Clock.Now(), !q.MayHaveOnlyCopies.Load()
+	sequence := q.Next()
+	now := q.rt.Clock.Now()
+	reloadable := !q.MayHaveOnlyCopies.Load()
 	records := make(map[string]record, len(writes))
 	for key, w := range writes {
 		r := record{sequence: sequence, until: now + int64(q.retention)}
 		// A message has no time, so the delete that repairs it must be the same in every process.
 		switch own, heard := isRecent(w.at, now), isRecent(w.heardAt, now); {
 		case heard && reloadable:
-			r.cutoff, r.shared = store.Unlimited, true
+			r.cutoff = store.Unlimited
+			r.shared = true
 		case own:
 			r.cutoff.Server = w.cutoff
 		case heard:
-			r.cutoff, r.shared = store.OnlyLoaded, true
+			r.cutoff = store.OnlyLoaded
+			r.shared = true
 		default:
 			continue
 		}
 		records[key] = r
 	}
+	if len(records) == 0 {
+		return
+	}
+
 	q.Replayed.Add(uint64(len(records)))
-	if len(records) > 0 && q.addReplayed(records) {
+	startLoop := q.addReplayed(records)
+	if startLoop {
 		q.rt.Retries.Go(q.retryLoop)
 	}
 }
@@ -135,7 +145,9 @@ func (q *Queue) Repaired(keys []string, onlyLoaded bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, key := range keys {
-		if r := q.keys[key]; r.shared && (!onlyLoaded || r.onlyLoaded()) {
+		r := q.keys[key]
+		covered := !onlyLoaded || r.onlyLoaded()
+		if r.shared && covered {
 			delete(q.keys, key)
 		}
 	}
@@ -149,5 +161,11 @@ func (r record) onlyLoaded() bool { return r.cutoff == store.OnlyLoaded }
 
 // takeTurn reports whether this process should send its shared replays now.
 func (q *Queue) takeTurn(ctx context.Context, do store.Sender, records []record) bool {
-	return q.Peers.ClaimRepair(ctx, do, slices.ContainsFunc(records, record.onlyLoaded), q.claimTTL()) || q.lostClaims.Add(1) > maxLostClaims
+	onlyLoaded := slices.ContainsFunc(records, record.onlyLoaded)
+	claimed := q.Peers.ClaimRepair(ctx, do, onlyLoaded, q.claimTTL())
+	if claimed {
+		return true
+	}
+	lost := q.lostClaims.Add(1)
+	return lost > maxLostClaims
 }

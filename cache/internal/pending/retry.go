@@ -35,10 +35,12 @@ const recoveryDelay = 20 * time.Millisecond
 // retryLoop retries once per interval, and also soon after a circuit breaker closes, until nothing is left.
 func (q *Queue) retryLoop() {
 	// A failover starts the loops of all queues in all processes together, so their intervals differ slightly.
-	interval, delay := retry.Shorten(q.rt.RetryInterval, 0.02), retry.Shorten(cmp.Or(q.rt.RecoveryDelay, recoveryDelay), 0.5)
+	interval := retry.Shorten(q.rt.RetryInterval, 0.02)
+	delay := retry.Shorten(cmp.Or(q.rt.RecoveryDelay, recoveryDelay), 0.5)
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
-	for recovered := q.rt.Redis.Recovered(); ; {
+	recovered := q.rt.Redis.Recovered()
+	for {
 		select {
 		case <-q.rt.Closing:
 			return
@@ -61,7 +63,11 @@ func (q *Queue) retryLoop() {
 // attempt is not enough, because go-redis dials only once a second after an outage.
 func (q *Queue) Flush(ctx context.Context, d time.Duration) (left int) {
 	left = q.retry(ctx, q.rt.Redis.DoIgnoringBreaker, false)
-	for end := time.Now().Add(d); left > 0 && time.Now().Before(end) && retry.Sleep(ctx.Done(), d/10); {
+	end := time.Now().Add(d)
+	for left > 0 && time.Now().Before(end) {
+		if !retry.Sleep(ctx.Done(), d/10) {
+			break
+		}
 		left = q.retry(ctx, q.rt.Redis.DoIgnoringBreaker, false)
 	}
 	return left
@@ -80,51 +86,75 @@ func (q *Queue) retry(ctx context.Context, do store.Sender, takeTurns bool) (lef
 		q.confirmAll(all, outcome.At)
 	}
 	left = q.resend(ctx, do, keys, records)
-	if keys, records, _ = q.list(true); len(keys) > 0 && (!takeTurns || q.takeTurn(ctx, do, records)) {
-		q.resend(ctx, do, keys, records)
+
+	keys, records, _ = q.list(true)
+	if len(keys) == 0 {
+		return left
 	}
+	if takeTurns && !q.takeTurn(ctx, do, records) {
+		return left
+	}
+	q.resend(ctx, do, keys, records)
 	return left
 }
 
 // resend sends listed records and returns how many are left. It stops after a batch in which Redis confirmed nothing.
 func (q *Queue) resend(ctx context.Context, do store.Sender, keys []string, records []record) (left int) {
 	left = len(keys)
-	cutoffs := make([]store.Cutoff, len(keys))
+	if len(keys) > 0 && keys[0] == everything {
+		left -= q.resendBatch(ctx, do, keys[:1], records[:1]) // on a cluster, the keys may be on nodes that work if this fails
+		keys = keys[1:]
+		records = records[1:]
+	}
+
+	transport.InBatches(len(keys), func(from, to int) (stop error) {
+		confirmed := q.resendBatch(ctx, do, keys[from:to], records[from:to])
+		if confirmed == 0 {
+			return ErrUnconfirmed
+		}
+		left -= confirmed
+		return nil
+	})
+	return left
+}
+
+// resendBatch sends some keys, or everything alone, and returns how many Redis has confirmed.
+func (q *Queue) resendBatch(ctx context.Context, do store.Sender, keys []string, records []record) (confirmed int) {
+	if ctx.Err() != nil {
+		return 0
+	}
+	cutoffs := make([]store.Cutoff, len(records))
 	for i, r := range records {
 		cutoffs[i] = r.cutoff
 	}
-	// send retries keys[from:to], passing sent to the target. That is nil for everything.
-	send := func(from, to int, sent []string) error {
-		if err := ctx.Err(); err != nil {
-			return err
-		}
-		perKey, outcome := q.target.Send(ctx, do, sent, cutoffs[from:to])
-		stop := ErrUnconfirmed
-		var repaired []string
-		for i := from; i < to; i++ {
-			if perKey != nil {
-				outcome = perKey[i-from]
-			}
-			if store.Applied(outcome.Err) {
-				q.Retried.Add(1)
-				q.confirmDelete(keys[i], records[i].sequence, records[i].cutoff, outcome.At)
-				if left, stop = left-1, nil; records[i].shared || keys[i] == everything && q.Peers != nil {
-					repaired = append(repaired, keys[i])
-				}
-			}
-		}
-		if len(repaired) > 0 {
-			// Restoring an epoch, like sparing set values, does not replace the full repair of another process.
-			partial := !records[from].shared || slices.ContainsFunc(records[from:to], record.onlyLoaded)
-			q.Peers.AnnounceRepair(ctx, do, repaired, partial, q.claimTTL())
-		}
-		return stop
+	sent := keys
+	if keys[0] == everything {
+		sent = nil
 	}
-	first := 0
-	if len(keys) > 0 && keys[0] == everything {
-		first = 1
-		_ = send(0, 1, nil) // on a cluster, the keys may be on nodes that work
+	perKey, outcome := q.target.Send(ctx, do, sent, cutoffs)
+
+	var repaired []string
+	for i, key := range keys {
+		if perKey != nil {
+			outcome = perKey[i]
+		}
+		if !store.Applied(outcome.Err) {
+			continue
+		}
+		confirmed++
+		q.Retried.Add(1)
+		q.confirmDelete(key, records[i].sequence, records[i].cutoff, outcome.At)
+
+		restoredEpoch := key == everything && q.Peers != nil
+		if records[i].shared || restoredEpoch {
+			repaired = append(repaired, key)
+		}
 	}
-	transport.InBatches(len(keys)-first, func(from, to int) error { return send(first+from, first+to, keys[first+from:first+to]) })
-	return left
+
+	if len(repaired) > 0 {
+		// Restoring an epoch, like sparing set values, does not replace the full repair of another process.
+		partial := !records[0].shared || slices.ContainsFunc(records, record.onlyLoaded)
+		q.Peers.AnnounceRepair(ctx, do, repaired, partial, q.claimTTL())
+	}
+	return confirmed
 }

@@ -24,17 +24,11 @@ func (q *Queue) Submit(ctx context.Context, keys []string) []error {
 // SubmitBefore is like Submit, but spares the values that were written after each key's cutoff.
 func (q *Queue) SubmitBefore(ctx context.Context, keys []string, cutoffs []store.Cutoff) []error {
 	if q.rt.Redis == nil {
-		_, outcome := q.target.Send(ctx, nil, keys, cutoffs)
-		err := outcome.Err
-		select {
-		case <-q.rt.Closing:
-			err = ErrClosed
-		default:
-		}
-		return slices.Repeat([]error{err}, max(1, len(keys)))
+		return q.sendLocally(ctx, keys, cutoffs)
 	}
 	sequence := q.Next()
 	q.target.Evict(keys)
+
 	s, from := q.join(keys, cutoffs, sequence)
 	to := from + max(1, len(keys))
 	defer q.release(s)
@@ -42,20 +36,28 @@ func (q *Queue) SubmitBefore(ctx context.Context, keys []string, cutoffs []store
 		background := detach.Borrow(ctx)
 		defer background.Release()
 		if !q.rt.Sends.Go(func() { s.run(background) }) {
-			q.start(s)
-			s.mu.Lock()
-			s.settle(0, len(s.results), nil, store.Outcome{Err: ErrClosed})
-			s.answered = len(s.results)
-			s.mu.Unlock()
-			q.finish(s)
+			s.fail(ErrClosed)
 		}
 	}
+
 	select {
 	case <-s.done:
 		return s.results[from:to:to]
 	case <-ctx.Done():
 		return s.abandon(from, to, ctx.Err())
 	}
+}
+
+// sendLocally is SubmitBefore for a client without Redis, whose store confirms everything at once.
+func (q *Queue) sendLocally(ctx context.Context, keys []string, cutoffs []store.Cutoff) []error {
+	_, outcome := q.target.Send(ctx, nil, keys, cutoffs)
+	err := outcome.Err
+	select {
+	case <-q.rt.Closing:
+		err = ErrClosed
+	default:
+	}
+	return slices.Repeat([]error{err}, max(1, len(keys)))
 }
 
 // Group commit: calls that cannot be sent yet share the next submission, and so one script call and one
@@ -83,36 +85,64 @@ func (q *Queue) join(keys []string, cutoffs []store.Cutoff, sequence uint64) (s 
 		now := q.rt.Clock.Reading()
 		called = store.Cutoff{Server: now.Latest, Local: now.Now}
 	}
-	// A group returns when its slowest node does. It would also save nothing on a cluster, where each
-	// key needs its own command.
-	grouped := len(keys) > 0 && len(keys) < transport.MaxBatch && (q.OneNode || !q.rt.Redis.Topology().Clustered)
+	grouped := q.mayGroup(keys)
+
 	q.groupMu.Lock()
 	defer q.groupMu.Unlock()
-	if s = q.waiting; s != nil && grouped && len(s.keys)+len(keys) <= transport.MaxBatch {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		from = len(s.keys)
-		s.users.Add(1)
-		if s.called = s.called.Later(called); cutoffs != nil || s.cutoffs != nil {
-			s.cutoffs = append(padded(s.cutoffs, from), padded(cutoffs, len(keys))...)
-		}
-		s.keys, s.results, s.sequence = append(s.keys, keys...), append(s.results, make([]error, len(keys))...), max(s.sequence, sequence)
-		return s, from
+	if grouped && q.waiting != nil && len(q.waiting.keys)+len(keys) <= transport.MaxBatch {
+		return q.waiting, q.waiting.add(keys, cutoffs, called, sequence)
 	}
-	s = &submission{queue: q, keys: keys, cutoffs: cutoffs, called: called, sequence: sequence, results: make([]error, max(1, len(keys))), done: make(chan struct{})}
+
+	s = &submission{
+		queue:    q,
+		keys:     keys,
+		cutoffs:  cutoffs,
+		called:   called,
+		sequence: sequence,
+		results:  make([]error, max(1, len(keys))),
+		done:     make(chan struct{}),
+	}
 	s.users.Store(2) // the caller and the sender
 	if !grouped {
 		q.sending++
 		return s, 0
 	}
+
 	q.startWaitingLocked() // it is full
-	q.waiting, s.turn = s, make(chan struct{})
+	s.turn = make(chan struct{})
+	q.waiting = s
 	if q.sending < maxSending {
 		q.startWaitingLocked()
 	} else { // it will probably grow as large as the previous group
-		s.keys, s.results = slices.Grow(s.keys, q.lastGroup), slices.Grow(s.results, q.lastGroup)
+		s.keys = slices.Grow(s.keys, q.lastGroup)
+		s.results = slices.Grow(s.results, q.lastGroup)
 	}
 	return s, 0
+}
+
+// mayGroup reports whether the keys of a call may share a submission. On a cluster, a group would return only when its
+// slowest node does, and would save nothing, because each key needs its own command.
+func (q *Queue) mayGroup(keys []string) bool {
+	if len(keys) == 0 || len(keys) >= transport.MaxBatch {
+		return false
+	}
+	return q.OneNode || !q.rt.Redis.Topology().Clustered
+}
+
+// add adds a call to a submission that has not started, and returns the position of its keys.
+func (s *submission) add(keys []string, cutoffs []store.Cutoff, called store.Cutoff, sequence uint64) (from int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	from = len(s.keys)
+	s.users.Add(1)
+	s.called = s.called.Later(called)
+	s.sequence = max(s.sequence, sequence)
+	s.keys = append(s.keys, keys...)
+	s.results = append(s.results, make([]error, len(keys))...)
+	if cutoffs != nil || s.cutoffs != nil {
+		s.cutoffs = append(padded(s.cutoffs, from), padded(cutoffs, len(keys))...)
+	}
+	return from
 }
 
 // padded returns n zero cutoffs in place of nil.
@@ -124,11 +154,14 @@ func padded(cutoffs []store.Cutoff, n int) []store.Cutoff {
 }
 
 func (q *Queue) startWaitingLocked() {
-	if q.waiting != nil {
-		close(q.waiting.turn)
-		q.sending += q.waiting.weight()
-		q.waiting, q.lastGroup = nil, len(q.waiting.keys)
+	s := q.waiting
+	if s == nil {
+		return
 	}
+	close(s.turn)
+	q.sending += s.weight()
+	q.lastGroup = len(s.keys)
+	q.waiting = nil
 }
 
 // start stops further calls from joining s.
@@ -148,22 +181,38 @@ func (q *Queue) finish(s *submission) {
 // release lets the next group start once s is finished and its callers have their results. Those that
 // invalidate again immediately can then join that group instead of splitting the load into several.
 func (q *Queue) release(s *submission) {
-	if s.users.Add(-1) > 0 {
+	users := s.users.Add(-1)
+	if users > 0 {
 		return
 	}
 	q.groupMu.Lock()
 	defer q.groupMu.Unlock()
-	if q.sending -= s.weight(); q.sending < maxSending {
+	q.sending -= s.weight()
+	if q.sending < maxSending {
 		q.startWaitingLocked()
 	}
 }
 
+// run waits for the turn of a submission, and sends it.
 func (s *submission) run(ctx context.Context) {
 	defer s.queue.finish(s)
-	if s.turn != nil && retry.Sleep(s.turn, maxGroupDelay) {
-		s.queue.start(s)
+	if s.turn != nil {
+		overdue := retry.Sleep(s.turn, maxGroupDelay)
+		if overdue {
+			s.queue.start(s)
+		}
 	}
 	s.send(ctx)
+}
+
+// fail takes the place of run for a submission that cannot be sent.
+func (s *submission) fail(err error) {
+	s.queue.start(s)
+	defer s.queue.finish(s)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.settle(0, len(s.results), nil, store.Outcome{Err: err})
+	s.answered = len(s.results)
 }
 
 // submission holds the keys of one or more calls of Submit.
@@ -190,16 +239,27 @@ func (s *submission) send(ctx context.Context) {
 		if s.cutoffs != nil {
 			cutoffs = s.cutoffs[from:to]
 		}
-		perKey, outcome := q.target.Send(ctx, q.rt.Redis.DoIgnoringBreaker, s.keys[from:min(to, len(s.keys))], cutoffs)
+		perKey, outcome := q.target.Send(ctx, q.rt.Redis.DoIgnoringBreaker, s.keysIn(from, to), cutoffs)
 		if !store.Applied(outcome.Err) { // each further batch would only wait for another timeout
-			to, stop = len(s.results), outcome.Err
+			to = len(s.results)
+			stop = outcome.Err
 		}
+
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		q.Failed.Add(uint64(s.settle(from, to, perKey, outcome)))
+		unconfirmed := s.settle(from, to, perKey, outcome)
+		q.Failed.Add(uint64(unconfirmed))
 		s.answered = to
 		return stop
 	})
+}
+
+// keysIn returns the keys for a range of results. There are none if the submission invalidates everything.
+func (s *submission) keysIn(from, to int) []string {
+	if len(s.keys) == 0 {
+		return nil
+	}
+	return s.keys[from:to]
 }
 
 // abandon returns the results for a caller that stops waiting.
@@ -213,30 +273,45 @@ func (s *submission) abandon(from, to int, cause error) []error {
 // settle records a range of results and returns the number of unconfirmed keys. s.mu must be held.
 func (s *submission) settle(from, to int, perKey []store.Outcome, outcome store.Outcome) int {
 	var unconfirmed []string
-	q, failed := s.queue, false
+	failed := false
 	for i := from; i < to; i++ {
 		if perKey != nil {
 			outcome = perKey[i-from]
 		}
-		switch s.results[i] = outcome.Err; {
-		case !store.Applied(outcome.Err):
-			s.results[i], failed = unconfirmedError{outcome.Err}, true
-			cutoff, key := s.called, s.keys[min(i, len(s.keys)):min(i+1, len(s.keys))] // no key means everything
-			if s.cutoffs != nil {
-				cutoff = cmp.Or(s.cutoffs[i], cutoff)
-			}
-			q.remember(s.sequence, cutoff, key...)
-			unconfirmed = append(unconfirmed, key...)
-		case len(s.keys) == 0:
-			q.confirmAll(s.sequence, outcome.At)
-		case s.cutoffs != nil:
-			q.confirmDelete(s.keys[i], s.sequence, s.cutoffs[i], outcome.At)
-		default:
-			q.Confirm(s.keys[i], s.sequence, outcome.At)
+		if store.Applied(outcome.Err) {
+			s.results[i] = outcome.Err
+			s.confirm(i, outcome.At)
+			continue
 		}
+
+		s.results[i] = unconfirmedError{outcome.Err}
+		key := s.keysIn(i, i+1)
+		s.queue.remember(s.sequence, s.retryCutoff(i), key...)
+		unconfirmed = append(unconfirmed, key...)
+		failed = true
 	}
 	if failed {
-		q.target.Evict(unconfirmed) // after remember, which stops further reads from Redis
+		s.queue.target.Evict(unconfirmed) // after remember, which stops further reads from Redis
 	}
 	return len(unconfirmed)
+}
+
+// confirm records that Redis has applied the invalidation at a position.
+func (s *submission) confirm(i int, at int64) {
+	switch {
+	case len(s.keys) == 0:
+		s.queue.confirmAll(s.sequence, at)
+	case s.cutoffs != nil:
+		s.queue.confirmDelete(s.keys[i], s.sequence, s.cutoffs[i], at)
+	default:
+		s.queue.Confirm(s.keys[i], s.sequence, at)
+	}
+}
+
+// retryCutoff returns the cutoff with which the invalidation at a position is retried.
+func (s *submission) retryCutoff(i int) store.Cutoff {
+	if s.cutoffs == nil {
+		return s.called
+	}
+	return cmp.Or(s.cutoffs[i], s.called)
 }

@@ -39,12 +39,12 @@ func (q *Queue) add(sequence uint64, cutoff store.Cutoff, physical ...string) (s
 	defer q.mu.Unlock()
 	now := q.rt.Clock.Now()
 	for _, key := range physical {
-		if _, known := q.keys[key]; !known && len(q.keys) >= q.MaxKeys+q.replayed {
+		if !q.hasRoomLocked(key) {
 			q.sweep(now)
 		}
-		if _, known := q.keys[key]; !known && len(q.keys) >= q.MaxKeys+q.replayed || q.all.until > now {
-			overflow = q.all.until <= now
-			return q.addAllLocked(sequence, now), overflow
+		allPending := q.all.until > now
+		if allPending || !q.hasRoomLocked(key) {
+			return q.addAllLocked(sequence, now), !allPending
 		}
 		if q.keys == nil {
 			q.keys = make(map[string]record)
@@ -52,6 +52,11 @@ func (q *Queue) add(sequence uint64, cutoff store.Cutoff, physical ...string) (s
 		q.keys[key] = record{sequence: sequence, until: now + int64(q.retention), cutoff: cutoff}.merge(q.keys[key])
 	}
 	return q.activateLocked(), false
+}
+
+func (q *Queue) hasRoomLocked(key string) bool {
+	_, known := q.keys[key]
+	return known || len(q.keys) < q.MaxKeys+q.replayed
 }
 
 // addAll records an unconfirmed invalidation of everything.
@@ -74,7 +79,8 @@ func (q *Queue) addAllLocked(sequence uint64, now int64) (startLoop bool) {
 // activateLocked marks the queue as non-empty, and reports whether the caller must start the retry loop.
 func (q *Queue) activateLocked() (startLoop bool) {
 	q.nonEmpty.Store(true)
-	startLoop, q.retrying = !q.retrying, true
+	startLoop = !q.retrying
+	q.retrying = true
 	return startLoop
 }
 
@@ -135,7 +141,8 @@ func (q *Queue) confirmAll(sequence uint64, cutoff int64) {
 // updateLocked recomputes nonEmpty.
 func (q *Queue) updateLocked(now int64) {
 	if len(q.keys) == 0 {
-		q.keys, q.replayed = nil, 0
+		q.keys = nil
+		q.replayed = 0
 	}
 	q.nonEmpty.Store(len(q.keys) > 0 || q.all.until > now)
 }
@@ -177,11 +184,13 @@ func (q *Queue) list(shared bool) (keys []string, records []record, all uint64) 
 	now := q.rt.Clock.Now()
 	q.sweep(now)
 	if r, ok := q.keys[everything]; ok && r.shared == shared {
-		keys, records = append(keys, everything), append(records, r)
+		keys = append(keys, everything)
+		records = append(records, r)
 	}
 	for key, r := range q.keys {
 		if key != everything && r.shared == shared {
-			keys, records = append(keys, key), append(records, r)
+			keys = append(keys, key)
+			records = append(records, r)
 		}
 	}
 	if q.all.until > now {

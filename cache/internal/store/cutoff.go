@@ -40,13 +40,21 @@ func (c Cutoff) Later(other Cutoff) Cutoff {
 
 // Covers reports whether a delete with c removes everything that one with other would.
 func (c Cutoff) Covers(other Cutoff) bool {
-	return c.unlimited() || !other.unlimited() && c.Later(other) == c
+	if c.unlimited() {
+		return true
+	}
+	return !other.unlimited() && c.Later(other) == c
 }
 
 // spares reports whether a delete with this cutoff certainly leaves a frame in place, as in lua/delete.lua.
 func (c Cutoff) spares(f *Frame) bool {
+	if !c.Exact() || f.Kind != KindValue {
+		return false
+	}
+	writtenLater := f.Fill>>48 == writtenMark && f.LoadedAt > c.Server
 	unmarked := !f.compact && f.Lease == Token{} && f.leaseExpiry == 0 // it has no stamp; see frame_older.go
-	return c.Exact() && f.Kind == KindValue && (f.Fill>>48 == writtenMark && f.LoadedAt > c.Server || c == OnlyLoaded && unmarked)
+	mayBeWritten := c == OnlyLoaded && unmarked
+	return writtenLater || mayBeWritten
 }
 
 // appendArgs appends the arguments of lua/delete.lua for one key, as of now on the client's clock.

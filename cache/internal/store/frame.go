@@ -171,41 +171,40 @@ func (f *Frame) parse(raw string) error {
 	}
 	copy(f.shape[:], raw[offShape:])
 	copy(f.Lease[:], raw[offLease:])
-	keyLen, bodyLen := int64(u64(offKeyLen)>>32), int64(u64(offKeyLen)&0xffffffff)
+	keyLen := int64(u64(offKeyLen) >> 32)
+	bodyLen := int64(u64(offKeyLen) & 0xffffffff)
 	header := int64(len(raw)) - keyLen - bodyLen
 	f.tagged = raw[offMarker] == taggedMarker
 	switch {
 	case header == headerBytes && !f.tagged:
 		f.Version = u64(offVersion)
 	case header == taggedHeaderBytes && f.tagged:
-		f.Version, f.Tags = u64(offVersion), u64(offTags)
+		f.Version = u64(offVersion)
+		f.Tags = u64(offTags)
 	case header == shortHeaderBytes && !f.tagged:
 		f.parseShort(raw)
 	default:
 		return errNotAFrame
 	}
-	if f.Epoch > maxEpoch {
+	f.Key = raw[header : header+keyLen]
+	f.Payload = raw[header+keyLen:]
+	if f.Epoch > maxEpoch || !f.fitsItsKind() {
 		return errNotAFrame
 	}
-	var allowedFlags byte
+	return nil
+}
+
+// fitsItsKind reports whether a frame has a known kind, and only the flags and the payload that this allows.
+func (f *Frame) fitsItsKind() bool {
 	switch f.Kind {
 	case KindValue:
-		allowedFlags = flagAwaited | flagNil
-	case KindNegative, KindLease:
-		if bodyLen != 0 {
-			return errNotAFrame
-		}
-		if f.Kind == KindLease {
-			allowedFlags = flagAwaited
-		}
-	default:
-		return errNotAFrame
+		return f.Flags&^(flagAwaited|flagNil) == 0
+	case KindNegative:
+		return f.Flags == 0 && f.Payload == ""
+	case KindLease:
+		return f.Flags&^flagAwaited == 0 && f.Payload == ""
 	}
-	if f.Flags&^allowedFlags != 0 {
-		return errNotAFrame
-	}
-	f.Key, f.Payload = raw[header:header+keyLen], raw[header+keyLen:]
-	return nil
+	return false
 }
 
 // ParseFrame parses a frame for the tests of other packages.

@@ -78,7 +78,8 @@ func checksum(key string, s *shape, length int) uint32 {
 func (f *Frame) identify(key string, s *shape, schema uint16) {
 	switch difference := f.checksum ^ checksum(key, s, 0); {
 	case difference == 0:
-		f.Key, f.shape = key, *s
+		f.Key = key
+		f.shape = *s
 	case difference > checksumMask || f.schema != schema: // another schema may have another type
 		f.Key = key
 	}
@@ -87,13 +88,21 @@ func (f *Frame) identify(key string, s *shape, schema uint16) {
 // appendCompact encodes a frame without its lease. Its expiry times are rounded down to milliseconds.
 func (f *Frame) appendCompact(dst []byte) []byte {
 	sections := [sectionCount]uint64{
-		sectionSchema: uint64(f.schema), sectionStale: uint64(max(0, f.Expires-f.FreshUntil) / 1000), sectionVersion: f.Version,
-		sectionTags: f.Tags, sectionCompanion: f.CompanionOf, sectionFill: f.Fill >> compactFillBits, sectionDependencies: uint64(len(f.Dependencies)),
+		sectionSchema:       uint64(f.schema),
+		sectionStale:        uint64(max(0, f.Expires-f.FreshUntil) / 1000),
+		sectionVersion:      f.Version,
+		sectionTags:         f.Tags,
+		sectionCompanion:    f.CompanionOf,
+		sectionFill:         f.Fill >> compactFillBits,
+		sectionDependencies: uint64(len(f.Dependencies)),
 	}
-	flags, fresh := f.Flags&^flagAwaited, uint64(max(0, f.FreshUntil-f.LoadedAt)/1000)
+	fresh := uint64(max(0, f.FreshUntil-f.LoadedAt) / 1000)
 	if fresh > math.MaxInt32 { // lua/fill_timed.lua may add as much again
-		sections[sectionFresh], fresh = fresh, 0
+		sections[sectionFresh] = fresh
+		fresh = 0
 	}
+
+	flags := f.Flags &^ flagAwaited
 	if f.Kind == KindNegative {
 		flags |= compactNegative
 	}
@@ -104,8 +113,10 @@ func (f *Frame) appendCompact(dst []byte) []byte {
 	if sections != [sectionCount]uint64{} {
 		flags |= compactSections
 	}
+
 	from := len(dst)
-	dst = append(append(dst, frameMagic[:offMarker]...), compactMarker, flags, 0, 0, 0, 0)
+	dst = append(dst, frameMagic[:offMarker]...)
+	dst = append(dst, compactMarker, flags, 0, 0, 0, 0) // the checksum is set last
 	dst = appendNumber(dst, uint64(f.LoadedAt), offCompactFresh-offCompactLoaded)
 	dst = appendNumber(dst, fresh, offCompactEpoch-offCompactFresh)
 	dst = appendNumber(dst, f.Epoch, offCompactFill-offCompactEpoch)
@@ -113,53 +124,70 @@ func (f *Frame) appendCompact(dst []byte) []byte {
 	if flags&compactSections != 0 {
 		for id, n := range sections {
 			if size := (bits.Len64(n) + 7) / 8; size > 0 {
-				dst = appendNumber(append(dst, byte(id), byte(size)), n, size)
+				dst = append(dst, byte(id), byte(size))
+				dst = appendNumber(dst, n, size)
 			}
 		}
 		dst = append(dst, sectionEnd)
 	}
-	dst = append(append(dst, f.Dependencies...), f.Payload...)
+	dst = append(dst, f.Dependencies...)
+	dst = append(dst, f.Payload...)
 	binary.BigEndian.PutUint32(dst[from+offChecksum:], checksum(f.Key, &f.shape, len(dst)-from))
 	return dst
 }
 
 // parseCompact leaves the key and shape to identify.
-func (f *Frame) parseCompact(raw string) error {
+func (f *Frame) parseCompact(raw string) (err error) {
 	if len(raw) < compactBytes || raw[:offMarker] != frameMagic[:offMarker] || raw[offMarker] != compactMarker {
 		return errNotAFrame
 	}
+	flags := raw[offCompactFlags]
+	body := raw[compactBytes:]
 	var sections [sectionCount]uint64
-	flags, payload := raw[offCompactFlags], raw[compactBytes:]
 	if flags&compactSections != 0 {
-		var err error
-		if payload, err = cutSections(payload, &sections); err != nil {
+		body, err = cutSections(body, &sections)
+		if err != nil {
 			return err
 		}
 	}
-	if sections[sectionDependencies] > uint64(len(payload)) {
+	if flags >= 2*compactSections || !inRange(&sections, len(body)) {
 		return errNotAFrame
 	}
-	dependencies, payload := payload[:sections[sectionDependencies]], payload[sections[sectionDependencies]:]
 	if flags&compactWritten != 0 {
 		sections[sectionFill] += writtenPrefix
 	}
+
 	sum := uint32(number(raw[offChecksum:offCompactLoaded]))
 	*f = Frame{
-		Kind: KindValue, Flags: flags & flagNil, schema: uint16(sections[sectionSchema]), LoadedAt: int64(number(raw[offCompactLoaded:offCompactFresh])),
-		Fill: sections[sectionFill]<<compactFillBits | number(raw[offCompactFill:compactBytes]), CompanionOf: sections[sectionCompanion],
-		Epoch: number(raw[offCompactEpoch:offCompactFill]), Version: sections[sectionVersion], Tags: sections[sectionTags], Payload: payload,
-		Dependencies: dependencies, compact: true, checksum: sum&^checksumMask | (sum-uint32(len(raw)))&checksumMask,
+		Kind:         KindValue,
+		Flags:        flags & flagNil,
+		schema:       uint16(sections[sectionSchema]),
+		LoadedAt:     int64(number(raw[offCompactLoaded:offCompactFresh])),
+		Fill:         sections[sectionFill]<<compactFillBits | number(raw[offCompactFill:compactBytes]),
+		CompanionOf:  sections[sectionCompanion],
+		Epoch:        number(raw[offCompactEpoch:offCompactFill]),
+		Version:      sections[sectionVersion],
+		Tags:         sections[sectionTags],
+		Dependencies: body[:sections[sectionDependencies]],
+		Payload:      body[sections[sectionDependencies]:],
+		compact:      true,
+		checksum:     sum&^checksumMask | (sum-uint32(len(raw)))&checksumMask,
 	}
 	f.FreshUntil = f.LoadedAt + int64(number(raw[offCompactFresh:offCompactEpoch])+sections[sectionFresh])*1000
 	f.Expires = f.FreshUntil + int64(sections[sectionStale])*1000
 	if flags&compactNegative != 0 {
 		f.Kind = KindNegative
 	}
-	if flags >= 2*compactSections || f.Kind == KindNegative && (f.Flags != 0 || payload != "") || f.Epoch > maxEpoch ||
-		sections[sectionSchema] > math.MaxUint16 || max(sections[sectionFresh], sections[sectionStale]) > farFuture/1000 {
+	if f.Epoch > maxEpoch || !f.fitsItsKind() {
 		return errNotAFrame
 	}
 	return nil
+}
+
+// inRange reports whether the sections of a frame fit into their fields. body is the length of what follows them.
+func inRange(sections *[sectionCount]uint64, body int) bool {
+	longestTime := max(sections[sectionFresh], sections[sectionStale])
+	return sections[sectionDependencies] <= uint64(body) && sections[sectionSchema] <= math.MaxUint16 && longestTime <= farFuture/1000
 }
 
 // cutSections parses the sections at the start of text, and returns what follows them.
@@ -174,7 +202,8 @@ func cutSections(text string, sections *[sectionCount]uint64) (rest string, err 
 			return "", errNotAFrame
 		default:
 			end := 2 + int(text[1])
-			sections[id], text = number(text[2:end]), text[end:]
+			sections[id] = number(text[2:end])
+			text = text[end:]
 		}
 	}
 	return "", errNotAFrame
@@ -186,7 +215,8 @@ func (f *Frame) parseLeased(raw string) error {
 		return errNotAFrame
 	}
 	err := f.parseCompact(raw[headerBytes:])
-	f.Flags, f.leaseExpiry = f.Flags|raw[offFlags]&flagAwaited, int64(number(raw[offLeaseExpiry:offKeyLen]))
+	f.Flags |= raw[offFlags] & flagAwaited
+	f.leaseExpiry = int64(number(raw[offLeaseExpiry:offKeyLen]))
 	copy(f.Lease[:], raw[offLease:])
 	return err
 }

@@ -1,7 +1,6 @@
 package store
 
 import (
-	"encoding/binary"
 	"time"
 )
 
@@ -16,14 +15,19 @@ const keepShort = time.Hour
 
 // parseShort parses the fields that have other offsets in a short header.
 func (f *Frame) parseShort(raw string) {
-	u64 := func(at int) uint64 { return binary.BigEndian.Uint64([]byte(raw[at : at+8])) }
-	f.short, f.Version, f.CompanionOf = true, f.CompanionOf, 0
-	if f.original = f.Fill == 0 && f.Version == 0 && f.Epoch == 0; !f.original {
+	f.short = true
+	f.Version = f.CompanionOf
+	f.CompanionOf = 0
+	f.original = f.Fill == 0 && f.Version == 0 && f.Epoch == 0
+	if !f.original {
 		return
 	}
+
 	f.shape = shape{}
-	if f.Fill = u64(offFirstFill); f.Kind == KindLease {
+	if f.Kind == KindLease {
 		f.Fill = f.Lease.fillID()
+	} else {
+		f.Fill = number(raw[offFirstFill : offFirstFill+8])
 	}
 }
 

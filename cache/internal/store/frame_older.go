@@ -28,7 +28,11 @@ const (
 type lastWrite struct{ atomic.Int64 }
 
 func (w *lastWrite) raise(at int64) {
-	for known := w.Load(); at > known && !w.CompareAndSwap(known, at); known = w.Load() {
+	for {
+		known := w.Load()
+		if known >= at || w.CompareAndSwap(known, at) {
+			return
+		}
 	}
 }
 
@@ -46,7 +50,8 @@ func (w *lastWrite) within(d time.Duration, clock *servertime.Clock) bool {
 func (r *Redis) observeWriter(f *Frame, now servertime.Reading) {
 	at, stamp := f.LoadedAt, f.leaseExpiry
 	if f.Kind == KindLease { // it has no timestamp, but is short-lived
-		at, stamp = max(1, now.Latest), f.Expires
+		at = max(1, now.Latest)
+		stamp = f.Expires
 	}
 	stamped := stamp > noOlderRelease && stamp < maxStamp
 	if stamped {
@@ -55,11 +60,15 @@ func (r *Redis) observeWriter(f *Frame, now servertime.Reading) {
 	if now.Known {
 		at = min(at, now.Latest)
 	}
-	if f.original || f.short && stamped {
+
+	namesFirstRelease := f.short && stamped
+	if f.original || namesFirstRelease {
 		r.firstRelease.raise(at)
 	}
+
+	leasedEntry := f.Kind != KindLease && f.Lease != (Token{}) // its lease takes the place of the stamp
 	switch {
-	case f.Kind != KindLease && f.Lease != (Token{}), stamp == noOlderRelease: // a lease takes the place of the stamp
+	case leasedEntry, stamp == noOlderRelease:
 	case stamped:
 		r.olderRelease.raise(at)
 	case now.Known: // the age of the entry does not show that its release has stopped

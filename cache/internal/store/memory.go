@@ -58,8 +58,8 @@ func (m *memoryStore) Read(ctx context.Context, requests []*Request, options Rea
 
 func (m *memoryStore) ReadOrLease(_ context.Context, r *Request, _ bool) {
 	r.Lookup = Lookup{State: StateMiss}
-	if r.Entry = fresh(m.Local.Get(r.Hash, r.Key)); r.Entry != nil {
-		r.State = StateFound
+	if entry := fresh(m.Local.Get(r.Hash, r.Key)); entry != nil {
+		r.Lookup = Lookup{State: StateFound, Entry: entry}
 	}
 }
 
@@ -81,10 +81,19 @@ func (m *memoryStore) Lease(_ context.Context, mode LeaseMode, requests []*Reque
 		r.Lookup = m.lease(mode, r.Physical)
 		if mode == LeaseToWrite {
 			m.Local.BeginWrite(r.Hash)
-		} else if last := m.Local.Last(r.Hash); last != nil && m.Local.Current(last) && last.End() > m.clock.Now() {
-			r.Granted.Origin = last.Origin
+		} else {
+			r.Granted.Origin = m.validOrigin(r.Hash)
 		}
 	}
+}
+
+// validOrigin returns the origin of a key's entry, if that is not invalidated and may still be served, or 0.
+func (m *memoryStore) validOrigin(hash uint64) uint64 {
+	last := m.Local.Last(hash)
+	if last == nil || !m.Local.Current(last) || last.End() <= m.clock.Now() {
+		return 0
+	}
+	return last.Origin
 }
 
 func (m *memoryStore) lease(mode LeaseMode, key string) Lookup {
@@ -127,74 +136,105 @@ func (m *memoryStore) removeLease(key string, matches func(Grant) bool) (removed
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	g, ok := m.leases[key]
-	if removed = ok && matches(g); removed {
-		delete(m.leases, key)
+	if !ok || !matches(g) {
+		return false
 	}
-	return removed
+	delete(m.leases, key)
+	return true
 }
 
 var putErrors = [...]error{local.Outdated: ErrLeaseLost, local.Older: ErrOlder, local.Rejected: errors.New("the local tier rejected the entry")}
 
 func (m *memoryStore) Fill(_ context.Context, fills []*Fill, done func(from, to int)) {
 	for _, f := range fills {
-		r, now := f.Request, m.clock.Now()
-		uncapped := now + int64(f.TTL)        // a refresh could not extend the life of an entry beyond Fill.Expires
-		if f.limitTTL(now); f.Entry.Lagging { // as with a copy from Redis
-			uncapped = now + int64(f.TTL)
-		}
-		f.Entry.SetLifetime(now+int64(f.TTL), f.StaleEnd(now))
-		f.Entry.ScheduleRefresh(m.RefreshAfter, uncapped)
-		release := func() bool {
-			return m.removeLease(r.Physical, func(g Grant) bool { return g.Token == r.Granted.Token })
-		}
-		if r.Granted.Token.isWriter() {
-			m.mark(r.Physical)
-			// Writes of one process cannot arrive late, so overlapping ones need no lease.
-			f.Err = putErrors[m.Local.PutWritten(r.Hash, f.Entry, f.Cost, func() bool { return release() || f.Overlap > 0 })]
-		} else {
-			f.Err = putErrors[m.Local.Put(r.Hash, f.Entry, f.Cost)]
-			release()
-		}
+		f.Err = m.fill(f)
 	}
 	done(0, len(fills))
 }
 
+func (m *memoryStore) fill(f *Fill) error {
+	r := f.Request
+	now := m.clock.Now()
+	refreshBy := now + int64(f.TTL) // before the limit, because a refresh could not extend an entry beyond Fill.Expires
+	f.limitTTL(now)
+	if f.Entry.Lagging { // as with a copy from Redis
+		refreshBy = now + int64(f.TTL)
+	}
+	f.Entry.SetLifetime(now+int64(f.TTL), f.StaleEnd(now))
+	f.Entry.ScheduleRefresh(m.RefreshAfter, refreshBy)
+
+	release := func() bool {
+		return m.removeLease(r.Physical, func(g Grant) bool { return g.Token == r.Granted.Token })
+	}
+	if !r.Granted.Token.isWriter() {
+		defer release()
+		return putErrors[m.Local.Put(r.Hash, f.Entry, f.Cost)]
+	}
+
+	m.mark(r.Physical)
+	claim := func() bool {
+		held := release()
+		return held || f.Overlap > 0 // writes of one process cannot arrive late, so overlapping ones need no lease
+	}
+	return putErrors[m.Local.PutWritten(r.Hash, f.Entry, f.Cost, claim)]
+}
+
 func (m *memoryStore) Swap(_ context.Context, swaps []*Swap) {
 	for _, w := range swaps {
-		r, now := w.Request, m.Local.Now()
-		var refused error
-		claim := func() bool {
-			if fresh(m.Local.Find(r.Hash, now)) != r.Entry {
-				refused = ErrChanged
-			} else if !m.revokeLease(r.Physical, w.yieldsToWriter()) {
-				refused = ErrWriting
-			} else if !w.Loaded {
-				m.mark(r.Physical)
-			}
-			return refused == nil
-		}
-		if w.Err = nil; w.Entry == nil {
-			m.Local.InvalidateIf(r.Hash, claim)
-		} else if !m.Local.Fits(w.Cost) { // a Put would remove the previous value
-			w.Err = putErrors[local.Rejected]
-		} else {
-			if w.limitTTL(now); w.KeepExpiry {
-				w.Entry.SetLifetime(r.Entry.Expires, r.Entry.End())
-			} else {
-				w.Entry.SetLifetime(now+int64(w.TTL), w.StaleEnd(now))
-			}
-			if w.continues() {
-				w.Entry.Loaded = r.Entry.Loaded
-			} else if !w.Loaded {
-				m.Local.BeginWrite(r.Hash) // the version of an expired value does not count
-			}
-			w.Entry.ScheduleRefresh(m.RefreshAfter, w.Entry.Expires)
-			if w.Err = putErrors[m.Local.PutWritten(r.Hash, w.Entry, w.Cost, claim)]; w.Err == ErrLeaseLost {
-				w.Err = ErrChanged
-			}
-		}
-		w.Err = cmp.Or(refused, w.Err)
+		w.Err = m.swap(w)
 	}
+}
+
+func (m *memoryStore) swap(w *Swap) error {
+	r := w.Request
+	now := m.Local.Now()
+	var refused error
+	claim := func() bool {
+		refused = m.claimSwap(w, now)
+		return refused == nil
+	}
+	if w.Entry == nil {
+		m.Local.InvalidateIf(r.Hash, claim)
+		return refused
+	}
+	if !m.Local.Fits(w.Cost) { // a Put would remove the previous value
+		return putErrors[local.Rejected]
+	}
+
+	w.limitTTL(now)
+	if w.KeepExpiry {
+		w.Entry.SetLifetime(r.Entry.Expires, r.Entry.End())
+	} else {
+		w.Entry.SetLifetime(now+int64(w.TTL), w.StaleEnd(now))
+	}
+	switch {
+	case w.continues():
+		w.Entry.Loaded = r.Entry.Loaded
+	case !w.Loaded:
+		m.Local.BeginWrite(r.Hash) // the version of an expired value does not count
+	}
+	w.Entry.ScheduleRefresh(m.RefreshAfter, w.Entry.Expires)
+
+	err := putErrors[m.Local.PutWritten(r.Hash, w.Entry, w.Cost, claim)]
+	if err == ErrLeaseLost {
+		err = ErrChanged
+	}
+	return cmp.Or(refused, err)
+}
+
+// claimSwap compares the entry of a swap and revokes its lease. It runs under the lock of the local tier.
+func (m *memoryStore) claimSwap(w *Swap, now int64) (refusal error) {
+	r := w.Request
+	if fresh(m.Local.Find(r.Hash, now)) != r.Entry {
+		return ErrChanged
+	}
+	if !m.revokeLease(r.Physical, w.yieldsToWriter()) {
+		return ErrWriting
+	}
+	if !w.Loaded {
+		m.mark(r.Physical)
+	}
+	return nil
 }
 
 // revokeLease removes the lease of a key. With yield, it reports false instead if that is a writer's.
@@ -213,7 +253,8 @@ func (m *memoryStore) Delete(_ context.Context, _ Sender, physical []string, cut
 	for i, key := range physical {
 		conditional := cutoffs != nil && cutoffs[i].Exact()
 		m.Local.InvalidateIf(m.Hash(key[len(m.Prefix):]), func() bool {
-			return m.removeLease(key, func(g Grant) bool { return !conditional || g.At <= cutoffs[i].Server }) || !conditional
+			removed := m.removeLease(key, func(g Grant) bool { return !conditional || g.At <= cutoffs[i].Server })
+			return removed || !conditional
 		})
 	}
 	return make([]Outcome, len(physical)), nil
@@ -245,7 +286,8 @@ func (m *memoryStore) mark(keys ...string) {
 func (m *memoryStore) MarkedUntil(_ context.Context, physical []string) []int64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	until, now := make([]int64, len(physical)), m.clock.Now()
+	until := make([]int64, len(physical))
+	now := m.clock.Now()
 	for i, key := range physical {
 		if end := max(m.markers[key], m.markers[m.EpochKey]); end > now {
 			until[i] = end

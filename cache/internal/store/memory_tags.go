@@ -36,10 +36,14 @@ func (m *memoryTags) Invalidate(_ context.Context, _ Sender, _ uint64, members [
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.last++
-	changed, latest := make(map[uint64]uint64, len(members)), memoryTag{m.last, m.clock.Now()}
+	latest := memoryTag{number: m.last, at: m.clock.Now()}
+	changed := make(map[uint64]uint64, len(members))
 	for _, member := range members {
-		m.tags[TagHash(member)], changed[TagHash(member)] = latest, m.last
+		hash := TagHash(member)
+		m.tags[hash] = latest
+		changed[hash] = m.last
 	}
+
 	if len(members) == 0 {
 		m.floor = latest
 		clear(m.tags)

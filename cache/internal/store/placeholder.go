@@ -32,7 +32,9 @@ func WithPlaceholders(shared Store, ttl time.Duration, tagNumber func() uint64) 
 // RejectPlaceholder turns a found placeholder into a miss, whose lease request keeps that placeholder.
 // Holder then returns the token of that lease.
 func (l *Lookup) RejectPlaceholder() {
-	l.State, l.placeholder, l.frame.Lease = StateMiss, true, placeholderToken(l.Origin())
+	l.State = StateMiss
+	l.placeholder = true
+	l.frame.Lease = placeholderToken(l.Origin())
 }
 
 // placeholderToken returns a reader's token without a fill id.
@@ -78,7 +80,8 @@ func (p *placeholders) Lease(ctx context.Context, mode LeaseMode, requests []*Re
 				swaps = append(swaps, p.swapTo(r, NewOrigin(), p.tagNumber()))
 			}
 		}
-		if requests = p.apply(ctx, swaps); len(requests) == 0 {
+		requests = p.apply(ctx, swaps)
+		if len(requests) == 0 {
 			return
 		}
 		p.Read(ctx, requests, ReadOptions{})
@@ -120,7 +123,7 @@ func (p *placeholders) apply(ctx context.Context, swaps []*Swap) (changed []*Req
 // Fill accepts every loaded value, because only the process that has it can serve it. If Fill.Placeholder is set, the
 // one under which the value was loaded is replaced, unless it is gone.
 func (p *placeholders) Fill(ctx context.Context, fills []*Fill, done func(from, to int)) {
-	if len(fills) > 0 && fills[0].Request.Granted.Token.isWriter() {
+	if areWrites(fills) {
 		for _, f := range fills {
 			f.Version = 0 // the local tier compares versions
 		}
@@ -130,8 +133,9 @@ func (p *placeholders) Fill(ctx context.Context, fills []*Fill, done func(from, 
 	var replaced []*Fill
 	var reads []*Request
 	for _, f := range fills {
-		if r := f.Request; f.Placeholder != 0 {
-			replaced, reads = append(replaced, f), append(reads, &Request{Physical: r.Physical, Epoch: r.Epoch})
+		if f.Placeholder != 0 {
+			replaced = append(replaced, f)
+			reads = append(reads, &Request{Physical: f.Request.Physical, Epoch: f.Request.Epoch})
 		}
 	}
 	if len(reads) > 0 {

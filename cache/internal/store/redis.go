@@ -27,9 +27,8 @@ type Redis struct {
 	CountError       func(err error, command string)
 	Format           Format
 
-	firstRelease    lastWrite // see frame_first.go
-	olderRelease    lastWrite // see frame_older.go
-	swap            swapSupport
+	firstRelease    lastWrite       // see frame_first.go
+	olderRelease    lastWrite       // see frame_older.go
 	mixedSize       transport.Sizer // of the values of ReadBatches
 	zstd            zstdPools
 	companionDenied atomic.Bool // the ACL does not cover the preferred keys for companions
@@ -52,8 +51,13 @@ func (r *Redis) BusState() BusState {
 
 func (r *Redis) NewStore(settings Settings) Store {
 	s := &redisStore{
-		Settings: settings, redis: r, shape: newShape(settings.ShapeName), compressor: r.zstd.compressor(settings.CompressAbove, settings.MaxValueBytes),
-		schemaText: strconv.Itoa(int(settings.Schema)), leaseMillis: transport.Millis(settings.LeaseTTL), refreshAfter: strconv.FormatFloat(settings.RefreshAfter, 'f', -1, 64),
+		Settings:     settings,
+		redis:        r,
+		shape:        newShape(settings.ShapeName),
+		compressor:   r.zstd.compressor(settings.CompressAbove, settings.MaxValueBytes),
+		schemaText:   strconv.Itoa(int(settings.Schema)),
+		leaseMillis:  transport.Millis(settings.LeaseTTL),
+		refreshAfter: strconv.FormatFloat(settings.RefreshAfter, 'f', -1, 64),
 	}
 	s.Waits = s.Waits && r.Bus != nil // without a bus, waiters only poll
 	s.companionPrefix, s.companionFallback = s.CompanionPrefixes(s.Schema)
@@ -62,7 +66,8 @@ func (r *Redis) NewStore(settings Settings) Store {
 
 // ReadTime updates the estimate of the server's clock.
 func (r *Redis) ReadTime(ctx context.Context) error {
-	now, sent := transport.NewCommand(ctx, "time"), r.Clock.Now()
+	now := transport.NewCommand(ctx, "time")
+	sent := r.Clock.Now()
 	if err := r.Read.Do(ctx, now); err != nil {
 		r.CountError(err, "time")
 		return err
@@ -80,12 +85,8 @@ func (r *Redis) reply(c *transport.Command, sent int64, n int) ([]any, error) {
 		r.CountError(err, c.Label())
 		return nil, err
 	}
-	reply, ok := c.Val().([]any)
-	ok = ok && len(reply) >= n
-	for i := 0; ok && i < n; i++ {
-		_, ok = reply[i].(int64)
-	}
-	if !ok {
+	reply, _ := c.Val().([]any)
+	if !startsWithNumbers(reply, n) {
 		err := fmt.Errorf("unexpected script reply of type %T", c.Val())
 		r.CountError(err, c.Label())
 		return nil, err
@@ -94,6 +95,18 @@ func (r *Redis) reply(c *transport.Command, sent int64, n int) ([]any, error) {
 		r.Clock.Observe(t, sent, r.Clock.Now())
 	}
 	return reply, nil
+}
+
+func startsWithNumbers(reply []any, n int) bool {
+	if len(reply) < n {
+		return false
+	}
+	for _, element := range reply[:n] {
+		if _, ok := element.(int64); !ok {
+			return false
+		}
+	}
+	return true
 }
 
 // redisStore reads and writes the frames of one cache.
@@ -123,7 +136,7 @@ func (s *redisStore) failed(err error, key, command string) {
 			s.redis.companionDenied.Store(true)
 		}
 	case transport.TooLarge:
-		if !s.warnedLarge.Swap(true) {
+		if s.warnedLarge.CompareAndSwap(false, true) {
 			s.redis.Log.Warn("nearside: value too large to transfer within the timeout; bypassing Redis for this key and retrying every 30 s: "+
 				"raise Config.ReadBudget and WriteBudget, set Policy.CompressAbove, or cache smaller values", "cache", s.Name, "key", key)
 		}

@@ -24,8 +24,10 @@ func (s *redisStore) readCompanions(ctx context.Context, requests ...*Request) {
 	var keys []string
 	for _, r := range requests {
 		if r.State == StateNewer && r.newer != 0 {
-			r.companionOf, r.Lookup = r.newer, Lookup{}
-			newer, keys = append(newer, r), append(keys, s.keyOf(r))
+			r.companionOf = r.newer
+			r.Lookup = Lookup{}
+			newer = append(newer, r)
+			keys = append(keys, s.keyOf(r))
 		}
 	}
 	if len(newer) > 0 {

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/go-nearside/nearside/internal/transport"
-	"github.com/go-nearside/nearside/invalidation"
 )
 
 func (s *redisStore) Delete(ctx context.Context, send Sender, physical []string, cutoffs []Cutoff) (perKey []Outcome, err error) {
@@ -21,16 +20,20 @@ func (s *redisStore) Delete(ctx context.Context, send Sender, physical []string,
 		}
 	}
 	if slices.ContainsFunc(cutoffs, Cutoff.undated) {
-		if cutoffs, err = s.date(ctx, send, physical, cutoffs, perKey); err != nil {
+		cutoffs, err = s.date(ctx, send, physical, cutoffs, perKey)
+		if err != nil {
 			return nil, err
 		}
 	}
+
 	split := oneKey
 	if len(physical) > 1 && s.redis.Topology.SingleAddress {
-		if safe, err := s.redis.Topology.MultiKey.Safe(ctx, send, s.Prefix); err != nil {
+		safe, err := s.redis.Topology.MultiKey.Safe(ctx, send, s.Prefix)
+		if err != nil {
 			s.redis.CountError(err, "evalsha")
 			return nil, err
-		} else if safe {
+		}
+		if safe {
 			split = inOneMessage
 		}
 	}
@@ -47,7 +50,8 @@ func (s *redisStore) date(ctx context.Context, send Sender, physical []string, c
 	var indexes []int
 	for i, cutoff := range cutoffs {
 		if cutoff.undated() {
-			commands, indexes = append(commands, deleteScript.Command(ctx, s.ProbeKey(physical[i]), "", "")), append(indexes, i)
+			commands = append(commands, deleteScript.Command(ctx, s.ProbeKey(physical[i]), "", ""))
+			indexes = append(indexes, i)
 		}
 	}
 	now := s.redis.Clock.Now()
@@ -57,11 +61,13 @@ func (s *redisStore) date(ctx context.Context, send Sender, physical []string, c
 	}
 	cutoffs = slices.Clone(cutoffs)
 	for n, i := range indexes {
-		if reply, err := s.redis.reply(commands[n], sent, 2); err != nil {
-			cutoffs[i], outcomes[i].Err = OnlyLoaded, err // the retry deletes the rest
-		} else {
-			cutoffs[i] = Cutoff{Server: cutoffs[i].applied(now, reply[1].(int64))}
+		reply, err := s.redis.reply(commands[n], sent, 2)
+		if err != nil {
+			cutoffs[i] = OnlyLoaded // the retry deletes the rest
+			outcomes[i].Err = err
+			continue
 		}
+		cutoffs[i] = Cutoff{Server: cutoffs[i].applied(now, reply[1].(int64))}
 	}
 	return cutoffs, nil
 }
@@ -69,19 +75,24 @@ func (s *redisStore) date(ctx context.Context, send Sender, physical []string, c
 // sendDeletes deletes keys in one round trip. last returns the end of the keys that share a command.
 func (s *redisStore) sendDeletes(ctx context.Context, send Sender, physical []string, cutoffs []Cutoff, outcomes []Outcome, last func(physical []string, from int) int) error {
 	var commands []*transport.Command
-	var messages []invalidation.Outgoing
+	var messages []message
 	var ends []int // of the keys of each command
 	now := s.redis.Clock.Now()
 	for from := 0; from < len(physical); {
 		to := last(physical, from)
-		m := s.message(publishAlways, physical[from:to]...)
+		m := s.newMessage(publishAlways, physical[from:to]...)
 		args := []string{m.Channel, m.Payload}
-		for i := from; i < to && cutoffs != nil; i++ {
-			args = cutoffs[i].appendArgs(args, now)
+		if cutoffs != nil {
+			for _, cutoff := range cutoffs[from:to] {
+				args = cutoff.appendArgs(args, now)
+			}
 		}
 		commands = append(commands, deleteScript.CommandOf(ctx, physical[from:to], args...))
-		messages, ends, from = append(messages, m), append(ends, to), to
+		messages = append(messages, m)
+		ends = append(ends, to)
+		from = to
 	}
+
 	sent, err := s.redis.send(ctx, send, commands, messages)
 	if err != nil {
 		return err
@@ -97,7 +108,8 @@ func (s *redisStore) sendDeletes(ctx context.Context, send Sender, physical []st
 		reply, err := s.redis.reply(c, sent, 2)
 		var ran int64
 		if err == nil {
-			ran, err = reply[1].(int64), s.published(reply)
+			ran = reply[1].(int64)
+			err = s.published(reply)
 		}
 		for ; from < ends[i]; from++ {
 			outcomes[from] = Outcome{Err: cmp.Or(outcomes[from].Err, err), At: ran}
@@ -112,11 +124,17 @@ func (s *redisStore) sendDeletes(ctx context.Context, send Sender, physical []st
 // AcceptsDeletes deletes a key that never exists in the slot of each. A server can answer reads but refuse or delay writes, as
 // when it lacks replicas or is paused for a failover.
 func (s *redisStore) AcceptsDeletes(ctx context.Context, physical []string) bool {
-	var commands []*transport.Command
-	for _, key := range physical {
-		commands = append(commands, deleteScript.Command(ctx, s.ProbeKey(key), "", ""))
+	if len(physical) == 0 {
+		return true
 	}
-	return len(commands) == 0 || s.runScripts(ctx, commands) == nil && !slices.ContainsFunc(commands, func(c *transport.Command) bool { return c.Err() != nil })
+	commands := make([]*transport.Command, len(physical))
+	for i, key := range physical {
+		commands[i] = deleteScript.Command(ctx, s.ProbeKey(key), "", "")
+	}
+	if err := s.runScripts(ctx, commands); err != nil {
+		return false
+	}
+	return !slices.ContainsFunc(commands, func(c *transport.Command) bool { return c.Err() != nil })
 }
 
 // refusesKeys reports whether Redis rejected a multi-key command because a proxy has its keys in several slots, or

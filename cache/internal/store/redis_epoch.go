@@ -6,7 +6,6 @@ import (
 	"strconv"
 
 	"github.com/go-nearside/nearside/internal/transport"
-	"github.com/go-nearside/nearside/invalidation"
 )
 
 // maxEpoch is the largest number that Lua represents exactly: a time in the year 2255.
@@ -38,14 +37,20 @@ func (r *Redis) StoredEpochs(ctx context.Context, keys []string, got func(i int,
 func (s *redisStore) Epoch(ctx context.Context, tags CatchUp) (epoch uint64, ok bool) {
 	seen := s.Epochs.Seen()
 	if tags != nil {
-		if get := transport.NewCommand(ctx, "get", s.EpochKey); tags(ctx, get) == nil {
+		get := transport.NewCommand(ctx, "get", s.EpochKey)
+		if err := tags(ctx, get); err == nil {
 			text, err := get.Text()
 			return s.checkEpoch(ctx, text, err, seen)
 		}
 	}
+
 	text, err := s.redis.Read.Get(ctx, s.EpochKey)
 	epoch, ok = s.checkEpoch(ctx, text, err, seen)
-	return epoch, ok && (tags == nil || tags(ctx) == nil)
+	if !ok {
+		return epoch, false
+	}
+	err = tags.run(ctx)
+	return epoch, err == nil
 }
 
 // checkEpoch returns the epoch to use after a GET of its key, before which seen was the highest one known.
@@ -56,19 +61,25 @@ func (s *redisStore) checkEpoch(ctx context.Context, text string, err error, see
 		return s.epochFromCopies(ctx)
 	}
 	if epoch == 0 {
-		if epoch, err = s.runEpochScript(ctx, s.redis.Read.Do, epochRead, false); err != nil || epoch == 0 {
+		epoch, err = s.runEpochScript(ctx, s.redis.Read.Do, epochRead, false)
+		if err != nil || epoch == 0 {
 			return 0, false
 		}
 	}
-	if highest := s.Epochs.Seen(); highest != 0 && epoch > highest && s.mayReviveEntries(epoch) {
+
+	highest := s.Epochs.Seen()
+	switch {
+	case highest != 0 && epoch > highest && s.mayReviveEntries(epoch):
 		// The epoch was lost, and recreated by a process that was unaware of the old one.
-		if epoch, err = s.runEpochScript(ctx, s.redis.Read.Do, epochAll, true); !Applied(err) || epoch == 0 {
+		epoch, err = s.runEpochScript(ctx, s.redis.Read.Do, epochAll, true)
+		if !Applied(err) || epoch == 0 {
 			return 0, false
 		}
-	} else if epoch < seen {
+	case epoch < seen:
 		// A failover has lost the newest epoch. Processes that never saw it would keep storing entries that this
 		// one rejects. A failure is left to the next poll.
-		if restored, err := s.runEpochScript(ctx, s.redis.Read.Do, epochRestore, true); Applied(err) {
+		restored, err := s.runEpochScript(ctx, s.redis.Read.Do, epochRestore, true)
+		if Applied(err) {
 			epoch = max(epoch, restored)
 		}
 	}
@@ -103,13 +114,13 @@ const (
 // runEpochScript returns the resulting epoch, or 0 if Redis is too full to store it. With notify, the script also tells
 // the other processes that everything is invalid.
 func (s *redisStore) runEpochScript(ctx context.Context, send Sender, mode string, notify bool) (epoch uint64, err error) {
-	var m invalidation.Outgoing
+	var m message
 	if notify && s.redis.Bus != nil {
-		m = s.redis.Bus.PrepareAll(s.Name)
+		m = s.redis.allMessage(s.Name)
 	}
 	seen := s.Epochs.Seen()
 	command := epochScript.Command(ctx, s.EpochKey, mode, strconv.FormatUint(seen, 10), m.Channel, m.Payload)
-	sent, err := s.redis.send(ctx, send, []*transport.Command{command}, []invalidation.Outgoing{m})
+	sent, err := s.redis.send(ctx, send, []*transport.Command{command}, []message{m})
 	if err != nil {
 		return 0, err
 	}
@@ -117,10 +128,13 @@ func (s *redisStore) runEpochScript(ctx context.Context, send Sender, mode strin
 	if err != nil {
 		return 0, err
 	}
-	if seen == 0 && len(reply) > 3 && reply[3] == int64(1) {
+
+	created := len(reply) > 3 && reply[3] == int64(1)
+	if created && seen == 0 { // the cache is new, so no older release uses it
 		s.compactInUse.Store(true)
 	}
-	if epoch = uint64(reply[0].(int64)); epoch == 0 {
+	epoch = uint64(reply[0].(int64))
+	if epoch == 0 {
 		s.redis.CountError(transport.ScriptError("OOM no room for the epoch"), command.Label())
 	}
 	return epoch, s.published(reply)

@@ -42,7 +42,8 @@ func EpochCopyKeys(layout keys.Layout) (all []string) {
 // advanceWithCopies runs the epoch script, writes the copies and then notifies the other processes. If they were
 // notified first, one that cannot reach the epoch's node could read the old copies and keep using them.
 func (s *redisStore) advanceWithCopies(ctx context.Context, send Sender, mode string) (epoch uint64, err error) {
-	if epoch, err = s.runEpochScript(ctx, send, mode, false); err != nil {
+	epoch, err = s.runEpochScript(ctx, send, mode, false)
+	if err != nil {
 		return 0, err
 	}
 	copied := s.copyEpoch(ctx, send, epoch)
@@ -80,12 +81,20 @@ func (s *redisStore) copyEpoch(ctx context.Context, send Sender, epoch uint64) b
 
 // keepEpochCopies copies an epoch that was read, once and in the background.
 func (s *redisStore) keepEpochCopies(epoch uint64) {
-	if !s.redis.Topology.Clustered || s.copiedEpoch.Swap(epoch) == epoch {
+	if !s.redis.Topology.Clustered {
+		return
+	}
+	previous := s.copiedEpoch.Swap(epoch)
+	if previous == epoch {
 		return
 	}
 	s.redis.Retries.Go(func() {
 		backoff := retry.Backoff{Min: 100 * time.Millisecond, Max: 10 * time.Second}
-		for !s.copyEpoch(context.Background(), s.redis.Write.Do, epoch) && s.copiedEpoch.Load() == epoch {
+		for {
+			copied := s.copyEpoch(context.Background(), s.redis.Write.Do, epoch)
+			if copied || s.copiedEpoch.Load() != epoch {
+				return
+			}
 			if !backoff.Sleep(s.redis.Closing) {
 				return
 			}
@@ -99,12 +108,13 @@ func (s *redisStore) epochFromCopies(ctx context.Context) (epoch uint64, ok bool
 		return 0, false
 	}
 	reads := make([]transport.Read, epochCopies)
-	if s.redis.Read.GetMany(ctx, EpochCopyKeys(s.Layout), 0, reads) != nil {
+	if err := s.redis.Read.GetMany(ctx, EpochCopyKeys(s.Layout), 0, reads); err != nil {
 		return 0, false
 	}
 	answered := 0
 	for _, read := range reads {
-		if n, err := strconv.ParseUint(read.Value, 10, 64); read.Err == nil && err == nil && n <= maxEpoch {
+		n, err := strconv.ParseUint(read.Value, 10, 64)
+		if read.Err == nil && err == nil && n <= maxEpoch {
 			answered++
 			epoch = max(epoch, n)
 		}

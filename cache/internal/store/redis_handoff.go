@@ -43,8 +43,11 @@ func (s *redisStore) HandOff(ctx context.Context, fills []*Fill) {
 	for i, fill := range fills {
 		fill.limitTTL(at.Now)
 		f := s.valueFrame(fill)
-		f.Key, f.CompanionOf, f.compact = s.handoffKey(fill.Request, fill.Request.Granted.Token), 0, true // older releases read no handoffs
-		f.LoadedAt, f.FreshUntil = min(f.LoadedAt, at.Earliest), at.Earliest+min(fill.TTL, handoffTTL).Microseconds()
+		f.Key = s.handoffKey(fill.Request, fill.Request.Granted.Token)
+		f.CompanionOf = 0
+		f.compact = true // older releases read no handoffs
+		f.LoadedAt = min(f.LoadedAt, at.Earliest)
+		f.FreshUntil = at.Earliest + min(fill.TTL, handoffTTL).Microseconds()
 		f.Expires = f.FreshUntil
 		frames[i] = f
 	}
@@ -56,10 +59,8 @@ func (s *redisStore) HandOff(ctx context.Context, fills []*Fill) {
 		for _, f := range frames[from:to] {
 			commands = append(commands, transport.NewCommand(ctx, "set", f.Key, f.text(), "px", transport.Millis(handoffTTL)))
 		}
-		err := s.redis.Write.Do(ctx, commands...)
-		if err == nil {
-			err = commands[0].Err()
-		}
+		tripErr := s.redis.Write.Do(ctx, commands...)
+		err := resultOf(commands[0], tripErr)
 		if err != nil {
 			s.redis.CountError(err, "set")
 		}
@@ -77,7 +78,8 @@ type handoff struct {
 func (s *redisStore) appendHandoffs(keys []string, requests []*Request) (_ []string, handoffs []handoff) {
 	for _, r := range requests {
 		for _, lease := range r.awaited {
-			keys, handoffs = append(keys, s.handoffKey(r, lease)), append(handoffs, handoff{r, lease})
+			keys = append(keys, s.handoffKey(r, lease))
+			handoffs = append(handoffs, handoff{request: r, lease: lease})
 		}
 	}
 	return keys, handoffs
@@ -90,8 +92,11 @@ func (s *redisStore) setHandoff(h handoff, key string, reply *transport.Read) {
 		return
 	}
 	found := Request{Epoch: r.Epoch}
-	if s.setReply(&found, key, reply.Value, nil); found.State == StateFound {
-		r.Lookup, r.HandedOff = found.Lookup, true
-		r.awaited = slices.DeleteFunc(r.awaited, func(lease Token) bool { return lease == h.lease }) // the caller may reject it
+	s.setReply(&found, key, reply.Value, nil)
+	if found.State != StateFound {
+		return
 	}
+	r.Lookup = found.Lookup
+	r.HandedOff = true
+	r.awaited = slices.DeleteFunc(r.awaited, func(lease Token) bool { return lease == h.lease }) // the caller may reject it
 }

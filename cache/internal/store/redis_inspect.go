@@ -8,9 +8,16 @@ import (
 )
 
 var descriptions = [...]string{
-	isEntry: "an entry", isLease: "a load", isWriting: "a write", isInvalidated: "an entry invalidated by InvalidateAll", isOrphan: "an orphaned entry of another schema",
-	isOtherType: "an entry with a different value type", isOlder: "an entry of an older Policy.Schema", isNewer: "an entry of a newer release",
-	isForeign: "an entry that belongs to another key", isBroken: "data that is not a cache entry",
+	isEntry:       "an entry",
+	isLease:       "a load",
+	isWriting:     "a write",
+	isInvalidated: "an entry invalidated by InvalidateAll",
+	isOrphan:      "an orphaned entry of another schema",
+	isOtherType:   "an entry with a different value type",
+	isOlder:       "an entry of an older Policy.Schema",
+	isNewer:       "an entry of a newer release",
+	isForeign:     "an entry that belongs to another key",
+	isBroken:      "data that is not a cache entry",
 }
 
 func (s *redisStore) Inspect(ctx context.Context, r *Request) (out Description, err error) {
@@ -27,7 +34,8 @@ func (s *redisStore) Inspect(ctx context.Context, r *Request) (out Description, 
 	}
 	f := &r.frame
 	err = s.parse(f, r.Physical, raw)
-	is, now := s.judge(f, err, r.Physical, r.Epoch, 0), s.redis.Clock.Reading()
+	is := s.judge(f, err, r.Physical, r.Epoch, 0)
+	now := s.redis.Clock.Reading()
 	out = Description{What: descriptions[is], Bytes: len(raw), Timed: err == nil && now.Known}
 	if is == isEntry {
 		r.State = StateFound
@@ -37,10 +45,13 @@ func (s *redisStore) Inspect(ctx context.Context, r *Request) (out Description, 
 	}
 	until := func(at int64) time.Duration { return time.Duration(at-now.Earliest) * time.Microsecond }
 	if is == isEntry {
-		out.Age, out.FreshFor, out.StaleFor = max(0, -until(f.LoadedAt)), until(f.FreshUntil), until(f.Expires)
+		out.Age = max(0, -until(f.LoadedAt))
+		out.FreshFor = until(f.FreshUntil)
+		out.StaleFor = until(f.Expires)
 	}
 	if f.Lease != (Token{}) && f.leaseExpiry > now.Earliest {
-		out.Loading, out.Writing = !f.Lease.isWriter(), f.Lease.isWriter()
+		out.Writing = f.Lease.isWriter()
+		out.Loading = !out.Writing
 	}
 	return out, nil
 }

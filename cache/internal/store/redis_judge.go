@@ -3,6 +3,8 @@ package store
 import (
 	"crypto/sha1"
 	"encoding/hex"
+
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // verdict classifies the bytes at a key.
@@ -74,18 +76,18 @@ func (s *redisStore) interpret(r *Request, key, raw string) {
 	r.Lookup = Lookup{State: StateMiss}
 	s.size.Observe(len(raw))
 	f, count := &r.frame, s.Counters
-	err, now := s.parse(f, key, raw), s.redis.Clock.Reading()
-	if err == nil && !f.compact {
-		s.redis.observeWriter(f, now)
-	} else if err == nil && !s.compactInUse.Load() && key == r.Physical { // handoffs are always compact
-		s.compactInUse.Store(true)
+	err := s.parse(f, key, raw)
+	now := s.redis.Clock.Reading()
+	if err == nil {
+		s.learnFrom(r, key, now)
 	}
-	if err == nil && f.Key == key && f.shape == s.shape && f.Epoch > r.Epoch {
-		s.Epochs.Observe(f.Epoch)
-	}
+
 	switch s.judge(f, err, key, r.Epoch, r.companionOf) {
 	case isEntry:
-		r.State, r.ServerTime, r.raw, r.compressor = StateFound, now, raw, &s.compressor
+		r.State = StateFound
+		r.ServerTime = now
+		r.raw = raw
+		r.compressor = &s.compressor
 	case isLease:
 		if !now.Known || now.Earliest <= f.leaseExpiry {
 			r.State = StateLeased
@@ -94,7 +96,8 @@ func (s *redisStore) interpret(r *Request, key, raw string) {
 		r.State = StateWriting
 	case isNewer:
 		count.NewerSchema.Add(1)
-		r.State, r.newer = StateNewer, newerID(raw, f, err)
+		r.State = StateNewer
+		r.newer = newerID(raw, f, err)
 	case isInvalidated:
 		count.InvalidFrames.Add(1)
 	case isBroken:
@@ -105,11 +108,27 @@ func (s *redisStore) interpret(r *Request, key, raw string) {
 		r.reject = Digest(raw)
 	case isOtherType:
 		count.OtherShapes.Add(1)
-		if !s.warnedShape.Swap(true) {
+		if s.warnedShape.CompareAndSwap(false, true) {
 			s.redis.Log.Warn("nearside: ignoring an entry that holds another type or codec; if two services share this cache's name, use separate "+
 				"values of Config.Namespace, and if a release changed the type or codec, raise Policy.Schema",
 				"cache", s.Name, "ours", s.ShapeName, "theirs", f.shape.String())
 		}
+	}
+}
+
+// learnFrom records what the frame that a request has found at key reveals about other releases and the epoch.
+func (s *redisStore) learnFrom(r *Request, key string, now servertime.Reading) {
+	f := &r.frame
+	switch {
+	case !f.compact:
+		s.redis.observeWriter(f, now)
+	case key == r.Physical && !s.compactInUse.Load(): // handoffs are always compact
+		s.compactInUse.Store(true)
+	}
+
+	ofThisCache := f.Key == key && f.shape == s.shape
+	if ofThisCache && f.Epoch > r.Epoch {
+		s.Epochs.Observe(f.Epoch)
 	}
 }
 

@@ -20,12 +20,11 @@ type leaseAttempt struct {
 	unusable string // see Lookup.reject
 	plain    bool   // use SET NX, because the key is probably absent
 	token    Token  // of the latest command
-	written  string // the frame that the latest command writes, if it is SET NX
 	earlier  Token  // of the previous command, if its outcome is unknown
 }
 
 func (a *leaseAttempt) grant(serverTime, sent int64) {
-	a.Lookup = Lookup{State: StateGranted, Granted: Grant{Token: a.token, At: serverTime, key: a.key, asked: sent, frame: a.written}}
+	a.Lookup = Lookup{State: StateGranted, Granted: Grant{Token: a.token, At: serverTime, key: a.key, asked: sent}}
 }
 
 // unanswered returns the lease that a command without a reply may have taken.
@@ -46,12 +45,15 @@ func (s *redisStore) Lease(ctx context.Context, mode LeaseMode, requests []*Requ
 		attempts[i] = &leaseAttempt{Request: r, key: s.keyOf(r), unusable: r.reject, plain: r.Empty && mode == LeaseToRead}
 		r.Lookup = Lookup{}
 	}
+
 	var lost []HeldLease
 	transport.InBatches(len(attempts), func(from, to int) error {
 		unknown, occupied := s.sendLeases(ctx, mode, attempts[from:to])
 		for _, a := range unknown {
-			lost, a.earlier = append(lost, a.unanswered(ctx)), a.token
+			lost = append(lost, a.unanswered(ctx))
+			a.earlier = a.token
 		}
+
 		unknown, _ = s.sendLeases(ctx, mode, append(unknown, occupied...))
 		for _, a := range unknown {
 			lost = append(lost, a.unanswered(ctx))
@@ -69,37 +71,40 @@ func (s *redisStore) sendLeases(ctx context.Context, mode LeaseMode, attempts []
 	if len(attempts) == 0 || ctx.Err() != nil {
 		return nil, nil
 	}
-	commands, at := make([]*transport.Command, len(attempts)), s.redis.Clock.Reading()
+	at := s.redis.Clock.Reading()
+	commands := make([]*transport.Command, len(attempts))
 	for i, a := range attempts {
-		a.token, a.written = newToken(mode), ""
-		if a.plain = a.plain && at.Known; a.plain {
+		a.token = newToken(mode)
+		a.plain = a.plain && at.Known
+		if a.plain {
 			commands[i] = s.plainLease(ctx, a)
 		} else {
 			commands[i] = s.leaseCommand(ctx, mode, a)
 		}
 	}
+
 	sent := s.redis.Clock.Now()
-	err := s.redis.Read.Do(ctx, commands...)
-	if err != nil {
-		s.redis.CountError(err, commands[0].Label())
+	tripErr := s.redis.Read.Do(ctx, commands...)
+	if tripErr != nil {
+		s.redis.CountError(tripErr, commands[0].Label())
 	}
+
 	for i, a := range attempts {
-		c, outcome := commands[i], err
-		if err == nil {
-			outcome = c.Err()
-		}
+		c := commands[i]
+		err := resultOf(c, tripErr)
 		switch {
-		case err != nil:
+		case tripErr != nil:
 		case !a.plain:
 			s.leaseReply(a, c, sent)
-		case outcome == nil:
+		case err == nil:
 			a.grant(at.Earliest, sent)
-		case outcome == redis.Nil:
+		case err == redis.Nil:
 			occupied = append(occupied, a)
 		default:
-			s.redis.CountError(outcome, c.Label())
+			s.redis.CountError(err, c.Label())
 		}
-		if a.plain = false; transport.Unknown(outcome) {
+		a.plain = false
+		if transport.Unknown(err) {
 			unknown = append(unknown, a)
 		}
 	}
@@ -108,7 +113,11 @@ func (s *redisStore) sendLeases(ctx context.Context, mode LeaseMode, attempts []
 
 func (s *redisStore) leaseFrame(a *leaseAttempt) Frame {
 	f := s.newFrame(a.Request, a.key)
-	f.Kind, f.FreshUntil, f.Expires, f.Fill, f.Lease = KindLease, s.LeaseTTL.Microseconds(), s.redis.stamp(&f), a.token.fillID(), a.token
+	f.Kind = KindLease
+	f.FreshUntil = s.LeaseTTL.Microseconds()
+	f.Expires = s.redis.stamp(&f)
+	f.Fill = a.token.fillID()
+	f.Lease = a.token
 	return f
 }
 
@@ -116,14 +125,14 @@ func (s *redisStore) leaseFrame(a *leaseAttempt) Frame {
 func (s *redisStore) plainLease(ctx context.Context, a *leaseAttempt, option ...any) *transport.Command {
 	f := s.leaseFrame(a)
 	f.leaseExpiry = farFuture
-	a.written = f.text()
-	args := append(make([]any, 0, 7), "set", a.key, a.written, "nx", "px", s.leaseMillis)
+	args := append(make([]any, 0, 7), "set", a.key, f.text(), "nx", "px", s.leaseMillis)
 	return transport.NewCommand(ctx, append(args, option...)...)
 }
 
 func (s *redisStore) leaseCommand(ctx context.Context, mode LeaseMode, a *leaseAttempt) *transport.Command {
 	f := s.leaseFrame(a)
-	text, flags := f.text(), "\x00"
+	text := f.text()
+	flags := "\x00"
 	if s.Waits && mode == LeaseToRead {
 		flags = string(rune(flagAwaited))
 	}
@@ -149,25 +158,29 @@ func (s *redisStore) leaseReply(a *leaseAttempt, c *transport.Command, sent int6
 	s.Counters.WrongTypes.Add(uint64(reply[2].(int64)))
 	serverTime := reply[1].(int64)
 	extra, _ := reply[min(3, len(reply)-1)].(string)
+
 	switch reply[0].(int64) {
 	case outcomeGranted:
-		if a.grant(serverTime, sent); len(extra) == 8 {
+		a.grant(serverTime, sent)
+		a.Granted.NewerEpoch = reply[len(reply)-1] == int64(1)
+		if len(extra) == 8 { // the fill id of the entry under the lease
 			a.Granted.Origin = binary.BigEndian.Uint64([]byte(extra)) &^ writtenBit
 		}
-		a.Granted.NewerEpoch = reply[len(reply)-1] == int64(1)
 	case outcomeNewer:
 		a.State = StateNewer
 	case outcomeWriting:
 		a.State = StateWriting
 	case outcomeLeased:
-		if a.State = StateLeased; len(extra) == len(Token{}) {
+		a.State = StateLeased
+		if len(extra) == len(Token{}) {
 			a.await(Token([]byte(extra)))
 		}
 	case outcomeFound:
 		s.interpret(a.Request, a.key, extra)
 		// The script checked the expiry at the time that it returned, so no estimate of the clock is needed.
 		received := s.redis.Clock.Now()
-		a.ServerTime = servertime.Reading{Now: received, Known: true, Earliest: serverTime, Latest: serverTime + (received-sent)/1000 + 1}
+		latest := serverTime + (received-sent)/1000 + 1
+		a.ServerTime = servertime.Reading{Now: received, Known: true, Earliest: serverTime, Latest: latest}
 	}
 }
 
@@ -189,7 +202,8 @@ func (s *redisStore) ShareLeases(ctx context.Context, requests []*Request, ttl t
 			switch err := commands[i].Err(); err {
 			case nil:
 				// The first holder may be dead, so the lease is due for renewal immediately.
-				r.Lookup = Lookup{State: StateGranted, Granted: Grant{Token: r.Holder(), At: at.Earliest, key: s.keyOf(r), asked: at.Now - int64(s.LeaseTTL), shared: true}}
+				grant := Grant{Token: r.Holder(), At: at.Earliest, key: s.keyOf(r), asked: at.Now - int64(s.LeaseTTL), shared: true}
+				r.Lookup = Lookup{State: StateGranted, Granted: grant}
 				granted++
 			case redis.Nil:
 			default:

@@ -29,8 +29,9 @@ func (s *redisStore) mark(ctx context.Context, send Sender, physical []string) (
 		return nil, err
 	}
 	for i, c := range commands {
-		if perKey[i] = c.Err(); c.Err() != nil {
-			s.redis.CountError(c.Err(), "set")
+		if err := c.Err(); err != nil {
+			perKey[i] = err
+			s.redis.CountError(err, "set")
 		}
 	}
 	return perKey, nil
@@ -47,7 +48,7 @@ func (s *redisStore) markWrites(ctx context.Context, fills []*Fill) error {
 			keys[i] = f.Request.Physical
 		}
 		perKey, err := s.mark(ctx, s.redis.Write.Do, keys)
-		if err = cmp.Or(err, cmp.Or(perKey...)); err != nil {
+		if err := cmp.Or(err, cmp.Or(perKey...)); err != nil {
 			return err
 		}
 	}

@@ -5,23 +5,21 @@ import (
 	"fmt"
 
 	"github.com/go-nearside/nearside/internal/transport"
-	"github.com/go-nearside/nearside/invalidation"
 )
 
-// message returns the message for a command on some keys. Without a bus it is empty, and nothing is published.
-func (s *redisStore) message(mode publishMode, physical ...string) invalidation.Outgoing {
-	bus := s.redis.Bus
-	if bus == nil {
-		return invalidation.Outgoing{}
+// newMessage returns the message for a command on some keys. Without a bus it is empty, and nothing is published.
+func (s *redisStore) newMessage(mode publishMode, physical ...string) message {
+	if s.redis.Bus == nil {
+		return message{}
 	}
 	encoded := make([]string, len(physical))
 	for i, key := range physical {
 		encoded[i] = s.encoded(key)
 	}
 	if mode == publishIfAwaited {
-		return bus.PrepareWake(s.Name, encoded...)
+		return s.redis.wakeMessage(s.Name, encoded...)
 	}
-	return bus.Prepare(s.Name, encoded...)
+	return s.redis.keysMessage(s.Name, encoded...)
 }
 
 // publishMode is the condition under which a script publishes its message.
@@ -56,18 +54,17 @@ func (r *Redis) published(reply []any) error {
 
 // send makes one round trip. It withdraws the messages that were certainly not published, so that subscribers do not
 // mistake their sequence numbers for a gap.
-func (r *Redis) send(ctx context.Context, send Sender, commands []*transport.Command, messages []invalidation.Outgoing) (sent int64, err error) {
+func (r *Redis) send(ctx context.Context, send Sender, commands []*transport.Command, messages []message) (sent int64, err error) {
 	sent = r.Clock.Now()
-	if err = send(ctx, commands...); err != nil {
+	err = send(ctx, commands...)
+	if err != nil {
 		r.CountError(err, commands[0].Label())
 	} else {
 		r.publishSeparately(ctx, send, commands, messages)
 	}
+
 	for i, m := range messages {
-		failure := err
-		if err == nil {
-			failure = commands[i].Err()
-		}
+		failure := resultOf(commands[i], err)
 		if failure != nil && !transport.Unknown(failure) {
 			m.Void()
 		} else {
@@ -75,6 +72,14 @@ func (r *Redis) send(ctx context.Context, send Sender, commands []*transport.Com
 		}
 	}
 	return sent, err
+}
+
+// resultOf returns the error of a command's round trip, or else its own.
+func resultOf(c *transport.Command, tripErr error) error {
+	if tripErr != nil {
+		return tripErr
+	}
+	return c.Err()
 }
 
 // wake notifies the processes that wait for loads. They also poll, so a failure is only counted.
@@ -85,20 +90,19 @@ func (s *redisStore) wake(ctx context.Context, physical []string) {
 	var commands []*transport.Command
 	for from := 0; from < len(physical); {
 		to := inOneMessage(physical, from)
-		m := s.message(publishIfAwaited, physical[from:to]...)
-		commands, from = append(commands, transport.NewCommand(ctx, "publish", m.Channel, m.Payload)), to
+		m := s.newMessage(publishIfAwaited, physical[from:to]...)
+		commands = append(commands, transport.NewCommand(ctx, "publish", m.Channel, m.Payload))
+		from = to
 	}
-	err := s.redis.Write.Do(ctx, commands...)
-	if err == nil {
-		err = commands[0].Err()
-	}
-	if err != nil {
+
+	tripErr := s.redis.Write.Do(ctx, commands...)
+	if err := resultOf(commands[0], tripErr); err != nil {
 		s.redis.CountError(err, "publish")
 	}
 }
 
 // publishSeparately publishes the messages that scripts could not, and updates their replies.
-func (r *Redis) publishSeparately(ctx context.Context, send Sender, commands []*transport.Command, messages []invalidation.Outgoing) {
+func (r *Redis) publishSeparately(ctx context.Context, send Sender, commands []*transport.Command, messages []message) {
 	var publishes []*transport.Command
 	var replies [][]any
 	for i, m := range messages {
@@ -106,25 +110,27 @@ func (r *Redis) publishSeparately(ctx context.Context, send Sender, commands []*
 		if len(reply) < 3 {
 			continue
 		}
-		if why, _ := reply[2].(string); transport.PublishSeparately(why) {
-			if len(reply) > 4 { // lua/tags.lua completes its message
-				m.Payload, _ = reply[4].(string)
-			}
-			publishes, replies = append(publishes, transport.NewCommand(ctx, "publish", m.Channel, m.Payload)), append(replies, reply)
+		if why, _ := reply[2].(string); !transport.PublishSeparately(why) {
+			continue
 		}
+		if len(reply) > 4 { // lua/tags.lua completes its message
+			m.Payload, _ = reply[4].(string)
+		}
+		publishes = append(publishes, transport.NewCommand(ctx, "publish", m.Channel, m.Payload))
+		replies = append(replies, reply)
 	}
 	if len(publishes) == 0 {
 		return
 	}
-	err := send(context.WithoutCancel(ctx), publishes...)
+
+	tripErr := send(context.WithoutCancel(ctx), publishes...)
 	for i, reply := range replies {
-		failure := err
-		if err == nil {
-			failure = publishes[i].Err()
+		if err := resultOf(publishes[i], tripErr); err != nil {
+			reply[2] = err
+			continue
 		}
-		if reply[2] = ""; failure != nil {
-			reply[2] = failure
-		} else if !r.warnedPublish.Swap(true) {
+		reply[2] = ""
+		if r.warnedPublish.CompareAndSwap(false, true) {
 			r.Log.Warn("nearside: " + transport.NoScriptPublish.String())
 		}
 	}

@@ -21,34 +21,49 @@ type batchRead struct {
 }
 
 func (s *redisStore) newBatchRead(requests []*Request, onEpoch func(uint64)) batchRead {
-	b := batchRead{store: s, requests: requests, onEpoch: onEpoch, keys: make([]string, 0, 1+len(requests)), seen: s.Epochs.Seen()}
+	b := batchRead{store: s, requests: requests, onEpoch: onEpoch, seen: s.Epochs.Seen()}
+	b.keys = make([]string, 0, 1+len(requests))
 	if onEpoch != nil {
-		b.keys, b.first = append(b.keys, s.EpochKey), 1
+		b.keys = append(b.keys, s.EpochKey)
 	}
+
+	b.first = len(b.keys)
 	for _, r := range requests {
-		r.Lookup, r.companionOf, b.keys = Lookup{}, 0, append(b.keys, r.Physical)
+		r.Lookup = Lookup{}
+		r.companionOf = 0
+		b.keys = append(b.keys, r.Physical)
 	}
 	b.end = len(b.keys)
+
 	b.keys, b.handoffs = s.appendHandoffs(b.keys, requests)
 	return b
 }
 
 // receive handles the reply for keys[i].
 func (b *batchRead) receive(ctx context.Context, i int, reply *transport.Read) {
-	if s := b.store; i < b.first {
+	s := b.store
+	switch {
+	case i < b.first:
 		if epoch, ok := s.checkEpoch(ctx, reply.Value, reply.Err, b.seen); ok {
 			b.onEpoch(epoch)
 		}
-	} else if i >= b.end {
+	case i < b.end:
+		r := b.requests[i-b.first]
+		if r.Epoch != 0 { // without the epoch, entries cannot be validated
+			s.setReply(r, r.Physical, reply.Value, reply.Err)
+		}
+	default:
 		s.setHandoff(b.handoffs[i-b.end], b.keys[i], reply)
-	} else if r := b.requests[i-b.first]; r.Epoch != 0 { // without the epoch, entries cannot be validated
-		s.setReply(r, r.Physical, reply.Value, reply.Err)
 	}
 }
 
 // learnTime reads the server's time if it is unknown, and reports false if Redis does not answer.
 func (r *Redis) learnTime(ctx context.Context) bool {
-	return r.Clock.Reading().Known || !transport.Unknown(r.ReadTime(ctx))
+	if r.Clock.Reading().Known {
+		return true
+	}
+	err := r.ReadTime(ctx)
+	return !transport.Unknown(err)
 }
 
 func (s *redisStore) Read(ctx context.Context, requests []*Request, options ReadOptions) {
@@ -67,22 +82,32 @@ func (r *Redis) ReadBatches(ctx context.Context, batches []Batch) {
 		}
 		return
 	}
+
 	var keys []string
 	var tags CatchUp // the caches of a client share their tags
-	reads, final := make([]batchRead, len(batches)), false
+	final := false
+	reads := make([]batchRead, len(batches))
 	for i, b := range batches {
 		reads[i] = redisStoreOf(b.Store).newBatchRead(b.Requests, b.Options.OnEpoch)
-		if keys, final = append(keys, reads[i].keys...), final || b.Options.Final; b.Options.Tags != nil {
+		keys = append(keys, reads[i].keys...)
+		final = final || b.Options.Final
+		if b.Options.Tags != nil {
 			tags = b.Options.Tags
 		}
 	}
-	if final && !r.learnTime(ctx) || tags != nil && tags(ctx) != nil {
+	if final && !r.learnTime(ctx) {
 		return
 	}
-	rest, offset := reads, 0
+	if err := tags.run(ctx); err != nil {
+		return
+	}
+
+	rest := reads
+	offset := 0 // of rest[0] in keys
 	reads[0].store.fetchSized(ctx, keys, &r.mixedSize, func(i int, reply *transport.Read) {
 		for i-offset >= len(rest[0].keys) {
-			rest, offset = rest[1:], offset+len(rest[0].keys)
+			offset += len(rest[0].keys)
+			rest = rest[1:]
 		}
 		rest[0].receive(ctx, i-offset, reply)
 	})
@@ -106,30 +131,41 @@ func (s *redisStore) fetchSized(ctx context.Context, keys []string, size *transp
 // fetchWithTags is like fetch, but first reads the tag invalidations unless tags is nil. A single entry and its epoch
 // share that round trip; a batch follows separately, because it may have to be split.
 func (s *redisStore) fetchWithTags(ctx context.Context, keys []string, tags CatchUp, got func(i int, reply *transport.Read)) {
-	if tags != nil && len(keys) == 2 && !s.redis.Read.Large(ctx, keys[1]) {
-		gets := []*transport.Command{transport.NewCommand(ctx, "get", keys[0]), transport.NewCommand(ctx, "get", keys[1])}
-		if tags(ctx, gets...) == nil {
-			for i, get := range gets {
-				value, err := get.Text()
-				got(i, &transport.Read{Value: value, Err: err})
-			}
+	sharesTrip := tags != nil && len(keys) == 2 && !s.redis.Read.Large(ctx, keys[1])
+	if !sharesTrip {
+		if err := tags.run(ctx); err == nil {
+			s.fetch(ctx, keys, got)
 		}
-	} else if tags == nil || tags(ctx) == nil {
-		s.fetch(ctx, keys, got)
+		return
+	}
+
+	gets := []*transport.Command{transport.NewCommand(ctx, "get", keys[0]), transport.NewCommand(ctx, "get", keys[1])}
+	if err := tags(ctx, gets...); err != nil {
+		return
+	}
+	for i, get := range gets {
+		value, err := get.Text()
+		got(i, &transport.Read{Value: value, Err: err})
 	}
 }
 
 // ReadOrLease takes the lease with the read if this key is likely to miss, or most others have. Otherwise it uses GET,
 // which is cheaper for a hit because concurrent ones become one MGET.
 func (s *redisStore) ReadOrLease(ctx context.Context, r *Request, likelyAbsent bool) {
-	if likely := likelyAbsent || s.misses.likely(); !likely || !s.setNXGet(ctx, r) {
-		if likely {
+	done := false
+	if likelyAbsent || s.misses.likely() {
+		done = s.setNXGet(ctx, r)
+		if !done {
 			s.misses.reset()
 		}
+	}
+	if !done {
 		raw, err := s.redis.Read.Get(ctx, r.Physical)
 		s.setReply(r, r.Physical, raw, err)
 	}
-	if s.misses.observe(r.State); r.State == StateNewer {
+
+	s.misses.observe(r.State)
+	if r.State == StateNewer {
 		s.readCompanions(ctx, r)
 	}
 }
@@ -141,7 +177,8 @@ func (s *redisStore) setNXGet(ctx context.Context, r *Request) (done bool) {
 		return false
 	}
 	attempt := leaseAttempt{Request: r, key: r.Physical, token: newToken(LeaseToRead)}
-	command, sent := s.plainLease(ctx, &attempt, "get"), s.redis.Clock.Now()
+	command := s.plainLease(ctx, &attempt, "get")
+	sent := s.redis.Clock.Now()
 	err := s.redis.Read.Do(ctx, command) // never repeated, because a late copy would restore an invalidated lease
 	var stored string
 	if err == nil {
@@ -175,7 +212,8 @@ func (s *redisStore) setNXGet(ctx context.Context, r *Request) (done bool) {
 // setReply sets a request's Lookup from the reply to a GET of key.
 func (s *redisStore) setReply(r *Request, key, raw string, err error) {
 	if !r.IsCompanion() {
-		r.stored, r.exists = raw, err == nil
+		r.stored = raw
+		r.exists = err == nil
 	}
 	switch transport.Classify(err) {
 	case transport.OK:
@@ -209,22 +247,27 @@ func (l *Lookup) fresh() bool {
 // classifyExpired handles an entry that is not known to be fresh. It counts as a miss, because the lease script knows
 // the server's time and returns it if it is fresh after all. A value that may be served stale stays in the lookup.
 func (s *redisStore) classifyExpired(l *Lookup) {
-	f := &l.frame
-	if l.ServerTime.Known && f.LoadedAt > l.ServerTime.Latest { // the server's clock was set forward, or this is another server
+	f, now := &l.frame, &l.ServerTime
+	if now.Known && f.LoadedAt > now.Latest { // the server's clock was set forward, or this is another server
 		s.redis.Clock.Doubt()
-		l.ServerTime.Known = false
+		now.Known = false
 	}
-	if f.Kind != KindValue || l.ServerTime.Known && l.ServerTime.Latest >= f.Expires {
+	pastStale := now.Known && now.Latest >= f.Expires
+	if f.Kind != KindValue || pastStale {
 		*l = Lookup{State: StateMiss}
 		return
 	}
-	l.State, l.Stale = StateMiss, true
+
+	leased := now.Known && f.Lease != (Token{}) && now.Earliest <= f.leaseExpiry
 	switch {
-	case !l.ServerTime.Known, f.Lease == (Token{}), l.ServerTime.Earliest > f.leaseExpiry:
-	case f.Lease.isWriter():
+	case leased && f.Lease.isWriter():
 		*l = Lookup{State: StateWriting}
-	default:
+	case leased:
 		l.State = StateLeased
+		l.Stale = true
+	default:
+		l.State = StateMiss
+		l.Stale = true
 	}
 }
 

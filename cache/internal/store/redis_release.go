@@ -15,7 +15,8 @@ func (s *redisStore) Abandon(ctx context.Context, held []HeldLease) {
 	if len(held) == 0 {
 		return
 	}
-	background, end := detach.Trace(ctx), time.Now().Add(s.LeaseTTL)
+	background := detach.Trace(ctx)
+	end := time.Now().Add(s.LeaseTTL)
 	s.redis.Deletes.Go(func() {
 		if left := s.Release(background, held); len(left) > 0 {
 			s.redis.Retries.Go(func() { s.releaseUntil(background, end, left) })
@@ -39,7 +40,8 @@ func (s *redisStore) releaseUntil(ctx context.Context, end time.Time, held []Hel
 		if !retry.Sleep(s.redis.Closing, pause) {
 			return
 		}
-		if held = s.Release(ctx, held); len(held) == 0 || time.Now().After(end) {
+		held = s.Release(ctx, held)
+		if len(held) == 0 || time.Now().After(end) {
 			return
 		}
 	}
@@ -74,7 +76,7 @@ func (s *redisStore) releaseCommand(ctx context.Context, h *HeldLease) *transpor
 	} else if h.shared { // the first holder keeps the lease, and another waiter can be elected
 		return deleteScript.Command(ctx, s.HedgeKey(h.token), "", "")
 	}
-	m := s.message(publishIfAwaited, h.key)
+	m := s.newMessage(publishIfAwaited, h.key)
 	return releaseScript.Command(ctx, h.key, h.token.text(), m.Channel, m.Payload, mode)
 }
 
@@ -82,11 +84,15 @@ func (s *redisStore) releaseCommand(ctx context.Context, h *HeldLease) *transpor
 func (s *redisStore) released(ctx context.Context, h *HeldLease, c *transport.Command) bool {
 	switch class := transport.Classify(c.Err()); class {
 	case transport.OK:
-		if reply, _ := c.Val().([]any); h.inTransit && (len(reply) == 0 || reply[0] != int64(1)) { // the lease was not there
+		reply, _ := c.Val().([]any)
+		wasThere := len(reply) > 0 && reply[0] == int64(1)
+		if h.inTransit && !wasThere {
 			return false
 		}
 	case transport.Denied, transport.Reply: // the script may never run, but a delete also revokes the lease
-		if unlink := transport.NewCommand(ctx, "unlink", h.key); s.redis.Write.Do(ctx, unlink) != nil || unlink.Err() != nil {
+		unlink := transport.NewCommand(ctx, "unlink", h.key)
+		tripErr := s.redis.Write.Do(ctx, unlink)
+		if resultOf(unlink, tripErr) != nil {
 			return class == transport.Denied // permissions do not change within the life of a lease
 		}
 	default:
@@ -133,26 +139,30 @@ func (s *redisStore) KeepRenewed(ctx context.Context, held []HeldLease) *Renewal
 
 // Stop ends the renewals. n may be nil or already stopped.
 func (n *Renewal) Stop() {
-	if n != nil {
-		n.ifRunning(func() { n.timer.Stop(); n.timer = nil })
+	if n == nil {
+		return
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.timer != nil {
+		n.timer.Stop()
+		n.timer = nil
 	}
 }
 
-func (n *Renewal) ifRunning(do func()) (running bool) {
+func (n *Renewal) stopped() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if running = n.timer != nil; running {
-		do()
-	}
-	return running
+	return n.timer == nil
 }
 
 // renew ignores lost leases, because their fills will be refused.
 func (n *Renewal) renew() {
-	s, next := n.store, time.Now().Add(n.store.LeaseTTL/3)
-	if !n.ifRunning(func() {}) {
+	if n.stopped() {
 		return
 	}
+	s := n.store
+	next := time.Now().Add(s.LeaseTTL / 3)
 	transport.InBatches(len(n.held), func(from, to int) error {
 		commands := make([]*transport.Command, 0, to-from)
 		for _, h := range n.held[from:to] {
@@ -160,5 +170,10 @@ func (n *Renewal) renew() {
 		}
 		return s.runScripts(n.ctx, commands)
 	})
-	n.ifRunning(func() { n.timer.Reset(time.Until(next)) })
+
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.timer != nil {
+		n.timer.Reset(time.Until(next))
+	}
 }

@@ -20,7 +20,8 @@ func RepairName(cache string, onlyLoaded bool) string {
 
 func (s *redisStore) ClaimRepair(ctx context.Context, send Sender, onlyLoaded bool, ttl time.Duration) bool {
 	claim := transport.NewCommand(ctx, "set", s.RepairKey(onlyLoaded), "", "nx", "px", transport.Millis(ttl))
-	return send(ctx, claim) != nil || claim.Err() != redis.Nil // an error must not prevent the repair
+	tripErr := send(ctx, claim)
+	return resultOf(claim, tripErr) != redis.Nil // an error must not prevent the repair
 }
 
 // AnnounceRepair ignores errors, because other processes then only repeat the deletes.
@@ -28,8 +29,9 @@ func (s *redisStore) AnnounceRepair(ctx context.Context, send Sender, physical [
 	commands := []*transport.Command{transport.NewCommand(ctx, "set", s.RepairKey(onlyLoaded), "", "px", transport.Millis(ttl))}
 	for from := 0; from < len(physical) && s.redis.Bus != nil; {
 		to := inOneMessage(physical, from)
-		m := s.redis.Bus.PrepareWake(RepairName(s.Name, onlyLoaded), physical[from:to]...)
-		commands, from = append(commands, transport.NewCommand(ctx, "publish", m.Channel, m.Payload)), to
+		m := s.redis.wakeMessage(RepairName(s.Name, onlyLoaded), physical[from:to]...)
+		commands = append(commands, transport.NewCommand(ctx, "publish", m.Channel, m.Payload))
+		from = to
 	}
 	_ = send(ctx, commands...)
 }

@@ -8,7 +8,6 @@ import (
 
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
-	"github.com/go-nearside/nearside/invalidation"
 )
 
 var errNoServerTime = errors.New("the server's time is unknown")
@@ -19,41 +18,52 @@ func (s *redisStore) Swap(ctx context.Context, swaps []*Swap) {
 	var frames []Frame
 	var written []*Fill
 	for _, w := range swaps {
-		if w.Err, w.InDoubt = nil, 0; w.Request.IsCompanion() {
+		w.Err = nil
+		w.InDoubt = 0
+		if w.Request.IsCompanion() {
 			w.Err = ErrNewer
 			continue
 		}
-		if ready, frames = append(ready, w), append(frames, s.swapFrame(w)); !w.Loaded {
+		ready = append(ready, w)
+		frames = append(frames, s.swapFrame(w))
+		if !w.Loaded {
 			written = append(written, &w.Fill)
 		}
 	}
-	unsent, err := 0, s.markWrites(ctx, written)
-	if err == nil && !s.redis.learnTime(ctx) {
-		err = errNoServerTime
+	if err := s.markWrites(ctx, written); err != nil {
+		s.failSwaps(ready, err, 0)
+		return
 	}
-	if err == nil {
-		size := func(i int) (string, int) { return ready[i].Request.Physical, len(frames[i].Payload) }
-		s.redis.Write.WriteAll(ctx, len(ready), size, func(from, to int) error {
-			unsent, err = to, s.sendSwaps(ctx, ready[from:to], frames[from:to])
-			return err
-		}, func(i int) {
-			s.failed(transport.ErrTooLarge, ready[i].Request.Physical, "swap")
-			s.failSwaps(ready[i:i+1], transport.ErrTooLarge, 0)
-		})
+	if !s.redis.learnTime(ctx) {
+		s.failSwaps(ready, errNoServerTime, 0)
+		return
 	}
-	if err != nil {
-		s.failSwaps(ready[unsent:], err, 0)
+
+	size := func(i int) (key string, bytes int) { return ready[i].Request.Physical, len(frames[i].Payload) }
+	send := func(from, to int) error {
+		err := s.sendSwaps(ctx, ready[from:to], frames[from:to])
+		if err != nil {
+			s.failSwaps(ready[to:], err, 0)
+		}
+		return err
 	}
+	tooLarge := func(i int) {
+		s.failed(transport.ErrTooLarge, ready[i].Request.Physical, "swap")
+		s.failSwaps(ready[i:i+1], transport.ErrTooLarge, 0)
+	}
+	s.redis.Write.WriteAll(ctx, len(ready), size, send, tooLarge)
 }
 
 // swapFrame returns the frame of a swap without its times, or the zero Frame for a delete.
-func (s *redisStore) swapFrame(w *Swap) (f Frame) {
+func (s *redisStore) swapFrame(w *Swap) Frame {
 	if w.Entry == nil {
-		return f
+		return Frame{}
 	}
 	w.Request.Granted.key = w.Request.Physical
-	if f = s.valueFrame(&w.Fill); !w.Loaded { // the script needs a full header for the time of a write
-		f.Fill, f.compact = f.Fill|writtenBit, false
+	f := s.valueFrame(&w.Fill)
+	if !w.Loaded {
+		f.Fill |= writtenBit
+		f.compact = false // the script needs a full header for the time of a write
 	}
 	s.size.Observe(len(f.Payload))
 	return f
@@ -62,7 +72,8 @@ func (s *redisStore) swapFrame(w *Swap) (f Frame) {
 func (s *redisStore) failSwaps(swaps []*Swap, err error, inDoubt time.Duration) {
 	s.Counters.FillErrors.Add(uint64(len(swaps)))
 	for _, w := range swaps {
-		if w.Err = err; transport.Unknown(err) {
+		w.Err = err
+		if transport.Unknown(err) {
 			w.InDoubt = inDoubt
 		}
 	}
@@ -77,7 +88,8 @@ const (
 
 // sendSwaps makes one round trip, and sets the result of each swap.
 func (s *redisStore) sendSwaps(ctx context.Context, swaps []*Swap, frames []Frame) error {
-	at, err := s.redis.Clock.Reading(), ctx.Err() // before a message takes a sequence number
+	at := s.redis.Clock.Reading()
+	err := ctx.Err() // before a message takes a sequence number
 	if err == nil && !at.Known {
 		err = errNoServerTime
 	}
@@ -85,26 +97,31 @@ func (s *redisStore) sendSwaps(ctx context.Context, swaps []*Swap, frames []Fram
 		s.failSwaps(swaps, err, 0)
 		return err
 	}
+
 	client := s.redis.Write
 	if swaps[0].forRead {
 		client = s.redis.Read
 	}
 	deadline := at.Latest + client.Budget().Microseconds() + s.maxClockSkew()
 	inDoubt := time.Duration(deadline-at.Earliest+s.maxClockSkew()) * time.Microsecond
-	commands, messages := make([]*transport.Command, len(swaps)), make([]invalidation.Outgoing, len(swaps))
+
+	commands := make([]*transport.Command, len(swaps))
+	messages := make([]message, len(swaps))
 	for i, w := range swaps {
 		if !w.Loaded {
-			messages[i] = s.message(publishAlways, w.Request.Physical)
+			messages[i] = s.newMessage(publishAlways, w.Request.Physical)
 		}
-		commands[i] = swapScriptCommand(ctx, w, &frames[i], at, deadline, messages[i])
+		commands[i] = swapCommand(ctx, w, &frames[i], at, deadline, messages[i])
 	}
 	sent, err := s.redis.send(ctx, client.Do, commands, messages)
 	if err != nil {
 		s.failSwaps(swaps, err, inDoubt)
 		return err
 	}
+
 	for i, w := range swaps {
-		switch reply, err := s.redis.reply(commands[i], sent, 2); {
+		reply, err := s.redis.reply(commands[i], sent, 2)
+		switch {
 		case err != nil:
 			s.failSwaps(swaps[i:i+1], err, inDoubt)
 		case reply[0] == int64(swapChanged):
@@ -112,19 +129,28 @@ func (s *redisStore) sendSwaps(ctx context.Context, swaps []*Swap, frames []Fram
 		case reply[0] == int64(swapWriting):
 			w.Err = ErrWriting
 		default:
-			if w.Err, w.ReplayCutoff = s.published(reply), reply[1].(int64); w.Entry != nil {
-				w.ReplayCutoff--
+			w.Err = s.published(reply)
+			w.ReplayCutoff = w.cutoffAt(reply[1].(int64))
+			if w.Entry != nil {
 				s.Counters.Fills.Add(1)
-			}
-			if w.continues() { // no cutoff tells it from the value that it replaced
-				w.ReplayCutoff = 0
 			}
 		}
 	}
 	return nil
 }
 
-func swapScriptCommand(ctx context.Context, w *Swap, f *Frame, at servertime.Reading, deadline int64, m invalidation.Outgoing) *transport.Command {
+// cutoffAt returns the ReplayCutoff of a swap that was applied at a time on the server's clock.
+func (s *Swap) cutoffAt(applied int64) int64 {
+	switch {
+	case s.Entry == nil:
+		return applied
+	case s.continues(): // no cutoff tells it from the value that it replaced
+		return 0
+	}
+	return applied - 1
+}
+
+func swapCommand(ctx context.Context, w *Swap, f *Frame, at servertime.Reading, deadline int64, m message) *transport.Command {
 	var expected, yield, frame, timed, ttl, stale string
 	r := w.Request
 	if r.exists {
@@ -134,15 +160,19 @@ func swapScriptCommand(ctx context.Context, w *Swap, f *Frame, at servertime.Rea
 		yield = "1"
 	}
 	if w.Entry != nil {
-		if f.LoadedAt = at.Earliest; w.KeepExpiry {
-			f.FreshUntil, f.Expires = r.frame.FreshUntil, r.frame.Expires
+		f.LoadedAt = at.Earliest
+		if w.KeepExpiry {
+			f.FreshUntil = r.frame.FreshUntil
+			f.Expires = r.frame.Expires
 		} else {
 			w.limitTTL(at.Now)
 			f.setExpiry(&w.Fill, at.Earliest)
-			ttl, stale = strconv.FormatInt(w.TTL.Microseconds(), 10), strconv.FormatInt(w.Stale.Microseconds(), 10)
+			ttl = strconv.FormatInt(w.TTL.Microseconds(), 10)
+			stale = strconv.FormatInt(w.Stale.Microseconds(), 10)
 		}
 		if w.continues() {
-			f.LoadedAt, timed = r.frame.LoadedAt, "continued"
+			f.LoadedAt = r.frame.LoadedAt
+			timed = "continued"
 		} else if !f.compact {
 			timed = "new"
 		}

@@ -8,7 +8,6 @@ import (
 	"strings"
 
 	"github.com/go-nearside/nearside/internal/transport"
-	"github.com/go-nearside/nearside/invalidation"
 )
 
 // redisTags accesses the sorted set of invalidated tags; see lua/tags.lua.
@@ -48,18 +47,18 @@ func TagMembers(hashes []uint64) []string {
 func TagHash(member string) uint64 { return binary.BigEndian.Uint64([]byte(member)) }
 
 func (g *redisTags) Invalidate(ctx context.Context, send Sender, seen uint64, members []string) (out TagChanges, err error) {
-	args := append([]string{"void", strconv.FormatUint(seen, 10), strconv.Itoa(g.keep), "", ""}, members...)
-	var m invalidation.Outgoing
+	var m message
 	if g.redis.Bus != nil {
-		m = g.redis.Bus.Prepare(TagsName, append(slices.Clip(members), strings.Repeat("0", 2*digits))...)
-		args[3], args[4] = m.Channel, m.Payload
+		numbers := strings.Repeat("0", 2*digits) // the script fills them in
+		m = g.redis.keysMessage(TagsName, append(slices.Clip(members), numbers)...)
 	}
+	args := append([]string{"void", strconv.FormatUint(seen, 10), strconv.Itoa(g.keep), m.Channel, m.Payload}, members...)
 	command := tagsScript.Command(ctx, g.key, args...)
-	sent, err := g.redis.send(ctx, send, []*transport.Command{command}, []invalidation.Outgoing{m})
+	sent, err := g.redis.send(ctx, send, []*transport.Command{command}, []message{m})
 	if err != nil {
 		return out, err
 	}
-	reply, err := g.reply(command, sent, &out)
+	out, reply, err := g.reply(command, sent)
 	if err != nil {
 		return out, err
 	}
@@ -115,34 +114,34 @@ func (g *redisTags) read(ctx context.Context, along []*transport.Command, mode s
 		g.redis.CountError(err, command.Label())
 		return out, 0, err
 	}
-	reply, err := g.reply(command, sent, &out)
+	out, reply, err := g.reply(command, sent)
 	if err != nil {
 		return out, 0, err
 	}
 	out.Tags = map[uint64]uint64{}
-	for pairs := reply[4:]; len(pairs) >= 2; pairs, n = pairs[2:], n+1 {
+	for pairs := reply[4:]; len(pairs) >= 2; pairs = pairs[2:] {
+		n++
 		member, _ := pairs[0].(string)
-		if number, _ := pairs[1].(int64); len(member) == 8 { // not "floor" or "seen"
+		number, _ := pairs[1].(int64)
+		if len(member) == 8 { // not "floor" or "seen"
 			out.Tags[TagHash(member)] = uint64(number)
 		}
 	}
 	return out, n, nil
 }
 
-func (g *redisTags) reply(c *transport.Command, sent int64, out *TagChanges) ([]any, error) {
-	reply, err := g.redis.reply(c, sent, 2)
+// reply returns the numbers at the start of the script's reply, and the whole reply.
+func (g *redisTags) reply(c *transport.Command, sent int64) (out TagChanges, reply []any, err error) {
+	reply, err = g.redis.reply(c, sent, 2)
 	if err != nil {
-		return nil, err
+		return out, nil, err
 	}
-	if len(reply) >= 4 {
-		number, _ := reply[0].(int64)
-		floor, _ := reply[3].(int64)
-		out.serverTime = reply[1].(int64)
-		if out.Number, out.Floor = uint64(number), uint64(floor); number > 0 {
-			return reply, nil
-		}
+	number := reply[0].(int64)
+	if len(reply) < 4 || number <= 0 {
+		err = transport.ScriptError("OOM no room for the tags")
+		g.redis.CountError(err, c.Label())
+		return out, nil, err
 	}
-	err = transport.ScriptError("OOM no room for the tags")
-	g.redis.CountError(err, c.Label())
-	return nil, err
+	floor, _ := reply[3].(int64)
+	return TagChanges{Number: uint64(number), Floor: uint64(floor), serverTime: reply[1].(int64)}, reply, nil
 }

@@ -82,7 +82,6 @@ type Grant struct {
 	key    string
 	asked  int64
 	shared bool
-	frame  string // as it was written, if that is known
 }
 
 // Held returns the lease for renewal and release.

@@ -107,6 +107,14 @@ type Sender func(context.Context, ...*transport.Command) error
 // CatchUp reads the latest tag invalidations, and passes its commands to TagSet.Since.
 type CatchUp func(ctx context.Context, along ...*transport.Command) error
 
+// run reads the invalidations, unless c is nil.
+func (c CatchUp) run(ctx context.Context) error {
+	if c == nil {
+		return nil
+	}
+	return c(ctx)
+}
+
 // Settings configure the store of one cache.
 type Settings struct {
 	Name string

@@ -4,23 +4,18 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// LoadFillScripts loads both fill scripts, since the choice depends on the age of the clock estimate. It also
-// makes a client use only those, so that its commands are the same on every server.
-func LoadFillScripts(t testing.TB, server *redistest.Server, client *cache.Client) {
+// LoadFillScripts loads both fill scripts, since the choice depends on the age of the clock estimate.
+func LoadFillScripts(t testing.TB, server *redistest.Server) {
 	t.Helper()
-	DisableSwap(client)
 	for _, source := range FillScripts {
 		MustDo(t, server.Admin().ScriptLoad(t.Context(), source).Err())
 	}
@@ -79,55 +74,6 @@ func extended(deadline time.Time) time.Time {
 		return deadline
 	}
 	return deadline.Add(time.Second)
-}
-
-// Swaps is a hook that counts the commands with IFEQ. With ignore, it removes that option, as a proxy might.
-type Swaps struct {
-	Ignore bool
-
-	mu            sync.Mutex
-	probes, fills int
-}
-
-func (*Swaps) DialHook(next redis.DialHook) redis.DialHook { return next }
-
-func (s *Swaps) ProcessHook(next redis.ProcessHook) redis.ProcessHook {
-	return func(ctx context.Context, cmd redis.Cmder) error {
-		s.observe(cmd)
-		return next(ctx, cmd)
-	}
-}
-
-func (s *Swaps) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return func(ctx context.Context, cmds []redis.Cmder) error {
-		for _, cmd := range cmds {
-			s.observe(cmd)
-		}
-		return next(ctx, cmds)
-	}
-}
-
-func (s *Swaps) observe(cmd redis.Cmder) {
-	args := cmd.Args()
-	if !slices.Contains(args, "ifeq") {
-		return
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if args[2] == "" {
-		s.probes++
-	} else {
-		s.fills++
-	}
-	if s.Ignore {
-		args[3], args[4] = args[5], args[6]
-	}
-}
-
-func (s *Swaps) Counts() (probes, fills int) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.probes, s.fills
 }
 
 // Interceptor is a go-redis hook that sees each command before it is sent. An error fails the command's round trip.

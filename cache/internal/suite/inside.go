@@ -7,6 +7,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/internal/engine"
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/cache/internal/store"
@@ -34,24 +35,24 @@ func AwaitIdle(t testing.TB, c *cache.Client) {
 // DropLocal makes all local entries of a client unusable, and changes nothing else.
 func DropLocal(c *cache.Client) {
 	for _, member := range c.Caches() {
-		runtimeOf(c).Lookup(member.Name()).Validity.All.MarkUnverified()
+		runtimeOf(c).FindTiers(member.Name()).Validity.All.MarkUnverified()
 	}
 }
 
 // KnowsEpoch reports whether the epoch is cached.
 func KnowsEpoch[K comparable, V any](c *cache.Cache[K, V]) bool {
-	_, epoch := inside(c).Engine.Validity.Epochs.Current()
+	_, epoch := inside(c).Engine.Tiers.Validity.Epochs.Current()
 	return epoch != 0
 }
 
 // Generation returns the generation of the local tier.
 func Generation[K comparable, V any](c *cache.Cache[K, V]) uint32 {
-	return inside(c).Engine.Validity.Epochs.Local.Now()
+	return inside(c).Engine.Tiers.Validity.Epochs.Local.Now()
 }
 
 // Invalidated reports whether the process has learned of an InvalidateAll since a generation.
 func Invalidated[K comparable, V any](c *cache.Cache[K, V], since uint32) bool {
-	return inside(c).Engine.Validity.Epochs.Local.InvalidatedSince(since) && Generation(c) != since
+	return inside(c).Engine.Tiers.Validity.Epochs.Local.InvalidatedSince(since) && Generation(c) != since
 }
 
 // Poll runs the periodic check of the epochs and tags.
@@ -95,24 +96,23 @@ func RetryEvery(c *cache.Client, d time.Duration) {
 }
 
 // Remember sets the limit of unconfirmed deletes. It must precede the first one.
-func Remember[K comparable, V any](c *cache.Cache[K, V], n int) { inside(c).Engine.Pending.MaxKeys = n }
-
-// DisableSwap makes all fills use scripts, whatever the server supports.
-func DisableSwap(c *cache.Client) { testhook.OfClient(c).Redis.DisableSwap() }
+func Remember[K comparable, V any](c *cache.Cache[K, V], n int) {
+	inside(c).Engine.Tiers.Pending.MaxKeys = n
+}
 
 // ForgetServerClock discards the estimate of the server's clock.
 func ForgetServerClock(c *cache.Client) { runtimeOf(c).Clock.Doubt() }
 
 // RefreshesRunning returns the number of refreshes in progress.
 func RefreshesRunning[K comparable, V any](c *cache.Cache[K, V]) int {
-	return inside(c).Engine.RefreshesRunning()
+	return inside(c).Engine.Reader.Refresher.Running()
 }
 
 // StartRefresh starts the refresh of a key, whether or not it is due.
 func StartRefresh[K comparable, V any](ctx context.Context, c *cache.Cache[K, V], key K) {
 	row := new(local.Row[K, V])
 	row.Key = key
-	inside(c).Engine.Refresh(ctx, inside(c).Loader, []*engine.Row{&row.Entry})
+	inside(c).Engine.Reader.Refresher.Refresh(ctx, inside(c).Loader, []*base.Row{&row.Entry})
 }
 
 // FillScripts are the sources of the two fill scripts.
@@ -155,7 +155,7 @@ func OtherKeyChanger(c *cache.Client) func() {
 
 // RememberRecent sets how many keys are remembered for a failover. It must precede the first write.
 func RememberRecent[K comparable, V any](c *cache.Cache[K, V], n int) {
-	inside(c).Engine.Pending.MaxRecent = n
+	inside(c).Engine.Tiers.Pending.MaxRecent = n
 }
 
 // RememberRecentTags is RememberRecent for tags.
@@ -163,12 +163,12 @@ func RememberRecentTags(c *cache.Client, n int) { runtimeOf(c).Tags.Pending.MaxR
 
 // HasRecent reports whether the cache or its client remembers an invalidation for a failover.
 func HasRecent[K comparable, V any](c *cache.Cache[K, V]) bool {
-	return inside(c).Engine.Pending.Remembers() || runtimeOf(c.Client()).Tags.Pending.Remembers()
+	return inside(c).Engine.Tiers.Pending.Remembers() || runtimeOf(c.Client()).Tags.Pending.Remembers()
 }
 
 // TrustsEpoch reports whether the cache has cached its epoch, which it stops doing once it has handled a gap.
 func TrustsEpoch[K comparable, V any](c *cache.Cache[K, V]) bool {
-	epochs := &inside(c).Engine.Validity.Epochs
+	epochs := &inside(c).Engine.Tiers.Validity.Epochs
 	_, epoch := epochs.Current()
 	return epochs.Seen() != 0 && epoch != 0 // Seen waits for a gap that is being handled
 }

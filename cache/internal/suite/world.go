@@ -100,7 +100,7 @@ func onlyUnconfirmed(err error) bool {
 // WarmUp loads the scripts and lets the client learn the server's clock.
 func (w *World) WarmUp(t testing.TB, i *Instance) {
 	t.Helper()
-	LoadFillScripts(t, w.Server, i.Client)
+	LoadFillScripts(t, w.Server)
 	const key = "warm-up"
 	MustDo(t, i.Set(t.Context(), key, V0))
 	MustDo(t, i.Invalidate(t.Context(), key))

@@ -7,6 +7,7 @@ import (
 	"context"
 
 	"github.com/go-nearside/nearside/cache/internal/engine"
+	"github.com/go-nearside/nearside/cache/internal/engine/loading"
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/group"
@@ -29,7 +30,7 @@ type Cache[K comparable] struct {
 	Engine *engine.Engine
 	Layout keys.Layout
 	Keys   *keys.Encoder[K]
-	Loader engine.Loader
+	Loader loading.Loader
 }
 
 var (

@@ -38,19 +38,29 @@ type Epochs struct {
 }
 
 // Current returns the local generation and the cached epoch, which is 0 if it must be read.
-func (e *Epochs) Current() (since uint32, epoch uint64) {
+func (e *Epochs) Current() (generation uint32, epoch uint64) {
 	now := e.clock.Checked()
-	since, epoch = e.Local.Now(), e.known.Load() // in this order, so that a new generation is never paired with an older epoch
-	if e.noBus && epoch != 0 && now-e.readAt.Load() >= int64(e.trust) {
+	generation = e.Local.Now() // first, so that a new generation is never paired with an older epoch
+	epoch = e.known.Load()
+	if e.noBus && now-e.readAt.Load() >= int64(e.trust) {
 		epoch = 0
 	}
-	return since, epoch
+	return generation, epoch
 }
 
 // cacheable reports whether an epoch that was just read may be reused.
 func (e *Epochs) cacheable() bool {
 	state := e.backend.BusState()
-	return state == store.BusLive || state == store.BusDisabled && e.trust > 0
+	if state == store.BusDisabled {
+		return e.trust > 0
+	}
+	return state == store.BusLive
+}
+
+// cacheLocked caches the highest epoch, as of a read.
+func (e *Epochs) cacheLocked(read EpochRead) {
+	e.readAt.Store(read.at)
+	e.known.Store(e.highest)
 }
 
 // MarkUnverified stops local entries from being served as fresh, because an invalidation may have
@@ -89,7 +99,8 @@ func (e *Epochs) raiseLocked(epoch uint64) {
 		e.raisedFrom = e.Local.Now()
 	}
 	e.invalidateLocked()
-	e.highest, e.raisedTo = epoch, e.Local.Now()
+	e.highest = epoch
+	e.raisedTo = e.Local.Now()
 }
 
 // EpochRead records when a read of the epoch began.
@@ -107,22 +118,32 @@ func (e *Epochs) BeginRead() EpochRead { return EpochRead{e.Local.Now(), e.clock
 func (e *Epochs) Learn(read EpochRead, epoch uint64) (generation uint32, highest uint64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	since, now := read.Generation, e.Local.Now()
-	unmoved := since == now || now == e.raisedTo && since-e.raisedFrom < e.raisedTo-e.raisedFrom
-	nothingMissed := unmoved && e.cacheable()
-	if e.highest == 0 {
+	undisturbed := e.onlyRaisedSinceLocked(read.Generation)
+	switch {
+	case e.highest == 0:
 		e.highest = epoch
-	} else if epoch > e.highest {
+	case epoch > e.highest:
 		e.raiseLocked(epoch)
 	}
-	if nothingMissed {
-		e.readAt.Store(read.at)
-		e.known.Store(e.highest)
+
+	// The stored epoch can be lower than the highest one, if it was lost and the server's clock went back.
+	if !undisturbed {
+		return read.Generation, e.highest
 	}
-	if unmoved {
-		since = e.Local.Now()
+	if e.cacheable() {
+		e.cacheLocked(read)
 	}
-	return since, e.highest // the stored epoch can be lower if it was lost and the server's clock went back
+	return e.Local.Now(), e.highest
+}
+
+// onlyRaisedSinceLocked reports whether nothing but the discovery of epochs has advanced the generation since an
+// earlier one.
+func (e *Epochs) onlyRaisedSinceLocked(generation uint32) bool {
+	now := e.Local.Now()
+	if generation == now {
+		return true
+	}
+	return now == e.raisedTo && generation-e.raisedFrom < e.raisedTo-e.raisedFrom // generations wrap around
 }
 
 // Fetch reads the epoch from the store; see store.Store.Epoch. It returns the results of Learn, or an epoch of 0.
@@ -151,16 +172,19 @@ func (e *Epochs) Reconcile(ctx context.Context, stored, seen uint64) {
 func (e *Epochs) Advance(ctx context.Context, send store.Sender, restore bool) (epoch uint64, err error) {
 	read := e.BeginRead()
 	epoch, err = e.Store.AdvanceEpoch(ctx, send, restore)
+
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	undisturbed := read.Generation == e.Local.Now()
-	if e.invalidateLocked(); err == nil && epoch != 0 {
-		if e.highest = max(e.highest, epoch); undisturbed && e.cacheable() {
-			e.readAt.Store(read.at)
-			e.known.Store(e.highest)
-		}
+	e.invalidateLocked()
+	if err != nil || epoch == 0 {
+		return epoch, err
 	}
-	return epoch, err
+	e.highest = max(e.highest, epoch)
+	if undisturbed && e.cacheable() {
+		e.cacheLocked(read)
+	}
+	return epoch, nil
 }
 
 // Seen returns the highest epoch ever seen.

@@ -163,17 +163,19 @@ func (t *Tags) Receive(message []string) {
 	if !t.used.Load() {
 		return
 	}
-	if changes, ok := store.ParseTagChanges(message); ok {
-		t.Received.Add(uint64(len(changes.Tags)))
-		t.apply(&changes)
-		for hash := range changes.Tags {
-			t.Pending.HeardAt(store.TagMember(hash), int64(changes.Number))
-		}
-		if len(changes.Tags) == 0 {
-			t.Pending.HeardAt("", int64(changes.Number))
-		}
-	} else {
+	changes, ok := store.ParseTagChanges(message)
+	if !ok {
 		t.MarkGap()
+		return
+	}
+
+	t.Received.Add(uint64(len(changes.Tags)))
+	t.apply(&changes)
+	for hash := range changes.Tags {
+		t.Pending.HeardAt(store.TagMember(hash), int64(changes.Number))
+	}
+	if len(changes.Tags) == 0 {
+		t.Pending.HeardAt("", int64(changes.Number))
 	}
 }
 
@@ -190,8 +192,9 @@ func (t *Tags) apply(changes *store.TagChanges) {
 	}
 	for hash, number := range changes.Tags {
 		if number > t.recent[hash] {
-			t.recent[hash], changed = number, true
+			t.recent[hash] = number
 			t.generations.Bump(hash)
+			changed = true
 		}
 	}
 	t.number = max(t.number, changes.Number)

@@ -33,11 +33,19 @@ func (t *Tags) following() bool {
 // Sync catches up on missed invalidations if there may be any. If it reports false, tagged entries
 // from Redis cannot be verified.
 func (t *Tags) Sync(ctx context.Context) bool {
+	if t.upToDate() {
+		return true
+	}
+	return t.Poll(ctx)
+}
+
+// upToDate reports whether the last sync still counts.
+func (t *Tags) upToDate() bool {
 	if t.backend.BusState() == store.BusLive {
-		return t.following() || t.Poll(ctx)
+		return t.following()
 	}
 	at := t.syncedAt.Load()
-	return at != 0 && t.clock.Now()-at < int64(syncTrust) || t.Poll(ctx)
+	return at != 0 && t.clock.Now()-at < int64(syncTrust)
 }
 
 // Poll reads new invalidations from Redis and reports whether it succeeded. It also runs
@@ -46,7 +54,8 @@ func (t *Tags) Poll(ctx context.Context) bool {
 	if !t.used.Load() {
 		return true
 	}
-	gaps, background := t.gaps.Load(), detach.Trace(ctx)
+	gaps := t.gaps.Load()
+	background := detach.Trace(ctx)
 	// A request that was sent before a gap must not be shared after it.
 	done := t.syncs.DoChan(strconv.FormatUint(gaps, 10), func() (any, error) {
 		at := t.clock.Now()
@@ -70,22 +79,28 @@ func (t *Tags) Poll(ctx context.Context) bool {
 // given commands share its first round trip.
 func (t *Tags) CatchUp(ctx context.Context, along ...*transport.Command) error {
 	t.mu.RLock()
-	from, seen, limit := t.synced+1, t.number, syncPage
-	if t.synced == 0 {
+	synced, seen := t.synced, t.number
+	t.mu.RUnlock()
+
+	from, limit := synced+1, syncPage
+	if synced == 0 { // a new process has no entries that the earlier invalidations concern
 		limit = 0
 	}
-	t.mu.RUnlock()
-	routine := t.following() || t.backend.BusState() == store.BusDisabled && t.clock.Now()-t.syncedAt.Load() < int64(routineSync)
-	for ; ; along = nil {
+	polling := t.backend.BusState() == store.BusDisabled && t.clock.Now()-t.syncedAt.Load() < int64(routineSync)
+	readsAll := limit > 0 && (t.following() || polling)
+
+	for {
 		changes, next, err := t.Set.Since(ctx, from, seen, limit, along)
 		if err != nil {
 			return err
 		}
 		t.apply(&changes)
-		if from = next; next == 0 || limit == 0 || !routine {
+		if next == 0 || !readsAll {
 			t.markSynced(changes.Number, next != 0)
 			return nil
 		}
+		from = next
+		along = nil
 	}
 }
 

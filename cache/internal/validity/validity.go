@@ -50,12 +50,16 @@ func (s *Scope) Snapshot(hash uint64) (now Snapshot, epoch uint64) {
 // fails. With latest, it always reads them, and so reflects every confirmed invalidation, even if its message has
 // not arrived.
 func (s *Scope) Fetch(ctx context.Context, latest bool) (now Snapshot, epoch uint64) {
-	if now.Stamp.Cache, epoch = s.Epochs.Current(); latest {
+	now.Stamp.Cache, epoch = s.Epochs.Current()
+	switch {
+	case latest:
 		now.Stamp.Cache, epoch = s.Epochs.Fetch(ctx, s.CatchUp)
-	} else if epoch == 0 {
+	case epoch == 0:
 		now.Stamp.Cache, epoch = s.Epochs.Fetch(ctx, nil)
 	}
-	now.TagsSynced = epoch != 0 && s.SyncTags(ctx)
+	if epoch != 0 {
+		now.TagsSynced = s.SyncTags(ctx)
+	}
 	now.Tags = s.TagStamp()
 	return now, epoch
 }

@@ -4,22 +4,22 @@ package main
 var cacheMutants = []mutant{
 	{
 		name:  "a shared flight is reused",
-		edits: []edit{{"cache/internal/engine/op.go", "op.own.done == nil && !op.own.shared &&", "(op.own.done == nil || op.own.shared) &&"}},
+		edits: []edit{{"cache/internal/engine/reading/reader.go", "op.own.done != nil || op.own.shared ||", "op.own.done != nil && !op.own.shared ||"}},
 		test:  "TestGet_SharedFlightIsNotReused$",
 	},
 	{
 		name:  "a handoff is kept in the local tier",
-		edits: []edit{{"cache/internal/engine/lookup.go", "; f.HandedOff {", "; false {"}},
+		edits: []edit{{"cache/internal/engine/reading/lookup.go", "if f.HandedOff {", "if false {"}},
 		test:  "TestHotKey_WaitersGetTheResultOfARevokedLease$",
 	},
 	{
 		name:  "a handoff is shared with a caller that arrived much later",
-		edits: []edit{{"cache/internal/engine/sharing.go", "case a.handedOff:", "case false:"}},
+		edits: []edit{{"cache/internal/engine/reading/sharing.go", "case a.handedOff:", "case false:"}},
 		test:  "TestHotKey_HandoffIsNotSharedWithLaterCallers$",
 	},
 	{
 		name:  "a Set fails if its tags cannot be verified",
-		edits: []edit{{"cache/internal/engine/write.go", "if row.Tags != nil && e.loader == nil {", "if row.Tags != nil && verdict == validity.Invalid && e.loader == nil {"}},
+		edits: []edit{{"cache/internal/engine/writing/write.go", "!hookFailed && wr.Kind.OnlyCopies", "!hookFailed && verdict == validity.Invalid && wr.Kind.OnlyCopies"}},
 		test:  "TestSet_RepeatsAfterSkippedTagInvalidations$",
 	},
 	{
@@ -29,7 +29,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "a gap does not invalidate reads in flight",
-		edits: []edit{{"cache/internal/engine/local.go", "\trow.Stamp = t.Stamp\n", "\trow.Stamp = t.Stamp\n\trow.Stamp.Cache = e.Validity.All.Now()\n"}},
+		edits: []edit{{"cache/internal/engine/tiers/copies.go", "\trow.Stamp = target.Stamp\n", "\trow.Stamp = target.Stamp\n\trow.Stamp.Cache = t.Validity.All.Now()\n"}},
 		test:  "TestRule5_GapInvalidatesReadsInFlight$",
 	},
 	{
@@ -40,7 +40,7 @@ var cacheMutants = []mutant{
 	{
 		name: "fill after a Redis error",
 		edits: []edit{
-			{"cache/internal/engine/fill.go", "case f.degraded():\n", "case f.why() == WhyBypassed:\n"},
+			{"cache/internal/engine/reading/answer.go", "case f.degraded():\n", "case f.why() == base.WhyBypassed:\n"},
 			{"cache/internal/store/redis_fill.go", "lease := &fill.Request.Granted\n", "lease := &fill.Request.Granted\n\tlease.key = fill.Request.Physical\n"},
 		},
 		test: "TestRule3_RedisIsFilledOnlyUnderALiveLease$",
@@ -55,7 +55,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "messages are ignored, on a cluster",
-		edits: []edit{{"cache/internal/engine/messages.go", "\t\te.evictInvalidated(key)\n", "\t\t_ = key\n"}},
+		edits: []edit{{"cache/internal/engine/tiers/invalidate.go", "\t\tt.evictInvalidated(key)\n", "\t\t_ = key\n"}},
 		test:  "TestHistory_MeetsGuarantees_Long/cluster", in: "./internal/dev/history", flags: []string{"-history.faults=8", "-history.ops=60000"},
 	},
 	{
@@ -66,14 +66,14 @@ var cacheMutants = []mutant{
 	{
 		name: "DegradedTTL is ignored",
 		edits: []edit{
-			{"cache/internal/engine/local.go", "return min(ttl, e.rt.DegradedTTL)", "return ttl"},
-			{"cache/internal/engine/fill.go", "min(life.ttl, e.rt.DegradedTTL)", "life.ttl"},
+			{"cache/internal/engine/tiers/copies.go", "return min(ttl, t.Client.DegradedTTL)", "return ttl"},
+			{"cache/internal/engine/reading/fill.go", "life.TTL = min(life.TTL, fl.Client.DegradedTTL)", ""},
 		},
 		test: "TestFallback_DegradedEntryIsKeptBriefly$",
 	},
 	{
 		name:  "local TTL is not shortened while the bus is down",
-		edits: []edit{{"cache/internal/engine/local.go", "return min(ttl, e.rt.Heartbeat)", "return ttl"}},
+		edits: []edit{{"cache/internal/engine/tiers/copies.go", "return min(ttl, t.Client.Heartbeat)", "return ttl"}},
 		test:  "TestBus_EntryExpiresAfterOneHeartbeatWhileDown$",
 	},
 	{
@@ -84,8 +84,8 @@ var cacheMutants = []mutant{
 	{
 		name: "a load that ends during Close is stored",
 		edits: []edit{
-			{"cache/internal/engine/local.go", "if e.ended() {", "if false {"},
-			{"cache/internal/engine/local.go", "\trow.Stamp = t.Stamp\n", "\trow.Stamp = t.Stamp\n\trow.Stamp.Cache = e.Validity.All.Now()\n"},
+			{"cache/internal/engine/tiers/copies.go", "if t.Ended() {", "if false {"},
+			{"cache/internal/engine/tiers/copies.go", "\trow.Stamp = target.Stamp\n", "\trow.Stamp = target.Stamp\n\trow.Stamp.Cache = t.Validity.All.Now()\n"},
 		},
 		test: "TestClose_ConcurrentUpdateDoesNotFillTheLocalTier$",
 	},
@@ -101,25 +101,25 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "a canceled read keeps its lease",
-		edits: []edit{{"cache/internal/engine/lookup.go", " && f.State != store.StateGranted", ""}},
+		edits: []edit{{"cache/internal/engine/tiers/target.go", "case t.State == store.StateGranted:", "case false:"}},
 		test:  "TestMergedRead_AbandonedLeaseIsReleased$",
 	},
 	{
 		name: "a refresh that looks at the pending deletes first",
 		edits: []edit{
-			{"cache/internal/engine/refresh.go", "\t\tif physical, hash, err :=", "\t\twaits := e.Pending.Any()\n\t\tif physical, hash, err :="},
-			{"cache/internal/engine/refresh.go", "f.mayRead(false) {", "!waits {\n\t\t\t\tf.deletePending = false"},
+			{"cache/internal/engine/reading/refresh.go", "\t\taddress, err := r.Keys.Locate(", "\t\twaits := r.tiers.Pending.Any()\n\t\taddress, err := r.Keys.Locate("},
+			{"cache/internal/engine/reading/refresh.go", "f.MayRead(tiers.ReadOptions{}) {", "!waits {\n\t\t\tf.DeletePending = false"},
 		},
 		test: "TestRule11_RefreshTakesItsGenerationFirst$",
 	},
 	{
 		name:  "a completed flight is shared beyond the local TTL",
-		edits: []edit{{"cache/internal/engine/fill.go", "a.end = now + int64(e.localTTL(ttl, bus, f.degraded()));", "a.end, _ = now+int64(ttl), bus;"}},
+		edits: []edit{{"cache/internal/engine/reading/answer.go", "int64(fl.tiers.LocalTTL(ttl, s.bus, f.degraded()))", "int64(ttl)"}},
 		test:  "TestGet_CompletedFlightExpiresWithLocalTTL$",
 	},
 	{
 		name:  "a batch that loses its leases",
-		edits: []edit{{"cache/internal/engine/read.go", "const MaxBatch = 5_000\n", "const MaxBatch = 5_000_000\n"}},
+		edits: []edit{{"cache/internal/engine/reading/read.go", "const MaxBatch = 5_000\n", "const MaxBatch = 5_000_000\n"}},
 		test:  "TestBatch_LargeBatchOutlastsItsLeaseTTL_Long$",
 	},
 	{
@@ -137,7 +137,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "a load is discarded because of the epoch that it read",
-		edits: []edit{{"cache/internal/engine/flight.go", "\t\tf.Stamp.Cache = now\n", ""}},
+		edits: []edit{{"cache/internal/engine/tiers/target.go", "\t\tt.Stamp.Cache = now\n", ""}},
 		test:  "TestInvalidateAll_KeysAreReloadedOnce$",
 	},
 	{
@@ -152,12 +152,12 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "join a load from before an invalidation of its tags",
-		edits: []edit{{"cache/internal/engine/sharing.go", "own != nil && own.Valid()", "own != nil"}},
+		edits: []edit{{"cache/internal/engine/reading/sharing.go", "own != nil && own.Valid()", "own != nil"}},
 		test:  "TestTags_OvertakenLoadIsNotCached$",
 	},
 	{
 		name:  "a load takes its tag number when it ends",
-		edits: []edit{{"cache/internal/engine/load.go", "\tfilled := make(", "\trun.tags = e.Validity.TagStamp()\n\tfilled := make("}},
+		edits: []edit{{"cache/internal/engine/reading/read.go", "\tfilled := make(", "\trun.tags = r.tiers.Validity.TagStamp()\n\tfilled := make("}},
 		test:  "TestTags_OvertakenLoadIsNotCached$",
 	},
 	{
@@ -177,17 +177,17 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "a local entry gets the full TTL",
-		edits: []edit{{"cache/internal/engine/local.go", "e.localTTL(life.ttl, bus,", "e.localTTL(e.policy.TTL, bus,"}},
+		edits: []edit{{"cache/internal/engine/tiers/copies.go", "t.LocalTTL(life.TTL, bus,", "t.LocalTTL(t.Policy.TTL, bus,"}},
 		test:  "TestRule9",
 	},
 	{
 		name:  "a nested loader outlives its slot",
-		edits: []edit{{"cache/internal/engine/nested.go", "return s.leaveSlot", "s.leaveSlot()\n\t\t\t\treturn func() {}"}},
+		edits: []edit{{"cache/internal/engine/loading/slots.go", "return holder.leaveSlot", "holder.leaveSlot()\n\t\t\treturn func() {}"}},
 		test:  "TestNested_SlotIsHeldUntilTheInnerLoaderReturns",
 	},
 	{
 		name:  "a load slot is released early",
-		edits: []edit{{"cache/internal/engine/loader.go", "\t\tdefer scope.leaveSlot()\n", "\t\tscope.leaveSlot()\n"}},
+		edits: []edit{{"cache/internal/engine/loading/runner.go", "\t\tdefer scope.leaveSlot()\n", "\t\tscope.leaveSlot()\n"}},
 		test:  "TestRule12_SlotIsHeldUntilTheLoaderReturns$",
 	},
 	{
@@ -202,32 +202,32 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "unverifiable tags count as valid",
-		edits: []edit{{"cache/internal/engine/tags.go", "verdict = validity.Unknown", ""}},
+		edits: []edit{{"cache/internal/engine/entry/decode.go", "verdict = validity.Unknown", ""}},
 		test:  "TestTags_NoStaleValueWhileTagNodeIsDown$",
 	},
 	{
 		name:  "consistency: the cached epoch is trusted",
-		edits: []edit{{"cache/internal/engine/lookup.go", "options.latest || f.Epoch == 0", "f.Epoch == 0"}},
+		edits: []edit{{"cache/internal/engine/tiers/target.go", "\t\t\ttarget.Epoch = 0\n", ""}},
 		test:  "TestConsistent_SeesInvalidationsWithoutAMessage",
 	},
 	{
 		name:  "consistency: tags are not read",
-		edits: []edit{{"cache/internal/engine/lookup.go", "read.Tags = e.Validity.CatchUp", ""}},
+		edits: []edit{{"cache/internal/engine/tiers/target.go", "read.Tags = t.Validity.CatchUp", ""}},
 		test:  "TestConsistent_SeesInvalidationsWithoutAMessage",
 	},
 	{
 		name:  "consistency: any running load is shared",
-		edits: []edit{{"cache/internal/engine/sharing.go", "return start.at >= need.since ||", "return true ||"}},
+		edits: []edit{{"cache/internal/engine/reading/sharing.go", "return start.at >= need.since ||", "return true ||"}},
 		test:  "TestConsistent_SeesInvalidationsWithoutAMessage",
 	},
 	{
 		name:  "consistency: nested loads use the local tier",
-		edits: []edit{{"cache/internal/engine/sharing.go", "nested, f.start = mode.Nested, loadStart{now,", "nested, f.start = mode.Default, loadStart{now,"}},
+		edits: []edit{{"cache/internal/engine/reading/sharing.go", "\t\t\tnested = mode.Nested\n", "\t\t\tif r.Kind.Tracked {\n\t\t\t\tnested = mode.Nested\n\t\t\t}\n"}},
 		test:  "TestConsistent_SeesInvalidationsWithoutAMessage",
 	},
 	{
 		name:  "consistency: a local entry is served stale",
-		edits: []edit{{"cache/internal/engine/stale.go", "f.need.since == 0 && ", ""}},
+		edits: []edit{{"cache/internal/engine/reading/stale.go", "!s.Kind.HasLocal || f.need.strict()", "!s.Kind.HasLocal"}},
 		test:  "TestConsistent_WithoutRedis",
 	},
 	{
@@ -237,17 +237,20 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "consistency: a write does not start a session",
-		edits: []edit{{"cache/internal/engine/set.go", "e.rt.extendSession(ctx)", ""}},
+		edits: []edit{{"cache/internal/engine/writing/set.go", "wr.Client.ExtendSession(ctx)", ""}},
 		test:  "TestMiddleware_", in: "./cache/session",
 	},
 	{
-		name:  "consistency: markers are ignored",
-		edits: []edit{{"cache/internal/engine/fill.go", "fill.Expires, fill.Stale, row.Lagging = earlier(fill.Expires, f.expires), 0, true", ""}},
-		test:  "TestReplicaLag_EntryExpires",
+		name: "consistency: markers are ignored",
+		edits: []edit{
+			{"cache/internal/engine/reading/fill.go", "if f.lagLimit != 0 {", "if false {"},
+			{"cache/internal/engine/reading/fill.go", "row.Lagging = f.lagLimit != 0", ""},
+		},
+		test: "TestReplicaLag_EntryExpires",
 	},
 	{
 		name:  "consistency: a late caller shares a load from the replica",
-		edits: []edit{{"cache/internal/engine/sharing.go", "a.expires != 0 && arrived.at", "false && arrived.at"}},
+		edits: []edit{{"cache/internal/engine/reading/sharing.go", " || a.laggedBefore(arrived)", ""}},
 		test:  "TestReplicaLag_EntryExpires",
 	},
 	{
@@ -267,22 +270,22 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "only copy: live entries are evicted before dead ones",
-		edits: []edit{{"cache/internal/local/put.go", "if l.onlyCopies {", "if false {"}},
+		edits: []edit{{"cache/internal/local/put.go", "if l.onlyCopies {\n\t\ts.", "if false {\n\t\ts."}},
 		test:  "TestOpenLocal_DeadEntries",
 	},
 	{
 		name:  "index: a mapping is not confirmed for a new version of its row",
-		edits: []edit{{"cache/index_lookup.go", "(row.Origin == 0 || row.Origin != id.Origin)", "row.Origin == 0"}},
+		edits: []edit{{"cache/index_lookup.go", "row.Origin != 0 && row.Origin == id.Origin", "row.Origin != 0"}},
 		test:  "TestIndex_SoftDelete",
 	},
 	{
 		name:  "refresh: an empty result is stored",
-		edits: []edit{{"cache/internal/engine/refresh_context.go", "\treturn nothing\n", "\treturn false\n"}},
+		edits: []edit{{"cache/internal/engine/reading/fill.go", "!storable || distrusted ||", "!storable || distrusted && false ||"}},
 		test:  "TestRefresh_NeverHides",
 	},
 	{
 		name:  "a late caller shares a slow load while the bus is down",
-		edits: []edit{{"cache/internal/engine/sharing.go", "need.since == 0 && e.tooOld(f, a, arrived)", "false"}},
+		edits: []edit{{"cache/internal/engine/reading/sharing.go", "!op.need.strict() && r.tooOld(f, a, arrived)", "false"}},
 		test:  "TestBus_LateReadOfASlowLoadWhileDown$",
 	},
 	{
@@ -292,7 +295,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "a local entry outlives its Redis expiry",
-		edits: []edit{{"cache/internal/engine/local.go", "row.SetLifetime(expires,", "row.SetLifetime(expires+int64(200*time.Millisecond),"}},
+		edits: []edit{{"cache/internal/engine/tiers/copies.go", "row.SetLifetime(expires,", "row.SetLifetime(expires+int64(200*time.Millisecond),"}},
 		test:  "TestRule9",
 	},
 	{
@@ -302,22 +305,22 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "nested: waits between loads are not recorded",
-		edits: []edit{{"cache/internal/engine/deadlock.go", "\t\tl.waitsFor[other]++\n", ""}},
+		edits: []edit{{"cache/internal/engine/loading/deadlock.go", "\t\tg.waitsFor[other]++\n", ""}},
 		test:  "TestNested_FetchClosures",
 	},
 	{
 		name:  "memory: a failed write removes a later value",
-		edits: []edit{{"cache/internal/store/memory.go", "}) || !conditional", "}) || true"}},
+		edits: []edit{{"cache/internal/store/memory.go", "return removed || !conditional", "return removed || true"}},
 		test:  "TestStore_DeleteOfAFailedWrite", in: "./cache/internal/store",
 	},
 	{
 		name:  "memory: a write is stored without its lease",
-		edits: []edit{{"cache/internal/store/memory.go", "release() || f.Overlap > 0", "release() || true"}},
+		edits: []edit{{"cache/internal/store/memory.go", "held || f.Overlap > 0", "held || true"}},
 		test:  "TestStore_WriterRevokes", in: "./cache/internal/store",
 	},
 	{
 		name:  "a compact entry has no version",
-		edits: []edit{{"cache/internal/store/frame_compact.go", " sectionVersion: f.Version,", ""}},
+		edits: []edit{{"cache/internal/store/frame_compact.go", "\t\tsectionVersion:      f.Version,\n", ""}},
 		test:  "TestStore_HigherVersionIsProtectedUntilInvalidated$", in: "./cache/internal/store",
 	},
 }

@@ -5,53 +5,53 @@ package main
 var consistencyMutants = []mutant{
 	{
 		name:  "a lagging local row confirms a page",
-		edits: []edit{{"cache/internal/engine/dependency.go", "row.Lagging || ", ""}},
+		edits: []edit{{"cache/internal/engine/tracking/list.go", " || row.Lagging", ""}},
 		test:  "TestNested_LaggingRowConfirmsAnOlderPageOnlyDuringTheLag",
 	},
 	{
 		name:  "a lagging row confirms a stale page for RetryAfter",
-		edits: []edit{{"cache/internal/engine/stale.go", "a.expires != 0 || ", ""}},
+		edits: []edit{{"cache/internal/engine/reading/stale.go", " || value.LagLimit != 0", ""}},
 		test:  "TestNested_LaggingRowConfirmsAnOlderPageOnlyDuringTheLag",
 	},
 	{
 		name:  "a page that a lagging row confirmed is kept as stale",
-		edits: []edit{{"cache/internal/engine/lookup.go", "life.staleEnd = 0", "_ = life"}},
+		edits: []edit{{"cache/internal/engine/reading/lookup.go", "life.StaleEnd = 0", ""}},
 		test:  "TestNested_LaggingRowConfirmsAnOlderPageOnlyDuringTheLag",
 	},
 	{
 		name:  "a verified page forgets the lag of its rows",
-		edits: []edit{{"cache/internal/engine/tags.go", "expires: inner.expires,", ""}},
+		edits: []edit{{"cache/internal/engine/reading/lookup.go", "LagLimit:    inner.LagLimit,", ""}},
 		test:  "TestNested_LaggingRowConfirmsAnOlderPageOnlyDuringTheLag",
 	},
 	{
 		name:  "dependencies: an entry from Redis is not verified",
-		edits: []edit{{"cache/internal/engine/dependency_verify.go", "if !c.matches(digest, origin) {", "if !c.matches(digest, origin) && false {"}},
+		edits: []edit{{"cache/internal/engine/tracking/verification.go", "if !c.matches(digest, origin) {", "if !c.matches(digest, origin) && false {"}},
 	},
 	{
 		name:  "dependencies: a local copy is not verified",
-		edits: []edit{{"cache/internal/engine/dependency.go", "if d.checked.Load() == changes {", "if changes != 0 {"}},
+		edits: []edit{{"cache/internal/engine/tracking/list.go", "if l.checked.Load() == changes {", "if changes != 0 {"}},
 	},
 	{
 		name:  "dependencies: indirect ones are not recorded",
-		edits: []edit{{"cache/internal/engine/dependency_record.go", "dependenciesOf(a.Row.Tags); inner != nil {", "dependenciesOf(a.Row.Tags); inner != nil && false {"}},
+		edits: []edit{{"cache/internal/engine/tracking/record.go", "r.inheritLocked(ListOf(read.Row.Tags))", ""}},
 	},
 	{
 		name:  "dependencies: the tags of an inner entry are ignored",
-		edits: []edit{{"cache/internal/engine/dependency_verify.go", "if verdict == validity.Valid && c.Tagged {", "if false {"}},
+		edits: []edit{{"cache/internal/engine/tracking/verification.go", "verdict = v.checkTags(c)", ""}},
 	},
 	{
 		name:  "dependencies: a consistent read accepts local copies",
-		edits: []edit{{"cache/internal/engine/dependency_verify.go", "if v.consistent || d.engine.Local == nil {", "if d.engine.Local == nil {"}},
+		edits: []edit{{"cache/internal/engine/tracking/verification.go", "if v.Consistent || ", "if "}},
 		test:  "TestDependencies_ConsistentReadVerifiesInRedis$",
 	},
 	{
 		name:  "dependencies: a caller shares a load whose row was invalidated",
-		edits: []edit{{"cache/internal/engine/sharing.go", "if deps != nil && a.ticket <= arrived.ticket &&", "if deps != nil && false &&"}},
+		edits: []edit{{"cache/internal/engine/reading/sharing.go", "a.ticket <= arrived.ticket", "false"}},
 		test:  "TestDependencies_CallerDoesNotShareALoadWhoseRowWasInvalidated$",
 	},
 	{
 		name:  "dependencies: a copy outlives its inner entry",
-		edits: []edit{{"cache/internal/engine/local.go", "min(expires, deps.until)", "expires"}},
+		edits: []edit{{"cache/internal/engine/tiers/copies.go", "min(expires, inner.Until())", "expires"}},
 		test:  "TestDependencies_OuterEntryEndsWithTheInnerOne$",
 	},
 	{
@@ -61,22 +61,22 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "dependencies: an index lookup ignores the row's origin",
-		edits: []edit{{"cache/index_lookup.go", "&a.Answer, true)", "&a.Answer, false)"}},
+		edits: []edit{{"cache/index_lookup.go", "ObserveByOrigin(", "Observe("}},
 		test:  "TestDependencies_IndexLookupFollowsAnyInvalidationOfItsRow$",
 	},
 	{
 		name:  "dependencies: a value with an untrackable read is stored",
-		edits: []edit{{"cache/internal/engine/dependency_record.go", "if r.problem = problem; problem != nil {", "if problem != nil {"}},
+		edits: []edit{{"cache/internal/engine/tracking/record.go", "\t\tr.problem = problem\n", "\t\treturn problem == nil\n"}},
 		test:  "TestDependencies_ValueIsNotCachedIfAReadCannotBeTracked_Long$",
 	},
 	{
 		name:  "dependencies: a refresh changes a row unnoticed",
-		edits: []edit{{"cache/internal/engine/dependency.go", "inner.Local.ReportChanges()", ""}},
+		edits: []edit{{"cache/internal/engine/tracking/list.go", "d.inner.Local.ReportChanges()", ""}},
 		test:  "TestDependencies_RefreshThatChangesARowReachesOuterEntries$",
 	},
 	{
 		name:  "repair: a set value is hidden while its repair is pending",
-		edits: []edit{{"cache/internal/engine/read.go", " || mayProbe && e.maySpareSetValue(ops)", ""}},
+		edits: []edit{{"cache/internal/engine/reading/read.go", ", need.mayProbe() && r.maySpareSetValue(ops)", ""}},
 		test:  "TestRepair_SetValuesStayReadableWhileItIsPending$",
 	},
 	{
@@ -86,51 +86,51 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "nested: the lag limit of an inner entry is not passed on",
-		edits: []edit{{"cache/internal/engine/load.go", "capByInnerEntries(flights, scope, run)", ""}},
+		edits: []edit{{"cache/internal/engine/reading/load.go", "run.At(i).LagLimit", "0"}},
 		test:  "TestNested_OuterEntryExpiresWithTheLagMarkerOfAnInnerOne$",
 	},
 	{
 		name:  "nested: a separate load has no lag limit",
-		edits: []edit{{"cache/internal/engine/deadlock.go", "e.loadWithLagLimit(", "e.loadInCaller("}},
+		edits: []edit{{"cache/internal/engine/reading/unshared.go", "a.LagLimit = base.Earlier(a.LagLimit, lag.Limit(0))", ""}},
 		test:  "TestNested_LagMarkerAppliesToAKeyOfTheSameBatch$",
 	},
 	{
 		name:  "hedge: a new lease inherits the delay of the previous one",
-		edits: []edit{{"cache/internal/engine/wait.go", "w.holder != unknown && w.holder != holder", "false"}},
+		edits: []edit{{"cache/internal/engine/reading/waiters.go", "w.holder != unknown && w.holder != holder", "false"}},
 		test:  "TestHedge_DelayRestartsWithEachLease$",
 	},
 	{
 		name:  "nested: a loader never waits for a lease",
-		edits: []edit{{"cache/internal/engine/wait.go", " || !e.mayBlockHolder(0)", ""}},
+		edits: []edit{{"cache/internal/engine/reading/wait.go", " || !r.runner.MayBlockHolder(0)", ""}},
 		test:  "TestNested_InstancesShareTheLoadOfAnInnerKey$",
 	},
 	{
 		name:  "repair: subscribers forget what they hear",
-		edits: []edit{{"cache/internal/engine/messages.go", "if e.loader != nil || e.fetched.Load() {", "if false {"}},
+		edits: []edit{{"cache/internal/engine/tiers/invalidate.go", "if t.mayHaveLoadedValues() {", "if false {"}},
 	},
 	{
 		name:  "repair: every subscriber repeats every delete",
-		edits: []edit{{"cache/internal/pending/replay.go", "r.shared && (!onlyLoaded", "false && (!onlyLoaded"}},
+		edits: []edit{{"cache/internal/pending/replay.go", "r.shared && covered", "false && covered"}},
 		test:  "TestRepair_SubscribersTakeTurns_Long$",
 	},
 	{
 		name:  "repair: a value that was set is deleted",
-		edits: []edit{{"cache/internal/pending/replay.go", "store.OnlyLoaded, true", "store.Unlimited, true"}},
+		edits: []edit{{"cache/internal/pending/replay.go", "r.cutoff = store.OnlyLoaded", "r.cutoff = store.Unlimited"}},
 		test:  "TestRepair_WithoutALoaderDeletesOnlyFetchedValues$",
 	},
 	{
 		name:  "repair: a stub counts as a loader",
-		edits: []edit{{"cache/internal/engine/reloadable.go", "!isBlank(e.values.Of(r.Row), maxBlankDepth)", "true"}},
+		edits: []edit{{"cache/internal/engine/loading/blank.go", "!isBlank(c.Values.Of(result.Row), maxBlankDepth)", "true"}},
 		test:  "TestReplay_SparesValuesAfterEveryKindOfInvalidation_Long$",
 	},
 	{
 		name:  "repair: a loader that works counts as a stub",
-		edits: []edit{{"cache/internal/engine/loader.go", "e.noteReloadable(&out)", ""}},
+		edits: []edit{{"cache/internal/engine/loading/classify.go", "c.tiers.NoteReloadable()", ""}},
 		test:  "TestRepair_DeletesValuesThatWereSetIfTheLoaderWorks$",
 	},
 	{
 		name:  "repair: a subscriber does not restore the epoch",
-		edits: []edit{{"cache/internal/engine/messages.go", "e.rt.Work.Go(e.rememberEpoch)", ""}},
+		edits: []edit{{"cache/internal/engine/tiers/invalidate.go", "t.Client.Work.Go(v.rememberEpoch)", ""}},
 		test:  "TestRepair_SubscriberRepeatsEveryKindOfInvalidation$",
 	},
 	{
@@ -145,20 +145,20 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "context: a lock allows local hits",
-		edits: []edit{{"cache/internal/engine/consistency.go", "consistent = consistent || since < rt.staleWindow()", ""}},
+		edits: []edit{{"cache/internal/engine/base/consistency.go", "consistent = consistent || since < c.staleWindow()", ""}},
 	},
 	{
 		name:  "context: the job of a transaction reads the cache",
-		edits: []edit{{"cache/internal/engine/consistency.go", "return levelSource", "return levelConsistent"}},
+		edits: []edit{{"cache/internal/engine/base/consistency.go", "return LevelSource", "return LevelConsistent"}},
 	},
 	{
 		name:  "read order: a load keeps the older local copy",
-		edits: []edit{{"cache/internal/engine/fill.go", "e.copies.HidePredecessor(f.Hash, fill.Entry)", ""}},
+		edits: []edit{{"cache/internal/engine/reading/answer.go", "fl.tiers.Local.HidePredecessor(f.Hash, fill.Entry)", ""}},
 		test:  "TestReadOrder_LoadHides",
 	},
 	{
 		name:  "read order: the lifetime of a copy counts from its fill",
-		edits: []edit{{"cache/internal/engine/fill.go", "e.unverifiedSince(fill.Entry.Loaded, fillLifetime(fill, now))", "fillLifetime(fill, now)"}},
+		edits: []edit{{"cache/internal/engine/reading/fill.go", "fl.tiers.UnverifiedSince(fill.Entry.Loaded, tiers.FillLifetime(fill, sent))", "tiers.FillLifetime(fill, sent)"}},
 		test:  "TestReadOrder_LateFill",
 	},
 	{

@@ -10,17 +10,17 @@ var dataMutants = []mutant{
 	},
 	{
 		name:  "a superseded Set is not replayed",
-		edits: []edit{{"cache/internal/engine/write.go", " || err == store.ErrSuperseded) &&", ") &&"}},
+		edits: []edit{{"cache/internal/engine/writing/write.go", "store.Applied(err) || err == store.ErrSuperseded", "store.Applied(err)"}},
 		test:  "TestReplay_CoversASupersededSet",
 	},
 	{
 		name:  "a Set with an outdated epoch replaces a later value",
-		edits: []edit{{"cache/internal/engine/write.go", "if w.lastWins && e.Validity", "if false && e.Validity"}},
+		edits: []edit{{"cache/internal/engine/writing/write.go", "w.lastWins && wr.cacheInvalidated(w)", "false"}},
 		test:  "TestSet_WithAnOutdatedEpochKeepsALaterValue",
 	},
 	{
 		name:  "a Set ignores the newer epoch under its lease",
-		edits: []edit{{"cache/internal/engine/write.go", "w.lastWins && w.Granted.NewerEpoch", "false"}},
+		edits: []edit{{"cache/internal/engine/writing/write.go", "w.lastWins && w.Granted.NewerEpoch", "false"}},
 		test:  "TestSet_WithAnOutdatedEpochKeepsALaterValue",
 	},
 	{
@@ -40,21 +40,21 @@ var dataMutants = []mutant{
 	},
 	{
 		name:  "data: a conditional write uses the cached epoch",
-		edits: []edit{{"cache/internal/engine/conditional.go", "e.lookupFinal(ctx, reads, e.loader == nil)", "e.lookupFinal(ctx, reads, false)"}},
+		edits: []edit{{"cache/internal/engine/writing/swap.go", "Probe(ctx, keys, s.Kind.OnlyCopies)", "Probe(ctx, keys, false)"}},
 		test:  "TestConditional_FollowsEveryKind",
 	},
 	{
 		name:  "data: a conditional write keeps the local copy",
-		edits: []edit{{"cache/internal/engine/conditional.go", "if !w.Loaded && !lost {", "if false {"}},
+		edits: []edit{{"cache/internal/engine/writing/swap.go", "\ts.tiers.Evict(hash)\n\n", ""}},
 	},
 	{
 		name:  "data: a Take is not replayed",
-		edits: []edit{{"cache/internal/engine/conditional.go", "e.Pending.Confirm(c.physical, c.sequence, w.ReplayCutoff)", ""}},
+		edits: []edit{{"cache/internal/engine/writing/swap.go", "s.tiers.Pending.Confirm(c.address.Physical, c.sequence, swap.ReplayCutoff)", ""}},
 		test:  "TestTake_IsReplayed",
 	},
 	{
 		name:  "data: a Replace renews the TTL",
-		edits: []edit{{"cache/internal/engine/conditional.go", "condition == Replace && w.Expires == 0 && e.values.TTLFor == nil", "false"}},
+		edits: []edit{{"cache/internal/engine/writing/conditional.go", "condition == Replace && !ownLifetime", "false && !ownLifetime"}},
 	},
 	{
 		name:  "data: a Replace counts as a new write",
@@ -63,30 +63,30 @@ var dataMutants = []mutant{
 	},
 	{
 		name:  "data: a deadline is served stale",
-		edits: []edit{{"cache/internal/engine/lifetime.go", "fill.Stale = min(fill.Stale, left-fill.TTL)", ""}},
+		edits: []edit{{"cache/internal/engine/entry/lifetime.go", "fill.Stale = min(fill.Stale, left-fill.TTL)", ""}},
 		test:  "TestDeadline_IsExact",
 	},
 	{
 		name:  "data: a deadline is jittered",
-		edits: []edit{{"cache/internal/engine/lifetime.go", "fill.TTL = left", "fill.TTL = p.jittered(left)"}},
+		edits: []edit{{"cache/internal/engine/entry/lifetime.go", "fill.TTL = left", "fill.TTL = p.Jittered(left)"}},
 	},
 	{
 		name:  "data: any placeholder confirms a live object",
-		edits: []edit{{"cache/internal/engine/local_only.go", "row.Digest != placeholderDigest(f.Origin(), tagHashes(row)) || ", ""}},
+		edits: []edit{{"cache/internal/engine/reading/lookup.go", " || row.Digest != entry.PlaceholderDigest(f.Origin(), row)", ""}},
 	},
 	{
 		name:  "data: a placeholder outlasts the invalidation of a tag",
-		edits: []edit{{"cache/internal/engine/local_only.go", "fill.Placeholder = origin", ""}},
+		edits: []edit{{"cache/internal/engine/reading/fill.go", "fill.Placeholder = origin", ""}},
 		test:  "TestLocalOnly_IsADependency",
 	},
 	{
 		name:  "data: live objects with different tags have one digest",
-		edits: []edit{{"cache/internal/engine/local_only.go", "sum += hash", "_ = hash"}},
+		edits: []edit{{"cache/internal/depend/depend.go", "sum += hash", "_ = hash"}},
 		test:  "TestLocalOnly_ObjectWithOtherTags",
 	},
 	{
 		name:  "data: the dependencies of a live object are not verified",
-		edits: []edit{{"cache/internal/engine/local_only.go", "deps != nil && !e.verifyList(ctx, deps.encoded)", "deps != nil && false"}},
+		edits: []edit{{"cache/internal/engine/reading/lookup.go", "!fi.verifier.Confirms(ctx, list)", "false"}},
 		test:  "TestLocalOnly_BuiltFromRows",
 	},
 	{

@@ -34,7 +34,7 @@ var otherMutants = []mutant{
 	},
 	{
 		name:  "a strict window expires requests early",
-		edits: []edit{{"ratelimit/limit.go", "strictTicks+1, l.Count", "strictTicks, l.Count"}},
+		edits: []edit{{"ratelimit/limit.go", "b.u = strictTicks + 1", "b.u = strictTicks"}},
 		test:  "TestStrict_NoIntervalExceedsLimit_Long$", in: "./ratelimit",
 	},
 	{
@@ -59,7 +59,7 @@ var otherMutants = []mutant{
 	},
 	{
 		name:  "codec: the fast path reuses a block of strings",
-		edits: []edit{{"internal/codec/fast.go", "s.block, s.expected, s.copied = nil,", "s.block, s.expected, s.copied = s.block[:0],"}},
+		edits: []edit{{"internal/codec/fast.go", "s.block = nil", "s.block = s.block[:0]"}},
 		test:  "TestDecode_ValuesShareNoMemory", in: "./internal/codec",
 	},
 	{

@@ -11,27 +11,27 @@ var simulationMutants = []mutant{
 	},
 	{
 		name:  "the local tier is filled without a generation check",
-		edits: []edit{{"cache/internal/engine/local.go", "row.Stamp = t.Stamp", "row.Stamp = e.Validity.Now(t.Hash)"}},
+		edits: []edit{{"cache/internal/engine/tiers/copies.go", "row.Stamp = target.Stamp", "row.Stamp = t.Validity.Now(target.Hash)"}},
 	},
 	{
 		name:  "a superseded flight is joined",
-		edits: []edit{{"cache/internal/engine/flight.go", "if f.Stamp.Covers(mine.Stamp) &&", "if"}},
+		edits: []edit{{"cache/internal/engine/reading/flight.go", "!other.Stamp.Covers(mine.Stamp) || ", ""}},
 	},
 	{
 		name:  "the result of a revoked lease is not handed off",
-		edits: []edit{{"cache/internal/engine/load.go", "e.store.HandOff(g.values, revoked)", ""}},
+		edits: []edit{{"cache/internal/engine/reading/fill.go", "fl.tiers.Store.HandOff(ctx, revoked)", ""}},
 	},
 	{
-		name:  "a compare-and-set does not compare",
-		edits: []edit{{"cache/internal/store/redis_fill_swap.go", `"ifeq", fill.Request.Granted.frame, `, ""}},
+		name:  "an Update whose cache lags does not count as committed",
+		edits: []edit{{"cache/errors.go", "return ok && update.committed", "return ok && update.committed && false"}},
 	},
 	{
 		name:  "no action on a gap",
-		edits: []edit{{"cache/monitor.go", "cache.Validity.Epochs.MarkUnverified()", "_ = cache"}},
+		edits: []edit{{"cache/monitor.go", "cache.Tiers.Validity.Epochs.MarkUnverified()", "_ = cache"}},
 	},
 	{
 		name:  "local first, then Redis",
-		edits: []edit{{"cache/internal/engine/invalidate.go", "t.Evict(physical[i : i+1])", ""}},
+		edits: []edit{{"cache/internal/engine/tiers/invalidate.go", "d.Evict(physical[i : i+1])", ""}},
 	},
 	{
 		name:  "message before delete",
@@ -50,7 +50,7 @@ var simulationMutants = []mutant{
 	},
 	{
 		name:  "messages are ignored",
-		edits: []edit{{"cache/internal/engine/messages.go", "\t\te.evictInvalidated(key)\n", "\t\t_ = key\n"}},
+		edits: []edit{{"cache/internal/engine/tiers/invalidate.go", "\t\tt.evictInvalidated(key)\n", "\t\t_ = key\n"}},
 	},
 	{
 		name:  "a batch that leaves keys out",
@@ -58,7 +58,7 @@ var simulationMutants = []mutant{
 	},
 	{
 		name:  "a collision of generations removes a local entry",
-		edits: []edit{{"cache/internal/local/tier.go", "e.Expires <= now || !l.Current(e) ||", "e.Expires <= now || !l.Current(e) || !l.stamps.Fresh(e.Stamp, hash) ||"}},
+		edits: []edit{{"cache/internal/local/tier.go", "if e == nil || e.Expires <= now {\n\t\treturn nil\n\t}\n\tif !l.Current(e) ||", "if e == nil || e.Expires <= now {\n\t\treturn nil\n\t}\n\tif !l.Current(e) || !l.stamps.Fresh(e.Stamp, hash) ||"}},
 	},
 	{
 		name: "a late Set is stored under the lease of any writer",
@@ -72,17 +72,17 @@ var simulationMutants = []mutant{
 	{
 		name: "16 missing keys stand for their whole batch",
 		edits: []edit{
-			{"cache/internal/engine/loader.go", "\t\te.warnBatch()\n\t\treturn loadEach(", "\t\tsample := loadEach(scope, keys[:min(len(keys), 16)], func(key Key) Loaded { return e.loadAndClassify(scope, loader, []Key{key}) })\n\t\tif len(keys) > 16 && !slices.ContainsFunc(sample.Results, func(r Result) bool { return r.Err != ErrNotFound }) {\n\t\t\treturn Loaded{Err: ErrNotFound, Foreign: 1}\n\t\t}\n\t\treturn loadEach("},
-			{"cache/internal/engine/loader.go", "\t\"sync\"\n", "\t\"slices\"\n\t\"sync\"\n"},
+			{"cache/internal/engine/loading/classify.go", "\t\tc.warnBatch()\n\t\treturn loadEach(", "\t\tsample := loadEach(scope, keys[:min(len(keys), 16)], func(key base.Key) Loaded { return c.load(scope, loader, []base.Key{key}) })\n\t\tif len(keys) > 16 && !slices.ContainsFunc(sample.Results, func(r Result) bool { return r.Err != base.ErrNotFound }) {\n\t\t\treturn Loaded{Err: base.ErrNotFound, Foreign: 1}\n\t\t}\n\t\treturn loadEach("},
+			{"cache/internal/engine/loading/classify.go", "\t\"sync/atomic\"\n", "\t\"slices\"\n\t\"sync/atomic\"\n"},
 		},
 	},
 	{
 		name:  "a slow load is shared beyond the bound while the bus is down",
-		edits: []edit{{"cache/internal/engine/sharing.go", "need.since == 0 && e.tooOld(f, a, arrived)", "need.since == 0 && arrived.maxAge != e.rt.Heartbeat && e.tooOld(f, a, arrived)"}},
+		edits: []edit{{"cache/internal/engine/reading/sharing.go", "!op.need.strict() && r.tooOld(", "!op.need.strict() && arrived.maxAge != r.Client.Heartbeat && r.tooOld("}},
 	},
 	{
 		name:  "only a loader's own chain is checked for deadlocks",
-		edits: []edit{{"cache/internal/engine/deadlock.go", "\t\tl.waitsFor[other]++\n", ""}},
+		edits: []edit{{"cache/internal/engine/loading/deadlock.go", "\t\tg.waitsFor[other]++\n", ""}},
 	},
 	{
 		name:  "lookups of an unknown key bypass MaxLoads",
@@ -94,6 +94,6 @@ var simulationMutants = []mutant{
 	},
 	{
 		name:  "local entries outlive Redis by 200 ms",
-		edits: []edit{{"cache/internal/engine/local.go", "row.SetLifetime(expires,", "row.SetLifetime(expires+int64(200*time.Millisecond),"}},
+		edits: []edit{{"cache/internal/engine/tiers/copies.go", "row.SetLifetime(expires,", "row.SetLifetime(expires+int64(200*time.Millisecond),"}},
 	},
 }

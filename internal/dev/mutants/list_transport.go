@@ -9,7 +9,7 @@ var transportMutants = []mutant{
 	},
 	{
 		name:  "nothing is replayed after a failover",
-		edits: []edit{{"cache/internal/pending/replay.go", "if len(records) > 0 && q.addReplayed(records) {", "if false {"}},
+		edits: []edit{{"cache/internal/pending/replay.go", "if len(records) == 0 {", "if true {"}},
 		test:  "TestReplay_FailoverThatLosesADelete/Invalidate$",
 	},
 	{
@@ -54,7 +54,7 @@ var transportMutants = []mutant{
 	},
 	{
 		name:  "group commit combines the keys of different cluster nodes",
-		edits: []edit{{"cache/internal/pending/submit.go", " && (q.OneNode || !q.rt.Redis.Topology().Clustered)", ""}},
+		edits: []edit{{"cache/internal/pending/submit.go", "return q.OneNode || !q.rt.Redis.Topology().Clustered", "return true"}},
 		test:  "TestTransport_PausedNodeDoesNotDelayOtherInvalidations$",
 	},
 	{
@@ -107,7 +107,7 @@ var transportMutants = []mutant{
 	},
 	{
 		name:  "an unconfirmed delete is forgotten",
-		edits: []edit{{"cache/internal/engine/read.go", "= sequence != 0, cutoff", "= sequence < 0, cutoff"}},
+		edits: []edit{{"cache/internal/engine/tiers/target.go", "DeletePending = sequence != 0", "DeletePending = sequence < 0"}},
 	},
 	{
 		name:  "a Set is replayed as an unconditional delete",

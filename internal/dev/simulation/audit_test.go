@@ -18,7 +18,7 @@ func newAuditGenerator(seed uint64) *generator {
 	g := &generator{Rand: rand.New(rand.NewPCG(seed, 1))}
 	g.config = config{
 		Processes: 3, Keys: 50, Caches: []cacheName{rows}, Heartbeat: 500 * time.Millisecond, MaxLoads: 8, Loader: batchLoader,
-		MaxDelay: 2 * time.Millisecond, MaxQuery: 20 * time.Millisecond, CompareAndSet: g.chance(0.5),
+		MaxDelay: 2 * time.Millisecond, MaxQuery: 20 * time.Millisecond,
 		Policy: cache.Policy{TTL: time.Hour, NegativeTTL: time.Hour, AuditRate: 1, AuditLimit: 10_000},
 	}
 	return g

@@ -191,6 +191,9 @@ func (p *process) update(ctx context.Context, s *step, name cacheName) (c *call,
 			time.Sleep(s.duration / 2)
 			return p.newValue(c, s.keys[0], func(o *origin) { o.setRow(after) }), nil
 		})
+		if cache.Committed(err) != ok { // no rule explains such an error
+			return fmt.Errorf("the commit has succeeded: %t, but Committed disagrees about: %v", ok, err)
+		}
 		return err
 	})
 	return c, before, after, ok

@@ -14,7 +14,7 @@ import (
 )
 
 // redisServer is one Redis process. miniredis implements the data commands, and is called synchronously so that
-// it adds no goroutines. Scripts, pub/sub, IFEQ and INFO are implemented here. All methods require world.mu.
+// it adds no goroutines. Scripts, pub/sub and INFO are implemented here. All methods require world.mu.
 type redisServer struct {
 	w       *world
 	id      int
@@ -120,12 +120,6 @@ func (s *redisServer) execute(c *conn, reply *server.Peer, args []string) {
 			reply.WriteBulk("subscribe")
 			reply.WriteBulk(channel)
 			reply.WriteInt(len(c.channels))
-		}
-	case name == "set" && len(args) > 4 && args[3] == "ifeq" && s.w.config.CompareAndSet:
-		if stored, err := s.data.Get(args[1]); err != nil || stored != args[4] {
-			reply.WriteNull()
-		} else {
-			s.data.Server().Dispatch(reply, slices.Concat(args[:3], args[5:]))
 		}
 	case name == "publish":
 		reply.WriteInt(s.publish(args[1], args[2]))

@@ -81,12 +81,11 @@ type config struct {
 	Spellings        bool      // each process has its own spelling of a key, which Hooks.Normalize removes
 	IndexNegativeTTL time.Duration
 
-	MaxDelay      time.Duration        // of a message in one direction, without faults
-	MaxQuery      time.Duration        // of the database, without faults
-	TLS           bool                 // the client cannot detect that an idle connection was closed
-	CompareAndSet bool                 // the server has SET with IFEQ
-	Formats       [2]cache.EntryFormat // of the processes in even and odd slots
-	Anonymous     bool                 // scripts cannot call INFO, so any reconnect looks like a failover
+	MaxDelay  time.Duration        // of a message in one direction, without faults
+	MaxQuery  time.Duration        // of the database, without faults
+	TLS       bool                 // the client cannot detect that an idle connection was closed
+	Formats   [2]cache.EntryFormat // of the processes in even and odd slots
+	Anonymous bool                 // scripts cannot call INFO, so any reconnect looks like a failover
 }
 
 const noParent = -1

@@ -30,7 +30,6 @@ var simplifications = []func(*config){
 	func(c *config) { c.TwoSchemas = false },
 	func(c *config) { c.TLS = false },
 	func(c *config) { c.Anonymous = false },
-	func(c *config) { c.CompareAndSet = false },
 	func(c *config) { c.Formats = config{}.Formats },
 	func(c *config) { c.Replica, c.Policy.ReplicaLag = "", 0 },
 	func(c *config) { c.Loader = batchLoader },

@@ -3,7 +3,6 @@ package data
 import (
 	"context"
 	"errors"
-	"fmt"
 	"math"
 	"strings"
 	"testing"
@@ -82,21 +81,11 @@ func TestCompact_KeepsExtremeNumbersOnACluster(t *testing.T) {
 	}
 }
 
-// If the server has compare-and-set, the fills whose leases have changed are repeated with the script.
+// The fills of one round trip have different outcomes, depending on what has happened to each lease.
 func TestFill_CountsEachKeyOfAMixedBatchOnce(t *testing.T) {
-	w, hook, ctx := NewWorld(t), &Swaps{}, t.Context()
+	w, ctx := NewWorld(t), t.Context()
 	admin := w.Server.Admin()
-	a, b := w.Instance(t, func(s *Setup) { s.Hook = hook }), w.Instance(t)
-	loads := 0
-	Eventually(t, "the server is probed", func() bool {
-		loads++
-		key := fmt.Sprint("k", loads)
-		w.Put(key, V1)
-		a.MustGet(t, key, V1)
-		AwaitIdle(t, a.Client)
-		probes, _ := hook.Counts()
-		return probes > 0
-	})
+	a, b := w.Instance(t), w.Instance(t)
 	keys := []string{"untouched", "awaited", "invalidated", "overwritten", "list"}
 	for _, key := range keys {
 		w.Put(key, V1)

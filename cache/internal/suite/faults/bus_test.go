@@ -230,7 +230,7 @@ func TestBus_ExactCommandsPerCall(t *testing.T) {
 		return err
 	}
 	Eventually(t, "the first beat", func() bool { return a.Bus().Live() && published(t, server) == 1 })
-	LoadFillScripts(t, server, a)
+	LoadFillScripts(t, server)
 	for _, teach := range []func() error{get(0), update, func() error { return users.Invalidate(ctx, 1) }} {
 		MustDo(t, teach())
 	}

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
-	"github.com/go-nearside/nearside/cache/internal/engine"
+	"github.com/go-nearside/nearside/cache/internal/engine/loading"
 	. "github.com/go-nearside/nearside/cache/internal/suite"
 )
 
@@ -41,12 +41,12 @@ func TestNested_DepthIsLimited_Long(t *testing.T) {
 	ctx := context.WithValue(t.Context(), tenantKey{}, "acme")
 	for _, ctx := range []context.Context{ctx, cache.Bypass(ctx)} {
 		chain := newChain(t)
-		_, err := chain.Get(ctx, engine.MaxDepth+1)
+		_, err := chain.Get(ctx, loading.MaxDepth+1)
 		MustRefuse(t, err)
 		if len(err.Error()) > 200 {
 			t.Errorf("the error has %d bytes", len(err.Error()))
 		}
-		if got := Must(chain.Get(ctx, engine.MaxDepth)); got != engine.MaxDepth {
+		if got := Must(chain.Get(ctx, loading.MaxDepth)); got != loading.MaxDepth {
 			t.Errorf("got %d", got)
 		}
 	}

@@ -28,7 +28,7 @@ func TestLoader_InheritsProfilerLabels(t *testing.T) {
 			t.Fatal(err)
 		}
 		AwaitIdle(t, i.Client)
-		for _, part := range []string{").callLoader.func", ").resolve"} {
+		for _, part := range []string{"(*Runner).start.func", ").resolve"} {
 			found := false
 			for stack := range strings.SplitSeq(profile.String(), "\n\n") {
 				found = found || strings.Contains(stack, part) && strings.Contains(stack, `"route":"`+route+`"`)

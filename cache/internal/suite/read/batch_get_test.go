@@ -151,7 +151,7 @@ func TestGetMany_DuplicateKeyIsLoadedOnce(t *testing.T) {
 					t.Errorf("%s: %v in %d trips, want %v in %d", what, commands, made, want, trips)
 				}
 			}
-			LoadFillScripts(t, server, in.Client)
+			LoadFillScripts(t, server)
 			if _, err := rows.GetMany(ctx, []string{"x", "y"}); err != nil {
 				t.Fatal(err)
 			}

@@ -185,7 +185,7 @@ func TestBatch_EveryEntryHasATTL_Long(t *testing.T) {
 		if err := rows.Invalidate(ctx, all...); err != nil {
 			t.Fatal(err)
 		}
-		LoadFillScripts(t, server, in.Client)
+		LoadFillScripts(t, server)
 		_, trips := in.Sent(t, func() { _ = write() })
 		if trips > 4 { // a slow read is repeated
 			t.Errorf("%s: %d round trips, want one for each of reads, leases and fills", name, trips)

@@ -38,7 +38,7 @@ func TestGet_ExactCommands(t *testing.T) {
 		_, err := users.Update(ctx, 1, func(context.Context) (string, error) { return "new", nil })
 		return err
 	}
-	LoadFillScripts(t, server, a)
+	LoadFillScripts(t, server)
 	if err := errors.Join(get(0)(), update(), users.Invalidate(ctx, 0, 1), get(0)()); err != nil { // loads the scripts
 		t.Fatal(err)
 	}

@@ -49,7 +49,7 @@ func aMerged(_ context.Context, cmd redis.Cmder) bool {
 func TestMergedRead_ExpectedMissTakesTheLease(t *testing.T) {
 	w := NewWorldOn(t, redistest.Start(t))
 	i := w.Instance(t, always)
-	LoadFillScripts(t, w.Server, i.Client)
+	LoadFillScripts(t, w.Server)
 	manyMisses(t, i)
 	sends := func(what, key string, tier cache.Tier, want map[string]int) {
 		t.Helper()

@@ -77,6 +77,7 @@ func TestRepair_AfterAnIdleClusterMasterRestarts(t *testing.T) {
 	t.Parallel()
 	c := redistest.StartCluster(t, "--cluster-require-full-coverage", "no")
 	p := newPair(t, clusterOf(c, time.Second), mode{local: true, bus: true}, ShortBudgets)
+	//lint:ignore SA1019 the test needs the channel of the bus
 	busy := []*redistest.Server{c.NodeFor(p.a.Client.Bus().PrepareWake("").Channel), c.NodeFor(EpochKey(p.a.Client.Config().Namespace, "users"))}
 	key := p.keyOn(t, c, func(s *redistest.Server) bool { return s != busy[0] && s != busy[1] })
 	node := c.NodeFor(p.a.PhysicalKey(t, key))

@@ -356,6 +356,7 @@ func TestInvalidateAll_ReachesProcessThatReadsEpochCopies(t *testing.T) {
 	reader := p.open(t, new(dialGate), 0)
 	p.awaitNearest(t, reader, here, V0)
 	awaitMessages := func() { // those of one node arrive in order
+		//lint:ignore SA1019 the test needs the message itself
 		received, m := reader.Stats().Received, p.a.Client.Bus().Prepare("users", "another key")
 		defer m.Done()
 		MustDo(t, epochNode.Admin().Publish(t.Context(), m.Channel, m.Payload).Err())

@@ -152,7 +152,7 @@ func TestRule13_FailedSetNeverReplacesALaterOne(t *testing.T) {
 					w := NewWorldOn(t, redistest.Start(t))
 					a, b := w.Instance(t, WithoutLoader, valved, Once), w.Instance(t, WithoutLoader, valved)
 					MustDo(t, errors.Join(a.Set(t.Context(), "k", V0), a.Invalidate(t.Context(), "other")))
-					LoadFillScripts(t, w.Server, a.Client)
+					LoadFillScripts(t, w.Server)
 					ctx, cancel := context.WithCancel(t.Context())
 					match := map[string]func(context.Context, redis.Cmder) bool{"lease": AScript, "fill": AFill(V1), "delete": AFill(V1)}[late]
 					held := a.Valve.Before(t, match)
@@ -396,7 +396,7 @@ func TestSet_LateFillDoesNotUndoAnInvalidation(t *testing.T) {
 	OnBothTransports(t, func(t *testing.T, valved func(*Setup)) {
 		w := NewWorldOn(t, redistest.Start(t))
 		a, b := w.Instance(t, WithoutLoader, valved), w.Instance(t, WithoutLoader, valved)
-		LoadFillScripts(t, w.Server, a.Client)
+		LoadFillScripts(t, w.Server)
 		ctx, cancel := context.WithCancel(t.Context())
 		late, answered, fill := a.Valve.Before(t, AFill(V1)), a.Valve.After(t, AFill(V1)), b.Valve.Before(t, AFill(V2))
 		first := Start(func() (string, error) { return "", a.Set(ctx, "k", V1) })

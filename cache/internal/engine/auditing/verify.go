@@ -1,0 +1,197 @@
+package auditing
+
+import (
+	"context"
+	"time"
+
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/cache/internal/engine/loading"
+	"github.com/go-nearside/nearside/cache/internal/mode"
+)
+
+// polls is how often a differing entry is read from the store during AuditDelay. A single read at the end would miss
+// an outage that has delayed the invalidation, and a failover that has just undone it.
+const polls = 10
+
+func pollInterval(c *base.Cache) time.Duration { return c.Policy.AuditDelay / polls }
+
+// run takes audits through their steps. One that a step drops is inconclusive.
+func (au *Auditor) run(trigger trace.SpanContext, audits []*audit) {
+	loadedByCaller := audits[0].loaded != nil
+	if !loadedByCaller {
+		if ok := au.load(trigger, audits, false); !ok {
+			for _, a := range audits {
+				a.outcome = &au.Counters.Audits.Skipped
+			}
+			return
+		}
+	}
+
+	audits = au.keepDiffering(audits, loadedByCaller)
+	for range polls {
+		audits = au.watch(audits)
+		if len(audits) == 0 {
+			return
+		}
+	}
+
+	audits = au.loadAgain(trigger, audits)
+	for _, a := range au.keepStored(audits) {
+		d := au.judge(a, loadedByCaller)
+		if d.differs() {
+			a.outcome = &au.Counters.Audits.Mismatches
+			au.report(a, d)
+		}
+	}
+}
+
+// keepDiffering returns the audits whose first load differs from their entry, and ends the others.
+func (au *Auditor) keepDiffering(audits []*audit, loadedByCaller bool) (kept []*audit) {
+	for _, a := range audits {
+		d := au.judge(a, loadedByCaller)
+		a.loaded = nil
+		if d.differs() {
+			kept = append(kept, a)
+			continue
+		}
+		if d.matches() {
+			a.outcome = &au.Counters.Audits.Matches
+		}
+		au.end(a)
+	}
+	return kept
+}
+
+// watch returns the audits whose entries are still stored, after one poll interval.
+func (au *Auditor) watch(audits []*audit) []*audit {
+	audits = au.keepStored(audits)
+	if len(audits) == 0 {
+		return nil
+	}
+	if open := au.Sleep(pollInterval(au.Cache)); !open {
+		return nil
+	}
+	return audits
+}
+
+// loadAgain makes the load that confirms a difference, and returns the audits that it covers. Without an idle slot, it
+// keeps watching them for up to another AuditDelay.
+func (au *Auditor) loadAgain(trigger trace.SpanContext, audits []*audit) []*audit {
+	if ok := au.load(trigger, audits, true); ok {
+		return audits
+	}
+	au.slots.late.Add(1)
+	defer au.slots.late.Add(-1)
+
+	for range polls {
+		audits = au.watch(audits)
+		if len(audits) == 0 {
+			return nil
+		}
+		if ok := au.load(trigger, audits, true); ok {
+			return audits
+		}
+	}
+	return nil
+}
+
+// judge compares the entry of an audit with the latest load, and counts the failures of the loader.
+func (au *Auditor) judge(a *audit, loadedByCaller bool) difference {
+	d := compare(au.Cache, a.cached, a.loaded)
+	trusted := au.trustsLoader(loadedByCaller)
+	switch {
+	case d.matches() && !trusted, d.differs() && a.loaded.explainsDifference(a.cached):
+		return difference{} // neither is a failure of the loader
+	case d.differs() && !trusted && !a.cached.Negative:
+		d = difference{}
+	}
+
+	// The failed load of a caller says nothing about the audits' own loads.
+	attributable := a.loaded.background || base.DescribesRow(a.loaded.err)
+	switch {
+	case !d.known && attributable:
+		au.failedAt.Store(au.Now())
+		au.failures.Add(1)
+	case a.loaded.background && !a.cached.Negative:
+		au.failures.Store(0)
+	}
+	return d
+}
+
+// trustsLoader reports false if the loader may find nothing because it is a stub (design rule 13) or lacks a caller's
+// context. If a caller has made the first load, one with that context has differed too.
+func (au *Auditor) trustsLoader(loadedByCaller bool) bool {
+	if au.tiers.MayHaveOnlyCopies() {
+		return false
+	}
+	return loadedByCaller || au.proven.Load() || au.Values.BackgroundContext != nil
+}
+
+// Failures returns the number of consecutive audits that could not compare their entry, and the age of the last.
+func (au *Auditor) Failures() (n int64, age time.Duration) {
+	return au.failures.Load(), time.Duration(au.Now() - au.failedAt.Load())
+}
+
+// load loads the keys of audits like a refresh, but stores nothing. It reports false if it gets no slot. The load that
+// confirms a difference reads the primary; see loading.RecentlyInvalidated.
+func (au *Auditor) load(trigger trace.SpanContext, audits []*audit, confirming bool) bool {
+	if !au.slots.acquire(au.Cache, confirming) {
+		return false
+	}
+	g := new(loading.Group)
+	g.OpenBackground(trigger, au.slots.release)
+	g.Begin(context.Background(), au.runner.Background)
+	defer g.Values.Release()
+	defer g.EndBackground()
+
+	keys := make([]base.Key, len(audits))
+	for i, a := range audits {
+		keys[i] = a.Key
+	}
+	ctx, span := au.runner.StartSpan(g, base.WhyAudit, len(keys))
+	out := au.runner.Load(ctx, g, loading.Call{Keys: keys, Mode: mode.Nested, Recent: confirming, Repeats: true})
+	span.End(base.ErrorType(out.Err))
+	if !au.proven.Load() && loading.FoundData(au.Cache, &out) {
+		au.proven.Store(true)
+	}
+
+	for i, a := range audits {
+		result := au.runner.Settle(&out, i)
+		a.loaded = &sample{row: result.Row, err: result.Err, lagging: result.LagLimit != 0, reads: result.Reads, background: true}
+		if result.Err == nil {
+			_, a.loaded.lost, _ = au.entries.Encode(result.Row) // compare reports a failure
+		}
+	}
+	return true
+}
+
+// keepStored returns the audits whose entries a consistent read would still return, although an invalidation could have
+// removed them.
+func (au *Auditor) keepStored(audits []*audit) (kept []*audit) {
+	if len(audits) == 0 || !mayAudit(au.Cache) {
+		return nil
+	}
+	keys := make([]base.Address, len(audits))
+	for i, a := range audits {
+		keys[i] = a.Address
+	}
+
+	var physical []string
+	for i, probe := range au.finder.ProbeUncounted(context.Background(), keys) {
+		a, found := audits[i], probe.Answer
+		same := found.Why == base.WhyHit && found.Origin == a.cached.Origin && found.Row.Digest == a.cached.Digest
+		if !same {
+			au.end(a)
+			continue
+		}
+		kept = append(kept, a)
+		physical = append(physical, a.Physical)
+	}
+
+	if !au.tiers.Store.AcceptsDeletes(context.Background(), physical) {
+		return nil
+	}
+	return kept
+}

@@ -1,0 +1,71 @@
+package base
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-nearside/nearside/cache/internal/loadlimit"
+	"github.com/go-nearside/nearside/cache/internal/local"
+	"github.com/go-nearside/nearside/cache/internal/mode"
+	"github.com/go-nearside/nearside/cache/internal/pending"
+	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/cache/internal/validity"
+	"github.com/go-nearside/nearside/internal/group"
+	"github.com/go-nearside/nearside/internal/servertime"
+	"github.com/go-nearside/nearside/internal/telemetry"
+)
+
+// Client has the services that the caches of one cache.Client share.
+type Client struct {
+	Backend     store.Backend
+	Clock       *servertime.Clock
+	Log         *slog.Logger
+	Telemetry   *telemetry.Scope
+	Limiter     *loadlimit.Limiter
+	Generations *local.Generations
+	Tags        *validity.Tags
+	Delivery    *pending.Runtime
+
+	Work    *group.Pool // flights, fills and writes
+	Loaders *group.Pool
+	Closed  atomic.Bool
+	Closing chan struct{} // closed after Closed is set
+
+	// Starting is set, and Started is open, while the first calls should wait for the bus to subscribe.
+	Starting atomic.Bool
+	Started  chan struct{}
+
+	Heartbeat   time.Duration
+	DegradedTTL time.Duration
+	WriteBudget time.Duration
+
+	longestLocalTTL atomic.Int64 // among all caches
+}
+
+// AwaitStartup must precede the snapshot of a read or write. Values that are read before the bus has subscribed
+// cannot stay in the local tier, so a warm-up right after Open would be wasted.
+func (c *Client) AwaitStartup(ctx context.Context) {
+	if !c.Starting.Load() || c.Backend.BusState() == store.BusLive {
+		return
+	}
+	select {
+	case <-c.Started:
+	case <-ctx.Done():
+	}
+}
+
+// Submit sends an invalidation, or leaves it to the transaction of ctx. No keys means everything.
+func (c *Client) Submit(ctx context.Context, queue *pending.Queue, keys []string) []error {
+	defer c.ExtendSession(ctx)
+
+	if tx := mode.Of(ctx).Tx; tx != nil {
+		target := mode.Target{Queue: queue, Tags: queue == c.Tags.Pending, Submit: c.Submit}
+		collected := tx.Collect(target, keys)
+		if collected && !c.Closed.Load() {
+			return make([]error, max(1, len(keys)))
+		}
+	}
+	return queue.Submit(ctx, keys)
+}

@@ -1,0 +1,40 @@
+package base
+
+import (
+	"sync/atomic"
+
+	"github.com/go-nearside/nearside/cache/internal/store"
+)
+
+// Counters are the counters of cache.Stats, which documents them. The local tier and the queue of pending
+// invalidations keep their own.
+type Counters struct {
+	store.Counters
+
+	// Reads.
+	RedisHits, Misses, Joined        atomic.Uint64
+	LeaseWaits, LeaseTimeouts        atomic.Uint64
+	Degraded, Unavailable, Refreshes atomic.Uint64
+	Stale                            [len(StaleReasons)]atomic.Uint64
+
+	// Loads.
+	LoaderCalls, Loads, LoadErrors, ForeignRows atomic.Uint64
+	Awaited                                     atomic.Uint64 // keys that were loaded because they were not cached
+	Loaded                                      atomic.Uint64 // keys that the loader answered, including "not found"
+
+	// Entries that were not stored or not served.
+	DecodeErrors, EncodeErrors, TooLarge atomic.Uint64
+	Outdated, Untrackable                atomic.Uint64
+
+	// Invalidations.
+	Invalidated, InvalidatedAll, Received atomic.Uint64
+
+	// Audits.
+	AuditLoads atomic.Uint64
+	Audits     AuditCounters
+}
+
+// AuditCounters count each sampled hit once.
+type AuditCounters struct {
+	Matches, Mismatches, Inconclusive, Skipped atomic.Uint64
+}

@@ -1,0 +1,202 @@
+package loading
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime/pprof"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
+	"github.com/go-nearside/nearside/cache/internal/mode"
+	"github.com/go-nearside/nearside/internal/guard"
+	"github.com/go-nearside/nearside/internal/telemetry"
+)
+
+// Runner calls the loaders of one cache: its own, and those of Fetch.
+type Runner struct {
+	*base.Cache
+	// Background is the loader for refreshes and audits. It is nil unless the cache has Kind.LoadsInBackground.
+	Background Loader
+	History    History
+
+	classifier classifier
+	timer      telemetry.Timer
+	recursive  atomic.Bool // a load of this cache has read this cache
+	warnedTx   atomic.Bool
+}
+
+// NewRunner returns the Runner of a cache. own is its loader, or nil.
+func NewRunner(t *tiers.Tiers, own Loader) *Runner {
+	return &Runner{
+		Cache:      t.Cache,
+		Background: backgroundLoader(t.Cache, own),
+		classifier: classifier{Cache: t.Cache, tiers: t},
+		timer:      t.Client.Telemetry.Timer(telemetry.LoadTime),
+	}
+}
+
+// Call describes a shared load.
+type Call struct {
+	Keys    []base.Key
+	Mode    *mode.Mode // of the loader's own reads
+	Recent  bool       // the result of RecentlyInvalidated
+	Repeats bool       // its keys have already been counted as requests
+}
+
+// Load calls the loader of a group. It acquires a slot and runs the loader in another goroutine, so that a loader that
+// ignores its context cannot hold the callers beyond LoadTimeout. The loader keeps the slot until it returns (design
+// rules 8 and 12).
+func (r *Runner) Load(ctx context.Context, g *Group, call Call) Loaded {
+	if err := ctx.Err(); err != nil {
+		return Loaded{Err: err}
+	}
+	ctx, cancel := context.WithTimeout(ctx, r.Policy.LoadTimeout)
+	defer cancel()
+
+	release, err := r.acquireSlot(ctx, g)
+	if err != nil {
+		return Loaded{Err: err}
+	}
+	scope := &Scope{
+		Context: g.Values.Retain(ctx, g.caller),
+		runner:  r,
+		keys:    call.Keys,
+		group:   g,
+		outer:   g.Outer,
+		mode:    call.Mode,
+		recent:  call.Recent,
+		repeats: call.Repeats,
+		inTx:    g.inTx,
+	}
+	scope.holdSlot(r.Client.Limiter, release)
+
+	done := make(chan Loaded, 1)
+	if !r.start(ctx, scope, done) {
+		scope.leaveSlot()
+		return Loaded{Err: base.ErrClosed}
+	}
+	return scope.annotate(r.await(ctx, done))
+}
+
+// start runs the loader of a shared load in another goroutine. It reports false if the client is closing.
+func (r *Runner) start(ctx context.Context, scope *Scope, done chan<- Loaded) bool {
+	if r.Client.Closed.Load() { // Close frees all slots, which must not start the queued loads
+		return false
+	}
+	return r.Client.Loaders.Go(func() {
+		defer scope.leaveSlot()
+		pprof.SetGoroutineLabels(ctx)
+		r.run(ctx, scope, scope.group.Loader, func(out Loaded) { done <- out })
+	})
+}
+
+// await waits for the loader that start has begun.
+func (r *Runner) await(ctx context.Context, done <-chan Loaded) Loaded {
+	select {
+	case out := <-done:
+		r.countForeign(out.Foreign)
+		return out
+	case <-ctx.Done():
+		return Loaded{Err: &timeoutError{after: r.Policy.LoadTimeout, cause: ctx.Err()}}
+	case <-r.Client.Closing:
+		return Loaded{Err: base.ErrClosed}
+	}
+}
+
+// LoadInCaller calls a loader in the current goroutine, without a slot. An error means that it was not called. A key
+// that an enclosing load is loading must be passed alone.
+func (r *Runner) LoadInCaller(ctx context.Context, loader Loader, keys []base.Key) (Loaded, error) {
+	if err := r.Usable(ctx); err != nil {
+		return Loaded{}, err
+	}
+	outer := Enclosing(ctx)
+	if _, alone := r.IsLoading(outer, keys[0]); alone {
+		return Loaded{}, base.ErrNested
+	}
+
+	inTx := mode.Of(ctx).Tx.Open()
+	ctx, cancel := context.WithTimeout(ctx, r.Policy.LoadTimeout)
+	defer cancel()
+	scope := &Scope{Context: ctx, runner: r, keys: keys, outer: outer, recent: true, inTx: inTx}
+
+	var out Loaded
+	r.run(ctx, scope, loader, func(result Loaded) { out = result })
+	return scope.annotate(out), nil
+}
+
+// run calls the loader in the current goroutine and passes the result to done, even if the loader panics or calls
+// runtime.Goexit. ctx is for telemetry.
+func (r *Runner) run(ctx context.Context, scope *Scope, loader Loader, done func(Loaded)) {
+	defer scope.ended.Store(true)
+	if scope.outer != nil {
+		scope.depth = scope.outer.depth + 1
+	}
+	if scope.depth > MaxDepth {
+		done(Loaded{Err: errTooDeep})
+		return
+	}
+
+	mode.Loaders.Add(1)
+	defer mode.Loaders.Add(-1)
+	r.countCall(scope)
+	if scope.inTx && !r.warnedTx.Load() {
+		warning := r.warnIfStalled()
+		defer warning.Stop()
+	}
+
+	var out Loaded
+	began := time.Now()
+	guard.Run(func() error {
+		if r.Kind.Tracked && !mode.Of(scope).Bypasses() {
+			out = r.loadTracked(scope, loader)
+		} else {
+			out = r.classifier.load(scope, loader, scope.keys)
+		}
+		return nil
+	}, func(panicked error) {
+		if panicked != nil {
+			out.Err = panicked
+		}
+		took := time.Since(began)
+		if out.Err == nil && scope.group != nil {
+			r.History.observe(took)
+		}
+		r.recordDuration(ctx, took, out.Err)
+		done(out)
+	})
+}
+
+// Settle returns the result for the key at position i, with exactly ErrNotFound for a missing row, and counts it.
+func (r *Runner) Settle(out *Loaded, i int) Result {
+	result := out.At(i)
+	if base.IsAbsent(result.Err) {
+		result.Err = base.ErrNotFound
+	}
+	if base.DescribesRow(result.Err) {
+		r.Counters.Loaded.Add(1)
+	} else {
+		r.Counters.LoadErrors.Add(1)
+	}
+	return result
+}
+
+// timeoutError is the error of a load that has exceeded Policy.LoadTimeout or lost all its callers.
+type timeoutError struct {
+	after time.Duration
+	cause error
+}
+
+func (e *timeoutError) Error() string {
+	return fmt.Sprintf("the loader timed out after %v, including the wait for a slot: %v", e.after, e.cause)
+}
+
+func (e *timeoutError) Unwrap() error { return e.cause }
+
+// TimedOut reports whether an error is that of a load that has exceeded Policy.LoadTimeout or lost all its callers.
+func TimedOut(err error) bool {
+	_, ok := errors.AsType[*timeoutError](err)
+	return ok
+}

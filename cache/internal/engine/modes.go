@@ -1,0 +1,73 @@
+package engine
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
+	"github.com/go-nearside/nearside/cache/internal/local"
+)
+
+// Modes switches a cache and its indexes between on, shadow and off. A mode changes only which reads a call consists
+// of; see Engine.Read. Writes and invalidations are the same in every mode, so a switch has nothing to clear or to
+// announce.
+type Modes struct {
+	tiers  *tiers.Tiers
+	served atomic.Pointer[local.Tier] // the local tier while the cache is on, so that a hit needs no further check
+
+	mu      *sync.Mutex // shared by the caches of a client, because an index changes together with its rows
+	isIndex bool        // guarded by mu
+	indexes []*Engine   // guarded by mu
+}
+
+// Set sets the mode, and reports whether that has changed it. An index ignores it.
+func (m *Modes) Set(r base.Rollout) (changed bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.isIndex {
+		return false
+	}
+	changed = m.tiers.Rollout() != r
+	m.setLocked(r)
+	return changed
+}
+
+// AddIndex makes an index of this cache follow its mode.
+func (m *Modes) AddIndex(index *Engine) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	index.Modes.isIndex = true
+	m.indexes = slices.DeleteFunc(m.indexes, (*Engine).Stopped)
+	m.indexes = append(m.indexes, index)
+	m.setLocked(m.tiers.Rollout())
+}
+
+// IsIndex reports whether the mode follows that of another cache.
+func (m *Modes) IsIndex() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.isIndex
+}
+
+func (m *Modes) openIndexes() []*Engine {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(m.indexes), (*Engine).Stopped)
+}
+
+func (m *Modes) setLocked(r base.Rollout) {
+	served := m.tiers.Local
+	ofIndexes := base.RolloutOn
+	if r != base.RolloutOn {
+		served = nil
+		ofIndexes = base.RolloutOff // their entries become outdated without an invalidation, so comparing them proves nothing
+	}
+
+	m.tiers.RecordRollout(r)
+	m.served.Store(served)
+	for _, index := range m.indexes {
+		index.Modes.setLocked(ofIndexes)
+	}
+}

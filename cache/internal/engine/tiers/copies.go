@@ -1,0 +1,142 @@
+package tiers
+
+import (
+	"time"
+
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/servertime"
+)
+
+// Lifetime is the remaining life of a value.
+type Lifetime struct {
+	From     int64
+	TTL      time.Duration
+	StaleEnd int64 // 0 if it may not be served stale
+	Degraded bool  // it was loaded without the store, or the store did not accept it
+}
+
+// End returns when the value stops being fresh.
+func (l Lifetime) End() int64 { return l.From + int64(l.TTL) }
+
+// FillLifetime returns the lifetime of a value that was sent to the store at now.
+func FillLifetime(fill *store.Fill, now int64) Lifetime {
+	life := Lifetime{From: now, TTL: fill.TTL, StaleEnd: fill.StaleEnd(now)}
+	if fill.Expires != 0 {
+		life.TTL = min(life.TTL, time.Duration(fill.Expires-now))
+	}
+	return life
+}
+
+// UnverifiedSince returns the lifetime of a value that the store last confirmed at an earlier time. Without a live bus,
+// it may have been invalidated since, so the limits of LocalTTL count from then.
+func (t *Tiers) UnverifiedSince(at int64, life Lifetime) Lifetime {
+	if t.BusState() != store.BusLive {
+		life.TTL += time.Duration(life.From - at)
+		life.From = at
+	}
+	return life
+}
+
+// Evict invalidates the local copy and the work in flight for a key, and returns its new generation.
+func (t *Tiers) Evict(hash uint64) uint32 {
+	if t.Kind.KeepsCopies {
+		return t.Local.Invalidate(hash)
+	}
+	return t.Client.Generations.Bump(hash)
+}
+
+// StoreCopy keeps a copy of a value in the local tier, if that holds copies. It returns when that expires, or 0.
+func (t *Tiers) StoreCopy(target *Target, row *base.Row, cost int64, life Lifetime) (expires int64) {
+	if !t.Kind.KeepsCopies {
+		return 0
+	}
+	return t.StoreLocal(target, row, cost, life)
+}
+
+// derived is implemented by the tags of a row that was built from the entries of other caches.
+type derived interface {
+	// Until returns when the first of those expires locally.
+	Until() int64
+}
+
+// StoreLocal stores an entry in the local tier, unless its key was invalidated since the work began. It returns
+// the entry's expiry, or 0 if its life is too short.
+func (t *Tiers) StoreLocal(target *Target, row *base.Row, cost int64, life Lifetime) (expires int64) {
+	if t.Ended() {
+		return 0
+	}
+	fresh := row.StaleReason == 0
+	expires = t.LocalExpiry(target, life)
+	staleEnd := life.StaleEnd
+
+	if inner, ok := row.Tags.(derived); ok && fresh { // the value has expired when an inner one does
+		expires = max(life.From, min(expires, inner.Until()))
+		if staleEnd-int64(t.Policy.StaleTTL) > inner.Until() {
+			staleEnd = inner.Until() + int64(t.Policy.StaleTTL)
+		}
+	}
+	if t.BusState() != store.BusLive && !t.Policy.FallbackStale {
+		staleEnd = 0 // its invalidation could be missed
+	}
+
+	neverServed := expires == life.From && staleEnd <= life.From+int64(t.copyMargin())
+	if neverServed {
+		if fresh {
+			t.Local.Drop(target.Hash, target.Stamp) // the previous entry must not be served stale
+		}
+		return 0
+	}
+
+	row.Stamp = target.Stamp
+	row.SetLifetime(expires, staleEnd)
+	row.ScheduleRefresh(t.Policy.RefreshAfter, life.End())
+	t.Local.Put(target.Hash, row, cost)
+	return expires
+}
+
+// LocalExpiry returns until when a value may be served without reading the store again.
+func (t *Tiers) LocalExpiry(target *Target, life Lifetime) int64 {
+	bus := t.BusState()
+	ttl := t.LocalTTL(life.TTL, bus, life.Degraded)
+	if bus == store.BusDisabled && target.Epoch != 0 { // another process may have called InvalidateAll since the epoch was read
+		epochAge := time.Duration(life.From - t.Validity.Epochs.ReadAt())
+		ttl = min(ttl, t.Policy.LocalTTL-epochAge)
+	}
+	return life.From + int64(max(0, ttl-t.copyMargin()))
+}
+
+// copyMargin keeps a copy from outliving the original (design rule 9).
+func (t *Tiers) copyMargin() time.Duration {
+	if t.Kind.KeepsCopies {
+		return servertime.Tick
+	}
+	return 0
+}
+
+// LocalTTL returns the local lifetime of an entry that the store keeps for ttl. While the bus is down, invalidations
+// can be missed, so the entry expires after one heartbeat, or after Config.DegradedTTL if the store has failed too.
+func (t *Tiers) LocalTTL(ttl time.Duration, bus store.BusState, degraded bool) time.Duration {
+	ttl = min(ttl, max(0, t.Policy.LocalTTL))
+	switch {
+	case bus != store.BusDown:
+		return ttl
+	case degraded:
+		return min(ttl, t.Client.DegradedTTL)
+	}
+	return min(ttl, t.Client.Heartbeat)
+}
+
+// LagLimit returns the expiry of an encoded entry if Policy.ReplicaLag may have limited it, and otherwise 0. Frames
+// do not record that, but only such an entry or one with a short TTL has so brief a life.
+func (t *Tiers) LagLimit(loaded, expires int64) int64 {
+	if !t.Kind.LimitsLag {
+		return 0
+	}
+	lag := int64(t.Policy.ReplicaLag)
+	brief := expires-loaded <= lag+int64(t.Policy.LoadTimeout)
+	if brief && expires-t.Now() <= lag {
+		return max(1, expires)
+	}
+	return 0
+}

@@ -1,0 +1,157 @@
+package tiers
+
+import (
+	"context"
+	"sync/atomic"
+
+	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/invalidation"
+)
+
+// An invalidation passes through this file from top to bottom:
+//
+//	Invalidate       gives the keys to the cache's pending.Queue, or to the caller's transaction
+//	delivery.Evict   removes the local copies, and detaches the reads in flight
+//	delivery.Send    deletes and publishes the keys in one script, and evicts them again (design rule 1)
+//	receiveKeys      evicts them in every other process
+//
+// The queue calls Evict and Send. It combines concurrent calls, and repeats Send until the store has confirmed it.
+// InvalidateAll takes the same path without keys, and advances the epoch instead of deleting.
+
+// Invalidator sends and receives the invalidations of one cache.
+type Invalidator struct {
+	tiers    *Tiers
+	epochDue atomic.Int32 // the messages that rememberEpoch has yet to handle
+}
+
+// NewInvalidator returns the Invalidator of a cache.
+func NewInvalidator(t *Tiers) *Invalidator { return &Invalidator{tiers: t} }
+
+// Invalidate invalidates keys and returns one result for each. It takes ownership of the slice.
+func (v *Invalidator) Invalidate(ctx context.Context, physical []string) []error {
+	if len(physical) == 0 { // Submit would invalidate everything
+		return nil
+	}
+	t := v.tiers
+	t.Counters.Invalidated.Add(uint64(len(physical)))
+	return t.Client.Submit(t.Immediate(ctx), t.Pending, physical)
+}
+
+// InvalidateBefore is Invalidate for the keys of failed writes. Each delete spares the values that were written after
+// its cutoff, however late it arrives (design rule 13).
+func (v *Invalidator) InvalidateBefore(ctx context.Context, physical []string, cutoffs []store.Cutoff) []error {
+	t := v.tiers
+	t.Counters.Invalidated.Add(uint64(len(physical)))
+	return t.Pending.SubmitBefore(ctx, physical, cutoffs)
+}
+
+// InvalidateAll invalidates every key.
+func (v *Invalidator) InvalidateAll(ctx context.Context) error {
+	t := v.tiers
+	t.Counters.InvalidatedAll.Add(1)
+	return t.Client.Submit(t.Immediate(ctx), t.Pending, nil)[0]
+}
+
+// delivery is the pending.Target of a cache.
+type delivery struct{ tiers *Tiers }
+
+// Evict applies an invalidation in this process. No keys means everything.
+func (d delivery) Evict(physical []string) {
+	if len(physical) == 0 {
+		d.tiers.Validity.Epochs.Invalidate()
+	}
+	for _, key := range physical {
+		d.tiers.evictInvalidated(d.tiers.Keys.Encoded(key))
+	}
+}
+
+// Send applies an invalidation in the store, which notifies the other processes. No keys means everything.
+func (d delivery) Send(ctx context.Context, send store.Sender, physical []string, cutoffs []store.Cutoff) (perKey []store.Outcome, all store.Outcome) {
+	if len(physical) == 0 {
+		restore := cutoffs != nil && cutoffs[0].Exact()
+		epoch, err := d.tiers.Validity.Epochs.Advance(ctx, send, restore)
+		return nil, store.Outcome{Err: err, At: int64(epoch)}
+	}
+
+	perKey, err := d.tiers.Store.Delete(ctx, send, physical, cutoffs)
+	for i := range perKey {
+		if store.Applied(perKey[i].Err) {
+			d.Evict(physical[i : i+1]) // a concurrent read may have fetched the deleted value
+		}
+	}
+	return perKey, store.Outcome{Err: err}
+}
+
+// evictInvalidated evicts a key that the store is about to lose or has lost.
+func (t *Tiers) evictInvalidated(encoded string) {
+	hash := t.Keys.Hash(encoded)
+	t.hints.add(hash)
+	t.Evict(hash)
+}
+
+// Subscribe applies the messages of other processes until stop is called. wake is called with the keys whose leases
+// have ended. The client handles gaps.
+func (v *Invalidator) Subscribe(bus *invalidation.Bus, wake func(encoded []string)) (stop func()) {
+	t := v.tiers
+	handler := invalidation.Handler{
+		Inline: true, // a received invalidation must apply to every later read
+		Keys:   func(encoded []string) { v.receiveKeys(encoded, wake) },
+		All:    v.receiveAll,
+	}
+	stops := []func(){bus.Subscribe(t.Name, store.WithWake(handler, wake))}
+
+	for _, onlyLoaded := range []bool{false, true} {
+		repaired := func(encoded []string) { t.Pending.Repaired(encoded, onlyLoaded) }
+		handler := store.WithWake(invalidation.Handler{Inline: true}, repaired)
+		stops = append(stops, bus.Subscribe(store.RepairName(t.Name, onlyLoaded), handler))
+	}
+
+	return func() {
+		for _, stop := range stops {
+			stop()
+		}
+	}
+}
+
+// receiveKeys applies the invalidation or write of another process, and remembers it for a failover.
+func (v *Invalidator) receiveKeys(encoded []string, wake func(encoded []string)) {
+	t := v.tiers
+	for _, key := range encoded {
+		t.evictInvalidated(key)
+	}
+	wake(encoded)
+
+	if t.mayHaveLoadedValues() {
+		for _, key := range encoded {
+			t.Pending.Heard(t.Keys.Prefix + key)
+		}
+	}
+	t.Counters.Received.Add(uint64(len(encoded)))
+}
+
+// receiveAll is receiveKeys for an InvalidateAll.
+func (v *Invalidator) receiveAll() {
+	t := v.tiers
+	t.Validity.Epochs.Invalidate()
+	if !t.MayHaveOnlyCopies() {
+		t.Pending.Heard("") // the server may fail before the epoch is read
+	}
+
+	due := v.epochDue.Add(1)
+	if due == 1 { // otherwise rememberEpoch is running
+		t.Client.Work.Go(v.rememberEpoch)
+	}
+}
+
+// rememberEpoch reads the epoch that another process has started, so that a replay can restore it. Starting a new
+// one would invalidate the values that were set since.
+func (v *Invalidator) rememberEpoch() {
+	due := v.epochDue.Load()
+	for due > 0 {
+		_, epoch := v.tiers.Validity.Epochs.Fetch(context.Background(), nil)
+		if epoch != 0 {
+			v.tiers.Pending.HeardAt("", int64(epoch))
+		}
+		due = v.epochDue.Add(-due)
+	}
+}

@@ -1,0 +1,137 @@
+package tiers
+
+import (
+	"context"
+	"sync"
+
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/cache/internal/validity"
+)
+
+// Target is a key that is being read or written, with the invalidation state from before that began. It also carries
+// the store's latest answer.
+type Target struct {
+	store.Request
+	validity.Snapshot
+
+	// DeletePending means that an invalidation of the key was unconfirmed when the read began.
+	DeletePending bool
+	// Guard, unless it is nil, is the lock under which other goroutines read the stamp.
+	Guard *sync.Mutex
+}
+
+// SetAddress sets the key of a target.
+func (t *Target) SetAddress(address base.Address) {
+	t.Key = address.Key
+	t.Physical = address.Physical
+	t.Hash = address.Hash
+}
+
+// Begin starts the read of a key. Taking the snapshot first ensures that a concurrent invalidation is either seen as
+// pending or supersedes the read (design rules 2 and 11).
+func (t *Tiers) Begin(target *Target, address base.Address) {
+	target.SetAddress(address)
+	target.Snapshot, target.Epoch = t.Validity.Snapshot(address.Hash)
+
+	sequence, cutoff := t.Pending.Newest(address.Physical)
+	target.DeletePending = sequence != 0
+	target.Cutoff = cutoff
+}
+
+// Superseded reports whether the key or the whole cache was invalidated since the work began.
+func (t *Tiers) Superseded(target *Target) bool {
+	return t.Validity.Invalidated(target.Stamp, target.Hash)
+}
+
+// ReadOptions modify a read of the store.
+type ReadOptions struct {
+	Probe  bool // no lease request follows
+	Latest bool // the epoch and the tags must be read too
+}
+
+// MayRead reports whether the store may be read for a target. A pending delete forbids that (design rule 7), except
+// that a probe can ask for a value that a replayed delete spares.
+func (t *Target) MayRead(options ReadOptions) bool {
+	switch {
+	case t.State == store.StateGranted:
+		return false
+	case t.DeletePending:
+		return options.Probe && t.Cutoff.Exact()
+	}
+	return true
+}
+
+// ReadOrLease reads a key whose epoch is known. If the key is absent, the same command may take its lease.
+func (t *Tiers) ReadOrLease(ctx context.Context, target *Target) {
+	target.TagsSynced = t.Validity.SyncTags(ctx)
+	likelyAbsent := t.hints.take(target.Hash)
+	t.Store.ReadOrLease(ctx, &target.Request, likelyAbsent)
+}
+
+// NewBatch prepares the read of the targets that may be read. The epoch is read along with them if one lacks it.
+func (t *Tiers) NewBatch(ctx context.Context, targets []*Target, options ReadOptions) store.Batch {
+	var lackEpoch []*Target
+	requests := make([]*store.Request, 0, len(targets))
+	tagsSynced := false
+	for _, target := range targets {
+		if !target.MayRead(options) {
+			continue
+		}
+		if len(requests) == 0 {
+			tagsSynced = t.Validity.SyncTags(ctx)
+		}
+		target.TagsSynced = tagsSynced
+		requests = append(requests, &target.Request)
+
+		if options.Latest {
+			target.Epoch = 0
+		}
+		if target.Epoch == 0 {
+			lackEpoch = append(lackEpoch, target)
+		}
+	}
+
+	read := store.ReadOptions{Final: options.Probe}
+	if options.Latest {
+		read.Tags = t.Validity.CatchUp
+	}
+	if lackEpoch != nil {
+		read.OnEpoch = t.epochReceiver(lackEpoch)
+	}
+	return store.Batch{Store: t.Store, Requests: requests, Options: read}
+}
+
+// ReadEpoch reads the epoch for targets that do not read the store. It reports false if that fails.
+func (t *Tiers) ReadEpoch(ctx context.Context, targets []*Target) bool {
+	receive := t.epochReceiver(targets)
+	epoch, ok := t.Store.Epoch(ctx, nil)
+	if ok {
+		receive(epoch)
+	}
+	return ok
+}
+
+// epochReceiver must be called before the epoch is read. It returns a function that gives the result to targets.
+func (t *Tiers) epochReceiver(targets []*Target) func(epoch uint64) {
+	read := t.Validity.Epochs.BeginRead()
+	return func(epoch uint64) {
+		generation, epoch := t.Validity.Epochs.Learn(read, epoch)
+		for _, target := range targets {
+			target.setEpoch(epoch, read.Generation, generation)
+		}
+	}
+}
+
+// setEpoch gives a target the epoch that it lacked. Learning a new epoch advances the cache's generation from before
+// to now. That must not supersede the read, which has yet to validate or load anything.
+func (t *Target) setEpoch(epoch uint64, before, now uint32) {
+	if t.Guard != nil {
+		t.Guard.Lock()
+		defer t.Guard.Unlock()
+	}
+	t.Epoch = epoch
+	if t.Stamp.Cache == before {
+		t.Stamp.Cache = now
+	}
+}

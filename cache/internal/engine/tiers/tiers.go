@@ -1,0 +1,99 @@
+// Package tiers keeps the two tiers of a cache in agreement. It decides when the store may be read (target.go), how
+// long a local copy lives (copies.go), and how an invalidation reaches both tiers (invalidate.go).
+package tiers
+
+import (
+	"sync/atomic"
+
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/cache/internal/local"
+	"github.com/go-nearside/nearside/cache/internal/pending"
+	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/cache/internal/validity"
+)
+
+// Tiers holds the entries of one cache, and what is known about their invalidations.
+type Tiers struct {
+	*base.Cache
+	Store    store.Store
+	Local    *local.Tier // nil unless Kind.HasLocal
+	Validity *validity.Scope
+	Pending  *pending.Queue
+
+	hints   *MissHints
+	fetched atomic.Bool // see NoteFetch
+}
+
+// New creates the tiers of a cache. The caches of a client share their hints.
+func New(c *base.Cache, hints *MissHints) *Tiers {
+	t := &Tiers{Cache: c, hints: hints}
+	t.Validity = newValidity(c)
+	if c.Kind.HasLocal {
+		t.Local = newLocal(c, t.Validity)
+	}
+	t.Store = newStore(c, t.Validity, t.Local)
+	t.Validity.Epochs.Store = t.Store
+	t.Pending = newPending(t)
+	return t
+}
+
+func newValidity(c *base.Cache) *validity.Scope {
+	var tags *validity.Tags
+	if c.Kind.Tagged {
+		tags = c.Client.Tags
+		tags.Use()
+	}
+	trustEpochFor := max(0, c.Policy.LocalTTL) / 10
+	return validity.NewScope(c.Client.Backend, c.Client.Clock, c.Client.Generations, tags, trustEpochFor)
+}
+
+func newLocal(c *base.Cache, scope *validity.Scope) *local.Tier {
+	entries := c.Policy.LocalEntries
+	if c.Values.Cost == nil { // tables for more entries than can fit would waste memory
+		entries = min(entries, max(1, c.Policy.LocalBytes/local.MinEntryBytes))
+	}
+	rows := local.Rows{KeyOf: c.Keys.Of, SameKey: c.Keys.Equal, Version: c.VersionOf}
+
+	tier := local.New(entries, c.Policy.LocalBytes, c.Client.Clock, scope.Stamps, rows)
+	tier.Share(c.Policy.Budget)
+	return tier
+}
+
+func newStore(c *base.Cache, scope *validity.Scope, tier *local.Tier) store.Store {
+	p := &c.Policy
+	s := c.Client.Backend.NewStore(store.Settings{
+		Name:          c.Name,
+		Layout:        c.Keys.Layout,
+		Epochs:        &scope.Epochs,
+		Counters:      &c.Counters.Counters,
+		Local:         tier,
+		Hash:          c.Keys.Hash,
+		ShapeName:     c.Values.ShapeName,
+		Schema:        p.Schema,
+		Tagged:        c.Kind.Tagged,
+		OnlyCopies:    c.Kind.OnlyCopies,
+		Waits:         c.Kind.AwaitsLeases,
+		LeaseTTL:      p.LeaseTTL,
+		RefreshAfter:  p.RefreshAfter,
+		ReplicaLag:    p.ReplicaLag,
+		CompressAbove: p.CompressAbove,
+		MaxValueBytes: p.MaxValueBytes,
+	})
+	if !c.Kind.Placeholders {
+		return s
+	}
+
+	life := max(p.TTL, p.NegativeTTL) + p.LoadTimeout
+	return store.WithPlaceholders(s, life, func() uint64 { return scope.TagStamp().Number })
+}
+
+func newPending(t *Tiers) *pending.Queue {
+	p := &t.Policy
+	longestLife := max(p.TTL, p.NegativeTTL) + max(0, p.StaleTTL) + p.LoadTimeout + t.Client.WriteBudget
+
+	queue := pending.New(t.Client.Delivery, delivery{t}, t.Name, longestLife)
+	queue.OnlyCopy = t.Kind.OnlyCopies
+	queue.Peers = t.Store
+	queue.MayHaveOnlyCopies.Store(true) // until NoteReloadable
+	return queue
+}

@@ -1,0 +1,175 @@
+package writing
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/cache/internal/engine/reading"
+	"github.com/go-nearside/nearside/cache/internal/mode"
+	"github.com/go-nearside/nearside/cache/internal/store"
+)
+
+// maxSetAttempts limits how often a Set of the only copy is made under contention.
+const maxSetAttempts = 32
+
+var errSetTracked = fmt.Errorf("%w: its dependencies are unknown; with Policy.TrackDependencies, call Invalidate or Fetch", base.ErrNotKept)
+
+// setOp is one key of a Set.
+type setOp struct {
+	row    *base.Row
+	write  *write // the current attempt
+	result *error // its element of the result of Set
+}
+
+// Set stores the values of rows in both tiers, and deletes the keys for which that fails. It returns an error per row.
+func (wr *Writer) Set(ctx context.Context, rows []*base.Row) []error {
+	ctx = wr.Immediate(ctx)
+	errs := make([]error, len(rows))
+	for from := 0; from < len(rows); from += reading.MaxBatch {
+		var ops []setOp
+		for i := from; i < min(from+reading.MaxBatch, len(rows)); i++ {
+			errs[i] = wr.entries.SetDeadline(rows[i])
+			if errs[i] == nil {
+				ops = append(ops, setOp{row: rows[i], result: &errs[i]})
+			}
+		}
+		for attempt := 1; len(ops) > 0; attempt++ {
+			ops = wr.attemptSet(ctx, ops, attempt < maxSetAttempts)
+		}
+	}
+	wr.Client.ExtendSession(ctx)
+	return errs
+}
+
+// attemptSet makes one attempt, and sets the result of each op. With mayRepeat, it returns the ops that need another.
+func (wr *Writer) attemptSet(ctx context.Context, ops []setOp, mayRepeat bool) (repeat []setOp) {
+	ops, writes := wr.newWrites(ops)
+	if len(ops) == 0 {
+		return nil
+	}
+
+	uncommitted := mode.Of(ctx).Uncommitted() // a transaction may still roll back
+	onlyInvalidates := uncommitted || !wr.Kind.StoresWrites
+	if onlyInvalidates && !wr.Ended() {
+		wr.invalidateInstead(ctx, ops, uncommitted)
+		return nil
+	}
+	if err := wr.Enter(ctx); err != nil {
+		for _, op := range ops {
+			*op.result = err
+		}
+		return nil
+	}
+	defer wr.Leave()
+
+	renewal := wr.begin(ctx, writes...)
+	defer renewal.Stop()
+	for _, op := range ops {
+		op.write.fill, _, op.write.err = wr.entries.Encode(op.row)
+	}
+	wr.fill(ctx, writes...)
+
+	repeat, unwritten := wr.settle(ops, mayRepeat)
+	wr.removeUnwritten(ctx, unwritten)
+	return repeat
+}
+
+// newWrites gives each op a new write, and fails those whose keys are invalid. It returns the others.
+func (wr *Writer) newWrites(ops []setOp) (valid []setOp, writes []*write) {
+	for _, op := range ops {
+		w, err := wr.newWrite(op.row)
+		*op.result = err
+		if err != nil {
+			continue
+		}
+		w.lastWins = wr.Kind.LastWriteWins
+		op.write = w
+		valid = append(valid, op)
+		writes = append(writes, w)
+	}
+	return valid, writes
+}
+
+// invalidateInstead invalidates the keys of values that must not be stored. That is an error unless the caller has
+// asked for it.
+func (wr *Writer) invalidateInstead(ctx context.Context, ops []setOp, intended bool) {
+	for i, err := range wr.invalidator.Invalidate(ctx, physicalKeys(ops)) {
+		if err == nil && !intended {
+			err = errSetTracked
+		}
+		*ops[i].result = err
+	}
+}
+
+// settle sets the results of ops from their writes. It returns the ops that have lost a race and are repeated, and
+// those whose keys must be deleted.
+func (wr *Writer) settle(ops []setOp, mayRepeat bool) (repeat, unwritten []setOp) {
+	for _, op := range ops {
+		w := op.write
+		*op.result = w.err
+		switch {
+		case w.outcome == stored:
+		case w.outcome == older:
+			*op.result = base.ErrNotKept
+		case w.outcome == superseded && !wr.Kind.Versioned: // otherwise the later value may have a lower version
+		case w.outcome != failed && w.lastWins && mayRepeat:
+			repeat = append(repeat, op)
+		default:
+			unwritten = append(unwritten, op)
+		}
+	}
+	return repeat, unwritten
+}
+
+// removeUnwritten deletes the keys of failed Sets, and sets their errors.
+func (wr *Writer) removeUnwritten(ctx context.Context, ops []setOp) {
+	if len(ops) == 0 {
+		return
+	}
+	cutoffs := make([]store.Cutoff, len(ops))
+	for i, op := range ops {
+		cutoffs[i] = op.write.cutoff()
+	}
+
+	for i, unconfirmed := range wr.invalidator.InvalidateBefore(ctx, physicalKeys(ops), cutoffs) {
+		op := ops[i]
+		err := errors.Join(*op.result, unconfirmed)
+		expired := wr.HasPassed(op.row.Expires) // such a value only replaces the previous one
+		if err == nil && !expired {
+			err = notKept(ctx.Err())
+		}
+		*op.result = err
+	}
+}
+
+// cutoff returns the cutoff for the delete that follows a failed write. If its value would have been the only copy, the
+// delete must spare the values of later writes, however late it arrives (design rule 13).
+func (w *write) cutoff() store.Cutoff {
+	switch {
+	case !w.lastWins:
+		return store.Cutoff{}
+	case w.State == store.StateGranted:
+		return store.Cutoff{Server: w.Granted.At}
+	case w.began.Known:
+		return store.Cutoff{Server: w.began.Latest}
+	}
+	return store.Cutoff{Local: w.began.Now}
+}
+
+// notKept returns ErrNotKept, with its cause unless that is nil.
+func notKept(cause error) error {
+	if cause == nil {
+		return base.ErrNotKept
+	}
+	return fmt.Errorf("%w: %w", base.ErrNotKept, cause)
+}
+
+func physicalKeys(ops []setOp) []string {
+	physical := make([]string, len(ops))
+	for i, op := range ops {
+		physical[i] = op.write.Physical
+	}
+	return physical
+}

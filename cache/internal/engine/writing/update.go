@@ -1,0 +1,62 @@
+package writing
+
+import (
+	"context"
+	"errors"
+
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/cache/internal/mode"
+	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/option"
+)
+
+var errUpdateAuthoritative = option.Refuse("Policy.Authoritative", true, "Update may discard its value after a concurrent write; use Set or Replace")
+
+// Update takes the lease of a row's key, calls commit to set the row's value, and stores that. It returns the row for
+// the caller, or nil if commit has failed. Unless the value is stored, the key is invalidated, also after a panic,
+// because the source may have changed.
+func (wr *Writer) Update(ctx context.Context, row *base.Row, commit func(context.Context) error) (result *base.Row, err error) {
+	if wr.Kind.Authoritative {
+		return nil, errUpdateAuthoritative
+	}
+	if err := wr.Enter(ctx); err != nil {
+		return nil, err
+	}
+	defer wr.Leave()
+	w, err := wr.newWrite(row)
+	if err != nil {
+		return nil, err
+	}
+	defer wr.Client.ExtendSession(ctx)
+
+	storesValue := wr.Kind.StoresWrites && !mode.Of(ctx).Uncommitted() // a transaction may still roll back
+	var renewal *store.Renewal
+	if storesValue {
+		renewal = wr.begin(ctx, w)
+	}
+	defer func() {
+		renewal.Stop()
+		if w.outcome == stored || w.outcome == older {
+			return
+		}
+		unconfirmed := wr.invalidator.Invalidate(ctx, []string{w.Physical})[0]
+		if result != nil { // ErrUnconfirmed implies a commit
+			err = errors.Join(err, unconfirmed)
+		}
+	}()
+
+	consistent := mode.With(ctx, func(m *mode.Mode) { m.Consistent = true })
+	if err := commit(consistent); err != nil {
+		return nil, err
+	}
+	if !storesValue {
+		return row, nil
+	}
+
+	w.fill, _, err = wr.entries.Encode(row)
+	if err != nil {
+		return row, err
+	}
+	wr.fill(ctx, w)
+	return w.fill.Entry, w.err
+}

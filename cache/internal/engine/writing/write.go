@@ -1,0 +1,227 @@
+// Package writing implements the writes of a cache.
+//
+// A Writer stores a value under a lease, which revokes the leases of all loads that began earlier. Set (set.go) and
+// Update (update.go) each call the same three steps from this file:
+//
+//	begin   evicts the local copy, and takes the lease
+//	fill    evicts it again, and stores the value under the lease, which notifies the other processes
+//	finish  evicts it a third time, and keeps the new value locally (design rule 1)
+//
+// A key whose value was not stored is invalidated instead. A Swapper makes the conditional writes (conditional.go),
+// which need no lease. Invalidations are in package tiers.
+package writing
+
+import (
+	"context"
+
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/cache/internal/engine/entry"
+	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
+	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/cache/internal/validity"
+	"github.com/go-nearside/nearside/internal/servertime"
+)
+
+// Writer implements Set and Update for one cache.
+type Writer struct {
+	*base.Cache
+	tiers       *tiers.Tiers
+	entries     *entry.Converter
+	invalidator *tiers.Invalidator
+}
+
+// NewWriter returns the Writer of a cache.
+func NewWriter(t *tiers.Tiers, entries *entry.Converter, invalidator *tiers.Invalidator) *Writer {
+	return &Writer{Cache: t.Cache, tiers: t, entries: entries, invalidator: invalidator}
+}
+
+// write is one attempt to write a key.
+type write struct {
+	tiers.Target
+	lastWins bool // it must leave a value even if it races with another write
+
+	// These fields are set by begin.
+	sequence uint64 // its success confirms the deletes that were pending before
+	began    servertime.Reading
+
+	fill    store.Fill
+	outcome outcome
+	err     error // from the codec, or ErrUnpublished
+}
+
+// outcome is what has become of a write.
+type outcome uint8
+
+const (
+	failed     outcome = iota // not stored, or the outcome is unknown
+	stored                    // the store has the value
+	older                     // a higher version is stored
+	superseded                // a concurrent write that began later is stored
+	refused                   // an invalidation intervened, or the lease was lost
+)
+
+func (wr *Writer) newWrite(row *base.Row) (*write, error) {
+	address, err := wr.Keys.Locate(wr.Keys.Of(row))
+	if err != nil {
+		return nil, err
+	}
+	w := new(write)
+	w.SetAddress(address)
+	return w, nil
+}
+
+// begin takes the leases of keys, which revokes all other leases on them, and keeps them renewed.
+func (wr *Writer) begin(ctx context.Context, writes ...*write) *store.Renewal {
+	wr.Client.AwaitStartup(ctx)
+	// With an outdated epoch or tag number, the only copy would be invalid from the start.
+	snapshot, epoch := wr.tiers.Validity.Fetch(ctx, wr.Kind.OnlyCopies)
+	began := wr.Client.Clock.Reading()
+
+	requests := make([]*store.Request, len(writes))
+	for i, w := range writes {
+		w.Snapshot = snapshot
+		w.Stamp.Key = wr.tiers.Evict(w.Hash)
+		w.Epoch = epoch
+		w.sequence = wr.tiers.Pending.Next()
+		w.began = began
+		requests[i] = &w.Request
+	}
+	if epoch == 0 { // the store has failed
+		return nil
+	}
+	wr.tiers.Store.Lease(ctx, store.LeaseToWrite, requests)
+
+	var held []store.HeldLease
+	epochOutdated := false
+	for _, w := range writes {
+		if w.State != store.StateGranted {
+			continue
+		}
+		held = append(held, w.Granted.Held())
+		if w.lastWins && w.Granted.NewerEpoch {
+			epochOutdated = true
+		}
+	}
+	if epochOutdated { // prepare must know of that InvalidateAll, even if its message is late
+		wr.tiers.Validity.Epochs.Fetch(ctx, nil)
+	}
+	return wr.tiers.Store.KeepRenewed(ctx, held)
+}
+
+// fill stores encoded values in both tiers, and sets the outcome of each write.
+func (wr *Writer) fill(ctx context.Context, writes ...*write) {
+	var ready []*write
+	var fills []*store.Fill
+	for _, w := range writes {
+		if ok := wr.prepare(w); !ok {
+			continue
+		}
+		wr.tiers.Evict(w.Hash)
+		ready = append(ready, w)
+		fills = append(fills, &w.fill)
+	}
+
+	sent := wr.Now()
+	wr.tiers.Store.Fill(ctx, fills, func(int, int) {})
+	for _, w := range ready {
+		if w.fill.Err == store.ErrOlder && wr.Kind.Tagged {
+			wr.replaceInvalidVersion(ctx, w)
+		}
+		wr.finish(ctx, w, sent)
+	}
+}
+
+// prepare completes the fill of a write, and reports whether it may be sent.
+func (wr *Writer) prepare(w *write) bool {
+	if w.err != nil || w.State != store.StateGranted {
+		return false
+	}
+	if !wr.entries.Admit(&w.fill) {
+		return false
+	}
+	// The invalid value of a write that is repeated could replace that of a later write.
+	if w.lastWins && wr.cacheInvalidated(w) {
+		w.outcome = refused
+		return false
+	}
+
+	row := w.fill.Entry
+	verdict := wr.entries.CheckTags(row, w.Tags)
+	if verdict != validity.Valid { // a tag was or may have been invalidated since the write began
+		hookFailed := row.Tags == nil
+		if !hookFailed && wr.Kind.OnlyCopies {
+			w.outcome = refused
+		}
+		return false
+	}
+
+	row.Loaded = w.began.Now
+	row.Origin = w.Granted.NewOrigin()
+	row.Stamp = w.Stamp
+	if wr.Kind.Placeholders {
+		row.Digest = entry.PlaceholderDigest(row.Origin, row)
+	} else {
+		row.Digest = wr.entries.Digest(&w.fill, false)
+	}
+
+	w.fill.Request = &w.Request
+	w.fill.TagNumber = w.Tags.Number
+	w.fill.Cost = wr.entries.Cost(&w.Target, row, w.fill.Payload)
+	if w.lastWins {
+		w.fill.Overlap = wr.Client.WriteBudget // a fill that has timed out is refused
+	}
+	return true
+}
+
+// cacheInvalidated reports whether this process has learned of an InvalidateAll since a write began.
+func (wr *Writer) cacheInvalidated(w *write) bool {
+	return wr.tiers.Validity.All.InvalidatedSince(w.Stamp.Cache)
+}
+
+// replaceInvalidVersion repeats a fill if the higher version that refused it was invalidated by a tag.
+func (wr *Writer) replaceInvalidVersion(ctx context.Context, w *write) {
+	present := w.Target
+	_, err := wr.tiers.Store.Inspect(ctx, &present.Request)
+	if err != nil || present.State != store.StateFound {
+		return
+	}
+	wr.entries.ResolveTags(ctx, &present)
+	w.fill.Replaces = wr.entries.InvalidVersion(&present, &present.Lookup)
+	if w.fill.Replaces != 0 {
+		wr.tiers.Store.Fill(ctx, []*store.Fill{&w.fill}, func(int, int) {})
+	}
+}
+
+// finish records the outcome of a fill that was sent at a time, and keeps a local copy.
+func (wr *Writer) finish(ctx context.Context, w *write, sent int64) {
+	generation := wr.tiers.Evict(w.Hash) // a concurrent read may have fetched the previous value
+	err := w.fill.Err
+
+	// A failover can also lose the write that has superseded this one, whose process may be gone by then.
+	replacedPrevious := store.Applied(err) || err == store.ErrSuperseded
+	if replacedPrevious && w.fill.ReplayCutoff != 0 {
+		wr.tiers.Pending.Confirm(w.Physical, w.sequence, w.fill.ReplayCutoff)
+	}
+
+	switch {
+	case err == store.ErrOlder:
+		w.outcome = older
+		wr.tiers.Store.Abandon(ctx, []store.HeldLease{w.Granted.Held()})
+	case err == store.ErrSuperseded:
+		w.outcome = superseded
+	case err == store.ErrLeaseLost:
+		w.outcome = refused
+	case store.Applied(err):
+		w.err = err
+		w.outcome = stored
+		if wr.cacheInvalidated(w) {
+			w.outcome = refused
+		}
+
+		const ownEvictions = 2 // since begin; any more mean that another call has written or invalidated the key
+		if generation == w.Stamp.Key+ownEvictions {
+			w.Stamp.Key = generation
+			wr.tiers.StoreCopy(&w.Target, w.fill.Entry, w.fill.Cost, tiers.FillLifetime(&w.fill, sent))
+		}
+	}
+}

@@ -1,0 +1,43 @@
+package store
+
+//lint:file-ignore SA1019 applications must not use these parts of the bus, but they exist for the cache
+
+import (
+	"time"
+
+	"github.com/go-nearside/nearside/internal/servertime"
+	"github.com/go-nearside/nearside/invalidation"
+)
+
+// This file has all uses of the parts of the bus that only the cache needs. The methods require a bus.
+
+// message is published by the script that makes its change. Redis.send ends it.
+type message = invalidation.Outgoing
+
+// keysMessage returns a message that invalidates some keys.
+func (r *Redis) keysMessage(name string, keys ...string) message { return r.Bus.Prepare(name, keys...) }
+
+// allMessage returns a message that invalidates every key.
+func (r *Redis) allMessage(name string) message { return r.Bus.PrepareAll(name) }
+
+// wakeMessage returns a hint to look at some keys again, which may be lost.
+func (r *Redis) wakeMessage(name string, keys ...string) message {
+	return r.Bus.PrepareWake(name, keys...)
+}
+
+// Channel returns the Redis channel of the messages.
+func (r *Redis) Channel() string { return r.wakeMessage("").Channel }
+
+// WithWake returns a handler that also passes the keys of such hints to wake.
+func WithWake(handler invalidation.Handler, wake func(keys []string)) invalidation.Handler {
+	handler.Wake = wake
+	return handler
+}
+
+// WithClock returns a configuration whose heartbeats also update the estimate of the server's clock.
+func WithClock(config invalidation.Config, clock *servertime.Clock) invalidation.Config {
+	config.ServerTime = func(server, sent, answered time.Time) {
+		clock.Observe(server.UnixMicro(), clock.At(sent), clock.At(answered))
+	}
+	return config
+}
