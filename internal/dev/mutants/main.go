@@ -1,9 +1,16 @@
-// Command mutants checks that the tests find bugs. It injects one bug at a time with go test -overlay, which leaves
-// the files unchanged, and runs the test that must then fail.
+// Command mutants checks that the tests find bugs. It injects them with go test -overlay, which leaves the files
+// unchanged.
 //
 //	go run ./internal/dev/mutants [-run regexp] [-v]
 //
-// It fails if a mutant survives or does not compile, or if its test does not pass without the bug.
+// runs the listed mutants, each with the test that must then fail. It fails if a mutant survives or does not compile,
+// or if its test does not pass without the bug.
+//
+//	go run ./internal/dev/mutants -draw 60 [-seed n] [-run regexp]
+//
+// draws mechanical mutants from the core of the cache at random, and reports which of them any test finds. Some do not
+// change the behavior, so a survivor is not a failure. With -run, only the drawn mutants that match are tested; a
+// large number draws all.
 package main
 
 import (
@@ -23,18 +30,20 @@ var mutants = slices.Concat(simulationMutants, cacheMutants, consistencyMutants,
 func main() {
 	pick := flag.String("run", "", "run only the mutants whose name matches")
 	verbose := flag.Bool("v", false, "print the output of the tests")
+	count := flag.Int("draw", 0, "draw this many mechanical mutants instead of running the listed ones")
+	seed := flag.Uint64("seed", 1, "the seed of the draw")
 	flag.Parse()
-	if flag.NArg() > 0 {
+	if flag.NArg() > 0 || *count < 0 {
 		flag.Usage()
 		os.Exit(2)
 	}
-	if err := run(*pick, *verbose); err != nil {
+	if err := run(*pick, *verbose, *count, *seed); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
 }
 
-func run(pick string, verbose bool) error {
+func run(pick string, verbose bool, count int, seed uint64) error {
 	chosen, err := regexp.Compile(pick)
 	if err != nil {
 		return err
@@ -47,7 +56,14 @@ func run(pick string, verbose bool) error {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	r := &runner{dir: dir, verbose: verbose}
+
+	if count > 0 {
+		return runDrawn(dir, core, draw{count: count, seed: seed, chosen: chosen}, os.Stdout)
+	}
+	return runListed(&runner{dir: dir, verbose: verbose}, chosen)
+}
+
+func runListed(r *runner, chosen *regexp.Regexp) error {
 	var failed []error
 	tried := 0
 	for _, m := range mutants {
@@ -64,7 +80,7 @@ func run(pick string, verbose bool) error {
 		fmt.Printf("%-60s %s (%v)\n", m.name, finding, time.Since(began).Round(time.Second))
 	}
 	if tried == 0 {
-		return fmt.Errorf("no mutant matches %q; their names are in internal/dev/mutants/list_*.go", pick)
+		return fmt.Errorf("no mutant matches %q; their names are in internal/dev/mutants/list_*.go", chosen)
 	}
 	fmt.Printf("%d of %d were found by a test\n", tried-len(failed), tried)
 	return errors.Join(failed...)

@@ -73,13 +73,9 @@ type edit struct{ file, old, new string }
 func (m mutant) overlay(dir string) (path string, err error) {
 	texts := map[string]string{}
 	for _, e := range m.edits {
-		file, err := filepath.Abs(e.file)
-		if err != nil {
-			return "", err
-		}
-		text, ok := texts[file]
+		text, ok := texts[e.file]
 		if !ok {
-			raw, err := os.ReadFile(file)
+			raw, err := os.ReadFile(e.file)
 			if err != nil {
 				return "", err
 			}
@@ -88,10 +84,19 @@ func (m mutant) overlay(dir string) (path string, err error) {
 		if n := strings.Count(text, e.old); n != 1 {
 			return "", fmt.Errorf("%s contains this text %d times instead of once: %s", e.file, n, e.old)
 		}
-		texts[file] = strings.Replace(text, e.old, e.new, 1)
+		texts[e.file] = strings.Replace(text, e.old, e.new, 1)
 	}
+	return writeOverlay(dir, texts)
+}
+
+// writeOverlay writes new contents for some files to dir, and returns the argument for go test -overlay.
+func writeOverlay(dir string, texts map[string]string) (path string, err error) {
 	replace := map[string]string{}
-	for file, text := range texts {
+	for relative, text := range texts {
+		file, err := filepath.Abs(relative)
+		if err != nil {
+			return "", err
+		}
 		mutated := filepath.Join(dir, fmt.Sprintf("%d%s", len(replace), filepath.Base(file)))
 		if err := os.WriteFile(mutated, []byte(text), 0o600); err != nil {
 			return "", err
