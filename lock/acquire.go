@@ -26,7 +26,8 @@ func (l *Locker) attempt(ctx context.Context, p lockSpec, owner string, waits bo
 		return nil, response{}, err
 	}
 	if len(l.nodes) > 1 {
-		p.minUptime, p.ended = transport.Millis(max(p.ttl, l.options.TTL)), new(atomic.Bool)
+		p.minUptime = transport.Millis(max(p.ttl, l.options.TTL))
+		p.ended = new(atomic.Bool)
 	}
 	count := l.broadcast(ctx, outcomeHeld, func(ctx context.Context, n *node) response { return n.acquire(ctx, p, owner, waits) })
 	if count.agreed && len(l.nodes) > 1 {
@@ -34,7 +35,8 @@ func (l *Locker) attempt(ctx context.Context, p lockSpec, owner string, waits bo
 	}
 	var lease *Lease
 	defer func() { // deferred because the fence source may panic
-		if lease == nil && (count.agreed || !waits || len(l.nodes) > 1 || l.open.Err() != nil) {
+		triesAgain := waits && len(l.nodes) == 1 && l.open.Err() == nil // with the same owner; see contend
+		if lease == nil && (count.agreed || !triesAgain) {
 			p.end()
 			l.releaseInBackground(p, owner, count.mayHold)
 		}
@@ -73,7 +75,8 @@ func (l *Locker) lease(ctx context.Context, p lockSpec, owner string, count tall
 		ctx, cancel := context.WithDeadline(ctx, sent.Add(p.validity()))
 		defer cancel()
 		var err error
-		if fence, err = l.options.FenceSource(ctx, p.name); err == nil {
+		fence, err = l.options.FenceSource(ctx, p.name)
+		if err == nil {
 			err = ctx.Err()
 		}
 		if err != nil {
@@ -160,7 +163,8 @@ func (t *tally) add(n *node, a response) {
 	case a.outcome == t.wanted:
 		first := t.of[t.wanted] == 1
 		t.sameFence = first || t.sameFence && a.fence == t.fence
-		t.fence, t.left = max(t.fence, a.fence), max(t.left, a.left)
+		t.fence = max(t.fence, a.fence)
+		t.left = max(t.left, a.left)
 		if first || a.sent.Before(t.sent) {
 			t.sent = a.sent
 		}

@@ -98,7 +98,8 @@ func (f *Flight[T]) join(ctx context.Context, p lockSpec, run func(context.Conte
 	if !f.locker.work.Go(func() {
 		defer context.AfterFunc(f.locker.open, func() { cancel(ErrClosed) })()
 		guard.Run(func() (err error) { c.value, err = f.share(shared, p, withValues); return err }, func(err error) {
-			if c.err = err; err != nil && context.Cause(shared) == ErrClosed {
+			c.err = err
+			if err != nil && context.Cause(shared) == ErrClosed {
 				c.err = ErrClosed
 			}
 			f.finish(p.lock, c)
@@ -127,7 +128,8 @@ func (f *Flight[T]) finish(key string, c *flightCall[T]) {
 func (f *Flight[T]) leave(key string, c *flightCall[T]) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if c.waiters--; c.waiters == 0 {
+	c.waiters--
+	if c.waiters == 0 {
 		c.cancel()
 		if f.calls[key] == c {
 			delete(f.calls, key)
@@ -189,7 +191,8 @@ func (f *Flight[T]) lead(ctx context.Context, lease *Lease, waitedFor uint64, ru
 	}
 	ctx, cancel := f.locker.withHolder(ctx, lease.spec, lease.fence, lease.ctx)
 	defer cancel(context.Canceled)
-	if v, err = run(ctx); err != nil {
+	v, err = run(ctx)
+	if err != nil {
 		return v, err
 	}
 	data, err := f.encode(v)
@@ -197,7 +200,8 @@ func (f *Flight[T]) lead(ctx context.Context, lease *Lease, waitedFor uint64, ru
 		return v, err
 	}
 	if err == nil {
-		lease.releaseArgs.result, lease.releaseArgs.keep = fmt.Sprintf("%d %s", lease.fence, data), keepResult
+		lease.releaseArgs.result = fmt.Sprintf("%d %s", lease.fence, data)
+		lease.releaseArgs.keep = keepResult
 	}
 	return v, nil
 }

@@ -46,7 +46,8 @@ func (l *Locker) runJob(ctx context.Context, j job, acquire acquireFunc, work fu
 	}
 	defer func() {
 		released := lease.Release(ctx)
-		if ran && (lease.releaseArgs.result != "" || errors.Is(released, ErrLost) || errors.Is(released, ErrClosed)) {
+		matters := lease.releaseArgs.result != "" || errors.Is(released, ErrLost) || errors.Is(released, ErrClosed)
+		if ran && matters {
 			err = errors.Join(err, released)
 		}
 	}()
@@ -66,16 +67,20 @@ func (l *Locker) runJob(ctx context.Context, j job, acquire acquireFunc, work fu
 		return false, opError("once", j.name, &LostError{j.name, ReasonMissing})
 	}
 	ran = true
-	if err = work(held, lease); err == nil {
+	err = work(held, lease)
+	if err == nil {
 		id := strconv.FormatUint(a.fence, 10)
-		lease.releaseArgs.result, lease.releaseArgs.replaces, lease.releaseArgs.keep = id+" done", id+" open", a.left
+		lease.releaseArgs.result = id + " done"
+		lease.releaseArgs.replaces = id + " open"
+		lease.releaseArgs.keep = a.left
 	}
 	return ran, err
 }
 
 // checkJob runs lua/job.lua for a call made at the given time.
 func (l *Locker) checkJob(ctx context.Context, j job, owner string, called time.Time) response {
-	n, serverTime := l.nodes[0], int64(0)
+	n := l.nodes[0]
+	serverTime := int64(0)
 	// Before the lock is held, no time has passed, and the estimate of the server's clock may be old.
 	if clock := n.clock(j.lockSpec); owner != "" {
 		now := clock.Reading()

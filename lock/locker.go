@@ -85,13 +85,15 @@ func newLocker(rdbs []redis.UniversalClient, options Options) (*Locker, error) {
 		waiters: waiters{byKey: perkey.New(newContender)},
 	}
 	l.open, l.cancelOpen = context.WithCancel(context.Background())
-	if l.tracing, err = l.observe(); err != nil {
+	l.tracing, err = l.observe()
+	if err != nil {
 		return nil, fmt.Errorf("lock: %w", err)
 	}
 	l.channel = l.prefix + "ended"
 	for _, rdb := range rdbs {
 		n := newNode(rdb, options.Budget)
-		l.nodes, l.cluster = append(l.nodes, n), l.cluster || n.calls.Topology().Clustered
+		l.nodes = append(l.nodes, n)
+		l.cluster = l.cluster || n.calls.Topology().Clustered
 	}
 	return l, nil
 }
@@ -112,7 +114,9 @@ func (l *Locker) spec(kind, name string) (lockSpec, error) {
 	}
 	key := l.prefix + kind + "{" + option.Escape(name) + "}"
 	p := lockSpec{name: strings.Clone(name), lock: key, fence: key + ":fence", result: key + ":result", floor: l.prefix + "floor", flight: kind == "flight:"}
-	p.ttl, p.millis, p.renewEvery = l.options.TTL, l.ttl, l.options.RenewEvery
+	p.ttl = l.options.TTL
+	p.millis = l.ttl
+	p.renewEvery = l.options.RenewEvery
 	if l.cluster {
 		p.slot = slot.Of(key)
 		p.floor = p.floorInSlot()
@@ -126,7 +130,9 @@ func (l *Locker) withTTL(name string, ttl time.Duration) (lockSpec, error) {
 	if err == nil && (ttl < minTTL || ttl > maxTTL) {
 		err = option.Refuse("the TTL", ttl, fmt.Sprintf("must be %v to %v", minTTL, maxTTL))
 	}
-	if p.ttl, p.millis = ttl, transport.Millis(ttl); p.renewEvery != Off {
+	p.ttl = ttl
+	p.millis = transport.Millis(ttl)
+	if p.renewEvery != Off {
 		p.renewEvery = min(ttl/3, maxRenewEvery)
 	}
 	return p, err
@@ -147,7 +153,8 @@ func (l *Locker) AcquireTTL(ctx context.Context, name string, ttl time.Duration)
 	p, err := l.withTTL(name, ttl)
 	if err == nil {
 		var lease *Lease
-		if lease, err = l.acquire(ctx, p); err == nil {
+		lease, err = l.acquire(ctx, p)
+		if err == nil {
 			return lease, nil
 		}
 	}

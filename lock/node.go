@@ -191,7 +191,8 @@ func (n *node) send(ctx context.Context, script *transport.Script, p lockSpec, a
 	all := [8]string{p.fence}
 	multiKey := &n.calls.Topology().MultiKey
 	crossSlot := multiKey.CrossSlot()
-	if copy(all[1:], args); crossSlot && all[1] == p.floor {
+	copy(all[1:], args)
+	if crossSlot && all[1] == p.floor {
 		all[1] = p.floorInSlot()
 	}
 	command := script.Command(ctx, p.lock, all[:1+len(args)]...)
@@ -221,15 +222,19 @@ func (n *node) send(ctx context.Context, script *transport.Script, p lockSpec, a
 		return a
 	}
 	reply, ok := command.Val().([]any)
-	if ok = ok && len(reply) >= 4; ok {
+	ok = ok && len(reply) >= 4
+	if ok {
 		a.detail, _ = reply[len(reply)-1].(string)
 		word, isWord := reply[0].(string)
 		fence, isFence := reply[1].(int64)
 		left, isLeft := reply[2].(int64)
 		server, isTime := reply[3].(int64)
 		ok = isWord && isFence && isLeft && isTime
-		a.outcome, a.fence, a.left = outcomeByName[word], uint64(fence), time.Duration(left)*time.Millisecond
-		if a.time = server; ok && server != 0 {
+		a.outcome = outcomeByName[word]
+		a.fence = uint64(fence)
+		a.left = time.Duration(left) * time.Millisecond
+		a.time = server
+		if ok && server != 0 {
 			clock := n.clock(p)
 			clock.Observe(server, clock.At(a.sent), clock.Now())
 		}

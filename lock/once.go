@@ -97,7 +97,8 @@ func (l *Locker) onRecord(ctx context.Context, verb, name string, period Period)
 		return "", opError("job", name, err)
 	}
 	command := transport.NewCommand(ctx, verb, p.result)
-	if err = l.nodes[0].calls.DoIgnoringBreaker(ctx, command); err == nil {
+	err = l.nodes[0].calls.DoIgnoringBreaker(ctx, command)
+	if err == nil {
 		err = command.Err()
 	}
 	switch {

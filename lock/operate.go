@@ -61,7 +61,8 @@ func (l *Locker) look(ctx context.Context, p lockSpec) (state State, owners []st
 			state.Fence = max(state.Fence, r.fence)
 		}
 	}
-	if state.Held = count.agreed; state.Held {
+	state.Held = count.agreed
+	if state.Held {
 		state.Left = count.left
 	}
 	return state, owners, nil

@@ -11,7 +11,7 @@ import (
 )
 
 // Off disables an option whose documentation allows it. Zero selects the default instead.
-const Off = option.Off
+const Off = -1
 
 // Options configures a Locker. The zero value is valid. Processes that share locks should use the same
 // options.

@@ -60,14 +60,16 @@ var errTooYoung = errors.New("the server has restarted too recently to vote, or 
 // checkUptime applies the restart guard after a server has granted the lock. A vote that does not
 // count becomes an unknown outcome, so that the lock is released there.
 func (n *node) checkUptime(ctx context.Context, p lockSpec, a response) response {
-	command, info := transport.NewCommand(ctx, "info", "server"), ""
+	command := transport.NewCommand(ctx, "info", "server")
+	info := ""
 	err := n.calls.Repeat(ctx, command)
 	if err == nil {
 		info, err = command.Text()
 	}
 	seconds, _ := strconv.Atoi(transport.InfoField(info, "uptime_in_seconds"))
 	needed, _ := strconv.ParseInt(p.minUptime, 10, 64)
-	if a.left = time.Duration(seconds-1)*time.Second - time.Since(a.sent); a.left.Milliseconds() <= needed {
+	a.left = time.Duration(seconds-1)*time.Second - time.Since(a.sent)
+	if a.left.Milliseconds() <= needed {
 		return response{outcome: outcomeUnknown, sent: a.sent, err: cmp.Or(err, errTooYoung)}
 	}
 	return a

@@ -47,7 +47,8 @@ type releases struct {
 func (q *releases) take() (batch []*release, ended int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	now, all := time.Now(), len(q.waiting)
+	now := time.Now()
+	all := len(q.waiting)
 	batch = slices.DeleteFunc(q.waiting, func(r *release) bool { return now.After(r.end) })
 	q.waiting = nil
 	q.running = len(batch) > 0
@@ -81,7 +82,8 @@ func (l *Locker) queueRelease(n *node, r *release) bool {
 		return false
 	}
 	if !q.running {
-		if q.running = l.work.Go(func() { l.releaseAll(n) }); !q.running {
+		q.running = l.work.Go(func() { l.releaseAll(n) })
+		if !q.running {
 			return false
 		}
 	}

@@ -21,7 +21,8 @@ var errorKinds = []telemetry.Known{{Err: ErrUnknown, Kind: "unknown"}, {Err: Err
 
 func (l *Locker) observe() (t tracing, err error) {
 	t.scope = telemetry.Open(l.options.Telemetry, "github.com/go-nearside/nearside/lock")
-	t.wait, t.held = t.scope.Timer(telemetry.LockWait), t.scope.Timer(telemetry.LockHold)
+	t.wait = t.scope.Timer(telemetry.LockWait)
+	t.held = t.scope.Timer(telemetry.LockHold)
 	t.stop, err = t.scope.Observe([]string{telemetry.LockTries, telemetry.LockLost, telemetry.LocksHeld, telemetry.LockWaiting}, func(r *telemetry.Reading) {
 		s := l.Stats()
 		for outcome, n := range map[string]uint64{"acquired": s.Acquired, "busy": s.Busy, "unavailable": s.Unavailable, "unknown": s.Unknown} {

@@ -132,7 +132,8 @@ func (l *Locker) wait(ctx context.Context, p lockSpec) (*Lease, error) {
 // contend retries until it has the lock or ctx is done.
 func (l *Locker) contend(ctx context.Context, p lockSpec, c *contender) (*Lease, error) {
 	// On a single Redis, attempts share an owner, so that a retry finds a lock taken by an unanswered call.
-	owner, mayHold := newOwner(), false
+	owner := newOwner()
+	mayHold := false
 	defer func() {
 		if mayHold {
 			l.releaseInBackground(p, owner, l.nodes)
@@ -143,9 +144,16 @@ func (l *Locker) contend(ctx context.Context, p lockSpec, c *contender) (*Lease,
 		if mayHold && errors.Is(err, ErrUnavailable) { // an earlier attempt may still have succeeded
 			err = fmt.Errorf("%w; latest attempt: %w", ErrUnknown, err)
 		}
+		if len(l.nodes) > 1 {
+			owner = newOwner()
+			return lease, busy, err
+		}
+
 		// Only a reply about the lock settles what an earlier attempt may have taken.
-		mayHold = len(l.nodes) == 1 && (errors.Is(err, ErrUnknown) || mayHold && err != nil && !errors.Is(err, ErrBusy))
-		if !mayHold && !errors.Is(err, ErrBusy) || len(l.nodes) > 1 {
+		isBusy := errors.Is(err, ErrBusy)
+		unsettled := mayHold && err != nil && !isBusy
+		mayHold = unsettled || errors.Is(err, ErrUnknown)
+		if !mayHold && !isBusy {
 			owner = newOwner()
 		}
 		return lease, busy, err
@@ -196,7 +204,8 @@ func (l *Locker) contend(ctx context.Context, p lockSpec, c *contender) (*Lease,
 			}
 		}
 		before := busy
-		if lease, busy, err = try(); err == nil {
+		lease, busy, err = try()
+		if err == nil {
 			return lease, nil
 		}
 		switch again := before.fence != 0 && busy.fence > before.fence; { // the lock changed hands during the wait

@@ -23,7 +23,8 @@ func Pool(rdb redis.UniversalClient, name string, p Providers) (stop func() erro
 	if err := option.Client(rdb); err != nil {
 		return nil, fmt.Errorf("metrics: %w", err)
 	}
-	topology, size := transport.TopologyOf(rdb), 0
+	topology := transport.TopologyOf(rdb)
+	size := 0
 	if topology.SingleAddress {
 		size = topology.Single().Options().PoolSize
 	} else if topology.Clustered {

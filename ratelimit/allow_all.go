@@ -33,7 +33,8 @@ func (l *Limiter) allowAll(ctx context.Context, requests []Request) (Result, err
 	if len(requests) == 0 || len(requests) > maxLimits {
 		return Result{}, opError("allow all", option.Refuse("the number of requests", len(requests), fmt.Sprintf("must be 1 to %d", maxLimits)))
 	}
-	calls, refused := make([]*call, len(requests)), false
+	calls := make([]*call, len(requests))
+	refused := false
 	for i, r := range requests {
 		if r.Cost == 0 {
 			r.Cost = 1
@@ -43,7 +44,8 @@ func (l *Limiter) allowAll(ctx context.Context, requests []Request) (Result, err
 			return Result{}, opError("allow all", fmt.Errorf("request %d: %w", i, err))
 		}
 		refused = refused || !c.onlyShadow() && l.refusals.answer(c, time.Now())
-		calls[i], c.part = c, true
+		calls[i] = c
+		c.part = true
 	}
 	if err := ctx.Err(); err != nil {
 		return Result{}, opError("allow all", err)
@@ -86,14 +88,17 @@ func (l *Limiter) allowAll(ctx context.Context, requests []Request) (Result, err
 	}
 	failure := all.Err
 	all = combine(calls)
-	all.Allowed, all.Err, all.charged = false, failure, nil
+	all.Allowed = false
+	all.Err = failure
+	all.charged = nil
 	return all, nil
 }
 
 // combine merges the results of several calls for their enforced limits.
 func combine(calls []*call) Result {
 	if slices.ContainsFunc(calls, (*call).onlyShadow) {
-		if calls = slices.DeleteFunc(slices.Clone(calls), (*call).onlyShadow); len(calls) == 0 {
+		calls = slices.DeleteFunc(slices.Clone(calls), (*call).onlyShadow)
+		if len(calls) == 0 {
 			return Result{Allowed: true, Source: SourceShadow}
 		}
 	}
@@ -102,7 +107,9 @@ func combine(calls []*call) Result {
 	for _, c := range calls {
 		r := &c.result
 		if !r.Allowed && all.Allowed {
-			all.Allowed, all.Source, all.State = false, r.Source, r.State
+			all.Allowed = false
+			all.Source = r.Source
+			all.State = r.State
 		}
 		counted = counted && len(r.Limits) > 0
 		all.Limits = append(all.Limits, r.Limits...)
@@ -110,7 +117,8 @@ func combine(calls []*call) Result {
 			all.Err = errors.Join(all.Err, r.Err)
 		}
 		if r.charged != nil {
-			c.next, all.charged = all.charged, c
+			c.next = all.charged
+			all.charged = c
 		}
 	}
 	if !counted {

@@ -37,7 +37,8 @@ func (l Limit) RenewsOn(day int) Limit {
 // complete fills in the fields that follow from Calendar.
 func (l Limit) complete() Limit {
 	if l.Calendar.unit != "" {
-		l.Period, l.FixedWindow = nominalPeriods[l.Calendar.unit], true
+		l.Period = nominalPeriods[l.Calendar.unit]
+		l.FixedWindow = true
 	}
 	return l
 }
@@ -70,7 +71,10 @@ type Calendar struct {
 }
 
 func (c Calendar) validDay() bool {
-	return c.extraDays == 0 || c.unit == calendar.Month && c.extraDays > 0 && c.extraDays < 31
+	if c.extraDays == 0 {
+		return true
+	}
+	return c.unit == calendar.Month && c.extraDays > 0 && c.extraDays < 31
 }
 
 // MarshalText implements encoding.TextMarshaler.
@@ -97,7 +101,8 @@ func (c *Calendar) UnmarshalText(text []byte) error {
 	parsed := Calendar{unit: calendar.Unit(name), location: location}
 	if hasDay {
 		day, dayErr := strconv.Atoi(dayText)
-		parsed.extraDays, err = day-1, errors.Join(err, dayErr)
+		parsed.extraDays = day - 1
+		err = errors.Join(err, dayErr)
 	}
 	if _, known := nominalPeriods[parsed.unit]; !known || err != nil || zone == "" || !parsed.validDay() {
 		return option.Refuse("Limit.Calendar", option.Quote(text),

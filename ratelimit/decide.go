@@ -100,7 +100,8 @@ func (l *Limiter) decide(ctx context.Context, calls []*call) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	now, resets := time.Now(), l.refusals.resets.Load()
+	now := time.Now()
+	resets := l.refusals.resets.Load()
 	var commands []*transport.Command
 	for _, c := range calls {
 		if c.onlyShadow() {
@@ -166,7 +167,8 @@ func (c *call) script(ctx context.Context) *transport.Command {
 		mode = "peek"
 	}
 	if c.settles != nil {
-		if receipt = c.settles.receipt(); c.cost > 0 {
+		receipt = c.settles.receipt()
+		if c.cost > 0 {
 			mode = "force"
 		}
 	}
@@ -182,9 +184,11 @@ func (c *call) script(ctx context.Context) *transport.Command {
 
 // receipt returns the numbers from the reply to a charge that the script needs to correct it.
 func (c *call) receipt() string {
-	text, next := fmt.Sprint(c.reply[len(c.reply)-2], c.reply[len(c.reply)-1]), c.reply[1:]
+	text := fmt.Sprint(c.reply[len(c.reply)-2], c.reply[len(c.reply)-1])
+	next := c.reply[1:]
 	for i := range c.buckets {
-		text, next = text+" "+strconv.FormatInt(next[0], 10), next[c.buckets[i].replyLen():]
+		text = text + " " + strconv.FormatInt(next[0], 10)
+		next = next[c.buckets[i].replyLen():]
 	}
 	return text
 }
@@ -210,9 +214,11 @@ func (c *call) parseReply() ([]int64, error) {
 		}
 	}
 	if len(reply) == 3 { // the short form of lua/batch.lua
-		allowed, debt := int64(1), reply[0]
+		allowed := int64(1)
+		debt := reply[0]
 		if debt < 0 {
-			allowed, debt = 0, -1-debt
+			allowed = 0
+			debt = -1 - debt
 		}
 		reply = append(reply[:0], allowed, debt, reply[1], reply[2], 0)
 	}

@@ -58,7 +58,8 @@ type Limiter struct {
 // Redis, so it succeeds during an outage. The caller remains responsible for closing the client.
 func New(rdb redis.UniversalClient, name string, options Options) (*Limiter, error) {
 	options, err := options.withDefaults()
-	if err = errors.Join(err, option.Client(rdb)); name == "" {
+	err = errors.Join(err, option.Client(rdb))
+	if name == "" {
 		err = errors.Join(err, option.Refuse("the name", `""`, "a limiter name is required"))
 	}
 	if err != nil {
@@ -92,7 +93,8 @@ func (l *Limiter) Close() error {
 	err := l.stop()
 	deadline := time.Now().Add(l.options.Budget + time.Second)
 	left := l.calls.Close(time.Until(deadline))
-	if l.shadowStarted.Do(func() {}); l.shadow.calls != nil {
+	l.shadowStarted.Do(func() {})
+	if l.shadow.calls != nil {
 		left += l.shadow.calls.Close(time.Until(deadline))
 	}
 	if left > 0 {
@@ -150,7 +152,8 @@ func (l *Limiter) AllowMany(ctx context.Context, requests []Request) ([]Result, 
 		if r.Cost == 0 {
 			r.Cost = 1
 		}
-		if calls[i], err = l.prepare(r, false); err != nil {
+		calls[i], err = l.prepare(r, false)
+		if err != nil {
 			return nil, opError("allow many", fmt.Errorf("request %d: %w", i, err))
 		}
 	}
@@ -174,7 +177,8 @@ func (l *Limiter) Reset(ctx context.Context, id string) error {
 	if id == "" {
 		return opError("reset", errNoID)
 	}
-	key, shadowKey := l.key(id), l.shadow.key(id)
+	key := l.key(id)
+	shadowKey := l.shadow.key(id)
 	command := transport.NewCommand(ctx, "del", key)
 	err := l.calls.DoIgnoringBreaker(ctx, command, transport.NewCommand(ctx, "del", shadowKey))
 	if err == nil {

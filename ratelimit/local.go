@@ -64,7 +64,8 @@ func (m *localLimits) usages(c *call, now time.Time) []*usage {
 			if b.slot == noName && len(all) >= maxUnnamed { // one limit with changing numbers
 				group = bucket{slot: noName, kind: b.kind}
 				if b.kind == kindCalendar {
-					group.n, group.u = b.n, b.u
+					group.n = b.n
+					group.u = b.u
 				}
 			}
 		}
@@ -88,7 +89,8 @@ func (m *localLimits) learn(c *call, now time.Time) {
 	charged := c.result.Allowed && !c.peek
 	for i, u := range m.usages(c, now) {
 		s := c.result.Limits[i]
-		used, at := float64(s.Limit.capacity()-s.Remaining), now
+		used := float64(s.Limit.capacity() - s.Remaining)
+		at := now
 		if s.Limit.window() && used > 0 {
 			at = now.Add(min(0, s.ResetAfter-s.Limit.Period)) // a strict window lasts one step longer than its period
 		}
@@ -109,7 +111,8 @@ func (m *localLimits) decide(c *call, now time.Time) Result {
 	defer m.mu.Unlock()
 	all := m.usages(c, now)
 	result := Result{Allowed: true, Source: SourceLocal, Limits: make([]State, len(c.limits))}
-	shares, costs := make([]float64, len(c.limits)), make([]float64, len(c.limits))
+	shares := make([]float64, len(c.limits))
+	costs := make([]float64, len(c.limits))
 	for i, l := range c.limits {
 		u := all[i]
 		shares[i] = m.shareOf(u, l)
@@ -142,7 +145,8 @@ func (m *localLimits) settle(c *call, difference int64, now time.Time) {
 		return
 	}
 	for i, u := range m.usages(c, now) {
-		l, cost := c.limits[i], float64(difference)
+		l := c.limits[i]
+		cost := float64(difference)
 		if c.result.Source == SourceLocal {
 			cost /= m.shareOf(u, l)
 		}

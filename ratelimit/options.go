@@ -87,7 +87,8 @@ func (p *Policy) UnmarshalText(text []byte) error {
 	name, argument, call := strings.Cut(string(text), "(")
 	argument, closed := strings.CutSuffix(argument, ")")
 	share, err := strconv.ParseFloat(argument, 64)
-	switch name = option.Fold(name); {
+	name = option.Fold(name)
+	switch {
 	case name == "failopen" && !call:
 		*p = FailOpen
 	case name == "failclosed" && !call:
@@ -119,7 +120,9 @@ func (o Options) withDefaults() (Options, error) {
 		o.Logger = slog.Default()
 	}
 	var err error
-	if o.OnFailure.kind == failLocal && !(o.OnFailure.share > 0 && o.OnFailure.share <= 1) || math.IsNaN(o.OnFailure.share) {
+	share := o.OnFailure.share
+	outOfRange := o.OnFailure.kind == failLocal && (share <= 0 || share > 1)
+	if outOfRange || math.IsNaN(share) {
 		err = option.Refuse("the share of FailLocal", o.OnFailure.share, "must be above 0 and at most 1")
 	}
 	err = errors.Join(err,

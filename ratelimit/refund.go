@@ -84,7 +84,8 @@ func (l *Limiter) settle(ctx context.Context, r Result, actual int64) (now map[*
 		}
 		back := &call{key: c.key, cost: actual - c.cost, limits: c.limits, buckets: c.buckets, settles: c}
 		back.command = back.script(ctx)
-		now[c], commands = back, append(commands, back.command)
+		now[c] = back
+		commands = append(commands, back.command)
 	}
 	if len(commands) == 0 {
 		return now, err

@@ -52,7 +52,8 @@ func (m *refusals) answer(c *call, now time.Time) bool {
 	}
 	passed := now.Sub(r.at)
 	c.result = r.result
-	c.result.Source, c.result.Limits = SourceMemory, slices.Clone(r.result.Limits)
+	c.result.Source = SourceMemory
+	c.result.Limits = slices.Clone(r.result.Limits)
 	for i := range c.result.Limits {
 		s := &c.result.Limits[i]
 		s.Limit = c.limits[i]

@@ -70,7 +70,8 @@ func (l *Limiter) applyShadows(ctx context.Context, calls []*call, report func(c
 			}
 			report(c, shadowRefused)
 		default:
-			owners, asked = append(owners, c), append(asked, s)
+			owners = append(owners, c)
+			asked = append(asked, s)
 		}
 	}
 	if len(asked) == 0 {
@@ -102,12 +103,15 @@ func (l *Limiter) applyShadows(ctx context.Context, calls []*call, report func(c
 // decideShadowsTogether is decideShadows for the calls of an allowed AllowAll, whose result is all. It counts as one call.
 func (l *Limiter) decideShadowsTogether(ctx context.Context, calls []*call, all *Result) {
 	worst := -1
-	if l.applyShadows(ctx, calls, func(_ *call, outcome int) { worst = max(worst, outcome) }); worst >= 0 {
+	l.applyShadows(ctx, calls, func(_ *call, outcome int) { worst = max(worst, outcome) })
+	if worst >= 0 {
 		l.stats.shadow[worst].Add(1)
 	}
 	for _, c := range calls {
-		if all.ShadowRefused = append(all.ShadowRefused, c.result.ShadowRefused...); c.result.shadowCharged != nil {
-			c.shadow.next, all.shadowCharged = all.shadowCharged, c.shadow
+		all.ShadowRefused = append(all.ShadowRefused, c.result.ShadowRefused...)
+		if c.result.shadowCharged != nil {
+			c.shadow.next = all.shadowCharged
+			all.shadowCharged = c.shadow
 		}
 	}
 	if all.ShadowRefused != nil {

@@ -47,16 +47,20 @@ func (u *usage) advance(l Limit, now time.Time) {
 			u.log = []logged{{u.at, u.at, u.used}}
 		}
 		u.log = slices.DeleteFunc(u.log, func(part logged) bool { return now.Sub(part.last) >= l.Period })
-		u.used, u.at = 0, now
+		u.used = 0
+		u.at = now
 		for _, part := range u.log {
 			u.used += part.cost
 		}
 	case !l.FixedWindow:
-		if u.used, u.at = max(0, u.used-refill(l, passed)), now; u.used == 0 {
+		u.used = max(0, u.used-refill(l, passed))
+		u.at = now
+		if u.used == 0 {
 			u.withheld = 0
 		}
 	case passed >= l.Period || u.used == 0:
-		u.used, u.at = 0, now
+		u.used = 0
+		u.at = now
 	}
 }
 
@@ -66,14 +70,16 @@ func refill(l Limit, d time.Duration) float64 {
 
 // charge adds use, even above the capacity, which a small share of a small bucket requires.
 func (u *usage) charge(l Limit, cost float64, now time.Time) {
-	if u.used += cost; !l.StrictWindow {
+	u.used += cost
+	if !l.StrictWindow {
 		return
 	}
 	if n := len(u.log); n == 0 || now.Sub(u.log[n-1].first) >= l.Period/strictTicks {
 		u.log = append(u.log, logged{first: now})
 	}
 	newest := &u.log[len(u.log)-1]
-	if newest.cost += cost; now.After(newest.last) {
+	newest.cost += cost
+	if now.After(newest.last) {
 		newest.last = now
 	}
 }
@@ -86,9 +92,11 @@ func (u *usage) set(l Limit, used float64, at time.Time) {
 	}
 	for i := range u.log {
 		gone := min(u.log[i].cost, max(0, u.used-used))
-		u.log[i].cost, u.used = u.log[i].cost-gone, u.used-gone
+		u.log[i].cost -= gone
+		u.used -= gone
 	}
-	u.used, u.at = used, at
+	u.used = used
+	u.at = at
 }
 
 // refund removes the part of a charge that still counts.
@@ -108,7 +116,8 @@ func (u *usage) refund(l Limit, cost float64, charged, now time.Time) {
 			u.firstRefunded = charged
 		}
 		withheld := max(0, min(cost, refill(l, now.Sub(charged)), refill(l, now.Sub(u.firstRefunded))-u.withheld))
-		cost, u.withheld = cost-withheld, u.withheld+withheld
+		cost -= withheld
+		u.withheld += withheld
 	case charged.Before(u.at):
 		return
 	}
@@ -126,7 +135,8 @@ func (u *usage) after(l Limit, amount float64, now time.Time) (d time.Duration) 
 		return l.Period - now.Sub(u.at)
 	case l.StrictWindow:
 		for i := 0; i < len(u.log) && amount > 0; i++ {
-			d, amount = l.Period-now.Sub(u.log[i].last), amount-u.log[i].cost
+			d = l.Period - now.Sub(u.log[i].last)
+			amount -= u.log[i].cost
 		}
 		return d
 	}

@@ -30,7 +30,8 @@ func (l *Limiter) WaitN(ctx context.Context, id string, n int64, limits ...Limit
 	if err != nil {
 		return opError("wait", err)
 	}
-	if err = l.wait(ctx, queueKey(id, limits), c); err == nil {
+	err = l.wait(ctx, queueKey(id, limits), c)
+	if err == nil {
 		l.decideShadows(ctx, []*call{c}) // after leaving the queue, so that it delays no other waiter
 	}
 	return err
@@ -135,7 +136,8 @@ func (t *waitQueue) leave() {
 func (t *waitQueue) setReadyAt(at time.Time, limit string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.readyAt, t.limit = at, limit
+	t.readyAt = at
+	t.limit = limit
 	t.cancelLateLocked()
 }
 

@@ -93,7 +93,8 @@ func checkRepeats(path string, decoder *json.Decoder) error {
 			if err != nil {
 				return err
 			}
-			if child = join(path, name); seen[name] {
+			child = join(path, name)
+			if seen[name] {
 				return option.Refuse(child, "repeated", "must appear once")
 			}
 			seen[name] = true
@@ -169,7 +170,9 @@ func encode(v reflect.Value) any {
 	case v.Kind() == reflect.Struct:
 		object := map[string]any{}
 		for field, value := range v.Fields() {
-			if field.IsExported() && isData(field.Type) && !value.IsZero() && field.Tag.Get("json") != "-" && field.Tag.Get("yaml") != "-" {
+			omitted := field.Tag.Get("json") == "-" || field.Tag.Get("yaml") == "-"
+			settable := field.IsExported() && isData(field.Type)
+			if settable && !omitted && !value.IsZero() {
 				object[snakeCase(field.Name)] = encode(value)
 			}
 		}

@@ -13,13 +13,21 @@ import (
 	"github.com/go-nearside/nearside/internal/option"
 )
 
+// holdsFields reports whether a node lists the fields of a struct. Earlier releases wrote an opaque one as {}.
+func holdsFields(node reflect.Value, t reflect.Type) bool {
+	if node.Kind() != reflect.Map {
+		return false
+	}
+	return node.Len() == 0 || !isOpaque(t)
+}
+
 // decode sets v from a tree of maps, slices and scalars.
 func decode(path string, tree any, v reflect.Value) (err error) {
 	switch node := reflect.ValueOf(tree); {
 	case tree == nil:
 	case isWrapper(v.Type()):
 		return decode(path, tree, v.Field(0))
-	case v.Kind() == reflect.Struct && node.Kind() == reflect.Map && (node.Len() == 0 || !isOpaque(v.Type())): // releases wrote those as {}
+	case v.Kind() == reflect.Struct && holdsFields(node, v.Type()):
 		return decodeStruct(path, node, v)
 	case isStringMap(v.Type()) && node.Kind() == reflect.Map:
 		return decodeMap(path, node, v)
@@ -63,7 +71,8 @@ func decodeMap(path string, object, v reflect.Value) (err error) {
 		merged.SetMapIndex(key, value)
 	}
 	for name, node := range object.Seq2() {
-		key, value := reflect.ValueOf(fmt.Sprint(name)).Convert(v.Type().Key()), reflect.New(v.Type().Elem()).Elem()
+		key := reflect.ValueOf(fmt.Sprint(name)).Convert(v.Type().Key())
+		value := reflect.New(v.Type().Elem()).Elem()
 		if old := merged.MapIndex(key); old.IsValid() {
 			value.Set(old)
 		}

@@ -26,6 +26,7 @@ func decodesItself(t reflect.Type) bool {
 func decodeScalar(path string, tree any, v reflect.Value) (remedy string) {
 	text := strings.TrimSpace(fmt.Sprint(tree))
 	_, quoted := tree.(string)
+	off := strings.EqualFold(text, "off") || tree == false // YAML 1.1 reads off as false
 	switch {
 	case v.Type() == reflect.TypeFor[netip.Prefix]():
 		return setPrefix(text, v)
@@ -35,7 +36,7 @@ func decodeScalar(path string, tree any, v reflect.Value) (remedy string) {
 			err = self.UnmarshalText([]byte(text)) // its error has the valid forms, and YAML 1.1 reads off as false
 		}
 		return remedyOf(err)
-	case (v.CanInt() || v.CanFloat()) && (strings.EqualFold(text, "off") || tree == false): // YAML 1.1 reads off as false
+	case off && (v.CanInt() || v.CanFloat()):
 		v.Set(reflect.ValueOf(option.Off).Convert(v.Type()))
 	case v.Type() == durationType && quoted:
 		return setDuration(text, v)
@@ -47,7 +48,8 @@ func decodeScalar(path string, tree any, v reflect.Value) (remedy string) {
 			slog.Warn("nearside: a duration in a configuration file has no unit, so it is read as nanoseconds; write it like 90s or 1h", "key", path, "value", text, "read_as", d.String())
 		}
 	case (v.CanInt() || v.CanUint()) && isSize(path):
-		if remedy = setSize(text, v); remedy == "" && lacksSizeUnit(path, text) {
+		remedy = setSize(text, v)
+		if remedy == "" && lacksSizeUnit(path, text) {
 			slog.Warn("nearside: a memory limit in a configuration file has no unit, so it is read as bytes; write it like 64MiB", "key", path, "value", text)
 		}
 		return remedy
@@ -149,7 +151,9 @@ func setDuration(text string, v reflect.Value) (remedy string) {
 	}
 	if !hasDays || rest != "" {
 		d, err := time.ParseDuration(rest)
-		if total += d; err != nil || hasDays && total < 0 { // the sum has overflowed
+		total += d
+		overflowed := hasDays && total < 0
+		if err != nil || overflowed {
 			return durationForms
 		}
 	}

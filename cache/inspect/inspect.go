@@ -113,7 +113,8 @@ func (h *handler) show(r *http.Request) (any, error) {
 	if err := unescapeFields(query); err != nil {
 		return nil, err
 	}
-	name, key := query.Get("cache"), query.Get("key")
+	name := query.Get("cache")
+	key := query.Get("key")
 	if name == "" {
 		return h.overview(r.Context()), nil
 	}
@@ -138,7 +139,8 @@ func unescapeFields(form url.Values) (err error) {
 			continue
 		}
 		for i, value := range form[field] {
-			if form[field][i], err = url.PathUnescape(value); err != nil {
+			form[field][i], err = url.PathUnescape(value)
+			if err != nil {
 				return &httpError{http.StatusBadRequest, field + ": " + err.Error()}
 			}
 		}
@@ -157,7 +159,8 @@ func (h *handler) cache(name string) (cache.Untyped, error) {
 	all := h.client.Caches()
 	names := make([]string, len(all))
 	for i, c := range all {
-		if names[i] = c.Name(); names[i] == name {
+		names[i] = c.Name()
+		if names[i] == name {
 			return c, nil
 		}
 	}
@@ -180,7 +183,8 @@ func (h *handler) drop(r *http.Request) (any, error) {
 		return nil, err
 	}
 	ctx := context.WithoutCancel(r.Context()) // finish even if the client disconnects
-	name, key := r.PostForm.Get("cache"), r.PostForm.Get("key")
+	name := r.PostForm.Get("cache")
+	key := r.PostForm.Get("key")
 	switch what := r.PostForm.Get("drop"); what {
 	case "key":
 		if key == "" {

@@ -60,9 +60,11 @@ func writePage(w http.ResponseWriter, status int, options Options, shown any) {
 	case overview:
 		v.Overview = &shown
 	case cacheView:
-		v.Cache, v.Title = &shown, shown.Name
+		v.Cache = &shown
+		v.Title = shown.Name
 	case keyView:
-		v.Key, v.Title = &shown, shownKey(shown.Key)+" in "+shown.Cache
+		v.Key = &shown
+		v.Title = shownKey(shown.Key) + " in " + shown.Cache
 	}
 	var text strings.Builder
 	if err := page.Execute(&text, v); err != nil {
@@ -77,7 +79,8 @@ func writePage(w http.ResponseWriter, status int, options Options, shown any) {
 
 // formatFields formats the non-zero fields of a struct for display.
 func formatFields(v any) map[string]string {
-	of, all := reflect.ValueOf(v), map[string]string{}
+	of := reflect.ValueOf(v)
+	all := map[string]string{}
 	for i := range of.NumField() {
 		f := of.Field(i)
 		if f.IsZero() {

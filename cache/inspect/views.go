@@ -42,7 +42,8 @@ func (h *handler) overview(ctx context.Context) overview {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	found := h.client.Check(ctx)
-	s, config := h.client.Stats(), h.client.Config()
+	s := h.client.Stats()
+	config := h.client.Config()
 	out := overview{
 		Namespace: config.Namespace, Process: process(), Findings: append([]cache.Finding{}, found...), Errors: s.RedisErrors, Redis: "in use", Bus: "disabled; invalidations from other processes are not received",
 		Loads: fmt.Sprintf("%d of %d running, %d waiting, %d rejected", s.LoadsRunning, config.MaxLoads, s.LoadsWaiting, s.Overloaded),
@@ -51,11 +52,13 @@ func (h *handler) overview(ctx context.Context) overview {
 		out.Redis = fmt.Sprintf("bypassed for failing nodes; circuit breakers open: %d", s.OpenBreakers)
 	}
 	if h.client.Local() {
-		out.Redis, out.Bus = "not configured (OpenLocal)", "not needed"
+		out.Redis = "not configured (OpenLocal)"
+		out.Bus = "not needed"
 	}
 	if bus := h.client.Bus(); bus != nil {
 		health := bus.Health()
-		if out.Bus = fmt.Sprintf("connected, latency %v", health.Lag.Round(10*time.Microsecond)); !health.Live {
+		out.Bus = fmt.Sprintf("connected, latency %v", health.Lag.Round(10*time.Microsecond))
+		if !health.Live {
 			out.Bus = "disconnected; invalidations are not being received" // a finding gives the reason
 		}
 	}
@@ -92,7 +95,8 @@ type auditView struct {
 }
 
 func rowOf(c cache.Untyped) cacheRow {
-	s, p := c.Stats(), c.Policy()
+	s := c.Stats()
+	p := c.Policy()
 	row := cacheRow{
 		Name: c.Name(), Local: s.LocalHits, Redis: s.RedisHits, Loads: s.Loads, Failed: s.LoadErrors, Stale: s.Stale, Pending: s.UnconfirmedKeys, Bytes: s.LocalBytes,
 		TTL: p.TTL.String(), HitRatio: s.HitRatio(), Mode: c.Mode(),
@@ -182,7 +186,8 @@ func (h *handler) entry(e *cache.EntryState) entryView {
 		out.What = "a negative entry (row not found)"
 	}
 	if e.Usable && e.Timed {
-		out.Age, out.FreshFor = span(e.Age), span(e.FreshFor)
+		out.Age = span(e.Age)
+		out.FreshFor = span(e.FreshFor)
 		if e.StaleFor > e.FreshFor {
 			out.StaleFor = span(e.StaleFor)
 		}

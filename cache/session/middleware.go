@@ -29,7 +29,8 @@ func (o Options) wrap(next http.Handler) http.Handler {
 		ctx, _ := resume(r.Context(), r.Header.Get(Header))
 		out := &response{ResponseWriter: w, session: mode.Of(ctx).Session}
 		if !o.NoCookie {
-			out.cookie, out.secure = &template, overTLS(r)
+			out.cookie = &template
+			out.secure = overTLS(r)
 			for _, cookie := range r.CookiesNamed(template.Name) { // there are several after a change of the domain or path
 				resume(ctx, cookie.Value)
 			}
@@ -65,7 +66,9 @@ func (w *response) addToken() {
 	w.Header().Set(Header, token)
 	if w.cookie != nil {
 		cookie := *w.cookie
-		cookie.Value, cookie.MaxAge, cookie.Secure = token, int(time.Until(time.UnixMilli(until)).Seconds())+1, cookie.Secure || w.secure
+		cookie.Value = token
+		cookie.MaxAge = int(time.Until(time.UnixMilli(until)).Seconds()) + 1
+		cookie.Secure = cookie.Secure || w.secure
 		http.SetCookie(w, &cookie)
 	}
 }

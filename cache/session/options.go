@@ -61,7 +61,8 @@ func (o Options) validate() error {
 		}
 	}
 	c := o.cookie()
-	name, lowerName := option.Quote(c.Name), strings.ToLower(c.Name)
+	name := option.Quote(c.Name)
+	lowerName := strings.ToLower(c.Name)
 	host := strings.HasPrefix(lowerName, "__host-")
 	require((&http.Cookie{Name: c.Name}).Valid() == nil, "CookieName", name, "must be a valid cookie name")
 	require(c.Secure || !host && !strings.HasPrefix(lowerName, "__secure-"), "CookieName", name, "this prefix requires Options.Secure")

@@ -50,7 +50,8 @@ const (
 // database queries, up to Config.MaxLoads, so pass tokens from untrusted clients only to [Middleware].
 func Resume(ctx context.Context, token string) context.Context {
 	ctx, until := resume(ctx, token)
-	at, finished := time.UnixMilli(until), time.Now().Add(finishTime)
+	at := time.UnixMilli(until)
+	finished := time.Now().Add(finishTime)
 	if !strings.HasPrefix(token, txPrefix) || time.Since(at) >= longestTx {
 		return ctx
 	}

@@ -35,26 +35,17 @@ func (d *differ) enter(a, b reflect.Value, length int) bool {
 
 func (d *differ) diff(a, b reflect.Value, path []string) {
 	same := true
-	switch kind := a.Kind(); kind {
+	switch a.Kind() {
 	case reflect.Func, reflect.Chan, reflect.UnsafePointer:
 	case reflect.Struct:
 		d.diffStruct(a, b, path)
 	case reflect.Pointer, reflect.Interface:
-		if a.IsNil() || b.IsNil() {
-			same = a.IsNil() == b.IsNil()
-		} else if same = a.Elem().Type() == b.Elem().Type(); same && (kind == reflect.Interface || d.enter(a, b, 0)) {
-			d.diff(a.Elem(), b.Elem(), path)
-		}
+		same = d.diffElem(a, b, path)
 	case reflect.Slice, reflect.Array:
-		if a.Type().Elem().Kind() == reflect.Uint8 {
-			same = equalBytes(a, b)
-		} else if same = a.Len() == b.Len(); same && (kind == reflect.Array || d.enter(a, b, a.Len())) {
-			for i := range a.Len() {
-				d.diff(a.Index(i), b.Index(i), append(path, "[]"))
-			}
-		}
+		same = d.diffList(a, b, path)
 	case reflect.Map:
-		if same = a.Len() == b.Len(); same && d.enter(a, b, 0) {
+		same = a.Len() == b.Len()
+		if same && d.enter(a, b, 0) {
 			for entry := a.MapRange(); same && entry.Next(); {
 				if other := d.lookUp(b, entry.Key()); other.IsValid() {
 					d.diff(entry.Value(), other, append(path, "[]"))
@@ -71,13 +62,44 @@ func (d *differ) diff(a, b reflect.Value, path []string) {
 	}
 }
 
+// diffElem compares what two pointers or interfaces refer to. It reports false if they differ themselves.
+func (d *differ) diffElem(a, b reflect.Value, path []string) (same bool) {
+	if a.IsNil() || b.IsNil() {
+		return a.IsNil() == b.IsNil()
+	}
+	if a.Elem().Type() != b.Elem().Type() {
+		return false
+	}
+	if a.Kind() == reflect.Interface || d.enter(a, b, 0) {
+		d.diff(a.Elem(), b.Elem(), path)
+	}
+	return true
+}
+
+// diffList is diffElem for two slices or arrays.
+func (d *differ) diffList(a, b reflect.Value, path []string) (same bool) {
+	if a.Type().Elem().Kind() == reflect.Uint8 {
+		return equalBytes(a, b)
+	}
+	if a.Len() != b.Len() {
+		return false
+	}
+	if a.Kind() == reflect.Array || d.enter(a, b, a.Len()) {
+		for i := range a.Len() {
+			d.diff(a.Index(i), b.Index(i), append(path, "[]"))
+		}
+	}
+	return true
+}
+
 // lookUp is MapIndex for keys that can be equal without being identical, as pointers, NaNs and times with a zone are.
 func (d *differ) lookUp(m, key reflect.Value) reflect.Value {
 	found := m.MapIndex(key)
 	if !found.IsValid() && d.depth < maxKeyDepth {
 		for other, value := range m.Seq2() {
 			keys := differ{visited: map[visit]bool{}, depth: d.depth + 1}
-			if keys.diff(key, other, nil); keys.found.reports == 0 {
+			keys.diff(key, other, nil)
+			if keys.found.reports == 0 {
 				return value
 			}
 		}
@@ -88,7 +110,8 @@ func (d *differ) lookUp(m, key reflect.Value) reflect.Value {
 // diffStruct reports a type like time.Time without its internal fields. A type's own notion of equality replaces only
 // the comparison of its unexported fields, because it may be one of identity or order.
 func (d *differ) diffStruct(a, b reflect.Value, path []string) {
-	s, reports := describe(a.Type()), d.found.reports
+	s := describe(a.Type())
+	reports := d.found.reports
 	asked := s.equal != nil && a.CanInterface()
 	fields := d
 	if s.opaque {
@@ -99,7 +122,10 @@ func (d *differ) diffStruct(a, b reflect.Value, path []string) {
 			fields.diff(a.Field(f.index), b.Field(f.index), append(path, f.path))
 		}
 	}
-	if asked && d.found.reports == reports && !s.equal(a, b) || s.opaque && fields.found.reports > 0 {
+
+	differsByMethod := asked && d.found.reports == reports && !s.equal(a, b)
+	differsInside := s.opaque && fields.found.reports > 0
+	if differsByMethod || differsInside {
 		d.found.report(path)
 	}
 }

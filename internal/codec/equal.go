@@ -115,7 +115,8 @@ func changesOffset(before, after reflect.Value) bool {
 	if !before.CanInterface() {
 		return false
 	}
-	x, y := timeOf(before), timeOf(after)
+	x := timeOf(before)
+	y := timeOf(after)
 	_, offsetX := x.Zone()
 	_, offsetY := y.Zone()
 	return offsetX != offsetY && x.Equal(y) && !x.IsZero()

@@ -14,14 +14,17 @@ func (c *compiler) pointerDecoder(t reflect.Type) decodeFunc {
 }
 
 func (c *compiler) sliceDecoder(t reflect.Type) decodeFunc {
-	elem, empty, kind := c.decoder(t.Elem()), reflect.MakeSlice(t, 0, 0), t.Elem().Kind()
+	elem := c.decoder(t.Elem())
+	empty := reflect.MakeSlice(t, 0, 0)
+	kind := t.Elem().Kind()
 	// Counting the elements first saves reallocations, but would scan nested values repeatedly.
 	count := kind <= reflect.Float64
 	return func(data []byte, v reflect.Value, s *scratch) []byte {
 		if kind == reflect.Uint8 && startsWith(data, '"') {
 			return decodeBase64(data, v, s)
 		}
-		if v.Set(empty); count {
+		v.Set(empty)
+		if count {
 			n, _ := skipValue(data, 0)
 			v.Grow(n)
 		}
@@ -47,21 +50,25 @@ func (c *compiler) arrayDecoder(t reflect.Type) decodeFunc {
 }
 
 func (c *compiler) mapDecoder(t reflect.Type) decodeFunc {
-	decodeKey, decodeElem := c.keyDecoder(t.Key()), c.decoder(t.Elem())
+	decodeKey := c.keyDecoder(t.Key())
+	decodeElem := c.decoder(t.Elem())
 	textKey := hasCustomEncoding(t.Key())
 	return func(data []byte, v reflect.Value, s *scratch) []byte {
 		v.Set(reflect.MakeMap(t))
-		key, elem := reflect.New(t.Key()).Elem(), reflect.New(t.Elem()).Elem()
+		key := reflect.New(t.Key()).Elem()
+		elem := reflect.New(t.Elem()).Elem()
 		data = cut(data, "{")
 		for n := 0; data != nil && !startsWith(data, '}'); n++ {
-			if data = separator(data, n); !startsWith(data, '"') {
+			data = separator(data, n)
+			if !startsWith(data, '"') {
 				return nil
 			}
 			if textKey { // UnmarshalText may retain its receiver
 				key = reflect.New(t.Key()).Elem()
 			}
 			elem.SetZero()
-			if data = decodeElem(cut(decodeKey(data, key, s), ":"), elem, s); data != nil {
+			data = decodeElem(cut(decodeKey(data, key, s), ":"), elem, s)
+			if data != nil {
 				v.SetMapIndex(key, elem)
 			}
 		}

@@ -54,12 +54,14 @@ func (c *compiler) fields(t reflect.Type, parent []int, embedded map[reflect.Typ
 	}
 	embedded[t] = true
 	for f := range t.Fields() {
-		tag, target := f.Tag.Get("json"), f.Type
+		tag := f.Tag.Get("json")
+		target := f.Type
 		if target.Kind() == reflect.Pointer {
 			target = target.Elem()
 		}
 		name, _, _ := strings.Cut(tag, ",")
-		embedsStruct, index := f.Anonymous && target.Kind() == reflect.Struct, slices.Concat(parent, f.Index)
+		embedsStruct := f.Anonymous && target.Kind() == reflect.Struct
+		index := slices.Concat(parent, f.Index)
 		switch {
 		case tag == "-", !f.IsExported() && !embedsStruct:
 		case !supportedTag.MatchString(tag), !f.IsExported() && (name != "" || target != f.Type):

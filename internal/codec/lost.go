@@ -77,7 +77,8 @@ func (c *comparison) report(path []string) {
 	text := cmp.Or(strings.Join(path, ""), wholeValue)
 	ignored := slices.ContainsFunc(c.ignored, func(prefix string) bool {
 		rest, ok := strings.CutPrefix(text, prefix)
-		return ok && (rest == "" || rest[0] == '.' || rest[0] == '[')
+		endsAtField := rest == "" || rest[0] == '.' || rest[0] == '['
+		return ok && endsAtField
 	})
 	if !ignored && len(c.lost) < maxPaths && !slices.Contains(c.lost, text) {
 		c.lost = append(c.lost, text)
@@ -159,13 +160,15 @@ func (c *comparison) compare(before, after reflect.Value, path []string, exact b
 // compareStruct compares two structs. A type's own notion of equality replaces the comparison of its
 // unexported fields, which can differ between equal values.
 func (c *comparison) compareStruct(s *structInfo, before, after reflect.Value, path []string, exact bool) {
-	asked, reports := s.equal != nil && before.CanInterface(), c.reports
+	asked := s.equal != nil && before.CanInterface()
+	reports := c.reports
 	for _, f := range s.fields {
 		if f.exported || !asked {
 			c.compare(before.Field(f.index), after.Field(f.index), append(path, f.path), exact && !s.custom)
 		}
 	}
-	if asked && c.reports == reports && !s.equal(before, after) && (exact || empty(after)) {
+	differsByMethod := asked && c.reports == reports && !s.equal(before, after)
+	if differsByMethod && (exact || empty(after)) {
 		c.report(path)
 	}
 }
@@ -216,15 +219,17 @@ func describe(t reflect.Type) *structInfo {
 		return s.(*structInfo)
 	}
 	s := &structInfo{custom: hasCustomEncoding(t), isTime: t.ConvertibleTo(timeType)}
-	if s.opaque = s.custom; s.custom {
+	s.opaque = s.custom
+	if s.custom {
 		s.equal = equalMethod(t)
 	}
 	_, protobuf := reflect.PointerTo(t).MethodByName("ProtoMessage")
 	for f := range t.Fields() {
 		s.opaque = s.opaque && !f.IsExported() && !f.Anonymous
+		bookkeeping := f.Name == "state" || f.Name == "sizeCache" || f.Name == "XXX_sizecache"
 		switch pkg := f.Type.PkgPath(); {
 		case f.Name == "_", f.Tag.Get("nearside") == "transient", pkg == "sync", pkg == "sync/atomic":
-		case protobuf && (f.Name == "state" || f.Name == "sizeCache" || f.Name == "XXX_sizecache"):
+		case protobuf && bookkeeping:
 		default:
 			s.fields = append(s.fields, fieldInfo{f.Index[0], "." + f.Name, f.IsExported()})
 		}

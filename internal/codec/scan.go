@@ -36,7 +36,8 @@ func scanNumber(data []byte) (number, rest []byte) {
 		rest = skipDigits(rest[1:])
 	}
 	if startsWith(rest, 'e') || startsWith(rest, 'E') {
-		if rest = rest[1:]; startsWith(rest, '+') || startsWith(rest, '-') {
+		rest = rest[1:]
+		if startsWith(rest, '+') || startsWith(rest, '-') {
 			rest = rest[1:]
 		}
 		rest = skipDigits(rest)
@@ -52,7 +53,9 @@ func scanUint(data []byte) (n uint64, rest []byte) {
 		n = n*10 + uint64(data[digits]-'0')
 	}
 	const largest = "18446744073709551615"
-	if digits == 0 || digits > 1 && data[0] == '0' || digits > len(largest) || digits == len(largest) && string(data[:digits]) > largest {
+	leadingZero := digits > 1 && data[0] == '0'
+	overflows := digits > len(largest) || digits == len(largest) && string(data[:digits]) > largest
+	if digits == 0 || leadingZero || overflows {
 		return 0, nil
 	}
 	return n, data[digits:]
@@ -77,14 +80,17 @@ func scanString(data []byte) (text, rest []byte) {
 	}
 	data = data[1:]
 	n := plainLen(data)
-	text, rest = data[:n:n], data[n:]
+	text = data[:n:n]
+	rest = data[n:]
 	for startsWith(rest, '\\') {
 		var r rune
-		if r, rest = scanEscape(rest); rest == nil {
+		r, rest = scanEscape(rest)
+		if rest == nil {
 			return nil, nil
 		}
 		n = plainLen(rest)
-		text, rest = append(utf8.AppendRune(text, r), rest[:n]...), rest[n:]
+		text = append(utf8.AppendRune(text, r), rest[:n]...)
+		rest = rest[n:]
 	}
 	return text, cut(rest, `"`)
 }

@@ -31,7 +31,9 @@ func unsupported(t reflect.Type, path string, seen map[reflect.Type]bool) string
 		return unsupported(t.Elem(), path+"[]", seen)
 	case reflect.Struct:
 		for f := range t.Fields() {
-			if f.Tag.Get("json") == "-" || !f.IsExported() && !(f.Anonymous && f.Type.Kind() == reflect.Struct) {
+			embedsStruct := f.Anonymous && f.Type.Kind() == reflect.Struct
+			visible := f.IsExported() || embedsStruct
+			if !visible || f.Tag.Get("json") == "-" {
 				continue
 			}
 			if found := unsupported(f.Type, path+"."+f.Name, seen); found != "" {

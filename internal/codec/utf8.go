@@ -63,7 +63,8 @@ func hasInvalidUTF8(v reflect.Value, custom bool, depth int) bool {
 	case reflect.Struct:
 		for i := range v.NumField() {
 			f := v.Type().Field(i)
-			encoded := custom || (f.IsExported() || f.Anonymous) && f.Tag.Get("json") != "-"
+			inJSON := (f.IsExported() || f.Anonymous) && f.Tag.Get("json") != "-"
+			encoded := custom || inJSON
 			field := v.Field(i)
 			if f.Anonymous && field.Kind() == reflect.Pointer { // its exported fields are encoded even if its type is unexported
 				field = field.Elem()

@@ -35,7 +35,8 @@ func (m *Map[T]) Enter(key string) (value T, leave func()) {
 	return u.value, func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		if u.users--; u.users == 0 {
+		u.users--
+		if u.users == 0 {
 			delete(m.byKey, key)
 		}
 	}

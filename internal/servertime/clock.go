@@ -29,7 +29,8 @@ func NewClock() *Clock { return &Clock{start: time.Now().Add(-1), maxPause: math
 // OnResume arranges for resumed to be called after the process was paused for longer than maxPause.
 // It must be called before Run and Checked.
 func (c *Clock) OnResume(maxPause time.Duration, resumed func()) {
-	c.maxPause, c.resumed = int64(max(maxPause, 2*Tick)), resumed
+	c.maxPause = int64(max(maxPause, 2*Tick))
+	c.resumed = resumed
 	c.Coarse.Store(c.Now())
 }
 
@@ -110,7 +111,8 @@ func (c *Clock) Doubt() { c.Server.Store(nil) }
 // Exact returns a lower bound of the server's time, in microseconds, that is accurate to 10 ms. It reports
 // false if the estimate is less precise, or older than a second, because the clock may have been set since.
 func (c *Clock) Exact() (server int64, ok bool) {
-	now, known := c.Now(), c.Server.Load()
+	now := c.Now()
+	known := c.Server.Load()
 	if known == nil || now-known.at > int64(time.Second) || known.Upper-known.Lower > int64(Tick) {
 		return 0, false
 	}
@@ -134,7 +136,9 @@ func (c *Clock) Reading() Reading {
 	r := Reading{Now: c.Now()}
 	if known := c.Server.Load(); known != nil {
 		e := known.aged(r.Now)
-		r.Known, r.Earliest, r.Latest = true, (r.Now+e.Lower)/1000, (r.Now+e.Upper)/1000+1
+		r.Known = true
+		r.Earliest = (r.Now + e.Lower) / 1000
+		r.Latest = (r.Now+e.Upper)/1000 + 1
 	}
 	return r
 }

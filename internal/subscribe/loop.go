@@ -97,7 +97,8 @@ func Start(rdb Client, config Config) *Loop {
 	l := &Loop{rdb: rdb, config: config}
 	if client, ok := rdb.(redis.UniversalClient); ok {
 		topology := transport.TopologyOf(client)
-		if l.noTimeout = topology.SocketTimeout(0); topology.SingleAddress {
+		l.noTimeout = topology.SocketTimeout(0)
+		if topology.SingleAddress {
 			l.rdb = topology.Single().WithTimeout(topology.SocketTimeout(min(config.Silence, time.Second)))
 		}
 	}
@@ -191,7 +192,8 @@ func (l *Loop) drop(c *connection, end dropReason) (healthy bool, pubsub *redis.
 	defer l.callbackMu.Unlock()
 	l.mu.Lock()
 	l.current = nil
-	healthy, pubsub = c.healthy, c.pubsub
+	healthy = c.healthy
+	pubsub = c.pubsub
 	l.mu.Unlock()
 	if l.ctx.Err() == nil {
 		l.config.Lost(end.cause, end.err)
@@ -212,7 +214,8 @@ func (l *Loop) watch(c *connection) dropReason {
 		case <-timer.C:
 		}
 		l.mu.Lock()
-		silent, missing := time.Since(c.beat), len(c.missing)
+		silent := time.Since(c.beat)
+		missing := len(c.missing)
 		l.mu.Unlock()
 		switch {
 		case silent < l.config.Silence:

@@ -96,28 +96,37 @@ func (s *Scope) Observe(names []string, read func(*Reading)) (stop func() error,
 	var all []metric.Observable
 	for _, name := range names {
 		i := Find(name)
-		about, unit := metric.WithDescription(i.About), metric.WithUnit(i.Unit)
+		about := metric.WithDescription(i.About)
+		unit := metric.WithUnit(i.Unit)
 		var createErr error
 		switch {
 		case i.Kind == Counter:
 			var instrument metric.Int64ObservableCounter
-			if instrument, createErr = s.meter.Int64ObservableCounter(name, about, unit); createErr == nil {
-				r.ints[name], all = instrument, append(all, instrument)
+			instrument, createErr = s.meter.Int64ObservableCounter(name, about, unit)
+			if createErr == nil {
+				r.ints[name] = instrument
+				all = append(all, instrument)
 			}
 		case i.Kind == UpDownCounter:
 			var instrument metric.Int64ObservableUpDownCounter
-			if instrument, createErr = s.meter.Int64ObservableUpDownCounter(name, about, unit); createErr == nil {
-				r.ints[name], all = instrument, append(all, instrument)
+			instrument, createErr = s.meter.Int64ObservableUpDownCounter(name, about, unit)
+			if createErr == nil {
+				r.ints[name] = instrument
+				all = append(all, instrument)
 			}
 		case i.Unit == "s":
 			var instrument metric.Float64ObservableGauge
-			if instrument, createErr = s.meter.Float64ObservableGauge(name, about, unit); createErr == nil {
-				r.floats[name], all = instrument, append(all, instrument)
+			instrument, createErr = s.meter.Float64ObservableGauge(name, about, unit)
+			if createErr == nil {
+				r.floats[name] = instrument
+				all = append(all, instrument)
 			}
 		default:
 			var instrument metric.Int64ObservableGauge
-			if instrument, createErr = s.meter.Int64ObservableGauge(name, about, unit); createErr == nil {
-				r.ints[name], all = instrument, append(all, instrument)
+			instrument, createErr = s.meter.Int64ObservableGauge(name, about, unit)
+			if createErr == nil {
+				r.ints[name] = instrument
+				all = append(all, instrument)
 			}
 		}
 		if createErr != nil {

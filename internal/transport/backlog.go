@@ -56,7 +56,8 @@ func (q *queue) observeLagLocked(now time.Duration) {
 		lag = 0
 	}
 	if b := &q.backlog; lag >= b.lag || now > b.lagAt+q.allowanceLocked() {
-		b.lag, b.lagAt = lag, now
+		b.lag = lag
+		b.lagAt = now
 	}
 }
 
@@ -89,7 +90,8 @@ func (q *queue) excusedLocked(w *worker, now time.Duration) bool {
 func (q *queue) resendLocked(w *worker, err error, now time.Duration) {
 	var again []*call
 	w.calls = slices.DeleteFunc(w.calls, func(c *call) bool {
-		if len(c.cmds) > 0 || c.finished.Load() || !timedOut(err, c.reads) || q.deadlineLocked(c) <= now || slices.ContainsFunc(c.keys, q.large.has) {
+		timedOutRead := len(c.cmds) == 0 && !c.finished.Load() && timedOut(err, c.reads)
+		if !timedOutRead || q.deadlineLocked(c) <= now || slices.ContainsFunc(c.keys, q.large.has) {
 			return false
 		}
 		clear(c.reads)

@@ -63,7 +63,8 @@ func (c *Client) ReadAll(ctx context.Context, keys []string, size *Sizer, store 
 		average := size.average.Load()
 		limit := max(1, int(c.pace.limit.Load()/max(1, average)))
 		if size.unreliable.Load() {
-			limit, sample = min(limit, sample), min(4*sample, MaxBatch)
+			limit = min(limit, sample)
+			sample = min(4*sample, MaxBatch)
 		}
 		reads := make([]Read, batchLen(len(keys)-answered, limit))
 		err := c.GetMany(ctx, keys[answered:][:len(reads)], average, reads)
@@ -75,7 +76,8 @@ func (c *Client) ReadAll(ctx context.Context, keys []string, size *Sizer, store 
 			size.unreliable.Store(true)
 			if !retried && average*int64(len(reads)) >= minBatchBytes {
 				retrying()
-				retried, sample = true, min(sampleKeys, max(1, len(reads)/4))
+				retried = true
+				sample = min(sampleKeys, max(1, len(reads)/4))
 				continue
 			}
 		}
@@ -94,7 +96,8 @@ func (s *Sizer) observeReads(reads []Read) {
 	var bytes, values int64
 	for i := range reads {
 		if reads[i].Err == nil {
-			bytes, values = bytes+int64(len(reads[i].Value)), values+1
+			bytes += int64(len(reads[i].Value))
+			values++
 		}
 	}
 	if values > 0 {
@@ -120,7 +123,8 @@ func (c *Client) WriteAll(ctx context.Context, n int, value func(i int) (key str
 	for from, to := 0, 0; from < n; from = to {
 		for end, room := from+batchLen(n-from, MaxBatch), c.pace.limit.Load(); to < end; to++ {
 			key, bytes := value(to)
-			if room -= int64(bytes); room < 0 && to > from || c.Large(ctx, key) {
+			room -= int64(bytes)
+			if room < 0 && to > from || c.Large(ctx, key) {
 				break
 			}
 		}

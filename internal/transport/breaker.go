@@ -101,7 +101,8 @@ func (b *breaker) probe(next time.Time, key string) {
 
 func (b *breaker) close() {
 	b.mu.Lock()
-	b.closedAt, b.budget = time.Now(), 0
+	b.closedAt = time.Now()
+	b.budget = 0
 	b.failures.Store(0)
 	b.open.Store(false)
 	b.mu.Unlock()

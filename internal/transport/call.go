@@ -51,8 +51,14 @@ func (q *queue) newCall() *call {
 
 // recycle makes a successful call available to newCall.
 func (q *queue) recycle(c *call) {
-	c.ctx, c.cmds, c.keys, c.valueSize, c.reads, c.err = nil, nil, nil, 0, nil, nil
-	c.key, c.read = [1]string{}, [1]Read{}
+	c.ctx = nil
+	c.cmds = nil
+	c.keys = nil
+	c.valueSize = 0
+	c.reads = nil
+	c.err = nil
+	c.key = [1]string{}
+	c.read = [1]Read{}
 	if c.get != nil {
 		c.get.SetVal(nil)
 	}

@@ -154,7 +154,8 @@ func (c *Client) Distance() (longest time.Duration) {
 // TooFar returns Distance, and reports whether it has been too long for a budget for two seconds.
 // One measurement is not enough, because a process that is starting may be short of CPU.
 func (c *Client) TooFar(budget time.Duration) (rtt time.Duration, sure bool) {
-	if rtt = c.Distance(); rtt < budget*4/5 {
+	rtt = c.Distance()
+	if rtt < budget*4/5 {
 		c.farSince.Store(nil)
 		return rtt, false
 	}

@@ -55,7 +55,8 @@ func (c *Client) perNode(ctx context.Context, n int, key func(i int) string, sen
 		q := c.queueFor(ctx, key(i))
 		at := slices.IndexFunc(parts, func(p *part) bool { return p.queue == q })
 		if at < 0 {
-			at, parts = len(parts), append(parts, &part{queue: q})
+			at = len(parts)
+			parts = append(parts, &part{queue: q})
 		}
 		parts[at].indexes = append(parts[at].indexes, i)
 	}
@@ -94,12 +95,14 @@ func (c *Client) clusterDo(ctx context.Context, cmds []*Command, flags callFlags
 			part = pick(cmds, indexes)
 			err = sendCopies(ctx, part, func(copies []*Command) error { return q.do(ctx, copies, flags) })
 		}
-		if c.server.observe(err); err != nil {
+		c.server.observe(err)
+		if err != nil {
 			return err
 		}
 		var moved []*Command
 		for _, cmd := range part {
-			if c.server.observe(cmd.Err()); isRedirect(cmd.Err()) {
+			c.server.observe(cmd.Err())
+			if isRedirect(cmd.Err()) {
 				moved = append(moved, cmd)
 			}
 		}
@@ -112,7 +115,8 @@ func (c *Client) clusterGet(ctx context.Context, key string) (string, error) {
 	began := time.Now()
 	if c.server.discovered.Load() {
 		value, err := c.queueFor(ctx, key).get(ctx, key)
-		if c.server.observe(err); !isRedirect(err) {
+		c.server.observe(err)
+		if !isRedirect(err) {
 			return value, err
 		}
 	}
@@ -136,10 +140,12 @@ func (c *Client) clusterGetMany(ctx context.Context, keys []string, valueSize in
 		err := q.getMany(ctx, pick(keys, indexes), valueSize, part)
 		var moved []int
 		for i, at := range indexes {
-			if reads[at].Err = err; err == nil {
+			reads[at].Err = err
+			if err == nil {
 				reads[at] = part[i]
 			}
-			if c.server.observe(reads[at].Err); isRedirect(reads[at].Err) {
+			c.server.observe(reads[at].Err)
+			if isRedirect(reads[at].Err) {
 				moved = append(moved, at)
 			}
 		}
@@ -173,7 +179,8 @@ func (c *Client) route(ctx context.Context, cmds []*Command, flags callFlags) er
 	if flags&ignoreBreaker == 0 && c.root.breaker.rejects(c.budget) {
 		return ErrBreakerOpen
 	}
-	key, began := cmds[0].Key(), time.Now()
+	key := cmds[0].Key()
+	began := time.Now()
 	err := c.root.runner.Do(ctx, cmds...)
 	c.root.breaker.record(began, key, outcome(err, cmds))
 	if Classify(err) != Caller {
@@ -192,7 +199,8 @@ func sendCopies(ctx context.Context, cmds []*Command, send func([]*Command) erro
 	}
 	err := send(copies)
 	for i, cmd := range cmds {
-		if cmd.SetErr(err); err == nil {
+		cmd.SetErr(err)
+		if err == nil {
 			cmd.setResult(copies[i])
 		}
 	}
@@ -200,5 +208,8 @@ func sendCopies(ctx context.Context, cmds []*Command, send func([]*Command) erro
 }
 
 func isRedirect(err error) bool {
-	return err != nil && err != redis.Nil && (redis.HasErrorPrefix(err, "MOVED") || redis.HasErrorPrefix(err, "ASK"))
+	if err == nil || err == redis.Nil {
+		return false
+	}
+	return redis.HasErrorPrefix(err, "MOVED") || redis.HasErrorPrefix(err, "ASK")
 }

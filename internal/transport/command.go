@@ -106,7 +106,10 @@ func (c *Command) failed() bool { return c.Err() != nil && c.Err() != redis.Nil 
 
 // brokeConn reports whether the command's error makes go-redis discard the connection.
 func (c *Command) brokeConn() bool {
-	return c.failed() && (!isReply(c.Err()) || c.reachedReplica() || redis.HasErrorPrefix(c.Err(), "MOVED"))
+	if !c.failed() {
+		return false
+	}
+	return !isReply(c.Err()) || c.reachedReplica() || redis.HasErrorPrefix(c.Err(), "MOVED")
 }
 
 // foundConnClosed reports whether the server or a proxy had closed the command's connection.

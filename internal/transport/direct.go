@@ -22,7 +22,10 @@ type directState struct {
 // beginDirect reports whether a call may bypass the queue, which requires an idle node that has
 // been replying quickly. If so, the caller must call runDirect.
 func (q *queue) beginDirect(ctx context.Context, c *call, now time.Duration) bool {
-	if q.batching.Load() || !q.runner.interruptible() || len(c.keys) > 1 && !q.useMGET() {
+	if q.batching.Load() || !q.runner.interruptible() {
+		return false
+	}
+	if len(c.keys) > 1 && !q.useMGET() {
 		return false
 	}
 	if !q.runner.near() { // a read would time out, and any call might need a handshake, whose callbacks cannot be interrupted
@@ -36,7 +39,11 @@ func (q *queue) beginDirect(ctx context.Context, c *call, now time.Duration) boo
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.direct.running || len(q.waiting) > 0 || q.idle < len(q.workers) || now < q.direct.resumeAt || !q.work.Enter() {
+	busy := q.direct.running || len(q.waiting) > 0 || q.idle < len(q.workers)
+	if busy || now < q.direct.resumeAt {
+		return false
+	}
+	if !q.work.Enter() {
 		return false
 	}
 	q.direct.running = true

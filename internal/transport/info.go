@@ -29,7 +29,8 @@ func EvictionPolicy(infos []string) string {
 // It returns an error only if none replies.
 func (c *Client) Info(ctx context.Context, section string) (replies []string, err error) {
 	senders := c.primaries(ctx)
-	commands, errs := make([]*Command, len(senders)), make([]error, len(senders))
+	commands := make([]*Command, len(senders))
+	errs := make([]error, len(senders))
 	var calls sync.WaitGroup
 	for i, send := range senders {
 		commands[i] = NewCommand(ctx, "info", section)

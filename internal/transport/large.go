@@ -116,7 +116,8 @@ func (q *queue) probeLengths(keys []string) {
 }
 
 func (q *queue) findLarge(keys []string) {
-	ctx, budget := context.Background(), max(q.budget, minProbeBudget)
+	ctx := context.Background()
+	budget := max(q.budget, minProbeBudget)
 	cmds := commandPerKey(ctx, "strlen", keys)
 	err := q.breaker.runner.do(ctx, budget, cmds)
 	if err == nil && Classify(cmds[0].Err()) == Denied { // STRLEN is an optional permission
@@ -132,7 +133,8 @@ func (q *queue) findLarge(keys []string) {
 		if beyondLimit, _ := cmd.Val().(string); beyondLimit != "" {
 			length = largeBytes + 1
 		}
-		if total += length; length > largeBytes {
+		total += length
+		if length > largeBytes {
 			q.large.add(keys[i])
 		}
 	}
@@ -171,7 +173,8 @@ func (q *queue) readSmall(ctx context.Context, c *call) error {
 	}
 	var small []int
 	for i, key := range c.keys {
-		if c.reads[i].Err = ErrTooLarge; !q.large.has(key) {
+		c.reads[i].Err = ErrTooLarge
+		if !q.large.has(key) {
 			small = append(small, i)
 		}
 	}
@@ -179,7 +182,8 @@ func (q *queue) readSmall(ctx context.Context, c *call) error {
 		return nil
 	}
 	reads := c.reads
-	c.keys, c.reads = pick(c.keys, small), make([]Read, len(small))
+	c.keys = pick(c.keys, small)
+	c.reads = make([]Read, len(small))
 	err := q.run(ctx, c, repeatable)
 	for i := 0; err == nil && i < len(small); i++ {
 		reads[small[i]] = c.reads[i]

@@ -35,7 +35,8 @@ type merger struct {
 // if the client has a single server. Their keys must have the given prefix. It must be called before
 // the client is used.
 func (c *Client) MergeScripts(prefix string) {
-	c.root.merger.enabled, c.root.merger.prefix = c.Topology().SingleAddress, prefix
+	c.root.merger.enabled = c.Topology().SingleAddress
+	c.root.merger.prefix = prefix
 }
 
 // MergingKnown reports whether the probe that MergeScripts needs has a current result.
@@ -44,11 +45,21 @@ func (c *Client) MergingKnown() bool {
 	return known
 }
 
+// mergeable reports whether there are enough commands to merge, and all call the same script, which allows that.
+func mergeable(cmds []*Command) bool {
+	script := cmds[0].script
+	if len(cmds) < minMerged || script == nil || !script.mergeable {
+		return false
+	}
+	return !slices.ContainsFunc(cmds, func(c *Command) bool { return c.script != script })
+}
+
 // send makes a round trip, merging the commands if possible. It never waits for the probe that merging
 // requires, because that would count against the callers' budget.
 func (q *queue) send(ctx context.Context, timeout time.Duration, cmds []*Command) error {
-	m, multiKey, script := &q.merger, &q.client.Topology().MultiKey, cmds[0].script
-	if !m.enabled || len(cmds) < minMerged || script == nil || !script.mergeable || slices.ContainsFunc(cmds, func(c *Command) bool { return c.script != script }) {
+	m := &q.merger
+	multiKey := &q.client.Topology().MultiKey
+	if !m.enabled || !mergeable(cmds) {
 		return q.runner.send(ctx, timeout, cmds)
 	}
 	safe, known := multiKey.Known()
@@ -92,9 +103,11 @@ func (q *queue) sendMerged(ctx context.Context, timeout time.Duration, cmds []*C
 }
 
 func merge(ctx context.Context, cmds []*Command) *Command {
-	keys, args := make([]string, len(cmds)), make([]string, 0, len(cmds)*(len(cmds[0].texts)-1))
+	keys := make([]string, len(cmds))
+	args := make([]string, 0, len(cmds)*(len(cmds[0].texts)-1))
 	for i, c := range cmds {
-		keys[i], args = c.texts[0], append(args, c.texts[1:]...)
+		keys[i] = c.texts[0]
+		args = append(args, c.texts[1:]...)
 	}
 	return cmds[0].script.CommandOf(ctx, keys, args...)
 }

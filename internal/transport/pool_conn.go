@@ -75,7 +75,8 @@ func (c *conn) discard(ctx context.Context) {
 // provokeTimeouts makes each command of a client close its connection. go-redis has no API for that, but it discards a
 // connection after a timeout.
 func provokeTimeouts(options *redis.Options) {
-	options.ReadTimeout, options.WriteTimeout = time.Nanosecond, time.Nanosecond
+	options.ReadTimeout = time.Nanosecond
+	options.WriteTimeout = time.Nanosecond
 	options.MaxRetries = 0 // a handshake would be retried
 	options.Limiter = nil  // the application's circuit breaker must not count these timeouts
 }

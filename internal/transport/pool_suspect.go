@@ -52,7 +52,8 @@ func (p *connPool) suspectOpenConns() {
 // nil once no suspects remain. If the address itself leads to a replica, the reads then go there.
 func (p *connPool) borrowUnsuspected(ctx context.Context) (*conn, error) {
 	for p.suspects.remain() {
-		c, hello := p.newConn(), NewCommand(ctx, "hello")
+		c := p.newConn()
+		hello := NewCommand(ctx, "hello")
 		err := c.Process(ctx, hello)
 		switch {
 		case isConnClosed(err):

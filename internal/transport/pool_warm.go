@@ -121,7 +121,8 @@ func (p *connPool) establishForPipelines(ctx context.Context) {
 // spareConns returns how many connections of the main pool may be used in the background. With MaxActiveConns, go-redis
 // fails a command instead of waiting for a connection, so half of the free ones are left to the application.
 func (p *connPool) spareConns() int {
-	options, used := p.options(), inUse(p.stats())
+	options := p.options()
+	used := inUse(p.stats())
 	spare := options.PoolSize - used
 	if options.MaxActiveConns > 0 {
 		spare = min(spare, (options.MaxActiveConns-used)/2)

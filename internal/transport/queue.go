@@ -69,7 +69,8 @@ func (q *queue) get(ctx context.Context, key string) (string, error) {
 	}
 	c := q.newCall()
 	c.key[0] = key
-	c.keys, c.reads = c.key[:], c.read[:]
+	c.keys = c.key[:]
+	c.reads = c.read[:]
 	if err := q.read(ctx, c); err != nil {
 		return "", err
 	}
@@ -83,7 +84,9 @@ func (q *queue) getMany(ctx context.Context, keys []string, valueSize int64, rea
 		return ErrBreakerOpen
 	}
 	c := q.newCall()
-	c.keys, c.valueSize, c.reads = keys, valueSize, reads
+	c.keys = keys
+	c.valueSize = valueSize
+	c.reads = reads
 	err := q.read(ctx, c)
 	if err == nil {
 		q.recycle(c)
@@ -165,7 +168,8 @@ func (q *queue) enqueue(c *call, deadline time.Duration) error {
 	}
 	c.deadline = deadline
 	c.finished.Store(false)
-	if q.waiting = append(q.waiting, c); q.unansweredLocked() > MaxBatch {
+	q.waiting = append(q.waiting, c)
+	if q.unansweredLocked() > MaxBatch {
 		q.markBacklogLocked()
 	}
 	switch {

@@ -84,7 +84,9 @@ func (w *RestartWatch) runID(ctx context.Context, node *redis.Client) string {
 	}
 	info, err := command.Text()
 	id := InfoField(info, "run_id")
-	if class := Classify(err); id == "" && (class == OK || class == Denied || class == Reply) {
+	class := Classify(err)
+	answered := class == OK || class == Denied || class == Reply
+	if answered && id == "" {
 		w.anonymous.Store(true)
 	}
 	return id

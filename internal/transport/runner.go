@@ -36,10 +36,12 @@ func NewRunner(rdb redis.UniversalClient, budget time.Duration) *Runner {
 	r := &Runner{rdb: rdb, budget: budget}
 	switch t := TopologyOf(rdb); {
 	case t.SingleAddress:
-		r.pool, r.resends = joinPool(t, budget), 1
+		r.pool = joinPool(t, budget)
+		r.resends = 1
 		r.leavePool = sync.OnceValue(r.pool.leave)
 	case t.Clustered:
-		r.slots, r.resends = newReloader(t.cluster), 3 // a resend may get another closed connection
+		r.slots = newReloader(t.cluster)
+		r.resends = 3 // a resend may get another closed connection
 	}
 	return r
 }

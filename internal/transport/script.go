@@ -53,22 +53,32 @@ func (s *Script) command(ctx context.Context, name any, body *string, keys int, 
 			texts [2]string
 			args  [3 + 2]any
 		})
-		c, texts, args = &block.Command, block.texts[:0], block.args[:0]
+		c = &block.Command
+		texts = block.texts[:0]
+		args = block.args[:0]
 	case n <= 8: // a fill or a lock
 		block := new(struct {
 			Command
 			texts [8]string
 			args  [3 + 8]any
 		})
-		c, texts, args = &block.Command, block.texts[:0], block.args[:0]
+		c = &block.Command
+		texts = block.texts[:0]
+		args = block.args[:0]
 	default:
-		c, texts, args = new(Command), make([]string, 0, n), make([]any, 0, 3+n)
+		c = new(Command)
+		texts = make([]string, 0, n)
+		args = make([]any, 0, 3+n)
 	}
-	texts, args = append(append(texts, first...), rest...), append(args, name, body, keys)
+	texts = append(append(texts, first...), rest...)
+	args = append(args, name, body, keys)
 	for i := range texts {
 		args = append(args, &texts[i])
 	}
-	c.Cmd, c.script, c.keys, c.texts = redis.NewCmd(ctx, args...), s, keys, texts
+	c.Cmd = redis.NewCmd(ctx, args...)
+	c.script = s
+	c.keys = keys
+	c.texts = texts
 	c.SetFirstKeyPos(3)
 	return c
 }

@@ -45,7 +45,8 @@ func newServer(rdb redis.UniversalClient, budget time.Duration) *server {
 	s.root = s.newBreaker(rdb, budget)
 	s.nodes = map[*redis.Client]*breaker{nil: s.root}
 	if s.topology.Clustered {
-		s.replaced, s.owners = make(chan struct{}, 1), make([]atomic.Pointer[redis.Client], slot.Count)
+		s.replaced = make(chan struct{}, 1)
+		s.owners = make([]atomic.Pointer[redis.Client], slot.Count)
 		s.discoveryEnded = make(chan struct{})
 		s.background.Go(s.discover)
 	}
@@ -113,7 +114,9 @@ func (s *server) observe(err error) {
 		return
 	}
 	// This is narrower than the condition for a reload, because a pending handshake is not a failure.
-	if cause := nodeFailure(err); cause != nil && cause != errInconclusive && err != ErrWaited || Unknown(err) || Classify(err) == ReadOnly {
+	cause := nodeFailure(err)
+	nodeFailed := cause != nil && cause != errInconclusive && err != ErrWaited
+	if nodeFailed || Unknown(err) || Classify(err) == ReadOnly {
 		s.failed.Store(true)
 	}
 	s.root.runner.reloadSlotsAfter(err)

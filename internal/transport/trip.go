@@ -14,20 +14,25 @@ import (
 // breaker, and the error for all callers.
 func (q *queue) roundTrip(calls []*call, timeout time.Duration) (result, err error) {
 	var cmds []*Command
-	keys, bytes := 0, int64(0)
+	keys := 0
+	bytes := int64(0)
 	for _, c := range calls {
-		cmds, keys, bytes = append(cmds, c.cmds...), keys+len(c.keys), bytes+q.bytes(c)
+		cmds = append(cmds, c.cmds...)
+		keys += len(c.keys)
+		bytes += q.bytes(c)
 	}
 	ctx := context.Background()
 	if len(calls) == 1 && calls[0].ctx != nil {
 		ctx = calls[0].ctx
 	}
-	n, began := len(cmds), time.Now()
+	n := len(cmds)
+	began := time.Now()
 	cmds = q.appendGets(cmds, calls, keys)
 	err = q.send(ctx, timeout, cmds)
 	if err == nil && len(cmds) < n+keys && q.mgetRejected(cmds[n].Err()) {
 		cmds = q.appendGets(cmds[:n], calls, keys)
-		if err = q.runner.send(ctx, timeout, cmds[n:]); err != nil && n > 0 {
+		err = q.runner.send(ctx, timeout, cmds[n:])
+		if err != nil && n > 0 {
 			setErr(cmds[n:], err) // the other commands keep their replies
 			err = nil
 		}
@@ -118,7 +123,8 @@ func storeReads(calls []*call, n int, gets []*Command) (bytes int64) {
 	var values []any
 	var err error
 	if len(gets) < n {
-		if values, err = gets[0].Slice(); err == nil && len(values) != n {
+		values, err = gets[0].Slice()
+		if err == nil && len(values) != n {
 			err = errMGETReply
 		}
 	}
@@ -134,7 +140,8 @@ func storeReads(calls []*call, n int, gets []*Command) (bytes int64) {
 				read.Err = redis.Nil
 			default:
 				var ok bool
-				if read.Value, ok = values[i].(string); !ok {
+				read.Value, ok = values[i].(string)
+				if !ok {
 					read.Err = errMGETReply
 				}
 			}

@@ -34,7 +34,8 @@ func (q *queue) runWorker(w *worker) {
 		if result == nil {
 			q.backlog.replied = now
 		}
-		if q.observeLagLocked(now); (isTimeout(result) || isTimeout(err)) && q.excusedLocked(w, now) {
+		q.observeLagLocked(now)
+		if (isTimeout(result) || isTimeout(err)) && q.excusedLocked(w, now) {
 			result = errInconclusive
 			q.resendLocked(w, err, now)
 		}
@@ -64,22 +65,29 @@ func (q *queue) nextBatch(w *worker) bool {
 		clear(w.calls)
 		clear(w.keysRead)
 		*w = worker{calls: w.calls[:0], keysRead: w.keysRead[:0]}
-		n, commands, bytes := 0, 0, int64(0)
+		n := 0
+		commands := 0
+		bytes := int64(0)
 		for limit := q.client.pace.limit.Load(); n < len(q.waiting); n++ {
 			c := q.waiting[n]
-			withCommands, withBytes := commands+len(c.cmds)+len(c.keys), bytes+q.bytes(c)
+			withCommands := commands + len(c.cmds) + len(c.keys)
+			withBytes := bytes + q.bytes(c)
 			if commands > 0 && (withCommands > MaxBatch || withBytes > limit) {
 				q.markBacklogLocked()
 				break
 			}
 			if c.claimed.CompareAndSwap(false, true) {
-				w.calls, w.keysRead = append(w.calls, c), c.appendKeysRead(w.keysRead)
-				commands, bytes = withCommands, withBytes
+				w.calls = append(w.calls, c)
+				w.keysRead = c.appendKeysRead(w.keysRead)
+				commands = withCommands
+				bytes = withBytes
 			}
 		}
 		q.dequeueLocked(n)
 		if len(w.calls) > 0 {
-			w.began, w.firstKey, w.timeout = time.Now(), w.calls[0].firstKey(), q.budget
+			w.began = time.Now()
+			w.firstKey = w.calls[0].firstKey()
+			w.timeout = q.budget
 			if q.inBacklogLocked(w.calls[0].deadline - q.budget) {
 				w.timeout = q.allowanceLocked()
 			}
@@ -115,7 +123,8 @@ func (q *queue) maxQueueDelay() time.Duration {
 }
 
 func (q *queue) armLocked(d time.Duration) {
-	q.armed, q.timerDue = true, q.now()+d
+	q.armed = true
+	q.timerDue = q.now() + d
 	if q.timer == nil {
 		q.timer = time.AfterFunc(d, q.expire)
 	} else {
@@ -133,12 +142,14 @@ func (q *queue) expire() {
 		runtime.Gosched() // a timer skips the run queue, whose delay is to be measured
 		q.mu.Lock()
 	}
-	now, pending := q.now(), false
+	now := q.now()
+	pending := false
 	next := now + q.maxQueueDelay()
 	q.observeLagLocked(now)
 	due := func(deadline time.Duration) bool {
 		if deadline > now {
-			pending, next = true, min(next, deadline)
+			pending = true
+			next = min(next, deadline)
 		}
 		return deadline <= now
 	}
@@ -153,7 +164,8 @@ func (q *queue) expire() {
 			q.addWorkerLocked()
 		}
 	}
-	if q.armed = pending; pending {
+	q.armed = pending
+	if pending {
 		q.armLocked(next - now)
 	}
 }

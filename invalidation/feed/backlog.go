@@ -10,6 +10,8 @@ import (
 // lag survives reconnects.
 //
 // The zero value is ready to use. It is not safe for concurrent use.
+//
+// For authors of sources.
 type Backlog[P any] struct {
 	samples []sample[P] // not processed yet, oldest first
 	current time.Time
@@ -33,7 +35,8 @@ func (b *Backlog[P]) Observe(end P, processed func(P) bool) time.Duration {
 	b.samples = append(b.samples, sample[P]{end, now})
 	for i, s := range slices.Backward(b.samples) {
 		if processed(s.end) {
-			b.current, b.samples = s.at, slices.Delete(b.samples, 0, i+1)
+			b.current = s.at
+			b.samples = slices.Delete(b.samples, 0, i+1)
 			break
 		}
 	}

@@ -15,6 +15,8 @@ import (
 
 // Batch collects and deduplicates the invalidations for a set of changes, in bounded memory. It is not
 // safe for concurrent use.
+//
+// For authors of sources.
 type Batch struct {
 	feed  *Feed
 	drops map[target]drops
@@ -41,7 +43,9 @@ func (b *Batch) Row(table string, row Row) {
 			d.addAll()
 			cause := flushCause{target: r.name, why: "no key could be derived from a row"}
 			if old, ok := errors.AsType[*oldValueError](err); ok {
-				cause.why, cause.remedy, err = fmt.Sprintf("%v of %s", old, r.table), old.remedy(r.table), nil
+				cause.why = fmt.Sprintf("%v of %s", old, r.table)
+				cause.remedy = old.remedy(r.table)
+				err = nil
 			} else if errors.Is(err, errUndecodable) {
 				cause.remedy = "fix the cause named in the error"
 			}
@@ -118,7 +122,8 @@ func (b *Batch) Try(ctx context.Context, keep bool) (done bool, err error) {
 	clients := map[*cache.Client]struct{}{}
 	mostTags := 0
 	for to, d := range b.drops {
-		if clients[to.client] = (struct{}{}); to.cache == nil {
+		clients[to.client] = (struct{}{})
+		if to.cache == nil {
 			mostTags = max(mostTags, d.size())
 		}
 	}

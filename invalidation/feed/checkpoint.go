@@ -54,10 +54,14 @@ func (s *Sink) Unfollowed(ctx context.Context, states map[string]string, positio
 		at, _ := strconv.ParseUint(known[positionField], 10, 64)
 		for table, rules := range s.feed.rules {
 			state, here := states[table]
-			if here && slices.ContainsFunc(rules, func(r rule) bool {
+			unfollowed := func(r rule) bool {
+				if r.client != client {
+					return false
+				}
 				mark, marked := known[r.target()]
-				return r.client == client && (!marked || at < position || !leads(mark, state))
-			}) {
+				return !marked || at < position || !leads(mark, state)
+			}
+			if here && slices.ContainsFunc(rules, unfollowed) {
 				tables = append(tables, table)
 			}
 		}
@@ -130,7 +134,8 @@ func (s *Sink) Saved(ctx context.Context) (map[string][]string, error) {
 		if err == nil {
 			continue
 		}
-		if unavailable++; unavailable == len(s.feed.checkpoints) || !errors.Is(err, cache.ErrUnavailable) {
+		unavailable++
+		if unavailable == len(s.feed.checkpoints) || !errors.Is(err, cache.ErrUnavailable) {
 			return nil, err
 		}
 	}

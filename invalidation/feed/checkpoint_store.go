@@ -49,7 +49,10 @@ func (f *Feed) closeCheckpoints() {
 // read returns nil for a missing checkpoint, and an error if Redis is unavailable.
 func (s *checkpointStore) read(ctx context.Context, key string) (map[string]string, error) {
 	entry, err := s.cache.Get(ctx, key)
-	if errors.Is(err, cache.ErrNotCached) || errors.Is(err, cache.ErrNotFound) || errors.Is(err, cache.ErrUnavailable) && s.lacksEpoch(ctx, key) {
+	if errors.Is(err, cache.ErrNotCached) || errors.Is(err, cache.ErrNotFound) {
+		return nil, nil
+	}
+	if errors.Is(err, cache.ErrUnavailable) && s.lacksEpoch(ctx, key) {
 		return nil, nil
 	}
 	return entry, err

@@ -25,4 +25,10 @@
 // have handled changes in the meantime.
 //
 // See https://github.com/go-nearside/nearside/blob/main/docs/cdc.md for setup and monitoring.
+//
+// # For authors of sources
+//
+// An application needs only [Feed], [Keys], [Tags], [Stats], [ErrSkip], [ErrSetup] and the methods that read a [Row].
+// The rest of the package is for adding a source, and is marked "For authors of sources". A [Source] passes rows to a
+// [Batch] from its [Sink], and [New] turns it into a Feed. [Queue] and [Backlog] help with a database log.
 package feed

@@ -41,7 +41,8 @@ func (d *dropSet[K]) add(keys ...K) {
 
 func (d *dropSet[K]) addAll() (first bool) {
 	first = !d.whole
-	d.keys, d.whole = nil, true
+	d.keys = nil
+	d.whole = true
 	return first
 }
 

@@ -18,6 +18,8 @@ import (
 )
 
 // Config configures a Feed.
+//
+// For authors of sources.
 type Config struct {
 	// Name names the feed in logs, metrics and errors. Required.
 	Name string
@@ -58,6 +60,8 @@ type Feed struct {
 
 // New returns a feed for a custom source. The pgfeed, mysqlfeed, kafkafeed and streamfeed packages
 // have their own constructors.
+//
+// For authors of sources.
 func New(source Source, config Config) (*Feed, error) {
 	var errs []error
 	if v := reflect.ValueOf(source); !v.IsValid() || v.Kind() == reflect.Pointer && v.IsNil() {
@@ -119,7 +123,11 @@ func (f *Feed) begin() error {
 	}
 	f.running = true
 	f.outage.Recover()
-	f.progress, f.reported, f.problem, f.lastProblem, f.everWorked = Progress{}, time.Now(), nil, nil, false
+	f.progress = Progress{}
+	f.reported = time.Now()
+	f.problem = nil
+	f.lastProblem = nil
+	f.everWorked = false
 	return nil
 }
 
@@ -127,7 +135,8 @@ func (f *Feed) end() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.running = false
-	f.progress, f.reported = Progress{}, time.Time{}
+	f.progress = Progress{}
+	f.reported = time.Time{}
 }
 
 // stream runs the source and restarts it after failures.
@@ -163,7 +172,8 @@ func (f *Feed) recordFailure(err error) (final bool) {
 	if !final && (f.outage.Fail() || needsOperator) {
 		f.config.Logger.Warn("nearside: the feed stopped and will be retried; external writes are not invalidated until it recovers", "error", err)
 	}
-	f.problem, f.lastProblem = err, err
+	f.problem = err
+	f.lastProblem = err
 	f.progress.Active = false
 	return final
 }
@@ -183,7 +193,10 @@ func (f *Feed) report(p Progress) {
 		f.lastProblem = nil
 	}
 	p.CaughtUp = p.CaughtUp || f.progress.CaughtUp
-	f.progress, f.reported, f.problem, f.everWorked = p, time.Now(), nil, true
+	f.progress = p
+	f.reported = time.Now()
+	f.problem = nil
+	f.everWorked = true
 	for _, finding := range p.Findings {
 		if !f.warned[finding.Do] {
 			f.warned[finding.Do] = true

@@ -40,7 +40,8 @@ func (f *Feed) wholeInvalidated(cause flushCause, err error, attrs ...any) {
 		f.flushes[cause] = h
 	}
 	copy(h.times[1:], h.times[:])
-	h.times[0], h.err = now, err
+	h.times[0] = now
+	h.err = err
 	log := now.Sub(h.logged) > time.Minute
 	if log {
 		h.logged = now
@@ -51,9 +52,11 @@ func (f *Feed) wholeInvalidated(cause flushCause, err error, attrs ...any) {
 	}
 	level := slog.LevelInfo
 	if err != nil { // a rule's error is likely to recur
-		level, attrs = slog.LevelWarn, append(attrs, "error", err)
+		level = slog.LevelWarn
+		attrs = append(attrs, "error", err)
 	} else if cause.remedy != "" {
-		level, attrs = slog.LevelWarn, append(attrs, "remedy", cause.remedy)
+		level = slog.LevelWarn
+		attrs = append(attrs, "remedy", cause.remedy)
 	}
 	f.config.Logger.Log(context.Background(), level, "nearside: the feed is invalidating all entries", append([]any{"what", cause.target, "why", cause.why}, attrs...)...)
 }
@@ -63,14 +66,16 @@ func (f *Feed) flushFindings() (found []cache.Finding) {
 	for cause, h := range f.flushes {
 		verb := "repeatedly invalidates"
 		if time.Since(h.times[flushLimit-1]) > flushWindow {
-			if verb = "invalidated"; cause.remedy == "" || time.Since(h.times[0]) > flushWindow {
+			verb = "invalidated"
+			if cause.remedy == "" || time.Since(h.times[0]) > flushWindow {
 				continue
 			}
 		}
 		what := fmt.Sprintf("the feed %s %s all of %s: %s", f.config.Name, verb, cause.target, cause.why)
 		do := "nothing if this is expected, as during a migration; otherwise remove the cause"
 		if h.err != nil {
-			what, do = what+": "+h.err.Error(), "fix the rule, or return feed.ErrSkip for rows that affect no entry"
+			what = what + ": " + h.err.Error()
+			do = "fix the rule, or return feed.ErrSkip for rows that affect no entry"
 		}
 		found = append(found, cache.Finding{
 			Severity: cache.SeverityWarning, What: what, Why: "every entry is reloaded from the database each time",

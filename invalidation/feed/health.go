@@ -47,9 +47,13 @@ func (f *Feed) check(context.Context) (found []cache.Finding) {
 			Severity: cache.SeverityError, What: fmt.Sprintf("the feed %s %s", f.config.Name, what), Why: "external changes are not visible until the entries expire", Do: do,
 		})
 	}
-	if s.Problem != nil {
+	if s.Problem == nil {
+		found = slices.Clone(f.progress.Findings)
+	}
+	switch {
+	case s.Problem != nil:
 		report(fmt.Sprint("does not work: ", s.Problem), "fix the cause named in the error")
-	} else if found = slices.Clone(f.progress.Findings); s.Lag > maxLag {
+	case s.Lag > maxLag:
 		do := "check the source, that Redis confirms deletes, and that an instance is reading the feed"
 		if slices.ContainsFunc(found, func(f cache.Finding) bool { return f.Severity == cache.SeverityError }) {
 			do = "resolve the feed's other findings first"

@@ -12,6 +12,8 @@ import (
 
 // ErrStalled means that Redis has confirmed no invalidation of a [Queue] for ten seconds. The source should
 // give way to another instance, which may be able to reach Redis.
+//
+// For authors of sources.
 var ErrStalled = errors.New("no delete was confirmed by Redis")
 
 const (
@@ -28,6 +30,8 @@ const (
 //
 // One goroutine reads the log and calls Add and Advance, while another calls Run. Waiting transactions are
 // merged, so memory stays bounded while Redis is slow. ID identifies a transaction.
+//
+// For authors of sources.
 type Queue[ID any] struct {
 	to        *Sink
 	invisible func(context.Context, []ID) ([]ID, error)
@@ -47,11 +51,14 @@ type changeSet[ID any] struct {
 
 func (c *changeSet[ID]) merge(later *changeSet[ID]) {
 	c.batch.Add(later.batch)
-	c.ids, c.end = append(c.ids, later.ids...), max(c.end, later.end)
+	c.ids = append(c.ids, later.ids...)
+	c.end = max(c.end, later.end)
 }
 
 // NewQueue returns a queue for a log that is read from position. invisible returns those of the given
 // transactions that other sessions cannot see yet. It may modify its argument, and is called concurrently.
+//
+// For authors of sources.
 func NewQueue[ID any](to *Sink, position uint64, invisible func(context.Context, []ID) ([]ID, error)) *Queue[ID] {
 	q := &Queue[ID]{to: to, pending: make(chan *changeSet[ID], 1), ready: make(chan struct{}, 1)}
 	q.invisible = func(ctx context.Context, ids []ID) ([]ID, error) {
@@ -127,7 +134,8 @@ func (q *Queue[ID]) Run(ctx context.Context) error {
 			return err
 		}
 		for _, set := range waiting {
-			if set.ids, err = q.invisible(ctx, set.ids); err != nil {
+			set.ids, err = q.invisible(ctx, set.ids)
+			if err != nil {
 				return err
 			}
 		}
@@ -178,7 +186,8 @@ func (q *Queue[ID]) next(ctx context.Context, left bool) (more *changeSet[ID], e
 // hold appends changes to those that wait to become visible. There are at most two sets, and the first takes no
 // further transactions, so it becomes visible even if some later commit is always in progress.
 func (q *Queue[ID]) hold(ctx context.Context, waiting []*changeSet[ID], more *changeSet[ID]) (_ []*changeSet[ID], err error) {
-	if more.ids, err = q.awaitVisible(ctx, more.ids); err != nil {
+	more.ids, err = q.awaitVisible(ctx, more.ids)
+	if err != nil {
 		return nil, err
 	}
 	if len(more.ids) > 0 || len(waiting) > 0 { // invalidate now for the visible transactions, and again later
@@ -196,7 +205,8 @@ func (q *Queue[ID]) hold(ctx context.Context, waiting []*changeSet[ID], more *ch
 // awaitVisible waits briefly for transactions to become visible, and returns those that are not.
 func (q *Queue[ID]) awaitVisible(ctx context.Context, ids []ID) (invisible []ID, err error) {
 	for wait := 100 * time.Microsecond; ; wait *= 2 {
-		if ids, err = q.invisible(ctx, ids); err != nil || len(ids) == 0 || wait > 10*time.Millisecond {
+		ids, err = q.invisible(ctx, ids)
+		if err != nil || len(ids) == 0 || wait > 10*time.Millisecond {
 			return ids, err
 		}
 		if !retry.Sleep(ctx.Done(), wait) {

@@ -33,16 +33,22 @@ type columnReads struct {
 
 // NewRow returns a row with the given columns and their values as text. A nil value is NULL or
 // unknown.
+//
+// For authors of sources.
 func NewRow(columns []string, values [][]byte) Row { return Row{columns: columns, values: values} }
 
 // NewLazyRow returns a row that decodes a column when a rule reads it. decode receives the index of the column,
 // and returns its text, or nil for NULL. If it fails, the rule invalidates its whole cache.
+//
+// For authors of sources.
 func NewLazyRow(columns []string, decode func(column int) ([]byte, error)) Row {
 	return Row{columns: columns, decode: decode}
 }
 
 // Updated marks the row as part of an update or delete for which the source knows the old values of
 // only the given columns. See [Keys] and [Tags] for rules that read another column.
+//
+// For authors of sources.
 func (r Row) Updated(same []string) Row {
 	r.reliable = append(make([]string, 0, len(same)), same...)
 	return r
@@ -61,6 +67,8 @@ func (r Row) Immutable(columns ...string) Row {
 
 // WithIntegers returns a row whose Int64 and Uint64 try decode first, for a source that encodes some numbers
 // in another form than decimal digits.
+//
+// For authors of sources.
 func (r Row) WithIntegers(decode func(column, text string) (n int64, ok bool)) Row {
 	r.integers = decode
 	return r

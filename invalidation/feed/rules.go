@@ -101,7 +101,8 @@ func (f *Feed) refuse(what, value, remedy string) {
 }
 
 func (f *Feed) add(client *cache.Client, r rule) {
-	if r.client = client; r.table == "" {
+	r.client = client
+	if r.table == "" {
 		f.refuse("the table", `""`, "must be its name in the source")
 		return
 	}

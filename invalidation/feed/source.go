@@ -14,6 +14,8 @@ import (
 )
 
 // Source produces changes for a feed.
+//
+// For authors of sources.
 type Source interface {
 	// Stream delivers changes until ctx is done or an error occurs. It collects them in a [Batch] and
 	// acknowledges them only after Batch.Invalidate returns nil. The feed calls Stream again after an
@@ -25,6 +27,8 @@ type Source interface {
 var ErrSetup = errors.New("the source is not set up for a feed")
 
 // Sink receives changes from a [Source].
+//
+// For authors of sources.
 type Sink struct{ feed *Feed }
 
 // Tables returns the registered tables, sorted by name.
@@ -59,6 +63,8 @@ func (s *Sink) Batch() *Batch { return &Batch{feed: s.feed, drops: make(map[targ
 func (s *Sink) Report(p Progress) { s.feed.report(p) }
 
 // Progress describes a source's state.
+//
+// For authors of sources.
 type Progress struct {
 	Active   bool            // this process is consuming changes
 	CaughtUp bool            // all changes from before Stream started have been invalidated

@@ -25,18 +25,24 @@ type change struct {
 // identify determines the primary key. It is normally the record's key, but message.key.columns can replace that
 // with columns that change without a trace, so a row with an ID column outside its key is suspect.
 func (d *decoder) identify(c *change, id tableID, row object) {
-	c.rules, c.table = d.match(id), d.mapped(id).table
-	if c.primaryKey, c.declared = d.primaryKeys[c.table]; c.declared {
+	c.rules = d.match(id)
+	c.table = d.mapped(id).table
+	c.primaryKey, c.declared = d.primaryKeys[c.table]
+	if c.declared {
 		return
 	}
 	c.primaryKey = slices.Collect(maps.Keys(c.key))
 	isID := func(column string) bool {
 		owner, ok := strings.CutSuffix(strings.ToLower(column), "id")
-		owner, table := strings.TrimSuffix(owner, "_"), strings.ToLower(c.table)
-		return ok && (owner == "" || owner == table || owner+"s" == table)
+		owner = strings.TrimSuffix(owner, "_")
+		table := strings.ToLower(c.table)
+		ofThisTable := owner == "" || owner == table || owner+"s" == table
+		return ok && ofThisTable
 	}
 	// A column named after the table counts only if there is no plain id.
-	if len(c.key) == 0 || c.key.has("id") || slices.ContainsFunc(c.primaryKey, isID) && !row.has("id") && !slices.Contains(d.likelyKeys[c.table], "id") {
+	hasPlainID := row.has("id") || slices.Contains(d.likelyKeys[c.table], "id")
+	keyedByNamedID := !hasPlainID && slices.ContainsFunc(c.primaryKey, isID)
+	if len(c.key) == 0 || c.key.has("id") || keyedByNamedID {
 		delete(d.likelyKeys, c.table)
 		return
 	}
@@ -44,7 +50,8 @@ func (d *decoder) identify(c *change, id tableID, row object) {
 		d.likelyKeys[c.table] = slices.DeleteFunc(slices.Sorted(maps.Keys(row)), func(column string) bool { return !isID(column) || c.key.has(column) })
 	}
 	if likely := d.likelyKeys[c.table]; len(likely) > 0 {
-		c.primaryKey, c.guessed = likely, true
+		c.primaryKey = likely
+		c.guessed = true
 	}
 }
 
@@ -88,7 +95,8 @@ func (c *change) isRow(value object) bool {
 	keyed := false
 	for column := range c.key {
 		if value.has(column) {
-			if keyed = true; value.text(column) != c.key.text(column) {
+			keyed = true
+			if value.text(column) != c.key.text(column) {
 				return false
 			}
 		}

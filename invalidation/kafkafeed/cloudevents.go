@@ -15,7 +15,8 @@ func fromCloudEvent(value object) (envelope, source object, s schema) {
 	if err != nil || envelope == nil {
 		envelope = object{}
 	}
-	envelope["op"], source = value["iodebeziumop"], object{}
+	envelope["op"] = value["iodebeziumop"]
+	source = object{}
 	for name, attribute := range value {
 		if field, ok := strings.CutPrefix(name, "iodebezium"); ok {
 			source[field] = attribute

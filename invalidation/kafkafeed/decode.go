@@ -56,7 +56,8 @@ func (d *decoder) parse(topic string, data []byte) (o object, s schema, err erro
 				err = fmt.Errorf("panic: %v", value)
 			}
 		}()
-		if data, err = d.convert(topic, data); err != nil || len(data) == 0 {
+		data, err = d.convert(topic, data)
+		if err != nil || len(data) == 0 {
 			return nil, s, cmp.Or(err, io.ErrUnexpectedEOF)
 		}
 	}
@@ -74,7 +75,8 @@ func (d *decoder) add(batch *feed.Batch, record *kgo.Record) time.Time {
 	value, s, err := d.parse(record.Topic, record.Value)
 	source := value.object("source")
 	if isCloudEvent(value) {
-		if value, source, s = fromCloudEvent(value); value == nil {
+		value, source, s = fromCloudEvent(value)
+		if value == nil {
 			err = errors.ErrUnsupported
 		}
 	}
@@ -86,7 +88,8 @@ func (d *decoder) add(batch *feed.Batch, record *kgo.Record) time.Time {
 	case value == nil: // a tombstone, which may be the only trace of a delete after compaction
 		d.hasDeletes[record.Topic] = true
 		if !afterDelete || deletedKey != string(record.Key) {
-			if d.identify(c, tableOf(record.Topic), nil); len(c.rules) == 0 && c.table != "" {
+			d.identify(c, tableOf(record.Topic), nil)
+			if len(c.rules) == 0 && c.table != "" {
 				c.rules = d.rules // a routed topic may carry any table
 			}
 			c.partialRow(c.key, c.keySchema)
@@ -133,12 +136,15 @@ func (d *decoder) addSchemaChange(c *change, event, source object) {
 
 func (d *decoder) addEnvelope(c *change, event, source object, s schema) {
 	id := tableOfSource(source)
-	op, before, after := event.text("op"), event.object("before"), event.object("after")
+	op := event.text("op")
+	before := event.object("before")
+	after := event.object("after")
 	sample := after
 	if sample == nil {
 		sample = before
 	}
-	if d.identify(c, id, sample); id.table == "" && op != "m" && op != "" {
+	d.identify(c, id, sample)
+	if id.table == "" && op != "m" && op != "" {
 		c.batch.All("an event does not name its table")
 	}
 	if op != "r" {
@@ -154,7 +160,8 @@ func (d *decoder) addEnvelope(c *change, event, source object, s schema) {
 	case (op == "c" || op == "r") && after != nil:
 		c.row(newRow(after, s.field("after")))
 	case op == "u" && after != nil:
-		if d.keyOnly[id] = keyOnly; keyOnly {
+		d.keyOnly[id] = keyOnly
+		if keyOnly {
 			if before != nil { // with a custom record key, the primary key may have changed
 				c.partialRow(before.only(c.primaryKey), s.field("before"))
 			}
@@ -175,7 +182,11 @@ func (d *decoder) addEnvelope(c *change, event, source object, s schema) {
 	case op == "d":
 		if partial, known := d.keyOnly[id]; partial || !known && postgres {
 			maps.DeleteFunc(before, func(column string, value json.RawMessage) bool {
-				return !slices.Contains(c.primaryKey, column) && (partial && c.primaryKey != nil || isFiller(value, s.field("before").field(column)))
+				if slices.Contains(c.primaryKey, column) {
+					return false
+				}
+				onlyKeyLogged := partial && c.primaryKey != nil
+				return onlyKeyLogged || isFiller(value, s.field("before").field(column))
 			})
 		}
 		c.oldRow(before, s.field("before"))
@@ -186,12 +197,14 @@ func (d *decoder) addEnvelope(c *change, event, source object, s schema) {
 
 // startsSnapshot reports whether a read event is the first of a snapshot of its table.
 func (d *decoder) startsSnapshot(id tableID, source object) bool {
-	marker, position := source.text("snapshot"), source.text("lsn")+source.text("file")+source.text("pos")
+	marker := source.text("snapshot")
+	position := source.text("lsn") + source.text("file") + source.text("pos")
 	if marker == "incremental" { // runs concurrently with streaming, so no delete is missed
 		return false
 	}
 	previous, running := d.snapshots[id]
-	if d.snapshots[id] = position; strings.HasPrefix(marker, "last") {
+	d.snapshots[id] = position
+	if strings.HasPrefix(marker, "last") {
 		delete(d.snapshots, id)
 	}
 	return !running || previous != position || strings.HasPrefix(marker, "first")
@@ -204,11 +217,13 @@ func (d *decoder) addFlattened(c *change, topic string, row object, s schema) {
 	id.schema = cmp.Or(row.text("__schema"), row.text("__source_schema"), id.schema)
 	id.db = cmp.Or(row.text("__db"), row.text("__source_db"), id.db)
 	d.hasDeletes[topic] = d.hasDeletes[topic] || row.has("__deleted")
-	switch d.identify(c, id, row); {
+	d.identify(c, id, row)
+	switch {
 	case len(c.rules) == 0 && c.table != "" && !row.has("__table") && !row.has("__source_table"):
 		c.batch.All("no rule matches the name of " + topic + ", and its records do not name a table")
 	case row.text("__deleted") == "true" || row.text("__op") == "d":
-		if d.hasDeletes[topic] = true; c.key.has(c.primaryKey...) {
+		d.hasDeletes[topic] = true
+		if c.key.has(c.primaryKey...) {
 			c.partialRow(c.key, c.keySchema)
 		} else {
 			c.partialRow(row.only(c.primaryKey), s)

@@ -80,14 +80,17 @@ func parse(data []byte) (o object, s schema, err error) {
 
 // newRow converts the columns of a row to text.
 func newRow(o object, s schema) feed.Row {
-	columns, values := make([]string, 0, len(o)), make([][]byte, 0, len(o))
+	columns := make([]string, 0, len(o))
+	values := make([][]byte, 0, len(o))
 	for column, value := range o {
 		switch {
 		case isUnavailable(value):
 		case string(value) == "null":
-			columns, values = append(columns, column), append(values, nil)
+			columns = append(columns, column)
+			values = append(values, nil)
 		default:
-			columns, values = append(columns, column), append(values, []byte(o.text(column)))
+			columns = append(columns, column)
+			values = append(values, []byte(o.text(column)))
 		}
 	}
 	return feed.NewRow(columns, values).WithIntegers(func(column, text string) (int64, bool) {

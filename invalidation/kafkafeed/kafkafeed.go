@@ -74,7 +74,8 @@ func New(config Config) (*Feed, error) {
 	}
 	primaryKeys := map[string][]string{}
 	for table, columns := range config.PrimaryKeys {
-		if primaryKeys[table] = slices.Clone(columns); len(columns) == 0 || strings.Contains(table, ".") {
+		primaryKeys[table] = slices.Clone(columns)
+		if len(columns) == 0 || strings.Contains(table, ".") {
 			errs = append(errs, &cache.ConfigError{Field: "Config.PrimaryKeys", Value: fmt.Sprintf("%q: %q", table, columns), Remedy: `must map an unqualified table to its columns, such as "users": {"id"}`})
 		}
 	}

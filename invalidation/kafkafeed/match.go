@@ -42,7 +42,8 @@ func newMatcher(rules []string, tableOf func(string) string) matcher {
 
 // mapped applies Config.TableOf. If that panics, it records the panic and returns the table unchanged.
 func (m *matcher) mapped(id tableID) (mapped tableID) {
-	if mapped = id; m.tableOf != nil && id.table != "" {
+	mapped = id
+	if m.tableOf != nil && id.table != "" {
 		delete(m.panics, id.table)
 		defer func() {
 			if value := recover(); value != nil {
@@ -87,7 +88,8 @@ func (m *matcher) match(event tableID) []string {
 		return m.rules
 	}
 	if id.table == "" { // a rule for the very name outranks Config.TableOf
-		if id = event; len(m.exact(event)) == 0 {
+		id = event
+		if len(m.exact(event)) == 0 {
 			return nil
 		}
 	}
@@ -101,7 +103,9 @@ func (m *matcher) match(event tableID) []string {
 	}
 	for _, rule := range m.rules {
 		table := strings.Trim(tableOf(rule).table, "\"`")
-		if !m.matched[rule] && (strings.EqualFold(table, id.table) || len(rules) == 0 && strings.HasPrefix(id.table, table+"_")) {
+		likePartition := len(rules) == 0 && strings.HasPrefix(id.table, table+"_")
+		similar := strings.EqualFold(table, id.table) || likePartition
+		if similar && !m.matched[rule] {
 			m.nearMisses[rule] = cmp.Or(id.schema, id.db) + "." + id.table
 		}
 	}

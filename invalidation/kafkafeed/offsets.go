@@ -30,7 +30,8 @@ func commit(ctx context.Context, client *kgo.Client, all offsets) (failed error)
 		return nil
 	}
 	client.CommitOffsetsSync(ctx, all, func(_ *kgo.Client, _ *kmsg.OffsetCommitRequest, response *kmsg.OffsetCommitResponse, err error) {
-		if failed = err; err != nil {
+		failed = err
+		if err != nil {
 			return
 		}
 		for _, topic := range response.Topics {
@@ -85,7 +86,9 @@ func (g *gaps) find(ctx context.Context, admin *kadm.Client, committed map[strin
 		for partition, offset := range partitions {
 			end, _ := ends.Lookup(topic, partition)
 			start, known := first.Lookup(topic, partition)
-			if at := offset.EpochOffset().Offset; at >= 0 && (!known || at >= start.Offset) && at <= end.Offset {
+			at := offset.EpochOffset().Offset
+			deleted := known && at < start.Offset
+			if at >= 0 && at <= end.Offset && !deleted {
 				continue
 			}
 			from, _ := recent.Lookup(topic, partition)

@@ -22,7 +22,8 @@ var unavailableForms = func() map[string]bool {
 		`["b68a35a7-17ad-35b3-af2a-ae46edb4545a"]`:                    true, // an array of UUIDs
 	}
 	for _, text := range []string{unavailable, base64.StdEncoding.EncodeToString([]byte(unavailable)), hex.EncodeToString([]byte(unavailable))} {
-		forms[fmt.Sprintf("%q", text)], forms[fmt.Sprintf("[%q]", text)] = true, true
+		forms[fmt.Sprintf("%q", text)] = true
+		forms[fmt.Sprintf("[%q]", text)] = true
 	}
 	return forms
 }()
@@ -47,7 +48,8 @@ func onlyFillers(row object, primaryKey []string, s schema) bool {
 	others := false
 	for column, value := range row {
 		if !slices.Contains(primaryKey, column) {
-			if others = true; !isFiller(value, s.field(column)) {
+			others = true
+			if !isFiller(value, s.field(column)) {
 				return false
 			}
 		}

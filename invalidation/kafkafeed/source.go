@@ -57,7 +57,8 @@ func (s *source) Stream(ctx context.Context, to *feed.Sink) error {
 		s.unconfirmed = nil
 	}
 	gaps := new(gaps)
-	began, group := time.Now(), to.Group(s.group)
+	began := time.Now()
+	group := to.Group(s.group)
 	var admin *kadm.Client
 	made := make(chan bool) // closed once admin is set; callbacks can run before NewClient returns
 	client, err := kgo.NewClient(append([]kgo.Opt{
@@ -92,7 +93,8 @@ func (s *source) Stream(ctx context.Context, to *feed.Sink) error {
 		if err != nil {
 			return err
 		}
-		batch, lag := to.Batch(), time.Duration(0)
+		batch := to.Batch()
+		lag := time.Duration(0)
 		for _, record := range records {
 			if !record.Attrs.IsControl() {
 				lag = max(lag, time.Since(decoder.add(batch, record)))

@@ -48,7 +48,8 @@ func (t *topics) check(ctx context.Context) error {
 	if err != nil {
 		return explain(err)
 	}
-	t.existing, t.missing = nil, nil
+	t.existing = nil
+	t.missing = nil
 	for _, topic := range details.Sorted() {
 		switch {
 		case topic.Err == nil:
@@ -78,7 +79,8 @@ func (t *topics) discover(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	t.discovered, t.unread = time.Now(), nil
+	t.discovered = time.Now()
+	t.unread = nil
 	for _, topic := range all.Names() {
 		if slices.Contains(t.names, topic) || !slices.ContainsFunc(t.names, func(name string) bool { return prefixOf(name) == prefixOf(topic) }) {
 			continue

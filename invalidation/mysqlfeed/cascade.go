@@ -39,7 +39,9 @@ func addCascades(rule string, of *table, lookup func(tableName) (*table, error))
 		for i := range child.foreignKeys {
 			key := &child.foreignKeys[i]
 			changes := slices.ContainsFunc(key.columns, matters)
-			s := step{key, key.deletes && deletes || key.clears && changes, key.updates && changes}
+			deletesChild := key.deletes && deletes
+			clearsChild := key.clears && changes
+			s := step{key: key, onDelete: deletesChild || clearsChild, onUpdate: key.updates && changes}
 			if seen[s] || !s.onDelete && !s.onUpdate {
 				continue
 			}

@@ -58,10 +58,12 @@ func (s *session) readCatalog(ctx context.Context, server *serverState) (*catalo
 	c := &catalog{foldCase: server.settings["lower_case_table_names"] != "0", tables: map[tableName]*table{}, problems: map[string]error{}}
 	failures := map[tableName]error{}
 	lookup := func(name tableName) (*table, error) {
-		if name = c.key(name); c.tables[name] == nil {
+		name = c.key(name)
+		if c.tables[name] == nil {
 			t := new(table)
 			t.definition, failures[name] = s.db.readDefinition(ctx, name)
-			if c.tables[name] = t; !server.logs(name.database) {
+			c.tables[name] = t
+			if !server.logs(name.database) {
 				failures[name] = setupError("the binary log omits the database of %v: change binlog-do-db or binlog-ignore-db, and restart the server", name)
 			}
 		}
@@ -146,7 +148,8 @@ func parseDefinition(text, database string) definition {
 	}
 	for _, m := range foreignKeyLine.FindAllStringSubmatch(text, -1) {
 		key := foreignKey{columns: columns(m[1]), parent: tableName{cmp.Or(unquote(m[2]), database), unquote(m[3])}, referenced: columns(m[4])}
-		key.deletes, key.clears = strings.Contains(m[5], "ON DELETE CASCADE"), strings.Contains(m[5], "ON DELETE SET")
+		key.deletes = strings.Contains(m[5], "ON DELETE CASCADE")
+		key.clears = strings.Contains(m[5], "ON DELETE SET")
 		key.updates = strings.Contains(m[5], "ON UPDATE CASCADE") || strings.Contains(m[5], "ON UPDATE SET")
 		def.foreignKeys = append(def.foreignKeys, key)
 	}
@@ -154,7 +157,8 @@ func parseDefinition(text, database string) definition {
 		def.types[unquote(m[1])] = m[2]
 	}
 	if m := optionsLine.FindStringSubmatch(text); m != nil {
-		def.engine, def.versioned = strings.ToUpper(m[1]), strings.Contains(m[0], "WITH SYSTEM VERSIONING")
+		def.engine = strings.ToUpper(m[1])
+		def.versioned = strings.Contains(m[0], "WITH SYSTEM VERSIONING")
 	}
 	return def
 }

@@ -13,7 +13,8 @@ import (
 func resumeFrom(saved map[string][]string, server *serverState, lost checkpoint) (from checkpoint, late []string) {
 	parse := func(state string) (checkpoint, bool) {
 		c, ok := parseCheckpoint(state, server)
-		return c, ok && c.at.offset() < math.MaxUint32 && !(c.run == lost.run && c.created <= lost.created && c.at <= lost.at)
+		isLost := c.run == lost.run && c.created <= lost.created && c.at <= lost.at
+		return c, ok && c.at.offset() < math.MaxUint32 && !isLost
 	}
 	sameFile := func(c checkpoint) bool { return c.created == from.created && c.at.file() == from.at.file() }
 	for _, states := range saved {
@@ -48,7 +49,8 @@ func (r *reader) saveCheckpoints(ctx context.Context) error {
 			return err
 		}
 		if confirmed := r.queue.Confirmed(); (confirmed != saved || time.Since(at) > refreshEvery) && r.save(ctx) {
-			saved, at = confirmed, time.Now()
+			saved = confirmed
+			at = time.Now()
 			r.lost = checkpoint{} // superseded
 		}
 	}
@@ -72,9 +74,11 @@ func (r *reader) save(ctx context.Context) bool {
 	if c.created == 0 || int64(c.created) == r.clock.Load() {
 		return false
 	}
-	problems, states := r.catalog.Load().problems, map[string]string{}
+	problems := r.catalog.Load().problems
+	states := map[string]string{}
 	for _, table := range r.to.Tables() {
-		if states[table] = c.String(); problems[table] != nil {
+		states[table] = c.String()
+		if problems[table] != nil {
 			states[table] = ""
 		}
 	}

@@ -67,7 +67,8 @@ func (c *connector) connect(life context.Context) (*database, error) {
 		return nil, setupError("%w: check Config.BeforeConnect", err)
 	}
 	d := &database{life: life, pool: sql.OpenDB(driver)}
-	if d.conn, err = d.pool.Conn(ctx); err == nil {
+	d.conn, err = d.pool.Conn(ctx)
+	if err == nil {
 		err = d.prepare(ctx)
 	}
 	if err != nil {
@@ -83,10 +84,12 @@ func (d *database) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	d.mariaDB, d.charset = strings.Contains(row[0], "MariaDB"), row[1]
+	d.mariaDB = strings.Contains(row[0], "MariaDB")
+	d.charset = row[1]
 	var major, minor int
 	_, _ = fmt.Sscanf(row[0], "%d.%d", &major, &minor)
-	if major < 8 || d.mariaDB && major == 10 && minor < 5 {
+	oldMariaDB := d.mariaDB && major == 10 && minor < 5
+	if major < 8 || oldMariaDB {
 		return setupError("the server has version %s: upgrade to MySQL 8.0 or MariaDB 10.5, which log column names", row[0])
 	}
 	limit := "max_execution_time"
@@ -124,7 +127,8 @@ func (d *database) rows(ctx context.Context, query string) (all [][]string, err 
 	if err != nil {
 		return nil, err
 	}
-	values, targets := make([]sql.NullString, len(columns)), make([]any, len(columns))
+	values := make([]sql.NullString, len(columns))
+	targets := make([]any, len(columns))
 	for i := range values {
 		targets[i] = &values[i]
 	}
@@ -184,7 +188,8 @@ func (c *connector) connectLog(ctx context.Context) (*client.Conn, error) {
 	}
 	for {
 		conn, err := client.ConnectWithDialer(dialing, config.Net, config.Addr, config.User, config.Passwd, "", dial, func(conn *client.Conn) error {
-			conn.ReadTimeout, conn.WriteTimeout = timeout, timeout
+			conn.ReadTimeout = timeout
+			conn.WriteTimeout = timeout
 			conn.SetTLSConfig(secure)
 			return nil
 		})

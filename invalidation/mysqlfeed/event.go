@@ -82,7 +82,8 @@ func (r *reader) commit(ctx context.Context) error { return r.commitAt(ctx, r.po
 
 func (r *reader) commitAt(ctx context.Context, end position) error {
 	tx := r.tx
-	if r.tx = nil; tx == nil {
+	r.tx = nil
+	if tx == nil {
 		return nil
 	}
 	id := tx.gtid
@@ -107,7 +108,8 @@ const maxPrepared = 1000
 // prepare sets the changes of an XA transaction aside, because they become visible only with a later commit.
 func (r *reader) prepare() {
 	if tx := r.open(); tx.xa != "" && len(r.prepared) < maxPrepared {
-		r.prepared[tx.xa], tx.batch = tx.batch, r.to.Batch()
+		r.prepared[tx.xa] = tx.batch
+		tx.batch = r.to.Batch()
 	}
 }
 

@@ -52,7 +52,8 @@ func New(config Config) (*Feed, error) {
 		errs = append(errs, &cache.ConfigError{Field: "Config.Name", Value: fmt.Sprintf("%.100q", config.Name), Remedy: "must be 1 to 40 characters from a-z, 0-9, - and _; use the service name"})
 	}
 	parsed, err := parseDSN(config.DSN)
-	if errs = append(errs, err); errors.Join(errs...) != nil {
+	errs = append(errs, err)
+	if errors.Join(errs...) != nil {
 		return nil, fmt.Errorf("mysqlfeed: %w", errors.Join(errs...))
 	}
 	s := &source{connector: connector{parsed, config.BeforeConnect}, name: config.Name}

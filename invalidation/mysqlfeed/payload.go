@@ -18,7 +18,8 @@ func (r *reader) payload(ctx context.Context, body []byte) error {
 	for err == nil {
 		var header replication.EventHeader
 		var data []byte
-		if data, err = r.nextEvent(events, &header); err == nil {
+		data, err = r.nextEvent(events, &header)
+		if err == nil {
 			if err := r.add(ctx, &header, data); err != nil {
 				return err
 			}
@@ -34,7 +35,8 @@ func (r *reader) payload(ctx context.Context, body []byte) error {
 func (r *reader) decompress(body []byte) (io.Reader, error) {
 	compression := uint64(replication.ZSTD)
 	for len(body) > 1 && body[0] != replication.OTW_PAYLOAD_HEADER_END_MARK {
-		kind, size := body[0], int(body[1])
+		kind := body[0]
+		size := int(body[1])
 		if size > 9 || 2+size > len(body) {
 			return nil, errors.New("its header is malformed")
 		}
@@ -52,7 +54,8 @@ func (r *reader) decompress(body []byte) (io.Reader, error) {
 	}
 	if r.zstd == nil {
 		var err error
-		if r.zstd, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1)); err != nil { // starts no goroutine
+		r.zstd, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1)) // starts no goroutine
+		if err != nil {
 			return nil, err
 		}
 	}

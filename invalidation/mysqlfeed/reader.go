@@ -143,9 +143,11 @@ func (r *reader) handle(ctx context.Context, data []byte) error {
 		if err := r.commit(ctx); err != nil {
 			return err
 		}
-		r.file, r.offset = next.file(), e.Position
+		r.file = next.file()
+		r.offset = e.Position
 	case *replication.FormatDescriptionEvent:
-		r.checksums, r.created = e.ChecksumAlgorithm == replication.BINLOG_CHECKSUM_ALG_CRC32, header.Timestamp
+		r.checksums = e.ChecksumAlgorithm == replication.BINLOG_CHECKSUM_ALG_CRC32
+		r.created = header.Timestamp
 		r.filesMu.Lock()
 		r.files[r.file] = r.created
 		r.filesMu.Unlock()
@@ -155,7 +157,8 @@ func (r *reader) handle(ctx context.Context, data []byte) error {
 
 // body returns an event without its header and checksum.
 func (r *reader) body(data []byte) []byte {
-	if data = data[replication.EventHeaderSize:]; r.checksums {
+	data = data[replication.EventHeaderSize:]
+	if r.checksums {
 		return data[:max(0, len(data)-replication.BinlogChecksumLength)]
 	}
 	return data

@@ -24,13 +24,15 @@ type mappedTable struct {
 // mapTable handles the description that precedes the rows of a table. Other tables are never decoded, which saves
 // time and keeps their column types from mattering.
 func (r *reader) mapTable(data []byte) {
-	tx, c := r.open(), r.catalog.Load()
+	tx := r.open()
+	c := r.catalog.Load()
 	id, name, ok := mappedName(r.body(data))
 	if !ok {
 		tx.batch.All("a table map cannot be decoded")
 		return
 	}
-	if delete(tx.tables, id); c.tables[c.key(name)] == nil {
+	delete(tx.tables, id)
+	if c.tables[c.key(name)] == nil {
 		return
 	}
 	t := &mappedTable{c.tables[c.key(name)], name}
@@ -61,7 +63,8 @@ func (t *mappedTable) undecodable(batch *feed.Batch, err error) {
 
 // rows adds the rows of an event, and invalidates the tables that they may cascade to.
 func (r *reader) rows(ctx context.Context, header *replication.EventHeader, data []byte) {
-	tx, body := r.open(), r.body(data)
+	tx := r.open()
+	body := r.body(data)
 	t := tx.tables[protocol.FixedLengthInt(body[:min(len(body), tableIDSize)])]
 	if t == nil {
 		return

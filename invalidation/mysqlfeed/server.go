@@ -31,7 +31,8 @@ func (d *database) runQuery() string {
 	server, schema := `@@server_uuid, (SELECT GTID_SUBTRACT(@@global.gtid_executed, CONCAT(@@server_uuid, ':1-9223372036854775806'))
 		FROM performance_schema.global_variables WHERE variable_name IN ('log_slave_updates', 'log_replica_updates') AND variable_value = 'OFF' LIMIT 1)`, "performance_schema"
 	if d.mariaDB {
-		server, schema = "@@hostname, @@port, @@server_id, IF(@@log_slave_updates, '', @@gtid_slave_pos)", "information_schema"
+		server = "@@hostname, @@port, @@server_id, IF(@@log_slave_updates, '', @@gtid_slave_pos)"
+		schema = "information_schema"
 	}
 	return fmt.Sprintf(`SELECT CONCAT_WS(' ', %s, UNIX_TIMESTAMP() - CAST(variable_value AS SIGNED)), UNIX_TIMESTAMP()
 		FROM %s.global_status WHERE variable_name = 'Uptime' LIMIT 1`, server, schema)
@@ -49,7 +50,8 @@ const settingsQuery = `SHOW GLOBAL VARIABLES WHERE variable_name IN ('log_bin', 
 func (s *session) readServer(ctx context.Context) (*serverState, error) {
 	state := new(serverState)
 	var err error
-	if state.settings, err = s.db.pairs(ctx, settingsQuery); err != nil {
+	state.settings, err = s.db.pairs(ctx, settingsQuery)
+	if err != nil {
 		return state, err
 	}
 	if state.settings["log_bin"] != "ON" {
@@ -60,8 +62,10 @@ func (s *session) readServer(ctx context.Context) (*serverState, error) {
 		return state, err
 	}
 	seconds, _ := strconv.ParseInt(row[1], 10, 64)
-	state.run, state.clock = s.runID(row[0]), time.Unix(seconds, 0)
-	if row, err = s.db.row(ctx, "SHOW MASTER STATUS"); code(err) == syntaxError { // removed in MySQL 8.4
+	state.run = s.runID(row[0])
+	state.clock = time.Unix(seconds, 0)
+	row, err = s.db.row(ctx, "SHOW MASTER STATUS")
+	if code(err) == syntaxError { // removed in MySQL 8.4
 		row, err = s.db.row(ctx, "SHOW BINARY LOG STATUS")
 	}
 	if err != nil {
@@ -69,8 +73,10 @@ func (s *session) readServer(ctx context.Context) (*serverState, error) {
 	}
 	state.base = row[0][:max(0, strings.LastIndex(row[0], "."))]
 	isComma := func(r rune) bool { return r == ',' }
-	state.only, state.ignored = strings.FieldsFunc(row[2], isComma), strings.FieldsFunc(row[3], isComma)
-	if state.end, err = parsePosition(row[0], row[1]); err != nil {
+	state.only = strings.FieldsFunc(row[2], isComma)
+	state.ignored = strings.FieldsFunc(row[3], isComma)
+	state.end, err = parsePosition(row[0], row[1])
+	if err != nil {
 		return state, err
 	}
 	return state, s.checkRole(ctx, state.settings)

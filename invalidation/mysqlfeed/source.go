@@ -102,7 +102,8 @@ func (s *session) setup(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if s.catalog.Store(c); s.worked {
+	s.catalog.Store(c)
+	if s.worked {
 		return nil
 	}
 	errs := append(s.formatProblems(server.settings), serverErr)

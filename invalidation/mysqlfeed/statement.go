@@ -114,11 +114,13 @@ func parseStatement(text, database string) statement {
 	case dmlStart.MatchString(start):
 		s.changesRows = true
 	case ddlStart.MatchString(start):
-		s.definesTables, s.dropsDatabase = true, databaseDDL.MatchString(start)
+		s.definesTables = true
+		s.dropsDatabase = databaseDDL.MatchString(start)
 		// CREATE TABLE ... SELECT may call functions that write.
 		s.changesRows = strings.HasPrefix(start, "create ") && strings.Contains(start, " table ") && selectWord.MatchString(quotedText.ReplaceAllString(s.text, " "))
 	default:
-		s.changesRows, s.definesTables = true, true
+		s.changesRows = true
+		s.definesTables = true
 	}
 	return s
 }
@@ -134,14 +136,17 @@ func firstWords(text string, n int) (words string) {
 		if next == "" {
 			break
 		}
-		words, text, n = words+next+" ", text[len(next):], n-1
+		words = words + next + " "
+		text = text[len(next):]
+		n--
 	}
 	return words
 }
 
 // mentions reports whether a statement may refer to a table.
 func (s statement) mentions(name tableName) bool {
-	database, table := strings.ToLower(name.database), strings.ToLower(name.table)
+	database := strings.ToLower(name.database)
+	table := strings.ToLower(name.table)
 	if s.dropsDatabase {
 		return s.hasWord(database)
 	}
@@ -159,10 +164,13 @@ func (s statement) hasWord(name string) bool {
 		if i < 0 {
 			return false
 		}
-		start, end := from+i, from+i+len(name)
+		start := from + i
+		end := from + i + len(name)
 		before := strings.TrimRight(s.text[:start], "0123456789")
 		afterVersion := slices.ContainsFunc([]string{"/*!", "/*m!"}, func(open string) bool { return strings.HasSuffix(before, open) })
-		if (start == 0 || afterVersion || !isWordByte(s.text[start-1])) && (end == len(s.text) || !isWordByte(s.text[end])) {
+		startsWord := start == 0 || afterVersion || !isWordByte(s.text[start-1])
+		endsWord := end == len(s.text) || !isWordByte(s.text[end])
+		if startsWord && endsWord {
 			return true
 		}
 		from = start + 1

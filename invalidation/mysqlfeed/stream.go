@@ -29,7 +29,8 @@ func (s *session) stream(ctx context.Context, started func()) error {
 	from, late := resumeFrom(saved, server, s.lost)
 	var committing []commitID
 	if from.at == 0 {
-		if from.at, committing, err = s.present(ctx, server); err != nil {
+		from.at, committing, err = s.present(ctx, server)
+		if err != nil {
 			return err
 		}
 	}

@@ -100,7 +100,8 @@ func (c *converter) text(ctx context.Context, f *rowFormat, column int, value an
 		size := int(meta>>8) + min(1, int(meta&0xff))
 		text = string(binary.BigEndian.AppendUint64(nil, uint64(number))[8-size:])
 	case kind == protocol.MYSQL_TYPE_TIMESTAMP2 && !strings.HasPrefix(text, "0000"):
-		seconds, fraction := text[:len(time.DateTime)], text[len(time.DateTime):]
+		seconds := text[:len(time.DateTime)]
+		fraction := text[len(time.DateTime):]
 		text, err = c.ask(ctx, fmt.Sprintf("SELECT CAST(CONVERT_TZ('%s', '+00:00', @@time_zone) AS CHAR(19))", seconds))
 		text += fraction
 	case kind == protocol.MYSQL_TYPE_STRING && f.collation(column) == binaryCollation:
@@ -152,7 +153,9 @@ func (c *converter) convert(ctx context.Context, text string, collation uint64) 
 	}
 	to := c.db.charset
 	ascii := !strings.ContainsFunc(text, func(r rune) bool { return r >= utf8.RuneSelf })
-	if from == to || to == "utf8mb4" && strings.HasPrefix(from, "utf8") || ascii && !slices.Contains(notASCII, from) && !slices.Contains(notASCII, to) {
+	bothUTF8 := to == "utf8mb4" && strings.HasPrefix(from, "utf8")
+	bothASCII := ascii && !slices.Contains(notASCII, from) && !slices.Contains(notASCII, to)
+	if from == to || bothUTF8 || bothASCII {
 		return text, nil
 	}
 	if len(text) > maxConvertedBytes {

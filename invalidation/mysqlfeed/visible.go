@@ -75,7 +75,8 @@ func (d *database) sampleCommits(ctx context.Context) (s commitSample, err error
 		return s, err
 	}
 	s.groups, _ = strconv.ParseUint(status["binlog_group_commits"], 10, 64)
-	s.waiting, s.time = cmp.Or(status["rpl_semi_sync_master_wait_sessions"], "0") != "0", time.Now()
+	s.waiting = cmp.Or(status["rpl_semi_sync_master_wait_sessions"], "0") != "0"
+	s.time = time.Now()
 	s.at, err = parsePosition(status["binlog_snapshot_file"], status["binlog_snapshot_position"])
 	return s, err
 }
@@ -102,7 +103,8 @@ func (t *commitTracker) observe(now commitSample, endsTransaction bool) (visible
 	case now.groups >= then.groups+2:
 		t.visible = max(t.visible, then.at)
 	case now.waiting || then.waiting:
-		then.waiting, then.time = now.waiting, now.time
+		then.waiting = now.waiting
+		then.time = now.time
 	case now.time.Sub(then.time) >= time.Second:
 		t.visible = max(t.visible, then.at)
 	}

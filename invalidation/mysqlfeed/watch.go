@@ -28,7 +28,10 @@ func (s *session) watch(ctx context.Context) error {
 		var redisErr error // a standby keeps waiting for the lock while Redis is unavailable
 		if r != nil {      // progress is read before the end of the log, which it therefore cannot exceed
 			confirmed = position(r.queue.Confirmed())
-		} else if saved, redisErr = s.to.Saved(ctx); redisErr != nil && !errors.Is(redisErr, cache.ErrUnavailable) {
+		} else {
+			saved, redisErr = s.to.Saved(ctx)
+		}
+		if redisErr != nil && !errors.Is(redisErr, cache.ErrUnavailable) {
 			return fmt.Errorf("reading the checkpoint: %w", redisErr)
 		}
 		server, err := s.readServer(ctx)
@@ -50,7 +53,8 @@ func (s *session) watch(ctx context.Context) error {
 			}
 			rechecked = time.Now()
 		}
-		lag, findings := s.lag(server, confirmed), s.findings(server)
+		lag := s.lag(server, confirmed)
+		findings := s.findings(server)
 		if r == nil && redisErr == nil && confirmed == 0 && lag > timeout {
 			findings = append(findings, cache.Finding{
 				Severity: cache.SeverityError, What: fmt.Sprintf("another instance reads the log for the feed %s, but this Redis has no checkpoint of it", s.name),
@@ -84,13 +88,18 @@ func (s *session) lag(server *serverState, confirmed position) time.Duration {
 	lag := s.backlog.Observe(checkpoint{run: server.run, at: server.end}, func(end checkpoint) bool {
 		return end.run == server.run && end.at <= confirmed
 	})
+
 	// The samples cannot date the changes from before this process started.
-	if first := s.first.Load(); first != nil && (first.run != server.run || first.at < confirmed || lag == 0 && confirmed == server.end) {
-		s.first.CompareAndSwap(first, nil)
-	} else if first != nil {
-		lag = max(lag, server.clock.Sub(first.time))
+	first := s.first.Load()
+	if first == nil {
+		return lag
 	}
-	return lag
+	caughtUp := lag == 0 && confirmed == server.end
+	if first.run != server.run || first.at < confirmed || caughtUp {
+		s.first.CompareAndSwap(first, nil)
+		return lag
+	}
+	return max(lag, server.clock.Sub(first.time))
 }
 
 // recheck detects a failover that leaves the old primary running, and tables whose problem has been fixed.
@@ -101,7 +110,8 @@ func (s *session) recheck(ctx context.Context, server *serverState) error {
 	defer cancel()
 	if db, err := s.connect(brief); err == nil {
 		row, err := db.row(brief, db.runQuery())
-		if db.close(); err == nil && s.runID(row[0]) != server.run {
+		db.close()
+		if err == nil && s.runID(row[0]) != server.run {
 			return errMoved
 		}
 	}

@@ -44,7 +44,8 @@ func (r *reader) sendStatus(written uint64, flushed ...uint64) (err error) {
 			status = binary.BigEndian.AppendUint64(status, field)
 		}
 		const replyRequested = 1
-		if messages, err = (&pgproto3.CopyData{Data: append(status, replyRequested)}).Encode(messages); err != nil {
+		messages, err = (&pgproto3.CopyData{Data: append(status, replyRequested)}).Encode(messages)
+		if err != nil {
 			return err
 		}
 	}

@@ -66,13 +66,13 @@ var (
 // hasStrayPassword reports whether a mistake has moved the password into a setting that the errors of a connection quote.
 // In "user= password=secret", for example, the second pair is the user.
 func hasStrayPassword(text string, config *pgx.ConnConfig) bool {
-	names, values := slices.Collect(maps.Keys(config.RuntimeParams)), slices.Collect(maps.Values(config.RuntimeParams))
+	names := slices.Collect(maps.Keys(config.RuntimeParams))
+	values := slices.Collect(maps.Values(config.RuntimeParams))
 	values = append(values, config.User, config.Database, config.Host)
 	isSocket := strings.HasPrefix(config.Host, "/") || strings.HasPrefix(config.Host, "@")
-	return unescapedURL.MatchString(text) ||
-		!isSocket && strings.Contains(config.Host, "@") ||
-		slices.ContainsFunc(names, malformedName.MatchString) ||
-		slices.ContainsFunc(values, strayPassword.MatchString)
+	inHost := !isSocket && strings.Contains(config.Host, "@")
+	inSetting := slices.ContainsFunc(names, malformedName.MatchString) || slices.ContainsFunc(values, strayPassword.MatchString)
+	return unescapedURL.MatchString(text) || inHost || inSetting
 }
 
 // connStringError wraps the error of pgx without showing it.

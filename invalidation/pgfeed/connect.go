@@ -56,7 +56,8 @@ func (s *source) connect(ctx context.Context) (*pgx.Conn, error) {
 			return nil, err
 		}
 		// Catalog statistics are out of date after many partitions are created, which leads to quadratic plans.
-		config.RuntimeParams["enable_seqscan"], config.RuntimeParams["jit"] = "off", "off"
+		config.RuntimeParams["enable_seqscan"] = "off"
+		config.RuntimeParams["jit"] = "off"
 		conn, err := pgx.ConnectConfig(ctx, config)
 		if err != nil {
 			s.hasTransactionTimeout = false // the server may have been replaced with an older one

@@ -53,9 +53,11 @@ func (r *reader) begin(ctx context.Context, position, walEnd uint64) (late []str
 		return leads(state, current) && (!recorded || r.run.continues(mark, walEnd))
 	}
 	for {
-		if late, err = r.to.Unfollowed(ctx, r.tables.Load().states(), position, continuous); err == nil {
+		late, err = r.to.Unfollowed(ctx, r.tables.Load().states(), position, continuous)
+		if err == nil {
 			r.unfollowed.Store(&late)
-			if err = r.to.Follow(ctx, r.followed(position), position); err == nil {
+			err = r.to.Follow(ctx, r.followed(position), position)
+			if err == nil {
 				return late, nil
 			}
 		}

@@ -24,7 +24,8 @@ func (r *reader) add(ctx context.Context, message pglogrepl.Message) error {
 		if r.xid == 0 {
 			r.first.Store(m)
 		}
-		r.tx, r.xid = r.to.Batch(), m.Xid
+		r.tx = r.to.Batch()
+		r.xid = m.Xid
 	case *pglogrepl.CommitMessage:
 		tx := r.tx
 		r.tx = nil
@@ -63,7 +64,8 @@ func (r *reader) describe(m *pglogrepl.RelationMessage, parent []string) {
 	for _, t := range r.tables.Load().containing(m.RelationID) {
 		rel.tables = append(rel.tables, t.asked)
 		if t.partitioned {
-			rel.keys, r.parent = t.identity, rel.tables
+			rel.keys = t.identity
+			r.parent = rel.tables
 		}
 	}
 	if rel.tables == nil && parent != nil {

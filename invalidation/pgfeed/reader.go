@@ -54,7 +54,8 @@ func (r *reader) receive(ctx context.Context) error {
 		}
 		message, err := r.conn.ReceiveMessage(context.Background()) // a cancelable context would cost a goroutine per message
 		if timeout := net.Error(nil); errors.As(err, &timeout) && timeout.Timeout() {
-			if next = (time.Time{}); time.Since(lastMessage) > walTimeout {
+			next = (time.Time{})
+			if time.Since(lastMessage) > walTimeout {
 				return fmt.Errorf("no message from PostgreSQL for %v", walTimeout)
 			}
 			continue

@@ -98,7 +98,8 @@ func (s *session) replace(ctx context.Context, by slot) (done bool, err error) {
 				lacks = append(lacks, target)
 			}
 		}
-		if len(lacks) == 0 || by.since == 0 || len(theirs) > len(mine) || len(theirs) == len(mine) && by.since >= started {
+		theyWin := len(theirs) > len(mine) || len(theirs) == len(mine) && by.since >= started
+		if len(lacks) == 0 || by.since == 0 || theyWin {
 			return nil
 		}
 		return conn.QueryRow(ctx, `SELECT pg_terminate_backend($1)`, by.pid).Scan(&done)

@@ -108,15 +108,18 @@ func (s *session) read(ctx context.Context) error {
 		switch {
 		case len(*s.tables.Load()) == 0: // watch reports why, and ends the session once a table can be followed
 		case !state.exists || state.lost:
-			wait, err = 0, s.create(ctx, state)
+			wait = 0
+			err = s.create(ctx, state)
 		case state.confirmed == 0: // another instance is creating the slot
 		case state.active:
 			var replaced bool
-			if replaced, err = s.replace(ctx, state); replaced {
+			replaced, err = s.replace(ctx, state)
+			if replaced {
 				wait = pollInterval / 50 // take the slot before the other process reconnects
 			}
 		default:
-			wait, err = 0, s.stream(ctx, state)
+			wait = 0
+			err = s.stream(ctx, state)
 		}
 		if err == nil {
 			err = pause(ctx, wait)

@@ -53,10 +53,12 @@ func (s *session) stream(ctx context.Context, state slot) error {
 func (s *session) start(ctx context.Context) (conn *pgconn.PgConn, pid int64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	if conn, err = s.connectReplication(ctx, s.encoding); err != nil {
+	conn, err = s.connectReplication(ctx, s.encoding)
+	if err != nil {
 		return nil, 0, err
 	}
-	if pid, err = s.startOn(ctx, conn); err != nil {
+	pid, err = s.startOn(ctx, conn)
+	if err != nil {
 		closeConn(conn)
 		return nil, 0, err
 	}
@@ -72,7 +74,8 @@ func (s *session) startOn(ctx context.Context, conn *pgconn.PgConn) (pid int64, 
 	if err != nil {
 		return 0, err
 	}
-	if pid, err = strconv.ParseInt(string(results[0].Rows[0][0]), 10, 64); err != nil {
+	pid, err = strconv.ParseInt(string(results[0].Rows[0][0]), 10, 64)
+	if err != nil {
 		return 0, err
 	}
 	return pid, pglogrepl.StartReplication(ctx, conn, pgx.Identifier{s.slot}.Sanitize(), 0, pglogrepl.StartReplicationOptions{

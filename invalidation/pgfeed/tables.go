@@ -36,23 +36,26 @@ func newTable(name string, family []catalogRow) table {
 		if !r.Partition && r.inWAL() && r.Membership == 0 && !r.AllTables {
 			t.missing = append(t.missing, r.quoted())
 		}
+		neverTruncated := r.File == r.OID || r.File == 0 // TRUNCATE replaces the file
 		switch {
 		case r.Root:
 			members = append(members, fmt.Sprint(r.OID, r.File, " f"))
-		case r.BornPartition && r.inWAL() && (r.File == r.OID || r.File == 0): // TRUNCATE replaces the file
+		case r.BornPartition && r.inWAL() && neverTruncated:
 			members = append(members, fmt.Sprint(r.OID, r.File, " t"))
 		default:
 			members = append(members, fmt.Sprintf("%d %d %s %d f", r.OID, r.File, r.Attached, r.Membership))
 		}
 		if r.Partition && r.Kind == ordinaryTable && r.Logged {
-			if leaves++; leaves == 1 {
+			leaves++
+			if leaves == 1 {
 				t.identity = r.Identity
 			}
 			t.identity = slices.DeleteFunc(t.identity, func(column string) bool { return !slices.Contains(r.Identity, column) })
 		}
 	}
+	slices.Sort(t.identity)
 	// A change of identity reaches the WAL before the next poll, so rows may have been misread.
-	if slices.Sort(t.identity); t.partitioned {
+	if t.partitioned {
 		members = append(members, fmt.Sprintf("%x f", sha256.Sum256(fmt.Appendf(nil, "%q", t.identity))))
 	}
 	t.published = root.AllOperations && len(t.missing) == 0

@@ -34,7 +34,9 @@ func (s *session) watch(ctx context.Context, polled func()) error {
 		}
 		if state.exists { // otherwise the feed has not started, and may never do so
 			lag := s.lag(state)
-			caughtUp := s.backlog.CaughtUp(began) && !s.late.Load() && len(poller.problems) == 0 && (s.reads.Load() || s.reader.Load() == nil)
+			followsAll := !s.late.Load() && len(poller.problems) == 0
+			standingBy := !s.reads.Load() && s.reader.Load() != nil
+			caughtUp := s.backlog.CaughtUp(began) && followsAll && !standingBy
 			s.to.Report(feed.Progress{Active: s.reads.Load(), Lag: lag, CaughtUp: caughtUp, Held: state.held(), Findings: findings})
 		}
 		polled()

@@ -41,7 +41,8 @@ type entry struct {
 func (s *source) read(ctx context.Context, group string) (r readResult, err error) {
 	server := ""
 	if s.noScriptInfo {
-		if server, err = s.identify(ctx); err != nil {
+		server, err = s.identify(ctx)
+		if err != nil {
 			return r, err
 		}
 	}
@@ -88,7 +89,8 @@ func (s *source) read(ctx context.Context, group string) (r readResult, err erro
 func (s *source) identify(ctx context.Context) (name string, err error) {
 	node := s.rdb
 	if cluster := transport.TopologyOf(node).Cluster(); cluster != nil {
-		if node, err = cluster.MasterForKey(ctx, s.stream); err != nil {
+		node, err = cluster.MasterForKey(ctx, s.stream)
+		if err != nil {
 			return "", err
 		}
 	}
@@ -125,7 +127,8 @@ func (e *entry) addTo(batch *feed.Batch) {
 			table = e.fields[i+1]
 			continue
 		}
-		columns, values = append(columns, e.fields[i]), append(values, []byte(e.fields[i+1]))
+		columns = append(columns, e.fields[i])
+		values = append(values, []byte(e.fields[i+1]))
 	}
 	switch {
 	case table == "":

@@ -70,7 +70,8 @@ func addLimitHeaders(header http.Header, decision ratelimit.Result) {
 		if capacity == 0 {
 			capacity = s.Limit.Count
 		}
-		policy, state := httpsfv.NewItem(s.Limit.String()), httpsfv.NewItem(s.Limit.String())
+		policy := httpsfv.NewItem(s.Limit.String())
+		state := httpsfv.NewItem(s.Limit.String())
 		policy.Params.Add("q", min(capacity, maxInteger))
 		policy.Params.Add("w", seconds(time.Duration(float64(s.Limit.Period)*float64(capacity)/float64(s.Limit.Count))))
 		remaining := min(s.Remaining, maxInteger)
@@ -82,7 +83,8 @@ func addLimitHeaders(header http.Header, decision ratelimit.Result) {
 		if s.MoreAfter > 0 {
 			state.Params.Add("w", seconds(s.MoreAfter))
 		}
-		policies, states = append(policies, policy), append(states, state)
+		policies = append(policies, policy)
+		states = append(states, state)
 	}
 	for field, list := range map[string]httpsfv.List{"RateLimit-Policy": policies, "RateLimit": states} {
 		if text, err := httpsfv.Marshal(list); err == nil {

@@ -47,7 +47,8 @@ func (o *Options) addr(r *http.Request) netip.Addr {
 	hops := o.hops(r)
 	trustedHops := o.TrustedHops
 	if slices.Contains(singleAddressHeaders, o.proxyHeader()) { // any earlier value came from the client
-		hops, trustedHops = hops[max(0, len(hops)-1):], min(trustedHops, 1)
+		hops = hops[max(0, len(hops)-1):]
+		trustedHops = min(trustedHops, 1)
 	}
 	if trustedHops > 0 {
 		if trustedHops <= len(hops) {
@@ -91,7 +92,8 @@ func empty(element string) bool { return strings.TrimSpace(element) == "" }
 // splitUnquoted splits text at separators outside quotes. It scans from the right, so that an unclosed quote
 // from the client cannot hide the elements that trusted proxies appended.
 func splitUnquoted(text string, separator byte) (parts []string) {
-	end, quoted := len(text), false
+	end := len(text)
+	quoted := false
 	for i := len(text) - 1; i >= 0; i-- {
 		switch text[i] {
 		case '"':
@@ -100,7 +102,8 @@ func splitUnquoted(text string, separator byte) (parts []string) {
 			}
 		case separator:
 			if !quoted {
-				parts, end = append(parts, text[i+1:end]), i
+				parts = append(parts, text[i+1:end])
+				end = i
 			}
 		}
 	}

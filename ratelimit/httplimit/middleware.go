@@ -85,7 +85,8 @@ type Options struct {
 
 // New returns a middleware that rate-limits requests.
 func New(limiter *ratelimit.Limiter, o Options) (func(http.Handler) http.Handler, error) {
-	o.Limits, o.TrustedProxies = slices.Clone(o.Limits), slices.Clone(o.TrustedProxies)
+	o.Limits = slices.Clone(o.Limits)
+	o.TrustedProxies = slices.Clone(o.TrustedProxies)
 	var err error
 	switch {
 	case limiter == nil:

@@ -64,7 +64,8 @@ func (d *doctor) fail(subject, pkg string, err error) {
 	if r, ok := transport.Diagnose(err); ok {
 		detail = r.What // Check has reported the remedy
 	} else if class := transport.Classify(err); class != transport.Reply && class.Remedy(pkg) != "" {
-		if detail += ": " + class.Remedy(pkg); class == transport.Denied && d.namespace == d.id {
+		detail += ": " + class.Remedy(pkg)
+		if class == transport.Denied && d.namespace == d.id {
 			detail += "; if the ACL limits keys, pass -namespace"
 		}
 	}
@@ -124,7 +125,8 @@ func (d *doctor) describe(ctx context.Context) error {
 		trips[i] = time.Since(began).Round(time.Microsecond)
 	}
 	slices.Sort(trips)
-	latency, info := trips[len(trips)/2], d.rdb.Info(ctx).Val()
+	latency := trips[len(trips)/2]
+	info := d.rdb.Info(ctx).Val()
 	evicting := d.evictionPolicy(ctx)
 	policy := cmp.Or(evicting, transport.InfoField(info, "maxmemory_policy"), "unknown")
 	d.report(works, "connection", fmt.Sprintf("version %s, median latency %v, eviction policy %s",
@@ -151,14 +153,17 @@ func (d *doctor) evictionPolicy(ctx context.Context) string {
 func (d *doctor) cleanUp() {
 	ctx, cancel := context.WithTimeout(context.Background(), d.timeout)
 	defer cancel()
-	permanent, caches := []string{d.stream()}, []string{d.id, d.id + taggedSuffix}
+	permanent := []string{d.stream()}
+	caches := []string{d.id, d.id + taggedSuffix}
 	if d.namespace == d.id {
-		permanent, caches = append(permanent, keys.TagSetKey(d.id)), append(caches, keys.CanaryName)
+		permanent = append(permanent, keys.TagSetKey(d.id))
+		caches = append(caches, keys.CanaryName)
 	}
 	topology := transport.TopologyOf(d.rdb)
 	for _, name := range caches {
 		layout := keys.NewLayout(d.namespace, name)
-		if permanent = append(permanent, layout.EpochKey); topology.Clustered {
+		permanent = append(permanent, layout.EpochKey)
+		if topology.Clustered {
 			permanent = append(permanent, store.EpochCopyKeys(layout)...)
 		}
 	}
@@ -179,7 +184,13 @@ func (d *doctor) cleanUp() {
 		found := slices.Collect(keys.Vals(ctx))
 		return errors.Join(keys.Err(), unlink(found))
 	}
-	if topology.Clustered && topology.Cluster().ForEachMaster(ctx, scan) != nil || !topology.Clustered && scan(ctx, topology.Single()) != nil {
+	var err error
+	if topology.Clustered {
+		err = topology.Cluster().ForEachMaster(ctx, scan)
+	} else {
+		err = scan(ctx, topology.Single())
+	}
+	if err != nil {
 		d.report(works, "cleanup", "SCAN did not complete; the remaining keys expire within about an hour")
 	}
 }

@@ -42,7 +42,8 @@ func (d *doctor) openService() (*service, error) {
 			return s, err
 		}
 		s.clients = append(s.clients, client)
-		if *c, err = cache.New[int, int](client, d.id, nil, cache.Policy{TTL: time.Minute, LocalTTL: cache.Off, Fallback: cache.FallbackError}); err != nil {
+		*c, err = cache.New[int, int](client, d.id, nil, cache.Policy{TTL: time.Minute, LocalTTL: cache.Off, Fallback: cache.FallbackError})
+		if err != nil {
 			return s, err
 		}
 	}
@@ -85,7 +86,8 @@ func (s *service) testKeys(ctx context.Context) error {
 }
 
 func (s *service) testTags(ctx context.Context) error {
-	client, name := s.writer.Client(), s.writer.Name()
+	client := s.writer.Client()
+	name := s.writer.Name()
 	tagged, err := cache.New(client, name+taggedSuffix, nil, s.writer.Policy(), cache.Hooks[int, int]{Tags: func(int, int) []string { return []string{name} }})
 	if err != nil {
 		return err
@@ -94,13 +96,17 @@ func (s *service) testTags(ctx context.Context) error {
 }
 
 func await(ctx context.Context, done func() bool) bool {
-	for !done() && retry.Sleep(ctx.Done(), 5*time.Millisecond) {
+	for !done() {
+		if !retry.Sleep(ctx.Done(), 5*time.Millisecond) {
+			return done()
+		}
 	}
-	return done()
+	return true
 }
 
 func (s *service) testBus(ctx context.Context) error {
-	bus, before := s.reader.Client().Bus(), s.reader.Stats().Received
+	bus := s.reader.Client().Bus()
+	before := s.reader.Stats().Received
 	await(ctx, func() bool { return bus.Live() || bus.Health().Problem != nil })
 	if err := cmp.Or(bus.Health().Problem, s.writer.Invalidate(ctx, 0)); err != nil {
 		return err

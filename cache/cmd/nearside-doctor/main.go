@@ -77,7 +77,8 @@ func (d *doctor) parseArgs(args []string) (address string, err error) {
 		}
 		args = flags.Args()
 		if len(args) > 0 {
-			addresses, args = append(addresses, args[0]), args[1:]
+			addresses = append(addresses, args[0])
+			args = args[1:]
 		}
 	}
 	d.timeout, err = time.ParseDuration(*timeout)

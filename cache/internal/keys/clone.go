@@ -78,7 +78,8 @@ func (c *cloner) cloneInterfaces(base unsafe.Pointer) {
 		if v.IsNil() {
 			continue
 		}
-		clone, inner := reflect.New(v.Elem().Type()), newCloner(v.Elem().Type())
+		clone := reflect.New(v.Elem().Type())
+		inner := newCloner(v.Elem().Type())
 		clone.Elem().Set(v.Elem())
 		inner.cloneStrings(clone.UnsafePointer())
 		inner.cloneInterfaces(clone.UnsafePointer())

@@ -36,10 +36,13 @@ func newComposite[K comparable]() (*composite[K], error) {
 	t := reflect.TypeFor[K]()
 	c := &composite[K]{open: "(", close: ")", parsable: true}
 	if t.Kind() == reflect.Pointer {
-		t, c.pointer, c.parsable = t.Elem(), true, false
+		t = t.Elem()
+		c.pointer = true
+		c.parsable = false
 	}
 	if isByteArray(t) {
-		c.open, c.close = "", ""
+		c.open = ""
+		c.close = ""
 	}
 	err := c.add(t, 0, "key")
 	return c, err
@@ -170,7 +173,8 @@ func appendEscaped(dst []byte, s string) []byte {
 func appendBytes(dst, b []byte) []byte {
 	if len(b) == 16 {
 		for _, n := range [...]int{4, 2, 2, 2} {
-			dst, b = append(hex.AppendEncode(dst, b[:n]), '-'), b[n:]
+			dst = append(hex.AppendEncode(dst, b[:n]), '-')
+			b = b[n:]
 		}
 	}
 	return hex.AppendEncode(dst, b)

@@ -50,7 +50,8 @@ func New[K comparable](namespace, name string, hook func([]byte, K) ([]byte, err
 		}
 	case kind == reflect.String:
 		k.encode = func(dst []byte, key K) ([]byte, error) { return append(dst, asString(key)...), nil }
-		k.parse, k.copied = parseScalar[K], []uintptr{0}
+		k.parse = parseScalar[K]
+		k.copied = []uintptr{0}
 		k.sum = func(key K) uint64 { return xxhash.Sum64String(asString(key)) }
 	case kind >= reflect.Int && kind <= reflect.Int64:
 		k.encode = func(dst []byte, key K) ([]byte, error) { return strconv.AppendInt(dst, asInt(key), 10), nil }
@@ -71,7 +72,8 @@ func New[K comparable](namespace, name string, hook func([]byte, K) ([]byte, err
 		if err != nil {
 			return nil, option.Refuse("the key type", t, err.Error()+"; set Hooks.Key")
 		}
-		k.encode, k.copied = c.append, c.stringOffsets()
+		k.encode = c.append
+		k.copied = c.stringOffsets()
 		if c.parsable {
 			k.parse = c.parse
 		}
@@ -106,7 +108,8 @@ func (k *Encoder[K]) FromText(text string) (encoded string, err error) {
 	if err := checkLength(text); err != nil {
 		return "", err
 	}
-	if encoded, err = k.canonical(text); err != nil {
+	encoded, err = k.canonical(text)
+	if err != nil {
 		return "", err
 	}
 	return encoded, checkLength(encoded)

@@ -61,7 +61,8 @@ func (t *Tx) Collect(to Target, keys []string) bool {
 	}
 	i := slices.IndexFunc(t.targets, func(set *target) bool { return set.Queue == to.Queue })
 	if i < 0 {
-		i, t.targets = len(t.targets), append(t.targets, &target{Target: to, keys: map[string]struct{}{}})
+		i = len(t.targets)
+		t.targets = append(t.targets, &target{Target: to, keys: map[string]struct{}{}})
 	}
 	set := t.targets[i]
 	if set.keys != nil {

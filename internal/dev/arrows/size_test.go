@@ -38,7 +38,7 @@ fmt.Println(c%[1]d.Set(ctx, 1, v%[1]d), c%[1]d.Invalidate(ctx, 1))
 	return info.Size()
 }
 
-// Generic code is compiled once per value type of an application, so the protocol must stay in package engine.
+// Generic code is compiled once per value type of an application, so the protocol must stay in the engine.
 func TestBuild_ValueTypeAddsLittleCode_Long(t *testing.T) {
 	const types, limit = 10, 150_000
 	each := (programSize(t, 1+types) - programSize(t, 1)) / types

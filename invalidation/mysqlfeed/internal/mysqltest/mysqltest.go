@@ -78,7 +78,8 @@ var template = sync.OnceValues(func() (fs.FS, error) {
 		if err != nil || path == "." || path == "auto.cnf" { // each server needs its own UUID
 			return err
 		}
-		if files[path] = (&fstest.MapFile{Mode: entry.Type()}); !entry.IsDir() {
+		files[path] = (&fstest.MapFile{Mode: entry.Type()})
+		if !entry.IsDir() {
 			files[path].Data, err = os.ReadFile(filepath.Join(dir, path))
 		}
 		return err
@@ -163,14 +164,17 @@ func (s *Server) DataDir() string { return s.dir + "/data" }
 // StartAgain starts the server with its existing data, and waits until it is ready.
 func (s *Server) StartAgain(t testing.TB) {
 	t.Helper()
-	process, exited := exec.Command(program(), s.args...), make(chan struct{})
+	process := exec.Command(program(), s.args...)
+	exited := make(chan struct{})
 	must(t, process.Start())
-	s.process, s.exited = process, exited
+	s.process = process
+	s.exited = exited
 	go func() {
 		defer close(exited)
 		_ = process.Wait() // how it ended does not matter
 	}()
-	db, ready := Open(t, "root@tcp("+s.Addr+")/?timeout=1s"), false
+	db := Open(t, "root@tcp("+s.Addr+")/?timeout=1s")
+	ready := false
 	defer db.Close()
 	redistest.Within(2*time.Minute, func() bool {
 		select {
