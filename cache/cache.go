@@ -12,7 +12,7 @@ import (
 	"github.com/go-nearside/nearside/internal/option"
 )
 
-// Cache is a typed two-tier cache in front of a loader. It is safe for concurrent use.
+// Cache is a typed two-tier cache in front of a loader, and is created with [New]. It is safe for concurrent use.
 //
 // The loader and three fields of [Policy] decide the kind of a cache, and each kind supports some of the methods
 // below. With "no", a call returns a *ConfigError and changes nothing. With "deletes", it invalidates the key instead of
@@ -25,7 +25,7 @@ import (
 //	Add AddUntil AddMany         yes     yes        yes            no         no
 //	Replace ReplaceUntil Take    no      yes        yes            no         no
 //
-// The last two columns apply with or without a loader. A cache with both options has the limits of each.
+// LocalOnly and TrackDependencies apply with or without a loader. A cache with both has the limits of each.
 type Cache[K comparable, V any] struct {
 	// Code that depends on V is compiled once per value type of the application, so Cache only converts values.
 	// keyed has what depends on K alone, and core the rest.
@@ -186,10 +186,10 @@ func (c *Cache[K, V]) getMany(ctx context.Context, keys []K, loader loading.Load
 // done, the key is invalid or the client is closed.
 //
 // An error can also mean that write has succeeded but the cache may lag, which [Committed] reports. Such an error
-// is returned along with the value, and wraps ErrUnconfirmed, ErrUnpublished or ErrCodec; see [Cache.Invalidate].
+// is returned along with the value, and wraps ErrCodec or one of the errors of [Cache.Invalidate].
 //
-// If Update loses its lease, to a concurrent write or a Redis failure, it invalidates the key instead and returns
-// nil. Use Set for a value that exists only in the cache.
+// If Update loses its lease, to a concurrent write or a Redis failure, it invalidates the key instead, which
+// is not an error. Use Set for a value that exists only in the cache.
 //
 // Under [Bypass], Update invalidates the key instead of storing the value.
 func (c *Cache[K, V]) Update(ctx context.Context, key K, write func(context.Context) (V, error)) (V, error) {

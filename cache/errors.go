@@ -74,16 +74,31 @@ var (
 )
 
 // Committed reports whether the write function of a [Cache.Update] has succeeded, given the error of that Update. If
-// so, the request has succeeded too, and an error only means that the cache may lag.
+// so, an error only means that the cache may lag, and is no reason to fail the operation:
 //
-// It is true for nil, and false for an error that does not come from Update. Unlike errors.Is, it is not misled by a
-// write function that has failed with the error of another cache.
+//	user, err := users.Update(ctx, id, save)
+//	if !cache.Committed(err) {
+//		return err
+//	}
+//
+// It is true for nil, and false for the error of any other call. The error may be wrapped, and joined errors must all
+// be committed. Unlike errors.Is, it is not misled by a write function that has failed with the error of another cache.
+// Inside [InTx], it says nothing about the enclosing transaction.
 func Committed(err error) bool {
-	if err == nil {
+	switch e := err.(type) {
+	case nil:
 		return true
+	case *updateError:
+		return e.committed
+	case unprefixed: // another call of this package has failed with it
+		return false
+	case interface{ Unwrap() error }:
+		return e.Unwrap() != nil && Committed(e.Unwrap())
+	case interface{ Unwrap() []error }:
+		uncommitted := func(err error) bool { return !Committed(err) }
+		return len(e.Unwrap()) > 0 && !slices.ContainsFunc(e.Unwrap(), uncommitted)
 	}
-	update, ok := errors.AsType[*updateError](err)
-	return ok && update.committed
+	return false
 }
 
 // updateError records for Committed how far an Update has come.

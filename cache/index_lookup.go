@@ -138,7 +138,7 @@ func isNilPointer[V any](v *V) bool {
 
 // direct returns the plan for a read from the source.
 func (x *Index[S, K, V]) direct() reading.Plan {
-	return reading.Plan{Kind: reading.Direct, LoadedAfter: x.rows.core.Now()}
+	return reading.Plan{Purpose: reading.Direct, LoadedAfter: x.rows.core.Now()}
 }
 
 // row reads a row through its cache, or directly from the source.
@@ -165,7 +165,7 @@ func (x *Index[S, K, V]) find(ctx context.Context, key S, plan reading.Plan) rea
 	fresh := x.direct()
 	plan.Loader = x.ids.loader
 	a := x.ids.keyed.read(ctx, "get", key, plan)
-	if plan.Kind == reading.Direct {
+	if plan.Purpose == reading.Direct {
 		return a
 	}
 	return x.recheckAbsence(ctx, key, a, fresh)

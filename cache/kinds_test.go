@@ -53,8 +53,9 @@ func errorOf[T any](_ T, err error) error { return err }
 
 // documentedSupport returns the table in the comment of Cache, by method and then by column.
 func documentedSupport(t *testing.T) map[string]map[string]string {
+	comment, _, _ := strings.Cut(string(Must(os.ReadFile("cache.go"))), "\ntype Cache[")
 	var rows [][]string
-	for line := range strings.Lines(string(Must(os.ReadFile("cache.go")))) {
+	for line := range strings.Lines(comment) {
 		if text, ok := strings.CutPrefix(line, "//\t"); ok {
 			rows = append(rows, regexp.MustCompile(` {2,}`).Split(strings.TrimRight(text, "\n"), -1))
 		}

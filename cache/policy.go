@@ -18,8 +18,9 @@ const (
 	maxTTL = 10 * 365 * 24 * time.Hour
 )
 
-// Policy configures a cache's expiry, size and failure behavior. Only TTL is required. Policies are
-// comparable and can be shared. [Cache.Policy] returns the effective values.
+// Policy configures a cache's expiry, size and failure behavior. Only TTL is required: zero selects the
+// default, and [Off] disables a field that allows it. Policies are comparable and can be shared. [Cache.Policy]
+// returns one with its defaults filled in.
 type Policy struct {
 	// Lifetimes. Most caches need only these.
 

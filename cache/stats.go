@@ -6,12 +6,13 @@ import (
 
 // Stats holds a cache's cumulative counters and current gauges. Fields count keys unless noted. Each
 // distinct key in a call is a local hit, a Redis hit, joined, loaded or failed. In ModeShadow, a hit is
-// also loaded.
+// also loaded. Under OpenLocal, hits are LocalHits, and Fills and the other counters for Redis stay zero, apart
+// from Misses.
 type Stats struct {
 	// Requests. See also HitRatio.
 	LocalHits   uint64 // served from the local tier, including "not found"
 	RedisHits   uint64 // served from Redis, including "not found"
-	Misses      uint64 // Redis had no usable entry
+	Misses      uint64 // Redis had neither a usable entry nor the lease of another process; see LeaseWaits
 	Joined      uint64 // shared another caller's read or load
 	Loads       uint64 // keys passed to the loader
 	LoaderCalls uint64 // loader calls
@@ -42,13 +43,13 @@ type Stats struct {
 	// Details of loads.
 	Refreshes     uint64 // Loads started by refresh-ahead
 	AuditLoads    uint64 // Loads for audits, and those that ModeShadow adds
-	LeaseWaits    uint64 // waits for another process's load
-	LeaseTimeouts uint64 // LeaseWaits that exceeded Policy.LeaseWait
+	LeaseWaits    uint64 // waits for another process's load, which end in RedisHits or Loads
+	LeaseTimeouts uint64 // LeaseWaits that exceeded Policy.LeaseWait, or hedged a slow load
 	ForeignRows   uint64 // keys that the loader returned but that were not requested
 
 	// What became of loaded and written values.
 	Fills          uint64 // written to Redis
-	FillsRefused   uint64 // not written because the lease expired or was revoked by an invalidation or write
+	FillsRefused   uint64 // not written because the lease had expired, was revoked by an invalidation or write, or was used by a hedged load
 	FillErrors     uint64 // possibly not written because Redis failed
 	OldVersions    uint64 // not cached because a higher version was stored; see Hooks.Version
 	TooLarge       uint64 // not cached because they exceed Policy.MaxValueBytes

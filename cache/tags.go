@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/entry"
+	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
 	"github.com/go-nearside/nearside/cache/internal/pending"
 	"github.com/go-nearside/nearside/cache/internal/store"
 )
@@ -30,7 +31,7 @@ func (c *Client) InvalidateTags(ctx context.Context, tags ...string) error {
 	if len(hashes) > 0 {
 		members := store.TagMembers(slices.Compact(hashes))
 		c.rt.Tags.Invalidated.Add(uint64(len(members)))
-		err = errors.Join(pending.Worst(c.rt.Submit(ctx, c.rt.Tags.Pending, members)), err)
+		err = errors.Join(pending.Worst(tiers.Submit(ctx, &c.rt.Client, c.rt.Tags.Pending, members)), err)
 	}
 	if err != nil {
 		return wrap("invalidate tags: %w", err)
@@ -43,7 +44,7 @@ func (c *Client) InvalidateTags(ctx context.Context, tags ...string) error {
 func (c *Client) InvalidateAllTags(ctx context.Context) error {
 	err := ErrClosed
 	if !c.rt.Closed.Load() {
-		err = c.rt.Submit(ctx, c.rt.Tags.Pending, nil)[0]
+		err = tiers.Submit(ctx, &c.rt.Client, c.rt.Tags.Pending, nil)[0]
 	}
 	if err != nil {
 		return wrap("invalidate all tags: %w", err)

@@ -18,10 +18,10 @@
 //
 // While [Bus.Live] is true, messages from other processes are delivered with about the latency in Health.Lag.
 // A loss is reported as a gap within Config.Silence, or within two heartbeats plus Config.Budget if a single
-// message was lost between cluster nodes. A bus does not receive its own messages. With a single server, a
-// message that was never published is not reported during the first three heartbeats of the first
-// subscription unless an earlier one of its publisher has arrived, because it is indistinguishable from a
-// message that preceded the subscription.
+// message was lost between cluster nodes. A bus does not receive its own messages.
+//
+// There is one exception on a single server, during the first three heartbeats of the first subscription. If the first
+// message that the bus should get from a publisher is missing, it assumes that the message preceded the subscription.
 //
 // While Live is false, cache nothing or use a short TTL. Do not cache the result of a read that started
 // before a call to Keys or Gap. The package example shows both rules.

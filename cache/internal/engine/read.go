@@ -58,14 +58,14 @@ func (e *Engine) readsSourceAnyway(ctx context.Context, p *reading.Plan) bool {
 	if p.Loader == nil {
 		return false
 	}
-	return p.Kind == reading.Direct || e.Client.LevelOf(ctx, m) == base.LevelSource
+	return p.Purpose == reading.Direct || e.Client.LevelOf(ctx, m) == base.LevelSource
 }
 
 // readUncached answers ops with loads that begin from now on. That needs no invalidation to be correct, and neither the
 // bus nor the store.
-func (e *Engine) readUncached(ctx context.Context, p *reading.Plan, kind reading.Kind, ops []*reading.Op) {
+func (e *Engine) readUncached(ctx context.Context, p *reading.Plan, purpose reading.Purpose, ops []*reading.Op) {
 	if len(ops) > 0 {
-		e.Reader.Read(ctx, &reading.Plan{Kind: kind, Loader: p.Loader, Batch: p.Batch, LoadedAfter: e.Now()}, ops)
+		e.Reader.Read(ctx, &reading.Plan{Purpose: purpose, Loader: p.Loader, Batch: p.Batch, LoadedAfter: e.Now()}, ops)
 	}
 }
 
@@ -110,10 +110,10 @@ func (e *Engine) readTrial(ctx context.Context, p *reading.Plan, ops []*reading.
 	if len(missed) == 0 {
 		return
 	}
-	planned := p.Kind
-	p.Kind = reading.Trial
+	planned := p.Purpose
+	p.Purpose = reading.Trial
 	e.Reader.Read(ctx, p, missed)
-	p.Kind = planned // the next part of a batch may find another mode
+	p.Purpose = planned // the next part of a batch may find another mode
 }
 
 // shadowAnswer returns a loaded answer with the value from before the codec, whose defects must not reach callers yet.

@@ -37,6 +37,14 @@ var mayImport = map[string][]string{
 	"internal/dev/releases":     {"cache", "invalidation", "lock", "ratelimit"}, // a test program that acts as a service
 }
 
+// engineLayers are the packages of the engine. Each may import only those before it.
+var engineLayers = []string{"base", "tiers", "tracking", "entry", "loading", "reading", "writing", "auditing"}
+
+// engineLayer returns the position of a directory in engineLayers, or -1.
+func engineLayer(dir string) int {
+	return slices.IndexFunc(engineLayers, func(layer string) bool { return dir == "cache/internal/engine/"+layer })
+}
+
 // testOnly are the packages that only tests, and each other, may import.
 var testOnly = []string{"internal/dev/redistest", "internal/dev/telemetrytest", "internal/dev/pgtest", "internal/dev/feedtest", "internal/dev/pgproc", "internal/dev/faketime", "cache/cachetest", "cache/internal/suite"}
 
@@ -104,6 +112,8 @@ func wrongArrows(pkgs []pkg) (wrong []string) {
 			switch {
 			case slices.Contains(testOnly, dir) && !forTests:
 				wrong = append(wrong, fmt.Sprintf("%s imports %s: for tests only", p.dir, dir))
+			case engineLayer(p.dir) >= 0 && engineLayer(dir) > engineLayer(p.dir):
+				wrong = append(wrong, fmt.Sprintf("%s imports %s: a higher part of the engine", p.dir, dir))
 			case to != from && !slices.Contains(allowed, to):
 				wrong = append(wrong, fmt.Sprintf("%s imports %s: %s may import only %q of this module", p.dir, dir, from, allowed))
 			}
@@ -232,6 +242,7 @@ func TestImports_ViolationsAreDetected(t *testing.T) {
 		{"cache", module + "/metrics", true},
 		{"cache", module + "/internal/frame", true},
 		{"cache/codec", module + "/cache", true},
+		{"cache/internal/engine/writing", module + "/cache/internal/engine/tiers", true},
 		{"invalidation", module + "/metrics", true},
 		{"lock", module + "/metrics", true},
 		{"ratelimit", module + "/internal/script", true},
@@ -242,6 +253,7 @@ func TestImports_ViolationsAreDetected(t *testing.T) {
 		{"cache", module + "-other/lock", true}, // another module
 
 		{"cache", module + "/lock", false},
+		{"cache/internal/engine/writing", module + "/cache/internal/engine/auditing", false},
 		{"cache", module + "/ratelimit", false},
 		{"cache", module, false},
 		{"cache", module + "/internal/dev/redistest", false},

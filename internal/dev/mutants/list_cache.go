@@ -40,7 +40,7 @@ var cacheMutants = []mutant{
 	{
 		name: "fill after a Redis error",
 		edits: []edit{
-			{"cache/internal/engine/reading/answer.go", "case f.degraded():\n", "case f.why() == base.WhyBypassed:\n"},
+			{"cache/internal/engine/reading/filler.go", "case f.degraded():\n", "case f.why() == base.WhyBypassed:\n"},
 			{"cache/internal/store/redis_fill.go", "lease := &fill.Request.Granted\n", "lease := &fill.Request.Granted\n\tlease.key = fill.Request.Physical\n"},
 		},
 		test: "TestRule3_RedisIsFilledOnlyUnderALiveLease$",
@@ -114,7 +114,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "a completed flight is shared beyond the local TTL",
-		edits: []edit{{"cache/internal/engine/reading/answer.go", "int64(fl.tiers.LocalTTL(ttl, s.bus, f.degraded()))", "int64(ttl)"}},
+		edits: []edit{{"cache/internal/engine/reading/filler.go", "int64(fl.tiers.LocalTTL(ttl, s.bus, f.degraded()))", "int64(ttl)"}},
 		test:  "TestGet_CompletedFlightExpiresWithLocalTTL$",
 	},
 	{

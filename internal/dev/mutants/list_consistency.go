@@ -153,7 +153,7 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "read order: a load keeps the older local copy",
-		edits: []edit{{"cache/internal/engine/reading/answer.go", "fl.tiers.Local.HidePredecessor(f.Hash, fill.Entry)", ""}},
+		edits: []edit{{"cache/internal/engine/reading/filler.go", "fl.tiers.Local.HidePredecessor(f.Hash, fill.Entry)", ""}},
 		test:  "TestReadOrder_LoadHides",
 	},
 	{

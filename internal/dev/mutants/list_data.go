@@ -25,7 +25,7 @@ var dataMutants = []mutant{
 	},
 	{
 		name:  "data: a swap does not compare",
-		edits: []edit{{"cache/internal/store/lua/swap.lua", "(current and redis.sha1hex(current) or '') ~= ARGV[1] or ", ""}},
+		edits: []edit{{"cache/internal/store/lua/swap.lua", "if changed or late then", "if late then"}},
 	},
 	{
 		name:  "data: an Add does not yield to a writer",

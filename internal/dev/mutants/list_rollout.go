@@ -35,7 +35,7 @@ var rolloutMutants = []mutant{
 	},
 	{
 		name:  "rollout: callers share the inner loads of an audit",
-		edits: []edit{{"cache/internal/engine/reading/sharing.go", "need.kind |= forAudit", ""}},
+		edits: []edit{{"cache/internal/engine/reading/sharing.go", "need.purpose |= forAudit", ""}},
 	},
 	{
 		name:  "rollout: an audit overlooks refused deletes",

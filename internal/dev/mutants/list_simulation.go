@@ -23,7 +23,7 @@ var simulationMutants = []mutant{
 	},
 	{
 		name:  "an Update whose cache lags does not count as committed",
-		edits: []edit{{"cache/errors.go", "return ok && update.committed", "return ok && update.committed && false"}},
+		edits: []edit{{"cache/errors.go", "return e.committed", "return false"}},
 	},
 	{
 		name:  "no action on a gap",

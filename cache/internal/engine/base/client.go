@@ -8,7 +8,6 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/loadlimit"
 	"github.com/go-nearside/nearside/cache/internal/local"
-	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/cache/internal/pending"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/validity"
@@ -54,18 +53,4 @@ func (c *Client) AwaitStartup(ctx context.Context) {
 	case <-c.Started:
 	case <-ctx.Done():
 	}
-}
-
-// Submit sends an invalidation, or leaves it to the transaction of ctx. No keys means everything.
-func (c *Client) Submit(ctx context.Context, queue *pending.Queue, keys []string) []error {
-	defer c.ExtendSession(ctx)
-
-	if tx := mode.Of(ctx).Tx; tx != nil {
-		target := mode.Target{Queue: queue, Tags: queue == c.Tags.Pending, Submit: c.Submit}
-		collected := tx.Collect(target, keys)
-		if collected && !c.Closed.Load() {
-			return make([]error, max(1, len(keys)))
-		}
-	}
-	return queue.Submit(ctx, keys)
 }

@@ -6,8 +6,8 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/store"
 )
 
-// Counters are the counters of cache.Stats, which documents them. The local tier and the queue of pending
-// invalidations keep their own.
+// Counters are the counters behind cache.Stats and the metrics. Those without a comment are documented in Stats. The
+// local tier and the queue of pending invalidations keep their own.
 type Counters struct {
 	store.Counters
 

@@ -49,7 +49,8 @@ type Kind struct {
 
 	// StoresWrites means that Set and Update store their value. Otherwise they invalidate its key.
 	StoresWrites bool
-	// LastWriteWins means that a Set must leave a value even if it races with another one.
+	// LastWriteWins means that a Set must leave a value even if it races with another write, so it is repeated if
+	// necessary. Otherwise it invalidates the key instead.
 	LastWriteWins bool
 	// AddsLikeLoad means that Add offers a row of the source, which is stored like the result of a load.
 	AddsLikeLoad bool

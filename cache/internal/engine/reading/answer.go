@@ -1,175 +1,103 @@
 package reading
 
 import (
-	"cmp"
-	"math"
-	"time"
+	"context"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
-	"github.com/go-nearside/nearside/cache/internal/engine/entry"
 	"github.com/go-nearside/nearside/cache/internal/engine/loading"
-	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
 	"github.com/go-nearside/nearside/cache/internal/engine/tracking"
-	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/cache/internal/local"
 )
 
-// filler turns the results of a load into answers for its callers and into entries for both tiers.
-type filler struct {
-	*base.Cache
-	tiers   *tiers.Tiers
-	entries *entry.Converter
-	runner  *loading.Runner
+// Answer is the result of reading one key.
+type Answer struct {
+	Row    *base.Row // only its key and value may be read; nil or without a value if Err is set
+	Err    error     // including ErrNotFound
+	Tier   base.Tier
+	Why    base.Why
+	Stale  bool
+	Loaded int64      // when the load of the value began; 0 if unknown
+	Origin uint64     // see local.Entry.Origin; 0 if the answer is not stored
+	Tags   local.Tags // including the dependencies; may be nil
+	// LagLimit, unless it is 0, is when the answer expires because it may come from a lagging replica.
+	LagLimit int64
 
-	flights *flightTable
-	stale   *staleValues
-	churn   *churnTable
+	// These fields describe a load.
+	Source    *base.Row          // the row from before the codec; nil unless the load has found one
+	Lost      []string           // the paths at which Row differs from Source
+	Reads     *tracking.Recorder // nil unless dependencies are tracked
+	filled    <-chan struct{}    // closed once its fills have ended
+	unencoded bool               // see Purpose.skipsCodec
 
-	doubts refreshDoubts
+	// These fields decide which other callers may use it; see sharing.go.
+	shareUntil  int64  // for callers that arrive after it; of a stale value, when that may no longer be served
+	tagSequence uint64 // it reflects the tag invalidations up to this one
+	ticket      uint64 // see tracking.Verifier.NextTicket
+	handedOff   bool   // see store.Lookup.HandedOff
+	doubtful    bool   // it may be due to the missing context of an enclosing refresh; see doubts.go
+
+	// These fields are for a load that depends on it; see tracking.Read.
+	stamp       local.Stamp
+	localExpiry int64
+	noEntry     bool
 }
 
-// loadResults is what remains to be done for a load whose callers have their answers.
-type loadResults struct {
-	fills   []*store.Fill     // to store, in the order of their flights
-	revoked []*store.Fill     // their keys were invalidated during the load, so they go only to the waiters
-	unused  []store.HeldLease // to release
+// LocalAnswer returns the answer for a stored local entry.
+func LocalAnswer(row *base.Row) Answer {
+	a := Answer{
+		Row:         row,
+		Err:         base.Absence(row),
+		Tier:        base.TierLocal,
+		Why:         base.StaleReasons[row.StaleReason],
+		Stale:       row.StaleReason > 0,
+		Loaded:      row.Loaded,
+		Origin:      row.Origin,
+		Tags:        row.Tags,
+		stamp:       row.Stamp,
+		localExpiry: row.Expires,
+	}
+	if row.Lagging {
+		a.LagLimit = row.Expires
+	}
+	return a
 }
 
-// answering is the state of filler.answer.
-type answering struct {
-	loadResults
-	run       *loadRun
-	now       int64
-	bus       store.BusState
-	readAgain bool // some callers will reject their answer, and need the lease immediately
-}
-
-// answer completes the flights of a load. The caller closes filled once it has stored the results.
-func (fl *filler) answer(g *group, flights []*flight, run *loadRun, filled <-chan struct{}) loadResults {
-	s := answering{run: run, now: fl.Now(), bus: fl.BusState()}
-	answers := make([]Answer, len(flights))
-	for i, f := range flights {
-		a := &answers[i]
-		*a = loadedAnswer(fl.runner.Settle(&run.Loaded, i), f.why(), run.began)
-		a.tagSequence = run.tags.Sequence
-		a.ticket = run.ticket
-		a.filled = filled
-		a.doubtful = g.Outer.LacksContext() && fl.foundNothing(a)
-
-		fill := fl.prepareFill(f, a, run)
-		fill = fl.route(&s, f, a, fill)
-		fl.limitAnswer(&s, f, a, fill)
-	}
-	if s.readAgain {
-		s.unused = fl.tiers.Store.Release(g.Values, s.unused)
-	}
-
-	filling := s.fills
-	for i, f := range flights {
-		if len(filling) > 0 && filling[0].Request == &f.Request {
-			filling = filling[1:]
-			fl.flights.completeJoinable(f, answers[i]) // until it is stored
-		} else {
-			fl.flights.complete(f, answers[i])
-		}
-	}
-	return s.loadResults
-}
-
-// route decides where the result of prepareFill goes. It returns the fill if either tier gets it, and otherwise nil.
-func (fl *filler) route(s *answering, f *flight, a *Answer, fill *store.Fill) *store.Fill {
-	switch {
-	case fill == nil:
-		fl.discard(s, f, a)
-		return nil
-	case f.degraded():
-		fl.storeDegraded(f, fill)
-		return fill
-	case fl.tiers.Superseded(&f.Target): // the store would refuse it too, unless the delete was lost
-		fl.Counters.FillsRefused.Add(1)
-		s.revoked = append(s.revoked, fill)
-		a.Origin = 0
-		fl.discard(s, f, a)
-		return nil
-	}
-
-	s.fills = append(s.fills, fill)
-	if fl.Kind.KeepsCopies && !f.isRefresh() { // callers get the value before it is stored; a refresh has none
-		fl.tiers.Local.HidePredecessor(f.Hash, fill.Entry)
-	}
-	return fill
-}
-
-// discard handles a result that is not stored. If it shows the older entries to be outdated, those are removed,
-// because they must not be served stale.
-func (fl *filler) discard(s *answering, f *flight, a *Answer) {
-	outdates := f.need.kind.storesLoads() && a.outdatesEntries()
-	if outdates && fl.Kind.HasLocal {
-		fl.tiers.Local.Drop(f.Hash, f.Stamp)
-	}
-	if f.holdsLease() {
-		s.unused = append(s.unused, fl.unusedLease(f, outdates))
-	}
-
-	own := tracking.OwnTags(a.Tags)
-	tagInvalidated := own != nil && !own.Valid()
-	if tagInvalidated || tracking.Untrackable(a.Tags) {
-		fl.churn.record(f.Hash, s.now+max(int64(time.Second), s.now-s.run.began))
-		s.readAgain = true
-	}
-	if f.lagLimit != 0 {
-		s.readAgain = true
+// loadedAnswer returns the answer for the result of a load.
+func loadedAnswer(result loading.Result, why base.Why, began int64) Answer {
+	return Answer{
+		Row:    result.Row,
+		Err:    result.Err,
+		Tier:   base.TierLoader,
+		Why:    why,
+		Loaded: began,
+		Source: result.Row,
+		Reads:  result.Reads,
 	}
 }
 
-// outdatesEntries reports whether a loaded answer is better than the entry that is kept for errors.
-func (a *Answer) outdatesEntries() bool {
-	builtFromStale := a.Err == nil && a.Reads.Degraded()
-	return a.DescribesRow() && !a.Stale && !builtFromStale && !a.doubtful
+// notCached is the answer of a read without a loader that has found nothing.
+var notCached = &Answer{Err: base.ErrNotCached}
+
+// DescribesRow reports whether the answer is a value or an absence, as opposed to a failure.
+func (a *Answer) DescribesRow() bool { return base.DescribesRow(a.Err) }
+
+// Missing reports whether the row is, or may be, absent. Err may have been wrapped.
+func (a *Answer) Missing() bool {
+	return a.Err == base.ErrNotFound || base.WrapsPossiblyAbsent(a.Err)
 }
 
-// unusedLease returns the lease of a flight for its release. With clear, that also removes the value under it.
-func (fl *filler) unusedLease(f *flight, clear bool) store.HeldLease {
-	held := f.Granted.Held()
-	if !clear {
-		return held
-	}
-	held.Clear = true
-	held.Cleared = func() {
-		if !fl.tiers.Superseded(&f.Target) { // a concurrent read may have fetched the old entry
-			fl.tiers.Evict(f.Hash)
-		}
-	}
-	return held
-}
+// Uncached reports whether an answer comes from the loader because its cache is not on.
+func (a *Answer) Uncached() bool { return a.Why == base.WhyShadow || a.Why == base.WhyOff }
 
-// limitAnswer sets for how long later callers and dependent entries may use an answer. fill is the result of route.
-func (fl *filler) limitAnswer(s *answering, f *flight, a *Answer, fill *store.Fill) {
-	ttl := fl.Policy.TTL
-	if fill != nil {
-		ttl = fill.TTL
-		a.localExpiry = fl.localExpiry(f, a, fill, s.now)
-	}
-	if a.Stale { // it has its own limits
+// AwaitFill waits until the load that produced an answer has stored it.
+func (a *Answer) AwaitFill(ctx context.Context) { awaitFill(ctx, a.filled) }
+
+func awaitFill(ctx context.Context, filled <-chan struct{}) {
+	if filled == nil {
 		return
 	}
-
-	a.shareUntil = s.now + int64(fl.tiers.LocalTTL(ttl, s.bus, f.degraded()))
-	if f.lagLimit != 0 && a.DescribesRow() {
-		a.shareUntil = min(a.shareUntil, f.lagLimit)
-		a.LagLimit = f.lagLimit
+	select {
+	case <-filled:
+	case <-ctx.Done():
 	}
-}
-
-// localExpiry returns when the local copy of a value that is about to be stored will expire. An invalidation may yet
-// refuse its fill, so its time counts from the start of the load.
-func (fl *filler) localExpiry(f *flight, a *Answer, fill *store.Fill, now int64) int64 {
-	life := tiers.Lifetime{From: a.Loaded, TTL: fill.TTL}
-	if f.degraded() {
-		life = tiers.Lifetime{From: now, TTL: min(fill.TTL, fl.Client.DegradedTTL), Degraded: true}
-	}
-	expiry := min(fl.tiers.LocalExpiry(&f.Target, life), cmp.Or(fill.Expires, math.MaxInt64))
-	if a.Reads != nil {
-		expiry = min(expiry, a.Reads.List().Until())
-	}
-	return expiry
 }

@@ -15,7 +15,7 @@ import (
 // prepareFill returns the entry to store for a loaded answer, or nil. It updates the answer with the decoded value
 // and its tags, or replaces it with a stale one if the load failed.
 func (fl *filler) prepareFill(f *flight, a *Answer, run *loadRun) *store.Fill {
-	if f.need.kind.skipsCodec(fl.Rollout()) {
+	if f.need.purpose.skipsCodec(fl.Rollout()) {
 		a.unencoded = true
 		return nil
 	}
@@ -67,7 +67,7 @@ func (fl *filler) prepareFill(f *flight, a *Answer, run *loadRun) *store.Fill {
 // mayStore reports whether the result of a flight may be kept. Only a lease allows a fill (design rule 3). Without the
 // store, the entry stays in this process.
 func (f *flight) mayStore() bool {
-	return f.need.kind.storesLoads() && (f.holdsLease() || f.degraded())
+	return f.need.purpose.storesLoads() && (f.holdsLease() || f.degraded())
 }
 
 // prepareEntry encodes a loaded answer, and gives it a row with its tags, dependencies and digest. Callers that have

@@ -41,7 +41,7 @@ type flight struct {
 
 // why returns the reason for which a flight calls the loader.
 func (f *flight) why() base.Why {
-	if why := f.need.kind.why(); why != "" {
+	if why := f.need.purpose.why(); why != "" {
 		return why
 	}
 	if f.DeletePending || f.need.bypassed {
@@ -67,7 +67,7 @@ func (f *flight) degraded() bool {
 }
 
 // isRefresh reports whether the flight reloads a value that callers are still receiving.
-func (f *flight) isRefresh() bool { return f.need.kind == background }
+func (f *flight) isRefresh() bool { return f.need.purpose == background }
 
 // holdsLease reports whether the flight has been granted the lease of its key.
 func (f *flight) holdsLease() bool { return f.State == store.StateGranted }

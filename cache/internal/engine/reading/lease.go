@@ -16,7 +16,7 @@ func (r *resolver) lease(g *group, flights []*flight) (rest []*flight) {
 	for _, f := range flights {
 		r.noteStale(f)
 		switch {
-		case !f.need.kind.storesLoads():
+		case !f.need.purpose.storesLoads():
 			rest = append(rest, f)
 		case r.mayHedge(f):
 			hedged = append(hedged, &f.Request)

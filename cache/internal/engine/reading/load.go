@@ -9,6 +9,8 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/validity"
 )
 
+// This file has the parts of resolver.load, which is in read.go.
+
 // loadRun is the state of one shared load.
 type loadRun struct {
 	began  int64
@@ -88,11 +90,11 @@ func (r *resolver) callLoader(g *group, flights []*flight, run *loadRun) {
 		keys[i] = f.Key
 		lag.Add(&f.Target, f.degraded())
 	}
-	kind := flights[0].need.kind
+	purpose := flights[0].need.purpose
 	ctx, span := r.runner.StartSpan(&g.Group, flights[0].why(), len(keys))
 
-	call := loading.Call{Keys: keys, Mode: run.nested, Recent: true, Repeats: kind.repeatsRequest()}
-	if !kind.needsPrimary() {
+	call := loading.Call{Keys: keys, Mode: run.nested, Recent: true, Repeats: purpose.repeatsRequest()}
+	if !purpose.needsPrimary() {
 		call.Recent = lag.CheckKeys(ctx)
 	}
 	run.Loaded = r.runner.Load(ctx, &g.Group, call)

@@ -39,10 +39,10 @@ func (fi *Finder) lookup(ctx context.Context, flights []*flight, options lookupO
 }
 
 // readsStore reports whether a flight looks for an entry in the store.
-func (f *flight) readsStore() bool { return f.need.kind.readsStore() && !f.need.unverified }
+func (f *flight) readsStore() bool { return f.need.purpose.readsStore() && !f.need.unverified }
 
 func (f *flight) mayReadOrLease() bool {
-	allowed := f.readsStore() && f.need.kind.storesLoads() && f.MayRead(tiers.ReadOptions{})
+	allowed := f.readsStore() && f.need.purpose.storesLoads() && f.MayRead(tiers.ReadOptions{})
 	return allowed && f.Epoch != 0
 }
 
@@ -164,7 +164,7 @@ const hitsPerAge = 16
 // completeHit completes a flight with a valid entry from the store, and keeps a local copy.
 func (fi *Finder) completeHit(f *flight, decoded entry.Decoded) {
 	a := storedAnswer(&f.Target, decoded.Row, f.verified)
-	if f.need.kind.countsHits() {
+	if f.need.purpose.countsHits() {
 		hits := fi.Counters.RedisHits.Add(1)
 		if hits%hitsPerAge == 0 {
 			fi.ages.record(&a)
@@ -206,7 +206,7 @@ func storedAnswer(target *tiers.Target, row *base.Row, inner tracking.Verified) 
 
 // completeLocally completes a flight with an entry of the local tier.
 func (fi *Finder) completeLocally(f *flight, row *base.Row) {
-	if f.need.kind.countsHits() {
+	if f.need.purpose.countsHits() {
 		fi.tiers.Local.CountHits(1)
 	}
 	fi.flights.complete(f, LocalAnswer(row))

@@ -81,7 +81,7 @@ func (r *Reader) completeFromFill(f *flight) bool {
 // needAfterProbe returns the freshness for a consistent op whose probe began at since and has found no entry.
 func (r *Reader) needAfterProbe(op *Op, since int64) freshness {
 	probe := &op.own
-	need := freshness{kind: op.need.kind, since: since}
+	need := freshness{purpose: op.need.purpose, since: since}
 	if probe.State == store.StateUnknown {
 		need.unverified = true
 		need.bypassed = probe.DeletePending
@@ -168,11 +168,11 @@ func (fi *Finder) ProbeUncounted(ctx context.Context, keys []base.Address) []Pro
 	return probes
 }
 
-func (fi *Finder) newProbes(keys []base.Address, kind Kind) ([]*flight, []Probe) {
+func (fi *Finder) newProbes(keys []base.Address, purpose Purpose) ([]*flight, []Probe) {
 	flights := make([]*flight, len(keys))
 	probes := make([]Probe, len(keys))
 	for i, key := range keys {
-		f := &flight{need: freshness{kind: kind}}
+		f := &flight{need: freshness{purpose: purpose}}
 		fi.tiers.Begin(&f.Target, key)
 		flights[i] = f
 		probes[i] = Probe{Target: &f.Target, Answer: &f.answer}

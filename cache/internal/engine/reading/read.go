@@ -16,7 +16,8 @@ import (
 // in time even if each round trip takes its whole timeout.
 const MaxBatch = 5_000
 
-// Read sets the Result of each op. Their keys are distinct and were not served by the local tier.
+// Read sets the Result of each op. Their keys are distinct and were not served by the local tier. For an ordinary
+// miss, it only encodes the keys and calls round.
 func (r *Reader) Read(ctx context.Context, p *Plan, ops []*Op) {
 	m := mode.Of(ctx)
 	if m.Bypasses() {
@@ -30,15 +31,17 @@ func (r *Reader) Read(ctx context.Context, p *Plan, ops []*Op) {
 		return
 	}
 
+	// The context and the plan decide which answers are fresh enough.
 	level := r.Client.LevelOf(ctx, m)
 	need := r.needOf(ctx, p, level)
 	for _, op := range ops {
 		op.need = need
 	}
-	if need.kind.usesTiers() {
+	if need.purpose.usesTiers() {
 		r.Client.AwaitStartup(ctx)
 	}
 
+	// Some reads must look in the store before they share a flight.
 	consistent := need.mayProbe() && level != base.LevelOrdinary
 	switch {
 	case p.Loader == nil:

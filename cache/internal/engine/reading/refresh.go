@@ -160,7 +160,7 @@ func (r *Refresher) reload(g *group, rows []*base.Row) {
 		if err != nil {
 			continue
 		}
-		f := &flight{group: g, need: freshness{kind: background}}
+		f := &flight{group: g, need: freshness{purpose: background}}
 		r.tiers.Begin(&f.Target, address)
 		if f.MayRead(tiers.ReadOptions{}) {
 			flights = append(flights, f)

@@ -66,7 +66,7 @@ func (r *Reader) join(ctx context.Context, g *group, ops []*Op, arrived arrival,
 			started = append(started, mine)
 			continue
 		}
-		if op.need.kind.countsJoinOnArrival() {
+		if op.need.purpose.countsJoinOnArrival() {
 			r.Counters.Joined.Add(1)
 		}
 		if waiting {
@@ -111,7 +111,7 @@ func (r *Reader) await(ctx context.Context, p *Plan, own *group, ops []*Op, arri
 			p.noteFill(a.filled)
 			continue
 		}
-		if op.need.kind.countsJoinOnAnswer() {
+		if op.need.purpose.countsJoinOnAnswer() {
 			r.Counters.Joined.Add(1)
 		}
 		if fromOther && linked != f.group {

@@ -17,9 +17,9 @@ import (
 
 // freshness is a read's condition for sharing a flight. The zero value is that of an ordinary read, and accepts any.
 type freshness struct {
-	kind   Kind
-	origin uint64 // see Plan.Origin
-	since  int64  // when the probe of a consistent read began, or Plan.LoadedAfter
+	purpose Purpose
+	origin  uint64 // see Plan.Origin
+	since   int64  // when the probe of a consistent read began, or Plan.LoadedAfter
 
 	// These fields describe the probe of a consistent read.
 	lease      store.Token // that it has found
@@ -31,13 +31,13 @@ type freshness struct {
 
 // needOf returns the freshness with which a read begins.
 func (r *Reader) needOf(ctx context.Context, p *Plan, level base.Level) freshness {
-	need := freshness{kind: p.Kind, origin: p.Origin, since: p.LoadedAfter}
+	need := freshness{purpose: p.Purpose, origin: p.Origin, since: p.LoadedAfter}
 	if level == base.LevelSource && p.Loader != nil {
-		need.kind = barred
+		need.purpose = barred
 		need.since = r.Now()
 	}
 	if loading.Enclosing(ctx).InAudit() {
-		need.kind |= forAudit
+		need.purpose |= forAudit
 	}
 	return need
 }
@@ -46,12 +46,12 @@ func (r *Reader) needOf(ctx context.Context, p *Plan, level base.Level) freshnes
 func (need *freshness) strict() bool { return need.since != 0 }
 
 // mayProbe reports whether any valid entry in the store answers the read.
-func (need *freshness) mayProbe() bool { return need.kind.readsStore() && need.origin == 0 }
+func (need *freshness) mayProbe() bool { return need.purpose.readsStore() && need.origin == 0 }
 
 // mayShare reports whether two reads can share a flight at all.
 func (need *freshness) mayShare(other *freshness) bool {
 	sameProbe := need.unverified == other.unverified && need.bypassed == other.bypassed
-	return need.kind == other.kind && need.origin == other.origin && sameProbe
+	return need.purpose == other.purpose && need.origin == other.origin && sameProbe
 }
 
 func (need *freshness) acceptsOrigin(origin uint64) bool {
@@ -98,7 +98,7 @@ func (f *flight) worthJoining(need *freshness) bool {
 		return f.satisfies(need, &f.answer)
 	case need.repeated && !f.need.strict():
 		return false
-	case need.unverified, !need.kind.readsStore():
+	case need.unverified, !need.purpose.readsStore():
 		// Without the store, waiting for the running load and sharing the next one protects the database.
 		return true
 	}

@@ -52,7 +52,7 @@ func (s *staleValues) replaceFailure(f *flight, failure *Answer) {
 
 // serve returns the last value of a key in place of a fresh one, and serves it locally for Policy.RetryAfter.
 func (s *staleValues) serve(f *flight, why base.Why) (a Answer, ok bool) {
-	if !s.Kind.ServesStale || !f.need.kind.acceptsStale() || s.tiers.Superseded(&f.Target) {
+	if !s.Kind.ServesStale || !f.need.purpose.acceptsStale() || s.tiers.Superseded(&f.Target) {
 		return Answer{}, false
 	}
 	now := s.Now()

@@ -23,7 +23,7 @@ func pollInterval(waited time.Duration) time.Duration {
 
 // mayWait reports whether a flight should wait for another process's load.
 func (r *resolver) mayWait(f *flight) bool {
-	if f.State != store.StateLeased || !f.need.kind.awaitsLeases() || !r.Kind.AwaitsLeases {
+	if f.State != store.StateLeased || !f.need.purpose.awaitsLeases() || !r.Kind.AwaitsLeases {
 		return false
 	}
 	if r.churn.active(f.Hash, r.Now()) {

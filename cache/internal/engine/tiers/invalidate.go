@@ -4,19 +4,26 @@ import (
 	"context"
 	"sync/atomic"
 
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/cache/internal/mode"
+	"github.com/go-nearside/nearside/cache/internal/pending"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/invalidation"
 )
 
-// An invalidation passes through this file from top to bottom:
+// An invalidation takes these steps, which this file has in order:
 //
-//	Invalidate       gives the keys to the cache's pending.Queue, or to the caller's transaction
+//	Invalidate       counts the keys
+//	Submit           gives them to the caller's transaction, or else to the cache's pending.Queue
 //	delivery.Evict   removes the local copies, and detaches the reads in flight
 //	delivery.Send    deletes and publishes the keys in one script, and evicts them again (design rule 1)
 //	receiveKeys      evicts them in every other process
 //
-// The queue calls Evict and Send. It combines concurrent calls, and repeats Send until the store has confirmed it.
-// InvalidateAll takes the same path without keys, and advances the epoch instead of deleting.
+// The queue (pending/submit.go) calls Evict, and then Send in another goroutine. It combines concurrent calls, and
+// repeats Send until the store has confirmed it. Under OpenLocal, it only calls Send, in the caller's goroutine.
+//
+// InvalidateAll takes the same path without keys, and advances the epoch instead of deleting. Tags belong to a client:
+// they pass through Submit too, and then validity.Tags delivers and receives them.
 
 // Invalidator sends and receives the invalidations of one cache.
 type Invalidator struct {
@@ -34,7 +41,7 @@ func (v *Invalidator) Invalidate(ctx context.Context, physical []string) []error
 	}
 	t := v.tiers
 	t.Counters.Invalidated.Add(uint64(len(physical)))
-	return t.Client.Submit(t.Immediate(ctx), t.Pending, physical)
+	return Submit(t.Immediate(ctx), t.Client, t.Pending, physical)
 }
 
 // InvalidateBefore is Invalidate for the keys of failed writes. Each delete spares the values that were written after
@@ -49,7 +56,23 @@ func (v *Invalidator) InvalidateBefore(ctx context.Context, physical []string, c
 func (v *Invalidator) InvalidateAll(ctx context.Context) error {
 	t := v.tiers
 	t.Counters.InvalidatedAll.Add(1)
-	return t.Client.Submit(t.Immediate(ctx), t.Pending, nil)[0]
+	return Submit(t.Immediate(ctx), t.Client, t.Pending, nil)[0]
+}
+
+// Submit sends an invalidation, or leaves it to the transaction of ctx. No keys means everything.
+func Submit(ctx context.Context, client *base.Client, queue *pending.Queue, keys []string) []error {
+	defer client.ExtendSession(ctx)
+
+	if tx := mode.Of(ctx).Tx; tx != nil {
+		afterCommit := func(ctx context.Context, queue *pending.Queue, keys []string) []error {
+			return Submit(ctx, client, queue, keys)
+		}
+		collected := tx.Collect(mode.Target{Queue: queue, Tags: queue == client.Tags.Pending, Submit: afterCommit}, keys)
+		if collected && !client.Closed.Load() {
+			return make([]error, max(1, len(keys)))
+		}
+	}
+	return queue.Submit(ctx, keys)
 }
 
 // delivery is the pending.Target of a cache.
@@ -113,7 +136,8 @@ func (v *Invalidator) Subscribe(bus *invalidation.Bus, wake func(encoded []strin
 	}
 }
 
-// receiveKeys applies the invalidation or write of another process, and remembers it for a failover.
+// receiveKeys applies the invalidation or write of another process, and remembers it for a failover. It runs in
+// the goroutine that receives the messages of all caches, so it must not block.
 func (v *Invalidator) receiveKeys(encoded []string, wake func(encoded []string)) {
 	t := v.tiers
 	for _, key := range encoded {

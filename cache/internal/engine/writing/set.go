@@ -11,7 +11,8 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/store"
 )
 
-// maxSetAttempts limits how often a Set of the only copy is made under contention.
+// maxSetAttempts limits the attempts of a Set under contention. There is only one unless the cache has
+// Kind.LastWriteWins.
 const maxSetAttempts = 32
 
 var errSetTracked = fmt.Errorf("%w: its dependencies are unknown; with Policy.TrackDependencies, call Invalidate or Fetch", base.ErrNotKept)
@@ -69,7 +70,7 @@ func (wr *Writer) attemptSet(ctx context.Context, ops []setOp, mayRepeat bool) (
 	for _, op := range ops {
 		op.write.fill, _, op.write.err = wr.entries.Encode(op.row)
 	}
-	wr.fill(ctx, writes...)
+	wr.send(ctx, writes...)
 
 	repeat, unwritten := wr.settle(ops, mayRepeat)
 	wr.removeUnwritten(ctx, unwritten)
@@ -109,12 +110,17 @@ func (wr *Writer) settle(ops []setOp, mayRepeat bool) (repeat, unwritten []setOp
 	for _, op := range ops {
 		w := op.write
 		*op.result = w.err
+
+		// A write that a later one has replaced counts as stored, unless that may have a lower version.
+		succeeded := w.outcome == stored || w.outcome == superseded && !wr.Kind.Versioned
+		if succeeded {
+			continue
+		}
+		lostRace := w.outcome == superseded || w.outcome == refused
 		switch {
-		case w.outcome == stored:
 		case w.outcome == older:
 			*op.result = base.ErrNotKept
-		case w.outcome == superseded && !wr.Kind.Versioned: // otherwise the later value may have a lower version
-		case w.outcome != failed && w.lastWins && mayRepeat:
+		case lostRace && w.lastWins && mayRepeat:
 			repeat = append(repeat, op)
 		default:
 			unwritten = append(unwritten, op)

@@ -57,6 +57,6 @@ func (wr *Writer) Update(ctx context.Context, row *base.Row, commit func(context
 	if err != nil {
 		return row, err
 	}
-	wr.fill(ctx, w)
+	wr.send(ctx, w)
 	return w.fill.Entry, w.err
 }

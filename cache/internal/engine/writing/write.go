@@ -1,11 +1,12 @@
 // Package writing implements the writes of a cache.
 //
 // A Writer stores a value under a lease, which revokes the leases of all loads that began earlier. Set (set.go) and
-// Update (update.go) each call the same three steps from this file:
+// Update (update.go) take the same steps:
 //
-//	begin   evicts the local copy, and takes the lease
-//	fill    evicts it again, and stores the value under the lease, which notifies the other processes
-//	finish  evicts it a third time, and keeps the new value locally (design rule 1)
+//	begin    evicts the local copy, and takes the lease
+//	Encode   turns the value into a fill; see package entry
+//	send     checks the fill (prepare), stores it under the lease, which notifies the other processes, and keeps a
+//	         local copy (finish); it evicts the old copy before and after (design rule 1)
 //
 // A key whose value was not stored is invalidated instead. A Swapper makes the conditional writes (conditional.go),
 // which need no lease. Invalidations are in package tiers.
@@ -108,8 +109,8 @@ func (wr *Writer) begin(ctx context.Context, writes ...*write) *store.Renewal {
 	return wr.tiers.Store.KeepRenewed(ctx, held)
 }
 
-// fill stores encoded values in both tiers, and sets the outcome of each write.
-func (wr *Writer) fill(ctx context.Context, writes ...*write) {
+// send stores encoded values in both tiers, and sets the outcome of each write.
+func (wr *Writer) send(ctx context.Context, writes ...*write) {
 	var ready []*write
 	var fills []*store.Fill
 	for _, w := range writes {

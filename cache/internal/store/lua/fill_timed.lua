@@ -7,13 +7,16 @@
 -- Returns  {0 refused, 1 written, 3 a higher version is stored, or 4 a later write is stored; time; '' or why the message was not published}
 local t = now()
 local function refuse(outcome) return {outcome, t, ARGV[7] == 'tell' and publish(ARGV[5], ARGV[6]) or ''} end
-local compact, lease = #ARGV[2] == 32, string.sub(ARGV[2], 73)
-local head, began = ARGV[10] ~= '' and header(KEYS[1]), compact and read64('\0' .. string.sub(ARGV[2], 10, 16), 1) or read64(ARGV[2], 9)
+local compact = #ARGV[2] == 32
+local lease = string.sub(ARGV[2], 73)
+local head = ARGV[10] ~= '' and header(KEYS[1])
+local began = compact and read64('\0' .. string.sub(ARGV[2], 10, 16), 1) or read64(ARGV[2], 9)
 if writtenAfter(head, began) then return refuse(4) end
 -- The key was deleted or loaded since this writer's lease. A duplicate of the lease command may have restored the token.
 if head and read64(head, 9) > began then return refuse(0) end
 if not holds(ARGV[1]) then
-  if not head or string.byte(head, 73) < 128 or t - began >= tonumber(ARGV[10]) then return refuse(0) end
+  local heldByWriter = head and string.byte(head, 73) >= 128
+  if not heldByWriter or t - began >= tonumber(ARGV[10]) then return refuse(0) end
   lease = string.sub(head, 73, 96) -- the later writer keeps its lease, and so replaces this value
 end
 if ARGV[9] ~= '' then

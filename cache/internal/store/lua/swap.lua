@@ -13,7 +13,9 @@ if type(current) == 'table' then
   if not string.find(current.err, 'WRONGTYPE', 1, true) then return current end
   current = false
 end
-if (current and redis.sha1hex(current) or '') ~= ARGV[1] or t > tonumber(ARGV[2]) then return reply(0) end
+local changed = (current and redis.sha1hex(current) or '') ~= ARGV[1]
+local late = t > tonumber(ARGV[2])
+if changed or late then return reply(0) end
 local head = current and ARGV[3] == '1' and header(KEYS[1])
 if head and string.byte(head, 73) >= 128 and read64(head, 89) > t then return reply(2) end
 

@@ -38,7 +38,10 @@ end
 if ARGV[1] ~= 'void' then
   local newest = room and tonumber(redis.call('ZRANGE', KEYS[1], 0, 0, 'REV', 'WITHSCORES')[2])
   -- A failover has lost the highest number. Other processes would store entries with a lower one, which the caller may reject.
-  if room and newest < seen then newest, room = seen, add(seen, 'seen') end
+  if room and newest < seen then
+    newest = seen
+    room = add(seen, 'seen')
+  end
   if not room then return {0, t, '', 0} end
   local out = {newest, t, '', floor}
   if ARGV[1] == 'lookup' then

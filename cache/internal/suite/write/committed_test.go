@@ -26,6 +26,7 @@ func TestCommitted_ReportsWhetherTheWriteOfAnUpdateSucceeded(t *testing.T) {
 	}
 	_, unconfirmed := cutOff.Update(ctx, "k", func(context.Context) (string, error) { return V1, nil })
 	_, noFunction := healthy.Update(ctx, "k", nil)
+	_, fetched := healthy.Fetch(ctx, "other", func(context.Context) (float64, error) { return 0, unconfirmed })
 	errDatabase := errors.New("the database is down")
 
 	for name, test := range map[string]struct {
@@ -41,6 +42,10 @@ func TestCommitted_ReportsWhetherTheWriteOfAnUpdateSucceeded(t *testing.T) {
 		"it fails with another's":    {update(ctx, "k", 1, unconfirmed), cache.ErrUnconfirmed, false},
 		"canceled before the write":  {update(canceled, "k", 1, nil), context.Canceled, false},
 		"the key is invalid":         {update(ctx, "", 1, nil), cache.ErrBadKey, false},
+		"joined with a failure":      {errors.Join(unconfirmed, errDatabase), cache.ErrUnconfirmed, false},
+		"joined with its like":       {errors.Join(unconfirmed, unconfirmed), cache.ErrUnconfirmed, true},
+		"a loader fails with it":     {fetched, cache.ErrUnconfirmed, false},
+		"it wraps nothing":           {&cache.PanicError{Value: 1}, nil, false},
 		"there is no function":       {noFunction, nil, false},
 		"the error is not an Update": {cutOff.Invalidate(ctx, "k"), cache.ErrUnconfirmed, false},
 	} {
