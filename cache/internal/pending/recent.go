@@ -86,8 +86,10 @@ func (r *recentWrites) makeRoomLocked(now int64, limit int) {
 	r.expireLocked(now)
 	for parts := int64(8); len(r.keys) >= limit-limit/16 && parts > 0; parts /= 2 {
 		oldest := now
-		for _, w := range r.keys {
-			oldest = min(oldest, w.latest())
+		for key, w := range r.keys {
+			if key != everything { // which is never forgotten
+				oldest = min(oldest, w.latest())
+			}
 		}
 		r.forgetLocked(oldest + (now-oldest)/parts)
 	}

@@ -6,11 +6,11 @@
 // runs the listed mutants, each with the test that must then fail. It fails if a mutant survives or does not compile,
 // or if its test does not pass without the bug.
 //
-//	go run ./internal/dev/mutants -draw 60 [-seed n] [-run regexp]
+//	go run ./internal/dev/mutants -draw 60 [-seed n] [-run regexp] [-tests packages]
 //
 // draws mechanical mutants from the core of the cache at random, and reports which of them any test finds. Some do not
 // change the behavior, so a survivor is not a failure. With -run, only the drawn mutants that match are tested; a
-// large number draws all.
+// large number draws all. -tests limits the tests, to see quickly what those of one package miss.
 package main
 
 import (
@@ -27,24 +27,28 @@ import (
 
 var mutants = slices.Concat(simulationMutants, cacheMutants, consistencyMutants, dataMutants, rolloutMutants, transportMutants, otherMutants)
 
+var (
+	pick     = flag.String("run", "", "run only the mutants whose name matches")
+	verbose  = flag.Bool("v", false, "print the output of the listed mutants' tests")
+	count    = flag.Int("draw", 0, "draw this many mechanical mutants instead of running the listed ones")
+	seed     = flag.Uint64("seed", 1, "the seed of the draw")
+	packages = flag.String("tests", strings.Join(core.packages, " "), "the packages whose tests must find the drawn mutants")
+)
+
 func main() {
-	pick := flag.String("run", "", "run only the mutants whose name matches")
-	verbose := flag.Bool("v", false, "print the output of the tests")
-	count := flag.Int("draw", 0, "draw this many mechanical mutants instead of running the listed ones")
-	seed := flag.Uint64("seed", 1, "the seed of the draw")
 	flag.Parse()
 	if flag.NArg() > 0 || *count < 0 {
 		flag.Usage()
 		os.Exit(2)
 	}
-	if err := run(*pick, *verbose, *count, *seed); err != nil {
+	if err := run(); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
 }
 
-func run(pick string, verbose bool, count int, seed uint64) error {
-	chosen, err := regexp.Compile(pick)
+func run() error {
+	chosen, err := regexp.Compile(*pick)
 	if err != nil {
 		return err
 	}
@@ -57,10 +61,11 @@ func run(pick string, verbose bool, count int, seed uint64) error {
 	}
 	defer os.RemoveAll(dir)
 
-	if count > 0 {
-		return runDrawn(dir, core, draw{count: count, seed: seed, chosen: chosen}, os.Stdout)
+	if *count > 0 {
+		of := subject{dirs: core.dirs, packages: strings.Fields(*packages)}
+		return runDrawn(dir, of, draw{count: *count, seed: *seed, chosen: chosen}, os.Stdout)
 	}
-	return runListed(&runner{dir: dir, verbose: verbose}, chosen)
+	return runListed(&runner{dir: dir, verbose: *verbose}, chosen)
 }
 
 func runListed(r *runner, chosen *regexp.Regexp) error {
