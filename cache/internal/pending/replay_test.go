@@ -238,7 +238,7 @@ func TestExpireRecent_FreesOnlyOldWrites(t *testing.T) {
 		if !f.Remembers() {
 			f.t.Error("a recent write is forgotten")
 		}
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		f.ExpireRecent()
 		if f.Remembers() || f.recent.keys != nil {
 			f.t.Errorf("still has %v", f.recent.keys)

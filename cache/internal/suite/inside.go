@@ -108,6 +108,11 @@ func RefreshesRunning[K comparable, V any](c *cache.Cache[K, V]) int {
 	return inside(c).Engine.Reader.Refresher.Running()
 }
 
+// AwaitedKeys returns the number of keys for which reads wait for another process.
+func AwaitedKeys[K comparable, V any](c *cache.Cache[K, V]) int {
+	return inside(c).Engine.Reader.AwaitedKeys()
+}
+
 // StartRefresh starts the refresh of a key, whether or not it is due.
 func StartRefresh[K comparable, V any](ctx context.Context, c *cache.Cache[K, V], key K) {
 	row := new(local.Row[K, V])

@@ -192,6 +192,15 @@ func TestTags_RepeatedMessageChangesNothing(t *testing.T) {
 	})
 }
 
+// All tags are in one Redis key, so concurrent invalidations can share a command in a cluster too.
+func TestTags_QueueIsForOneNode(t *testing.T) {
+	withTags(t, store.BusLive, func(g tagTest) {
+		if !g.Pending.OneNode {
+			g.t.Error("each invalidation would be sent alone")
+		}
+	})
+}
+
 func TestTags_ClientWithoutTagsIgnoresThem(t *testing.T) {
 	withTags(t, store.BusLive, func(g tagTest) {
 		g.used.Store(false)
@@ -237,7 +246,7 @@ func TestSync_WithoutALiveBusIsTrustedBriefly(t *testing.T) {
 		withTags(t, bus, func(g tagTest) {
 			time.Sleep(syncTrust - 1)
 			g.wantSync(true)
-			time.Sleep(1)
+			time.Sleep(time.Nanosecond)
 			g.wantSync(true, "read")
 		})
 	}

@@ -157,6 +157,39 @@ func TestReplace_StartsAgainAfterATakeAndAnAdd(t *testing.T) {
 	other.MustGet(t, "k", V1)
 }
 
+// A Replace that has lost to another one counts as applied just before it, unless that would lose its deadline.
+func TestReplace_YieldsToAConcurrentOne(t *testing.T) {
+	later := time.Now().Add(30 * time.Minute)
+	type replace func(context.Context, *Instance, string) (bool, error)
+	plain := func(ctx context.Context, i *Instance, v string) (bool, error) { return i.Replace(ctx, "k", v) }
+	until := func(ctx context.Context, i *Instance, v string) (bool, error) {
+		return i.ReplaceUntil(ctx, "k", v, later)
+	}
+
+	for name, test := range map[string]struct {
+		loser, winner replace
+		want          string
+	}{
+		"neither has a deadline":    {plain, plain, V2},
+		"the winner has a deadline": {plain, until, V2},
+		"both have a deadline":      {until, until, V2},
+		"the loser has a deadline":  {until, plain, V1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := NewWorld(t)
+			i, other, ctx := w.Instance(t, Authoritative, Valved), w.Instance(t, Authoritative), t.Context()
+			MustDo(t, i.Set(ctx, "k", V0))
+			swap := i.Valve.Before(t, i.ScriptOn(t, "k"))
+			replaced := Start(func() (bool, error) { return test.loser(ctx, i, V1) })
+			swap.Await(t, "the swap")
+			Outcome(t, true)(test.winner(ctx, other, V2))
+			swap.Open()
+			Receive(t, "Replace", replaced).Must(t, true)
+			other.MustGet(t, "k", test.want)
+		})
+	}
+}
+
 // A Set counts as done if a later write is stored, so an Add between its lease and its fill would win against it.
 func TestAdd_WaitsForASetInProgress(t *testing.T) {
 	InFakeWorld(t, func(t *testing.T, w *World) {

@@ -153,3 +153,23 @@ func TestVersion_ProtectionEndsWithAnInvalidation(t *testing.T) {
 		})
 	}
 }
+
+// A tag leaves the entry in the store, where its version would refuse a Set.
+func TestVersion_SetOfALowerOneNeedsAnInvalidation(t *testing.T) {
+	for name, invalidate := range InvalidationScopes {
+		t.Run(name, func(t *testing.T) {
+			InFakeModes(t, func(t *testing.T, _ *World, open Opener) {
+				i := open(Tagged, func(s *Setup) {
+					s.Hooks.Version = func(v string) uint64 { return map[string]uint64{OldRow: 9, NewRow: 1}[v] }
+				})
+				MustDo(t, i.Set(t.Context(), "k", OldRow))
+				MustBe(t, i.Set(t.Context(), "k", NewRow), cache.ErrNotKept)
+				i.MustGet(t, "k", OldRow)
+
+				MustDo(t, invalidate(t.Context(), i))
+				MustDo(t, i.Set(t.Context(), "k", NewRow))
+				i.MustGet(t, "k", NewRow)
+			})
+		})
+	}
+}

@@ -1,0 +1,105 @@
+package store
+
+import (
+	"maps"
+	"reflect"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/go-nearside/nearside/cache/internal/local"
+	"github.com/go-nearside/nearside/internal/transport"
+)
+
+// counts maps the names of counters to their values.
+type counts map[string]uint64
+
+// counted checks that exactly some counters have grown since the last check.
+func (t *testStore) counted(what string, want counts) {
+	t.t.Helper()
+	got := counts{}
+	counters := reflect.ValueOf(t.Counters).Elem()
+	for i := range counters.NumField() {
+		n := counters.Field(i).Addr().Interface().(*atomic.Uint64).Swap(0)
+		if n > 0 {
+			got[counters.Type().Field(i).Name] = n
+		}
+	}
+	if !maps.Equal(got, want) {
+		t.t.Errorf("%s: counted %v, want %v", what, got, want)
+	}
+}
+
+func (t *testStore) read(key string) *Request {
+	r := &Request{Physical: t.Prefix + key, Epoch: 1}
+	t.Read(t.t.Context(), []*Request{r}, ReadOptions{Final: true})
+	return r
+}
+
+func TestInterpret_CountsEachUnusableFrameOnce(t *testing.T) {
+	want := map[verdict]counts{
+		isNewer:       {"NewerSchema": 1},
+		isInvalidated: {"InvalidFrames": 1},
+		isBroken:      {"BadFrames": 1},
+		isForeign:     {"ForeignFrames": 1},
+		isOtherType:   {"OtherShapes": 1},
+	}
+	states := map[verdict]State{isEntry: StateFound, isLease: StateLeased, isWriting: StateWriting, isNewer: StateNewer}
+
+	s := newTestStore(t, nil)
+	for _, c := range storedCases(s, time.Now().UnixMicro()) {
+		var f Frame
+		v := s.judge(&f, s.parse(&f, c.key, c.raw), c.key, c.epoch, c.companionOf)
+		r := &Request{Physical: c.key, Epoch: c.epoch, companionOf: c.companionOf}
+		s.interpret(r, c.key, c.raw)
+
+		s.counted(c.name, want[v])
+		state, usable := states[v]
+		if !usable {
+			state = StateMiss
+		}
+		s.is(r, state, c.name)
+		if rejected := r.reject != ""; rejected != (v == isBroken || v == isForeign) {
+			t.Errorf("%s: the lease script is told to replace it: %t", c.name, rejected)
+		}
+	}
+}
+
+func TestSwap_CountsOnlyStoredValuesAsFills(t *testing.T) {
+	s := newTestStore(t, nil)
+	swap := func(read *Request, entry *local.Entry, want error) {
+		t.Helper()
+		w := &Swap{Fill: Fill{Request: read, Entry: entry, Payload: []byte("value"), TTL: time.Minute}}
+		s.Swap(t.Context(), []*Swap{w})
+		if w.Err != want {
+			t.Fatalf("error %v, want %v", w.Err, want)
+		}
+	}
+
+	absent := s.read("k")
+	swap(absent, &local.Entry{Origin: NewWrittenOrigin()}, nil)
+	s.counted("an Add", counts{"Fills": 1})
+	swap(absent, &local.Entry{Origin: NewWrittenOrigin()}, ErrChanged)
+	s.counted("a lost race", nil)
+	swap(s.read("k"), nil, nil)
+	s.counted("a Take", nil)
+}
+
+func TestRunScripts_CountsEachFailedScript(t *testing.T) {
+	s := newTestStore(t, nil)
+	lease := s.is(s.ask(LeaseToRead, "k"), StateGranted, "an absent key")
+	var failed []string
+	s.redis.CountError = func(_ error, command string) { failed = append(failed, command) }
+
+	ctx := t.Context()
+	held := lease.Granted.Held()
+	withoutTTL := renewScript.Command(ctx, held.key, held.token.text())
+	commands := []*transport.Command{withoutTTL, s.releaseCommand(ctx, &held)}
+	if err := s.runScripts(ctx, commands); err != nil {
+		t.Fatal(err)
+	}
+	if !slices.Equal(failed, []string{withoutTTL.Label()}) {
+		t.Errorf("counted errors of %q", failed)
+	}
+}
