@@ -95,8 +95,8 @@ func TestRunScripts_CountsEachFailedScript(t *testing.T) {
 	ctx := t.Context()
 	held := lease.Granted.Held()
 	withoutTTL := renewScript.Command(ctx, held.key, held.token.text())
-	commands := []*transport.Command{withoutTTL, s.releaseCommand(ctx, &held)}
-	if err := s.runScripts(ctx, commands); err != nil {
+	valid := renewScript.Command(ctx, held.key, held.token.text(), s.leaseMillis)
+	if err := s.runScripts(ctx, []*transport.Command{withoutTTL, valid}); err != nil {
 		t.Fatal(err)
 	}
 	if !slices.Equal(failed, []string{withoutTTL.Label()}) {
