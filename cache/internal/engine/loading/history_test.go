@@ -1,6 +1,7 @@
 package loading
 
 import (
+	"context"
 	"testing"
 	"time"
 )
@@ -12,6 +13,30 @@ func TestHedge_DelayFollowsLoadDuration(t *testing.T) {
 		c.observe(average)
 		if got := c.HedgeDelay(); got != want {
 			t.Errorf("average load of %v: delay %v, want %v", average, got, want)
+		}
+	}
+}
+
+func TestAbandonedEarly_ExcusesOnlyTheFirstBriefLoadInARow(t *testing.T) {
+	canceled, cancel := context.WithCancel(t.Context())
+	cancel()
+	var h History
+	for i, step := range []struct {
+		ctx  context.Context
+		took time.Duration
+		err  error
+		want bool
+	}{
+		{t.Context(), time.Millisecond, context.DeadlineExceeded, false}, // its callers were still waiting
+		{canceled, time.Millisecond, context.Canceled, true},
+		{canceled, time.Millisecond, context.Canceled, false},
+		{canceled, time.Millisecond, nil, false},
+		{canceled, time.Millisecond, context.Canceled, true},
+		{t.Context(), time.Millisecond, nil, false},
+		{canceled, minSlowLoad, context.Canceled, false},
+	} {
+		if got := h.AbandonedEarly(step.ctx, step.took, step.err); got != step.want {
+			t.Errorf("load %d: got %t", i, got)
 		}
 	}
 }
