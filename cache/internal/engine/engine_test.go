@@ -8,8 +8,8 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/engine/auditing"
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
-	. "github.com/go-nearside/nearside/cache/internal/engine/enginetest"
 	"github.com/go-nearside/nearside/cache/internal/engine/reading"
+	. "github.com/go-nearside/nearside/cache/internal/enginetest"
 	"github.com/go-nearside/nearside/internal/barrier"
 )
 

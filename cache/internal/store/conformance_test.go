@@ -44,7 +44,7 @@ const testLag = time.Hour
 func redisSubject(format Format) func(*testing.T) *subject {
 	return func(t *testing.T) *subject {
 		server := redistest.Shared(t)
-		r := newTestRedis(t, server)
+		r := newTestRedis(t, server.Client(t))
 		r.Format = format
 		return &subject{backend: r, send: r.Write.Do, clock: r.Clock, prefix: server.Prefix(t), settle: func() { r.Deletes.Wait(time.Minute) }}
 	}

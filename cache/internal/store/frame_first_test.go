@@ -27,3 +27,29 @@ func TestPredates_AllowsForClockSkewOnlyInACluster(t *testing.T) {
 		}
 	}
 }
+
+func TestParseShort_RecognizesTheFirstRelease(t *testing.T) {
+	parse := func(f Frame) Frame {
+		f.short = true
+		parsed, err := ParseFrame(f.text())
+		equal(t, "the error", err, nil)
+		return parsed
+	}
+	var withID shape // that release has the fill id in the place of the second half
+	withID[len(withID)-1] = 7
+
+	value, lease := parse(Frame{Kind: KindValue, shape: withID}), parse(Frame{Kind: KindLease, shape: withID, Lease: Token{15: 9}})
+	equal(t, "both are original", value.original && lease.original, true)
+	equal(t, "their ids", [2]uint64{value.Fill, lease.Fill}, [2]uint64{7, 9})
+	equal(t, "the shape", value.shape, shape{})
+	for _, later := range []Frame{{Fill: 1}, {Version: 1}, {Epoch: 1}} {
+		later.Kind = KindValue
+		equal(t, "a later short header is original", parse(later).original, false)
+	}
+}
+
+func TestPredates_SparesFirstReleaseLeasesAndTheEntriesOfANewCache(t *testing.T) {
+	s := &redisStore{redis: &Redis{Topology: new(transport.Topology)}}
+	equal(t, "a lease", s.predates(&Frame{Kind: KindLease, original: true}, initialEpochStep+1), false)
+	equal(t, "a value before the first epoch", s.predates(&Frame{Kind: KindValue, original: true}, initialEpochStep), false)
+}

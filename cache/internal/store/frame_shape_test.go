@@ -19,6 +19,8 @@ func TestShape_NamesTypes(t *testing.T) {
 		"User":            User{},
 		"[]User":          []*User{},
 		"map[number]User": map[int64]User{},
+		"[]number":        [2]int{},
+		"bool":            true,
 		"number":          time.Second,
 		"text":            "",
 		"bytes":           []byte{},

@@ -100,3 +100,53 @@ func FuzzParseFrame(f *testing.F) {
 		}
 	})
 }
+
+func TestFrame_RejectsFieldsThatContradictEachOther(t *testing.T) {
+	text := func(f Frame, changes ...func(*Frame)) string {
+		for _, change := range changes {
+			change(&f)
+		}
+		return f.text()
+	}
+	set := func(raw string, at int, b byte) string { return raw[:at] + string([]byte{b}) + raw[at+1:] }
+	long, compact := sampleFrame(), compactSample()
+	tagged := text(long, func(f *Frame) { f.tagged = true })
+	withSections := func(sections string) string {
+		raw := set(text(compact), offCompactFlags, compactSections)
+		return raw[:compactBytes] + sections + "\x00" + raw[compactBytes:]
+	}
+	leased := set(text(long)[:headerBytes], offMarker, leasedMarker)
+
+	for name, raw := range map[string]string{
+		"a tagged marker on a long header": set(text(long), offMarker, taggedMarker),
+		"one on a short header":            set(text(long, func(f *Frame) { f.short = true }), offMarker, taggedMarker),
+		"a tagged header without it":       set(tagged, offMarker, '1'),
+		"a longer tagged frame":            tagged + "x",
+		"a large epoch":                    text(long, func(f *Frame) { f.Epoch = maxEpoch + 1 }),
+		"an absence with a payload":        text(long, func(f *Frame) { f.Kind = KindNegative }),
+		"an absence with a flag":           text(long, asNegative, asAwaited),
+		"a lease with a payload":           text(long, func(f *Frame) { f.Kind = KindLease }),
+		"a lease with a flag":              text(long, asLease, func(f *Frame) { f.Flags = flagNil }),
+		"compact, with a large epoch":      text(compact, func(f *Frame) { f.Epoch = maxEpoch + 1 }),
+		"compact, an absence with payload": text(compact, func(f *Frame) { f.Kind = KindNegative }),
+		"compact, with an unknown flag":    set(text(compact), offCompactFlags, 2*compactSections),
+		"compact, with a large schema":     withSections("\x01\x03\x01\x00\x00"),
+		"compact, with a large time":       withSections("\x02\x07" + strings.Repeat("\xff", 7)),
+		"compact, with a long section":     withSections("\x03\x09" + strings.Repeat("\x00", 9)),
+		"a lease before another magic":     leased + set(text(compact), 0, 'x'),
+		"a lease before another format":    leased + set(text(compact), offMarker, '1'),
+	} {
+		_, err := ParseFrame(raw)
+		equal(t, name, err, errNotAFrame)
+	}
+	for _, raw := range []string{tagged, withSections("\x01\x02\x01\x00"), leased + text(compact)} {
+		_, err := ParseFrame(raw)
+		equal(t, "the frame without its damage", err, nil)
+	}
+}
+
+func TestToken_IsRandomInBothHalves(t *testing.T) {
+	a, b := newToken(LeaseToRead), newToken(LeaseToRead)
+	equal(t, "the first halves differ", [8]byte(a[:8]) != [8]byte(b[:8]), true)
+	equal(t, "the fill ids differ", a.fillID() != b.fillID(), true)
+}

@@ -1,41 +1,13 @@
 package store
 
 import (
-	"maps"
-	"reflect"
 	"slices"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/internal/transport"
 )
-
-// counts maps the names of counters to their values.
-type counts map[string]uint64
-
-// counted checks that exactly some counters have grown since the last check.
-func (t *testStore) counted(what string, want counts) {
-	t.t.Helper()
-	got := counts{}
-	counters := reflect.ValueOf(t.Counters).Elem()
-	for i := range counters.NumField() {
-		n := counters.Field(i).Addr().Interface().(*atomic.Uint64).Swap(0)
-		if n > 0 {
-			got[counters.Type().Field(i).Name] = n
-		}
-	}
-	if !maps.Equal(got, want) {
-		t.t.Errorf("%s: counted %v, want %v", what, got, want)
-	}
-}
-
-func (t *testStore) read(key string) *Request {
-	r := &Request{Physical: t.Prefix + key, Epoch: 1}
-	t.Read(t.t.Context(), []*Request{r}, ReadOptions{Final: true})
-	return r
-}
 
 func TestInterpret_CountsEachUnusableFrameOnce(t *testing.T) {
 	want := map[verdict]counts{

@@ -1,125 +1,13 @@
 package store
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"testing"
 	"time"
 
-	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/local"
-	"github.com/go-nearside/nearside/internal/dev/redistest"
-	"github.com/go-nearside/nearside/internal/group"
-	"github.com/go-nearside/nearside/internal/option"
-	"github.com/go-nearside/nearside/internal/servertime"
-	"github.com/go-nearside/nearside/internal/transport"
 )
-
-func TestMain(m *testing.M) { redistest.Run(m) }
-
-// noEpochs is for caches that are never invalidated as a whole.
-type noEpochs struct{}
-
-func (noEpochs) Observe(uint64) {}
-func (noEpochs) Seen() uint64   { return 0 }
-
-// testStore is a store on a real Redis, with access to the frames that it writes.
-type testStore struct {
-	*redisStore
-	t      testing.TB
-	server *redistest.Server
-	stale  time.Duration // of its fills
-}
-
-// format is the format in which a testStore writes entries.
-type format string
-
-const (
-	formatCompact format = "Compact"
-	formatLong    format = "Long"
-	formatShort   format = "Short"
-)
-
-func inEachFormat(t *testing.T, test func(t *testing.T, in format)) {
-	for _, in := range []format{formatCompact, formatLong, formatShort} {
-		t.Run(string(in), func(t *testing.T) { test(t, in) })
-	}
-}
-
-// write makes the store behave as if it had just seen an entry of a release that has no later format.
-func (t *testStore) write(in format) *testStore {
-	if in != formatCompact {
-		t.redis.observeWriter(&Frame{LoadedAt: time.Now().UnixMicro(), original: in == formatShort}, servertime.Reading{})
-	}
-	return t
-}
-
-// newTestRedis returns a backend that fails the test on any Redis error.
-func newTestRedis(t testing.TB, server *redistest.Server) *Redis {
-	calls := transport.New(server.Client(t), 5*time.Second)
-	r := &Redis{
-		Read: calls, Write: calls, Topology: calls.Topology(), Clock: servertime.NewClock(), Log: slog.New(slog.DiscardHandler),
-		Deletes: new(group.Group), Retries: new(group.Group), Closing: make(chan struct{}),
-		CountError: func(err error, command string) { t.Errorf("%s: %v", command, err) },
-	}
-	t.Cleanup(func() {
-		if left := r.Deletes.Close(time.Second) + r.Retries.Close(time.Second) + calls.Close(time.Second); left > 0 {
-			t.Errorf("%d goroutines are left", left)
-		}
-	})
-	return r
-}
-
-func newTestStore(t testing.TB, change func(*Settings)) *testStore {
-	server := redistest.Shared(t)
-	settings := Settings{
-		Name: "test", Layout: keys.NewLayout(server.Prefix(t), "test"), Epochs: noEpochs{}, Counters: new(Counters),
-		ShapeName: "text", Schema: 2, LeaseTTL: 10 * time.Second, CompressAbove: option.Off,
-	}
-	if change != nil {
-		change(&settings)
-	}
-	s := newTestRedis(t, server).NewStore(settings).(*redisStore)
-	s.compactInUse.Store(true)
-	return &testStore{redisStore: s, t: t, server: server}
-}
-
-// ask requests the lease of a key.
-func (t *testStore) ask(mode LeaseMode, key string) *Request {
-	r := &Request{Physical: t.Prefix + key, Epoch: 1}
-	t.Lease(t.t.Context(), mode, []*Request{r})
-	return r
-}
-
-// fill stores a value under a lease.
-func (t *testStore) fill(value string, under *Request) error {
-	f := &Fill{Request: under, Entry: &local.Entry{Origin: under.Granted.NewOrigin()}, Payload: []byte(value), TTL: time.Minute, Stale: t.stale}
-	t.Fill(t.t.Context(), []*Fill{f}, func(int, int) {})
-	return f.Err
-}
-
-// stored returns the entry of a key, as the scripts wrote it.
-func (t *testStore) stored(key string) (f Frame) {
-	t.t.Helper()
-	raw, err := t.server.Admin().Get(context.Background(), t.Prefix+key).Result()
-	if err == nil {
-		err = t.parse(&f, t.Prefix+key, raw)
-	}
-	if err != nil {
-		t.t.Fatal(err)
-	}
-	return f
-}
-
-func (t *testStore) is(found *Request, want State, what string) *Request {
-	t.t.Helper()
-	if found.State != want {
-		t.t.Errorf("%s: state %d, want %d", what, found.State, want)
-	}
-	return found
-}
 
 // Go reads each field at the offset at which the scripts write it.
 func TestScripts_LeaseAndFillMatchTheFrameLayout(t *testing.T) { inEachFormat(t, testMissToValue) }

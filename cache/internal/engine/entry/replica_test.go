@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
-	. "github.com/go-nearside/nearside/cache/internal/engine/enginetest"
+	. "github.com/go-nearside/nearside/cache/internal/enginetest"
 )
 
 func TestLagCheck_LimitsKeysWithARecentOrUnknownInvalidation(t *testing.T) {

@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
-	. "github.com/go-nearside/nearside/cache/internal/engine/enginetest"
 	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
 	"github.com/go-nearside/nearside/cache/internal/engine/tracking"
+	. "github.com/go-nearside/nearside/cache/internal/enginetest"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/validity"
 )

@@ -4,8 +4,8 @@ import (
 	"context"
 	"testing"
 
-	. "github.com/go-nearside/nearside/cache/internal/engine/enginetest"
 	"github.com/go-nearside/nearside/cache/internal/engine/loading"
+	. "github.com/go-nearside/nearside/cache/internal/enginetest"
 )
 
 // mayWait reports whether one load may wait for another, without leaving that wait behind.

@@ -7,8 +7,8 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
-	. "github.com/go-nearside/nearside/cache/internal/engine/enginetest"
 	"github.com/go-nearside/nearside/cache/internal/engine/loading"
+	. "github.com/go-nearside/nearside/cache/internal/enginetest"
 	"github.com/go-nearside/nearside/cache/internal/mode"
 )
 

@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
-	. "github.com/go-nearside/nearside/cache/internal/engine/enginetest"
 	"github.com/go-nearside/nearside/cache/internal/engine/loading"
+	. "github.com/go-nearside/nearside/cache/internal/enginetest"
 )
 
 func TestInheritLagLimit_ReachesTheNearestSharedLoad(t *testing.T) {

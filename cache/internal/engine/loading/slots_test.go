@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
-	. "github.com/go-nearside/nearside/cache/internal/engine/enginetest"
 	"github.com/go-nearside/nearside/cache/internal/engine/loading"
+	. "github.com/go-nearside/nearside/cache/internal/enginetest"
 )
 
 func TestSlots_NestedLoadKeepsTheSlotOfItsCaller(t *testing.T) {

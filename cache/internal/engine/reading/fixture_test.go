@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
-	. "github.com/go-nearside/nearside/cache/internal/engine/enginetest"
 	"github.com/go-nearside/nearside/cache/internal/engine/loading"
+	. "github.com/go-nearside/nearside/cache/internal/enginetest"
 )
 
 // fixture is a cache with a Reader. Its reads skip the local tier, as those that reach a Reader have.

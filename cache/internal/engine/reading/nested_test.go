@@ -5,9 +5,9 @@ import (
 	"testing"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
-	. "github.com/go-nearside/nearside/cache/internal/engine/enginetest"
 	"github.com/go-nearside/nearside/cache/internal/engine/loading"
 	"github.com/go-nearside/nearside/cache/internal/engine/tracking"
+	. "github.com/go-nearside/nearside/cache/internal/enginetest"
 )
 
 func TestObserve_OnlyAReliableAnswerBecomesADependency(t *testing.T) {

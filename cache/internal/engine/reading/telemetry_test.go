@@ -8,7 +8,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
-	. "github.com/go-nearside/nearside/cache/internal/engine/enginetest"
+	. "github.com/go-nearside/nearside/cache/internal/enginetest"
 )
 
 func TestSpans_DescribeAMissButNotAHit(t *testing.T) {

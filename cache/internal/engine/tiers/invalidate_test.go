@@ -6,7 +6,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	. "github.com/go-nearside/nearside/cache/internal/engine/enginetest"
+	. "github.com/go-nearside/nearside/cache/internal/enginetest"
 	"github.com/go-nearside/nearside/cache/internal/pending"
 	"github.com/go-nearside/nearside/cache/internal/store"
 )

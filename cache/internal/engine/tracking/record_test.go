@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	. "github.com/go-nearside/nearside/cache/internal/engine/enginetest"
 	"github.com/go-nearside/nearside/cache/internal/engine/tracking"
+	. "github.com/go-nearside/nearside/cache/internal/enginetest"
 )
 
 func TestRecorder_ExplainsWhyAResultIsNotStored(t *testing.T) {

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
-	. "github.com/go-nearside/nearside/cache/internal/engine/enginetest"
 	"github.com/go-nearside/nearside/cache/internal/engine/reading"
+	. "github.com/go-nearside/nearside/cache/internal/enginetest"
 )
 
 // fixture is a cache with a Writer and a Swapper.

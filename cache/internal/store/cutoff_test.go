@@ -1,0 +1,116 @@
+package store
+
+import (
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestCutoff_CoversWhatItDeletes(t *testing.T) {
+	early, late, aged := Cutoff{Server: 5}, Cutoff{Server: 9}, Cutoff{Server: 5, Local: 3}
+	equal(t, "a later one", late.Covers(early), true)
+	equal(t, "an earlier one", early.Covers(late), false)
+	equal(t, "one that lacks the age", late.Covers(aged), false)
+	equal(t, "one that spares nothing", Cutoff{}.Covers(aged), true)
+	equal(t, "one that spares something", late.Covers(Cutoff{}), false)
+	equal(t, "which ones lack a server time", [3]bool{Cutoff{}.undated(), aged.undated(), Cutoff{Local: 3}.undated()}, [3]bool{2: true})
+}
+
+func TestCutoff_AppliedIsTheLaterOfItsTimes(t *testing.T) {
+	const now, server = 8000, 100
+	for cutoff, want := range map[Cutoff]int64{{}: server, Unlimited: server, {Server: 5}: 5, {Server: 5, Local: 3000}: 95, {Server: 99, Local: 3000}: 99} {
+		equal(t, "the time", cutoff.applied(now, server), want)
+	}
+}
+
+// Go decides whether a key may be read while its delete is pending, so it must never spare more than the script.
+func TestDelete_SparesOnlyWhatItsCutoffAllows(t *testing.T) {
+	unstamped := func(f *Frame) { f.leaseExpiry = 0 }
+	const none, onlyLoaded, both = "", "OnlyLoaded", "OnlyLoaded, earlier"
+
+	s := newTestStore(t, nil)
+	text := func(changes ...func(*Frame)) string {
+		f := s.frame("k", changes...)
+		return f.text()
+	}
+	now := s.now()
+	cutoffs := []struct {
+		name string
+		Cutoff
+	}{{"none", Cutoff{}}, {"OnlyLoaded", OnlyLoaded}, {"earlier", Cutoff{Server: now - 2*hour}}, {"later", Cutoff{Server: now}}, {"aged", Cutoff{Server: 2, Local: 1}}}
+
+	for name, test := range map[string]struct{ raw, script, inGo string }{
+		"a loaded value":          {text(), none, none},
+		"a written value":         {text(asWritten), both, both},
+		"a written absence":       {text(asWritten, asNegative), none, none},
+		"a compact loaded value":  {text(asCompact), none, none},
+		"a compact written value": {text(asCompact, asWritten), both, both},
+		"a compact absence":       {text(asCompact, asWritten, asNegative), none, none},
+		"an older release's":      {text(unstamped), onlyLoaded, onlyLoaded},
+		"its absence":             {text(unstamped, asNegative), none, none},
+		"a reader's token":        {text(leasedUntil(LeaseToRead, hour), unstamped), none, none},
+		"a writer's lease":        {text(asLease, leasedUntil(LeaseToWrite, hour)), onlyLoaded, none},
+		"a newer format":          {"\x9fNS5" + strings.Repeat("\x00", 200), onlyLoaded, none},
+		"a short frame":           {text(asWritten)[:90], none, none},
+		"a short compact frame":   {text(asCompact, asWritten)[:compactBytes-1], none, none},
+		"another magic":           {"x" + text(asWritten)[1:], none, none},
+	} {
+		var script, inGo []string
+		f, err := ParseFrame(test.raw)
+		for _, cutoff := range cutoffs {
+			s.putText("k", test.raw)
+			s.mustDelete([]Cutoff{cutoff.Cutoff}, "k")
+			if s.exists("k") {
+				script = append(script, cutoff.name)
+			}
+			if err == nil && cutoff.spares(&f) {
+				inGo = append(inGo, cutoff.name)
+			}
+		}
+		equal(t, name+", in the script", strings.Join(script, ", "), test.script)
+		equal(t, name+", in Go", strings.Join(inGo, ", "), test.inGo)
+	}
+
+	s.putList(s.Prefix + "k")
+	s.mustDelete([]Cutoff{OnlyLoaded}, "k")
+	equal(t, "a list is left", s.exists("k"), false)
+}
+
+func TestDelete_AsksForTheTimeOfACutoffThatHasOnlyAnAge(t *testing.T) {
+	s := newTestStore(t, nil)
+	before := s.now()
+	cutoffs := []Cutoff{{Local: s.redis.Clock.Now()}, {Local: s.redis.Clock.Now()}}
+	s.put("earlier", asWritten)
+	s.put("later", asWritten, asFuture)
+	outcomes := s.mustDelete(cutoffs, "earlier", "later")
+
+	equal(t, "the values that are left", [2]bool{s.exists("earlier"), s.exists("later")}, [2]bool{false, true})
+	equal(t, "the caller's cutoff is unchanged", cutoffs[0].undated(), true)
+	near(t, "the time for a replay", micros(outcomes[0].At-before), 0)
+
+	s.put("written", asWritten)
+	s.put("loaded")
+	s.fail(s.ProbeKey(s.Prefix+"written"), errReply)
+	outcomes, _ = s.Delete(t.Context(), s.redis.Write.Do, s.physical("written", "loaded"), cutoffs)
+	equal(t, "the result without the time", outcomes[0], Outcome{Err: errReply, At: OnlyLoaded.Server})
+	equal(t, "the values that are then left", [2]bool{s.exists("written"), s.exists("loaded")}, [2]bool{true, false})
+}
+
+func (t *testStore) physical(keys ...string) (all []string) {
+	for _, key := range keys {
+		all = append(all, t.Prefix+key)
+	}
+	return all
+}
+
+func (t *testStore) mustDelete(cutoffs []Cutoff, keys ...string) []Outcome {
+	t.t.Helper()
+	outcomes, err := t.Delete(t.t.Context(), t.redis.Write.Do, t.physical(keys...), cutoffs)
+	equal(t.t, "the error of the delete", err, nil)
+	for _, outcome := range outcomes {
+		equal(t.t, "the error of a key", outcome.Err, nil)
+	}
+	return outcomes
+}
+
+func withLag(s *Settings) { s.ReplicaLag = time.Hour }
