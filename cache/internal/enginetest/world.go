@@ -27,6 +27,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
 // World is what the processes of a test share.
@@ -35,6 +36,7 @@ type World struct {
 
 	t         *testing.T
 	processes []*Process
+	sent      redistest.Counter
 
 	mu    sync.Mutex // guards the remaining fields, which are the source
 	rows  map[string]string
@@ -81,9 +83,22 @@ func (w *World) Sleep(d time.Duration) {
 	synctest.Wait()
 }
 
+// Commands returns the number of commands that all processes have sent, once they are idle. It omits TIME, with which
+// the transport tests its connections in the background.
+func (w *World) Commands() (n int) {
+	synctest.Wait()
+	for name, count := range w.sent.Snapshot().Commands {
+		if name != "time" {
+			n += count
+		}
+	}
+	return n
+}
+
 func (w *World) dial() *redis.Client {
 	dial := func(context.Context, string, string) (net.Conn, error) { return w.Redis.Dial() }
 	rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1", Dialer: dial, MaxRetries: -1})
+	rdb.AddHook(&w.sent)
 	w.t.Cleanup(func() { _ = rdb.Close() })
 	return rdb
 }

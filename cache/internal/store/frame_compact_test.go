@@ -61,10 +61,11 @@ func TestCompact_ChecksumTellsKeyFromType(t *testing.T) {
 		key, raw string
 		want     verdict
 	}{
-		"intact":       {s, f.Key, f.text(), isEntry},
-		"another key":  {s, "nearside:c:user:43", f.text(), isForeign},
-		"truncated":    {s, f.Key, f.text()[:compactBytes+3], isForeign},
-		"another type": {other, f.Key, f.text(), isOtherType},
+		"intact":                                {s, f.Key, f.text(), isEntry},
+		"another key":                           {s, "nearside:c:user:43", f.text(), isForeign},
+		"truncated":                             {s, f.Key, f.text()[:compactBytes+3], isForeign},
+		"another type":                          {other, f.Key, f.text(), isOtherType},
+		"another schema, whose type may differ": {&redisStore{shape: f.shape, Settings: Settings{Schema: 1}}, f.Key, f.text()[:compactBytes+3], isOlder},
 	} {
 		var got Frame
 		if v := c.reader.judge(&got, c.reader.parse(&got, c.key, c.raw), c.key, f.Epoch, 0); v != c.want {

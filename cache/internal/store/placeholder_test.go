@@ -1,6 +1,7 @@
 package store
 
 import (
+	"strings"
 	"testing"
 	"time"
 )
@@ -23,7 +24,9 @@ func TestPlaceholders_LeaseDependsOnWhatHappensAfterTheRead(t *testing.T) {
 		s := newTestStore(t, longLeases)
 		r := s.read("k")
 		test.meanwhile(s)
+		s.commands()
 		placeholdersOf(s).Lease(t.Context(), LeaseToRead, []*Request{r})
+		equal(t, name+": swaps", strings.Count(s.commands(), "script"), 1)
 		equal(t, name+": the origin", s.is(r, test.state, name).Granted.Origin, test.origin)
 	}
 
@@ -36,11 +39,12 @@ func TestPlaceholders_LeaseDependsOnWhatHappensAfterTheRead(t *testing.T) {
 
 func TestPlaceholders_RefreshKeepsTheStoredOne(t *testing.T) {
 	s := newTestStore(t, nil)
-	s.put("k")
+	s.put("k", func(f *Frame) { f.FreshUntil += 10 * hour })
 	s.redis.Clock.Doubt()
 	r := &Request{Physical: s.Prefix + "k", Epoch: 1, Lookup: Lookup{State: StateMiss}}
 	placeholdersOf(s).Lease(t.Context(), LeaseToRefresh, []*Request{r})
 	equal(t, "the origin", s.is(r, StateGranted, "a refresh").Granted.Origin, 7)
+	near(t, "its new life", s.read("k").TTL(), time.Hour)
 
 	// A consistent read compares this token with that of a load.
 	rejected := s.read("k")

@@ -136,6 +136,24 @@ func TestLease_KeyLivesAtLeastAsLongAsItsLease(t *testing.T) {
 	equal(t, "commands after Stop", s.commands(), "")
 }
 
+func TestLease_OnlyAWriterContinuesTheTimeOfAWriter(t *testing.T) {
+	s := newTestStore(t, longLeases)
+	for name, test := range map[string]struct {
+		changes []func(*Frame)
+		age     time.Duration
+	}{
+		"a writer's lease":            {changes(asLease, leasedUntil(LeaseToWrite, hour)), time.Hour},
+		"a reader's lease":            {changes(asLease, leasedUntil(LeaseToRead, hour)), 0},
+		"a stale value of a writer's": {changes(asStale, leasedUntil(LeaseToWrite, hour)), 0},
+	} {
+		s.put("k", test.changes...)
+		s.ask(LeaseToWrite, "k")
+		f := s.stored("k")
+		near(t, name, micros(s.now()-f.LoadedAt), test.age)
+		equal(t, "the stamp", f.Expires, noOlderRelease)
+	}
+}
+
 func TestLease_ReportsANewerEpoch(t *testing.T) {
 	s := newTestStore(t, nil)
 	for _, value := range []func(*Frame){asGone, asWritten} {

@@ -282,3 +282,15 @@ func TestPayload_TellsNilFromEmptyAndFromCompressed(t *testing.T) {
 	_, flags := newTestStore(t, nil).compressor.compress(make([]byte, 1000))
 	equal(t, "the flags without CompressAbove", flags, 0)
 }
+
+func TestNewStore_WaitersNeedABus(t *testing.T) {
+	s := newTestStore(t, nil)
+	waits := func(wanted bool) bool {
+		return s.redis.NewStore(Settings{Layout: s.Layout, Waits: wanted}).(*redisStore).Waits
+	}
+	equal(t, "the state without a bus", s.redis.BusState(), BusDisabled)
+	equal(t, "waiters announce themselves", waits(true), false)
+	s.listen()
+	equal(t, "the state with one", s.redis.BusState(), BusLive)
+	equal(t, "they do with and without LeaseWait", [2]bool{waits(true), waits(false)}, [2]bool{true, false})
+}

@@ -72,6 +72,17 @@ func TestTags_InvalidatingAllEmptiesTheSet(t *testing.T) {
 	})
 }
 
+func TestTags_FloorSurvivesTrimming(t *testing.T) {
+	g := newTestStore(t, nil).tags(16)
+	var last TagChanges
+	for hash := range uint64(17) {
+		last = g.invalidate(0, hash)
+	}
+	found := g.lookup(0, 16)
+	equal(t, "the floor", found.Floor, last.Floor)
+	equal(t, "the latest tag", found.Tags[16], last.Number)
+}
+
 func TestTags_SinceReturnsPages(t *testing.T) {
 	g := newTestStore(t, nil).tags(16)
 	numbers := []uint64{g.invalidate(0, 1).Number, g.invalidate(0, 2).Number, g.invalidate(0, 3).Number}

@@ -46,7 +46,7 @@ func engineLayer(dir string) int {
 }
 
 // testOnly are the packages that only tests, and each other, may import.
-var testOnly = []string{"internal/dev/redistest", "internal/dev/telemetrytest", "internal/dev/pgtest", "internal/dev/feedtest", "internal/dev/pgproc", "internal/dev/faketime", "cache/cachetest", "cache/internal/suite"}
+var testOnly = []string{"internal/dev/redistest", "internal/dev/telemetrytest", "internal/dev/pgtest", "internal/dev/feedtest", "internal/dev/pgproc", "internal/dev/faketime", "cache/cachetest", "cache/internal/suite", "cache/internal/enginetest"}
 
 // coreModules are the allowed dependencies of the library.
 var coreModules = []string{

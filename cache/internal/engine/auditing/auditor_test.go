@@ -185,6 +185,12 @@ func TestAudit_CountsConsecutiveFailuresOfItsOwnLoads(t *testing.T) {
 		w.Write("present", "v")
 		f.audit(present)
 		Equal(t, "failures after a value has", f.failures(), 0)
+
+		live := newFixture(t, w, LocalOnly) // it has no Hooks.Equal
+		row := live.Copy("present", "v")
+		live.auditor.AuditLoaded(t.Context(), row, &reading.Answer{Row: NewRow("present", "v")})
+		synctest.Wait()
+		Equal(t, "failures to compare a caller's load", live.failures(), 1)
 	})
 }
 
@@ -198,6 +204,8 @@ func TestJudge_DistrustsAnUnprovenLoader(t *testing.T) {
 		Equal(t, "an absence that matches is known", judge(sample{err: base.ErrNotFound}).known, false)
 		Equal(t, "a row that it has found", judge(sample{row: NewRow("missing", "")}).kind, MismatchInserted)
 		Equal(t, "that from a lagging replica is known", judge(sample{row: NewRow("missing", ""), lagging: true}).known, false)
+		hooked := newFixture(t, w, withBackgroundContext)
+		Equal(t, "a loader with its context is trusted", hooked.auditor.trustsLoader(false), true)
 		f.auditor.proven.Store(true)
 		Equal(t, "a match from a lagging replica", judge(sample{err: base.ErrNotFound, lagging: true}).matches(), true)
 		Equal(t, "failures", f.failures(), 0)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/cache/internal/engine/tracking"
 	. "github.com/go-nearside/nearside/cache/internal/enginetest"
 	"github.com/go-nearside/nearside/cache/internal/store"
 )
@@ -13,6 +14,7 @@ import (
 func TestFill_AnswerDescribesTheStoredEntry(t *testing.T) {
 	Run(t, func(t *testing.T, w *World) {
 		f := newFixture(t, w, Tagged, func(s *Setup) { s.Values.TTLFor = func(*base.Row) time.Duration { return TTL / 2 } })
+		w.Sleep(time.Second) // so that the times differ from zero
 		f.Invalidate("k")
 		Is(t, f.Process.InvalidateTag("red"), nil)
 		w.Write("k", "v|red")
@@ -306,5 +308,36 @@ func TestFill_LiveObjectIsConfirmedByItsPlaceholder(t *testing.T) {
 		f.is(f.getWith(t.Context(), &Plan{Loader: f.Loader, Origin: 7}, "k"), "v|red from loader, miss")
 		f.Process.BreakTags()
 		Equal(t, "the tier while the tags are unknown", f.get("k").Tier, base.TierLoader)
+	})
+}
+
+func TestFill_StoreWithoutRedisChecksTheStampOfTheLoad(t *testing.T) {
+	Run(t, func(t *testing.T, w *World) {
+		f := fixtureOf(t, w, w.LocalCache())
+		w.Write("k", "v")
+		f.Invalidate("k")
+		f.get("k")
+		Equal(t, "the entry", f.Stored("k"), "v")
+	})
+}
+
+func TestFill_ResultWithoutALeaseIsNotSentButDropsTheOldCopy(t *testing.T) {
+	Run(t, func(t *testing.T, w *World) {
+		f := newFixture(t, w, Stale, withoutLeaseWait)
+		old := f.expire("k", "old")
+		w.Cache().Lease(store.LeaseToRead, "k")
+		spy := f.Spy()
+		w.Write("k", "new")
+		f.is(f.get("k"), "new from loader, wait")
+		Equal(t, "fills", spy.Calls("Fill"), 0)
+		Equal(t, "the value for errors", f.Local.Stale(f.Address("k").Hash, f.Keys.Of(old), false), nil)
+	})
+}
+
+func TestFill_MissingRowAfterAFailedReadRemovesTheOldEntry(t *testing.T) {
+	Run(t, func(t *testing.T, w *World) {
+		failed := tracking.NewRecorder(w.Cache().Cache)
+		failed.RecordFailedLookup("index", false, false)
+		Equal(t, "it outdates the entries", (&Answer{Err: base.ErrNotFound, Reads: failed}).outdatesEntries(), true)
 	})
 }

@@ -238,3 +238,14 @@ func TestProbe_PendingDeleteRemainsTheReasonForTheLoad(t *testing.T) {
 		Equal(t, "the reason", later.why(), base.WhyBypassed)
 	})
 }
+
+func TestProbe_MissLeavesNothingForTheFlight(t *testing.T) {
+	Run(t, func(t *testing.T, w *World) {
+		f := newFixture(t, w)
+		w.Cache(WithSchema(1)).Put("k", "newer")
+		w.Write("k", "v")
+		f.Spy().After("Read", func() { f.Lose("k") })
+		f.getWith(Consistent(t.Context()), f.plan(), "k")
+		Equal(t, "the entry, which is not a companion", f.Stored("k"), "v")
+	})
+}

@@ -28,9 +28,9 @@ func TestRead_MissTakesOneReadOneLeaseAndOneFill(t *testing.T) {
 		Equal(t, "degraded loads and refreshes", f.Counters.Degraded.Load()+f.Counters.Refreshes.Load(), 0)
 		Equal(t, "flights", f.reader.InFlight(), 0)
 
-		commands := w.Redis.CommandCount()
+		commands := w.Commands()
 		w.Sleep(LeaseTTL)
-		Equal(t, "later commands, such as renewals", w.Redis.CommandCount(), commands)
+		Equal(t, "later commands, such as renewals", w.Commands(), commands)
 	})
 }
 
@@ -66,11 +66,11 @@ func TestRead_UncachedPurposesLeaveBothTiersAlone(t *testing.T) {
 			f.Copy("k", "cached")
 			f.LeaveReplay("k")
 			w.Write("k", "v")
-			commands := w.Redis.CommandCount()
+			commands := w.Commands()
 
 			a := f.is(f.getWith(Consistent(t.Context()), f.planFor(purpose), "k"), "v from loader, "+why)
 			Equal(t, "it skipped the codec", a.unencoded, purpose == Off)
-			Equal(t, "commands", w.Redis.CommandCount(), commands)
+			Equal(t, "commands", w.Commands(), commands)
 			Equal(t, "the copy", Text(f.LocalRow("k")), "cached")
 		})
 	}
@@ -347,5 +347,14 @@ func TestReadLocal_AnswersOnlyWhatTheLocalTierMayServe(t *testing.T) {
 		local.Put("stale", "v").StaleReason = 1
 		Equal(t, "a consistent read without Redis", hits(local, Consistent(t.Context()), "fresh"), true)
 		Equal(t, "that of a stale value", hits(local, Consistent(t.Context()), "stale"), false)
+	})
+}
+
+func TestRead_BackgroundWorkDropsTheCallersContext(t *testing.T) {
+	type request struct{}
+	Run(t, func(t *testing.T, w *World) {
+		f := newFixture(t, w)
+		op := f.read(context.WithValue(t.Context(), request{}, "reused later"), f.plan(), "k")[0]
+		Equal(t, "the value after the call", op.group.Values.Value(request{}), nil)
 	})
 }

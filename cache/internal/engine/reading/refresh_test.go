@@ -43,10 +43,20 @@ func TestRefresh_TakesANewerValueFromRedis(t *testing.T) {
 		f := newFixture(t, w, Refreshing, Tagged)
 		f.age("k", "old")
 		f.Put("k", "new")
-		f.Validity.Epochs.MarkUnverified() // so that it must read the epoch
 		f.refresh("k")
 		Equal(t, "the copy", Text(f.LocalRow("k")), "new")
 		Equal(t, "loads", w.Loads(), 0)
+	})
+}
+
+func TestRefresh_ReadsAnEpochThatIsNotCached(t *testing.T) {
+	Run(t, func(t *testing.T, w *World) {
+		f := newFixture(t, w, Refreshing)
+		f.age("k", "old")
+		w.Write("k", "new")
+		f.Validity.Epochs.MarkUnverified()
+		f.refresh("k")
+		Equal(t, "the entry", f.Stored("k"), "new")
 	})
 }
 
@@ -155,4 +165,12 @@ func TestDoubts_ConcernOneHashUntilItIsInvalidated(t *testing.T) {
 	Equal(t, "a later generation", d.contradicted(1, 6), false)
 	Equal(t, "the same generation", d.contradicted(1, 5), true)
 	Equal(t, "a second time", d.contradicted(1, 5), false)
+}
+
+func TestFoundNothing_IncludesEmptyValues(t *testing.T) {
+	Run(t, func(t *testing.T, w *World) {
+		filler := newFixture(t, w, Holding[[]string]()).reader.resolver.filler
+		Equal(t, "an empty slice", filler.foundNothing(&Answer{Row: NewRow("k", []string{})}), true)
+		Equal(t, "one with an element", filler.foundNothing(&Answer{Row: NewRow("k", []string{""})}), false)
+	})
 }

@@ -238,3 +238,47 @@ func TestMarkLoading_TrackedLeaseProvesNothing(t *testing.T) {
 		Equal(t, "a strict read of it", start(tracked, "c", freshness{since: int64(time.Second)}), loadStart{at: 5})
 	})
 }
+
+func TestWorthJoining_StrictReadSkipsAFlightThatCannotSatisfyIt(t *testing.T) {
+	loading := func(at int64, need freshness) *flight {
+		f := &flight{start: loadStart{at: at}, need: need}
+		f.loading.Store(true)
+		return f
+	}
+	strict, repeated := freshness{since: 10}, freshness{since: 10, repeated: true}
+	for name, test := range map[string]struct {
+		flight *flight
+		need   freshness
+		want   bool
+	}{
+		"a repeated ordinary read":       {loading(9, freshness{}), freshness{repeated: true}, true},
+		"a flight that has yet to load":  {&flight{}, strict, true},
+		"an earlier load":                {loading(9, strict), strict, false},
+		"a later load":                   {loading(10, freshness{}), strict, true},
+		"that after a useless answer":    {loading(10, freshness{}), repeated, false},
+		"a strict one after such":        {loading(10, strict), repeated, true},
+		"an earlier load, without Redis": {loading(9, strict), freshness{since: 10, unverified: true}, true},
+	} {
+		Equal(t, name, test.flight.worthJoining(&test.need), test.want)
+	}
+}
+
+func TestMustRepeat_CallerOfARefusedFlightLoadsItself(t *testing.T) {
+	Run(t, func(t *testing.T, w *World) {
+		var f *fixture
+		f = newFixture(t, w, Loading(func(ctx context.Context, key string) (string, error) {
+			if w.Loads() == 0 { // its read of its own key starts a flight that is refused after a second
+				f.Invalidate(key)
+				f.Spy().Before("Read", func() { time.Sleep(time.Second) })
+				w.Load(ctx, key)
+				f.read(ctx, f.plan(), key)
+			}
+			return "v", nil
+		}))
+		f.start("k")
+		caller := f.start("k")
+		w.Sleep(time.Second + maxPoll)
+		f.is(caller.Result(), "v from loader, miss")
+		Equal(t, "its load is stored", f.Stored("k"), "v")
+	})
+}

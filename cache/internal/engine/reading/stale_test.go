@@ -20,12 +20,13 @@ func TestStale_ReplacesAFailureAndIsKeptBriefly(t *testing.T) {
 	for why, err := range map[base.Why]error{base.WhyFailed: ErrInjected, base.WhyTimeout: context.DeadlineExceeded, base.WhyOverloaded: loadlimit.ErrOverloaded} {
 		Case(t, string(why), func(t *testing.T, w *World) {
 			f := newFixture(t, w, Stale)
+			w.Sleep(time.Second) // so that the times differ from zero
 			origin := f.Put("k", "old").Origin
 			w.Sleep(TTL + time.Second)
 			w.FailLoads(err)
 
 			a := f.is(f.get("k"), "stale old from redis, "+string(why))
-			Equal(t, "the ticket is from after the load", a.ticket > 1, true)
+			Equal(t, "the ticket is from after the load began", a.ticket > 1, true)
 			Equal(t, "counted", f.staleAnswers(why), 1)
 			Equal(t, "recorded ages", f.Process.Recorded.Points(t)["nearside.cache.age{nearside.cache.name=c,nearside.stale=true}"], 1)
 			f.Near("the end of sharing", a.shareUntil, StaleTTL-time.Second)

@@ -223,3 +223,33 @@ func TestChurn_RemembersOneHashForAWhile(t *testing.T) {
 	Equal(t, "at its end", churn.active(1, 10), false)
 	Equal(t, "another hash in its slot", churn.active(1+uint64(len(churn.slots)), 9), false)
 }
+
+func TestNoteStale_KeepsOnlyAnExpiredValue(t *testing.T) {
+	Run(t, func(t *testing.T, w *World) {
+		keeps := func(f *fixture, lookup store.Lookup) bool {
+			var missed flight
+			missed.Lookup = lookup
+			f.reader.resolver.noteStale(&missed)
+			return missed.stale != nil
+		}
+		f := newFixture(t, w)
+		Equal(t, "an expired value", keeps(f, store.Lookup{Stale: true}), true)
+		Equal(t, "a lease", keeps(f, store.Lookup{State: store.StateLeased}), false)
+		Equal(t, "an expired placeholder", keeps(newFixture(t, w, LocalOnly), store.Lookup{Stale: true}), false)
+	})
+}
+
+func TestMayHedge_NeedsALeaseAndTheServersTime(t *testing.T) {
+	Run(t, func(t *testing.T, w *World) {
+		f := newFixture(t, w)
+		may := func(state store.State) bool {
+			slow := &flight{hedge: true}
+			slow.State = state
+			return f.reader.resolver.mayHedge(slow)
+		}
+		Equal(t, "a lease", may(store.StateLeased), true)
+		Equal(t, "a miss", may(store.StateMiss), false)
+		f.Client.Clock.Doubt()
+		Equal(t, "a lease without the time", may(store.StateLeased), false)
+	})
+}

@@ -82,8 +82,9 @@ func TestList_KeepsTheOwnTagsOfItsRow(t *testing.T) {
 		Equal(t, "the list", tracking.ListOf(row.Tags), list)
 		Equal(t, "the own tags", tracking.OwnTags(row.Tags), own)
 		Equal(t, "their number", row.Tags.Len(), 2)
+		Equal(t, "the row is valid", row.Tags.Valid(), true)
 		Is(t, f.inner.Process.InvalidateTag("red"), nil)
-		Equal(t, "the row is valid", row.Tags.Valid(), false)
+		Equal(t, "it is valid after an invalidation", row.Tags.Valid(), false)
 		Equal(t, "its dependencies are unchanged", list.Unchanged(), true)
 	})
 }

@@ -174,9 +174,9 @@ func TestVerify_ReadsEachInnerKeyOnce(t *testing.T) {
 		f := newFixture(t, w)
 		entry := f.built(f.hit("k", "v"))
 		verify := func() (commands int) {
-			before := w.Redis.CommandCount()
+			before := w.Commands()
 			f.outer.Verifier.Verify(t.Context(), ordinary, entry, entry, entry)
-			return w.Redis.CommandCount() - before
+			return w.Commands() - before
 		}
 		Equal(t, "commands with a local copy", verify(), 0)
 		f.forget("k")

@@ -52,7 +52,7 @@ func TestAdd_OfferIsStoredLikeALoad(t *testing.T) {
 	Run(t, func(t *testing.T, w *World) {
 		f := newFixture(t, w)
 		f.Invalidate("k")
-		w.Sleep(time.Hour)
+		w.Sleep(time.Second) // so that the times differ from zero
 		ctx, session := InSession(t.Context())
 		f.has(f.changeRow(ctx, Add, NewRow("k", "v")), true, nil)
 
@@ -82,7 +82,7 @@ func TestAdd_OnlyCopyIsStoredLikeASet(t *testing.T) {
 		Equal(t, "the delete is pending after a Take", f.Pending.Has(f.Address("k").Physical), false)
 
 		local := fixtureOf(t, w, w.LocalCache(WithoutLoader))
-		local.Invalidate("k")
+		Is(t, local.Invalidator.InvalidateAll(t.Context()), nil)
 		local.has(local.change(Add, "k", "v"), true, nil)
 		Equal(t, "without Redis", local.Stored("k"), "v")
 	})

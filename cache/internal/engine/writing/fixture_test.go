@@ -3,7 +3,6 @@ package writing
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
@@ -80,8 +79,7 @@ func (f *fixture) race(method string, other func()) *Spy {
 // staysIdle checks that nothing more is sent, such as the renewal of a lease.
 func (f *fixture) staysIdle() {
 	f.t.Helper()
-	synctest.Wait()
-	commands := f.w.Redis.CommandCount()
+	commands := f.w.Commands()
 	f.w.Sleep(LeaseTTL)
-	Equal(f.t, "later commands", f.w.Redis.CommandCount()-commands, 0)
+	Equal(f.t, "later commands", f.w.Commands()-commands, 0)
 }

@@ -21,7 +21,7 @@ func TestSet_CopyDescribesTheStoredEntry(t *testing.T) {
 		f := newFixture(t, w, Tagged)
 		f.Invalidate("k")
 		spy := f.Spy()
-		w.Sleep(time.Hour)
+		w.Sleep(time.Second) // so that the times differ from zero
 		Is(t, f.set("k", "v"), nil)
 
 		row, stored := f.LocalRow("k"), f.Lookup("k")
@@ -162,6 +162,13 @@ func TestSet_OnlyCopyFollowsAnInvalidateAllWhoseMessageIsLate(t *testing.T) {
 		Is(t, f.set("k", "v"), nil)
 		Equal(t, "the entry", other.Stored("k"), "v")
 		Equal(t, "fills", spy.Calls("Fill"), 1)
+
+		commands := func(f *fixture) int {
+			before := w.Commands()
+			Is(t, f.set("k", "v"), nil)
+			return w.Commands() - before
+		}
+		Equal(t, "the commands of an undisturbed write, with the read of its epoch", commands(f), 3)
 	})
 }
 
