@@ -163,7 +163,7 @@ func Holding[V any]() Option {
 	return Loading(func(context.Context, string) (zero V, err error) { return zero, nil })
 }
 
-// These options each turn one feature on or off.
+// Each of these options turns one feature on or off.
 
 func WithoutLoader(s *Setup) { s.Loader = nil }
 func WithoutLocal(s *Setup)  { s.Policy.LocalTTL = base.Off }

@@ -3,7 +3,6 @@ package store
 import (
 	"strings"
 	"testing"
-	"time"
 )
 
 func TestCutoff_CoversWhatItDeletes(t *testing.T) {
@@ -95,22 +94,3 @@ func TestDelete_AsksForTheTimeOfACutoffThatHasOnlyAnAge(t *testing.T) {
 	equal(t, "the result without the time", outcomes[0], Outcome{Err: errReply, At: OnlyLoaded.Server})
 	equal(t, "the values that are then left", [2]bool{s.exists("written"), s.exists("loaded")}, [2]bool{true, false})
 }
-
-func (t *testStore) physical(keys ...string) (all []string) {
-	for _, key := range keys {
-		all = append(all, t.Prefix+key)
-	}
-	return all
-}
-
-func (t *testStore) mustDelete(cutoffs []Cutoff, keys ...string) []Outcome {
-	t.t.Helper()
-	outcomes, err := t.Delete(t.t.Context(), t.redis.Write.Do, t.physical(keys...), cutoffs)
-	equal(t.t, "the error of the delete", err, nil)
-	for _, outcome := range outcomes {
-		equal(t.t, "the error of a key", outcome.Err, nil)
-	}
-	return outcomes
-}
-
-func withLag(s *Settings) { s.ReplicaLag = time.Hour }

@@ -218,6 +218,28 @@ func (t *testStore) ttl(key string) time.Duration {
 	return t.server.Admin().PTTL(t.t.Context(), t.Prefix+key).Val()
 }
 
+func (t *testStore) physical(keys ...string) (all []string) {
+	for _, key := range keys {
+		all = append(all, t.Prefix+key)
+	}
+	return all
+}
+
+func (t *testStore) mustDelete(cutoffs []Cutoff, keys ...string) []Outcome {
+	t.t.Helper()
+	outcomes, err := t.Delete(t.t.Context(), t.redis.Write.Do, t.physical(keys...), cutoffs)
+	equal(t.t, "the error of the delete", err, nil)
+	for _, outcome := range outcomes {
+		equal(t.t, "the error of a key", outcome.Err, nil)
+	}
+	return outcomes
+}
+
+// lose deletes a key without a message.
+func (t *testStore) lose(key string) { t.server.Admin().Del(t.t.Context(), t.Prefix+key) }
+
+func changes(all ...func(*Frame)) []func(*Frame) { return all }
+
 // These functions change the result of frame.
 
 func asCompact(f *Frame)  { f.compact = true }
@@ -240,6 +262,8 @@ func asLease(f *Frame) {
 }
 
 func longLeases(s *Settings) { s.LeaseTTL = 10 * time.Hour }
+
+func withLag(s *Settings) { s.ReplicaLag = time.Hour }
 
 func equal[T comparable](t testing.TB, what string, got, want T) {
 	t.Helper()

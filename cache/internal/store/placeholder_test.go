@@ -69,7 +69,7 @@ func TestPlaceholders_FillReplacesOnlyTheOneOfItsLoad(t *testing.T) {
 	equal(t, "its own", after(func() {}), 8)
 	equal(t, "another one", after(func() { s.put("k", func(f *Frame) { f.Fill = 6 }) }), 6)
 	equal(t, "an expired one", after(func() { s.put("k", asStale) }), 7)
-	equal(t, "none", after(func() { s.mustLose("k") }), 0)
+	equal(t, "none", after(func() { s.lose("k") }), 0)
 }
 
 func TestPlaceholders_WritesUseLeasesButNoVersions(t *testing.T) {

@@ -104,7 +104,7 @@ func TestScripts_ReportAMessageThatMayNotBePublished(t *testing.T) {
 	unpublished("a new epoch", err)
 	withEachFillScript(s, func(fill func(*Request, func(*Fill)) *Fill) {
 		unpublished("a Set", fill(s.ask(LeaseToWrite, "k"), func(*Fill) {}).Err)
-		s.mustLose("loaded")
+		s.lose("loaded")
 		lease := s.ask(LeaseToRead, "loaded")
 		s.ask(LeaseToRead, "loaded")
 		equal(t, "a load with a waiter", fill(lease, func(*Fill) {}).Err, nil)

@@ -30,15 +30,12 @@ func (t *testStore) knowExactTime() {
 	t.redis.Clock.Observe(server+hour, now, now)
 }
 
-// mustLose deletes a key without a message.
-func (t *testStore) mustLose(key string) { t.server.Admin().Del(t.t.Context(), t.Prefix+key) }
-
 func TestFill_StoresEveryFieldInEachFormat(t *testing.T) {
 	for _, format := range []Format{FormatCompact, FormatCompatible} {
 		s := newTestStore(t, func(c *Settings) { c.Tagged = true })
 		s.redis.Format = format
 		withEachFillScript(s, func(fill func(*Request, func(*Fill)) *Fill) {
-			s.mustLose("k")
+			s.lose("k")
 			lease := s.ask(LeaseToWrite, "k")
 			lease.Granted.At += 5 * hour // an estimate may be ahead
 			sent := fill(lease, func(f *Fill) {
@@ -66,7 +63,7 @@ func TestFill_StoresEveryFieldInEachFormat(t *testing.T) {
 func TestFill_SlowLoadDoesNotShortenTheTTL(t *testing.T) {
 	s := newTestStore(t, nil)
 	withEachFillScript(s, func(fill func(*Request, func(*Fill)) *Fill) {
-		s.mustLose("k")
+		s.lose("k")
 		lease := s.ask(LeaseToRead, "k")
 		lease.Granted.At -= hour / 2
 		sent := fill(lease, func(*Fill) {})
@@ -98,7 +95,7 @@ func TestFill_ComparesVersionsByteByByte(t *testing.T) {
 	inEachFormat(t, func(t *testing.T, in format) {
 		s := newTestStore(t, nil).write(in)
 		withEachFillScript(s, func(fill func(*Request, func(*Fill)) *Fill) {
-			s.mustLose("k")
+			s.lose("k")
 			for _, step := range []struct {
 				version, replaces uint64
 				want              error
@@ -127,13 +124,13 @@ func TestFill_PublishesWritesAlwaysAndLoadsForWaiters(t *testing.T) {
 			{mode: LeaseToWrite, want: "keys k"},
 			{mode: LeaseToWrite, lost: true, want: "keys k"}, // the message has a sequence number
 		} {
-			s.mustLose("k")
+			s.lose("k")
 			lease := s.ask(test.mode, "k")
 			if test.awaited {
 				s.ask(LeaseToRead, "k")
 			}
 			if test.lost {
-				s.mustLose("k")
+				s.lose("k")
 			}
 			equal(t, "the lease was lost", fill(lease, func(*Fill) {}).Err == ErrLeaseLost, test.lost)
 			equal(t, fmt.Sprintf("%+v", test), messages(), test.want)
@@ -147,7 +144,7 @@ func TestFill_BatchWakesItsWaitersWithOneMessage(t *testing.T) {
 	fillAll := func(mode LeaseMode, clock func()) string {
 		var fills []*Fill
 		for _, key := range []string{"a", "b", "alone"} {
-			s.mustLose(key)
+			s.lose(key)
 			fills = append(fills, fillOf(s.ask(mode, key)))
 			if key != "alone" {
 				s.ask(LeaseToRead, key)
@@ -185,7 +182,7 @@ func TestFill_OverlappingWriteNeverReplacesALaterOne(t *testing.T) {
 		}
 		// begin returns the lease of a write of an absent key.
 		begin := func() *Request {
-			s.mustLose("k")
+			s.lose("k")
 			return s.ask(LeaseToWrite, "k")
 		}
 

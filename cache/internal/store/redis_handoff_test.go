@@ -38,7 +38,7 @@ func TestHandOff_GoesOnceToAWaiterThatHasNoEntry(t *testing.T) {
 		s.Read(t.Context(), []*Request{r}, ReadOptions{})
 		return r
 	}
-	s.mustLose("k")
+	s.lose("k")
 	holder.Granted.At += hour // an estimate may be ahead
 	holder.companionOf = 7
 

@@ -10,8 +10,6 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-func changes(all ...func(*Frame)) []func(*Frame) { return all }
-
 func TestLease_DecidesByWhatIsStored(t *testing.T) {
 	reader, writer := leasedUntil(LeaseToRead, hour), leasedUntil(LeaseToWrite, hour)
 	type result struct {
@@ -172,7 +170,7 @@ func TestLease_UsesSetOnlyForAReadOfAnAbsentKey(t *testing.T) {
 		between()
 		s.commands()
 		s.Lease(t.Context(), mode, []*Request{r})
-		defer s.mustLose("k")
+		defer s.lose("k")
 		s.is(r, want, string(mode))
 		return s.commands()
 	}

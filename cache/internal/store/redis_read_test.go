@@ -116,7 +116,7 @@ func TestReadOrLease_LeasesWhileMostReadsMiss(t *testing.T) {
 	s := newTestStore(t, longLeases)
 	s.put("hit")
 	read := func(key string) (state State, commands string) {
-		s.mustLose("absent")
+		s.lose("absent")
 		r := &Request{Physical: s.Prefix + key, Epoch: 1}
 		s.commands()
 		s.ReadOrLease(t.Context(), r, false)
@@ -199,7 +199,7 @@ func TestCompanion_IsValidWhileTheNewerEntryIsStored(t *testing.T) {
 
 		newer(s, 2)
 		s.is(s.read("k"), StateMiss, "after another entry")
-		s.mustLose("k")
+		s.lose("k")
 		s.Read(t.Context(), []*Request{single}, ReadOptions{})
 		equal(t, "a request that is used again is a companion", single.IsCompanion(), false)
 	}

@@ -38,7 +38,7 @@ func TestSwap_SetsTheTimesOfItsValue(t *testing.T) {
 		"one with a deadline":    {present: true, change: func(w *Swap) { w.Expires = int64(3 * time.Hour) }, loaded: -time.Hour, fresh: 3 * time.Hour, message: "keys k"},
 		"one that keeps the TTL": {present: true, change: func(w *Swap) { w.KeepExpiry = true }, loaded: -time.Hour, fresh: time.Hour, message: "keys k"},
 	} {
-		s.mustLose("k")
+		s.lose("k")
 		if test.present {
 			s.put("k")
 		}

@@ -44,13 +44,13 @@ func TestTags_NumbersNeverFallBelowWhatACallerHasSeen(t *testing.T) {
 	equal(t, "the next invalidation", g.invalidate(0, 1).Number, future+1)
 	equal(t, "that of a caller that has seen more", g.invalidate(future+5, 1).Number, future+6)
 
-	for name, lose := range map[string]func(){
+	for name, damage := range map[string]func(){
 		"a list":        func() { s.putList(g.key) },
 		"no floor":      func() { s.server.Admin().ZRem(t.Context(), g.key, "floor") },
 		"an absent set": func() { s.server.Admin().Del(t.Context(), g.key) },
 	} {
 		g.invalidate(0, 1)
-		lose()
+		damage()
 		found := g.lookup(future+100, 1)
 		equal(t, name+": the floor", found.Floor, future+101)
 		equal(t, name+": old tags", len(found.Tags), 0)

@@ -275,7 +275,8 @@ func TestAuditResults_SamplesOnlyHits(t *testing.T) {
 		if n := w.Loads(); n < 22 || n > 28 {
 			t.Errorf("%d of 100 hits were audited", n)
 		}
-		Equal(t, "batches begin at different serial numbers", f.auditor.FirstSerial() != f.auditor.FirstSerial(), true)
+		first, second := f.auditor.FirstSerial(), f.auditor.FirstSerial()
+		Equal(t, "batches begin at different serial numbers", first != second, true)
 	})
 }
 

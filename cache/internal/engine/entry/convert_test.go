@@ -62,7 +62,8 @@ func TestAdmit_WarnsOnceOfLargeValues(t *testing.T) {
 func TestDigest_IsEqualOnlyForEncodedValues(t *testing.T) {
 	Run(t, func(t *testing.T, w *World) {
 		repeats := func(c *Cache) bool {
-			return c.Entries.Digest(encode(t, c, "v"), false) == c.Entries.Digest(encode(t, c, "v"), false)
+			first := c.Entries.Digest(encode(t, c, "v"), false)
+			return c.Entries.Digest(encode(t, c, "v"), false) == first
 		}
 		Equal(t, "encoded values", repeats(w.Cache()), true)
 		Equal(t, "live objects", repeats(w.Cache(LocalOnly)), false)

@@ -154,7 +154,7 @@ func TestWait_ContinuesForCallersWithAStaleValue(t *testing.T) {
 			w.Write("k", "new")
 			release := w.HoldLoad()
 			call := Start(t, func() *Op { return f.read(t.Context(), f.plan(), "k")[0] })
-			if deleted { // and leased again
+			if deleted {
 				f.Lose("k")
 				w.Sleep(minPoll)
 			}
