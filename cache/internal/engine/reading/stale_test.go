@@ -26,7 +26,6 @@ func TestStale_ReplacesAFailureAndIsKeptBriefly(t *testing.T) {
 			w.FailLoads(err)
 
 			a := f.is(f.get("k"), "stale old from redis, "+string(why))
-			Equal(t, "the ticket is from after the load began", a.ticket > 1, true)
 			Equal(t, "counted", f.staleAnswers(why), 1)
 			Equal(t, "recorded ages", f.Process.Recorded.Points(t)["nearside.cache.age{nearside.cache.name=c,nearside.stale=true}"], 1)
 			f.Near("the end of sharing", a.shareUntil, StaleTTL-time.Second)
@@ -67,7 +66,9 @@ func TestStale_ServesTheLaterOfBothTiers(t *testing.T) {
 			test.prepare(f)
 			w.Sleep(TTL + time.Second)
 			w.FailLoads(ErrInjected)
-			f.is(f.get("k"), "stale "+test.want+", failed")
+			arrived := f.Verifier.LastTicket()
+			a := f.is(f.get("k"), "stale "+test.want+", failed")
+			Equal(t, "the ticket is from after the caller's arrival", a.ticket > arrived, true)
 		})
 	}
 }

@@ -2,6 +2,7 @@ package read
 
 import (
 	"context"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -13,7 +14,7 @@ import (
 // TestNilPointer_IsCachedLikeAMissingRow checks that a row that is inserted without an invalidation appears after
 // NegativeTTL, although the loader has reported its absence as (nil, nil).
 func TestNilPointer_IsCachedLikeAMissingRow(t *testing.T) {
-	halfHour := func(int, *Article) time.Duration { return 30 * time.Minute }
+	oneMinute := func(int, *Article) time.Duration { return time.Minute }
 	for name, c := range map[string]struct {
 		policy   cache.Policy
 		hooks    cache.Hooks[int, *Article]
@@ -24,29 +25,32 @@ func TestNilPointer_IsCachedLikeAMissingRow(t *testing.T) {
 		"NegativeTTL off":  {policy: cache.Policy{NegativeTTL: cache.Off}},
 		"live object":      {policy: cache.Policy{LocalOnly: true}, lifetime: 30 * time.Second},
 		"tracked":          {policy: cache.Policy{TrackDependencies: true}, lifetime: 30 * time.Second},
-		"TTLFor overrides": {hooks: cache.Hooks[int, *Article]{TTLFor: halfHour}, lifetime: 30 * time.Minute},
+		"TTLFor overrides": {hooks: cache.Hooks[int, *Article]{TTLFor: oneMinute}, lifetime: time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
 			InFakeTimeInBothModes(t, func(t *testing.T, client *cache.Client) {
-				inserted := time.Now().Add(time.Millisecond)
-				load := func(context.Context, int) (*Article, error) {
-					if time.Now().Before(inserted) {
-						return nil, nil
-					}
-					return &Draft, nil
-				}
-				c.policy.TTL, c.policy.Jitter = time.Hour, cache.Off
+				var row atomic.Pointer[Article]
+				load := func(context.Context, int) (*Article, error) { return row.Load(), nil }
+				c.policy.TTL = time.Hour
+				c.policy.Jitter = cache.Off
 				articles := MustNew(t, client, "article", cache.Single(load), c.policy, c.hooks)
-				for _, step := range []struct {
-					pause time.Duration
-					found bool
-				}{{0, false}, {c.lifetime - time.Second, false}, {2 * time.Second, true}} {
-					time.Sleep(step.pause)
-					one, many := Must(articles.Get(t.Context(), 1)), Must(articles.GetMany(t.Context(), []int{1, 2}))
-					if (one != nil) != step.found || (many[2] != nil) != step.found || len(many) != 2 {
-						t.Fatalf("%v after the insert: %v and %v", time.Since(inserted), one, many)
+				expect := func(when string, found bool) {
+					t.Helper()
+					one := Must(articles.Get(t.Context(), 1))
+					many := Must(articles.GetMany(t.Context(), []int{1, 2}))
+					if (one != nil) != found || (many[2] != nil) != found || len(many) != 2 {
+						t.Fatalf("%s: got %v and %v", when, one, many)
 					}
 				}
+
+				expect("before the insert", false)
+				row.Store(&Draft)
+				if c.lifetime > 0 {
+					time.Sleep(c.lifetime - time.Second)
+					expect("while the absence is cached", false)
+					time.Sleep(2 * time.Second)
+				}
+				expect("once no absence is cached", true)
 			})
 		})
 	}
@@ -79,7 +83,7 @@ func TestNilPointer_WrittenValueKeepsItsTTL(t *testing.T) {
 	InFakeTimeInBothModes(t, func(t *testing.T, client *cache.Client) {
 		c := MustNew[int, *Article](t, client, "article", nil, cache.Policy{TTL: time.Hour})
 		MustDo(t, c.Set(t.Context(), 1, nil))
-		time.Sleep(30 * time.Minute)
+		time.Sleep(time.Minute) // twice the default NegativeTTL
 		if got, err := c.Get(t.Context(), 1); got != nil || err != nil {
 			t.Errorf("got %v, %v", got, err)
 		}
