@@ -49,6 +49,9 @@ func newClient(s *server, budget time.Duration) *Client {
 // Topology describes the server.
 func (c *Client) Topology() *Topology { return c.server.topology }
 
+// Clustered reports whether Redis is a cluster.
+func (c *Client) Clustered() bool { return c.server.topology.Clustered }
+
 // Budget returns the timeout of a round trip.
 func (c *Client) Budget() time.Duration { return c.budget }
 
@@ -70,7 +73,7 @@ func (c *Client) DoIgnoringBreaker(ctx context.Context, cmds ...*Command) error 
 
 // Repeat is like DoIgnoringBreaker for commands that may run twice, which lets a single one bypass the queue.
 func (c *Client) Repeat(ctx context.Context, cmds ...*Command) error {
-	if len(cmds) != 1 || c.Topology().Clustered {
+	if len(cmds) != 1 || c.Clustered() {
 		return c.do(ctx, cmds, ignoreBreaker)
 	}
 	return c.do(ctx, cmds, ignoreBreaker|repeatable)
@@ -80,7 +83,7 @@ func (c *Client) do(ctx context.Context, cmds []*Command, flags callFlags) error
 	if err := ctx.Err(); err != nil || len(cmds) == 0 {
 		return err
 	}
-	if c.Topology().Clustered {
+	if c.Clustered() {
 		return c.clusterDo(ctx, cmds, flags)
 	}
 	return c.root.do(ctx, cmds, flags)
@@ -91,7 +94,7 @@ func (c *Client) Get(ctx context.Context, key string) (string, error) {
 	if err := ctx.Err(); err != nil {
 		return "", err
 	}
-	if c.Topology().Clustered {
+	if c.Clustered() {
 		return c.clusterGet(ctx, key)
 	}
 	return c.root.get(ctx, key)
@@ -103,7 +106,7 @@ func (c *Client) GetMany(ctx context.Context, keys []string, valueSize int64, re
 	if err := ctx.Err(); err != nil || len(keys) == 0 {
 		return err
 	}
-	if c.Topology().Clustered {
+	if c.Clustered() {
 		return c.clusterGetMany(ctx, keys, valueSize, reads)
 	}
 	return c.root.getMany(ctx, keys, valueSize, reads)

@@ -13,7 +13,6 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
 	"github.com/go-nearside/nearside/cache/internal/engine/tracking"
 	"github.com/go-nearside/nearside/cache/internal/engine/writing"
-	"github.com/go-nearside/nearside/invalidation"
 )
 
 // Runtime is the state that the engines of one client share.
@@ -68,7 +67,7 @@ func New(rt *Runtime, config base.Config, loader loading.Loader, newOp func() *r
 }
 
 // Subscribe applies the cache's bus messages until stop is called.
-func (e *Engine) Subscribe(bus *invalidation.Bus) (stop func()) {
+func (e *Engine) Subscribe(bus tiers.Bus) (stop func()) {
 	return e.Invalidator.Subscribe(bus, e.Reader.Wake)
 }
 

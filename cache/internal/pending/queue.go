@@ -35,11 +35,20 @@ type Target interface {
 	Send(ctx context.Context, do store.Sender, keys []string, cutoffs []store.Cutoff) (perKey []store.Outcome, batch store.Outcome)
 }
 
+// Redis is the part of transport.Client that the queues use. The interface keeps the client types of go-redis out of
+// this package; see "Compile time" in docs/design.md.
+type Redis interface {
+	Do(context.Context, ...*transport.Command) error
+	DoIgnoringBreaker(context.Context, ...*transport.Command) error
+	Recovered() <-chan struct{}
+	Clustered() bool
+}
+
 // Runtime is shared by the queues of one client.
 type Runtime struct {
 	Clock          *servertime.Clock
 	Log            *slog.Logger
-	Redis          *transport.Client // nil for a client without Redis
+	Redis          Redis // nil for a client without Redis
 	Sends, Retries *group.Group
 	Closing        <-chan struct{}
 	RetryInterval  time.Duration

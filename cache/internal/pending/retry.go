@@ -62,6 +62,9 @@ func (q *Queue) retryLoop() {
 // Flush retries at least once and for up to d, and returns the number of invalidations left. One
 // attempt is not enough, because go-redis dials only once a second after an outage.
 func (q *Queue) Flush(ctx context.Context, d time.Duration) (left int) {
+	if q.rt.Redis == nil { // Submit has applied each invalidation itself
+		return 0
+	}
 	left = q.retry(ctx, q.rt.Redis.DoIgnoringBreaker, false)
 	end := time.Now().Add(d)
 	for left > 0 && time.Now().Before(end) {

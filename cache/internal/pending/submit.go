@@ -126,7 +126,7 @@ func (q *Queue) mayGroup(keys []string) bool {
 	if len(keys) == 0 || len(keys) >= transport.MaxBatch {
 		return false
 	}
-	return q.OneNode || !q.rt.Redis.Topology().Clustered
+	return q.OneNode || !q.rt.Redis.Clustered()
 }
 
 // add adds a call to a submission that has not started, and returns the position of its keys.

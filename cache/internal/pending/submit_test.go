@@ -76,6 +76,9 @@ func TestSubmit_WithoutRedisSendsInTheCaller(t *testing.T) {
 			f.t.Errorf("results %v", results)
 		}
 		f.want("send a b")
+		if left := f.Flush(f.t.Context(), time.Second); left != 0 {
+			f.t.Errorf("Flush left %d invalidations", left)
+		}
 		f.close()
 		if results := f.submit(); !slices.Equal(results, []error{ErrClosed}) {
 			f.t.Errorf("after Close, results %v", results)

@@ -3,7 +3,6 @@ package store
 import (
 	"context"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/go-nearside/nearside/internal/detach"
@@ -113,67 +112,4 @@ func (s *redisStore) runScripts(ctx context.Context, commands []*transport.Comma
 		}
 	}
 	return err
-}
-
-// Renewal renews leases after each third of their TTL. Most loads end sooner, so it uses a goroutine only then.
-type Renewal struct {
-	store *redisStore
-	ctx   context.Context
-	held  []HeldLease
-
-	mu    sync.Mutex
-	timer *time.Timer // guarded by mu; nil once stopped
-}
-
-func (s *redisStore) KeepRenewed(ctx context.Context, held []HeldLease) *Renewal {
-	if len(held) == 0 {
-		return nil
-	}
-	n := &Renewal{store: s, ctx: detach.Trace(ctx), held: held}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	age := time.Duration(s.redis.Clock.Now() - held[0].asked)
-	n.timer = time.AfterFunc(max(0, s.LeaseTTL/3-age), func() { s.redis.Deletes.Go(n.renew) })
-	return n
-}
-
-// Stop ends the renewals. n may be nil or already stopped.
-func (n *Renewal) Stop() {
-	if n == nil {
-		return
-	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.timer != nil {
-		n.timer.Stop()
-		n.timer = nil
-	}
-}
-
-func (n *Renewal) stopped() bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.timer == nil
-}
-
-// renew ignores lost leases, because their fills will be refused.
-func (n *Renewal) renew() {
-	if n.stopped() {
-		return
-	}
-	s := n.store
-	next := time.Now().Add(s.LeaseTTL / 3)
-	transport.InBatches(len(n.held), func(from, to int) error {
-		commands := make([]*transport.Command, 0, to-from)
-		for _, h := range n.held[from:to] {
-			commands = append(commands, renewScript.Command(n.ctx, h.key, h.token.text(), s.leaseMillis))
-		}
-		return s.runScripts(n.ctx, commands)
-	})
-
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.timer != nil {
-		n.timer.Reset(time.Until(next))
-	}
 }

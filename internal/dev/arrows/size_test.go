@@ -46,3 +46,28 @@ func TestBuild_ValueTypeAddsLittleCode_Long(t *testing.T) {
 		t.Errorf("want between 1 and %d bytes", limit)
 	}
 }
+
+// See "Compile time" in docs/design.md.
+func TestBuild_EngineHasNoMethodsOfRedisClients_Long(t *testing.T) {
+	// The store uses such a client, which shows that the check would notice one.
+	const store = module + "/cache/internal/store"
+	list := exec.Command("go", "list", "-C", root, "-export", "-f", "{{.ImportPath}} {{.Export}}", store,
+		"./cache/internal/engine/...", "./cache/internal/mode", "./cache/internal/pending", "./cache/internal/validity")
+	list.Stderr = os.Stderr
+	archives, err := list.Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for line := range strings.Lines(string(archives)) {
+		pkg, archive, _ := strings.Cut(strings.TrimSpace(line), " ")
+		symbols, err := exec.Command("go", "tool", "nm", archive).Output()
+		if err != nil {
+			t.Fatalf("%s: %v", pkg, err)
+		}
+		got := strings.Contains(string(symbols), "go-redis/v9.baseClient")
+		if want := pkg == store; got != want {
+			t.Errorf("%s contains the methods of redis.Client: %v, want %v", pkg, got, want)
+		}
+	}
+}

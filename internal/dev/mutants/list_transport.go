@@ -54,7 +54,7 @@ var transportMutants = []mutant{
 	},
 	{
 		name:  "group commit combines the keys of different cluster nodes",
-		edits: []edit{{"cache/internal/pending/submit.go", "return q.OneNode || !q.rt.Redis.Topology().Clustered", "return true"}},
+		edits: []edit{{"cache/internal/pending/submit.go", "return q.OneNode || !q.rt.Redis.Clustered()", "return true"}},
 		test:  "TestTransport_PausedNodeDoesNotDelayOtherInvalidations$",
 	},
 	{

@@ -112,9 +112,15 @@ func (t *Tiers) evictInvalidated(encoded string) {
 	t.Evict(hash)
 }
 
+// Bus is the part of invalidation.Bus that a cache uses. The interface keeps the client types of go-redis out of the
+// engine; see "Compile time" in docs/design.md.
+type Bus interface {
+	Subscribe(name string, handler invalidation.Handler) (stop func())
+}
+
 // Subscribe applies the messages of other processes until stop is called. wake is called with the keys whose leases
 // have ended. The client handles gaps.
-func (v *Invalidator) Subscribe(bus *invalidation.Bus, wake func(encoded []string)) (stop func()) {
+func (v *Invalidator) Subscribe(bus Bus, wake func(encoded []string)) (stop func()) {
 	t := v.tiers
 	handler := invalidation.Handler{
 		Inline: true, // a received invalidation must apply to every later read
