@@ -323,4 +323,9 @@ var cacheMutants = []mutant{
 		edits: []edit{{"cache/internal/store/frame_compact.go", "\t\tsectionVersion:      f.Version,\n", ""}},
 		test:  "TestStore_HigherVersionIsProtectedUntilInvalidated$", in: "./cache/internal/store",
 	},
+	{
+		name:  "only a loader's own chain is checked for deadlocks",
+		edits: []edit{{"cache/internal/engine/loading/deadlock.go", "\t\tg.waitsFor[other]++\n", ""}},
+		test:  "TestNested_BatchesThatNeedEachOther",
+	},
 }

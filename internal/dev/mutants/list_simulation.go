@@ -54,7 +54,7 @@ var simulationMutants = []mutant{
 	},
 	{
 		name:  "a batch that leaves keys out",
-		edits: []edit{{"cache/keyed.go", "\t\t\tfound(key, a.Row)\n", "\t\t\tif a.Tier != engine.TierRedis {\n\t\t\t\tfound(key, a.Row)\n\t\t\t}\n"}},
+		edits: []edit{{"cache/keyed.go", "\t\t\tfound(key, a.Row)\n", "\t\t\tif a.Tier != base.TierRedis {\n\t\t\t\tfound(key, a.Row)\n\t\t\t}\n"}},
 	},
 	{
 		name:  "a collision of generations removes a local entry",
@@ -79,10 +79,6 @@ var simulationMutants = []mutant{
 	{
 		name:  "a slow load is shared beyond the bound while the bus is down",
 		edits: []edit{{"cache/internal/engine/reading/sharing.go", "!op.need.strict() && r.tooOld(", "!op.need.strict() && arrived.maxAge != r.Client.Heartbeat && r.tooOld("}},
-	},
-	{
-		name:  "only a loader's own chain is checked for deadlocks",
-		edits: []edit{{"cache/internal/engine/loading/deadlock.go", "\t\tg.waitsFor[other]++\n", ""}},
 	},
 	{
 		name:  "lookups of an unknown key bypass MaxLoads",
