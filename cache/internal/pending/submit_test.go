@@ -152,8 +152,7 @@ func TestGroup_IsRetriedWithTheTimeOfItsLastCall(t *testing.T) {
 		time.Sleep(f.delay * 3 / 4)
 		go f.submit("b")
 		f.sends()
-		time.Sleep(interval / 2)
-		f.want("send a@1ms")
+		f.wantRetry("send a@1ms")
 	})
 }
 
