@@ -93,7 +93,7 @@ func newLocker(rdbs []redis.UniversalClient, options Options) (*Locker, error) {
 	for _, rdb := range rdbs {
 		n := newNode(rdb, options.Budget)
 		l.nodes = append(l.nodes, n)
-		l.cluster = l.cluster || n.calls.Topology().Clustered
+		l.cluster = l.cluster || n.calls.Clustered()
 	}
 	return l, nil
 }

@@ -95,7 +95,7 @@ type node struct {
 
 func newNode(rdb redis.UniversalClient, budget time.Duration) *node {
 	n := &node{rdb: rdb, releases: releases{more: make(chan struct{}, 1)}, calls: transport.New(rdb, budget), clocks: make([]*servertime.Clock, 1)}
-	if n.calls.Topology().Clustered {
+	if n.calls.Clustered() {
 		n.clocks = make([]*servertime.Clock, 16)
 	}
 	for i := range n.clocks {

@@ -236,7 +236,11 @@ func (t *testStore) mustDelete(cutoffs []Cutoff, keys ...string) []Outcome {
 }
 
 // lose deletes a key without a message.
-func (t *testStore) lose(key string) { t.server.Admin().Del(t.t.Context(), t.Prefix+key) }
+func (t *testStore) lose(key string) {
+	t.t.Helper()
+	err := t.server.Admin().Del(t.t.Context(), t.Prefix+key).Err()
+	equal(t.t, "the error of DEL", err, nil)
+}
 
 func changes(all ...func(*Frame)) []func(*Frame) { return all }
 
