@@ -69,7 +69,7 @@ var otherMutants = []mutant{
 	},
 	{
 		name:  "a failed write deletes a feed's checkpoint",
-		edits: []edit{{"invalidation/feed/checkpoint_store.go", "transport.Classify(err) != transport.OOM && ", "false && "}},
+		edits: []edit{{"invalidation/feed/checkpoint_store.go", "transport.Classify(err) != transport.OOM && ", "false && transport.Classify(err) != transport.OOM && "}},
 		test:  "TestCheckpoint_SurvivesFailedWrite$", in: "./invalidation/feed",
 	},
 	{
