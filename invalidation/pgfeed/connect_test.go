@@ -128,6 +128,12 @@ func TestBeforeConnect_SuppliesExpiringPasswords(t *testing.T) {
 // proxy returns the URL of a proxy that announces its own process IDs, and removes the given startup parameters.
 func (w *world) proxy(t *testing.T, ignored ...string) string {
 	t.Helper()
+	return w.proxyWith(t, func(client io.Writer, server io.Reader) { io.Copy(client, server) }, ignored...)
+}
+
+// proxyWith is proxy with a function that relays the server's messages after the handshake.
+func (w *world) proxyWith(t *testing.T, relay func(client io.Writer, server io.Reader), ignored ...string) string {
+	t.Helper()
 	target, err := url.Parse(w.postgres.URL)
 	if err != nil {
 		t.Fatal(err)
@@ -168,7 +174,7 @@ func (w *world) proxy(t *testing.T, ignored ...string) string {
 			client.Write(data)
 		}
 		running.Go(func() { io.Copy(server, client); server.Close() })
-		io.Copy(client, server)
+		relay(client, server)
 	}
 	running.Go(func() {
 		for client, err := listener.Accept(); err == nil; client, err = listener.Accept() {

@@ -101,6 +101,9 @@ func (r *reader) checkpoint(ctx context.Context) error {
 	return r.acknowledge(position)
 }
 
+// errSlotReleased means that the reader's backend has failed, or that another process has terminated it.
+var errSlotReleased = errors.New("this process no longer holds the replication slot")
+
 // checkSlot verifies that this process may advance the slot. After a pause, it may have lost the slot
 // to a process with other rules.
 func (r *reader) checkSlot(ctx context.Context) error {
@@ -111,7 +114,7 @@ func (r *reader) checkSlot(ctx context.Context) error {
 			r.slot, r.pid).Scan(&mine, &standbys)
 	})
 	if err == nil && !mine {
-		err = errors.New("another process reads the slot")
+		err = errSlotReleased
 	}
 	return cmp.Or(err, checkStandbyNames(standbys))
 }

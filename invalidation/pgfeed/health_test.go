@@ -3,11 +3,14 @@ package pgfeed_test
 import (
 	"context"
 	"fmt"
+	"io"
 	"log/slog"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/internal/dev/feedtest"
@@ -44,6 +47,58 @@ func TestLag_GrowsAcrossReconnects_Long(t *testing.T) {
 	feedtest.Eventually(t, "a new process knows the age of the change", func() bool { return f.Stats().Lag > time.Since(restarted)+10*time.Second })
 	if f.Stats().CaughtUp {
 		t.Error("the feed reports that it has caught up")
+	}
+}
+
+// A backend releases the slot when it fails, and a checkpoint can notice that before the error arrives.
+func TestProblem_IsTheErrorOfTheBackendThatReleasedTheSlot(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	p, f, stop := w.withFeed(t)
+	awaitCaughtUp(t, f)
+	stop()
+	w.postgres.SQL(t, `UPDATE products SET name = U&'\20AC'`)
+
+	connString := w.proxyWith(t, delayStreamError) + "&client_encoding=LATIN1"
+	f, err := pgfeed.New(pgfeed.Config{ConnString: connString, Slot: "shop", Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	pgfeed.Keys(f, "products", p.products, byID)
+	feedtest.Run(t, f)
+	var problem error
+	feedtest.Eventually(t, "the feed fails", func() bool {
+		problem = f.Stats().Problem
+		return problem != nil
+	})
+	if !strings.Contains(problem.Error(), "LATIN1") {
+		t.Errorf("Problem = %v; want the encoding error", problem)
+	}
+}
+
+// delayStreamError relays a replication stream only once it has failed, and its error later than the rest.
+func delayStreamError(client io.Writer, server io.Reader) {
+	frontend := pgproto3.NewFrontend(server, io.Discard)
+	var held []byte
+	streaming := false
+	for {
+		message, err := frontend.Receive()
+		if err != nil {
+			return
+		}
+		_, starts := message.(*pgproto3.CopyBothResponse)
+		_, fails := message.(*pgproto3.ErrorResponse)
+		if streaming && fails {
+			client.Write(held)
+			held = nil
+			time.Sleep(200 * time.Millisecond)
+		}
+		streaming = starts || streaming && !fails
+		held, _ = message.Encode(held)
+		if !streaming {
+			client.Write(held)
+			held = nil
+		}
 	}
 }
 

@@ -2,9 +2,11 @@ package pgfeed
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/jackc/pglogrepl"
 	"github.com/jackc/pgx/v5"
@@ -13,6 +15,9 @@ import (
 
 	"github.com/go-nearside/nearside/invalidation/feed"
 )
+
+// causeTimeout is how long a reader that has lost its slot waits for the error from its backend.
+const causeTimeout = 2 * time.Second
 
 // stream reads the slot until something fails. It returns nil if another process took the slot
 // first.
@@ -33,7 +38,14 @@ func (s *session) stream(ctx context.Context, state slot) error {
 	work, working := errgroup.WithContext(ctx)
 	work.Go(func() error { return r.receive(working) })
 	work.Go(func() error { return r.queue.Run(working) })
-	work.Go(func() error { return r.follow(working, position, uint64(state.now)) })
+	work.Go(func() error {
+		err := r.follow(working, position, uint64(state.now))
+		if errors.Is(err, errSlotReleased) {
+			// The backend has sent the cause on the replication connection. Let receive report that instead.
+			_ = pause(working, causeTimeout)
+		}
+		return err
+	})
 	err = work.Wait()
 	if code(err) == undefinedObject {
 		// The publication did not exist when these changes were made, so PostgreSQL can never decode them.
