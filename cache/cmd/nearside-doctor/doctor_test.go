@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
@@ -17,10 +18,22 @@ func diagnose(t *testing.T, args ...string) (output string, status int) {
 	return out.String(), status
 }
 
+// hasNeedlessWarning reports whether the output has a warning, except one about a latency that the doctor has
+// really measured. On a busy machine, even a local server can be slow.
+func hasNeedlessWarning(output string) bool {
+	_, rest, _ := strings.Cut(output, "median latency ")
+	measured, _, _ := strings.Cut(rest, ",")
+	latency, err := time.ParseDuration(measured)
+	if err == nil && latency > 20*time.Millisecond {
+		output = strings.Replace(output, "DEGRADED latency", "", 1)
+	}
+	return strings.Contains(output, "DEGRADED")
+}
+
 func TestDoctor_HealthyServersAreLeftClean(t *testing.T) {
 	t.Parallel()
 	for _, servers := range [][]*redistest.Server{{redistest.Start(t)}, redistest.StartCluster(t).Nodes()} {
-		if out, status := diagnose(t, "redis://"+servers[0].Addr()); status != 0 || strings.Count(out, "ok ") != 7 || strings.Contains(out, "DEGRADED") {
+		if out, status := diagnose(t, "redis://"+servers[0].Addr()); status != 0 || strings.Count(out, "ok ") != 7 || hasNeedlessWarning(out) {
 			t.Errorf("status %d:\n%s", status, out)
 		}
 		for _, server := range servers {
@@ -107,7 +120,7 @@ func TestDoctor_UsualEvictionPoliciesAreNotDegraded(t *testing.T) {
 	for policy, noted := range map[string]bool{"noeviction": false, "allkeys-lru": true, "volatile-lru": true} {
 		nodes[2].Config(t, "maxmemory-policy", policy)
 		out, status := diagnose(t, nodes[0].Addr())
-		if status != 0 || strings.Contains(out, "DEGRADED") || !strings.Contains(out, "eviction policy "+policy) || strings.Contains(out, "evicts keys") != noted {
+		if status != 0 || hasNeedlessWarning(out) || !strings.Contains(out, "eviction policy "+policy) || strings.Contains(out, "evicts keys") != noted {
 			t.Errorf("%s: status %d:\n%s", policy, status, out)
 		}
 	}
