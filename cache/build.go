@@ -138,6 +138,8 @@ func (s *settings) check() error {
 		return option.Refuse("the loader", "set", "must be nil with Policy.Authoritative, because the values have no other source")
 	case s.policy.Authoritative && s.values.Tags != nil:
 		return option.Refuse("Hooks.Tags", "set", "must be nil with Policy.Authoritative, because invalidating many unrelated tags removes every older tagged value")
+	case s.policy.waits() && s.client.hidesNodes():
+		return option.Refuse("the Redis client", "a wrapper", "must be a *redis.Client or *redis.ClusterClient with Policy.WaitReplicas or WaitAOF, so that the wait reaches the node of the write")
 	case s.policy.LocalOnly && !s.defaultCodec:
 		return option.Refuse("Hooks.Codec", "set", "must be nil with Policy.LocalOnly, because the values are never encoded")
 	case s.policy.AuditRate > 0 && s.loader == nil:
@@ -215,6 +217,11 @@ func (c *Client) adapt(p Policy) Policy {
 	return p
 }
 
+// hidesNodes reports whether it is unknown which server a command reaches.
+func (c *Client) hidesNodes() bool {
+	return !c.Local() && !c.redis.Topology.SingleAddress && !c.redis.Topology.Clustered
+}
+
 // budgetFor returns the limit that a cache shares with others, or nil. Other caches must not evict the only copies.
 func (c *Client) budgetFor(p Policy) *local.Budget {
 	if p.Authoritative && c.Local() {
@@ -245,6 +252,8 @@ func newCore(s *settings, p Policy) (*core, error) {
 		Values:            values,
 		HasLoader:         s.loader != nil,
 		Authoritative:     p.Authoritative,
+		GrantsAccess:      p.Access == GrantsAccess,
+		DeniesAccess:      p.Access == DeniesAccess,
 		LocalOnly:         p.LocalOnly,
 		TrackDependencies: p.TrackDependencies,
 	}
@@ -306,6 +315,9 @@ func (c *Client) enginePolicy(p Policy) base.Policy {
 		MaxValueBytes: p.MaxValueBytes,
 		CompressAbove: p.CompressAbove,
 		Schema:        p.Schema,
+
+		WaitReplicas: int(p.WaitReplicas),
+		WaitAOF:      p.WaitAOF,
 
 		AuditRate:       p.AuditRate,
 		AuditLimit:      cmp.Or(p.AuditLimit, defaultAuditLimit),

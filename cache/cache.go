@@ -243,7 +243,7 @@ var errNoDeadline = option.Refuse("the deadline", "the zero time", "must be the 
 // SetMany is a pipelined Set. If some keys fail, the error wraps a *KeyErrors[K] and the rest are
 // stored. Keys that [Hooks].Normalize maps to the same one fail with ErrBadKey, and their entry is unchanged.
 func (c *Cache[K, V]) SetMany(ctx context.Context, values map[K]V) error {
-	return c.keyed.writeMany(ctx, "set many", c.rowsOf(values), c.core.Writer.Set)
+	return c.keyed.writeMany(ctx, "set many", c.rowsOf(values), c.core.Set)
 }
 
 // rowsOf returns rows whose keys are not normalized yet.

@@ -50,7 +50,7 @@ func (c *Client) Check(ctx context.Context) []Finding {
 	}
 	found = append(found, c.checkLoads()...)
 	for _, cache := range c.members() {
-		found = slices.Concat(found, cache.findings(), cache.modeFindings(), cache.auditFindings())
+		found = slices.Concat(found, cache.findings(), cache.lossFindings(), cache.modeFindings(), cache.auditFindings())
 	}
 	found = append(found, c.checkOthers(ctx)...)
 	if ctx.Err() != nil {
@@ -129,6 +129,10 @@ func (c *core) findings() (found []Finding) {
 	}
 	if c.policy.Authoritative && c.client.Local() && c.Tiers.Local.Lost.Load() > 0 {
 		warn(fmt.Sprintf("is authoritative, but has evicted %d values", c.Tiers.Local.Lost.Load()), "they are lost", "raise Policy.LocalEntries and LocalBytes")
+	}
+	if at := c.Counters.UnreadableAt.Load(); at != 0 && c.age(at) < reportFailureFor {
+		warn("is authoritative, but has values of another type, codec or Policy.Schema", "reads cannot return them",
+			"restore the previous settings, or give the new type a cache with another name")
 	}
 	const why, do = "every read of such a value calls the loader", "set Hooks.Codec to a codec that supports the type, such as proto.Marshal for protobuf, or set Policy.LocalOnly"
 	if c.unsupported != "" {
@@ -238,7 +242,7 @@ func (c *Client) checkServer(ctx context.Context) (found []Finding) {
 	if slices.ContainsFunc(infos, transport.IsTooOld) {
 		found = append(found, findingOf(transport.TooOld))
 	}
-	found = append(found, c.checkEviction(infos)...)
+	found = slices.Concat(found, c.checkEviction(infos), c.checkPersistence(ctx))
 	if anyHas("role", "slave") && !c.redis.Topology.Clustered { // a cluster's replies include former primaries
 		found = append(found, Finding{SeverityError, "the Redis server is a replica", "replicas reject writes", "connect to the primary, or use Sentinel"})
 	}
@@ -272,6 +276,18 @@ func (c *Client) checkEviction(infos []string) []Finding {
 	return []Finding{{
 		SeverityWarning, fmt.Sprintf("the Redis maxmemory-policy is %s, but the caches %q are authoritative", policy, authoritative),
 		"once memory is full, their values disappear without an error", "open them on a Redis with noeviction",
+	}}
+}
+
+// checkPersistence warns if a restart would take authoritative caches back to a snapshot.
+func (c *Client) checkPersistence(ctx context.Context) []Finding {
+	authoritative := c.authoritativeCaches()
+	if authoritative == nil || !c.redis.Read.OnlySnapshots(ctx) {
+		return nil
+	}
+	return []Finding{{
+		SeverityWarning, fmt.Sprintf("Redis has snapshots but no append-only file, and the caches %q are authoritative", authoritative),
+		"a restart loses the values since the last snapshot, and can bring back removed ones", "set appendonly yes",
 	}}
 }
 

@@ -2,6 +2,7 @@ package cache
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"maps"
@@ -20,6 +21,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/loadlimit"
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/cache/internal/pending"
+	"github.com/go-nearside/nearside/cache/internal/rollback"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/validity"
 	"github.com/go-nearside/nearside/internal/group"
@@ -41,7 +43,11 @@ type Client struct {
 
 	budget *local.Budget // nil without Config.LocalBytes
 
-	restarts *transport.RestartWatch // nil unless Redis is a cluster
+	marks *rollback.Watch // nil without a bus, unless Redis is a cluster
+	gaps  gapHistory
+
+	lifetime    context.Context // canceled when Close begins
+	endLifetime context.CancelFunc
 
 	errors    [transport.NumClasses]atomic.Uint64
 	warned    sync.Map // the subjects of one-time warnings
@@ -51,6 +57,7 @@ type Client struct {
 
 	deletes group.Group // outlives rt.Work, so that a write in flight can still delete
 	retries group.Group // of commands that Redis did not confirm
+	repairs group.Group // after Redis has lost changes
 	ticking group.Group // the clock and the monitors
 
 	mu       sync.Mutex
@@ -98,6 +105,7 @@ const idleGoroutines = 32
 
 func open(rdb redis.UniversalClient, config Config) (*Client, error) {
 	c := &Client{rdb: rdb, config: config, ended: make(chan struct{}), caches: map[string]*core{}}
+	c.lifetime, c.endLifetime = context.WithCancel(context.Background())
 	c.rt = c.newRuntime()
 	c.canary = sync.OnceValues(c.newCanary)
 	if config.LocalBytes != Off {
@@ -152,6 +160,9 @@ func (c *Client) newRuntime() *engine.Runtime {
 // start subscribes to the bus and starts the client's goroutines.
 func (c *Client) start() {
 	rt := c.rt
+	if c.bus != nil || !c.Local() && c.redis.Topology.Clustered {
+		c.marks = c.newMarks()
+	}
 	if c.bus != nil {
 		c.bus.Subscribe(store.TagsName, invalidation.Handler{Inline: true, Keys: rt.Tags.Receive, Gap: c.onGap})
 		rt.Clock.OnResume(c.config.Heartbeat, c.markUnverified) // a paused process has unread messages
@@ -164,10 +175,8 @@ func (c *Client) start() {
 		return
 	}
 
-	if c.redis.Topology.Clustered {
-		c.restarts = c.redis.Read.WatchRestarts()
-		c.ticking.Go(c.watchNodes)
-		c.ticking.Go(c.watchRestarts)
+	if c.marks != nil {
+		c.ticking.Go(func() { c.marks.Run(c.lifetime) })
 	}
 	c.ticking.Go(c.monitor)
 	rt.Work.Go(c.inspect)
@@ -222,6 +231,8 @@ func (c *Client) register(cache *core) error {
 	if c.bus != nil {
 		cache.unsubscribe = cache.Subscribe(c.bus)
 	}
+	cache.heardSince = c.subscribedAt()
+	c.markSubscription(cache.heardSince)
 	c.caches[cache.Name] = cache
 	return nil
 }

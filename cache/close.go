@@ -26,6 +26,7 @@ func (c *Client) Close() error {
 	c.mu.Unlock()
 	if first {
 		close(c.rt.Closing)
+		c.endLifetime()
 		go c.end()
 	}
 	<-c.ended
@@ -42,6 +43,7 @@ func (c *Client) end() {
 	deadline := time.Now().Add(closeGrace + 2*(c.config.ReadBudget+c.config.WriteBudget))
 	early := deadline.Add(-c.config.WriteBudget) // leaves time for pending deletes, even if other work hangs
 	c.ticking.Close(time.Until(early))
+	c.repairs.Close(time.Until(early))
 	flights := c.rt.Work.Close(time.Until(early)) + c.deletes.Close(time.Until(early)) + c.retries.Close(time.Until(early))
 	unconfirmed := c.flushQueues(deadline)
 	unobserved := c.unobserve()

@@ -84,14 +84,5 @@ func (k *keyed[K]) changeUntil(ctx context.Context, condition writing.Condition,
 }
 
 func (c *core) addMany(ctx context.Context, rows []*base.Row) []error {
-	changes := make([]*writing.Change, len(rows))
-	for i, row := range rows {
-		changes[i] = &writing.Change{Row: row}
-	}
-	c.Swapper.Change(ctx, writing.Add, changes)
-	errs := make([]error, len(rows))
-	for i, change := range changes {
-		errs[i] = change.Err
-	}
-	return errs
+	return c.Swapper.ChangeRows(ctx, writing.Add, rows)
 }

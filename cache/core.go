@@ -3,9 +3,11 @@ package cache
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/engine"
+	"github.com/go-nearside/nearside/cache/internal/rollback"
 	"github.com/go-nearside/nearside/internal/option"
 )
 
@@ -19,7 +21,9 @@ type core struct {
 	parseKey    func(text string) (encoded string, err error)
 	unsupported string // the path of a field that the default codec can never handle
 
-	unsubscribe func() // nil without a bus
+	unsubscribe func()                        // nil without a bus
+	heardSince  int64                         // when it subscribed, on the client's clock
+	lastLoss    atomic.Pointer[rollback.Loss] // of an authoritative cache, for Check
 	closing     sync.Once
 	closeErr    error // written in closing
 }

@@ -1,76 +1,130 @@
 package cache
 
 import (
-	"context"
+	"fmt"
 	"time"
 
-	"github.com/go-nearside/nearside/cache/internal/pending"
+	"github.com/go-nearside/nearside/cache/internal/rollback"
+	"github.com/go-nearside/nearside/internal/cachehook"
 	"github.com/go-nearside/nearside/internal/retry"
-	"github.com/go-nearside/nearside/invalidation"
 )
 
-// The bus detects a new standalone or Sentinel server, and a promotion in a cluster. It talks to only one node,
-// so the restarts of the others are detected here.
+// When Redis has lost changes, each process replays the removals that it knows of. If none knows them all, the caches
+// that can do without their values are invalidated.
 
-// onGap handles the possible loss of bus messages.
-func (c *Client) onGap(cause string) {
-	if cause == invalidation.CauseNewServer {
-		c.onFailover((*pending.Queue).Replay)
-	} else {
-		c.markUnverified()
-	}
-}
+// repairGrace is how long a process leaves the repair to one that may know more, and has yet to reconnect.
+const repairGrace = 3 * time.Second
 
-// discoveryPoll is how often watchRestarts checks whether the masters are known yet.
-const discoveryPoll = 20 * time.Millisecond
-
-// watchRestarts identifies the masters of a cluster periodically, until the client closes.
-func (c *Client) watchRestarts() {
-	ctx, cancel := context.WithCancel(context.Background())
-	defer cancel()
-	c.ticking.Go(func() {
-		<-c.rt.Closing
-		cancel()
-	})
-	for !c.restarts.Ready() {
-		if !retry.Sleep(c.rt.Closing, discoveryPoll) {
-			return
-		}
-	}
-	for {
-		restarted := c.restarts.Check(ctx)
-		if restarted {
-			c.onFailover((*pending.Queue).Replay)
-		}
-		if !retry.Sleep(c.rt.Closing, monitorInterval) {
-			return
-		}
-	}
-}
-
-// watchNodes handles the cluster nodes that work again after errors. It has its own goroutine because that is
-// detected under locks, and must not wait for a poll. The cause is usually the network, so the writes of other
-// processes are left to watchRestarts.
-func (c *Client) watchNodes() {
-	for {
-		select {
-		case <-c.redis.Read.Replaced():
-			if c.restarts.Anonymous() {
-				c.onFailover((*pending.Queue).Replay)
-			} else {
-				c.onFailover((*pending.Queue).ReplayOwn)
-			}
-		case <-c.rt.Closing:
-			return
-		}
-	}
-}
-
-// onFailover recovers from a server that may lack confirmed writes and may have a different clock.
-func (c *Client) onFailover(replay func(*pending.Queue)) {
+// repair recovers from a primary that may lack confirmed changes and may have a different clock. It does not block.
+func (c *Client) repair(loss rollback.Loss) {
 	c.rt.Clock.Doubt()
-	for _, queue := range c.queues() {
-		replay(queue)
+	tagsOverflowed := c.rt.Tags.Pending.Replay(loss.From)
+
+	var replayed, incomplete []*core
+	for _, cache := range c.members() {
+		overflowed := cache.Tiers.Pending.Replay(loss.From)
+		overflowed = overflowed || tagsOverflowed && cache.Kind.Tagged
+		wentBack := loss.Evidence == rollback.WentBack
+		switch {
+		case wentBack && !overflowed && cache.heardAll(&loss):
+			replayed = append(replayed, cache)
+		case wentBack:
+			incomplete = append(incomplete, cache)
+		case overflowed: // without evidence of a loss, no value is given up
+			cache.Log.Warn("nearside: there were too many changes just before a possible failover, so the oldest are not replayed")
+		}
+		if cache.Kind.Authoritative && loss.Evidence != rollback.Suspected {
+			cache.reportLoss(&loss)
+		}
 	}
 	c.markUnverified() // last, to cover entries read from the new server until now
+
+	if replayed != nil || incomplete != nil {
+		c.repairs.Go(func() { c.finishRepair(&loss, replayed, incomplete) })
+	}
 }
+
+// heardAll reports whether the cache has received the messages of all lost removals whose entries have not expired.
+func (c *core) heardAll(loss *rollback.Loss) bool {
+	return max(c.heardSince, loss.HeardSince) <= max(loss.From, c.Tiers.Pending.Horizon())
+}
+
+// finishRepair tells the other processes which caches this one has replayed completely, and invalidates those that none has.
+func (c *Client) finishRepair(loss *rollback.Loss, replayed, incomplete []*core) {
+	for _, cache := range replayed {
+		loss.Record(c.lifetime, rollback.Replayed, cache.Name)
+	}
+	if incomplete == nil || !retry.Sleep(c.rt.Closing, repairGrace) {
+		return
+	}
+	for _, cache := range incomplete {
+		cache.giveUpReplay(loss)
+	}
+}
+
+// giveUpReplay handles a loss for which this process does not know every removal.
+func (c *core) giveUpReplay(loss *rollback.Loss) {
+	ctx := c.client.lifetime
+	repaired := loss.Recorded(ctx, rollback.Replayed, c.Name) || loss.Recorded(ctx, rollback.Invalidated, c.Name)
+	if repaired || c.Ended() {
+		return
+	}
+
+	const problem = "nearside: Redis has lost more changes than any process can replay, so "
+	switch {
+	case c.Kind.Grants:
+		c.Log.Error(problem + "this cache is emptied, because its values grant access; " + lossRemedy)
+	case c.Kind.Authoritative:
+		c.Log.Error(problem + "removed values may be back; " + lossRemedy)
+		return
+	case c.Tiers.CanReload():
+		c.Log.Warn(problem + "this cache is invalidated; " + lossRemedy)
+	default:
+		c.Log.Warn(problem + "removed values may be back; " + lossRemedy)
+		return
+	}
+
+	_ = c.Invalidator.InvalidateAll(ctx) // it is retried until Redis confirms it
+	loss.Record(ctx, rollback.Invalidated, c.Name)
+}
+
+const lossRemedy = "enable the append-only file, and check the replication lag"
+
+// reportLoss logs that an authoritative cache has lost values, and keeps that for Check.
+func (c *core) reportLoss(loss *rollback.Loss) {
+	c.lastLoss.Store(loss)
+	c.Log.Error("nearside: " + c.lossFinding(loss).String())
+}
+
+// lossFindings returns the last loss of an authoritative cache, until its values would have expired.
+func (c *core) lossFindings() []Finding {
+	loss := c.lastLoss.Load()
+	if loss == nil || time.Since(loss.End) > c.policy.TTL {
+		return nil
+	}
+	return []Finding{c.lossFinding(loss)}
+}
+
+func (c *core) lossFinding(loss *rollback.Loss) Finding {
+	format := func(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000Z") }
+	interval := "before " + format(loss.End)
+	if !loss.Start.IsZero() {
+		interval = fmt.Sprintf("between %s and %s", format(loss.Start), format(loss.End))
+	}
+
+	what := "is authoritative, and a Redis primary has lost the changes that were made " + interval
+	if loss.Evidence == rollback.Emptied {
+		what = "is authoritative, and a Redis primary has lost or evicted the keys that were stored " + interval
+	}
+	why := "values that were stored then may be missing"
+	if c.Kind.Denies {
+		why += ", so what they denied is allowed"
+	}
+	return c.warning(what, why, "store them again if they matter; "+lossRemedy)
+}
+
+func init() {
+	cachehook.NoteSource = func(cache cachehook.Cache) { cache.(interface{ noteSource() }).noteSource() }
+}
+
+func (c *Cache[K, V]) noteSource() { c.core.Tiers.NoteReload() }

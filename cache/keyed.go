@@ -253,7 +253,7 @@ func (k *keyed[K]) newOps(keys []K, positions []int32, fail func(K, reading.Answ
 }
 
 func (k *keyed[K]) set(ctx context.Context, row *base.Row) error {
-	return k.opError("set", *local.KeyOf[K](row), k.core.Writer.Set(ctx, []*base.Row{row})[0])
+	return k.opError("set", *local.KeyOf[K](row), k.core.Set(ctx, []*base.Row{row})[0])
 }
 
 // writeMany normalizes the keys of rows, and passes the rows to write, which returns an error for each.

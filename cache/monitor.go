@@ -12,7 +12,7 @@ import (
 
 const (
 	monitorInterval = time.Second
-	ticksPerExpiry  = 20 // of the writes that are remembered for a failover
+	ticksPerExpiry  = 20 // of the removals that are remembered for a replay
 )
 
 // monitor logs outages and polls for invalidations that arrive without a message, until the client
@@ -26,6 +26,7 @@ func (c *Client) monitor() {
 	ticksPerPoll := max(2, int(4*c.config.Heartbeat/monitorInterval))
 	for range retry.Every(c.rt.Closing, monitorInterval) {
 		c.logOutages(&health)
+		c.endTrouble()
 		ticks++
 		if ticks%ticksPerPoll == 0 && c.bus != nil {
 			c.poll(context.Background())

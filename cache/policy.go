@@ -3,6 +3,7 @@ package cache
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"strings"
 	"time"
 
@@ -53,11 +54,30 @@ type Policy struct {
 	// Authoritative declares that the cache holds the only copy of its values, such as login sessions; see
 	// the function [Authoritative]. Values live for their whole TTL, a failed read is ErrUnavailable, and
 	// there is no local tier unless LocalTTL is set. Calls take effect immediately inside [InTx], and
-	// [Client.Check] warns if Redis may evict the values. It rules out a loader, Fetch, tags, Update, Jitter,
+	// [Client.Check] warns if Redis may evict the values or has only snapshots. It rules out a loader, Fetch, tags, Update, Jitter,
 	// StaleTTL, RefreshAfter, TrackDependencies and LocalOnly.
 	//
 	// Default: false.
 	Authoritative bool
+
+	// Access declares what the values of an authoritative cache mean, and so which way the cache fails: see
+	// [GrantsAccess] and [DeniesAccess]. The functions [Granting] and [Denying] set it.
+	//
+	// Default: neither. The cache keeps its values, even if removed ones may be back.
+	Access Access
+
+	// WaitReplicas makes the writes and invalidations of an authoritative cache wait until this many replicas
+	// have them, with WAIT. If that takes more than three quarters of [Config].WriteBudget, the call returns
+	// ErrUnknown. It has no effect under [OpenLocal].
+	//
+	// Default: 0. Range: up to 100.
+	WaitReplicas int64
+
+	// WaitAOF is like WaitReplicas, but waits until the primary, and those replicas, have synced the change to their
+	// append-only files. It needs WAITAOF from Redis 7.2, and appendfsync always or a WriteBudget of two seconds.
+	//
+	// Default: false.
+	WaitAOF bool
 
 	// LocalOnly keeps values in the process that loaded them, without a codec, as is needed for compiled
 	// templates or parsed keys. Invalidations still reach every instance. Each instance loads a key itself.
@@ -238,6 +258,29 @@ func (f *Fallback) UnmarshalText(text []byte) error {
 	return option.Refuse("Policy.Fallback", option.Quote(text), "must be loader, error or stale")
 }
 
+// Access is what the values of an authoritative cache mean.
+type Access string
+
+// The meanings.
+const (
+	// GrantsAccess is for sessions and one-time codes. If Redis has lost more removals than can be replayed, the
+	// cache is emptied.
+	GrantsAccess Access = "grants"
+	// DeniesAccess is for revoked tokens and used nonces. The cache is never emptied, and a value that it cannot read
+	// is ErrCodec instead of a miss.
+	DeniesAccess Access = "denies"
+)
+
+// UnmarshalText accepts the value or the name of a constant, in any case.
+func (a *Access) UnmarshalText(text []byte) error {
+	switch name := Access(strings.TrimSuffix(option.Fold(string(text)), "access")); {
+	case len(text) == 0, name == GrantsAccess, name == DeniesAccess:
+		*a = name
+		return nil
+	}
+	return option.Refuse("Policy.Access", option.Quote(text), "must be grants or denies")
+}
+
 // withDefaults returns the policy with its defaults filled in, or an error for its invalid fields.
 func (p Policy) withDefaults() (Policy, error) {
 	if err := option.Duration("Policy.TTL", &p.TTL, 0, option.Range{Min: minTTL, Max: maxTTL}); err != nil {
@@ -311,6 +354,7 @@ func (p *Policy) applyKind() (err error) {
 	if p.LocalOnly && p.LocalTTL == Off {
 		err = option.Refuse("Policy.LocalTTL", "Off", "Policy.LocalOnly requires a local tier")
 	}
+	err = errors.Join(err, p.checkAuthoritativeOptions())
 	if !p.Authoritative {
 		return err
 	}
@@ -337,11 +381,51 @@ func (p *Policy) applyKind() (err error) {
 	return err
 }
 
+const maxWaitReplicas = 100
+
+func (p *Policy) waits() bool { return p.WaitReplicas != 0 || p.WaitAOF }
+
+// checkAuthoritativeOptions checks the options that only an authoritative cache has.
+func (p *Policy) checkAuthoritativeOptions() error {
+	const needsAuthoritative = "requires Policy.Authoritative"
+	switch {
+	case p.Access != "" && p.Access != GrantsAccess && p.Access != DeniesAccess:
+		return option.Refuse("Policy.Access", option.Quote(p.Access), "must be cache.GrantsAccess, cache.DeniesAccess, or empty for neither")
+	case p.WaitReplicas < 0 || p.WaitReplicas > maxWaitReplicas:
+		return option.Refuse("Policy.WaitReplicas", p.WaitReplicas, fmt.Sprintf("must be from 0 to %d", maxWaitReplicas))
+	case p.Authoritative:
+		return nil
+	case p.Access != "":
+		return option.Refuse("Policy.Access", option.Quote(p.Access), needsAuthoritative)
+	case p.WaitReplicas != 0:
+		return option.Refuse("Policy.WaitReplicas", p.WaitReplicas, needsAuthoritative)
+	case p.WaitAOF:
+		return option.Refuse("Policy.WaitAOF", true, needsAuthoritative)
+	}
+	return nil
+}
+
 // Authoritative returns a policy for data that exists only in the cache, such as login sessions, one-time
 // codes and revoked tokens. ttl is the default lifetime and the limit for deadlines. It sets
-// Policy.Authoritative, and also HashKeys because such keys are usually secret.
+// Policy.Authoritative, and also HashKeys because such keys are usually secret. Prefer [Granting] or
+// [Denying] if one of them applies.
 func Authoritative(ttl time.Duration) Policy {
 	return Policy{TTL: ttl, Authoritative: true, HashKeys: true}
+}
+
+// Granting is [Authoritative] for values that grant access, such as login sessions and one-time codes; see
+// [GrantsAccess].
+func Granting(ttl time.Duration) Policy {
+	p := Authoritative(ttl)
+	p.Access = GrantsAccess
+	return p
+}
+
+// Denying is [Authoritative] for values that deny access, such as revoked tokens; see [DeniesAccess].
+func Denying(ttl time.Duration) Policy {
+	p := Authoritative(ttl)
+	p.Access = DeniesAccess
+	return p
 }
 
 // Resilient returns a policy for hot values where a stale result is better than an error. It enables

@@ -8,7 +8,7 @@ func init() {
 }
 
 func (c *Client) inside() testhook.Client {
-	return testhook.Client{Runtime: c.rt, Redis: c.redis, Restarts: c.restarts, Deletes: &c.deletes, Poll: c.poll, MarkUnverified: c.markUnverified}
+	return testhook.Client{Runtime: c.rt, Redis: c.redis, Marks: c.marks, Repairs: &c.repairs, Deletes: &c.deletes, Poll: c.poll, MarkUnverified: c.markUnverified}
 }
 
 func (c *Cache[K, V]) inside() any {

@@ -40,6 +40,9 @@ type Handler struct {
 	// Gap is called with a cause when messages may have been missed. Discard or revalidate all
 	// local data.
 	Gap func(cause string)
+	// Detailed is reserved for package cache. It replaces Keys and All, and also receives a number that the
+	// publisher may have put into the message. There are no keys in place of a call of All.
+	Detailed func(keys []string, detail uint64)
 }
 
 // Bus delivers invalidations between processes through Redis pub/sub.

@@ -74,7 +74,7 @@ func (b *Bus) received(channel, payload string) {
 	now := time.Now()
 	switch m.kind {
 	case keysMessage, allMessage:
-		b.dispatch(event{kind: m.kind, keys: m.keys}, m.isFor)
+		b.dispatch(event{kind: m.kind, keys: m.keys, detail: m.first}, m.isFor)
 		b.mu.Lock()
 		b.health.Received++ // after the inline handlers, so that a counted message has taken effect
 		b.mu.Unlock()

@@ -10,9 +10,10 @@ const maxQueued = 1024
 
 // event is a pending call of a handler.
 type event struct {
-	kind  byte // keysMessage, allMessage, wakeMessage or gapEvent
-	keys  []string
-	cause string
+	kind   byte // keysMessage, allMessage, wakeMessage or gapEvent
+	keys   []string
+	cause  string
+	detail uint64
 }
 
 const gapEvent byte = 'g'
@@ -110,7 +111,10 @@ func (s *subscription) safeCall(e event, panicked func(value any, stack []byte))
 
 func (s *subscription) call(e event) {
 	h := &s.handler
+	invalidates := e.kind == allMessage || e.kind == keysMessage && len(e.keys) > 0
 	switch {
+	case invalidates && h.Detailed != nil:
+		h.Detailed(e.keys, e.detail)
 	case e.kind == keysMessage && h.Keys != nil:
 		h.Keys(e.keys)
 	case e.kind == allMessage && h.All != nil:

@@ -26,6 +26,9 @@ type Clock struct {
 // NewClock returns a clock that starts at 1, so that 0 can mean "never".
 func NewClock() *Clock { return &Clock{start: time.Now().Add(-1), maxPause: math.MaxInt64} }
 
+// Fork returns a clock with the same local time, for the estimate of another server's clock.
+func (c *Clock) Fork() *Clock { return &Clock{start: c.start, maxPause: math.MaxInt64} }
+
 // OnResume arranges for resumed to be called after the process was paused for longer than maxPause.
 // It must be called before Run and Checked.
 func (c *Clock) OnResume(maxPause time.Duration, resumed func()) {

@@ -117,10 +117,6 @@ func (c *Client) Large(ctx context.Context, key string) bool {
 	return c.queueFor(ctx, key).large.has(key)
 }
 
-// Replaced returns a channel that receives a value when a cluster node may have been replaced by
-// one that lacks confirmed writes. It is nil unless the server is a cluster.
-func (c *Client) Replaced() <-chan struct{} { return c.server.replaced }
-
 // Recovered returns a channel that is closed the next time a circuit breaker closes.
 func (c *Client) Recovered() <-chan struct{} {
 	c.server.mu.Lock()

@@ -35,9 +35,6 @@ func (c *Client) queueFor(ctx context.Context, key string) *queue {
 			return c.root
 		}
 		c.queues[node] = newQueue(c, c.server.breakerFor(node))
-		if c.server.failed.Load() {
-			c.server.notifyReplaced()
-		}
 	}
 	return c.queues[node]
 }
@@ -99,16 +96,32 @@ func (c *Client) clusterDo(ctx context.Context, cmds []*Command, flags callFlags
 		if err != nil {
 			return err
 		}
-		var moved []*Command
-		for _, cmd := range part {
-			c.server.observe(cmd.Err())
-			if isRedirect(cmd.Err()) {
-				moved = append(moved, cmd)
-			}
-		}
-		c.follow(ctx, began, moved, flags)
+		c.follow(ctx, began, c.redirected(part), flags)
 		return nil
 	})
+}
+
+// redirected examines the replies of a node, and returns the commands that must be sent to another one.
+func (c *Client) redirected(cmds []*Command) (moved []*Command) {
+	for _, cmd := range cmds {
+		c.server.observe(cmd.Err())
+		if isRedirect(cmd.Err()) {
+			moved = append(moved, cmd)
+		}
+	}
+	return moved
+}
+
+// awaitDiscovery waits for at most one budget until the first attempt to load the slot map has ended.
+func (c *Client) awaitDiscovery(ctx context.Context) {
+	if c.server.discovered.Load() {
+		return
+	}
+	select {
+	case <-c.server.discoveryEnded:
+	case <-time.After(c.budget):
+	case <-ctx.Done():
+	}
 }
 
 func (c *Client) clusterGet(ctx context.Context, key string) (string, error) {

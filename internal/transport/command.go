@@ -11,6 +11,8 @@ import (
 // Command is a Redis command that go-redis never retries.
 type Command struct {
 	*redis.Cmd
+	// Shortfall is set by Client.DoDurably if the command has run, but is not known to be durable.
+	Shortfall error
 	// These are set only for a script call.
 	script *Script
 	keys   int

@@ -3,9 +3,9 @@ package transport
 import (
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"sync"
-	"time"
 )
 
 // EvictionRule is the only advice on maxmemory-policy. It has no default, because no process knows what the others
@@ -25,38 +25,74 @@ func EvictionPolicy(infos []string) string {
 	return ""
 }
 
+// SnapshotRule is the advice for a server that OnlySnapshots describes.
+const SnapshotRule = "a Redis with authoritative caches needs appendonly yes, because a restart from a snapshot loses the later values and brings back removed ones"
+
 // Info returns a section of INFO from each primary that replies. A reply is empty if the server refuses the command.
 // It returns an error only if none replies.
 func (c *Client) Info(ctx context.Context, section string) (replies []string, err error) {
+	answered, err := c.askPrimaries(ctx, func() []*Command { return []*Command{NewCommand(ctx, "info", section)} })
+	for _, commands := range answered {
+		text, _ := commands[0].Text()
+		replies = append(replies, text)
+	}
+	return replies, err
+}
+
+// OnlySnapshots reports whether a primary is known to take snapshots and to have no append-only file.
+func (c *Client) OnlySnapshots(ctx context.Context) bool {
+	answered, _ := c.askPrimaries(ctx, func() []*Command {
+		return []*Command{NewCommand(ctx, "info", "persistence"), NewCommand(ctx, "config", "get", "save")}
+	})
+	return slices.ContainsFunc(answered, func(commands []*Command) bool {
+		info, _ := commands[0].Text()
+		return InfoField(info, "aof_enabled") == "0" && takesSnapshots(info, commands[1])
+	})
+}
+
+// takesSnapshots reports whether a server has a schedule for snapshots, or has saved or loaded one. Many servers
+// refuse CONFIG, which is the only source of the schedule.
+func takesSnapshots(info string, config *Command) bool {
+	var schedule string
+	switch reply := config.Val().(type) {
+	case map[any]any:
+		schedule, _ = reply["save"].(string)
+	case []any:
+		if len(reply) == 2 {
+			schedule, _ = reply[1].(string)
+		}
+	}
+	positive := func(field string) bool { return strings.Trim(InfoField(info, field), "0") != "" }
+	return schedule != "" || positive("rdb_saves") || positive("rdb_last_load_keys_loaded")
+}
+
+// askPrimaries sends new commands to each primary, and returns those of the primaries that reply. It returns an error
+// only if none does.
+func (c *Client) askPrimaries(ctx context.Context, newCommands func() []*Command) (answered [][]*Command, err error) {
 	senders := c.primaries(ctx)
-	commands := make([]*Command, len(senders))
+	commands := make([][]*Command, len(senders))
 	errs := make([]error, len(senders))
 	var calls sync.WaitGroup
 	for i, send := range senders {
-		commands[i] = NewCommand(ctx, "info", section)
-		calls.Go(func() { errs[i] = send(ctx, commands[i]) })
+		commands[i] = newCommands()
+		calls.Go(func() { errs[i] = send(ctx, commands[i]...) })
 	}
 	calls.Wait()
-	for i, command := range commands {
+	for i := range commands {
 		if errs[i] == nil {
-			text, _ := command.Text()
-			replies = append(replies, text)
+			answered = append(answered, commands[i])
 		}
 	}
-	if replies == nil {
+	if answered == nil {
 		return nil, errors.Join(errs...)
 	}
-	return replies, nil
+	return answered, nil
 }
 
 // primaries returns a sender for each node of a cluster that is or was a primary, or else one for the client itself.
 func (c *Client) primaries(ctx context.Context) (senders []Sender) {
 	if c.server.topology.Clustered {
-		select {
-		case <-c.server.discoveryEnded:
-		case <-time.After(c.budget):
-		case <-ctx.Done():
-		}
+		c.awaitDiscovery(ctx)
 	}
 	for b := range c.server.breakers {
 		if b != c.server.root {

@@ -29,10 +29,8 @@ type server struct {
 
 	// These are used only for a cluster.
 	owners         []atomic.Pointer[redis.Client] // the last known master of each slot
-	replaced       chan struct{}                  // see Client.Replaced
 	discovered     atomic.Bool                    // until go-redis has a slot map, looking up a node can block
 	discoveryEnded chan struct{}                  // closed when discover returns, whether or not it has succeeded
-	failed         atomic.Bool                    // a node has failed, so a new one may be a promoted replica
 
 	mu        sync.Mutex
 	nodes     map[*redis.Client]*breaker // root is stored under nil
@@ -45,7 +43,6 @@ func newServer(rdb redis.UniversalClient, budget time.Duration) *server {
 	s.root = s.newBreaker(rdb, budget)
 	s.nodes = map[*redis.Client]*breaker{nil: s.root}
 	if s.topology.Clustered {
-		s.replaced = make(chan struct{}, 1)
 		s.owners = make([]atomic.Pointer[redis.Client], slot.Count)
 		s.discoveryEnded = make(chan struct{})
 		s.background.Go(s.discover)
@@ -69,7 +66,7 @@ func (s *server) discover() {
 	s.discovered.CompareAndSwap(false, err == nil)
 }
 
-// breakerFor returns the breaker of a cluster node.
+// breakerFor returns the breaker of a cluster node, or for nil the root.
 func (s *server) breakerFor(node *redis.Client) *breaker {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -108,29 +105,14 @@ func (s *server) reassigned(key string, b *breaker) bool {
 	return node != nil && b.runner.rdb != node
 }
 
-// observe records the failure of a cluster node, and reloads the slot map if err suggests a failover.
+// observe reloads the slot map of a cluster if err suggests a failover.
 func (s *server) observe(err error) {
-	if err == nil || err == redis.Nil || !s.topology.Clustered {
-		return
-	}
-	// This is narrower than the condition for a reload, because a pending handshake is not a failure.
-	cause := nodeFailure(err)
-	nodeFailed := cause != nil && cause != errInconclusive && err != ErrWaited
-	if nodeFailed || Unknown(err) || Classify(err) == ReadOnly {
-		s.failed.Store(true)
-	}
-	s.root.runner.reloadSlotsAfter(err)
-}
-
-func (s *server) notifyReplaced() {
-	select {
-	case s.replaced <- struct{}{}:
-	default: // a notification is pending, or this is not a cluster
+	if err != nil && err != redis.Nil {
+		s.root.runner.reloadSlotsAfter(err)
 	}
 }
 
 func (s *server) notifyRecovered() {
-	s.notifyReplaced() // the node may have restarted
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	close(s.recovered)

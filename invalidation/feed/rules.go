@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/internal/cachehook"
 	"github.com/go-nearside/nearside/internal/option"
 )
 
@@ -45,6 +46,7 @@ func Keys[K comparable, V any](f *Feed, table string, c *cache.Cache[K, V], key 
 		f.refuse("Keys of "+table, "without a cache or a function", "both are required")
 		return
 	}
+	cachehook.NoteSource(c)
 	f.add(c.Client(), rule{
 		table: table, to: target{c.Client(), c}, name: fmt.Sprintf("cache %q", c.Name()),
 		drops: func(full func()) drops { return &dropSet[K]{some: c.Invalidate, all: c.InvalidateAll, full: full} },

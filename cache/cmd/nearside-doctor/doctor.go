@@ -94,8 +94,8 @@ func (d *doctor) examine(ctx context.Context) {
 		d.failConnection(err)
 		return
 	}
-	defer d.cleanUp()
 	s, err := d.openService()
+	defer d.cleanUp(s)
 	defer s.close()
 	if err != nil {
 		d.fail("cache", "cache", err)
@@ -127,7 +127,7 @@ func (d *doctor) describe(ctx context.Context) error {
 	slices.Sort(trips)
 	latency := trips[len(trips)/2]
 	info := d.rdb.Info(ctx).Val()
-	evicting := d.evictionPolicy(ctx)
+	evicting, onlySnapshots := d.storage(ctx)
 	policy := cmp.Or(evicting, transport.InfoField(info, "maxmemory_policy"), "unknown")
 	d.report(works, "connection", fmt.Sprintf("version %s, median latency %v, eviction policy %s",
 		cmp.Or(transport.InfoField(info, "valkey_version"), transport.InfoField(info, "redis_version"), "unknown"), latency, policy))
@@ -137,26 +137,41 @@ func (d *doctor) describe(ctx context.Context) error {
 	if evicting != "" { // that is right or wrong depending on the application, which the doctor does not know
 		d.report(note, "eviction", "when full, this server evicts keys: "+transport.EvictionRule)
 	}
+	if onlySnapshots {
+		d.report(note, "persistence", "this server has only snapshots: "+transport.SnapshotRule)
+	}
 	return nil
 }
 
-// evictionPolicy returns the policy of a primary that may evict keys, or "".
-func (d *doctor) evictionPolicy(ctx context.Context) string {
+// storage returns the policy of a primary that may evict keys, or "", and reports whether one has only snapshots.
+func (d *doctor) storage(ctx context.Context) (evictionPolicy string, onlySnapshots bool) {
 	calls := transport.New(d.rdb, d.budget())
 	defer calls.Close(d.timeout)
 	infos, _ := calls.Info(ctx, "memory") // the steps report an unreachable primary
-	return transport.EvictionPolicy(infos)
+	return transport.EvictionPolicy(infos), calls.OnlySnapshots(ctx)
+}
+
+// marksKeys returns the keys in which the clients of a service have stored their marks.
+func (d *doctor) marksKeys(ctx context.Context, s *service) []string {
+	if len(s.clients) == 0 {
+		return nil
+	}
+	calls := transport.New(d.rdb, d.budget())
+	defer calls.Close(d.timeout)
+	backend := store.Redis{Read: calls, Topology: calls.Topology(), Bus: s.clients[0].Bus()}
+	return backend.MarksKeys(ctx, d.namespace)
 }
 
 // cleanUp deletes the keys without a TTL by name, and scans for the others. In an existing namespace,
 // it leaves the keys that the application shares.
-func (d *doctor) cleanUp() {
+func (d *doctor) cleanUp(s *service) {
 	ctx, cancel := context.WithTimeout(context.Background(), d.timeout)
 	defer cancel()
 	permanent := []string{d.stream()}
 	caches := []string{d.id, d.id + taggedSuffix}
 	if d.namespace == d.id {
 		permanent = append(permanent, keys.TagSetKey(d.id))
+		permanent = append(permanent, d.marksKeys(ctx, s)...)
 		caches = append(caches, keys.CanaryName)
 	}
 	topology := transport.TopologyOf(d.rdb)

@@ -125,3 +125,13 @@ func TestDoctor_UsualEvictionPoliciesAreNotDegraded(t *testing.T) {
 		}
 	}
 }
+
+func TestDoctor_NotesAServerWithOnlySnapshots(t *testing.T) {
+	t.Parallel()
+	for appendOnly, noted := range map[string]bool{"yes": false, "no": true} {
+		out, status := diagnose(t, redistest.Start(t, "--save", "3600 1", "--appendonly", appendOnly).Addr())
+		if status != 0 || strings.Contains(out, "only snapshots") != noted {
+			t.Errorf("appendonly %s: status %d:\n%s", appendOnly, status, out)
+		}
+	}
+}

@@ -71,6 +71,14 @@ func (e *Engine) Subscribe(bus tiers.Bus) (stop func()) {
 	return e.Invalidator.Subscribe(bus, e.Reader.Wake)
 }
 
+// Set stores the values of rows, and returns an error for each.
+func (e *Engine) Set(ctx context.Context, rows []*base.Row) []error {
+	if e.Kind.Authoritative {
+		return e.Swapper.Overwrite(ctx, rows)
+	}
+	return e.Writer.Set(ctx, rows)
+}
+
 // InvalidateAll invalidates every key, and the indexes that cache failed lookups. The other entries of an index are
 // checked against their rows.
 func (e *Engine) InvalidateAll(ctx context.Context) error {

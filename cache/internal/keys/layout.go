@@ -44,11 +44,12 @@ func (l Layout) HedgeKey(token [16]byte) string {
 }
 
 // RepairKey returns the key that elects the process that repeats the deletes of others after a failover.
-func (l Layout) RepairKey(onlyLoaded bool) string {
-	if onlyLoaded {
-		return l.namespace + ":c:::repair:" + l.name + ":loaded"
-	}
-	return l.namespace + ":c:::repair:" + l.name
+func (l Layout) RepairKey() string { return l.namespace + ":c:::repair:" + l.name }
+
+// MarksKey returns the key of the marks that show which moment the data of a primary is from. hashTag selects the
+// primary.
+func MarksKey(namespace, hashTag string) string {
+	return option.Escape(namespace) + ":c:::marks:{" + hashTag + "}"
 }
 
 // HandoffKey returns the key for the result of a revoked lease. With sameSlot, it is in the cluster slot of the entry.

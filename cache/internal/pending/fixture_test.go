@@ -84,8 +84,8 @@ func describe(keys []string, cutoffs []store.Cutoff) string {
 			texts[i] = "all"
 		}
 		switch {
-		case cutoffs == nil, cutoffs[i] == store.Cutoff{}, cutoffs[i] == store.Unlimited:
-		case cutoffs[i] == store.OnlyLoaded:
+		case cutoffs == nil, cutoffs[i].Covers(store.Unlimited):
+		case cutoffs[i].Server == store.OnlyLoaded.Server:
 			texts[i] += "@loaded"
 		case cutoffs[i].Local != 0:
 			texts[i] += "@" + time.Duration(cutoffs[i].Local).Round(time.Millisecond).String()
@@ -109,33 +109,52 @@ func (f *fixture) Send(_ context.Context, _ store.Sender, keys []string, cutoffs
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.refused["*"] != nil || len(keys) == 0 {
-		return nil, store.Outcome{Err: f.refused["*"], At: serverNow}
+		return nil, store.Outcome{Err: f.refused["*"], Removal: at(serverNow)}
 	}
 	for _, key := range keys {
-		perKey = append(perKey, store.Outcome{Err: f.refused[key], At: serverNow})
+		perKey = append(perKey, store.Outcome{Err: f.refused[key], Removal: at(serverNow)})
 	}
 	return perKey, store.Outcome{}
 }
 
-func (f *fixture) ClaimRepair(_ context.Context, _ store.Sender, onlyLoaded bool, ttl time.Duration) bool {
+func (f *fixture) ClaimRepair(_ context.Context, _ store.Sender, ttl time.Duration) bool {
 	if ttl <= 0 || ttl >= interval {
 		f.t.Errorf("a claim for %v does not end before the next retry", ttl)
 	}
-	f.record("claim%s", partly(onlyLoaded))
+	f.record("claim")
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return !f.claimLost
 }
 
-func (f *fixture) AnnounceRepair(_ context.Context, _ store.Sender, keys []string, onlyLoaded bool, _ time.Duration) {
-	f.record("announce%s %s", partly(onlyLoaded), describe(keys, nil))
+func (f *fixture) AnnounceRepair(_ context.Context, _ store.Sender, repairs []store.Repair, _ time.Duration) {
+	var keys []string
+	var cutoffs []store.Cutoff
+	for _, r := range repairs {
+		keys = append(keys, r.Physical)
+		cutoffs = append(cutoffs, store.Cutoff{Server: r.Cutoff})
+	}
+	f.record("announce %s", describe(keys, cutoffs))
 }
 
-func partly(onlyLoaded bool) string {
-	if onlyLoaded {
-		return " partly"
-	}
-	return ""
+// at returns a removal with a cutoff.
+func at(cutoff int64) store.Removal { return store.Removal{At: cutoff} }
+
+// wrote records a write of this process.
+func (f *fixture) wrote(key string, cutoff int64) { f.Confirm(key, f.Next(), at(cutoff)) }
+
+// now returns a time after all removals so far, and before all later ones.
+func (f *fixture) now() int64 {
+	time.Sleep(time.Millisecond)
+	defer time.Sleep(time.Millisecond)
+	return f.rt.Clock.Now()
+}
+
+// wantSoon checks the calls at the start of a replay.
+func (f *fixture) wantSoon(calls ...string) {
+	f.t.Helper()
+	time.Sleep(recoveryDelay)
+	f.want(calls...)
 }
 
 // want checks the calls since the last check.

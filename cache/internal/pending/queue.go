@@ -1,5 +1,5 @@
 // Package pending delivers invalidations of keys, whole caches and tags to Redis. It retries those
-// that Redis did not confirm, and replays recent ones after a failover.
+// that Redis did not confirm, and replays those that Redis has lost.
 //
 // Throughout the package, an empty list of keys means everything in the target.
 package pending
@@ -59,21 +59,20 @@ type Runtime struct {
 type Queue struct {
 	// MaxKeys limits the unconfirmed keys. More are replaced by an invalidation of everything.
 	MaxKeys int
-	// MaxRecent limits the keys that are remembered for a replay.
+	// MaxRecent limits the removals that are remembered for a replay.
 	MaxRecent int
-	// Peers is set before use if Heard is called.
+	// Peers, if it is set before use, shares the replays of what was heard.
 	Peers Peers
 	// OnlyCopy is set before use if the target's values cannot be reloaded. A retry then spares the values that
 	// were written after its call, as a replay always does.
 	OnlyCopy bool
-	// MayHaveOnlyCopies is set unless all of the target's values are known to be reloadable. A replay then spares
-	// the values that other processes have set.
-	MayHaveOnlyCopies atomic.Bool
+	// Authoritative is set before use if a removal must never affect other keys. Those beyond MaxKeys are then not retried.
+	Authoritative bool
 	// OneNode is set before use if all keys of the target are stored on the same cluster node.
 	OneNode bool
 	// Counters of keys whose first attempt failed, of successful retries, and of overflows.
 	Failed, Retried, Overflows atomic.Uint64
-	// Counters of the keys that were due for a replay, and of the replays for which some keys had been forgotten.
+	// Counters of the keys that were due for a replay, and of the replays for which some had been dropped.
 	Replayed, ReplayOverflows atomic.Uint64
 
 	rt        *Runtime
@@ -83,19 +82,21 @@ type Queue struct {
 
 	sequence   atomic.Uint64
 	nonEmpty   atomic.Bool // written under mu
-	recent     recentWrites
+	recent     removalLog
 	lostClaims atomic.Int32 // since the last replay or announcement
+	warnedAt   atomic.Int64 // of the last overflow that was logged
 
 	groupMu   sync.Mutex
 	sending   int         // guarded by groupMu; the weight of the submissions in flight
 	lastGroup int         // guarded by groupMu; the number of keys in the latest group
 	waiting   *submission // guarded by groupMu; the one that further calls can join
 
-	mu       sync.Mutex
-	keys     map[string]record // guarded by mu
-	all      record            // guarded by mu
-	replayed int               // guarded by mu; the keys that replays have added since keys was empty
-	retrying bool              // guarded by mu
+	mu        sync.Mutex
+	keys      map[string]record // guarded by mu
+	all       record            // guarded by mu
+	replayed  int               // guarded by mu; the keys that replays have added since keys was empty
+	replaying bool              // guarded by mu; there has been a replay since the queue was empty
+	retrying  bool              // guarded by mu
 }
 
 // New returns a queue that retries an invalidation for at most retention, which must cover the

@@ -1,147 +1,88 @@
 package pending
 
 import (
-	"maps"
+	"math"
 	"sync"
-	"time"
+
+	"github.com/go-nearside/nearside/cache/internal/store"
 )
 
-const (
-	maxRecent = 100_000     // the default of Queue.MaxRecent
-	recentFor = time.Minute // longer than a failover plus replication lag
-)
+// maxRecent is the default of Queue.MaxRecent.
+const maxRecent = 100_000
 
-// recentWrites holds the keys that were recently written or invalidated, which a failover can undo because
-// replication is asynchronous. The zero value is ready to use.
-type recentWrites struct {
-	mu     sync.Mutex
-	keys   map[string]recentWrite // guarded by mu
-	forgot recentWrite            // guarded by mu; the latest of the writes for which there was no room
+// removalLog holds the latest removals of a target, which Redis undoes if it goes back in time. Each is kept until what
+// it removed has expired, or until the log is full. Its times are on the client's clock. The zero value is ready to use.
+type removalLog struct {
+	mu       sync.Mutex
+	removals []removal // guarded by mu; oldest first
+	dropped  int64     // guarded by mu; Redis had applied the removals for which there was no room by this time
 }
 
-// recentWrite describes the latest writes of a key. Its times are on the client's clock, and 0 if there was none.
-type recentWrite struct {
-	at      int64 // of the last write whose cutoff is known
-	cutoff  int64 // see store.Outcome.At
-	heardAt int64 // of the last message from another process, which has no cutoff
+// removal is a write or invalidation of one key.
+type removal struct {
+	store.Removal
+	key     string
+	own     bool  // this process has made it
+	known   int64 // when its reply or message arrived
+	applied int64 // by when Redis last applied it, or replaying
 }
 
-func isRecent(at, now int64) bool { return at != 0 && now-at < int64(recentFor) }
+// replaying is the time at which a removal is applied while its replay is pending.
+const replaying = math.MaxInt64
 
-func (w recentWrite) latest() int64 { return max(w.at, w.heardAt) }
-
-// add records a write with a cutoff.
-func (r *recentWrites) add(key string, now, cutoff int64, limit int) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	w := r.findLocked(key, now, limit)
-	if isRecent(w.at, now) && keepsEarlierCutoff(key, w.cutoff, cutoff) {
-		cutoff = max(cutoff, w.cutoff)
+func (l *removalLog) add(r removal, limit int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.removals) >= limit {
+		l.dropped = max(l.dropped, min(l.removals[0].applied, r.known))
+		l.dropLocked(1)
 	}
-	w.at = now
-	w.cutoff = cutoff
-	r.keys[key] = w
+	l.removals = append(l.removals, r)
 }
 
-// keepsEarlierCutoff reports whether the cutoff of a key's last write still counts after the next one.
-func keepsEarlierCutoff(key string, last, next int64) bool {
-	if key == everything {
-		return next != 0 // otherwise Redis was too full to record it, so the replay is unconditional
-	}
-	return next < last-1 // the cutoff of a Set precedes its value by a microsecond, so it can tie with an earlier delete
-}
-
-// hear records a write of another process.
-func (r *recentWrites) hear(key string, now int64, limit int) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	w := r.findLocked(key, now, limit)
-	w.heardAt = now
-	r.keys[key] = w
-}
-
-// forgetHeard removes the record of the messages for a key.
-func (r *recentWrites) forgetHeard(key string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if w, known := r.keys[key]; known {
-		w.heardAt = 0
-		r.keys[key] = w
+func (l *removalLog) dropLocked(n int) {
+	clear(l.removals[:n]) // frees the keys
+	l.removals = l.removals[n:]
+	if len(l.removals) == 0 {
+		l.removals = nil
 	}
 }
 
-// findLocked returns the record of a key, and makes room for it if there is none.
-func (r *recentWrites) findLocked(key string, now int64, limit int) recentWrite {
-	w, known := r.keys[key]
-	if r.keys == nil {
-		r.keys = map[string]recentWrite{}
-	} else if !known && len(r.keys) >= limit {
-		r.makeRoomLocked(now, limit)
+// expire drops the removals that were known before a time.
+func (l *removalLog) expire(before int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	n := 0
+	for n < len(l.removals) && l.removals[n].known < before {
+		n++
 	}
-	return w
+	l.dropLocked(n)
 }
 
-// makeRoomLocked removes the expired keys, and then the oldest ones until a sixteenth of the room is free.
-func (r *recentWrites) makeRoomLocked(now int64, limit int) {
-	r.expireLocked(now)
-	for parts := int64(8); len(r.keys) >= limit-limit/16 && parts > 0; parts /= 2 {
-		oldest := now
-		for key, w := range r.keys {
-			if key != everything { // which is never forgotten
-				oldest = min(oldest, w.latest())
-			}
+// beginReplay returns the removals that the data from a time may lack, and reports whether more were dropped.
+func (l *removalLog) beginReplay(from int64) (lost []removal, overflowed bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for i := range l.removals {
+		if r := &l.removals[i]; r.applied >= from {
+			r.applied = replaying
+			lost = append(lost, *r)
 		}
-		r.forgetLocked(oldest + (now-oldest)/parts)
+	}
+	return lost, l.dropped != 0 && l.dropped >= from
+}
+
+// endReplay records that the pending replays have been applied, so that only data from before now lacks them.
+func (l *removalLog) endReplay(now int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for i := range l.removals {
+		l.removals[i].applied = min(l.removals[i].applied, now)
 	}
 }
 
-// forgetLocked removes the keys that were last written at or before a time.
-func (r *recentWrites) forgetLocked(until int64) {
-	for key, w := range r.keys {
-		if key == everything || w.latest() > until {
-			continue
-		}
-		r.forgot.at = max(r.forgot.at, w.latest())
-		r.forgot.cutoff = max(r.forgot.cutoff, w.cutoff)
-		delete(r.keys, key)
-	}
-}
-
-// expire frees the memory of the keys that are no longer recent.
-func (r *recentWrites) expire(now int64) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.expireLocked(now)
-	if len(r.keys) == 0 {
-		r.keys = nil
-	}
-}
-
-func (r *recentWrites) expireLocked(now int64) {
-	maps.DeleteFunc(r.keys, func(_ string, w recentWrite) bool { return !isRecent(w.latest(), now) })
-}
-
-// takeAll removes and returns all records. forgot.at is 0 unless a recent one is missing.
-func (r *recentWrites) takeAll(now int64) (keys map[string]recentWrite, forgot recentWrite) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	keys = r.keys
-	if isRecent(r.forgot.at, now) {
-		forgot = r.forgot
-	}
-	r.keys = nil
-	r.forgot = recentWrite{}
-	return keys, forgot
-}
-
-// takeOwn removes and returns the writes that have a cutoff.
-func (r *recentWrites) takeOwn() (keys map[string]recentWrite) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	keys = map[string]recentWrite{}
-	for key, w := range r.keys {
-		keys[key] = recentWrite{at: w.at, cutoff: w.cutoff}
-		r.keys[key] = recentWrite{heardAt: w.heardAt}
-	}
-	return keys
+func (l *removalLog) len() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.removals)
 }

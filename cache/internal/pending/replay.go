@@ -3,16 +3,15 @@ package pending
 import (
 	"context"
 	"maps"
-	"slices"
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/store"
 )
 
-// After a failover, the recent writes become pending deletes. A process replays its own writes with their cutoffs.
-// It also replays those that it heard of, because their writer may be gone. All subscribers have those, so they are
-// shared: one process at a time claims the repair and announces the keys that it has deleted, and the others
-// drop these. Whatever remains, because that process subscribed late or died, goes to the next one.
+// When Redis has gone back in time, the removals since then become pending deletes, each limited to what it removed. A
+// process replays its own. It also replays those that it heard of, because their writer may be gone. All subscribers have
+// those, so they are shared: one process at a time claims the repair and announces the keys that it has deleted, and the
+// others drop these. Whatever remains, because that process subscribed late or died, goes to the next one.
 
 // everything is the key under which an invalidation of everything is replayed. Unlike an unconfirmed one, it
 // does not stop reads from Redis or cover later writes.
@@ -21,98 +20,64 @@ const everything = ""
 // maxLostClaims is the number of retries without any announcement after which a process stops waiting for its turn.
 const maxLostClaims = 2
 
-// Peers coordinates the shared replays of a target with other processes. Those that delete with store.OnlyLoaded
-// repair less, so they have their own claim and announcements.
+// Peers coordinates the shared replays of a target with other processes.
 type Peers interface {
 	// ClaimRepair reports false if another process has claimed the repair within ttl.
-	ClaimRepair(ctx context.Context, do store.Sender, onlyLoaded bool, ttl time.Duration) bool
-	// AnnounceRepair passes keys to Queue.Repaired in all processes, and renews the claim.
-	AnnounceRepair(ctx context.Context, do store.Sender, keys []string, onlyLoaded bool, ttl time.Duration)
+	ClaimRepair(ctx context.Context, do store.Sender, ttl time.Duration) bool
+	// AnnounceRepair passes repairs to Queue.Repaired in all processes, and renews the claim.
+	AnnounceRepair(ctx context.Context, do store.Sender, repairs []store.Repair, ttl time.Duration)
 }
 
-// Heard records a write or invalidation of a key by another process. "" means everything, which is repaired with a
-// new invalidation, so it must not be passed while MayHaveOnlyCopies is set.
-func (q *Queue) Heard(key string) { q.recent.hear(key, q.rt.Clock.Now(), q.MaxRecent) }
+// Heard records a write or invalidation of a key by another process. "" means everything.
+func (q *Queue) Heard(key string, removed store.Removal) {
+	if removed != (store.Removal{}) {
+		q.logRemoval(key, removed, false)
+	}
+}
 
-// HeardAt is like Heard if the cutoff is known. The key is then replayed like a write of this process.
-func (q *Queue) HeardAt(key string, cutoff int64) {
-	q.recent.add(key, q.rt.Clock.Now(), cutoff, q.MaxRecent)
+func (q *Queue) logRemoval(key string, removed store.Removal, own bool) {
+	now := q.rt.Clock.Now()
+	q.recent.add(removal{Removal: removed, key: key, own: own, known: now, applied: now}, q.MaxRecent)
 }
 
 // Remembers reports whether a failover could cause a replay.
-func (q *Queue) Remembers() bool {
-	q.recent.mu.Lock()
-	defer q.recent.mu.Unlock()
-	return len(q.recent.keys) > 0
-}
+func (q *Queue) Remembers() bool { return q.recent.len() > 0 }
 
-// ExpireRecent frees the memory of the writes that are too old to be replayed.
-func (q *Queue) ExpireRecent() { q.recent.expire(q.rt.Clock.Now()) }
+// ExpireRecent drops the removals of entries that have expired since.
+func (q *Queue) ExpireRecent() { q.recent.expire(q.Horizon()) }
 
-// ReplayOwn replays the writes of this process, because a server may have been replaced.
-func (q *Queue) ReplayOwn() { q.replay(q.recent.takeOwn()) }
+// Horizon returns the time before which removals no longer matter, because their entries have expired.
+func (q *Queue) Horizon() int64 { return q.rt.Clock.Now() - int64(q.retention) }
 
-// Replay replays all recent writes, because a server was replaced. If there were too many to remember, it
-// invalidates everything instead, unless that would remove values that cannot be reloaded.
-func (q *Queue) Replay() {
-	now := q.rt.Clock.Now()
-	writes, forgot := q.recent.takeAll(now)
-	if forgot.at != 0 {
+// Replay repeats the removals that the data from a time on the client's clock may lack. It reports whether there were
+// more of them than it remembers.
+func (q *Queue) Replay(from int64) (overflowed bool) {
+	q.ExpireRecent()
+	overflowed, startLoop := q.addReplays(max(from, q.Horizon()))
+	if overflowed {
 		q.ReplayOverflows.Add(1)
-		outcome := "everything is invalidated instead"
-		switch {
-		case q.MayHaveOnlyCopies.Load():
-			outcome = "the oldest are not replayed, because the cache may hold values that cannot be reloaded"
-		case q.Peers != nil:
-			writes = map[string]recentWrite{everything: {heardAt: now}}
-		default:
-			writes[everything] = recentWrite{at: now, cutoff: max(forgot.cutoff, writes[everything].cutoff)}
-		}
-		q.rt.Log.Warn("nearside: too many keys were written in the minute before a failover; "+outcome, "cache", q.name, "remembered", q.MaxRecent)
 	}
-	q.replay(writes)
-}
-
-func (q *Queue) replay(writes map[string]recentWrite) {
-	sequence := q.Next()
-	now := q.rt.Clock.Now()
-	reloadable := !q.MayHaveOnlyCopies.Load()
-	records := make(map[string]record, len(writes))
-	for key, w := range writes {
-		r := record{sequence: sequence, until: now + int64(q.retention)}
-		// A message has no time, so the delete that repairs it must be the same in every process.
-		switch own, heard := isRecent(w.at, now), isRecent(w.heardAt, now); {
-		case heard && reloadable:
-			r.cutoff = store.Unlimited
-			r.shared = true
-		case own:
-			r.cutoff.Server = w.cutoff
-		case heard:
-			r.cutoff = store.OnlyLoaded
-			r.shared = true
-		default:
-			continue
-		}
-		records[key] = r
-	}
-	if len(records) == 0 {
-		return
-	}
-
-	q.Replayed.Add(uint64(len(records)))
-	startLoop := q.addReplayed(records)
 	if startLoop {
-		q.rt.Retries.Go(q.retryLoop)
+		q.rt.Retries.Go(func() { q.retryLoop(true) })
 	}
+	return overflowed
 }
 
-// addReplayed records replays, which do not count toward MaxKeys. It reports whether the caller must start the retry loop.
-func (q *Queue) addReplayed(records map[string]record) (startLoop bool) {
+// addReplays records replays, which do not count toward MaxKeys. It reports whether the caller must start the retry loop.
+func (q *Queue) addReplays(from int64) (overflowed, startLoop bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	lost, overflowed := q.recent.beginReplay(from)
+	if len(lost) == 0 {
+		return overflowed, false
+	}
+	records := q.replayRecords(lost)
+	q.Replayed.Add(uint64(len(records)))
+	q.replaying = true
+
 	now := q.rt.Clock.Now()
 	if q.all.until > now { // it covers them if it is sent again
-		return q.addAllLocked(q.Sequence(), now)
+		return overflowed, q.addAllLocked(q.Sequence(), now)
 	}
 	for key, old := range q.keys {
 		if r, again := records[key]; again {
@@ -126,29 +91,60 @@ func (q *Queue) addReplayed(records map[string]record) (startLoop bool) {
 	maps.Copy(q.keys, records)
 	q.replayed += len(q.keys) - before
 	q.lostClaims.Store(0)
-	return q.activateLocked()
+	return overflowed, q.activateLocked()
 }
 
-// Repaired drops the shared replays of keys that another process has repaired.
-func (q *Queue) Repaired(keys []string, onlyLoaded bool) {
-	// The message of that repair must not cause a new invalidation of everything, and so on at every reconnection.
-	// HeardAt still covers it.
-	if slices.Contains(keys, everything) {
-		q.recent.forgetHeard(everything)
+// replayRecords combines the removals of each key, which are in order of time.
+func (q *Queue) replayRecords(lost []removal) map[string]record {
+	sequence := q.Next()
+	records := make(map[string]record, len(lost))
+	ids := map[string][]byte{}
+	for _, removed := range lost {
+		r := record{
+			sequence: sequence,
+			until:    removed.known + int64(q.retention),
+			cutoff:   store.Cutoff{Server: removed.At, Replayed: removed.known},
+			shared:   !removed.own && q.Peers != nil,
+		}
+		if earlier, again := records[removed.key]; again {
+			r.shared = r.shared && earlier.shared
+			r.cutoff.Server = combinedCutoff(removed.key, earlier.cutoff.Server, removed.At)
+		}
+		records[removed.key] = r
+		if removed.ID != 0 {
+			ids[removed.key] = store.AppendID(ids[removed.key], removed.ID)
+		}
 	}
+
+	for key, list := range ids {
+		r := records[key]
+		r.cutoff.IDs = string(list)
+		records[key] = r
+	}
+	return records
+}
+
+// combinedCutoff returns the cutoff that covers two consecutive removals of a key.
+func combinedCutoff(key string, last, next int64) int64 {
+	unrecorded := key == everything && next == 0 // Redis was too full to hold an epoch, so the replay is unconditional
+	tied := key != everything && next == last-1  // the cutoff of a Set precedes its value by a microsecond
+	if unrecorded || tied {
+		return next
+	}
+	return max(last, next)
+}
+
+// Repaired drops the shared replays that the repairs of another process cover.
+func (q *Queue) Repaired(repairs []store.Repair) {
 	if !q.nonEmpty.Load() {
 		return
 	}
-	if !onlyLoaded || q.MayHaveOnlyCopies.Load() {
-		q.lostClaims.Store(0)
-	}
+	q.lostClaims.Store(0)
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	for _, key := range keys {
-		r := q.keys[key]
-		covered := !onlyLoaded || r.onlyLoaded()
-		if r.shared && covered {
-			delete(q.keys, key)
+	for _, repair := range repairs {
+		if r := q.keys[repair.Physical]; r.shared && r.cutoff.Server <= repair.Cutoff {
+			delete(q.keys, repair.Physical)
 		}
 	}
 	q.updateLocked(q.rt.Clock.Now())
@@ -157,12 +153,9 @@ func (q *Queue) Repaired(keys []string, onlyLoaded bool) {
 // claimTTL lets a claim expire before the next retry of another process.
 func (q *Queue) claimTTL() time.Duration { return q.rt.RetryInterval * 4 / 5 }
 
-func (r record) onlyLoaded() bool { return r.cutoff == store.OnlyLoaded }
-
 // takeTurn reports whether this process should send its shared replays now.
-func (q *Queue) takeTurn(ctx context.Context, do store.Sender, records []record) bool {
-	onlyLoaded := slices.ContainsFunc(records, record.onlyLoaded)
-	claimed := q.Peers.ClaimRepair(ctx, do, onlyLoaded, q.claimTTL())
+func (q *Queue) takeTurn(ctx context.Context, do store.Sender) bool {
+	claimed := q.Peers.ClaimRepair(ctx, do, q.claimTTL())
 	if claimed {
 		return true
 	}

@@ -5,69 +5,96 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/go-nearside/nearside/cache/internal/store"
 )
 
 func TestReplay_RepeatsOwnWritesWithTheirCutoffs(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.submit("deleted")
-		f.Confirm("written", f.Next(), 7)
-		f.HeardAt("tag", 9)
+		f.wrote("written", 7)
+		f.Confirm("removed nothing", f.Next(), store.Removal{})
 		f.forget()
 
-		f.Replay()
-		checkPending(f.t, f.Queue, true, "deleted", "written", "tag")
-		f.wantRetry("send deleted@100 tag@9 written@7")
+		f.Replay(0)
+		checkPending(f.t, f.Queue, true, "deleted", "written")
+		f.wantSoon("send deleted@100 written@7")
 		f.wantIdle()
-		if f.Replayed.Load() != 3 || f.ReplayOverflows.Load() != 0 {
+		if f.Replayed.Load() != 2 || f.ReplayOverflows.Load() != 0 {
 			f.t.Errorf("%d replayed, %d overflows", f.Replayed.Load(), f.ReplayOverflows.Load())
 		}
 	})
 }
 
-func TestReplay_IgnoresOldWrites(t *testing.T) {
+func TestReplay_RepeatsOnlyWhatTheDataMayLack(t *testing.T) {
 	withFixture(t, func(f *fixture) {
-		f.Confirm("own", f.Next(), 7)
-		f.Heard("heard")
-		time.Sleep(recentFor)
-		f.Replay()
+		f.wrote("saved", 7)
+		snapshot := f.now()
+		f.wrote("lost", 8)
+		time.Sleep(retention / 2) // the length of the outage does not matter
+		f.Replay(snapshot)
+		f.wantSoon("send lost@8")
+	})
+}
+
+func TestReplay_IsRepeatedIfRedisLosesItToo(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.wrote("a", 7)
+		beforeReplay := f.now()
+		f.Replay(0)
+		f.wantSoon("send a@7")
+		f.wantIdle()
+
+		f.Replay(beforeReplay)
+		f.wantSoon("send a@7")
+		f.wantIdle()
+		f.Replay(f.now())
 		f.wantIdle()
 	})
 }
 
-func TestReplay_SharesTheWritesOfOthers(t *testing.T) {
-	for onlyCopies, want := range map[bool][]string{
-		false: {"claim", "send both heard", "announce both heard"},
-		true:  {"send both@7", "claim partly", "send heard@loaded", "announce partly heard"},
-	} {
-		withFixture(t, func(f *fixture) {
-			f.MayHaveOnlyCopies.Store(onlyCopies)
-			f.Confirm("both", f.Next(), 7)
-			f.Heard("both")
-			f.Heard("heard")
-			f.Replay()
-			f.wantRetry(want...)
-			f.wantIdle()
-		})
-	}
+func TestReplay_DoesNotProlongARemoval(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.wrote("own", 7)
+		f.Heard("heard", at(8))
+		time.Sleep(retention - time.Minute)
+		f.Replay(0)
+		f.wantSoon("send own@7", "claim", "send heard@8", "announce heard@8")
+
+		time.Sleep(time.Minute)
+		f.Replay(0)
+		f.wantIdle()
+		if f.Remembers() {
+			f.t.Error("the removals are still remembered")
+		}
+	})
+}
+
+func TestReplay_ListsEveryValueThatAKeyHasLost(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.Heard("a", store.Removal{At: 7, ID: 3})
+		f.Confirm("a", f.Next(), store.Removal{At: 9, ID: 8})
+		f.Replay(0)
+		_, cutoff := f.Newest("a")
+		if want := store.AppendID(store.AppendID(nil, 3), 8); cutoff.IDs != string(want) {
+			f.t.Errorf("the ids are %q, want %q", cutoff.IDs, want)
+		}
+		f.wantSoon("send a@9") // without a claim, because the last removal is its own
+	})
 }
 
 func TestReplay_WaitsForItsTurnOnlyWhileOthersMakeProgress(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.claimLost = true
-		f.Heard("a")
-		f.Heard("b")
-		f.Replay()
+		f.Heard("a", at(7))
+		f.Heard("b", at(7))
+		f.Replay(0)
+		f.wantSoon("claim")
+		f.wantRetry("claim")
+		f.Repaired([]store.Repair{{Physical: "a", Cutoff: 7}})
 		f.wantRetry("claim")
 		f.wantRetry("claim")
-		f.Repaired([]string{"a"}, false)
-		f.wantRetry("claim")
-		f.wantRetry("claim")
-		f.Repaired([]string{"b"}, true) // too little for a cache whose values are all loaded
-		f.wantRetry("claim", "send b", "announce b")
-
-		f.Heard("c")
-		f.Replay()
-		f.wantRetry("send b@100", "claim") // the replay of b was a write of this process
+		f.wantRetry("claim", "send b@7", "announce b@7")
 	})
 }
 
@@ -75,68 +102,56 @@ func TestReplay_WaitsForItsTurnOnlyWhileOthersMakeProgress(t *testing.T) {
 func TestFlush_SendsSharedReplaysAtOnce(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.claimLost = true
-		f.Heard("a")
-		f.Replay()
+		f.Heard("a", at(7))
+		f.Replay(0)
+		f.close()
 		f.refuse("*", io.EOF)
 		if left := f.Flush(f.t.Context(), interval/2); left != 0 {
 			f.t.Errorf("%d left", left)
 		}
-		f.want("send a")
+		f.want("send a@7")
 	})
 }
 
 func TestRepaired_DropsOnlyTheReplaysThatItCovers(t *testing.T) {
-	for _, test := range []struct{ onlyCopies, partly, dropped bool }{{false, false, true}, {false, true, false}, {true, false, true}, {true, true, true}} {
-		withFixture(t, func(f *fixture) {
-			f.MayHaveOnlyCopies.Store(test.onlyCopies)
-			f.fail("unconfirmed")
-			f.Confirm("own", f.Next(), 7)
-			f.Heard("heard")
-			f.Heard("unconfirmed")
-			f.Replay()
+	withFixture(t, func(f *fixture) {
+		f.fail("unconfirmed")
+		f.wrote("own", 7)
+		f.Heard("heard", at(7))
+		f.Heard("removed again", at(8))
+		f.Heard("unconfirmed", at(7))
+		f.Replay(0)
 
-			f.Repaired([]string{"own", "heard", "unconfirmed"}, test.partly)
-			checkPending(f.t, f.Queue, true, "own", "unconfirmed")
-			checkPending(f.t, f.Queue, !test.dropped, "heard")
-		})
-	}
+		var repairs []store.Repair
+		for _, key := range []string{"own", "heard", "removed again", "unconfirmed"} {
+			repairs = append(repairs, store.Repair{Physical: key, Cutoff: 7})
+		}
+		f.Repaired(repairs)
+		checkPending(f.t, f.Queue, true, "own", "removed again", "unconfirmed")
+		checkPending(f.t, f.Queue, false, "heard")
+	})
 }
 
 func TestRepaired_CanEmptyTheQueue(t *testing.T) {
 	withFixture(t, func(f *fixture) {
-		f.Heard("a")
-		f.Replay()
-		f.Repaired([]string{"a"}, false)
+		f.Heard("a", at(7))
+		f.Replay(0)
+		f.Repaired([]store.Repair{{Physical: "a", Cutoff: 7}})
 		if f.Any() {
 			f.t.Error("reads still look for pending keys")
 		}
 	})
 }
 
-// The message of a repair must not cause another one at the next reconnection.
-func TestRepaired_ForgetsTheMessageForEverything(t *testing.T) {
-	withFixture(t, func(f *fixture) {
-		f.Heard(everything)
-		f.Repaired([]string{"other"}, false)
-		f.Replay()
-		checkPending(f.t, f.Queue, false, "a") // it does not stop reads
-		f.wantRetry("claim", "send all", "announce all")
-
-		f.Heard(everything)
-		f.Repaired([]string{everything}, false)
-		f.Replay()
-		f.wantRetry("send all@100", "announce partly all")
-	})
-}
-
 func TestReplay_SendsEverythingFirstAndAlone(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.Peers = nil
-		f.HeardAt("a", 7)
-		f.HeardAt(everything, 5)
-		f.Replay()
+		f.Heard("a", at(7))
+		f.Heard(everything, at(5))
+		f.Replay(0)
+		checkPending(f.t, f.Queue, false, "b") // it does not stop reads
 		f.refuse("*", io.EOF)
-		f.wantRetry("send all@5", "send a@7")
+		f.wantSoon("send all@5", "send a@7")
 		f.refuse("*", nil)
 		if left := f.Flush(f.t.Context(), 0); left != 0 {
 			f.t.Errorf("%d left", left)
@@ -147,9 +162,9 @@ func TestReplay_SendsEverythingFirstAndAlone(t *testing.T) {
 
 func TestReplay_KeepsTheWiderOfTwoDeletes(t *testing.T) {
 	withFixture(t, func(f *fixture) {
-		f.Confirm("a", f.Next(), 7)
+		f.wrote("a", 7)
 		f.fail("a")
-		f.Replay()
+		f.Replay(0)
 		f.wantRetry("send a")
 	})
 }
@@ -157,11 +172,11 @@ func TestReplay_KeepsTheWiderOfTwoDeletes(t *testing.T) {
 // An unconfirmed InvalidateAll that is in flight may have reached the old server.
 func TestReplay_RepeatsAPendingInvalidateAll(t *testing.T) {
 	withFixture(t, func(f *fixture) {
-		f.Confirm("a", f.Next(), 7)
+		f.wrote("a", 7)
 		f.fail()
 		inFlight := f.Sequence()
-		f.Replay()
-		f.confirmAll(inFlight, serverNow)
+		f.Replay(0)
+		f.confirmAll(inFlight, at(serverNow))
 		checkLen(f.t, f.Queue, 0)
 		f.wantRetry("send all")
 	})
@@ -170,78 +185,48 @@ func TestReplay_RepeatsAPendingInvalidateAll(t *testing.T) {
 func TestReplay_DoesNotUseUpTheLimitOfKeys(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.MaxKeys = 1
-		f.HeardAt("a", 7)
-		f.HeardAt("b", 7)
-		f.Replay()
+		f.wrote("a", 7)
+		f.wrote("b", 7)
+		f.Replay(0)
 		f.fail("c")
-		f.wantRetry("send a@7 b@7 c")
+		f.wantSoon("send a@7 b@7 c")
 
 		f.fail("d", "e")
 		f.wantRetry("send all")
 	})
 }
 
-func TestReplayOwn_LeavesTheWritesOfOthers(t *testing.T) {
+func TestReplay_ReportsOnlyAnOverflowThatMatters(t *testing.T) {
 	withFixture(t, func(f *fixture) {
-		f.Confirm("own", f.Next(), 7)
-		f.Heard("heard")
-		f.refuse("*", io.EOF)
-		f.ReplayOwn()
-		f.wantRetry("send own@7")
+		f.MaxRecent = 2
+		f.wrote("a", 10)
+		afterFirst := f.now()
+		f.wrote("b", 20)
+		f.wrote("c", 30)
+		if f.Replay(afterFirst) {
+			f.t.Error("it reports an overflow although the data has the dropped removal")
+		}
+		if !f.Replay(0) || f.ReplayOverflows.Load() != 1 {
+			f.t.Errorf("it does not report the overflow, and has counted %d", f.ReplayOverflows.Load())
+		}
+		f.wantSoon("send b@20 c@30")
 
-		f.ReplayOwn()
-		f.Replay()
-		f.wantRetry("send own@7", "claim", "send heard")
-		if f.Replayed.Load() != 2 {
-			f.t.Errorf("%d keys were replayed", f.Replayed.Load())
+		time.Sleep(retention)
+		if f.Replay(0) {
+			f.t.Error("it reports an overflow although the removed entry has expired")
 		}
 	})
 }
 
-func TestReplay_AfterTooManyWrites(t *testing.T) {
-	for name, test := range map[string]struct {
-		onlyCopies, hasPeers bool
-		logged               string
-		want                 []string
-	}{
-		"loaded values": {false, true, "everything is invalidated", []string{"claim", "send all", "announce all"}},
-		"only copies":   {true, true, "the oldest are not replayed", []string{"send b@20 c@30"}},
-		"tags":          {false, false, "everything is invalidated", []string{"send all@10", "send b@20 c@30"}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			withFixture(t, func(f *fixture) {
-				f.MaxRecent = 2
-				f.MayHaveOnlyCopies.Store(test.onlyCopies)
-				if !test.hasPeers {
-					f.Peers = nil
-				}
-				for i, key := range []string{"a", "b", "c"} {
-					f.HeardAt(key, 10*int64(i+1))
-					time.Sleep(time.Second)
-				}
-				f.Replay()
-				f.Replay() // the overflow is not reported again
-				f.wantRetry(test.want...)
-				if f.ReplayOverflows.Load() != 1 || !strings.Contains(f.log.String(), test.logged) {
-					f.t.Errorf("%d overflows, logged as:\n%s", f.ReplayOverflows.Load(), &f.log)
-				}
-			})
-		})
-	}
-}
-
-func TestExpireRecent_FreesOnlyOldWrites(t *testing.T) {
+func TestRetry_OverflowOfAnAuthoritativeCacheAffectsNoOtherKey(t *testing.T) {
 	withFixture(t, func(f *fixture) {
-		f.Heard("a")
-		time.Sleep(recentFor - 1)
-		f.ExpireRecent()
-		if !f.Remembers() {
-			f.t.Error("a recent write is forgotten")
-		}
-		time.Sleep(time.Nanosecond)
-		f.ExpireRecent()
-		if f.Remembers() || f.recent.keys != nil {
-			f.t.Errorf("still has %v", f.recent.keys)
+		f.MaxKeys = 1
+		f.Authoritative = true
+		f.fail("a", "b", "c")
+		f.wantRetry("send a")
+		f.wantIdle()
+		if f.Overflows.Load() != 2 || strings.Count(f.log.String(), "are not retried") != 1 {
+			f.t.Errorf("%d overflows, logged as:\n%s", f.Overflows.Load(), &f.log)
 		}
 	})
 }

@@ -3,7 +3,6 @@ package pending
 import (
 	"cmp"
 	"context"
-	"slices"
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/store"
@@ -21,24 +20,41 @@ func (q *Queue) remember(sequence uint64, cutoff store.Cutoff, keys ...string) {
 	}
 	if overflow {
 		q.Overflows.Add(1)
-		q.rt.Log.Warn("nearside: too many unconfirmed invalidations; the whole cache bypasses Redis until an InvalidateAll is confirmed in their place",
-			"cache", q.name, "remembered", q.MaxKeys)
+		q.logOverflow()
 	}
 	if start {
-		q.rt.Retries.Go(q.retryLoop) // fails while the client closes, which calls Flush
+		q.rt.Retries.Go(func() { q.retryLoop(false) }) // fails while the client closes, which calls Flush
+	}
+}
+
+func (q *Queue) logOverflow() {
+	if !q.Authoritative {
+		q.rt.Log.Warn("nearside: too many unconfirmed invalidations; the whole cache bypasses Redis until an InvalidateAll is confirmed in their place",
+			"cache", q.name, "remembered", q.MaxKeys)
+		return
+	}
+	now, last := q.rt.Clock.Now(), q.warnedAt.Load()
+	due := last == 0 || now-last > int64(time.Minute)
+	if due && q.warnedAt.CompareAndSwap(last, now) {
+		q.rt.Log.Error("nearside: too many unconfirmed invalidations; further ones are not retried, so their callers must repeat them",
+			"cache", q.name, "remembered", q.MaxKeys)
 	}
 }
 
 // recoveryDelay is the longest time from the closing of a circuit breaker to the next retry.
 const recoveryDelay = 20 * time.Millisecond
 
-// retryLoop retries once per interval, and also soon after a circuit breaker closes, until nothing is left.
-func (q *Queue) retryLoop() {
+// retryLoop retries once per interval, and also soon after a circuit breaker closes, until nothing is left. A
+// replay begins soon too, because Redis is known to work.
+func (q *Queue) retryLoop(beginSoon bool) {
 	// A failover starts the loops of all queues in all processes together, so their intervals differ slightly.
 	interval := retry.Shorten(q.rt.RetryInterval, 0.02)
 	delay := retry.Shorten(cmp.Or(q.rt.RecoveryDelay, recoveryDelay), 0.5)
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
+	if beginSoon {
+		ticker.Reset(delay)
+	}
 	recovered := q.rt.Redis.Recovered()
 	for {
 		select {
@@ -86,7 +102,7 @@ func (q *Queue) retry(ctx context.Context, do store.Sender, takeTurns bool) (lef
 			return q.Len() + 1
 		}
 		q.Retried.Add(1)
-		q.confirmAll(all, outcome.At)
+		q.confirmAll(all, outcome.Removal)
 	}
 	left = q.resend(ctx, do, keys, records)
 
@@ -94,7 +110,7 @@ func (q *Queue) retry(ctx context.Context, do store.Sender, takeTurns bool) (lef
 	if len(keys) == 0 {
 		return left
 	}
-	if takeTurns && !q.takeTurn(ctx, do, records) {
+	if takeTurns && !q.takeTurn(ctx, do) {
 		return left
 	}
 	q.resend(ctx, do, keys, records)
@@ -136,7 +152,7 @@ func (q *Queue) resendBatch(ctx context.Context, do store.Sender, keys []string,
 	}
 	perKey, outcome := q.target.Send(ctx, do, sent, cutoffs)
 
-	var repaired []string
+	var repaired []store.Repair
 	for i, key := range keys {
 		if perKey != nil {
 			outcome = perKey[i]
@@ -146,18 +162,18 @@ func (q *Queue) resendBatch(ctx context.Context, do store.Sender, keys []string,
 		}
 		confirmed++
 		q.Retried.Add(1)
-		q.confirmDelete(key, records[i].sequence, records[i].cutoff, outcome.At)
-
-		restoredEpoch := key == everything && q.Peers != nil
-		if records[i].shared || restoredEpoch {
-			repaired = append(repaired, key)
+		r := &records[i]
+		if r.cutoff.Replayed != 0 { // it is remembered already
+			outcome.Removal = store.Removal{}
+		}
+		q.confirmDelete(key, r.sequence, r.cutoff, outcome.Removal)
+		if r.shared {
+			repaired = append(repaired, store.Repair{Physical: key, Cutoff: r.cutoff.Server})
 		}
 	}
 
 	if len(repaired) > 0 {
-		// Restoring an epoch, like sparing set values, does not replace the full repair of another process.
-		partial := !records[0].shared || slices.ContainsFunc(records, record.onlyLoaded)
-		q.Peers.AnnounceRepair(ctx, do, repaired, partial, q.claimTTL())
+		q.Peers.AnnounceRepair(ctx, do, repaired, q.claimTTL())
 	}
 	return confirmed
 }

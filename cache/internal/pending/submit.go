@@ -280,7 +280,7 @@ func (s *submission) settle(from, to int, perKey []store.Outcome, outcome store.
 		}
 		if store.Applied(outcome.Err) {
 			s.results[i] = outcome.Err
-			s.confirm(i, outcome.At)
+			s.confirm(i, outcome.Removal)
 			continue
 		}
 
@@ -297,14 +297,14 @@ func (s *submission) settle(from, to int, perKey []store.Outcome, outcome store.
 }
 
 // confirm records that Redis has applied the invalidation at a position.
-func (s *submission) confirm(i int, at int64) {
+func (s *submission) confirm(i int, removed store.Removal) {
 	switch {
 	case len(s.keys) == 0:
-		s.queue.confirmAll(s.sequence, at)
+		s.queue.confirmAll(s.sequence, removed)
 	case s.cutoffs != nil:
-		s.queue.confirmDelete(s.keys[i], s.sequence, s.cutoffs[i], at)
+		s.queue.confirmDelete(s.keys[i], s.sequence, s.cutoffs[i], removed)
 	default:
-		s.queue.Confirm(s.keys[i], s.sequence, at)
+		s.queue.Confirm(s.keys[i], s.sequence, removed)
 	}
 }
 

@@ -19,7 +19,7 @@ type record struct {
 
 // merge returns a record that covers r and an earlier one.
 func (r record) merge(old record) record {
-	return record{sequence: max(r.sequence, old.sequence), until: r.until, cutoff: r.cutoff.Later(old.cutoff), shared: r.shared && old.shared}
+	return record{sequence: max(r.sequence, old.sequence), until: max(r.until, old.until), cutoff: r.cutoff.Later(old.cutoff), shared: r.shared && old.shared}
 }
 
 // Next returns the sequence number for a write that is about to be sent. Its confirmation covers
@@ -30,7 +30,7 @@ func (q *Queue) Next() uint64 { return q.sequence.Add(1) }
 func (q *Queue) Sequence() uint64 { return q.sequence.Load() }
 
 // add records unconfirmed keys. It reports whether the caller must start the retry loop, and
-// whether the keys overflowed into an invalidation of everything.
+// whether there was no room for them.
 func (q *Queue) add(sequence uint64, cutoff store.Cutoff, physical ...string) (startLoop, overflow bool) {
 	if len(physical) == 0 {
 		return false, false
@@ -39,11 +39,15 @@ func (q *Queue) add(sequence uint64, cutoff store.Cutoff, physical ...string) (s
 	defer q.mu.Unlock()
 	now := q.rt.Clock.Now()
 	for _, key := range physical {
-		if !q.hasRoomLocked(key) {
+		if !q.hasRoomLocked(key) && !q.Authoritative { // which stays full, and is swept by its retries
 			q.sweep(now)
 		}
 		allPending := q.all.until > now
-		if allPending || !q.hasRoomLocked(key) {
+		full := !q.hasRoomLocked(key)
+		switch {
+		case full && q.Authoritative:
+			return false, true
+		case full, allPending:
 			return q.addAllLocked(sequence, now), !allPending
 		}
 		if q.keys == nil {
@@ -99,15 +103,17 @@ func (q *Queue) sweep(now int64) {
 }
 
 // Confirm records that Redis confirmed a write or invalidation of a key. A newer unconfirmed
-// invalidation remains. After a failover, the key is deleted unless it was written after cutoff.
-func (q *Queue) Confirm(physical string, sequence uint64, cutoff int64) {
-	q.confirmDelete(physical, sequence, store.Unlimited, cutoff)
+// invalidation remains. What it has removed is remembered for a replay.
+func (q *Queue) Confirm(physical string, sequence uint64, removed store.Removal) {
+	q.confirmDelete(physical, sequence, store.Unlimited, removed)
 }
 
 // confirmDelete is Confirm for a delete that was sent with a limit. An invalidation with a later one remains, because
 // the delete may have spared its value.
-func (q *Queue) confirmDelete(physical string, sequence uint64, limit store.Cutoff, cutoff int64) {
-	q.recent.add(physical, q.rt.Clock.Now(), cutoff, q.MaxRecent)
+func (q *Queue) confirmDelete(physical string, sequence uint64, limit store.Cutoff, removed store.Removal) {
+	if removed != (store.Removal{}) {
+		q.logRemoval(physical, removed, true)
+	}
 	if !q.nonEmpty.Load() {
 		return
 	}
@@ -120,8 +126,8 @@ func (q *Queue) confirmDelete(physical string, sequence uint64, limit store.Cuto
 }
 
 // confirmAll is Confirm for an invalidation of everything.
-func (q *Queue) confirmAll(sequence uint64, cutoff int64) {
-	q.recent.add(everything, q.rt.Clock.Now(), cutoff, q.MaxRecent)
+func (q *Queue) confirmAll(sequence uint64, removed store.Removal) {
+	q.logRemoval(everything, removed, true)
 	if !q.nonEmpty.Load() {
 		return
 	}
@@ -144,7 +150,12 @@ func (q *Queue) updateLocked(now int64) {
 		q.keys = nil
 		q.replayed = 0
 	}
-	q.nonEmpty.Store(len(q.keys) > 0 || q.all.until > now)
+	empty := len(q.keys) == 0 && q.all.until <= now
+	if empty && q.replaying {
+		q.recent.endReplay(now)
+		q.replaying = false
+	}
+	q.nonEmpty.Store(!empty)
 }
 
 // Any reports, without locking, whether Has may be true for some key.

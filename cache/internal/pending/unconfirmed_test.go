@@ -41,7 +41,7 @@ func checkLen(t *testing.T, q *Queue, want int) {
 
 func TestUnconfirmed_InitiallyEmpty(t *testing.T) {
 	withQueue(t, func(t *testing.T, q *Queue) {
-		q.Confirm("a", q.Next(), 0)
+		q.Confirm("a", q.Next(), at(0))
 		checkPending(t, q, false, "a", "")
 		checkLen(t, q, 0)
 	})
@@ -56,10 +56,10 @@ func TestUnconfirmed_ConfirmedBySameOrLaterWrite(t *testing.T) {
 		q.add(own, store.Cutoff{}, "earlier")
 		checkPending(t, q, true, "own", "later", "earlier")
 		checkPending(t, q, false, "other")
-		q.Confirm("other", later, 0)
-		q.Confirm("earlier", earlier, 0)
-		q.Confirm("own", own, 0)
-		q.Confirm("later", later, 0)
+		q.Confirm("other", later, at(0))
+		q.Confirm("earlier", earlier, at(0))
+		q.Confirm("own", own, at(0))
+		q.Confirm("later", later, at(0))
 		checkPending(t, q, true, "earlier")
 		checkPending(t, q, false, "own", "later", "other")
 		checkLen(t, q, 1)
@@ -76,9 +76,9 @@ func TestUnconfirmed_NewerRecordWins(t *testing.T) {
 		q.add(older, store.Cutoff{}, "falling")
 		checkLen(t, q, 2)
 		for _, key := range []string{"rising", "falling"} {
-			q.Confirm(key, middle, 0)
+			q.Confirm(key, middle, at(0))
 			checkPending(t, q, true, key)
-			q.Confirm(key, newer, 0)
+			q.Confirm(key, newer, at(0))
 			checkPending(t, q, false, key)
 		}
 	})
@@ -139,9 +139,9 @@ func TestUnconfirmed_OverflowCoversTheWholeCache(t *testing.T) {
 		checkLen(t, q, 0)
 		checkPending(t, q, true, "one more", "other", keys[0])
 		for _, key := range append(keys, "one more", "other") {
-			q.Confirm(key, q.Next(), 0)
+			q.Confirm(key, q.Next(), at(0))
 		}
-		q.confirmAll(newest-1, 0)
+		q.confirmAll(newest-1, at(0))
 		checkPending(t, q, true, "one more", "other", keys[0]) // confirming one key does not confirm everything
 		if _, _, all := q.list(false); all != newest {
 			t.Errorf("everything is pending since write %d, want %d", all, newest)
@@ -168,15 +168,15 @@ func TestUnconfirmed_ConfirmAllSparesNewerRecords(t *testing.T) {
 		q.addAll(q.Next())
 		sequence := q.Next()
 		q.add(q.Next(), store.Cutoff{}, "a")
-		q.confirmAll(sequence, 0)
+		q.confirmAll(sequence, at(0))
 		checkPending(t, q, true, "a", "other") // a newer delete was merged into the record for everything
-		q.confirmAll(q.Next(), 0)
+		q.confirmAll(q.Next(), at(0))
 		checkPending(t, q, false, "a", "b", "other")
 
 		q.add(q.Next(), store.Cutoff{}, "older")
 		sequence = q.Next()
 		q.add(q.Next(), store.Cutoff{}, "newer")
-		q.confirmAll(sequence, 0)
+		q.confirmAll(sequence, at(0))
 		checkPending(t, q, true, "newer")
 		checkPending(t, q, false, "older", "other")
 	})
@@ -254,7 +254,7 @@ func TestUnconfirmed_MatchesAModel(t *testing.T) {
 					delete(table, step.key)
 					fallthrough
 				default:
-					q.Confirm(step.key, step.sequence, 0)
+					q.Confirm(step.key, step.sequence, at(0))
 				}
 				for _, key := range []string{"a", "b", "c"} {
 					if _, want := table[key]; q.Has(key) != want {
@@ -289,11 +289,11 @@ func TestUnconfirmed_ConcurrentUse(t *testing.T) {
 				if !q.Has(own) {
 					t.Error("an added key is not pending")
 				}
-				q.Confirm(own, sequence, 0)
+				q.Confirm(own, sequence, at(0))
 				if q.Has(own) {
 					t.Error("a confirmed key is still pending")
 				}
-				q.Confirm("shared", sequence, 0)
+				q.Confirm("shared", sequence, at(0))
 				q.Len()
 			}
 		})
@@ -302,7 +302,7 @@ func TestUnconfirmed_ConcurrentUse(t *testing.T) {
 	if len(numbers) != callers*rounds || q.Next() != callers*rounds+1 {
 		t.Errorf("%d writes have %d numbers", callers*rounds, len(numbers))
 	}
-	q.Confirm("shared", q.Next(), 0)
+	q.Confirm("shared", q.Next(), at(0))
 	if checkLen(t, q, 0); q.nonEmpty.Load() {
 		t.Error("keys are still pending at the end")
 	}

@@ -3,20 +3,27 @@ package store
 import (
 	"math"
 	"strconv"
+	"strings"
 )
 
 // Cutoff limits a delayed delete, so that it spares a value that Set or Update stored later, which may be
 // the only copy. Loaded entries are always deleted, because they may have been built from other entries that
 // were out of date. The zero value spares nothing.
 //
-// If both times are set, the later one applies, because either can be too early: the estimate of the server's
+// A retry sets Server and Local. The later one applies, because either can be too early: the estimate of the server's
 // clock on a cluster, and the age after a failover.
 type Cutoff struct {
 	// Server is a time on the server's clock in microseconds, or 0. When the invalidation of a cache or a tag
 	// is replayed, it is the epoch or the tag's number.
 	Server int64
-	// Local is a time on the client's clock, or 0. It is sent as an age, or converted first if Server is 0.
+	// Local is a time on the client's clock, or 0. It is converted to the clock of the key's node before it is sent.
 	Local int64
+
+	// Replayed is set for a replay, to when the removal became known on the client's clock. In an authoritative cache,
+	// it limits Server, because a new server whose clock is behind gives later values earlier times.
+	Replayed int64
+	// IDs lists values that are deleted regardless of their time; see Removal.ID and AppendID.
+	IDs string
 }
 
 // Unlimited spares nothing, like the zero value, and still does so when it is combined with another cutoff.
@@ -26,24 +33,31 @@ var Unlimited = Cutoff{Server: math.MaxInt64, Local: math.MaxInt64}
 // values of the releases that do not mark them.
 var OnlyLoaded = Cutoff{Server: 1}
 
-func (c Cutoff) unlimited() bool { return c == Cutoff{} || c == Unlimited }
+func (c Cutoff) unlimited() bool {
+	return c.Server == 0 && c.Local == 0 || c.Server == Unlimited.Server
+}
 
-// Exact reports whether the cutoff is known without asking Redis.
+// Exact reports whether an upper bound of the cutoff is known without asking Redis.
 func (c Cutoff) Exact() bool { return c.Server != 0 && c.Local == 0 }
-
-func (c Cutoff) undated() bool { return c.Server == 0 && c.Local != 0 }
 
 // Later returns a cutoff that deletes whatever c or other would.
 func (c Cutoff) Later(other Cutoff) Cutoff {
-	return Cutoff{max(c.Server, other.Server), max(c.Local, other.Local)}
+	later := Cutoff{Server: max(c.Server, other.Server), Local: max(c.Local, other.Local), IDs: c.IDs}
+	if !strings.Contains(c.IDs, other.IDs) {
+		later.IDs += other.IDs
+	}
+	if c.Replayed != 0 && other.Replayed != 0 {
+		later.Replayed = max(c.Replayed, other.Replayed)
+	}
+	return later
 }
 
-// Covers reports whether a delete with c removes everything that one with other would.
+// Covers reports whether the times of c include those of other.
 func (c Cutoff) Covers(other Cutoff) bool {
 	if c.unlimited() {
 		return true
 	}
-	return !other.unlimited() && c.Later(other) == c
+	return !other.unlimited() && c.Server >= other.Server && c.Local >= other.Local
 }
 
 // spares reports whether a delete with this cutoff certainly leaves a frame in place, as in lua/delete.lua.
@@ -52,40 +66,43 @@ func (c Cutoff) spares(f *Frame) bool {
 		return false
 	}
 	writtenLater := f.Fill>>48 == writtenMark && f.LoadedAt > c.Server
+	listed := strings.Contains(c.IDs, string(AppendID(nil, f.LoadedAt)))
 	unmarked := !f.compact && f.Lease == Token{} && f.leaseExpiry == 0 // it has no stamp; see frame_older.go
-	mayBeWritten := c == OnlyLoaded && unmarked
-	return writtenLater || mayBeWritten
+	mayBeWritten := c.Server == OnlyLoaded.Server && unmarked
+	return writtenLater && !listed || mayBeWritten
 }
 
-// appendArgs appends the arguments of lua/delete.lua for one key, as of now on the client's clock.
-func (c Cutoff) appendArgs(args []string, now int64) []string {
+// appendArgs appends the arguments of lua/delete.lua for one key. The cutoff must be exact or unlimited.
+func (c Cutoff) appendArgs(args []string) []string {
 	if c.unlimited() {
 		return append(args, "", "")
 	}
-	age := ""
-	if c.Local != 0 {
-		age = strconv.FormatInt(c.age(now), 10)
-	}
-	return append(args, strconv.FormatInt(c.Server, 10), age)
+	return append(args, strconv.FormatInt(c.Server, 10), c.IDs)
 }
 
-func (c Cutoff) age(now int64) (micros int64) { return (now - c.Local) / 1000 }
-
-// applied returns the server time up to which a delete that was prepared at now and ran at server removed
-// values.
-func (c Cutoff) applied(now, server int64) int64 {
-	switch {
-	case c.unlimited():
-		return server
-	case c.Exact():
-		return c.Server
+// dated returns the exact cutoff, given one instant on the client's clock and on that of the key's node.
+func (c Cutoff) dated(now, server int64) Cutoff {
+	onServer := func(local int64) int64 { return server - (now-local)/1000 }
+	if c.Local != 0 {
+		c.Server = max(c.Server, onServer(c.Local))
+		c.Local = 0
+	} else {
+		c.Server = min(c.Server, onServer(c.Replayed))
 	}
-	return max(c.Server, server-c.age(now))
+	return c
+}
+
+// sharesMessage reports whether one message can describe the deletes with two cutoffs.
+func (c Cutoff) sharesMessage(other Cutoff) bool {
+	if c.Replayed != 0 || other.Replayed != 0 {
+		return c.Replayed != 0 && other.Replayed != 0
+	}
+	return c.unlimited() && other.unlimited() || c == other
 }
 
 // Outcome is the result of an invalidation.
 type Outcome struct {
 	Err error
-	// At is the Cutoff.Server with which to replay the invalidation, if Redis applied it.
-	At int64
+	// Removal is set if Redis has applied it.
+	Removal Removal
 }

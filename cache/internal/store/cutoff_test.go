@@ -12,13 +12,19 @@ func TestCutoff_CoversWhatItDeletes(t *testing.T) {
 	equal(t, "one that lacks the age", late.Covers(aged), false)
 	equal(t, "one that spares nothing", Cutoff{}.Covers(aged), true)
 	equal(t, "one that spares something", late.Covers(Cutoff{}), false)
-	equal(t, "which ones lack a server time", [3]bool{Cutoff{}.undated(), aged.undated(), Cutoff{Local: 3}.undated()}, [3]bool{2: true})
 }
 
-func TestCutoff_AppliedIsTheLaterOfItsTimes(t *testing.T) {
+func TestCutoff_DatedUsesTheClockOfTheNode(t *testing.T) {
 	const now, server = 8000, 100
-	for cutoff, want := range map[Cutoff]int64{{}: server, Unlimited: server, {Server: 5}: 5, {Server: 5, Local: 3000}: 95, {Server: 99, Local: 3000}: 99} {
-		equal(t, "the time", cutoff.applied(now, server), want)
+	for cutoff, want := range map[Cutoff]int64{
+		{Server: 5, Local: 3000}:     95, // a retry takes the later time
+		{Server: 99, Local: 3000}:    99,
+		{Server: 5, Replayed: 3000}:  5, // a replay takes the earlier one
+		{Server: 99, Replayed: 3000}: 95,
+	} {
+		dated := cutoff.dated(now, server)
+		equal(t, "the time", dated.Server, want)
+		equal(t, "it is exact", dated.Exact(), true)
 	}
 }
 
@@ -28,15 +34,17 @@ func TestDelete_SparesOnlyWhatItsCutoffAllows(t *testing.T) {
 	const none, onlyLoaded, both = "", "OnlyLoaded", "OnlyLoaded, earlier"
 
 	s := newTestStore(t, nil)
+	now := s.now()
 	text := func(changes ...func(*Frame)) string {
 		f := s.frame("k", changes...)
+		f.LoadedAt = now - hour
 		return f.text()
 	}
-	now := s.now()
+	listed := Cutoff{Server: now - 2*hour, IDs: string(AppendID(AppendID(nil, 1), now-hour))}
 	cutoffs := []struct {
 		name string
 		Cutoff
-	}{{"none", Cutoff{}}, {"OnlyLoaded", OnlyLoaded}, {"earlier", Cutoff{Server: now - 2*hour}}, {"later", Cutoff{Server: now}}, {"aged", Cutoff{Server: 2, Local: 1}}}
+	}{{"none", Cutoff{}}, {"OnlyLoaded", OnlyLoaded}, {"earlier", Cutoff{Server: now - 2*hour}}, {"later", Cutoff{Server: now}}, {"listed", listed}}
 
 	for name, test := range map[string]struct{ raw, script, inGo string }{
 		"a loaded value":          {text(), none, none},
@@ -84,13 +92,13 @@ func TestDelete_AsksForTheTimeOfACutoffThatHasOnlyAnAge(t *testing.T) {
 	outcomes := s.mustDelete(cutoffs, "earlier", "later")
 
 	equal(t, "the values that are left", [2]bool{s.exists("earlier"), s.exists("later")}, [2]bool{false, true})
-	equal(t, "the caller's cutoff is unchanged", cutoffs[0].undated(), true)
-	near(t, "the time for a replay", micros(outcomes[0].At-before), 0)
+	equal(t, "the caller's cutoff is unchanged", cutoffs[0].Exact(), false)
+	near(t, "the time for a replay", micros(outcomes[0].Removal.At-before), 0)
 
 	s.put("written", asWritten)
 	s.put("loaded")
 	s.fail(s.ProbeKey(s.Prefix+"written"), errReply)
 	outcomes, _ = s.Delete(t.Context(), s.redis.Write.Do, s.physical("written", "loaded"), cutoffs)
-	equal(t, "the result without the time", outcomes[0], Outcome{Err: errReply, At: OnlyLoaded.Server})
+	equal(t, "the result without the time", outcomes[0], Outcome{Err: errReply})
 	equal(t, "the values that are then left", [2]bool{s.exists("written"), s.exists("loaded")}, [2]bool{true, false})
 }

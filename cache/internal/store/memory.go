@@ -263,9 +263,9 @@ func (m *memoryStore) Delete(_ context.Context, _ Sender, physical []string, cut
 func (m *memoryStore) AcceptsDeletes(context.Context, []string) bool { return true }
 
 // ClaimRepair and AnnounceRepair do nothing, because there are no other processes.
-func (m *memoryStore) ClaimRepair(context.Context, Sender, bool, time.Duration) bool { return true }
+func (m *memoryStore) ClaimRepair(context.Context, Sender, time.Duration) bool { return true }
 
-func (m *memoryStore) AnnounceRepair(context.Context, Sender, []string, bool, time.Duration) {}
+func (m *memoryStore) AnnounceRepair(context.Context, Sender, []Repair, time.Duration) {}
 
 func (m *memoryStore) mark(keys ...string) {
 	if m.ReplicaLag <= 0 {

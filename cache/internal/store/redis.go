@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 
 	"github.com/go-nearside/nearside/internal/group"
@@ -31,6 +32,7 @@ type Redis struct {
 	olderRelease    lastWrite       // see frame_older.go
 	mixedSize       transport.Sizer // of the values of ReadBatches
 	zstd            zstdPools
+	nodeClocks      sync.Map    // of *servertime.Clock, by address; see redis_clock.go
 	companionDenied atomic.Bool // the ACL does not cover the preferred keys for companions
 	noSetNXGet      atomic.Bool // the server is too old for SET with NX and GET
 	warnedPublish   atomic.Bool
@@ -123,6 +125,7 @@ type redisStore struct {
 	misses       missPredictor
 	compactInUse atomic.Bool   // or the cache is new; see frame_older.go
 	copiedEpoch  atomic.Uint64 // the epoch that this process has copied or is copying
+	storedEpoch  atomic.Uint64 // of an authoritative cache, as last read; see redis_floor.go
 
 	warnedShape, warnedLarge atomic.Bool
 }

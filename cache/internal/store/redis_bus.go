@@ -28,6 +28,12 @@ func (r *Redis) wakeMessage(name string, keys ...string) message {
 // Channel returns the Redis channel of the messages.
 func (r *Redis) Channel() string { return r.wakeMessage("").Channel }
 
+// OnRemoval returns an inline handler that passes each invalidation to receive. No keys means everything.
+func OnRemoval(receive func(keys []string, removal Removal)) invalidation.Handler {
+	detailed := func(keys []string, detail uint64) { receive(parseRemoval(keys, detail)) }
+	return invalidation.Handler{Inline: true, Detailed: detailed}
+}
+
 // WithWake returns a handler that also passes the keys of such hints to wake.
 func WithWake(handler invalidation.Handler, wake func(keys []string)) invalidation.Handler {
 	handler.Wake = wake

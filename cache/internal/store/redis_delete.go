@@ -3,13 +3,32 @@ package store
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
+	"strconv"
 
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
+// deletion is the state of one key during Delete.
+type deletion struct {
+	key      string
+	cutoff   Cutoff
+	deadline int64 // 0 if it may run late
+	outcome  *Outcome
+}
+
+var errLate = errors.New("the command reached Redis after its timeout")
+
 func (s *redisStore) Delete(ctx context.Context, send Sender, physical []string, cutoffs []Cutoff) (perKey []Outcome, err error) {
 	perKey = make([]Outcome, len(physical))
+	all := make([]deletion, len(physical))
+	for i, key := range physical {
+		all[i] = deletion{key: key, outcome: &perKey[i]}
+		if cutoffs != nil {
+			all[i].cutoff = cutoffs[i]
+		}
+	}
 	if s.ReplicaLag > 0 {
 		marked, err := s.mark(ctx, send, physical)
 		if err != nil {
@@ -19,77 +38,128 @@ func (s *redisStore) Delete(ctx context.Context, send Sender, physical []string,
 			perKey[i].Err = marked[i]
 		}
 	}
-	if slices.ContainsFunc(cutoffs, Cutoff.undated) {
-		cutoffs, err = s.date(ctx, send, physical, cutoffs, perKey)
-		if err != nil {
-			return nil, err
-		}
-	}
 
-	split := oneKey
-	if len(physical) > 1 && s.redis.Topology.SingleAddress {
-		safe, err := s.redis.Topology.MultiKey.Safe(ctx, send, s.Prefix)
-		if err != nil {
-			s.redis.CountError(err, "evalsha")
-			return nil, err
-		}
-		if safe {
-			split = inOneMessage
-		}
+	if s.Authoritative && cutoffs == nil {
+		s.deleteInTime(ctx, send, all)
+		return perKey, nil
 	}
-	if err := s.sendDeletes(ctx, send, physical, cutoffs, perKey, split); err != nil {
+	all = s.date(ctx, send, all)
+	grouped, err := s.mayGroup(ctx, send, len(all))
+	if err == nil {
+		err = s.sendDeletes(ctx, send, all, grouped)
+	}
+	if err != nil {
 		return nil, err
 	}
 	return perKey, nil
 }
 
-// date converts the cutoffs that lack a server time, by asking the node of each key for it. A delete that carried only
-// an age would remove later values if the network delayed it, whereas a delayed question just times out.
-func (s *redisStore) date(ctx context.Context, send Sender, physical []string, cutoffs []Cutoff, outcomes []Outcome) ([]Cutoff, error) {
-	var commands []*transport.Command
-	var indexes []int
-	for i, cutoff := range cutoffs {
-		if cutoff.undated() {
-			commands = append(commands, deleteScript.Command(ctx, s.ProbeKey(physical[i]), "", ""))
-			indexes = append(indexes, i)
-		}
+// mayGroup reports whether several of n keys may share a command.
+func (s *redisStore) mayGroup(ctx context.Context, send Sender, n int) (bool, error) {
+	if n <= 1 || !s.redis.Topology.SingleAddress || s.Authoritative {
+		return false, nil
 	}
-	now := s.redis.Clock.Now()
-	sent, err := s.redis.send(ctx, send, commands, nil)
+	safe, err := s.redis.Topology.MultiKey.Safe(ctx, send, s.Prefix)
 	if err != nil {
-		return nil, err
+		s.redis.CountError(err, "evalsha")
 	}
-	cutoffs = slices.Clone(cutoffs)
-	for n, i := range indexes {
-		reply, err := s.redis.reply(commands[n], sent, 2)
-		if err != nil {
-			cutoffs[i] = OnlyLoaded // the retry deletes the rest
-			outcomes[i].Err = err
-			continue
-		}
-		cutoffs[i] = Cutoff{Server: cutoffs[i].applied(now, reply[1].(int64))}
-	}
-	return cutoffs, nil
+	return safe, err
 }
 
-// sendDeletes deletes keys in one round trip. last returns the end of the keys that share a command.
-func (s *redisStore) sendDeletes(ctx context.Context, send Sender, physical []string, cutoffs []Cutoff, outcomes []Outcome, last func(physical []string, from int) int) error {
+// deleteInTime makes the first attempt to delete keys of an authoritative cache. Redis refuses a command that arrives after
+// its timeout, because that could remove a later value. If the refusal itself arrives in time, the estimate of the clock was
+// wrong, so the command is repeated.
+func (s *redisStore) deleteInTime(ctx context.Context, send Sender, all []deletion) {
+	for range 2 {
+		all = s.setDeadlines(ctx, send, all)
+		if err := s.sendDeletes(ctx, s.durably(send), all, false); err != nil {
+			failDeletions(all, err)
+			return
+		}
+		all = slices.DeleteFunc(all, func(d deletion) bool { return d.outcome.Err != errLate })
+		failDeletions(all, nil)
+	}
+	failDeletions(all, errLate)
+}
+
+func failDeletions(all []deletion, err error) {
+	for _, d := range all {
+		d.outcome.Err = err
+	}
+}
+
+func keysOf(all []deletion) []string {
+	keys := make([]string, len(all))
+	for i := range all {
+		keys[i] = all[i].key
+	}
+	return keys
+}
+
+// setDeadlines returns the deletions with their deadlines, and fails those whose nodes do not answer.
+func (s *redisStore) setDeadlines(ctx context.Context, send Sender, all []deletion) (ready []deletion) {
+	for i, at := range s.nodeTimes(ctx, send, keysOf(all)) {
+		if at.err != nil {
+			all[i].outcome.Err = at.err
+			continue
+		}
+		all[i].deadline = at.deadline(s.redis.Write.Budget())
+		ready = append(ready, all[i])
+	}
+	return ready
+}
+
+// date returns the deletions with exact cutoffs, by asking the node of each key for its time, and fails those whose nodes
+// do not answer. A delete that carried only an age would remove later values if the network delayed it, whereas a delayed
+// question just times out.
+func (s *redisStore) date(ctx context.Context, send Sender, all []deletion) (ready []deletion) {
+	if !slices.ContainsFunc(all, s.isUndated) {
+		return all
+	}
+	var undated []deletion
+	for _, d := range all {
+		if s.isUndated(d) {
+			undated = append(undated, d)
+		} else {
+			ready = append(ready, d)
+		}
+	}
+
+	asked := s.redis.Clock.Now()
+	for i, at := range s.askTimes(ctx, send, keysOf(undated)) {
+		d := undated[i]
+		if at.err != nil {
+			d.outcome.Err = at.err
+			continue
+		}
+		d.cutoff = d.cutoff.dated(asked, at.Earliest)
+		ready = append(ready, d)
+	}
+	return ready
+}
+
+func (s *redisStore) isUndated(d deletion) bool {
+	return !d.cutoff.unlimited() && (d.cutoff.Local != 0 || s.Authoritative && d.cutoff.Replayed != 0)
+}
+
+// sendDeletes deletes keys in one round trip. With grouped, consecutive ones share a command and a message.
+func (s *redisStore) sendDeletes(ctx context.Context, send Sender, all []deletion, grouped bool) error {
+	if len(all) == 0 {
+		return nil
+	}
 	var commands []*transport.Command
 	var messages []message
-	var ends []int // of the keys of each command
-	now := s.redis.Clock.Now()
-	for from := 0; from < len(physical); {
-		to := last(physical, from)
-		m := s.newMessage(publishAlways, physical[from:to]...)
-		args := []string{m.Channel, m.Payload}
-		if cutoffs != nil {
-			for _, cutoff := range cutoffs[from:to] {
-				args = cutoff.appendArgs(args, now)
-			}
+	var groups [][]deletion
+	keys := keysOf(all)
+	for from := 0; from < len(all); {
+		to := from + 1
+		if grouped {
+			to = groupEnd(all[:inOneMessage(keys, from)], from)
 		}
-		commands = append(commands, deleteScript.CommandOf(ctx, physical[from:to], args...))
+		command, m := s.deleteCommand(ctx, keys[from:to], all[from:to])
+		commands = append(commands, command)
 		messages = append(messages, m)
-		ends = append(ends, to)
+		groups = append(groups, all[from:to])
 		from = to
 	}
 
@@ -97,28 +167,72 @@ func (s *redisStore) sendDeletes(ctx context.Context, send Sender, physical []st
 	if err != nil {
 		return err
 	}
-	if len(commands) < len(physical) && slices.ContainsFunc(commands, refusesKeys) {
+	if len(commands) < len(all) && slices.ContainsFunc(commands, refusesKeys) {
 		for _, c := range commands {
 			s.redis.Topology.MultiKey.Observe(c.Err())
 		}
-		return s.sendDeletes(ctx, send, physical, cutoffs, outcomes, oneKey)
+		return s.sendDeletes(ctx, send, all, false)
 	}
-	from := 0
 	for i, c := range commands {
-		reply, err := s.redis.reply(c, sent, 2)
-		var ran int64
-		if err == nil {
-			ran = reply[1].(int64)
-			err = s.published(reply)
-		}
-		for ; from < ends[i]; from++ {
-			outcomes[from] = Outcome{Err: cmp.Or(outcomes[from].Err, err), At: ran}
-			if cutoffs != nil {
-				outcomes[from].At = cutoffs[from].applied(now, ran)
-			}
+		outcome := s.deleteOutcome(ctx, c, groups[i][0].cutoff, sent)
+		for _, d := range groups[i] {
+			*d.outcome = Outcome{Err: cmp.Or(d.outcome.Err, outcome.Err), Removal: outcome.Removal}
 		}
 	}
 	return nil
+}
+
+// groupEnd returns the end of the deletions that one message can describe.
+func groupEnd(all []deletion, from int) (to int) {
+	to = from + 1
+	for to < len(all) && all[from].cutoff.sharesMessage(all[to].cutoff) {
+		to++
+	}
+	return to
+}
+
+func (s *redisStore) deleteCommand(ctx context.Context, keys []string, group []deletion) (*transport.Command, message) {
+	first := &group[0]
+	m := s.removalMessage(keys...)
+	if first.cutoff.Replayed != 0 { // other processes must not remember the removal for longer
+		m = withDetail(m, nothingRemoved)
+	}
+
+	var deadline, forceWrite string
+	if s.Authoritative {
+		deadline = strconv.FormatInt(first.deadline, 10)
+	}
+	if first.deadline != 0 && s.Durability != (Durability{}) {
+		forceWrite = "1"
+	}
+	args := []string{m.Channel, m.Payload, deadline, forceWrite}
+	if slices.ContainsFunc(group, func(d deletion) bool { return !d.cutoff.unlimited() }) {
+		for _, d := range group {
+			args = d.cutoff.appendArgs(args)
+		}
+	}
+	return deleteScript.CommandOf(ctx, keys, args...), m
+}
+
+// deleteOutcome interprets the reply to a delete whose first key has the given cutoff.
+func (s *redisStore) deleteOutcome(ctx context.Context, c *transport.Command, cutoff Cutoff, sent int64) Outcome {
+	reply, err := s.redis.nodeReply(ctx, c, sent)
+	switch {
+	case err != nil:
+		return Outcome{Err: err}
+	case reply[0] == int64(0):
+		return Outcome{Err: errLate}
+	}
+
+	outcome := Outcome{Err: s.confirmed(c, reply)}
+	switch {
+	case cutoff.Replayed != 0:
+	case cutoff.unlimited():
+		outcome.Removal = Removal{At: reply[1].(int64), ID: removedID(reply)}
+	default:
+		outcome.Removal = Removal{At: cutoff.Server, ID: removedID(reply)}
+	}
+	return outcome
 }
 
 // AcceptsDeletes deletes a key that never exists in the slot of each. A server can answer reads but refuse or delay writes, as
@@ -129,7 +243,7 @@ func (s *redisStore) AcceptsDeletes(ctx context.Context, physical []string) bool
 	}
 	commands := make([]*transport.Command, len(physical))
 	for i, key := range physical {
-		commands[i] = deleteScript.Command(ctx, s.ProbeKey(key), "", "")
+		commands[i] = deleteScript.Command(ctx, s.ProbeKey(key), "", "", "", "")
 	}
 	if err := s.runScripts(ctx, commands); err != nil {
 		return false
@@ -145,8 +259,6 @@ func refusesKeys(c *transport.Command) bool {
 
 // maxMessageKeyBytes limits the keys of one message to half of what the bus accepts.
 const maxMessageKeyBytes = 32 << 10
-
-func oneKey(_ []string, from int) (to int) { return from + 1 }
 
 // inOneMessage returns the end of the keys that go in one message.
 func inOneMessage(physical []string, from int) (to int) {

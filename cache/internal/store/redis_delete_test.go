@@ -20,7 +20,7 @@ func TestDelete_PublishesTheKeysOfEachScriptTogether(t *testing.T) {
 	messages := s.listen()
 	before := s.now()
 	s.commands()
-	near(t, "the time for a replay", micros(s.mustDelete(nil, "k")[0].At-before), 0)
+	near(t, "the time for a replay", micros(s.mustDelete(nil, "k")[0].Removal.At-before), 0)
 	equal(t, "the commands for one key", s.commands(), "script")
 	s.mustDelete(nil, "a", "b")
 	equal(t, "the messages", messages(), "keys k, keys a b")
@@ -169,8 +169,8 @@ func TestPublishSeparately_SendsWhatAScriptCouldNot(t *testing.T) {
 
 func TestAnnounceRepair_RenewsTheClaimEvenWithoutABus(t *testing.T) {
 	s := newTestStore(t, nil)
-	s.AnnounceRepair(t.Context(), s.redis.Write.Do, s.physical("k"), true, time.Hour)
-	equal(t, "another process wins", s.ClaimRepair(t.Context(), s.redis.Write.Do, true, time.Hour), false)
+	s.AnnounceRepair(t.Context(), s.redis.Write.Do, []Repair{{Physical: s.Prefix + "k"}}, time.Hour)
+	equal(t, "another process wins", s.ClaimRepair(t.Context(), s.redis.Write.Do, time.Hour), false)
 }
 
 func TestReply_RejectsAnythingButNumbers(t *testing.T) {

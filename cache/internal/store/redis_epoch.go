@@ -56,35 +56,63 @@ func (s *redisStore) Epoch(ctx context.Context, tags CatchUp) (epoch uint64, ok 
 // checkEpoch returns the epoch to use after a GET of its key, before which seen was the highest one known.
 func (s *redisStore) checkEpoch(ctx context.Context, text string, err error, seen uint64) (epoch uint64, ok bool) {
 	epoch, answered := parseEpoch(text, err)
-	if !answered {
+	if answered {
+		epoch = s.repairEpoch(ctx, epoch, seen)
+	} else {
 		s.redis.CountError(err, "get")
-		return s.epochFromCopies(ctx)
+		epoch = s.epochFromCopies(ctx)
 	}
+	if s.Authoritative && epoch != 0 {
+		s.storedEpoch.Store(epoch)
+	}
+	return epoch, epoch != 0
+}
+
+// repairEpoch replaces a stored epoch that is missing or has gone back. It returns the one to use, or 0 if that fails.
+func (s *redisStore) repairEpoch(ctx context.Context, epoch, seen uint64) uint64 {
 	if epoch == 0 {
-		epoch, err = s.runEpochScript(ctx, s.redis.Read.Do, epochRead, false)
-		if err != nil || epoch == 0 {
-			return 0, false
-		}
+		epoch = s.recreateEpoch(ctx)
 	}
 
 	highest := s.Epochs.Seen()
 	switch {
+	case epoch == 0:
+		return 0
 	case highest != 0 && epoch > highest && s.mayReviveEntries(epoch):
 		// The epoch was lost, and recreated by a process that was unaware of the old one.
-		epoch, err = s.runEpochScript(ctx, s.redis.Read.Do, epochAll, true)
-		if !Applied(err) || epoch == 0 {
-			return 0, false
+		advanced, err := s.runEpochScript(ctx, s.redis.Read.Do, epochAll, s.allMessage(0))
+		if !Applied(err) || advanced == 0 {
+			return 0
 		}
+		epoch = advanced
 	case epoch < seen:
 		// A failover has lost the newest epoch. Processes that never saw it would keep storing entries that this
 		// one rejects. A failure is left to the next poll.
-		restored, err := s.runEpochScript(ctx, s.redis.Read.Do, epochRestore, true)
+		restored, err := s.runEpochScript(ctx, s.redis.Read.Do, epochRestore, s.allMessage(nothingRemoved))
 		if Applied(err) {
 			epoch = max(epoch, restored)
 		}
 	}
 	s.keepEpochCopies(epoch)
-	return epoch, true
+	return epoch
+}
+
+// recreateEpoch returns 0 if it fails.
+func (s *redisStore) recreateEpoch(ctx context.Context) uint64 {
+	if s.Authoritative {
+		return s.recreateFloor(ctx)
+	}
+	epoch, _ := s.runEpochScript(ctx, s.redis.Read.Do, epochRead, message{})
+	return epoch
+}
+
+// allMessage returns the message that invalidates everything, which is empty without a bus. With a detail of 0, the script
+// sets the epoch in its place.
+func (s *redisStore) allMessage(detail int64) message {
+	if s.redis.Bus == nil {
+		return message{}
+	}
+	return withDetail(s.redis.allMessage(s.Name), detail)
 }
 
 func (s *redisStore) AdvanceEpoch(ctx context.Context, send Sender, restore bool) (epoch uint64, err error) {
@@ -92,14 +120,14 @@ func (s *redisStore) AdvanceEpoch(ctx context.Context, send Sender, restore bool
 	if err != nil {
 		return 0, err
 	}
-	mode := epochAll
+	mode, detail := epochAll, int64(0)
 	if restore {
-		mode = epochRestore
+		mode, detail = epochRestore, nothingRemoved
 	}
 	if s.redis.Topology.Clustered {
-		epoch, err = s.advanceWithCopies(ctx, send, mode)
+		epoch, err = s.advanceWithCopies(ctx, send, mode, detail)
 	} else {
-		epoch, err = s.runEpochScript(ctx, send, mode, true)
+		epoch, err = s.runEpochScript(ctx, send, mode, s.allMessage(detail))
 	}
 	return epoch, cmp.Or(marked[0], err)
 }
@@ -111,15 +139,17 @@ const (
 	epochRestore = "restore" // raises the epoch to the highest one seen
 )
 
-// runEpochScript returns the resulting epoch, or 0 if Redis is too full to store it. With notify, the script also tells
-// the other processes that everything is invalid.
-func (s *redisStore) runEpochScript(ctx context.Context, send Sender, mode string, notify bool) (epoch uint64, err error) {
-	var m message
-	if notify && s.redis.Bus != nil {
-		m = s.redis.allMessage(s.Name)
+// runEpochScript returns the resulting epoch, or 0 if Redis is too full to store it. It publishes m unless that is empty.
+func (s *redisStore) runEpochScript(ctx context.Context, send Sender, mode string, m message) (epoch uint64, err error) {
+	passive := ""
+	if s.Authoritative {
+		passive = "1"
+	}
+	if mode == epochAll {
+		send = s.durably(send)
 	}
 	seen := s.Epochs.Seen()
-	command := epochScript.Command(ctx, s.EpochKey, mode, strconv.FormatUint(seen, 10), m.Channel, m.Payload)
+	command := epochScript.Command(ctx, s.EpochKey, mode, strconv.FormatUint(seen, 10), m.Channel, m.Payload, passive)
 	sent, err := s.redis.send(ctx, send, []*transport.Command{command}, []message{m})
 	if err != nil {
 		return 0, err
@@ -137,5 +167,5 @@ func (s *redisStore) runEpochScript(ctx context.Context, send Sender, mode strin
 	if epoch == 0 {
 		s.redis.CountError(transport.ScriptError("OOM no room for the epoch"), command.Label())
 	}
-	return epoch, s.published(reply)
+	return epoch, s.confirmed(command, reply)
 }

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strconv"
@@ -41,19 +42,23 @@ func EpochCopyKeys(layout keys.Layout) (all []string) {
 
 // advanceWithCopies runs the epoch script, writes the copies and then notifies the other processes. If they were
 // notified first, one that cannot reach the epoch's node could read the old copies and keep using them.
-func (s *redisStore) advanceWithCopies(ctx context.Context, send Sender, mode string) (epoch uint64, err error) {
-	epoch, err = s.runEpochScript(ctx, send, mode, false)
-	if err != nil {
-		return 0, err
+func (s *redisStore) advanceWithCopies(ctx context.Context, send Sender, mode string, detail int64) (epoch uint64, err error) {
+	epoch, shortfall := s.runEpochScript(ctx, send, mode, message{})
+	if !Applied(shortfall) {
+		return 0, shortfall
 	}
 	copied := s.copyEpoch(ctx, send, epoch)
 	if s.redis.Bus != nil {
-		_, err = s.runEpochScript(ctx, send, epochRestore, true) // leaves the new epoch unchanged
+		_, err = s.runEpochScript(ctx, send, epochRestore, s.allMessage(detail)) // leaves the new epoch unchanged
 	}
-	if Applied(err) && !copied {
-		err = errors.New("not confirmed by a majority of nodes")
+
+	switch {
+	case !Applied(err):
+		return epoch, err
+	case !copied:
+		return epoch, errors.New("not confirmed by a majority of nodes")
 	}
-	return epoch, err
+	return epoch, cmp.Or(shortfall, err)
 }
 
 // copyEpoch writes the copies of an epoch, and reports whether a majority is confirmed.
@@ -102,22 +107,34 @@ func (s *redisStore) keepEpochCopies(epoch uint64) {
 	})
 }
 
-// epochFromCopies returns the highest epoch among the copies, if enough of them can be read.
-func (s *redisStore) epochFromCopies(ctx context.Context) (epoch uint64, ok bool) {
+// epochFromCopies returns the highest epoch among the copies, or 0 unless enough of them can be read.
+func (s *redisStore) epochFromCopies(ctx context.Context) uint64 {
 	if !s.redis.Topology.Clustered {
-		return 0, false
+		return 0
 	}
+	highest, found, _ := s.readEpochCopies(ctx)
+	if found < epochCopies/2 {
+		return 0
+	}
+	return highest
+}
+
+// readEpochCopies returns the highest epoch among the copies, the number of those that exist, and the number of those for
+// which Redis has answered.
+func (s *redisStore) readEpochCopies(ctx context.Context) (highest uint64, found, answered int) {
 	reads := make([]transport.Read, epochCopies)
 	if err := s.redis.Read.GetMany(ctx, EpochCopyKeys(s.Layout), 0, reads); err != nil {
-		return 0, false
+		return 0, 0, 0
 	}
-	answered := 0
 	for _, read := range reads {
-		n, err := strconv.ParseUint(read.Value, 10, 64)
-		if read.Err == nil && err == nil && n <= maxEpoch {
+		epoch, ok := parseEpoch(read.Value, read.Err)
+		if ok || transport.Classify(read.Err) == transport.Denied { // no process can have written a denied copy
 			answered++
-			epoch = max(epoch, n)
+		}
+		if epoch != 0 {
+			found++
+			highest = max(highest, epoch)
 		}
 	}
-	return epoch, answered >= epochCopies/2
+	return highest, found, answered
 }

@@ -48,10 +48,10 @@ func TestEpochScript_NeverGoesBack(t *testing.T) {
 		if test.stored != 0 {
 			s.putEpoch(test.stored)
 		}
-		epoch, err := s.runEpochScript(t.Context(), s.redis.Write.Do, test.mode, true)
+		epoch, err := s.runEpochScript(t.Context(), s.redis.Write.Do, test.mode, s.allMessage(0))
 		equal(t, "the error", err, nil)
 		equal(t, fmt.Sprintf("%+v", test), [2]uint64{epoch, s.epochAt(s.EpochKey)}, [2]uint64{test.want, test.want})
-		equal(t, "it is published", messages() == "all", test.mode != epochRead)
+		equal(t, "it is published", messages() == "all", test.mode != epochRead || test.stored == 0)
 	}
 }
 

@@ -14,7 +14,7 @@ func (s *redisStore) newFrame(r *Request, key string) Frame {
 	fitsShortHeader := !r.IsCompanion() && !s.Tagged
 	return Frame{
 		Key:         key,
-		Epoch:       r.Epoch,
+		Epoch:       max(r.Epoch, s.storedEpoch.Load()),
 		CompanionOf: r.companionOf,
 		schema:      s.Schema,
 		shape:       s.shape,
@@ -164,19 +164,26 @@ func (s *redisStore) fillCommands(ctx context.Context, fills []*Fill, frames []F
 	for i, fill := range fills {
 		f := &frames[i]
 		timed := !exact || fill.Overlap > 0
-		if timed || publish == publishAlways || len(fills) == 1 { // otherwise one message notifies all waiters afterwards
-			messages[i] = s.newMessage(publish, f.Key)
-		}
-
 		fill.limitTTL(s.redis.Clock.Now())
 		if timed {
 			f.setExpiry(fill, f.LoadedAt)
-			commands[i] = fillTimedCommand(ctx, fill, f, messages[i], publish)
 		} else {
 			f.setExpiry(fill, now)
+		}
+
+		switch {
+		case publish == publishAlways:
+			fill.Removal = Removal{At: f.LoadedAt - 1}
+			messages[i] = withDetail(s.newMessage(publish, f.Key), fill.Removal.At)
+		case timed, len(fills) == 1: // otherwise one message notifies all waiters afterwards
+			messages[i] = s.newMessage(publish, f.Key)
+		}
+
+		if timed {
+			commands[i] = fillTimedCommand(ctx, fill, f, messages[i], publish)
+		} else {
 			commands[i] = fillCommand(ctx, fill, f, messages[i], publish)
 		}
-		fill.ReplayCutoff = f.LoadedAt - 1
 	}
 	return commands, messages
 }

@@ -66,10 +66,9 @@ func TestFill_SlowLoadDoesNotShortenTheTTL(t *testing.T) {
 		s.lose("k")
 		lease := s.ask(LeaseToRead, "k")
 		lease.Granted.At -= hour / 2
-		sent := fill(lease, func(*Fill) {})
+		fill(lease, func(*Fill) {})
 		found := s.read("k")
 		near(t, "the TTL", found.TTL(), time.Hour)
-		equal(t, "the cutoff that spares it", sent.ReplayCutoff, found.frame.LoadedAt-1)
 	})
 }
 

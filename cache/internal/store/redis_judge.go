@@ -82,7 +82,9 @@ func (s *redisStore) interpret(r *Request, key, raw string) {
 		s.learnFrom(r, key, now)
 	}
 
-	switch s.judge(f, err, key, r.Epoch, r.companionOf) {
+	is := s.judge(f, err, key, r.Epoch, r.companionOf)
+	r.Unreadable = s.isUnreadable(is, f, r.Epoch)
+	switch is {
 	case isEntry:
 		r.State = StateFound
 		r.ServerTime = now
@@ -114,6 +116,17 @@ func (s *redisStore) interpret(r *Request, key, raw string) {
 				"cache", s.Name, "ours", s.ShapeName, "theirs", f.shape.String())
 		}
 	}
+}
+
+// isUnreadable reports whether a frame with a verdict may hold a valid value that this cache cannot read.
+func (s *redisStore) isUnreadable(is verdict, f *Frame, epoch uint64) bool {
+	switch is {
+	case isBroken, isForeign:
+		return true
+	case isOlder, isOtherType:
+		return f.Kind == KindValue && !s.predates(f, epoch)
+	}
+	return false
 }
 
 // learnFrom records what the frame that a request has found at key reveals about other releases and the epoch.

@@ -9,7 +9,6 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -178,9 +177,7 @@ func (s *redisStore) leaseReply(a *leaseAttempt, c *transport.Command, sent int6
 	case outcomeFound:
 		s.interpret(a.Request, a.key, extra)
 		// The script checked the expiry at the time that it returned, so no estimate of the clock is needed.
-		received := s.redis.Clock.Now()
-		latest := serverTime + (received-sent)/1000 + 1
-		a.ServerTime = servertime.Reading{Now: received, Known: true, Earliest: serverTime, Latest: latest}
+		a.ServerTime = s.redis.readingOf(serverTime, sent)
 	}
 }
 

@@ -22,6 +22,15 @@ func (s *redisStore) newMessage(mode publishMode, physical ...string) message {
 	return s.redis.keysMessage(s.Name, encoded...)
 }
 
+// removalMessage returns the message for a script that reports what it removes. An authoritative cache has only one key
+// in each.
+func (s *redisStore) removalMessage(physical ...string) message {
+	if !s.Authoritative || s.redis.Bus == nil {
+		return s.newMessage(publishAlways, physical...)
+	}
+	return s.redis.keysMessage(s.Name, s.encoded(physical[0]), blankID)
+}
+
 // publishMode is the condition under which a script publishes its message.
 type publishMode string
 
@@ -37,6 +46,25 @@ func (s *redisStore) published(reply []any) error {
 		s.Counters.Unpublished.Add(1)
 	}
 	return err
+}
+
+// confirmed returns the error of a change that a script has applied.
+func (s *redisStore) confirmed(c *transport.Command, reply []any) error {
+	unpublished := s.published(reply)
+	if c.Shortfall != nil {
+		return shortfallError{c.Shortfall}
+	}
+	return unpublished
+}
+
+// durably returns the sender for a change that a caller waits for.
+func (s *redisStore) durably(send Sender) Sender {
+	if s.Durability == (Durability{}) {
+		return send
+	}
+	return func(ctx context.Context, commands ...*transport.Command) error {
+		return s.redis.Write.DoDurably(ctx, s.Durability, commands...)
+	}
 }
 
 // published returns an error if a script could not publish its message.
@@ -113,7 +141,7 @@ func (r *Redis) publishSeparately(ctx context.Context, send Sender, commands []*
 		if why, _ := reply[2].(string); !transport.PublishSeparately(why) {
 			continue
 		}
-		if len(reply) > 4 { // lua/tags.lua completes its message
+		if len(reply) > 4 { // the script has completed the message
 			m.Payload, _ = reply[4].(string)
 		}
 		publishes = append(publishes, transport.NewCommand(ctx, "publish", m.Channel, m.Payload))

@@ -68,12 +68,16 @@ func (r *Redis) learnTime(ctx context.Context) bool {
 
 func (s *redisStore) Read(ctx context.Context, requests []*Request, options ReadOptions) {
 	b := s.newBatchRead(requests, options.OnEpoch)
-	if options.Final && !s.redis.learnTime(ctx) {
+	if s.needsTime(options) && !s.redis.learnTime(ctx) {
 		return
 	}
 	s.fetchWithTags(ctx, b.keys, options.Tags, func(i int, reply *transport.Read) { b.receive(ctx, i, reply) })
 	s.readCompanions(ctx, requests...)
+	s.decideExpiry(ctx, requests)
 }
+
+// needsTime reports whether a read cannot tell if an entry has expired without the estimate of the server's clock.
+func (s *redisStore) needsTime(options ReadOptions) bool { return options.Final && !s.Authoritative }
 
 func (r *Redis) ReadBatches(ctx context.Context, batches []Batch) {
 	if len(batches) <= 1 {
@@ -90,7 +94,7 @@ func (r *Redis) ReadBatches(ctx context.Context, batches []Batch) {
 	for i, b := range batches {
 		reads[i] = redisStoreOf(b.Store).newBatchRead(b.Requests, b.Options.OnEpoch)
 		keys = append(keys, reads[i].keys...)
-		final = final || b.Options.Final
+		final = final || reads[i].store.needsTime(b.Options)
 		if b.Options.Tags != nil {
 			tags = b.Options.Tags
 		}
@@ -113,6 +117,7 @@ func (r *Redis) ReadBatches(ctx context.Context, batches []Batch) {
 	})
 	for _, b := range reads {
 		b.store.readCompanions(ctx, b.requests...)
+		b.store.decideExpiry(ctx, b.requests)
 	}
 }
 
@@ -220,10 +225,12 @@ func (s *redisStore) setReply(r *Request, key, raw string, err error) {
 		s.interpret(r, key, raw)
 		switch {
 		case r.State != StateFound:
-		case !r.fresh():
+		case s.Authoritative && !r.unexpired():
+			r.Lookup = Lookup{expiryUnknown: true}
+		case !s.Authoritative && !r.fresh():
 			s.classifyExpired(&r.Lookup)
-		case r.Cutoff.Exact() && !r.Cutoff.spares(&r.frame):
-			r.Lookup = Lookup{}
+		default:
+			r.hideIfPending()
 		}
 		if r.State == StateLeased {
 			r.Unannounced = s.Waits && r.frame.Flags&flagAwaited == 0
@@ -232,16 +239,25 @@ func (s *redisStore) setReply(r *Request, key, raw string, err error) {
 	case transport.Nil: // MGET also returns this for a key of another type
 		r.Lookup = Lookup{State: StateMiss, Empty: true}
 	case transport.WrongType: // the lease script removes it
-		r.Lookup = Lookup{State: StateMiss}
+		r.Lookup = Lookup{State: StateMiss, Unreadable: true}
 	default:
 		r.Lookup = Lookup{}
 		s.failed(err, key, "get or mget")
 	}
 }
 
+// hideIfPending discards a found entry that a pending delete may remove.
+func (r *Request) hideIfPending() {
+	if r.Cutoff.Exact() && !r.Cutoff.spares(&r.frame) {
+		r.Lookup = Lookup{}
+	}
+}
+
 // fresh reports whether an entry is certainly fresh. While the server's clock is unknown, none is.
-func (l *Lookup) fresh() bool {
-	return l.ServerTime.Known && l.frame.LoadedAt <= l.ServerTime.Latest && l.ServerTime.Latest < l.frame.FreshUntil
+func (l *Lookup) fresh() bool { return l.unexpired() && l.frame.LoadedAt <= l.ServerTime.Latest }
+
+func (l *Lookup) unexpired() bool {
+	return l.ServerTime.Known && l.ServerTime.Latest < l.frame.FreshUntil
 }
 
 // classifyExpired handles an entry that is not known to be fresh. It counts as a miss, because the lease script knows

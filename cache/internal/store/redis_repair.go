@@ -2,34 +2,71 @@ package store
 
 import (
 	"context"
+	"strings"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// RepairName returns the bus name under which the repairs of a cache are announced. Those with the cutoff OnlyLoaded
-// delete less, so they are separate. No cache has such a name, and older releases ignore it.
-func RepairName(cache string, onlyLoaded bool) string {
-	if onlyLoaded {
-		return "\x00repaired loads:" + cache
+// MarksKeys returns the key of the marks of package rollback on each primary, or nil while those are unknown. Unless Redis
+// is a cluster, it needs a bus: behind a proxy, the marks then share the server whose failover the bus notices.
+func (r *Redis) MarksKeys(ctx context.Context, namespace string) (all []string) {
+	if !r.Topology.Clustered {
+		_, tag, _ := strings.Cut(r.Channel(), "{")
+		tag, _, _ = strings.Cut(tag, "}")
+		return []string{keys.MarksKey(namespace, tag)}
 	}
-	return "\x00repaired:" + cache
+
+	r.Read.Discover(ctx, keys.NewLayout(namespace, keys.CanaryName).EpochKey)
+	for _, tag := range r.Read.PrimaryTags(ctx) {
+		all = append(all, keys.MarksKey(namespace, tag))
+	}
+	return all
 }
 
-func (s *redisStore) ClaimRepair(ctx context.Context, send Sender, onlyLoaded bool, ttl time.Duration) bool {
-	claim := transport.NewCommand(ctx, "set", s.RepairKey(onlyLoaded), "", "nx", "px", transport.Millis(ttl))
+// RepairName returns the bus name under which the repairs of a cache are announced. No cache has such a name, and older
+// releases ignore it.
+func RepairName(cache string) string { return "\x00replayed:" + cache }
+
+// Repair is a delete that a process has replayed.
+type Repair struct {
+	Physical string // "" for everything
+	Cutoff   int64  // a Cutoff.Server
+}
+
+// cutoffBytes precede the key of each repair in a message.
+const cutoffBytes = 8
+
+// ParseRepairs decodes the keys of a message under RepairName.
+func ParseRepairs(texts []string) (repairs []Repair) {
+	for _, text := range texts {
+		if len(text) >= cutoffBytes {
+			repairs = append(repairs, Repair{Physical: text[cutoffBytes:], Cutoff: int64(number(text[:cutoffBytes]))})
+		}
+	}
+	return repairs
+}
+
+func (s *redisStore) ClaimRepair(ctx context.Context, send Sender, ttl time.Duration) bool {
+	claim := transport.NewCommand(ctx, "set", s.RepairKey(), "", "nx", "px", transport.Millis(ttl))
 	tripErr := send(ctx, claim)
 	return resultOf(claim, tripErr) != redis.Nil // an error must not prevent the repair
 }
 
 // AnnounceRepair ignores errors, because other processes then only repeat the deletes.
-func (s *redisStore) AnnounceRepair(ctx context.Context, send Sender, physical []string, onlyLoaded bool, ttl time.Duration) {
-	commands := []*transport.Command{transport.NewCommand(ctx, "set", s.RepairKey(onlyLoaded), "", "px", transport.Millis(ttl))}
-	for from := 0; from < len(physical) && s.redis.Bus != nil; {
-		to := inOneMessage(physical, from)
-		m := s.redis.wakeMessage(RepairName(s.Name, onlyLoaded), physical[from:to]...)
+func (s *redisStore) AnnounceRepair(ctx context.Context, send Sender, repairs []Repair, ttl time.Duration) {
+	texts := make([]string, len(repairs))
+	for i, r := range repairs {
+		texts[i] = string(appendNumber(nil, uint64(r.Cutoff), cutoffBytes)) + r.Physical
+	}
+
+	commands := []*transport.Command{transport.NewCommand(ctx, "set", s.RepairKey(), "", "px", transport.Millis(ttl))}
+	for from := 0; from < len(texts) && s.redis.Bus != nil; {
+		to := inOneMessage(texts, from)
+		m := s.redis.wakeMessage(RepairName(s.Name), texts[from:to]...)
 		commands = append(commands, transport.NewCommand(ctx, "publish", m.Channel, m.Payload))
 		from = to
 	}

@@ -36,13 +36,9 @@ func TestOnlyLoaded_SparesTheValuesOfEveryRelease(t *testing.T) {
 	}
 }
 
-func TestClaimRepair_HasOneWinnerPerKind(t *testing.T) {
+func TestClaimRepair_HasOneWinner(t *testing.T) {
 	s := newTestStore(t, nil)
 	for _, want := range []bool{true, false} {
-		for _, onlyLoaded := range []bool{false, true} {
-			if won := s.ClaimRepair(t.Context(), s.redis.Write.Do, onlyLoaded, time.Minute); won != want {
-				t.Errorf("onlyLoaded %v: won %v, want %v", onlyLoaded, won, want)
-			}
-		}
+		equal(t, "it wins", s.ClaimRepair(t.Context(), s.redis.Write.Do, time.Minute), want)
 	}
 }

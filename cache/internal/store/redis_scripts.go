@@ -27,6 +27,9 @@ var swapLua string
 //go:embed lua/delete.lua
 var DeleteLua string
 
+//go:embed lua/read.lua
+var readLua string
+
 //go:embed lua/renew.lua
 var renewLua string
 
@@ -47,7 +50,8 @@ var (
 	leaseScript     = transport.NewScript("lease", PreludeLua+CompactLua+leaseLua)
 	fillScript      = transport.NewScript("fill", FillLua)
 	fillTimedScript = transport.NewScript("fill, timed", PreludeLua+CompactLua+FillTimedLua)
-	swapScript      = transport.NewScript("swap", PreludeLua+swapLua)
+	swapScript      = transport.NewScript("swap", PreludeLua+CompactLua+swapLua)
+	readScript      = transport.NewScript("read", readLua).Repeatable()
 	deleteScript    = transport.NewScript("delete", PreludeLua+DeleteLua).Repeatable()
 	renewScript     = transport.NewScript("renew", PreludeLua+renewLua).Repeatable()
 	epochScript     = transport.NewScript("epoch", PreludeLua+epochLua).Repeatable()

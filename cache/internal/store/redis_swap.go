@@ -6,11 +6,10 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-var errNoServerTime = errors.New("the server's time is unknown")
+var errEpochUnread = errors.New("the value was written, but the cache's epoch could not be read")
 
 // Swap sends the swaps in batches. After a failed round trip, the remaining ones fail without being sent.
 func (s *redisStore) Swap(ctx context.Context, swaps []*Swap) {
@@ -34,10 +33,6 @@ func (s *redisStore) Swap(ctx context.Context, swaps []*Swap) {
 		s.failSwaps(ready, err, 0)
 		return
 	}
-	if !s.redis.learnTime(ctx) {
-		s.failSwaps(ready, errNoServerTime, 0)
-		return
-	}
 
 	size := func(i int) (key string, bytes int) { return ready[i].Request.Physical, len(frames[i].Payload) }
 	send := func(from, to int) error {
@@ -54,111 +49,148 @@ func (s *redisStore) Swap(ctx context.Context, swaps []*Swap) {
 	s.redis.Write.WriteAll(ctx, len(ready), size, send, tooLarge)
 }
 
-// swapFrame returns the frame of a swap without its times, or the zero Frame for a delete.
+// swapFrame returns the frame of a swap without its times, or only the epoch for a delete.
 func (s *redisStore) swapFrame(w *Swap) Frame {
 	if w.Entry == nil {
-		return Frame{}
+		return Frame{Epoch: w.Request.Epoch}
 	}
 	w.Request.Granted.key = w.Request.Physical
 	f := s.valueFrame(&w.Fill)
 	if !w.Loaded {
 		f.Fill |= writtenBit
-		f.compact = false // the script needs a full header for the time of a write
+		f.compact = f.compact && w.Overwrites // a Replace needs the exact times of a full header
 	}
 	s.size.Observe(len(f.Payload))
 	return f
 }
 
 func (s *redisStore) failSwaps(swaps []*Swap, err error, inDoubt time.Duration) {
-	s.Counters.FillErrors.Add(uint64(len(swaps)))
 	for _, w := range swaps {
-		w.Err = err
-		if transport.Unknown(err) {
-			w.InDoubt = inDoubt
-		}
+		s.failSwap(w, err, inDoubt)
 	}
 }
 
-// The outcomes of lua/swap.lua.
-const (
-	swapChanged = iota
-	swapApplied
-	swapWriting
-)
+func (s *redisStore) failSwap(w *Swap, err error, inDoubt time.Duration) {
+	s.Counters.FillErrors.Add(1)
+	w.Err = err
+	if transport.Unknown(err) && !transport.DialFailed(err) {
+		w.InDoubt = inDoubt
+	}
+}
+
+// sentSwap is a swap in a round trip.
+type sentSwap struct {
+	*Swap
+	command *transport.Command
+	message message
+	epoch   uint64        // of its frame
+	inDoubt time.Duration // how long Redis accepts the command
+}
 
 // sendSwaps makes one round trip, and sets the result of each swap.
 func (s *redisStore) sendSwaps(ctx context.Context, swaps []*Swap, frames []Frame) error {
-	at := s.redis.Clock.Reading()
-	err := ctx.Err() // before a message takes a sequence number
-	if err == nil && !at.Known {
-		err = errNoServerTime
-	}
-	if err != nil {
-		s.failSwaps(swaps, err, 0)
-		return err
-	}
-
 	client := s.redis.Write
 	if swaps[0].forRead {
 		client = s.redis.Read
 	}
-	deadline := at.Latest + client.Budget().Microseconds() + s.maxClockSkew()
-	inDoubt := time.Duration(deadline-at.Earliest+s.maxClockSkew()) * time.Microsecond
-
-	commands := make([]*transport.Command, len(swaps))
-	messages := make([]message, len(swaps))
-	for i, w := range swaps {
-		if !w.Loaded {
-			messages[i] = s.newMessage(publishAlways, w.Request.Physical)
-		}
-		commands[i] = swapCommand(ctx, w, &frames[i], at, deadline, messages[i])
-	}
-	sent, err := s.redis.send(ctx, client.Do, commands, messages)
-	if err != nil {
-		s.failSwaps(swaps, err, inDoubt)
+	sending, err := s.prepareSwaps(ctx, client, swaps, frames)
+	if len(sending) == 0 {
 		return err
 	}
 
-	for i, w := range swaps {
-		reply, err := s.redis.reply(commands[i], sent, 2)
-		switch {
-		case err != nil:
-			s.failSwaps(swaps[i:i+1], err, inDoubt)
-		case reply[0] == int64(swapChanged):
-			w.Err = ErrChanged
-		case reply[0] == int64(swapWriting):
-			w.Err = ErrWriting
-		default:
-			w.Err = s.published(reply)
-			w.ReplayCutoff = w.cutoffAt(reply[1].(int64))
-			if w.Entry != nil {
-				s.Counters.Fills.Add(1)
-			}
+	var commands []*transport.Command
+	var messages []message
+	blind, seen := swaps[0].Blind, s.Epochs.Seen()
+	if blind { // first, so that a value that it shows to be invalid has never been valid
+		commands = append(commands, transport.NewCommand(ctx, "get", s.EpochKey))
+		messages = append(messages, message{})
+	}
+	for _, w := range sending {
+		commands = append(commands, w.command)
+		messages = append(messages, w.message)
+	}
+
+	sent, err := s.redis.send(ctx, s.durably(client.Do), commands, messages)
+	if err != nil {
+		for _, w := range sending {
+			s.failSwap(w.Swap, err, w.inDoubt)
 		}
+		return err
+	}
+	for _, w := range sending {
+		s.swapReply(ctx, w, sent)
+	}
+	if blind {
+		s.checkBlindSwaps(ctx, sending, commands[0], seen)
 	}
 	return nil
 }
 
-// cutoffAt returns the ReplayCutoff of a swap that was applied at a time on the server's clock.
-func (s *Swap) cutoffAt(applied int64) int64 {
-	switch {
-	case s.Entry == nil:
-		return applied
-	case s.continues(): // no cutoff tells it from the value that it replaced
-		return 0
+// prepareSwaps returns the commands of swaps. It fails those whose deadlines it cannot compute, and returns one of
+// their errors.
+func (s *redisStore) prepareSwaps(ctx context.Context, client *transport.Client, swaps []*Swap, frames []Frame) (sending []sentSwap, err error) {
+	keys := make([]string, len(swaps))
+	for i, w := range swaps {
+		keys[i] = w.Request.Physical
 	}
-	return applied - 1
+	times := s.nodeTimes(ctx, client.Do, keys)
+	if err := ctx.Err(); err != nil { // before a message takes a sequence number
+		s.failSwaps(swaps, err, 0)
+		return nil, err
+	}
+
+	budget := client.Budget()
+	if end, ok := ctx.Deadline(); ok {
+		budget = min(budget, time.Until(end))
+	}
+	for i, w := range swaps {
+		at := &times[i]
+		if at.err != nil {
+			err = at.err
+			s.failSwap(w, err, 0)
+			continue
+		}
+		m := s.swapMessage(w)
+		deadline := at.deadline(budget)
+		command := s.swapCommand(ctx, w, &frames[i], at, deadline, m)
+		inDoubt := time.Duration(max(1, deadline-at.Earliest)) * time.Microsecond
+		sending = append(sending, sentSwap{Swap: w, command: command, message: m, epoch: frames[i].Epoch, inDoubt: inDoubt})
+	}
+	return sending, err
 }
 
-func swapCommand(ctx context.Context, w *Swap, f *Frame, at servertime.Reading, deadline int64, m message) *transport.Command {
-	var expected, yield, frame, timed, ttl, stale string
+// isReplayed reports whether the value that a swap removes is removed again if Redis loses the swap. That is impossible
+// for a Replace, because nothing tells its value from the previous one.
+func (s *redisStore) isReplayed(w *Swap) bool {
+	return w.Entry == nil || !w.Loaded && !w.continues() && !s.Denies
+}
+
+func (s *redisStore) swapMessage(w *Swap) message {
+	switch {
+	case w.Loaded:
+		return message{}
+	case !s.isReplayed(w):
+		return withDetail(s.newMessage(publishAlways, w.Request.Physical), nothingRemoved)
+	}
+	return s.removalMessage(w.Request.Physical)
+}
+
+func (s *redisStore) swapCommand(ctx context.Context, w *Swap, f *Frame, at *nodeTime, deadline int64, m message) *transport.Command {
+	var expected, yield, frame, timed, ttl, stale, reportID string
 	r := w.Request
-	if r.exists {
+	switch {
+	case w.Blind:
+		expected = "*"
+	case r.exists:
 		expected = Digest(r.stored)
 	}
 	if w.yieldsToWriter() {
 		yield = "1"
 	}
+	if s.Authoritative {
+		reportID = "1"
+	}
+
 	if w.Entry != nil {
 		f.LoadedAt = at.Earliest
 		if w.KeepExpiry {
@@ -170,13 +202,77 @@ func swapCommand(ctx context.Context, w *Swap, f *Frame, at servertime.Reading, 
 			ttl = strconv.FormatInt(w.TTL.Microseconds(), 10)
 			stale = strconv.FormatInt(w.Stale.Microseconds(), 10)
 		}
-		if w.continues() {
+		switch {
+		case w.continues():
 			f.LoadedAt = r.frame.LoadedAt
 			timed = "continued"
-		} else if !f.compact {
+		case !f.compact, !w.Loaded:
 			timed = "new"
 		}
 		frame = f.text()
 	}
-	return swapScript.Command(ctx, r.Physical, expected, strconv.FormatInt(deadline, 10), yield, frame, timed, ttl, stale, m.Channel, m.Payload)
+	return swapScript.Command(ctx, r.Physical, expected, strconv.FormatInt(deadline, 10), yield, frame, timed, ttl, stale, m.Channel, m.Payload,
+		reportID, s.schemaText, strconv.FormatUint(f.Epoch, 10))
+}
+
+// The outcomes of lua/swap.lua.
+const (
+	swapChanged = iota
+	swapApplied
+	swapWriting
+	swapNewer
+)
+
+var swapRefusals = map[int64]error{swapChanged: ErrChanged, swapWriting: ErrWriting, swapNewer: ErrNewer}
+
+// swapReply sets the result of a swap that was sent at a time.
+func (s *redisStore) swapReply(ctx context.Context, w sentSwap, sent int64) {
+	reply, err := s.redis.nodeReply(ctx, w.command, sent)
+	if err != nil {
+		s.failSwap(w.Swap, err, w.inDoubt)
+		return
+	}
+	if outcome := reply[0].(int64); outcome != swapApplied {
+		w.Err = swapRefusals[outcome]
+		return
+	}
+
+	w.Err = s.confirmed(w.command, reply)
+	removal := Removal{At: reply[1].(int64), ID: removedID(reply)}
+	if w.Entry != nil {
+		s.Counters.Fills.Add(1)
+		removal.At-- // spares the value itself
+	}
+	if s.isReplayed(w.Swap) {
+		w.Removal = removal
+	}
+}
+
+// checkBlindSwaps examines the epoch that was read along with swaps. A value with an earlier one is invalid, so it must
+// be written again.
+func (s *redisStore) checkBlindSwaps(ctx context.Context, swaps []sentSwap, get *transport.Command, seen uint64) {
+	text, err := get.Text()
+	epoch, ok := s.checkEpoch(ctx, text, err, seen)
+	if ok {
+		s.Epochs.Observe(epoch)
+	}
+	for _, w := range swaps {
+		switch {
+		case w.Err == ErrChanged:
+			s.learnEpochOf(ctx, w.Swap)
+		case w.Entry == nil, !Applied(w.Err):
+		case !ok:
+			s.failSwap(w.Swap, errEpochUnread, w.inDoubt)
+		case epoch > w.epoch:
+			w.Err = ErrChanged
+		}
+	}
+}
+
+// learnEpochOf reads the key of a refused swap, whose entry may have an epoch that Redis has otherwise lost.
+func (s *redisStore) learnEpochOf(ctx context.Context, w *Swap) {
+	raw, err := s.redis.Read.Get(ctx, w.Request.Physical)
+	if err == nil {
+		s.interpret(w.Request, w.Request.Physical, raw)
+	}
 }

@@ -33,7 +33,7 @@ func TestSwap_SetsTheTimesOfItsValue(t *testing.T) {
 		message       string
 	}{
 		"an Add":                 {change: func(*Swap) {}, fresh: 5 * time.Hour, replayed: true, message: "keys k"},
-		"an offer":               {change: func(w *Swap) { w.Loaded, w.Entry.Origin = true, NewOrigin() }, fresh: 5 * time.Hour, replayed: true},
+		"an offer":               {change: func(w *Swap) { w.Loaded, w.Entry.Origin = true, NewOrigin() }, fresh: 5 * time.Hour},
 		"a Replace":              {present: true, change: func(*Swap) {}, loaded: -time.Hour, fresh: 5 * time.Hour, message: "keys k"},
 		"one with a deadline":    {present: true, change: func(w *Swap) { w.Expires = int64(3 * time.Hour) }, loaded: -time.Hour, fresh: 3 * time.Hour, message: "keys k"},
 		"one that keeps the TTL": {present: true, change: func(w *Swap) { w.KeepExpiry = true }, loaded: -time.Hour, fresh: time.Hour, message: "keys k"},
@@ -52,14 +52,14 @@ func TestSwap_SetsTheTimesOfItsValue(t *testing.T) {
 		near(t, name+": its write", micros(f.LoadedAt-now), test.loaded)
 		near(t, name+": its freshness", micros(f.FreshUntil-now), test.fresh)
 		near(t, name+": the TTL of its key", s.ttl("k"), test.fresh+time.Hour)
-		equal(t, name+": it is replayed", w.ReplayCutoff != 0, test.replayed)
-		if test.replayed && !w.Loaded {
-			equal(t, name+": the cutoff that spares it", w.ReplayCutoff, f.LoadedAt-1)
+		equal(t, name+": it is replayed", w.Removal.At != 0, test.replayed)
+		if test.replayed {
+			equal(t, name+": the cutoff that spares it", w.Removal.At, f.LoadedAt-1)
 		}
 	}
 
 	taken := s.swapTo(s.read("k"), func(w *Swap) { w.Entry = nil })
-	near(t, "the cutoff of a Take", micros(taken.ReplayCutoff-s.now()), 0)
+	near(t, "the cutoff of a Take", micros(taken.Removal.At-s.now()), 0)
 	equal(t, "its message", messages(), "keys k")
 }
 
@@ -122,9 +122,8 @@ func TestSwap_IsInDoubtOnlyIfItMayHaveRun(t *testing.T) {
 	cancel()
 	swap(canceled, context.Canceled, false)
 	s.redis.Clock.Doubt()
-	swap(canceled, errNoServerTime, false)
-	s.fail("time", errReply)
-	swap(t.Context(), errNoServerTime, false)
+	s.fail(s.ProbeKey(w.Request.Physical), io.ErrUnexpectedEOF)
+	swap(t.Context(), io.ErrUnexpectedEOF, false) // the question for the time has failed
 }
 
 func TestSwap_FailedRoundTripAlsoFailsTheLaterBatches(t *testing.T) {

@@ -51,6 +51,8 @@ type Lookup struct {
 	// HandedOff means that StateFound is the result of a load whose lease this request found earlier. The key has
 	// been invalidated since then, so the result must not be kept.
 	HandedOff bool
+	// Unreadable means that StateMiss is due to a value that may be valid, but has another type or schema or is damaged.
+	Unreadable bool
 
 	// Entry is set for StateFound if the store keeps decoded entries. The methods for encoded ones then do not apply.
 	Entry *local.Entry
@@ -59,12 +61,13 @@ type Lookup struct {
 	// Granted is the lease of StateGranted.
 	Granted Grant
 
-	placeholder bool // StateMiss comes with one in frame; see placeholder.go
-	frame       Frame
-	raw         string
-	compressor  *compressor
-	reject      string // for StateMiss, the digest of stored bytes that the lease script would take for usable
-	newer       uint64 // for StateNewer, the id of that entry; 0 if it can have no companion
+	expiryUnknown bool // StateUnknown comes with an entry; see redis_expiry.go
+	placeholder   bool // StateMiss comes with one in frame; see placeholder.go
+	frame         Frame
+	raw           string
+	compressor    *compressor
+	reject        string // for StateMiss, the digest of stored bytes that the lease script would take for usable
+	newer         uint64 // for StateNewer, the id of that entry; 0 if it can have no companion
 }
 
 // Grant is a granted lease.

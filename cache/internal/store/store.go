@@ -71,10 +71,10 @@ type Store interface {
 	Delete(ctx context.Context, send Sender, physical []string, cutoffs []Cutoff) ([]Outcome, error)
 	// AcceptsDeletes reports whether a Delete of the keys would be applied now. It changes nothing.
 	AcceptsDeletes(ctx context.Context, physical []string) bool
-	// ClaimRepair reports false if another process has claimed the same kind of repair of the cache within ttl.
-	ClaimRepair(ctx context.Context, send Sender, onlyLoaded bool, ttl time.Duration) bool
-	// AnnounceRepair publishes keys under RepairName, and renews the claim.
-	AnnounceRepair(ctx context.Context, send Sender, physical []string, onlyLoaded bool, ttl time.Duration)
+	// ClaimRepair reports false if another process has claimed the repair of the cache within ttl.
+	ClaimRepair(ctx context.Context, send Sender, ttl time.Duration) bool
+	// AnnounceRepair publishes replayed deletes under RepairName, and renews the claim.
+	AnnounceRepair(ctx context.Context, send Sender, repairs []Repair, ttl time.Duration)
 	// MarkedUntil returns when Settings.ReplicaLag ends after the last write or invalidation of each key, on the
 	// client's clock, or 0 if it has ended. An unknown time counts as just now.
 	MarkedUntil(ctx context.Context, physical []string) []int64
@@ -126,8 +126,11 @@ type Settings struct {
 
 	ShapeName     string
 	Schema        uint16
-	Tagged        bool          // the values may have tags
-	OnlyCopies    bool          // the values cannot be reloaded
+	Tagged        bool // the values may have tags
+	OnlyCopies    bool // the values cannot be reloaded
+	Authoritative bool // only an invalidation or Redis itself may remove a value
+	Denies        bool // any value is safer than none, so an overwritten one is not removed again
+	Durability    Durability
 	Waits         bool          // readers wait for the leases of other processes
 	ReplicaLag    time.Duration // 0 or less if there are no markers
 	LeaseTTL      time.Duration
@@ -135,6 +138,9 @@ type Settings struct {
 	CompressAbove int64
 	MaxValueBytes int64
 }
+
+// Durability is what a write waits for after the primary has applied it.
+type Durability = transport.Durability
 
 // Epochs tracks the highest epoch of a cache. Every kind of lookup can reveal a higher one, so the store reports
 // them here instead of in each result.
@@ -220,8 +226,8 @@ type Fill struct {
 
 	// Err means that the fill failed or may have failed, unless it wraps ErrUnpublished.
 	Err error
-	// ReplayCutoff is the Cutoff.Server that spares the stored value, or 0 if no failover can undo the write.
-	ReplayCutoff int64
+	// Removal is what a write has replaced.
+	Removal Removal
 }
 
 // Digest returns local.Entry.Digest for a value or its absence.
@@ -254,8 +260,25 @@ var (
 // ErrUnpublished means that a change was applied, but other processes were not notified.
 var ErrUnpublished = errors.New("cache: failed to publish invalidation")
 
+// ErrUnknown is exported by package cache.
+var ErrUnknown = errors.New("cache: Redis did not reply, so the change may or may not have been applied")
+
+// shortfallError means that the primary has applied a change, but Settings.Durability is not confirmed.
+type shortfallError struct{ cause error }
+
+func (e shortfallError) Unwrap() []error { return []error{ErrUnknown, e.cause} }
+func (e shortfallError) Error() string {
+	return "cache: the change was applied, but a failover or restart may undo it: " + e.cause.Error()
+}
+
+// FellShort reports whether a change that returned err has been applied, but may not be durable.
+func FellShort(err error) bool {
+	_, ok := err.(shortfallError)
+	return ok
+}
+
 // Applied reports whether a change that returned err has been applied.
-func Applied(err error) bool { return err == nil || errors.Is(err, ErrUnpublished) }
+func Applied(err error) bool { return err == nil || errors.Is(err, ErrUnpublished) || FellShort(err) }
 
 // Description is the state of a key, for operators.
 type Description struct {

@@ -3,6 +3,8 @@ package store
 import (
 	"errors"
 	"time"
+
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // Swap is a compare-and-set of one key, and its result. The caller decides from a Read whether the entry is valid, so
@@ -17,6 +19,11 @@ type Swap struct {
 	Loaded bool
 	// KeepExpiry gives the value the lifetime of the entry that was found, in place of Fill.TTL and Fill.Stale.
 	KeepExpiry bool
+	// Overwrites marks a Set, which begins a new value whatever the key holds.
+	Overwrites bool
+	// Blind means that the request of a Set has not been read, and only has the highest epoch known. Redis reads the
+	// epoch in the same round trip, and refuses the swap with ErrChanged if that was outdated. Memory does not support it.
+	Blind bool
 
 	// InDoubt is set if Err leaves the outcome unknown. The swap may then still be applied for this long.
 	InDoubt time.Duration
@@ -31,8 +38,16 @@ var (
 	ErrNewer   = errors.New("the key holds an entry of a newer release")
 )
 
-func (s *Swap) yieldsToWriter() bool { return s.Loaded || s.Request.State != StateFound }
+// Refused reports whether an error is that of a Redis that is full, or of a value that is too large to send.
+func Refused(err error) bool {
+	class := transport.Classify(err)
+	return class == transport.OOM || class == transport.TooLarge
+}
+
+func (s *Swap) yieldsToWriter() bool {
+	return !s.Overwrites && (s.Loaded || s.Request.State != StateFound)
+}
 
 // continues reports whether a value takes over the time of the write that it replaces. A delayed delete of that write
 // then removes it too; otherwise extending a session would cancel a logout that is being retried.
-func (s *Swap) continues() bool { return s.Entry != nil && !s.yieldsToWriter() }
+func (s *Swap) continues() bool { return s.Entry != nil && !s.Overwrites && !s.yieldsToWriter() }

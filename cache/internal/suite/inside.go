@@ -158,7 +158,7 @@ func OtherKeyChanger(c *cache.Client) func() {
 	return func() { generations.Bump(0) }
 }
 
-// RememberRecent sets how many keys are remembered for a failover. It must precede the first write.
+// RememberRecent sets how many removals are remembered for a replay. It must precede the first write.
 func RememberRecent[K comparable, V any](c *cache.Cache[K, V], n int) {
 	inside(c).Engine.Tiers.Pending.MaxRecent = n
 }
@@ -178,5 +178,27 @@ func TrustsEpoch[K comparable, V any](c *cache.Cache[K, V]) bool {
 	return epochs.Seen() != 0 && epoch != 0 // Seen waits for a gap that is being handled
 }
 
-// KnownMasters returns the number of cluster nodes whose restart the client would notice.
-func KnownMasters(c *cache.Client) int { return testhook.OfClient(c).Restarts.Known() }
+// AwaitMarks waits until the client has stored another mark on each primary, and so has handled any loss until now.
+func AwaitMarks(t testing.TB, c *cache.Client) {
+	t.Helper()
+	client := testhook.OfClient(c)
+	since := client.Runtime.Clock.Now()
+	Eventually(t, "a new mark on each primary", func() bool {
+		status := client.Marks.Status()
+		return status.Complete && status.Oldest > since
+	})
+}
+
+// AwaitRepairs waits until the client has decided what to do about each loss that it has noticed.
+func AwaitRepairs(t testing.TB, c *cache.Client) {
+	t.Helper()
+	if left := testhook.OfClient(c).Repairs.Wait(Patience); left > 0 {
+		t.Fatalf("%d repairs are not finished", left)
+	}
+}
+
+// ReplayAll repeats every removal that a cache remembers.
+func ReplayAll[K comparable, V any](c *cache.Cache[K, V]) { inside(c).Engine.Tiers.Pending.Replay(0) }
+
+// KnownMasters returns the number of primaries on which the client has a mark.
+func KnownMasters(c *cache.Client) int { return testhook.OfClient(c).Marks.Status().Marked }

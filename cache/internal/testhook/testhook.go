@@ -9,17 +9,18 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine"
 	"github.com/go-nearside/nearside/cache/internal/engine/loading"
 	"github.com/go-nearside/nearside/cache/internal/keys"
+	"github.com/go-nearside/nearside/cache/internal/rollback"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/group"
-	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // Client is the inside of a cache.Client.
 type Client struct {
-	Runtime  *engine.Runtime
-	Redis    *store.Redis            // nil under OpenLocal
-	Restarts *transport.RestartWatch // nil unless Redis is a cluster
-	Deletes  *group.Group
+	Runtime *engine.Runtime
+	Redis   *store.Redis    // nil under OpenLocal
+	Marks   *rollback.Watch // nil without a bus, unless Redis is a cluster
+	Repairs *group.Group
+	Deletes *group.Group
 
 	Poll           func(context.Context)
 	MarkUnverified func()

@@ -16,12 +16,14 @@ import (
 // The epoch is a Redis key that holds the server time of the last InvalidateAll, in microseconds.
 // Each frame carries the epoch from before its load and is invalid if that is lower than the current
 // one, so one command invalidates every key, even on a cluster. A lost epoch restarts from the server
-// time, which also invalidates everything.
+// time, which also invalidates everything, except in an authoritative cache.
 //
 // The epoch is cached while the bus is live. Otherwise each read fetches it in the same round trip.
 type Epochs struct {
 	Local local.CacheGeneration // advances when everything was invalidated, or a message may have been missed
 	Store store.Store           // must be set before use
+	// Passive is set before use if only the epochs of InvalidateAll count; see store.Floor.
+	Passive bool
 
 	backend store.Backend
 	clock   *servertime.Clock
@@ -86,11 +88,20 @@ func (e *Epochs) invalidateLocked() {
 
 // Observe records the epoch of an entry or of a copy, which may reveal an invalidation.
 func (e *Epochs) Observe(epoch uint64) {
+	epoch = e.effective(epoch)
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if epoch > e.highest {
 		e.raiseLocked(epoch)
 	}
+}
+
+// effective returns the epoch that entries must have, given a stored one.
+func (e *Epochs) effective(epoch uint64) uint64 {
+	if e.Passive {
+		return store.Floor(epoch)
+	}
+	return epoch
 }
 
 // raiseLocked records a higher epoch, whose message is on its way, lost or already handled.
@@ -116,6 +127,7 @@ func (e *Epochs) BeginRead() EpochRead { return EpochRead{e.Local.Now(), e.clock
 // only the discovery of epochs has advanced the generation, by this request or a concurrent one, that is the new
 // generation, because the request continues with the highest epoch.
 func (e *Epochs) Learn(read EpochRead, epoch uint64) (generation uint32, highest uint64) {
+	epoch = e.effective(epoch)
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	undisturbed := e.onlyRaisedSinceLocked(read.Generation)
@@ -159,7 +171,7 @@ func (e *Epochs) Fetch(ctx context.Context, tags store.CatchUp) (generation uint
 // from before the poll.
 func (e *Epochs) Reconcile(ctx context.Context, stored, seen uint64) {
 	switch {
-	case e.Seen() != seen || stored == seen:
+	case e.Seen() != seen || stored >= seen && e.effective(stored) <= seen:
 		return
 	case stored == 0:
 		e.Invalidate()
@@ -180,7 +192,7 @@ func (e *Epochs) Advance(ctx context.Context, send store.Sender, restore bool) (
 	if err != nil || epoch == 0 {
 		return epoch, err
 	}
-	e.highest = max(e.highest, epoch)
+	e.highest = max(e.highest, e.effective(epoch))
 	if undisturbed && e.cacheable() {
 		e.cacheLocked(read)
 	}

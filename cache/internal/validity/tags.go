@@ -59,7 +59,6 @@ type Tags struct {
 	synced   uint64            // Redis has confirmed that up to this number
 	recent   map[uint64]uint64 // the latest known number by tag hash
 	lookedUp map[uint64]bool   // tags for which recent is complete below the horizon too
-	unproven int               // the tagged caches whose values may not be reloadable
 }
 
 // NewTags returns the tracker for the sorted set at key.
@@ -70,22 +69,8 @@ func NewTags(backend store.Backend, rt *pending.Runtime, key string) *Tags {
 	return t
 }
 
-// Use starts following other processes' invalidations, which a client without tagged caches ignores. Each tagged cache
-// calls it once.
-func (t *Tags) Use() {
-	t.used.Store(true)
-	t.countUnproven(1)
-}
-
-// NoteReloadable records that the values of one more tagged cache are known to be reloadable.
-func (t *Tags) NoteReloadable() { t.countUnproven(-1) }
-
-func (t *Tags) countUnproven(n int) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.unproven += n
-	t.Pending.MayHaveOnlyCopies.Store(t.unproven > 0)
-}
+// Use starts following other processes' invalidations, which a client without tagged caches ignores.
+func (t *Tags) Use() { t.used.Store(true) }
 
 // TagStamp is the state of the tags when a load began.
 type TagStamp struct {
@@ -128,23 +113,22 @@ func (t *Tags) Send(ctx context.Context, send store.Sender, members []string, cu
 		if stored.Floor < uint64(cutoffs[0].Server) {
 			return nil, t.invalidate(ctx, send, nil)
 		}
-		return nil, store.Outcome{At: cutoffs[0].Server}
+		return nil, store.Outcome{}
 	}
 	perKey := make([]store.Outcome, len(members))
 	var lost []string
+	var positions []int
 	for i, cutoff := range cutoffs {
-		if cutoff.Exact() && max(stored.Floor, stored.Tags[hashes[i]]) >= uint64(cutoff.Server) {
-			perKey[i].At = cutoff.Server
-		} else {
+		intact := cutoff.Exact() && max(stored.Floor, stored.Tags[hashes[i]]) >= uint64(cutoff.Server)
+		if !intact {
 			lost = append(lost, members[i])
+			positions = append(positions, i)
 		}
 	}
 	if len(lost) > 0 {
 		outcome := t.invalidate(ctx, send, lost)
-		for i := range perKey {
-			if perKey[i].At == 0 {
-				perKey[i] = outcome
-			}
+		for _, i := range positions {
+			perKey[i] = outcome
 		}
 	}
 	return perKey, store.Outcome{}
@@ -155,7 +139,7 @@ func (t *Tags) invalidate(ctx context.Context, send store.Sender, members []stri
 	if store.Applied(err) {
 		t.apply(&changes)
 	}
-	return store.Outcome{Err: err, At: int64(changes.Number)}
+	return store.Outcome{Err: err, Removal: store.Removal{At: int64(changes.Number)}}
 }
 
 // Receive handles a message from the bus.
@@ -171,11 +155,12 @@ func (t *Tags) Receive(message []string) {
 
 	t.Received.Add(uint64(len(changes.Tags)))
 	t.apply(&changes)
+	removed := store.Removal{At: int64(changes.Number)}
 	for hash := range changes.Tags {
-		t.Pending.HeardAt(store.TagMember(hash), int64(changes.Number))
+		t.Pending.Heard(store.TagMember(hash), removed)
 	}
 	if len(changes.Tags) == 0 {
-		t.Pending.HeardAt("", int64(changes.Number))
+		t.Pending.Heard("", removed)
 	}
 }
 

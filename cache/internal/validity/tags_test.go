@@ -212,18 +212,6 @@ func TestTags_ClientWithoutTagsIgnoresThem(t *testing.T) {
 	})
 }
 
-func TestTags_MayHaveOnlyCopiesUntilEveryCacheHasLoaded(t *testing.T) {
-	withTags(t, store.BusLive, func(g tagTest) {
-		g.Use()
-		for _, want := range []bool{true, false} {
-			g.NoteReloadable()
-			if got := g.Pending.MayHaveOnlyCopies.Load(); got != want {
-				g.t.Errorf("got %t, want %t", got, want)
-			}
-		}
-	})
-}
-
 func TestSync_WithALiveBusReadsOnlyAfterAGap(t *testing.T) {
 	withTags(t, store.BusLive, func(g tagTest) {
 		time.Sleep(time.Hour)
@@ -367,17 +355,18 @@ func TestReplay_SkipsTheInvalidationsThatRedisStillHas(t *testing.T) {
 
 		perKey, _ := send([]store.Cutoff{{Server: kept}, {Server: floor}}, tagA, tagB)
 		g.wantCalls("look up 2")
-		if want := []store.Outcome{{At: kept}, {At: floor}}; !slices.Equal(perKey, want) {
+		if want := []store.Outcome{{}, {}}; !slices.Equal(perKey, want) {
 			g.t.Errorf("got %v, want %v", perKey, want)
 		}
 
 		perKey, _ = send([]store.Cutoff{{Server: kept}, {Server: kept}, {}}, tagA, tagB, tagC)
 		g.wantCalls("look up 3", "invalidate 2")
-		if want := []store.Outcome{{At: kept}, {At: kept + 1}, {At: kept + 1}}; !slices.Equal(perKey, want) {
+		again := store.Outcome{Removal: store.Removal{At: kept + 1}}
+		if want := []store.Outcome{{}, again, again}; !slices.Equal(perKey, want) {
 			g.t.Errorf("got %v, want %v", perKey, want)
 		}
 
-		if _, all := send([]store.Cutoff{{Server: floor}}); all != (store.Outcome{At: floor}) {
+		if _, all := send([]store.Cutoff{{Server: floor}}); all != (store.Outcome{}) {
 			g.t.Errorf("got %v for all tags", all)
 		}
 		send([]store.Cutoff{{Server: floor + 1}})
@@ -393,14 +382,14 @@ func TestReplay_SkipsTheInvalidationsThatRedisStillHas(t *testing.T) {
 func TestReplay_IncludesReceivedTagsButSparesLaterValues(t *testing.T) {
 	withTags(t, store.BusLive, func(g tagTest) {
 		g.Receive(g.elsewhere(tagA))
-		g.Pending.Replay()
+		g.Pending.Replay(0)
 		if g.Pending.Len() != 1 || !g.Pending.Has(store.TagMember(tagA)) {
 			g.t.Errorf("%d tags are replayed", g.Pending.Len())
 		}
 		g.want(Valid, g.Track([]uint64{tagA}, TagStamp{Number: g.stamp().Number}))
 
 		g.Receive(g.elsewhere())
-		g.Pending.Replay()
+		g.Pending.Replay(0)
 		if !g.Pending.Has("") {
 			g.t.Error("the invalidation of all tags is not replayed")
 		}

@@ -3,8 +3,10 @@ package redistest
 import (
 	"context"
 	"errors"
+	"net"
 	"os"
 	"path/filepath"
+	"strconv"
 	"sync"
 	"testing"
 	"time"
@@ -32,6 +34,33 @@ func (s *Server) StartAgain(t testing.TB) {
 	if err := s.startAgain(); err != nil {
 		t.Fatalf("redistest: start again: %v", err)
 	}
+}
+
+// StartElsewhere is StartAgain on another port. Existing clients, and the result of Admin, do not reach it.
+func (s *Server) StartElsewhere(t testing.TB) {
+	t.Helper()
+	port, err := reservePort()
+	if err != nil {
+		t.Fatalf("redistest: start elsewhere: %v", err)
+	}
+	t.Cleanup(s.port.Release) // until then, no other test's server gets the commands for the old address
+	s.admin.Close()
+	s.port = port
+	s.addr = net.JoinHostPort("127.0.0.1", strconv.Itoa(port.Number))
+	s.admin = s.newAdmin(0)
+	s.StartAgain(t)
+}
+
+// HideSnapshot keeps the last SAVE from the next start, until restore is called.
+func (s *Server) HideSnapshot(t testing.TB) (restore func()) {
+	t.Helper()
+	rename := func(from, to string) {
+		if err := os.Rename(filepath.Join(s.dir, from), filepath.Join(s.dir, to)); err != nil {
+			t.Fatalf("redistest: %v", err)
+		}
+	}
+	rename("dump.rdb", "hidden.rdb")
+	return func() { rename("hidden.rdb", "dump.rdb") }
 }
 
 // RestartEmpty kills the server and starts it on the same port with no data at all.

@@ -86,8 +86,14 @@ type fleet struct {
 
 func (f *fleet) start(release string) *process {
 	f.t.Helper()
+	return f.run(release, "member")
+}
+
+// run starts a command that reads further ones from its input.
+func (f *fleet) run(release, command string) *process {
+	f.t.Helper()
 	p := &process{release: release, cmd: f.program(release), log: new(bytes.Buffer)}
-	p.cmd.Args = append(p.cmd.Args, "member", "-redis", f.redis.Addr(), "-source", f.source.Addr())
+	p.cmd.Args = append(p.cmd.Args, command, "-redis", f.redis.Addr(), "-source", f.source.Addr())
 	p.cmd.Stderr = p.log
 	in, err := p.cmd.StdinPipe()
 	if err != nil {
@@ -263,12 +269,21 @@ func testRollingDeploy(t *testing.T, position int) {
 	if position >= firstWithCalendarQuotas {
 		files = append(files, "calendar.go")
 	}
+	if position >= firstWithCompactEntries {
+		files = append(files, "tokens.go")
+	}
 	bin := build(t, release, t.TempDir(), files...)
 
 	t.Run("loads", func(t *testing.T) { compareLoads(t, release, bin) })
 	t.Run("dependencies", func(t *testing.T) { newFleet(t, bin).followWriter(release) })
 	if position < firstWithCompactEntries {
 		t.Run("rollback from compact entries", func(t *testing.T) { newFleet(t, bin).rollBack(release) })
+	}
+	if position >= firstWithCompactEntries {
+		t.Run("authoritative values", func(t *testing.T) {
+			newFleet(t, bin).shareTokens(release, "today")
+			newFleet(t, bin).shareTokens("today", release)
+		})
 	}
 	if position >= firstWithJobs {
 		t.Run("jobs and limits", func(t *testing.T) { shareJobsAndLimits(t, bin) })

@@ -14,9 +14,15 @@ const inDoubt = 2 * writeBudget
 
 func (c *call) isConditional() bool { return c.is(add, replace, take) }
 
-// hadNoEffect reports whether a conditional write has returned without changing anything.
+// overwrites reports whether a call is the Set of an authoritative cache, which removes nothing if it fails.
+func (c *call) overwrites() bool {
+	return c.is(set, setMany) && c.cache == values && c.process.w.config.Authoritative
+}
+
+// hadNoEffect reports whether a call has returned without changing anything.
 func (c *call) hadNoEffect() bool {
-	return c.isConditional() && c.end != everything && !c.applied && !errors.Is(c.err, cache.ErrUnknown)
+	known := c.end != everything && !errors.Is(c.err, cache.ErrUnknown)
+	return known && (c.isConditional() && !c.applied || c.overwrites() && c.action == set && c.err != nil)
 }
 
 // rejected reports whether the value of an origin was certainly not stored.

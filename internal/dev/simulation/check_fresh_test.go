@@ -90,7 +90,7 @@ func (inv *invalidation) outdates(o *origin, p part) bool {
 	}
 	c := inv.call
 	// A Set or Update that fails before it begins has no effect, and SetMany can fail for single keys.
-	acted := c.err == nil || c.action != setMany && (errors.Is(c.err, cache.ErrUnconfirmed) || errors.Is(c.err, cache.ErrNotKept))
+	acted := c.err == nil || c.action != setMany && !c.overwrites() && (errors.Is(c.err, cache.ErrUnconfirmed) || errors.Is(c.err, cache.ErrNotKept))
 	return acted && o.end < c.start && (inv.tag == "" || inv.tag == tagOf(values, o.value.Group))
 }
 
@@ -102,7 +102,7 @@ func (s *suspect) missingAgain() bool {
 }
 
 func (c *call) confirmed() bool {
-	return !errors.Is(c.err, cache.ErrUnconfirmed) && !errors.Is(c.err, cache.ErrClosed)
+	return c.overwrites() || !errors.Is(c.err, cache.ErrUnconfirmed) && !errors.Is(c.err, cache.ErrClosed)
 }
 
 // sessionLength is the shortest life of a session's token: DegradedTTL and the margin for clocks.

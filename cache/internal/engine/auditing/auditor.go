@@ -41,9 +41,10 @@ type Auditor struct {
 	active  activeKeys
 	recent  mismatchLog
 
-	proven   atomic.Bool  // the loader has found a row for an audit, so it works without a caller's context
-	failures atomic.Int64 // consecutive audits whose load or comparison had no usable result
-	failedAt atomic.Int64 // the last of them
+	loaderWorks func() bool  // see loading.Runner.LoaderWorks
+	proven      atomic.Bool  // the loader has found a row for an audit, so it works without a caller's context
+	failures    atomic.Int64 // consecutive audits whose load or comparison had no usable result
+	failedAt    atomic.Int64 // the last of them
 }
 
 // NewAuditor returns the Auditor of a cache. The caches of a client share their slots.
@@ -57,6 +58,7 @@ func NewAuditor(t *tiers.Tiers, entries *entry.Converter, runner *loading.Runner
 		finder:      finder,
 		invalidator: invalidator,
 		slots:       slots,
+		loaderWorks: runner.LoaderWorks,
 	}
 }
 

@@ -24,9 +24,9 @@ type fixture struct {
 
 func newFixture(t *testing.T, w *World, options ...Option) *fixture {
 	c := w.Cache(options...)
-	c.NoteReloadable()
 	finder := reading.NewReader(c.Tiers, c.Entries, c.Verifier, c.Runner, nil).Finder
 	auditor := NewAuditor(c.Tiers, c.Entries, c.Runner, finder, c.Invalidator, NewSlots(c.Client.Limiter, MaxLoads))
+	auditor.loaderWorks = func() bool { return true }
 	return &fixture{Cache: c, t: t, w: w, auditor: auditor}
 }
 

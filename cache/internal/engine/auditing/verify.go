@@ -123,7 +123,7 @@ func (au *Auditor) judge(a *audit, loadedByCaller bool) difference {
 // trustsLoader reports false if the loader may find nothing because it is a stub (design rule 13) or lacks a caller's
 // context. If a caller has made the first load, one with that context has differed too.
 func (au *Auditor) trustsLoader(loadedByCaller bool) bool {
-	if au.tiers.MayHaveOnlyCopies() {
+	if !au.loaderWorks() {
 		return false
 	}
 	return loadedByCaller || au.proven.Load() || au.Values.BackgroundContext != nil

@@ -22,6 +22,8 @@ type Config struct {
 	// These fields only decide the Kind.
 	HasLoader         bool
 	Authoritative     bool
+	GrantsAccess      bool
+	DeniesAccess      bool
 	LocalOnly         bool
 	TrackDependencies bool
 }

@@ -25,6 +25,7 @@ type Counters struct {
 	// Entries that were not stored or not served.
 	DecodeErrors, EncodeErrors, TooLarge atomic.Uint64
 	Outdated, Untrackable                atomic.Uint64
+	UnreadableAt                         atomic.Int64 // when an authoritative cache last found a value of ErrUnreadable, or 0
 
 	// Invalidations.
 	Invalidated, InvalidatedAll, Received atomic.Uint64

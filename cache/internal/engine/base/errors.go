@@ -2,10 +2,12 @@ package base
 
 import (
 	"errors"
+	"fmt"
 
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/loadlimit"
 	"github.com/go-nearside/nearside/cache/internal/pending"
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/guard"
 	"github.com/go-nearside/nearside/internal/telemetry"
 )
@@ -18,9 +20,12 @@ var (
 	ErrNotKept     = errors.New("cache: value was not stored")
 	ErrNested      = errors.New("cache: loader requested a key that it is loading; read the row from the source")
 	ErrUnavailable = errors.New("cache: Redis is unavailable, and the policy allows no fallback")
-	ErrUnknown     = errors.New("cache: Redis did not reply, so the change may or may not have been applied")
+	ErrUnknown     = store.ErrUnknown
 	ErrClosed      = pending.ErrClosed
 )
+
+// ErrUnreadable is the result for a value of an authoritative cache that has another type or schema, or is damaged.
+var ErrUnreadable = fmt.Errorf("%w: the stored value has another type, codec or Policy.Schema, or is damaged", ErrCodec)
 
 // possiblyAbsentError is the result of PossiblyAbsent.
 type possiblyAbsentError struct{ error }

@@ -9,6 +9,10 @@ type Kind struct {
 	OnlyCopies bool
 	// Authoritative means that the values have no other source, so a failure must not look like a miss.
 	Authoritative bool
+	// Grants means that the values of an authoritative cache grant access, so none is safer than one that was removed.
+	Grants bool
+	// Denies means that they deny access, so any value is safer than none.
+	Denies bool
 	// LoadsInBackground means that refreshes and audits can load a row without a caller.
 	LoadsInBackground bool
 
@@ -68,6 +72,8 @@ func kindOf(config *Config, shared bool) Kind {
 	return Kind{
 		OnlyCopies:        !config.HasLoader,
 		Authoritative:     config.Authoritative,
+		Grants:            config.GrantsAccess,
+		Denies:            config.DeniesAccess,
 		LoadsInBackground: config.HasLoader,
 
 		Shared:       shared,

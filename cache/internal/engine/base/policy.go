@@ -41,6 +41,9 @@ type Policy struct {
 	CompressAbove int64
 	Schema        uint16
 
+	WaitReplicas int
+	WaitAOF      bool
+
 	AuditRate       float64
 	AuditLimit      int64
 	AuditDelay      time.Duration

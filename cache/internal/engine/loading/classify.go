@@ -6,14 +6,13 @@ import (
 	"sync/atomic"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
-	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
 )
 
 // classifier decides which errors of a loader mean that a row does not exist.
 type classifier struct {
 	*base.Cache
-	tiers *tiers.Tiers
 
+	foundData    atomic.Bool // see Runner.LoaderWorks
 	warnedNoRows atomic.Bool
 	warnedBatch  atomic.Bool
 }
@@ -22,8 +21,8 @@ type classifier struct {
 // missing or that all are, so the keys are then loaded individually.
 func (c *classifier) load(scope *Scope, loader Loader, keys []base.Key) Loaded {
 	out := loader.Load(scope, keys)
-	if out.Own && c.tiers.MayHaveOnlyCopies() && FoundData(c.Cache, &out) {
-		c.tiers.NoteReloadable()
+	if out.Own && !c.foundData.Load() && FoundData(c.Cache, &out) {
+		c.foundData.Store(true)
 	}
 
 	for i := range out.Results {

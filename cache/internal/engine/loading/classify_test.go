@@ -97,10 +97,10 @@ func proves[V any](t *testing.T, w *World, value V, options ...Option) bool {
 	loads := Loading(func(context.Context, string) (V, error) { return value, nil })
 	c := w.Cache(append([]Option{loads}, options...)...)
 	load(t, t.Context(), c, c.Loader, "k")
-	return !c.MayHaveOnlyCopies()
+	return c.Runner.LoaderWorks()
 }
 
-func TestLoad_OnlyDataProvesThatValuesCanBeReloaded(t *testing.T) {
+func TestLoad_OnlyDataProvesThatALoaderWorks(t *testing.T) {
 	type node struct {
 		Next  *node
 		Names []string
@@ -121,6 +121,6 @@ func TestLoad_OnlyDataProvesThatValuesCanBeReloaded(t *testing.T) {
 		load(t, t.Context(), c, Batch(func(context.Context, []base.Key) loading.Loaded {
 			return loading.Loaded{Results: []loading.Result{{Row: NewRow("k", "v")}}}
 		}), "k")
-		Equal(t, "a missing row, or the value of a Fetch", !c.MayHaveOnlyCopies(), false)
+		Equal(t, "a missing row, or the value of a Fetch", c.Runner.LoaderWorks(), false)
 	})
 }

@@ -33,10 +33,14 @@ func NewRunner(t *tiers.Tiers, own Loader) *Runner {
 	return &Runner{
 		Cache:      t.Cache,
 		Background: backgroundLoader(t.Cache, own),
-		classifier: classifier{Cache: t.Cache, tiers: t},
+		classifier: classifier{Cache: t.Cache},
 		timer:      t.Client.Telemetry.Timer(telemetry.LoadTime),
 	}
 }
+
+// LoaderWorks reports whether the cache's own loader has returned a value. Until then it may be a stub, whose results an
+// audit must not take for the source's.
+func (r *Runner) LoaderWorks() bool { return r.classifier.foundData.Load() }
 
 // Call describes a shared load.
 type Call struct {

@@ -76,8 +76,16 @@ func (fi *Finder) acceptAll(ctx context.Context, flights []*flight, consistent b
 		if f.State != store.StateFound {
 			rest = append(rest, f)
 		}
+		if f.Unreadable && fi.Kind.Authoritative {
+			fi.reportUnreadable()
+		}
 	}
 	return rest
+}
+
+func (fi *Finder) reportUnreadable() {
+	fi.Counters.UnreadableAt.Store(fi.Now())
+	fi.Warn("an authoritative cache has a value that it cannot read; restore its type and Policy.Schema, or give the new type a cache with another name", base.ErrUnreadable)
 }
 
 func (fi *Finder) resolveTags(ctx context.Context, flights []*flight) {

@@ -46,9 +46,9 @@ func probeOptions(latest bool) lookupOptions {
 	return lookupOptions{ReadOptions: tiers.ReadOptions{Probe: true, Latest: latest}}
 }
 
-// maySpareSetValue reports whether an ordinary read must begin with a probe; see tiers.Tiers.MaySpareSetValue.
-func (r *Reader) maySpareSetValue(ops []*Op) bool {
-	return slices.ContainsFunc(ops, func(op *Op) bool { return r.tiers.MaySpareSetValue(op.Physical) })
+// replayPending reports whether an ordinary read must begin with a probe; see tiers.Tiers.ReplayPending.
+func (r *Reader) replayPending(ops []*Op) bool {
+	return slices.ContainsFunc(ops, func(op *Op) bool { return r.tiers.ReplayPending(op.Physical) })
 }
 
 // beginProbes starts the probes of ops, and appends those that must read the store to flights.
@@ -124,6 +124,8 @@ func (r *Reader) notCachedAnswer(ctx context.Context, f *flight, since int64) *A
 		return &Answer{Err: base.ErrUnavailable}
 	case ofNewerRelease && r.Kind.Authoritative:
 		return &Answer{Err: fmt.Errorf("%w: %w", base.ErrCodec, store.ErrNewer)}
+	case f.Unreadable && r.Kind.Denies:
+		return &Answer{Err: base.ErrUnreadable}
 	}
 
 	r.Counters.Misses.Add(1)

@@ -25,7 +25,7 @@ func (r *Reader) Read(ctx context.Context, p *Plan, ops []*Op) {
 		return
 	}
 	if p.Loader != nil {
-		r.tiers.NoteFetch()
+		r.tiers.NoteReload()
 	}
 	if !r.Locate(ops) {
 		return
@@ -47,7 +47,7 @@ func (r *Reader) Read(ctx context.Context, p *Plan, ops []*Op) {
 	case p.Loader == nil:
 		r.readCached(ctx, ops, consistent)
 		return
-	case consistent, need.mayProbe() && r.maySpareSetValue(ops):
+	case consistent, need.mayProbe() && r.replayPending(ops):
 		ops = r.probe(ctx, p, ops, consistent)
 	}
 	if len(ops) == 0 {

@@ -273,19 +273,13 @@ func TestRead_FallbackErrorAppliesOnlyToAnOutage(t *testing.T) {
 	})
 }
 
-func TestRead_NotesThatAFetchMayHaveStoredValues(t *testing.T) {
+func TestRead_NotesThatAFetchCanReload(t *testing.T) {
 	Run(t, func(t *testing.T, w *World) {
-		p := w.Process(WithBus)
-		f, sender := fixtureOf(t, w, p.Cache("c", WithoutLoader)), w.Process(WithBus).Cache("c")
-		f.Invalidator.Subscribe(p.Bus, f.reader.Wake)
-		remembers := func(plan *Plan) bool {
-			f.getWith(t.Context(), plan, "k")
-			sender.Invalidate("k")
-			synctest.Wait()
-			return f.Pending.Remembers()
-		}
-		Equal(t, "after GetCached", remembers(&Plan{}), false)
-		Equal(t, "after Fetch", remembers(&Plan{Loader: sender.Loader}), true)
+		f := fixtureOf(t, w, w.Cache(WithoutLoader))
+		f.getWith(t.Context(), &Plan{}, "k")
+		Equal(t, "after GetCached", f.CanReload(), false)
+		f.getWith(t.Context(), &Plan{Loader: w.Cache().Loader}, "k")
+		Equal(t, "after Fetch", f.CanReload(), true)
 	})
 }
 

@@ -58,6 +58,8 @@ func (t *Tiers) StoreCopy(target *Target, row *base.Row, cost int64, life Lifeti
 type derived interface {
 	// Until returns when the first of those expires locally.
 	Until() int64
+	// EndsWithInner reports whether the value must not be served stale after that.
+	EndsWithInner() bool
 }
 
 // StoreLocal stores an entry in the local tier, unless its key was invalidated since the work began. It returns
@@ -70,7 +72,12 @@ func (t *Tiers) StoreLocal(target *Target, row *base.Row, cost int64, life Lifet
 	expires = t.LocalExpiry(target, life)
 	staleEnd := life.StaleEnd
 
-	if inner, ok := row.Tags.(derived); ok && fresh { // the value has expired when an inner one does
+	inner, isDerived := row.Tags.(derived)
+	switch {
+	case isDerived && inner.EndsWithInner():
+		expires = max(life.From, min(expires, inner.Until()))
+		staleEnd = min(staleEnd, inner.Until())
+	case isDerived && fresh: // the value has expired when an inner one does
 		expires = max(life.From, min(expires, inner.Until()))
 		if staleEnd-int64(t.Policy.StaleTTL) > inner.Until() {
 			staleEnd = inner.Until() + int64(t.Policy.StaleTTL)

@@ -58,9 +58,10 @@ func TestLocalExpiry_CountsFromTheEpochOnlyWithoutABus(t *testing.T) {
 // builtFrom stands for the dependencies of a row.
 type builtFrom struct{ until int64 }
 
-func (builtFrom) Valid() bool    { return true }
-func (builtFrom) Len() int       { return 0 }
-func (b builtFrom) Until() int64 { return b.until }
+func (builtFrom) Valid() bool         { return true }
+func (builtFrom) EndsWithInner() bool { return false }
+func (builtFrom) Len() int            { return 0 }
+func (b builtFrom) Until() int64      { return b.until }
 
 func TestStoreLocal_SetsTheLifetime(t *testing.T) {
 	const inner = 20 * time.Second

@@ -2,7 +2,6 @@ package tiers
 
 import (
 	"context"
-	"sync/atomic"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/mode"
@@ -27,8 +26,7 @@ import (
 
 // Invalidator sends and receives the invalidations of one cache.
 type Invalidator struct {
-	tiers    *Tiers
-	epochDue atomic.Int32 // the messages that rememberEpoch has yet to handle
+	tiers *Tiers
 }
 
 // NewInvalidator returns the Invalidator of a cache.
@@ -93,7 +91,7 @@ func (d delivery) Send(ctx context.Context, send store.Sender, physical []string
 	if len(physical) == 0 {
 		restore := cutoffs != nil && cutoffs[0].Exact()
 		epoch, err := d.tiers.Validity.Epochs.Advance(ctx, send, restore)
-		return nil, store.Outcome{Err: err, At: int64(epoch)}
+		return nil, store.Outcome{Err: err, Removal: store.Removal{At: int64(epoch)}}
 	}
 
 	perKey, err := d.tiers.Store.Delete(ctx, send, physical, cutoffs)
@@ -122,66 +120,50 @@ type Bus interface {
 // have ended. The client handles gaps.
 func (v *Invalidator) Subscribe(bus Bus, wake func(encoded []string)) (stop func()) {
 	t := v.tiers
-	handler := invalidation.Handler{
-		Inline: true, // a received invalidation must apply to every later read
-		Keys:   func(encoded []string) { v.receiveKeys(encoded, wake) },
-		All:    v.receiveAll,
-	}
-	stops := []func(){bus.Subscribe(t.Name, store.WithWake(handler, wake))}
+	handler := store.OnRemoval(func(encoded []string, removed store.Removal) {
+		if len(encoded) == 0 {
+			v.receiveAll(removed)
+		} else {
+			v.receiveKeys(encoded, removed, wake)
+		}
+	})
+	stopRemovals := bus.Subscribe(t.Name, store.WithWake(handler, wake))
 
-	for _, onlyLoaded := range []bool{false, true} {
-		repaired := func(encoded []string) { t.Pending.Repaired(encoded, onlyLoaded) }
-		handler := store.WithWake(invalidation.Handler{Inline: true}, repaired)
-		stops = append(stops, bus.Subscribe(store.RepairName(t.Name, onlyLoaded), handler))
-	}
+	repaired := func(texts []string) { t.Pending.Repaired(store.ParseRepairs(texts)) }
+	stopRepairs := bus.Subscribe(store.RepairName(t.Name), store.WithWake(invalidation.Handler{Inline: true}, repaired))
 
 	return func() {
-		for _, stop := range stops {
-			stop()
-		}
+		stopRemovals()
+		stopRepairs()
 	}
 }
 
-// receiveKeys applies the invalidation or write of another process, and remembers it for a failover. It runs in
-// the goroutine that receives the messages of all caches, so it must not block.
-func (v *Invalidator) receiveKeys(encoded []string, wake func(encoded []string)) {
+// receiveKeys applies the invalidation or write of another process, and remembers it for a replay. It runs in the goroutine
+// that receives the messages of all caches, so that it applies to every later read, and must not block.
+func (v *Invalidator) receiveKeys(encoded []string, removed store.Removal, wake func(encoded []string)) {
 	t := v.tiers
 	for _, key := range encoded {
 		t.evictInvalidated(key)
 	}
 	wake(encoded)
 
-	if t.mayHaveLoadedValues() {
+	// The message of an older release covers only loaded entries.
+	useless := removed.At == store.OnlyLoaded.Server && !t.CanReload()
+	if !useless {
 		for _, key := range encoded {
-			t.Pending.Heard(t.Keys.Prefix + key)
+			t.Pending.Heard(t.Keys.Prefix+key, removed)
 		}
 	}
 	t.Counters.Received.Add(uint64(len(encoded)))
 }
 
-// receiveAll is receiveKeys for an InvalidateAll.
-func (v *Invalidator) receiveAll() {
+// receiveAll is receiveKeys for an InvalidateAll. A replay restores the highest epoch known, because a new one would
+// invalidate the values that were set since.
+func (v *Invalidator) receiveAll(removed store.Removal) {
 	t := v.tiers
 	t.Validity.Epochs.Invalidate()
-	if !t.MayHaveOnlyCopies() {
-		t.Pending.Heard("") // the server may fail before the epoch is read
+	if removed.At > store.OnlyLoaded.Server {
+		t.Validity.Epochs.Observe(uint64(removed.At))
 	}
-
-	due := v.epochDue.Add(1)
-	if due == 1 { // otherwise rememberEpoch is running
-		t.Client.Work.Go(v.rememberEpoch)
-	}
-}
-
-// rememberEpoch reads the epoch that another process has started, so that a replay can restore it. Starting a new
-// one would invalidate the values that were set since.
-func (v *Invalidator) rememberEpoch() {
-	due := v.epochDue.Load()
-	for due > 0 {
-		_, epoch := v.tiers.Validity.Epochs.Fetch(context.Background(), nil)
-		if epoch != 0 {
-			v.tiers.Pending.HeardAt("", int64(epoch))
-		}
-		due = v.epochDue.Add(-due)
-	}
+	t.Pending.Heard("", removed)
 }

@@ -67,7 +67,7 @@ func subscribe(w *World, options ...Option) *subscriber {
 // replayed simulates a failover, and returns the cutoff of the delete that is then pending for a key.
 func (s *subscriber) replayed(key string) store.Cutoff {
 	synctest.Wait()
-	s.Pending.Replay()
+	s.Pending.Replay(0)
 	_, cutoff := s.Pending.Newest(s.Address(key).Physical)
 	return cutoff
 }
@@ -92,22 +92,14 @@ func TestSubscribe_AppliesMessagesUntilItIsStopped(t *testing.T) {
 	})
 }
 
-func TestSubscribe_RemembersKeysThatARepairMayDelete(t *testing.T) {
-	for name, test := range map[string]struct {
-		options []Option
-		prepare func(*subscriber)
-		want    store.Cutoff
-	}{
-		"reloadable values":    {nil, (*subscriber).NoteReloadable, store.Unlimited},
-		"an unproven loader":   {nil, func(*subscriber) {}, store.OnlyLoaded},
-		"no loader":            {[]Option{WithoutLoader}, func(*subscriber) {}, store.Cutoff{}},
-		"no loader, but Fetch": {[]Option{WithoutLoader}, (*subscriber).NoteFetch, store.OnlyLoaded},
-	} {
+func TestSubscribe_RemembersWhatTheWriterHasRemoved(t *testing.T) {
+	for name, options := range map[string][]Option{"a loader": nil, "no loader": {WithoutLoader}} {
 		Case(t, name, func(t *testing.T, w *World) {
-			s := subscribe(w, test.options...)
-			test.prepare(s)
-			subscribe(w).Invalidate("k")
-			Equal(t, "the cutoff", s.replayed("k"), test.want)
+			s, writer := subscribe(w, options...), subscribe(w, options...)
+			writer.Invalidate("k")
+			cutoff := s.replayed("k")
+			Equal(t, "the cutoff is exact", cutoff.Exact(), true)
+			Equal(t, "the cutoff", cutoff.Server, writer.replayed("k").Server)
 		})
 	}
 }
@@ -116,68 +108,47 @@ func TestSubscribe_DropsTheKeysThatAnotherProcessHasRepaired(t *testing.T) {
 	Run(t, func(t *testing.T, w *World) {
 		s, other := subscribe(w), subscribe(w)
 		other.Invalidate("k")
-		s.replayed("k")
+		cutoff := s.replayed("k")
 		physical := s.Address("k").Physical
 		Equal(t, "the delete is pending", s.Pending.Has(physical), true)
 
-		other.Pending.Peers.AnnounceRepair(t.Context(), other.Client.Delivery.Redis.Do, []string{physical}, true, TTL)
+		other.Pending.Peers.AnnounceRepair(t.Context(), other.Client.Delivery.Redis.Do, []store.Repair{{Physical: physical, Cutoff: cutoff.Server}}, TTL)
 		synctest.Wait()
 		Equal(t, "it is pending after the announcement", s.Pending.Has(physical), false)
 	})
 }
 
-func TestSubscribe_RemembersAnInvalidateAll(t *testing.T) {
-	// receive returns a subscriber that gets the message while it can or cannot read the new epoch.
-	receive := func(t *testing.T, w *World, reloadable, readsEpoch bool) *subscriber {
+func TestSubscribe_LearnsTheEpochOfAnInvalidateAll(t *testing.T) {
+	Run(t, func(t *testing.T, w *World) {
 		s, sender := subscribe(w), subscribe(w)
 		s.Copy("k", "old")
-		if reloadable {
-			s.NoteReloadable()
-		}
-		if !readsEpoch {
-			s.Client.Work.Close(0)
-		}
 		Is(t, sender.Invalidator.InvalidateAll(t.Context()), nil)
 		synctest.Wait()
 		Equal(t, "the copy", s.LocalRow("k"), nil)
-		Equal(t, "the new epoch is known", s.Validity.Epochs.Seen() == sender.Validity.Epochs.Seen(), readsEpoch)
-		return s
-	}
-
-	Run(t, func(t *testing.T, w *World) {
-		Equal(t, "remembered with its epoch", receive(t, w, false, true).Pending.Remembers(), true)
-		Equal(t, "remembered without it, for reloadable values", receive(t, w, true, false).Pending.Remembers(), true)
-		Equal(t, "remembered without it, for others", receive(t, w, false, false).Pending.Remembers(), false)
+		Equal(t, "the epoch", s.Validity.Epochs.Seen(), sender.Validity.Epochs.Seen())
+		Equal(t, "it is remembered", s.Pending.Remembers(), true)
 	})
 }
 
-func TestNoteReloadable_CountsEachTaggedCacheOnce(t *testing.T) {
+func TestCanReload_NeedsALoaderOrASource(t *testing.T) {
 	Run(t, func(t *testing.T, w *World) {
-		p := w.Process()
-		first, second, untagged := p.Cache("first", Tagged), p.Cache("second", Tagged), p.Cache("untagged")
-		Equal(t, "a new cache may have only copies", first.MayHaveOnlyCopies(), true)
-
-		first.NoteReloadable()
-		first.NoteReloadable()
-		untagged.NoteReloadable()
-		Equal(t, "the cache may have only copies", first.MayHaveOnlyCopies(), false)
-		Equal(t, "a tagged cache may have only copies", p.Tags.Pending.MayHaveOnlyCopies.Load(), true)
-		second.NoteReloadable()
-		Equal(t, "one may after all have loaded", p.Tags.Pending.MayHaveOnlyCopies.Load(), false)
+		Equal(t, "with a loader", w.Cache().CanReload(), true)
+		c := w.Cache(WithoutLoader)
+		Equal(t, "without one", c.CanReload(), false)
+		c.NoteReload()
+		Equal(t, "after a Fetch", c.CanReload(), true)
 	})
 }
 
-func TestMaySpareSetValue_NeedsAReplayAndAnUnprovenLoader(t *testing.T) {
+func TestReplayPending_ExcludesRetries(t *testing.T) {
 	Run(t, func(t *testing.T, w *World) {
 		c := w.Cache()
-		may := func(key string) bool { return c.MaySpareSetValue(c.Address(key).Physical) }
-		c.LeaveReplay("replayed")
+		pending := func(key string) bool { return c.ReplayPending(c.Address(key).Physical) }
 		c.LeavePending("unconfirmed")
-		Equal(t, "a replayed key", may("replayed"), true)
-		Equal(t, "an unconfirmed key", may("unconfirmed"), false)
-		Equal(t, "another key", may("k"), false)
-		c.NoteReloadable()
-		Equal(t, "a replayed key that can be reloaded", may("replayed"), false)
+		c.LeaveReplay("replayed")
+		Equal(t, "a replayed key", pending("replayed"), true)
+		Equal(t, "an unconfirmed key", pending("unconfirmed"), false)
+		Equal(t, "another key", pending("k"), false)
 	})
 }
 

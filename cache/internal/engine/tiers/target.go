@@ -62,6 +62,13 @@ func (t *Target) MayRead(options ReadOptions) bool {
 	return true
 }
 
+// ReplayPending reports whether a replayed delete is pending for a key. A value that it spares must be read from the store,
+// because the loader may be unable to replace it.
+func (t *Tiers) ReplayPending(physical string) bool {
+	_, cutoff := t.Pending.Newest(physical)
+	return cutoff.Exact()
+}
+
 // ReadOrLease reads a key whose epoch is known. If the key is absent, the same command may take its lease.
 func (t *Tiers) ReadOrLease(ctx context.Context, target *Target) {
 	target.TagsSynced = t.Validity.SyncTags(ctx)

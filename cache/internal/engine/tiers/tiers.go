@@ -21,7 +21,7 @@ type Tiers struct {
 	Pending  *pending.Queue
 
 	hints   *MissHints
-	fetched atomic.Bool // see NoteFetch
+	reloads atomic.Bool // see NoteReload
 }
 
 // New creates the tiers of a cache. The caches of a client share their hints.
@@ -33,9 +33,21 @@ func New(c *base.Cache, hints *MissHints) *Tiers {
 	}
 	t.Store = newStore(c, t.Validity, t.Local)
 	t.Validity.Epochs.Store = t.Store
+	t.Validity.Epochs.Passive = c.Kind.Authoritative
 	t.Pending = newPending(t)
 	return t
 }
+
+// NoteReload records that the values of a cache without a loader come from a source, because a read has brought a loader
+// or a feed invalidates them.
+func (t *Tiers) NoteReload() {
+	if !t.CanReload() {
+		t.reloads.Store(true)
+	}
+}
+
+// CanReload reports whether invalidating the whole cache costs only loads.
+func (t *Tiers) CanReload() bool { return !t.Kind.OnlyCopies || t.reloads.Load() }
 
 func newValidity(c *base.Cache) *validity.Scope {
 	var tags *validity.Tags
@@ -72,6 +84,9 @@ func newStore(c *base.Cache, scope *validity.Scope, tier *local.Tier) store.Stor
 		Schema:        p.Schema,
 		Tagged:        c.Kind.Tagged,
 		OnlyCopies:    c.Kind.OnlyCopies,
+		Authoritative: c.Kind.Authoritative,
+		Denies:        c.Kind.Denies,
+		Durability:    store.Durability{Replicas: p.WaitReplicas, Fsync: p.WaitAOF},
 		Waits:         c.Kind.AwaitsLeases,
 		LeaseTTL:      p.LeaseTTL,
 		RefreshAfter:  p.RefreshAfter,
@@ -94,6 +109,6 @@ func newPending(t *Tiers) *pending.Queue {
 	queue := pending.New(t.Client.Delivery, delivery{t}, t.Name, longestLife)
 	queue.OnlyCopy = t.Kind.OnlyCopies
 	queue.Peers = t.Store
-	queue.MayHaveOnlyCopies.Store(true) // until NoteReloadable
+	queue.Authoritative = t.Kind.Authoritative
 	return queue
 }

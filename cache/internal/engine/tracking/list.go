@@ -116,6 +116,12 @@ func (l *List) Encoded() string { return l.encoded }
 // Until returns when the first inner entry expires locally.
 func (l *List) Until() int64 { return l.until }
 
+// EndsWithInner reports whether an inner entry is authoritative. It has really ended when it expires, like a session, so
+// the outer one may be served stale only while the store confirms it.
+func (l *List) EndsWithInner() bool {
+	return slices.ContainsFunc(l.items, func(d dependency) bool { return d.inner != nil && d.inner.Kind.Authoritative })
+}
+
 // Attach adds a finished list, which may be nil, to a row whose own tags are set.
 func (l *List) Attach(row *base.Row) {
 	if l == nil {

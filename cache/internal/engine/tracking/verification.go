@@ -179,6 +179,11 @@ func (v *verification) compareEntry(c check) validity.Verdict {
 		return validity.Unknown
 	}
 
+	unreadable := read.Unreadable || read.State == store.StateNewer || read.IsCompanion()
+	if unreadable && c.inner.Kind.Authoritative { // it must not pass for an absent value
+		return validity.Invalid
+	}
+
 	found := read.State == store.StateFound
 	expiredCounts := v.Stale && read.Stale && c.Digest != depend.NoEntry
 	var digest, origin uint64

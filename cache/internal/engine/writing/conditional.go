@@ -39,9 +39,10 @@ func NewSwapper(t *tiers.Tiers, entries *entry.Converter, finder *reading.Finder
 type Condition uint8
 
 const (
-	Add     Condition = iota // store if there is no value
-	Replace                  // store if there is one
-	Take                     // delete and return the value
+	Add       Condition = iota // store if there is no value
+	Replace                    // store if there is one
+	Take                       // delete and return the value
+	overwrite                  // store in any case; see overwrite.go
 )
 
 // Change is a conditional write of one key, and its result.
@@ -120,6 +121,21 @@ func (s *Swapper) Change(ctx context.Context, condition Condition, changes []*Ch
 		}
 		s.repeatUntilDone(ctx, condition, part)
 	}
+}
+
+// ChangeRows is Change for callers that need only an error per row.
+func (s *Swapper) ChangeRows(ctx context.Context, condition Condition, rows []*base.Row) []error {
+	changes := make([]*Change, len(rows))
+	for i, row := range rows {
+		changes[i] = &Change{Row: row}
+	}
+	s.Change(ctx, condition, changes)
+
+	errs := make([]error, len(rows))
+	for i, c := range changes {
+		errs[i] = c.Err
+	}
+	return errs
 }
 
 // checkCondition rejects the calls whose result would be misleading.

@@ -15,7 +15,11 @@ import (
 // attempt reads the keys of changes, and swaps those whose conditions hold. A change that it does not finish must be
 // attempted again.
 func (s *Swapper) attempt(ctx context.Context, condition Condition, changes []*Change) {
-	s.read(ctx, changes)
+	if s.writesBlindly(condition) {
+		s.skipRead(ctx, changes)
+	} else {
+		s.read(ctx, changes)
+	}
 	tags := s.tiers.Validity.TagStamp()
 
 	var ready []*Change
@@ -24,6 +28,8 @@ func (s *Swapper) attempt(ctx context.Context, condition Condition, changes []*C
 		if !applies {
 			continue
 		}
+		c.swap.Overwrites = condition == overwrite
+		c.swap.Blind = s.writesBlindly(condition)
 		if ok := s.completeSwap(c, tags); ok {
 			ready = append(ready, c)
 		}
@@ -115,8 +121,12 @@ func (s *Swapper) decideWrite(condition Condition, c *Change) (applies bool) {
 	switch {
 	case read.State == store.StateNewer, read.IsCompanion():
 		c.fail(notKept(store.ErrNewer))
+	case condition == overwrite:
+		return s.decideOverwrite(c)
 	case found && !answer.DescribesRow():
 		c.fail(answer.Err)
+	case read.Unreadable && s.Kind.Denies:
+		c.fail(base.ErrUnreadable)
 	case hasValue != needsValue:
 		c.decline()
 	case hasValue && answer.Tags != nil && !answer.Tags.Valid():
@@ -245,8 +255,14 @@ func (s *Swapper) finishWrite(condition Condition, c *Change) {
 		return
 	}
 
-	if swap.ReplayCutoff != 0 {
-		s.tiers.Pending.Confirm(c.address.Physical, c.sequence, swap.ReplayCutoff)
+	// A pending delete of the value that a Replace has found applies to its successor too.
+	continuesValue := condition == Replace && swap.Entry != nil
+	if s.Kind.Shared && !continuesValue {
+		s.tiers.Pending.Confirm(c.address.Physical, c.sequence, swap.Removal)
+	}
+	if store.FellShort(swap.Err) {
+		c.fail(swap.Err)
+		return
 	}
 	if condition == Take {
 		s.Counters.Invalidated.Add(1)

@@ -8,8 +8,9 @@
 //	send     checks the fill (prepare), stores it under the lease, which notifies the other processes, and keeps a
 //	         local copy (finish); it evicts the old copy before and after (design rule 1)
 //
-// A key whose value was not stored is invalidated instead. A Swapper makes the conditional writes (conditional.go),
-// which need no lease. Invalidations are in package tiers.
+// A key whose value was not stored is invalidated instead. A Swapper makes the writes that need no lease: the
+// conditional ones (conditional.go), and the Set of an authoritative cache (overwrite.go).
+// Invalidations are in package tiers.
 package writing
 
 import (
@@ -200,8 +201,8 @@ func (wr *Writer) finish(ctx context.Context, w *write, sent int64) {
 
 	// A failover can also lose the write that has superseded this one, whose process may be gone by then.
 	replacedPrevious := store.Applied(err) || err == store.ErrSuperseded
-	if replacedPrevious && w.fill.ReplayCutoff != 0 {
-		wr.tiers.Pending.Confirm(w.Physical, w.sequence, w.fill.ReplayCutoff)
+	if replacedPrevious && wr.Kind.Shared {
+		wr.tiers.Pending.Confirm(w.Physical, w.sequence, w.fill.Removal)
 	}
 
 	switch {

@@ -26,7 +26,9 @@ if string.sub(held, 68, 83) == ARGV[1] then
 end
 if ARGV[4] ~= '' and (outcome == 2 or ARGV[7] == 'tell') then
   if outcome == 2 then outcome = 1 end
-  local reply = redis.pcall('PUBLISH', ARGV[4], ARGV[5])
+  local message = ARGV[5]
+  if outcome == 3 then message = string.sub(message, 1, 21) .. '\0\0\0\0\0\0\0\2' .. string.sub(message, 30) end -- nothing was removed
+  local reply = redis.pcall('PUBLISH', ARGV[4], message)
   if type(reply) == 'table' then return {outcome, 0, reply.err} end
 end
 return outcome

@@ -6,12 +6,16 @@
 --          10 '', or for how many microseconds after its own lease the frame may be written under that of a later writer; see Fill.Overlap
 -- Returns  {0 refused, 1 written, 3 a higher version is stored, or 4 a later write is stored; time; '' or why the message was not published}
 local t = now()
-local function refuse(outcome) return {outcome, t, ARGV[7] == 'tell' and publish(ARGV[5], ARGV[6]) or ''} end
+local function refuse(outcome)
+  local message = ARGV[6]
+  if outcome == 3 then message = string.sub(message, 1, 21) .. write64(NOTHING_REMOVED) .. string.sub(message, 30) end
+  return {outcome, t, ARGV[7] == 'tell' and publish(ARGV[5], message) or ''}
+end
 local compact = #ARGV[2] == 32
 local lease = string.sub(ARGV[2], 73)
 local head = ARGV[10] ~= '' and header(KEYS[1])
 local began = compact and read64('\0' .. string.sub(ARGV[2], 10, 16), 1) or read64(ARGV[2], 9)
-if writtenAfter(head, began) then return refuse(4) end
+if writtenAt(head) > began then return refuse(4) end
 -- The key was deleted or loaded since this writer's lease. A duplicate of the lease command may have restored the token.
 if head and read64(head, 9) > began then return refuse(0) end
 if not holds(ARGV[1]) then

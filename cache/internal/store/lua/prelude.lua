@@ -38,7 +38,7 @@ local function holds(token)
 end
 
 -- Returns a frame's header up to its lease expiry, or nil if the key holds no frame. For a compact entry, it has only the fields that
--- writtenAfter needs.
+-- writtenAt needs.
 local function header(key)
   local head = redis.pcall('GETRANGE', key, 0, 95)
   if type(head) == 'table' and not string.find(head.err, 'WRONGTYPE', 1, true) then error(head) end
@@ -49,9 +49,10 @@ local function header(key)
     (flags % 8 >= 4 and '\255W' or '\0\0') .. string.rep('\0', 46)
 end
 
--- Whether a header, which may be nil, is that of a value whose Set or Update began after a time.
-local function writtenAfter(head, time)
-  return head and string.sub(head, 5, 5) == 'v' and string.sub(head, 49, 50) == '\255W' and read64(head, 9) > time
+-- Returns when the Set or Update of a value began, or 0 if the header is nil or that of anything else.
+local function writtenAt(head)
+  local written = head and string.sub(head, 5, 5) == 'v' and string.sub(head, 49, 50) == '\255W'
+  return written and read64(head, 9) or 0
 end
 
 -- Whether the lease in KEYS[1] has waiters.
@@ -63,4 +64,17 @@ local function publish(channel, message)
   if channel == '' then return '' end
   local reply = redis.pcall('PUBLISH', channel, message)
   return type(reply) == 'table' and reply.err or ''
+end
+
+local NOTHING_REMOVED = 2
+
+-- Publishes a message that says what the script has removed, unless the caller has set that; see removal.go. id is nil unless the message
+-- has room for it. Returns the script's reply: {outcome, time, '' or why the message was not published, the id or 0, the unpublished message}.
+local function report(outcome, time, channel, message, cutoff, id)
+  if string.sub(message, 22, 29) == '\0\0\0\0\0\0\0\0' then
+    if id then message = string.sub(message, 1, -9) .. write64(id) end
+    message = string.sub(message, 1, 21) .. write64(cutoff) .. string.sub(message, 30)
+  end
+  local why = publish(channel, message)
+  return {outcome, time, why, id or 0, why ~= '' and message or nil}
 end

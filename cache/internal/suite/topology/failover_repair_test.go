@@ -71,7 +71,7 @@ func TestRepair_AfterASentinelFailover(t *testing.T) {
 	p.newcomer(t, "k", V1)
 }
 
-// The node carries neither the bus nor any call, so only its run ID reveals the restart.
+// The node carries neither the bus nor any call, so only its marks reveal the restart.
 func TestRepair_AfterAnIdleClusterMasterRestarts(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
@@ -86,7 +86,7 @@ func TestRepair_AfterAnIdleClusterMasterRestarts(t *testing.T) {
 	p.changes(t, p.a, key, V1)
 	awaitChange(t, p.b, key, V1)
 	MustDo(t, p.a.Client.Close())
-	Eventually(t, "the node's identity", func() bool { return KnownMasters(p.b.Client) == len(c.Nodes()) })
+	Eventually(t, "a mark on each node", func() bool { return KnownMasters(p.b.Client) == len(c.Nodes()) })
 	restartFromSnapshot(t, node)
 	c.AwaitOK(t)
 	p.newcomer(t, key, V1)
@@ -123,36 +123,6 @@ func TestRepair_SubscribersTakeTurns_Long(t *testing.T) {
 	})
 }
 
-func TestReplay_RemembersDistinctKeysAndInvalidatesEverythingOnOverflow(t *testing.T) {
-	for name, c := range map[string]struct {
-		others    []string
-		overflows uint64
-	}{"one other key": {[]string{"hot"}, 0}, "too many keys": {Bulk("other", 100), 1}} {
-		t.Run(name, func(t *testing.T) {
-			InFakeWorld(t, func(t *testing.T, w *World) {
-				w.Put("k", V0)
-				i := w.LiveInstance(t)
-				RememberRecent(i.Cache, 50)
-				i.MustGet(t, "k", V0)
-				AwaitIdle(t, i.Client)
-				old := w.Raw(t, i, "k")
-				w.Put("k", V1)
-				MustDo(t, i.Invalidate(t.Context(), "k"))
-				for n := range 100 {
-					time.Sleep(time.Millisecond)
-					MustDo(t, i.Invalidate(t.Context(), c.others[n%len(c.others)]))
-				}
-				MustDo(t, i.RDB.Set(t.Context(), i.PhysicalKey(t, "k"), old, time.Hour).Err()) // as the failover would
-				w.FakeFailover()
-				w.Instance(t).MustGet(t, "k", V1)
-				if n := i.Stats().ReplayOverflows; n != c.overflows {
-					t.Errorf("%d overflows, want %d", n, c.overflows)
-				}
-			})
-		})
-	}
-}
-
 func TestRepair_WithoutALoaderDeletesOnlyFetchedValues(t *testing.T) {
 	InFakeWorld(t, func(t *testing.T, w *World) {
 		writer, survivor := w.LiveInstance(t, WithoutLoader), w.LiveInstance(t, WithoutLoader)
@@ -179,14 +149,9 @@ func TestRepair_WithoutALoaderDeletesOnlyFetchedValues(t *testing.T) {
 	})
 }
 
-func TestRepair_DeletesValuesThatWereSetIfTheLoaderWorks(t *testing.T) {
+func TestRepair_DeletesAValueThatWasSetAndThenInvalidated(t *testing.T) {
 	InFakeWorld(t, func(t *testing.T, w *World) {
-		w.Put("other", V0)
 		writer, loading := w.LiveInstance(t), w.LiveInstance(t)
-		for range 5 { // their repairs spare the value, and must not cancel that of the other subscriber
-			w.LiveInstance(t)
-		}
-		loading.MustGet(t, "other", V0)
 		MustDo(t, writer.Set(t.Context(), "k", V0))
 		old := w.Raw(t, writer, "k")
 		w.Put("k", V1)
@@ -197,26 +162,10 @@ func TestRepair_DeletesValuesThatWereSetIfTheLoaderWorks(t *testing.T) {
 	})
 }
 
-func TestReplay_OverflowOfTagsInvalidatesReloadableValues(t *testing.T) {
-	InFakeWorld(t, func(t *testing.T, w *World) {
-		w.Put("k", OldRow)
-		i := w.LiveInstance(t, Tagged)
-		RememberRecentTags(i.Client, 50)
-		i.MustGet(t, "k", OldRow)
-		for _, tag := range Bulk("tag", 100) {
-			time.Sleep(time.Millisecond)
-			MustDo(t, i.Client.InvalidateTags(t.Context(), tag))
-		}
-		w.FakeFailover()
-		w.Instance(t, Tagged).MustGetFrom(t, "k", OldRow, cache.TierLoader)
-	})
-}
-
 func TestRepair_OfAWholeCacheIsNotRepeatedAtEveryReconnection(t *testing.T) {
 	InFakeWorld(t, func(t *testing.T, w *World) {
 		w.Put("k", V0)
 		writer, a, b := w.LiveInstance(t), w.LiveInstance(t), w.LiveInstance(t)
-		w.LiveInstance(t) // it has loaded nothing, so it restores the epoch instead
 		a.MustGet(t, "k", V0)
 		w.Put("other", V0)
 		b.MustGet(t, "other", V0)

@@ -49,7 +49,7 @@ func TestBatch_SpansClusterSlots(t *testing.T) {
 	}
 }
 
-// The writer replays all of its writes on the new primary, which must remove only what was taken.
+// The replay on the new primary must remove only what was taken.
 func TestConditional_SurvivesASentinelFailover(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
@@ -65,7 +65,7 @@ func TestConditional_SurvivesASentinelFailover(t *testing.T) {
 	_, err := p.a.Take(ctx, "taken")
 	MustDo(t, err)
 	s.KillMaster(t)
-	Eventually(t, "the replay", func() bool { return p.a.Stats().Retried >= 3 && p.a.Stats().UnconfirmedKeys == 0 })
+	Eventually(t, "the replay", func() bool { return p.a.Stats().Retried > 0 && p.a.Stats().UnconfirmedKeys == 0 })
 	late := p.open(t, new(dialGate), 0)
 	late.MustMiss(t, "taken")
 	late.MustGet(t, "replaced", V2)
@@ -86,7 +86,8 @@ func TestReplay_CleanSentinelFailoverKeepsValues(t *testing.T) {
 	}
 	s.Replica().CatchUp(t)
 	s.Failover(t)
-	Eventually(t, "the replay", func() bool { return p.a.Stats().Retried >= 100 })
+	awaitReplay(t, p.a.Client)
+	awaitReplay(t, p.b.Client)
 	if values, err := p.open(t, new(dialGate), 0).GetMany(t.Context(), keys); len(values) != 100 || err != nil {
 		t.Errorf("%d of 100 values remain: %v", len(values), err)
 	}

@@ -1,0 +1,79 @@
+package writing
+
+import (
+	"context"
+	"errors"
+
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/cache/internal/engine/reading"
+	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
+	"github.com/go-nearside/nearside/cache/internal/pending"
+	"github.com/go-nearside/nearside/cache/internal/store"
+)
+
+// An authoritative cache has no loads that a Set would have to revoke, so its Set is a swap without a condition. It takes
+// no lease, and a failure leaves the previous value.
+
+// Overwrite is Set for an authoritative cache. It returns an error per row.
+func (s *Swapper) Overwrite(ctx context.Context, rows []*base.Row) []error {
+	errs := s.ChangeRows(ctx, overwrite, rows)
+	for i, err := range errs {
+		errs[i] = withEarlierSentinel(err)
+	}
+	return errs
+}
+
+// writesBlindly reports whether a change needs no read, which would cost a round trip.
+func (s *Swapper) writesBlindly(condition Condition) bool {
+	return condition == overwrite && s.Kind.Shared && !s.Kind.Versioned
+}
+
+// skipRead takes the place of read. The store checks the epoch along with the swap, so any known one will do.
+func (s *Swapper) skipRead(ctx context.Context, changes []*Change) {
+	epochs := &s.tiers.Validity.Epochs
+	epoch := epochs.Seen()
+	if epoch == 0 {
+		_, epoch = epochs.Fetch(ctx, nil)
+	}
+
+	for _, c := range changes {
+		c.sequence = s.tiers.Pending.Next()
+		target := new(tiers.Target)
+		s.tiers.Begin(target, c.address)
+		target.Epoch = epoch
+		target.TagsSynced = true // there are none
+		if epoch != 0 {
+			target.State = store.StateMiss
+		}
+		c.read = &reading.Probe{Target: target, Answer: new(reading.Answer)}
+	}
+}
+
+// decideOverwrite is decide for a Set.
+func (s *Swapper) decideOverwrite(c *Change) (applies bool) {
+	found := c.read.Answer.Row
+	if found != nil && c.isOlderThan(s.VersionOf(found)) {
+		c.fail(notKept(store.ErrOlder))
+		return false
+	}
+	return true
+}
+
+// setError is the error of a Set that also matches the sentinel with which a Set under a lease reports the same failure.
+// Programs that were written for v0.5.0 check for that.
+type setError struct {
+	error
+	earlier error
+}
+
+func (e setError) Unwrap() []error { return []error{e.error, e.earlier} }
+
+func withEarlierSentinel(err error) error {
+	switch {
+	case store.Refused(err):
+		return setError{err, base.ErrNotKept}
+	case errors.Is(err, base.ErrUnavailable), errors.Is(err, base.ErrUnknown):
+		return setError{err, pending.ErrUnconfirmed}
+	}
+	return err
+}

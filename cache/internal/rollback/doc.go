@@ -1,0 +1,15 @@
+// Package rollback tells which moment the data of a Redis primary is from.
+//
+// Once per heartbeat, each process stores the time on its own clock in a key on each primary. That mark is
+// replicated and saved along with the data, so the data contains every change that the process knew of at that time. If
+// the process finds an earlier mark than it has stored, Redis has gone back to that moment, whatever its address or
+// clock. No other process writes the mark, so none can hide a loss by reconnecting first.
+//
+//	its mark is the last one     nothing is lost, except possibly after that mark if the server is a new one
+//	its mark is an earlier one   the data is from then
+//	its mark is missing          the data is from before the process started, unless the key is new: then Redis was empty
+//
+// The key is a string of records with two big-endian numbers of 8 bytes each. The first has the server's time at which the
+// key was created, and the latest mark that was dropped to make room. Each other one has an id and a time in microseconds:
+// the mark of a process, or the record of a cache's repair.
+package rollback

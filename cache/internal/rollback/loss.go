@@ -1,0 +1,56 @@
+package rollback
+
+import (
+	"context"
+	"time"
+)
+
+// Evidence is what shows that Redis has lost changes.
+type Evidence uint8
+
+const (
+	// Suspected means that the server may be a new one, which may lack the latest changes.
+	Suspected Evidence = iota
+	// Emptied means that the marks are gone, usually along with all other data.
+	Emptied
+	// WentBack means that the data is from an earlier moment.
+	WentBack
+)
+
+// Loss describes the changes that a primary may have lost.
+type Loss struct {
+	Evidence Evidence
+	// From is the time on the client's clock from which removals may have been undone. It is negative if that is before
+	// the client was opened.
+	From int64
+	// HeardSince is the time on the client's clock from which the process had received every message when it last
+	// reached the old data.
+	HeardSince int64
+	// Start and End are the interval for an operator. Start is zero if it is unknown.
+	Start, End time.Time
+
+	watch   *Watch
+	key     string
+	lastAck int64 // the old server's time at the last mark
+}
+
+// Repair is a way in which a process has repaired a cache after a loss.
+type Repair string
+
+const (
+	Replayed    Repair = "replayed"    // it knew every removal
+	Invalidated Repair = "invalidated" // it has invalidated the whole cache
+)
+
+// Record tells other processes that a cache is repaired after a loss with the evidence WentBack. A failure only makes them repair it again.
+func (l *Loss) Record(ctx context.Context, repair Repair, cache string) {
+	_, _ = l.watch.exchange(ctx, l.key, string(repair)+" "+cache, l.lastAck, 0)
+}
+
+// Recorded reports whether another process has recorded a repair of a cache. That process must have stayed connected for
+// as long as this one, because it knows only the removals until then.
+func (l *Loss) Recorded(ctx context.Context, repair Repair, cache string) bool {
+	r, err := l.watch.exchange(ctx, l.key, string(repair)+" "+cache, 0, 0)
+	sameMoment := 2 * l.watch.Interval // the last marks of two processes are up to one apart
+	return err == nil && r.stored != 0 && r.stored >= l.lastAck-sameMoment.Microseconds()
+}

@@ -1,0 +1,151 @@
+package rollback
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-nearside/nearside/internal/retry"
+	"github.com/go-nearside/nearside/internal/transport"
+)
+
+// AssumedLoss is how far back a server counts as having gone if it has no marks to tell. It exceeds the time that a
+// failover takes, plus the replication lag.
+const AssumedLoss = time.Minute
+
+// deniedPause is the interval between attempts while the ACL denies the marks.
+const deniedPause = 30 * time.Second
+
+// primary is the state of the marks at one key. Apart from its atomic fields, only run uses it.
+type primary struct {
+	watch *Watch
+	key   string
+	ctx   context.Context
+	stop  context.CancelFunc
+	now   chan struct{} // capacity 1; see Watch.MarkNow
+
+	markedAt   atomic.Int64 // on the client's clock; 0 unless the last mark that reached Redis was stored
+	identified atomic.Bool
+
+	mark       int64 // the last that Redis is known to have, or 0
+	lastAck    int64 // the server's time when it stored that
+	heardSince int64 // see Loss.HeardSince
+	created    int64 // of the key, or 0 if it is unknown
+	runID      string
+	contact    int64 // when the last command that was answered was sent, on the client's clock
+	failed     bool  // one has failed since
+}
+
+func newPrimary(ctx context.Context, w *Watch, key string, began int64) *primary {
+	p := &primary{watch: w, key: key, now: make(chan struct{}, 1), contact: began}
+	p.ctx, p.stop = context.WithCancel(ctx)
+	return p
+}
+
+func (p *primary) run() {
+	defer p.stop()
+	for {
+		pause := p.check()
+		select {
+		case <-time.After(pause):
+		case <-p.now:
+		case <-p.ctx.Done():
+			return
+		}
+	}
+}
+
+// check reads the previous mark and stores the next one. It returns the time until the next check.
+func (p *primary) check() (pause time.Duration) {
+	w := p.watch
+	heardSince := w.HeardSince()
+	sent := w.Clock.Now()
+	expected := p.mark
+	r, err := w.exchange(p.ctx, p.key, w.name, w.markAt(sent), expected)
+	if err != nil {
+		return p.fail(err)
+	}
+
+	if loss, found := p.lossIn(r); found {
+		w.OnLoss(loss)
+	}
+	p.mark = min(p.mark, r.stored)
+	markedAt := int64(0)
+	if r.written {
+		markedAt = sent
+		p.mark = w.markAt(sent)
+		p.lastAck = r.serverTime
+	}
+	p.heardSince = heardSince
+	p.created = r.created
+	p.runID = r.runID
+	p.contact = sent
+	p.failed = false
+	p.markedAt.Store(markedAt)
+	p.identified.Store(r.runID != "")
+
+	if r.stored < expected { // the script has left the evidence in place, in case its reply was lost
+		return 0
+	}
+	// The checks drift against the heartbeats, so that the two rarely need a connection each.
+	return retry.Shorten(w.Interval, 0.1)
+}
+
+// fail handles the error of a check, and returns the time until the next one.
+func (p *primary) fail(err error) (pause time.Duration) {
+	w := p.watch
+	p.failed = true
+	if transport.Classify(err) != transport.Denied {
+		return w.Interval
+	}
+
+	w.warn.Do(func() {
+		w.Log.Warn("nearside: cannot tell how much a failover has lost, and will assume one minute; "+transport.Denied.Remedy("cache"), "error", err)
+	})
+	worked := p.markedAt.Swap(0) != 0
+	if worked { // this may be a new server, with other permissions
+		w.OnLoss(p.newLoss(Suspected, p.contact-int64(AssumedLoss)))
+	}
+	return max(w.Interval, deniedPause)
+}
+
+// lossIn returns the loss that a reply reveals.
+func (p *primary) lossIn(r reply) (loss Loss, found bool) {
+	w := p.watch
+	replaced := p.mayBeReplaced(r)
+	switch {
+	case p.mark == 0:
+		return p.newLoss(Suspected, p.contact-int64(AssumedLoss)), replaced
+	case r.stored >= p.mark:
+		return p.newLoss(Suspected, w.timeOf(p.mark)), replaced
+	case r.earlier == dropped:
+		return p.newLoss(Suspected, p.contact-int64(AssumedLoss)), true
+	case r.stored != 0:
+		loss = p.newLoss(WentBack, w.timeOf(r.stored))
+		loss.Start = time.UnixMicro(r.stored)
+	case r.created != 0 && r.created <= p.created:
+		loss = p.newLoss(WentBack, min(-1, w.timeOf(r.earlier)))
+		if r.earlier != 0 {
+			loss.Start = time.UnixMicro(r.earlier)
+		}
+	case replaced: // its snapshot may be older than the marks
+		loss = p.newLoss(Emptied, p.contact-int64(AssumedLoss))
+	default: // it was flushed, or has evicted the marks, so nothing has returned
+		loss = p.newLoss(Emptied, w.Clock.Now())
+	}
+	return loss, true
+}
+
+// mayBeReplaced reports whether a reply may come from another server than the previous one.
+func (p *primary) mayBeReplaced(r reply) bool {
+	if p.runID != "" {
+		return r.runID != p.runID
+	}
+	const missedChecks = 3
+	overdue := p.watch.Clock.Now()-p.contact > missedChecks*int64(p.watch.Interval)
+	return p.failed || overdue
+}
+
+func (p *primary) newLoss(evidence Evidence, from int64) Loss {
+	return Loss{Evidence: evidence, From: from, HeardSince: p.heardSince, End: time.Now(), watch: p.watch, key: p.key, lastAck: p.lastAck}
+}

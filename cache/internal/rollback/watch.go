@@ -1,0 +1,180 @@
+package rollback
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/sha256"
+	_ "embed"
+	"fmt"
+	"log/slog"
+	"math"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/retry"
+	"github.com/go-nearside/nearside/internal/servertime"
+	"github.com/go-nearside/nearside/internal/transport"
+)
+
+// Config configures a Watch.
+type Config struct {
+	Clock    *servertime.Clock
+	Log      *slog.Logger
+	Interval time.Duration // between the marks on one primary
+
+	// Keys returns the key of the marks on each primary, or nil while those are unknown.
+	Keys func(context.Context) []string
+	// Send sends a command to the primary of its key, and returns its error.
+	Send func(context.Context, *transport.Command) error
+	// HeardSince returns the time on Clock from which the process has received every message.
+	HeardSince func() int64
+	// OnLoss is called for each loss, possibly concurrently.
+	OnLoss func(Loss)
+}
+
+// Watch stores the marks of one process, and reports the losses that they reveal.
+type Watch struct {
+	Config
+	name   string // of its mark
+	opened int64  // the mark for the time 0 on Clock, in microseconds since 1970
+	warn   sync.Once
+
+	mu        sync.Mutex
+	primaries map[string]*primary // guarded by mu; by key
+}
+
+// NewWatch returns a watch that does nothing until it is run.
+func NewWatch(config Config) *Watch {
+	opened := time.Now().Add(-time.Duration(config.Clock.Now())).UnixMicro()
+	return &Watch{Config: config, name: rand.Text(), opened: opened, primaries: map[string]*primary{}}
+}
+
+const (
+	// keysInterval is how often the primaries of a cluster are listed again.
+	keysInterval = 8 * time.Second
+	// A new mark takes the place of the oldest one if that has reached reuseAfter, or if a primary has maxMarks.
+	maxMarks   = 4096
+	reuseAfter = 24 * time.Hour
+)
+
+// Run watches each primary in its own goroutine, so that one that hangs does not delay the others, until ctx is done.
+func (w *Watch) Run(ctx context.Context) {
+	var running sync.WaitGroup
+	defer running.Wait()
+	for began := int64(0); ; {
+		pause := w.Interval
+		if keys := w.Keys(ctx); keys != nil {
+			for _, p := range w.setKeys(ctx, keys, began) {
+				running.Go(p.run)
+			}
+			pause = keysInterval
+			began = w.Clock.Now() + int64(pause)
+		}
+		if !retry.Sleep(ctx.Done(), pause) {
+			return
+		}
+	}
+}
+
+// setKeys stops watching the primaries that are gone, and returns the new ones, which have been in use since began.
+func (w *Watch) setKeys(ctx context.Context, keys []string, began int64) (added []*primary) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for key, p := range w.primaries {
+		if !slices.Contains(keys, key) {
+			p.stop()
+			delete(w.primaries, key)
+		}
+	}
+	for _, key := range keys {
+		if w.primaries[key] == nil {
+			w.primaries[key] = newPrimary(ctx, w, key, began)
+			added = append(added, w.primaries[key])
+		}
+	}
+	return added
+}
+
+// MarkNow stores a mark on each primary without waiting for its interval. Data from after a process has subscribed
+// would otherwise have the mark from before, and seem to need messages that it has not received.
+func (w *Watch) MarkNow() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, p := range w.primaries {
+		select {
+		case p.now <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// Status describes how much the marks reveal.
+type Status struct {
+	Marked     int   // the number of primaries that have a mark of this process
+	Complete   bool  // all of them have one, and accepted the last that reached them
+	Oldest     int64 // the earliest of their latest marks, on the client's clock
+	Identified bool  // all of them tell their run IDs, so even a loss between two marks is suspected
+}
+
+// Status returns the state as of the last replies.
+func (w *Watch) Status() Status {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	s := Status{Oldest: math.MaxInt64, Identified: true}
+	for _, p := range w.primaries {
+		at := p.markedAt.Load()
+		if at != 0 {
+			s.Marked++
+		}
+		s.Oldest = min(s.Oldest, at)
+		s.Identified = s.Identified && p.identified.Load()
+	}
+	s.Complete = s.Marked > 0 && s.Marked == len(w.primaries)
+	return s
+}
+
+// markAt returns the mark for a time on the client's clock, and timeOf is its inverse.
+func (w *Watch) markAt(at int64) int64   { return w.opened + at/1000 }
+func (w *Watch) timeOf(mark int64) int64 { return (mark - w.opened) * 1000 }
+
+//go:embed marks.lua
+var marksLua string
+
+var marksScript = transport.NewScriptOf(2, "marks", store.PreludeLua+marksLua).Repeatable()
+
+// reply is the result of marks.lua.
+type reply struct {
+	stored     int64
+	written    bool
+	serverTime int64
+	created    int64
+	earlier    int64
+	runID      string
+}
+
+// dropped is reply.earlier for a mark that may have made room for another.
+const dropped = -1
+
+// exchange raises the mark with a name to a time, unless it is below expected.
+func (w *Watch) exchange(ctx context.Context, key, name string, at, expected int64) (reply, error) {
+	text := func(n int64) string { return strconv.FormatInt(n, 10) }
+	id := sha256.Sum256([]byte(name))
+	command := marksScript.Command(ctx, key, key+":none", string(id[:8]), text(at), text(expected), text(w.opened), text(maxMarks), text(reuseAfter.Microseconds()))
+	if err := w.Send(ctx, command); err != nil {
+		return reply{}, err
+	}
+
+	values, _ := command.Val().([]any)
+	var numbers [5]int64
+	if len(values) != len(numbers)+1 {
+		return reply{}, fmt.Errorf("unexpected script reply of type %T", command.Val())
+	}
+	for i := range numbers {
+		numbers[i], _ = values[i].(int64)
+	}
+	runID, _ := values[len(numbers)].(string)
+	return reply{stored: numbers[0], written: numbers[1] == 1, serverTime: numbers[2], created: numbers[3], earlier: numbers[4], runID: runID}, nil
+}

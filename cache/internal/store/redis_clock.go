@@ -1,0 +1,112 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/go-nearside/nearside/internal/servertime"
+	"github.com/go-nearside/nearside/internal/transport"
+)
+
+// A command that must not run late carries a deadline on the clock of its key's node. The nodes of a cluster can have
+// different clocks, so each has its own estimate for that purpose.
+
+var errNoServerTime = errors.New("the server's time is unknown")
+
+// clockOf returns the estimate of the clock of a key's node.
+func (r *Redis) clockOf(ctx context.Context, key string) *servertime.Clock {
+	node := r.Read.NodeOf(ctx, key)
+	if node == "" {
+		return r.Clock
+	}
+	clock, known := r.nodeClocks.Load(node)
+	if !known {
+		clock, _ = r.nodeClocks.LoadOrStore(node, r.Clock.Fork())
+	}
+	return clock.(*servertime.Clock)
+}
+
+// nodeReply is Redis.reply for a script whose time also updates the clock of its node.
+func (r *Redis) nodeReply(ctx context.Context, c *transport.Command, sent int64) ([]any, error) {
+	reply, err := r.reply(c, sent, 2)
+	if err == nil && r.Topology.Clustered {
+		r.clockOf(ctx, c.Key()).Observe(reply[1].(int64), sent, r.Clock.Now())
+	}
+	return reply, err
+}
+
+// nodeTime is the time of a key's node, or why it is unknown.
+type nodeTime struct {
+	servertime.Reading
+	err error
+}
+
+// deadline returns the time on the node's clock after which a call that begins now has certainly timed out.
+func (t *nodeTime) deadline(budget time.Duration) int64 { return t.Latest + budget.Microseconds() }
+
+// nodeTimes returns the current time on the node of each key. It asks the nodes whose clocks are not known to within the
+// timeout of a write.
+func (s *redisStore) nodeTimes(ctx context.Context, send Sender, physical []string) []nodeTime {
+	clocks := make([]*servertime.Clock, len(physical))
+	var unknown []string
+	asked := map[*servertime.Clock]int{} // the index in unknown
+	for i, key := range physical {
+		clocks[i] = s.redis.clockOf(ctx, key)
+		at := clocks[i].Reading()
+		precise := at.Known && at.Latest-at.Earliest <= s.redis.Write.Budget().Microseconds()
+		if _, listed := asked[clocks[i]]; !precise && !listed {
+			asked[clocks[i]] = len(unknown)
+			unknown = append(unknown, key)
+		}
+	}
+	answers := s.askTimes(ctx, send, unknown)
+
+	times := make([]nodeTime, len(physical))
+	for i, clock := range clocks {
+		times[i].Reading = clock.Reading()
+		n, wasAsked := asked[clock]
+		switch {
+		case wasAsked && answers[n].err != nil:
+			times[i].err = answers[n].err
+		case wasAsked && !times[i].Known: // a failover has been noticed since, or the node has been discovered
+			times[i] = answers[n]
+		case !times[i].Known:
+			times[i].err = errNoServerTime
+		}
+	}
+	return times
+}
+
+// askTimes asks the node of each key for its time. Earliest is its answer.
+func (s *redisStore) askTimes(ctx context.Context, send Sender, physical []string) []nodeTime {
+	if len(physical) == 0 {
+		return nil
+	}
+	commands := make([]*transport.Command, len(physical))
+	for i, key := range physical {
+		commands[i] = readScript.Command(ctx, s.ProbeKey(key))
+	}
+	sent, tripErr := s.redis.send(ctx, send, commands, nil)
+
+	times := make([]nodeTime, len(physical))
+	for i, c := range commands {
+		if tripErr != nil {
+			times[i].err = tripErr
+			continue
+		}
+		reply, err := s.redis.nodeReply(ctx, c, sent)
+		times[i].err = err
+		if err == nil {
+			times[i].Reading = s.redis.readingOf(reply[1].(int64), sent)
+		}
+	}
+	return times
+}
+
+// readingOf returns the bounds of a node's clock when its reply to a command that was sent at a time has just arrived.
+func (r *Redis) readingOf(serverTime, sent int64) servertime.Reading {
+	received := r.Clock.Now()
+	latest := serverTime + (received-sent)/1000 + 1
+	return servertime.Reading{Now: received, Known: true, Earliest: serverTime, Latest: latest}
+}

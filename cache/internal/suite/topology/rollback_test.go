@@ -1,0 +1,252 @@
+package topology
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/go-nearside/nearside/cache"
+	. "github.com/go-nearside/nearside/cache/internal/suite"
+	"github.com/go-nearside/nearside/internal/dev/redistest"
+)
+
+// Enough keys to reach every node of a cluster.
+var removedKeys, intactKeys = Bulk("removed", 12), Bulk("intact", 12)
+
+// fill stores the removed and the intact keys in each cache of a service.
+func (d *deployment) fill(t *testing.T, s *service) {
+	t.Helper()
+	for _, keys := range [][]string{removedKeys, intactKeys} {
+		for _, key := range keys {
+			d.Put(key, V0)
+		}
+		Must(s.rows.GetMany(t.Context(), keys))
+		setAll(t, s.sessions, keys)
+		setAll(t, s.revoked, keys)
+		setAll(t, s.undeclared, keys)
+	}
+	AwaitIdle(t, s.client)
+}
+
+// remove logs out, redeems codes and changes rows.
+func (d *deployment) remove(t *testing.T, s *service) {
+	t.Helper()
+	for _, key := range removedKeys {
+		d.Put(key, V1)
+		_, err := s.undeclared.Take(t.Context(), key)
+		MustDo(t, errors.Join(err, s.rows.Invalidate(t.Context(), key), s.sessions.Invalidate(t.Context(), key)))
+	}
+}
+
+// mustBeRepaired checks that nothing that remove has removed is back, and that nothing else is lost.
+func (d *deployment) mustBeRepaired(t *testing.T) {
+	t.Helper()
+	s := d.open(t)
+	for _, c := range []*cache.Cache[string, string]{s.sessions, s.undeclared} {
+		mustHave(t, c, removedKeys, 0)
+		mustHave(t, c, intactKeys, len(intactKeys))
+	}
+	mustHave(t, s.revoked, intactKeys, len(intactKeys))
+	for i := range removedKeys {
+		mustRead(t, s.rows, removedKeys[i], V1, cache.TierLoader)
+		mustRead(t, s.rows, intactKeys[i], V0, cache.TierRedis)
+	}
+}
+
+func mustRead(t *testing.T, c *cache.Cache[string, string], key, want string, tier cache.Tier) {
+	t.Helper()
+	(&Instance{Cache: c}).MustGetFrom(t, key, want, tier)
+}
+
+// awaitReceived waits until a service has heard of the calls of remove.
+func awaitReceived(t *testing.T, s *service, before uint64) {
+	t.Helper()
+	Eventually(t, "the messages", func() bool { return s.client.Bus().Health().Received >= before+3*uint64(len(removedKeys)) })
+}
+
+// The writer is gone, so only what its messages have said can be repeated.
+func TestRollback_SubscriberRepeatsExactlyWhatWasRemoved(t *testing.T) {
+	onEachDeployment(t, func(t *testing.T, d *deployment) {
+		writer := d.open(t)
+		d.fill(t, writer)
+		subscriber := d.open(t)
+		d.snapshot()
+		d.remove(t, writer)
+		MustDo(t, writer.client.Close())
+		awaitReceived(t, subscriber, 0)
+
+		d.goBack(t, subscriber)
+		d.mustBeRepaired(t)
+		if found := findings(t.Context(), subscriber.client, "has lost the changes that were made between"); len(found) != 3 {
+			t.Errorf("the findings of the three authoritative caches are %q", found)
+		}
+		if subscriber.log.Count("level=ERROR") < 3 {
+			t.Errorf("it has logged:\n%s", subscriber.log)
+		}
+	})
+}
+
+// Neither the age of the snapshot nor the length of the outage limits the replay.
+func TestRollback_ReplaysAfterMoreThanAMinute_Long(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	onCluster, _ := clusterDeployment(t)
+	oldSnapshot := standaloneDeployment(t)
+	all := []*deployment{oldSnapshot, standaloneDeployment(t), onCluster}
+
+	var services []*service
+	for _, d := range all {
+		s := d.open(t)
+		services = append(services, s)
+		d.fill(t, s)
+		d.snapshot()
+		d.remove(t, s)
+		if d != oldSnapshot {
+			d.crash()
+		}
+	}
+	time.Sleep(65 * time.Second) // the subject of the test
+	oldSnapshot.crash()
+	for i, d := range all {
+		d.recover()
+		awaitReplay(t, services[i].client)
+		d.mustBeRepaired(t)
+	}
+}
+
+// No process has heard of the removals, because the only one has started after them.
+func TestRollback_BeyondTheReplayEachCacheFailsInItsOwnWay(t *testing.T) {
+	onEachDeployment(t, func(t *testing.T, d *deployment) {
+		writer := d.open(t)
+		d.fill(t, writer)
+		d.snapshot()
+		d.remove(t, writer)
+		MustDo(t, writer.client.Close())
+		s := d.open(t)
+
+		d.goBack(t, s)
+		Eventually(t, "the invalidations", func() bool {
+			r, _ := s.rows.Get(cache.Consistent(t.Context()), removedKeys[0])
+			_, err := s.sessions.Get(t.Context(), removedKeys[0])
+			return r == V1 && errors.Is(err, cache.ErrNotCached) && s.log.Count("removed values may be back") >= 2
+		})
+		mustHave(t, s.sessions, append(removedKeys, intactKeys...), 0)
+		mustHave(t, s.revoked, intactKeys, len(intactKeys))
+		mustHave(t, s.undeclared, intactKeys, len(intactKeys))
+		if found := findings(t.Context(), s.client, "has lost the changes that were made between"); len(found) != 3 {
+			t.Errorf("the findings of the three authoritative caches are %q", found)
+		}
+	})
+}
+
+// A process that has just been deployed cannot replay, but must not log everyone out while an older one can.
+func TestRollback_NewProcessLeavesTheRepairToAnOlderOne(t *testing.T) {
+	onEachDeployment(t, func(t *testing.T, d *deployment) {
+		older := d.open(t)
+		d.fill(t, older)
+		d.snapshot()
+		d.remove(t, older)
+		newer := d.open(t)
+
+		d.goBack(t, older, newer)
+		AwaitRepairs(t, newer.client)
+		d.mustBeRepaired(t)
+	})
+}
+
+func TestRollback_MoreRemovalsThanAreRememberedInvalidate(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d := standaloneDeployment(t)
+	s := d.open(t)
+	RememberRecent(s.rows, 5)
+	RememberRecentTags(s.client, 5)
+	tagged := MustNew(t, s.client, "tagged", d.Load, cache.Policy{TTL: time.Hour}, cache.Hooks[string, string]{
+		Tags: func(key, _ string) []string { return []string{key} },
+	})
+	d.fill(t, s)
+	Must(tagged.GetMany(t.Context(), removedKeys))
+	AwaitIdle(t, s.client)
+	d.snapshot()
+	d.remove(t, s)
+	for _, key := range removedKeys {
+		MustDo(t, s.client.InvalidateTags(t.Context(), key))
+	}
+
+	d.goBack(t, s)
+	AwaitRepairs(t, s.client)
+	if rows, tags := s.rows.Stats().ReplayOverflows, s.client.Stats().TagReplayOverflows; rows == 0 || tags == 0 {
+		t.Errorf("%d overflows of keys and %d of tags", rows, tags)
+	}
+	for _, c := range []*cache.Cache[string, string]{s.rows, tagged} {
+		if n := c.Stats().InvalidatedAll; n != 1 {
+			t.Errorf("%s was invalidated %d times", c.Name(), n)
+		}
+	}
+	mustRead(t, d.open(t).rows, removedKeys[0], V1, cache.TierLoader)
+	mustHave(t, s.sessions, intactKeys, len(intactKeys))
+}
+
+// The process is less than two seconds old when the node crashes, and has never seen its new address.
+func TestRollback_OfAClusterNodeThatRestartsAtANewAddress(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d, c := clusterDeployment(t)
+	s := d.open(t)
+	d.fill(t, s)
+	d.snapshot()
+	d.remove(t, s)
+
+	node := c.NodeFor(PhysicalKey(t, s.sessions, removedKeys[0]))
+	node.Kill(t)
+	node.StartElsewhere(t)
+	c.AwaitOK(t)
+	awaitReplay(t, s.client)
+	d.mustBeRepaired(t)
+}
+
+// Any value is safer than none in a cache that denies access, so the loss of an overwrite must leave the earlier one.
+func TestRollback_LostOverwriteRemovesTheEarlierValueUnlessItDenies(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d := standaloneDeployment(t)
+	s := d.open(t)
+	d.fill(t, s)
+	d.snapshot()
+	setAll(t, s.sessions, removedKeys)
+	setAll(t, s.revoked, removedKeys)
+
+	d.goBack(t, s)
+	mustHave(t, s.sessions, removedKeys, 0)
+	mustHave(t, s.revoked, removedKeys, len(removedKeys))
+}
+
+// The first release required a loader, so some programs have one that only returns a default.
+func TestRollback_CompleteSnapshotKeepsTheValuesOfAStubLoader(t *testing.T) {
+	type row struct{ ID, Name string }
+	stub := cache.Single(func(_ context.Context, key string) (row, error) { return row{ID: key}, nil })
+	onEachDeployment(t, func(t *testing.T, d *deployment) {
+		writer, subscriber, keys := d.open(t), d.open(t), Bulk("k", 20)
+		written := MustNew(t, writer.client, "stub", stub, cache.Policy{TTL: time.Hour})
+		heard := MustNew(t, subscriber.client, "stub", stub, cache.Policy{TTL: time.Hour})
+		Must(heard.Get(t.Context(), "default"))
+		AwaitMarks(t, subscriber.client)
+		for _, key := range keys {
+			MustDo(t, written.Set(t.Context(), key, row{key, "set"}))
+		}
+		MustDo(t, writer.client.Close())
+		Eventually(t, "the messages", func() bool { return heard.Stats().Received == uint64(len(keys)) })
+
+		d.snapshot()
+		ReplayAll(heard) // as if the last mark had preceded the writes
+		d.goBack(t, subscriber)
+		AwaitRepairs(t, subscriber.client)
+		late := MustNew(t, d.open(t).client, "stub", stub, cache.Policy{TTL: time.Hour})
+		for key, got := range Must(late.GetMany(t.Context(), keys)) {
+			if got.Name != "set" {
+				t.Errorf("%s is lost", key)
+			}
+		}
+	})
+}

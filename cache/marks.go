@@ -1,0 +1,116 @@
+package cache
+
+import (
+	"context"
+	"math"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-nearside/nearside/cache/internal/rollback"
+	"github.com/go-nearside/nearside/internal/transport"
+	"github.com/go-nearside/nearside/invalidation"
+)
+
+// This file notices that Redis may have lost changes, from the marks of package rollback and from the gaps of the bus.
+// failover.go repairs the caches.
+
+// maxClusterInterval limits the time between two marks on a cluster node. A restarted one refuses commands for two
+// seconds, so even one without a run ID is noticed.
+const maxClusterInterval = time.Second
+
+func (c *Client) newMarks() *rollback.Watch {
+	interval := c.config.Heartbeat
+	if c.redis.Topology.Clustered && (interval == Off || interval > maxClusterInterval) {
+		interval = maxClusterInterval
+	}
+	timeout := max(c.config.ReadBudget, c.config.WriteBudget)
+
+	return rollback.NewWatch(rollback.Config{
+		Clock:    c.rt.Clock,
+		Log:      c.rt.Log,
+		Interval: interval,
+		Keys:     func(ctx context.Context) []string { return c.redis.MarksKeys(ctx, c.config.Namespace) },
+		Send: func(ctx context.Context, command *transport.Command) error {
+			return c.redis.Write.DoAside(ctx, timeout, command)
+		},
+		HeardSince: c.heardSince,
+		OnLoss:     c.repair,
+	})
+}
+
+// gapHistory records when the bus may have lost messages, on the client's clock.
+type gapHistory struct {
+	last    atomic.Int64 // 0 if the process has been subscribed since it started
+	trouble atomic.Int64 // the first gap since the bus last worked for a while, or 0
+}
+
+// subscribedAt returns the time from which a subscription that begins now has every message. One that is part of the
+// startup counts from the beginning, like the first mark.
+func (c *Client) subscribedAt() int64 {
+	if now := c.rt.Clock.Now(); now > int64(maxStartupWait) {
+		return now
+	}
+	return 0
+}
+
+// markSubscription stores new marks after a subscription that has begun at a time, unless that counts as the start.
+func (c *Client) markSubscription(at int64) {
+	if at != 0 && c.bus != nil {
+		c.marks.MarkNow()
+	}
+}
+
+// heardSince returns the time from which this process has received every message.
+func (c *Client) heardSince() int64 {
+	last := c.gaps.last.Load()
+	subscribing := c.bus != nil && last == 0 && c.subscribedAt() == 0
+	if subscribing || c.bus.Live() {
+		return last
+	}
+	return math.MaxInt64
+}
+
+// onGap handles the possible loss of bus messages.
+func (c *Client) onGap(cause string) {
+	now := c.rt.Clock.Now()
+	if cause == invalidation.CauseSubscribed && c.gaps.last.Load() == 0 {
+		c.gaps.last.Store(c.subscribedAt())
+	} else {
+		c.gaps.last.Store(now)
+		c.gaps.trouble.CompareAndSwap(0, now)
+	}
+
+	switch cause {
+	case invalidation.CauseNewServer:
+		c.onNewServer(c.gaps.trouble.Load())
+	case invalidation.CauseSubscribed, invalidation.CauseMissing:
+		c.markSubscription(c.gaps.last.Load())
+	}
+	c.markUnverified()
+}
+
+// silentBeats is the number of heartbeats after which the bus has noticed a failed server.
+const silentBeats = 4
+
+// endTrouble ends a series of gaps once the bus has stayed live.
+func (c *Client) endTrouble() {
+	quiet := time.Duration(c.rt.Clock.Now() - c.gaps.last.Load())
+	if c.bus.Live() && quiet > silentBeats*c.config.Heartbeat {
+		c.gaps.trouble.Store(0)
+	}
+}
+
+// onNewServer handles a new server, whose predecessor the bus lost at a time. It repairs what the marks cannot reveal.
+func (c *Client) onNewServer(lostAt int64) {
+	c.rt.Clock.Doubt()
+	status := c.marks.Status()
+	topology := c.redis.Topology
+	allWatched := status.Complete && (topology.SingleAddress || topology.Clustered)
+
+	switch {
+	case !allWatched:
+		c.repair(rollback.Loss{From: lostAt - int64(rollback.AssumedLoss)})
+	case !status.Identified: // the loss may be shorter than the time between two marks
+		c.repair(rollback.Loss{From: lostAt - (silentBeats+1)*int64(c.config.Heartbeat)})
+	}
+}
