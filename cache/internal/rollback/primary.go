@@ -123,7 +123,7 @@ func (p *primary) lossIn(r reply) (loss Loss, found bool) {
 	case r.stored != 0:
 		loss = p.newLoss(WentBack, w.timeOf(r.stored))
 		loss.Start = time.UnixMicro(r.stored)
-	case r.created != 0 && r.created <= p.created:
+	case p.predatesProcess(r):
 		loss = p.newLoss(WentBack, min(-1, w.timeOf(r.earlier)))
 		if r.earlier != 0 {
 			loss.Start = time.UnixMicro(r.earlier)
@@ -134,6 +134,14 @@ func (p *primary) lossIn(r reply) (loss Loss, found bool) {
 		loss = p.newLoss(Emptied, w.Clock.Now())
 	}
 	return loss, true
+}
+
+// predatesProcess reports whether a key without this process's mark is an old one, rather than that of an empty server.
+// Its time of creation is not enough, because the clock of a new server may be behind.
+func (p *primary) predatesProcess(r reply) bool {
+	sameKey := r.created != 0 && r.created == p.created
+	previousKey := r.created < p.created && r.earlier != 0
+	return sameKey || previousKey
 }
 
 // mayBeReplaced reports whether a reply may come from another server than the previous one.

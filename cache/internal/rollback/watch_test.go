@@ -137,6 +137,18 @@ func TestWatch_TellsOlderDataFromAnEmptyServer(t *testing.T) {
 	p.find(WentBack)
 }
 
+func TestWatch_RecognizesAnEmptyServerWhoseClockIsBehind(t *testing.T) {
+	m := newMarks(t, redistest.Shared(t))
+	anHourAhead := binary.BigEndian.AppendUint64(nil, uint64(time.Now().Add(time.Hour).UnixMicro()))
+	m.put(string(binary.BigEndian.AppendUint64(anHourAhead, 0)))
+	p := m.process()
+	p.markIntact()
+
+	m.put("")
+	m.process().markIntact()
+	p.find(Emptied)
+}
+
 func TestWatch_SuspectsANewServerOnlyAfterItsLastMark(t *testing.T) {
 	server := redistest.Start(t)
 	p := newMarks(t, server).process()

@@ -7,18 +7,17 @@ import (
 )
 
 // The epoch of an authoritative cache is only a floor, which nothing but InvalidateAll raises. A missing one restarts from
-// the highest that is known, or from LowestEpoch, and so invalidates no value.
-//
-// Older releases restart it from the clock. Such an initial epoch does not count as a floor either, but values are written
-// with it, so that those releases accept them.
+// the highest that is known. If none is, an initial epoch is taken from the clock as in other caches, but does not count as
+// a floor. Values are still written with it: older releases then accept them, and so does a process that remembers an
+// InvalidateAll from before the loss.
 
-// LowestEpoch is the epoch of an authoritative cache before its first InvalidateAll.
-const LowestEpoch = initialEpochStep
+// lowestFloor is the floor of an authoritative cache before its first InvalidateAll.
+const lowestFloor = initialEpochStep
 
 // Floor returns the epoch below which the values of an authoritative cache are invalid, given a stored one.
 func Floor(epoch uint64) uint64 {
 	if isInitialEpoch(epoch) {
-		return min(epoch, LowestEpoch)
+		return min(epoch, lowestFloor)
 	}
 	return epoch
 }
@@ -42,5 +41,5 @@ func (s *redisStore) recreateFloor(ctx context.Context) uint64 {
 	case transport.Unknown(err):
 		return 0
 	}
-	return max(LowestEpoch, s.Epochs.Seen()) // Redis refuses writes, but still has the values
+	return max(lowestFloor, s.Epochs.Seen()) // Redis refuses writes, but still has the values
 }

@@ -120,6 +120,7 @@ func (s *suspect) overdue(applied time.Duration) bool {
 	var bound time.Duration
 	switch {
 	case c.process == inv.call.process, s.mode == consistent, s.mode == nested, s.ownSession(), s.mode == underLock && applied < c.acquired:
+	case s.alwaysReadsRedis():
 	case !s.config.hasBus():
 		bound = max(0, s.policy.LocalTTL) + s.redisRead(c.process, span{inv.call.start, c.start})
 		if inv.tag != "" {
@@ -131,6 +132,11 @@ func (s *suspect) overdue(applied time.Duration) bool {
 		bound = 3 * s.config.Heartbeat
 	}
 	return applied != everything && c.start > applied+bound
+}
+
+// alwaysReadsRedis reports whether the suspect's cache is authoritative and has no local tier.
+func (s *suspect) alwaysReadsRedis() bool {
+	return s.call.cache == values && s.config.Authoritative && s.config.Policy.LocalTTL <= 0
 }
 
 // redisRead returns how long a read from Redis can take, including the lookup of its tags.
@@ -191,8 +197,12 @@ func (k *checker) lastFault() (end time.Duration) {
 	return end
 }
 
-// expiry returns the latest time at which the value of an origin is fresh.
+// expiry returns the latest time at which the value of an origin is fresh. A new server's clock can postpone that.
 func (k *checker) expiry(o *origin) time.Duration {
+	return min(everything, k.expiryOnOneClock(o)+k.config.MaxSkew)
+}
+
+func (k *checker) expiryOnOneClock(o *origin) time.Duration {
 	if o.deadline != 0 { // the time in transit adds to it
 		sent := o.start
 		if o.loaded {
@@ -203,7 +213,7 @@ func (k *checker) expiry(o *origin) time.Duration {
 	if o.keepsExpiry() {
 		var last time.Duration
 		for _, replaced := range k.predecessors(o) {
-			last = max(last, k.expiry(replaced))
+			last = max(last, k.expiryOnOneClock(replaced))
 		}
 		return last
 	}

@@ -26,7 +26,7 @@ func (k *checker) checkPrompt(c *call) {
 		k.failCall("Prompt: hang", c, "never returned")
 	case c.timeout > 0 && c.length()-c.inCallback > c.timeout+deadlineSlack && !k.paused(c):
 		k.failCall("Prompt: deadline", c, "took %v", c.length())
-	case k.healthy(c.span):
+	case k.undisturbed(c, c.span):
 		k.checkHealthyCall(c)
 	case c.cache == rows && c.isRead() && c.action != lookup && !k.paused(c):
 		k.checkBudgets(c)

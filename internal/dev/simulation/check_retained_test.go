@@ -12,19 +12,44 @@ func (k *checker) checkRetained(c *call, key int) {
 	if c.cache != values || c.bypasses() && !k.config.Authoritative {
 		return
 	}
+	s := &suspect{checker: k, call: c, key: key, origin: k.heldThroughout(key, c.span), held: true}
+	if s.origin == nil || !k.stillValid(s.origin, c) {
+		s.origin, s.held = k.lastWrite(c, key), false
+	}
+	if s.origin != nil && !k.excuse(lossExceptions, s) {
+		k.failCall("Retained", c, "found no value for key %d, although %s wrote %v at %s", key, s.origin.process.name, s.origin, seconds(s.origin.end))
+	}
+}
+
+// stillValid reports whether a read must find a value that Redis has throughout. Only the invalidation of its cache or
+// tag leaves a value in Redis.
+func (k *checker) stillValid(o *origin, read *call) bool {
+	invalidated := k.writesDuring(values, o.key, span{o.start, read.end}, func(c *call) bool {
+		return c.action == invalidateAll || c.action == invalidateTags && c.tags[0] == tagOf(values, o.value.Group)
+	})
+	return !invalidated && read.end < k.certainlyFreshUntil(o)
+}
+
+// lastWrite returns the last value that was stored for a key before a read, unless it may have been removed since.
+func (k *checker) lastWrite(read *call, key int) *origin {
 	for _, o := range slices.Backward(k.origins) {
-		if o.cache != values || o.key != key || o.end > c.start || o.call.err != nil || o.rejected() || o.call == c {
+		if o.cache != values || o.key != key || o.end > read.start || o.call.err != nil || o.rejected() || o.call == read {
 			continue
 		}
-		// Any concurrent or later call may have removed the value, except a Set that stored another one.
-		replaced := k.writesDuring(values, key, span{o.start, c.end}, func(other *call) bool {
-			return other != o.call && !other.is(add, replace) && (other.err != nil || other.action != set && other.action != setMany && other.action != update) && k.mayAffect(other, o, c)
+		removed := k.writesDuring(values, key, span{o.start, read.end}, func(other *call) bool {
+			return other != o.call && !other.leavesAValue() && k.mayAffect(other, o, read)
 		})
-		if !replaced && c.end < k.earliestExpiry(o, c) && !k.excuse(lossExceptions, &suspect{checker: k, call: c, key: key, origin: o}) {
-			k.failCall("Retained", c, "found no value for key %d, although %s wrote %v at %s", key, o.process.name, o, seconds(o.end))
+		if removed || read.end >= k.earliestExpiry(o, read) {
+			return nil
 		}
-		return
+		return o
 	}
+	return nil
+}
+
+// leavesAValue reports whether a key that has a value still has one after a call.
+func (c *call) leavesAValue() bool {
+	return c.is(add, replace) || c.overwrites() || c.err == nil && c.is(set, setMany, update)
 }
 
 // mayAffect reports whether a call can remove the value of an origin or of a write that competes with it. Only a
@@ -72,8 +97,10 @@ func (k *checker) certainlyFreshUntil(o *origin) time.Duration {
 	return o.start + k.shortestLife(k.policy.TTL)
 }
 
-// clockError is how well a process knows the server's clock.
-func (k *checker) clockError() time.Duration { return 2*k.config.roundTrip() + time.Millisecond }
+// clockError is how well a process knows the server's clock, and how much a new server's can differ.
+func (k *checker) clockError() time.Duration {
+	return 2*k.config.roundTrip() + time.Millisecond + k.config.MaxSkew
+}
 
 // shortestLife returns how long an entry with a TTL is certainly fresh.
 func (k *checker) shortestLife(ttl time.Duration) time.Duration {

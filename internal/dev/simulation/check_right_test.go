@@ -146,8 +146,11 @@ func (k *checker) explained(c *call, err error) bool {
 				slices.ContainsFunc(k.faults, func(f *step) bool { return f.action == failingQuery && o.overlaps(span{f.at, f.end()}) }))
 		})
 	case errors.Is(err, cache.ErrUnavailable):
+		if c.cache == values {
+			return (k.policy.Fallback == cache.FallbackError || k.config.Authoritative) && k.couldNotRead(c, anyKey)
+		}
 		replaying := k.faultDuring(c.span, func(f *step) bool { return f.loss > 0 })
-		return (k.policy.Fallback == cache.FallbackError || c.cache == values && k.config.Authoritative) && (k.redisFailed(c) || replaying)
+		return k.policy.Fallback == cache.FallbackError && (k.redisFailed(c) || replaying)
 	case errors.Is(err, cache.ErrIndexMismatch):
 		return k.excuse(mismatchExceptions, &suspect{checker: k, call: c})
 	case errors.Is(err, cache.ErrOverloaded) && k.timeWithoutSlots(span{c.start - time.Millisecond, c.end}) > 0:
@@ -163,6 +166,18 @@ func (k *checker) explained(c *call, err error) bool {
 // timedOut reports whether a load that the call may have shared took all of LoadTimeout.
 func (k *checker) timedOut(c *call) bool {
 	return !k.healthy(c.span) && c.length() >= k.policy.LoadTimeout*9/10
+}
+
+// couldNotRead reports whether a call of the cache values has met an error, or a pending delete of a key.
+func (k *checker) couldNotRead(c *call, key int) bool {
+	if c.process.sawErrors(c.span) {
+		return true
+	}
+	return c.deletePending && k.writesDuring(values, key, span{0, c.end}, func(other *call) bool {
+		retried := other.process == c.process && !other.confirmed()
+		_, replayed := k.replayed(other, c.end)
+		return retried || replayed
+	})
 }
 
 // redisFailed reports whether a call may have found Redis unavailable. A pending invalidation makes reads bypass

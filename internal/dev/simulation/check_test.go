@@ -28,8 +28,9 @@ type checker struct {
 func check(w *world) *checker {
 	k := &checker{world: w, policy: w.processes[0].caches[other].Policy(), excused: map[string]int{}}
 	k.policy.ReplicaLag = w.config.Policy.ReplicaLag
+	w.calls = append(w.calls, k.checkGiveUps()...)
 	for _, c := range w.calls {
-		if c.process.dead() && c.end >= c.process.life.end {
+		if c.implicit || c.process.dead() && c.end >= c.process.life.end {
 			continue
 		}
 		if k.checkPrompt(c); c.end == everything {
@@ -75,6 +76,36 @@ func (k *checker) faultDuring(during span, matches func(*step) bool) bool {
 // healthy reports whether nothing is wrong anywhere during a span.
 func (k *checker) healthy(during span) bool {
 	return during.start > startup && !k.faultDuring(during, func(*step) bool { return true })
+}
+
+// undisturbed reports whether no fault can delay a call during a span: none in its own process or in Redis, none in the
+// database if it loads, and none in a process whose lease it may need.
+func (k *checker) undisturbed(c *call, during span) bool {
+	return during.start > c.process.life.start+startup && !k.faultDuring(during, func(f *step) bool {
+		switch {
+		case f.affectsDatabase():
+			return c.isRead() && c.cache != values
+		case f.affects(c.process.slot):
+			return true
+		}
+		return k.mayHoldLease(f.process, c, span{f.at - startup, during.end})
+	})
+}
+
+// mayHoldLease reports whether a process in a slot has used a key that a call needs during a span.
+func (k *checker) mayHoldLease(slot int, c *call, during span) bool {
+	if c.cache == values && (k.config.Authoritative || c.isRead()) || c.is(invalidate, invalidateAll, invalidateTags, finishTx) {
+		return false
+	}
+	needsOtherKeys := c.cache == pages || c.cache == tree || c.action == lookup
+	needs := func(name cacheName, key int) bool { return needsOtherKeys || name == c.cache && c.concerns(key) }
+	loaded := slices.ContainsFunc(k.origins, func(o *origin) bool {
+		return o.process.slot == slot && span{o.start, k.loadEnd(o)}.overlaps(during) && needs(o.cache, o.key)
+	})
+	return loaded || slices.ContainsFunc(k.calls, func(other *call) bool {
+		sameKey := slices.ContainsFunc(other.keys, func(key int) bool { return needs(other.cache, key) })
+		return other.process.slot == slot && other.overlaps(during) && (sameKey || other.action == lookup)
+	})
 }
 
 // separates reports whether a fault comes between a process and Redis.

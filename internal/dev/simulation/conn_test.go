@@ -28,6 +28,7 @@ type conn struct {
 	changed  chan struct{} // wakes Read
 
 	unparsed []byte
+	sent     time.Duration // when the client sent the last of those bytes
 	peer     *server.Peer
 	replies  bytes.Buffer
 	channels []string

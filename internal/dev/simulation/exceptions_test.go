@@ -1,8 +1,8 @@
 package simulation
 
 import (
-	"cmp"
 	"errors"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -26,6 +26,7 @@ type suspect struct {
 	result result
 
 	origin       *origin
+	held         bool // Redis had the value of origin throughout the call
 	part         part
 	invalidation *invalidation
 	earlier      *origin // the load that should have sufficed
@@ -85,7 +86,7 @@ var ordinaryExceptions = []exception{
 	}},
 	{"invalidation lost in a failover", func(s *suspect) bool {
 		at, lost := s.replayed(s.invalidation.call, s.call.end)
-		return lost && !s.overdue(min(at, s.repairedBySubscriber()))
+		return lost && !s.overdue(min(at, s.repairedBySubscriber(), s.repairedByGiveUp()))
 	}},
 	{"value loaded during an outage", func(s *suspect) bool {
 		return s.usesLocalTier() && s.call.process != s.invalidation.call.process && slices.ContainsFunc(s.verifiedOrigins(s.origin), func(o *origin) bool {
@@ -109,7 +110,8 @@ var ordinaryExceptions = []exception{
 	{"lost lag marker", func(s *suspect) bool {
 		marked := span{s.invalidation.row.committed, s.invalidation.call.end}
 		return s.readLaggingReplica() && slices.ContainsFunc(s.faults, func(f *step) bool {
-			return f.losesData() && f.lossSpan().overlaps(marked) && f.at < s.part.readBy.end
+			isMarker := func(key string) bool { return strings.Contains(key, ":lag:") || key == tagSetKey }
+			return slices.ContainsFunc(slices.Collect(maps.Keys(s.changed[f])), isMarker) && f.lossSpan().overlaps(marked) && f.at < s.part.readBy.end
 		})
 	}},
 	{"untracked nested entry after a late invalidation", func(s *suspect) bool {
@@ -130,6 +132,9 @@ func (s *suspect) allowedIfOrdinary() bool {
 // usesLocalTier reports whether the suspect's mode allows a value from the local tier, as far as its invalidation
 // is concerned.
 func (s *suspect) usesLocalTier() bool {
+	if s.alwaysReadsRedis() {
+		return false
+	}
 	return s.mode == ordinary || s.mode == inSession && !s.ownSession() ||
 		s.mode == underLock && (s.call.start-s.call.acquired >= sessionLength || s.invalidation.call.end >= s.call.acquired)
 }
@@ -145,12 +150,18 @@ func (k *checker) replayed(c *call, before time.Duration) (at time.Duration, los
 	}
 	for _, f := range k.faults {
 		if f.loss > 0 && f.loss != everything && f.at < before && f.lossSpan().overlaps(span{c.start, at}) {
-			if at, lost = max(at, k.recovered(c.process, f.end())), true; !k.config.hasBus() || c.action == replace {
-				at = everything // only the bus notices a new server, and a Replace is not replayed
+			if at, lost = max(at, k.recovered(c.process, f.end())), true; !k.config.hasBus() || !k.isReplayed(c) {
+				at = everything // without heartbeats, nothing notices a new server
 			}
 		}
 	}
 	return at, lost
+}
+
+// isReplayed reports whether what a call has removed is removed again after a loss.
+func (k *checker) isReplayed(c *call) bool {
+	keepsEarlierValue := c.cache == values && k.config.Access == cache.DeniesAccess && c.is(set, setMany, add)
+	return c.action != replace && !keepsEarlierValue
 }
 
 // repairTurns is how long a process may leave a repair to others.
@@ -159,11 +170,8 @@ const repairTurns = time.Second
 // repairedBySubscriber returns when a process that received the message of the suspect's invalidation has repeated it.
 func (s *suspect) repairedBySubscriber() time.Duration {
 	c, earliest, heard := s.invalidation.call, everything, s.config.MaxDelay
-	if c.action == invalidateAll {
-		heard += 2 * s.config.MaxDelay // the subscriber may have to read the epoch
-	}
 	for _, p := range s.processes {
-		if !s.config.hasBus() || !c.confirmed() || !s.connected(p, span{c.start, c.end + heard}) || !s.repairs(p) {
+		if !s.config.hasBus() || !c.confirmed() || !s.connected(p, span{c.start, c.end + heard}) || !s.isReplayed(c) {
 			continue
 		}
 		at := c.end
@@ -175,23 +183,6 @@ func (s *suspect) repairedBySubscriber() time.Duration {
 		earliest = min(earliest, at)
 	}
 	return earliest
-}
-
-// repairs reports whether a subscriber may delete the suspect's value. Until its loader has returned a row, it deletes
-// only loaded values. Without a loader, it must also have used Fetch.
-func (s *suspect) repairs(p *process) bool {
-	c := s.invalidation.call
-	if c.is(invalidateTags, invalidateAll) {
-		return true
-	}
-	if entry := cmp.Or(s.part.readBy, s.origin); s.origin.cache != fetched && s.origin.cache != values {
-		return entry.loaded || slices.ContainsFunc(s.origins, func(o *origin) bool {
-			return o.process == p && o.cache == entry.cache && o.loaded && !o.absent && !o.failed && o.end < c.start && (o.call == nil || o.call.action != fetch)
-		})
-	}
-	return s.origin.loaded && c.is(invalidate, update) && slices.ContainsFunc(s.calls, func(read *call) bool {
-		return read.process == p && read.cache == fetched && read.action == fetch && !read.bypasses() && read.start < c.start
-	})
 }
 
 // verifiedOrigins returns an origin and, if its dependencies are tracked, those that it was built from.
@@ -259,7 +250,7 @@ var expiryExceptions = []exception{
 	{"stale-if-error", func(s *suspect) bool {
 		o := s.origin
 		return s.policy.StaleTTL > 0 && !o.absent && s.mayBeStale() && s.call.start <= s.expiry(o)+s.policy.StaleTTL &&
-			(!s.healthy(s.call.span) || s.repeatedlyAbandoned() || s.config.MaxQuery > time.Second || s.timeSaturated(span{s.call.start - s.policy.RetryAfter, s.call.end}) > 0)
+			(!s.undisturbed(s.call, s.call.span) || s.repeatedlyAbandoned() || s.config.MaxQuery > time.Second || s.timeSaturated(span{s.call.start - s.policy.RetryAfter, s.call.end}) > 0)
 	}},
 }
 
@@ -302,66 +293,92 @@ func (k *checker) commitsDuring(during span) (n int) {
 // lossExceptions allow a read to miss a value that was set.
 var lossExceptions = []exception{
 	{"Redis is unavailable", func(s *suspect) bool {
-		return !s.config.Authoritative && !s.call.isConditional() && s.redisFailed(s.call)
+		return !s.config.Authoritative && !s.call.isConditional() && s.couldNotRead(s.call, s.key)
 	}},
 	{"Redis lost the value", func(s *suspect) bool {
 		return slices.ContainsFunc(s.faults, func(f *step) bool {
-			needed := []string{"nearside:c:values:" + s.config.encodedKey(s.key), "nearside:c:values", "nearside:s:tags"}
-			lost := f.lossSpan().overlaps(s.origin.span) || f.loss > 0 && f.at > s.origin.end &&
-				slices.ContainsFunc(s.competing(s.origin, s.call), func(o *origin) bool { // a concurrent write may have replaced it
-					return o.overlaps(s.origin.span) && f.lossSpan().overlaps(o.span)
-				})
-			return f.losesData() && f.at < s.call.end && lost && (f.action != evict || slices.Contains(needed, s.evicted[f]))
+			lostEntry := !s.held && s.changed[f][s.config.redisKey(values, s.key)]
+			return (lostEntry || s.lostValidity(f)) && f.end() > s.origin.start && f.at < s.call.end
 		})
 	}},
 	{"Set after a lost epoch or tag number", func(s *suspect) bool {
 		return slices.ContainsFunc(s.faults, func(f *step) bool {
-			restored := f.end()
-			for _, p := range s.processes {
-				restored = max(restored, s.recovered(p, f.end()))
-			}
-			return f.loss > 0 && f.loss != everything && f.at < s.origin.end && (s.origin.start < restored || !s.config.hasBus()) &&
-				(s.writesDuring(values, s.key, f.lossSpan(), func(c *call) bool { return c.is(invalidateAll, invalidateTags) }) ||
-					slices.ContainsFunc(s.faults, func(earlier *step) bool { return earlier.losesData() && earlier.at < f.at }))
+			lostInvalidation := s.changed[f][valuesEpochKey] && f.wentBack() || s.config.tagged(values) && s.changed[f][tagSetKey] && f.wentBack()
+			return lostInvalidation && f.at < s.origin.end && (s.origin.start < s.allRecovered(f) || !s.config.hasBus())
 		})
 	}},
 	{"Update that lost its lease", func(s *suspect) bool {
-		return slices.ContainsFunc(s.competing(s.origin, s.call), func(o *origin) bool {
+		return !s.held && slices.ContainsFunc(s.competing(s.origin, s.call), func(o *origin) bool {
 			return o.call.action == update && (!s.connected(o.process, o.span) || s.faultDuring(o.span, (*step).losesData) ||
 				s.writesDuring(values, s.key, span{0, o.end}, func(c *call) bool { return c != o.call && s.lastEffect(c) > o.start }))
 		})
 	}},
 	{"invalidation that arrives late", func(s *suspect) bool {
 		return s.writesDuring(values, s.key, span{0, s.origin.start}, func(c *call) bool {
-			at, lost := s.replayed(c, s.call.end)
-			if s.origin.call.action == replace && c.action != replace && (lost || c.err != nil) && max(at, s.lastEffect(c)) > s.origin.start {
-				return true // it was meant for the value that has been replaced
+			if c.is(invalidateAll, invalidateTags) {
+				return s.repeatedAfterWrite(c)
 			}
-			if c.err != nil && c.is(set, setMany, invalidate) && s.origin.start < c.start+2*readBudget &&
-				s.faultDuring(c.span, func(f *step) bool { return f.affects(c.process.slot) && f.is(slow) }) {
-				return true // the time of the call is known only to within a slow round trip
-			}
-			// The retry of a key spares later values by their age, so only a delayed command can remove one.
-			delayed := c.timeout > 0 || s.faultDuring(span{c.start, max(c.end, s.origin.end)}, func(f *step) bool { return f.affects(c.process.slot) && f.is(stall, slow, flaky, pause) })
-			late := !c.confirmed() && (c.is(invalidateAll, invalidateTags) || c.is(invalidate, update) && delayed) || lost && c.action == invalidateTags
-			for _, p := range s.processes { // subscribers replay tags too
-				for _, f := range s.faults {
-					if lost && c.action == invalidateTags && f.loss > 0 && f.at < s.call.end {
-						at = max(at, s.recovered(p, f.end()))
-					}
-				}
-			}
-			return late && at > s.origin.start
+			return !s.held && s.removedLate(c)
 		})
 	}},
+}
+
+// lostValidity reports whether a fault has taken the epoch or the tag set, on which a value that is not authoritative depends.
+func (s *suspect) lostValidity(f *step) bool {
+	changed := s.changed[f][valuesEpochKey] || s.config.tagged(values) && s.changed[f][tagSetKey]
+	return changed && !s.config.Authoritative
+}
+
+// allRecovered returns when every process has recovered from a fault.
+func (k *checker) allRecovered(f *step) time.Duration {
+	at := f.end()
+	for _, p := range k.processes {
+		at = max(at, k.recovered(p, f.end()))
+	}
+	return at
+}
+
+// repeatedAfterWrite reports whether the invalidation of a cache or tag may have been retried or replayed after the
+// suspect's value was written.
+func (s *suspect) repeatedAfterWrite(c *call) bool {
+	at, lost := s.replayed(c, s.call.end)
+	replayedTag := lost && c.action == invalidateTags
+	for _, f := range s.faults {
+		if replayedTag && f.loss > 0 && f.at < s.call.end { // subscribers replay tags too
+			at = max(at, s.allRecovered(f))
+		}
+	}
+	return (!c.confirmed() || replayedTag) && at > s.origin.start
+}
+
+// removedLate reports whether an earlier call on the suspect's key may have deleted its value.
+func (s *suspect) removedLate(c *call) bool {
+	at, lost := s.replayed(c, s.call.end)
+	repeated := lost || !c.confirmed()
+	if s.origin.call.action == replace && c.action != replace && repeated && max(at, s.lastEffect(c)) > s.origin.start {
+		return true // it was meant for the value that has been replaced
+	}
+	if c.confirmed() && (c.action != update || c.err == nil) {
+		return false
+	}
+
+	// A retry spares later values, but knows the time of its call only to within a round trip and the clocks' difference.
+	precision := s.clockError()
+	if s.faultDuring(span{c.start, s.call.start}, func(f *step) bool { return f.affects(c.process.slot) && f.is(slow, flaky, stall) }) {
+		precision += writeBudget
+	}
+	return slices.ContainsFunc(s.removals(s.key, span{s.origin.start, s.call.end}), func(h holding) bool {
+		firstAttempt := h.sent < c.end+writeBudget
+		if s.config.Authoritative { // Redis refuses it after its timeout
+			firstAttempt = h.from < c.end+writeBudget+precision
+		}
+		return h.by == c.process && (firstAttempt || s.origin.start < c.end+precision)
+	})
 }
 
 // takeExceptions allow a second Take of one value.
 var takeExceptions = []exception{
 	{"invalidation lost in a failover", func(s *suspect) bool { return s.lostBetween(s.other, s.call) }},
-	{"value taken before its Set returned", func(s *suspect) bool { // that Set may store it again
-		return s.origin.call.is(set, setMany) && s.other.start < s.origin.end
-	}},
 }
 
 // lastEffect returns until when the commands of a call may reach Redis, and its message the other processes.

@@ -61,6 +61,8 @@ func generate(seed uint64) scenario {
 			g.addFault()
 		case g.chance(faultRate/8) && !g.config.OpenLocal:
 			g.addOrphanedWrite()
+		case g.chance(faultRate/8) && !g.config.OpenLocal:
+			g.addRestore()
 		case g.chance(0.004), g.config.OpenLocal && g.chance(0.004):
 			g.addSweep()
 		case g.chance(0.004) && g.config.Caches[0] == rows:
@@ -136,7 +138,7 @@ func (g *generator) chooseConfig() {
 		}
 	}
 	p := &c.Policy
-	p.TTL, p.Jitter = pick(g, time.Second, 6*time.Second, time.Minute, time.Minute), pick(g, 0, 0.5, cache.Off)
+	p.TTL, p.Jitter = pick(g, time.Second, 6*time.Second, time.Minute, 10*time.Minute), pick(g, 0, 0.5, cache.Off)
 	p.LocalTTL, p.NegativeTTL = pick(g, 0, 0, 0, 400*ms, cache.Off), pick(g, 0, 0, 200*ms, cache.Off)
 	p.LeaseTTL, p.LeaseWait = pick(g, 0, 0, 600*ms), pick(g, 0, 0, 0, 0, 50*ms, cache.Off)
 	p.Fallback = pick(g, "", "", "", cache.FallbackError)
@@ -158,7 +160,14 @@ func (g *generator) chooseKindsOfData() {
 	c := &g.config
 	c.Policy.HashKeys, c.Conditional, c.Deadlines = g.chance(0.15), g.chance(0.6), g.chance(0.4)
 	c.DeadlineHook = c.Deadlines && g.chance(0.4)
-	c.Authoritative = slices.Contains(c.Caches, values) && g.chance(0.4)
+	c.Authoritative = slices.Contains(c.Caches, values) && g.chance(0.5)
+	if c.Authoritative {
+		c.Access = pick(g, "", cache.GrantsAccess, cache.DeniesAccess)
+	}
+	// Other values without a loader depend on the clock; see docs/loading.md.
+	if !c.OpenLocal && (c.Authoritative || !slices.Contains(c.Caches, values)) && g.chance(0.4) {
+		c.MaxSkew = pick(g, 50*time.Millisecond, 50*time.Millisecond, 2*time.Second)
+	}
 	if name := pick(g, c.Caches...); name != values && c.Policy.LocalTTL != cache.Off && g.chance(0.25) {
 		c.LocalOnly = name
 	} else if !c.OpenLocal && g.chance(0.1) { // about five entries; only copies may be evicted
@@ -183,6 +192,9 @@ func (g *generator) advance() {
 
 func (g *generator) add(s step) {
 	s.at = g.now
+	if s.is(restart, failover) {
+		s.skew = pick(g, 0, g.config.MaxSkew)
+	}
 	g.steps = append(g.steps, s)
 }
 
@@ -332,6 +344,51 @@ func (g *generator) addOrphanedWrite() {
 		g.now, read.mode = g.serverDownTill+2*recovery+repairTurns, consistent
 		g.add(read)
 	}
+}
+
+// longTime is longer than any period for which a process could reasonably assume a failover to last.
+const longTime = 70 * time.Second
+
+// addRestore adds writes, and a server that comes back with the data from before them. The data is old, the outage is long,
+// or an empty server runs in between.
+func (g *generator) addRestore() {
+	if g.now < g.serverDownTill {
+		return
+	}
+	some := func(newStep func(cacheName) step) {
+		for range 2 + g.IntN(6) {
+			g.add(newStep(pick(g, g.config.Caches...)))
+			g.now += g.between(time.Millisecond, 300*time.Millisecond)
+		}
+	}
+	outage := func() time.Duration { return g.between(time.Millisecond, 3*time.Second) }
+	saved := g.now
+	g.now += g.between(time.Millisecond, time.Second)
+	some(g.write)
+	if g.chance(0.3) {
+		g.add(step{action: kill, process: g.process(), duration: g.between(100*time.Millisecond, 2*time.Second)})
+		g.now += g.between(time.Second, 8*time.Second)
+	}
+
+	s := step{action: pick(g, restart, restart, failover), process: allProcesses, duration: outage()}
+	switch g.IntN(3) {
+	case 0:
+		g.now += longTime
+	case 1:
+		s.duration = longTime
+	default:
+		empty := step{action: restart, process: allProcesses, duration: outage(), loss: everything}
+		g.add(empty)
+		g.now += empty.duration + g.between(time.Millisecond, 3*time.Second)
+		some(g.read)
+		some(g.write)
+	}
+	s.loss = g.now - saved
+	g.add(s)
+
+	g.serverDownTill = g.now + s.duration + time.Millisecond
+	g.now = g.serverDownTill + pick(g, 0, 2*recovery+repairGrace+time.Second)
+	some(g.read)
 }
 
 // addSweep adds enough invalidations to exceed a batch. Without Redis they are cheap, so there are enough to

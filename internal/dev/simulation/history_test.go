@@ -20,7 +20,10 @@ type history struct {
 	loaderCalls   []*loaderCall
 	queries       []*span
 	leasesSeen    []leaseSeen
-	tagSets       []time.Duration // when Redis created the set of invalidated tags
+	tagSets       []time.Duration           // when Redis created the set of invalidated tags
+	holdings      map[int][]holding         // by key of the cache values
+	changed       map[*step]map[string]bool // the Redis keys that each fault has changed
+	giveUps       []giveUp
 	mismatches    []mismatch
 	events        []event
 	finalReads    time.Duration // when the reads of converge began
@@ -49,13 +52,15 @@ type call struct {
 	direct     bool          // it is inJob, or a nested read caused by such a call
 	background bool          // it is a nested read caused by a refresh or an audit
 
-	breakerOpen bool          // at its start or end
-	canceled    bool          // it is a nested read whose loader's context ended
-	inCallback  time.Duration // the time spent in the function of Update
-	applied     bool          // the condition of Add, Replace or Take held
-	err         error
-	results     []result  // of a read
-	written     []*origin // by Set or Update
+	implicit      bool          // the library has made it; see giveUp
+	deletePending bool          // in its cache and process, at its start or end
+	breakerOpen   bool          // at its start or end
+	canceled      bool          // it is a nested read whose loader's context ended
+	inCallback    time.Duration // the time spent in the function of Update
+	applied       bool          // the condition of Add, Replace or Take held
+	err           error
+	results       []result  // of a read
+	written       []*origin // by Set or Update
 }
 
 func (c *call) is(actions ...action) bool { return slices.Contains(actions, c.action) }

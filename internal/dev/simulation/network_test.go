@@ -95,6 +95,7 @@ type stream struct {
 type segment struct {
 	data []byte
 	last bool // the sender has closed the connection
+	sent time.Duration
 	at   time.Duration
 
 	// A held request waits until a later one has changed the same key, or until its time. Late commands
@@ -112,6 +113,7 @@ func (s *stream) send(seg segment) {
 	if s.broken = s.broken || muted || w.active(c.process, now, partition) != nil; s.broken {
 		return
 	}
+	seg.sent = now
 	seg.at = now + w.delay(c.process, s.direction, len(seg.data))
 	if f := w.active(c.process, now, flaky); f != nil && !seg.last {
 		switch x := w.draw(c.process, flakiness, len(seg.data)); {
@@ -151,7 +153,7 @@ func (s *stream) deliver() {
 		case seg.last:
 			c.disconnect()
 		default:
-			c.unparsed = append(c.unparsed, seg.data...)
+			c.unparsed, c.sent = append(c.unparsed, seg.data...), seg.sent
 			if replies := c.server.serve(c); len(replies) > 0 {
 				c.down.send(segment{data: replies})
 			}

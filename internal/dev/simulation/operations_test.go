@@ -65,7 +65,7 @@ func (p *process) record(ctx context.Context, c call, run func(context.Context, 
 	w := p.w
 	p.yield()
 	c.span, c.process = span{w.now(), everything}, p
-	c.breakerOpen = p.sample()
+	c.breakerOpen, c.deletePending = p.sample(), p.hasPendingDelete(c.cache)
 	w.locked(func() { w.calls = append(w.calls, &c) })
 	if c.timeout > 0 {
 		var cancel context.CancelFunc
@@ -73,9 +73,9 @@ func (p *process) record(ctx context.Context, c call, run func(context.Context, 
 		defer cancel()
 	}
 	err := run(context.WithValue(ctx, callKey{}, &c), &c)
-	breakerOpen := p.sample()
+	breakerOpen, deletePending := p.sample(), p.hasPendingDelete(c.cache)
 	w.locked(func() {
-		c.breakerOpen = c.breakerOpen || breakerOpen
+		c.breakerOpen, c.deletePending = c.breakerOpen || breakerOpen, c.deletePending || deletePending
 		c.end, c.err, c.canceled = w.now(), err, c.timeout == 0 && ctx.Err() != nil
 		for _, o := range c.written {
 			if o.span, o.call = c.span, &c; errors.Is(err, cache.ErrUnknown) {

@@ -55,7 +55,7 @@ func (w *world) startProcess(slot, restarts int) *process {
 	if c.TwoSchemas {
 		p.schema = uint16(slot % 2)
 	}
-	config := cache.Config{Heartbeat: c.Heartbeat, MaxLoads: c.MaxLoads, LocalBytes: c.LocalBytes, EntryFormat: c.Formats[slot%2], Logger: slog.New(mismatchLog{p: p})}
+	config := cache.Config{Heartbeat: c.Heartbeat, MaxLoads: c.MaxLoads, LocalBytes: c.LocalBytes, EntryFormat: c.Formats[slot%2], Logger: slog.New(giveUpLog{Handler: mismatchLog{p: p}, p: p})}
 	if c.hasBus() {
 		config.Heartbeat -= 38 // keeps heartbeats from coinciding with the library's other timers
 	}
@@ -95,7 +95,7 @@ func (p *process) openCache(name cacheName) *cache.Cache[int, value] {
 	}
 	if name == values && c.Authoritative {
 		policy = cache.Policy{
-			TTL: policy.TTL, Authoritative: true, LocalTTL: policy.LocalTTL, LocalEntries: policy.LocalEntries, LeaseTTL: policy.LeaseTTL, HashKeys: policy.HashKeys,
+			TTL: policy.TTL, Authoritative: true, Access: c.Access, LocalTTL: policy.LocalTTL, LocalEntries: policy.LocalEntries, LeaseTTL: policy.LeaseTTL, HashKeys: policy.HashKeys,
 		}
 	}
 	if name == values || name == other {
@@ -181,6 +181,15 @@ func (p *process) sample() (breakerOpen bool) {
 	}
 	p.w.locked(func() { p.errors = append(p.errors, errorCount{p.w.now(), count}) })
 	return stats.OpenBreakers > 0
+}
+
+// hasPendingDelete reports whether reads of a cache may bypass Redis because of an invalidation.
+func (p *process) hasPendingDelete(name cacheName) bool {
+	if name != values {
+		return false
+	}
+	stats := p.caches[name].Stats()
+	return stats.UnconfirmedKeys > 0 || stats.Bypassed || p.client.Stats().UnconfirmedTags > 0
 }
 
 // sawErrors reports whether the process may have counted a Redis error during a span.

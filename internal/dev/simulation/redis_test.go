@@ -18,6 +18,7 @@ import (
 type redisServer struct {
 	w       *world
 	id      int
+	skew    time.Duration // of its clock, from that of the first server
 	data    *miniredis.Miniredis
 	scripts map[string]bool // the digests that this server knows
 	conns   []*conn         // in order of arrival
@@ -36,17 +37,17 @@ type snapshot []storedKey
 type storedKey struct {
 	name, text string
 	members    map[string]float64 // of a sorted set
-	expires    time.Time          // zero for never
+	expires    time.Time          // on the server's clock; zero for never
 }
 
-func newRedisServer(w *world, id int, data snapshot) *redisServer {
-	s := &redisServer{w: w, id: id, data: miniredis.NewMiniRedis(), scripts: map[string]bool{}}
+func newRedisServer(w *world, id int, skew time.Duration, data snapshot) *redisServer {
+	s := &redisServer{w: w, id: id, skew: skew, data: miniredis.NewMiniRedis(), scripts: map[string]bool{}}
 	s.script, s.scriptReader = server.NewPeer(bufio.NewWriter(&s.scriptOutput)), bufio.NewReader(&s.scriptOutput)
 	must(must1(s.data.Dial()).Close()) // registers the commands without listening on a port
 	s.setClock()
 	s.data.ClockTTL(true)
 	for _, key := range data {
-		if !key.expires.IsZero() && !key.expires.After(time.Now()) {
+		if !key.expires.IsZero() && !key.expires.After(s.now()) {
 			continue
 		}
 		if key.members == nil {
@@ -56,13 +57,14 @@ func newRedisServer(w *world, id int, data snapshot) *redisServer {
 			must1(s.data.ZAdd(key.name, score, member))
 		}
 		if !key.expires.IsZero() {
-			s.data.SetTTL(key.name, time.Until(key.expires))
+			s.data.SetTTL(key.name, key.expires.Sub(s.now()))
 		}
 	}
 	return s
 }
 
-func (s *redisServer) setClock() { s.data.SetTime(time.Now().Add(clockOffset)) }
+func (s *redisServer) now() time.Time { return time.Now().Add(clockOffset + s.skew) }
+func (s *redisServer) setClock()      { s.data.SetTime(s.now()) }
 
 func (s *redisServer) snapshot() (data snapshot) {
 	s.setClock()
@@ -74,7 +76,7 @@ func (s *redisServer) snapshot() (data snapshot) {
 			key.text = must1(s.data.Get(name))
 		}
 		if ttl := s.data.TTL(name); ttl > 0 {
-			key.expires = time.Now().Add(ttl)
+			key.expires = s.now().Add(ttl)
 		}
 		data = append(data, key)
 	}
@@ -102,7 +104,7 @@ func (s *redisServer) serve(c *conn) []byte {
 		}
 		c.unparsed = rest
 		s.execute(c, c.peer, args)
-		s.w.observeCommand(c.process, args)
+		s.w.observeCommand(c, args)
 	}
 	c.peer.Flush()
 	defer c.replies.Reset()

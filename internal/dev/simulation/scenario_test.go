@@ -71,18 +71,20 @@ type config struct {
 	PageOwners bool // a tracked page also contains a row that it finds with the index
 	Replica    replicaUse
 
-	Conditional      bool      // Add, Replace and Take are used
-	Authoritative    bool      // the cache values has that option
-	Deadlines        bool      // some values of the caches values and fetched have one
-	DeadlineHook     bool      // deadlines come from Hooks.ExpiresAt instead of the calls
-	LocalOnly        cacheName // the cache that has that option
-	LocalBytes       int64     // of each client
-	Aliases          bool      // the index has a second key for each email
-	Spellings        bool      // each process has its own spelling of a key, which Hooks.Normalize removes
+	Conditional      bool         // Add, Replace and Take are used
+	Authoritative    bool         // the cache values has that option
+	Access           cache.Access // of an authoritative cache
+	Deadlines        bool         // some values of the caches values and fetched have one
+	DeadlineHook     bool         // deadlines come from Hooks.ExpiresAt instead of the calls
+	LocalOnly        cacheName    // the cache that has that option
+	LocalBytes       int64        // of each client
+	Aliases          bool         // the index has a second key for each email
+	Spellings        bool         // each process has its own spelling of a key, which Hooks.Normalize removes
 	IndexNegativeTTL time.Duration
 
 	MaxDelay  time.Duration        // of a message in one direction, without faults
 	MaxQuery  time.Duration        // of the database, without faults
+	MaxSkew   time.Duration        // between the clocks of two servers
 	TLS       bool                 // the client cannot detect that an idle connection was closed
 	Formats   [2]cache.EntryFormat // of the processes in even and odd slots
 	Anonymous bool                 // scripts cannot call INFO, so any reconnect looks like a failover
@@ -261,6 +263,7 @@ type step struct {
 
 	duration time.Duration // of a fault, or of the function that Update calls
 	loss     time.Duration // the age of the data with which a server comes back
+	skew     time.Duration // how far the clock of a new server is ahead of the first one's
 	amount   int           // the size of a sweep, the delay of a slow network in percent of readBudget, or the key to evict
 }
 
@@ -291,6 +294,9 @@ func (s *step) describeFault() string {
 		text += fmt.Sprintf(", and loses the last %v", s.loss.Round(time.Millisecond))
 	case s.action == slow:
 		text += fmt.Sprintf(", with round trips of %d%% of ReadBudget", s.amount)
+	}
+	if s.skew != 0 {
+		text += fmt.Sprintf(", with a clock that is %v ahead", s.skew)
 	}
 	return text
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"iter"
 	"os"
 	"regexp"
 	"runtime"
@@ -18,8 +19,8 @@ import (
 )
 
 var (
-	firstSeed      = flag.Uint64("simulation.seed", 1, "the first seed")
-	seedCount      = flag.Int("simulation.seeds", defaultSeeds, "the number of consecutive seeds")
+	firstSeed      = flag.Uint64("simulation.seed", 0, "the first seed, in place of the default ones")
+	seedCount      = flag.Int("simulation.seeds", 0, "the number of consecutive seeds, if that is more than one")
 	duration       = flag.Duration("simulation.for", 0, "run seeds for this long instead")
 	repeat         = flag.Int("simulation.repeat", 1, "how often to run each seed")
 	shrinkRuns     = flag.Int("simulation.shrink", 500, "the most runs to spend on shrinking a failure")
@@ -27,9 +28,6 @@ var (
 	showExceptions = flag.Bool("simulation.exceptions", false, "print how often each exception applied")
 	trace          = flag.Bool("simulation.trace", false, "include Redis commands in the history of a failure")
 )
-
-// defaultSeeds is small, because the race detector slows the simulation down. TestSimulation_FurtherSeeds runs without it.
-const defaultSeeds = 10
 
 type discardLog struct{}
 
@@ -44,22 +42,36 @@ func TestMain(m *testing.M) {
 }
 
 func TestSimulation_MeetsGuarantees(t *testing.T) {
-	if *seedCount < 1 || *repeat < 1 || *duration < 0 {
+	if *seedCount < 0 || *repeat < 1 || *duration < 0 {
 		t.Fatal("-simulation.seeds, -simulation.repeat and -simulation.for must be positive")
 	}
-	simulate(t, *firstSeed, *seedCount, *duration)
+	if *firstSeed == 0 && *seedCount == 0 && *duration == 0 {
+		seeds, _ := defaultSeeds()
+		simulate(t, slices.Values(seeds))
+		return
+	}
+	simulate(t, consecutiveSeeds(max(1, *firstSeed), max(1, *seedCount), *duration))
 }
 
-// simulate runs consecutive seeds until the duration has passed or, if that is 0, until it has run count of them.
-func simulate(t *testing.T, first uint64, count int, duration time.Duration) {
-	began, runs, calls, excused := time.Now(), 0, 0, map[string]int{}
-	more := func() bool {
-		if duration > 0 {
-			return runs == 0 || time.Since(began) < duration
+// consecutiveSeeds yields seeds until the duration has passed or, if that is 0, until it has yielded count of them.
+func consecutiveSeeds(first uint64, count int, duration time.Duration) iter.Seq[uint64] {
+	return func(yield func(uint64) bool) {
+		began := time.Now()
+		for seed := first; yield(seed); seed++ {
+			last := duration == 0 && seed+1 == first+uint64(count)
+			if last || duration > 0 && time.Since(began) >= duration {
+				return
+			}
 		}
-		return runs < count
 	}
-	for seed := first; more() && (*keepGoing || !t.Failed()); seed++ {
+}
+
+func simulate(t *testing.T, seeds iter.Seq[uint64]) {
+	began, runs, calls, excused := time.Now(), 0, 0, map[string]int{}
+	for seed := range seeds {
+		if t.Failed() && !*keepGoing {
+			break
+		}
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {
 			runs++
 			for range *repeat {
@@ -74,7 +86,7 @@ func simulate(t *testing.T, first uint64, count int, duration time.Duration) {
 			}
 		})
 	}
-	t.Logf("checked %d calls in %d seeds from %d on, %.0f calls per second", calls, runs, first, float64(calls)/time.Since(began).Seconds())
+	t.Logf("checked %d calls in %d seeds, %.0f calls per second", calls, runs, float64(calls)/time.Since(began).Seconds())
 	if *showExceptions {
 		for _, name := range allExceptions() {
 			t.Logf("%8d %s", excused[name], name)

@@ -25,7 +25,6 @@ type world struct {
 	db         *database
 	server     *redisServer // nil while it is down
 	servers    int
-	evicted    map[*step]string
 	lastOutage *step
 	snapshots  map[*step]snapshot
 	processes  []*process // the latest of each slot
@@ -79,7 +78,8 @@ const hangLimit = 2 * time.Minute
 
 // run runs a scenario in fake time.
 func run(t *testing.T, s scenario) (w *world) {
-	w = &world{scenario: s, db: newDatabase(s.config.Keys), evicted: map[*step]string{}, snapshots: map[*step]snapshot{}, instants: map[time.Duration]bool{}}
+	w = &world{scenario: s, db: newDatabase(s.config.Keys), snapshots: map[*step]snapshot{}, instants: map[time.Duration]bool{}}
+	w.holdings, w.changed = map[int][]holding{}, map[*step]map[string]bool{}
 	for i := range s.steps {
 		if s.steps[i].isFault() {
 			w.faults = append(w.faults, &s.steps[i])
@@ -102,7 +102,7 @@ func run(t *testing.T, s scenario) (w *world) {
 }
 
 func (w *world) play() {
-	w.began, w.server = time.Now(), newRedisServer(w, 0, nil)
+	w.began, w.server = time.Now(), newRedisServer(w, 0, 0, nil)
 	for slot := range w.config.Processes {
 		time.Sleep(137 * time.Microsecond) // separates the timers of the processes
 		w.processes = append(w.processes, w.startProcess(slot, 0))
@@ -172,10 +172,13 @@ func (w *world) inject(f *step) {
 			}
 		}
 	case f.action == flush && w.server != nil:
+		before := w.server.snapshot()
 		w.server.data.FlushAll()
+		w.observeFault(f, before)
 	case f.action == evict && w.server != nil:
-		w.evicted[f] = w.server.evict(f.amount)
-		text += ": " + w.evicted[f]
+		before := w.server.snapshot()
+		text += ": " + w.server.evict(f.amount)
+		w.observeFault(f, before)
 	case f.is(restart, failover):
 		defer w.replaceServer(f)
 	case f.action == kill && !w.processes[f.process].dead():
@@ -191,6 +194,7 @@ func (w *world) replaceServer(f *step) {
 		w.takeSnapshot(f)
 	}
 	old := w.server
+	before := old.snapshot()
 	for _, c := range old.conns {
 		if f.action == restart {
 			c.reset()
@@ -205,7 +209,8 @@ func (w *world) replaceServer(f *step) {
 	time.Sleep(f.duration)
 	w.mu.Lock()
 	w.servers++
-	w.server = newRedisServer(w, w.servers, w.snapshots[f])
+	w.server = newRedisServer(w, w.servers, f.skew, w.snapshots[f])
+	w.observeFault(f, before)
 }
 
 // replaceProcess kills a process and starts another one after the fault. The old one can no longer reach Redis or
@@ -228,14 +233,18 @@ func (w *world) replaceProcess(f *step) {
 	w.mu.Lock()
 }
 
-// observeCommand records the leases that a read found, and a new tag set. It requires w.mu.
-func (w *world) observeCommand(p *process, args []string) {
+// observeCommand records the leases that a read found, changed values and a new tag set. It requires w.mu.
+func (w *world) observeCommand(c *conn, args []string) {
+	p := c.process
+	if touchesValues(args) {
+		w.observeValues(p, c.sent)
+	}
 	for _, key := range args[1:] {
 		if (args[0] == "get" || args[0] == "mget") && w.server.holdsLease(key) {
 			w.leasesSeen = append(w.leasesSeen, leaseSeen{p, key, w.now()})
 		}
 	}
-	if exists := w.server.data.Exists("nearside:s:tags"); exists != w.hasTagSet {
+	if exists := w.server.data.Exists(tagSetKey); exists != w.hasTagSet {
 		if w.hasTagSet = exists; exists {
 			w.tagSets = append(w.tagSets, w.now())
 		}

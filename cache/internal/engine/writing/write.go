@@ -216,7 +216,9 @@ func (wr *Writer) finish(ctx context.Context, w *write, sent int64) {
 	case store.Applied(err):
 		w.err = err
 		w.outcome = stored
-		if wr.cacheInvalidated(w) {
+		// The only copy was written with the latest epoch, so that InvalidateAll was concurrent. Writing it again could
+		// bring back a value that has been taken.
+		if wr.cacheInvalidated(w) && !wr.Kind.OnlyCopies {
 			w.outcome = refused
 		}
 

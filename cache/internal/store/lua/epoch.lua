@@ -18,9 +18,10 @@ if mode == 'read' and current then return {current, t, ''} end
 
 local epoch = math.max((current or 0) + 1, seen + 1, t)
 -- A multiple of 256 means that no earlier InvalidateAll is known, so format 1 entries, which have no epoch, are valid.
-if mode ~= 'all' and (current or passive) then
-  epoch = math.max(current or 256, seen)
-elseif mode == 'read' and absent and seen == 0 then
+local unknown = passive and seen <= 256 or mode == 'read' and absent and seen == 0
+if mode ~= 'all' and (current or passive and not unknown) then
+  epoch = math.max(current or 0, seen)
+elseif mode ~= 'all' and unknown then
   epoch = epoch + 256 - epoch % 256
 elseif epoch % 256 == 0 then
   epoch = epoch + 1

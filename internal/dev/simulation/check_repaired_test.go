@@ -1,0 +1,117 @@
+package simulation
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/go-nearside/nearside/cache"
+)
+
+// Repaired: when Redis goes back in time, a cache is invalidated only if no process can replay the difference. Fresh
+// checks that one of the two happens.
+
+// repairGrace is how long a process waits before it invalidates a cache that it cannot replay.
+const repairGrace = 3 * time.Second
+
+// giveUp records that a process has invalidated a cache in place of a replay.
+type giveUp struct {
+	process *process
+	cache   cacheName
+	at      time.Duration
+}
+
+// giveUpLog is a log handler that records those.
+type giveUpLog struct {
+	slog.Handler
+	p     *process
+	cache cacheName
+}
+
+func (giveUpLog) Enabled(context.Context, slog.Level) bool { return true }
+
+func (l giveUpLog) WithAttrs(attrs []slog.Attr) slog.Handler {
+	for _, attr := range attrs {
+		if attr.Key == "cache" {
+			l.cache = cacheName(attr.Value.String())
+		}
+	}
+	l.Handler = l.Handler.WithAttrs(attrs)
+	return l
+}
+
+func (l giveUpLog) Handle(ctx context.Context, r slog.Record) error {
+	w := l.p.w
+	if strings.Contains(r.Message, "this cache is invalidated") || strings.Contains(r.Message, "this cache is emptied") {
+		w.locked(func() {
+			w.giveUps = append(w.giveUps, giveUp{l.p, l.cache, w.now()})
+			w.events = append(w.events, event{w.now(), l.p.name, "cannot replay " + string(l.cache) + ", and invalidates it"})
+		})
+	}
+	return l.Handler.Handle(ctx, r)
+}
+
+// checkGiveUps checks each of them, and returns it as a call of InvalidateAll for the other invariants.
+func (k *checker) checkGiveUps() (calls []*call) {
+	for _, g := range k.giveUps {
+		c := &call{span: span{g.at, g.at + writeTrips*k.config.roundTrip()}, process: g.process, action: invalidateAll, cache: g.cache, implicit: true}
+		if !k.connected(g.process, c.span) {
+			c.err = cache.ErrUnconfirmed
+		}
+		calls = append(calls, c)
+
+		switch {
+		case g.cache == values && k.config.Access != cache.GrantsAccess:
+			k.failCall("Repaired: emptied", c, "was made by the library, although the values do not grant access")
+		case !slices.ContainsFunc(k.faults, func(f *step) bool { return k.mayNeedGiveUp(f, g) }):
+			k.failCall("Repaired: needless invalidation", c, "was made by the library, although every loss could be replayed")
+		}
+	}
+	return calls
+}
+
+// wentBack reports whether a fault restores earlier data.
+func (s *step) wentBack() bool { return s.loss > 0 && s.loss != everything }
+
+// mayNeedGiveUp reports whether a fault has restored data for which no process can have promised a replay in time.
+func (k *checker) mayNeedGiveUp(f *step, g giveUp) bool {
+	if !f.wentBack() || f.end() > g.at {
+		return false
+	}
+	sinceMark := span{f.at - f.loss - 2*k.config.Heartbeat, g.at}
+	disturbed := func(p *process) bool {
+		return k.faultDuring(sinceMark, func(other *step) bool { return other != f && (p.separates(other) || other.losesData()) })
+	}
+	// A write that fails, or races with a subscription, can leave a gap in the sequence numbers.
+	mayHaveGap := slices.ContainsFunc(k.calls, func(c *call) bool {
+		return !c.isRead() && c.overlaps(span{sinceMark.start - 3*k.config.Heartbeat, f.at}) && (c.err != nil || c.start < startup)
+	})
+	return mayHaveGap || !slices.ContainsFunc(k.processes, func(p *process) bool {
+		return p.life.start+startup < sinceMark.start && !disturbed(p) && !disturbed(g.process)
+	})
+}
+
+// repairedByGiveUp returns when the suspect's cache must have been replayed or invalidated, even if no process that
+// knew of its invalidation is left.
+func (s *suspect) repairedByGiveUp() time.Duration {
+	name, earliest := s.origin.cache, everything
+	mayBeInvalidated := name.hasLoader() || name == values && s.config.Access == cache.GrantsAccess
+	if !mayBeInvalidated || !s.config.hasBus() || s.invalidation.call.action == replace || !s.invalidation.call.confirmed() {
+		return everything
+	}
+	for _, f := range s.faults {
+		// The marks must show the loss, and nothing else may interrupt the repair.
+		marked := span{f.at - 3*s.config.Heartbeat, f.at}
+		repaired := f.end() + 2*recovery + repairGrace
+		alone := !s.faultDuring(span{min(marked.start, f.at-f.loss), max(repaired, s.call.end)}, func(other *step) bool {
+			return other != f && !other.affectsDatabase() && (other.action != kill || other.end() > marked.start)
+		})
+		hadMarks := f.at-f.loss > startup
+		if f.wentBack() && f.loss > marked.length() && f.lossSpan().overlaps(s.invalidation.call.span) && alone && hadMarks {
+			earliest = min(earliest, repaired)
+		}
+	}
+	return earliest
+}

@@ -1,0 +1,97 @@
+package simulation
+
+import (
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// The checker knows what Redis held for each key of the cache values, and what each fault changed. An exception can
+// therefore require that its cause has really occurred, for that key.
+
+const (
+	valuesEpochKey = "nearside:c:values"
+	tagSetKey      = "nearside:s:tags"
+)
+
+// holding is the value that Redis had for a key from a time on.
+type holding struct {
+	from   time.Duration
+	origin *origin // nil if it had none
+
+	// These describe the command that made the change. by is nil for a fault.
+	by   *process
+	sent time.Duration
+}
+
+func (c *config) redisKey(name cacheName, key int) string {
+	return "nearside:c:" + string(name) + ":" + c.encodedKey(key)
+}
+
+var originField = regexp.MustCompile(`"Origin":(\d+)`)
+
+// observeValues records the changes of the cache values. It requires w.mu.
+func (w *world) observeValues(by *process, sent time.Duration) {
+	if !slices.Contains(w.config.Caches, values) {
+		return
+	}
+	for key := range w.config.Keys {
+		h := holding{from: w.now(), by: by, sent: sent}
+		text, _ := w.server.data.Get(w.config.redisKey(values, key))
+		if match := originField.FindStringSubmatch(text); match != nil {
+			h.origin = w.origins[must1(strconv.Atoi(match[1]))-firstOrigin]
+		}
+		if earlier := w.holdings[key]; len(earlier) == 0 || earlier[len(earlier)-1].origin != h.origin {
+			w.holdings[key] = append(earlier, h)
+		}
+	}
+}
+
+// touchesValues reports whether a command names a key of the cache values.
+func touchesValues(args []string) bool {
+	return slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, valuesEpochKey+":") })
+}
+
+// observeFault records the keys that differ from those before a fault. It requires w.mu.
+func (w *world) observeFault(f *step, before snapshot) {
+	w.changed[f] = map[string]bool{}
+	after := w.server.snapshot()
+	for _, pair := range [][2]snapshot{{before, after}, {after, before}} {
+		for _, key := range pair[0] {
+			if !slices.ContainsFunc(pair[1], key.equals) {
+				w.changed[f][key.name] = true
+			}
+		}
+	}
+	w.observeValues(nil, 0)
+}
+
+func (k storedKey) equals(other storedKey) bool {
+	return k.name == other.name && k.text == other.text && maps.Equal(k.members, other.members)
+}
+
+// heldThroughout returns the value that Redis had for a key during all of a span, or nil.
+func (h *history) heldThroughout(key int, during span) (held *origin) {
+	for _, each := range h.holdings[key] {
+		switch {
+		case each.from < during.start:
+			held = each.origin
+		case each.from <= during.end:
+			return nil
+		}
+	}
+	return held
+}
+
+// removals returns the changes that have left a key without a value during a span.
+func (h *history) removals(key int, during span) (all []holding) {
+	for _, each := range h.holdings[key] {
+		if each.origin == nil && during.overlaps(span{each.from, each.from}) {
+			all = append(all, each)
+		}
+	}
+	return all
+}
