@@ -220,6 +220,9 @@ var errNoWrite = option.Refuse("write", "nil", "must be a function that commits 
 // the value of a later one. After ErrUnpublished, the value is stored but other processes were not
 // notified.
 //
+// In an authoritative cache, a failed Set removes nothing. After ErrUnknown, the key has the previous value
+// or the new one, and after ErrUnavailable the previous one.
+//
 // Under [Bypass], Set invalidates the key instead of storing the value.
 func (c *Cache[K, V]) Set(ctx context.Context, key K, value V) error {
 	return c.keyed.set(ctx, newRow(c.keyed.own(key), value))
@@ -280,7 +283,7 @@ func (c *Cache[K, V]) Invalidate(ctx context.Context, keys ...K) error {
 //
 // Errors and cancellation behave as for Invalidate. After ErrUnconfirmed, this process bypasses Redis
 // for the whole cache until a retry succeeds. If Redis is out of memory, no process can use it for
-// this cache until it has room again.
+// this cache until it has room again, unless the cache is authoritative.
 func (c *Cache[K, V]) InvalidateAll(ctx context.Context) error { return c.core.invalidateAll(ctx) }
 
 // InvalidateText invalidates a key given in its encoded form; see [Untyped].

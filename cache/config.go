@@ -47,7 +47,7 @@ type Config struct {
 	LocalBytes int64
 
 	// Heartbeat is the interval at which the process verifies its pub/sub subscription. After three missed
-	// heartbeats, it clears its local tiers.
+	// heartbeats, it clears its local tiers. As often, it checks whether Redis has gone back to older data.
 	//
 	// Default: 500ms. Range: 10ms to 1 minute. Off: no bus; LocalTTL bounds staleness.
 	Heartbeat time.Duration

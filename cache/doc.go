@@ -26,9 +26,9 @@
 //
 // # Other kinds of data
 //
-// [Authoritative] is the policy for sessions and one-time codes, which use [Cache.Add], [Cache.Replace]
-// and [Cache.Take]. [Policy].LocalOnly caches objects that cannot be encoded. See
-// https://github.com/go-nearside/nearside/blob/main/docs/data.md.
+// [Granting] is the policy for sessions and one-time codes, and [Denying] for revoked tokens. They use
+// [Cache.Add], [Cache.Replace] and [Cache.Take]. [Policy].LocalOnly caches objects that cannot be encoded.
+// See https://github.com/go-nearside/nearside/blob/main/docs/data.md.
 //
 // # Permissions
 //

@@ -31,8 +31,8 @@ var (
 	// ErrBadKey means that a key is empty, longer than MaxKeyBytes or cannot be encoded.
 	ErrBadKey = keys.ErrBadKey
 
-	// ErrCodec means that a value could not be encoded, or that an authoritative cache cannot read the
-	// stored one.
+	// ErrCodec means that a value could not be encoded, or that an authoritative cache cannot decode the
+	// stored one. With DeniesAccess, that includes a value of another type, codec or Policy.Schema.
 	ErrCodec = base.ErrCodec
 
 	// ErrUnconfirmed means that Redis did not confirm a delete, so other processes may serve the old
@@ -40,12 +40,14 @@ var (
 	// during Close, so callers need not retry.
 	//
 	// [Stats].UnconfirmedKeys counts pending deletes. More than 100,000 in one cache are replaced by an
-	// InvalidateAll. If the error also wraps ErrClosed, the delete was not sent and will not be retried.
+	// InvalidateAll, except in an authoritative cache, which does not retry further ones. If the error
+	// also wraps ErrClosed, the delete was not sent and will not be retried.
 	ErrUnconfirmed = pending.ErrUnconfirmed
 
 	// ErrNotKept means that Set did not store its value, because Redis rejected it (usually when full or
 	// read-only) or the key was written or invalidated concurrently. The previous entry is deleted unless
-	// it has a higher version. Add and Replace also return it, and then leave the previous entry.
+	// it has a higher version or the cache is authoritative. Add and Replace also return it, and then leave
+	// the previous entry.
 	ErrNotKept = base.ErrNotKept
 
 	// ErrOverloaded reports that a load was shed because the queue for [Config].MaxLoads is not
@@ -58,12 +60,14 @@ var (
 	ErrNested = base.ErrNested
 
 	// ErrUnavailable means that Redis is unavailable and Policy.Fallback forbids calling the loader. From
-	// Add, Replace and Take, it means that Redis is unavailable or refuses writes, and nothing has changed.
+	// Add, Replace, Take and the Set of an authoritative cache, it means that Redis is unavailable or refuses
+	// writes, and nothing has changed.
 	ErrUnavailable = base.ErrUnavailable
 
-	// ErrUnknown means that Add, Replace or Take got no reply, so its change may or may not have been
-	// applied. It is not retried. Redis rejects a command that arrives after Config.WriteBudget, or on a
-	// cluster a minute later.
+	// ErrUnknown means that Add, Replace, Take or the Set of an authoritative cache got no reply, so its
+	// change may or may not have been applied. It is not retried, and Redis rejects a command that arrives
+	// after Config.WriteBudget. It also means that Policy.WaitReplicas or WaitAOF was not met in time, so
+	// Redis may lose a change that it has applied.
 	ErrUnknown = base.ErrUnknown
 
 	// ErrUnpublished means that Redis applied a change but did not publish the invalidation, usually

@@ -35,10 +35,10 @@ type logins struct {
 
 func newLogins(client *cache.Client, accounts *accounts, send sendFunc) (_ *logins, err error) {
 	l := &logins{accounts: accounts, send: send}
-	if l.codes, err = cache.New[string, Key](client, "login-code", nil, cache.Authoritative(codeTTL)); err != nil {
+	if l.codes, err = cache.New[string, Key](client, "login-code", nil, cache.Granting(codeTTL)); err != nil {
 		return nil, err
 	}
-	l.sessions, err = cache.New[string, Session](client, "session", nil, cache.Authoritative(sessionTTL))
+	l.sessions, err = cache.New[string, Session](client, "session", nil, cache.Granting(sessionTTL))
 	return l, err
 }
 

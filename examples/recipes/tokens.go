@@ -17,7 +17,7 @@ type Session struct{ UserID int64 }
 type Sessions = cache.Cache[string, Session]
 
 func newSessions(client *cache.Client) (*Sessions, error) {
-	return cache.New[string, Session](client, "session", nil, cache.Authoritative(24*time.Hour))
+	return cache.New[string, Session](client, "session", nil, cache.Granting(24*time.Hour))
 }
 
 // logIn is called once the user's password has been checked.

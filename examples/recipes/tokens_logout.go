@@ -25,7 +25,7 @@ type passwordLogins struct {
 }
 
 func newPasswordLogins(client *cache.Client, db *pgxpool.Pool, matches func(hash, password string) bool) (*passwordLogins, error) {
-	sessions, err := cache.New[string, Login](client, "login", nil, cache.Authoritative(24*time.Hour))
+	sessions, err := cache.New[string, Login](client, "login", nil, cache.Granting(24*time.Hour))
 	if err != nil {
 		return nil, err
 	}

@@ -83,6 +83,37 @@ func TestRevocation_OutlastsTheLeeway(t *testing.T) {
 	}
 }
 
+func TestChangingList_KeepsRevocationsAcrossThreeReleases(t *testing.T) {
+	server, ctx, expires := redistest.Start(t), t.Context(), time.Now().Add(time.Hour)
+	first, err := newRevoked(openClient(t, server))
+	must(t, err)
+	client := openClient(t, server)
+	old, err := newRevoked(client)
+	must(t, err)
+	second, err := newChangingList(client, old)
+	must(t, err)
+	third, err := cache.New[string, Revocation](openClient(t, server), "revoked-2", nil, first.Policy())
+	must(t, err)
+
+	must(t, revoke(ctx, first, "by the first", expires))
+	must(t, second.revoke(ctx, "by the second", Revocation{"stolen"}, expires))
+	must(t, third.Set(ctx, "by the third", Revocation{"stolen"}))
+	for _, id := range []string{"by the first", "by the second", "by the third", "valid"} {
+		if allowed := second.isAllowed(ctx, id); allowed != (id == "valid") {
+			t.Errorf("the second release allows the token %q: %v", id, allowed)
+		}
+	}
+	if r, err := third.Get(ctx, "by the second"); err != nil || r.Reason != "stolen" || isAllowed(ctx, first, "by the second") {
+		t.Errorf("another release misses a revocation by the second: %+v, %v", r, err)
+	}
+
+	sameName, err := cache.New[string, Revocation](openClient(t, server), "revoked", nil, first.Policy())
+	must(t, err)
+	if _, err := sameName.Get(ctx, "by the first"); !errors.Is(err, cache.ErrCodec) {
+		t.Errorf("a new type under the old name: got %v, want ErrCodec", err)
+	}
+}
+
 func openRotating(t *testing.T, client *cache.Client) *rotatingSessions {
 	sessions, err := newSessions(client)
 	must(t, err)

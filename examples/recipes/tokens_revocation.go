@@ -18,7 +18,7 @@ type Revoked = cache.Cache[string, bool]
 
 func newRevoked(client *cache.Client) (*Revoked, error) {
 	// The issuer's clock may be ahead, which is a second skew.
-	return cache.New[string, bool](client, "revoked", nil, cache.Authoritative(tokenLifetime+leeway+2*clockSkew))
+	return cache.New[string, bool](client, "revoked", nil, cache.Denying(tokenLifetime+leeway+2*clockSkew))
 }
 
 func revoke(ctx context.Context, revoked *Revoked, tokenID string, expires time.Time) error {

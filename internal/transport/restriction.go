@@ -18,7 +18,7 @@ var (
 	NoScriptTime = Restriction{true, "Redis does not allow TIME in scripts",
 		"caches cannot use Redis, locks fail and rate limits use their fallback policy", "use a server or service tier that allows it"}
 	NoScriptInfo = Restriction{false, "Redis does not allow INFO in scripts",
-		"every reconnect counts as a failover, and a failover that keeps connections open goes unnoticed", "grant +info if possible; otherwise the TTL bounds staleness after such a failover"}
+		"every reconnect counts as a failover, and a failover that keeps connections open can go unnoticed", "grant +info if possible; otherwise the TTL bounds staleness after such a failover"}
 	NoScriptPublish = Restriction{false, "Redis does not let scripts publish to the bus",
 		"messages follow in a second round trip, and are lost if the writer dies in between", "choose a Policy.LocalTTL that is acceptable in that case"}
 	NoPubSub = Restriction{true, "the server or its proxy does not support pub/sub",

@@ -21,7 +21,8 @@
 //	  - The holder renews its lease during the load, and releases it if there is nothing to store.
 //	  - The result of a revoked lease goes only to the readers that waited for it; see redis_handoff.go.
 //
-// Conditional writes use a compare-and-set instead of a lease; see swap.go.
+// Conditional writes use a compare-and-set instead of a lease, and the Set of an authoritative cache is the same swap
+// without a condition; see swap.go.
 //
 // # Lost replies
 //
@@ -32,7 +33,8 @@
 // # Time
 //
 // All times in a Redis entry are the server's. Package servertime derives bounds for the server's clock from the
-// replies of scripts and heartbeats, and an entry is fresh only if it is fresh at both bounds.
+// replies of scripts and heartbeats, and an entry is fresh only if it is fresh at both bounds. Redis itself decides
+// whether an authoritative value has expired; see redis_expiry.go.
 //
 // frame.go and frame_compact.go define the layout of an entry. The scripts in lua/ use the same offsets, which
 // the tests verify.
