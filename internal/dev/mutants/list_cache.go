@@ -78,7 +78,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "entries count as fresh while the server's time is unknown",
-		edits: []edit{{"cache/internal/store/redis_read.go", "return l.ServerTime.Known && l.frame.LoadedAt", "return !l.ServerTime.Known || l.frame.LoadedAt"}},
+		edits: []edit{{"cache/internal/store/redis_read.go", "return l.unexpired() && ", "return !l.ServerTime.Known || l.unexpired() && "}},
 		test:  "TestRule10_UnknownServerTimeIsNotGuessed$",
 	},
 	{
@@ -125,8 +125,8 @@ var cacheMutants = []mutant{
 	{
 		name: "an epoch is announced before it is copied",
 		edits: []edit{
-			{"cache/internal/store/redis_epoch_copies.go", "send, mode, false)", "send, mode, true)"},
-			{"cache/internal/store/redis_epoch_copies.go", "epochRestore, true)", "epochRestore, false)"},
+			{"cache/internal/store/redis_epoch_copies.go", "send, mode, message{})", "send, mode, s.allMessage(0))"},
+			{"cache/internal/store/redis_epoch_copies.go", "epochRestore, s.allMessage(detail))", "epochRestore, func(int64) message { return message{} }(detail))"},
 		},
 		test: "TestInvalidateAll_ReachesProcessThatReadsEpochCopies$",
 	},
@@ -192,7 +192,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "one denied key prevents the deletion of its batch",
-		edits: []edit{{"cache/internal/store/redis_delete.go", "if len(commands) < len(physical) && ", "if false && "}},
+		edits: []edit{{"cache/internal/store/redis_delete.go", "if len(commands) < len(all) && ", "if false && "}},
 		test:  "TestPermissions_DeniedKeyDoesNotBlockOtherDeletes$",
 	},
 	{
@@ -255,12 +255,12 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "only copy: a delayed delete removes later values",
-		edits: []edit{{"cache/internal/store/lua/delete.lua", "if not (cutoff and spares(header(key), cutoff)) then", "if true then"}},
+		edits: []edit{{"cache/internal/store/lua/delete.lua", "if cutoff and spares(", "if false and spares("}},
 		test:  "TestReplay_SparesValues",
 	},
 	{
 		name:  "only copy: a replay spares earlier values",
-		edits: []edit{{"cache/internal/store/lua/prelude.lua", " and read64(head, 9) > time", ""}},
+		edits: []edit{{"cache/internal/store/lua/delete.lua", "return written > cutoff and", "return written > 0 and"}},
 		test:  "TestReplay_RemovesValues",
 	},
 	{

@@ -51,7 +51,7 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "dependencies: a copy outlives its inner entry",
-		edits: []edit{{"cache/internal/engine/tiers/copies.go", "min(expires, inner.Until())", "expires"}},
+		edits: []edit{{"cache/internal/engine/tiers/copies.go", "inner one does\n\t\texpires = max(life.From, min(expires, inner.Until()))", "inner one does"}},
 		test:  "TestDependencies_OuterEntryEndsWithTheInnerOne$",
 	},
 	{
@@ -76,13 +76,8 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: a set value is hidden while its repair is pending",
-		edits: []edit{{"cache/internal/engine/reading/read.go", ", need.mayProbe() && r.maySpareSetValue(ops)", ""}},
+		edits: []edit{{"cache/internal/store/redis_read.go", " && !r.Cutoff.spares(&r.frame) {", " {"}},
 		test:  "TestRepair_SetValuesStayReadableWhileItIsPending$",
-	},
-	{
-		name:  "repair: that of a whole cache causes the next one",
-		edits: []edit{{"cache/internal/pending/replay.go", "q.recent.forgetHeard(everything)", ""}},
-		test:  "TestRepair_OfAWholeCacheIsNotRepeatedAtEveryReconnection$",
 	},
 	{
 		name:  "nested: the lag limit of an inner entry is not passed on",
@@ -106,42 +101,62 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: subscribers forget what they hear",
-		edits: []edit{{"cache/internal/engine/tiers/invalidate.go", "if t.mayHaveLoadedValues() {", "if false {"}},
+		edits: []edit{{"cache/internal/engine/tiers/invalidate.go", "if !useless {", "if !useless && false {"}},
 	},
 	{
 		name:  "repair: every subscriber repeats every delete",
-		edits: []edit{{"cache/internal/pending/replay.go", "r.shared && covered", "false && covered"}},
+		edits: []edit{{"cache/internal/pending/replay.go", "r.shared && r.cutoff.Server <=", "false && r.cutoff.Server <="}},
 		test:  "TestRepair_SubscribersTakeTurns_Long$",
 	},
 	{
 		name:  "repair: a value that was set is deleted",
-		edits: []edit{{"cache/internal/pending/replay.go", "r.cutoff = store.OnlyLoaded", "r.cutoff = store.Unlimited"}},
-		test:  "TestRepair_WithoutALoaderDeletesOnlyFetchedValues$",
+		edits: []edit{{"cache/internal/pending/replay.go", "Server: removed.At, Replayed", "Server: store.Unlimited.Server, Replayed"}},
+		test:  "TestRollback_CompleteSnapshotKeepsTheValuesOfAStubLoader$",
 	},
 	{
-		name:  "repair: a stub counts as a loader",
+		name:  "audit: a stub counts as a loader",
 		edits: []edit{{"cache/internal/engine/loading/blank.go", "!isBlank(c.Values.Of(result.Row), maxBlankDepth)", "true"}},
-		test:  "TestReplay_SparesValuesAfterEveryKindOfInvalidation_Long$",
-	},
-	{
-		name:  "repair: a loader that works counts as a stub",
-		edits: []edit{{"cache/internal/engine/loading/classify.go", "c.tiers.NoteReloadable()", ""}},
-		test:  "TestRepair_DeletesValuesThatWereSetIfTheLoaderWorks$",
+		test:  "TestAudit_KeepsValuesThatAStubLoaderCannotReplace$",
 	},
 	{
 		name:  "repair: a subscriber does not restore the epoch",
-		edits: []edit{{"cache/internal/engine/tiers/invalidate.go", "t.Client.Work.Go(v.rememberEpoch)", ""}},
+		edits: []edit{{"cache/internal/engine/tiers/invalidate.go", "t.Validity.Epochs.Observe(uint64(removed.At))", ""}, {"cache/internal/engine/tiers/invalidate.go", "t.Pending.Heard(\"\", removed)", ""}},
 		test:  "TestRepair_SubscriberRepeatsEveryKindOfInvalidation$",
 	},
 	{
 		name:  "repair: an overflow forgets keys",
-		edits: []edit{{"cache/internal/pending/replay.go", "writes = map[string]recentWrite{everything: {heardAt: now}}", ""}},
-		test:  "TestReplay_RemembersDistinctKeysAndInvalidatesEverythingOnOverflow$",
+		edits: []edit{{"cache/failover.go", "wentBack && !overflowed && ", "wentBack && "}},
+		test:  "TestRollback_MoreRemovalsThanAreRememberedInvalidate$",
+	},
+	{
+		name:  "repair: a new process invalidates what an older one has replayed",
+		edits: []edit{{"cache/failover.go", "loss.Record(c.lifetime, rollback.Replayed, cache.Name)", "_ = cache"}},
+		test:  "TestRollback_NewProcessLeavesTheRepairToAnOlderOne$",
+	},
+	{
+		name:  "repair: a denying cache is emptied",
+		edits: []edit{{"cache/failover.go", "case c.Kind.Grants:", "case c.Kind.Grants, c.Kind.Denies:"}},
+		test:  "TestRollback_BeyondTheReplayEachCacheFailsInItsOwnWay$",
+	},
+	{
+		name:  "authoritative: an initial epoch counts as a floor",
+		edits: []edit{{"cache/internal/store/redis_floor.go", "if isInitialEpoch(epoch) {", "if false {"}},
+		test:  "TestAuthoritative_LostEpochInvalidatesNothing$",
+	},
+	{
+		name:  "authoritative: a late delete is applied",
+		edits: []edit{{"cache/internal/store/lua/delete.lua", "deadline > 0 and t > deadline", "false"}},
+		test:  "TestAuthoritative_LateCommandsAreRefusedOnACluster$",
+	},
+	{
+		name:  "authoritative: unconfirmed keys overflow into InvalidateAll",
+		edits: []edit{{"cache/internal/pending/unconfirmed.go", "case full && q.Authoritative:", "case false:"}},
+		test:  "TestAuthoritative_FailuresInOneProcessAffectNoOtherKey$",
 	},
 	{
 		name:  "repair: the restart of a cluster master goes unnoticed",
-		edits: []edit{{"internal/transport/restarts.go", "w.runIDs[addr] != id", "false"}},
-		test:  "TestRepair_AfterAnIdleClusterMasterRestarts$",
+		edits: []edit{{"cache/internal/rollback/primary.go", "loss = p.newLoss(WentBack, w.timeOf(r.stored))", "return loss, false"}},
+		test:  "TestRollback_OfAClusterNodeThatRestartsAtANewAddress$",
 	},
 	{
 		name:  "context: a lock allows local hits",

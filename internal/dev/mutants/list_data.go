@@ -49,7 +49,7 @@ var dataMutants = []mutant{
 	},
 	{
 		name:  "data: a Take is not replayed",
-		edits: []edit{{"cache/internal/engine/writing/swap.go", "s.tiers.Pending.Confirm(c.address.Physical, c.sequence, swap.ReplayCutoff)", ""}},
+		edits: []edit{{"cache/internal/engine/writing/swap.go", "s.tiers.Pending.Confirm(c.address.Physical, c.sequence, swap.Removal)", ""}},
 		test:  "TestTake_IsReplayed",
 	},
 	{
@@ -58,7 +58,7 @@ var dataMutants = []mutant{
 	},
 	{
 		name:  "data: a Replace counts as a new write",
-		edits: []edit{{"cache/internal/store/swap.go", "s.Entry != nil && !s.yieldsToWriter()", "false"}},
+		edits: []edit{{"cache/internal/store/swap.go", "s.Entry != nil && !s.Overwrites && !s.yieldsToWriter()", "false"}},
 		test:  "TestReplace_DoesNotCancel",
 	},
 	{

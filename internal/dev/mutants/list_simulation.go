@@ -35,11 +35,11 @@ var simulationMutants = []mutant{
 	},
 	{
 		name:  "message before delete",
-		edits: []edit{{"cache/internal/store/redis_delete.go", "\t\tcommands = append(commands, deleteScript.CommandOf(ctx, physical[from:to], args...))\n", "\t\t_ = s.redis.Write.Do(ctx, transport.NewCommand(ctx, \"publish\", m.Channel, m.Payload))\n\t\tcommands = append(commands, deleteScript.CommandOf(ctx, physical[from:to], \"\", \"\"))\n"}},
+		edits: []edit{{"cache/internal/store/redis_delete.go", "\targs := []string{m.Channel, m.Payload, deadline, forceWrite}\n", "\t_ = s.redis.Write.Do(ctx, transport.NewCommand(ctx, \"publish\", m.Channel, m.Payload))\n\targs := []string{\"\", m.Payload, deadline, forceWrite}\n"}},
 	},
 	{
 		name:  "no message",
-		edits: []edit{{"cache/internal/store/lua/delete.lua", "return {1, t, publish(ARGV[1], ARGV[2])}", "return {1, t, ''}"}},
+		edits: []edit{{"cache/internal/store/lua/delete.lua", "return report(1, t, ARGV[1], ", "return report(1, t, '', "}},
 	},
 	{
 		name: "a write publishes no message",
@@ -63,7 +63,7 @@ var simulationMutants = []mutant{
 	{
 		name: "a late Set is stored under the lease of any writer",
 		edits: []edit{
-			{"cache/internal/store/lua/fill_timed.lua", "if writtenAfter(head, began) then return refuse(4) end", ""},
+			{"cache/internal/store/lua/fill_timed.lua", "if writtenAt(head) > began then return refuse(4) end", ""},
 			{"cache/internal/store/lua/fill_timed.lua", "if head and read64(head, 9) > began then return refuse(0) end", ""},
 			{"cache/internal/store/lua/fill_timed.lua", " or t - began >= tonumber(ARGV[10]) then return refuse(0) end", " then return refuse(head and 4 or 0) end"},
 			{"cache/internal/store/lua/fill_timed.lua", "lease = string.sub(head, 73, 96)", ""},

@@ -9,7 +9,7 @@ var transportMutants = []mutant{
 	},
 	{
 		name:  "nothing is replayed after a failover",
-		edits: []edit{{"cache/internal/pending/replay.go", "if len(records) == 0 {", "if true {"}},
+		edits: []edit{{"cache/internal/pending/replay.go", "if len(lost) == 0 {", "if true {"}},
 		test:  "TestReplay_FailoverThatLosesADelete/Invalidate$",
 	},
 	{
@@ -29,7 +29,7 @@ var transportMutants = []mutant{
 	},
 	{
 		name:  "pending deletes wait for their next interval after an outage",
-		edits: []edit{{"cache/internal/pending/retry.go", "ticker.Reset(delay)", "_ = delay"}},
+		edits: []edit{{"cache/internal/pending/retry.go", "ticker.Reset(delay)\n\t\t\tcontinue", "continue"}},
 		test:  "TestRetry_ResumesWhenBreakerCloses$", in: "./cache/internal/pending",
 	},
 	{
@@ -111,6 +111,6 @@ var transportMutants = []mutant{
 	},
 	{
 		name:  "a Set is replayed as an unconditional delete",
-		edits: []edit{{"cache/internal/pending/replay.go", "r.cutoff.Server = w.cutoff", "r.cutoff = store.Unlimited"}},
+		edits: []edit{{"cache/internal/pending/replay.go", "records[removed.key] = r\n", "r.cutoff = store.Unlimited\n\t\trecords[removed.key] = r\n"}},
 	},
 }

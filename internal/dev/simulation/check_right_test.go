@@ -168,15 +168,13 @@ func (k *checker) timedOut(c *call) bool {
 	return !k.healthy(c.span) && c.length() >= k.policy.LoadTimeout*9/10
 }
 
-// couldNotRead reports whether a call of the cache values has met an error, or a pending delete of a key.
+// couldNotRead reports whether a call of the cache values has met an error, or its own unconfirmed delete of a key.
 func (k *checker) couldNotRead(c *call, key int) bool {
-	if c.process.sawErrors(c.span) {
+	if c.sawError {
 		return true
 	}
 	return c.deletePending && k.writesDuring(values, key, span{0, c.end}, func(other *call) bool {
-		retried := other.process == c.process && !other.confirmed()
-		_, replayed := k.replayed(other, c.end)
-		return retried || replayed
+		return other.process == c.process && !other.confirmed() && c.start < k.recovered(c.process, other.end)
 	})
 }
 

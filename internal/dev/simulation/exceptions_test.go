@@ -298,14 +298,9 @@ var lossExceptions = []exception{
 	{"Redis lost the value", func(s *suspect) bool {
 		return slices.ContainsFunc(s.faults, func(f *step) bool {
 			lostEntry := !s.held && s.changed[f][s.config.redisKey(values, s.key)]
-			return (lostEntry || s.lostValidity(f)) && f.end() > s.origin.start && f.at < s.call.end
-		})
-	}},
-	{"Set after a lost epoch or tag number", func(s *suspect) bool {
-		return slices.ContainsFunc(s.faults, func(f *step) bool {
-			lostInvalidation := s.changed[f][valuesEpochKey] && f.wentBack() || s.config.tagged(values) && s.changed[f][tagSetKey] && f.wentBack()
-			return lostInvalidation && f.at < s.origin.end && (s.origin.start < s.allRecovered(f) || !s.config.hasBus())
-		})
+			afterWrite := f.end() > s.origin.start && f.at < s.call.end
+			return (lostEntry || s.lostValidity(f)) && afterWrite
+		}) || !s.config.Authoritative && s.writtenWhileBehind()
 	}},
 	{"Update that lost its lease", func(s *suspect) bool {
 		return !s.held && slices.ContainsFunc(s.competing(s.origin, s.call), func(o *origin) bool {
@@ -329,6 +324,17 @@ func (s *suspect) lostValidity(f *step) bool {
 	return changed && !s.config.Authoritative
 }
 
+// writtenWhileBehind reports whether the suspect's value was written under an epoch or tag number to which Redis had gone
+// back. A process that knows the later one rejects the value, and restores that.
+func (s *suspect) writtenWhileBehind() bool {
+	return slices.ContainsFunc(s.competing(s.origin, s.call), func(o *origin) bool { return slices.ContainsFunc(s.behind, o.overlaps) })
+}
+
+// writtenBeforeRepair reports whether the suspect's value was written after a fault, but before every process had noticed it.
+func (s *suspect) writtenBeforeRepair(f *step) bool {
+	return f.at < s.origin.end && (s.origin.start < s.allRecovered(f) || !s.config.hasBus())
+}
+
 // allRecovered returns when every process has recovered from a fault.
 func (k *checker) allRecovered(f *step) time.Duration {
 	at := f.end()
@@ -341,14 +347,31 @@ func (k *checker) allRecovered(f *step) time.Duration {
 // repeatedAfterWrite reports whether the invalidation of a cache or tag may have been retried or replayed after the
 // suspect's value was written.
 func (s *suspect) repeatedAfterWrite(c *call) bool {
-	at, lost := s.replayed(c, s.call.end)
-	replayedTag := lost && c.action == invalidateTags
-	for _, f := range s.faults {
-		if replayedTag && f.loss > 0 && f.at < s.call.end { // subscribers replay tags too
-			at = max(at, s.allRecovered(f))
+	if !s.mayAffect(c, s.origin, s.call) {
+		return false
+	}
+	applied, record := c.end, valuesEpochKey
+	if !c.confirmed() {
+		applied = s.recovered(c.process, c.end)
+	}
+	if c.action == invalidateTags {
+		record = tagSetKey
+	}
+	retried := !c.confirmed() && applied > s.origin.start
+	return retried || slices.ContainsFunc(s.faults, func(f *step) bool {
+		lost := f.wentBack() && s.changed[f][record] && f.at-f.loss <= max(applied, s.replayedBefore(c, f))
+		return lost && s.writtenBeforeRepair(f) && (c.action == invalidateTags || s.writtenWhileBehind())
+	})
+}
+
+// replayedBefore returns by when earlier faults have made processes repeat a call.
+func (k *checker) replayedBefore(c *call, f *step) (at time.Duration) {
+	for _, earlier := range k.faults {
+		if earlier.at < f.at && earlier.losesData() && earlier.at-earlier.loss <= max(at, k.lastEffect(c)) {
+			at = k.allRecovered(earlier)
 		}
 	}
-	return (!c.confirmed() || replayedTag) && at > s.origin.start
+	return at
 }
 
 // removedLate reports whether an earlier call on the suspect's key may have deleted its value.

@@ -23,6 +23,7 @@ type history struct {
 	tagSets       []time.Duration           // when Redis created the set of invalidated tags
 	holdings      map[int][]holding         // by key of the cache values
 	changed       map[*step]map[string]bool // the Redis keys that each fault has changed
+	behind        []span                    // when Redis had an older epoch or tag number than it had had before
 	giveUps       []giveUp
 	mismatches    []mismatch
 	events        []event
@@ -53,6 +54,7 @@ type call struct {
 	background bool          // it is a nested read caused by a refresh or an audit
 
 	implicit      bool          // the library has made it; see giveUp
+	sawError      bool          // its process has counted a Redis error during it
 	deletePending bool          // in its cache and process, at its start or end
 	breakerOpen   bool          // at its start or end
 	canceled      bool          // it is a nested read whose loader's context ended

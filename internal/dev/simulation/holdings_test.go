@@ -38,6 +38,7 @@ func (w *world) observeValues(by *process, sent time.Duration) {
 	if !slices.Contains(w.config.Caches, values) {
 		return
 	}
+	w.observeValidity()
 	for key := range w.config.Keys {
 		h := holding{from: w.now(), by: by, sent: sent}
 		text, _ := w.server.data.Get(w.config.redisKey(values, key))
@@ -50,9 +51,34 @@ func (w *world) observeValues(by *process, sent time.Duration) {
 	}
 }
 
-// touchesValues reports whether a command names a key of the cache values.
+// observeValidity records whether the epoch or the highest tag number is lower than it has been. A missing one is not,
+// because its successor starts from the clock. It requires w.mu.
+func (w *world) observeValidity() {
+	text, _ := w.server.data.Get(valuesEpochKey)
+	epoch, _ := strconv.ParseFloat(text, 64)
+	var tagNumber float64
+	if w.config.tagged(values) {
+		members, _ := w.server.data.SortedSet(tagSetKey)
+		for _, n := range members {
+			tagNumber = max(tagNumber, n)
+		}
+	}
+	w.highestEpoch = max(w.highestEpoch, epoch)
+	w.highestTag = max(w.highestTag, tagNumber)
+
+	behind := epoch != 0 && epoch < w.highestEpoch || tagNumber != 0 && tagNumber < w.highestTag
+	wasBehind := len(w.behind) > 0 && w.behind[len(w.behind)-1].end == everything
+	switch {
+	case behind && !wasBehind:
+		w.behind = append(w.behind, span{w.now(), everything})
+	case wasBehind && !behind:
+		w.behind[len(w.behind)-1].end = w.now()
+	}
+}
+
+// touchesValues reports whether a command names the tag set, or a key of the cache values.
 func touchesValues(args []string) bool {
-	return slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, valuesEpochKey+":") })
+	return slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, valuesEpochKey) || arg == tagSetKey })
 }
 
 // observeFault records the keys that differ from those before a fault. It requires w.mu.

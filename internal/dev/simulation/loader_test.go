@@ -134,7 +134,8 @@ func (p *process) readParts(ctx context.Context, name cacheName, origins []*orig
 			case r.err == errOmitted || errors.Is(r.err, cache.ErrNotFound):
 				// The nested read is checked on its own, so the most recent absence can be assumed.
 				absence, _ := w.db.latest(key, w.now(), func(r row) bool { return !r.exists })
-				o.parts, o.inner = append(o.parts, part{absence, w.lastMiss(read.cache, key)}), append(o.inner, w.lastMiss(read.cache, key))
+				miss := w.lastMiss(p, read.cache, key)
+				o.parts, o.inner = append(o.parts, part{absence, miss}), append(o.inner, miss)
 			case r.err != nil:
 				return r.err
 			case w.originOf(r.value) != nil:
@@ -159,10 +160,11 @@ func (p *process) readOwner(ctx context.Context, o *origin, cause *call) error {
 	return r.err
 }
 
-// lastMiss returns the latest load that found no row for a key, or nil.
-func (h *history) lastMiss(name cacheName, key int) *origin {
-	for _, o := range slices.Backward(h.origins) {
-		if o.absent && o.cache == name && o.key == key {
+// lastMiss returns the latest load that found no row for a key, of those whose results a process can read.
+func (w *world) lastMiss(p *process, name cacheName, key int) *origin {
+	for _, o := range slices.Backward(w.origins) {
+		readable := o.process == p || name != w.config.LocalOnly
+		if o.cache == name && o.key == key && o.absent && readable {
 			return o
 		}
 	}

@@ -65,7 +65,8 @@ func (p *process) record(ctx context.Context, c call, run func(context.Context, 
 	w := p.w
 	p.yield()
 	c.span, c.process = span{w.now(), everything}, p
-	c.breakerOpen, c.deletePending = p.sample(), p.hasPendingDelete(c.cache)
+	errorsBefore, breakerOpen := p.sample()
+	c.breakerOpen, c.deletePending = breakerOpen, p.hasPendingDelete(c.cache)
 	w.locked(func() { w.calls = append(w.calls, &c) })
 	if c.timeout > 0 {
 		var cancel context.CancelFunc
@@ -73,8 +74,10 @@ func (p *process) record(ctx context.Context, c call, run func(context.Context, 
 		defer cancel()
 	}
 	err := run(context.WithValue(ctx, callKey{}, &c), &c)
-	breakerOpen, deletePending := p.sample(), p.hasPendingDelete(c.cache)
+	errorsAfter, breakerOpen := p.sample()
+	deletePending := p.hasPendingDelete(c.cache)
 	w.locked(func() {
+		c.sawError = errorsAfter > errorsBefore
 		c.breakerOpen, c.deletePending = c.breakerOpen || breakerOpen, c.deletePending || deletePending
 		c.end, c.err, c.canceled = w.now(), err, c.timeout == 0 && ctx.Err() != nil
 		for _, o := range c.written {

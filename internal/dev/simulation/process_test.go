@@ -172,15 +172,14 @@ func (p *process) close() error {
 	return err
 }
 
-// sample records the number of Redis errors, and reports whether a circuit breaker is open.
-func (p *process) sample() (breakerOpen bool) {
+// sample records and returns the number of Redis errors, and reports whether a circuit breaker is open.
+func (p *process) sample() (count uint64, breakerOpen bool) {
 	stats := p.client.Stats()
-	var count uint64
 	for _, n := range stats.RedisErrors {
 		count += n
 	}
 	p.w.locked(func() { p.errors = append(p.errors, errorCount{p.w.now(), count}) })
-	return stats.OpenBreakers > 0
+	return count, stats.OpenBreakers > 0
 }
 
 // hasPendingDelete reports whether reads of a cache may bypass Redis because of an invalidation.

@@ -22,17 +22,18 @@ type world struct {
 
 	mu sync.Mutex // guards the remaining fields, and the state of connections and servers
 	history
-	db         *database
-	server     *redisServer // nil while it is down
-	servers    int
-	lastOutage *step
-	snapshots  map[*step]snapshot
-	processes  []*process // the latest of each slot
-	token      string     // of the session that all processes share
-	instants   map[time.Duration]bool
-	held       []*stream
-	hasTagSet  bool
-	leftovers  []violation // of Clean
+	db                       *database
+	server                   *redisServer // nil while it is down
+	servers                  int
+	lastOutage               *step
+	snapshots                map[*step]snapshot
+	processes                []*process // the latest of each slot
+	token                    string     // of the session that all processes share
+	instants                 map[time.Duration]bool
+	held                     []*stream
+	hasTagSet                bool
+	highestEpoch, highestTag float64     // of the cache values, on any server
+	leftovers                []violation // of Clean
 }
 
 func (w *world) now() time.Duration { return time.Since(w.began) }
