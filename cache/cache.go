@@ -266,12 +266,13 @@ func (c *Cache[K, V]) rowsOf(values map[K]V) []*base.Row {
 //
 //   - ErrUnconfirmed: Redis did not confirm the delete. It is retried in the background.
 //   - ErrUnpublished: Redis deleted the key but could not notify other processes.
+//   - ErrUnknown: Redis deleted the key, but Policy.WaitReplicas or WaitAOF was not met.
 //   - ErrBadKey: the key cannot be encoded, so nothing is stored for it.
 //   - ErrClosed: nothing was deleted.
 //
 // If ctx is canceled, the remaining keys count as unconfirmed and their deletion continues. After a
 // commit, pass context.WithoutCancel(ctx), and do not fail the request because of an error from
-// Invalidate. A call waits for at most one WriteBudget per 500 keys.
+// Invalidate, unless the cache is authoritative. A call waits for at most one WriteBudget per 500 keys.
 func (c *Cache[K, V]) Invalidate(ctx context.Context, keys ...K) error {
 	return c.keyed.invalidate(ctx, keys)
 }

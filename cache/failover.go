@@ -1,6 +1,7 @@
 package cache
 
 import (
+	"context"
 	"fmt"
 	"time"
 
@@ -50,27 +51,30 @@ func (c *core) heardAll(loss *rollback.Loss) bool {
 }
 
 // finishRepair tells the other processes which caches this one has replayed completely, and invalidates those that none has.
+// Close cuts the grace short and waits for the rest, because no other process may have noticed the loss.
 func (c *Client) finishRepair(loss *rollback.Loss, replayed, incomplete []*core) {
+	ctx := context.WithoutCancel(c.lifetime)
 	for _, cache := range replayed {
-		loss.Record(c.lifetime, rollback.Replayed, cache.Name)
+		loss.Record(ctx, rollback.Replayed, cache.Name)
 	}
-	if incomplete == nil || !retry.Sleep(c.rt.Closing, repairGrace) {
+	if incomplete == nil {
 		return
 	}
+
+	retry.Sleep(c.rt.Closing, repairGrace)
 	for _, cache := range incomplete {
-		cache.giveUpReplay(loss)
+		cache.giveUpReplay(ctx, loss)
 	}
 }
 
 // giveUpReplay handles a loss for which this process does not know every removal.
-func (c *core) giveUpReplay(loss *rollback.Loss) {
-	ctx := c.client.lifetime
+func (c *core) giveUpReplay(ctx context.Context, loss *rollback.Loss) {
 	repaired := loss.Recorded(ctx, rollback.Replayed, c.Name) || loss.Recorded(ctx, rollback.Invalidated, c.Name)
-	if repaired || c.Ended() {
+	if repaired {
 		return
 	}
 
-	const problem = "nearside: Redis has lost more changes than any process can replay, so "
+	const problem = "nearside: Redis has gone back to older data, and no process knows all the changes since then, so "
 	switch {
 	case c.Kind.Grants:
 		c.Log.Error(problem + "this cache is emptied, because its values grant access; " + lossRemedy)
@@ -117,8 +121,11 @@ func (c *core) lossFinding(loss *rollback.Loss) Finding {
 		what = "is authoritative, and a Redis primary has lost or evicted the keys that were stored " + interval
 	}
 	why := "values that were stored then may be missing"
-	if c.Kind.Denies {
+	switch {
+	case c.Kind.Denies:
 		why += ", so what they denied is allowed"
+	case loss.Evidence == rollback.WentBack:
+		why += ", and removed ones may have come back"
 	}
 	return c.warning(what, why, "store them again if they matter; "+lossRemedy)
 }

@@ -52,10 +52,10 @@ type Policy struct {
 	// The kind of cache. The comment of Cache lists the methods that each kind supports.
 
 	// Authoritative declares that the cache holds the only copy of its values, such as login sessions; see
-	// the function [Authoritative]. Values live for their whole TTL, a failed read is ErrUnavailable, and
-	// there is no local tier unless LocalTTL is set. Calls take effect immediately inside [InTx], and
-	// [Client.Check] warns if Redis may evict the values or has only snapshots. It rules out a loader, Fetch, tags, Update, Jitter,
-	// StaleTTL, RefreshAfter, TrackDependencies and LocalOnly.
+	// the functions [Granting], [Denying] and [Authoritative]. Values live for their whole TTL, a failed read is
+	// ErrUnavailable, and there is no local tier unless LocalTTL is set. Calls take effect immediately inside
+	// [InTx], and [Client.Check] warns if Redis may evict the values or has only snapshots. It rules out a
+	// loader, Fetch, tags, Update, Jitter, StaleTTL, RefreshAfter, TrackDependencies and LocalOnly.
 	//
 	// Default: false.
 	Authoritative bool
@@ -405,10 +405,10 @@ func (p *Policy) checkAuthoritativeOptions() error {
 	return nil
 }
 
-// Authoritative returns a policy for data that exists only in the cache, such as login sessions, one-time
-// codes and revoked tokens. ttl is the default lifetime and the limit for deadlines. It sets
-// Policy.Authoritative, and also HashKeys because such keys are usually secret. Prefer [Granting] or
-// [Denying] if one of them applies.
+// Authoritative returns a policy for data that exists only in the cache, such as shopping carts.
+// ttl is the default lifetime and the limit for deadlines. It sets
+// Policy.Authoritative, and also HashKeys because such keys are usually secret. Use [Granting] for sessions
+// and one-time codes, and [Denying] for revoked tokens.
 func Authoritative(ttl time.Duration) Policy {
 	return Policy{TTL: ttl, Authoritative: true, HashKeys: true}
 }

@@ -262,6 +262,10 @@ func (m *memoryStore) Delete(_ context.Context, _ Sender, physical []string, cut
 
 func (m *memoryStore) AcceptsDeletes(context.Context, []string) bool { return true }
 
+func (m *memoryStore) AwaitDurability(_ context.Context, physical []string) []error {
+	return make([]error, len(physical))
+}
+
 // ClaimRepair and AnnounceRepair do nothing, because there are no other processes.
 func (m *memoryStore) ClaimRepair(context.Context, Sender, time.Duration) bool { return true }
 

@@ -110,7 +110,7 @@ func (s *redisStore) interpret(r *Request, key, raw string) {
 		r.reject = Digest(raw)
 	case isOtherType:
 		count.OtherShapes.Add(1)
-		if s.warnedShape.CompareAndSwap(false, true) {
+		if !s.Authoritative && s.warnedShape.CompareAndSwap(false, true) { // the engine reports those with another remedy
 			s.redis.Log.Warn("nearside: ignoring an entry that holds another type or codec; if two services share this cache's name, use separate "+
 				"values of Config.Namespace, and if a release changed the type or codec, raise Policy.Schema",
 				"cache", s.Name, "ours", s.ShapeName, "theirs", f.shape.String())

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -65,6 +66,30 @@ func (s *redisStore) durably(send Sender) Sender {
 	return func(ctx context.Context, commands ...*transport.Command) error {
 		return s.redis.Write.DoDurably(ctx, s.Durability, commands...)
 	}
+}
+
+// AwaitDurability writes and deletes an unused key in the slot of each, because a wait covers only what precedes the last
+// write of its connection.
+func (s *redisStore) AwaitDurability(ctx context.Context, physical []string) []error {
+	errs := make([]error, len(physical))
+	if s.Durability == (Durability{}) {
+		return errs
+	}
+
+	transport.InBatches(len(physical), func(from, to int) error {
+		commands := make([]*transport.Command, to-from)
+		for i, key := range physical[from:to] {
+			commands[i] = deleteScript.Command(ctx, s.ProbeKey(key), "", "", "", "1")
+		}
+		_, err := s.redis.send(ctx, s.durably(nil), commands, nil)
+		for i, c := range commands {
+			if cause := cmp.Or(err, c.Err(), c.Shortfall); cause != nil {
+				errs[from+i] = shortfallError{cause}
+			}
+		}
+		return nil
+	})
+	return errs
 }
 
 // published returns an error if a script could not publish its message.

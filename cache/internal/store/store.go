@@ -71,6 +71,8 @@ type Store interface {
 	Delete(ctx context.Context, send Sender, physical []string, cutoffs []Cutoff) ([]Outcome, error)
 	// AcceptsDeletes reports whether a Delete of the keys would be applied now. It changes nothing.
 	AcceptsDeletes(ctx context.Context, physical []string) bool
+	// AwaitDurability waits until what the keys hold meets Settings.Durability. It returns one result per key.
+	AwaitDurability(ctx context.Context, physical []string) []error
 	// ClaimRepair reports false if another process has claimed the repair of the cache within ttl.
 	ClaimRepair(ctx context.Context, send Sender, ttl time.Duration) bool
 	// AnnounceRepair publishes replayed deletes under RepairName, and renews the claim.

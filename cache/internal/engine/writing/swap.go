@@ -34,6 +34,9 @@ func (s *Swapper) attempt(ctx context.Context, condition Condition, changes []*C
 			ready = append(ready, c)
 		}
 	}
+	if condition == Add {
+		s.awaitExisting(ctx, changes)
+	}
 	ready = s.declineLagging(ctx, ready)
 	if len(ready) == 0 {
 		return
@@ -52,6 +55,26 @@ func (s *Swapper) attempt(ctx context.Context, condition Condition, changes []*C
 		} else {
 			s.finishWrite(condition, c)
 		}
+	}
+}
+
+// awaitExisting waits for the replicas or the disk on behalf of each Add that has found a value. That may be the value of
+// an earlier call whose wait has failed.
+func (s *Swapper) awaitExisting(ctx context.Context, changes []*Change) {
+	if s.Policy.WaitReplicas == 0 && !s.Policy.WaitAOF {
+		return
+	}
+	var declined []*Change
+	var keys []string
+	for _, c := range changes {
+		if c.done && c.Err == nil {
+			declined = append(declined, c)
+			keys = append(keys, c.address.Physical)
+		}
+	}
+
+	for i, err := range s.tiers.Store.AwaitDurability(ctx, keys) {
+		declined[i].Err = err
 	}
 }
 

@@ -171,6 +171,8 @@ func TestWaitReplicas_ShortfallIsUnknown(t *testing.T) {
 		_, err = c.Take(ctx, "k")
 		errs = append(errs, err)
 		_, err = c.Add(ctx, "k", V3)
+		errs = append(errs, err)
+		_, err = c.Add(ctx, "k", V3) // finds the value, which may not be replicated
 		return append(errs, err, c.Invalidate(ctx, "k"), c.Invalidate(ctx, "k"), c.InvalidateAll(ctx))
 	}
 

@@ -140,6 +140,25 @@ func TestRollback_BeyondTheReplayEachCacheFailsInItsOwnWay(t *testing.T) {
 	})
 }
 
+func TestRollback_CloseFinishesARepairThatNobodyElseKnowsOf(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d := standaloneDeployment(t)
+	writer := d.open(t)
+	d.fill(t, writer)
+	d.snapshot()
+	d.remove(t, writer)
+	MustDo(t, writer.client.Close())
+	witness := d.open(t)
+
+	d.goBack(t, witness)
+	MustDo(t, witness.client.Close())
+	later := d.open(t)
+	mustHave(t, later.sessions, removedKeys, 0)
+	mustHave(t, later.revoked, intactKeys, len(intactKeys))
+	mustRead(t, later.rows, removedKeys[0], V1, cache.TierLoader)
+}
+
 // A process that has just been deployed cannot replay, but must not log everyone out while an older one can.
 func TestRollback_NewProcessLeavesTheRepairToAnOlderOne(t *testing.T) {
 	onEachDeployment(t, func(t *testing.T, d *deployment) {
