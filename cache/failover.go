@@ -8,6 +8,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/rollback"
 	"github.com/go-nearside/nearside/internal/cachehook"
 	"github.com/go-nearside/nearside/internal/retry"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // When Redis has lost changes, each process replays the removals that it knows of. If none knows them all, the caches
@@ -40,8 +41,11 @@ func (c *Client) repair(loss rollback.Loss) {
 	}
 	c.markUnverified() // last, to cover entries read from the new server until now
 
-	if replayed != nil || incomplete != nil {
-		c.repairs.Go(func() { c.finishRepair(&loss, replayed, incomplete) })
+	if replayed != nil {
+		c.repairs.Go(func() { c.recordReplays(&loss, replayed) })
+	}
+	if incomplete != nil {
+		c.repairs.Go(func() { c.giveUpReplays(&loss, incomplete) })
 	}
 }
 
@@ -50,30 +54,57 @@ func (c *core) heardAll(loss *rollback.Loss) bool {
 	return max(c.heardSince, loss.HeardSince) <= max(loss.From, c.Tiers.Pending.Horizon())
 }
 
-// finishRepair tells the other processes which caches this one has replayed completely, and invalidates those that none has.
-// Close cuts the grace short and waits for the rest, because no other process may have noticed the loss.
-func (c *Client) finishRepair(loss *rollback.Loss, replayed, incomplete []*core) {
-	ctx := context.WithoutCancel(c.lifetime)
-	for _, cache := range replayed {
-		loss.Record(ctx, rollback.Replayed, cache.Name)
-	}
-	if incomplete == nil {
-		return
-	}
-
-	retry.Sleep(c.rt.Closing, repairGrace)
-	for _, cache := range incomplete {
-		cache.giveUpReplay(ctx, loss)
+// recordReplays tells the other processes when a cache is replayed completely, so that they do not invalidate it.
+func (c *Client) recordReplays(loss *rollback.Loss, caches []*core) {
+	for {
+		var unfinished []*core
+		for _, cache := range caches {
+			if cache.replaying() {
+				unfinished = append(unfinished, cache)
+			} else {
+				loss.Record(c.lifetime, rollback.Replayed, cache.Name)
+			}
+		}
+		caches = unfinished
+		if caches == nil || !retry.Sleep(c.rt.Closing, minPause) {
+			return
+		}
 	}
 }
 
-// giveUpReplay handles a loss for which this process does not know every removal.
-func (c *core) giveUpReplay(ctx context.Context, loss *rollback.Loss) {
-	repaired := loss.Recorded(ctx, rollback.Replayed, c.Name) || loss.Recorded(ctx, rollback.Invalidated, c.Name)
-	if repaired {
-		return
-	}
+func (c *core) replaying() bool {
+	return c.Tiers.Pending.Replaying() || c.Kind.Tagged && c.client.rt.Tags.Pending.Replaying()
+}
 
+// giveUpReplays handles the caches of which this process does not know every removal, unless another one repairs them.
+// Close cuts the grace short and waits for the rest, because no other process may have noticed the loss.
+func (c *Client) giveUpReplays(loss *rollback.Loss, caches []*core) {
+	retry.Sleep(c.rt.Closing, repairGrace)
+	ctx := context.WithoutCancel(c.lifetime)
+	for _, cache := range caches {
+		if !c.repairedElsewhere(ctx, loss, cache.Name) {
+			cache.giveUpReplay(ctx, loss)
+		}
+	}
+}
+
+// repairedElsewhere reports whether another process has recorded a repair. It waits until Redis replies, because no old
+// value can be read before that either.
+func (c *Client) repairedElsewhere(ctx context.Context, loss *rollback.Loss, cache string) bool {
+	for _, repair := range []rollback.Repair{rollback.Replayed, rollback.Invalidated} {
+		recorded, err := loss.Recorded(ctx, repair, cache)
+		for err != nil && transport.Unknown(err) && retry.Sleep(c.rt.Closing, minPause) {
+			recorded, err = loss.Recorded(ctx, repair, cache)
+		}
+		if recorded {
+			return true
+		}
+	}
+	return false
+}
+
+// giveUpReplay invalidates the cache if it can do without its values.
+func (c *core) giveUpReplay(ctx context.Context, loss *rollback.Loss) {
 	const problem = "nearside: Redis has gone back to older data, and no process knows all the changes since then, so "
 	switch {
 	case c.Kind.Grants:

@@ -67,14 +67,14 @@ type Policy struct {
 	Access Access
 
 	// WaitReplicas makes the writes and invalidations of an authoritative cache wait until this many replicas
-	// have them, with WAIT. If that takes more than three quarters of [Config].WriteBudget, the call returns
+	// have them, with WAIT. If that takes more than half of [Config].WriteBudget, the call returns
 	// ErrUnknown. It has no effect under [OpenLocal].
 	//
 	// Default: 0. Range: up to 100.
 	WaitReplicas int64
 
 	// WaitAOF is like WaitReplicas, but waits until the primary, and those replicas, have synced the change to their
-	// append-only files. It needs WAITAOF from Redis 7.2, and appendfsync always or a WriteBudget of two seconds.
+	// append-only files. It needs WAITAOF from Redis 7.2, and appendfsync always or a WriteBudget of three seconds.
 	//
 	// Default: false.
 	WaitAOF bool

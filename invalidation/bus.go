@@ -259,10 +259,22 @@ func (b *Bus) announce() {
 			}
 			b.sendAnnouncement(b.out.announce())
 		case <-b.stop:
-			b.sendAnnouncement(b.out.announceAll())
+			b.announceLast()
 			return
 		}
 	}
+}
+
+// clusterTransit is how long the last announcement waits on a cluster. It may pass through another node than the
+// messages, and would cause a gap if it overtook one.
+const clusterTransit = 100 * time.Millisecond
+
+func (b *Bus) announceLast() {
+	last := b.out.announceAll()
+	if last.number != 0 && !b.oneServer {
+		time.Sleep(min(clusterTransit, b.config.Heartbeat))
+	}
+	b.sendAnnouncement(last)
 }
 
 // sendAnnouncement publishes the skipped sequence numbers and then the latest one. After a failure, the next

@@ -8,3 +8,5 @@ func Forge() string {
 
 // Channel returns the channel that all buses of a namespace share.
 func (b *Bus) Channel() string { return b.channel }
+
+const ClusterTransit = clusterTransit

@@ -25,8 +25,7 @@ func revoke(ctx context.Context, revoked *Revoked, tokenID string, expires time.
 	if expires.IsZero() {
 		return errors.New("a token without an expiry would outlive its revocation")
 	}
-	_, err := revoked.AddUntil(ctx, tokenID, true, expires.Add(leeway+clockSkew))
-	return err
+	return revoked.SetUntil(ctx, tokenID, true, expires.Add(leeway+clockSkew))
 }
 
 func isAllowed(ctx context.Context, revoked *Revoked, tokenID string) bool {

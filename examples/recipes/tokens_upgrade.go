@@ -25,8 +25,7 @@ func (l *changingList) revoke(ctx context.Context, tokenID string, r Revocation,
 	if err := revoke(ctx, l.old, tokenID, expires); err != nil { // older processes read only that list
 		return err
 	}
-	_, err := l.current.AddUntil(ctx, tokenID, r, expires.Add(leeway+clockSkew))
-	return err
+	return l.current.SetUntil(ctx, tokenID, r, expires.Add(leeway+clockSkew))
 }
 
 func (l *changingList) isAllowed(ctx context.Context, tokenID string) bool {

@@ -42,7 +42,7 @@ func (d Durability) shortfall(wait *Command) error {
 	return nil
 }
 
-// DoDurably is like Do, but also waits for up to three quarters of the budget until the writes are durable, and sets
+// DoDurably is like Do, but also waits for up to half of the budget until the writes are durable, and sets
 // the Shortfall of each command for which that is not confirmed. It needs a topology that is Clustered or SingleAddress.
 func (c *Client) DoDurably(ctx context.Context, d Durability, cmds ...*Command) error {
 	if err := ctx.Err(); err != nil || len(cmds) == 0 {
@@ -80,7 +80,7 @@ func (q *queue) doDurably(ctx context.Context, d Durability, cmds []*Command) er
 		setErr(cmds, ErrBreakerOpen)
 		return ErrBreakerOpen
 	}
-	wait := d.command(ctx, q.budget*3/4)
+	wait := d.command(ctx, q.budget/2) // an idle Redis notices the timeout up to 100 ms late
 	pipeline := append(selfContained(ctx, cmds), wait)
 
 	began := time.Now()

@@ -27,6 +27,9 @@ type removal struct {
 	applied int64 // by when Redis last applied it, or replaying
 }
 
+// keeps reports whether a removal only records a call of Queue.Keep.
+func (r *removal) keeps() bool { return r.Removal == store.Removal{} && r.key != everything }
+
 // replaying is the time at which a removal is applied while its replay is pending.
 const replaying = math.MaxInt64
 

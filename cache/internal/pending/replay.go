@@ -40,6 +40,17 @@ func (q *Queue) logRemoval(key string, removed store.Removal, own bool) {
 	q.recent.add(removal{Removal: removed, key: key, own: own, known: now, applied: now}, q.MaxRecent)
 }
 
+// Keep cancels the replay of the removals of a key so far. A cache that denies access calls it for each write: if Redis
+// loses both the removal and the write, the previous value is better than none.
+func (q *Queue) Keep(key string) { q.logRemoval(key, store.Removal{}, false) }
+
+// Replaying reports whether a replay is unfinished.
+func (q *Queue) Replaying() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.replaying
+}
+
 // Remembers reports whether a failover could cause a replay.
 func (q *Queue) Remembers() bool { return q.recent.len() > 0 }
 
@@ -68,10 +79,13 @@ func (q *Queue) addReplays(from int64) (overflowed, startLoop bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	lost, overflowed := q.recent.beginReplay(from)
-	if len(lost) == 0 {
+	records := q.replayRecords(lost)
+	if len(records) == 0 {
+		if !q.replaying {
+			q.recent.endReplay(q.rt.Clock.Now())
+		}
 		return overflowed, false
 	}
-	records := q.replayRecords(lost)
 	q.Replayed.Add(uint64(len(records)))
 	q.replaying = true
 
@@ -100,6 +114,11 @@ func (q *Queue) replayRecords(lost []removal) map[string]record {
 	records := make(map[string]record, len(lost))
 	ids := map[string][]byte{}
 	for _, removed := range lost {
+		if removed.keeps() {
+			delete(records, removed.key)
+			delete(ids, removed.key)
+			continue
+		}
 		r := record{
 			sequence: sequence,
 			until:    removed.known + int64(q.retention),

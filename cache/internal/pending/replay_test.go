@@ -37,6 +37,26 @@ func TestReplay_RepeatsOnlyWhatTheDataMayLack(t *testing.T) {
 	})
 }
 
+func TestReplay_SparesAKeyThatWasKeptAfterItsRemoval(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.wrote("kept", 7)
+		f.Keep("kept")
+		f.Replay(0)
+		if f.Replaying() {
+			f.t.Error("there is a replay without keys")
+		}
+
+		f.Keep("removed")
+		f.wrote("removed", 8)
+		f.Replay(0)
+		if !f.Replaying() {
+			f.t.Error("the replay has ended before it was sent")
+		}
+		f.wantSoon("send removed@8")
+		f.wantIdle()
+	})
+}
+
 func TestReplay_IsRepeatedIfRedisLosesItToo(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.wrote("a", 7)

@@ -31,7 +31,8 @@ type Loss struct {
 
 	watch   *Watch
 	key     string
-	lastAck int64 // the old server's time at the last mark
+	lastAck int64  // the old server's time at the last mark
+	runID   string // of the new server, or ""
 }
 
 // Repair is a way in which a process has repaired a cache after a loss.
@@ -44,13 +45,18 @@ const (
 
 // Record tells other processes that a cache is repaired after a loss with the evidence WentBack. A failure only makes them repair it again.
 func (l *Loss) Record(ctx context.Context, repair Repair, cache string) {
-	_, _ = l.watch.exchange(ctx, l.key, string(repair)+" "+cache, l.lastAck, 0)
+	connectedUntil := l.lastAck + 2*l.watch.Interval.Microseconds() // by then, it would have stored another mark
+	_, _ = l.watch.exchange(ctx, l.key, l.recordName(repair, cache), connectedUntil, 0)
 }
 
 // Recorded reports whether another process has recorded a repair of a cache. That process must have stayed connected for
 // as long as this one, because it knows only the removals until then.
-func (l *Loss) Recorded(ctx context.Context, repair Repair, cache string) bool {
-	r, err := l.watch.exchange(ctx, l.key, string(repair)+" "+cache, 0, 0)
-	sameMoment := 2 * l.watch.Interval // the last marks of two processes are up to one apart
-	return err == nil && r.stored != 0 && r.stored >= l.lastAck-sameMoment.Microseconds()
+func (l *Loss) Recorded(ctx context.Context, repair Repair, cache string) (bool, error) {
+	r, err := l.watch.exchange(ctx, l.key, l.recordName(repair, cache), 0, 0)
+	return r.stored != 0 && r.stored >= l.lastAck, err
+}
+
+// recordName includes the run ID, so that a snapshot cannot pass the record of one loss on to the next.
+func (l *Loss) recordName(repair Repair, cache string) string {
+	return string(repair) + " " + l.runID + " " + cache
 }

@@ -67,6 +67,7 @@ func (p *primary) check() (pause time.Duration) {
 	}
 
 	if loss, found := p.lossIn(r); found {
+		loss.runID = r.runID
 		w.OnLoss(loss)
 	}
 	p.mark = min(p.mark, r.stored)

@@ -136,9 +136,10 @@ func (w *Watch) Status() Status {
 	return s
 }
 
-// markAt returns the mark for a time on the client's clock, and timeOf is its inverse.
+// markAt returns the mark for a time on the client's clock. timeOf returns the latest time with a mark, so that what
+// preceded the mark never seems to follow it.
 func (w *Watch) markAt(at int64) int64   { return w.opened + at/1000 }
-func (w *Watch) timeOf(mark int64) int64 { return (mark - w.opened) * 1000 }
+func (w *Watch) timeOf(mark int64) int64 { return (mark-w.opened)*1000 + 999 }
 
 //go:embed marks.lua
 var marksLua string

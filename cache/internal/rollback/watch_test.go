@@ -254,13 +254,33 @@ func TestLoss_RepairCountsOnlyForTheSameLoss(t *testing.T) {
 	loss := p.newLoss(WentBack, 0)
 	loss.Record(ctx, Replayed, "users")
 
-	later := loss
-	later.lastAck += 3 * p.watch.Interval.Microseconds()
-	got := [...]bool{
-		loss.Recorded(ctx, Replayed, "users"), loss.Recorded(ctx, Invalidated, "users"), loss.Recorded(ctx, Replayed, "other"), later.Recorded(ctx, Replayed, "users"),
+	recorded := func(repair Repair, cache string, change func(*Loss)) bool {
+		other := loss
+		change(&other)
+		found, err := other.Recorded(ctx, repair, cache)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return found
 	}
-	if got != [...]bool{0: true, 3: false} {
-		t.Errorf("the same repair, another kind, another cache and a later loss: %v", got)
+	same := func(*Loss) {}
+	withShorterInterval := func(l *Loss) {
+		l.lastAck += l.watch.Interval.Microseconds()
+		l.watch = NewWatch(l.watch.Config)
+		l.watch.Interval = time.Second
+	}
+	if !recorded(Replayed, "users", same) || !recorded(Replayed, "users", withShorterInterval) {
+		t.Error("the repair is not found")
+	}
+	for what, found := range map[string]bool{
+		"another kind":   recorded(Invalidated, "users", same),
+		"another cache":  recorded(Replayed, "other", same),
+		"another server": recorded(Replayed, "users", func(l *Loss) { l.runID = "new" }),
+		"a later loss":   recorded(Replayed, "users", func(l *Loss) { l.lastAck += 3 * l.watch.Interval.Microseconds() }),
+	} {
+		if found {
+			t.Errorf("the repair counts for %s", what)
+		}
 	}
 }
 

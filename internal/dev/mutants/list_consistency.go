@@ -101,7 +101,7 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: subscribers forget what they hear",
-		edits: []edit{{"cache/internal/engine/tiers/invalidate.go", "if !useless {", "if !useless && false {"}},
+		edits: []edit{{"cache/internal/engine/tiers/invalidate.go", "t.Pending.Heard(t.Keys.Prefix+key, removed)", ""}},
 	},
 	{
 		name:  "repair: every subscriber repeats every delete",
@@ -130,7 +130,7 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: a new process invalidates what an older one has replayed",
-		edits: []edit{{"cache/failover.go", "loss.Record(c.lifetime, rollback.Replayed, cache.Name)", "_ = cache"}},
+		edits: []edit{{"cache/failover.go", "loss.Record(c.lifetime, rollback.Replayed, cache.Name)", ""}},
 		test:  "TestRollback_NewProcessLeavesTheRepairToAnOlderOne$",
 	},
 	{

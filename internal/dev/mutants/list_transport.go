@@ -9,7 +9,7 @@ var transportMutants = []mutant{
 	},
 	{
 		name:  "nothing is replayed after a failover",
-		edits: []edit{{"cache/internal/pending/replay.go", "if len(lost) == 0 {", "if true {"}},
+		edits: []edit{{"cache/internal/pending/replay.go", "if len(records) == 0 {", "if true {"}},
 		test:  "TestReplay_FailoverThatLosesADelete/Invalidate$",
 	},
 	{

@@ -168,13 +168,36 @@ func (k *checker) timedOut(c *call) bool {
 	return !k.healthy(c.span) && c.length() >= k.policy.LoadTimeout*9/10
 }
 
-// couldNotRead reports whether a call of the cache values has met an error, or its own unconfirmed delete of a key.
+// couldNotRead reports whether a call of the cache values has met an error, or a pending delete that may remove the value of a key.
 func (k *checker) couldNotRead(c *call, key int) bool {
 	if c.sawError {
 		return true
 	}
-	return c.deletePending && k.writesDuring(values, key, span{0, c.end}, func(other *call) bool {
+	retried := k.writesDuring(values, key, span{0, c.end}, func(other *call) bool {
 		return other.process == c.process && !other.confirmed() && c.start < k.recovered(c.process, other.end)
+	})
+	replayed := slices.ContainsFunc(c.keys, func(each int) bool { return (key == anyKey || key == each) && k.holdsRemovedValue(each, c.span) })
+	return c.deletePending && (retried || replayed)
+}
+
+// holdsRemovedValue reports whether Redis had a value for a key during a span, because it had lost its removal.
+func (k *checker) holdsRemovedValue(key int, during span) bool {
+	var held *origin
+	for _, h := range k.holdings[key] {
+		if h.origin != nil && h.from <= during.end {
+			held = h.origin
+		}
+	}
+	if held == nil {
+		return false
+	}
+	written := held.start - k.clockError()
+	if held.call.action == replace { // it has the time of the value that it has replaced
+		written = 0
+	}
+	return k.writesDuring(values, key, span{written, during.end}, func(other *call) bool {
+		_, lost := k.replayed(other, during.end)
+		return lost && other != held.call
 	})
 }
 

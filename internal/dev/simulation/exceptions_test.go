@@ -160,8 +160,13 @@ func (k *checker) replayed(c *call, before time.Duration) (at time.Duration, los
 
 // isReplayed reports whether what a call has removed is removed again after a loss.
 func (k *checker) isReplayed(c *call) bool {
-	keepsEarlierValue := c.cache == values && k.config.Access == cache.DeniesAccess && c.is(set, setMany, add)
-	return c.action != replace && !keepsEarlierValue
+	if c.cache != values || k.config.Access != cache.DeniesAccess {
+		return c.action != replace
+	}
+	deniedAgain := slices.ContainsFunc(c.keys, func(key int) bool {
+		return k.writesDuring(values, key, span{c.start, everything}, func(other *call) bool { return other.is(set, setMany, add, replace) })
+	})
+	return !c.is(set, setMany, add, replace) && !deniedAgain
 }
 
 // repairTurns is how long a process may leave a repair to others.

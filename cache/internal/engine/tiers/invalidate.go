@@ -147,10 +147,12 @@ func (v *Invalidator) receiveKeys(encoded []string, removed store.Removal, wake 
 	}
 	wake(encoded)
 
-	// The message of an older release covers only loaded entries.
-	useless := removed.At == store.OnlyLoaded.Server && !t.CanReload()
-	if !useless {
-		for _, key := range encoded {
+	for _, key := range encoded {
+		switch {
+		case removed == store.Removal{} && t.Kind.Denies: // usually a write
+			t.Pending.Keep(t.Keys.Prefix + key)
+		case removed.At == store.OnlyLoaded.Server && !t.CanReload(): // the message of an older release covers only loaded entries
+		default:
 			t.Pending.Heard(t.Keys.Prefix+key, removed)
 		}
 	}

@@ -283,6 +283,9 @@ func (s *Swapper) finishWrite(condition Condition, c *Change) {
 	if s.Kind.Shared && !continuesValue {
 		s.tiers.Pending.Confirm(c.address.Physical, c.sequence, swap.Removal)
 	}
+	if s.Kind.Shared && s.Kind.Denies && swap.Entry != nil {
+		s.tiers.Pending.Keep(c.address.Physical)
+	}
 	if store.FellShort(swap.Err) {
 		c.fail(swap.Err)
 		return

@@ -3,8 +3,14 @@ package topology
 import (
 	"context"
 	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/cache"
 	. "github.com/go-nearside/nearside/cache/internal/suite"
@@ -138,6 +144,78 @@ func TestRollback_BeyondTheReplayEachCacheFailsInItsOwnWay(t *testing.T) {
 			t.Errorf("the findings of the three authoritative caches are %q", found)
 		}
 	})
+}
+
+func TestRollback_KeepsAKeyThatWasDeniedAgain(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d, ctx := standaloneDeployment(t), t.Context()
+	writer, subscriber := d.open(t), d.open(t)
+	setAll(t, writer.revoked, []string{"again", "allowed"})
+	AwaitMarks(t, writer.client)
+	AwaitMarks(t, subscriber.client)
+	d.snapshot()
+	MustDo(t, writer.revoked.Invalidate(ctx, "again", "allowed"))
+	Must(writer.revoked.Add(ctx, "again", V2))
+	Eventually(t, "the messages", func() bool { return subscriber.revoked.Stats().Received == 5 })
+
+	d.goBack(t, writer, subscriber)
+	mustHave(t, writer.revoked, []string{"again"}, 1)
+	mustHave(t, writer.revoked, []string{"allowed"}, 0)
+}
+
+// A process that knows every removal may never get to repeat them.
+func TestRollback_UnfinishedReplayDoesNotCountAsARepair(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d := standaloneDeployment(t)
+	rdb, refusing := d.nodes()[0].Client(t), new(atomic.Bool)
+	rdb.AddHook(Interceptor(func(cmd redis.Cmder) error {
+		if refusing.Load() && strings.Contains(fmt.Sprint(StringArgs(cmd)), ":c:sessions:") {
+			return io.EOF
+		}
+		return nil
+	}))
+	older := d.openOn(t, rdb)
+	d.fill(t, older)
+	d.snapshot()
+	d.remove(t, older)
+	newer := d.open(t)
+	AwaitMarks(t, older.client)
+
+	refusing.Store(true)
+	d.goBack(t, newer)
+	AwaitRepairs(t, newer.client)
+	mustHave(t, newer.sessions, removedKeys, 0)
+	refusing.Store(false)
+}
+
+func TestRollback_LostReplyAboutARepairInvalidatesNothing(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d := standaloneDeployment(t)
+	older := d.open(t)
+	d.fill(t, older)
+	d.snapshot()
+	d.remove(t, older)
+	rdb, failed := d.nodes()[0].Client(t), new(atomic.Int64)
+	rdb.AddHook(Interceptor(func(cmd redis.Cmder) error {
+		args := StringArgs(cmd)
+		const key, newTime = 2, 5 // of the script; the time is 0 to read a record
+		readsRecord := len(args) > newTime && strings.Contains(args[key], ":marks:") && args[newTime] == "0"
+		if readsRecord && failed.Add(1) <= 2 {
+			return io.EOF
+		}
+		return nil
+	}))
+	newer := d.openOn(t, rdb)
+
+	d.goBack(t, older, newer)
+	AwaitRepairs(t, newer.client)
+	d.mustBeRepaired(t)
+	if failed.Load() <= 2 {
+		t.Errorf("only %d reads of a record", failed.Load())
+	}
 }
 
 func TestRollback_CloseFinishesARepairThatNobodyElseKnowsOf(t *testing.T) {
