@@ -379,6 +379,9 @@ func (k *checker) replayedBefore(c *call, f *step) (at time.Duration) {
 	return at
 }
 
+// driftRatio is the time without contact for which the library allows two clocks to diverge by one unit.
+const driftRatio = 5000
+
 // removedLate reports whether an earlier call on the suspect's key may have deleted its value.
 func (s *suspect) removedLate(c *call) bool {
 	at, lost := s.replayed(c, s.call.end)
@@ -394,6 +397,11 @@ func (s *suspect) removedLate(c *call) bool {
 	precision := s.clockError()
 	if s.faultDuring(span{c.start, s.call.start}, func(f *step) bool { return f.affects(c.process.slot) && f.is(slow, flaky, stall) }) {
 		precision += writeBudget
+	}
+	for _, f := range s.faults {
+		if c.process.separates(f) && f.at < c.start && c.start < f.end()+recovery {
+			precision += (c.start - f.at) / driftRatio
+		}
 	}
 	return slices.ContainsFunc(s.removals(s.key, span{s.origin.start, s.call.end}), func(h holding) bool {
 		firstAttempt := h.sent < c.end+writeBudget
