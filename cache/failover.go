@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/rollback"
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/cachehook"
 	"github.com/go-nearside/nearside/internal/retry"
 	"github.com/go-nearside/nearside/internal/transport"
@@ -119,8 +120,10 @@ func (c *core) giveUpReplay(ctx context.Context, loss *rollback.Loss) {
 		return
 	}
 
-	_ = c.Invalidator.InvalidateAll(ctx) // it is retried until Redis confirms it
-	loss.Record(ctx, rollback.Invalidated, c.Name)
+	err := c.Invalidator.InvalidateAll(ctx) // it is retried, but only while this process lives
+	if store.Applied(err) {
+		loss.Record(ctx, rollback.Invalidated, c.Name)
+	}
 }
 
 const lossRemedy = "enable the append-only file, and check the replication lag"

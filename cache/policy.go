@@ -405,10 +405,10 @@ func (p *Policy) checkAuthoritativeOptions() error {
 	return nil
 }
 
-// Authoritative returns a policy for data that exists only in the cache, such as shopping carts.
-// ttl is the default lifetime and the limit for deadlines. It sets
-// Policy.Authoritative, and also HashKeys because such keys are usually secret. Use [Granting] for sessions
-// and one-time codes, and [Denying] for revoked tokens.
+// Authoritative returns a policy for data that exists only in the cache, such as shopping carts. ttl is the
+// default lifetime and the limit for deadlines. It sets Policy.Authoritative, and also HashKeys because
+// such keys are usually secret. Use [Granting] for sessions and one-time codes, and [Denying] for revoked
+// tokens.
 func Authoritative(ttl time.Duration) Policy {
 	return Policy{TTL: ttl, Authoritative: true, HashKeys: true}
 }
