@@ -27,7 +27,10 @@ func (k *checker) stillValid(o *origin, read *call) bool {
 	invalidated := k.writesDuring(values, o.key, span{o.start, read.end}, func(c *call) bool {
 		return c.action == invalidateAll || c.action == invalidateTags && c.tags[0] == tagOf(values, o.value.Group)
 	})
-	return !invalidated && read.end < k.certainlyFreshUntil(o)
+	// A Set may first store its value with an outdated epoch, so the value counts once that call has succeeded.
+	unfinished := o.end > read.start || o.call.err != nil
+	mayBeOutdated := unfinished && k.writesDuring(values, o.key, span{0, o.start}, func(c *call) bool { return c.action == invalidateAll })
+	return !invalidated && !mayBeOutdated && read.end < k.certainlyFreshUntil(o)
 }
 
 // lastWrite returns the last value that was stored for a key before a read, unless it may have been removed since.
