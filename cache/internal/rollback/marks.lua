@@ -2,7 +2,7 @@
 -- every release allows.
 -- KEYS     1 the marks  2 a key in the same slot that never exists
 -- ARGV     1 the id of the mark  2 its new time  3 the time that it must have reached, or else it is left as it is
---          4 the time at which the caller started  5 the most marks to keep  6 the age from which the room of a mark is reused
+--          4 the time at which the caller started  5 the most marks to keep  6 the time up to which the room of a mark is reused
 -- Returns  {the previous time, or 0; 1 if the new one is stored; the server's time; when the key was created, or 0;
 --          for a missing mark, the latest time from before the caller started, or -1 if it may have been dropped; the run ID, or ''}
 local RECORD = 16
@@ -26,13 +26,13 @@ local created, dropped = read64(marks, 1), read64(marks, 9)
 
 -- Returns the position for a new mark.
 local function makeRoom()
-  local at, oldest = nil, new
+  local at, oldest = nil, math.huge
   for i = RECORD + 1, #marks, RECORD do
     local time = read64(marks, i + 8)
     if time < oldest then at, oldest = i, time end
   end
   local full = #marks / RECORD > tonumber(ARGV[5])
-  if not at or not full and oldest > new - tonumber(ARGV[6]) then return #marks + 1 end
+  if not at or not full and oldest > tonumber(ARGV[6]) then return #marks + 1 end
   redis.pcall('SETRANGE', KEYS[1], 8, write64(math.max(dropped, oldest)))
   return at
 end

@@ -163,7 +163,8 @@ const dropped = -1
 func (w *Watch) exchange(ctx context.Context, key, name string, at, expected int64) (reply, error) {
 	text := func(n int64) string { return strconv.FormatInt(n, 10) }
 	id := sha256.Sum256([]byte(name))
-	command := marksScript.Command(ctx, key, key+":none", string(id[:8]), text(at), text(expected), text(w.opened), text(maxMarks), text(reuseAfter.Microseconds()))
+	reusable := w.markAt(w.Clock.Now()) - reuseAfter.Microseconds() // at may be on the server's clock
+	command := marksScript.Command(ctx, key, key+":none", string(id[:8]), text(at), text(expected), text(w.opened), text(maxMarks), text(reusable))
 	if err := w.Send(ctx, command); err != nil {
 		return reply{}, err
 	}

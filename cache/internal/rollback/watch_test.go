@@ -284,6 +284,15 @@ func TestLoss_RepairCountsOnlyForTheSameLoss(t *testing.T) {
 	}
 }
 
+func TestLoss_RecordDropsNoMarkIfTheServersClockIsAhead(t *testing.T) {
+	p := newMarks(t, redistest.Shared(t)).process()
+	p.markIntact()
+	loss := p.newLoss(WentBack, 0)
+	loss.lastAck += 2 * reuseAfter.Microseconds()
+	loss.Record(t.Context(), Replayed, "users")
+	p.markIntact()
+}
+
 func TestWatch_MarksAtOnceOnRequest(t *testing.T) {
 	p := newMarks(t, redistest.Shared(t)).process()
 	w := NewWatch(p.watch.Config)
