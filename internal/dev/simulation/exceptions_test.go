@@ -216,7 +216,8 @@ func (k *checker) degradedUntil(o *origin) time.Duration {
 // lagEnd returns until when the result of a load may be served if a lag marker applies to it.
 func (k *checker) lagEnd(o *origin) time.Duration {
 	lag := k.policy.ReplicaLag
-	if !k.healthy(span{o.start - lag, o.end}) { // every key then counts as recently invalidated, and retries renew markers
+	checkCutShort := o.call != nil && (o.call.canceled || o.call.timeout > 0 && o.call.length() >= o.call.timeout)
+	if checkCutShort || !k.healthy(span{o.start - lag, o.end}) { // every key then counts as recently invalidated, and retries renew markers
 		return o.end + lag
 	}
 	end := o.start // callers that arrived before the load may share it
