@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // When Redis has gone back in time, the removals since then become pending deletes, each limited to what it removed. A
@@ -69,7 +70,9 @@ func (q *Queue) Replay(from int64) (overflowed bool) {
 		q.ReplayOverflows.Add(1)
 	}
 	if startLoop {
-		q.rt.Retries.Go(func() { q.retryLoop(true) })
+		// A large replay waits one interval, so that the other processes have subscribed again and need not repeat it.
+		small := q.Len() <= transport.MaxBatch
+		q.rt.Retries.Go(func() { q.retryLoop(small) })
 	}
 	return overflowed
 }

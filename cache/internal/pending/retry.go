@@ -45,7 +45,7 @@ func (q *Queue) logOverflow() {
 const recoveryDelay = 20 * time.Millisecond
 
 // retryLoop retries once per interval, and also soon after a circuit breaker closes, until nothing is left. A
-// replay begins soon too, because Redis is known to work.
+// small replay begins soon too, because Redis is known to work.
 func (q *Queue) retryLoop(beginSoon bool) {
 	// A failover starts the loops of all queues in all processes together, so their intervals differ slightly.
 	interval := retry.Shorten(q.rt.RetryInterval, 0.02)

@@ -101,6 +101,7 @@ func (c *combination) loseInFailover(writer *Instance) {
 	MustDo(c.t, c.invalidate(c.t.Context(), writer))
 	c.Server.Kill(c.t)
 	c.Server.StartAgain(c.t)
+	AwaitMarks(c.t, writer.Client) // they reveal the loss
 	Eventually(c.t, "recovery", func() bool {
 		bus, stats := writer.Client.Bus().Health(), writer.Stats()
 		return bus.Gaps[invalidation.CauseNewServer] > 0 && bus.Live && stats.UnconfirmedKeys == 0 && !stats.Bypassed && !TagsPending(writer.Client)

@@ -304,8 +304,8 @@ func TestReplay_SparesValuesAfterEveryKindOfInvalidation_Long(t *testing.T) {
 							}
 						}
 					}
-					if a, b := a.Stats().Replayed, b.Stats().Retried; a < 2 || b < 2 {
-						t.Errorf("%d replays by the subscriber and %d by the writer, want at least 2 each", a, b)
+					if a, b := a.Stats().Replayed, b.Stats().Retried; a == 0 || b == 0 { // the second failover cannot have lost the same changes
+						t.Errorf("%d replays by the subscriber and %d by the writer, want one each", a, b)
 					}
 					open().MustGet(t, "k", OldRow)
 				})
