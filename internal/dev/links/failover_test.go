@@ -341,6 +341,7 @@ func TestReconnect_LeavesAReplacedServer(t *testing.T) {
 			if n := counter.Failures(); n > 0 {
 				t.Errorf("the Limiter saw %d failures", n)
 			}
+			must(t, client.Close()) // before the new server's proxy, because the replay may be unconfirmed
 		})
 	}
 }

@@ -126,7 +126,11 @@ func TestAuthoritative_LateCommandsAreRefusedOnACluster(t *testing.T) {
 				args[i] = *text
 			}
 		}
-		delayed = append(delayed, args)
+		// A retry has no deadline, and spares later values only to within the difference between the nodes' clocks.
+		const deadline = 6
+		if isRetry := len(args) > deadline && args[deadline] == "0"; !isRetry {
+			delayed = append(delayed, args)
+		}
 		return errDelayed
 	})
 	slow, s := d.openOn(t, skewedClient(t, c, step, delay)), d.openOn(t, skewedClient(t, c, step))
@@ -146,6 +150,9 @@ func TestAuthoritative_LateCommandsAreRefusedOnACluster(t *testing.T) {
 
 	time.Sleep(slow.client.Config().WriteBudget + 200*time.Millisecond) // the delay
 	setAll(t, s.sessions, invalidated)
+	if want := len(added) + len(set) + len(invalidated); len(delayed) < want {
+		t.Fatalf("%d commands were delayed, want %d", len(delayed), want)
+	}
 	for _, cmd := range delayed {
 		MustDo(t, c.NodeFor(cmd[3].(string)).Admin().Do(ctx, cmd...).Err())
 	}
