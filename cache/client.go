@@ -207,6 +207,7 @@ func (c *Client) connect() (err error) {
 	}
 	rt.Backend = c.redis
 	rt.Delivery.Redis = c.redis.Write
+	rt.Delivery.NodeClock = c.redis.ClockOf
 	return err
 }
 

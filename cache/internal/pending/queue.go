@@ -53,6 +53,18 @@ type Runtime struct {
 	Closing        <-chan struct{}
 	RetryInterval  time.Duration
 	RecoveryDelay  time.Duration // 0 for recoveryDelay
+
+	// NodeClock returns the clock of the node that stores a key. If it is nil, Clock applies to all keys.
+	NodeClock func(ctx context.Context, key string) *servertime.Clock
+}
+
+// TimeOn returns the current time on the node of a key. A cutoff needs that, because the nodes of a cluster can have
+// different clocks.
+func (rt *Runtime) TimeOn(ctx context.Context, key string) servertime.Reading {
+	if rt.NodeClock == nil {
+		return rt.Clock.Reading()
+	}
+	return rt.NodeClock(ctx, key).Reading()
 }
 
 // Queue delivers the invalidations of one target.

@@ -1,7 +1,6 @@
 package pending
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -29,7 +28,7 @@ func (q *Queue) SubmitBefore(ctx context.Context, keys []string, cutoffs []store
 	sequence := q.Next()
 	q.target.Evict(keys)
 
-	s, from := q.join(keys, cutoffs, sequence)
+	s, from := q.join(keys, cutoffs, q.cutoffsOfCall(ctx, keys), sequence)
 	to := from + max(1, len(keys))
 	defer q.release(s)
 	if from == 0 {
@@ -46,6 +45,20 @@ func (q *Queue) SubmitBefore(ctx context.Context, keys []string, cutoffs []store
 	case <-ctx.Done():
 		return s.abandon(from, to, ctx.Err())
 	}
+}
+
+// cutoffsOfCall returns the cutoffs that spare the values which are written from now on, or nil if those need no
+// protection.
+func (q *Queue) cutoffsOfCall(ctx context.Context, keys []string) []store.Cutoff {
+	if !q.OnlyCopy || len(keys) == 0 {
+		return nil
+	}
+	cutoffs := make([]store.Cutoff, len(keys))
+	for i, key := range keys {
+		now := q.rt.TimeOn(ctx, key)
+		cutoffs[i] = store.Cutoff{Server: now.Latest, Local: now.Now}
+	}
+	return cutoffs
 }
 
 // sendLocally is SubmitBefore for a client without Redis, whose store confirms everything at once.
@@ -79,12 +92,7 @@ func (s *submission) weight() int {
 }
 
 // join returns the submission for some keys and their position in it. The caller at position 0 runs it.
-func (q *Queue) join(keys []string, cutoffs []store.Cutoff, sequence uint64) (s *submission, from int) {
-	called := store.Unlimited
-	if q.OnlyCopy {
-		now := q.rt.Clock.Reading()
-		called = store.Cutoff{Server: now.Latest, Local: now.Now}
-	}
+func (q *Queue) join(keys []string, cutoffs, called []store.Cutoff, sequence uint64) (s *submission, from int) {
 	grouped := q.mayGroup(keys)
 
 	q.groupMu.Lock()
@@ -130,12 +138,12 @@ func (q *Queue) mayGroup(keys []string) bool {
 }
 
 // add adds a call to a submission that has not started, and returns the position of its keys.
-func (s *submission) add(keys []string, cutoffs []store.Cutoff, called store.Cutoff, sequence uint64) (from int) {
+func (s *submission) add(keys []string, cutoffs, called []store.Cutoff, sequence uint64) (from int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	from = len(s.keys)
 	s.users.Add(1)
-	s.called = s.called.Later(called)
+	s.called = append(s.called, called...)
 	s.sequence = max(s.sequence, sequence)
 	s.keys = append(s.keys, keys...)
 	s.results = append(s.results, make([]error, len(keys))...)
@@ -224,7 +232,7 @@ type submission struct {
 	// Until it starts, join changes these under mu.
 	keys     []string
 	cutoffs  []store.Cutoff // nil, or one per key
-	called   store.Cutoff   // of the latest call, for retrying a key without a cutoff
+	called   []store.Cutoff // the same, for retrying a key without a cutoff; see cutoffsOfCall
 	sequence uint64
 
 	mu       sync.Mutex
@@ -310,8 +318,11 @@ func (s *submission) confirm(i int, removed store.Removal) {
 
 // retryCutoff returns the cutoff with which the invalidation at a position is retried.
 func (s *submission) retryCutoff(i int) store.Cutoff {
-	if s.cutoffs == nil {
-		return s.called
+	switch {
+	case s.cutoffs != nil && s.cutoffs[i] != store.Cutoff{}:
+		return s.cutoffs[i]
+	case s.called != nil:
+		return s.called[i]
 	}
-	return cmp.Or(s.cutoffs[i], s.called)
+	return store.Unlimited
 }

@@ -14,8 +14,8 @@ import (
 
 var errNoServerTime = errors.New("the server's time is unknown")
 
-// clockOf returns the estimate of the clock of a key's node.
-func (r *Redis) clockOf(ctx context.Context, key string) *servertime.Clock {
+// ClockOf returns the estimate of the clock of a key's node.
+func (r *Redis) ClockOf(ctx context.Context, key string) *servertime.Clock {
 	node := r.Read.NodeOf(ctx, key)
 	if node == "" {
 		return r.Clock
@@ -31,7 +31,7 @@ func (r *Redis) clockOf(ctx context.Context, key string) *servertime.Clock {
 func (r *Redis) nodeReply(ctx context.Context, c *transport.Command, sent int64) ([]any, error) {
 	reply, err := r.reply(c, sent, 2)
 	if err == nil && r.Topology.Clustered {
-		r.clockOf(ctx, c.Key()).Observe(reply[1].(int64), sent, r.Clock.Now())
+		r.ClockOf(ctx, c.Key()).Observe(reply[1].(int64), sent, r.Clock.Now())
 	}
 	return reply, err
 }
@@ -52,7 +52,7 @@ func (s *redisStore) nodeTimes(ctx context.Context, send Sender, physical []stri
 	var unknown []string
 	asked := map[*servertime.Clock]int{} // the index in unknown
 	for i, key := range physical {
-		clocks[i] = s.redis.clockOf(ctx, key)
+		clocks[i] = s.redis.ClockOf(ctx, key)
 		at := clocks[i].Reading()
 		precise := at.Known && at.Latest-at.Earliest <= s.redis.Write.Budget().Microseconds()
 		if _, listed := asked[clocks[i]]; !precise && !listed {

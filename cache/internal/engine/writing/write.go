@@ -86,6 +86,9 @@ func (wr *Writer) begin(ctx context.Context, writes ...*write) *store.Renewal {
 		w.Epoch = epoch
 		w.sequence = wr.tiers.Pending.Next()
 		w.began = began
+		if w.lastWins {
+			w.began = wr.Client.Delivery.TimeOn(ctx, w.Physical)
+		}
 		requests[i] = &w.Request
 	}
 	if epoch == 0 { // the store has failed

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -126,11 +127,7 @@ func TestAuthoritative_LateCommandsAreRefusedOnACluster(t *testing.T) {
 				args[i] = *text
 			}
 		}
-		// A retry has no deadline, and spares later values only to within the difference between the nodes' clocks.
-		const deadline = 6
-		if isRetry := len(args) > deadline && args[deadline] == "0"; !isRetry {
-			delayed = append(delayed, args)
-		}
+		delayed = append(delayed, args)
 		return errDelayed
 	})
 	slow, s := d.openOn(t, skewedClient(t, c, step, delay)), d.openOn(t, skewedClient(t, c, step))
@@ -158,6 +155,46 @@ func TestAuthoritative_LateCommandsAreRefusedOnACluster(t *testing.T) {
 	}
 	mustHave(t, s.sessions, slices.Concat(added, set), 0)
 	mustHave(t, s.sessions, invalidated, len(invalidated))
+}
+
+// The last reply before the failure comes from the node whose clock is ahead, which must not move the other nodes' cutoffs.
+func TestRetry_UsesTheClockOfItsKeysNode(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	c := redistest.SharedCluster(t)
+	ahead := c.Addrs()[len(c.Addrs())-1]
+	policies := map[string]cache.Policy{"authoritative": cache.Granting(time.Hour), "only copies": {TTL: time.Hour, LocalTTL: cache.Off}}
+	for name, policy := range policies {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			const step = 30 * time.Second
+			ctx, config := t.Context(), Patient(cache.Config{Namespace: newDeployment(t, clusterOf(c, Patience)).namespace})
+			var failing atomic.Bool
+			fail := Interceptor(func(cmd redis.Cmder) error {
+				if failing.Load() && strings.Contains(fmt.Sprint(StringArgs(cmd)), ":sessions:") {
+					return errDelayed
+				}
+				return nil
+			})
+			cut := MustNew[string, string](t, Open(t, skewedClient(t, c, step, fail), config), "sessions", nil, policy)
+			healthy := MustNew[string, string](t, Open(t, skewedClient(t, c, step), config), "sessions", nil, policy)
+			removed, setAgain := Bulk("removed", 12), Bulk("set again", 12)
+			all := slices.Concat(removed, setAgain)
+			setAll(t, cut, all)
+			last := slices.IndexFunc(all, func(key string) bool { return c.NodeFor(PhysicalKey(t, cut, key)).Addr() == ahead })
+			MustDo(t, cut.Set(ctx, all[last], V1))
+
+			failing.Store(true)
+			MustBe(t, cut.Invalidate(ctx, all...), cache.ErrUnconfirmed)
+			time.Sleep(step / 15) // a retry knows the time of its call only to within a round trip
+			setAll(t, healthy, setAgain)
+			failing.Store(false)
+
+			Eventually(t, "the retries are confirmed", func() bool { return cut.Stats().UnconfirmedKeys == 0 })
+			mustHave(t, healthy, removed, 0)
+			mustHave(t, healthy, setAgain, len(setAgain))
+		})
+	}
 }
 
 func TestWaitReplicas_ShortfallIsUnknown(t *testing.T) {

@@ -38,6 +38,7 @@ func TestTopology_MigratingSlotStaysAvailable(t *testing.T) {
 	for i := range keys {
 		keys[i] = fmt.Sprintf("{slot}%d", i)
 	}
+	moved := false
 	look := func(when string) {
 		t.Helper()
 		for _, key := range keys {
@@ -53,7 +54,7 @@ func TestTopology_MigratingSlotStaysAvailable(t *testing.T) {
 				t.Errorf("%s: %v", when, err)
 			}
 			r, err := rows.GetResult(t.Context(), key)
-			again := rows.Stats().Replayed > 0 // a change of the cluster may be a failover, and a replay can remove the entry
+			again := moved && r.Why == cache.WhyBypassed // recent writes are replayed as deletes, since this may have been a failover
 			if r.Value != version || r.Tier != cache.TierRedis && !again || err != nil {
 				t.Errorf("%s: after an Update: %+v, %v; want %d", when, r, err, version)
 			}
@@ -73,6 +74,7 @@ func TestTopology_MigratingSlotStaysAvailable(t *testing.T) {
 	}
 	look("while some keys have moved")
 	finish()
+	moved = true
 	look("once it has moved")
 	look("once that is known")
 	Eventually(t, "Redis answers again", func() bool {
