@@ -41,7 +41,9 @@ var table = func() (t [256]uint16) {
 // Tag returns a short hash tag for a slot, so that a key containing "{" + Tag(slot) + "}" is stored there.
 func Tag(slot int) string { return tags()[slot] }
 
-var tags = sync.OnceValue(func() (tags [Count]string) {
+// tags returns a slice, because an array would be copied on each call.
+var tags = sync.OnceValue(func() []string {
+	tags := make([]string, Count)
 	for n, found := 0, 0; found < Count; n++ {
 		tag := strconv.Itoa(n)
 		if at := Of(tag); tags[at] == "" {

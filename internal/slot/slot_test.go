@@ -17,3 +17,17 @@ func TestOf_MatchesClusterKeyslot(t *testing.T) {
 		}
 	}
 }
+
+func TestTag_IsInItsSlot(t *testing.T) {
+	for n := range slot.Count {
+		if got := slot.Of("key{" + slot.Tag(n) + "}"); got != n {
+			t.Fatalf("the tag of slot %d is in slot %d", n, got)
+		}
+	}
+}
+
+func BenchmarkTag(b *testing.B) {
+	for b.Loop() {
+		slot.Tag(7)
+	}
+}

@@ -32,13 +32,13 @@ func TestTopology_MigratingSlotStaysAvailable(t *testing.T) {
 	client := Open(t, cluster.Client(t, func(o *redis.ClusterOptions) { o.Username, o.Password = "app", "secret" }),
 		cache.Config{Heartbeat: FastHeartbeat, ReadBudget: Patience, WriteBudget: Patience})
 	Eventually(t, "the bus is live", client.Bus().Live)
+	AwaitMarks(t, client) // which show that the migration loses nothing, so no write is replayed
 	version := 0
 	rows := MustNew(t, client, "row", cache.Single(func(context.Context, string) (int, error) { return version, nil }), cache.Policy{TTL: time.Hour, LocalTTL: cache.Off})
 	keys := make([]string, 20)
 	for i := range keys {
 		keys[i] = fmt.Sprintf("{slot}%d", i)
 	}
-	moved := false
 	look := func(when string) {
 		t.Helper()
 		for _, key := range keys {
@@ -54,8 +54,7 @@ func TestTopology_MigratingSlotStaysAvailable(t *testing.T) {
 				t.Errorf("%s: %v", when, err)
 			}
 			r, err := rows.GetResult(t.Context(), key)
-			again := moved && r.Why == cache.WhyBypassed // recent writes are replayed as deletes, since this may have been a failover
-			if r.Value != version || r.Tier != cache.TierRedis && !again || err != nil {
+			if r.Value != version || r.Tier != cache.TierRedis || err != nil {
 				t.Errorf("%s: after an Update: %+v, %v; want %d", when, r, err, version)
 			}
 		}
@@ -74,7 +73,6 @@ func TestTopology_MigratingSlotStaysAvailable(t *testing.T) {
 	}
 	look("while some keys have moved")
 	finish()
-	moved = true
 	look("once it has moved")
 	look("once that is known")
 	Eventually(t, "Redis answers again", func() bool {

@@ -289,11 +289,11 @@ func TestReplay_SparesValuesAfterEveryKindOfInvalidation_Long(t *testing.T) {
 						return i
 					}
 					a, b := open(), open()
-					MustDo(t, invalidate(t.Context(), a))
-					time.Sleep(time.Millisecond)
-					MustDo(t, b.Set(t.Context(), "k", OldRow))
-					synctest.Wait() // for the message
-					for range 2 {
+					for round := range uint64(2) {
+						MustDo(t, invalidate(t.Context(), a))
+						time.Sleep(time.Millisecond)
+						MustDo(t, b.Set(t.Context(), "k", OldRow))
+						synctest.Wait() // for the message
 						server.Mute()
 						time.Sleep(time.Second)
 						server.Unmute()
@@ -303,9 +303,9 @@ func TestReplay_SparesValuesAfterEveryKindOfInvalidation_Long(t *testing.T) {
 								b.MustGet(t, "k", OldRow)
 							}
 						}
-					}
-					if a, b := a.Stats().Replayed, b.Stats().Retried; a == 0 || b == 0 { // the second failover cannot have lost the same changes
-						t.Errorf("%d replays by the subscriber and %d by the writer, want one each", a, b)
+						if a, b := a.Stats().Replayed, b.Stats().Retried; a <= round || b <= round {
+							t.Errorf("%d replays by the subscriber and %d by the writer after %d failovers", a, b, round+1)
+						}
 					}
 					open().MustGet(t, "k", OldRow)
 				})
