@@ -1,9 +1,7 @@
 package cache
 
 import (
-	"cmp"
 	"errors"
-	"fmt"
 	"strings"
 	"time"
 
@@ -258,36 +256,14 @@ func (f *Fallback) UnmarshalText(text []byte) error {
 	return option.Refuse("Policy.Fallback", option.Quote(text), "must be loader, error or stale")
 }
 
-// Access is what the values of an authoritative cache mean.
-type Access string
-
-// The meanings.
-const (
-	// GrantsAccess is for sessions and one-time codes. If Redis has lost more removals than can be replayed, the
-	// cache is emptied.
-	GrantsAccess Access = "grants"
-	// DeniesAccess is for revoked tokens and used nonces. The cache is never emptied, and a value that it cannot read
-	// is ErrCodec instead of a miss.
-	DeniesAccess Access = "denies"
-)
-
-// UnmarshalText accepts the value or the name of a constant, in any case.
-func (a *Access) UnmarshalText(text []byte) error {
-	switch name := Access(strings.TrimSuffix(option.Fold(string(text)), "access")); {
-	case len(text) == 0, name == GrantsAccess, name == DeniesAccess:
-		*a = name
-		return nil
-	}
-	return option.Refuse("Policy.Access", option.Quote(text), "must be grants or denies")
-}
-
 // withDefaults returns the policy with its defaults filled in, or an error for its invalid fields.
 func (p Policy) withDefaults() (Policy, error) {
 	if err := option.Duration("Policy.TTL", &p.TTL, 0, option.Range{Min: minTTL, Max: maxTTL}); err != nil {
 		return p, err
 	}
 	err := errors.Join(
-		p.applyKind(),
+		p.checkLocalOnly(),
+		p.applyAuthoritative(),
 		option.Duration("Policy.LocalTTL", &p.LocalTTL, min(p.TTL, time.Minute), option.Range{Min: minTTL, Max: p.TTL, Off: true}),
 		option.Duration("Policy.NegativeTTL", &p.NegativeTTL, min(p.TTL, 30*time.Second), option.Range{Min: minTTL, Max: maxTTL, Off: true}),
 		option.Duration("Policy.LoadTimeout", &p.LoadTimeout, 10*time.Second, option.Range{Min: minTTL, Max: maxTTL}),
@@ -349,83 +325,11 @@ func (p Policy) withDefaults() (Policy, error) {
 	return p, err
 }
 
-// applyKind sets the defaults of Authoritative and LocalOnly, and rejects the options that contradict them.
-func (p *Policy) applyKind() (err error) {
+func (p *Policy) checkLocalOnly() error {
 	if p.LocalOnly && p.LocalTTL == Off {
-		err = option.Refuse("Policy.LocalTTL", "Off", "Policy.LocalOnly requires a local tier")
-	}
-	err = errors.Join(err, p.checkAuthoritativeOptions())
-	if !p.Authoritative {
-		return err
-	}
-	p.Jitter = cmp.Or(p.Jitter, Off)
-	p.LocalTTL = cmp.Or(p.LocalTTL, Off)
-	p.Fallback = cmp.Or(p.Fallback, FallbackError)
-
-	options := []struct {
-		name     string
-		conflict bool
-	}{
-		{"Jitter", p.Jitter != Off},
-		{"Fallback", p.Fallback != FallbackError},
-		{"StaleTTL", p.StaleTTL > 0},
-		{"RefreshAfter", p.RefreshAfter > 0},
-		{"TrackDependencies", p.TrackDependencies},
-		{"LocalOnly", p.LocalOnly},
-	}
-	for _, o := range options {
-		if o.conflict {
-			err = errors.Join(err, option.Refuse("Policy."+o.name, "set", "must be left unset with Policy.Authoritative"))
-		}
-	}
-	return err
-}
-
-const maxWaitReplicas = 100
-
-func (p *Policy) waits() bool { return p.WaitReplicas != 0 || p.WaitAOF }
-
-// checkAuthoritativeOptions checks the options that only an authoritative cache has.
-func (p *Policy) checkAuthoritativeOptions() error {
-	const needsAuthoritative = "requires Policy.Authoritative"
-	switch {
-	case p.Access != "" && p.Access != GrantsAccess && p.Access != DeniesAccess:
-		return option.Refuse("Policy.Access", option.Quote(p.Access), "must be cache.GrantsAccess, cache.DeniesAccess, or empty for neither")
-	case p.WaitReplicas < 0 || p.WaitReplicas > maxWaitReplicas:
-		return option.Refuse("Policy.WaitReplicas", p.WaitReplicas, fmt.Sprintf("must be from 0 to %d", maxWaitReplicas))
-	case p.Authoritative:
-		return nil
-	case p.Access != "":
-		return option.Refuse("Policy.Access", option.Quote(p.Access), needsAuthoritative)
-	case p.WaitReplicas != 0:
-		return option.Refuse("Policy.WaitReplicas", p.WaitReplicas, needsAuthoritative)
-	case p.WaitAOF:
-		return option.Refuse("Policy.WaitAOF", true, needsAuthoritative)
+		return option.Refuse("Policy.LocalTTL", "Off", "Policy.LocalOnly requires a local tier")
 	}
 	return nil
-}
-
-// Authoritative returns a policy for data that exists only in the cache, such as shopping carts. ttl is the
-// default lifetime and the limit for deadlines. It sets Policy.Authoritative, and also HashKeys because
-// such keys are usually secret. Use [Granting] for sessions and one-time codes, and [Denying] for revoked
-// tokens.
-func Authoritative(ttl time.Duration) Policy {
-	return Policy{TTL: ttl, Authoritative: true, HashKeys: true}
-}
-
-// Granting is [Authoritative] for values that grant access, such as login sessions and one-time codes; see
-// [GrantsAccess].
-func Granting(ttl time.Duration) Policy {
-	p := Authoritative(ttl)
-	p.Access = GrantsAccess
-	return p
-}
-
-// Denying is [Authoritative] for values that deny access, such as revoked tokens; see [DeniesAccess].
-func Denying(ttl time.Duration) Policy {
-	p := Authoritative(ttl)
-	p.Access = DeniesAccess
-	return p
 }
 
 // Resilient returns a policy for hot values where a stale result is better than an error. It enables

@@ -67,6 +67,30 @@ func TestRedisOutage_ContinuesFromTheCheckpoint_Long(t *testing.T) {
 	}
 }
 
+// No process runs both before and after the loss, so only the checkpoint in the snapshot reveals it.
+func TestRedisSnapshot_ContinuesFromItsCheckpoint_Long(t *testing.T) {
+	w, server := newWorld(t), redistest.Start(t)
+	w.redisAddr = server.Addr()
+	w.awaitCheckpoint(t)
+	before := w.withFeed(t)
+	cached(t, before.products, 1)
+	feedtest.Eventually(t, "the row is in Redis", func() bool { return before.products.Look(t.Context(), "1").Redis.Usable })
+	must(t, server.Admin().Save(t.Context()).Err())
+	before.change(t, "UPDATE products SET name = 'new'")
+	before.stop()
+	must(t, before.client.Close())
+
+	server.Kill(t)
+	server.StartAgain(t)
+	after := w.process(t)
+	await(t, after.products, 1, "old")
+	after.start(t, mysqlfeed.Config{}).sync(t)
+	after.checkCurrent(t, "the restart", 1)
+	if after.feed.Stats().Whole > 0 {
+		t.Error("a whole cache was invalidated")
+	}
+}
+
 func TestStandby_WaitsWhileRedisIsUnreachable_Long(t *testing.T) {
 	w := newWorld(t)
 	toRedis := redistest.NewProxy(t, w.redisAddr)

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/internal/dev/feedtest"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/invalidation/pgfeed"
@@ -152,6 +153,42 @@ func TestSlot_WaitsForRedis(t *testing.T) {
 	q, f, _ := w.withFeed(t)
 	feedtest.Eventually(t, "the new row is there", func() bool { return q.get(t, 1) == "new" })
 	feedtest.Eventually(t, "nothing lags", func() bool { return f.Stats().Lag < time.Second })
+}
+
+// A service that was stopped cannot notice the loss, but its feed then finds a checkpoint from before the change.
+func TestRedisSnapshot_OldRowDoesNotReturn(t *testing.T) {
+	redistest.Slow(t)
+	for name, restarts := range map[string]bool{"the service keeps running": false, "the service restarts too": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w, ctx := newWorld(t), t.Context()
+			w.redis = redistest.Start(t)
+			p, _, stop := w.withFeed(t)
+			confirmed := func() bool { return w.slot(t, "confirmed_flush_lsn") >= w.slot(t, "pg_current_wal_lsn()") }
+			feedtest.Eventually(t, "a checkpoint is stored", confirmed)
+			feedtest.Eventually(t, "the old row is in Redis", func() bool { return p.get(t, 1) == "old" && p.products.Look(ctx, "1").Redis.Usable })
+			if err := w.redis.Admin().Save(ctx).Err(); err != nil {
+				t.Fatal(err)
+			}
+			w.postgres.SQL(t, "UPDATE products SET name = 'new' WHERE id = 1")
+			feedtest.Eventually(t, "the change is confirmed", confirmed)
+
+			if restarts {
+				stop()
+				p.close()
+			}
+			w.redis.Kill(t)
+			w.redis.StartAgain(t)
+			if restarts {
+				w.withFeed(t)
+			}
+			other := w.process(t)
+			feedtest.Eventually(t, "Redis has the new row", func() bool {
+				r, err := other.products.GetResult(cache.Consistent(ctx), 1)
+				return err == nil && r.Tier == cache.TierRedis && r.Value == "new"
+			})
+		})
+	}
 }
 
 // An instance gets no reply when it stores a checkpoint, and exits.

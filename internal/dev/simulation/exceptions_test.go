@@ -150,7 +150,7 @@ func (k *checker) replayed(c *call, before time.Duration) (at time.Duration, los
 	}
 	for _, f := range k.faults {
 		if f.loss > 0 && f.loss != everything && f.at < before && f.lossSpan().overlaps(span{c.start, at}) {
-			if at, lost = max(at, k.recovered(c.process, f.end())), true; !k.config.hasBus() || !k.isReplayed(c) {
+			if at, lost = max(at, k.recovered(c.process, f.end())), true; !k.config.hasBus() || !k.isReplayed(c, before) {
 				at = everything // without heartbeats, nothing notices a new server
 			}
 		}
@@ -158,13 +158,14 @@ func (k *checker) replayed(c *call, before time.Duration) (at time.Duration, los
 	return at, lost
 }
 
-// isReplayed reports whether what a call has removed is removed again after a loss.
-func (k *checker) isReplayed(c *call) bool {
+// isReplayed reports whether what a call has removed is removed again after a loss. A denying cache keeps a key
+// that was denied again before a time.
+func (k *checker) isReplayed(c *call, before time.Duration) bool {
 	if c.cache != values || k.config.Access != cache.DeniesAccess {
 		return c.action != replace
 	}
 	deniedAgain := slices.ContainsFunc(c.keys, func(key int) bool {
-		return k.writesDuring(values, key, span{c.start, everything}, func(other *call) bool { return other.is(set, setMany, add, replace) })
+		return k.writesDuring(values, key, span{c.start, before}, func(other *call) bool { return other.is(set, setMany, add, replace) })
 	})
 	return !c.is(set, setMany, add, replace) && !deniedAgain
 }
@@ -176,7 +177,7 @@ const repairTurns = time.Second
 func (s *suspect) repairedBySubscriber() time.Duration {
 	c, earliest, heard := s.invalidation.call, everything, s.config.MaxDelay
 	for _, p := range s.processes {
-		if !s.config.hasBus() || !c.confirmed() || !s.connected(p, span{c.start, c.end + heard}) || !s.isReplayed(c) {
+		if !s.config.hasBus() || !c.confirmed() || !s.connected(p, span{c.start, c.end + heard}) || !s.isReplayed(c, s.call.end) {
 			continue
 		}
 		at := c.end
@@ -556,12 +557,17 @@ var loadExceptions = []exception{
 		})
 	}},
 	{"live object read in two modes", func(s *suspect) bool {
-		isOrdinary := func(o *origin) bool { return o.call == nil || o.call.mode == ordinary }
+		// A session or a lock makes reads consistent only for some seconds.
+		mayBeOrdinary := func(o *origin) bool {
+			return o.call == nil || o.call.mode == ordinary || o.call.mode == inSession || o.call.mode == underLock
+		}
+		mayBeConsistent := func(o *origin) bool { return o.call != nil && o.call.mode != ordinary }
+		twoModes := mayBeOrdinary(s.earlier) && mayBeConsistent(s.origin) || mayBeConsistent(s.earlier) && mayBeOrdinary(s.origin)
 		began := s.origin.start
 		if s.origin.call != nil {
 			began = s.origin.call.start
 		}
-		return s.config.LocalOnly == s.origin.cache && isOrdinary(s.earlier) != isOrdinary(s.origin) && began < s.earlier.end
+		return s.config.LocalOnly == s.origin.cache && twoModes && began < s.earlier.end
 	}},
 	{"new tag set", func(s *suspect) bool {
 		tagged := s.config.tagged(s.origin.cache) || slices.ContainsFunc(s.earlier.inner, func(o *origin) bool { return o != nil && s.config.tagged(o.cache) })
@@ -576,9 +582,20 @@ var loadExceptions = []exception{
 		o := s.origin
 		return s.newerSchemaUses(o.process, o.cache, o.key, span{s.earlier.call.start, o.end})
 	}},
-	{"lost epoch without a bus", func(s *suspect) bool {
-		return !s.config.hasBus() && slices.ContainsFunc(s.faults, func(f *step) bool { return f.losesData() && f.at < s.origin.start })
+	{"lost epoch without a bus", func(s *suspect) bool { // it is repaired only when a process next needs it
+		lost := slices.ContainsFunc(s.faults, func(f *step) bool { return f.losesData() && f.at < s.origin.start })
+		return !s.config.hasBus() && lost && s.validityChanged(s.earlier, span{s.earlier.call.start - s.notice(), s.origin.start})
 	}},
+}
+
+// validityChanged reports whether an epoch or the highest tag number on which an entry depends has changed during a span.
+func (k *checker) validityChanged(o *origin, during span) bool {
+	changed := func(key string) bool {
+		return slices.ContainsFunc(k.counterChanges[key], func(c counterChange) bool { return during.overlaps(span{c.at, c.at}) })
+	}
+	return slices.ContainsFunc(k.verifiedOrigins(o), func(each *origin) bool {
+		return changed(epochKey(each.cache)) || k.config.tagged(each.cache) && changed(tagSetKey)
+	})
 }
 
 // newerSchemaUses reports whether a process with a higher schema than p may have had an entry for a key during a span.

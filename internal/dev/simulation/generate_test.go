@@ -163,6 +163,7 @@ func (g *generator) chooseKindsOfData() {
 	c.Authoritative = slices.Contains(c.Caches, values) && g.chance(0.5)
 	if c.Authoritative {
 		c.Access = pick(g, "", cache.GrantsAccess, cache.DeniesAccess)
+		c.WaitsForReplica = g.chance(0.25)
 	}
 	// Other values without a loader depend on the clock; see docs/loading.md.
 	if !c.OpenLocal && (c.Authoritative || !slices.Contains(c.Caches, values)) && g.chance(0.4) {

@@ -14,20 +14,21 @@ import (
 
 // history is what happened in a run. It is guarded by world.mu until the run has ended.
 type history struct {
-	calls         []*call
-	origins       []*origin // by id
-	invalidations []*invalidation
-	loaderCalls   []*loaderCall
-	queries       []*span
-	leasesSeen    []leaseSeen
-	tagSets       []time.Duration           // when Redis created the set of invalidated tags
-	holdings      map[int][]holding         // by key of the cache values
-	changed       map[*step]map[string]bool // the Redis keys that each fault has changed
-	behind        []span                    // when Redis had an older epoch or tag number than it had had before
-	giveUps       []giveUp
-	mismatches    []mismatch
-	events        []event
-	finalReads    time.Duration // when the reads of converge began
+	calls          []*call
+	origins        []*origin // by id
+	invalidations  []*invalidation
+	loaderCalls    []*loaderCall
+	queries        []*span
+	leasesSeen     []leaseSeen
+	tagSets        []time.Duration            // when Redis created the set of invalidated tags
+	holdings       map[int][]holding          // by key of the cache values
+	changed        map[*step]map[string]bool  // the Redis keys that each fault has changed
+	counterChanges map[string][]counterChange // by Redis key
+	behind         []span                     // when Redis had an older epoch or tag number than it had had before
+	giveUps        []giveUp
+	mismatches     []mismatch
+	events         []event
+	finalReads     time.Duration // when the reads of converge began
 }
 
 // span is an interval since the start of the run.

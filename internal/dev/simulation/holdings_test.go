@@ -27,8 +27,45 @@ type holding struct {
 	sent time.Duration
 }
 
+func epochKey(name cacheName) string { return "nearside:c:" + string(name) }
+
 func (c *config) redisKey(name cacheName, key int) string {
-	return "nearside:c:" + string(name) + ":" + c.encodedKey(key)
+	return epochKey(name) + ":" + c.encodedKey(key)
+}
+
+// counterChange is a new value of an epoch or of the highest tag number.
+type counterChange struct {
+	at    time.Duration
+	value float64
+}
+
+// counter returns the epoch that is stored at a key, or for the tag set its highest number. It requires w.mu.
+func (w *world) counter(key string) (n float64) {
+	if key != tagSetKey {
+		text, _ := w.server.data.Get(key)
+		n, _ = strconv.ParseFloat(text, 64)
+		return n
+	}
+	members, _ := w.server.data.SortedSet(tagSetKey)
+	for _, score := range members {
+		n = max(n, score)
+	}
+	return n
+}
+
+// observeCounters records the changes of the epochs and tag numbers that a command names. It requires w.mu.
+func (w *world) observeCounters(args []string) {
+	for _, key := range args {
+		name, inCache := strings.CutPrefix(key, epochKey(""))
+		isEpoch := inCache && !strings.Contains(name, ":")
+		if !isEpoch && key != tagSetKey {
+			continue
+		}
+		earlier, n := w.counterChanges[key], w.counter(key)
+		if len(earlier) == 0 || earlier[len(earlier)-1].value != n {
+			w.counterChanges[key] = append(earlier, counterChange{w.now(), n})
+		}
+	}
 }
 
 var originField = regexp.MustCompile(`"Origin":(\d+)`)
@@ -54,14 +91,10 @@ func (w *world) observeValues(by *process, sent time.Duration) {
 // observeValidity records whether the epoch or the highest tag number is lower than it has been. A missing one is not,
 // because its successor starts from the clock. It requires w.mu.
 func (w *world) observeValidity() {
-	text, _ := w.server.data.Get(valuesEpochKey)
-	epoch, _ := strconv.ParseFloat(text, 64)
+	epoch := w.counter(valuesEpochKey)
 	var tagNumber float64
 	if w.config.tagged(values) {
-		members, _ := w.server.data.SortedSet(tagSetKey)
-		for _, n := range members {
-			tagNumber = max(tagNumber, n)
-		}
+		tagNumber = w.counter(tagSetKey)
 	}
 	w.highestEpoch = max(w.highestEpoch, epoch)
 	w.highestTag = max(w.highestTag, tagNumber)

@@ -97,6 +97,9 @@ func (p *process) openCache(name cacheName) *cache.Cache[int, value] {
 		policy = cache.Policy{
 			TTL: policy.TTL, Authoritative: true, Access: c.Access, LocalTTL: policy.LocalTTL, LocalEntries: policy.LocalEntries, LeaseTTL: policy.LeaseTTL, HashKeys: policy.HashKeys,
 		}
+		if c.WaitsForReplica {
+			policy.WaitReplicas = 1
+		}
 	}
 	if name == values || name == other {
 		policy.ReplicaLag = 0

@@ -74,6 +74,7 @@ type config struct {
 	Conditional      bool         // Add, Replace and Take are used
 	Authoritative    bool         // the cache values has that option
 	Access           cache.Access // of an authoritative cache
+	WaitsForReplica  bool         // its writes do
 	Deadlines        bool         // some values of the caches values and fetched have one
 	DeadlineHook     bool         // deadlines come from Hooks.ExpiresAt instead of the calls
 	LocalOnly        cacheName    // the cache that has that option

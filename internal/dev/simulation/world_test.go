@@ -81,6 +81,7 @@ const hangLimit = 2 * time.Minute
 func run(t *testing.T, s scenario) (w *world) {
 	w = &world{scenario: s, db: newDatabase(s.config.Keys), snapshots: map[*step]snapshot{}, instants: map[time.Duration]bool{}}
 	w.holdings, w.changed = map[int][]holding{}, map[*step]map[string]bool{}
+	w.counterChanges = map[string][]counterChange{}
 	for i := range s.steps {
 		if s.steps[i].isFault() {
 			w.faults = append(w.faults, &s.steps[i])
@@ -234,12 +235,13 @@ func (w *world) replaceProcess(f *step) {
 	w.mu.Lock()
 }
 
-// observeCommand records the leases that a read found, changed values and a new tag set. It requires w.mu.
+// observeCommand records the leases that a read found, changed values and epochs, and a new tag set. It requires w.mu.
 func (w *world) observeCommand(c *conn, args []string) {
 	p := c.process
 	if touchesValues(args) {
 		w.observeValues(p, c.sent)
 	}
+	w.observeCounters(args)
 	for _, key := range args[1:] {
 		if (args[0] == "get" || args[0] == "mget") && w.server.holdsLease(key) {
 			w.leasesSeen = append(w.leasesSeen, leaseSeen{p, key, w.now()})
