@@ -174,10 +174,11 @@ func (k *checker) couldNotRead(c *call, key int) bool {
 		return true
 	}
 	retried := k.writesDuring(values, key, span{0, c.end}, func(other *call) bool {
-		return other.process == c.process && !other.confirmed() && c.start < k.recovered(c.process, other.end)
+		pending := c.deletePending || other.end >= c.start // it may begin and end during the call
+		return other.process == c.process && !other.confirmed() && pending && c.start < k.recovered(c.process, other.end)
 	})
 	replayed := slices.ContainsFunc(c.keys, func(each int) bool { return (key == anyKey || key == each) && k.holdsRemovedValue(each, c.span) })
-	return c.deletePending && (retried || replayed)
+	return retried || c.deletePending && replayed
 }
 
 // holdsRemovedValue reports whether Redis had a value for a key during a span, because it had lost its removal.

@@ -147,6 +147,17 @@ func (k *checker) notice() time.Duration {
 // losesData reports whether Redis loses data through a fault.
 func (s *step) losesData() bool { return s.loss > 0 || s.is(flush, evict) }
 
+// advancesClock reports whether a fault brings a server whose clock is ahead of its predecessor's.
+func (k *checker) advancesClock(f *step) bool {
+	var previous time.Duration
+	for _, earlier := range k.faults {
+		if earlier.is(restart, failover) && earlier.at < f.at {
+			previous = earlier.skew
+		}
+	}
+	return f.is(restart, failover) && f.skew > previous
+}
+
 // lossSpan is the period whose writes a fault can lose.
 func (s *step) lossSpan() span {
 	if s.is(flush, evict) {

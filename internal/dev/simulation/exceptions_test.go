@@ -109,9 +109,11 @@ var ordinaryExceptions = []exception{
 	}},
 	{"lost lag marker", func(s *suspect) bool {
 		marked := span{s.invalidation.row.committed, s.invalidation.call.end}
+		isMarker := func(key string) bool { return strings.Contains(key, ":lag:") || key == tagSetKey }
 		return s.readLaggingReplica() && slices.ContainsFunc(s.faults, func(f *step) bool {
-			isMarker := func(key string) bool { return strings.Contains(key, ":lag:") || key == tagSetKey }
-			return slices.ContainsFunc(slices.Collect(maps.Keys(s.changed[f])), isMarker) && f.lossSpan().overlaps(marked) && f.at < s.part.readBy.end
+			lost := slices.ContainsFunc(slices.Collect(maps.Keys(s.changed[f])), isMarker) && f.lossSpan().overlaps(marked)
+			expiredEarly := s.advancesClock(f) && marked.start < f.end() && f.at < marked.end+s.policy.ReplicaLag
+			return (lost || expiredEarly) && f.at < s.part.readBy.end
 		})
 	}},
 	{"untracked nested entry after a late invalidation", func(s *suspect) bool {
