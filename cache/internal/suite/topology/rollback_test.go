@@ -45,6 +45,26 @@ func (d *deployment) remove(t *testing.T, s *service) {
 	}
 }
 
+// removeAfterSnapshot leaves a snapshot that still has the removed keys.
+func (d *deployment) removeAfterSnapshot(t *testing.T, s *service) {
+	t.Helper()
+	d.fill(t, s)
+	d.snapshot()
+	d.remove(t, s)
+}
+
+// openRefusable returns a service whose commands for the sessions fail while refusing is set.
+func (d *deployment) openRefusable(t *testing.T) (s *service, refusing *atomic.Bool) {
+	rdb, refusing := d.nodes()[0].Client(t), new(atomic.Bool)
+	rdb.AddHook(Interceptor(func(cmd redis.Cmder) error {
+		if refusing.Load() && strings.Contains(fmt.Sprint(StringArgs(cmd)), ":c:sessions") {
+			return io.EOF
+		}
+		return nil
+	}))
+	return d.openOn(t, rdb), refusing
+}
+
 // mustBeRepaired checks that nothing that remove has removed is back, and that nothing else is lost.
 func (d *deployment) mustBeRepaired(t *testing.T) {
 	t.Helper()
@@ -105,9 +125,7 @@ func TestRollback_ReplaysAfterMoreThanAMinute_Long(t *testing.T) {
 	for _, d := range all {
 		s := d.open(t)
 		services = append(services, s)
-		d.fill(t, s)
-		d.snapshot()
-		d.remove(t, s)
+		d.removeAfterSnapshot(t, s)
 		if d != oldSnapshot {
 			d.crash()
 		}
@@ -125,9 +143,7 @@ func TestRollback_ReplaysAfterMoreThanAMinute_Long(t *testing.T) {
 func TestRollback_BeyondTheReplayEachCacheFailsInItsOwnWay(t *testing.T) {
 	onEachDeployment(t, func(t *testing.T, d *deployment) {
 		writer := d.open(t)
-		d.fill(t, writer)
-		d.snapshot()
-		d.remove(t, writer)
+		d.removeAfterSnapshot(t, writer)
 		MustDo(t, writer.client.Close())
 		s := d.open(t)
 
@@ -169,17 +185,8 @@ func TestRollback_UnfinishedReplayDoesNotCountAsARepair(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	d := standaloneDeployment(t)
-	rdb, refusing := d.nodes()[0].Client(t), new(atomic.Bool)
-	rdb.AddHook(Interceptor(func(cmd redis.Cmder) error {
-		if refusing.Load() && strings.Contains(fmt.Sprint(StringArgs(cmd)), ":c:sessions:") {
-			return io.EOF
-		}
-		return nil
-	}))
-	older := d.openOn(t, rdb)
-	d.fill(t, older)
-	d.snapshot()
-	d.remove(t, older)
+	older, refusing := d.openRefusable(t)
+	d.removeAfterSnapshot(t, older)
 	newer := d.open(t)
 	AwaitMarks(t, older.client)
 
@@ -190,14 +197,29 @@ func TestRollback_UnfinishedReplayDoesNotCountAsARepair(t *testing.T) {
 	refusing.Store(false)
 }
 
+func TestRollback_FailedInvalidationDoesNotCountAsARepair(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d := standaloneDeployment(t)
+	writer := d.open(t)
+	d.removeAfterSnapshot(t, writer)
+	MustDo(t, writer.client.Close())
+	failing, refusing := d.openRefusable(t)
+	healthy := d.open(t)
+
+	refusing.Store(true)
+	d.goBack(t, failing, healthy)
+	MustBe(t, failing.client.Close(), cache.ErrUnconfirmed) // it gives up first
+	AwaitRepairs(t, healthy.client)
+	mustHave(t, healthy.sessions, removedKeys, 0)
+}
+
 func TestRollback_LostReplyAboutARepairInvalidatesNothing(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	d := standaloneDeployment(t)
 	older := d.open(t)
-	d.fill(t, older)
-	d.snapshot()
-	d.remove(t, older)
+	d.removeAfterSnapshot(t, older)
 	rdb, failed := d.nodes()[0].Client(t), new(atomic.Int64)
 	rdb.AddHook(Interceptor(func(cmd redis.Cmder) error {
 		args := StringArgs(cmd)
@@ -223,9 +245,7 @@ func TestRollback_CloseFinishesARepairThatNobodyElseKnowsOf(t *testing.T) {
 	t.Parallel()
 	d := standaloneDeployment(t)
 	writer := d.open(t)
-	d.fill(t, writer)
-	d.snapshot()
-	d.remove(t, writer)
+	d.removeAfterSnapshot(t, writer)
 	MustDo(t, writer.client.Close())
 	witness := d.open(t)
 
@@ -241,9 +261,7 @@ func TestRollback_CloseFinishesARepairThatNobodyElseKnowsOf(t *testing.T) {
 func TestRollback_NewProcessLeavesTheRepairToAnOlderOne(t *testing.T) {
 	onEachDeployment(t, func(t *testing.T, d *deployment) {
 		older := d.open(t)
-		d.fill(t, older)
-		d.snapshot()
-		d.remove(t, older)
+		d.removeAfterSnapshot(t, older)
 		newer := d.open(t)
 
 		d.goBack(t, older, newer)
@@ -291,9 +309,7 @@ func TestRollback_OfAClusterNodeThatRestartsAtANewAddress(t *testing.T) {
 	t.Parallel()
 	d, c := clusterDeployment(t)
 	s := d.open(t)
-	d.fill(t, s)
-	d.snapshot()
-	d.remove(t, s)
+	d.removeAfterSnapshot(t, s)
 
 	node := c.NodeFor(PhysicalKey(t, s.sessions, removedKeys[0]))
 	node.Kill(t)
