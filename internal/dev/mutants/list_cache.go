@@ -254,6 +254,16 @@ var cacheMutants = []mutant{
 		test:  "TestReplicaLag_EntryExpires",
 	},
 	{
+		name: "only copy: a late Set is stored under the lease of any writer",
+		edits: []edit{
+			{"cache/internal/store/lua/fill_timed.lua", "if writtenAt(head) > began then return refuse(4) end", ""},
+			{"cache/internal/store/lua/fill_timed.lua", "if head and read64(head, 9) > began then return refuse(0) end", ""},
+			{"cache/internal/store/lua/fill_timed.lua", " or t - began >= tonumber(ARGV[10]) then return refuse(0) end", " then return refuse(head and 4 or 0) end"},
+			{"cache/internal/store/lua/fill_timed.lua", "lease = string.sub(head, 73, 96)", ""},
+		},
+		test: "TestSet_LateFillDoesNotUndoAnInvalidation$",
+	},
+	{
 		name:  "only copy: a delayed delete removes later values",
 		edits: []edit{{"cache/internal/store/lua/delete.lua", "if cutoff and spares(", "if false and spares("}},
 		test:  "TestReplay_SparesValues",

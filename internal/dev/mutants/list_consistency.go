@@ -155,7 +155,7 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: the restart of a cluster master goes unnoticed",
-		edits: []edit{{"cache/internal/rollback/primary.go", "loss = p.newLoss(WentBack, w.timeOf(r.stored))", "return loss, false"}},
+		edits: []edit{{"cache/internal/rollback/primary.go", "p.lossIn(r); found {", "p.lossIn(r); found && false {"}},
 		test:  "TestRollback_OfAClusterNodeThatRestartsAtANewAddress$",
 	},
 	{

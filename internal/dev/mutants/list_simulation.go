@@ -61,15 +61,6 @@ var simulationMutants = []mutant{
 		edits: []edit{{"cache/internal/local/tier.go", "if e == nil || e.Expires <= now {\n\t\treturn nil\n\t}\n\tif !l.Current(e) ||", "if e == nil || e.Expires <= now {\n\t\treturn nil\n\t}\n\tif !l.Current(e) || !l.stamps.Fresh(e.Stamp, hash) ||"}},
 	},
 	{
-		name: "a late Set is stored under the lease of any writer",
-		edits: []edit{
-			{"cache/internal/store/lua/fill_timed.lua", "if writtenAt(head) > began then return refuse(4) end", ""},
-			{"cache/internal/store/lua/fill_timed.lua", "if head and read64(head, 9) > began then return refuse(0) end", ""},
-			{"cache/internal/store/lua/fill_timed.lua", " or t - began >= tonumber(ARGV[10]) then return refuse(0) end", " then return refuse(head and 4 or 0) end"},
-			{"cache/internal/store/lua/fill_timed.lua", "lease = string.sub(head, 73, 96)", ""},
-		},
-	},
-	{
 		name: "16 missing keys stand for their whole batch",
 		edits: []edit{
 			{"cache/internal/engine/loading/classify.go", "\t\tc.warnBatch()\n\t\treturn loadEach(", "\t\tsample := loadEach(scope, keys[:min(len(keys), 16)], func(key base.Key) Loaded { return c.load(scope, loader, []base.Key{key}) })\n\t\tif len(keys) > 16 && !slices.ContainsFunc(sample.Results, func(r Result) bool { return r.Err != base.ErrNotFound }) {\n\t\t\treturn Loaded{Err: base.ErrNotFound, Foreign: 1}\n\t\t}\n\t\treturn loadEach("},
