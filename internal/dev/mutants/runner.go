@@ -76,7 +76,7 @@ func (r *runner) baseline(m mutant) error {
 }
 
 func (r *runner) test(m mutant, flag string) (output string, err error) {
-	args := []string{"test", flag, "-failfast", "-count=1", "-timeout=5m", "-vet=off", "-ldflags=-s -w"}
+	args := []string{"test", flag, "-failfast", "-count=1", "-timeout=10m", "-vet=off", "-ldflags=-s -w"}
 	args = append(args, "-gcflags=github.com/go-nearside/nearside/...=-l -dwarf=false") // most of the time goes to the compiler
 	command := exec.Command("go", slices.Concat(args, m.arguments())...)
 	command.Dir = m.module

@@ -191,8 +191,13 @@ func TestRetry_UsesTheClockOfItsKeysNode(t *testing.T) {
 			failing.Store(false)
 
 			Eventually(t, "the retries are confirmed", func() bool { return cut.Stats().UnconfirmedKeys == 0 })
-			mustHave(t, healthy, removed, 0)
-			mustHave(t, healthy, setAgain, len(setAgain))
+			for _, key := range all { // unless it is authoritative, a cache hides a value whose time seems to be in the future
+				physical := PhysicalKey(t, cut, key)
+				exists := Must(c.NodeFor(physical).Admin().Exists(ctx, physical).Result()) == 1
+				if exists != slices.Contains(setAgain, key) {
+					t.Errorf("%q exists: %v", key, exists)
+				}
+			}
 		})
 	}
 }
