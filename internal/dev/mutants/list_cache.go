@@ -254,6 +254,11 @@ var cacheMutants = []mutant{
 		test:  "TestReplicaLag_EntryExpires",
 	},
 	{
+		name:  "a slow load is shared beyond the bound while the bus is down",
+		edits: []edit{{"cache/internal/engine/reading/sharing.go", "!op.need.strict() && r.tooOld(", "!op.need.strict() && arrived.maxAge != r.Client.Heartbeat && r.tooOld("}},
+		test:  "TestBus_LateReadOfASlowLoadWhileDown$",
+	},
+	{
 		name: "only copy: a late Set is stored under the lease of any writer",
 		edits: []edit{
 			{"cache/internal/store/lua/fill_timed.lua", "if writtenAt(head) > began then return refuse(4) end", ""},

@@ -68,10 +68,6 @@ var simulationMutants = []mutant{
 		},
 	},
 	{
-		name:  "a slow load is shared beyond the bound while the bus is down",
-		edits: []edit{{"cache/internal/engine/reading/sharing.go", "!op.need.strict() && r.tooOld(", "!op.need.strict() && arrived.maxAge != r.Client.Heartbeat && r.tooOld("}},
-	},
-	{
 		name:  "lookups of an unknown key bypass MaxLoads",
 		edits: []edit{{"cache/index_lookup.go", "x.ids.keyed.read(ctx, \"get\", key, fresh)", "x.ids.keyed.read(Bypass(ctx), \"get\", key, fresh)"}},
 	},
