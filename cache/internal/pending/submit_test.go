@@ -142,18 +142,20 @@ func TestGroup_ConfirmsUpToItsLastCall(t *testing.T) {
 	})
 }
 
-// A retry must remove whatever was written before any call of the group.
-func TestGroup_IsRetriedWithTheTimeOfItsLastCall(t *testing.T) {
-	withFixture(t, func(f *fixture) {
-		f.OnlyCopy = true
-		f.saturate()
-		f.refuse("a", io.EOF)
-		go f.submit("a")
-		time.Sleep(f.delay * 3 / 4)
-		go f.submit("b")
-		f.sends()
-		f.wantRetry("send a@1ms")
-	})
+// A retry must remove whatever was written before any call for its key, and nothing that was written later.
+func TestGroup_RetriesEachKeyWithTheTimeOfItsLastCall(t *testing.T) {
+	for laterKey, want := range map[string]string{"a": "send a@1ms", "b": "send a@0s"} {
+		withFixture(t, func(f *fixture) {
+			f.OnlyCopy = true
+			f.saturate()
+			f.refuse("a", io.EOF)
+			go f.submit("a")
+			time.Sleep(f.delay * 3 / 4)
+			go f.submit(laterKey)
+			f.sends()
+			f.wantRetry(want)
+		})
+	}
 }
 
 func TestGroup_NeverExceedsABatch(t *testing.T) {
