@@ -60,11 +60,12 @@ type Client struct {
 	repairs group.Group // after Redis has lost changes
 	ticking group.Group // the clock and the monitors
 
-	mu       sync.Mutex
-	caches   map[string]*core // guarded by mu
-	checks   []*check         // guarded by mu; from AddCheck
-	closeErr error            // guarded by mu
-	ended    chan struct{}    // closed when Close has finished
+	mu          sync.Mutex
+	caches      map[string]*core // guarded by mu
+	checks      []*check         // guarded by mu; from AddCheck
+	suspensions []*suspension    // guarded by mu
+	closeErr    error            // guarded by mu
+	ended       chan struct{}    // closed when Close has finished
 }
 
 // Open returns a Client for a Redis client, which it neither changes nor closes. It does not wait
@@ -88,7 +89,7 @@ func Open(rdb redis.UniversalClient, config Config) (*Client, error) {
 // OpenLocal returns a Client without Redis, for development, tests and single-process deployments.
 // Its caches have the same API, but store values only in this process, for Policy.TTL regardless of
 // LocalTTL, and within Policy.LocalEntries and LocalBytes. Invalidations do not reach other clients, and Bus
-// returns nil.
+// returns nil. While another process reads a feed, the caches that it invalidates serve nothing.
 func OpenLocal(config Config) (*Client, error) {
 	config, err := config.withDefaults()
 	if err != nil {
@@ -234,6 +235,7 @@ func (c *Client) register(cache *core) error {
 	}
 	cache.heardSince = c.subscribedAt()
 	c.markSubscription(cache.heardSince)
+	c.applySuspensionsLocked(cache)
 	c.caches[cache.Name] = cache
 	return nil
 }
@@ -255,6 +257,11 @@ func (c *Client) tiersOf(name string) *tiers.Tiers {
 		return cache.Tiers
 	}
 	return nil
+}
+
+// listed returns the members that belong to the application.
+func (c *Client) listed() []*core {
+	return slices.DeleteFunc(c.members(), func(cache *core) bool { return cache.hidden.Load() })
 }
 
 // members returns the caches, sorted by name.

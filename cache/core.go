@@ -24,6 +24,7 @@ type core struct {
 	unsubscribe func()                        // nil without a bus
 	heardSince  int64                         // when it subscribed, on the client's clock
 	lastLoss    atomic.Pointer[rollback.Loss] // of an authoritative cache, for Check
+	hidden      atomic.Bool                   // see cachehook.Hide
 	closing     sync.Once
 	closeErr    error // written in closing
 }

@@ -7,7 +7,6 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/rollback"
 	"github.com/go-nearside/nearside/cache/internal/store"
-	"github.com/go-nearside/nearside/internal/cachehook"
 	"github.com/go-nearside/nearside/internal/retry"
 	"github.com/go-nearside/nearside/internal/transport"
 )
@@ -163,9 +162,3 @@ func (c *core) lossFinding(loss *rollback.Loss) Finding {
 	}
 	return c.warning(what, why, "store them again if they matter; "+lossRemedy)
 }
-
-func init() {
-	cachehook.NoteSource = func(cache cachehook.Cache) { cache.(interface{ noteSource() }).noteSource() }
-}
-
-func (c *Cache[K, V]) noteSource() { c.core.Tiers.NoteReload() }

@@ -34,7 +34,7 @@ type Untyped interface {
 // Caches returns the client's caches, sorted by name.
 func (c *Client) Caches() []Untyped {
 	var all []Untyped
-	for _, cache := range c.members() {
+	for _, cache := range c.listed() {
 		all = append(all, cache.typed)
 	}
 	return all

@@ -57,7 +57,7 @@ func (c *Cache[K, V]) Mode() Mode { return c.core.mode() }
 // unchanged.
 func (c *Cache[K, V]) SetMode(mode Mode) error { return c.core.setMode(mode) }
 
-func (c *core) mode() Mode { return modes[c.Rollout()] }
+func (c *core) mode() Mode { return modes[c.Modes.Chosen()] }
 
 func (c *core) setMode(m Mode) error {
 	_ = m.UnmarshalText([]byte(m)) // rolloutOf reports an unknown mode

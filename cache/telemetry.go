@@ -45,7 +45,7 @@ func (c *Client) observe() (err error) {
 				r.Count(telemetry.BusGaps, n, telemetry.Cause, cause)
 			}
 		}
-		for _, cache := range c.members() {
+		for _, cache := range c.listed() {
 			cache.report(r)
 		}
 	})

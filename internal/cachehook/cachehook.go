@@ -8,3 +8,13 @@ type Cache interface{ Name() string }
 // NoteSource records that the values of a cache come from a database, even if it has no loader in this process. The cache
 // is then invalidated when Redis has lost more changes than can be replayed.
 var NoteSource func(Cache)
+
+// Hide omits a cache that the library uses itself from Client.Caches and the metrics.
+var Hide func(Cache)
+
+// Client is a *cache.Client.
+type Client interface{ Local() bool }
+
+// Suspend makes caches behave as in ModeOff until resume is called, whatever their mode. With tagged, that includes all
+// caches of the client that have tags, and those that are created later. Authoritative caches return ErrUnavailable.
+var Suspend func(client Client, caches []Cache, tagged bool) (resume func())

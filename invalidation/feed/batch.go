@@ -41,21 +41,30 @@ func (b *Batch) Row(table string, row Row) {
 				return
 			}
 			d.addAll()
-			cause := flushCause{target: r.name, why: "no key could be derived from a row"}
-			if old, ok := errors.AsType[*oldValueError](err); ok {
-				cause.why = fmt.Sprintf("%v of %s", old, r.table)
-				cause.remedy = old.remedy(r.table)
-				err = nil
-			} else if errors.Is(err, errUndecodable) {
-				cause.remedy = "fix the cause named in the error"
-			}
-			b.feed.wholeInvalidated(cause, err, "table", r.table)
+			b.ruleFailed(r, err)
 		})
 	}
 }
 
+// ruleFailed records that the error of a rule has invalidated its whole target.
+func (b *Batch) ruleFailed(r *rule, err error) {
+	cause := flushCause{target: r.name, why: "no key could be derived from a row"}
+	if old, ok := errors.AsType[*oldValueError](err); ok {
+		cause.why = fmt.Sprintf("%v of %s", old, r.table)
+		cause.remedy = old.remedy(r.table)
+		err = nil
+	} else if _, ok := errors.AsType[*absentColumnError](err); ok {
+		cause.why = "a rule reads a column that the rows of " + r.table + " lack"
+		cause.remedy = absentColumnRemedy
+	} else if errors.Is(err, errUndecodable) {
+		cause.remedy = "fix the cause named in the error"
+	}
+	b.feed.wholeInvalidated(cause, err, "table", r.table)
+}
+
 // All invalidates every row of the given tables, or of all tables if none is given. Use it when the
-// changed rows are unknown. The reason is logged, and reported by Check if it recurs.
+// changed rows are unknown. The reason is logged, and reported by Check if it recurs. Reasons that differ only
+// after a colon count as one.
 func (b *Batch) All(why string, tables ...string) { b.Warn(why, "", tables...) }
 
 // Warn is All for a cause that an operator should remove. Check reports it with the remedy for five minutes.

@@ -26,11 +26,15 @@ import (
 const checkpointKey = "followed"
 
 // target names what a rule covers. Further rules for the same table and cache, or for its tags, are numbered, so
-// that a release that adds one is not mistaken for the previous release.
+// that a release that adds one is not mistaken for the previous release. A client without Redis is marked, because its
+// invalidations cannot stand in for those of a client with Redis.
 func (r *rule) target() string {
 	name := fmt.Sprintf("%s > %s, %s", r.table, r.client.Config().Namespace, r.name)
 	if r.earlier > 0 {
 		name += fmt.Sprintf(" (rule %d)", r.earlier+1)
+	}
+	if r.client.Local() {
+		name += " (local)"
 	}
 	return name
 }
@@ -114,13 +118,16 @@ func (s *Sink) Save(ctx context.Context, states map[string]string) error {
 // Saved returns, by table, the state that [Sink.Save] last stored for each of its targets, or "" if there is none.
 //
 // The error wraps cache.ErrUnavailable if no Redis server is available. If only some are not, their targets have no
-// state, so that the source can continue for the others.
+// state, so that the source can continue for the others. Suspended targets are omitted, because they cannot be stale.
 func (s *Sink) Saved(ctx context.Context) (map[string][]string, error) {
 	if err := s.feed.openCheckpoints(); err != nil {
 		return nil, err
 	}
 	states, unavailable := map[string][]string{}, 0
 	for client, c := range s.feed.checkpoints {
+		if client.Local() && s.feed.suspension.active() {
+			continue
+		}
 		var err error
 		for table := range s.feed.rules {
 			for _, key := range s.stateKeys(client, table) {

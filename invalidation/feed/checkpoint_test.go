@@ -306,3 +306,12 @@ func TestCheckpoint_WithoutRedis(t *testing.T) {
 		}
 	})
 }
+
+// Switching all caches off, as in an incident, would otherwise hide the checkpoint.
+func TestCheckpoint_IsNotListedAsACache(t *testing.T) {
+	client := openLocal(t)
+	must(t, followed.write(t.Context(), sinkOf(t, client), "state"))
+	if caches := client.Caches(); len(caches) != 1 || caches[0].Name() != "rows" {
+		t.Errorf("the client lists %d caches, want only rows", len(caches))
+	}
+}

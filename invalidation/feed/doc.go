@@ -18,8 +18,12 @@
 //
 //   - more than 100,000 keys change in one batch;
 //   - a table is truncated;
-//   - a rule returns an error other than [ErrSkip], or needs an old value that the source does not provide;
+//   - a rule returns an error other than [ErrSkip], or needs a column or an old value that the source does
+//     not provide;
 //   - the source is new or has discarded unread changes.
+//
+// Several instances need Redis. While another process reads the feed, its caches in a client from
+// cache.OpenLocal serve nothing.
 //
 // If a release changes a rule's result, call InvalidateAll after the rollout, because old instances may
 // have handled changes in the meantime.

@@ -14,6 +14,18 @@ var ErrSkip = errors.New("feed: skip this row")
 // errUndecodable means that the source could not provide a column that a rule has read.
 var errUndecodable = errors.New("a row cannot be decoded")
 
+// absentColumnError means that a rule has read a column that the source never supplies.
+type absentColumnError struct {
+	column   string
+	supplied []string
+}
+
+func (e *absentColumnError) Error() string {
+	return fmt.Sprintf("there is no column %q among %q", e.column, e.supplied)
+}
+
+const absentColumnRemedy = "correct the name in the rule, or make the source send the column; PostgreSQL omits generated columns"
+
 // oldValueError means that the result of a rule depends on a column whose old value is unknown.
 type oldValueError struct{ column string }
 
@@ -22,8 +34,9 @@ func (e *oldValueError) Error() string {
 }
 
 func (e *oldValueError) remedy(table string) string {
-	return fmt.Sprintf("make the source send whole old rows (PostgreSQL: ALTER TABLE %s REPLICA IDENTITY FULL, on each partition too), "+
-		"or see docs/cdc.md for rules that avoid old values: a tag for each row, or Row.Immutable for updates", table)
+	return fmt.Sprintf("make the source send it (pgfeed: REPLICA IDENTITY USING INDEX, with a unique index of the primary key and %q; "+
+		"otherwise ALTER TABLE %s REPLICA IDENTITY FULL; on each partition too), "+
+		"or see docs/cdc.md for rules that avoid old values: a tag for each row, or Row.Immutable for updates", e.column, table)
 }
 
 // evaluate calls the function of a rule and records the columns that it reads. It returns ErrSkip only if the
@@ -33,6 +46,8 @@ func evaluate[T any](f func(Row) (T, error), row Row) (result T, reads *columnRe
 	row.reads = reads
 	result, err = f(row)
 	switch {
+	case reads.absent != "":
+		err = &absentColumnError{reads.absent, slices.Concat(row.columns, row.omitted)}
 	case reads.err != nil:
 		err = fmt.Errorf("%w: %w", errUndecodable, reads.err)
 	case reads.unreliable != "" && err != nil:

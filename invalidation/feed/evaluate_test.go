@@ -82,3 +82,41 @@ func TestLazyRow_DecodingErrorIsNotNull(t *testing.T) {
 		column = "broken"
 	}
 }
+
+func TestLookup_OfAColumnThatTheRowLacks(t *testing.T) {
+	row := feed.NewRow([]string{"id", "Category"}, [][]byte{[]byte("1"), []byte("toys")})
+	for name, tc := range map[string]struct {
+		row    feed.Row
+		column string
+		want   string // the value, or "whole"
+	}{
+		"another case":           {row.Complete(), "category", "whole"},
+		"another case, ignored":  {row.Complete().IgnoreCase(), "category", "toys"},
+		"another case, key":      {row.Updated([]string{"ID", "Category"}).IgnoreCase(), "CATEGORY", "toys"},
+		"another case, sparse":   {row, "category", "whole"},
+		"misspelled":             {row.Complete(), "kind", "whole"},
+		"misspelled in update":   {row.Complete().Updated([]string{"id"}), "kind", "whole"},
+		"omitted in this row":    {row.Complete("note"), "note", ""},
+		"omitted in sparse rows": {row, "note", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			client := openLocal(t)
+			var got string
+			f, sink := startSink(t, func(f *feed.Feed) {
+				feed.Tags(f, "rows", client, func(r feed.Row) ([]string, error) {
+					id, err := r.Text("id")
+					got, _ = r.Lookup(tc.column)
+					return []string{id, got}, err
+				})
+			})
+			deliver(t, sink, tc.row)
+			if f.Stats().Whole > 0 {
+				got = "whole"
+			}
+			found := fmt.Sprint(client.Check(t.Context()))
+			if reported := strings.Contains(found, fmt.Sprintf("there is no column %q", tc.column)); got != tc.want || reported != (got == "whole") {
+				t.Errorf("got %q, want %q; findings: %s", got, tc.want, found)
+			}
+		})
+	}
+}

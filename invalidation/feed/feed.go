@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"reflect"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -40,6 +41,7 @@ type Feed struct {
 	rowsDone   atomic.Uint64
 	flushCount atomic.Uint64
 	outage     outage.Tracker
+	suspension suspension
 	opening    sync.Mutex // serializes openCheckpoints
 
 	mu            sync.Mutex
@@ -141,10 +143,12 @@ func (f *Feed) end() {
 
 // stream runs the source and restarts it after failures.
 func (f *Feed) stream(ctx context.Context) error {
+	sink := &Sink{f}
+	defer sink.Resume()
 	backoff := newBackoff()
 	for ctx.Err() == nil {
 		began := time.Now()
-		err := f.source.Stream(ctx, &Sink{f})
+		err := f.source.Stream(ctx, sink)
 		if ctx.Err() != nil {
 			break
 		}
@@ -180,6 +184,9 @@ func (f *Feed) recordFailure(err error) (final bool) {
 
 // report records the source's progress.
 func (f *Feed) report(p Progress) {
+	if f.suspension.active() {
+		p.Findings = append(slices.Clip(p.Findings), f.suspensionFinding())
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	// A source can reconnect while Redis is still down, so only progress ends that kind of outage.

@@ -25,6 +25,7 @@ type flushCause struct{ target, why, remedy string }
 type flushHistory struct {
 	times  [flushLimit]time.Time // newest first
 	logged time.Time
+	detail string // of the latest time
 	err    error
 }
 
@@ -32,6 +33,8 @@ type flushHistory struct {
 func (f *Feed) wholeInvalidated(cause flushCause, err error, attrs ...any) {
 	f.flushCount.Add(1)
 	now := time.Now()
+	why := cause.why
+	cause.why, _, _ = strings.Cut(why, ": ") // the rest may differ with each row
 	f.mu.Lock()
 	h := f.flushes[cause]
 	if h == nil {
@@ -41,6 +44,7 @@ func (f *Feed) wholeInvalidated(cause flushCause, err error, attrs ...any) {
 	}
 	copy(h.times[1:], h.times[:])
 	h.times[0] = now
+	h.detail = why[len(cause.why):]
 	h.err = err
 	log := now.Sub(h.logged) > time.Minute
 	if log {
@@ -58,30 +62,47 @@ func (f *Feed) wholeInvalidated(cause flushCause, err error, attrs ...any) {
 		level = slog.LevelWarn
 		attrs = append(attrs, "remedy", cause.remedy)
 	}
-	f.config.Logger.Log(context.Background(), level, "nearside: the feed is invalidating all entries", append([]any{"what", cause.target, "why", cause.why}, attrs...)...)
+	f.config.Logger.Log(context.Background(), level, "nearside: the feed is invalidating all entries", append([]any{"what", cause.target, "why", why}, attrs...)...)
 }
 
-// flushFindings reports the targets that were invalidated for an avoidable cause or repeatedly. f.mu must be held.
+// flushFindings reports each avoidable or repeated cause once, with all of its targets. f.mu must be held.
 func (f *Feed) flushFindings() (found []cache.Finding) {
+	targets := map[flushCause][]string{} // by cause without a target
+	latest := map[flushCause]*flushHistory{}
 	for cause, h := range f.flushes {
-		verb := "repeatedly invalidates"
-		if time.Since(h.times[flushLimit-1]) > flushWindow {
-			verb = "invalidated"
-			if cause.remedy == "" || time.Since(h.times[0]) > flushWindow {
-				continue
-			}
+		avoidable := cause.remedy != "" && time.Since(h.times[0]) <= flushWindow
+		if !avoidable && !h.repeats() {
+			continue
 		}
-		what := fmt.Sprintf("the feed %s %s all of %s: %s", f.config.Name, verb, cause.target, cause.why)
-		do := "nothing if this is expected, as during a migration; otherwise remove the cause"
-		if h.err != nil {
-			what = what + ": " + h.err.Error()
-			do = "fix the rule, or return feed.ErrSkip for rows that affect no entry"
+		shared := flushCause{why: cause.why, remedy: cause.remedy}
+		if h.err != nil && cause.remedy == "" { // the error of one rule
+			shared = cause
 		}
-		found = append(found, cache.Finding{
-			Severity: cache.SeverityWarning, What: what, Why: "every entry is reloaded from the database each time",
-			Do: cmp.Or(cause.remedy, do),
-		})
+		targets[shared] = append(targets[shared], cause.target)
+		if other := latest[shared]; other == nil || h.times[0].After(other.times[0]) {
+			latest[shared] = h
+		}
+	}
+	for cause, h := range latest {
+		slices.Sort(targets[cause])
+		found = append(found, f.flushFinding(cause, h, targets[cause]))
 	}
 	slices.SortFunc(found, func(a, b cache.Finding) int { return strings.Compare(a.What, b.What) })
 	return found
+}
+
+func (h *flushHistory) repeats() bool { return time.Since(h.times[flushLimit-1]) <= flushWindow }
+
+func (f *Feed) flushFinding(cause flushCause, h *flushHistory, targets []string) cache.Finding {
+	verb := "invalidated"
+	if h.repeats() {
+		verb = "repeatedly invalidates"
+	}
+	what := fmt.Sprintf("the feed %s %s all of %s: %s%s", f.config.Name, verb, strings.Join(targets, " and "), cause.why, h.detail)
+	do := "nothing if this is expected, as during a migration; otherwise remove the cause"
+	if h.err != nil {
+		what += ": " + h.err.Error()
+		do = "fix the rule, or return feed.ErrSkip for rows that affect no entry"
+	}
+	return cache.Finding{Severity: cache.SeverityWarning, What: what, Why: "every entry is reloaded from the database each time", Do: cmp.Or(cause.remedy, do)}
 }

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"sync/atomic"
 	"time"
-
-	"github.com/go-nearside/nearside/internal/retry"
 )
 
 // ErrStalled means that Redis has confirmed no invalidation of a [Queue] for ten seconds. The source should
@@ -35,6 +33,7 @@ const (
 type Queue[ID any] struct {
 	to        *Sink
 	invisible func(context.Context, []ID) ([]ID, error)
+	checks    pacer
 
 	pending   chan *changeSet[ID] // holds the received changes while neither goroutine does
 	ready     chan struct{}       // signals changes to invalidate
@@ -55,8 +54,18 @@ func (c *changeSet[ID]) merge(later *changeSet[ID]) {
 	c.end = max(c.end, later.end)
 }
 
+// mergeVisible merges the leading sets that have become visible, and returns the others.
+func (c *changeSet[ID]) mergeVisible(waiting []*changeSet[ID]) []*changeSet[ID] {
+	for len(waiting) > 0 && len(waiting[0].ids) == 0 {
+		c.merge(waiting[0])
+		waiting = waiting[1:]
+	}
+	return waiting
+}
+
 // NewQueue returns a queue for a log that is read from position. invisible returns those of the given
-// transactions that other sessions cannot see yet. It may modify its argument, and is called concurrently.
+// transactions that other sessions cannot see yet. It may modify its argument, and is called concurrently, on
+// average at most 20 times a second.
 //
 // For authors of sources.
 func NewQueue[ID any](to *Sink, position uint64, invisible func(context.Context, []ID) ([]ID, error)) *Queue[ID] {
@@ -64,6 +73,9 @@ func NewQueue[ID any](to *Sink, position uint64, invisible func(context.Context,
 	q.invisible = func(ctx context.Context, ids []ID) ([]ID, error) {
 		if len(ids) == 0 {
 			return nil, nil
+		}
+		if err := q.checks.take(ctx); err != nil {
+			return nil, err
 		}
 		return invisible(ctx, ids)
 	}
@@ -127,9 +139,6 @@ func (q *Queue[ID]) Run(ctx context.Context) error {
 	var failing time.Time // the start of the current run of failures
 	for {
 		more, err := q.next(ctx, len(waiting) > 0 || !visible.batch.Empty())
-		if err == nil && more != nil {
-			waiting, err = q.hold(ctx, waiting, more)
-		}
 		if err != nil {
 			return err
 		}
@@ -139,10 +148,14 @@ func (q *Queue[ID]) Run(ctx context.Context) error {
 				return err
 			}
 		}
-		for len(waiting) > 0 && len(waiting[0].ids) == 0 {
-			visible.merge(waiting[0])
-			waiting = waiting[1:]
+		waiting = visible.mergeVisible(waiting)
+		if more != nil {
+			waiting, err = q.hold(ctx, waiting, more)
+			if err != nil {
+				return err
+			}
 		}
+		waiting = visible.mergeVisible(waiting)
 		places := visible.batch.Places()
 		done, err := visible.batch.Try(ctx, false)
 		switch {
@@ -177,6 +190,9 @@ func (q *Queue[ID]) next(ctx context.Context, left bool) (more *changeSet[ID], e
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
+	if err := sleep(ctx, q.checks.delay()); err != nil { // before taking the changes, so that one check covers more
+		return nil, err
+	}
 	more = <-q.pending
 	q.busy.Store(true)
 	q.pending <- &changeSet[ID]{batch: q.to.Batch(), end: more.end}
@@ -202,15 +218,15 @@ func (q *Queue[ID]) hold(ctx context.Context, waiting []*changeSet[ID], more *ch
 	return append(waiting, more), nil
 }
 
-// awaitVisible waits briefly for transactions to become visible, and returns those that are not.
+// awaitVisible waits briefly for transactions to become visible, unless the checks are used up. It returns those that are not.
 func (q *Queue[ID]) awaitVisible(ctx context.Context, ids []ID) (invisible []ID, err error) {
-	for wait := 100 * time.Microsecond; ; wait *= 2 {
+	for wait := 200 * time.Microsecond; ; wait *= 3 {
 		ids, err = q.invisible(ctx, ids)
-		if err != nil || len(ids) == 0 || wait > 10*time.Millisecond {
+		if err != nil || len(ids) == 0 || wait > 10*time.Millisecond || q.checks.delay() > 0 {
 			return ids, err
 		}
-		if !retry.Sleep(ctx.Done(), wait) {
-			return ids, ctx.Err()
+		if err := sleep(ctx, wait); err != nil {
+			return ids, err
 		}
 	}
 }

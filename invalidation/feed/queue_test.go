@@ -37,6 +37,46 @@ func TestQueue_AdvancesWhileSomeCommitIsAlwaysInvisible(t *testing.T) {
 	}
 }
 
+func TestQueue_BoundsVisibilityChecksByTime(t *testing.T) {
+	for name, delay := range map[string]time.Duration{"visible at once": 0, "visible later": 300 * time.Millisecond} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				client := openLocal(t)
+				_, sink := startSink(t, func(f *feed.Feed) {
+					feed.Tags(f, "rows", client, func(feed.Row) ([]string, error) { return []string{"tag"}, nil })
+				})
+				var checks atomic.Int64
+				q := feed.NewQueue(sink, 0, func(_ context.Context, commits []time.Time) ([]time.Time, error) {
+					checks.Add(1)
+					return slices.DeleteFunc(commits, func(at time.Time) bool { return time.Since(at) >= delay }), nil
+				})
+				var running sync.WaitGroup
+				t.Cleanup(running.Wait)
+				running.Go(func() { q.Run(t.Context()) })
+
+				const writes = 2000
+				for position := range uint64(writes) {
+					batch := sink.Batch()
+					batch.Row("rows", row(1))
+					must(t, q.Add(t.Context(), batch, position+1, time.Now()))
+					if synctest.Wait(); position == 0 && delay == 0 && q.Confirmed() != 1 {
+						t.Error("the first write was delayed")
+					}
+					time.Sleep(time.Millisecond)
+				}
+				const burst, perSecond = 5, 20
+				if n := checks.Load(); n > burst+2*perSecond {
+					t.Errorf("%d checks in two seconds", n)
+				}
+				time.Sleep(2*delay + 51*time.Millisecond)
+				if got := q.Confirmed(); got != writes {
+					t.Errorf("%d writes are confirmed, want %d", got, writes)
+				}
+			})
+		})
+	}
+}
+
 func TestBacklog_DatesTheOldestUnprocessedChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b feed.Backlog[int]

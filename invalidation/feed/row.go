@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 )
 
 // Row is an inserted, updated or deleted row. It is valid only during the callback that receives it.
@@ -16,6 +17,10 @@ type Row struct {
 	columns []string
 	values  [][]byte
 	decode  func(column int) ([]byte, error) // replaces values; see NewLazyRow
+
+	ignoreCase bool     // see IgnoreCase
+	complete   bool     // see Complete
+	omitted    []string // see Complete
 
 	reliable []string // nil if all columns are; see Updated
 	oldOnly  bool     // hide the other columns
@@ -28,6 +33,7 @@ type columnReads struct {
 	reliable   bool   // its old value is known
 	unreliable string // its old value is unknown
 	missing    string // the row does not have it
+	absent     string // no row of the table has it
 	err        error  // it could not be decoded
 }
 
@@ -54,11 +60,49 @@ func (r Row) Updated(same []string) Row {
 	return r
 }
 
+// IgnoreCase returns a row whose column names match without regard to case, as in MySQL.
+//
+// For authors of sources.
+func (r Row) IgnoreCase() Row {
+	r.ignoreCase = true
+	return r
+}
+
+// Complete declares that the source never supplies other columns of the table than those of the row and the omitted
+// ones. A rule that reads another invalidates its whole cache, and Check reports it.
+//
+// For authors of sources.
+func (r Row) Complete(omitted ...string) Row {
+	r.complete = true
+	r.omitted = omitted
+	return r
+}
+
+// index returns the position of a column among names, or -1.
+func (r Row) index(names []string, column string) int {
+	if i := slices.Index(names, column); i >= 0 || !r.ignoreCase {
+		return i
+	}
+	return indexFold(names, column)
+}
+
+func indexFold(names []string, column string) int {
+	return slices.IndexFunc(names, func(name string) bool { return strings.EqualFold(name, column) })
+}
+
+// neverSupplies reports whether a column that the row lacks is missing from all rows of its table.
+func (r Row) neverSupplies(column string) bool {
+	if r.complete {
+		return r.index(r.omitted, column) < 0
+	}
+	return indexFold(r.columns, column) >= 0 // the rule has the wrong case
+}
+
 // Immutable declares that no UPDATE ever changes the given columns, so their new values are also their old
 // ones. A rule that reads them from the result needs the whole old row only for deletes and NULLs.
 func (r Row) Immutable(columns ...string) Row {
 	for _, column := range columns {
-		if i := slices.Index(r.columns, column); r.reliable != nil && i >= 0 && r.value(i) != nil {
+		if i := r.index(r.columns, column); r.reliable != nil && i >= 0 && r.value(i) != nil {
 			r.reliable = append(slices.Clip(r.reliable), column)
 		}
 	}
@@ -75,12 +119,15 @@ func (r Row) WithIntegers(decode func(column, text string) (n int64, ok bool)) R
 }
 
 // Lookup returns a column as text. It reports false if the column is NULL or unknown: a source may
-// omit columns that an update did not change, and all but the key of an old row.
+// omit columns that an update did not change, and all but the key of an old row. Reading a column that the
+// source never supplies, such as a misspelled one, invalidates the whole cache, and Check reports it.
 func (r Row) Lookup(column string) (text string, known bool) {
-	i := slices.Index(r.columns, column)
-	unreliable := r.reliable != nil && !slices.Contains(r.reliable, column)
+	i := r.index(r.columns, column)
+	unreliable := r.reliable != nil && r.index(r.reliable, column) < 0
 	switch {
 	case r.reads == nil:
+	case i < 0 && r.neverSupplies(column):
+		r.reads.absent = column
 	case unreliable:
 		r.reads.unreliable = column
 	case i < 0:
@@ -118,7 +165,7 @@ func (r Row) Text(column string) (string, error) {
 	if known {
 		return text, nil
 	}
-	if !slices.Contains(r.columns, column) {
+	if r.index(r.columns, column) < 0 {
 		return "", fmt.Errorf("there is no column %q among %q", column, r.columns)
 	}
 	return "", fmt.Errorf("the column %q is NULL or unavailable", column)
@@ -136,7 +183,8 @@ func integer[N int64 | uint64](r Row, column string, parse func(string, int, int
 		return 0, err
 	}
 	if r.integers != nil {
-		if n, ok := r.integers(column, text); ok {
+		name := r.columns[r.index(r.columns, column)] // as the source spells it
+		if n, ok := r.integers(name, text); ok {
 			text = strconv.FormatInt(n, 10)
 		}
 	}

@@ -19,7 +19,7 @@ import (
 type Source interface {
 	// Stream delivers changes until ctx is done or an error occurs. It collects them in a [Batch] and
 	// acknowledges them only after Batch.Invalidate returns nil. The feed calls Stream again after an
-	// error.
+	// error. If the processes divide the changes among them, it calls [Sink.Suspend] and [Sink.Resume].
 	Stream(ctx context.Context, to *Sink) error
 }
 

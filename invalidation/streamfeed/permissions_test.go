@@ -3,6 +3,7 @@ package streamfeed_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -50,5 +51,16 @@ func TestRun_ReconnectIsAGapWithoutScriptInfo(t *testing.T) {
 			}
 		}
 		return f.Stats().Whole > before
+	})
+}
+
+func TestRun_PausesAfterARefusedLogin(t *testing.T) {
+	w := newWorld(t, redistest.Start(t))
+	rdb := redis.NewClient(&redis.Options{Addr: w.server.Addr(), Username: "app", Password: "former"})
+	t.Cleanup(func() { rdb.Close() })
+	w.rdb = rdb
+	f, _ := w.run(t, w.process(t))
+	feedtest.Eventually(t, "the pause is reported", func() bool {
+		return strings.Contains(fmt.Sprint(f.Stats().Problem), "this login is not repeated before")
 	})
 }

@@ -27,8 +27,9 @@ type readResult struct {
 	entries []entry
 	oldest  int64 // the time of the oldest unacknowledged entry, or 0
 
+	first, last string // the group's last delivered ID before and after the read; after a gap, where it resumes
+
 	gap    bool
-	last   string
 	added  int64
 	server string
 }
@@ -54,17 +55,19 @@ func (s *source) read(ctx context.Context, group string) (r readResult, err erro
 		s.noScriptInfo = true
 		return s.read(ctx, group)
 	}
-	if len(reply) < 4 {
-		return r, fmt.Errorf("the stream script returned %d values, want at least 4; Redis 7.0 or later is required", len(reply))
+	if len(reply) != 5 {
+		return r, fmt.Errorf("the stream script returned %d values, want 5; Redis 7.0 or later is required", len(reply))
 	}
 	r.time, _ = reply[1].(int64)
-	if reply[2] == nil && len(reply) == 5 {
+	if reply[2] == nil {
 		r.gap = true
 		r.last, _ = reply[0].(string)
 		r.added, _ = reply[3].(int64)
 		r.server, _ = reply[4].(string)
 		return r, nil
 	}
+	r.first, _ = reply[0].(string)
+	r.last, _ = reply[4].(string)
 	r.oldest, _ = reply[3].(int64)
 	entries, _ := reply[2].([]any)
 	for _, e := range entries {

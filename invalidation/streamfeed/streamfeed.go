@@ -10,6 +10,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/go-nearside/nearside/internal/login"
 	"github.com/go-nearside/nearside/internal/option"
 	"github.com/go-nearside/nearside/internal/retry"
 	"github.com/go-nearside/nearside/internal/transport"
@@ -59,13 +60,27 @@ const (
 type source struct {
 	rdb           redis.UniversalClient
 	stream, group string
+	peers         peers
+	logins        login.Gate
 
 	// Without INFO in scripts, the identity may be that of a proxy, so a reconnect counts as a gap.
 	noScriptInfo, reconnected bool
 }
 
-// Stream reads entries, invalidates their rows and acknowledges them.
+// Stream reads the stream, unless Redis has recently refused the login.
 func (s *source) Stream(ctx context.Context, to *feed.Sink) error {
+	if err := s.logins.Check(login.Credentials{}); err != nil {
+		return err
+	}
+	err := s.consume(ctx, to)
+	if transport.Classify(err) == transport.Unauthenticated {
+		return s.logins.Refused(login.Credentials{}, err)
+	}
+	return err
+}
+
+// consume reads entries, invalidates their rows and acknowledges them.
+func (s *source) consume(ctx context.Context, to *feed.Sink) error {
 	group := to.Group(s.group)
 	defer func() { s.reconnected = true }()
 	var began int64 // on the server's clock
@@ -77,7 +92,9 @@ func (s *source) Stream(ctx context.Context, to *feed.Sink) error {
 		}
 		if began == 0 {
 			began = r.time
+			s.logins.Accepted()
 		}
+		s.peers.observe(to, &r)
 		to.Report(feed.Progress{Active: true, CaughtUp: !r.gap && (r.oldest == 0 || r.oldest > began), Lag: r.lag()})
 		batch := to.Batch()
 		switch {

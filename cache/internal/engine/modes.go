@@ -17,9 +17,11 @@ type Modes struct {
 	tiers  *tiers.Tiers
 	served atomic.Pointer[local.Tier] // the local tier while the cache is on, so that a hit needs no further check
 
-	mu      *sync.Mutex // shared by the caches of a client, because an index changes together with its rows
-	isIndex bool        // guarded by mu
-	indexes []*Engine   // guarded by mu
+	mu        *sync.Mutex  // shared by the caches of a client, because an index changes together with its rows
+	chosen    base.Rollout // guarded by mu
+	suspended bool         // guarded by mu
+	isIndex   bool         // guarded by mu
+	indexes   []*Engine    // guarded by mu
 }
 
 // Set sets the mode, and reports whether that has changed it. An index ignores it.
@@ -29,9 +31,25 @@ func (m *Modes) Set(r base.Rollout) (changed bool) {
 	if m.isIndex {
 		return false
 	}
-	changed = m.tiers.Rollout() != r
-	m.setLocked(r)
+	changed = m.chosen != r
+	m.chosen = r
+	m.applyLocked()
 	return changed
+}
+
+// Chosen returns the mode that applies unless the cache is suspended.
+func (m *Modes) Chosen() base.Rollout {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.chosen
+}
+
+// SetSuspended sets whether the cache is off regardless of its chosen mode.
+func (m *Modes) SetSuspended(suspended bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.suspended = suspended
+	m.applyLocked()
 }
 
 // AddIndex makes an index of this cache follow its mode.
@@ -41,7 +59,7 @@ func (m *Modes) AddIndex(index *Engine) {
 	index.Modes.isIndex = true
 	m.indexes = slices.DeleteFunc(m.indexes, (*Engine).Stopped)
 	m.indexes = append(m.indexes, index)
-	m.setLocked(m.tiers.Rollout())
+	m.applyLocked()
 }
 
 // IsIndex reports whether the mode follows that of another cache.
@@ -57,7 +75,11 @@ func (m *Modes) openIndexes() []*Engine {
 	return slices.DeleteFunc(slices.Clone(m.indexes), (*Engine).Stopped)
 }
 
-func (m *Modes) setLocked(r base.Rollout) {
+func (m *Modes) applyLocked() {
+	r := m.chosen
+	if m.suspended {
+		r = base.RolloutOff
+	}
 	served := m.tiers.Local
 	ofIndexes := base.RolloutOn
 	if r != base.RolloutOn {
@@ -68,6 +90,7 @@ func (m *Modes) setLocked(r base.Rollout) {
 	m.tiers.RecordRollout(r)
 	m.served.Store(served)
 	for _, index := range m.indexes {
-		index.Modes.setLocked(ofIndexes)
+		index.Modes.chosen = ofIndexes
+		index.Modes.applyLocked()
 	}
 }

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/reading"
@@ -38,6 +39,8 @@ func (e *Engine) Read(ctx context.Context, p *reading.Plan, ops ...*reading.Op) 
 		if p.Loader != nil {
 			e.Auditor.AuditResults(ctx, ops)
 		}
+	case e.Kind.Authoritative:
+		e.Reader.Refuse(ops, errSuspended)
 	case p.Loader == nil:
 		e.Reader.ReadNothing(ctx, ops)
 	case rollout == base.RolloutShadow:
@@ -48,6 +51,9 @@ func (e *Engine) Read(ctx context.Context, p *reading.Plan, ops ...*reading.Op) 
 	}
 	e.Reader.ObserveAll(ctx, ops)
 }
+
+// errSuspended is the result of an authoritative cache that is off, because a miss would claim that there is no value.
+var errSuspended = fmt.Errorf("%w: another process reads the feed of this cache", base.ErrUnavailable)
 
 // readsSourceAnyway reports whether a read skips both tiers in every mode.
 func (e *Engine) readsSourceAnyway(ctx context.Context, p *reading.Plan) bool {

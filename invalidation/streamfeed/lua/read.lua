@@ -3,7 +3,8 @@
 -- KEYS[1]  the stream
 -- ARGV     1 the group  2 the maximum count  3 milliseconds after which an unacknowledged entry is reclaimed
 --          4 the server's name, or '' to look it up; if that fails, the reply is empty  5 '1' to report a gap in any case
--- Returns  {''; the server's time in ms; entries; the time of the oldest unacknowledged entry, or 0}. If there is a gap,
+-- Returns  {the group's last delivered id before this read; the server's time in ms; entries; the time of the oldest
+--          unacknowledged entry, or 0; the last delivered id after it}. If there is a gap,
 --          nothing is read: {the last id; time; false; number of entries ever added;
 --          server}, the arguments for lua/resume.lua.
 local time = redis.call('TIME')
@@ -50,10 +51,12 @@ if #left[3] > 0 then -- Redis reports deleted entries only once; removing the co
   return gap
 end
 local entries = left[2]
+local delivered = group['last-delivered-id']
 local new = redis.call('XREADGROUP', 'GROUP', ARGV[1], server, 'COUNT', ARGV[2], 'STREAMS', KEYS[1], '>')
 if new then
   for _, entry in ipairs(new[1][2]) do entries[#entries + 1] = entry end
-  redis.pcall('XGROUP', 'SETID', KEYS[1], ARGV[1] .. ':wake', entries[#entries][1]) -- no other worker needs to wake for these
+  delivered = entries[#entries][1]
+  redis.pcall('XGROUP', 'SETID', KEYS[1], ARGV[1] .. ':wake', delivered) -- no other worker needs to wake for these
 end
 local oldest = redis.call('XPENDING', KEYS[1], ARGV[1])[2]
-return {'', time, entries, oldest and tonumber(string.match(oldest, '%d+')) or 0}
+return {group['last-delivered-id'], time, entries, oldest and tonumber(string.match(oldest, '%d+')) or 0, delivered}

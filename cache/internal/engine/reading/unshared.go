@@ -24,6 +24,9 @@ type unsharedLoads struct {
 // ReadNothing answers ops with ErrNotCached, without reading either tier.
 func (r *Reader) ReadNothing(ctx context.Context, ops []*Op) { r.unshared.bypass(ctx, &Plan{}, ops) }
 
+// Refuse answers ops with an error.
+func (r *Reader) Refuse(ops []*Op, err error) { failOps(ops, err) }
+
 // bypass answers the ops of a read under Bypass.
 func (u *unsharedLoads) bypass(ctx context.Context, p *Plan, ops []*Op) {
 	if err := u.Usable(ctx); err != nil {

@@ -1,0 +1,52 @@
+package feed
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/go-nearside/nearside/internal/retry"
+)
+
+// The visibility checks of a Queue are queries, so their rate must not follow that of the writes. The burst keeps the
+// delay of occasional writes short.
+const (
+	checkInterval = 50 * time.Millisecond
+	checkBurst    = 5
+)
+
+// pacer is a token bucket for visibility checks. The zero value is full.
+type pacer struct {
+	mu   sync.Mutex
+	full time.Time // when the bucket is full again; guarded by mu
+}
+
+// delay returns how long a check would have to wait.
+func (p *pacer) delay() time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.delayLocked()
+}
+
+func (p *pacer) delayLocked() time.Duration {
+	return max(0, time.Until(p.full.Add(-(checkBurst-1)*checkInterval)))
+}
+
+// take waits for the turn of one check.
+func (p *pacer) take(ctx context.Context) error {
+	p.mu.Lock()
+	delay := p.delayLocked()
+	if now := time.Now(); p.full.Before(now) {
+		p.full = now
+	}
+	p.full = p.full.Add(checkInterval)
+	p.mu.Unlock()
+	return sleep(ctx, delay)
+}
+
+func sleep(ctx context.Context, d time.Duration) error {
+	if d > 0 {
+		retry.Sleep(ctx.Done(), d)
+	}
+	return ctx.Err()
+}
