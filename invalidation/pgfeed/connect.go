@@ -12,6 +12,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/go-nearside/nearside/internal/login"
 )
 
 // queryTimeout bounds a query or a connection attempt, neither of which should be slow.
@@ -28,7 +30,7 @@ var parameters = map[string]string{
 	"tcp_keepalives_idle": "5", "tcp_keepalives_interval": "1", "tcp_keepalives_count": "4",
 }
 
-// configure returns the configuration for one connection.
+// configure returns the configuration for one connection, or an error if the server has recently refused that login.
 func (s *source) configure(ctx context.Context) (*pgx.ConnConfig, error) {
 	config := s.config.Copy()
 	if s.hook != nil {
@@ -43,7 +45,22 @@ func (s *source) configure(ctx context.Context) (*pgx.ConnConfig, error) {
 		params["transaction_timeout"] = "0"
 	}
 	config.RuntimeParams = params
-	return config, nil
+	return config, s.logins.Check(credentialsOf(config))
+}
+
+func credentialsOf(config *pgx.ConnConfig) login.Credentials {
+	return login.Of(config.Host, config.User, config.Password)
+}
+
+// loggedIn records the result of a login, and returns its error.
+func (s *source) loggedIn(config *pgx.ConnConfig, err error) error {
+	switch {
+	case err == nil:
+		s.logins.Accepted()
+	case code(err) == wrongPassword, code(err) == wrongLogin:
+		return s.logins.Refused(credentialsOf(config), err)
+	}
+	return err
 }
 
 // connect opens a connection for queries.
@@ -59,7 +76,7 @@ func (s *source) connect(ctx context.Context) (*pgx.Conn, error) {
 		config.RuntimeParams["enable_seqscan"] = "off"
 		config.RuntimeParams["jit"] = "off"
 		conn, err := pgx.ConnectConfig(ctx, config)
-		if err != nil {
+		if err := s.loggedIn(config, err); err != nil {
 			s.hasTransactionTimeout = false // the server may have been replaced with an older one
 			return nil, err
 		}
@@ -87,15 +104,17 @@ func (s *source) connectReplication(ctx context.Context, encoding string) (*pgco
 	config.RuntimeParams["replication"] = "database"
 	config.RuntimeParams["wal_sender_timeout"] = strconv.FormatInt(walTimeout.Milliseconds(), 10)
 	config.RuntimeParams["application_name"] = applicationName()
-	return pgconn.ConnectConfig(ctx, &config.Config)
+	conn, err := pgconn.ConnectConfig(ctx, &config.Config)
+	return conn, s.loggedIn(config, err)
 }
 
-// resetFormats undoes the settings of a role or database that change the text of values. The server's own time
-// zone cannot be read once it is overridden, but initdb sets log_timezone to the same value.
+// resetFormats fixes the settings that change the text of values, unless the connection string has set them. The time
+// zone stays that of the server. It cannot be read once a role or database overrides it, but initdb sets log_timezone to
+// the same value.
 const resetFormats = `
 	SELECT set_config(name, CASE name WHEN 'TimeZone' THEN current_setting('log_timezone') ELSE boot_val END, false) FROM pg_settings
-	WHERE name IN ('DateStyle', 'IntervalStyle', 'TimeZone', 'bytea_output', 'extra_float_digits', 'lc_monetary', 'quote_all_identifiers')
-		AND source IN ('global', 'database', 'user', 'database user')`
+	WHERE name IN ('DateStyle', 'IntervalStyle', 'bytea_output', 'extra_float_digits', 'lc_monetary', 'quote_all_identifiers') AND source <> 'client'
+		OR name = 'TimeZone' AND source IN ('global', 'database', 'user', 'database user')`
 
 // checkProxy returns an error unless the proxy in front of the server supports replication.
 func (s *source) checkProxy(ctx context.Context) error {

@@ -74,12 +74,13 @@ func TestConnect_OnlyConnStringChangesTheTextOfKeys(t *testing.T) {
 	t.Parallel()
 	for option, want := range map[string]string{
 		"":                       `2026-12-28|2026-12-28 13:00:00+01|1 day|\x01|0.30000000000000004`,
+		"&datestyle=SQL,MDY":     `12/28/2026|12/28/2026 13:00:00 CET|1 day|\x01|0.30000000000000004`,
 		"&timezone=Asia/Kolkata": `2026-12-28|2026-12-28 17:30:00+05:30|1 day|\x01|0.30000000000000004`,
 	} {
-		w := newWorld(t, "timezone=Europe/Berlin", "log_timezone=Europe/Berlin")
+		w := newWorld(t, "timezone=Europe/Berlin", "log_timezone=Europe/Berlin", "DateStyle=German")
 		w.postgres.SQL(t, `ALTER TABLE products ADD a date, ADD b timestamptz, ADD c interval, ADD d bytea, ADD e float8;
-			ALTER DATABASE postgres SET bytea_output = escape; ALTER DATABASE postgres SET DateStyle = German`)
-		role := w.role(t, "TimeZone = 'Asia/Tokyo'", "IntervalStyle = iso_8601", "extra_float_digits = 0")
+			ALTER DATABASE postgres SET bytea_output = escape`)
+		role := w.role(t, "TimeZone = 'Asia/Tokyo'", "extra_float_digits = 0")
 		seen := make(chan string, 1)
 		w.process(t).start(t, pgfeed.Config{ConnString: role + option}, func(r pgfeed.Row) (int64, error) {
 			var texts []string
@@ -90,11 +91,48 @@ func TestConnect_OnlyConnStringChangesTheTextOfKeys(t *testing.T) {
 			seen <- strings.Join(texts, "|")
 			return byID(r)
 		})
+		w.postgres.SQL(t, "ALTER SYSTEM SET IntervalStyle = iso_8601") // while the feed runs
+		w.postgres.SQL(t, "SELECT pg_reload_conf()")
+		w.awaitSQL(t, "SHOW IntervalStyle", "iso_8601")
 		w.postgres.SQL(t, `INSERT INTO products VALUES (0, '', '2026-12-28', '2026-12-28 12:00Z', '1 day', '\x01', 0.1::float8 + 0.2)`)
 		if got := <-seen; got != want {
 			t.Errorf("%q: got %s, want %s", option, got, want)
 		}
 	}
+}
+
+func TestLogin_IsNotRepeatedAfterARefusal(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	role := w.role(t)
+	if err := os.WriteFile(w.postgres.DataDir()+"/pg_hba.conf", []byte("host all app all password\nhost all all all trust\n"), 0); err != nil {
+		t.Fatal(err)
+	}
+	w.postgres.SQL(t, "ALTER ROLE app PASSWORD 'first'; SELECT pg_reload_conf()")
+	var password atomic.Value
+	password.Store("first")
+	var attempts, dials atomic.Int64
+	p := w.process(t)
+	f := p.start(t, pgfeed.Config{ConnString: role, BeforeConnect: pgfeed.ConnectFunc(func(_ context.Context, config *pgx.ConnConfig) error {
+		attempts.Add(1)
+		config.Password = password.Load().(string)
+		config.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
+			dials.Add(1)
+			return new(net.Dialer).DialContext(ctx, network, address)
+		}
+		return nil
+	})}, byID)
+
+	w.postgres.SQL(t, "ALTER ROLE app PASSWORD 'second'")
+	w.postgres.SQL(t, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'app'")
+	p.awaitFinding(t, "this login is not repeated before")
+	dialed, attempted := dials.Load(), attempts.Load()
+	feedtest.Eventually(t, "the feed retries", func() bool { return attempts.Load() > attempted+2 })
+	if n := dials.Load() - dialed; n > 0 {
+		t.Errorf("%d further logins with the refused password", n)
+	}
+	password.Store("second")
+	feedtest.Eventually(t, "the feed recovers", func() bool { return f.Stats().Problem == nil })
 }
 
 func TestBeforeConnect_SuppliesExpiringPasswords(t *testing.T) {

@@ -8,21 +8,20 @@ import (
 	"github.com/go-nearside/nearside/invalidation/feed"
 )
 
-// relation is the description that precedes the first change to a table in a session.
-type relation struct {
-	tables  []string // its names in the rules; empty if it is not followed
-	columns []string
-	keys    []string // the columns that the WAL includes in old rows
-}
-
 // add handles one logical replication message.
 func (r *reader) add(ctx context.Context, message pglogrepl.Message) error {
-	parent := r.parent
-	r.parent = nil
+	root := r.root
+	r.root = nil
 	switch m := message.(type) {
+	case *pglogrepl.TypeMessage: // precedes the description of a relation
+		r.root = root
 	case *pglogrepl.BeginMessage:
 		if r.xid == 0 {
 			r.first.Store(m)
+		}
+		if r.backlogEnd != 0 && m.FinalLSN > r.backlogEnd {
+			r.backlogEnd = 0
+			r.forgetFormerIdentities()
 		}
 		r.tx = r.to.Batch()
 		r.xid = m.Xid
@@ -31,19 +30,18 @@ func (r *reader) add(ctx context.Context, message pglogrepl.Message) error {
 		r.tx = nil
 		return r.queue.Add(ctx, tx, uint64(m.TransactionEndLSN), r.xid)
 	case *pglogrepl.RelationMessage:
-		r.describe(m, parent)
+		r.describe(m, root)
 	case *pglogrepl.InsertMessage:
-		r.row(m.RelationID, m.Tuple, nil, false)
-	case *pglogrepl.UpdateMessage:
-		if m.OldTuple != nil {
-			r.row(m.RelationID, m.OldTuple, nil, true)
+		if of := r.followedRelation(m.RelationID); of != nil {
+			r.addRow(of, of.row(m.Tuple, nil))
 		}
-		r.row(m.RelationID, m.NewTuple, m.OldTuple, true)
+	case *pglogrepl.UpdateMessage:
+		r.addChange(m.RelationID, m.OldTuple, m.NewTuple)
 	case *pglogrepl.DeleteMessage:
-		r.row(m.RelationID, m.OldTuple, nil, true)
+		r.addChange(m.RelationID, m.OldTuple, nil)
 	case *pglogrepl.TruncateMessage:
 		for _, id := range m.RelationIDs {
-			if of := r.relations[id]; len(of.tables) > 0 {
+			if of := r.followedRelation(id); of != nil {
 				r.tx.All("a TRUNCATE", of.tables...)
 			}
 		}
@@ -51,52 +49,30 @@ func (r *reader) add(ctx context.Context, message pglogrepl.Message) error {
 	return nil
 }
 
-// describe records a relation. A partition is described directly after its root, under whose OID its
-// rows then arrive.
-func (r *reader) describe(m *pglogrepl.RelationMessage, parent []string) {
-	var rel relation
-	for _, c := range m.Columns {
-		rel.columns = append(rel.columns, c.Name)
-		if c.Flags&isKey != 0 {
-			rel.keys = append(rel.keys, c.Name)
-		}
+// followedRelation returns a relation, or nil if no rule covers it.
+func (r *reader) followedRelation(id uint32) *relation {
+	if of := r.relations[id]; of != nil && len(of.tables) > 0 {
+		return of
 	}
-	for _, t := range r.tables.Load().containing(m.RelationID) {
-		rel.tables = append(rel.tables, t.asked)
-		if t.partitioned {
-			rel.keys = t.identity
-			r.parent = rel.tables
-		}
-	}
-	if rel.tables == nil && parent != nil {
-		r.newPartitions.Store(m.RelationID, parent)
-	}
-	r.relations[m.RelationID] = rel
+	return nil
 }
 
-// isKey flags a column of the replica identity.
-const isKey = 1
-
-// row adds a row to the current transaction. Unchanged TOAST values are taken from old if it has
-// them. If the row existed before, only the old values of its replica identity are known.
-func (r *reader) row(id uint32, tuple, old *pglogrepl.TupleData, existed bool) {
-	of := r.relations[id]
-	if len(of.tables) == 0 || tuple == nil {
+// addChange adds an update or a delete. Either tuple may be nil.
+func (r *reader) addChange(id uint32, before, after *pglogrepl.TupleData) {
+	of := r.followedRelation(id)
+	if of == nil {
 		return
 	}
-	values := make([][]byte, len(tuple.Columns))
-	for i, c := range tuple.Columns {
-		if c.DataType == pglogrepl.TupleDataTypeToast && old != nil && i < len(old.Columns) {
-			c = old.Columns[i]
-		}
-		if c.DataType == pglogrepl.TupleDataTypeText {
-			values[i] = c.Data
-		}
+	known := of.oldColumns(before)
+	if before != nil {
+		r.addRow(of, of.row(before, nil).Updated(known))
 	}
-	row := feed.NewRow(of.columns, values)
-	if existed {
-		row = row.Updated(of.keys)
+	if after != nil {
+		r.addRow(of, of.row(after, before).Updated(known))
 	}
+}
+
+func (r *reader) addRow(of *relation, row feed.Row) {
 	for _, table := range of.tables {
 		r.tx.Row(table, row)
 	}

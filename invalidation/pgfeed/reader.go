@@ -17,11 +17,12 @@ import (
 
 // reader consumes the WAL: receive collects changes while the queue invalidates earlier ones.
 type reader struct {
-	conn      *pgconn.PgConn // read by receive
-	relations map[uint32]relation
-	parent    []string    // the partitioned tables that the previous message described, if any
-	tx        *feed.Batch // the transaction being received, or nil
-	xid       uint32      // the ID of the latest transaction, or 0
+	conn       *pgconn.PgConn // read by receive
+	relations  map[uint32]*relation
+	root       *relation     // the partitioned table that the previous message described, or nil
+	backlogEnd pglogrepl.LSN // the end of the WAL at the start, until a later transaction arrives; then 0
+	tx         *feed.Batch   // the transaction being received, or nil
+	xid        uint32        // the ID of the latest transaction, or 0
 
 	*session
 	pid          int64 // of the backend

@@ -214,16 +214,19 @@ func TestSetup_NamesTheRealCause(t *testing.T) {
 		}()
 		p.refuses(t, "postgres://app@"+listener.Addr().String()+"/shop?sslmode=disable", "products", "PgBouncer")
 	})
+}
 
-	t.Run("standby", func(t *testing.T) {
-		w.postgres.SQL(t, "CHECKPOINT")
-		w.postgres.Stop(t)
-		if err := os.WriteFile(w.postgres.DataDir()+"/standby.signal", nil, 0o644); err != nil {
-			t.Fatal(err)
-		}
-		w.postgres.StartAgain(t)
-		p.refuses(t, w.postgres.URL, "products", "leads to a standby")
-	})
+func TestRun_OnAStandbyWaitsForItsPromotion(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t)
+	w.postgres = w.postgres.Standby(t, "wal_level=logical")
+	p := w.process(t)
+	f := w.feed(t, slog.DiscardHandler)
+	pgfeed.Keys(f, "products", p.products, byID)
+	feedtest.Run(t, f)
+	p.awaitFinding(t, "leads to a standby")
+	w.postgres.SQL(t, "SELECT pg_promote()")
+	awaitCaughtUp(t, f)
 }
 
 // Buffer accesses measure the work of the catalog query independently of the machine.

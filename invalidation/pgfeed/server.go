@@ -2,6 +2,7 @@ package pgfeed
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -34,6 +35,9 @@ func (r serverRun) continues(mark string, walEnd uint64) bool {
 	return reset == r.reset
 }
 
+// errStandby is not a setup error, because an instance may start during a failover.
+var errStandby = errors.New("Config.ConnString leads to a standby: unless a failover is in progress, connect to the primary")
+
 // checkServer returns the problems of the server and role, and records the run of the server.
 func (s *source) checkServer(ctx context.Context, conn *pgx.Conn) (errs []error, err error) {
 	var run serverRun
@@ -57,7 +61,7 @@ func (s *source) checkServer(ctx context.Context, conn *pgx.Conn) (errs []error,
 		return nil, setupError("PostgreSQL is older than 14: upgrade it")
 	}
 	if standby {
-		return nil, setupError("Config.ConnString leads to a standby: connect to the primary")
+		return nil, errStandby
 	}
 	if pid != int64(conn.PgConn().PID()) { // a proxy announces its own process IDs
 		if err := s.checkProxy(ctx); err != nil && (mayReplicate || code(err) != insufficientPrivilege) {

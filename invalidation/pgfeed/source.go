@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/internal/login"
 	"github.com/go-nearside/nearside/internal/retry"
 	"github.com/go-nearside/nearside/invalidation/feed"
 )
@@ -25,6 +26,7 @@ type source struct {
 	config *pgx.ConnConfig
 	hook   ConnectHook // or nil
 	slot   string      // also names the publication
+	logins login.Gate
 
 	worked                bool // setup has succeeded once
 	hasTransactionTimeout bool // the server has that setting
@@ -112,6 +114,7 @@ func (s *session) read(ctx context.Context) error {
 			err = s.create(ctx, state)
 		case state.confirmed == 0: // another instance is creating the slot
 		case state.active:
+			s.to.Suspend()
 			var replaced bool
 			replaced, err = s.replace(ctx, state)
 			if replaced {

@@ -11,11 +11,10 @@ import (
 // table is a table named by a rule, including its partitions or inheritance children.
 type table struct {
 	asked       string // its name in the rule
-	oids        map[uint32]bool
+	oid         uint32
+	oids        map[uint32]bool // also of its parts
 	partitioned bool
-	// identity lists the columns whose old values every partition logs. The WAL describes partitions
-	// with the replica identity of their root, which may differ.
-	identity []string
+	identity    []string // the columns whose old values every partition logs
 
 	published bool
 	missing   []string // quoted names to add to the publication
@@ -28,7 +27,7 @@ type table struct {
 
 func newTable(name string, family []catalogRow) table {
 	root := family[0]
-	t := table{asked: name, oids: map[uint32]bool{}, partitioned: root.Kind == partitionedTable}
+	t := table{asked: name, oid: root.OID, oids: map[uint32]bool{}, partitioned: root.Kind == partitionedTable}
 	var members []string
 	leaves := 0
 	for _, r := range family {
@@ -54,7 +53,7 @@ func newTable(name string, family []catalogRow) table {
 		}
 	}
 	slices.Sort(t.identity)
-	// A change of identity reaches the WAL before the next poll, so rows may have been misread.
+	// A change of identity ends the session, which discards the descriptions of partitions.
 	if t.partitioned {
 		members = append(members, fmt.Sprintf("%x f", sha256.Sum256(fmt.Appendf(nil, "%q", t.identity))))
 	}
