@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/go-nearside/nearside/invalidation/feed"
 )
@@ -18,6 +19,7 @@ type catalog struct {
 	foldCase bool // the server ignores the case of table names
 	tables   map[tableName]*table
 	problems map[string]error // by rule, why its changes may be missed
+	read     time.Time
 }
 
 // table is a table whose changes matter.
@@ -33,6 +35,7 @@ type definition struct {
 	types       map[string]string // by column, zeroFill or a type of MariaDB that is logged as a binary string
 	versioned   bool              // a delete is logged as an update
 	engine      string
+	text        string // without the parts that change no rows
 }
 
 const zeroFill = "zerofill"
@@ -55,7 +58,7 @@ func (c *catalog) key(name tableName) tableName {
 
 // readCatalog looks up the tables of the rules.
 func (s *session) readCatalog(ctx context.Context, server *serverState) (*catalog, error) {
-	c := &catalog{foldCase: server.settings["lower_case_table_names"] != "0", tables: map[tableName]*table{}, problems: map[string]error{}}
+	c := &catalog{foldCase: server.settings["lower_case_table_names"] != "0", tables: map[tableName]*table{}, problems: map[string]error{}, read: time.Now()}
 	failures := map[tableName]error{}
 	lookup := func(name tableName) (*table, error) {
 		name = c.key(name)
@@ -105,6 +108,16 @@ func (c *catalog) resolves(earlier *catalog) bool {
 	return false
 }
 
+// changedSince returns the rules that are affected by a table whose definition differs in an earlier catalog.
+func (c *catalog) changedSince(earlier *catalog) (rules []string) {
+	for name, t := range earlier.tables {
+		if now := c.tables[name]; now != nil && now.text != t.text {
+			rules = append(rules, t.affected()...)
+		}
+	}
+	return rules
+}
+
 // unloggedEngines store their rows elsewhere, so these can change without events under the table's name.
 var unloggedEngines = []string{"FEDERATED", "MRG_MYISAM", "CONNECT", "SPIDER"}
 
@@ -134,12 +147,13 @@ var (
 	quotedList     = `\(((?:` + quoted + `(?:, ?)?)+)\)`
 	foreignKeyLine = regexp.MustCompile(`(?m)^  CONSTRAINT ` + quoted + ` FOREIGN KEY ` + quotedList + ` REFERENCES (?:(` + quoted + `)\.)?(` + quoted + `) ` + quotedList + `(.*)`)
 	typedColumn    = regexp.MustCompile(`(?m)^  (` + quoted + `) (?:decimal\S+ unsigned )?(uuid|inet4|inet6|zerofill)\b`)
+	harmlessPart   = regexp.MustCompile(` AUTO_INCREMENT=\d+|,\n  (?:\w+ )?KEY ` + quoted + `.*[^,\n]`) // and secondary indexes
 	optionsLine    = regexp.MustCompile(`(?m)^\).*? ENGINE=(\w+).*`)
 )
 
 // parseDefinition parses the output of SHOW CREATE TABLE, which has one line for each column and constraint.
 func parseDefinition(text, database string) definition {
-	def := definition{types: map[string]string{}}
+	def := definition{types: map[string]string{}, text: harmlessPart.ReplaceAllString(text, "")}
 	columns := func(list string) (names []string) {
 		for _, name := range quotedName.FindAllString(list, -1) {
 			names = append(names, strings.ToLower(unquote(name)))

@@ -7,13 +7,14 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/internal/dev/feedtest"
+	"github.com/go-nearside/nearside/internal/dev/mysqltest"
 	"github.com/go-nearside/nearside/invalidation/mysqlfeed"
-	"github.com/go-nearside/nearside/invalidation/mysqlfeed/internal/mysqltest"
 )
 
 // step is a change, and whether it should invalidate a whole cache.
@@ -53,6 +54,8 @@ func TestRows_AreInvalidatedByKey_Long(t *testing.T) {
 		step{sql: "INSERT INTO other VALUES (1, POINT(1, 2)); TRUNCATE other"},
 		step{sql: "CREATE DATABASE archive; USE archive; CREATE TABLE products (id INT); INSERT INTO products VALUES (1); DROP DATABASE archive"},
 		step{sql: "CREATE USER someone; GRANT SELECT ON shop.products TO someone; ANALYZE TABLE products; CREATE INDEX i ON products (name)"},
+		step{sql: "CREATE TABLE IF NOT EXISTS products (id INT); CREATE TABLE similar LIKE products; CREATE DATABASE IF NOT EXISTS shop"},
+		step{sql: "CREATE TABLE IF NOT EXISTS reviews (product BIGINT, FOREIGN KEY (product) REFERENCES products (id)); DROP TABLE reviews"},
 		step{sql: "ALTER TABLE products ENGINE = MyISAM", whole: true},
 		step{sql: "UPDATE products SET name = NEW"},
 	)
@@ -197,4 +200,38 @@ func TestCascades_AreCovered_Long(t *testing.T) {
 	p.stop()
 	w.SQL(t, "DELETE FROM world.`the\nregions`; ALTER TABLE shops DROP FOREIGN KEY shops_ibfk_2")
 	p.start(t, mysqlfeed.Config{}).checkCurrent(t, "the restart", 1)
+}
+
+func TestUnloggedDDL_IsFoundByRereadingTheDefinitions_Long(t *testing.T) {
+	w := newWorld(t)
+	w.SQL(t, "CREATE TABLE parents (id BIGINT PRIMARY KEY); INSERT INTO parents VALUES (1), (2); ALTER TABLE marks MODIFY id BIGINT AUTO_INCREMENT")
+	p := w.withFeed(t)
+	p.sync(t) // changes the next value of AUTO_INCREMENT, which does not count
+	cached(t, p.products, 1)
+	before := p.feed.Stats().Whole
+	w.SQL(t, "SET sql_log_bin = 0; ALTER TABLE products ADD FOREIGN KEY (id) REFERENCES parents (id) ON DELETE CASCADE; UPDATE products SET name = 'new'")
+	await(t, p.products, 1, "new")
+	if n := p.feed.Stats().Whole - before; n != 1 {
+		t.Errorf("%d caches were invalidated, want 1", n)
+	}
+	p.change(t, "DELETE FROM parents WHERE id = 2")
+}
+
+func TestColumnNames_MatchWithoutCase_Long(t *testing.T) {
+	p := newWorld(t).process(t)
+	column := new(atomic.Value)
+	p.start(t, mysqlfeed.Config{}, func(f *mysqlfeed.Feed) {
+		mysqlfeed.Tags(f, "products", p.client, func(r mysqlfeed.Row) ([]string, error) {
+			if _, ok := r.Lookup(column.Load().(string)); !ok {
+				return nil, nil
+			}
+			_, err := r.Int64("Id")
+			return []string{"found"}, err
+		})
+	})
+	column.Store("NAME")
+	p.apply(t, step{sql: "UPDATE products SET name = NEW"})
+	column.Store("title")
+	p.apply(t, step{"UPDATE products SET name = NEW", true})
+	p.awaitFinding(t, `there is no column "title"`)
 }

@@ -18,6 +18,7 @@ const (
 	syntaxError      = 1064
 	badTableName     = 1103
 	unknownCharset   = 1115
+	hostBlocked      = 1129
 	hostDenied       = 1130
 	tableDenied      = 1142
 	noTable          = 1146
@@ -27,7 +28,14 @@ const (
 	unreadableLog    = 1236
 	unknownTimeZone  = 1298
 	loginDenied      = 1698
+	passwordExpired  = 1862
+	accountLocked    = 3118
 	insecureDenied   = 3159
+	accountBlocked   = 3955
+
+	// MariaDB only.
+	mariaDBAccountBlocked = 4150
+	mariaDBAccountLocked  = 4151
 )
 
 // code returns the number of an error from the server, or 0.
@@ -39,6 +47,15 @@ func code(err error) uint16 {
 		return e.Code
 	}
 	return 0
+}
+
+// refusesLogin reports whether the error of a connection attempt rejects the account, rather than the attempt.
+func refusesLogin(err error) bool {
+	switch code(err) {
+	case accessDenied, loginDenied, hostBlocked, passwordExpired, accountLocked, accountBlocked, mariaDBAccountBlocked, mariaDBAccountLocked:
+		return true
+	}
+	return false
 }
 
 // explain turns an error that needs an operator into a setup error with advice.

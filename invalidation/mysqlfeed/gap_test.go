@@ -15,8 +15,8 @@ import (
 	"github.com/go-sql-driver/mysql"
 
 	"github.com/go-nearside/nearside/internal/dev/feedtest"
+	"github.com/go-nearside/nearside/internal/dev/mysqltest"
 	"github.com/go-nearside/nearside/invalidation/mysqlfeed"
-	"github.com/go-nearside/nearside/invalidation/mysqlfeed/internal/mysqltest"
 )
 
 // awaitCheckpoint waits until the stored checkpoint covers all changes, as a standby sees it.

@@ -6,8 +6,8 @@ import (
 	"runtime"
 	"testing"
 
+	"github.com/go-nearside/nearside/internal/dev/mysqltest"
 	"github.com/go-nearside/nearside/invalidation/mysqlfeed"
-	"github.com/go-nearside/nearside/invalidation/mysqlfeed/internal/mysqltest"
 )
 
 func TestHugeTransaction_UsesBoundedMemory_Long(t *testing.T) {

@@ -40,7 +40,7 @@ type Config struct {
 type Feed = feed.Feed
 
 // Row is a table row. The text of a column is what go-sql-driver/mysql scans into a string without parseTime,
-// except that JSON may differ in spacing, and floating-point numbers in rounding.
+// except that JSON may differ in spacing, and floating-point numbers in rounding. Column names match without case.
 type Row = feed.Row
 
 var feedName = regexp.MustCompile(`^[a-z0-9_-]{1,40}$`)
@@ -56,7 +56,7 @@ func New(config Config) (*Feed, error) {
 	if errors.Join(errs...) != nil {
 		return nil, fmt.Errorf("mysqlfeed: %w", errors.Join(errs...))
 	}
-	s := &source{connector: connector{parsed, config.BeforeConnect}, name: config.Name}
+	s := &source{connector: connector{config: parsed, hook: config.BeforeConnect}, name: config.Name}
 	return feed.New(s, feed.Config{Name: config.Name, Telemetry: config.Telemetry, Logger: config.Logger})
 }
 

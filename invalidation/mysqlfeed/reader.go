@@ -94,6 +94,9 @@ func (r *reader) receive(ctx context.Context, conn *client.Conn, begin func() er
 			}
 			begin = nil
 		} else if begin == nil && r.tx == nil {
+			if err := r.findUnloggedDDL(ctx); err != nil {
+				return err
+			}
 			r.queue.Advance(uint64(r.position()))
 		}
 	}

@@ -36,7 +36,11 @@ func (r *reader) mapTable(data []byte) {
 		return
 	}
 	t := &mappedTable{c.tables[c.key(name)], name}
-	if _, err := r.parse(data); err != nil {
+	event, err := r.parse(data)
+	if err == nil {
+		err = checkTypes(event.(*replication.TableMapEvent))
+	}
+	if err != nil {
 		t.undecodable(tx.batch, err)
 		return
 	}
@@ -58,7 +62,7 @@ func mappedName(body []byte) (id uint64, name tableName, ok bool) {
 }
 
 func (t *mappedTable) undecodable(batch *feed.Batch, err error) {
-	batch.Warn(fmt.Sprintf("the rows of %v cannot be decoded: %v", t.name, err), "avoid unusual column types, such as compressed columns", t.affected()...)
+	batch.Warn(fmt.Sprintf("the rows of %v cannot be decoded: %v", t.name, err), "avoid unusual column types, such as compressed columns and the temporal types from before MySQL 5.6", t.affected()...)
 }
 
 // rows adds the rows of an event, and invalidates the tables that they may cascade to.
@@ -99,7 +103,7 @@ func (r *reader) rows(ctx context.Context, header *replication.EventHeader, data
 				return nil, errPartialRow
 			}
 			return r.values.text(ctx, format, i, e.Rows[image][i])
-		})
+		}).IgnoreCase().Complete()
 		for _, rule := range t.rules {
 			tx.batch.Row(rule, row)
 		}

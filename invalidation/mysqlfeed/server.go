@@ -5,10 +5,11 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/go-nearside/nearside/invalidation/feed"
 )
 
 // serverState is a sample of the server's binary log and settings.
@@ -82,10 +83,13 @@ func (s *session) readServer(ctx context.Context) (*serverState, error) {
 	return state, s.checkRole(ctx, state.settings)
 }
 
+// errReadOnly is not a setup error, because an instance may start during a failover.
+var errReadOnly = errors.New("Config.DSN leads to a read-only server: unless a failover is in progress, connect to the primary")
+
 // checkRole returns an error if the feed cannot rely on the log of this server.
 func (s *session) checkRole(ctx context.Context, settings map[string]string) error {
 	if settings["read_only"] != "OFF" {
-		return setupError("Config.DSN leads to a read-only server, such as a replica: connect to the primary")
+		return errReadOnly
 	}
 	if settings["log_slave_updates"] == "OFF" || settings["log_replica_updates"] == "OFF" {
 		query := "SELECT 1 FROM information_schema.global_status WHERE variable_name = 'Slaves_running' AND variable_value > 0"
@@ -106,17 +110,14 @@ func (s *session) checkRole(ctx context.Context, settings map[string]string) err
 	return nil
 }
 
-// checkGTIDMode returns an error with the steps that enable GTIDs on a running server.
+// checkGTIDMode returns an error unless GTIDs are on. It names no statements, because those stop a lagging replica
+// unless the operator waits between them.
 func checkGTIDMode(mode string) error {
 	if mode == "ON" {
 		return nil
 	}
-	modes := []string{"OFF", "OFF_PERMISSIVE", "ON_PERMISSIVE", "ON"}
-	steps := "SET PERSIST enforce_gtid_consistency = ON"
-	for _, next := range modes[slices.Index(modes, mode)+1:] {
-		steps += "; SET PERSIST gtid_mode = " + next
-	}
-	return setupError("gtid_mode is %s, so the feed cannot tell when a commit is visible: on the primary and its replicas, step by step, run %s", mode, steps)
+	return setupError("gtid_mode is %s, so the feed cannot tell when a commit is visible: follow all steps of "+
+		"https://dev.mysql.com/doc/refman/8.4/en/replication-mode-change-online-enable-gtids.html, including those that wait for the replicas", mode)
 }
 
 // formatProblems returns the settings that turn changes into invalidations of whole caches.
@@ -138,7 +139,8 @@ func (d *database) setAdvice(name, value string) string {
 
 // explainDenied adds the statement that grants access to the binary log, if that was denied.
 func (s *session) explainDenied(ctx context.Context, err error) error {
-	if code(err) == missingPrivilege || code(err) == accessDenied {
+	denied := code(err) == missingPrivilege || code(err) == accessDenied
+	if denied && !errors.Is(err, feed.ErrSetup) { // a refused login has its own advice
 		return setupError("%w: run GRANT REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO %s", err, s.db.account(ctx))
 	}
 	return err

@@ -13,9 +13,9 @@ import (
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/internal/dev/feedtest"
+	"github.com/go-nearside/nearside/internal/dev/mysqltest"
 	"github.com/go-nearside/nearside/invalidation/feed"
 	"github.com/go-nearside/nearside/invalidation/mysqlfeed"
-	"github.com/go-nearside/nearside/invalidation/mysqlfeed/internal/mysqltest"
 )
 
 func TestNew_RejectsInvalidInput(t *testing.T) {
@@ -56,11 +56,7 @@ func (p *process) follow(t *testing.T, message string) {
 }
 
 func TestSetup_ErrorsGiveWorkingRemedies_Long(t *testing.T) {
-	options := []string{"--binlog-format=MIXED", "--binlog-row-image=MINIMAL", "--binlog-row-metadata=MINIMAL"}
-	if !mysqltest.MariaDB() {
-		options = append(options, "--gtid-mode=OFF", "--enforce-gtid-consistency=OFF")
-	}
-	w := newWorld(t, options...)
+	w := newWorld(t, "--binlog-format=MIXED", "--binlog-row-image=MINIMAL", "--binlog-row-metadata=MINIMAL")
 	w.SQL(t, `CREATE TABLE shops (id BIGINT PRIMARY KEY); ALTER TABLE products ADD shop BIGINT, ADD FOREIGN KEY (shop) REFERENCES shops (id) ON DELETE CASCADE;
 		CREATE VIEW names AS SELECT * FROM products; CREATE USER app IDENTIFIED BY 'secret'`)
 	p, app := w.process(t), w.DSN("app:secret")
@@ -82,13 +78,24 @@ func TestSetup_ErrorsGiveWorkingRemedies_Long(t *testing.T) {
 	p.refuses(t, "", `"products"`, "not a table name")
 	p.refuses(t, "root@tcp("+w.Addr+")/", "products", "has no database")
 	p.refuses(t, "root@cloudsql(x)/shop", "products", "DialFunc")
-	w.SQL(t, "SET GLOBAL read_only = ON")
-	p.refuses(t, "", "products", "connect to the primary")
-	w.SQL(t, "SET GLOBAL read_only = OFF")
+	if !mysqltest.MariaDB() {
+		w.SQL(t, "SET GLOBAL gtid_mode = ON_PERMISSIVE")
+		p.refuses(t, "", "products", "replication-mode-change-online-enable-gtids.html")
+		w.SQL(t, "SET GLOBAL gtid_mode = ON")
+	}
 
 	w.DB.SetMaxIdleConns(0) // older sessions keep the former settings
 	p.start(t, mysqlfeed.Config{DSN: app + "?parseTime=true&autocommit=0&sql_mode=ANSI&sql_select_limit=1&tls=preferred"})
 	p.apply(t, step{sql: "UPDATE products SET name = NEW"})
+}
+
+func TestRun_OnAReadOnlyServerWaitsUntilItIsWritable_Long(t *testing.T) {
+	w := newWorld(t, "--read-only")
+	p := w.process(t)
+	p.run(t, mysqlfeed.Config{})
+	p.awaitFinding(t, "read-only server")
+	w.SQL(t, "SET GLOBAL read_only = OFF")
+	feedtest.Eventually(t, "the feed catches up", func() bool { return p.feed.Stats().CaughtUp })
 }
 
 func TestSetup_NeedsTheLog_Long(t *testing.T) {

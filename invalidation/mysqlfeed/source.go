@@ -26,9 +26,10 @@ type source struct {
 	connector
 	name string
 
-	worked  bool                     // a session has started
-	lost    checkpoint               // the log is unreadable from checkpoints up to this one; owned by stream
-	backlog feed.Backlog[checkpoint] // owned by watch
+	worked   bool                     // a session has started
+	lost     checkpoint               // the log is unreadable from checkpoints up to this one; owned by stream
+	backlog  feed.Backlog[checkpoint] // owned by watch
+	upstream upstream                 // owned by watch
 
 	// first is the first transaction of the latest stream that had one, or nil.
 	first atomic.Pointer[datedChange]
@@ -64,6 +65,9 @@ type session struct {
 
 	catalog atomic.Pointer[catalog]
 	reader  atomic.Pointer[reader] // nil while another instance reads the log
+
+	failedProbes int   // in a row; owned by watch
+	probeErr     error // of the latest; owned by watch
 }
 
 func (s *source) session(ctx context.Context, to *feed.Sink) error {
@@ -125,8 +129,10 @@ func (s *session) read(ctx context.Context, started chan<- struct{}) error {
 			return err
 		}
 		if row[0] == "1" {
+			s.to.Resume()
 			return s.stream(ctx, start)
 		}
+		s.to.Suspend()
 		start()
 		if err := pause(ctx, pollInterval); err != nil {
 			return err

@@ -52,30 +52,6 @@ func (r *reader) loggedAsStatement() {
 	r.open().batch.Warn("a write was logged as a statement instead of rows", "set binlog_format to ROW in every session that writes")
 }
 
-// define invalidates the tables that DDL mentions, and reads their definitions again.
-func (r *reader) define(ctx context.Context, s statement) error {
-	known := r.catalog.Load()
-	var rules []string
-	for name, t := range known.tables {
-		if s.mentions(name) {
-			rules = append(rules, t.affected()...)
-		}
-	}
-	if len(rules) == 0 {
-		return nil
-	}
-	r.open().batch.All("a TRUNCATE or DDL statement", rules...)
-	c, err := r.readCatalog(ctx, r.server) // waits for the metadata locks of the statement
-	if err != nil {
-		return err
-	}
-	if c.resolves(known) {
-		return errResolved
-	}
-	r.catalog.Store(c)
-	return nil
-}
-
 // statement is logged SQL. It is classified by its first words and searched for names, which errs on the side of
 // invalidating more, whereas a parser would fail on syntax that it does not know.
 type statement struct {
@@ -83,6 +59,9 @@ type statement struct {
 
 	// What it may do. An unknown statement may both change rows and define tables.
 	changesRows, definesTables, dropsDatabase bool
+
+	// onlyCreates means that it leaves the existing tables as they are. The rows of a new table are logged separately.
+	onlyCreates bool
 }
 
 var (
@@ -115,6 +94,7 @@ func parseStatement(text, database string) statement {
 		s.changesRows = true
 	case ddlStart.MatchString(start):
 		s.definesTables = true
+		s.onlyCreates = strings.HasPrefix(start, "create table ") || strings.HasPrefix(start, "create temporary table ")
 		s.dropsDatabase = databaseDDL.MatchString(start)
 		// CREATE TABLE ... SELECT may call functions that write.
 		s.changesRows = strings.HasPrefix(start, "create ") && strings.Contains(start, " table ") && selectWord.MatchString(quotedText.ReplaceAllString(s.text, " "))

@@ -18,6 +18,9 @@ func TestStatement_Classification(t *testing.T) {
 		"DROP DATABASE IF EXISTS `shop`":                              "table",
 		"CREATE OR REPLACE DATABASE shop":                             "table",
 		"CREATE OR REPLACE TABLE products (id INT)":                   "table",
+		"CREATE TABLE IF NOT EXISTS products (id INT)":                "none",
+		"CREATE TABLE copy LIKE products":                             "none",
+		"CREATE TABLE IF NOT EXISTS products SELECT 1":                "all",
 		"DROP DATABASE shop2":                                         "none",
 		"ALTER TABLE products_old ADD old_products INT":               "none",
 		"CREATE UNIQUE INDEX i ON products (a)":                       "none",
@@ -37,7 +40,7 @@ func TestStatement_Classification(t *testing.T) {
 		s, got := parseStatement(text, "shop"), "none"
 		if s.changesRows {
 			got = "all"
-		} else if s.definesTables && s.mentions(products) {
+		} else if s.definesTables && !s.onlyCreates && s.mentions(products) {
 			got = "table"
 		}
 		if got != want {

@@ -15,6 +15,25 @@ import (
 	"github.com/go-mysql-org/go-mysql/replication"
 )
 
+// decodedTypes are the types of a table map that are known to decode correctly. go-mysql assumes that others have no
+// metadata, which can shift the lengths and character sets of all later columns without an error.
+var decodedTypes = []byte{
+	protocol.MYSQL_TYPE_TINY, protocol.MYSQL_TYPE_SHORT, protocol.MYSQL_TYPE_INT24, protocol.MYSQL_TYPE_LONG, protocol.MYSQL_TYPE_LONGLONG,
+	protocol.MYSQL_TYPE_NEWDECIMAL, protocol.MYSQL_TYPE_FLOAT, protocol.MYSQL_TYPE_DOUBLE, protocol.MYSQL_TYPE_BIT,
+	protocol.MYSQL_TYPE_YEAR, protocol.MYSQL_TYPE_DATE, protocol.MYSQL_TYPE_TIME2, protocol.MYSQL_TYPE_DATETIME2, protocol.MYSQL_TYPE_TIMESTAMP2,
+	protocol.MYSQL_TYPE_STRING, protocol.MYSQL_TYPE_VARCHAR, protocol.MYSQL_TYPE_BLOB,
+	protocol.MYSQL_TYPE_JSON, protocol.MYSQL_TYPE_GEOMETRY, protocol.MYSQL_TYPE_VECTOR,
+}
+
+func checkTypes(table *replication.TableMapEvent) error {
+	for i, kind := range table.ColumnType {
+		if !slices.Contains(decodedTypes, kind) {
+			return fmt.Errorf("column %d has the unknown type %d", i+1, kind)
+		}
+	}
+	return nil
+}
+
 // rowFormat describes the columns of an event.
 type rowFormat struct {
 	*replication.TableMapEvent

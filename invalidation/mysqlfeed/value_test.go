@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/go-nearside/nearside/internal/dev/mysqltest"
 	"github.com/go-nearside/nearside/invalidation/mysqlfeed"
-	"github.com/go-nearside/nearside/invalidation/mysqlfeed/internal/mysqltest"
 )
 
 func TestValues_MatchTheDriver_Long(t *testing.T) {
@@ -70,5 +70,29 @@ func TestValues_MatchTheDriver_Long(t *testing.T) {
 			}
 		}
 		p.stop()
+	}
+}
+
+// go-mysql can decode MariaDB's tables without an error, but takes the character sets or lengths of other columns. The
+// hidden column of MySQL's index must not count as unknown.
+func TestUnknownTypes_InvalidateTheTable_Long(t *testing.T) {
+	changes := map[string]string{"multi-valued index": "ALTER TABLE products ADD doc JSON, ADD INDEX ((CAST(doc AS UNSIGNED ARRAY)))"}
+	if mysqltest.MariaDB() {
+		changes = map[string]string{
+			"compressed varchar": "ALTER TABLE products ADD note VARCHAR(100) COMPRESSED CHARSET latin1 FIRST",
+			"compressed text":    "ALTER TABLE products ADD note TEXT COMPRESSED CHARSET latin1 FIRST",
+			"old timestamp":      "SET GLOBAL mysql56_temporal_format = OFF; ALTER TABLE products ADD at TIMESTAMP(3) NULL FIRST",
+		}
+	}
+	for name, change := range changes {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t)
+			w.SQL(t, change)
+			p := w.withFeed(t)
+			p.apply(t, step{"UPDATE products SET name = 'café';" + strings.Repeat("UPDATE products SET name = RAND();", 50), mysqltest.MariaDB()})
+			if found := p.findings(t); mysqltest.MariaDB() && strings.Count(found, "cannot be decoded") != 1 {
+				t.Errorf("Check = %s, want one finding", found)
+			}
+		})
 	}
 }

@@ -15,12 +15,12 @@ import (
 // recheckEvery is the interval between the checks that need a new connection or the catalog.
 const recheckEvery = 5 * time.Second
 
-// errMoved means that the DSN no longer leads to the server of a session.
-var errMoved = errors.New("Config.DSN now leads to another server, or the server has replicated changes without logging them")
-
 // watch reports progress, and ends the session when the server or its log is replaced.
 func (s *session) watch(ctx context.Context) error {
 	began := time.Now()
+	if err := s.upstream.sample(ctx, s.db); err != nil {
+		return err
+	}
 	for rechecked := began; ; {
 		r := s.reader.Load()
 		var confirmed position
@@ -54,14 +54,15 @@ func (s *session) watch(ctx context.Context) error {
 			rechecked = time.Now()
 		}
 		lag := s.lag(server, confirmed)
-		findings := s.findings(server)
+		findings := slices.Concat(s.findings(server), s.probeFindings(), s.upstream.findings(s.name))
 		if r == nil && redisErr == nil && confirmed == 0 && lag > timeout {
 			findings = append(findings, cache.Finding{
 				Severity: cache.SeverityError, What: fmt.Sprintf("another instance reads the log for the feed %s, but this Redis has no checkpoint of it", s.name),
 				Why: "it may be invalidating other caches than these", Do: "see the findings of that instance; if it uses another Redis, give each its own Config.Name",
 			})
 		}
-		s.to.Report(feed.Progress{Active: r != nil, Lag: lag, CaughtUp: s.backlog.CaughtUp(began) && len(s.catalog.Load().problems) == 0, Findings: findings})
+		caughtUp := s.backlog.CaughtUp(began.Add(s.upstream.delay)) && len(s.catalog.Load().problems) == 0
+		s.to.Report(feed.Progress{Active: r != nil, Lag: lag + s.upstream.lag(), CaughtUp: caughtUp, Findings: findings})
 		if err := pause(ctx, 2*pollInterval); err != nil {
 			return err
 		}
@@ -102,18 +103,10 @@ func (s *session) lag(server *serverState, confirmed position) time.Duration {
 	return max(lag, server.clock.Sub(first.time))
 }
 
-// recheck detects a failover that leaves the old primary running, and tables whose problem has been fixed.
+// recheck probes the DSN, and detects tables whose problem has been fixed.
 func (s *session) recheck(ctx context.Context, server *serverState) error {
-	// A full server may refuse the connection, which is no reason to stop reading. The attempt must end before
-	// the idle connection of the session does.
-	brief, cancel := context.WithTimeout(ctx, timeout/4)
-	defer cancel()
-	if db, err := s.connect(brief); err == nil {
-		row, err := db.row(brief, db.runQuery())
-		db.close()
-		if err == nil && s.runID(row[0]) != server.run {
-			return errMoved
-		}
+	if err := s.probe(ctx, server); err != nil {
+		return err
 	}
 	if known := s.catalog.Load(); len(known.problems) > 0 {
 		c, err := s.readCatalog(ctx, server)

@@ -12,16 +12,20 @@ import (
 	"testing"
 	"time"
 
+	"github.com/go-sql-driver/mysql"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/internal/dev/feedtest"
+	"github.com/go-nearside/nearside/internal/dev/mysqltest"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/invalidation/mysqlfeed"
-	"github.com/go-nearside/nearside/invalidation/mysqlfeed/internal/mysqltest"
 )
 
-func TestMain(m *testing.M) { redistest.Run(m) }
+func TestMain(m *testing.M) {
+	_ = mysql.SetLogger(new(mysql.NopLogger)) // it fails only for nil
+	redistest.Run(m)
+}
 
 func must(t *testing.T, err error) {
 	t.Helper()

@@ -1,5 +1,6 @@
 // Package mysqltest starts a MySQL or MariaDB server for the duration of a test. The environment variable
-// MYSQLTEST_SERVER names the program; the default is mariadbd.
+// MYSQLTEST_SERVER names the program; the default is mariadbd. The test must import go-sql-driver/mysql, which the
+// root module does not require.
 package mysqltest
 
 import (
@@ -8,8 +9,6 @@ import (
 	"database/sql"
 	"fmt"
 	"io/fs"
-	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"os/user"
@@ -20,9 +19,8 @@ import (
 	"testing/fstest"
 	"time"
 
-	"github.com/go-sql-driver/mysql"
-
 	"github.com/go-nearside/nearside/internal/dev/redistest"
+	"github.com/go-nearside/nearside/internal/dev/testport"
 )
 
 // Server is a server whose binary log suits a feed. Its user root has no password.
@@ -96,24 +94,6 @@ func must(t testing.TB, err error) {
 // Ports lie below the ephemeral ones, which any outgoing connection could take while a server is stopped.
 const firstPort, ports = 30000, 2768
 
-// reservePort returns a free port, and holds the UDP port with the same number until the test ends, so that no other
-// test takes it while the server is stopped. The root version that this module requires lacks package testport.
-func reservePort(t testing.TB) int {
-	for i, offset := 0, rand.IntN(ports); i < ports; i++ {
-		port := firstPort + (offset+i)%ports
-		claim, err := net.ListenPacket("udp", fmt.Sprint("127.0.0.1:", port))
-		if err != nil {
-			continue
-		}
-		t.Cleanup(func() { claim.Close() })
-		if l, err := net.Listen("tcp", claim.LocalAddr().String()); err == nil {
-			must(t, l.Close())
-			return port
-		}
-	}
-	t.Fatal("mysqltest: no port is free")
-	return 0
-}
 
 // Start starts a new server with additional options, and creates the database shop.
 func Start(t testing.TB, options ...string) *Server {
@@ -123,7 +103,10 @@ func Start(t testing.TB, options ...string) *Server {
 	dir, err := os.MkdirTemp("", "mysqltest") // short enough for the socket
 	must(t, err)
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	port := reservePort(t)
+	reserved, err := testport.Reserve(firstPort, ports)
+	must(t, err)
+	t.Cleanup(reserved.Release)
+	port := reserved.Number
 	s := &Server{Addr: fmt.Sprint("127.0.0.1:", port), dir: dir}
 	must(t, os.CopyFS(s.DataDir(), files))
 	s.args = append(baseArgs(s.DataDir()), fmt.Sprint("--port=", port), fmt.Sprint("--server-id=", port), "--bind-address=127.0.0.1",
@@ -145,12 +128,8 @@ func Start(t testing.TB, options ...string) *Server {
 // Open returns a pool that is closed when the test ends.
 func Open(t testing.TB, dsn string) *sql.DB {
 	t.Helper()
-	config, err := mysql.ParseDSN(dsn)
+	db, err := sql.Open("mysql", dsn)
 	must(t, err)
-	config.Logger = new(mysql.NopLogger)
-	connector, err := mysql.NewConnector(config)
-	must(t, err)
-	db := sql.OpenDB(connector)
 	t.Cleanup(func() { db.Close() })
 	return db
 }
