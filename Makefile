@@ -27,7 +27,7 @@ SEED ?=
 help:
 	@echo 'make test         tests the root module with the race detector on real Redis; SERVER=/path/to/valkey-server selects the server'
 	@echo 'make test-merge   runs the feeds on PostgreSQL and MariaDB, 400 more simulation seeds, allocation tests, recipes and a fleet with the last release'
-	@echo 'make test-long    runs fault matrices, histories, older releases, frameworks, examples and newer servers'
+	@echo 'make test-long    runs fault matrices, histories, older releases, frameworks, examples, newer servers, and Kafka with Debezium'
 	@echo 'make test-all     runs those three; each installs missing servers if that needs no password'
 	@echo 'make lint         runs gofmt, go vet, staticcheck, golangci-lint and go mod tidy, and checks compatibility with the releases'
 	@echo 'make vuln         runs govulncheck, which downloads the Go vulnerability database'

@@ -8,7 +8,7 @@ updates:
     open-pull-requests-limit: 0
 
   - package-ecosystem: gomod
-    directories: [/examples, /internal/dev/bench, /internal/dev/frameworks]
+    directories: [/examples, /internal/dev/bench, /internal/dev/debezium, /internal/dev/frameworks]
     schedule:
       interval: monthly
     ignore:

@@ -16,6 +16,7 @@ type change struct {
 	key       object
 	keySchema schema
 
+	ignoreCase bool // of column names
 	table      string
 	primaryKey []string // Debezium turns a change of it into a delete and an insert
 	declared   bool     // in Config.PrimaryKeys
@@ -56,6 +57,9 @@ func (d *decoder) identify(c *change, id tableID, row object) {
 }
 
 func (c *change) row(row feed.Row) {
+	if c.ignoreCase {
+		row = row.IgnoreCase()
+	}
 	for _, rule := range c.rules {
 		c.batch.Row(rule, row)
 	}
@@ -71,6 +75,20 @@ func (c *change) warn(why, remedy string) {
 
 // partialRow adds a row of which only the primary key is known not to have changed.
 func (c *change) partialRow(row object, s schema) {
+	if c.isIdentified(row) {
+		c.row(newRow(row, s).Updated(c.primaryKey))
+	}
+}
+
+// newPartialRow is partialRow for a new row, which has all columns.
+func (c *change) newPartialRow(row object, s schema) {
+	if c.isIdentified(row) {
+		c.row(newRow(row, s).Updated(c.primaryKey).Complete(row.unavailable()...))
+	}
+}
+
+// isIdentified reports whether a row has its primary key, and invalidates its table if not.
+func (c *change) isIdentified(row object) bool {
 	switch {
 	case len(row) == 0:
 		c.all("an event has neither a row nor a key")
@@ -80,8 +98,9 @@ func (c *change) partialRow(row object, s schema) {
 		c.warn("the events of "+c.table+" have no old row, and their key may not be the primary key",
 			"list the primary key of "+c.table+" in Config.PrimaryKeys, or remove the table from message.key.columns")
 	default:
-		c.row(newRow(row, s).Updated(c.primaryKey))
+		return true
 	}
+	return false
 }
 
 // oldRow adds a row whose columns may be missing or unavailable.

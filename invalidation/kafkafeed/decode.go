@@ -2,11 +2,11 @@ package kafkafeed
 
 import (
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"maps"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -30,8 +30,8 @@ type decoder struct {
 	matcher
 	formats
 
-	snapshots  map[tableID]string        // the position of each snapshot in progress
-	keyOnly    map[tableID]bool          // the last update had no old row, so a delete has only the key
+	snapshots  map[tableID]string // the position of each snapshot in progress
+	identities map[tableID]identity
 	likelyKeys map[string][]string       // by table, the ID columns that its records' keys lack
 	deleted    map[topicPartition]string // the key of a partition's previous record, if that was a delete
 	hasDeletes map[string]bool           // for each topic with flattened events
@@ -44,7 +44,7 @@ type topicPartition struct {
 
 func newDecoder(rules []string, formats formats) *decoder {
 	return &decoder{
-		matcher: newMatcher(rules, formats.mapTable), formats: formats, snapshots: map[tableID]string{}, keyOnly: map[tableID]bool{},
+		matcher: newMatcher(rules, formats.mapTable), formats: formats, snapshots: map[tableID]string{}, identities: map[tableID]identity{},
 		likelyKeys: map[string][]string{}, deleted: map[topicPartition]string{}, hasDeletes: map[string]bool{},
 	}
 }
@@ -123,16 +123,33 @@ func tableOfSource(source object) tableID {
 // addSchemaChange adds an event of the schema change topic, which lists its tables with commas.
 func (d *decoder) addSchemaChange(c *change, event, source object) {
 	id := tableOfSource(source)
-	if words := strings.Fields(strings.ToUpper(event.text("ddl"))); id.table == "" && slices.Contains(words, "DROP") {
-		c.rules = d.rules // such as DROP DATABASE
+	words := sqlWord.FindAllString(event.text("ddl"), -1)
+	has := func(keyword string) bool {
+		return slices.ContainsFunc(words, func(word string) bool { return strings.EqualFold(word, keyword) })
 	}
-	for table := range strings.SplitSeq(id.table, ",") {
+	tables := strings.Split(id.table, ",")
+	switch {
+	case len(words) > 1 && strings.EqualFold(words[0]+" "+words[1], "CREATE TABLE"): // its rows have their own events
+		return
+	case id.table == "" && has("DROP"): // such as DROP DATABASE
+		c.rules = d.rules
+	case has("RENAME"), has("EXCHANGE"): // only one of the two tables is listed
+		for _, rule := range d.rules {
+			table := tableOf(rule).table
+			if has(table) || sqlWord.FindString(table) != table { // a name that needs quotes may be anywhere
+				tables = append(tables, table)
+			}
+		}
+	}
+	for _, table := range tables {
 		id.table = table
 		delete(d.snapshots, id)
 		c.rules = append(slices.Clip(c.rules), d.match(id)...)
 	}
 	c.all("a schema change")
 }
+
+var sqlWord = regexp.MustCompile(`\w+`)
 
 func (d *decoder) addEnvelope(c *change, event, source object, s schema) {
 	id := tableOfSource(source)
@@ -152,43 +169,35 @@ func (d *decoder) addEnvelope(c *change, event, source object, s schema) {
 	} else if d.startsSnapshot(id, source) {
 		c.all("Debezium is taking a snapshot, which omits deleted rows")
 	}
-	postgres := cmp.Or(source.text("connector"), "postgresql") == "postgresql"
-	keyOnly := before == nil || postgres && onlyFillers(before, c.primaryKey, s.field("before"))
+	connector := cmp.Or(source.text("connector"), "postgresql")
+	c.ignoreCase = connector == "mysql" || connector == "mariadb"
+	if connector == "postgresql" && (op == "u" || op == "d") {
+		before = d.withoutFillers(id, before, after, c.primaryKey, s.field("before"))
+	}
+	keyOnly := before == nil || len(before) < len(sample) && len(before.only(c.primaryKey)) == len(before)
 	switch {
 	case op == "t":
 		c.all("a TRUNCATE")
 	case (op == "c" || op == "r") && after != nil:
-		c.row(newRow(after, s.field("after")))
-	case op == "u" && after != nil:
-		d.keyOnly[id] = keyOnly
-		if keyOnly {
-			if before != nil { // with a custom record key, the primary key may have changed
-				c.partialRow(before.only(c.primaryKey), s.field("before"))
-			}
-			c.partialRow(after, s.field("after"))
-			return
+		c.row(newRow(after, s.field("after")).Complete(after.unavailable()...))
+	case op == "u" && after != nil && keyOnly:
+		if before != nil { // with a custom record key, the primary key may have changed
+			c.partialRow(before, s.field("before"))
 		}
+		c.newPartialRow(after, s.field("after"))
+	case op == "u" && after != nil:
 		for column, value := range after {
 			if isUnavailable(value) && before.has(column) {
 				after[column] = before[column]
 			}
 		}
 		c.oldRow(before, s.field("before"))
-		c.row(newRow(after, s.field("after")))
+		c.row(newRow(after, s.field("after")).Complete(after.unavailable()...))
 	case op == "d" && before == nil:
 		c.partialRow(c.key, c.keySchema)
 	case op == "d" && keyOnly:
-		c.partialRow(before.only(c.primaryKey), s.field("before"))
+		c.partialRow(before, s.field("before"))
 	case op == "d":
-		if partial, known := d.keyOnly[id]; partial || !known && postgres {
-			maps.DeleteFunc(before, func(column string, value json.RawMessage) bool {
-				if slices.Contains(c.primaryKey, column) {
-					return false
-				}
-				onlyKeyLogged := partial && c.primaryKey != nil
-				return onlyKeyLogged || isFiller(value, s.field("before").field(column))
-			})
-		}
 		c.oldRow(before, s.field("before"))
 	default:
 		c.warn("an event has an unknown operation or no row", "convert it to Debezium's JSON in Config.Decode")
@@ -229,9 +238,9 @@ func (d *decoder) addFlattened(c *change, topic string, row object, s schema) {
 			c.partialRow(row.only(c.primaryKey), s)
 		}
 	case row.text("__op") == "c":
-		c.row(newRow(row, s))
+		c.row(newRow(row, s).Complete(row.unavailable()...))
 	default:
-		c.partialRow(row, s)
+		c.newPartialRow(row, s)
 	}
 }
 

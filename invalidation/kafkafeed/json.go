@@ -42,9 +42,20 @@ func (o object) only(names []string) object {
 	return part
 }
 
+// unavailable returns the fields that hold Debezium's placeholder for a large value.
+func (o object) unavailable() (names []string) {
+	for name, value := range o {
+		if isUnavailable(value) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
 // schema is the part of a Kafka Connect schema that the feed uses.
 type schema struct {
 	Field, Name string
+	Optional    bool
 	Default     json.RawMessage
 	Parameters  struct{ Scale string }
 	Fields      []schema

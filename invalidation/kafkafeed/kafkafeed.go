@@ -54,7 +54,8 @@ type Config struct {
 type Feed = feed.Feed
 
 // Row is a row of a table. Its values are those of Debezium's JSON, with strings unquoted. Int64
-// also reads Base64-encoded decimals; without a schema, it assumes a scale of 0.
+// also reads Base64-encoded decimals; without a schema, it assumes a scale of 0. Column names match without
+// case in the events of MySQL, unless they are flattened.
 type Row = feed.Row
 
 // New returns a feed, which connects when [Feed.Run] is called.

@@ -6,7 +6,6 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"fmt"
-	"slices"
 	"strings"
 )
 
@@ -31,28 +30,4 @@ var unavailableForms = func() map[string]bool {
 func isUnavailable(value json.RawMessage) bool {
 	var compact bytes.Buffer
 	return len(value) > len(unavailable) && len(value) < 1024 && json.Compact(&compact, value) == nil && unavailableForms[compact.String()]
-}
-
-// isFiller reports whether a value in an old row may stand for a column that PostgreSQL did not log.
-func isFiller(value json.RawMessage, field schema) bool {
-	switch text := string(value); text {
-	case "null", `""`, "0", "0.0", `"0"`, "false", `"AA=="`, "[]", "{}", `"{}"`, `"00000000-0000-0000-0000-000000000000"`, string(field.Default):
-		return true
-	default:
-		return strings.HasPrefix(text, `"1970-01-01`) || strings.HasPrefix(text, `"0.0`) && strings.Trim(text, `"0.`) == ""
-	}
-}
-
-// onlyFillers reports whether a row has columns besides its primary key, and all may be fillers.
-func onlyFillers(row object, primaryKey []string, s schema) bool {
-	others := false
-	for column, value := range row {
-		if !slices.Contains(primaryKey, column) {
-			others = true
-			if !isFiller(value, s.field(column)) {
-				return false
-			}
-		}
-	}
-	return others
 }

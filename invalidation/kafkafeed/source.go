@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/internal/login"
 	"github.com/go-nearside/nearside/invalidation/feed"
 )
 
@@ -26,6 +27,7 @@ type source struct {
 
 	unconfirmed *feed.Batch // left by the previous session
 	backlog     feed.Backlog[kadm.ListedOffsets]
+	logins      login.Gate
 }
 
 const (
@@ -43,8 +45,19 @@ const (
 	overlap = time.Minute
 )
 
-// Stream runs one session.
+// Stream runs one session, unless a broker has recently refused the login.
 func (s *source) Stream(ctx context.Context, to *feed.Sink) error {
+	if err := s.logins.Check(login.Credentials{}); err != nil {
+		return err
+	}
+	err := s.session(ctx, to)
+	if errors.Is(err, kerr.SaslAuthenticationFailed) {
+		return s.logins.Refused(login.Credentials{}, err)
+	}
+	return err
+}
+
+func (s *source) session(ctx context.Context, to *feed.Sink) error {
 	for table := range s.formats.primaryKeys {
 		if !slices.ContainsFunc(to.Tables(), func(rule string) bool { return tableOf(rule).table == table }) {
 			return fmt.Errorf("%w: Config.PrimaryKeys lists %q, which is not among the tables of the rules, %q", feed.ErrSetup, table, to.Tables())
@@ -59,16 +72,17 @@ func (s *source) Stream(ctx context.Context, to *feed.Sink) error {
 	gaps := new(gaps)
 	began := time.Now()
 	group := to.Group(s.group)
+	assignment := newAssignment(to)
 	var admin *kadm.Client
 	made := make(chan bool) // closed once admin is set; callbacks can run before NewClient returns
-	client, err := kgo.NewClient(append([]kgo.Opt{
+	client, err := kgo.NewClient(slices.Concat([]kgo.Opt{
 		kgo.ConsumerGroup(group), kgo.ConsumeTopics(s.topics...), kgo.DisableAutoCommit(), kgo.ConsumeResetOffset(kgo.NoResetOffset()),
 		kgo.AdjustFetchOffsetsFn(func(ctx context.Context, committed map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
 			<-made
 			return gaps.find(ctx, admin, committed)
 		}),
 		kgo.KeepControlRecords(), // so that the committed offset reaches the end of a partition
-	}, s.options...)...)
+	}, assignment.options(), s.options)...)
 	if err != nil {
 		return err
 	}
@@ -76,13 +90,14 @@ func (s *source) Stream(ctx context.Context, to *feed.Sink) error {
 	admin = kadm.NewClient(client)
 	close(made)
 	decoder := newDecoder(to.Tables(), s.formats)
-	topics := &topics{client: client, admin: admin, matcher: &decoder.matcher, configured: s.topics, names: slices.Clone(s.topics)}
+	topics := &topics{client: client, admin: admin, matcher: &decoder.matcher, assignment: assignment, configured: s.topics, names: slices.Clone(s.topics)}
 	var checked time.Time
 	var groupLag time.Duration
 	var lagErr error
 	if err := topics.check(ctx); err != nil {
 		return err
 	}
+	s.logins.Accepted()
 	for {
 		records, err := poll(ctx, client)
 		if _, truncated := errors.AsType[*kgo.ErrDataLoss](err); truncated || errors.Is(err, kerr.OffsetOutOfRange) {

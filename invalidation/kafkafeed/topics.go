@@ -19,9 +19,10 @@ import (
 // topics tracks the topics of a session. Debezium writes each partition of a table to its own topic, so new
 // ones can appear at any time.
 type topics struct {
-	client  *kgo.Client
-	admin   *kadm.Client
-	matcher *matcher
+	client     *kgo.Client
+	admin      *kadm.Client
+	matcher    *matcher
+	assignment *assignment
 
 	configured        []string // Config.Topics
 	names             []string // those, and the discovered topics of partitions
@@ -50,16 +51,21 @@ func (t *topics) check(ctx context.Context) error {
 	}
 	t.existing = nil
 	t.missing = nil
+	var partitions []topicPartition
 	for _, topic := range details.Sorted() {
 		switch {
 		case topic.Err == nil:
 			t.existing = append(t.existing, topic.Topic)
+			for partition := range topic.Partitions {
+				partitions = append(partitions, topicPartition{topic.Topic, partition})
+			}
 		case !errors.Is(topic.Err, kerr.UnknownTopicOrPartition):
 			return explain(topic.Err)
 		case slices.Contains(t.configured, topic.Topic): // a discovered one may be deleted with its partition
 			t.missing = append(t.missing, topic.Topic)
 		}
 	}
+	t.assignment.setPartitions(partitions)
 	if len(t.existing) == 0 {
 		var advice []string
 		for _, finding := range t.findings() {

@@ -33,8 +33,9 @@ var mayImport = map[string][]string{
 	"invalidation/feed":       {"cache", "metrics", "internal"}, // unlike the bus, it invalidates caches
 	"invalidation/streamfeed": {"metrics", "internal"},
 
-	"cache/cmd/nearside-doctor": {"invalidation", "lock", "ratelimit", "internal"},
-	"internal/dev/releases":     {"cache", "invalidation", "lock", "ratelimit"}, // a test program that acts as a service
+	"cache/cmd/nearside-doctor":  {"invalidation", "lock", "ratelimit", "internal"},
+	"internal/dev/releases":      {"cache", "invalidation", "lock", "ratelimit"}, // a test program that acts as a service
+	"internal/dev/debeziumcases": {"cache", "invalidation"},                      // shared by the tests of two modules
 }
 
 // engineLayers are the packages of the engine. Each may import only those before it.
@@ -46,7 +47,7 @@ func engineLayer(dir string) int {
 }
 
 // testOnly are the packages that only tests, and each other, may import.
-var testOnly = []string{"internal/dev/redistest", "internal/dev/telemetrytest", "internal/dev/pgtest", "internal/dev/feedtest", "internal/dev/pgproc", "internal/dev/faketime", "cache/cachetest", "cache/internal/suite", "cache/internal/enginetest"}
+var testOnly = []string{"internal/dev/redistest", "internal/dev/telemetrytest", "internal/dev/pgtest", "internal/dev/mysqltest", "internal/dev/debeziumcases", "internal/dev/feedtest", "internal/dev/pgproc", "internal/dev/faketime", "cache/cachetest", "cache/internal/suite", "cache/internal/enginetest"}
 
 // coreModules are the allowed dependencies of the library.
 var coreModules = []string{

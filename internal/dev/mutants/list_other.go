@@ -118,6 +118,31 @@ var otherMutants = []mutant{
 		test:  "TestGap_ResetLogOfTheSameLength_Long$", in: ".", module: "invalidation/mysqlfeed",
 	},
 	{
+		name:  "a standby without Redis keeps serving",
+		edits: []edit{{"invalidation/pgfeed/source.go", "s.to.Suspend()", ""}},
+		test:  "TestOpenLocal_ServesNothingWhileAnotherProcessReads$", in: ".", module: "invalidation/pgfeed",
+	},
+	{
+		name:  "a feed takes the identity of partitions from their root",
+		edits: []edit{{"invalidation/pgfeed/relation.go", "if !rel.partitioned {", "if true {"}},
+		test:  "TestPartition_IdentityAtTheTimeOfTheChangeCounts/delete", in: ".", module: "invalidation/pgfeed",
+	},
+	{
+		name:  "a feed decodes columns of unknown types",
+		edits: []edit{{"invalidation/mysqlfeed/value.go", "!slices.Contains(decodedTypes, kind)", "false"}},
+		test:  "TestUnknownTypes_InvalidateTheTable_Long$", in: ".", module: "invalidation/mysqlfeed",
+	},
+	{
+		name:  "a feed repeats a refused login",
+		edits: []edit{{"invalidation/mysqlfeed/connect.go", "c.logins.Check(credentialsOf(config))", "nil"}},
+		test:  "TestProbe_DoesNotLockTheAccountAfterARotation_Long$", in: ".", module: "invalidation/mysqlfeed",
+	},
+	{
+		name:  "a feed trusts Debezium's fillers in an update",
+		edits: []edit{{"invalidation/kafkafeed/identity.go", "case suggestsFullIdentity(before, after, s):", "default:"}},
+		test:  "TestDecoder_InvalidatesTheEntriesOfRecordedEvents$", in: ".", module: "invalidation/kafkafeed",
+	},
+	{
 		name:  "a trimmed stream reports no gap",
 		edits: []edit{{"invalidation/streamfeed/lua/read.lua", "removed > group['entries-read'] or ", ""}},
 		test:  "TestGap_InvalidatesAll$", in: "./invalidation/streamfeed",

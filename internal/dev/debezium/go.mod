@@ -1,0 +1,38 @@
+module github.com/go-nearside/nearside/internal/dev/debezium
+
+go 1.26.0
+
+replace (
+	github.com/go-nearside/nearside => ../../..
+	github.com/go-nearside/nearside/invalidation/kafkafeed => ../../../invalidation/kafkafeed
+)
+
+require (
+	github.com/go-nearside/nearside v0.0.0-20261230040834-47e802f341cd
+	github.com/go-nearside/nearside/invalidation/kafkafeed v0.0.0-00010101000000-000000000000
+	github.com/go-sql-driver/mysql v1.9.0
+	github.com/twmb/franz-go v1.22.0
+	github.com/twmb/franz-go/pkg/kadm v1.18.0
+)
+
+require (
+	filippo.io/edwards25519 v1.1.0 // indirect
+	github.com/cespare/xxhash/v2 v2.3.0 // indirect
+	github.com/dgraph-io/ristretto/v2 v2.2.0 // indirect
+	github.com/dustin/go-humanize v1.0.1 // indirect
+	github.com/go-logr/logr v1.4.3 // indirect
+	github.com/go-logr/stdr v1.2.2 // indirect
+	github.com/klauspost/compress v1.20.5 // indirect
+	github.com/pierrec/lz4/v4 v4.1.34 // indirect
+	github.com/redis/go-redis/v9 v9.24.0 // indirect
+	github.com/twmb/franz-go/pkg/kmsg v1.14.0 // indirect
+	go.opentelemetry.io/auto/sdk v1.2.1 // indirect
+	go.opentelemetry.io/otel v1.40.0 // indirect
+	go.opentelemetry.io/otel/metric v1.40.0 // indirect
+	go.opentelemetry.io/otel/trace v1.40.0 // indirect
+	go.uber.org/atomic v1.12.0 // indirect
+	go.uber.org/goleak v1.3.0 // indirect
+	golang.org/x/crypto v0.51.0 // indirect
+	golang.org/x/sync v0.7.0 // indirect
+	golang.org/x/sys v0.50.0 // indirect
+)
