@@ -34,7 +34,7 @@ func (e *oldValueError) Error() string {
 }
 
 func (e *oldValueError) remedy(table string) string {
-	return fmt.Sprintf("make the source send it (pgfeed: REPLICA IDENTITY USING INDEX, with a unique index of the primary key and %q; "+
+	return fmt.Sprintf("make the source send it (with pgfeed and a NOT NULL column, REPLICA IDENTITY USING INDEX on the primary key and %q; "+
 		"otherwise ALTER TABLE %s REPLICA IDENTITY FULL; on each partition too), "+
 		"or see docs/cdc.md for rules that avoid old values: a tag for each row, or Row.Immutable for updates", e.column, table)
 }

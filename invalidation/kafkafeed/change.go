@@ -12,6 +12,7 @@ import (
 // change is a record with the rules that it matches.
 type change struct {
 	batch     *feed.Batch
+	topic     string
 	rules     []string
 	key       object
 	keySchema schema
@@ -26,6 +27,7 @@ type change struct {
 // identify determines the primary key. It is normally the record's key, but message.key.columns can replace that
 // with columns that change without a trace, so a row with an ID column outside its key is suspect.
 func (d *decoder) identify(c *change, id tableID, row object) {
+	d.routed = d.routed || id.table != "" && id.table != tableOf(c.topic).table
 	c.rules = d.match(id)
 	c.table = d.mapped(id).table
 	c.primaryKey, c.declared = d.primaryKeys[c.table]

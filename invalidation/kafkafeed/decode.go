@@ -69,7 +69,7 @@ func (d *decoder) add(batch *feed.Batch, record *kgo.Record) time.Time {
 	partition := topicPartition{record.Topic, record.Partition}
 	deletedKey, afterDelete := d.deleted[partition]
 	delete(d.deleted, partition)
-	c := &change{batch: batch}
+	c := &change{batch: batch, topic: record.Topic}
 	c.key, c.keySchema, _ = d.parse(record.Topic, record.Key) // without a key, more is invalidated
 	delete(c.key, "__dbz__physicalTableIdentifier")           // added by topic routing
 	value, s, err := d.parse(record.Topic, record.Value)

@@ -266,3 +266,21 @@ func TestNew_RejectsInvalidInput(t *testing.T) {
 		t.Errorf("err = %v", err)
 	}
 }
+
+func TestCheck_ReportsARuleWithoutATopic(t *testing.T) {
+	w := newWorld(t)
+	f, err := kafkafeed.New(kafkafeed.Config{Brokers: w.kafka.ListenAddrs(), Topics: []string{topic}, Group: "shop", Logger: slog.New(slog.DiscardHandler)})
+	must(t, err)
+	for _, table := range []string{"postgres.public.products", "orders"} {
+		kafkafeed.Keys(f, table, w.products, func(r kafkafeed.Row) (int64, error) { return r.Int64("id") })
+	}
+	feedtest.Run(t, f)
+	feedtest.Eventually(t, "the feed catches up", func() bool { return f.Stats().CaughtUp })
+	findings := func() string { return fmt.Sprint(w.products.Client().Check(t.Context())) }
+	if found := findings(); strings.Count(found, "no topic of the feed") != 1 || !strings.Contains(found, "the table orders") {
+		t.Errorf("Check = %s", found)
+	}
+
+	w.produce(t, `{"id":1}`, strings.Replace(event("u"), `"products"`, `"customers"`, 1)) // the topic carries several tables
+	feedtest.Eventually(t, "the finding clears", func() bool { return !strings.Contains(findings(), "no topic of the feed") })
+}

@@ -27,6 +27,7 @@ type matcher struct {
 	rules   []string
 	tableOf func(string) string // Config.TableOf
 
+	routed     bool // a topic has carried a table with another name
 	matched    map[string]bool
 	nearMisses map[string]string // the likely table, by rule
 	partitions map[string]string // a likely partition, by rule
@@ -116,6 +117,22 @@ func (m *matcher) match(event tableID) []string {
 		}
 	}
 	return rules
+}
+
+// withoutTopic returns the rules that have matched no event, and whose table is not in the name of a topic. That shows
+// nothing if the topics are not named after their tables.
+func (m *matcher) withoutTopic(topics []string) []string {
+	hasDefaultName := func(topic string) bool { return tableOf(topic).db != "" }
+	if m.routed || !slices.ContainsFunc(topics, hasDefaultName) {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(m.rules), func(rule string) bool {
+		table := tableOf(rule).table
+		return m.matched[rule] || slices.ContainsFunc(topics, func(topic string) bool {
+			id := tableOf(topic)
+			return id.table == table || m.mapped(id).table == table || slices.Contains(m.likelyParents(id), rule)
+		})
+	})
 }
 
 const partitionAdvice = `map partitions to their table in Config.TableOf, or return "" there for an unrelated table`

@@ -67,11 +67,8 @@ func (t *topics) check(ctx context.Context) error {
 	}
 	t.assignment.setPartitions(partitions)
 	if len(t.existing) == 0 {
-		var advice []string
-		for _, finding := range t.findings() {
-			advice = append(advice, finding.What+": "+finding.Do)
-		}
-		return fmt.Errorf("%w: %s", feed.ErrSetup, strings.Join(advice, "; "))
+		return fmt.Errorf("%w: there is no topic %s: check the names, or create the topics; Debezium creates one only for a table with rows",
+			feed.ErrSetup, strings.Join(t.missing, " or "))
 	}
 	return nil
 }
@@ -112,6 +109,12 @@ func (t *topics) findings() (found []cache.Finding) {
 		found = append(found, cache.Finding{
 			Severity: cache.SeverityWarning, What: "there is no topic " + topic, Why: "its table is followed only once it exists",
 			Do: "check that Debezium writes to " + topic + "; it may create the topic with the first change",
+		})
+	}
+	for _, rule := range t.matcher.withoutTopic(t.names) {
+		found = append(found, cache.Finding{
+			Severity: cache.SeverityWarning, What: "no topic of the feed is named after the table " + rule, Why: "its changes may not be read",
+			Do: "add the topic of " + rule + " to Config.Topics, or correct the name in the rule",
 		})
 	}
 	if len(t.unread) > 0 {

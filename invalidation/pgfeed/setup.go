@@ -81,10 +81,10 @@ func (s *source) publish(ctx context.Context, conn *pgx.Conn, all tables) (errs 
 			do = append(do, fmt.Sprintf("ALTER PUBLICATION %s ADD TABLE ONLY %s", s.publication(), name))
 		}
 	}
-	for _, statement := range do {
+	for i, statement := range do {
 		switch err := execDDL(ctx, conn, statement); code(err) {
 		case insufficientPrivilege:
-			return append(errs, s.missingPrivileges(ctx, conn, err, rest, do))
+			return append(errs, s.missingPrivileges(ctx, conn, err, rest, do[i:]))
 		case duplicateObject: // another instance did it first
 		case lockNotAvailable:
 			errs = append(errs, fmt.Errorf("%s is blocked by a lock, possibly from VACUUM or CREATE INDEX, and will be retried: %w", statement, err))
@@ -137,27 +137,33 @@ func execDDL(ctx context.Context, conn *pgx.Conn, statement string) error {
 // missingPrivileges returns a setup error with the statements that a superuser must run.
 func (s *source) missingPrivileges(ctx context.Context, conn *pgx.Conn, denied error, of tables, statements []string) error {
 	var role, in string
-	var creates, ownsPublication, ownsTables bool
+	var creates, exists, ownsPublication, ownsTables bool
 	var names []string
 	for _, t := range of {
 		names = append(names, t.missing...)
 	}
 	if err := conn.QueryRow(ctx, `
 		SELECT quote_ident(current_user), quote_ident(current_database()), has_database_privilege(current_database(), 'CREATE'),
-			coalesce((SELECT pg_has_role(pubowner, 'USAGE') FROM pg_publication WHERE pubname = $1), true),
+			EXISTS (SELECT FROM pg_publication WHERE pubname = $1),
+			EXISTS (SELECT FROM pg_publication WHERE pubname = $1 AND pg_has_role(pubowner, 'USAGE')),
 			(SELECT coalesce(bool_and(pg_has_role(relowner, 'USAGE')), true) FROM pg_class WHERE oid IN (SELECT to_regclass(n) FROM unnest($2::text[]) n))`, s.slot, names).
-		Scan(&role, &in, &creates, &ownsPublication, &ownsTables); err != nil {
+		Scan(&role, &in, &creates, &exists, &ownsPublication, &ownsTables); err != nil {
 		return err
 	}
 	var do []string
 	if !creates {
 		do = append(do, fmt.Sprintf("GRANT CREATE ON DATABASE %s TO %s", in, role))
 	}
-	if !ownsPublication {
-		do = append(do, fmt.Sprintf("ALTER PUBLICATION %s OWNER TO %s", s.publication(), role))
+	// Only the owner of the publication can unpublish a table whose writes fail.
+	transfer := fmt.Sprintf("ALTER PUBLICATION %s OWNER TO %s", s.publication(), role)
+	if exists && !ownsPublication {
+		do = append(do, transfer)
 	}
 	if !ownsTables || len(do) == 0 {
 		do = append(do, statements...)
+		if !exists {
+			do = append(do, transfer)
+		}
 	}
 	return setupError("%w: run this as a superuser: %s", denied, strings.Join(do, "; "))
 }

@@ -42,6 +42,7 @@ func onPostgres(t *testing.T, k *kafka, w *worker) *pipeline {
 	p.sql(t, "CREATE ROLE debezium SUPERUSER LOGIN REPLICATION;"+createMarks)
 	p.locate(address.Host)
 	p.config["database.dbname"] = "postgres"
+	p.config["table.include.list"] += `,public.(marks|signals|users.*)`
 	return p
 }
 

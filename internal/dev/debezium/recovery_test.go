@@ -34,6 +34,7 @@ func newShop(t *testing.T, k *kafka, w *worker) *shop {
 	s.sql(t, fmt.Sprintf("CREATE TABLE products (id BIGINT PRIMARY KEY, version INT); INSERT INTO products SELECT generate_series(1, %d), 0", rows))
 	k.createTopics(t, 2, s.topic("products"))
 	s.start(t, nil)
+	s.sql(t, "CREATE TABLE audit (n INT); INSERT INTO audit VALUES (1); UPDATE audit SET n = 2") // fails if all tables are published
 	return s
 }
 
@@ -216,7 +217,7 @@ func lostSlot(t *testing.T, s *shop) {
 	in.settle(t)
 	whole := in.feed.Stats().Whole
 	s.worker.remove(t, s.name)
-	s.sql(t, `DO $$ BEGIN WHILE (SELECT active FROM pg_replication_slots) LOOP PERFORM pg_sleep(0.02); END LOOP; END $$; SELECT pg_drop_replication_slot('shop')`)
+	s.sql(t, `DO $$ BEGIN WHILE (SELECT active FROM pg_replication_slots) LOOP PERFORM pg_sleep(0.02); END LOOP; END $$; SELECT pg_drop_replication_slot('debezium')`)
 	s.change(t)
 	s.sql(t, "DELETE FROM products WHERE id > 1") // no event ever names these rows
 	s.config["snapshot.mode"] = "when_needed"
