@@ -31,7 +31,7 @@ type decoder struct {
 	formats
 
 	snapshots  map[tableID]string // the position of each snapshot in progress
-	identities map[tableID]identity
+	identities map[tableID]*identity
 	likelyKeys map[string][]string       // by table, the ID columns that its records' keys lack
 	deleted    map[topicPartition]string // the key of a partition's previous record, if that was a delete
 	hasDeletes map[string]bool           // for each topic with flattened events
@@ -44,7 +44,7 @@ type topicPartition struct {
 
 func newDecoder(rules []string, formats formats) *decoder {
 	return &decoder{
-		matcher: newMatcher(rules, formats.mapTable), formats: formats, snapshots: map[tableID]string{}, identities: map[tableID]identity{},
+		matcher: newMatcher(rules, formats.mapTable), formats: formats, snapshots: map[tableID]string{}, identities: map[tableID]*identity{},
 		likelyKeys: map[string][]string{}, deleted: map[topicPartition]string{}, hasDeletes: map[string]bool{},
 	}
 }

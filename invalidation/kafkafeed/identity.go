@@ -11,54 +11,60 @@ import (
 // PostgreSQL logs only the columns of a table's replica identity in an old row. Debezium fills the others with NULL, the
 // column's default or the zero of its type, and does not say which those are.
 
-// identity is what the updates of a table have revealed about its replica identity.
-type identity int
-
-const (
-	unknownIdentity identity = iota
-	partialIdentity
-	fullIdentity
-)
+// identity is what the events of a table have revealed about its replica identity.
+type identity struct {
+	partial bool            // an update had no old row, and none since has looked whole
+	logged  map[string]bool // the columns that have shown a real old value since then
+}
 
 // withoutFillers returns the columns of an old row that are known to be real. after is nil for a delete.
 func (d *decoder) withoutFillers(id tableID, before, after object, primaryKey []string, s schema) object {
-	keyOnly := before == nil || onlyFillers(before, primaryKey, s)
-	switch {
-	case after == nil:
-	case keyOnly:
-		d.identities[id] = partialIdentity
-	case suggestsFullIdentity(before, after, s):
-		d.identities[id] = fullIdentity
+	known := d.identities[id]
+	hasNoOldRow := before == nil && after != nil
+	if known == nil || hasNoOldRow {
+		known = &identity{partial: hasNoOldRow, logged: map[string]bool{}}
+		d.identities[id] = known
 	}
-	switch known := d.identities[id]; {
-	case keyOnly, known == partialIdentity && primaryKey != nil: // without a schema, defaults cannot be recognized
+	if before == nil || onlyFillers(before, primaryKey, s) {
 		return before.only(primaryKey)
-	case known == fullIdentity:
+	}
+
+	looksWhole, provesFull := examine(before, after, s)
+	known.partial = known.partial && !looksWhole
+	if known.partial && primaryKey != nil { // without a schema, defaults cannot be recognized
+		return before.only(primaryKey)
+	}
+	for column, value := range before {
+		if provesFull || !isFiller(value, s.field(column)) {
+			known.logged[column] = true
+		}
+	}
+	if looksWhole {
 		return before
 	}
-	logged := maps.Clone(before)
-	maps.DeleteFunc(logged, func(column string, value json.RawMessage) bool {
-		return !slices.Contains(primaryKey, column) && isFiller(value, s.field(column))
-	})
-	return logged
+	return before.only(append(slices.Collect(maps.Keys(known.logged)), primaryKey...))
 }
 
-// suggestsFullIdentity reports whether an update is unlike those of a table whose identity is an index. These have an old
-// row only if a column of the index has changed, and the other columns then seem to change from fillers.
-func suggestsFullIdentity(before, after object, s schema) bool {
+// examine compares an event with those of a table whose identity is an index. Such an index has no nullable column. An update
+// has an old row only if one of its columns has changed, and the other columns then seem to change from fillers, unless they
+// happen to have such values.
+func examine(before, after object, s schema) (looksWhole, provesFull bool) {
 	var valueChanged, fillerChanged bool
 	for column, old := range before {
 		changed := !bytes.Equal(old, after[column])
 		switch field := s.field(column); {
 		case isFiller(old, field):
 			fillerChanged = fillerChanged || changed
-		case field.Optional: // such an index has no nullable column
-			return true
+		case field.Optional:
+			return true, true
 		default:
 			valueChanged = valueChanged || changed
 		}
 	}
-	return !valueChanged || !fillerChanged
+	if after == nil {
+		return false, false
+	}
+	return !valueChanged || !fillerChanged, !valueChanged
 }
 
 // zeroValue matches the JSON of NULL and of the zero of each type, in each of Debezium's modes.

@@ -107,16 +107,20 @@ func TestFailover_InvalidatesAll_Long(t *testing.T) {
 	promoted.SQL(t, schema)
 	var primary atomic.Pointer[mysqltest.Server]
 	primary.Store(w.Server)
-	p := w.process(t).start(t, mysqlfeed.Config{BeforeConnect: func(_ context.Context, config *mysql.Config) error {
+	config := mysqlfeed.Config{BeforeConnect: func(_ context.Context, config *mysql.Config) error {
 		config.Addr = primary.Load().Addr
 		return nil
-	}})
+	}}
+	p := w.process(t).start(t, config)
+	standby := w.process(t).start(t, config)
 	p.change(t, "UPDATE products SET name = 'lost'")
 	cached(t, p.products, 1)
 	primary.Store(promoted)
 	p.db.Store(promoted.DB)
 	await(t, p.products, 1, "old")
 	p.sync(t)
+	feedtest.Eventually(t, "the standby leaves the old primary", func() bool { return strings.Count(w.log.String(), "now leads to another server") == 2 })
+	standby.stop()
 
 	cached(t, p.products, 1)
 	promoted.SQL(t, "SET GLOBAL read_only = ON")

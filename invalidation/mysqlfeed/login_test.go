@@ -21,6 +21,9 @@ func TestProbe_DoesNotLockTheAccountAfterARotation_Long(t *testing.T) {
 	w := newWorld(t, "--loose-max-password-errors=3")
 	w.SQL(t, "CREATE USER app IDENTIFIED BY 'first'"+flavor(" FAILED_LOGIN_ATTEMPTS 3 PASSWORD_LOCK_TIME 1", "")+";"+grantFeed)
 	p := w.process(t).start(t, mysqlfeed.Config{DSN: w.DSN("app:first")})
+	for range 2 {
+		w.process(t).start(t, mysqlfeed.Config{DSN: w.DSN("app:first")})
+	}
 	w.SQL(t, "ALTER USER app IDENTIFIED BY 'second'")
 	p.awaitFinding(t, "cannot open a new connection") // after three probes
 	must(t, mysqltest.Open(t, w.DSN("app:second")).Ping())

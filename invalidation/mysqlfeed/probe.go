@@ -16,13 +16,20 @@ const reportedProbes = 3
 
 // probe opens a new connection to detect a failover that leaves the old primary running. Its other failures do not end
 // the session, because a full server or a changed password is no reason to stop reading.
+//
+// A standby normally does not probe, so that a changed password costs one failed login however many instances there are.
+// It notices a failover when it gets the lock that the reader has left.
 func (s *session) probe(ctx context.Context, server *serverState) error {
+	awaitsGrant := s.upstream.hidden != ""
+	if s.reader.Load() == nil && !awaitsGrant {
+		return nil
+	}
 	brief, cancel := context.WithTimeout(ctx, timeout/4) // it must end before the idle connection of the session does
 	defer cancel()
-	s.probeErr = s.sampleAnew(brief, server)
+	s.probeErr = s.connectAnew(brief, server, awaitsGrant)
 	switch {
-	case errors.Is(s.probeErr, errMoved):
-		return errMoved
+	case errors.Is(s.probeErr, errMoved), errors.Is(s.probeErr, errResolved):
+		return s.probeErr
 	case s.probeErr == nil:
 		s.failedProbes = 0
 	default:
@@ -31,7 +38,7 @@ func (s *session) probe(ctx context.Context, server *serverState) error {
 	return nil
 }
 
-func (s *session) sampleAnew(ctx context.Context, server *serverState) error {
+func (s *session) connectAnew(ctx context.Context, server *serverState, awaitsGrant bool) error {
 	db, err := s.connect(ctx)
 	if err != nil {
 		return err
@@ -44,7 +51,12 @@ func (s *session) sampleAnew(ctx context.Context, server *serverState) error {
 	if s.runID(row[0]) != server.run {
 		return errMoved
 	}
-	return s.upstream.sample(ctx, db) // a new privilege applies only to new connections
+	if awaitsGrant { // a new privilege applies only to new connections
+		if _, err := db.readChannels(ctx); err == nil {
+			return errResolved
+		}
+	}
+	return nil
 }
 
 func (s *session) probeFindings() []cache.Finding {

@@ -41,8 +41,8 @@ type datedChange struct {
 	time time.Time
 }
 
-// errResolved ends a session, so that the next one invalidates a table that can be followed again.
-var errResolved = errors.New("a table can be followed again")
+// errResolved ends a session, so that the next one has a new privilege, or invalidates a table that can be followed again.
+var errResolved = errors.New("a problem has been resolved")
 
 // Stream reads the binary log until an error occurs.
 func (s *source) Stream(ctx context.Context, to *feed.Sink) error {

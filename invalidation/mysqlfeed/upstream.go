@@ -77,7 +77,11 @@ var errStatusDenied = errors.New("the status of replication is denied")
 
 func (d *database) readChannels(ctx context.Context) ([]channel, error) {
 	if !d.mariaDB {
-		return d.showChannels(ctx, "SHOW REPLICA STATUS", "Replica", "Source")
+		channels, err := d.showChannels(ctx, "SHOW REPLICA STATUS", "Replica", "Source")
+		if code(err) == syntaxError { // added in MySQL 8.0.22
+			return d.showChannels(ctx, "SHOW SLAVE STATUS", "Slave", "Master")
+		}
+		return channels, err
 	}
 	// The status needs a privilege that a feed on a primary can do without, so it is requested only from a likely replica.
 	// The heartbeat period shows a stopped one, but outlasts a promotion.

@@ -103,8 +103,11 @@ func (s *session) lag(server *serverState, confirmed position) time.Duration {
 	return max(lag, server.clock.Sub(first.time))
 }
 
-// recheck probes the DSN, and detects tables whose problem has been fixed.
+// recheck samples the replication, probes the DSN, and detects tables whose problem has been fixed.
 func (s *session) recheck(ctx context.Context, server *serverState) error {
+	if err := s.upstream.sample(ctx, s.db); err != nil {
+		return err
+	}
 	if err := s.probe(ctx, server); err != nil {
 		return err
 	}

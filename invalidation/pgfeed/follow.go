@@ -38,6 +38,9 @@ func (r *reader) follow(ctx context.Context, position, walEnd uint64) error {
 			}
 			checkpointed = time.Now()
 		}
+		if at := r.narrowAt.Load(); at != 0 && r.checkpointed.Load() > at {
+			return errChanged
+		}
 	}
 }
 

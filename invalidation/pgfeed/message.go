@@ -10,28 +10,22 @@ import (
 
 // add handles one logical replication message.
 func (r *reader) add(ctx context.Context, message pglogrepl.Message) error {
-	root := r.root
-	r.root = nil
 	switch m := message.(type) {
-	case *pglogrepl.TypeMessage: // precedes the description of a relation
-		r.root = root
 	case *pglogrepl.BeginMessage:
 		if r.xid == 0 {
 			r.first.Store(m)
 		}
-		if r.backlogEnd != 0 && m.FinalLSN > r.backlogEnd {
-			r.backlogEnd = 0
-			r.forgetFormerIdentities()
-		}
 		r.tx = r.to.Batch()
 		r.xid = m.Xid
+		r.commitLSN = m.FinalLSN
 	case *pglogrepl.CommitMessage:
 		tx := r.tx
 		r.tx = nil
 		return r.queue.Add(ctx, tx, uint64(m.TransactionEndLSN), r.xid)
 	case *pglogrepl.RelationMessage:
-		r.describe(m, root)
+		r.describe(m)
 	case *pglogrepl.InsertMessage:
+		r.notePartition(m.RelationID)
 		if of := r.followedRelation(m.RelationID); of != nil {
 			r.addRow(of, of.row(m.Tuple, nil))
 		}
@@ -40,6 +34,7 @@ func (r *reader) add(ctx context.Context, message pglogrepl.Message) error {
 	case *pglogrepl.DeleteMessage:
 		r.addChange(m.RelationID, m.OldTuple, nil)
 	case *pglogrepl.TruncateMessage:
+		r.described = description{}
 		for _, id := range m.RelationIDs {
 			if of := r.followedRelation(id); of != nil {
 				r.tx.All("a TRUNCATE", of.tables...)
@@ -59,6 +54,7 @@ func (r *reader) followedRelation(id uint32) *relation {
 
 // addChange adds an update or a delete. Either tuple may be nil.
 func (r *reader) addChange(id uint32, before, after *pglogrepl.TupleData) {
+	r.notePartition(id)
 	of := r.followedRelation(id)
 	if of == nil {
 		return

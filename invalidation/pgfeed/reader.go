@@ -17,18 +17,22 @@ import (
 
 // reader consumes the WAL: receive collects changes while the queue invalidates earlier ones.
 type reader struct {
-	conn       *pgconn.PgConn // read by receive
-	relations  map[uint32]*relation
-	root       *relation     // the partitioned table that the previous message described, or nil
-	backlogEnd pglogrepl.LSN // the end of the WAL at the start, until a later transaction arrives; then 0
-	tx         *feed.Batch   // the transaction being received, or nil
-	xid        uint32        // the ID of the latest transaction, or 0
+	conn      *pgconn.PgConn // read by receive
+	relations map[uint32]*relation
+	described description   // the latest, until a change follows it
+	tx        *feed.Batch   // the transaction being received, or nil
+	xid       uint32        // the ID of the latest transaction, or 0
+	commitLSN pglogrepl.LSN // of that transaction
 
 	*session
 	pid          int64 // of the backend
 	queue        *feed.Queue[uint32]
 	checkpointed atomic.Uint64            // the LSN in the checkpoint, which the slot may advance to; see follow
 	unfollowed   atomic.Pointer[[]string] // tables missing from the checkpoint, or nil
+
+	// narrowAt is the latest commit that described a partition with less than its current replica identity, or 0. That
+	// description would hide old values of the other partitions, so the session restarts once the slot has passed it.
+	narrowAt atomic.Uint64
 }
 
 // statusEvery is the interval between keepalives.

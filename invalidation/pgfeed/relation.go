@@ -1,7 +1,6 @@
 package pgfeed
 
 import (
-	"maps"
 	"slices"
 
 	"github.com/jackc/pglogrepl"
@@ -34,9 +33,14 @@ const (
 	fullIdentity = 'f'
 )
 
-// describe records a relation. A partition is described directly after its root, before its first change and again after
-// its definition has changed.
-func (r *reader) describe(m *pglogrepl.RelationMessage, root *relation) {
+// description is a relation that may be a partition of the one that was described before it.
+type description struct {
+	oid       uint32
+	rel, root *relation
+}
+
+// describe records a relation.
+func (r *reader) describe(m *pglogrepl.RelationMessage) {
 	rel := &relation{own: identity{full: m.ReplicaIdentity == fullIdentity}, partitions: map[uint32]identity{}}
 	for _, c := range m.Columns {
 		rel.columns = append(rel.columns, c.Name)
@@ -48,29 +52,30 @@ func (r *reader) describe(m *pglogrepl.RelationMessage, root *relation) {
 		rel.tables = append(rel.tables, t.asked)
 		rel.partitioned = rel.partitioned || t.partitioned && t.oid == m.RelationID
 	}
-	switch previous := r.relations[m.RelationID]; {
-	case rel.partitioned:
-		r.root = rel
-		if previous != nil && slices.Equal(previous.columns, rel.columns) {
-			rel.partitions = previous.partitions
-		}
-	case root != nil && containsAll(rel.columns, root.columns): // a TRUNCATE describes unrelated tables in a row
-		root.partitions[m.RelationID] = rel.own
-		if rel.tables == nil {
-			r.newPartitions.Store(m.RelationID, root.tables)
-		}
+	if previous := r.relations[m.RelationID]; previous != nil && slices.Equal(previous.columns, rel.columns) {
+		rel.partitions = previous.partitions
 	}
 	r.relations[m.RelationID] = rel
+	r.described = description{oid: m.RelationID, rel: rel, root: r.described.rel}
 }
 
-// forgetFormerIdentities is called once the backlog has been read. It removes the identities that the catalog has
-// widened since, because a partition is not described again until its next change.
-func (r *reader) forgetFormerIdentities() {
-	for _, t := range *r.tables.Load() {
-		if rel := r.relations[t.oid]; rel != nil {
-			current := intersect(t.identity, rel.columns) // the WAL omits generated columns
-			maps.DeleteFunc(rel.partitions, func(_ uint32, id identity) bool { return !containsAll(id.columns, current) })
-			rel.distinct = nil
+// notePartition is called for each change of a row. Before the first change of a partition, and after its definition has
+// changed, PostgreSQL describes its root and then the partition.
+func (r *reader) notePartition(rootOID uint32) {
+	d := r.described
+	r.described = description{}
+	if d.root == nil || d.root != r.relations[rootOID] || !d.root.partitioned {
+		return
+	}
+	d.root.partitions[d.oid] = d.rel.own
+	d.root.distinct = nil
+	if d.rel.tables == nil {
+		r.newPartitions.Store(d.oid, d.root.tables)
+	}
+	for _, t := range r.tables.Load().containing(rootOID) {
+		current := intersect(t.identity, d.rel.columns) // the WAL omits generated columns
+		if !containsAll(d.rel.own.columns, current) {
+			r.narrowAt.Store(uint64(r.commitLSN))
 		}
 	}
 }

@@ -100,6 +100,31 @@ func TestPartition_IdentityAtTheTimeOfTheChangeCounts(t *testing.T) {
 	}
 }
 
+func TestPartition_WithAGeneratedColumnKeepsItsIdentity(t *testing.T) {
+	b := newByName(t, partitionedProducts+`ALTER TABLE products ADD g INT; ALTER TABLE p1 REPLICA IDENTITY FULL;
+		CREATE TABLE p2 (id BIGINT PRIMARY KEY, name TEXT, g INT GENERATED ALWAYS AS (1) STORED); INSERT INTO p2 VALUES (2, 'old')`)
+	if b.postgres.SQL(t, "SHOW server_version_num") >= "16" { // a partition must agree with its root
+		b.postgres.SQL(t, "ALTER TABLE p2 ALTER g DROP EXPRESSION")
+	}
+	b.postgres.SQL(t, "ALTER TABLE products ATTACH PARTITION p2 FOR VALUES IN (2)")
+	b.start(t, "name")
+	b.expect(t, "old", func() { b.postgres.SQL(t, "UPDATE products SET name = 'new' WHERE id = 1") })
+	b.expect(t, "old unrelated", func() { b.postgres.SQL(t, "DELETE FROM products WHERE id = 2") })
+}
+
+// The new partition is described with the default identity, and is not written again.
+func TestPartition_FormerIdentityIsForgotten(t *testing.T) {
+	b := newByName(t, partitionedProducts+`ALTER TABLE products ALTER name SET NOT NULL, ADD note TEXT;
+		CREATE UNIQUE INDEX i1 ON p1 (id, name); ALTER TABLE p1 REPLICA IDENTITY USING INDEX i1`)
+	b.start(t, "name")
+	const reader = "SELECT active_pid FROM pg_replication_slots"
+	first := b.postgres.SQL(t, reader)
+	b.postgres.SQL(t, `CREATE TABLE p2 PARTITION OF products DEFAULT; INSERT INTO products VALUES (2, 'x');
+		CREATE UNIQUE INDEX i2 ON p2 (id, name); ALTER TABLE p2 REPLICA IDENTITY USING INDEX i2`)
+	feedtest.Eventually(t, "the stream restarts", func() bool { return b.postgres.SQL(t, reader) != first })
+	b.expect(t, "old", func() { b.postgres.SQL(t, "UPDATE products SET note = '' WHERE id = 1") })
+}
+
 // The manual recommends this identity for a rule that needs an old value.
 func TestIndexIdentity_GivesTheOldValuesOfItsColumns(t *testing.T) {
 	b := newByName(t, "CREATE UNIQUE INDEX products_identity ON products (id, name); ALTER TABLE products ADD note TEXT, REPLICA IDENTITY USING INDEX products_identity")

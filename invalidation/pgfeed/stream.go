@@ -35,7 +35,7 @@ func (s *session) stream(ctx context.Context, state slot) error {
 	s.late.Store(true) // until follow has read the checkpoint
 	s.reads.Store(true)
 	defer s.reads.Store(false)
-	r := &reader{session: s, conn: conn, pid: pid, relations: make(map[uint32]*relation), backlogEnd: pglogrepl.LSN(state.now), queue: feed.NewQueue(s.to, position, s.invisible)}
+	r := &reader{session: s, conn: conn, pid: pid, relations: make(map[uint32]*relation), queue: feed.NewQueue(s.to, position, s.invisible)}
 	work, working := errgroup.WithContext(ctx)
 	work.Go(func() error { return r.receive(working) })
 	work.Go(func() error { return r.queue.Run(working) })

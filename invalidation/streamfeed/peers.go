@@ -17,7 +17,11 @@ type peers struct {
 
 // observe suspends the feed's caches without Redis while other processes take entries.
 func (p *peers) observe(to *feed.Sink, r *readResult) {
-	if !r.gap && p.last != "" && r.first != p.last {
+	switch {
+	case r.gap: // which invalidates everything
+	case p.last == "":
+		to.Suspend() // so that Resume invalidates what was cached while others may have read
+	case r.first != p.last:
 		p.seen = time.Now()
 	}
 	p.last = r.last

@@ -43,3 +43,20 @@ func TestOpenLocal_ServesNothingWhileAnotherProcessTakesEntries(t *testing.T) {
 	feedtest.Eventually(t, "both have the new row", func() bool { return first.get(t, 1) == 1 && second.get(t, 1) == 1 })
 	feedtest.Eventually(t, "one reports the other", func() bool { return first.isSuspended(t) || second.isSuspended(t) })
 }
+
+func TestOpenLocal_DropsWhatWasCachedBeforeItsFeedStarted(t *testing.T) {
+	w := newWorld(t, redistest.Shared(t))
+	first, late := w.localProcess(t), w.localProcess(t)
+	f, _ := w.run(t, first)
+	w.settled(t, f)
+	first.get(t, 1)
+	late.get(t, 1)
+	w.number.Store(1)
+	w.add(t, 1)
+	feedtest.Eventually(t, "the first takes the entry", func() bool { return first.get(t, 1) == 1 })
+	f, _ = w.run(t, late)
+	feedtest.Eventually(t, "the late feed catches up", func() bool { return f.Stats().CaughtUp })
+	if late.get(t, 1) != 1 {
+		t.Error("the old row is served")
+	}
+}

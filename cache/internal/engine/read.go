@@ -2,7 +2,6 @@ package engine
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/reading"
@@ -40,7 +39,7 @@ func (e *Engine) Read(ctx context.Context, p *reading.Plan, ops ...*reading.Op) 
 			e.Auditor.AuditResults(ctx, ops)
 		}
 	case e.Kind.Authoritative:
-		e.Reader.Refuse(ops, errSuspended)
+		e.Reader.Refuse(ops, suspendedError{})
 	case p.Loader == nil:
 		e.Reader.ReadNothing(ctx, ops)
 	case rollout == base.RolloutShadow:
@@ -52,8 +51,11 @@ func (e *Engine) Read(ctx context.Context, p *reading.Plan, ops ...*reading.Op) 
 	e.Reader.ObserveAll(ctx, ops)
 }
 
-// errSuspended is the result of an authoritative cache that is off, because a miss would claim that there is no value.
-var errSuspended = fmt.Errorf("%w: another process reads the feed of this cache", base.ErrUnavailable)
+// suspendedError is the result of an authoritative cache that is off, because a miss would claim that there is no value.
+type suspendedError struct{}
+
+func (suspendedError) Error() string { return "another process reads the feed of this cache" }
+func (suspendedError) Unwrap() error { return base.ErrUnavailable }
 
 // readsSourceAnyway reports whether a read skips both tiers in every mode.
 func (e *Engine) readsSourceAnyway(ctx context.Context, p *reading.Plan) bool {

@@ -58,6 +58,30 @@ func postgresCases() []Case {
 				{SQL: remove, Want: "1 a b c"},
 			},
 		},
+		{
+			// The update has the same events as under REPLICA IDENTITY FULL.
+			Name: "index identity with nulls",
+			Setup: `CREATE TABLE users (id BIGINT PRIMARY KEY, email TEXT, owner INT NOT NULL);
+				CREATE UNIQUE INDEX i ON users (id, owner); ALTER TABLE users REPLICA IDENTITY USING INDEX i`,
+			Steps: []Step{
+				{},
+				{SQL: "INSERT INTO users VALUES (1, 'a', 7), (2, NULL, 7)", Want: "1 2 a"},
+				{SQL: "UPDATE users SET owner = 8 WHERE id = 2", Want: "2"},
+				{SQL: "UPDATE users SET owner = 8, email = 'b' WHERE id = 1", Want: "1 a b c"},
+				{SQL: "DELETE FROM users WHERE id = 1", Want: "1 a b c"},
+			},
+		},
+		{
+			Name: "full identity after zeros", Connector: settings(noSchemas),
+			Setup: "CREATE TABLE users (id BIGINT PRIMARY KEY, email TEXT, n INT, note TEXT); ALTER TABLE users REPLICA IDENTITY FULL",
+			Steps: []Step{
+				{},
+				{SQL: "INSERT INTO users VALUES (1, NULL, 0), (2, 'b', 1)", Want: "1 2 b"},
+				{SQL: "UPDATE users SET n = 1 WHERE id = 1", Want: "1 a b c"},
+				{SQL: "UPDATE users SET n = 3, note = 'x' WHERE id = 2", Want: "2 b"},
+				{SQL: "DELETE FROM users WHERE id = 1", Want: "1"},
+			},
+		},
 		{Name: "column default", Setup: users + emailDefault, Steps: keysOnly},
 		{
 			// Only the update reveals that the default in the old row of a delete is a filler.

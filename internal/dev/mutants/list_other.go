@@ -139,7 +139,7 @@ var otherMutants = []mutant{
 	},
 	{
 		name:  "a feed trusts Debezium's fillers in an update",
-		edits: []edit{{"invalidation/kafkafeed/identity.go", "case suggestsFullIdentity(before, after, s):", "default:"}},
+		edits: []edit{{"invalidation/kafkafeed/identity.go", "if looksWhole {", "if true {"}},
 		test:  "TestDecoder_InvalidatesTheEntriesOfRecordedEvents$", in: ".", module: "invalidation/kafkafeed",
 	},
 	{
