@@ -209,7 +209,7 @@ func TestUnloggedDDL_IsFoundByRereadingTheDefinitions_Long(t *testing.T) {
 	p.sync(t) // changes the next value of AUTO_INCREMENT, which does not count
 	cached(t, p.products, 1)
 	before := p.feed.Stats().Whole
-	w.SQL(t, "SET sql_log_bin = 0; ALTER TABLE products ADD FOREIGN KEY (id) REFERENCES parents (id) ON DELETE CASCADE; UPDATE products SET name = 'new'")
+	w.SQL(t, "SET sql_log_bin = 0; UPDATE products SET name = 'new'; ALTER TABLE products ADD FOREIGN KEY (id) REFERENCES parents (id) ON DELETE CASCADE")
 	await(t, p.products, 1, "new")
 	if n := p.feed.Stats().Whole - before; n != 1 {
 		t.Errorf("%d caches were invalidated, want 1", n)

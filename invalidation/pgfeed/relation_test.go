@@ -135,7 +135,7 @@ func TestIndexIdentity_GivesTheOldValuesOfItsColumns(t *testing.T) {
 }
 
 func TestLookup_OfAColumnThatIsNeverSent(t *testing.T) {
-	for _, column := range []string{"Name", "nmae", "generated"} {
+	for _, column := range []string{"Name", "title", "generated"} {
 		t.Run(column, func(t *testing.T) {
 			b := newByName(t, "ALTER TABLE products ADD generated TEXT GENERATED ALWAYS AS (name) STORED")
 			b.start(t, column)
