@@ -94,7 +94,6 @@ func must(t testing.TB, err error) {
 // Ports lie below the ephemeral ones, which any outgoing connection could take while a server is stopped.
 const firstPort, ports = 30000, 2768
 
-
 // Start starts a new server with additional options, and creates the database shop.
 func Start(t testing.TB, options ...string) *Server {
 	t.Helper()
