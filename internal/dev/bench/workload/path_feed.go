@@ -16,8 +16,8 @@ import (
 )
 
 // changed measures the median time from an UPDATE in PostgreSQL until another process drops the row. Either
-// the writer calls Invalidate, or a feed does.
-func changed(byFeed bool) func(job) (result, error) {
+// the writer calls Invalidate, or a feed does. The writer pauses before each UPDATE.
+func changed(byFeed bool, pause time.Duration) func(job) (result, error) {
 	return func(j job) (m result, err error) {
 		postgres, err := pgproc.New("wal_level=logical")
 		if err != nil {
@@ -66,6 +66,7 @@ func changed(byFeed bool) func(job) (result, error) {
 		}
 		var took []time.Duration
 		for began := time.Now(); len(took) < 10 || time.Since(began) < time.Duration(j.seconds*float64(time.Second)); {
+			time.Sleep(pause)
 			called := time.Now()
 			if _, err := writer.Exec(ctx, "UPDATE t SET n = n + 1"); err != nil {
 				return m, err

@@ -78,8 +78,13 @@ func cacheRows() []row {
 		},
 		{
 			name: "changed", about: "median time from an UPDATE in PostgreSQL to the invalidation in another process", unit: scaled("ms", 1e3),
-			reference: subject{name: "Invalidate", measure: changed(false)},
-			subjects:  []subject{{name: "pgfeed", measure: changed(true)}},
+			reference: subject{name: "Invalidate", measure: changed(false, 0)},
+			subjects:  []subject{{name: "pgfeed", measure: changed(true, 0)}},
+		},
+		{
+			name: "changed-rarely", about: "median time from an UPDATE to its invalidation, with 100 ms between updates", unit: scaled("ms", 1e3),
+			reference: subject{name: "Invalidate", measure: changed(false, 100*time.Millisecond)},
+			subjects:  []subject{{name: "pgfeed", measure: changed(true, 100*time.Millisecond)}},
 		},
 		{
 			name: "stampede", about: "8 clients x 64 callers read one cold key, loader of 50 ms",
