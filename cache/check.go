@@ -50,7 +50,7 @@ func (c *Client) Check(ctx context.Context) []Finding {
 	}
 	found = append(found, c.checkLoads()...)
 	for _, cache := range c.members() {
-		found = slices.Concat(found, cache.findings(), cache.lossFindings(), cache.modeFindings(), cache.auditFindings())
+		found = slices.Concat(found, cache.findings(), cache.lossFindings(), cache.modeFindings(), cache.auditFindings(), cache.reloadFindings())
 	}
 	found = append(found, c.checkOthers(ctx)...)
 	if ctx.Err() != nil {

@@ -1,8 +1,11 @@
 package cache
 
 import (
+	"fmt"
 	"slices"
+	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/engine/reading"
 	"github.com/go-nearside/nearside/internal/cachehook"
 )
 
@@ -11,6 +14,7 @@ import (
 func init() {
 	cachehook.NoteSource = func(cache cachehook.Cache) { coreOf(cache).Tiers.NoteReload() }
 	cachehook.Hide = func(cache cachehook.Cache) { coreOf(cache).hidden.Store(true) }
+	cachehook.WatchReloads = func(client cachehook.Client) { client.(*Client).rt.WatchesReloads.Store(true) }
 	cachehook.Suspend = func(client cachehook.Client, caches []cachehook.Cache, tagged bool) func() {
 		s := &suspension{tagged: tagged}
 		for _, cache := range caches {
@@ -31,7 +35,8 @@ type suspension struct {
 }
 
 func (s *suspension) covers(cache *core) bool {
-	return slices.Contains(s.caches, cache) || s.tagged && cache.Kind.Tagged
+	coveredByTags := s.tagged && cache.Kind.Tagged
+	return coveredByTags || slices.Contains(s.caches, cache)
 }
 
 func (c *Client) suspend(s *suspension) (resume func()) {
@@ -55,4 +60,21 @@ func (c *Client) changeSuspensions(change func()) {
 func (c *Client) applySuspensionsLocked(cache *core) {
 	covered := slices.ContainsFunc(c.suspensions, func(s *suspension) bool { return s.covers(cache) })
 	cache.Modes.SetSuspended(covered)
+}
+
+// reportWasteFor is how long Check reports entries that were invalidated constantly.
+const reportWasteFor = 5 * time.Minute
+
+// reloadFindings reports a cache that the rules of a feed invalidate too often.
+func (c *core) reloadFindings() []Finding {
+	waste := c.Reader.Reloads.Latest()
+	if c.hidden.Load() || time.Since(waste.At) > reportWasteFor {
+		return nil
+	}
+	what := fmt.Sprintf("has entries that are invalidated over %d times a minute", reading.ConstantReloads)
+	if waste.Unchanged {
+		what += ", and come back unchanged"
+	}
+	return []Finding{c.warning(what, fmt.Sprintf("it had %d loads for %d hits", waste.Loads, waste.Hits),
+		"if the writes change a column that does not matter, such as a last login time, exclude it with feed.Options or tables.Dependency.Ignore; otherwise narrow the rule, or do not cache this")}
 }

@@ -2,6 +2,11 @@
 // cache sets its variables.
 package cachehook
 
+import (
+	"context"
+	"time"
+)
+
 // Cache is a *cache.Cache, whose package imports this one.
 type Cache interface{ Name() string }
 
@@ -18,3 +23,9 @@ type Client interface{ Local() bool }
 // Suspend makes caches behave as in ModeOff until resume is called, whatever their mode. With tagged, that includes all
 // caches of the client that have tags, and those that are created later. Authoritative caches return ErrUnavailable.
 var Suspend func(client Client, caches []Cache, tagged bool) (resume func())
+
+// WatchReloads makes Client.Check report the caches whose entries are invalidated constantly.
+var WatchReloads func(Client)
+
+// Verify implements cachetest.Verify. An entry that differs is a problem unless it is invalidated within grace.
+var Verify func(ctx context.Context, client Client, grace time.Duration) (compared int, problems []string)

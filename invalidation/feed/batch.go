@@ -26,24 +26,52 @@ type Batch struct {
 // Row adds an inserted or deleted row, or one side of an update. Rows of unregistered tables are
 // ignored. The row is not retained.
 func (b *Batch) Row(table string, row Row) {
-	rules := b.feed.rules[table] // immutable while Run is active
-	if len(rules) > 0 {
-		b.rows++
+	b.addRows(b.feed.rules[table], row) // the rules are immutable while Run is active
+}
+
+// Update adds an update to the rules that it may concern; see [Options].Columns. rows has the old row, if the source
+// provides it, and then the new one. same reports whether a column of the new row is known to be unchanged.
+func (b *Batch) Update(table string, same func(column string) bool, rows ...Row) {
+	if len(rows) == 0 {
+		return
 	}
-	for i := range rules {
-		r := &rules[i]
-		d := b.of(r)
-		if d.isAll() {
-			continue
+	var concerned []*rule
+	for _, r := range b.feed.rules[table] {
+		if !r.skips(same, rows[len(rows)-1]) {
+			concerned = append(concerned, r)
 		}
-		guard.Run(func() error { return r.add(d, row) }, func(err error) {
-			if err == nil || errors.Is(err, ErrSkip) {
-				return
-			}
-			d.addAll()
-			b.ruleFailed(r, err)
-		})
 	}
+	b.addRows(concerned, rows...)
+}
+
+func (b *Batch) addRows(rules []*rule, rows ...Row) {
+	for _, row := range rows {
+		invalidates := false
+		for _, r := range rules {
+			if b.apply(r, row) {
+				invalidates = true
+			}
+		}
+		if invalidates {
+			b.rows++
+		}
+	}
+}
+
+// apply runs a rule, and reports whether the row invalidates anything. Otherwise an empty batch remains empty, so that its
+// transaction needs no visibility check.
+func (b *Batch) apply(r *rule, row Row) (invalidates bool) {
+	if d, known := b.drops[r.to]; known && d.isAll() {
+		return true
+	}
+	guard.Run(func() error { return r.add(b, row) }, func(err error) {
+		invalidates = !errors.Is(err, ErrSkip)
+		if err != nil && invalidates {
+			b.of(r).addAll()
+			b.ruleFailed(r, err)
+		}
+	})
+	return invalidates
 }
 
 // ruleFailed records that the error of a rule has invalidated its whole target.
@@ -73,9 +101,9 @@ func (b *Batch) Warn(why, remedy string, tables ...string) {
 		if len(tables) > 0 && !slices.Contains(tables, table) {
 			continue
 		}
-		for i := range rules {
-			if b.of(&rules[i]).addAll() {
-				b.feed.wholeInvalidated(flushCause{rules[i].name, why, remedy}, nil, "table", table)
+		for _, r := range rules {
+			if b.of(r).addAll() {
+				b.feed.wholeInvalidated(flushCause{r.name, why, remedy}, nil, "table", table)
 			}
 		}
 	}

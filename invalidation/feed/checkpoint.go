@@ -25,11 +25,14 @@ import (
 // checkpointKey is the key of the checkpoint for a single consumer.
 const checkpointKey = "followed"
 
-// target names what a rule covers. Further rules for the same table and cache, or for its tags, are numbered, so
-// that a release that adds one is not mistaken for the previous release. A client without Redis is marked, because its
+// target names what a rule covers. It includes the rule's options, and further rules that are otherwise alike are numbered,
+// so that a release that changes or adds one is not mistaken for the previous release. A client without Redis is marked, because its
 // invalidations cannot stand in for those of a client with Redis.
 func (r *rule) target() string {
 	name := fmt.Sprintf("%s > %s, %s", r.table, r.client.Config().Namespace, r.name)
+	if options := r.options.fingerprint(); options != "" {
+		name += " (options " + options + ")"
+	}
 	if r.earlier > 0 {
 		name += fmt.Sprintf(" (rule %d)", r.earlier+1)
 	}
@@ -58,7 +61,7 @@ func (s *Sink) Unfollowed(ctx context.Context, states map[string]string, positio
 		at, _ := strconv.ParseUint(known[positionField], 10, 64)
 		for table, rules := range s.feed.rules {
 			state, here := states[table]
-			unfollowed := func(r rule) bool {
+			unfollowed := func(r *rule) bool {
 				if r.client != client {
 					return false
 				}

@@ -25,14 +25,17 @@
 // Several instances need Redis. While another process reads the feed, its caches in a client from
 // cache.OpenLocal serve nothing.
 //
-// If a release changes a rule's result, call InvalidateAll after the rollout, because old instances may
-// have handled changes in the meantime.
+// If a release changes what a rule's function returns, change its [Options].Version, because old instances
+// may handle changes during the rollout.
+//
+// [Feed.Sync] waits until earlier writes have been invalidated. Package cache/tables writes the rules for you.
 //
 // See https://github.com/go-nearside/nearside/blob/main/docs/cdc.md for setup and monitoring.
 //
 // # For authors of sources
 //
-// An application needs only [Feed], [Keys], [Tags], [Stats], [ErrSkip], [ErrSetup] and the methods that read a [Row].
+// An application needs only [Feed], [Keys], [Tags], their variants with [Options], [Stats],
+// [ErrSkip], [ErrSetup] and the methods that read a [Row].
 // The rest of the package is for adding a source, and is marked "For authors of sources". A [Source] passes rows to a
-// [Batch] from its [Sink], and [New] turns it into a Feed. [Queue] and [Backlog] help with a database log.
+// [Batch] from its [Sink], and [New] turns it into a Feed. [Queue], [Backlog] and [Log] help with a database log.
 package feed

@@ -42,11 +42,12 @@ type Feed struct {
 	flushCount atomic.Uint64
 	outage     outage.Tracker
 	suspension suspension
-	opening    sync.Mutex // serializes openCheckpoints
+	syncer     atomic.Pointer[syncer] // nil unless a Log is running
+	opening    sync.Mutex             // serializes openCheckpoints
 
 	mu            sync.Mutex
 	running       bool                               // guarded by mu
-	rules         map[string][]rule                  // by table; guarded by mu; immutable while running
+	rules         map[string][]*rule                 // by table; guarded by mu; immutable while running
 	clients       map[*cache.Client]bool             // guarded like rules
 	checkpoints   map[*cache.Client]*checkpointStore // immutable between openCheckpoints and the end of Run
 	errs          []error                            // errors from invalid rules; guarded by mu
@@ -57,6 +58,7 @@ type Feed struct {
 	flushes       map[flushCause]*flushHistory       // guarded by mu
 	warned        map[string]bool                    // the remedies that have been logged; guarded by mu
 	checkRemovers []func()                           // guarded by mu
+	covered       bool                               // the latest report was caught up and had no error; guarded by mu
 	everWorked    bool                               // guarded by mu
 }
 
@@ -79,7 +81,7 @@ func New(source Source, config Config) (*Feed, error) {
 		config.Logger = slog.Default()
 	}
 	config.Logger = config.Logger.With("feed", config.Name)
-	return &Feed{source: source, config: config, rules: make(map[string][]rule), clients: make(map[*cache.Client]bool), checkpoints: make(map[*cache.Client]*checkpointStore), flushes: make(map[flushCause]*flushHistory), warned: make(map[string]bool)}, nil
+	return &Feed{source: source, config: config, rules: make(map[string][]*rule), clients: make(map[*cache.Client]bool), checkpoints: make(map[*cache.Client]*checkpointStore), flushes: make(map[flushCause]*flushHistory), warned: make(map[string]bool)}, nil
 }
 
 // Run processes changes until ctx is done, and then returns nil.
@@ -103,6 +105,7 @@ func (f *Feed) Run(ctx context.Context) (err error) {
 		return err
 	}
 	f.addChecks()
+	defer f.startSyncer(ctx)()
 	err = f.stream(ctx)
 	if err == nil {
 		f.removeChecks() // after an error the check remains, in case the caller ignores the error
@@ -137,6 +140,7 @@ func (f *Feed) end() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.running = false
+	f.covered = false
 	f.progress = Progress{}
 	f.reported = time.Time{}
 }
@@ -199,6 +203,7 @@ func (f *Feed) report(p Progress) {
 	if p.CaughtUp {
 		f.lastProblem = nil
 	}
+	f.covered = p.CaughtUp && !slices.ContainsFunc(p.Findings, isError)
 	p.CaughtUp = p.CaughtUp || f.progress.CaughtUp
 	f.progress = p
 	f.reported = time.Now()

@@ -18,6 +18,10 @@ type Stats struct {
 	Rows     uint64        // changed rows that this process has invalidated
 	Whole    uint64        // times that this process has invalidated a whole cache, or all tags
 	Problem  error         // the current failure, or nil
+
+	// Current reports whether changes are being invalidated: the feed is connected and less than five seconds behind,
+	// follows all its tables, and is read by an instance that has all its rules. Unlike CaughtUp, it can become false again.
+	Current bool
 }
 
 // Stats returns the feed's health and progress.
@@ -28,8 +32,14 @@ func (f *Feed) Stats() Stats {
 	if silent := time.Since(f.reported); !f.reported.IsZero() && silent > maxSilence {
 		s.Lag += silent
 	}
+	s.Current = f.covered && s.Problem == nil && s.Lag < maxCurrentLag
 	return s
 }
+
+// maxCurrentLag exceeds the error of Stats.Lag.
+const maxCurrentLag = 5 * time.Second
+
+func isError(f cache.Finding) bool { return f.Severity == cache.SeverityError }
 
 // maxSilence is how long a source may go without a report before the silence counts as lag.
 const maxSilence = 5 * time.Second
@@ -55,7 +65,7 @@ func (f *Feed) check(context.Context) (found []cache.Finding) {
 		report(fmt.Sprint("does not work: ", s.Problem), "fix the cause named in the error")
 	case s.Lag > maxLag:
 		do := "check the source, that Redis confirms deletes, and that an instance is reading the feed"
-		if slices.ContainsFunc(found, func(f cache.Finding) bool { return f.Severity == cache.SeverityError }) {
+		if slices.ContainsFunc(found, isError) {
 			do = "resolve the feed's other findings first"
 		}
 		what := fmt.Sprintf("is %v behind", s.Lag.Round(time.Second))

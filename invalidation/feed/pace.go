@@ -15,8 +15,10 @@ const (
 	checkBurst    = 5
 )
 
-// pacer is a token bucket for visibility checks. The zero value is full.
+// pacer is a token bucket for visibility checks.
 type pacer struct {
+	granted chan struct{} // signals a call of grant
+
 	mu   sync.Mutex
 	full time.Time // when the bucket is full again; guarded by mu
 }
@@ -30,6 +32,26 @@ func (p *pacer) delay() time.Duration {
 
 func (p *pacer) delayLocked() time.Duration {
 	return max(0, time.Until(p.full.Add(-(checkBurst-1)*checkInterval)))
+}
+
+// grant adds a token.
+func (p *pacer) grant() {
+	p.mu.Lock()
+	p.full = p.full.Add(-checkInterval)
+	p.mu.Unlock()
+	signal(p.granted)
+}
+
+// await waits for a token without taking it.
+func (p *pacer) await(ctx context.Context) error {
+	for delay := p.delay(); delay > 0 && ctx.Err() == nil; delay = p.delay() {
+		select {
+		case <-time.After(delay):
+		case <-p.granted:
+		case <-ctx.Done():
+		}
+	}
+	return ctx.Err()
 }
 
 // take waits for the turn of one check.

@@ -35,10 +35,11 @@ type Queue[ID any] struct {
 	invisible func(context.Context, []ID) ([]ID, error)
 	checks    pacer
 
-	pending   chan *changeSet[ID] // holds the received changes while neither goroutine does
-	ready     chan struct{}       // signals changes to invalidate
-	busy      atomic.Bool         // Run holds changes
-	confirmed atomic.Uint64
+	pending    chan *changeSet[ID] // holds the received changes while neither goroutine does
+	ready      chan struct{}       // signals changes to invalidate
+	busy       atomic.Bool         // Run holds changes
+	confirmed  atomic.Uint64
+	progressed chan struct{} // wakes Announce
 }
 
 // changeSet holds consecutive transactions.
@@ -65,11 +66,12 @@ func (c *changeSet[ID]) mergeVisible(waiting []*changeSet[ID]) []*changeSet[ID] 
 
 // NewQueue returns a queue for a log that is read from position. invisible returns those of the given
 // transactions that other sessions cannot see yet. It may modify its argument, and is called concurrently, on
-// average at most 20 times a second.
+// average at most 20 times a second, plus once for each call of [Feed.Sync].
 //
 // For authors of sources.
 func NewQueue[ID any](to *Sink, position uint64, invisible func(context.Context, []ID) ([]ID, error)) *Queue[ID] {
-	q := &Queue[ID]{to: to, pending: make(chan *changeSet[ID], 1), ready: make(chan struct{}, 1)}
+	q := &Queue[ID]{to: to, pending: make(chan *changeSet[ID], 1), ready: make(chan struct{}, 1), progressed: make(chan struct{}, 1)}
+	q.checks.granted = make(chan struct{}, 1)
 	q.invisible = func(ctx context.Context, ids []ID) ([]ID, error) {
 		if len(ids) == 0 {
 			return nil, nil
@@ -86,6 +88,11 @@ func NewQueue[ID any](to *Sink, position uint64, invisible func(context.Context,
 
 // Confirmed returns the position up to which all changes have been invalidated.
 func (q *Queue[ID]) Confirmed() uint64 { return q.confirmed.Load() }
+
+func (q *Queue[ID]) confirm(position uint64) {
+	q.confirmed.Store(position)
+	signal(q.progressed)
+}
 
 // Add queues the changes of committed transactions that extend to the position end. The batch must not be
 // used afterward.
@@ -119,16 +126,13 @@ func (q *Queue[ID]) putPending(all *changeSet[ID]) {
 	if all.batch.Empty() {
 		all.ids = nil
 		if !q.busy.Load() {
-			q.confirmed.Store(all.end)
+			q.confirm(all.end)
 		}
 		q.pending <- all
 		return
 	}
 	q.pending <- all
-	select {
-	case q.ready <- struct{}{}:
-	default:
-	}
+	signal(q.ready)
 }
 
 // Run invalidates the queued changes until ctx is done or an error occurs. An unreachable cache or an invisible
@@ -162,8 +166,9 @@ func (q *Queue[ID]) Run(ctx context.Context) error {
 		case err != nil:
 			return err
 		case done:
-			q.confirmed.Store(max(visible.end, q.Confirmed()))
+			q.confirm(max(visible.end, q.Confirmed()))
 			q.busy.Store(len(waiting) > 0)
+			q.Advance(0) // confirms a position that has arrived in the meantime
 			failing = time.Time{}
 		case visible.batch.Places() < places: // progress, so some Redis is reachable
 			failing = time.Time{}
@@ -190,7 +195,7 @@ func (q *Queue[ID]) next(ctx context.Context, left bool) (more *changeSet[ID], e
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
-	if err := sleep(ctx, q.checks.delay()); err != nil { // before taking the changes, so that one check covers more
+	if err := q.checks.await(ctx); err != nil { // before taking the changes, so that one check covers more
 		return nil, err
 	}
 	more = <-q.pending
@@ -222,7 +227,8 @@ func (q *Queue[ID]) hold(ctx context.Context, waiting []*changeSet[ID], more *ch
 func (q *Queue[ID]) awaitVisible(ctx context.Context, ids []ID) (invisible []ID, err error) {
 	for wait := 200 * time.Microsecond; ; wait *= 3 {
 		ids, err = q.invisible(ctx, ids)
-		if err != nil || len(ids) == 0 || wait > 10*time.Millisecond || q.checks.delay() > 0 {
+		givesUp := wait > 10*time.Millisecond || q.checks.delay() > 0
+		if err != nil || len(ids) == 0 || givesUp {
 			return ids, err
 		}
 		if err := sleep(ctx, wait); err != nil {

@@ -35,6 +35,9 @@ type columnReads struct {
 	missing    string // the row does not have it
 	absent     string // no row of the table has it
 	err        error  // it could not be decoded
+
+	listed bool // fill names
+	names  []string
 }
 
 // NewRow returns a row with the given columns and their values as text. A nil value is NULL or
@@ -124,6 +127,9 @@ func (r Row) WithIntegers(decode func(column, text string) (n int64, ok bool)) R
 func (r Row) Lookup(column string) (text string, known bool) {
 	i := r.index(r.columns, column)
 	unreliable := r.reliable != nil && r.index(r.reliable, column) < 0
+	if r.reads != nil && r.reads.listed {
+		r.reads.names = append(r.reads.names, column)
+	}
 	switch {
 	case r.reads == nil:
 	case i < 0 && r.neverSupplies(column):

@@ -14,10 +14,12 @@ type rule struct {
 	table   string
 	to      target // rules with the same target share a drop set
 	name    string
-	earlier int // the number of earlier rules with the same table and target
+	options Options // normalized
+	earlier int     // the number of earlier rules with the same table, target and options
 	client  *cache.Client
 	drops   func(full func()) drops // creates the set for a new batch; it calls full on overflow
-	add     func(drops, Row) error  // adds the invalidations for a row
+	add     func(*Batch, Row) error // adds the invalidations for a row
+	call    func(Row)               // only calls the application's function
 }
 
 // target is a cache, or the tags of a client if cache is nil.
@@ -42,22 +44,27 @@ type drops interface {
 // The table is named as in the source. Call Keys before Run, which reports invalid rules. A rule
 // added later has no effect; it is logged and reported by [cache.Client.Check].
 func Keys[K comparable, V any](f *Feed, table string, c *cache.Cache[K, V], key func(Row) (K, error)) {
+	KeysWith(f, table, c, key, Options{})
+}
+
+// KeysWith is [Keys] with options, such as the columns whose updates matter.
+func KeysWith[K comparable, V any](f *Feed, table string, c *cache.Cache[K, V], key func(Row) (K, error), options Options) {
 	if c == nil || key == nil {
 		f.refuse("Keys of "+table, "without a cache or a function", "both are required")
 		return
 	}
 	cachehook.NoteSource(c)
-	f.add(c.Client(), rule{
-		table: table, to: target{c.Client(), c}, name: fmt.Sprintf("cache %q", c.Name()),
-		drops: func(full func()) drops { return &dropSet[K]{some: c.Invalidate, all: c.InvalidateAll, full: full} },
-		add: func(d drops, row Row) error {
-			k, err := keyOf(key, row)
-			if err == nil {
-				d.(*dropSet[K]).add(k)
-			}
-			return err
-		},
-	})
+	r := &rule{table: table, to: target{c.Client(), c}, name: fmt.Sprintf("cache %q", c.Name()), options: options}
+	r.drops = func(full func()) drops { return &dropSet[K]{some: c.Invalidate, all: c.InvalidateAll, full: full} }
+	r.call = func(row Row) { _, _ = key(row) }
+	r.add = func(b *Batch, row Row) error {
+		k, err := keyOf(key, row)
+		if err == nil {
+			b.of(r).(*dropSet[K]).add(k)
+		}
+		return err
+	}
+	f.add(r)
 }
 
 // Tags adds a rule that invalidates tags for each changed row of a table, after the keys of the
@@ -71,28 +78,38 @@ func Keys[K comparable, V any](f *Feed, table string, c *cache.Cache[K, V], key 
 //   - Tag entries with each row that they show. Return that tag, and read the other columns with
 //     [Row.Lookup]. tags is then called once more, with only the primary key.
 func Tags(f *Feed, table string, client *cache.Client, tags func(Row) ([]string, error)) {
+	TagsWith(f, table, client, tags, Options{})
+}
+
+// TagsWith is [Tags] with options, such as the columns whose updates matter.
+func TagsWith(f *Feed, table string, client *cache.Client, tags func(Row) ([]string, error), options Options) {
 	if client == nil || tags == nil {
 		f.refuse("Tags of "+table, "without a client or a function", "both are required")
 		return
 	}
-	f.add(client, rule{
-		table: table, to: target{client: client}, name: "tags",
-		drops: func(full func()) drops {
-			return &dropSet[string]{some: client.InvalidateTags, all: client.InvalidateAllTags, full: full}
-		},
-		add: func(d drops, row Row) error {
-			names, err := tagsOf(tags, row)
-			if err == nil {
-				d.(*dropSet[string]).add(names...)
-			}
+	r := &rule{table: table, to: target{client: client}, name: "tags", options: options}
+	r.drops = func(full func()) drops {
+		return &dropSet[string]{some: client.InvalidateTags, all: client.InvalidateAllTags, full: full}
+	}
+	r.call = func(row Row) { _, _ = tags(row) }
+	r.add = func(b *Batch, row Row) error {
+		names, err := tagsOf(tags, row)
+		switch {
+		case err != nil:
 			return err
-		},
-	})
+		case len(names) == 0:
+			return ErrSkip
+		}
+		b.of(r).(*dropSet[string]).add(names...)
+		return nil
+	}
+	f.add(r)
 }
 
 // refuse records an invalid rule. Run returns the error, unless it has already started.
-func (f *Feed) refuse(what, value, remedy string) {
-	err := option.Refuse(what, value, remedy)
+func (f *Feed) refuse(what, value, remedy string) { f.reject(option.Refuse(what, value, remedy)) }
+
+func (f *Feed) reject(err error) {
 	f.mu.Lock()
 	f.errs = append(f.errs, err)
 	running := f.running
@@ -102,8 +119,13 @@ func (f *Feed) refuse(what, value, remedy string) {
 	}
 }
 
-func (f *Feed) add(client *cache.Client, r rule) {
-	r.client = client
+func (f *Feed) add(r *rule) {
+	r.client = r.to.client
+	r.options = r.options.normalized()
+	if err := r.options.validate(); err != nil {
+		f.reject(fmt.Errorf("a rule for %s: %w", r.table, err))
+		return
+	}
 	if r.table == "" {
 		f.refuse("the table", `""`, "must be its name in the source")
 		return
@@ -112,12 +134,13 @@ func (f *Feed) add(client *cache.Client, r rule) {
 	running := f.running
 	if !running { // sources read the rules without a lock
 		for _, other := range f.rules[r.table] {
-			if other.to == r.to {
+			if other.to == r.to && other.options.fingerprint() == r.options.fingerprint() {
 				r.earlier++
 			}
 		}
 		f.rules[r.table] = append(f.rules[r.table], r)
-		f.clients[client] = true
+		f.clients[r.client] = true
+		cachehook.WatchReloads(r.client)
 	}
 	f.mu.Unlock()
 	if running {

@@ -76,7 +76,7 @@ func (f *Feed) invalidateLocal() {
 	for _, rules := range f.rules {
 		for i := range rules {
 			if rules[i].client.Local() {
-				batch.of(&rules[i]).addAll()
+				batch.of(rules[i]).addAll()
 			}
 		}
 	}

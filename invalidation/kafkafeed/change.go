@@ -1,6 +1,7 @@
 package kafkafeed
 
 import (
+	"bytes"
 	"fmt"
 	"maps"
 	"slices"
@@ -106,8 +107,28 @@ func (c *change) isIdentified(row object) bool {
 }
 
 // oldRow adds a row whose columns may be missing or unavailable.
-func (c *change) oldRow(row object, s schema) {
-	c.row(newRow(row, s).Updated(slices.DeleteFunc(slices.Collect(maps.Keys(row)), func(column string) bool { return isUnavailable(row[column]) })))
+func (c *change) oldRow(row object, s schema) { c.row(newOldRow(row, s)) }
+
+func newOldRow(row object, s schema) feed.Row {
+	unavailable := func(column string) bool { return isUnavailable(row[column]) }
+	return newRow(row, s).Updated(slices.DeleteFunc(slices.Collect(maps.Keys(row)), unavailable))
+}
+
+// update adds an update that has an old row. s is the schema of its event.
+func (c *change) update(before, after object, s schema) {
+	for column, value := range after {
+		if isUnavailable(value) && before.has(column) {
+			after[column] = before[column]
+		}
+	}
+	rows := []feed.Row{newOldRow(before, s.field("before")), newRow(after, s.field("after")).Complete(after.unavailable()...)}
+	if c.ignoreCase {
+		rows = []feed.Row{rows[0].IgnoreCase(), rows[1].IgnoreCase()}
+	}
+	same := func(column string) bool { return before.has(column) && bytes.Equal(before[column], after[column]) }
+	for _, rule := range c.rules {
+		c.batch.Update(rule, same, rows...)
+	}
 }
 
 // isRow reports whether a value can be a flattened row. It must agree with the record's key, and include that key

@@ -174,7 +174,8 @@ func (d *decoder) addEnvelope(c *change, event, source object, s schema) {
 	if connector == "postgresql" && (op == "u" || op == "d") {
 		before = d.withoutFillers(id, before, after, c.primaryKey, s.field("before"))
 	}
-	keyOnly := before == nil || len(before) < len(sample) && len(before.only(c.primaryKey)) == len(before)
+	reducedToKey := len(before) < len(sample) && len(before.only(c.primaryKey)) == len(before)
+	keyOnly := before == nil || reducedToKey
 	switch {
 	case op == "t":
 		c.all("a TRUNCATE")
@@ -186,13 +187,7 @@ func (d *decoder) addEnvelope(c *change, event, source object, s schema) {
 		}
 		c.newPartialRow(after, s.field("after"))
 	case op == "u" && after != nil:
-		for column, value := range after {
-			if isUnavailable(value) && before.has(column) {
-				after[column] = before[column]
-			}
-		}
-		c.oldRow(before, s.field("before"))
-		c.row(newRow(after, s.field("after")).Complete(after.unavailable()...))
+		c.update(before, after, s)
 	case op == "d" && before == nil:
 		c.partialRow(c.key, c.keySchema)
 	case op == "d" && keyOnly:

@@ -196,3 +196,33 @@ func TestDecoder_MapsRecordsToEntries(t *testing.T) {
 		})
 	}
 }
+
+func TestDecoder_SkipsUpdatesOfIgnoredColumnsOnlyWithOldValues(t *testing.T) {
+	const after = `{"id":1,"email":"a","seen":2}`
+	for before, skipped := range map[string]bool{
+		`{"id":1,"email":"a","seen":1}`:                            true,
+		`{"id":1,"email":"b","seen":1}`:                            false,
+		`{"id":1,"seen":1}`:                                        false,
+		`{"id":1,"email":"","seen":0}`:                             false,
+		`{"id":1,"email":"__debezium_unavailable_value","seen":1}`: false,
+		`null`: false,
+	} {
+		client, err := cache.OpenLocal(cache.Config{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { client.Close() })
+		sinks := make(sinkSource)
+		f, _ := feed.New(sinks, feed.Config{Name: "test", Logger: slog.New(slog.DiscardHandler)})
+		feed.TagsWith(f, "users", client, func(Row) ([]string, error) { return []string{"users"}, nil }, feed.Options{Ignore: []string{"seen"}})
+		feedtest.Run(t, f)
+		sink := <-sinks
+
+		batch := sink.Batch()
+		record := &kgo.Record{Topic: "shop.public.users", Key: []byte(`{"id":1}`), Value: []byte(envelope("u", before, after, ""))}
+		newDecoder(sink.Tables(), formats{}).add(batch, record)
+		if batch.Empty() != skipped {
+			t.Errorf("from %s: skipped = %t", before, batch.Empty())
+		}
+	}
+}

@@ -67,7 +67,7 @@ func examine(before, after object, s schema) (looksWhole, provesFull bool) {
 	return !valueChanged || !fillerChanged, !valueChanged
 }
 
-// zeroValue matches the JSON of NULL and of the zero of each type, in each of Debezium's modes.
+// zeroValue matches the JSON of NULL and of the zero of each type, with Debezium's default settings.
 var zeroValue = regexp.MustCompile(`^(?:null|false|\[\]|\{\}|"\{\}"|"AA=="|"?[0.]*"?|"[0-]{36}"|"1970-01-01.*|"00:00:00[0.]*Z"|"P0Y0M0DT0H0M0S"|` +
 	`\{"scale":0,"value":"AA=="\}|\{"x":0.0,"y":0.0,.*)$`)
 

@@ -1,7 +1,6 @@
 package mysqlfeed
 
 import (
-	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -92,7 +91,7 @@ func updatesAny(e *replication.RowsEvent, columns []string) bool {
 			return true
 		}
 		for n := 0; n+1 < len(e.Rows); n += 2 {
-			if !slices.Contains(e.SkippedColumns[n+1], i) && (slices.Contains(e.SkippedColumns[n], i) || !reflect.DeepEqual(e.Rows[n][i], e.Rows[n+1][i])) {
+			if !unchanged(e, n, i) {
 				return true
 			}
 		}

@@ -31,6 +31,7 @@ type table struct {
 
 // definition holds the parts of SHOW CREATE TABLE that the binary log lacks.
 type definition struct {
+	columns     []feed.Column
 	foreignKeys []foreignKey
 	types       map[string]string // by column, zeroFill or a type of MariaDB that is logged as a binary string
 	versioned   bool              // a delete is logged as an update
@@ -91,6 +92,19 @@ func (s *session) readCatalog(ctx context.Context, server *serverState) (*catalo
 	return c, nil
 }
 
+// checkColumns compares the options of the rules with the tables that can be followed.
+func (c *catalog) checkColumns(to *feed.Sink) (errs []error) {
+	for _, t := range c.tables {
+		for _, rule := range t.rules {
+			if c.problems[rule] == nil {
+				_, err := to.CheckColumns(rule, t.columns, true) // formatProblems covers the old values
+				errs = append(errs, err)
+			}
+		}
+	}
+	return errs
+}
+
 func (s *serverState) logs(database string) bool {
 	if len(s.only) > 0 {
 		return slices.Contains(s.only, database)
@@ -147,6 +161,8 @@ var (
 	quotedList     = `\(((?:` + quoted + `(?:, ?)?)+)\)`
 	foreignKeyLine = regexp.MustCompile(`(?m)^  CONSTRAINT ` + quoted + ` FOREIGN KEY ` + quotedList + ` REFERENCES (?:(` + quoted + `)\.)?(` + quoted + `) ` + quotedList + `(.*)`)
 	typedColumn    = regexp.MustCompile(`(?m)^  (` + quoted + `) (?:decimal\S+ unsigned )?(uuid|inet4|inet6|zerofill)\b`)
+	columnLine     = regexp.MustCompile(`(?m)^  (` + quoted + `) (\w+(?:\([\d,]+\))?)`)
+	keyType        = regexp.MustCompile(`^((tiny|small|medium|big)?int|(var)?char|(tiny|medium|long)?text|enum|uuid)\b|^decimal\(\d+,0\)`)
 	harmlessPart   = regexp.MustCompile(` AUTO_INCREMENT=\d+|,\n  (?:\w+ )?KEY ` + quoted + `.*[^,\n]`) // and secondary indexes
 	optionsLine    = regexp.MustCompile(`(?m)^\).*? ENGINE=(\w+).*`)
 )
@@ -166,6 +182,9 @@ func parseDefinition(text, database string) definition {
 		key.clears = strings.Contains(m[5], "ON DELETE SET")
 		key.updates = strings.Contains(m[5], "ON UPDATE CASCADE") || strings.Contains(m[5], "ON UPDATE SET")
 		def.foreignKeys = append(def.foreignKeys, key)
+	}
+	for _, m := range columnLine.FindAllStringSubmatch(text, -1) {
+		def.columns = append(def.columns, feed.Column{Name: unquote(m[1]), Type: m[2], Key: keyType.MatchString(m[2]), OldValue: true})
 	}
 	for _, m := range typedColumn.FindAllStringSubmatch(text, -1) {
 		def.types[unquote(m[1])] = m[2]

@@ -6,12 +6,15 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 )
 
 // database serializes queries on one connection.
 type database struct {
 	mariaDB bool
 	charset string // that the DSN selects for results; "binary" for no conversion
+
+	renamedStatus atomic.Bool // SHOW MASTER STATUS was removed in MySQL 8.4
 
 	life context.Context // interrupts queries; see rows
 	mu   sync.Mutex

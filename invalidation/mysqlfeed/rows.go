@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 
 	protocol "github.com/go-mysql-org/go-mysql/mysql"
@@ -93,8 +94,8 @@ func (r *reader) rows(ctx context.Context, header *replication.EventHeader, data
 	}
 	format := &rowFormat{TableMapEvent: e.Table, types: t.types}
 	update := e.Type() != replication.EnumRowsEventTypeInsert && e.Type() != replication.EnumRowsEventTypeDelete
-	for n := range e.Rows {
-		row := feed.NewLazyRow(columns, func(i int) ([]byte, error) {
+	row := func(n int) feed.Row {
+		return feed.NewLazyRow(columns, func(i int) ([]byte, error) {
 			image := n
 			if update && n%2 == 1 && slices.Contains(e.SkippedColumns[n], i) {
 				image-- // a column that the new row omits is unchanged
@@ -104,10 +105,28 @@ func (r *reader) rows(ctx context.Context, header *replication.EventHeader, data
 			}
 			return r.values.text(ctx, format, i, e.Rows[image][i])
 		}).IgnoreCase().Complete()
-		for _, rule := range t.rules {
-			tx.batch.Row(rule, row)
+	}
+	for _, rule := range t.rules {
+		if !update || t.versioned {
+			for n := range e.Rows {
+				tx.batch.Row(rule, row(n))
+			}
+			continue
+		}
+		for n := 0; n+1 < len(e.Rows); n += 2 {
+			same := func(column string) bool { return unchanged(e, n, slices.Index(columns, column)) }
+			tx.batch.Update(rule, same, row(n), row(n+1))
 		}
 	}
+}
+
+// unchanged reports whether the update whose old row is n is known to have kept column i. It compares the decoded values,
+// because their text may be rounded or cost a query.
+func unchanged(e *replication.RowsEvent, n, i int) bool {
+	if slices.Contains(e.SkippedColumns[n+1], i) {
+		return true
+	}
+	return !slices.Contains(e.SkippedColumns[n], i) && reflect.DeepEqual(e.Rows[n][i], e.Rows[n+1][i])
 }
 
 var errPartialRow = errors.New("the binary log omits it: set binlog_row_image to FULL and binlog_row_value_options to '' in every session that writes")

@@ -65,10 +65,8 @@ func (s *session) readServer(ctx context.Context) (*serverState, error) {
 	seconds, _ := strconv.ParseInt(row[1], 10, 64)
 	state.run = s.runID(row[0])
 	state.clock = time.Unix(seconds, 0)
-	row, err = s.db.row(ctx, "SHOW MASTER STATUS")
-	if code(err) == syntaxError { // removed in MySQL 8.4
-		row, err = s.db.row(ctx, "SHOW BINARY LOG STATUS")
-	}
+	s.run.Store(new(state.run))
+	row, err = s.db.logStatus(ctx)
 	if err != nil {
 		return state, errors.Join(s.explainDenied(ctx, err), s.checkRole(ctx, state.settings))
 	}
@@ -81,6 +79,18 @@ func (s *session) readServer(ctx context.Context) (*serverState, error) {
 		return state, err
 	}
 	return state, s.checkRole(ctx, state.settings)
+}
+
+// logStatus returns the file and offset at which the log ends, and its filters.
+func (d *database) logStatus(ctx context.Context) ([]string, error) {
+	if !d.renamedStatus.Load() {
+		row, err := d.row(ctx, "SHOW MASTER STATUS")
+		if code(err) != syntaxError {
+			return row, err
+		}
+		d.renamedStatus.Store(true)
+	}
+	return d.row(ctx, "SHOW BINARY LOG STATUS")
 }
 
 // errReadOnly is not a setup error, because an instance may start during a failover.

@@ -31,6 +31,8 @@ type source struct {
 	backlog  feed.Backlog[checkpoint] // owned by watch
 	upstream upstream                 // owned by watch
 
+	current atomic.Pointer[session] // for End; nil between sessions
+
 	// first is the first transaction of the latest stream that had one, or nil.
 	first atomic.Pointer[datedChange]
 }
@@ -63,6 +65,7 @@ type session struct {
 	db *database
 	to *feed.Sink
 
+	run     atomic.Pointer[string] // the latest serverState.run
 	catalog atomic.Pointer[catalog]
 	reader  atomic.Pointer[reader] // nil while another instance reads the log
 
@@ -81,6 +84,9 @@ func (s *source) session(ctx context.Context, to *feed.Sink) error {
 		return err
 	}
 	s.worked = true
+	s.current.Store(run)
+	defer s.current.Store(nil)
+
 	work, ctx := errgroup.WithContext(ctx)
 	started := make(chan struct{})
 	work.Go(func() error { return run.read(ctx, started) })
@@ -114,7 +120,7 @@ func (s *session) setup(ctx context.Context) error {
 	for _, rule := range slices.Sorted(maps.Keys(c.problems)) {
 		errs = append(errs, c.problems[rule])
 	}
-	return errors.Join(errs...)
+	return errors.Join(append(errs, c.checkColumns(s.to)...)...)
 }
 
 // read waits for the lock, and then reads the log. It closes started once it is reading or standing by.
@@ -138,6 +144,20 @@ func (s *session) read(ctx context.Context, started chan<- struct{}) error {
 			return err
 		}
 	}
+}
+
+// End implements feed.Log. A commit is in the log before it returns.
+func (s *source) End(ctx context.Context) (feed.Position, error) {
+	current := s.current.Load()
+	if current == nil {
+		return feed.Position{}, errors.New("the feed is not connected to the server")
+	}
+	status, err := current.db.logStatus(ctx)
+	if err != nil {
+		return feed.Position{}, err
+	}
+	end, err := parsePosition(status[0], status[1])
+	return feed.Position{Log: *current.run.Load(), Offset: uint64(end)}, err
 }
 
 // pollInterval is the interval between attempts to take the lock, and between checkpoints.

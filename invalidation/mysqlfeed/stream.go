@@ -58,6 +58,7 @@ func (s *session) stream(ctx context.Context, started func()) error {
 		})
 	})
 	work.Go(func() error { return r.queue.Run(working) })
+	work.Go(func() error { return r.queue.Announce(working, server.run) })
 	work.Go(func() error { return r.saveCheckpoints(working) })
 	err = work.Wait()
 	if errors.Is(err, errReset) || code(err) == unreadableLog {

@@ -8,6 +8,8 @@ import (
 	"slices"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/go-nearside/nearside/invalidation/feed"
 )
 
 //go:embed tables.sql
@@ -18,7 +20,8 @@ type catalogRow struct {
 	Asked, Schema, Name, Kind string
 	OID, File                 uint32
 	Root, Logged              bool
-	Shape                     string // of the root: a hash of its definition and publication
+	Shape                     string        // of the root: a hash of its definition and publication
+	Columns                   []feed.Column // of the root, without OldValue
 
 	Partition, BornPartition bool
 	Attached                 string // the transaction that made it a child

@@ -162,4 +162,8 @@ func (d *database) do(ctx context.Context, query func(context.Context, *pgx.Conn
 	return query(ctx, d.conn)
 }
 
-func (d *database) close() { closeConn(d.conn.PgConn()) }
+func (d *database) close() {
+	d.mu.Lock() // End may outlast its session
+	defer d.mu.Unlock()
+	closeConn(d.conn.PgConn())
+}

@@ -23,7 +23,7 @@ func (r *reader) follow(ctx context.Context, position, walEnd uint64) error {
 			return err
 		}
 	}
-	r.late.Store(false)
+	r.endLate()
 	r.unfollowed.Store(nil)
 	if err := r.checkpoint(ctx); err != nil {
 		return err
@@ -42,6 +42,12 @@ func (r *reader) follow(ctx context.Context, position, walEnd uint64) error {
 			return errChanged
 		}
 	}
+}
+
+// endLate records that the queue has all remaining invalidations.
+func (r *reader) endLate() {
+	r.late.Store(false)
+	r.announce()
 }
 
 // checkpointEvery is how often an unchanged checkpoint is rewritten.
@@ -143,7 +149,7 @@ func (r *reader) catchUp(ctx context.Context, late []string) error {
 			if err := batch.Invalidate(ctx); err != nil {
 				return err
 			}
-			r.late.Store(false)
+			r.endLate()
 			if over {
 				return nil
 			}

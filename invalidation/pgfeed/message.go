@@ -60,11 +60,20 @@ func (r *reader) addChange(id uint32, before, after *pglogrepl.TupleData) {
 		return
 	}
 	known := of.oldColumns(before)
+	var rows []feed.Row
 	if before != nil {
-		r.addRow(of, of.row(before, nil).Updated(known))
+		rows = append(rows, of.row(before, nil).Updated(known))
 	}
-	if after != nil {
-		r.addRow(of, of.row(after, before).Updated(known))
+	if after == nil {
+		for _, row := range rows {
+			r.addRow(of, row)
+		}
+		return
+	}
+	rows = append(rows, of.row(after, before).Updated(known))
+	same := func(column string) bool { return of.unchanged(column, before, after, known) }
+	for _, table := range of.tables {
+		r.tx.Update(table, same, rows...)
 	}
 }
 

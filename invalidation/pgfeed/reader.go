@@ -27,6 +27,7 @@ type reader struct {
 	*session
 	pid          int64 // of the backend
 	queue        *feed.Queue[uint32]
+	announce     func()                   // starts answering calls of Sync
 	checkpointed atomic.Uint64            // the LSN in the checkpoint, which the slot may advance to; see follow
 	unfollowed   atomic.Pointer[[]string] // tables missing from the checkpoint, or nil
 

@@ -1,6 +1,7 @@
 package pgfeed
 
 import (
+	"bytes"
 	"slices"
 
 	"github.com/jackc/pglogrepl"
@@ -50,7 +51,8 @@ func (r *reader) describe(m *pglogrepl.RelationMessage) {
 	}
 	for _, t := range r.tables.Load().containing(m.RelationID) {
 		rel.tables = append(rel.tables, t.asked)
-		rel.partitioned = rel.partitioned || t.partitioned && t.oid == m.RelationID
+		isRoot := t.partitioned && t.oid == m.RelationID
+		rel.partitioned = rel.partitioned || isRoot
 	}
 	if previous := r.relations[m.RelationID]; previous != nil && slices.Equal(previous.columns, rel.columns) {
 		rel.partitions = previous.partitions
@@ -147,4 +149,22 @@ func (rel *relation) row(tuple, old *pglogrepl.TupleData) feed.Row {
 		}
 	}
 	return feed.NewRow(rel.columns, values).Complete()
+}
+
+// unchanged reports whether an update is known to have kept the value of a column. known is the result of oldColumns.
+func (rel *relation) unchanged(column string, before, after *pglogrepl.TupleData, known []string) bool {
+	i := slices.Index(rel.columns, column)
+	switch {
+	case i < 0 || i >= len(after.Columns):
+		return false
+	case after.Columns[i].DataType == pglogrepl.TupleDataTypeToast: // it was omitted for that reason
+		return true
+	case !slices.Contains(known, column):
+		return false
+	case before == nil: // a change of the replica identity would have logged it
+		return true
+	case i >= len(before.Columns):
+		return false
+	}
+	return before.Columns[i].DataType == after.Columns[i].DataType && bytes.Equal(before.Columns[i].Data, after.Columns[i].Data)
 }

@@ -22,7 +22,8 @@ func (s *source) prefix() string { return "nearside " + s.slot }
 // setup checks the server and the tables, updates the publication, and returns the tables that can
 // be followed. The first time, all problems are returned together. Later, a problem with one table
 // is only a finding, so that the others continue.
-func (s *source) setup(ctx context.Context, db *database, names []string) (follow tables, err error) {
+func (s *source) setup(ctx context.Context, db *database, to *feed.Sink) (follow tables, err error) {
+	names := to.Tables()
 	err = db.do(ctx, func(ctx context.Context, conn *pgx.Conn) error {
 		errs, err := s.checkServer(ctx, conn)
 		if err != nil {
@@ -31,6 +32,9 @@ func (s *source) setup(ctx context.Context, db *database, names []string) (follo
 		found, err := s.readCatalog(ctx, conn, names)
 		if err != nil {
 			return err
+		}
+		if _, err := found.tables.checkColumns(to); err != nil && !s.worked { // later, a missing column counts as changed
+			errs = append(errs, err)
 		}
 		problems := append(found.problems, s.unpublish(ctx, conn, found.harmful)...)
 		if len(errs) == 0 {

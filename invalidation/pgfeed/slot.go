@@ -122,5 +122,6 @@ func (s *session) replace(ctx context.Context, by slot) (done bool, err error) {
 		err = nil // the backend may belong to another role; the finding reports the error
 	}
 	s.reader.Store(finding)
+	s.uncovered.Store(len(lacks) > 0)
 	return done, err
 }

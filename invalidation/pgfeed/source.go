@@ -33,6 +33,8 @@ type source struct {
 	run                   serverRun
 	backlog               feed.Backlog[int64] // of LSNs; owned by watch
 
+	current atomic.Pointer[session] // for End; nil between sessions
+
 	// first is the first transaction of the latest stream that had one, or nil.
 	first atomic.Pointer[pglogrepl.BeginMessage]
 }
@@ -58,12 +60,14 @@ type session struct {
 	*source
 	db       *database
 	to       *feed.Sink
+	log      string // identifies the run of the server in a feed.Position
 	encoding string // overrides client_encoding for the row values, if not empty
 
-	reads  atomic.Bool                   // this process reads the slot
-	late   atomic.Bool                   // a whole table has yet to be invalidated
-	tables atomic.Pointer[tables]        // the followed tables, as of the last poll
-	reader atomic.Pointer[cache.Finding] // a problem with the process that reads the slot, or nil
+	reads     atomic.Bool                   // this process reads the slot
+	late      atomic.Bool                   // a whole table has yet to be invalidated
+	uncovered atomic.Bool                   // the process that reads the slot lacks one of this process's targets
+	tables    atomic.Pointer[tables]        // the followed tables, as of the last poll
+	reader    atomic.Pointer[cache.Finding] // a problem with the process that reads the slot, or nil
 
 	// newPartitions maps the OIDs of partitions that the WAL has shown, but no poll yet, to the names
 	// of their tables.
@@ -79,7 +83,7 @@ func (s *source) session(ctx context.Context, to *feed.Sink) error {
 	}
 	run := &session{source: s, db: &database{life: ctx, conn: conn}, to: to}
 	defer run.db.close()
-	followed, err := s.setup(ctx, run.db, to.Tables())
+	followed, err := s.setup(ctx, run.db, to)
 	if err != nil {
 		return err
 	}
@@ -87,6 +91,10 @@ func (s *source) session(ctx context.Context, to *feed.Sink) error {
 	if server := conn.PgConn().ParameterStatus("server_encoding"); server == "SQL_ASCII" {
 		run.encoding = server // one invalid byte would otherwise stop the stream for good
 	}
+	run.log = s.run.start + " " + s.run.reset
+	s.current.Store(run)
+	defer s.current.Store(nil)
+
 	work, ctx := errgroup.WithContext(ctx)
 	polled, signalPolled := context.WithCancel(ctx)
 	defer signalPolled()

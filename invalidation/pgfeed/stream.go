@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/jackc/pglogrepl"
@@ -37,6 +38,9 @@ func (s *session) stream(ctx context.Context, state slot) error {
 	defer s.reads.Store(false)
 	r := &reader{session: s, conn: conn, pid: pid, relations: make(map[uint32]*relation), queue: feed.NewQueue(s.to, position, s.invisible)}
 	work, working := errgroup.WithContext(ctx)
+	r.announce = sync.OnceFunc(func() {
+		work.Go(func() error { return r.queue.Announce(working, s.log) })
+	})
 	work.Go(func() error { return r.receive(working) })
 	work.Go(func() error { return r.queue.Run(working) })
 	work.Go(func() error {

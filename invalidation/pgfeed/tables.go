@@ -15,6 +15,7 @@ type table struct {
 	oids        map[uint32]bool // also of its parts
 	partitioned bool
 	identity    []string // the columns whose old values every partition logs
+	family      []catalogRow
 
 	published bool
 	missing   []string // quoted names to add to the publication
@@ -27,7 +28,7 @@ type table struct {
 
 func newTable(name string, family []catalogRow) table {
 	root := family[0]
-	t := table{asked: name, oid: root.OID, oids: map[uint32]bool{}, partitioned: root.Kind == partitionedTable}
+	t := table{asked: name, family: family, oid: root.OID, oids: map[uint32]bool{}, partitioned: root.Kind == partitionedTable}
 	var members []string
 	leaves := 0
 	for _, r := range family {
@@ -49,7 +50,7 @@ func newTable(name string, family []catalogRow) table {
 			if leaves == 1 {
 				t.identity = r.Identity
 			}
-			t.identity = slices.DeleteFunc(t.identity, func(column string) bool { return !slices.Contains(r.Identity, column) })
+			t.identity = intersect(t.identity, r.Identity)
 		}
 	}
 	slices.Sort(t.identity)

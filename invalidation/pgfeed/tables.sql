@@ -24,6 +24,12 @@ SELECT f.name AS asked, f.root, f.attached, c.oid, c.relfilenode AS file, c.reln
 	coalesce(m.oid, 0::oid) AS membership, coalesce(p.puballtables, false) AS all_tables, coalesce(p.complete, false) AS all_operations,
 	coalesce(m.filtered OR NOT a.listed OR m.columns IS NOT NULL AND c.relreplident = 'f', false) AS filtered,
 	c.relreplident = 'f' AS full_identity, a.identity, a.generated,
+	-- The fields of feed.Column. A domain has the category and the output function of its base type.
+	CASE WHEN f.root THEN (
+		SELECT json_agg(json_build_object('Name', u.attname, 'Type', format_type(u.atttypid, u.atttypmod), 'Omitted', u.attgenerated <> '',
+			'Key', y.typcategory IN ('S', 'E') OR y.typoutput::text IN ('int2out', 'int4out', 'int8out', 'uuid_out')
+				OR format_type(u.atttypid, u.atttypmod) LIKE 'numeric(%,0)') ORDER BY u.attnum)
+		FROM pg_attribute u JOIN pg_type y ON y.oid = u.atttypid WHERE u.attrelid = c.oid AND u.attnum > 0 AND NOT u.attisdropped) END AS columns,
 	-- ATTACH PARTITION rewrites every column's catalog row. One that is as old as the system columns
 	-- therefore proves that the table has been a partition since its creation.
 	c.relispartition AND EXISTS (

@@ -22,7 +22,8 @@ func (s *session) watch(ctx context.Context, polled func()) error {
 		if err != nil {
 			return err
 		}
-		findings := state.findings(s.slot)
+		identities, _ := s.tables.Load().checkColumns(s.to) // setup has returned the errors
+		findings := append(state.findings(s.slot), identities...)
 		if reader := s.reader.Load(); reader != nil && !s.reads.Load() {
 			findings = append(findings, *reader)
 		}
@@ -35,7 +36,7 @@ func (s *session) watch(ctx context.Context, polled func()) error {
 		if state.exists { // otherwise the feed has not started, and may never do so
 			lag := s.lag(state)
 			followsAll := !s.late.Load() && len(poller.problems) == 0
-			standingBy := !s.reads.Load() && s.reader.Load() != nil
+			standingBy := !s.reads.Load() && s.uncovered.Load()
 			caughtUp := s.backlog.CaughtUp(began) && followsAll && !standingBy
 			s.to.Report(feed.Progress{Active: s.reads.Load(), Lag: lag, CaughtUp: caughtUp, Held: state.held(), Findings: findings})
 		}

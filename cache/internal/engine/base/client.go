@@ -36,6 +36,9 @@ type Client struct {
 	Starting atomic.Bool
 	Started  chan struct{}
 
+	// WatchesReloads is set once a feed has a rule for the client, because a rule can be wider than its author expects.
+	WatchesReloads atomic.Bool
+
 	Heartbeat   time.Duration
 	DegradedTTL time.Duration
 	WriteBudget time.Duration

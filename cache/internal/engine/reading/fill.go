@@ -61,6 +61,7 @@ func (fl *filler) prepareFill(f *flight, a *Answer, run *loadRun) *store.Fill {
 		fill.Replaces = fl.entries.InvalidVersion(&f.Target, f.stale)
 	}
 	fill.Cost = fl.entries.Cost(&f.Target, row, fill.Payload)
+	fl.reloads.observe(f, fill)
 	return fill
 }
 

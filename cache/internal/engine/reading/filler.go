@@ -23,6 +23,7 @@ type filler struct {
 	flights *flightTable
 	stale   *staleValues
 	churn   *churnTable
+	reloads *ReloadWatch
 
 	doubts refreshDoubts
 }

@@ -15,6 +15,7 @@ type Reader struct {
 	*base.Cache
 	Finder    *Finder
 	Refresher *Refresher
+	Reloads   *ReloadWatch
 
 	tiers    *tiers.Tiers
 	verifier *tracking.Verifier
@@ -35,7 +36,8 @@ func NewReader(t *tiers.Tiers, entries *entry.Converter, verifier *tracking.Veri
 	finder := &Finder{Cache: c, tiers: t, entries: entries, verifier: verifier, flights: flights, ages: ages}
 	stale := &staleValues{Cache: c, tiers: t, entries: entries, verifier: verifier, flights: flights, ages: ages}
 	churn := new(churnTable)
-	filler := &filler{Cache: c, tiers: t, entries: entries, runner: runner, flights: flights, stale: stale, churn: churn}
+	reloads := &ReloadWatch{tiers: t}
+	filler := &filler{Cache: c, tiers: t, entries: entries, runner: runner, flights: flights, stale: stale, churn: churn, reloads: reloads}
 	resolver := &resolver{
 		Cache: c, tiers: t, entries: entries, verifier: verifier, runner: runner,
 		flights: flights, finder: finder, stale: stale, filler: filler, churn: churn,
@@ -45,6 +47,7 @@ func NewReader(t *tiers.Tiers, entries *entry.Converter, verifier *tracking.Veri
 		Cache:     c,
 		Finder:    finder,
 		Refresher: newRefresher(t, runner, resolver),
+		Reloads:   reloads,
 		tiers:     t,
 		verifier:  verifier,
 		runner:    runner,
