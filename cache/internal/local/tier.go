@@ -314,6 +314,24 @@ func (l *Tier) Look(hash uint64) (e *Entry, invalidated bool) {
 	return e, !l.Current(e) || !e.tagsValid() || e.marked(markHidden)
 }
 
+// Entries returns all entries, whether or not they may be served.
+func (l *Tier) Entries() (all []*Entry) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	s := l.store.Load()
+	if s == nil {
+		return nil
+	}
+	for _, table := range []*index{&s.index, &s.negatives.index} {
+		for i := range table.buckets() {
+			for n := table.bucket(i).Load(); n != nil; n = n.chain.Load() {
+				all = append(all, n.entry.Load())
+			}
+		}
+	}
+	return all
+}
+
 // Bytes returns the total cost of the entries.
 func (l *Tier) Bytes() int64 {
 	l.mu.Lock()

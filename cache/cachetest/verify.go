@@ -1,0 +1,58 @@
+package cachetest
+
+import (
+	"context"
+	"net/http"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/internal/cachehook"
+)
+
+// grace is how long an entry that differs may wait for its invalidation, which a feed sends after the write.
+const grace = 2 * time.Second
+
+// Verify reloads every key that is cached in a client, and fails the test for each entry that differs and for each field
+// that a codec has lost. It returns the number of keys that it has compared. Call it after a test's writes, or in t.Cleanup.
+//
+// An entry that differs passes if it is invalidated within two seconds. Otherwise Verify invalidates it, so that it is
+// reported once. Values are compared as in an audit; see [cache.Hooks].Equal and BackgroundContext.
+//
+// It cannot reload the keys of a cache without a loader. Keys that are hashed or encoded by a hook are found only in the
+// local tier.
+func Verify(t testing.TB, client *cache.Client) (compared int) {
+	t.Helper()
+	compared, problems := verify(client)
+	for _, problem := range problems {
+		t.Errorf("cachetest: %s", problem)
+	}
+	return compared
+}
+
+func verify(client *cache.Client) (compared int, problems []string) {
+	if client == nil {
+		return 0, []string{"the client is nil"}
+	}
+	return cachehook.Verify(context.Background(), client, grace)
+}
+
+// VerifyRequests returns a handler that runs [Verify] after each request, and passes each problem to fail along with the
+// request's method and path. Pass t.Errorf, or log.Fatalf in a server that the tests start as a separate process.
+//
+// It serves one request at a time, so that it names the right one. It is therefore unsuitable for handlers that wait for
+// other requests.
+func VerifyRequests(client *cache.Client, fail func(format string, args ...any), next http.Handler) http.Handler {
+	var mu sync.Mutex
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		mu.Lock()
+		defer mu.Unlock()
+		request := r.Method + " " + r.URL.Path
+		next.ServeHTTP(w, r)
+		_, problems := verify(client)
+		for _, problem := range problems {
+			fail("cachetest: after %s: %s", request, problem)
+		}
+	})
+}
