@@ -10,6 +10,7 @@ require (
 	github.com/cespare/xxhash/v2 v2.3.0
 	github.com/dgraph-io/ristretto/v2 v2.2.0
 	github.com/dunglas/httpsfv v1.1.0
+	github.com/huandu/go-clone v1.7.3
 	github.com/klauspost/compress v1.17.0
 	github.com/redis/go-redis/v9 v9.24.0
 	github.com/yuin/gopher-lua v1.1.1

@@ -1,14 +1,13 @@
 package session
 
 import (
-	"bufio"
-	"net"
 	"net/http"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/mode"
+	"github.com/go-nearside/nearside/internal/respond"
 )
 
 // Middleware runs each request in a session. Handlers must pass the request's context to the cache,
@@ -27,7 +26,8 @@ func (o Options) wrap(next http.Handler) http.Handler {
 	template := o.cookie()
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		ctx, _ := resume(r.Context(), r.Header.Get(Header))
-		out := &response{ResponseWriter: w, session: mode.Of(ctx).Session}
+		out := &response{session: mode.Of(ctx).Session}
+		out.Writer = respond.Writer{ResponseWriter: w, Owner: out}
 		if !o.NoCookie {
 			out.cookie = &template
 			out.secure = overTLS(r)
@@ -49,12 +49,14 @@ func overTLS(r *http.Request) bool {
 
 // response adds a new token before the header is sent.
 type response struct {
-	http.ResponseWriter
+	respond.Writer
 	session *mode.Session
 	sent    int64        // the deadline that the client already has
 	cookie  *http.Cookie // a shared template; nil if there is none
 	secure  bool
 }
+
+func (w *response) BeforeSend() { w.addToken() }
 
 func (w *response) addToken() {
 	until := w.session.Until()
@@ -81,26 +83,4 @@ func (w *response) WriteHeader(status int) {
 func (w *response) Write(data []byte) (int, error) {
 	w.addToken()
 	return w.ResponseWriter.Write(data)
-}
-
-func (w *response) FlushError() error {
-	w.addToken()
-	return http.NewResponseController(w.ResponseWriter).Flush()
-}
-
-func (w *response) Unwrap() http.ResponseWriter { return w.ResponseWriter }
-
-// The remaining methods are for frameworks that use type assertions instead of http.ResponseController.
-
-func (w *response) Flush() { _ = w.FlushError() }
-
-func (w *response) Hijack() (net.Conn, *bufio.ReadWriter, error) {
-	return http.NewResponseController(w.ResponseWriter).Hijack()
-}
-
-func (w *response) CloseNotify() <-chan bool {
-	if notifier, ok := w.ResponseWriter.(interface{ CloseNotify() <-chan bool }); ok {
-		return notifier.CloseNotify()
-	}
-	return nil
 }

@@ -35,7 +35,9 @@ var mayImport = map[string][]string{
 
 	"cache/cmd/nearside-doctor":  {"invalidation", "lock", "ratelimit", "internal"},
 	"internal/dev/releases":      {"cache", "invalidation", "lock", "ratelimit"}, // a test program that acts as a service
-	"internal/dev/debeziumcases": {"cache", "invalidation"},                      // shared by the tests of two modules
+	"internal/dev/fakelog":       {"invalidation"},
+	"internal/dev/tablestest":    {"cache", "invalidation"},
+	"internal/dev/debeziumcases": {"cache", "invalidation"}, // shared by the tests of two modules
 }
 
 // engineLayers are the packages of the engine. Each may import only those before it.
@@ -47,13 +49,14 @@ func engineLayer(dir string) int {
 }
 
 // testOnly are the packages that only tests, and each other, may import.
-var testOnly = []string{"internal/dev/redistest", "internal/dev/telemetrytest", "internal/dev/pgtest", "internal/dev/mysqltest", "internal/dev/debeziumcases", "internal/dev/feedtest", "internal/dev/pgproc", "internal/dev/faketime", "cache/cachetest", "cache/internal/suite", "cache/internal/enginetest"}
+var testOnly = []string{"internal/dev/redistest", "internal/dev/telemetrytest", "internal/dev/pgtest", "internal/dev/mysqltest", "internal/dev/debeziumcases", "internal/dev/feedtest", "internal/dev/fakelog", "internal/dev/tablestest", "internal/dev/pgproc", "internal/dev/faketime", "cache/cachetest", "cache/internal/suite", "cache/internal/enginetest"}
 
 // coreModules are the allowed dependencies of the library.
 var coreModules = []string{
 	"github.com/cespare/xxhash/v2",
 	"github.com/dgraph-io/ristretto/v2",
 	"github.com/dunglas/httpsfv",    // structured header fields, without dependencies of its own
+	"github.com/huandu/go-clone",    // deep copies for package tables, without dependencies of its own
 	"github.com/klauspost/compress", // Zstandard, for Policy.CompressAbove: half the bytes of S2, many times the speed of compress/flate
 	"github.com/redis/go-redis/v9",
 	"go.opentelemetry.io/otel",

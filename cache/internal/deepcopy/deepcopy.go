@@ -1,0 +1,198 @@
+// Package deepcopy copies values with go-clone, but only those that it copies faithfully. That library overflows the stack
+// on a cycle unless it is told to expect one, replaces channels and locks, and copies the pointers whose identity matters.
+package deepcopy
+
+import (
+	"cmp"
+	"fmt"
+	"reflect"
+	"sync"
+	"time"
+	"unsafe"
+
+	clone "github.com/huandu/go-clone"
+)
+
+var (
+	allocator = clone.FromHeap()
+	cloner    = clone.MakeCloner(allocator)
+	checked   sync.Map // reflect.Type to the result of Check
+)
+
+// Source is a private value that is safe to copy, also concurrently. The zero Source holds nil.
+type Source struct {
+	Value any // must not be modified
+
+	aliased bool `nearside:"transient"` // some memory is reachable twice, possibly in a cycle
+}
+
+// New copies v. It fails if v holds a type that does not pass Check.
+func New(v any) (Source, error) {
+	copied, err := Adopt(v)
+	copied.Value = copied.Copy()
+	return copied, err
+}
+
+// Adopt is New for a value that nothing else refers to, and does not copy it.
+func Adopt(v any) (Source, error) {
+	w := walker{seen: map[reference]bool{}}
+	if err := w.walkDynamic(reflect.ValueOf(v)); err != nil {
+		return Source{}, err
+	}
+	return Source{Value: v, aliased: w.aliased}, nil
+}
+
+// Copy returns a copy that the caller owns.
+func (s Source) Copy() any {
+	if s.aliased {
+		return cloner.CloneSlowly(s.Value)
+	}
+	return cloner.Clone(s.Value)
+}
+
+// Check returns an error that names a part of t that cannot be copied. The contents of interfaces are left to New.
+func Check(t reflect.Type) error {
+	known, ok := checked.Load(t)
+	if !ok {
+		known = check(t, "", map[reflect.Type]bool{})
+		checked.Store(t, known)
+	}
+	err, _ := known.(error)
+	return err
+}
+
+func check(t reflect.Type, path string, seen map[reflect.Type]bool) error {
+	if seen[t] {
+		return nil
+	}
+	seen[t] = true
+	if immutable(t) {
+		if t.Kind() == reflect.Pointer {
+			allocator.MarkAsOpaquePointer(t)
+		} else {
+			allocator.MarkAsScalar(t)
+		}
+		return nil
+	}
+	if what := obstacle(t); what != "" {
+		return fmt.Errorf("%s is %s (%v)", cmp.Or(path, "the value"), what, t)
+	}
+
+	switch t.Kind() {
+	case reflect.Pointer:
+		return check(t.Elem(), path, seen)
+	case reflect.Slice, reflect.Array:
+		return check(t.Elem(), path+"[]", seen)
+	case reflect.Map:
+		return cmp.Or(check(t.Key(), path+"[]", seen), check(t.Elem(), path+"[]", seen))
+	case reflect.Struct:
+		for f := range t.Fields() {
+			if f.Tag.Get("clone") != "" {
+				return fmt.Errorf("%s.%s has a clone tag, which would drop or share it", path, f.Name)
+			}
+			if err := check(f.Type, path+"."+f.Name, seen); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// immutable reports whether copies must share the memory that a type points to. netip.Addr contains a unique.Handle.
+func immutable(t reflect.Type) bool {
+	return t == reflect.TypeFor[time.Time]() || t == reflect.TypeFor[*time.Location]() || t.PkgPath() == "unique"
+}
+
+// obstacle describes a type whose copy would not behave like the original, or returns "".
+func obstacle(t reflect.Type) string {
+	switch kind := t.Kind(); {
+	case kind == reflect.Func:
+		return "a function"
+	case kind == reflect.Chan:
+		return "a channel"
+	case kind == reflect.UnsafePointer:
+		return "an unsafe pointer"
+	case t.PkgPath() == "sync", t.PkgPath() == "sync/atomic":
+		return "for synchronization"
+	case (kind == reflect.Interface || kind == reflect.Pointer) && t.Implements(reflect.TypeFor[error]()):
+		return "an error, whose copy errors.Is would not recognize"
+	}
+	return ""
+}
+
+// walker checks the dynamic types in a value, and looks for memory that is reachable twice.
+type walker struct {
+	seen    map[reference]bool
+	aliased bool
+}
+
+type reference struct {
+	to     unsafe.Pointer
+	of     reflect.Type
+	length int
+}
+
+func (w *walker) walkDynamic(v reflect.Value) error {
+	if !v.IsValid() {
+		return nil
+	}
+	if err := Check(v.Type()); err != nil {
+		return fmt.Errorf("in %v, %w", v.Type(), err)
+	}
+	return w.walk(v)
+}
+
+func (w *walker) walk(v reflect.Value) (err error) {
+	if !mayRefer(v.Type()) {
+		return nil
+	}
+	switch v.Kind() {
+	case reflect.Interface:
+		return w.walkDynamic(v.Elem())
+	case reflect.Pointer:
+		if w.enter(v) {
+			return w.walk(v.Elem())
+		}
+	case reflect.Struct:
+		for i := 0; i < v.NumField() && err == nil; i++ {
+			err = w.walk(v.Field(i))
+		}
+	case reflect.Slice, reflect.Array:
+		visits := mayRefer(v.Type().Elem()) && (v.Kind() == reflect.Array || w.enter(v))
+		for i := 0; visits && i < v.Len() && err == nil; i++ {
+			err = w.walk(v.Index(i))
+		}
+	case reflect.Map:
+		visits := w.enter(v)
+		for entry := v.MapRange(); visits && err == nil && entry.Next(); {
+			err = cmp.Or(w.walk(entry.Key()), w.walk(entry.Value()))
+		}
+	}
+	return err
+}
+
+func mayRefer(t reflect.Type) bool {
+	switch t.Kind() {
+	case reflect.Interface, reflect.Pointer, reflect.Struct, reflect.Slice, reflect.Array, reflect.Map:
+		return !immutable(t)
+	}
+	return false
+}
+
+// enter reports whether a pointer, slice or map leads to memory that has yet to be visited.
+func (w *walker) enter(v reflect.Value) bool {
+	if v.IsNil() {
+		return false
+	}
+	r := reference{to: v.UnsafePointer(), of: v.Type()}
+	if v.Kind() == reflect.Slice {
+		r.length = v.Len()
+	}
+	again := w.seen[r]
+	w.seen[r] = true
+	empty := v.Kind() == reflect.Slice && r.length == 0 // all of them may have one address
+	if again && !empty {
+		w.aliased = true
+	}
+	return !again
+}

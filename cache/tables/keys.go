@@ -1,0 +1,138 @@
+package tables
+
+import (
+	"database/sql/driver"
+	"encoding/hex"
+	"reflect"
+	"regexp"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+)
+
+// A key from Go and the text of a column must lead to the same tag whenever the database finds them equal. Where that is
+// uncertain, the entry depends on more rows. That only costs invalidations.
+
+var valuerType = reflect.TypeFor[driver.Valuer]()
+
+func isKeyType(t reflect.Type) bool {
+	zero := reflect.Zero(t)
+	switch kind := t.Kind(); {
+	case t.Implements(valuerType), reflect.PointerTo(t).Implements(valuerType):
+		return true
+	case zero.CanInt(), zero.CanUint(), kind == reflect.String, isUUID(t):
+		return true
+	case kind == reflect.Pointer, kind == reflect.Slice && !isBytes(t):
+		return isKeyType(t.Elem())
+	}
+	return false
+}
+
+func isUUID(t reflect.Type) bool {
+	return t.Kind() == reflect.Array && t.Len() == 16 && t.Elem().Kind() == reflect.Uint8
+}
+
+// keys holds the values that a column is compared with.
+type keys struct {
+	texts   []string
+	null    bool // one was NULL
+	nonZero bool // one was neither NULL nor a zero value
+	unknown bool // one has no reliable text
+}
+
+// add adds a key, or a slice of them.
+func (k *keys) add(v reflect.Value) {
+	switch {
+	case !v.IsValid(), v.Kind() == reflect.Pointer && v.IsNil():
+		k.null = true
+	case reflect.PointerTo(v.Type()).Implements(valuerType):
+		k.addValuer(v)
+	case v.Kind() == reflect.Pointer:
+		k.add(v.Elem())
+	case v.Kind() == reflect.Slice && !isBytes(v.Type()):
+		for i := range v.Len() {
+			k.add(v.Index(i))
+		}
+	default:
+		k.addPlain(v)
+	}
+}
+
+func (k *keys) addValuer(v reflect.Value) {
+	pointer := reflect.New(v.Type())
+	pointer.Elem().Set(v)
+	value, err := pointer.Interface().(driver.Valuer).Value()
+	switch {
+	case err != nil:
+		k.unknown = true
+	case value == nil:
+		k.null = true
+	default:
+		wasNonZero := k.nonZero
+		k.addPlain(reflect.ValueOf(value))
+		k.nonZero = wasNonZero || !v.IsZero() // the text of a zero UUID is not empty
+	}
+}
+
+func (k *keys) addPlain(v reflect.Value) {
+	k.nonZero = k.nonZero || !v.IsZero()
+	switch {
+	case v.CanInt():
+		k.texts = append(k.texts, strconv.FormatInt(v.Int(), 10))
+	case v.CanUint():
+		k.texts = append(k.texts, strconv.FormatUint(v.Uint(), 10))
+	case v.Kind() == reflect.String:
+		k.texts = append(k.texts, v.String())
+	case isUUID(v.Type()):
+		var id [16]byte
+		for i := range id {
+			id[i] = byte(v.Index(i).Uint())
+		}
+		k.texts = append(k.texts, hex.EncodeToString(id[:]))
+	default:
+		k.unknown = true
+	}
+}
+
+// maxFolded keeps a tag within the limit of package cache.
+const maxFolded = 200
+
+// fold maps the spellings that a database may find equal to one. It keeps letters and digits, in lowercase and without
+// leading zeros. It reports false for text other than ASCII, which a collation may equate with any other, as in é and e.
+func fold(text string) (folded string, ok bool) {
+	out := make([]byte, 0, min(len(text), maxFolded))
+	for _, c := range []byte(text) {
+		if c >= utf8.RuneSelf {
+			return "", false
+		}
+		if 'A' <= c && c <= 'Z' {
+			c += 'a' - 'A'
+		}
+		letter := 'a' <= c && c <= 'z'
+		digit := '1' <= c && c <= '9' || c == '0' && len(out) > 0
+		if (letter || digit) && len(out) < maxFolded {
+			out = append(out, c)
+		}
+	}
+	return string(out), true
+}
+
+var numberPrefix = regexp.MustCompile(`^[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?`)
+
+// asInteger returns the integer that a database may read from a text when it compares that with an integer column.
+// PostgreSQL accepts 0x1F, and MySQL 7.0, 7e0 and 7abc.
+func asInteger(text string) (digits string, ok bool) {
+	text = strings.TrimSpace(text)
+	if _, err := strconv.ParseInt(text, 10, 64); err == nil { // fold covers it
+		return "", false
+	}
+	if n, err := strconv.ParseInt(text, 0, 64); err == nil {
+		return strconv.FormatInt(n, 10), true
+	}
+	prefix := numberPrefix.FindString(text)
+	if n, err := strconv.ParseInt(prefix, 10, 64); err == nil {
+		return strconv.FormatInt(n, 10), true
+	}
+	n, err := strconv.ParseFloat(prefix, 64)
+	return strconv.FormatFloat(n, 'f', 0, 64), err == nil
+}

@@ -1,0 +1,85 @@
+package tables
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/go-nearside/nearside/internal/respond"
+)
+
+// Middleware lets each client read its own writes on every instance, without cookies. Put it outside all handlers and
+// middleware that call wrapped functions or write.
+//
+// Each request begins with one round trip to Redis, which concurrent requests share. If its method is not GET, HEAD or
+// OPTIONS, wrapped functions that get its context read the database, and the response is held back until the handler has
+// returned and [Set.Sync] has finished. A response that is flushed or exceeds 64 KiB waits at that point too, but the client
+// may then receive all of it before the handler's later writes are visible.
+func (s *Set) Middleware(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		t := s.trust.Load()
+		if t == nil {
+			next.ServeHTTP(w, r)
+			return
+		}
+		t.refresh()
+		if isSafe(r.Method) {
+			next.ServeHTTP(w, r)
+			return
+		}
+
+		held := &heldResponse{trust: t}
+		held.Writer = respond.Writer{ResponseWriter: w, Owner: held}
+		defer held.finish() // also after a panic, which may follow a write
+		next.ServeHTTP(held, r.WithContext(context.WithValue(r.Context(), unsafeRequest{}, true)))
+	})
+}
+
+func isSafe(method string) bool {
+	return method == http.MethodGet || method == http.MethodHead || method == http.MethodOptions
+}
+
+// unsafeRequest is the context key that marks a request with an unsafe method.
+type unsafeRequest struct{}
+
+const maxHeld = 64 << 10
+
+// heldResponse keeps the body until the request's writes are visible. A server sends the header only with the body.
+type heldResponse struct {
+	respond.Writer
+	trust     *trust
+	body      []byte
+	hasStatus bool
+	released  bool
+}
+
+func (w *heldResponse) WriteHeader(status int) {
+	w.hasStatus = w.hasStatus || status >= http.StatusOK
+	w.ResponseWriter.WriteHeader(status)
+}
+
+func (w *heldResponse) Write(data []byte) (int, error) {
+	if w.released || len(w.body)+len(data) > maxHeld {
+		w.BeforeSend()
+		return w.ResponseWriter.Write(data)
+	}
+	if !w.hasStatus {
+		w.WriteHeader(http.StatusOK) // as Write would, so that later changes have no effect
+	}
+	w.body = append(w.body, data...)
+	return len(data), nil
+}
+
+func (w *heldResponse) BeforeSend() {
+	if !w.released {
+		w.finish()
+	}
+}
+
+func (w *heldResponse) finish() {
+	_ = w.trust.publishWrites(context.Background()) // the monitor reports an outage, and the response must go out anyway
+	w.released = true
+	if len(w.body) > 0 {
+		_, _ = w.ResponseWriter.Write(w.body) // a later Write fails too
+		w.body = nil
+	}
+}

@@ -1,0 +1,169 @@
+package tables_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/cache/tables"
+	"github.com/go-nearside/nearside/internal/dev/redistest"
+	"github.com/go-nearside/nearside/invalidation"
+	"github.com/go-nearside/nearside/invalidation/feed"
+)
+
+func TestMiddleware_UnsafeMethodsReadTheDatabaseAndWaitForTheFeed(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		in := w.instance()
+		w.caches(in)
+		for method, want := range map[string]int64{"GET": 0, "HEAD": 0, "OPTIONS": 0, "POST": 1, "PUT": 1, "PATCH": 1, "DELETE": 1, "MOVE": 1} {
+			ends := w.log.Ends.Load()
+			queries := w.counting(func() {
+				in.serve(method, func(_ http.ResponseWriter, r *http.Request) { _, _ = in.byID(r.Context(), 1) })
+			})
+			if waits := w.log.Ends.Load() - ends; queries != want || waits != want {
+				t.Errorf("%s: %d queries and %d waits", method, queries, waits)
+			}
+		}
+	})
+}
+
+// watchedResponse calls sent before the first byte could reach a client.
+type watchedResponse struct {
+	*httptest.ResponseRecorder
+	sent func()
+}
+
+func (w watchedResponse) Write(data []byte) (int, error) {
+	w.sent()
+	return w.ResponseRecorder.Write(data)
+}
+
+func (w watchedResponse) Flush() { w.sent() }
+
+func TestMiddleware_SendsNothingBeforeTheWritesAreVisible(t *testing.T) {
+	large := strings.Repeat("x", 100<<10)
+	for name, test := range map[string]struct {
+		handle func(w http.ResponseWriter, write func())
+		body   string
+	}{
+		"write after the body": {func(w http.ResponseWriter, write func()) { io.WriteString(w, "ok"); w.WriteHeader(500); write() }, "ok"},
+		"large body":           {func(w http.ResponseWriter, write func()) { io.WriteString(w, "a"); write(); io.WriteString(w, large) }, "a" + large},
+		"flush":                {func(w http.ResponseWriter, write func()) { write(); w.(http.Flusher).Flush(); io.WriteString(w, "ok") }, "ok"},
+		"panic":                {func(w http.ResponseWriter, write func()) { io.WriteString(w, "ok"); write(); panic("handler") }, "ok"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				other, in := w.instance(), w.instance()
+				w.caches(other)
+				w.log.Freeze(true)
+				time.AfterFunc(300*time.Millisecond, func() { w.log.Freeze(false) })
+				response := watchedResponse{httptest.NewRecorder(), func() {
+					if got := other.name(); got != "eve" {
+						t.Errorf("the next request gets %q", got)
+					}
+				}}
+				defer func() {
+					if panicked := recover() != nil; panicked != (name == "panic") || response.Code != 200 || response.Body.String() != test.body {
+						t.Errorf("got %d %.20q, panicked = %t", response.Code, response.Body, panicked)
+					}
+				}()
+				handler := http.HandlerFunc(func(out http.ResponseWriter, _ *http.Request) { test.handle(out, func() { w.rename("eve") }) })
+				in.Middleware(handler).ServeHTTP(response, httptest.NewRequest("POST", "/", nil))
+			})
+		})
+	}
+}
+
+// No instance can know yet that the feed has stopped.
+func TestSync_MakesAllInstancesCallThroughIfTheFeedDoesNotAnswer(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		a, b := w.instance(), w.instance()
+		w.caches(b)
+		_, _ = b.byName("bob")
+		w.log.Freeze(true)
+		first := a.post(func() { w.rename("eve") })
+		second := a.post(func() { w.rename("fay") })
+		if got := b.name(); got != "fay" || first != time.Second || second != 0 {
+			t.Errorf("got %q after waits of %v and %v", got, first, second)
+		}
+
+		w.log.Freeze(false)
+		time.Sleep(time.Second)
+		if n := w.counting(func() { _, _ = b.byName("bob") }); n != 0 || !w.caches(b) {
+			t.Errorf("an unchanged row took %d queries after the recovery", n)
+		}
+	})
+}
+
+// A request can overtake the message, and on a cluster no later message proves that an earlier one has arrived.
+func TestMiddleware_DoesNotDependOnTheMessage(t *testing.T) {
+	redistest.Slow(t)
+	for name, connect := range map[string]func() redis.UniversalClient{
+		"one server": func() redis.UniversalClient { return redistest.Shared(t).Client(t) },
+		"cluster":    func() redis.UniversalClient { return redistest.SharedCluster(t).Client(t) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := &world{t: t, users: map[int64]*user{1: {ID: 1, Name: "ada"}}}
+			config := cache.Config{Namespace: redistest.Shared(t).Prefix(t), ReadBudget: time.Minute, WriteBudget: time.Minute, Heartbeat: time.Minute}
+			open := func(config cache.Config) *cache.Client {
+				client, err := cache.Open(connect(), config)
+				must(t, err)
+				t.Cleanup(func() { client.Close() })
+				return client
+			}
+			start := func() instance {
+				set, err := tables.New(open(config))
+				must(t, err)
+				t.Cleanup(func() { set.Close() })
+				in := instance{Set: set, byID: tables.Wrap(set, "by id", w.byID, tables.Key("users", "id"))}
+				must(t, set.Start(t.Context(), nil))
+				return in
+			}
+			writer, reader := start(), start()
+			redistest.Eventually(t, "the result is cached", func() bool {
+				return reader.name() == "ada" && reader.Client().Caches()[0].Stats().LocalHits > 0
+			})
+
+			blocked := make(chan struct{})
+			defer close(blocked)
+			reader.Client().Bus().Subscribe("block", invalidation.Handler{Inline: true, All: func() { <-blocked }})
+			must(t, writer.Client().Bus().PublishAll(t.Context(), "block"))
+			w.rename("eve")
+			writer.Changed(t.Context(), "users", "id", 1)
+			if got := reader.name(); got != "eve" {
+				t.Errorf("got %q", got)
+			}
+		})
+	}
+}
+
+// topic is a source that cannot be waited for.
+type topic struct{}
+
+func (topic) Stream(ctx context.Context, to *feed.Sink) error {
+	to.Report(feed.Progress{Active: true, CaughtUp: true})
+	<-ctx.Done()
+	return nil
+}
+
+func TestSync_IsUnsupportedWithoutTheEndOfTheLog(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		in := w.declare(cache.Config{})
+		f, err := feed.New(topic{}, feed.Config{Name: "topic", Logger: slog.New(slog.DiscardHandler)})
+		must(t, err)
+		must(t, in.Start(t.Context(), f))
+		if err := in.Sync(t.Context()); !errors.Is(err, errors.ErrUnsupported) || in.post(synctest.Wait) != 0 || !w.caches(in) {
+			t.Errorf("got %v", err)
+		}
+	})
+}

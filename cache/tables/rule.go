@@ -1,0 +1,103 @@
+package tables
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/go-nearside/nearside/invalidation/feed"
+)
+
+// rule names the tags for one column of a table, with one choice of the columns that matter:
+//
+//	          is on the entries that             is invalidated by a change of
+//	row tag   have read the rows with one key    a row with that key
+//	any tag   may have read any row              any row
+//	all tag   have a row tag                     a row whose key is unknown
+//
+// Instances with the same declaration share these tags, so changing how they are named or folded needs a new ruleVersion.
+type rule struct {
+	table, column   string // column is empty for a whole table
+	columns, ignore []string
+	prefix          string
+}
+
+const ruleVersion = "tables 1"
+
+func newRule(d Dependency) *rule {
+	sorted := func(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
+	r := &rule{table: d.table, column: d.column, columns: sorted(d.columns), ignore: sorted(d.ignore)}
+	r.prefix = fmt.Sprintf("%.8x", sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q %q", ruleVersion, r.table, r.column, r.columns, r.ignore)))
+	return r
+}
+
+func (r *rule) options() feed.Options {
+	o := feed.Options{Columns: r.columns, Ignore: r.ignore, Version: ruleVersion}
+	if r.column != "" {
+		o.Keys = []string{r.column}
+	}
+	return o
+}
+
+func (r *rule) rowTag(folded string) string { return r.prefix + "=" + folded }
+func (r *rule) anyTag() string              { return r.prefix + " any" }
+func (r *rule) allTag() string              { return r.prefix + " all" }
+
+// tagsOfEntry returns at most limit tags for an entry that has read the rows with some keys.
+func (r *rule) tagsOfEntry(read keys, limit int) []string {
+	everyRow := []string{r.anyTag()}
+	if r.column == "" || read.unknown {
+		return everyRow
+	}
+	tags := []string{r.allTag()}
+	for _, text := range read.texts {
+		folded, ok := fold(text)
+		if !ok {
+			return everyRow
+		}
+		tags = append(tags, r.rowTag(folded))
+		if digits, ok := asInteger(text); ok {
+			folded, _ = fold(digits)
+			tags = append(tags, r.rowTag(folded))
+		}
+	}
+	slices.Sort(tags)
+	tags = slices.Compact(tags)
+	if len(tags) > limit {
+		return everyRow
+	}
+	return tags
+}
+
+// tagsOfChange returns the tags to invalidate for the rows with some keys.
+func (r *rule) tagsOfChange(changed keys) []string {
+	tags := []string{r.anyTag()}
+	if changed.unknown && r.column != "" {
+		return append(tags, r.allTag())
+	}
+	for _, text := range changed.texts {
+		if folded, ok := fold(text); ok {
+			tags = append(tags, r.rowTag(folded))
+		} else {
+			tags = append(tags, r.allTag())
+		}
+	}
+	return tags
+}
+
+// tagsOfRow is the function for the feed.
+func (r *rule) tagsOfRow(row feed.Row) ([]string, error) {
+	if r.column == "" {
+		return r.tagsOfChange(keys{}), nil
+	}
+	text, known := row.Lookup(r.column)
+	if !known {
+		return nil, feed.ErrSkip // NULL equals no key, and the feed handles a value that it does not have
+	}
+	changed := keys{texts: []string{text}}
+	if n, err := row.Int64(r.column); err == nil { // Debezium encodes decimals
+		changed.texts = append(changed.texts, strconv.FormatInt(n, 10))
+	}
+	return r.tagsOfChange(changed), nil
+}

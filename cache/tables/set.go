@@ -1,0 +1,243 @@
+package tables
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/url"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/redis/go-redis/v9"
+
+	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/internal/option"
+	"github.com/go-nearside/nearside/invalidation/feed"
+)
+
+// Set holds the wrapped functions of a service. Create it with [Open] or [New], call [Wrap] for each function, and then
+// [Set.Start]. It is safe for concurrent use.
+type Set struct {
+	client *cache.Client
+	log    *slog.Logger
+	off    bool
+
+	trust atomic.Pointer[trust] // nil unless the set is caching
+	work  sync.WaitGroup
+
+	mu        sync.Mutex
+	started   bool               // guarded by mu
+	closed    bool               // guarded by mu
+	functions []*function        // guarded by mu
+	rules     map[string][]*rule // by table; guarded by mu
+	errs      []error            // of invalid calls of Wrap; guarded by mu
+	warned    map[string]bool    // guarded by mu
+	stop      context.CancelFunc // ends work; guarded by mu
+	closers   []func() error     // in the order of their creation; guarded by mu
+}
+
+// defaultLocalBytes keeps the memory of a set from growing with the number of its functions.
+const defaultLocalBytes = 256 << 20
+
+// Open returns a set with its own connections to the Redis at a URL such as "redis://localhost:6379". It does not wait for
+// Redis. Config.LocalBytes defaults to 256 MiB.
+//
+// An empty URL turns caching off: declarations are still checked, but [Wrap] returns the original function, and
+// [Set.Start] does not run the feed.
+func Open(redisURL string, config cache.Config) (*Set, error) {
+	config.LocalBytes = cmp.Or(config.LocalBytes, defaultLocalBytes)
+	client, closers, err := openClient(redisURL, config)
+	if err != nil {
+		return nil, fmt.Errorf("tables: %w", err)
+	}
+	s, err := newSet(client, closers)
+	if err != nil {
+		return nil, errors.Join(err, closeAll(closers))
+	}
+	s.off = redisURL == ""
+	return s, nil
+}
+
+func openClient(redisURL string, config cache.Config) (_ *cache.Client, closers []func() error, err error) {
+	if redisURL == "" {
+		client, err := cache.OpenLocal(config)
+		if err != nil {
+			return nil, nil, err
+		}
+		return client, []func() error{client.Close}, nil
+	}
+
+	options, err := redis.ParseURL(redisURL)
+	if _, quotesURL := errors.AsType[*url.Error](err); quotesURL { // it may contain a password
+		err = errors.New("malformed")
+	}
+	if err != nil {
+		return nil, nil, option.Refuse("the Redis URL", fmt.Sprintf("invalid (%v)", err), "must look like redis://host:6379, or be empty to turn caching off")
+	}
+	rdb := redis.NewClient(options)
+	client, err := cache.Open(rdb, config)
+	if err != nil {
+		return nil, nil, errors.Join(err, rdb.Close())
+	}
+	return client, []func() error{rdb.Close, client.Close}, nil
+}
+
+// New returns a set in an existing client, as is needed for Sentinel or Cluster. A client can have one set. Close the set
+// before the client.
+func New(client *cache.Client) (*Set, error) { return newSet(client, nil) }
+
+func newSet(client *cache.Client, closers []func() error) (*Set, error) {
+	if client == nil {
+		return nil, fmt.Errorf("tables: %w", option.Refuse("the client", "nil", "must be a client returned by cache.Open or cache.OpenLocal"))
+	}
+	if client.Bus() == nil && !client.Local() {
+		return nil, fmt.Errorf("tables: %w", option.Refuse("Config.Heartbeat", "Off", "wrapped functions need the invalidation bus"))
+	}
+	s := &Set{client: client, log: client.Config().Logger, rules: map[string][]*rule{}, warned: map[string]bool{}, stop: func() {}}
+	removeCheck := client.AddCheck(s.check)
+	s.closers = append(closers, func() error {
+		removeCheck()
+		return nil
+	})
+	return s, nil
+}
+
+// Client returns the client that has a cache for each wrapped function. Use it for [cache.Client.Check], package inspect
+// and cachetest.Verify.
+func (s *Set) Client() *cache.Client { return s.client }
+
+// Start adds the declarations to a feed, and runs that until Close. Until then, wrapped functions call the originals. With a
+// nil feed, writers must call [Set.Changed].
+//
+// It returns the errors of all calls of [Wrap], and those of the feed's setup, such as an unknown table or column. Call it
+// after your migrations. It waits until caching has begun, which takes about two seconds and at most ten. An outage of
+// Redis or the database is not an error: caching begins when it ends.
+func (s *Set) Start(ctx context.Context, f *feed.Feed) error {
+	t, failed, err := s.launch(f)
+	if err == nil && t != nil {
+		err = t.awaitFirst(ctx, failed)
+	}
+	if err != nil {
+		return fmt.Errorf("tables: start: %w", err)
+	}
+	return nil
+}
+
+// launch starts the goroutines, unless caching is off. failed receives the error with which the feed ends.
+func (s *Set) launch(f *feed.Feed) (t *trust, failed <-chan error, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case s.closed:
+		return nil, nil, cache.ErrClosed
+	case s.started:
+		return nil, nil, errors.New("already started")
+	case len(s.errs) > 0:
+		return nil, nil, errors.Join(s.errs...)
+	case s.off:
+		s.started = true
+		return nil, nil, nil
+	}
+	t, err = newTrust(s.client, f)
+	if err != nil {
+		return nil, nil, err
+	}
+	s.started = true
+	s.closers = append(s.closers, t.close)
+
+	ctx, stop := context.WithCancel(context.Background())
+	s.stop = stop
+	if f != nil {
+		failed = s.runFeedLocked(ctx, f)
+	}
+	s.work.Go(func() { t.serveRefreshes(ctx) })
+	s.work.Go(func() { t.monitor(ctx) })
+	s.trust.Store(t)
+	return t, failed, nil
+}
+
+func (s *Set) runFeedLocked(ctx context.Context, f *feed.Feed) <-chan error {
+	for _, rules := range s.rules {
+		for _, r := range rules {
+			feed.TagsWith(f, r.table, s.client, r.tagsOfRow, r.options())
+		}
+	}
+	failed := make(chan error, 1)
+	s.work.Go(func() {
+		if err := f.Run(ctx); err != nil {
+			s.log.Error("nearside: the feed has stopped, so wrapped functions call the originals; fix the cause and restart", "error", err)
+			failed <- err
+		}
+	})
+	return failed
+}
+
+// Close stops the feed and frees the cached values. Wrapped functions then call the originals.
+func (s *Set) Close() error {
+	s.mu.Lock()
+	s.closed = true
+	s.trust.Store(nil)
+	s.stop()
+	closers := s.closers
+	s.closers = nil
+	s.mu.Unlock()
+
+	s.work.Wait()
+	return closeAll(closers)
+}
+
+func closeAll(closers []func() error) (err error) {
+	for _, closer := range slices.Backward(closers) {
+		err = errors.Join(err, closer())
+	}
+	return err
+}
+
+// warnOnce logs each message once.
+func (s *Set) warnOnce(message string) {
+	const most = 100
+	s.mu.Lock()
+	first := !s.warned[message] && len(s.warned) < most
+	if first {
+		s.warned[message] = true
+	}
+	s.mu.Unlock()
+	if first {
+		s.log.Warn("nearside: " + message)
+	}
+}
+
+// reportRefusalFor is how long Check reports a result that could not be cached.
+const reportRefusalFor = 10 * time.Minute
+
+// check returns the findings for cache.Client.Check.
+func (s *Set) check(context.Context) (found []cache.Finding) {
+	warn := func(what, why, do string) {
+		found = append(found, cache.Finding{Severity: cache.SeverityWarning, What: what, Why: why, Do: do})
+	}
+	const uncached = "every call queries the database"
+	if t := s.trust.Load(); t != nil {
+		if err := t.lastingProblem(); err != nil {
+			warn(fmt.Sprint("wrapped functions are not cached, because ", err), uncached, "resolve the findings about Redis and the feed")
+		}
+	}
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.started && len(s.functions) > 0 {
+		warn("the set of wrapped functions has not been started", uncached, "call Set.Start, and check its error")
+	}
+	for _, err := range s.errs {
+		warn(err.Error(), uncached, "correct the call of Wrap")
+	}
+	for _, f := range s.functions {
+		if r := f.refused.Load(); r != nil && time.Since(r.at) < reportRefusalFor {
+			warn(r.what, "such calls always query the database", r.remedy)
+		}
+	}
+	return found
+}

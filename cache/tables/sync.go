@@ -1,0 +1,49 @@
+package tables
+
+import (
+	"context"
+	"errors"
+	"fmt"
+)
+
+// Sync makes the writes that have committed so far visible: to later calls in this process, and to later requests that pass
+// through [Set.Middleware] on any instance. The middleware calls it after requests with an unsafe method. Call it yourself
+// in a GET handler that writes, or in a job that reads what it or another process has just written.
+//
+// It waits for the feed for up to a second, and not at all during a known outage. If the feed has not caught up by then, all
+// instances call the originals until it has. An error means that Redis could not pass that on, and is retried. With a feed
+// other than pgfeed and mysqlfeed, the error wraps errors.ErrUnsupported.
+func (s *Set) Sync(ctx context.Context) error {
+	t := s.trust.Load()
+	if t == nil {
+		return nil
+	}
+	err := t.publishWrites(ctx)
+	t.refresh()
+	if err != nil {
+		return fmt.Errorf("tables: sync: %w", err)
+	}
+	return nil
+}
+
+// publishWrites ensures that a later refresh in any process hides the results that committed writes have changed.
+func (t *trust) publishWrites(ctx context.Context) error {
+	switch {
+	case t.feed == nil: // Changed has waited for Redis
+		return nil
+	case !t.waits:
+		return fmt.Errorf("%w: only pgfeed and mysqlfeed can be waited for", errors.ErrUnsupported)
+	}
+	outage := t.knownOutage() != nil || t.stalled.Load()
+	if !outage && t.awaitFeed(ctx) == nil {
+		return nil
+	}
+
+	t.doubt()
+	detached, cancel := context.WithCancel(context.Background()) // ctx may belong to a transaction of package cache
+	defer cancel()
+	if !t.hearsRedis() {
+		cancel() // queues the invalidation without waiting
+	}
+	return t.client.InvalidateTags(detached, tokenTag)
+}

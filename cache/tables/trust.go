@@ -1,0 +1,257 @@
+package tables
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/internal/cachehook"
+	"github.com/go-nearside/nearside/internal/outage"
+	"github.com/go-nearside/nearside/internal/retry"
+	"github.com/go-nearside/nearside/internal/share"
+	"github.com/go-nearside/nearside/invalidation"
+	"github.com/go-nearside/nearside/invalidation/feed"
+)
+
+// trust decides whether cached results may be served. Anything that may have delayed an invalidation is a doubt. Calls then
+// reach the database until the monitor has waited for the feed. The entries are kept, because the feed invalidates those
+// that have changed.
+//
+// The token is an entry that each process keeps, with a tag that all share. It has two uses:
+//
+//   - A consistent read of it fetches all tag invalidations that Redis has confirmed, also those whose message is still on
+//     its way. Every wrapped result is then as current as Redis.
+//   - Losing it is a doubt, so invalidating its tag makes all processes wait for the feed.
+type trust struct {
+	client *cache.Client
+	feed   *feed.Feed // or nil
+	waits  bool       // the feed supports Sync
+
+	token       *cache.Cache[string, struct{}]
+	refreshes   *share.Calls[struct{}]
+	unsubscribe func()
+
+	doubts  atomic.Uint64
+	cleared atomic.Uint64 // the value of doubts before the last successful wait
+	stalled atomic.Bool   // the last wait for the feed has failed
+
+	outage  outage.Tracker
+	problem atomic.Pointer[error] // of an outage that has been logged, or nil
+}
+
+const (
+	tokenName = "nearside-tables"
+	tokenTag  = "\x00tables"
+	tokenTTL  = 30 * 24 * time.Hour
+
+	monitorInterval = 100 * time.Millisecond
+	outageInterval  = 500 * time.Millisecond // each attempt may cost a query
+	// maxWait bounds a wait for the feed.
+	maxWait = time.Second
+	// redeliveryTime is how long after an outage of Redis other processes may take to repeat their invalidations.
+	redeliveryTime = 3500 * time.Millisecond
+	// reportAfter is the age at which an outage is reported. It exceeds the time that a feed takes to start.
+	reportAfter = 5 * time.Second
+)
+
+func newTrust(client *cache.Client, f *feed.Feed) (t *trust, err error) {
+	t = &trust{client: client, feed: f, refreshes: share.New[struct{}](), unsubscribe: func() {}}
+	t.waits = f != nil && !errors.Is(f.Sync(context.Background()), errors.ErrUnsupported) // it is not running yet
+	t.outage.Grace = reportAfter
+	t.doubt()
+
+	reload := func(context.Context, string) (struct{}, error) {
+		t.doubt()
+		return struct{}{}, nil
+	}
+	hooks := cache.Hooks[string, struct{}]{
+		Tags: func(string, struct{}) []string { return []string{tokenTag} },
+		Cost: func(struct{}) int64 { return 0 },
+	}
+	t.token, err = cache.New(client, tokenName, cache.Single(reload), cache.Policy{TTL: tokenTTL, LocalOnly: true}, hooks)
+	if err != nil {
+		return nil, fmt.Errorf("a client can have only one set: %w", err)
+	}
+	cachehook.Hide(t.token)
+	if bus := client.Bus(); bus != nil {
+		t.unsubscribe = bus.Subscribe(tokenTag, invalidation.Handler{Inline: true, Gap: func(string) { t.doubt() }})
+	}
+	return t, nil
+}
+
+func (t *trust) close() error {
+	t.unsubscribe()
+	return t.token.Close()
+}
+
+func (t *trust) doubt() { t.doubts.Add(1) }
+
+// holds reports whether cached results may be served.
+func (t *trust) holds() bool { return t.cleared.Load() == t.doubts.Load() && t.hearsRedis() }
+
+func (t *trust) hearsRedis() bool { return t.client.Local() || t.client.Bus().Live() }
+
+// refresh applies the invalidations that Redis has confirmed so far. Concurrent calls share a round trip.
+func (t *trust) refresh() {
+	if t.client.Local() {
+		return
+	}
+	if !t.hearsRedis() {
+		t.doubt()
+		return
+	}
+	_, _ = t.refreshes.Do(context.Background()) // it fails only after Close
+}
+
+func (t *trust) serveRefreshes(ctx context.Context) {
+	t.refreshes.Serve(ctx, func(ctx context.Context) (struct{}, error) {
+		if _, err := t.token.GetCached(cache.Consistent(ctx), tokenName); err != nil {
+			t.doubt()
+		}
+		return struct{}{}, nil
+	})
+}
+
+// monitor raises doubts about Redis and the feed, and clears all doubts, until ctx is done.
+func (t *trust) monitor(ctx context.Context) {
+	for {
+		err := t.examine(ctx)
+		if err != nil {
+			t.doubt()
+		}
+		if ctx.Err() != nil {
+			return
+		}
+		t.record(err)
+		pause := monitorInterval
+		if t.lastingProblem() != nil {
+			pause = outageInterval
+		}
+		retry.Sleep(ctx.Done(), pause)
+	}
+}
+
+var (
+	errNoRedis    = errors.New("Redis is unavailable")
+	errFeedBehind = errors.New("the feed is down or behind, or is read by an instance with other declarations")
+	errRecovering = errors.New("other instances may be repeating their invalidations")
+	errNoToken    = errors.New("Redis is not storing entries, or other instances cannot wait for the feed")
+)
+
+// examine returns why cached results may not be served, or clears the doubts.
+func (t *trust) examine(ctx context.Context) error {
+	if err := t.knownOutage(); err != nil {
+		return err
+	}
+	if _, err := t.token.Get(ctx, tokenName); err != nil {
+		return err
+	}
+	doubts := t.doubts.Load()
+	if doubts == t.cleared.Load() {
+		return nil
+	}
+
+	switch {
+	case t.waits:
+		if err := t.awaitFeed(ctx); err != nil {
+			return err
+		}
+	case t.justReconnected():
+		return errRecovering
+	}
+	if _, err := t.token.Get(cache.Consistent(ctx), tokenName); err != nil {
+		return err
+	}
+	if t.doubts.Load() != doubts {
+		return errNoToken
+	}
+	t.cleared.Store(doubts)
+	return nil
+}
+
+func (t *trust) knownOutage() error {
+	switch {
+	case !t.hearsRedis():
+		return errNoRedis
+	case t.feed != nil && !t.feed.Stats().Current:
+		return errFeedBehind
+	}
+	return nil
+}
+
+func (t *trust) justReconnected() bool {
+	health := t.client.Bus().Health()
+	return health.Gaps[invalidation.CauseSubscribed] > 1 && time.Since(health.Since) < redeliveryTime
+}
+
+func (t *trust) awaitFeed(ctx context.Context) error {
+	bounded, cancel := context.WithTimeout(ctx, maxWait)
+	defer cancel()
+	err := t.feed.Sync(bounded)
+	if ctx.Err() == nil {
+		t.stalled.Store(err != nil)
+	}
+	return err
+}
+
+// record logs the start and end of an outage, given the result of examine.
+func (t *trust) record(err error) {
+	log := t.client.Config().Logger
+	if err == nil {
+		if _, logged := t.outage.Recover(); logged {
+			log.Info("nearside: wrapped functions are cached again")
+		}
+		t.problem.Store(nil)
+		return
+	}
+	first := t.outage.Fail()
+	if first {
+		log.Warn("nearside: wrapped functions are not cached until this is resolved; see Client.Check", "error", err)
+	}
+	if first || t.problem.Load() != nil {
+		t.problem.Store(&err)
+	}
+}
+
+func (t *trust) lastingProblem() error {
+	if err := t.problem.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// Start waits this long. Without Redis, it only gives the feed time to check its setup.
+const (
+	startTimeout        = 10 * time.Second
+	startTimeoutOffline = 2 * time.Second
+)
+
+// awaitFirst waits until caching begins, or an outage prevents that. It returns the error from failed.
+func (t *trust) awaitFirst(ctx context.Context, failed <-chan error) error {
+	began := time.Now()
+	for !t.holds() && !t.startIsOverdue(time.Since(began)) {
+		select {
+		case err := <-failed:
+			return err
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(monitorInterval / 10):
+		}
+	}
+	return nil
+}
+
+func (t *trust) startIsOverdue(waited time.Duration) bool {
+	if t.feed != nil {
+		if problem := t.feed.Stats().Problem; problem != nil && !errors.Is(problem, feed.ErrSetup) {
+			return true
+		}
+	}
+	if !t.hearsRedis() {
+		return waited > startTimeoutOffline
+	}
+	return waited > startTimeout
+}

@@ -1,0 +1,237 @@
+package tablestest
+
+import (
+	"context"
+	"database/sql"
+	"flag"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/cache/cachetest"
+	"github.com/go-nearside/nearside/cache/tables"
+	"github.com/go-nearside/nearside/internal/dev/feedtest"
+	"github.com/go-nearside/nearside/internal/dev/redistest"
+	"github.com/go-nearside/nearside/invalidation/feed"
+)
+
+var (
+	seedFlag   = flag.Uint64("tables.seed", 0, "the seed of the comparison of wrapped functions; 0 picks one")
+	writesFlag = flag.Int("tables.writes", 40, "the writes after each fault in that comparison")
+)
+
+// fleet is a service with several instances.
+type fleet struct {
+	t         *testing.T
+	db        *sql.DB
+	redis     *redistest.Server
+	newFeed   func() *feed.Feed
+	random    *rand.Rand
+	instances [3]*instance
+	history   []string
+}
+
+type instance struct {
+	set      *tables.Set
+	feed     *feed.Feed
+	wrapped  *store
+	original *store
+	stop     func()
+}
+
+// Compare makes random writes through random instances. After each, the wrapped functions of every instance must return what
+// the originals do. Meanwhile other goroutines read, Redis restarts, the feed's reader exits and the declarations change. db
+// must have the Schema, and log the old rows.
+func Compare(t *testing.T, db *sql.DB, newFeed func() *feed.Feed) {
+	seed := *seedFlag
+	if seed == 0 {
+		seed = rand.Uint64()
+	}
+	t.Logf("-tables.seed %d", seed)
+	f := &fleet{t: t, db: db, redis: redistest.Start(t, "--appendonly", "yes"), newFeed: newFeed, random: rand.New(rand.NewPCG(seed, 0))}
+	for i := range f.instances {
+		f.instances[i] = f.start(1)
+	}
+	f.settle()
+
+	events := []func(){f.restartRedis, f.emptyRedis, f.replaceReader, func() { f.rollOut(2) }, f.replaceReader, func() { f.rollOut(1) }}
+	f.random.Shuffle(len(events), func(i, j int) { events[i], events[j] = events[j], events[i] })
+	for _, event := range events {
+		event()
+		f.exercise(*writesFlag)
+		f.settle()
+	}
+}
+
+func (f *fleet) note(format string, args ...any) {
+	f.history = append(f.history, time.Now().Format("04:05.000 ")+fmt.Sprintf(format, args...))
+}
+
+func (f *fleet) start(release int) *instance {
+	config := cache.Config{ReadBudget: time.Second, WriteBudget: time.Second, Logger: slog.New(slog.DiscardHandler)}
+	set, err := tables.Open("redis://"+f.redis.Addr(), config)
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	in := &instance{set: set, feed: f.newFeed(), wrapped: newStore(f.db, release), original: newStore(f.db, release)}
+	in.wrapped.wrap(set)
+
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	in.stop = sync.OnceFunc(func() {
+		cancel()
+		running.Wait()
+		_ = set.Close() // it fails while Redis is down
+	})
+	f.t.Cleanup(in.stop)
+	running.Go(func() { // the instance serves requests while it starts
+		if err := set.Start(ctx, in.feed); err != nil && ctx.Err() == nil {
+			f.t.Error(err)
+		}
+	})
+	running.Go(func() { // these loads race with the writes
+		for ctx.Err() == nil {
+			in.wrapped.readAll(ctx)
+			time.Sleep(5 * time.Millisecond)
+		}
+	})
+	return in
+}
+
+func (in *instance) serve(method string, handle func(context.Context)) {
+	handler := http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { handle(r.Context()) })
+	in.set.Middleware(handler).ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(method, "/", nil))
+}
+
+func (in *instance) hits() (n uint64) {
+	for _, c := range in.set.Client().Caches() {
+		n += c.Stats().LocalHits
+	}
+	return n
+}
+
+// settle waits until every instance is caching, so that the comparison is not one of the database with itself.
+func (f *fleet) settle() {
+	f.note("settle")
+	f.exercise(3 * users)
+	for _, in := range f.instances {
+		before := in.hits()
+		feedtest.Eventually(f.t, "the instance serves cached results", func() bool { return in.hits() > before+100 })
+	}
+	f.exercise(*writesFlag)
+	for _, in := range f.instances {
+		cachetest.Verify(f.t, in.set.Client())
+	}
+}
+
+func (f *fleet) restartRedis() {
+	f.note("Redis stops")
+	f.redis.Kill(f.t)
+	f.exercise(5)
+	f.redis.StartAgain(f.t)
+	f.note("Redis is back")
+}
+
+func (f *fleet) emptyRedis() {
+	f.note("Redis restarts without data")
+	f.redis.RestartEmpty(f.t)
+}
+
+func (f *fleet) replaceReader() {
+	for i, in := range f.instances {
+		if in.feed.Stats().Active {
+			f.replace(i, in.wrapped.release)
+			return
+		}
+	}
+}
+
+func (f *fleet) rollOut(release int) {
+	for _, i := range f.random.Perm(len(f.instances)) {
+		f.replace(i, release)
+		f.exercise(*writesFlag / 2)
+	}
+}
+
+func (f *fleet) replace(i, release int) {
+	f.note("instance %d restarts with release %d", i, release)
+	f.instances[i].stop()
+	f.instances[i] = f.start(release)
+	feedtest.Eventually(f.t, "the set has started", func() bool { // before that, a writer would not wait for the feed
+		stats := f.instances[i].feed.Stats()
+		return stats.Active || stats.Lag > 0 || stats.CaughtUp || stats.Problem != nil
+	})
+}
+
+// exercise makes writes, and compares all results after each.
+func (f *fleet) exercise(writes int) {
+	for range writes {
+		at := f.random.IntN(len(f.instances))
+		writer := f.instances[at]
+		statement := f.randomWrite()
+		writer.serve(http.MethodPost, func(ctx context.Context) {
+			_, err := f.db.ExecContext(ctx, statement) // many violate a constraint
+			f.note("instance %d: %s (failed: %t)", at, statement, err != nil)
+		})
+		for _, i := range f.random.Perm(len(f.instances)) {
+			f.compare(i, writer)
+		}
+	}
+}
+
+func (f *fleet) compare(i int, writer *instance) {
+	in := f.instances[i]
+	if in.wrapped.release != writer.wrapped.release { // a writer waits only for its own declarations
+		_ = in.set.Sync(f.t.Context())
+	}
+	var got []string
+	in.serve(http.MethodGet, func(ctx context.Context) { got = in.wrapped.readAll(ctx) })
+	want := in.original.readAll(f.t.Context())
+	if slices.Equal(got, want) {
+		return
+	}
+	for n := range want {
+		if got[n] != want[n] {
+			f.t.Errorf("instance %d:\n got %s\nwant %s", i, got[n], want[n])
+		}
+	}
+	for _, line := range f.history[max(0, len(f.history)-30):] {
+		f.t.Log(line)
+	}
+	f.t.FailNow()
+}
+
+func (f *fleet) randomWrite() string {
+	n := f.random.IntN
+	choices := []string{
+		fmt.Sprintf("INSERT INTO users (id, email) VALUES (%d, 'u%d@example.com')", n(users), n(users)),
+		fmt.Sprintf("INSERT INTO users (id, email) VALUES (%d, 'u%[1]d@example.com')", n(users)),
+		fmt.Sprintf("UPDATE users SET name = NULLIF('n%d', 'n0') WHERE id = %d", n(3), n(users)),
+		fmt.Sprintf("UPDATE users SET email = 'u%d@example.com' WHERE id = %d", n(users), n(users)),
+		"UPDATE users SET seen = seen + 1",
+		fmt.Sprintf("INSERT INTO items VALUES (%d, 't%d')", n(items), n(100)),
+		fmt.Sprintf("UPDATE items SET title = 't%d' WHERE id = %d", n(100), n(items)),
+		fmt.Sprintf("INSERT INTO orders VALUES (%d, %d, %d, %d, NULL)", n(orders), n(users), n(items), n(9)),
+		fmt.Sprintf("INSERT INTO orders VALUES (%d, %d, %d, %d, 'new')", n(orders), n(users), n(items), n(9)),
+		fmt.Sprintf("UPDATE orders SET total = %d WHERE id = %d", n(9), n(orders)),
+		fmt.Sprintf("UPDATE orders SET note = 'n%d' WHERE item_id = %d", n(100), n(items)),
+		fmt.Sprintf("UPDATE orders SET user_id = NULLIF(%d, %d) WHERE id = %d", n(users+1), users, n(orders)),
+		fmt.Sprintf("UPDATE orders SET id = %d, item_id = %d WHERE id = %d", n(orders), n(items), n(orders)),
+	}
+	rare := []string{
+		fmt.Sprintf("DELETE FROM users WHERE id = %d", n(users)),
+		fmt.Sprintf("DELETE FROM items WHERE id = %d", n(items)),
+		fmt.Sprintf("DELETE FROM orders WHERE id = %d", n(orders)),
+	}
+	if n(10) == 0 {
+		choices = rare
+	}
+	return choices[n(len(choices))]
+}

@@ -1,0 +1,127 @@
+// Package tablestest compares wrapped functions with their originals on a real database, for the tests of pgfeed and
+// mysqlfeed.
+package tablestest
+
+import (
+	"context"
+	"database/sql"
+	"fmt"
+	"strings"
+
+	"github.com/go-nearside/nearside/cache/tables"
+)
+
+// Schema creates the tables, in SQL that both databases accept.
+var Schema = []string{
+	`CREATE TABLE users (id BIGINT PRIMARY KEY, email VARCHAR(100) NOT NULL UNIQUE, name VARCHAR(100), seen BIGINT NOT NULL DEFAULT 0)`,
+	`CREATE TABLE items (id BIGINT PRIMARY KEY, title VARCHAR(100) NOT NULL)`,
+	`CREATE TABLE orders (id BIGINT PRIMARY KEY, user_id BIGINT, item_id BIGINT NOT NULL, total BIGINT NOT NULL, note VARCHAR(100),
+		FOREIGN KEY (user_id) REFERENCES users (id) ON DELETE CASCADE)`,
+}
+
+type user struct {
+	ID    int64
+	Email string
+	Name  sql.NullString
+}
+
+type order struct {
+	ID, Item, Total int64
+	Title, Note     sql.NullString
+}
+
+// store is a data layer. Its second release also reads the notes of orders, and so needs a wider rule.
+type store struct {
+	db      *sql.DB
+	release int
+
+	userByEmail func(context.Context, string) (*user, error)
+	userByID    func(int64) (user, error)
+	orders      func(context.Context, int64, int64) ([]order, error)
+	revenue     func() (int64, error)
+}
+
+func newStore(db *sql.DB, release int) *store {
+	s := &store{db: db, release: release}
+	s.userByEmail = s.queryUserByEmail
+	s.userByID = s.queryUserByID
+	s.orders = s.queryOrders
+	s.revenue = s.queryRevenue
+	return s
+}
+
+func (s *store) wrap(set *tables.Set) {
+	orders := tables.Key("orders", "user_id").Arg(2).Columns("id", "item_id", "total")
+	if s.release > 1 {
+		orders = orders.Columns("note")
+	}
+	s.userByEmail = tables.Wrap(set, "by email", s.userByEmail, tables.Result("users", "id", func(u *user) int64 { return u.ID }).Ignore("seen"))
+	s.userByID = tables.Wrap(set, "by id", s.userByID, tables.Key("users", "id").Ignore("seen"), tables.Shared())
+	s.orders = tables.Wrap(set, "orders", s.orders, orders, tables.Each("items", "id", func(o order) int64 { return o.Item }), tables.Shared())
+	s.revenue = tables.Wrap(set, "revenue", s.revenue, tables.Table("orders").Columns("total"))
+}
+
+func (s *store) queryUserByEmail(ctx context.Context, email string) (*user, error) {
+	u := new(user)
+	err := s.db.QueryRowContext(ctx, fmt.Sprintf("SELECT id, email, name FROM users WHERE email = '%s'", email)).Scan(&u.ID, &u.Email, &u.Name)
+	if err == sql.ErrNoRows {
+		return nil, nil
+	}
+	return u, err
+}
+
+func (s *store) queryUserByID(id int64) (u user, err error) {
+	err = s.db.QueryRow(fmt.Sprint("SELECT id, email, name FROM users WHERE id = ", id)).Scan(&u.ID, &u.Email, &u.Name)
+	return u, err
+}
+
+func (s *store) queryOrders(ctx context.Context, least, userID int64) (all []order, err error) {
+	query := fmt.Sprintf(`SELECT o.id, o.item_id, o.total, i.title, o.note FROM orders o LEFT JOIN items i ON i.id = o.item_id
+		WHERE o.user_id = %d AND o.total >= %d ORDER BY o.id`, userID, least)
+	if s.release == 1 {
+		query = strings.Replace(query, "o.note", "NULL", 1)
+	}
+	rows, err := s.db.QueryContext(ctx, query)
+	if err != nil {
+		return nil, err
+	}
+	defer rows.Close()
+	for rows.Next() {
+		var o order
+		if err := rows.Scan(&o.ID, &o.Item, &o.Total, &o.Title, &o.Note); err != nil {
+			return nil, err
+		}
+		all = append(all, o)
+	}
+	return all, rows.Err()
+}
+
+func (s *store) queryRevenue() (sum int64, err error) {
+	err = s.db.QueryRow("SELECT COALESCE(SUM(total), 0) FROM orders").Scan(&sum)
+	return sum, err
+}
+
+// The rows have few distinct keys, so that most writes concern cached results.
+const (
+	users  = 4
+	items  = 3
+	orders = 8
+)
+
+// readAll calls every function with every key, and describes the results.
+func (s *store) readAll(ctx context.Context) (results []string) {
+	record := func(call string, value any, err error) {
+		results = append(results, fmt.Sprintf("%s = %+v, %v", call, value, err))
+	}
+	for id := range int64(users) {
+		byEmail, err := s.userByEmail(ctx, fmt.Sprintf("u%d@example.com", id))
+		record(fmt.Sprint("user by email ", id), byEmail, err)
+		byID, err := s.userByID(id)
+		record(fmt.Sprint("user ", id), byID, err)
+		list, err := s.orders(ctx, 2, id)
+		record(fmt.Sprint("orders of ", id), list, err)
+	}
+	sum, err := s.revenue()
+	record("revenue", sum, err)
+	return results
+}

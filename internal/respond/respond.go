@@ -1,0 +1,45 @@
+// Package respond helps middleware that must act before a response reaches the client.
+package respond
+
+import (
+	"bufio"
+	"net"
+	"net/http"
+)
+
+// Writer implements the optional methods of an http.ResponseWriter. Embed it, and override Write and WriteHeader as needed.
+type Writer struct {
+	http.ResponseWriter
+	Owner interface {
+		// BeforeSend is called before each Flush and Hijack.
+		BeforeSend()
+	}
+}
+
+// FlushError is for http.ResponseController.
+func (w *Writer) FlushError() error {
+	w.Owner.BeforeSend()
+	return http.NewResponseController(w.ResponseWriter).Flush()
+}
+
+// Unwrap is for http.ResponseController.
+func (w *Writer) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+// The remaining methods are for frameworks that use type assertions instead of http.ResponseController.
+
+// Flush implements http.Flusher.
+func (w *Writer) Flush() { _ = w.FlushError() }
+
+// Hijack implements http.Hijacker.
+func (w *Writer) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	w.Owner.BeforeSend()
+	return http.NewResponseController(w.ResponseWriter).Hijack()
+}
+
+// CloseNotify implements http.CloseNotifier.
+func (w *Writer) CloseNotify() <-chan bool {
+	if notifier, ok := w.ResponseWriter.(interface{ CloseNotify() <-chan bool }); ok {
+		return notifier.CloseNotify()
+	}
+	return nil
+}
