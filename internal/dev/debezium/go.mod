@@ -8,7 +8,7 @@ replace (
 )
 
 require (
-	github.com/go-nearside/nearside v0.0.0-20261231215456-9a750b422de5
+	github.com/go-nearside/nearside v0.0.0-20270101001703-14af22deec43
 	github.com/go-nearside/nearside/invalidation/kafkafeed v0.0.0-00010101000000-000000000000
 	github.com/go-sql-driver/mysql v1.9.0
 	github.com/twmb/franz-go v1.22.0
