@@ -37,7 +37,7 @@ func (o Options) wrap(next http.Handler) http.Handler {
 		}
 		out.sent = out.session.Until()
 		defer out.addToken()
-		next.ServeHTTP(out, r.WithContext(ctx))
+		respond.ServeWith(ctx, next, out, r)
 	})
 }
 

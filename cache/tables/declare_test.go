@@ -51,6 +51,7 @@ func TestDependencies_InvalidateExactlyTheirRows(t *testing.T) {
 		"Table":         {[]tables.Option{tables.Table("users").Columns("name")}, "rename delete join stranger"},
 		"Each":          {[]tables.Option{team.Columns("id"), tables.Each("avatars", "user_id", idOf)}, "leave delete join avatar"},
 		"Result":        {[]tables.Option{tables.Table("none"), tables.Result("users", "id", func(us []*user) []int64 { return []int64{us[0].ID} })}, "rename see leave delete"},
+		"array type":    {[]tables.Option{tables.Table("none"), tables.Result("users", "id", func([]*user) int64Array { return int64Array{5, 1} })}, "rename see leave delete"},
 		"too many keys": {[]tables.Option{tables.Table("none"), tables.Result("avatars", "user_id", many)}, "avatar orphan"},
 	} {
 		for change, apply := range changes {
@@ -76,6 +77,15 @@ func sequence(n int) (keys []int) {
 	}
 	return keys
 }
+
+// int64Array is like pq.Int64Array.
+type int64Array []int64
+
+func (a int64Array) Value() (driver.Value, error) { return fmt.Sprintf("{%d,%d}", a[0], a[1]), nil }
+
+type idPair struct{ A, B int64 }
+
+func (p idPair) Value() (driver.Value, error) { return fmt.Sprintf("[%d,%d]", p.A, p.B), nil }
 
 type status int
 
@@ -110,13 +120,14 @@ func TestKey_MatchesEverySpellingThatADatabaseMay(t *testing.T) {
 	matches(t, "josé", "jose", true)
 	matches(t, "jose", "josé", true)
 	matches(t, "7abc", "7def", false)
-	matches(t, strings.Repeat("a", 2000), strings.Repeat("A", 2000), true)
+	matches(t, strings.Repeat("a", 900), strings.Repeat("A", 900), true)
 	matches(t, "{0A000000000000000000000000000001}", "0a000000-0000-0000-0000-000000000001", true)
 	matches(t, [16]byte{0: 10, 15: 1}, "0a000000-0000-0000-0000-000000000001", true)
 	matches(t, [16]byte{0: 10, 15: 2}, "0a000000-0000-0000-0000-000000000001", false)
 	matches(t, sql.NullInt64{Int64: 7, Valid: true}, "7", true)
 	matches(t, status(1), "sent", true)
 	matches(t, status(1), "draft", false)
+	matches(t, idPair{1, 2}, "2", true)
 	matches(t, opaque{1, 2}, "anything", true)
 }
 

@@ -22,14 +22,8 @@ import (
 
 // load is the loader of a function's cache.
 func (f *function) load(ctx context.Context, key call) (entry deepcopy.Source, _ error) {
-	var in []reflect.Value
-	if f.hasContext {
-		in = append(in, reflect.ValueOf(ctx))
-	}
-	for _, argument := range key.arguments[:len(f.arguments)] {
-		in = append(in, reflect.ValueOf(argument))
-	}
-	out := f.original.Call(in)
+	var out []reflect.Value
+	directly(ctx, func(ctx context.Context) { out = f.original.Call(f.inputs(ctx, key)) })
 	result := out[0].Interface()
 	err, _ := out[1].Interface().(error)
 
@@ -50,6 +44,16 @@ func (f *function) load(ctx context.Context, key call) (entry deepcopy.Source, _
 		err = cache.ErrNotFound
 	}
 	return entry, err
+}
+
+func (f *function) inputs(ctx context.Context, key call) (in []reflect.Value) {
+	if f.hasContext {
+		in = append(in, reflect.ValueOf(ctx))
+	}
+	for _, argument := range key.arguments[:len(f.arguments)] {
+		in = append(in, reflect.ValueOf(argument))
+	}
+	return in
 }
 
 func isNil(v any) bool {
@@ -82,7 +86,7 @@ func (f *function) newEntry(key call, result any) (entry deepcopy.Source) {
 }
 
 func (f *function) copyIfCacheable(key call, result any) deepcopy.Source {
-	if !f.identifiesRows(key, result) {
+	if len(key.append(nil)) > maxArgumentBytes || !f.identifiesRows(key, result) {
 		return deepcopy.Source{}
 	}
 	entry, err := deepcopy.New(result)
@@ -154,11 +158,22 @@ func (f *function) ttlOfEntry(_ call, entry deepcopy.Source) time.Duration {
 	return f.ttl
 }
 
-// entryOverhead estimates the size of an entry's key, its tags and its place in the local tier.
-const entryOverhead = 512
+const (
+	// entryOverhead estimates the size of an entry's arguments and its place in the local tier.
+	entryOverhead = 512
+	// maxArgumentBytes keeps that estimate reasonable, because Hooks.Cost does not get the key.
+	maxArgumentBytes = 1024
+	tagBytes         = 8
+)
 
-func costOfEntry(entry deepcopy.Source) int64 {
-	return entryOverhead + local.Retained(reflect.ValueOf(&entry.Value).Elem())
+func (f *function) costOfEntry(entry deepcopy.Source) int64 {
+	tags := 0
+	for _, d := range f.dependencies {
+		if !d.coversInserts() {
+			tags += len(d.keysOf(call{}, entry.Value).texts)
+		}
+	}
+	return entryOverhead + tagBytes*int64(min(tags, cache.MaxTags)) + local.Retained(reflect.ValueOf(&entry.Value).Elem())
 }
 
 // equalEntries compares two results, except in the fields that are named like an ignored column.

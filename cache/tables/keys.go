@@ -50,11 +50,15 @@ func (k *keys) add(v reflect.Value) {
 	case v.Kind() == reflect.Pointer:
 		k.add(v.Elem())
 	case v.Kind() == reflect.Slice && !isBytes(v.Type()):
-		for i := range v.Len() {
-			k.add(v.Index(i))
-		}
+		k.addElements(v)
 	default:
 		k.addPlain(v)
+	}
+}
+
+func (k *keys) addElements(v reflect.Value) {
+	for i := range v.Len() {
+		k.add(v.Index(i))
 	}
 }
 
@@ -62,8 +66,12 @@ func (k *keys) addValuer(v reflect.Value) {
 	pointer := reflect.New(v.Type())
 	pointer.Elem().Set(v)
 	value, err := pointer.Interface().(driver.Valuer).Value()
+	text, _ := value.(string)
+	listsKeys := strings.HasPrefix(text, "{") || strings.HasPrefix(text, "[") // as pq.Int64Array does
 	switch {
-	case err != nil:
+	case listsKeys && v.Kind() == reflect.Slice && !isBytes(v.Type()):
+		k.addElements(v)
+	case err != nil, listsKeys:
 		k.unknown = true
 	case value == nil:
 		k.null = true

@@ -10,10 +10,12 @@ import (
 // Middleware lets each client read its own writes on every instance, without cookies. Put it outside all handlers and
 // middleware that call wrapped functions or write.
 //
-// Each request begins with one round trip to Redis, which concurrent requests share. If its method is not GET, HEAD or
-// OPTIONS, wrapped functions that get its context read the database, and the response is held back until the handler has
-// returned and [Set.Sync] has finished. A response that is flushed or exceeds 64 KiB waits at that point too, but the client
-// may then receive all of it before the handler's later writes are visible.
+// Each request begins with one round trip to Redis, which concurrent requests share.
+//
+// If its method is not GET, HEAD or OPTIONS, the wrapped functions that are called in its goroutine or with its context read
+// the database. Its response is held back until the handler has returned and [Set.Sync] has finished. A response that is
+// flushed or exceeds 64 KiB waits at that point too, but the client may then receive all of it before the handler's later
+// writes are visible.
 func (s *Set) Middleware(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		t := s.trust.Load()
@@ -30,16 +32,13 @@ func (s *Set) Middleware(next http.Handler) http.Handler {
 		held := &heldResponse{trust: t}
 		held.Writer = respond.Writer{ResponseWriter: w, Owner: held}
 		defer held.finish() // also after a panic, which may follow a write
-		next.ServeHTTP(held, r.WithContext(context.WithValue(r.Context(), unsafeRequest{}, true)))
+		directly(r.Context(), func(ctx context.Context) { respond.ServeWith(ctx, next, held, r) })
 	})
 }
 
 func isSafe(method string) bool {
 	return method == http.MethodGet || method == http.MethodHead || method == http.MethodOptions
 }
-
-// unsafeRequest is the context key that marks a request with an unsafe method.
-type unsafeRequest struct{}
 
 const maxHeld = 64 << 10
 

@@ -15,6 +15,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/cache/session"
 	"github.com/go-nearside/nearside/cache/tables"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/invalidation"
@@ -26,12 +27,39 @@ func TestMiddleware_UnsafeMethodsReadTheDatabaseAndWaitForTheFeed(t *testing.T) 
 		in := w.instance()
 		w.caches(in)
 		for method, want := range map[string]int64{"GET": 0, "HEAD": 0, "OPTIONS": 0, "POST": 1, "PUT": 1, "PATCH": 1, "DELETE": 1, "MOVE": 1} {
-			ends := w.log.Ends.Load()
-			queries := w.counting(func() {
-				in.serve(method, func(_ http.ResponseWriter, r *http.Request) { _, _ = in.byID(r.Context(), 1) })
-			})
-			if waits := w.log.Ends.Load() - ends; queries != want || waits != want {
-				t.Errorf("%s: %d queries and %d waits", method, queries, waits)
+			for how, call := range map[string]func(context.Context){
+				"with the context":     func(ctx context.Context) { _, _ = in.byID(ctx, 1) },
+				"without it":           func(context.Context) { _, _ = in.byID(context.Background(), 1) },
+				"far below":            func(context.Context) { below(1000, func() { _, _ = in.byID(context.Background(), 1) }) },
+				"in another goroutine": func(ctx context.Context) { go in.byID(ctx, 1) },
+			} {
+				ends := w.log.Ends.Load()
+				queries := w.counting(func() { in.serve(method, func(_ http.ResponseWriter, r *http.Request) { call(r.Context()) }) })
+				if waits := w.log.Ends.Load() - ends; queries != want || waits != want {
+					t.Errorf("%s %s: %d queries and %d waits", method, how, queries, waits)
+				}
+			}
+		}
+	})
+}
+
+func below(frames int, f func()) {
+	if frames == 0 {
+		f()
+		return
+	}
+	below(frames-1, f)
+}
+
+func TestMiddleware_LetsTheServerRemoveUploadedFiles(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		parse := http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { must(t, r.ParseMultipartForm(1<<20)) })
+		for _, handler := range []http.Handler{w.instance().Middleware(parse), session.Middleware(parse)} {
+			r := httptest.NewRequest("POST", "/", strings.NewReader("--end--\r\n"))
+			r.Header.Set("Content-Type", "multipart/form-data; boundary=end")
+			handler.ServeHTTP(httptest.NewRecorder(), r)
+			if r.MultipartForm == nil {
+				t.Error("the server's request lacks the form")
 			}
 		}
 	})
@@ -68,7 +96,9 @@ func TestMiddleware_SendsNothingBeforeTheWritesAreVisible(t *testing.T) {
 				w.log.Freeze(true)
 				time.AfterFunc(300*time.Millisecond, func() { w.log.Freeze(false) })
 				response := watchedResponse{httptest.NewRecorder(), func() {
-					if got := other.name(); got != "eve" {
+					next := make(chan string)
+					go func() { next <- other.name() }() // in the handler's goroutine, it would read the database
+					if got := <-next; got != "eve" {
 						t.Errorf("the next request gets %q", got)
 					}
 				}}
@@ -95,6 +125,10 @@ func TestSync_MakesAllInstancesCallThroughIfTheFeedDoesNotAnswer(t *testing.T) {
 		second := a.post(func() { w.rename("fay") })
 		if got := b.name(); got != "fay" || first != time.Second || second != 0 {
 			t.Errorf("got %q after waits of %v and %v", got, first, second)
+		}
+
+		if time.Sleep(2 * time.Second); b.name() != "fay" {
+			t.Error("caching has resumed without the feed")
 		}
 
 		w.log.Freeze(false)

@@ -118,12 +118,15 @@ func TestOutage_WithoutAFeedWaitsForRepeatedInvalidations(t *testing.T) {
 		for !reader.Client().Bus().Live() {
 			time.Sleep(time.Millisecond)
 		}
-		time.AfterFunc(3*time.Second, func() { writer.Changed(t.Context(), "users", "id", 1) })
-		for range 100 {
-			if got := reader.name(); got != "eve" {
-				t.Fatalf("got %q", got)
+		for began := time.Now(); time.Since(began) < 3*time.Second; time.Sleep(50 * time.Millisecond) {
+			if w.caches(reader) {
+				t.Fatalf("caching has resumed after %v", time.Since(began))
 			}
-			time.Sleep(50 * time.Millisecond)
+		}
+		writer.Changed(t.Context(), "users", "id", 1)
+		time.Sleep(2 * time.Second)
+		if got := reader.name(); got != "eve" {
+			t.Errorf("got %q", got)
 		}
 		if !w.caches(reader) {
 			t.Error("caching has not resumed")

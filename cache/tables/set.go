@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net/url"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -36,7 +35,7 @@ type Set struct {
 	rules     map[string][]*rule // by table; guarded by mu
 	errs      []error            // of invalid calls of Wrap; guarded by mu
 	warned    map[string]bool    // guarded by mu
-	stop      context.CancelFunc // ends work; guarded by mu
+	stop      func()             // ends work; guarded by mu
 	closers   []func() error     // in the order of their creation; guarded by mu
 }
 
@@ -46,8 +45,8 @@ const defaultLocalBytes = 256 << 20
 // Open returns a set with its own connections to the Redis at a URL such as "redis://localhost:6379". It does not wait for
 // Redis. Config.LocalBytes defaults to 256 MiB.
 //
-// An empty URL turns caching off: declarations are still checked, but [Wrap] returns the original function, and
-// [Set.Start] does not run the feed.
+// An empty URL turns caching off: [Wrap] returns the original function, and [Set.Start] does not run the feed. It still
+// reports invalid calls of Wrap, but not unknown tables and columns.
 func Open(redisURL string, config cache.Config) (*Set, error) {
 	config.LocalBytes = cmp.Or(config.LocalBytes, defaultLocalBytes)
 	client, closers, err := openClient(redisURL, config)
@@ -72,11 +71,9 @@ func openClient(redisURL string, config cache.Config) (_ *cache.Client, closers 
 	}
 
 	options, err := redis.ParseURL(redisURL)
-	if _, quotesURL := errors.AsType[*url.Error](err); quotesURL { // it may contain a password
-		err = errors.New("malformed")
-	}
-	if err != nil {
-		return nil, nil, option.Refuse("the Redis URL", fmt.Sprintf("invalid (%v)", err), "must look like redis://host:6379, or be empty to turn caching off")
+	if err != nil { // its text may quote a part of the password
+		return nil, nil, option.Refuse("the Redis URL", "invalid", "must be valid for redis.ParseURL, such as redis://user:password@host:6379/0 with special characters "+
+			"percent-encoded, or empty to turn caching off")
 	}
 	rdb := redis.NewClient(options)
 	client, err := cache.Open(rdb, config)
@@ -117,9 +114,12 @@ func (s *Set) Client() *cache.Client { return s.client }
 // after your migrations. It waits until caching has begun, which takes about two seconds and at most ten. An outage of
 // Redis or the database is not an error: caching begins when it ends.
 func (s *Set) Start(ctx context.Context, f *feed.Feed) error {
-	t, failed, err := s.launch(f)
-	if err == nil && t != nil {
-		err = t.awaitFirst(ctx, failed)
+	t, err := s.launch(f)
+	switch {
+	case t != nil:
+		err = t.awaitFirst(ctx)
+	case err == nil:
+		s.log.Info("nearside: wrapped functions are not cached, because the Redis URL is empty; drop the feed's replication slot if there is one")
 	}
 	if err != nil {
 		return fmt.Errorf("tables: start: %w", err)
@@ -127,53 +127,56 @@ func (s *Set) Start(ctx context.Context, f *feed.Feed) error {
 	return nil
 }
 
-// launch starts the goroutines, unless caching is off. failed receives the error with which the feed ends.
-func (s *Set) launch(f *feed.Feed) (t *trust, failed <-chan error, err error) {
+// launch starts the goroutines, unless caching is off.
+func (s *Set) launch(f *feed.Feed) (t *trust, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
 	case s.closed:
-		return nil, nil, cache.ErrClosed
+		return nil, cache.ErrClosed
 	case s.started:
-		return nil, nil, errors.New("already started")
+		return nil, errors.New("already started")
 	case len(s.errs) > 0:
-		return nil, nil, errors.Join(s.errs...)
+		return nil, errors.Join(s.errs...)
+	case f != nil && f.Stats().Current: // otherwise Run fails before anything is cached
+		return nil, errors.New("the feed is already running; let Start run it")
 	case s.off:
 		s.started = true
-		return nil, nil, nil
+		return nil, nil
 	}
 	t, err = newTrust(s.client, f)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	s.started = true
 	s.closers = append(s.closers, t.close)
 
 	ctx, stop := context.WithCancel(context.Background())
-	s.stop = stop
+	s.stop = func() {
+		t.end(cache.ErrClosed)
+		stop()
+	}
 	if f != nil {
-		failed = s.runFeedLocked(ctx, f)
+		s.runFeedLocked(ctx, t)
 	}
 	s.work.Go(func() { t.serveRefreshes(ctx) })
 	s.work.Go(func() { t.monitor(ctx) })
 	s.trust.Store(t)
-	return t, failed, nil
+	return t, nil
 }
 
-func (s *Set) runFeedLocked(ctx context.Context, f *feed.Feed) <-chan error {
+func (s *Set) runFeedLocked(ctx context.Context, t *trust) {
 	for _, rules := range s.rules {
 		for _, r := range rules {
-			feed.TagsWith(f, r.table, s.client, r.tagsOfRow, r.options())
+			feed.TagsWith(t.feed, r.table, s.client, r.tagsOfRow, r.options())
 		}
 	}
-	failed := make(chan error, 1)
 	s.work.Go(func() {
-		if err := f.Run(ctx); err != nil {
+		if err := t.feed.Run(ctx); err != nil {
 			s.log.Error("nearside: the feed has stopped, so wrapped functions call the originals; fix the cause and restart", "error", err)
-			failed <- err
+			t.end(err)
 		}
 	})
-	return failed
 }
 
 // Close stops the feed and frees the cached values. Wrapped functions then call the originals.

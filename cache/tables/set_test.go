@@ -30,7 +30,7 @@ func TestOpen_EmptyURLTurnsCachingOff(t *testing.T) {
 }
 
 func TestOpen_RefusesBadInputWithoutQuotingAPassword(t *testing.T) {
-	for _, url := range []string{"localhost:6379", "redis://u:secret@host:port", "redis://u:secret@host/x", "redis://u:secret@host?nope=1", " "} {
+	for _, url := range []string{"localhost:6379", "redis://:12/secret@host", "redis://:12?secret@host", "redis://u:secret@host:port", "redis://u:secret@host/x", "redis://u:secret@host?nope=1", " "} {
 		_, err := tables.Open(url, cache.Config{})
 		if _, ok := errors.AsType[*cache.ConfigError](err); !ok || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%q: %v", url, err)
@@ -102,6 +102,29 @@ func TestSet_RefusesCallsInTheWrongOrder(t *testing.T) {
 		must(t, in.Close())
 		if err := in.Start(t.Context(), nil); !errors.Is(err, cache.ErrClosed) {
 			t.Errorf("after Close: %v", err)
+		}
+	})
+}
+
+// The feed was current, but had none of the set's rules.
+func TestStart_DoesNotTrustAFeedThatItCannotRun(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		running := w.start(w.declare(cache.Config{}).Set)
+		in := w.declare(cache.Config{})
+		err := in.Start(t.Context(), running)
+		if time.Sleep(time.Second); err == nil || w.caches(in) {
+			t.Errorf("got %v", err)
+		}
+	})
+}
+
+func TestStart_EndsWhenTheSetIsClosed(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.redis.Down()
+		in := w.declare(cache.Config{})
+		time.AfterFunc(time.Second, func() { in.Close() })
+		if err := in.Start(t.Context(), nil); !errors.Is(err, cache.ErrClosed) {
+			t.Errorf("got %v", err)
 		}
 	})
 }

@@ -35,8 +35,9 @@ type trust struct {
 	unsubscribe func()
 
 	doubts  atomic.Uint64
-	cleared atomic.Uint64 // the value of doubts before the last successful wait
-	stalled atomic.Bool   // the last wait for the feed has failed
+	cleared atomic.Uint64         // the value of doubts before the last successful wait
+	ended   atomic.Pointer[error] // why it can never hold again, or nil
+	stalled atomic.Bool           // the last wait for the feed has failed
 
 	outage  outage.Tracker
 	problem atomic.Pointer[error] // of an outage that has been logged, or nil
@@ -88,6 +89,12 @@ func (t *trust) close() error {
 }
 
 func (t *trust) doubt() { t.doubts.Add(1) }
+
+// end records that the feed or the set has stopped.
+func (t *trust) end(err error) {
+	t.ended.CompareAndSwap(nil, &err)
+	t.doubt()
+}
 
 // holds reports whether cached results may be served.
 func (t *trust) holds() bool { return t.cleared.Load() == t.doubts.Load() && t.hearsRedis() }
@@ -173,7 +180,9 @@ func (t *trust) examine(ctx context.Context) error {
 }
 
 func (t *trust) knownOutage() error {
-	switch {
+	switch ended := t.ended.Load(); {
+	case ended != nil:
+		return *ended
 	case !t.hearsRedis():
 		return errNoRedis
 	case t.feed != nil && !t.feed.Stats().Current:
@@ -229,16 +238,15 @@ const (
 	startTimeoutOffline = 2 * time.Second
 )
 
-// awaitFirst waits until caching begins, or an outage prevents that. It returns the error from failed.
-func (t *trust) awaitFirst(ctx context.Context, failed <-chan error) error {
+// awaitFirst waits until caching begins, or an outage prevents that. It returns the error of end.
+func (t *trust) awaitFirst(ctx context.Context) error {
 	began := time.Now()
 	for !t.holds() && !t.startIsOverdue(time.Since(began)) {
-		select {
-		case err := <-failed:
-			return err
-		case <-ctx.Done():
+		if ended := t.ended.Load(); ended != nil {
+			return *ended
+		}
+		if !retry.Sleep(ctx.Done(), monitorInterval/10) {
 			return ctx.Err()
-		case <-time.After(monitorInterval / 10):
 		}
 	}
 	return nil

@@ -22,8 +22,8 @@ import (
 // returns a value and an error. The value may have any fields, except functions, channels, locks and errors.
 //
 // The wrapped function adds one error, cache.ErrOverloaded, when more calls reach the database than cache.Config.MaxLoads
-// allows. It calls fn directly under cache.Bypass and cache.InTx, and with the context of a request that has an unsafe
-// method; see [Set.Middleware]. Other code that reads a row in order to save it again should call fn itself.
+// allows. It calls fn directly under cache.Bypass and cache.InTx, within another wrapped function, and within a request that
+// has an unsafe method; see [Set.Middleware]. Other code that reads a row in order to save it again should call fn itself.
 //
 // If the arguments are invalid, Wrap returns fn, and [Set.Start] returns the error.
 func Wrap[F any](s *Set, name string, fn F, options ...Option) F {
@@ -106,7 +106,7 @@ func (s *Set) addLocked(name string, original reflect.Value, options []Option) (
 }
 
 func (f *function) openCache() (err error) {
-	hooks := cache.Hooks[call, deepcopy.Source]{Tags: f.tagsOfEntry, TTLFor: f.ttlOfEntry, Cost: costOfEntry, Equal: f.equalEntries}
+	hooks := cache.Hooks[call, deepcopy.Source]{Tags: f.tagsOfEntry, TTLFor: f.ttlOfEntry, Cost: f.costOfEntry, Equal: f.equalEntries}
 	var shape string
 	if f.shared {
 		hooks.Codec, shape, err = f.sharedFormat()
@@ -129,7 +129,7 @@ func (f *function) invoke(in []reflect.Value) []reflect.Value {
 		arguments = in[1:]
 	}
 	t := f.set.trust.Load()
-	if t == nil || ctx == nil || ctx.Value(unsafeRequest{}) != nil {
+	if t == nil || ctx == nil || isDirect(ctx) {
 		return f.original.Call(in)
 	}
 	var key call

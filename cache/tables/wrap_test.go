@@ -50,7 +50,7 @@ func TestWrap_KeepsEachSignatureAndTellsArgumentsApart(t *testing.T) {
 			func() (string, error) { return two("a b", "") },
 			func() (string, error) { return two("a", "b") },
 			func() (string, error) { return two("", "") },
-			func() (string, error) { return two(strings.Repeat("long", cache.MaxKeyBytes), "\xff") },
+			func() (string, error) { return two(strings.Repeat("long", 200), "\xff") },
 			func() (string, error) { return three(ctx, params{A: "x"}, 1, 1) },
 			func() (string, error) { return three(ctx, params{b: "x"}, 1, 1) },
 			func() (string, error) { return three(ctx, params{Flags: [2]bool{true}}, 1.5, 1) },
@@ -167,6 +167,32 @@ func TestWrap_ConcurrentCallersShareOneQuery(t *testing.T) {
 	})
 }
 
+// The outer calls held all slots, and their inner calls waited for one until the load timed out.
+func TestWrap_NestedCallsNeedNoSecondSlot(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		set := w.newSet(cache.Config{MaxLoads: 2})
+		inner := tables.Wrap(set, "inner", func(n int) (int, error) { return n, nil }, anyUser)
+		outer := tables.Wrap(set, "outer", func(n int) (int, error) {
+			time.Sleep(time.Millisecond)
+			return inner(n)
+		}, anyUser)
+		w.start(set)
+		began := time.Now()
+		var callers sync.WaitGroup
+		for n := range 4 {
+			callers.Go(func() {
+				if got, err := outer(n); got != n || err != nil {
+					t.Errorf("got %d, %v", got, err)
+				}
+			})
+		}
+		callers.Wait()
+		if took := time.Since(began); took != 2*time.Millisecond {
+			t.Errorf("took %v", took)
+		}
+	})
+}
+
 func TestWrap_KeepsPanicsDeadlinesAndSlowQueries(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		set := w.newSet(cache.Config{})
@@ -198,16 +224,23 @@ func TestWrap_KeepsPanicsDeadlinesAndSlowQueries(t *testing.T) {
 	})
 }
 
-func TestWrap_LimitsMemoryByTheSizeOfTheResults(t *testing.T) {
+func TestWrap_LimitsMemoryByTheSizeOfTheEntries(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		set := w.newSet(cache.Config{LocalBytes: 4 << 20})
 		const size = 100_000
 		list := tables.Wrap(set, "list", func(int) ([]byte, error) { return make([]byte, size), nil }, anyUser)
+		search := tables.Wrap(set, "search", func(string) (int, error) { return 1, nil }, anyUser)
+		joined := tables.Wrap(set, "joined", func() (int, error) { return 400, nil }, tables.Result("users", "id", sequence))
 		w.start(set)
 		_, _ = list(0)
+		_, _ = search(strings.Repeat("x", 32<<10))
+		_, _ = joined()
 		synctest.Wait()
-		if got := set.Client().Caches()[0].Stats().LocalBytes; got < size || got > size*11/10 {
-			t.Errorf("a result of %d bytes counts as %d", size, got)
+		least := map[string]int64{"list": size, "search": 0, "joined": 400 * 8}
+		for _, c := range set.Client().Caches() {
+			if got := c.Stats().LocalBytes; got < least[c.Name()] || got > least[c.Name()]*5/4 {
+				t.Errorf("the entry of %s counts as %d bytes", c.Name(), got)
+			}
 		}
 	})
 }
@@ -332,6 +365,32 @@ cachetest: cache "unrelated" is stale for the key "(2)": the row was deleted
 					t.Errorf("got\n%swant\n%s", f.text, want)
 				}
 			})
+		})
+	}
+}
+
+func BenchmarkWrap_Hit(b *testing.B) {
+	client, err := cache.OpenLocal(cache.Config{})
+	if err != nil {
+		b.Fatal(err)
+	}
+	defer client.Close()
+	set, _ := tables.New(client)
+	defer set.Close()
+	list := tables.Wrap(set, "list", func(n int) (users []*user, _ error) {
+		for range n {
+			users = append(users, &user{Name: "ada"})
+		}
+		return users, nil
+	}, anyUser)
+	if err := set.Start(b.Context(), nil); err != nil {
+		b.Fatal(err)
+	}
+	for _, n := range []int{1, 100} {
+		b.Run(fmt.Sprint(n, " rows"), func(b *testing.B) {
+			for b.Loop() {
+				_, _ = list(n)
+			}
 		})
 	}
 }

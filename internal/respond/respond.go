@@ -3,9 +3,18 @@ package respond
 
 import (
 	"bufio"
+	"context"
 	"net"
 	"net/http"
 )
+
+// ServeWith calls a handler with another context. The server removes the temporary files of a form only if it finds them
+// in its own request.
+func ServeWith(ctx context.Context, next http.Handler, w http.ResponseWriter, r *http.Request) {
+	inner := r.WithContext(ctx)
+	defer func() { r.MultipartForm = inner.MultipartForm }()
+	next.ServeHTTP(w, inner)
+}
 
 // Writer implements the optional methods of an http.ResponseWriter. Embed it, and override Write and WriteHeader as needed.
 type Writer struct {

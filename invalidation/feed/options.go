@@ -27,7 +27,7 @@ type Options struct {
 	Ignore []string
 
 	// Keys lists the columns that the rule's function compares with keys. Each must be an integer, text, a UUID or an
-	// enum, because the text of other types differs between the source and Go.
+	// enum of PostgreSQL, because the text of other types differs between the source and Go.
 	//
 	// Default: none are checked.
 	Keys []string
@@ -130,7 +130,7 @@ func (s *Sink) CheckColumns(table string, columns []Column, ignoreCase bool) (wi
 			case columns[i].Omitted && !slices.Contains(o.Ignore, name):
 				problems = append(problems, fmt.Sprintf("the column %s of %s is generated, and is not logged: name the columns that it is computed from", name, table))
 			case !columns[i].Key && slices.Contains(o.Keys, name):
-				problems = append(problems, fmt.Sprintf("the column %s of %s has the type %s: a key must be an integer, text, a UUID or an enum", name, table, columns[i].Type))
+				problems = append(problems, fmt.Sprintf("the column %s of %s has the type %s: a key must be an integer, text, a UUID or an enum of PostgreSQL", name, table, columns[i].Type))
 			}
 		}
 		for _, name := range slices.Concat(o.Keys, o.watched(sent)) {

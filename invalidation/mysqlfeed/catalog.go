@@ -162,8 +162,8 @@ var (
 	foreignKeyLine = regexp.MustCompile(`(?m)^  CONSTRAINT ` + quoted + ` FOREIGN KEY ` + quotedList + ` REFERENCES (?:(` + quoted + `)\.)?(` + quoted + `) ` + quotedList + `(.*)`)
 	typedColumn    = regexp.MustCompile(`(?m)^  (` + quoted + `) (?:decimal\S+ unsigned )?(uuid|inet4|inet6|zerofill)\b`)
 	columnLine     = regexp.MustCompile(`(?m)^  (` + quoted + `) (\w+(?:\([\d,]+\))?)`)
-	keyType        = regexp.MustCompile(`^((tiny|small|medium|big)?int|(var)?char|(tiny|medium|long)?text|enum|uuid)\b|^decimal\(\d+,0\)`)
-	harmlessPart   = regexp.MustCompile(` AUTO_INCREMENT=\d+|,\n  (?:\w+ )?KEY ` + quoted + `.*[^,\n]`) // and secondary indexes
+	keyType        = regexp.MustCompile(`^((tiny|small|medium|big)?int|(var)?char|(tiny|medium|long)?text|uuid)\b|^decimal\(\d+,0\)`) // an enum also equals its number
+	harmlessPart   = regexp.MustCompile(` AUTO_INCREMENT=\d+|,\n  (?:\w+ )?KEY ` + quoted + `.*[^,\n]`)                               // and secondary indexes
 	optionsLine    = regexp.MustCompile(`(?m)^\).*? ENGINE=(\w+).*`)
 )
 

@@ -80,13 +80,14 @@ func TestOptions_AreCheckedAgainstTheDefinitions(t *testing.T) {
 		`has no column "prize"`:     {Columns: []string{"prize"}},
 		"has the type binary(16)":   {Keys: []string{"raw"}},
 		"has the type decimal(9,2)": {Keys: []string{"price"}},
+		"has the type enum":         {Keys: []string{"e"}},
 		"has the type datetime":     {Keys: []string{"at"}},
 	} {
 		if err := withOptions(options).Run(t.Context()); !errors.Is(err, feed.ErrSetup) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: got %v, want %q", options, err, want)
 		}
 	}
-	f := withOptions(feed.Options{Keys: []string{"ID", "n", "a b", "e"}})
+	f := withOptions(feed.Options{Keys: []string{"ID", "n", "a b"}})
 	feedtest.Run(t, f)
 	synced(t, f)
 }

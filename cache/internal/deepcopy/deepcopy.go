@@ -14,10 +14,22 @@ import (
 )
 
 var (
-	allocator = clone.FromHeap()
+	allocator = clone.NewAllocator(nil, &clone.AllocatorMethods{MakeSlice: makeSlice})
 	cloner    = clone.MakeCloner(allocator)
 	checked   sync.Map // reflect.Type to the result of Check
 )
+
+// makeSlice drops the spare capacity, which is most of the array if many slices are parts of one. For scalar elements,
+// go-clone addresses all of it.
+func makeSlice(_ unsafe.Pointer, t reflect.Type, length, capacity int) reflect.Value {
+	if !clone.IsScalar(t.Elem().Kind()) {
+		capacity = length
+	}
+	return reflect.MakeSlice(t, length, capacity)
+}
+
+// maxSpareBytes limits the capacity that each copy allocates needlessly, beyond as much as it uses.
+const maxSpareBytes = 1 << 20
 
 // Source is a private value that is safe to copy, also concurrently. The zero Source holds nil.
 type Source struct {
@@ -38,6 +50,9 @@ func Adopt(v any) (Source, error) {
 	w := walker{seen: map[reference]bool{}}
 	if err := w.walkDynamic(reflect.ValueOf(v)); err != nil {
 		return Source{}, err
+	}
+	if w.spare > maxSpareBytes+w.used {
+		return Source{}, fmt.Errorf("its slices have %d bytes of spare capacity, which slices.Clip would remove", w.spare)
 	}
 	return Source{Value: v, aliased: w.aliased}, nil
 }
@@ -124,6 +139,8 @@ func obstacle(t reflect.Type) string {
 type walker struct {
 	seen    map[reference]bool
 	aliased bool
+
+	used, spare int // bytes in the slices of scalars
 }
 
 type reference struct {
@@ -158,6 +175,9 @@ func (w *walker) walk(v reflect.Value) (err error) {
 			err = w.walk(v.Field(i))
 		}
 	case reflect.Slice, reflect.Array:
+		if v.Kind() == reflect.Slice {
+			w.countCapacity(v)
+		}
 		visits := mayRefer(v.Type().Elem()) && (v.Kind() == reflect.Array || w.enter(v))
 		for i := 0; visits && i < v.Len() && err == nil; i++ {
 			err = w.walk(v.Index(i))
@@ -169,6 +189,13 @@ func (w *walker) walk(v reflect.Value) (err error) {
 		}
 	}
 	return err
+}
+
+func (w *walker) countCapacity(list reflect.Value) {
+	if element := list.Type().Elem(); clone.IsScalar(element.Kind()) {
+		w.used += list.Len() * int(element.Size())
+		w.spare += (list.Cap() - list.Len()) * int(element.Size())
+	}
 }
 
 func mayRefer(t reflect.Type) bool {

@@ -99,3 +99,20 @@ func TestNew_RefusesWhatWouldChange(t *testing.T) {
 		}
 	}
 }
+
+// Each part of one array has the rest of it as its capacity, so copying that takes quadratic memory.
+func TestCopy_DoesNotMultiplySpareCapacity(t *testing.T) {
+	records := make([]record, 1000)
+	if c := copyOf(t, [][]record{records[:1], records[1:2]}); cap(c[0]) != 1 {
+		t.Errorf("the capacity is %d", cap(c[0]))
+	}
+	numbers := make([]int64, 1000)
+	var parts [][]int64
+	for i := range numbers {
+		parts = append(parts, numbers[i:i+1])
+	}
+	if _, err := deepcopy.New(parts); err == nil {
+		t.Error("the parts were copied with their capacity")
+	}
+	copyOf(t, make([]byte, 2<<20, 4<<20)) // as append leaves it
+}
