@@ -41,18 +41,28 @@ func verify(client *cache.Client) (compared int, problems []string) {
 // VerifyRequests returns a handler that runs [Verify] after each request, and passes each problem to fail along with the
 // request's method and path. Pass t.Errorf, or log.Fatalf in a server that the tests start as a separate process.
 //
-// It serves one request at a time, so that it names the right one. It is therefore unsuitable for handlers that wait for
-// other requests.
+// If requests overlap, it names the others too, because any of them may have made the write.
 func VerifyRequests(client *cache.Client, fail func(format string, args ...any), next http.Handler) http.Handler {
-	var mu sync.Mutex
+	var (
+		verifying sync.Mutex // so that each entry is reported once
+		running   sync.Map   // the requests that have yet to be verified, to their names
+	)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		mu.Lock()
-		defer mu.Unlock()
-		request := r.Method + " " + r.URL.Path
+		names := r.Method + " " + r.URL.Path
+		running.Store(r, names)
+		defer running.Delete(r)
 		next.ServeHTTP(w, r)
+
+		verifying.Lock()
 		_, problems := verify(client)
+		for other, name := range running.Range {
+			if other != r {
+				names += " or " + name.(string)
+			}
+		}
+		verifying.Unlock()
 		for _, problem := range problems {
-			fail("cachetest: after %s: %s", request, problem)
+			fail("cachetest: after %s: %s", names, problem)
 		}
 	})
 }

@@ -136,3 +136,23 @@ func TestVerifyRequests_NamesTheRequest(t *testing.T) {
 		}
 	})
 }
+
+// A handler may call its own server, or keep a WebSocket open.
+func TestVerifyRequests_LetsRequestsOverlap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		client := cachetest.NewRedis(t).Open(cache.Config{})
+		_, rows := newProducts(t, client, cache.Policy{TTL: time.Hour})
+		f := &failures{TB: t}
+		var handler http.Handler
+		handler = cachetest.VerifyRequests(client, f.Errorf, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.Method == http.MethodDelete {
+				rows.Delete(3)
+				handler.ServeHTTP(w, httptest.NewRequest("GET", "/inner", nil))
+			}
+		}))
+		handler.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("DELETE", "/outer", nil))
+		if !strings.HasPrefix(f.text, "cachetest: after GET /inner or DELETE /outer: ") || strings.Count(f.text, "\n") != 1 {
+			t.Errorf("got %q", f.text)
+		}
+	})
+}
