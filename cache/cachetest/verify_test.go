@@ -13,6 +13,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/cachetest"
+	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
 type product struct {
@@ -155,4 +156,19 @@ func TestVerifyRequests_LetsRequestsOverlap(t *testing.T) {
 			t.Errorf("got %q", f.text)
 		}
 	})
+}
+
+func TestVerify_FindsTheKeysOnEveryNodeOfACluster(t *testing.T) {
+	redistest.Slow(t)
+	client, err := cache.Open(redistest.StartCluster(t).Client(t), cache.Config{ReadBudget: time.Minute, WriteBudget: time.Minute})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	products, _ := newProducts(t, client, cache.Policy{TTL: time.Hour, NegativeTTL: time.Hour, LocalTTL: cache.Off})
+	const keys = 30
+	for key := range keys {
+		_, _ = products.Get(t.Context(), key)
+	}
+	redistest.Eventually(t, "all keys are compared", func() bool { return cachetest.Verify(t, client) == keys })
 }

@@ -179,7 +179,8 @@ func (s *Set) runFeedLocked(ctx context.Context, t *trust) {
 	})
 }
 
-// Close stops the feed and frees the cached values. Wrapped functions then call the originals.
+// Close stops the feed and frees the cached values. Wrapped functions then call the originals. Shut the HTTP server down
+// first, because later writes do not wait for the feed.
 func (s *Set) Close() error {
 	s.mu.Lock()
 	s.closed = true

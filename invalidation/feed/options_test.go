@@ -38,7 +38,7 @@ func TestUpdate_ConcernsOnlyRulesWhoseColumnsMayHaveChanged(t *testing.T) {
 		"other than the ignored one": {feed.Options{Ignore: []string{"seen"}}, complete, "name", tagOfID, false},
 		"unlisted key":               {feed.Options{Columns: []string{"name"}}, complete, "id", tagOfID, false},
 		"ignored key":                {feed.Options{Ignore: []string{"id"}}, complete, "id", tagOfID, false},
-		"misspelled column":          {feed.Options{Columns: []string{"nmae"}}, complete, "seen", tagOfID, false},
+		"unknown column":             {feed.Options{Columns: []string{"title"}}, complete, "seen", tagOfID, false},
 		"other case":                 {feed.Options{Ignore: []string{"SEEN"}}, complete.IgnoreCase(), "seen", tagOfID, true},
 		"omitted column":             {feed.Options{Ignore: []string{"seen"}}, complete.Complete("body"), "seen", tagOfID, false},
 		"row that may lack columns":  {feed.Options{Ignore: []string{"seen"}}, feed.NewRow(columns, nil), "seen", tagOfID, false},
