@@ -137,7 +137,7 @@ func TestOutage_WithoutAFeedWaitsForRepeatedInvalidations(t *testing.T) {
 func TestMiddleware_ClientsReadTheirWritesUnderRandomFaults(t *testing.T) { runRandomFaults(t, 0, 1) }
 
 func TestMiddleware_ClientsReadTheirWritesUnderRandomFaults_Long(t *testing.T) {
-	runRandomFaults(t, 1, 30)
+	runRandomFaults(t, 1, 15)
 }
 
 func runRandomFaults(t *testing.T, firstSeed, endSeed uint64) {

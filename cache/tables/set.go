@@ -112,7 +112,7 @@ func (s *Set) Client() *cache.Client { return s.client }
 //
 // It returns the errors of all calls of [Wrap], and those of the feed's setup, such as an unknown table or column. Call it
 // after your migrations. It waits until caching has begun, which takes about two seconds and at most ten. An outage of
-// Redis or the database is not an error: caching begins when it ends.
+// Redis or the database is not an error: caching begins when it ends. ctx limits only the wait.
 func (s *Set) Start(ctx context.Context, f *feed.Feed) error {
 	t, err := s.launch(f)
 	switch {

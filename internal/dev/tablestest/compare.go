@@ -3,6 +3,7 @@ package tablestest
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"flag"
 	"fmt"
 	"log/slog"
@@ -91,11 +92,11 @@ func (f *fleet) start(release int) *instance {
 		_ = set.Close() // it fails while Redis is down
 	})
 	f.t.Cleanup(in.stop)
-	running.Go(func() { // the instance serves requests while it starts
-		if err := set.Start(ctx, in.feed); err != nil && ctx.Err() == nil {
-			f.t.Error(err)
-		}
-	})
+	noWait, expire := context.WithCancel(ctx) // the instance serves requests while it catches up
+	expire()
+	if err := set.Start(noWait, in.feed); err != nil && !errors.Is(err, context.Canceled) {
+		f.t.Fatal(err)
+	}
 	running.Go(func() { // these loads race with the writes
 		for ctx.Err() == nil {
 			in.wrapped.readAll(ctx)
@@ -164,10 +165,6 @@ func (f *fleet) replace(i, release int) {
 	f.note("instance %d restarts with release %d", i, release)
 	f.instances[i].stop()
 	f.instances[i] = f.start(release)
-	feedtest.Eventually(f.t, "the set has started", func() bool { // before that, a writer would not wait for the feed
-		stats := f.instances[i].feed.Stats()
-		return stats.Active || stats.Lag > 0 || stats.CaughtUp || stats.Problem != nil
-	})
 }
 
 // exercise makes writes, and compares all results after each.
