@@ -201,3 +201,19 @@ func TestSync_IsUnsupportedWithoutTheEndOfTheLog(t *testing.T) {
 		}
 	})
 }
+
+// An instance that had just started did not wait for Redis, so the next request could overtake its invalidation.
+func TestSync_WaitsForRedisWhileOnlyTheBusIsDown(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		in := w.instance()
+		w.redis.Mute()
+		synctest.Wait()
+		must(t, in.Sync(t.Context()))
+
+		w.redis.Down()
+		time.Sleep(5 * time.Second)
+		if err := in.Sync(t.Context()); !errors.Is(err, cache.ErrUnconfirmed) {
+			t.Errorf("without Redis: %v", err)
+		}
+	})
+}
