@@ -45,7 +45,7 @@ func TestOutage_CallsThroughAndRecovers(t *testing.T) {
 				}
 
 				outage.end(w)
-				for range 100 {
+				for range 140 {
 					time.Sleep(50 * time.Millisecond)
 					if a, b := instances[0].name(), instances[1].name(); a != "eve" || b != "eve" {
 						t.Fatalf("during the recovery: got %q and %q", a, b)

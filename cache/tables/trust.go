@@ -52,7 +52,7 @@ const (
 	outageInterval  = 500 * time.Millisecond // each attempt may cost a query
 	// maxWait bounds a wait for the feed.
 	maxWait = time.Second
-	// redeliveryTime is how long after an outage of Redis other processes may take to repeat their invalidations.
+	// redeliveryTime is how long after an outage of Redis other processes may take to reconnect and repeat their invalidations.
 	redeliveryTime = 3500 * time.Millisecond
 	// reportAfter is the age at which an outage is reported. It exceeds the time that a feed takes to start.
 	reportAfter = 5 * time.Second
@@ -144,7 +144,7 @@ func (t *trust) monitor(ctx context.Context) {
 var (
 	errNoRedis    = errors.New("Redis is unavailable")
 	errFeedBehind = errors.New("the feed is down or behind, or is read by an instance with other declarations")
-	errRecovering = errors.New("other instances may be repeating their invalidations")
+	errRecovering = errors.New("other instances may still be reconnecting to Redis")
 	errNoToken    = errors.New("Redis is not storing entries, or other instances cannot wait for the feed")
 )
 
@@ -161,13 +161,13 @@ func (t *trust) examine(ctx context.Context) error {
 		return nil
 	}
 
-	switch {
-	case t.waits:
+	if t.justReconnected() {
+		return errRecovering
+	}
+	if t.waits {
 		if err := t.awaitFeed(ctx); err != nil {
 			return err
 		}
-	case t.justReconnected():
-		return errRecovering
 	}
 	if _, err := t.token.Get(cache.Consistent(ctx), tokenName); err != nil {
 		return err

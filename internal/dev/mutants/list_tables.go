@@ -19,12 +19,12 @@ var tablesMutants = []mutant{
 	},
 	{
 		name:  "tables: caching resumes before the feed has caught up",
-		edits: []edit{{"cache/tables/trust.go", "case t.waits:", "case false:"}},
+		edits: []edit{{"cache/tables/trust.go", "if t.waits {", "if false {"}},
 		test:  "TestSync_MakesAllInstancesCallThroughIfTheFeedDoesNotAnswer", in: "./cache/tables",
 	},
 	{
 		name:  "tables: caching resumes before other writers have retried",
-		edits: []edit{{"cache/tables/trust.go", "case t.justReconnected():", "case false:"}},
+		edits: []edit{{"cache/tables/trust.go", "if t.justReconnected() {", "if false {"}},
 		test:  "TestOutage_WithoutAFeedWaitsForRepeatedInvalidations", in: "./cache/tables",
 	},
 	{
