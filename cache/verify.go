@@ -82,8 +82,8 @@ func (c *core) storedKeys(ctx context.Context) (all []base.Address, err error) {
 	scan := func(ctx context.Context, server redis.Cmdable) error {
 		const page = 1000
 		names := server.Scan(ctx, 0, globEscaper.Replace(c.Keys.Prefix)+"*", page).Iterator()
-		for names.Next(ctx) {
-			key, parsed := c.Keys.Decode(c.Keys.Encoded(names.Val()))
+		for name := range names.Vals(ctx) {
+			key, parsed := c.Keys.Decode(c.Keys.Encoded(name))
 			if !parsed {
 				continue
 			}

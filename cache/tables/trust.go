@@ -142,10 +142,10 @@ func (t *trust) monitor(ctx context.Context) {
 }
 
 var (
-	errNoRedis    = errors.New("Redis is unavailable")
+	errNoRedis    = errors.New("this process is not subscribed to Redis")
 	errFeedBehind = errors.New("the feed is down or behind, or is read by an instance with other declarations")
 	errRecovering = errors.New("other instances may still be reconnecting to Redis")
-	errNoToken    = errors.New("Redis is not storing entries, or other instances cannot wait for the feed")
+	errNoToken    = errors.New("other instances cannot wait for the feed, or Redis is not storing entries")
 )
 
 // examine returns why cached results may not be served, or clears the doubts.
