@@ -66,6 +66,7 @@ func TestOutage_AllowStaleKeepsServing(t *testing.T) {
 		in := w.instance(tables.AllowStale())
 		w.caches(in)
 		w.log.Fail(errors.New("no database"))
+		synctest.Wait() // until the reader has stopped
 		w.rename("eve")
 		time.Sleep(time.Minute)
 		if got := in.name(); got != "ada" {
