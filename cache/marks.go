@@ -30,6 +30,7 @@ func (c *Client) newMarks() *rollback.Watch {
 		Log:      c.rt.Log,
 		Interval: interval,
 		Keys:     func(ctx context.Context) []string { return c.redis.MarksKeys(ctx, c.config.Namespace) },
+		Overdue:  c.redis.OverdueRoute,
 		Send: func(ctx context.Context, command *transport.Command) error {
 			return c.redis.Write.DoAside(ctx, timeout, command)
 		},

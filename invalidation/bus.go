@@ -1,12 +1,9 @@
 package invalidation
 
 import (
-	"cmp"
 	"context"
-	_ "embed"
 	"errors"
 	"fmt"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -16,6 +13,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/internal/group"
+	"github.com/go-nearside/nearside/internal/merge"
 	"github.com/go-nearside/nearside/internal/option"
 	"github.com/go-nearside/nearside/internal/outage"
 	"github.com/go-nearside/nearside/internal/subscribe"
@@ -51,11 +49,16 @@ type Bus struct {
 	id           publisher
 	channel      string // shared by all buses
 	beatChannel  string // for this bus's heartbeats
+	mergeChannel string // carries nothing; its subscribers are the buses that can read merged messages
+	overdueRoute string // lets a heartbeat publish an overdue buffer
 	aclPattern   string // matches all channels; used in ACL advice
 	oneServer    bool   // the client is a *redis.Client
 	calls        *transport.Runner
 	loop         *subscribe.Loop
 	out          *outbox
+	pacer        *pacer
+	held         *heldMessages
+	handlers     handlers
 	work         group.Group
 	handlerGroup group.Group // the goroutines that run handlers
 	opened       time.Time
@@ -69,28 +72,25 @@ type Bus struct {
 	lastBeatSent  atomic.Int64 // the send time of the newest heartbeat received, in nanoseconds since opened
 	anonymous     atomic.Bool  // the server does not identify itself, so any reconnect may be a failover
 	warnedInfo    atomic.Bool
-	wrongDatabase atomic.Bool // the channel belongs to another database
+	mergeDenied   atomic.Bool // the ACL does not allow merged messages
+	warnedMerge   atomic.Bool
+	receivedCount atomic.Uint64 // Health.Received
+	wrongDatabase atomic.Bool   // the channel belongs to another database
 
 	mu               sync.Mutex
-	handlers         []*subscription // guarded by mu; in subscription order; copied on write
-	health           Health          // guarded by mu
-	server           string          // guarded by mu; the server that answered the last beat
-	outage           outage.Tracker  // ends when a heartbeat returns
-	subscribedBefore bool            // owned by the receiving goroutine
-	in               *inbox          // owned by the receiving goroutine
-	earlyCloses      int             // guarded by mu; consecutive subscriptions that ended before their first heartbeat
-	unreadable       string          // owned by the receiving goroutine; the gap cause for an unreadable message since the last heartbeat
+	health           Health         // guarded by mu
+	server           string         // guarded by mu; the server that answered the last beat
+	outage           outage.Tracker // ends when a heartbeat returns
+	subscribedBefore bool           // owned by the receiving goroutine
+	in               *inbox         // owned by the receiving goroutine
+	earlyCloses      int            // guarded by mu; consecutive subscriptions that ended before their first heartbeat
+	unreadable       string         // owned by the receiving goroutine; the gap cause for an unreadable message since the last heartbeat
 }
 
 // ErrClosed means that the bus is closed.
 var ErrClosed = errors.New("the bus is closed")
 
 var errNoBus = errors.New("invalidation: the bus is disabled")
-
-//go:embed beat.lua
-var beatLua string
-
-var beatScript = transport.NewScript("beat", beatLua).Repeatable()
 
 // Open starts a bus without waiting for Redis; see [Bus.Live]. It accepts any client except a Ring.
 // The caller remains responsible for closing the client.
@@ -101,11 +101,13 @@ func Open(rdb redis.UniversalClient, config Config) (*Bus, error) {
 	}
 	id := newPublisher()
 	number, verified := database(rdb)
-	// In a cluster the hash tag puts both channels on one node.
+	// In a cluster the hash tag puts all channels on one node.
 	namespace := strings.NewReplacer("%", "%25", ":", "%3A").Replace(config.Namespace)
 	channel := fmt.Sprintf("%s:b:{%[1]s:%d}", namespace, number)
 	b := &Bus{
 		config: config, id: id, channel: channel, beatChannel: channel + ":" + id.String(), aclPattern: namespace + ":b:*",
+		mergeChannel: channel + ":merging", overdueRoute: merge.Route(channel, merge.Buffer(channel, ""), merge.MaxWindow),
+		pacer: newPacer(config.Heartbeat), held: newHeldMessages(),
 		calls: transport.NewRunner(rdb, config.Budget),
 		out:   newOutbox(), in: newInbox(config.Heartbeat), opened: time.Now(), stop: make(chan struct{}), beatNow: make(chan struct{}, 1),
 		health: Health{Gaps: map[string]uint64{}, Since: time.Now()},
@@ -114,11 +116,12 @@ func Open(rdb redis.UniversalClient, config Config) (*Bus, error) {
 	b.oneServer = topology.SingleAddress
 	b.calls.Warm()
 	b.loop = subscribe.Start(rdb, subscribe.Config{
-		Channels: []string{b.channel, b.beatChannel}, Silence: config.Silence,
+		Channels: []string{b.channel, b.beatChannel, b.mergeChannel}, Silence: config.Silence,
 		Live: b.subscribed, Lost: b.lost, Message: b.received,
 	})
 	b.work.Go(func() { b.beat(number, verified) })
 	b.work.Go(b.announce)
+	b.work.Go(b.flushLoop)
 	if b.oneServer {
 		b.work.Go(func() { b.watchServer(topology) })
 	}
@@ -178,180 +181,15 @@ func (b *Bus) Close() error {
 	if first {
 		b.gap(CauseClosed)
 	}
-	for _, s := range b.subscribers() {
+	for _, s := range b.handlers.all() {
 		s.finish()
 	}
 	running := b.handlerGroup.Close(max(0, time.Until(deadline)))
-	for _, s := range b.subscribers() {
+	for _, s := range b.handlers.all() {
 		s.end()
 	}
 	if left+running > 0 {
 		return fmt.Errorf("invalidation: close: %d Redis calls and %d handlers are still running", left, running)
 	}
 	return nil
-}
-
-// Subscribe delivers the messages for a name to a handler until stop is called. stop does not wait for
-// a running handler. A closed bus delivers nothing.
-func (b *Bus) Subscribe(name string, handler Handler) (stop func()) {
-	name = strings.Clone(name)
-	s := &subscription{name: name, handler: handler, wake: make(chan struct{}, 1), ended: make(chan struct{})}
-	b.mu.Lock()
-	b.handlers = append(slices.Clip(b.handlers), s)
-	b.mu.Unlock()
-	if !handler.Inline {
-		b.handlerGroup.Go(func() {
-			s.run(func(value any, stack []byte) {
-				b.countGap(CausePanic)
-				b.config.Logger.Error("nearside: an invalidation handler panicked and will receive a gap", "name", name, "panic", value, "stack", string(stack))
-			})
-		})
-	}
-	return func() {
-		b.mu.Lock()
-		b.handlers = slices.DeleteFunc(slices.Clone(b.handlers), func(other *subscription) bool { return other == s })
-		b.mu.Unlock()
-		s.end()
-	}
-}
-
-// dispatch delivers an event to the matching subscriptions.
-func (b *Bus) dispatch(e event, to func(*subscription) bool) {
-	for _, s := range b.subscribers() {
-		if to(s) && !s.deliver(e) {
-			b.countGap(CauseSlow)
-		}
-	}
-}
-
-func (b *Bus) subscribers() []*subscription {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.handlers
-}
-
-// beat sends heartbeats. It has a dedicated goroutine, so that other messages cannot delay them.
-func (b *Bus) beat(database int, verified bool) {
-	ticker := time.NewTicker(b.config.Heartbeat)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ticker.C:
-		case <-b.beatNow:
-		case <-b.stop:
-			return
-		}
-		b.sendBeat()
-		verified = verified || b.checkDatabase(database)
-	}
-}
-
-// announce publishes the last sequence number once per heartbeat. It runs between two heartbeats, so that it does
-// not compete with them for a connection.
-func (b *Bus) announce() {
-	ticker := time.NewTicker(b.config.Heartbeat / 2)
-	defer ticker.Stop()
-	for first := true; ; first = false {
-		select {
-		case <-ticker.C:
-			if first {
-				ticker.Reset(b.config.Heartbeat)
-			}
-			b.sendAnnouncement(b.out.announce())
-		case <-b.stop:
-			b.announceLast()
-			return
-		}
-	}
-}
-
-// clusterTransit is how long the last announcement waits on a cluster. It may pass through another node than the
-// messages, and would cause a gap if it overtook one.
-const clusterTransit = 100 * time.Millisecond
-
-func (b *Bus) announceLast() {
-	last := b.out.announceAll()
-	if last.number != 0 && !b.oneServer {
-		time.Sleep(min(clusterTransit, b.config.Heartbeat))
-	}
-	b.sendAnnouncement(last)
-}
-
-// sendAnnouncement publishes the skipped sequence numbers and then the latest one. After a failure, the next
-// interval repeats them.
-func (b *Bus) sendAnnouncement(l announcement) {
-	if len(l.skipped) > 0 {
-		if _, err := b.send(b.channel, message{kind: skipMessage, from: b.id, numbers: l.skipped}); err != nil {
-			return
-		}
-	}
-	if l.number == 0 {
-		return
-	}
-	if _, err := b.send(b.channel, message{kind: lastMessage, from: b.id, number: l.number, first: l.first}); err == nil {
-		b.out.announced(l)
-	}
-}
-
-// sendBeat publishes a heartbeat over a command connection, and detects a server change from the reply.
-func (b *Bus) sendBeat() {
-	first := b.untested.Swap(false)
-	reply, err := b.send(b.beatChannel, message{kind: beatMessage, from: b.id, first: uint64(time.Since(b.opened))})
-	if err != nil {
-		b.problem(fmt.Errorf("invalidation: publish a heartbeat (eval, evalsha, publish, time): %w", err))
-		b.untested.CompareAndSwap(false, first)
-		return
-	}
-	if reply.server == "" {
-		return
-	}
-
-	b.mu.Lock()
-	changed := b.server != "" && b.server != reply.server
-	b.server = reply.server
-	b.mu.Unlock()
-	switch {
-	case changed:
-		b.leaveServer(errors.New("invalidation: the Redis server changed"))
-	case first && b.oneServer && !reply.delivered:
-		b.followSubscription()
-	}
-}
-
-// requestBeat makes the bus send a heartbeat now.
-func (b *Bus) requestBeat() {
-	select {
-	case b.beatNow <- struct{}{}:
-	default:
-	}
-}
-
-// beatReply is the result of beat.lua.
-type beatReply struct {
-	server    string // "anonymous" if the server does not identify itself, and "" if the reply is malformed
-	delivered bool   // the channel has a subscriber on that server
-}
-
-func (b *Bus) send(channel string, m message) (beatReply, error) {
-	ctx := context.Background()
-	c := beatScript.Command(ctx, channel, m.text())
-	sent := time.Now()
-	if err := b.calls.Do(ctx, c); err != nil {
-		return beatReply{}, err
-	}
-	reply, err := c.StringSlice()
-	if err != nil || len(reply) != 5 {
-		return beatReply{}, err
-	}
-	b.anonymous.Store(reply[0] == "")
-	if transport.Restricted(reply[3]) && !b.warnedInfo.Swap(true) {
-		b.config.Logger.Warn("nearside: " + transport.NoScriptInfo.String())
-	}
-	seconds, err1 := strconv.ParseInt(reply[1], 10, 64)
-	micros, err2 := strconv.ParseInt(reply[2], 10, 64)
-	if err1 == nil && err2 == nil && b.config.ServerTime != nil {
-		b.config.ServerTime(time.Unix(seconds, micros*1000), sent, time.Now())
-	}
-	// A server that stops identifying itself may be a new one.
-	return beatReply{server: cmp.Or(reply[0], "anonymous"), delivered: reply[4] != "0"}, nil
 }

@@ -23,7 +23,7 @@ const (
 // gap reports a gap to all handlers.
 func (b *Bus) gap(cause string) {
 	b.countGap(cause)
-	b.dispatch(event{kind: gapEvent, cause: cause}, func(*subscription) bool { return true })
+	b.dispatch(event{kind: gapEvent, cause: cause}, b.handlers.all())
 }
 
 func (b *Bus) countGap(cause string) {

@@ -1,6 +1,9 @@
 package invalidation
 
-import "time"
+import (
+	"maps"
+	"time"
+)
 
 // inbox tracks the sequence numbers received from other publishers. It is owned by the receiving goroutine.
 type inbox struct {
@@ -65,10 +68,22 @@ func (i *inbox) receive(from publisher, number uint64, now time.Time) bool {
 	switch {
 	case h.known && number == h.base+1:
 		h.base++
+		h.absorb()
 	case !h.known || number > h.base:
 		h.above[number] = struct{}{}
 	}
 	return true
+}
+
+// absorb moves the base past the numbers that arrived early, so that later ones need no map.
+func (h *sequence) absorb() {
+	for len(h.above) > 0 {
+		if _, ok := h.above[h.base+1]; !ok {
+			return
+		}
+		h.base++
+		delete(h.above, h.base)
+	}
 }
 
 // missing processes an announcement, and reports whether any number up to it was not received.
@@ -79,34 +94,25 @@ func (i *inbox) missing(m *message, now time.Time) bool {
 	}
 	if !h.known {
 		h.known = true
-		h.base = max(m.first, 1) - 1
+		h.skipTo(max(m.first, 1) - 1)
 		if now.Before(i.graceUntil) {
-			h.base = max(h.base, m.number)
-		}
-		for number := range h.above {
-			if number <= h.base {
-				delete(h.above, number)
-			}
+			h.skipTo(m.number)
 		}
 	}
 	if now.Before(i.joining) {
-		h.base = max(h.base, min(m.number, h.lowest-1)) // wraps around if none was received
+		h.skipTo(min(m.number, h.lowest-1)) // wraps around if none was received
 	}
-	missing := false
-	for ; h.base < m.number; h.base++ {
-		if _, ok := h.above[h.base+1]; !ok {
-			h.base = m.number
-			missing = true
-			break
-		}
-		delete(h.above, h.base+1)
-	}
+	h.absorb()
+	missing := h.base < m.number
 	if missing {
-		for number := range h.above {
-			if number <= h.base {
-				delete(h.above, number)
-			}
-		}
+		h.skipTo(m.number)
 	}
 	return missing
+}
+
+// skipTo raises the base to a number, whether or not all below it were received.
+func (h *sequence) skipTo(base uint64) {
+	h.base = max(h.base, base)
+	maps.DeleteFunc(h.above, func(number uint64, _ struct{}) bool { return number <= h.base })
+	h.absorb()
 }

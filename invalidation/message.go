@@ -29,6 +29,7 @@ func (p publisher) String() string { return hex.EncodeToString(p[:]) }
 //	      for keysMessage and allMessage, 0 or the detail of Handler.Detailed, which package cache writes in place
 //	29    skipMessage: sequence numbers, eight bytes each
 //	29    keysMessage, allMessage and wakeMessage: the name and the keys, each prefixed with a four-byte length
+//	29    mergedMessage: other messages, each prefixed with a four-byte length; package merge defines its bytes 5 to 28
 const (
 	messageMagic  = "\x9fNB"
 	messageFormat = '1'
@@ -37,12 +38,13 @@ const (
 
 // Message kinds.
 const (
-	keysMessage byte = 'k' // invalidates keys
-	allMessage  byte = 'a' // invalidates all keys under a name
-	wakeMessage byte = 'w' // wakes waiters for keys; unnumbered, so it may be lost
-	skipMessage byte = 'v' // sequence numbers that were never published
-	lastMessage byte = 'l' // announces the publisher's latest sequence number
-	beatMessage byte = 'b' // a heartbeat, on the sender's own channel
+	keysMessage   byte = 'k' // invalidates keys
+	allMessage    byte = 'a' // invalidates all keys under a name
+	wakeMessage   byte = 'w' // wakes waiters for keys; unnumbered, so it may be lost
+	skipMessage   byte = 'v' // sequence numbers that were never published
+	lastMessage   byte = 'l' // announces the publisher's latest sequence number
+	beatMessage   byte = 'b' // a heartbeat, on the sender's own channel
+	mergedMessage byte = 'm' // messages of any publishers, which Redis has collected
 )
 
 // maxMessageBytes bounds a message. Publish splits larger ones.
@@ -55,6 +57,7 @@ type message struct {
 	name          string
 	keys          []string
 	numbers       []uint64 // for skipMessage
+	merged        string   // for mergedMessage: its body
 }
 
 // text returns the encoded message.
@@ -121,6 +124,8 @@ func parseMessage(payload string) (message, error) {
 			m.numbers = append(m.numbers, binary.BigEndian.Uint64([]byte(rest[:8])))
 		}
 		return m, nil
+	case mergedMessage:
+		return message{kind: m.kind, merged: rest}, nil
 	case keysMessage, allMessage, wakeMessage:
 	default:
 		return message{}, errNewerMessage

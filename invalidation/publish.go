@@ -4,11 +4,13 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/go-nearside/nearside/internal/merge"
 	"github.com/go-nearside/nearside/internal/option"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// Publish notifies other processes that keys under a name have changed. Call it after the change.
+// Publish notifies other processes that keys under a name have changed. Call it after the change. In a
+// large and busy fleet, it returns once Redis holds the message; see "Merged messages" in the package comment.
 // After an error, the message may still have been delivered. Keys are split into messages of at most
 // 64 KiB, and a larger key is rejected.
 func (b *Bus) Publish(ctx context.Context, name string, keys ...string) error {
@@ -52,16 +54,21 @@ func (b *Bus) PublishAll(ctx context.Context, name string) error {
 }
 
 func (b *Bus) publish(ctx context.Context, name string, out Outgoing) error {
-	c := transport.NewCommand(ctx, "publish", out.Channel, out.Payload)
-	err := b.calls.Do(ctx, c)
+	out.route = b.routeFor("", 1)
+	err := b.run(ctx, b.commandVia(ctx, out.route, out.Payload))
 	out.Done()
-	if err == nil {
-		err = c.Err()
-	}
 	if err != nil {
 		return fmt.Errorf("invalidation: publish %s: %w", option.Quote(name), err)
 	}
 	return nil
+}
+
+// run sends a command, and returns the error of its round trip or its own.
+func (b *Bus) run(ctx context.Context, c *transport.Command) error {
+	if err := b.calls.Do(ctx, c); err != nil {
+		return err
+	}
+	return c.Err()
 }
 
 // Outgoing is a message that the caller publishes, typically in the script that makes the change.
@@ -69,7 +76,10 @@ func (b *Bus) publish(ctx context.Context, name string, out Outgoing) error {
 // Deprecated: only package cache needs it. Use [Bus.Publish].
 type Outgoing struct {
 	Channel, Payload string
-	done             func(skipped bool)
+
+	bus    *Bus // nil if the message has no sequence number
+	number uint64
+	route  route
 }
 
 // Prepare assigns a sequence number to a message. The caller must call Done or Void. Until then,
@@ -78,7 +88,7 @@ type Outgoing struct {
 // Deprecated: only package cache needs it. Use [Bus.Publish].
 func (b *Bus) Prepare(name string, keys ...string) Outgoing {
 	m := message{kind: keysMessage, from: b.id, number: b.out.next(), name: name, keys: keys}
-	return Outgoing{b.channel, m.text(), func(skipped bool) { b.out.done(m.number, skipped) }}
+	return Outgoing{Channel: b.channel, Payload: m.text(), bus: b, number: m.number}
 }
 
 // PrepareAll is like Prepare for a message to Handler.All.
@@ -86,7 +96,7 @@ func (b *Bus) Prepare(name string, keys ...string) Outgoing {
 // Deprecated: only package cache needs it. Use [Bus.PublishAll].
 func (b *Bus) PrepareAll(name string) Outgoing {
 	m := message{kind: allMessage, from: b.id, number: b.out.next(), name: name}
-	return Outgoing{b.channel, m.text(), func(skipped bool) { b.out.done(m.number, skipped) }}
+	return Outgoing{Channel: b.channel, Payload: m.text(), bus: b, number: m.number}
 }
 
 // PrepareWake returns a message for Handler.Wake. It has no sequence number, so publishing it is
@@ -98,16 +108,33 @@ func (b *Bus) PrepareWake(name string, keys ...string) Outgoing {
 	return Outgoing{Channel: b.channel, Payload: m.text()}
 }
 
+// Route is reserved for package cache. It returns the argument that its scripts take in place of Channel, which merges
+// the message with others if the fleet is large and busy. On a cluster, tag selects a slot on the node of the script, and
+// nodes is the number of primaries.
+func (o *Outgoing) Route(tag string, nodes int) string {
+	if o.bus != nil {
+		o.route = o.bus.routeFor(tag, max(1, nodes))
+	}
+	if o.route.buffer == "" {
+		return o.Channel
+	}
+	return merge.Route(o.Channel, o.route.buffer, o.route.window)
+}
+
 // Done marks the message as possibly published. If it was not, subscribers detect a gap.
 func (o Outgoing) Done() {
-	if o.done != nil {
-		o.done(false)
+	if o.bus == nil {
+		return
 	}
+	if o.route.window > 0 {
+		o.bus.held.add(o.number, o.route)
+	}
+	o.bus.out.done(o.number, false)
 }
 
 // Void marks the message as unpublished and unnecessary, so that subscribers skip its sequence number.
 func (o Outgoing) Void() {
-	if o.done != nil {
-		o.done(true)
+	if o.bus != nil {
+		o.bus.out.done(o.number, true)
 	}
 }

@@ -47,51 +47,82 @@ func (b *Bus) subscribed() {
 }
 
 func (b *Bus) received(channel, payload string) {
+	m, ok := b.parse(payload)
+	switch {
+	case !ok:
+	case m.kind == beatMessage:
+		if m.from == b.id && channel == b.beatChannel {
+			b.receivedBeat(b.opened.Add(time.Duration(m.first)))
+		}
+	case m.kind == wakeMessage: // including this bus's own, since the waiter may be in this process
+		b.dispatch(event{kind: m.kind, keys: m.keys}, b.handlers.named(m.name))
+	case m.kind == mergedMessage: // on the channel for heartbeats too, while Redis refuses writes
+		b.receivedMerged(m.merged, time.Now())
+	case channel == b.channel:
+		now := time.Now()
+		b.pacer.observe(1, now.Sub(b.opened))
+		b.apply(&m, now)
+	}
+}
+
+// parse decodes a message, or records that it is unreadable.
+func (b *Bus) parse(payload string) (m message, ok bool) {
 	m, err := parseMessage(payload)
 	switch {
+	case err == nil:
+		return m, true
 	case errors.Is(err, errNewerMessage):
 		b.unreadable = CauseNewer
-		return
 	case errors.Is(err, errBrokenMessage):
 		b.unreadable = CauseBroken
-		return
-	case err != nil:
+	default:
 		b.mu.Lock()
 		b.health.Malformed++
 		b.mu.Unlock()
-		return
-	case m.kind == wakeMessage: // including this bus's own, since the waiter may be in this process
-		b.dispatch(event{kind: m.kind, keys: m.keys}, m.isFor)
-		return
-	case m.from == b.id:
-		if m.kind == beatMessage && channel == b.beatChannel {
-			b.receivedBeat(b.opened.Add(time.Duration(m.first)))
-		}
-		return
-	case channel != b.channel:
-		return
 	}
-	now := time.Now()
-	switch m.kind {
-	case keysMessage, allMessage:
-		b.dispatch(event{kind: m.kind, keys: m.keys, detail: m.first}, m.isFor)
-		b.mu.Lock()
-		b.health.Received++ // after the inline handlers, so that a counted message has taken effect
-		b.mu.Unlock()
+	return m, false
+}
+
+// receivedMerged applies the messages in the body of a merged one.
+func (b *Bus) receivedMerged(body string, now time.Time) {
+	count := 0
+	for body != "" {
+		payload, rest, complete := cutText(body)
+		if !complete {
+			b.unreadable = CauseBroken
+			break
+		}
+		if m, ok := b.parse(payload); ok {
+			b.apply(&m, now)
+		}
+		body = rest
+		count++
+	}
+	b.pacer.observe(count, now.Sub(b.opened))
+}
+
+// apply handles an invalidation, or a message about sequence numbers.
+func (b *Bus) apply(m *message, now time.Time) {
+	own := m.from == b.id
+	invalidates := m.kind == keysMessage || m.kind == allMessage
+	switch {
+	case own && invalidates:
+		b.held.remove(m.number)
+	case own:
+	case invalidates:
+		b.dispatch(event{kind: m.kind, keys: m.keys, detail: m.first}, b.handlers.named(m.name))
+		b.receivedCount.Add(1) // after the inline handlers, so that a counted message has taken effect
 		b.recordSequence(m.from, m.number, now)
-	case skipMessage:
+	case m.kind == skipMessage:
 		for _, number := range m.numbers {
 			b.recordSequence(m.from, number, now)
 		}
-	case lastMessage:
-		if b.in.missing(&m, now) {
+	case m.kind == lastMessage:
+		if b.in.missing(m, now) {
 			b.gap(CauseMissing)
 		}
 	}
 }
-
-// isFor reports whether a message is for a subscription.
-func (m *message) isFor(s *subscription) bool { return s.name == m.name }
 
 // recordSequence records the sequence number of a received message.
 func (b *Bus) recordSequence(from publisher, number uint64, now time.Time) {

@@ -22,6 +22,7 @@ const gapEvent byte = 'g'
 // cannot block the bus or other handlers.
 type subscription struct {
 	name    string
+	serial  uint64 // orders the subscriptions of a bus
 	handler Handler
 	wake    chan struct{} // capacity 1
 	ended   chan struct{} // closed by end

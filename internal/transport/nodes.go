@@ -15,15 +15,25 @@ func (c *Client) PrimaryTags(ctx context.Context) (tags []string) {
 	if !c.server.discovered.Load() {
 		return nil
 	}
-	seen := map[*redis.Client]bool{nil: true}
+	byNode := map[*redis.Client]string{}
 	for n := range slot.Count {
 		node := c.server.master(ctx, slot.Tag(n))
-		if !seen[node] {
-			seen[node] = true
+		if node != nil && byNode[node] == "" {
+			byNode[node] = slot.Tag(n)
 			tags = append(tags, slot.Tag(n))
 		}
 	}
+	c.server.primaryTags.Store(&byNode)
 	return tags
+}
+
+// PrimaryTagOf returns the tag that PrimaryTags has last returned for the node of a key, or "", and the number of primaries.
+func (c *Client) PrimaryTagOf(ctx context.Context, key string) (tag string, primaries int) {
+	byNode := c.server.primaryTags.Load()
+	if byNode == nil {
+		return "", 0
+	}
+	return (*byNode)[c.nodeOf(ctx, key)], len(*byNode)
 }
 
 // Discover loads the slot map of a cluster if the attempt at the start has failed. key is any key that may be read.

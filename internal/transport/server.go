@@ -28,9 +28,10 @@ type server struct {
 	background group.Group // probes and cluster discovery
 
 	// These are used only for a cluster.
-	owners         []atomic.Pointer[redis.Client] // the last known master of each slot
-	discovered     atomic.Bool                    // until go-redis has a slot map, looking up a node can block
-	discoveryEnded chan struct{}                  // closed when discover returns, whether or not it has succeeded
+	owners         []atomic.Pointer[redis.Client]           // the last known master of each slot
+	discovered     atomic.Bool                              // until go-redis has a slot map, looking up a node can block
+	primaryTags    atomic.Pointer[map[*redis.Client]string] // the last result of Client.PrimaryTags, by node
+	discoveryEnded chan struct{}                            // closed when discover returns, whether or not it has succeeded
 
 	mu        sync.Mutex
 	nodes     map[*redis.Client]*breaker // root is stored under nil

@@ -3,17 +3,22 @@
 -- KEYS     1 the marks  2 a key in the same slot that never exists
 -- ARGV     1 the id of the mark  2 its new time  3 the time that it must have reached, or else it is left as it is
 --          4 the time at which the caller started  5 the most marks to keep  6 the time up to which the room of a mark is reused
+--          7 the route of overdue messages, or ''
 -- Returns  {the previous time, or 0; 1 if the new one is stored; the server's time; when the key was created, or 0;
 --          for a missing mark, the latest time from before the caller started, or -1 if it may have been dropped; the run ID, or ''}
 local RECORD = 16
 local t = now()
 local new, expected, started = tonumber(ARGV[2]), tonumber(ARGV[3]), tonumber(ARGV[4])
-local function failed(reply) return type(reply) == 'table' and reply.err end
 
 -- A full Redis lets a script finish once it has written, so this comes first.
 local refusal = failed(redis.pcall('UNLINK', KEYS[2]))
 if refusal and not string.find(refusal, 'NOREPLICAS', 1, true) and not string.find(refusal, 'MISCONF', 1, true) then
   return redis.error_reply(refusal) -- such as that of a replica, whose data may merely lag
+end
+
+if ARGV[7] ~= '' then
+  local channel, buffer, window = parseRoute(ARGV[7])
+  flush(channel, buffer, window, t)
 end
 
 local marks = redis.pcall('GET', KEYS[1])

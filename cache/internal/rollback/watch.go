@@ -27,6 +27,9 @@ type Config struct {
 
 	// Keys returns the key of the marks on each primary, or nil while those are unknown.
 	Keys func(context.Context) []string
+	// Overdue, if set, returns the route of the merged messages on the primary of a key, or "". A mark publishes them if they are
+	// overdue, because nothing else reaches every primary once per heartbeat.
+	Overdue func(key string) string
 	// Send sends a command to the primary of its key, and returns its error.
 	Send func(context.Context, *transport.Command) error
 	// HeardSince returns the time on Clock from which the process has received every message.
@@ -164,7 +167,11 @@ func (w *Watch) exchange(ctx context.Context, key, name string, at, expected int
 	text := func(n int64) string { return strconv.FormatInt(n, 10) }
 	id := sha256.Sum256([]byte(name))
 	reusable := w.markAt(w.Clock.Now()) - reuseAfter.Microseconds() // at may be on the server's clock
-	command := marksScript.Command(ctx, key, key+":none", string(id[:8]), text(at), text(expected), text(w.opened), text(maxMarks), text(reusable))
+	overdue := ""
+	if w.Overdue != nil {
+		overdue = w.Overdue(key)
+	}
+	command := marksScript.Command(ctx, key, key+":none", string(id[:8]), text(at), text(expected), text(w.opened), text(maxMarks), text(reusable), overdue)
 	if err := w.Send(ctx, command); err != nil {
 		return reply{}, err
 	}

@@ -3,6 +3,7 @@ package store
 //lint:file-ignore SA1019 applications must not use these parts of the bus, but they exist for the cache
 
 import (
+	"context"
 	"time"
 
 	"github.com/go-nearside/nearside/internal/servertime"
@@ -23,6 +24,18 @@ func (r *Redis) allMessage(name string) message { return r.Bus.PrepareAll(name) 
 // wakeMessage returns a hint to look at some keys again, which may be lost.
 func (r *Redis) wakeMessage(name string, keys ...string) message {
 	return r.Bus.PrepareWake(name, keys...)
+}
+
+// route returns the argument with which a script on a key publishes m. It is m.Channel unless the message is merged.
+func (r *Redis) route(ctx context.Context, m *message, key string) string {
+	if !r.Topology.Clustered {
+		return m.Route("", 1)
+	}
+	tag, primaries := r.Read.PrimaryTagOf(ctx, key)
+	if tag == "" {
+		return m.Channel
+	}
+	return m.Route(tag, primaries)
 }
 
 // Channel returns the Redis channel of the messages.

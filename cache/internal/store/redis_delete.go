@@ -205,7 +205,7 @@ func (s *redisStore) deleteCommand(ctx context.Context, keys []string, group []d
 	if first.deadline != 0 && s.Durability != (Durability{}) {
 		forceWrite = "1"
 	}
-	args := []string{m.Channel, m.Payload, deadline, forceWrite}
+	args := []string{s.redis.route(ctx, &m, keys[0]), m.Payload, deadline, forceWrite}
 	if slices.ContainsFunc(group, func(d deletion) bool { return !d.cutoff.unlimited() }) {
 		for _, d := range group {
 			args = d.cutoff.appendArgs(args)

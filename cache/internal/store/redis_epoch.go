@@ -149,7 +149,8 @@ func (s *redisStore) runEpochScript(ctx context.Context, send Sender, mode strin
 		send = s.durably(send)
 	}
 	seen := s.Epochs.Seen()
-	command := epochScript.Command(ctx, s.EpochKey, mode, strconv.FormatUint(seen, 10), m.Channel, m.Payload, passive)
+	route := s.redis.route(ctx, &m, s.EpochKey)
+	command := epochScript.Command(ctx, s.EpochKey, mode, strconv.FormatUint(seen, 10), route, m.Payload, passive)
 	sent, err := s.redis.send(ctx, send, []*transport.Command{command}, []message{m})
 	if err != nil {
 		return 0, err

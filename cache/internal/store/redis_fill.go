@@ -164,6 +164,13 @@ func (s *redisStore) fillCommands(ctx context.Context, fills []*Fill, frames []F
 	for i, fill := range fills {
 		f := &frames[i]
 		timed := !exact || fill.Overlap > 0
+		m := &messages[i]
+		if publish == publishAlways || timed || len(fills) == 1 { // otherwise one message notifies all waiters afterwards
+			*m = s.newMessage(publish, f.Key)
+		}
+		route := s.redis.route(ctx, m, f.Key)
+		timed = timed || route != m.Channel // only that script can merge a message
+
 		fill.limitTTL(s.redis.Clock.Now())
 		if timed {
 			f.setExpiry(fill, f.LoadedAt)
@@ -171,18 +178,15 @@ func (s *redisStore) fillCommands(ctx context.Context, fills []*Fill, frames []F
 			f.setExpiry(fill, now)
 		}
 
-		switch {
-		case publish == publishAlways:
+		if publish == publishAlways {
 			fill.Removal = Removal{At: f.LoadedAt - 1}
-			messages[i] = withDetail(s.newMessage(publish, f.Key), fill.Removal.At)
-		case timed, len(fills) == 1: // otherwise one message notifies all waiters afterwards
-			messages[i] = s.newMessage(publish, f.Key)
+			*m = withDetail(*m, fill.Removal.At)
 		}
 
 		if timed {
-			commands[i] = fillTimedCommand(ctx, fill, f, messages[i], publish)
+			commands[i] = fillTimedCommand(ctx, fill, f, route, m.Payload, publish)
 		} else {
-			commands[i] = fillCommand(ctx, fill, f, messages[i], publish)
+			commands[i] = fillCommand(ctx, fill, f, *m, publish)
 		}
 	}
 	return commands, messages
@@ -231,7 +235,7 @@ func fillCommand(ctx context.Context, fill *Fill, f *Frame, m message, publish p
 }
 
 // fillTimedCommand stores a frame whose times the script computes.
-func fillTimedCommand(ctx context.Context, fill *Fill, f *Frame, m message, publish publishMode) *transport.Command {
+func fillTimedCommand(ctx context.Context, fill *Fill, f *Frame, route, payload string, publish publishMode) *transport.Command {
 	overlap := ""
 	if fill.Overlap > 0 {
 		overlap = strconv.FormatInt(fill.Overlap.Microseconds(), 10)
@@ -242,7 +246,7 @@ func fillTimedCommand(ctx context.Context, fill *Fill, f *Frame, m message, publ
 	}
 	text := f.text()
 	return fillTimedScript.Command(ctx, f.Key, fill.Request.Granted.Token.text(), text[:header], transport.Millis(fill.TTL), text[header:],
-		m.Channel, m.Payload, string(publish), transport.Millis(fill.Stale), fill.replacedVersion(), overlap)
+		route, payload, string(publish), transport.Millis(fill.Stale), fill.replacedVersion(), overlap)
 }
 
 // replacedVersion returns the highest version that a fill replaces, as a script argument. "" means any.

@@ -8,6 +8,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/cache/internal/keys"
+	"github.com/go-nearside/nearside/internal/merge"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -15,9 +16,7 @@ import (
 // is a cluster, it needs a bus: behind a proxy, the marks then share the server whose failover the bus notices.
 func (r *Redis) MarksKeys(ctx context.Context, namespace string) (all []string) {
 	if !r.Topology.Clustered {
-		_, tag, _ := strings.Cut(r.Channel(), "{")
-		tag, _, _ = strings.Cut(tag, "}")
-		return []string{keys.MarksKey(namespace, tag)}
+		return []string{keys.MarksKey(namespace, hashTag(r.Channel()))}
 	}
 
 	r.Read.Discover(ctx, keys.NewLayout(namespace, keys.CanaryName).EpochKey)
@@ -25,6 +24,22 @@ func (r *Redis) MarksKeys(ctx context.Context, namespace string) (all []string) 
 		all = append(all, keys.MarksKey(namespace, tag))
 	}
 	return all
+}
+
+// OverdueRoute returns the route with which the script for a key of MarksKeys publishes the overdue messages of its node. It
+// is "" unless Redis is a cluster, where the heartbeats of the bus reach only one node.
+func (r *Redis) OverdueRoute(marksKey string) string {
+	if r.Bus == nil || !r.Topology.Clustered {
+		return ""
+	}
+	return merge.Route(r.Channel(), merge.Buffer(r.Channel(), hashTag(marksKey)), merge.MaxWindow)
+}
+
+// hashTag returns the text in the first braces of a key.
+func hashTag(key string) string {
+	_, rest, _ := strings.Cut(key, "{")
+	tag, _, _ := strings.Cut(rest, "}")
+	return tag
 }
 
 // RepairName returns the bus name under which the repairs of a cache are announced. No cache has such a name, and older

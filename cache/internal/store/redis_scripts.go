@@ -3,11 +3,15 @@ package store
 import (
 	_ "embed"
 
+	"github.com/go-nearside/nearside/internal/merge"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
 //go:embed lua/prelude.lua
-var PreludeLua string
+var preludeLua string
+
+// PreludeLua has the functions that the scripts share.
+var PreludeLua = merge.Lua + preludeLua
 
 //go:embed lua/compact.lua
 var CompactLua string

@@ -152,7 +152,7 @@ func (s *redisStore) prepareSwaps(ctx context.Context, client *transport.Client,
 		}
 		m := s.swapMessage(w)
 		deadline := at.deadline(budget)
-		command := s.swapCommand(ctx, w, &frames[i], at, deadline, m)
+		command := s.swapCommand(ctx, w, &frames[i], at, deadline, &m)
 		inDoubt := time.Duration(max(1, deadline-at.Earliest)) * time.Microsecond
 		sending = append(sending, sentSwap{Swap: w, command: command, message: m, epoch: frames[i].Epoch, inDoubt: inDoubt})
 	}
@@ -175,7 +175,7 @@ func (s *redisStore) swapMessage(w *Swap) message {
 	return s.removalMessage(w.Request.Physical)
 }
 
-func (s *redisStore) swapCommand(ctx context.Context, w *Swap, f *Frame, at *nodeTime, deadline int64, m message) *transport.Command {
+func (s *redisStore) swapCommand(ctx context.Context, w *Swap, f *Frame, at *nodeTime, deadline int64, m *message) *transport.Command {
 	var expected, yield, frame, timed, ttl, stale, reportID string
 	r := w.Request
 	switch {
@@ -211,7 +211,8 @@ func (s *redisStore) swapCommand(ctx context.Context, w *Swap, f *Frame, at *nod
 		}
 		frame = f.text()
 	}
-	return swapScript.Command(ctx, r.Physical, expected, strconv.FormatInt(deadline, 10), yield, frame, timed, ttl, stale, m.Channel, m.Payload,
+	route := s.redis.route(ctx, m, r.Physical)
+	return swapScript.Command(ctx, r.Physical, expected, strconv.FormatInt(deadline, 10), yield, frame, timed, ttl, stale, route, m.Payload,
 		reportID, s.schemaText, strconv.FormatUint(f.Epoch, 10))
 }
 

@@ -52,7 +52,8 @@ func (g *redisTags) Invalidate(ctx context.Context, send Sender, seen uint64, me
 		numbers := strings.Repeat("0", 2*digits) // the script fills them in
 		m = g.redis.keysMessage(TagsName, append(slices.Clip(members), numbers)...)
 	}
-	args := append([]string{"void", strconv.FormatUint(seen, 10), strconv.Itoa(g.keep), m.Channel, m.Payload}, members...)
+	route := g.redis.route(ctx, &m, g.key)
+	args := append([]string{"void", strconv.FormatUint(seen, 10), strconv.Itoa(g.keep), route, m.Payload}, members...)
 	command := tagsScript.Command(ctx, g.key, args...)
 	sent, err := g.redis.send(ctx, send, []*transport.Command{command}, []message{m})
 	if err != nil {

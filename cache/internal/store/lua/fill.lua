@@ -1,5 +1,5 @@
 -- Replaces the caller's lease with a frame. This is by far the most frequent script, so it omits the prelude and TIME, and relies on the caller's
--- estimate of the server's clock. fill_timed.lua is used without one; keep the two equivalent.
+-- estimate of the server's clock. fill_timed.lua is used without one, and for a message that is merged; keep the two equivalent.
 -- KEYS[1]  the key
 -- ARGV     1 token  2 the frame  3 the key's TTL, ms  4 channel of the bus, or ''  5 a message  6 the frame's version, or '' if it has none
 --          7 'tell' (always publish the message, because it has a sequence number) or 'wake' (only if the lease has waiters)

@@ -9,7 +9,7 @@ local t = now()
 local function refuse(outcome)
   local message = ARGV[6]
   if outcome == 3 then message = string.sub(message, 1, 21) .. write64(NOTHING_REMOVED) .. string.sub(message, 30) end
-  return {outcome, t, ARGV[7] == 'tell' and publish(ARGV[5], message) or ''}
+  return {outcome, t, ARGV[7] == 'tell' and publish(ARGV[5], message, t) or ''}
 end
 local compact = #ARGV[2] == 32
 local lease = string.sub(ARGV[2], 73)
@@ -47,4 +47,4 @@ if compact and lease ~= '' then -- the lease of a later writer needs a header
   frame = string.sub(head, 1, 72) .. lease .. string.sub(head, 97) .. frame
 end
 redis.call('SET', KEYS[1], frame, 'PX', string.format('%.0f', ttl + stale))
-return {1, t, tell and publish(ARGV[5], ARGV[6]) or ''}
+return {1, t, tell and publish(ARGV[5], ARGV[6], t) or ''}

@@ -1,3 +1,5 @@
+-- The functions of package merge precede this file. A script's channel can be one of its routes.
+--
 -- The header of a frame, as defined in frame.go. Offsets are 1-based and inclusive.
 --   1-3 magic  4 format  5 kind  6 flags (2 means that the lease has waiters)  7-8 schema  9-16 loaded at  17-24 fresh until, or the TTL of a lease frame  25-32 expires
 --   33-48 shape  49-56 fill id  57-64 companion of  65-72 epoch  73-88 lease token (the first bit is set in a writer's)  89-96 lease expiry
@@ -58,14 +60,6 @@ end
 -- Whether the lease in KEYS[1] has waiters.
 local function awaited() return string.byte(redis.call('GETRANGE', KEYS[1], 5, 5)) >= 2 end
 
--- Publishes a message, unless the channel is empty. Scripts do this last, so that a missing permission affects nothing else.
--- Returns '' or why it was not published.
-local function publish(channel, message)
-  if channel == '' then return '' end
-  local reply = redis.pcall('PUBLISH', channel, message)
-  return type(reply) == 'table' and reply.err or ''
-end
-
 local NOTHING_REMOVED = 2
 
 -- Publishes a message that says what the script has removed, unless the caller has set that; see removal.go. id is nil unless the message
@@ -75,6 +69,6 @@ local function report(outcome, time, channel, message, cutoff, id)
     if id then message = string.sub(message, 1, -9) .. write64(id) end
     message = string.sub(message, 1, 21) .. write64(cutoff) .. string.sub(message, 30)
   end
-  local why = publish(channel, message)
+  local why = publish(channel, message, time)
   return {outcome, time, why, id or 0, why ~= '' and message or nil}
 end

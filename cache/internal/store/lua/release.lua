@@ -13,5 +13,5 @@ else
   redis.call('SETRANGE', KEYS[1], 72, string.rep('\0', 23) .. '\1') -- no token, and the stamp of frame_older.go
   if wake then redis.call('SETRANGE', KEYS[1], 5, string.char(string.byte(redis.call('GETRANGE', KEYS[1], 5, 5)) - 2)) end
 end
-if wake then publish(ARGV[2], ARGV[3]) end
+if wake then publish(ARGV[2], ARGV[3], t) end
 return {1, t}

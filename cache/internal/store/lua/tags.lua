@@ -83,5 +83,5 @@ else
   end
 end
 local message = string.sub(ARGV[5], 1, -33) .. string.format('%016.0f%016.0f', number, floor)
-local why = publish(ARGV[4], message)
+local why = publish(ARGV[4], message, t)
 return {number, t, why, floor, why ~= '' and message or nil}

@@ -32,19 +32,24 @@ func perEntry(count int, fill func() (c any, held int, err error)) (m result, er
 	return result{value: (after - before) / float64(held)}, nil
 }
 
-func nearMemory(j job) (result, error) {
-	count := j.keys(million)
-	return perEntry(count, func() (any, int, error) {
-		n, err := openCache(j, smallOf, 0, longLived(count))
-		if err == nil {
-			err = n.fill(count)
-		}
-		if err != nil {
-			return nil, 0, err
-		}
-		held, err := n.local(count)
-		return n, held, err
-	})
+// nearMemory fills a tier whose limit is a multiple of the entries.
+func nearMemory(room int) func(job) (result, error) {
+	return func(j job) (result, error) {
+		count := j.keys(million)
+		policy := longLived(count)
+		policy.LocalEntries = int64(room * count)
+		return perEntry(count, func() (any, int, error) {
+			n, err := openCache(j, smallOf, 0, policy)
+			if err == nil {
+				err = n.fill(count)
+			}
+			if err != nil {
+				return nil, 0, err
+			}
+			held, err := n.local(count)
+			return n, held, err
+		})
+	}
 }
 
 func ristrettoMemory(j job) (result, error) {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -14,6 +15,7 @@ type row struct {
 	unit        unit
 	times       int     // repetitions, if not the default
 	extra       string  // the name of result.extra, if it is used
+	mayBeZero   bool    // the value is a level that a slow machine may not reach
 	reference   subject // optional
 	subjects    []subject
 }
@@ -31,6 +33,14 @@ type subject struct {
 	name     string
 	optional bool // another library, measured only with -peers
 	measure  func(job) (result, error)
+	binary   string // another build that measures it, for -against
+}
+
+func (s subject) label() string {
+	if s.binary == "" {
+		return s.name
+	}
+	return s.name + "@" + filepath.Base(s.binary)
 }
 
 func optional(name string, measure func(job) (result, error)) subject {
@@ -94,7 +104,7 @@ func cacheRows() []row {
 		{
 			name: "memory", times: 3, about: "heap used by a million local entries with 12-byte keys and 16-byte values", unit: scaled("bytes/entry", 1),
 			reference: subject{name: "ristretto with TTL", measure: ristrettoMemory},
-			subjects:  []subject{{name: "nearside", measure: nearMemory}, optional("otter", otterMemory)},
+			subjects:  []subject{{name: "nearside", measure: nearMemory(2)}, {name: "nearside, full", measure: nearMemory(1)}, optional("otter", otterMemory)},
 		},
 	}
 }

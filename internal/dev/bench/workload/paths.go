@@ -22,6 +22,7 @@ func runPaths(out io.Writer, args []string) {
 	times := flags.Int("times", 0, "interleaved repetitions (default 5; 3 for memory and fleets; 15 for redis-1)")
 	seconds := flags.Float64("seconds", 1, "duration of a run; below 1, fewer keys are used")
 	withPeers := flags.Bool("peers", false, "also measure other libraries")
+	against := flags.String("against", "", "also run nearside's subjects in this build of another commit")
 	file := flags.String("json", "", "write all samples to this file, one line per subject")
 	child := flags.String("child", "", "internal: run one subject against this Redis")
 	flags.Parse(args)
@@ -49,8 +50,9 @@ func runPaths(out io.Writer, args []string) {
 
 	for _, r := range rows {
 		subjects := slices.DeleteFunc(r.all(), func(s subject) bool { return s.optional && !*withPeers })
+		subjects = withOtherBuild(subjects, r.reference.name, *against)
 		runs := interleave(len(subjects), cmp.Or(*times, r.times, 5), func(i int) *exec.Cmd {
-			return exec.Command(os.Args[0], "paths", "-child", server.Addr(), "-seconds", fmt.Sprint(*seconds), "-rows", r.name, subjects[i].name)
+			return exec.Command(cmp.Or(subjects[i].binary, os.Args[0]), "paths", "-child", server.Addr(), "-seconds", fmt.Sprint(*seconds), "-rows", r.name, subjects[i].name)
 		})
 		fmt.Fprintf(out, "%s: %s\n\n", r.name, r.about)
 		fmt.Fprintf(out, "| subject | %s [min max] | ratio [min max] | client CPU µs/call | Redis CPU µs/call | allocs/call | %s |\n|---|---|---|---|---|---|---|\n", r.unit.name, cmp.Or(r.extra, "-"))
@@ -66,11 +68,24 @@ func runPaths(out io.Writer, args []string) {
 			if r.extra != "" {
 				extra = fmt.Sprintf("%.3g", s.Extra)
 			}
-			fmt.Fprintf(out, "| %s | %s | %s | %s | %s |\n", subjects[i].name, value, ratio, costs, extra)
-			must(0, raw.Encode(map[string]any{"Row": r.name, "Subject": subjects[i].name, "Unit": r.unit.name, "Samples": samples}))
+			fmt.Fprintf(out, "| %s | %s | %s | %s | %s |\n", subjects[i].label(), value, ratio, costs, extra)
+			must(0, raw.Encode(map[string]any{"Row": r.name, "Subject": subjects[i].label(), "Unit": r.unit.name, "Samples": samples}))
 		}
 		fmt.Fprintln(out)
 	}
+}
+
+// withOtherBuild follows each of nearside's subjects with the same in another binary, unless that is "".
+func withOtherBuild(subjects []subject, reference, binary string) (all []subject) {
+	for _, s := range subjects {
+		all = append(all, s)
+		ours := !s.optional && s.name != reference
+		if ours && binary != "" {
+			s.binary = binary
+			all = append(all, s)
+		}
+	}
+	return all
 }
 
 // A job is one run of one subject, in a child process.

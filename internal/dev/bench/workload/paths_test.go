@@ -33,7 +33,7 @@ func TestRows_RunWithEverySubject(t *testing.T) {
 			if err := lines.Decode(&got); err != nil {
 				t.Fatal(err)
 			}
-			if got.Row != r.name || got.Subject != s.name || len(got.Samples) != 1 || got.Samples[0].Value <= 0 {
+			if got.Row != r.name || got.Subject != s.name || len(got.Samples) != 1 || got.Samples[0].Value <= 0 && !r.mayBeZero {
 				t.Errorf("got %+v, want one positive sample of %s in %s", got, s.name, r.name)
 			}
 		}

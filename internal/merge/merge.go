@@ -1,0 +1,37 @@
+// Package merge is the server's side of merged bus messages, which the scripts of the bus and of the caches share.
+//
+// A message costs Redis one write per subscriber. In a large and busy fleet, a script therefore appends its message to a
+// buffer instead of publishing it. The first script that finds the buffer older than a window publishes all of it as one
+// message. Package invalidation chooses the window, and makes sure that such a script runs.
+package merge
+
+import (
+	_ "embed"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// Lua defines the functions that take a route.
+//
+//go:embed merge.lua
+var Lua string
+
+// MaxWindow is the longest window. A buffer of that age is overdue for every process.
+const MaxWindow = 50 * time.Millisecond
+
+// Buffer returns the key of a buffer for a channel of the bus. A script can reach only its own cluster node, which tag
+// selects. Without a tag, the key is in the slot of the channel.
+func Buffer(channel, tag string) string {
+	if tag == "" {
+		return channel + ":merged"
+	}
+	prefix, _, _ := strings.Cut(channel, ":b:")
+	return prefix + ":b:{" + tag + "}:merged"
+}
+
+// Route returns the argument that a script takes in place of a channel, to send its message through a buffer. With a
+// window of 0, the script publishes the buffer and then its own message.
+func Route(channel, buffer string, window time.Duration) string {
+	return channel + buffer + " " + strconv.Itoa(len(channel)) + " " + strconv.FormatInt(window.Microseconds(), 10)
+}

@@ -1,0 +1,45 @@
+-- A buffer is a message of the kind mergedMessage; see invalidation/message.go. Bytes 6 to 29 are the server's time at which it was
+-- created, in microseconds. No function here fails: if Redis refuses a command on the buffer, the message is published directly.
+local function failed(reply) return type(reply) == 'table' and reply.err end
+
+-- Returns the channel, buffer and window of a route. A plain channel ends with a brace, and has neither.
+local function parseRoute(route)
+  if string.byte(route, -1) == 125 then return route end
+  local names, length, window = string.match(route, '^(.*) (%d+) (%d+)$')
+  if not names then return route end
+  return string.sub(names, 1, length + 0), string.sub(names, length + 1), window + 0
+end
+
+-- Publishes and removes a buffer that has reached an age. Returns 'absent', 'young', 'published', 'unreadable', or else 'stuck' and the
+-- contents. t is the server's time.
+local function flush(channel, buffer, minAge, t)
+  local header = redis.pcall('GETRANGE', buffer, 0, 28)
+  if failed(header) then return 'unreadable' end
+  if header == '' then return 'absent' end
+  local age = t - (tonumber(string.sub(header, 6)) or 0) -- negative if the clock was set back
+  if age >= 0 and age < minAge then return 'young' end
+
+  local contents = redis.call('GETRANGE', buffer, 0, -1)
+  if failed(redis.pcall('UNLINK', buffer)) then return 'stuck', contents end
+  if not failed(redis.pcall('PUBLISH', channel, contents)) then return 'published' end
+  redis.pcall('APPEND', buffer, contents) -- for a script that may publish
+  return 'stuck', contents
+end
+
+-- Publishes a message or appends it to the buffer of its route, unless the route is empty. Scripts do this last, so that a missing
+-- permission affects nothing else. Returns '' or why the message was not published.
+local function publish(route, message, t)
+  if route == '' then return '' end
+  local channel, buffer, window = parseRoute(route)
+  local state = buffer and flush(channel, buffer, window, t)
+  if state == 'young' or state == 'absent' and window > 0 then
+    local n = #message
+    local header = state == 'absent' and '\159NB1m' .. string.format('%024.0f', t) or ''
+    local size = redis.pcall('APPEND', buffer, header .. string.char(0, math.floor(n / 65536), math.floor(n / 256) % 256, n % 256) .. message)
+    local full = failed(size) or size >= 32768 -- more messages could overflow the queue of a handler
+    if full then flush(channel, buffer, 0, t) end
+    if not failed(size) then return '' end
+  end
+  return failed(redis.pcall('PUBLISH', channel, message)) or ''
+end
+
