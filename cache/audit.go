@@ -35,8 +35,7 @@ const (
 	MismatchCodec    MismatchKind = "codec"    // the entry is current, but the codec has changed or dropped fields of the row
 )
 
-// Mismatches returns the latest mismatch that this process has found for each of up to 20 keys, newest first.
-func (c *Cache[K, V]) Mismatches() []Mismatch { return c.core.mismatches() }
+func (c *typedCache[K, V]) Mismatches() []Mismatch { return c.core.mismatches() }
 
 func (c *core) mismatches() (all []Mismatch) {
 	for _, m := range c.Auditor.Mismatches() {

@@ -21,7 +21,7 @@ import (
 )
 
 // build returns a cache that is not registered with its client.
-func build[K comparable, V any](client *Client, name string, loader Loader[K, V], policy Policy, hooks ...Hooks[K, V]) (*Cache[K, V], error) {
+func build[K comparable, V any](client *clientState, name string, loader Loader[K, V], policy Policy, hooks ...Hooks[K, V]) (*typedCache[K, V], error) {
 	var h Hooks[K, V]
 	if len(hooks) > 0 {
 		h = hooks[0]
@@ -31,7 +31,8 @@ func build[K comparable, V any](client *Client, name string, loader Loader[K, V]
 		coder = codec.Default[V]()
 	}
 
-	c := &Cache[K, V]{clone: h.Clone}
+	c := &typedCache[K, V]{clone: h.Clone}
+	c.handle.impl = c
 	c.keyed.normalize = h.Normalize
 	if loader != nil {
 		c.loader = batchLoader[K, V](normalizing(loader, h.Normalize))
@@ -45,7 +46,7 @@ func build[K comparable, V any](client *Client, name string, loader Loader[K, V]
 		loader:       c.loader,
 		values:       untypedValues(coder, h),
 		defaultCodec: h.Codec == nil,
-		typed:        c,
+		typed:        &c.handle,
 	}
 	s.codecName, s.codecErr = codec.NameOf(coder)
 	err := c.keyed.init(&s, h.Key, h.BackgroundContext)
@@ -104,7 +105,7 @@ func newRow[K comparable, V any](key K, value V) *base.Row {
 
 // settings are the arguments of New without their types.
 type settings struct {
-	client       *Client
+	client       *clientState
 	name         string
 	policy       Policy
 	hooks        int // how many were passed
@@ -207,7 +208,7 @@ func allocateOp[K comparable]() *reading.Op {
 }
 
 // adapt fills in the defaults of a policy that depend on the client.
-func (c *Client) adapt(p Policy) Policy {
+func (c *clientState) adapt(p Policy) Policy {
 	if p.LocalOnly && p.LocalTTL == 0 && c.bus != nil { // an earlier expiry would cost a load, not a read from Redis
 		p.LocalTTL = p.TTL
 	}
@@ -218,12 +219,12 @@ func (c *Client) adapt(p Policy) Policy {
 }
 
 // hidesNodes reports whether it is unknown which server a command reaches.
-func (c *Client) hidesNodes() bool {
+func (c *clientState) hidesNodes() bool {
 	return !c.Local() && !c.redis.Topology.SingleAddress && !c.redis.Topology.Clustered
 }
 
 // budgetFor returns the limit that a cache shares with others, or nil. Other caches must not evict the only copies.
-func (c *Client) budgetFor(p Policy) *local.Budget {
+func (c *clientState) budgetFor(p Policy) *local.Budget {
 	if p.Authoritative && c.Local() {
 		return nil
 	}
@@ -288,7 +289,7 @@ func (s *settings) storedValues(p Policy) (base.Values, error) {
 }
 
 // enginePolicy converts a policy whose defaults are filled in.
-func (c *Client) enginePolicy(p Policy) base.Policy {
+func (c *clientState) enginePolicy(p Policy) base.Policy {
 	converted := base.Policy{
 		TTL:         p.TTL,
 		LocalTTL:    p.LocalTTL,

@@ -2,13 +2,8 @@ package cache
 
 import (
 	"context"
-	"errors"
 	"time"
 
-	"github.com/go-nearside/nearside/cache/internal/engine/base"
-	"github.com/go-nearside/nearside/cache/internal/engine/loading"
-	"github.com/go-nearside/nearside/cache/internal/engine/reading"
-	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/internal/option"
 )
 
@@ -27,12 +22,7 @@ import (
 //
 // LocalOnly and TrackDependencies apply with or without a loader. A cache with both has the limits of each.
 type Cache[K comparable, V any] struct {
-	// Code that depends on V is compiled once per value type of the application, so Cache only converts values.
-	// keyed has what depends on K alone, and core the rest.
-	keyed  keyed[K]
-	core   *core
-	loader loading.Loader // nil if there is none
-	clone  func(V) V      // Hooks.Clone
+	impl cacheMethods[K, V]
 }
 
 // New creates a cache. The name is part of its Redis keys: it must be unique within the client, and
@@ -42,57 +32,49 @@ type Cache[K comparable, V any] struct {
 // The loader may be nil, as in New[string, User](client, "user", nil, policy). Values then come
 // from Set, Update and Fetch. On a miss, Get returns ErrNotCached and GetMany omits the key.
 func New[K comparable, V any](client *Client, name string, loader Loader[K, V], policy Policy, hooks ...Hooks[K, V]) (*Cache[K, V], error) {
-	c, err := build(client, name, loader, policy, hooks...)
+	c, err := build(stateOf(client), name, loader, policy, hooks...)
 	if err != nil {
 		return nil, wrap("new %s: %w", option.Quote(name), err)
 	}
-	if err := client.register(c.core); err != nil {
+	if err := c.core.client.register(c.core); err != nil {
 		return nil, err
 	}
-	return c, nil
+	return &c.handle, nil
 }
 
 // MaxKeyBytes is the maximum length of an encoded key.
 const MaxKeyBytes = 16384
 
 // Name returns the cache's name.
-func (c *Cache[K, V]) Name() string { return c.core.Name }
+func (c *Cache[K, V]) Name() string { return c.impl.Name() }
 
 // Client returns the client that the cache belongs to.
-func (c *Cache[K, V]) Client() *Client { return c.core.client }
+func (c *Cache[K, V]) Client() *Client { return c.impl.Client() }
 
 // Policy returns the policy with its defaults filled in, except that the default LeaseWait remains zero.
 // A cache that is created with the result behaves the same.
-func (c *Cache[K, V]) Policy() Policy { return c.core.policy }
+func (c *Cache[K, V]) Policy() Policy { return c.impl.Policy() }
 
 // Stats returns the counters of the cache.
-func (c *Cache[K, V]) Stats() Stats { return c.core.stats() }
+func (c *Cache[K, V]) Stats() Stats { return c.impl.Stats() }
 
 // Get returns the value for a key from the local tier, Redis or the loader.
 //
 // It returns ErrNotFound if the row does not exist, ctx's error if ctx is done first, and otherwise
 // the loader's error. A Redis failure is not an error unless Policy.Fallback makes it ErrUnavailable.
 // Get can also return ErrOverloaded, ErrBadKey, ErrClosed and *PanicError.
-func (c *Cache[K, V]) Get(ctx context.Context, key K) (V, error) {
-	return c.get(ctx, "get", key, c.loader)
-}
+func (c *Cache[K, V]) Get(ctx context.Context, key K) (V, error) { return c.impl.Get(ctx, key) }
 
 // GetResult is like Get but also reports the source and age of the value, even with ErrNotFound.
 func (c *Cache[K, V]) GetResult(ctx context.Context, key K) (Result[V], error) {
-	a := c.keyed.answer(ctx, "get", c.keyed.normal(key), c.loader)
-	v, err := c.deliver(ctx, a.Row, a.Err)
-	return Result[V]{Value: v, Tier: Tier(a.Tier), Age: c.core.age(a.Loaded), Why: Why(a.Why), Stale: a.Stale}, err
+	return c.impl.GetResult(ctx, key)
 }
 
 // GetCached returns a value from the local tier or Redis. It never starts a load or refresh, and
 // never waits for one. It returns ErrNotCached if there is no fresh entry, if Redis is unavailable,
 // and under [Bypass]. With Policy.Authoritative, it is the same as Get.
 func (c *Cache[K, V]) GetCached(ctx context.Context, key K) (V, error) {
-	v, err := c.get(ctx, "get cached", key, nil)
-	if errors.Is(err, ErrUnavailable) && !c.core.policy.Authoritative {
-		err = ErrNotCached
-	}
-	return v, err
+	return c.impl.GetCached(ctx, key)
 }
 
 // Fetch is Get with a loader for this call, which helps when migrating existing code. The result is
@@ -105,47 +87,14 @@ func (c *Cache[K, V]) GetCached(ctx context.Context, key K) (V, error) {
 // capture memory that the framework reuses: with Fiber, pass request strings through strings.Clone
 // first.
 func (c *Cache[K, V]) Fetch(ctx context.Context, key K, load func(context.Context) (V, error)) (V, error) {
-	if err := c.core.checkFetch(load != nil); err != nil {
-		return c.deliver(ctx, nil, c.keyed.opError("fetch", key, err))
-	}
-	return c.get(ctx, "fetch", key, fetchLoader[K, V](load))
+	return c.impl.Fetch(ctx, key, load)
 }
 
 // FetchUntil is Fetch for a function that also returns when its value expires, such as a request for an
 // access token. The deadline is exact, like that of [Hooks].ExpiresAt, and is capped at Policy.TTL.
 // The zero time selects the default lifetime.
 func (c *Cache[K, V]) FetchUntil(ctx context.Context, key K, load func(context.Context) (V, time.Time, error)) (V, error) {
-	if err := c.core.checkFetch(load != nil); err != nil {
-		return c.deliver(ctx, nil, c.keyed.opError("fetch", key, err))
-	}
-	return c.get(ctx, "fetch", key, deadlineLoader[K, V]{load, c.core.Cache})
-}
-
-func (c *Cache[K, V]) get(ctx context.Context, op string, key K, loader loading.Loader) (V, error) {
-	key = c.keyed.normal(key)
-	row := c.keyed.hit(ctx, key, loader)
-	if row == nil {
-		a := c.keyed.read(ctx, op, key, reading.Plan{Loader: loader})
-		return c.deliver(ctx, a.Row, a.Err)
-	}
-	if c.clone == nil && !row.Negative {
-		return *local.ValueOf[K, V](row), nil // avoids copying the value again
-	}
-	return c.deliver(ctx, row, base.Absence(row))
-}
-
-// deliver returns the value of a row, or an error, to the caller with ctx.
-func (c *Cache[K, V]) deliver(ctx context.Context, row *base.Row, err error) (v V, _ error) {
-	switch {
-	case err == ErrNotFound:
-		loading.SetNestedNotFound(ctx, true)
-	case err != nil:
-	case c.clone != nil:
-		v = c.clone(*local.ValueOf[K, V](row))
-	default:
-		v = *local.ValueOf[K, V](row)
-	}
-	return v, err
+	return c.impl.FetchUntil(ctx, key, load)
 }
 
 // GetMany returns the values for keys. Missing rows are omitted from the map, and duplicate keys are
@@ -154,27 +103,13 @@ func (c *Cache[K, V]) deliver(ctx context.Context, row *base.Row, err error) (v 
 // If some keys fail, the error wraps a *KeyErrors[K] and the map contains the rest. GetMany uses one
 // Redis round trip per 500 keys and one loader call per 5,000.
 func (c *Cache[K, V]) GetMany(ctx context.Context, keys []K) (map[K]V, error) {
-	return c.getMany(ctx, keys, c.loader)
+	return c.impl.GetMany(ctx, keys)
 }
 
 // FetchMany is GetMany with a loader for this call, which gets the keys that are not cached. The
 // conditions of [Cache.Fetch] apply.
 func (c *Cache[K, V]) FetchMany(ctx context.Context, keys []K, load Loader[K, V]) (map[K]V, error) {
-	if err := c.core.checkFetch(load != nil); err != nil {
-		return nil, wrap("fetch many %s: %w", c.core.Name, err)
-	}
-	return c.getMany(ctx, keys, fetchManyLoader[K, V](normalizing(load, c.keyed.normalize)))
-}
-
-func (c *Cache[K, V]) getMany(ctx context.Context, keys []K, loader loading.Loader) (map[K]V, error) {
-	values := make(map[K]V, len(keys))
-	return values, c.keyed.readMany(ctx, keys, loader, func(key K, row *base.Row) {
-		if c.clone == nil {
-			values[key] = *local.ValueOf[K, V](row)
-		} else {
-			values[key] = c.clone(*local.ValueOf[K, V](row))
-		}
-	})
+	return c.impl.FetchMany(ctx, keys, load)
 }
 
 // Update is a write-through update. It calls write, which commits a value to the source and returns
@@ -193,23 +128,8 @@ func (c *Cache[K, V]) getMany(ctx context.Context, keys []K, loader loading.Load
 //
 // Under [Bypass], Update invalidates the key instead of storing the value.
 func (c *Cache[K, V]) Update(ctx context.Context, key K, write func(context.Context) (V, error)) (V, error) {
-	var v V
-	if write == nil {
-		return v, c.keyed.updateError(key, errNoWrite, false)
-	}
-	source := newRow(c.keyed.own(key), v)
-	row, err := c.core.Writer.Update(ctx, source, func(ctx context.Context) (err error) {
-		*local.ValueOf[K, V](source), err = write(ctx)
-		return err
-	})
-	committed := row != nil
-	if committed {
-		v, _ = c.deliver(ctx, row, nil)
-	}
-	return v, c.keyed.updateError(key, err, committed)
+	return c.impl.Update(ctx, key, write)
 }
-
-var errNoWrite = option.Refuse("write", "nil", "must be a function that commits and returns the value")
 
 // Set stores a value in both tiers, for example to warm the cache. After a database write, use
 // Invalidate or Update instead, because Set cannot tell whether its value is still current.
@@ -225,7 +145,7 @@ var errNoWrite = option.Refuse("write", "nil", "must be a function that commits 
 //
 // Under [Bypass], Set invalidates the key instead of storing the value.
 func (c *Cache[K, V]) Set(ctx context.Context, key K, value V) error {
-	return c.keyed.set(ctx, newRow(c.keyed.own(key), value))
+	return c.impl.Set(ctx, key, value)
 }
 
 // SetUntil is Set for a value that expires at a deadline. Jitter and the hooks for lifetimes do not
@@ -233,29 +153,13 @@ func (c *Cache[K, V]) Set(ctx context.Context, key K, value V) error {
 //
 // A deadline that is zero or beyond Policy.TTL is a *ConfigError, and nothing changes.
 func (c *Cache[K, V]) SetUntil(ctx context.Context, key K, value V, deadline time.Time) error {
-	row := newRow(c.keyed.own(key), value)
-	row.Expires = c.core.Deadline(deadline)
-	if row.Expires == 0 {
-		return c.keyed.opError("set", key, errNoDeadline)
-	}
-	return c.keyed.set(ctx, row)
+	return c.impl.SetUntil(ctx, key, value, deadline)
 }
-
-var errNoDeadline = option.Refuse("the deadline", "the zero time", "must be the time at which the value expires")
 
 // SetMany is a pipelined Set. If some keys fail, the error wraps a *KeyErrors[K] and the rest are
 // stored. Keys that [Hooks].Normalize maps to the same one fail with ErrBadKey, and their entry is unchanged.
 func (c *Cache[K, V]) SetMany(ctx context.Context, values map[K]V) error {
-	return c.keyed.writeMany(ctx, "set many", c.rowsOf(values), c.core.Set)
-}
-
-// rowsOf returns rows whose keys are not normalized yet.
-func (c *Cache[K, V]) rowsOf(values map[K]V) []*base.Row {
-	rows := make([]*base.Row, 0, len(values))
-	for key, value := range values {
-		rows = append(rows, newRow(c.keyed.keys.Clone(key), value))
-	}
-	return rows
+	return c.impl.SetMany(ctx, values)
 }
 
 // Invalidate removes keys from Redis and from the local tiers of all processes. Call it after the
@@ -274,7 +178,7 @@ func (c *Cache[K, V]) rowsOf(values map[K]V) []*base.Row {
 // commit, pass context.WithoutCancel(ctx), and do not fail the request because of an error from
 // Invalidate, unless the cache is authoritative. A call waits for at most one WriteBudget per 500 keys.
 func (c *Cache[K, V]) Invalidate(ctx context.Context, keys ...K) error {
-	return c.keyed.invalidate(ctx, keys)
+	return c.impl.Invalidate(ctx, keys...)
 }
 
 // InvalidateAll invalidates every key of this cache in all processes, with one command regardless of
@@ -285,20 +189,84 @@ func (c *Cache[K, V]) Invalidate(ctx context.Context, keys ...K) error {
 // Errors and cancellation behave as for Invalidate. After ErrUnconfirmed, this process bypasses Redis
 // for the whole cache until a retry succeeds. If Redis is out of memory, no process can use it for
 // this cache until it has room again, unless the cache is authoritative.
-func (c *Cache[K, V]) InvalidateAll(ctx context.Context) error { return c.core.invalidateAll(ctx) }
+func (c *Cache[K, V]) InvalidateAll(ctx context.Context) error { return c.impl.InvalidateAll(ctx) }
 
 // InvalidateText invalidates a key given in its encoded form; see [Untyped].
 func (c *Cache[K, V]) InvalidateText(ctx context.Context, key string) error {
-	return c.core.invalidateText(ctx, key)
+	return c.impl.InvalidateText(ctx, key)
 }
 
 // Look reports the state of an encoded key (see [Untyped]) in each tier without changing it.
-func (c *Cache[K, V]) Look(ctx context.Context, key string) KeyState { return c.core.look(ctx, key) }
+func (c *Cache[K, V]) Look(ctx context.Context, key string) KeyState {
+	return c.impl.Look(ctx, key)
+}
 
 // Close shuts down this cache and frees its memory and its name, for example when a tenant leaves.
 // Later calls return ErrClosed. Its Redis entries remain until they expire.
 //
 // Unconfirmed deletes are retried for one second. The error wraps ErrUnconfirmed if any were lost.
-func (c *Cache[K, V]) Close() error { return c.core.close() }
+func (c *Cache[K, V]) Close() error { return c.impl.Close() }
+
+// Add stores a value only if the key has none, and reports whether it did. Of concurrent calls in all
+// instances, one stores its value. It never removes a value, even if it fails.
+//
+// After ErrUnknown the value may have been stored. With ErrUnpublished it was stored, and Add reports
+// true. After any other error, including ErrUnavailable, nothing has changed.
+//
+// In a cache with a loader, Add offers a row that was read elsewhere, without notifying other instances.
+// It stores nothing if a load would not, if "not found" is cached, if the key is being loaded or written,
+// within Policy.ReplicaLag of an invalidation, or inside [InTx]. Like Set, it cannot tell whether the row has
+// been changed and invalidated since it was read.
+func (c *Cache[K, V]) Add(ctx context.Context, key K, value V) (added bool, err error) {
+	return c.impl.Add(ctx, key, value)
+}
+
+// AddUntil is Add with a deadline, as in [Cache.SetUntil]. If that has passed, it stores nothing and
+// reports false.
+func (c *Cache[K, V]) AddUntil(ctx context.Context, key K, value V, deadline time.Time) (added bool, err error) {
+	return c.impl.AddUntil(ctx, key, value, deadline)
+}
+
+// AddMany is a pipelined Add, with which a list query can fill the cache of its rows. Rows that are in the
+// local tier cost no Redis command. If some keys fail, the error wraps a *KeyErrors[K].
+func (c *Cache[K, V]) AddMany(ctx context.Context, values map[K]V) error {
+	return c.impl.AddMany(ctx, values)
+}
+
+// Replace stores a value only if the key has one, and reports whether it did. A value that was
+// invalidated or taken therefore cannot come back. Concurrent calls leave one of their values.
+//
+// The value keeps the expiry of the previous one, unless [Hooks].ExpiresAt or TTLFor gives it another.
+// The errors are those of [Cache.Add]. The cache must not have a loader.
+func (c *Cache[K, V]) Replace(ctx context.Context, key K, value V) (replaced bool, err error) {
+	return c.impl.Replace(ctx, key, value)
+}
+
+// ReplaceUntil is Replace with a new deadline, as in [Cache.SetUntil], for example to extend a session.
+// One that has passed removes the value.
+func (c *Cache[K, V]) ReplaceUntil(ctx context.Context, key K, value V, deadline time.Time) (replaced bool, err error) {
+	return c.impl.ReplaceUntil(ctx, key, value, deadline)
+}
+
+// Take removes a key's value and returns it. Of concurrent calls in all instances, one gets the value and
+// the others get ErrNotCached. The cache must not have a loader.
+//
+// After ErrUnknown the value may have been removed without being returned to anyone. ErrUnpublished is
+// returned along with the value. After any other error, including ErrUnavailable, nothing has changed.
+func (c *Cache[K, V]) Take(ctx context.Context, key K) (V, error) { return c.impl.Take(ctx, key) }
+
+// Mismatches returns the latest mismatch that this process has found for each of up to 20 keys, newest first.
+func (c *Cache[K, V]) Mismatches() []Mismatch { return c.impl.Mismatches() }
+
+// Mode returns the current mode.
+func (c *Cache[K, V]) Mode() Mode { return c.impl.Mode() }
+
+// SetMode changes the mode of this cache in this process, for the reads that begin afterwards. It accepts
+// the forms of [Mode.UnmarshalText], but returns an error for the empty mode. Caches built from it keep
+// their entries. Its indexes are off unless it is on; they appear in [Client.Caches], but ignore SetMode.
+//
+// ModeShadow requires a loader, and an authoritative cache is always on. After a *ConfigError, the mode is
+// unchanged.
+func (c *Cache[K, V]) SetMode(mode Mode) error { return c.impl.SetMode(mode) }
 
 func (c *Cache[K, V]) untyped() {}

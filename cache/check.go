@@ -36,11 +36,7 @@ type Finding struct {
 
 func (f Finding) String() string { return fmt.Sprintf("%s: %s: %s", f.What, f.Why, f.Do) }
 
-// Check diagnoses problems with Redis, the Redis client, the invalidation bus and the cache policies.
-// It writes, reads and deletes a probe entry and waits for a bus heartbeat, which takes at most a few
-// Redis timeouts plus three heartbeats, or until ctx is done. An empty result means that no problem
-// was found. Warnings are also logged once after Open.
-func (c *Client) Check(ctx context.Context) []Finding {
+func (c *clientState) Check(ctx context.Context) []Finding {
 	if c.rt.Closed.Load() {
 		return []Finding{{SeverityError, "the client is closed", "every call returns ErrClosed", "open a new client"}}
 	}
@@ -49,7 +45,7 @@ func (c *Client) Check(ctx context.Context) []Finding {
 		found = c.checkRedis(ctx)
 	}
 	found = append(found, c.checkLoads()...)
-	for _, cache := range c.members() {
+	for _, cache := range c.sorted() {
 		found = slices.Concat(found, cache.findings(), cache.lossFindings(), cache.modeFindings(), cache.auditFindings(), cache.reloadFindings())
 	}
 	found = append(found, c.checkOthers(ctx)...)
@@ -64,9 +60,7 @@ type check struct {
 	look func(context.Context) []Finding
 }
 
-// AddCheck adds a check to [Client.Check] until remove is called. Feeds use it to report their
-// problems. The function may be called concurrently and must return when its context is done.
-func (c *Client) AddCheck(look func(ctx context.Context) []Finding) (remove func()) {
+func (c *clientState) AddCheck(look func(ctx context.Context) []Finding) (remove func()) {
 	added := &check{look}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -79,7 +73,7 @@ func (c *Client) AddCheck(look func(ctx context.Context) []Finding) (remove func
 }
 
 // checkOthers runs the checks registered with AddCheck.
-func (c *Client) checkOthers(ctx context.Context) (found []Finding) {
+func (c *clientState) checkOthers(ctx context.Context) (found []Finding) {
 	c.mu.Lock()
 	checks := c.checks
 	c.mu.Unlock()
@@ -96,7 +90,7 @@ func (c *Client) checkOthers(ctx context.Context) (found []Finding) {
 	return found
 }
 
-func (c *Client) checkRedis(ctx context.Context) []Finding {
+func (c *clientState) checkRedis(ctx context.Context) []Finding {
 	channel := ""
 	if c.bus != nil {
 		channel = c.redis.Channel() + ":probe"
@@ -155,7 +149,7 @@ func findingOf(r transport.Restriction) Finding {
 }
 
 // newCanary returns the unregistered cache that Check writes to.
-func (c *Client) newCanary() (*Cache[string, string], error) {
+func (c *clientState) newCanary() (*typedCache[string, string], error) {
 	absent := func(context.Context, string) (string, error) { return "", ErrNotFound }
 	return build(c, keys.CanaryName, Single(absent), Policy{
 		TTL: time.Minute, NegativeTTL: Off, LocalTTL: Off, LeaseWait: Off, LoadTimeout: time.Second, Fallback: FallbackError,
@@ -163,7 +157,7 @@ func (c *Client) newCanary() (*Cache[string, string], error) {
 }
 
 // checkEntry sets, reads and deletes an entry through a cache.
-func (c *Client) checkEntry(ctx context.Context) []Finding {
+func (c *clientState) checkEntry(ctx context.Context) []Finding {
 	canary, err := c.canary()
 	if err != nil {
 		return []Finding{{SeverityError, err.Error(), "the check could not run", "report this"}}
@@ -191,7 +185,7 @@ func (c *Client) checkEntry(ctx context.Context) []Finding {
 }
 
 // checkTags checks that tag invalidations can be read, if any cache has tags.
-func (c *Client) checkTags(ctx context.Context) []Finding {
+func (c *clientState) checkTags(ctx context.Context) []Finding {
 	if c.rt.Tags.Poll(ctx) {
 		return nil
 	}
@@ -199,10 +193,10 @@ func (c *Client) checkTags(ctx context.Context) []Finding {
 }
 
 // checkBus waits for the bus to be live.
-func (c *Client) checkBus(ctx context.Context) []Finding {
+func (c *clientState) checkBus(ctx context.Context) []Finding {
 	if c.bus == nil {
 		var found []Finding
-		for _, cache := range c.members() {
+		for _, cache := range c.sorted() {
 			if name, ttl := cache.Name, cache.policy.LocalTTL; ttl > 10*time.Second {
 				found = append(found, Finding{
 					SeverityWarning, fmt.Sprintf("cache %q has a LocalTTL of %v, but the invalidation bus is disabled", name, ttl),
@@ -233,7 +227,7 @@ func (c *Client) checkBus(ctx context.Context) []Finding {
 }
 
 // checkServer checks the fields of INFO that the primaries provide.
-func (c *Client) checkServer(ctx context.Context) (found []Finding) {
+func (c *clientState) checkServer(ctx context.Context) (found []Finding) {
 	// For Redis, "default" is the same as no section. Without one, a miniredis that is being closed panics.
 	infos, _ := c.redis.Read.Info(ctx, "default") // checkEntry reports a failure
 	anyHas := func(field, value string) bool {
@@ -267,7 +261,7 @@ func (c *Client) checkServer(ctx context.Context) (found []Finding) {
 
 // checkEviction warns if a primary may evict the values of authoritative caches. It does not warn of noeviction, which
 // locks or the caches of other processes may need.
-func (c *Client) checkEviction(infos []string) []Finding {
+func (c *clientState) checkEviction(infos []string) []Finding {
 	policy := transport.EvictionPolicy(infos)
 	authoritative := c.authoritativeCaches()
 	if policy == "" || authoritative == nil {
@@ -280,7 +274,7 @@ func (c *Client) checkEviction(infos []string) []Finding {
 }
 
 // checkPersistence warns if a restart would take authoritative caches back to a snapshot.
-func (c *Client) checkPersistence(ctx context.Context) []Finding {
+func (c *clientState) checkPersistence(ctx context.Context) []Finding {
 	authoritative := c.authoritativeCaches()
 	if authoritative == nil || !c.redis.Read.OnlySnapshots(ctx) {
 		return nil
@@ -292,15 +286,15 @@ func (c *Client) checkPersistence(ctx context.Context) []Finding {
 }
 
 // memoryRemedy returns the advice for a full Redis.
-func (c *Client) memoryRemedy() string {
+func (c *clientState) memoryRemedy() string {
 	if authoritative := c.authoritativeCaches(); authoritative != nil {
 		return fmt.Sprintf("raise maxmemory or shorten the TTLs; keep maxmemory-policy noeviction, because the caches %q are authoritative", authoritative)
 	}
 	return transport.OOM.Remedy("cache")
 }
 
-func (c *Client) authoritativeCaches() (names []string) {
-	for _, cache := range c.members() {
+func (c *clientState) authoritativeCaches() (names []string) {
+	for _, cache := range c.sorted() {
 		if cache.policy.Authoritative {
 			names = append(names, cache.Name)
 		}
@@ -309,14 +303,14 @@ func (c *Client) authoritativeCaches() (names []string) {
 }
 
 // checkDistance compares the round-trip time with the read timeout.
-func (c *Client) checkDistance() []Finding {
+func (c *clientState) checkDistance() []Finding {
 	if trip := c.redis.Read.Distance(); trip >= c.config.ReadBudget*4/5 {
 		return []Finding{c.tooFar(trip)}
 	}
 	return nil
 }
 
-func (c *Client) tooFar(trip time.Duration) Finding {
+func (c *clientState) tooFar(trip time.Duration) Finding {
 	return Finding{
 		SeverityError, fmt.Sprintf("the round-trip time to Redis is %v, and Config.ReadBudget is %v", trip.Round(time.Millisecond), c.config.ReadBudget),
 		"reads time out and fall back to the loaders", fmt.Sprintf("set Config.ReadBudget to at least %v, or use a closer Redis", (3 * trip).Round(10*time.Millisecond)),
@@ -324,7 +318,7 @@ func (c *Client) tooFar(trip time.Duration) Finding {
 }
 
 // checkLoads reports loads that are waiting for a slot.
-func (c *Client) checkLoads() []Finding {
+func (c *clientState) checkLoads() []Finding {
 	running := c.rt.Limiter.Running()
 	waiting := c.rt.Limiter.Waiting()
 	if waiting == 0 {
@@ -337,8 +331,8 @@ func (c *Client) checkLoads() []Finding {
 }
 
 // checkClient checks the options of the Redis client.
-func (c *Client) checkClient() (found []Finding) {
-	cluster := c.redis.Topology.Cluster()
+func (c *clientState) checkClient() (found []Finding) {
+	cluster := transport.ClusterOf(c.redis.Topology)
 	if cluster == nil {
 		return nil // the options of a *redis.Client that matter are set on our clone of it
 	}
@@ -359,7 +353,7 @@ func (c *Client) checkClient() (found []Finding) {
 }
 
 // askText returns the reply to a command, or "" if it fails.
-func (c *Client) askText(ctx context.Context, args ...any) string {
+func (c *clientState) askText(ctx context.Context, args ...any) string {
 	command := transport.NewCommand(ctx, args...)
 	if c.redis.Read.Do(ctx, command) != nil {
 		return ""
@@ -369,7 +363,7 @@ func (c *Client) askText(ctx context.Context, args ...any) string {
 }
 
 // inspect reads the server's time, and logs settings of Redis and its client that endanger the guarantees.
-func (c *Client) inspect() {
+func (c *clientState) inspect() {
 	found := c.checkClient()
 	defer func() {
 		for _, f := range found {

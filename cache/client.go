@@ -1,71 +1,19 @@
 package cache
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"fmt"
-	"maps"
-	"slices"
-	"sync"
-	"sync/atomic"
-	"time"
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/go-nearside/nearside/cache/internal/engine"
-	"github.com/go-nearside/nearside/cache/internal/engine/auditing"
-	"github.com/go-nearside/nearside/cache/internal/engine/base"
-	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
-	"github.com/go-nearside/nearside/cache/internal/keys"
-	"github.com/go-nearside/nearside/cache/internal/loadlimit"
-	"github.com/go-nearside/nearside/cache/internal/local"
-	"github.com/go-nearside/nearside/cache/internal/pending"
-	"github.com/go-nearside/nearside/cache/internal/rollback"
-	"github.com/go-nearside/nearside/cache/internal/store"
-	"github.com/go-nearside/nearside/cache/internal/validity"
-	"github.com/go-nearside/nearside/internal/group"
 	"github.com/go-nearside/nearside/internal/option"
-	"github.com/go-nearside/nearside/internal/servertime"
-	"github.com/go-nearside/nearside/internal/telemetry"
-	"github.com/go-nearside/nearside/internal/transport"
 	"github.com/go-nearside/nearside/invalidation"
 )
 
 // Client holds the state that a process's caches share: the Redis client, the invalidation bus and the
 // load limit. It is safe for concurrent use.
 type Client struct {
-	rdb    redis.UniversalClient
-	config Config
-	rt     *engine.Runtime
-	redis  *store.Redis      // nil under OpenLocal
-	bus    *invalidation.Bus // nil if it is off
-
-	budget *local.Budget // nil without Config.LocalBytes
-
-	marks *rollback.Watch // nil without a bus, unless Redis is a cluster
-	gaps  gapHistory
-
-	lifetime    context.Context // canceled when Close begins
-	endLifetime context.CancelFunc
-
-	errors    [transport.NumClasses]atomic.Uint64
-	warned    sync.Map // the subjects of one-time warnings
-	dropped   droppedConnections
-	canary    func() (*Cache[string, string], error)
-	unobserve func() error // unregisters the metrics
-
-	deletes group.Group // outlives rt.Work, so that a write in flight can still delete
-	retries group.Group // of commands that Redis did not confirm
-	repairs group.Group // after Redis has lost changes
-	ticking group.Group // the clock and the monitors
-
-	mu          sync.Mutex
-	caches      map[string]*core // guarded by mu
-	checks      []*check         // guarded by mu; from AddCheck
-	suspensions []*suspension    // guarded by mu
-	closeErr    error            // guarded by mu
-	ended       chan struct{}    // closed when Close has finished
+	impl clientMethods
 }
 
 // Open returns a Client for a Redis client, which it neither changes nor closes. It does not wait
@@ -99,176 +47,59 @@ func OpenLocal(config Config) (*Client, error) {
 }
 
 // Local reports whether the client came from [OpenLocal].
-func (c *Client) Local() bool { return c.rdb == nil }
-
-// idleGoroutines is how many goroutines are kept for further misses, and as many for further loader calls.
-const idleGoroutines = 32
-
-func open(rdb redis.UniversalClient, config Config) (*Client, error) {
-	c := &Client{rdb: rdb, config: config, ended: make(chan struct{}), caches: map[string]*core{}}
-	c.lifetime, c.endLifetime = context.WithCancel(context.Background())
-	c.rt = c.newRuntime()
-	c.canary = sync.OnceValues(c.newCanary)
-	if config.LocalBytes != Off {
-		c.budget = local.NewBudget(config.LocalBytes)
-	}
-
-	if c.Local() {
-		c.rt.Backend = store.Memory{Clock: c.rt.Clock}
-	} else if err := c.connect(); err != nil {
-		return nil, err
-	}
-	c.rt.Tags = validity.NewTags(c.rt.Backend, c.rt.Delivery, keys.TagSetKey(config.Namespace))
-	if err := c.observe(); err != nil {
-		return nil, errors.Join(err, c.bus.Close())
-	}
-	c.start()
-	return c, nil
-}
-
-// newRuntime returns the state that the client's caches share, without its backend and tags.
-func (c *Client) newRuntime() *engine.Runtime {
-	config := &c.config
-	limiter := loadlimit.New(config.MaxLoads)
-	rt := &engine.Runtime{
-		Client: base.Client{
-			Clock:       servertime.NewClock(),
-			Log:         config.Logger,
-			Telemetry:   telemetry.Open(config.Telemetry, scopeName),
-			Limiter:     limiter,
-			Generations: new(local.Generations),
-			Work:        group.NewPool(idleGoroutines),
-			Loaders:     group.NewPool(idleGoroutines),
-			Closing:     make(chan struct{}),
-			Heartbeat:   config.Heartbeat,
-			DegradedTTL: config.DegradedTTL,
-			WriteBudget: config.WriteBudget,
-		},
-		FindTiers:  c.tiersOf,
-		AuditSlots: auditing.NewSlots(limiter, config.MaxLoads),
-	}
-	rt.Delivery = &pending.Runtime{
-		Clock:         rt.Clock,
-		Log:           rt.Log,
-		Sends:         &c.deletes,
-		Retries:       &c.retries,
-		Closing:       rt.Closing,
-		RetryInterval: 500 * time.Millisecond,
-	}
-	return rt
-}
-
-// start subscribes to the bus and starts the client's goroutines.
-func (c *Client) start() {
-	rt := c.rt
-	if c.bus != nil || !c.Local() && c.redis.Topology.Clustered {
-		c.marks = c.newMarks()
-	}
-	if c.bus != nil {
-		c.bus.Subscribe(store.TagsName, invalidation.Handler{Inline: true, Keys: rt.Tags.Receive, Gap: c.onGap})
-		rt.Clock.OnResume(c.config.Heartbeat, c.markUnverified) // a paused process has unread messages
-		rt.Started = make(chan struct{})
-		rt.Starting.Store(true)
-		c.ticking.Go(c.watchStartup)
-	}
-	c.ticking.Go(func() { rt.Clock.Run(rt.Closing) })
-	if c.Local() {
-		return
-	}
-
-	if c.marks != nil {
-		c.ticking.Go(func() { c.marks.Run(c.lifetime) })
-	}
-	c.ticking.Go(c.monitor)
-	rt.Work.Go(c.inspect)
-}
-
-// connect creates the transport, the bus and the Redis backend.
-func (c *Client) connect() (err error) {
-	rt, config := c.rt, &c.config
-	read := transport.New(c.rdb, config.ReadBudget)
-	read.AbsorbBursts() // a read that fails here becomes a query
-	read.Watch(c.watchTrips())
-	if config.Heartbeat != Off {
-		busConfig := invalidation.Config{Namespace: config.Namespace, Heartbeat: config.Heartbeat, Budget: config.WriteBudget, Logger: config.Logger}
-		c.bus, err = invalidation.Open(c.rdb, store.WithClock(busConfig, rt.Clock))
-	}
-	c.redis = &store.Redis{
-		Read:       read,
-		Write:      read.With(config.WriteBudget),
-		Topology:   read.Topology(),
-		Clock:      rt.Clock,
-		Bus:        c.bus,
-		Log:        rt.Log,
-		Deletes:    &c.deletes,
-		Retries:    &c.retries,
-		Closing:    rt.Closing,
-		CountError: c.countError,
-		Format:     store.Format(config.EntryFormat),
-	}
-	rt.Backend = c.redis
-	rt.Delivery.Redis = c.redis.Write
-	rt.Delivery.NodeClock = c.redis.ClockOf
-	return err
-}
+func (c *Client) Local() bool { return c.impl.Local() }
 
 // Config returns the configuration with its defaults filled in.
-func (c *Client) Config() Config { return c.config }
+func (c *Client) Config() Config { return c.impl.Config() }
 
 // Bus returns the invalidation bus, or nil if it is disabled; Live and Health accept a nil bus. Each
 // cache publishes under its name, and applications may use other names for their own in-memory data.
 // The bus is closed with the client.
-func (c *Client) Bus() *invalidation.Bus { return c.bus }
+func (c *Client) Bus() *invalidation.Bus { return c.impl.Bus() }
 
-// register adds a cache and subscribes it to the bus.
-func (c *Client) register(cache *core) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.rt.Closed.Load() {
-		return ErrClosed
-	}
-	if _, taken := c.caches[cache.Name]; taken {
-		return wrap("new %q: %w", cache.Name, option.Refuse("the name", fmt.Sprintf("%q, which another cache of this client uses", cache.Name), "each cache needs a unique name"))
-	}
-	if c.bus != nil {
-		cache.unsubscribe = cache.Subscribe(c.bus)
-	}
-	cache.heardSince = c.subscribedAt()
-	c.markSubscription(cache.heardSince)
-	c.applySuspensionsLocked(cache)
-	c.caches[cache.Name] = cache
-	return nil
+// Check diagnoses problems with Redis, the Redis client, the invalidation bus and the cache policies.
+// It writes, reads and deletes a probe entry and waits for a bus heartbeat, which takes at most a few
+// Redis timeouts plus three heartbeats, or until ctx is done. An empty result means that no problem
+// was found. Warnings are also logged once after Open.
+func (c *Client) Check(ctx context.Context) []Finding { return c.impl.Check(ctx) }
+
+// AddCheck adds a check to [Client.Check] until remove is called. Feeds use it to report their
+// problems. The function may be called concurrently and must return when its context is done.
+func (c *Client) AddCheck(look func(ctx context.Context) []Finding) (remove func()) {
+	return c.impl.AddCheck(look)
 }
 
-func (c *Client) unregister(cache *core) {
-	if cache.unsubscribe != nil {
-		cache.unsubscribe()
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	delete(c.caches, cache.Name)
+// Close shuts down the client and its caches. Call it after the last request. Later calls return
+// ErrClosed, even for locally cached keys.
+//
+// Close cancels loads, waits for writes in flight and retries unconfirmed deletes for one second. It
+// takes at most 2*ReadBudget + 3*WriteBudget + 2.5 seconds.
+//
+// The error lists any work still running, such as a loader that ignores its context, and wraps
+// ErrUnconfirmed if deletes were lost. Close is idempotent and may be called concurrently, even from a
+// loader.
+func (c *Client) Close() error { return c.impl.Close() }
+
+// Caches returns the client's caches, sorted by name.
+func (c *Client) Caches() []Untyped { return c.impl.Caches() }
+
+// Stats returns the counters of the client.
+func (c *Client) Stats() ClientStats { return c.impl.Stats() }
+
+// InvalidateTags invalidates every entry that has one of the tags (see [Hooks].Tags), in all caches
+// of the namespace and all processes. Its cost does not depend on the number of entries. Call it
+// after the commit. It has the guarantees and errors of Invalidate, except that another process may
+// read such an entry from Redis until it receives the message, usually within milliseconds.
+//
+// A tag that is empty or longer than 1 024 bytes is an error, but the other tags are still
+// invalidated. After ErrUnconfirmed, this process reads no entry with one of the tags from Redis
+// until a retry succeeds.
+func (c *Client) InvalidateTags(ctx context.Context, tags ...string) error {
+	return c.impl.InvalidateTags(ctx, tags...)
 }
 
-// tiersOf returns the tiers of the cache with a name, or nil.
-func (c *Client) tiersOf(name string) *tiers.Tiers {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if cache := c.caches[name]; cache != nil {
-		return cache.Tiers
-	}
-	return nil
-}
-
-// listed returns the members that belong to the application.
-func (c *Client) listed() []*core {
-	return slices.DeleteFunc(c.members(), func(cache *core) bool { return cache.hidden.Load() })
-}
-
-// members returns the caches, sorted by name.
-func (c *Client) members() []*core {
-	c.mu.Lock()
-	all := slices.Collect(maps.Values(c.caches))
-	c.mu.Unlock()
-	slices.SortFunc(all, func(a, b *core) int { return cmp.Compare(a.Name, b.Name) })
-	return all
+// InvalidateAllTags invalidates every entry that has tags. Use it when the changes are unknown, such
+// as after restoring the database.
+func (c *Client) InvalidateAllTags(ctx context.Context) error {
+	return c.impl.InvalidateAllTags(ctx)
 }

@@ -8,16 +8,7 @@ import (
 	"time"
 )
 
-// Close shuts down the client and its caches. Call it after the last request. Later calls return
-// ErrClosed, even for locally cached keys.
-//
-// Close cancels loads, waits for writes in flight and retries unconfirmed deletes for one second. It
-// takes at most 2*ReadBudget + 3*WriteBudget + 2.5 seconds.
-//
-// The error lists any work still running, such as a loader that ignores its context, and wraps
-// ErrUnconfirmed if deletes were lost. Close is idempotent and may be called concurrently, even from a
-// loader.
-func (c *Client) Close() error {
+func (c *clientState) Close() error {
 	c.mu.Lock()
 	first := c.rt.Closed.CompareAndSwap(false, true)
 	for _, cache := range c.caches {
@@ -38,7 +29,7 @@ func (c *Client) Close() error {
 // closeGrace is how long Close waits in addition to the Redis timeouts.
 const closeGrace = time.Second
 
-func (c *Client) end() {
+func (c *clientState) end() {
 	defer close(c.ended)
 	deadline := time.Now().Add(closeGrace + 2*(c.config.ReadBudget+c.config.WriteBudget))
 	early := deadline.Add(-c.config.WriteBudget) // leaves time for pending deletes, even if other work hangs
@@ -72,7 +63,7 @@ func (c *Client) end() {
 
 // flushQueues flushes all invalidation queues concurrently and returns the number of invalidations
 // left.
-func (c *Client) flushQueues(deadline time.Time) int {
+func (c *clientState) flushQueues(deadline time.Time) int {
 	ctx, cancel := context.WithDeadline(context.Background(), deadline)
 	defer cancel()
 	var left atomic.Int64

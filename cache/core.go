@@ -14,7 +14,7 @@ import (
 // core is the part of a Cache that depends on neither of its types.
 type core struct {
 	*engine.Engine
-	client *Client
+	client *clientState
 	typed  Untyped // the Cache
 	policy Policy
 
@@ -25,6 +25,7 @@ type core struct {
 	heardSince  int64                         // when it subscribed, on the client's clock
 	lastLoss    atomic.Pointer[rollback.Loss] // of an authoritative cache, for Check
 	hidden      atomic.Bool                   // see cachehook.Hide
+	idle        idleness
 	closing     sync.Once
 	closeErr    error // written in closing
 }

@@ -18,12 +18,12 @@ import (
 const repairGrace = 3 * time.Second
 
 // repair recovers from a primary that may lack confirmed changes and may have a different clock. It does not block.
-func (c *Client) repair(loss rollback.Loss) {
+func (c *clientState) repair(loss rollback.Loss) {
 	c.rt.Clock.Doubt()
 	tagsOverflowed := c.rt.Tags.Pending.Replay(loss.From)
 
 	var replayed, incomplete []*core
-	for _, cache := range c.members() {
+	for _, cache := range c.sorted() {
 		overflowed := cache.Tiers.Pending.Replay(loss.From)
 		overflowed = overflowed || tagsOverflowed && cache.Kind.Tagged
 		wentBack := loss.Evidence == rollback.WentBack
@@ -55,7 +55,7 @@ func (c *core) heardAll(loss *rollback.Loss) bool {
 }
 
 // recordReplays tells the other processes when a cache is replayed completely, so that they do not invalidate it.
-func (c *Client) recordReplays(loss *rollback.Loss, caches []*core) {
+func (c *clientState) recordReplays(loss *rollback.Loss, caches []*core) {
 	for {
 		var unfinished []*core
 		for _, cache := range caches {
@@ -78,7 +78,7 @@ func (c *core) replaying() bool {
 
 // giveUpReplays handles the caches of which this process does not know every removal, unless another one repairs them.
 // Close cuts the grace short and waits for the rest, because no other process may have noticed the loss.
-func (c *Client) giveUpReplays(loss *rollback.Loss, caches []*core) {
+func (c *clientState) giveUpReplays(loss *rollback.Loss, caches []*core) {
 	retry.Sleep(c.rt.Closing, repairGrace)
 	ctx := context.WithoutCancel(c.lifetime)
 	for _, cache := range caches {
@@ -90,7 +90,7 @@ func (c *Client) giveUpReplays(loss *rollback.Loss, caches []*core) {
 
 // repairedElsewhere reports whether another process has recorded a repair. It waits until Redis replies, because no old
 // value can be read before that either.
-func (c *Client) repairedElsewhere(ctx context.Context, loss *rollback.Loss, cache string) bool {
+func (c *clientState) repairedElsewhere(ctx context.Context, loss *rollback.Loss, cache string) bool {
 	for _, repair := range []rollback.Repair{rollback.Replayed, rollback.Invalidated} {
 		recorded, err := loss.Recorded(ctx, repair, cache)
 		for err != nil && transport.Unknown(err) && retry.Sleep(c.rt.Closing, minPause) {

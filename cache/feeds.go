@@ -14,19 +14,21 @@ import (
 func init() {
 	cachehook.NoteSource = func(cache cachehook.Cache) { coreOf(cache).Tiers.NoteReload() }
 	cachehook.Hide = func(cache cachehook.Cache) { coreOf(cache).hidden.Store(true) }
-	cachehook.WatchReloads = func(client cachehook.Client) { client.(*Client).rt.WatchesReloads.Store(true) }
+	cachehook.WatchReloads = func(client cachehook.Client) { stateOf(client.(*Client)).rt.WatchesReloads.Store(true) }
 	cachehook.Suspend = func(client cachehook.Client, caches []cachehook.Cache, tagged bool) func() {
 		s := &suspension{tagged: tagged}
 		for _, cache := range caches {
 			s.caches = append(s.caches, coreOf(cache))
 		}
-		return client.(*Client).suspend(s)
+		return stateOf(client.(*Client)).suspend(s)
 	}
 }
 
-func coreOf(cache cachehook.Cache) *core { return cache.(interface{ coreOf() *core }).coreOf() }
+func coreOf(cache cachehook.Cache) *core {
+	return implementationOf(cache).(interface{ coreOf() *core }).coreOf()
+}
 
-func (c *Cache[K, V]) coreOf() *core { return c.core }
+func (c *typedCache[K, V]) coreOf() *core { return c.core }
 
 // suspension is a set of caches that are off, because this process does not receive their invalidations.
 type suspension struct {
@@ -39,7 +41,7 @@ func (s *suspension) covers(cache *core) bool {
 	return coveredByTags || slices.Contains(s.caches, cache)
 }
 
-func (c *Client) suspend(s *suspension) (resume func()) {
+func (c *clientState) suspend(s *suspension) (resume func()) {
 	c.changeSuspensions(func() { c.suspensions = append(c.suspensions, s) })
 	return func() {
 		c.changeSuspensions(func() {
@@ -48,7 +50,7 @@ func (c *Client) suspend(s *suspension) (resume func()) {
 	}
 }
 
-func (c *Client) changeSuspensions(change func()) {
+func (c *clientState) changeSuspensions(change func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	change()
@@ -57,7 +59,7 @@ func (c *Client) changeSuspensions(change func()) {
 	}
 }
 
-func (c *Client) applySuspensionsLocked(cache *core) {
+func (c *clientState) applySuspensionsLocked(cache *core) {
 	covered := slices.ContainsFunc(c.suspensions, func(s *suspension) bool { return s.covers(cache) })
 	cache.Modes.SetSuspended(covered)
 }

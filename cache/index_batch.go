@@ -12,12 +12,7 @@ import (
 	"github.com/go-nearside/nearside/internal/guard"
 )
 
-// GetMany returns the rows with the given secondary keys, under those keys as they were passed. Unknown
-// keys are omitted. If some keys fail, the error wraps a *KeyErrors[S] and the map contains the rest.
-//
-// The index and the rows are each read as one batch, like [Cache.GetMany]. Keys that are not cached need
-// their own calls of find, of which up to 16 run concurrently.
-func (x *Index[S, K, V]) GetMany(ctx context.Context, keys []S) (map[S]V, error) {
+func (x *typedIndex[S, K, V]) GetMany(ctx context.Context, keys []S) (map[S]V, error) {
 	normalized := x.normalizeAll(keys)
 	answers := x.lookupMany(ctx, normalized)
 	values := make(map[S]V, len(keys))
@@ -38,7 +33,7 @@ func (x *Index[S, K, V]) GetMany(ctx context.Context, keys []S) (map[S]V, error)
 const maxConfirmations = 16
 
 // lookupMany returns the answers for normalized keys.
-func (x *Index[S, K, V]) lookupMany(ctx context.Context, keys []S) map[S]*lookupAnswer {
+func (x *typedIndex[S, K, V]) lookupMany(ctx context.Context, keys []S) map[S]*lookupAnswer {
 	own := withoutTracking(ctx)
 	fresh := x.direct()
 	ids := x.ids.keyed.answers(own, keys, x.ids.loader)

@@ -25,9 +25,7 @@ const (
 	indexAttempts = 5
 )
 
-// Get returns the row with a secondary key, and never a row with another one. Its errors are those of
-// [Cache.Get], and ErrIndexMismatch.
-func (x *Index[S, K, V]) Get(ctx context.Context, key S) (V, error) {
+func (x *typedIndex[S, K, V]) Get(ctx context.Context, key S) (V, error) {
 	key = x.normalize(key)
 	own := withoutTracking(ctx)
 	id := x.ids.keyed.local(own, key, x.ids.loader)
@@ -55,7 +53,7 @@ func withoutTracking(ctx context.Context) context.Context {
 
 // observe makes a lookup a dependency of the enclosing load, if that is tracked. A row depends only on its own entry. An
 // absence has an entry only if it is cached; otherwise no invalidation announces the row that takes the key.
-func (x *Index[S, K, V]) observe(ctx context.Context, key S, a *lookupAnswer) {
+func (x *typedIndex[S, K, V]) observe(ctx context.Context, key S, a *lookupAnswer) {
 	switch {
 	case !mode.Of(ctx).Tracked:
 	case a.Err == nil:
@@ -67,15 +65,15 @@ func (x *Index[S, K, V]) observe(ctx context.Context, key S, a *lookupAnswer) {
 	}
 }
 
-func (x *Index[S, K, V]) cachesMisses() bool { return x.ids.core.policy.NegativeTTL != Off }
+func (x *typedIndex[S, K, V]) cachesMisses() bool { return x.ids.core.policy.NegativeTTL != Off }
 
 // primaryOf returns the normalized primary key in an entry of the index, which may predate Hooks.Normalize.
-func (x *Index[S, K, V]) primaryOf(entry *base.Row) K {
+func (x *typedIndex[S, K, V]) primaryOf(entry *base.Row) K {
 	return x.rows.keyed.normal(*local.ValueOf[S, K](entry))
 }
 
 // hasKey reports whether a row has a normalized secondary key.
-func (x *Index[S, K, V]) hasKey(row *base.Row, key S) bool {
+func (x *typedIndex[S, K, V]) hasKey(row *base.Row, key S) bool {
 	v := *local.ValueOf[K, V](row)
 	if x.keyOf != nil {
 		return x.normalize(x.keyOf(v)) == key
@@ -85,7 +83,7 @@ func (x *Index[S, K, V]) hasKey(row *base.Row, key S) bool {
 
 // resolve returns the row with a secondary key, given the index's answer for that key. first is the answer for the
 // row that it names, or nil if that has yet to be read.
-func (x *Index[S, K, V]) resolve(ctx context.Context, key S, id reading.Answer, first *reading.Answer) lookupAnswer {
+func (x *typedIndex[S, K, V]) resolve(ctx context.Context, key S, id reading.Answer, first *reading.Answer) lookupAnswer {
 	bypassed := mode.Of(ctx).Bypasses()
 	direct := bypassed
 	for attempt := 1; id.Err == nil; attempt++ {
@@ -137,12 +135,12 @@ func isNilPointer[V any](v *V) bool {
 }
 
 // direct returns the plan for a read from the source.
-func (x *Index[S, K, V]) direct() reading.Plan {
+func (x *typedIndex[S, K, V]) direct() reading.Plan {
 	return reading.Plan{Purpose: reading.Direct, LoadedAfter: x.rows.core.Now()}
 }
 
 // row reads a row through its cache, or directly from the source.
-func (x *Index[S, K, V]) row(ctx context.Context, id K, direct bool) reading.Answer {
+func (x *typedIndex[S, K, V]) row(ctx context.Context, id K, direct bool) reading.Answer {
 	if !direct {
 		return x.rows.keyed.answer(ctx, "get", id, x.rows.loader)
 	}
@@ -153,7 +151,7 @@ func (x *Index[S, K, V]) row(ctx context.Context, id K, direct bool) reading.Ans
 
 // confirm returns the primary key as of a time after the row with the given origin was read. A row that
 // was not stored has none.
-func (x *Index[S, K, V]) confirm(ctx context.Context, key S, origin uint64) reading.Answer {
+func (x *typedIndex[S, K, V]) confirm(ctx context.Context, key S, origin uint64) reading.Answer {
 	if origin == 0 {
 		return x.find(ctx, key, x.direct())
 	}
@@ -161,7 +159,7 @@ func (x *Index[S, K, V]) confirm(ctx context.Context, key S, origin uint64) read
 }
 
 // find reads the primary key from Redis or the source.
-func (x *Index[S, K, V]) find(ctx context.Context, key S, plan reading.Plan) reading.Answer {
+func (x *typedIndex[S, K, V]) find(ctx context.Context, key S, plan reading.Plan) reading.Answer {
 	fresh := x.direct()
 	plan.Loader = x.ids.loader
 	a := x.ids.keyed.read(ctx, "get", key, plan)
@@ -173,7 +171,7 @@ func (x *Index[S, K, V]) find(ctx context.Context, key S, plan reading.Plan) rea
 
 // recheckAbsence repeats a query that found nothing, unless it began at the time of fresh or later. That is needed
 // because inserts do not invalidate an index that caches no failed lookups.
-func (x *Index[S, K, V]) recheckAbsence(ctx context.Context, key S, a reading.Answer, fresh reading.Plan) reading.Answer {
+func (x *typedIndex[S, K, V]) recheckAbsence(ctx context.Context, key S, a reading.Answer, fresh reading.Plan) reading.Answer {
 	if !a.Missing() || x.cachesMisses() {
 		return a
 	}

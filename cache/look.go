@@ -31,8 +31,7 @@ type Untyped interface {
 	untyped()
 }
 
-// Caches returns the client's caches, sorted by name.
-func (c *Client) Caches() []Untyped {
+func (c *clientState) Caches() []Untyped {
 	var all []Untyped
 	for _, cache := range c.listed() {
 		all = append(all, cache.typed)

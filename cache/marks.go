@@ -18,7 +18,7 @@ import (
 // seconds, so even one without a run ID is noticed.
 const maxClusterInterval = time.Second
 
-func (c *Client) newMarks() *rollback.Watch {
+func (c *clientState) newMarks() *rollback.Watch {
 	interval := c.config.Heartbeat
 	if c.redis.Topology.Clustered && (interval == Off || interval > maxClusterInterval) {
 		interval = maxClusterInterval
@@ -47,7 +47,7 @@ type gapHistory struct {
 
 // subscribedAt returns the time from which a subscription that begins now has every message. One that is part of the
 // startup counts from the beginning, like the first mark.
-func (c *Client) subscribedAt() int64 {
+func (c *clientState) subscribedAt() int64 {
 	if now := c.rt.Clock.Now(); now > int64(maxStartupWait) {
 		return now
 	}
@@ -55,14 +55,14 @@ func (c *Client) subscribedAt() int64 {
 }
 
 // markSubscription stores new marks after a subscription that has begun at a time, unless that counts as the start.
-func (c *Client) markSubscription(at int64) {
+func (c *clientState) markSubscription(at int64) {
 	if at != 0 && c.bus != nil {
 		c.marks.MarkNow()
 	}
 }
 
 // heardSince returns the time from which this process has received every message.
-func (c *Client) heardSince() int64 {
+func (c *clientState) heardSince() int64 {
 	last := c.gaps.last.Load()
 	subscribing := c.bus != nil && last == 0 && c.subscribedAt() == 0
 	if subscribing || c.bus.Live() {
@@ -72,7 +72,7 @@ func (c *Client) heardSince() int64 {
 }
 
 // onGap handles the possible loss of bus messages.
-func (c *Client) onGap(cause string) {
+func (c *clientState) onGap(cause string) {
 	now := c.rt.Clock.Now()
 	if cause == invalidation.CauseSubscribed && c.gaps.last.Load() == 0 {
 		c.gaps.last.Store(c.subscribedAt())
@@ -94,7 +94,7 @@ func (c *Client) onGap(cause string) {
 const silentBeats = 4
 
 // endTrouble ends a series of gaps once the bus has stayed live.
-func (c *Client) endTrouble() {
+func (c *clientState) endTrouble() {
 	quiet := time.Duration(c.rt.Clock.Now() - c.gaps.last.Load())
 	if c.bus.Live() && quiet > silentBeats*c.config.Heartbeat {
 		c.gaps.trouble.Store(0)
@@ -102,7 +102,7 @@ func (c *Client) endTrouble() {
 }
 
 // onNewServer handles a new server, whose predecessor the bus lost at a time. It repairs what the marks cannot reveal.
-func (c *Client) onNewServer(lostAt int64) {
+func (c *clientState) onNewServer(lostAt int64) {
 	c.rt.Clock.Doubt()
 	status := c.marks.Status()
 	topology := c.redis.Topology

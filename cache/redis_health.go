@@ -18,7 +18,7 @@ type redisHealth struct {
 }
 
 // logOutages logs changes in the state of Redis since its last call.
-func (c *Client) logOutages(h *redisHealth) {
+func (c *clientState) logOutages(h *redisHealth) {
 	var loads, fills uint64
 	for _, cache := range c.members() {
 		loads += cache.Counters.Degraded.Load()
@@ -49,7 +49,7 @@ func (c *Client) logOutages(h *redisHealth) {
 
 // countError counts a Redis error by its class, and warns about one that needs an operator. The cancellation of a
 // caller's context is not a Redis error.
-func (c *Client) countError(err error, command string) {
+func (c *clientState) countError(err error, command string) {
 	class := transport.Classify(err)
 	if class == transport.Caller {
 		return
@@ -59,7 +59,7 @@ func (c *Client) countError(err error, command string) {
 }
 
 // explain warns, once per subject, about an error that needs an operator.
-func (c *Client) explain(err error, command string) {
+func (c *clientState) explain(err error, command string) {
 	if r, ok := transport.Diagnose(err); ok {
 		c.warnOnce(r.What, r.String(), command, err)
 		return
@@ -104,7 +104,7 @@ func (c *droppedConnections) persist(now time.Time) bool {
 }
 
 // warnOnce logs a warning, once for each subject.
-func (c *Client) warnOnce(subject, message, command string, err error) {
+func (c *clientState) warnOnce(subject, message, command string, err error) {
 	if _, again := c.warned.LoadOrStore(subject, true); !again {
 		c.rt.Log.Warn("nearside: "+message, "command", command, "error", err)
 	}

@@ -46,16 +46,9 @@ func errUnknownMode(m Mode) error {
 	return option.Refuse("Policy.Mode", option.Quote(m), "must be on, shadow or off")
 }
 
-// Mode returns the current mode.
-func (c *Cache[K, V]) Mode() Mode { return c.core.mode() }
+func (c *typedCache[K, V]) Mode() Mode { return c.core.mode() }
 
-// SetMode changes the mode of this cache in this process, for the reads that begin afterwards. It accepts
-// the forms of [Mode.UnmarshalText], but returns an error for the empty mode. Caches built from it keep
-// their entries. Its indexes are off unless it is on; they appear in [Client.Caches], but ignore SetMode.
-//
-// ModeShadow requires a loader, and an authoritative cache is always on. After a *ConfigError, the mode is
-// unchanged.
-func (c *Cache[K, V]) SetMode(mode Mode) error { return c.core.setMode(mode) }
+func (c *typedCache[K, V]) SetMode(mode Mode) error { return c.core.setMode(mode) }
 
 func (c *core) mode() Mode { return modes[c.Modes.Chosen()] }
 

@@ -183,8 +183,7 @@ func (c *core) stats() Stats {
 	return out
 }
 
-// Stats returns the counters of the client.
-func (c *Client) Stats() ClientStats {
+func (c *clientState) Stats() ClientStats {
 	out := ClientStats{
 		RedisErrors:        c.redisErrors(),
 		LoadsRunning:       c.rt.Limiter.Running(),
@@ -208,7 +207,7 @@ func (c *Client) Stats() ClientStats {
 }
 
 // redisErrors returns the non-zero error counters by kind.
-func (c *Client) redisErrors() map[string]uint64 {
+func (c *clientState) redisErrors() map[string]uint64 {
 	kinds := map[string]uint64{}
 	for class := range c.errors {
 		if n := c.errors[class].Load(); n > 0 {

@@ -14,7 +14,7 @@ import (
 const scopeName = "github.com/go-nearside/nearside/cache"
 
 // observe registers the counters of the client and its caches.
-func (c *Client) observe() (err error) {
+func (c *clientState) observe() (err error) {
 	c.unobserve, err = c.rt.Telemetry.Observe([]string{
 		telemetry.Requests, telemetry.Loads, telemetry.Refreshes, telemetry.Degraded, telemetry.StaleAnswers, telemetry.Fills, telemetry.Dropped,
 		telemetry.LocalSize, telemetry.Unreadable, telemetry.Invalidations, telemetry.Unconfirmed, telemetry.Pending, telemetry.Bypassed, telemetry.Unpublished,
@@ -53,7 +53,7 @@ func (c *Client) observe() (err error) {
 }
 
 // watchTrips records the round trips to Redis.
-func (c *Client) watchTrips() func(took time.Duration, commands int, err error) {
+func (c *clientState) watchTrips() func(took time.Duration, commands int, err error) {
 	duration := c.rt.Telemetry.Timer(telemetry.RedisTime)
 	size := c.rt.Telemetry.Timer(telemetry.RedisKeys)
 	return func(took time.Duration, commands int, err error) {

@@ -3,14 +3,14 @@ package cache
 import "github.com/go-nearside/nearside/cache/internal/testhook"
 
 func init() {
-	testhook.OfClient = func(client any) testhook.Client { return client.(*Client).inside() }
-	testhook.OfCache = func(cache any) any { return cache.(interface{ inside() any }).inside() }
+	testhook.OfClient = func(client any) testhook.Client { return stateOf(client.(*Client)).inside() }
+	testhook.OfCache = func(cache any) any { return implementationOf(cache).(interface{ inside() any }).inside() }
 }
 
-func (c *Client) inside() testhook.Client {
+func (c *clientState) inside() testhook.Client {
 	return testhook.Client{Runtime: c.rt, Redis: c.redis, Marks: c.marks, Repairs: &c.repairs, Deletes: &c.deletes, Poll: c.poll, MarkUnverified: c.markUnverified}
 }
 
-func (c *Cache[K, V]) inside() any {
+func (c *typedCache[K, V]) inside() any {
 	return testhook.Cache[K]{Engine: c.core.Engine, Layout: c.core.Keys.Layout, Keys: c.keyed.keys, Loader: c.loader}
 }

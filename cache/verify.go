@@ -15,13 +15,14 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/entry"
 	"github.com/go-nearside/nearside/internal/cachehook"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // This file implements cachetest.Verify.
 
 func init() {
 	cachehook.Verify = func(ctx context.Context, client cachehook.Client, grace time.Duration) (compared int, problems []string) {
-		for _, cache := range client.(*Client).listed() {
+		for _, cache := range stateOf(client.(*Client)).listed() {
 			n, found := cache.verify(ctx, grace)
 			compared += n
 			problems = append(problems, found...)
@@ -95,10 +96,10 @@ func (c *core) storedKeys(ctx context.Context) (all []base.Address, err error) {
 		}
 		return names.Err()
 	}
-	if cluster := c.client.redis.Topology.Cluster(); cluster != nil {
+	if cluster := transport.ClusterOf(c.client.redis.Topology); cluster != nil {
 		err = cluster.ForEachMaster(ctx, func(ctx context.Context, node *redis.Client) error { return scan(ctx, node) })
 	} else {
-		err = scan(ctx, c.client.rdb)
+		err = scan(ctx, transport.ClientOf(c.client.redis.Topology))
 	}
 	return all, err
 }

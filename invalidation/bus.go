@@ -53,8 +53,8 @@ type Bus struct {
 	overdueRoute string // lets a heartbeat publish an overdue buffer
 	aclPattern   string // matches all channels; used in ACL advice
 	oneServer    bool   // the client is a *redis.Client
-	calls        *transport.Runner
-	loop         *subscribe.Loop
+	calls        transport.DirectCalls
+	loop         subscribe.Subscription
 	out          *outbox
 	pacer        *pacer
 	held         *heldMessages
@@ -104,17 +104,18 @@ func Open(rdb redis.UniversalClient, config Config) (*Bus, error) {
 	// In a cluster the hash tag puts all channels on one node.
 	namespace := strings.NewReplacer("%", "%25", ":", "%3A").Replace(config.Namespace)
 	channel := fmt.Sprintf("%s:b:{%[1]s:%d}", namespace, number)
+	calls := transport.NewRunner(rdb, config.Budget)
 	b := &Bus{
 		config: config, id: id, channel: channel, beatChannel: channel + ":" + id.String(), aclPattern: namespace + ":b:*",
 		mergeChannel: channel + ":merging", overdueRoute: merge.Route(channel, merge.Buffer(channel, ""), merge.MaxWindow),
 		pacer: newPacer(config.Heartbeat), held: newHeldMessages(),
-		calls: transport.NewRunner(rdb, config.Budget),
+		calls: calls,
 		out:   newOutbox(), in: newInbox(config.Heartbeat), opened: time.Now(), stop: make(chan struct{}), beatNow: make(chan struct{}, 1),
 		health: Health{Gaps: map[string]uint64{}, Since: time.Now()},
 	}
 	topology := transport.TopologyOf(rdb)
 	b.oneServer = topology.SingleAddress
-	b.calls.Warm()
+	calls.Warm()
 	b.loop = subscribe.Start(rdb, subscribe.Config{
 		Channels: []string{b.channel, b.beatChannel, b.mergeChannel}, Silence: config.Silence,
 		Live: b.subscribed, Lost: b.lost, Message: b.received,

@@ -64,7 +64,7 @@ func (b *Bus) serverReplaced(topology *transport.Topology) bool {
 		case <-ctx.Done():
 		}
 	})
-	fresh := topology.Single().WithTimeout(topology.SocketTimeout(min(b.config.Silence, time.Second))).Subscribe(ctx, b.beatChannel)
+	fresh := transport.SingleOf(topology).WithTimeout(topology.SocketTimeout(min(b.config.Silence, time.Second))).Subscribe(ctx, b.beatChannel)
 	defer fresh.Close()
 	if topology.NoDeadlines { // only closing the connection ends a read
 		b.work.Go(func() {

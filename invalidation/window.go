@@ -13,8 +13,8 @@ import (
 const (
 	// minFleet is the number of subscribers from which messages are merged.
 	minFleet = 20
-	// windowPerSubscriber limits the writes of Redis to about 10,000 a second, until the window is at its maximum.
-	windowPerSubscriber = 100 * time.Microsecond
+	// windowPerSubscriber limits the writes of Redis to about 5,000 a second, until the window is at its maximum.
+	windowPerSubscriber = 200 * time.Microsecond
 	// The channel is busy above this number of messages per window.
 	busyMessages = 2
 	// busyDelay is how much of that traffic it takes to start merging, and how long merging continues after it.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/go-nearside/nearside/internal/barrier"
 	"github.com/go-nearside/nearside/internal/detach"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // A holder marks a context as holding a lock or running a flight, so that nested calls can detect a deadlock.
@@ -44,7 +45,7 @@ func detached(ctx context.Context) context.Context {
 // withHolder returns a cancelable context that is marked as holding a lock. The mark lasts as long as until,
 // or as the returned context if until is nil. Its cache reads reflect the writes of earlier holders.
 func (l *Locker) withHolder(ctx context.Context, p lockSpec, fence uint64, until context.Context) (context.Context, context.CancelCauseFunc) {
-	h := &holder{rdb: l.nodes[0].rdb, key: p.lock, fence: fence, until: until, outer: holderFrom(ctx)}
+	h := &holder{rdb: transport.ClientOf(l.nodes[0].calls.Topology()), key: p.lock, fence: fence, until: until, outer: holderFrom(ctx)}
 	held, cancel := context.WithCancelCause(context.WithValue(barrier.With(ctx, time.Now()), holderKey{}, h))
 	if until == nil {
 		h.until = held
@@ -55,7 +56,8 @@ func (l *Locker) withHolder(ctx context.Context, p lockSpec, fence uint64, until
 // checkNested returns ErrNested if ctx already holds the lock, because the caller would wait for itself.
 func (l *Locker) checkNested(ctx context.Context, p lockSpec) error {
 	for h := holderFrom(ctx); h != nil; h = h.outer {
-		if h.key == p.lock && h.rdb == l.nodes[0].rdb && h.until.Err() == nil && !h.detachedIn(ctx) {
+		sameLock := h.key == p.lock && h.rdb == transport.ClientOf(l.nodes[0].calls.Topology())
+		if sameLock && h.until.Err() == nil && !h.detachedIn(ctx) {
 			return ErrNested
 		}
 	}

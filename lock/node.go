@@ -86,15 +86,14 @@ type response struct {
 
 // node is one Redis deployment that stores locks.
 type node struct {
-	rdb          redis.UniversalClient
-	calls        *transport.Client
+	calls        transport.Calls
 	releases     releases
 	clocks       []*servertime.Clock // one, or one per slot range for a cluster, whose servers have different clocks
 	unresponsive atomic.Bool         // the last command got no reply
 }
 
 func newNode(rdb redis.UniversalClient, budget time.Duration) *node {
-	n := &node{rdb: rdb, releases: releases{more: make(chan struct{}, 1)}, calls: transport.New(rdb, budget), clocks: make([]*servertime.Clock, 1)}
+	n := &node{releases: releases{more: make(chan struct{}, 1)}, calls: transport.New(rdb, budget), clocks: make([]*servertime.Clock, 1)}
 	if n.calls.Clustered() {
 		n.clocks = make([]*servertime.Clock, 16)
 	}

@@ -26,9 +26,9 @@ func Pool(rdb redis.UniversalClient, name string, p Providers) (stop func() erro
 	topology := transport.TopologyOf(rdb)
 	size := 0
 	if topology.SingleAddress {
-		size = topology.Single().Options().PoolSize
+		size = transport.SingleOf(topology).Options().PoolSize
 	} else if topology.Clustered {
-		size = topology.Cluster().Options().PoolSize // of each node
+		size = transport.ClusterOf(topology).Options().PoolSize // of each node
 	}
 	scope := telemetry.Open(p, "github.com/go-nearside/nearside/metrics")
 	names := []string{telemetry.PoolCount, telemetry.PoolMax, telemetry.PoolTimeouts, telemetry.PoolTaken, telemetry.PoolStale}

@@ -34,7 +34,7 @@ var allowScript = transport.NewScript("allow", allowLua+batchLua).Mergeable()
 type Limiter struct {
 	options    Options
 	prefix     string
-	calls      *transport.Client
+	calls      transport.Calls
 	refusals   refusals
 	locals     *localLimits            // nil unless the policy is FailLocal
 	waits      *localLimits            // the fallback of Wait; the same as locals under FailLocal
@@ -49,7 +49,6 @@ type Limiter struct {
 	open       context.Context // canceled by Close
 	cancelOpen context.CancelFunc
 
-	rdb           redis.UniversalClient
 	shadow        *Limiter // see shadow.go
 	shadowStarted sync.Once
 }
@@ -65,12 +64,13 @@ func New(rdb redis.UniversalClient, name string, options Options) (*Limiter, err
 	if err != nil {
 		return nil, fmt.Errorf("ratelimit: %w", err)
 	}
+	calls := transport.New(rdb, options.Budget)
 	l := &Limiter{
-		rdb: rdb, name: strings.Clone(name), options: options, prefix: option.Escape(options.Namespace) + ":r:" + option.Escape(name) + ":",
-		calls: transport.New(rdb, options.Budget), refusals: refusals{byKey: map[refusalKey]refusal{}},
+		name: strings.Clone(name), options: options, prefix: option.Escape(options.Namespace) + ":r:" + option.Escape(name) + ":",
+		calls: calls, refusals: refusals{byKey: map[refusalKey]refusal{}},
 		queues: perkey.New(newWaitQueue), waits: newLocals(0), outage: outage.Tracker{Grace: time.Second},
 	}
-	l.calls.MergeScripts(l.prefix)
+	calls.MergeScripts(l.prefix)
 	l.open, l.cancelOpen = context.WithCancel(context.Background())
 	if err := l.observe(); err != nil {
 		return nil, fmt.Errorf("ratelimit: %w", err)

@@ -48,21 +48,40 @@ func appendBuckets(buckets []bucket, limits []Limit) ([]bucket, error) {
 
 // unnamedLimits counts the distinct unnamed limits of a Limiter, up to maxUnnamed+1.
 type unnamedLimits struct {
-	seen  sync.Map // by Limit
-	count atomic.Int32
+	mu   sync.Mutex              // serializes additions
+	seen atomic.Pointer[[]Limit] // copied on write
+}
+
+// add records a limit, and reports whether it is the first one too many.
+func (u *unnamedLimits) add(limit Limit) (tooMany bool) {
+	if _, settled := u.lookUp(limit); settled {
+		return false
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	seen, settled := u.lookUp(limit)
+	if settled {
+		return false
+	}
+	u.seen.Store(new(append(slices.Clip(seen), limit)))
+	return len(seen) == maxUnnamed
+}
+
+// lookUp returns the limits so far, and reports whether they include one or are already too many.
+func (u *unnamedLimits) lookUp(limit Limit) (seen []Limit, settled bool) {
+	if p := u.seen.Load(); p != nil {
+		seen = *p
+	}
+	return seen, len(seen) > maxUnnamed || slices.Contains(seen, limit)
 }
 
 // warnIfChanging logs once that an unnamed limit appears to have changing numbers.
 func (l *Limiter) warnIfChanging(limit Limit) {
-	u := &l.unnamed
-	if limit.Name != "" || u.count.Load() > maxUnnamed {
+	if limit.Name != "" {
 		return
 	}
 	limit.Calendar = Calendar{unit: limit.Calendar.unit} // each customer may have its own zone and billing day
-	if _, known := u.seen.Load(limit); known {
-		return
-	}
-	if _, known := u.seen.LoadOrStore(limit, true); !known && u.count.Add(1) == maxUnnamed+1 {
+	if l.unnamed.add(limit) {
 		l.options.Logger.Warn("nearside: many different unnamed limits are in use; a limit whose numbers change needs a name (Limit.Named), and a daily quota should use PerCalendarDay", "limiter", l.name, "example", limit.String())
 	}
 }

@@ -78,8 +78,9 @@ func (l *Limiter) applyShadows(ctx context.Context, calls []*call, report func(c
 		return
 	}
 	l.shadowStarted.Do(func() {
-		l.shadow.calls = transport.New(l.rdb, l.options.Budget)
-		l.shadow.calls.MergeScripts(l.shadow.prefix)
+		calls := transport.New(transport.ClientOf(l.calls.Topology()), l.options.Budget)
+		calls.MergeScripts(l.shadow.prefix)
+		l.shadow.calls = calls
 	})
 	err := l.shadow.decide(ctx, asked)
 	for _, c := range owners {

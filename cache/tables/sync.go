@@ -40,11 +40,5 @@ func (t *trust) publishWrites(ctx context.Context) error {
 	}
 
 	t.doubt()
-	detached, cancel := context.WithCancel(context.Background()) // ctx may belong to a transaction of package cache
-	defer cancel()
-	redisDown := !t.hearsRedis() && t.client.Stats().OpenBreakers > 0 // commands also work before the bus has subscribed
-	if redisDown {
-		cancel() // queues the invalidation without waiting
-	}
-	return t.client.InvalidateTags(detached, tokenTag)
+	return t.client.InvalidateTags(context.Background(), tokenTag) // ctx may belong to a transaction of package cache
 }

@@ -10,9 +10,9 @@ local function parseRoute(route)
   return string.sub(names, 1, length + 0), string.sub(names, length + 1), window + 0
 end
 
--- Publishes and removes a buffer that has reached an age. Returns 'absent', 'young', 'published', 'unreadable', or else 'stuck' and the
+-- Publishes and removes a buffer that has reached an age, followed by an optional suffix. Returns 'absent', 'young', 'published', 'unreadable', or else 'stuck' and the
 -- contents. t is the server's time.
-local function flush(channel, buffer, minAge, t)
+local function flush(channel, buffer, minAge, t, suffix)
   local header = redis.pcall('GETRANGE', buffer, 0, 28)
   if failed(header) then return 'unreadable' end
   if header == '' then return 'absent' end
@@ -21,7 +21,7 @@ local function flush(channel, buffer, minAge, t)
 
   local contents = redis.call('GETRANGE', buffer, 0, -1)
   if failed(redis.pcall('UNLINK', buffer)) then return 'stuck', contents end
-  if not failed(redis.pcall('PUBLISH', channel, contents)) then return 'published' end
+  if not failed(redis.pcall('PUBLISH', channel, contents .. (suffix or ''))) then return 'published' end
   redis.pcall('APPEND', buffer, contents) -- for a script that may publish
   return 'stuck', contents
 end
@@ -31,14 +31,19 @@ end
 local function publish(route, message, t)
   if route == '' then return '' end
   local channel, buffer, window = parseRoute(route)
-  local state = buffer and flush(channel, buffer, window, t)
-  if state == 'young' or state == 'absent' and window > 0 then
+  if window == 0 then
+    flush(channel, buffer, 0, t)
+  elseif window then
     local n = #message
-    local header = state == 'absent' and '\159NB1m' .. string.format('%024.0f', t) or ''
-    local size = redis.pcall('APPEND', buffer, header .. string.char(0, math.floor(n / 65536), math.floor(n / 256) % 256, n % 256) .. message)
-    local full = failed(size) or size >= 32768 -- more messages could overflow the queue of a handler
-    if full then flush(channel, buffer, 0, t) end
-    if not failed(size) then return '' end
+    local framed = string.char(0, math.floor(n / 65536), math.floor(n / 256) % 256, n % 256) .. message
+    local state = flush(channel, buffer, window, t, framed)
+    if state == 'published' then return '' end
+    if state == 'absent' or state == 'young' then
+      local header = state == 'absent' and '\159NB1m' .. string.format('%024.0f', t) or ''
+      local size = redis.pcall('APPEND', buffer, header .. framed)
+      if failed(size) or size >= 32768 then flush(channel, buffer, 0, t) end -- more messages could overflow the queue of a handler
+      if not failed(size) then return '' end
+    end
   end
   return failed(redis.pcall('PUBLISH', channel, message)) or ''
 end

@@ -50,6 +50,13 @@ type Config struct {
 	Message func(channel, payload string) // a message arrived
 }
 
+// Subscription is what the owner of a Loop stores, so that its type does not lead to a go-redis client; see transport.Calls.
+type Subscription interface {
+	Beat(sent time.Time)
+	Doubt(cause string, err error)
+	Close(d time.Duration) (left int)
+}
+
 // Loop is a subscription that reconnects until it is closed.
 type Loop struct {
 	rdb       Client
@@ -99,7 +106,7 @@ func Start(rdb Client, config Config) *Loop {
 		topology := transport.TopologyOf(client)
 		l.noTimeout = topology.SocketTimeout(0)
 		if topology.SingleAddress {
-			l.rdb = topology.Single().WithTimeout(topology.SocketTimeout(min(config.Silence, time.Second)))
+			l.rdb = transport.SingleOf(topology).WithTimeout(topology.SocketTimeout(min(config.Silence, time.Second)))
 		}
 	}
 	l.ctx, l.cancel = context.WithCancel(context.Background())

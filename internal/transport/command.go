@@ -10,7 +10,7 @@ import (
 
 // Command is a Redis command that go-redis never retries.
 type Command struct {
-	*redis.Cmd
+	Cmd
 	// Shortfall is set by Client.DoDurably if the command has run, but is not known to be durable.
 	Shortfall error
 	// These are set only for a script call.
@@ -19,9 +19,33 @@ type Command struct {
 	texts  []string // the keys, followed by the arguments
 }
 
+// Cmd is the part of a *redis.Cmd that the library uses. The type itself would slow down the builds of applications; see [Calls].
+type Cmd interface {
+	Name() string
+	Args() []any
+	Err() error
+	Val() any
+	Text() (string, error)
+	Int64() (int64, error)
+	Slice() ([]any, error)
+	Int64Slice() ([]int64, error)
+	StringSlice() ([]string, error)
+	SetErr(error)
+	SetVal(any)
+}
+
+// unretried is the Cmd of every Command.
+type unretried struct{ *redis.Cmd }
+
+// NoRetry tells go-redis not to resend the command, alone or in a pipeline.
+func (unretried) NoRetry() bool { return true }
+
+// cmderOf returns the command to pass to go-redis.
+func cmderOf(c *Command) redis.Cmder { return c.Cmd.(redis.Cmder) }
+
 // NewCommand returns a command. The first argument is its name, and the second, if any, is its key.
 func NewCommand(ctx context.Context, args ...any) *Command {
-	return &Command{Cmd: redis.NewCmd(ctx, args...)}
+	return &Command{Cmd: unretried{redis.NewCmd(ctx, args...)}}
 }
 
 func commandPerKey(ctx context.Context, name string, keys []string, args ...any) []*Command {
@@ -31,9 +55,6 @@ func commandPerKey(ctx context.Context, name string, keys []string, args ...any)
 	}
 	return cmds
 }
-
-// NoRetry tells go-redis not to resend the command, alone or in a pipeline.
-func (*Command) NoRetry() bool { return true }
 
 // Key returns the command's first key, or "" if it has none.
 func (c *Command) Key() string {

@@ -54,14 +54,14 @@ type processor interface {
 // exchange sends commands and reads their replies. It returns an error only if no command got a reply.
 func exchange(ctx context.Context, p processor, cmds []*Command) error {
 	if len(cmds) == 1 {
-		if err := p.Process(ctx, cmds[0]); !isReply(err) {
+		if err := p.Process(ctx, cmderOf(cmds[0])); !isReply(err) {
 			return err
 		}
 		return nil
 	}
 	pipe := p.Pipeline()
 	for _, c := range cmds {
-		_ = pipe.Process(ctx, c) // only queues the command
+		_ = pipe.Process(ctx, cmderOf(c)) // only queues the command
 	}
 	_, err := pipe.Exec(ctx)
 	answered, last := false, true

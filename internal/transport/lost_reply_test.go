@@ -155,7 +155,7 @@ func TestLostReply_InterruptedPipelineIsNotResent(t *testing.T) {
 		t.Errorf("%v has no reply and is not unknown", after)
 	}
 	// go-redis also gives the connection's error to commands that were answered.
-	if n, err := before.Int(); err == nil && n != 1 || err != nil && !transport.Unknown(before.Err()) {
+	if n, err := before.Int64(); err == nil && n != 1 || err != nil && !transport.Unknown(before.Err()) {
 		t.Errorf("the command before the cut: %v, %v; want 1, or unknown", n, err)
 	}
 	checkValues(t, server, "1", prefix+"before")

@@ -56,12 +56,12 @@ func joinPool(t *Topology, budget time.Duration) *connPool {
 	pools.mu.Lock()
 	defer pools.mu.Unlock()
 
-	p := pools.byClient[t.single]
+	p := pools.byClient[SingleOf(t)]
 	if p == nil {
 		p = &connPool{topology: t, held: heldConns{handover: make(chan *conn)}}
 		p.ctx, p.cancel = context.WithCancel(context.Background())
 		p.budget.Store(int64(budget))
-		pools.byClient[t.single] = p
+		pools.byClient[SingleOf(t)] = p
 	}
 	p.users.Add(1)
 	p.budget.Store(min(p.budget.Load(), int64(budget)))
@@ -74,7 +74,7 @@ func (p *connPool) leave() (last bool) {
 	pools.mu.Lock()
 	last = p.users.Add(-1) == 0
 	if last {
-		delete(pools.byClient, p.topology.single)
+		delete(pools.byClient, SingleOf(p.topology))
 	}
 	pools.mu.Unlock()
 
@@ -88,7 +88,7 @@ func (p *connPool) leave() (last bool) {
 // clone returns a client with the same connections that honors context deadlines and never retries. timeout bounds each
 // read and write.
 func (p *connPool) clone(timeout time.Duration) *redis.Client {
-	rdb := p.topology.single.WithTimeout(p.topology.SocketTimeout(timeout))
+	rdb := SingleOf(p.topology).WithTimeout(p.topology.SocketTimeout(timeout))
 	rdb.Options().ContextTimeoutEnabled = true
 	rdb.Options().MaxRetries = 0
 	return rdb

@@ -55,7 +55,7 @@ func (p *connPool) borrowNext(ctx context.Context, timeout time.Duration) (*conn
 // verify makes one round trip, and closes the connection if that fails. timeout bounds each read and write.
 func (c *conn) verify(ctx context.Context, timeout time.Duration) error {
 	c.setTimeout(timeout)
-	err := c.Process(ctx, NewCommand(ctx, "time"))
+	err := c.Process(ctx, cmderOf(NewCommand(ctx, "time")))
 	if err != nil && !commandRefused(err) {
 		_ = c.Close()
 		return err
@@ -68,7 +68,7 @@ func (c *conn) verify(ctx context.Context, timeout time.Duration) error {
 // discard closes the connection instead of returning it to the pool.
 func (c *conn) discard(ctx context.Context) {
 	provokeTimeouts(c.options)
-	_ = c.Process(ctx, NewCommand(ctx, "ping"))
+	_ = c.Process(ctx, cmderOf(NewCommand(ctx, "ping")))
 	_ = c.Close()
 }
 

@@ -54,7 +54,7 @@ func (p *connPool) borrowUnsuspected(ctx context.Context) (*conn, error) {
 	for p.suspects.remain() {
 		c := p.newConn()
 		hello := NewCommand(ctx, "hello")
-		err := c.Process(ctx, hello)
+		err := c.Process(ctx, cmderOf(hello))
 		switch {
 		case isConnClosed(err):
 			_ = c.Close()

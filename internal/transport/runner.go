@@ -40,7 +40,7 @@ func NewRunner(rdb redis.UniversalClient, budget time.Duration) *Runner {
 		r.resends = 1
 		r.leavePool = sync.OnceValue(r.pool.leave)
 	case t.Clustered:
-		r.slots = newReloader(t.cluster)
+		r.slots = newReloader(ClusterOf(t))
 		r.resends = 3 // a resend may get another closed connection
 	}
 	return r

@@ -75,10 +75,11 @@ func (s *Script) command(ctx context.Context, name any, body *string, keys int, 
 	for i := range texts {
 		args = append(args, &texts[i])
 	}
-	c.Cmd = redis.NewCmd(ctx, args...)
+	cmd := redis.NewCmd(ctx, args...)
+	cmd.SetFirstKeyPos(3)
+	c.Cmd = unretried{cmd}
 	c.script = s
 	c.keys = keys
 	c.texts = texts
-	c.SetFirstKeyPos(3)
 	return c
 }

@@ -60,7 +60,7 @@ func (s *server) newBreaker(rdb redis.UniversalClient, budget time.Duration) *br
 // discover loads the slot map and connects to each master before the first call needs them.
 func (s *server) discover() {
 	defer close(s.discoveryEnded)
-	err := s.topology.cluster.ForEachMaster(s.ctx, func(_ context.Context, node *redis.Client) error {
+	err := ClusterOf(s.topology).ForEachMaster(s.ctx, func(_ context.Context, node *redis.Client) error {
 		s.breakerFor(node)
 		return nil
 	})
@@ -86,7 +86,7 @@ func (s *server) breakers(yield func(*breaker) bool) {
 
 // master returns the cluster node that owns a key, or nil if that is unknown.
 func (s *server) master(ctx context.Context, key string) *redis.Client {
-	node, err := s.topology.cluster.MasterForKey(ctx, key)
+	node, err := ClusterOf(s.topology).MasterForKey(ctx, key)
 	owner := &s.owners[slot.Of(key)]
 	switch {
 	case errors.Is(err, redis.ErrClusterTopologyUnhealthy): // let the failed master's breaker handle the call

@@ -21,15 +21,15 @@ type Topology struct {
 	// MultiKey tracks whether one command may access keys of different slots.
 	MultiKey MultiKey
 
-	single  *redis.Client
-	cluster *redis.ClusterClient
+	// client is a redis.UniversalClient. Neither a field nor a method may have that type; see [Calls].
+	client any
 }
 
 // TopologyOf returns a new description of a client's server, without contacting it.
 func TopologyOf(rdb redis.UniversalClient) *Topology {
-	t := new(Topology)
-	t.single, t.SingleAddress = rdb.(*redis.Client)
-	t.cluster, t.Clustered = rdb.(*redis.ClusterClient)
+	t := &Topology{client: rdb}
+	_, t.SingleAddress = rdb.(*redis.Client)
+	_, t.Clustered = rdb.(*redis.ClusterClient)
 	switch c := rdb.(type) {
 	case interface{ Options() *redis.Options }:
 		t.NoDeadlines = min(c.Options().ReadTimeout, c.Options().WriteTimeout) < 0
@@ -47,11 +47,20 @@ func (t *Topology) SocketTimeout(d time.Duration) time.Duration {
 	return d
 }
 
-// Single returns the client if SingleAddress is set, and otherwise nil.
-func (t *Topology) Single() *redis.Client { return t.single }
+// ClientOf returns the client that a topology describes.
+func ClientOf(t *Topology) redis.UniversalClient { return t.client.(redis.UniversalClient) }
 
-// Cluster returns the client if Clustered is set, and otherwise nil.
-func (t *Topology) Cluster() *redis.ClusterClient { return t.cluster }
+// SingleOf returns the client if SingleAddress is set, and otherwise nil.
+func SingleOf(t *Topology) *redis.Client {
+	single, _ := t.client.(*redis.Client)
+	return single
+}
+
+// ClusterOf returns the client if Clustered is set, and otherwise nil.
+func ClusterOf(t *Topology) *redis.ClusterClient {
+	cluster, _ := t.client.(*redis.ClusterClient)
+	return cluster
+}
 
 // MultiKey decides whether a script may access unrelated keys. A sharding proxy would run it on the
 // shard of its first key and report success. The zero value is ready to use.

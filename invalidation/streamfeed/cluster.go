@@ -15,7 +15,7 @@ const clusterTimeout = 3 * time.Second
 
 // call runs some of the feed's Redis commands. On a cluster it limits their time and follows failovers.
 func (s *source) call(ctx context.Context, commands func(context.Context) error) error {
-	cluster := transport.TopologyOf(s.rdb).Cluster()
+	cluster := transport.ClusterOf(transport.TopologyOf(s.rdb))
 	if cluster == nil {
 		return commands(ctx)
 	}
@@ -34,7 +34,7 @@ func (s *source) call(ctx context.Context, commands func(context.Context) error)
 // execute runs a pipeline. On a cluster it reloads the slot map after a failure, so that the caller's
 // next attempt finds a new master.
 func execute(ctx context.Context, rdb redis.UniversalClient, pipe redis.Pipeliner) error {
-	cluster := transport.TopologyOf(rdb).Cluster()
+	cluster := transport.ClusterOf(transport.TopologyOf(rdb))
 	if deadline, limited := ctx.Deadline(); cluster != nil && limited {
 		// A dead master can use up the whole deadline, so the reload must start before the failure.
 		reloadCtx, cancel := context.WithCancel(ctx)

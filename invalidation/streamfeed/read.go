@@ -91,7 +91,7 @@ func (s *source) read(ctx context.Context, group string) (r readResult, err erro
 // next read finds the gap.
 func (s *source) identify(ctx context.Context) (name string, err error) {
 	node := s.rdb
-	if cluster := transport.TopologyOf(node).Cluster(); cluster != nil {
+	if cluster := transport.ClusterOf(transport.TopologyOf(node)); cluster != nil {
 		node, err = cluster.MasterForKey(ctx, s.stream)
 		if err != nil {
 			return "", err

@@ -201,9 +201,9 @@ func (d *doctor) cleanUp(s *service) {
 	}
 	var err error
 	if topology.Clustered {
-		err = topology.Cluster().ForEachMaster(ctx, scan)
+		err = transport.ClusterOf(topology).ForEachMaster(ctx, scan)
 	} else {
-		err = scan(ctx, topology.Single())
+		err = scan(ctx, transport.SingleOf(topology))
 	}
 	if err != nil {
 		d.report(works, "cleanup", "SCAN did not complete; the remaining keys expire within about an hour")

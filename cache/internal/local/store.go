@@ -54,6 +54,10 @@ const (
 	transitShare = 64
 	// The window starts with one part in windowShare.
 	windowShare = 5
+	// The main region is opened when one part in headroomShare is left. Each insertion then moves catchUpFactor times its cost
+	// there, so the window is at its target before the store is full.
+	headroomShare = 4
+	catchUpFactor = 8
 )
 
 func newStore(entries, maxCost int64, dead func(*Entry) bool) *store {
@@ -65,7 +69,7 @@ func newStore(entries, maxCost int64, dead func(*Entry) bool) *store {
 	return s
 }
 
-// openMain allocates the tables whose size depends on the limit of entries. They are not needed until the window is full.
+// openMain allocates the tables whose size depends on the limit of entries. They are not needed until the store is nearly full.
 func (s *store) openMain() {
 	main, err := ristretto.NewCache(&ristretto.Config[uint64, *node]{
 		OnEvict:            func(item *ristretto.Item[*node]) { s.onExit(item.Value, mainRegion) },
@@ -142,15 +146,31 @@ func (s *store) put(hash uint64, e *Entry, bytes, cost int64) {
 	s.addBytes(bytes)
 	s.cost += cost
 	s.delete(old)
-	for o := s.window.oldest; o != n && s.window.cost > s.windowTarget && s.mainHasRoom(o); o = s.window.oldest {
-		s.offer(o)
-	}
+	s.fillMain(n)
 	if s.cost+2*s.maxCost/transitShare > s.maxCost-cost {
 		s.reclaim()
 	}
 	if s.cost > s.maxCost {
 		s.makeRoom(n)
 	}
+}
+
+// fillMain moves other nodes than keep from the window to the main region while that has room. ristretto doubles the memory of a
+// small entry, so this begins only when the store is nearly full, and then catches up in small steps.
+func (s *store) fillMain(keep *node) {
+	if s.main.Load() == nil && !s.nearlyFull() {
+		return
+	}
+	limit := max(s.windowTarget, s.window.cost-catchUpFactor*keep.cost)
+	for o := s.window.oldest; o != keep && s.window.cost > limit && s.mainHasRoom(o); o = s.window.oldest {
+		s.offer(o)
+	}
+}
+
+// nearlyFull reports whether evictions may begin soon, at the limit of the store or of its budget.
+func (s *store) nearlyFull() bool {
+	near := func(used, limit int64) bool { return used >= limit-limit/headroomShare }
+	return near(s.cost, s.maxCost) || s.budget != nil && near(s.budget.used.Load(), s.budget.limit)
 }
 
 // readmit reports whether a key that was evicted earlier has returned soon enough to be worth a place in

@@ -332,6 +332,16 @@ func (l *Tier) Entries() (all []*Entry) {
 	return all
 }
 
+// Len returns the number of entries, whether or not they may be served.
+func (l *Tier) Len() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if s := l.store.Load(); s != nil {
+		return s.index.count + s.negatives.index.count
+	}
+	return 0
+}
+
 // Bytes returns the total cost of the entries.
 func (l *Tier) Bytes() int64 {
 	l.mu.Lock()

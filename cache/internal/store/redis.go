@@ -17,7 +17,7 @@ import (
 
 // Redis is the Backend for a Redis deployment.
 type Redis struct {
-	Read, Write *transport.Client // with the timeouts for reads and for writes
+	Read, Write transport.Calls // with the timeouts for reads and for writes
 	Topology    *transport.Topology
 	Clock       *servertime.Clock
 	Bus         *invalidation.Bus // nil if it is disabled
@@ -125,6 +125,7 @@ type redisStore struct {
 	misses       missPredictor
 	compactInUse atomic.Bool   // or the cache is new; see frame_older.go
 	copiedEpoch  atomic.Uint64 // the epoch that this process has copied or is copying
+	renewEpochAt atomic.Int64  // on the client's clock; see redis_epoch_expiry.go
 	storedEpoch  atomic.Uint64 // of an authoritative cache, as last read; see redis_floor.go
 
 	warnedShape, warnedLarge atomic.Bool

@@ -93,6 +93,7 @@ func (s *redisStore) repairEpoch(ctx context.Context, epoch, seen uint64) uint64
 			epoch = max(epoch, restored)
 		}
 	}
+	s.renewEpoch()
 	s.keepEpochCopies(epoch)
 	return epoch
 }
@@ -150,7 +151,7 @@ func (s *redisStore) runEpochScript(ctx context.Context, send Sender, mode strin
 	}
 	seen := s.Epochs.Seen()
 	route := s.redis.route(ctx, &m, s.EpochKey)
-	command := epochScript.Command(ctx, s.EpochKey, mode, strconv.FormatUint(seen, 10), route, m.Payload, passive)
+	command := epochScript.Command(ctx, s.EpochKey, mode, strconv.FormatUint(seen, 10), route, m.Payload, passive, s.epochTTL())
 	sent, err := s.redis.send(ctx, send, []*transport.Command{command}, []message{m})
 	if err != nil {
 		return 0, err
@@ -161,6 +162,9 @@ func (s *redisStore) runEpochScript(ctx context.Context, send Sender, mode strin
 	}
 
 	created := len(reply) > 3 && reply[3] == int64(1)
+	if created {
+		s.noteRenewal()
+	}
 	if created && seen == 0 { // the cache is new, so no older release uses it
 		s.compactInUse.Store(true)
 	}

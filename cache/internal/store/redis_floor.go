@@ -11,13 +11,13 @@ import (
 // a floor. Values are still written with it: older releases then accept them, and so does a process that remembers an
 // InvalidateAll from before the loss.
 
-// lowestFloor is the floor of an authoritative cache before its first InvalidateAll.
-const lowestFloor = initialEpochStep
+// LowestFloor is the floor of an authoritative cache before its first InvalidateAll.
+const LowestFloor = initialEpochStep
 
 // Floor returns the epoch below which the values of an authoritative cache are invalid, given a stored one.
 func Floor(epoch uint64) uint64 {
 	if isInitialEpoch(epoch) {
-		return min(epoch, lowestFloor)
+		return min(epoch, LowestFloor)
 	}
 	return epoch
 }
@@ -41,5 +41,5 @@ func (s *redisStore) recreateFloor(ctx context.Context) uint64 {
 	case transport.Unknown(err):
 		return 0
 	}
-	return max(lowestFloor, s.Epochs.Seen()) // Redis refuses writes, but still has the values
+	return max(LowestFloor, s.Epochs.Seen()) // Redis refuses writes, but still has the values
 }

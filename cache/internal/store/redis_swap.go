@@ -128,7 +128,7 @@ func (s *redisStore) sendSwaps(ctx context.Context, swaps []*Swap, frames []Fram
 
 // prepareSwaps returns the commands of swaps. It fails those whose deadlines it cannot compute, and returns one of
 // their errors.
-func (s *redisStore) prepareSwaps(ctx context.Context, client *transport.Client, swaps []*Swap, frames []Frame) (sending []sentSwap, err error) {
+func (s *redisStore) prepareSwaps(ctx context.Context, client transport.Calls, swaps []*Swap, frames []Frame) (sending []sentSwap, err error) {
 	keys := make([]string, len(swaps))
 	for i, w := range swaps {
 		keys[i] = w.Request.Physical

@@ -135,6 +135,7 @@ type Settings struct {
 	Durability    Durability
 	Waits         bool          // readers wait for the leases of other processes
 	ReplicaLag    time.Duration // 0 or less if there are no markers
+	LongestLife   time.Duration // of an entry
 	LeaseTTL      time.Duration
 	RefreshAfter  float64 // the fraction of its TTL after which a value is refreshed
 	CompressAbove int64

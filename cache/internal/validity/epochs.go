@@ -33,6 +33,9 @@ type Epochs struct {
 	known  atomic.Uint64 // the cached epoch, or 0
 	readAt atomic.Int64  // when it was read, on the client's clock
 
+	watched atomic.Bool // see Watched; written under mu
+	used    atomic.Bool // see TakeUse
+
 	mu      sync.Mutex
 	highest uint64 // guarded by mu; the highest epoch ever seen
 	// The generations after raisedFrom, up to raisedTo, were started only by the discovery of higher epochs.
@@ -41,6 +44,9 @@ type Epochs struct {
 
 // Current returns the local generation and the cached epoch, which is 0 if it must be read.
 func (e *Epochs) Current() (generation uint32, epoch uint64) {
+	if !e.used.Load() {
+		e.used.Store(true)
+	}
 	now := e.clock.Checked()
 	generation = e.Local.Now() // first, so that a new generation is never paired with an older epoch
 	epoch = e.known.Load()
@@ -70,9 +76,30 @@ func (e *Epochs) cacheLocked(read EpochRead) {
 func (e *Epochs) MarkUnverified() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	e.markUnverifiedLocked()
+}
+
+func (e *Epochs) markUnverifiedLocked() {
 	e.known.Store(0)
 	e.Local.MarkUnverified()
 }
+
+// Watched reports whether the epoch must be polled, because the cache relies on one that it has read.
+func (e *Epochs) Watched() bool { return e.watched.Load() }
+
+// Unwatch ends the polling of an idle cache. Its next read fetches the epoch, which starts it again.
+func (e *Epochs) Unwatch() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.watched.Store(false)
+	e.markUnverifiedLocked()
+}
+
+// TakeUse reports whether a read or write has needed the epoch since the previous call.
+func (e *Epochs) TakeUse() bool { return e.used.Swap(false) }
+
+// HasFloor reports whether the cache is authoritative and has had an InvalidateAll.
+func (e *Epochs) HasFloor() bool { return e.Passive && e.Seen() > store.LowestFloor }
 
 // Invalidate invalidates all local entries, including for stale reads.
 func (e *Epochs) Invalidate() {
@@ -111,6 +138,7 @@ func (e *Epochs) raiseLocked(epoch uint64) {
 	}
 	e.invalidateLocked()
 	e.highest = epoch
+	e.watched.Store(true)
 	e.raisedTo = e.Local.Now()
 }
 
@@ -130,6 +158,7 @@ func (e *Epochs) Learn(read EpochRead, epoch uint64) (generation uint32, highest
 	epoch = e.effective(epoch)
 	e.mu.Lock()
 	defer e.mu.Unlock()
+	e.watched.Store(true)
 	undisturbed := e.onlyRaisedSinceLocked(read.Generation)
 	switch {
 	case e.highest == 0:
@@ -170,13 +199,15 @@ func (e *Epochs) Fetch(ctx context.Context, tags store.CatchUp) (generation uint
 // Reconcile handles the result of polling the stored epoch, which is 0 if it was lost. seen is the result of Seen
 // from before the poll.
 func (e *Epochs) Reconcile(ctx context.Context, stored, seen uint64) {
+	unchanged := stored >= seen && e.effective(stored) <= seen
+	renewalDue := e.known.Load() != 0 && e.clock.Now()-e.readAt.Load() > int64(store.EpochRenewal)
 	switch {
-	case e.Seen() != seen || stored >= seen && e.effective(stored) <= seen:
+	case e.Seen() != seen, unchanged && !renewalDue:
 		return
 	case stored == 0:
 		e.Invalidate()
 	}
-	e.Fetch(ctx, nil) // repairs the epoch before a process that never saw it does
+	e.Fetch(ctx, nil) // renews the epoch, or repairs it before a process that never saw it does
 }
 
 // Advance starts or restores an epoch in the store. It then invalidates local entries, because reads during the
@@ -193,6 +224,7 @@ func (e *Epochs) Advance(ctx context.Context, send store.Sender, restore bool) (
 		return epoch, err
 	}
 	e.highest = max(e.highest, e.effective(epoch))
+	e.watched.Store(true)
 	if undisturbed && e.cacheable() {
 		e.cacheLocked(read)
 	}

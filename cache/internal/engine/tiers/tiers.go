@@ -4,6 +4,7 @@ package tiers
 
 import (
 	"sync/atomic"
+	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/local"
@@ -88,6 +89,7 @@ func newStore(c *base.Cache, scope *validity.Scope, tier *local.Tier) store.Stor
 		Denies:        c.Kind.Denies,
 		Durability:    store.Durability{Replicas: p.WaitReplicas, Fsync: p.WaitAOF},
 		Waits:         c.Kind.AwaitsLeases,
+		LongestLife:   longestLife(c),
 		LeaseTTL:      p.LeaseTTL,
 		RefreshAfter:  p.RefreshAfter,
 		ReplicaLag:    p.ReplicaLag,
@@ -102,11 +104,14 @@ func newStore(c *base.Cache, scope *validity.Scope, tier *local.Tier) store.Stor
 	return store.WithPlaceholders(s, life, func() uint64 { return scope.TagStamp().Number })
 }
 
-func newPending(t *Tiers) *pending.Queue {
-	p := &t.Policy
-	longestLife := max(p.TTL, p.NegativeTTL) + max(0, p.StaleTTL) + p.LoadTimeout + t.Client.WriteBudget
+// longestLife returns how long the store may have an entry whose load begins now.
+func longestLife(c *base.Cache) time.Duration {
+	p := &c.Policy
+	return max(p.TTL, p.NegativeTTL) + max(0, p.StaleTTL) + p.LoadTimeout + c.Client.WriteBudget
+}
 
-	queue := pending.New(t.Client.Delivery, delivery{t}, t.Name, longestLife)
+func newPending(t *Tiers) *pending.Queue {
+	queue := pending.New(t.Client.Delivery, delivery{t}, t.Name, longestLife(t.Cache))
 	queue.OnlyCopy = t.Kind.OnlyCopies
 	queue.Peers = t.Store
 	queue.Authoritative = t.Kind.Authoritative

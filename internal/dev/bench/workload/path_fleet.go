@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"os"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -32,15 +33,23 @@ func fleetRows() (rows []row) {
 			},
 			row{
 				name: fmt.Sprint("fleet-limit-", n), times: 3, unit: scaled("invalidations/s", 1), extra: "% of a Redis core", mayBeZero: true,
-				about:    fmt.Sprintf("the highest rate from %d clients that reaches %d buses without a gap, with a p99 under %v", min(n, 16), n, maxDelivery),
-				subjects: []subject{{name: "nearside", measure: fleet{size: n, publishers: min(n, 16)}.limit}},
+				about: fmt.Sprintf("the highest rate from %d clients that reaches %d subscribers without a gap, with a p99 under %v", min(n, 16), n, maxDelivery),
+				subjects: []subject{
+					{name: "buses", measure: fleet{size: n, publishers: min(n, 16)}.limit},
+					{name: "mostly sockets", measure: fleet{size: n, publishers: min(n, 16), sockets: max(0, n-50)}.limit},
+				},
 			})
 	}
 	return rows
 }
 
 // fleet is a number of buses, some of which belong to cache clients that invalidate.
-type fleet struct{ size, publishers int }
+type fleet struct {
+	size, publishers int
+	sockets          int // the subscribers that only read their connection, which leaves more of the machine to Redis
+}
+
+func (f fleet) socketCount(j job) int { return max(0, f.sockets-(f.size-j.size(f.size))) }
 
 // buses opens the buses without a cache client, and waits until all are live.
 func (f fleet) buses(j job) (all []*invalidation.Bus, close func(), err error) {
@@ -54,7 +63,7 @@ func (f fleet) buses(j job) (all []*invalidation.Bus, close func(), err error) {
 		_ = closing.Wait()
 		rdb.Close()
 	}
-	for range j.size(f.size) - f.publishers {
+	for range j.size(f.size) - f.publishers - f.socketCount(j) {
 		b, err := invalidation.Open(rdb, invalidation.Config{Namespace: j.row, Budget: 5 * time.Second})
 		if err != nil {
 			close()
@@ -111,10 +120,18 @@ func (f fleet) limit(j job) (m result, err error) {
 		return m, err
 	}
 	defer t.close()
+	length := time.Duration(2 * j.seconds * float64(time.Second))
+	if _, err := t.run(100, length); err != nil { // merging begins with the first messages
+		return m, err
+	}
 	for _, rate := range []int{100, 200, 400, 700, 1000, 2000, 3000, 4000, 5000, 7000, 10_000, 15_000, 20_000, 30_000, 50_000} {
-		r, err := t.run(rate, time.Duration(2*j.seconds*float64(time.Second)))
+		r, err := t.run(rate, length)
+		if os.Getenv("DBG") != "" {
+			fmt.Fprintln(os.Stderr, rate, r)
+		}
+		if os.Getenv("DBG") != "" && r.gaps > 0 { fmt.Fprintln(os.Stderr, t.buses[0].Health().Gaps, t.buses[len(t.buses)/2].Health().Gaps) }
 		keptUp := r.gaps == 0 && r.failed == 0 && r.p99 < maxDelivery
-		if err != nil || !keptUp {
+		if err != nil || !keptUp && (os.Getenv("DBG") == "" || r.p99 > time.Second) {
 			return m, err
 		}
 		m = result{value: float64(rate), extra: 100 * r.redisCores}

@@ -3,7 +3,10 @@ package main
 import (
 	"errors"
 	"fmt"
+	"io"
+	"net"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -54,7 +57,31 @@ func (f fleet) open(j job) (*traffic, error) {
 		}
 		b.Subscribe("fleet", invalidation.Handler{Inline: true, Keys: receive})
 	}
-	return t, await(func() error { return allLive(t.buses) })
+	if err := await(func() error { return allLive(t.buses) }); err != nil {
+		return nil, err
+	}
+	return t, t.addSockets(j, f.socketCount(j))
+}
+
+// addSockets subscribes connections to the channels that the buses share, until the process exits.
+func (t *traffic) addSockets(j job, n int) error {
+	var shared []string
+	for channel, subscribers := range t.admin.PubSubNumSub(ctx, t.admin.PubSubChannels(ctx, j.row+":*").Val()...).Val() {
+		if subscribers > 1 {
+			shared = append(shared, channel)
+		}
+	}
+	for range n {
+		conn, err := net.Dial("tcp", j.addr)
+		if err != nil {
+			return err
+		}
+		if _, err := fmt.Fprintf(conn, "SUBSCRIBE %s\r\n", strings.Join(shared, " ")); err != nil {
+			return err
+		}
+		go io.Copy(io.Discard, conn)
+	}
+	return nil
 }
 
 func allLive(buses []*invalidation.Bus) error {

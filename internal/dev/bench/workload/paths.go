@@ -101,7 +101,9 @@ func (j job) run(out io.Writer) {
 	for _, r := range pathRows() {
 		for _, s := range r.all() {
 			if r.name == j.row && s.name == j.subject {
+				stop := startProfile()
 				m := must(s.measure(j))
+				stop()
 				fmt.Fprintln(out, r.unit.convert(m.value), 1e6*m.cpu, 1e6*m.redisCPU, m.extra, m.allocs)
 				return
 			}

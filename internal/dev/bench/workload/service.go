@@ -111,6 +111,7 @@ func (s service) measure(addr string, open func(addr string, capacity int) peer,
 	var mu sync.Mutex
 	var reads, writes []float64 // guarded by mu
 	r, total := rand.New(rand.NewPCG(1, 1)), int(float64(s.rate)*duration.Seconds())
+	defer startProfile()()
 	cpu, began := ownCPU(), time.Now()
 	for i := range total {
 		time.Sleep(time.Until(began.Add(time.Duration(i) * time.Second / time.Duration(s.rate))))

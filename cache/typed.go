@@ -1,0 +1,176 @@
+package cache
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/cache/internal/engine/loading"
+	"github.com/go-nearside/nearside/cache/internal/engine/reading"
+	"github.com/go-nearside/nearside/cache/internal/local"
+	"github.com/go-nearside/nearside/internal/option"
+)
+
+// typedCache implements a Cache.
+type typedCache[K comparable, V any] struct {
+	// Code that depends on V is compiled once per value type of the application, so Cache only converts values.
+	// keyed has what depends on K alone, and core the rest.
+	handle Cache[K, V]
+	keyed  keyed[K]
+	core   *core
+	loader loading.Loader // nil if there is none
+	clone  func(V) V      // Hooks.Clone
+}
+
+func (c *typedCache[K, V]) Name() string { return c.core.Name }
+
+func (c *typedCache[K, V]) Client() *Client { return &c.core.client.handle }
+
+func (c *typedCache[K, V]) Policy() Policy { return c.core.policy }
+
+func (c *typedCache[K, V]) Stats() Stats { return c.core.stats() }
+
+func (c *typedCache[K, V]) Get(ctx context.Context, key K) (V, error) {
+	return c.get(ctx, "get", key, c.loader)
+}
+
+func (c *typedCache[K, V]) GetResult(ctx context.Context, key K) (Result[V], error) {
+	a := c.keyed.answer(ctx, "get", c.keyed.normal(key), c.loader)
+	v, err := c.deliver(ctx, a.Row, a.Err)
+	return Result[V]{Value: v, Tier: Tier(a.Tier), Age: c.core.age(a.Loaded), Why: Why(a.Why), Stale: a.Stale}, err
+}
+
+func (c *typedCache[K, V]) GetCached(ctx context.Context, key K) (V, error) {
+	v, err := c.get(ctx, "get cached", key, nil)
+	if errors.Is(err, ErrUnavailable) && !c.core.policy.Authoritative {
+		err = ErrNotCached
+	}
+	return v, err
+}
+
+func (c *typedCache[K, V]) Fetch(ctx context.Context, key K, load func(context.Context) (V, error)) (V, error) {
+	if err := c.core.checkFetch(load != nil); err != nil {
+		return c.deliver(ctx, nil, c.keyed.opError("fetch", key, err))
+	}
+	return c.get(ctx, "fetch", key, fetchLoader[K, V](load))
+}
+
+func (c *typedCache[K, V]) FetchUntil(ctx context.Context, key K, load func(context.Context) (V, time.Time, error)) (V, error) {
+	if err := c.core.checkFetch(load != nil); err != nil {
+		return c.deliver(ctx, nil, c.keyed.opError("fetch", key, err))
+	}
+	return c.get(ctx, "fetch", key, deadlineLoader[K, V]{load, c.core.Cache})
+}
+
+func (c *typedCache[K, V]) get(ctx context.Context, op string, key K, loader loading.Loader) (V, error) {
+	key = c.keyed.normal(key)
+	row := c.keyed.hit(ctx, key, loader)
+	if row == nil {
+		a := c.keyed.read(ctx, op, key, reading.Plan{Loader: loader})
+		return c.deliver(ctx, a.Row, a.Err)
+	}
+	if c.clone == nil && !row.Negative {
+		return *local.ValueOf[K, V](row), nil // avoids copying the value again
+	}
+	return c.deliver(ctx, row, base.Absence(row))
+}
+
+// deliver returns the value of a row, or an error, to the caller with ctx.
+func (c *typedCache[K, V]) deliver(ctx context.Context, row *base.Row, err error) (v V, _ error) {
+	switch {
+	case err == ErrNotFound:
+		loading.SetNestedNotFound(ctx, true)
+	case err != nil:
+	case c.clone != nil:
+		v = c.clone(*local.ValueOf[K, V](row))
+	default:
+		v = *local.ValueOf[K, V](row)
+	}
+	return v, err
+}
+
+func (c *typedCache[K, V]) GetMany(ctx context.Context, keys []K) (map[K]V, error) {
+	return c.getMany(ctx, keys, c.loader)
+}
+
+func (c *typedCache[K, V]) FetchMany(ctx context.Context, keys []K, load Loader[K, V]) (map[K]V, error) {
+	if err := c.core.checkFetch(load != nil); err != nil {
+		return nil, wrap("fetch many %s: %w", c.core.Name, err)
+	}
+	return c.getMany(ctx, keys, fetchManyLoader[K, V](normalizing(load, c.keyed.normalize)))
+}
+
+func (c *typedCache[K, V]) getMany(ctx context.Context, keys []K, loader loading.Loader) (map[K]V, error) {
+	values := make(map[K]V, len(keys))
+	return values, c.keyed.readMany(ctx, keys, loader, func(key K, row *base.Row) {
+		if c.clone == nil {
+			values[key] = *local.ValueOf[K, V](row)
+		} else {
+			values[key] = c.clone(*local.ValueOf[K, V](row))
+		}
+	})
+}
+
+func (c *typedCache[K, V]) Update(ctx context.Context, key K, write func(context.Context) (V, error)) (V, error) {
+	var v V
+	if write == nil {
+		return v, c.keyed.updateError(key, errNoWrite, false)
+	}
+	source := newRow(c.keyed.own(key), v)
+	row, err := c.core.Writer.Update(ctx, source, func(ctx context.Context) (err error) {
+		*local.ValueOf[K, V](source), err = write(ctx)
+		return err
+	})
+	committed := row != nil
+	if committed {
+		v, _ = c.deliver(ctx, row, nil)
+	}
+	return v, c.keyed.updateError(key, err, committed)
+}
+
+var errNoWrite = option.Refuse("write", "nil", "must be a function that commits and returns the value")
+
+func (c *typedCache[K, V]) Set(ctx context.Context, key K, value V) error {
+	return c.keyed.set(ctx, newRow(c.keyed.own(key), value))
+}
+
+func (c *typedCache[K, V]) SetUntil(ctx context.Context, key K, value V, deadline time.Time) error {
+	row := newRow(c.keyed.own(key), value)
+	row.Expires = c.core.Deadline(deadline)
+	if row.Expires == 0 {
+		return c.keyed.opError("set", key, errNoDeadline)
+	}
+	return c.keyed.set(ctx, row)
+}
+
+var errNoDeadline = option.Refuse("the deadline", "the zero time", "must be the time at which the value expires")
+
+func (c *typedCache[K, V]) SetMany(ctx context.Context, values map[K]V) error {
+	return c.keyed.writeMany(ctx, "set many", c.rowsOf(values), c.core.Set)
+}
+
+// rowsOf returns rows whose keys are not normalized yet.
+func (c *typedCache[K, V]) rowsOf(values map[K]V) []*base.Row {
+	rows := make([]*base.Row, 0, len(values))
+	for key, value := range values {
+		rows = append(rows, newRow(c.keyed.keys.Clone(key), value))
+	}
+	return rows
+}
+
+func (c *typedCache[K, V]) Invalidate(ctx context.Context, keys ...K) error {
+	return c.keyed.invalidate(ctx, keys)
+}
+
+func (c *typedCache[K, V]) InvalidateAll(ctx context.Context) error { return c.core.invalidateAll(ctx) }
+
+func (c *typedCache[K, V]) InvalidateText(ctx context.Context, key string) error {
+	return c.core.invalidateText(ctx, key)
+}
+
+func (c *typedCache[K, V]) Look(ctx context.Context, key string) KeyState {
+	return c.core.look(ctx, key)
+}
+
+func (c *typedCache[K, V]) Close() error { return c.core.close() }
