@@ -241,7 +241,7 @@ func TestBus_HeartbeatCostIsLinear(t *testing.T) {
 	if err != nil || receivers[buses[0].Channel()] != n {
 		t.Fatalf("%v receivers, %v; want %d", receivers, err, n)
 	}
-	own, err := server.Admin().PubSubChannels(t.Context(), buses[0].Channel()+":*").Result()
+	own, err := server.Admin().PubSubChannels(t.Context(), buses[0].Channel()+":[0-9a-f]*").Result()
 	if err != nil || len(own) != n {
 		t.Fatalf("%d channels for heartbeats, %v; want %d, each with one receiver", len(own), err, n)
 	}

@@ -1,5 +1,10 @@
 package invalidation
 
+import (
+	"math"
+	"time"
+)
+
 // Forge returns an announcement from another publisher for messages that were never sent.
 func Forge() string {
 	m := message{kind: lastMessage, from: newPublisher(), number: 3, first: 1}
@@ -10,3 +15,24 @@ func Forge() string {
 func (b *Bus) Channel() string { return b.channel }
 
 const ClusterTransit = clusterTransit
+
+// MergeChannel returns the channel that marks the subscribers which read merged messages.
+func (b *Bus) MergeChannel() string { return b.mergeChannel }
+
+// MakeBusy makes the bus behave as if its channel were busy, at least until it receives a message.
+func (b *Bus) MakeBusy() { b.pacer.busyUntil.Store(math.MaxInt64 / 2) }
+
+// Window returns the window of a message that is sent now.
+func (b *Bus) Window() time.Duration { return b.routeFor("", 1).window }
+
+// Fleet returns the number of subscribers as of the last heartbeat, or 0 if messages may not be merged.
+func (b *Bus) Fleet() int { return int(b.pacer.fleet.Load()) }
+
+// BeatNow sends a heartbeat, and returns after its reply.
+func (b *Bus) BeatNow() { b.sendBeat() }
+
+// MessageOfAnother returns the first message of a new publisher.
+func MessageOfAnother(name string, keys ...string) string {
+	m := message{kind: keysMessage, from: newPublisher(), number: 1, name: name, keys: keys}
+	return m.text()
+}

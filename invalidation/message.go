@@ -75,6 +75,7 @@ func (m *message) append(dst []byte) []byte {
 	for _, number := range m.numbers {
 		dst = binary.BigEndian.AppendUint64(dst, number)
 	}
+	dst = append(dst, m.merged...)
 	if m.kind == keysMessage || m.kind == allMessage || m.kind == wakeMessage {
 		dst = appendText(dst, m.name)
 		for _, key := range m.keys {
@@ -125,7 +126,8 @@ func parseMessage(payload string) (message, error) {
 		}
 		return m, nil
 	case mergedMessage:
-		return message{kind: m.kind, merged: rest}, nil
+		m.merged = rest
+		return m, nil
 	case keysMessage, allMessage, wakeMessage:
 	default:
 		return message{}, errNewerMessage

@@ -14,6 +14,7 @@ func TestMessage_RoundTrips(t *testing.T) {
 		{kind: keysMessage, from: from, number: 7},
 		{kind: lastMessage, from: from, number: 9, first: 3},
 		{kind: beatMessage, from: from, number: 5},
+		{kind: mergedMessage, merged: "\x00\x00\x00\x01a"},
 	} {
 		if got, err := parseMessage(string(want.append(nil))); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("got %+v, %v; want %+v", got, err, want)

@@ -49,10 +49,10 @@ func TestBuild_ValueTypeAddsLittleCode_Long(t *testing.T) {
 
 // See "Compile time" in docs/design.md.
 func TestBuild_EngineHasNoMethodsOfRedisClients_Long(t *testing.T) {
-	// The store uses such a client, which shows that the check would notice one.
-	const store = module + "/cache/internal/store"
-	list := exec.Command("go", "list", "-C", root, "-export", "-f", "{{.ImportPath}} {{.Export}}", store,
-		"./cache/internal/engine/...", "./cache/internal/mode", "./cache/internal/pending", "./cache/internal/validity")
+	// The transport uses such a client, which shows that the check would notice one.
+	const transport = module + "/internal/transport"
+	list := exec.Command("go", "list", "-C", root, "-export", "-f", "{{.ImportPath}} {{.Export}}", transport,
+		"./cache/internal/engine/...", "./cache/internal/store", "./cache/internal/mode", "./cache/internal/pending", "./cache/internal/validity")
 	list.Stderr = os.Stderr
 	archives, err := list.Output()
 	if err != nil {
@@ -66,8 +66,38 @@ func TestBuild_EngineHasNoMethodsOfRedisClients_Long(t *testing.T) {
 			t.Fatalf("%s: %v", pkg, err)
 		}
 		got := strings.Contains(string(symbols), "go-redis/v9.baseClient")
-		if want := pkg == store; got != want {
+		if want := pkg == transport; got != want {
 			t.Errorf("%s contains the methods of redis.Client: %v, want %v", pkg, got, want)
+		}
+	}
+}
+
+// See "Compile time" in docs/design.md.
+func TestBuild_FieldOfALibraryTypeAddsLittleCode_Long(t *testing.T) {
+	const limit = 1_000_000
+	for pkg, types := range map[string][]string{
+		"cache":        {"*cache.Cache[int64, string]", "*cache.Index[string, int64, string]", "*cache.Client"},
+		"invalidation": {"*invalidation.Bus"},
+		"lock":         {"*lock.Locker", "*lock.Lease"},
+		"ratelimit":    {"*ratelimit.Limiter"},
+	} {
+		for _, field := range types {
+			file := filepath.Join(t.TempDir(), "app.go")
+			source := fmt.Sprintf("package app\nimport %q\ntype App struct{ Field %s }\n", module+"/"+pkg, field)
+			if err := os.WriteFile(file, []byte(source), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			archive := file + ".a"
+			if out, err := exec.Command("go", "build", "-C", root, "-o", archive, file).CombinedOutput(); err != nil {
+				t.Fatalf("%v\n%s", err, out)
+			}
+			info, err := os.Stat(archive)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if t.Logf("%s: %d bytes", field, info.Size()); info.Size() > limit {
+				t.Errorf("%s: want at most %d bytes", field, limit)
+			}
 		}
 	}
 }

@@ -126,8 +126,8 @@ func (s *suspect) overdue(applied time.Duration) bool {
 		if inv.tag != "" {
 			bound += tagSyncInterval
 		}
-	case s.connected(c.process, span{inv.call.start, min(c.start, applied+s.config.MaxDelay)}):
-		bound = s.config.MaxDelay // the message has arrived
+	case s.connected(c.process, span{inv.call.start, min(c.start, applied+s.delivery(inv.call))}):
+		bound = s.delivery(inv.call) // the message has arrived
 	default:
 		bound = 3 * s.config.Heartbeat
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/internal/merge"
 )
 
 // violation is a broken guarantee.
@@ -138,6 +139,9 @@ const tagSyncInterval = 100 * time.Millisecond
 
 // notice returns how long a healthy process may load or write under an outdated epoch or tag number.
 func (k *checker) notice() time.Duration {
+	if k.config.Crowded { // its own heartbeat publishes the message at the latest
+		return merge.MaxWindow + k.config.Heartbeat + k.config.roundTrip()
+	}
 	if k.config.hasBus() || k.config.OpenLocal {
 		return k.config.MaxDelay
 	}

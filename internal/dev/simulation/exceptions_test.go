@@ -177,7 +177,7 @@ const repairTurns = time.Second
 
 // repairedBySubscriber returns when a process that received the message of the suspect's invalidation has repeated it.
 func (s *suspect) repairedBySubscriber() time.Duration {
-	c, earliest, heard := s.invalidation.call, everything, s.config.MaxDelay
+	c, earliest, heard := s.invalidation.call, everything, s.delivery(s.invalidation.call)
 	for _, p := range s.processes {
 		if !s.config.hasBus() || !c.confirmed() || !s.connected(p, span{c.start, c.end + heard}) || !s.isReplayed(c, s.call.end) {
 			continue
@@ -424,7 +424,7 @@ var takeExceptions = []exception{
 // lastEffect returns until when the commands of a call may reach Redis, and its message the other processes.
 func (k *checker) lastEffect(c *call) time.Duration {
 	if c.err == nil && k.connected(c.process, c.span) {
-		return c.end + k.config.MaxDelay
+		return c.end + k.delivery(c)
 	}
 	return min(k.recovered(c.process, c.end), max(c.end+recovery, k.lastFault()))
 }

@@ -79,6 +79,7 @@ func generate(seed uint64) scenario {
 	}
 	g.addRollout()
 	g.config.Spellings = g.chance(0.3)
+	g.config.Crowded = g.config.hasBus() && g.chance(0.3)
 	return scenario{seed: seed, config: g.config, steps: g.steps}
 }
 

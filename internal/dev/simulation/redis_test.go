@@ -125,6 +125,8 @@ func (s *redisServer) execute(c *conn, reply *server.Peer, args []string) {
 		}
 	case name == "publish":
 		reply.WriteInt(s.publish(args[1], args[2]))
+	case name == "pubsub":
+		s.countSubscribers(reply, args[2:])
 	case name == "wait": // a replica confirms at once, although a failover may promote another
 		reply.WriteInt(1)
 	case name == "info" && reply == s.script && s.w.config.Anonymous:

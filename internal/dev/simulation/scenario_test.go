@@ -88,6 +88,7 @@ type config struct {
 	MaxSkew   time.Duration        // between the clocks of two servers
 	TLS       bool                 // the client cannot detect that an idle connection was closed
 	Formats   [2]cache.EntryFormat // of the processes in even and odd slots
+	Crowded   bool                 // the fleet is large and often busy, so messages are merged
 	Anonymous bool                 // scripts cannot call INFO, so any reconnect looks like a failover
 }
 
