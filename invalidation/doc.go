@@ -16,7 +16,8 @@
 //
 // # Guarantees
 //
-// While [Bus.Live] is true, messages from other processes are delivered with about the latency in Health.Lag.
+// While [Bus.Live] is true, messages from other processes are delivered with about the latency in Health.Lag,
+// plus the time for which they are merged.
 // A loss is reported as a gap within Config.Silence, or within two heartbeats plus Config.Budget if a single
 // message was lost between cluster nodes. A bus does not receive its own messages.
 //
@@ -25,6 +26,12 @@
 //
 // While Live is false, cache nothing or use a short TTL. Do not cache the result of a read that started
 // before a call to Keys or Gap. The package example shows both rules.
+//
+// # Merged messages
+//
+// With 20 or more subscribers and a high rate of messages, Redis collects those of all publishers for up to
+// 50 ms and delivers them together. Handlers are still called once per message, in the order of each publisher.
+// See https://github.com/go-nearside/nearside/blob/main/docs/fleets.md.
 //
 // # Cost
 //
@@ -37,7 +44,8 @@
 //
 // A Redis user needs the channels &<namespace>:b:*, the keys ~<namespace>:b:* (scripts declare their
 // channel as a key) and +eval +evalsha +publish +subscribe +time. Failover detection needs +info
-// +cluster|info, and a client other than *redis.Client needs +client|info. For Redis Cluster, see
+// +cluster|info, and a client other than *redis.Client needs +client|info. Merged messages need
+// +append +getrange +unlink +pubsub|numsub. For Redis Cluster, see
 // https://github.com/go-nearside/nearside/blob/main/docs/deploy.md#permissions.
 //
 // # Concurrency

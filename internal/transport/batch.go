@@ -57,7 +57,10 @@ func (s *Sizer) observe(bytes, values int64) {
 // ReadAll reads any number of keys in batches that fit the timeout, and passes each reply to store.
 // It stops at the first failed round trip and returns the number of keys answered. One batch that
 // was expected to be large and timed out is retried in smaller parts, after a call to retrying.
-func (c *Client) ReadAll(ctx context.Context, keys []string, size *Sizer, store func(i int, reply *Read), retrying func()) (answered int, err error) {
+//
+// Unlike a method of Calls, a function does not make its callbacks escape to the heap.
+func ReadAll(ctx context.Context, calls Calls, keys []string, size *Sizer, store func(i int, reply *Read), retrying func()) (answered int, err error) {
+	c := calls.(*Client)
 	retried, sample := false, sampleKeys
 	for answered < len(keys) {
 		average := size.average.Load()
@@ -119,7 +122,8 @@ func timedOut(err error, reads []Read) bool {
 // WriteAll splits n writes into batches that fit the timeout and calls send for each, until one
 // fails. It calls tooLarge instead for a value that recently could not be transferred in time,
 // because another attempt would delay everything that shares the link.
-func (c *Client) WriteAll(ctx context.Context, n int, value func(i int) (key string, bytes int), send func(from, to int) error, tooLarge func(i int)) {
+func WriteAll(ctx context.Context, calls Calls, n int, value func(i int) (key string, bytes int), send func(from, to int) error, tooLarge func(i int)) {
+	c := calls.(*Client)
 	for from, to := 0, 0; from < n; from = to {
 		for end, room := from+batchLen(n-from, MaxBatch), c.pace.limit.Load(); to < end; to++ {
 			key, bytes := value(to)

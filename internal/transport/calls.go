@@ -15,8 +15,6 @@ type Calls interface {
 	Repeat(ctx context.Context, cmds ...*Command) error
 	Get(ctx context.Context, key string) (string, error)
 	GetMany(ctx context.Context, keys []string, valueSize int64, reads []Read) error
-	ReadAll(ctx context.Context, keys []string, size *Sizer, store func(i int, reply *Read), retrying func()) (answered int, err error)
-	WriteAll(ctx context.Context, n int, value func(i int) (key string, bytes int), send func(from, to int) error, tooLarge func(i int))
 
 	Topology() *Topology
 	Clustered() bool

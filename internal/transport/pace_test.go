@@ -33,7 +33,7 @@ func TestPace_RecoversFromItsMinimum(t *testing.T) {
 		sizer.Observe(size)
 		c.ShrinkBatches()
 		least, keys := c.BatchBytes(), slices.Repeat([]string{key}, 300)
-		if _, err := c.ReadAll(background, keys, &sizer, func(int, *transport.Read) {}, func() {}); err != nil || c.BatchBytes() < 4*least {
+		if _, err := transport.ReadAll(background, c, keys, &sizer, func(int, *transport.Read) {}, func() {}); err != nil || c.BatchBytes() < 4*least {
 			t.Errorf("values of %d bytes: the limit went from %d to %d bytes: %v", size, least, c.BatchBytes(), err)
 		}
 	}

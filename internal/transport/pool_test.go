@@ -251,7 +251,7 @@ func TestConnection_TruncatedReplyIsAnError(t *testing.T) {
 				t.Errorf("before the truncation: %q, %v", v, err)
 			}
 			for _, c := range commands[1:] {
-				if v, err := c.Result(); !transport.Unknown(err) {
+				if v, err := c.Val(), c.Err(); !transport.Unknown(err) {
 					t.Errorf("after the truncation: %v, %v; want unknown", v, err)
 				}
 			}

@@ -44,7 +44,7 @@ func TestScript_OnlyUnknownScriptsAreResent(t *testing.T) {
 		}
 		mustDo(t, r, commands...)
 		for _, i := range []int{0, 1, 2, 3, 6} {
-			if n, err := commands[i].Int(); fmt.Sprint(n) != want || err != nil {
+			if n, err := commands[i].Int64(); fmt.Sprint(n) != want || err != nil {
 				t.Errorf("%v gives %v, %v; want %v", commands[i], n, err, want)
 			}
 		}
@@ -84,7 +84,7 @@ func TestScript_SingleUnknownScriptIsResent(t *testing.T) {
 		if n := trips(r, func() { mustDo(t, r, command) }); n != wantTrips {
 			t.Errorf("round %d: %d round trips, want %d", round, n, wantTrips)
 		}
-		if n, err := command.Int(); n != round+1 || err != nil {
+		if n, err := command.Int64(); n != int64(round+1) || err != nil {
 			t.Errorf("round %d gives %v, %v", round, n, err)
 		}
 	}
@@ -113,7 +113,7 @@ func TestScript_IsLoadedOnEveryNode(t *testing.T) {
 		commands := calls(script, keys)
 		mustDo(t, r, commands...)
 		for _, c := range commands {
-			if n, err := c.Int(); n != round || err != nil {
+			if n, err := c.Int64(); n != int64(round) || err != nil {
 				t.Errorf("round %d: %v gives %v, %v", round, c, n, err)
 			}
 		}

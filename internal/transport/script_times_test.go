@@ -12,7 +12,7 @@ import (
 // Redis 7.2.0 to 7.2.4 format the Lua number 900000000 as 9e+08, which no command accepts as a time.
 func TestScript_PassesTimesAsStrings(t *testing.T) {
 	times := regexp.MustCompile(`(?:'PX', |'PEXPIRE', KEYS\[\d\], )(.*)`)
-	text := regexp.MustCompile(`^(ARGV\[\d+\]|(string\.)?format\('%(\.0f|d)', .+\)|digits\(.+\))\)`)
+	text := regexp.MustCompile(`^(ARGV\[\d+\][,})]|(string\.)?format\('%(\.0f|d)', .+\)\)|digits\(.+\)\))`)
 	found := 0
 	err := filepath.WalkDir("../..", func(path string, _ fs.DirEntry, err error) error {
 		if err != nil || filepath.Ext(path) != ".lua" {

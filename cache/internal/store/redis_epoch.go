@@ -27,7 +27,7 @@ func parseEpoch(text string, err error) (epoch uint64, answered bool) {
 
 // StoredEpochs reads the given epoch keys, and calls got for those that Redis answers, with 0 for a lost epoch.
 func (r *Redis) StoredEpochs(ctx context.Context, keys []string, got func(i int, epoch uint64)) {
-	_, _ = r.Read.ReadAll(ctx, keys, new(transport.Sizer), func(i int, reply *transport.Read) {
+	_, _ = transport.ReadAll(ctx, r.Read, keys, new(transport.Sizer), func(i int, reply *transport.Read) {
 		if epoch, answered := parseEpoch(reply.Value, reply.Err); answered {
 			got(i, epoch)
 		}
@@ -93,7 +93,7 @@ func (s *redisStore) repairEpoch(ctx context.Context, epoch, seen uint64) uint64
 			epoch = max(epoch, restored)
 		}
 	}
-	s.renewEpoch()
+	s.renewEpoch(epoch)
 	s.keepEpochCopies(epoch)
 	return epoch
 }
@@ -162,9 +162,6 @@ func (s *redisStore) runEpochScript(ctx context.Context, send Sender, mode strin
 	}
 
 	created := len(reply) > 3 && reply[3] == int64(1)
-	if created {
-		s.noteRenewal()
-	}
 	if created && seen == 0 { // the cache is new, so no older release uses it
 		s.compactInUse.Store(true)
 	}

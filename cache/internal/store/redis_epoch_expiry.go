@@ -26,29 +26,26 @@ func (s *redisStore) epochTTL() string {
 	return transport.Millis(s.LongestLife + epochGrace)
 }
 
-// noteRenewal records that the epoch has its full TTL.
-func (s *redisStore) noteRenewal() { s.renewEpochAt.Store(s.redis.Clock.Now() + int64(EpochRenewal/2)) }
-
 // renewEpoch extends the expiry of an epoch that was just read, in the background and only if that is due.
-func (s *redisStore) renewEpoch() {
+func (s *redisStore) renewEpoch(epoch uint64) {
+	const interval, retryAfter = EpochRenewal / 2, time.Minute
+	// An epoch is the time at which it got its full TTL. The difference between the clocks is far below the grace.
+	young := time.Since(time.UnixMicro(int64(epoch))).Abs() < interval
 	due := s.renewEpochAt.Load()
 	now := s.redis.Clock.Now()
-	if s.Authoritative || now < due {
+	if s.Authoritative || young || now < due {
 		return
 	}
-	const retryAfter = time.Minute
 	if !s.renewEpochAt.CompareAndSwap(due, now+int64(retryAfter)) {
 		return
 	}
 
-	if due != 0 {
-		s.copiedEpoch.Store(0) // writing the copies again renews them
-	}
+	s.copiedEpoch.Store(0) // writing the copies again renews them
 	s.redis.Retries.Go(func() {
 		ctx := context.Background()
 		extend := transport.NewCommand(ctx, "pexpire", s.EpochKey, s.epochTTL(), "gt")
 		if err := s.redis.Write.DoAside(ctx, s.redis.Write.Budget(), extend); err == nil {
-			s.noteRenewal()
+			s.renewEpochAt.Store(now + int64(interval))
 		}
 	})
 }

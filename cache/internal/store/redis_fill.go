@@ -98,7 +98,7 @@ func (s *redisStore) Fill(ctx context.Context, fills []*Fill, done func(from, to
 		s.failed(transport.ErrTooLarge, frames[i].Key, "fill")
 		fail(i, i+1, transport.ErrTooLarge)
 	}
-	s.redis.Write.WriteAll(ctx, len(fills), size, send, tooLarge)
+	transport.WriteAll(ctx, s.redis.Write, len(fills), size, send, tooLarge)
 	if tripErr != nil {
 		fail(unsent, len(fills), tripErr)
 	}

@@ -54,7 +54,7 @@ func (s *redisStore) HandOff(ctx context.Context, fills []*Fill) {
 	size := func(i int) (string, int) {
 		return fills[i].Request.Physical, len(frames[i].Dependencies) + len(frames[i].Payload)
 	}
-	s.redis.Write.WriteAll(ctx, len(frames), size, func(from, to int) error {
+	transport.WriteAll(ctx, s.redis.Write, len(frames), size, func(from, to int) error {
 		commands := make([]*transport.Command, 0, to-from)
 		for _, f := range frames[from:to] {
 			commands = append(commands, transport.NewCommand(ctx, "set", f.Key, f.text(), "px", transport.Millis(handoffTTL)))

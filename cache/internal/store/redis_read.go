@@ -127,7 +127,7 @@ func (s *redisStore) fetch(ctx context.Context, keys []string, got func(i int, r
 }
 
 func (s *redisStore) fetchSized(ctx context.Context, keys []string, size *transport.Sizer, got func(i int, reply *transport.Read)) {
-	answered, err := s.redis.Read.ReadAll(ctx, keys, size, got, func() { s.redis.CountError(transport.ErrBudget, "get or mget") })
+	answered, err := transport.ReadAll(ctx, s.redis.Read, keys, size, got, func() { s.redis.CountError(transport.ErrBudget, "get or mget") })
 	if err != nil {
 		s.failed(err, keys[answered], "get or mget")
 	}

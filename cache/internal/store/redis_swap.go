@@ -46,7 +46,7 @@ func (s *redisStore) Swap(ctx context.Context, swaps []*Swap) {
 		s.failed(transport.ErrTooLarge, ready[i].Request.Physical, "swap")
 		s.failSwaps(ready[i:i+1], transport.ErrTooLarge, 0)
 	}
-	s.redis.Write.WriteAll(ctx, len(ready), size, send, tooLarge)
+	transport.WriteAll(ctx, s.redis.Write, len(ready), size, send, tooLarge)
 }
 
 // swapFrame returns the frame of a swap without its times, or only the epoch for a delete.

@@ -132,7 +132,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "the poll ignores the copies of an epoch",
-		edits: []edit{{"cache/monitor.go", "if !answered[i] {", "if answered[i] {"}},
+		edits: []edit{{"cache/poll.go", "if !answered[i] {", "if answered[i] {"}},
 		test:  "TestInvalidateAll_PollReadsEpochCopies$",
 	},
 	{

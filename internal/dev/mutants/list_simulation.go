@@ -35,7 +35,7 @@ var simulationMutants = []mutant{
 	},
 	{
 		name:  "message before delete",
-		edits: []edit{{"cache/internal/store/redis_delete.go", "\targs := []string{m.Channel, m.Payload, deadline, forceWrite}\n", "\t_ = s.redis.Write.Do(ctx, transport.NewCommand(ctx, \"publish\", m.Channel, m.Payload))\n\targs := []string{\"\", m.Payload, deadline, forceWrite}\n"}},
+		edits: []edit{{"cache/internal/store/redis_delete.go", "\targs := []string{s.redis.route(ctx, &m, keys[0]), m.Payload, deadline, forceWrite}\n", "\t_ = s.redis.Write.Do(ctx, transport.NewCommand(ctx, \"publish\", m.Channel, m.Payload))\n\targs := []string{\"\", m.Payload, deadline, forceWrite}\n"}},
 	},
 	{
 		name:  "no message",
@@ -45,7 +45,7 @@ var simulationMutants = []mutant{
 		name: "a write publishes no message",
 		edits: []edit{
 			{"cache/internal/store/lua/fill.lua", "if ARGV[4] ~= '' and (outcome == 2 or ARGV[7] == 'tell') then", "if false then"},
-			{"cache/internal/store/lua/fill_timed.lua", "return {1, t, tell and publish(ARGV[5], ARGV[6]) or ''}", "return {1, t, ''}"},
+			{"cache/internal/store/lua/fill_timed.lua", "return {1, t, tell and publish(ARGV[5], ARGV[6], t) or ''}", "return {1, t, ''}"},
 		},
 	},
 	{

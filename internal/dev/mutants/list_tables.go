@@ -14,7 +14,7 @@ var tablesMutants = []mutant{
 	},
 	{
 		name:  "tables: a failed wait is not passed on",
-		edits: []edit{{"cache/tables/sync.go", "InvalidateTags(detached, tokenTag)", "InvalidateTags(detached)"}},
+		edits: []edit{{"cache/tables/sync.go", "InvalidateTags(context.Background(), tokenTag)", "InvalidateTags(context.Background())"}},
 		test:  "TestSync_MakesAllInstancesCallThroughIfTheFeedDoesNotAnswer", in: "./cache/tables",
 	},
 	{

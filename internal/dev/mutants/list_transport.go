@@ -97,7 +97,7 @@ var transportMutants = []mutant{
 	},
 	{
 		name:  "pool: every reconnect renews the connections",
-		edits: []edit{{"invalidation/bus.go", " && !reply.delivered:", ":"}},
+		edits: []edit{{"invalidation/beat.go", " && reply.receivers == 0:", ":"}},
 		test:  "TestReconnect_KeepsTheConnectionsToAnUnchangedServer$", in: "./internal/dev/links",
 	},
 	{

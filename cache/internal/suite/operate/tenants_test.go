@@ -162,10 +162,18 @@ func TestEpoch_ExpiresAWeekAfterTheEntries(t *testing.T) {
 		return i
 	}
 
+	age := func() { // as if the epoch had been created six days ago
+		created := time.Now().Add(-6 * 24 * time.Hour).UnixMicro()
+		MustDo(t, admin.Set(t.Context(), key, created, redis.KeepTTL).Err())
+	}
+
 	first := use(10 * time.Hour)
 	mustLast("at first", 10*time.Hour)
+	MustDo(t, admin.PExpire(t.Context(), key, time.Hour).Err())
 	MustDo(t, first.InvalidateAll(t.Context()))
 	mustLast("after InvalidateAll", 10*time.Hour)
+
+	age()
 	MustDo(t, use(time.Hour).Client.Close()) // waits for the renewal
 	mustLast("after a process with a shorter TTL", 10*time.Hour)
 	MustDo(t, use(20*time.Hour).Client.Close())

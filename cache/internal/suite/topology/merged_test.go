@@ -103,6 +103,7 @@ func TestMerge_CarriesEveryKindOfChange(t *testing.T) {
 			"Set":            func(key, value string) error { return c.writer.Set(ctx, key, value) },
 		} {
 			for _, key := range []string{"a", "b", "c", "d", "e", "f"} { // on different nodes
+				c.source.Put(key, OldRow) // a missing row would have another tag
 				Eventually(t, name+" is merged", func() bool {
 					version++
 					value := fmt.Sprint(version, "|red")

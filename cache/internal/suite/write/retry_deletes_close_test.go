@@ -203,8 +203,8 @@ func TestRetry_StopsWhenPublishIsDenied(t *testing.T) {
 	})
 }
 
-// An open circuit breaker stops reads, but must not discard deletes. They are always sent.
-func TestInvalidate_IgnoresTheCircuitBreaker(t *testing.T) {
+// An open circuit breaker delays deletes, but must not discard them. Close sends them regardless.
+func TestClose_IgnoresTheCircuitBreaker(t *testing.T) {
 	w := NewWorld(t)
 	a, proxy, disconnect := w.CutOff(t, Once, LongDegradedTTL)
 	MustDo(t, a.Set(t.Context(), "k", V1))
@@ -216,10 +216,8 @@ func TestInvalidate_IgnoresTheCircuitBreaker(t *testing.T) {
 		_, err := a.Get(t.Context(), "other")
 		return errors.Is(err, cache.ErrNotFound) && a.Client.Stats().OpenBreakers == 1
 	})
+	IsUnconfirmed(t, "Invalidate with an open breaker", a.Invalidate(t.Context(), "k"))
 	proxy.Refuse(false)
-	if err := a.Invalidate(t.Context(), "k"); err != nil {
-		t.Errorf("Invalidate while no reads are sent: %v", err)
-	}
 	if err := a.Client.Close(); err != nil {
 		t.Errorf("Close: %v", err)
 	}

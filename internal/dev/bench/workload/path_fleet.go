@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"os"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -126,12 +125,8 @@ func (f fleet) limit(j job) (m result, err error) {
 	}
 	for _, rate := range []int{100, 200, 400, 700, 1000, 2000, 3000, 4000, 5000, 7000, 10_000, 15_000, 20_000, 30_000, 50_000} {
 		r, err := t.run(rate, length)
-		if os.Getenv("DBG") != "" {
-			fmt.Fprintln(os.Stderr, rate, r)
-		}
-		if os.Getenv("DBG") != "" && r.gaps > 0 { fmt.Fprintln(os.Stderr, t.buses[0].Health().Gaps, t.buses[len(t.buses)/2].Health().Gaps) }
 		keptUp := r.gaps == 0 && r.failed == 0 && r.p99 < maxDelivery
-		if err != nil || !keptUp && (os.Getenv("DBG") == "" || r.p99 > time.Second) {
+		if err != nil || !keptUp {
 			return m, err
 		}
 		m = result{value: float64(rate), extra: 100 * r.redisCores}

@@ -1,0 +1,38 @@
+package main
+
+// fleetMutants are bugs in merged messages, and in the handling of idle caches.
+var fleetMutants = []mutant{
+	{
+		name:  "fleet: a publisher does not flush",
+		edits: []edit{{"invalidation/publish.go", "o.bus.held.add(o.number, o.route)", ""}},
+	},
+	{
+		name:  "fleet: merged messages are ignored",
+		edits: []edit{{"invalidation/receive.go", "\t\t\tb.apply(&m, now)\n\t\t}\n\t\tbody", "\t\t\t_ = m\n\t\t}\n\t\tbody"}},
+	},
+	{
+		name:  "fleet: a heartbeat does not flush",
+		edits: []edit{{"invalidation/beat.lua", "  if flushes then", "  if false then"}},
+		test:  "TestMerge_HeartbeatFlushesForADeadPublisher", in: "./invalidation",
+	},
+	{
+		name:  "fleet: a mark does not flush",
+		edits: []edit{{"cache/marks.go", "c.redis.OverdueRoute,", "nil,"}},
+		test:  "TestMerge_SurvivesTheDeathOfThePublisher/cluster",
+	},
+	{
+		name:  "fleet: older releases are not counted",
+		edits: []edit{{"invalidation/beat.lua", " and counts[2] == counts[4]", ""}},
+		test:  "TestMerge_StopsForAnOlderRelease", in: "./invalidation",
+	},
+	{
+		name:  "fleet: a direct message overtakes the buffer",
+		edits: []edit{{"internal/merge/merge.lua", "  if window == 0 then\n    flush(channel, buffer, 0, t)\n", "  if window == 0 then\n"}},
+		test:  "TestPublish_WithoutAWindowFollowsTheBuffer", in: "./internal/merge",
+	},
+	{
+		name:  "fleet: a cache that is not polled keeps its local entries",
+		edits: []edit{{"cache/internal/validity/epochs.go", "e.watched.Store(false)\n\te.markUnverifiedLocked()", "e.watched.Store(false)"}},
+		test:  "TestTenants_IdleCacheNoticesAnUnpublishedInvalidateAll",
+	},
+}
