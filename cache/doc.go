@@ -37,8 +37,7 @@
 //	ACL SETUSER app on >secret resetchannels ~nearside:c:* ~nearside:s:* ~nearside:b:* &nearside:b:* -@all
 //	  +get +mget +strlen +set +unlink +getrange +setrange +pexpire +pttl +eval +evalsha +publish +subscribe +time +info +cluster|info +client|info
 //
-// Tags also need +zadd +zscore +zcard +zrange +zremrangebyrank, and a fleet of 20 or more processes
-// +append +pubsub|numsub. For Redis Cluster, see
+// Tags also need +zadd +zscore +zcard +zrange +zremrangebyrank. For Redis Cluster, see
 // https://github.com/go-nearside/nearside/blob/main/docs/deploy.md#permissions.
 //
 // # Concurrency

@@ -87,7 +87,9 @@ func (c *core) countIdlePoll() (wasteful bool) {
 		entries = tier.Len()
 	}
 
-	if used || epochs.HasFloor() { // only the poll would restore a lost floor, which invalidates values of other processes too
+	holdsOnlyCopies := c.policy.LocalOnly && entries > 0
+	guardsFloor := epochs.HasFloor() // if Redis loses it, other processes accept older values until the poll restores it
+	if used || holdsOnlyCopies || guardsFloor {
 		c.idle.polls = 0
 		return false
 	}

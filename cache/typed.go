@@ -14,7 +14,7 @@ import (
 
 // typedCache implements a Cache.
 type typedCache[K comparable, V any] struct {
-	// Code that depends on V is compiled once per value type of the application, so Cache only converts values.
+	// Code that depends on V is compiled once per value type of the application, so it only converts values.
 	// keyed has what depends on K alone, and core the rest.
 	handle Cache[K, V]
 	keyed  keyed[K]

@@ -2,7 +2,10 @@ package invalidation
 
 import (
 	"context"
+	"math"
 	"time"
+
+	"github.com/go-nearside/nearside/internal/merge"
 )
 
 // announce publishes the last sequence number once per heartbeat. It runs between two heartbeats, so that it does
@@ -16,7 +19,7 @@ func (b *Bus) announce() {
 			if first {
 				ticker.Reset(b.config.Heartbeat)
 			}
-			b.sendAnnouncement(b.out.announce())
+			b.sendAnnouncement(b.out.announce(), b.announcementRoute())
 		case <-b.stop:
 			b.announceLast()
 			return
@@ -34,37 +37,56 @@ func (b *Bus) announceLast() {
 	if last.number != 0 && !b.oneServer {
 		time.Sleep(min(clusterTransit, b.config.Heartbeat))
 	}
-	b.sendAnnouncement(last)
+	b.sendAnnouncement(last, b.routeFor("", 1).atOnce()) // it is not repeated
 }
 
 // sendAnnouncement publishes the skipped sequence numbers and then the latest one. After a failure, the next
 // interval repeats them.
-func (b *Bus) sendAnnouncement(l announcement) {
+func (b *Bus) sendAnnouncement(l announcement, r route) {
 	if len(l.skipped) > 0 {
-		if err := b.sendSequence(message{kind: skipMessage, from: b.id, numbers: l.skipped}); err != nil {
+		if err := b.sendSequence(message{kind: skipMessage, from: b.id, numbers: l.skipped}, r); err != nil {
 			return
 		}
 	}
 	if l.number == 0 {
 		return
 	}
-	if err := b.sendSequence(message{kind: lastMessage, from: b.id, number: l.number, first: l.first}); err == nil {
+
+	const inTransit = math.MaxInt64
+	b.heldAnnouncement.Store(inTransit)
+	if err := b.sendSequence(message{kind: lastMessage, from: b.id, number: l.number, first: l.first}, r); err == nil {
+		b.heldAnnouncement.CompareAndSwap(inTransit, int64(time.Since(b.opened)))
 		b.out.announced(l)
 	}
 }
 
-// sendSequence sends a message about sequence numbers. In a busy fleet it is merged too, because the deliveries would
-// otherwise grow with the square of its size. It can wait for a heartbeat to publish its buffer.
-func (b *Bus) sendSequence(m message) error {
-	if r := b.routeFor("", 1); r.buffer != "" {
+// announcementRoute returns the route of the next announcement. In a busy fleet they are merged too, because their
+// deliveries would grow with the square of its size. One that follows a lost one is not, so that a buffer which keeps
+// disappearing causes a gap.
+func (b *Bus) announcementRoute() route {
+	r := b.routeFor("", 1)
+	held := b.heldAnnouncement.Load()
+	lost := held != 0 && b.lastBeatSent.Load()-int64(merge.MaxWindow) > held // that heartbeat would have published it
+	if lost {
+		return r.atOnce()
+	}
+	return r
+}
+
+// sendSequence sends a message about sequence numbers. If it is merged, it can wait for a heartbeat to publish its buffer.
+func (b *Bus) sendSequence(m message, r route) error {
+	if r.buffer != "" {
 		return b.run(context.Background(), b.commandVia(context.Background(), r, m.text()))
 	}
 
-	reply, err := b.send(b.channel, m, "")
-	couldMerge := reply.receivers >= minFleet && b.mergeDenied.Load()
-	if couldMerge && !b.warnedMerge.Swap(true) {
+	reply, err := b.send(b.channel, m)
+	if reply.receivers < minFleet {
+		return err
+	}
+	b.pacer.large.Store(true)
+	if b.mergeDenied.Load() && !b.warnedMerge.Swap(true) {
 		b.config.Logger.Warn("nearside: the ACL does not allow merged messages, so each invalidation costs Redis one write per subscriber: "+
-			"grant +append +getrange +unlink +pubsub|numsub", "subscribers", reply.receivers)
+			"grant +getrange +set +setrange +unlink", "subscribers", reply.receivers)
 	}
 	return err
 }

@@ -18,6 +18,9 @@ var beatLua string
 
 var beatScript = transport.NewScript("beat", merge.Lua+beatLua).Repeatable()
 
+// countName is the name of the message that counts the subscribers. No handler has it, so every release ignores it.
+const countName = "\x00count"
+
 // beat sends heartbeats. It has a dedicated goroutine, so that other messages cannot delay them.
 func (b *Bus) beat(database int, verified bool) {
 	ticker := time.NewTicker(b.config.Heartbeat)
@@ -34,11 +37,10 @@ func (b *Bus) beat(database int, verified bool) {
 	}
 }
 
-// sendBeat publishes a heartbeat over a command connection, after any overdue buffer. The reply reveals the size of the
-// fleet, and a server change.
+// sendBeat publishes a heartbeat over a command connection, after any overdue buffer. It detects a server change from the reply.
 func (b *Bus) sendBeat() {
 	first := b.untested.Swap(false)
-	reply, err := b.send(b.beatChannel, message{kind: beatMessage, from: b.id, first: uint64(time.Since(b.opened))}, b.overdueRoute)
+	reply, err := b.send(b.beatChannel, message{kind: beatMessage, from: b.id, first: uint64(time.Since(b.opened))})
 	if err != nil {
 		b.problem(fmt.Errorf("invalidation: publish a heartbeat (eval, evalsha, publish, time): %w", err))
 		b.untested.CompareAndSwap(false, first)
@@ -47,7 +49,6 @@ func (b *Bus) sendBeat() {
 	if reply.server == "" {
 		return
 	}
-	b.pacer.fleet.Store(reply.fleet)
 	b.mergeDenied.Store(reply.mergeDenied)
 
 	b.mu.Lock()
@@ -74,14 +75,20 @@ func (b *Bus) requestBeat() {
 type beatReply struct {
 	server      string // "anonymous" if the server does not identify itself, and "" if the reply is malformed
 	receivers   int64  // of the message, on that server
-	fleet       int64  // see pacer.fleet
 	mergeDenied bool
 }
 
-// send publishes a message with beat.lua. overdue is the route of a buffer that precedes it, or "".
-func (b *Bus) send(channel string, m message, overdue string) (beatReply, error) {
+// send publishes a message with beat.lua.
+func (b *Bus) send(channel string, m message) (beatReply, error) {
 	ctx := context.Background()
-	c := beatScript.Command(ctx, channel, m.text(), overdue, b.mergeChannel)
+	var overdue, probe string
+	if m.kind == beatMessage {
+		overdue = b.overdueRoute
+	}
+	if m.kind == beatMessage && b.pacer.wantsCount() {
+		probe = b.PrepareWake(countName).Payload
+	}
+	c := beatScript.Command(ctx, channel, m.text(), overdue, b.mergeChannel, probe, transport.Millis(countInterval))
 	sent := time.Now()
 	if err := b.calls.Do(ctx, c); err != nil {
 		return beatReply{}, err
@@ -100,7 +107,6 @@ func (b *Bus) send(channel string, m message, overdue string) (beatReply, error)
 		b.config.ServerTime(time.Unix(seconds, micros*1000), sent, time.Now())
 	}
 	receivers, _ := strconv.ParseInt(reply[4], 10, 64)
-	fleet, _ := strconv.ParseInt(reply[5], 10, 64)
 	// A server that stops identifying itself may be a new one.
-	return beatReply{server: cmp.Or(reply[0], "anonymous"), receivers: receivers, fleet: fleet, mergeDenied: reply[5] == "denied"}, nil
+	return beatReply{server: cmp.Or(reply[0], "anonymous"), receivers: receivers, mergeDenied: reply[5] == "denied"}, nil
 }

@@ -1,9 +1,10 @@
 -- Publishes a message and identifies the server. A replica returns READONLY, which makes the client replace its
 -- connections and so reach the current primary. It follows the functions of package merge.
--- KEYS[1] the channel
--- ARGV    1 the message  2 for a heartbeat, the route of overdue messages, or else ''  3 the channel that marks the buses which read merged ones
--- Returns {server, seconds, microseconds, the error of INFO or '', the number of receivers, the size of the fleet}. The server is its run ID,
--- with the cluster's epoch if there is one, or '' if unknown. The size is 0 unless messages may be merged, and 'denied' without the permissions.
+-- KEYS[1]  the channel
+-- ARGV     1 the message  2 for a heartbeat, the route of overdue messages, or else ''
+--          3 the channel of the buses that read merged messages  4 a message without effect to count the subscribers, or ''  5 the time between counts, ms
+-- Returns  {server, seconds, microseconds, the error of INFO or '', the number of receivers, 'denied' if the ACL does not allow merging}.
+--          The server is its run ID, with the cluster's epoch if there is one, or '' if unknown.
 local info = redis.pcall('INFO', 'server', 'replication', 'cluster')
 if type(info) == 'table' and string.find(info.err or '', 'syntax') then info = redis.pcall('INFO') end -- before 7.0
 if type(info) == 'string' and string.find(info, 'role:slave', 1, true) then
@@ -17,7 +18,16 @@ local function permitted(...)
   return allowed or not known
 end
 
-local fleet = '0'
+-- Tells all buses how many subscribers there are, and how many of them read merged messages. PUBSUB NUMSUB would need another
+-- permission, and Valkey 9.1 returns wrong numbers for it.
+local function count(channel, lock)
+  local locked = redis.pcall('SET', lock, '', 'NX', 'PX', ARGV[5])
+  if not locked or failed(locked) then return end
+  local all, merging = redis.call('PUBLISH', channel, ARGV[4]), redis.call('PUBLISH', ARGV[3], '')
+  redis.call('PUBLISH', ARGV[3], all .. ' ' .. merging)
+end
+
+local denied = ''
 if ARGV[2] ~= '' then
   local channel, buffer, window = parseRoute(ARGV[2])
   local flushes = permitted('GETRANGE', buffer, '0', '-1') and permitted('UNLINK', buffer)
@@ -25,19 +35,19 @@ if ARGV[2] ~= '' then
     local _, stuck = flush(channel, buffer, window, time[1] * 1000000 + time[2])
     if stuck then redis.call('PUBLISH', KEYS[1], stuck) end -- Redis refuses writes, so each bus gets a copy with its heartbeats
   end
-  if flushes and permitted('APPEND', buffer, '') and permitted('PUBSUB', 'NUMSUB') then
-    local counts = redis.pcall('PUBSUB', 'NUMSUB', channel, ARGV[3])
-    if not failed(counts) and counts[2] == counts[4] then fleet = tostring(counts[2]) end
-  else
-    fleet = 'denied'
+  local merges = flushes and permitted('SETRANGE', buffer, '0', '') and permitted('SET', buffer, '')
+  if not merges then
+    denied = 'denied'
+  elseif ARGV[4] ~= '' then
+    count(channel, buffer .. ':counted')
   end
 end
 
 local receivers = tostring(redis.call('PUBLISH', KEYS[1], ARGV[1]))
-if type(info) ~= 'string' then return {'', time[1], time[2], info.err or '', receivers, fleet} end
+if type(info) ~= 'string' then return {'', time[1], time[2], info.err or '', receivers, denied} end
 local server = string.match(info, 'run_id:(%w+)') or ''
 if string.find(info, 'cluster_enabled:1', 1, true) then
   local cluster = redis.pcall('CLUSTER', 'INFO')
   server = server .. '/' .. (type(cluster) == 'string' and string.match(cluster, 'cluster_current_epoch:(%d+)') or '')
 end
-return {server, time[1], time[2], '', receivers, fleet}
+return {server, time[1], time[2], '', receivers, denied}

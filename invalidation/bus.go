@@ -49,7 +49,7 @@ type Bus struct {
 	id           publisher
 	channel      string // shared by all buses
 	beatChannel  string // for this bus's heartbeats
-	mergeChannel string // carries nothing; its subscribers are the buses that can read merged messages
+	mergeChannel string // its subscribers are the buses that can read merged messages; carries their count
 	overdueRoute string // lets a heartbeat publish an overdue buffer
 	aclPattern   string // matches all channels; used in ACL advice
 	oneServer    bool   // the client is a *redis.Client
@@ -66,16 +66,17 @@ type Bus struct {
 	beatNow      chan struct{} // capacity 1; requests an immediate heartbeat
 	closing      sync.Once
 
-	live          atomic.Bool
-	untested      atomic.Bool  // no heartbeat has been published since the subscription was confirmed
-	replaced      atomic.Bool  // the server changed, and the gap has not been reported yet
-	lastBeatSent  atomic.Int64 // the send time of the newest heartbeat received, in nanoseconds since opened
-	anonymous     atomic.Bool  // the server does not identify itself, so any reconnect may be a failover
-	warnedInfo    atomic.Bool
-	mergeDenied   atomic.Bool // the ACL does not allow merged messages
-	warnedMerge   atomic.Bool
-	receivedCount atomic.Uint64 // Health.Received
-	wrongDatabase atomic.Bool   // the channel belongs to another database
+	live             atomic.Bool
+	untested         atomic.Bool  // no heartbeat has been published since the subscription was confirmed
+	replaced         atomic.Bool  // the server changed, and the gap has not been reported yet
+	lastBeatSent     atomic.Int64 // the send time of the newest heartbeat received, in nanoseconds since opened
+	anonymous        atomic.Bool  // the server does not identify itself, so any reconnect may be a failover
+	warnedInfo       atomic.Bool
+	mergeDenied      atomic.Bool // the ACL does not allow merged messages
+	warnedMerge      atomic.Bool
+	heldAnnouncement atomic.Int64  // when the last one was in a buffer, like lastBeatSent; 0 once it has come back
+	invalidations    atomic.Uint64 // Health.Received
+	wrongDatabase    atomic.Bool   // the channel belongs to another database
 
 	mu               sync.Mutex
 	health           Health         // guarded by mu

@@ -45,7 +45,7 @@
 // A Redis user needs the channels &<namespace>:b:*, the keys ~<namespace>:b:* (scripts declare their
 // channel as a key) and +eval +evalsha +publish +subscribe +time. Failover detection needs +info
 // +cluster|info, and a client other than *redis.Client needs +client|info. Merged messages need
-// +append +getrange +unlink +pubsub|numsub. For Redis Cluster, see
+// +getrange +set +setrange +unlink. For Redis Cluster, see
 // https://github.com/go-nearside/nearside/blob/main/docs/deploy.md#permissions.
 //
 // # Concurrency

@@ -25,8 +25,17 @@ func (b *Bus) MakeBusy() { b.pacer.busyUntil.Store(math.MaxInt64 / 2) }
 // Window returns the window of a message that is sent now.
 func (b *Bus) Window() time.Duration { return b.routeFor("", 1).window }
 
-// Fleet returns the number of subscribers as of the last heartbeat, or 0 if messages may not be merged.
+// Fleet returns the number of subscribers as of the last count, or 0 if messages may not be merged.
 func (b *Bus) Fleet() int { return int(b.pacer.fleet.Load()) }
+
+// RequestCount makes the next heartbeat count the subscribers, unless another one has just done so.
+func (b *Bus) RequestCount() {
+	b.pacer.large.Store(true)
+	b.pacer.heard.Store(true)
+}
+
+// AnnounceNow does the work of one announcement interval.
+func (b *Bus) AnnounceNow() { b.sendAnnouncement(b.out.announce(), b.announcementRoute()) }
 
 // BeatNow sends a heartbeat, and returns after its reply.
 func (b *Bus) BeatNow() { b.sendBeat() }

@@ -25,6 +25,9 @@ type route struct {
 	window time.Duration
 }
 
+// atOnce returns the route of a message that follows those in the buffer without delay.
+func (r route) atOnce() route { return route{buffer: r.buffer} }
+
 // routeFor returns the route for a message that is sent now, to one of a number of buffers. See merge.Buffer for the tag.
 func (b *Bus) routeFor(tag string, buffers int) route {
 	window, buffered := b.pacer.window(buffers, time.Since(b.opened))

@@ -41,7 +41,7 @@ func (b *Bus) Health() Health {
 	defer b.mu.Unlock()
 	h := b.health
 	h.Live = b.Live()
-	h.Received = b.receivedCount.Load()
+	h.Received = b.invalidations.Load()
 	h.Gaps = maps.Clone(h.Gaps)
 	if b.wrongDatabase.Load() {
 		h.Problem = errHiddenDatabase

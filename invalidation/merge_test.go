@@ -54,11 +54,18 @@ func newFleet(t *testing.T) *fleet {
 	f.subscriber = openQuietBus(t, f.server.Client(t), new(redistest.Log))
 	f.heard = listen(t, f.subscriber, "user")
 	subscribeIdle(t, f.server, fleetSize-2, f.publisher.Channel(), f.publisher.MergeChannel())
-	redistest.Eventually(t, "the publisher knows the fleet", func() bool {
-		f.publisher.BeatNow()
-		return f.publisher.Fleet() == fleetSize
-	})
+	awaitCount(t, f.publisher, fleetSize)
 	return f
+}
+
+// awaitCount has the subscribers counted until the bus has the expected result.
+func awaitCount(t *testing.T, bus *invalidation.Bus, fleet int) {
+	t.Helper()
+	redistest.Eventually(t, "a count of the subscribers", func() bool {
+		bus.RequestCount()
+		bus.BeatNow()
+		return bus.Fleet() == fleet
+	})
 }
 
 func (f *fleet) publish(t *testing.T, key string) {
@@ -102,7 +109,7 @@ func TestMerge_PublisherFlushesTheEndOfABurst(t *testing.T) {
 	f.publisher.MakeBusy()
 	f.publish(t, "1")
 	f.awaitKeys(t, "1")
-	if stats := f.server.Admin().Info(t.Context(), "commandstats").Val(); !strings.Contains(stats, "cmdstat_append:calls=1,") {
+	if stats := f.server.Admin().Info(t.Context(), "commandstats").Val(); !strings.Contains(stats, "cmdstat_setrange:calls=2,") {
 		t.Errorf("the message was not held: %s", stats)
 	}
 }
@@ -118,7 +125,7 @@ func TestMerge_KeepsTheOrderOfAPublisher(t *testing.T) {
 		}
 		if round == 3 {
 			subscribeIdle(t, f.server, 1, f.publisher.Channel())
-			f.publisher.BeatNow()
+			awaitCount(t, f.publisher, 0)
 		}
 	}
 	f.awaitKeys(t, want...)
@@ -154,6 +161,57 @@ func TestMerge_CloseFlushesHeldMessages(t *testing.T) {
 		t.Fatal(err)
 	}
 	f.awaitKeys(t, "1")
+	if f.server.Admin().Exists(t.Context(), f.buffer()).Val() != 0 {
+		t.Error("the last announcement is left in the buffer")
+	}
+}
+
+func TestMerge_AnnouncementAfterALostOneIsNotHeld(t *testing.T) {
+	f := newFleet(t)
+	admin := f.server.Admin()
+	f.publish(t, "1")
+	f.awaitKeys(t, "1")
+	f.publisher.AnnounceNow() // announcements lag by one interval
+
+	redistest.Eventually(t, "an announcement in the buffer", func() bool {
+		f.publisher.MakeBusy()
+		f.publisher.AnnounceNow()
+		return admin.Del(t.Context(), f.buffer()).Val() == 1
+	})
+	lostAt := time.Now()
+	redistest.Eventually(t, "a later heartbeat", func() bool {
+		f.publisher.BeatNow()
+		h := f.publisher.Health()
+		return h.LastBeat.Add(-h.Lag).Sub(lostAt) > merge.MaxWindow
+	})
+
+	tap := admin.Subscribe(t.Context(), f.publisher.Channel())
+	defer tap.Close()
+	if _, err := tap.Receive(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	f.publisher.MakeBusy()
+	f.publisher.AnnounceNow()
+	m, err := tap.ReceiveTimeout(t.Context(), 15*time.Second)
+	if message, ok := m.(*redis.Message); !ok || !strings.HasPrefix(message.Payload, "\x9fNB1l") {
+		t.Errorf("received %v, %v; want an announcement", m, err)
+	}
+}
+
+func TestMerge_SmallFleetIsNeverCounted(t *testing.T) {
+	server := redistest.Start(t)
+	bus := openQuietBus(t, server.Client(t), new(redistest.Log))
+	subscribeIdle(t, server, 18, bus.Channel(), bus.MergeChannel())
+	for range 3 {
+		if err := bus.Publish(t.Context(), "user", "1"); err != nil {
+			t.Fatal(err)
+		}
+		bus.AnnounceNow()
+		bus.BeatNow()
+	}
+	if stats := server.Admin().Info(t.Context(), "commandstats").Val(); strings.Contains(stats, "cmdstat_set") {
+		t.Errorf("the bus has written: %s", stats)
+	}
 }
 
 func TestMerge_UnreadablePartIsAGap(t *testing.T) {
@@ -174,7 +232,7 @@ func TestMerge_StopsForAnOlderRelease(t *testing.T) {
 	}
 
 	subscribeIdle(t, f.server, 1, f.publisher.Channel())
-	f.publisher.BeatNow()
+	awaitCount(t, f.publisher, 0)
 	if got := f.publisher.Window(); got != 0 {
 		t.Errorf("a window of %v with an older subscriber", got)
 	}
@@ -195,12 +253,13 @@ func TestMerge_MissingPermissionsCauseOneWarning(t *testing.T) {
 	var log redistest.Log
 	bus := openQuietBus(t, f.server.Client(t, func(o *redis.Options) { o.Username, o.Password = "old", "x" }), &log)
 	bus.BeatNow()
+	awaitCount(t, f.publisher, fleetSize+1)
 	if err := bus.Publish(t.Context(), "user", "1"); err != nil || bus.Fleet() != 0 {
 		t.Errorf("a fleet of %d, %v", bus.Fleet(), err)
 	}
 	f.awaitKeys(t, "1")
 	bus.Close() // announces the message
-	if log.Count("+pubsub|numsub") != 1 {
+	if log.Count("+setrange") != 1 {
 		t.Errorf("log: %s", &log)
 	}
 	for _, denial := range admin.ACLLog(t.Context(), 100).Val() {
@@ -223,7 +282,7 @@ func TestMerge_BusyFleetSharesMessages(t *testing.T) {
 
 	var publishing sync.WaitGroup
 	for _, bus := range all {
-		bus.BeatNow()
+		awaitCount(t, bus, 250+buses)
 		publishing.Go(func() {
 			for range each {
 				if err := bus.Publish(t.Context(), "user", "1"); err != nil {

@@ -47,6 +47,10 @@ func (b *Bus) subscribed() {
 }
 
 func (b *Bus) received(channel, payload string) {
+	if channel == b.mergeChannel {
+		b.receivedCount(payload)
+		return
+	}
 	m, ok := b.parse(payload)
 	switch {
 	case !ok:
@@ -63,6 +67,18 @@ func (b *Bus) received(channel, payload string) {
 		b.pacer.observe(1, now.Sub(b.opened))
 		b.apply(&m, now)
 	}
+}
+
+// receivedCount records the result of a count; see beat.lua. Each is preceded by an empty message.
+func (b *Bus) receivedCount(payload string) {
+	var all, merging int64
+	if _, err := fmt.Sscan(payload, &all, &merging); err != nil {
+		return
+	}
+	if b.mergeDenied.Load() {
+		merging = 0
+	}
+	b.pacer.counted(all, merging)
 }
 
 // parse decodes a message, or records that it is unreadable.
@@ -108,10 +124,12 @@ func (b *Bus) apply(m *message, now time.Time) {
 	switch {
 	case own && invalidates:
 		b.held.remove(m.number)
+	case own && m.kind == lastMessage:
+		b.heldAnnouncement.Store(0)
 	case own:
 	case invalidates:
 		b.dispatch(event{kind: m.kind, keys: m.keys, detail: m.first}, b.handlers.named(m.name))
-		b.receivedCount.Add(1) // after the inline handlers, so that a counted message has taken effect
+		b.invalidations.Add(1) // after the inline handlers, so that a counted message has taken effect
 		b.recordSequence(m.from, m.number, now)
 	case m.kind == skipMessage:
 		for _, number := range m.numbers {

@@ -7,12 +7,14 @@ import (
 	"github.com/go-nearside/nearside/internal/merge"
 )
 
-// Every bus receives every message, so each knows how busy the channel is. The heartbeats report the size of the fleet.
-// From these two, a bus decides alone whether its messages are merged.
+// Every bus receives every message, so each knows how busy the channel is. While a large fleet has traffic, one heartbeat
+// per interval counts the subscribers for all. From these two, a bus decides alone whether its messages are merged.
 
 const (
 	// minFleet is the number of subscribers from which messages are merged.
 	minFleet = 20
+	// countInterval is the shortest time between two counts of the subscribers.
+	countInterval = 500 * time.Millisecond
 	// windowPerSubscriber limits the writes of Redis to about 5,000 a second, until the window is at its maximum.
 	windowPerSubscriber = 200 * time.Microsecond
 	// The channel is busy above this number of messages per window.
@@ -26,6 +28,8 @@ type pacer struct {
 	maxWindow time.Duration
 	drainFor  time.Duration // after which heartbeats have published every buffer
 
+	large      atomic.Bool  // there were minFleet subscribers at the last count or announcement
+	heard      atomic.Bool  // a message has arrived since the last heartbeat
 	fleet      atomic.Int64 // the subscribers, or 0 unless all can read merged messages
 	busyUntil  atomic.Int64 // a leaky bucket, which each message advances
 	drainUntil atomic.Int64
@@ -34,6 +38,21 @@ type pacer struct {
 func newPacer(heartbeat time.Duration) *pacer {
 	// A message must arrive well before its announcement, which follows after a heartbeat.
 	return &pacer{maxWindow: min(merge.MaxWindow, heartbeat/10), drainFor: 2 * heartbeat}
+}
+
+// wantsCount reports whether the next heartbeat should count the subscribers, unless another bus has just done so.
+func (p *pacer) wantsCount() bool {
+	heard := p.heard.Swap(false)
+	return heard && p.large.Load()
+}
+
+// counted records the number of subscribers, and of those that read merged messages.
+func (p *pacer) counted(all, merging int64) {
+	p.large.Store(all >= minFleet)
+	if merging != all {
+		all = 0
+	}
+	p.fleet.Store(all)
 }
 
 // windowFor returns the window for a busy channel with a number of buffers, or 0 if the fleet cannot or need not merge.
@@ -47,6 +66,7 @@ func (p *pacer) windowFor(buffers int) time.Duration {
 
 // observe counts messages that have arrived. Only the receiving goroutine calls it.
 func (p *pacer) observe(messages int, now time.Duration) {
+	p.heard.Store(true)
 	window := p.windowFor(1)
 	if window == 0 {
 		return

@@ -10,6 +10,12 @@ local function parseRoute(route)
   return string.sub(names, 1, length + 0), string.sub(names, length + 1), window + 0
 end
 
+-- Appends to a buffer with a command that the ACL of every release allows. Returns the new size, or an error.
+local function append(buffer, text)
+  local size = redis.pcall('SETRANGE', buffer, 0, '')
+  return failed(size) and size or redis.pcall('SETRANGE', buffer, size, text)
+end
+
 -- Publishes and removes a buffer that has reached an age, followed by an optional suffix. Returns 'absent', 'young', 'published', 'unreadable', or else 'stuck' and the
 -- contents. t is the server's time.
 local function flush(channel, buffer, minAge, t, suffix)
@@ -22,7 +28,7 @@ local function flush(channel, buffer, minAge, t, suffix)
   local contents = redis.call('GETRANGE', buffer, 0, -1)
   if failed(redis.pcall('UNLINK', buffer)) then return 'stuck', contents end
   if not failed(redis.pcall('PUBLISH', channel, contents .. (suffix or ''))) then return 'published' end
-  redis.pcall('APPEND', buffer, contents) -- for a script that may publish
+  append(buffer, contents) -- for a script that may publish
   return 'stuck', contents
 end
 
@@ -40,7 +46,7 @@ local function publish(route, message, t)
     if state == 'published' then return '' end
     if state == 'absent' or state == 'young' then
       local header = state == 'absent' and '\159NB1m' .. string.format('%024.0f', t) or ''
-      local size = redis.pcall('APPEND', buffer, header .. framed)
+      local size = append(buffer, header .. framed)
       if failed(size) or size >= 32768 then flush(channel, buffer, 0, t) end -- more messages could overflow the queue of a handler
       if not failed(size) then return '' end
     end

@@ -26,14 +26,16 @@ func (s *redisStore) epochTTL() string {
 	return transport.Millis(s.LongestLife + epochGrace)
 }
 
-// renewEpoch extends the expiry of an epoch that was just read, in the background and only if that is due.
+// renewEpoch extends the expiry of an epoch that was just read, in the background and only if that is due. That of an
+// authoritative cache has an expiry if the cache was not always one.
 func (s *redisStore) renewEpoch(epoch uint64) {
 	const interval, retryAfter = EpochRenewal / 2, time.Minute
-	// An epoch is the time at which it got its full TTL. The difference between the clocks is far below the grace.
+	// An epoch is the time at which it got a TTL of at least the grace. The difference between the clocks is far below that.
 	young := time.Since(time.UnixMicro(int64(epoch))).Abs() < interval
+	lastsLongEnough := young && s.LongestLife < epochGrace-2*EpochRenewal
 	due := s.renewEpochAt.Load()
 	now := s.redis.Clock.Now()
-	if s.Authoritative || young || now < due {
+	if lastsLongEnough || now < due {
 		return
 	}
 	if !s.renewEpochAt.CompareAndSwap(due, now+int64(retryAfter)) {
@@ -43,7 +45,7 @@ func (s *redisStore) renewEpoch(epoch uint64) {
 	s.copiedEpoch.Store(0) // writing the copies again renews them
 	s.redis.Retries.Go(func() {
 		ctx := context.Background()
-		extend := transport.NewCommand(ctx, "pexpire", s.EpochKey, s.epochTTL(), "gt")
+		extend := transport.NewCommand(ctx, "pexpire", s.EpochKey, transport.Millis(s.LongestLife+epochGrace), "gt")
 		if err := s.redis.Write.DoAside(ctx, s.redis.Write.Budget(), extend); err == nil {
 			s.renewEpochAt.Store(now + int64(interval))
 		}

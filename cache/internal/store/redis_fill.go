@@ -165,7 +165,8 @@ func (s *redisStore) fillCommands(ctx context.Context, fills []*Fill, frames []F
 		f := &frames[i]
 		timed := !exact || fill.Overlap > 0
 		m := &messages[i]
-		if publish == publishAlways || timed || len(fills) == 1 { // otherwise one message notifies all waiters afterwards
+		ownMessage := publish == publishAlways || timed || len(fills) == 1 // otherwise one message notifies all waiters afterwards
+		if ownMessage {
 			*m = s.newMessage(publish, f.Key)
 		}
 		route := s.redis.route(ctx, m, f.Key)

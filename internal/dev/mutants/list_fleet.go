@@ -22,7 +22,7 @@ var fleetMutants = []mutant{
 	},
 	{
 		name:  "fleet: older releases are not counted",
-		edits: []edit{{"invalidation/beat.lua", " and counts[2] == counts[4]", ""}},
+		edits: []edit{{"invalidation/window.go", "if merging != all {", "if false {"}},
 		test:  "TestMerge_StopsForAnOlderRelease", in: "./invalidation",
 	},
 	{

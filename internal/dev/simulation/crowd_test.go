@@ -5,38 +5,28 @@ import (
 	"strings"
 	"time"
 
-	"github.com/alicebob/miniredis/v2/server"
-
 	"github.com/go-nearside/nearside/internal/merge"
 )
 
-// With config.Crowded, the server adds a crowd of processes that exist only in its replies. They publish a burst whenever a
-// heartbeat counts them, so merging keeps starting and ending. They never publish a buffer.
+// With config.Crowded, the server adds a crowd of processes that exist only in its replies. They publish a burst after each
+// heartbeat, so merging keeps starting and ending. They never publish a buffer.
 
 const crowdSize = 1000
 
 // crowdBurst is a merged message whose parts skip no sequence numbers, and so have no other effect than their number.
 var crowdBurst = "\x9fNB1m" + strings.Repeat("0", 24) + strings.Repeat("\x00\x00\x00\x1d\x9fNB1v"+strings.Repeat("\x00", 24), 100)
 
-// countSubscribers implements PUBSUB NUMSUB.
-func (s *redisServer) countSubscribers(reply *server.Peer, channels []string) {
-	reply.WriteLen(2 * len(channels))
-	for _, channel := range channels {
-		n := 0
-		if s.w.config.Crowded {
-			n = crowdSize
-		}
-		for _, c := range s.conns {
-			if slices.Contains(c.channels, channel) {
-				n++
-			}
-		}
-		reply.WriteBulk(channel)
-		reply.WriteInt(n)
+// involveCrowd follows a message on a channel, and returns its receivers in the crowd.
+func (s *redisServer) involveCrowd(channel string) (receivers int) {
+	if !s.w.config.Crowded {
+		return 0
 	}
-	if s.w.config.Crowded {
-		s.publish(channels[0], crowdBurst)
+	shared, suffix, _ := strings.Cut(channel, "}")
+	if suffix == "" || suffix == ":merging" {
+		return crowdSize
 	}
+	s.publish(shared+"}", crowdBurst)
+	return 0
 }
 
 // delivery returns how long the message of a call can take from Redis to a connected process.

@@ -124,9 +124,7 @@ func (s *redisServer) execute(c *conn, reply *server.Peer, args []string) {
 			reply.WriteInt(len(c.channels))
 		}
 	case name == "publish":
-		reply.WriteInt(s.publish(args[1], args[2]))
-	case name == "pubsub":
-		s.countSubscribers(reply, args[2:])
+		reply.WriteInt(s.publish(args[1], args[2]) + s.involveCrowd(args[1]))
 	case name == "wait": // a replica confirms at once, although a failover may promote another
 		reply.WriteInt(1)
 	case name == "info" && reply == s.script && s.w.config.Anonymous:

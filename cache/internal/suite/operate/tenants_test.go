@@ -129,6 +129,18 @@ func TestTenants_IdleCacheNoticesAnUnpublishedInvalidateAll(t *testing.T) {
 	})
 }
 
+func TestTenants_IdleCachesKeepTheirLiveObjects(t *testing.T) {
+	InFakeWorld(t, func(t *testing.T, w *World) {
+		all := openTenants(t, w, cache.Policy{TTL: time.Hour, LocalOnly: true})
+		all.pollCost(func() {})
+		for _, c := range all.caches {
+			if got, err := c.GetCached(t.Context(), "k"); got != V1 || err != nil {
+				t.Fatalf("%s returned %q, %v", c.Name(), got, err)
+			}
+		}
+	})
+}
+
 func TestTenants_IdleAuthoritativeCachesKeepTheirValues(t *testing.T) {
 	InFakeWorld(t, func(t *testing.T, w *World) {
 		all := openTenants(t, w, cache.Authoritative(time.Hour))
@@ -173,6 +185,10 @@ func TestEpoch_ExpiresAWeekAfterTheEntries(t *testing.T) {
 	MustDo(t, first.InvalidateAll(t.Context()))
 	mustLast("after InvalidateAll", 10*time.Hour)
 
+	MustDo(t, use(30*24*time.Hour).Client.Close())
+	mustLast("after a process with a much longer TTL", 30*24*time.Hour)
+
+	MustDo(t, admin.PExpire(t.Context(), key, week+10*time.Hour).Err())
 	age()
 	MustDo(t, use(time.Hour).Client.Close()) // waits for the renewal
 	mustLast("after a process with a shorter TTL", 10*time.Hour)
@@ -201,7 +217,7 @@ func TestEpoch_OfAnAuthoritativeCacheNeverExpires(t *testing.T) {
 func TestEpoch_ClosedCacheLeavesNoPermanentKeyOnACluster(t *testing.T) {
 	redistest.Slow(t)
 	cluster := redistest.SharedCluster(t)
-	namespace := cluster.Nodes()[0].Prefix(t)
+	namespace := fmt.Sprint("closed", time.Now().UnixNano())
 	c := MustNew[string, string](t, Open(t, cluster.Client(t), Patient(cache.Config{Namespace: namespace})), "tenant", nil, longLived)
 	MustDo(t, c.InvalidateAll(t.Context()))
 	MustDo(t, c.Set(t.Context(), "k", V1))

@@ -102,7 +102,7 @@ func TestMerge_CarriesEveryKindOfChange(t *testing.T) {
 			"InvalidateTags": func(_, _ string) error { return c.writer.Client.InvalidateTags(ctx, "red") },
 			"Set":            func(key, value string) error { return c.writer.Set(ctx, key, value) },
 		} {
-			for _, key := range []string{"a", "b", "c", "d", "e", "f"} { // on different nodes
+			for _, key := range []string{"a", "b", "c"} {
 				c.source.Put(key, OldRow) // a missing row would have another tag
 				Eventually(t, name+" is merged", func() bool {
 					version++

@@ -102,7 +102,7 @@ func (f fleet) load(rate int) func(job) (result, error) {
 		}
 		defer t.close()
 		length := time.Duration(2 * j.seconds * float64(time.Second))
-		if _, err := t.run(rate, length); err != nil { // announcements begin after two heartbeats
+		if _, err := t.run(rate, length*3/2); err != nil { // announcements and merging begin after three heartbeats
 			return m, err
 		}
 		r, err := t.run(rate, max(length, 500*time.Millisecond)) // some heartbeats
@@ -120,7 +120,7 @@ func (f fleet) limit(j job) (m result, err error) {
 	}
 	defer t.close()
 	length := time.Duration(2 * j.seconds * float64(time.Second))
-	if _, err := t.run(100, length); err != nil { // merging begins with the first messages
+	if _, err := t.run(100, 2*length); err != nil { // merging begins after three heartbeats
 		return m, err
 	}
 	for _, rate := range []int{100, 200, 400, 700, 1000, 2000, 3000, 4000, 5000, 7000, 10_000, 15_000, 20_000, 30_000, 50_000} {
