@@ -97,6 +97,9 @@ func newPair(t testing.TB, on *topology, m mode, change ...func(*Setup)) *pair {
 	}
 	p.a = p.open(t, new(dialGate), 0)
 	p.b = p.open(t, p.toB, 0)
+	if on.nodeFor != nil { // a first mark that is late counts as a possible failover, and replays the changes until then
+		Eventually(t, "a mark on each primary", func() bool { return min(KnownMasters(p.a.Client), KnownMasters(p.b.Client)) == len(on.nodes()) })
+	}
 	return p
 }
 
