@@ -31,7 +31,7 @@ func fleetRows() (rows []row) {
 				subjects: []subject{{name: "nearside", measure: fleet{size: n}.start}},
 			},
 			row{
-				name: fmt.Sprint("fleet-limit-", n), times: 3, unit: scaled("invalidations/s", 1), extra: "% of a Redis core", mayBeZero: true,
+				name: fmt.Sprint("fleet-limit-", n), times: 3, unit: scaled("invalidations/s", 1), extra: fmt.Sprint("with a p99 under ", promptDelivery), mayBeZero: true,
 				about: fmt.Sprintf("the highest rate from %d clients that reaches %d subscribers without a gap, with a p99 under %v", min(n, 16), n, maxDelivery),
 				subjects: []subject{
 					{name: "buses", measure: fleet{size: n, publishers: min(n, 16)}.limit},
@@ -110,9 +110,10 @@ func (f fleet) load(rate int) func(job) (result, error) {
 	}
 }
 
-const maxDelivery = 100 * time.Millisecond
+// A fleet keeps up while the p99 of its deliveries is below maxDelivery, and is prompt below promptDelivery.
+const maxDelivery, promptDelivery = 500 * time.Millisecond, 100 * time.Millisecond
 
-// limit raises the rate until the fleet no longer keeps up.
+// limit raises the rate until the fleet no longer keeps up. The extra figure is the highest rate at which it was prompt.
 func (f fleet) limit(j job) (m result, err error) {
 	t, err := f.open(j)
 	if err != nil {
@@ -123,13 +124,16 @@ func (f fleet) limit(j job) (m result, err error) {
 	if _, err := t.run(100, 2*length); err != nil { // merging begins after three heartbeats
 		return m, err
 	}
-	for _, rate := range []int{100, 200, 400, 700, 1000, 2000, 3000, 4000, 5000, 7000, 10_000, 15_000, 20_000, 30_000, 50_000} {
+	for _, rate := range []int{200, 400, 700, 1000, 2000, 3000, 4000, 5000, 7000, 10_000, 15_000, 20_000, 30_000, 50_000} {
 		r, err := t.run(rate, length)
 		keptUp := r.gaps == 0 && r.failed == 0 && r.p99 < maxDelivery
 		if err != nil || !keptUp {
 			return m, err
 		}
-		m = result{value: float64(rate), extra: 100 * r.redisCores}
+		m.value = float64(rate)
+		if r.p99 < promptDelivery {
+			m.extra = float64(rate)
+		}
 	}
 	return m, nil
 }

@@ -66,7 +66,7 @@ func runPaths(out io.Writer, args []string) {
 				costs = fmt.Sprintf("%.2f | %.2f | %.2f", s.CPU, s.RedisCPU, s.Allocs)
 			}
 			if r.extra != "" {
-				extra = fmt.Sprintf("%.3g", s.Extra)
+				extra = fmt.Sprintf("%.5g", s.Extra)
 			}
 			fmt.Fprintf(out, "| %s | %s | %s | %s | %s |\n", subjects[i].label(), value, ratio, costs, extra)
 			must(0, raw.Encode(map[string]any{"Row": r.name, "Subject": subjects[i].label(), "Unit": r.unit.name, "Samples": samples}))
