@@ -171,7 +171,7 @@ func TestBus_TrafficScalesWithProcessCount(t *testing.T) {
 	var own []string
 	Eventually(t, "each bus has a private heartbeat channel", func() bool {
 		var err error
-		own, err = admin.PubSubChannels(t.Context(), common+":*").Result()
+		own, err = admin.PubSubChannels(t.Context(), common+":[0-9a-f]*").Result()
 		MustDo(t, err)
 		receivers, err := admin.PubSubNumSub(t.Context(), append(own, common)...).Result()
 		MustDo(t, err)
@@ -195,17 +195,24 @@ func TestBus_TrafficScalesWithProcessCount(t *testing.T) {
 			}
 			received, err := watch.ReceiveTimeout(t.Context(), Patience)
 			MustDo(t, err)
-			seen[received.(*redis.Message).Channel]++
+			m := received.(*redis.Message)
+			if strings.Contains(m.Payload, "\x00count") {
+				m.Channel = "counts"
+			}
+			seen[m.Channel]++
 		}
 		return seen
 	}
-	if seen := until(own[0], 3); seen[common] != 0 {
-		t.Errorf("idle processes broadcast %d messages", seen[common])
+	if seen := until(own[0], 3); seen[common]+seen["counts"] != 0 {
+		t.Errorf("idle processes broadcast messages: %v", seen)
 	}
 	MustDo(t, users.Invalidate(t.Context(), 1))
 	until(common, 3) // the message and two announcements
 	if more := until(own[0], 3)[common]; more != 0 {
 		t.Errorf("one invalidation broadcast %d messages, want 3", 3+more)
+	}
+	if counts := until(own[0], 3)["counts"]; counts != 0 {
+		t.Errorf("the subscribers were counted %d times after the traffic had ended", counts)
 	}
 	for i, c := range clients[1:] {
 		if h := c.Bus().Health(); h.Received > 1 {

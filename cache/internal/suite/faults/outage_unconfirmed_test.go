@@ -79,8 +79,8 @@ func TestRule6_OnlyANilReplyIsAMiss(t *testing.T) {
 			if took := time.Since(began); took > 2*time.Second {
 				t.Errorf("a batch and a delete took %v with budgets of %v", took, budget)
 			}
-			if n := a.Client.Stats().RedisErrors["timeout"]; n < 6 {
-				t.Errorf("%d timeouts counted: %v", n, a.Client.Stats().RedisErrors)
+			if counted := a.Client.Stats().RedisErrors; counted["timeout"] < 5 || counted["timeout"]+counted["breaker_open"] < 6 {
+				t.Errorf("counted %v, want five timeouts and a delete that finds the breaker open", counted)
 			}
 			w.Server.Resume(t)
 		})
