@@ -72,7 +72,7 @@ func (c *Cache[K, V]) GetResult(ctx context.Context, key K) (Result[V], error) {
 
 // GetCached returns a value from the local tier or Redis. It never starts a load or refresh, and
 // never waits for one. It returns ErrNotCached if there is no fresh entry, if Redis is unavailable,
-// and under [Bypass]. With Policy.Authoritative, it is the same as Get.
+// and under [Bypass] or [InTx]. With Policy.Authoritative, it is the same as Get.
 func (c *Cache[K, V]) GetCached(ctx context.Context, key K) (V, error) {
 	return c.impl.GetCached(ctx, key)
 }
@@ -100,8 +100,10 @@ func (c *Cache[K, V]) FetchUntil(ctx context.Context, key K, load func(context.C
 // GetMany returns the values for keys. Missing rows are omitted from the map, and duplicate keys are
 // ignored.
 //
-// If some keys fail, the error wraps a *KeyErrors[K] and the map contains the rest. GetMany uses one
-// Redis round trip per 500 keys and one loader call per 5,000.
+// If some keys fail, the error wraps a *KeyErrors[K] and the map contains the rest.
+//
+// Each 500 keys that miss the local tier take one Redis round trip. If Redis lacks some of them too, they take
+// three: the read, the leases and the fill, for which GetMany does not wait. The loader gets up to 5,000 keys per call.
 func (c *Cache[K, V]) GetMany(ctx context.Context, keys []K) (map[K]V, error) {
 	return c.impl.GetMany(ctx, keys)
 }
@@ -126,12 +128,12 @@ func (c *Cache[K, V]) FetchMany(ctx context.Context, keys []K, load Loader[K, V]
 // If Update loses its lease, to a concurrent write or a Redis failure, it invalidates the key instead, which
 // is not an error. Use Set for a value that exists only in the cache.
 //
-// Under [Bypass], Update invalidates the key instead of storing the value.
+// Under [Bypass] and [InTx], Update invalidates the key instead of storing the value.
 func (c *Cache[K, V]) Update(ctx context.Context, key K, write func(context.Context) (V, error)) (V, error) {
 	return c.impl.Update(ctx, key, write)
 }
 
-// Set stores a value in both tiers, for example to warm the cache. After a database write, use
+// Set stores a value, such as a login session or a row that warms the cache. After a database write, use
 // Invalidate or Update instead, because Set cannot tell whether its value is still current.
 //
 // ErrNotKept and ErrCodec mean that the value was not stored; the previous entry is removed unless it
@@ -140,10 +142,11 @@ func (c *Cache[K, V]) Update(ctx context.Context, key K, write func(context.Cont
 // the value of a later one. After ErrUnpublished, the value is stored but other processes were not
 // notified.
 //
-// In an authoritative cache, a failed Set removes nothing. After ErrUnknown, the key has the previous value
-// or the new one, and after ErrUnavailable the previous one.
+// Under [Bypass] and [InTx], Set invalidates the key instead of storing the value.
 //
-// Under [Bypass], Set invalidates the key instead of storing the value.
+// An authoritative cache differs in both respects. It stores the value immediately with any context, and a
+// failed Set removes nothing: after ErrUnknown, the key has the previous value or the new one, and after
+// ErrUnavailable the previous one.
 func (c *Cache[K, V]) Set(ctx context.Context, key K, value V) error {
 	return c.impl.Set(ctx, key, value)
 }
@@ -164,7 +167,7 @@ func (c *Cache[K, V]) SetMany(ctx context.Context, values map[K]V) error {
 
 // Invalidate removes keys from Redis and from the local tiers of all processes. Call it after the
 // commit, even one that returned an error, because it may have been applied. Other processes are
-// usually notified within milliseconds; the package documentation has the exact guarantees.
+// usually notified within milliseconds; the package documentation links to the exact guarantees.
 //
 // If some keys fail, the error wraps a *KeyErrors[K] and the other keys are invalidated.
 //
@@ -218,6 +221,9 @@ func (c *Cache[K, V]) Close() error { return c.impl.Close() }
 // It stores nothing if a load would not, if "not found" is cached, if the key is being loaded or written,
 // within Policy.ReplicaLag of an invalidation, or inside [InTx]. Like Set, it cannot tell whether the row has
 // been changed and invalidated since it was read.
+//
+// Without a loader, Add, Replace and Take return a *ConfigError under [Bypass] and [InTx], because their results
+// cannot wait for the commit. An authoritative cache applies them immediately.
 func (c *Cache[K, V]) Add(ctx context.Context, key K, value V) (added bool, err error) {
 	return c.impl.Add(ctx, key, value)
 }

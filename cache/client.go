@@ -91,7 +91,7 @@ func (c *Client) Stats() ClientStats { return c.impl.Stats() }
 // after the commit. It has the guarantees and errors of Invalidate, except that another process may
 // read such an entry from Redis until it receives the message, usually within milliseconds.
 //
-// A tag that is empty or longer than 1 024 bytes is an error, but the other tags are still
+// A tag that is empty or longer than 1,024 bytes is an error, but the other tags are still
 // invalidated. After ErrUnconfirmed, this process reads no entry with one of the tags from Redis
 // until a retry succeeds.
 func (c *Client) InvalidateTags(ctx context.Context, tags ...string) error {

@@ -32,11 +32,11 @@ type Config struct {
 
 	// MaxLoads limits concurrent loads across all caches of the client. Set it to the size of the
 	// database pool. Further loads queue. Beyond four per slot, they fail with [ErrOverloaded] if the
-	// queue is 500ms behind when they arrive, if it stalls for 500ms, after 2 seconds, or if 10 000
+	// queue is 500ms behind when they arrive, if it stalls for 500ms, after 2 seconds, or if 10,000
 	// more are waiting. One loader call is one load; with [Single], each key is one. A nested load
 	// shares the slot of the enclosing one.
 	//
-	// Default: 256. Range: up to 1 000 000.
+	// Default: 256. Range: up to 1,000,000.
 	MaxLoads int
 
 	// LocalBytes limits the sum of the local tiers of all caches, including "not found" entries. At the

@@ -15,6 +15,8 @@ import (
 //
 // Update, Set and SetMany invalidate their keys and store nothing. A concurrent reader can cache
 // the old row again until the transaction commits, so call Invalidate after the commit as well.
+//
+// An authoritative cache has no other source, so it ignores Bypass: its reads and writes use Redis as usual.
 func Bypass(ctx context.Context) context.Context {
 	return mode.With(ctx, func(m *mode.Mode) { m.Bypass = true })
 }

@@ -22,7 +22,9 @@
 // write-through, or wrap a transaction in [InTx]. An invalidation also prevents loads in flight from
 // caching their results. It applies immediately in the calling process and reaches the others through
 // pub/sub. For the exact guarantees, see
-// https://github.com/go-nearside/nearside/blob/main/docs/consistency.md.
+// https://github.com/go-nearside/nearside/blob/main/docs/limits.md#freshness.
+//
+// Never save a cached row back to the database, because it may be outdated. Read it with [Bypass] for that.
 //
 // # Other kinds of data
 //

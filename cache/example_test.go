@@ -63,7 +63,7 @@ func Example() {
 	_, err = users.Get(ctx, 404)
 	fmt.Println(errors.Is(err, cache.ErrNotFound))
 
-	many, err := users.GetMany(ctx, []int64{42, 43, 404}) // one round trip and one loader call
+	many, err := users.GetMany(ctx, []int64{42, 43, 404}) // one loader call for all misses
 	fmt.Println(len(many), err)
 
 	table[42] = User{42, "Ada Lovelace"}   // commit, then

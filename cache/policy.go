@@ -89,8 +89,7 @@ type Policy struct {
 	// only while those entries are cached and unchanged. Writers then invalidate only the inner caches.
 	// The loader gets one key per call, and Set and Update invalidate instead of storing their values.
 	// Reads must use the loader's context, and an inner cache whose loader reads caches needs the option
-	// too. Give inner caches a much longer TTL, because each of their expiries rebuilds the entry.
-	// See [Untracked] and [MaxDependencies].
+	// too. The expiry of an inner entry also rebuilds the outer one. See [Untracked] and [MaxDependencies].
 	//
 	// Default: false.
 	TrackDependencies bool
@@ -153,7 +152,7 @@ type Policy struct {
 	LocalBytes int64
 
 	// LocalEntries limits the number of local entries. Tables of about 60 bytes per entry are allocated
-	// once the tier is a fifth full. Negative entries have a separate limit of one eighth of this number.
+	// once the tier is three quarters full. Negative entries have a separate limit of one eighth of this number.
 	//
 	// Default: 100,000.
 	LocalEntries int64

@@ -22,10 +22,12 @@ import (
 //		}
 //	}()
 //
-// Until then, reads in all caches behave as under [Bypass]; see [OutsideTx] for exceptions.
-// Invalidations are collected, and Set, SetMany and Update count as invalidations, so nothing
-// uncommitted is ever stored. More than 100,000 keys of one cache become an InvalidateAll, and as
-// many tags an InvalidateAllTags.
+// Until then, reads behave as under [Bypass]; see [OutsideTx] for exceptions. Invalidations are
+// collected, and Set, SetMany and Update count as invalidations, so no uncommitted row is stored. More
+// than 100,000 keys of one cache become an InvalidateAll, and as many tags an InvalidateAllTags.
+//
+// An authoritative cache is not part of the transaction. It reads, stores and invalidates immediately, and
+// a rollback does not undo that.
 //
 // finish sends the invalidations, even if ctx is canceled. Its errors are those of Invalidate, and
 // further calls return the same result. Afterwards, calls with the context take effect immediately.

@@ -1,4 +1,4 @@
-// Hello is the program from the README. It uses the Redis at REDIS_ADDR.
+// Hello is the example of the README as a whole program. It uses the Redis at REDIS_ADDR.
 package main
 
 import (
@@ -27,11 +27,13 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	fmt.Println(users.Get(ctx, 42)) // miss: the loader runs once across all instances
-	fmt.Println(users.Get(ctx, 42)) // served from memory
+	for range 2 {
+		name, err := users.Get(ctx, 42) // the first call runs the loader, and the second is served from memory
+		fmt.Println(name, err)
+	}
 
-	// After committing a change to the row:
-	if err := users.Invalidate(ctx, 42); err != nil {
+	err = users.Invalidate(ctx, 42) // after committing a change to the row
+	if err != nil {
 		log.Print(err) // an unconfirmed delete is retried in the background
 	}
 }

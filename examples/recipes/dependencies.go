@@ -26,6 +26,5 @@ func newPages(client *cache.Client, lists *Lists, products *Products, templates 
 		err = layout.Execute(&html, items)
 		return html.String(), err
 	}
-	// The TTL is much shorter than those of the inner caches.
 	return cache.New(client, "page", cache.Single(render), cache.Policy{TTL: 5 * time.Minute, TrackDependencies: true})
 }

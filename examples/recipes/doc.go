@@ -6,4 +6,5 @@
 //	CREATE TABLE accounts (id bigint PRIMARY KEY, balance bigint, fence bigint NOT NULL DEFAULT 0);
 //	CREATE TABLE devices (id uuid PRIMARY KEY, name text);
 //	CREATE TABLE users (id bigint PRIMARY KEY, password_hash text, logouts bigint NOT NULL DEFAULT 0);
+//	CREATE TABLE members (id bigint PRIMARY KEY, name text, email text UNIQUE, admin boolean, password_hash text);
 package recipes

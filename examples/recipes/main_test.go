@@ -24,13 +24,15 @@ func must(t *testing.T, err error) {
 }
 
 func openDB(t *testing.T) *pgxpool.Pool {
-	server := pgtest.Start(t)
+	server := pgtest.Start(t, "wal_level=logical")
 	server.SQL(t, `
 		CREATE TABLE products (id bigint PRIMARY KEY, name text, category text, cents bigint);
 		CREATE TABLE templates (name text PRIMARY KEY, source text);
 		CREATE TABLE accounts (id bigint PRIMARY KEY, balance bigint, fence bigint NOT NULL DEFAULT 0);
 		CREATE TABLE devices (id uuid PRIMARY KEY, name text);
 		CREATE TABLE users (id bigint PRIMARY KEY, password_hash text, logouts bigint NOT NULL DEFAULT 0);
+		CREATE TABLE members (id bigint PRIMARY KEY, name text, email text UNIQUE, admin boolean, password_hash text);
+		INSERT INTO members VALUES (1, 'Ada', 'ada@example.com', true, 'hash');
 		INSERT INTO users VALUES (1, 'hash of old');
 		INSERT INTO products VALUES (1, 'kite', 'toys', 100), (2, 'ball', 'toys', 200), (3, 'saw', 'tools', 300);
 		INSERT INTO accounts VALUES (1, 100)`)

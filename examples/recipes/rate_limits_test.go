@@ -6,7 +6,9 @@ import (
 	"math"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"strconv"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -59,5 +61,42 @@ func TestAllow_LimitsEachUser(t *testing.T) {
 		for range 3 {
 			expect("grace", 200, "")
 		}
+	})
+}
+
+func TestCheckLogin_CountsFailuresAndFailsClosed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := cachetest.NewRedis(t)
+		limiter, err := newLoginLimiter(server.Client())
+		must(t, err)
+		defer limiter.Close()
+		expect := func(status int, user, password string) {
+			t.Helper()
+			form := url.Values{"user": {user}, "password": {password}}
+			w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/?"+form.Encode(), nil)
+			ok := checkLogin(w, r, limiter, func(_, password string) bool { return password == "right" })
+			if w.Code != status || ok != (status == http.StatusOK) {
+				t.Errorf("%.20s with %s: %v and status %d, want %d", user, password, ok, w.Code, status)
+			}
+		}
+
+		for range 10 {
+			expect(200, "ada", "right")
+		}
+		for _, spelling := range []string{"ada", "Ada", "ADA", "aDa", "adA"} {
+			expect(401, spelling, "wrong")
+		}
+		expect(429, "ada", "right")
+		expect(401, "", "wrong")
+		expect(401, strings.Repeat("a", 100_000), "wrong")
+		for n := range 43 { // the rest of the address's limit
+			expect(401, fmt.Sprint("user", n), "wrong")
+		}
+		expect(429, "grace", "right")
+
+		time.Sleep(62 * time.Second)
+		expect(200, "ada", "right")
+		server.Down()
+		expect(503, "ada", "right")
 	})
 }

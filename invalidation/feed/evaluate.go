@@ -36,7 +36,7 @@ func (e *oldValueError) Error() string {
 func (e *oldValueError) remedy(table string) string {
 	return fmt.Sprintf("make the source send it (with pgfeed and a NOT NULL column, REPLICA IDENTITY USING INDEX on the primary key and %q; "+
 		"otherwise ALTER TABLE %s REPLICA IDENTITY FULL; on each partition too), "+
-		"or see docs/cdc.md for rules that avoid old values: a tag for each row, or Row.Immutable for updates", e.column, table)
+		"or see docs/postgresql.md for rules that avoid old values: a tag for each row, or Row.Immutable for updates", e.column, table)
 }
 
 // evaluate calls the function of a rule and records the columns that it reads. It returns ErrSkip only if the

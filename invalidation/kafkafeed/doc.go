@@ -4,8 +4,8 @@
 //	kafkafeed.Keys(f, "products", products, func(r kafkafeed.Row) (int64, error) { return r.Int64("id") })
 //	go func() { failed <- f.Run(ctx) }() // in each instance
 //
-// It is a separate module. Package feed documents the guarantees. See docs/cdc.md for the supported
-// formats, Debezium's settings and recovery.
+// It is a separate module. Package feed documents the guarantees. For Debezium's settings and the supported
+// formats, see https://github.com/go-nearside/nearside/blob/main/docs/kafka.md.
 //
 // # Multiple instances
 //

@@ -5,7 +5,7 @@
 //	go func() { failed <- f.Run(ctx) }() // in each instance
 //
 // It is a separate module and needs MySQL 8.0 or MariaDB 10.5, or later. Package feed documents the
-// guarantees. See docs/cdc.md for setup and limits.
+// guarantees. For setup and limits, see https://github.com/go-nearside/nearside/blob/main/docs/mysql.md.
 //
 // # Multiple instances
 //

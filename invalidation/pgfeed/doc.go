@@ -5,7 +5,8 @@
 //	go func() { failed <- f.Run(ctx) }() // in each instance
 //
 // It is a separate module and needs PostgreSQL 14 or later with wal_level = logical. Package feed
-// documents the guarantees. See docs/cdc.md for setup, removal, WAL retention and limits.
+// documents the guarantees. For setup, removal and WAL retention, see
+// https://github.com/go-nearside/nearside/blob/main/docs/postgresql.md.
 //
 // # Multiple instances
 //

@@ -9,7 +9,7 @@
 //
 // To survive a crash after the commit, record each change in an outbox table within the same
 // transaction. A job reads the outbox, calls [Add] and then deletes the rows. Duplicates are harmless
-// because invalidation is idempotent. See https://github.com/go-nearside/nearside/blob/main/docs/cdc.md.
+// because invalidation is idempotent. See https://github.com/go-nearside/nearside/blob/main/docs/kafka.md#outbox.
 //
 // An entry has a table field followed by the row's columns. An entry without columns applies to the
 // whole table.

@@ -10,7 +10,7 @@ import (
 	"github.com/go-nearside/nearside/invalidation/streamfeed"
 )
 
-// To add changes atomically with a database write, use the outbox recipe in docs/cdc.md.
+// To add changes atomically with a database write, use the outbox recipe in docs/kafka.md.
 func ExampleAdd() {
 	server, err := miniredis.Run()
 	if err != nil {

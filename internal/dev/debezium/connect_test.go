@@ -87,7 +87,7 @@ func (w *worker) checkRunning(t *testing.T, name string) {
 // documentedConfig returns the manual's configuration of a connector.
 func documentedConfig(t *testing.T, class string) (config map[string]string) {
 	t.Helper()
-	page, err := os.ReadFile("../../../docs/cdc.md")
+	page, err := os.ReadFile("../../../docs/kafka.md")
 	must(t, err)
 	for _, block := range regexp.MustCompile("(?s)```json\n(.*?)```").FindAllSubmatch(page, -1) {
 		if bytes.Contains(block[1], []byte(class)) {

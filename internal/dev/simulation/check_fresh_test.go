@@ -9,7 +9,7 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// Fresh: the guarantees of docs/consistency.md, and the TTLs.
+// Fresh: the guarantees of docs/limits.md#freshness, and the TTLs.
 
 // verdict is the result of checking one value. An empty rule means that the value may be served.
 type verdict struct {

@@ -7,7 +7,7 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// Prompt: calls end within the bounds of docs/verification.md and docs/outages.md.
+// Prompt: calls end within the bounds of docs/verification.md and docs/limits.md#response-time.
 
 const (
 	// readTrips and writeTrips are the round trips of a call without faults, per level of nesting. They include
@@ -129,7 +129,7 @@ func (k *checker) checkBudgets(c *call) {
 	}
 }
 
-// budgets implements the table in docs/outages.md.
+// budgets implements the table in docs/limits.md#how-long-a-read-waits.
 func (k *checker) budgets(c *call) (n int) {
 	o := k.originOf(c.results[0].value)
 	hit := c.results[0].tier == cache.TierRedis && !c.results[0].stale && o != nil && k.loadEnd(o)+writeBudget < c.start

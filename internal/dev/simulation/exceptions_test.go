@@ -10,7 +10,8 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// exception is a documented case in which a guarantee does not hold. docs/verification.md lists the same names.
+// exception is a documented case in which a guarantee does not hold. docs/verification.md lists the same names,
+// with links to their descriptions in docs/limits.md.
 // Remove an exception when the library no longer needs it, and do not add one to make a failing seed pass.
 type exception struct {
 	name    string

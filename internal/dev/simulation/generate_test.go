@@ -166,7 +166,7 @@ func (g *generator) chooseKindsOfData() {
 		c.Access = pick(g, "", cache.GrantsAccess, cache.DeniesAccess)
 		c.WaitsForReplica = g.chance(0.25)
 	}
-	// Other values without a loader depend on the clock; see docs/loading.md.
+	// Other values without a loader depend on the clock; see docs/limits.md#caches-without-a-loader.
 	if !c.OpenLocal && (c.Authoritative || !slices.Contains(c.Caches, values)) && g.chance(0.4) {
 		c.MaxSkew = pick(g, 50*time.Millisecond, 50*time.Millisecond, 2*time.Second)
 	}

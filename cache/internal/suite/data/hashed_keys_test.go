@@ -130,7 +130,7 @@ func TestHashKeys_LookChecksTagsGivenTheKey(t *testing.T) {
 	})
 }
 
-// These are the steps of docs/data.md. Instances that are one step apart run side by side.
+// These are the steps of docs/upgrading.md. Instances that are one step apart run side by side.
 func TestHashKeys_CanBeEnabledInARunningService(t *testing.T) {
 	InFakeWorld(t, func(t *testing.T, w *World) {
 		type service struct {

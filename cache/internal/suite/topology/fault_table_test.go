@@ -131,7 +131,7 @@ func (w *faultyRedis) keys(t testing.TB, n int, wanted func(*faultyRedis, *redis
 	return keys
 }
 
-// fault is a failure and its expected effect on calls. The table in docs/outages.md is generated from these.
+// fault is a failure and its expected effect on calls. The table in docs/limits.md is generated from these.
 type fault struct {
 	name     string
 	on       string // the topologies to which it applies
@@ -166,10 +166,10 @@ func TestFaultMatrix_MatchesTheDocumentation(t *testing.T) {
 	for _, f := range faults {
 		table += f.row() + "\n"
 	}
-	doc, err := os.ReadFile("../../../../docs/outages.md")
+	doc, err := os.ReadFile("../../../../docs/limits.md")
 	MustDo(t, err)
 	if !strings.Contains(string(doc), table) {
-		t.Errorf("docs/outages.md must hold this table:\n%s", table)
+		t.Errorf("docs/limits.md must hold this table:\n%s", table)
 	}
 }
 
