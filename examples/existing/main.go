@@ -1,5 +1,6 @@
 // Command existing is the service of docs/existing-service.md. It caches a data layer without a call that invalidates. Set
-// DATABASE_URL to a PostgreSQL with wal_level=logical, and REDIS_URL to turn caching on.
+// DATABASE_URL to a PostgreSQL with wal_level=logical, and REDIS_URL to turn caching on. FEED_DATABASE_URL gives the feed its
+// own role.
 package main
 
 import (
@@ -49,7 +50,8 @@ func run(ctx context.Context, serve func(http.Handler, *tables.Set) error) error
 	}
 	defer set.Close()
 	store := newStore(set, &Queries{db})
-	f, err := pgfeed.New(pgfeed.Config{ConnString: dsn, Slot: "shop"})
+	feedURL := cmp.Or(os.Getenv("FEED_DATABASE_URL"), dsn)
+	f, err := pgfeed.New(pgfeed.Config{ConnString: feedURL, Slot: "shop"})
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package recipes
 
 import (
+	"errors"
 	"log"
 	"math"
 	"net/http"
@@ -15,12 +16,12 @@ import (
 )
 
 func newLoginLimiter(rdb redis.UniversalClient) (*ratelimit.Limiter, error) {
-	// Fail closed, so that an outage does not allow unlimited guesses.
+	// Refuse logins while Redis is down or takes over a second, so that an outage does not allow unlimited guesses.
 	return ratelimit.New(rdb, "login", ratelimit.Options{OnFailure: ratelimit.FailClosed, Budget: time.Second})
 }
 
 var (
-	perUser    = []ratelimit.Limit{ratelimit.PerMinute(5).Strict()}
+	perUser    = []ratelimit.Limit{ratelimit.PerMinute(5).Strict()} // at most five in any minute
 	perAddress = []ratelimit.Limit{ratelimit.PerMinute(50)}
 	proxies    = httplimit.Options{} // behind a load balancer, set TrustedProxies or TrustedHops
 )
@@ -32,7 +33,8 @@ func checkLogin(w http.ResponseWriter, r *http.Request, limiter *ratelimit.Limit
 		ratelimit.Request{ID: "user " + user, Limits: perUser},
 		ratelimit.Request{ID: "from " + proxies.Address(r), Limits: perAddress})
 	switch {
-	case err != nil, result.Source == ratelimit.SourceClosed:
+	case err != nil, result.Source == ratelimit.SourceClosed: // the latter if Redis has failed
+		log.Print(errors.Join(err, result.Err))
 		http.Error(w, "try again later", http.StatusServiceUnavailable)
 		return false
 	case !result.Allowed:
