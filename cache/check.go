@@ -109,7 +109,7 @@ func (c *clientState) checkRedis(ctx context.Context) []Finding {
 	if report.Servers > 1 && c.redis.Topology.SingleAddress {
 		found = append(found, findingOf(transport.Sharded))
 	}
-	return slices.Concat(found, c.checkBus(ctx), c.checkServer(ctx), c.checkClient(), c.checkDistance())
+	return slices.Concat(found, c.checkBus(ctx), c.checkServer(ctx), c.checkRetention(ctx), c.checkClient(), c.checkDistance())
 }
 
 // reportFailureFor is how long Check reports a value that could not be encoded, or a mismatch.
@@ -236,7 +236,6 @@ func (c *clientState) checkServer(ctx context.Context) (found []Finding) {
 	if slices.ContainsFunc(infos, transport.IsTooOld) {
 		found = append(found, findingOf(transport.TooOld))
 	}
-	found = slices.Concat(found, c.checkEviction(infos), c.checkPersistence(ctx))
 	if anyHas("role", "slave") && !c.redis.Topology.Clustered { // a cluster's replies include former primaries
 		found = append(found, Finding{SeverityError, "the Redis server is a replica", "replicas reject writes", "connect to the primary, or use Sentinel"})
 	}
@@ -259,30 +258,31 @@ func (c *clientState) checkServer(ctx context.Context) (found []Finding) {
 	return found
 }
 
-// checkEviction warns if a primary may evict the values of authoritative caches. It does not warn of noeviction, which
-// locks or the caches of other processes may need.
-func (c *clientState) checkEviction(infos []string) []Finding {
-	policy := transport.EvictionPolicy(infos)
+// checkRetention warns if a primary may evict the values of authoritative caches, or go back to a snapshot of them. It
+// does not warn of noeviction, which locks or the caches of other processes may need.
+func (c *clientState) checkRetention(ctx context.Context) (found []Finding) {
 	authoritative := c.authoritativeCaches()
-	if policy == "" || authoritative == nil {
+	if authoritative == nil {
 		return nil
 	}
-	return []Finding{{
-		SeverityWarning, fmt.Sprintf("the Redis maxmemory-policy is %s, but the caches %q are authoritative", policy, authoritative),
-		"once memory is full, their values disappear without an error", "open them on a Redis with noeviction",
-	}}
-}
+	infos, _ := c.redis.Read.Info(ctx, "default") // checkEntry reports a failure
+	if len(infos) == 0 {
+		return nil
+	}
 
-// checkPersistence warns if a restart would take authoritative caches back to a snapshot.
-func (c *clientState) checkPersistence(ctx context.Context) []Finding {
-	authoritative := c.authoritativeCaches()
-	if authoritative == nil || !c.redis.Read.OnlySnapshots(ctx) {
-		return nil
+	if policy := transport.EvictionPolicy(infos); policy != "" {
+		found = append(found, Finding{
+			SeverityWarning, fmt.Sprintf("the Redis maxmemory-policy is %s, but the caches %q are authoritative", policy, authoritative),
+			"once memory is full, their values disappear without an error", "open them on a Redis with noeviction",
+		})
 	}
-	return []Finding{{
-		SeverityWarning, fmt.Sprintf("Redis has snapshots but no append-only file, and the caches %q are authoritative", authoritative),
-		"a restart loses the values since the last snapshot, and can bring back removed ones", "set appendonly yes",
-	}}
+	if c.redis.Read.OnlySnapshots(ctx) {
+		found = append(found, Finding{
+			SeverityWarning, fmt.Sprintf("Redis has snapshots but no append-only file, and the caches %q are authoritative", authoritative),
+			"a restart loses the values since the last snapshot, and can bring back removed ones", "set appendonly yes",
+		})
+	}
+	return found
 }
 
 // memoryRemedy returns the advice for a full Redis.
@@ -364,13 +364,22 @@ func (c *clientState) askText(ctx context.Context, args ...any) string {
 
 // inspect reads the server's time, and logs settings of Redis and its client that endanger the guarantees.
 func (c *clientState) inspect() {
-	found := c.checkClient()
-	defer func() {
-		for _, f := range found {
-			c.rt.Log.Warn("nearside: " + f.String())
-		}
-	}()
+	c.logFindings(c.checkClient())
 	if c.redis.ReadTime(context.Background()) == nil {
-		found = append(found, c.checkServer(context.Background())...)
+		c.logFindings(c.checkServer(context.Background()))
+	}
+}
+
+// inspectRetention logs the settings that endanger authoritative caches, once and in the background. It is not part of
+// inspect, because the first such cache can be created long after Open.
+func (c *clientState) inspectRetention() {
+	if _, again := c.warned.LoadOrStore("retention", true); !again {
+		c.rt.Work.Go(func() { c.logFindings(c.checkRetention(context.Background())) })
+	}
+}
+
+func (c *clientState) logFindings(found []Finding) {
+	for _, f := range found {
+		c.rt.Log.Warn("nearside: " + f.String())
 	}
 }

@@ -205,6 +205,9 @@ func (c *clientState) register(cache *core) error {
 	c.applySuspensionsLocked(cache)
 	c.caches[cache.Name] = cache
 	c.memberList = nil
+	if cache.policy.Authoritative && !c.Local() {
+		c.inspectRetention()
+	}
 	return nil
 }
 

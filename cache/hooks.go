@@ -95,8 +95,8 @@ type Hooks[K comparable, V any] struct {
 
 	// ExpiresAt is the exact form of TTLFor: it returns the time at which a value expires, such as a token's
 	// expiry. Jitter does not apply, and the value is never served stale after that time. The zero time
-	// selects TTLFor or Policy.TTL. A time beyond Policy.TTL is capped, except that writing such a value to a
-	// cache without a loader is an error. The deadline of a call takes precedence. Default: none.
+	// selects TTLFor or Policy.TTL. A time beyond Policy.TTL is capped, except that Set, Add and Replace
+	// return an error for it in a cache without a loader. The deadline of a call takes precedence. Default: none.
 	ExpiresAt func(key K, value V) time.Time
 
 	// Equal reports whether an audit accepts a cached value in place of the one that it has loaded. Set it if

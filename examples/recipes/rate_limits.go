@@ -23,12 +23,13 @@ func newLoginLimiter(rdb redis.UniversalClient) (*ratelimit.Limiter, error) {
 var (
 	perUser    = []ratelimit.Limit{ratelimit.PerMinute(5).Strict()} // at most five in any minute
 	perAddress = []ratelimit.Limit{ratelimit.PerMinute(50)}
-	proxies    = httplimit.Options{} // behind a load balancer, set TrustedProxies or TrustedHops
+	proxies    = httplimit.Options{} // behind a load balancer, set either TrustedProxies or TrustedHops
 )
 
 // checkLogin reports whether the password is right. If it is not, the response has been written.
 func checkLogin(w http.ResponseWriter, r *http.Request, limiter *ratelimit.Limiter, matches func(user, password string) bool) bool {
-	user := strings.ToLower(r.FormValue("user")) // all spellings of an account must share its limit
+	// Normalize the name as your lookup does, so that all spellings of an account share its limit.
+	user := strings.ToLower(strings.TrimSpace(r.FormValue("user")))
 	result, err := limiter.AllowAll(r.Context(),
 		ratelimit.Request{ID: "user " + user, Limits: perUser},
 		ratelimit.Request{ID: "from " + proxies.Address(r), Limits: perAddress})

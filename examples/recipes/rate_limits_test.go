@@ -83,7 +83,7 @@ func TestCheckLogin_CountsFailuresAndFailsClosed(t *testing.T) {
 		for range 10 {
 			expect(200, "ada", "right")
 		}
-		for _, spelling := range []string{"ada", "Ada", "ADA", "aDa", "adA"} {
+		for _, spelling := range []string{"ada", "Ada", "ADA", " ada", "ada "} {
 			expect(401, spelling, "wrong")
 		}
 		expect(429, "ada", "right")

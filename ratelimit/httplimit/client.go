@@ -25,6 +25,8 @@ func (o *Options) client(r *http.Request) string {
 // usually controls the whole prefix. Use it to build a composite identity:
 //
 //	o.Identity = func(r *http.Request) string { return r.FormValue("user") + " " + o.Address(r) }
+//
+// Only [New] validates the options. If both are set here, TrustedHops overrides TrustedProxies.
 func (o *Options) Address(r *http.Request) string {
 	o.warnIfShared(r)
 	addr := o.addr(r)

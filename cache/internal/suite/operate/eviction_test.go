@@ -43,6 +43,24 @@ func TestCheck_AsksEveryPrimaryForItsEvictionPolicy(t *testing.T) {
 	}
 }
 
+// A service may create its sessions long after Open, for example once its feed has started.
+func TestAuthoritative_RiskyServerIsLoggedOnceWhenTheCacheIsCreated(t *testing.T) {
+	var log redistest.Log
+	server := redistest.Start(t, "--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru", "--save", "3600 1")
+	client := Open(t, server.Client(t), Patient(cache.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))}))
+	create := func(name string, policy cache.Policy, warnings int) {
+		t.Helper()
+		MustNew[int, string](t, client, name, nil, policy)
+		AwaitIdle(t, client)
+		if log.Count("maxmemory-policy is allkeys-lru") != warnings || log.Count("no append-only file") != warnings {
+			t.Errorf("after creating %s, want %d of each warning:\n%s", name, warnings, log.String())
+		}
+	}
+	create("rows", cache.Policy{TTL: time.Minute}, 0)
+	create("sessions", cache.Granting(time.Minute), 1)
+	create("revoked", cache.Denying(time.Minute), 1)
+}
+
 func TestFullRedis_AdviceProtectsAuthoritativeCaches(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()

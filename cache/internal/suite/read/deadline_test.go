@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/go-nearside/nearside/cache"
 	. "github.com/go-nearside/nearside/cache/internal/suite"
 )
 
@@ -83,6 +84,38 @@ func TestDeadline_OutOfRange(t *testing.T) {
 			}
 			time.Sleep(time.Minute + time.Second)
 			i.MustMiss(t, "k")
+		}
+	})
+}
+
+// These are the rows for Hooks.ExpiresAt in docs/data.md.
+func TestExpiresAt_BeyondTheTTLIsCappedOrRefused(t *testing.T) {
+	InFakeModes(t, func(t *testing.T, _ *World, open Opener) {
+		client, ctx := open().Client, t.Context()
+		policy := cache.Policy{TTL: time.Minute}
+		hooks := cache.Hooks[string, string]{ExpiresAt: func(string, string) time.Time { return time.Now().Add(time.Hour) }}
+		value := func(context.Context) (string, error) { return V1, nil }
+		load := cache.Single(func(context.Context, string) (string, error) { return V1, nil })
+		rows := Must(cache.New(client, "rows", load, policy, hooks))
+		plain := Must(cache.New(client, "plain", nil, policy, hooks))
+
+		MustRefuse(t, plain.Set(ctx, "refused", V1))
+		_, err := plain.Add(ctx, "refused", V1)
+		MustRefuse(t, err)
+		Must(plain.Update(ctx, "updated", value))
+		Must(plain.Fetch(ctx, "loaded", value))
+		MustDo(t, rows.Set(ctx, "set", V1))
+		Outcome(t, true)(rows.Add(ctx, "added", V1))
+		AwaitIdle(t, client)
+
+		capped := map[string]*cache.Cache[string, string]{"updated": plain, "loaded": plain, "set": rows, "added": rows}
+		for _, want := range []error{nil, cache.ErrNotCached} {
+			for key, c := range capped {
+				if _, err := c.GetCached(ctx, key); !errors.Is(err, want) {
+					t.Errorf("%s: got %v, want %v", key, err, want)
+				}
+			}
+			time.Sleep(policy.TTL + time.Second)
 		}
 	})
 }
