@@ -19,8 +19,15 @@ import (
 	"github.com/go-nearside/nearside/invalidation/mysqlfeed"
 )
 
-// awaitCheckpoint waits until the stored checkpoint covers all changes, as a standby sees it.
-func (w *world) awaitCheckpoint(t *testing.T) { w.withFeed(t).stop() }
+// awaitCheckpoint waits until the stored checkpoint covers all changes, as a standby sees it. It starts two
+// instances, because the first becomes the reader if there is none. Stopping that one would not be enough: it stores no
+// checkpoint within the second in which the log file was created.
+func (w *world) awaitCheckpoint(t *testing.T) {
+	first := w.withFeed(t)
+	standby := w.withFeed(t)
+	standby.stop()
+	first.stop()
+}
 
 func TestGap_OnlyIfTheLogIsIncomplete_Long(t *testing.T) {
 	w := newWorld(t)
