@@ -109,7 +109,9 @@ func (c *clientState) checkRedis(ctx context.Context) []Finding {
 	if report.Servers > 1 && c.redis.Topology.SingleAddress {
 		found = append(found, findingOf(transport.Sharded))
 	}
-	return slices.Concat(found, c.checkBus(ctx), c.checkServer(ctx), c.checkRetention(ctx), c.checkClient(), c.checkDistance())
+	found = slices.Concat(found, c.checkBus(ctx), c.checkServer(ctx))
+	retention, _ := c.checkRetention(ctx) // checkEntry reports a failure
+	return slices.Concat(found, retention, c.checkClient(), c.checkDistance())
 }
 
 // reportFailureFor is how long Check reports a value that could not be encoded, or a mismatch.
@@ -259,15 +261,15 @@ func (c *clientState) checkServer(ctx context.Context) (found []Finding) {
 }
 
 // checkRetention warns if a primary may evict the values of authoritative caches, or go back to a snapshot of them. It
-// does not warn of noeviction, which locks or the caches of other processes may need.
-func (c *clientState) checkRetention(ctx context.Context) (found []Finding) {
+// does not warn of noeviction, which locks or the caches of other processes may need. It fails if no primary replies.
+func (c *clientState) checkRetention(ctx context.Context) (found []Finding, err error) {
 	authoritative := c.authoritativeCaches()
 	if authoritative == nil {
-		return nil
+		return nil, nil
 	}
-	infos, _ := c.redis.Read.Info(ctx, "default") // checkEntry reports a failure
-	if len(infos) == 0 {
-		return nil
+	infos, err := c.redis.Read.Info(ctx, "default")
+	if err != nil {
+		return nil, err
 	}
 
 	if policy := transport.EvictionPolicy(infos); policy != "" {
@@ -282,7 +284,7 @@ func (c *clientState) checkRetention(ctx context.Context) (found []Finding) {
 			"a restart loses the values since the last snapshot, and can bring back removed ones", "set appendonly yes",
 		})
 	}
-	return found
+	return found, nil
 }
 
 // memoryRemedy returns the advice for a full Redis.
@@ -370,12 +372,12 @@ func (c *clientState) inspect() {
 	}
 }
 
-// inspectRetention logs the settings that endanger authoritative caches, once and in the background. It is not part of
-// inspect, because the first such cache can be created long after Open.
+// inspectRetention logs the settings that endanger authoritative caches. It is not part of inspect, because the first
+// such cache can be created long after Open. If Redis does not reply, monitor calls it again.
 func (c *clientState) inspectRetention() {
-	if _, again := c.warned.LoadOrStore("retention", true); !again {
-		c.rt.Work.Go(func() { c.logFindings(c.checkRetention(context.Background())) })
-	}
+	found, err := c.checkRetention(context.Background())
+	c.retentionUnknown.Store(err != nil)
+	c.logFindings(found)
 }
 
 func (c *clientState) logFindings(found []Finding) {

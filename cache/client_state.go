@@ -54,6 +54,8 @@ type clientState struct {
 	canary    func() (*typedCache[string, string], error)
 	unobserve func() error // unregisters the metrics
 
+	retentionUnknown atomic.Bool // Redis did not reply to inspectRetention
+
 	deletes group.Group // outlives rt.Work, so that a write in flight can still delete
 	retries group.Group // of commands that Redis did not confirm
 	repairs group.Group // after Redis has lost changes
@@ -206,7 +208,9 @@ func (c *clientState) register(cache *core) error {
 	c.caches[cache.Name] = cache
 	c.memberList = nil
 	if cache.policy.Authoritative && !c.Local() {
-		c.inspectRetention()
+		if _, again := c.warned.LoadOrStore("retention", true); !again {
+			c.rt.Work.Go(c.inspectRetention)
+		}
 	}
 	return nil
 }

@@ -53,14 +53,15 @@ func TestKinds_InTransactionsAndUnderBypass(t *testing.T) {
 	kinds := map[string]struct {
 		cacheKind
 		getErr        error
-		afterSet      error // of GetCached
+		getTier       cache.Tier // without an error
+		afterSet      error      // of GetCached
 		added         bool
 		addIsRefused  bool
 		removesAtOnce bool
 	}{
-		"loader":        {cacheKind: cacheKind{hasLoader: true}, afterSet: cache.ErrNotCached},
+		"loader":        {cacheKind: cacheKind{hasLoader: true}, getTier: cache.TierLoader, afterSet: cache.ErrNotCached},
 		"no loader":     {getErr: cache.ErrNotCached, afterSet: cache.ErrNotCached, addIsRefused: true},
-		"authoritative": {cacheKind: cacheKind{policy: cache.Policy{Authoritative: true}}, added: true, removesAtOnce: true},
+		"authoritative": {cacheKind: cacheKind{policy: cache.Policy{Authoritative: true}}, getTier: cache.TierRedis, added: true, removesAtOnce: true},
 	}
 	scopes := map[string]func(context.Context) (context.Context, func() error){
 		"InTx": cache.InTx,
@@ -76,8 +77,8 @@ func TestKinds_InTransactionsAndUnderBypass(t *testing.T) {
 			t.Run(name+"/"+scope, func(t *testing.T) {
 				c := kind.open(t, shared.Client)
 				ctx, finish := begin(t.Context())
-				if _, err := c.Get(ctx, "k"); !errors.Is(err, kind.getErr) {
-					t.Errorf("Get: %v, want %v", err, kind.getErr)
+				if r, err := c.GetResult(ctx, "k"); !errors.Is(err, kind.getErr) || err == nil && r.Tier != kind.getTier {
+					t.Errorf("Get: %v from tier %s, want %v from tier %s", err, r.Tier, kind.getErr, kind.getTier)
 				}
 				added, err := c.AddUntil(ctx, "new", V2, time.Now().Add(time.Minute))
 				if _, refused := errors.AsType[*cache.ConfigError](err); added != kind.added || refused != kind.addIsRefused {

@@ -94,4 +94,9 @@ var dataMutants = []mutant{
 		edits: []edit{{"cache/keyed.go", "keys, passed := k.normalAll(keys)\n\tif len(keys) > 1", "var passed spellings[K]\n\tif len(keys) > 1"}},
 		test:  "TestNormalize_EveryWriteReachesEverySpelling$", in: "./cache/internal/suite/data",
 	},
+	{
+		name:  "an unanswered check of the eviction policy is not repeated",
+		edits: []edit{{"cache/check.go", "c.retentionUnknown.Store(err != nil)", "_ = err"}},
+		test:  "TestAuthoritative_RiskyServerIsLoggedOnceItReplies",
+	},
 }

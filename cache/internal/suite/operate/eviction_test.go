@@ -61,6 +61,35 @@ func TestAuthoritative_RiskyServerIsLoggedOnceWhenTheCacheIsCreated(t *testing.T
 	create("revoked", cache.Denying(time.Minute), 1)
 }
 
+// A service may start before its Redis does.
+func TestAuthoritative_RiskyServerIsLoggedOnceItReplies(t *testing.T) {
+	t.Parallel()
+	var log redistest.Log
+	server := redistest.Start(t, "--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru", "--save", "3600 1")
+	rdb := server.Client(t)
+	server.Kill(t)
+	client := Open(t, rdb, Patient(cache.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))}))
+	MustNew[int, string](t, client, "sessions", nil, cache.Granting(time.Minute))
+	AwaitIdle(t, client)
+
+	server.StartAgain(t)
+	Eventually(t, "both warnings are logged", func() bool {
+		return log.Count("maxmemory-policy is allkeys-lru") == 1 && log.Count("no append-only file") == 1
+	})
+}
+
+func TestAuthoritative_RiskyClusterNodeIsLogged(t *testing.T) {
+	redistest.Slow(t)
+	var log redistest.Log
+	cluster := redistest.StartCluster(t)
+	node := cluster.Nodes()[1]
+	node.Config(t, "maxmemory", "100mb")
+	node.Config(t, "maxmemory-policy", "volatile-ttl")
+	client := Open(t, cluster.Client(t), Patient(cache.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))}))
+	MustNew[int, string](t, client, "sessions", nil, cache.Granting(time.Minute))
+	Eventually(t, "the warning is logged", func() bool { return log.Count("maxmemory-policy is volatile-ttl") == 1 })
+}
+
 func TestFullRedis_AdviceProtectsAuthoritativeCaches(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
