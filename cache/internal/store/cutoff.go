@@ -72,6 +72,9 @@ func (c Cutoff) spares(f *Frame) bool {
 	return writtenLater && !listed || mayBeWritten
 }
 
+// mayRemove reports whether a read must discard a frame, because it has this cutoff from a pending delete.
+func (c Cutoff) mayRemove(f *Frame) bool { return c.Exact() && !c.spares(f) }
+
 // appendArgs appends the arguments of lua/delete.lua for one key. The cutoff must be exact or unlimited.
 func (c Cutoff) appendArgs(args []string) []string {
 	if c.unlimited() {

@@ -34,7 +34,7 @@
 //
 // All times in a Redis entry are the server's. Package servertime derives bounds for the server's clock from the
 // replies of scripts and heartbeats, and an entry is fresh only if it is fresh at both bounds. Redis itself decides
-// whether an authoritative value has expired; see redis_expiry.go.
+// whether an authoritative value has expired or precedes a replay; see redis_node_time.go.
 //
 // frame.go and frame_compact.go define the layout of an entry. The scripts in lua/ use the same offsets, which
 // the tests verify.

@@ -73,7 +73,7 @@ func (s *redisStore) Read(ctx context.Context, requests []*Request, options Read
 	}
 	s.fetchWithTags(ctx, b.keys, options.Tags, func(i int, reply *transport.Read) { b.receive(ctx, i, reply) })
 	s.readCompanions(ctx, requests...)
-	s.decideExpiry(ctx, requests)
+	s.rereadWithNodeTime(ctx, requests)
 }
 
 // needsTime reports whether a read cannot tell if an entry has expired without the estimate of the server's clock.
@@ -117,7 +117,7 @@ func (r *Redis) ReadBatches(ctx context.Context, batches []Batch) {
 	})
 	for _, b := range reads {
 		b.store.readCompanions(ctx, b.requests...)
-		b.store.decideExpiry(ctx, b.requests)
+		b.store.rereadWithNodeTime(ctx, b.requests)
 	}
 }
 
@@ -225,12 +225,12 @@ func (s *redisStore) setReply(r *Request, key, raw string, err error) {
 		s.interpret(r, key, raw)
 		switch {
 		case r.State != StateFound:
-		case s.Authoritative && !r.unexpired():
-			r.Lookup = Lookup{expiryUnknown: true}
+		case s.Authoritative && r.dependsOnNodeTime():
+			r.Lookup = Lookup{needsNodeTime: true}
 		case !s.Authoritative && !r.fresh():
 			s.classifyExpired(&r.Lookup)
-		default:
-			r.hideIfPending()
+		case r.Cutoff.mayRemove(&r.frame):
+			r.Lookup = Lookup{}
 		}
 		if r.State == StateLeased {
 			r.Unannounced = s.Waits && r.frame.Flags&flagAwaited == 0
@@ -243,13 +243,6 @@ func (s *redisStore) setReply(r *Request, key, raw string, err error) {
 	default:
 		r.Lookup = Lookup{}
 		s.failed(err, key, "get or mget")
-	}
-}
-
-// hideIfPending discards a found entry that a pending delete may remove.
-func (r *Request) hideIfPending() {
-	if r.Cutoff.Exact() && !r.Cutoff.spares(&r.frame) {
-		r.Lookup = Lookup{}
 	}
 }
 

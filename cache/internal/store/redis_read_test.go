@@ -59,6 +59,34 @@ func TestRead_FindsOnlyWhatAPendingDeleteSpares(t *testing.T) {
 	}
 }
 
+// The removal was made a minute ago, on a server whose clock was an hour ahead of this one.
+func TestRead_AgreesWithAReplayFromAServerWhoseClockWasAhead(t *testing.T) {
+	s := newTestStore(t, func(c *Settings) { c.Authoritative = true })
+	now := s.now()
+	listedAt := now - 1
+	cutoff := Cutoff{Server: now + hour, Replayed: s.redis.Clock.Now() - int64(time.Minute), IDs: string(AppendID(nil, listedAt))}
+	for key, test := range map[string]struct {
+		written int64
+		want    State
+	}{
+		"after the removal":  {now, StateFound},
+		"before the removal": {now - hour/2, StateUnknown},
+		"the removed value":  {listedAt, StateUnknown},
+	} {
+		s.put(key, asWritten, func(f *Frame) { f.LoadedAt = test.written })
+		single := &Request{Physical: s.Prefix + key, Epoch: 1, Cutoff: cutoff}
+		s.Read(t.Context(), []*Request{single}, ReadOptions{})
+		s.is(single, test.want, key)
+
+		batched := &Request{Physical: s.Prefix + key, Epoch: 1, Cutoff: cutoff}
+		s.redis.ReadBatches(t.Context(), []Batch{{Store: s.redisStore}, {Store: s.redisStore, Requests: []*Request{batched}}})
+		s.is(batched, test.want, key+", with another cache")
+
+		s.mustDelete([]Cutoff{cutoff}, key)
+		equal(t, key+": the replay spares it", s.exists(key), test.want == StateFound)
+	}
+}
+
 func TestRead_FailureLeavesNoEarlierAnswer(t *testing.T) {
 	s := newTestStore(t, nil)
 	s.put("k")

@@ -61,7 +61,7 @@ type Lookup struct {
 	// Granted is the lease of StateGranted.
 	Granted Grant
 
-	expiryUnknown bool // StateUnknown comes with an entry; see redis_expiry.go
+	needsNodeTime bool // StateUnknown comes with an entry; see redis_node_time.go
 	placeholder   bool // StateMiss comes with one in frame; see placeholder.go
 	frame         Frame
 	raw           string

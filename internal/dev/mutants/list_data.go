@@ -99,4 +99,9 @@ var dataMutants = []mutant{
 		edits: []edit{{"cache/check.go", "c.retentionUnknown.Store(err != nil)", "_ = err"}},
 		test:  "TestAuthoritative_RiskyServerIsLoggedOnceItReplies",
 	},
+	{
+		name:  "a read compares a replay with the clock of an earlier server",
+		edits: []edit{{"cache/internal/store/redis_node_time.go", "cutoff = cutoff.dated(sent, r.ServerTime.Earliest)", "_ = sent"}},
+		test:  "TestRead_AgreesWithAReplayFromAServerWhoseClockWasAhead", in: "./cache/internal/store",
+	},
 }

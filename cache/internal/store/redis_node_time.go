@@ -6,15 +6,24 @@ import (
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// Redis decides when the value of an authoritative cache expires. The existence of its key is not quite enough, because a
-// lease or StaleTTL can make the key outlive the value. If the estimate of the clock leaves a doubt, the key is therefore
-// read again together with the clock of its node.
+// In two cases, the value of an authoritative cache is read again together with the clock of its node:
+//
+//   - The estimate of the clock leaves a doubt about its expiry. The existence of the key is not quite enough, because a
+//     lease or StaleTTL can make the key outlive the value.
+//   - It seems older than a pending replay. If a server whose clock is behind has taken over, it may be newer all the
+//     same, and the replay will spare it; see Cutoff.Replayed.
 
-// decideExpiry repeats the reads that have found an entry whose expiry is in doubt.
-func (s *redisStore) decideExpiry(ctx context.Context, requests []*Request) {
+// dependsOnNodeTime reports whether a found entry is one of those cases.
+func (r *Request) dependsOnNodeTime() bool {
+	olderThanReplay := r.Cutoff.Replayed != 0 && r.Cutoff.mayRemove(&r.frame)
+	return !r.unexpired() || olderThanReplay
+}
+
+// rereadWithNodeTime repeats the reads that depend on the clock of their node.
+func (s *redisStore) rereadWithNodeTime(ctx context.Context, requests []*Request) {
 	var doubted []*Request
 	for _, r := range requests {
-		if r.expiryUnknown {
+		if r.needsNodeTime {
 			doubted = append(doubted, r)
 		}
 	}
@@ -57,5 +66,12 @@ func (s *redisStore) setTimedReply(ctx context.Context, r *Request, c *transport
 		r.Lookup = Lookup{State: StateMiss}
 		return
 	}
-	r.hideIfPending()
+
+	cutoff := r.Cutoff
+	if cutoff.Exact() && cutoff.Replayed != 0 {
+		cutoff = cutoff.dated(sent, r.ServerTime.Earliest) // as for the delete itself
+	}
+	if cutoff.mayRemove(&r.frame) {
+		r.Lookup = Lookup{}
+	}
 }
