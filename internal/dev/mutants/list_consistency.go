@@ -76,7 +76,7 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: a set value is hidden while its repair is pending",
-		edits: []edit{{"cache/internal/store/redis_read.go", " && !r.Cutoff.spares(&r.frame) {", " {"}},
+		edits: []edit{{"cache/internal/store/cutoff.go", " && !c.spares(f) }", " }"}},
 		test:  "TestRepair_SetValuesStayReadableWhileItIsPending$",
 	},
 	{
