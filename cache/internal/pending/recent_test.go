@@ -1,6 +1,10 @@
 package pending
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/go-nearside/nearside/cache/internal/store"
+)
 
 func TestRemovalLog_KeepsTheLatestRemovals(t *testing.T) {
 	const limit = 4
@@ -36,8 +40,9 @@ func TestCombinedCutoff_CoversBothRemovals(t *testing.T) {
 		"a lower epoch":                   {everything, 9, 10},
 		"an epoch that Redis did not get": {everything, 0, 0},
 	} {
-		if got := combinedCutoff(test.key, 10, test.next); got != test.want {
-			t.Errorf("%s: cutoff %d, want %d", name, got, test.want)
+		got := combinedCutoff(test.key, store.Cutoff{Server: 10}, store.Cutoff{Server: test.next})
+		if got.Server != test.want {
+			t.Errorf("%s: cutoff %d, want %d", name, got.Server, test.want)
 		}
 	}
 }

@@ -130,7 +130,7 @@ func (q *Queue) replayRecords(lost []removal) map[string]record {
 		}
 		if earlier, again := records[removed.key]; again {
 			r.shared = r.shared && earlier.shared
-			r.cutoff.Server = combinedCutoff(removed.key, earlier.cutoff.Server, removed.At)
+			r.cutoff = combinedCutoff(removed.key, earlier.cutoff, r.cutoff)
 		}
 		records[removed.key] = r
 		if removed.ID != 0 {
@@ -147,13 +147,13 @@ func (q *Queue) replayRecords(lost []removal) map[string]record {
 }
 
 // combinedCutoff returns the cutoff that covers two consecutive removals of a key.
-func combinedCutoff(key string, last, next int64) int64 {
-	unrecorded := key == everything && next == 0 // Redis was too full to hold an epoch, so the replay is unconditional
-	tied := key != everything && next == last-1  // the cutoff of a Set precedes its value by a microsecond
+func combinedCutoff(key string, last, next store.Cutoff) store.Cutoff {
+	unrecorded := key == everything && next.Server == 0       // Redis was too full to hold an epoch, so the replay is unconditional
+	tied := key != everything && next.Server == last.Server-1 // the cutoff of a Set precedes its value by a microsecond
 	if unrecorded || tied {
 		return next
 	}
-	return max(last, next)
+	return last.Later(next)
 }
 
 // Repaired drops the shared replays that the repairs of another process cover.

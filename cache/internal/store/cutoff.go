@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"math"
 	"strconv"
 	"strings"
@@ -40,16 +41,25 @@ func (c Cutoff) unlimited() bool {
 // Exact reports whether an upper bound of the cutoff is known without asking Redis.
 func (c Cutoff) Exact() bool { return c.Server != 0 && c.Local == 0 }
 
-// Later returns a cutoff that deletes whatever c or other would.
+// Later combines two cutoffs of one key. The result has the later times and the ids of both.
 func (c Cutoff) Later(other Cutoff) Cutoff {
 	later := Cutoff{Server: max(c.Server, other.Server), Local: max(c.Local, other.Local), IDs: c.IDs}
 	if !strings.Contains(c.IDs, other.IDs) {
 		later.IDs += other.IDs
 	}
 	if c.Replayed != 0 && other.Replayed != 0 {
-		later.Replayed = max(c.Replayed, other.Replayed)
+		later.Replayed = laterReplay(c, other).Replayed
 	}
 	return later
+}
+
+// laterReplay returns the replay with the later Server, which only its own Replayed may limit. If the other removal was
+// a Set on a server whose clock is behind, it became known after its write, so its Replayed would cover the new value.
+func laterReplay(a, b Cutoff) Cutoff {
+	if cmp.Or(cmp.Compare(a.Server, b.Server), cmp.Compare(a.Replayed, b.Replayed)) > 0 {
+		return a
+	}
+	return b
 }
 
 // Covers reports whether the times of c include those of other.

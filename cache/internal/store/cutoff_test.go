@@ -14,6 +14,19 @@ func TestCutoff_CoversWhatItDeletes(t *testing.T) {
 	equal(t, "one that spares something", late.Covers(Cutoff{}), false)
 }
 
+func TestCutoff_LaterKeepsTheTimesOfOneReplayTogether(t *testing.T) {
+	first := Cutoff{Server: 50, Replayed: 1000}
+	for name, test := range map[string]struct{ next, want Cutoff }{
+		"a later removal":        {Cutoff{Server: 60, Replayed: 2000}, Cutoff{Server: 60, Replayed: 2000}},
+		"the same removal":       {Cutoff{Server: 50, Replayed: 2000}, Cutoff{Server: 50, Replayed: 2000}},
+		"a clock that is behind": {Cutoff{Server: 40, Replayed: 2000, IDs: "12345678"}, Cutoff{Server: 50, Replayed: 1000, IDs: "12345678"}},
+		"a retry":                {Cutoff{Server: 40, Local: 2000}, Cutoff{Server: 50, Local: 2000}},
+	} {
+		equal(t, name, first.Later(test.next), test.want)
+		equal(t, name+", reversed", test.next.Later(first), test.want)
+	}
+}
+
 func TestCutoff_DatedUsesTheClockOfTheNode(t *testing.T) {
 	const now, server = 8000, 100
 	for cutoff, want := range map[Cutoff]int64{

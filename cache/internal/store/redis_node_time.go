@@ -68,7 +68,8 @@ func (s *redisStore) setTimedReply(ctx context.Context, r *Request, c *transport
 	}
 
 	cutoff := r.Cutoff
-	if cutoff.Exact() && cutoff.Replayed != 0 {
+	onlyReplayed := cutoff.Exact() && cutoff.Replayed != 0
+	if onlyReplayed {
 		cutoff = cutoff.dated(sent, r.ServerTime.Earliest) // as for the delete itself
 	}
 	if cutoff.mayRemove(&r.frame) {

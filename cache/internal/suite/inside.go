@@ -200,5 +200,10 @@ func AwaitRepairs(t testing.TB, c *cache.Client) {
 // ReplayAll repeats every removal that a cache remembers.
 func ReplayAll[K comparable, V any](c *cache.Cache[K, V]) { inside(c).Engine.Tiers.Pending.Replay(0) }
 
+// HearRemoval makes a cache remember that another process removed a key at a time on the server's clock.
+func HearRemoval[K comparable, V any](c *cache.Cache[K, V], physical string, at time.Time) {
+	inside(c).Engine.Tiers.Pending.Heard(physical, store.Removal{At: at.UnixMicro()})
+}
+
 // KnownMasters returns the number of primaries on which the client has a mark.
 func KnownMasters(c *cache.Client) int { return testhook.OfClient(c).Marks.Status().Marked }

@@ -104,4 +104,9 @@ var dataMutants = []mutant{
 		edits: []edit{{"cache/internal/store/redis_node_time.go", "cutoff = cutoff.dated(sent, r.ServerTime.Earliest)", "_ = sent"}},
 		test:  "TestRead_AgreesWithAReplayFromAServerWhoseClockWasAhead", in: "./cache/internal/store",
 	},
+	{
+		name:  "a replay combines the times of two removals",
+		edits: []edit{{"cache/internal/store/cutoff.go", "laterReplay(c, other).Replayed", "max(c.Replayed, other.Replayed)"}},
+		test:  "TestReplay_SparesAValueSetOnAServerWhoseClockIsBehind",
+	},
 }
