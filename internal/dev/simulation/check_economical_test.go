@@ -119,7 +119,7 @@ func (k *checker) suffices(first, second *origin) bool {
 		return false
 	}
 	if k.policy.RefreshAfter != cache.Off && (!first.absent || second.call == nil || second.cache == fetched) { // an outdated local copy can refresh an absence
-		life = time.Duration(float64(life) * k.policy.RefreshAfter)
+		life = k.earliestRefresh(life)
 	}
 	if second.call != nil {
 		began = min(began, second.call.start)
@@ -128,6 +128,13 @@ func (k *checker) suffices(first, second *origin) bool {
 	return k.innerEntriesLast(first, second) && second.start < first.call.start+life-tick && k.healthy(since) && !k.writesDuring(first.cache, first.key, span{0, since.end}, func(c *call) bool {
 		return c.end >= since.start || !c.confirmed() && k.lastEffect(c) >= since.start
 	})
+}
+
+// earliestRefresh returns how soon an entry can be refreshed, given its shortest life. RefreshAfter scales the TTL, but
+// not the error of the clock.
+func (k *checker) earliestRefresh(life time.Duration) time.Duration {
+	ttl := life + k.clockError()
+	return time.Duration(float64(ttl)*k.policy.RefreshAfter) - k.clockError()
 }
 
 // mayHaveLostPlaceholder reports whether two processes have loaded a live object concurrently after a tag was invalidated.

@@ -112,7 +112,8 @@ func (w *world) play() {
 	var running sync.WaitGroup
 	var quiet time.Duration // when the effects of the last fault have ended
 	for _, f := range w.faults {
-		if quiet = max(quiet, f.end()+recovery); f.loss > 0 && f.loss != everything {
+		quiet = max(quiet, f.end()+recovery+w.config.MaxSkew) // a restored lease lasts longer on a server whose clock is behind
+		if f.loss > 0 && f.loss != everything {
 			w.schedule(f.at-f.loss, func() { w.takeSnapshot(f) })
 		}
 	}
