@@ -137,13 +137,20 @@ func (r *Reader) notCachedAnswer(ctx context.Context, f *flight, since int64) *A
 	return &Answer{Err: base.ErrNotCached, noEntry: true, stamp: f.Stamp, localExpiry: expiry}
 }
 
+// maxFinalLookups allows for one failover, which discards the estimate of the server's clock twice: when the marks
+// reveal it, and when the bus does.
+const maxFinalLookups = 3
+
 // lookupFinal is the lookup of a probe after which no lease script will check the expiry of an entry. A failover can
-// make the server's time unknown during the read, which is then repeated once.
+// make the server's time unknown during the read, which is then repeated.
 func (fi *Finder) lookupFinal(ctx context.Context, flights []*flight, latest bool) {
 	decided := func(f *flight) bool { return !f.Stale || f.ServerTime.Known }
-	for range 2 {
+	for range maxFinalLookups {
 		missed := fi.lookup(ctx, flights, probeOptions(latest))
 		flights = slices.DeleteFunc(missed, decided)
+		if len(flights) == 0 {
+			return
+		}
 	}
 	for _, f := range flights {
 		f.Lookup = store.Lookup{}
