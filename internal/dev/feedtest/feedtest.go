@@ -3,27 +3,25 @@ package feedtest
 
 import (
 	"context"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// Run runs a feed until stop is called or the test ends. stop waits for the feed to return.
+// Run runs a feed until stop is called or the test ends. stop waits for the feed to return, and may be called from any goroutine.
 func Run(t testing.TB, feed interface{ Run(context.Context) error }) (stop func()) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
 	go func() { ended <- feed.Run(ctx) }()
-	running := true
-	stop = func() {
-		if cancel(); running {
-			running = false
-			if err := <-ended; err != nil {
-				t.Errorf("Run: %v", err)
-			}
+	stop = sync.OnceFunc(func() {
+		cancel()
+		if err := <-ended; err != nil {
+			t.Errorf("Run: %v", err)
 		}
-	}
+	})
 	t.Cleanup(stop)
 	return stop
 }
