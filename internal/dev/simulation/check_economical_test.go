@@ -55,12 +55,20 @@ func (k *checker) checkRepeatedLoads() {
 		if !o.loaded || o.call != nil && (o.call.bypasses() || o.call.action == lookup || o.call.direct) {
 			continue
 		}
-		if o.inBackground() && k.config.Policy.AuditDelay != 0 || o.call != nil && o.call.mayBeUncached() { // these may store nothing
+		if o.call != nil && o.call.mayBeUncached() {
 			continue
 		}
 		id := entry{o.cache, o.key, o.process.schema, nil}
 		if o.cache == k.config.LocalOnly {
 			id.process = o.process
+		}
+		if o.inBackground() && k.config.Policy.AuditDelay != 0 {
+			// An audit stores nothing, but it looks like a refresh, which removes the entry if it finds no row.
+			mayRemoveEntry := o.absent && k.policy.RefreshAfter != cache.Off
+			if mayRemoveEntry {
+				delete(last, id)
+			}
+			continue
 		}
 		if first := last[id]; first != nil && k.suffices(first, o) && !k.excuse(loadExceptions, &suspect{checker: k, origin: o, earlier: first}) {
 			k.fail("Economical: repeated load", span{first.call.start, o.start}, "%s at %s: loaded %s %d, although %s had loaded it at %s",
