@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/internal/merge"
+	"github.com/go-nearside/nearside/internal/retry"
 )
 
 // announce publishes the last sequence number once per heartbeat. It runs between two heartbeats, so that it does
@@ -16,14 +17,16 @@ func (b *Bus) announce() {
 	for first := true; ; first = false {
 		select {
 		case <-ticker.C:
-			if first {
-				ticker.Reset(b.config.Heartbeat)
-			}
-			b.sendAnnouncement(b.out.announce(), b.announcementRoute())
 		case <-b.stop:
+		}
+		if retry.Stopped(b.stop) {
 			b.announceLast()
 			return
 		}
+		if first {
+			ticker.Reset(b.config.Heartbeat)
+		}
+		b.sendAnnouncement(b.out.announce(), b.announcementRoute())
 	}
 }
 

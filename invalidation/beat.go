@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/internal/merge"
+	"github.com/go-nearside/nearside/internal/retry"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -30,6 +31,8 @@ func (b *Bus) beat(database int, verified bool) {
 		case <-ticker.C:
 		case <-b.beatNow:
 		case <-b.stop:
+		}
+		if retry.Stopped(b.stop) {
 			return
 		}
 		b.sendBeat()

@@ -173,6 +173,7 @@ func (b *Bus) Close() error {
 	first := false
 	b.closing.Do(func() {
 		first = true
+		b.calls.StopWarming() // before the last announcement, which may time out
 		close(b.stop)
 	})
 	deadline := time.Now().Add(b.config.Budget + time.Second)

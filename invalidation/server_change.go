@@ -20,14 +20,7 @@ const serverCheckBeats = 60
 
 // watchServer checks for a replaced server until the bus is closed.
 func (b *Bus) watchServer(topology *transport.Topology) {
-	ticker := time.NewTicker(serverCheckBeats * b.config.Heartbeat)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ticker.C:
-		case <-b.stop:
-			return
-		}
+	for range retry.Every(b.stop, serverCheckBeats*b.config.Heartbeat) {
 		if b.live.Load() && b.serverReplaced(topology) {
 			b.leaveServer(errors.New("invalidation: new connections reach a different server"))
 		}

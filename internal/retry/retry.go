@@ -17,6 +17,17 @@ func Sleep(done <-chan struct{}, d time.Duration) bool {
 	}
 }
 
+// Stopped reports whether done is closed. A loop must check that after a select, which chooses at random if its ticker
+// is ready too. That is always the case when the work takes longer than the interval.
+func Stopped(done <-chan struct{}) bool {
+	select {
+	case <-done:
+		return true
+	default:
+		return false
+	}
+}
+
 // Every yields once per interval until done is closed.
 func Every(done <-chan struct{}, interval time.Duration) iter.Seq[time.Time] {
 	return func(yield func(time.Time) bool) {
@@ -25,7 +36,7 @@ func Every(done <-chan struct{}, interval time.Duration) iter.Seq[time.Time] {
 		for {
 			select {
 			case now := <-ticker.C:
-				if !yield(now) {
+				if Stopped(done) || !yield(now) {
 					return
 				}
 			case <-done:

@@ -32,3 +32,21 @@ func TestWaits_StopWhenDone(t *testing.T) {
 		}
 	})
 }
+
+func TestEvery_PrefersDoneToAnOverdueTick(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for range 50 { // a select chooses at random
+			ctx, cancel := context.WithCancel(t.Context())
+			ticks := 0
+			for range Every(ctx.Done(), time.Second) {
+				ticks++
+				cancel()
+				time.Sleep(2 * time.Second)
+			}
+			cancel()
+			if ticks != 1 {
+				t.Fatalf("%d ticks, want 1", ticks)
+			}
+		}
+	})
+}

@@ -42,5 +42,6 @@ type Calls interface {
 type DirectCalls interface {
 	Do(ctx context.Context, cmds ...*Command) error
 	Renew()
+	StopWarming()
 	Close(d time.Duration) (left int)
 }

@@ -37,7 +37,9 @@ func (r *Runner) send(ctx context.Context, timeout time.Duration, cmds []*Comman
 func (r *Runner) attempt(ctx context.Context, timeout time.Duration, cmds []*Command, verified bool) error {
 	r.trips.Add(1)
 	if r.pool != nil {
-		return r.pool.exchange(ctx, timeout, cmds, verified || slices.ContainsFunc(cmds, func(c *Command) bool { return !c.repeatable() }))
+		verified = verified || slices.ContainsFunc(cmds, func(c *Command) bool { return !c.repeatable() })
+		warmAfterTimeout := timeout >= r.pool.shortestBudget() && !r.noWarmUps.Load()
+		return r.pool.exchange(ctx, cmds, verified, warmAfterTimeout)
 	}
 	for _, c := range cmds {
 		c.dereferenceArgs()

@@ -103,8 +103,9 @@ func inUse(stats *redis.PoolStats) int { return int(stats.TotalConns) - int(stat
 
 func (p *connPool) shortestBudget() time.Duration { return time.Duration(p.budget.Load()) }
 
-// exchange makes one round trip. verified requests a connection that is known to be open.
-func (p *connPool) exchange(ctx context.Context, timeout time.Duration, cmds []*Command, verified bool) error {
+// exchange makes one round trip. verified requests a connection that is known to be open, and warmAfterTimeout a
+// replacement for the one that a timeout costs.
+func (p *connPool) exchange(ctx context.Context, cmds []*Command, verified, warmAfterTimeout bool) error {
 	if err := p.awaitRenewal(ctx); err != nil {
 		return &unsentError{err}
 	}
@@ -122,7 +123,7 @@ func (p *connPool) exchange(ctx context.Context, timeout time.Duration, cmds []*
 
 	timedOut := errors.Is(err, context.DeadlineExceeded) || errors.Is(err, os.ErrDeadlineExceeded)
 	switch {
-	case timedOut && timeout >= p.shortestBudget():
+	case timedOut && warmAfterTimeout:
 		p.timeouts.Add(1)
 		p.warm()
 	case err == nil:

@@ -26,6 +26,7 @@ type Runner struct {
 
 	calls     group.Group
 	leavePool func() (last bool) // nil if pool is nil or belongs to another runner
+	noWarmUps atomic.Bool        // see StopWarming
 	abandoned atomic.Int64
 	trips     atomic.Uint64
 }
@@ -57,6 +58,10 @@ func (r *Runner) Warm() {
 		r.pool.warm()
 	}
 }
+
+// StopWarming keeps the timeouts of later calls from starting a warm-up. An owner that makes calls while it shuts down
+// needs it, because Close cannot interrupt a handshake.
+func (r *Runner) StopWarming() { r.noWarmUps.Store(true) }
 
 // Renew starts to replace the connections of a *redis.Client, so that the later commands of all its runners reach the
 // server that the address leads to now.

@@ -59,13 +59,15 @@ func (q *Queue) retryLoop(beginSoon bool) {
 	for {
 		select {
 		case <-q.rt.Closing:
-			return
 		case <-recovered:
 			recovered = q.rt.Redis.Recovered()
 			ticker.Reset(delay)
 			continue
 		case <-ticker.C:
 			ticker.Reset(interval)
+		}
+		if retry.Stopped(q.rt.Closing) {
+			return
 		}
 		// Do respects the circuit breaker, because failed dials delay go-redis's recovery.
 		q.retry(context.Background(), q.rt.Redis.Do, true)
