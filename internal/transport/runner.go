@@ -146,7 +146,7 @@ func (r *Runner) Close(d time.Duration) (left int) {
 	deadline := time.Now().Add(d)
 	left = r.calls.Close(d)
 	if r.leavePool != nil && r.leavePool() {
-		left += r.pool.work.Close(poolWait(deadline, left))
+		left += r.pool.work.Close(r.poolWait(deadline, left))
 	}
 	if r.slots != nil && !r.derived {
 		r.slots.close(time.Until(deadline))
@@ -155,9 +155,10 @@ func (r *Runner) Close(d time.Duration) (left int) {
 }
 
 // poolWait returns how long Close waits for the pool's background work. The timeout of the last call may just have
-// started a handshake, which gets its full time unless calls have already missed the deadline.
-func poolWait(deadline time.Time, callsLeft int) time.Duration {
-	if callsLeft > 0 {
+// started a handshake, which gets its full time unless calls have already missed the deadline. On connections without
+// deadlines, a handshake has no time limit to wait for.
+func (r *Runner) poolWait(deadline time.Time, callsLeft int) time.Duration {
+	if callsLeft > 0 || !r.interruptible() {
 		return time.Until(deadline)
 	}
 	return max(time.Until(deadline), handshakeTimeout+100*time.Millisecond)
