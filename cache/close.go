@@ -61,14 +61,14 @@ func (c *clientState) end() {
 	c.closeErr = errors.Join(c.closeErr, busErr, unobserved)
 }
 
-// flushQueues flushes all invalidation queues concurrently and returns the number of invalidations
-// left.
+// flushQueues concurrently flushes the queues that have unconfirmed invalidations, and returns the number of
+// invalidations left.
 func (c *clientState) flushQueues(deadline time.Time) int {
 	ctx, cancel := context.WithDeadline(context.Background(), deadline)
 	defer cancel()
 	var left atomic.Int64
 	var all sync.WaitGroup
-	for _, queue := range c.queues() {
+	for _, queue := range c.rt.Delivery.Retrying() {
 		all.Go(func() { left.Add(int64(queue.Flush(ctx, closeGrace))) })
 	}
 	all.Wait()

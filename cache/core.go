@@ -83,7 +83,7 @@ func (c *core) close() error {
 		ctx, cancel := context.WithTimeout(context.Background(), closeGrace+c.client.config.WriteBudget)
 		defer cancel()
 		if left := c.Tiers.Pending.Flush(ctx, closeGrace); left > 0 {
-			c.closeErr = wrap("close %s: %d deletes are lost: %w", c.Name, left, ErrUnconfirmed)
+			c.closeErr = wrap("close %s: %d deletes are left: %w", c.Name, left, ErrUnconfirmed)
 		}
 		c.client.unregister(c)
 		c.freeLocal()

@@ -56,6 +56,9 @@ type Runtime struct {
 
 	// NodeClock returns the clock of the node that stores a key. If it is nil, Clock applies to all keys.
 	NodeClock func(ctx context.Context, key string) *servertime.Clock
+
+	mu       sync.Mutex
+	retrying map[*Queue]struct{} // guarded by mu; see Retrying
 }
 
 // TimeOn returns the current time on the node of a key. A cutoff needs that, because the nodes of a cluster can have
@@ -108,7 +111,6 @@ type Queue struct {
 	all       record            // guarded by mu
 	replayed  int               // guarded by mu; the keys that replays have added since keys was empty
 	replaying bool              // guarded by mu; there has been a replay since the queue was empty
-	retrying  bool              // guarded by mu
 }
 
 // New returns a queue that retries an invalidation for at most retention, which must cover the

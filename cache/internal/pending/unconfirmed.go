@@ -83,9 +83,7 @@ func (q *Queue) addAllLocked(sequence uint64, now int64) (startLoop bool) {
 // activateLocked marks the queue as non-empty, and reports whether the caller must start the retry loop.
 func (q *Queue) activateLocked() (startLoop bool) {
 	q.nonEmpty.Store(true)
-	startLoop = !q.retrying
-	q.retrying = true
-	return startLoop
+	return q.rt.addRetrying(q)
 }
 
 // keepRetrying reports whether the retry loop has work left. If not, the next record starts a new
@@ -93,8 +91,11 @@ func (q *Queue) activateLocked() (startLoop bool) {
 func (q *Queue) keepRetrying() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.retrying = len(q.keys) > 0 || q.all.until > q.rt.Clock.Now()
-	return q.retrying
+	hasWork := len(q.keys) > 0 || q.all.until > q.rt.Clock.Now()
+	if !hasWork {
+		q.rt.removeRetrying(q)
+	}
+	return hasWork
 }
 
 // sweep removes expired records. q.mu must be held.

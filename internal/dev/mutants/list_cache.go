@@ -90,6 +90,11 @@ var cacheMutants = []mutant{
 		test: "TestClose_ConcurrentUpdateDoesNotFillTheLocalTier$",
 	},
 	{
+		name:  "Close skips the deletes of closed caches",
+		edits: []edit{{"cache/close.go", "range c.rt.Delivery.Retrying()", "range c.queues()"}},
+		test:  "TestClose_CoversTheDeletesOfClosedCaches$",
+	},
+	{
 		name:  "Redis takes an older version",
 		edits: []edit{{"cache/internal/store/lua/fill.lua", "if theirs > ours then outcome = 3 end", ""}},
 		test:  "TestVersion_NeverDecreases$",

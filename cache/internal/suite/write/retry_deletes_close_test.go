@@ -224,3 +224,55 @@ func TestClose_IgnoresTheCircuitBreaker(t *testing.T) {
 	w.Lacks(t, a, "k", V1)
 	w.Lacks(t, a, "pending", V1)
 }
+
+// A cache can have unconfirmed deletes after its own Close: those that it could not deliver then, and those of calls that
+// began earlier. The client must still deliver them, or report their loss.
+func TestClose_CoversTheDeletesOfClosedCaches(t *testing.T) {
+	redistest.Slow(t)
+	// Each function closes the cache and cuts its connections, and returns the error of the delete of "k".
+	for name, invalidate := range map[string]func(t *testing.T, a *Instance, disconnect func()) error{
+		"a transaction": func(t *testing.T, a *Instance, disconnect func()) error {
+			ctx, finish := cache.InTx(t.Context())
+			MustDo(t, a.Invalidate(ctx, "k"))
+			MustDo(t, a.Cache.Close())
+			disconnect()
+			return finish()
+		},
+		"an Update": func(t *testing.T, a *Instance, disconnect func()) error {
+			_, err := a.Update(t.Context(), "k", func(context.Context) (string, error) {
+				MustDo(t, a.Cache.Close())
+				disconnect()
+				return V2, nil
+			})
+			return err
+		},
+		"an earlier Invalidate": func(t *testing.T, a *Instance, disconnect func()) error {
+			disconnect()
+			IsUnconfirmed(t, "Invalidate", a.Invalidate(t.Context(), "k"))
+			return a.Cache.Close()
+		},
+		"an earlier InvalidateAll": func(t *testing.T, a *Instance, disconnect func()) error {
+			disconnect()
+			IsUnconfirmed(t, "InvalidateAll", a.InvalidateAll(t.Context()))
+			return a.Cache.Close()
+		},
+	} {
+		t.Run(name+" and Redis returns", func(t *testing.T) {
+			w := NewWorld(t)
+			a, proxy, disconnect := w.CutOff(t, Once)
+			MustDo(t, a.Set(t.Context(), "k", V1))
+			w.Put("k", V2)
+			IsUnconfirmed(t, name, invalidate(t, a, disconnect))
+			proxy.Refuse(false)
+			MustDo(t, a.Client.Close())
+			w.Instance(t).MustGet(t, "k", V2)
+		})
+		t.Run(name+" and Redis stays down", func(t *testing.T) {
+			w := NewWorld(t)
+			a, _, disconnect := w.CutOff(t, Once)
+			MustDo(t, a.Set(t.Context(), "k", V1))
+			IsUnconfirmed(t, name, invalidate(t, a, disconnect))
+			IsUnconfirmed(t, "Close", a.Client.Close())
+		})
+	}
+}
