@@ -1,6 +1,7 @@
 package writing
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -97,8 +98,8 @@ func (wr *Writer) newWrites(ops []setOp) (valid []setOp, writes []*write) {
 // asked for it.
 func (wr *Writer) invalidateInstead(ctx context.Context, ops []setOp, intended bool) {
 	for i, err := range wr.invalidator.Invalidate(ctx, physicalKeys(ops)) {
-		if err == nil && !intended {
-			err = errSetTracked
+		if store.Applied(err) && !intended {
+			err = errors.Join(errSetTracked, err)
 		}
 		*ops[i].result = err
 	}
@@ -139,12 +140,13 @@ func (wr *Writer) removeUnwritten(ctx context.Context, ops []setOp) {
 		cutoffs[i] = op.write.cutoff()
 	}
 
-	for i, unconfirmed := range wr.invalidator.InvalidateBefore(ctx, physicalKeys(ops), cutoffs) {
+	for i, removal := range wr.invalidator.InvalidateBefore(ctx, physicalKeys(ops), cutoffs) {
 		op := ops[i]
-		err := errors.Join(*op.result, unconfirmed)
-		expired := wr.HasPassed(op.row.Expires) // such a value only replaces the previous one
-		if err == nil && !expired {
-			err = notKept(ctx.Err())
+		err := errors.Join(*op.result, removal)
+		looksStored := store.Applied(*op.result) && store.Applied(removal) // also with ErrUnpublished
+		expired := wr.HasPassed(op.row.Expires)                            // such a value only replaces the previous one
+		if looksStored && !expired {
+			err = notKept(cmp.Or(err, ctx.Err()))
 		}
 		*op.result = err
 	}
