@@ -136,11 +136,15 @@ func (c *Cache[K, V]) Update(ctx context.Context, key K, write func(context.Cont
 // Set stores a value, such as a login session or a row that warms the cache. After a database write, use
 // Invalidate or Update instead, because Set cannot tell whether its value is still current.
 //
-// ErrNotKept and ErrCodec mean that the value was not stored; the previous entry is removed unless it
-// has a higher version. After ErrUnconfirmed, Redis may hold either value until the removal is confirmed,
-// and this process serves neither. In a cache without a loader, a Set that failed never replaces or removes
-// the value of a later one. After ErrUnpublished, the value is stored but other processes were not
-// notified.
+// An error can match several sentinels, so test for them in this order:
+//
+//   - ErrUnconfirmed: Redis may hold either value until the removal of the key is confirmed, and this process
+//     serves neither.
+//   - ErrNotKept or ErrCodec: the value was not stored. The previous entry is removed, unless its higher version
+//     was the reason for the failure.
+//   - ErrUnpublished: the value is stored, but other processes were not notified.
+//
+// In a cache without a loader, a Set that failed never replaces or removes the value of a later one.
 //
 // Under [Bypass] and [InTx], Set invalidates the key instead of storing the value.
 //
@@ -208,7 +212,8 @@ func (c *Cache[K, V]) Look(ctx context.Context, key string) KeyState {
 // Close shuts down this cache and frees its memory and its name, for example when a tenant leaves.
 // Later calls return ErrClosed. Its Redis entries remain until they expire.
 //
-// Unconfirmed deletes are retried for one second. The error wraps ErrUnconfirmed if any were lost.
+// Close retries unconfirmed deletes, which takes at most one second plus Config.WriteBudget. The error wraps
+// ErrUnconfirmed if any are left. The client goes on retrying those, and [Client.Close] reports the ones that are lost.
 func (c *Cache[K, V]) Close() error { return c.impl.Close() }
 
 // Add stores a value only if the key has none, and reports whether it did. Of concurrent calls in all

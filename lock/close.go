@@ -15,6 +15,9 @@ const closeGrace = 250 * time.Millisecond
 // 250 ms to call Release and then releases their locks. Waiting calls return ErrClosed. Close is
 // idempotent, takes at most 4*Budget + 2 seconds and returns an error if work is still running. Close
 // the Redis client afterward.
+//
+// If Redis does not confirm a release, the lock remains until it expires. Close returns no error for
+// that, but Stats.LeftBehind counts it.
 func (l *Locker) Close() error {
 	l.closing.Do(func() { go l.end() })
 	<-l.ended

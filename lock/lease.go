@@ -248,8 +248,8 @@ func (l *Lease) markMissing(n *node, now bool) (before bool) {
 // 2*Budget, is idempotent and accepts a nil lease.
 //
 // It returns a *LostError if the lock was lost, in which case another owner may have done the same
-// work. ErrClosed means that Locker.Close already released it. After ErrUnknown or ErrUnavailable, the
-// release is retried in the background until the lock expires.
+// work. ErrClosed means that Locker.Close has already tried to release it. After ErrUnknown or
+// ErrUnavailable, the release is retried in the background until the lock expires.
 func (l *Lease) Release(ctx context.Context) error {
 	if l == nil {
 		return nil
