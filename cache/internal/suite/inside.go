@@ -32,6 +32,15 @@ func AwaitIdle(t testing.TB, c *cache.Client) {
 	}
 }
 
+// AwaitSilent is AwaitIdle, but also waits for the commands that are retried after a fault, such as releases of leases.
+func AwaitSilent(t testing.TB, c *cache.Client) {
+	t.Helper()
+	AwaitIdle(t, c)
+	if left := runtimeOf(c).Delivery.Retries.Wait(Patience); left > 0 {
+		t.Fatalf("%d goroutines of the client are still retrying", left)
+	}
+}
+
 // DropLocal makes all local entries of a client unusable, and changes nothing else.
 func DropLocal(c *cache.Client) {
 	for _, member := range c.Caches() {

@@ -171,7 +171,7 @@ func (c *cutConn) Read(b []byte) (int, error) {
 	}
 	n, err := c.Conn.Read(b[:min(len(b), left)])
 	s.mu.Lock()
-	s.left -= n
+	s.left = max(0, s.left-n) // another connection may have used the same budget meanwhile
 	s.mu.Unlock()
 	return n, err
 }
@@ -213,7 +213,7 @@ func TestBatch_BrokenConnectionKeepsReceivedReplies_Long(t *testing.T) {
 		cut.arm(after)
 		got, err := rows.GetMany(ctx, keys)
 		cut.arm(1 << 40)
-		AwaitIdle(t, client)
+		AwaitSilent(t, client) // replies to retries would use the byte budget of the next round
 		if err != nil || len(got) != len(keys) {
 			t.Fatalf("round %d, cut after %d bytes: %d rows, %v", round, after, len(got), err)
 		}
