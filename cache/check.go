@@ -153,9 +153,14 @@ func findingOf(r transport.Restriction) Finding {
 // newCanary returns the unregistered cache that Check writes to.
 func (c *clientState) newCanary() (*typedCache[string, string], error) {
 	absent := func(context.Context, string) (string, error) { return "", ErrNotFound }
-	return build(c, keys.CanaryName, Single(absent), Policy{
+	canary, err := build(c, keys.CanaryName, Single(absent), Policy{
 		TTL: time.Minute, NegativeTTL: Off, LocalTTL: Off, LeaseWait: Off, LoadTimeout: time.Second, Fallback: FallbackError,
 	})
+	if err != nil {
+		return nil, err
+	}
+	canary.core.Tiers.Pending.Disposable = true // no key is used twice
+	return canary, nil
 }
 
 // checkEntry sets, reads and deletes an entry through a cache.

@@ -85,6 +85,8 @@ type Queue struct {
 	Authoritative bool
 	// OneNode is set before use if all keys of the target are stored on the same cluster node.
 	OneNode bool
+	// Disposable is set before use if a lost invalidation is harmless, so that Flush need not deliver or count it.
+	Disposable bool
 	// Counters of keys whose first attempt failed, of successful retries, and of overflows.
 	Failed, Retried, Overflows atomic.Uint64
 	// Counters of the keys that were due for a replay, and of the replays for which some had been dropped.

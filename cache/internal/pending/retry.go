@@ -80,7 +80,8 @@ func (q *Queue) retryLoop(beginSoon bool) {
 // Flush retries at least once and for up to d, and returns the number of invalidations left. One
 // attempt is not enough, because go-redis dials only once a second after an outage.
 func (q *Queue) Flush(ctx context.Context, d time.Duration) (left int) {
-	if q.rt.Redis == nil { // Submit has applied each invalidation itself
+	appliedBySubmit := q.rt.Redis == nil
+	if appliedBySubmit || q.Disposable {
 		return 0
 	}
 	left = q.retry(ctx, q.rt.Redis.DoIgnoringBreaker, false)
