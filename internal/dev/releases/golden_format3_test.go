@@ -13,7 +13,7 @@ import (
 )
 
 func TestGolden_Once(t *testing.T) {
-	for _, release := range []string{"c8a2be9", "da6c672", "47e802f"} {
+	for _, release := range []string{"c8a2be9", "da6c672", "47e802f", "a416335"} {
 		t.Run(release, func(t *testing.T) { testGoldenOnce(t, golden(t)[release]) })
 	}
 }
@@ -46,7 +46,7 @@ func TestGolden_StrictLimit(t *testing.T) {
 }
 
 func TestGolden_FeedCheckpoint(t *testing.T) {
-	for _, release := range []string{"c8a2be9", "da6c672", "47e802f"} {
+	for _, release := range []string{"c8a2be9", "da6c672", "47e802f", "a416335"} {
 		t.Run(release, func(t *testing.T) { testGoldenCheckpoint(t, golden(t)[release]) })
 	}
 }

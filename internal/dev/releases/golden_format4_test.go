@@ -25,7 +25,7 @@ func openGolden(t *testing.T, release string) *cache.Client {
 }
 
 func TestGolden_CompositeKeyNamedCodecAndIndex(t *testing.T) {
-	for _, release := range []string{"da6c672", "47e802f"} {
+	for _, release := range []string{"da6c672", "47e802f", "a416335"} {
 		t.Run(release, func(t *testing.T) { testGoldenAccounts(t, openGolden(t, release)) })
 	}
 }
@@ -78,7 +78,7 @@ func TestGolden_OncePer(t *testing.T) {
 }
 
 func TestGolden_Quotas(t *testing.T) {
-	for _, release := range []string{"da6c672", "47e802f"} {
+	for _, release := range []string{"da6c672", "47e802f", "a416335"} {
 		set := golden(t)[release]
 		// Move the stored period to the current month, so that the test does not expire.
 		const key = "golden:r:limits:calendar"

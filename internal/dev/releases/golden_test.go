@@ -248,8 +248,8 @@ func TestGolden_FirstReleaseEntriesObeyInvalidateAll(t *testing.T) {
 func TestGolden_CoversEveryFormat(t *testing.T) {
 	known := map[string]string{}
 	for release, set := range golden(t) {
-		for _, raw := range set {
-			known[formOf(string(raw))] = release
+		for key, raw := range set {
+			known[formAt(key, string(raw))] = release
 		}
 	}
 	rdb := restore(t, nil)
@@ -259,13 +259,25 @@ func TestGolden_CoversEveryFormat(t *testing.T) {
 		t.Fatal(len(stored), err)
 	}
 	for key, raw := range stored {
-		if form := formOf(string(raw)); known[form] == "" {
+		if form := formAt(key, string(raw)); known[form] == "" {
 			t.Errorf("%s is stored in a format that is not in testdata: %q. Check that older releases can read it, and add a set; see main.go", key, form)
 		}
 	}
 }
 
 var numbers, owners = regexp.MustCompile(`\b[0-9]+\b`), regexp.MustCompile(`\b[0-9a-f]{32}\b`)
+
+// formAt is formOf for any key, including those that hold neither an entry nor text.
+func formAt(key, raw string) string {
+	switch key {
+	case marksKey:
+		return fmt.Sprintf("marks, with %d bytes after the last record", len(raw)%16)
+	case bufferKey:
+		const header, length, kind = 29, 4, 5
+		return fmt.Sprintf("%q with %q", raw[:kind], raw[header+length:][:kind])
+	}
+	return formOf(raw)
+}
 
 // formOf returns a signature of an entry's format: for a frame, its format, kind, flags and header length or sections;
 // for text, everything but its numbers.

@@ -1,5 +1,5 @@
 // Command releases uses nearside like a service. The tests build it against each released commit, and run it
-// on one Redis with the current code. Its files may therefore use only the public API of that commit.
+// on one Redis with the current code. Its files may therefore use only the API of that commit.
 //
 //	releases write  -redis ADDR                stores one entry of each kind, and prints all of them as JSON
 //	releases member -redis ADDR -source ADDR   reads keys continuously, and runs commands from its input
@@ -9,7 +9,7 @@
 //	releases tokens -redis ADDR                runs commands from its input on an authoritative cache
 //
 // testdata has the output of "write" for each released commit. The set named unreleased includes the formats
-// added since.
+// added since. A release's directory there belongs to .ci/released-tests.
 package main
 
 import (

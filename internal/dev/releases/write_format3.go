@@ -92,6 +92,14 @@ func (f sourceFunc) Stream(_ context.Context, sink *feed.Sink) error {
 
 // withSink runs a feed with one key rule and one tag rule until use returns.
 func withSink(ctx context.Context, rdb *redis.Client, use func(*feed.Sink) error) error {
+	return withRules(ctx, rdb, "shop", use, func(f *feed.Feed, users *cache.Cache[string, string]) {
+		feed.Keys(f, "users", users, func(r feed.Row) (string, error) { return r.Text("id") })
+		feed.Tags(f, "users", users.Client(), func(feed.Row) ([]string, error) { return nil, nil })
+	})
+}
+
+// withRules runs a feed until use returns.
+func withRules(ctx context.Context, rdb *redis.Client, name string, use func(*feed.Sink) error, addRules func(*feed.Feed, *cache.Cache[string, string])) error {
 	client, err := open(rdb)
 	if err != nil {
 		return err
@@ -107,12 +115,11 @@ func withSink(ctx context.Context, rdb *redis.Client, use func(*feed.Sink) error
 	f, err := feed.New(sourceFunc(func(sink *feed.Sink) {
 		defer stop()
 		useErr = use(sink)
-	}), feed.Config{Name: "shop"})
+	}), feed.Config{Name: name})
 	if err != nil {
 		return err
 	}
-	feed.Keys(f, "users", users, func(r feed.Row) (string, error) { return r.Text("id") })
-	feed.Tags(f, "users", client, func(feed.Row) ([]string, error) { return nil, nil })
+	addRules(f, users)
 	err = f.Run(ctx)
 	return errors.Join(err, useErr)
 }
