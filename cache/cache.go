@@ -184,7 +184,7 @@ func (c *Cache[K, V]) SetMany(ctx context.Context, values map[K]V) error {
 // If ctx is canceled, the remaining keys count as unconfirmed and their deletion continues. After a
 // commit, pass context.WithoutCancel(ctx), and do not fail the request because of an error from
 // Invalidate, unless the cache is authoritative. A call waits for at most one WriteBudget per 500 keys,
-// and not at all while the circuit breaker is open.
+// and not at all once another invalidation has failed while the circuit breaker is open.
 func (c *Cache[K, V]) Invalidate(ctx context.Context, keys ...K) error {
 	return c.impl.Invalidate(ctx, keys...)
 }

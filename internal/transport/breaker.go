@@ -20,14 +20,15 @@ const (
 
 // breaker is the circuit breaker of one node. It opens after maxFailures consecutive round trips
 // have failed. While it is open, calls are rejected without waiting, and a goroutine probes the
-// node until it replies.
+// node until it replies. Essential calls are rejected only once one of them has failed while it is open.
 type breaker struct {
 	server *server
 	runner *Runner
 
 	// These are written under mu. They are atomic so that calls to a healthy node need no lock.
-	open     atomic.Bool
-	failures atomic.Int32
+	open            atomic.Bool
+	failures        atomic.Int32
+	essentialFailed atomic.Bool // since it opened
 
 	mu       sync.Mutex
 	closedAt time.Time     // earlier round trips do not count
@@ -39,8 +40,11 @@ type breaker struct {
 var errInconclusive = errors.New("inconclusive")
 
 // rejects reports whether a call with the given budget must fail without being sent.
-func (b *breaker) rejects(budget time.Duration) bool {
-	if !b.open.Load() {
+func (b *breaker) rejects(budget time.Duration, flags callFlags) bool {
+	if !b.open.Load() || flags&ignoreBreaker != 0 {
+		return false
+	}
+	if flags&essential != 0 && !b.essentialFailed.Load() {
 		return false
 	}
 	b.mu.Lock()
@@ -66,6 +70,20 @@ func (b *breaker) record(began time.Time, key string, outcome error) {
 		key := strings.Clone(key)
 		b.server.background.Go(func() { b.probe(began.Add(probeInterval), key) })
 	}
+}
+
+// recordCall notes the failure of an essential call. err is the error of the whole call.
+func (b *breaker) recordCall(flags callFlags, err error, cmds []*Command) {
+	if flags&essential == 0 || !b.open.Load() {
+		return
+	}
+	callerLeft := Classify(err) == Caller
+	if callerLeft || outcome(err, cmds) == nil {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.essentialFailed.Store(b.open.Load())
 }
 
 // probe closes the breaker once the node replies or no longer owns key. Intervals are measured from
@@ -104,6 +122,7 @@ func (b *breaker) close() {
 	b.closedAt = time.Now()
 	b.budget = 0
 	b.failures.Store(0)
+	b.essentialFailed.Store(false)
 	b.open.Store(false)
 	b.mu.Unlock()
 	b.server.notifyRecovered()

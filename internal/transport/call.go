@@ -17,6 +17,7 @@ type callFlags uint8
 
 const (
 	ignoreBreaker callFlags = 1 << iota
+	essential               // see Client.DoEssential
 	repeatable              // the call may be sent twice
 )
 

@@ -9,6 +9,7 @@ import (
 // their fields or methods leads to a go-redis client; see "Compile time" in docs/design.md.
 type Calls interface {
 	Do(ctx context.Context, cmds ...*Command) error
+	DoEssential(ctx context.Context, cmds ...*Command) error
 	DoIgnoringBreaker(ctx context.Context, cmds ...*Command) error
 	DoDurably(ctx context.Context, d Durability, cmds ...*Command) error
 	DoAside(ctx context.Context, timeout time.Duration, cmd *Command) error

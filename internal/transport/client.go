@@ -66,6 +66,12 @@ func (c *Client) Watch(onTrip func(took time.Duration, commands int, err error))
 // use and must not be accessed. Commands for a node whose circuit breaker is open fail with ErrBreakerOpen.
 func (c *Client) Do(ctx context.Context, cmds ...*Command) error { return c.do(ctx, cmds, 0) }
 
+// DoEssential is like Do for writes that a caller cannot replace, as a loader replaces a read. A node that is too slow for
+// reads may still accept those, so an open circuit breaker rejects them only after one of them has failed too.
+func (c *Client) DoEssential(ctx context.Context, cmds ...*Command) error {
+	return c.do(ctx, cmds, essential)
+}
+
 // DoIgnoringBreaker is like Do, but also sends to nodes whose circuit breaker is open.
 func (c *Client) DoIgnoringBreaker(ctx context.Context, cmds ...*Command) error {
 	return c.do(ctx, cmds, ignoreBreaker)

@@ -189,13 +189,14 @@ func (c *Client) follow(caller context.Context, began time.Time, cmds []*Command
 
 // route sends commands through the go-redis cluster client, bypassing the queues.
 func (c *Client) route(ctx context.Context, cmds []*Command, flags callFlags) error {
-	if flags&ignoreBreaker == 0 && c.root.breaker.rejects(c.budget) {
+	if c.root.breaker.rejects(c.budget, flags) {
 		return ErrBreakerOpen
 	}
 	key := cmds[0].Key()
 	began := time.Now()
 	err := c.root.runner.Do(ctx, cmds...)
 	c.root.breaker.record(began, key, outcome(err, cmds))
+	c.root.breaker.recordCall(flags, err, cmds)
 	if Classify(err) != Caller {
 		c.server.onTrip(time.Since(began), len(cmds), err)
 	}

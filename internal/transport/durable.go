@@ -42,7 +42,7 @@ func (d Durability) shortfall(wait *Command) error {
 	return nil
 }
 
-// DoDurably is like Do, but also waits for up to half of the budget until the writes are durable, and sets
+// DoDurably is like DoEssential, but also waits for up to half of the budget until the writes are durable, and sets
 // the Shortfall of each command for which that is not confirmed. It needs a topology that is Clustered or SingleAddress.
 func (c *Client) DoDurably(ctx context.Context, d Durability, cmds ...*Command) error {
 	if err := ctx.Err(); err != nil || len(cmds) == 0 {
@@ -65,7 +65,7 @@ func (c *Client) DoDurably(ctx context.Context, d Durability, cmds ...*Command) 
 			}
 			routed = c.redirected(part)
 		}
-		c.follow(ctx, began, routed, 0)
+		c.follow(ctx, began, routed, essential)
 		for _, cmd := range routed {
 			cmd.Shortfall = errRedirected
 		}
@@ -76,7 +76,7 @@ func (c *Client) DoDurably(ctx context.Context, d Durability, cmds ...*Command) 
 // doDurably sends commands and the wait for them on one connection, because WAIT covers only the writes of its own. It
 // bypasses the queue, whose other calls would wait too.
 func (q *queue) doDurably(ctx context.Context, d Durability, cmds []*Command) error {
-	if q.breaker.rejects(q.budget) {
+	if q.breaker.rejects(q.budget, essential) {
 		setErr(cmds, ErrBreakerOpen)
 		return ErrBreakerOpen
 	}
@@ -86,6 +86,7 @@ func (q *queue) doDurably(ctx context.Context, d Durability, cmds []*Command) er
 	began := time.Now()
 	err := q.runner.Do(ctx, pipeline...)
 	q.breaker.record(began, cmds[0].Key(), outcome(err, pipeline))
+	q.breaker.recordCall(essential, err, pipeline)
 	if err != nil {
 		setErr(cmds, err)
 		return err

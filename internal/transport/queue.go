@@ -51,12 +51,13 @@ func newQueue(c *Client, b *breaker) *queue {
 func (q *queue) now() time.Duration { return time.Since(q.epoch) }
 
 func (q *queue) do(ctx context.Context, cmds []*Command, flags callFlags) error {
-	if flags&ignoreBreaker == 0 && q.breaker.rejects(q.budget) {
+	if q.breaker.rejects(q.budget, flags) {
 		return ErrBreakerOpen
 	}
 	c := q.newCall()
 	c.cmds = cmds
 	err := q.run(ctx, c, flags)
+	q.breaker.recordCall(flags, err, cmds)
 	if err == nil {
 		q.recycle(c)
 	}
@@ -64,7 +65,7 @@ func (q *queue) do(ctx context.Context, cmds []*Command, flags callFlags) error 
 }
 
 func (q *queue) get(ctx context.Context, key string) (string, error) {
-	if q.breaker.rejects(q.budget) {
+	if q.breaker.rejects(q.budget, 0) {
 		return "", ErrBreakerOpen
 	}
 	c := q.newCall()
@@ -80,7 +81,7 @@ func (q *queue) get(ctx context.Context, key string) (string, error) {
 }
 
 func (q *queue) getMany(ctx context.Context, keys []string, valueSize int64, reads []Read) error {
-	if q.breaker.rejects(q.budget) {
+	if q.breaker.rejects(q.budget, 0) {
 		return ErrBreakerOpen
 	}
 	c := q.newCall()

@@ -39,6 +39,7 @@ type Target interface {
 // this package; see "Compile time" in docs/design.md.
 type Redis interface {
 	Do(context.Context, ...*transport.Command) error
+	DoEssential(context.Context, ...*transport.Command) error
 	DoIgnoringBreaker(context.Context, ...*transport.Command) error
 	Recovered() <-chan struct{}
 	Clustered() bool

@@ -15,8 +15,8 @@ import (
 
 // Submit invalidates keys and returns one result per key, or a single result for everything. It
 // takes ownership of the slice. If ctx is done first, delivery continues in the background, and the
-// keys without a reply count as unconfirmed until then. Keys whose circuit breaker is open are unconfirmed at once, and are
-// sent when it closes.
+// keys without a reply count as unconfirmed until then. Once an invalidation has failed while its node's circuit breaker
+// is open, further ones are unconfirmed at once, and are sent when it closes.
 func (q *Queue) Submit(ctx context.Context, keys []string) []error {
 	return q.SubmitBefore(ctx, keys, nil)
 }
@@ -248,7 +248,7 @@ func (s *submission) send(ctx context.Context) {
 		if s.cutoffs != nil {
 			cutoffs = s.cutoffs[from:to]
 		}
-		perKey, outcome := q.target.Send(ctx, q.rt.Redis.Do, s.keysIn(from, to), cutoffs)
+		perKey, outcome := q.target.Send(ctx, q.rt.Redis.DoEssential, s.keysIn(from, to), cutoffs)
 		if !store.Applied(outcome.Err) { // each further batch would only wait for another timeout
 			to = len(s.results)
 			stop = outcome.Err
