@@ -11,7 +11,8 @@ import (
 // Loader reads rows from the source. Omit a key from the map if it has no row: its callers get
 // ErrNotFound, and the absence is cached. Use the keys exactly as given. If the map contains other
 // keys, such as a time.Time in another location, no absence is cached. A nil pointer or interface is
-// returned to callers without an error, but like an absence it is cached only for Policy.NegativeTTL.
+// returned to callers without an error, but like an absence it is cached only for Policy.NegativeTTL. Unlike an
+// absence, it is served stale if the next load fails.
 //
 // To fail only some keys, return an unwrapped *KeyErrors along with the other values. Any other
 // error fails all keys and is not cached.

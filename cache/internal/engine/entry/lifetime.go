@@ -92,18 +92,19 @@ func (c *Converter) ttlFromHook(row *base.Row) (ttl time.Duration, ok bool) {
 	return max(base.MinTTL, min(ttl, c.Policy.TTL)), true
 }
 
-// LimitNilLifetime gives a loaded nil pointer the lifetime of a missing row, which is what many loaders mean by it. A
-// deadline or Hooks.TTLFor takes precedence. It reports false if the value must not be stored.
+// LimitNilLifetime keeps a loaded nil pointer fresh for as long as a missing row, which is what many loaders mean by it.
+// It is served stale like any other value. A deadline or Hooks.TTLFor takes precedence. It reports false if the value
+// must not be stored.
 func (c *Converter) LimitNilLifetime(fill *store.Fill) bool {
 	chosen := fill.Expires != 0 || c.Values.TTLFor != nil
 	if chosen || !isNil(c.Values.Of(fill.Entry)) {
 		return true
 	}
 	if c.Policy.NegativeTTL == base.Off {
-		return false
+		fill.TTL = 0 // it is stored only to be served stale
+		return fill.Stale > 0
 	}
 	fill.TTL = min(fill.TTL, c.Policy.Jittered(c.Policy.NegativeTTL))
-	fill.Stale = 0
 	return true
 }
 

@@ -88,8 +88,9 @@ func TestLimitNilLifetime_TreatsNilAsAMissingRow(t *testing.T) {
 			return lifetime{fill.TTL, fill.Stale}
 		}
 		Equal(t, "a pointer", of(new(1)), lifetime{TTL, StaleTTL})
-		Equal(t, "nil", of(nil), lifetime{NegativeTTL, 0})
-		Equal(t, "nil without NegativeTTL", of(nil, func(s *Setup) { s.Policy.NegativeTTL = base.Off }), lifetime{})
+		Equal(t, "nil", of(nil), lifetime{NegativeTTL, StaleTTL})
+		Equal(t, "nil without NegativeTTL", of(nil, func(s *Setup) { s.Policy.NegativeTTL = base.Off }), lifetime{0, StaleTTL})
+		Equal(t, "nil with neither", of(nil, func(s *Setup) { s.Policy.NegativeTTL, s.Policy.StaleTTL = base.Off, base.Off }), lifetime{})
 		Equal(t, "nil with TTLFor", of(nil, ttlFor(TTL)), lifetime{TTL, StaleTTL})
 		Equal(t, "nil with ExpiresAt", of(nil, expiresIn(TTL)), lifetime{TTL, 0})
 

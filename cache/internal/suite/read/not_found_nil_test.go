@@ -20,12 +20,14 @@ func TestNilPointer_IsCachedLikeAMissingRow(t *testing.T) {
 		hooks    cache.Hooks[int, *Article]
 		lifetime time.Duration
 	}{
-		"default":          {lifetime: 30 * time.Second},
-		"NegativeTTL":      {policy: cache.Policy{NegativeTTL: 5 * time.Second}, lifetime: 5 * time.Second},
-		"NegativeTTL off":  {policy: cache.Policy{NegativeTTL: cache.Off}},
-		"live object":      {policy: cache.Policy{LocalOnly: true}, lifetime: 30 * time.Second},
-		"tracked":          {policy: cache.Policy{TrackDependencies: true}, lifetime: 30 * time.Second},
-		"TTLFor overrides": {hooks: cache.Hooks[int, *Article]{TTLFor: oneMinute}, lifetime: time.Minute},
+		"default":                    {lifetime: 30 * time.Second},
+		"NegativeTTL":                {policy: cache.Policy{NegativeTTL: 5 * time.Second}, lifetime: 5 * time.Second},
+		"NegativeTTL off":            {policy: cache.Policy{NegativeTTL: cache.Off}},
+		"only StaleTTL":              {policy: cache.Policy{NegativeTTL: cache.Off, StaleTTL: time.Hour}},
+		"only StaleTTL, live object": {policy: cache.Policy{NegativeTTL: cache.Off, StaleTTL: time.Hour, LocalOnly: true}},
+		"live object":                {policy: cache.Policy{LocalOnly: true}, lifetime: 30 * time.Second},
+		"tracked":                    {policy: cache.Policy{TrackDependencies: true}, lifetime: 30 * time.Second},
+		"TTLFor overrides":           {hooks: cache.Hooks[int, *Article]{TTLFor: oneMinute}, lifetime: time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
 			InFakeTimeInBothModes(t, func(t *testing.T, client *cache.Client) {
@@ -56,14 +58,46 @@ func TestNilPointer_IsCachedLikeAMissingRow(t *testing.T) {
 	}
 }
 
-func TestNilPointer_IsNotServedStale(t *testing.T) {
-	InFakeTimeInBothModes(t, func(t *testing.T, client *cache.Client) {
-		c := MustNew[int, *Article](t, client, "article", nil, cache.Policy{TTL: time.Hour, StaleTTL: time.Hour})
-		Must(c.Fetch(t.Context(), 1, func(context.Context) (*Article, error) { return nil, nil }))
-		time.Sleep(time.Minute)
-		_, err := c.Fetch(t.Context(), 1, func(context.Context) (*Article, error) { return nil, ErrDatabase })
-		MustBe(t, err, ErrDatabase)
-	})
+// Many loaders return nil as an ordinary result, such as for a user without a profile, which an outage must not turn into
+// an error.
+func TestNilPointer_IsServedStale(t *testing.T) {
+	for name, policy := range map[string]cache.Policy{
+		"default":         {},
+		"NegativeTTL off": {NegativeTTL: cache.Off},
+		"live object":     {LocalOnly: true},
+		"tracked":         {TrackDependencies: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			InFakeTimeInBothModes(t, func(t *testing.T, client *cache.Client) {
+				var down atomic.Bool
+				load := func(context.Context, int) (*Article, error) {
+					if down.Load() {
+						return nil, ErrDatabase
+					}
+					return nil, nil
+				}
+				policy.TTL, policy.StaleTTL = time.Minute, time.Hour
+				c := MustNew(t, client, "article", cache.Single(load), policy)
+				Must(c.GetMany(t.Context(), []int{1, 2, 3}))
+
+				down.Store(true)
+				time.Sleep(2 * time.Minute)
+				if r, err := c.GetResult(t.Context(), 1); r.Value != nil || !r.Stale || err != nil {
+					t.Errorf("GetResult = %+v, %v; want a stale nil", r, err)
+				}
+				if found, err := c.GetMany(t.Context(), []int{1, 2}); len(found) != 2 || err != nil {
+					t.Errorf("GetMany = %v, %v; want two nils", found, err)
+				}
+
+				MustDo(t, c.Invalidate(t.Context(), 2))
+				_, err := c.Get(t.Context(), 2)
+				MustBe(t, err, ErrDatabase)
+				time.Sleep(time.Hour)
+				_, err = c.Get(t.Context(), 3)
+				MustBe(t, err, ErrDatabase)
+			})
+		})
+	}
 }
 
 func TestNilPointer_DereferenceInAHookIsNamed(t *testing.T) {
