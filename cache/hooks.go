@@ -107,7 +107,7 @@ type Hooks[K comparable, V any] struct {
 	// unless it is transient.
 	//
 	// Default: all fields are compared. A type with its own encoding, such as time.Time, compares its unexported
-	// fields with its Equal or Cmp method.
+	// fields with its Equal or Cmp method. Two times also need the same offset from UTC.
 	Equal func(cached, loaded V) bool
 
 	// Normalize maps every spelling of a key to one, such as strings.ToLower. Set it if the source finds a row

@@ -3,7 +3,8 @@ package codec
 import "reflect"
 
 // Diff returns the paths, such as ".Rows[].Name", at which two decoded values of one type differ. The paths contain no
-// data, not even map keys. Nil and empty collections are equal. It panics if an Equal or Cmp method does.
+// data, not even map keys. Nil and empty collections are equal, and times need the same instant and offset.
+// It panics if an Equal or Cmp method does.
 func Diff(a, b reflect.Value) []string {
 	d := differ{visited: map[visit]bool{}}
 	d.diff(a, b, nil)
@@ -111,6 +112,10 @@ func (d *differ) lookUp(m, key reflect.Value) reflect.Value {
 // the comparison of its unexported fields, because it may be one of identity or order.
 func (d *differ) diffStruct(a, b reflect.Value, path []string) {
 	s := describe(a.Type())
+	if s.isTime && changesOffset(a, b) {
+		d.found.report(path)
+		return
+	}
 	reports := d.found.reports
 	asked := s.equal != nil && a.CanInterface()
 	fields := d

@@ -1,6 +1,7 @@
 package codec_test
 
 import (
+	"database/sql"
 	"math"
 	bignum "math/big"
 	"net/netip"
@@ -49,13 +50,17 @@ func TestDiff_ReturnsPaths(t *testing.T) {
 		n.Links[n] = 1
 		return *n
 	}
-	now := time.Now()
+	now := time.Now().In(time.FixedZone("not UTC", 0))
+	tokyo := now.In(time.FixedZone("", 9*60*60))
 	for _, c := range []struct {
 		a, b node
 		want []string
 	}{
 		{node{Price: math.NaN(), At: now, Raw: []byte{}, Children: []*node{}, Scratch: 1}, node{Price: math.NaN(), At: now.UTC()}, nil},
 		{node{}, node{Price: 1, At: now, Addr: netip.IPv6Loopback(), Big: new(bignum.Int), Raw: []byte{0}}, []string{".Price", ".At", ".Addr", ".Big", ".Raw"}},
+		{node{At: now}, node{At: tokyo}, []string{".At"}},
+		{node{Extra: map[string]any{"a": &sql.NullTime{Time: now}}}, node{Extra: map[string]any{"a": &sql.NullTime{Time: tokyo}}}, []string{".Extra[].Time"}},
+		{node{Days: map[time.Time]int{now: 1}}, node{Days: map[time.Time]int{tokyo: 1}}, []string{".Days"}},
 		{node{Big: bignum.NewInt(1)}, node{Big: bignum.NewInt(2)}, []string{".Big"}},
 		{node{Extra: map[string]any{"a": 1}}, node{Extra: map[string]any{"b": 1}}, []string{".Extra"}},
 		{node{Extra: map[string]any{"a": 1}}, node{Extra: map[string]any{"a": "1"}}, []string{".Extra[]"}},

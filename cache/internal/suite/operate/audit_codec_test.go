@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -59,5 +60,30 @@ func TestAudit_ComparesWithTheLoadersOriginal(t *testing.T) {
 				})
 			})
 		}
+	}
+}
+
+// The callers of a cache see the offset of a time, so its change is a mismatch although the instant is the same.
+func TestAudit_NoticesAChangedOffset(t *testing.T) {
+	for _, mode := range []cache.Mode{cache.ModeOn, cache.ModeShadow} {
+		t.Run(string(mode), func(t *testing.T) {
+			InFakeTimeInBothModes(t, func(t *testing.T, client *cache.Client) {
+				var offset atomic.Int64
+				load := func(context.Context, int) (meeting, error) {
+					return meeting{At: time.Unix(1e9, 0).In(time.FixedZone("", int(offset.Load())))}, nil
+				}
+				meetings := MustNew(t, client, "meeting", cache.Single(load), cache.Policy{TTL: time.Hour, AuditRate: 1, Mode: mode})
+				Must(meetings.Get(t.Context(), 1))
+				AwaitIdle(t, client)
+				offset.Store(9 * 60 * 60)
+				Must(meetings.Get(t.Context(), 1))
+				time.Sleep(time.Minute) // AuditDelay
+
+				WantAudits(t, meetings, AuditCounts{Mismatches: 1})
+				if m := meetings.Mismatches(); len(m) != 1 || m[0].Kind != cache.MismatchChanged || !slices.Equal(m[0].Fields, []string{".At"}) {
+					t.Errorf("mismatches: %+v", m)
+				}
+			})
+		})
 	}
 }
