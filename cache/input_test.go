@@ -2,15 +2,21 @@ package cache_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
+	"fmt"
+	"log/slog"
 	"math"
+	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/cache/configfile"
 	. "github.com/go-nearside/nearside/cache/internal/suite"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
@@ -226,5 +232,59 @@ func TestClose_LaterCallsReturnErrClosed(t *testing.T) {
 	}
 	if s := users.Stats(); s.Loads != 1 {
 		t.Errorf("%d loads, want the one from before Close", s.Loads)
+	}
+}
+
+// An error that lists its input ends up in logs and responses, however large that input is.
+func TestInput_ErrorsAboutLargeInputsAreShort(t *testing.T) {
+	const n = 100_000
+	ctx := t.Context()
+	client := Open(t, redistest.Shared(t).Client(t), Patient(cache.Config{Namespace: redistest.Shared(t).Prefix(t)}))
+	c := MustNew[string, string](t, client, "text", nil, cache.Policy{TTL: time.Hour})
+	longKeys := Bulk(strings.Repeat("k", 70_000), 100)
+	_, readErr := c.GetMany(ctx, longKeys)
+	var policies configfile.Options[[]cache.Policy]
+
+	for name, err := range map[string]error{
+		"InvalidateTags": client.InvalidateTags(ctx, make([]string, n)...),
+		"Invalidate":     c.Invalidate(ctx, longKeys...),
+		"GetMany":        readErr,
+		"configfile":     json.Unmarshal([]byte("["+strings.Repeat(`{"TTL": "never"},`, n/10)+"{}]"), &policies),
+	} {
+		if err == nil || len(err.Error()) > 5_000 {
+			t.Errorf("%s returned %d bytes: %.200v", name, len(fmt.Sprint(err)), err)
+		}
+	}
+}
+
+// Only a custom dialer needs to understand the address.
+func TestInput_OpenAcceptsTheAddressOfATunnel(t *testing.T) {
+	redistest.Slow(t)
+	server := redistest.Shared(t)
+	for _, address := range []string{"ssh://deploy@bastion/redis:6379", "ssh://deploy:hunter2@bastion/redis:6379"} {
+		var up atomic.Bool
+		rdb := server.Client(t, func(o *redis.Options) {
+			o.Addr, o.DialerRetries = address, 1
+			o.Dialer = func(ctx context.Context, network, address string) (net.Conn, error) {
+				if !up.Load() {
+					return nil, fmt.Errorf("no tunnel to %s", address)
+				}
+				return new(net.Dialer).DialContext(ctx, network, server.Addr())
+			}
+		})
+		log := new(redistest.Log)
+		client := Open(t, rdb, Patient(cache.Config{Namespace: server.Prefix(t), Logger: slog.New(slog.NewTextHandler(log, nil))}))
+		c := MustNew[string, string](t, client, "text", nil, cache.Policy{TTL: time.Hour})
+
+		Eventually(t, "the outage is logged", func() bool {
+			_, _ = c.Get(t.Context(), "k")
+			return log.Count("no tunnel to ssh://deploy") > 0
+		})
+		shown := fmt.Sprint(c.Invalidate(t.Context(), "other"), client.Check(t.Context()), client.Bus().Health().Problem, log)
+		if strings.Contains(shown, "hunter2") {
+			t.Errorf("the password is in %s", shown)
+		}
+		up.Store(true)
+		Eventually(t, "a Set through the tunnel", func() bool { return c.Set(t.Context(), "k", V1) == nil })
 	}
 }

@@ -2,11 +2,11 @@ package ratelimit
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
 
+	"github.com/go-nearside/nearside/internal/errlist"
 	"github.com/go-nearside/nearside/internal/option"
 )
 
@@ -78,7 +78,7 @@ func (l *Limiter) allowAll(ctx context.Context, requests []Request) (Result, err
 		return Result{}, opError("allow all", ctx.Err())
 	}
 	if err != nil {
-		all.Err = errors.Join(all.Err, fmt.Errorf("ratelimit: failed to refund a denied call: %w", err))
+		all.Err = errlist.Join(all.Err, fmt.Errorf("ratelimit: failed to refund a denied call: %w", err))
 		return all, nil
 	}
 	for i, c := range calls {
@@ -114,7 +114,7 @@ func combine(calls []*call) Result {
 		counted = counted && len(r.Limits) > 0
 		all.Limits = append(all.Limits, r.Limits...)
 		if r.Err != nil {
-			all.Err = errors.Join(all.Err, r.Err)
+			all.Err = errlist.Join(all.Err, r.Err)
 		}
 		if r.charged != nil {
 			c.next = all.charged

@@ -3,9 +3,9 @@ package ratelimit
 import (
 	"cmp"
 	"context"
-	"errors"
 	"time"
 
+	"github.com/go-nearside/nearside/internal/errlist"
 	"github.com/go-nearside/nearside/internal/option"
 	"github.com/go-nearside/nearside/internal/transport"
 )
@@ -72,7 +72,7 @@ func (l *Limiter) settle(ctx context.Context, r Result, actual int64) (now map[*
 	for c := r.charged; c != nil; c = c.next {
 		if c.settled.Swap(true) {
 			if refundErr := c.refundErr.Load(); refundErr != nil {
-				err = errors.Join(err, *refundErr)
+				err = errlist.Join(err, *refundErr)
 			}
 			continue
 		}
@@ -101,7 +101,7 @@ func (l *Limiter) settle(ctx context.Context, r Result, actual int64) (now map[*
 		} else if failed != nil {
 			c.settled.Store(false) // a retry may succeed
 		}
-		err = errors.Join(err, failed)
+		err = errlist.Join(err, failed)
 		l.refusals.forget(c.key) // a denied call may be allowed now
 	}
 	return now, err

@@ -3,13 +3,13 @@ package configfile
 import (
 	"cmp"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"reflect"
 	"slices"
 	"strconv"
 	"strings"
 
+	"github.com/go-nearside/nearside/internal/errlist"
 	"github.com/go-nearside/nearside/internal/option"
 )
 
@@ -34,7 +34,7 @@ func decode(path string, tree any, v reflect.Value) (err error) {
 	case v.Kind() == reflect.Slice && node.Kind() == reflect.Slice:
 		v.Set(reflect.MakeSlice(v.Type(), node.Len(), node.Len()))
 		for i := range node.Len() {
-			err = errors.Join(err, decode(fmt.Sprintf("%s[%d]", path, i), node.Index(i).Interface(), v.Index(i)))
+			err = errlist.Join(err, decode(fmt.Sprintf("%s[%d]", path, i), node.Index(i).Interface(), v.Index(i)))
 		}
 	case !isData(v.Type()):
 		return refuse(path, tree, "can only be set in code")
@@ -76,7 +76,7 @@ func decodeMap(path string, object, v reflect.Value) (err error) {
 		if old := merged.MapIndex(key); old.IsValid() {
 			value.Set(old)
 		}
-		err = errors.Join(err, decode(join(path, key.String()), node.Interface(), value))
+		err = errlist.Join(err, decode(join(path, key.String()), node.Interface(), value))
 		merged.SetMapIndex(key, value)
 	}
 	v.Set(merged)
@@ -108,7 +108,7 @@ func decodeStruct(path string, object, v reflect.Value) (err error) {
 			return option.Refuse(join(path, name), "unknown or repeated", listFields(v.Type()))
 		}
 		seen[i] = true
-		err = errors.Join(err, decode(join(path, name), node.Interface(), v.Field(i)))
+		err = errlist.Join(err, decode(join(path, name), node.Interface(), v.Field(i)))
 	}
 	return err
 }

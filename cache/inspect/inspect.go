@@ -32,6 +32,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/internal/keys"
+	"github.com/go-nearside/nearside/internal/errlist"
 )
 
 // Options enables sensitive features. The zero value is read-only and hides cached values.
@@ -223,7 +224,7 @@ func (h *handler) drop(r *http.Request) (any, error) {
 				errs = append(errs, c.InvalidateAll(ctx))
 			}
 		}
-		return dropped{Dropped: "all keys of " + cmp.Or(strings.Join(names, ", "), "no cache")}, errors.Join(errs...)
+		return dropped{Dropped: "all keys of " + cmp.Or(strings.Join(names, ", "), "no cache")}, errlist.Join(errs...)
 	default:
 		return nil, &httpError{http.StatusBadRequest, fmt.Sprintf("drop is %.100q: must be key, cache, tag or everything", what)}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/internal/errlist"
 	"github.com/go-nearside/nearside/internal/option"
 	"github.com/go-nearside/nearside/invalidation/feed"
 )
@@ -137,7 +138,7 @@ func (s *Set) launch(f *feed.Feed) (t *trust, err error) {
 	case s.started:
 		return nil, errors.New("already started")
 	case len(s.errs) > 0:
-		return nil, errors.Join(s.errs...)
+		return nil, errlist.Join(s.errs...)
 	case f != nil && f.Stats().Current: // otherwise Run fails before anything is cached
 		return nil, errors.New("the feed is already running; let Start run it")
 	case s.off:
@@ -196,7 +197,7 @@ func (s *Set) Close() error {
 
 func closeAll(closers []func() error) (err error) {
 	for _, closer := range slices.Backward(closers) {
-		err = errors.Join(err, closer())
+		err = errlist.Join(err, closer())
 	}
 	return err
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/go-nearside/nearside/cache/internal/deepcopy"
+	"github.com/go-nearside/nearside/internal/errlist"
 	"github.com/go-nearside/nearside/internal/option"
 )
 
@@ -120,7 +121,7 @@ func isBytes(t reflect.Type) bool {
 func (s signature) bindAll(declared []Dependency) (bound []Dependency, err error) {
 	for _, d := range declared {
 		d, problem := s.bind(d)
-		err = errors.Join(err, problem)
+		err = errlist.Join(err, problem)
 		bound = append(bound, d)
 	}
 	switch {

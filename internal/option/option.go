@@ -5,14 +5,9 @@ package option
 import (
 	"cmp"
 	"fmt"
-	"reflect"
-	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
-
-	"github.com/redis/go-redis/v9"
 )
 
 // Off disables an option whose documentation allows it.
@@ -78,39 +73,6 @@ func Count[N int | int64](field string, n *N, def, limit N) error {
 		*n = def
 	case *n < 0, *n > limit:
 		return &Error{field, *n, fmt.Sprintf("must be 1 to %d, or 0 for the default", limit)}
-	}
-	return nil
-}
-
-// Client returns an error for a nil or unsupported Redis client, and for one whose address contains a password.
-func Client(rdb redis.UniversalClient) error {
-	const remedy = "must be a *redis.Client or *redis.ClusterClient"
-	if v := reflect.ValueOf(rdb); !v.IsValid() || v.Kind() == reflect.Pointer && v.IsNil() {
-		return &Error{"the Redis client", "nil", remedy}
-	}
-	if _, ring := rdb.(*redis.Ring); ring {
-		return &Error{"the Redis client", "a *redis.Ring", "a Ring remaps keys when a shard fails, which would lose deletes and writes: " + remedy}
-	}
-	if slices.ContainsFunc(addressesOf(rdb), hasPassword.MatchString) { // every dial error would quote it
-		return &Error{"the address of the Redis client", "a URL with a password", "must be host:port; convert a URL with redis.ParseURL or redis.ParseClusterURL"}
-	}
-	return nil
-}
-
-// hasPassword matches "user:password@host" in a URL or alone, and the parameters of a URL or connection string that can hold a password.
-var hasPassword = regexp.MustCompile(`(?is):.*(@|%40)|[?&,;]\s*(password|pwd|auth)=`)
-
-// addressesOf returns the addresses of a client, except for the path of a socket.
-func addressesOf(rdb redis.UniversalClient) []string {
-	switch c := rdb.(type) {
-	case interface{ Options() *redis.Options }:
-		o := c.Options()
-		if o.Network == "unix" && !strings.Contains(o.Addr, "://") {
-			return nil
-		}
-		return []string{o.Addr}
-	case interface{ Options() *redis.ClusterOptions }:
-		return c.Options().Addrs
 	}
 	return nil
 }

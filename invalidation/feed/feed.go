@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/internal/errlist"
 	"github.com/go-nearside/nearside/internal/option"
 	"github.com/go-nearside/nearside/internal/outage"
 	"github.com/go-nearside/nearside/internal/telemetry"
@@ -120,7 +121,7 @@ func (f *Feed) begin() error {
 	if f.running {
 		return errors.New("already running")
 	}
-	if err := errors.Join(f.errs...); err != nil {
+	if err := errlist.Join(f.errs...); err != nil {
 		return err
 	}
 	if len(f.rules) == 0 {

@@ -2,10 +2,10 @@ package feed
 
 import (
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"slices"
 
+	"github.com/go-nearside/nearside/internal/errlist"
 	"github.com/go-nearside/nearside/internal/guard"
 	"github.com/go-nearside/nearside/internal/option"
 )
@@ -126,7 +126,7 @@ func (s *Sink) CheckColumns(table string, columns []Column, ignoreCase bool) (wi
 		for _, name := range slices.Concat(o.Keys, o.Columns, o.Ignore) {
 			switch i := sent.index(names, name); {
 			case i < 0:
-				problems = append(problems, fmt.Sprintf("%s has no column %q, only %q", table, name, names))
+				problems = append(problems, fmt.Sprintf("%s has no column %q, only %s", table, name, errlist.Names(names)))
 			case columns[i].Omitted && !slices.Contains(o.Ignore, name):
 				problems = append(problems, fmt.Sprintf("the column %s of %s is generated, and is not logged: name the columns that it is computed from", name, table))
 			case !columns[i].Key && slices.Contains(o.Keys, name):
@@ -146,5 +146,5 @@ func (s *Sink) CheckColumns(table string, columns []Column, ignoreCase bool) (wi
 		errs = append(errs, fmt.Errorf("%w: %s", ErrSetup, problem))
 	}
 	slices.Sort(withoutOld)
-	return slices.Compact(withoutOld), errors.Join(errs...)
+	return slices.Compact(withoutOld), errlist.Join(errs...)
 }

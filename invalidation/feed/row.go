@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/go-nearside/nearside/internal/errlist"
 )
 
 // Row is an inserted, updated or deleted row. It is valid only during the callback that receives it.
@@ -172,7 +174,7 @@ func (r Row) Text(column string) (string, error) {
 		return text, nil
 	}
 	if r.index(r.columns, column) < 0 {
-		return "", fmt.Errorf("there is no column %q among %q", column, r.columns)
+		return "", fmt.Errorf("there is no column %q among %s", column, errlist.Names(r.columns))
 	}
 	return "", fmt.Errorf("the column %q is NULL or unavailable", column)
 }

@@ -1,7 +1,6 @@
 package kafkafeed
 
 import (
-	"errors"
 	"fmt"
 	"log/slog"
 	"slices"
@@ -11,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/internal/errlist"
 	"github.com/go-nearside/nearside/invalidation/feed"
 	"github.com/go-nearside/nearside/metrics"
 )
@@ -80,7 +80,7 @@ func New(config Config) (*Feed, error) {
 			errs = append(errs, &cache.ConfigError{Field: "Config.PrimaryKeys", Value: fmt.Sprintf("%q: %q", table, columns), Remedy: `must map an unqualified table to its columns, such as "users": {"id"}`})
 		}
 	}
-	if slices.ContainsFunc(config.Brokers, func(broker string) bool { return strings.Contains(broker, "@") }) { // the errors of kgo would quote it
+	if slices.ContainsFunc(config.Brokers, hasCredentials) {
 		errs = append(errs, &cache.ConfigError{Field: "a broker in Config.Brokers", Value: "a URL with credentials", Remedy: "must be host:port; pass kgo.SASL in Config.Options"})
 		config.Brokers = nil
 	}
@@ -89,7 +89,7 @@ func New(config Config) (*Feed, error) {
 		errs = append(errs, fmt.Errorf("Config.Options: %w", err))
 	}
 	if len(errs) > 0 {
-		return nil, fmt.Errorf("kafkafeed: %w", errors.Join(errs...))
+		return nil, fmt.Errorf("kafkafeed: %w", errlist.Join(errs...))
 	}
 	for _, timeout := range []kgo.Opt{
 		kgo.HeartbeatInterval(time.Second), kgo.SessionTimeout(sessionTimeout), kgo.RebalanceTimeout(requestTimeout),
@@ -113,4 +113,11 @@ func Keys[K comparable, V any](f *Feed, table string, c *cache.Cache[K, V], key 
 // Tags is [feed.Tags].
 func Tags(f *Feed, table string, client *cache.Client, tags func(Row) ([]string, error)) {
 	feed.Tags(f, table, client, tags)
+}
+
+// hasCredentials reports whether a broker is a URL with credentials or user:password@host, which kgo cannot parse and would
+// quote in its errors. It does pass a host such as user@bastion to a custom dialer.
+func hasCredentials(broker string) bool {
+	_, afterColon, _ := strings.Cut(broker, ":")
+	return strings.Contains(afterColon, "@")
 }

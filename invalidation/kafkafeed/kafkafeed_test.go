@@ -250,6 +250,9 @@ func TestNew_RejectsInvalidInput(t *testing.T) {
 	if !errors.As(err, &wrong) || strings.Contains(err.Error(), "secret") {
 		t.Errorf("a broker with a password: err = %v", err)
 	}
+	if _, err := kafkafeed.New(kafkafeed.Config{Brokers: []string{"deploy@bastion:9092"}, Topics: []string{"products"}, Group: "shop"}); err != nil {
+		t.Errorf("a broker for a custom dialer: err = %v", err)
+	}
 	w := newWorld(t)
 	f, err := kafkafeed.New(kafkafeed.Config{Brokers: w.kafka.ListenAddrs(), Topics: []string{"nothing"}, Group: "shop"})
 	if err != nil {

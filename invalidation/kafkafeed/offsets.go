@@ -10,6 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/go-nearside/nearside/internal/errlist"
 )
 
 // offsets holds the next offset to read, by topic and partition.
@@ -36,7 +38,7 @@ func commit(ctx context.Context, client *kgo.Client, all offsets) (failed error)
 		}
 		for _, topic := range response.Topics {
 			for _, partition := range topic.Partitions {
-				failed = errors.Join(failed, kerr.ErrorForCode(partition.ErrorCode))
+				failed = errlist.Join(failed, kerr.ErrorForCode(partition.ErrorCode))
 			}
 		}
 	})

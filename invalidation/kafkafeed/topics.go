@@ -67,7 +67,7 @@ func (t *topics) check(ctx context.Context) error {
 	}
 	t.assignment.setPartitions(partitions)
 	if len(t.existing) == 0 {
-		return fmt.Errorf("%w: there is no topic %s: check the names, or create the topics; Debezium creates one only for a table with rows",
+		return fmt.Errorf("%w: there is no topic %.1000s: check the names, or create the topics; Debezium creates one only for a table with rows",
 			feed.ErrSetup, strings.Join(t.missing, " or "))
 	}
 	return nil

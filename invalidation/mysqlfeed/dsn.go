@@ -27,8 +27,9 @@ func parseDSN(dsn string) (*mysql.Config, error) {
 	if err != nil {
 		return nil, refuseDSN(describeParseError(err), err)
 	}
-	// The errors of a connection would quote these parts.
-	if strings.ContainsAny(parsed.Net, ":/") || serverInName.MatchString(parsed.DBName) {
+	// The errors of a connection would quote these parts. After a user, the network is one that the application has registered.
+	userInNetwork := parsed.User == "" && strings.ContainsAny(parsed.Net, ":/")
+	if userInNetwork || serverInName.MatchString(parsed.DBName) {
 		return nil, refuseDSN("invalid", nil)
 	}
 	for name := range parsed.Params {

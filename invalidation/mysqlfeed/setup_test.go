@@ -31,6 +31,15 @@ func TestNew_RejectsInvalidInput(t *testing.T) {
 	}
 }
 
+// mysql.RegisterDialContext accepts any name for a network.
+func TestNew_AcceptsTheNetworkOfATunnel(t *testing.T) {
+	for _, dsn := range []string{"app:secret@ssh://bastion(db:3306)/shop", "app:secret@tunnel:1(db:3306)/shop"} {
+		if _, err := mysqlfeed.New(mysqlfeed.Config{DSN: dsn, Name: "shop"}); err != nil {
+			t.Errorf("%q: %v", dsn, err)
+		}
+	}
+}
+
 // refuses checks that a feed of the table fails with a setup error, and returns its text.
 func (p *process) refuses(t *testing.T, dsn, table, want string) string {
 	t.Helper()

@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/go-nearside/nearside/internal/errlist"
 	"github.com/go-nearside/nearside/internal/retry"
 	"github.com/go-nearside/nearside/invalidation/feed"
 )
@@ -120,7 +121,7 @@ func (s *session) setup(ctx context.Context) error {
 	for _, rule := range slices.Sorted(maps.Keys(c.problems)) {
 		errs = append(errs, c.problems[rule])
 	}
-	return errors.Join(append(errs, c.checkColumns(s.to)...)...)
+	return errlist.Join(append(errs, c.checkColumns(s.to)...)...)
 }
 
 // read waits for the lock, and then reads the log. It closes started once it is reading or standing by.

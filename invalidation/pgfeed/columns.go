@@ -1,12 +1,12 @@
 package pgfeed
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/internal/errlist"
 	"github.com/go-nearside/nearside/invalidation/feed"
 )
 
@@ -17,7 +17,7 @@ const maxStatements = 10
 func (ts tables) checkColumns(to *feed.Sink) (found []cache.Finding, err error) {
 	for _, t := range ts {
 		withoutOld, problems := to.CheckColumns(t.asked, t.columns(), false)
-		err = errors.Join(err, problems)
+		err = errlist.Join(err, problems)
 		if len(withoutOld) > 0 {
 			found = append(found, cache.Finding{
 				Severity: cache.SeverityWarning,

@@ -12,11 +12,12 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/internal/option"
 )
 
 // parseConnString parses a connection string. Its errors do not show it, because in a malformed one any part may belong
-// to the password, and pgx masks only the usual places.
-func parseConnString(text string) (*pgx.ConnConfig, error) {
+// to the password, and pgx masks only the usual places. With hooked, Config.BeforeConnect may set a custom dialer.
+func parseConnString(text string, hooked bool) (*pgx.ConnConfig, error) {
 	if text == "" {
 		return nil, &cache.ConfigError{Field: "Config.ConnString", Value: `""`, Remedy: "must be the URL of the primary"}
 	}
@@ -24,7 +25,7 @@ func parseConnString(text string) (*pgx.ConnConfig, error) {
 	if err != nil {
 		return nil, connStringError{refuseConnString(describeParseError(err)), err}
 	}
-	if hasStrayPassword(text, parsed) {
+	if hasStrayPassword(text, parsed, hooked) {
 		return nil, refuseConnString("a part of the password seems to be in another setting")
 	}
 	return parsed, nil
@@ -61,16 +62,19 @@ var (
 	malformedName = regexp.MustCompile(`[\s:/?@]`)
 	// unescapedURL matches a URL whose password contains a slash, so that the server becomes part of the database's name.
 	unescapedURL = regexp.MustCompile(`^postgres(ql)?://[^/?]*/[^?]*@[^?]*[/:]`)
+	// twoAtSigns matches a URL whose password contains an @, so that its end becomes part of the host.
+	twoAtSigns = regexp.MustCompile(`^postgres(ql)?://[^?]*@[^?]*@`)
 )
 
 // hasStrayPassword reports whether a mistake has moved the password into a setting that the errors of a connection quote.
 // In "user= password=secret", for example, the second pair is the user.
-func hasStrayPassword(text string, config *pgx.ConnConfig) bool {
+func hasStrayPassword(text string, config *pgx.ConnConfig, hooked bool) bool {
 	names := slices.Collect(maps.Keys(config.RuntimeParams))
 	values := slices.Collect(maps.Values(config.RuntimeParams))
 	values = append(values, config.User, config.Database, config.Host)
 	isSocket := strings.HasPrefix(config.Host, "/") || strings.HasPrefix(config.Host, "@")
-	inHost := !isSocket && strings.Contains(config.Host, "@")
+	isTunnel := hooked && !twoAtSigns.MatchString(text) && option.Passwords(config.Host) == nil // such as user@bastion
+	inHost := !isSocket && !isTunnel && strings.Contains(config.Host, "@")
 	inSetting := slices.ContainsFunc(names, malformedName.MatchString) || slices.ContainsFunc(values, strayPassword.MatchString)
 	return unescapedURL.MatchString(text) || inHost || inSetting
 }

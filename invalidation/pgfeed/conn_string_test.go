@@ -1,10 +1,12 @@
 package pgfeed_test
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"testing"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/go-nearside/nearside/cache"
@@ -51,6 +53,22 @@ func TestNew_AcceptsUnusualConnStrings(t *testing.T) {
 		"user=app@corp password='a b=/@' host=/run/postgresql@15 shop.tenant=acme",
 	} {
 		if _, err := pgfeed.New(pgfeed.Config{Slot: "shop", ConnString: text}); err != nil {
+			t.Errorf("%s: %v", text, err)
+		}
+	}
+}
+
+// A hook can set a dialer that understands such a host.
+func TestNew_AcceptsATunnelWithoutAPassword(t *testing.T) {
+	hook := pgfeed.ConnectFunc(func(context.Context, *pgx.ConnConfig) error { return nil })
+	for text, accepted := range map[string]bool{
+		"host=deploy@bastion":               true,
+		"host=ssh://deploy@bastion/db":      true,
+		"host=deploy:secret@bastion":        false,
+		"postgres://app:x@y/secret@db/shop": false,
+	} {
+		_, err := pgfeed.New(pgfeed.Config{Slot: "shop", ConnString: text, BeforeConnect: hook})
+		if (err == nil) != accepted || err != nil && strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s: %v", text, err)
 		}
 	}

@@ -65,7 +65,7 @@ func New(config Config) (*Feed, error) {
 	if !slotName.MatchString(config.Slot) {
 		errs = append(errs, &cache.ConfigError{Field: "Config.Slot", Value: fmt.Sprintf("%.100q", config.Slot), Remedy: "must be 1 to 40 characters from a-z, 0-9 and _; use the service name"})
 	}
-	parsed, err := parseConnString(config.ConnString)
+	parsed, err := parseConnString(config.ConnString, config.BeforeConnect != nil)
 	if err != nil {
 		errs = append(errs, err)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/go-nearside/nearside/internal/errlist"
 	"github.com/go-nearside/nearside/invalidation/feed"
 )
 
@@ -46,7 +47,7 @@ func (s *source) setup(ctx context.Context, db *database, to *feed.Sink) (follow
 			}
 		}
 		if len(errs) > 0 {
-			return errors.Join(errs...)
+			return errlist.Join(errs...)
 		}
 		found, err = s.readCatalog(ctx, conn, names)
 		follow, _ = found.tables.split()

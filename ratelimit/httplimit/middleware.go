@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/go-nearside/nearside/internal/errlist"
 	"github.com/go-nearside/nearside/internal/option"
 	"github.com/go-nearside/nearside/ratelimit"
 )
@@ -97,19 +98,19 @@ func New(limiter *ratelimit.Limiter, o Options) (func(http.Handler) http.Handler
 		err = option.Refuse("Options.TrustedHops", o.TrustedHops, "must not be negative, and must be 0 if TrustedProxies is set")
 	}
 	if len(o.Limits) > 0 {
-		err = errors.Join(err, ratelimit.CheckLimits(o.Limits...))
+		err = errlist.Join(err, ratelimit.CheckLimits(o.Limits...))
 	}
 	switch header := o.proxyHeader(); {
 	case header == "X-Forwarded-For", header == forwarded:
 	case !slices.Contains(singleAddressHeaders, header):
-		err = errors.Join(err, option.Refuse("Options.ProxyHeader", o.ProxyHeader, "must be one of X-Forwarded-For, Forwarded, "+strings.Join(singleAddressHeaders, ", ")))
+		err = errlist.Join(err, option.Refuse("Options.ProxyHeader", o.ProxyHeader, "must be one of X-Forwarded-For, Forwarded, "+strings.Join(singleAddressHeaders, ", ")))
 	case o.TrustedHops == 0 && len(o.TrustedProxies) == 0:
-		err = errors.Join(err, option.Refuse("Options.ProxyHeader", o.ProxyHeader, "requires TrustedProxies or TrustedHops"))
+		err = errlist.Join(err, option.Refuse("Options.ProxyHeader", o.ProxyHeader, "requires TrustedProxies or TrustedHops"))
 	}
-	err = errors.Join(err, option.Count("Options.IPv6Prefix", &o.IPv6Prefix, defaultIPv6Prefix, 128))
+	err = errlist.Join(err, option.Count("Options.IPv6Prefix", &o.IPv6Prefix, defaultIPv6Prefix, 128))
 	for _, p := range o.TrustedProxies {
 		if !p.IsValid() {
-			err = errors.Join(err, option.Refuse("a prefix of Options.TrustedProxies", p, "must be a network such as 10.0.0.0/8"))
+			err = errlist.Join(err, option.Refuse("a prefix of Options.TrustedProxies", p, "must be a network such as 10.0.0.0/8"))
 		}
 	}
 	if err != nil {

@@ -2,7 +2,6 @@ package mode
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/pending"
 	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/errlist"
 	"github.com/go-nearside/nearside/internal/nesting"
 )
 
@@ -101,7 +101,7 @@ func (t *Tx) Finish(ctx context.Context) (err error) {
 		}
 	}
 	for _, set := range targets {
-		err = errors.Join(err, set.err)
+		err = errlist.Join(err, set.err)
 	}
 	return err
 }

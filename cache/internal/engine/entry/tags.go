@@ -2,7 +2,6 @@ package entry
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/cespare/xxhash/v2"
@@ -12,6 +11,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/tracking"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/validity"
+	"github.com/go-nearside/nearside/internal/errlist"
 	"github.com/go-nearside/nearside/internal/option"
 )
 
@@ -33,7 +33,7 @@ func HashTags(tags []string) ([]uint64, error) {
 		}
 		hashes = append(hashes, xxhash.Sum64String(tag))
 	}
-	return hashes, errors.Join(errs...)
+	return hashes, errlist.Join(errs...)
 }
 
 // tagsFromHook calls Hooks.Tags. It reports false if the hook fails.
