@@ -12,7 +12,7 @@ import (
 )
 
 // When Redis has lost changes, each process replays the removals that it knows of. If none knows them all, the caches
-// that can do without their values are invalidated.
+// that can do without their values are invalidated. The others lose only their loaded entries.
 
 // repairGrace is how long a process leaves the repair to one that may know more, and has yet to reconnect.
 const repairGrace = 3 * time.Second
@@ -32,7 +32,10 @@ func (c *clientState) repair(loss rollback.Loss) {
 			replayed = append(replayed, cache)
 		case wentBack:
 			incomplete = append(incomplete, cache)
-		case overflowed: // without evidence of a loss, no value is given up
+		case overflowed && cache.canReload(): // without evidence of a loss, only values that can be reloaded are given up
+			cache.Log.Warn("nearside: there were too many changes just before a possible failover to replay them, so this cache is invalidated")
+			c.repairs.Go(func() { _ = cache.Invalidator.InvalidateAll(context.WithoutCancel(c.lifetime)) }) // it is retried
+		case overflowed:
 			cache.Log.Warn("nearside: there were too many changes just before a possible failover, so the oldest are not replayed")
 		}
 		if cache.Kind.Authoritative && loss.Evidence != rollback.Suspected {
@@ -45,7 +48,10 @@ func (c *clientState) repair(loss rollback.Loss) {
 		c.repairs.Go(func() { c.recordReplays(&loss, replayed) })
 	}
 	if incomplete != nil {
-		c.repairs.Go(func() { c.giveUpReplays(&loss, incomplete) })
+		c.repairs.Go(func() {
+			retry.Sleep(c.rt.Closing, repairGrace)
+			c.giveUpReplays(&loss, incomplete)
+		})
 	}
 }
 
@@ -79,7 +85,6 @@ func (c *core) replaying() bool {
 // giveUpReplays handles the caches of which this process does not know every removal, unless another one repairs them.
 // Close cuts the grace short and waits for the rest, because no other process may have noticed the loss.
 func (c *clientState) giveUpReplays(loss *rollback.Loss, caches []*core) {
-	retry.Sleep(c.rt.Closing, repairGrace)
 	ctx := context.WithoutCancel(c.lifetime)
 	for _, cache := range caches {
 		if !c.repairedElsewhere(ctx, loss, cache.Name) {
@@ -103,7 +108,14 @@ func (c *clientState) repairedElsewhere(ctx context.Context, loss *rollback.Loss
 	return false
 }
 
-// giveUpReplay invalidates the cache if it can do without its values.
+// canReload reports whether invalidating the whole cache is known to cost only loads. Having a loader does not show that,
+// because it may be a stub in a cache of values that exist nowhere else.
+func (c *core) canReload() bool {
+	hasSource := c.hasSource.Load() || !c.Kind.StoresWrites || c.LoaderWorks()
+	return hasSource && !c.Kind.Authoritative
+}
+
+// giveUpReplay invalidates the cache if it can do without its values, and otherwise discards the loaded ones.
 func (c *core) giveUpReplay(ctx context.Context, loss *rollback.Loss) {
 	const problem = "nearside: Redis has gone back to older data, and no process knows all the changes since then, so "
 	switch {
@@ -112,16 +124,34 @@ func (c *core) giveUpReplay(ctx context.Context, loss *rollback.Loss) {
 	case c.Kind.Authoritative:
 		c.Log.Error(problem + "removed values may be back; " + lossRemedy)
 		return
-	case c.Tiers.CanReload():
+	case c.canReload():
 		c.Log.Warn(problem + "this cache is invalidated; " + lossRemedy)
 	default:
-		c.Log.Warn(problem + "removed values may be back; " + lossRemedy)
+		c.Tiers.DiscardLoaded()
+		c.unrepaired.Store(loss)
+		c.Log.Warn(problem + "loaded entries are discarded; values that were set are kept, and removed values may be back; " + lossRemedy)
 		return
 	}
 
 	err := c.Invalidator.InvalidateAll(ctx) // it is retried, but only while this process lives
 	if store.Applied(err) {
 		loss.Record(ctx, rollback.Invalidated, c.Name)
+	}
+}
+
+// finishRepairs invalidates the caches that have turned out to be reloadable since giveUpReplay, while their old entries
+// can still exist. Only that reaches the processes that have started after the loss, and the values that were set.
+func (c *clientState) finishRepairs() {
+	for _, cache := range c.members() {
+		loss := cache.unrepaired.Load()
+		if loss == nil || !cache.canReload() {
+			continue
+		}
+		cache.unrepaired.CompareAndSwap(loss, nil)
+		retention := time.Duration(c.rt.Clock.Now() - cache.Tiers.Pending.Horizon())
+		if time.Since(loss.End) < retention {
+			c.repairs.Go(func() { c.giveUpReplays(loss, []*core{cache}) })
+		}
 	}
 }
 

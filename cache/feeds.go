@@ -12,7 +12,7 @@ import (
 // This file has what package feed needs beyond the public API.
 
 func init() {
-	cachehook.NoteSource = func(cache cachehook.Cache) { coreOf(cache).Tiers.NoteReload() }
+	cachehook.NoteSource = func(cache cachehook.Cache) { coreOf(cache).hasSource.Store(true) }
 	cachehook.Hide = func(cache cachehook.Cache) { coreOf(cache).hidden.Store(true) }
 	cachehook.WatchReloads = func(client cachehook.Client) { stateOf(client.(*Client)).rt.WatchesReloads.Store(true) }
 	cachehook.Suspend = func(client cachehook.Client, caches []cachehook.Cache, tagged bool) func() {

@@ -13,8 +13,9 @@ const (
 	ticksPerExpiry  = 20 // of the removals that are remembered for a replay
 )
 
-// monitor logs outages, repeats an unanswered inspectRetention and polls for invalidations that arrive without a
-// message, until the client closes. Without a bus, reads refresh the epochs and tags themselves.
+// monitor logs outages, finishes repairs, repeats an unanswered inspectRetention, removes the TTLs of epochs and polls for
+// invalidations that arrive without a message, until the client closes.
+// Without a bus, reads refresh the epochs and tags themselves.
 func (c *clientState) monitor() {
 	var health redisHealth
 	const twoTicks = monitorInterval / 2 // a problem must last for two consecutive ones
@@ -25,9 +26,11 @@ func (c *clientState) monitor() {
 	for range retry.Every(c.rt.Closing, monitorInterval) {
 		c.logOutages(&health)
 		c.endTrouble()
+		c.finishRepairs()
 		if c.retentionUnknown.Swap(false) {
 			c.rt.Work.Go(c.inspectRetention)
 		}
+		c.redis.PersistEpochs(context.Background())
 		ticks++
 		if ticks%ticksPerPoll == 0 && c.bus != nil {
 			c.poll(context.Background())

@@ -77,6 +77,7 @@ func newTrust(client *cache.Client, f *feed.Feed) (t *trust, err error) {
 		return nil, fmt.Errorf("a client can have only one set: %w", err)
 	}
 	cachehook.Hide(t.token)
+	cachehook.NoteSource(t.token)
 	if bus := client.Bus(); bus != nil {
 		t.unsubscribe = bus.Subscribe(tokenTag, invalidation.Handler{Inline: true, Gap: func(string) { t.doubt() }})
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/internal/deepcopy"
 	"github.com/go-nearside/nearside/internal/barrier"
+	"github.com/go-nearside/nearside/internal/cachehook"
 	"github.com/go-nearside/nearside/internal/option"
 )
 
@@ -117,7 +118,11 @@ func (f *function) openCache() (err error) {
 	hooks.Key = func(dst []byte, c call) ([]byte, error) { return c.append(append(dst, shape...)), nil }
 	policy := cache.Policy{TTL: f.ttl, LocalOnly: !f.shared, HashKeys: true, NegativeTTL: cache.Off, LoadTimeout: loadTimeout}
 	f.cache, err = cache.New(f.set.client, f.name, cache.Single(f.load), policy, hooks)
-	return err
+	if err != nil {
+		return err
+	}
+	cachehook.NoteSource(f.cache)
+	return nil
 }
 
 // invoke is the wrapped function.

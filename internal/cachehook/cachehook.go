@@ -10,8 +10,8 @@ import (
 // Cache is a *cache.Cache, whose package imports this one.
 type Cache interface{ Name() string }
 
-// NoteSource records that the values of a cache come from a database, even if it has no loader in this process. The cache
-// is then invalidated when Redis has lost more changes than can be replayed.
+// NoteSource records that the values of a cache come from a database, even if no loader has returned one in this process.
+// The cache is then invalidated when Redis has lost more changes than can be replayed.
 var NoteSource func(Cache)
 
 // Hide omits a cache that the library uses itself from Client.Caches and the metrics.

@@ -38,6 +38,8 @@ type Engine struct {
 	Swapper     *writing.Swapper
 	Auditor     *auditing.Auditor
 	Inspector   *Inspector
+
+	runner *loading.Runner
 }
 
 // New returns the engine of a cache. loader is nil unless config.HasLoader is set. newOp is for reading.NewReader.
@@ -61,10 +63,14 @@ func New(rt *Runtime, config base.Config, loader loading.Loader, newOp func() *r
 		Swapper:     writing.NewSwapper(t, entries, reader.Finder),
 		Auditor:     auditing.NewAuditor(t, entries, runner, reader.Finder, invalidator, rt.AuditSlots),
 		Inspector:   &Inspector{Cache: c, tiers: t, entries: entries, verifier: verifier, reader: reader},
+		runner:      runner,
 	}
 	e.Modes.Set(base.RolloutOn)
 	return e
 }
+
+// LoaderWorks reports whether the cache's own loader has returned data in this process, and so is not a stub.
+func (e *Engine) LoaderWorks() bool { return e.runner.LoaderWorks() }
 
 // Subscribe applies the cache's bus messages until stop is called.
 func (e *Engine) Subscribe(bus tiers.Bus) (stop func()) {

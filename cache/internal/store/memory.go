@@ -267,6 +267,9 @@ func (m *memoryStore) AwaitDurability(_ context.Context, physical []string) []er
 }
 
 // ClaimRepair and AnnounceRepair do nothing, because there are no other processes.
+// DiscardLoaded has nothing to do, because this store never goes back to older data.
+func (m *memoryStore) DiscardLoaded() {}
+
 func (m *memoryStore) ClaimRepair(context.Context, Sender, time.Duration) bool { return true }
 
 func (m *memoryStore) AnnounceRepair(context.Context, Sender, []Repair, time.Duration) {}

@@ -93,7 +93,7 @@ func (s *redisStore) repairEpoch(ctx context.Context, epoch, seen uint64) uint64
 			epoch = max(epoch, restored)
 		}
 	}
-	s.renewEpoch(epoch)
+	s.noteEpoch(epoch)
 	s.keepEpochCopies(epoch)
 	return epoch
 }
@@ -151,7 +151,7 @@ func (s *redisStore) runEpochScript(ctx context.Context, send Sender, mode strin
 	}
 	seen := s.Epochs.Seen()
 	route := s.redis.route(ctx, &m, s.EpochKey)
-	command := epochScript.Command(ctx, s.EpochKey, mode, strconv.FormatUint(seen, 10), route, m.Payload, passive, s.epochTTL())
+	command := epochScript.Command(ctx, s.EpochKey, mode, strconv.FormatUint(seen, 10), route, m.Payload, passive)
 	sent, err := s.redis.send(ctx, send, []*transport.Command{command}, []message{m})
 	if err != nil {
 		return 0, err
@@ -166,6 +166,9 @@ func (s *redisStore) runEpochScript(ctx context.Context, send Sender, mode strin
 		s.compactInUse.Store(true)
 	}
 	epoch = uint64(reply[0].(int64))
+	if created || mode == epochAll { // the script has written it without a TTL
+		s.notedEpoch.Store(epoch)
+	}
 	if epoch == 0 {
 		s.redis.CountError(transport.ScriptError("OOM no room for the epoch"), command.Label())
 	}

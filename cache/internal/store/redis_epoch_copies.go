@@ -65,7 +65,7 @@ func (s *redisStore) advanceWithCopies(ctx context.Context, send Sender, mode st
 func (s *redisStore) copyEpoch(ctx context.Context, send Sender, epoch uint64) bool {
 	commands := make([]*transport.Command, epochCopies)
 	for i, key := range EpochCopyKeys(s.Layout) {
-		commands[i] = epochCopyScript.Command(ctx, key, strconv.FormatUint(epoch, 10), s.epochTTL())
+		commands[i] = epochCopyScript.Command(ctx, key, strconv.FormatUint(epoch, 10))
 	}
 	sent := s.redis.Clock.Now()
 	if err := send(ctx, commands...); err != nil {

@@ -86,6 +86,11 @@ func (s *redisStore) interpret(r *Request, key, raw string) {
 	r.Unreadable = s.isUnreadable(is, f, r.Epoch)
 	switch is {
 	case isEntry:
+		if s.isDiscarded(f, now) {
+			count.InvalidFrames.Add(1)
+			r.reject = Digest(raw)
+			return
+		}
 		r.State = StateFound
 		r.ServerTime = now
 		r.raw = raw
@@ -116,6 +121,17 @@ func (s *redisStore) interpret(r *Request, key, raw string) {
 				"cache", s.Name, "ours", s.ShapeName, "theirs", f.shape.String())
 		}
 	}
+}
+
+func (s *redisStore) DiscardLoaded() { s.discardedAt.Store(s.redis.Clock.Now()) }
+
+// isDiscarded reports whether DiscardLoaded covers an entry. While the server's time is unknown, no entry is served anyway.
+func (s *redisStore) isDiscarded(f *Frame, now servertime.Reading) bool {
+	at := s.discardedAt.Load()
+	if at == 0 || !now.Known {
+		return false
+	}
+	return now.Local(f.LoadedAt) < at && !OnlyLoaded.spares(f)
 }
 
 // isUnreadable reports whether a frame with a verdict may hold a valid value that this cache cannot read.

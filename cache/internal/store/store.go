@@ -77,6 +77,9 @@ type Store interface {
 	ClaimRepair(ctx context.Context, send Sender, ttl time.Duration) bool
 	// AnnounceRepair publishes replayed deletes under RepairName, and renews the claim.
 	AnnounceRepair(ctx context.Context, send Sender, repairs []Repair, ttl time.Duration)
+	// DiscardLoaded makes the entries that were loaded until now misses in this process, whose loads then replace them.
+	// It spares the values that OnlyLoaded does.
+	DiscardLoaded()
 	// MarkedUntil returns when Settings.ReplicaLag ends after the last write or invalidation of each key, on the
 	// client's clock, or 0 if it has ended. An unknown time counts as just now.
 	MarkedUntil(ctx context.Context, physical []string) []int64
@@ -135,7 +138,6 @@ type Settings struct {
 	Durability    Durability
 	Waits         bool          // readers wait for the leases of other processes
 	ReplicaLag    time.Duration // 0 or less if there are no markers
-	LongestLife   time.Duration // of an entry
 	LeaseTTL      time.Duration
 	RefreshAfter  float64 // the fraction of its TTL after which a value is refreshed
 	CompressAbove int64

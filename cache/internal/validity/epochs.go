@@ -200,14 +200,13 @@ func (e *Epochs) Fetch(ctx context.Context, tags store.CatchUp) (generation uint
 // from before the poll.
 func (e *Epochs) Reconcile(ctx context.Context, stored, seen uint64) {
 	unchanged := stored >= seen && e.effective(stored) <= seen
-	renewalDue := e.known.Load() != 0 && e.clock.Now()-e.readAt.Load() > int64(store.EpochRenewal)
 	switch {
-	case e.Seen() != seen, unchanged && !renewalDue:
+	case e.Seen() != seen, unchanged:
 		return
 	case stored == 0:
 		e.Invalidate()
 	}
-	e.Fetch(ctx, nil) // renews the epoch, or repairs it before a process that never saw it does
+	e.Fetch(ctx, nil) // repairs the epoch before a process that never saw it does
 }
 
 // Advance starts or restores an epoch in the store. It then invalidates local entries, because reads during the

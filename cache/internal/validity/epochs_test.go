@@ -242,19 +242,6 @@ func TestEpoch_PollReadsOnlyAfterAChange(t *testing.T) {
 	}
 }
 
-func TestReconcile_ReadsAnUnchangedEpochDailyToRenewIt(t *testing.T) {
-	withEpochs(t, store.BusLive, trust, func(e epochTest) {
-		e.fetch()
-		for _, wantReads := range []int{1, 2, 2, 3} {
-			time.Sleep(store.EpochRenewal/2 + time.Second)
-			e.wantEffect("none", func() { e.Reconcile(e.t.Context(), 10, 10) })
-			if e.store.reads != wantReads {
-				e.t.Errorf("%d reads, want %d", e.store.reads, wantReads)
-			}
-		}
-	})
-}
-
 func TestScope_ReadsTheEpochIfItIsUnknownOrMustBeTheLatest(t *testing.T) {
 	withEpochs(t, store.BusLive, trust, func(e epochTest) {
 		e.MarkUnverified()

@@ -134,6 +134,31 @@ var consistencyMutants = []mutant{
 		test:  "TestRollback_NewProcessLeavesTheRepairToAnOlderOne$",
 	},
 	{
+		name:  "repair: a stub counts as a loader",
+		edits: []edit{{"cache/failover.go", "c.LoaderWorks()", "!c.Kind.OnlyCopies"}},
+		test:  "TestRollback_BeyondTheReplayKeepsValuesThatWereSetAndDiscardsFetchedOnes$",
+	},
+	{
+		name:  "repair: fetched entries are kept",
+		edits: []edit{{"cache/failover.go", "c.Tiers.DiscardLoaded()", ""}},
+		test:  "TestRollback_BeyondTheReplayKeepsValuesThatWereSetAndDiscardsFetchedOnes$",
+	},
+	{
+		name:  "repair: the first row of a loader completes nothing",
+		edits: []edit{{"cache/monitor.go", "c.finishRepairs()", ""}},
+		test:  "TestRollback_BeyondTheReplayInvalidatesOnceTheLoaderReturnsARow$",
+	},
+	{
+		name:  "breaker: slow reads stop invalidations",
+		edits: []edit{{"cache/internal/pending/submit.go", "q.rt.Redis.DoEssential", "q.rt.Redis.Do"}},
+		test:  "TestBreaker_SlowReadsDoNotStopInvalidations$",
+	},
+	{
+		name:  "epoch: the TTL of an earlier release stays",
+		edits: []edit{{"cache/internal/store/redis_epoch.go", "s.noteEpoch(epoch)", ""}},
+		test:  "TestEpoch_LosesTheTTLOfAnEarlierRelease$",
+	},
+	{
 		name:  "repair: a denying cache is emptied",
 		edits: []edit{{"cache/failover.go", "case c.Kind.Grants:", "case c.Kind.Grants, c.Kind.Denies:"}},
 		test:  "TestRollback_BeyondTheReplayEachCacheFailsInItsOwnWay$",

@@ -11,16 +11,17 @@ import (
 )
 
 // Repaired: when Redis goes back in time, a cache is invalidated only if no process can replay the difference. Fresh
-// checks that one of the two happens.
+// checks that one of the two happens. A cache that is not known to reload loses only its loaded entries.
 
 // repairGrace is how long a process waits before it invalidates a cache that it cannot replay.
 const repairGrace = 3 * time.Second
 
 // giveUp records that a process has invalidated a cache in place of a replay.
 type giveUp struct {
-	process *process
-	cache   cacheName
-	at      time.Duration
+	process    *process
+	cache      cacheName
+	at         time.Duration
+	onlyLoaded bool // the values that were set are kept
 }
 
 // giveUpLog is a log handler that records those.
@@ -44,9 +45,11 @@ func (l giveUpLog) WithAttrs(attrs []slog.Attr) slog.Handler {
 
 func (l giveUpLog) Handle(ctx context.Context, r slog.Record) error {
 	w := l.p.w
-	if strings.Contains(r.Message, "this cache is invalidated") || strings.Contains(r.Message, "this cache is emptied") {
+	all := strings.Contains(r.Message, "this cache is invalidated") || strings.Contains(r.Message, "this cache is emptied")
+	onlyLoaded := strings.Contains(r.Message, "loaded entries are discarded") && l.cache != values // which has none
+	if all || onlyLoaded {
 		w.locked(func() {
-			w.giveUps = append(w.giveUps, giveUp{l.p, l.cache, w.now()})
+			w.giveUps = append(w.giveUps, giveUp{l.p, l.cache, w.now(), onlyLoaded})
 			w.events = append(w.events, event{w.now(), l.p.name, "cannot replay " + string(l.cache) + ", and invalidates it"})
 		})
 	}
@@ -65,6 +68,8 @@ func (k *checker) checkGiveUps() (calls []*call) {
 		switch {
 		case g.cache == values && k.config.Access != cache.GrantsAccess:
 			k.failCall("Repaired: emptied", c, "was made by the library, although the values do not grant access")
+		case g.cache == fetched && !g.onlyLoaded:
+			k.failCall("Repaired: emptied", c, "was made by the library, although a cache without a loader may hold only copies")
 		case !slices.ContainsFunc(k.faults, func(f *step) bool { return k.mayNeedGiveUp(f, g) }):
 			k.failCall("Repaired: needless invalidation", c, "was made by the library, although every loss could be replayed")
 		}
@@ -97,7 +102,7 @@ func (k *checker) mayNeedGiveUp(f *step, g giveUp) bool {
 // knew of its invalidation is left.
 func (s *suspect) repairedByGiveUp() time.Duration {
 	name, earliest := s.origin.cache, everything
-	mayBeInvalidated := name.hasLoader() || name == values && s.config.Access == cache.GrantsAccess
+	mayBeInvalidated := name.hasLoader() || name == fetched || name == values && s.config.Access == cache.GrantsAccess
 	if !mayBeInvalidated || !s.config.hasBus() || s.invalidation.call.action == replace || !s.invalidation.call.confirmed() {
 		return everything
 	}

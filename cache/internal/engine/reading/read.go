@@ -24,9 +24,6 @@ func (r *Reader) Read(ctx context.Context, p *Plan, ops []*Op) {
 		r.unshared.bypass(ctx, p, ops)
 		return
 	}
-	if p.Loader != nil {
-		r.tiers.NoteReload()
-	}
 	if !r.Locate(ops) {
 		return
 	}

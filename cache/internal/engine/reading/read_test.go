@@ -273,16 +273,6 @@ func TestRead_FallbackErrorAppliesOnlyToAnOutage(t *testing.T) {
 	})
 }
 
-func TestRead_NotesThatAFetchCanReload(t *testing.T) {
-	Run(t, func(t *testing.T, w *World) {
-		f := fixtureOf(t, w, w.Cache(WithoutLoader))
-		f.getWith(t.Context(), &Plan{}, "k")
-		Equal(t, "after GetCached", f.CanReload(), false)
-		f.getWith(t.Context(), &Plan{Loader: w.Cache().Loader}, "k")
-		Equal(t, "after Fetch", f.CanReload(), true)
-	})
-}
-
 func TestRead_ReplayedDeleteSparesAValueFromSet(t *testing.T) {
 	Run(t, func(t *testing.T, w *World) {
 		f := newFixture(t, w)

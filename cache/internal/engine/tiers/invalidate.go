@@ -151,7 +151,7 @@ func (v *Invalidator) receiveKeys(encoded []string, removed store.Removal, wake 
 		switch {
 		case removed == store.Removal{} && t.Kind.Denies: // usually a write
 			t.Pending.Keep(t.Keys.Prefix + key)
-		case removed.At == store.OnlyLoaded.Server && !t.CanReload(): // the message of an older release covers only loaded entries
+		case removed.At == store.OnlyLoaded.Server && t.Kind.Authoritative: // the message of an older release covers only loaded entries
 		default:
 			t.Pending.Heard(t.Keys.Prefix+key, removed)
 		}

@@ -130,16 +130,6 @@ func TestSubscribe_LearnsTheEpochOfAnInvalidateAll(t *testing.T) {
 	})
 }
 
-func TestCanReload_NeedsALoaderOrASource(t *testing.T) {
-	Run(t, func(t *testing.T, w *World) {
-		Equal(t, "with a loader", w.Cache().CanReload(), true)
-		c := w.Cache(WithoutLoader)
-		Equal(t, "without one", c.CanReload(), false)
-		c.NoteReload()
-		Equal(t, "after a Fetch", c.CanReload(), true)
-	})
-}
-
 func TestReplayPending_ExcludesRetries(t *testing.T) {
 	Run(t, func(t *testing.T, w *World) {
 		c := w.Cache()

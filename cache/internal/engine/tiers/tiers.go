@@ -3,7 +3,6 @@
 package tiers
 
 import (
-	"sync/atomic"
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
@@ -21,8 +20,7 @@ type Tiers struct {
 	Validity *validity.Scope
 	Pending  *pending.Queue
 
-	hints   *MissHints
-	reloads atomic.Bool // see NoteReload
+	hints *MissHints
 }
 
 // New creates the tiers of a cache. The caches of a client share their hints.
@@ -39,16 +37,11 @@ func New(c *base.Cache, hints *MissHints) *Tiers {
 	return t
 }
 
-// NoteReload records that the values of a cache without a loader come from a source, because a read has brought a loader
-// or a feed invalidates them.
-func (t *Tiers) NoteReload() {
-	if !t.CanReload() {
-		t.reloads.Store(true)
-	}
+// DiscardLoaded makes this process load again every entry that was loaded until now. It keeps the values that were set.
+func (t *Tiers) DiscardLoaded() {
+	t.Store.DiscardLoaded()
+	t.Validity.Epochs.MarkUnverified()
 }
-
-// CanReload reports whether invalidating the whole cache costs only loads.
-func (t *Tiers) CanReload() bool { return !t.Kind.OnlyCopies || t.reloads.Load() }
 
 func newValidity(c *base.Cache) *validity.Scope {
 	var tags *validity.Tags
@@ -89,7 +82,6 @@ func newStore(c *base.Cache, scope *validity.Scope, tier *local.Tier) store.Stor
 		Denies:        c.Kind.Denies,
 		Durability:    store.Durability{Replicas: p.WaitReplicas, Fsync: p.WaitAOF},
 		Waits:         c.Kind.AwaitsLeases,
-		LongestLife:   longestLife(c),
 		LeaseTTL:      p.LeaseTTL,
 		RefreshAfter:  p.RefreshAfter,
 		ReplicaLag:    p.ReplicaLag,

@@ -2,7 +2,6 @@
 -- KEYS[1]  the epoch key
 -- ARGV     1 'read', 'all' (invalidate everything) or 'restore' (undo a failover's loss of the highest epoch)  2 the highest epoch that the caller knows of
 --          3 channel of the bus, or ''  4 the message  5 '1' if a missing epoch must not invalidate anything; see redis_floor.go
---          6 the TTL of a new epoch in ms, or '' if the epoch must not expire
 -- Returns  see report; the outcome is the epoch, or 0 if Redis is too full to hold one: then none is stored. In place of the id is 1 if
 --          there was no epoch.
 local t = now()
@@ -29,8 +28,7 @@ elseif epoch % 256 == 0 then
 end
 
 local text = string.format('%.0f', epoch)
-local expiry = ARGV[6] == '' and {} or absent and {'PX', ARGV[6]} or {'KEEPTTL'}
-local set = epoch ~= current and redis.pcall('SET', KEYS[1], text, unpack(expiry))
+local set = epoch ~= current and redis.pcall('SET', KEYS[1], text)
 if type(set) == 'table' and set.err then
   if not string.find(set.err, 'OOM', 1, true) then return set end
   redis.call('UNLINK', KEYS[1])
@@ -40,7 +38,6 @@ if type(set) == 'table' and set.err then
     epoch = 0
   end
 end
-if set and ARGV[6] ~= '' and not absent then redis.pcall('PEXPIRE', KEYS[1], ARGV[6], 'GT') end
 local reply = report(epoch, t, ARGV[3], ARGV[4], epoch)
 reply[4] = absent and 1 or 0
 return reply

@@ -12,13 +12,9 @@ import (
 
 	"github.com/go-nearside/nearside/cache"
 	. "github.com/go-nearside/nearside/cache/internal/suite"
-	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-const (
-	pollInterval = 2 * time.Second
-	week         = 7 * 24 * time.Hour
-)
+const pollInterval = 2 * time.Second
 
 // tenants is a client with more caches than it polls while they are idle.
 type tenants struct {
@@ -157,82 +153,4 @@ func TestTenants_IdleAuthoritativeCachesKeepTheirValues(t *testing.T) {
 			t.Errorf("a poll after InvalidateAll reads %d epochs, want all 300", got)
 		}
 	})
-}
-
-func TestEpoch_ExpiresAWeekAfterTheEntries(t *testing.T) {
-	w := NewWorld(t)
-	admin, key := w.Server.Admin(), EpochKey(w.Namespace, "users")
-	mustLast := func(when string, ttl time.Duration) {
-		t.Helper()
-		if got := admin.PTTL(t.Context(), key).Val(); got < week+ttl-time.Minute || got > week+ttl+time.Hour {
-			t.Errorf("%s, the epoch expires in %v, want a week and %v", when, got, ttl)
-		}
-	}
-	use := func(ttl time.Duration) *Instance {
-		i := w.Instance(t, func(s *Setup) { s.Policy.TTL = ttl })
-		MustDo(t, i.Set(t.Context(), "k", V1))
-		return i
-	}
-
-	age := func() { // as if the epoch had been created six days ago
-		created := time.Now().Add(-6 * 24 * time.Hour).UnixMicro()
-		MustDo(t, admin.Set(t.Context(), key, created, redis.KeepTTL).Err())
-	}
-
-	first := use(10 * time.Hour)
-	mustLast("at first", 10*time.Hour)
-	MustDo(t, admin.PExpire(t.Context(), key, time.Hour).Err())
-	MustDo(t, first.InvalidateAll(t.Context()))
-	mustLast("after InvalidateAll", 10*time.Hour)
-
-	MustDo(t, use(30*24*time.Hour).Client.Close())
-	mustLast("after a process with a much longer TTL", 30*24*time.Hour)
-
-	MustDo(t, admin.PExpire(t.Context(), key, week+10*time.Hour).Err())
-	age()
-	MustDo(t, use(time.Hour).Client.Close()) // waits for the renewal
-	mustLast("after a process with a shorter TTL", 10*time.Hour)
-	MustDo(t, use(20*time.Hour).Client.Close())
-	mustLast("after one with a longer TTL", 20*time.Hour)
-
-	MustDo(t, admin.Persist(t.Context(), key).Err()) // as an older release stores it
-	last := use(time.Hour)
-	MustDo(t, last.InvalidateAll(t.Context()))
-	MustDo(t, last.Client.Close())
-	if got := admin.PTTL(t.Context(), key).Val(); got != -1 {
-		t.Errorf("the epoch of an older release expires in %v", got)
-	}
-}
-
-func TestEpoch_OfAnAuthoritativeCacheNeverExpires(t *testing.T) {
-	w := NewWorld(t)
-	i := w.Instance(t, Authoritative)
-	MustDo(t, i.Set(t.Context(), "k", V1))
-	MustDo(t, i.Client.Close())
-	if got := w.Server.Admin().PTTL(t.Context(), EpochKey(w.Namespace, "users")).Val(); got != -1 {
-		t.Errorf("the epoch expires in %v", got)
-	}
-}
-
-func TestEpoch_ClosedCacheLeavesNoPermanentKeyOnACluster(t *testing.T) {
-	redistest.Slow(t)
-	cluster := redistest.SharedCluster(t)
-	namespace := fmt.Sprint("closed", time.Now().UnixNano())
-	c := MustNew[string, string](t, Open(t, cluster.Client(t), Patient(cache.Config{Namespace: namespace})), "tenant", nil, longLived)
-	MustDo(t, c.InvalidateAll(t.Context()))
-	MustDo(t, c.Set(t.Context(), "k", V1))
-	MustDo(t, c.Close())
-
-	found := 0
-	for _, node := range cluster.Nodes() {
-		for _, key := range node.Admin().Keys(t.Context(), namespace+"*tenant*").Val() {
-			found++
-			if node.Admin().PTTL(t.Context(), key).Val() < 0 {
-				t.Errorf("%s never expires", key)
-			}
-		}
-	}
-	if found != 18 {
-		t.Errorf("%d keys, want the entry, the epoch and 16 copies", found)
-	}
 }

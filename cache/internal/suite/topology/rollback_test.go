@@ -248,6 +248,7 @@ func TestRollback_CloseFinishesARepairThatNobodyElseKnowsOf(t *testing.T) {
 	d.removeAfterSnapshot(t, writer)
 	MustDo(t, writer.client.Close())
 	witness := d.open(t)
+	mustRead(t, witness.rows, removedKeys[1], V1, cache.TierLoader) // shows that the loader is not a stub
 
 	d.goBack(t, witness)
 	MustDo(t, witness.client.Close())

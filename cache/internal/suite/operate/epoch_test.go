@@ -1,0 +1,107 @@
+package operate
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/go-nearside/nearside/cache"
+	. "github.com/go-nearside/nearside/cache/internal/suite"
+	"github.com/go-nearside/nearside/internal/dev/redistest"
+)
+
+// A release that does not renew an epoch would lose all values of its cache when that expires.
+func TestEpoch_NeverExpires(t *testing.T) {
+	for name, kind := range map[string]func(*Setup){"a loader": func(*Setup) {}, "no loader": WithoutLoader, "authoritative": Authoritative} {
+		t.Run(name, func(t *testing.T) {
+			w := NewWorld(t)
+			i := w.Instance(t, kind)
+			MustDo(t, i.Set(t.Context(), "k", V1))
+			if got := PTTLOf(t, EpochKey(w.Namespace, "users")); got != -1 {
+				t.Errorf("a new epoch expires in %d ms", got)
+			}
+		})
+	}
+}
+
+// v0.6.0 stores epochs with a TTL, and relies on their readers to renew it.
+func TestEpoch_LosesTheTTLOfAnEarlierRelease(t *testing.T) {
+	redistest.Slow(t)
+	for name, use := range map[string]func(*testing.T, *Instance){
+		"a read":        func(t *testing.T, i *Instance) { i.MustGet(t, "k", V1) },
+		"a Set":         func(t *testing.T, i *Instance) { MustDo(t, i.Set(t.Context(), "other", V1)) },
+		"InvalidateAll": func(t *testing.T, i *Instance) { MustDo(t, i.InvalidateAll(t.Context())) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := NewWorld(t)
+			key, first := EpochKey(w.Namespace, "users"), w.Instance(t, WithoutLoader)
+			MustDo(t, first.Set(t.Context(), "k", V1))
+			MustDo(t, first.Client.Close())
+			MustDo(t, w.Server.Admin().Expire(t.Context(), key, time.Hour).Err())
+
+			shortLived := w.Instance(t, WithoutLoader)
+			use(t, shortLived)
+			MustDo(t, shortLived.Client.Close())
+			if got := PTTLOf(t, key); got != -1 {
+				t.Errorf("the epoch expires in %d ms", got)
+			}
+			if name != "InvalidateAll" {
+				w.Instance(t, WithoutLoader).MustGet(t, "k", V1)
+			}
+		})
+	}
+}
+
+// During a rolling deployment, v0.6.0 can create an epoch again that a running process has already checked. Redis refuses
+// the first attempts to remove its TTL, and never allows PERSIST.
+func TestEpoch_LosesItsTTLAgainAfterItWasRecreated(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	w, ctx := NewWorldOn(t, redistest.Start(t)), t.Context()
+	admin, key := w.Server.Admin(), EpochKey(w.Namespace, "users")
+	MustDo(t, admin.Do(ctx, "acl", "setuser", "default", "-persist").Err())
+	i := w.Instance(t, WithoutLoader, func(s *Setup) { s.Config.Heartbeat = 0 })
+	MustDo(t, i.Set(ctx, "k", V1))
+
+	epoch := fmt.Sprint(Must(admin.Get(ctx, key).Int64()) + 1)
+	full := admin.TxPipeline()
+	full.Set(ctx, key, epoch, time.Hour)
+	full.ConfigSet(ctx, "maxmemory", "1")
+	Must(full.Exec(ctx))
+	Eventually(t, "a refused attempt", func() bool {
+		return Must(admin.InfoMap(ctx, "commandstats").Result())["Commandstats"]["cmdstat_pttl"] != ""
+	})
+	w.Server.Config(t, "maxmemory", "0")
+
+	Eventually(t, "an epoch without a TTL", func() bool { return admin.PTTL(ctx, key).Val() == -1 })
+	if got := admin.Get(ctx, key).Val(); got != epoch {
+		t.Errorf("the epoch has changed from %s to %s", epoch, got)
+	}
+}
+
+func TestEpoch_CopiesLoseTheTTLOfAnEarlierRelease(t *testing.T) {
+	redistest.Slow(t)
+	cluster, ctx := redistest.SharedCluster(t), t.Context()
+	namespace := fmt.Sprint("copies", time.Now().UnixNano())
+	open := func() *cache.Cache[string, string] {
+		return MustNew[string, string](t, Open(t, cluster.Client(t), Patient(cache.Config{Namespace: namespace})), "tenant", nil, longLived)
+	}
+	first := open()
+	MustDo(t, first.InvalidateAll(ctx))
+	MustDo(t, first.Client().Close())
+	var keys []string
+	for _, node := range cluster.Nodes() {
+		keys = append(keys, node.Admin().Keys(ctx, namespace+"*tenant*").Val()...)
+	}
+	if len(keys) != 17 {
+		t.Fatalf("the keys are %q, want the epoch and 16 copies", keys)
+	}
+	for _, key := range keys {
+		MustDo(t, cluster.NodeFor(key).Admin().Expire(ctx, key, time.Hour).Err())
+	}
+
+	MustDo(t, open().Set(ctx, "k", V1))
+	expires := func(key string) bool { return cluster.NodeFor(key).Admin().PTTL(ctx, key).Val() != -1 }
+	Eventually(t, "no key has a TTL", func() bool { return !slices.ContainsFunc(keys, expires) })
+}
