@@ -110,3 +110,18 @@ func TestSync_WaitsForTheReaderOnAnotherInstance(t *testing.T) {
 		}
 	}
 }
+
+// Replicas and other consumers would get anything that the feed writes to the log.
+func TestFeed_WritesNothingToTheLog(t *testing.T) {
+	w := newWorld(t)
+	end := func() string {
+		return w.Value(t, flavor("SELECT @@global.gtid_executed", "SELECT @@global.gtid_binlog_pos"))
+	}
+	before := end()
+	for range 2 { // a reader and a standby
+		synced(t, w.withFeed(t).feed)
+	}
+	if after := end(); after != before || before == "" {
+		t.Errorf("the log has gone from %q to %q", before, after)
+	}
+}

@@ -73,7 +73,8 @@ type session struct {
 	// of their tables.
 	newPartitions sync.Map
 
-	lacking time.Time // owned by read; since when the reader has lacked one of this process's targets
+	viewRefused bool      // guarded by db.mu; see flush
+	lacking     time.Time // owned by read; since when the reader has lacked one of this process's targets
 }
 
 func (s *source) session(ctx context.Context, to *feed.Sink) error {

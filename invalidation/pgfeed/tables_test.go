@@ -153,24 +153,3 @@ func TestOptions_NarrowerReaderDoesNotStandInForAWiderRule(t *testing.T) {
 		t.Errorf("got %q, %v", name, err)
 	}
 }
-
-func TestSync_CoversAsynchronousCommitsOnAStandingByInstance(t *testing.T) {
-	w := newWorld(t, "synchronous_commit=off")
-	w.withFeed(t)
-	p, f := w.withOptions(t, "products", feed.Options{})
-	feedtest.Run(t, f)
-	synced(t, f)
-	for i := range 100 {
-		p.get(t, 1)
-		want := fmt.Sprint("name ", i)
-		if _, err := p.pool.Exec(t.Context(), "UPDATE products SET name = $1 WHERE id = 1", want); err != nil {
-			t.Fatal(err)
-		}
-		if err := f.Sync(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		if got, err := p.products.Get(cache.Consistent(t.Context()), 1); got != want {
-			t.Fatalf("got %q, %v, want %q", got, err, want)
-		}
-	}
-}

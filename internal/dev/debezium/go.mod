@@ -5,11 +5,13 @@ go 1.26.0
 replace (
 	github.com/go-nearside/nearside => ../../..
 	github.com/go-nearside/nearside/invalidation/kafkafeed => ../../../invalidation/kafkafeed
+	github.com/go-nearside/nearside/invalidation/pgfeed => ../../../invalidation/pgfeed
 )
 
 require (
 	github.com/go-nearside/nearside v0.0.0-20270101001703-14af22deec43
 	github.com/go-nearside/nearside/invalidation/kafkafeed v0.0.0-00010101000000-000000000000
+	github.com/go-nearside/nearside/invalidation/pgfeed v0.0.0-00010101000000-000000000000
 	github.com/go-sql-driver/mysql v1.9.0
 	github.com/twmb/franz-go v1.22.0
 	github.com/twmb/franz-go/pkg/kadm v1.18.0
@@ -22,6 +24,11 @@ require (
 	github.com/dustin/go-humanize v1.0.1 // indirect
 	github.com/go-logr/logr v1.4.3 // indirect
 	github.com/go-logr/stdr v1.2.2 // indirect
+	github.com/jackc/pgio v1.0.0 // indirect
+	github.com/jackc/pglogrepl v0.0.0-20251213150135-2e8d0df862c1 // indirect
+	github.com/jackc/pgpassfile v1.0.0 // indirect
+	github.com/jackc/pgservicefile v0.0.0-20240606120523-5a60cdf6a761 // indirect
+	github.com/jackc/pgx/v5 v5.12.0 // indirect
 	github.com/klauspost/compress v1.20.5 // indirect
 	github.com/pierrec/lz4/v4 v4.1.34 // indirect
 	github.com/redis/go-redis/v9 v9.24.0 // indirect
@@ -33,6 +40,7 @@ require (
 	go.uber.org/atomic v1.12.0 // indirect
 	go.uber.org/goleak v1.3.0 // indirect
 	golang.org/x/crypto v0.51.0 // indirect
-	golang.org/x/sync v0.7.0 // indirect
+	golang.org/x/sync v0.22.0 // indirect
 	golang.org/x/sys v0.50.0 // indirect
+	golang.org/x/text v0.41.0 // indirect
 )

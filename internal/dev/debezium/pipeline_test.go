@@ -21,6 +21,7 @@ type pipeline struct {
 	kafka  *kafka
 	worker *worker
 	name   string
+	url    string // of PostgreSQL
 	config map[string]string
 	sql    func(t *testing.T, statements string)
 }
@@ -37,7 +38,7 @@ func onPostgres(t *testing.T, k *kafka, w *worker) *pipeline {
 	db := pgtest.Start(t, "wal_level=logical")
 	address, err := url.Parse(db.URL)
 	must(t, err)
-	p := &pipeline{kafka: k, worker: w, name: pipelineName(t), config: documentedConfig(t, "PostgresConnector")}
+	p := &pipeline{kafka: k, worker: w, name: pipelineName(t), url: db.URL, config: documentedConfig(t, "PostgresConnector")}
 	p.sql = func(t *testing.T, statements string) { db.SQL(t, statements) }
 	p.sql(t, "CREATE ROLE debezium SUPERUSER LOGIN REPLICATION;"+createMarks)
 	p.locate(address.Host)

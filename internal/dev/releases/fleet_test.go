@@ -20,8 +20,18 @@ import (
 	"github.com/go-nearside/nearside/ratelimit"
 )
 
-// build compiles this program in dir against a released commit, with the current dependencies.
-func build(t *testing.T, release, dir string, files ...string) string {
+// runIn runs a command in a directory.
+func runIn(t *testing.T, dir, name string, args ...string) {
+	t.Helper()
+	cmd := exec.Command(name, args...)
+	cmd.Dir = dir
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("%s %v: %v\n%s", name, args, err, out)
+	}
+}
+
+// extract writes the files of a released commit to dir, with the current dependencies.
+func extract(t *testing.T, release, dir string) {
 	t.Helper()
 	root, err := exec.Command("git", "rev-parse", "--show-toplevel").Output()
 	top := strings.TrimSpace(string(root))
@@ -34,19 +44,17 @@ func build(t *testing.T, release, dir string, files ...string) string {
 		}
 		t.Skipf("commit %s is missing: git fetch --unshallow", release)
 	}
-	run := func(name string, args ...string) {
-		t.Helper()
-		cmd := exec.Command(name, args...)
-		cmd.Dir = dir
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("%s %v: %v\n%s", name, args, err, out)
-		}
-	}
+	runIn(t, top, filepath.Join(".ci", "extract"), release, dir)
+}
+
+// withoutInlining halves the build time.
+const withoutInlining = "-gcflags=github.com/go-nearside/nearside/...=-l"
+
+// build compiles this program in dir against a released commit.
+func build(t *testing.T, release, dir string, files ...string) string {
+	t.Helper()
+	extract(t, release, dir)
 	at := filepath.Join(dir, "internal", "dev", "releases")
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		t.Fatal(err)
-	}
-	run(filepath.Join(top, ".ci", "extract"), release, dir)
 	if err := errors.Join(os.RemoveAll(at), os.MkdirAll(at, 0o755)); err != nil {
 		t.Fatal(err)
 	}
@@ -60,7 +68,7 @@ func build(t *testing.T, release, dir string, files ...string) string {
 		}
 	}
 	bin := filepath.Join(dir, "program")
-	run("go", "build", "-gcflags=github.com/go-nearside/nearside/...=-l", "-o", bin, "./internal/dev/releases") // disabling inlining halves the build time
+	runIn(t, dir, "go", "build", withoutInlining, "-o", bin, "./internal/dev/releases")
 	return bin
 }
 
@@ -92,19 +100,25 @@ func (f *fleet) start(release string) *process {
 // run starts a command that reads further ones from its input.
 func (f *fleet) run(release, command string) *process {
 	f.t.Helper()
-	p := &process{release: release, cmd: f.program(release), log: new(bytes.Buffer)}
-	p.cmd.Args = append(p.cmd.Args, command, "-redis", f.redis.Addr(), "-source", f.source.Addr())
+	cmd := f.program(release)
+	cmd.Args = append(cmd.Args, command, "-redis", f.redis.Addr(), "-source", f.source.Addr())
+	return startProcess(f.t, release, cmd)
+}
+
+func startProcess(t *testing.T, release string, cmd *exec.Cmd) *process {
+	t.Helper()
+	p := &process{release: release, cmd: cmd, log: new(bytes.Buffer)}
 	p.cmd.Stderr = p.log
 	in, err := p.cmd.StdinPipe()
 	if err != nil {
-		f.t.Fatal(err)
+		t.Fatal(err)
 	}
 	out, err := p.cmd.StdoutPipe()
 	if err == nil {
 		err = p.cmd.Start()
 	}
 	if err != nil {
-		f.t.Fatal(err)
+		t.Fatal(err)
 	}
 	p.in, p.out = in, bufio.NewScanner(out)
 	return p
