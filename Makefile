@@ -22,15 +22,16 @@ MINUTES ?= 30
 # The seed of an earlier run of either.
 SEED ?=
 
-.PHONY: help test test-merge test-long test-all lint vuln release bench bench-paths gobench mutants simulate proof fmt vet staticcheck
+.PHONY: help test test-merge test-long test-all lint vuln pin release bench bench-paths gobench mutants simulate proof fmt vet staticcheck
 
 help:
 	@echo 'make test         tests the root module with the race detector on real Redis; SERVER=/path/to/valkey-server selects the server'
 	@echo 'make test-merge   runs the feeds on PostgreSQL and MariaDB, 400 more simulation seeds, allocation tests, recipes and a fleet with the last release'
-	@echo 'make test-long    runs fault matrices, histories, older releases, frameworks, examples, newer servers, and Kafka with Debezium'
+	@echo 'make test-long    runs fault matrices, histories, older releases and their tests, frameworks, examples, newer servers, and Kafka with Debezium'
 	@echo 'make test-all     runs those three; each installs missing servers if that needs no password'
 	@echo 'make lint         runs gofmt, go vet, staticcheck, golangci-lint and go mod tidy, and checks compatibility with the releases'
 	@echo 'make vuln         runs govulncheck, which downloads the Go vulnerability database'
+	@echo 'make pin          makes the nested modules require the current commit of the root module'
 	@echo 'make release      checks and tags the unreleased version of CHANGELOG.md, for all modules; it pushes nothing'
 	@echo 'make mutants      injects bugs one by one and checks that the tests catch each'
 	@echo 'make simulate     checks the guarantees of the cache in fake time on new seeds; FOR=seconds, or SEED=n to replay one'
@@ -59,6 +60,9 @@ lint: fmt vet staticcheck
 
 vuln:
 	@.ci/each $(GOVULNCHECK) $(value ARGS) ./...
+
+pin:
+	@.ci/published --pin
 
 release:
 	@.ci/release $(value ARGS)

@@ -141,3 +141,21 @@ func TestTroubleshooting_MatchesAlertsAndLogs(t *testing.T) {
 		}
 	}
 }
+
+// Without the root module, go get selects the version of it that a nested module requires, which may lack fixes.
+func TestGoGet_NamesTheRootModule(t *testing.T) {
+	t.Chdir(root)
+	inRootModule := regexp.MustCompile(`github\.com/go-nearside/nearside(/cache|/lock|/ratelimit|[^/]|$)`)
+	commands := 0
+	for path, text := range files(t, ".md") {
+		for _, command := range regexp.MustCompile(`go get .*nearside.*`).FindAllString(text, -1) {
+			commands++
+			if !inRootModule.MatchString(command) {
+				t.Errorf("%s: %s", path, command)
+			}
+		}
+	}
+	if commands == 0 {
+		t.Error("the manual has no go get")
+	}
+}

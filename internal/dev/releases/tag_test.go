@@ -35,8 +35,9 @@ func TestRelease_TagsEveryModuleOrNone_Long(t *testing.T) {
 	}
 	base := must(`git clone --quiet "$SOURCE" . && git checkout --quiet -B main
 		git config user.name Test && git config user.email test@example.com
-		cp "$SOURCE/.ci/release" .ci/release
+		cp "$SOURCE"/.ci/{release,published} .ci && .ci/published --pin
 		{ echo '## v1.999.0 - Unreleased'; grep -v '^## .*Unreleased$' "$SOURCE/CHANGELOG.md"; } >CHANGELOG.md
+		echo | tee -a cache/input_test.go invalidation/pgfeed/doc.go >>docs/design.md # none of these needs a new pin
 		git commit --quiet --all --message 'Prepare a release' && git rev-parse HEAD`)
 	base = base[strings.LastIndex(base, "\n")+1:]
 
@@ -48,6 +49,8 @@ func TestRelease_TagsEveryModuleOrNone_Long(t *testing.T) {
 		{"echo '## v2.0.0 - Unreleased' >CHANGELOG.md && git commit -qam heading", "must have a heading"},
 		{"echo '## v1.1000.0 - 2030-01-01' >>CHANGELOG.md && git commit -qam heading", "must be higher"},
 		{"git tag invalidation/pgfeed/v1.999.0", "must be higher"},
+		{"echo >>cache/cache.go && git commit -qam change", "the library has changed"},
+		{"echo >>cache/internal/store/lua/fill.lua && git commit -qam change", "the library has changed"},
 		{"git tag --force v0.4.0", "does not point to"},
 	} {
 		must(c.change)
