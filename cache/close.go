@@ -35,7 +35,7 @@ func (c *clientState) end() {
 	early := deadline.Add(-c.config.WriteBudget) // leaves time for pending deletes, even if other work hangs
 	c.ticking.Close(time.Until(early))
 	if !c.Local() { // the process may be too short-lived for the monitor
-		c.retries.Go(func() { c.redis.PersistEpochs(context.Background()) })
+		c.retries.Go(c.upkeep)
 	}
 	c.repairs.Close(time.Until(early))
 	flights := c.rt.Work.Close(time.Until(early)) + c.deletes.Close(time.Until(early)) + c.retries.Close(time.Until(early))

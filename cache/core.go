@@ -24,7 +24,7 @@ type core struct {
 	unsubscribe func()                        // nil without a bus
 	heardSince  int64                         // when it subscribed, on the client's clock
 	lastLoss    atomic.Pointer[rollback.Loss] // of an authoritative cache, for Check
-	unrepaired  atomic.Pointer[rollback.Loss] // see finishRepairs
+	recorded    atomic.Bool                   // see upkeep
 	hasSource   atomic.Bool                   // see cachehook.NoteSource
 	hidden      atomic.Bool                   // see cachehook.Hide
 	idle        idleness

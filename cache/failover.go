@@ -24,6 +24,7 @@ func (c *clientState) repair(loss rollback.Loss) {
 
 	var replayed, incomplete []*core
 	for _, cache := range c.sorted() {
+		cache.repeatUpkeep()
 		overflowed := cache.Tiers.Pending.Replay(loss.From)
 		overflowed = overflowed || tagsOverflowed && cache.Kind.Tagged
 		wentBack := loss.Evidence == rollback.WentBack
@@ -32,11 +33,8 @@ func (c *clientState) repair(loss rollback.Loss) {
 			replayed = append(replayed, cache)
 		case wentBack:
 			incomplete = append(incomplete, cache)
-		case overflowed && cache.canReload(): // without evidence of a loss, only values that can be reloaded are given up
-			cache.Log.Warn("nearside: there were too many changes just before a possible failover to replay them, so this cache is invalidated")
-			c.repairs.Go(func() { _ = cache.Invalidator.InvalidateAll(context.WithoutCancel(c.lifetime)) }) // it is retried
 		case overflowed:
-			cache.Log.Warn("nearside: there were too many changes just before a possible failover, so the oldest are not replayed")
+			c.repairs.Go(func() { cache.giveUpOldest(context.WithoutCancel(c.lifetime)) })
 		}
 		if cache.Kind.Authoritative && loss.Evidence != rollback.Suspected {
 			cache.reportLoss(&loss)
@@ -48,10 +46,7 @@ func (c *clientState) repair(loss rollback.Loss) {
 		c.repairs.Go(func() { c.recordReplays(&loss, replayed) })
 	}
 	if incomplete != nil {
-		c.repairs.Go(func() {
-			retry.Sleep(c.rt.Closing, repairGrace)
-			c.giveUpReplays(&loss, incomplete)
-		})
+		c.repairs.Go(func() { c.giveUpReplays(&loss, incomplete) })
 	}
 }
 
@@ -85,6 +80,7 @@ func (c *core) replaying() bool {
 // giveUpReplays handles the caches of which this process does not know every removal, unless another one repairs them.
 // Close cuts the grace short and waits for the rest, because no other process may have noticed the loss.
 func (c *clientState) giveUpReplays(loss *rollback.Loss, caches []*core) {
+	retry.Sleep(c.rt.Closing, repairGrace)
 	ctx := context.WithoutCancel(c.lifetime)
 	for _, cache := range caches {
 		if !c.repairedElsewhere(ctx, loss, cache.Name) {
@@ -109,10 +105,33 @@ func (c *clientState) repairedElsewhere(ctx context.Context, loss *rollback.Loss
 }
 
 // canReload reports whether invalidating the whole cache is known to cost only loads. Having a loader does not show that,
-// because it may be a stub in a cache of values that exist nowhere else.
-func (c *core) canReload() bool {
-	hasSource := c.hasSource.Load() || !c.Kind.StoresWrites || c.LoaderWorks()
-	return hasSource && !c.Kind.Authoritative
+// because it may be a stub in a cache of values that exist nowhere else. It must have returned data in some process.
+func (c *core) canReload(ctx context.Context) bool {
+	switch {
+	case c.Kind.Authoritative:
+		return false
+	case c.hasSource.Load(), !c.Kind.StoresWrites, c.LoaderWorks():
+		return true
+	case c.Kind.OnlyCopies:
+		return false
+	}
+	recorded, err := c.client.redis.HasSource(ctx, c.Keys.Layout)
+	for err != nil && transport.Unknown(err) && retry.Sleep(c.client.rt.Closing, minPause) {
+		recorded, err = c.client.redis.HasSource(ctx, c.Keys.Layout)
+	}
+	return recorded
+}
+
+// giveUpOldest handles a replay that is incomplete, although nothing shows that Redis has lost a change. Only values that
+// can be reloaded are given up for that.
+func (c *core) giveUpOldest(ctx context.Context) {
+	const problem = "nearside: there were too many changes just before a possible failover, so "
+	if !c.canReload(ctx) {
+		c.Log.Warn(problem + "the oldest are not replayed")
+		return
+	}
+	c.Log.Warn(problem + "this cache is invalidated")
+	_ = c.Invalidator.InvalidateAll(ctx) // it is retried
 }
 
 // giveUpReplay invalidates the cache if it can do without its values, and otherwise discards the loaded ones.
@@ -124,11 +143,10 @@ func (c *core) giveUpReplay(ctx context.Context, loss *rollback.Loss) {
 	case c.Kind.Authoritative:
 		c.Log.Error(problem + "removed values may be back; " + lossRemedy)
 		return
-	case c.canReload():
+	case c.canReload(ctx):
 		c.Log.Warn(problem + "this cache is invalidated; " + lossRemedy)
 	default:
 		c.Tiers.DiscardLoaded()
-		c.unrepaired.Store(loss)
 		c.Log.Warn(problem + "loaded entries are discarded; values that were set are kept, and removed values may be back; " + lossRemedy)
 		return
 	}
@@ -136,22 +154,6 @@ func (c *core) giveUpReplay(ctx context.Context, loss *rollback.Loss) {
 	err := c.Invalidator.InvalidateAll(ctx) // it is retried, but only while this process lives
 	if store.Applied(err) {
 		loss.Record(ctx, rollback.Invalidated, c.Name)
-	}
-}
-
-// finishRepairs invalidates the caches that have turned out to be reloadable since giveUpReplay, while their old entries
-// can still exist. Only that reaches the processes that have started after the loss, and the values that were set.
-func (c *clientState) finishRepairs() {
-	for _, cache := range c.members() {
-		loss := cache.unrepaired.Load()
-		if loss == nil || !cache.canReload() {
-			continue
-		}
-		cache.unrepaired.CompareAndSwap(loss, nil)
-		retention := time.Duration(c.rt.Clock.Now() - cache.Tiers.Pending.Horizon())
-		if time.Since(loss.End) < retention {
-			c.repairs.Go(func() { c.giveUpReplays(loss, []*core{cache}) })
-		}
 	}
 }
 

@@ -246,10 +246,11 @@ func TestInput_ErrorsAboutLargeInputsAreShort(t *testing.T) {
 	var policies configfile.Options[[]cache.Policy]
 
 	for name, err := range map[string]error{
-		"InvalidateTags": client.InvalidateTags(ctx, make([]string, n)...),
-		"Invalidate":     c.Invalidate(ctx, longKeys...),
-		"GetMany":        readErr,
-		"configfile":     json.Unmarshal([]byte("["+strings.Repeat(`{"TTL": "never"},`, n/10)+"{}]"), &policies),
+		"InvalidateTags":        client.InvalidateTags(ctx, make([]string, n)...),
+		"Invalidate":            c.Invalidate(ctx, longKeys...),
+		"GetMany":               readErr,
+		"configfile, one value": json.Unmarshal([]byte(`[{"TTL": [`+strings.Repeat("1,", n)+"1]}]"), &policies),
+		"configfile":            json.Unmarshal([]byte("["+strings.Repeat(`{"TTL": "never"},`, n/10)+"{}]"), &policies),
 	} {
 		if err == nil || len(err.Error()) > 5_000 {
 			t.Errorf("%s returned %d bytes: %.200v", name, len(fmt.Sprint(err)), err)
@@ -278,7 +279,7 @@ func TestInput_OpenAcceptsTheAddressOfATunnel(t *testing.T) {
 
 		Eventually(t, "the outage is logged", func() bool {
 			_, _ = c.Get(t.Context(), "k")
-			return log.Count("no tunnel to ssh://deploy") > 0
+			return log.Count("no tunnel to ssh://deploy@")+log.Count("the dialer failed") > 0
 		})
 		shown := fmt.Sprint(c.Invalidate(t.Context(), "other"), client.Check(t.Context()), client.Bus().Health().Problem, log)
 		if strings.Contains(shown, "hunter2") {

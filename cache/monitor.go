@@ -13,9 +13,8 @@ const (
 	ticksPerExpiry  = 20 // of the removals that are remembered for a replay
 )
 
-// monitor logs outages, finishes repairs, repeats an unanswered inspectRetention, removes the TTLs of epochs and polls for
-// invalidations that arrive without a message, until the client closes.
-// Without a bus, reads refresh the epochs and tags themselves.
+// monitor logs outages, repeats an unanswered inspectRetention, does the upkeep and polls for invalidations that arrive
+// without a message, until the client closes. Without a bus, reads refresh the epochs and tags themselves.
 func (c *clientState) monitor() {
 	var health redisHealth
 	const twoTicks = monitorInterval / 2 // a problem must last for two consecutive ones
@@ -26,11 +25,10 @@ func (c *clientState) monitor() {
 	for range retry.Every(c.rt.Closing, monitorInterval) {
 		c.logOutages(&health)
 		c.endTrouble()
-		c.finishRepairs()
 		if c.retentionUnknown.Swap(false) {
 			c.rt.Work.Go(c.inspectRetention)
 		}
-		c.redis.PersistEpochs(context.Background())
+		c.upkeep()
 		ticks++
 		if ticks%ticksPerPoll == 0 && c.bus != nil {
 			c.poll(context.Background())
@@ -40,6 +38,25 @@ func (c *clientState) monitor() {
 				queue.ExpireRecent()
 			}
 		}
+	}
+}
+
+// upkeep sends the writes that no call waits for. It records each loader that has returned data; see canReload.
+func (c *clientState) upkeep() {
+	for _, cache := range c.members() {
+		mayLookLikeStub := cache.Kind.StoresWrites && !cache.hasSource.Load()
+		if mayLookLikeStub && cache.LoaderWorks() && !cache.recorded.Swap(true) {
+			c.redis.RecordSource(cache.Keys.Layout)
+		}
+	}
+	c.redis.SendUpkeep(context.Background())
+}
+
+// repeatUpkeep queues those writes again, because Redis may have lost them.
+func (c *core) repeatUpkeep() {
+	c.recorded.Store(false)
+	if c.Tiers.Validity.Epochs.Seen() != 0 {
+		c.client.redis.PersistEpoch(c.Keys.Layout)
 	}
 }
 

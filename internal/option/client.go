@@ -3,13 +3,14 @@ package option
 import (
 	"reflect"
 	"runtime"
+	"slices"
 	"strings"
 
 	"github.com/redis/go-redis/v9"
 )
 
 // Client returns an error for a nil or unsupported Redis client, and for one that cannot connect because its address
-// contains a password. A custom dialer may understand such an address, so its errors are masked instead.
+// contains a password. A custom dialer may understand such an address, so its errors are hidden instead.
 func Client(rdb redis.UniversalClient) error {
 	const remedy = "must be a *redis.Client or *redis.ClusterClient"
 	if v := reflect.ValueOf(rdb); !v.IsValid() || v.Kind() == reflect.Pointer && v.IsNil() {
@@ -20,14 +21,12 @@ func Client(rdb redis.UniversalClient) error {
 	}
 
 	addresses, customDialer := dialingOf(rdb)
-	var passwords []string
-	for _, address := range addresses {
-		passwords = append(passwords, Passwords(address)...)
-	}
+	isTunnel := func(address string) bool { return customDialer || sshScheme.MatchString(address) }
+	secret := slices.IndexFunc(addresses, HasPassword)
 	switch {
-	case len(passwords) == 0:
-	case customDialer:
-		maskDialErrors(rdb, passwords)
+	case secret < 0:
+	case isTunnel(addresses[secret]):
+		hideDialErrors(rdb)
 	default: // every dial error would quote it
 		return &Error{"the address of the Redis client", "a URL with a password", "must be host:port; convert a URL with redis.ParseURL or redis.ParseClusterURL"}
 	}

@@ -23,8 +23,9 @@ func TestClient_RefusesAnAddressWithAPassword(t *testing.T) {
 		"unix:///redis.sock?password=hunter2":    true,
 		"127.0.0.1:1,ssl=true, Password=hunter2": true,
 		"127.0.0.1:1":                            false,
-		"ssh://deploy:hunter2@127.0.0.1:1":       true,
-		"ssh://deploy@bastion/redis:6379":        false, // a hook may dial it
+		"tls://hunter2@127.0.0.1:1":              true,
+		"ssh://deploy:hunter2@127.0.0.1:1":       false, // a hook may dial these
+		"ssh://deploy@bastion/redis:6379":        false,
 		"[::1]:1":                                false,
 		"redis://app:hunter2%40127.0.0.1:1":      true,
 		"redis://127.0.0.1:1?auth=hunter2":       true,
@@ -52,10 +53,10 @@ func TestClient_AcceptsAnySocketPath(t *testing.T) {
 }
 
 // A dialer's errors reach the logs of nearside and of go-redis, and usually quote the address.
-func TestClient_MasksThePasswordInTheErrorsOfACustomDialer(t *testing.T) {
+func TestClient_HidesTheErrorsOfADialerWhoseAddressHasAPassword(t *testing.T) {
 	dial := func(_ context.Context, _, address string) (net.Conn, error) {
-		unescaped, _ := url.PathUnescape(address)
-		return nil, fmt.Errorf("no tunnel to %s, %q or %s: %w", address, address, unescaped, io.ErrClosedPipe)
+		parsed, err := url.Parse(address)
+		return nil, fmt.Errorf("no tunnel to %s, %v, %v: %w", address, parsed, err, io.ErrClosedPipe)
 	}
 	newNode := func(o *redis.Options) *redis.Client {
 		o.Dialer = dial
@@ -64,7 +65,7 @@ func TestClient_MasksThePasswordInTheErrorsOfACustomDialer(t *testing.T) {
 	for _, address := range []string{
 		"ssh://deploy:hunter2@bastion/redis:6379",
 		"ssh://deploy:hunter2%2F@bastion/redis:6379",
-		`ssh://deploy:hunter2"@bastion/redis:6379`,
+		"ssh://deploy:hunter2#x@bastion/redis:6379",
 		"deploy:hunter2@bastion:22",
 		"wss://proxy/redis?port=6379&auth=hunter2",
 	} {
@@ -77,7 +78,7 @@ func TestClient_MasksThePasswordInTheErrorsOfACustomDialer(t *testing.T) {
 				t.Errorf("%s in a %T: %v", address, rdb, err)
 			}
 			err := rdb.Get(t.Context(), "k").Err()
-			if !errors.Is(err, io.ErrClosedPipe) || !strings.Contains(err.Error(), "no tunnel to") || strings.Contains(err.Error(), "hunter2") {
+			if !errors.Is(err, io.ErrClosedPipe) || !strings.Contains(err.Error(), "the dialer failed") || strings.Contains(err.Error(), "hunter2") {
 				t.Errorf("%s in a %T: %v", address, rdb, err)
 			}
 			rdb.Close()

@@ -21,10 +21,7 @@ type Error struct {
 }
 
 func (e *Error) Error() string {
-	if text, ok := e.Value.(string); ok { // the field and the value can come from a file
-		return fmt.Sprintf("%.300s is %.500s: %s", e.Field, text, e.Remedy)
-	}
-	return fmt.Sprintf("%.300s is %v: %s", e.Field, e.Value, e.Remedy)
+	return fmt.Sprintf("%.300s is %.500s: %s", e.Field, fmt.Sprint(e.Value), e.Remedy) // both can come from a file
 }
 
 // Refuse returns an *Error.

@@ -73,7 +73,7 @@ func hasStrayPassword(text string, config *pgx.ConnConfig, hooked bool) bool {
 	values := slices.Collect(maps.Values(config.RuntimeParams))
 	values = append(values, config.User, config.Database, config.Host)
 	isSocket := strings.HasPrefix(config.Host, "/") || strings.HasPrefix(config.Host, "@")
-	isTunnel := hooked && !twoAtSigns.MatchString(text) && option.Passwords(config.Host) == nil // such as user@bastion
+	isTunnel := hooked && !twoAtSigns.MatchString(text) && !option.HasPassword(config.Host) // such as user@bastion
 	inHost := !isSocket && !isTunnel && strings.Contains(config.Host, "@")
 	inSetting := slices.ContainsFunc(names, malformedName.MatchString) || slices.ContainsFunc(values, strayPassword.MatchString)
 	return unescapedURL.MatchString(text) || inHost || inSetting

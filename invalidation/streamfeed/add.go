@@ -23,12 +23,12 @@ type Change struct {
 // 0). After an error, some changes may have been added; it is safe to add them all again.
 func Add(ctx context.Context, rdb redis.UniversalClient, stream string, length int64, changes ...Change) error {
 	if err := option.Client(rdb); err != nil {
-		return fmt.Errorf("streamfeed: add to %s: %w", stream, err)
+		return fmt.Errorf("streamfeed: add to %.100s: %w", stream, err)
 	}
 	pipe := rdb.Pipeline()
 	for _, c := range changes {
 		if c.Table == "" {
-			return fmt.Errorf("streamfeed: add to %s: %w", stream, option.Refuse("Change.Table", `""`, "name the table"))
+			return fmt.Errorf("streamfeed: add to %.100s: %w", stream, option.Refuse("Change.Table", `""`, "name the table"))
 		}
 		values := make([]string, 0, 2+2*len(c.Row))
 		values = append(values, tableField, c.Table)
@@ -41,7 +41,7 @@ func Add(ctx context.Context, rdb redis.UniversalClient, stream string, length i
 		return nil
 	}
 	if err := execute(ctx, rdb, pipe); err != nil {
-		return fmt.Errorf("streamfeed: add to %s: %w", stream, err)
+		return fmt.Errorf("streamfeed: add to %.100s: %w", stream, err)
 	}
 	return nil
 }

@@ -46,6 +46,9 @@ func (l Layout) HedgeKey(token [16]byte) string {
 // RepairKey returns the key that elects the process that repeats the deletes of others after a failover.
 func (l Layout) RepairKey() string { return l.namespace + ":c:::repair:" + l.name }
 
+// SourceKey returns the key whose presence shows that the cache's loader is not a stub.
+func (l Layout) SourceKey() string { return l.namespace + ":c:::source:" + l.name }
+
 // MarksKey returns the key of the marks that show which moment the data of a primary is from. hashTag selects the
 // primary.
 func MarksKey(namespace, hashTag string) string {

@@ -33,7 +33,7 @@ type Redis struct {
 	mixedSize       transport.Sizer // of the values of ReadBatches
 	zstd            zstdPools
 	nodeClocks      sync.Map    // of *servertime.Clock, by address; see redis_clock.go
-	uncheckedEpochs sync.Map    // a set of keys; see redis_epoch_persist.go
+	upkeep          sync.Map    // of upkeepCommand, by key
 	companionDenied atomic.Bool // the ACL does not cover the preferred keys for companions
 	noSetNXGet      atomic.Bool // the server is too old for SET with NX and GET
 	warnedPublish   atomic.Bool
@@ -126,7 +126,7 @@ type redisStore struct {
 	misses       missPredictor
 	compactInUse atomic.Bool   // or the cache is new; see frame_older.go
 	copiedEpoch  atomic.Uint64 // the epoch that this process has copied or is copying
-	notedEpoch   atomic.Uint64 // see redis_epoch_persist.go
+	notedEpoch   atomic.Uint64 // see redis_upkeep.go
 	storedEpoch  atomic.Uint64 // of an authoritative cache, as last read; see redis_floor.go
 	discardedAt  atomic.Int64  // the last call of DiscardLoaded, on the client's clock
 

@@ -135,7 +135,7 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: a stub counts as a loader",
-		edits: []edit{{"cache/failover.go", "c.LoaderWorks()", "!c.Kind.OnlyCopies"}},
+		edits: []edit{{"cache/failover.go", "c.LoaderWorks():", "!c.Kind.OnlyCopies:"}},
 		test:  "TestRollback_BeyondTheReplayKeepsValuesThatWereSetAndDiscardsFetchedOnes$",
 	},
 	{
@@ -144,9 +144,9 @@ var consistencyMutants = []mutant{
 		test:  "TestRollback_BeyondTheReplayKeepsValuesThatWereSetAndDiscardsFetchedOnes$",
 	},
 	{
-		name:  "repair: the first row of a loader completes nothing",
-		edits: []edit{{"cache/monitor.go", "c.finishRepairs()", ""}},
-		test:  "TestRollback_BeyondTheReplayInvalidatesOnceTheLoaderReturnsARow$",
+		name:  "repair: a loader that works is not recorded",
+		edits: []edit{{"cache/monitor.go", "c.redis.RecordSource(cache.Keys.Layout)", ""}},
+		test:  "TestRollback_BeyondTheReplayInvalidatesACacheThatAnotherProcessHasLoaded$",
 	},
 	{
 		name:  "breaker: slow reads stop invalidations",

@@ -1,4 +1,4 @@
--- Stores a copy of a cache's epoch, unless there is a higher one. Either way, it removes a TTL; see redis_epoch_persist.go.
+-- Stores a copy of a cache's epoch, unless there is a higher one. Either way, it removes a TTL; see Redis.PersistEpoch.
 -- KEYS[1]  the key of the copy
 -- ARGV     1 the epoch
 -- Returns  {1, time}

@@ -61,7 +61,7 @@ func TestEpoch_LosesItsTTLAgainAfterItWasRecreated(t *testing.T) {
 	w, ctx := NewWorldOn(t, redistest.Start(t)), t.Context()
 	admin, key := w.Server.Admin(), EpochKey(w.Namespace, "users")
 	MustDo(t, admin.Do(ctx, "acl", "setuser", "default", "-persist").Err())
-	i := w.Instance(t, WithoutLoader, func(s *Setup) { s.Config.Heartbeat = 0 })
+	i := w.Instance(t, WithoutLoader, WithHeartbeat(500*time.Millisecond))
 	MustDo(t, i.Set(ctx, "k", V1))
 
 	epoch := fmt.Sprint(Must(admin.Get(ctx, key).Int64()) + 1)

@@ -78,30 +78,69 @@ func TestRollback_BeyondTheReplayKeepsValuesThatWereSetAndDiscardsFetchedOnes(t 
 	})
 }
 
-// A process cannot tell its loader from a stub until it has returned a row. The first one then completes the repair, also
-// for the processes that have started since and for the rows that were written through.
-func TestRollback_BeyondTheReplayInvalidatesOnceTheLoaderReturnsARow(t *testing.T) {
-	redistest.Slow(t)
-	t.Parallel()
-	d := standaloneDeployment(t)
+// openAfterWriter returns a process that has called no loader. Before it, another has loaded rows and written one through,
+// and then changed all of them. beforeSnapshot runs while the data is still old.
+func (d *deployment) openAfterWriter(t *testing.T, beforeSnapshot func()) *service {
+	loader := d.open(t)
+	d.fill(t, loader)
+	MustDo(t, loader.rows.Set(t.Context(), "written", V0))
+	MustDo(t, loader.client.Close())
+	beforeSnapshot()
+	d.snapshot()
+
 	writer := d.open(t)
-	MustDo(t, writer.rows.Set(t.Context(), "written", V0))
-	d.removeAfterSnapshot(t, writer)
+	d.remove(t, writer)
 	d.Put("written", V1)
 	MustDo(t, writer.rows.Invalidate(t.Context(), "written"))
 	MustDo(t, writer.client.Close())
-	witness := d.open(t)
+	return d.open(t)
+}
 
+// After a deploy, a process can have had only hits, and so cannot tell its own loader from a stub.
+func TestRollback_BeyondTheReplayInvalidatesACacheThatAnotherProcessHasLoaded(t *testing.T) {
+	onEachDeployment(t, func(t *testing.T, d *deployment) {
+		witness := d.openAfterWriter(t, func() {})
+		d.goBack(t, witness)
+		AwaitRepairs(t, witness.client)
+
+		later := d.open(t)
+		mustRead(t, later.rows, removedKeys[0], V1, cache.TierLoader)
+		mustRead(t, later.rows, "written", V1, cache.TierLoader)
+	})
+}
+
+// Earlier releases do not record that a loader works.
+func TestRollback_BeyondTheReplayDiscardsLoadedRowsWithoutARecordOfTheLoader(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d := standaloneDeployment(t)
+	witness := d.openAfterWriter(t, func() {
+		admin := d.nodes()[0].Admin()
+		records := Must(admin.Keys(t.Context(), "*:c:::source:*").Result())
+		if len(records) != 1 {
+			t.Fatalf("the records are %q, want one for the rows", records)
+		}
+		MustDo(t, admin.Del(t.Context(), records...).Err())
+	})
 	d.goBack(t, witness)
 	AwaitRepairs(t, witness.client)
-	if n := witness.rows.Stats().InvalidatedAll; n != 0 {
-		t.Fatalf("%d invalidations before the loader was called", n)
-	}
-	mustRead(t, witness.rows, removedKeys[0], V1, cache.TierLoader)
-	Eventually(t, "the invalidation", func() bool { return witness.rows.Stats().InvalidatedAll == 1 })
-	AwaitRepairs(t, witness.client)
 
-	later := d.open(t)
-	mustRead(t, later.rows, removedKeys[1], V1, cache.TierLoader)
-	mustRead(t, later.rows, "written", V1, cache.TierLoader)
+	mustRead(t, witness.rows, "written", V0, cache.TierRedis)
+	mustRead(t, witness.rows, removedKeys[0], V1, cache.TierLoader)
+}
+
+// The snapshot is from before this process removed the TTL that v0.6.0 had set, and nothing would renew it.
+func TestRollback_RemovesTheTTLOfARestoredEpoch(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d := standaloneDeployment(t)
+	s := d.open(t)
+	setAll(t, MustNew[string, string](t, s.client, "values", nil, anHour), intactKeys)
+	admin, key := d.nodes()[0].Admin(), EpochKey(d.namespace, "values")
+	MustDo(t, admin.Expire(t.Context(), key, time.Hour).Err())
+	d.snapshot()
+	MustDo(t, admin.Persist(t.Context(), key).Err())
+
+	d.goBack(t, s)
+	Eventually(t, "an epoch without a TTL", func() bool { return admin.PTTL(t.Context(), key).Val() == -1 })
 }

@@ -244,11 +244,7 @@ func TestRollback_CloseFinishesARepairThatNobodyElseKnowsOf(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	d := standaloneDeployment(t)
-	writer := d.open(t)
-	d.removeAfterSnapshot(t, writer)
-	MustDo(t, writer.client.Close())
-	witness := d.open(t)
-	mustRead(t, witness.rows, removedKeys[1], V1, cache.TierLoader) // shows that the loader is not a stub
+	witness := d.openAfterWriter(t, func() {})
 
 	d.goBack(t, witness)
 	MustDo(t, witness.client.Close())
