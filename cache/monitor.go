@@ -41,25 +41,6 @@ func (c *clientState) monitor() {
 	}
 }
 
-// upkeep sends the writes that no call waits for. It records each loader that has returned data; see canReload.
-func (c *clientState) upkeep() {
-	for _, cache := range c.members() {
-		mayLookLikeStub := cache.Kind.StoresWrites && !cache.hasSource.Load()
-		if mayLookLikeStub && cache.LoaderWorks() && !cache.recorded.Swap(true) {
-			c.redis.RecordSource(cache.Keys.Layout)
-		}
-	}
-	c.redis.SendUpkeep(context.Background())
-}
-
-// repeatUpkeep queues those writes again, because Redis may have lost them.
-func (c *core) repeatUpkeep() {
-	c.recorded.Store(false)
-	if c.Tiers.Validity.Epochs.Seen() != 0 {
-		c.client.redis.PersistEpoch(c.Keys.Layout)
-	}
-}
-
 // maxStartupWait limits how long the first calls wait for the bus to subscribe.
 const maxStartupWait = time.Second
 

@@ -266,10 +266,10 @@ func (m *memoryStore) AwaitDurability(_ context.Context, physical []string) []er
 	return make([]error, len(physical))
 }
 
-// ClaimRepair and AnnounceRepair do nothing, because there are no other processes.
 // DiscardLoaded has nothing to do, because this store never goes back to older data.
 func (m *memoryStore) DiscardLoaded() {}
 
+// ClaimRepair and AnnounceRepair do nothing, because there are no other processes.
 func (m *memoryStore) ClaimRepair(context.Context, Sender, time.Duration) bool { return true }
 
 func (m *memoryStore) AnnounceRepair(context.Context, Sender, []Repair, time.Duration) {}

@@ -64,10 +64,11 @@ func (r *Redis) SendUpkeep(ctx context.Context) {
 		}
 		r.upkeep.Delete(key) // first, because the key may be queued again meanwhile
 		err := r.Write.DoAside(ctx, r.Write.Budget(), queued.(upkeepCommand)(ctx, key.(string)))
-		if err != nil && transport.Classify(err) != transport.Denied {
-			r.upkeep.Store(key, queued)
+		if err == nil || transport.Classify(err) == transport.Denied {
+			continue
 		}
-		if err != nil && transport.Unknown(err) {
+		r.upkeep.Store(key, queued)
+		if transport.Unknown(err) { // the others would probably wait for their budgets too
 			return
 		}
 	}

@@ -145,7 +145,7 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: a loader that works is not recorded",
-		edits: []edit{{"cache/monitor.go", "c.redis.RecordSource(cache.Keys.Layout)", ""}},
+		edits: []edit{{"cache/upkeep.go", "cache.recordSource()", ""}},
 		test:  "TestRollback_BeyondTheReplayInvalidatesACacheThatAnotherProcessHasLoaded$",
 	},
 	{

@@ -9,7 +9,7 @@
 //	releases tokens -redis ADDR                runs commands from its input on an authoritative cache
 //
 // testdata has the output of "write" for each released commit. The set named unreleased includes the formats
-// added since. A release's directory there belongs to .ci/released-tests.
+// added since. A release's directory there belongs to .ci/released-tests, and pgmember is a second program.
 package main
 
 import (
