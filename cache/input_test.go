@@ -18,7 +18,12 @@ import (
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/configfile"
 	. "github.com/go-nearside/nearside/cache/internal/suite"
+	"github.com/go-nearside/nearside/internal/dev/feedtest"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
+	"github.com/go-nearside/nearside/invalidation/feed"
+	"github.com/go-nearside/nearside/invalidation/streamfeed"
+	"github.com/go-nearside/nearside/lock"
+	"github.com/go-nearside/nearside/ratelimit"
 )
 
 // refused checks that err is a ConfigError with the field and a remedy.
@@ -279,7 +284,7 @@ func TestInput_OpenAcceptsTheAddressOfATunnel(t *testing.T) {
 
 		Eventually(t, "the outage is logged", func() bool {
 			_, _ = c.Get(t.Context(), "k")
-			return log.Count("no tunnel to ssh://deploy@")+log.Count("the dialer failed") > 0
+			return log.Count("no tunnel to ssh://deploy@")+log.Count("the connection failed") > 0
 		})
 		shown := fmt.Sprint(c.Invalidate(t.Context(), "other"), client.Check(t.Context()), client.Bus().Health().Problem, log)
 		if strings.Contains(shown, "hunter2") {
@@ -287,5 +292,53 @@ func TestInput_OpenAcceptsTheAddressOfATunnel(t *testing.T) {
 		}
 		up.Store(true)
 		Eventually(t, "a Set through the tunnel", func() bool { return c.Set(t.Context(), "k", V1) == nil })
+	}
+}
+
+// The hook that hides the errors of a dialer comes too late for these clients.
+func TestInput_PasswordOfATunnelIsHiddenWithAClientThatIsInUse(t *testing.T) {
+	redistest.Slow(t)
+	const address = "ssh://deploy:hunter2@bastion/redis:6379"
+	dial := func(_ context.Context, _, address string) (net.Conn, error) {
+		return nil, fmt.Errorf("no tunnel to %s", address)
+	}
+	single := func() *redis.Client {
+		return redis.NewClient(&redis.Options{Addr: address, Dialer: dial, DialerRetries: 1, PoolSize: 1, MaxRetries: -1})
+	}
+	for name, newClient := range map[string]func() redis.UniversalClient{
+		"a failed dial": func() redis.UniversalClient { return single() },
+		"a clone":       func() redis.UniversalClient { return single().WithTimeout(time.Second) },
+		"a cluster": func() redis.UniversalClient {
+			return redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{address}, Dialer: dial, DialerRetries: 1, MaxRedirects: -1})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			rdb, ctx, log := newClient(), t.Context(), new(redistest.Log)
+			t.Cleanup(func() { rdb.Close() })
+			_ = rdb.Ping(ctx)
+			logger := slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))
+			client := Open(t, rdb, cache.Config{Logger: logger})
+			c := MustNew[string, string](t, client, "text", nil, cache.Granting(time.Hour))
+			locker := Must(lock.New(rdb, lock.Options{Logger: logger}))
+			defer locker.Close()
+			limiter := Must(ratelimit.New(rdb, "api", ratelimit.Options{Logger: logger}))
+			defer limiter.Close()
+			changes := Must(streamfeed.New(rdb, streamfeed.Config{Stream: "changes", Group: "shop", Logger: logger}))
+			feed.Tags(changes, "users", client, func(feed.Row) ([]string, error) { return []string{"users"}, nil })
+			feedtest.Run(t, changes)
+
+			_, readErr := c.Get(ctx, "k")
+			_, lockErr := locker.TryAcquire(ctx, "job")
+			decision, limitErr := limiter.Allow(ctx, "user", ratelimit.PerSecond(1))
+			addErr := streamfeed.Add(ctx, rdb, "changes", 0, streamfeed.Change{Table: "users"})
+			Eventually(t, "a problem of the bus", func() bool { return client.Bus().Health().Problem != nil })
+			Eventually(t, "a problem of the feed", func() bool { return changes.Stats().Problem != nil })
+			shown := fmt.Sprintln(readErr, lockErr, decision, limitErr, addErr, c.Set(ctx, "k", V1), c.Invalidate(ctx, "k"),
+				client.Check(ctx), client.Bus().Health().Problem, changes.Stats().Problem, client.Close(), log)
+			if strings.Contains(shown, "hunter2") || !strings.Contains(shown, "the connection failed") {
+				t.Errorf("got %s", shown)
+			}
+		})
 	}
 }

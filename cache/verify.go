@@ -101,5 +101,5 @@ func (c *core) storedKeys(ctx context.Context) (all []base.Address, err error) {
 	} else {
 		err = scan(ctx, transport.ClientOf(c.client.redis.Topology))
 	}
-	return all, err
+	return all, c.client.redis.Topology.Hide(err)
 }

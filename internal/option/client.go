@@ -33,6 +33,12 @@ func Client(rdb redis.UniversalClient) error {
 	return nil
 }
 
+// HasSecretAddress reports whether an address of a client may contain a password.
+func HasSecretAddress(rdb redis.UniversalClient) bool {
+	addresses, _ := dialingOf(rdb)
+	return slices.ContainsFunc(addresses, HasPassword)
+}
+
 // dialingOf returns the addresses of a client, except for the path of a socket, and whether the application dials them.
 func dialingOf(rdb redis.UniversalClient) (addresses []string, customDialer bool) {
 	switch c := rdb.(type) {

@@ -78,7 +78,7 @@ func TestClient_HidesTheErrorsOfADialerWhoseAddressHasAPassword(t *testing.T) {
 				t.Errorf("%s in a %T: %v", address, rdb, err)
 			}
 			err := rdb.Get(t.Context(), "k").Err()
-			if !errors.Is(err, io.ErrClosedPipe) || !strings.Contains(err.Error(), "the dialer failed") || strings.Contains(err.Error(), "hunter2") {
+			if !errors.Is(err, io.ErrClosedPipe) || !strings.Contains(err.Error(), "the connection failed") || strings.Contains(err.Error(), "hunter2") {
 				t.Errorf("%s in a %T: %v", address, rdb, err)
 			}
 			rdb.Close()

@@ -26,8 +26,8 @@ func HasPassword(address string) bool {
 }
 
 // hideDialErrors replaces the text of the errors of a client's dialer, which may quote any part of its address in any
-// encoding. A hook is the only place that precedes all their uses, including the log of go-redis. On a cluster, it reaches
-// the nodes that go-redis creates from now on.
+// encoding. Only a hook precedes the log of go-redis. It misses earlier dials, existing cluster nodes and the pool that a clone
+// shares, so the library also hides the errors that it receives; see transport.Topology.Hide.
 func hideDialErrors(rdb redis.UniversalClient) {
 	switch c := rdb.(type) {
 	case interface{ Options() *redis.Options }:
@@ -64,7 +64,7 @@ func (hidingHook) DialHook(next redis.DialHook) redis.DialHook {
 		if err == nil || err == ctx.Err() {
 			return conn, err
 		}
-		return nil, &hiddenError{err}
+		return nil, Hide(err)
 	}
 }
 
@@ -74,9 +74,12 @@ func (hidingHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Proc
 	return next
 }
 
+// Hide replaces the text of an error that may quote a password.
+func Hide(err error) error { return &hiddenError{err} }
+
 type hiddenError struct{ cause error }
 
 func (e *hiddenError) Unwrap() error { return e.cause }
 func (e *hiddenError) Error() string {
-	return "the dialer failed; its error is not shown, because the address contains a password"
+	return "the connection failed; the error is not shown, because the address contains a password"
 }

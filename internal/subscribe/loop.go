@@ -60,6 +60,7 @@ type Subscription interface {
 // Loop is a subscription that reconnects until it is closed.
 type Loop struct {
 	rdb       Client
+	topology  *transport.Topology // the zero value unless rdb is a go-redis client
 	config    Config
 	noTimeout time.Duration // the timeout with which Receive waits indefinitely
 	ctx       context.Context
@@ -101,9 +102,10 @@ const (
 // Start starts a subscription without waiting for Redis. For a *redis.Client, each step of a handshake
 // takes at most Silence or one second, whichever is less. For other clients, their ReadTimeout applies.
 func Start(rdb Client, config Config) *Loop {
-	l := &Loop{rdb: rdb, config: config}
+	l := &Loop{rdb: rdb, topology: new(transport.Topology), config: config}
 	if client, ok := rdb.(redis.UniversalClient); ok {
 		topology := transport.TopologyOf(client)
+		l.topology = topology
 		l.noTimeout = topology.SocketTimeout(0)
 		if topology.SingleAddress {
 			l.rdb = transport.SingleOf(topology).WithTimeout(topology.SocketTimeout(min(config.Silence, time.Second)))
@@ -251,7 +253,7 @@ func (l *Loop) receive(ctx context.Context, c *connection) {
 	for {
 		received, err := pubsub.ReceiveTimeout(ctx, l.noTimeout)
 		if err != nil {
-			c.end(CauseError, err)
+			c.end(CauseError, l.topology.Hide(err))
 			return
 		}
 		if !l.handle(c, received) {

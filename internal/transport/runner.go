@@ -17,12 +17,13 @@ const maxAbandoned = 256
 
 // Runner sends commands within one budget, without batching or a circuit breaker.
 type Runner struct {
-	rdb     redis.UniversalClient
-	pool    *connPool // only for a *redis.Client
-	slots   *reloader // only for a *redis.ClusterClient
-	derived bool      // pool and slots belong to another runner
-	resends int       // the limit after closed connections
-	budget  time.Duration
+	rdb      redis.UniversalClient
+	topology *Topology
+	pool     *connPool // only for a *redis.Client
+	slots    *reloader // only for a *redis.ClusterClient
+	derived  bool      // pool and slots belong to another runner
+	resends  int       // the limit after closed connections
+	budget   time.Duration
 
 	calls     group.Group
 	leavePool func() (last bool) // nil if pool is nil or belongs to another runner
@@ -34,8 +35,9 @@ type Runner struct {
 // NewRunner returns a runner. The caller remains responsible for closing rdb. For a *redis.Client, the
 // budget also bounds socket operations. With other clients, abandoned calls end by their ReadTimeout.
 func NewRunner(rdb redis.UniversalClient, budget time.Duration) *Runner {
-	r := &Runner{rdb: rdb, budget: budget}
-	switch t := TopologyOf(rdb); {
+	t := TopologyOf(rdb)
+	r := &Runner{rdb: rdb, topology: t, budget: budget}
+	switch {
 	case t.SingleAddress:
 		r.pool = joinPool(t, budget)
 		r.resends = 1
@@ -49,7 +51,7 @@ func NewRunner(rdb redis.UniversalClient, budget time.Duration) *Runner {
 
 // with returns a runner with another budget and the same connections. It must be closed before r.
 func (r *Runner) with(budget time.Duration) *Runner {
-	return &Runner{rdb: r.rdb, pool: r.pool, slots: r.slots, derived: true, resends: r.resends, budget: budget}
+	return &Runner{rdb: r.rdb, topology: r.topology, pool: r.pool, slots: r.slots, derived: true, resends: r.resends, budget: budget}
 }
 
 // Warm starts to connect in the background, unless the server is known to be near.

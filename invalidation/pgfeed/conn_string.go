@@ -73,7 +73,7 @@ func hasStrayPassword(text string, config *pgx.ConnConfig, hooked bool) bool {
 	values := slices.Collect(maps.Values(config.RuntimeParams))
 	values = append(values, config.User, config.Database, config.Host)
 	isSocket := strings.HasPrefix(config.Host, "/") || strings.HasPrefix(config.Host, "@")
-	isTunnel := hooked && !twoAtSigns.MatchString(text) && !option.HasPassword(config.Host) // such as user@bastion
+	isTunnel := hooked && !twoAtSigns.MatchString(text) // such as user@bastion; see hideHost
 	inHost := !isSocket && !isTunnel && strings.Contains(config.Host, "@")
 	inSetting := slices.ContainsFunc(names, malformedName.MatchString) || slices.ContainsFunc(values, strayPassword.MatchString)
 	return unescapedURL.MatchString(text) || inHost || inSetting
@@ -86,3 +86,14 @@ type connStringError struct {
 }
 
 func (e connStringError) Unwrap() []error { return []error{e.ConfigError, e.cause} }
+
+// hideHost removes the host from the error of a connection, if that is the address of a tunnel with a password.
+func hideHost(config *pgx.ConnConfig, err error) error {
+	if err == nil || !option.HasPassword(config.Host) {
+		return err
+	}
+	if refusal, ok := errors.AsType[*pgconn.PgError](err); ok {
+		return refusal
+	}
+	return option.Hide(err)
+}

@@ -3,13 +3,19 @@ package pgfeed_test
 import (
 	"context"
 	"errors"
+	"fmt"
+	"log/slog"
+	"net"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/internal/dev/feedtest"
+	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/invalidation/pgfeed"
 )
 
@@ -59,17 +65,54 @@ func TestNew_AcceptsUnusualConnStrings(t *testing.T) {
 }
 
 // A hook can set a dialer that understands such a host.
-func TestNew_AcceptsATunnelWithoutAPassword(t *testing.T) {
+func TestNew_AcceptsTheHostOfATunnel(t *testing.T) {
 	hook := pgfeed.ConnectFunc(func(context.Context, *pgx.ConnConfig) error { return nil })
 	for text, accepted := range map[string]bool{
 		"host=deploy@bastion":               true,
 		"host=ssh://deploy@bastion/db":      true,
-		"host=deploy:secret@bastion":        false,
+		"host=deploy:secret@bastion":        true,
 		"postgres://app:x@y/secret@db/shop": false,
 	} {
 		_, err := pgfeed.New(pgfeed.Config{Slot: "shop", ConnString: text, BeforeConnect: hook})
 		if (err == nil) != accepted || err != nil && strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s: %v", text, err)
 		}
+	}
+}
+
+func TestFeed_HidesThePasswordOfATunnel(t *testing.T) {
+	w := newWorld(t)
+	direct, err := pgx.ParseConfig(w.postgres.URL)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var up atomic.Bool
+	tunnel := pgfeed.ConnectFunc(func(_ context.Context, config *pgx.ConnConfig) error {
+		config.LookupFunc = func(_ context.Context, host string) ([]string, error) {
+			if !up.Load() {
+				return nil, fmt.Errorf("no tunnel to %s", host)
+			}
+			return []string{net.JoinHostPort(direct.Host, fmt.Sprint(direct.Port))}, nil
+		}
+		return nil
+	})
+	log := new(redistest.Log)
+	f, err := pgfeed.New(pgfeed.Config{
+		ConnString: "host=deploy:secret@bastion user=postgres dbname=postgres sslmode=disable", BeforeConnect: tunnel,
+		Slot: "shop", Logger: slog.New(slog.NewTextHandler(log, nil)),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := w.process(t)
+	pgfeed.Keys(f, "products", p.products, byID)
+	feedtest.Run(t, f)
+
+	feedtest.Eventually(t, "the failure is logged", func() bool { return log.Count("the connection failed") > 0 })
+	up.Store(true)
+	synced(t, f)
+	p.writeAndSync(t, f, 1, func() {})
+	if log.Count("secret") > 0 {
+		t.Errorf("the password is in the log:\n%s", log)
 	}
 }

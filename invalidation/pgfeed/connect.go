@@ -54,6 +54,7 @@ func credentialsOf(config *pgx.ConnConfig) login.Credentials {
 
 // loggedIn records the result of a login, and returns its error.
 func (s *source) loggedIn(config *pgx.ConnConfig, err error) error {
+	err = hideHost(config, err)
 	switch {
 	case err == nil:
 		s.logins.Accepted()

@@ -244,7 +244,10 @@ func TestRollback_CloseFinishesARepairThatNobodyElseKnowsOf(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	d := standaloneDeployment(t)
-	witness := d.openAfterWriter(t, func() {})
+	writer := d.open(t)
+	d.removeAfterSnapshot(t, writer)
+	MustDo(t, writer.client.Close())
+	witness := d.open(t)
 
 	d.goBack(t, witness)
 	MustDo(t, witness.client.Close())
