@@ -45,8 +45,8 @@ var errNotRunning = errors.New("it is not running")
 
 // Sync waits until Redis has confirmed the invalidations for all transactions that committed before the call, whichever
 // instance reads the log. A read with cache.Consistent then sees those writes on every instance. Concurrent calls share
-// their queries: one or two with pgfeed, and one SHOW statement with mysqlfeed. Other consumers of the log see none of
-// them. It does not cover the DDL that pgfeed finds by polling.
+// their queries: one or two with pgfeed, and one SHOW statement with mysqlfeed. They write no change or message to the
+// log. Sync does not cover the DDL that pgfeed finds by polling.
 //
 // It fails when ctx is done or after ten seconds, and at once if the feed is not running or not connected. With kafkafeed
 // and streamfeed, the error wraps errors.ErrUnsupported.

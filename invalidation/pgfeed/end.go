@@ -3,6 +3,8 @@ package pgfeed
 import (
 	"context"
 	"errors"
+	"slices"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 
@@ -61,7 +63,12 @@ func (s *session) flush(ctx context.Context, conn *pgx.Conn, hasView bool) error
 		if !refused(err) {
 			return err
 		}
-		s.viewRefused = true
+		s.viewRefused = !isTransient(err)
 	}
 	return commit(takeIDSQL)
+}
+
+// isTransient reports whether the class of an error is a conflict, a lack of resources, a lock or a cancellation.
+func isTransient(err error) bool {
+	return slices.ContainsFunc([]string{"40", "53", "55", "57"}, func(class string) bool { return strings.HasPrefix(code(err), class) })
 }

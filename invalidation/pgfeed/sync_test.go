@@ -120,3 +120,23 @@ func TestSync_TakesNoTransactionIDIfTheWALIsFlushed(t *testing.T) {
 		t.Errorf("%d calls have taken %d transaction IDs", calls, taken)
 	}
 }
+
+// A permanent refusal is remembered, because each attempt adds an error to the log of the server.
+func TestSync_CreatesItsViewAfterATransientError(t *testing.T) {
+	for errorCode, wantViews := range map[string]string{"lock_not_available": "1", "insufficient_privilege": "0"} {
+		t.Run(errorCode, func(t *testing.T) {
+			t.Parallel()
+			w := newWorld(t, "synchronous_commit=off")
+			w.postgres.SQL(t, `CREATE SEQUENCE attempts;
+				CREATE FUNCTION refuse_once() RETURNS event_trigger LANGUAGE plpgsql AS $$
+				BEGIN IF nextval('attempts') = 1 THEN RAISE `+errorCode+`; END IF; END $$;
+				CREATE EVENT TRIGGER refuse_once ON ddl_command_start WHEN TAG IN ('CREATE VIEW') EXECUTE FUNCTION refuse_once()`)
+			p, f, _ := w.withFeed(t)
+			synced(t, f)
+			p.writeAndSync(t, f, 10, func() {})
+			if views := w.postgres.SQL(t, "SELECT count(*) FROM pg_class WHERE relname = 'nearside_flush'"); views != wantViews {
+				t.Errorf("there are %s views, want %s", views, wantViews)
+			}
+		})
+	}
+}
