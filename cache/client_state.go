@@ -54,7 +54,8 @@ type clientState struct {
 	canary    func() (*typedCache[string, string], error)
 	unobserve func() error // unregisters the metrics
 
-	retentionUnknown atomic.Bool // Redis did not reply to inspectRetention
+	retentionUnknown atomic.Bool   // Redis did not reply to inspectRetention
+	upkeepTurn       chan struct{} // holds an element during sendUpkeep
 
 	deletes group.Group // outlives rt.Work, so that a write in flight can still delete
 	retries group.Group // of commands that Redis did not confirm
@@ -76,7 +77,7 @@ func (c *clientState) Local() bool { return c.redis == nil }
 const idleGoroutines = 32
 
 func open(rdb redis.UniversalClient, config Config) (*Client, error) {
-	c := &clientState{config: config, ended: make(chan struct{}), caches: map[string]*core{}}
+	c := &clientState{config: config, ended: make(chan struct{}), upkeepTurn: make(chan struct{}, 1), caches: map[string]*core{}}
 	c.handle.impl = c
 	c.lifetime, c.endLifetime = context.WithCancel(context.Background())
 	c.rt = c.newRuntime()

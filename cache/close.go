@@ -34,10 +34,10 @@ func (c *clientState) end() {
 	deadline := time.Now().Add(closeGrace + 2*(c.config.ReadBudget+c.config.WriteBudget))
 	early := deadline.Add(-c.config.WriteBudget) // leaves time for pending deletes, even if other work hangs
 	c.ticking.Close(time.Until(early))
-	if !c.Local() { // the process may be too short-lived for the monitor
-		c.retries.Go(c.upkeep)
-	}
 	c.repairs.Close(time.Until(early))
+	if !c.Local() {
+		c.finishUpkeep(early)
+	}
 	flights := c.rt.Work.Close(time.Until(early)) + c.deletes.Close(time.Until(early)) + c.retries.Close(time.Until(early))
 	unconfirmed := c.flushQueues(deadline)
 	unobserved := c.unobserve()

@@ -21,15 +21,15 @@ type core struct {
 	parseKey    func(text string) (encoded string, err error)
 	unsupported string // the path of a field that the default codec can never handle
 
-	unsubscribe    func()                        // nil without a bus
-	heardSince     int64                         // when it subscribed, on the client's clock
-	lastLoss       atomic.Pointer[rollback.Loss] // of an authoritative cache, for Check
-	sourceRecorded atomic.Bool                   // see upkeep
-	hasSource      atomic.Bool                   // see cachehook.NoteSource
-	hidden         atomic.Bool                   // see cachehook.Hide
-	idle           idleness
-	closing        sync.Once
-	closeErr       error // written in closing
+	unsubscribe      func()                        // nil without a bus
+	heardSince       int64                         // when it subscribed, on the client's clock
+	lastLoss         atomic.Pointer[rollback.Loss] // of an authoritative cache, for Check
+	completedDiscard atomic.Int64                  // see completeDiscards
+	hasSource        atomic.Bool                   // see cachehook.NoteSource
+	hidden           atomic.Bool                   // see cachehook.Hide
+	idle             idleness
+	closing          sync.Once
+	closeErr         error // written in closing
 }
 
 // age returns the time since a load began, or 0 if that is unknown.

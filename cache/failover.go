@@ -24,7 +24,7 @@ func (c *clientState) repair(loss rollback.Loss) {
 
 	var replayed, incomplete []*core
 	for _, cache := range c.sorted() {
-		cache.repeatUpkeep()
+		cache.Tiers.Store.RepeatUpkeep()
 		overflowed := cache.Tiers.Pending.Replay(loss.From)
 		overflowed = overflowed || tagsOverflowed && cache.Kind.Tagged
 		wentBack := loss.Evidence == rollback.WentBack
@@ -87,6 +87,7 @@ func (c *clientState) giveUpReplays(loss *rollback.Loss, caches []*core) {
 			cache.giveUpReplay(ctx, loss)
 		}
 	}
+	c.sendUpkeep(c.lifetime) // the discards
 }
 
 // repairedElsewhere reports whether another process has recorded a repair. It waits until Redis replies, because no old
@@ -104,29 +105,18 @@ func (c *clientState) repairedElsewhere(ctx context.Context, loss *rollback.Loss
 	return false
 }
 
-// canReload reports whether invalidating the whole cache is known to cost only loads. Having a loader does not show that,
-// because it may be a stub in a cache of values that exist nowhere else. It must have returned data in some process.
-func (c *core) canReload(ctx context.Context) bool {
-	switch {
-	case c.Kind.Authoritative:
-		return false
-	case c.hasSource.Load(), !c.Kind.StoresWrites, c.LoaderWorks():
-		return true
-	case c.Kind.OnlyCopies:
-		return false
-	}
-	recorded, err := c.client.redis.HasSource(ctx, c.Keys.Layout)
-	for err != nil && transport.Unknown(err) && retry.Sleep(c.client.rt.Closing, minPause) {
-		recorded, err = c.client.redis.HasSource(ctx, c.Keys.Layout)
-	}
-	return recorded
+// canReload reports whether invalidating the whole cache is known to cost only loads: a feed or an index fills it, it cannot
+// be set, or its loader has returned a row. Until then, that may be a stub in a cache of values that exist nowhere else.
+func (c *core) canReload() bool {
+	hasSource := c.hasSource.Load() || !c.Kind.StoresWrites || c.LoadsRows()
+	return hasSource && !c.Kind.Authoritative
 }
 
 // giveUpOldest handles a replay that is incomplete, although nothing shows that Redis has lost a change. Only values that
 // can be reloaded are given up for that.
 func (c *core) giveUpOldest(ctx context.Context) {
 	const problem = "nearside: there were too many changes just before a possible failover, so "
-	if !c.canReload(ctx) {
+	if !c.canReload() {
 		c.Log.Warn(problem + "the oldest are not replayed")
 		return
 	}
@@ -143,10 +133,10 @@ func (c *core) giveUpReplay(ctx context.Context, loss *rollback.Loss) {
 	case c.Kind.Authoritative:
 		c.Log.Error(problem + "removed values may be back; " + lossRemedy)
 		return
-	case c.canReload(ctx):
+	case c.canReload():
 		c.Log.Warn(problem + "this cache is invalidated; " + lossRemedy)
 	default:
-		c.Tiers.DiscardLoaded()
+		c.Tiers.DiscardLoaded(ctx)
 		c.Log.Warn(problem + "loaded entries are discarded; values that were set are kept, and removed values may be back; " + lossRemedy)
 		return
 	}
@@ -155,6 +145,31 @@ func (c *core) giveUpReplay(ctx context.Context, loss *rollback.Loss) {
 	if store.Applied(err) {
 		loss.Record(ctx, rollback.Invalidated, c.Name)
 	}
+}
+
+// completeDiscards invalidates each cache whose loaded entries were discarded, once it turns out that it can reload. The
+// process that noticed the loss may only have had hits, and has then kept the rows that were written through.
+func (c *clientState) completeDiscards() {
+	for _, cache := range c.members() {
+		discard := cache.Tiers.Store.DiscardedBefore()
+		if discard == 0 || !cache.canReload() {
+			continue
+		}
+		previous := cache.completedDiscard.Swap(discard)
+		if previous != discard {
+			c.repairs.Go(func() { cache.invalidateUnlessNewerThan(context.WithoutCancel(c.lifetime), discard) })
+		}
+	}
+}
+
+// invalidateUnlessNewerThan invalidates the cache, unless some process has done so since a time on the server's clock.
+func (c *core) invalidateUnlessNewerThan(ctx context.Context, serverTime int64) {
+	_, epoch := c.Tiers.Validity.Epochs.Fetch(ctx, nil)
+	if int64(max(epoch, c.Tiers.Validity.Epochs.Seen())) >= serverTime {
+		return
+	}
+	c.Log.Warn("nearside: Redis has gone back to older data, and the values that were set can be loaded again too, so this cache is invalidated")
+	_ = c.Invalidator.InvalidateAll(ctx) // it is retried
 }
 
 const lossRemedy = "enable the append-only file, and check the replication lag"

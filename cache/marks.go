@@ -32,7 +32,10 @@ func (c *clientState) newMarks() *rollback.Watch {
 		Keys:     func(ctx context.Context) []string { return c.redis.MarksKeys(ctx, c.config.Namespace) },
 		Overdue:  c.redis.OverdueRoute,
 		Send: func(ctx context.Context, command *transport.Command) error {
-			return c.redis.Write.DoAside(ctx, timeout, command)
+			if err := c.redis.Write.DoAside(ctx, timeout, command); err != nil {
+				return err
+			}
+			return command.Err()
 		},
 		HeardSince: c.heardSince,
 		OnLoss:     c.repair,
@@ -105,6 +108,7 @@ func (c *clientState) endTrouble() {
 func (c *clientState) onNewServer(lostAt int64) {
 	c.rt.Clock.Doubt()
 	status := c.marks.Status()
+	c.marks.MarkNow() // the last attempt may have failed while the server was starting
 	topology := c.redis.Topology
 	allWatched := status.Complete && (topology.SingleAddress || topology.Clustered)
 

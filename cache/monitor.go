@@ -13,7 +13,7 @@ const (
 	ticksPerExpiry  = 20 // of the removals that are remembered for a replay
 )
 
-// monitor logs outages, repeats an unanswered inspectRetention, does the upkeep and polls for invalidations that arrive
+// monitor logs outages, repeats an unanswered inspectRetention, does the upkeep, completes repairs and polls for invalidations that arrive
 // without a message, until the client closes. Without a bus, reads refresh the epochs and tags themselves.
 func (c *clientState) monitor() {
 	var health redisHealth
@@ -28,7 +28,8 @@ func (c *clientState) monitor() {
 		if c.retentionUnknown.Swap(false) {
 			c.rt.Work.Go(c.inspectRetention)
 		}
-		c.upkeep()
+		c.startUpkeep()
+		c.completeDiscards()
 		ticks++
 		if ticks%ticksPerPoll == 0 && c.bus != nil {
 			c.poll(context.Background())

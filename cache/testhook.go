@@ -8,7 +8,10 @@ func init() {
 }
 
 func (c *clientState) inside() testhook.Client {
-	return testhook.Client{Runtime: c.rt, Redis: c.redis, Marks: c.marks, Repairs: &c.repairs, Deletes: &c.deletes, Poll: c.poll, MarkUnverified: c.markUnverified}
+	return testhook.Client{
+		Runtime: c.rt, Redis: c.redis, Marks: c.marks, Repairs: &c.repairs, Deletes: &c.deletes,
+		Poll: c.poll, MarkUnverified: c.markUnverified, CompleteDiscards: c.completeDiscards,
+	}
 }
 
 func (c *typedCache[K, V]) inside() any {

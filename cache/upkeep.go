@@ -1,29 +1,36 @@
 package cache
 
-import "context"
+import (
+	"context"
+	"time"
+)
 
-// upkeep sends the writes that no call waits for. It records each loader that has returned data; see canReload.
-func (c *clientState) upkeep() {
-	for _, cache := range c.members() {
-		mayLookLikeStub := cache.Kind.StoresWrites && !cache.hasSource.Load()
-		if mayLookLikeStub && cache.LoaderWorks() {
-			cache.recordSource()
-		}
-	}
-	c.redis.SendUpkeep(context.Background())
-}
+// The upkeep is the writes that no call waits for; see store.Redis.SendUpkeep.
 
-func (c *core) recordSource() {
-	already := c.sourceRecorded.Swap(true)
-	if !already {
-		c.client.redis.RecordSource(c.Keys.Layout)
+// startUpkeep sends them in the background, so that a slow node does not delay the monitor.
+func (c *clientState) startUpkeep() {
+	sending := len(c.upkeepTurn) > 0
+	if !sending && c.redis.UpkeepLeft() > 0 {
+		c.retries.Go(func() { c.sendUpkeep(c.lifetime) })
 	}
 }
 
-// repeatUpkeep queues the writes of a cache again, because Redis may have lost them.
-func (c *core) repeatUpkeep() {
-	c.sourceRecorded.Store(false)
-	if c.Tiers.Validity.Epochs.Seen() != 0 {
-		c.client.redis.PersistEpoch(c.Keys.Layout)
+func (c *clientState) sendUpkeep(ctx context.Context) {
+	select {
+	case c.upkeepTurn <- struct{}{}:
+	case <-ctx.Done():
+		return
+	}
+	c.redis.SendUpkeep(ctx)
+	<-c.upkeepTurn
+}
+
+// finishUpkeep makes a last attempt at Close, because the process may have been too short-lived for the monitor.
+func (c *clientState) finishUpkeep(deadline time.Time) {
+	ctx, cancel := context.WithDeadline(context.Background(), deadline)
+	defer cancel()
+	c.sendUpkeep(ctx)
+	if left := c.redis.UpkeepLeft(); left > 0 {
+		c.rt.Log.Info("nearside: closing without some background writes, which remove the TTL of an epoch or record a repair", "left", left)
 	}
 }

@@ -12,7 +12,7 @@ type Calls interface {
 	DoEssential(ctx context.Context, cmds ...*Command) error
 	DoIgnoringBreaker(ctx context.Context, cmds ...*Command) error
 	DoDurably(ctx context.Context, d Durability, cmds ...*Command) error
-	DoAside(ctx context.Context, timeout time.Duration, cmd *Command) error
+	DoAside(ctx context.Context, timeout time.Duration, cmds ...*Command) error
 	Repeat(ctx context.Context, cmds ...*Command) error
 	Get(ctx context.Context, key string) (string, error)
 	GetMany(ctx context.Context, keys []string, valueSize int64, reads []Read) error

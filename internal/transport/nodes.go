@@ -65,16 +65,16 @@ func (c *Client) nodeOf(ctx context.Context, key string) *redis.Client {
 	return c.server.master(ctx, key)
 }
 
-// DoAside sends a command of the library's own to the node of its key, and returns its error. It bypasses the queue, the
+// DoAside sends commands of the library's own to the node of the first key, like [Runner.Do]. It bypasses the queue, the
 // circuit breaker and the counters, which describe the application's calls.
-func (c *Client) DoAside(ctx context.Context, timeout time.Duration, cmd *Command) error {
-	err := c.server.breakerFor(c.nodeOf(ctx, cmd.Key())).runner.do(ctx, timeout, []*Command{cmd})
-	if err == nil {
-		err = cmd.Err()
+func (c *Client) DoAside(ctx context.Context, timeout time.Duration, cmds ...*Command) error {
+	err := c.server.breakerFor(c.nodeOf(ctx, cmds[0].Key())).runner.do(ctx, timeout, cmds)
+	if err != nil {
+		c.server.observe(err)
+		return err
 	}
-	c.server.observe(err)
-	if isRedirect(err) && c.Clustered() {
+	if moved := c.redirected(cmds); moved != nil && c.Clustered() {
 		c.server.root.runner.slots.start()
 	}
-	return err
+	return nil
 }

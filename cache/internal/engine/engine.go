@@ -69,8 +69,8 @@ func New(rt *Runtime, config base.Config, loader loading.Loader, newOp func() *r
 	return e
 }
 
-// LoaderWorks reports whether the cache's own loader has returned data in this process, and so is not a stub.
-func (e *Engine) LoaderWorks() bool { return e.runner.LoaderWorks() }
+// LoadsRows reports whether the cache's own loader has returned a row in this process, and so is not a stub.
+func (e *Engine) LoadsRows() bool { return e.runner.LoadsRows() }
 
 // Subscribe applies the cache's bus messages until stop is called.
 func (e *Engine) Subscribe(bus tiers.Bus) (stop func()) {

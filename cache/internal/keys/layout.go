@@ -46,8 +46,8 @@ func (l Layout) HedgeKey(token [16]byte) string {
 // RepairKey returns the key that elects the process that repeats the deletes of others after a failover.
 func (l Layout) RepairKey() string { return l.namespace + ":c:::repair:" + l.name }
 
-// SourceKey returns the key whose presence shows that the cache's loader is not a stub.
-func (l Layout) SourceKey() string { return l.namespace + ":c:::source:" + l.name }
+// DiscardKey returns the key of the time before which loaded entries are invalid. It is in the cluster slot of the epoch.
+func (l Layout) DiscardKey() string { return l.namespace + ":c:::discarded:{" + l.EpochKey + "}" }
 
 // MarksKey returns the key of the marks that show which moment the data of a primary is from. hashTag selects the
 // primary.

@@ -59,7 +59,7 @@ func (m marks) process() *process {
 	calls := transport.New(rdb, time.Minute)
 	m.t.Cleanup(func() { calls.Close(time.Minute) })
 	send := func(ctx context.Context, c *transport.Command) error {
-		err := errors.Join(calls.DoAside(ctx, time.Minute, c), p.replyErr)
+		err := errors.Join(calls.DoAside(ctx, time.Minute, c), c.Err(), p.replyErr)
 		if reply, ok := c.Val().([]any); ok && p.anonymous {
 			reply[len(reply)-1] = ""
 		}

@@ -128,7 +128,9 @@ type redisStore struct {
 	copiedEpoch  atomic.Uint64 // the epoch that this process has copied or is copying
 	notedEpoch   atomic.Uint64 // see redis_upkeep.go
 	storedEpoch  atomic.Uint64 // of an authoritative cache, as last read; see redis_floor.go
-	discardedAt  atomic.Int64  // the last call of DiscardLoaded, on the client's clock
+
+	discardedBefore atomic.Int64 // on the server's clock, or 0; see redis_discard.go
+	discardRead     atomic.Bool  // Redis has answered a read of its record
 
 	warnedShape, warnedLarge atomic.Bool
 }

@@ -34,23 +34,47 @@ func (r *Redis) StoredEpochs(ctx context.Context, keys []string, got func(i int,
 	}, func() {})
 }
 
+// appendEpochKeys appends the key of the epoch. Until the record of a discard has been read, its key precedes that, because
+// entries are accepted once the epoch is known.
+func (s *redisStore) appendEpochKeys(keys []string) []string {
+	if !s.Authoritative && !s.discardRead.Load() {
+		keys = append(keys, s.DiscardKey())
+	}
+	return append(keys, s.EpochKey)
+}
+
 func (s *redisStore) Epoch(ctx context.Context, tags CatchUp) (epoch uint64, ok bool) {
 	seen := s.Epochs.Seen()
+	keys := s.appendEpochKeys(nil)
+	reads := make([]transport.Read, len(keys))
 	if tags != nil {
-		get := transport.NewCommand(ctx, "get", s.EpochKey)
-		if err := tags(ctx, get); err == nil {
-			text, err := get.Text()
-			return s.checkEpoch(ctx, text, err, seen)
+		gets := getCommands(ctx, keys)
+		if err := tags(ctx, gets...); err == nil {
+			for i, get := range gets {
+				reads[i].Value, reads[i].Err = get.Text()
+			}
+			return s.checkEpochKeys(ctx, reads, seen)
 		}
 	}
 
-	text, err := s.redis.Read.Get(ctx, s.EpochKey)
-	epoch, ok = s.checkEpoch(ctx, text, err, seen)
+	if err := s.redis.Read.GetMany(ctx, keys, 0, reads); err != nil {
+		reads = []transport.Read{{Err: err}}
+	}
+	epoch, ok = s.checkEpochKeys(ctx, reads, seen)
 	if !ok {
 		return epoch, false
 	}
-	err = tags.run(ctx)
+	err := tags.run(ctx)
 	return epoch, err == nil
+}
+
+// checkEpochKeys is checkEpoch for the replies to the keys of appendEpochKeys.
+func (s *redisStore) checkEpochKeys(ctx context.Context, reads []transport.Read, seen uint64) (epoch uint64, ok bool) {
+	if len(reads) > 1 {
+		s.learnDiscard(reads[0].Value, reads[0].Err)
+	}
+	last := &reads[len(reads)-1]
+	return s.checkEpoch(ctx, last.Value, last.Err, seen)
 }
 
 // checkEpoch returns the epoch to use after a GET of its key, before which seen was the highest one known.

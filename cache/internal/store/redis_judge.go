@@ -86,7 +86,7 @@ func (s *redisStore) interpret(r *Request, key, raw string) {
 	r.Unreadable = s.isUnreadable(is, f, r.Epoch)
 	switch is {
 	case isEntry:
-		if s.isDiscarded(f, now) {
+		if s.isDiscarded(f) {
 			count.InvalidFrames.Add(1)
 			r.reject = Digest(raw)
 			return
@@ -121,17 +121,6 @@ func (s *redisStore) interpret(r *Request, key, raw string) {
 				"cache", s.Name, "ours", s.ShapeName, "theirs", f.shape.String())
 		}
 	}
-}
-
-func (s *redisStore) DiscardLoaded() { s.discardedAt.Store(s.redis.Clock.Now()) }
-
-// isDiscarded reports whether DiscardLoaded covers an entry. While the server's time is unknown, no entry is served anyway.
-func (s *redisStore) isDiscarded(f *Frame, now servertime.Reading) bool {
-	at := s.discardedAt.Load()
-	if at == 0 || !now.Known {
-		return false
-	}
-	return now.Local(f.LoadedAt) < at && !OnlyLoaded.spares(f)
 }
 
 // isUnreadable reports whether a frame with a verdict may hold a valid value that this cache cannot read.

@@ -9,7 +9,7 @@ import (
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// batchRead is a call of Read. Its keys are the epoch's, if that is wanted, those of the requests, and their handoffs.
+// batchRead is a call of Read. Its keys are those of appendEpochKeys, if wanted, those of the requests, and their handoffs.
 type batchRead struct {
 	store      *redisStore
 	requests   []*Request
@@ -22,9 +22,9 @@ type batchRead struct {
 
 func (s *redisStore) newBatchRead(requests []*Request, onEpoch func(uint64)) batchRead {
 	b := batchRead{store: s, requests: requests, onEpoch: onEpoch, seen: s.Epochs.Seen()}
-	b.keys = make([]string, 0, 1+len(requests))
+	b.keys = make([]string, 0, 2+len(requests))
 	if onEpoch != nil {
-		b.keys = append(b.keys, s.EpochKey)
+		b.keys = s.appendEpochKeys(b.keys)
 	}
 
 	b.first = len(b.keys)
@@ -43,6 +43,8 @@ func (s *redisStore) newBatchRead(requests []*Request, onEpoch func(uint64)) bat
 func (b *batchRead) receive(ctx context.Context, i int, reply *transport.Read) {
 	s := b.store
 	switch {
+	case i < b.first-1:
+		s.learnDiscard(reply.Value, reply.Err)
 	case i < b.first:
 		if epoch, ok := s.checkEpoch(ctx, reply.Value, reply.Err, b.seen); ok {
 			b.onEpoch(epoch)
@@ -71,7 +73,7 @@ func (s *redisStore) Read(ctx context.Context, requests []*Request, options Read
 	if s.needsTime(options) && !s.redis.learnTime(ctx) {
 		return
 	}
-	s.fetchWithTags(ctx, b.keys, options.Tags, func(i int, reply *transport.Read) { b.receive(ctx, i, reply) })
+	b.fetchWithTags(ctx, options.Tags)
 	s.readCompanions(ctx, requests...)
 	s.rereadWithNodeTime(ctx, requests)
 }
@@ -133,25 +135,35 @@ func (s *redisStore) fetchSized(ctx context.Context, keys []string, size *transp
 	}
 }
 
-// fetchWithTags is like fetch, but first reads the tag invalidations unless tags is nil. A single entry and its epoch
+// fetchWithTags fetches the keys, but first reads the tag invalidations unless tags is nil. A single entry and its epoch
 // share that round trip; a batch follows separately, because it may have to be split.
-func (s *redisStore) fetchWithTags(ctx context.Context, keys []string, tags CatchUp, got func(i int, reply *transport.Read)) {
-	sharesTrip := tags != nil && len(keys) == 2 && !s.redis.Read.Large(ctx, keys[1])
+func (b *batchRead) fetchWithTags(ctx context.Context, tags CatchUp) {
+	s, last := b.store, len(b.keys)-1
+	single := b.first > 0 && b.first == last || len(b.keys) == 2
+	sharesTrip := tags != nil && single && !s.redis.Read.Large(ctx, b.keys[last])
 	if !sharesTrip {
 		if err := tags.run(ctx); err == nil {
-			s.fetch(ctx, keys, got)
+			s.fetch(ctx, b.keys, func(i int, reply *transport.Read) { b.receive(ctx, i, reply) })
 		}
 		return
 	}
 
-	gets := []*transport.Command{transport.NewCommand(ctx, "get", keys[0]), transport.NewCommand(ctx, "get", keys[1])}
+	gets := getCommands(ctx, b.keys)
 	if err := tags(ctx, gets...); err != nil {
 		return
 	}
 	for i, get := range gets {
 		value, err := get.Text()
-		got(i, &transport.Read{Value: value, Err: err})
+		b.receive(ctx, i, &transport.Read{Value: value, Err: err})
 	}
+}
+
+func getCommands(ctx context.Context, keys []string) []*transport.Command {
+	gets := make([]*transport.Command, len(keys))
+	for i, key := range keys {
+		gets[i] = transport.NewCommand(ctx, "get", key)
+	}
+	return gets
 }
 
 // ReadOrLease takes the lease with the read if this key is likely to miss, or most others have. Otherwise it uses GET,

@@ -43,6 +43,9 @@ var epochLua string
 //go:embed lua/epoch_copy.lua
 var epochCopyLua string
 
+//go:embed lua/discard.lua
+var discardLua string
+
 //go:embed lua/persist.lua
 var persistLua string
 
@@ -63,6 +66,7 @@ var (
 	renewScript     = transport.NewScript("renew", PreludeLua+renewLua).Repeatable()
 	epochScript     = transport.NewScript("epoch", PreludeLua+epochLua).Repeatable()
 	epochCopyScript = transport.NewScript("epoch copy", PreludeLua+epochCopyLua).Repeatable()
+	discardScript   = transport.NewScript("discard", PreludeLua+discardLua).Repeatable()
 	persistScript   = transport.NewScript("persist", persistLua).Repeatable()
 	tagsScript      = transport.NewScript("tags", PreludeLua+tagsLua).Repeatable()
 	releaseScript   = transport.NewScript("release", PreludeLua+releaseLua).Repeatable()

@@ -56,8 +56,10 @@ func (s *redisStore) swapFrame(w *Swap) Frame {
 	}
 	w.Request.Granted.key = w.Request.Physical
 	f := s.valueFrame(&w.Fill)
-	if !w.Loaded {
+	if !w.forRead {
 		f.Fill |= writtenBit
+	}
+	if !w.Loaded {
 		f.compact = f.compact && w.Overwrites // a Replace needs the exact times of a full header
 	}
 	s.size.Observe(len(f.Payload))

@@ -103,6 +103,9 @@ func (g *Grant) NewOrigin() uint64 {
 // NewOrigin returns a random origin that fits into a compact header.
 func NewOrigin() uint64 { return 1 + rand.Uint64N(1<<compactFillBits-1) }
 
+// NewAddedOrigin returns the origin for a Swap that is Loaded, and stores a value.
+func NewAddedOrigin() uint64 { return addedMark<<48&^writtenBit | NewOrigin() }
+
 // NewWrittenOrigin returns the origin for a Swap that is not Loaded.
 func NewWrittenOrigin() uint64 { return writtenMark<<48&^writtenBit | NewOrigin() }
 

@@ -77,9 +77,15 @@ type Store interface {
 	ClaimRepair(ctx context.Context, send Sender, ttl time.Duration) bool
 	// AnnounceRepair publishes replayed deletes under RepairName, and renews the claim.
 	AnnounceRepair(ctx context.Context, send Sender, repairs []Repair, ttl time.Duration)
-	// DiscardLoaded makes the entries that were loaded until now misses in this process, whose loads then replace them.
-	// It spares the values that OnlyLoaded does.
-	DiscardLoaded()
+	// DiscardLoaded makes the entries that were loaded until now misses, whose loads then replace them. It spares those
+	// that may be the only copies. It applies to this process at once, and to the others after Redis.SendUpkeep.
+	DiscardLoaded(ctx context.Context)
+	// ReceiveDiscard applies the text of a message under DiscardName, and reports whether it was news.
+	ReceiveDiscard(text string) (changed bool)
+	// DiscardedBefore returns the server's time at the latest DiscardLoaded that this process knows of, or 0.
+	DiscardedBefore() int64
+	// RepeatUpkeep queues the writes for Redis.SendUpkeep again, because Redis may have lost them.
+	RepeatUpkeep()
 	// MarkedUntil returns when Settings.ReplicaLag ends after the last write or invalidation of each key, on the
 	// client's clock, or 0 if it has ended. An unknown time counts as just now.
 	MarkedUntil(ctx context.Context, physical []string) []int64
@@ -138,6 +144,7 @@ type Settings struct {
 	Durability    Durability
 	Waits         bool          // readers wait for the leases of other processes
 	ReplicaLag    time.Duration // 0 or less if there are no markers
+	LongestLife   time.Duration // of an entry, from the start of its load
 	LeaseTTL      time.Duration
 	RefreshAfter  float64 // the fraction of its TTL after which a value is refreshed
 	CompressAbove int64

@@ -15,7 +15,7 @@ import (
 type Swap struct {
 	Fill
 	// Loaded stores the value like the result of a load: no process is notified, and a replay may delete it.
-	// Otherwise its origin must come from NewWrittenOrigin.
+	// Its origin must then come from NewAddedOrigin, and otherwise from NewWrittenOrigin.
 	Loaded bool
 	// KeepExpiry gives the value the lifetime of the entry that was found, in place of Fill.TTL and Fill.Stale.
 	KeepExpiry bool
@@ -28,7 +28,7 @@ type Swap struct {
 	// InDoubt is set if Err leaves the outcome unknown. The swap may then still be applied for this long.
 	InDoubt time.Duration
 
-	forRead bool // a read waits for it, so the timeout of reads applies
+	forRead bool // it stores a placeholder for a read, so the timeout of reads applies
 }
 
 // The reasons for which a swap is refused.

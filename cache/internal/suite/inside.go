@@ -75,6 +75,9 @@ func MissAnything(c *cache.Client) {
 // EpochKey returns the Redis key of a cache's epoch.
 func EpochKey(namespace, name string) string { return keys.NewLayout(namespace, name).EpochKey }
 
+// DiscardKey returns the key that records a discard of the loaded entries of a cache.
+func DiscardKey(namespace, name string) string { return keys.NewLayout(namespace, name).DiscardKey() }
+
 // DeleteDigest returns the SHA-1 with which the delete script is called.
 func DeleteDigest() string { return store.Digest(store.PreludeLua + store.DeleteLua) }
 
@@ -204,6 +207,13 @@ func AwaitRepairs(t testing.TB, c *cache.Client) {
 	if left := testhook.OfClient(c).Repairs.Wait(Patience); left > 0 {
 		t.Fatalf("%d repairs are not finished", left)
 	}
+}
+
+// CompleteDiscards does what the client does each second after a loss, and waits for the result.
+func CompleteDiscards(t testing.TB, c *cache.Client) {
+	t.Helper()
+	testhook.OfClient(c).CompleteDiscards()
+	AwaitRepairs(t, c)
 }
 
 // ReplayAll repeats every removal that a cache remembers.

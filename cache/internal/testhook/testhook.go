@@ -22,8 +22,9 @@ type Client struct {
 	Repairs *group.Group
 	Deletes *group.Group
 
-	Poll           func(context.Context)
-	MarkUnverified func()
+	Poll             func(context.Context)
+	MarkUnverified   func()
+	CompleteDiscards func()
 }
 
 // Cache is the inside of a cache.Cache with keys of type K.

@@ -135,18 +135,33 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: a stub counts as a loader",
-		edits: []edit{{"cache/failover.go", "c.LoaderWorks():", "!c.Kind.OnlyCopies:"}},
+		edits: []edit{{"cache/failover.go", "|| c.LoadsRows()", "|| !c.Kind.OnlyCopies"}},
 		test:  "TestRollback_BeyondTheReplayKeepsValuesThatWereSetAndDiscardsFetchedOnes$",
 	},
 	{
 		name:  "repair: fetched entries are kept",
-		edits: []edit{{"cache/failover.go", "c.Tiers.DiscardLoaded()", ""}},
+		edits: []edit{{"cache/failover.go", "c.Tiers.DiscardLoaded(ctx)", ""}},
 		test:  "TestRollback_BeyondTheReplayKeepsValuesThatWereSetAndDiscardsFetchedOnes$",
 	},
 	{
-		name:  "repair: a loader that works is not recorded",
-		edits: []edit{{"cache/upkeep.go", "cache.recordSource()", ""}},
-		test:  "TestRollback_BeyondTheReplayInvalidatesACacheThatAnotherProcessHasLoaded$",
+		name:  "repair: an added value counts as loaded",
+		edits: []edit{{"cache/internal/store/redis_discard.go", " || f.Fill>>48 == addedMark", ""}},
+		test:  "TestRollback_BeyondTheReplayKeepsValuesThatWereSetAndDiscardsFetchedOnes$",
+	},
+	{
+		name:  "repair: a discard is not read",
+		edits: []edit{{"cache/internal/store/redis_discard.go", "s.discardedBefore.CompareAndSwap(0, int64(before))", "_ = before"}},
+		test:  "TestRollback_DiscardReachesEachFirstCallOfALaterProcess$",
+	},
+	{
+		name:  "repair: a discard is not announced",
+		edits: []edit{{"cache/internal/store/redis_discard.go", "m = s.redis.wakeMessage(DiscardName(s.Name), before)", ""}},
+		test:  "TestRollback_DiscardReachesAProcessThatStartedJustAfterTheLoss$",
+	},
+	{
+		name:  "repair: rows that were written through are kept",
+		edits: []edit{{"cache/monitor.go", "c.completeDiscards()", ""}},
+		test:  "TestRollback_BeyondTheReplayInvalidatesACacheOnceItsLoaderReturnsARow$",
 	},
 	{
 		name:  "breaker: slow reads stop invalidations",

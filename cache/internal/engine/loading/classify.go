@@ -13,6 +13,7 @@ type classifier struct {
 	*base.Cache
 
 	foundData    atomic.Bool // see Runner.LoaderWorks
+	foundRows    atomic.Bool // see Runner.LoadsRows
 	warnedNoRows atomic.Bool
 	warnedBatch  atomic.Bool
 }
@@ -23,6 +24,9 @@ func (c *classifier) load(scope *Scope, loader Loader, keys []base.Key) Loaded {
 	out := loader.Load(scope, keys)
 	if out.Own && !c.foundData.Load() && FoundData(c.Cache, &out) {
 		c.foundData.Store(true)
+	}
+	if out.Own && !c.foundRows.Load() && foundMoreThanKeys(c.Cache, &out) {
+		c.foundRows.Store(true)
 	}
 
 	for i := range out.Results {

@@ -42,6 +42,10 @@ func NewRunner(t *tiers.Tiers, own Loader) *Runner {
 // audit must not take for the source's.
 func (r *Runner) LoaderWorks() bool { return r.classifier.foundData.Load() }
 
+// LoadsRows is like LoaderWorks, but needs a value with more than its key. A repair that mistakes a stub for a loader
+// removes the only copies of values.
+func (r *Runner) LoadsRows() bool { return r.classifier.foundRows.Load() }
+
 // Call describes a shared load.
 type Call struct {
 	Keys    []base.Key

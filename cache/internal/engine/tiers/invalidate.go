@@ -131,10 +131,12 @@ func (v *Invalidator) Subscribe(bus Bus, wake func(encoded []string)) (stop func
 
 	repaired := func(texts []string) { t.Pending.Repaired(store.ParseRepairs(texts)) }
 	stopRepairs := bus.Subscribe(store.RepairName(t.Name), store.WithWake(invalidation.Handler{Inline: true}, repaired))
+	stopDiscards := bus.Subscribe(store.DiscardName(t.Name), store.WithWake(invalidation.Handler{Inline: true}, v.receiveDiscards))
 
 	return func() {
 		stopRemovals()
 		stopRepairs()
+		stopDiscards()
 	}
 }
 
@@ -168,4 +170,13 @@ func (v *Invalidator) receiveAll(removed store.Removal) {
 		t.Validity.Epochs.Observe(uint64(removed.At))
 	}
 	t.Pending.Heard("", removed)
+}
+
+// receiveDiscards applies the Tiers.DiscardLoaded of another process.
+func (v *Invalidator) receiveDiscards(texts []string) {
+	for _, text := range texts {
+		if changed := v.tiers.Store.ReceiveDiscard(text); changed {
+			v.tiers.Validity.Epochs.MarkUnverified()
+		}
+	}
 }

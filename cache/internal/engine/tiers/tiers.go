@@ -3,6 +3,7 @@
 package tiers
 
 import (
+	"context"
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
@@ -37,9 +38,9 @@ func New(c *base.Cache, hints *MissHints) *Tiers {
 	return t
 }
 
-// DiscardLoaded makes this process load again every entry that was loaded until now. It keeps the values that were set.
-func (t *Tiers) DiscardLoaded() {
-	t.Store.DiscardLoaded()
+// DiscardLoaded invalidates every entry that was loaded until now. It keeps the values that were set or added.
+func (t *Tiers) DiscardLoaded(ctx context.Context) {
+	t.Store.DiscardLoaded(ctx)
 	t.Validity.Epochs.MarkUnverified()
 }
 
@@ -82,6 +83,7 @@ func newStore(c *base.Cache, scope *validity.Scope, tier *local.Tier) store.Stor
 		Denies:        c.Kind.Denies,
 		Durability:    store.Durability{Replicas: p.WaitReplicas, Fsync: p.WaitAOF},
 		Waits:         c.Kind.AwaitsLeases,
+		LongestLife:   longestLife(c),
 		LeaseTTL:      p.LeaseTTL,
 		RefreshAfter:  p.RefreshAfter,
 		ReplicaLag:    p.ReplicaLag,

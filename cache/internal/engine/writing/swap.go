@@ -214,7 +214,7 @@ func (s *Swapper) completeSwap(c *Change, tags validity.TagStamp) bool {
 	}
 
 	if swap.Loaded {
-		row.Origin = store.NewOrigin()
+		row.Origin = store.NewAddedOrigin()
 	} else {
 		row.Origin = store.NewWrittenOrigin()
 	}

@@ -130,7 +130,7 @@ func TestTransport_HooksSeeStableArguments(t *testing.T) {
 				t.Errorf("a reference among the arguments of %s", cmd.Name())
 			}
 		}
-		if cmd.Name() == "get" && cmd.Args()[1] != EpochKey(w.Namespace, "rows") {
+		if cmd.Name() == "get" && strings.HasPrefix(cmd.Args()[1].(string), EpochKey(w.Namespace, "rows")+":") {
 			gets = append(gets, cmd.Args()[1].(string))
 		}
 	}

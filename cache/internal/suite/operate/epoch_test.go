@@ -2,9 +2,13 @@ package operate
 
 import (
 	"fmt"
+	"io"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/cache"
 	. "github.com/go-nearside/nearside/cache/internal/suite"
@@ -53,8 +57,8 @@ func TestEpoch_LosesTheTTLOfAnEarlierRelease(t *testing.T) {
 	}
 }
 
-// During a rolling deployment, v0.6.0 can create an epoch again that a running process has already checked. Redis refuses
-// the first attempts to remove its TTL, and never allows PERSIST.
+// During a rolling deployment, v0.6.0 can create an epoch again that a running process has already checked. Redis is full,
+// and does not allow PERSIST.
 func TestEpoch_LosesItsTTLAgainAfterItWasRecreated(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
@@ -69,14 +73,60 @@ func TestEpoch_LosesItsTTLAgainAfterItWasRecreated(t *testing.T) {
 	full.Set(ctx, key, epoch, time.Hour)
 	full.ConfigSet(ctx, "maxmemory", "1")
 	Must(full.Exec(ctx))
-	Eventually(t, "a refused attempt", func() bool {
-		return Must(admin.InfoMap(ctx, "commandstats").Result())["Commandstats"]["cmdstat_pttl"] != ""
-	})
-	w.Server.Config(t, "maxmemory", "0")
 
 	Eventually(t, "an epoch without a TTL", func() bool { return admin.PTTL(ctx, key).Val() == -1 })
 	if got := admin.Get(ctx, key).Val(); got != epoch {
 		t.Errorf("the epoch has changed from %s to %s", epoch, got)
+	}
+}
+
+// expiringEpochs creates caches whose epochs have a TTL, and returns their names and a count of those that still have one.
+func expiringEpochs(t *testing.T, w *World, n int) (names []string, expiring func() int) {
+	names, admin := Bulk("tenant", n), w.Server.Admin()
+	pipe := admin.Pipeline()
+	for _, name := range names {
+		pipe.Set(t.Context(), EpochKey(w.Namespace, name), time.Now().UnixMicro(), time.Hour)
+	}
+	Must(pipe.Exec(t.Context()))
+	return names, func() (n int) {
+		for _, name := range names {
+			if admin.PTTL(t.Context(), EpochKey(w.Namespace, name)).Val() != -1 {
+				n++
+			}
+		}
+		return n
+	}
+}
+
+// The attempts before Close fail.
+func TestEpoch_ManyCachesLoseTheirTTLsAtClose(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	w := NewWorldOn(t, redistest.Start(t))
+	names, expiring := expiringEpochs(t, w, 1000)
+	rdb, refusing := w.Server.Client(t), new(atomic.Bool)
+	rdb.AddHook(Interceptor(func(cmd redis.Cmder) error {
+		args := StringArgs(cmd)
+		removesTTL := cmd.Name() == "evalsha" && len(args) == 3
+		if removesTTL && refusing.Load() {
+			return io.EOF
+		}
+		return nil
+	}))
+	client := Open(t, rdb, Patient(cache.Config{Namespace: w.Namespace}))
+	refusing.Store(true)
+	for _, name := range names {
+		_, err := MustNew[string, string](t, client, name, nil, longLived).Get(t.Context(), "k")
+		MustBe(t, err, cache.ErrNotCached)
+	}
+	if n := expiring(); n != len(names) {
+		t.Fatalf("only %d epochs have a TTL while its removal is refused", n)
+	}
+
+	refusing.Store(false)
+	MustDo(t, client.Close())
+	if n := expiring(); n != 0 {
+		t.Errorf("%d epochs still expire", n)
 	}
 }
 
@@ -104,4 +154,26 @@ func TestEpoch_CopiesLoseTheTTLOfAnEarlierRelease(t *testing.T) {
 	MustDo(t, open().Set(ctx, "k", V1))
 	expires := func(key string) bool { return cluster.NodeFor(key).Admin().PTTL(ctx, key).Val() != -1 }
 	Eventually(t, "no key has a TTL", func() bool { return !slices.ContainsFunc(keys, expires) })
+}
+
+// The circuit breaker of one node does not concern the epochs on the others.
+func TestEpoch_LosesItsTTLWhileAnotherNodeIsDown(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	cluster, ctx := redistest.StartCluster(t, "--cluster-require-full-coverage", "no"), t.Context()
+	key := EpochKey("down", "values")
+	admin := cluster.NodeFor(key).Admin()
+	MustDo(t, admin.Set(ctx, key, time.Now().UnixMicro(), time.Hour).Err())
+	client := Open(t, cluster.Client(t), Patient(cache.Config{Namespace: "down"}))
+	AwaitMarks(t, client)
+	other := slices.IndexFunc(cluster.Nodes(), func(node *redistest.Server) bool { return node != cluster.NodeFor(key) })
+	cluster.Nodes()[other].Kill(t)
+	rows := MustNew(t, client, "rows", new(Source).Load, longLived)
+	Eventually(t, "an open circuit breaker", func() bool {
+		_, _ = rows.GetMany(cache.Consistent(ctx), Bulk("k", 20))
+		return client.Stats().OpenBreakers > 0
+	})
+
+	_, _ = MustNew[string, string](t, client, "values", nil, longLived).Get(ctx, "k")
+	Eventually(t, "an epoch without a TTL", func() bool { return admin.PTTL(ctx, key).Val() == -1 })
 }

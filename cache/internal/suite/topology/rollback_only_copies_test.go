@@ -2,8 +2,11 @@ package topology
 
 import (
 	"context"
+	"strconv"
 	"testing"
 	"time"
+
+	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/cache"
 	. "github.com/go-nearside/nearside/cache/internal/suite"
@@ -21,12 +24,10 @@ func TestRollback_BeyondTheReplayKeepsValuesThatWereSetAndDiscardsFetchedOnes(t 
 		"empty":   func(context.Context, []string) (map[string]string, error) { return nil, nil },
 		"absent":  cache.Single(func(context.Context, string) (string, error) { return "", cache.ErrNotFound }),
 		"zero":    cache.Single(func(context.Context, string) (string, error) { return "", nil }),
+		"key":     cache.Single(func(_ context.Context, key string) (string, error) { return key, nil }),
 		"failing": cache.Single(func(context.Context, string) (string, error) { return "", ErrDatabase }),
 	}
-	keys := Bulk("set", 20)
-	fetch := func(t *testing.T, c *cache.Cache[string, string], row string) string {
-		return Must(c.Fetch(t.Context(), "fetched", func(context.Context) (string, error) { return row, nil }))
-	}
+	keys := append(Bulk("set", 20), "added")
 
 	onEachDeployment(t, func(t *testing.T, d *deployment) {
 		open := func() (*service, map[string]*cache.Cache[string, string]) {
@@ -38,26 +39,28 @@ func TestRollback_BeyondTheReplayKeepsValuesThatWereSetAndDiscardsFetchedOnes(t 
 		}
 		writer, written := open()
 		for _, c := range written {
-			setAll(t, c, keys)
-			fetch(t, c, V0)
+			Must(c.Add(t.Context(), "added", V1))
+			setAll(t, c, keys[:20])
+			fetch(t, c, "fetched", V0)
+			fetch(t, c, "untouched", V0)
 		}
 		AwaitIdle(t, writer.client)
 		d.snapshot()
 		for _, c := range written {
-			MustDo(t, c.Invalidate(t.Context(), "fetched"))
+			MustDo(t, c.Invalidate(t.Context(), "fetched", "untouched"))
 		}
 		MustDo(t, writer.client.Close())
 
 		restarted, caches := open()
 		for _, c := range caches {
-			fetch(t, c, V1)
+			fetch(t, c, "fetched", V1)
 			_, _ = c.Get(t.Context(), "absent") // calls the stub
 		}
 		d.goBack(t, restarted)
 		AwaitRepairs(t, restarted.client)
 
 		for name, c := range caches {
-			if got := fetch(t, c, V2); got != V2 {
+			if got := fetch(t, c, "fetched", V2); got != V2 {
 				t.Errorf("%s: Fetch returned %q from before the loss", name, got)
 			}
 			if restarted.log.Count(`replication lag" cache=`+name) == 0 {
@@ -67,10 +70,14 @@ func TestRollback_BeyondTheReplayKeepsValuesThatWereSetAndDiscardsFetchedOnes(t 
 		AwaitIdle(t, restarted.client)
 		_, later := open()
 		for name := range loaders {
+			if got := fetch(t, later[name], "untouched", V2); got != V2 {
+				t.Errorf("%s: Fetch returned %q from before the loss to a later process", name, got)
+			}
 			for _, c := range []*cache.Cache[string, string]{caches[name], later[name]} {
 				mustRead(t, c, keys[0], V1, cache.TierRedis)
+				mustRead(t, c, "added", V1, cache.TierRedis)
 				mustHave(t, c, keys, len(keys))
-				if got := fetch(t, c, V3); got != V2 {
+				if got := fetch(t, c, "fetched", V3); got != V2 {
 					t.Errorf("%s: Fetch returned %q, not the entry from after the loss", name, got)
 				}
 			}
@@ -78,18 +85,16 @@ func TestRollback_BeyondTheReplayKeepsValuesThatWereSetAndDiscardsFetchedOnes(t 
 	})
 }
 
-// openAfterWriter returns a process that has called no loader. Before it, another has loaded rows and written one through,
-// and then changed all of them. beforeSnapshot runs while the data is still old.
-func (d *deployment) openAfterWriter(t *testing.T, beforeSnapshot func()) *service {
-	loader := d.open(t)
-	d.fill(t, loader)
-	MustDo(t, loader.rows.Set(t.Context(), "written", V0))
-	MustDo(t, loader.client.Close())
-	beforeSnapshot()
-	d.snapshot()
+func fetch(t *testing.T, c *cache.Cache[string, string], key, row string) string {
+	return Must(c.Fetch(t.Context(), key, func(context.Context) (string, error) { return row, nil }))
+}
 
+// openAfterWriter returns a process that has called no loader. Before it, another has loaded rows and written one through,
+// and then changed all of them.
+func (d *deployment) openAfterWriter(t *testing.T) *service {
 	writer := d.open(t)
-	d.remove(t, writer)
+	MustDo(t, writer.rows.Set(t.Context(), "written", V0))
+	d.removeAfterSnapshot(t, writer)
 	d.Put("written", V1)
 	MustDo(t, writer.rows.Invalidate(t.Context(), "written"))
 	MustDo(t, writer.client.Close())
@@ -97,36 +102,134 @@ func (d *deployment) openAfterWriter(t *testing.T, beforeSnapshot func()) *servi
 }
 
 // After a deploy, a process can have had only hits, and so cannot tell its own loader from a stub.
-func TestRollback_BeyondTheReplayInvalidatesACacheThatAnotherProcessHasLoaded(t *testing.T) {
+func TestRollback_BeyondTheReplayInvalidatesACacheOnceItsLoaderReturnsARow(t *testing.T) {
 	onEachDeployment(t, func(t *testing.T, d *deployment) {
-		witness := d.openAfterWriter(t, func() {})
+		witness := d.openAfterWriter(t)
 		d.goBack(t, witness)
 		AwaitRepairs(t, witness.client)
+		mustRead(t, witness.rows, "written", V0, cache.TierRedis)
 
 		later := d.open(t)
 		mustRead(t, later.rows, removedKeys[0], V1, cache.TierLoader)
-		mustRead(t, later.rows, "written", V1, cache.TierLoader)
+		Eventually(t, "the written row", func() bool { return Must(witness.rows.Get(t.Context(), "written")) == V1 })
+
+		// The loader of the witness has now returned a row too.
+		CompleteDiscards(t, later.client)
+		CompleteDiscards(t, witness.client)
+		if n := witness.rows.Stats().InvalidatedAll + later.rows.Stats().InvalidatedAll; n != 1 {
+			t.Errorf("the cache was invalidated %d times", n)
+		}
 	})
 }
 
-// Earlier releases do not record that a loader works.
-func TestRollback_BeyondTheReplayDiscardsLoadedRowsWithoutARecordOfTheLoader(t *testing.T) {
+// It has not noticed the loss, and has read the epoch before the witness gave up.
+func TestRollback_DiscardReachesAProcessThatStartedJustAfterTheLoss(t *testing.T) {
+	onEachDeployment(t, func(t *testing.T, d *deployment) {
+		witness := d.openAfterWriter(t)
+		d.goBack(t, witness)
+		young := d.open(t)
+		Must(young.rows.Get(t.Context(), removedKeys[0]))
+		Must(young.rows.Get(t.Context(), removedKeys[0]))
+
+		MustDo(t, witness.client.Close())
+		Eventually(t, "the current row", func() bool { return Must(young.rows.Get(t.Context(), removedKeys[0])) == V1 })
+	})
+}
+
+// The record is read along with the epoch, which the first call of any kind may fetch.
+func TestRollback_DiscardReachesEachFirstCallOfALaterProcess(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d, ctx := standaloneDeployment(t), t.Context()
+	open := func() (*service, *cache.Cache[string, string]) {
+		s := d.open(t)
+		tags := cache.Hooks[string, string]{Tags: func(key, _ string) []string { return []string{key} }}
+		return s, MustNew(t, s.client, "tagged", nil, anHour, tags)
+	}
+	firstCalls := map[string]func(*cache.Cache[string, string]){
+		"Set":        func(c *cache.Cache[string, string]) { MustDo(t, c.Set(ctx, "other", V1)) },
+		"Add":        func(c *cache.Cache[string, string]) { Must(c.Add(ctx, "another", V1)) },
+		"GetMany":    func(c *cache.Cache[string, string]) { _, _ = c.GetMany(ctx, intactKeys) },
+		"Consistent": func(c *cache.Cache[string, string]) { _, _ = c.Get(cache.Consistent(ctx), "absent") },
+		"Fetch":      func(*cache.Cache[string, string]) {},
+	}
+	writer, written := open()
+	for key := range firstCalls {
+		fetch(t, written, key, V0)
+	}
+	MustDo(t, writer.client.Close())
+	d.snapshot()
+	witness, _ := open()
+	d.goBack(t, witness)
+	MustDo(t, witness.client.Close())
+
+	for name, first := range firstCalls {
+		_, c := open()
+		first(c)
+		if got := fetch(t, c, name, V1); got != V1 {
+			t.Errorf("after %s, Fetch returned %q from before the loss", name, got)
+		}
+	}
+}
+
+func TestRollback_DiscardIsRecordedOnAFullRedisAndAfterAnotherLoss(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d, ctx := standaloneDeployment(t), t.Context()
+	node, record := d.nodes()[0], DiscardKey(d.namespace, "rows")
+	witness := d.openAfterWriter(t)
+	d.goBack(t, witness)
+	node.Config(t, "maxmemory", "1")
+	AwaitRepairs(t, witness.client)
+	if ttl := node.Admin().TTL(ctx, record).Val(); ttl < 59*time.Minute || ttl > 62*time.Minute {
+		t.Fatalf("the record expires in %v, want the hour of the entries", ttl)
+	}
+	node.Config(t, "maxmemory", "0")
+
+	MustDo(t, node.Admin().Del(ctx, record).Err())
+	AwaitMarks(t, witness.client)
+	d.snapshot()
+	d.goBack(t, witness) // which it can replay
+	Eventually(t, "the record", func() bool { return node.Admin().Exists(ctx, record).Val() == 1 })
+}
+
+func TestRollback_UnusableRecordOfADiscardIsIgnored(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	d := standaloneDeployment(t)
-	witness := d.openAfterWriter(t, func() {
-		admin := d.nodes()[0].Admin()
-		records := Must(admin.Keys(t.Context(), "*:c:::source:*").Result())
-		if len(records) != 1 {
-			t.Fatalf("the records are %q, want one for the rows", records)
-		}
-		MustDo(t, admin.Del(t.Context(), records...).Err())
-	})
-	d.goBack(t, witness)
-	AwaitRepairs(t, witness.client)
+	d.fill(t, d.open(t))
+	inAnHour := strconv.FormatInt(time.Now().Add(time.Hour).UnixMicro(), 10) // the clock of Redis was set back
+	for _, text := range []string{inAnHour, "", "-1", "junk", "99999999999999999999"} {
+		MustDo(t, d.nodes()[0].Admin().Set(t.Context(), DiscardKey(d.namespace, "rows"), text, 0).Err())
+		mustRead(t, d.open(t).rows, intactKeys[0], V0, cache.TierRedis)
+	}
+}
 
-	mustRead(t, witness.rows, "written", V0, cache.TierRedis)
-	mustRead(t, witness.rows, removedKeys[0], V1, cache.TierLoader)
+// Without marks, nothing shows whether the new server has lost the changes that are too old to replay.
+func TestRollback_SuspectedLossBeyondTheReplayInvalidatesOnlyCachesThatCanReload(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d := standaloneDeployment(t)
+	type wrapped struct{ redis.UniversalClient }
+	s := d.openOn(t, wrapped{d.nodes()[0].Client(t)})
+	stub := MustNew(t, s.client, "stub", cache.Single(func(context.Context, string) (string, error) { return "", nil }), anHour)
+	RememberRecent(s.rows, 5)
+	RememberRecent(stub, 5)
+	setAll(t, stub, intactKeys)
+	Must(stub.Get(t.Context(), "absent"))
+	d.removeAfterSnapshot(t, s)
+	for _, key := range removedKeys {
+		MustDo(t, stub.Invalidate(t.Context(), key))
+	}
+
+	d.crash()
+	d.recover()
+	Eventually(t, "both decisions", func() bool { return s.log.Count("too many changes just before a possible failover") >= 2 })
+	AwaitRepairs(t, s.client)
+	awaitReplay(t, s.client)
+	later := d.open(t)
+	mustRead(t, later.rows, removedKeys[0], V1, cache.TierLoader)
+	mustRead(t, MustNew[string, string](t, later.client, "stub", nil, anHour), intactKeys[0], V1, cache.TierRedis)
 }
 
 // The snapshot is from before this process removed the TTL that v0.6.0 had set, and nothing would renew it.

@@ -2,6 +2,7 @@ package cache
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"time"
 
@@ -118,8 +119,14 @@ func (c *Client) TagsKey() string { return keys.TagSetKey(stateOf(c).config.Name
 // RememberTags sets the limit of unconfirmed tag invalidations.
 func (c *Client) RememberTags(n int) { stateOf(c).rt.Tags.Pending.MaxKeys = n }
 
-// TagsPending reports whether an invalidation of tags is not confirmed.
-func (c *Client) TagsPending() bool { return stateOf(c).rt.Tags.Pending.Any() }
+// TagsPending reports whether an invalidation of tags is not confirmed, or may yet be replayed. The release replayed as soon
+// as the bus saw a new server. The current code does so when the reply to the next mark shows a loss.
+func (c *Client) TagsPending() bool {
+	s := stateOf(c)
+	awaitsMark := s.gaps.last.Load() != 0 && s.marks.Status().Oldest < s.gaps.last.Load()
+	queuesPending := slices.ContainsFunc(s.members(), func(c *core) bool { return s.gaps.last.Load() != 0 && c.Tiers.Pending.Replaying() })
+	return awaitsMark || queuesPending || s.rt.Tags.Pending.Any()
+}
 
 // Closed reports whether Close has been called.
 func (c *Client) Closed() bool { return stateOf(c).rt.Closed.Load() }

@@ -1,0 +1,38 @@
+package loading
+
+import (
+	"reflect"
+	"testing"
+)
+
+func TestIsBlank_IgnoresTheKey(t *testing.T) {
+	type member struct {
+		tenant string
+		user   int64
+	}
+	type session struct {
+		Of    member
+		ID    int64
+		name  string
+		Extra any
+		Roles []string
+	}
+	key := member{"acme", 7}
+	for _, c := range []struct {
+		value any
+		blank bool
+	}{
+		{session{}, true},
+		{session{Of: key}, true},
+		{&session{ID: 7, name: "acme", Extra: int64(7), Roles: []string{}}, true},
+		{session{ID: 8}, false},
+		{session{ID: 7, name: "Ada"}, false},
+		{session{Extra: []int{1}}, false},
+		{session{Extra: map[string]int{"acme": 7}}, false},
+		{session{Roles: []string{"acme"}}, false},
+	} {
+		if got := isBlank(reflect.ValueOf(c.value), partsOf(&key), maxBlankDepth); got != c.blank {
+			t.Errorf("%+v: got %v", c.value, got)
+		}
+	}
+}

@@ -1,0 +1,88 @@
+package store
+
+import (
+	"context"
+	"strconv"
+	"time"
+
+	"github.com/go-nearside/nearside/internal/retry"
+	"github.com/go-nearside/nearside/internal/transport"
+)
+
+// A new epoch would also invalidate the values that exist only in the cache. To spare those, a discard is a time on the
+// server's clock, before which loaded entries count as misses. Running processes get it from a message, and later ones
+// from a key that they read once, along with the epoch.
+
+// DiscardName returns the bus name under which the discards of a cache are announced. No cache has such a name, and older
+// releases ignore it.
+func DiscardName(cache string) string { return "\x00discarded:" + cache }
+
+// timeRetryInterval is the pause between attempts to read the server's time, without which no entry is served either.
+const timeRetryInterval = 50 * time.Millisecond
+
+func (s *redisStore) DiscardLoaded(ctx context.Context) {
+	for {
+		s.redis.learnTime(ctx)
+		if now := s.redis.Clock.Reading(); now.Known {
+			s.discardedBefore.Store(now.Earliest)
+			s.queueDiscard()
+			return
+		}
+		if !retry.Sleep(s.redis.Closing, timeRetryInterval) {
+			return
+		}
+	}
+}
+
+// queueDiscard queues the record and the announcement of the latest discard.
+func (s *redisStore) queueDiscard() {
+	s.redis.queueUpkeep(s.DiscardKey(), func(ctx context.Context) *transport.Command {
+		before := strconv.FormatInt(s.discardedBefore.Load(), 10)
+		life := strconv.FormatInt(s.LongestLife.Microseconds(), 10)
+		var m message
+		if s.redis.Bus != nil {
+			m = s.redis.wakeMessage(DiscardName(s.Name), before)
+		}
+		return discardScript.Command(ctx, s.DiscardKey(), before, life, m.Channel, m.Payload)
+	})
+}
+
+func (s *redisStore) ReceiveDiscard(text string) (changed bool) {
+	before, _ := parseEpoch(text, nil)
+	if before == 0 {
+		return false
+	}
+	previous := s.discardedBefore.Swap(int64(before))
+	return previous != int64(before)
+}
+
+// learnDiscard handles the reply to a GET of the record. A message that has arrived meanwhile takes precedence.
+func (s *redisStore) learnDiscard(text string, err error) {
+	before, answered := parseEpoch(text, err)
+	if answered {
+		s.discardedBefore.CompareAndSwap(0, int64(before))
+		s.discardRead.Store(true)
+	}
+}
+
+// DiscardedBefore ignores a discard from the future. That was made before the server's clock was set back, and would also
+// cover every new entry.
+func (s *redisStore) DiscardedBefore() int64 {
+	before := s.discardedBefore.Load()
+	if before == 0 {
+		return 0
+	}
+	if now := s.redis.Clock.Reading(); now.Known && before > now.Latest {
+		return 0
+	}
+	return before
+}
+
+// isDiscarded reports whether a discard covers an entry.
+func (s *redisStore) isDiscarded(f *Frame) bool {
+	if f.LoadedAt >= s.DiscardedBefore() {
+		return false
+	}
+	mayBeOnlyCopy := OnlyLoaded.spares(f) || f.Fill>>48 == addedMark
+	return !mayBeOnlyCopy
+}
