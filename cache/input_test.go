@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"math"
 	"net"
+	"net/netip"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -18,12 +19,14 @@ import (
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/configfile"
 	. "github.com/go-nearside/nearside/cache/internal/suite"
+	"github.com/go-nearside/nearside/cache/tables"
 	"github.com/go-nearside/nearside/internal/dev/feedtest"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/invalidation/feed"
 	"github.com/go-nearside/nearside/invalidation/streamfeed"
 	"github.com/go-nearside/nearside/lock"
 	"github.com/go-nearside/nearside/ratelimit"
+	"github.com/go-nearside/nearside/ratelimit/httplimit"
 )
 
 // refused checks that err is a ConfigError with the field and a remedy.
@@ -250,10 +253,30 @@ func TestInput_ErrorsAboutLargeInputsAreShort(t *testing.T) {
 	_, readErr := c.GetMany(ctx, longKeys)
 	var policies configfile.Options[[]cache.Policy]
 
+	rdb := redistest.Shared(t).Client(t)
+	set := Must(tables.New(Open(t, rdb, cache.Config{Namespace: redistest.Shared(t).Prefix(t), Heartbeat: time.Second})))
+	defer set.Close()
+	changes := Must(streamfeed.New(rdb, streamfeed.Config{Stream: "changes", Group: "shop"}))
+	for range n / 10 {
+		tables.Wrap(set, "", func() {})
+		feed.Keys(changes, "", c, nil)
+	}
+	_, columnErr := feed.NewRow(Bulk("column", n), make([][]byte, n)).Text("other")
+	limiter := Must(ratelimit.New(rdb, "api", ratelimit.Options{}))
+	defer limiter.Close()
+	_, limitsErr := limiter.AllowAll(ctx, make([]ratelimit.Request, n)...)
+	_, proxiesErr := httplimit.New(limiter, httplimit.Options{TrustedProxies: make([]netip.Prefix, n)})
+
 	for name, err := range map[string]error{
 		"InvalidateTags":        client.InvalidateTags(ctx, make([]string, n)...),
 		"Invalidate":            c.Invalidate(ctx, longKeys...),
 		"GetMany":               readErr,
+		"tables":                set.Start(ctx, nil),
+		"the rules of a feed":   changes.Run(ctx),
+		"the columns of a row":  columnErr,
+		"streamfeed.Add":        streamfeed.Add(ctx, rdb, longKeys[0], 0, streamfeed.Change{}),
+		"AllowAll":              limitsErr,
+		"httplimit":             proxiesErr,
 		"configfile, one value": json.Unmarshal([]byte(`[{"TTL": [`+strings.Repeat("1,", n)+"1]}]"), &policies),
 		"configfile":            json.Unmarshal([]byte("["+strings.Repeat(`{"TTL": "never"},`, n/10)+"{}]"), &policies),
 	} {
