@@ -60,6 +60,9 @@ func (c *clientState) watchStartup() {
 
 // markUnverified makes all caches read their local entries from Redis again.
 func (c *clientState) markUnverified() {
+	if !c.Local() {
+		c.redis.NoteGap()
+	}
 	c.rt.Tags.MarkGap()
 	for _, cache := range c.members() {
 		cache.Tiers.Validity.Epochs.MarkUnverified()

@@ -32,10 +32,11 @@ type Redis struct {
 	olderRelease    lastWrite       // see frame_older.go
 	mixedSize       transport.Sizer // of the values of ReadBatches
 	zstd            zstdPools
-	nodeClocks      sync.Map    // of *servertime.Clock, by address; see redis_clock.go
-	upkeep          sync.Map    // of upkeepCommand, by key
-	companionDenied atomic.Bool // the ACL does not cover the preferred keys for companions
-	noSetNXGet      atomic.Bool // the server is too old for SET with NX and GET
+	nodeClocks      sync.Map      // of *servertime.Clock, by address; see redis_clock.go
+	upkeep          sync.Map      // of upkeepCommand, by key
+	gaps            atomic.Uint64 // see NoteGap
+	companionDenied atomic.Bool   // the ACL does not cover the preferred keys for companions
+	noSetNXGet      atomic.Bool   // the server is too old for SET with NX and GET
 	warnedPublish   atomic.Bool
 }
 
@@ -129,8 +130,8 @@ type redisStore struct {
 	notedEpoch   atomic.Uint64 // see redis_upkeep.go
 	storedEpoch  atomic.Uint64 // of an authoritative cache, as last read; see redis_floor.go
 
-	discardedBefore atomic.Int64 // on the server's clock, or 0; see redis_discard.go
-	discardRead     atomic.Bool  // Redis has answered a read of its record
+	discardedBefore atomic.Int64  // on the server's clock, or 0; see redis_discard.go
+	discardReadIn   atomic.Uint64 // the busPeriod in which its record was last read, or 0
 
 	warnedShape, warnedLarge atomic.Bool
 }

@@ -11,7 +11,7 @@ import (
 
 // A new epoch would also invalidate the values that exist only in the cache. To spare those, a discard is a time on the
 // server's clock, before which loaded entries count as misses. Running processes get it from a message, and later ones
-// from a key that they read once, along with the epoch.
+// from a key that they read along with the epoch: at first, and after each gap.
 
 // DiscardName returns the bus name under which the discards of a cache are announced. No cache has such a name, and older
 // releases ignore it.
@@ -24,7 +24,7 @@ func (s *redisStore) DiscardLoaded(ctx context.Context) {
 	for {
 		s.redis.learnTime(ctx)
 		if now := s.redis.Clock.Reading(); now.Known {
-			s.discardedBefore.Store(now.Earliest)
+			s.raiseDiscard(now.Earliest)
 			s.queueDiscard()
 			return
 		}
@@ -49,19 +49,34 @@ func (s *redisStore) queueDiscard() {
 
 func (s *redisStore) ReceiveDiscard(text string) (changed bool) {
 	before, _ := parseEpoch(text, nil)
-	if before == 0 {
-		return false
-	}
-	previous := s.discardedBefore.Swap(int64(before))
-	return previous != int64(before)
+	return s.raiseDiscard(int64(before))
 }
 
-// learnDiscard handles the reply to a GET of the record. A message that has arrived meanwhile takes precedence.
-func (s *redisStore) learnDiscard(text string, err error) {
-	before, answered := parseEpoch(text, err)
+// raiseDiscard ignores a discard that precedes the known one. A process that was cut off may repeat such a one.
+func (s *redisStore) raiseDiscard(before int64) (raised bool) {
+	for {
+		known := s.discardedBefore.Load()
+		if before == known || before <= s.DiscardedBefore() {
+			return false
+		}
+		if s.discardedBefore.CompareAndSwap(known, before) {
+			return true
+		}
+	}
+}
+
+// NoteGap makes each store read its record again, because an announcement may have been lost.
+func (r *Redis) NoteGap() { r.gaps.Add(1) }
+
+// busPeriod numbers the periods between gaps, from 1.
+func (r *Redis) busPeriod() uint64 { return r.gaps.Load() + 1 }
+
+// learnDiscard handles the reply to a GET of the record, which was sent in a busPeriod.
+func (s *redisStore) learnDiscard(reply *transport.Read, period uint64) {
+	before, answered := parseEpoch(reply.Value, reply.Err)
 	if answered {
-		s.discardedBefore.CompareAndSwap(0, int64(before))
-		s.discardRead.Store(true)
+		s.raiseDiscard(int64(before))
+		s.discardReadIn.Store(period)
 	}
 }
 

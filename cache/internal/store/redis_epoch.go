@@ -34,10 +34,10 @@ func (r *Redis) StoredEpochs(ctx context.Context, keys []string, got func(i int,
 	}, func() {})
 }
 
-// appendEpochKeys appends the key of the epoch. Until the record of a discard has been read, its key precedes that, because
-// entries are accepted once the epoch is known.
-func (s *redisStore) appendEpochKeys(keys []string) []string {
-	if !s.Authoritative && !s.discardRead.Load() {
+// appendEpochKeys appends the key of the epoch. The record of a discard precedes it unless that was read in this
+// busPeriod, because entries are accepted once the epoch is known.
+func (s *redisStore) appendEpochKeys(keys []string, period uint64) []string {
+	if !s.Authoritative && s.discardReadIn.Load() != period {
 		keys = append(keys, s.DiscardKey())
 	}
 	return append(keys, s.EpochKey)
@@ -45,7 +45,8 @@ func (s *redisStore) appendEpochKeys(keys []string) []string {
 
 func (s *redisStore) Epoch(ctx context.Context, tags CatchUp) (epoch uint64, ok bool) {
 	seen := s.Epochs.Seen()
-	keys := s.appendEpochKeys(nil)
+	period := s.redis.busPeriod()
+	keys := s.appendEpochKeys(nil, period)
 	reads := make([]transport.Read, len(keys))
 	if tags != nil {
 		gets := getCommands(ctx, keys)
@@ -53,14 +54,14 @@ func (s *redisStore) Epoch(ctx context.Context, tags CatchUp) (epoch uint64, ok 
 			for i, get := range gets {
 				reads[i].Value, reads[i].Err = get.Text()
 			}
-			return s.checkEpochKeys(ctx, reads, seen)
+			return s.checkEpochKeys(ctx, reads, seen, period)
 		}
 	}
 
 	if err := s.redis.Read.GetMany(ctx, keys, 0, reads); err != nil {
 		reads = []transport.Read{{Err: err}}
 	}
-	epoch, ok = s.checkEpochKeys(ctx, reads, seen)
+	epoch, ok = s.checkEpochKeys(ctx, reads, seen, period)
 	if !ok {
 		return epoch, false
 	}
@@ -69,9 +70,9 @@ func (s *redisStore) Epoch(ctx context.Context, tags CatchUp) (epoch uint64, ok 
 }
 
 // checkEpochKeys is checkEpoch for the replies to the keys of appendEpochKeys.
-func (s *redisStore) checkEpochKeys(ctx context.Context, reads []transport.Read, seen uint64) (epoch uint64, ok bool) {
+func (s *redisStore) checkEpochKeys(ctx context.Context, reads []transport.Read, seen, period uint64) (epoch uint64, ok bool) {
 	if len(reads) > 1 {
-		s.learnDiscard(reads[0].Value, reads[0].Err)
+		s.learnDiscard(&reads[0], period)
 	}
 	last := &reads[len(reads)-1]
 	return s.checkEpoch(ctx, last.Value, last.Err, seen)

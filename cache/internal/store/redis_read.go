@@ -18,13 +18,14 @@ type batchRead struct {
 	first, end int // of the requests in keys
 	handoffs   []handoff
 	seen       uint64 // the highest epoch before the read
+	period     uint64 // see Redis.busPeriod
 }
 
 func (s *redisStore) newBatchRead(requests []*Request, onEpoch func(uint64)) batchRead {
-	b := batchRead{store: s, requests: requests, onEpoch: onEpoch, seen: s.Epochs.Seen()}
+	b := batchRead{store: s, requests: requests, onEpoch: onEpoch, seen: s.Epochs.Seen(), period: s.redis.busPeriod()}
 	b.keys = make([]string, 0, 2+len(requests))
 	if onEpoch != nil {
-		b.keys = s.appendEpochKeys(b.keys)
+		b.keys = s.appendEpochKeys(b.keys, b.period)
 	}
 
 	b.first = len(b.keys)
@@ -44,7 +45,7 @@ func (b *batchRead) receive(ctx context.Context, i int, reply *transport.Read) {
 	s := b.store
 	switch {
 	case i < b.first-1:
-		s.learnDiscard(reply.Value, reply.Err)
+		s.learnDiscard(reply, b.period)
 	case i < b.first:
 		if epoch, ok := s.checkEpoch(ctx, reply.Value, reply.Err, b.seen); ok {
 			b.onEpoch(epoch)

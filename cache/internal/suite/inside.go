@@ -216,6 +216,11 @@ func CompleteDiscards(t testing.TB, c *cache.Client) {
 	AwaitRepairs(t, c)
 }
 
+// RepeatUpkeep queues the background writes of a cache again, as after a loss.
+func RepeatUpkeep[K comparable, V any](c *cache.Cache[K, V]) {
+	inside(c).Engine.Tiers.Store.RepeatUpkeep()
+}
+
 // ReplayAll repeats every removal that a cache remembers.
 func ReplayAll[K comparable, V any](c *cache.Cache[K, V]) { inside(c).Engine.Tiers.Pending.Replay(0) }
 

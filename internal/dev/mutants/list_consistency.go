@@ -150,7 +150,7 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: a discard is not read",
-		edits: []edit{{"cache/internal/store/redis_discard.go", "s.discardedBefore.CompareAndSwap(0, int64(before))", "_ = before"}},
+		edits: []edit{{"cache/internal/store/redis_discard.go", "\t\ts.raiseDiscard(int64(before))", "_ = before"}},
 		test:  "TestRollback_DiscardReachesEachFirstCallOfALaterProcess$",
 	},
 	{

@@ -193,6 +193,39 @@ func TestRollback_DiscardIsRecordedOnAFullRedisAndAfterAnotherLoss(t *testing.T)
 	Eventually(t, "the record", func() bool { return node.Admin().Exists(ctx, record).Val() == 1 })
 }
 
+// The record is written without a message here, as for a process whose subscription is down.
+func TestRollback_DiscardIsReadAfterAGapAndNeverLowered(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d, ctx := standaloneDeployment(t), t.Context()
+	admin, record := d.nodes()[0].Admin(), DiscardKey(d.namespace, "fetched")
+	open := func() (*service, *cache.Cache[string, string]) {
+		s := d.open(t)
+		return s, MustNew[string, string](t, s.client, "fetched", nil, anHour)
+	}
+	discard := func() int64 {
+		now := Must(admin.Time(ctx).Result()).UnixMicro()
+		MustDo(t, admin.Set(ctx, record, now, time.Hour).Err())
+		return now
+	}
+	discard()
+	s, c := open()
+	outdated, knowsFirst := open()
+	fetch(t, c, "k", V0)
+	fetch(t, knowsFirst, "k", V0)
+	AwaitIdle(t, s.client)
+
+	second := discard()
+	MissAnything(s.client)
+	Eventually(t, "a new load", func() bool { return fetch(t, c, "k", V1) == V1 })
+
+	RepeatUpkeep(knowsFirst)
+	MustDo(t, outdated.client.Close())
+	if got := Must(admin.Get(ctx, record).Int64()); got != second {
+		t.Errorf("the record has gone back from %d to %d", second, got)
+	}
+}
+
 func TestRollback_UnusableRecordOfADiscardIsIgnored(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
