@@ -34,6 +34,7 @@ func (c *clientState) end() {
 	deadline := time.Now().Add(closeGrace + 2*(c.config.ReadBudget+c.config.WriteBudget))
 	early := deadline.Add(-c.config.WriteBudget) // leaves time for pending deletes, even if other work hangs
 	c.ticking.Close(time.Until(early))
+	c.completeDiscards() // the process may be too short-lived for the monitor
 	c.repairs.Close(time.Until(early))
 	if !c.Local() {
 		c.finishUpkeep(early)

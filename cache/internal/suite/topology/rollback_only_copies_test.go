@@ -122,6 +122,20 @@ func TestRollback_BeyondTheReplayInvalidatesACacheOnceItsLoaderReturnsARow(t *te
 	})
 }
 
+func TestRollback_CloseInvalidatesACacheWhoseLoaderHasJustReturnedARow(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d := standaloneDeployment(t)
+	witness := d.openAfterWriter(t)
+	d.goBack(t, witness)
+	MustDo(t, witness.client.Close())
+
+	job := d.open(t)
+	mustRead(t, job.rows, removedKeys[0], V1, cache.TierLoader)
+	MustDo(t, job.client.Close())
+	mustRead(t, d.open(t).rows, "written", V1, cache.TierLoader)
+}
+
 // It has not noticed the loss, and has read the epoch before the witness gave up.
 func TestRollback_DiscardReachesAProcessThatStartedJustAfterTheLoss(t *testing.T) {
 	onEachDeployment(t, func(t *testing.T, d *deployment) {
