@@ -35,12 +35,12 @@ func (c *clientState) end() {
 	early := deadline.Add(-c.config.WriteBudget) // leaves time for pending deletes, even if other work hangs
 	c.ticking.Close(time.Until(early))
 	c.completeDiscards() // the process may be too short-lived for the monitor
-	c.repairs.Close(time.Until(early))
-	if !c.Local() {
-		c.finishUpkeep(early)
-	}
+	repairs := c.repairs.Close(time.Until(early))
+	discards := make(chan int, 1)
+	go func() { discards <- c.finishUpkeep(deadline) }()
 	flights := c.rt.Work.Close(time.Until(early)) + c.deletes.Close(time.Until(early)) + c.retries.Close(time.Until(early))
 	unconfirmed := c.flushQueues(deadline)
+	repairs += <-discards
 	unobserved := c.unobserve()
 	bus := make(chan error, 1)
 	go func() { bus <- c.bus.Close() }()
@@ -61,6 +61,9 @@ func (c *clientState) end() {
 	}
 	if unconfirmed > 0 {
 		c.closeErr = errors.Join(c.closeErr, wrap("close: %d deletes are lost: %w", unconfirmed, ErrUnconfirmed))
+	}
+	if repairs > 0 {
+		c.closeErr = errors.Join(c.closeErr, wrap("close: the repair after a loss of data is incomplete: %w", ErrUnconfirmed))
 	}
 	c.closeErr = errors.Join(c.closeErr, busErr, unobserved)
 }

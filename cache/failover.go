@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/go-nearside/nearside/cache/internal/rollback"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/retry"
@@ -16,6 +18,9 @@ import (
 
 // repairGrace is how long a process leaves the repair to one that may know more, and has yet to reconnect.
 const repairGrace = 3 * time.Second
+
+// concurrentRepairs is the number of caches that are given up at a time. Each takes a few round trips.
+const concurrentRepairs = 8
 
 // repair recovers from a primary that may lack confirmed changes and may have a different clock. It does not block.
 func (c *clientState) repair(loss rollback.Loss) {
@@ -82,11 +87,17 @@ func (c *core) replaying() bool {
 func (c *clientState) giveUpReplays(loss *rollback.Loss, caches []*core) {
 	retry.Sleep(c.rt.Closing, repairGrace)
 	ctx := context.WithoutCancel(c.lifetime)
+	var all errgroup.Group
+	all.SetLimit(concurrentRepairs)
 	for _, cache := range caches {
-		if !c.repairedElsewhere(ctx, loss, cache.Name) {
-			cache.giveUpReplay(ctx, loss)
-		}
+		all.Go(func() error {
+			if !c.repairedElsewhere(ctx, loss, cache.Name) {
+				cache.giveUpReplay(ctx, loss)
+			}
+			return nil
+		})
 	}
+	_ = all.Wait()
 	c.sendUpkeep(c.lifetime) // the discards
 }
 
@@ -136,7 +147,7 @@ func (c *core) giveUpReplay(ctx context.Context, loss *rollback.Loss) {
 	case c.canReload():
 		c.Log.Warn(problem + "this cache is invalidated; " + lossRemedy)
 	default:
-		c.Tiers.DiscardLoaded(ctx)
+		c.discardLoaded(ctx, loss)
 		c.Log.Warn(problem + "loaded entries are discarded; values that were set are kept, and removed values may be back; " + lossRemedy)
 		return
 	}
@@ -147,12 +158,20 @@ func (c *core) giveUpReplay(ctx context.Context, loss *rollback.Loss) {
 	}
 }
 
+// discardLoaded discards the loaded entries, unless another process has done so since this one last reached the old data.
+func (c *core) discardLoaded(ctx context.Context, loss *rollback.Loss) {
+	c.Tiers.Validity.Epochs.Fetch(ctx, nil) // reads the record too
+	if c.Tiers.Store.DiscardedBefore() <= loss.LastAck() {
+		c.Tiers.DiscardLoaded(ctx)
+	}
+}
+
 // completeDiscards invalidates each cache whose loaded entries were discarded, once it turns out that it can reload. The
 // process that noticed the loss may only have had hits, and has then kept the rows that were written through.
 func (c *clientState) completeDiscards() {
 	for _, cache := range c.members() {
 		discard := cache.Tiers.Store.DiscardedBefore()
-		if discard == 0 || !cache.canReload() {
+		if discard == 0 || !cache.canReload() || cache.outlived(discard) {
 			continue
 		}
 		previous := cache.completedDiscard.Swap(discard)
@@ -160,6 +179,12 @@ func (c *clientState) completeDiscards() {
 			c.repairs.Go(func() { cache.invalidateUnlessNewerThan(context.WithoutCancel(c.lifetime), discard) })
 		}
 	}
+}
+
+// outlived reports whether all entries from before a time on the server's clock have expired.
+func (c *core) outlived(serverTime int64) bool {
+	now := c.client.rt.Clock.Reading()
+	return now.Known && now.Local(serverTime) < c.Tiers.Pending.Horizon()
 }
 
 // invalidateUnlessNewerThan invalidates the cache, unless some process has done so since a time on the server's clock.

@@ -9,8 +9,9 @@ import (
 
 // startUpkeep sends them in the background, so that a slow node does not delay the monitor.
 func (c *clientState) startUpkeep() {
+	queued, _ := c.redis.UpkeepLeft()
 	sending := len(c.upkeepTurn) > 0
-	if !sending && c.redis.UpkeepLeft() > 0 {
+	if queued > 0 && !sending {
 		c.retries.Go(func() { c.sendUpkeep(c.lifetime) })
 	}
 }
@@ -25,12 +26,15 @@ func (c *clientState) sendUpkeep(ctx context.Context) {
 	<-c.upkeepTurn
 }
 
-// finishUpkeep makes a last attempt at Close, because the process may have been too short-lived for the monitor.
-func (c *clientState) finishUpkeep(deadline time.Time) {
+// finishUpkeep makes a last attempt at Close, because the process may have been too short-lived for the monitor. It returns
+// the number of discards that are not recorded.
+func (c *clientState) finishUpkeep(deadline time.Time) (lost int) {
+	if c.Local() {
+		return 0
+	}
 	ctx, cancel := context.WithDeadline(context.Background(), deadline)
 	defer cancel()
 	c.sendUpkeep(ctx)
-	if left := c.redis.UpkeepLeft(); left > 0 {
-		c.rt.Log.Info("nearside: closing without some background writes, which remove the TTL of an epoch or record a repair", "left", left)
-	}
+	_, lost = c.redis.UpkeepLeft()
+	return lost
 }

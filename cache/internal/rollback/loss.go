@@ -35,6 +35,9 @@ type Loss struct {
 	runID   string // of the new server, or ""
 }
 
+// LastAck returns the time on the server's clock at which the process last reached the old data, in microseconds.
+func (l *Loss) LastAck() int64 { return l.lastAck }
+
 // Repair is a way in which a process has repaired a cache after a loss.
 type Repair string
 

@@ -33,7 +33,7 @@ type Redis struct {
 	mixedSize       transport.Sizer // of the values of ReadBatches
 	zstd            zstdPools
 	nodeClocks      sync.Map      // of *servertime.Clock, by address; see redis_clock.go
-	upkeep          sync.Map      // of upkeepCommand, by key
+	upkeep          sync.Map      // of upkeep, by key
 	gaps            atomic.Uint64 // see NoteGap
 	companionDenied atomic.Bool   // the ACL does not cover the preferred keys for companions
 	noSetNXGet      atomic.Bool   // the server is too old for SET with NX and GET

@@ -34,17 +34,20 @@ func (s *redisStore) DiscardLoaded(ctx context.Context) {
 	}
 }
 
+// discardTTL does not depend on Policy.TTL, because the entries may be from a deployment with a longer one.
+const discardTTL = 365 * 24 * time.Hour
+
 // queueDiscard queues the record and the announcement of the latest discard.
 func (s *redisStore) queueDiscard() {
-	s.redis.queueUpkeep(s.DiscardKey(), func(ctx context.Context) *transport.Command {
+	command := func(ctx context.Context) *transport.Command {
 		before := strconv.FormatInt(s.discardedBefore.Load(), 10)
-		life := strconv.FormatInt(s.LongestLife.Microseconds(), 10)
 		var m message
 		if s.redis.Bus != nil {
 			m = s.redis.wakeMessage(DiscardName(s.Name), before)
 		}
-		return discardScript.Command(ctx, s.DiscardKey(), before, life, m.Channel, m.Payload)
-	})
+		return discardScript.Command(ctx, s.DiscardKey(), before, transport.Millis(discardTTL), m.Channel, m.Payload)
+	}
+	s.redis.upkeep.Store(s.DiscardKey(), upkeep{command: command, discards: true})
 }
 
 func (s *redisStore) ReceiveDiscard(text string) (changed bool) {
@@ -93,11 +96,14 @@ func (s *redisStore) DiscardedBefore() int64 {
 	return before
 }
 
-// isDiscarded reports whether a discard covers an entry.
-func (s *redisStore) isDiscarded(f *Frame) bool {
-	if f.LoadedAt >= s.DiscardedBefore() {
-		return false
+// applyDiscard changes the verdict of an entry that a discard covers. The lease script must be told to replace that.
+func (s *redisStore) applyDiscard(f *Frame, is verdict) verdict {
+	if is != isEntry || f.LoadedAt >= s.DiscardedBefore() {
+		return is
 	}
 	mayBeOnlyCopy := OnlyLoaded.spares(f) || f.Fill>>48 == addedMark
-	return !mayBeOnlyCopy
+	if mayBeOnlyCopy {
+		return is
+	}
+	return isDiscarded
 }

@@ -12,6 +12,7 @@ var descriptions = [...]string{
 	isLease:       "a load",
 	isWriting:     "a write",
 	isInvalidated: "an entry invalidated by InvalidateAll",
+	isDiscarded:   "an entry that was loaded before Redis lost data",
 	isOrphan:      "an orphaned entry of another schema",
 	isOtherType:   "an entry with a different value type",
 	isOlder:       "an entry of an older Policy.Schema",
@@ -34,11 +35,14 @@ func (s *redisStore) Inspect(ctx context.Context, r *Request) (out Description, 
 	}
 	f := &r.frame
 	err = s.parse(f, r.Physical, raw)
-	is := s.judge(f, err, r.Physical, r.Epoch, 0)
+	is := s.applyDiscard(f, s.judge(f, err, r.Physical, r.Epoch, 0))
 	now := s.redis.Clock.Reading()
 	out = Description{What: descriptions[is], Bytes: len(raw), Timed: err == nil && now.Known}
 	if is == isEntry {
 		r.State = StateFound
+	}
+	if is == isDiscarded {
+		out.DiscardedVersion = f.Version
 	}
 	if !out.Timed {
 		return out, nil

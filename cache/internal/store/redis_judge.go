@@ -21,6 +21,7 @@ const (
 	isNewer                      // it has a higher Policy.Schema or a newer format
 	isForeign                    // it is the entry of another key
 	isBroken                     // it is not an entry
+	isDiscarded                  // see applyDiscard
 )
 
 // parse parses the frame at a key. Original frames have no shape, so they are assumed to have the cache's.
@@ -82,15 +83,10 @@ func (s *redisStore) interpret(r *Request, key, raw string) {
 		s.learnFrom(r, key, now)
 	}
 
-	is := s.judge(f, err, key, r.Epoch, r.companionOf)
+	is := s.applyDiscard(f, s.judge(f, err, key, r.Epoch, r.companionOf))
 	r.Unreadable = s.isUnreadable(is, f, r.Epoch)
 	switch is {
 	case isEntry:
-		if s.isDiscarded(f) {
-			count.InvalidFrames.Add(1)
-			r.reject = Digest(raw)
-			return
-		}
 		r.State = StateFound
 		r.ServerTime = now
 		r.raw = raw
@@ -107,6 +103,9 @@ func (s *redisStore) interpret(r *Request, key, raw string) {
 		r.newer = newerID(raw, f, err)
 	case isInvalidated:
 		count.InvalidFrames.Add(1)
+	case isDiscarded:
+		count.InvalidFrames.Add(1)
+		r.reject = Digest(raw)
 	case isBroken:
 		count.BadFrames.Add(1)
 		r.reject = Digest(raw)

@@ -11,8 +11,11 @@ import (
 // Upkeep consists of writes that no call waits for, and that a process needs about once per cache. They are queued and
 // sent later, so that they take no connection from the first reads. The queue has at most one command per key.
 
-// upkeepCommand returns the command that is queued for a key.
-type upkeepCommand func(ctx context.Context) *transport.Command
+// upkeep is what is queued for a key.
+type upkeep struct {
+	command  func(ctx context.Context) *transport.Command
+	discards bool // unlike the removal of a TTL, no later process would make up for it
+}
 
 // noteEpoch calls persistEpoch for an epoch that was just read, unless that is the previous one.
 func (s *redisStore) noteEpoch(epoch uint64) {
@@ -27,7 +30,8 @@ func (s *redisStore) noteEpoch(epoch uint64) {
 // lua/epoch_copy.lua does the same for the copies.
 func (s *redisStore) persistEpoch() {
 	key := s.EpochKey
-	s.redis.queueUpkeep(key, func(ctx context.Context) *transport.Command { return persistScript.Command(ctx, key) })
+	command := func(ctx context.Context) *transport.Command { return persistScript.Command(ctx, key) }
+	s.redis.upkeep.Store(key, upkeep{command: command})
 }
 
 func (s *redisStore) RepeatUpkeep() {
@@ -39,14 +43,15 @@ func (s *redisStore) RepeatUpkeep() {
 	}
 }
 
-func (r *Redis) queueUpkeep(key string, command upkeepCommand) { r.upkeep.Store(key, command) }
-
-// UpkeepLeft returns the number of queued commands.
-func (r *Redis) UpkeepLeft() (n int) {
-	for range r.upkeep.Range {
-		n++
+// UpkeepLeft returns the number of queued commands, and how many of them record a discard.
+func (r *Redis) UpkeepLeft() (all, discards int) {
+	for _, queued := range r.upkeep.Range {
+		all++
+		if queued.(upkeep).discards {
+			discards++
+		}
 	}
-	return n
+	return all, discards
 }
 
 // SendUpkeep sends the queued commands, concurrently to the nodes of a cluster. It leaves those that fail to the next
@@ -76,12 +81,12 @@ const upkeepBatch = 200
 
 // sendUpkeepBatch makes one round trip to the node of some keys.
 func (r *Redis) sendUpkeepBatch(ctx context.Context, keys []string) (answered bool) {
-	taken := make([]upkeepCommand, len(keys))
+	taken := make([]upkeep, len(keys))
 	commands := make([]*transport.Command, len(keys))
 	for i, key := range keys {
 		queued, _ := r.upkeep.LoadAndDelete(key) // first, because the key may be queued again meanwhile
-		taken[i] = queued.(upkeepCommand)
-		commands[i] = taken[i](ctx)
+		taken[i] = queued.(upkeep)
+		commands[i] = taken[i].command(ctx)
 	}
 
 	tripErr := r.Write.DoAside(ctx, r.Write.Budget(), commands...)

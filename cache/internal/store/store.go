@@ -144,7 +144,6 @@ type Settings struct {
 	Durability    Durability
 	Waits         bool          // readers wait for the leases of other processes
 	ReplicaLag    time.Duration // 0 or less if there are no markers
-	LongestLife   time.Duration // of an entry, from the start of its load
 	LeaseTTL      time.Duration
 	RefreshAfter  float64 // the fraction of its TTL after which a value is refreshed
 	CompressAbove int64
@@ -299,4 +298,7 @@ type Description struct {
 	Timed                   bool          // the server's clock is known, and so are the durations
 	Age, FreshFor, StaleFor time.Duration // of a usable entry; negative once they have passed
 	Loading, Writing        bool          // some process holds the lease
+
+	// DiscardedVersion is the version of an entry that DiscardLoaded covers, or 0.
+	DiscardedVersion uint64
 }

@@ -140,7 +140,7 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: fetched entries are kept",
-		edits: []edit{{"cache/failover.go", "c.Tiers.DiscardLoaded(ctx)", ""}},
+		edits: []edit{{"cache/failover.go", "c.discardLoaded(ctx, loss)", ""}},
 		test:  "TestRollback_BeyondTheReplayKeepsValuesThatWereSetAndDiscardsFetchedOnes$",
 	},
 	{

@@ -15,7 +15,7 @@ func FoundData(c *base.Cache, out *Loaded) bool {
 // foundMoreThanKeys is FoundData, except that a value may also hold its key and still be blank, like Session{ID: key}.
 func foundMoreThanKeys(c *base.Cache, out *Loaded) bool {
 	return anyValue(c, out, func(row *base.Row) bool {
-		return !isBlank(c.Values.Of(row), partsOf(c.Keys.Of(row)), maxBlankDepth)
+		return !isBlank(c.Values.Of(row), partsOf(reflect.ValueOf(c.Keys.Of(row)).Elem()), maxBlankDepth)
 	})
 }
 
@@ -26,14 +26,43 @@ func anyValue(c *base.Cache, out *Loaded, hasData func(*base.Row) bool) bool {
 	})
 }
 
-// partsOf returns a key, and the fields of a composite one.
-func partsOf(key base.Key) []reflect.Value {
-	whole := reflect.ValueOf(key).Elem()
-	parts := []reflect.Value{whole}
-	for i := 0; whole.Kind() == reflect.Struct && i < whole.NumField(); i++ {
-		parts = append(parts, whole.Field(i))
+// partsOf returns a key, and all fields and elements of a composite one.
+func partsOf(key reflect.Value) []reflect.Value {
+	parts := []reflect.Value{key}
+	switch key.Kind() {
+	case reflect.Struct:
+		for i := range key.NumField() {
+			parts = append(parts, partsOf(key.Field(i))...)
+		}
+	case reflect.Array:
+		for i := range key.Len() {
+			parts = append(parts, partsOf(key.Index(i))...)
+		}
 	}
 	return parts
+}
+
+// isConversionOf reports whether a value is a part of a key, possibly as another type of string or integer.
+func isConversionOf(v, part reflect.Value) bool {
+	isBytes := v.Kind() == reflect.Slice && v.Type().Elem().Kind() == reflect.Uint8
+	switch {
+	case part.Kind() == reflect.String && v.Kind() == reflect.String:
+		return v.String() == part.String()
+	case part.Kind() == reflect.String && isBytes:
+		return string(v.Bytes()) == part.String()
+	case isInteger(part) && isInteger(v):
+		return bitsOf(v) == bitsOf(part)
+	}
+	return v.Equal(part)
+}
+
+func isInteger(v reflect.Value) bool { return v.CanInt() || v.CanUint() }
+
+func bitsOf(integer reflect.Value) uint64 {
+	if integer.CanInt() {
+		return uint64(integer.Int())
+	}
+	return integer.Uint()
 }
 
 // maxBlankDepth ends the search in a cyclic value.
@@ -42,7 +71,7 @@ const maxBlankDepth = 8
 // isBlank reports whether a value holds only zero values, empty collections and ignored values, as the result of a
 // constructor does.
 func isBlank(v reflect.Value, ignored []reflect.Value, depth int) bool {
-	if slices.ContainsFunc(ignored, v.Equal) {
+	if slices.ContainsFunc(ignored, func(part reflect.Value) bool { return isConversionOf(v, part) }) {
 		return true
 	}
 	switch v.Kind() {

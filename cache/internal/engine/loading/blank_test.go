@@ -17,13 +17,18 @@ func TestIsBlank_IgnoresTheKey(t *testing.T) {
 		Extra any
 		Roles []string
 	}
-	key := member{"acme", 7}
+	type name string
+	key := struct{ member member }{member{"acme", 7}}
 	for _, c := range []struct {
 		value any
 		blank bool
 	}{
 		{session{}, true},
-		{session{Of: key}, true},
+		{session{Of: key.member}, true},
+		{session{Extra: name("acme")}, true},
+		{session{Extra: uint16(7)}, true},
+		{struct{ raw []byte }{[]byte("acme")}, true},
+		{[]byte("other"), false},
 		{&session{ID: 7, name: "acme", Extra: int64(7), Roles: []string{}}, true},
 		{session{ID: 8}, false},
 		{session{ID: 7, name: "Ada"}, false},
@@ -31,7 +36,7 @@ func TestIsBlank_IgnoresTheKey(t *testing.T) {
 		{session{Extra: map[string]int{"acme": 7}}, false},
 		{session{Roles: []string{"acme"}}, false},
 	} {
-		if got := isBlank(reflect.ValueOf(c.value), partsOf(&key), maxBlankDepth); got != c.blank {
+		if got := isBlank(reflect.ValueOf(c.value), partsOf(reflect.ValueOf(key)), maxBlankDepth); got != c.blank {
 			t.Errorf("%+v: got %v", c.value, got)
 		}
 	}

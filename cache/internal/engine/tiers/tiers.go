@@ -83,7 +83,6 @@ func newStore(c *base.Cache, scope *validity.Scope, tier *local.Tier) store.Stor
 		Denies:        c.Kind.Denies,
 		Durability:    store.Durability{Replicas: p.WaitReplicas, Fsync: p.WaitAOF},
 		Waits:         c.Kind.AwaitsLeases,
-		LongestLife:   longestLife(c),
 		LeaseTTL:      p.LeaseTTL,
 		RefreshAfter:  p.RefreshAfter,
 		ReplicaLag:    p.ReplicaLag,

@@ -129,7 +129,7 @@ func (wr *Writer) send(ctx context.Context, writes ...*write) {
 	sent := wr.Now()
 	wr.tiers.Store.Fill(ctx, fills, func(int, int) {})
 	for _, w := range ready {
-		if w.fill.Err == store.ErrOlder && wr.Kind.Tagged {
+		if w.fill.Err == store.ErrOlder && wr.mayHaveInvalidVersions() {
 			wr.replaceInvalidVersion(ctx, w)
 		}
 		wr.finish(ctx, w, sent)
@@ -183,15 +183,23 @@ func (wr *Writer) cacheInvalidated(w *write) bool {
 	return wr.tiers.Validity.All.InvalidatedSince(w.Stamp.Cache)
 }
 
-// replaceInvalidVersion repeats a fill if the higher version that refused it was invalidated by a tag.
+// mayHaveInvalidVersions reports whether the fill script can take an invalid entry for a valid one.
+func (wr *Writer) mayHaveInvalidVersions() bool {
+	return wr.Kind.Tagged || wr.tiers.Store.DiscardedBefore() != 0
+}
+
+// replaceInvalidVersion repeats a fill if the higher version that refused it was invalidated by a tag, or discarded.
 func (wr *Writer) replaceInvalidVersion(ctx context.Context, w *write) {
 	present := w.Target
-	_, err := wr.tiers.Store.Inspect(ctx, &present.Request)
-	if err != nil || present.State != store.StateFound {
+	found, err := wr.tiers.Store.Inspect(ctx, &present.Request)
+	if err != nil {
 		return
 	}
-	wr.entries.ResolveTags(ctx, &present)
-	w.fill.Replaces = wr.entries.InvalidVersion(&present, &present.Lookup)
+	w.fill.Replaces = found.DiscardedVersion
+	if present.State == store.StateFound {
+		wr.entries.ResolveTags(ctx, &present)
+		w.fill.Replaces = wr.entries.InvalidVersion(&present, &present.Lookup)
+	}
 	if w.fill.Replaces != 0 {
 		wr.tiers.Store.Fill(ctx, []*store.Fill{&w.fill}, func(int, int) {})
 	}

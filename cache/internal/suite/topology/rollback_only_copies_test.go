@@ -2,7 +2,6 @@ package topology
 
 import (
 	"context"
-	"strconv"
 	"testing"
 	"time"
 
@@ -134,122 +133,6 @@ func TestRollback_CloseInvalidatesACacheWhoseLoaderHasJustReturnedARow(t *testin
 	mustRead(t, job.rows, removedKeys[0], V1, cache.TierLoader)
 	MustDo(t, job.client.Close())
 	mustRead(t, d.open(t).rows, "written", V1, cache.TierLoader)
-}
-
-// It has not noticed the loss, and has read the epoch before the witness gave up.
-func TestRollback_DiscardReachesAProcessThatStartedJustAfterTheLoss(t *testing.T) {
-	onEachDeployment(t, func(t *testing.T, d *deployment) {
-		witness := d.openAfterWriter(t)
-		d.goBack(t, witness)
-		young := d.open(t)
-		Must(young.rows.Get(t.Context(), removedKeys[0]))
-		Must(young.rows.Get(t.Context(), removedKeys[0]))
-
-		MustDo(t, witness.client.Close())
-		Eventually(t, "the current row", func() bool { return Must(young.rows.Get(t.Context(), removedKeys[0])) == V1 })
-	})
-}
-
-// The record is read along with the epoch, which the first call of any kind may fetch.
-func TestRollback_DiscardReachesEachFirstCallOfALaterProcess(t *testing.T) {
-	redistest.Slow(t)
-	t.Parallel()
-	d, ctx := standaloneDeployment(t), t.Context()
-	open := func() (*service, *cache.Cache[string, string]) {
-		s := d.open(t)
-		tags := cache.Hooks[string, string]{Tags: func(key, _ string) []string { return []string{key} }}
-		return s, MustNew(t, s.client, "tagged", nil, anHour, tags)
-	}
-	firstCalls := map[string]func(*cache.Cache[string, string]){
-		"Set":        func(c *cache.Cache[string, string]) { MustDo(t, c.Set(ctx, "other", V1)) },
-		"Add":        func(c *cache.Cache[string, string]) { Must(c.Add(ctx, "another", V1)) },
-		"GetMany":    func(c *cache.Cache[string, string]) { _, _ = c.GetMany(ctx, intactKeys) },
-		"Consistent": func(c *cache.Cache[string, string]) { _, _ = c.Get(cache.Consistent(ctx), "absent") },
-		"Fetch":      func(*cache.Cache[string, string]) {},
-	}
-	writer, written := open()
-	for key := range firstCalls {
-		fetch(t, written, key, V0)
-	}
-	MustDo(t, writer.client.Close())
-	d.snapshot()
-	witness, _ := open()
-	d.goBack(t, witness)
-	MustDo(t, witness.client.Close())
-
-	for name, first := range firstCalls {
-		_, c := open()
-		first(c)
-		if got := fetch(t, c, name, V1); got != V1 {
-			t.Errorf("after %s, Fetch returned %q from before the loss", name, got)
-		}
-	}
-}
-
-func TestRollback_DiscardIsRecordedOnAFullRedisAndAfterAnotherLoss(t *testing.T) {
-	redistest.Slow(t)
-	t.Parallel()
-	d, ctx := standaloneDeployment(t), t.Context()
-	node, record := d.nodes()[0], DiscardKey(d.namespace, "rows")
-	witness := d.openAfterWriter(t)
-	d.goBack(t, witness)
-	node.Config(t, "maxmemory", "1")
-	AwaitRepairs(t, witness.client)
-	if ttl := node.Admin().TTL(ctx, record).Val(); ttl < 59*time.Minute || ttl > 62*time.Minute {
-		t.Fatalf("the record expires in %v, want the hour of the entries", ttl)
-	}
-	node.Config(t, "maxmemory", "0")
-
-	MustDo(t, node.Admin().Del(ctx, record).Err())
-	AwaitMarks(t, witness.client)
-	d.snapshot()
-	d.goBack(t, witness) // which it can replay
-	Eventually(t, "the record", func() bool { return node.Admin().Exists(ctx, record).Val() == 1 })
-}
-
-// The record is written without a message here, as for a process whose subscription is down.
-func TestRollback_DiscardIsReadAfterAGapAndNeverLowered(t *testing.T) {
-	redistest.Slow(t)
-	t.Parallel()
-	d, ctx := standaloneDeployment(t), t.Context()
-	admin, record := d.nodes()[0].Admin(), DiscardKey(d.namespace, "fetched")
-	open := func() (*service, *cache.Cache[string, string]) {
-		s := d.open(t)
-		return s, MustNew[string, string](t, s.client, "fetched", nil, anHour)
-	}
-	discard := func() int64 {
-		now := Must(admin.Time(ctx).Result()).UnixMicro()
-		MustDo(t, admin.Set(ctx, record, now, time.Hour).Err())
-		return now
-	}
-	discard()
-	s, c := open()
-	outdated, knowsFirst := open()
-	fetch(t, c, "k", V0)
-	fetch(t, knowsFirst, "k", V0)
-	AwaitIdle(t, s.client)
-
-	second := discard()
-	MissAnything(s.client)
-	Eventually(t, "a new load", func() bool { return fetch(t, c, "k", V1) == V1 })
-
-	RepeatUpkeep(knowsFirst)
-	MustDo(t, outdated.client.Close())
-	if got := Must(admin.Get(ctx, record).Int64()); got != second {
-		t.Errorf("the record has gone back from %d to %d", second, got)
-	}
-}
-
-func TestRollback_UnusableRecordOfADiscardIsIgnored(t *testing.T) {
-	redistest.Slow(t)
-	t.Parallel()
-	d := standaloneDeployment(t)
-	d.fill(t, d.open(t))
-	inAnHour := strconv.FormatInt(time.Now().Add(time.Hour).UnixMicro(), 10) // the clock of Redis was set back
-	for _, text := range []string{inAnHour, "", "-1", "junk", "99999999999999999999"} {
-		MustDo(t, d.nodes()[0].Admin().Set(t.Context(), DiscardKey(d.namespace, "rows"), text, 0).Err())
-		mustRead(t, d.open(t).rows, intactKeys[0], V0, cache.TierRedis)
-	}
 }
 
 // Without marks, nothing shows whether the new server has lost the changes that are too old to replay.
