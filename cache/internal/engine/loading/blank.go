@@ -89,6 +89,13 @@ func isBlank(v reflect.Value, ignored []reflect.Value, depth int) bool {
 			}
 		}
 		return true
+	case reflect.Array:
+		for i := range v.Len() {
+			if !isBlank(v.Index(i), ignored, depth) {
+				return false
+			}
+		}
+		return true
 	}
 	return v.IsZero()
 }

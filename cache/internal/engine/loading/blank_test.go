@@ -30,6 +30,8 @@ func TestIsBlank_IgnoresTheKey(t *testing.T) {
 		{struct{ raw []byte }{[]byte("acme")}, true},
 		{[]byte("other"), false},
 		{&session{ID: 7, name: "acme", Extra: int64(7), Roles: []string{}}, true},
+		{[1]session{{Roles: []string{}}}, true},
+		{[2]session{1: {ID: 8}}, false},
 		{session{ID: 8}, false},
 		{session{ID: 7, name: "Ada"}, false},
 		{session{Extra: []int{1}}, false},
