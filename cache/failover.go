@@ -14,7 +14,7 @@ import (
 )
 
 // When Redis has lost changes, each process replays the removals that it knows of. If none knows them all, the caches
-// that can do without their values are invalidated. The others lose only their loaded entries.
+// that can do without their values are invalidated. The others lose only their loaded entries; see discard.go.
 
 // repairGrace is how long a process leaves the repair to one that may know more, and has yet to reconnect.
 const repairGrace = 3 * time.Second
@@ -29,7 +29,7 @@ func (c *clientState) repair(loss rollback.Loss) {
 
 	var replayed, incomplete []*core
 	for _, cache := range c.sorted() {
-		cache.Tiers.Store.RepeatUpkeep()
+		cache.Tiers.Store.RepeatUpkeep(cache.recentDiscard() != 0)
 		overflowed := cache.Tiers.Pending.Replay(loss.From)
 		overflowed = overflowed || tagsOverflowed && cache.Kind.Tagged
 		wentBack := loss.Evidence == rollback.WentBack
@@ -156,45 +156,6 @@ func (c *core) giveUpReplay(ctx context.Context, loss *rollback.Loss) {
 	if store.Applied(err) {
 		loss.Record(ctx, rollback.Invalidated, c.Name)
 	}
-}
-
-// discardLoaded discards the loaded entries, unless another process has done so since this one last reached the old data.
-func (c *core) discardLoaded(ctx context.Context, loss *rollback.Loss) {
-	c.Tiers.Validity.Epochs.Fetch(ctx, nil) // reads the record too
-	if c.Tiers.Store.DiscardedBefore() <= loss.LastAck() {
-		c.Tiers.DiscardLoaded(ctx)
-	}
-}
-
-// completeDiscards invalidates each cache whose loaded entries were discarded, once it turns out that it can reload. The
-// process that noticed the loss may only have had hits, and has then kept the rows that were written through.
-func (c *clientState) completeDiscards() {
-	for _, cache := range c.members() {
-		discard := cache.Tiers.Store.DiscardedBefore()
-		if discard == 0 || !cache.canReload() || cache.outlived(discard) {
-			continue
-		}
-		previous := cache.completedDiscard.Swap(discard)
-		if previous != discard {
-			c.repairs.Go(func() { cache.invalidateUnlessNewerThan(context.WithoutCancel(c.lifetime), discard) })
-		}
-	}
-}
-
-// outlived reports whether all entries from before a time on the server's clock have expired.
-func (c *core) outlived(serverTime int64) bool {
-	now := c.client.rt.Clock.Reading()
-	return now.Known && now.Local(serverTime) < c.Tiers.Pending.Horizon()
-}
-
-// invalidateUnlessNewerThan invalidates the cache, unless some process has done so since a time on the server's clock.
-func (c *core) invalidateUnlessNewerThan(ctx context.Context, serverTime int64) {
-	_, epoch := c.Tiers.Validity.Epochs.Fetch(ctx, nil)
-	if int64(max(epoch, c.Tiers.Validity.Epochs.Seen())) >= serverTime {
-		return
-	}
-	c.Log.Warn("nearside: Redis has gone back to older data, and the values that were set can be loaded again too, so this cache is invalidated")
-	_ = c.Invalidator.InvalidateAll(ctx) // it is retried
 }
 
 const lossRemedy = "enable the append-only file, and check the replication lag"

@@ -13,8 +13,9 @@ const (
 	ticksPerExpiry  = 20 // of the removals that are remembered for a replay
 )
 
-// monitor logs outages, repeats an unanswered inspectRetention, does the upkeep, completes repairs and polls for invalidations that arrive
-// without a message, until the client closes. Without a bus, reads refresh the epochs and tags themselves.
+// monitor logs outages, repeats an unanswered inspectRetention, does the upkeep, completes discards and polls for
+// invalidations that arrive without a message, until the client closes. Without a bus, reads refresh the epochs and tags
+// themselves.
 func (c *clientState) monitor() {
 	var health redisHealth
 	const twoTicks = monitorInterval / 2 // a problem must last for two consecutive ones

@@ -94,7 +94,7 @@ func newToken(mode LeaseMode) (t Token) {
 // da6c672 use random ids, which later releases treat as loaded.
 const writtenMark = 0xff<<8 | 'W'
 
-// addedMark is those of a value that Add has stored like a load. That is its only copy if the loader is a stub.
+// addedMark is the same for a value that Add has stored like a load. That is its only copy if the loader is a stub.
 const addedMark = 0xff<<8 | 'A'
 
 // writtenBit is the first bit of either mark within a fill id. A reload that inherits the id clears it.

@@ -270,7 +270,7 @@ func (m *memoryStore) AwaitDurability(_ context.Context, physical []string) []er
 func (m *memoryStore) DiscardLoaded(context.Context) {}
 func (m *memoryStore) ReceiveDiscard(string) bool    { return false }
 func (m *memoryStore) DiscardedBefore() int64        { return 0 }
-func (m *memoryStore) RepeatUpkeep()                 {}
+func (m *memoryStore) RepeatUpkeep(bool)             {}
 
 // ClaimRepair and AnnounceRepair do nothing, because there are no other processes.
 func (m *memoryStore) ClaimRepair(context.Context, Sender, time.Duration) bool { return true }

@@ -130,8 +130,9 @@ type redisStore struct {
 	notedEpoch   atomic.Uint64 // see redis_upkeep.go
 	storedEpoch  atomic.Uint64 // of an authoritative cache, as last read; see redis_floor.go
 
-	discardedBefore atomic.Int64  // on the server's clock, or 0; see redis_discard.go
-	discardReadIn   atomic.Uint64 // the busPeriod in which its record was last read, or 0
+	discardedBefore  atomic.Int64  // on the server's clock, or 0; see redis_discard.go
+	announcedDiscard atomic.Uint64 // the time in the last message about one
+	discardReadIn    atomic.Uint64 // the busPeriod in which its record was last read, or 0
 
 	warnedShape, warnedLarge atomic.Bool
 }

@@ -50,20 +50,23 @@ func (s *redisStore) queueDiscard() {
 	s.redis.upkeep.Store(s.DiscardKey(), upkeep{command: command, discards: true})
 }
 
+// ReceiveDiscard counts a discard as news even if its record was read first, because a concurrent read may have missed that.
 func (s *redisStore) ReceiveDiscard(text string) (changed bool) {
 	before, _ := parseEpoch(text, nil)
-	return s.raiseDiscard(int64(before))
+	s.raiseDiscard(int64(before))
+	previous := s.announcedDiscard.Swap(before)
+	return previous != before
 }
 
-// raiseDiscard ignores a discard that precedes the known one. A process that was cut off may repeat such a one.
-func (s *redisStore) raiseDiscard(before int64) (raised bool) {
+// raiseDiscard ignores a discard that precedes the known one. A process that was cut off may repeat one.
+func (s *redisStore) raiseDiscard(before int64) {
 	for {
 		known := s.discardedBefore.Load()
 		if before == known || before <= s.DiscardedBefore() {
-			return false
+			return
 		}
 		if s.discardedBefore.CompareAndSwap(known, before) {
-			return true
+			return
 		}
 	}
 }

@@ -140,8 +140,9 @@ func (s *redisStore) fetchSized(ctx context.Context, keys []string, size *transp
 // share that round trip; a batch follows separately, because it may have to be split.
 func (b *batchRead) fetchWithTags(ctx context.Context, tags CatchUp) {
 	s, last := b.store, len(b.keys)-1
-	single := b.first > 0 && b.first == last || len(b.keys) == 2
-	sharesTrip := tags != nil && single && !s.redis.Read.Large(ctx, b.keys[last])
+	oneWithEpoch := b.first > 0 && b.first == last
+	small := oneWithEpoch || len(b.keys) == 2
+	sharesTrip := tags != nil && small && !s.redis.Read.Large(ctx, b.keys[last])
 	if !sharesTrip {
 		if err := tags.run(ctx); err == nil {
 			s.fetch(ctx, b.keys, func(i int, reply *transport.Read) { b.receive(ctx, i, reply) })

@@ -34,11 +34,11 @@ func (s *redisStore) persistEpoch() {
 	s.redis.upkeep.Store(key, upkeep{command: command})
 }
 
-func (s *redisStore) RepeatUpkeep() {
+func (s *redisStore) RepeatUpkeep(discard bool) {
 	if s.notedEpoch.Load() != 0 {
 		s.persistEpoch()
 	}
-	if s.discardedBefore.Load() != 0 {
+	if discard {
 		s.queueDiscard()
 	}
 }

@@ -84,8 +84,9 @@ type Store interface {
 	ReceiveDiscard(text string) (changed bool)
 	// DiscardedBefore returns the server's time at the latest DiscardLoaded that this process knows of, or 0.
 	DiscardedBefore() int64
-	// RepeatUpkeep queues the writes for Redis.SendUpkeep again, because Redis may have lost them.
-	RepeatUpkeep()
+	// RepeatUpkeep queues the writes for Redis.SendUpkeep again, because Redis may have lost them. That includes the
+	// record of the latest discard only if discard is set.
+	RepeatUpkeep(discard bool)
 	// MarkedUntil returns when Settings.ReplicaLag ends after the last write or invalidation of each key, on the
 	// client's clock, or 0 if it has ended. An unknown time counts as just now.
 	MarkedUntil(ctx context.Context, physical []string) []int64

@@ -218,7 +218,7 @@ func CompleteDiscards(t testing.TB, c *cache.Client) {
 
 // RepeatUpkeep queues the background writes of a cache again, as after a loss.
 func RepeatUpkeep[K comparable, V any](c *cache.Cache[K, V]) {
-	inside(c).Engine.Tiers.Store.RepeatUpkeep()
+	inside(c).Engine.Tiers.Store.RepeatUpkeep(true)
 }
 
 // ReplayAll repeats every removal that a cache remembers.
