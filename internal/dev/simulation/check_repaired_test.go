@@ -49,6 +49,9 @@ func (l giveUpLog) Handle(ctx context.Context, r slog.Record) error {
 	onlyLoaded := strings.Contains(r.Message, "loaded entries are discarded") && l.cache != values // which has none
 	if all || onlyLoaded {
 		w.locked(func() {
+			if l.p.dead() { // the simulation closes a killed process, none of whose commands reach Redis
+				return
+			}
 			w.giveUps = append(w.giveUps, giveUp{l.p, l.cache, w.now(), onlyLoaded})
 			w.events = append(w.events, event{w.now(), l.p.name, "cannot replay " + string(l.cache) + ", and invalidates it"})
 		})
