@@ -115,7 +115,7 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "audit: a stub counts as a loader",
-		edits: []edit{{"cache/internal/engine/loading/blank.go", "!isBlank(c.Values.Of(result.Row), maxBlankDepth)", "true"}},
+		edits: []edit{{"cache/internal/engine/loading/blank.go", "!isBlank(c.Values.Of(row), nil, maxBlankDepth)", "true"}},
 		test:  "TestAudit_KeepsValuesThatAStubLoaderCannotReplace$",
 	},
 	{
