@@ -3,19 +3,20 @@ package loading
 import (
 	"reflect"
 	"slices"
+	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 )
 
 // FoundData reports whether a load has returned a value that is not blank, which shows that its loader is not a stub.
 func FoundData(c *base.Cache, out *Loaded) bool {
-	return anyValue(c, out, func(row *base.Row) bool { return !isBlank(c.Values.Of(row), nil, maxBlankDepth) })
+	return anyValue(c, out, func(row *base.Row) bool { return !isBlank(c.Values.Of(row), nil) })
 }
 
 // foundMoreThanKeys is FoundData, except that a value may also hold its key and still be blank, like Session{ID: key}.
 func foundMoreThanKeys(c *base.Cache, out *Loaded) bool {
 	return anyValue(c, out, func(row *base.Row) bool {
-		return !isBlank(c.Values.Of(row), partsOf(reflect.ValueOf(c.Keys.Of(row)).Elem()), maxBlankDepth)
+		return !isBlank(c.Values.Of(row), partsOf(reflect.ValueOf(c.Keys.Of(row)).Elem()))
 	})
 }
 
@@ -65,37 +66,69 @@ func bitsOf(integer reflect.Value) uint64 {
 	return integer.Uint()
 }
 
-// maxBlankDepth ends the search in a cyclic value.
-const maxBlankDepth = 8
-
 // isBlank reports whether a value holds only zero values, empty collections and ignored values, as the result of a
 // constructor does.
-func isBlank(v reflect.Value, ignored []reflect.Value, depth int) bool {
-	if slices.ContainsFunc(ignored, func(part reflect.Value) bool { return isConversionOf(v, part) }) {
-		return true
+func isBlank(v reflect.Value, ignored []reflect.Value) bool {
+	search := dataSearch{ignored: ignored, visited: map[reference]bool{}}
+	return !search.finds(v)
+}
+
+// dataSearch looks for anything in a value that is not blank.
+type dataSearch struct {
+	ignored []reflect.Value
+	visited map[reference]bool // ends the search in a cyclic value
+}
+
+// reference identifies a pointer. A struct and its first field differ only in their type.
+type reference struct {
+	address uintptr
+	typ     reflect.Type
+}
+
+func (s *dataSearch) finds(v reflect.Value) bool {
+	if slices.ContainsFunc(s.ignored, func(part reflect.Value) bool { return isConversionOf(v, part) }) {
+		return false
 	}
 	switch v.Kind() {
 	case reflect.Slice, reflect.Map:
-		return v.Len() == 0
-	case reflect.Pointer, reflect.Interface:
-		if v.IsNil() {
-			return true
-		}
-		return depth > 0 && isBlank(v.Elem(), ignored, depth-1)
+		return v.Len() > 0
+	case reflect.Chan, reflect.Func: // no row holds these
+		return false
+	case reflect.Interface:
+		return !v.IsNil() && s.finds(v.Elem())
+	case reflect.Pointer:
+		return !v.IsNil() && s.findsBehind(v)
 	case reflect.Struct:
-		for i := range v.NumField() {
-			if !isBlank(v.Field(i), ignored, depth) {
-				return false
-			}
-		}
-		return true
+		return s.findsInFields(v)
 	case reflect.Array:
 		for i := range v.Len() {
-			if !isBlank(v.Index(i), ignored, depth) {
-				return false
+			if s.finds(v.Index(i)) {
+				return true
 			}
 		}
-		return true
+		return false
 	}
-	return v.IsZero()
+	return !v.IsZero()
+}
+
+func (s *dataSearch) findsBehind(pointer reflect.Value) bool {
+	ref := reference{pointer.Pointer(), pointer.Type()}
+	if s.visited[ref] {
+		return false
+	}
+	s.visited[ref] = true
+	return s.finds(pointer.Elem())
+}
+
+// findsInFields skips the location of a time, because the zero time can have one.
+func (s *dataSearch) findsInFields(v reflect.Value) bool {
+	isTime := v.Type().ConvertibleTo(reflect.TypeFor[time.Time]())
+	for i := range v.NumField() {
+		field := v.Field(i)
+		isLocation := isTime && field.Type() == reflect.TypeFor[*time.Location]()
+		if !isLocation && s.finds(field) {
+			return true
+		}
+	}
+	return false
 }

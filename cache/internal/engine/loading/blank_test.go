@@ -1,8 +1,12 @@
 package loading
 
 import (
+	"container/list"
+	"database/sql"
+	"math/big"
 	"reflect"
 	"testing"
+	"time"
 )
 
 func TestIsBlank_IgnoresTheKey(t *testing.T) {
@@ -38,8 +42,59 @@ func TestIsBlank_IgnoresTheKey(t *testing.T) {
 		{session{Extra: map[string]int{"acme": 7}}, false},
 		{session{Roles: []string{"acme"}}, false},
 	} {
-		if got := isBlank(reflect.ValueOf(c.value), partsOf(reflect.ValueOf(key)), maxBlankDepth); got != c.blank {
+		if got := isBlank(reflect.ValueOf(c.value), partsOf(reflect.ValueOf(key))); got != c.blank {
 			t.Errorf("%+v: got %v", c.value, got)
+		}
+	}
+}
+
+func TestIsBlank_IgnoresWhatAConstructorSetsUp(t *testing.T) {
+	type date time.Time
+	type node struct {
+		next *node
+		n    int
+	}
+	type session struct {
+		done    chan struct{}
+		now     func() time.Time
+		expires time.Time
+	}
+	chain := func(last int) *node {
+		head := &node{n: last}
+		for range 100 {
+			head = &node{next: head}
+		}
+		return head
+	}
+	cycle := func(second int) *node {
+		head := new(node)
+		head.next = &node{next: head, n: second}
+		return head
+	}
+	shared := &struct{ first, second int }{second: 1}
+	zone := time.FixedZone("east", 3600)
+
+	for name, c := range map[string]struct {
+		value any
+		blank bool
+	}{
+		"a local zero time":            {time.Time{}.Local(), true},
+		"a zero time in a zone":        {sql.NullTime{Time: time.Time{}.In(zone)}, true},
+		"a zero time of a named type":  {date(time.Time{}.In(zone)), true},
+		"an unexported zero time":      {session{expires: time.Time{}.In(zone)}, true},
+		"a time":                       {session{expires: time.Unix(1, 0).In(zone)}, false},
+		"a location":                   {struct{ Zone *time.Location }{zone}, false},
+		"a channel and a function":     {session{done: make(chan struct{}), now: time.Now}, true},
+		"a big zero":                   {big.NewInt(0), true},
+		"an empty list":                {list.New(), true},
+		"a blank cycle":                {cycle(0), true},
+		"a cycle with data":            {cycle(1), false},
+		"a long blank chain":           {chain(0), true},
+		"a long chain with data":       {chain(1), false},
+		"a struct and its first field": {[2]any{&shared.first, shared}, false},
+	} {
+		if got := isBlank(reflect.ValueOf(c.value), nil); got != c.blank {
+			t.Errorf("%s: got %v", name, got)
 		}
 	}
 }

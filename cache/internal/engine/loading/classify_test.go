@@ -113,7 +113,7 @@ func TestLoad_OnlyDataProvesThatALoaderWorks(t *testing.T) {
 		Equal(t, "an empty string", proves(t, w, ""), false)
 		Equal(t, "a struct of empty fields", proves(t, w, &node{Next: new(node), Names: []string{}}), false)
 		Equal(t, "a nested element", proves(t, w, &node{Next: &node{Names: []string{""}}}), true)
-		Equal(t, "a cycle", proves(t, w, cyclic), true)
+		Equal(t, "a cycle of empty fields", proves(t, w, cyclic), false)
 		Equal(t, "a live object", proves(t, w, "", LocalOnly), true)
 
 		c := w.Cache()
