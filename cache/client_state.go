@@ -55,6 +55,7 @@ type clientState struct {
 	unobserve func() error // unregisters the metrics
 
 	retentionUnknown atomic.Bool   // Redis did not reply to inspectRetention
+	failedRepairs    atomic.Int64  // the number of caches whose repair Close has cut short
 	upkeepTurn       chan struct{} // holds an element during sendUpkeep
 
 	deletes group.Group // outlives rt.Work, so that a write in flight can still delete

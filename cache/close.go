@@ -36,6 +36,7 @@ func (c *clientState) end() {
 	c.ticking.Close(time.Until(early))
 	c.completeDiscards() // the process may be too short-lived for the monitor
 	repairs := c.repairs.Close(time.Until(early))
+	repairs += int(c.failedRepairs.Load())
 	discards := make(chan int, 1)
 	go func() { discards <- c.finishUpkeep(deadline) }()
 	flights := c.rt.Work.Close(time.Until(early)) + c.deletes.Close(time.Until(early)) + c.retries.Close(time.Until(early))

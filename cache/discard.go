@@ -11,11 +11,12 @@ import (
 // are invalidated only once its loader has returned a row, because the process that noticed the loss may have had only hits.
 
 // discardLoaded discards the loaded entries, unless another process has done so since this one last reached the old data.
-func (c *core) discardLoaded(ctx context.Context, loss *rollback.Loss) {
+func (c *core) discardLoaded(ctx context.Context, loss *rollback.Loss) (ok bool) {
 	c.Tiers.Validity.Epochs.Fetch(ctx, nil) // reads the record too
-	if c.Tiers.Store.DiscardedBefore() <= loss.LastAck() {
-		c.Tiers.DiscardLoaded(ctx)
+	if c.Tiers.Store.DiscardedBefore() > loss.LastAck() {
+		return true
 	}
+	return c.Tiers.DiscardLoaded(ctx)
 }
 
 // recentDiscard returns the server's time at the latest discard, or 0 if there is none or its entries have expired.

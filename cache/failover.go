@@ -147,7 +147,12 @@ func (c *core) giveUpReplay(ctx context.Context, loss *rollback.Loss) {
 	case c.canReload():
 		c.Log.Warn(problem + "this cache is invalidated; " + lossRemedy)
 	default:
-		c.discardLoaded(ctx, loss)
+		discarded := c.discardLoaded(ctx, loss)
+		if !discarded {
+			c.client.failedRepairs.Add(1)
+			c.Log.Error(problem + "old entries may be back, because the client has closed before it could discard them; " + lossRemedy)
+			return
+		}
 		c.Log.Warn(problem + "loaded entries are discarded; values that were set are kept, and removed values may be back; " + lossRemedy)
 		return
 	}

@@ -267,10 +267,10 @@ func (m *memoryStore) AwaitDurability(_ context.Context, physical []string) []er
 }
 
 // These have nothing to do, because this store never goes back to older data.
-func (m *memoryStore) DiscardLoaded(context.Context) {}
-func (m *memoryStore) ReceiveDiscard(string) bool    { return false }
-func (m *memoryStore) DiscardedBefore() int64        { return 0 }
-func (m *memoryStore) RepeatUpkeep(bool)             {}
+func (m *memoryStore) DiscardLoaded(context.Context) bool { return true }
+func (m *memoryStore) ReceiveDiscard(string) bool         { return false }
+func (m *memoryStore) DiscardedBefore() int64             { return 0 }
+func (m *memoryStore) RepeatUpkeep(bool)                  {}
 
 // ClaimRepair and AnnounceRepair do nothing, because there are no other processes.
 func (m *memoryStore) ClaimRepair(context.Context, Sender, time.Duration) bool { return true }

@@ -20,16 +20,16 @@ func DiscardName(cache string) string { return "\x00discarded:" + cache }
 // timeRetryInterval is the pause between attempts to read the server's time, without which no entry is served either.
 const timeRetryInterval = 50 * time.Millisecond
 
-func (s *redisStore) DiscardLoaded(ctx context.Context) {
+func (s *redisStore) DiscardLoaded(ctx context.Context) (ok bool) {
 	for {
 		s.redis.learnTime(ctx)
 		if now := s.redis.Clock.Reading(); now.Known {
 			s.raiseDiscard(now.Earliest)
 			s.queueDiscard()
-			return
+			return true
 		}
 		if !retry.Sleep(s.redis.Closing, timeRetryInterval) {
-			return
+			return false
 		}
 	}
 }

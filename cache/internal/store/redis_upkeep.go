@@ -55,7 +55,7 @@ func (r *Redis) UpkeepLeft() (all, discards int) {
 }
 
 // SendUpkeep sends the queued commands, concurrently to the nodes of a cluster. It leaves those that fail to the next
-// call, unless the ACL denies them. Its calls must not overlap.
+// call, except for the removal of a TTL that the ACL denies. Its calls must not overlap.
 func (r *Redis) SendUpkeep(ctx context.Context) {
 	byNode := map[string][]string{}
 	for key := range r.upkeep.Range {
@@ -92,7 +92,12 @@ func (r *Redis) sendUpkeepBatch(ctx context.Context, keys []string) (answered bo
 	tripErr := r.Write.DoAside(ctx, r.Write.Budget(), commands...)
 	for i, key := range keys {
 		err := resultOf(commands[i], tripErr)
-		if err != nil && transport.Classify(err) != transport.Denied {
+		switch {
+		case err == nil:
+		case taken[i].discards:
+			r.CountError(err, commands[i].Label())
+			r.upkeep.LoadOrStore(key, taken[i])
+		case transport.Classify(err) != transport.Denied:
 			r.upkeep.LoadOrStore(key, taken[i])
 		}
 	}

@@ -79,7 +79,8 @@ type Store interface {
 	AnnounceRepair(ctx context.Context, send Sender, repairs []Repair, ttl time.Duration)
 	// DiscardLoaded makes the entries that were loaded until now misses, whose loads then replace them. It spares those
 	// that may be the only copies. It applies to this process at once, and to the others after Redis.SendUpkeep.
-	DiscardLoaded(ctx context.Context)
+	// It waits for the server's time, and fails only if the client closes first.
+	DiscardLoaded(ctx context.Context) (ok bool)
 	// ReceiveDiscard applies the text of a message under DiscardName, and reports whether it was news.
 	ReceiveDiscard(text string) (changed bool)
 	// DiscardedBefore returns the server's time at the latest DiscardLoaded that this process knows of, or 0.

@@ -115,7 +115,7 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "audit: a stub counts as a loader",
-		edits: []edit{{"cache/internal/engine/loading/blank.go", "!isBlank(c.Values.Of(row), nil, maxBlankDepth)", "true"}},
+		edits: []edit{{"cache/internal/engine/loading/blank.go", "!isBlank(c.Values.Of(row), nil)", "true"}},
 		test:  "TestAudit_KeepsValuesThatAStubLoaderCannotReplace$",
 	},
 	{
@@ -140,7 +140,7 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: fetched entries are kept",
-		edits: []edit{{"cache/failover.go", "c.discardLoaded(ctx, loss)", ""}},
+		edits: []edit{{"cache/failover.go", "c.discardLoaded(ctx, loss)", "true"}},
 		test:  "TestRollback_BeyondTheReplayKeepsValuesThatWereSetAndDiscardsFetchedOnes$",
 	},
 	{
@@ -162,6 +162,21 @@ var consistencyMutants = []mutant{
 		name:  "repair: rows that were written through are kept",
 		edits: []edit{{"cache/monitor.go", "c.completeDiscards()", ""}},
 		test:  "TestRollback_BeyondTheReplayInvalidatesACacheOnceItsLoaderReturnsARow$",
+	},
+	{
+		name:  "repair: one cache at a time",
+		edits: []edit{{"cache/failover.go", "concurrentRepairs = 8", "concurrentRepairs = 1"}},
+		test:  "TestRollback_CloseRepairsManyCachesConcurrently$",
+	},
+	{
+		name:  "repair: Close hides a discard that it has cut short",
+		edits: []edit{{"cache/failover.go", "c.client.failedRepairs.Add(1)", ""}},
+		test:  "TestRollback_CloseReportsADiscardThatItCannotRecord$",
+	},
+	{
+		name:  "repair: a denied discard is dropped",
+		edits: []edit{{"cache/internal/store/redis_upkeep.go", "case taken[i].discards:", "case false:"}},
+		test:  "TestRollback_DeniedDiscardIsLoggedAndRetried$",
 	},
 	{
 		name:  "breaker: slow reads stop invalidations",

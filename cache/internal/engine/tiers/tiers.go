@@ -39,9 +39,11 @@ func New(c *base.Cache, hints *MissHints) *Tiers {
 }
 
 // DiscardLoaded invalidates every entry that was loaded until now. It keeps the values that were set or added.
-func (t *Tiers) DiscardLoaded(ctx context.Context) {
-	t.Store.DiscardLoaded(ctx)
+// It fails only if the client closes while Redis is unreachable.
+func (t *Tiers) DiscardLoaded(ctx context.Context) (ok bool) {
+	ok = t.Store.DiscardLoaded(ctx)
 	t.Validity.Epochs.MarkUnverified()
+	return ok
 }
 
 func newValidity(c *base.Cache) *validity.Scope {

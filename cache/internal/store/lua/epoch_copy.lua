@@ -1,4 +1,4 @@
--- Stores a copy of a cache's epoch, unless there is a higher one. Either way, it removes a TTL; see Redis.PersistEpoch.
+-- Stores a copy of a cache's epoch, unless there is a higher one. Either way, it removes a TTL; see persistEpoch.
 -- KEYS[1]  the key of the copy
 -- ARGV     1 the epoch
 -- Returns  {1, time}

@@ -80,6 +80,31 @@ func TestEpoch_LosesItsTTLAgainAfterItWasRecreated(t *testing.T) {
 	}
 }
 
+func TestEpoch_RefusedRemovalOfItsTTLIsRetried(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	w, ctx := NewWorldOn(t, redistest.Start(t)), t.Context()
+	names, expiring := expiringEpochs(t, w, 1)
+	rdb, attempts := w.Server.Client(t), new(atomic.Int64)
+	rdb.AddHook(Interceptor(func(cmd redis.Cmder) error {
+		if removesTTL(cmd) && attempts.Add(1) <= 2 {
+			return io.EOF
+		}
+		return nil
+	}))
+	client := Open(t, rdb, Patient(cache.Config{Namespace: w.Namespace}))
+	_, err := MustNew[string, string](t, client, names[0], nil, longLived).Get(ctx, "k")
+	MustBe(t, err, cache.ErrNotCached)
+
+	Eventually(t, "an epoch without a TTL", func() bool { return expiring() == 0 })
+	if n := attempts.Load(); n < 3 {
+		t.Errorf("the TTL was removed after %d attempts, of which two were to fail", n)
+	}
+}
+
+// removesTTL recognizes the only script that has a key and no argument.
+func removesTTL(cmd redis.Cmder) bool { return cmd.Name() == "evalsha" && len(StringArgs(cmd)) == 3 }
+
 // expiringEpochs creates caches whose epochs have a TTL, and returns their names and a count of those that still have one.
 func expiringEpochs(t *testing.T, w *World, n int) (names []string, expiring func() int) {
 	names, admin := Bulk("tenant", n), w.Server.Admin()
@@ -106,9 +131,7 @@ func TestEpoch_ManyCachesLoseTheirTTLsAtClose(t *testing.T) {
 	names, expiring := expiringEpochs(t, w, 1000)
 	rdb, refusing := w.Server.Client(t), new(atomic.Bool)
 	rdb.AddHook(Interceptor(func(cmd redis.Cmder) error {
-		args := StringArgs(cmd)
-		removesTTL := cmd.Name() == "evalsha" && len(args) == 3
-		if removesTTL && refusing.Load() {
+		if removesTTL(cmd) && refusing.Load() {
 			return io.EOF
 		}
 		return nil

@@ -179,15 +179,50 @@ func TestRollback_OldDiscardInvalidatesNothing(t *testing.T) {
 func TestRollback_CloseReportsADiscardThatItCannotRecord(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
+	for name, fault := range map[string]func(*testing.T, *deployment, *service){
+		"writes are refused": func(t *testing.T, d *deployment, _ *service) { d.nodes()[0].Config(t, "min-replicas-to-write", "1") },
+		"the ACL denies it":  func(t *testing.T, d *deployment, _ *service) { d.setACL(t, "-unlink") },
+		"Redis is down":      func(_ *testing.T, d *deployment, _ *service) { d.crash() },
+		"the time is unknown": func(_ *testing.T, d *deployment, witness *service) {
+			d.crash()
+			ForgetServerClock(witness.client)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			d := standaloneDeployment(t)
+			witness := d.openAfterWriter(t)
+			MustDo(t, witness.sessions.Close()) // its invalidation would fail too
+			d.goBack(t, witness)
+			fault(t, d, witness)
+
+			if err := witness.client.Close(); !errors.Is(err, cache.ErrUnconfirmed) || !strings.Contains(err.Error(), "repair") {
+				t.Errorf("Close returned %v", err)
+			}
+		})
+	}
+}
+
+func TestRollback_DeniedDiscardIsLoggedAndRetried(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
 	d := standaloneDeployment(t)
 	witness := d.openAfterWriter(t)
-	MustDo(t, witness.sessions.Close()) // its invalidation would fail too
+	MustDo(t, witness.sessions.Close())
 	d.goBack(t, witness)
-	d.nodes()[0].Config(t, "min-replicas-to-write", "1")
+	d.setACL(t, "-unlink")
+	AwaitRepairs(t, witness.client)
+	Eventually(t, "a warning", func() bool { return witness.log.Count("the script discard") == 1 })
 
-	if err := witness.client.Close(); !errors.Is(err, cache.ErrUnconfirmed) || !strings.Contains(err.Error(), "repair") {
-		t.Errorf("Close returned %v", err)
-	}
+	d.setACL(t, "+unlink")
+	admin, record := d.nodes()[0].Admin(), DiscardKey(d.namespace, "rows")
+	Eventually(t, "the record", func() bool { return admin.Exists(t.Context(), record).Val() == 1 })
+	mustRead(t, d.open(t).rows, removedKeys[0], V1, cache.TierLoader)
+}
+
+// setACL changes the permissions of the default user of a standalone server.
+func (d *deployment) setACL(t *testing.T, rule string) {
+	MustDo(t, d.nodes()[0].Admin().Do(t.Context(), "acl", "setuser", "default", rule).Err())
 }
 
 // discardNow writes the record of a discard, without its message.

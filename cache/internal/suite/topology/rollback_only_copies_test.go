@@ -2,6 +2,9 @@ package topology
 
 import (
 	"context"
+	"log/slog"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -133,6 +136,80 @@ func TestRollback_CloseInvalidatesACacheWhoseLoaderHasJustReturnedARow(t *testin
 	mustRead(t, job.rows, removedKeys[0], V1, cache.TierLoader)
 	MustDo(t, job.client.Close())
 	mustRead(t, d.open(t).rows, "written", V1, cache.TierLoader)
+}
+
+// Close has a deadline, so it must not wait for one cache after another. Here the first repair waits for a second one.
+func TestRollback_CloseRepairsManyCachesConcurrently(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d, ctx := standaloneDeployment(t), t.Context()
+	loaded, fetched := Bulk("loaded", 100), Bulk("fetched", 100)
+	open := func(s *service) map[string]*cache.Cache[string, string] {
+		caches := map[string]*cache.Cache[string, string]{}
+		for i := range loaded {
+			caches[loaded[i]] = MustNew(t, s.client, loaded[i], d.Load, anHour)
+			caches[fetched[i]] = MustNew[string, string](t, s.client, fetched[i], nil, anHour)
+		}
+		return caches
+	}
+	writer := d.open(t)
+	for _, c := range open(writer) {
+		fetch(t, c, "k", V0)
+		MustDo(t, c.Set(ctx, "set", V0))
+	}
+	MustDo(t, writer.client.Close())
+	d.snapshot()
+
+	rendezvous := &pairingHandler{Handler: slog.DiscardHandler, text: "no process knows all", paired: make(chan struct{}), stop: ctx.Done()}
+	config := cache.Config{Namespace: d.namespace, Heartbeat: 500 * time.Millisecond, Logger: slog.New(rendezvous)}
+	witness := &service{client: Open(t, d.nodes()[0].Client(t), Patient(config))}
+	Eventually(t, "a live bus", witness.client.Bus().Live)
+	caches := open(witness)
+	d.Put("row", V0)
+	for _, name := range loaded {
+		mustRead(t, caches[name], "row", V0, cache.TierLoader)
+	}
+	d.goBack(t, witness)
+	MustDo(t, witness.client.Close())
+	if n := rendezvous.seen.Load(); n != int64(len(caches)) {
+		t.Errorf("%d of %d repairs were logged", n, len(caches))
+	}
+
+	caches = open(d.open(t))
+	for name, c := range caches {
+		if got := fetch(t, c, "k", V1); got != V1 {
+			t.Errorf("%s: Fetch returned %q from before the loss", name, got)
+		}
+	}
+	for _, name := range fetched {
+		mustRead(t, caches[name], "set", V0, cache.TierRedis)
+	}
+}
+
+// pairingHandler blocks the first record that contains a text until there is a second one.
+type pairingHandler struct {
+	slog.Handler
+	text   string
+	seen   atomic.Int64
+	paired chan struct{}
+	stop   <-chan struct{}
+}
+
+func (h *pairingHandler) Enabled(context.Context, slog.Level) bool { return true }
+func (h *pairingHandler) WithAttrs([]slog.Attr) slog.Handler       { return h }
+
+func (h *pairingHandler) Handle(_ context.Context, record slog.Record) error {
+	if !strings.Contains(record.Message, h.text) {
+		return nil
+	}
+	if h.seen.Add(1) == 2 {
+		close(h.paired)
+	}
+	select {
+	case <-h.paired:
+	case <-h.stop:
+	}
+	return nil
 }
 
 // Without marks, nothing shows whether the new server has lost the changes that are too old to replay.
