@@ -8,23 +8,25 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 )
 
-// FoundData reports whether a load has returned a value that is not blank, which shows that its loader is not a stub.
+// FoundData reports whether a load has returned a value that is not blank, which shows that its loader is not a stub. Any
+// live object counts, because it may be in use and so cannot be examined.
 func FoundData(c *base.Cache, out *Loaded) bool {
-	return anyValue(c, out, func(row *base.Row) bool { return !isBlank(c.Values.Of(row), nil) })
+	return anyValue(out, func(row *base.Row) bool { return c.Kind.LiveObjects || !isBlank(c.Values.Of(row), nil) })
 }
 
-// foundMoreThanKeys is FoundData, except that a value may also hold its key and still be blank, like Session{ID: key}.
+// foundMoreThanKeys is like FoundData, but a value may also hold its key and still be blank, like Session{ID: key}. So is
+// the zero value of a live object, which refers to nothing that could be in use.
 func foundMoreThanKeys(c *base.Cache, out *Loaded) bool {
-	return anyValue(c, out, func(row *base.Row) bool {
+	return anyValue(out, func(row *base.Row) bool {
+		if c.Kind.LiveObjects {
+			return !c.Values.Of(row).IsZero()
+		}
 		return !isBlank(c.Values.Of(row), partsOf(reflect.ValueOf(c.Keys.Of(row)).Elem()))
 	})
 }
 
-func anyValue(c *base.Cache, out *Loaded, hasData func(*base.Row) bool) bool {
-	return slices.ContainsFunc(out.Results, func(result Result) bool {
-		// A live object may be in use, so it cannot be examined.
-		return result.Err == nil && (c.Kind.LiveObjects || hasData(result.Row))
-	})
+func anyValue(out *Loaded, hasData func(*base.Row) bool) bool {
+	return slices.ContainsFunc(out.Results, func(result Result) bool { return result.Err == nil && hasData(result.Row) })
 }
 
 // partsOf returns a key, and all fields and elements of a composite one.

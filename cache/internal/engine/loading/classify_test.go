@@ -100,6 +100,16 @@ func proves[V any](t *testing.T, w *World, value V, options ...Option) bool {
 	return c.Runner.LoaderWorks()
 }
 
+func TestLoad_OnlyANonzeroLiveObjectIsARow(t *testing.T) {
+	for object, isRow := range map[*int]bool{nil: false, new(int): true} {
+		Run(t, func(t *testing.T, w *World) {
+			c := w.Cache(Loading(func(context.Context, string) (*int, error) { return object, nil }), LocalOnly)
+			load(t, t.Context(), c, c.Loader, "k")
+			Equal(t, "the loader has returned a row", c.Runner.LoadsRows(), isRow)
+		})
+	}
+}
+
 func TestLoad_OnlyDataProvesThatALoaderWorks(t *testing.T) {
 	type node struct {
 		Next  *node
