@@ -164,6 +164,10 @@ var consistencyMutants = []mutant{
 		test:  "TestRollback_BeyondTheReplayInvalidatesACacheOnceItsLoaderReturnsARow$",
 	},
 	{
+		name:  "repair: any result counts as a row",
+		edits: []edit{{"cache/internal/engine/loading/classify.go", "foundMoreThanKeys(c.Cache, &out)", "true"}},
+	},
+	{
 		name:  "repair: one cache at a time",
 		edits: []edit{{"cache/failover.go", "concurrentRepairs = 8", "concurrentRepairs = 1"}},
 		test:  "TestRollback_CloseRepairsManyCachesConcurrently$",

@@ -72,7 +72,7 @@ func (k *checker) checkGiveUps() (calls []*call) {
 		case g.cache == values && k.config.Access != cache.GrantsAccess:
 			k.failCall("Repaired: emptied", c, "was made by the library, although the values do not grant access")
 		case g.cache == fetched && !g.onlyLoaded:
-			k.failCall("Repaired: emptied", c, "was made by the library, although a cache without a loader may hold only copies")
+			k.failCall("Repaired: emptied", c, "was made by the library, although a cache without a loader, or with a stub, may hold only copies")
 		case !slices.ContainsFunc(k.faults, func(f *step) bool { return k.mayNeedGiveUp(f, g) }):
 			k.failCall("Repaired: needless invalidation", c, "was made by the library, although every loss could be replayed")
 		}

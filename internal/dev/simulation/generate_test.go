@@ -80,6 +80,8 @@ func generate(seed uint64) scenario {
 	g.addRollout()
 	g.config.Spellings = g.chance(0.3)
 	g.config.Crowded = g.config.hasBus() && g.chance(0.3)
+	refreshes := g.config.Policy.RefreshAfter > 0 // with the cache's own loader
+	g.config.Stub = slices.Contains(g.config.Caches, fetched) && !refreshes && g.chance(0.5)
 	return scenario{seed: seed, config: g.config, steps: g.steps}
 }
 

@@ -77,6 +77,9 @@ func (w *world) startProcess(slot, restarts int) *process {
 	for _, name := range append(slices.Clone(c.Caches), other) {
 		p.caches[name] = p.openCache(name)
 	}
+	if stubbed := p.caches[fetched]; stubbed != nil && c.Stub { // its result must not count as a row
+		must1(stubbed.Get(cache.Bypass(context.Background()), firstUnknownKey))
+	}
 	if hooks := (cache.IndexHooks[int]{NegativeTTL: c.IndexNegativeTTL}); c.Aliases {
 		p.index = must1(cache.NewMultiIndex(p.caches[rows], "email", p.findByEmail, func(v value) []int { return []int{v.Email + firstAlias, v.Email} }, hooks))
 	} else if c.Index {
@@ -120,6 +123,9 @@ func (p *process) openCache(name cacheName) *cache.Cache[int, value] {
 	}
 	var loader cache.Loader[int, value]
 	switch {
+	case name == fetched && c.Stub:
+		policy.AuditRate = 0
+		loader = cache.Single(func(context.Context, int) (value, error) { return value{}, nil })
 	case !name.hasLoader():
 		policy.AuditRate = 0
 	case c.Loader == singleLoader:

@@ -25,7 +25,7 @@ type cacheName string
 
 const (
 	rows    cacheName = "rows"    // database rows, with a loader and possibly an index
-	fetched cacheName = "fetched" // database rows, read with Fetch and no loader
+	fetched cacheName = "fetched" // database rows, read with Fetch; it has no loader, or a stub
 	pages   cacheName = "pages"   // lists built from the cache rows
 	tree    cacheName = "tree"    // rows built from their parents in the same cache
 	values  cacheName = "values"  // values that exist only in the cache
@@ -63,6 +63,7 @@ type config struct {
 	Policy    cache.Policy
 
 	Loader     loaderStyle
+	Stub       bool // the cache fetched has a loader that returns zero values
 	Tags       bool
 	Index      bool
 	Versions   bool
