@@ -11,22 +11,21 @@ import (
 // FoundData reports whether a load has returned a value that is not blank, which shows that its loader is not a stub. Any
 // live object counts, because it may be in use and so cannot be examined.
 func FoundData(c *base.Cache, out *Loaded) bool {
-	return anyValue(out, func(row *base.Row) bool { return c.Kind.LiveObjects || !isBlank(c.Values.Of(row), nil) })
+	return anyValue(out, func(row *base.Row) bool { return c.Kind.LiveObjects || hasData(c.Values.Of(row)) })
 }
 
-// foundMoreThanKeys is like FoundData, but a value may also hold its key and still be blank, like Session{ID: key}. So is
-// the zero value of a live object, which refers to nothing that could be in use.
-func foundMoreThanKeys(c *base.Cache, out *Loaded) bool {
+// foundRow is like FoundData, but uses isRow. Of a live object it examines only the row's own copy, such as the pointer.
+func foundRow(c *base.Cache, out *Loaded) bool {
 	return anyValue(out, func(row *base.Row) bool {
 		if c.Kind.LiveObjects {
 			return !c.Values.Of(row).IsZero()
 		}
-		return !isBlank(c.Values.Of(row), partsOf(reflect.ValueOf(c.Keys.Of(row)).Elem()))
+		return isRow(c.Values.Of(row), reflect.ValueOf(c.Keys.Of(row)).Elem())
 	})
 }
 
-func anyValue(out *Loaded, hasData func(*base.Row) bool) bool {
-	return slices.ContainsFunc(out.Results, func(result Result) bool { return result.Err == nil && hasData(result.Row) })
+func anyValue(out *Loaded, test func(*base.Row) bool) bool {
+	return slices.ContainsFunc(out.Results, func(result Result) bool { return result.Err == nil && test(result.Row) })
 }
 
 // partsOf returns a key, and all fields and elements of a composite one.
@@ -68,18 +67,30 @@ func bitsOf(integer reflect.Value) uint64 {
 	return integer.Uint()
 }
 
-// isBlank reports whether a value holds only zero values, empty collections and ignored values, as the result of a
-// constructor does.
-func isBlank(v reflect.Value, ignored []reflect.Value) bool {
-	search := dataSearch{ignored: ignored, visited: map[reference]bool{}}
-	return !search.finds(v)
+// hasData reports whether a value holds more than zero values and empty collections, unlike the result of a constructor.
+func hasData(v reflect.Value) bool {
+	search := dataSearch{visited: map[reference]bool{}}
+	return search.finds(v)
+}
+
+// isRow is like hasData, but also ignores what a stub may have put in its result: the key, as in Session{ID: key}, and
+// internal state, such as that of a protobuf message.
+func isRow(v, key reflect.Value) bool {
+	search := dataSearch{visited: map[reference]bool{}, ignored: partsOf(key), ignoresState: true}
+	return search.finds(v)
 }
 
 // dataSearch looks for anything in a value that is not blank.
 type dataSearch struct {
-	ignored []reflect.Value
-	visited map[reference]bool // ends the search in a cyclic value
+	ignored      []reflect.Value
+	ignoresState bool // the unexported fields of a struct that has exported ones
+
+	visited  map[reference]bool // ends the search in a cyclic value
+	followed int                // the number of pointers and interfaces
 }
+
+// maxFollowed bounds the time and the stack of a search. A value that needs more has data.
+const maxFollowed = 1000
 
 // reference identifies a pointer. A struct and its first field differ only in their type.
 type reference struct {
@@ -96,9 +107,7 @@ func (s *dataSearch) finds(v reflect.Value) bool {
 		return v.Len() > 0
 	case reflect.Chan, reflect.Func: // no row holds these
 		return false
-	case reflect.Interface:
-		return !v.IsNil() && s.finds(v.Elem())
-	case reflect.Pointer:
+	case reflect.Pointer, reflect.Interface:
 		return !v.IsNil() && s.findsBehind(v)
 	case reflect.Struct:
 		return s.findsInFields(v)
@@ -113,22 +122,35 @@ func (s *dataSearch) finds(v reflect.Value) bool {
 	return !v.IsZero()
 }
 
-func (s *dataSearch) findsBehind(pointer reflect.Value) bool {
-	ref := reference{pointer.Pointer(), pointer.Type()}
-	if s.visited[ref] {
-		return false
+// findsBehind follows a pointer or an interface.
+func (s *dataSearch) findsBehind(v reflect.Value) bool {
+	if v.Kind() == reflect.Pointer {
+		ref := reference{v.Pointer(), v.Type()}
+		if s.visited[ref] {
+			return false
+		}
+		s.visited[ref] = true
 	}
-	s.visited[ref] = true
-	return s.finds(pointer.Elem())
+	s.followed++
+	return s.followed > maxFollowed || s.finds(v.Elem())
 }
 
-// findsInFields skips the location of a time, because the zero time can have one.
 func (s *dataSearch) findsInFields(v reflect.Value) bool {
 	isTime := v.Type().ConvertibleTo(reflect.TypeFor[time.Time]())
-	for i := range v.NumField() {
-		field := v.Field(i)
-		isLocation := isTime && field.Type() == reflect.TypeFor[*time.Location]()
-		if !isLocation && s.finds(field) {
+	skipsState := s.ignoresState && hasExportedField(v.Type())
+	for field, value := range v.Fields() {
+		isLocation := isTime && field.Type == reflect.TypeFor[*time.Location]() // the zero time can have one
+		isState := skipsState && !field.IsExported() && !field.Anonymous
+		if !isLocation && !isState && s.finds(value) {
+			return true
+		}
+	}
+	return false
+}
+
+func hasExportedField(t reflect.Type) bool {
+	for field := range t.Fields() {
+		if field.IsExported() && !field.Anonymous {
 			return true
 		}
 	}

@@ -5,11 +5,12 @@ import (
 	"database/sql"
 	"math/big"
 	"reflect"
+	"sync"
 	"testing"
 	"time"
 )
 
-func TestIsBlank_IgnoresTheKey(t *testing.T) {
+func TestIsRow_IgnoresTheKey(t *testing.T) {
 	type member struct {
 		tenant string
 		user   int64
@@ -37,18 +38,18 @@ func TestIsBlank_IgnoresTheKey(t *testing.T) {
 		{[1]session{{Roles: []string{}}}, true},
 		{[2]session{1: {ID: 8}}, false},
 		{session{ID: 8}, false},
-		{session{ID: 7, name: "Ada"}, false},
+		{session{ID: 7, Extra: "Ada"}, false},
 		{session{Extra: []int{1}}, false},
 		{session{Extra: map[string]int{"acme": 7}}, false},
 		{session{Roles: []string{"acme"}}, false},
 	} {
-		if got := isBlank(reflect.ValueOf(c.value), partsOf(reflect.ValueOf(key))); got != c.blank {
+		if got := !isRow(reflect.ValueOf(c.value), reflect.ValueOf(key)); got != c.blank {
 			t.Errorf("%+v: got %v", c.value, got)
 		}
 	}
 }
 
-func TestIsBlank_IgnoresWhatAConstructorSetsUp(t *testing.T) {
+func TestHasData_IgnoresWhatAConstructorSetsUp(t *testing.T) {
 	type date time.Time
 	type node struct {
 		next *node
@@ -59,9 +60,9 @@ func TestIsBlank_IgnoresWhatAConstructorSetsUp(t *testing.T) {
 		now     func() time.Time
 		expires time.Time
 	}
-	chain := func(last int) *node {
+	chain := func(length, last int) *node {
 		head := &node{n: last}
-		for range 100 {
+		for range length {
 			head = &node{next: head}
 		}
 		return head
@@ -89,12 +90,47 @@ func TestIsBlank_IgnoresWhatAConstructorSetsUp(t *testing.T) {
 		"an empty list":                {list.New(), true},
 		"a blank cycle":                {cycle(0), true},
 		"a cycle with data":            {cycle(1), false},
-		"a long blank chain":           {chain(0), true},
-		"a long chain with data":       {chain(1), false},
+		"a long blank chain":           {chain(100, 0), true},
+		"a long chain with data":       {chain(100, 1), false},
+		"a chain that is too long":     {chain(maxFollowed, 0), false},
 		"a struct and its first field": {[2]any{&shared.first, shared}, false},
 	} {
-		if got := isBlank(reflect.ValueOf(c.value), nil); got != c.blank {
+		if got := !hasData(reflect.ValueOf(c.value)); got != c.blank {
 			t.Errorf("%s: got %v", name, got)
+		}
+	}
+}
+
+func TestIsRow_IgnoresInternalState(t *testing.T) {
+	type info struct{ name string }
+	type message struct { // like that of protobuf
+		state *info
+		Text  string
+	}
+	type columns struct{ Name string }
+	type model struct {
+		columns
+		ID int
+	}
+	type opaque struct {
+		sync.Mutex
+		name string
+	}
+	for name, c := range map[string]struct {
+		value any
+		isRow bool
+	}{
+		"only state":             {&message{state: &info{"message"}}, false},
+		"state and data":         {&message{state: &info{"message"}, Text: "text"}, true},
+		"a promoted field":       {model{columns: columns{"Ada"}}, true},
+		"only unexported fields": {big.NewInt(1), true},
+		"an embedded lock":       {&opaque{name: "Ada"}, true},
+	} {
+		if got := isRow(reflect.ValueOf(c.value), reflect.ValueOf("key")); got != c.isRow {
+			t.Errorf("%s: got %v", name, got)
+		}
+		if !hasData(reflect.ValueOf(c.value)) {
+			t.Errorf("%s: an audit finds no data", name)
 		}
 	}
 }

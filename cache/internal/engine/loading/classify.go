@@ -25,7 +25,7 @@ func (c *classifier) load(scope *Scope, loader Loader, keys []base.Key) Loaded {
 	if out.Own && !c.foundData.Load() && FoundData(c.Cache, &out) {
 		c.foundData.Store(true)
 	}
-	if out.Own && !c.foundRows.Load() && foundMoreThanKeys(c.Cache, &out) {
+	if out.Own && !c.foundRows.Load() && foundRow(c.Cache, &out) {
 		c.foundRows.Store(true)
 	}
 
