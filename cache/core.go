@@ -24,7 +24,7 @@ type core struct {
 	unsubscribe      func()                        // nil without a bus
 	heardSince       int64                         // when it subscribed, on the client's clock
 	lastLoss         atomic.Pointer[rollback.Loss] // of an authoritative cache, for Check
-	completedDiscard atomic.Int64                  // see completeDiscards
+	completedDiscard atomic.Int64                  // see completeDiscard
 	hasSource        atomic.Bool                   // see cachehook.NoteSource
 	hidden           atomic.Bool                   // see cachehook.Hide
 	idle             idleness
@@ -82,6 +82,7 @@ func (c *core) invalidateText(ctx context.Context, text string) error {
 func (c *core) close() error {
 	c.closing.Do(func() {
 		c.Stop()
+		c.completeDiscard() // the monitor no longer will
 		ctx, cancel := context.WithTimeout(context.Background(), closeGrace+c.client.config.WriteBudget)
 		defer cancel()
 		if left := c.Tiers.Pending.Flush(ctx, closeGrace); left > 0 {

@@ -36,17 +36,21 @@ func (c *core) recentDiscard() int64 {
 	return discard
 }
 
-// completeDiscards starts the second step for each cache that has turned out to reload.
 func (c *clientState) completeDiscards() {
 	for _, cache := range c.members() {
-		discard := cache.recentDiscard()
-		if discard == 0 || !cache.canReload() {
-			continue
-		}
-		previous := cache.completedDiscard.Swap(discard)
-		if previous != discard {
-			c.repairs.Go(func() { cache.invalidateUnlessNewerThan(context.WithoutCancel(c.lifetime), discard) })
-		}
+		cache.completeDiscard()
+	}
+}
+
+// completeDiscard starts the second step if the cache has turned out to reload.
+func (c *core) completeDiscard() {
+	discard := c.recentDiscard()
+	if discard == 0 || !c.canReload() {
+		return
+	}
+	previous := c.completedDiscard.Swap(discard)
+	if previous != discard {
+		c.client.repairs.Go(func() { c.invalidateUnlessNewerThan(context.WithoutCancel(c.client.lifetime), discard) })
 	}
 }
 

@@ -95,8 +95,8 @@ func (q *Queue) Flush(ctx context.Context, d time.Duration) (left int) {
 	return left
 }
 
-// retry resends the unconfirmed invalidations and returns how many are left, apart from the shared replays, which other
-// processes have too. With takeTurns, it leaves those to a process that is sending them.
+// retry resends the unconfirmed invalidations and returns how many are left. That includes the shared replays, because no
+// other process may be left to send them. With takeTurns, it leaves those to a process that is sending them.
 func (q *Queue) retry(ctx context.Context, do store.Sender, takeTurns bool) (left int) {
 	keys, records, all := q.list(false)
 	if all != 0 {
@@ -114,10 +114,9 @@ func (q *Queue) retry(ctx context.Context, do store.Sender, takeTurns bool) (lef
 		return left
 	}
 	if takeTurns && !q.takeTurn(ctx, do) {
-		return left
+		return left + len(keys)
 	}
-	q.resend(ctx, do, keys, records)
-	return left
+	return left + q.resend(ctx, do, keys, records)
 }
 
 // resend sends listed records and returns how many are left. It stops after a batch in which Redis confirmed nothing.

@@ -115,7 +115,7 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "audit: a stub counts as a loader",
-		edits: []edit{{"cache/internal/engine/loading/blank.go", "!isBlank(c.Values.Of(row), nil)", "true"}},
+		edits: []edit{{"cache/internal/engine/loading/blank.go", "hasData(c.Values.Of(row))", "true"}},
 		test:  "TestAudit_KeepsValuesThatAStubLoaderCannotReplace$",
 	},
 	{
@@ -165,7 +165,17 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: any result counts as a row",
-		edits: []edit{{"cache/internal/engine/loading/classify.go", "foundMoreThanKeys(c.Cache, &out)", "true"}},
+		edits: []edit{{"cache/internal/engine/loading/classify.go", "foundRow(c.Cache, &out)", "true"}},
+	},
+	{
+		name:  "repair: Close hides a shared replay",
+		edits: []edit{{"cache/internal/pending/retry.go", "return left + q.resend(ctx, do, keys, records)", "q.resend(ctx, do, keys, records)\nreturn left"}},
+		test:  "TestRollback_CloseReportsAnUnfinishedReplayOfWhatItHasHeard$",
+	},
+	{
+		name:  "repair: a closed cache keeps rows that were written through",
+		edits: []edit{{"cache/core.go", "c.completeDiscard()", ""}},
+		test:  "TestRollback_CloseInvalidatesACacheWhoseLoaderHasJustReturnedARow$",
 	},
 	{
 		name:  "repair: one cache at a time",

@@ -127,15 +127,23 @@ func TestRollback_BeyondTheReplayInvalidatesACacheOnceItsLoaderReturnsARow(t *te
 func TestRollback_CloseInvalidatesACacheWhoseLoaderHasJustReturnedARow(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
-	d := standaloneDeployment(t)
-	witness := d.openAfterWriter(t)
-	d.goBack(t, witness)
-	MustDo(t, witness.client.Close())
+	for name, closesCacheFirst := range map[string]bool{"of the client": false, "of the cache": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			d := standaloneDeployment(t)
+			witness := d.openAfterWriter(t)
+			d.goBack(t, witness)
+			MustDo(t, witness.client.Close())
 
-	job := d.open(t)
-	mustRead(t, job.rows, removedKeys[0], V1, cache.TierLoader)
-	MustDo(t, job.client.Close())
-	mustRead(t, d.open(t).rows, "written", V1, cache.TierLoader)
+			job := d.open(t)
+			mustRead(t, job.rows, removedKeys[0], V1, cache.TierLoader)
+			if closesCacheFirst {
+				MustDo(t, job.rows.Close())
+			}
+			MustDo(t, job.client.Close())
+			mustRead(t, d.open(t).rows, "written", V1, cache.TierLoader)
+		})
+	}
 }
 
 // Close has a deadline, so it must not wait for one cache after another. Here the first repair waits for a second one.

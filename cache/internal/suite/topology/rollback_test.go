@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -255,6 +256,30 @@ func TestRollback_CloseFinishesARepairThatNobodyElseKnowsOf(t *testing.T) {
 	mustHave(t, later.sessions, removedKeys, 0)
 	mustHave(t, later.revoked, intactKeys, len(intactKeys))
 	mustRead(t, later.rows, removedKeys[0], V1, cache.TierLoader)
+}
+
+// The writer is gone, so no other process can send these deletes.
+func TestRollback_CloseReportsAnUnfinishedReplayOfWhatItHasHeard(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d := standaloneDeployment(t)
+	rdb := d.nodes()[0].Client(t)
+	rdb.AddHook(Interceptor(func(cmd redis.Cmder) error {
+		isRemovedKey := func(arg string) bool { return strings.HasSuffix(arg, removedKeys[0]) }
+		if cmd.Name() == "evalsha" && slices.ContainsFunc(StringArgs(cmd), isRemovedKey) {
+			return io.EOF
+		}
+		return nil
+	}))
+	subscriber, writer := d.openOn(t, rdb), d.open(t)
+	d.removeAfterSnapshot(t, writer)
+	MustDo(t, writer.client.Close())
+	AwaitMarks(t, subscriber.client)
+
+	d.crash()
+	d.recover()
+	Eventually(t, "the replay", func() bool { return subscriber.sessions.Stats().Replayed > 0 })
+	MustBe(t, subscriber.client.Close(), cache.ErrUnconfirmed)
 }
 
 // A process that has just been deployed cannot replay, but must not log everyone out while an older one can.
