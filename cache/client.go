@@ -77,8 +77,8 @@ func (c *Client) AddCheck(look func(ctx context.Context) []Finding) (remove func
 // takes at most 2*ReadBudget + 3*WriteBudget + 2.5 seconds.
 //
 // The error lists any work still running, such as a loader that ignores its context, and wraps
-// ErrUnconfirmed if deletes or a repair were lost. Close is idempotent and may be called concurrently,
-// even from a loader.
+// ErrUnconfirmed if deletes or a repair were lost. An unfinished replay that other processes share is
+// only logged. Close is idempotent and may be called concurrently, even from a loader.
 func (c *Client) Close() error { return c.impl.Close() }
 
 // Caches returns the client's caches, sorted by name.

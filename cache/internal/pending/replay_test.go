@@ -118,7 +118,7 @@ func TestReplay_WaitsForItsTurnOnlyWhileOthersMakeProgress(t *testing.T) {
 	})
 }
 
-// Close cannot wait for a turn, and reports what it cannot send, because this may be the last process.
+// Close cannot wait for a turn, and what it cannot send is left to the other processes.
 func TestFlush_SendsSharedReplaysAtOnce(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.claimLost = true
@@ -126,16 +126,13 @@ func TestFlush_SendsSharedReplaysAtOnce(t *testing.T) {
 		f.Replay(0)
 		f.close()
 		f.refuse("*", io.EOF)
-		if left := f.Flush(f.t.Context(), 0); left != 1 {
-			f.t.Errorf("%d left while Redis fails", left)
-		}
-		f.want("send a@7")
-
-		f.refuse("*", nil)
-		if left := f.Flush(f.t.Context(), 0); left != 0 {
+		if left := f.Flush(f.t.Context(), interval/2); left != 0 {
 			f.t.Errorf("%d left", left)
 		}
-		f.want("send a@7", "announce a@7")
+		f.want("send a@7")
+		if log := f.log.String(); strings.Count(log, "unfinished replay") != 1 {
+			f.t.Errorf("the log is %q", log)
+		}
 	})
 }
 

@@ -92,11 +92,20 @@ func (q *Queue) Flush(ctx context.Context, d time.Duration) (left int) {
 		}
 		left = q.retry(ctx, q.rt.Redis.DoIgnoringBreaker, false)
 	}
+	q.warnOfSharedReplays()
 	return left
 }
 
-// retry resends the unconfirmed invalidations and returns how many are left. That includes the shared replays, because no
-// other process may be left to send them. With takeTurns, it leaves those to a process that is sending them.
+// warnOfSharedReplays logs the replays that Flush leaves to other processes, because there may be none.
+func (q *Queue) warnOfSharedReplays() {
+	if keys, _, _ := q.list(true); len(keys) > 0 {
+		q.rt.Log.Warn("nearside: closing with an unfinished replay; removed values may be back unless another process finishes it",
+			"cache", q.name, "keys", len(keys))
+	}
+}
+
+// retry resends the unconfirmed invalidations and returns how many are left, apart from the shared replays, which other
+// processes have too. With takeTurns, it leaves those to a process that is sending them.
 func (q *Queue) retry(ctx context.Context, do store.Sender, takeTurns bool) (left int) {
 	keys, records, all := q.list(false)
 	if all != 0 {
@@ -114,9 +123,10 @@ func (q *Queue) retry(ctx context.Context, do store.Sender, takeTurns bool) (lef
 		return left
 	}
 	if takeTurns && !q.takeTurn(ctx, do) {
-		return left + len(keys)
+		return left
 	}
-	return left + q.resend(ctx, do, keys, records)
+	q.resend(ctx, do, keys, records)
+	return left
 }
 
 // resend sends listed records and returns how many are left. It stops after a batch in which Redis confirmed nothing.

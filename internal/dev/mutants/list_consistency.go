@@ -169,8 +169,8 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: Close hides a shared replay",
-		edits: []edit{{"cache/internal/pending/retry.go", "return left + q.resend(ctx, do, keys, records)", "q.resend(ctx, do, keys, records)\nreturn left"}},
-		test:  "TestRollback_CloseReportsAnUnfinishedReplayOfWhatItHasHeard$",
+		edits: []edit{{"cache/internal/pending/retry.go", "\tq.warnOfSharedReplays()", ""}},
+		test:  "TestRollback_CloseLogsAnUnfinishedReplayOfWhatItHasHeard$",
 	},
 	{
 		name:  "repair: a closed cache keeps rows that were written through",

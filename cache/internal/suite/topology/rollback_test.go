@@ -258,8 +258,8 @@ func TestRollback_CloseFinishesARepairThatNobodyElseKnowsOf(t *testing.T) {
 	mustRead(t, later.rows, removedKeys[0], V1, cache.TierLoader)
 }
 
-// The writer is gone, so no other process can send these deletes.
-func TestRollback_CloseReportsAnUnfinishedReplayOfWhatItHasHeard(t *testing.T) {
+// The writer is gone, but the subscriber cannot know that no other process will send these deletes.
+func TestRollback_CloseLogsAnUnfinishedReplayOfWhatItHasHeard(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	d := standaloneDeployment(t)
@@ -278,8 +278,11 @@ func TestRollback_CloseReportsAnUnfinishedReplayOfWhatItHasHeard(t *testing.T) {
 
 	d.crash()
 	d.recover()
-	Eventually(t, "the replay", func() bool { return subscriber.sessions.Stats().Replayed > 0 })
-	MustBe(t, subscriber.client.Close(), cache.ErrUnconfirmed)
+	Eventually(t, "the replay", func() bool { return subscriber.rows.Stats().Replayed > 0 })
+	MustDo(t, subscriber.client.Close())
+	if subscriber.log.Count(`finishes it" cache=rows`) != 1 {
+		t.Errorf("the replay is not in the log:\n%s", subscriber.log)
+	}
 }
 
 // A process that has just been deployed cannot replay, but must not log everyone out while an older one can.
