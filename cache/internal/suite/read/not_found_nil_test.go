@@ -64,6 +64,7 @@ func TestNilPointer_IsServedStale(t *testing.T) {
 	for name, policy := range map[string]cache.Policy{
 		"default":         {},
 		"NegativeTTL off": {NegativeTTL: cache.Off},
+		"NegativeTTL":     {NegativeTTL: time.Second},
 		"live object":     {LocalOnly: true},
 		"tracked":         {TrackDependencies: true},
 	} {
@@ -76,12 +77,12 @@ func TestNilPointer_IsServedStale(t *testing.T) {
 					}
 					return nil, nil
 				}
-				policy.TTL, policy.StaleTTL = time.Minute, time.Hour
+				policy.TTL, policy.StaleTTL = 4*time.Second, 10*time.Second
 				c := MustNew(t, client, "article", cache.Single(load), policy)
 				Must(c.GetMany(t.Context(), []int{1, 2, 3}))
 
 				down.Store(true)
-				time.Sleep(2 * time.Minute)
+				time.Sleep(policy.TTL + time.Second)
 				if r, err := c.GetResult(t.Context(), 1); r.Value != nil || !r.Stale || err != nil {
 					t.Errorf("GetResult = %+v, %v; want a stale nil", r, err)
 				}
@@ -92,7 +93,7 @@ func TestNilPointer_IsServedStale(t *testing.T) {
 				MustDo(t, c.Invalidate(t.Context(), 2))
 				_, err := c.Get(t.Context(), 2)
 				MustBe(t, err, ErrDatabase)
-				time.Sleep(time.Hour)
+				time.Sleep(policy.StaleTTL)
 				_, err = c.Get(t.Context(), 3)
 				MustBe(t, err, ErrDatabase)
 			})
