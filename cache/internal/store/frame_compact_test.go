@@ -156,10 +156,21 @@ func TestCompact_IsNotWrittenWhileOlderReleasesAre(t *testing.T) {
 			if got := writes(witness, "first").compact; got != c.compact {
 				t.Errorf("the process that saw it writes compact entries: %v", got)
 			}
-			// A process that sees only the entries of the first one learns the same time, not a later one.
+
+			// A process that sees only the entries of the first one learns the same time, not a later one. That time is an upper
+			// bound of the server's, so it can be in the next second, and a reader limits it to the present.
+			now, err := s.server.Admin().Time(t.Context()).Result()
+			if err != nil {
+				t.Fatal(err)
+			}
 			next := process(s, "first")
-			if got := writes(next, "second"); got.compact != c.compact || got.short != f.short || !c.compact && next.redis.stamp(&f) != witness.redis.stamp(&f) {
-				t.Errorf("the next process writes %+v; its stamp is %d after %d", got, next.redis.stamp(&f), witness.redis.stamp(&f))
+			if got := writes(next, "second"); got.compact != c.compact || got.short != f.short {
+				t.Errorf("the next process writes %+v", got)
+			}
+			passed, learned := witness.redis.stamp(&f), next.redis.stamp(&f)
+			hasLearned := min(passed, now.Unix()) <= learned && learned <= passed
+			if !c.compact && !hasLearned {
+				t.Errorf("the next process has the stamp %d after %d, at %d", learned, passed, now.Unix())
 			}
 		})
 	}
