@@ -2,10 +2,12 @@ package codec
 
 import (
 	"cmp"
+	"iter"
 	"reflect"
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/go-nearside/nearside/internal/guard"
 )
@@ -194,6 +196,21 @@ func empty(v reflect.Value) bool {
 		return true
 	}
 	return v.IsZero()
+}
+
+// DataFields yields the fields of a struct that can hold data. It omits those that comparisons ignore, such as locks, transient
+// fields and the bookkeeping of protobuf, and also the location of a time, which the zero time can have too.
+func DataFields(v reflect.Value) iter.Seq[reflect.Value] {
+	return func(yield func(reflect.Value) bool) {
+		s := describe(v.Type())
+		for _, f := range s.fields {
+			field := v.Field(f.index)
+			isLocation := s.isTime && field.Type() == reflect.TypeFor[*time.Location]()
+			if !isLocation && !yield(field) {
+				return
+			}
+		}
+	}
 }
 
 // structInfo describes how the values of a struct type are compared.

@@ -3,9 +3,9 @@ package loading
 import (
 	"reflect"
 	"slices"
-	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/internal/codec"
 )
 
 // FoundData reports whether a load has returned a value that is not blank, which shows that its loader is not a stub. Any
@@ -73,17 +73,15 @@ func hasData(v reflect.Value) bool {
 	return search.finds(v)
 }
 
-// isRow is like hasData, but also ignores what a stub may have put in its result: the key, as in Session{ID: key}, and
-// internal state, such as that of a protobuf message.
+// isRow is like hasData, but also ignores the key, which a stub may have put in its result, as in Session{ID: key}.
 func isRow(v, key reflect.Value) bool {
-	search := dataSearch{visited: map[reference]bool{}, ignored: partsOf(key), ignoresState: true}
+	search := dataSearch{visited: map[reference]bool{}, ignored: partsOf(key)}
 	return search.finds(v)
 }
 
 // dataSearch looks for anything in a value that is not blank.
 type dataSearch struct {
-	ignored      []reflect.Value
-	ignoresState bool // the unexported fields of a struct that has exported ones
+	ignored []reflect.Value
 
 	visited  map[reference]bool // ends the search in a cyclic value
 	followed int                // the number of pointers and interfaces
@@ -110,7 +108,12 @@ func (s *dataSearch) finds(v reflect.Value) bool {
 	case reflect.Pointer, reflect.Interface:
 		return !v.IsNil() && s.findsBehind(v)
 	case reflect.Struct:
-		return s.findsInFields(v)
+		for field := range codec.DataFields(v) {
+			if s.finds(field) {
+				return true
+			}
+		}
+		return false
 	case reflect.Array:
 		for i := range v.Len() {
 			if s.finds(v.Index(i)) {
@@ -133,26 +136,4 @@ func (s *dataSearch) findsBehind(v reflect.Value) bool {
 	}
 	s.followed++
 	return s.followed > maxFollowed || s.finds(v.Elem())
-}
-
-func (s *dataSearch) findsInFields(v reflect.Value) bool {
-	isTime := v.Type().ConvertibleTo(reflect.TypeFor[time.Time]())
-	skipsState := s.ignoresState && hasExportedField(v.Type())
-	for field, value := range v.Fields() {
-		isLocation := isTime && field.Type == reflect.TypeFor[*time.Location]() // the zero time can have one
-		isState := skipsState && !field.IsExported() && !field.Anonymous
-		if !isLocation && !isState && s.finds(value) {
-			return true
-		}
-	}
-	return false
-}
-
-func hasExportedField(t reflect.Type) bool {
-	for field := range t.Fields() {
-		if field.IsExported() && !field.Anonymous {
-			return true
-		}
-	}
-	return false
 }

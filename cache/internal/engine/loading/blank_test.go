@@ -38,6 +38,7 @@ func TestIsRow_IgnoresTheKey(t *testing.T) {
 		{[1]session{{Roles: []string{}}}, true},
 		{[2]session{1: {ID: 8}}, false},
 		{session{ID: 8}, false},
+		{session{ID: 7, name: "Ada"}, false},
 		{session{ID: 7, Extra: "Ada"}, false},
 		{session{Extra: []int{1}}, false},
 		{session{Extra: map[string]int{"acme": 7}}, false},
@@ -101,36 +102,53 @@ func TestHasData_IgnoresWhatAConstructorSetsUp(t *testing.T) {
 	}
 }
 
-func TestIsRow_IgnoresInternalState(t *testing.T) {
-	type info struct{ name string }
-	type message struct { // like that of protobuf
-		state *info
-		Text  string
+// message and opaqueMessage have the fields of generated protobuf code. Using a message sets its state.
+type (
+	message struct {
+		state     *string
+		Text      string
+		sizeCache int32
 	}
+	opaqueMessage struct {
+		state  *string
+		hidden string
+	}
+)
+
+func (*message) ProtoMessage()       {}
+func (*opaqueMessage) ProtoMessage() {}
+
+func TestHasData_IgnoresWhatComparisonsIgnore(t *testing.T) {
 	type columns struct{ Name string }
 	type model struct {
 		columns
-		ID int
+		Built time.Time `nearside:"transient"`
 	}
-	type opaque struct {
+	type order struct {
 		sync.Mutex
-		name string
+		state string
 	}
+	locked := new(order)
+	locked.Lock()
+	defer locked.Unlock()
+
 	for name, c := range map[string]struct {
-		value any
-		isRow bool
+		value   any
+		hasData bool
 	}{
-		"only state":             {&message{state: &info{"message"}}, false},
-		"state and data":         {&message{state: &info{"message"}, Text: "text"}, true},
-		"a promoted field":       {model{columns: columns{"Ada"}}, true},
-		"only unexported fields": {big.NewInt(1), true},
-		"an embedded lock":       {&opaque{name: "Ada"}, true},
+		"an empty message":         {&message{state: new("used"), sizeCache: 1}, false},
+		"a message":                {&message{state: new("used"), Text: "text"}, true},
+		"an empty opaque message":  {&opaqueMessage{state: new("used")}, false},
+		"an opaque message":        {&opaqueMessage{state: new("used"), hidden: "text"}, true},
+		"a transient field":        {model{Built: time.Now()}, false},
+		"a promoted field":         {model{columns: columns{"Ada"}}, true},
+		"only unexported fields":   {big.NewInt(1), true},
+		"a state outside protobuf": {&order{state: "paid"}, true},
+		"a lock that is held":      {locked, false},
 	} {
-		if got := isRow(reflect.ValueOf(c.value), reflect.ValueOf("key")); got != c.isRow {
-			t.Errorf("%s: got %v", name, got)
-		}
-		if !hasData(reflect.ValueOf(c.value)) {
-			t.Errorf("%s: an audit finds no data", name)
+		v := reflect.ValueOf(c.value)
+		if data, row := hasData(v), isRow(v, reflect.ValueOf("key")); data != c.hasData || row != c.hasData {
+			t.Errorf("%s: hasData is %v, and isRow is %v", name, data, row)
 		}
 	}
 }
