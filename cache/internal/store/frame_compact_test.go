@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/local"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 func compactSample() Frame {
@@ -122,10 +123,11 @@ func TestCompact_IsNotWrittenWhileOlderReleasesAre(t *testing.T) {
 		}
 		return s.stored(key)
 	}
-	// process returns another process of the same fleet, which has read a key.
-	process := func(s *testStore, key string) *testStore {
+	// process returns another process of the same fleet, which has read a key at some time from now.
+	process := func(s *testStore, key string, after time.Duration) *testStore {
 		other := newTestStore(t, func(c *Settings) { c.Layout = s.Layout })
-		other.ask(LeaseToRead, "the server's time")
+		now := other.redis.Clock.Now()
+		other.redis.Clock.Observe(time.Now().Add(after).UnixMicro(), now, now)
 		other.Read(t.Context(), []*Request{{Physical: s.Prefix + key, Epoch: 1}}, ReadOptions{})
 		return other
 	}
@@ -152,27 +154,34 @@ func TestCompact_IsNotWrittenWhileOlderReleasesAre(t *testing.T) {
 				f.Epoch = 0
 			}
 			s.server.Admin().Set(t.Context(), f.Key, f.text(), time.Minute)
-			witness := process(s, "seen")
+			witness := process(s, "seen", 0)
 			if got := writes(witness, "first").compact; got != c.compact {
 				t.Errorf("the process that saw it writes compact entries: %v", got)
 			}
 
-			// A process that sees only the entries of the first one learns the same time, not a later one. That time is an upper
-			// bound of the server's, so it can be in the next second, and a reader limits it to the present.
-			now, err := s.server.Admin().Time(t.Context()).Result()
-			if err != nil {
-				t.Fatal(err)
-			}
-			next := process(s, "first")
+			// A process that sees only the entries of the first one learns the same time, not a later one.
+			next := process(s, "first", time.Hour)
 			if got := writes(next, "second"); got.compact != c.compact || got.short != f.short {
 				t.Errorf("the next process writes %+v", got)
 			}
-			passed, learned := witness.redis.stamp(&f), next.redis.stamp(&f)
-			hasLearned := min(passed, now.Unix()) <= learned && learned <= passed
-			if !c.compact && !hasLearned {
-				t.Errorf("the next process has the stamp %d after %d, at %d", learned, passed, now.Unix())
+			if passed, learned := witness.redis.stamp(&f), next.redis.stamp(&f); !c.compact && learned != passed {
+				t.Errorf("the next process has the stamp %d after %d", learned, passed)
 			}
 		})
+	}
+}
+
+// A clock that was ahead must not prolong the older formats.
+func TestCompact_StampFromTheFutureIsLimitedToThePresent(t *testing.T) {
+	const second = 1_800_000_000
+	now := servertime.Reading{Known: true, Latest: second*1e6 + 999_999}
+	for stamp, want := range map[int64]int64{second - 1: second - 1, second: second, second + 1: second, second + 3600: second} {
+		var r Redis
+		f := Frame{Kind: KindValue, leaseExpiry: stamp}
+		r.observeWriter(&f, now)
+		if got := r.stamp(&f); got != want {
+			t.Errorf("the stamp %d is passed on as %d, want %d", stamp, got, want)
+		}
 	}
 }
 
