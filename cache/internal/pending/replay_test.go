@@ -136,6 +136,19 @@ func TestFlush_SendsSharedReplaysAtOnce(t *testing.T) {
 	})
 }
 
+func TestFlush_DoesNotWarnOfAReplayThatTheClientContinues(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.Heard("a", at(7))
+		f.Replay(0)
+		f.refuse("*", io.EOF)
+		f.Flush(f.t.Context(), 0)
+		f.want("send a@7")
+		if log := f.log.String(); log != "" {
+			f.t.Errorf("the log is %q", log)
+		}
+	})
+}
+
 func TestRepaired_DropsOnlyTheReplaysThatItCovers(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.fail("unconfirmed")

@@ -96,8 +96,11 @@ func (q *Queue) Flush(ctx context.Context, d time.Duration) (left int) {
 	return left
 }
 
-// warnOfSharedReplays logs the replays that Flush leaves to other processes, because there may be none.
+// warnOfSharedReplays logs the replays that a closing client leaves to other processes, because there may be none.
 func (q *Queue) warnOfSharedReplays() {
+	if !retry.Stopped(q.rt.Closing) { // only the cache is closed, so the retries continue
+		return
+	}
 	if keys, _, _ := q.list(true); len(keys) > 0 {
 		q.rt.Log.Warn("nearside: closing with an unfinished replay; removed values may be back unless another process finishes it",
 			"cache", q.name, "keys", len(keys))
