@@ -45,7 +45,7 @@ type Engine struct {
 // New returns the engine of a cache. loader is nil unless config.HasLoader is set. newOp is for reading.NewReader.
 func New(rt *Runtime, config base.Config, loader loading.Loader, newOp func() *reading.Op) *Engine {
 	c := base.NewCache(&rt.Client, config)
-	t := tiers.New(c, &rt.hints)
+	t := tiers.New(c, &rt.hints, rt.FindTiers)
 	invalidator := tiers.NewInvalidator(t)
 	verifier := tracking.NewVerifier(c, rt.FindTiers)
 	entries := entry.NewConverter(t)

@@ -28,7 +28,7 @@ type Cache struct {
 // Cache returns a new cache of the process.
 func (p *Process) Cache(name string, options ...Option) *Cache {
 	s := p.world.Setup(name, options...)
-	return p.Adopt(tiers.New(base.NewCache(p.Client, s.Config), &p.hints), s.Loader)
+	return p.Adopt(tiers.New(base.NewCache(p.Client, s.Config), &p.hints, p.FindTiers), s.Loader)
 }
 
 // Adopt returns a Cache for existing tiers. It reads their epoch, so that later commands are those of a warm process.

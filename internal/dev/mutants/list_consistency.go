@@ -178,6 +178,11 @@ var consistencyMutants = []mutant{
 		test:  "TestRollback_CloseInvalidatesACacheWhoseLoaderHasJustReturnedARow$",
 	},
 	{
+		name:  "repair: a reopened cache misses the invalidation",
+		edits: []edit{{"cache/internal/engine/tiers/invalidate.go", "successor.Validity.Epochs.Invalidate()", ""}},
+		test:  "TestRollback_RepairReachesACacheThatWasReopened$",
+	},
+	{
 		name:  "repair: one cache at a time",
 		edits: []edit{{"cache/failover.go", "concurrentRepairs = 8", "concurrentRepairs = 1"}},
 		test:  "TestRollback_CloseRepairsManyCachesConcurrently$",

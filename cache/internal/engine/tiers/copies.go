@@ -40,6 +40,9 @@ func (t *Tiers) UnverifiedSince(at int64, life Lifetime) Lifetime {
 
 // Evict invalidates the local copy and the work in flight for a key, and returns its new generation.
 func (t *Tiers) Evict(hash uint64) uint32 {
+	if successor := t.successor(); successor != nil {
+		return successor.Evict(hash)
+	}
 	if t.Kind.KeepsCopies {
 		return t.Local.Invalidate(hash)
 	}

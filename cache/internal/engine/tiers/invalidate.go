@@ -91,6 +91,9 @@ func (d delivery) Send(ctx context.Context, send store.Sender, physical []string
 	if len(physical) == 0 {
 		restore := cutoffs != nil && cutoffs[0].Exact()
 		epoch, err := d.tiers.Validity.Epochs.Advance(ctx, send, restore)
+		if successor := d.tiers.successor(); successor != nil && store.Applied(err) {
+			successor.Validity.Epochs.Invalidate()
+		}
 		return nil, store.Outcome{Err: err, Removal: store.Removal{At: int64(epoch)}}
 	}
 

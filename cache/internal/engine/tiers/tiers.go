@@ -22,11 +22,13 @@ type Tiers struct {
 	Pending  *pending.Queue
 
 	hints *MissHints
+	find  func(name string) *Tiers
 }
 
-// New creates the tiers of a cache. The caches of a client share their hints.
-func New(c *base.Cache, hints *MissHints) *Tiers {
-	t := &Tiers{Cache: c, hints: hints}
+// New creates the tiers of a cache. The caches of a client share their hints. find returns the tiers of the client's open
+// cache with a name, or nil.
+func New(c *base.Cache, hints *MissHints, find func(name string) *Tiers) *Tiers {
+	t := &Tiers{Cache: c, hints: hints, find: find}
 	t.Validity = newValidity(c)
 	if c.Kind.HasLocal {
 		t.Local = newLocal(c, t.Validity)
@@ -36,6 +38,18 @@ func New(c *base.Cache, hints *MissHints) *Tiers {
 	t.Validity.Epochs.Passive = c.Kind.Authoritative
 	t.Pending = newPending(t)
 	return t
+}
+
+// successor returns the tiers of the cache that has the name and the Redis entries of this closed one, or nil. Changes that
+// finish after Close must evict its copies, because a process does not receive its own messages.
+func (t *Tiers) successor() *Tiers {
+	if !t.Stopped() || !t.Kind.Shared {
+		return nil
+	}
+	if next := t.find(t.Name); next != t { // a cache keeps its name until Close returns
+		return next
+	}
+	return nil
 }
 
 // DiscardLoaded invalidates every entry that was loaded until now. It keeps the values that were set or added.

@@ -258,6 +258,37 @@ func TestRollback_CloseFinishesARepairThatNobodyElseKnowsOf(t *testing.T) {
 	mustRead(t, later.rows, removedKeys[0], V1, cache.TierLoader)
 }
 
+// The closed cache makes the repair, while the new one has read the old entries.
+func TestRollback_RepairReachesACacheThatWasReopened(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	for name, loadsRow := range map[string]bool{"an invalidation": true, "a discard": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			d := standaloneDeployment(t)
+			witness := d.openAfterWriter(t)
+			if loadsRow {
+				d.Put("new", V0)
+				mustRead(t, witness.rows, "new", V0, cache.TierLoader)
+			}
+			d.goBack(t, witness)
+			MustDo(t, witness.rows.Close())
+			reopened := MustNew(t, witness.client, "rows", d.Load, cache.Policy{TTL: time.Hour})
+			Must(reopened.GetMany(t.Context(), removedKeys))
+
+			AwaitRepairs(t, witness.client)
+			repaired := time.Now()
+			Eventually(t, "the message of a discard, which precedes a later heartbeat", func() bool {
+				health := witness.client.Bus().Health()
+				return health.LastBeat.Add(-health.Lag).After(repaired)
+			})
+			if got := Must(reopened.Get(t.Context(), removedKeys[0])); got != V1 {
+				t.Errorf("the new cache returns %q after the repair", got)
+			}
+		})
+	}
+}
+
 // The writer is gone, but the subscriber cannot know that no other process will send these deletes.
 func TestRollback_CloseLogsAnUnfinishedReplayOfWhatItHasHeard(t *testing.T) {
 	redistest.Slow(t)
