@@ -2,7 +2,6 @@ package codec
 
 import (
 	"cmp"
-	"iter"
 	"reflect"
 	"slices"
 	"strings"
@@ -198,27 +197,17 @@ func empty(v reflect.Value) bool {
 	return v.IsZero()
 }
 
-// DataFields yields the fields of a struct that can hold data. It omits those that comparisons ignore, such as locks, transient
-// fields and the bookkeeping of protobuf, and also the location of a time, which the zero time can have too.
-func DataFields(v reflect.Value) iter.Seq[reflect.Value] {
-	return func(yield func(reflect.Value) bool) {
-		s := describe(v.Type())
-		for _, f := range s.fields {
-			field := v.Field(f.index)
-			isLocation := s.isTime && field.Type() == reflect.TypeFor[*time.Location]()
-			if !isLocation && !yield(field) {
-				return
-			}
-		}
-	}
-}
+// DataFields returns the indexes of the fields of a struct type that can hold data. It omits transient fields, the bookkeeping
+// of protobuf, and the location of a time, which the zero time can have too. The caller must not modify the slice.
+func DataFields(t reflect.Type) []int { return describe(t).data }
 
 // structInfo describes how the values of a struct type are compared.
 type structInfo struct {
-	custom bool // the type has a custom encoding
-	opaque bool // and no exported or embedded fields, like time.Time
-	isTime bool // it is time.Time, or is defined as that
-	fields []fieldInfo
+	custom bool        // the type has a custom encoding
+	opaque bool        // and no exported or embedded fields, like time.Time
+	isTime bool        // it is time.Time, or is defined as that
+	fields []fieldInfo // those that are compared
+	data   []int       // see DataFields
 	// equal calls the Equal or Cmp method of a type with a custom encoding. It is nil if there is none.
 	equal func(a, b reflect.Value) bool
 }
@@ -243,11 +232,17 @@ func describe(t reflect.Type) *structInfo {
 	_, protobuf := reflect.PointerTo(t).MethodByName("ProtoMessage")
 	for f := range t.Fields() {
 		s.opaque = s.opaque && !f.IsExported() && !f.Anonymous
-		bookkeeping := f.Name == "state" || f.Name == "sizeCache" || f.Name == "XXX_sizecache"
-		switch pkg := f.Type.PkgPath(); {
-		case f.Name == "_", f.Tag.Get("nearside") == "transient", pkg == "sync", pkg == "sync/atomic":
-		case protobuf && bookkeeping:
-		default:
+		isMessageState := f.Name == "state" && f.Type.Name() == "MessageState" // a struct that embeds a message can have its own
+		bookkeeping := isMessageState || f.Name == "sizeCache" || f.Name == "XXX_sizecache"
+		ignored := f.Name == "_" || f.Tag.Get("nearside") == "transient" || protobuf && bookkeeping
+		if ignored {
+			continue
+		}
+		isLocation := s.isTime && f.Type == reflect.TypeFor[*time.Location]()
+		if !isLocation {
+			s.data = append(s.data, f.Index[0])
+		}
+		if pkg := f.Type.PkgPath(); pkg != "sync" && pkg != "sync/atomic" {
 			s.fields = append(s.fields, fieldInfo{f.Index[0], "." + f.Name, f.IsExported()})
 		}
 	}

@@ -108,13 +108,11 @@ func (s *dataSearch) finds(v reflect.Value) bool {
 	case reflect.Pointer, reflect.Interface:
 		return !v.IsNil() && s.findsBehind(v)
 	case reflect.Struct:
-		for field := range codec.DataFields(v) {
-			if s.finds(field) {
-				return true
-			}
-		}
-		return false
+		return slices.ContainsFunc(codec.DataFields(v.Type()), func(i int) bool { return s.finds(v.Field(i)) })
 	case reflect.Array:
+		if v.IsZero() { // much faster than the loop
+			return false
+		}
 		for i := range v.Len() {
 			if s.finds(v.Index(i)) {
 				return true

@@ -6,6 +6,7 @@ import (
 	"math/big"
 	"reflect"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 )
@@ -104,13 +105,15 @@ func TestHasData_IgnoresWhatAConstructorSetsUp(t *testing.T) {
 
 // message and opaqueMessage have the fields of generated protobuf code. Using a message sets its state.
 type (
+	MessageState struct{ info *string }
+
 	message struct {
-		state     *string
+		state     MessageState
 		Text      string
 		sizeCache int32
 	}
 	opaqueMessage struct {
-		state  *string
+		state  MessageState
 		hidden string
 	}
 )
@@ -118,7 +121,7 @@ type (
 func (*message) ProtoMessage()       {}
 func (*opaqueMessage) ProtoMessage() {}
 
-func TestHasData_IgnoresWhatComparisonsIgnore(t *testing.T) {
+func TestHasData_IgnoresTransientFieldsAndTheStateOfProtobuf(t *testing.T) {
 	type columns struct{ Name string }
 	type model struct {
 		columns
@@ -126,25 +129,34 @@ func TestHasData_IgnoresWhatComparisonsIgnore(t *testing.T) {
 	}
 	type order struct {
 		sync.Mutex
+		*message
 		state string
 	}
-	locked := new(order)
-	locked.Lock()
-	defer locked.Unlock()
+	type counters struct { // a custom encoding can store these
+		total  atomic.Int64
+		byName sync.Map
+	}
+	used := MessageState{new("info")}
+	withTotal, withName := new(counters), new(counters)
+	withTotal.total.Store(1)
+	withName.byName.Store("Ada", 1)
 
 	for name, c := range map[string]struct {
 		value   any
 		hasData bool
 	}{
-		"an empty message":         {&message{state: new("used"), sizeCache: 1}, false},
-		"a message":                {&message{state: new("used"), Text: "text"}, true},
-		"an empty opaque message":  {&opaqueMessage{state: new("used")}, false},
-		"an opaque message":        {&opaqueMessage{state: new("used"), hidden: "text"}, true},
+		"an empty message":         {&message{state: used, sizeCache: 1}, false},
+		"a message":                {&message{state: used, Text: "text"}, true},
+		"an empty opaque message":  {&opaqueMessage{state: used}, false},
+		"an opaque message":        {&opaqueMessage{state: used, hidden: "text"}, true},
 		"a transient field":        {model{Built: time.Now()}, false},
 		"a promoted field":         {model{columns: columns{"Ada"}}, true},
 		"only unexported fields":   {big.NewInt(1), true},
-		"a state outside protobuf": {&order{state: "paid"}, true},
-		"a lock that is held":      {locked, false},
+		"a state beside a message": {&order{state: "paid"}, true},
+		"only a lock":              {new(order), false},
+		"empty counters":           {new(counters), false},
+		"an atomic":                {withTotal, true},
+		"a concurrent map":         {withName, true},
 	} {
 		v := reflect.ValueOf(c.value)
 		if data, row := hasData(v), isRow(v, reflect.ValueOf("key")); data != c.hasData || row != c.hasData {
