@@ -210,8 +210,10 @@ func (c *Cache[K, V]) Look(ctx context.Context, key string) KeyState {
 }
 
 // Close shuts down this cache and frees its memory and its name, for example when a tenant leaves.
-// Later calls return ErrClosed. Its Redis entries remain until they expire. Writes and transactions that began
-// earlier still apply to them, and so to a new cache of the same name. Without Redis, the two share nothing.
+// Later calls return ErrClosed, even in a transaction that began earlier. Its indexes must be closed separately.
+//
+// Its Redis entries remain until they expire. Earlier calls that finish after Close still apply to them, and so to a
+// new cache of the same name. Without Redis, the two caches share nothing.
 //
 // Close retries unconfirmed deletes, which takes at most one second plus Config.WriteBudget. The error wraps
 // ErrUnconfirmed if any are left. The client goes on retrying those, and [Client.Close] reports the ones that are lost.

@@ -183,6 +183,11 @@ var consistencyMutants = []mutant{
 		test:  "TestRollback_RepairReachesACacheThatWasReopened$",
 	},
 	{
+		name:  "close: a late delete removes a new live object",
+		edits: []edit{{"cache/internal/engine/tiers/tiers.go", "next.Kind.Placeholders && next.Kind.OnlyCopies", "false"}},
+		test:  "TestClose_LateDeleteSparesANewLiveObjectWithoutALoader$",
+	},
+	{
 		name:  "repair: one cache at a time",
 		edits: []edit{{"cache/failover.go", "concurrentRepairs = 8", "concurrentRepairs = 1"}},
 		test:  "TestRollback_CloseRepairsManyCachesConcurrently$",

@@ -41,15 +41,20 @@ func New(c *base.Cache, hints *MissHints, find func(name string) *Tiers) *Tiers 
 }
 
 // successor returns the tiers of the cache that has the name and the Redis entries of this closed one, or nil. Changes that
-// finish after Close must evict its copies, because a process does not receive its own messages.
+// finish after Close must evict its copies, because a process does not receive its own messages. Live objects that cannot
+// be reloaded are not copies, and may have been set after the change.
 func (t *Tiers) successor() *Tiers {
 	if !t.Stopped() || !t.Kind.Shared {
 		return nil
 	}
-	if next := t.find(t.Name); next != t { // a cache keeps its name until Close returns
-		return next
+	next := t.find(t.Name)
+	if next == nil || next == t { // a cache keeps its name until Close returns
+		return nil
 	}
-	return nil
+	if next.Kind.Placeholders && next.Kind.OnlyCopies {
+		return nil
+	}
+	return next
 }
 
 // DiscardLoaded invalidates every entry that was loaded until now. It keeps the values that were set or added.

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"runtime/metrics"
+	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -314,4 +316,30 @@ func TestClose_LateChangesReachANewCacheOfTheSameName(t *testing.T) {
 			reopened.MustGet(t, "k", V2)
 		})
 	}
+}
+
+func TestClose_LateDeleteSparesANewLiveObjectWithoutALoader(t *testing.T) {
+	redistest.Slow(t)
+	w := NewWorld(t)
+	policy := cache.Policy{TTL: time.Hour, LocalOnly: true}
+	var refusing atomic.Bool
+	old := w.Instance(t, func(s *Setup) {
+		s.Config.Heartbeat, s.Policy, s.Loader = time.Minute, policy, nil
+		s.Hook = Interceptor(func(cmd redis.Cmder) error {
+			if refusing.Load() && slices.Contains(StringArgs(cmd), DeleteDigest()) {
+				return errors.New("refused")
+			}
+			return nil
+		})
+	})
+	MustDo(t, old.Set(t.Context(), "k", V1))
+	refusing.Store(true)
+	IsUnconfirmed(t, "Invalidate", old.Invalidate(t.Context(), "k"))
+	IsUnconfirmed(t, "Close", old.Cache.Close())
+
+	reopened := &Instance{Cache: MustNew[string, string](t, old.Client, old.Name(), nil, policy)}
+	MustDo(t, reopened.Set(t.Context(), "k", V2))
+	refusing.Store(false)
+	Eventually(t, "the retry", func() bool { return old.Stats().UnconfirmedKeys == 0 })
+	reopened.MustGet(t, "k", V2)
 }
