@@ -183,22 +183,15 @@ func (k *checker) couldNotRead(c *call, key int) bool {
 
 // holdsRemovedValue reports whether Redis had a value for a key during a span, because it had lost its removal.
 func (k *checker) holdsRemovedValue(key int, during span) bool {
-	var held *origin
-	for _, h := range k.holdings[key] {
-		if h.origin != nil && h.from <= during.end {
-			held = h.origin
+	return slices.ContainsFunc(k.heldDuring(key, during), func(held *origin) bool {
+		written := held.start - k.clockError()
+		if held.call.action == replace { // it has the time of the value that it has replaced
+			written = 0
 		}
-	}
-	if held == nil {
-		return false
-	}
-	written := held.start - k.clockError()
-	if held.call.action == replace { // it has the time of the value that it has replaced
-		written = 0
-	}
-	return k.writesDuring(values, key, span{written, during.end}, func(other *call) bool {
-		_, lost := k.replayed(other, during.end)
-		return lost && other != held.call
+		return k.writesDuring(values, key, span{written, during.end}, func(other *call) bool {
+			_, lost := k.replayed(other, during.end)
+			return lost && other != held.call
+		})
 	})
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"testing"
 	"time"
 )
 
@@ -143,6 +144,36 @@ func (h *history) heldThroughout(key int, during span) (held *origin) {
 		}
 	}
 	return held
+}
+
+// heldDuring returns the values that Redis had for a key at any time of a span.
+func (h *history) heldDuring(key int, during span) (held []*origin) {
+	for _, each := range h.holdings[key] {
+		if each.from < during.start {
+			held = nil
+		}
+		if each.origin != nil && each.from <= during.end {
+			held = append(held, each.origin)
+		}
+	}
+	return held
+}
+
+// A read can find a removed value that a write replaces before the read returns.
+func TestHeldDuring_IncludesAValueThatIsReplacedMeanwhile(t *testing.T) {
+	first, second := new(origin), new(origin)
+	h := history{holdings: map[int][]holding{0: {{from: 10, origin: first}, {from: 20, origin: second}, {from: 30}}}}
+	for during, want := range map[span][]*origin{
+		{1, 5}:   nil,
+		{11, 15}: {first},
+		{15, 25}: {first, second},
+		{25, 35}: {second},
+		{31, 35}: nil,
+	} {
+		if got := h.heldDuring(0, during); !slices.Equal(got, want) {
+			t.Errorf("%v: got %d values, want %d", during, len(got), len(want))
+		}
+	}
 }
 
 // removals returns the changes that have left a key without a value during a span.
