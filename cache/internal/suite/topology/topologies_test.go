@@ -232,10 +232,14 @@ func TestTopology_SameBehaviorEverywhere_Long(t *testing.T) {
 		}
 		return name + " off"
 	}
+	// Some behaviors flush the scripts or close all subscriptions, which would disturb the other tests of a shared cluster.
+	ownCluster := func(t testing.TB) *topology {
+		return clusterOf(redistest.StartCluster(t, "--cluster-node-timeout", "15000"), Patience)
+	}
 	for _, top := range []struct {
 		name  string
 		start func(testing.TB) *topology
-	}{{"standalone", standalone}, {"sentinel", sentinel}, {"cluster", cluster}} {
+	}{{"standalone", standalone}, {"sentinel", sentinel}, {"cluster", ownCluster}} {
 		t.Run(top.name, func(t *testing.T) {
 			on := top.start(t)
 			for _, local := range []bool{true, false} {
