@@ -4,7 +4,7 @@ package data
 
 import (
 	"context"
-	"slices"
+	"math"
 	"testing"
 	"time"
 
@@ -31,7 +31,7 @@ func TestGet_RedisHitAllocations(t *testing.T) {
 		"Get":     {28, func() { _, _ = rows.Get(t.Context(), 1) }},
 		"GetMany": {440, func() { _, _ = rows.GetMany(t.Context(), keys) }},
 	} {
-		if n := medianAllocations(c.read); n > c.limit {
+		if n := meanAllocations(t, client, c.read); n > c.limit {
 			t.Errorf("%s: %v allocations, want at most %v", name, n, c.limit)
 		}
 	}
@@ -40,14 +40,25 @@ func TestGet_RedisHitAllocations(t *testing.T) {
 	}
 }
 
-// medianAllocations leaves out the calls during which the machine stalls. Those repeat their command, which raises the mean.
-func medianAllocations(call func()) float64 {
-	counts := make([]float64, 101)
-	for i := range counts {
-		counts[i] = testing.AllocsPerRun(1, call)
+// meanAllocations is like testing.AllocsPerRun for a call that makes one round trip. It leaves out the runs during which
+// the machine stalls, because those send their command again.
+func meanAllocations(t *testing.T, client *cache.Client, call func()) float64 {
+	const runs, maxAttempts = 200, 1000
+	total, counted := 0.0, 0
+	for range maxAttempts {
+		before := client.Stats().RoundTrips
+		allocations := testing.AllocsPerRun(1, call) // calls it twice
+		if trips := client.Stats().RoundTrips - before; trips != 2 {
+			continue
+		}
+		total += allocations
+		counted++
+		if counted == runs {
+			return math.Floor(total / runs)
+		}
 	}
-	slices.Sort(counts)
-	return counts[len(counts)/2]
+	t.Fatalf("only %d of %d runs made one round trip per call", counted, maxAttempts)
+	return 0
 }
 
 // A local hit needs no allocation and no command, for any key type.
