@@ -124,7 +124,7 @@ func (d *differ) diffStruct(a, b reflect.Value, path []string) {
 	}
 	for _, f := range s.fields {
 		if f.exported || !asked {
-			fields.diff(a.Field(f.index), b.Field(f.index), append(path, f.path))
+			fields.diff(a.Field(f.Index), b.Field(f.Index), append(path, f.Path))
 		}
 	}
 

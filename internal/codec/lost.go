@@ -165,7 +165,7 @@ func (c *comparison) compareStruct(s *structInfo, before, after reflect.Value, p
 	reports := c.reports
 	for _, f := range s.fields {
 		if f.exported || !asked {
-			c.compare(before.Field(f.index), after.Field(f.index), append(path, f.path), exact && !s.custom)
+			c.compare(before.Field(f.Index), after.Field(f.Index), append(path, f.Path), exact && !s.custom)
 		}
 	}
 	differsByMethod := asked && c.reports == reports && !s.equal(before, after)
@@ -197,24 +197,26 @@ func empty(v reflect.Value) bool {
 	return v.IsZero()
 }
 
-// DataFields returns the indexes of the fields of a struct type that can hold data. It omits transient fields, the bookkeeping
-// of protobuf, and the location of a time, which the zero time can have too. The caller must not modify the slice.
-func DataFields(t reflect.Type) []int { return describe(t).data }
+// DataFields returns the fields of a struct type that can hold data. It omits transient fields, the bookkeeping of protobuf,
+// and the location of a time, which the zero time can have too. It also omits unexported pointers and interfaces beside
+// exported fields, which usually hold dependencies such as a logger. The caller must not modify the slice.
+func DataFields(t reflect.Type) []Field { return describe(t).data }
 
 // structInfo describes how the values of a struct type are compared.
 type structInfo struct {
-	custom bool        // the type has a custom encoding
-	opaque bool        // and no exported or embedded fields, like time.Time
-	isTime bool        // it is time.Time, or is defined as that
-	fields []fieldInfo // those that are compared
-	data   []int       // see DataFields
+	custom bool    // the type has a custom encoding
+	opaque bool    // and no exported or embedded fields, like time.Time
+	isTime bool    // it is time.Time, or is defined as that
+	fields []Field // those that are compared
+	data   []Field // see DataFields
 	// equal calls the Equal or Cmp method of a type with a custom encoding. It is nil if there is none.
 	equal func(a, b reflect.Value) bool
 }
 
-type fieldInfo struct {
-	index    int
-	path     string
+// Field is a field of a struct type.
+type Field struct {
+	Index    int
+	Path     string // such as ".Name"
 	exported bool
 }
 
@@ -230,6 +232,7 @@ func describe(t reflect.Type) *structInfo {
 		s.equal = equalMethod(t)
 	}
 	_, protobuf := reflect.PointerTo(t).MethodByName("ProtoMessage")
+	mayHaveDependencies := !protobuf && hasExportedField(t) // an opaque message keeps its data behind unexported pointers
 	for f := range t.Fields() {
 		s.opaque = s.opaque && !f.IsExported() && !f.Anonymous
 		isMessageState := f.Name == "state" && f.Type.Name() == "MessageState" // a struct that embeds a message can have its own
@@ -239,13 +242,30 @@ func describe(t reflect.Type) *structInfo {
 			continue
 		}
 		isLocation := s.isTime && f.Type == reflect.TypeFor[*time.Location]()
-		if !isLocation {
-			s.data = append(s.data, f.Index[0])
+		isDependency := mayHaveDependencies && isUnexportedReference(f)
+		field := Field{Index: f.Index[0], Path: "." + f.Name, exported: f.IsExported()}
+		if !isLocation && !isDependency {
+			s.data = append(s.data, field)
 		}
 		if pkg := f.Type.PkgPath(); pkg != "sync" && pkg != "sync/atomic" {
-			s.fields = append(s.fields, fieldInfo{f.Index[0], "." + f.Name, f.IsExported()})
+			s.fields = append(s.fields, field)
 		}
 	}
 	structInfos.Store(t, s)
 	return s
+}
+
+func hasExportedField(t reflect.Type) bool {
+	for f := range t.Fields() {
+		if f.IsExported() && !f.Anonymous {
+			return true
+		}
+	}
+	return false
+}
+
+// isUnexportedReference reports false for an embedded field, whose own fields may be exported.
+func isUnexportedReference(f reflect.StructField) bool {
+	isReference := f.Type.Kind() == reflect.Pointer || f.Type.Kind() == reflect.Interface
+	return isReference && !f.IsExported() && !f.Anonymous
 }

@@ -3,6 +3,7 @@ package loading
 import (
 	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/internal/codec"
@@ -11,21 +12,34 @@ import (
 // FoundData reports whether a load has returned a value that is not blank, which shows that its loader is not a stub. Any
 // live object counts, because it may be in use and so cannot be examined.
 func FoundData(c *base.Cache, out *Loaded) bool {
-	return anyValue(out, func(row *base.Row) bool { return c.Kind.LiveObjects || hasData(c.Values.Of(row)) })
+	return anyValue(out, func(row *base.Row) bool { return c.Kind.LiveObjects || storesData(c, row, nil, nil) })
 }
 
-// foundRow is like FoundData, but uses isRow. Of a live object it examines only the row's own copy, such as the pointer.
+// foundRow is like FoundData, but also ignores the key, which a stub may have put in its result, as in Session{ID: key}, and
+// the paths of Hooks.Transient, which an audit compares if the codec stores them. Of a live object it examines only the
+// row's own copy, such as the pointer.
 func foundRow(c *base.Cache, out *Loaded) bool {
 	return anyValue(out, func(row *base.Row) bool {
 		if c.Kind.LiveObjects {
 			return !c.Values.Of(row).IsZero()
 		}
-		return isRow(c.Values.Of(row), reflect.ValueOf(c.Keys.Of(row)).Elem())
+		key := reflect.ValueOf(c.Keys.Of(row)).Elem()
+		return storesData(c, row, partsOf(key), c.Values.Transient)
 	})
 }
 
 func anyValue(out *Loaded, test func(*base.Row) bool) bool {
 	return slices.ContainsFunc(out.Results, func(result Result) bool { return result.Err == nil && test(result.Row) })
+}
+
+// storesData reports whether a value has data both before and after a round trip through the codec. The codec can drop the
+// defaults that a stub has set, and its decoder can set defaults of its own.
+func storesData(c *base.Cache, row *base.Row, ignored []reflect.Value, transient paths) bool {
+	if !hasData(c.Values.Of(row), ignored, transient) {
+		return false
+	}
+	_, decoded, err := c.RoundTrip(row)
+	return err == nil && hasData(c.Values.Of(decoded), ignored, transient)
 }
 
 // partsOf returns a key, and all fields and elements of a composite one.
@@ -68,15 +82,23 @@ func bitsOf(integer reflect.Value) uint64 {
 }
 
 // hasData reports whether a value holds more than zero values and empty collections, unlike the result of a constructor.
-func hasData(v reflect.Value) bool {
-	search := dataSearch{visited: map[reference]bool{}}
-	return search.finds(v)
+// The ignored values do not count, nor does anything at the transient paths.
+func hasData(v reflect.Value, ignored []reflect.Value, transient paths) bool {
+	search := dataSearch{ignored: ignored, visited: map[reference]bool{}}
+	return search.finds(v, transient)
 }
 
-// isRow is like hasData, but also ignores the key, which a stub may have put in its result, as in Session{ID: key}.
-func isRow(v, key reflect.Value) bool {
-	search := dataSearch{visited: map[reference]bool{}, ignored: partsOf(key)}
-	return search.finds(v)
+// paths lists parts of a value, such as ".Spec.Limit". The empty path is the value itself.
+type paths []string
+
+// below returns the paths within a field or an element, such as ".Spec" or "[]".
+func (p paths) below(step string) (within paths) {
+	for _, path := range p {
+		if rest, ok := strings.CutPrefix(path, step); ok {
+			within = append(within, rest)
+		}
+	}
+	return within
 }
 
 // dataSearch looks for anything in a value that is not blank.
@@ -96,25 +118,30 @@ type reference struct {
 	typ     reflect.Type
 }
 
-func (s *dataSearch) finds(v reflect.Value) bool {
+func (s *dataSearch) finds(v reflect.Value, transient paths) bool {
+	if slices.Contains(transient, "") {
+		return false
+	}
 	if slices.ContainsFunc(s.ignored, func(part reflect.Value) bool { return isConversionOf(v, part) }) {
 		return false
 	}
 	switch v.Kind() {
 	case reflect.Slice, reflect.Map:
-		return v.Len() > 0
+		return v.Len() > 0 && !slices.Contains(transient, "[]")
 	case reflect.Chan, reflect.Func: // no row holds these
 		return false
 	case reflect.Pointer, reflect.Interface:
-		return !v.IsNil() && s.findsBehind(v)
+		return !v.IsNil() && s.findsBehind(v, transient)
 	case reflect.Struct:
-		return slices.ContainsFunc(codec.DataFields(v.Type()), func(i int) bool { return s.finds(v.Field(i)) })
+		return slices.ContainsFunc(codec.DataFields(v.Type()), func(f codec.Field) bool {
+			return s.finds(v.Field(f.Index), transient.below(f.Path))
+		})
 	case reflect.Array:
 		if v.IsZero() { // much faster than the loop
 			return false
 		}
 		for i := range v.Len() {
-			if s.finds(v.Index(i)) {
+			if s.finds(v.Index(i), transient.below("[]")) {
 				return true
 			}
 		}
@@ -124,7 +151,7 @@ func (s *dataSearch) finds(v reflect.Value) bool {
 }
 
 // findsBehind follows a pointer or an interface.
-func (s *dataSearch) findsBehind(v reflect.Value) bool {
+func (s *dataSearch) findsBehind(v reflect.Value, transient paths) bool {
 	if v.Kind() == reflect.Pointer {
 		ref := reference{v.Pointer(), v.Type()}
 		if s.visited[ref] {
@@ -133,5 +160,5 @@ func (s *dataSearch) findsBehind(v reflect.Value) bool {
 		s.visited[ref] = true
 	}
 	s.followed++
-	return s.followed > maxFollowed || s.finds(v.Elem())
+	return s.followed > maxFollowed || s.finds(v.Elem(), transient)
 }

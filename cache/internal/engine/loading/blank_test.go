@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-func TestIsRow_IgnoresTheKey(t *testing.T) {
+func TestHasData_IgnoresTheKey(t *testing.T) {
 	type member struct {
 		tenant string
 		user   int64
@@ -45,7 +45,7 @@ func TestIsRow_IgnoresTheKey(t *testing.T) {
 		{session{Extra: map[string]int{"acme": 7}}, false},
 		{session{Roles: []string{"acme"}}, false},
 	} {
-		if got := !isRow(reflect.ValueOf(c.value), reflect.ValueOf(key)); got != c.blank {
+		if got := !hasData(reflect.ValueOf(c.value), partsOf(reflect.ValueOf(key)), nil); got != c.blank {
 			t.Errorf("%+v: got %v", c.value, got)
 		}
 	}
@@ -97,7 +97,7 @@ func TestHasData_IgnoresWhatAConstructorSetsUp(t *testing.T) {
 		"a chain that is too long":     {chain(maxFollowed, 0), false},
 		"a struct and its first field": {[2]any{&shared.first, shared}, false},
 	} {
-		if got := !hasData(reflect.ValueOf(c.value)); got != c.blank {
+		if got := !hasData(reflect.ValueOf(c.value), nil, nil); got != c.blank {
 			t.Errorf("%s: got %v", name, got)
 		}
 	}
@@ -113,8 +113,9 @@ type (
 		sizeCache int32
 	}
 	opaqueMessage struct {
-		state  MessageState
-		hidden string
+		state        MessageState
+		hidden       *string
+		XXX_presence [1]uint32
 	}
 )
 
@@ -148,7 +149,7 @@ func TestHasData_IgnoresTransientFieldsAndTheStateOfProtobuf(t *testing.T) {
 		"an empty message":         {&message{state: used, sizeCache: 1}, false},
 		"a message":                {&message{state: used, Text: "text"}, true},
 		"an empty opaque message":  {&opaqueMessage{state: used}, false},
-		"an opaque message":        {&opaqueMessage{state: used, hidden: "text"}, true},
+		"an opaque message":        {&opaqueMessage{state: used, hidden: new("text")}, true},
 		"a transient field":        {model{Built: time.Now()}, false},
 		"a promoted field":         {model{columns: columns{"Ada"}}, true},
 		"only unexported fields":   {big.NewInt(1), true},
@@ -158,9 +159,37 @@ func TestHasData_IgnoresTransientFieldsAndTheStateOfProtobuf(t *testing.T) {
 		"an atomic":                {withTotal, true},
 		"a concurrent map":         {withName, true},
 	} {
-		v := reflect.ValueOf(c.value)
-		if data, row := hasData(v), isRow(v, reflect.ValueOf("key")); data != c.hasData || row != c.hasData {
-			t.Errorf("%s: hasData is %v, and isRow is %v", name, data, row)
+		if got := hasData(reflect.ValueOf(c.value), nil, nil); got != c.hasData {
+			t.Errorf("%s: got %v", name, got)
+		}
+	}
+}
+
+func TestHasData_IgnoresTransientPaths(t *testing.T) {
+	type spec struct {
+		Limit, Limits int
+		Notes         []string
+	}
+	type model struct {
+		Spec *spec
+		Pair [2]spec
+	}
+	for _, c := range []struct {
+		value   model
+		path    string
+		hasData bool
+	}{
+		{model{Spec: &spec{Limit: 1}}, ".Spec", false},
+		{model{Spec: &spec{Limit: 1}}, ".Spec.Limit", false},
+		{model{Spec: &spec{Limit: 1}}, ".Spec.Limits", true},
+		{model{Spec: &spec{Limits: 1}}, ".Spec.Limit", true},
+		{model{Spec: &spec{Limit: 1}}, ".Limit", true},
+		{model{Spec: &spec{Notes: []string{"a"}}}, ".Spec.Notes[]", false},
+		{model{Pair: [2]spec{1: {Limit: 1}}}, ".Pair[].Limit", false},
+		{model{Pair: [2]spec{1: {Limits: 1}}}, ".Pair[].Limit", true},
+	} {
+		if got := hasData(reflect.ValueOf(c.value), nil, paths{".Other", c.path}); got != c.hasData {
+			t.Errorf("%+v without %s: got %v", c.value, c.path, got)
 		}
 	}
 }

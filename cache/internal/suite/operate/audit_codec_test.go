@@ -34,6 +34,7 @@ func TestAudit_ComparesWithTheLoadersOriginal(t *testing.T) {
 		"changed offset":   {meeting{At: tokyo}, cache.Hooks[int, meeting]{Codec: inUTC}, []string{".At"}},
 		"with Equal":       {meeting{At: tokyo}, cache.Hooks[int, meeting]{Codec: inUTC, Equal: always}, []string{".At"}},
 		"unexported field": {meeting{tokyo, "notes"}, cache.Hooks[int, meeting]{}, []string{".notes"}},
+		"nothing stored":   {meeting{notes: "notes"}, cache.Hooks[int, meeting]{}, []string{".notes"}},
 		"transient":        {meeting{At: tokyo}, cache.Hooks[int, meeting]{Codec: inUTC, Transient: []string{".At"}}, nil},
 		"already in UTC":   {meeting{At: tokyo.UTC()}, cache.Hooks[int, meeting]{Codec: inUTC}, nil},
 	} {
