@@ -39,6 +39,7 @@ func New[K comparable, V any](client *Client, name string, loader Loader[K, V], 
 	if err := c.core.client.register(c.core); err != nil {
 		return nil, err
 	}
+	c.core.client.rt.Delivery.HandOver()
 	return &c.handle, nil
 }
 
@@ -217,6 +218,7 @@ func (c *Cache[K, V]) Look(ctx context.Context, key string) KeyState {
 //
 // Close retries unconfirmed deletes, which takes at most one second plus Config.WriteBudget. The error wraps
 // ErrUnconfirmed if any are left. The client goes on retrying those, and [Client.Close] reports the ones that are lost.
+// A new cache of the same name takes them over, so it does not return what they remove.
 func (c *Cache[K, V]) Close() error { return c.impl.Close() }
 
 // Add stores a value only if the key has none, and reports whether it did. Of concurrent calls in all

@@ -79,6 +79,8 @@ type Queue struct {
 	MaxRecent int
 	// Peers, if it is set before use, shares the replays of what was heard.
 	Peers Peers
+	// Successor, if it is set before use, returns the queue of the cache that has replaced this one's, or nil.
+	Successor func() *Queue
 	// OnlyCopy is set before use if the target's values cannot be reloaded. A retry then spares the values that
 	// were written after its call, as a replay always does.
 	OnlyCopy bool

@@ -92,9 +92,8 @@ func (q *Queue) addReplays(from int64) (overflowed, startLoop bool) {
 	q.Replayed.Add(uint64(len(records)))
 	q.replaying = true
 
-	now := q.rt.Clock.Now()
-	if q.all.until > now { // it covers them if it is sent again
-		return overflowed, q.addAllLocked(q.Sequence(), now)
+	if q.all.until > q.rt.Clock.Now() { // it covers them if it is sent again
+		return overflowed, q.addAllLocked(q.newRecord(q.Sequence(), store.Unlimited))
 	}
 	for key, old := range q.keys {
 		if r, again := records[key]; again {

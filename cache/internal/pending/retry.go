@@ -11,12 +11,12 @@ import (
 )
 
 // remember records unconfirmed keys and makes sure that they are retried.
-func (q *Queue) remember(sequence uint64, cutoff store.Cutoff, keys ...string) {
+func (q *Queue) remember(r record, keys ...string) {
 	var start, overflow bool
 	if len(keys) == 0 {
-		start = q.addAll(sequence)
+		start = q.addAll(r)
 	} else {
-		start, overflow = q.add(sequence, cutoff, keys...)
+		start, overflow = q.add(r, keys...)
 	}
 	if overflow {
 		q.Overflows.Add(1)
@@ -111,13 +111,13 @@ func (q *Queue) warnOfSharedReplays() {
 // processes have too. With takeTurns, it leaves those to a process that is sending them.
 func (q *Queue) retry(ctx context.Context, do store.Sender, takeTurns bool) (left int) {
 	keys, records, all := q.list(false)
-	if all != 0 {
+	if all.sequence != 0 {
 		_, outcome := q.target.Send(ctx, do, nil, nil)
 		if !store.Applied(outcome.Err) {
 			return q.Len() + 1
 		}
 		q.Retried.Add(1)
-		q.confirmAll(all, outcome.Removal)
+		q.confirmAll(all.sequence, outcome.Removal)
 	}
 	left = q.resend(ctx, do, keys, records)
 

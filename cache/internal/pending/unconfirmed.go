@@ -17,6 +17,11 @@ type record struct {
 	shared   bool // another process may send it instead; see replay.go
 }
 
+// newRecord returns the record of an invalidation that has just failed.
+func (q *Queue) newRecord(sequence uint64, cutoff store.Cutoff) record {
+	return record{sequence: sequence, until: q.rt.Clock.Now() + int64(q.retention), cutoff: cutoff}
+}
+
 // merge returns a record that covers r and an earlier one.
 func (r record) merge(old record) record {
 	return record{sequence: max(r.sequence, old.sequence), until: max(r.until, old.until), cutoff: r.cutoff.Later(old.cutoff), shared: r.shared && old.shared}
@@ -31,7 +36,7 @@ func (q *Queue) Sequence() uint64 { return q.sequence.Load() }
 
 // add records unconfirmed keys. It reports whether the caller must start the retry loop, and
 // whether there was no room for them.
-func (q *Queue) add(sequence uint64, cutoff store.Cutoff, physical ...string) (startLoop, overflow bool) {
+func (q *Queue) add(r record, physical ...string) (startLoop, overflow bool) {
 	if len(physical) == 0 {
 		return false, false
 	}
@@ -48,12 +53,12 @@ func (q *Queue) add(sequence uint64, cutoff store.Cutoff, physical ...string) (s
 		case full && q.Authoritative:
 			return false, true
 		case full, allPending:
-			return q.addAllLocked(sequence, now), !allPending
+			return q.addAllLocked(r), !allPending
 		}
 		if q.keys == nil {
 			q.keys = make(map[string]record)
 		}
-		q.keys[key] = record{sequence: sequence, until: now + int64(q.retention), cutoff: cutoff}.merge(q.keys[key])
+		q.keys[key] = r.merge(q.keys[key])
 	}
 	return q.activateLocked(), false
 }
@@ -64,19 +69,21 @@ func (q *Queue) hasRoomLocked(key string) bool {
 }
 
 // addAll records an unconfirmed invalidation of everything.
-func (q *Queue) addAll(sequence uint64) (startLoop bool) {
+func (q *Queue) addAll(r record) (startLoop bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.addAllLocked(sequence, q.rt.Clock.Now())
+	return q.addAllLocked(r)
 }
 
 // addAllLocked replaces the individual records with one for everything.
-func (q *Queue) addAllLocked(sequence uint64, now int64) (startLoop bool) {
-	for _, r := range q.keys {
-		sequence = max(sequence, r.sequence)
+func (q *Queue) addAllLocked(r record) (startLoop bool) {
+	all := record{sequence: max(r.sequence, q.all.sequence), until: max(r.until, q.all.until)}
+	for _, covered := range q.keys {
+		all.sequence = max(all.sequence, covered.sequence)
+		all.until = max(all.until, covered.until)
 	}
 	q.keys = nil
-	q.all = record{sequence: max(sequence, q.all.sequence), until: now + int64(q.retention)}
+	q.all = all
 	return q.activateLocked()
 }
 
@@ -129,6 +136,11 @@ func (q *Queue) confirmDelete(physical string, sequence uint64, limit store.Cuto
 // confirmAll is Confirm for an invalidation of everything.
 func (q *Queue) confirmAll(sequence uint64, removed store.Removal) {
 	q.logRemoval(everything, removed, true)
+	q.dropThrough(sequence)
+}
+
+// dropThrough removes the records that an invalidation of everything covers, which are those up to its sequence number.
+func (q *Queue) dropThrough(sequence uint64) {
 	if !q.nonEmpty.Load() {
 		return
 	}
@@ -189,8 +201,8 @@ func (q *Queue) Newest(physical string) (sequence uint64, cutoff store.Cutoff) {
 }
 
 // list returns the unconfirmed keys with their records, starting with everything if that is replayed. all is
-// the sequence number of an unconfirmed invalidation of everything, or 0. shared selects the kind of records.
-func (q *Queue) list(shared bool) (keys []string, records []record, all uint64) {
+// the record of an unconfirmed invalidation of everything, or zero. shared selects the kind of records.
+func (q *Queue) list(shared bool) (keys []string, records []record, all record) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	now := q.rt.Clock.Now()
@@ -206,7 +218,7 @@ func (q *Queue) list(shared bool) (keys []string, records []record, all uint64) 
 		}
 	}
 	if q.all.until > now {
-		all = q.all.sequence
+		all = q.all
 	}
 	q.updateLocked(now)
 	return keys, records, all

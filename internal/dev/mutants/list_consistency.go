@@ -115,7 +115,7 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "audit: a stub counts as a loader",
-		edits: []edit{{"cache/internal/engine/loading/blank.go", "hasData(c.Values.Of(row))", "true"}},
+		edits: []edit{{"cache/internal/engine/loading/blank.go", "storesData(c, row, nil, nil)", "true"}},
 		test:  "TestAudit_KeepsValuesThatAStubLoaderCannotReplace$",
 	},
 	{
@@ -168,6 +168,11 @@ var consistencyMutants = []mutant{
 		edits: []edit{{"cache/internal/engine/loading/classify.go", "foundRow(c.Cache, &out)", "true"}},
 	},
 	{
+		name:  "repair: a field that the codec drops counts as data",
+		edits: []edit{{"cache/internal/engine/loading/blank.go", "err == nil && hasData(c.Values.Of(decoded), ignored, transient)", "err == nil && decoded != nil"}},
+		test:  "TestLoad_OnlyWhatTheCodecStoresProvesThatALoaderWorks$", in: "./cache/internal/engine/loading",
+	},
+	{
 		name:  "repair: Close hides a shared replay",
 		edits: []edit{{"cache/internal/pending/retry.go", "\tq.warnOfSharedReplays()", ""}},
 		test:  "TestRollback_CloseLogsAnUnfinishedReplayOfWhatItHasHeard$",
@@ -183,9 +188,14 @@ var consistencyMutants = []mutant{
 		test:  "TestRollback_RepairReachesACacheThatWasReopened$",
 	},
 	{
-		name:  "close: a late delete removes a new live object",
-		edits: []edit{{"cache/internal/engine/tiers/tiers.go", "next.Kind.Placeholders && next.Kind.OnlyCopies", "false"}},
-		test:  "TestClose_LateDeleteSparesANewLiveObjectWithoutALoader$",
+		name:  "close: a new cache ignores unconfirmed deletes",
+		edits: []edit{{"cache/cache.go", "c.core.client.rt.Delivery.HandOver()", ""}},
+		test:  "TestClose_InheritedDeleteSparesAValueThatTheNewCacheSets$",
+	},
+	{
+		name:  "close: a new cache ignores a late delete that fails",
+		edits: []edit{{"cache/internal/pending/submit.go", "s.queue.handOver()", ""}},
+		test:  "TestClose_NewCacheTakesOverUnconfirmedInvalidations$",
 	},
 	{
 		name:  "repair: one cache at a time",

@@ -41,20 +41,24 @@ func New(c *base.Cache, hints *MissHints, find func(name string) *Tiers) *Tiers 
 }
 
 // successor returns the tiers of the cache that has the name and the Redis entries of this closed one, or nil. Changes that
-// finish after Close must evict its copies, because a process does not receive its own messages. Live objects that cannot
-// be reloaded are not copies, and may have been set after the change.
+// finish after Close must evict its copies, because a process does not receive its own messages.
 func (t *Tiers) successor() *Tiers {
 	if !t.Stopped() || !t.Kind.Shared {
 		return nil
 	}
 	next := t.find(t.Name)
-	if next == nil || next == t { // a cache keeps its name until Close returns
-		return nil
-	}
-	if next.Kind.Placeholders && next.Kind.OnlyCopies {
+	if next == t { // a cache keeps its name until Close returns
 		return nil
 	}
 	return next
+}
+
+// successorQueue is the pending.Queue.Successor of a cache.
+func (t *Tiers) successorQueue() *pending.Queue {
+	if next := t.successor(); next != nil {
+		return next.Pending
+	}
+	return nil
 }
 
 // DiscardLoaded invalidates every entry that was loaded until now. It keeps the values that were set or added.
@@ -128,6 +132,7 @@ func newPending(t *Tiers) *pending.Queue {
 	queue := pending.New(t.Client.Delivery, delivery{t}, t.Name, longestLife(t.Cache))
 	queue.OnlyCopy = t.Kind.OnlyCopies
 	queue.Peers = t.Store
+	queue.Successor = t.successorQueue
 	queue.Authoritative = t.Kind.Authoritative
 	return queue
 }

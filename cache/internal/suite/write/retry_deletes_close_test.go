@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"runtime/metrics"
-	"slices"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -277,69 +275,4 @@ func TestClose_CoversTheDeletesOfClosedCaches(t *testing.T) {
 			IsUnconfirmed(t, "Close", a.Client.Close())
 		})
 	}
-}
-
-// A process does not receive its own messages, so it must tell the new cache itself.
-func TestClose_LateChangesReachANewCacheOfTheSameName(t *testing.T) {
-	// Each function changes "k" through the old cache, which it replaces before the change is sent.
-	inTx := func(change func(context.Context, *Instance) error) func(*testing.T, *Instance, func()) {
-		return func(t *testing.T, old *Instance, replace func()) {
-			ctx, finish := cache.InTx(t.Context())
-			MustDo(t, change(ctx, old))
-			replace()
-			MustDo(t, finish())
-		}
-	}
-	for name, change := range map[string]func(t *testing.T, old *Instance, replace func()){
-		"Invalidate":    inTx(func(ctx context.Context, old *Instance) error { return old.Invalidate(ctx, "k") }),
-		"InvalidateAll": inTx(func(ctx context.Context, old *Instance) error { return old.InvalidateAll(ctx) }),
-		"Update": func(t *testing.T, old *Instance, replace func()) {
-			Must(old.Update(t.Context(), "k", func(context.Context) (string, error) {
-				replace()
-				return V2, nil
-			}))
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			w := NewWorld(t)
-			old := w.Instance(t, func(s *Setup) { s.Config.Heartbeat = time.Minute })
-			MustDo(t, old.Set(t.Context(), "k", V1))
-
-			reopened := new(Instance)
-			change(t, old, func() {
-				MustDo(t, old.Cache.Close())
-				reopened.Cache = MustNew(t, old.Client, old.Name(), w.Load, cache.Policy{TTL: time.Hour})
-				reopened.MustGetFrom(t, "k", V1, cache.TierRedis)
-				reopened.MustGetFrom(t, "k", V1, cache.TierLocal)
-				w.Put("k", V2)
-			})
-			reopened.MustGet(t, "k", V2)
-		})
-	}
-}
-
-func TestClose_LateDeleteSparesANewLiveObjectWithoutALoader(t *testing.T) {
-	redistest.Slow(t)
-	w := NewWorld(t)
-	policy := cache.Policy{TTL: time.Hour, LocalOnly: true}
-	var refusing atomic.Bool
-	old := w.Instance(t, func(s *Setup) {
-		s.Config.Heartbeat, s.Policy, s.Loader = time.Minute, policy, nil
-		s.Hook = Interceptor(func(cmd redis.Cmder) error {
-			if refusing.Load() && slices.Contains(StringArgs(cmd), DeleteDigest()) {
-				return errors.New("refused")
-			}
-			return nil
-		})
-	})
-	MustDo(t, old.Set(t.Context(), "k", V1))
-	refusing.Store(true)
-	IsUnconfirmed(t, "Invalidate", old.Invalidate(t.Context(), "k"))
-	IsUnconfirmed(t, "Close", old.Cache.Close())
-
-	reopened := &Instance{Cache: MustNew[string, string](t, old.Client, old.Name(), nil, policy)}
-	MustDo(t, reopened.Set(t.Context(), "k", V2))
-	refusing.Store(false)
-	Eventually(t, "the retry", func() bool { return old.Stats().UnconfirmedKeys == 0 })
-	reopened.MustGet(t, "k", V2)
 }
