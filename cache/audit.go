@@ -19,9 +19,11 @@ type Mismatch struct {
 	Kind MismatchKind `json:"kind"`
 	// Fields has up to 32 paths that differ, such as ".Items[].Price", including those that Hooks.Equal
 	// ignores. It is empty unless Kind is MismatchChanged or MismatchCodec, and with Policy.LocalOnly.
-	Fields      []string  `json:"fields,omitempty"`
-	At          time.Time `json:"at"`          // when it was confirmed
-	Invalidated bool      `json:"invalidated"` // false with Policy.AuditReportOnly, and for MismatchCodec
+	Fields []string  `json:"fields,omitempty"`
+	At     time.Time `json:"at"` // when it was confirmed
+	// Invalidated is false with Policy.AuditReportOnly, for MismatchCodec, and for a value that was set or added while the
+	// loader may be a stub.
+	Invalidated bool `json:"invalidated"`
 }
 
 // MismatchKind is the way in which an entry differs from its source.

@@ -198,8 +198,7 @@ func empty(v reflect.Value) bool {
 }
 
 // DataFields returns the fields of a struct type that can hold data. It omits transient fields, the bookkeeping of protobuf,
-// and the location of a time, which the zero time can have too. It also omits unexported pointers and interfaces beside
-// exported fields, which usually hold dependencies such as a logger. The caller must not modify the slice.
+// and the location of a time, which the zero time can have too. The caller must not modify the slice.
 func DataFields(t reflect.Type) []Field { return describe(t).data }
 
 // structInfo describes how the values of a struct type are compared.
@@ -215,8 +214,11 @@ type structInfo struct {
 
 // Field is a field of a struct type.
 type Field struct {
-	Index    int
-	Path     string // such as ".Name"
+	Index int
+	Path  string // such as ".Name"
+	// State means that the field is unexported in a struct that has exported ones, and so probably not part of a row.
+	State bool
+
 	exported bool
 }
 
@@ -232,7 +234,7 @@ func describe(t reflect.Type) *structInfo {
 		s.equal = equalMethod(t)
 	}
 	_, protobuf := reflect.PointerTo(t).MethodByName("ProtoMessage")
-	mayHaveDependencies := !protobuf && hasExportedField(t) // an opaque message keeps its data behind unexported pointers
+	exportsData := !protobuf && hasExportedField(t) // an opaque message exports only bookkeeping
 	for f := range t.Fields() {
 		s.opaque = s.opaque && !f.IsExported() && !f.Anonymous
 		isMessageState := f.Name == "state" && f.Type.Name() == "MessageState" // a struct that embeds a message can have its own
@@ -242,9 +244,9 @@ func describe(t reflect.Type) *structInfo {
 			continue
 		}
 		isLocation := s.isTime && f.Type == reflect.TypeFor[*time.Location]()
-		isDependency := mayHaveDependencies && isUnexportedReference(f)
-		field := Field{Index: f.Index[0], Path: "." + f.Name, exported: f.IsExported()}
-		if !isLocation && !isDependency {
+		isState := exportsData && !f.IsExported() && !f.Anonymous // an embedded struct can have exported fields
+		field := Field{Index: f.Index[0], Path: "." + f.Name, State: isState, exported: f.IsExported()}
+		if !isLocation {
 			s.data = append(s.data, field)
 		}
 		if pkg := f.Type.PkgPath(); pkg != "sync" && pkg != "sync/atomic" {
@@ -262,10 +264,4 @@ func hasExportedField(t reflect.Type) bool {
 		}
 	}
 	return false
-}
-
-// isUnexportedReference reports false for an embedded field, whose own fields may be exported.
-func isUnexportedReference(f reflect.StructField) bool {
-	isReference := f.Type.Kind() == reflect.Pointer || f.Type.Kind() == reflect.Interface
-	return isReference && !f.IsExported() && !f.Anonymous
 }

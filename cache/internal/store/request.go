@@ -109,6 +109,12 @@ func NewAddedOrigin() uint64 { return addedMark<<48&^writtenBit | NewOrigin() }
 // NewWrittenOrigin returns the origin for a Swap that is not Loaded.
 func NewWrittenOrigin() uint64 { return writtenMark<<48&^writtenBit | NewOrigin() }
 
+// IsWrittenOrigin reports whether an entry began with Set, Update or Add, rather than with a load.
+func IsWrittenOrigin(origin uint64) bool {
+	mark := (origin | writtenBit) >> 48
+	return mark == writtenMark || mark == addedMark
+}
+
 // Holder returns the lease of StateLeased, or zero if it is unknown.
 func (l *Lookup) Holder() Token { return l.frame.Lease }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/entry"
+	"github.com/go-nearside/nearside/cache/internal/store"
 )
 
 // MismatchKind has the values of cache.MismatchKind.
@@ -70,7 +71,9 @@ func (au *Auditor) Mismatches() []Mismatch { return au.recent.all() }
 // report records, logs and invalidates the entry of an audit.
 func (au *Auditor) report(a *audit, d difference) {
 	m := Mismatch{Key: au.Keys.Encoded(a.Physical), Kind: d.kind, Fields: d.fields, At: time.Now()}
-	m.Invalidated = !au.Policy.AuditReportOnly && d.kind != MismatchCodec // a new entry would lose the same fields
+	reloadHelps := d.kind != MismatchCodec // a new entry would lose the same fields
+	mayBeOnlyCopy := store.IsWrittenOrigin(a.cached.Origin) && !au.runner.LoadsRows()
+	m.Invalidated = reloadHelps && !mayBeOnlyCopy && !au.Policy.AuditReportOnly
 	au.recent.add(m)
 	au.Log.Warn("nearside: a cached entry differs from its source; "+m.Kind.Remedy(),
 		"key", m.Key, "kind", string(m.Kind), "fields", m.Fields, "invalidated", m.Invalidated)

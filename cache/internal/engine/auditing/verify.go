@@ -104,7 +104,6 @@ func (au *Auditor) judge(a *audit, loadedByCaller bool) difference {
 	switch {
 	case d.matches() && !trusted, d.differs() && a.loaded.explainsDifference(a.cached):
 		return difference{} // neither is a failure of the loader
-	case d.kind == MismatchCodec: // it concerns a stub too, and removes nothing
 	case d.differs() && !trusted && !a.cached.Negative:
 		d = difference{}
 	}

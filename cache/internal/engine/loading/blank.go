@@ -9,22 +9,20 @@ import (
 	"github.com/go-nearside/nearside/internal/codec"
 )
 
-// FoundData reports whether a load has returned a value that is not blank, which shows that its loader is not a stub. Any
-// live object counts, because it may be in use and so cannot be examined.
+// FoundData reports whether a load has returned a value that is not blank, so that an audit can compare it. Any live object
+// counts, because it may be in use and so cannot be examined.
 func FoundData(c *base.Cache, out *Loaded) bool {
-	return anyValue(out, func(row *base.Row) bool { return c.Kind.LiveObjects || storesData(c, row, nil, nil) })
+	return anyValue(out, func(row *base.Row) bool { return c.Kind.LiveObjects || hasData(c.Values.Of(row)) })
 }
 
-// foundRow is like FoundData, but also ignores the key, which a stub may have put in its result, as in Session{ID: key}, and
-// the paths of Hooks.Transient, which an audit compares if the codec stores them. Of a live object it examines only the
-// row's own copy, such as the pointer.
+// foundRow reports whether a load has returned a value that a stub would not. It reports false in doubt, because the values
+// that were set may exist nowhere else. Of a live object it examines only the row's own copy, such as the pointer.
 func foundRow(c *base.Cache, out *Loaded) bool {
 	return anyValue(out, func(row *base.Row) bool {
 		if c.Kind.LiveObjects {
 			return !c.Values.Of(row).IsZero()
 		}
-		key := reflect.ValueOf(c.Keys.Of(row)).Elem()
-		return storesData(c, row, partsOf(key), c.Values.Transient)
+		return storesRow(c, row)
 	})
 }
 
@@ -32,14 +30,18 @@ func anyValue(out *Loaded, test func(*base.Row) bool) bool {
 	return slices.ContainsFunc(out.Results, func(result Result) bool { return result.Err == nil && test(result.Row) })
 }
 
-// storesData reports whether a value has data both before and after a round trip through the codec. The codec can drop the
-// defaults that a stub has set, and its decoder can set defaults of its own.
-func storesData(c *base.Cache, row *base.Row, ignored []reflect.Value, transient paths) bool {
-	if !hasData(c.Values.Of(row), ignored, transient) {
+// storesRow applies isRow to a value before and after a round trip through the codec. The codec can drop the defaults that
+// a stub has set, and its decoder can set defaults of its own. A cache that is off must not depend on its codec.
+func storesRow(c *base.Cache, row *base.Row) bool {
+	if c.Rollout() == base.RolloutOff {
+		return false
+	}
+	key := reflect.ValueOf(c.Keys.Of(row)).Elem()
+	if !isRow(c.Values.Of(row), key, c.Values.Transient) {
 		return false
 	}
 	_, decoded, err := c.RoundTrip(row)
-	return err == nil && hasData(c.Values.Of(decoded), ignored, transient)
+	return err == nil && isRow(c.Values.Of(decoded), key, c.Values.Transient)
 }
 
 // partsOf returns a key, and all fields and elements of a composite one.
@@ -82,9 +84,15 @@ func bitsOf(integer reflect.Value) uint64 {
 }
 
 // hasData reports whether a value holds more than zero values and empty collections, unlike the result of a constructor.
-// The ignored values do not count, nor does anything at the transient paths.
-func hasData(v reflect.Value, ignored []reflect.Value, transient paths) bool {
-	search := dataSearch{ignored: ignored, visited: map[reference]bool{}}
+func hasData(v reflect.Value) bool {
+	search := dataSearch{visited: map[reference]bool{}}
+	return search.finds(v, nil)
+}
+
+// isRow is like hasData, but ignores more of what a stub may have put in its result: the key, as in Session{ID: key}, the
+// paths of Hooks.Transient, and internal state such as a logger.
+func isRow(v, key reflect.Value, transient paths) bool {
+	search := dataSearch{visited: map[reference]bool{}, ignored: partsOf(key), ignoresState: true}
 	return search.finds(v, transient)
 }
 
@@ -103,7 +111,8 @@ func (p paths) below(step string) (within paths) {
 
 // dataSearch looks for anything in a value that is not blank.
 type dataSearch struct {
-	ignored []reflect.Value
+	ignored      []reflect.Value
+	ignoresState bool // see codec.Field.State
 
 	visited  map[reference]bool // ends the search in a cyclic value
 	followed int                // the number of pointers and interfaces
@@ -134,7 +143,8 @@ func (s *dataSearch) finds(v reflect.Value, transient paths) bool {
 		return !v.IsNil() && s.findsBehind(v, transient)
 	case reflect.Struct:
 		return slices.ContainsFunc(codec.DataFields(v.Type()), func(f codec.Field) bool {
-			return s.finds(v.Field(f.Index), transient.below(f.Path))
+			skipped := f.State && s.ignoresState
+			return !skipped && s.finds(v.Field(f.Index), transient.below(f.Path))
 		})
 	case reflect.Array:
 		if v.IsZero() { // much faster than the loop

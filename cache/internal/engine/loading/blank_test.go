@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-func TestHasData_IgnoresTheKey(t *testing.T) {
+func TestIsRow_IgnoresTheKeyAndInternalState(t *testing.T) {
 	type member struct {
 		tenant string
 		user   int64
@@ -39,13 +39,14 @@ func TestHasData_IgnoresTheKey(t *testing.T) {
 		{[1]session{{Roles: []string{}}}, true},
 		{[2]session{1: {ID: 8}}, false},
 		{session{ID: 8}, false},
-		{session{ID: 7, name: "Ada"}, false},
+		{session{ID: 7, name: "Ada"}, true},
+		{session{Of: member{tenant: "other"}}, false},
 		{session{ID: 7, Extra: "Ada"}, false},
 		{session{Extra: []int{1}}, false},
 		{session{Extra: map[string]int{"acme": 7}}, false},
 		{session{Roles: []string{"acme"}}, false},
 	} {
-		if got := !hasData(reflect.ValueOf(c.value), partsOf(reflect.ValueOf(key)), nil); got != c.blank {
+		if got := !isRow(reflect.ValueOf(c.value), reflect.ValueOf(key), nil); got != c.blank {
 			t.Errorf("%+v: got %v", c.value, got)
 		}
 	}
@@ -97,7 +98,7 @@ func TestHasData_IgnoresWhatAConstructorSetsUp(t *testing.T) {
 		"a chain that is too long":     {chain(maxFollowed, 0), false},
 		"a struct and its first field": {[2]any{&shared.first, shared}, false},
 	} {
-		if got := !hasData(reflect.ValueOf(c.value), nil, nil); got != c.blank {
+		if got := !hasData(reflect.ValueOf(c.value)); got != c.blank {
 			t.Errorf("%s: got %v", name, got)
 		}
 	}
@@ -159,13 +160,14 @@ func TestHasData_IgnoresTransientFieldsAndTheStateOfProtobuf(t *testing.T) {
 		"an atomic":                {withTotal, true},
 		"a concurrent map":         {withName, true},
 	} {
-		if got := hasData(reflect.ValueOf(c.value), nil, nil); got != c.hasData {
-			t.Errorf("%s: got %v", name, got)
+		v := reflect.ValueOf(c.value)
+		if data, row := hasData(v), isRow(v, reflect.ValueOf("key"), nil); data != c.hasData || row != c.hasData {
+			t.Errorf("%s: hasData is %v, and isRow is %v", name, data, row)
 		}
 	}
 }
 
-func TestHasData_IgnoresTransientPaths(t *testing.T) {
+func TestIsRow_IgnoresTransientPaths(t *testing.T) {
 	type spec struct {
 		Limit, Limits int
 		Notes         []string
@@ -175,9 +177,9 @@ func TestHasData_IgnoresTransientPaths(t *testing.T) {
 		Pair [2]spec
 	}
 	for _, c := range []struct {
-		value   model
-		path    string
-		hasData bool
+		value model
+		path  string
+		isRow bool
 	}{
 		{model{Spec: &spec{Limit: 1}}, ".Spec", false},
 		{model{Spec: &spec{Limit: 1}}, ".Spec.Limit", false},
@@ -188,7 +190,7 @@ func TestHasData_IgnoresTransientPaths(t *testing.T) {
 		{model{Pair: [2]spec{1: {Limit: 1}}}, ".Pair[].Limit", false},
 		{model{Pair: [2]spec{1: {Limits: 1}}}, ".Pair[].Limit", true},
 	} {
-		if got := hasData(reflect.ValueOf(c.value), nil, paths{".Other", c.path}); got != c.hasData {
+		if got := isRow(reflect.ValueOf(c.value), reflect.ValueOf("key"), paths{".Other", c.path}); got != c.isRow {
 			t.Errorf("%+v without %s: got %v", c.value, c.path, got)
 		}
 	}

@@ -42,8 +42,8 @@ func NewRunner(t *tiers.Tiers, own Loader) *Runner {
 // audit must not take for the source's.
 func (r *Runner) LoaderWorks() bool { return r.classifier.foundData.Load() }
 
-// LoadsRows is like LoaderWorks, but needs a value with more than its key. A repair that mistakes a stub for a loader
-// removes the only copies of values.
+// LoadsRows is like LoaderWorks, but stricter; see foundRow. Until it reports true, repairs and audits keep the values that
+// were set, which may be the only copies.
 func (r *Runner) LoadsRows() bool { return r.classifier.foundRows.Load() }
 
 // Call describes a shared load.

@@ -62,16 +62,14 @@ func TestLoad_OnlyDataProvesThatALoaderWorks(t *testing.T) {
 
 var logger = slog.New(slog.NewJSONHandler(io.Discard, nil))
 
-// account has a custom encoding that stores only its balance. Its decoder restores the logger.
+// account has a custom encoding that stores only its balance.
 type account struct {
-	Owner   string
 	balance atomic.Int64
 	opened  time.Time
-	log     *slog.Logger
 }
 
 func newAccount(balance int64) *account {
-	a := &account{opened: time.Now(), log: logger}
+	a := &account{opened: time.Now()}
 	a.balance.Store(balance)
 	return a
 }
@@ -82,8 +80,22 @@ func (a *account) UnmarshalJSON(data []byte) error {
 	var balance int64
 	err := json.Unmarshal(data, &balance)
 	a.balance.Store(balance)
-	a.log = logger
 	return err
+}
+
+// cart has a decoder that calls its constructor.
+type cart struct {
+	Items []string
+	log   *slog.Logger
+	limit int
+}
+
+func newCart(items ...string) *cart { return &cart{Items: items, log: logger, limit: 50} }
+
+func (c *cart) UnmarshalJSON(data []byte) error {
+	type fields cart
+	*c = *newCart()
+	return json.Unmarshal(data, (*fields)(c))
 }
 
 // page has a decoder that sets a default.
@@ -94,29 +106,50 @@ func (p *page) UnmarshalJSON([]byte) error {
 	return nil
 }
 
-func TestLoad_OnlyWhatTheCodecStoresProvesThatALoaderWorks(t *testing.T) {
+func TestLoad_OnlyWhatTheCodecStoresIsARow(t *testing.T) {
 	type session struct {
 		ID      string
 		Created time.Time
 		Log     *slog.Logger `json:"-"`
 		log     *slog.Logger
-		timeout time.Duration
 	}
-	stub, loader := proof{}, proof{works: true, loadsRows: true}
-	transient := func(path string) Option { return func(s *Setup) { s.Values.Transient = []string{path} } }
+	type document struct {
+		Data  json.RawMessage // nil is decoded as "null"
+		limit int
+	}
+	stub, loader := proof{works: true}, proof{works: true, loadsRows: true}
+	transient := func(s *Setup) { s.Values.Transient = []string{".Created"} }
 	panics := func(s *Setup) { s.Values.Encode = func(*base.Row) ([]byte, error) { panic("codec") } }
 
 	Run(t, func(t *testing.T, w *World) {
 		Equal(t, "a row", proofOf(t, w, session{ID: "other", log: logger}), loader)
-		Equal(t, "an unexported dependency", proofOf(t, w, session{log: logger}), stub)
-		Equal(t, "a dependency and the key", proofOf(t, w, session{ID: "k", log: logger}), proof{works: true})
+		Equal(t, "the key and a dependency", proofOf(t, w, session{ID: "k", log: logger}), stub)
 		Equal(t, "an omitted dependency", proofOf(t, w, session{Log: logger}), stub)
-		Equal(t, "an unexported default", proofOf(t, w, session{timeout: time.Hour}), stub)
-		Equal(t, "a transient path that is lost", proofOf(t, w, session{timeout: time.Hour}, transient(".timeout")), stub)
-		Equal(t, "a transient path that is stored", proofOf(t, w, session{Created: time.Now()}, transient(".Created")), proof{works: true})
+		Equal(t, "an unexported default", proofOf(t, w, document{limit: 5}), stub)
+		Equal(t, "a time", proofOf(t, w, session{Created: time.Now()}), loader)
+		Equal(t, "a transient time", proofOf(t, w, session{Created: time.Now()}, transient), stub)
 		Equal(t, "a custom encoding", proofOf(t, w, newAccount(1)), loader)
-		Equal(t, "a dependency that the decoder restores", proofOf(t, w, newAccount(0)), stub)
-		Equal(t, "a default of the decoder", proofOf(t, w, page{}), stub)
+		Equal(t, "a default that it drops", proofOf(t, w, newAccount(0)), stub)
+		Equal(t, "a decoder that calls the constructor", proofOf(t, w, newCart("item")), loader)
+		Equal(t, "the defaults that it restores", proofOf(t, w, newCart()), stub)
+		Equal(t, "a default of the decoder alone", proofOf(t, w, page{}), proof{})
 		Equal(t, "a codec that panics", proofOf(t, w, "v", panics), stub)
+	})
+}
+
+func TestLoad_DoesNotCallTheCodecOfACacheThatIsOff(t *testing.T) {
+	Run(t, func(t *testing.T, w *World) {
+		calls := 0
+		c := w.Cache(func(s *Setup) {
+			s.Values.Encode = func(*base.Row) ([]byte, error) {
+				calls++
+				return nil, ErrInjected
+			}
+		})
+		c.RecordRollout(base.RolloutOff)
+		w.Write("k", "v")
+		out := load(t, t.Context(), c, c.Loader, "k")
+		Is(t, out.At(0).Err, nil)
+		Equal(t, "calls of the codec", calls, 0)
 	})
 }

@@ -117,29 +117,6 @@ func TestAudit_SkipsEntriesYoungerThanReplicaLag(t *testing.T) {
 	})
 }
 
-func TestAudit_KeepsValuesThatAStubLoaderCannotReplace(t *testing.T) {
-	for name, stub := range map[string]func(*Newsroom){
-		"no row":       func(n *Newsroom) { n.Delete(1) },
-		"an empty row": func(n *Newsroom) { n.Put(1, Article{}) },
-	} {
-		t.Run(name, func(t *testing.T) {
-			InNewsroom(t, func(t *testing.T, n *Newsroom) {
-				stub(n)
-				c := n.Open()
-				MustDo(t, c.Set(t.Context(), 1, Draft))
-				for range 20 {
-					n.Read(c, Draft)
-					time.Sleep(time.Second)
-				}
-				WantAudits(t, c, AuditCounts{Inconclusive: 20})
-				if found := fmt.Sprint(c.Client().Check(t.Context())); !strings.Contains(found, "its last 20 audits") {
-					t.Errorf("findings: %s", found)
-				}
-			})
-		})
-	}
-}
-
 func TestAudit_UsesEqual(t *testing.T) {
 	InNewsroom(t, func(t *testing.T, n *Newsroom) {
 		n.Hooks.Equal = func(cached, loaded Article) bool {
