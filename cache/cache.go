@@ -39,7 +39,6 @@ func New[K comparable, V any](client *Client, name string, loader Loader[K, V], 
 	if err := c.core.client.register(c.core); err != nil {
 		return nil, err
 	}
-	c.core.client.rt.Delivery.HandOver()
 	return &c.handle, nil
 }
 
@@ -218,7 +217,8 @@ func (c *Cache[K, V]) Look(ctx context.Context, key string) KeyState {
 //
 // Close retries unconfirmed deletes, which takes at most one second plus Config.WriteBudget. The error wraps
 // ErrUnconfirmed if any are left. The client goes on retrying those, and [Client.Close] reports the ones that are lost.
-// A new cache of the same name takes them over, so it does not return what they remove.
+// Until then, a new cache of the same name does not return what they remove. Invalidations of tags belong to the client,
+// so Close does not wait for them.
 func (c *Cache[K, V]) Close() error { return c.impl.Close() }
 
 // Add stores a value only if the key has none, and reports whether it did. Of concurrent calls in all

@@ -58,8 +58,11 @@ type Runtime struct {
 	// NodeClock returns the clock of the node that stores a key. If it is nil, Clock applies to all keys.
 	NodeClock func(ctx context.Context, key string) *servertime.Clock
 
-	mu       sync.Mutex
-	retrying map[*Queue]struct{} // guarded by mu; see Retrying
+	sequence atomic.Uint64 // of the queues of caches
+
+	mu          sync.RWMutex
+	retrying    map[string][]*Queue // guarded by mu; by name; the slices are never modified
+	anyRetrying atomic.Bool         // written under mu
 }
 
 // TimeOn returns the current time on the node of a key. A cutoff needs that, because the nodes of a cluster can have
@@ -79,8 +82,8 @@ type Queue struct {
 	MaxRecent int
 	// Peers, if it is set before use, shares the replays of what was heard.
 	Peers Peers
-	// Successor, if it is set before use, returns the queue of the cache that has replaced this one's, or nil.
-	Successor func() *Queue
+	// OfCache is set before use if the target is a cache, which can be closed and opened again; see Queue.namesakes.
+	OfCache bool
 	// OnlyCopy is set before use if the target's values cannot be reloaded. A retry then spares the values that
 	// were written after its call, as a replay always does.
 	OnlyCopy bool
@@ -100,8 +103,8 @@ type Queue struct {
 	name      string
 	retention time.Duration
 
-	sequence   atomic.Uint64
-	nonEmpty   atomic.Bool // written under mu
+	sequence   atomic.Uint64 // unused with OfCache
+	nonEmpty   atomic.Bool   // written under mu
 	recent     removalLog
 	lostClaims atomic.Int32 // since the last replay or announcement
 	warnedAt   atomic.Int64 // of the last overflow that was logged

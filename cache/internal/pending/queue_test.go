@@ -151,13 +151,13 @@ func TestSubmit_LimitedDeleteDoesNotConfirmAWiderOne(t *testing.T) {
 			}, target, "test", time.Hour)
 			invalidation, limited := q.Next(), store.Cutoff{Server: 10}
 			if retried {
-				q.remember(q.newRecord(q.Next(), limited), "key")
+				q.remember(q.Next(), limited, "key")
 				go q.Flush(t.Context(), 0)
 			} else {
 				go q.SubmitBefore(t.Context(), []string{"key"}, []store.Cutoff{limited})
 			}
 			<-target.batches
-			q.remember(q.newRecord(invalidation, store.Cutoff{Server: 20}), "key")
+			q.remember(invalidation, store.Cutoff{Server: 20}, "key")
 			target.results <- nil
 			if synctest.Wait(); !q.Has("key") {
 				t.Errorf("retried %v: the invalidation was dropped", retried)

@@ -92,8 +92,9 @@ func (q *Queue) addReplays(from int64) (overflowed, startLoop bool) {
 	q.Replayed.Add(uint64(len(records)))
 	q.replaying = true
 
-	if q.all.until > q.rt.Clock.Now() { // it covers them if it is sent again
-		return overflowed, q.addAllLocked(q.newRecord(q.Sequence(), store.Unlimited))
+	now := q.rt.Clock.Now()
+	if q.all.until > now { // it covers them if it is sent again
+		return overflowed, q.addAllLocked(q.Sequence(), now)
 	}
 	for key, old := range q.keys {
 		if r, again := records[key]; again {

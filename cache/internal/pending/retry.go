@@ -11,12 +11,12 @@ import (
 )
 
 // remember records unconfirmed keys and makes sure that they are retried.
-func (q *Queue) remember(r record, keys ...string) {
+func (q *Queue) remember(sequence uint64, cutoff store.Cutoff, keys ...string) {
 	var start, overflow bool
 	if len(keys) == 0 {
-		start = q.addAll(r)
+		start = q.addAll(sequence)
 	} else {
-		start, overflow = q.add(r, keys...)
+		start, overflow = q.add(sequence, cutoff, keys...)
 	}
 	if overflow {
 		q.Overflows.Add(1)
@@ -111,13 +111,13 @@ func (q *Queue) warnOfSharedReplays() {
 // processes have too. With takeTurns, it leaves those to a process that is sending them.
 func (q *Queue) retry(ctx context.Context, do store.Sender, takeTurns bool) (left int) {
 	keys, records, all := q.list(false)
-	if all.sequence != 0 {
+	if all != 0 {
 		_, outcome := q.target.Send(ctx, do, nil, nil)
 		if !store.Applied(outcome.Err) {
 			return q.Len() + 1
 		}
 		q.Retried.Add(1)
-		q.confirmAll(all.sequence, outcome.Removal)
+		q.confirmAll(all, outcome.Removal)
 	}
 	left = q.resend(ctx, do, keys, records)
 

@@ -295,12 +295,11 @@ func (s *submission) settle(from, to int, perKey []store.Outcome, outcome store.
 
 		s.results[i] = unconfirmedError{outcome.Err}
 		key := s.keysIn(i, i+1)
-		s.queue.remember(s.queue.newRecord(s.sequence, s.retryCutoff(i)), key...)
+		s.queue.remember(s.sequence, s.retryCutoff(i), key...)
 		unconfirmed = append(unconfirmed, key...)
 		failed = true
 	}
 	if failed {
-		s.queue.handOver()
 		s.queue.target.Evict(unconfirmed) // after remember, which stops further reads from Redis
 	}
 	return len(unconfirmed)

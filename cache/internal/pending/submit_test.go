@@ -135,7 +135,7 @@ func TestGroup_ConfirmsUpToItsLastCall(t *testing.T) {
 		f.saturate()
 		go f.submit("a")
 		synctest.Wait()
-		f.remember(f.newRecord(f.Next(), store.Unlimited), "b")
+		f.remember(f.Next(), store.Unlimited, "b")
 		go f.submit("b")
 		f.sends()
 		checkPending(f.t, f.Queue, false, "b")

@@ -2,6 +2,7 @@ package pending
 
 import (
 	"maps"
+	"sync/atomic"
 
 	"github.com/go-nearside/nearside/cache/internal/store"
 )
@@ -17,11 +18,6 @@ type record struct {
 	shared   bool // another process may send it instead; see replay.go
 }
 
-// newRecord returns the record of an invalidation that has just failed.
-func (q *Queue) newRecord(sequence uint64, cutoff store.Cutoff) record {
-	return record{sequence: sequence, until: q.rt.Clock.Now() + int64(q.retention), cutoff: cutoff}
-}
-
 // merge returns a record that covers r and an earlier one.
 func (r record) merge(old record) record {
 	return record{sequence: max(r.sequence, old.sequence), until: max(r.until, old.until), cutoff: r.cutoff.Later(old.cutoff), shared: r.shared && old.shared}
@@ -29,14 +25,22 @@ func (r record) merge(old record) record {
 
 // Next returns the sequence number for a write that is about to be sent. Its confirmation covers
 // the invalidations with the same or a lower number.
-func (q *Queue) Next() uint64 { return q.sequence.Add(1) }
+func (q *Queue) Next() uint64 { return q.counter().Add(1) }
 
-// Sequence returns the last number that Next returned.
-func (q *Queue) Sequence() uint64 { return q.sequence.Load() }
+// Sequence returns the last number that was issued.
+func (q *Queue) Sequence() uint64 { return q.counter().Load() }
+
+// counter returns the source of the sequence numbers. Caches share one, so that the numbers of namesakes are comparable.
+func (q *Queue) counter() *atomic.Uint64 {
+	if q.OfCache {
+		return &q.rt.sequence
+	}
+	return &q.sequence
+}
 
 // add records unconfirmed keys. It reports whether the caller must start the retry loop, and
 // whether there was no room for them.
-func (q *Queue) add(r record, physical ...string) (startLoop, overflow bool) {
+func (q *Queue) add(sequence uint64, cutoff store.Cutoff, physical ...string) (startLoop, overflow bool) {
 	if len(physical) == 0 {
 		return false, false
 	}
@@ -53,12 +57,12 @@ func (q *Queue) add(r record, physical ...string) (startLoop, overflow bool) {
 		case full && q.Authoritative:
 			return false, true
 		case full, allPending:
-			return q.addAllLocked(r), !allPending
+			return q.addAllLocked(sequence, now), !allPending
 		}
 		if q.keys == nil {
 			q.keys = make(map[string]record)
 		}
-		q.keys[key] = r.merge(q.keys[key])
+		q.keys[key] = record{sequence: sequence, until: now + int64(q.retention), cutoff: cutoff}.merge(q.keys[key])
 	}
 	return q.activateLocked(), false
 }
@@ -69,21 +73,19 @@ func (q *Queue) hasRoomLocked(key string) bool {
 }
 
 // addAll records an unconfirmed invalidation of everything.
-func (q *Queue) addAll(r record) (startLoop bool) {
+func (q *Queue) addAll(sequence uint64) (startLoop bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.addAllLocked(r)
+	return q.addAllLocked(sequence, q.rt.Clock.Now())
 }
 
 // addAllLocked replaces the individual records with one for everything.
-func (q *Queue) addAllLocked(r record) (startLoop bool) {
-	all := record{sequence: max(r.sequence, q.all.sequence), until: max(r.until, q.all.until)}
-	for _, covered := range q.keys {
-		all.sequence = max(all.sequence, covered.sequence)
-		all.until = max(all.until, covered.until)
+func (q *Queue) addAllLocked(sequence uint64, now int64) (startLoop bool) {
+	for _, r := range q.keys {
+		sequence = max(sequence, r.sequence)
 	}
 	q.keys = nil
-	q.all = all
+	q.all = record{sequence: max(sequence, q.all.sequence), until: now + int64(q.retention)}
 	return q.activateLocked()
 }
 
@@ -122,6 +124,14 @@ func (q *Queue) confirmDelete(physical string, sequence uint64, limit store.Cuto
 	if removed != (store.Removal{}) {
 		q.logRemoval(physical, removed, true)
 	}
+	q.dropKey(physical, sequence, limit)
+	for other := range q.namesakes() {
+		other.dropKey(physical, sequence, limit)
+	}
+}
+
+// dropKey removes the record of a key if a confirmed delete covers it.
+func (q *Queue) dropKey(physical string, sequence uint64, limit store.Cutoff) {
 	if !q.nonEmpty.Load() {
 		return
 	}
@@ -136,11 +146,14 @@ func (q *Queue) confirmDelete(physical string, sequence uint64, limit store.Cuto
 // confirmAll is Confirm for an invalidation of everything.
 func (q *Queue) confirmAll(sequence uint64, removed store.Removal) {
 	q.logRemoval(everything, removed, true)
-	q.dropThrough(sequence)
+	q.dropAll(sequence)
+	for other := range q.namesakes() {
+		other.dropAll(sequence)
+	}
 }
 
-// dropThrough removes the records that an invalidation of everything covers, which are those up to its sequence number.
-func (q *Queue) dropThrough(sequence uint64) {
+// dropAll removes the records that a confirmed invalidation of everything covers.
+func (q *Queue) dropAll(sequence uint64) {
 	if !q.nonEmpty.Load() {
 		return
 	}
@@ -171,7 +184,7 @@ func (q *Queue) updateLocked(now int64) {
 	q.nonEmpty.Store(!empty)
 }
 
-// Any reports, without locking, whether Has may be true for some key.
+// Any reports, without locking, whether this queue may have an unconfirmed invalidation.
 func (q *Queue) Any() bool { return q.nonEmpty.Load() }
 
 // Has reports whether a key has an unconfirmed invalidation, so that Redis must not be read for it.
@@ -182,8 +195,23 @@ func (q *Queue) Has(physical string) bool {
 
 // Newest returns the sequence number and cutoff of a key's latest unconfirmed invalidation, or 0.
 func (q *Queue) Newest(physical string) (sequence uint64, cutoff store.Cutoff) {
+	newest := q.recordOf(physical)
+	for other := range q.namesakes() {
+		r := other.recordOf(physical)
+		switch {
+		case newest.sequence == 0:
+			newest = r
+		case r.sequence != 0:
+			newest = newest.merge(r)
+		}
+	}
+	return newest.sequence, newest.cutoff
+}
+
+// recordOf returns the record that applies to a key in this queue, or the zero value.
+func (q *Queue) recordOf(physical string) record {
 	if !q.nonEmpty.Load() {
-		return 0, cutoff
+		return record{}
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -195,14 +223,14 @@ func (q *Queue) Newest(physical string) (sequence uint64, cutoff store.Cutoff) {
 	}
 	q.updateLocked(now)
 	if q.all.until > now {
-		return max(r.sequence, q.all.sequence), cutoff
+		return record{sequence: max(r.sequence, q.all.sequence), cutoff: store.Unlimited}
 	}
-	return r.sequence, r.cutoff
+	return r
 }
 
 // list returns the unconfirmed keys with their records, starting with everything if that is replayed. all is
-// the record of an unconfirmed invalidation of everything, or zero. shared selects the kind of records.
-func (q *Queue) list(shared bool) (keys []string, records []record, all record) {
+// the sequence number of an unconfirmed invalidation of everything, or 0. shared selects the kind of records.
+func (q *Queue) list(shared bool) (keys []string, records []record, all uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	now := q.rt.Clock.Now()
@@ -218,7 +246,7 @@ func (q *Queue) list(shared bool) (keys []string, records []record, all record) 
 		}
 	}
 	if q.all.until > now {
-		all = q.all
+		all = q.all.sequence
 	}
 	q.updateLocked(now)
 	return keys, records, all

@@ -51,9 +51,9 @@ func TestUnconfirmed_InitiallyEmpty(t *testing.T) {
 func TestUnconfirmed_ConfirmedBySameOrLaterWrite(t *testing.T) {
 	withQueue(t, func(t *testing.T, q *Queue) {
 		earlier, own, later := q.Next(), q.Next(), q.Next()
-		q.add(q.newRecord(own, store.Cutoff{}), "own")
-		q.add(q.newRecord(own, store.Cutoff{}), "later")
-		q.add(q.newRecord(own, store.Cutoff{}), "earlier")
+		q.add(own, store.Cutoff{}, "own")
+		q.add(own, store.Cutoff{}, "later")
+		q.add(own, store.Cutoff{}, "earlier")
 		checkPending(t, q, true, "own", "later", "earlier")
 		checkPending(t, q, false, "other")
 		q.Confirm("other", later, at(0))
@@ -70,10 +70,10 @@ func TestUnconfirmed_ConfirmedBySameOrLaterWrite(t *testing.T) {
 func TestUnconfirmed_NewerRecordWins(t *testing.T) {
 	withQueue(t, func(t *testing.T, q *Queue) {
 		older, middle, newer := q.Next(), q.Next(), q.Next()
-		q.add(q.newRecord(older, store.Cutoff{}), "rising")
-		q.add(q.newRecord(newer, store.Cutoff{}), "rising")
-		q.add(q.newRecord(newer, store.Cutoff{}), "falling")
-		q.add(q.newRecord(older, store.Cutoff{}), "falling")
+		q.add(older, store.Cutoff{}, "rising")
+		q.add(newer, store.Cutoff{}, "rising")
+		q.add(newer, store.Cutoff{}, "falling")
+		q.add(older, store.Cutoff{}, "falling")
 		checkLen(t, q, 2)
 		for _, key := range []string{"rising", "falling"} {
 			q.Confirm(key, middle, at(0))
@@ -86,13 +86,13 @@ func TestUnconfirmed_NewerRecordWins(t *testing.T) {
 
 func TestUnconfirmed_RecordsExpire(t *testing.T) {
 	withQueue(t, func(t *testing.T, q *Queue) {
-		q.add(q.newRecord(q.Next(), store.Cutoff{}), "a")
+		q.add(q.Next(), store.Cutoff{}, "a")
 		time.Sleep(30 * time.Second)
-		q.add(q.newRecord(q.Next(), store.Cutoff{}), "b")
-		q.add(q.newRecord(q.Next(), store.Cutoff{}), "again")
+		q.add(q.Next(), store.Cutoff{}, "b")
+		q.add(q.Next(), store.Cutoff{}, "again")
 		time.Sleep(30*time.Second - 1)
 		checkPending(t, q, true, "a", "b", "again")
-		q.add(q.newRecord(q.Next(), store.Cutoff{}), "again")
+		q.add(q.Next(), store.Cutoff{}, "again")
 		time.Sleep(time.Nanosecond)
 		checkPending(t, q, false, "a")
 		checkPending(t, q, true, "b", "again")
@@ -113,7 +113,7 @@ func fillQueue(t *testing.T, q *Queue) (keys []string) {
 	t.Helper()
 	for i := range maxUnconfirmed {
 		keys = append(keys, strconv.Itoa(i))
-		q.add(q.newRecord(q.Next(), store.Cutoff{}), keys[i])
+		q.add(q.Next(), store.Cutoff{}, keys[i])
 	}
 	checkLen(t, q, maxUnconfirmed)
 	checkPending(t, q, true, keys...)
@@ -126,14 +126,14 @@ func TestUnconfirmed_OverflowCoversTheWholeCache(t *testing.T) {
 	withQueue(t, func(t *testing.T, q *Queue) {
 		keys := fillQueue(t, q)
 		time.Sleep(time.Second)
-		if _, over := q.add(q.newRecord(q.Next(), store.Cutoff{}), keys[0]); over {
+		if _, over := q.add(q.Next(), store.Cutoff{}, keys[0]); over {
 			t.Error("adding a known key caused an overflow")
 		}
 		checkPending(t, q, false, "other")
 		checkLen(t, q, maxUnconfirmed)
 
 		newest := q.Next()
-		if _, over := q.add(q.newRecord(newest, store.Cutoff{}), "one more"); !over {
+		if _, over := q.add(newest, store.Cutoff{}, "one more"); !over {
 			t.Error("the overflow was not reported")
 		}
 		checkLen(t, q, 0)
@@ -143,12 +143,12 @@ func TestUnconfirmed_OverflowCoversTheWholeCache(t *testing.T) {
 		}
 		q.confirmAll(newest-1, at(0))
 		checkPending(t, q, true, "one more", "other", keys[0]) // confirming one key does not confirm everything
-		if _, _, all := q.list(false); all.sequence != newest {
-			t.Errorf("everything is pending since write %d, want %d", all.sequence, newest)
+		if _, _, all := q.list(false); all != newest {
+			t.Errorf("everything is pending since write %d, want %d", all, newest)
 		}
 
 		time.Sleep(30 * time.Second)
-		if _, over := q.add(q.newRecord(q.Next(), store.Cutoff{}), "later"); over { // extends the retention
+		if _, over := q.add(q.Next(), store.Cutoff{}, "later"); over { // extends the retention
 			t.Error("the overflow was reported twice")
 		}
 		time.Sleep(time.Minute - 1)
@@ -164,18 +164,18 @@ func TestUnconfirmed_OverflowCoversTheWholeCache(t *testing.T) {
 // Confirming an invalidation of everything clears only the records that precede it.
 func TestUnconfirmed_ConfirmAllSparesNewerRecords(t *testing.T) {
 	withQueue(t, func(t *testing.T, q *Queue) {
-		q.add(q.newRecord(q.Next(), store.Cutoff{}), "a", "b")
-		q.addAll(q.newRecord(q.Next(), store.Unlimited))
+		q.add(q.Next(), store.Cutoff{}, "a", "b")
+		q.addAll(q.Next())
 		sequence := q.Next()
-		q.add(q.newRecord(q.Next(), store.Cutoff{}), "a")
+		q.add(q.Next(), store.Cutoff{}, "a")
 		q.confirmAll(sequence, at(0))
 		checkPending(t, q, true, "a", "other") // a newer delete was merged into the record for everything
 		q.confirmAll(q.Next(), at(0))
 		checkPending(t, q, false, "a", "b", "other")
 
-		q.add(q.newRecord(q.Next(), store.Cutoff{}), "older")
+		q.add(q.Next(), store.Cutoff{}, "older")
 		sequence = q.Next()
-		q.add(q.newRecord(q.Next(), store.Cutoff{}), "newer")
+		q.add(q.Next(), store.Cutoff{}, "newer")
 		q.confirmAll(sequence, at(0))
 		checkPending(t, q, true, "newer")
 		checkPending(t, q, false, "older", "other")
@@ -189,11 +189,11 @@ func TestUnconfirmed_OversizedBatchCoversTheWholeCache(t *testing.T) {
 		for i := range keys {
 			keys[i] = strconv.Itoa(i)
 		}
-		q.add(q.newRecord(q.Next(), store.Cutoff{}))
+		q.add(q.Next(), store.Cutoff{})
 		checkPending(t, q, false, keys[0])
-		q.add(q.newRecord(q.Next(), store.Cutoff{}), keys[:maxUnconfirmed]...)
+		q.add(q.Next(), store.Cutoff{}, keys[:maxUnconfirmed]...)
 		checkPending(t, q, false, keys[maxUnconfirmed:]...)
-		q.add(q.newRecord(q.Next(), store.Cutoff{}), keys[maxUnconfirmed-1:]...)
+		q.add(q.Next(), store.Cutoff{}, keys[maxUnconfirmed-1:]...)
 		checkPending(t, q, true, keys...)
 		checkPending(t, q, true, "other")
 		checkLen(t, q, 0)
@@ -205,7 +205,7 @@ func TestUnconfirmed_ExpiredRecordsMakeRoom(t *testing.T) {
 	withQueue(t, func(t *testing.T, q *Queue) {
 		fillQueue(t, q)
 		time.Sleep(time.Minute)
-		q.add(q.newRecord(q.Next(), store.Cutoff{}), "one more")
+		q.add(q.Next(), store.Cutoff{}, "one more")
 		checkPending(t, q, true, "one more")
 		checkPending(t, q, false, "other", "0")
 		checkLen(t, q, 1)
@@ -248,7 +248,7 @@ func TestUnconfirmed_MatchesAModel(t *testing.T) {
 				d, pending := table[step.key]
 				switch {
 				case step.add:
-					q.add(q.newRecord(step.sequence, store.Cutoff{}), step.key)
+					q.add(step.sequence, store.Cutoff{}, step.key)
 					table[step.key] = record{sequence: max(d.sequence, step.sequence), until: now + int64(time.Minute)}
 				case pending && d.sequence <= step.sequence:
 					delete(table, step.key)
@@ -284,8 +284,8 @@ func TestUnconfirmed_ConcurrentUse(t *testing.T) {
 				mu.Lock()
 				numbers[sequence] = true
 				mu.Unlock()
-				q.add(q.newRecord(sequence, store.Cutoff{}), "shared")
-				q.add(q.newRecord(sequence, store.Cutoff{}), own)
+				q.add(sequence, store.Cutoff{}, "shared")
+				q.add(sequence, store.Cutoff{}, own)
 				if !q.Has(own) {
 					t.Error("an added key is not pending")
 				}

@@ -115,7 +115,7 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "audit: a stub counts as a loader",
-		edits: []edit{{"cache/internal/engine/loading/blank.go", "storesData(c, row, nil, nil)", "true"}},
+		edits: []edit{{"cache/internal/engine/loading/blank.go", "hasData(c.Values.Of(row))", "true"}},
 		test:  "TestAudit_KeepsValuesThatAStubLoaderCannotReplace$",
 	},
 	{
@@ -169,8 +169,8 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: a field that the codec drops counts as data",
-		edits: []edit{{"cache/internal/engine/loading/blank.go", "err == nil && hasData(c.Values.Of(decoded), ignored, transient)", "err == nil && decoded != nil"}},
-		test:  "TestLoad_OnlyWhatTheCodecStoresProvesThatALoaderWorks$", in: "./cache/internal/engine/loading",
+		edits: []edit{{"cache/internal/engine/loading/blank.go", "err == nil && isRow(c.Values.Of(decoded), key, c.Values.Transient)", "err == nil && decoded != nil"}},
+		test:  "TestLoad_OnlyWhatTheCodecStoresIsARow$", in: "./cache/internal/engine/loading",
 	},
 	{
 		name:  "repair: Close hides a shared replay",
@@ -189,13 +189,13 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "close: a new cache ignores unconfirmed deletes",
-		edits: []edit{{"cache/cache.go", "c.core.client.rt.Delivery.HandOver()", ""}},
-		test:  "TestClose_InheritedDeleteSparesAValueThatTheNewCacheSets$",
+		edits: []edit{{"cache/internal/engine/tiers/tiers.go", "queue.OfCache = true", ""}},
+		test:  "TestClose_NewCacheRespectsUnconfirmedInvalidations$",
 	},
 	{
-		name:  "close: a new cache ignores a late delete that fails",
-		edits: []edit{{"cache/internal/pending/submit.go", "s.queue.handOver()", ""}},
-		test:  "TestClose_NewCacheTakesOverUnconfirmedInvalidations$",
+		name:  "close: a late delete removes a new live object",
+		edits: []edit{{"cache/internal/pending/unconfirmed.go", "other.dropKey(physical, sequence, limit)", "_ = other"}},
+		test:  "TestClose_LateDeleteSparesAValueThatTheNewCacheSets$",
 	},
 	{
 		name:  "repair: one cache at a time",

@@ -80,6 +80,7 @@ type delivery struct{ tiers *Tiers }
 func (d delivery) Evict(physical []string) {
 	if len(physical) == 0 {
 		d.tiers.Validity.Epochs.Invalidate()
+		d.tiers.evictSuccessor()
 	}
 	for _, key := range physical {
 		d.tiers.evictInvalidated(d.tiers.Keys.Encoded(key))
@@ -91,8 +92,8 @@ func (d delivery) Send(ctx context.Context, send store.Sender, physical []string
 	if len(physical) == 0 {
 		restore := cutoffs != nil && cutoffs[0].Exact()
 		epoch, err := d.tiers.Validity.Epochs.Advance(ctx, send, restore)
-		if successor := d.tiers.successor(); successor != nil && store.Applied(err) {
-			successor.Validity.Epochs.Invalidate()
+		if store.Applied(err) {
+			d.tiers.evictSuccessor()
 		}
 		return nil, store.Outcome{Err: err, Removal: store.Removal{At: int64(epoch)}}
 	}
@@ -104,6 +105,13 @@ func (d delivery) Send(ctx context.Context, send store.Sender, physical []string
 		}
 	}
 	return perKey, store.Outcome{Err: err}
+}
+
+// evictSuccessor evicts everything from the cache that has replaced this one, if any.
+func (t *Tiers) evictSuccessor() {
+	if successor := t.successor(); successor != nil {
+		successor.Validity.Epochs.Invalidate()
+	}
 }
 
 // evictInvalidated evicts a key that the store is about to lose or has lost.

@@ -53,14 +53,6 @@ func (t *Tiers) successor() *Tiers {
 	return next
 }
 
-// successorQueue is the pending.Queue.Successor of a cache.
-func (t *Tiers) successorQueue() *pending.Queue {
-	if next := t.successor(); next != nil {
-		return next.Pending
-	}
-	return nil
-}
-
 // DiscardLoaded invalidates every entry that was loaded until now. It keeps the values that were set or added.
 // It fails only if the client closes while Redis is unreachable.
 func (t *Tiers) DiscardLoaded(ctx context.Context) (ok bool) {
@@ -132,7 +124,7 @@ func newPending(t *Tiers) *pending.Queue {
 	queue := pending.New(t.Client.Delivery, delivery{t}, t.Name, longestLife(t.Cache))
 	queue.OnlyCopy = t.Kind.OnlyCopies
 	queue.Peers = t.Store
-	queue.Successor = t.successorQueue
+	queue.OfCache = true
 	queue.Authoritative = t.Kind.Authoritative
 	return queue
 }

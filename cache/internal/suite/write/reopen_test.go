@@ -63,6 +63,7 @@ func TestClose_LateChangesReachANewCacheOfTheSameName(t *testing.T) {
 // reopening is a process whose cache has the value V1 for "k", and whose invalidations Redis can refuse.
 type reopening struct {
 	*Instance // the latest cache
+	closed    []*Instance
 	setup     Setup
 	refusing  atomic.Bool
 }
@@ -91,6 +92,7 @@ func (r *reopening) refuse(cmd redis.Cmder) error {
 // reopen replaces the cache, and returns the error of its Close.
 func (r *reopening) reopen(t *testing.T) error {
 	err := r.Cache.Close()
+	r.closed = append(r.closed, r.Instance)
 	r.Instance = &Instance{Cache: MustNew(t, r.Client, r.Name(), r.setup.Loader, r.setup.Policy), Client: r.Client}
 	return err
 }
@@ -104,11 +106,11 @@ func (r *reopening) mustNotReturn(t *testing.T, value string) {
 	}
 }
 
-// awaitRetries lets Redis accept invalidations again, and waits until none is left.
-func (r *reopening) awaitRetries(t *testing.T, caches ...*Instance) {
+// awaitRetries lets Redis accept invalidations again, and waits until the closed caches have none left.
+func (r *reopening) awaitRetries(t *testing.T) {
 	r.refusing.Store(false)
 	isPending := func(i *Instance) bool { return i.Stats().UnconfirmedKeys > 0 || i.Stats().Bypassed }
-	Eventually(t, "the retries", func() bool { return !slices.ContainsFunc(caches, isPending) })
+	Eventually(t, "the retries", func() bool { return !slices.ContainsFunc(r.closed, isPending) })
 }
 
 func liveObjectsWithoutLoader(s *Setup) {
@@ -130,7 +132,7 @@ func reopenDuringTransaction(t *testing.T, r *reopening, invalidate removal) {
 }
 
 // A process sees its own invalidation as soon as the call returns, even with an error.
-func TestClose_NewCacheTakesOverUnconfirmedInvalidations(t *testing.T) {
+func TestClose_NewCacheRespectsUnconfirmedInvalidations(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	withLoader := func(*Setup) {}
@@ -154,7 +156,7 @@ func TestClose_NewCacheTakesOverUnconfirmedInvalidations(t *testing.T) {
 				r.mustNotReturn(t, V1)
 				other.MustGet(t, "k", V1)
 
-				r.awaitRetries(t, r.Instance)
+				r.awaitRetries(t)
 				r.mustNotReturn(t, V1)
 				if got, _ := other.Get(cache.Consistent(t.Context()), "k"); got == V1 {
 					t.Error("the invalidation has not reached Redis")
@@ -164,23 +166,37 @@ func TestClose_NewCacheTakesOverUnconfirmedInvalidations(t *testing.T) {
 	}
 }
 
-func TestClose_InheritedDeleteSparesAValueThatTheNewCacheSets(t *testing.T) {
+func TestClose_LateDeleteSparesAValueThatTheNewCacheSets(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	for name, kind := range map[string]func(*Setup){"no loader": WithoutLoader, "authoritative": Authoritative, "live objects": liveObjectsWithoutLoader} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			r := newReopening(t, NewWorld(t), kind)
-			old := r.Instance
 			r.refusing.Store(true)
 			invalidateAndReopen(t, r, invalidateKey)
 
 			MustDo(t, r.Set(t.Context(), "k", V2))
 			r.MustGet(t, "k", V2)
-			r.awaitRetries(t, old, r.Instance)
+			r.awaitRetries(t)
 			r.MustGet(t, "k", V2)
 		})
 	}
+}
+
+func TestClose_LateUpdateCancelsAnUnconfirmedDelete(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	r := newReopening(t, NewWorld(t), WithoutLoader)
+	r.refusing.Store(true)
+	IsUnconfirmed(t, "Invalidate", r.Invalidate(t.Context(), "k"))
+	Must(r.Update(t.Context(), "k", func(context.Context) (string, error) {
+		IsUnconfirmed(t, "Close", r.reopen(t))
+		return V2, nil
+	}))
+	r.MustGet(t, "k", V2)
+	r.awaitRetries(t)
+	r.MustGet(t, "k", V2)
 }
 
 func TestClose_LateTransactionRemovesALiveObjectOfTheNewCache(t *testing.T) {
