@@ -217,7 +217,7 @@ func (c *Cache[K, V]) Look(ctx context.Context, key string) KeyState {
 //
 // Close retries unconfirmed deletes, which takes at most one second plus Config.WriteBudget. The error wraps
 // ErrUnconfirmed if any are left. The client goes on retrying those, and [Client.Close] reports the ones that are lost.
-// Until then, a new cache of the same name does not return what they remove. Invalidations of tags belong to the client,
+// Meanwhile, a new cache of the same name does not return what they remove. Invalidations of tags belong to the client,
 // so Close does not wait for them.
 func (c *Cache[K, V]) Close() error { return c.impl.Close() }
 

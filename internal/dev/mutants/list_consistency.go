@@ -193,9 +193,9 @@ var consistencyMutants = []mutant{
 		test:  "TestClose_NewCacheRespectsUnconfirmedInvalidations$",
 	},
 	{
-		name:  "close: a late delete removes a new live object",
+		name:  "close: a write of a new cache leaves the retry of the closed one",
 		edits: []edit{{"cache/internal/pending/unconfirmed.go", "other.dropKey(physical, sequence, limit)", "_ = other"}},
-		test:  "TestClose_LateDeleteSparesAValueThatTheNewCacheSets$",
+		test:  "TestClose_SetOfANewCacheCancelsAnUnconfirmedDelete$",
 	},
 	{
 		name:  "repair: one cache at a time",

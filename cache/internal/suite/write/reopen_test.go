@@ -68,13 +68,13 @@ type reopening struct {
 	refusing  atomic.Bool
 }
 
-func newReopening(t *testing.T, w *World, kind func(*Setup)) *reopening {
+func newReopening(t *testing.T, w *World, options ...func(*Setup)) *reopening {
 	r := new(reopening)
-	r.Instance = w.Instance(t, kind, func(s *Setup) {
+	r.Instance = w.Instance(t, append(options, func(s *Setup) {
 		s.Config.Heartbeat = time.Minute
 		s.Hook = Interceptor(r.refuse)
 		r.setup = *s
-	})
+	})...)
 	MustDo(t, r.Set(t.Context(), "k", V1))
 	return r
 }
@@ -111,6 +111,13 @@ func (r *reopening) awaitRetries(t *testing.T) {
 	r.refusing.Store(false)
 	isPending := func(i *Instance) bool { return i.Stats().UnconfirmedKeys > 0 || i.Stats().Bypassed }
 	Eventually(t, "the retries", func() bool { return !slices.ContainsFunc(r.closed, isPending) })
+}
+
+func (r *reopening) mustHaveNoRetry(t *testing.T) {
+	t.Helper()
+	if err := r.Client.Close(); err != nil {
+		t.Errorf("a delete is still pending: %v", err)
+	}
 }
 
 func liveObjectsWithoutLoader(s *Setup) {
@@ -166,20 +173,19 @@ func TestClose_NewCacheRespectsUnconfirmedInvalidations(t *testing.T) {
 	}
 }
 
-func TestClose_LateDeleteSparesAValueThatTheNewCacheSets(t *testing.T) {
+func TestClose_SetOfANewCacheCancelsAnUnconfirmedDelete(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	for name, kind := range map[string]func(*Setup){"no loader": WithoutLoader, "authoritative": Authoritative, "live objects": liveObjectsWithoutLoader} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := newReopening(t, NewWorld(t), kind)
+			r := newReopening(t, NewWorld(t), kind, Once)
 			r.refusing.Store(true)
 			invalidateAndReopen(t, r, invalidateKey)
 
 			MustDo(t, r.Set(t.Context(), "k", V2))
 			r.MustGet(t, "k", V2)
-			r.awaitRetries(t)
-			r.MustGet(t, "k", V2)
+			r.mustHaveNoRetry(t)
 		})
 	}
 }
@@ -187,7 +193,7 @@ func TestClose_LateDeleteSparesAValueThatTheNewCacheSets(t *testing.T) {
 func TestClose_LateUpdateCancelsAnUnconfirmedDelete(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
-	r := newReopening(t, NewWorld(t), WithoutLoader)
+	r := newReopening(t, NewWorld(t), WithoutLoader, Once)
 	r.refusing.Store(true)
 	IsUnconfirmed(t, "Invalidate", r.Invalidate(t.Context(), "k"))
 	Must(r.Update(t.Context(), "k", func(context.Context) (string, error) {
@@ -195,8 +201,7 @@ func TestClose_LateUpdateCancelsAnUnconfirmedDelete(t *testing.T) {
 		return V2, nil
 	}))
 	r.MustGet(t, "k", V2)
-	r.awaitRetries(t)
-	r.MustGet(t, "k", V2)
+	r.mustHaveNoRetry(t)
 }
 
 func TestClose_LateTransactionRemovesALiveObjectOfTheNewCache(t *testing.T) {
