@@ -115,7 +115,7 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "audit: a stub counts as a loader",
-		edits: []edit{{"cache/internal/engine/loading/blank.go", "hasData(c.Values.Of(row))", "true"}},
+		edits: []edit{{"cache/internal/engine/loading/blank.go", "hasData(c.Values.Of(result.Row))", "true"}},
 		test:  "TestAudit_KeepsValuesThatAStubLoaderCannotReplace$",
 	},
 	{
@@ -165,11 +165,11 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: any result counts as a row",
-		edits: []edit{{"cache/internal/engine/loading/classify.go", "foundRow(c.Cache, &out)", "true"}},
+		edits: []edit{{"cache/internal/engine/loading/blank.go", "return isRow(c.Values.Of(row),", "return true || isRow(c.Values.Of(row),"}},
 	},
 	{
 		name:  "repair: a field that the codec drops counts as data",
-		edits: []edit{{"cache/internal/engine/loading/blank.go", "err == nil && isRow(c.Values.Of(decoded), key, c.Values.Transient)", "err == nil && decoded != nil"}},
+		edits: []edit{{"cache/internal/engine/loading/runner.go", " && holdsRow(r.Cache, decoded)", ""}},
 		test:  "TestLoad_OnlyWhatTheCodecStoresIsARow$", in: "./cache/internal/engine/loading",
 	},
 	{

@@ -78,7 +78,7 @@ func (w *world) startProcess(slot, restarts int) *process {
 		p.caches[name] = p.openCache(name)
 	}
 	if stubbed := p.caches[fetched]; stubbed != nil && c.Stub { // its result must not count as a row
-		must1(stubbed.Get(cache.Bypass(context.Background()), firstUnknownKey))
+		_, _ = stubbed.Get(context.Background(), firstUnknownKey) // Redis may be down
 	}
 	if hooks := (cache.IndexHooks[int]{NegativeTTL: c.IndexNegativeTTL}); c.Aliases {
 		p.index = must1(cache.NewMultiIndex(p.caches[rows], "email", p.findByEmail, func(v value) []int { return []int{v.Email + firstAlias, v.Email} }, hooks))

@@ -160,8 +160,13 @@ func (au *Auditor) load(trigger trace.SpanContext, audits []*audit, confirming b
 	for i, a := range audits {
 		result := au.runner.Settle(&out, i)
 		a.loaded = &sample{row: result.Row, err: result.Err, lagging: result.LagLimit != 0, reads: result.Reads, background: true}
-		if result.Err == nil {
-			_, a.loaded.lost, _ = au.entries.Encode(result.Row) // compare reports a failure
+		if result.Err != nil {
+			continue
+		}
+		fill, lost, err := au.entries.Encode(result.Row)
+		if err == nil { // compare reports a failure
+			a.loaded.lost = lost
+			au.runner.NoteDecoded(result, fill.Entry)
 		}
 	}
 	return true

@@ -5,6 +5,7 @@
 package entry
 
 import (
+	"fmt"
 	"sync/atomic"
 	"time"
 
@@ -64,7 +65,7 @@ func (c *Converter) Encode(source *base.Row) (fill store.Fill, lost []string, er
 		return fill, nil, nil
 	}
 
-	fill.Payload, fill.Entry, err = c.RoundTrip(source)
+	fill.Payload, fill.Entry, err = c.roundTrip(key, source)
 	if err != nil {
 		c.Counters.EncodeErrors.Add(1)
 		c.failure.Store(&CodecFailure{Err: err, At: time.Now()})
@@ -78,6 +79,22 @@ func (c *Converter) Encode(source *base.Row) (fill store.Fill, lost []string, er
 	return fill, lost, nil
 }
 
+// roundTrip encodes a value, and decodes the payload into a new row.
+func (c *Converter) roundTrip(key base.Key, source *base.Row) (payload []byte, decoded *base.Row, err error) {
+	err = codec.Call(func() (err error) {
+		payload, err = c.Values.Encode(source)
+		return err
+	})
+	if err != nil {
+		return nil, nil, fmt.Errorf("%w: encode: %w", base.ErrCodec, err)
+	}
+	decoded, err = c.decodePayload(key, payload)
+	if err != nil {
+		return nil, nil, fmt.Errorf("%w: read back: %w", base.ErrCodec, err)
+	}
+	return payload, decoded, nil
+}
+
 // Admit sets the TTLs and the version of an encoded value. It reports false if the value must not be stored.
 func (c *Converter) Admit(fill *store.Fill) bool {
 	if int64(len(fill.Payload)) > c.Policy.MaxValueBytes {
@@ -89,4 +106,10 @@ func (c *Converter) Admit(fill *store.Fill) bool {
 	}
 	fill.Version = c.VersionOf(fill.Entry)
 	return c.setLifetime(fill)
+}
+
+func (c *Converter) decodePayload(key base.Key, payload []byte) (*base.Row, error) {
+	row := c.Values.NewRow(key, nil)
+	err := codec.Call(func() error { return c.Values.Decode(row, payload) })
+	return row, err
 }

@@ -30,7 +30,7 @@ func (c *Converter) Cost(target *tiers.Target, row *base.Row, payload []byte) in
 	}
 
 	decodeAgain := func() reflect.Value {
-		again, err := c.DecodePayload(target.Key, payload)
+		again, err := c.decodePayload(target.Key, payload)
 		if err != nil {
 			return reflect.Value{}
 		}

@@ -42,7 +42,7 @@ func (c *Converter) decodeRow(key base.Key, stored *store.Lookup) (row *base.Row
 		return nil, nil, err
 	}
 	if hasValue {
-		row, err = c.DecodePayload(key, payload)
+		row, err = c.decodePayload(key, payload)
 		if err != nil {
 			return nil, nil, err
 		}

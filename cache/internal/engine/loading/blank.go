@@ -12,36 +12,18 @@ import (
 // FoundData reports whether a load has returned a value that is not blank, so that an audit can compare it. Any live object
 // counts, because it may be in use and so cannot be examined.
 func FoundData(c *base.Cache, out *Loaded) bool {
-	return anyValue(out, func(row *base.Row) bool { return c.Kind.LiveObjects || hasData(c.Values.Of(row)) })
-}
-
-// foundRow reports whether a load has returned a value that a stub would not. It reports false in doubt, because the values
-// that were set may exist nowhere else. Of a live object it examines only the row's own copy, such as the pointer.
-func foundRow(c *base.Cache, out *Loaded) bool {
-	return anyValue(out, func(row *base.Row) bool {
-		if c.Kind.LiveObjects {
-			return !c.Values.Of(row).IsZero()
-		}
-		return storesRow(c, row)
+	return slices.ContainsFunc(out.Results, func(result Result) bool {
+		return result.Err == nil && (c.Kind.LiveObjects || hasData(c.Values.Of(result.Row)))
 	})
 }
 
-func anyValue(out *Loaded, test func(*base.Row) bool) bool {
-	return slices.ContainsFunc(out.Results, func(result Result) bool { return result.Err == nil && test(result.Row) })
-}
-
-// storesRow applies isRow to a value before and after a round trip through the codec. The codec can drop the defaults that
-// a stub has set, and its decoder can set defaults of its own. A cache that is off must not depend on its codec.
-func storesRow(c *base.Cache, row *base.Row) bool {
-	if c.Rollout() == base.RolloutOff {
-		return false
+// holdsRow reports whether a value has something that a stub would not return. It reports false in doubt, because the values
+// that were set may exist nowhere else. Of a live object it examines only the row's own copy, such as the pointer.
+func holdsRow(c *base.Cache, row *base.Row) bool {
+	if c.Kind.LiveObjects {
+		return !c.Values.Of(row).IsZero()
 	}
-	key := reflect.ValueOf(c.Keys.Of(row)).Elem()
-	if !isRow(c.Values.Of(row), key, c.Values.Transient) {
-		return false
-	}
-	_, decoded, err := c.RoundTrip(row)
-	return err == nil && isRow(c.Values.Of(decoded), key, c.Values.Transient)
+	return isRow(c.Values.Of(row), reflect.ValueOf(c.Keys.Of(row)).Elem(), c.Values.Transient)
 }
 
 // partsOf returns a key, and all fields and elements of a composite one.

@@ -25,8 +25,8 @@ func (c *classifier) load(scope *Scope, loader Loader, keys []base.Key) Loaded {
 	if out.Own && !c.foundData.Load() && FoundData(c.Cache, &out) {
 		c.foundData.Store(true)
 	}
-	if out.Own && !c.foundRows.Load() && foundRow(c.Cache, &out) {
-		c.foundRows.Store(true)
+	if out.Own && !c.foundRows.Load() {
+		c.markRows(out.Results)
 	}
 
 	for i := range out.Results {
@@ -51,6 +51,17 @@ func (c *classifier) load(scope *Scope, loader Loader, keys []base.Key) Loaded {
 		out.Err = base.PossiblyAbsent(out.Err)
 	}
 	return out
+}
+
+// markRows marks the results for Runner.NoteDecoded. Live objects do not pass through the codec, so they count at once.
+func (c *classifier) markRows(results []Result) {
+	for i := range results {
+		result := &results[i]
+		result.holdsRow = result.Err == nil && holdsRow(c.Cache, result.Row)
+		if result.holdsRow && c.Kind.LiveObjects {
+			c.foundRows.Store(true)
+		}
+	}
 }
 
 // mayHaveForwarded reports whether a loader's error is an ErrNotFound that may concern a row of another cache.

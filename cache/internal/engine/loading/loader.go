@@ -39,6 +39,7 @@ type Result struct {
 	// The Runner sets these fields.
 	Reads    *tracking.Recorder // nil unless dependencies are tracked
 	LagLimit int64              // the earliest among the entries that the loader has read, or 0
+	holdsRow bool               // see Runner.NoteDecoded
 }
 
 // At returns the result for the key at position i.

@@ -42,9 +42,17 @@ func NewRunner(t *tiers.Tiers, own Loader) *Runner {
 // audit must not take for the source's.
 func (r *Runner) LoaderWorks() bool { return r.classifier.foundData.Load() }
 
-// LoadsRows is like LoaderWorks, but stricter; see foundRow. Until it reports true, repairs and audits keep the values that
+// LoadsRows is like LoaderWorks, but stricter; see holdsRow. Until it reports true, repairs and audits keep the values that
 // were set, which may be the only copies.
 func (r *Runner) LoadsRows() bool { return r.classifier.foundRows.Load() }
+
+// NoteDecoded takes the copy of a result that the codec has read back. LoadsRows needs a row in both, because the codec can
+// drop the defaults that a stub has set, and its decoder can set defaults of its own.
+func (r *Runner) NoteDecoded(result Result, decoded *base.Row) {
+	if result.holdsRow && !r.LoadsRows() && holdsRow(r.Cache, decoded) {
+		r.classifier.foundRows.Store(true)
+	}
+}
 
 // Call describes a shared load.
 type Call struct {

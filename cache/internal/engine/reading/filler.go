@@ -50,13 +50,18 @@ func (fl *filler) answer(g *group, flights []*flight, run *loadRun, filled <-cha
 	answers := make([]Answer, len(flights))
 	for i, f := range flights {
 		a := &answers[i]
-		*a = loadedAnswer(fl.runner.Settle(&run.Loaded, i), f.why(), run.began)
+		result := fl.runner.Settle(&run.Loaded, i)
+		*a = loadedAnswer(result, f.why(), run.began)
 		a.tagSequence = run.tags.Sequence
 		a.ticket = run.ticket
 		a.filled = filled
 		a.doubtful = g.Outer.LacksContext() && fl.foundNothing(a)
 
 		fill := fl.prepareFill(f, a, run)
+		wasDecoded := a.Err == nil && a.Row != result.Row
+		if wasDecoded {
+			fl.runner.NoteDecoded(result, a.Row)
+		}
 		fill = fl.route(&s, f, a, fill)
 		fl.limitAnswer(&s, f, a, fill)
 	}
