@@ -183,9 +183,9 @@ var consistencyMutants = []mutant{
 		test:  "TestRollback_CloseInvalidatesACacheWhoseLoaderHasJustReturnedARow$",
 	},
 	{
-		name:  "repair: a reopened cache misses the invalidation",
+		name:  "close: a reopened cache misses a late InvalidateAll",
 		edits: []edit{{"cache/internal/engine/tiers/invalidate.go", "successor.Validity.Epochs.Invalidate()", ""}},
-		test:  "TestRollback_RepairReachesACacheThatWasReopened$",
+		test:  "TestClose_LateChangesReachANewCacheOfTheSameName$",
 	},
 	{
 		name:  "close: a new cache ignores unconfirmed deletes",
