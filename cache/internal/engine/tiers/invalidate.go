@@ -100,11 +100,24 @@ func (d delivery) Send(ctx context.Context, send store.Sender, physical []string
 
 	perKey, err := d.tiers.Store.Delete(ctx, send, physical, cutoffs)
 	for i := range perKey {
+		// A failure has evicted the key after its last read from the store. An object that is local now was set or fetched since.
+		isRetry := cutoffs != nil && cutoffs[i].Retried
+		if isRetry && d.tiers.holdsOriginals() {
+			continue
+		}
 		if store.Applied(perKey[i].Err) {
 			d.Evict(physical[i : i+1]) // a concurrent read may have fetched the deleted value
 		}
 	}
 	return perKey, store.Outcome{Err: err}
+}
+
+// holdsOriginals reports whether an eviction would remove live objects that the cache cannot reload.
+func (t *Tiers) holdsOriginals() bool {
+	if successor := t.successor(); successor != nil {
+		return successor.holdsOriginals()
+	}
+	return t.Kind.Placeholders && t.Kind.OnlyCopies
 }
 
 // evictSuccessor evicts everything from the cache that has replaced this one, if any.
