@@ -277,11 +277,13 @@ func TestRollback_RepairReachesACacheThatWasReopened(t *testing.T) {
 			Must(reopened.GetMany(t.Context(), removedKeys))
 
 			AwaitRepairs(t, witness.client)
-			repaired := time.Now()
-			Eventually(t, "the message of a discard, which precedes a later heartbeat", func() bool {
-				health := witness.client.Bus().Health()
-				return health.LastBeat.Add(-health.Lag).After(repaired)
-			})
+			if !loadsRow { // an invalidation must apply at once, without the help of the next poll
+				repaired := time.Now()
+				Eventually(t, "the message of the discard, which precedes a later heartbeat", func() bool {
+					health := witness.client.Bus().Health()
+					return health.LastBeat.Add(-health.Lag).After(repaired)
+				})
+			}
 			if got := Must(reopened.Get(t.Context(), removedKeys[0])); got != V1 {
 				t.Errorf("the new cache returns %q after the repair", got)
 			}
