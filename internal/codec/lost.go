@@ -216,8 +216,11 @@ type structInfo struct {
 type Field struct {
 	Index int
 	Path  string // such as ".Name"
-	// State means that the field is unexported in a struct that has exported ones, and so probably not part of a row.
+	// State means that the field is probably not part of a row: it is unexported in a struct that has exported ones, or it is
+	// tagged json:"-".
 	State bool
+	// Opaque means that the field is unexported in any other struct. A custom codec may store it, or only give it a default.
+	Opaque bool
 
 	exported bool
 }
@@ -234,7 +237,8 @@ func describe(t reflect.Type) *structInfo {
 		s.equal = equalMethod(t)
 	}
 	_, protobuf := reflect.PointerTo(t).MethodByName("ProtoMessage")
-	exportsData := !protobuf && hasExportedField(t) // an opaque message exports only bookkeeping
+	storesAll := protobuf || s.isTime // their decoders set no defaults
+	exportsData := hasExportedField(t)
 	for f := range t.Fields() {
 		s.opaque = s.opaque && !f.IsExported() && !f.Anonymous
 		isMessageState := f.Name == "state" && f.Type.Name() == "MessageState" // a struct that embeds a message can have its own
@@ -244,8 +248,12 @@ func describe(t reflect.Type) *structInfo {
 			continue
 		}
 		isLocation := s.isTime && f.Type == reflect.TypeFor[*time.Location]()
-		isState := exportsData && !f.IsExported() && !f.Anonymous // an embedded struct can have exported fields
-		field := Field{Index: f.Index[0], Path: "." + f.Name, State: isState, exported: f.IsExported()}
+		field := Field{Index: f.Index[0], Path: "." + f.Name, exported: f.IsExported()}
+		if !storesAll {
+			unexported := !f.IsExported() && !embedsStruct(f) // an embedded struct can have exported fields
+			field.State = unexported && exportsData || f.Tag.Get("json") == "-"
+			field.Opaque = unexported && !exportsData
+		}
 		if !isLocation {
 			s.data = append(s.data, field)
 		}
@@ -255,6 +263,14 @@ func describe(t reflect.Type) *structInfo {
 	}
 	structInfos.Store(t, s)
 	return s
+}
+
+func embedsStruct(f reflect.StructField) bool {
+	t := f.Type
+	if t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	return f.Anonymous && t.Kind() == reflect.Struct
 }
 
 func hasExportedField(t reflect.Type) bool {

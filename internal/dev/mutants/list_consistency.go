@@ -165,11 +165,16 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: any result counts as a row",
-		edits: []edit{{"cache/internal/engine/loading/blank.go", "return isRow(c.Values.Of(row),", "return true || isRow(c.Values.Of(row),"}},
+		edits: []edit{{"cache/internal/engine/loading/runner.go", "keepsRow(r.Cache, result.Row, fill)", "true"}},
 	},
 	{
 		name:  "repair: a field that the codec drops counts as data",
-		edits: []edit{{"cache/internal/engine/loading/runner.go", " && holdsRow(r.Cache, decoded)", ""}},
+		edits: []edit{{"cache/internal/engine/loading/blank.go", "isRow(after, key, counted, c.Values.Transient)", "after.IsValid()"}},
+		test:  "TestLoad_OnlyWhatTheCodecStoresIsARow$", in: "./cache/internal/engine/loading",
+	},
+	{
+		name:  "repair: a default that the decoder restores counts as data",
+		edits: []edit{{"cache/internal/engine/loading/blank.go", " && jsonHasData(fill.Payload, key)", ""}},
 		test:  "TestLoad_OnlyWhatTheCodecStoresIsARow$", in: "./cache/internal/engine/loading",
 	},
 	{
@@ -183,9 +188,14 @@ var consistencyMutants = []mutant{
 		test:  "TestRollback_CloseInvalidatesACacheWhoseLoaderHasJustReturnedARow$",
 	},
 	{
-		name:  "close: a reopened cache misses a late InvalidateAll",
+		name:  "repair: a reopened cache misses the invalidation",
 		edits: []edit{{"cache/internal/engine/tiers/invalidate.go", "successor.Validity.Epochs.Invalidate()", ""}},
-		test:  "TestClose_LateChangesReachANewCacheOfTheSameName$",
+		test:  "TestRollback_RepairReachesACacheThatWasReopened$",
+	},
+	{
+		name:  "close: a late delete removes a new live object",
+		edits: []edit{{"cache/internal/engine/tiers/invalidate.go", "t.Kind.Placeholders && t.Kind.OnlyCopies", "false"}},
+		test:  "TestClose_LateDeleteSparesANewLiveObjectWithoutALoader$",
 	},
 	{
 		name:  "close: a new cache ignores unconfirmed deletes",

@@ -166,7 +166,7 @@ func (au *Auditor) load(trigger trace.SpanContext, audits []*audit, confirming b
 		fill, lost, err := au.entries.Encode(result.Row)
 		if err == nil { // compare reports a failure
 			a.loaded.lost = lost
-			au.runner.NoteDecoded(result, fill.Entry)
+			au.runner.NoteEncoded(result, &fill)
 		}
 	}
 	return true

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/codec"
 )
 
@@ -17,52 +18,41 @@ func FoundData(c *base.Cache, out *Loaded) bool {
 	})
 }
 
-// holdsRow reports whether a value has something that a stub would not return. It reports false in doubt, because the values
-// that were set may exist nowhere else. Of a live object it examines only the row's own copy, such as the pointer.
-func holdsRow(c *base.Cache, row *base.Row) bool {
-	if c.Kind.LiveObjects {
-		return !c.Values.Of(row).IsZero()
+// keepsRow reports whether a loaded value has something that a stub would not return, and that the codec has stored. It
+// reports false in doubt, because the values that were set may exist nowhere else.
+//
+// The codec can drop the defaults that a stub has set, and its decoder can set defaults of its own, so the data must be in
+// both the loaded and the decoded value. A decoder that calls the constructor does both, so opaque fields count only if
+// the payload has data too. State never counts, because that data may be only a marker, such as a version.
+func keepsRow(c *base.Cache, loaded *base.Row, fill *store.Fill) bool {
+	before, after := c.Values.Of(loaded), c.Values.Of(fill.Entry)
+	key := partsOf(reflect.ValueOf(c.Keys.Of(loaded)).Elem())
+	inBoth := func(counted fields) bool {
+		return isRow(before, key, counted, c.Values.Transient) && isRow(after, key, counted, c.Values.Transient)
 	}
-	return isRow(c.Values.Of(row), reflect.ValueOf(c.Keys.Of(row)).Elem(), c.Values.Transient)
+	if inBoth(exportedFields) {
+		return true
+	}
+	return inBoth(exceptState) && jsonHasData(fill.Payload, key)
 }
 
-// partsOf returns a key, and all fields and elements of a composite one.
-func partsOf(key reflect.Value) []reflect.Value {
-	parts := []reflect.Value{key}
-	switch key.Kind() {
-	case reflect.Struct:
-		for i := range key.NumField() {
-			parts = append(parts, partsOf(key.Field(i))...)
-		}
-	case reflect.Array:
-		for i := range key.Len() {
-			parts = append(parts, partsOf(key.Index(i))...)
-		}
-	}
-	return parts
-}
+// fields selects the fields of structs that a search examines.
+type fields uint8
 
-// isConversionOf reports whether a value is a part of a key, possibly as another type of string or integer.
-func isConversionOf(v, part reflect.Value) bool {
-	isBytes := v.Kind() == reflect.Slice && v.Type().Elem().Kind() == reflect.Uint8
+const (
+	allFields      fields = iota
+	exceptState           // omits those with codec.Field.State
+	exportedFields        // also omits those with codec.Field.Opaque
+)
+
+func (counted fields) include(f codec.Field) bool {
 	switch {
-	case part.Kind() == reflect.String && v.Kind() == reflect.String:
-		return v.String() == part.String()
-	case part.Kind() == reflect.String && isBytes:
-		return string(v.Bytes()) == part.String()
-	case isInteger(part) && isInteger(v):
-		return bitsOf(v) == bitsOf(part)
+	case f.State:
+		return counted == allFields
+	case f.Opaque:
+		return counted != exportedFields
 	}
-	return v.Equal(part)
-}
-
-func isInteger(v reflect.Value) bool { return v.CanInt() || v.CanUint() }
-
-func bitsOf(integer reflect.Value) uint64 {
-	if integer.CanInt() {
-		return uint64(integer.Int())
-	}
-	return integer.Uint()
+	return true
 }
 
 // hasData reports whether a value holds more than zero values and empty collections, unlike the result of a constructor.
@@ -72,9 +62,9 @@ func hasData(v reflect.Value) bool {
 }
 
 // isRow is like hasData, but ignores more of what a stub may have put in its result: the key, as in Session{ID: key}, the
-// paths of Hooks.Transient, and internal state such as a logger.
-func isRow(v, key reflect.Value, transient paths) bool {
-	search := dataSearch{visited: map[reference]bool{}, ignored: partsOf(key), ignoresState: true}
+// paths of Hooks.Transient, and some fields, such as that of a logger.
+func isRow(v reflect.Value, key keyParts, counted fields, transient paths) bool {
+	search := dataSearch{visited: map[reference]bool{}, key: key, counted: counted}
 	return search.finds(v, transient)
 }
 
@@ -93,8 +83,8 @@ func (p paths) below(step string) (within paths) {
 
 // dataSearch looks for anything in a value that is not blank.
 type dataSearch struct {
-	ignored      []reflect.Value
-	ignoresState bool // see codec.Field.State
+	key     keyParts // does not count as data
+	counted fields
 
 	visited  map[reference]bool // ends the search in a cyclic value
 	followed int                // the number of pointers and interfaces
@@ -110,10 +100,7 @@ type reference struct {
 }
 
 func (s *dataSearch) finds(v reflect.Value, transient paths) bool {
-	if slices.Contains(transient, "") {
-		return false
-	}
-	if slices.ContainsFunc(s.ignored, func(part reflect.Value) bool { return isConversionOf(v, part) }) {
+	if slices.Contains(transient, "") || s.key.has(v) {
 		return false
 	}
 	switch v.Kind() {
@@ -125,8 +112,7 @@ func (s *dataSearch) finds(v reflect.Value, transient paths) bool {
 		return !v.IsNil() && s.findsBehind(v, transient)
 	case reflect.Struct:
 		return slices.ContainsFunc(codec.DataFields(v.Type()), func(f codec.Field) bool {
-			skipped := f.State && s.ignoresState
-			return !skipped && s.finds(v.Field(f.Index), transient.below(f.Path))
+			return s.counted.include(f) && s.finds(v.Field(f.Index), transient.below(f.Path))
 		})
 	case reflect.Array:
 		if v.IsZero() { // much faster than the loop

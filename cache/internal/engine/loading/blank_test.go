@@ -3,6 +3,7 @@ package loading
 import (
 	"container/list"
 	"database/sql"
+	"math"
 	"math/big"
 	"reflect"
 	"sync"
@@ -24,7 +25,13 @@ func TestIsRow_IgnoresTheKeyAndInternalState(t *testing.T) {
 		Roles []string
 	}
 	type name string
-	key := struct{ member member }{member{"acme", 7}}
+	type limit int
+	const id = "01020000-0000-0000-0000-0000000000ff"
+	key := struct {
+		member   member
+		id, page string
+		hash     uint64
+	}{member{"acme", 7}, id, "12", math.MaxUint64}
 	for _, c := range []struct {
 		value any
 		blank bool
@@ -34,6 +41,15 @@ func TestIsRow_IgnoresTheKeyAndInternalState(t *testing.T) {
 		{session{Extra: name("acme")}, true},
 		{session{Extra: uint16(7)}, true},
 		{struct{ raw []byte }{[]byte("acme")}, true},
+		{session{Extra: "7"}, true},
+		{session{ID: 12}, true},
+		{session{ID: -1}, true},
+		{struct{ id [16]byte }{[16]byte{1, 2, 15: 0xff}}, true},
+		{struct{ id [16]byte }{[16]byte{1, 2}}, false},
+		{struct {
+			Name string
+			limit
+		}{limit: 50}, true},
 		{[]byte("other"), false},
 		{&session{ID: 7, name: "acme", Extra: int64(7), Roles: []string{}}, true},
 		{[1]session{{Roles: []string{}}}, true},
@@ -46,7 +62,7 @@ func TestIsRow_IgnoresTheKeyAndInternalState(t *testing.T) {
 		{session{Extra: map[string]int{"acme": 7}}, false},
 		{session{Roles: []string{"acme"}}, false},
 	} {
-		if got := !isRow(reflect.ValueOf(c.value), reflect.ValueOf(key), nil); got != c.blank {
+		if got := !isRow(reflect.ValueOf(c.value), partsOf(reflect.ValueOf(key)), exceptState, nil); got != c.blank {
 			t.Errorf("%+v: got %v", c.value, got)
 		}
 	}
@@ -161,7 +177,7 @@ func TestHasData_IgnoresTransientFieldsAndTheStateOfProtobuf(t *testing.T) {
 		"a concurrent map":         {withName, true},
 	} {
 		v := reflect.ValueOf(c.value)
-		if data, row := hasData(v), isRow(v, reflect.ValueOf("key"), nil); data != c.hasData || row != c.hasData {
+		if data, row := hasData(v), isRow(v, partsOf(reflect.ValueOf("key")), exceptState, nil); data != c.hasData || row != c.hasData {
 			t.Errorf("%s: hasData is %v, and isRow is %v", name, data, row)
 		}
 	}
@@ -190,8 +206,31 @@ func TestIsRow_IgnoresTransientPaths(t *testing.T) {
 		{model{Pair: [2]spec{1: {Limit: 1}}}, ".Pair[].Limit", false},
 		{model{Pair: [2]spec{1: {Limits: 1}}}, ".Pair[].Limit", true},
 	} {
-		if got := isRow(reflect.ValueOf(c.value), reflect.ValueOf("key"), paths{".Other", c.path}); got != c.isRow {
+		if got := isRow(reflect.ValueOf(c.value), partsOf(reflect.ValueOf("key")), exceptState, paths{".Other", c.path}); got != c.isRow {
 			t.Errorf("%+v without %s: got %v", c.value, c.path, got)
+		}
+	}
+}
+
+func TestJSONHasData_IgnoresZeroValuesNamesAndTheKey(t *testing.T) {
+	key := partsOf(reflect.ValueOf(42))
+	for payload, want := range map[string]bool{
+		``:                                     false,
+		`null`:                                 false,
+		`{"Items":[],"Owner":{"Name":""}}`:     false,
+		`[0,0.0,"0.00",false,null,"0s"]`:       false,
+		`{"At":"0001-01-01T00:00:00Z"}`:        false,
+		`"00000000-0000-0000-0000-0000000000"`: false,
+		`{"ID":42,"Text":"42"}`:                false,
+		"\x03Ada":                              false,
+		`{"ID":43}`:                            true,
+		`[null,{"Names":["","Ada"]}]`:          true,
+		`"0.05"`:                               true,
+		`1e-7`:                                 true,
+		`{"Paid":true}`:                        true,
+	} {
+		if got := jsonHasData([]byte(payload), key); got != want {
+			t.Errorf("%q: got %v", payload, got)
 		}
 	}
 }

@@ -53,12 +53,16 @@ func (c *classifier) load(scope *Scope, loader Loader, keys []base.Key) Loaded {
 	return out
 }
 
-// markRows marks the results for Runner.NoteDecoded. Live objects do not pass through the codec, so they count at once.
+// markRows marks the results for Runner.NoteEncoded. Live objects do not pass through the codec, so they count at once. They
+// may be in use, so only the row's own copy is examined, such as the pointer.
 func (c *classifier) markRows(results []Result) {
 	for i := range results {
 		result := &results[i]
-		result.holdsRow = result.Err == nil && holdsRow(c.Cache, result.Row)
-		if result.holdsRow && c.Kind.LiveObjects {
+		switch {
+		case result.Err != nil:
+		case !c.Kind.LiveObjects:
+			result.mayProveLoader = true
+		case !c.Values.Of(result.Row).IsZero():
 			c.foundRows.Store(true)
 		}
 	}

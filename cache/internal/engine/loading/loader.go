@@ -39,7 +39,8 @@ type Result struct {
 	// The Runner sets these fields.
 	Reads    *tracking.Recorder // nil unless dependencies are tracked
 	LagLimit int64              // the earliest among the entries that the loader has read, or 0
-	holdsRow bool               // see Runner.NoteDecoded
+
+	mayProveLoader bool // see Runner.NoteEncoded
 }
 
 // At returns the result for the key at position i.

@@ -11,6 +11,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
 	"github.com/go-nearside/nearside/cache/internal/mode"
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/guard"
 	"github.com/go-nearside/nearside/internal/telemetry"
 )
@@ -42,14 +43,13 @@ func NewRunner(t *tiers.Tiers, own Loader) *Runner {
 // audit must not take for the source's.
 func (r *Runner) LoaderWorks() bool { return r.classifier.foundData.Load() }
 
-// LoadsRows is like LoaderWorks, but stricter; see holdsRow. Until it reports true, repairs and audits keep the values that
+// LoadsRows is like LoaderWorks, but stricter; see keepsRow. Until it reports true, repairs and audits keep the values that
 // were set, which may be the only copies.
 func (r *Runner) LoadsRows() bool { return r.classifier.foundRows.Load() }
 
-// NoteDecoded takes the copy of a result that the codec has read back. LoadsRows needs a row in both, because the codec can
-// drop the defaults that a stub has set, and its decoder can set defaults of its own.
-func (r *Runner) NoteDecoded(result Result, decoded *base.Row) {
-	if result.holdsRow && !r.LoadsRows() && holdsRow(r.Cache, decoded) {
+// NoteEncoded examines a result for LoadsRows. fill has its payload, and the copy that the codec has read back.
+func (r *Runner) NoteEncoded(result Result, fill *store.Fill) {
+	if result.mayProveLoader && !r.LoadsRows() && keepsRow(r.Cache, result.Row, fill) {
 		r.classifier.foundRows.Store(true)
 	}
 }

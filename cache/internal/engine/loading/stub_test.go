@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"io"
 	"log/slog"
+	"math/big"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -23,7 +24,7 @@ func proofOf[V any](t *testing.T, w *World, value V, options ...Option) proof {
 	out := load(t, t.Context(), c, c.Loader, "k")
 	fill, _, err := c.Entries.Encode(out.At(0).Row)
 	if err == nil {
-		c.Runner.NoteDecoded(out.At(0), fill.Entry)
+		c.Runner.NoteEncoded(out.At(0), &fill)
 	}
 	return proof{c.Runner.LoaderWorks(), c.Runner.LoadsRows()}
 }
@@ -86,14 +87,22 @@ func (a *account) UnmarshalJSON(data []byte) error {
 	return err
 }
 
-// cart has a decoder that calls its constructor.
+// cart has a decoder that calls its constructor, and an encoding that is never blank.
 type cart struct {
 	Items []string
+	Size  int `json:"-"`
 	log   *slog.Logger
 	limit int
 }
 
-func newCart(items ...string) *cart { return &cart{Items: items, log: logger, limit: 50} }
+func newCart(items ...string) *cart { return &cart{Items: items, Size: 20, log: logger, limit: 50} }
+
+func (c *cart) MarshalJSON() ([]byte, error) {
+	return json.Marshal(struct {
+		Version int
+		Items   []string
+	}{2, c.Items})
+}
 
 func (c *cart) UnmarshalJSON(data []byte) error {
 	type fields cart
@@ -101,12 +110,51 @@ func (c *cart) UnmarshalJSON(data []byte) error {
 	return json.Unmarshal(data, (*fields)(c))
 }
 
+// basket is a cart without exported fields.
+type basket struct {
+	items []string
+	limit int
+}
+
+type basketJSON struct {
+	Updated time.Time
+	Items   []string
+}
+
+func newBasket(items ...string) basket { return basket{items: items, limit: 50} }
+
+func (b basket) MarshalJSON() ([]byte, error) {
+	return json.Marshal(basketJSON{Items: b.items})
+}
+
+func (b *basket) UnmarshalJSON(data []byte) error {
+	var stored basketJSON
+	err := json.Unmarshal(data, &stored)
+	*b = newBasket(stored.Items...)
+	return err
+}
+
+// draft has an encoding that drops its exported field.
+type draft struct{ Limit int }
+
+func (draft) MarshalJSON() ([]byte, error) { return []byte("{}"), nil }
+
 // page has a decoder that sets a default.
 type page struct{ Size int }
 
 func (p *page) UnmarshalJSON([]byte) error {
 	p.Size = 20
 	return nil
+}
+
+// framed adds a byte to each payload, which then is not JSON.
+func framed(s *Setup) {
+	encode, decode := s.Values.Encode, s.Values.Decode
+	s.Values.Encode = func(row *base.Row) ([]byte, error) {
+		payload, err := encode(row)
+		return append(payload, 0), err
+	}
+	s.Values.Decode = func(row *base.Row, payload []byte) error { return decode(row, payload[:len(payload)-1]) }
 }
 
 func TestLoad_OnlyWhatTheCodecStoresIsARow(t *testing.T) {
@@ -132,8 +180,17 @@ func TestLoad_OnlyWhatTheCodecStoresIsARow(t *testing.T) {
 		Equal(t, "a transient time", proofOf(t, w, session{Created: time.Now()}, transient), stub)
 		Equal(t, "a custom encoding", proofOf(t, w, newAccount(1)), loader)
 		Equal(t, "a default that it drops", proofOf(t, w, newAccount(0)), stub)
+		Equal(t, "an exported default that it drops", proofOf(t, w, draft{Limit: 50}), stub)
 		Equal(t, "a decoder that calls the constructor", proofOf(t, w, newCart("item")), loader)
 		Equal(t, "the defaults that it restores", proofOf(t, w, newCart()), stub)
+		Equal(t, "only unexported fields", proofOf(t, w, newBasket("item")), loader)
+		Equal(t, "only unexported defaults", proofOf(t, w, newBasket()), stub)
+		Equal(t, "unexported defaults in a field", proofOf(t, w, struct{ Basket *basket }{new(newBasket())}), stub)
+		Equal(t, "unexported defaults in another format", proofOf(t, w, newBasket(), framed), stub)
+		Equal(t, "an exported field in that format", proofOf(t, w, newCart("item"), framed), loader)
+		Equal(t, "a time in that format", proofOf(t, w, time.Now(), framed), loader)
+		Equal(t, "a big number", proofOf(t, w, big.NewRat(1, 3)), loader)
+		Equal(t, "a big zero", proofOf(t, w, big.NewRat(0, 1)), stub)
 		Equal(t, "a default of the decoder alone", proofOf(t, w, page{}), proof{})
 	})
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/entry"
+	"github.com/go-nearside/nearside/cache/internal/engine/loading"
 	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/validity"
@@ -14,7 +15,7 @@ import (
 
 // prepareFill returns the entry to store for a loaded answer, or nil. It updates the answer with the decoded value
 // and its tags, or replaces it with a stale one if the load failed.
-func (fl *filler) prepareFill(f *flight, a *Answer, run *loadRun) *store.Fill {
+func (fl *filler) prepareFill(f *flight, a *Answer, run *loadRun, result loading.Result) *store.Fill {
 	if f.need.purpose.skipsCodec(fl.Rollout()) {
 		a.unencoded = true
 		return nil
@@ -32,6 +33,9 @@ func (fl *filler) prepareFill(f *flight, a *Answer, run *loadRun) *store.Fill {
 		negativeTTL = fl.entries.NegativeTTL(f.isRefresh())
 	}
 	fill, storable := prepareEntry(fl.entries, f.Key, a, run.tags, negativeTTL)
+	if wasEncoded := fill.Entry != nil; wasEncoded {
+		fl.runner.NoteEncoded(result, fill)
+	}
 	if !storable || distrusted || a.doubtful || !f.mayStore() {
 		return nil
 	}

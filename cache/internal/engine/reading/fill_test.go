@@ -51,9 +51,20 @@ func TestFill_ReportsWhatTheCodecLoses(t *testing.T) {
 	})
 }
 
+// nickname is stored through its methods.
+type nickname struct{ text string }
+
+func (n nickname) MarshalText() ([]byte, error) { return []byte(n.text), nil }
+
+func (n *nickname) UnmarshalText(text []byte) error {
+	n.text = string(text)
+	return nil
+}
+
 func TestFill_OnlyADecodedRowShowsThatTheLoaderIsNotAStub(t *testing.T) {
 	type session struct {
 		User    string
+		Nick    nickname
 		Timeout time.Duration `json:"-"`
 	}
 	broken := func(s *Setup) { s.Values.Encode = func(*base.Row) ([]byte, error) { return nil, ErrInjected } }
@@ -63,10 +74,11 @@ func TestFill_OnlyADecodedRowShowsThatTheLoaderIsNotAStub(t *testing.T) {
 		purpose Purpose
 		want    bool
 	}{
-		"a row":                          {value: session{User: "Ada"}, want: true},
-		"a default that the codec drops": {value: session{Timeout: time.Hour}},
-		"a codec that fails":             {value: session{User: "Ada"}, options: []Option{broken}},
-		"a cache that is off":            {value: session{User: "Ada"}, purpose: Off},
+		"a row":                              {value: session{User: "Ada"}, want: true},
+		"an unexported field that is stored": {value: session{Nick: nickname{"Ada"}}, want: true},
+		"a default that the codec drops":     {value: session{Timeout: time.Hour}},
+		"a codec that fails":                 {value: session{User: "Ada"}, options: []Option{broken}},
+		"a cache that is off":                {value: session{User: "Ada"}, purpose: Off},
 	} {
 		Case(t, name, func(t *testing.T, w *World) {
 			loads := Loading(func(context.Context, string) (session, error) { return test.value, nil })

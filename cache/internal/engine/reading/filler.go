@@ -57,11 +57,7 @@ func (fl *filler) answer(g *group, flights []*flight, run *loadRun, filled <-cha
 		a.filled = filled
 		a.doubtful = g.Outer.LacksContext() && fl.foundNothing(a)
 
-		fill := fl.prepareFill(f, a, run)
-		wasDecoded := a.Err == nil && a.Row != result.Row
-		if wasDecoded {
-			fl.runner.NoteDecoded(result, a.Row)
-		}
+		fill := fl.prepareFill(f, a, run, result)
 		fill = fl.route(&s, f, a, fill)
 		fl.limitAnswer(&s, f, a, fill)
 	}
