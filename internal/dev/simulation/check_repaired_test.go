@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"strings"
@@ -92,12 +93,25 @@ func (k *checker) mayNeedGiveUp(f *step, g giveUp) bool {
 	disturbed := func(p *process) bool {
 		return k.faultDuring(sinceMark, func(other *step) bool { return other != f && (p.separates(other) || other.losesData()) })
 	}
-	// A write that fails, or races with a subscription, can leave a gap in the sequence numbers.
+	// A write that fails, or races with a subscription, can leave a gap in the sequence numbers. So can each of its retries.
+	beforeLoss := span{sinceMark.start - 3*k.config.Heartbeat, f.at}
 	mayHaveGap := slices.ContainsFunc(k.calls, func(c *call) bool {
-		return !c.isRead() && c.overlaps(span{sinceMark.start - 3*k.config.Heartbeat, f.at}) && (c.err != nil || c.start < startup)
+		if c.isRead() {
+			return false
+		}
+		failsDirectly := c.overlaps(beforeLoss) && (c.err != nil || c.start < startup)
+		return failsDirectly || k.retryMayFail(c, beforeLoss)
 	})
 	return mayHaveGap || !slices.ContainsFunc(k.processes, func(p *process) bool {
 		return p.life.start+startup < sinceMark.start && !disturbed(p) && !disturbed(g.process)
+	})
+}
+
+// retryMayFail reports whether the fault that has left a call unconfirmed still separates its process during a span.
+func (k *checker) retryMayFail(c *call, during span) bool {
+	return errors.Is(c.err, cache.ErrUnconfirmed) && slices.ContainsFunc(k.faults, func(f *step) bool {
+		lasts := span{f.at, f.end()}
+		return c.process.separates(f) && lasts.overlaps(c.span) && lasts.overlaps(during)
 	})
 }
 
