@@ -20,6 +20,7 @@ type Entry struct {
 	refresh     uint16        // the fraction of its local life, in 65,536ths, after which to refresh it; 0 for never
 	marks       atomic.Uint32 // markInvalidated and markHidden
 	Lagging     bool          // it may come from a lagging replica, and expires early for that reason
+	Original    bool          // it was written, and can be neither loaded nor read from a store
 	Tags        Tags          // nil if it has neither tags nor dependencies
 	Loaded      int64         // when its load began, on the client's clock; 0 if unknown
 	Origin      uint64        // identifies the write or load with which the key's entry began; reloads may keep it

@@ -156,6 +156,16 @@ func (l *Tier) Invalidate(hash uint64) (generation uint32) {
 	return l.invalidateLocked(hash)
 }
 
+// InvalidateUnlessOriginal is like Invalidate, but keeps an entry that is an Original.
+func (l *Tier) InvalidateUnlessOriginal(hash uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if e := l.peek(hash); e != nil && !e.Original {
+		e.marks.Or(markInvalidated)
+	}
+	l.stamps.Keys.Bump(hash)
+}
+
 // InvalidateIf is Invalidate for a failed write, unless a later one has taken its lease. leased runs under the
 // tier's lock.
 func (l *Tier) InvalidateIf(hash uint64, leased func() bool) {

@@ -102,6 +102,8 @@ func describe(keys []string, cutoffs []store.Cutoff) string {
 
 func (f *fixture) Evict(keys []string) { f.record("evict %s", describe(keys, nil)) }
 
+func (f *fixture) EvictAgain(keys []string) { f.record("evict %s again", describe(keys, nil)) }
+
 func (f *fixture) Send(_ context.Context, _ store.Sender, keys []string, cutoffs []store.Cutoff) (perKey []store.Outcome, batch store.Outcome) {
 	f.record("send %s", describe(keys, cutoffs))
 	time.Sleep(f.delay)

@@ -29,8 +29,10 @@ var (
 type Target interface {
 	// Evict invalidates keys in this process.
 	Evict(keys []string)
-	// Send invalidates one batch in Redis, and then evicts the confirmed keys, which may have been
-	// read again in the meantime. cutoffs is nil or has one element per key, or one for everything.
+	// EvictAgain removes what has been read since Evict. It may keep what has been written.
+	EvictAgain(keys []string)
+	// Send invalidates one batch in Redis, and then evicts the confirmed keys again, because they may have
+	// been read in the meantime. cutoffs is nil or has one element per key, or one for everything.
 	// It returns either one outcome per key or one for the whole batch.
 	Send(ctx context.Context, do store.Sender, keys []string, cutoffs []store.Cutoff) (perKey []store.Outcome, batch store.Outcome)
 }

@@ -22,7 +22,8 @@ func unusedRedis() *transport.Client { return transport.New(nil, time.Second) }
 // slowTarget confirms each batch after a second.
 type slowTarget struct{}
 
-func (slowTarget) Evict([]string) {}
+func (slowTarget) Evict([]string)      {}
+func (slowTarget) EvictAgain([]string) {}
 
 func (slowTarget) Send(context.Context, store.Sender, []string, []store.Cutoff) ([]store.Outcome, store.Outcome) {
 	time.Sleep(time.Second)
@@ -55,7 +56,8 @@ type gatedTarget struct {
 	results chan []error
 }
 
-func (gatedTarget) Evict([]string) {}
+func (gatedTarget) Evict([]string)      {}
+func (gatedTarget) EvictAgain([]string) {}
 
 func (g gatedTarget) Send(_ context.Context, _ store.Sender, keys []string, _ []store.Cutoff) (perKey []store.Outcome, _ store.Outcome) {
 	g.batches <- keys

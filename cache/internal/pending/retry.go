@@ -160,7 +160,6 @@ func (q *Queue) resendBatch(ctx context.Context, do store.Sender, keys []string,
 	cutoffs := make([]store.Cutoff, len(records))
 	for i, r := range records {
 		cutoffs[i] = r.cutoff
-		cutoffs[i].Retried = r.cutoff.Replayed == 0
 	}
 	sent := keys
 	if keys[0] == everything {

@@ -34,7 +34,8 @@ func (r *lossyRedis) Process(ctx context.Context, cmd redis.Cmder) error {
 // deleteTarget sends one DEL for each batch.
 type deleteTarget struct{}
 
-func (deleteTarget) Evict([]string) {}
+func (deleteTarget) Evict([]string)      {}
+func (deleteTarget) EvictAgain([]string) {}
 
 func (deleteTarget) Send(ctx context.Context, do store.Sender, keys []string, _ []store.Cutoff) ([]store.Outcome, store.Outcome) {
 	return nil, store.Outcome{Err: do(ctx, transport.NewCommand(ctx, "del", keys[0]))}

@@ -300,7 +300,7 @@ func (s *submission) settle(from, to int, perKey []store.Outcome, outcome store.
 		failed = true
 	}
 	if failed {
-		s.queue.target.Evict(unconfirmed) // after remember, which stops further reads from Redis
+		s.queue.target.EvictAgain(unconfirmed) // after remember, which stops further reads from Redis
 	}
 	return len(unconfirmed)
 }

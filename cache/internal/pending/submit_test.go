@@ -19,7 +19,7 @@ func TestSubmit_EvictsAgainWhatItCouldNotConfirm(t *testing.T) {
 		f.refuse("denied", io.EOF)
 		f.refuse("unpublished", store.ErrUnpublished)
 		results := f.submit("ok", "denied", "unpublished")
-		f.want("evict denied ok unpublished", "send denied ok unpublished", "evict denied")
+		f.want("evict denied ok unpublished", "send denied ok unpublished", "evict denied again")
 
 		unconfirmed := errors.Is(results[1], ErrUnconfirmed) && errors.Is(results[1], io.EOF)
 		if results[0] != nil || !unconfirmed || results[2] != store.ErrUnpublished || f.Failed.Load() != 1 {
@@ -49,7 +49,7 @@ func TestSubmit_StopsAfterAFailedBatch(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.refuse("*", io.EOF)
 		results := f.submit(numbered(3 * transport.MaxBatch)...)
-		f.want("evict 1500 keys", "send 500 keys", "evict 1500 keys")
+		f.want("evict 1500 keys", "send 500 keys", "evict 1500 keys again")
 		if slices.Contains(results, nil) || f.Len() != len(results) {
 			f.t.Errorf("%d of %d keys are pending", f.Len(), len(results))
 		}
@@ -63,7 +63,7 @@ func TestSubmit_FailsWhileTheClientCloses(t *testing.T) {
 			if err := f.submit("a")[0]; !errors.Is(err, ErrUnconfirmed) || !errors.Is(err, ErrClosed) {
 				f.t.Errorf("got %v", err)
 			}
-			f.want("evict a", "evict a")
+			f.want("evict a", "evict a again")
 		}
 		checkPending(f.t, f.Queue, true, "a")
 	})

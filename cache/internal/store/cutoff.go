@@ -25,8 +25,6 @@ type Cutoff struct {
 	Replayed int64
 	// IDs lists values that are deleted regardless of their time; see Removal.ID and AppendID.
 	IDs string
-	// Retried is set while a delete that has failed is sent again. It does not change what the delete spares.
-	Retried bool
 }
 
 // Unlimited spares nothing, like the zero value, and still does so when it is combined with another cutoff.

@@ -95,6 +95,9 @@ func (t *Tags) Evict(members []string) {
 	t.Pending.Next()
 }
 
+// EvictAgain implements pending.Target.
+func (t *Tags) EvictAgain(members []string) { t.Evict(members) }
+
 // Send implements pending.Target. A replayed invalidation is skipped if Redis still has it, because a new
 // number would also invalidate the values stored since.
 func (t *Tags) Send(ctx context.Context, send store.Sender, members []string, cutoffs []store.Cutoff) ([]store.Outcome, store.Outcome) {

@@ -193,9 +193,19 @@ var consistencyMutants = []mutant{
 		test:  "TestRollback_RepairReachesACacheThatWasReopened$",
 	},
 	{
-		name:  "close: a late delete removes a new live object",
-		edits: []edit{{"cache/internal/engine/tiers/invalidate.go", "t.Kind.Placeholders && t.Kind.OnlyCopies", "false"}},
-		test:  "TestClose_LateDeleteSparesANewLiveObjectWithoutALoader$",
+		name:  "live objects: a late delete removes one that was set since",
+		edits: []edit{{"cache/internal/engine/tiers/originals.go", "t.Kind.Placeholders && t.Kind.OnlyCopies", "false"}},
+		test:  "TestLiveObjects_LateDeleteKeepsALaterSet$",
+	},
+	{
+		name:  "live objects: a late delete keeps one that was fetched",
+		edits: []edit{{"cache/internal/local/tier.go", "e != nil && !e.Original", "e != nil && false"}},
+		test:  "TestLiveObjects_LateDeleteRemovesALaterFetch$",
+	},
+	{
+		name:  "live objects: a late delete stops a write",
+		edits: []edit{{"cache/internal/engine/tiers/originals.go", "if w.byHash[hash] == 0 {\n\t\tt.Local", "if true {\n\t\tt.Local"}},
+		test:  "TestSet_OriginalSurvivesAReplayDuringTheWrite$",
 	},
 	{
 		name:  "close: a new cache ignores unconfirmed deletes",

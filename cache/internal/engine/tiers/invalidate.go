@@ -87,6 +87,19 @@ func (d delivery) Evict(physical []string) {
 	}
 }
 
+// EvictAgain removes what was read since Evict.
+func (d delivery) EvictAgain(physical []string) {
+	t := d.tiers
+	if len(physical) == 0 {
+		d.Evict(nil)
+	}
+	for _, key := range physical {
+		hash := t.Keys.Hash(t.Keys.Encoded(key))
+		t.hints.add(hash)
+		t.evictUnlessOriginal(hash)
+	}
+}
+
 // Send applies an invalidation in the store, which notifies the other processes. No keys means everything.
 func (d delivery) Send(ctx context.Context, send store.Sender, physical []string, cutoffs []store.Cutoff) (perKey []store.Outcome, all store.Outcome) {
 	if len(physical) == 0 {
@@ -100,24 +113,11 @@ func (d delivery) Send(ctx context.Context, send store.Sender, physical []string
 
 	perKey, err := d.tiers.Store.Delete(ctx, send, physical, cutoffs)
 	for i := range perKey {
-		// A failure has evicted the key after its last read from the store. An object that is local now was set or fetched since.
-		isRetry := cutoffs != nil && cutoffs[i].Retried
-		if isRetry && d.tiers.holdsOriginals() {
-			continue
-		}
 		if store.Applied(perKey[i].Err) {
-			d.Evict(physical[i : i+1]) // a concurrent read may have fetched the deleted value
+			d.EvictAgain(physical[i : i+1]) // a concurrent read may have fetched the deleted value
 		}
 	}
 	return perKey, store.Outcome{Err: err}
-}
-
-// holdsOriginals reports whether an eviction would remove live objects that the cache cannot reload.
-func (t *Tiers) holdsOriginals() bool {
-	if successor := t.successor(); successor != nil {
-		return successor.holdsOriginals()
-	}
-	return t.Kind.Placeholders && t.Kind.OnlyCopies
 }
 
 // evictSuccessor evicts everything from the cache that has replaced this one, if any.

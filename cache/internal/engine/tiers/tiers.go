@@ -1,5 +1,6 @@
 // Package tiers keeps the two tiers of a cache in agreement. It decides when the store may be read (target.go), how
-// long a local copy lives (copies.go), and how an invalidation reaches both tiers (invalidate.go).
+// long a local copy lives (copies.go), how an invalidation reaches both tiers (invalidate.go), and which live objects it
+// keeps (originals.go).
 package tiers
 
 import (
@@ -21,14 +22,16 @@ type Tiers struct {
 	Validity *validity.Scope
 	Pending  *pending.Queue
 
-	hints *MissHints
-	find  func(name string) *Tiers
+	hints  *MissHints
+	find   func(name string) *Tiers
+	writes originalWrites
 }
 
 // New creates the tiers of a cache. The caches of a client share their hints. find returns the tiers of the client's open
 // cache with a name, or nil.
 func New(c *base.Cache, hints *MissHints, find func(name string) *Tiers) *Tiers {
 	t := &Tiers{Cache: c, hints: hints, find: find}
+	t.writes.byHash = make(map[uint64]int)
 	t.Validity = newValidity(c)
 	if c.Kind.HasLocal {
 		t.Local = newLocal(c, t.Validity)

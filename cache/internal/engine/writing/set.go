@@ -66,16 +66,20 @@ func (wr *Writer) attemptSet(ctx context.Context, ops []setOp, mayRepeat bool) (
 	}
 	defer wr.Leave()
 
+	wr.writeAll(ctx, ops, writes)
+	repeat, unwritten := wr.settle(ops, mayRepeat)
+	wr.removeUnwritten(ctx, unwritten)
+	return repeat
+}
+
+// writeAll takes the writes of ops through all their steps.
+func (wr *Writer) writeAll(ctx context.Context, ops []setOp, writes []*write) {
 	renewal := wr.begin(ctx, writes...)
-	defer renewal.Stop()
+	defer wr.end(renewal, writes...)
 	for _, op := range ops {
 		op.write.fill, _, op.write.err = wr.entries.Encode(op.row)
 	}
 	wr.send(ctx, writes...)
-
-	repeat, unwritten := wr.settle(ops, mayRepeat)
-	wr.removeUnwritten(ctx, unwritten)
-	return repeat
 }
 
 // newWrites gives each op a new write, and fails those whose keys are invalid. It returns the others.

@@ -3,12 +3,14 @@ package writing
 import (
 	"context"
 	"errors"
+	"io"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/entry"
+	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
 	. "github.com/go-nearside/nearside/cache/internal/enginetest"
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/mode"
@@ -233,4 +235,39 @@ func TestUpdate_CommitsConsistentlyAndReportsAnUnconfirmedDelete(t *testing.T) {
 		Is(t, f.update(t.Context(), "k", "new", nil), pending.ErrUnconfirmed)
 		Equal(t, "the error of a failed commit", f.update(t.Context(), "k", "new", ErrInjected), ErrInjected)
 	})
+}
+
+func TestSet_OriginalSurvivesAReplayDuringTheWrite(t *testing.T) {
+	Run(t, func(t *testing.T, w *World) {
+		f := newFixture(t, w, LocalOnly, WithoutLoader)
+		f.Invalidate("k")
+		w.Sleep(time.Second) // so that the write is later than the cutoff
+		f.Spy().After("Fill", func() {
+			f.Pending.Replay(0)
+			Equal(t, "replays left", f.Pending.Flush(t.Context(), 0), 0)
+			Equal(t, "replays sent", f.Pending.Retried.Load(), 1)
+		})
+		Is(t, f.set("k", "v"), nil)
+		Equal(t, "the object", Text(f.LocalRow("k")), "v")
+	})
+}
+
+// A write that still counted as in flight would keep every later invalidation from evicting the key again.
+func TestInvalidate_EvictsAgainAfterTheWriteOfAnOriginal(t *testing.T) {
+	for name, write := range map[string]func(*fixture){
+		"Set":           func(f *fixture) { Is(f.t, f.set("k", "v"), nil) },
+		"Update":        func(f *fixture) { Is(f.t, f.update(f.t.Context(), "k", "v", nil), nil) },
+		"failed Update": func(f *fixture) { Is(f.t, f.update(f.t.Context(), "k", "v", io.EOF), io.EOF) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			Run(t, func(t *testing.T, w *World) {
+				f := newFixture(t, w, LocalOnly, WithoutLoader)
+				write(f)
+				var read *tiers.Target
+				f.Spy().Before("Delete", func() { read = f.Target("k") })
+				f.Invalidate("k")
+				Equal(t, "a read during the delete is superseded", f.Superseded(read), true)
+			})
+		})
+	}
 }

@@ -6,7 +6,6 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/mode"
-	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/option"
 )
 
@@ -30,12 +29,7 @@ func (wr *Writer) Update(ctx context.Context, row *base.Row, commit func(context
 	defer wr.Client.ExtendSession(ctx)
 
 	storesValue := wr.Kind.StoresWrites && !mode.Of(ctx).Uncommitted() // a transaction may still roll back
-	var renewal *store.Renewal
-	if storesValue {
-		renewal = wr.begin(ctx, w)
-	}
 	defer func() {
-		renewal.Stop()
 		if w.outcome == stored || w.outcome == older {
 			return
 		}
@@ -44,6 +38,10 @@ func (wr *Writer) Update(ctx context.Context, row *base.Row, commit func(context
 			err = errors.Join(err, unconfirmed)
 		}
 	}()
+	if storesValue {
+		renewal := wr.begin(ctx, w)
+		defer wr.end(renewal, w)
+	}
 
 	consistent := mode.With(ctx, func(m *mode.Mode) { m.Consistent = true })
 	if err := commit(consistent); err != nil {

@@ -72,7 +72,7 @@ func (wr *Writer) newWrite(row *base.Row) (*write, error) {
 	return w, nil
 }
 
-// begin takes the leases of keys, which revokes all other leases on them, and keeps them renewed.
+// begin takes the leases of keys, which revokes all other leases on them, and keeps them renewed until end.
 func (wr *Writer) begin(ctx context.Context, writes ...*write) *store.Renewal {
 	wr.Client.AwaitStartup(ctx)
 	// With an outdated epoch or tag number, the only copy would be invalid from the start.
@@ -82,7 +82,7 @@ func (wr *Writer) begin(ctx context.Context, writes ...*write) *store.Renewal {
 	requests := make([]*store.Request, len(writes))
 	for i, w := range writes {
 		w.Snapshot = snapshot
-		w.Stamp.Key = wr.tiers.Evict(w.Hash)
+		w.Stamp.Key = wr.tiers.BeginWrite(w.Hash)
 		w.Epoch = epoch
 		w.sequence = wr.tiers.Pending.Next()
 		w.began = began
@@ -111,6 +111,14 @@ func (wr *Writer) begin(ctx context.Context, writes ...*write) *store.Renewal {
 		wr.tiers.Validity.Epochs.Fetch(ctx, nil)
 	}
 	return wr.tiers.Store.KeepRenewed(ctx, held)
+}
+
+// end follows begin. It must precede the invalidation of the keys whose values were not stored.
+func (wr *Writer) end(renewal *store.Renewal, writes ...*write) {
+	renewal.Stop()
+	for _, w := range writes {
+		wr.tiers.EndWrite(w.Hash)
+	}
 }
 
 // send stores encoded values in both tiers, and sets the outcome of each write.
@@ -163,6 +171,7 @@ func (wr *Writer) prepare(w *write) bool {
 	row.Loaded = w.began.Now
 	row.Origin = w.Granted.NewOrigin()
 	row.Stamp = w.Stamp
+	row.Original = wr.tiers.HoldsOriginals()
 	if wr.Kind.Placeholders {
 		row.Digest = entry.PlaceholderDigest(row.Origin, row)
 	} else {

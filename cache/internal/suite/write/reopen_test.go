@@ -66,7 +66,7 @@ type reopening struct {
 	closed    []*Instance
 	setup     Setup
 	refusing  atomic.Bool
-	gate      atomic.Pointer[Gate] // holds the next invalidation, which is then accepted
+	gate      atomic.Pointer[Gate]
 }
 
 func newReopening(t *testing.T, w *World, options ...func(*Setup)) *reopening {
@@ -88,12 +88,19 @@ func (r *reopening) refuse(cmd redis.Cmder) error {
 		return nil
 	}
 	if gate := r.gate.Swap(nil); gate != nil {
-		return gate.Pass(context.Background())
+		_ = gate.Pass(context.Background()) // which fails only if its context ends
 	}
 	if r.refusing.Load() {
 		return errors.New("refused")
 	}
 	return nil
+}
+
+// holdNext holds the next invalidation at the returned gate.
+func (r *reopening) holdNext(t *testing.T) *Gate {
+	gate := NewGate(t)
+	r.gate.Store(gate)
+	return gate
 }
 
 // reopen replaces the cache, and returns the error of its Close.
@@ -193,36 +200,6 @@ func TestClose_SetOfANewCacheCancelsAnUnconfirmedDelete(t *testing.T) {
 			MustDo(t, r.Set(t.Context(), "k", V2))
 			r.MustGet(t, "k", V2)
 			r.mustHaveNoRetry(t)
-		})
-	}
-}
-
-// The Set cannot cancel a retry that is under way, and nothing can replace its object.
-func TestClose_LateDeleteSparesANewLiveObjectWithoutALoader(t *testing.T) {
-	redistest.Slow(t)
-	t.Parallel()
-	for name, reopens := range map[string]bool{"a new cache": true, "the same cache": false} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			r := newReopening(t, NewWorld(t), liveObjectsWithoutLoader)
-			first := r.Instance
-			r.refusing.Store(true)
-			IsUnconfirmed(t, "Invalidate", r.Invalidate(t.Context(), "k"))
-			if reopens {
-				IsUnconfirmed(t, "Close", r.reopen(t))
-			}
-
-			retry := NewGate(t)
-			r.gate.Store(retry)
-			retry.Await(t, "the retry")
-			MustDo(t, r.Set(t.Context(), "k", V2))
-			r.refusing.Store(false)
-			retry.Open()
-			Eventually(t, "the end of the retry", func() bool { return first.Stats().Retried > 0 })
-			r.MustGet(t, "k", V2)
-			if got, err := r.Get(cache.Consistent(t.Context()), "k"); got != V2 {
-				t.Errorf("a consistent read returned %q, %v", got, err)
-			}
 		})
 	}
 }
