@@ -204,8 +204,13 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "live objects: a late delete stops a write",
-		edits: []edit{{"cache/internal/engine/tiers/originals.go", "if w.byHash[hash] == 0 {\n\t\tt.Local", "if true {\n\t\tt.Local"}},
-		test:  "TestSet_OriginalSurvivesAReplayDuringTheWrite$",
+		edits: []edit{{"cache/internal/engine/tiers/originals.go", "; !inFlight {", "; inFlight || !inFlight {"}},
+		test:  "TestSet_OriginalSurvivesAReplayDuringTheWrite$", in: "./cache/internal/engine/writing",
+	},
+	{
+		name:  "live objects: overlapping writes leave none",
+		edits: []edit{{"cache/internal/engine/tiers/originals.go", "writes.begun > 1", "writes.begun < 0"}},
+		test:  "TestSet_OverlappingWritesLeaveAnOriginal$", in: "./cache/internal/engine/writing",
 	},
 	{
 		name:  "close: a new cache ignores unconfirmed deletes",

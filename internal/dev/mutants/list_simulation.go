@@ -31,7 +31,7 @@ var simulationMutants = []mutant{
 	},
 	{
 		name:  "local first, then Redis",
-		edits: []edit{{"cache/internal/engine/tiers/invalidate.go", "d.Evict(physical[i : i+1])", ""}},
+		edits: []edit{{"cache/internal/engine/tiers/invalidate.go", "d.EvictAgain(physical[i : i+1])", ""}},
 	},
 	{
 		name:  "message before delete",

@@ -93,7 +93,7 @@ func (k *checker) mayNeedGiveUp(f *step, g giveUp) bool {
 	disturbed := func(p *process) bool {
 		return k.faultDuring(sinceMark, func(other *step) bool { return other != f && (p.separates(other) || other.losesData()) })
 	}
-	// A write that fails, or races with a subscription, can leave a gap in the sequence numbers. So can each of its retries.
+	// A write that fails, or races with a subscription, can leave a gap in the sequence numbers. So can a retry that times out.
 	beforeLoss := span{sinceMark.start - 3*k.config.Heartbeat, f.at}
 	mayHaveGap := slices.ContainsFunc(k.calls, func(c *call) bool {
 		if c.isRead() {

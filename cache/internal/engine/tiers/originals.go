@@ -3,38 +3,57 @@ package tiers
 import "sync"
 
 // An original is a live object that was written to a cache without a loader. Evicting it loses the value, because the
-// store has only its placeholder. An invalidation removes the original that exists when it is called, and stops the writes
-// in flight. Any original after that is newer than the call, so the later steps of the invalidation keep it.
+// store has only its placeholder. Two kinds of evictions would do that to the latest value:
+//
+//   - The later steps of an invalidation. Its call has removed the original of that time and stopped the writes in
+//     flight, so any original after that is newer. Those steps keep it.
+//   - The steps of overlapping writes, which evict each other's objects. The last of them is repeated.
+//
+// The message of another process always evicts, because its order relative to the write is not known.
 
 // HoldsOriginals reports whether the values that are written to the cache are originals.
 func (t *Tiers) HoldsOriginals() bool { return t.Kind.Placeholders && t.Kind.OnlyCopies }
 
-// originalWrites counts the writes of originals that are in flight.
+// originalWrites has the keys whose originals are being written.
 type originalWrites struct {
 	mu     sync.Mutex
-	byHash map[uint64]int // guarded by mu
+	byHash map[uint64]keyWrites // guarded by mu
 }
+
+// keyWrites counts the writes of a key since it last had none in flight.
+type keyWrites struct{ begun, ended int }
 
 // BeginWrite is Evict for the start of a write. The caller must evict the key again when the write ends, and call EndWrite.
 func (t *Tiers) BeginWrite(hash uint64) (generation uint32) {
-	t.countWrite(hash, 1)
+	if t.HoldsOriginals() {
+		t.writes.mu.Lock()
+		writes := t.writes.byHash[hash]
+		writes.begun++
+		t.writes.byHash[hash] = writes
+		t.writes.mu.Unlock()
+	}
 	return t.Evict(hash)
 }
 
-// EndWrite records that a write has stored its value or given up.
-func (t *Tiers) EndWrite(hash uint64) { t.countWrite(hash, -1) }
-
-func (t *Tiers) countWrite(hash uint64, delta int) {
+// EndWrite records that a write has stored its value or given up. It reports whether that was the last of several
+// overlapping writes that have left no original.
+func (t *Tiers) EndWrite(hash uint64) (allLost bool) {
 	if !t.HoldsOriginals() {
-		return
+		return false
 	}
-	w := &t.writes
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.byHash[hash] += delta
-	if w.byHash[hash] == 0 {
-		delete(w.byHash, hash)
+	t.writes.mu.Lock()
+	defer t.writes.mu.Unlock()
+	writes := t.writes.byHash[hash]
+	writes.ended++
+	if writes.ended < writes.begun {
+		t.writes.byHash[hash] = writes
+		return false
 	}
+	delete(t.writes.byHash, hash)
+
+	row := t.Local.Peek(hash)
+	hasOriginal := row != nil && row.Original
+	return writes.begun > 1 && !hasOriginal
 }
 
 // evictUnlessOriginal is like Evict, but keeps an original, and lets a write in flight store one.
@@ -48,10 +67,9 @@ func (t *Tiers) evictUnlessOriginal(hash uint64) {
 		return
 	}
 
-	w := &t.writes
-	w.mu.Lock() // a write that begins now must take its generation afterward
-	defer w.mu.Unlock()
-	if w.byHash[hash] == 0 {
+	t.writes.mu.Lock() // a write that begins now must take its generation afterward
+	defer t.writes.mu.Unlock()
+	if _, inFlight := t.writes.byHash[hash]; !inFlight {
 		t.Local.InvalidateUnlessOriginal(hash)
 	}
 }

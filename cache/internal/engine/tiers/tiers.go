@@ -31,7 +31,7 @@ type Tiers struct {
 // cache with a name, or nil.
 func New(c *base.Cache, hints *MissHints, find func(name string) *Tiers) *Tiers {
 	t := &Tiers{Cache: c, hints: hints, find: find}
-	t.writes.byHash = make(map[uint64]int)
+	t.writes.byHash = make(map[uint64]keyWrites)
 	t.Validity = newValidity(c)
 	if c.Kind.HasLocal {
 		t.Local = newLocal(c, t.Validity)

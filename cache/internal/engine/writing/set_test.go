@@ -252,6 +252,28 @@ func TestSet_OriginalSurvivesAReplayDuringTheWrite(t *testing.T) {
 	})
 }
 
+func TestSet_OverlappingWritesLeaveAnOriginal(t *testing.T) {
+	for name, overlap := range map[string]func(*Spy, func()){
+		"before the lease": func(s *Spy, other func()) { s.Before("Lease", other) },
+		"before the fill":  func(s *Spy, other func()) { s.Before("Fill", other) },
+		"after the fill":   func(s *Spy, other func()) { s.After("Fill", other) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			Run(t, func(t *testing.T, w *World) {
+				f := newFixture(t, w, LocalOnly, WithoutLoader)
+				overlap(f.Spy(), func() { Is(t, f.set("k", "inner"), nil) })
+				Is(t, f.set("k", "outer"), nil)
+
+				row := f.LocalRow("k")
+				if row == nil {
+					t.Fatal("no object is left")
+				}
+				Equal(t, "the digest", row.Digest, entry.PlaceholderDigest(f.Lookup("k").Origin(), row))
+			})
+		})
+	}
+}
+
 // A write that still counted as in flight would keep every later invalidation from evicting the key again.
 func TestInvalidate_EvictsAgainAfterTheWriteOfAnOriginal(t *testing.T) {
 	for name, write := range map[string]func(*fixture){

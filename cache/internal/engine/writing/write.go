@@ -59,7 +59,7 @@ const (
 	stored                    // the store has the value
 	older                     // a higher version is stored
 	superseded                // a concurrent write that began later is stored
-	refused                   // an invalidation intervened, or the lease was lost
+	refused                   // an invalidation or write intervened, or the lease was lost
 )
 
 func (wr *Writer) newWrite(row *base.Row) (*write, error) {
@@ -117,7 +117,11 @@ func (wr *Writer) begin(ctx context.Context, writes ...*write) *store.Renewal {
 func (wr *Writer) end(renewal *store.Renewal, writes ...*write) {
 	renewal.Stop()
 	for _, w := range writes {
-		wr.tiers.EndWrite(w.Hash)
+		allLost := wr.tiers.EndWrite(w.Hash)
+		succeeded := w.outcome == stored || w.outcome == superseded
+		if allLost && succeeded && w.lastWins { // so that the Set is repeated
+			w.outcome = refused
+		}
 	}
 }
 

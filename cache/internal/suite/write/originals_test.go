@@ -2,6 +2,8 @@ package write
 
 import (
 	"context"
+	"strconv"
+	"sync"
 	"testing"
 
 	"github.com/go-nearside/nearside/cache"
@@ -101,4 +103,24 @@ func TestLiveObjects_LateDeleteRemovesALaterFetch(t *testing.T) {
 		})
 		r.mustNotReturn(t, V2)
 	})
+}
+
+func TestLiveObjects_ConcurrentSetsLeaveOne(t *testing.T) {
+	i := NewWorld(t).Instance(t, liveObjectsWithoutLoader)
+	for n := range 50 {
+		key := strconv.Itoa(n)
+		var setters sync.WaitGroup
+		for range 2 + n%3 {
+			setters.Go(func() {
+				if err := i.Set(t.Context(), key, V1); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		setters.Wait()
+		i.MustGet(t, key, V1)
+		if got, err := i.Get(cache.Consistent(t.Context()), key); got != V1 {
+			t.Fatalf("a consistent read returned %q, %v", got, err)
+		}
+	}
 }
