@@ -157,13 +157,13 @@ func (l *Tier) Invalidate(hash uint64) (generation uint32) {
 }
 
 // InvalidateUnlessOriginal is like Invalidate, but keeps an entry that is an Original.
-func (l *Tier) InvalidateUnlessOriginal(hash uint64) {
+func (l *Tier) InvalidateUnlessOriginal(hash uint64) (generation uint32) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if e := l.peek(hash); e != nil && !e.Original {
 		e.marks.Or(markInvalidated)
 	}
-	l.stamps.Keys.Bump(hash)
+	return l.stamps.Keys.Bump(hash)
 }
 
 // InvalidateIf is Invalidate for a failed write, unless a later one has taken its lease. leased runs under the

@@ -204,12 +204,12 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "live objects: a late delete stops a write",
-		edits: []edit{{"cache/internal/engine/tiers/originals.go", "; !inFlight {", "; inFlight || !inFlight {"}},
+		edits: []edit{{"cache/internal/engine/tiers/originals.go", "writes.overlapped = true", ""}},
 		test:  "TestSet_OriginalSurvivesAReplayDuringTheWrite$", in: "./cache/internal/engine/writing",
 	},
 	{
 		name:  "live objects: overlapping writes leave none",
-		edits: []edit{{"cache/internal/engine/tiers/originals.go", "writes.begun > 1", "writes.begun < 0"}},
+		edits: []edit{{"cache/internal/engine/tiers/originals.go", "overlapped: writes.inFlight > 0", "overlapped: false"}},
 		test:  "TestSet_OverlappingWritesLeaveAnOriginal$", in: "./cache/internal/engine/writing",
 	},
 	{

@@ -3,7 +3,6 @@ package writing
 import (
 	"context"
 	"errors"
-	"io"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -274,22 +273,30 @@ func TestSet_OverlappingWritesLeaveAnOriginal(t *testing.T) {
 	}
 }
 
-// A write that still counted as in flight would keep every later invalidation from evicting the key again.
-func TestInvalidate_EvictsAgainAfterTheWriteOfAnOriginal(t *testing.T) {
-	for name, write := range map[string]func(*fixture){
-		"Set":           func(f *fixture) { Is(f.t, f.set("k", "v"), nil) },
-		"Update":        func(f *fixture) { Is(f.t, f.update(f.t.Context(), "k", "v", nil), nil) },
-		"failed Update": func(f *fixture) { Is(f.t, f.update(f.t.Context(), "k", "v", io.EOF), io.EOF) },
-	} {
-		t.Run(name, func(t *testing.T) {
-			Run(t, func(t *testing.T, w *World) {
-				f := newFixture(t, w, LocalOnly, WithoutLoader)
-				write(f)
-				var read *tiers.Target
-				f.Spy().Before("Delete", func() { read = f.Target("k") })
-				f.Invalidate("k")
-				Equal(t, "a read during the delete is superseded", f.Superseded(read), true)
-			})
+func TestSet_SupersededWriteKeepsTheLaterOriginal(t *testing.T) {
+	Run(t, func(t *testing.T, w *World) {
+		f := newFixture(t, w, LocalOnly, WithoutLoader)
+		spy := f.race("Fill", func() {
+			w.Sleep(time.Millisecond) // so that it begins later
+			Is(t, f.set("k", "later"), nil)
 		})
-	}
+		Is(t, f.set("k", "earlier"), nil)
+		Equal(t, "the object", Text(f.LocalRow("k")), "later")
+		Equal(t, "fills", spy.Calls("Fill"), 2)
+	})
+}
+
+// What the read finds may belong to the deleted placeholder, and so validate outdated entries that depend on it.
+func TestUpdate_OfAnOriginalLetsAnInvalidationStopReads(t *testing.T) {
+	Run(t, func(t *testing.T, w *World) {
+		f := newFixture(t, w, LocalOnly, WithoutLoader)
+		_, err := f.writer.Update(t.Context(), NewRow("k", "v"), func(context.Context) error {
+			var read *tiers.Target
+			f.Spy().Before("Delete", func() { read = f.Target("k") })
+			f.Invalidate("k")
+			Equal(t, "a read during the delete is superseded", f.Superseded(read), true)
+			return nil
+		})
+		Is(t, err, nil)
+	})
 }

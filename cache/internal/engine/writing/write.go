@@ -117,9 +117,9 @@ func (wr *Writer) begin(ctx context.Context, writes ...*write) *store.Renewal {
 func (wr *Writer) end(renewal *store.Renewal, writes ...*write) {
 	renewal.Stop()
 	for _, w := range writes {
-		allLost := wr.tiers.EndWrite(w.Hash)
+		repeat := wr.tiers.EndWrite(w.Hash)
 		succeeded := w.outcome == stored || w.outcome == superseded
-		if allLost && succeeded && w.lastWins { // so that the Set is repeated
+		if repeat && succeeded && w.lastWins {
 			w.outcome = refused
 		}
 	}
@@ -133,7 +133,7 @@ func (wr *Writer) send(ctx context.Context, writes ...*write) {
 		if ok := wr.prepare(w); !ok {
 			continue
 		}
-		wr.tiers.Evict(w.Hash)
+		wr.tiers.EvictUnlessOriginal(w.Hash)
 		ready = append(ready, w)
 		fills = append(fills, &w.fill)
 	}
@@ -220,8 +220,8 @@ func (wr *Writer) replaceInvalidVersion(ctx context.Context, w *write) {
 
 // finish records the outcome of a fill that was sent at a time, and keeps a local copy.
 func (wr *Writer) finish(ctx context.Context, w *write, sent int64) {
-	generation := wr.tiers.Evict(w.Hash) // a concurrent read may have fetched the previous value
 	err := w.fill.Err
+	generation := wr.evictPrevious(w) // a concurrent read may have fetched it
 
 	// A failover can also lose the write that has superseded this one, whose process may be gone by then.
 	replacedPrevious := store.Applied(err) || err == store.ErrSuperseded
@@ -252,4 +252,12 @@ func (wr *Writer) finish(ctx context.Context, w *write, sent int64) {
 			wr.tiers.StoreCopy(&w.Target, w.fill.Entry, w.fill.Cost, tiers.FillLifetime(&w.fill, sent))
 		}
 	}
+}
+
+// evictPrevious evicts the value that a fill may have replaced, and returns the key's new generation.
+func (wr *Writer) evictPrevious(w *write) uint32 {
+	if w.fill.Err == store.ErrSuperseded { // an original belongs to the later write
+		return wr.tiers.EvictUnlessOriginal(w.Hash)
+	}
+	return wr.tiers.Evict(w.Hash)
 }

@@ -39,8 +39,8 @@ func finishRepeat(t *testing.T, sender *Instance, held *Gate, between func()) {
 	Eventually(t, "the end of the delete", func() bool { return sender.Stats().Retried > before })
 }
 
+// lateFailure leaves the delete unconfirmed.
 func lateFailure(t *testing.T, r *reopening, between func()) {
-	sender := r.Instance
 	r.refusing.Store(true)
 	request := r.holdNext(t)
 	invalidated := r.StartInvalidate(t.Context(), "k")
@@ -48,11 +48,10 @@ func lateFailure(t *testing.T, r *reopening, between func()) {
 	between()
 	request.Open()
 	IsUnconfirmed(t, "Invalidate", Receive(t, "Invalidate", invalidated).Err)
-	r.refusing.Store(false)
-	Eventually(t, "the retry", func() bool { return sender.Stats().UnconfirmedKeys == 0 })
 }
 
 func lateReply(t *testing.T, r *reopening, between func()) {
+	MustDo(t, r.Invalidate(t.Context(), "other")) // loads the script, whose digest the valve matches
 	reply := r.Valve.After(t, r.DeleteOf(t, "k"))
 	invalidated := r.StartInvalidate(t.Context(), "k")
 	reply.Await(t, "the reply")
@@ -88,6 +87,9 @@ func TestLiveObjects_LateDeleteKeepsALaterSet(t *testing.T) {
 	withLateDeletes(t, func(t *testing.T, r *reopening, invalidate func(between func())) {
 		invalidate(func() { MustDo(t, r.Set(t.Context(), "k", V2)) })
 		r.MustGet(t, "k", V2)
+		if r.refusing.Load() { // the placeholder of a key with an unconfirmed delete cannot be read
+			return
+		}
 		if got, err := r.Get(cache.Consistent(t.Context()), "k"); got != V2 {
 			t.Errorf("a consistent read returned %q, %v", got, err)
 		}
