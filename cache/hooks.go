@@ -54,7 +54,7 @@ type Hooks[K comparable, V any] struct {
 	// Version returns a row version that increases with every write. A value never replaces one with a
 	// higher version in either tier. The protection ends when the newer entry is invalidated or expires,
 	// so also set Policy.ReplicaLag if the loader reads a replica. "Not found" has no version and replaces
-	// any entry. With Policy.LocalOnly, Set and Update replace any version. Default: none.
+	// any entry. With Policy.LocalOnly and Redis, Set and Update replace any version. Default: none.
 	Version func(V) uint64
 
 	// Clone makes a private copy for each caller. Default: none, values are shared and read-only.

@@ -220,8 +220,8 @@ func (wr *Writer) replaceInvalidVersion(ctx context.Context, w *write) {
 
 // finish records the outcome of a fill that was sent at a time, and keeps a local copy.
 func (wr *Writer) finish(ctx context.Context, w *write, sent int64) {
+	generation := wr.evictPrevious(w) // a concurrent read may have fetched the previous value
 	err := w.fill.Err
-	generation := wr.evictPrevious(w) // a concurrent read may have fetched it
 
 	// A failover can also lose the write that has superseded this one, whose process may be gone by then.
 	replacedPrevious := store.Applied(err) || err == store.ErrSuperseded
