@@ -61,6 +61,7 @@ func TestJobs_RunsPerSchedule_Long(t *testing.T) {
 				server := miniredis.NewMiniRedis()
 				server.ClockTTL(true)
 				t.Cleanup(server.Close)
+				t.Cleanup(synctest.Wait) // a dial of go-redis can outlast its client, and must not overlap Close
 				rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1", Dialer: func(context.Context, string, string) (net.Conn, error) { return server.Dial() }})
 				t.Cleanup(func() { rdb.Close() })
 				runs := 0

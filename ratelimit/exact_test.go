@@ -166,6 +166,7 @@ func dialFake(t *testing.T) *redis.Client {
 	server := miniredis.NewMiniRedis()
 	server.ClockTTL(true)
 	t.Cleanup(server.Close)
+	t.Cleanup(synctest.Wait) // a dial of go-redis can outlast its client, and must not overlap Close
 	rdb := redis.NewClient(&redis.Options{
 		Addr:   "127.0.0.1:1", // never dialed
 		Dialer: func(context.Context, string, string) (net.Conn, error) { return server.Dial() },

@@ -51,6 +51,7 @@ func Run(t *testing.T, test func(t *testing.T, w *World)) {
 		w := &World{Redis: miniredis.NewMiniRedis(), t: t, rows: map[string]string{}}
 		w.Redis.ClockTTL(true)
 		t.Cleanup(w.Redis.Close)
+		t.Cleanup(synctest.Wait) // a dial of go-redis can outlast its client, and must not overlap Close
 		test(t, w)
 	})
 }

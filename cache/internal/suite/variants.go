@@ -69,13 +69,20 @@ var Readers = map[string]func(context.Context, *Instance, string) (string, error
 // InFakeTime runs a test in a synctest bubble, with a Redis whose TTLs follow the fake clock.
 func InFakeTime(t *testing.T, test func(t *testing.T, server *miniredis.Miniredis, dial func() *cache.Client)) {
 	synctest.Test(t, func(t *testing.T) {
-		server := miniredis.NewMiniRedis()
-		server.ClockTTL(true)
-		t.Cleanup(server.Close)
+		server := NewFake(t)
 		test(t, server, func() *cache.Client {
 			return Open(t, DialFake(t, server), cache.Config{})
 		})
 	})
+}
+
+// NewFake returns a Redis for use inside the bubble, whose TTLs follow the fake clock.
+func NewFake(t *testing.T) *miniredis.Miniredis {
+	server := miniredis.NewMiniRedis()
+	server.ClockTTL(true)
+	t.Cleanup(server.Close)
+	t.Cleanup(synctest.Wait) // a dial of go-redis can outlast its client, and must not overlap Close
+	return server
 }
 
 // DialFake returns a Redis client for use inside the bubble.

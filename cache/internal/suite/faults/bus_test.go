@@ -11,7 +11,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/alicebob/miniredis/v2"
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/cache"
@@ -54,9 +53,7 @@ func TestBus_LoadCompletionIsPublishedOnceForWaiters(t *testing.T) {
 // After a wait of several seconds, the next poll can be 100 ms away, so a message must wake the waiter.
 func TestBus_WakesLeaseWaiters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		server := miniredis.NewMiniRedis()
-		server.ClockTTL(true)
-		t.Cleanup(server.Close)
+		server := NewFake(t)
 		const slow = 5*time.Second + 20*time.Millisecond
 		dial := func() *cache.Cache[int, string] {
 			rdb := redis.NewClient(&redis.Options{

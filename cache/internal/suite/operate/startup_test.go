@@ -26,8 +26,7 @@ func TestStartup_WarmUpStaysInTheLocalTier_Long(t *testing.T) {
 		for offset := range 5 { // relative to the heartbeats of the other process
 			t.Run(fmt.Sprint("busy fleet ", busyFleet, ", offset ", offset), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					server := miniredis.NewMiniRedis()
-					t.Cleanup(server.Close)
+					server := NewFake(t)
 					openCache := func(name string) *cache.Cache[int, string] {
 						client, err := cache.Open(DialFake(t, server), cache.Config{})
 						MustDo(t, err)
