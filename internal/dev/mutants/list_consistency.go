@@ -204,12 +204,17 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "live objects: a late delete stops a write",
-		edits: []edit{{"cache/internal/engine/tiers/originals.go", "writes.overlapped = true", ""}},
-		test:  "TestSet_OriginalSurvivesAReplayDuringTheWrite$", in: "./cache/internal/engine/writing",
+		edits: []edit{{"cache/internal/engine/writing/write.go", "undisturbed || w.fill.Entry.Original", "undisturbed"}},
+		test:  "TestLiveObjects_LateDeleteKeepsAnUpdateInFlight$",
+	},
+	{
+		name:  "live objects: an invalidation does not stop a write",
+		edits: []edit{{"cache/internal/engine/tiers/originals.go", "writes.latest = nil", ""}},
+		test:  "TestWrites_InvalidationStopsAnOriginal$", in: "./cache/internal/engine/writing",
 	},
 	{
 		name:  "live objects: overlapping writes leave none",
-		edits: []edit{{"cache/internal/engine/tiers/originals.go", "overlapped: writes.inFlight > 0", "overlapped: false"}},
+		edits: []edit{{"cache/internal/engine/tiers/originals.go", "overlapped: others > 0", "overlapped: false"}},
 		test:  "TestSet_OverlappingWritesLeaveAnOriginal$", in: "./cache/internal/engine/writing",
 	},
 	{

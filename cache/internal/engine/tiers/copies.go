@@ -39,9 +39,17 @@ func (t *Tiers) UnverifiedSince(at int64, life Lifetime) Lifetime {
 }
 
 // Evict invalidates the local copy and the work in flight for a key, and returns its new generation.
-func (t *Tiers) Evict(hash uint64) uint32 {
+func (t *Tiers) Evict(hash uint64) uint32 { return t.evict(hash, nil) }
+
+// EvictFor is Evict for a step of a write, which it does not stop.
+func (t *Tiers) EvictFor(write *Target) uint32 { return t.evict(write.Hash, write) }
+
+func (t *Tiers) evict(hash uint64, except *Target) uint32 {
 	if successor := t.successor(); successor != nil {
-		return successor.Evict(hash)
+		return successor.evict(hash, except)
+	}
+	if t.HoldsOriginals() {
+		t.writes.stop(hash, except) // first, so that a write is either stopped or has stored what is invalidated below
 	}
 	if t.Kind.KeepsCopies {
 		return t.Local.Invalidate(hash)
@@ -101,7 +109,11 @@ func (t *Tiers) StoreLocal(target *Target, row *base.Row, cost int64, life Lifet
 	row.Stamp = target.Stamp
 	row.SetLifetime(expires, staleEnd)
 	row.ScheduleRefresh(t.Policy.RefreshAfter, life.End())
-	t.Local.Put(target.Hash, row, cost)
+	if row.Original {
+		t.putOriginal(target, row, cost)
+	} else {
+		t.Local.Put(target.Hash, row, cost)
+	}
 	return expires
 }
 

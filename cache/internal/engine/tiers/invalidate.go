@@ -96,7 +96,7 @@ func (d delivery) EvictAgain(physical []string) {
 	for _, key := range physical {
 		hash := t.Keys.Hash(t.Keys.Encoded(key))
 		t.hints.add(hash)
-		t.evictAgain(hash)
+		t.EvictUnlessOriginal(hash)
 	}
 }
 

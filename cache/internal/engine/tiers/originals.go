@@ -1,44 +1,71 @@
 package tiers
 
-import "sync"
+import (
+	"sync"
+
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
+)
 
 // An original is a live object that was written to a cache without a loader. Evicting it loses the value, because the
 // store has only its placeholder.
 //
 // The first eviction of a write or an invalidation removes the original of that time, and stops the writes in flight.
-// Any original after that is newer than the call, so its further evictions keep it, unless the store has replaced it with
-// the call's own value. They still stop all work on the key. If that leaves no original, the last Set in flight is repeated.
+// Any original or write after that is newer than the call, so its further evictions only stop reads, unless its own
+// value may have replaced the newer one in the store. If overlapping writes leave no original, the last Set is repeated.
 //
 // The message of another process always evicts, because its order relative to a write is not known.
 
 // HoldsOriginals reports whether the values that are written to the cache are originals.
 func (t *Tiers) HoldsOriginals() bool { return t.Kind.Placeholders && t.Kind.OnlyCopies }
 
-// originalWrites has the keys whose originals are being written.
+// originalWrites has the keys whose originals are being written. Their generations cannot tell whether a write was stopped,
+// because every eviction advances them, and keys share them.
 type originalWrites struct {
-	mu     sync.Mutex
+	mu     sync.Mutex           // may be taken under the lock of the local tier
 	byHash map[uint64]keyWrites // guarded by mu
 }
 
 // keyWrites describes the writes of a key since it last had none in flight.
 type keyWrites struct {
 	inFlight   int
-	overlapped bool // by each other, or by a later step of an invalidation
+	overlapped bool
+	latest     *Target // the only one that may store its object; nil once that is stopped
 }
 
-// BeginWrite is Evict for the start of a write. The caller must call EndWrite.
-func (t *Tiers) BeginWrite(hash uint64) (generation uint32) {
-	if t.HoldsOriginals() {
-		t.writes.add(hash)
-	}
-	return t.Evict(hash)
-}
-
-func (o *originalWrites) add(hash uint64) {
+func (o *originalWrites) add(write *Target) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	writes := o.byHash[hash]
-	o.byHash[hash] = keyWrites{inFlight: writes.inFlight + 1, overlapped: writes.inFlight > 0}
+	others := o.byHash[write.Hash].inFlight
+	o.byHash[write.Hash] = keyWrites{inFlight: others + 1, overlapped: others > 0, latest: write}
+}
+
+// stop keeps the writes of a key from storing their objects. except may be nil.
+func (o *originalWrites) stop(hash uint64, except *Target) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if writes, found := o.byHash[hash]; found && writes.latest != except {
+		writes.latest = nil
+		o.byHash[hash] = writes
+	}
+}
+
+func (o *originalWrites) mayStore(write *Target) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.byHash[write.Hash].latest == write
+}
+
+// BeginWrite is EvictFor at the start of a write. The caller must call EndWrite.
+func (t *Tiers) BeginWrite(write *Target) (generation uint32) {
+	if t.HoldsOriginals() {
+		t.writes.add(write)
+	}
+	return t.EvictFor(write)
+}
+
+// putOriginal stores the object of a write, unless that was stopped.
+func (t *Tiers) putOriginal(write *Target, row *base.Row, cost int64) {
+	t.Local.PutWritten(write.Hash, row, cost, func() bool { return t.writes.mayStore(write) })
 }
 
 // EndWrite records that a write has stored its value or given up. It reports whether the write should be repeated,
@@ -63,7 +90,7 @@ func (t *Tiers) EndWrite(hash uint64) (repeat bool) {
 	return lost && !t.Stopped()
 }
 
-// EvictUnlessOriginal is like Evict, but keeps an original.
+// EvictUnlessOriginal is like Evict, but keeps an original and lets the write of one continue.
 func (t *Tiers) EvictUnlessOriginal(hash uint64) uint32 {
 	if successor := t.successor(); successor != nil {
 		return successor.EvictUnlessOriginal(hash)
@@ -72,24 +99,4 @@ func (t *Tiers) EvictUnlessOriginal(hash uint64) uint32 {
 		return t.Evict(hash)
 	}
 	return t.Local.InvalidateUnlessOriginal(hash)
-}
-
-// evictAgain is EvictUnlessOriginal for the later steps of an invalidation.
-func (t *Tiers) evictAgain(hash uint64) {
-	if successor := t.successor(); successor != nil {
-		successor.evictAgain(hash)
-		return
-	}
-	if !t.HoldsOriginals() {
-		t.Evict(hash)
-		return
-	}
-
-	t.writes.mu.Lock() // a write that begins now must take its generation afterward
-	defer t.writes.mu.Unlock()
-	if writes, found := t.writes.byHash[hash]; found {
-		writes.overlapped = true
-		t.writes.byHash[hash] = writes
-	}
-	t.Local.InvalidateUnlessOriginal(hash)
 }

@@ -9,7 +9,6 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/entry"
-	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
 	. "github.com/go-nearside/nearside/cache/internal/enginetest"
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/mode"
@@ -233,70 +232,5 @@ func TestUpdate_CommitsConsistentlyAndReportsAnUnconfirmedDelete(t *testing.T) {
 		w.Down()
 		Is(t, f.update(t.Context(), "k", "new", nil), pending.ErrUnconfirmed)
 		Equal(t, "the error of a failed commit", f.update(t.Context(), "k", "new", ErrInjected), ErrInjected)
-	})
-}
-
-func TestSet_OriginalSurvivesAReplayDuringTheWrite(t *testing.T) {
-	Run(t, func(t *testing.T, w *World) {
-		f := newFixture(t, w, LocalOnly, WithoutLoader)
-		f.Invalidate("k")
-		w.Sleep(time.Second) // so that the write is later than the cutoff
-		f.Spy().After("Fill", func() {
-			f.Pending.Replay(0)
-			Equal(t, "replays left", f.Pending.Flush(t.Context(), 0), 0)
-			Equal(t, "replays sent", f.Pending.Retried.Load(), 1)
-		})
-		Is(t, f.set("k", "v"), nil)
-		Equal(t, "the object", Text(f.LocalRow("k")), "v")
-	})
-}
-
-func TestSet_OverlappingWritesLeaveAnOriginal(t *testing.T) {
-	for name, overlap := range map[string]func(*Spy, func()){
-		"before the lease": func(s *Spy, other func()) { s.Before("Lease", other) },
-		"before the fill":  func(s *Spy, other func()) { s.Before("Fill", other) },
-		"after the fill":   func(s *Spy, other func()) { s.After("Fill", other) },
-	} {
-		t.Run(name, func(t *testing.T) {
-			Run(t, func(t *testing.T, w *World) {
-				f := newFixture(t, w, LocalOnly, WithoutLoader)
-				overlap(f.Spy(), func() { Is(t, f.set("k", "inner"), nil) })
-				Is(t, f.set("k", "outer"), nil)
-
-				row := f.LocalRow("k")
-				if row == nil {
-					t.Fatal("no object is left")
-				}
-				Equal(t, "the digest", row.Digest, entry.PlaceholderDigest(f.Lookup("k").Origin(), row))
-			})
-		})
-	}
-}
-
-func TestSet_SupersededWriteKeepsTheLaterOriginal(t *testing.T) {
-	Run(t, func(t *testing.T, w *World) {
-		f := newFixture(t, w, LocalOnly, WithoutLoader)
-		spy := f.race("Fill", func() {
-			w.Sleep(time.Millisecond) // so that it begins later
-			Is(t, f.set("k", "later"), nil)
-		})
-		Is(t, f.set("k", "earlier"), nil)
-		Equal(t, "the object", Text(f.LocalRow("k")), "later")
-		Equal(t, "fills", spy.Calls("Fill"), 2)
-	})
-}
-
-// What the read finds may belong to the deleted placeholder, and so validate outdated entries that depend on it.
-func TestUpdate_OfAnOriginalLetsAnInvalidationStopReads(t *testing.T) {
-	Run(t, func(t *testing.T, w *World) {
-		f := newFixture(t, w, LocalOnly, WithoutLoader)
-		_, err := f.writer.Update(t.Context(), NewRow("k", "v"), func(context.Context) error {
-			var read *tiers.Target
-			f.Spy().Before("Delete", func() { read = f.Target("k") })
-			f.Invalidate("k")
-			Equal(t, "a read during the delete is superseded", f.Superseded(read), true)
-			return nil
-		})
-		Is(t, err, nil)
 	})
 }

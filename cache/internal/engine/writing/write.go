@@ -82,7 +82,7 @@ func (wr *Writer) begin(ctx context.Context, writes ...*write) *store.Renewal {
 	requests := make([]*store.Request, len(writes))
 	for i, w := range writes {
 		w.Snapshot = snapshot
-		w.Stamp.Key = wr.tiers.BeginWrite(w.Hash)
+		w.Stamp.Key = wr.tiers.BeginWrite(&w.Target)
 		w.Epoch = epoch
 		w.sequence = wr.tiers.Pending.Next()
 		w.began = began
@@ -247,7 +247,8 @@ func (wr *Writer) finish(ctx context.Context, w *write, sent int64) {
 		}
 
 		const ownEvictions = 2 // since begin; any more mean that another call has written or invalidated the key
-		if generation == w.Stamp.Key+ownEvictions {
+		undisturbed := generation == w.Stamp.Key+ownEvictions
+		if undisturbed || w.fill.Entry.Original { // StoreCopy has an exact check for an original
 			w.Stamp.Key = generation
 			wr.tiers.StoreCopy(&w.Target, w.fill.Entry, w.fill.Cost, tiers.FillLifetime(&w.fill, sent))
 		}
@@ -259,5 +260,5 @@ func (wr *Writer) evictPrevious(w *write) uint32 {
 	if w.fill.Err == store.ErrSuperseded { // an original belongs to the later write
 		return wr.tiers.EvictUnlessOriginal(w.Hash)
 	}
-	return wr.tiers.Evict(w.Hash)
+	return wr.tiers.EvictFor(&w.Target)
 }
