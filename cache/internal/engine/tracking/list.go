@@ -11,6 +11,7 @@ package tracking
 import (
 	"math"
 	"slices"
+	"sort"
 	"sync/atomic"
 	"unsafe"
 
@@ -24,7 +25,8 @@ import (
 // MaxDependencies limits the dependencies of an entry, including the indirect ones.
 const MaxDependencies = 5_000
 
-// dependency is an inner entry as this process has read or verified it.
+// dependency is an inner entry as this process has read or verified it. It must not be copied once its list is
+// shared, because reads update its stamp.
 type dependency struct {
 	depend.Item
 	inner *tiers.Tiers // nil if this process has not opened the cache
@@ -119,7 +121,12 @@ func (l *List) Until() int64 { return l.until }
 // EndsWithInner reports whether an inner entry is authoritative. It has really ended when it expires, like a session, so
 // the outer one may be served stale only while the store confirms it.
 func (l *List) EndsWithInner() bool {
-	return slices.ContainsFunc(l.items, func(d dependency) bool { return d.inner != nil && d.inner.Kind.Authoritative })
+	for i := range l.items {
+		if inner := l.items[i].inner; inner != nil && inner.Kind.Authoritative {
+			return true
+		}
+	}
+	return false
 }
 
 // Attach adds a finished list, which may be nil, to a row whose own tags are set.
@@ -194,10 +201,9 @@ func (l *List) changes() uint64 {
 
 // ConflictsWith reports whether two lists have different digests for the same entry.
 func (l *List) ConflictsWith(other *List) bool {
-	compare := func(d dependency, item *depend.Item) int { return depend.Compare(&d.Item, item) }
 	for i := range l.items {
 		item := &l.items[i].Item
-		at, found := slices.BinarySearchFunc(other.items, item, compare)
+		at, found := sort.Find(len(other.items), func(j int) int { return depend.Compare(item, &other.items[j].Item) })
 		if found && other.items[at].Digest != item.Digest {
 			return true
 		}

@@ -1,6 +1,7 @@
 package tracking_test
 
 import (
+	"sync"
 	"testing"
 	"time"
 
@@ -113,4 +114,25 @@ func TestList_SizeGrowsWithWhatItHolds(t *testing.T) {
 		Equal(t, "a longer key", sizeOf(f.inner.Tiers, f.hit("k0123456789", "v"))-one, 20)
 		Equal(t, "tags take space", sizeOf(tagged.Tiers, readOf(tagged, tagged.Copy("k", "v"))) > one, true)
 	})
+}
+
+// The race detector fails this test if a method copies a dependency while a read confirms it.
+func TestList_IsSafeForConcurrentUse(t *testing.T) {
+	for name, use := range map[string]func(*tracking.List){
+		"EndsWithInner": func(l *tracking.List) { l.EndsWithInner() },
+		"ConflictsWith": func(l *tracking.List) { l.ConflictsWith(l) },
+		"Statuses":      func(l *tracking.List) { l.Statuses() },
+	} {
+		Case(t, name, func(t *testing.T, w *World) {
+			f := newFixture(t, w)
+			list := f.list(f.hit("k", "v"))
+			f.inner.Invalidate("k")
+			f.inner.Copy("k", "v")
+
+			var users sync.WaitGroup
+			users.Go(func() { use(list) })
+			Equal(t, "unchanged", list.Unchanged(), true)
+			users.Wait()
+		})
+	}
 }
