@@ -2,19 +2,24 @@ package writing
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/entry"
 	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
 	. "github.com/go-nearside/nearside/cache/internal/enginetest"
 )
 
-// duringWrites runs a test for Set and Update. Its write function writes "v" to "k", and calls event before the store's last reply.
+// duringWrites runs a test for each way to write. Its write function writes "v" to "k", and calls event before the store's last reply.
 func duringWrites(t *testing.T, test func(t *testing.T, f *fixture, write func(event func()))) {
 	for method, write := range map[string]func(*fixture) error{
 		"Set":    func(f *fixture) error { return f.set("k", "v") },
 		"Update": func(f *fixture) error { return f.update(f.t.Context(), "k", "v", nil) },
+		"a batch": func(f *fixture) error {
+			return errors.Join(f.writer.Set(f.t.Context(), []*base.Row{NewRow("first", "v"), NewRow("k", "v")})...)
+		},
 	} {
 		Case(t, method, func(t *testing.T, w *World) {
 			f := newFixture(t, w, LocalOnly, WithoutLoader)
