@@ -6,7 +6,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/go-nearside/nearside/internal/option"
+	"github.com/go-nearside/nearside/internal/transport"
 	"github.com/go-nearside/nearside/invalidation"
 )
 
@@ -23,7 +23,7 @@ type Client struct {
 // Config.Telemetry instead of go-redis hooks to observe the cache: hooks do not get the caller's
 // context, and those of a cluster client miss the commands that go directly to the nodes.
 func Open(rdb redis.UniversalClient, config Config) (*Client, error) {
-	err := option.Client(rdb)
+	err := transport.Validate(rdb)
 	if e, ok := errors.AsType[*ConfigError](err); ok && e.Value == "nil" {
 		e.Remedy += "; to run without Redis, use cache.OpenLocal"
 	}

@@ -14,7 +14,6 @@ import (
 
 	"github.com/go-nearside/nearside/internal/group"
 	"github.com/go-nearside/nearside/internal/merge"
-	"github.com/go-nearside/nearside/internal/option"
 	"github.com/go-nearside/nearside/internal/outage"
 	"github.com/go-nearside/nearside/internal/subscribe"
 	"github.com/go-nearside/nearside/internal/transport"
@@ -54,7 +53,7 @@ type Bus struct {
 	aclPattern   string // matches all channels; used in ACL advice
 	oneServer    bool   // the client is a *redis.Client
 	calls        transport.DirectCalls
-	loop         subscribe.Subscription
+	loop         *subscribe.Loop
 	out          *outbox
 	pacer        *pacer
 	held         *heldMessages
@@ -97,7 +96,7 @@ var errNoBus = errors.New("invalidation: the bus is disabled")
 // The caller remains responsible for closing the client.
 func Open(rdb redis.UniversalClient, config Config) (*Bus, error) {
 	config, err := config.withDefaults()
-	if err := errors.Join(option.Client(rdb), err); err != nil {
+	if err := errors.Join(transport.Validate(rdb), err); err != nil {
 		return nil, fmt.Errorf("invalidation: %w", err)
 	}
 	id := newPublisher()
@@ -117,7 +116,7 @@ func Open(rdb redis.UniversalClient, config Config) (*Bus, error) {
 	topology := transport.TopologyOf(rdb)
 	b.oneServer = topology.SingleAddress
 	calls.Warm()
-	b.loop = subscribe.Start(rdb, subscribe.Config{
+	b.loop = subscribe.Start(topology, subscribe.Config{
 		Channels: []string{b.channel, b.beatChannel, b.mergeChannel}, Silence: config.Silence,
 		Live: b.subscribed, Lost: b.lost, Message: b.received,
 	})

@@ -71,7 +71,7 @@ func NewRedlock(rdbs []redis.UniversalClient, options Options) (*Locker, error) 
 func newLocker(rdbs []redis.UniversalClient, options Options) (*Locker, error) {
 	options, err := options.withDefaults()
 	for _, rdb := range rdbs {
-		err = errors.Join(err, option.Client(rdb))
+		err = errors.Join(err, transport.Validate(rdb))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("lock: %w", err)

@@ -14,7 +14,6 @@ import (
 	"github.com/go-nearside/nearside/internal/perkey"
 	"github.com/go-nearside/nearside/internal/retry"
 	"github.com/go-nearside/nearside/internal/subscribe"
-	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // Waiters are notified of a release through pub/sub. Messages can be lost, so they also retry when the
@@ -60,7 +59,7 @@ type waiters struct {
 	byKey *perkey.Map[*contender]
 
 	mu    sync.Mutex
-	loops []subscribe.Subscription // guarded by mu; nil until the first wait
+	loops []*subscribe.Loop // guarded by mu; nil until the first wait
 }
 
 // notify signals that the lock may be free.
@@ -79,7 +78,7 @@ func (w *waiters) listen(nodes []*node, channel string) {
 		return
 	}
 	for _, n := range nodes {
-		w.loops = append(w.loops, subscribe.Start(transport.ClientOf(n.calls.Topology()), subscribe.Config{
+		w.loops = append(w.loops, subscribe.Start(n.calls.Topology(), subscribe.Config{
 			Channels: []string{channel}, Silence: subscribeTimeout, Quiet: true,
 			Live:    func() { w.byKey.DoAll((*contender).notify) }, // a message may have been missed
 			Lost:    func(string, error) {},                        // Live wakes all waiters after the reconnect

@@ -9,7 +9,6 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/internal/group"
-	"github.com/go-nearside/nearside/internal/option"
 	"github.com/go-nearside/nearside/internal/telemetry"
 	"github.com/go-nearside/nearside/internal/transport"
 )
@@ -20,7 +19,7 @@ type Providers = telemetry.Providers
 // Pool reports a Redis client's connection pool under a name, such as "main", until stop is called.
 // stop takes at most a second. A separate pipeline pool is reported with the suffix "-pipelines".
 func Pool(rdb redis.UniversalClient, name string, p Providers) (stop func() error, err error) {
-	if err := option.Client(rdb); err != nil {
+	if err := transport.Validate(rdb); err != nil {
 		return nil, fmt.Errorf("metrics: %w", err)
 	}
 	topology := transport.TopologyOf(rdb)

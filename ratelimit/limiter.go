@@ -57,7 +57,7 @@ type Limiter struct {
 // Redis, so it succeeds during an outage. The caller remains responsible for closing the client.
 func New(rdb redis.UniversalClient, name string, options Options) (*Limiter, error) {
 	options, err := options.withDefaults()
-	err = errors.Join(err, option.Client(rdb))
+	err = errors.Join(err, transport.Validate(rdb))
 	if name == "" {
 		err = errors.Join(err, option.Refuse("the name", `""`, "a limiter name is required"))
 	}

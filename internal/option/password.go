@@ -1,15 +1,8 @@
 package option
 
 import (
-	"context"
-	"net"
 	"regexp"
-	"runtime"
 	"strings"
-	"sync"
-	"weak"
-
-	"github.com/redis/go-redis/v9"
 )
 
 var (
@@ -25,54 +18,8 @@ func HasPassword(address string) bool {
 	return password.MatchString(strings.TrimPrefix(address, sshScheme.FindString(address)))
 }
 
-// hideDialErrors replaces the text of the errors of a client's dialer, which may quote any part of its address in any
-// encoding. Only a hook precedes the log of go-redis. It misses earlier dials, existing cluster nodes and the pool that a clone
-// shares, so the library also hides the errors that it receives; see transport.Topology.Hide.
-func hideDialErrors(rdb redis.UniversalClient) {
-	switch c := rdb.(type) {
-	case interface{ Options() *redis.Options }:
-		if firstUse(c.Options()) {
-			rdb.AddHook(hidingHook{})
-		}
-	case interface {
-		Options() *redis.ClusterOptions
-		OnNewNode(func(*redis.Client))
-	}:
-		if firstUse(c.Options()) {
-			c.OnNewNode(func(node *redis.Client) { node.AddHook(hidingHook{}) })
-		}
-	}
-}
-
-// hooked has weak pointers to the options of the clients that have the hook, because many objects can share a client.
-var hooked sync.Map
-
-func firstUse[T any](options *T) bool {
-	key := weak.Make(options)
-	_, seen := hooked.LoadOrStore(key, struct{}{})
-	if !seen {
-		runtime.AddCleanup(options, func(key weak.Pointer[T]) { hooked.Delete(key) }, key)
-	}
-	return !seen
-}
-
-type hidingHook struct{}
-
-func (hidingHook) DialHook(next redis.DialHook) redis.DialHook {
-	return func(ctx context.Context, network, address string) (net.Conn, error) {
-		conn, err := next(ctx, network, address)
-		if err == nil || err == ctx.Err() {
-			return conn, err
-		}
-		return nil, Hide(err)
-	}
-}
-
-func (hidingHook) ProcessHook(next redis.ProcessHook) redis.ProcessHook { return next }
-
-func (hidingHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.ProcessPipelineHook {
-	return next
-}
+// IsSSH reports whether an address is the URL of an SSH tunnel.
+func IsSSH(address string) bool { return sshScheme.MatchString(address) }
 
 // Hide replaces the text of an error that may quote a password.
 func Hide(err error) error { return &hiddenError{err} }

@@ -31,11 +31,6 @@ const (
 	CauseUnsubscribe = "unsubscribed" // Redis ended the subscription
 )
 
-// Client is the part of a Redis client that a Loop uses.
-type Client interface {
-	Subscribe(ctx context.Context, channels ...string) *redis.PubSub
-}
-
 // Config holds the channels, timeout and callbacks of a Loop.
 type Config struct {
 	Channels []string
@@ -50,19 +45,11 @@ type Config struct {
 	Message func(channel, payload string) // a message arrived
 }
 
-// Subscription is what the owner of a Loop stores, so that its type does not lead to a go-redis client; see transport.Calls.
-type Subscription interface {
-	Beat(sent time.Time)
-	Doubt(cause string, err error)
-	Close(d time.Duration) (left int)
-}
-
 // Loop is a subscription that reconnects until it is closed.
 type Loop struct {
-	rdb       Client
-	topology  *transport.Topology // the zero value unless rdb is a go-redis client
+	topology  *transport.Topology
+	subscribe transport.Subscriber
 	config    Config
-	noTimeout time.Duration // the timeout with which Receive waits indefinitely
 	ctx       context.Context
 	cancel    context.CancelFunc
 	work      group.Group
@@ -80,10 +67,10 @@ type connection struct {
 	ended chan dropReason // holds only the first cause
 
 	// All guarded by the loop's mu.
-	pubsub  *redis.PubSub   // nil while dialing
-	missing map[string]bool // the unconfirmed channels
-	beat    time.Time       // when the latest heartbeat was sent, or the connection was started or confirmed
-	healthy bool            // a heartbeat has arrived
+	pubsub  transport.PubSub // nil while dialing
+	missing map[string]bool  // the unconfirmed channels
+	beat    time.Time        // when the latest heartbeat was sent, or the connection was started or confirmed
+	healthy bool             // a heartbeat has arrived
 }
 
 type dropReason struct {
@@ -101,16 +88,9 @@ const (
 
 // Start starts a subscription without waiting for Redis. For a *redis.Client, each step of a handshake
 // takes at most Silence or one second, whichever is less. For other clients, their ReadTimeout applies.
-func Start(rdb Client, config Config) *Loop {
-	l := &Loop{rdb: rdb, topology: new(transport.Topology), config: config}
-	if client, ok := rdb.(redis.UniversalClient); ok {
-		topology := transport.TopologyOf(client)
-		l.topology = topology
-		l.noTimeout = topology.SocketTimeout(0)
-		if topology.SingleAddress {
-			l.rdb = transport.SingleOf(topology).WithTimeout(topology.SocketTimeout(min(config.Silence, time.Second)))
-		}
-	}
+func Start(topology *transport.Topology, config Config) *Loop {
+	l := &Loop{topology: topology, config: config}
+	l.subscribe = transport.SubscriberOf(topology, min(config.Silence, time.Second))
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	l.work.Go(l.run)
 	return l
@@ -196,7 +176,7 @@ func (l *Loop) run() {
 }
 
 // drop stops the callbacks for a connection and reports its loss.
-func (l *Loop) drop(c *connection, end dropReason) (healthy bool, pubsub *redis.PubSub) {
+func (l *Loop) drop(c *connection, end dropReason) (healthy bool, pubsub transport.PubSub) {
 	l.callbackMu.Lock()
 	defer l.callbackMu.Unlock()
 	l.mu.Lock()
@@ -241,7 +221,7 @@ func (l *Loop) watch(c *connection) dropReason {
 
 // receive subscribes and handles messages until the connection is dropped.
 func (l *Loop) receive(ctx context.Context, c *connection) {
-	pubsub := l.rdb.Subscribe(ctx, l.config.Channels...)
+	pubsub := l.subscribe(ctx, l.config.Channels...)
 	l.mu.Lock()
 	current := l.current == c
 	c.pubsub = pubsub
@@ -250,8 +230,9 @@ func (l *Loop) receive(ctx context.Context, c *connection) {
 		_ = pubsub.Close()
 		return
 	}
+	noTimeout := l.topology.SocketTimeout(0)
 	for {
-		received, err := pubsub.ReceiveTimeout(ctx, l.noTimeout)
+		received, err := pubsub.ReceiveTimeout(ctx, noTimeout)
 		if err != nil {
 			c.end(CauseError, l.topology.Hide(err))
 			return

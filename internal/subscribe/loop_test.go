@@ -9,6 +9,7 @@ import (
 
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/internal/subscribe"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 func TestMain(m *testing.M) { redistest.Run(m) }
@@ -17,7 +18,7 @@ func TestMain(m *testing.M) { redistest.Run(m) }
 func start(t *testing.T, rdb *redis.Client, silence time.Duration, live func()) (l *subscribe.Loop, lost chan string) {
 	t.Helper()
 	lost = make(chan string, 10_000)
-	l = subscribe.Start(rdb, subscribe.Config{
+	l = subscribe.Start(transport.TopologyOf(rdb), subscribe.Config{
 		Channels: []string{redistest.Shared(t).Prefix(t)}, Silence: silence,
 		Live: live, Lost: func(cause string, _ error) { lost <- cause }, Message: func(string, string) {},
 	})

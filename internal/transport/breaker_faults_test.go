@@ -10,7 +10,6 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/go-nearside/nearside/cache/cachetest"
 	"github.com/go-nearside/nearside/internal/dev/faketime"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/internal/transport"
@@ -109,7 +108,7 @@ func TestBreaker_OpensAndRecovers_Long(t *testing.T) {
 // directTimeout and some callers give up.
 func TestBreaker_IgnoresSlowRedis(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		near := cachetest.NewRedis(t).Client()
+		near := newMemoryServer(t).client()
 		c := open(t, faketime.Distant(t, near, 30*time.Millisecond), ample)
 		fill(t, near, "k", 1)
 		for n := range 30 {

@@ -13,7 +13,6 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/go-nearside/nearside/cache/cachetest"
 	"github.com/go-nearside/nearside/internal/dev/faketime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
@@ -51,7 +50,7 @@ func TestConnection_HungHandshakeDoesNotFailLaterCall(t *testing.T) {
 			t.Run(fmt.Sprint(length, "+", delay), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					var outage atomic.Bool
-					r := newRunner(t, faketime.Distant(t, cachetest.NewRedis(t).Client(), trip, lossy(&outage)), budget)
+					r := newRunner(t, faketime.Distant(t, newMemoryServer(t).client(), trip, lossy(&outage)), budget)
 					ping := func() error { return doOne(r, transport.NewCommand(background, "ping")) }
 					eventually(t, "a connection", func() bool { return ping() == nil })
 
@@ -81,7 +80,7 @@ func TestClose_WaitsForTheHandshakeOfAWarmUp(t *testing.T) {
 		const budget = 100 * time.Millisecond
 		var outage atomic.Bool
 		outage.Store(true)
-		r := transport.NewRunner(faketime.Distant(t, cachetest.NewRedis(t).Client(), time.Millisecond, lossy(&outage)), budget)
+		r := transport.NewRunner(faketime.Distant(t, newMemoryServer(t).client(), time.Millisecond, lossy(&outage)), budget)
 		checkClass(t, doOne(r, transport.NewCommand(background, "ping")), transport.Timeout)
 		time.Sleep(10 * time.Millisecond)
 
@@ -97,7 +96,7 @@ func TestClose_WaitsForTheHandshakeOfAWarmUp(t *testing.T) {
 func TestConnection_DialTimeoutOfEarlierAttemptIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var dials atomic.Int64
-		r := newRunner(t, faketime.Distant(t, cachetest.NewRedis(t).Client(), 20*time.Millisecond, func(o *redis.Options) {
+		r := newRunner(t, faketime.Distant(t, newMemoryServer(t).client(), 20*time.Millisecond, func(o *redis.Options) {
 			dial := o.Dialer
 			o.DialerRetries = 1
 			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {

@@ -9,7 +9,6 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/go-nearside/nearside/cache/cachetest"
 	"github.com/go-nearside/nearside/internal/dev/faketime"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/internal/transport"
@@ -70,7 +69,7 @@ func TestRenew_PipelinesAvoidTheConnectionsThatItMissed(t *testing.T) {
 func TestRenew_RateIsLimitedOnAReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var refusals atomic.Int64
-		rdb := faketime.Distant(t, cachetest.NewRedis(t).Client(), 0)
+		rdb := faketime.Distant(t, newMemoryServer(t).client(), 0)
 		rdb.AddHook(replicaHook{&refusals})
 		r := newRunner(t, rdb, time.Second)
 		const calls = 100
@@ -88,7 +87,7 @@ func TestRenew_RateIsLimitedOnAReplica(t *testing.T) {
 func TestRenew_RoleChecksEndAfterAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const trip = 10 * time.Millisecond
-		rdb := faketime.Distant(t, cachetest.NewRedis(t).Client(), trip)
+		rdb := faketime.Distant(t, newMemoryServer(t).client(), trip)
 		rdb.AddHook(replicaHook{new(atomic.Int64)})
 		defer borrow(t, rdb, 1)()
 		r := newRunner(t, rdb, time.Second)

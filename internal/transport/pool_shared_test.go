@@ -14,7 +14,6 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/go-nearside/nearside/cache/cachetest"
 	"github.com/go-nearside/nearside/internal/dev/faketime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
@@ -30,7 +29,7 @@ func farPool(t *testing.T, trip time.Duration, settings func(*redis.Options)) (*
 	dropTimers()
 	t.Cleanup(dropTimers)
 	dials := new(atomic.Int64)
-	return faketime.Distant(t, cachetest.NewRedis(t).Client(), trip, settings, func(o *redis.Options) {
+	return faketime.Distant(t, newMemoryServer(t).client(), trip, settings, func(o *redis.Options) {
 		dial := o.Dialer
 		o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			dials.Add(1)

@@ -14,7 +14,6 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
-	"github.com/go-nearside/nearside/cache/cachetest"
 	"github.com/go-nearside/nearside/internal/dev/faketime"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/internal/transport"
@@ -38,19 +37,18 @@ func TestConnection_SetupMayExceedBudget(t *testing.T) {
 	for _, shape := range shapes {
 		t.Run(shape.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				server := cachetest.NewRedis(t)
-				r := newRunner(t, faketime.Distant(t, server.Client(), 40*time.Millisecond), 100*time.Millisecond)
+				server := newMemoryServer(t)
+				r := newRunner(t, faketime.Distant(t, server.client(), 40*time.Millisecond), 100*time.Millisecond)
 				script, keys := counter("count"), shape.keys("k")
 				if r.Warm(); r.Do(background, transport.NewCommand(background, "ping")) == nil {
 					t.Fatal("connecting fits into the budget, so the test is ineffective")
 				}
 				eventually(t, "a connection", func() bool { return r.Do(background, calls(script, keys)...) == nil })
 				failed := 0
-				runs, _ := server.Client().Get(background, keys[0]).Int()
+				runs, _ := server.client().Get(background, keys[0]).Int()
 				for n := range 60 {
 					if n%20 == 19 { // losing all connections may cost only one reconnect
-						server.Down()
-						server.Up()
+						server.cut()
 						eventually(t, "another connection", func() bool { return r.Do(background, gets(keys)...) == nil })
 					}
 					if r.Do(background, calls(script, keys)...) == nil {
@@ -62,7 +60,7 @@ func TestConnection_SetupMayExceedBudget(t *testing.T) {
 				if failed > 0 {
 					t.Errorf("%d of 60 calls got no answer", failed)
 				}
-				if n, _ := server.Client().Get(background, keys[0]).Int(); n != runs {
+				if n, _ := server.client().Get(background, keys[0]).Int(); n != runs {
 					t.Errorf("the script ran %d times, and was answered %d times", n, runs)
 				}
 			})
@@ -84,7 +82,7 @@ func TestConnection_FirstCallUsesRestOfBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const trip = 50 * time.Millisecond // connecting takes three, and the command one
 		var connects atomic.Int64
-		r := newRunner(t, faketime.Distant(t, cachetest.NewRedis(t).Client(), trip, func(o *redis.Options) {
+		r := newRunner(t, faketime.Distant(t, newMemoryServer(t).client(), trip, func(o *redis.Options) {
 			o.OnConnect = func(context.Context, *redis.Conn) error { connects.Add(1); return nil }
 		}), 6*trip)
 		if err := doOne(r, transport.NewCommand(background, "incr", "k")); err != nil || connects.Load() != 1 {
@@ -109,7 +107,7 @@ func TestConnection_SetupMayUseLongBudget(t *testing.T) {
 // connections to a distant server.
 func TestConnection_SmallPoolIsShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		rdb := faketime.Distant(t, cachetest.NewRedis(t).Client(), 30*time.Millisecond, func(o *redis.Options) { o.PoolSize = 1 })
+		rdb := faketime.Distant(t, newMemoryServer(t).client(), 30*time.Millisecond, func(o *redis.Options) { o.PoolSize = 1 })
 		runners := []*transport.Runner{newRunner(t, rdb, 100*time.Millisecond), newRunner(t, rdb, 100*time.Millisecond)}
 		for _, r := range runners {
 			eventually(t, "an answer", func() bool { return r.Do(background, transport.NewCommand(background, "get", "nothing")) == nil })

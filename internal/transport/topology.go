@@ -42,7 +42,7 @@ func (t *Topology) Hide(err error) error {
 
 // TopologyOf returns a new description of a client's server, without contacting it.
 func TopologyOf(rdb redis.UniversalClient) *Topology {
-	t := &Topology{client: rdb, secretAddress: option.HasSecretAddress(rdb)}
+	t := &Topology{client: rdb, secretAddress: hasSecretAddress(rdb)}
 	_, t.SingleAddress = rdb.(*redis.Client)
 	_, t.Clustered = rdb.(*redis.ClusterClient)
 	switch c := rdb.(type) {

@@ -8,6 +8,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/internal/option"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // tableField names the table in an entry.
@@ -22,7 +23,7 @@ type Change struct {
 // Add appends changes to a stream and trims it to approximately length entries (100,000 if length is
 // 0). After an error, some changes may have been added; it is safe to add them all again.
 func Add(ctx context.Context, rdb redis.UniversalClient, stream string, length int64, changes ...Change) error {
-	if err := option.Client(rdb); err != nil {
+	if err := transport.Validate(rdb); err != nil {
 		return fmt.Errorf("streamfeed: add to %.100s: %w", stream, err)
 	}
 	pipe := rdb.Pipeline()

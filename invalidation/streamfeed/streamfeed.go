@@ -36,7 +36,7 @@ type Config struct {
 // New returns a feed that reads a Redis stream. The client may differ from the caches' client, and the
 // caller remains responsible for closing it.
 func New(rdb redis.UniversalClient, config Config) (*feed.Feed, error) {
-	errs := []error{option.Client(rdb)}
+	errs := []error{transport.Validate(rdb)}
 	if config.Stream == "" {
 		errs = append(errs, option.Refuse("Config.Stream", `""`, "the stream key is required"))
 	}

@@ -98,7 +98,7 @@ func (w *World) Process(options ...func(*Process)) *Process {
 
 func (p *Process) connect() {
 	t := p.world.t
-	rdb := p.world.dial()
+	rdb := dial(p.world)
 	calls := transport.New(rdb, WriteBudget)
 	t.Cleanup(func() { calls.Close(time.Minute) })
 

@@ -96,9 +96,10 @@ func (w *World) Commands() (n int) {
 	return n
 }
 
-func (w *World) dial() *redis.Client {
-	dial := func(context.Context, string, string) (net.Conn, error) { return w.Redis.Dial() }
-	rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1", Dialer: dial, MaxRetries: -1})
+// dial is not a method, so that World does not lead to a go-redis client; see "Compile time" in docs/design.md.
+func dial(w *World) *redis.Client {
+	dialer := func(context.Context, string, string) (net.Conn, error) { return w.Redis.Dial() }
+	rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1", Dialer: dialer, MaxRetries: -1})
 	rdb.AddHook(&w.sent)
 	w.t.Cleanup(func() { _ = rdb.Close() })
 	return rdb

@@ -48,11 +48,12 @@ func TestBuild_ValueTypeAddsLittleCode_Long(t *testing.T) {
 }
 
 // See "Compile time" in docs/design.md.
-func TestBuild_EngineHasNoMethodsOfRedisClients_Long(t *testing.T) {
+func TestBuild_InternalPackagesHaveNoMethodsOfRedisClients_Long(t *testing.T) {
 	// The transport uses such a client, which shows that the check would notice one.
 	const transport = module + "/internal/transport"
 	list := exec.Command("go", "list", "-C", root, "-export", "-f", "{{.ImportPath}} {{.Export}}", transport,
-		"./cache/internal/engine/...", "./cache/internal/store", "./cache/internal/mode", "./cache/internal/pending", "./cache/internal/validity")
+		"./cache/internal/engine/...", "./cache/internal/store", "./cache/internal/mode", "./cache/internal/pending", "./cache/internal/validity",
+		"./internal/option", "./internal/subscribe")
 	list.Stderr = os.Stderr
 	archives, err := list.Output()
 	if err != nil {

@@ -41,12 +41,18 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
+// shortSeeds is the number of default seeds that go test -short runs. The first ones cover the most pairs.
+const shortSeeds = 10
+
 func TestSimulation_MeetsGuarantees(t *testing.T) {
 	if *seedCount < 0 || *repeat < 1 || *duration < 0 {
 		t.Fatal("-simulation.seeds, -simulation.repeat and -simulation.for must be positive")
 	}
 	if *firstSeed == 0 && *seedCount == 0 && *duration == 0 {
 		seeds, _ := defaultSeeds()
+		if testing.Short() {
+			seeds = seeds[:min(len(seeds), shortSeeds)]
+		}
 		simulate(t, slices.Values(seeds))
 		return
 	}

@@ -9,8 +9,9 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
+// The tests of this file do not call redistest.Slow, so that make test covers a cluster and both kinds of Sentinel failover.
+
 func TestBatch_SpansClusterSlots(t *testing.T) {
-	redistest.Slow(t)
 	p := newPair(t, cluster(t), mode{local: true})
 	keys, nodes, want := BatchNames(1, 600), map[*redistest.Server]bool{}, map[string]string{}
 	for _, key := range keys {
@@ -51,7 +52,6 @@ func TestBatch_SpansClusterSlots(t *testing.T) {
 
 // The replay on the new primary must remove only what was taken.
 func TestConditional_SurvivesASentinelFailover(t *testing.T) {
-	redistest.Slow(t)
 	t.Parallel()
 	s, ctx := redistest.StartSentinel(t), t.Context()
 	p := newPair(t, sentinelOf(s, time.Second), mode{bus: true}, Authoritative)
@@ -76,7 +76,6 @@ func TestConditional_SurvivesASentinelFailover(t *testing.T) {
 }
 
 func TestReplay_CleanSentinelFailoverKeepsValues(t *testing.T) {
-	redistest.Slow(t)
 	t.Parallel()
 	s := redistest.StartSentinel(t)
 	p := newPair(t, sentinelOf(s, time.Second), mode{local: true, bus: true}, WithoutLoader)

@@ -1,4 +1,4 @@
-package option
+package transport_test
 
 import (
 	"context"
@@ -11,9 +11,11 @@ import (
 	"testing"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
-func TestClient_RefusesAnAddressWithAPassword(t *testing.T) {
+func TestValidate_RefusesAnAddressWithAPassword(t *testing.T) {
 	for address, refused := range map[string]bool{
 		"redis://app:hunter2@127.0.0.1:1/0":      true,
 		"rediss://:hunter2@127.0.0.1:1":          true,
@@ -34,7 +36,7 @@ func TestClient_RefusesAnAddressWithAPassword(t *testing.T) {
 			redis.NewClient(&redis.Options{Addr: address}), // neither connects before its first command
 			redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{"127.0.0.1:1", address}}),
 		} {
-			if err := Client(rdb); (err != nil) != refused || refused && strings.Contains(err.Error(), "hunter2") {
+			if err := transport.Validate(rdb); (err != nil) != refused || refused && strings.Contains(err.Error(), "hunter2") {
 				t.Errorf("%s in a %T: %v", address, rdb, err)
 			}
 			rdb.Close()
@@ -42,10 +44,10 @@ func TestClient_RefusesAnAddressWithAPassword(t *testing.T) {
 	}
 }
 
-func TestClient_AcceptsAnySocketPath(t *testing.T) {
+func TestValidate_AcceptsAnySocketPath(t *testing.T) {
 	for _, path := range []string{"/run:1/redis@main.sock", "./run:1/redis@main.sock", "@redis:1@main"} {
 		rdb := redis.NewClient(&redis.Options{Network: "unix", Addr: path})
-		if err := Client(rdb); err != nil {
+		if err := transport.Validate(rdb); err != nil {
 			t.Errorf("%s: %v", path, err)
 		}
 		rdb.Close()
@@ -53,7 +55,7 @@ func TestClient_AcceptsAnySocketPath(t *testing.T) {
 }
 
 // A dialer's errors reach the logs of nearside and of go-redis, and usually quote the address.
-func TestClient_HidesTheErrorsOfADialerWhoseAddressHasAPassword(t *testing.T) {
+func TestValidate_HidesTheErrorsOfADialerWhoseAddressHasAPassword(t *testing.T) {
 	dial := func(_ context.Context, _, address string) (net.Conn, error) {
 		parsed, err := url.Parse(address)
 		return nil, fmt.Errorf("no tunnel to %s, %v, %v: %w", address, parsed, err, io.ErrClosedPipe)
@@ -74,7 +76,7 @@ func TestClient_HidesTheErrorsOfADialerWhoseAddressHasAPassword(t *testing.T) {
 			redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{address}, Dialer: dial, DialerRetries: 1, MaxRedirects: -1}),
 			redis.NewClusterClient(&redis.ClusterOptions{Addrs: []string{address}, NewClient: newNode, DialerRetries: 1, MaxRedirects: -1}),
 		} {
-			if err := errors.Join(Client(rdb), Client(rdb)); err != nil {
+			if err := errors.Join(transport.Validate(rdb), transport.Validate(rdb)); err != nil {
 				t.Errorf("%s in a %T: %v", address, rdb, err)
 			}
 			err := rdb.Get(t.Context(), "k").Err()

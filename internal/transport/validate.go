@@ -1,4 +1,4 @@
-package option
+package transport
 
 import (
 	"reflect"
@@ -7,36 +7,38 @@ import (
 	"strings"
 
 	"github.com/redis/go-redis/v9"
+
+	"github.com/go-nearside/nearside/internal/option"
 )
 
-// Client returns an error for a nil or unsupported Redis client, and for one that cannot connect because its address
+// Validate returns an error for a nil or unsupported Redis client, and for one that cannot connect because its address
 // contains a password. A custom dialer may understand such an address, so its errors are hidden instead.
-func Client(rdb redis.UniversalClient) error {
+func Validate(rdb redis.UniversalClient) error {
 	const remedy = "must be a *redis.Client or *redis.ClusterClient"
 	if v := reflect.ValueOf(rdb); !v.IsValid() || v.Kind() == reflect.Pointer && v.IsNil() {
-		return &Error{"the Redis client", "nil", remedy}
+		return option.Refuse("the Redis client", "nil", remedy)
 	}
 	if _, ring := rdb.(*redis.Ring); ring {
-		return &Error{"the Redis client", "a *redis.Ring", "a Ring remaps keys when a shard fails, which would lose deletes and writes: " + remedy}
+		return option.Refuse("the Redis client", "a *redis.Ring", "a Ring remaps keys when a shard fails, which would lose deletes and writes: "+remedy)
 	}
 
 	addresses, customDialer := dialingOf(rdb)
-	isTunnel := func(address string) bool { return customDialer || sshScheme.MatchString(address) }
-	secret := slices.IndexFunc(addresses, HasPassword)
+	isTunnel := func(address string) bool { return customDialer || option.IsSSH(address) }
+	secret := slices.IndexFunc(addresses, option.HasPassword)
 	switch {
 	case secret < 0:
 	case isTunnel(addresses[secret]):
 		hideDialErrors(rdb)
 	default: // every dial error would quote it
-		return &Error{"the address of the Redis client", "a URL with a password", "must be host:port; convert a URL with redis.ParseURL or redis.ParseClusterURL"}
+		return option.Refuse("the address of the Redis client", "a URL with a password", "must be host:port; convert a URL with redis.ParseURL or redis.ParseClusterURL")
 	}
 	return nil
 }
 
-// HasSecretAddress reports whether an address of a client may contain a password.
-func HasSecretAddress(rdb redis.UniversalClient) bool {
+// hasSecretAddress reports whether an address of a client may contain a password.
+func hasSecretAddress(rdb redis.UniversalClient) bool {
 	addresses, _ := dialingOf(rdb)
-	return slices.ContainsFunc(addresses, HasPassword)
+	return slices.ContainsFunc(addresses, option.HasPassword)
 }
 
 // dialingOf returns the addresses of a client, except for the path of a socket, and whether the application dials them.
