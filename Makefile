@@ -22,13 +22,14 @@ MINUTES ?= 30
 # The seed of an earlier run of either.
 SEED ?=
 
-.PHONY: help test test-merge test-long test-all lint vuln pin release bench bench-paths gobench mutants simulate proof fmt vet staticcheck
+.PHONY: help test test-race test-merge test-long test-all lint vuln pin release bench bench-paths gobench mutants simulate proof fmt vet staticcheck
 
 help:
-	@echo 'make test         tests the root module with the race detector on real Redis; SERVER=/path/to/valkey-server selects the server'
+	@echo 'make test         runs the short tests of the root module on real Redis; SERVER=/path/to/valkey-server selects the server'
+	@echo 'make test-race    runs them and the slow ones with the race detector'
 	@echo 'make test-merge   runs the feeds on PostgreSQL and MariaDB, 400 more simulation seeds, allocation tests, recipes and a fleet with the last release'
 	@echo 'make test-long    runs fault matrices, histories, older releases and their tests, frameworks, examples, newer servers, and Kafka with Debezium'
-	@echo 'make test-all     runs those three; each installs missing servers if that needs no password'
+	@echo 'make test-all     runs those four; each installs missing servers if that needs no password'
 	@echo 'make lint         runs gofmt, go vet, staticcheck, golangci-lint and go mod tidy, and checks compatibility with the releases'
 	@echo 'make vuln         runs govulncheck, which downloads the Go vulnerability database'
 	@echo 'make pin          makes the nested modules require the current commit of the root module'
@@ -43,6 +44,9 @@ help:
 test:
 	@.ci/servers .ci/test quick
 
+test-race:
+	@.ci/servers --race .ci/test race
+
 test-merge:
 	@.ci/servers --databases .ci/test merge
 
@@ -50,7 +54,7 @@ test-long:
 	@.ci/servers --all .ci/test long
 
 test-all:
-	@.ci/servers --all .ci/test quick merge long
+	@.ci/servers --all .ci/test quick race merge long
 
 lint: fmt vet staticcheck
 	@.ci/each $(GOLANGCI_LINT) run
