@@ -26,7 +26,7 @@ SEED ?=
 
 help:
 	@echo 'make test         runs the short tests of the root module on real Redis; SERVER=/path/to/valkey-server selects the server'
-	@echo 'make test-race    runs them and the slow ones with the race detector'
+	@echo 'make test-race    runs all of its tests but the _Long ones with the race detector, which needs a C compiler'
 	@echo 'make test-merge   runs the feeds on PostgreSQL and MariaDB, 400 more simulation seeds, allocation tests, recipes and a fleet with the last release'
 	@echo 'make test-long    runs fault matrices, histories, older releases and their tests, frameworks, examples, newer servers, and Kafka with Debezium'
 	@echo 'make test-all     runs those four; each installs missing servers if that needs no password'
