@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -47,29 +48,46 @@ func TestBuild_ValueTypeAddsLittleCode_Long(t *testing.T) {
 	}
 }
 
+// internalPackages returns the import paths of the internal packages that applications compile.
+func internalPackages(t *testing.T) (paths []string) {
+	pkgs, err := readPackages()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, p := range pkgs {
+		internal := slices.Contains(strings.Split(p.dir, "/"), "internal")
+		forTests := within(p.dir, "internal/dev") || slices.ContainsFunc(testOnly, func(dir string) bool { return within(p.dir, dir) })
+		if internal && !forTests {
+			paths = append(paths, module+"/"+p.dir)
+		}
+	}
+	return paths
+}
+
 // See "Compile time" in docs/design.md.
 func TestBuild_InternalPackagesHaveNoMethodsOfRedisClients_Long(t *testing.T) {
-	// The transport uses such a client, which shows that the check would notice one.
-	const transport = module + "/internal/transport"
-	list := exec.Command("go", "list", "-C", root, "-export", "-f", "{{.ImportPath}} {{.Export}}", transport,
-		"./cache/internal/engine/...", "./cache/internal/store", "./cache/internal/mode", "./cache/internal/pending", "./cache/internal/validity",
-		"./internal/option", "./internal/subscribe")
+	list := exec.Command("go", "list", "-C", root, "-export", "-f", "{{.ImportPath}} {{.Export}}")
+	list.Args = append(list.Args, internalPackages(t)...)
 	list.Stderr = os.Stderr
 	archives, err := list.Output()
 	if err != nil {
 		t.Fatal(err)
 	}
 
+	var got []string
 	for line := range strings.Lines(string(archives)) {
 		pkg, archive, _ := strings.Cut(strings.TrimSpace(line), " ")
 		symbols, err := exec.Command("go", "tool", "nm", archive).Output()
 		if err != nil {
 			t.Fatalf("%s: %v", pkg, err)
 		}
-		got := strings.Contains(string(symbols), "go-redis/v9.baseClient")
-		if want := pkg == transport; got != want {
-			t.Errorf("%s contains the methods of redis.Client: %v, want %v", pkg, got, want)
+		if strings.Contains(string(symbols), "go-redis/v9.baseClient") {
+			got = append(got, pkg)
 		}
+	}
+	// The transport uses such a client, which shows that the check would notice one.
+	if want := []string{module + "/internal/transport"}; !slices.Equal(got, want) {
+		t.Errorf("the methods of redis.Client are in %v, want only %v", got, want)
 	}
 }
 
