@@ -153,7 +153,8 @@ func TestTransport_DeniedKeyDoesNotFailMergedCalls(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			server := redistest.Start(t)
-			if err := server.Admin().Do(t.Context(), "acl", "setuser", "app", "on", ">secret", "&*", "+@all", "~app:[^c]*", "~app:c:rows", "~app:c:rows:[^d]*").Err(); err != nil {
+			// Only entries whose keys start with d are denied. A denied key of the cache itself would stop MGET before the calls.
+			if err := server.Admin().Do(t.Context(), "acl", "setuser", "app", "on", ">secret", "&*", "+@all", "~app:[^c]*", "~app:c:::*", "~app:c:rows", "~app:c:rows:[^d]*").Err(); err != nil {
 				t.Fatal(err)
 			}
 			proxy := redistest.NewProxy(t, server.Addr())
