@@ -18,7 +18,8 @@ import (
 //	Set SetUntil SetMany         yes     yes        yes            yes        deletes
 //	Update                       yes     yes        no             yes        deletes
 //	Add AddUntil AddMany         yes     yes        yes            no         no
-//	Replace ReplaceUntil Take    no      yes        yes            no         no
+//	Replace ReplaceUntil         no      yes        yes            no         no
+//	Extend Take                  no      yes        yes            no         no
 //
 // LocalOnly and TrackDependencies apply with or without a loader. A cache with both has the limits of each.
 type Cache[K comparable, V any] struct {
@@ -259,10 +260,19 @@ func (c *Cache[K, V]) Replace(ctx context.Context, key K, value V) (replaced boo
 	return c.impl.Replace(ctx, key, value)
 }
 
-// ReplaceUntil is Replace with a new deadline, as in [Cache.SetUntil], for example to extend a session.
-// One that has passed removes the value.
+// ReplaceUntil is Replace with a new deadline, as in [Cache.SetUntil]. One that has passed removes the value.
+// To change only the deadline, use [Cache.Extend].
 func (c *Cache[K, V]) ReplaceUntil(ctx context.Context, key K, value V, deadline time.Time) (replaced bool, err error) {
 	return c.impl.ReplaceUntil(ctx, key, value, deadline)
+}
+
+// Extend moves the expiry of a key's value to a deadline, and reports whether the key had a value. It never stores
+// another value, so it cannot undo a concurrent Invalidate or Replace. Concurrent calls leave one of their deadlines.
+//
+// The deadline must be within [Policy].TTL. It may be earlier than the current one, and one that has passed removes the
+// value. The errors are those of [Cache.Add]. The cache must not have a loader.
+func (c *Cache[K, V]) Extend(ctx context.Context, key K, deadline time.Time) (extended bool, err error) {
+	return c.impl.Extend(ctx, key, deadline)
 }
 
 // Take removes a key's value and returns it. Of concurrent calls in all instances, one gets the value and

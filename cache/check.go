@@ -101,7 +101,7 @@ func (c *clientState) checkRedis(ctx context.Context) []Finding {
 	}
 	found := c.checkEntry(ctx)
 	if len(found) == 0 {
-		found = c.checkTags(ctx)
+		found = slices.Concat(c.checkTags(ctx), c.checkDurability(ctx))
 	}
 	for _, r := range report.Restrictions {
 		found = append(found, findingOf(r))

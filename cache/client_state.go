@@ -127,6 +127,7 @@ func (c *clientState) newRuntime() *engine.Runtime {
 		Sends:         &c.deletes,
 		Retries:       &c.retries,
 		Closing:       rt.Closing,
+		Reloadable:    c.reloadableQueues,
 		RetryInterval: 500 * time.Millisecond,
 	}
 	return rt
@@ -169,6 +170,7 @@ func connect(c *clientState, rdb redis.UniversalClient) (err error) {
 		c.bus, err = invalidation.Open(rdb, store.WithClock(busConfig, rt.Clock))
 	}
 	c.redis = &store.Redis{
+		Namespace:  config.Namespace,
 		Read:       read,
 		Write:      read.With(config.WriteBudget),
 		Topology:   read.Topology(),

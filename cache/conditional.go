@@ -29,6 +29,11 @@ func (c *typedCache[K, V]) ReplaceUntil(ctx context.Context, key K, value V, dea
 	return c.keyed.changeUntil(ctx, writing.Replace, newRow(c.keyed.own(key), value), deadline)
 }
 
+func (c *typedCache[K, V]) Extend(ctx context.Context, key K, deadline time.Time) (extended bool, err error) {
+	var unused V
+	return c.keyed.changeUntil(ctx, writing.Extend, newRow(c.keyed.own(key), unused), deadline)
+}
+
 func (c *typedCache[K, V]) Take(ctx context.Context, key K) (V, error) {
 	var v V
 	change := &writing.Change{Row: newRow(c.keyed.own(key), v)}
@@ -41,7 +46,7 @@ func (c *typedCache[K, V]) Take(ctx context.Context, key K) (V, error) {
 	return v, c.keyed.opError("take", key, change.Err)
 }
 
-var conditionNames = [...]string{writing.Add: "add", writing.Replace: "replace"}
+var conditionNames = [...]string{writing.Add: "add", writing.Replace: "replace", writing.Extend: "extend"}
 
 func (k *keyed[K]) change(ctx context.Context, condition writing.Condition, row *base.Row) (applied bool, err error) {
 	change := &writing.Change{Row: row}

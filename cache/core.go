@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/engine"
-	"github.com/go-nearside/nearside/cache/internal/rollback"
 	"github.com/go-nearside/nearside/internal/option"
 )
 
@@ -21,12 +20,12 @@ type core struct {
 	parseKey    func(text string) (encoded string, err error)
 	unsupported string // the path of a field that the default codec can never handle
 
-	unsubscribe      func()                        // nil without a bus
-	heardSince       int64                         // when it subscribed, on the client's clock
-	lastLoss         atomic.Pointer[rollback.Loss] // of an authoritative cache, for Check
-	completedDiscard atomic.Int64                  // see completeDiscard
-	hasSource        atomic.Bool                   // see cachehook.NoteSource
-	hidden           atomic.Bool                   // see cachehook.Hide
+	unsubscribe      func()                       // nil without a bus
+	heardSince       int64                        // when it subscribed, on the client's clock
+	lastLoss         atomic.Pointer[reportedLoss] // of an authoritative cache, for Check
+	completedDiscard atomic.Int64                 // see completeDiscard
+	hasSource        atomic.Bool                  // see cachehook.NoteSource
+	hidden           atomic.Bool                  // see cachehook.Hide
 	idle             idleness
 	closing          sync.Once
 	closeErr         error // written in closing

@@ -52,6 +52,7 @@ type cacheMethods[K comparable, V any] interface {
 	AddMany(ctx context.Context, values map[K]V) error
 	Replace(ctx context.Context, key K, value V) (replaced bool, err error)
 	ReplaceUntil(ctx context.Context, key K, value V, deadline time.Time) (replaced bool, err error)
+	Extend(ctx context.Context, key K, deadline time.Time) (extended bool, err error)
 	Take(ctx context.Context, key K) (V, error)
 	Mismatches() []Mismatch
 	Mode() Mode

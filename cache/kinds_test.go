@@ -40,6 +40,7 @@ func callsOf(ctx context.Context, c *textCache) map[string]func() error {
 		"AddMany":        func() error { return c.AddMany(ctx, map[string]string{"k": V2}) },
 		"Replace":        func() error { return errorOf(c.Replace(ctx, "k", V2)) },
 		"ReplaceUntil":   func() error { return errorOf(c.ReplaceUntil(ctx, "k", V2, deadline)) },
+		"Extend":         func() error { return errorOf(c.Extend(ctx, "k", deadline)) },
 		"Take":           func() error { return errorOf(c.Take(ctx, "k")) },
 		"Invalidate":     func() error { return c.Invalidate(ctx, "k") },
 		"InvalidateText": func() error { return c.InvalidateText(ctx, "k") },

@@ -2,7 +2,6 @@ package cache
 
 import (
 	"context"
-	"math"
 	"sync/atomic"
 	"time"
 
@@ -29,7 +28,7 @@ func (c *clientState) newMarks() *rollback.Watch {
 		Clock:    c.rt.Clock,
 		Log:      c.rt.Log,
 		Interval: interval,
-		Keys:     func(ctx context.Context) []string { return c.redis.MarksKeys(ctx, c.config.Namespace) },
+		Keys:     c.redis.MarksKeys,
 		Overdue:  c.redis.OverdueRoute,
 		Send: func(ctx context.Context, command *transport.Command) error {
 			if err := c.redis.Write.DoAside(ctx, timeout, command); err != nil {
@@ -37,8 +36,9 @@ func (c *clientState) newMarks() *rollback.Watch {
 			}
 			return command.Err()
 		},
-		HeardSince: c.heardSince,
-		OnLoss:     c.repair,
+		HeardSince:   c.heardSince,
+		OlderChanges: &c.rt.OlderChanges,
+		OnLoss:       c.repair,
 	})
 }
 
@@ -71,7 +71,7 @@ func (c *clientState) heardSince() int64 {
 	if subscribing || c.bus.Live() {
 		return last
 	}
-	return math.MaxInt64
+	return rollback.Never
 }
 
 // onGap handles the possible loss of bus messages.
@@ -114,8 +114,8 @@ func (c *clientState) onNewServer(lostAt int64) {
 
 	switch {
 	case !allWatched:
-		c.repair(rollback.Loss{From: lostAt - int64(rollback.AssumedLoss)})
+		c.repair(&rollback.Loss{From: lostAt - int64(rollback.AssumedLoss)})
 	case !status.Identified: // the loss may be shorter than the time between two marks
-		c.repair(rollback.Loss{From: lostAt - (silentBeats+1)*int64(c.config.Heartbeat)})
+		c.repair(&rollback.Loss{From: lostAt - (silentBeats+1)*int64(c.config.Heartbeat)})
 	}
 }

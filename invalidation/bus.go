@@ -100,10 +100,9 @@ func Open(rdb redis.UniversalClient, config Config) (*Bus, error) {
 		return nil, fmt.Errorf("invalidation: %w", err)
 	}
 	id := newPublisher()
-	number, verified := database(rdb)
-	// In a cluster the hash tag puts all channels on one node.
-	namespace := strings.NewReplacer("%", "%25", ":", "%3A").Replace(config.Namespace)
-	channel := fmt.Sprintf("%s:b:{%[1]s:%d}", namespace, number)
+	topology := transport.TopologyOf(rdb)
+	channel := merge.Channel(config.Namespace, topology.Database)
+	namespace, _, _ := strings.Cut(channel, ":") // escaped
 	calls := transport.NewRunner(rdb, config.Budget)
 	b := &Bus{
 		config: config, id: id, channel: channel, beatChannel: channel + ":" + id.String(), aclPattern: namespace + ":b:*",
@@ -113,29 +112,19 @@ func Open(rdb redis.UniversalClient, config Config) (*Bus, error) {
 		out:   newOutbox(), in: newInbox(config.Heartbeat), opened: time.Now(), stop: make(chan struct{}), beatNow: make(chan struct{}, 1),
 		health: Health{Gaps: map[string]uint64{}, Since: time.Now()},
 	}
-	topology := transport.TopologyOf(rdb)
 	b.oneServer = topology.SingleAddress
 	calls.Warm()
 	b.loop = subscribe.Start(topology, subscribe.Config{
 		Channels: []string{b.channel, b.beatChannel, b.mergeChannel}, Silence: config.Silence,
 		Live: b.subscribed, Lost: b.lost, Message: b.received,
 	})
-	b.work.Go(func() { b.beat(number, verified) })
+	b.work.Go(func() { b.beat(topology.Database, topology.KnowsDatabase) })
 	b.work.Go(b.announce)
 	b.work.Go(b.flushLoop)
 	if b.oneServer {
 		b.work.Go(func() { b.watchServer(topology) })
 	}
 	return b, nil
-}
-
-// database returns the client's database number. Pub/sub ignores databases, so the number is part of the
-// channel name. A client that does not expose it is assumed to use 0, which checkDatabase verifies.
-func database(rdb redis.UniversalClient) (number int, verified bool) {
-	if c, ok := rdb.(interface{ Options() *redis.Options }); ok {
-		return c.Options().DB, true
-	}
-	return 0, false
 }
 
 var errHiddenDatabase = errors.New("invalidation: the wrapped Redis client uses a database other than 0; pass the *redis.Client or use database 0")

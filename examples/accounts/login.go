@@ -70,12 +70,7 @@ func (l *logins) logIn(ctx context.Context, code string) (token string, err erro
 
 // refresh extends a session.
 func (l *logins) refresh(ctx context.Context, token string) error {
-	session, err := l.sessions.Get(ctx, token)
-	if err != nil {
-		return err
-	}
-	// Set would bring back a session that was logged out after the Get.
-	extended, err := l.sessions.ReplaceUntil(ctx, token, session, time.Now().Add(sessionTTL))
+	extended, err := l.sessions.Extend(ctx, token, time.Now().Add(sessionTTL))
 	if err == nil && !extended {
 		return cache.ErrNotCached
 	}

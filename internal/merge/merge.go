@@ -20,6 +20,13 @@ var Lua string
 // MaxWindow is the longest window. A buffer of that age is overdue for every process.
 const MaxWindow = 50 * time.Millisecond
 
+// Channel returns the channel of the bus. Pub/sub ignores databases, so the number is part of its name. In a cluster, the
+// hash tag puts all channels of the bus on one node.
+func Channel(namespace string, database int) string {
+	escaped := strings.NewReplacer("%", "%25", ":", "%3A").Replace(namespace)
+	return escaped + ":b:{" + escaped + ":" + strconv.Itoa(database) + "}"
+}
+
 // Buffer returns the key of a buffer for a channel of the bus. A script can reach only its own cluster node, which tag
 // selects. Without a tag, the key is in the slot of the channel.
 func Buffer(channel, tag string) string {

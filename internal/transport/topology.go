@@ -20,6 +20,9 @@ type Topology struct {
 	// NoDeadlines is set if the client's connections do not support deadlines, as in an SSH tunnel. Users
 	// declare that with a ReadTimeout or WriteTimeout of -2.
 	NoDeadlines bool
+	// Database is the number of the client's database. Unless KnowsDatabase is set, the client does not expose it, and it is 0.
+	Database      int
+	KnowsDatabase bool
 	// MultiKey tracks whether one command may access keys of different slots.
 	MultiKey MultiKey
 
@@ -47,6 +50,8 @@ func TopologyOf(rdb redis.UniversalClient) *Topology {
 	_, t.Clustered = rdb.(*redis.ClusterClient)
 	switch c := rdb.(type) {
 	case interface{ Options() *redis.Options }:
+		t.Database = c.Options().DB
+		t.KnowsDatabase = true
 		t.NoDeadlines = min(c.Options().ReadTimeout, c.Options().WriteTimeout) < 0
 	case interface{ Options() *redis.ClusterOptions }:
 		t.NoDeadlines = min(c.Options().ReadTimeout, c.Options().WriteTimeout) < 0

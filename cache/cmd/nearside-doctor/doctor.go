@@ -14,6 +14,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/internal/keys"
+	"github.com/go-nearside/nearside/cache/internal/rollback"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/transport"
 )
@@ -152,14 +153,17 @@ func (d *doctor) storage(ctx context.Context) (evictionPolicy string, onlySnapsh
 }
 
 // marksKeys returns the keys in which the clients of a service have stored their marks.
-func (d *doctor) marksKeys(ctx context.Context, s *service) []string {
+func (d *doctor) marksKeys(ctx context.Context, s *service) (all []string) {
 	if len(s.clients) == 0 {
 		return nil
 	}
 	calls := transport.New(d.rdb, d.budget())
 	defer calls.Close(d.timeout)
-	backend := store.Redis{Read: calls, Topology: calls.Topology(), Bus: s.clients[0].Bus()}
-	return backend.MarksKeys(ctx, d.namespace)
+	backend := store.Redis{Namespace: d.namespace, Read: calls, Topology: calls.Topology()}
+	for _, marks := range backend.MarksKeys(ctx) {
+		all = append(all, rollback.Keys(marks)...)
+	}
+	return all
 }
 
 // cleanUp deletes the keys without a TTL by name, and scans for the others. In an existing namespace,

@@ -55,6 +55,9 @@ func MarksKey(namespace, hashTag string) string {
 	return option.Escape(namespace) + ":c:::marks:{" + hashTag + "}"
 }
 
+// HistoryKey returns the key that records the changes of authoritative values on the primary of a MarksKey.
+func HistoryKey(marksKey string) string { return marksKey + ":history" }
+
 // HandoffKey returns the key for the result of a revoked lease. With sameSlot, it is in the cluster slot of the entry.
 func (l Layout) HandoffKey(physical string, token [16]byte, sameSlot bool) string {
 	key := l.namespace + ":c:::handoff:" + hex.EncodeToString(token[:])

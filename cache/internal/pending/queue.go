@@ -60,7 +60,11 @@ type Runtime struct {
 	// NodeClock returns the clock of the node that stores a key. If it is nil, Clock applies to all keys.
 	NodeClock func(ctx context.Context, key string) *servertime.Clock
 
+	// Reloadable, if set, returns the queues of the caches that share RecentBytes.
+	Reloadable func() []*Queue
+
 	sequence atomic.Uint64 // of the queues of caches
+	grown    atomic.Int64  // see noteGrowth
 
 	mu          sync.RWMutex
 	retrying    map[string][]*Queue // guarded by mu; by name; the slices are never modified
@@ -108,6 +112,7 @@ type Queue struct {
 	sequence   atomic.Uint64 // unused with OfCache
 	nonEmpty   atomic.Bool   // written under mu
 	recent     removalLog
+	latest     latestChanges
 	lostClaims atomic.Int32 // since the last replay or announcement
 	warnedAt   atomic.Int64 // of the last overflow that was logged
 

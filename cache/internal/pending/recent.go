@@ -1,6 +1,7 @@
 package pending
 
 import (
+	"maps"
 	"math"
 	"sync"
 
@@ -13,64 +14,172 @@ const maxRecent = 100_000
 // removalLog holds the latest removals of a target, which Redis undoes if it goes back in time. Each is kept until what
 // it removed has expired, or until the log is full. Its times are on the client's clock. The zero value is ready to use.
 type removalLog struct {
-	mu       sync.Mutex
-	removals []removal // guarded by mu; oldest first
-	dropped  int64     // guarded by mu; Redis had applied the removals for which there was no room by this time
+	mu             sync.Mutex
+	oldest, newest *logEntry            // guarded by mu
+	latest         map[string]*logEntry // guarded by mu; the newest entry of each key, if it can be merged
+	peak           int                  // guarded by mu; the most keys that latest has had
+	length         int                  // guarded by mu
+	bytes          int64                // guarded by mu
+	dropped        int64                // guarded by mu; Redis had applied the removals for which there was no room by this time
 }
 
 // removal is a write or invalidation of one key.
 type removal struct {
 	store.Removal
 	key     string
-	own     bool  // this process has made it
 	known   int64 // when its reply or message arrived
 	applied int64 // by when Redis last applied it, or replaying
+	own     int64 // the same for the last time that this process has made it, or 0
 }
+
+type logEntry struct {
+	removal
+	older, newer *logEntry
+}
+
+// entryBytes is the size of a logEntry and its share of removalLog.latest.
+const entryBytes = 80 + 56
+
+func (r *removal) size() int64 { return entryBytes + int64(len(r.key)) }
 
 // keeps reports whether a removal only records a call of Queue.Keep.
 func (r *removal) keeps() bool { return r.Removal == store.Removal{} && r.key != everything }
 
+// covers reports whether the replay of a removal includes that of the previous one of its key.
+func (r *removal) covers(previous *removal) bool {
+	onlyCutoffs := r.ID == 0 && previous.ID == 0 && !r.keeps() && !previous.keeps()
+	return onlyCutoffs && previous.At <= r.At
+}
+
 // replaying is the time at which a removal is applied while its replay is pending.
 const replaying = math.MaxInt64
 
-func (l *removalLog) add(r removal, limit int) {
+// add appends a removal, and returns by how many bytes the log has grown. With merge, a later removal of its key can
+// take its place. That needs an index, which is wasted on the keys of an authoritative cache.
+func (l *removalLog) add(r removal, limit int, merge bool) (grown int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if len(l.removals) >= limit {
-		l.dropped = max(l.dropped, min(l.removals[0].applied, r.known))
-		l.dropLocked(1)
+	before := l.bytes
+	entry := l.latest[r.key]
+	switch {
+	case entry != nil && r.covers(&entry.removal):
+		r.key = entry.key // which the map refers to
+		r.applied = max(r.applied, entry.applied)
+		r.own = max(r.own, entry.own)
+		l.unlinkLocked(entry)
+	case l.length >= limit:
+		entry = l.oldest
+		l.dropOldestLocked(r.known)
+	default:
+		entry = new(logEntry)
 	}
-	l.removals = append(l.removals, r)
+
+	entry.removal = r
+	l.appendLocked(entry)
+	if merge {
+		l.indexLocked(entry)
+	}
+	return l.bytes - before
 }
 
-func (l *removalLog) dropLocked(n int) {
-	clear(l.removals[:n]) // frees the keys
-	l.removals = l.removals[n:]
-	if len(l.removals) == 0 {
-		l.removals = nil
+func (l *removalLog) appendLocked(entry *logEntry) {
+	entry.older = l.newest
+	entry.newer = nil
+	if l.newest == nil {
+		l.oldest = entry
+	} else {
+		l.newest.newer = entry
 	}
+	l.newest = entry
+	l.length++
+	l.bytes += entry.size()
+}
+
+func (l *removalLog) unlinkLocked(entry *logEntry) {
+	if entry.older == nil {
+		l.oldest = entry.newer
+	} else {
+		entry.older.newer = entry.newer
+	}
+	if entry.newer == nil {
+		l.newest = entry.older
+	} else {
+		entry.newer.older = entry.older
+	}
+	l.length--
+	l.bytes -= entry.size()
+}
+
+func (l *removalLog) indexLocked(entry *logEntry) {
+	if l.latest == nil {
+		l.latest = map[string]*logEntry{}
+	}
+	l.latest[entry.key] = entry
+	l.peak = max(l.peak, len(l.latest))
+}
+
+func (l *removalLog) removeOldestLocked() {
+	entry := l.oldest
+	l.unlinkLocked(entry)
+	if l.latest[entry.key] == entry {
+		delete(l.latest, entry.key)
+	}
+}
+
+// dropOldestLocked removes a removal that may still be needed.
+func (l *removalLog) dropOldestLocked(now int64) {
+	l.dropped = max(l.dropped, min(l.oldest.applied, now))
+	l.removeOldestLocked()
+}
+
+// compactLocked frees the room of the removed keys, which a map keeps.
+func (l *removalLog) compactLocked() {
+	if len(l.latest) >= l.peak*2/3 {
+		return
+	}
+	smaller := make(map[string]*logEntry, len(l.latest))
+	maps.Copy(smaller, l.latest)
+	l.latest = smaller
+	l.peak = len(smaller)
 }
 
 // expire drops the removals that were known before a time.
 func (l *removalLog) expire(before int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	n := 0
-	for n < len(l.removals) && l.removals[n].known < before {
-		n++
+	for l.oldest != nil && l.oldest.known < before {
+		l.removeOldestLocked()
 	}
-	l.dropLocked(n)
+	l.compactLocked()
 }
 
-// beginReplay returns the removals that the data from a time may lack, and reports whether more were dropped.
+// shorten drops the oldest removals until the rest fit into a size.
+func (l *removalLog) shorten(bytes, now int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for l.bytes > bytes {
+		l.dropOldestLocked(now)
+	}
+	l.compactLocked()
+}
+
+// beginReplay returns the removals that the data from a time may lack, and reports whether more were dropped. Those that
+// this process has not made since then are returned without own.
 func (l *removalLog) beginReplay(from int64) (lost []removal, overflowed bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for i := range l.removals {
-		if r := &l.removals[i]; r.applied >= from {
-			r.applied = replaying
-			lost = append(lost, *r)
+	for entry := l.oldest; entry != nil; entry = entry.newer {
+		if entry.applied < from {
+			continue
 		}
+		entry.applied = replaying
+		r := entry.removal
+		if entry.own != 0 && entry.own >= from {
+			entry.own = replaying
+		} else {
+			r.own = 0
+		}
+		lost = append(lost, r)
 	}
 	return lost, l.dropped != 0 && l.dropped >= from
 }
@@ -79,13 +188,24 @@ func (l *removalLog) beginReplay(from int64) (lost []removal, overflowed bool) {
 func (l *removalLog) endReplay(now int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for i := range l.removals {
-		l.removals[i].applied = min(l.removals[i].applied, now)
+	for entry := l.oldest; entry != nil; entry = entry.newer {
+		entry.applied = min(entry.applied, now)
+		entry.own = min(entry.own, now)
 	}
 }
 
-func (l *removalLog) len() int {
+// completeSince returns the time from which no removal has been dropped.
+func (l *removalLog) completeSince() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return len(l.removals)
+	if l.dropped == 0 {
+		return 0
+	}
+	return l.dropped + 1
+}
+
+func (l *removalLog) size() int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.bytes
 }

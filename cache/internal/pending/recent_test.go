@@ -10,7 +10,7 @@ func TestRemovalLog_KeepsTheLatestRemovals(t *testing.T) {
 	const limit = 4
 	var l removalLog
 	for now := range int64(10) {
-		l.add(removal{known: now + 1, applied: now + 1}, limit)
+		l.add(removal{known: now + 1, applied: now + 1}, limit, false)
 	}
 	if lost, overflowed := l.beginReplay(7); len(lost) != limit || overflowed {
 		t.Errorf("from the oldest that is left: %d removals, overflowed: %t", len(lost), overflowed)
@@ -22,9 +22,9 @@ func TestRemovalLog_KeepsTheLatestRemovals(t *testing.T) {
 
 func TestRemovalLog_ExpiryIsNoOverflow(t *testing.T) {
 	var l removalLog
-	l.add(removal{known: 1, applied: 1}, 1)
+	l.add(removal{known: 1, applied: 1}, 1, true)
 	l.expire(2)
-	if lost, overflowed := l.beginReplay(0); lost != nil || overflowed || l.removals != nil {
+	if lost, overflowed := l.beginReplay(0); lost != nil || overflowed || l.size() != 0 || len(l.latest) != 0 {
 		t.Errorf("has %v, overflowed: %t", lost, overflowed)
 	}
 }

@@ -31,14 +31,19 @@ type Peers interface {
 
 // Heard records a write or invalidation of a key by another process. "" means everything.
 func (q *Queue) Heard(key string, removed store.Removal) {
-	if removed != (store.Removal{}) {
+	q.Changed(removed)
+	if removed.At != 0 {
 		q.logRemoval(key, removed, false)
 	}
 }
 
 func (q *Queue) logRemoval(key string, removed store.Removal, own bool) {
 	now := q.rt.Clock.Now()
-	q.recent.add(removal{Removal: removed, key: key, own: own, known: now, applied: now}, q.MaxRecent)
+	r := removal{Removal: removed, key: key, known: now, applied: now}
+	if own {
+		r.own = now
+	}
+	q.rt.noteGrowth(q.recent.add(r, q.MaxRecent, !q.Authoritative))
 }
 
 // Keep cancels the replay of the removals of a key so far. A cache that denies access calls it for each write: if Redis
@@ -53,7 +58,10 @@ func (q *Queue) Replaying() bool {
 }
 
 // Remembers reports whether a failover could cause a replay.
-func (q *Queue) Remembers() bool { return q.recent.len() > 0 }
+func (q *Queue) Remembers() bool { return q.recent.size() > 0 }
+
+// RemembersSince returns the time on the client's clock from which no removal was dropped for lack of room.
+func (q *Queue) RemembersSince() int64 { return q.recent.completeSince() }
 
 // ExpireRecent drops the removals of entries that have expired since.
 func (q *Queue) ExpireRecent() { q.recent.expire(q.Horizon()) }
@@ -125,8 +133,8 @@ func (q *Queue) replayRecords(lost []removal) map[string]record {
 		r := record{
 			sequence: sequence,
 			until:    removed.known + int64(q.retention),
-			cutoff:   store.Cutoff{Server: removed.At, Replayed: removed.known},
-			shared:   !removed.own && q.Peers != nil,
+			cutoff:   store.Cutoff{Server: removed.Cutoff(), Replayed: removed.known},
+			shared:   removed.own == 0 && q.Peers != nil,
 		}
 		if earlier, again := records[removed.key]; again {
 			r.shared = r.shared && earlier.shared
@@ -165,7 +173,7 @@ func (q *Queue) Repaired(repairs []store.Repair) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, repair := range repairs {
-		if r := q.keys[repair.Physical]; r.shared && r.cutoff.Server <= repair.Cutoff {
+		if r := q.keys[repair.Physical]; r.shared && repair.Covers(r.cutoff) {
 			delete(q.keys, repair.Physical)
 		}
 	}

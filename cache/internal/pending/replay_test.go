@@ -99,7 +99,7 @@ func TestReplay_ListsEveryValueThatAKeyHasLost(t *testing.T) {
 		if want := store.AppendID(store.AppendID(nil, 3), 8); cutoff.IDs != string(want) {
 			f.t.Errorf("the ids are %q, want %q", cutoff.IDs, want)
 		}
-		f.wantSoon("send a@9") // without a claim, because the last removal is its own
+		f.wantSoon("send a@8") // without a claim, because the last removal is its own
 	})
 }
 

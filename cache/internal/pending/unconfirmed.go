@@ -121,7 +121,8 @@ func (q *Queue) Confirm(physical string, sequence uint64, removed store.Removal)
 // confirmDelete is Confirm for a delete that was sent with a limit. An invalidation with a later one remains, because
 // the delete may have spared its value.
 func (q *Queue) confirmDelete(physical string, sequence uint64, limit store.Cutoff, removed store.Removal) {
-	if removed != (store.Removal{}) {
+	q.Changed(removed)
+	if removed.At != 0 {
 		q.logRemoval(physical, removed, true)
 	}
 	q.dropKey(physical, sequence, limit)
@@ -145,6 +146,7 @@ func (q *Queue) dropKey(physical string, sequence uint64, limit store.Cutoff) {
 
 // confirmAll is Confirm for an invalidation of everything.
 func (q *Queue) confirmAll(sequence uint64, removed store.Removal) {
+	q.Changed(removed)
 	q.logRemoval(everything, removed, true)
 	q.dropAll(sequence)
 	for other := range q.namesakes() {

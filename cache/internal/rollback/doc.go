@@ -1,4 +1,6 @@
-// Package rollback tells which moment the data of a Redis primary is from.
+// Package rollback tells which moment the data of a Redis primary is from, and coordinates the repair of what it lacks.
+//
+// # Marks
 //
 // Once per heartbeat, each process stores the time on its own clock in a key on each primary. That mark is
 // replicated and saved along with the data, so the data contains every change that the process knew of at that time. If
@@ -11,5 +13,16 @@
 //
 // The key is a string of records with two big-endian numbers of 8 bytes each. The first has the server's time at which the
 // key was created, and the latest mark that was dropped to make room. Each other one has an id and a time in microseconds:
-// the mark of a process, or the record of a cache's repair.
+// the mark of a process, or the record of a cache's repair as v0.6.0 stores it.
+//
+// # Tokens
+//
+// A lost mark need not mean a lost change. Each change of an authoritative value therefore stores a token, and each mark
+// returns the newest ones. Data that has the tokens of a mark lacks no such change from before it, however old it is
+// otherwise; see history.go. v0.6.0 stores no tokens. It reveals itself by changing the marks without their copy.
+//
+// # Detours
+//
+// An address can briefly lead to a former primary. If a process then finds the very mark that it had missed, the data that
+// it left has lost nothing, and the loss is withdrawn; see detour.go.
 package rollback

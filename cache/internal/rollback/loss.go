@@ -1,7 +1,7 @@
 package rollback
 
 import (
-	"context"
+	"sync/atomic"
 	"time"
 )
 
@@ -17,49 +17,40 @@ const (
 	WentBack
 )
 
-// Loss describes the changes that a primary may have lost.
+// Loss describes the changes that a primary may have lost. Its times are on the client's clock, unless stated otherwise.
 type Loss struct {
 	Evidence Evidence
-	// From is the time on the client's clock from which removals may have been undone. It is negative if that is before
-	// the client was opened.
+	// From is the time from which removals may have been undone. It is negative if that is before the client was opened.
 	From int64
-	// HeardSince is the time on the client's clock from which the process had received every message when it last
-	// reached the old data.
+	// These narrow From down for the evidence WentBack, to the time from which the data may lack: the invalidations of caches
+	// that are not authoritative, any change of those that are, and a removal of a value that grants access. Each can be Never.
+	InvalidationsFrom, ChangesFrom, RemovalsFrom int64
+	// HeardSince is the time from which the process had received every message when it last reached the old data.
 	HeardSince int64
 	// Start and End are the interval for an operator. Start is zero if it is unknown.
 	Start, End time.Time
 
-	watch   *Watch
-	key     string
-	lastAck int64  // the old server's time at the last mark
-	runID   string // of the new server, or ""
+	watch      *Watch
+	key        string
+	noticed    int64
+	missedMark int64     // the last mark in the old data
+	old        sightings // of the old data
+	history    history   // of the new data
+	tokens     tokenSet  // of the new data
+	runID      string    // of the new server, or ""
+
+	withdrawn    atomic.Bool
+	olderRecords atomic.Int64 // see RecordForOlderRelease
 }
 
 // LastAck returns the time on the server's clock at which the process last reached the old data, in microseconds.
-func (l *Loss) LastAck() int64 { return l.lastAck }
+func (l *Loss) LastAck() int64 { return l.old.last.serverTime }
 
-// Repair is a way in which a process has repaired a cache after a loss.
-type Repair string
+// LastMark returns the time of that mark. The tokens say nothing about later changes.
+func (l *Loss) LastMark() int64 { return l.old.last.sent }
 
-const (
-	Replayed    Repair = "replayed"    // it knew every removal
-	Invalidated Repair = "invalidated" // it has invalidated the whole cache
-)
+// Lacks reports whether the data lacks the change with a store.Removal.Token.
+func (l *Loss) Lacks(token int64) bool { return !l.tokens[token] && !l.tokens[token+1] }
 
-// Record tells other processes that a cache is repaired after a loss with the evidence WentBack. A failure only makes them repair it again.
-func (l *Loss) Record(ctx context.Context, repair Repair, cache string) {
-	connectedUntil := l.lastAck + 2*l.watch.Interval.Microseconds() // by then, it would have stored another mark
-	_, _ = l.watch.exchange(ctx, l.key, l.recordName(repair, cache), connectedUntil, 0)
-}
-
-// Recorded reports whether another process has recorded a repair of a cache. That process must have stayed connected for
-// as long as this one, because it knows only the removals until then.
-func (l *Loss) Recorded(ctx context.Context, repair Repair, cache string) (bool, error) {
-	r, err := l.watch.exchange(ctx, l.key, l.recordName(repair, cache), 0, 0)
-	return r.stored != 0 && r.stored >= l.lastAck, err
-}
-
-// recordName includes the run ID, so that a snapshot cannot pass the record of one loss on to the next.
-func (l *Loss) recordName(repair Repair, cache string) string {
-	return string(repair) + " " + l.runID + " " + cache
-}
+// Withdrawn reports whether the process has since found the data that it had missed.
+func (l *Loss) Withdrawn() bool { return l.withdrawn.Load() }

@@ -2,6 +2,7 @@ package rollback
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -28,12 +29,17 @@ type primary struct {
 	identified atomic.Bool
 
 	mark       int64 // the last that Redis is known to have, or 0
-	lastAck    int64 // the server's time when it stored that
 	heardSince int64 // see Loss.HeardSince
 	created    int64 // of the key, or 0 if it is unknown
 	runID      string
 	contact    int64 // when the last command that was answered was sent, on the client's clock
 	failed     bool  // one has failed since
+
+	losses        int64 // see history.losses
+	sightings     sightings
+	subscriptions uint64 // Watch.subscriptions at the last stored mark
+	olderChanges  uint64 // the same for Config.OlderChanges
+	detour        detour
 }
 
 func newPrimary(ctx context.Context, w *Watch, key string, began int64) *primary {
@@ -59,15 +65,16 @@ func (p *primary) run() {
 func (p *primary) check() (pause time.Duration) {
 	w := p.watch
 	heardSince := w.HeardSince()
+	subscriptions := w.subscriptions.Load()
+	olderChanges := w.OlderChanges.Load()
 	sent := w.Clock.Now()
 	expected := p.mark
-	r, err := w.exchange(p.ctx, p.key, w.name, w.markAt(sent), expected)
+	r, err := w.exchange(p.ctx, p.key, request{name: w.name, mark: w.markAt(sent), expected: expected, losses: p.losses, olderHeard: olderChanges != p.olderChanges})
 	if err != nil {
 		return p.fail(err)
 	}
 
-	if loss, found := p.lossIn(r); found {
-		loss.runID = r.runID
+	if loss := p.examine(r); loss != nil {
 		w.OnLoss(loss)
 	}
 	p.mark = min(p.mark, r.stored)
@@ -75,8 +82,12 @@ func (p *primary) check() (pause time.Duration) {
 	if r.written {
 		markedAt = sent
 		p.mark = w.markAt(sent)
-		p.lastAck = r.serverTime
+		subscribed := subscriptions != p.subscriptions || len(p.sightings.subscriptions) == 0
+		p.sightings.add(sighting{r.history, sent, r.serverTime, r.runID}, subscribed, heardSince)
+		p.subscriptions = subscriptions
+		p.olderChanges = olderChanges
 	}
+	p.losses = r.history.losses
 	p.heardSince = heardSince
 	p.created = r.created
 	p.runID = r.runID
@@ -110,8 +121,52 @@ func (p *primary) fail(err error) (pause time.Duration) {
 	return max(w.Interval, deniedPause)
 }
 
-// lossIn returns the loss that a reply reveals.
-func (p *primary) lossIn(r reply) (loss Loss, found bool) {
+// examine returns the loss that a reply reveals, or nil.
+func (p *primary) examine(r *reply) *Loss {
+	returned := p.detour.returnsHome(r)
+	if returned {
+		p.detour.loss.withdrawn.Store(true)
+	}
+	loss, found := p.lossIn(r)
+	if !found {
+		return nil
+	}
+	if loss.Evidence == Suspected {
+		return loss
+	}
+
+	if p.detour.resumes(r) && p.detour.loss.From < loss.From {
+		loss.From = p.detour.loss.From
+		loss.Start = p.detour.loss.Start
+	}
+	p.describe(loss, r)
+	switch {
+	case returned:
+		p.detour.narrowAtHome(loss, &p.sightings, r)
+		p.detour.awayMark = p.mark
+		p.sightings.subscriptions = nil // they would vouch for the data that was left unrepaired
+		return loss
+	case loss.tokens[p.sightings.last.replayed]: // the messages of a replay cannot be replayed in turn
+		p.sightings.narrow(loss, func(_ *sighting, token int64) bool { return loss.tokens[token] })
+	}
+	p.detour = detour{loss: loss}
+	return loss
+}
+
+// describe adds what the repair of a loss needs to know about the old and the new data.
+func (p *primary) describe(loss *Loss, r *reply) {
+	loss.InvalidationsFrom = loss.From
+	loss.ChangesFrom = loss.From
+	loss.RemovalsFrom = loss.From
+	loss.missedMark = p.mark
+	loss.old = sightings{subscriptions: slices.Clone(p.sightings.subscriptions), last: p.sightings.last}
+	loss.history = r.history
+	loss.tokens = parseTokens(r.tokens)
+	loss.runID = r.runID
+}
+
+// lossIn returns the evidence in the mark of a reply.
+func (p *primary) lossIn(r *reply) (loss *Loss, found bool) {
 	w := p.watch
 	replaced := p.mayBeReplaced(r)
 	switch {
@@ -139,14 +194,14 @@ func (p *primary) lossIn(r reply) (loss Loss, found bool) {
 
 // predatesProcess reports whether a key without this process's mark is an old one, rather than that of an empty server.
 // Its time of creation is not enough, because the clock of a new server may be behind.
-func (p *primary) predatesProcess(r reply) bool {
+func (p *primary) predatesProcess(r *reply) bool {
 	sameKey := r.created != 0 && r.created == p.created
 	previousKey := r.created < p.created && r.earlier != 0
 	return sameKey || previousKey
 }
 
 // mayBeReplaced reports whether a reply may come from another server than the previous one.
-func (p *primary) mayBeReplaced(r reply) bool {
+func (p *primary) mayBeReplaced(r *reply) bool {
 	if p.runID != "" {
 		return r.runID != p.runID
 	}
@@ -155,6 +210,7 @@ func (p *primary) mayBeReplaced(r reply) bool {
 	return p.failed || overdue
 }
 
-func (p *primary) newLoss(evidence Evidence, from int64) Loss {
-	return Loss{Evidence: evidence, From: from, HeardSince: p.heardSince, End: time.Now(), watch: p.watch, key: p.key, lastAck: p.lastAck}
+func (p *primary) newLoss(evidence Evidence, from int64) *Loss {
+	w := p.watch
+	return &Loss{Evidence: evidence, From: from, HeardSince: p.heardSince, End: time.Now(), watch: w, key: p.key, noticed: w.Clock.Now()}
 }

@@ -3,17 +3,13 @@ package rollback
 import (
 	"context"
 	"crypto/rand"
-	"crypto/sha256"
-	_ "embed"
-	"fmt"
 	"log/slog"
 	"math"
 	"slices"
-	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
-	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/retry"
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
@@ -32,10 +28,13 @@ type Config struct {
 	Overdue func(key string) string
 	// Send sends a command to the primary of its key, and returns its error.
 	Send func(context.Context, *transport.Command) error
-	// HeardSince returns the time on Clock from which the process has received every message.
+	// HeardSince returns the time on Clock from which the process has received every message, or Never.
 	HeardSince func() int64
+	// OlderChanges counts the changes of authoritative values that the process has heard of from releases before v0.6.0,
+	// which store neither tokens nor marks.
+	OlderChanges *atomic.Uint64
 	// OnLoss is called for each loss, possibly concurrently.
-	OnLoss func(Loss)
+	OnLoss func(*Loss)
 }
 
 // Watch stores the marks of one process, and reports the losses that they reveal.
@@ -44,6 +43,8 @@ type Watch struct {
 	name   string // of its mark
 	opened int64  // the mark for the time 0 on Clock, in microseconds since 1970
 	warn   sync.Once
+
+	subscriptions atomic.Uint64 // the calls of MarkNow
 
 	mu        sync.Mutex
 	primaries map[string]*primary // guarded by mu; by key
@@ -55,13 +56,8 @@ func NewWatch(config Config) *Watch {
 	return &Watch{Config: config, name: rand.Text(), opened: opened, primaries: map[string]*primary{}}
 }
 
-const (
-	// keysInterval is how often the primaries of a cluster are listed again.
-	keysInterval = 8 * time.Second
-	// A new mark takes the place of the oldest one if that has reached reuseAfter, or if a primary has maxMarks.
-	maxMarks   = 4096
-	reuseAfter = 24 * time.Hour
-)
+// keysInterval is how often the primaries of a cluster are listed again.
+const keysInterval = 8 * time.Second
 
 // Run watches each primary in its own goroutine, so that one that hangs does not delay the others, until ctx is done.
 func (w *Watch) Run(ctx context.Context) {
@@ -104,6 +100,7 @@ func (w *Watch) setKeys(ctx context.Context, keys []string, began int64) (added 
 // MarkNow stores a mark on each primary without waiting for its interval. Data from after a process has subscribed
 // would otherwise have the mark from before, and seem to need messages that it has not received.
 func (w *Watch) MarkNow() {
+	w.subscriptions.Add(1)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, p := range w.primaries {
@@ -143,47 +140,3 @@ func (w *Watch) Status() Status {
 // preceded the mark never seems to follow it.
 func (w *Watch) markAt(at int64) int64   { return w.opened + at/1000 }
 func (w *Watch) timeOf(mark int64) int64 { return (mark-w.opened)*1000 + 999 }
-
-//go:embed marks.lua
-var marksLua string
-
-var marksScript = transport.NewScriptOf(2, "marks", store.PreludeLua+marksLua).Repeatable()
-
-// reply is the result of marks.lua.
-type reply struct {
-	stored     int64
-	written    bool
-	serverTime int64
-	created    int64
-	earlier    int64
-	runID      string
-}
-
-// dropped is reply.earlier for a mark that may have made room for another.
-const dropped = -1
-
-// exchange raises the mark with a name to a time, unless it is below expected.
-func (w *Watch) exchange(ctx context.Context, key, name string, at, expected int64) (reply, error) {
-	text := func(n int64) string { return strconv.FormatInt(n, 10) }
-	id := sha256.Sum256([]byte(name))
-	reusable := w.markAt(w.Clock.Now()) - reuseAfter.Microseconds() // at may be on the server's clock
-	overdue := ""
-	if w.Overdue != nil {
-		overdue = w.Overdue(key)
-	}
-	command := marksScript.Command(ctx, key, key+":none", string(id[:8]), text(at), text(expected), text(w.opened), text(maxMarks), text(reusable), overdue)
-	if err := w.Send(ctx, command); err != nil {
-		return reply{}, err
-	}
-
-	values, _ := command.Val().([]any)
-	var numbers [5]int64
-	if len(values) != len(numbers)+1 {
-		return reply{}, fmt.Errorf("unexpected script reply of type %T", command.Val())
-	}
-	for i := range numbers {
-		numbers[i], _ = values[i].(int64)
-	}
-	runID, _ := values[len(numbers)].(string)
-	return reply{stored: numbers[0], written: numbers[1] == 1, serverTime: numbers[2], created: numbers[3], earlier: numbers[4], runID: runID}, nil
-}

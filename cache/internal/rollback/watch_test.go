@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -47,7 +48,7 @@ func (m marks) put(text string) {
 type process struct {
 	*primary
 	t      *testing.T
-	losses []Loss
+	losses []*Loss
 	log    redistest.Log
 
 	replyErr  error // replaces the reply of the next check, which Redis runs
@@ -68,8 +69,9 @@ func (m marks) process() *process {
 	}
 	w := NewWatch(Config{
 		Clock: servertime.NewClock(), Log: slog.New(slog.NewTextHandler(&p.log, nil)), Interval: time.Hour,
-		Keys: func(context.Context) []string { return []string{m.key} },
-		Send: send, HeardSince: func() int64 { return 7 }, OnLoss: func(l Loss) { p.losses = append(p.losses, l) },
+		Keys:         func(context.Context) []string { return []string{m.key} },
+		OlderChanges: new(atomic.Uint64),
+		Send:         send, HeardSince: func() int64 { return 7 }, OnLoss: func(l *Loss) { p.losses = append(p.losses, l) },
 	})
 	p.primary = w.setKeys(m.t.Context(), []string{m.key}, 0)[0]
 	return p
@@ -87,7 +89,7 @@ func (p *process) markIntact() (before, after int64) {
 }
 
 // find makes a check that must report a loss, and another one that must not report it again.
-func (p *process) find(want Evidence) Loss {
+func (p *process) find(want Evidence) *Loss {
 	p.t.Helper()
 	p.check()
 	if len(p.losses) != 1 || p.losses[0].Evidence != want {
@@ -245,52 +247,6 @@ func TestWatch_ReusesTheRoomOfOldMarks(t *testing.T) {
 	if size() != 1+maxMarks {
 		t.Errorf("%d records, want the header and %d marks", size(), maxMarks)
 	}
-}
-
-func TestLoss_RepairCountsOnlyForTheSameLoss(t *testing.T) {
-	m, ctx := newMarks(t, redistest.Shared(t)), t.Context()
-	p := m.process()
-	p.markIntact()
-	loss := p.newLoss(WentBack, 0)
-	loss.Record(ctx, Replayed, "users")
-
-	recorded := func(repair Repair, cache string, change func(*Loss)) bool {
-		other := loss
-		change(&other)
-		found, err := other.Recorded(ctx, repair, cache)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return found
-	}
-	same := func(*Loss) {}
-	withShorterInterval := func(l *Loss) {
-		l.lastAck += l.watch.Interval.Microseconds()
-		l.watch = NewWatch(l.watch.Config)
-		l.watch.Interval = time.Second
-	}
-	if !recorded(Replayed, "users", same) || !recorded(Replayed, "users", withShorterInterval) {
-		t.Error("the repair is not found")
-	}
-	for what, found := range map[string]bool{
-		"another kind":   recorded(Invalidated, "users", same),
-		"another cache":  recorded(Replayed, "other", same),
-		"another server": recorded(Replayed, "users", func(l *Loss) { l.runID = "new" }),
-		"a later loss":   recorded(Replayed, "users", func(l *Loss) { l.lastAck += 3 * l.watch.Interval.Microseconds() }),
-	} {
-		if found {
-			t.Errorf("the repair counts for %s", what)
-		}
-	}
-}
-
-func TestLoss_RecordDropsNoMarkIfTheServersClockIsAhead(t *testing.T) {
-	p := newMarks(t, redistest.Shared(t)).process()
-	p.markIntact()
-	loss := p.newLoss(WentBack, 0)
-	loss.lastAck += 2 * reuseAfter.Microseconds()
-	loss.Record(t.Context(), Replayed, "users")
-	p.markIntact()
 }
 
 func TestWatch_MarksAtOnceOnRequest(t *testing.T) {

@@ -85,12 +85,12 @@ func (c Cutoff) spares(f *Frame) bool {
 // mayRemove reports whether a read must discard a frame, because it has this cutoff from a pending delete.
 func (c Cutoff) mayRemove(f *Frame) bool { return c.Exact() && !c.spares(f) }
 
-// appendArgs appends the arguments of lua/delete.lua for one key. The cutoff must be exact or unlimited.
-func (c Cutoff) appendArgs(args []string) []string {
+// text returns the argument of a script. The cutoff must be exact or unlimited.
+func (c Cutoff) text() string {
 	if c.unlimited() {
-		return append(args, "", "")
+		return ""
 	}
-	return append(args, strconv.FormatInt(c.Server, 10), c.IDs)
+	return strconv.FormatInt(c.Server, 10)
 }
 
 // dated returns the exact cutoff, given one instant on the client's clock and on that of the key's node.

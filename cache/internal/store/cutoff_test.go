@@ -53,11 +53,10 @@ func TestDelete_SparesOnlyWhatItsCutoffAllows(t *testing.T) {
 		f.LoadedAt = now - hour
 		return f.text()
 	}
-	listed := Cutoff{Server: now - 2*hour, IDs: string(AppendID(AppendID(nil, 1), now-hour))}
 	cutoffs := []struct {
 		name string
 		Cutoff
-	}{{"none", Cutoff{}}, {"OnlyLoaded", OnlyLoaded}, {"earlier", Cutoff{Server: now - 2*hour}}, {"later", Cutoff{Server: now}}, {"listed", listed}}
+	}{{"none", Cutoff{}}, {"OnlyLoaded", OnlyLoaded}, {"earlier", Cutoff{Server: now - 2*hour}}, {"later", Cutoff{Server: now}}}
 
 	for name, test := range map[string]struct{ raw, script, inGo string }{
 		"a loaded value":          {text(), none, none},

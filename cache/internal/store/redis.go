@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/internal/group"
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
@@ -17,6 +18,7 @@ import (
 
 // Redis is the Backend for a Redis deployment.
 type Redis struct {
+	Namespace   string
 	Read, Write transport.Calls // with the timeouts for reads and for writes
 	Topology    *transport.Topology
 	Clock       *servertime.Clock
@@ -62,6 +64,9 @@ func (r *Redis) NewStore(settings Settings) Store {
 		schemaText:   strconv.Itoa(int(settings.Schema)),
 		leaseMillis:  transport.Millis(settings.LeaseTTL),
 		refreshAfter: strconv.FormatFloat(settings.RefreshAfter, 'f', -1, 64),
+	}
+	if s.Authoritative {
+		s.historyKey = keys.HistoryKey(r.singleMarksKey())
 	}
 	s.Waits = s.Waits && r.Bus != nil // without a bus, waiters only poll
 	s.companionPrefix, s.companionFallback = s.CompanionPrefixes(s.Schema)
@@ -121,6 +126,7 @@ type redisStore struct {
 	compressor compressor
 
 	companionPrefix, companionFallback    string
+	historyKey                            string // unless Redis is a cluster; see redis_history.go
 	schemaText, leaseMillis, refreshAfter string // script arguments
 
 	size         transport.Sizer

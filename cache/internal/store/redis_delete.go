@@ -163,7 +163,7 @@ func (s *redisStore) sendDeletes(ctx context.Context, send Sender, all []deletio
 		from = to
 	}
 
-	sent, err := s.redis.send(ctx, send, commands, messages)
+	sent, err := s.sendChanges(ctx, send, commands, messages)
 	if err != nil {
 		return err
 	}
@@ -198,20 +198,50 @@ func (s *redisStore) deleteCommand(ctx context.Context, keys []string, group []d
 		m = withDetail(m, nothingRemoved)
 	}
 
-	var deadline, forceWrite string
+	route := s.redis.route(ctx, &m, keys[0])
 	if s.Authoritative {
-		deadline = strconv.FormatInt(first.deadline, 10)
+		return s.removeCommand(ctx, first, route, m.Payload), m
 	}
-	if first.deadline != 0 && s.Durability != (Durability{}) {
-		forceWrite = "1"
-	}
-	args := []string{s.redis.route(ctx, &m, keys[0]), m.Payload, deadline, forceWrite}
+
+	args := []string{route, m.Payload}
 	if slices.ContainsFunc(group, func(d deletion) bool { return !d.cutoff.unlimited() }) {
 		for _, d := range group {
-			args = d.cutoff.appendArgs(args)
+			args = append(args, d.cutoff.text())
 		}
 	}
 	return deleteScript.CommandOf(ctx, keys, args...), m
+}
+
+// The attempts of lua/remove.lua.
+const (
+	firstAttempt  = "first"
+	retryAttempt  = "retry"
+	replayAttempt = "replay"
+)
+
+// noDeadline is the deadline of a first attempt that may run late.
+var noDeadline = strconv.FormatInt(farFuture, 10)
+
+// removeCommand returns the delete of an authoritative cache.
+func (s *redisStore) removeCommand(ctx context.Context, d *deletion, route, payload string) *transport.Command {
+	var attempt, limit, grants, mustWrite string
+	switch {
+	case d.deadline != 0:
+		attempt, limit = firstAttempt, strconv.FormatInt(d.deadline, 10)
+	case d.cutoff.unlimited():
+		attempt, limit = firstAttempt, noDeadline
+	case d.cutoff.Replayed != 0:
+		attempt, limit = replayAttempt, d.cutoff.text()
+	default:
+		attempt, limit = retryAttempt, d.cutoff.text()
+	}
+	if s.Grants {
+		grants = "1"
+	}
+	if d.deadline != 0 && s.Durability != (Durability{}) {
+		mustWrite = "1"
+	}
+	return removeScript.Command(ctx, d.key, route, payload, s.historyOf(ctx, d.key), grants, attempt, limit, d.cutoff.IDs, mustWrite)
 }
 
 // deleteOutcome interprets the reply to a delete whose first key has the given cutoff.
@@ -243,7 +273,7 @@ func (s *redisStore) AcceptsDeletes(ctx context.Context, physical []string) bool
 	}
 	commands := make([]*transport.Command, len(physical))
 	for i, key := range physical {
-		commands[i] = deleteScript.Command(ctx, s.ProbeKey(key), "", "", "", "")
+		commands[i] = deleteScript.Command(ctx, s.ProbeKey(key), "", "")
 	}
 	if err := s.runScripts(ctx, commands); err != nil {
 		return false

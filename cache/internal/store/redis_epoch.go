@@ -171,13 +171,16 @@ func (s *redisStore) runEpochScript(ctx context.Context, send Sender, mode strin
 	if s.Authoritative {
 		passive = "1"
 	}
+	kind := kindReplayed
 	if mode == epochAll {
 		send = s.durably(send)
+		kind = s.removalKind()
 	}
 	seen := s.Epochs.Seen()
 	route := s.redis.route(ctx, &m, s.EpochKey)
-	command := epochScript.Command(ctx, s.EpochKey, mode, strconv.FormatUint(seen, 10), route, m.Payload, passive)
-	sent, err := s.redis.send(ctx, send, []*transport.Command{command}, []message{m})
+	history := s.historyOf(ctx, s.EpochKey)
+	command := epochScript.Command(ctx, s.EpochKey, mode, strconv.FormatUint(seen, 10), route, m.Payload, passive, history, string(kind))
+	sent, err := s.sendChanges(ctx, send, []*transport.Command{command}, []message{m})
 	if err != nil {
 		return 0, err
 	}

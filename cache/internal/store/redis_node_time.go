@@ -6,15 +6,19 @@ import (
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// In two cases, the value of an authoritative cache is read again together with the clock of its node:
+// A value that may be the only copy must not count as a miss while Redis has it. In two cases, it is therefore read again
+// together with the clock of its node, unless a lease script follows that does the same:
 //
 //   - The estimate of the clock leaves a doubt about its expiry. The existence of the key is not quite enough, because a
 //     lease or StaleTTL can make the key outlive the value.
-//   - It seems older than a pending replay. If a server whose clock is behind has taken over, it may be newer all the
-//     same, and the replay will spare it; see Cutoff.Replayed.
+//   - It is authoritative, and seems older than a pending replay. If a server whose clock is behind has taken over, it may be
+//     newer all the same, and the replay will spare it; see Cutoff.Replayed.
 
 // dependsOnNodeTime reports whether a found entry is one of those cases.
-func (r *Request) dependsOnNodeTime() bool {
+func (s *redisStore) dependsOnNodeTime(r *Request) bool {
+	if !s.Authoritative {
+		return !r.fresh()
+	}
 	olderThanReplay := r.Cutoff.Replayed != 0 && r.Cutoff.mayRemove(&r.frame)
 	return !r.unexpired() || olderThanReplay
 }
@@ -63,12 +67,12 @@ func (s *redisStore) setTimedReply(ctx context.Context, r *Request, c *transport
 	}
 	r.ServerTime = s.redis.readingOf(reply[1].(int64), sent)
 	if r.frame.FreshUntil <= r.ServerTime.Earliest {
-		r.Lookup = Lookup{State: StateMiss}
+		s.classifyExpired(&r.Lookup)
 		return
 	}
 
 	cutoff := r.Cutoff
-	onlyReplayed := cutoff.Exact() && cutoff.Replayed != 0
+	onlyReplayed := s.Authoritative && cutoff.Exact() && cutoff.Replayed != 0
 	if onlyReplayed {
 		cutoff = cutoff.dated(sent, r.ServerTime.Earliest) // as for the delete itself
 	}

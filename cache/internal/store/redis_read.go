@@ -21,7 +21,8 @@ type batchRead struct {
 	period     uint64 // see Redis.busPeriod
 }
 
-func (s *redisStore) newBatchRead(requests []*Request, onEpoch func(uint64)) batchRead {
+func (s *redisStore) newBatchRead(requests []*Request, options ReadOptions) batchRead {
+	onEpoch := options.OnEpoch
 	b := batchRead{store: s, requests: requests, onEpoch: onEpoch, seen: s.Epochs.Seen(), period: s.redis.busPeriod()}
 	b.keys = make([]string, 0, 2+len(requests))
 	if onEpoch != nil {
@@ -32,6 +33,7 @@ func (s *redisStore) newBatchRead(requests []*Request, onEpoch func(uint64)) bat
 	for _, r := range requests {
 		r.Lookup = Lookup{}
 		r.companionOf = 0
+		r.nodeDecides = s.Authoritative || s.OnlyCopies && options.Final
 		b.keys = append(b.keys, r.Physical)
 	}
 	b.end = len(b.keys)
@@ -70,7 +72,7 @@ func (r *Redis) learnTime(ctx context.Context) bool {
 }
 
 func (s *redisStore) Read(ctx context.Context, requests []*Request, options ReadOptions) {
-	b := s.newBatchRead(requests, options.OnEpoch)
+	b := s.newBatchRead(requests, options)
 	if s.needsTime(options) && !s.redis.learnTime(ctx) {
 		return
 	}
@@ -80,7 +82,7 @@ func (s *redisStore) Read(ctx context.Context, requests []*Request, options Read
 }
 
 // needsTime reports whether a read cannot tell if an entry has expired without the estimate of the server's clock.
-func (s *redisStore) needsTime(options ReadOptions) bool { return options.Final && !s.Authoritative }
+func (s *redisStore) needsTime(options ReadOptions) bool { return options.Final && !s.OnlyCopies }
 
 func (r *Redis) ReadBatches(ctx context.Context, batches []Batch) {
 	if len(batches) <= 1 {
@@ -95,7 +97,7 @@ func (r *Redis) ReadBatches(ctx context.Context, batches []Batch) {
 	final := false
 	reads := make([]batchRead, len(batches))
 	for i, b := range batches {
-		reads[i] = redisStoreOf(b.Store).newBatchRead(b.Requests, b.Options.OnEpoch)
+		reads[i] = redisStoreOf(b.Store).newBatchRead(b.Requests, b.Options)
 		keys = append(keys, reads[i].keys...)
 		final = final || reads[i].store.needsTime(b.Options)
 		if b.Options.Tags != nil {
@@ -171,6 +173,7 @@ func getCommands(ctx context.Context, keys []string) []*transport.Command {
 // ReadOrLease takes the lease with the read if this key is likely to miss, or most others have. Otherwise it uses GET,
 // which is cheaper for a hit because concurrent ones become one MGET.
 func (s *redisStore) ReadOrLease(ctx context.Context, r *Request, likelyAbsent bool) {
+	r.nodeDecides = false
 	done := false
 	if likelyAbsent || s.misses.likely() {
 		done = s.setNXGet(ctx, r)
@@ -239,9 +242,9 @@ func (s *redisStore) setReply(r *Request, key, raw string, err error) {
 		s.interpret(r, key, raw)
 		switch {
 		case r.State != StateFound:
-		case s.Authoritative && r.dependsOnNodeTime():
+		case r.nodeDecides && s.dependsOnNodeTime(r):
 			r.Lookup = Lookup{needsNodeTime: true}
-		case !s.Authoritative && !r.fresh():
+		case !r.nodeDecides && !r.fresh():
 			s.classifyExpired(&r.Lookup)
 		case r.Cutoff.mayRemove(&r.frame):
 			r.Lookup = Lookup{}

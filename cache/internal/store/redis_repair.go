@@ -12,18 +12,23 @@ import (
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// MarksKeys returns the key of the marks of package rollback on each primary, or nil while those are unknown. Unless Redis
-// is a cluster, it needs a bus: behind a proxy, the marks then share the server whose failover the bus notices.
-func (r *Redis) MarksKeys(ctx context.Context, namespace string) (all []string) {
+// MarksKeys returns the key of the marks of package rollback on each primary, or nil while those are unknown.
+func (r *Redis) MarksKeys(ctx context.Context) (all []string) {
 	if !r.Topology.Clustered {
-		return []string{keys.MarksKey(namespace, hashTag(r.Channel()))}
+		return []string{r.singleMarksKey()}
 	}
 
-	r.Read.Discover(ctx, keys.NewLayout(namespace, keys.CanaryName).EpochKey)
+	r.Read.Discover(ctx, keys.NewLayout(r.Namespace, keys.CanaryName).EpochKey)
 	for _, tag := range r.Read.PrimaryTags(ctx) {
-		all = append(all, keys.MarksKey(namespace, tag))
+		all = append(all, keys.MarksKey(r.Namespace, tag))
 	}
 	return all
+}
+
+// singleMarksKey returns the key of the marks unless Redis is a cluster. It has the hash tag of the bus, so that behind a
+// proxy, the marks share the server whose failover the bus notices.
+func (r *Redis) singleMarksKey() string {
+	return keys.MarksKey(r.Namespace, hashTag(merge.Channel(r.Namespace, r.Topology.Database)))
 }
 
 // OverdueRoute returns the route with which the script for a key of MarksKeys publishes the overdue messages of its node. It
@@ -50,6 +55,15 @@ func RepairName(cache string) string { return "\x00replayed:" + cache }
 type Repair struct {
 	Physical string // "" for everything
 	Cutoff   int64  // a Cutoff.Server
+}
+
+// Covers reports whether a repair makes a replay of its key unnecessary. Its message does not list the ids, so it must be
+// for the very value of a replay that has one.
+func (r Repair) Covers(replay Cutoff) bool {
+	if replay.IDs == "" {
+		return replay.Server <= r.Cutoff
+	}
+	return replay.Server == r.Cutoff && replay.IDs == string(AppendID(nil, r.Cutoff))
 }
 
 // cutoffBytes precede the key of each repair in a message.

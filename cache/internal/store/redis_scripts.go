@@ -16,6 +16,17 @@ var PreludeLua = merge.Lua + preludeLua
 //go:embed lua/compact.lua
 var CompactLua string
 
+// HistoryLua follows the prelude in the scripts that use the history of a primary.
+//
+//go:embed lua/history.lua
+var HistoryLua string
+
+//go:embed lua/record.lua
+var recordLua string
+
+//go:embed lua/remove.lua
+var removeLua string
+
 //go:embed lua/lease.lua
 var leaseLua string
 
@@ -60,11 +71,13 @@ var (
 	leaseScript     = transport.NewScript("lease", PreludeLua+CompactLua+leaseLua)
 	fillScript      = transport.NewScript("fill", FillLua)
 	fillTimedScript = transport.NewScript("fill, timed", PreludeLua+CompactLua+FillTimedLua)
-	swapScript      = transport.NewScript("swap", PreludeLua+CompactLua+swapLua)
+	swapScript      = transport.NewScript("swap", PreludeLua+CompactLua+HistoryLua+swapLua)
 	readScript      = transport.NewScript("read", readLua).Repeatable()
 	deleteScript    = transport.NewScript("delete", PreludeLua+DeleteLua).Repeatable()
+	removeScript    = transport.NewScript("delete", PreludeLua+HistoryLua+removeLua).Repeatable()
+	recordScript    = transport.NewScript("record", PreludeLua+HistoryLua+recordLua).Repeatable()
 	renewScript     = transport.NewScript("renew", PreludeLua+renewLua).Repeatable()
-	epochScript     = transport.NewScript("epoch", PreludeLua+epochLua).Repeatable()
+	epochScript     = transport.NewScript("epoch", PreludeLua+HistoryLua+epochLua).Repeatable()
 	epochCopyScript = transport.NewScript("epoch copy", PreludeLua+epochCopyLua).Repeatable()
 	discardScript   = transport.NewScript("discard", PreludeLua+discardLua).Repeatable()
 	persistScript   = transport.NewScript("persist", persistLua).Repeatable()

@@ -59,6 +59,13 @@ func (s *redisStore) swapFrame(w *Swap) Frame {
 	if !w.forRead {
 		f.Fill |= writtenBit
 	}
+	if w.KeepValue {
+		found := &w.Request.frame
+		f.Payload = found.Payload
+		f.Flags = found.Flags &^ flagAwaited
+		f.Fill = found.Fill
+		f.Version = found.Version
+	}
 	if !w.Loaded {
 		f.compact = f.compact && w.Overwrites // a Replace needs the exact times of a full header
 	}
@@ -112,7 +119,7 @@ func (s *redisStore) sendSwaps(ctx context.Context, swaps []*Swap, frames []Fram
 		messages = append(messages, w.message)
 	}
 
-	sent, err := s.redis.send(ctx, s.durably(client.Do), commands, messages)
+	sent, err := s.sendChanges(ctx, s.durably(client.Do), commands, messages)
 	if err != nil {
 		for _, w := range sending {
 			s.failSwap(w.Swap, err, w.inDoubt)
@@ -171,14 +178,14 @@ func (s *redisStore) swapMessage(w *Swap) message {
 	switch {
 	case w.Loaded:
 		return message{}
-	case !s.isReplayed(w):
+	case !s.isReplayed(w) && !s.Authoritative:
 		return withDetail(s.newMessage(publishAlways, w.Request.Physical), nothingRemoved)
 	}
 	return s.removalMessage(w.Request.Physical)
 }
 
 func (s *redisStore) swapCommand(ctx context.Context, w *Swap, f *Frame, at *nodeTime, deadline int64, m *message) *transport.Command {
-	var expected, yield, frame, timed, ttl, stale, reportID string
+	var expected, yield, frame, timed, ttl, stale, replayed string
 	r := w.Request
 	switch {
 	case w.Blind:
@@ -189,8 +196,8 @@ func (s *redisStore) swapCommand(ctx context.Context, w *Swap, f *Frame, at *nod
 	if w.yieldsToWriter() {
 		yield = "1"
 	}
-	if s.Authoritative {
-		reportID = "1"
+	if s.isReplayed(w) {
+		replayed = "1"
 	}
 
 	if w.Entry != nil {
@@ -215,7 +222,17 @@ func (s *redisStore) swapCommand(ctx context.Context, w *Swap, f *Frame, at *nod
 	}
 	route := s.redis.route(ctx, m, r.Physical)
 	return swapScript.Command(ctx, r.Physical, expected, strconv.FormatInt(deadline, 10), yield, frame, timed, ttl, stale, route, m.Payload,
-		reportID, s.schemaText, strconv.FormatUint(f.Epoch, 10))
+		s.historyOf(ctx, r.Physical), s.schemaText, strconv.FormatUint(f.Epoch, 10), string(s.swapKind(w, f)), replayed)
+}
+
+// swapKind returns the kind of a swap that finds a value. Concurrent calls of Extend can arrive out of order, so one that takes
+// less than a second from the value does not count as a removal.
+func (s *redisStore) swapKind(w *Swap, f *Frame) changeKind {
+	prolongs := w.KeepValue && f.FreshUntil+time.Second.Microseconds() > w.Request.frame.FreshUntil
+	if prolongs {
+		return kindStored
+	}
+	return s.removalKind()
 }
 
 // The outcomes of lua/swap.lua.
@@ -246,9 +263,10 @@ func (s *redisStore) swapReply(ctx context.Context, w sentSwap, sent int64) {
 		s.Counters.Fills.Add(1)
 		removal.At-- // spares the value itself
 	}
-	if s.isReplayed(w.Swap) {
-		w.Removal = removal
+	if !s.isReplayed(w.Swap) {
+		removal.At = 0
 	}
+	w.Removal = removal
 }
 
 // checkBlindSwaps examines the epoch that was read along with swaps. A value with an earlier one is invalid, so it must

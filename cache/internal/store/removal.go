@@ -1,19 +1,29 @@
 package store
 
 import (
+	"cmp"
 	"encoding/binary"
 	"strings"
 )
 
 // Removal is what a write or an invalidation has removed. Its message carries it, so that any process can repeat exactly
-// that if Redis loses the change. The zero value means that there is nothing to repeat.
+// that if Redis loses the change.
 type Removal struct {
-	// At is the Cutoff.Server that covers the removed entry, and spares the values that were written later.
+	// At is the Cutoff.Server that covers the removed entry, and spares the values that were written later. It is 0 if
+	// there is nothing to repeat.
 	At int64
 	// ID identifies the removed value of an authoritative cache, or is 0. It is the time of the value's write, which a
-	// Replace keeps. Unlike At, it holds on a server with another clock.
+	// Replace keeps. Unlike At, it holds on a server with another clock. Without At, it is the token of the change.
 	ID int64
 }
+
+// Cutoff returns the Cutoff.Server of a replay. With an id, it covers only that value and any that it has replaced, for a
+// process that has missed their messages.
+func (r Removal) Cutoff() int64 { return cmp.Or(r.ID, r.At) }
+
+// Token returns the token of a change in an authoritative cache, or 0 if it is unknown; see redis_history.go. For a write
+// that can be repeated, it is a microsecond too early.
+func (r Removal) Token() int64 { return cmp.Or(r.At, r.ID) }
 
 // At is in the detail of a message, which older releases neither set nor read. ID is in an additional last key, which
 // they evict like any other. lua/prelude.lua uses the same layout.
@@ -44,7 +54,7 @@ func parseRemoval(keys []string, detail uint64) ([]string, Removal) {
 	}
 	switch {
 	case detail == nothingRemoved:
-		return keys, Removal{}
+		return keys, Removal{ID: removal.ID}
 	case detail == 0, detail > maxEpoch:
 		return keys, Removal{At: OnlyLoaded.Server}
 	}

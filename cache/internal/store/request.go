@@ -22,6 +22,7 @@ type Request struct {
 
 	stored      string  // the bytes at Physical as of the last read, for Swap
 	exists      bool    // they are known; otherwise the key was absent or is not a string
+	nodeDecides bool    // about the expiry of an entry; see redis_node_time.go
 	companionOf uint64  // see redis_companion.go
 	awaited     []Token // see redis_handoff.go
 }

@@ -142,6 +142,7 @@ type Settings struct {
 	Tagged        bool // the values may have tags
 	OnlyCopies    bool // the values cannot be reloaded
 	Authoritative bool // only an invalidation or Redis itself may remove a value
+	Grants        bool // no value is safer than one that was removed
 	Denies        bool // any value is safer than none, so an overwritten one is not removed again
 	Durability    Durability
 	Waits         bool          // readers wait for the leases of other processes
@@ -288,6 +289,12 @@ func (e shortfallError) Error() string {
 func FellShort(err error) bool {
 	_, ok := err.(shortfallError)
 	return ok
+}
+
+// ShortfallCause returns why the durability of such a change is not confirmed.
+func ShortfallCause(err error) error {
+	shortfall, _ := err.(shortfallError)
+	return shortfall.cause
 }
 
 // Applied reports whether a change that returned err has been applied.

@@ -19,6 +19,9 @@ type Swap struct {
 	Loaded bool
 	// KeepExpiry gives the value the lifetime of the entry that was found, in place of Fill.TTL and Fill.Stale.
 	KeepExpiry bool
+	// KeepValue stores the bytes of the entry that was found, which Fill.Entry must represent. Encoding that again would
+	// drop what this process cannot decode.
+	KeepValue bool
 	// Overwrites marks a Set, which begins a new value whatever the key holds.
 	Overwrites bool
 	// Blind means that the request of a Set has not been read, and only has the highest epoch known. Redis reads the

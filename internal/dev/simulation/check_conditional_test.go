@@ -7,12 +7,12 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// Atomic: Add, Replace and Take report what a consistent read would have found, and act on exactly that.
+// Atomic: Add, Replace, Extend and Take report what a consistent read would have found, and act on exactly that.
 
 // inDoubt is how long after ErrUnknown a change may be applied: WriteBudget, and the error of the estimate of the server's clock.
 const inDoubt = 2 * writeBudget
 
-func (c *call) isConditional() bool { return c.is(add, replace, take) }
+func (c *call) isConditional() bool { return c.is(add, replace, extend, take) }
 
 // overwrites reports whether a call is the Set of an authoritative cache, which removes nothing if it fails.
 func (c *call) overwrites() bool {
@@ -88,4 +88,22 @@ func (k *checker) predecessors(replacing *origin) (all []*origin) {
 		}
 	}
 	return all
+}
+
+// extensions returns the calls of Extend that may have moved the expiry of an origin's value.
+func (k *checker) extensions(o *origin) (all []*call) {
+	for _, c := range k.calls {
+		if c.action == extend && o.cache == values && c.keys[0] == o.key && !c.hadNoEffect() && k.lastEffect(c) > o.start {
+			all = append(all, c)
+		}
+	}
+	return all
+}
+
+// certainlyExtended reports whether an origin's value has lost its own expiry for good.
+func (k *checker) certainlyExtended(o *origin) bool {
+	return slices.ContainsFunc(k.extensions(o), func(c *call) bool {
+		undone := k.faultDuring(span{c.start, everything}, (*step).losesData)
+		return c.applied && k.heldThroughout(o.key, c.span) == o && !undone
+	})
 }

@@ -203,6 +203,16 @@ func (k *checker) expiry(o *origin) time.Duration {
 }
 
 func (k *checker) expiryOnOneClock(o *origin) time.Duration {
+	last := k.ownExpiry(o)
+	for _, c := range k.extensions(o) { // the time in transit adds to a deadline
+		transit := min(everything/2, k.lastEffect(c)-c.start)
+		last = max(last, c.deadline+transit+time.Millisecond)
+	}
+	return last
+}
+
+// ownExpiry is expiryOnOneClock without Extend.
+func (k *checker) ownExpiry(o *origin) time.Duration {
 	if o.deadline != 0 { // the time in transit adds to it
 		sent := o.start
 		if o.loaded {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -12,7 +13,8 @@ import (
 )
 
 // Repaired: when Redis goes back in time, a cache is invalidated only if no process can replay the difference. Fresh
-// checks that one of the two happens. A cache that is not known to reload loses only its loaded entries.
+// checks that one of the two happens. A cache that is not known to reload loses only its loaded entries. One that grants
+// access is emptied only if a removal was lost, and a loss is reported only if a change was.
 
 // repairGrace is how long a process waits before it invalidates a cache that it cannot replay.
 const repairGrace = 3 * time.Second
@@ -25,7 +27,14 @@ type giveUp struct {
 	onlyLoaded bool // the values that were set are kept
 }
 
-// giveUpLog is a log handler that records those.
+// lossReport records that a process has logged a loss of authoritative values.
+type lossReport struct {
+	process *process
+	at      time.Duration
+	emptied bool // it has found none of its keys
+}
+
+// giveUpLog is a log handler that records both.
 type giveUpLog struct {
 	slog.Handler
 	p     *process
@@ -48,6 +57,12 @@ func (l giveUpLog) Handle(ctx context.Context, r slog.Record) error {
 	w := l.p.w
 	all := strings.Contains(r.Message, "this cache is invalidated") || strings.Contains(r.Message, "this cache is emptied")
 	onlyLoaded := strings.Contains(r.Message, "loaded entries are discarded") && l.cache != values // which has none
+	if strings.Contains(r.Message, "a Redis primary has lost") {
+		w.locked(func() {
+			w.lossReports = append(w.lossReports, lossReport{l.p, w.now(), strings.Contains(r.Message, "or evicted")})
+			w.events = append(w.events, event{w.now(), l.p.name, "reports a loss"})
+		})
+	}
 	if all || onlyLoaded {
 		w.locked(func() {
 			if l.p.dead() { // the simulation closes a killed process, none of whose commands reach Redis
@@ -76,9 +91,72 @@ func (k *checker) checkGiveUps() (calls []*call) {
 			k.failCall("Repaired: emptied", c, "was made by the library, although a cache without a loader, or with a stub, may hold only copies")
 		case !slices.ContainsFunc(k.faults, func(f *step) bool { return k.mayNeedGiveUp(f, g) }):
 			k.failCall("Repaired: needless invalidation", c, "was made by the library, although every loss could be replayed")
+		case g.cache == values && !k.mayHaveLost(g.at, k.removesDuring):
+			k.failCall("Repaired: needless logout", c, "was made by the library, although no removal was lost")
 		}
 	}
 	return calls
+}
+
+// checkLossReports checks that each report has a cause.
+func (k *checker) checkLossReports() {
+	for _, r := range k.lossReports {
+		caused := k.mayHaveLost(r.at, k.changesDuring)
+		if r.emptied {
+			caused = slices.ContainsFunc(k.faults, func(f *step) bool { return f.at < r.at && k.tookMarks(f) })
+		}
+		if !caused {
+			k.fail("Repaired: needless report", span{r.at, r.at}, "%s at %s reported a loss, although no change was lost", r.process.name, seconds(r.at))
+		}
+	}
+}
+
+// tookMarks reports whether a fault has changed the keys from which the library learns what was lost.
+func (k *checker) tookMarks(f *step) bool {
+	return f.losesData() && slices.ContainsFunc(slices.Collect(maps.Keys(k.changed[f])), func(key string) bool { return strings.Contains(key, ":marks:") })
+}
+
+// distrustPeriod is how long marks that have changed without their copy are taken for those of an older release.
+const distrustPeriod = time.Minute + recovery
+
+// mayHaveLost reports whether a fault before a time has restored data from before some changes, or has restored it after
+// another one had destroyed the evidence of those.
+func (k *checker) mayHaveLost(before time.Duration, changedDuring func(span) bool) bool {
+	return slices.ContainsFunc(k.faults, func(f *step) bool {
+		if !f.wentBack() || f.end() > before {
+			return false
+		}
+		lost := f.lossSpan()
+		noEvidence := lost.start < startup || slices.ContainsFunc(k.faults, func(other *step) bool {
+			return !other.wentBack() && k.tookMarks(other) && other.at < before && other.end()+distrustPeriod > lost.start
+		})
+		return noEvidence || changedDuring(lost)
+	})
+}
+
+// removesDuring reports whether Redis may have applied a removal of a value during a span. That includes the invalidation of an
+// absent key, which the restored data may have.
+func (k *checker) removesDuring(during span) bool {
+	for _, held := range k.holdings {
+		for i, h := range held {
+			if i > 0 && held[i-1].origin != nil && h.by != nil && during.overlaps(span{h.from, h.from}) {
+				return true
+			}
+		}
+	}
+	epochChanged := slices.ContainsFunc(k.counterChanges[valuesEpochKey], func(c counterChange) bool { return during.overlaps(span{c.at, c.at}) })
+	return epochChanged || k.appliesDuring(during, func(c *call) bool { return c.is(invalidate, extend) })
+}
+
+// changesDuring is removesDuring for any change.
+func (k *checker) changesDuring(during span) bool {
+	return k.removesDuring(during) || k.appliesDuring(during, anyCall)
+}
+
+func (k *checker) appliesDuring(during span, matches func(*call) bool) bool {
+	return slices.ContainsFunc(k.calls, func(c *call) bool {
+		return k.mayRemove(c, values, anyKey) && matches(c) && during.overlaps(span{c.start, k.lastEffect(c)})
+	})
 }
 
 // wentBack reports whether a fault restores earlier data.

@@ -52,7 +52,7 @@ func (k *checker) lastWrite(read *call, key int) *origin {
 
 // leavesAValue reports whether a key that has a value still has one after a call.
 func (c *call) leavesAValue() bool {
-	return c.is(add, replace) || c.overwrites() || c.err == nil && c.is(set, setMany, update)
+	return c.is(add, replace, extend) || c.overwrites() || c.err == nil && c.is(set, setMany, update)
 }
 
 // mayAffect reports whether a call can remove the value of an origin or of a write that competes with it. Only a
@@ -83,6 +83,18 @@ func (k *checker) earliestExpiry(o *origin, read *call) time.Duration {
 }
 
 func (k *checker) certainlyFreshUntil(o *origin) time.Duration {
+	first := everything
+	if !k.certainlyExtended(o) {
+		first = k.ownLifeEnd(o)
+	}
+	for _, c := range k.extensions(o) {
+		first = min(first, c.deadline-k.clockError())
+	}
+	return first
+}
+
+// ownLifeEnd is certainlyFreshUntil without Extend.
+func (k *checker) ownLifeEnd(o *origin) time.Duration {
 	switch {
 	case o.deadline != 0:
 		return o.deadline - k.clockError()

@@ -44,6 +44,7 @@ func check(w *world) *checker {
 			k.checkCondition(c)
 		}
 	}
+	k.checkLossReports()
 	k.checkMismatches()
 	k.checkLoadLimit()
 	k.checkRepeatedLoads()

@@ -168,7 +168,7 @@ func (k *checker) isReplayed(c *call, before time.Duration) bool {
 		return c.action != replace
 	}
 	deniedAgain := slices.ContainsFunc(c.keys, func(key int) bool {
-		return k.writesDuring(values, key, span{c.start, before}, func(other *call) bool { return other.is(set, setMany, add, replace) })
+		return k.writesDuring(values, key, span{c.start, before}, func(other *call) bool { return other.is(set, setMany, add, replace, extend) })
 	})
 	return !c.is(set, setMany, add, replace) && !deniedAgain
 }

@@ -82,6 +82,8 @@ func generate(seed uint64) scenario {
 	g.config.Crowded = g.config.hasBus() && g.chance(0.3)
 	refreshes := g.config.Policy.RefreshAfter > 0 // with the cache's own loader
 	g.config.Stub = slices.Contains(g.config.Caches, fetched) && !refreshes && g.chance(0.5)
+	g.addExtends()
+	g.addQuietLoss()
 	return scenario{seed: seed, config: g.config, steps: g.steps}
 }
 
@@ -393,6 +395,61 @@ func (g *generator) addRestore() {
 	g.serverDownTill = g.now + s.duration + time.Millisecond
 	g.now = g.serverDownTill + pick(g, 0, 2*recovery+repairGrace+time.Second)
 	some(g.read)
+}
+
+// addExtends turns some reads of the cache values into calls of Extend.
+func (g *generator) addExtends() {
+	c := &g.config
+	c.Extends = c.Conditional && slices.Contains(c.Caches, values) && g.chance(0.4)
+	for i := range g.steps {
+		s := &g.steps[i]
+		if c.Extends && s.cache == values && s.is(get, getResult, getCached) && g.chance(0.2) {
+			life := g.between(max(100*time.Millisecond, c.Policy.TTL/4), c.Policy.TTL)
+			*s = step{at: s.at, action: extend, process: s.process, cache: values, keys: s.keys, timeout: s.timeout, life: life}
+		}
+	}
+}
+
+// addQuietLoss ends a scenario with a server that comes back with the data from before every process has subscribed again. Usually
+// no value was changed before those subscriptions, so nothing may be given up.
+func (g *generator) addQuietLoss() {
+	if !g.config.Authoritative || !g.config.hasBus() || !g.chance(0.5) {
+		return
+	}
+	some := func(chance float64, newStep func(cacheName) step) {
+		for range 1 + g.IntN(4) {
+			if g.chance(chance) {
+				g.add(newStep(values))
+			}
+			g.now += g.between(time.Millisecond, 300*time.Millisecond)
+		}
+	}
+	for _, s := range g.steps {
+		g.now = max(g.now, s.end())
+	}
+	g.now += 2*recovery + repairGrace
+	some(1, g.write)
+
+	saved := g.now
+	g.now += g.between(time.Millisecond, time.Second)
+	some(pick(g, 0, 0, 0.5), g.write)
+	for slot := range g.config.Processes {
+		s := step{action: pick(g, kill, cut), process: slot}
+		if s.action == kill {
+			s.duration = g.between(100*time.Millisecond, 2*time.Second)
+		}
+		g.add(s)
+		g.now += g.between(time.Millisecond, 2*time.Second)
+	}
+	g.now += g.between(2*time.Second, 8*time.Second)
+	some(pick(g, 0, 0, 1.0), g.write)
+
+	s := step{action: pick(g, restart, failover), process: allProcesses, duration: g.between(time.Millisecond, 3*time.Second), loss: g.now - saved}
+	g.add(s)
+	g.now += s.duration
+	some(pick(g, 0, 1.0), g.write)
+	g.now += 2*recovery + repairGrace + time.Second
+	some(1, g.read)
 }
 
 // addSweep adds enough invalidations to exceed a batch. Without Redis they are cheap, so there are enough to

@@ -26,6 +26,7 @@ type history struct {
 	counterChanges map[string][]counterChange // by Redis key
 	behind         []span                     // when Redis had an older epoch or tag number than it had had before
 	giveUps        []giveUp
+	lossReports    []lossReport
 	mismatches     []mismatch
 	events         []event
 	finalReads     time.Duration // when the reads of converge began
@@ -60,7 +61,8 @@ type call struct {
 	breakerOpen   bool          // at its start or end
 	canceled      bool          // it is a nested read whose loader's context ended
 	inCallback    time.Duration // the time spent in the function of Update
-	applied       bool          // the condition of Add, Replace or Take held
+	applied       bool          // the condition of Add, Replace, Extend or Take held
+	deadline      time.Duration // of Extend
 	err           error
 	results       []result  // of a read
 	written       []*origin // by Set or Update

@@ -50,6 +50,8 @@ func (p *process) perform(s *step) {
 		p.commit(s)
 	case s.action == sweep:
 		p.sweep(ctx, s)
+	case s.action == extend:
+		p.extendValue(ctx, s)
 	case s.is(add, replace, take):
 		made = p.changeValue(ctx, s)
 	case s.is(set, setMany, update, invalidate, invalidateAll, invalidateTags):

@@ -101,3 +101,12 @@ func (p *process) changeValue(ctx context.Context, s *step) []*invalidation {
 	}
 	return []*invalidation{{call: c, cache: values, keys: s.keys}}
 }
+
+// extendValue calls Extend, which outdates no value.
+func (p *process) extendValue(ctx context.Context, s *step) {
+	p.record(ctx, call{action: extend, cache: values, keys: s.keys, mode: consistent, timeout: s.timeout}, func(ctx context.Context, c *call) (err error) {
+		p.w.locked(func() { c.deadline = p.w.now() + s.life })
+		c.applied, err = p.caches[values].Extend(ctx, s.keys[0], time.Now().Add(s.life))
+		return err
+	})
+}

@@ -73,6 +73,7 @@ type config struct {
 	Replica    replicaUse
 
 	Conditional      bool         // Add, Replace and Take are used
+	Extends          bool         // so is Extend
 	Authoritative    bool         // the cache values has that option
 	Access           cache.Access // of an authoritative cache
 	WaitsForReplica  bool         // its writes do
@@ -174,6 +175,7 @@ const (
 	setMany        action = "SetMany"
 	add            action = "Add"
 	replace        action = "Replace"
+	extend         action = "Extend"
 	take           action = "Take"
 	update         action = "Update"
 	invalidate     action = "Invalidate"

@@ -175,9 +175,11 @@ func (v *Invalidator) receiveKeys(encoded []string, removed store.Removal, wake 
 
 	for _, key := range encoded {
 		switch {
-		case removed == store.Removal{} && t.Kind.Denies: // usually a write
+		case removed.At == 0 && t.Kind.Denies: // usually a write
+			t.Pending.Changed(removed)
 			t.Pending.Keep(t.Keys.Prefix + key)
 		case removed.At == store.OnlyLoaded.Server && t.Kind.Authoritative: // the message of an older release covers only loaded entries
+			t.Client.OlderChanges.Add(1)
 		default:
 			t.Pending.Heard(t.Keys.Prefix+key, removed)
 		}
@@ -190,8 +192,11 @@ func (v *Invalidator) receiveKeys(encoded []string, removed store.Removal, wake 
 func (v *Invalidator) receiveAll(removed store.Removal) {
 	t := v.tiers
 	t.Validity.Epochs.Invalidate()
-	if removed.At > store.OnlyLoaded.Server {
+	switch {
+	case removed.At > store.OnlyLoaded.Server:
 		t.Validity.Epochs.Observe(uint64(removed.At))
+	case removed.At == store.OnlyLoaded.Server && t.Kind.Authoritative:
+		t.Client.OlderChanges.Add(1)
 	}
 	t.Pending.Heard("", removed)
 }

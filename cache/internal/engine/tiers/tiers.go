@@ -100,6 +100,7 @@ func newStore(c *base.Cache, scope *validity.Scope, tier *local.Tier) store.Stor
 		Tagged:        c.Kind.Tagged,
 		OnlyCopies:    c.Kind.OnlyCopies,
 		Authoritative: c.Kind.Authoritative,
+		Grants:        c.Kind.Grants,
 		Denies:        c.Kind.Denies,
 		Durability:    store.Durability{Replicas: p.WaitReplicas, Fsync: p.WaitAOF},
 		Waits:         c.Kind.AwaitsLeases,

@@ -17,8 +17,8 @@ import (
 	"github.com/go-nearside/nearside/internal/retry"
 )
 
-// Swapper implements Add, Replace and Take for one cache. Such a conditional write reads its key like GetCached,
-// decides, and applies the change with a compare-and-set. It starts again if the key has changed in between; one
+// Swapper implements Add, Replace, Extend and Take for one cache. Such a conditional write reads its key like
+// GetCached, decides, and applies the change with a compare-and-set. It starts again if the key has changed in between; one
 // attempt is in swap.go.
 //
 // The read applies the usual checks of epochs and tags. A value that replaces an entry gets the epoch and tag number of
@@ -41,6 +41,7 @@ type Condition uint8
 const (
 	Add       Condition = iota // store if there is no value
 	Replace                    // store if there is one
+	Extend                     // move the expiry of the value
 	Take                       // delete and return the value
 	overwrite                  // store in any case; see overwrite.go
 )
@@ -57,7 +58,7 @@ type Change struct {
 
 	// These fields describe the current attempt.
 	read     *reading.Probe
-	previous *reading.Probe // the read of the last attempt of a Replace that found a value
+	previous *reading.Probe // the read of the last attempt of a Replace or Extend that found a value
 	sequence uint64         // see write.sequence
 }
 
@@ -142,11 +143,11 @@ func (s *Swapper) ChangeRows(ctx context.Context, condition Condition, rows []*b
 func (s *Swapper) checkCondition(ctx context.Context, condition Condition) error {
 	switch {
 	case s.Kind.LiveObjects:
-		return option.Refuse("Policy.LocalOnly", true, "Add, AddMany, Replace and Take need values that all instances share")
+		return option.Refuse("Policy.LocalOnly", true, "Add, AddMany, Replace, Extend and Take need values that all instances share")
 	case !s.Kind.StoresWrites:
 		return option.Refuse("Policy.TrackDependencies", true, "the dependencies of a value are known only if it is loaded")
 	case s.Kind.AddsLikeLoad && condition != Add:
-		return option.Refuse("the loader", "set", "Replace and Take need a cache without one; use Update or Invalidate for rows")
+		return option.Refuse("the loader", "set", "Replace, Extend and Take need a cache without one; use Update or Invalidate for rows")
 	case !s.Kind.AddsLikeLoad && mode.Of(ctx).Uncommitted():
 		return option.Refuse("the context", "from InTx or Bypass", "the result cannot wait for the commit; use the context from before, or set Policy.Authoritative")
 	}
@@ -172,10 +173,11 @@ func (s *Swapper) prepare(condition Condition, c *Change) {
 	switch {
 	case s.HasPassed(c.Row.Expires):
 		c.expire(condition)
+	case condition == Extend: // each attempt encodes the value that it finds
 	case s.Kind.AddsLikeLoad && s.Kind.HasLocal && s.tiers.Local.Get(address.Hash, address.Key) != nil:
 		c.decline()
 	default:
-		s.encode(condition, c)
+		s.encode(condition, c, c.Row)
 	}
 }
 
@@ -187,8 +189,8 @@ func (c *Change) expire(condition Condition) {
 }
 
 // encode gives the swap of a change its entry, or finishes the change.
-func (s *Swapper) encode(condition Condition, c *Change) {
-	fill, _, err := s.entries.Encode(c.Row)
+func (s *Swapper) encode(condition Condition, c *Change, row *base.Row) {
+	fill, _, err := s.entries.Encode(row)
 	if err != nil {
 		c.fail(err)
 		return
@@ -198,7 +200,7 @@ func (s *Swapper) encode(condition Condition, c *Change) {
 	switch {
 	case admitted:
 		ownLifetime := fill.Expires != 0 || s.Values.TTLFor != nil
-		c.swap = store.Swap{Fill: fill, Loaded: s.Kind.AddsLikeLoad, KeepExpiry: condition == Replace && !ownLifetime}
+		c.swap = store.Swap{Fill: fill, Loaded: s.Kind.AddsLikeLoad, KeepExpiry: condition == Replace && !ownLifetime, KeepValue: condition == Extend}
 	case s.HasPassed(c.Row.Expires): // since prepare checked it
 		c.expire(condition)
 	case s.Kind.AddsLikeLoad: // like a load that is not cached

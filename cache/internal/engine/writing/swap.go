@@ -156,6 +156,8 @@ func (s *Swapper) decideWrite(condition Condition, c *Change) (applies bool) {
 		// It was invalidated between the read and the tag stamp, so the change is attempted again.
 	case condition == Replace:
 		return s.decideReplace(c)
+	case condition == Extend:
+		return s.decideExtend(c)
 	default:
 		return true
 	}
@@ -175,6 +177,27 @@ func (s *Swapper) decideReplace(c *Change) (applies bool) {
 		return false
 	}
 	return true
+}
+
+// decideExtend is decide for an Extend that has found a value. If another call has set the expiry since the previous attempt,
+// this one counts as applied just before it, which lets many of them finish in two attempts.
+func (s *Swapper) decideExtend(c *Change) (applies bool) {
+	_, expires := c.read.Times()
+	_, lastExpires := cmp.Or(c.previous, c.read).Times()
+	c.previous = c.read
+	c.swap = store.Swap{}
+	switch {
+	case s.HasPassed(c.Row.Expires): // the swap deletes the value
+		return true
+	case expires != lastExpires:
+		c.succeed(nil)
+		return false
+	}
+
+	row := s.Values.NewRow(s.Keys.Of(c.Row), c.read.Answer.Row)
+	row.Expires = c.Row.Expires
+	s.encode(Extend, c, row)
+	return !c.done
 }
 
 // overwritten reports whether a Replace can count as applied just before a concurrent one, which lets many of them
@@ -213,9 +236,12 @@ func (s *Swapper) completeSwap(c *Change, tags validity.TagStamp) bool {
 		return false
 	}
 
-	if swap.Loaded {
+	switch {
+	case swap.Loaded:
 		row.Origin = store.NewAddedOrigin()
-	} else {
+	case swap.KeepValue: // a concurrent Replace would take a new origin for a newer value, and count as overwritten
+		row.Origin = c.read.Answer.Origin
+	default:
 		row.Origin = store.NewWrittenOrigin()
 	}
 	row.Loaded = s.Now()
@@ -278,9 +304,13 @@ func (s *Swapper) finishWrite(condition Condition, c *Change) {
 		return
 	}
 
-	// A pending delete of the value that a Replace has found applies to its successor too.
-	continuesValue := condition == Replace && swap.Entry != nil
-	if s.Kind.Shared && !continuesValue {
+	// A pending delete of the value that a Replace or Extend has found applies to its successor too.
+	continuesValue := (condition == Replace || condition == Extend) && swap.Entry != nil
+	switch {
+	case !s.Kind.Shared:
+	case continuesValue:
+		s.tiers.Pending.Changed(swap.Removal)
+	default:
 		s.tiers.Pending.Confirm(c.address.Physical, c.sequence, swap.Removal)
 	}
 	if s.Kind.Shared && s.Kind.Denies && swap.Entry != nil {

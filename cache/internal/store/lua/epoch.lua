@@ -2,7 +2,8 @@
 -- KEYS[1]  the epoch key
 -- ARGV     1 'read', 'all' (invalidate everything) or 'restore' (undo a failover's loss of the highest epoch)  2 the highest epoch that the caller knows of
 --          3 channel of the bus, or ''  4 the message  5 '1' if a missing epoch must not invalidate anything; see redis_floor.go
--- Returns  see report; the outcome is the epoch, or 0 if Redis is too full to hold one: then none is stored. In place of the id is 1 if
+--          6 the history; see openHistory  7 the kind of the change, if it invalidates values
+-- Returns  see report and withUnrecorded; the outcome is the epoch, or 0 if Redis is too full to hold one: then none is stored. In place of the id is 1 if
 --          there was no epoch.
 local t = now()
 local mode, seen, passive = ARGV[1], tonumber(ARGV[2]), ARGV[5] == '1'
@@ -38,6 +39,8 @@ if type(set) == 'table' and set.err then
     epoch = 0
   end
 end
+local invalidates = epoch ~= current and epoch % 256 ~= 0
+local unrecorded = invalidates and record(ARGV[6], openHistory(ARGV[6], t), ARGV[7], t)
 local reply = report(epoch, t, ARGV[3], ARGV[4], epoch)
 reply[4] = absent and 1 or 0
-return reply
+return withUnrecorded(reply, unrecorded, t)

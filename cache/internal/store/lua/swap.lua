@@ -5,12 +5,15 @@
 --          5 '' to store the frame as it is; otherwise it gets the expiry, and with 'new' also the time of its write
 --          6 the TTL and 7 the time for which it may be served stale, microseconds; with a TTL of '', the frame keeps its expiry
 --          8 channel of the bus, or ''  9 a message, which has a sequence number and is therefore always published
---          10 '1' to report the id of the removed value  11 the caller's schema  12 its epoch
--- Returns  see report; the outcome is one of these
+--          10 the history; see openHistory. Unless it is '', the id of the removed value is reported.
+--          11 the caller's schema  12 its epoch  13 the kind of the change if the key holds a value
+--          14 '1' if a replay repeats the removal; otherwise the token of the change takes the place of the id
+-- Returns  see report and withUnrecorded; the outcome is one of these
 local CHANGED, APPLIED, WRITING, NEWER = 0, 1, 2, 3
 local t = now()
+local historyKey = ARGV[10]
 local function reply(outcome, cutoff, id)
-  return report(outcome, t, ARGV[8], ARGV[9], cutoff or NOTHING_REMOVED, ARGV[10] == '1' and (id or 0) or nil)
+  return report(outcome, t, ARGV[8], ARGV[9], cutoff or NOTHING_REMOVED, historyKey ~= '' and (id or 0) or nil)
 end
 
 local current = redis.pcall('GET', KEYS[1])
@@ -35,10 +38,15 @@ if head and blind then -- what a read would have found
 end
 
 local id = writtenAt(head)
+local function applied(cutoff)
+  local unrecorded = record(historyKey, openHistory(historyKey, t), current and ARGV[13] or 'stored', t)
+  return withUnrecorded(ARGV[14] == '1' and reply(APPLIED, cutoff, id) or reply(APPLIED, NOTHING_REMOVED, t), unrecorded, t)
+end
+
 local frame = ARGV[4]
 if frame == '' then
   redis.call('UNLINK', KEYS[1])
-  return reply(APPLIED, t, id)
+  return applied(t)
 end
 
 local fresh, expires
@@ -56,4 +64,4 @@ else
   if ARGV[5] ~= '' then frame = string.sub(frame, 1, 16) .. write64(fresh) .. write64(expires) .. string.sub(frame, 33) end
 end
 redis.call('SET', KEYS[1], frame, 'PX', string.format('%.0f', math.max(1, math.ceil((expires - t) / 1000))))
-return reply(APPLIED, t - 1, id)
+return applied(t - 1)

@@ -225,7 +225,7 @@ func runCalls(t *testing.T, seed uint64, local bool) (log []string) {
 		var result any
 		var err error
 		op := pick(r, "get", "get", "get", "get", "get many", "get cached", "fetch", "index", "set", "set", "set many", "update", "failed update",
-			"add", "replace", "take",
+			"add", "replace", "extend", "take",
 			"invalidate", "invalidate all", "invalidate tag", "invalidate all tags", "put row", "put row", "delete row", "toggle database", "sleep", "sleep", "sleep")
 		switch op {
 		case "get":
@@ -250,6 +250,8 @@ func runCalls(t *testing.T, seed uint64, local bool) (log []string) {
 			result, err = c.Add(callCtx, key, value)
 		case "replace":
 			result, err = c.Replace(callCtx, key, value)
+		case "extend":
+			result, err = c.Extend(callCtx, key, time.Now().Add(pick(r, -time.Second, policy.TTL/3, policy.TTL/2)))
 		case "take":
 			result, err = c.Take(callCtx, key)
 		case "update", "failed update":

@@ -58,7 +58,7 @@ func TestRecovery_ReadWithoutALoaderSurvivesTwoLostClockEstimates(t *testing.T) 
 		first.Await(t, "the first read")
 		ForgetServerClock(i.Client)
 
-		second := i.Valve.After(t, ARead)
+		second := i.Valve.After(t, i.ScriptOn(t, "k")) // which also reads the time
 		first.Open()
 		second.Await(t, "the second read")
 		ForgetServerClock(i.Client)

@@ -232,12 +232,19 @@ func TestWaitReplicas_ShortfallIsUnknown(t *testing.T) {
 		t.Error("Set has returned before the replica had the value")
 	}
 
+	if found := findings(ctx, patient.Client(), "WaitReplicas"); found != nil {
+		t.Errorf("with a replica, the findings are %q", found)
+	}
+
 	replica.CutReplication(t)
 	hasty := open(time.Second)
 	for i, err := range calls(hasty) {
 		if !errors.Is(err, cache.ErrUnknown) {
 			t.Errorf("call %d: %v, want ErrUnknown", i, err)
 		}
+	}
+	if found := findings(ctx, hasty.Client(), "0 of 1 replicas"); len(found) != 1 {
+		t.Errorf("the findings are %q", found)
 	}
 }
 
@@ -259,6 +266,9 @@ func TestWaitReplicas_WaitsOnTheNodeOfEachKey(t *testing.T) {
 	if failed == nil || len(failed.ByKey) != len(values) || !errors.Is(failed, cache.ErrUnknown) {
 		t.Errorf("without replicas: %v", failed)
 	}
+	if found := findings(t.Context(), open(time.Second).Client(), "WaitReplicas"); len(found) != 1 {
+		t.Errorf("without replicas, the findings are %q", found)
+	}
 	c.Replicate(t)
 	MustDo(t, open(Patience).SetMany(t.Context(), values))
 }
@@ -272,6 +282,9 @@ func TestWaitAOF_NeedsASyncedFile(t *testing.T) {
 		supported := server.Admin().Do(t.Context(), "waitaof", 0, 0, 1).Err() == nil
 
 		err := sessions.Set(t.Context(), "k", V1)
+		if found := findings(t.Context(), sessions.Client(), "WaitAOF"); (found != nil) != (err != nil) {
+			t.Errorf("appendonly %s: Set returns %v, and the findings are %q", appendOnly, err, found)
+		}
 		if supported && appendOnly == "yes" {
 			MustDo(t, err)
 		} else if !errors.Is(err, cache.ErrUnknown) || !strings.Contains(err.Error(), "waitaof") {

@@ -224,8 +224,7 @@ func TestRollback_LostReplyAboutARepairInvalidatesNothing(t *testing.T) {
 	rdb, failed := d.nodes()[0].Client(t), new(atomic.Int64)
 	rdb.AddHook(Interceptor(func(cmd redis.Cmder) error {
 		args := StringArgs(cmd)
-		const key, newTime = 2, 5 // of the script; the time is 0 to read a record
-		readsRecord := len(args) > newTime && strings.Contains(args[key], ":marks:") && args[newTime] == "0"
+		readsRecord := slices.ContainsFunc(args, func(arg string) bool { return strings.Contains(arg, ":replayed:") })
 		if readsRecord && failed.Add(1) <= 2 {
 			return io.EOF
 		}

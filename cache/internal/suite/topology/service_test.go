@@ -45,6 +45,11 @@ func standaloneDeployment(t *testing.T) *deployment { return newDeployment(t, st
 
 // sentinelDeployment promotes a replica that has stopped replicating at the snapshot.
 func sentinelDeployment(t *testing.T) *deployment {
+	d, _ := sentinelDeploymentOf(t)
+	return d
+}
+
+func sentinelDeploymentOf(t *testing.T) (*deployment, *redistest.Sentinel) {
 	s := redistest.StartSentinel(t)
 	d := newDeployment(t, sentinelOf(s, time.Second))
 	d.snapshot = func() {
@@ -53,7 +58,7 @@ func sentinelDeployment(t *testing.T) *deployment {
 	}
 	d.crash = func() { s.KillMaster(t) }
 	d.recover = func() {}
-	return d
+	return d, s
 }
 
 func clusterDeployment(t *testing.T) (*deployment, *redistest.Cluster) {

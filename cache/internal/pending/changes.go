@@ -1,0 +1,42 @@
+package pending
+
+import (
+	"sync"
+
+	"github.com/go-nearside/nearside/cache/internal/store"
+)
+
+// latestChanges has the tokens of the last changes of an authoritative cache. A loss must be reported if it has taken one
+// that no mark has seen yet. The zero value is ready to use.
+type latestChanges struct {
+	mu      sync.Mutex
+	changes [8]change // guarded by mu
+	next    int       // guarded by mu
+}
+
+type change struct{ token, known int64 }
+
+// Changed records a change that has no removal to repeat. Heard and Confirm include it.
+func (q *Queue) Changed(removed store.Removal) {
+	if !q.Authoritative || removed.Token() == 0 {
+		return
+	}
+	l := &q.latest
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.changes[l.next] = change{removed.Token(), q.rt.Clock.Now()}
+	l.next = (l.next + 1) % len(l.changes)
+}
+
+// LatestTokens returns the tokens of the last few changes, if they have become known from a time on the client's clock on.
+func (q *Queue) LatestTokens(since int64) (tokens []int64) {
+	l := &q.latest
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, c := range l.changes {
+		if c.token != 0 && c.known >= since {
+			tokens = append(tokens, c.token)
+		}
+	}
+	return tokens
+}

@@ -1,0 +1,43 @@
+package rollback
+
+import "time"
+
+// detour is the latest loss of a primary, which may turn out to have been a visit to a former one.
+type detour struct {
+	loss     *Loss
+	awayMark int64 // the last mark before the return, or 0
+}
+
+// maxVisit is how long a process can have been away without having given up a cache.
+const maxVisit = Grace + time.Second
+
+// returnsHome reports whether a reply has the mark whose absence was the loss.
+func (d *detour) returnsHome(r *reply) bool {
+	return d.loss != nil && !d.loss.Withdrawn() && r.stored == d.loss.missedMark
+}
+
+// resumes reports whether a reply is from the data of a withdrawn loss, which has therefore not been repaired.
+func (d *detour) resumes(r *reply) bool {
+	return d.awayMark != 0 && r.stored == d.awayMark
+}
+
+// narrowAtHome is sightings.narrow for the loss that a return is. Only the changes that were made during the visit are
+// missing, although the tokens of the other server include more:
+//
+//   - its replays, which have repeated what this data has;
+//   - its first tokens, if it was empty;
+//   - tokens that it shares with this data, which has had too many changes since to remember them.
+func (d *detour) narrowAtHome(loss *Loss, marks *sightings, r *reply) {
+	marks.narrow(loss, func(mark *sighting, token int64) bool {
+		arrival := mark.serverTime - (mark.sent-d.loss.noticed)/1000
+		forgotten := token < arrival-AssumedLoss.Microseconds() && r.history.count > rememberedTokens && r.history.count >= mark.count
+		first := token != 0 && token == mark.created
+		return loss.tokens[token] || first || token != 0 && forgotten
+	})
+	if loss.noticed-d.loss.noticed <= int64(maxVisit) { // an invalidation that a process sent there is left to that process
+		loss.InvalidationsFrom = Never
+	}
+}
+
+// rememberedTokens is RING_TOKENS of the history.
+const rememberedTokens = 1024

@@ -1,0 +1,75 @@
+-- The history of a primary shows which changes of authoritative values its data has; see redis_history.go. It is one string: a header,
+-- and a ring of the tokens that newer ones have displaced from the header. Each field and token has 8 bytes. These are the 1-based offsets:
+local LATEST = 1 -- the highest time at which it was written
+local INHERITED = 9 -- LATEST as of the last change of the server or of its clock; earlier values may have the times of another clock
+local SERVER = 17 -- the end of the run ID
+local CREATED = 25
+local LOSSES = 33 -- a number that grows with each loss of data that a process has noticed
+local OLDER = 41 -- when an older release, which stores no tokens, was last seen, or 0
+local COUNT = 49 -- of all tokens
+local NEWEST = {stored = 57, removed = 65, replayed = 73} -- the token of each kind of change
+local HISTORY_HEADER, RING_TOKENS = 80, 1024
+
+local function withField(history, at, bytes) return string.sub(history, 1, at - 1) .. bytes .. string.sub(history, at + 8) end
+
+-- Returns the header of a history, or nil.
+local function readHistory(key)
+  local history = redis.pcall('GETRANGE', key, 0, HISTORY_HEADER - 1)
+  local valid = type(history) == 'string' and #history == HISTORY_HEADER and read64(history, LATEST) < 2^53 and read64(history, COUNT) < 2^53
+  return valid and history or nil
+end
+
+-- Stores a history and returns its header, or nil. Its first tokens stand for all changes so far.
+local function createHistory(key, t)
+  local time, zero = write64(t), write64(0)
+  local history = zero .. zero .. zero .. time .. time .. zero .. zero .. time .. time .. time
+  return not failed(redis.pcall('SET', key, history)) and history or nil
+end
+
+local function runID()
+  local info = redis.pcall('INFO', 'server')
+  return type(info) == 'string' and string.match(info, 'run_id:(%w+)') or ''
+end
+
+-- Returns a header that is current at the time t on the server with a run ID. That is nil if the server is known to be the same.
+local function observe(history, t, id)
+  local latest = read64(history, LATEST)
+  local server = id and string.sub('00000000' .. id, -8)
+  local replaced = server and server ~= string.sub(history, SERVER, SERVER + 7)
+  if replaced then history = withField(history, SERVER, server) end
+  if replaced or t < latest then history = withField(history, INHERITED, write64(latest)) end
+  return withField(history, LATEST, write64(math.max(t, latest)))
+end
+
+-- Makes a token the newest of its kind, and returns the header, which the caller must store.
+local function addToken(key, history, kind, token)
+  local count, at = read64(history, COUNT), NEWEST[kind]
+  redis.pcall('SETRANGE', key, HISTORY_HEADER + count % RING_TOKENS * 8, string.sub(history, at, at + 7))
+  return withField(withField(history, at, write64(token)), COUNT, write64(count + 1))
+end
+
+-- Returns all tokens of a history.
+local function readTokens(key) return redis.call('GETRANGE', key, NEWEST.stored - 1, -1) end
+
+-- Returns the current header for a script that changes a value, or nil. key is '' if the cache is not authoritative, and '?' if the
+-- caller does not know it. Only the scripts that declare the key create it, because a proxy may have sent this one to another shard.
+local function openHistory(key, t)
+  local history = #key > 1 and readHistory(key)
+  if not history then return nil end
+  local idle = t - read64(history, LATEST)
+  return observe(history, t, idle > 10000 and runID() or nil) -- no failover takes less than 10 ms
+end
+
+-- Records a change, given the result of openHistory. Returns the kind if the caller must record it instead.
+local function record(key, history, kind, token)
+  if key == '' then return nil end
+  local stored = history and not failed(redis.pcall('SETRANGE', key, 0, addToken(key, history, kind, token)))
+  return not stored and kind or nil
+end
+
+-- Adds the result of record to that of report.
+local function withUnrecorded(reply, kind, token)
+  if kind then reply[5], reply[6], reply[7] = reply[5] or '', kind, token end
+  return reply
+end
+

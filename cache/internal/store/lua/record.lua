@@ -1,0 +1,9 @@
+-- Records a change that another script could not; see redis_history.go.
+-- KEYS[1]  the history
+-- ARGV     1 the kind of the change  2 its token
+-- Returns  1
+local t = now()
+redis.call('UNLINK', KEYS[1] .. ':none') -- a full Redis lets a script finish once it has written
+local history = readHistory(KEYS[1]) or createHistory(KEYS[1], t)
+if history then record(KEYS[1], observe(history, t, runID()), ARGV[1], tonumber(ARGV[2])) end
+return 1

@@ -1,0 +1,119 @@
+package topology
+
+import (
+	"testing"
+	"time"
+
+	"github.com/go-nearside/nearside/cache"
+	. "github.com/go-nearside/nearside/cache/internal/suite"
+	"github.com/go-nearside/nearside/internal/dev/redistest"
+)
+
+// In these tests Redis loses real logouts, and several processes must agree on one repair.
+
+func TestRollback_YoungProcessWaitsForALongReplay_Long(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d, ctx := standaloneDeployment(t), t.Context()
+	old := d.openMovable(t, d.nodes()[0])
+	removed := Bulk("removed", 90_000)
+	values := map[string]string{}
+	for _, key := range removed {
+		values[key] = V1
+	}
+	MustDo(t, old.sessions.SetMany(ctx, values))
+	setAll(t, old.sessions, logins)
+	d.snapshot()
+	AwaitMarks(t, old.client)
+	MustDo(t, old.sessions.Invalidate(ctx, removed...))
+	young := d.open(t)
+
+	old.address.Delay(redistest.ToServer, 20*time.Millisecond) // the 360 round trips of the replay then outlast the grace
+	AwaitMarks(t, old.client)
+	d.goBack(t, young)
+	AwaitMarks(t, old.client)
+	if !redistest.Within(5*time.Minute, func() bool { return old.sessions.Stats().UnconfirmedKeys == 0 }) {
+		t.Fatal("the replay does not end")
+	}
+	mustKeepLogins(t, young)
+	mustHave(t, young.sessions, removed, 0)
+}
+
+func TestRollback_RecordsTheReplayOfThousandsOfCaches_Long(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d, ctx := standaloneDeployment(t), t.Context()
+	openTenants := func(s *service) (tenants []*cache.Cache[string, string]) {
+		for _, name := range Bulk("tenant", 6000) {
+			tenants = append(tenants, MustNew[string, string](t, s.client, name, nil, cache.Granting(time.Hour)))
+		}
+		AwaitMarks(t, s.client)
+		return tenants
+	}
+	old := d.open(t)
+	tenants := openTenants(old)
+	for _, tenant := range tenants {
+		MustDo(t, tenant.SetMany(ctx, map[string]string{"intact": V1, "removed": V1}))
+	}
+	d.snapshot()
+	for i := 0; i < len(tenants); i += 100 {
+		MustDo(t, tenants[i].Invalidate(ctx, "removed"))
+	}
+	young := d.open(t)
+	tenants = openTenants(young)
+
+	d.goBack(t, old, young)
+	AwaitRepairs(t, young.client)
+	for i, tenant := range tenants {
+		mustHave(t, tenant, []string{"intact"}, 1)
+		mustHave(t, tenant, []string{"removed"}, min(1, i%100))
+	}
+	if n := young.log.Count("level=ERROR"); n == 0 || n > 11 {
+		t.Errorf("%d errors are logged", n)
+	}
+}
+
+func (m movable) cutOff() {
+	m.address.Refuse(true)
+	m.address.Cut()
+}
+
+func TestRollback_EmptiesOnceForOneLoss(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d := standaloneDeployment(t)
+	old := d.logInBeforeSnapshot(t)
+	MustDo(t, old.sessions.Invalidate(t.Context(), removedKeys...))
+	MustDo(t, old.client.Close())
+	first, second := d.openMovable(t, d.nodes()[0]), d.openMovable(t, d.nodes()[0])
+
+	first.cutOff()
+	for range 4 {
+		AwaitMarks(t, second.client)
+	}
+	second.cutOff()
+	d.crash()
+	d.recover()
+
+	first.address.Refuse(false)
+	mustEndLogins(t, first.service)
+	setAll(t, first.sessions, logins)
+	second.address.Refuse(false)
+	mustKeepLogins(t, second.service)
+}
+
+// The record of the first repair is in the snapshot of the second loss.
+func TestRollback_EmptiesAgainForAnotherLoss(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d := standaloneDeployment(t)
+	s := d.open(t)
+	for range 2 {
+		setAll(t, s.sessions, logins)
+		d.snapshot()
+		MustDo(t, s.sessions.Invalidate(t.Context(), logins[0]))
+		s = d.deploy(t, s)
+		d.goBack(t, s)
+		mustEndLogins(t, s)
+	}
+}
