@@ -2,6 +2,7 @@ package cache
 
 import (
 	"context"
+	"math"
 
 	"github.com/go-nearside/nearside/cache/internal/rollback"
 	"github.com/go-nearside/nearside/internal/retry"
@@ -66,7 +67,7 @@ func (c *core) knownSince(loss *rollback.Loss) int64 {
 // recordReplays tells the other processes when a cache is replayed completely, so that they do not invalidate it. Until
 // then it makes them wait, but only while the replay makes progress.
 func (c *clientState) recordReplays(loss *rollback.Loss, caches []*core) {
-	for lastLeft := 0; ; {
+	for fewestLeft := math.MaxInt; ; {
 		var finished []string
 		var unfinished []*core
 		left := c.rt.Tags.Pending.Len()
@@ -79,7 +80,7 @@ func (c *clientState) recordReplays(loss *rollback.Loss, caches []*core) {
 			}
 		}
 
-		progressed := lastLeft == 0 || left < lastLeft
+		progressed := left < fewestLeft
 		if unfinished != nil && progressed {
 			loss.Claim(c.lifetime)
 		}
@@ -89,7 +90,7 @@ func (c *clientState) recordReplays(loss *rollback.Loss, caches []*core) {
 		}
 
 		caches = unfinished
-		lastLeft = left
+		fewestLeft = min(fewestLeft, left)
 		if caches == nil || !retry.Sleep(c.rt.Closing, minPause) {
 			return
 		}

@@ -38,7 +38,7 @@ type logEntry struct {
 }
 
 // entryBytes is the size of a logEntry and its share of removalLog.latest.
-const entryBytes = 80 + 56
+const entryBytes = 80 + 80
 
 func (r *removal) size() int64 { return entryBytes + int64(len(r.key)) }
 

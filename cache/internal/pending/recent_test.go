@@ -1,6 +1,8 @@
 package pending
 
 import (
+	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/go-nearside/nearside/cache/internal/store"
@@ -45,4 +47,80 @@ func TestCombinedCutoff_CoversBothRemovals(t *testing.T) {
 			t.Errorf("%s: cutoff %d, want %d", name, got.Server, test.want)
 		}
 	}
+}
+
+func TestRemovalLog_MergesOnlyWhatALaterRemovalCovers(t *testing.T) {
+	type r = store.Removal
+	for name, test := range map[string]struct {
+		first, second r
+		want          int
+	}{
+		"a later cutoff":    {r{At: 7}, r{At: 9}, 1},
+		"an earlier cutoff": {r{At: 9}, r{At: 7}, 2},
+		"an earlier id":     {r{At: 7, ID: 3}, r{At: 9}, 2},
+		"a later id":        {r{At: 7}, r{At: 9, ID: 8}, 2},
+		"a kept key":        {r{}, r{At: 9}, 2},
+	} {
+		var l removalLog
+		l.add(removal{Removal: test.first, key: "k", known: 1, applied: 1}, maxRecent, true)
+		l.add(removal{Removal: at(8), key: "other", known: 2, applied: 2}, maxRecent, true)
+		l.add(removal{Removal: test.second, key: "k", known: 3, applied: 3}, maxRecent, true)
+		lost, _ := l.beginReplay(0)
+		if len(lost) != 1+test.want || lost[len(lost)-1].Removal != test.second {
+			t.Errorf("%s: got %v", name, lost)
+		}
+	}
+}
+
+func TestRemovalLog_MergedRemovalIsOwnOnlyIfTheOwnOneIsLost(t *testing.T) {
+	for from, own := range map[int64]bool{1: true, 2: false} {
+		var l removalLog
+		l.add(removal{Removal: at(7), key: "k", known: 1, applied: 1, own: 1}, maxRecent, true)
+		l.add(removal{Removal: at(8), key: "k", known: 3, applied: 3}, maxRecent, true)
+		if lost, _ := l.beginReplay(from); len(lost) != 1 || (lost[0].own != 0) != own {
+			t.Errorf("from %d: got %v", from, lost)
+		}
+	}
+}
+
+func TestRemovalLog_AllocatesNothingOnceItIsFull(t *testing.T) {
+	var l removalLog
+	keys := []string{"a", "b", "c", "d", "e"}
+	addAll := func() {
+		for _, key := range keys {
+			l.add(removal{Removal: at(7), key: key}, len(keys)-2, true)
+		}
+	}
+	addAll()
+	if n := testing.AllocsPerRun(100, addAll); n != 0 {
+		t.Errorf("%v allocations", n)
+	}
+}
+
+func TestBudget_ShortensOnlyTheLongestLogsOfCachesThatCanReload(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		newQueue := func() *Queue { return New(f.rt, f, "other", retention) }
+		quiet, busy, onlyCopies := newQueue(), []*Queue{newQueue(), newQueue()}, newQueue()
+		f.rt.Reloadable = func() []*Queue { return append([]*Queue{quiet}, busy...) }
+
+		padding := strings.Repeat("k", 1000)
+		const keys = 20_000
+		for i := range keys {
+			key := padding + strconv.Itoa(i)
+			for _, q := range append([]*Queue{onlyCopies}, busy...) {
+				q.Heard(key, at(7))
+			}
+			if i < 100 {
+				quiet.Heard(key, at(7))
+			}
+		}
+
+		total := quiet.recent.size() + busy[0].recent.size() + busy[1].recent.size()
+		if total > RecentBytes || total < RecentBytes*9/10 || busy[0].RemembersSince() == 0 {
+			t.Errorf("the logs take %d bytes", total)
+		}
+		if quiet.RemembersSince() != 0 || onlyCopies.RemembersSince() != 0 || onlyCopies.recent.length != keys {
+			t.Error("a log was shortened that is within its share, or has none")
+		}
+	})
 }

@@ -266,3 +266,16 @@ func TestRetry_OverflowOfAnAuthoritativeCacheAffectsNoOtherKey(t *testing.T) {
 		}
 	})
 }
+
+// An announcement has one cutoff, so it says nothing about the other values of a key.
+func TestRepaired_DropsAReplayByIDOnlyForTheSameValue(t *testing.T) {
+	withFixture(t, func(f *fixture) {
+		f.Heard("same", store.Removal{At: 7, ID: 3})
+		f.Heard("earlier", store.Removal{At: 7, ID: 2})
+		f.Heard("two", store.Removal{At: 3, ID: 2})
+		f.Heard("two", store.Removal{At: 7, ID: 3})
+		f.Replay(0)
+		f.Repaired([]store.Repair{{Physical: "same", Cutoff: 3}, {Physical: "earlier", Cutoff: 3}, {Physical: "two", Cutoff: 3}})
+		f.wantSoon("claim", "send earlier@2 two@3", "announce earlier@2 two@3")
+	})
+}

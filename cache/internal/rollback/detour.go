@@ -2,10 +2,16 @@ package rollback
 
 import "time"
 
+// markRange has the marks that only the data which a process has left can have: its last one there, and any that it sent
+// until it noticed, whose replies were lost.
+type markRange struct{ first, end int64 }
+
+func (m markRange) contains(mark int64) bool { return m.first != 0 && m.first <= mark && mark < m.end }
+
 // detour is the latest loss of a primary, which may turn out to have been a visit to a former one.
 type detour struct {
-	loss     *Loss
-	awayMark int64 // the last mark before the return, or 0
+	loss *Loss
+	away markRange // set once the process has returned
 }
 
 // maxVisit is how long a process can have been away without having given up a cache.
@@ -13,13 +19,11 @@ const maxVisit = Grace + time.Second
 
 // returnsHome reports whether a reply has the mark whose absence was the loss.
 func (d *detour) returnsHome(r *reply) bool {
-	return d.loss != nil && !d.loss.Withdrawn() && r.stored == d.loss.missedMark
+	return d.loss != nil && !d.loss.Withdrawn() && d.loss.missed.contains(r.stored)
 }
 
 // resumes reports whether a reply is from the data of a withdrawn loss, which has therefore not been repaired.
-func (d *detour) resumes(r *reply) bool {
-	return d.awayMark != 0 && r.stored == d.awayMark
-}
+func (d *detour) resumes(r *reply) bool { return d.away.contains(r.stored) }
 
 // narrowAtHome is sightings.narrow for the loss that a return is. Only the changes that were made during the visit are
 // missing, although the tokens of the other server include more:

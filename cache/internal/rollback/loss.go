@@ -30,14 +30,14 @@ type Loss struct {
 	// Start and End are the interval for an operator. Start is zero if it is unknown.
 	Start, End time.Time
 
-	watch      *Watch
-	key        string
-	noticed    int64
-	missedMark int64     // the last mark in the old data
-	old        sightings // of the old data
-	history    history   // of the new data
-	tokens     tokenSet  // of the new data
-	runID      string    // of the new server, or ""
+	watch   *Watch
+	key     string
+	noticed int64
+	missed  markRange
+	old     sightings // of the old data
+	history history   // of the new data
+	tokens  tokenSet  // of the new data
+	runID   string    // of the new server, or ""
 
 	withdrawn    atomic.Bool
 	olderRecords atomic.Int64 // see RecordForOlderRelease

@@ -143,7 +143,7 @@ func (p *primary) examine(r *reply) *Loss {
 	switch {
 	case returned:
 		p.detour.narrowAtHome(loss, &p.sightings, r)
-		p.detour.awayMark = p.mark
+		p.detour.away = loss.missed
 		p.sightings.subscriptions = nil // they would vouch for the data that was left unrepaired
 		return loss
 	case loss.tokens[p.sightings.last.replayed]: // the messages of a replay cannot be replayed in turn
@@ -158,7 +158,7 @@ func (p *primary) describe(loss *Loss, r *reply) {
 	loss.InvalidationsFrom = loss.From
 	loss.ChangesFrom = loss.From
 	loss.RemovalsFrom = loss.From
-	loss.missedMark = p.mark
+	loss.missed = markRange{p.mark, p.watch.markAt(loss.noticed)}
 	loss.old = sightings{subscriptions: slices.Clone(p.sightings.subscriptions), last: p.sightings.last}
 	loss.history = r.history
 	loss.tokens = parseTokens(r.tokens)

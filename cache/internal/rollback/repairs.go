@@ -105,7 +105,7 @@ func (l *Loss) Repaired(ctx context.Context, needs []Need) (repaired []bool, err
 	}
 
 	marks := parseMarks(texts[0])
-	withdrawn := marks[markID(l.watch.name)] == l.missedMark || l.Withdrawn() // in this order, because a new mark follows the withdrawal
+	withdrawn := l.missed.contains(marks[markID(l.watch.name)]) || l.Withdrawn() // in this order, because a new mark follows the withdrawal
 	repaired = make([]bool, len(needs))
 	for i, need := range needs {
 		invalidated := texts[1+2*i] != ""

@@ -26,16 +26,25 @@ type marks struct {
 	t      *testing.T
 	server *redistest.Server
 	key    string
+	token  *int64 // the last that change has used; it counts down from the start, so that none repeats
 }
 
 func newMarks(t *testing.T, server *redistest.Server) marks {
-	return marks{t, server, server.Prefix(t) + "{marks}"}
+	return marks{t, server, server.Prefix(t) + "{marks}", new(time.Now().UnixMicro())}
 }
 
-// save returns a function that takes the key back to now.
+// save returns a function that takes the keys back to now.
 func (m marks) save() (restore func()) {
-	saved := m.server.Admin().Get(m.t.Context(), m.key).Val()
-	return func() { m.put(saved) }
+	ctx, admin := m.t.Context(), m.server.Admin()
+	saved := map[string]string{}
+	for _, key := range Keys(m.key) {
+		saved[key] = admin.Get(ctx, key).Val()
+	}
+	return func() {
+		if err := admin.MSet(ctx, saved).Err(); err != nil {
+			m.t.Fatal(err)
+		}
+	}
 }
 
 func (m marks) put(text string) {

@@ -59,10 +59,34 @@ func unrecordedChange(c *transport.Command) (kind changeKind, token int64) {
 	return changeKind(text), token
 }
 
-// recordSeparately records the changes whose scripts could not reach the history, as behind a sharding proxy. A failure is
-// only counted, because the changes have been applied.
+// recordSeparately records the changes whose scripts could not reach the history, as behind a sharding proxy. That continues
+// if ctx ends. A failure is only counted, because the changes have been applied.
 func (s *redisStore) recordSeparately(ctx context.Context, commands []*transport.Command) {
-	var records []*transport.Command
+	records := s.recordCommands(ctx, commands)
+	if len(records) == 0 {
+		return
+	}
+
+	done := make(chan struct{})
+	started := s.redis.Deletes.Go(func() {
+		defer close(done)
+		tripErr := s.redis.Write.DoEssential(context.Background(), records...)
+		if err := resultOf(records[0], tripErr); err != nil {
+			s.redis.CountError(err, records[0].Label())
+		}
+	})
+	if !started { // the client is flushing its queues, which has no caller
+		_ = s.redis.Write.DoIgnoringBreaker(ctx, records...)
+		return
+	}
+	select {
+	case <-done:
+	case <-ctx.Done():
+	}
+}
+
+// recordCommands returns a command for each change that its script has not recorded.
+func (s *redisStore) recordCommands(ctx context.Context, commands []*transport.Command) (records []*transport.Command) {
 	listed := false
 	for _, c := range commands {
 		kind, token := unrecordedChange(c)
@@ -74,17 +98,10 @@ func (s *redisStore) recordSeparately(ctx context.Context, commands []*transport
 			listed = true
 		}
 		if key := s.historyOf(ctx, c.Key()); key != unknownHistory {
-			records = append(records, recordScript.Command(ctx, key, string(kind), strconv.FormatInt(token, 10)))
+			records = append(records, recordScript.Command(context.Background(), key, string(kind), strconv.FormatInt(token, 10)))
 		}
 	}
-	if len(records) == 0 {
-		return
-	}
-
-	tripErr := s.redis.Write.DoEssential(context.WithoutCancel(ctx), records...)
-	if err := resultOf(records[0], tripErr); err != nil {
-		s.redis.CountError(err, records[0].Label())
-	}
+	return records
 }
 
 // sendChanges is Redis.send for scripts that may change authoritative values.

@@ -258,6 +258,7 @@ const (
 	firstWithJobs           = 2 // c8a2be9
 	firstWithCalendarQuotas = 3 // da6c672
 	firstWithCompactEntries = 4 // 47e802f
+	firstWithMarks          = 5 // a416335
 )
 
 func TestRollingDeploy_FromLastRelease_Long(t *testing.T) {
@@ -286,6 +287,9 @@ func testRollingDeploy(t *testing.T, position int) {
 	if position >= firstWithCompactEntries {
 		files = append(files, "tokens.go")
 	}
+	if position >= firstWithMarks {
+		files = append(files, "sessions.go")
+	}
 	bin := build(t, release, t.TempDir(), files...)
 
 	t.Run("loads", func(t *testing.T) { compareLoads(t, release, bin) })
@@ -298,6 +302,9 @@ func testRollingDeploy(t *testing.T, position int) {
 			newFleet(t, bin).shareTokens(release, "today")
 			newFleet(t, bin).shareTokens("today", release)
 		})
+	}
+	if position >= firstWithMarks {
+		t.Run("sessions after a loss", func(t *testing.T) { repairTogether(t, release, bin) })
 	}
 	if position >= firstWithJobs {
 		t.Run("jobs and limits", func(t *testing.T) { shareJobsAndLimits(t, bin) })

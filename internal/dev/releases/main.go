@@ -7,6 +7,7 @@
 //	releases schedule -redis ADDR              runs the job of a period and uses a calendar quota
 //	releases exhaust -redis ADDR               uses up shared rate limits with many concurrent callers
 //	releases tokens -redis ADDR                runs commands from its input on an authoritative cache
+//	releases sessions -redis ADDR              does the same on one that grants access
 //
 // testdata has the output of "write" for each released commit. The set named unreleased includes the formats
 // added since. A release's directory there belongs to .ci/released-tests, and pgmember is a second program.
@@ -30,14 +31,14 @@ func main() {
 	}
 }
 
-// These commands are replaced by coordinate.go, calendar.go and tokens.go, which older releases cannot compile.
-var coordinate, exhaust, schedule, tokens = unsupported, unsupported, unsupported, unsupported
+// These commands are replaced by coordinate.go, calendar.go, tokens.go and sessions.go, which older releases cannot compile.
+var coordinate, exhaust, schedule, tokens, logins = unsupported, unsupported, unsupported, unsupported, unsupported
 
 func unsupported(context.Context, *redis.Client) error { return errors.ErrUnsupported }
 
 func run() error {
 	if len(os.Args) < 2 {
-		return errors.New("usage: releases write|member|coordinate|schedule|exhaust|tokens [flags]")
+		return errors.New("usage: releases write|member|coordinate|schedule|exhaust|tokens|sessions [flags]")
 	}
 	flags := flag.NewFlagSet(os.Args[1], flag.ContinueOnError)
 	server := flags.String("redis", "127.0.0.1:6379", "address of Redis")
@@ -64,6 +65,8 @@ func run() error {
 		return exhaust(context.Background(), rdb)
 	case "tokens":
 		return tokens(context.Background(), rdb)
+	case "sessions":
+		return logins(context.Background(), rdb)
 	case "member":
 		db := redis.NewClient(&redis.Options{Addr: *source})
 		defer db.Close()

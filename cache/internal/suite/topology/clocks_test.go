@@ -116,10 +116,10 @@ func TestReplay_SparesALoginFromAServerWhoseClockWasBehind(t *testing.T) {
 
 // The estimate of the clock is too high, as after a delayed reply.
 func TestGet_WithoutALoaderLetsRedisDecideTheExpiry(t *testing.T) {
-	for name, stale := range map[string]time.Duration{"without StaleTTL": 0, "with it": time.Hour} {
+	for name, stale := range map[string]time.Duration{"without StaleTTL": 0, "with it": time.Minute} {
 		t.Run(name, func(t *testing.T) {
 			InFakeWorld(t, func(t *testing.T, w *World) {
-				i := w.Instance(t, WithoutLoader, LocalTTL(cache.Off), func(s *Setup) { s.Policy.StaleTTL = stale })
+				i := w.Instance(t, WithoutLoader, LocalTTL(cache.Off), func(s *Setup) { s.Policy.TTL, s.Policy.StaleTTL = 5*time.Second, stale })
 				MustDo(t, i.Set(t.Context(), "k", V1))
 				ShiftServerClock(i.Client, 2*i.Policy().TTL)
 				i.MustGet(t, "k", V1)

@@ -11,6 +11,10 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
+func shortTTL(ttl time.Duration) func(*Setup) {
+	return func(s *Setup) { s.Policy.TTL, s.Policy.LocalTTL = ttl, min(s.Policy.LocalTTL, ttl) }
+}
+
 func TestExtend_MovesOnlyTheExpiry(t *testing.T) {
 	compact := func(s *Setup) { s.Config.EntryFormat = cache.FormatCompact }
 	for name, changes := range map[string][]func(*Setup){
@@ -20,8 +24,8 @@ func TestExtend_MovesOnlyTheExpiry(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			InFakeModes(t, func(t *testing.T, _ *World, open Opener) {
-				i, ctx := open(changes...), t.Context()
-				ttl := i.Policy().TTL
+				const ttl = 10 * time.Second
+				i, ctx := open(append(changes, shortTTL(ttl))...), t.Context()
 				Outcome(t, false)(i.Extend(ctx, "k", time.Now().Add(ttl)))
 				i.MustMiss(t, "k")
 
@@ -84,7 +88,7 @@ func TestExtend_AndAConcurrentReplaceBothApply(t *testing.T) {
 				if held == "Replace" {
 					first, second = second, first
 				}
-				MustDo(t, slow.SetUntil(ctx, "k", V1, time.Now().Add(time.Minute)))
+				MustDo(t, slow.SetUntil(ctx, "k", V1, time.Now().Add(time.Second)))
 
 				swap := slow.Valve.Before(t, slow.ScriptOn(t, "k"))
 				result := Start(func() (bool, error) { return first(slow) })
@@ -92,7 +96,7 @@ func TestExtend_AndAConcurrentReplaceBothApply(t *testing.T) {
 				Outcome(t, true)(second(fast))
 				swap.Open()
 				Receive(t, held, result).Must(t, true)
-				time.Sleep(2 * time.Minute)
+				time.Sleep(2 * time.Second)
 				fast.MustGet(t, "k", V2)
 			})
 		})

@@ -1,0 +1,133 @@
+package rollback
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/go-nearside/nearside/internal/dev/redistest"
+)
+
+// loseMarksOf returns the loss that each process finds after Redis has gone back to before their marks.
+func (m marks) loseMarksOf(processes ...*process) (losses []*Loss) {
+	restore := m.save()
+	for _, p := range processes {
+		p.markIntact()
+	}
+	restore()
+	for _, p := range processes {
+		losses = append(losses, p.find(WentBack))
+	}
+	return losses
+}
+
+// startedMarks returns marks that exist.
+func startedMarks(t *testing.T) marks {
+	m := newMarks(t, redistest.Shared(t))
+	m.process().markIntact()
+	return m
+}
+
+func repaired(t *testing.T, l *Loss, cache string) bool {
+	t.Helper()
+	results, err := l.Repaired(t.Context(), []Need{{Cache: "unknown"}, {Cache: cache}})
+	if err != nil || results[0] {
+		t.Fatalf("got %v, %v", results, err)
+	}
+	return results[1]
+}
+
+func TestLoss_RepairCountsOnlyForTheSameLoss(t *testing.T) {
+	for _, repair := range []Repair{Replayed, Invalidated} {
+		t.Run(string(repair), func(t *testing.T) {
+			m := startedMarks(t)
+			a, b := m.process(), m.process()
+			losses := m.loseMarksOf(a, b)
+			losses[0].Record(t.Context(), repair, "users", "carts")
+			if !repaired(t, losses[1], "users") || !repaired(t, losses[1], "carts") {
+				t.Error("the repair is not found")
+			}
+			if repaired(t, m.loseMarksOf(b)[0], "users") {
+				t.Error("the repair counts for a later loss on the same server")
+			}
+		})
+	}
+}
+
+func TestLoss_ReplayMustReachTheKnowledgeOfItsReader(t *testing.T) {
+	m := startedMarks(t)
+	losses := m.loseMarksOf(m.process(), m.process())
+	writer, reader := losses[0], losses[1]
+	writer.Record(t.Context(), Replayed, "users")
+	writer.Record(t.Context(), Invalidated, "carts")
+	day := (24 * time.Hour).Microseconds()
+
+	reader.old.subscriptions[0].serverTime = writer.LastAck()
+	reader.old.last.serverTime += day
+	if !repaired(t, reader, "users") {
+		t.Error("the reader has known the removals since the writer left, but does not accept its replay")
+	}
+	reader.old.subscriptions[0].serverTime++
+	if repaired(t, reader, "users") || !repaired(t, reader, "carts") {
+		t.Error("the reader has subscribed after the writer left, so only an invalidation suffices")
+	}
+
+	reader.old = writer.old
+	reader.old.last.runID = "another clock"
+	if repaired(t, reader, "users") {
+		t.Error("the times of two servers are compared")
+	}
+}
+
+func TestLoss_EachClaimIsVisible(t *testing.T) {
+	m := startedMarks(t)
+	losses := m.loseMarksOf(m.process(), m.process())
+	seen := map[string]bool{}
+	for range 3 {
+		claim, ok := losses[1].LatestClaim(t.Context())
+		if !ok || seen[claim] {
+			t.Fatalf("got %q, %v after %v", claim, ok, seen)
+		}
+		seen[claim] = true
+		losses[0].Claim(t.Context())
+	}
+}
+
+func TestLoss_RecordsForAnOlderReleaseLeaveRoomForTheMarks(t *testing.T) {
+	redistest.Slow(t)
+	var caches []string
+	for i := range maxMarks {
+		caches = append(caches, fmt.Sprint(i))
+	}
+	for older, want := range map[bool]int{false: minOlderRecords, true: maxOlderRecords} {
+		t.Run(fmt.Sprint("older release ", older), func(t *testing.T) {
+			m := startedMarks(t)
+			if older {
+				m.markAsOlderRelease()
+			}
+			p := m.process()
+			loss := m.loseMarksOf(p)[0]
+			before := len(m.stored())
+			loss.RecordForOlderRelease(t.Context(), Replayed, caches...)
+			if added := len(m.stored()) - before; added != want {
+				t.Errorf("%d records, want %d", added, want)
+			}
+			if repaired(t, loss, caches[0]) != older {
+				t.Error("such a record must count only beside an older release")
+			}
+			p.markIntact()
+			if (p.sightings.last.olderSeen != 0) != older {
+				t.Error("the records are taken for the marks of an older release")
+			}
+		})
+	}
+}
+
+func TestLoss_RecordDropsNoMarkIfTheServersClockIsAhead(t *testing.T) {
+	m := startedMarks(t)
+	p := m.process()
+	loss := m.loseMarksOf(p)[0]
+	loss.old.last.serverTime += 2 * reuseAfter.Microseconds()
+	loss.RecordForOlderRelease(t.Context(), Replayed, "users")
+	p.markIntact()
+}

@@ -1,0 +1,127 @@
+package store
+
+import (
+	"testing"
+)
+
+// newAuthoritativeStore returns a store with a history of its own.
+func newAuthoritativeStore(t *testing.T, grants bool) *testStore {
+	s := newTestStore(t, func(s *Settings) { s.OnlyCopies, s.Authoritative, s.Grants = true, true, grants })
+	s.historyKey = s.Prefix + ":history"
+	s.mustDelete(nil, "creates the history")
+	return s
+}
+
+// The offsets in lua/history.lua.
+const (
+	offHistoryServer = 16
+	offNewestTokens  = 56
+)
+
+// newestTokens returns those of the kinds stored, removed and replayed.
+func (t *testStore) newestTokens() (tokens [3]uint64) {
+	text := t.server.Admin().Get(t.t.Context(), t.historyKey).Val()
+	for i := range tokens {
+		tokens[i] = number(text[offNewestTokens+8*i:][:8])
+	}
+	return tokens
+}
+
+// putWrittenAt stores a value whose id is a time.
+func (t *testStore) putWrittenAt(key string, at int64) {
+	t.put(key, asWritten, func(f *Frame) { f.LoadedAt = at })
+}
+
+func TestHistory_HasATokenOfEachChange(t *testing.T) {
+	const stored, removed, replayed, none = 0, 1, 2, -1
+	replay := func(s *testStore) { s.mustDelete([]Cutoff{{Server: s.now(), Replayed: s.redis.Clock.Now()}}, "k") }
+	for name, test := range map[string]struct {
+		present bool
+		change  func(*testStore)
+		want    int
+	}{
+		"a login":               {false, func(s *testStore) { s.swapTo(s.read("k"), func(*Swap) {}) }, stored},
+		"a Replace":             {true, func(s *testStore) { s.swapTo(s.read("k"), func(*Swap) {}) }, removed},
+		"an Extend":             {true, func(s *testStore) { s.swapTo(s.read("k"), func(w *Swap) { w.KeepValue = true }) }, stored},
+		"a Take":                {true, func(s *testStore) { s.swapTo(s.read("k"), func(w *Swap) { w.Entry = nil }) }, removed},
+		"a logout":              {true, func(s *testStore) { s.mustDelete(nil, "k") }, removed},
+		"that of an absent key": {false, func(s *testStore) { s.mustDelete(nil, "k") }, removed},
+		"an InvalidateAll":      {false, func(s *testStore) { _, _ = s.AdvanceEpoch(t.Context(), s.redis.Write.Do, false) }, removed},
+		"a replay":              {true, replay, replayed},
+		"one without effect":    {false, replay, none},
+	} {
+		for _, grants := range []bool{true, false} {
+			s := newAuthoritativeStore(t, grants)
+			if test.present {
+				s.put("k", asWritten)
+			}
+			want := test.want
+			if want == removed && !grants {
+				want = stored
+			}
+
+			before := s.newestTokens()
+			test.change(s)
+			for kind, token := range s.newestTokens() {
+				equal(t, name+": a new token", token != before[kind], kind == want)
+			}
+		}
+	}
+}
+
+func TestHistory_IsCreatedByASeparateCommandIfAScriptFindsNone(t *testing.T) {
+	s := newAuthoritativeStore(t, true)
+	s.putList(s.historyKey)
+	s.mustDelete(nil, "k")
+	before := s.newestTokens()
+	s.commands()
+
+	s.mustDelete(nil, "k")
+	equal(t, "the commands of a later change", s.commands(), "script")
+	equal(t, "it has stored its token", s.newestTokens() != before, true)
+}
+
+func TestRetry_DeletesAValueOfAnEarlierServerOnlyIfItGrantsAccess(t *testing.T) {
+	for name, test := range map[string]struct{ grants, newServer, spared bool }{
+		"on the same server":    {grants: true, spared: true},
+		"on a new one":          {grants: true, newServer: true},
+		"in any other cache":    {newServer: true, spared: true},
+		"on the same one there": {spared: true},
+	} {
+		s := newAuthoritativeStore(t, test.grants)
+		retry := []Cutoff{{Server: s.now()}, {Server: s.now()}}
+		s.swapTo(s.read("inherited"), func(*Swap) {})
+		if test.newServer {
+			s.server.Admin().SetRange(t.Context(), s.historyKey, offHistoryServer, "previous")
+			_ = s.redis.Write.Do(t.Context(), recordScript.Command(t.Context(), s.historyKey, string(kindStored), "1"))
+		}
+		s.swapTo(s.read("own"), func(*Swap) {})
+
+		s.mustDelete(retry, "inherited", "own")
+		equal(t, name+": the value from before is spared", s.exists("inherited"), test.spared)
+		equal(t, name+": a value of this server is spared", s.exists("own"), true)
+	}
+}
+
+func TestReplay_DeletesByIDAndSparesWhatFollowsAChangeThatWasKept(t *testing.T) {
+	s := newAuthoritativeStore(t, true)
+	now := s.now()
+	kept := s.mustDelete(nil, "k")[0].Removal.At
+	id := func(at int64) string { return string(AppendID(AppendID(nil, 1), at)) }
+	for name, test := range map[string]struct {
+		written int64
+		cutoff  Cutoff
+		spared  bool
+	}{
+		"the listed value, from a clock that was ahead": {now + hour, Cutoff{Server: now - hour, IDs: id(now + hour)}, false},
+		"one that it had replaced":                      {now - 2*hour, Cutoff{Server: now - hour, IDs: id(now - hour)}, false},
+		"a later one":                                   {now - hour/2, Cutoff{Server: now - hour, IDs: id(now - hour)}, true},
+		"a later one, from a clock that was behind":     {now - hour, Cutoff{Server: kept}, true},
+		"the same if the change was lost":               {now - hour, Cutoff{Server: now - 2}, false},
+	} {
+		s.putWrittenAt("k", test.written)
+		test.cutoff.Replayed = s.redis.Clock.Now()
+		s.mustDelete([]Cutoff{test.cutoff}, "k")
+		equal(t, name+" is spared", s.exists("k"), test.spared)
+	}
+}
