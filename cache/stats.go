@@ -38,7 +38,7 @@ type Stats struct {
 	Overflowed      uint64 // times that more than 100,000 pending deletes became an InvalidateAll
 	Unpublished     uint64 // messages that could not be published
 	Replayed        uint64 // keys of any process that were due to be deleted again after a failover
-	ReplayOverflows uint64 // failovers that may have lost more than the 100,000 changes that the process remembers
+	ReplayOverflows uint64 // failovers that may have lost more changes than the process remembers
 
 	// Details of loads.
 	Refreshes     uint64 // Loads started by refresh-ahead

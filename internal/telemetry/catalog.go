@@ -117,7 +117,7 @@ var Instruments = []Instrument{
 	{Pending, Gauge, "{key}", "Deletes awaiting retry. This process bypasses Redis for these keys; other processes may serve stale values.", []string{CacheName}},
 	{Bypassed, Gauge, "{cache}", "1 while the whole cache bypasses Redis because an InvalidateAll is unconfirmed, otherwise 0.", []string{CacheName}},
 	{Replayed, Counter, "{key}", "Keys of any process that were due to be deleted again after a failover.", []string{CacheName}},
-	{ReplayOverflows, Counter, "{failover}", "Failovers that may have lost more than the 100,000 changes that the process remembers.", []string{CacheName}},
+	{ReplayOverflows, Counter, "{failover}", "Failovers that may have lost more changes than the process remembers.", []string{CacheName}},
 	{Unpublished, Counter, "{message}", "Invalidations that could not be published. Other processes serve stale values for up to LocalTTL.", []string{CacheName}},
 	{TagInvalidations, Counter, "{tag}", "Invalidated tags: by this process (local) or by others (remote).", []string{Source}},
 	{TagsPending, Gauge, "{tag}", "Tag invalidations awaiting retry. Other processes may serve stale values with these tags.", nil},

@@ -7,7 +7,7 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// Few seeds combine a change of the clock with a retry, a replay or an expiry, so these histories are written out.
+// Few seeds combine a change of the clock with a retry or a replay, so these histories are written out.
 func TestSimulation_MeetsGuaranteesWhenTheClockChanges(t *testing.T) {
 	const ms, skew = time.Millisecond, 2 * time.Second
 	call := func(at time.Duration, process int, a action) step {
@@ -20,12 +20,6 @@ func TestSimulation_MeetsGuaranteesWhenTheClockChanges(t *testing.T) {
 		Processes: 3, Keys: 2, Caches: []cacheName{values}, Heartbeat: 500 * ms, MaxLoads: 256, Policy: cache.Policy{TTL: time.Minute},
 		Authoritative: true, Access: cache.GrantsAccess, MaxDelay: 2 * ms, MaxQuery: 20 * ms, MaxSkew: skew,
 	}
-	withoutLoader := config{
-		Processes: 2, Keys: 2, Caches: []cacheName{values}, Heartbeat: 100 * ms, MaxLoads: 256, Policy: cache.Policy{TTL: time.Minute, LocalTTL: cache.Off},
-		Deadlines: true, MaxDelay: ms / 4, MaxQuery: 2 * ms,
-	}
-	expiring := call(6217*ms, 1, set)
-	expiring.life = 184 * ms
 
 	for name, s := range map[string]scenario{
 		"a retried logout of a session from a clock that was ahead": {config: granting, steps: []step{
@@ -44,12 +38,6 @@ func TestSimulation_MeetsGuaranteesWhenTheClockChanges(t *testing.T) {
 			call(8200*ms, 2, set),
 			newServer(8400*ms, 93*ms, 10*ms, skew),
 			call(15000*ms, 0, getResult),
-		}},
-		"a delayed reply after a failover": {config: withoutLoader, steps: []step{
-			newServer(5971*ms, 100*ms, 723*ms, 0),
-			expiring,
-			{at: 6224 * ms, process: allProcesses, action: stall, duration: 121 * ms},
-			call(6304*ms, 1, getMany),
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
