@@ -275,12 +275,12 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "only copy: a delayed delete removes later values",
-		edits: []edit{{"cache/internal/store/lua/delete.lua", "if cutoff and spares(", "if false and spares("}},
+		edits: []edit{{"cache/internal/store/lua/delete.lua", "spared = cutoff and spares(", "spared = false and spares("}},
 		test:  "TestReplay_SparesValues",
 	},
 	{
 		name:  "only copy: a replay spares earlier values",
-		edits: []edit{{"cache/internal/store/lua/delete.lua", "return written > cutoff and", "return written > 0 and"}},
+		edits: []edit{{"cache/internal/store/lua/delete.lua", "return writtenAt(head) > cutoff", "return writtenAt(head) > 0"}},
 		test:  "TestReplay_RemovesValues",
 	},
 	{

@@ -105,12 +105,12 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: every subscriber repeats every delete",
-		edits: []edit{{"cache/internal/pending/replay.go", "r.shared && r.cutoff.Server <=", "false && r.cutoff.Server <="}},
+		edits: []edit{{"cache/internal/pending/replay.go", "r.shared && repair.Covers(", "false && repair.Covers("}},
 		test:  "TestRepair_SubscribersTakeTurns_Long$",
 	},
 	{
 		name:  "repair: a value that was set is deleted",
-		edits: []edit{{"cache/internal/pending/replay.go", "Server: removed.At, Replayed", "Server: store.Unlimited.Server, Replayed"}},
+		edits: []edit{{"cache/internal/pending/replay.go", "Server: removed.Cutoff(), Replayed", "Server: store.Unlimited.Server, Replayed"}},
 		test:  "TestRollback_CompleteSnapshotKeepsTheValuesOfAStubLoader$",
 	},
 	{
@@ -125,22 +125,22 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: an overflow forgets keys",
-		edits: []edit{{"cache/failover.go", "wentBack && !overflowed && ", "wentBack && "}},
+		edits: []edit{{"cache/failover.go", ", c.Tiers.Pending.RemembersSince())", ")"}},
 		test:  "TestRollback_MoreRemovalsThanAreRememberedInvalidate$",
 	},
 	{
 		name:  "repair: a new process invalidates what an older one has replayed",
-		edits: []edit{{"cache/failover.go", "loss.Record(c.lifetime, rollback.Replayed, cache.Name)", ""}},
+		edits: []edit{{"cache/failover.go", "loss.Record(c.lifetime, rollback.Replayed, finished...)", ""}},
 		test:  "TestRollback_NewProcessLeavesTheRepairToAnOlderOne$",
 	},
 	{
 		name:  "repair: a stub counts as a loader",
-		edits: []edit{{"cache/failover.go", "|| c.LoadsRows()", "|| !c.Kind.OnlyCopies"}},
+		edits: []edit{{"cache/give_up.go", "|| c.LoadsRows()", "|| !c.Kind.OnlyCopies"}},
 		test:  "TestRollback_BeyondTheReplayKeepsValuesThatWereSetAndDiscardsFetchedOnes$",
 	},
 	{
 		name:  "repair: fetched entries are kept",
-		edits: []edit{{"cache/failover.go", "c.discardLoaded(ctx, loss)", "true"}},
+		edits: []edit{{"cache/give_up.go", "c.discardLoaded(ctx, loss)", "true"}},
 		test:  "TestRollback_BeyondTheReplayKeepsValuesThatWereSetAndDiscardsFetchedOnes$",
 	},
 	{
@@ -229,12 +229,12 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: one cache at a time",
-		edits: []edit{{"cache/failover.go", "concurrentRepairs = 8", "concurrentRepairs = 1"}},
+		edits: []edit{{"cache/give_up.go", "concurrentRepairs = 8", "concurrentRepairs = 1"}},
 		test:  "TestRollback_CloseRepairsManyCachesConcurrently$",
 	},
 	{
 		name:  "repair: Close hides a discard that it has cut short",
-		edits: []edit{{"cache/failover.go", "c.client.failedRepairs.Add(1)", ""}},
+		edits: []edit{{"cache/give_up.go", "c.client.failedRepairs.Add(1)", ""}},
 		test:  "TestRollback_CloseReportsADiscardThatItCannotRecord$",
 	},
 	{
@@ -254,7 +254,7 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: a denying cache is emptied",
-		edits: []edit{{"cache/failover.go", "case c.Kind.Grants:", "case c.Kind.Grants, c.Kind.Denies:"}},
+		edits: []edit{{"cache/give_up.go", "case c.Kind.Grants:", "case c.Kind.Grants, c.Kind.Denies:"}},
 		test:  "TestRollback_BeyondTheReplayEachCacheFailsInItsOwnWay$",
 	},
 	{
@@ -264,7 +264,7 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "authoritative: a late delete is applied",
-		edits: []edit{{"cache/internal/store/lua/delete.lua", "deadline > 0 and t > deadline", "false"}},
+		edits: []edit{{"cache/internal/store/lua/remove.lua", "attempt == 'first' and t > limit", "false"}},
 		test:  "TestAuthoritative_LateCommandsAreRefusedOnACluster$",
 	},
 	{
@@ -274,7 +274,7 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: the restart of a cluster master goes unnoticed",
-		edits: []edit{{"cache/internal/rollback/primary.go", "p.lossIn(r); found {", "p.lossIn(r); found && false {"}},
+		edits: []edit{{"cache/internal/rollback/primary.go", "p.examine(r); loss != nil {", "p.examine(r); loss != nil && false {"}},
 		test:  "TestRollback_OfAClusterNodeThatRestartsAtANewAddress$",
 	},
 	{

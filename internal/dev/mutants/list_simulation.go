@@ -35,7 +35,7 @@ var simulationMutants = []mutant{
 	},
 	{
 		name:  "message before delete",
-		edits: []edit{{"cache/internal/store/redis_delete.go", "\targs := []string{s.redis.route(ctx, &m, keys[0]), m.Payload, deadline, forceWrite}\n", "\t_ = s.redis.Write.Do(ctx, transport.NewCommand(ctx, \"publish\", m.Channel, m.Payload))\n\targs := []string{\"\", m.Payload, deadline, forceWrite}\n"}},
+		edits: []edit{{"cache/internal/store/redis_delete.go", "\targs := []string{route, m.Payload}\n", "\t_ = s.redis.Write.Do(ctx, transport.NewCommand(ctx, \"publish\", m.Channel, m.Payload))\n\targs := []string{\"\", m.Payload}\n"}},
 	},
 	{
 		name:  "no message",

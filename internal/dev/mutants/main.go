@@ -25,7 +25,7 @@ import (
 	"time"
 )
 
-var mutants = slices.Concat(simulationMutants, cacheMutants, consistencyMutants, dataMutants, rolloutMutants, tablesMutants, fleetMutants, transportMutants, otherMutants)
+var mutants = slices.Concat(simulationMutants, cacheMutants, consistencyMutants, dataMutants, rolloutMutants, tablesMutants, fleetMutants, historyMutants, transportMutants, otherMutants)
 
 var (
 	pick     = flag.String("run", "", "run only the mutants whose name matches")

@@ -1,0 +1,88 @@
+package main
+
+// historyMutants are bugs in telling what a failover has lost, and in Extend.
+var historyMutants = []mutant{
+	{
+		name:  "history: a lost mark counts as a lost removal",
+		edits: []edit{{"cache/failover.go", "lostFrom = loss.RemovalsFrom", "lostFrom = loss.From"}},
+	},
+	{
+		name:  "history: a lost mark is reported as a lost change",
+		edits: []edit{{"cache/loss_report.go", "loss.ChangesFrom != rollback.Never", "loss.From != rollback.Never"}},
+	},
+	{
+		name:  "history: a change after the last mark is not reported",
+		edits: []edit{{"cache/loss_report.go", "LatestTokens(loss.LastMark())", "LatestTokens(rollback.Never)"}},
+		test:  "TestFailover_ReportsAChangeAfterTheLastMark$",
+	},
+	{
+		name:  "history: a logout has the token of a login",
+		edits: []edit{{"cache/internal/store/lua/remove.lua", "grants and 'removed' or 'stored'", "'stored'"}},
+		test:  "TestHistory_HasATokenOfEachChange$", in: "./cache/internal/store",
+	},
+	{
+		name:  "history: a change on the new server hides the old tokens",
+		edits: []edit{{"cache/internal/store/lua/history.lua", "string.sub(history, at, at + 7))", "write64(0))"}},
+		test:  "TestWatch_TellsWhichKindsOfChangeAreLost$", in: "./cache/internal/rollback",
+	},
+	{
+		name:  "history: a change on another shard has no token",
+		edits: []edit{{"cache/internal/store/redis_history.go", "if err == nil && s.Authoritative {", "if false {"}},
+		test:  "TestRollback_BehindAShardingProxyEmptiesForAnUnknownLogout$",
+	},
+	{
+		name:  "history: a lost replay counts as known",
+		edits: []edit{{"cache/internal/rollback/primary.go", "case loss.tokens[p.sightings.last.replayed]:", "default:"}},
+		test:  "TestRollback_SecondRestartEmptiesForALostReplay$",
+	},
+	{
+		name:  "history: the marks of v0.6.0 go unnoticed",
+		edits: []edit{{"cache/internal/rollback/marks.lua", "not copied and #marks > RECORD", "false"}},
+		test:  "TestWatch_TokensProveNothingOnceTheyAreInDoubt$", in: "./cache/internal/rollback",
+	},
+	{
+		name:  "history: every loss has the same number",
+		edits: []edit{{"cache/internal/rollback/marks.lua", "tonumber(ARGV[8]) + 1", "0"}},
+		test:  "TestLoss_RepairCountsOnlyForTheSameLoss$", in: "./cache/internal/rollback",
+	},
+	{
+		name:  "history: a long replay makes no claim",
+		edits: []edit{{"cache/failover.go", "loss.Claim(c.lifetime)", ""}},
+		test:  "TestRollback_YoungProcessWaitsForALongReplay_Long$",
+	},
+	{
+		name:  "history: a stuck replay keeps its claim",
+		edits: []edit{{"cache/failover.go", "left < fewestLeft", "true"}},
+		test:  "TestRollback_UnfinishedReplayDoesNotCountAsARepair$",
+	},
+	{
+		name:  "history: a visit to a former primary is not withdrawn",
+		edits: []edit{{"cache/internal/rollback/primary.go", "p.detour.loss.withdrawn.Store(true)", ""}},
+		test:  "TestFailover_VisitToTheFormerPrimaryLogsNobodyOut$",
+	},
+	{
+		name:  "history: a withdrawn loss is not found again",
+		edits: []edit{{"cache/internal/rollback/detour.go", "return d.away.contains(r.stored)", "return false"}},
+		test:  "TestWatch_FindsAWithdrawnLossAgain$", in: "./cache/internal/rollback",
+	},
+	{
+		name:  "history: a retry compares the clocks of two servers",
+		edits: []edit{{"cache/internal/store/lua/remove.lua", "grants and unordered", "false"}},
+		test:  "TestRetry_LogsOutASessionFromAServerWhoseClockWasAhead$",
+	},
+	{
+		name:  "history: a replay repeats a removal that the data has",
+		edits: []edit{{"cache/internal/store/lua/remove.lua", "history and readTokens(historyKey) or ''", "''"}},
+		test:  "TestReplay_SparesALoginFromAServerWhoseClockWasBehind$",
+	},
+	{
+		name:  "Extend encodes the value again",
+		edits: []edit{{"cache/internal/store/redis_swap.go", "f.Payload = found.Payload", ""}},
+		test:  "TestExtend_KeepsWhatItsProcessCannotDecode$",
+	},
+	{
+		name:  "Extend overwrites a concurrent Replace",
+		edits: []edit{{"cache/internal/store/redis_swap.go", "f.Fill = found.Fill", "f.Fill = found.Fill ^ 1"}},
+		test:  "TestExtend_AndAConcurrentReplaceBothApply$",
+	},
+}
