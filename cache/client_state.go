@@ -206,6 +206,7 @@ func (c *clientState) register(cache *core) error {
 	if c.bus != nil {
 		cache.unsubscribe = cache.Subscribe(c.bus)
 	}
+	cache.subscribed = c.rt.Clock.Now()
 	cache.heardSince = c.subscribedAt()
 	c.markSubscription(cache.heardSince)
 	c.applySuspensionsLocked(cache)

@@ -21,7 +21,8 @@ type core struct {
 	unsupported string // the path of a field that the default codec can never handle
 
 	unsubscribe      func()                       // nil without a bus
-	heardSince       int64                        // when it subscribed, on the client's clock
+	subscribed       int64                        // when it did, on the client's clock
+	heardSince       int64                        // the same, or 0 if that was part of the startup
 	lastLoss         atomic.Pointer[reportedLoss] // of an authoritative cache, for Check
 	completedDiscard atomic.Int64                 // see completeDiscard
 	hasSource        atomic.Bool                  // see cachehook.NoteSource

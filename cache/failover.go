@@ -36,7 +36,8 @@ func (c *clientState) repair(loss *rollback.Loss) {
 	c.markUnverified() // last, to cover entries read from the new server until now
 
 	if replayed != nil {
-		c.repairs.Go(func() { c.recordReplays(loss, replayed) })
+		lastHeard := lastLostToken(loss, caches)
+		c.repairs.Go(func() { c.recordReplays(loss, replayed, lastHeard) })
 	}
 	if incomplete != nil {
 		c.repairs.Go(func() { c.giveUpReplays(loss, incomplete) })
@@ -45,6 +46,9 @@ func (c *clientState) repair(loss *rollback.Loss) {
 
 // knowsLostRemovals reports whether the cache can replay all lost removals whose entries have not expired.
 func (c *core) knowsLostRemovals(loss *rollback.Loss) bool {
+	if c.knownSince(loss) <= max(loss.From, c.Tiers.Pending.Horizon()) {
+		return true
+	}
 	lostFrom := loss.InvalidationsFrom
 	switch {
 	case c.Kind.Grants:
@@ -52,7 +56,8 @@ func (c *core) knowsLostRemovals(loss *rollback.Loss) bool {
 	case c.Kind.Authoritative:
 		lostFrom = loss.ChangesFrom
 	}
-	return c.knownSince(loss) <= max(lostFrom, c.Tiers.Pending.Horizon())
+	remembersSinceMark := max(c.subscribed, c.Tiers.Pending.RemembersSince()) <= loss.LastMark() // no token tells of those
+	return remembersSinceMark && c.certainlyKnownSince(loss) <= lostFrom
 }
 
 // knownSince returns the time from which the cache has received and remembers every removal.
@@ -64,19 +69,24 @@ func (c *core) knownSince(loss *rollback.Loss) int64 {
 	return since
 }
 
+// certainlyKnownSince is knownSince without the allowance for the startup. A logout between the first mark and the
+// subscription would otherwise count as known for as long as the snapshot is from before the process.
+func (c *core) certainlyKnownSince(loss *rollback.Loss) int64 {
+	return max(c.knownSince(loss), c.subscribed, c.client.firstSubscribed())
+}
+
 // recordReplays tells the other processes when a cache is replayed completely, so that they do not invalidate it. Until
 // then it makes them wait, but only while the replay makes progress.
-func (c *clientState) recordReplays(loss *rollback.Loss, caches []*core) {
+func (c *clientState) recordReplays(loss *rollback.Loss, caches []*core, lastHeard int64) {
 	for fewestLeft := math.MaxInt; ; {
-		var finished []string
-		var unfinished []*core
+		var finished, unfinished []*core
 		left := c.rt.Tags.Pending.Len()
 		for _, cache := range caches {
 			if cache.replaying() {
 				unfinished = append(unfinished, cache)
 				left += 1 + cache.Tiers.Pending.Len()
 			} else {
-				finished = append(finished, cache.Name)
+				finished = append(finished, cache)
 			}
 		}
 
@@ -85,8 +95,7 @@ func (c *clientState) recordReplays(loss *rollback.Loss, caches []*core) {
 			loss.Claim(c.lifetime)
 		}
 		if finished != nil {
-			loss.Record(c.lifetime, rollback.Replayed, finished...)
-			c.repairs.Go(func() { loss.RecordForOlderRelease(c.lifetime, rollback.Replayed, finished...) })
+			c.recordReplayed(loss, finished, lastHeard)
 		}
 
 		caches = unfinished
@@ -95,6 +104,33 @@ func (c *clientState) recordReplays(loss *rollback.Loss, caches []*core) {
 			return
 		}
 	}
+}
+
+func (c *clientState) recordReplayed(loss *rollback.Loss, caches []*core, lastHeard int64) {
+	var all, authoritative, others []string
+	for _, cache := range caches {
+		all = append(all, cache.Name)
+		if cache.Kind.Authoritative {
+			authoritative = append(authoritative, cache.Name)
+		} else {
+			others = append(others, cache.Name)
+		}
+	}
+	loss.RecordExactReplay(c.lifetime, lastHeard, authoritative...)
+	loss.Record(c.lifetime, rollback.Replayed, others...)
+	c.repairs.Go(func() { loss.RecordForOlderRelease(c.lifetime, rollback.Replayed, all...) })
+}
+
+// lastLostToken returns the latest lost change of an authoritative value that the process has heard of since its last mark, or 0.
+func lastLostToken(loss *rollback.Loss, caches []*core) (last int64) {
+	for _, cache := range caches {
+		for _, token := range cache.Tiers.Pending.LatestTokens(loss.LastMark()) {
+			if loss.Lacks(token) {
+				last = max(last, token)
+			}
+		}
+	}
+	return last
 }
 
 func (c *core) replaying() bool {

@@ -65,7 +65,7 @@ func (c *clientState) awaitOtherReplays(loss *rollback.Loss) {
 func (c *clientState) unrepaired(ctx context.Context, loss *rollback.Loss, caches []*core) (rest []*core) {
 	needs := make([]rollback.Need, len(caches))
 	for i, cache := range caches {
-		needs[i] = rollback.Need{Cache: cache.Name, KnownSince: cache.knownSince(loss)}
+		needs[i] = rollback.Need{Cache: cache.Name, KnownSince: cache.certainlyKnownSince(loss), Authoritative: cache.Kind.Authoritative}
 	}
 	repaired, err := loss.Repaired(ctx, needs)
 	for err != nil && transport.Unknown(err) && retry.Sleep(c.rt.Closing, minPause) {

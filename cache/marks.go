@@ -44,6 +44,7 @@ func (c *clientState) newMarks() *rollback.Watch {
 
 // gapHistory records when the bus may have lost messages, on the client's clock.
 type gapHistory struct {
+	first   atomic.Int64 // when the first subscription began, or 0
 	last    atomic.Int64 // 0 if the process has been subscribed since it started
 	trouble atomic.Int64 // the first gap since the bus last worked for a while, or 0
 }
@@ -59,9 +60,22 @@ func (c *clientState) subscribedAt() int64 {
 
 // markSubscription stores new marks after a subscription that has begun at a time, unless that counts as the start.
 func (c *clientState) markSubscription(at int64) {
-	if at != 0 && c.bus != nil {
+	if c.bus == nil {
+		return
+	}
+	c.marks.NoteSubscription()
+	if at != 0 {
 		c.marks.MarkNow()
 	}
+}
+
+// firstSubscribed returns when the first subscription began, even if that counts as the start.
+func (c *clientState) firstSubscribed() int64 {
+	first := c.gaps.first.Load()
+	if first == 0 && c.bus != nil {
+		return rollback.Never
+	}
+	return first
 }
 
 // heardSince returns the time from which this process has received every message.
@@ -77,6 +91,9 @@ func (c *clientState) heardSince() int64 {
 // onGap handles the possible loss of bus messages.
 func (c *clientState) onGap(cause string) {
 	now := c.rt.Clock.Now()
+	if cause == invalidation.CauseSubscribed {
+		c.gaps.first.CompareAndSwap(0, now)
+	}
 	if cause == invalidation.CauseSubscribed && c.gaps.last.Load() == 0 {
 		c.gaps.last.Store(c.subscribedAt())
 	} else {

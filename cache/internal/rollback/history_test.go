@@ -35,7 +35,7 @@ func (m marks) markAsOlderRelease() {
 
 // subscribe makes the mark that follows a subscription, and returns the time before it.
 func (p *process) subscribe() int64 {
-	p.watch.MarkNow()
+	p.watch.NoteSubscription()
 	before, _ := p.markIntact()
 	return before
 }

@@ -1,6 +1,7 @@
 package rollback
 
 import (
+	"cmp"
 	"context"
 	_ "embed"
 	"fmt"
@@ -73,23 +74,44 @@ func (l *Loss) connectedUntil(mark *sighting) int64 {
 	return mark.serverTime + 2*l.watch.Interval.Microseconds()
 }
 
-// Record tells the other processes that some caches are repaired.
+// Record tells the other processes that some caches are repaired. For the replay of an authoritative one, use RecordExactReplay.
 func (l *Loss) Record(ctx context.Context, repair Repair, caches ...string) {
+	l.record(ctx, repair, l.connectedUntil(&l.old.last), caches)
+}
+
+// RecordExactReplay vouches only for what the process is known to have heard: the changes up to its last mark, and up to a later
+// store.Removal.Token unless that is 0.
+func (l *Loss) RecordExactReplay(ctx context.Context, lastHeard int64, caches ...string) {
+	until := max(l.LastAck(), lastHeard+1)
+	l.record(ctx, Replayed, min(until, l.connectedUntil(&l.old.last)), caches)
+}
+
+func (l *Loss) record(ctx context.Context, repair Repair, until int64, caches []string) {
 	keys := make([]string, len(caches))
 	for i, cache := range caches {
 		keys[i] = l.recordKey(repair, cache)
 	}
-	until := strconv.FormatInt(l.connectedUntil(&l.old.last), 10)
 	transport.InBatches(len(keys), func(from, to int) error {
-		l.raise(ctx, keys[from:to], until)
+		l.raise(ctx, keys[from:to], strconv.FormatInt(until, 10))
 		return nil
 	})
 }
 
 // Need is a cache of which a process knows the removals only from a time on the client's clock.
 type Need struct {
-	Cache      string
-	KnownSince int64
+	Cache         string
+	KnownSince    int64
+	Authoritative bool
+}
+
+// neededUntil returns the time on the old server's clock up to which another process must have replayed a cache.
+func (l *Loss) neededUntil(need Need) int64 {
+	first := l.old.firstSince(need.KnownSince)
+	if need.Authoritative {
+		lastMissed := max(first.stored, first.removed, first.replayed)
+		return min(first.serverTime, cmp.Or(lastMissed, first.serverTime))
+	}
+	return min(l.LastAck(), l.connectedUntil(first))
 }
 
 // Repaired reports for each cache whether it needs no further repair. That is so if the loss is withdrawn, if some process has
@@ -110,8 +132,7 @@ func (l *Loss) Repaired(ctx context.Context, needs []Need) (repaired []bool, err
 	for i, need := range needs {
 		invalidated := texts[1+2*i] != ""
 		replayedUntil, _ := strconv.ParseInt(texts[2+2*i], 10, 64)
-		neededUntil := min(l.LastAck(), l.connectedUntil(l.old.firstSince(need.KnownSince)))
-		replayed := replayedUntil != 0 && replayedUntil >= neededUntil
+		replayed := replayedUntil != 0 && replayedUntil >= l.neededUntil(need)
 		repaired[i] = withdrawn || invalidated || replayed || l.recordedByOlderRelease(marks, need.Cache)
 	}
 	return repaired, nil

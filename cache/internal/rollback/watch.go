@@ -44,7 +44,7 @@ type Watch struct {
 	opened int64  // the mark for the time 0 on Clock, in microseconds since 1970
 	warn   sync.Once
 
-	subscriptions atomic.Uint64 // the calls of MarkNow
+	subscriptions atomic.Uint64 // the calls of NoteSubscription
 
 	mu        sync.Mutex
 	primaries map[string]*primary // guarded by mu; by key
@@ -97,10 +97,12 @@ func (w *Watch) setKeys(ctx context.Context, keys []string, began int64) (added 
 	return added
 }
 
+// NoteSubscription keeps the tokens of the next mark, because the process hears of the changes that follow those.
+func (w *Watch) NoteSubscription() { w.subscriptions.Add(1) }
+
 // MarkNow stores a mark on each primary without waiting for its interval. Data from after a process has subscribed
 // would otherwise have the mark from before, and seem to need messages that it has not received.
 func (w *Watch) MarkNow() {
-	w.subscriptions.Add(1)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, p := range w.primaries {

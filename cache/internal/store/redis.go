@@ -40,6 +40,8 @@ type Redis struct {
 	companionDenied atomic.Bool   // the ACL does not cover the preferred keys for companions
 	noSetNXGet      atomic.Bool   // the server is too old for SET with NX and GET
 	warnedPublish   atomic.Bool
+
+	listedMarksKeys atomic.Pointer[[]string] // of a cluster; see MarksKeys
 }
 
 func (r *Redis) Shared() bool  { return true }

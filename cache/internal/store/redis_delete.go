@@ -225,6 +225,7 @@ var noDeadline = strconv.FormatInt(farFuture, 10)
 // removeCommand returns the delete of an authoritative cache.
 func (s *redisStore) removeCommand(ctx context.Context, d *deletion, route, payload string) *transport.Command {
 	var attempt, limit, grants, mustWrite string
+	kind := s.deleteKind()
 	switch {
 	case d.deadline != 0:
 		attempt, limit = firstAttempt, strconv.FormatInt(d.deadline, 10)
@@ -232,6 +233,7 @@ func (s *redisStore) removeCommand(ctx context.Context, d *deletion, route, payl
 		attempt, limit = firstAttempt, noDeadline
 	case d.cutoff.Replayed != 0:
 		attempt, limit = replayAttempt, d.cutoff.text()
+		kind = kindReplayed
 	default:
 		attempt, limit = retryAttempt, d.cutoff.text()
 	}
@@ -241,7 +243,7 @@ func (s *redisStore) removeCommand(ctx context.Context, d *deletion, route, payl
 	if d.deadline != 0 && s.Durability != (Durability{}) {
 		mustWrite = "1"
 	}
-	return removeScript.Command(ctx, d.key, route, payload, s.historyOf(ctx, d.key), grants, attempt, limit, d.cutoff.IDs, mustWrite)
+	return removeScript.Command(ctx, d.key, route, payload, s.historyOf(ctx, d.key), grants, attempt, limit, d.cutoff.IDs, mustWrite, string(kind))
 }
 
 // deleteOutcome interprets the reply to a delete whose first key has the given cutoff.

@@ -174,7 +174,7 @@ func (s *redisStore) runEpochScript(ctx context.Context, send Sender, mode strin
 	kind := kindReplayed
 	if mode == epochAll {
 		send = s.durably(send)
-		kind = s.removalKind()
+		kind = s.deleteKind()
 	}
 	seen := s.Epochs.Seen()
 	route := s.redis.route(ctx, &m, s.EpochKey)

@@ -17,14 +17,27 @@ type changeKind string
 
 const (
 	kindStored   changeKind = "stored"   // its loss grants no access
-	kindRemoved  changeKind = "removed"  // it has removed or replaced a value that grants access
-	kindReplayed changeKind = "replayed" // it has repeated a removal that Redis had lost
+	kindRemoved  changeKind = "removed"  // it has removed or replaced a value that may grant access
+	kindReplayed changeKind = "replayed" // it has repeated a removal that Redis had lost, so no subscriber can repeat it
+	kindUnheard  changeKind = "unheard"  // it is a removal without a message, and gets the tokens of the last two kinds
 )
 
-// removalKind returns the kind of a change that removes or replaces a value.
-func (s *redisStore) removalKind() changeKind {
+// deleteKind returns the kind of a change that deletes values. That of a cache without Policy.Access counts as a removal,
+// because other processes may already have declared that the cache grants access.
+func (s *redisStore) deleteKind() changeKind {
+	switch {
+	case s.Denies:
+		return kindStored
+	case s.redis.Bus == nil:
+		return kindUnheard
+	}
+	return kindRemoved
+}
+
+// overwriteKind returns the kind of a change that replaces a value.
+func (s *redisStore) overwriteKind() changeKind {
 	if s.Grants {
-		return kindRemoved
+		return s.deleteKind()
 	}
 	return kindStored
 }
@@ -85,23 +98,32 @@ func (s *redisStore) recordSeparately(ctx context.Context, commands []*transport
 	}
 }
 
-// recordCommands returns a command for each change that its script has not recorded.
+// recordCommands returns the commands for the changes that their scripts have not recorded. On a cluster, each goes to every
+// primary, because a redirect may have led the script to any of them.
 func (s *redisStore) recordCommands(ctx context.Context, commands []*transport.Command) (records []*transport.Command) {
-	listed := false
+	var marksKeys []string
 	for _, c := range commands {
 		kind, token := unrecordedChange(c)
 		if kind == "" {
 			continue
 		}
-		if !listed && s.historyOf(ctx, c.Key()) == unknownHistory {
-			s.redis.Read.PrimaryTags(ctx)
-			listed = true
+		if marksKeys == nil {
+			marksKeys = s.knownMarksKeys(ctx, c.Key())
 		}
-		if key := s.historyOf(ctx, c.Key()); key != unknownHistory {
-			records = append(records, recordScript.Command(context.Background(), key, string(kind), strconv.FormatInt(token, 10)))
+		for _, key := range marksKeys {
+			records = append(records, recordScript.Command(context.Background(), keys.HistoryKey(key), string(kind), strconv.FormatInt(token, 10)))
 		}
 	}
 	return records
+}
+
+// knownMarksKeys returns the last result of Redis.MarksKeys, unless that lacks the primary of a key.
+func (s *redisStore) knownMarksKeys(ctx context.Context, physical string) []string {
+	listed := s.redis.listedMarksKeys.Load()
+	if listed == nil || s.historyOf(ctx, physical) == unknownHistory {
+		return s.redis.MarksKeys(ctx)
+	}
+	return *listed
 }
 
 // sendChanges is Redis.send for scripts that may change authoritative values.

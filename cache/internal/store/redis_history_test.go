@@ -2,14 +2,22 @@ package store
 
 import (
 	"testing"
+
+	"github.com/go-nearside/nearside/cache/internal/keys"
 )
 
 // newAuthoritativeStore returns a store with a history of its own.
 func newAuthoritativeStore(t *testing.T, grants bool) *testStore {
 	s := newTestStore(t, func(s *Settings) { s.OnlyCopies, s.Authoritative, s.Grants = true, true, grants })
-	s.historyKey = s.Prefix + ":history"
-	s.mustDelete(nil, "creates the history")
+	s.listen() // gives it a bus
+	s.createHistory()
 	return s
+}
+
+func (t *testStore) createHistory() {
+	t.redis.Namespace = t.Prefix
+	t.historyKey = keys.HistoryKey(t.redis.singleMarksKey())
+	t.mustDelete(nil, "any key")
 }
 
 // The offsets in lua/history.lua.
@@ -56,7 +64,7 @@ func TestHistory_HasATokenOfEachChange(t *testing.T) {
 				s.put("k", asWritten)
 			}
 			want := test.want
-			if want == removed && !grants {
+			if name == "a Replace" && !grants {
 				want = stored
 			}
 
@@ -67,6 +75,15 @@ func TestHistory_HasATokenOfEachChange(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestHistory_IsDeletedIfAUserCannotAddToIt(t *testing.T) {
+	s := newPrivateStore(t)
+	s.Authoritative = true
+	s.createHistory()
+	s.restrict("-setrange")
+	s.mustDelete(nil, "k")
+	equal(t, "it exists", s.server.Admin().Exists(t.Context(), s.historyKey).Val(), 0)
 }
 
 func TestHistory_IsCreatedByASeparateCommandIfAScriptFindsNone(t *testing.T) {

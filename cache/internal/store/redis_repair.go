@@ -22,6 +22,7 @@ func (r *Redis) MarksKeys(ctx context.Context) (all []string) {
 	for _, tag := range r.Read.PrimaryTags(ctx) {
 		all = append(all, keys.MarksKey(r.Namespace, tag))
 	}
+	r.listedMarksKeys.Store(&all)
 	return all
 }
 

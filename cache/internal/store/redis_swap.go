@@ -229,10 +229,13 @@ func (s *redisStore) swapCommand(ctx context.Context, w *Swap, f *Frame, at *nod
 // less than a second from the value does not count as a removal.
 func (s *redisStore) swapKind(w *Swap, f *Frame) changeKind {
 	prolongs := w.KeepValue && f.FreshUntil+time.Second.Microseconds() > w.Request.frame.FreshUntil
-	if prolongs {
+	switch {
+	case prolongs:
 		return kindStored
+	case w.Entry == nil:
+		return s.deleteKind()
 	}
-	return s.removalKind()
+	return s.overwriteKind()
 }
 
 // The outcomes of lua/swap.lua.

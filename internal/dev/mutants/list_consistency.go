@@ -125,12 +125,12 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: an overflow forgets keys",
-		edits: []edit{{"cache/failover.go", ", c.Tiers.Pending.RemembersSince())", ")"}},
+		edits: []edit{{"cache/failover.go", "loss.HeardSince, c.Tiers.Pending.RemembersSince())", "loss.HeardSince)"}},
 		test:  "TestRollback_MoreRemovalsThanAreRememberedInvalidate$",
 	},
 	{
 		name:  "repair: a new process invalidates what an older one has replayed",
-		edits: []edit{{"cache/failover.go", "loss.Record(c.lifetime, rollback.Replayed, finished...)", ""}},
+		edits: []edit{{"cache/failover.go", "c.recordReplayed(loss, finished, lastHeard)", ""}},
 		test:  "TestRollback_NewProcessLeavesTheRepairToAnOlderOne$",
 	},
 	{

@@ -17,7 +17,7 @@ var historyMutants = []mutant{
 	},
 	{
 		name:  "history: a logout has the token of a login",
-		edits: []edit{{"cache/internal/store/lua/remove.lua", "grants and 'removed' or 'stored'", "'stored'"}},
+		edits: []edit{{"cache/internal/store/redis_delete.go", "kind := s.deleteKind()", "kind := kindStored"}},
 		test:  "TestHistory_HasATokenOfEachChange$", in: "./cache/internal/store",
 	},
 	{
@@ -29,6 +29,16 @@ var historyMutants = []mutant{
 		name:  "history: a change on another shard has no token",
 		edits: []edit{{"cache/internal/store/redis_history.go", "if err == nil && s.Authoritative {", "if false {"}},
 		test:  "TestRollback_BehindAShardingProxyEmptiesForAnUnknownLogout$",
+	},
+	{
+		name:  "history: a logout during the startup counts as known",
+		edits: []edit{{"cache/failover.go", "c.certainlyKnownSince(loss) <= lostFrom", "c.knownSince(loss) <= lostFrom"}},
+		test:  "TestRollback_EmptiesForALogoutDuringTheStartup$",
+	},
+	{
+		name:  "history: a replay vouches for what its process has not heard",
+		edits: []edit{{"cache/internal/rollback/repairs.go", "min(until, l.connectedUntil(", "max(until, l.connectedUntil("}},
+		test:  "TestRollback_ProcessThatWasCutOffDoesNotVouchForALaterLogout$",
 	},
 	{
 		name:  "history: a lost replay counts as known",

@@ -63,8 +63,13 @@ end
 -- Records a change, given the result of openHistory. Returns the kind if the caller must record it instead.
 local function record(key, history, kind, token)
   if key == '' then return nil end
-  local stored = history and not failed(redis.pcall('SETRANGE', key, 0, addToken(key, history, kind, token)))
-  return not stored and kind or nil
+  if not history then return kind end
+  if kind == 'unheard' then
+    history = addToken(key, addToken(key, history, 'removed', token), 'replayed', token)
+  else
+    history = addToken(key, history, kind, token)
+  end
+  return failed(redis.pcall('SETRANGE', key, 0, history)) and kind or nil
 end
 
 -- Adds the result of record to that of report.

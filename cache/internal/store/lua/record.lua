@@ -5,5 +5,6 @@
 local t = now()
 redis.call('UNLINK', KEYS[1] .. ':none') -- a full Redis lets a script finish once it has written
 local history = readHistory(KEYS[1]) or createHistory(KEYS[1], t)
-if history then record(KEYS[1], observe(history, t, runID()), ARGV[1], tonumber(ARGV[2])) end
+local unrecorded = record(KEYS[1], history and observe(history, t, runID()), ARGV[1], tonumber(ARGV[2]))
+if unrecorded then redis.call('UNLINK', KEYS[1]) end -- its successor has new tokens, which stand for this change too
 return 1

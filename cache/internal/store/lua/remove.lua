@@ -3,10 +3,10 @@
 -- ARGV     1 the bus channel  2 the message  3 the history; see openHistory  4 '1' if the values grant access
 --          5 'first', 'retry' or 'replay'  6 the time after which the caller of a first attempt has given up, or else the cutoff
 --          7 the ids of the values that a replay deletes regardless of their time; see cutoff.go
---          8 '1' to write even if the key is absent, so that a following WAIT covers an earlier delete
+--          8 '1' to write even if the key is absent, so that a following WAIT covers an earlier delete  9 the kind of the change
 -- Returns  see report and withUnrecorded; the outcome is 1, or 0 if the command is late
 local route, message, historyKey, grants = ARGV[1], ARGV[2], ARGV[3], ARGV[4] == '1'
-local attempt, limit, ids, mustWrite = ARGV[5], tonumber(ARGV[6]), ARGV[7], ARGV[8] == '1'
+local attempt, limit, ids, mustWrite, kind = ARGV[5], tonumber(ARGV[6]), ARGV[7], ARGV[8] == '1', ARGV[9]
 local t = now()
 if attempt == 'first' and t > limit then return report(0, t, route, message, NOTHING_REMOVED, 0) end
 
@@ -37,7 +37,6 @@ end
 
 local cutoff = attempt == 'first' and t or limit
 if history and attempt == 'retry' then history = addToken(historyKey, history, 'stored', cutoff) end -- by which a replay looks for it
-local kind = attempt == 'replay' and 'replayed' or grants and 'removed' or 'stored'
 local changed = deleted or attempt ~= 'replay' -- the data that a failover restores may have a key that is absent now
 local unrecorded = changed and record(historyKey, history, kind, t)
 return withUnrecorded(report(1, t, route, message, cutoff, spared and 0 or id), unrecorded, t)

@@ -117,3 +117,20 @@ func TestRollback_EmptiesAgainForAnotherLoss(t *testing.T) {
 		mustEndLogins(t, s)
 	}
 }
+
+// The first process has seen no change after the snapshot, so its replay is complete only up to its last mark.
+func TestRollback_ProcessThatWasCutOffDoesNotVouchForALaterLogout(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d := standaloneDeployment(t)
+	old := d.logInBeforeSnapshot(t)
+	ignorant := d.openMovable(t, d.nodes()[0])
+	ignorant.cutOff()
+	MustDo(t, old.sessions.Invalidate(t.Context(), logins[0]))
+	witness := d.deploy(t, old)
+
+	d.crash()
+	d.recover()
+	ignorant.address.Refuse(false)
+	mustEndLogins(t, witness)
+}

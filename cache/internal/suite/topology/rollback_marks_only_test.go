@@ -101,16 +101,18 @@ func TestRollback_AfterADeployEmptiesOnlyForAnUnknownLogout(t *testing.T) {
 		beforeDeploy, afterDeploy func(*testing.T, *service)
 		empties                   bool
 	}{
-		"a login":              {logIn, nothing, false},
-		"a known logout":       {nothing, logOut, false},
-		"an unknown logout":    {logOut, nothing, true},
-		"a Take":               {func(t *testing.T, s *service) { Must(s.sessions.Take(t.Context(), removedKeys[0])) }, nothing, true},
-		"an overwrite":         {func(t *testing.T, s *service) { setAll(t, s.sessions, removedKeys[:1]) }, nothing, true},
-		"a Replace":            {func(t *testing.T, s *service) { Must(s.sessions.Replace(t.Context(), removedKeys[0], V2)) }, nothing, true},
-		"an InvalidateAll":     {func(t *testing.T, s *service) { MustDo(t, s.sessions.InvalidateAll(t.Context())) }, nothing, true},
-		"a later expiry":       {extendFor(time.Hour), nothing, false},
-		"an earlier expiry":    {extendFor(time.Minute), nothing, true},
-		"another kind of data": {func(t *testing.T, s *service) { MustDo(t, s.undeclared.Invalidate(t.Context(), "cart")) }, nothing, false},
+		"a login":                        {logIn, nothing, false},
+		"a known logout":                 {nothing, logOut, false},
+		"an unknown logout":              {logOut, nothing, true},
+		"a Take":                         {func(t *testing.T, s *service) { Must(s.sessions.Take(t.Context(), removedKeys[0])) }, nothing, true},
+		"an overwrite":                   {func(t *testing.T, s *service) { setAll(t, s.sessions, removedKeys[:1]) }, nothing, true},
+		"a Replace":                      {func(t *testing.T, s *service) { Must(s.sessions.Replace(t.Context(), removedKeys[0], V2)) }, nothing, true},
+		"an InvalidateAll":               {func(t *testing.T, s *service) { MustDo(t, s.sessions.InvalidateAll(t.Context())) }, nothing, true},
+		"a later expiry":                 {extendFor(time.Hour), nothing, false},
+		"an earlier expiry":              {extendFor(time.Minute), nothing, true},
+		"an overwritten cart":            {func(t *testing.T, s *service) { setAll(t, s.undeclared, []string{"cart", "cart"}) }, nothing, false},
+		"a lifted revocation":            {func(t *testing.T, s *service) { MustDo(t, s.revoked.Invalidate(t.Context(), "token")) }, nothing, false},
+		"a delete without Policy.Access": {func(t *testing.T, s *service) { MustDo(t, s.undeclared.Invalidate(t.Context(), "k")) }, nothing, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -163,18 +165,33 @@ func TestRollback_BehindAShardingProxyEmptiesForAnUnknownLogout(t *testing.T) {
 	}
 }
 
-// A job needs no bus to log a user out.
+// The process has subscribed in time, but a job without a bus sends no message.
 func TestRollback_EmptiesForALogoutWithoutAMessage(t *testing.T) {
 	onEachDeployment(t, func(t *testing.T, d *deployment) {
-		MustDo(t, d.logInBeforeSnapshot(t).client.Close())
+		s := d.deploy(t, d.logInBeforeSnapshot(t))
 		job := Open(t, d.client(t, new(dialGate), 0), Patient(cache.Config{Namespace: d.namespace, Heartbeat: cache.Off}))
 		MustDo(t, MustNew[string, string](t, job, "sessions", nil, cache.Granting(time.Hour)).Invalidate(t.Context(), removedKeys[0]))
 		MustDo(t, job.Close())
-
-		s := d.open(t)
 		d.goBack(t, s)
 		mustEndLogins(t, s)
 	})
+}
+
+// The first mark of a process can precede the subscription of its cache.
+func TestRollback_EmptiesForALogoutDuringTheStartup(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d := standaloneDeployment(t)
+	old := d.logInBeforeSnapshot(t)
+	s := &service{client: Open(t, d.nodes()[0].Client(t), Patient(cache.Config{Namespace: d.namespace, Heartbeat: 500 * time.Millisecond}))}
+	Eventually(t, "the first mark", func() bool { return KnownMasters(s.client) == 1 && s.client.Bus().Live() })
+	MustDo(t, old.sessions.Invalidate(t.Context(), logins[0]))
+	Eventually(t, "the message", func() bool { return s.client.Bus().Health().Received > 0 })
+	s.sessions = MustNew[string, string](t, s.client, "sessions", nil, cache.Granting(time.Hour))
+	MustDo(t, old.client.Close())
+
+	d.goBack(t, s)
+	mustEndLogins(t, s)
 }
 
 // The younger process has heard of the first replay, but cannot repeat it.
@@ -218,11 +235,8 @@ func TestFailover_PlannedOneLogsNobodyOut(t *testing.T) {
 	}
 }
 
-// A change that no mark has seen is known only from its reply or message.
-func TestFailover_ReportsAChangeAfterTheLastMark(t *testing.T) {
-	redistest.Slow(t)
-	t.Parallel()
-	d := standaloneDeployment(t)
+// openUnmarkable returns a service whose marks fail while unmarked is set.
+func (d *deployment) openUnmarkable(t *testing.T) (s *service, unmarked *atomic.Bool) {
 	rdb, unmarked := d.nodes()[0].Client(t), new(atomic.Bool)
 	rdb.AddHook(Interceptor(func(cmd redis.Cmder) error {
 		if unmarked.Load() && slices.ContainsFunc(StringArgs(cmd), func(arg string) bool { return strings.HasSuffix(arg, ":copy") }) {
@@ -230,7 +244,67 @@ func TestFailover_ReportsAChangeAfterTheLastMark(t *testing.T) {
 		}
 		return nil
 	}))
-	s, writer := d.openOn(t, rdb), d.open(t)
+	return d.openOn(t, rdb), unmarked
+}
+
+func TestRollback_EmptiesForAForgottenLogoutAfterTheLastMark(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	for name, forget := range map[string]func(*testing.T, *service){
+		"in a reopened cache": func(t *testing.T, s *service) {
+			MustDo(t, s.sessions.Close())
+			s.sessions = MustNew[string, string](t, s.client, "sessions", nil, cache.Granting(time.Hour))
+		},
+		"in a full log": func(t *testing.T, s *service) { MustDo(t, s.sessions.Invalidate(t.Context(), removedKeys...)) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			d := standaloneDeployment(t)
+			MustDo(t, d.logInBeforeSnapshot(t).client.Close())
+			s, unmarked := d.openUnmarkable(t)
+			RememberRecent(s.sessions, 5)
+			unmarked.Store(true)
+			MustDo(t, s.sessions.Invalidate(t.Context(), logins[0]))
+			forget(t, s)
+
+			d.crash()
+			unmarked.Store(false)
+			d.recover()
+			mustEndLogins(t, s)
+		})
+	}
+}
+
+// The script of the logout is redirected to a node that does not own the slot yet.
+func TestRollback_EmptiesForALogoutDuringASlotMigration(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d, c := clusterDeployment(t)
+	old := d.open(t)
+	setAll(t, old.sessions, logins)
+	token := logins[slices.IndexFunc(logins, func(key string) bool { return c.NodeFor(PhysicalKey(t, old.sessions, key)) == c.Nodes()[2] })]
+	physical := PhysicalKey(t, old.sessions, token) // in the last node, so that its slot does not become the first of the next
+	moveKeys, finish := c.Move(t, physical)
+	moveKeys(physical)
+	d.snapshot()
+	MustDo(t, old.sessions.Invalidate(t.Context(), token))
+	finish()
+
+	s := d.deploy(t, old)
+	target := c.NodeFor(physical)
+	target.Kill(t)
+	target.StartAgain(t)
+	c.AwaitOK(t)
+	mustEndLogins(t, s)
+}
+
+// A change that no mark has seen is known only from its reply or message.
+func TestFailover_ReportsAChangeAfterTheLastMark(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d := standaloneDeployment(t)
+	s, unmarked := d.openUnmarkable(t)
+	writer := d.open(t)
 	d.snapshot()
 	AwaitMarks(t, s.client)
 
