@@ -46,18 +46,19 @@ func (c *clientState) repair(loss *rollback.Loss) {
 
 // knowsLostRemovals reports whether the cache can replay all lost removals whose entries have not expired.
 func (c *core) knowsLostRemovals(loss *rollback.Loss) bool {
-	if c.knownSince(loss) <= max(loss.From, c.Tiers.Pending.Horizon()) {
-		return true
-	}
-	lostFrom := loss.InvalidationsFrom
+	horizon := c.Tiers.Pending.Horizon()
+	remembersSinceMark := max(c.subscribed, c.Tiers.Pending.RemembersSince()) <= max(loss.LastMark(), horizon)
 	switch {
+	case !remembersSinceMark: // no token tells of the changes after it
+		return false
+	case c.knownSince(loss) <= max(loss.From, horizon):
+		return true
 	case c.Kind.Grants:
-		lostFrom = loss.RemovalsFrom
+		return c.certainlyKnownSince(loss) <= loss.RemovalsFrom
 	case c.Kind.Authoritative:
-		lostFrom = loss.ChangesFrom
+		return c.certainlyKnownSince(loss) <= loss.ChangesFrom
 	}
-	remembersSinceMark := max(c.subscribed, c.Tiers.Pending.RemembersSince()) <= loss.LastMark() // no token tells of those
-	return remembersSinceMark && c.certainlyKnownSince(loss) <= lostFrom
+	return c.certainlyKnownSince(loss) <= loss.InvalidationsFrom
 }
 
 // knownSince returns the time from which the cache has received and remembers every removal.

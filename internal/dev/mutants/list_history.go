@@ -4,7 +4,7 @@ package main
 var historyMutants = []mutant{
 	{
 		name:  "history: a lost mark counts as a lost removal",
-		edits: []edit{{"cache/failover.go", "lostFrom = loss.RemovalsFrom", "lostFrom = loss.From"}},
+		edits: []edit{{"cache/failover.go", "<= loss.RemovalsFrom", "<= loss.From"}},
 	},
 	{
 		name:  "history: a lost mark is reported as a lost change",
@@ -32,7 +32,7 @@ var historyMutants = []mutant{
 	},
 	{
 		name:  "history: a logout during the startup counts as known",
-		edits: []edit{{"cache/failover.go", "c.certainlyKnownSince(loss) <= lostFrom", "c.knownSince(loss) <= lostFrom"}},
+		edits: []edit{{"cache/failover.go", "c.certainlyKnownSince(loss) <= loss.RemovalsFrom", "c.knownSince(loss) <= loss.RemovalsFrom"}},
 		test:  "TestRollback_EmptiesForALogoutDuringTheStartup$",
 	},
 	{
