@@ -233,7 +233,7 @@ func (c *Cache[K, V]) Close() error { return c.impl.Close() }
 // within Policy.ReplicaLag of an invalidation, or inside [InTx]. Like Set, it cannot tell whether the row has
 // been changed and invalidated since it was read.
 //
-// Without a loader, Add, Replace and Take return a *ConfigError under [Bypass] and [InTx], because their results
+// Without a loader, Add, Replace, Extend and Take return a *ConfigError under [Bypass] and [InTx], because their results
 // cannot wait for the commit. An authoritative cache applies them immediately.
 func (c *Cache[K, V]) Add(ctx context.Context, key K, value V) (added bool, err error) {
 	return c.impl.Add(ctx, key, value)

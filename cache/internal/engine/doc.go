@@ -5,7 +5,7 @@
 //
 //	engine     Engine.Read wraps a read in the cache's mode and its audits; Inspector describes a key
 //	auditing   Auditor compares hits with the source
-//	writing    Writer has Set and Update; Swapper has Add, Replace and Take
+//	writing    Writer has Set and Update; Swapper has Add, Replace, Extend and Take
 //	reading    Reader takes a miss through the store and the loader; Refresher reloads old hits
 //	loading    Runner calls loaders, within their limits and without deadlocks
 //	entry      Converter turns values into entries and back, and sets their lifetimes

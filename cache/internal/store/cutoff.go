@@ -13,6 +13,8 @@ import (
 //
 // A retry sets Server and Local. The later one applies, because either can be too early: the estimate of the server's
 // clock on a cluster, and the age after a failover.
+//
+// In an authoritative cache, lua/remove.lua overrides the times where the history of the primary knows the order.
 type Cutoff struct {
 	// Server is a time on the server's clock in microseconds, or 0. When the invalidation of a cache or a tag
 	// is replayed, it is the epoch or the tag's number.

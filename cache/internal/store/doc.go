@@ -34,7 +34,8 @@
 //
 // All times in a Redis entry are the server's. Package servertime derives bounds for the server's clock from the
 // replies of scripts and heartbeats, and an entry is fresh only if it is fresh at both bounds. Redis itself decides
-// whether an authoritative value has expired or precedes a replay; see redis_node_time.go.
+// whether a value that may be the only copy has expired; see redis_node_time.go. The times of two servers are not
+// comparable, so the retries and replays of an authoritative cache also consult the history; see redis_history.go.
 //
 // frame.go and frame_compact.go define the layout of an entry. The scripts in lua/ use the same offsets, which
 // the tests verify.

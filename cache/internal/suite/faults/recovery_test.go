@@ -67,6 +67,26 @@ func TestRecovery_ReadWithoutALoaderSurvivesTwoLostClockEstimates(t *testing.T) 
 	})
 }
 
+// With a loader, the read is repeated instead.
+func TestRecovery_GetCachedSurvivesTwoLostClockEstimates(t *testing.T) {
+	InFakeWorld(t, func(t *testing.T, w *World) {
+		MustDo(t, w.Instance(t).Set(t.Context(), "k", V1))
+		i := w.Instance(t, Valved)
+		synctest.Wait()
+		first := i.Valve.After(t, ARead)
+		read := Start(func() (string, error) { return i.GetCached(t.Context(), "k") })
+		first.Await(t, "the first read")
+		ForgetServerClock(i.Client)
+
+		second := i.Valve.After(t, ARead)
+		first.Open()
+		second.Await(t, "the second read")
+		ForgetServerClock(i.Client)
+		second.Open()
+		Receive(t, "the result", read).Must(t, V1)
+	})
+}
+
 // A new process recreates a lost epoch without knowing of the old one. An older process must not answer that with an
 // InvalidateAll, which would destroy the values that were set since.
 func TestRecovery_ValueSetAfterDataLossStays(t *testing.T) {
