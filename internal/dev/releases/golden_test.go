@@ -270,7 +270,9 @@ var numbers, owners = regexp.MustCompile(`\b[0-9]+\b`), regexp.MustCompile(`\b[0
 // formAt is formOf for any key, including those that hold neither an entry nor text.
 func formAt(key, raw string) string {
 	switch key {
-	case marksKey:
+	case historyKey:
+		return fmt.Sprintf("a history, with %d bytes after the last token", len(raw)%8)
+	case marksKey, marksKey + ":copy":
 		return fmt.Sprintf("marks, with %d bytes after the last record", len(raw)%16)
 	case bufferKey:
 		const header, length, kind = 29, 4, 5
