@@ -28,7 +28,7 @@ var historyMutants = []mutant{
 	{
 		name:  "history: a change on another shard has no token",
 		edits: []edit{{"cache/internal/store/redis_history.go", "if err == nil && s.Authoritative {", "if false {"}},
-		test:  "TestRollback_BehindAShardingProxyEmptiesForAnUnknownLogout$",
+		test:  "TestRollback_BehindAShardingProxyEmptiesForAnUnknownLogout_Long$",
 	},
 	{
 		name:  "history: a logout during the startup counts as known",

@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/redis/go-redis/v9"
+
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/tables"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
@@ -59,7 +61,13 @@ func TestGolden_MarksDateALoss(t *testing.T) {
 	}
 	redistest.Eventually(t, "a mark", func() bool { return rdb.Exists(t.Context(), marksKey).Val() == 1 })
 
-	rdb.Set(t.Context(), marksKey, marks, time.Minute)
+	_, err = rdb.TxPipelined(t.Context(), func(snapshot redis.Pipeliner) error {
+		snapshot.Del(t.Context(), historyKey) // which the release does not store
+		return snapshot.Set(t.Context(), marksKey, marks, time.Minute).Err()
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
 	want := "between " + time.UnixMicro(int64(latest)).UTC().Format("2006-01-02T15:04:05.000Z")
 	redistest.Eventually(t, "a loss "+want, func() bool { return strings.Contains(fmt.Sprint(client.Check(t.Context())), want) })
 }

@@ -78,7 +78,7 @@ func (m movable) cutOff() {
 	m.address.Cut()
 }
 
-func TestRollback_EmptiesOnceForOneLoss(t *testing.T) {
+func TestRollback_EmptiesOnceForOneLoss_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	d := standaloneDeployment(t)
@@ -103,7 +103,7 @@ func TestRollback_EmptiesOnceForOneLoss(t *testing.T) {
 }
 
 // The record of the first repair is in the snapshot of the second loss.
-func TestRollback_EmptiesAgainForAnotherLoss(t *testing.T) {
+func TestRollback_EmptiesAgainForAnotherLoss_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	d := standaloneDeployment(t)

@@ -81,7 +81,7 @@ func TestRollback_OfADeployLogsNobodyOut(t *testing.T) {
 	})
 }
 
-func TestRollback_OfAReconnectLogsNobodyOut(t *testing.T) {
+func TestRollback_OfAReconnectLogsNobodyOut_Long(t *testing.T) {
 	onEachDeployment(t, func(t *testing.T, d *deployment) {
 		s := d.logInBeforeSnapshot(t)
 		d.resubscribe(t, s)
@@ -91,7 +91,7 @@ func TestRollback_OfAReconnectLogsNobodyOut(t *testing.T) {
 	})
 }
 
-func TestRollback_AfterADeployEmptiesOnlyForAnUnknownLogout(t *testing.T) {
+func TestRollback_AfterADeployEmptiesOnlyForAnUnknownLogout_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	nothing := func(*testing.T, *service) {}
@@ -145,7 +145,7 @@ func extendFor(life time.Duration) func(*testing.T, *service) {
 }
 
 // Scripts there cannot reach the history, or would reach that of another shard.
-func TestRollback_BehindAShardingProxyEmptiesForAnUnknownLogout(t *testing.T) {
+func TestRollback_BehindAShardingProxyEmptiesForAnUnknownLogout_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	for _, key := range removedKeys[:4] { // some are on each shard
@@ -166,7 +166,7 @@ func TestRollback_BehindAShardingProxyEmptiesForAnUnknownLogout(t *testing.T) {
 }
 
 // The process has subscribed in time, but a job without a bus sends no message.
-func TestRollback_EmptiesForALogoutWithoutAMessage(t *testing.T) {
+func TestRollback_EmptiesForALogoutWithoutAMessage_Long(t *testing.T) {
 	onEachDeployment(t, func(t *testing.T, d *deployment) {
 		s := d.deploy(t, d.logInBeforeSnapshot(t))
 		job := Open(t, d.client(t, new(dialGate), 0), Patient(cache.Config{Namespace: d.namespace, Heartbeat: cache.Off}))
@@ -276,7 +276,7 @@ func TestRollback_EmptiesForAForgottenLogoutAfterTheLastMark(t *testing.T) {
 }
 
 // The script of the logout is redirected to a node that does not own the slot yet.
-func TestRollback_EmptiesForALogoutDuringASlotMigration(t *testing.T) {
+func TestRollback_EmptiesForALogoutDuringASlotMigration_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	d, c := clusterDeployment(t)

@@ -69,7 +69,7 @@ func TestFailover_AfterAStallLogsNobodyOut(t *testing.T) {
 	mustReportNoLoss(t, s.service)
 }
 
-func TestFailover_InstancesThatMoveApartLogNobodyOut(t *testing.T) {
+func TestFailover_InstancesThatMoveApartLogNobodyOut_Long(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	for name, test := range map[string]struct{ youngFirst, logout bool }{

@@ -83,7 +83,8 @@ func newReopening(t *testing.T, w *World, options ...func(*Setup)) *reopening {
 func (r *reopening) refuse(cmd redis.Cmder) error {
 	args := StringArgs(cmd)
 	advancesEpoch := slices.Contains(args, "all")
-	invalidates := advancesEpoch || slices.Contains(args, DeleteDigest())
+	removesAuthoritative := slices.Contains(args, "first") || slices.Contains(args, "retry")
+	invalidates := advancesEpoch || removesAuthoritative || slices.Contains(args, DeleteDigest())
 	if !invalidates {
 		return nil
 	}
