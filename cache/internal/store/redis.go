@@ -9,7 +9,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/internal/group"
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
@@ -63,12 +62,10 @@ func (r *Redis) NewStore(settings Settings) Store {
 		redis:        r,
 		shape:        newShape(settings.ShapeName),
 		compressor:   r.zstd.compressor(settings.CompressAbove, settings.MaxValueBytes),
+		history:      newHistoryWriter(r, &settings),
 		schemaText:   strconv.Itoa(int(settings.Schema)),
 		leaseMillis:  transport.Millis(settings.LeaseTTL),
 		refreshAfter: strconv.FormatFloat(settings.RefreshAfter, 'f', -1, 64),
-	}
-	if s.Authoritative {
-		s.historyKey = keys.HistoryKey(r.singleMarksKey())
 	}
 	s.Waits = s.Waits && r.Bus != nil // without a bus, waiters only poll
 	s.companionPrefix, s.companionFallback = s.CompanionPrefixes(s.Schema)
@@ -126,9 +123,9 @@ type redisStore struct {
 	redis      *Redis
 	shape      shape
 	compressor compressor
+	history    historyWriter
 
 	companionPrefix, companionFallback    string
-	historyKey                            string // unless Redis is a cluster; see redis_history.go
 	schemaText, leaseMillis, refreshAfter string // script arguments
 
 	size         transport.Sizer

@@ -163,7 +163,7 @@ func (s *redisStore) sendDeletes(ctx context.Context, send Sender, all []deletio
 		from = to
 	}
 
-	sent, err := s.sendChanges(ctx, send, commands, messages)
+	sent, err := s.history.send(ctx, send, commands, messages)
 	if err != nil {
 		return err
 	}
@@ -225,7 +225,7 @@ var noDeadline = strconv.FormatInt(farFuture, 10)
 // removeCommand returns the delete of an authoritative cache.
 func (s *redisStore) removeCommand(ctx context.Context, d *deletion, route, payload string) *transport.Command {
 	var attempt, limit, grants, mustWrite string
-	kind := s.deleteKind()
+	kind := s.history.deleteKind()
 	switch {
 	case d.deadline != 0:
 		attempt, limit = firstAttempt, strconv.FormatInt(d.deadline, 10)
@@ -243,7 +243,7 @@ func (s *redisStore) removeCommand(ctx context.Context, d *deletion, route, payl
 	if d.deadline != 0 && s.Durability != (Durability{}) {
 		mustWrite = "1"
 	}
-	return removeScript.Command(ctx, d.key, route, payload, s.historyOf(ctx, d.key), grants, attempt, limit, d.cutoff.IDs, mustWrite, string(kind))
+	return removeScript.Command(ctx, d.key, route, payload, s.history.keyFor(ctx, d.key), grants, attempt, limit, d.cutoff.IDs, mustWrite, string(kind))
 }
 
 // deleteOutcome interprets the reply to a delete whose first key has the given cutoff.

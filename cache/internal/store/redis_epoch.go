@@ -174,13 +174,13 @@ func (s *redisStore) runEpochScript(ctx context.Context, send Sender, mode strin
 	kind := kindReplayed
 	if mode == epochAll {
 		send = s.durably(send)
-		kind = s.deleteKind()
+		kind = s.history.deleteKind()
 	}
 	seen := s.Epochs.Seen()
 	route := s.redis.route(ctx, &m, s.EpochKey)
-	history := s.historyOf(ctx, s.EpochKey)
+	history := s.history.keyFor(ctx, s.EpochKey)
 	command := epochScript.Command(ctx, s.EpochKey, mode, strconv.FormatUint(seen, 10), route, m.Payload, passive, history, string(kind))
-	sent, err := s.sendChanges(ctx, send, []*transport.Command{command}, []message{m})
+	sent, err := s.history.send(ctx, send, []*transport.Command{command}, []message{m})
 	if err != nil {
 		return 0, err
 	}

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"strconv"
 
@@ -22,22 +23,40 @@ const (
 	kindUnheard  changeKind = "unheard"  // it is a removal without a message, and gets the tokens of the last two kinds
 )
 
+// historyWriter stores the tokens of one cache.
+type historyWriter struct {
+	redis     *Redis
+	singleKey string // of the history unless Redis is a cluster; "" if the cache stores no tokens
+
+	grants, denies bool
+}
+
+func newHistoryWriter(r *Redis, settings *Settings) historyWriter {
+	h := historyWriter{redis: r, grants: settings.Grants, denies: settings.Denies}
+	if settings.Authoritative {
+		h.singleKey = keys.HistoryKey(r.singleMarksKey())
+	}
+	return h
+}
+
+func (h *historyWriter) enabled() bool { return h.singleKey != "" }
+
 // deleteKind returns the kind of a change that deletes values. That of a cache without Policy.Access counts as a removal,
 // because other processes may already have declared that the cache grants access.
-func (s *redisStore) deleteKind() changeKind {
+func (h *historyWriter) deleteKind() changeKind {
 	switch {
-	case s.Denies:
+	case h.denies:
 		return kindStored
-	case s.redis.Bus == nil:
+	case h.redis.Bus == nil:
 		return kindUnheard
 	}
 	return kindRemoved
 }
 
 // overwriteKind returns the kind of a change that replaces a value.
-func (s *redisStore) overwriteKind() changeKind {
-	if s.Grants {
-		return s.deleteKind()
+func (h *historyWriter) overwriteKind() changeKind {
+	if h.grants {
+		return h.deleteKind()
 	}
 	return kindStored
 }
@@ -45,19 +64,58 @@ func (s *redisStore) overwriteKind() changeKind {
 // unknownHistory takes the place of the key for a cluster node that has not been listed yet.
 const unknownHistory = "?"
 
-// historyOf returns the argument with which a script on a key finds the history of its primary.
-func (s *redisStore) historyOf(ctx context.Context, physical string) string {
+// keyFor returns the argument with which a script on a key finds the history of its primary.
+func (h *historyWriter) keyFor(ctx context.Context, physical string) string {
 	switch {
-	case !s.Authoritative:
+	case !h.enabled():
 		return ""
-	case !s.redis.Topology.Clustered:
-		return s.historyKey
+	case !h.redis.Topology.Clustered:
+		return h.singleKey
 	}
-	tag, _ := s.redis.Read.PrimaryTagOf(ctx, physical)
+	tag, _ := h.redis.Read.PrimaryTagOf(ctx, physical)
 	if tag == "" {
 		return unknownHistory
 	}
-	return keys.HistoryKey(keys.MarksKey(s.redis.Namespace, tag))
+	return keys.HistoryKey(keys.MarksKey(h.redis.Namespace, tag))
+}
+
+// send is Redis.send for scripts that may change authoritative values.
+func (h *historyWriter) send(ctx context.Context, send Sender, commands []*transport.Command, messages []message) (sent int64, err error) {
+	sent, err = h.redis.send(ctx, send, commands, messages)
+	if err == nil && h.enabled() {
+		h.recordSeparately(ctx, send, h.missingTokens(ctx, commands))
+	}
+	return sent, err
+}
+
+// missingToken is the token of a change whose script could not reach a history, as behind a sharding proxy.
+type missingToken struct {
+	key   string // of the history
+	kind  changeKind
+	token string // "" means the time at which it is stored
+}
+
+func (m missingToken) command(ctx context.Context) *transport.Command {
+	return recordScript.Command(ctx, m.key, string(m.kind), m.token)
+}
+
+// missingTokens returns those of some scripts. On a cluster, each goes to every primary, because a redirect may have led the
+// script to any of them.
+func (h *historyWriter) missingTokens(ctx context.Context, commands []*transport.Command) (missing []missingToken) {
+	var marksKeys []string
+	for _, c := range commands {
+		kind, token := unrecordedChange(c)
+		if kind == "" {
+			continue
+		}
+		if marksKeys == nil {
+			marksKeys = h.knownMarksKeys(ctx, c.Key())
+		}
+		for _, key := range marksKeys {
+			missing = append(missing, missingToken{keys.HistoryKey(key), kind, strconv.FormatInt(token, 10)})
+		}
+	}
+	return missing
 }
 
 // unrecordedChange returns the change that a script could not record; see withUnrecorded in lua/history.lua.
@@ -72,65 +130,47 @@ func unrecordedChange(c *transport.Command) (kind changeKind, token int64) {
 	return changeKind(text), token
 }
 
-// recordSeparately records the changes whose scripts could not reach the history, as behind a sharding proxy. That continues
-// if ctx ends. A failure is only counted, because the changes have been applied.
-func (s *redisStore) recordSeparately(ctx context.Context, commands []*transport.Command) {
-	records := s.recordCommands(ctx, commands)
-	if len(records) == 0 {
-		return
-	}
-
-	done := make(chan struct{})
-	started := s.redis.Deletes.Go(func() {
-		defer close(done)
-		tripErr := s.redis.Write.DoEssential(context.Background(), records...)
-		if err := resultOf(records[0], tripErr); err != nil {
-			s.redis.CountError(err, records[0].Label())
-		}
-	})
-	if !started { // the client is flushing its queues, which has no caller
-		_ = s.redis.Write.DoIgnoringBreaker(ctx, records...)
-		return
-	}
-	select {
-	case <-done:
-	case <-ctx.Done():
-	}
-}
-
-// recordCommands returns the commands for the changes that their scripts have not recorded. On a cluster, each goes to every
-// primary, because a redirect may have led the script to any of them.
-func (s *redisStore) recordCommands(ctx context.Context, commands []*transport.Command) (records []*transport.Command) {
-	var marksKeys []string
-	for _, c := range commands {
-		kind, token := unrecordedChange(c)
-		if kind == "" {
-			continue
-		}
-		if marksKeys == nil {
-			marksKeys = s.knownMarksKeys(ctx, c.Key())
-		}
-		for _, key := range marksKeys {
-			records = append(records, recordScript.Command(context.Background(), keys.HistoryKey(key), string(kind), strconv.FormatInt(token, 10)))
-		}
-	}
-	return records
-}
-
 // knownMarksKeys returns the last result of Redis.MarksKeys, unless that lacks the primary of a key.
-func (s *redisStore) knownMarksKeys(ctx context.Context, physical string) []string {
-	listed := s.redis.listedMarksKeys.Load()
-	if listed == nil || s.historyOf(ctx, physical) == unknownHistory {
-		return s.redis.MarksKeys(ctx)
+func (h *historyWriter) knownMarksKeys(ctx context.Context, physical string) []string {
+	listed := h.redis.listedMarksKeys.Load()
+	if listed == nil || h.keyFor(ctx, physical) == unknownHistory {
+		return h.redis.MarksKeys(ctx)
 	}
 	return *listed
 }
 
-// sendChanges is Redis.send for scripts that may change authoritative values.
-func (s *redisStore) sendChanges(ctx context.Context, send Sender, commands []*transport.Command, messages []message) (sent int64, err error) {
-	sent, err = s.redis.send(ctx, send, commands, messages)
-	if err == nil && s.Authoritative {
-		s.recordSeparately(ctx, commands)
+// recordSeparately stores tokens in one round trip. Their changes have been applied, so the caller gets no error.
+func (h *historyWriter) recordSeparately(ctx context.Context, send Sender, missing []missingToken) {
+	if len(missing) == 0 {
+		return
 	}
-	return sent, err
+	commands := make([]*transport.Command, len(missing))
+	for i, m := range missing {
+		commands[i] = m.command(ctx)
+	}
+
+	label := commands[0].Label()
+	tripErr := send(ctx, commands...)
+	var firstErr error
+	for i, m := range missing {
+		if err := resultOf(commands[i], tripErr); err != nil {
+			firstErr = cmp.Or(firstErr, err)
+			h.recordLater(m)
+		}
+	}
+	if firstErr != nil {
+		h.redis.CountError(firstErr, label)
+	}
+}
+
+// recordLater leaves a token to the upkeep, where one new token stands for all that have failed. The original would claim
+// that the data has its change, although a failover may come first. A removal counts as unheard, because a process may
+// subscribe between its message and its token.
+func (h *historyWriter) recordLater(m missingToken) {
+	late := missingToken{key: m.key, kind: kindUnheard}
+	if m.kind == kindStored {
+		late.kind = kindStored
+	}
+	inSameSlot := late.key + ":" + string(late.kind)
+	h.redis.upkeep.Store(inSameSlot, upkeep{command: late.command})
 }

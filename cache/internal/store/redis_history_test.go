@@ -1,9 +1,12 @@
 package store
 
 import (
+	"cmp"
+	"context"
+	"io"
 	"testing"
 
-	"github.com/go-nearside/nearside/cache/internal/keys"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // newAuthoritativeStore returns a store with a history of its own.
@@ -16,7 +19,7 @@ func newAuthoritativeStore(t *testing.T, grants bool) *testStore {
 
 func (t *testStore) createHistory() {
 	t.redis.Namespace = t.Prefix
-	t.historyKey = keys.HistoryKey(t.redis.singleMarksKey())
+	t.history = newHistoryWriter(t.redis, &t.Settings)
 	t.mustDelete(nil, "any key")
 }
 
@@ -28,7 +31,7 @@ const (
 
 // newestTokens returns those of the kinds stored, removed and replayed.
 func (t *testStore) newestTokens() (tokens [3]uint64) {
-	text := t.server.Admin().Get(t.t.Context(), t.historyKey).Val()
+	text := t.server.Admin().Get(t.t.Context(), t.history.singleKey).Val()
 	for i := range tokens {
 		tokens[i] = number(text[offNewestTokens+8*i:][:8])
 	}
@@ -83,12 +86,12 @@ func TestHistory_IsDeletedIfAUserCannotAddToIt(t *testing.T) {
 	s.createHistory()
 	s.restrict("-setrange")
 	s.mustDelete(nil, "k")
-	equal(t, "it exists", s.server.Admin().Exists(t.Context(), s.historyKey).Val(), 0)
+	equal(t, "it exists", s.server.Admin().Exists(t.Context(), s.history.singleKey).Val(), 0)
 }
 
 func TestHistory_IsCreatedByASeparateCommandIfAScriptFindsNone(t *testing.T) {
 	s := newAuthoritativeStore(t, true)
-	s.putList(s.historyKey)
+	s.putList(s.history.singleKey)
 	s.mustDelete(nil, "k")
 	before := s.newestTokens()
 	s.commands()
@@ -96,6 +99,41 @@ func TestHistory_IsCreatedByASeparateCommandIfAScriptFindsNone(t *testing.T) {
 	s.mustDelete(nil, "k")
 	equal(t, "the commands of a later change", s.commands(), "script")
 	equal(t, "it has stored its token", s.newestTokens() != before, true)
+}
+
+// Without its token, the loss of a logout would go unnoticed.
+func TestHistory_RetriesATokenThatHasFailed(t *testing.T) {
+	for name, test := range map[string]struct {
+		denies bool
+		want   [3]bool
+	}{
+		"of a logout":         {want: [3]bool{false, true, true}},
+		"of any other change": {denies: true, want: [3]bool{true, false, false}},
+	} {
+		s := newAuthoritativeStore(t, !test.denies)
+		s.history.denies = test.denies
+		s.tolerate()
+		admin, key := s.server.Admin(), s.history.singleKey
+		before := s.newestTokens()
+
+		history := admin.GetDel(t.Context(), key).Val() // as if it were on another shard
+		outcomes, err := s.Delete(t.Context(), func(ctx context.Context, commands ...*transport.Command) error {
+			if commands[0].Key() == key {
+				return io.EOF
+			}
+			return s.redis.Write.Do(ctx, commands...)
+		}, []string{s.Prefix + "a", s.Prefix + "b"}, nil)
+		equal(t, name+": the error", cmp.Or(err, outcomes[0].Err, outcomes[1].Err), nil)
+		queued, _ := s.redis.UpkeepLeft()
+		equal(t, name+": the queued commands", queued, 1)
+
+		admin.Set(t.Context(), key, history, 0)
+		s.redis.SendUpkeep(t.Context())
+		for kind, token := range s.newestTokens() {
+			equal(t, name+": a new token", token != before[kind], test.want[kind])
+			equal(t, name+": it follows the changes", int64(token) > outcomes[1].Removal.At, test.want[kind])
+		}
+	}
 }
 
 func TestRetry_DeletesAValueOfAnEarlierServerOnlyIfItGrantsAccess(t *testing.T) {
@@ -109,8 +147,8 @@ func TestRetry_DeletesAValueOfAnEarlierServerOnlyIfItGrantsAccess(t *testing.T) 
 		retry := []Cutoff{{Server: s.now()}, {Server: s.now()}}
 		s.swapTo(s.read("inherited"), func(*Swap) {})
 		if test.newServer {
-			s.server.Admin().SetRange(t.Context(), s.historyKey, offHistoryServer, "previous")
-			_ = s.redis.Write.Do(t.Context(), recordScript.Command(t.Context(), s.historyKey, string(kindStored), "1"))
+			s.server.Admin().SetRange(t.Context(), s.history.singleKey, offHistoryServer, "previous")
+			_ = s.redis.Write.Do(t.Context(), recordScript.Command(t.Context(), s.history.singleKey, string(kindStored), "1"))
 		}
 		s.swapTo(s.read("own"), func(*Swap) {})
 

@@ -119,7 +119,7 @@ func (s *redisStore) sendSwaps(ctx context.Context, swaps []*Swap, frames []Fram
 		messages = append(messages, w.message)
 	}
 
-	sent, err := s.sendChanges(ctx, s.durably(client.Do), commands, messages)
+	sent, err := s.history.send(ctx, s.durably(client.Do), commands, messages)
 	if err != nil {
 		for _, w := range sending {
 			s.failSwap(w.Swap, err, w.inDoubt)
@@ -222,7 +222,7 @@ func (s *redisStore) swapCommand(ctx context.Context, w *Swap, f *Frame, at *nod
 	}
 	route := s.redis.route(ctx, m, r.Physical)
 	return swapScript.Command(ctx, r.Physical, expected, strconv.FormatInt(deadline, 10), yield, frame, timed, ttl, stale, route, m.Payload,
-		s.historyOf(ctx, r.Physical), s.schemaText, strconv.FormatUint(f.Epoch, 10), string(s.swapKind(w, f)), replayed)
+		s.history.keyFor(ctx, r.Physical), s.schemaText, strconv.FormatUint(f.Epoch, 10), string(s.swapKind(w, f)), replayed)
 }
 
 // swapKind returns the kind of a swap that finds a value. Concurrent calls of Extend can arrive out of order, so one that takes
@@ -233,9 +233,9 @@ func (s *redisStore) swapKind(w *Swap, f *Frame) changeKind {
 	case prolongs:
 		return kindStored
 	case w.Entry == nil:
-		return s.deleteKind()
+		return s.history.deleteKind()
 	}
-	return s.overwriteKind()
+	return s.history.overwriteKind()
 }
 
 // The outcomes of lua/swap.lua.

@@ -8,13 +8,13 @@ import (
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// Upkeep consists of writes that no call waits for, and that a process needs about once per cache. They are queued and
-// sent later, so that they take no connection from the first reads. The queue has at most one command per key.
+// Upkeep consists of rare writes that no call waits for: the removal of an epoch's TTL, a discard, and a token that has failed.
+// They are queued and sent later, so that they take no connection from the first reads. The queue has at most one command per key.
 
 // upkeep is what is queued for a key.
 type upkeep struct {
 	command  func(ctx context.Context) *transport.Command
-	discards bool // unlike the removal of a TTL, no later process would make up for it
+	discards bool // old entries are served without it, so Close must report its loss
 }
 
 // noteEpoch calls persistEpoch for an epoch that was just read, unless that is the previous one.
@@ -55,7 +55,7 @@ func (r *Redis) UpkeepLeft() (all, discards int) {
 }
 
 // SendUpkeep sends the queued commands, concurrently to the nodes of a cluster. It leaves those that fail to the next
-// call, except for the removal of a TTL that the ACL denies. Its calls must not overlap.
+// call, but of those that the ACL denies only the discards. Its calls must not overlap.
 func (r *Redis) SendUpkeep(ctx context.Context) {
 	byNode := map[string][]string{}
 	for key := range r.upkeep.Range {

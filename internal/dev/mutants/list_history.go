@@ -17,7 +17,7 @@ var historyMutants = []mutant{
 	},
 	{
 		name:  "history: a logout has the token of a login",
-		edits: []edit{{"cache/internal/store/redis_delete.go", "kind := s.deleteKind()", "kind := kindStored"}},
+		edits: []edit{{"cache/internal/store/redis_delete.go", "kind := s.history.deleteKind()", "kind := kindStored"}},
 		test:  "TestHistory_HasATokenOfEachChange$", in: "./cache/internal/store",
 	},
 	{
@@ -27,8 +27,18 @@ var historyMutants = []mutant{
 	},
 	{
 		name:  "history: a change on another shard has no token",
-		edits: []edit{{"cache/internal/store/redis_history.go", "if err == nil && s.Authoritative {", "if false {"}},
+		edits: []edit{{"cache/internal/store/redis_history.go", "if err == nil && h.enabled() {", "if false {"}},
 		test:  "TestRollback_BehindAShardingProxyEmptiesForAnUnknownLogout_Long$",
+	},
+	{
+		name:  "history: a token that has failed is not retried",
+		edits: []edit{{"cache/internal/store/redis_history.go", "h.recordLater(m)", "_ = m"}},
+		test:  "TestHistory_RetriesATokenThatHasFailed$", in: "./cache/internal/store",
+	},
+	{
+		name:  "history: a late token counts as heard",
+		edits: []edit{{"cache/internal/store/redis_history.go", "key: m.key, kind: kindUnheard", "key: m.key, kind: m.kind"}},
+		test:  "TestHistory_RetriesATokenThatHasFailed$", in: "./cache/internal/store",
 	},
 	{
 		name:  "history: a logout during the startup counts as known",
@@ -86,7 +96,7 @@ var historyMutants = []mutant{
 		test:  "TestReplay_SparesALoginFromAServerWhoseClockWasBehind$",
 	},
 	{
-		name:  "Extend encodes the value again",
+		name:  "Extend does not keep the stored bytes",
 		edits: []edit{{"cache/internal/store/redis_swap.go", "f.Payload = found.Payload", ""}},
 		test:  "TestExtend_KeepsWhatItsProcessCannotDecode$",
 	},

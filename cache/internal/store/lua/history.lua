@@ -9,6 +9,7 @@ local OLDER = 41 -- when an older release, which stores no tokens, was last seen
 local COUNT = 49 -- of all tokens
 local NEWEST = {stored = 57, removed = 65, replayed = 73} -- the token of each kind of change
 local HISTORY_HEADER, RING_TOKENS = 80, 1024
+local SHORTEST_FAILOVER = 10000 -- microseconds
 
 local function withField(history, at, bytes) return string.sub(history, 1, at - 1) .. bytes .. string.sub(history, at + 8) end
 
@@ -56,8 +57,8 @@ local function readTokens(key) return redis.call('GETRANGE', key, NEWEST.stored 
 local function openHistory(key, t)
   local history = #key > 1 and readHistory(key)
   if not history then return nil end
-  local idle = t - read64(history, LATEST)
-  return observe(history, t, idle > 10000 and runID() or nil) -- no failover takes less than 10 ms
+  local mayBeReplaced = t - read64(history, LATEST) > SHORTEST_FAILOVER
+  return observe(history, t, mayBeReplaced and runID() or nil)
 end
 
 -- Records a change, given the result of openHistory. Returns the kind if the caller must record it instead.
