@@ -20,7 +20,7 @@ type Swap struct {
 	// KeepExpiry gives the value the lifetime of the entry that was found, in place of Fill.TTL and Fill.Stale.
 	KeepExpiry bool
 	// KeepValue stores the bytes of the entry that was found, which Fill.Entry must represent. Encoding that again would
-	// drop what this process cannot decode.
+	// drop what this process cannot decode. Redis ignores Fill.Payload.
 	KeepValue bool
 	// Overwrites marks a Set, which begins a new value whatever the key holds.
 	Overwrites bool

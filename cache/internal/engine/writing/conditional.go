@@ -173,7 +173,7 @@ func (s *Swapper) prepare(condition Condition, c *Change) {
 	switch {
 	case s.HasPassed(c.Row.Expires):
 		c.expire(condition)
-	case condition == Extend: // each attempt encodes the value that it finds
+	case condition == Extend: // each attempt takes the value that it finds
 	case s.Kind.AddsLikeLoad && s.Kind.HasLocal && s.tiers.Local.Get(address.Hash, address.Key) != nil:
 		c.decline()
 	default:
@@ -195,7 +195,11 @@ func (s *Swapper) encode(condition Condition, c *Change, row *base.Row) {
 		c.fail(err)
 		return
 	}
+	s.admit(condition, c, fill)
+}
 
+// admit is encode for a value that needs no encoding.
+func (s *Swapper) admit(condition Condition, c *Change, fill store.Fill) {
 	admitted := s.entries.Admit(&fill)
 	switch {
 	case admitted:

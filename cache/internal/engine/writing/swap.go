@@ -196,7 +196,11 @@ func (s *Swapper) decideExtend(c *Change) (applies bool) {
 
 	row := s.Values.NewRow(s.Keys.Of(c.Row), c.read.Answer.Row)
 	row.Expires = c.Row.Expires
-	s.encode(Extend, c, row)
+	if s.Kind.Shared { // Redis keeps the stored bytes, even if this process would not write them
+		s.admit(Extend, c, store.Fill{Entry: row, Expires: row.Expires})
+	} else {
+		s.encode(Extend, c, row) // the local tier needs their size and digest
+	}
 	return !c.done
 }
 
@@ -248,7 +252,10 @@ func (s *Swapper) completeSwap(c *Change, tags validity.TagStamp) bool {
 	row.Stamp = c.read.Stamp
 	row.Digest = swap.Digest(false)
 	swap.TagNumber = tags.Number
-	swap.Cost = s.entries.Cost(c.read.Target, row, swap.Payload)
+	keptLocally := swap.Loaded || !s.Kind.Shared
+	if keptLocally {
+		swap.Cost = s.entries.Cost(c.read.Target, row, swap.Payload)
+	}
 	return true
 }
 

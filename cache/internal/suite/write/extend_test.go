@@ -2,6 +2,7 @@ package write
 
 import (
 	"errors"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -148,4 +149,19 @@ func TestExtend_KeepsWhatItsProcessCannotDecode(t *testing.T) {
 	if got := Must(newer.Get(ctx, "k")); got != want {
 		t.Errorf("got %+v", got)
 	}
+}
+
+func TestExtend_KeepsAValueThatItsProcessWouldNotStore(t *testing.T) {
+	InFakeWorld(t, func(t *testing.T, w *World) {
+		writer, ctx := w.LiveInstance(t, Authoritative), t.Context()
+		strict := w.LiveInstance(t, Authoritative, withLocalTier, func(s *Setup) { s.Policy.MaxValueBytes = 100 })
+		large := strings.Repeat("x", 200)
+		MustBe(t, strict.Set(ctx, "k", large), cache.ErrNotKept)
+
+		MustDo(t, writer.SetUntil(ctx, "k", large, time.Now().Add(time.Second)))
+		Outcome(t, true)(strict.Extend(ctx, "k", time.Now().Add(time.Hour)))
+		time.Sleep(2 * time.Second)
+		writer.MustGet(t, "k", large)
+		strict.MustGet(t, "k", large)
+	})
 }
