@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/go-nearside/nearside/cache/internal/store"
 )
@@ -28,11 +29,17 @@ func (c *clientState) checkDurability(ctx context.Context) (found []Finding) {
 	return found
 }
 
+// durabilityFinding names both options if both are set, because a replica that is missing looks like one that does not sync.
 func (c *core) durabilityFinding(err error) Finding {
-	option, remedy := "WaitReplicas", "give each primary that many replicas, and one more for the time after a failover"
-	if c.policy.WaitAOF {
-		option, remedy = "WaitAOF", "use Redis 7.2 or later with appendonly yes and appendfsync always, on as many replicas as Policy.WaitReplicas too"
+	var options, remedies []string
+	if c.policy.WaitReplicas > 0 {
+		options = append(options, "Policy.WaitReplicas")
+		remedies = append(remedies, "give each primary that many replicas, and one more for the time after a failover")
 	}
-	what := fmt.Sprintf("cache %q has Policy.%s, which Redis does not meet: %v", c.Name, option, store.ShortfallCause(err))
-	return Finding{SeverityError, what, "its writes and invalidations return ErrUnknown", remedy}
+	if c.policy.WaitAOF {
+		options = append(options, "Policy.WaitAOF")
+		remedies = append(remedies, "use Redis 7.2 or later with appendonly yes and appendfsync always on every server")
+	}
+	what := fmt.Sprintf("cache %q has %s, which Redis does not meet: %v", c.Name, strings.Join(options, " and "), store.ShortfallCause(err))
+	return Finding{SeverityError, what, "its writes and invalidations return ErrUnknown", strings.Join(remedies, "; ")}
 }

@@ -292,3 +292,15 @@ func TestWaitAOF_NeedsASyncedFile(t *testing.T) {
 		}
 	}
 }
+
+func TestWaitAOF_FindingAlsoNamesTheMissingReplica(t *testing.T) {
+	policy := cache.Granting(time.Hour)
+	policy.WaitAOF = true
+	policy.WaitReplicas = 1
+	server := redistest.Start(t, "--appendonly", "yes", "--appendfsync", "always")
+	client := Open(t, server.Client(t), cache.Config{ReadBudget: Patience, WriteBudget: time.Second})
+	MustNew[string, string](t, client, "sessions", nil, policy)
+	if found := findings(t.Context(), client, "Policy.WaitReplicas and Policy.WaitAOF"); len(found) != 1 {
+		t.Errorf("the findings are %q", client.Check(t.Context()))
+	}
+}
