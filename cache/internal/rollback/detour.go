@@ -14,7 +14,8 @@ type detour struct {
 	away markRange // set once the process has returned
 }
 
-// maxVisit is how long a process can have been away without having given up a cache.
+// maxVisit is the longest time between a loss and its withdrawal for which no cache is invalidated at home. A process that
+// is back within the grace needs a moment more to notice that.
 const maxVisit = Grace + time.Second
 
 // returnsHome reports whether a reply has the mark whose absence was the loss.
@@ -33,15 +34,23 @@ func (d *detour) resumes(r *reply) bool { return d.away.contains(r.stored) }
 //   - tokens that it shares with this data, which has had too many changes since to remember them.
 func (d *detour) narrowAtHome(loss *Loss, marks *sightings, r *reply) {
 	marks.narrow(loss, func(mark *sighting, token int64) bool {
-		arrival := mark.serverTime - (mark.sent-d.loss.noticed)/1000
-		forgotten := token < arrival-AssumedLoss.Microseconds() && r.history.count > rememberedTokens && r.history.count >= mark.count
-		first := token != 0 && token == mark.created
-		return loss.tokens[token] || first || token != 0 && forgotten
+		if token == 0 { // the other server has no history
+			return false
+		}
+		first := token == mark.created
+		return loss.tokens[token] || first || d.forgottenAtHome(mark, token, r)
 	})
-	if loss.noticed-d.loss.noticed <= int64(maxVisit) { // an invalidation that a process sent there is left to that process
+
+	brief := loss.noticed-d.loss.noticed <= int64(maxVisit)
+	if brief { // an invalidation that a process sent there is left to that process
 		loss.InvalidationsFrom = Never
 	}
 }
 
-// rememberedTokens is RING_TOKENS of the history.
-const rememberedTokens = 1024
+// forgottenAtHome reports whether a token of the other server counts as one that the data of a reply has had.
+func (d *detour) forgottenAtHome(mark *sighting, token int64, r *reply) bool {
+	arrival := mark.serverTime - time.Duration(mark.sent-d.loss.noticed).Microseconds()
+	longBeforeVisit := token < arrival-AssumedLoss.Microseconds()
+	homeIsAhead := r.history.count >= mark.count
+	return longBeforeVisit && homeIsAhead && r.hasForgottenTokens()
+}

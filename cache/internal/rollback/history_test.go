@@ -10,6 +10,9 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/store"
 )
 
+// rememberedTokens is the size of the ring, as the manual states it.
+const rememberedTokens = 1024
+
 // change records n changes of a kind, as the scripts of an authoritative cache do, but some time ago.
 func (m marks) change(kind string, n int, ago time.Duration) {
 	script := store.PreludeLua + store.HistoryLua + `

@@ -71,6 +71,13 @@ type reply struct {
 	runID      string
 }
 
+// hasForgottenTokens reports whether the ring of the history has overwritten a token. The reply must have the tokens.
+func (r *reply) hasForgottenTokens() bool {
+	const newestTokens = 3 // they precede the ring
+	inRing := len(r.tokens)/tokenBytes - newestTokens
+	return inRing > 0 && r.history.count > int64(inRing)
+}
+
 // dropped is reply.earlier for a mark that may have made room for another.
 const dropped = -1
 

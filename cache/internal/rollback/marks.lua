@@ -9,6 +9,7 @@
 --          for a missing mark, the latest time from before the caller started, or -1 if it may have been dropped;
 --          the numbers of updateHistory; the tokens of the history if the mark is an earlier one, or ''; the run ID, or ''}
 local RECORD = 16
+local MINUTE = 60000000 -- microseconds
 local t = now()
 local new, expected, started = tonumber(ARGV[2]), tonumber(ARGV[3]), tonumber(ARGV[4])
 
@@ -76,7 +77,7 @@ end
 local function accountForOlderRelease(history)
   local seen = (olderReleaseHasMarked or ARGV[9] == '1') and t or read64(history, OLDER)
   if seen == 0 then return history end
-  local gone = math.abs(t - seen) > 60000000
+  local gone = math.abs(t - seen) > MINUTE
   return addToken(KEYS[3], withField(history, OLDER, write64(gone and 0 or seen)), 'removed', t)
 end
 

@@ -166,6 +166,20 @@ func TestFailover_VisitToTheFormerPrimaryEmptiesForALogoutThere(t *testing.T) {
 	mustEndLogins(t, s.service)
 }
 
+// The return withdraws the first loss, but an operator must still find out why everyone was logged out.
+func TestFailover_LongVisitToTheFormerPrimaryStaysReported(t *testing.T) {
+	d := newTwoPrimaries(t)
+	s := d.restartFormer(t, d.restartFromSnapshot)
+	s.moveTo(t, d.former)
+	mustEndLogins(t, s.service)
+
+	s.moveTo(t, d.promoted)
+	mustEndLogins(t, s.service)
+	if findings(t.Context(), s.client, "has lost") == nil {
+		t.Errorf("there is no finding, and the log is:\n%s", s.log)
+	}
+}
+
 func TestFailover_SecondVisitRepairsWhatTheFirstHasLeft(t *testing.T) {
 	d := newTwoPrimaries(t)
 	s := d.restartFormer(t, d.restartFromSnapshot)
