@@ -15,7 +15,7 @@ import (
 func (f *fleet) shareOtherKindsOfData(release string) {
 	t, ctx := f.t, f.t.Context()
 	open := func(loader cache.Loader[string, string], policy cache.Policy) *cache.Cache[string, string] {
-		client, err := cache.Open(f.redis.Client(t), cache.Config{Namespace: "fleet", ReadBudget: 5 * time.Second, WriteBudget: 5 * time.Second})
+		client, err := cache.Open(f.redis.Client(t), fleetConfig())
 		if err != nil {
 			t.Fatal(err)
 		}

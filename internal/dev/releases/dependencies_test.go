@@ -43,7 +43,7 @@ func TestGolden_Dependencies(t *testing.T) {
 // followWriter checks that a tracked entry follows the invalidations of a release that does not know its cache.
 func (f *fleet) followWriter(release string) {
 	t, ctx := f.t, f.t.Context()
-	client, err := cache.Open(f.redis.Client(t), cache.Config{Namespace: "fleet", ReadBudget: 5 * time.Second, WriteBudget: 5 * time.Second})
+	client, err := cache.Open(f.redis.Client(t), fleetConfig())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -43,8 +43,9 @@ type report struct {
 //	slow KEY         a Get whose load takes 300 ms
 //	report           a report, as JSON
 func member(rdb, db *redis.Client, in io.Reader, out io.Writer) (err error) {
-	const budget = 5 * time.Second // timeouts on a busy machine would add loads
-	client, err := cache.Open(rdb, cache.Config{Namespace: "fleet", ReadBudget: budget, WriteBudget: budget, Logger: slog.New(slog.NewTextHandler(os.Stderr, nil))})
+	config := fleetConfig()
+	config.Logger = slog.New(slog.NewTextHandler(os.Stderr, nil))
+	client, err := cache.Open(rdb, config)
 	if err != nil {
 		return err
 	}
@@ -110,4 +111,10 @@ func member(rdb, db *redis.Client, in io.Reader, out io.Writer) (err error) {
 		}
 	}
 	return nil
+}
+
+// fleetConfig returns the configuration that the processes of a fleet share.
+func fleetConfig() cache.Config {
+	const budget = 5 * time.Second // timeouts on a busy machine would add loads
+	return cache.Config{Namespace: "fleet", ReadBudget: budget, WriteBudget: budget}
 }

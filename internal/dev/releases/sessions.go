@@ -24,7 +24,7 @@ func init() { logins = serveSessions }
 //	live                         whether the bus is live
 //	losses                       the number of losses that Check reports
 func serveSessions(ctx context.Context, rdb *redis.Client) error {
-	client, err := cache.Open(rdb, cache.Config{Namespace: "fleet", ReadBudget: 5 * time.Second, WriteBudget: 5 * time.Second})
+	client, err := cache.Open(rdb, fleetConfig())
 	if err != nil {
 		return err
 	}

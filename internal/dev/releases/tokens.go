@@ -19,7 +19,7 @@ func init() { tokens = serveTokens }
 
 // serveTokens runs the commands from its input on an authoritative cache with a local tier.
 func serveTokens(ctx context.Context, rdb *redis.Client) error {
-	client, err := cache.Open(rdb, cache.Config{Namespace: "fleet", ReadBudget: 5 * time.Second, WriteBudget: 5 * time.Second})
+	client, err := cache.Open(rdb, fleetConfig())
 	if err != nil {
 		return err
 	}

@@ -48,43 +48,31 @@ func TestRecovery_ReadWithoutALoaderSurvivesALostClockEstimate(t *testing.T) {
 }
 
 // The marks and the bus notice a new server independently, and each discards the estimate.
-func TestRecovery_ReadWithoutALoaderSurvivesTwoLostClockEstimates(t *testing.T) {
-	InFakeWorld(t, func(t *testing.T, w *World) {
-		MustDo(t, w.Instance(t, WithoutLoader).Set(t.Context(), "k", V1))
-		i := w.Instance(t, WithoutLoader, Valved)
-		synctest.Wait()
-		first := i.Valve.After(t, ARead)
-		read := i.StartGet(t.Context(), "k")
-		first.Await(t, "the first read")
-		ForgetServerClock(i.Client)
+func TestRecovery_ReadSurvivesTwoLostClockEstimates(t *testing.T) {
+	for name, changes := range map[string][]func(*Setup){"with a loader": nil, "without one": {WithoutLoader}} {
+		t.Run(name, func(t *testing.T) {
+			InFakeWorld(t, func(t *testing.T, w *World) {
+				MustDo(t, w.Instance(t, changes...).Set(t.Context(), "k", V1))
+				i := w.Instance(t, append(changes, Valved)...)
+				get, secondRead := i.GetCached, ARead
+				if name == "without one" {
+					get, secondRead = i.Get, i.ScriptOn(t, "k") // which also reads the time
+				}
+				synctest.Wait()
+				first := i.Valve.After(t, ARead)
+				read := Start(func() (string, error) { return get(t.Context(), "k") })
+				first.Await(t, "the first read")
+				ForgetServerClock(i.Client)
 
-		second := i.Valve.After(t, i.ScriptOn(t, "k")) // which also reads the time
-		first.Open()
-		second.Await(t, "the second read")
-		ForgetServerClock(i.Client)
-		second.Open()
-		Receive(t, "the result", read).Must(t, V1)
-	})
-}
-
-// With a loader, the read is repeated instead.
-func TestRecovery_GetCachedSurvivesTwoLostClockEstimates(t *testing.T) {
-	InFakeWorld(t, func(t *testing.T, w *World) {
-		MustDo(t, w.Instance(t).Set(t.Context(), "k", V1))
-		i := w.Instance(t, Valved)
-		synctest.Wait()
-		first := i.Valve.After(t, ARead)
-		read := Start(func() (string, error) { return i.GetCached(t.Context(), "k") })
-		first.Await(t, "the first read")
-		ForgetServerClock(i.Client)
-
-		second := i.Valve.After(t, ARead)
-		first.Open()
-		second.Await(t, "the second read")
-		ForgetServerClock(i.Client)
-		second.Open()
-		Receive(t, "the result", read).Must(t, V1)
-	})
+				second := i.Valve.After(t, secondRead)
+				first.Open()
+				second.Await(t, "the second read")
+				ForgetServerClock(i.Client)
+				second.Open()
+				Receive(t, "the result", read).Must(t, V1)
+			})
+		})
+	}
 }
 
 // A new process recreates a lost epoch without knowing of the old one. An older process must not answer that with an
