@@ -216,16 +216,22 @@ func (m *memoryStore) swap(w *Swap) error {
 	w.Entry.ScheduleRefresh(m.RefreshAfter, w.Entry.Expires)
 
 	err := putErrors[m.Local.PutWritten(r.Hash, w.Entry, w.Cost, claim)]
-	if err == ErrLeaseLost {
+	overtaken := err == ErrOlder && m.changedSince(r, now) // the tier compares versions before it calls claim
+	if err == ErrLeaseLost || overtaken {
 		err = ErrChanged
 	}
 	return cmp.Or(refused, err)
 }
 
+// changedSince reports whether a key has another entry than a read has found.
+func (m *memoryStore) changedSince(r *Request, now int64) bool {
+	return fresh(m.Local.Find(r.Hash, now)) != r.Entry
+}
+
 // claimSwap compares the entry of a swap and revokes its lease. It runs under the lock of the local tier.
 func (m *memoryStore) claimSwap(w *Swap, now int64) (refusal error) {
 	r := w.Request
-	if fresh(m.Local.Find(r.Hash, now)) != r.Entry {
+	if m.changedSince(r, now) {
 		return ErrChanged
 	}
 	if !m.revokeLease(r.Physical, w.yieldsToWriter()) {

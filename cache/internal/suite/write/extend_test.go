@@ -4,6 +4,7 @@ import (
 	"errors"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -163,5 +164,25 @@ func TestExtend_KeepsAValueThatItsProcessWouldNotStore(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		writer.MustGet(t, "k", large)
 		strict.MustGet(t, "k", large)
+	})
+}
+
+// The hook runs between the read and the swap. A higher version is then a lost race, and not a reason to refuse the call.
+func TestExtend_AppliesToAHigherVersionThatOvertakesIt(t *testing.T) {
+	InBothModes(t, func(t *testing.T, _ *World, open Opener) {
+		var i *Instance
+		var overtake atomic.Bool
+		version := func(v string) uint64 {
+			if overtake.Swap(false) {
+				Outcome(t, true)(i.Replace(t.Context(), "k", "22"))
+			}
+			return uint64(len(v))
+		}
+		i = open(Authoritative, func(s *Setup) { s.Hooks.Version = version })
+		MustDo(t, i.Set(t.Context(), "k", "1"))
+
+		overtake.Store(true)
+		Outcome(t, true)(i.Extend(t.Context(), "k", time.Now().Add(time.Minute)))
+		i.MustGet(t, "k", "22")
 	})
 }
