@@ -123,7 +123,7 @@ func (k *checker) suffices(first, second *origin) bool {
 			return false
 		}
 	}
-	if k.cannotAwaitSlowLoad(first, second) {
+	if k.cannotAwaitSlowLoad(first, second) || k.beganBeforeRefreshRemoved(first) {
 		return false
 	}
 	if k.policy.RefreshAfter != cache.Off && (!first.absent || second.call == nil || second.cache == fetched) { // an outdated local copy can refresh an absence
@@ -135,6 +135,16 @@ func (k *checker) suffices(first, second *origin) bool {
 	since := span{began - k.notice() - max(0, k.policy.ReplicaLag), second.start}
 	return k.innerEntriesLast(first, second) && second.start < first.call.start+life-tick && k.healthy(since) && !k.writesDuring(first.cache, first.key, span{0, since.end}, func(c *call) bool {
 		return c.end >= since.start || !c.confirmed() && k.lastEffect(c) >= since.start
+	})
+}
+
+// beganBeforeRefreshRemoved reports whether the call of a load overlaps a refresh of its process that has found no row. That
+// removes the entry, which discards the reads in flight like an invalidation.
+func (k *checker) beganBeforeRefreshRemoved(load *origin) bool {
+	return k.policy.RefreshAfter != cache.Off && slices.ContainsFunc(k.origins, func(o *origin) bool {
+		sameEntry := o.process == load.process && o.cache == load.cache && o.key == load.key
+		removes := o.loaded && o.absent && o.inBackground()
+		return sameEntry && removes && o.start < load.start && load.call.start < k.stored(o)
 	})
 }
 
