@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"strings"
 
 	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // checkDurability makes a write on each primary that waits like those of the caches with WaitReplicas or WaitAOF.
@@ -31,15 +31,25 @@ func (c *clientState) checkDurability(ctx context.Context) (found []Finding) {
 
 // durabilityFinding names both options if both are set, because a replica that is missing looks like one that does not sync.
 func (c *core) durabilityFinding(err error) Finding {
-	var options, remedies []string
-	if c.policy.WaitReplicas > 0 {
-		options = append(options, "Policy.WaitReplicas")
-		remedies = append(remedies, "give each primary that many replicas, and one more for the time after a failover")
+	const (
+		replicas = "give each primary that many replicas, and one more for the time after a failover"
+		aof      = "use Redis 7.2 or later with appendonly yes and appendfsync always"
+	)
+	var options, remedy string
+	switch {
+	case !c.policy.WaitAOF:
+		options, remedy = "Policy.WaitReplicas", replicas
+	case c.policy.WaitReplicas == 0:
+		options, remedy = "Policy.WaitAOF", aof
+	default:
+		options = "Policy.WaitReplicas and Policy.WaitAOF"
+		remedy = replicas + "; " + aof + " on all of them; and set Config.WriteBudget to three seconds"
 	}
-	if c.policy.WaitAOF {
-		options = append(options, "Policy.WaitAOF")
-		remedies = append(remedies, "use Redis 7.2 or later with appendonly yes and appendfsync always on every server")
+
+	cause := store.ShortfallCause(err)
+	if transport.Classify(cause) == transport.Denied {
+		remedy = "grant the Redis user that command"
 	}
-	what := fmt.Sprintf("cache %q has %s, which Redis does not meet: %v", c.Name, strings.Join(options, " and "), store.ShortfallCause(err))
-	return Finding{SeverityError, what, "its writes and invalidations return ErrUnknown", strings.Join(remedies, "; ")}
+	what := fmt.Sprintf("cache %q has %s, which Redis does not meet: %v", c.Name, options, cause)
+	return Finding{SeverityError, what, "its writes and invalidations return ErrUnknown", remedy}
 }

@@ -73,6 +73,7 @@ type Policy struct {
 
 	// WaitAOF is like WaitReplicas, but waits until the primary, and those replicas, have synced the change to their
 	// append-only files. It needs WAITAOF from Redis 7.2, and appendfsync always or a WriteBudget of three seconds.
+	// Together with WaitReplicas, it needs both.
 	//
 	// Default: false.
 	WaitAOF bool

@@ -304,3 +304,15 @@ func TestWaitAOF_FindingAlsoNamesTheMissingReplica(t *testing.T) {
 		t.Errorf("the findings are %q", client.Check(t.Context()))
 	}
 }
+
+func TestWaitReplicas_FindingAsksForADeniedCommand(t *testing.T) {
+	policy := cache.Granting(time.Hour)
+	policy.WaitReplicas = 1
+	server := redistest.Start(t)
+	MustDo(t, server.Admin().Do(t.Context(), "acl", "setuser", "default", "-wait").Err())
+	client := Open(t, server.Client(t), Patient(cache.Config{}))
+	MustNew[string, string](t, client, "sessions", nil, policy)
+	if found := findings(t.Context(), client, "grant the Redis user that command"); len(found) != 1 {
+		t.Errorf("the findings are %q", client.Check(t.Context()))
+	}
+}
