@@ -42,6 +42,7 @@ func (c *clientState) end() {
 	flights := c.rt.Work.Close(time.Until(early)) + c.deletes.Close(time.Until(early)) + c.retries.Close(time.Until(early))
 	unconfirmed := c.flushQueues(deadline)
 	repairs += <-discards
+	c.finishTokens(deadline)
 	unobserved := c.unobserve()
 	bus := make(chan error, 1)
 	go func() { bus <- c.bus.Close() }()

@@ -3,13 +3,15 @@ package cache
 import (
 	"context"
 	"time"
+
+	"github.com/go-nearside/nearside/cache/internal/store"
 )
 
 // The upkeep is the writes that no call waits for; see store.Redis.SendUpkeep.
 
 // startUpkeep sends them in the background, so that a slow node does not delay the monitor.
 func (c *clientState) startUpkeep() {
-	queued, _ := c.redis.UpkeepLeft()
+	queued := len(c.redis.UpkeepLeft())
 	sending := len(c.upkeepTurn) > 0
 	if queued > 0 && !sending {
 		c.retries.Go(func() { c.sendUpkeep(c.lifetime) })
@@ -35,6 +37,21 @@ func (c *clientState) finishUpkeep(deadline time.Time) (lost int) {
 	ctx, cancel := context.WithDeadline(context.Background(), deadline)
 	defer cancel()
 	c.sendUpkeep(ctx)
-	_, lost = c.redis.UpkeepLeft()
-	return lost
+	return c.redis.UpkeepLeft()[store.UpkeepDiscard]
+}
+
+// finishTokens repeats finishUpkeep for the tokens of the changes that were sent during Close.
+func (c *clientState) finishTokens(deadline time.Time) {
+	if !c.hasQueuedTokens() {
+		return
+	}
+	c.finishUpkeep(deadline)
+	if c.hasQueuedTokens() {
+		c.rt.Log.Warn("nearside: closing before a change of an authoritative value is recorded, so its loss in a failover may go unnoticed; " +
+			"check that every shard is available, and that the ACL covers the whole namespace")
+	}
+}
+
+func (c *clientState) hasQueuedTokens() bool {
+	return !c.Local() && c.redis.UpkeepLeft()[store.UpkeepToken] > 0
 }

@@ -47,7 +47,7 @@ func (s *redisStore) queueDiscard() {
 		}
 		return discardScript.Command(ctx, s.DiscardKey(), before, transport.Millis(discardTTL), m.Channel, m.Payload)
 	}
-	s.redis.upkeep.Store(s.DiscardKey(), upkeep{command: command, discards: true})
+	s.redis.upkeep.Store(s.DiscardKey(), upkeep{UpkeepDiscard, command})
 }
 
 // ReceiveDiscard counts a discard as news even if its record was read first, because a concurrent read may have missed that.

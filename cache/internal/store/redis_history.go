@@ -83,7 +83,7 @@ func (h *historyWriter) keyFor(ctx context.Context, physical string) string {
 func (h *historyWriter) send(ctx context.Context, send Sender, commands []*transport.Command, messages []message) (sent int64, err error) {
 	sent, err = h.redis.send(ctx, send, commands, messages)
 	if err == nil && h.enabled() {
-		h.recordSeparately(ctx, send, h.missingTokens(ctx, commands))
+		h.recordSeparately(ctx, h.missingTokens(ctx, commands))
 	}
 	return sent, err
 }
@@ -139,11 +139,27 @@ func (h *historyWriter) knownMarksKeys(ctx context.Context, physical string) []s
 	return *listed
 }
 
-// recordSeparately stores tokens in one round trip. Their changes have been applied, so the caller gets no error.
-func (h *historyWriter) recordSeparately(ctx context.Context, send Sender, missing []missingToken) {
+// recordSeparately stores tokens, even if ctx ends. Their changes have been applied, so the caller gets no error, and waits
+// only as long as for a read: the server that delays a token need not be that of its key.
+func (h *historyWriter) recordSeparately(ctx context.Context, missing []missingToken) {
 	if len(missing) == 0 {
 		return
 	}
+	wait, done := context.WithTimeout(ctx, h.redis.Read.Budget())
+	defer done()
+	started := h.redis.Deletes.Go(func() {
+		defer done()
+		h.record(context.Background(), h.redis.Write.DoEssential, missing)
+	})
+	if !started { // the client is closing
+		h.record(ctx, h.redis.Write.DoIgnoringBreaker, missing)
+		return
+	}
+	<-wait.Done()
+}
+
+// record stores tokens in one round trip, and queues those that fail.
+func (h *historyWriter) record(ctx context.Context, send Sender, missing []missingToken) {
 	commands := make([]*transport.Command, len(missing))
 	for i, m := range missing {
 		commands[i] = m.command(ctx)
@@ -172,5 +188,5 @@ func (h *historyWriter) recordLater(m missingToken) {
 		late.kind = kindStored
 	}
 	inSameSlot := late.key + ":" + string(late.kind)
-	h.redis.upkeep.Store(inSameSlot, upkeep{command: late.command})
+	h.redis.upkeep.Store(inSameSlot, upkeep{UpkeepToken, late.command})
 }

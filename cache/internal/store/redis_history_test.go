@@ -3,8 +3,9 @@ package store
 import (
 	"cmp"
 	"context"
-	"io"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/go-nearside/nearside/internal/transport"
 )
@@ -101,6 +102,47 @@ func TestHistory_IsCreatedByASeparateCommandIfAScriptFindsNone(t *testing.T) {
 	equal(t, "it has stored its token", s.newestTokens() != before, true)
 }
 
+// hideHistory makes scripts miss the history, as if it were on another shard.
+func (t *testStore) hideHistory() (restore func()) {
+	admin, key := t.server.Admin(), t.history.singleKey
+	history := admin.GetDel(t.t.Context(), key).Val()
+	return func() { admin.Set(t.t.Context(), key, history, 0) }
+}
+
+// tokenCommand returns a text that only the separate command for a token has.
+func (t *testStore) tokenCommand() string { return " 1 " + t.history.singleKey }
+
+// A retried token can log everyone out, so a caller that leaves must not cause one.
+func TestHistory_StoresATokenAfterItsCallHasReturned(t *testing.T) {
+	for name, canceled := range map[string]bool{"it was canceled": true, "the token is slow": false} {
+		s := newAuthoritativeStore(t, true)
+		if !canceled {
+			s.redis.Read = transport.New(s.server.Client(t), time.Millisecond)
+			defer s.redis.Read.Close(time.Minute)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		returned := make(chan struct{})
+		s.hideHistory()
+		s.failWhen(func(command string) error {
+			if strings.Contains(command, s.tokenCommand()) {
+				if canceled {
+					cancel()
+				}
+				<-returned
+			}
+			return nil
+		})
+
+		outcomes, err := s.Delete(ctx, s.redis.Write.Do, []string{s.Prefix + "k"}, nil)
+		close(returned)
+		equal(t, name+": the error", cmp.Or(err, outcomes[0].Err), nil)
+		s.redis.Deletes.Close(time.Minute)
+		equal(t, name+": the token", int64(s.newestTokens()[1]), outcomes[0].Removal.At)
+		equal(t, name+": the queued commands", len(s.redis.UpkeepLeft()), 0)
+	}
+}
+
 // Without its token, the loss of a logout would go unnoticed.
 func TestHistory_RetriesATokenThatHasFailed(t *testing.T) {
 	for name, test := range map[string]struct {
@@ -112,22 +154,17 @@ func TestHistory_RetriesATokenThatHasFailed(t *testing.T) {
 	} {
 		s := newAuthoritativeStore(t, !test.denies)
 		s.history.denies = test.denies
-		s.tolerate()
-		admin, key := s.server.Admin(), s.history.singleKey
 		before := s.newestTokens()
+		restore := s.hideHistory()
+		s.fail(s.tokenCommand(), errDenied)
+		outcomes := s.mustDelete(nil, "a", "b")
+		equal(t, name+": the error", cmp.Or(outcomes[0].Err, outcomes[1].Err), nil)
+		s.redis.SendUpkeep(t.Context())
+		equal(t, name+": the queued commands", s.redis.UpkeepLeft()[UpkeepToken], 1)
+		equal(t, name+": the counted errors", strings.Count(s.errors(), "record"), 2)
 
-		history := admin.GetDel(t.Context(), key).Val() // as if it were on another shard
-		outcomes, err := s.Delete(t.Context(), func(ctx context.Context, commands ...*transport.Command) error {
-			if commands[0].Key() == key {
-				return io.EOF
-			}
-			return s.redis.Write.Do(ctx, commands...)
-		}, []string{s.Prefix + "a", s.Prefix + "b"}, nil)
-		equal(t, name+": the error", cmp.Or(err, outcomes[0].Err, outcomes[1].Err), nil)
-		queued, _ := s.redis.UpkeepLeft()
-		equal(t, name+": the queued commands", queued, 1)
-
-		admin.Set(t.Context(), key, history, 0)
+		restore()
+		s.tolerate()
 		s.redis.SendUpkeep(t.Context())
 		for kind, token := range s.newestTokens() {
 			equal(t, name+": a new token", token != before[kind], test.want[kind])

@@ -8,13 +8,22 @@ import (
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// Upkeep consists of rare writes that no call waits for: the removal of an epoch's TTL, a discard, and a token that has failed.
-// They are queued and sent later, so that they take no connection from the first reads. The queue has at most one command per key.
+// Upkeep consists of rare writes that no call waits for. They are queued and sent later, so that they take no connection
+// from the first reads. The queue has at most one command per key.
+
+// UpkeepKind is the purpose of a queued command.
+type UpkeepKind uint8
+
+const (
+	UpkeepPersist UpkeepKind = iota // removes the TTL of an epoch, which a later process would do too
+	UpkeepDiscard                   // see redis_discard.go
+	UpkeepToken                     // see historyWriter.recordLater
+)
 
 // upkeep is what is queued for a key.
 type upkeep struct {
-	command  func(ctx context.Context) *transport.Command
-	discards bool // old entries are served without it, so Close must report its loss
+	kind    UpkeepKind
+	command func(ctx context.Context) *transport.Command
 }
 
 // noteEpoch calls persistEpoch for an epoch that was just read, unless that is the previous one.
@@ -31,7 +40,7 @@ func (s *redisStore) noteEpoch(epoch uint64) {
 func (s *redisStore) persistEpoch() {
 	key := s.EpochKey
 	command := func(ctx context.Context) *transport.Command { return persistScript.Command(ctx, key) }
-	s.redis.upkeep.Store(key, upkeep{command: command})
+	s.redis.upkeep.Store(key, upkeep{UpkeepPersist, command})
 }
 
 func (s *redisStore) RepeatUpkeep(discard bool) {
@@ -43,19 +52,17 @@ func (s *redisStore) RepeatUpkeep(discard bool) {
 	}
 }
 
-// UpkeepLeft returns the number of queued commands, and how many of them record a discard.
-func (r *Redis) UpkeepLeft() (all, discards int) {
+// UpkeepLeft returns the number of queued commands of each kind that has any.
+func (r *Redis) UpkeepLeft() map[UpkeepKind]int {
+	left := map[UpkeepKind]int{}
 	for _, queued := range r.upkeep.Range {
-		all++
-		if queued.(upkeep).discards {
-			discards++
-		}
+		left[queued.(upkeep).kind]++
 	}
-	return all, discards
+	return left
 }
 
 // SendUpkeep sends the queued commands, concurrently to the nodes of a cluster. It leaves those that fail to the next
-// call, but of those that the ACL denies only the discards. Its calls must not overlap.
+// call, except for the removal of a TTL that the ACL denies. Its calls must not overlap.
 func (r *Redis) SendUpkeep(ctx context.Context) {
 	byNode := map[string][]string{}
 	for key := range r.upkeep.Range {
@@ -94,7 +101,7 @@ func (r *Redis) sendUpkeepBatch(ctx context.Context, keys []string) (answered bo
 		err := resultOf(commands[i], tripErr)
 		switch {
 		case err == nil:
-		case taken[i].discards:
+		case taken[i].kind != UpkeepPersist:
 			r.CountError(err, commands[i].Label())
 			r.upkeep.LoadOrStore(key, taken[i])
 		case transport.Classify(err) != transport.Denied:

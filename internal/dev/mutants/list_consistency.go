@@ -239,7 +239,7 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: a denied discard is dropped",
-		edits: []edit{{"cache/internal/store/redis_upkeep.go", "case taken[i].discards:", "case false:"}},
+		edits: []edit{{"cache/internal/store/redis_upkeep.go", "case taken[i].kind != UpkeepPersist:", "case false:"}},
 		test:  "TestRollback_DeniedDiscardIsLoggedAndRetried$",
 	},
 	{

@@ -41,6 +41,16 @@ var historyMutants = []mutant{
 		test:  "TestHistory_RetriesATokenThatHasFailed$", in: "./cache/internal/store",
 	},
 	{
+		name:  "history: a token ends with its call",
+		edits: []edit{{"cache/internal/store/redis_history.go", "h.record(context.Background(), ", "h.record(wait, "}},
+		test:  "TestHistory_StoresATokenAfterItsCallHasReturned$", in: "./cache/internal/store",
+	},
+	{
+		name:  "history: a token that fails during Close is dropped",
+		edits: []edit{{"cache/close.go", "c.finishTokens(deadline)", ""}},
+		test:  "TestRollback_EmptiesForALogoutWhoseTokenFailsDuringClose$",
+	},
+	{
 		name:  "history: a logout during the startup counts as known",
 		edits: []edit{{"cache/failover.go", "c.certainlyKnownSince(loss) <= loss.RemovalsFrom", "c.knownSince(loss) <= loss.RemovalsFrom"}},
 		test:  "TestRollback_EmptiesForALogoutDuringTheStartup$",

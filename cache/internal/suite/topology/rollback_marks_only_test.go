@@ -144,27 +144,6 @@ func extendFor(life time.Duration) func(*testing.T, *service) {
 	}
 }
 
-// Scripts there cannot reach the history, or would reach that of another shard.
-func TestRollback_BehindAShardingProxyEmptiesForAnUnknownLogout_Long(t *testing.T) {
-	redistest.Slow(t)
-	t.Parallel()
-	for _, key := range removedKeys[:4] { // some are on each shard
-		t.Run(key, func(t *testing.T) {
-			t.Parallel()
-			d := standaloneDeployment(t)
-			address := d.nodes()[0].Restrict(t, redistest.ShardingProxy)
-			d.client = func(t testing.TB, _ *dialGate, _ int) redis.UniversalClient {
-				return d.nodes()[0].Client(t, func(o *redis.Options) { o.Addr = address })
-			}
-			old := d.logInBeforeSnapshot(t)
-			MustDo(t, old.sessions.Invalidate(t.Context(), key))
-			s := d.deploy(t, old)
-			d.goBack(t, s)
-			mustEndLogins(t, s)
-		})
-	}
-}
-
 // The process has subscribed in time, but a job without a bus sends no message.
 func TestRollback_EmptiesForALogoutWithoutAMessage_Long(t *testing.T) {
 	onEachDeployment(t, func(t *testing.T, d *deployment) {
