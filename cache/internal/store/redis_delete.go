@@ -14,6 +14,7 @@ import (
 type deletion struct {
 	key      string
 	cutoff   Cutoff
+	token    int64 // the Cutoff.Server from before its dating, by which a replay looks for its change in the history
 	deadline int64 // 0 if it may run late
 	outcome  *Outcome
 }
@@ -27,6 +28,7 @@ func (s *redisStore) Delete(ctx context.Context, send Sender, physical []string,
 		all[i] = deletion{key: key, outcome: &perKey[i]}
 		if cutoffs != nil {
 			all[i].cutoff = cutoffs[i]
+			all[i].token = cutoffs[i].Server
 		}
 	}
 	if s.ReplicaLag > 0 {
@@ -224,7 +226,7 @@ var noDeadline = strconv.FormatInt(farFuture, 10)
 
 // removeCommand returns the delete of an authoritative cache.
 func (s *redisStore) removeCommand(ctx context.Context, d *deletion, route, payload string) *transport.Command {
-	var attempt, limit, grants, mustWrite string
+	var attempt, limit, grants, mustWrite, token string
 	kind := s.history.deleteKind()
 	switch {
 	case d.deadline != 0:
@@ -234,6 +236,7 @@ func (s *redisStore) removeCommand(ctx context.Context, d *deletion, route, payl
 	case d.cutoff.Replayed != 0:
 		attempt, limit = replayAttempt, d.cutoff.text()
 		kind = kindReplayed
+		token = strconv.FormatInt(d.token, 10)
 	default:
 		attempt, limit = retryAttempt, d.cutoff.text()
 	}
@@ -243,7 +246,7 @@ func (s *redisStore) removeCommand(ctx context.Context, d *deletion, route, payl
 	if d.deadline != 0 && s.Durability != (Durability{}) {
 		mustWrite = "1"
 	}
-	return removeScript.Command(ctx, d.key, route, payload, s.history.keyFor(ctx, d.key), grants, attempt, limit, d.cutoff.IDs, mustWrite, string(kind))
+	return removeScript.Command(ctx, d.key, route, payload, s.history.keyFor(ctx, d.key), grants, attempt, limit, d.cutoff.IDs, mustWrite, string(kind), token)
 }
 
 // deleteOutcome interprets the reply to a delete whose first key has the given cutoff.

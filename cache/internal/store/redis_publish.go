@@ -79,7 +79,7 @@ func (s *redisStore) AwaitDurability(ctx context.Context, physical []string) []e
 	transport.InBatches(len(physical), func(from, to int) error {
 		commands := make([]*transport.Command, to-from)
 		for i, key := range physical[from:to] {
-			commands[i] = removeScript.Command(ctx, s.ProbeKey(key), "", "", "", "", firstAttempt, noDeadline, "", "1", "")
+			commands[i] = removeScript.Command(ctx, s.ProbeKey(key), "", "", "", "", firstAttempt, noDeadline, "", "1", "", "")
 		}
 		_, err := s.redis.send(ctx, s.durably(nil), commands, nil)
 		for i, c := range commands {

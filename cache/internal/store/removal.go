@@ -18,8 +18,8 @@ type Removal struct {
 }
 
 // Cutoff returns the Cutoff.Server of a replay. With an id, it covers only that value and any that it has replaced, for a
-// process that has missed their messages.
-func (r Removal) Cutoff() int64 { return cmp.Or(r.ID, r.At) }
+// process that has missed their messages. An id beyond At is from a clock that was ahead, and would cover later values too.
+func (r Removal) Cutoff() int64 { return min(r.At, cmp.Or(r.ID, r.At)) }
 
 // Token returns the token of a change in an authoritative cache, or 0 if it is unknown; see redis_history.go. For a write
 // that can be repeated, it is a microsecond too early.

@@ -106,6 +106,16 @@ var historyMutants = []mutant{
 		test:  "TestReplay_SparesALoginFromAServerWhoseClockWasBehind$",
 	},
 	{
+		name:  "history: an id from a clock that was ahead is a cutoff",
+		edits: []edit{{"cache/internal/store/removal.go", "min(r.At, cmp.Or(r.ID, r.At))", "cmp.Or(r.ID, r.At)"}},
+		test:  "TestReplay_SparesAValueThatOverwritesOneFromAClockThatWasAhead$",
+	},
+	{
+		name:  "history: a replay looks for its change by a time on the new clock",
+		edits: []edit{{"cache/internal/store/lua/remove.lua", "local token = tonumber(ARGV[10])", "local token = limit"}},
+		test:  "TestReplay_SparesAValueThatOverwritesOneFromAClockThatWasAhead$",
+	},
+	{
 		name:  "Extend does not keep the stored bytes",
 		edits: []edit{{"cache/internal/store/redis_swap.go", "f.Payload = found.Payload", ""}},
 		test:  "TestExtend_KeepsWhatItsProcessCannotDecode$",

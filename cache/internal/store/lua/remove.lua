@@ -4,9 +4,11 @@
 --          5 'first', 'retry' or 'replay'  6 the time after which the caller of a first attempt has given up, or else the cutoff
 --          7 the ids of the values that a replay deletes regardless of their time; see cutoff.go
 --          8 '1' to write even if the key is absent, so that a following WAIT covers an earlier delete  9 the kind of the change
+--          10 for a replay, its cutoff on the clock of the server that made the change
 -- Returns  see report and withUnrecorded; the outcome is 1, or 0 if the command is late
 local route, message, historyKey, grants = ARGV[1], ARGV[2], ARGV[3], ARGV[4] == '1'
 local attempt, limit, ids, mustWrite, kind = ARGV[5], tonumber(ARGV[6]), ARGV[7], ARGV[8] == '1', ARGV[9]
+local token = tonumber(ARGV[10])
 local t = now()
 if attempt == 'first' and t > limit then return report(0, t, route, message, NOTHING_REMOVED, 0) end
 
@@ -25,7 +27,7 @@ local function replaySpares()
   if id == 0 or string.find(ids, write64(id), 1, true) then return false end
   if id > limit then return true end
   local tokens = history and readTokens(historyKey) or ''
-  return string.find(tokens, write64(limit), 1, true) or string.find(tokens, write64(limit + 1), 1, true)
+  return string.find(tokens, write64(token), 1, true) or string.find(tokens, write64(token + 1), 1, true)
 end
 
 local spared = attempt == 'retry' and retrySpares() or attempt == 'replay' and replaySpares()

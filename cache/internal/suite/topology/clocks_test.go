@@ -129,3 +129,40 @@ func TestGet_WithoutALoaderLetsRedisDecideTheExpiry(t *testing.T) {
 		})
 	}
 }
+
+// The id of the overwritten value is later than that of its successor.
+func TestReplay_SparesAValueThatOverwritesOneFromAClockThatWasAhead(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	for name, test := range map[string]struct {
+		logOut, busy bool
+		nextClock    time.Duration
+	}{
+		"on the same clock":                       {},
+		"after more changes than the history has": {busy: true},
+		"on one that is ahead again":              {nextClock: skew},
+		"on one in between":                       {nextClock: skew / 2},
+		"on one further behind":                   {nextClock: -skew},
+		"after a logout":                          {logOut: true},
+		"after a logout, on one in between":       {logOut: true, nextClock: skew / 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := newSkewedDeployment(t)
+			s, _ := d.open(t)
+			setAll(t, s.sessions, logins)
+			d.failOver(0)
+			awaitReplay(t, s.client)
+			if test.busy {
+				setAll(t, s.sessions, Bulk("other login", 1100))
+			}
+			if test.logOut {
+				MustDo(t, s.sessions.Invalidate(t.Context(), logins...))
+			}
+			setAll(t, s.sessions, logins)
+
+			d.failOver(test.nextClock)
+			ReplayAll(s.sessions)
+			mustKeepLogins(t, s)
+		})
+	}
+}
