@@ -141,6 +141,10 @@ func (c *clientState) start() {
 	}
 	if c.bus != nil {
 		c.bus.Subscribe(store.TagsName, invalidation.Handler{Inline: true, Keys: rt.Tags.Receive, Gap: c.onGap})
+		subscribedAlready := c.bus.Health().Gaps[invalidation.CauseSubscribed] > 0
+		if subscribedAlready { // the handler has missed that gap
+			c.onGap(invalidation.CauseSubscribed)
+		}
 		rt.Clock.OnResume(c.config.Heartbeat, c.markUnverified) // a paused process has unread messages
 		rt.Started = make(chan struct{})
 		rt.Starting.Store(true)

@@ -56,6 +56,11 @@ var historyMutants = []mutant{
 		test:  "TestRollback_EmptiesForALogoutDuringTheStartup$",
 	},
 	{
+		name:  "history: a subscription during Open goes unnoticed",
+		edits: []edit{{"cache/client_state.go", "c.onGap(invalidation.CauseSubscribed)", ""}},
+		test:  "TestRollback_ReplaysALogoutAfterASlowOpen$",
+	},
+	{
 		name:  "history: a replay vouches for what its process has not heard",
 		edits: []edit{{"cache/internal/rollback/repairs.go", "min(until, l.connectedUntil(", "max(until, l.connectedUntil("}},
 		test:  "TestRollback_ProcessThatWasCutOffDoesNotVouchForALaterLogout$",
