@@ -45,7 +45,11 @@ func TestHandOff_GoesOnceToAWaiterThatHasNoEntry(t *testing.T) {
 	key := s.handoffKey(holder, holder.Granted.Token)
 	var raw string
 	s.failWhen(func(command string) error {
-		raw = strings.TrimSuffix(strings.TrimPrefix(command, "set "+key+" "), " px 1000")
+		rest, isHandoff := strings.CutPrefix(command, "set "+key+" ")
+		if !isHandoff { // the warm-up may still be sending TIME
+			return nil
+		}
+		raw = strings.TrimSuffix(rest, " px 1000")
 		return errReply
 	})
 	s.HandOff(t.Context(), []*Fill{fillOf(holder)})

@@ -14,14 +14,14 @@ import (
 
 func behaviorOwnMessage(t *testing.T, on *topology, m mode) {
 	p := newPair(t, on, m)
-	Eventually(t, "a time without gaps", func() bool {
-		before := p.a.Gaps()
+	Eventually(t, "a time without gaps or pauses of the process", func() bool {
+		before := Generation(p.a.Cache) // both advance it, and the message about a key does not
 		p.changes(t, p.a, "k", V1)
 		expect(t, p.a, "k", V1)
 		AwaitIdle(t, p.a.Client)
 		p.a.AwaitBeats(t, 2) // the Invalidate's own message has returned by then
 		r, _ := p.a.GetResult(t.Context(), "k")
-		if p.a.Gaps() != before {
+		if Generation(p.a.Cache) != before {
 			return false
 		}
 		if r.Tier != p.nearest() {
