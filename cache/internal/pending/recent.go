@@ -163,17 +163,26 @@ func (l *removalLog) shorten(bytes, now int64) {
 	l.compactLocked()
 }
 
+// lostRemoval is a removal that must be replayed.
+type lostRemoval struct {
+	removal
+	previous store.Removal // the one of its key that precedes it in the log, or zero
+}
+
 // beginReplay returns the removals that the data from a time may lack, and reports whether more were dropped. Those that
 // this process has not made since then are returned without own.
-func (l *removalLog) beginReplay(from int64) (lost []removal, overflowed bool) {
+func (l *removalLog) beginReplay(from int64) (lost []lostRemoval, overflowed bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	latest := map[string]store.Removal{}
 	for entry := l.oldest; entry != nil; entry = entry.newer {
+		previous := latest[entry.key]
+		latest[entry.key] = entry.Removal
 		if entry.applied < from {
 			continue
 		}
 		entry.applied = replaying
-		r := entry.removal
+		r := lostRemoval{entry.removal, previous}
 		if entry.own != 0 && entry.own >= from {
 			entry.own = replaying
 		} else {

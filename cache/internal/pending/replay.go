@@ -120,7 +120,7 @@ func (q *Queue) addReplays(from int64) (overflowed, startLoop bool) {
 }
 
 // replayRecords combines the removals of each key, which are in order of time.
-func (q *Queue) replayRecords(lost []removal) map[string]record {
+func (q *Queue) replayRecords(lost []lostRemoval) map[string]record {
 	sequence := q.Next()
 	records := make(map[string]record, len(lost))
 	ids := map[string][]byte{}
@@ -141,8 +141,8 @@ func (q *Queue) replayRecords(lost []removal) map[string]record {
 			r.cutoff = combinedCutoff(removed.key, earlier.cutoff, r.cutoff)
 		}
 		records[removed.key] = r
-		if removed.ID != 0 {
-			ids[removed.key] = store.AppendID(ids[removed.key], removed.ID)
+		if id := q.removedID(&removed); id != 0 {
+			ids[removed.key] = store.AppendID(ids[removed.key], id)
 		}
 	}
 
@@ -152,6 +152,17 @@ func (q *Queue) replayRecords(lost []removal) map[string]record {
 		records[key] = r
 	}
 	return records
+}
+
+// removedID returns the id of the value that a removal was meant for, or 0. If it has found none, Redis may have lost the value
+// of the previous write, which can return with the time of another clock.
+func (q *Queue) removedID(r *lostRemoval) int64 {
+	foundNothing := q.Authoritative && r.ID == 0 && r.key != everything
+	followsPrevious := r.previous.At != 0 && r.previous.At < r.At // a message can overtake the reply to an earlier change
+	if foundNothing && followsPrevious {
+		return r.previous.WrittenID()
+	}
+	return r.ID
 }
 
 // combinedCutoff returns the cutoff that covers two consecutive removals of a key.

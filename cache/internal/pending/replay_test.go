@@ -37,6 +37,36 @@ func TestReplay_RepeatsOnlyWhatTheDataMayLack(t *testing.T) {
 	})
 }
 
+// The key was absent only because Redis had lost its value, which may return with the time of another clock.
+func TestReplay_OfAnAbsentKeyListsTheValueThatWasLastWritten(t *testing.T) {
+	for name, test := range map[string]struct {
+		next store.Removal
+		id   int64
+	}{
+		"it found nothing":        {store.Removal{At: 20}, 10},
+		"it found another value":  {store.Removal{At: 20, ID: 15}, 15},
+		"its reply was overtaken": {store.Removal{At: 5}, 0},
+		"it has the same time":    {store.Removal{At: 9}, 0},
+	} {
+		withFixture(t, func(f *fixture) {
+			f.Authoritative = true
+			f.Heard("k", at(9))
+			f.Heard("other", at(12))
+			snapshot := f.now()
+			f.Heard("k", test.next)
+
+			lost, _ := f.recent.beginReplay(snapshot)
+			var want []byte
+			if test.id != 0 {
+				want = store.AppendID(nil, test.id)
+			}
+			if got := f.replayRecords(lost)["k"].cutoff.IDs; got != string(want) {
+				f.t.Errorf("%s: the ids are %x, want %x", name, got, want)
+			}
+		})
+	}
+}
+
 func TestReplay_SparesAKeyThatWasKeptAfterItsRemoval(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.wrote("kept", 7)

@@ -21,6 +21,9 @@ type Removal struct {
 // process that has missed their messages. An id beyond At is from a clock that was ahead, and would cover later values too.
 func (r Removal) Cutoff() int64 { return min(r.At, cmp.Or(r.ID, r.At)) }
 
+// WrittenID returns the id of the value that the change has stored, if it was a write.
+func (r Removal) WrittenID() int64 { return r.At + 1 }
+
 // Token returns the token of a change in an authoritative cache, or 0 if it is unknown; see redis_history.go. For a write
 // that can be repeated, it is a microsecond too early.
 func (r Removal) Token() int64 { return cmp.Or(r.At, r.ID) }

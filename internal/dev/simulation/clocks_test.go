@@ -20,6 +20,8 @@ func TestSimulation_MeetsGuaranteesWhenTheClockChanges(t *testing.T) {
 		Processes: 3, Keys: 2, Caches: []cacheName{values}, Heartbeat: 500 * ms, MaxLoads: 256, Policy: cache.Policy{TTL: time.Minute},
 		Authoritative: true, Access: cache.GrantsAccess, MaxDelay: 2 * ms, MaxQuery: 20 * ms, MaxSkew: skew,
 	}
+	plain := granting // which is never emptied
+	plain.Access = ""
 
 	for name, s := range map[string]scenario{
 		"a retried logout of a session from a clock that was ahead": {config: granting, steps: []step{
@@ -29,6 +31,14 @@ func TestSimulation_MeetsGuaranteesWhenTheClockChanges(t *testing.T) {
 			{at: 6400 * ms, process: 0, action: partition, duration: time.Second},
 			call(6410*ms, 0, invalidate),
 			call(15000*ms, 2, getResult),
+		}},
+		"a logout on an empty server, before a restore on a clock that is behind": {config: plain, steps: []step{
+			newServer(500*ms, 10*ms, 0, skew),
+			call(7000*ms, 0, set),
+			newServer(8000*ms, 40*ms, everything, skew),
+			call(8900*ms, 1, invalidate),
+			newServer(9150*ms, 130*ms, 1780*ms, 0),
+			call(16000*ms, 0, getResult),
 		}},
 		"a login on a clock that is behind, before a replay": {config: granting, steps: []step{
 			newServer(180*ms, 8*ms, 0, skew),
