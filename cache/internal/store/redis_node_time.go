@@ -6,21 +6,25 @@ import (
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// A value that may be the only copy must not count as a miss while Redis has it. In two cases, it is therefore read again
-// together with the clock of its node, unless a lease script follows that does the same:
+// An entry must not count as a miss only because the estimate of the server's clock is wrong. In three cases, it is therefore
+// read again together with the clock of its node, unless a lease script follows that does the same:
 //
-//   - The estimate of the clock leaves a doubt about its expiry. The existence of the key is not quite enough, because a
-//     lease or StaleTTL can make the key outlive the value.
+//   - There is no estimate, or the entry contradicts it, as after a failover.
+//   - It may be the only copy, and the estimate leaves a doubt about its expiry. The existence of the key is not quite enough,
+//     because a lease or StaleTTL can make the key outlive the value.
 //   - It is authoritative, and seems older than a pending replay. If a server whose clock is behind has taken over, it may be
 //     newer all the same, and the replay will spare it; see Cutoff.Replayed.
 
 // dependsOnNodeTime reports whether a found entry is one of those cases.
 func (s *redisStore) dependsOnNodeTime(r *Request) bool {
-	if !s.Authoritative {
+	switch {
+	case s.Authoritative:
+		olderThanReplay := r.Cutoff.Replayed != 0 && r.Cutoff.mayRemove(&r.frame)
+		return !r.unexpired() || olderThanReplay
+	case s.OnlyCopies:
 		return !r.fresh()
 	}
-	olderThanReplay := r.Cutoff.Replayed != 0 && r.Cutoff.mayRemove(&r.frame)
-	return !r.unexpired() || olderThanReplay
+	return !r.ServerTime.Known || r.fromFuture()
 }
 
 // rereadWithNodeTime repeats the reads that depend on the clock of their node.
@@ -66,7 +70,9 @@ func (s *redisStore) setTimedReply(ctx context.Context, r *Request, c *transport
 		return
 	}
 	r.ServerTime = s.redis.readingOf(reply[1].(int64), sent)
-	if r.frame.FreshUntil <= r.ServerTime.Earliest {
+	expired := r.frame.FreshUntil <= r.ServerTime.Earliest
+	outlivesTTL := r.fromFuture() && !s.OnlyCopies // the clock was set back, which is no reason to lose an only copy
+	if expired || outlivesTTL {
 		s.classifyExpired(&r.Lookup)
 		return
 	}

@@ -33,7 +33,7 @@ func (s *redisStore) newBatchRead(requests []*Request, options ReadOptions) batc
 	for _, r := range requests {
 		r.Lookup = Lookup{}
 		r.companionOf = 0
-		r.nodeDecides = s.Authoritative || s.OnlyCopies && options.Final
+		r.nodeDecides = s.Authoritative || options.Final
 		b.keys = append(b.keys, r.Physical)
 	}
 	b.end = len(b.keys)
@@ -240,11 +240,12 @@ func (s *redisStore) setReply(r *Request, key, raw string, err error) {
 	switch transport.Classify(err) {
 	case transport.OK:
 		s.interpret(r, key, raw)
+		mayBeFromFuture := r.nodeDecides && s.Authoritative
 		switch {
 		case r.State != StateFound:
 		case r.nodeDecides && s.dependsOnNodeTime(r):
 			r.Lookup = Lookup{needsNodeTime: true}
-		case !r.nodeDecides && !r.fresh():
+		case !mayBeFromFuture && !r.fresh():
 			s.classifyExpired(&r.Lookup)
 		case r.Cutoff.mayRemove(&r.frame):
 			r.Lookup = Lookup{}
@@ -264,7 +265,13 @@ func (s *redisStore) setReply(r *Request, key, raw string, err error) {
 }
 
 // fresh reports whether an entry is certainly fresh. While the server's clock is unknown, none is.
-func (l *Lookup) fresh() bool { return l.unexpired() && l.frame.LoadedAt <= l.ServerTime.Latest }
+func (l *Lookup) fresh() bool { return l.unexpired() && !l.fromFuture() }
+
+// fromFuture reports whether the server's clock has been set since an entry was stored or the clock was estimated, or whether
+// this is another server.
+func (l *Lookup) fromFuture() bool {
+	return l.ServerTime.Known && l.frame.LoadedAt > l.ServerTime.Latest
+}
 
 func (l *Lookup) unexpired() bool {
 	return l.ServerTime.Known && l.ServerTime.Latest < l.frame.FreshUntil
@@ -274,7 +281,7 @@ func (l *Lookup) unexpired() bool {
 // the server's time and returns it if it is fresh after all. A value that may be served stale stays in the lookup.
 func (s *redisStore) classifyExpired(l *Lookup) {
 	f, now := &l.frame, &l.ServerTime
-	if now.Known && f.LoadedAt > now.Latest { // the server's clock was set forward, or this is another server
+	if l.fromFuture() {
 		s.redis.Clock.Doubt()
 		now.Known = false
 	}

@@ -259,6 +259,31 @@ func TestReadBatches_AppliesTheOptionsOfAnyBatch(t *testing.T) {
 	equal(t, "failing tags", read(ReadOptions{Tags: func(context.Context, ...*transport.Command) error { return errReply }}), StateUnknown)
 }
 
+func TestRead_FinalAsksTheNodeIfTheEstimateOfItsClockIsUseless(t *testing.T) {
+	for name, test := range map[string]struct {
+		change func(*Frame)
+		script error
+		want   State
+	}{
+		"a fresh entry":       {change: func(*Frame) {}, want: StateFound},
+		"an absence":          {change: func(f *Frame) { f.Kind, f.Payload = KindNegative, "" }, want: StateFound},
+		"an expired entry":    {change: asStale, want: StateMiss},
+		"one from the future": {change: asFuture, want: StateMiss},
+		"one of unknown age":  {change: func(*Frame) {}, script: errReply, want: StateUnknown},
+	} {
+		s := newTestStore(t, nil)
+		s.put("k", test.change)
+		s.failWhen(func(command string) error {
+			if strings.HasPrefix(command, "evalsha") {
+				return test.script
+			}
+			s.redis.Clock.Doubt() // as a failover does
+			return nil
+		})
+		equal(t, name, s.read("k").State, test.want)
+	}
+}
+
 func TestInspect_ReportsTimesAndLiveLeases(t *testing.T) {
 	s := newTestStore(t, nil)
 	inspect := func(changes ...func(*Frame)) Description {

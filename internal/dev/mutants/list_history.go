@@ -121,6 +121,16 @@ var historyMutants = []mutant{
 		test:  "TestReplay_SparesAValueThatOverwritesOneFromAClockThatWasAhead$",
 	},
 	{
+		name:  "history: the logout of a lost value is replayed without its id",
+		edits: []edit{{"cache/internal/pending/replay.go", "return r.previous.WrittenID()", "return 0"}},
+		test:  "TestSimulation_MeetsGuaranteesWhenTheClockChanges$", in: "./internal/dev/simulation",
+	},
+	{
+		name:  "history: a dependency is judged by the clock of the previous server",
+		edits: []edit{{"cache/internal/store/redis_node_time.go", "!r.ServerTime.Known || r.fromFuture()", "!r.ServerTime.Known"}},
+		test:  "TestDependencies_AreConfirmedWithAnOutdatedEstimateOfTheClock$",
+	},
+	{
 		name:  "Extend does not keep the stored bytes",
 		edits: []edit{{"cache/internal/store/redis_swap.go", "f.Payload = found.Payload", ""}},
 		test:  "TestExtend_KeepsWhatItsProcessCannotDecode$",

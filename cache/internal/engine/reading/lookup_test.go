@@ -1,7 +1,6 @@
 package reading
 
 import (
-	"context"
 	"testing"
 	"time"
 
@@ -118,30 +117,14 @@ func TestReadCached_TellsAMissFromWhatItCannotRead(t *testing.T) {
 	}
 }
 
-func TestReadCached_EntryOfUnknownAgeIsAFailure(t *testing.T) {
+func TestReadCached_ExpiredEntryIsAMiss(t *testing.T) {
 	Run(t, func(t *testing.T, w *World) {
 		f := newFixture(t, w, Stale, fallbackError)
 		f.expire("k", "old")
 		spy := f.Spy()
 		Is(t, f.getWith(t.Context(), &Plan{}, "k").Err, base.ErrNotCached)
 		Equal(t, "reads of an expired entry", spy.Calls("Read"), 1)
-
-		f.Put("k", "v")
-		f.Store = withoutTime{spy, f}
-		Is(t, f.getWith(t.Context(), &Plan{}, "k").Err, base.ErrUnavailable)
 	})
-}
-
-// withoutTime is a store that never learns the server's time.
-type withoutTime struct {
-	store.Store
-	f *fixture
-}
-
-func (s withoutTime) Read(ctx context.Context, requests []*store.Request, options store.ReadOptions) {
-	s.f.Client.Clock.Doubt()
-	options.Final = false
-	s.Store.Read(ctx, requests, options)
 }
 
 func TestReadCached_GetsAValueThatIsStillBeingStored(t *testing.T) {

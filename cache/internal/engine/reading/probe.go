@@ -102,7 +102,7 @@ func (r *Reader) readCached(ctx context.Context, ops []*Op, consistent bool) {
 
 	since := r.Now()
 	flights := r.beginProbes(ops, consistent, make([]*flight, 0, len(ops)))
-	r.Finder.lookupFinal(ctx, flights, consistent || r.Kind.Authoritative) // the epoch shares the round trip
+	r.Finder.lookup(ctx, flights, probeOptions(consistent || r.Kind.Authoritative)) // the epoch shares the round trip
 
 	for _, op := range ops {
 		if op.own.completed.Load() {
@@ -137,26 +137,6 @@ func (r *Reader) notCachedAnswer(ctx context.Context, f *flight, since int64) *A
 	return &Answer{Err: base.ErrNotCached, noEntry: true, stamp: f.Stamp, localExpiry: expiry}
 }
 
-// maxFinalLookups allows for one failover, which discards the estimate of the server's clock twice: when the marks
-// reveal it, and when the bus does.
-const maxFinalLookups = 3
-
-// lookupFinal is the lookup of a probe after which no lease script will check the expiry of an entry. A failover can
-// make the server's time unknown during the read, which is then repeated.
-func (fi *Finder) lookupFinal(ctx context.Context, flights []*flight, latest bool) {
-	decided := func(f *flight) bool { return !f.Stale || f.ServerTime.Known }
-	for range maxFinalLookups {
-		missed := fi.lookup(ctx, flights, probeOptions(latest))
-		flights = slices.DeleteFunc(missed, decided)
-		if len(flights) == 0 {
-			return
-		}
-	}
-	for _, f := range flights {
-		f.Lookup = store.Lookup{}
-	}
-}
-
 // Probe is the result of reading one key for another part of the engine.
 type Probe struct {
 	*tiers.Target
@@ -166,7 +146,7 @@ type Probe struct {
 // Probe reads keys like GetCached, but always from the store. With latest, it also reads the epoch and the tags.
 func (fi *Finder) Probe(ctx context.Context, keys []base.Address, latest bool) []Probe {
 	flights, probes := fi.newProbes(keys, Ordinary)
-	fi.lookupFinal(ctx, flights, latest)
+	fi.lookup(ctx, flights, probeOptions(latest))
 	return probes
 }
 

@@ -420,3 +420,22 @@ func BenchmarkDependencies_Hit(b *testing.B) {
 		}
 	}
 }
+
+// After a failover to a clock that is ahead, a process without a bus finds entries from its future.
+func TestDependencies_AreConfirmedWithAnOutdatedEstimateOfTheClock(t *testing.T) {
+	for _, key := range []string{"present", "missing"} {
+		InFakeWorld(t, func(t *testing.T, w *World) {
+			w.Put("present", V1)
+			writer, reader := w.Instance(t), w.Instance(t)
+			slowPage := func(ctx context.Context, page string) (string, error) {
+				time.Sleep(time.Second) // only the row is from the future
+				return joinRows(writer)(ctx, page)
+			}
+			want := Must(Track(t, writer, "pages", slowPage).Get(t.Context(), key))
+			synctest.Wait()
+			pages := Track(t, reader, "pages", joinRows(reader))
+			ShiftServerClock(reader.Client, -time.Second/2)
+			pages.Expect(t, key, want, cache.TierRedis)
+		})
+	}
+}

@@ -54,17 +54,13 @@ func TestRecovery_ReadSurvivesTwoLostClockEstimates(t *testing.T) {
 			InFakeWorld(t, func(t *testing.T, w *World) {
 				MustDo(t, w.Instance(t, changes...).Set(t.Context(), "k", V1))
 				i := w.Instance(t, append(changes, Valved)...)
-				get, secondRead := i.GetCached, ARead
-				if name == "without one" {
-					get, secondRead = i.Get, i.ScriptOn(t, "k") // which also reads the time
-				}
 				synctest.Wait()
 				first := i.Valve.After(t, ARead)
-				read := Start(func() (string, error) { return get(t.Context(), "k") })
+				read := Start(func() (string, error) { return i.GetCached(t.Context(), "k") })
 				first.Await(t, "the first read")
 				ForgetServerClock(i.Client)
 
-				second := i.Valve.After(t, secondRead)
+				second := i.Valve.After(t, i.ScriptOn(t, "k")) // which also reads the time
 				first.Open()
 				second.Await(t, "the second read")
 				ForgetServerClock(i.Client)
