@@ -22,11 +22,10 @@ func (c *clientState) repair(loss *rollback.Loss) {
 		cache.Tiers.Store.RepeatUpkeep(cache.recentDiscard() != 0)
 		overflowed := cache.Tiers.Pending.Replay(loss.From)
 		overflowed = overflowed || tagsOverflowed && cache.Kind.Tagged
-		wentBack := loss.Evidence == rollback.WentBack
 		switch {
-		case wentBack && cache.knowsLostRemovals(loss):
+		case loss.Dated() && cache.knowsLostRemovals(loss):
 			replayed = append(replayed, cache)
-		case wentBack:
+		case loss.Evidence == rollback.WentBack:
 			incomplete = append(incomplete, cache)
 		case overflowed:
 			c.repairs.Go(func() { cache.giveUpOldest(context.WithoutCancel(c.lifetime)) })
@@ -125,7 +124,7 @@ func (c *clientState) recordReplayed(loss *rollback.Loss, caches []*core, lastHe
 // lastLostToken returns the latest lost change of an authoritative value that the process has heard of since its last mark, or 0.
 func lastLostToken(loss *rollback.Loss, caches []*core) (last int64) {
 	for _, cache := range caches {
-		for _, token := range cache.Tiers.Pending.LatestTokens(loss.LastMark()) {
+		for _, token := range cache.Tiers.Pending.LatestTokens(loss.LastMark(), loss.Asked) {
 			if loss.Lacks(token) {
 				last = max(last, token)
 			}

@@ -42,7 +42,7 @@ func (c *core) mayHaveLostChanges(loss *rollback.Loss) bool {
 	if loss.Evidence != rollback.WentBack {
 		return loss.Evidence == rollback.Emptied
 	}
-	sinceMark := c.Tiers.Pending.LatestTokens(loss.LastMark())
+	sinceMark := c.Tiers.Pending.LatestTokens(loss.LastMark(), rollback.Never)
 	return loss.ChangesFrom != rollback.Never || slices.ContainsFunc(sinceMark, loss.Lacks)
 }
 

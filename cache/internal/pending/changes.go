@@ -28,13 +28,14 @@ func (q *Queue) Changed(removed store.Removal) {
 	l.next = (l.next + 1) % len(l.changes)
 }
 
-// LatestTokens returns the tokens of the last few changes, if they have become known from a time on the client's clock on.
-func (q *Queue) LatestTokens(since int64) (tokens []int64) {
+// LatestTokens returns the tokens of the last few changes, if they have become known between two times on the client's clock.
+func (q *Queue) LatestTokens(since, until int64) (tokens []int64) {
 	l := &q.latest
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, c := range l.changes {
-		if c.token != 0 && c.known >= since {
+		inTime := since <= c.known && c.known <= until
+		if c.token != 0 && inTime {
 			tokens = append(tokens, c.token)
 		}
 	}

@@ -27,6 +27,8 @@ type Loss struct {
 	InvalidationsFrom, ChangesFrom, RemovalsFrom int64
 	// HeardSince is the time from which the process had received every message when it last reached the old data.
 	HeardSince int64
+	// Asked is when the check that has found the loss was sent. Lacks may be wrong about a change that became known later.
+	Asked int64
 	// Start and End are the interval for an operator. Start is zero if it is unknown.
 	Start, End time.Time
 
@@ -39,9 +41,14 @@ type Loss struct {
 	tokens  tokenSet  // of the new data
 	runID   string    // of the new server, or ""
 
+	afterLastMark bool // it is suspected, on a new server that has the last mark
+
 	withdrawn    atomic.Bool
 	olderRecords atomic.Int64 // see RecordForOlderRelease
 }
+
+// Dated reports whether the marks show which moment the data is from, so that a replay can be complete.
+func (l *Loss) Dated() bool { return l.Evidence == WentBack || l.afterLastMark }
 
 // LastAck returns the time on the server's clock at which the process last reached the old data, in microseconds.
 func (l *Loss) LastAck() int64 { return l.old.last.serverTime }

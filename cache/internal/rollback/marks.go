@@ -54,9 +54,10 @@ func copyKey(marks string) string { return marks + ":copy" }
 type request struct {
 	name       string
 	mark       int64
-	expected   int64 // an earlier mark is left as it is
-	losses     int64 // see history.losses
-	olderHeard bool  // see Config.OlderChanges
+	expected   int64  // an earlier mark is left as it is
+	losses     int64  // see history.losses
+	olderHeard bool   // see Config.OlderChanges
+	runID      string // of the previous reply
 }
 
 // reply is the result of marks.lua.
@@ -94,7 +95,7 @@ func (w *Watch) exchange(ctx context.Context, key string, q request) (*reply, er
 	}
 
 	command := marksScript.CommandOf(ctx, []string{key, key + ":none", keys.HistoryKey(key), copyKey(key)},
-		markID(q.name), text(q.mark), text(q.expected), text(w.opened), text(maxMarks), text(reusable), overdue, text(q.losses), olderHeard)
+		markID(q.name), text(q.mark), text(q.expected), text(w.opened), text(maxMarks), text(reusable), overdue, text(q.losses), olderHeard, q.runID)
 	if err := w.Send(ctx, command); err != nil {
 		return nil, err
 	}

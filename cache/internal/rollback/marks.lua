@@ -4,10 +4,10 @@
 -- ARGV     1 the id of the mark  2 its new time  3 the time that it must have reached, or else it is left as it is
 --          4 the time at which the caller started  5 the most marks to keep  6 the time up to which the room of a mark is reused
 --          7 the route of overdue messages, or ''  8 the number of losses that the caller has last seen
---          9 '1' if the caller has heard of a change by a release that stores no marks
+--          9 '1' if the caller has heard of a change by a release that stores no marks  10 the run ID that it has last seen, or ''
 -- Returns  {the previous time, or 0; 1 if the new one is stored; the server's time; when the key was created, or 0;
 --          for a missing mark, the latest time from before the caller started, or -1 if it may have been dropped;
---          the numbers of updateHistory; the tokens of the history if the mark is an earlier one, or ''; the run ID, or ''}
+--          the numbers of updateHistory; the tokens of the history if the mark is an earlier one or the server a new one, or ''; the run ID, or ''}
 local RECORD = 16
 local MINUTE = 60000000 -- microseconds
 local t = now()
@@ -101,5 +101,6 @@ end
 
 local id = runID()
 local numbers = updateHistory(id)
-local wantsTokens = stored < expected and numbers[1] > 0
+local newServer = ARGV[10] ~= '' and ARGV[10] ~= id
+local wantsTokens = (stored < expected or newServer) and numbers[1] > 0
 return {stored, written and 1 or 0, t, created, earlier, numbers, wantsTokens and readTokens(KEYS[3]) or '', id}

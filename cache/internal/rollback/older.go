@@ -19,6 +19,9 @@ func (l *Loss) mayHaveOlderRelease() bool {
 
 // RecordForOlderRelease is Record for the processes of v0.6.0, as far as their records fit. It takes a round trip per cache.
 func (l *Loss) RecordForOlderRelease(ctx context.Context, repair Repair, caches ...string) {
+	if l.Evidence != WentBack { // every clean failover would take room from the marks
+		return
+	}
 	limit := int64(minOlderRecords)
 	if l.mayHaveOlderRelease() {
 		limit = maxOlderRecords

@@ -69,12 +69,15 @@ func (p *primary) check() (pause time.Duration) {
 	olderChanges := w.OlderChanges.Load()
 	sent := w.Clock.Now()
 	expected := p.mark
-	r, err := w.exchange(p.ctx, p.key, request{name: w.name, mark: w.markAt(sent), expected: expected, losses: p.losses, olderHeard: olderChanges != p.olderChanges})
+	r, err := w.exchange(p.ctx, p.key, request{
+		name: w.name, mark: w.markAt(sent), expected: expected, losses: p.losses, olderHeard: olderChanges != p.olderChanges, runID: p.runID,
+	})
 	if err != nil {
 		return p.fail(err)
 	}
 
 	if loss := p.examine(r); loss != nil {
+		loss.Asked = sent
 		w.OnLoss(loss)
 	}
 	p.mark = min(p.mark, r.stored)
@@ -132,6 +135,7 @@ func (p *primary) examine(r *reply) *Loss {
 		return nil
 	}
 	if loss.Evidence == Suspected {
+		p.describeSuspicion(loss, r)
 		return loss
 	}
 
@@ -163,6 +167,19 @@ func (p *primary) describe(loss *Loss, r *reply) {
 	loss.history = r.history
 	loss.tokens = parseTokens(r.tokens)
 	loss.runID = r.runID
+}
+
+// describeSuspicion lets the process record its replay if a new server has its last mark. A process with a later mark may have
+// found the loss, and waits for such a record under the number that marks.lua then gives it.
+func (p *primary) describeSuspicion(loss *Loss, r *reply) {
+	hasLastMark := p.mark != 0 && r.stored >= p.mark
+	leftOldServer := p.runID != "" && p.sightings.last.runID == p.runID // the record is for that server alone
+	if !hasLastMark || !leftOldServer {
+		return
+	}
+	p.describe(loss, r)
+	loss.history.losses = max(r.history.losses, p.losses+1)
+	loss.afterLastMark = true
 }
 
 // lossIn returns the evidence in the mark of a reply.

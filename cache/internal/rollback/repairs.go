@@ -12,7 +12,7 @@ import (
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// The processes that notice a loss with the evidence WentBack tell each other of their repairs, in keys beside the marks. The
+// The processes that notice a dated loss tell each other of their repairs, in keys beside the marks. The
 // keys have the number of the loss, so that the data cannot pass the record of one loss on to the next.
 
 // Grace is how long a process leaves the repair to one that may know more: from the loss, and from each claim.

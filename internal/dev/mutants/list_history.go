@@ -12,7 +12,7 @@ var historyMutants = []mutant{
 	},
 	{
 		name:  "history: a change after the last mark is not reported",
-		edits: []edit{{"cache/loss_report.go", "LatestTokens(loss.LastMark())", "LatestTokens(rollback.Never)"}},
+		edits: []edit{{"cache/loss_report.go", "LatestTokens(loss.LastMark(),", "LatestTokens(rollback.Never,"}},
 		test:  "TestFailover_ReportsAChangeAfterTheLastMark$",
 	},
 	{
@@ -79,6 +79,16 @@ var historyMutants = []mutant{
 		name:  "history: every loss has the same number",
 		edits: []edit{{"cache/internal/rollback/marks.lua", "tonumber(ARGV[8]) + 1", "0"}},
 		test:  "TestLoss_RepairCountsOnlyForTheSameLoss$", in: "./cache/internal/rollback",
+	},
+	{
+		name:  "history: the replay of a suspected loss is not recorded",
+		edits: []edit{{"cache/internal/rollback/primary.go", "loss.afterLastMark = true", ""}},
+		test:  "TestRollback_NewProcessAcceptsTheReplayOfALossBetweenTwoMarks_Long$",
+	},
+	{
+		name:  "history: a change on the new server vouches for the old one",
+		edits: []edit{{"cache/internal/rollback/marks.lua", " or newServer)", ")"}},
+		test:  "TestRollback_NewProcessAcceptsTheReplayOfALossBetweenTwoMarks_Long$",
 	},
 	{
 		name:  "history: a long replay makes no claim",

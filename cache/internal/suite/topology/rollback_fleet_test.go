@@ -1,8 +1,13 @@
 package topology
 
 import (
+	"slices"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/cache"
 	. "github.com/go-nearside/nearside/cache/internal/suite"
@@ -133,4 +138,53 @@ func TestRollback_ProcessThatWasCutOffDoesNotVouchForALaterLogout(t *testing.T) 
 	d.recover()
 	ignorant.address.Refuse(false)
 	mustEndLogins(t, witness)
+}
+
+// The older process finds its last mark, so only the new one is certain of the loss.
+func TestRollback_NewProcessAcceptsTheReplayOfALossBetweenTwoMarks_Long(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	for name, heard := range map[string]bool{"of a logout that was heard": true, "but not of one that was missed": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			d := standaloneDeployment(t)
+			var marksFail atomic.Bool
+			rdb := d.nodes()[0].Client(t)
+			rdb.AddHook(Interceptor(func(cmd redis.Cmder) error {
+				isMark := slices.ContainsFunc(StringArgs(cmd), func(arg string) bool { return strings.HasSuffix(arg, ":copy") })
+				if isMark && marksFail.Load() {
+					return errUpstream
+				}
+				return nil
+			}))
+			older := &service{client: Open(t, rdb, Patient(cache.Config{Namespace: d.namespace, Heartbeat: time.Second}))}
+			older.sessions = MustNew[string, string](t, older.client, "sessions", nil, cache.Granting(time.Hour))
+			setAll(t, older.sessions, logins)
+			setAll(t, older.sessions, removedKeys)
+			AwaitMarks(t, older.client)
+			marksFail.Store(true)
+			d.snapshot()
+
+			writer := older.sessions
+			if !heard {
+				job := Open(t, d.nodes()[0].Client(t), Patient(cache.Config{Namespace: d.namespace, Heartbeat: cache.Off}))
+				writer = MustNew[string, string](t, job, "sessions", nil, cache.Granting(time.Hour))
+			}
+			MustDo(t, writer.Invalidate(t.Context(), removedKeys...))
+			newer := d.open(t)
+			d.crash()
+			d.recover()
+			// A change on the new server says nothing about what the process has heard on the old one.
+			Eventually(t, "a login", func() bool { return older.sessions.Set(t.Context(), "later", V1) == nil })
+			marksFail.Store(false)
+
+			awaitReplay(t, older.client)
+			if heard {
+				mustKeepLogins(t, newer)
+			} else {
+				mustEndLogins(t, newer)
+			}
+			mustHave(t, newer.sessions, removedKeys, 0)
+		})
+	}
 }
