@@ -190,6 +190,9 @@ func TestEpoch_LosesItsTTLWhileAnotherNodeIsDown(t *testing.T) {
 	client := Open(t, cluster.Client(t), Patient(cache.Config{Namespace: "down"}))
 	AwaitMarks(t, client)
 	other := slices.IndexFunc(cluster.Nodes(), func(node *redistest.Server) bool { return node != cluster.NodeFor(key) })
+	for _, node := range cluster.Nodes() { // a node that the cluster has declared failed may get no more calls to open its breaker
+		node.Config(t, "cluster-node-timeout", "600000")
+	}
 	cluster.Nodes()[other].Kill(t)
 	rows := MustNew(t, client, "rows", new(Source).Load, longLived)
 	Eventually(t, "an open circuit breaker", func() bool {
