@@ -28,6 +28,7 @@ func TestRollback_YoungProcessWaitsForALongReplay_Long(t *testing.T) {
 	}
 	MustDo(t, old.sessions.SetMany(ctx, values))
 	setAll(t, old.sessions, logins)
+	AwaitMarks(t, old.client) // otherwise the last logins count as lost too, which is more than a process remembers
 	d.snapshot()
 	AwaitMarks(t, old.client)
 	MustDo(t, old.sessions.Invalidate(ctx, removed...))
