@@ -189,9 +189,14 @@ func (k *checker) mayRemove(c *call, name cacheName, key int) bool {
 	case c.action == finishTx:
 		return name != values
 	case c.action == invalidateTags:
-		return k.config.tagged(name) && slices.ContainsFunc([]int{0, 1}, func(group int) bool { return c.tags[0] == tagOf(name, group) })
+		return k.invalidatesTagOf(c, name)
 	}
 	return c.cache == name && (c.action == invalidateAll || key == anyKey || slices.Contains(c.keys, key))
+}
+
+// invalidatesTagOf reports whether a call of InvalidateTags concerns a cache.
+func (k *checker) invalidatesTagOf(c *call, name cacheName) bool {
+	return k.config.tagged(name) && slices.ContainsFunc([]int{0, 1}, func(group int) bool { return c.tags[0] == tagOf(name, group) })
 }
 
 // covered returns how much of a span at least n of some intervals cover.
