@@ -116,6 +116,11 @@ var historyMutants = []mutant{
 		test:  "TestRetry_LogsOutASessionFromAServerWhoseClockWasAhead$",
 	},
 	{
+		name:  "history: a retry deletes a later login on the same server",
+		edits: []edit{{"cache/internal/store/lua/remove.lua", "grants and unordered", "grants"}},
+		test:  "TestSimulation_MeetsGuaranteesWhenTheClockChanges$", in: "./internal/dev/simulation",
+	},
+	{
 		name:  "history: a replay repeats a removal that the data has",
 		edits: []edit{{"cache/internal/store/lua/remove.lua", "history and readTokens(historyKey) or ''", "''"}},
 		test:  "TestReplay_SparesALoginFromAServerWhoseClockWasBehind$",

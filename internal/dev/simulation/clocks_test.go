@@ -32,6 +32,20 @@ func TestSimulation_MeetsGuaranteesWhenTheClockChanges(t *testing.T) {
 			call(6410*ms, 0, invalidate),
 			call(15000*ms, 2, getResult),
 		}},
+		"a login before the retry of a logout on the same server": {config: granting, steps: []step{
+			newServer(500*ms, 10*ms, 0, skew),
+			{at: 6400 * ms, process: 0, action: partition, duration: 4 * time.Second},
+			call(6410*ms, 0, invalidate),
+			call(10000*ms, 1, set),
+			call(18000*ms, 2, getResult),
+		}},
+		"a login before the retry of a logout on the next server": {config: granting, steps: []step{
+			{at: 6400 * ms, process: 0, action: partition, duration: 4 * time.Second},
+			call(6410*ms, 0, invalidate),
+			call(10000*ms, 1, set),
+			newServer(10100*ms, 10*ms, 0, skew),
+			call(18000*ms, 2, getResult),
+		}},
 		"a logout on an empty server, before a restore on a clock that is behind": {config: plain, steps: []step{
 			newServer(500*ms, 10*ms, 0, skew),
 			call(7000*ms, 0, set),

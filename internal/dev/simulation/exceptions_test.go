@@ -413,8 +413,20 @@ func (s *suspect) removedLate(c *call) bool {
 		if s.config.Authoritative { // Redis refuses it after its timeout
 			firstAttempt = h.from < c.end+writeBudget+precision
 		}
-		return h.by == c.process && (firstAttempt || s.origin.start < c.end+precision)
+		mayPrecedeCall := s.origin.start < c.end+precision
+		return h.by == c.process && (firstAttempt || mayPrecedeCall || s.retriesLogoutOnNewServer(c, h))
 	})
+}
+
+// retriesLogoutOnNewServer reports whether a removal may be the retry of a logout on a server that has inherited the suspect's
+// value. Their times are then from two clocks, so the retry deletes it.
+func (s *suspect) retriesLogoutOnNewServer(c *call, removal holding) bool {
+	isLogout := c.action == invalidate && s.config.Access == cache.GrantsAccess
+	stillPending := removal.sent < s.lastEffect(c)
+	inherited := slices.ContainsFunc(s.faults, func(f *step) bool {
+		return f.is(restart, failover) && s.origin.start < f.at && f.at < removal.from
+	})
+	return isLogout && stillPending && inherited
 }
 
 // takeExceptions allow a second Take of one value.
