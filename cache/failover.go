@@ -11,9 +11,14 @@ import (
 // When Redis has lost changes, each process replays the removals that it knows of. One that knows them all tells the
 // others. If none does, the caches are given up; see give_up.go.
 
-// repair recovers from a primary that may lack confirmed changes and may have a different clock. It does not block.
+// repair recovers from a primary that may lack confirmed changes and may have a different clock. It does not wait for Redis.
 func (c *clientState) repair(loss *rollback.Loss) {
 	c.rt.Clock.Doubt()
+	if loss.Dated() {
+		prepared := make(chan struct{})
+		defer close(prepared)
+		c.repairs.Go(func() { c.claimUntil(prepared, loss) })
+	}
 	tagsOverflowed := c.rt.Tags.Pending.Replay(loss.From)
 
 	caches := c.sorted()
@@ -40,6 +45,13 @@ func (c *clientState) repair(loss *rollback.Loss) {
 	}
 	if incomplete != nil {
 		c.repairs.Go(func() { c.giveUpReplays(loss, incomplete) })
+	}
+}
+
+// claimUntil makes the other processes wait while this one prepares its replays, which can take seconds on a busy machine.
+func (c *clientState) claimUntil(prepared <-chan struct{}, loss *rollback.Loss) {
+	for retry.Sleep(prepared, rollback.Grace/claimChecks) {
+		loss.Claim(c.lifetime)
 	}
 }
 

@@ -57,7 +57,7 @@ func (l *Loss) raise(ctx context.Context, keys []string, at string) {
 	}
 }
 
-// Claim tells the other processes that a replay is making progress, so that they wait for its records.
+// Claim tells the other processes that a replay is under way, so that they wait for its records.
 func (l *Loss) Claim(ctx context.Context) { l.raise(ctx, []string{l.claimKey()}, "") }
 
 // LatestClaim returns a text that changes with each claim. It reports false if Redis does not tell.

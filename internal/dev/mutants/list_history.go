@@ -92,8 +92,13 @@ var historyMutants = []mutant{
 	},
 	{
 		name:  "history: a long replay makes no claim",
-		edits: []edit{{"cache/failover.go", "loss.Claim(c.lifetime)", ""}},
+		edits: []edit{{"cache/failover.go", "unfinished != nil && progressed", "false && progressed"}},
 		test:  "TestRollback_YoungProcessWaitsForALongReplay_Long$",
+	},
+	{
+		name:  "history: a slow preparation makes no claim",
+		edits: []edit{{"cache/failover.go", "c.claimUntil(prepared, loss)", ""}},
+		test:  "TestRollback_YoungProcessWaitsForASlowPreparation$",
 	},
 	{
 		name:  "history: a stuck replay keeps its claim",

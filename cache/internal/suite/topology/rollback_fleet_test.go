@@ -1,6 +1,7 @@
 package topology
 
 import (
+	"log/slog"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -10,6 +11,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/cache/internal/rollback"
 	. "github.com/go-nearside/nearside/cache/internal/suite"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
@@ -43,6 +45,41 @@ func TestRollback_YoungProcessWaitsForALongReplay_Long(t *testing.T) {
 	}
 	mustKeepLogins(t, young)
 	mustHave(t, young.sessions, removed, 0)
+}
+
+// The log stands for any delay before the replay, such as that of listing many removals.
+func TestRollback_YoungProcessWaitsForASlowPreparation(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d := standaloneDeployment(t)
+	log := slog.New(slog.NewTextHandler(slowLog{"has lost", rollback.Grace + 2*time.Second}, nil))
+	config := cache.Config{Namespace: d.namespace, Heartbeat: 500 * time.Millisecond, Logger: log}
+	old := &service{client: Open(t, d.nodes()[0].Client(t), Patient(config))}
+	old.sessions = MustNew[string, string](t, old.client, "sessions", nil, cache.Granting(time.Hour))
+	Eventually(t, "a live bus", old.client.Bus().Live)
+	setAll(t, old.sessions, logins)
+	setAll(t, old.sessions, removedKeys)
+	AwaitMarks(t, old.client)
+	d.snapshot()
+	MustDo(t, old.sessions.Invalidate(t.Context(), removedKeys...))
+	young := d.open(t)
+
+	d.goBack(t, old, young)
+	mustKeepLogins(t, young)
+	mustHave(t, young.sessions, removedKeys, 0)
+}
+
+// slowLog delays the lines that contain a text.
+type slowLog struct {
+	text  string
+	delay time.Duration
+}
+
+func (l slowLog) Write(line []byte) (int, error) {
+	if strings.Contains(string(line), l.text) {
+		time.Sleep(l.delay)
+	}
+	return len(line), nil
 }
 
 func TestRollback_RecordsTheReplayOfThousandsOfCaches_Long(t *testing.T) {
