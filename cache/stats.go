@@ -7,7 +7,7 @@ import (
 // Stats holds a cache's cumulative counters and current gauges. Fields count keys unless noted. Each
 // distinct key in a call is a local hit, a Redis hit, joined, loaded or failed. In ModeShadow, a hit is
 // also loaded. Under OpenLocal, hits are LocalHits, and Fills and the other counters for Redis stay zero, apart
-// from Misses.
+// from Misses. Just after a possible failover, a Redis hit can also count as a miss.
 type Stats struct {
 	// Requests. See also HitRatio.
 	LocalHits   uint64 // served from the local tier, including "not found"

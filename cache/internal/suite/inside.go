@@ -115,6 +115,12 @@ func Remember[K comparable, V any](c *cache.Cache[K, V], n int) {
 // ForgetServerClock discards the estimate of the server's clock.
 func ForgetServerClock(c *cache.Client) { runtimeOf(c).Clock.Doubt() }
 
+// ReadServerClock gives a client an estimate of the server's clock, as its next heartbeat would.
+func ReadServerClock(t testing.TB, c *cache.Client) {
+	t.Helper()
+	MustDo(t, testhook.OfClient(c).Redis.ReadTime(t.Context()))
+}
+
 // RefreshesRunning returns the number of refreshes in progress.
 func RefreshesRunning[K comparable, V any](c *cache.Cache[K, V]) int {
 	return inside(c).Engine.Reader.Refresher.Running()

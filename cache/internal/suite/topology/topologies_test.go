@@ -99,6 +99,9 @@ func newPair(t testing.TB, on *topology, m mode, change ...func(*Setup)) *pair {
 	p.b = p.open(t, p.toB, 0)
 	if on.nodeFor != nil { // a first mark that is late counts as a possible failover, and replays the changes until then
 		Eventually(t, "a mark on each primary", func() bool { return min(KnownMasters(p.a.Client), KnownMasters(p.b.Client)) == len(on.nodes()) })
+		// It also discards the estimate of the clock, without which a hit in Redis first counts as a miss.
+		ReadServerClock(t, p.a.Client)
+		ReadServerClock(t, p.b.Client)
 	}
 	return p
 }
