@@ -14,6 +14,13 @@ import (
 // repair recovers from a primary that may lack confirmed changes and may have a different clock. It does not wait for Redis.
 func (c *clientState) repair(loss *rollback.Loss) {
 	c.rt.Clock.Doubt()
+	c.startRepairs(loss)
+	c.reportLoss(loss, c.sorted()) // last, so that a logger that blocks delays no repair in any process
+}
+
+// startRepairs starts the replays, and the wait for those of other processes. It must call no code of the application,
+// because its claim lasts until it returns.
+func (c *clientState) startRepairs(loss *rollback.Loss) {
 	if loss.Dated() {
 		prepared := make(chan struct{})
 		defer close(prepared)
@@ -36,7 +43,6 @@ func (c *clientState) repair(loss *rollback.Loss) {
 			c.repairs.Go(func() { cache.giveUpOldest(context.WithoutCancel(c.lifetime)) })
 		}
 	}
-	c.reportLoss(loss, caches)
 	c.markUnverified() // last, to cover entries read from the new server until now
 
 	if replayed != nil {

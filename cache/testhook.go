@@ -9,7 +9,7 @@ func init() {
 
 func (c *clientState) inside() testhook.Client {
 	return testhook.Client{
-		Runtime: c.rt, Redis: c.redis, Marks: c.marks, Repairs: &c.repairs, Deletes: &c.deletes,
+		Runtime: c.rt, Redis: c.redis, Marks: c.marks, Repairs: &c.repairs, Deletes: &c.deletes, Members: &c.mu,
 		Poll: c.poll, MarkUnverified: c.markUnverified, CompleteDiscards: c.completeDiscards,
 	}
 }

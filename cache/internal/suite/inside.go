@@ -2,6 +2,7 @@ package suite
 
 import (
 	"context"
+	"sync"
 	"testing"
 	"time"
 
@@ -213,6 +214,15 @@ func AwaitRepairs(t testing.TB, c *cache.Client) {
 	if left := testhook.OfClient(c).Repairs.Wait(Patience); left > 0 {
 		t.Fatalf("%d repairs are not finished", left)
 	}
+}
+
+// HoldRepairs stops the client before it prepares any replay of a cache, until release is called or the test ends.
+func HoldRepairs(t testing.TB, c *cache.Client) (release func()) {
+	members := testhook.OfClient(c).Members
+	members.Lock()
+	release = sync.OnceFunc(members.Unlock)
+	t.Cleanup(release)
+	return release
 }
 
 // CompleteDiscards does what the client does each second after a loss, and waits for the result.

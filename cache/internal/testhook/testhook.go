@@ -5,6 +5,7 @@ package testhook
 
 import (
 	"context"
+	"sync"
 
 	"github.com/go-nearside/nearside/cache/internal/engine"
 	"github.com/go-nearside/nearside/cache/internal/engine/loading"
@@ -21,6 +22,7 @@ type Client struct {
 	Marks   *rollback.Watch // nil without a bus, unless Redis is a cluster
 	Repairs *group.Group
 	Deletes *group.Group
+	Members sync.Locker // guards the list of caches
 
 	Poll             func(context.Context)
 	MarkUnverified   func()

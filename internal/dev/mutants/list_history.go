@@ -101,6 +101,11 @@ var historyMutants = []mutant{
 		test:  "TestRollback_YoungProcessWaitsForASlowPreparation$",
 	},
 	{
+		name:  "history: the claim lasts while the loss is logged",
+		edits: []edit{{"cache/failover.go", "if replayed != nil {", "c.reportLoss(loss, caches)\n\tif replayed != nil {"}},
+		test:  "TestRollback_BlockedLoggerDelaysNoOtherProcess$",
+	},
+	{
 		name:  "history: a stuck replay keeps its claim",
 		edits: []edit{{"cache/failover.go", "left < fewestLeft", "true"}},
 		test:  "TestRollback_UnfinishedReplayDoesNotCountAsARepair$",

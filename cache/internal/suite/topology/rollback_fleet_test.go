@@ -47,37 +47,65 @@ func TestRollback_YoungProcessWaitsForALongReplay_Long(t *testing.T) {
 	mustHave(t, young.sessions, removed, 0)
 }
 
-// The log stands for any delay before the replay, such as that of listing many removals.
+// logOutAfterSnapshot returns the only process that knows the logouts which the snapshot lacks.
+func (d *deployment) logOutAfterSnapshot(t *testing.T, log *slog.Logger) *service {
+	config := cache.Config{Namespace: d.namespace, Heartbeat: 500 * time.Millisecond, Logger: log}
+	s := &service{client: Open(t, d.nodes()[0].Client(t), Patient(config))}
+	s.sessions = MustNew[string, string](t, s.client, "sessions", nil, cache.Granting(time.Hour))
+	Eventually(t, "a live bus", s.client.Bus().Live)
+	setAll(t, s.sessions, logins)
+	setAll(t, s.sessions, removedKeys)
+	AwaitMarks(t, s.client)
+	d.snapshot()
+	MustDo(t, s.sessions.Invalidate(t.Context(), removedKeys...))
+	return s
+}
+
 func TestRollback_YoungProcessWaitsForASlowPreparation(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
 	d := standaloneDeployment(t)
-	log := slog.New(slog.NewTextHandler(slowLog{"has lost", rollback.Grace + 2*time.Second}, nil))
-	config := cache.Config{Namespace: d.namespace, Heartbeat: 500 * time.Millisecond, Logger: log}
-	old := &service{client: Open(t, d.nodes()[0].Client(t), Patient(config))}
-	old.sessions = MustNew[string, string](t, old.client, "sessions", nil, cache.Granting(time.Hour))
-	Eventually(t, "a live bus", old.client.Bus().Live)
-	setAll(t, old.sessions, logins)
-	setAll(t, old.sessions, removedKeys)
-	AwaitMarks(t, old.client)
-	d.snapshot()
-	MustDo(t, old.sessions.Invalidate(t.Context(), removedKeys...))
+	old := d.logOutAfterSnapshot(t, slog.New(slog.DiscardHandler))
 	young := d.open(t)
+	AwaitMarks(t, old.client)
 
-	d.goBack(t, old, young)
+	release := HoldRepairs(t, old.client)
+	d.goBack(t, young)
+	time.Sleep(rollback.Grace + time.Second) // the length of the preparation
+	if n := old.sessions.Stats().Replayed; n != 0 {
+		t.Fatalf("%d keys are replayed, so the preparation was not delayed", n)
+	}
+	release()
 	mustKeepLogins(t, young)
 	mustHave(t, young.sessions, removedKeys, 0)
 }
 
-// slowLog delays the lines that contain a text.
-type slowLog struct {
-	text  string
-	delay time.Duration
+func TestRollback_BlockedLoggerDelaysNoOtherProcess(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d := standaloneDeployment(t)
+	log := &blockingLog{text: "has lost", release: t.Context().Done()}
+	old := d.logOutAfterSnapshot(t, slog.New(slog.NewTextHandler(log, nil)))
+	young := d.open(t)
+	AwaitMarks(t, old.client)
+
+	d.goBack(t, young)
+	Eventually(t, "the report of the loss", log.blocked.Load)
+	mustKeepLogins(t, young)
+	mustHave(t, young.sessions, removedKeys, 0)
 }
 
-func (l slowLog) Write(line []byte) (int, error) {
+// blockingLog blocks at the first line that contains a text.
+type blockingLog struct {
+	text    string
+	release <-chan struct{}
+	blocked atomic.Bool
+}
+
+func (l *blockingLog) Write(line []byte) (int, error) {
 	if strings.Contains(string(line), l.text) {
-		time.Sleep(l.delay)
+		l.blocked.Store(true)
+		<-l.release
 	}
 	return len(line), nil
 }
