@@ -158,8 +158,8 @@ func (k *checker) earliestRefresh(life time.Duration) time.Duration {
 // mayHaveLostPlaceholder reports whether two processes have loaded a live object concurrently after a tag was invalidated.
 // Each then tries to replace the placeholder, and only one object belongs to the new one.
 func (k *checker) mayHaveLostPlaceholder(o *origin) bool {
-	afterTag := slices.ContainsFunc(k.calls, func(c *call) bool { // also in a transaction
-		return c.action == invalidateTags && c.start <= o.start && k.invalidatesTagOf(c, o.cache)
+	afterTag := slices.ContainsFunc(k.calls, func(c *call) bool {
+		return c.action == invalidateTags && k.invalidatesTagOf(c, o.cache) && c.sentBy(o.start)
 	})
 	return afterTag && slices.ContainsFunc(k.origins, func(other *origin) bool {
 		return other.loaded && other.process != o.process && other.cache == o.cache && other.key == o.key && other.start < k.stored(o) && k.stored(other) > o.call.start

@@ -426,7 +426,7 @@ func (s *suspect) retriesLogoutOnNewServer(c *call, removal holding) bool {
 	inherited := slices.ContainsFunc(s.faults, func(f *step) bool {
 		return f.is(restart, failover) && s.origin.start < f.at && f.at < removal.from
 	})
-	return isLogout && stillPending && inherited
+	return isLogout && removal.retry && stillPending && inherited
 }
 
 // takeExceptions allow a second Take of one value.

@@ -48,6 +48,7 @@ type call struct {
 	mode    readMode
 	timeout time.Duration
 	tags    []string // of InvalidateTags
+	tx      *txState // of an invalidation in the mode inTx
 
 	acquired   time.Duration // when the lock of underLock was acquired
 	mustSee    row           // for inJob, the version that the transaction committed
@@ -66,6 +67,19 @@ type call struct {
 	err           error
 	results       []result  // of a read
 	written       []*origin // by Set or Update
+}
+
+// txState is what the invalidations inside one InTx share.
+type txState struct {
+	finish *call // nil until it returns
+}
+
+// sentBy reports whether an invalidation may have been sent by a time. One in a transaction waits for the finish.
+func (c *call) sentBy(at time.Duration) bool {
+	if c.mode != inTx {
+		return c.start <= at
+	}
+	return c.tx.finish != nil && c.tx.finish.start <= at
 }
 
 func (c *call) is(actions ...action) bool { return slices.Contains(actions, c.action) }

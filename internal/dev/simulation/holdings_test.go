@@ -24,8 +24,9 @@ type holding struct {
 	origin *origin // nil if it had none
 
 	// These describe the command that made the change. by is nil for a fault.
-	by   *process
-	sent time.Duration
+	by    *process
+	sent  time.Duration
+	retry bool // it repeats an unconfirmed removal from an authoritative cache
 }
 
 func epochKey(name cacheName) string { return "nearside:c:" + string(name) }
@@ -71,14 +72,14 @@ func (w *world) observeCounters(args []string) {
 
 var originField = regexp.MustCompile(`"Origin":(\d+)`)
 
-// observeValues records the changes of the cache values. It requires w.mu.
-func (w *world) observeValues(by *process, sent time.Duration) {
+// observeValues records the changes of the cache values that a command or a fault has made. It requires w.mu.
+func (w *world) observeValues(by *process, sent time.Duration, args []string) {
 	if !slices.Contains(w.config.Caches, values) {
 		return
 	}
 	w.observeValidity()
 	for key := range w.config.Keys {
-		h := holding{from: w.now(), by: by, sent: sent}
+		h := holding{from: w.now(), by: by, sent: sent, retry: slices.Contains(args, "retry")}
 		text, _ := w.server.data.Get(w.config.redisKey(values, key))
 		if match := originField.FindStringSubmatch(text); match != nil {
 			h.origin = w.origins[must1(strconv.Atoi(match[1]))-firstOrigin]
@@ -126,7 +127,7 @@ func (w *world) observeFault(f *step, before snapshot) {
 			}
 		}
 	}
-	w.observeValues(nil, 0)
+	w.observeValues(nil, 0, nil)
 }
 
 func (k storedKey) equals(other storedKey) bool {

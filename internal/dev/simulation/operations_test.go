@@ -312,8 +312,10 @@ func (p *process) transact(ctx context.Context, s *step) []*invalidation {
 	if s.reversed {
 		slices.Reverse(collected)
 	}
+	tx := new(txState)
 	for _, inv := range collected {
 		c := *inv.call
+		c.tx = tx
 		if c.mode, c.timeout = inTx, 0; s.via != update || inv.cache == pages {
 			p.invalidate(txCtx, c)
 			continue
@@ -336,11 +338,11 @@ func (p *process) transact(ctx context.Context, s *step) []*invalidation {
 			time.Sleep(s.duration) // other commit hooks
 		}
 	}
-	finished := p.record(ctx, call{action: finishTx}, func(context.Context, *call) error { return finish() })
+	tx.finish = p.record(ctx, call{action: finishTx}, func(context.Context, *call) error { return finish() })
 	needed := w.config.affected(s, read, after) // after a rollback, no version is outdated
 	for _, inv := range needed {
 		if inv.cache != tree {
-			inv.call = finished
+			inv.call = tx.finish
 		} else if inv.follows != nil {
 			inv.call = inv.follows.call
 		} else {

@@ -240,7 +240,7 @@ func (w *world) replaceProcess(f *step) {
 func (w *world) observeCommand(c *conn, args []string) {
 	p := c.process
 	if touchesValues(args) {
-		w.observeValues(p, c.sent)
+		w.observeValues(p, c.sent, args)
 	}
 	w.observeCounters(args)
 	for _, key := range args[1:] {
