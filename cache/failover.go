@@ -142,10 +142,8 @@ func (c *clientState) recordReplayed(loss *rollback.Loss, caches []*core, lastHe
 // lastLostToken returns the latest lost change of an authoritative value that the process has heard of since its last mark, or 0.
 func lastLostToken(loss *rollback.Loss, caches []*core) (last int64) {
 	for _, cache := range caches {
-		for _, token := range cache.Tiers.Pending.LatestTokens(loss.LastMark(), loss.Asked) {
-			if loss.Lacks(token) {
-				last = max(last, token)
-			}
+		for _, token := range cache.lostSinceMark(loss) {
+			last = max(last, token)
 		}
 	}
 	return last

@@ -42,8 +42,13 @@ func (c *core) mayHaveLostChanges(loss *rollback.Loss) bool {
 	if loss.Evidence != rollback.WentBack {
 		return loss.Evidence == rollback.Emptied
 	}
-	sinceMark := c.Tiers.Pending.LatestTokens(loss.LastMark(), rollback.Never)
-	return loss.ChangesFrom != rollback.Never || slices.ContainsFunc(sinceMark, loss.Lacks)
+	return loss.ChangesFrom != rollback.Never || len(c.lostSinceMark(loss)) > 0
+}
+
+// lostSinceMark returns the tokens of the lost changes that the cache has heard of since the last mark.
+func (c *core) lostSinceMark(loss *rollback.Loss) []int64 {
+	heard := c.Tiers.Pending.LatestTokens(loss.LastMark(), loss.Asked)
+	return slices.DeleteFunc(heard, loss.Has)
 }
 
 // currentLoss returns the last loss that was not withdrawn, or nil.

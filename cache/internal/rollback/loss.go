@@ -27,7 +27,7 @@ type Loss struct {
 	InvalidationsFrom, ChangesFrom, RemovalsFrom int64
 	// HeardSince is the time from which the process had received every message when it last reached the old data.
 	HeardSince int64
-	// Asked is when the check that has found the loss was sent. Lacks may be wrong about a change that became known later.
+	// Asked is when the check that has found the loss was sent. Has may be wrong about a change that became known later.
 	Asked int64
 	// Start and End are the interval for an operator. Start is zero if it is unknown.
 	Start, End time.Time
@@ -56,8 +56,8 @@ func (l *Loss) LastAck() int64 { return l.old.last.serverTime }
 // LastMark returns the time of that mark. The tokens say nothing about later changes.
 func (l *Loss) LastMark() int64 { return l.old.last.sent }
 
-// Lacks reports whether the data lacks the change with a store.Removal.Token.
-func (l *Loss) Lacks(token int64) bool { return !l.tokens[token] && !l.tokens[token+1] }
+// Has reports whether the data has the change with a store.Removal.Token.
+func (l *Loss) Has(token int64) bool { return l.tokens[token] || l.tokens[token+1] }
 
 // Withdrawn reports whether the process has since found the data that it had missed.
 func (l *Loss) Withdrawn() bool { return l.withdrawn.Load() }

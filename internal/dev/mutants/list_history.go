@@ -16,6 +16,11 @@ var historyMutants = []mutant{
 		test:  "TestFailover_ReportsAChangeAfterTheLastMark$",
 	},
 	{
+		name:  "history: a change on the new server is reported as lost",
+		edits: []edit{{"cache/loss_report.go", "loss.LastMark(), loss.Asked)", "loss.LastMark(), rollback.Never)"}},
+		test:  "TestFailover_DoesNotReportAChangeOnTheNewServer$",
+	},
+	{
 		name:  "history: a logout has the token of a login",
 		edits: []edit{{"cache/internal/store/redis_delete.go", "kind := s.history.deleteKind()", "kind := kindStored"}},
 		test:  "TestHistory_HasATokenOfEachChange$", in: "./cache/internal/store",

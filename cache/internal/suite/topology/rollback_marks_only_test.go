@@ -298,3 +298,22 @@ func TestFailover_ReportsAChangeAfterTheLastMark(t *testing.T) {
 		t.Errorf("the findings are %q", found)
 	}
 }
+
+// The check that finds the missing mark cannot have seen the token of a change that follows it.
+func TestFailover_DoesNotReportAChangeOnTheNewServer(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d := standaloneDeployment(t)
+	s := d.logInBeforeSnapshot(t)
+	AwaitMarks(t, s.client)
+
+	release := HoldRepairs(t, s.client)
+	d.crash()
+	d.recover()
+	admin := d.nodes()[0].Client(t)
+	Eventually(t, "the claim of the repair", func() bool { return len(admin.Keys(t.Context(), "*claim*").Val()) > 0 })
+	Eventually(t, "a login", func() bool { return s.sessions.Set(t.Context(), "later", V1) == nil })
+	release()
+	mustKeepLogins(t, s)
+	mustReportNoLoss(t, s)
+}
