@@ -177,7 +177,9 @@ func (k *checker) cannotAwaitSlowLoad(first, second *origin) bool {
 		return true
 	}
 	for _, stale := range slices.Backward(k.origins) {
-		if stale.cache == first.cache && stale.key == first.key && stale.process == first.process && !stale.failed && stale.end <= first.start {
+		sameEntry := stale.cache == first.cache && stale.key == first.key && stale.process == first.process
+		bypassed := stale.loaded && stale.call != nil && stale.call.bypasses()
+		if sameEntry && !stale.failed && !bypassed && stale.end <= first.start {
 			return second.start >= stale.start+k.shortestLife(k.policy.TTL)+k.policy.StaleTTL-tick
 		}
 	}

@@ -193,6 +193,12 @@ func (w *world) inject(f *step) {
 // replaceServer stops the server and starts another one after the fault. After a failover, the connections to the
 // old server hang until a second later, when keepalives fail. It releases w.mu while it waits.
 func (w *world) replaceServer(f *step) {
+	for w.server == nil { // the faults that were due during the startup all begin at its end
+		rest := w.lastOutage.duration
+		w.mu.Unlock()
+		time.Sleep(rest)
+		w.mu.Lock()
+	}
 	if f.loss == 0 {
 		w.takeSnapshot(f)
 	}
