@@ -84,6 +84,9 @@ const minAuditFailures = 5
 
 // auditFindings returns the recent mismatches of a cache, and the reasons for which it could not find any.
 func (c *core) auditFindings() (found []Finding) {
+	if c.Auditor.Delegate() != nil {
+		return nil
+	}
 	recent := slices.DeleteFunc(c.Auditor.Mismatches(), func(m auditing.Mismatch) bool { return m.Kind == auditing.MismatchCodec }) // findings reports those
 	if len(recent) > 0 && time.Since(recent[0].At) < reportFailureFor {
 		m := recent[0]

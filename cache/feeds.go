@@ -5,13 +5,16 @@ import (
 	"slices"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/engine"
 	"github.com/go-nearside/nearside/cache/internal/engine/reading"
+	"github.com/go-nearside/nearside/cache/internal/wrapped"
 	"github.com/go-nearside/nearside/internal/cachehook"
 )
 
-// This file has what package feed needs beyond the public API.
+// This file has what packages feed and tables need beyond the public API.
 
 func init() {
+	wrapped.EngineOf = func(cache cachehook.Cache) *engine.Engine { return coreOf(cache).Engine }
 	cachehook.NoteSource = func(cache cachehook.Cache) { coreOf(cache).hasSource.Store(true) }
 	cachehook.Hide = func(cache cachehook.Cache) { coreOf(cache).hidden.Store(true) }
 	cachehook.WatchReloads = func(client cachehook.Client) { stateOf(client.(*Client)).rt.WatchesReloads.Store(true) }

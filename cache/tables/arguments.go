@@ -6,12 +6,32 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/go-nearside/nearside/internal/feedhook"
 )
 
-// call is the cache key of a wrapped function. It has the arguments themselves, so that cachetest.Verify can repeat it.
+// call is the cache key of a wrapped function. It has the arguments themselves, so that an audit can repeat it.
 type call struct {
 	arguments [maxArguments]any
-	serial    uint64 // unless 0, it makes the call unlike all others
+	origin    feedhook.Origin // only with Shared, because another database may have the same function
+}
+
+func (s signature) keyOf(arguments []reflect.Value) (key call) {
+	for i, argument := range arguments {
+		if s.hasTime[i] {
+			key.arguments[i] = withCanonicalTimes(argument)
+		} else {
+			key.arguments[i] = argument.Interface()
+		}
+	}
+	return key
+}
+
+func (c call) values(count int) (values []reflect.Value) {
+	for _, argument := range c.arguments[:count] {
+		values = append(values, reflect.ValueOf(argument))
+	}
+	return values
 }
 
 // String is for the messages of cachetest.Verify. Logs and Redis have only a digest, because an argument may be a token.
@@ -25,8 +45,10 @@ func (c call) String() string {
 	return "(" + strings.Join(texts, ", ") + ")"
 }
 
-func (c call) append(dst []byte) []byte {
-	dst = strconv.AppendUint(dst, c.serial, 10)
+func (c call) append(dst []byte) []byte { return c.appendArguments(append(dst, c.origin...)) }
+
+func (c call) appendArguments(dst []byte) []byte {
+	dst = append(dst, '0') // as in v0.6.0
 	for _, argument := range c.arguments {
 		if argument != nil {
 			dst = appendValue(dst, reflect.ValueOf(argument))

@@ -1,12 +1,15 @@
 package tables
 
 import (
+	"cmp"
 	"reflect"
 	"slices"
 	"time"
+
+	"github.com/go-nearside/nearside/cache"
 )
 
-// Option is an argument of [Wrap]: a [Dependency], or the result of [TTL], [Shared] or [AllowStale].
+// Option is an argument of [Wrap]: a [Dependency], or the result of [TTL], [Shared], [AllowStale] or [AuditRate].
 type Option interface{ apply(*settings) }
 
 type settings struct {
@@ -14,6 +17,7 @@ type settings struct {
 	ttl          time.Duration
 	shared       bool
 	allowStale   bool
+	auditRate    float64 // 0 for the default
 }
 
 type optionFunc func(*settings)
@@ -27,12 +31,22 @@ func TTL(ttl time.Duration) Option { return optionFunc(func(s *settings) { s.ttl
 
 // Shared also stores results in Redis, as JSON, so that one instance's query serves all, and a restart finds them there. A
 // result that JSON would change in any way is not cached, and Check reports it. Give the function a new name when a release
-// changes its query.
+// changes its query. Sets whose feeds follow different databases share no results.
 func Shared() Option { return optionFunc(func(s *settings) { s.shared = true }) }
 
 // AllowStale keeps using the cache during an outage. Results can then be stale for the TTL while the feed is down, and
 // for cache.Config.DegradedTTL while Redis is.
 func AllowStale() Option { return optionFunc(func(s *settings) { s.allowStale = true }) }
+
+// AuditRate sets the fraction of hits that are compared with the database, to find wrong declarations. With 0 or cache.Off,
+// none are. The default is 0.02, unless the TTL is below 15 seconds.
+//
+// An audit calls the function in the background, with a context that has no values. Audits begin ten seconds after the
+// function's first 100 hits. There is at most one a second, and fewer if the query takes over 50 ms. A result that still differs
+// ten seconds later, although the feed has caught up, is invalidated, logged and reported by Check.
+func AuditRate(rate float64) Option {
+	return optionFunc(func(s *settings) { s.auditRate = cmp.Or(rate, cache.Off) })
+}
 
 // Dependency declares rows that a function reads. Declare one for each table of its query. It is immutable, and can be
 // passed to several calls of [Wrap].
@@ -74,8 +88,9 @@ func Field[A, K any](table, column string, key func(A) K) Dependency {
 	return withAccessor(table, column, fromArgument, key)
 }
 
-// Result declares the rows whose column equals a key in the function's result. Use it for a joined row, or for a lookup by
-// any unique column: one declaration by the primary key then covers the row.
+// Result declares the rows whose column equals a key in the function's result. For a lookup by any unique column, or a row
+// that the result refers to, name the primary key. For child rows, name their foreign key and return the ID of the parent,
+// which also covers those that do not exist yet.
 func Result[V, K any](table, column string, key func(V) K) Dependency {
 	return withAccessor(table, column, fromResult, key)
 }
@@ -112,7 +127,8 @@ func (d Dependency) Columns(columns ...string) Dependency {
 }
 
 // Ignore is the alternative to Columns: it lists the columns whose updates invalidate nothing, such as the time of the last
-// login. If the result contains them, they are stale.
+// login. If the result contains them, they are stale. Audits skip the fields that are named like them, or that have a tag
+// such as db:"seen_at".
 func (d Dependency) Ignore(columns ...string) Dependency {
 	d.ignore = slices.Concat(d.ignore, columns)
 	return d

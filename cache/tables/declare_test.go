@@ -1,9 +1,11 @@
 package tables_test
 
 import (
+	"context"
 	"database/sql"
 	"database/sql/driver"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -168,6 +170,32 @@ func TestChanged_InvalidatesWhatTheRowMayAffect(t *testing.T) {
 			for name, call := range map[string]func(){"user": func() { _, _ = reader.byName("ada") }, "team": func() { _, _ = reader.ofTeam(7) }} {
 				if got := w.reloads(reader.Set, call, change); got != strings.Contains(test.want, name) {
 					t.Errorf("%v: reloaded the %s = %t", test.arguments, name, got)
+				}
+			}
+		})
+	}
+}
+
+func TestChanged_InvalidatesEachSpellingOfATable(t *testing.T) {
+	declared := []string{"users", "public.users", `"public"."users"`, "`Users`", "audit.users", `"public.users"`, "users_old"}
+	for changed, want := range map[string][]string{
+		"users":             declared[:5],
+		"USERS":             declared[:5],
+		"public.users":      declared[:4],
+		"shop.public.users": declared[:4],
+		`"public.users"`:    declared[5:6],
+	} {
+		inWorld(t, func(t *testing.T, w *world) {
+			set := w.newSet(cache.Config{})
+			functions := map[string]func(context.Context, int64) (*user, error){}
+			for _, table := range declared {
+				functions[table] = tables.Wrap(set, table, w.byID, tables.Key(table, "id"))
+			}
+			must(t, set.Start(t.Context(), nil))
+			for table, get := range functions {
+				got := w.reloads(set, func() { _, _ = get(t.Context(), 1) }, func() { set.Changed(t.Context(), changed, "id", 1) })
+				if got != slices.Contains(want, table) {
+					t.Errorf("a change of %s: reloaded %s = %t", changed, table, got)
 				}
 			}
 		})

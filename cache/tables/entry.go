@@ -2,58 +2,29 @@ package tables
 
 import (
 	"context"
-	"database/sql"
-	"errors"
 	"fmt"
 	"reflect"
-	"slices"
-	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/internal/deepcopy"
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/local"
-	"github.com/go-nearside/nearside/internal/codec"
 	"github.com/go-nearside/nearside/internal/guard"
 )
 
 // An entry is a private copy of a function's result. The zero entry stands for a result that is not cached.
 
-// load is the loader of a function's cache.
-func (f *function) load(ctx context.Context, key call) (entry deepcopy.Source, _ error) {
-	var out []reflect.Value
-	directly(ctx, func(ctx context.Context) { out = f.original.Call(f.inputs(ctx, key)) })
+func entryOf(row *base.Row) deepcopy.Source { return *local.ValueOf[call, deepcopy.Source](row) }
+
+// load calls the original, and returns its results and their entry.
+func (f *function) load(ctx context.Context, key call, arguments []reflect.Value) (entry deepcopy.Source, out []reflect.Value) {
+	inner, complete := collectInnerCalls(ctx, func(ctx context.Context) { out = f.callOriginal(ctx, arguments) })
 	result := out[0].Interface()
-	err, _ := out[1].Interface().(error)
-
-	if err != nil && ctx.Err() != nil { // that context is the load's, so the error would mislead a caller
-		return entry, err
+	if found := errorOf(out) == nil && !isNil(result); found && complete {
+		entry = f.newEntry(key, result, inner)
 	}
-	found := err == nil && !isNil(result)
-	if found && key.serial == 0 {
-		entry = f.newEntry(key, result)
-	}
-	if own, ok := ctx.Value(ownResults{}).(*atomic.Pointer[[]reflect.Value]); ok {
-		own.Store(&out) // last, because the caller may then modify the result
-		return entry, nil
-	}
-
-	// cachetest.Verify has no caller.
-	if !found && (err == nil || errors.Is(err, sql.ErrNoRows)) {
-		err = cache.ErrNotFound
-	}
-	return entry, err
-}
-
-func (f *function) inputs(ctx context.Context, key call) (in []reflect.Value) {
-	if f.hasContext {
-		in = append(in, reflect.ValueOf(ctx))
-	}
-	for _, argument := range key.arguments[:len(f.arguments)] {
-		in = append(in, reflect.ValueOf(argument))
-	}
-	return in
+	return entry, out
 }
 
 func isNil(v any) bool {
@@ -61,21 +32,9 @@ func isNil(v any) bool {
 	return v == nil || value.Kind() == reflect.Pointer && value.IsNil()
 }
 
-// refusal is why a result was not cached.
-type refusal struct {
-	what, remedy string
-	at           time.Time
-}
-
-func (f *function) refuse(why, remedy string) {
-	r := &refusal{what: fmt.Sprintf("a result of the function %q is not cached, because %s", f.name, why), remedy: remedy, at: time.Now()}
-	f.refused.Store(r)
-	f.set.warnOnce(r.what + "; " + remedy)
-}
-
-func (f *function) newEntry(key call, result any) (entry deepcopy.Source) {
+func (f *function) newEntry(key call, result any, inner reads) (entry deepcopy.Source) {
 	guard.Run(func() error {
-		entry = f.copyIfCacheable(key, result)
+		entry = f.copyIfCacheable(key, result, inner)
 		return nil
 	}, func(err error) {
 		if err != nil { // without its text, which may quote the result
@@ -85,16 +44,31 @@ func (f *function) newEntry(key call, result any) (entry deepcopy.Source) {
 	return entry
 }
 
-func (f *function) copyIfCacheable(key call, result any) deepcopy.Source {
-	if len(key.append(nil)) > maxArgumentBytes || !f.identifiesRows(key, result) {
+func (f *function) copyIfCacheable(key call, result any, inner reads) deepcopy.Source {
+	if len(key.appendArguments(nil)) > maxArgumentBytes {
+		f.refuse(fmt.Sprintf("its arguments exceed %d bytes", maxArgumentBytes), "nothing if that is rare; otherwise pass an ID or a digest instead of the long text")
 		return deepcopy.Source{}
 	}
+	if !f.identifiesRows(key, result) {
+		return deepcopy.Source{}
+	}
+	tags, cacheable := f.inherit(key, result, inner)
+	if !cacheable {
+		return deepcopy.Source{}
+	}
+	for i, d := range f.dependencies {
+		if !d.keysOf(key, result).suit(f.rules[i].kind()) {
+			f.reportKey(i)
+		}
+	}
+
 	entry, err := deepcopy.New(result)
 	if err != nil {
 		f.refuse(fmt.Sprint("it cannot be copied: ", err), "return plain data, or use cache.New")
 		return deepcopy.Source{}
 	}
 	if !f.shared {
+		entry.Tags = tags
 		return entry
 	}
 	if damage := (jsonCodec{f.result}).damage(entry); damage != "" {
@@ -142,14 +116,17 @@ func (d Dependency) keysOf(key call, result any) (read keys) {
 }
 
 func (f *function) tagsOfEntry(key call, entry deepcopy.Source) (tags []string) {
-	if entry.Value == nil {
-		return nil
+	if entry.Value == nil || entry.Tags != nil {
+		return entry.Tags
 	}
 	for i, d := range f.dependencies {
-		tags = append(tags, f.rules[i].tagsOfEntry(d.keysOf(key, entry.Value), cache.MaxTags/len(f.dependencies))...)
+		tags = append(tags, f.rules[i].tagsOfEntry(d.keysOf(key, entry.Value), maxTagsEach(len(f.dependencies)))...)
 	}
 	return tags
 }
+
+// maxTagsEach divides the tags of an entry among its rules.
+func maxTagsEach(rules int) int { return cache.MaxTags / rules }
 
 func (f *function) ttlOfEntry(_ call, entry deepcopy.Source) time.Duration {
 	if entry.Value == nil {
@@ -167,26 +144,11 @@ const (
 )
 
 func (f *function) costOfEntry(entry deepcopy.Source) int64 {
-	tags := 0
+	tags := len(entry.Tags)
 	for _, d := range f.dependencies {
 		if !d.coversInserts() {
 			tags += len(d.keysOf(call{}, entry.Value).texts)
 		}
 	}
-	return entryOverhead + tagBytes*int64(min(tags, cache.MaxTags)) + local.Retained(reflect.ValueOf(&entry.Value).Elem())
-}
-
-// equalEntries compares two results, except in the fields that are named like an ignored column.
-func (f *function) equalEntries(cached, loaded deepcopy.Source) bool {
-	matters := func(path string) bool { return !slices.ContainsFunc(strings.Split(path, "."), f.ignoresField) }
-	return !slices.ContainsFunc(codec.Diff(reflect.ValueOf(cached), reflect.ValueOf(loaded)), matters)
-}
-
-func (f *function) ignoresField(name string) bool {
-	field, ok := fold(name)
-	sameName := func(column string) bool {
-		folded, _ := fold(column)
-		return ok && field != "" && folded == field
-	}
-	return slices.ContainsFunc(f.rules, func(r *rule) bool { return slices.ContainsFunc(r.ignore, sameName) })
+	return entryOverhead + tagBytes*int64(min(tags, cache.MaxTags)) + local.RetainedByAll(reflect.ValueOf(entry))
 }

@@ -3,6 +3,7 @@ package tables
 import (
 	"database/sql/driver"
 	"encoding/hex"
+	"fmt"
 	"reflect"
 	"regexp"
 	"strconv"
@@ -35,9 +36,20 @@ func isUUID(t reflect.Type) bool {
 // keys holds the values that a column is compared with.
 type keys struct {
 	texts   []string
-	null    bool // one was NULL
-	nonZero bool // one was neither NULL nor a zero value
-	unknown bool // one has no reliable text
+	labels  []string // from String and TextValue methods, which a driver may send instead
+	notText bool     // one was an integer or an array, which has no fixed form in a column of text
+	null    bool     // one was NULL
+	nonZero bool     // one was neither NULL nor a zero value
+	unknown bool     // one has no reliable text
+}
+
+func (k *keys) merge(other keys) {
+	k.texts = append(k.texts, other.texts...)
+	k.labels = append(k.labels, other.labels...)
+	k.notText = k.notText || other.notText
+	k.null = k.null || other.null
+	k.nonZero = k.nonZero || other.nonZero
+	k.unknown = k.unknown || other.unknown
 }
 
 // add adds a key, or a slice of them.
@@ -47,13 +59,52 @@ func (k *keys) add(v reflect.Value) {
 		k.null = true
 	case reflect.PointerTo(v.Type()).Implements(valuerType):
 		k.addValuer(v)
+		k.addLabels(v)
 	case v.Kind() == reflect.Pointer:
 		k.add(v.Elem())
 	case v.Kind() == reflect.Slice && !isBytes(v.Type()):
 		k.addElements(v)
 	default:
 		k.addPlain(v)
+		k.addLabels(v)
 	}
+}
+
+// addLabels adds the texts that pgx may send for a key. It prefers TextValue to Value, and that to String.
+func (k *keys) addLabels(v reflect.Value) {
+	if reflect.PointerTo(v.Type()).NumMethod() == 0 {
+		return
+	}
+	pointer := pointerTo(v)
+	if text, ok := textValue(pointer); ok {
+		k.labels = append(k.labels, text)
+	}
+	if stringer, ok := pointer.Interface().(fmt.Stringer); ok && !pointer.Type().Implements(valuerType) {
+		k.labels = append(k.labels, stringer.String())
+	}
+}
+
+// textValue calls the method of a pgtype.TextValuer, whose package this module does not import.
+func textValue(v reflect.Value) (text string, ok bool) {
+	method := v.MethodByName("TextValue")
+	if !method.IsValid() {
+		return "", false
+	}
+	t := method.Type()
+	if t.NumIn() != 0 || t.NumOut() != 2 || t.Out(0).Kind() != reflect.Struct {
+		return "", false
+	}
+	field := method.Call(nil)[0].FieldByName("String")
+	if field.Kind() != reflect.String {
+		return "", false
+	}
+	return field.String(), true
+}
+
+func pointerTo(v reflect.Value) reflect.Value {
+	pointer := reflect.New(v.Type())
+	pointer.Elem().Set(v)
+	return pointer
 }
 
 func (k *keys) addElements(v reflect.Value) {
@@ -63,9 +114,7 @@ func (k *keys) addElements(v reflect.Value) {
 }
 
 func (k *keys) addValuer(v reflect.Value) {
-	pointer := reflect.New(v.Type())
-	pointer.Elem().Set(v)
-	value, err := pointer.Interface().(driver.Valuer).Value()
+	value, err := pointerTo(v).Interface().(driver.Valuer).Value()
 	text, _ := value.(string)
 	listsKeys := strings.HasPrefix(text, "{") || strings.HasPrefix(text, "[") // as pq.Int64Array does
 	switch {
@@ -84,6 +133,8 @@ func (k *keys) addValuer(v reflect.Value) {
 
 func (k *keys) addPlain(v reflect.Value) {
 	k.nonZero = k.nonZero || !v.IsZero()
+	printsUUID := isUUID(v.Type()) && v.Type().Implements(reflect.TypeFor[fmt.Stringer]())
+	k.notText = k.notText || v.Kind() != reflect.String && !printsUUID
 	switch {
 	case v.CanInt():
 		k.texts = append(k.texts, strconv.FormatInt(v.Int(), 10))

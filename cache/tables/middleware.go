@@ -3,7 +3,9 @@ package tables
 import (
 	"context"
 	"net/http"
+	"strconv"
 
+	"github.com/go-nearside/nearside/cache/internal/callstack"
 	"github.com/go-nearside/nearside/internal/respond"
 )
 
@@ -13,7 +15,8 @@ import (
 // Each request begins with one round trip to Redis, which concurrent requests share.
 //
 // If its method is not GET, HEAD or OPTIONS, the wrapped functions that are called in its goroutine or with its context read
-// the database. Its response is held back until the handler has returned and [Set.Sync] has finished. A response that is
+// the database. While its handler runs, so do the calls in any goroutine that has neither the stack nor the context of a request,
+// because the handler may have started it. Its response is held back until the handler has returned and [Set.Sync] has finished. A response that is
 // flushed or exceeds 64 KiB waits at that point too, but the client may then receive all of it before the handler's later
 // writes are visible.
 func (s *Set) Middleware(next http.Handler) http.Handler {
@@ -25,14 +28,17 @@ func (s *Set) Middleware(next http.Handler) http.Handler {
 		}
 		t.refresh()
 		if isSafe(r.Method) {
-			next.ServeHTTP(w, r)
+			callstack.Read(func() { next.ServeHTTP(w, r) })
 			return
 		}
 
 		held := &heldResponse{trust: t}
 		held.Writer = respond.Writer{ResponseWriter: w, Owner: held}
 		defer held.finish() // also after a panic, which may follow a write
-		directly(r.Context(), func(ctx context.Context) { respond.ServeWith(ctx, next, held, r) })
+		s.writers.Add(1)
+		defer s.writers.Add(-1)
+		ctx := context.WithValue(r.Context(), writerKey{}, true)
+		callstack.Direct(func() { respond.ServeWith(ctx, next, held, r) })
 	})
 }
 
@@ -47,22 +53,39 @@ type heldResponse struct {
 	respond.Writer
 	trust     *trust
 	body      []byte
+	room      int // the length of the body that can be held, once there is a status
 	hasStatus bool
 	released  bool
 }
 
 func (w *heldResponse) WriteHeader(status int) {
-	w.hasStatus = w.hasStatus || status >= http.StatusOK
+	if !w.hasStatus && status >= http.StatusOK {
+		w.hasStatus = true
+		w.room = roomFor(status, w.Header())
+	}
 	w.ResponseWriter.WriteHeader(status)
 }
 
+// roomFor returns how much of a body can be held. The server refuses a write that exceeds the declared length, and would refuse
+// the earlier ones too if they were part of it.
+func roomFor(status int, header http.Header) int {
+	if status == http.StatusNoContent || status == http.StatusNotModified {
+		return 0
+	}
+	declared, err := strconv.Atoi(header.Get("Content-Length"))
+	if err != nil || declared < 0 {
+		return maxHeld
+	}
+	return min(declared, maxHeld)
+}
+
 func (w *heldResponse) Write(data []byte) (int, error) {
-	if w.released || len(w.body)+len(data) > maxHeld {
+	if !w.hasStatus && !w.released {
+		w.WriteHeader(http.StatusOK) // as Write would, so that later changes have no effect
+	}
+	if w.released || len(w.body)+len(data) > w.room {
 		w.BeforeSend()
 		return w.ResponseWriter.Write(data)
-	}
-	if !w.hasStatus {
-		w.WriteHeader(http.StatusOK) // as Write would, so that later changes have no effect
 	}
 	w.body = append(w.body, data...)
 	return len(data), nil

@@ -217,3 +217,53 @@ func TestSync_WaitsForRedisWhileOnlyTheBusIsDown(t *testing.T) {
 		}
 	})
 }
+
+func TestMiddleware_KeepsTheRouteForOuterMiddleware(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		const pattern = "/users/{id}/{rest...}"
+		mux := http.NewServeMux()
+		mux.HandleFunc(pattern, func(_ http.ResponseWriter, r *http.Request) { must(t, r.ParseForm()) })
+		for _, handler := range []http.Handler{w.instance().Middleware(mux), session.Middleware(mux)} {
+			for _, method := range []string{"GET", "POST"} {
+				r := httptest.NewRequest(method, "/users/7/a/b?q=1", nil)
+				handler.ServeHTTP(httptest.NewRecorder(), r)
+				if r.Pattern != pattern || r.PathValue("id") != "7" || r.PathValue("rest") != "a/b" || r.Form.Get("q") != "1" {
+					t.Errorf("%s: got %q with the id %q and the form %v", method, r.Pattern, r.PathValue("id"), r.Form)
+				}
+			}
+		}
+	})
+}
+
+// The held body became one write, all of which the server refused.
+func TestMiddleware_RefusesOnlyTheWritesThatTheServerWould(t *testing.T) {
+	client, err := cache.OpenLocal(cache.Config{})
+	must(t, err)
+	defer client.Close()
+	set, err := tables.New(client)
+	must(t, err)
+	defer set.Close()
+	must(t, set.Start(t.Context(), nil))
+
+	for status, test := range map[int]struct {
+		body string
+		err  error
+	}{200: {"ok", http.ErrContentLength}, 204: {"", http.ErrBodyNotAllowed}} {
+		excess := make(chan error, 1)
+		server := httptest.NewServer(set.Middleware(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Content-Length", "2")
+			w.WriteHeader(status)
+			io.WriteString(w, test.body)
+			_, err := io.WriteString(w, "\n\n\n")
+			excess <- err
+		})))
+		defer server.Close()
+		response, err := server.Client().Post(server.URL, "", nil)
+		must(t, err)
+		defer response.Body.Close()
+		body, err := io.ReadAll(response.Body)
+		if refused := <-excess; string(body) != test.body || err != nil || refused != test.err {
+			t.Errorf("%d: got %q, %v, and the handler %v", status, body, err, refused)
+		}
+	}
+}

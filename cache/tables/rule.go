@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"sync/atomic"
 
 	"github.com/go-nearside/nearside/invalidation/feed"
 )
@@ -21,13 +22,16 @@ type rule struct {
 	table, column   string // column is empty for a whole table
 	columns, ignore []string
 	prefix          string
+
+	set        *Set
+	columnKind atomic.Int32
 }
 
 const ruleVersion = "tables 1"
 
-func newRule(d Dependency) *rule {
+func newRule(s *Set, d Dependency) *rule {
 	sorted := func(names []string) []string { return slices.Compact(slices.Sorted(slices.Values(names))) }
-	r := &rule{table: d.table, column: d.column, columns: sorted(d.columns), ignore: sorted(d.ignore)}
+	r := &rule{set: s, table: d.table, column: d.column, columns: sorted(d.columns), ignore: sorted(d.ignore)}
 	r.prefix = fmt.Sprintf("%.8x", sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q %q", ruleVersion, r.table, r.column, r.columns, r.ignore)))
 	return r
 }
@@ -44,14 +48,27 @@ func (r *rule) rowTag(folded string) string { return r.prefix + "=" + folded }
 func (r *rule) anyTag() string              { return r.prefix + " any" }
 func (r *rule) allTag() string              { return r.prefix + " all" }
 
+// These methods implement feedhook.Declaration.
+
+func (r *rule) AllTags() []string             { return r.tagsOfChange(keys{unknown: true}) }
+func (r *rule) NoteTags(tags []string)        { r.set.countTags(r.table, tags) }
+func (r *rule) NoteKeyType(columnType string) { r.columnKind.Store(int32(kindOfColumn(columnType))) }
+
+func (r *rule) kind() columnKind { return columnKind(r.columnKind.Load()) }
+
 // tagsOfEntry returns at most limit tags for an entry that has read the rows with some keys.
 func (r *rule) tagsOfEntry(read keys, limit int) []string {
 	everyRow := []string{r.anyTag()}
-	if r.column == "" || read.unknown {
+	kind := r.kind()
+	if r.column == "" || !read.suit(kind) {
 		return everyRow
 	}
+	texts := read.texts
+	if kind != integerColumn {
+		texts = slices.Concat(texts, read.labels)
+	}
 	tags := []string{r.allTag()}
-	for _, text := range read.texts {
+	for _, text := range texts {
 		folded, ok := fold(text)
 		if !ok {
 			return everyRow
@@ -76,7 +93,7 @@ func (r *rule) tagsOfChange(changed keys) []string {
 	if changed.unknown && r.column != "" {
 		return append(tags, r.allTag())
 	}
-	for _, text := range changed.texts {
+	for _, text := range slices.Concat(changed.texts, changed.labels) {
 		if folded, ok := fold(text); ok {
 			tags = append(tags, r.rowTag(folded))
 		} else {

@@ -9,12 +9,13 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/internal/errlist"
+	"github.com/go-nearside/nearside/internal/feedhook"
 	"github.com/go-nearside/nearside/internal/option"
 	"github.com/go-nearside/nearside/invalidation/feed"
 )
@@ -25,19 +26,24 @@ type Set struct {
 	client *cache.Client
 	log    *slog.Logger
 	off    bool
+	budget *local.Budget // nil if Config.LocalBytes applies
+
+	problems problems
+	census   tagCensus
+	writers  atomic.Int64 // handlers of requests that write
 
 	trust atomic.Pointer[trust] // nil unless the set is caching
 	work  sync.WaitGroup
 
 	mu        sync.Mutex
-	started   bool               // guarded by mu
-	closed    bool               // guarded by mu
-	functions []*function        // guarded by mu
-	rules     map[string][]*rule // by table; guarded by mu
-	errs      []error            // of invalid calls of Wrap; guarded by mu
-	warned    map[string]bool    // guarded by mu
-	stop      func()             // ends work; guarded by mu
-	closers   []func() error     // in the order of their creation; guarded by mu
+	started   bool            // guarded by mu
+	closed    bool            // guarded by mu
+	functions []*function     // guarded by mu
+	rules     []*rule         // distinct; guarded by mu
+	errs      []error         // of invalid calls of Wrap; guarded by mu
+	warned    map[string]bool // guarded by mu
+	stop      func()          // ends work; guarded by mu
+	closers   []func() error  // in the order of their creation; guarded by mu
 }
 
 // defaultLocalBytes keeps the memory of a set from growing with the number of its functions.
@@ -85,8 +91,14 @@ func openClient(redisURL string, config cache.Config) (_ *cache.Client, closers 
 }
 
 // New returns a set in an existing client, as is needed for Sentinel or Cluster. A client can have one set. Close the set
-// before the client.
-func New(client *cache.Client) (*Set, error) { return newSet(client, nil) }
+// before the client. Unless the client has Config.LocalBytes, the results of the set share 256 MiB.
+func New(client *cache.Client) (*Set, error) {
+	s, err := newSet(client, nil)
+	if err == nil && client.Config().LocalBytes == cache.Off {
+		s.budget = local.NewBudget(defaultLocalBytes)
+	}
+	return s, err
+}
 
 func newSet(client *cache.Client, closers []func() error) (*Set, error) {
 	if client == nil {
@@ -95,7 +107,9 @@ func newSet(client *cache.Client, closers []func() error) (*Set, error) {
 	if client.Bus() == nil && !client.Local() {
 		return nil, fmt.Errorf("tables: %w", option.Refuse("Config.Heartbeat", "Off", "wrapped functions need the invalidation bus"))
 	}
-	s := &Set{client: client, log: client.Config().Logger, rules: map[string][]*rule{}, warned: map[string]bool{}, stop: func() {}}
+	s := &Set{client: client, log: client.Config().Logger, warned: map[string]bool{}, stop: func() {}}
+	s.problems = problems{log: s.log, latest: map[topic]problem{}}
+	s.census = tagCensus{found: make(chan string, 1), seen: map[uint64]tagSighting{}}
 	removeCheck := client.AddCheck(s.check)
 	s.closers = append(closers, func() error {
 		removeCheck()
@@ -119,6 +133,7 @@ func (s *Set) Start(ctx context.Context, f *feed.Feed) error {
 	switch {
 	case t != nil:
 		err = t.awaitFirst(ctx)
+		s.reportKeyTypes()
 	case err == nil:
 		s.log.Info("nearside: wrapped functions are not cached, because the Redis URL is empty; drop the feed's replication slot if there is one")
 	}
@@ -162,15 +177,17 @@ func (s *Set) launch(f *feed.Feed) (t *trust, err error) {
 	}
 	s.work.Go(func() { t.serveRefreshes(ctx) })
 	s.work.Go(func() { t.monitor(ctx) })
+	if bus := s.client.Bus(); bus != nil {
+		s.work.Go(func() { s.shareBusyTables(ctx, bus) })
+	}
 	s.trust.Store(t)
 	return t, nil
 }
 
 func (s *Set) runFeedLocked(ctx context.Context, t *trust) {
-	for _, rules := range s.rules {
-		for _, r := range rules {
-			feed.TagsWith(t.feed, r.table, s.client, r.tagsOfRow, r.options())
-		}
+	for _, r := range s.rules {
+		feed.TagsWith(t.feed, r.table, s.client, r.tagsOfRow, r.options())
+		feedhook.Of(t.feed).Declare(r.table, r)
 	}
 	s.work.Go(func() {
 		if err := t.feed.Run(ctx); err != nil {
@@ -200,49 +217,4 @@ func closeAll(closers []func() error) (err error) {
 		err = errlist.Join(err, closer())
 	}
 	return err
-}
-
-// warnOnce logs each message once.
-func (s *Set) warnOnce(message string) {
-	const most = 100
-	s.mu.Lock()
-	first := !s.warned[message] && len(s.warned) < most
-	if first {
-		s.warned[message] = true
-	}
-	s.mu.Unlock()
-	if first {
-		s.log.Warn("nearside: " + message)
-	}
-}
-
-// reportRefusalFor is how long Check reports a result that could not be cached.
-const reportRefusalFor = 10 * time.Minute
-
-// check returns the findings for cache.Client.Check.
-func (s *Set) check(context.Context) (found []cache.Finding) {
-	warn := func(what, why, do string) {
-		found = append(found, cache.Finding{Severity: cache.SeverityWarning, What: what, Why: why, Do: do})
-	}
-	const uncached = "every call queries the database"
-	if t := s.trust.Load(); t != nil {
-		if err := t.lastingProblem(); err != nil {
-			warn(fmt.Sprint("wrapped functions are not cached, because ", err), uncached, "resolve the findings about Redis and the feed")
-		}
-	}
-
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if !s.started && len(s.functions) > 0 {
-		warn("the set of wrapped functions has not been started", uncached, "call Set.Start, and check its error")
-	}
-	for _, err := range s.errs {
-		warn(err.Error(), uncached, "correct the call of Wrap")
-	}
-	for _, f := range s.functions {
-		if r := f.refused.Load(); r != nil && time.Since(r.at) < reportRefusalFor {
-			warn(r.what, "such calls always query the database", r.remedy)
-		}
-	}
-	return found
 }

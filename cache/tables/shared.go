@@ -2,6 +2,7 @@ package tables
 
 import (
 	"cmp"
+	"context"
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
@@ -29,6 +30,20 @@ func (f *function) sharedFormat() (_ cache.Codec[deepcopy.Source], shape string,
 		fmt.Fprint(hash, r.prefix)
 	}
 	return jsonCodec{f.result}, fmt.Sprintf("%.8x ", hash.Sum(nil)), nil
+}
+
+// formerEntry returns the entry that v0.6.0 has stored for a call, whose keys have no origin. The last of those expires one
+// TTL after that release has been replaced.
+func (f *function) formerEntry(ctx context.Context, t *trust, key call) (entry deepcopy.Source, expires time.Time, found bool) {
+	if !f.shared || time.Since(t.began) > f.ttl {
+		return entry, expires, false
+	}
+	key.origin = ""
+	row, age := f.engine.Stored(ctx, &key)
+	if row == nil {
+		return entry, expires, false
+	}
+	return entryOf(row), time.Now().Add(f.ttl - age), true
 }
 
 // describe writes the structure of a type. It omits the internals of time.Time, which may change with Go.

@@ -3,6 +3,7 @@ package tables_test
 import (
 	"database/sql"
 	"encoding/json"
+	"errors"
 	"reflect"
 	"strings"
 	"testing"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/tables"
+	"github.com/go-nearside/nearside/internal/dev/fakelog"
 )
 
 func TestShared_OneQueryServesAllInstances(t *testing.T) {
@@ -93,6 +95,34 @@ func TestShared_ReleasesWithOtherFieldsDoNotShareEntries(t *testing.T) {
 		_, next := sharing(w, account{"ada", true})
 		if got, _ := next(); !got.Banned {
 			t.Errorf("got %+v", got)
+		}
+	})
+}
+
+// One tenant got the row of another.
+func TestShared_SetsWithDifferentFeedsShareNoEntry(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		tenant := func(name string) *world {
+			return &world{t: t, redis: w.redis, log: fakelog.Log{History: name}, users: map[int64]*user{1: {ID: 1, Name: name}}}
+		}
+		withoutFeed := tenant("none").declare(cache.Config{}, tables.Shared())
+		must(t, withoutFeed.Start(t.Context(), nil))
+		instances := map[string]instance{"none": withoutFeed}
+		for _, name := range []string{"first", "second"} {
+			instances[name] = tenant(name).instance(tables.Shared(), tables.AllowStale())
+		}
+		for _, name := range []string{"third", "fourth"} {
+			unknown := tenant(name)
+			unknown.log.Fail(errors.New("no database"))
+			instances[name] = unknown.instance(tables.Shared(), tables.AllowStale())
+		}
+		for range 2 {
+			for want, in := range instances {
+				if got := in.name(); got != want {
+					t.Errorf("%s got the row of %s", want, got)
+				}
+				synctest.Wait()
+			}
 		}
 	})
 }

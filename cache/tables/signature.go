@@ -17,6 +17,7 @@ import (
 type signature struct {
 	hasContext bool
 	arguments  []reflect.Type // without the context
+	hasTime    [maxArguments]bool
 	result     reflect.Type
 }
 
@@ -43,6 +44,7 @@ func signatureOf(fn reflect.Value) (s signature, err error) {
 			return s, option.Refuse(fmt.Sprint("argument ", i+1), argument, fmt.Sprintf("%v cannot be part of a cache key; "+
 				"use numbers, strings, booleans, times, and structs or arrays of those", part))
 		}
+		s.hasTime[i] = hasTime(argument)
 	}
 	s.result = t.Out(0)
 	if err := deepcopy.Check(s.result); err != nil {
@@ -51,7 +53,7 @@ func signatureOf(fn reflect.Value) (s signature, err error) {
 	return s, nil
 }
 
-// bind checks a dependency against the function. In the result, argument is an index.
+// bind checks a dependency against the function. In the result, argument is an index, and keyType is set unless it is for a whole table.
 func (s signature) bind(d Dependency) (_ Dependency, err error) {
 	switch {
 	case d.table == "", d.column == "" && d.from != wholeTable, slices.Contains(slices.Concat(d.columns, d.ignore), ""):
@@ -72,7 +74,7 @@ func (s signature) bind(d Dependency) (_ Dependency, err error) {
 		err = fmt.Errorf("its function takes %v, but the elements are %v", d.input, s.result.Elem())
 	}
 	if err == nil && d.from != wholeTable {
-		err = s.checkKeyType(d)
+		d.keyType, err = s.keyTypeOf(d)
 	}
 	if err != nil {
 		return d, option.Refuse("the dependency on "+cmp.Or(d.table, `""`), "invalid", err.Error())
@@ -98,15 +100,15 @@ func (s signature) argumentOf(d Dependency) (index int, err error) {
 	return 0, fmt.Errorf("it could mean several of the arguments %v; choose one, as in Arg(1)", s.arguments)
 }
 
-func (s signature) checkKeyType(d Dependency) error {
+func (s signature) keyTypeOf(d Dependency) (reflect.Type, error) {
 	t := d.keyType
 	if t == nil {
 		t = s.arguments[d.argument]
 	}
 	if !isKeyType(t) {
-		return fmt.Errorf("its key has the type %v, but must be an integer, a string or a UUID; for a part of a struct use Field, and otherwise Table", t)
+		return nil, fmt.Errorf("its key has the type %v, but must be an integer, a string or a UUID; for a part of a struct use Field, and otherwise Table", t)
 	}
-	return nil
+	return t, nil
 }
 
 func isList(t reflect.Type) bool {

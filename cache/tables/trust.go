@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/cache/internal/wrapped"
 	"github.com/go-nearside/nearside/internal/cachehook"
+	"github.com/go-nearside/nearside/internal/feedhook"
 	"github.com/go-nearside/nearside/internal/outage"
 	"github.com/go-nearside/nearside/internal/retry"
 	"github.com/go-nearside/nearside/internal/share"
@@ -29,18 +31,22 @@ type trust struct {
 	client *cache.Client
 	feed   *feed.Feed // or nil
 	waits  bool       // the feed supports Sync
+	began  time.Time
 
 	token       *cache.Cache[string, struct{}]
 	refreshes   *share.Calls[struct{}]
 	unsubscribe func()
 
 	doubts  atomic.Uint64
+	doubted chan struct{}         // wakes the monitor
 	cleared atomic.Uint64         // the value of doubts before the last successful wait
 	ended   atomic.Pointer[error] // why it can never hold again, or nil
 	stalled atomic.Bool           // the last wait for the feed has failed
 
 	outage  outage.Tracker
 	problem atomic.Pointer[error] // of an outage that has been logged, or nil
+
+	interruptions interruptions
 }
 
 const (
@@ -50,6 +56,8 @@ const (
 
 	monitorInterval = 100 * time.Millisecond
 	outageInterval  = 500 * time.Millisecond // each attempt may cost a query
+	// maxAttempts is how often in a row the monitor waits for the feed while new doubts keep arriving.
+	maxAttempts = 5
 	// maxWait bounds a wait for the feed.
 	maxWait = time.Second
 	// redeliveryTime is how long after an outage of Redis other processes may take to reconnect and repeat their invalidations.
@@ -59,13 +67,16 @@ const (
 )
 
 func newTrust(client *cache.Client, f *feed.Feed) (t *trust, err error) {
-	t = &trust{client: client, feed: f, refreshes: share.New[struct{}](), unsubscribe: func() {}}
+	t = &trust{client: client, feed: f, began: time.Now(), doubted: make(chan struct{}, 1), refreshes: share.New[struct{}](), unsubscribe: func() {}}
 	t.waits = f != nil && !errors.Is(f.Sync(context.Background()), errors.ErrUnsupported) // it is not running yet
 	t.outage.Grace = reportAfter
 	t.doubt()
 
 	reload := func(context.Context, string) (struct{}, error) {
 		t.doubt()
+		if report := t.interruptions.add(); report {
+			client.Config().Logger.Warn("nearside: " + interruptedFinding.String())
+		}
 		return struct{}{}, nil
 	}
 	hooks := cache.Hooks[string, struct{}]{
@@ -78,6 +89,7 @@ func newTrust(client *cache.Client, f *feed.Feed) (t *trust, err error) {
 	}
 	cachehook.Hide(t.token)
 	cachehook.NoteSource(t.token)
+	wrapped.EngineOf(t.token).HideLoads()
 	if bus := client.Bus(); bus != nil {
 		t.unsubscribe = bus.Subscribe(tokenTag, invalidation.Handler{Inline: true, Gap: func(string) { t.doubt() }})
 	}
@@ -89,7 +101,21 @@ func (t *trust) close() error {
 	return t.token.Close()
 }
 
-func (t *trust) doubt() { t.doubts.Add(1) }
+func (t *trust) doubt() {
+	t.doubts.Add(1)
+	select {
+	case t.doubted <- struct{}{}:
+	default:
+	}
+}
+
+// origin identifies the database for shared results. It is empty until the feed has been waited for once.
+func (t *trust) origin() feedhook.Origin {
+	if t.feed == nil {
+		return "no feed"
+	}
+	return feedhook.Of(t.feed).Origin()
+}
 
 // end records that the feed or the set has stopped.
 func (t *trust) end(err error) {
@@ -127,6 +153,9 @@ func (t *trust) serveRefreshes(ctx context.Context) {
 func (t *trust) monitor(ctx context.Context) {
 	for {
 		err := t.examine(ctx)
+		for attempts := 1; err == errNoToken && attempts < maxAttempts; attempts++ {
+			err = t.examine(ctx)
+		}
 		if err != nil {
 			t.doubt()
 		}
@@ -134,11 +163,23 @@ func (t *trust) monitor(ctx context.Context) {
 			return
 		}
 		t.record(err)
-		pause := monitorInterval
-		if t.lastingProblem() != nil {
-			pause = outageInterval
+		switch {
+		case t.lastingProblem() != nil:
+			retry.Sleep(ctx.Done(), outageInterval)
+		case err != nil:
+			retry.Sleep(ctx.Done(), monitorInterval)
+		default:
+			t.awaitDoubt(ctx)
 		}
-		retry.Sleep(ctx.Done(), pause)
+	}
+}
+
+// awaitDoubt pauses the monitor, but not while calls reach the database needlessly.
+func (t *trust) awaitDoubt(ctx context.Context) {
+	select {
+	case <-t.doubted:
+	case <-time.After(monitorInterval):
+	case <-ctx.Done():
 	}
 }
 
@@ -157,14 +198,15 @@ func (t *trust) examine(ctx context.Context) error {
 	if _, err := t.token.Get(ctx, tokenName); err != nil {
 		return err
 	}
-	doubts := t.doubts.Load()
-	if doubts == t.cleared.Load() {
+	if t.doubts.Load() == t.cleared.Load() {
 		return nil
 	}
 
 	if t.justReconnected() {
 		return errRecovering
 	}
+	t.refresh() // outlasts the refreshes that still miss the token, whose doubts the wait below must cover
+	doubts := t.doubts.Load()
 	if t.waits {
 		if err := t.awaitFeed(ctx); err != nil {
 			return err

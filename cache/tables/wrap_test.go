@@ -313,6 +313,7 @@ func TestStart_ReturnsTheErrorsOfWrap(t *testing.T) {
 		"Each needs a slice":      func(s *tables.Set) { tables.Wrap(s, "f", w.byID, tables.Each("users", "id", idOf)) },
 		"the rows that are added": func(s *tables.Set) { tables.Wrap(s, "f", w.ofTeam, tables.Each("users", "id", idOf)) },
 		"Policy.TTL":              func(s *tables.Set) { tables.Wrap(s, "f", w.byID, id, tables.TTL(0)) },
+		"Policy.AuditRate":        func(s *tables.Set) { tables.Wrap(s, "f", w.byID, id, tables.AuditRate(2)) },
 		"JSON cannot store": func(s *tables.Set) {
 			tables.Wrap(s, "f", func() (c complex128, err error) { return }, anyUser, tables.Shared())
 		},

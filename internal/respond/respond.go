@@ -6,14 +6,35 @@ import (
 	"context"
 	"net"
 	"net/http"
+	"strings"
 )
 
-// ServeWith calls a handler with another context. The server removes the temporary files of a form only if it finds them
-// in its own request.
+// ServeWith calls a handler with another context, which takes a copy of the request. It copies back what package http sets
+// there: outer middleware reads the route, and the server removes the temporary files of a form.
 func ServeWith(ctx context.Context, next http.Handler, w http.ResponseWriter, r *http.Request) {
 	inner := r.WithContext(ctx)
-	defer func() { r.MultipartForm = inner.MultipartForm }()
+	defer func() {
+		r.MultipartForm = inner.MultipartForm
+		if r.Form == nil && inner.Form != nil {
+			r.Form = inner.Form
+			r.PostForm = inner.PostForm
+		}
+		if r.Pattern != inner.Pattern {
+			copyRoute(r, inner)
+		}
+	}()
 	next.ServeHTTP(w, inner)
+}
+
+// copyRoute copies the pattern that an http.ServeMux has matched, and the values of its wildcards.
+func copyRoute(to, from *http.Request) {
+	to.Pattern = from.Pattern
+	for segment := range strings.SplitSeq(from.Pattern, "/") {
+		if strings.HasPrefix(segment, "{") && segment != "{$}" {
+			name := strings.Trim(segment, "{.}")
+			to.SetPathValue(name, from.PathValue(name))
+		}
+	}
 }
 
 // Writer implements the optional methods of an http.ResponseWriter. Embed it, and override Write and WriteHeader as needed.

@@ -21,6 +21,8 @@ type Batch struct {
 	feed  *Feed
 	drops map[target]drops
 	rows  uint64
+
+	declared map[*rule]int // the tags that each declaration has added, except in merged batches; see maxDeclaredTags
 }
 
 // Row adds an inserted or deleted row, or one side of an update. Rows of unregistered tables are
@@ -61,13 +63,13 @@ func (b *Batch) addRows(rules []*rule, rows ...Row) {
 // apply runs a rule, and reports whether the row invalidates anything. Otherwise an empty batch remains empty, so that its
 // transaction needs no visibility check.
 func (b *Batch) apply(r *rule, row Row) (invalidates bool) {
-	if d, known := b.drops[r.to]; known && d.isAll() {
+	if b.hasAll(r) {
 		return true
 	}
 	guard.Run(func() error { return r.add(b, row) }, func(err error) {
 		invalidates = !errors.Is(err, ErrSkip)
 		if err != nil && invalidates {
-			b.of(r).addAll()
+			b.addAll(r)
 			b.ruleFailed(r, err)
 		}
 	})
@@ -76,7 +78,7 @@ func (b *Batch) apply(r *rule, row Row) (invalidates bool) {
 
 // ruleFailed records that the error of a rule has invalidated its whole target.
 func (b *Batch) ruleFailed(r *rule, err error) {
-	cause := flushCause{target: r.name, why: "no key could be derived from a row"}
+	cause := flushCause{target: r.scope(), why: "no key could be derived from a row"}
 	if old, ok := errors.AsType[*oldValueError](err); ok {
 		cause.why = fmt.Sprintf("%v of %s", old, r.table)
 		cause.remedy = old.remedy(r.table)
@@ -102,8 +104,8 @@ func (b *Batch) Warn(why, remedy string, tables ...string) {
 			continue
 		}
 		for _, r := range rules {
-			if b.of(r).addAll() {
-				b.feed.wholeInvalidated(flushCause{r.name, why, remedy}, nil, "table", table)
+			if b.addAll(r) {
+				b.feed.wholeInvalidated(flushCause{r.scope(), why, remedy}, nil, "table", table)
 			}
 		}
 	}
@@ -156,6 +158,7 @@ func (b *Batch) Invalidate(ctx context.Context) error {
 // nothing is left. With keep, it removes nothing, so that changes that are not yet visible can be
 // invalidated again. It returns an error if a cache was closed.
 func (b *Batch) Try(ctx context.Context, keep bool) (done bool, err error) {
+	clear(b.declared) // the batch may be used again
 	clients := map[*cache.Client]struct{}{}
 	mostTags := 0
 	for to, d := range b.drops {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/internal/errlist"
+	"github.com/go-nearside/nearside/internal/feedhook"
 	"github.com/go-nearside/nearside/internal/option"
 	"github.com/go-nearside/nearside/internal/outage"
 	"github.com/go-nearside/nearside/internal/telemetry"
@@ -44,7 +45,8 @@ type Feed struct {
 	outage     outage.Tracker
 	suspension suspension
 	syncer     atomic.Pointer[syncer] // nil unless a Log is running
-	opening    sync.Mutex             // serializes openCheckpoints
+	origin     atomic.Pointer[feedhook.Origin]
+	opening    sync.Mutex // serializes openCheckpoints
 
 	mu            sync.Mutex
 	running       bool                               // guarded by mu
@@ -82,7 +84,9 @@ func New(source Source, config Config) (*Feed, error) {
 		config.Logger = slog.Default()
 	}
 	config.Logger = config.Logger.With("feed", config.Name)
-	return &Feed{source: source, config: config, rules: make(map[string][]*rule), clients: make(map[*cache.Client]bool), checkpoints: make(map[*cache.Client]*checkpointStore), flushes: make(map[flushCause]*flushHistory), warned: make(map[string]bool)}, nil
+	f := &Feed{source: source, config: config, rules: make(map[string][]*rule), clients: make(map[*cache.Client]bool), checkpoints: make(map[*cache.Client]*checkpointStore), flushes: make(map[flushCause]*flushHistory), warned: make(map[string]bool)}
+	f.initOrigin()
+	return f, nil
 }
 
 // Run processes changes until ctx is done, and then returns nil.

@@ -102,7 +102,7 @@ func (r *rule) skips(same func(column string) bool, after Row) bool {
 // For authors of sources.
 type Column struct {
 	Name     string
-	Type     string // for errors
+	Type     string // as the database names it; for a domain of integers or UUIDs, its base type
 	Key      bool   // its type is valid in Options.Keys
 	Omitted  bool   // it is generated, and therefore not in the rows
 	OldValue bool   // updates and deletes reveal its old value
@@ -131,6 +131,11 @@ func (s *Sink) CheckColumns(table string, columns []Column, ignoreCase bool) (wi
 				problems = append(problems, fmt.Sprintf("the column %s of %s is generated, and is not logged: name the columns that it is computed from", name, table))
 			case !columns[i].Key && slices.Contains(o.Keys, name):
 				problems = append(problems, fmt.Sprintf("the column %s of %s has the type %s: a key must be an integer, text, a UUID or an enum of PostgreSQL", name, table, columns[i].Type))
+			}
+		}
+		for _, name := range o.Keys {
+			if i := sent.index(names, name); i >= 0 && r.declaration != nil {
+				r.declaration.NoteKeyType(columns[i].Type)
 			}
 		}
 		for _, name := range slices.Concat(o.Keys, o.watched(sent)) {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/internal/cachehook"
+	"github.com/go-nearside/nearside/internal/feedhook"
 	"github.com/go-nearside/nearside/internal/option"
 )
 
@@ -20,6 +21,8 @@ type rule struct {
 	drops   func(full func()) drops // creates the set for a new batch; it calls full on overflow
 	add     func(*Batch, Row) error // adds the invalidations for a row
 	call    func(Row)               // only calls the application's function
+
+	declaration feedhook.Declaration // nil unless package tables has added the rule
 }
 
 // target is a cache, or the tags of a client if cache is nil.
@@ -100,7 +103,7 @@ func TagsWith(f *Feed, table string, client *cache.Client, tags func(Row) ([]str
 		case len(names) == 0:
 			return ErrSkip
 		}
-		b.of(r).(*dropSet[string]).add(names...)
+		b.addTags(r, names)
 		return nil
 	}
 	f.add(r)

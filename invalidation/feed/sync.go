@@ -74,6 +74,7 @@ func (f *Feed) sync(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	f.setOrigin(w.end.Log)
 	for {
 		select {
 		case <-w.reached:

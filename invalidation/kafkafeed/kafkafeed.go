@@ -11,6 +11,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/internal/errlist"
+	"github.com/go-nearside/nearside/internal/feedhook"
 	"github.com/go-nearside/nearside/invalidation/feed"
 	"github.com/go-nearside/nearside/metrics"
 )
@@ -101,6 +102,7 @@ func New(config Config) (*Feed, error) {
 		}
 	}
 	s := &source{options: options, topics: slices.Clone(config.Topics), group: config.Group, formats: formats{config.Decode, config.TableOf, primaryKeys}}
+	s.origin = feedhook.Origin(fmt.Sprintf("%q %q", slices.Sorted(slices.Values(config.Brokers)), slices.Sorted(slices.Values(config.Topics))))
 	return feed.New(s, feed.Config{Name: config.Group, Telemetry: config.Telemetry, Logger: config.Logger})
 }
 

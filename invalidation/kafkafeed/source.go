@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/internal/feedhook"
 	"github.com/go-nearside/nearside/internal/login"
 	"github.com/go-nearside/nearside/invalidation/feed"
 )
@@ -24,6 +25,7 @@ type source struct {
 	topics  []string
 	group   string
 	formats formats
+	origin  feedhook.Origin
 
 	unconfirmed *feed.Batch // left by the previous session
 	backlog     feed.Backlog[kadm.ListedOffsets]
@@ -44,6 +46,9 @@ const (
 	// overlap is how far before a gap a partition is reread, to allow for clock skew.
 	overlap = time.Minute
 )
+
+// Origin implements feedhook.Identified.
+func (s *source) Origin() feedhook.Origin { return s.origin }
 
 // Stream runs one session, unless a broker has recently refused the login.
 func (s *source) Stream(ctx context.Context, to *feed.Sink) error {

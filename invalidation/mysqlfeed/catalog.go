@@ -20,6 +20,8 @@ type catalog struct {
 	tables   map[tableName]*table
 	problems map[string]error // by rule, why its changes may be missed
 	read     time.Time
+
+	columnErrors []error
 }
 
 // table is a table whose changes matter.
@@ -89,6 +91,7 @@ func (s *session) readCatalog(ctx context.Context, server *serverState) (*catalo
 			return nil, err
 		}
 	}
+	c.columnErrors = c.checkColumns(s.to) // always, because that also tells the rules the types of their keys
 	return c, nil
 }
 

@@ -121,7 +121,7 @@ func (s *session) setup(ctx context.Context) error {
 	for _, rule := range slices.Sorted(maps.Keys(c.problems)) {
 		errs = append(errs, c.problems[rule])
 	}
-	return errlist.Join(append(errs, c.checkColumns(s.to)...)...)
+	return errlist.Join(append(errs, c.columnErrors...)...)
 }
 
 // read waits for the lock, and then reads the log. It closes started once it is reading or standing by.

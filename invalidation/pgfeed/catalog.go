@@ -22,6 +22,9 @@ type catalogRow struct {
 	Root, Logged              bool
 	Shape                     string        // of the root: a hash of its definition and publication
 	Columns                   []feed.Column // of the root, without OldValue
+	Namesakes                 []string      // of the root: the qualified names of the relations with its name in any schema, starting with itself
+
+	ToastBytes, RowCount int64 // estimates
 
 	Partition, BornPartition bool
 	Attached                 string // the transaction that made it a child

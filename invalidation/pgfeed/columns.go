@@ -13,7 +13,7 @@ import (
 // maxStatements bounds the advice for a table with many partitions.
 const maxStatements = 10
 
-// checkColumns compares the options of the rules with the tables. The findings are about missing replica identities.
+// checkColumns compares the options of the rules with the tables. The findings are about replica identities.
 func (ts tables) checkColumns(to *feed.Sink) (found []cache.Finding, err error) {
 	for _, t := range ts {
 		withoutOld, problems := to.CheckColumns(t.asked, t.columns(), false)
@@ -24,6 +24,14 @@ func (ts tables) checkColumns(to *feed.Sink) (found []cache.Finding, err error) 
 				What:     fmt.Sprintf("PostgreSQL does not log the old values of %s in %s", abbreviate(withoutOld), t.asked),
 				Why:      "updates and deletes invalidate more than they need to",
 				Do:       t.identityRemedy(),
+			})
+		}
+		if large := t.partWithLargeValues(); large != nil && large.FullIdentity {
+			found = append(found, cache.Finding{
+				Severity: cache.SeverityWarning,
+				What:     fmt.Sprintf("%s has large values and REPLICA IDENTITY FULL", large.quoted()),
+				Why:      "each update or delete writes all of the old row to the WAL, also its unchanged values",
+				Do:       "unless another program needs that, " + t.remedyForLargeValues(),
 			})
 		}
 	}
@@ -41,7 +49,26 @@ func (t *table) columns() []feed.Column {
 
 func (r *catalogRow) hasRows() bool { return r.Kind == ordinaryTable && r.Logged }
 
+// partWithLargeValues returns the table or a partition whose values in its TOAST table would dominate its old rows, or nil.
+func (t *table) partWithLargeValues() *catalogRow {
+	const minBytes, minBytesPerRow = 1 << 20, 1 << 10
+	for i, r := range t.family {
+		if r.hasRows() && r.ToastBytes >= max(minBytes, minBytesPerRow*r.RowCount) {
+			return &t.family[i]
+		}
+	}
+	return nil
+}
+
+func (t *table) remedyForLargeValues() string {
+	return fmt.Sprintf("create a unique index of %s on its primary key and the small NOT NULL columns that are declared as keys or in Columns, "+
+		"and set REPLICA IDENTITY USING INDEX; or move the large columns to a table of their own", t.asked)
+}
+
 func (t *table) identityRemedy() string {
+	if t.partWithLargeValues() != nil {
+		return t.remedyForLargeValues() + "; REPLICA IDENTITY FULL would write them to the WAL with each update"
+	}
 	if slices.ContainsFunc(t.family[0].Columns, func(c feed.Column) bool { return c.Omitted }) {
 		return fmt.Sprintf("create a unique index of %s on its primary key and these columns, and set REPLICA IDENTITY USING INDEX; "+
 			"from PostgreSQL 18, REPLICA IDENTITY FULL makes updates of a table with a generated column fail", t.asked)

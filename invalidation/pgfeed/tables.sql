@@ -26,10 +26,19 @@ SELECT f.name AS asked, f.root, f.attached, c.oid, c.relfilenode AS file, c.reln
 	c.relreplident = 'f' AS full_identity, a.identity, a.generated,
 	-- The fields of feed.Column. A domain has the category and the output function of its base type.
 	CASE WHEN f.root THEN (
-		SELECT json_agg(json_build_object('Name', u.attname, 'Type', format_type(u.atttypid, u.atttypmod), 'Omitted', u.attgenerated <> '',
+		SELECT json_agg(json_build_object('Name', u.attname, 'Omitted', u.attgenerated <> '',
+			'Type', CASE y.typoutput::text WHEN 'int2out' THEN 'smallint' WHEN 'int4out' THEN 'integer' WHEN 'int8out' THEN 'bigint'
+				WHEN 'uuid_out' THEN 'uuid' ELSE format_type(u.atttypid, u.atttypmod) END,
 			'Key', y.typcategory IN ('S', 'E') OR y.typoutput::text IN ('int2out', 'int4out', 'int8out', 'uuid_out')
 				OR format_type(u.atttypid, u.atttypmod) LIKE 'numeric(%,0)') ORDER BY u.attnum)
 		FROM pg_attribute u JOIN pg_type y ON y.oid = u.atttypid WHERE u.attrelid = c.oid AND u.attnum > 0 AND NOT u.attisdropped) END AS columns,
+	CASE WHEN f.root THEN ARRAY(
+		SELECT format('%I.%I', n.nspname, o.relname) FROM pg_class o JOIN pg_namespace n ON n.oid = o.relnamespace
+		WHERE o.relname = c.relname AND o.relkind IN ('r', 'p', 'v', 'm', 'f')
+			AND (o.oid = c.oid OR n.nspname !~ '^(pg_|information_schema$)') ORDER BY o.oid <> c.oid, 1) END AS namesakes,
+	-- A TOAST table has chunks of about 2,000 bytes. Its statistics are more recent than relpages, but a crash resets them.
+	coalesce((SELECT greatest(relpages::bigint * 8192, pg_stat_get_live_tuples(oid) * 2000) FROM pg_class WHERE oid = c.reltoastrelid), 0) AS toast_bytes,
+	greatest(c.reltuples::bigint, pg_stat_get_live_tuples(c.oid)) AS row_count,
 	-- ATTACH PARTITION rewrites every column's catalog row. One that is as old as the system columns
 	-- therefore proves that the table has been a partition since its creation.
 	c.relispartition AND EXISTS (
@@ -43,7 +52,7 @@ SELECT f.name AS asked, f.root, f.attached, c.oid, c.relfilenode AS file, c.reln
 			(SELECT oid FROM pg_attrdef WHERE u.attgenerated = 'v' AND adrelid = c.oid AND adnum = u.attnum)), ',' ORDER BY u.attnum)
 		FROM pg_attribute u LEFT JOIN pg_type y ON y.oid = u.atttypid WHERE u.attrelid = c.oid AND u.attnum > 0))) END AS shape
 FROM family f
-CROSS JOIN LATERAL (SELECT oid, relfilenode, relname, relnamespace, relkind, relpersistence, relispartition, relreplident FROM pg_class WHERE oid = f.oid OFFSET 0) c
+CROSS JOIN LATERAL (SELECT oid, relfilenode, relname, relnamespace, relkind, relpersistence, relispartition, relreplident, reltoastrelid, reltuples FROM pg_class WHERE oid = f.oid OFFSET 0) c
 LEFT JOIN publication p ON true
 LEFT JOIN LATERAL (
 	SELECT oid, to_jsonb(r)->>'prqual' IS NOT NULL AS filtered, regexp_split_to_array(to_jsonb(r)->>'prattrs', '[^0-9]+') AS columns

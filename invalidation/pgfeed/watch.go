@@ -3,6 +3,7 @@ package pgfeed
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
@@ -23,7 +24,7 @@ func (s *session) watch(ctx context.Context, polled func()) error {
 			return err
 		}
 		identities, _ := s.tables.Load().checkColumns(s.to) // setup has returned the errors
-		findings := append(state.findings(s.slot), identities...)
+		findings := slices.Concat(state.findings(s.slot), identities, s.tables.Load().ambiguousNames())
 		if reader := s.reader.Load(); reader != nil && !s.reads.Load() {
 			findings = append(findings, *reader)
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/go-nearside/nearside/internal/feedhook"
 	"github.com/go-nearside/nearside/internal/login"
 	"github.com/go-nearside/nearside/internal/option"
 	"github.com/go-nearside/nearside/internal/retry"
@@ -56,6 +57,9 @@ const (
 	claimAfter   = 5 * time.Second        // when an unacknowledged entry is reclaimed
 	blockTimeout = 500 * time.Millisecond // the longest wait for a new entry between reads
 )
+
+// Origin implements feedhook.Identified.
+func (s *source) Origin() feedhook.Origin { return feedhook.Origin(s.stream) }
 
 type source struct {
 	rdb           redis.UniversalClient

@@ -31,14 +31,21 @@ func makeSlice(_ unsafe.Pointer, t reflect.Type, length, capacity int) reflect.V
 // maxSpareBytes limits the capacity that each copy allocates needlessly, beyond as much as it uses.
 const maxSpareBytes = 1 << 20
 
+// MaxDepth is the longest chain of pointers, slices, maps and interfaces that is copied. Copying and comparing are recursive,
+// and a stack overflow ends the process.
+const MaxDepth = 10_000
+
+var errTooDeep = fmt.Errorf("it has a chain of more than %d pointers, slices, maps or interfaces", MaxDepth)
+
 // Source is a private value that is safe to copy, also concurrently. The zero Source holds nil.
 type Source struct {
-	Value any // must not be modified
+	Value any      // must not be modified
+	Tags  []string `nearside:"transient"` // for the cache that holds it
 
 	aliased bool `nearside:"transient"` // some memory is reachable twice, possibly in a cycle
 }
 
-// New copies v. It fails if v holds a type that does not pass Check.
+// New copies v. It fails if v holds a type that does not pass Check, or exceeds MaxDepth.
 func New(v any) (Source, error) {
 	copied, err := Adopt(v)
 	copied.Value = copied.Copy()
@@ -139,6 +146,7 @@ func obstacle(t reflect.Type) string {
 type walker struct {
 	seen    map[reference]bool
 	aliased bool
+	depth   int
 
 	used, spare int // bytes in the slices of scalars
 }
@@ -163,6 +171,14 @@ func (w *walker) walk(v reflect.Value) (err error) {
 	if !mayRefer(v.Type()) {
 		return nil
 	}
+	if kind := v.Kind(); kind != reflect.Struct && kind != reflect.Array && !v.IsNil() {
+		w.depth++
+		defer func() { w.depth-- }()
+	}
+	if w.depth > MaxDepth {
+		return errTooDeep
+	}
+
 	switch v.Kind() {
 	case reflect.Interface:
 		return w.walkDynamic(v.Elem())

@@ -65,9 +65,16 @@ func (s *Sizes) Of(value reflect.Value, key, encoded int, decodeAgain func() ref
 	return s.entry + int64(key) + measured
 }
 
-// Retained estimates the bytes that a value points to.
+// Retained estimates the bytes that a value points to, from a sample of its parts.
 func Retained(value reflect.Value) int64 {
 	return newWalker(new(ownerships), true).beyond(value, reflect.Value{}, sampleMost)
+}
+
+// RetainedByAll is Retained for a value whose size is not bounded by an encoding. It visits every part.
+func RetainedByAll(value reflect.Value) int64 {
+	w := newWalker(new(ownerships), true)
+	w.left = math.MaxInt
+	return w.beyond(value, reflect.Value{}, sampleAll)
 }
 
 // needsTwin reports whether a walk must be repeated with a second copy of its value, to find the memory that values

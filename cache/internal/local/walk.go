@@ -12,7 +12,16 @@ const (
 	walkMost = 4096
 	// sampleMost is the number of elements examined per container. It halves with each level of nesting.
 	sampleMost = 64
+	sampleAll  = math.MaxInt
 )
+
+// nested returns the size of the sample for the containers inside one.
+func nested(sample int) int {
+	if sample == sampleAll {
+		return sampleAll
+	}
+	return sample / 2
+}
 
 // walker adds up the memory that a value owns.
 type walker struct {
@@ -95,7 +104,7 @@ func (w *walker) elements(v, twin reflect.Value, sample int) int64 {
 		from, to := i*n/looked, (i+1)*n/looked
 		offset, _ := bits.Mul64(uint64(i)*goldenRatio, uint64(to-from))
 		at := from + int(offset)
-		sum += w.beyond(v.Index(at), twinIndex(twin, at), sample/2)
+		sum += w.beyond(v.Index(at), twinIndex(twin, at), nested(sample))
 	}
 	w.sampled = w.sampled || looked < n
 	return sum * int64(n) / int64(looked)
@@ -127,7 +136,7 @@ func (w *walker) table(v, twin reflect.Value, sample int) int64 {
 		if other.IsValid() { // equal keys hold the same pointers
 			otherKey = key
 		}
-		sum += w.beyond(key, otherKey, sample/2) + w.beyond(iter.Value(), other, sample/2)
+		sum += w.beyond(key, otherKey, nested(sample)) + w.beyond(iter.Value(), other, nested(sample))
 	}
 	w.sampled = w.sampled || looked < n
 	return size + sum*int64(n)/int64(looked)

@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	// retainedTags is how many invalidated tags Redis remembers. Entries older than the oldest of them
+	// RetainedTags is how many invalidated tags Redis remembers. Entries older than the oldest of them
 	// are invalid.
-	retainedTags = 100_000
+	RetainedTags = 100_000
 	// tagRetention is effectively forever, because the TTLs of other services are unknown.
 	tagRetention = 10 * 365 * 24 * time.Hour
 )
@@ -63,7 +63,7 @@ type Tags struct {
 
 // NewTags returns the tracker for the sorted set at key.
 func NewTags(backend store.Backend, rt *pending.Runtime, key string) *Tags {
-	t := &Tags{Set: backend.NewTagSet(key, retainedTags), backend: backend, clock: rt.Clock, recent: map[uint64]uint64{}, lookedUp: map[uint64]bool{}}
+	t := &Tags{Set: backend.NewTagSet(key, RetainedTags), backend: backend, clock: rt.Clock, recent: map[uint64]uint64{}, lookedUp: map[uint64]bool{}}
 	t.Pending = pending.New(rt, t, "all that have tags", tagRetention)
 	t.Pending.OneNode = true
 	return t

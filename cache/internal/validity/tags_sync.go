@@ -167,7 +167,7 @@ func (t *Tags) markLookedUp(horizon uint64, hashes []uint64) {
 	if t.horizon != horizon { // the reply may predate invalidations that were skipped since
 		return
 	}
-	if len(t.lookedUp) >= retainedTags {
+	if len(t.lookedUp) >= RetainedTags {
 		clear(t.lookedUp)
 	}
 	for _, hash := range hashes {

@@ -24,6 +24,10 @@ type Row map[string]string
 
 // Log has one reader at a time, which continues where the previous one was confirmed. The zero value is empty.
 type Log struct {
+	History  string                   // the Position.Log
+	Columns  map[string][]feed.Column // of the tables whose catalog is known
+	HidesLag bool                     // the feeds report no lag, as before they have noticed it
+
 	Ends   atomic.Int64 // calls of End
 	Checks atomic.Int64 // visibility checks
 
@@ -40,11 +44,32 @@ type change struct {
 	table         string
 	before, after Row
 	at            time.Time
+
+	inserted  []Row // instead of before and after
+	truncated bool
 }
 
 // Commit appends a change. before is nil for an insert, and after for a delete.
 func (l *Log) Commit(table string, before, after Row) {
-	l.update(func() { l.changes = append(l.changes, change{table, before, after, time.Now()}) })
+	l.append(change{table: table, before: before, after: after})
+}
+
+// Insert appends a transaction that inserts rows.
+func (l *Log) Insert(table string, rows ...Row) { l.append(change{table: table, inserted: rows}) }
+
+// Truncate appends a change of unknown rows.
+func (l *Log) Truncate(table string) { l.append(change{table: table, truncated: true}) }
+
+func (l *Log) append(c change) {
+	c.at = time.Now()
+	l.update(func() { l.changes = append(l.changes, c) })
+}
+
+// Confirmed reports whether the reader has recorded that all changes are invalidated.
+func (l *Log) Confirmed() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.confirmed == uint64(len(l.changes))
 }
 
 // Freeze sets whether the reader receives nothing, without an error.
@@ -75,19 +100,21 @@ func (l *Log) Feed(t testing.TB) *feed.Feed {
 
 type source struct{ *Log }
 
-const (
-	history      = "the only one"
-	pollInterval = 100 * time.Millisecond
-)
+const pollInterval = 100 * time.Millisecond
 
 func (s source) End(context.Context) (feed.Position, error) {
 	s.Ends.Add(1)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return feed.Position{Log: history, Offset: uint64(len(s.changes))}, s.failure
+	return feed.Position{Log: s.History, Offset: uint64(len(s.changes))}, s.failure
 }
 
 func (s source) Stream(ctx context.Context, to *feed.Sink) error {
+	for table, columns := range s.Columns {
+		if _, err := to.CheckColumns(table, columns, false); err != nil {
+			return err
+		}
+	}
 	for {
 		if err := s.report(to, false); err != nil {
 			return err
@@ -105,7 +132,7 @@ func (s source) Stream(ctx context.Context, to *feed.Sink) error {
 func (s source) report(to *feed.Sink, active bool) error {
 	s.mu.Lock()
 	p := feed.Progress{Active: active, CaughtUp: true}
-	if s.confirmed < uint64(len(s.changes)) {
+	if s.confirmed < uint64(len(s.changes)) && !s.HidesLag {
 		p.Lag = time.Since(s.changes[s.confirmed].at)
 	}
 	err := s.failure
@@ -134,7 +161,7 @@ func (s source) read(ctx context.Context, to *feed.Sink, waker <-chan struct{}, 
 	})
 	work, ctx := errgroup.WithContext(ctx)
 	work.Go(func() error { return queue.Run(ctx) })
-	work.Go(func() error { return queue.Announce(ctx, history) })
+	work.Go(func() error { return queue.Announce(ctx, s.History) })
 	work.Go(func() (err error) {
 		for {
 			for _, c := range s.since(next, queue.Confirmed()) {
@@ -173,12 +200,19 @@ func (c change) batch(to *feed.Sink) *feed.Batch {
 	columns := slices.Sorted(maps.Keys(both))
 
 	batch := to.Batch()
-	if c.before == nil || c.after == nil {
+	switch {
+	case c.truncated:
+		batch.All("a table was truncated", c.table)
+	case c.inserted != nil:
+		for _, row := range c.inserted {
+			batch.Row(c.table, row.convert(slices.Sorted(maps.Keys(row))))
+		}
+	case c.before == nil || c.after == nil:
 		batch.Row(c.table, both.convert(columns))
-		return batch
+	default:
+		same := func(column string) bool { return c.before[column] == c.after[column] }
+		batch.Update(c.table, same, c.before.convert(columns), c.after.convert(columns))
 	}
-	same := func(column string) bool { return c.before[column] == c.after[column] }
-	batch.Update(c.table, same, c.before.convert(columns), c.after.convert(columns))
 	return batch
 }
 

@@ -41,6 +41,8 @@ type Auditor struct {
 	active  activeKeys
 	recent  mismatchLog
 
+	delegate atomic.Pointer[Delegate] // nil unless the cache is that of a wrapped function
+
 	loaderWorks func() bool  // see loading.Runner.LoaderWorks
 	proven      atomic.Bool  // the loader has found a row for an audit, so it works without a caller's context
 	failures    atomic.Int64 // consecutive audits whose load or comparison had no usable result
@@ -141,6 +143,9 @@ func (au *Auditor) AuditLoaded(ctx context.Context, cached *base.Row, answer *re
 
 // admit registers the audit of a hit, or counts it as skipped and returns nil.
 func (au *Auditor) admit(ctx context.Context, row *base.Row) *audit {
+	if d := au.Delegate(); d != nil && !d.Admits() {
+		return nil
+	}
 	if !au.mayDiffer(row) && !loading.Enclosing(ctx).InAudit() {
 		if address, ok := au.reserve(row); ok {
 			return &audit{Address: address, cached: row, outcome: &au.Counters.Audits.Inconclusive}

@@ -75,8 +75,12 @@ func (au *Auditor) report(a *audit, d difference) {
 	mayBeOnlyCopy := store.IsWrittenOrigin(a.cached.Origin) && !au.runner.LoadsRows()
 	m.Invalidated = reloadHelps && !mayBeOnlyCopy && !au.Policy.AuditReportOnly
 	au.recent.add(m)
-	au.Log.Warn("nearside: a cached entry differs from its source; "+m.Kind.Remedy(),
-		"key", m.Key, "kind", string(m.Kind), "fields", m.Fields, "invalidated", m.Invalidated)
+	if d := au.Delegate(); d != nil {
+		d.Report(m)
+	} else {
+		au.Log.Warn("nearside: a cached entry differs from its source; "+m.Kind.Remedy(),
+			"key", m.Key, "kind", string(m.Kind), "fields", m.Fields, "invalidated", m.Invalidated)
+	}
 	if m.Invalidated {
 		au.invalidator.Invalidate(context.Background(), []string{a.Physical}) // a failure is retried
 	}

@@ -37,6 +37,9 @@ func (au *Auditor) run(trigger trace.SpanContext, audits []*audit) {
 		}
 	}
 
+	if d := au.Delegate(); d != nil && !d.AwaitInvalidations(context.Background()) {
+		return
+	}
 	audits = au.loadAgain(trigger, audits)
 	for _, a := range au.keepStored(audits) {
 		d := au.judge(a, loadedByCaller)
@@ -100,6 +103,9 @@ func (au *Auditor) loadAgain(trigger trace.SpanContext, audits []*audit) []*audi
 // judge compares the entry of an audit with the latest load, and counts the failures of the loader.
 func (au *Auditor) judge(a *audit, loadedByCaller bool) difference {
 	d := compare(au.Cache, a.cached, a.loaded)
+	if delegate := au.Delegate(); delegate != nil {
+		return refine(delegate, a, d)
+	}
 	trusted := au.trustsLoader(loadedByCaller)
 	switch {
 	case d.matches() && !trusted, d.differs() && a.loaded.explainsDifference(a.cached):

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/go-nearside/nearside/cache/internal/callstack"
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/tracking"
 	"github.com/go-nearside/nearside/cache/internal/loadlimit"
@@ -29,7 +30,10 @@ func Each(ctx context.Context, n int, load func(i int) error) []error {
 		slots.take()
 		calls.Go(func() {
 			defer slots.put()
-			guard.Run(func() error { return load(i) }, func(err error) {
+			guard.Run(func() (err error) {
+				callstack.Load(func() { err = load(i) })
+				return err
+			}, func(err error) {
 				if base.IsAbsent(err) {
 					err = base.ErrNotFound
 				}

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/callstack"
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
 	"github.com/go-nearside/nearside/cache/internal/mode"
@@ -22,6 +23,8 @@ type Runner struct {
 	// Background is the loader for refreshes and audits. It is nil unless the cache has Kind.LoadsInBackground.
 	Background Loader
 	History    History
+	// Unmarked omits callstack.Load around the loader. Package tables marks the loads of its own caches.
+	Unmarked atomic.Bool
 
 	classifier classifier
 	timer      telemetry.Timer
@@ -143,6 +146,33 @@ func (r *Runner) LoadInCaller(ctx context.Context, loader Loader, keys []base.Ke
 	return scope.annotate(out), nil
 }
 
+// CallInSlot calls f in the current goroutine, as a load of key that holds a slot. It does not recover a panic. An error
+// means that f was not called.
+func (r *Runner) CallInSlot(ctx context.Context, key base.Key, f func(context.Context)) error {
+	if err := r.Usable(ctx); err != nil {
+		return err
+	}
+	outer := Enclosing(ctx)
+	waiting, cancel := context.WithTimeout(ctx, r.Policy.LoadTimeout)
+	release, err := r.acquireSlot(waiting, &Group{Outer: outer})
+	cancel()
+	if err != nil {
+		r.Counters.LoadErrors.Add(1)
+		return err
+	}
+	scope := &Scope{Context: ctx, runner: r, keys: []base.Key{key}, outer: outer, recent: true}
+	scope.holdSlot(r.Client.Limiter, release)
+	defer scope.leaveSlot()
+	defer scope.ended.Store(true)
+
+	r.countCall(scope)
+	began := time.Now()
+	f(scope)
+	r.recordDuration(ctx, time.Since(began), nil)
+	r.Counters.Loaded.Add(1)
+	return nil
+}
+
 // run calls the loader in the current goroutine and passes the result to done, even if the loader panics or calls
 // runtime.Goexit. ctx is for telemetry.
 func (r *Runner) run(ctx context.Context, scope *Scope, loader Loader, done func(Loaded)) {
@@ -166,10 +196,10 @@ func (r *Runner) run(ctx context.Context, scope *Scope, loader Loader, done func
 	var out Loaded
 	began := time.Now()
 	guard.Run(func() error {
-		if r.Kind.Tracked && !mode.Of(scope).Bypasses() {
-			out = r.loadTracked(scope, loader)
+		if r.Unmarked.Load() {
+			out = r.load(scope, loader)
 		} else {
-			out = r.classifier.load(scope, loader, scope.keys)
+			callstack.Load(func() { out = r.load(scope, loader) })
 		}
 		return nil
 	}, func(panicked error) {
@@ -183,6 +213,13 @@ func (r *Runner) run(ctx context.Context, scope *Scope, loader Loader, done func
 		r.recordDuration(ctx, took, out.Err)
 		done(out)
 	})
+}
+
+func (r *Runner) load(scope *Scope, loader Loader) Loaded {
+	if r.Kind.Tracked && !mode.Of(scope).Bypasses() {
+		return r.loadTracked(scope, loader)
+	}
+	return r.classifier.load(scope, loader, scope.keys)
 }
 
 // Settle returns the result for the key at position i, with exactly ErrNotFound for a missing row, and counts it.

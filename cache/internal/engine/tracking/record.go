@@ -94,6 +94,13 @@ func (r *Recorder) Record(read Read) {
 	}
 }
 
+// RecordUncached records a read that has skipped its cache, so that the result is not stored.
+func (r *Recorder) RecordUncached() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.continuesLocked(errTransient, false)
+}
+
 // RecordFailedLookup records an index lookup that has returned no row, and left no entry to depend on. missing means
 // that the row does not exist.
 func (r *Recorder) RecordFailedLookup(index string, missing, cyclic bool) {

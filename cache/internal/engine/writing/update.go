@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/go-nearside/nearside/cache/internal/callstack"
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/internal/option"
@@ -43,8 +44,9 @@ func (wr *Writer) Update(ctx context.Context, row *base.Row, commit func(context
 		defer wr.end(renewal, w)
 	}
 
-	consistent := mode.With(ctx, func(m *mode.Mode) { m.Consistent = true })
-	if err := commit(consistent); err != nil {
+	updating := mode.With(ctx, func(m *mode.Mode) { m.Consistent, m.InUpdate = true, true })
+	callstack.Load(func() { err = commit(updating) })
+	if err != nil {
 		return nil, err
 	}
 	if !storesValue {

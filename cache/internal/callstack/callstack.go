@@ -1,0 +1,89 @@
+// Package callstack tells a wrapped function of package tables what its caller is doing. Many data layers pass no context,
+// so the code that matters runs below a marker, which is a frame on the goroutine's stack.
+package callstack
+
+import (
+	"bytes"
+	"runtime"
+	"strconv"
+	"sync/atomic"
+)
+
+var (
+	direct atomic.Int64 // calls of Direct in progress
+	loads  atomic.Int64 // calls of Load in progress
+)
+
+// Direct calls f, which must not get cached results.
+//
+//go:noinline
+func Direct(f func()) {
+	direct.Add(1)
+	defer direct.Add(-1)
+	f()
+}
+
+// Load is Direct for the loader or the Update of a cache, which stores what f returns.
+//
+//go:noinline
+func Load(f func()) {
+	loads.Add(1)
+	defer loads.Add(-1)
+	f()
+}
+
+// Read calls f, which serves a request that only reads.
+//
+//go:noinline
+func Read(f func()) { f() }
+
+// Idle reports whether no goroutine is inside Direct or Load.
+func Idle() bool { return direct.Load() == 0 && !Loading() }
+
+// Loading reports whether any goroutine is inside Load.
+func Loading() bool { return loads.Load() > 0 }
+
+// Markers are the functions of this package that a goroutine is inside.
+type Markers struct{ Direct, Load, Read bool }
+
+var directFrame, loadFrame, readFrame = frameOf(Direct), frameOf(Load), frameOf(Read)
+
+// frameOf returns the return address of a marker's call of its argument.
+func frameOf(marker func(func())) uintptr {
+	var address [1]uintptr
+	marker(func() {
+		runtime.Callers(2, address[:]) // skips Callers and this function
+	})
+	return address[0]
+}
+
+// Find returns the markers on the caller's stack. It takes a few microseconds.
+func Find() (found Markers) {
+	var frames [128]uintptr
+	for skip := 0; ; skip += len(frames) {
+		n := runtime.Callers(skip, frames[:])
+		for _, frame := range frames[:n] {
+			switch frame {
+			case directFrame:
+				found.Direct = true
+			case loadFrame:
+				found.Load = true
+			case readFrame:
+				found.Read = true
+			}
+		}
+		if n < len(frames) {
+			return found
+		}
+	}
+}
+
+// Goroutine returns the number of the calling goroutine, from the first line of its stack trace. It is slower than Find.
+func Goroutine() uint64 {
+	var trace [32]byte
+	n := runtime.Stack(trace[:], false)
+	rest := bytes.TrimPrefix(trace[:n], []byte("goroutine "))
+	digits, _, _ := bytes.Cut(rest, []byte(" "))
+	number, _ := strconv.ParseUint(string(digits), 10, 64)
+	return number
+}

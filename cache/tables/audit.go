@@ -1,0 +1,168 @@
+package tables
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"reflect"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/cache/internal/deepcopy"
+	"github.com/go-nearside/nearside/cache/internal/engine/auditing"
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/cache/internal/mode"
+	"github.com/go-nearside/nearside/internal/guard"
+)
+
+// Nothing but a comparison with the database shows that a declaration is wrong, so the cache of a function audits its hits.
+
+const (
+	defaultAuditRate = 0.02
+	// A result with a shorter TTL would expire before an audit has confirmed a difference.
+	minAuditedTTL = 15 * time.Second
+
+	// Audits begin warmUpTime after the function has had warmUpHits, so that tests which count queries do not see them.
+	warmUpHits = 100
+	warmUpTime = 10 * time.Second
+
+	// An audit is followed by a pause of auditInterval, or of restFactor times its query if that is longer.
+	auditInterval = time.Second
+	restFactor    = 20
+
+	// minFailures is the number of consecutive failed audits from which they are reported.
+	minFailures = 5
+)
+
+// audits is the auditing.Delegate of a function.
+type audits struct {
+	f *function
+
+	mu       sync.Mutex // guards the remaining fields
+	next     time.Time  // when an audit may begin; zero before warmUpHits
+	running  int        // calls of the original
+	failures int        // consecutive
+}
+
+func (a *audits) Admits() bool {
+	if t := a.f.set.trust.Load(); t == nil || !t.holds() { // AllowStale
+		return false
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	now := time.Now()
+	if a.next.IsZero() && a.f.hits() >= warmUpHits {
+		a.next = now.Add(warmUpTime)
+	}
+	due := !a.next.IsZero() && !now.Before(a.next) && a.running == 0
+	if due {
+		a.next = now.Add(auditInterval)
+	}
+	return due
+}
+
+func (a *audits) AwaitInvalidations(ctx context.Context) bool {
+	t := a.f.set.trust.Load()
+	if t == nil || !t.holds() {
+		return false
+	}
+	return !t.waits || t.awaitFeed(ctx) == nil
+}
+
+// Differences ignores the order of lists, which a query without a complete ORDER BY may change at any time.
+func (a *audits) Differences(cached, loaded *base.Row) []string {
+	before, after := entryOf(cached), entryOf(loaded)
+	if a.f.ignored.equalButForOrder(before, after) {
+		return nil
+	}
+	return a.f.ignored.differences(before, after)
+}
+
+const (
+	declareAll   = "declare each table of its query with the right key, and each column in Columns"
+	needsContext = "; if it needs values from its context, stop its audits with tables.AuditRate(cache.Off)"
+)
+
+func (a *audits) Report(m auditing.Mismatch) {
+	what := "a cached result although the database no longer has one"
+	do := declareAll + needsContext
+	if m.Kind == auditing.MismatchChanged {
+		what = "a cached result that differs from the database in " + describeFields(m.Fields)
+		do = declareAll + "; if such a field holds an ignored column, tag it as in db:\"column\"; if the result depends on the clock, use tables.AuditRate(cache.Off)"
+	}
+	a.f.report("audit", "has returned "+what, "results stay stale until their TTL expires", do)
+}
+
+// describeFields names paths of an entry as its user knows them.
+func describeFields(paths []string) string {
+	var names []string
+	for _, path := range paths {
+		name := strings.TrimPrefix(path, ".Value")
+		if name == "" {
+			name = "its value or length"
+		}
+		names = append(names, name)
+	}
+	return strings.Join(names, ", ")
+}
+
+// reload is the loader of a function's cache. Callers bring their own, so only audits and cachetest.Verify use it.
+func (f *function) reload(ctx context.Context, key call) (deepcopy.Source, error) {
+	if verifying := mode.Of(ctx).Bypasses(); verifying {
+		return f.loadAgain(ctx, key)
+	}
+	return f.audits.load(ctx, key)
+}
+
+func (f *function) loadAgain(ctx context.Context, key call) (deepcopy.Source, error) {
+	entry, out := f.load(ctx, key, key.values(len(f.arguments)))
+	err := errorOf(out)
+	if missing := err == nil && isNil(out[0].Interface()); missing || errors.Is(err, sql.ErrNoRows) {
+		return entry, cache.ErrNotFound
+	}
+	return entry, err
+}
+
+// load makes the query of an audit. Each data layer has its own error for a missing row, so an error counts as one if the
+// previous query has worked. A mismatch takes two such queries, which an outage of the database does not yield.
+func (a *audits) load(ctx context.Context, key call) (entry deepcopy.Source, err error) {
+	a.mu.Lock()
+	a.running++
+	a.mu.Unlock()
+	began := time.Now()
+	guard.Run(func() (err error) {
+		entry, err = a.f.loadAgain(ctx, key)
+		return err
+	}, func(outcome error) {
+		failed := outcome != nil && outcome != cache.ErrNotFound
+		failures := a.finish(time.Since(began), failed)
+		if failures >= minFailures {
+			a.f.report("failing audits", fmt.Sprintf("has failed in its last %d audits, with %v", failures, reflect.TypeOf(outcome)),
+				"either its rows are gone although their results are cached, or wrong declarations go unnoticed",
+				"if that error means a missing row, "+declareAll+needsContext)
+		}
+		err = outcome
+		if failures == 1 {
+			err = cache.ErrNotFound
+		}
+	})
+	return entry, err
+}
+
+// finish records the end of a query, and returns the number of consecutive failures.
+func (a *audits) finish(took time.Duration, failed bool) (failures int) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.running--
+	if rested := time.Now().Add(restFactor * took); rested.After(a.next) {
+		a.next = rested
+	}
+	a.failures++
+	if !failed {
+		a.failures = 0
+	}
+	return a.failures
+}

@@ -1,0 +1,216 @@
+package tables_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/cache/tables"
+	"github.com/go-nearside/nearside/internal/dev/fakelog"
+	"github.com/go-nearside/nearside/internal/dev/redistest"
+)
+
+// steadily calls f ten times a second.
+func steadily(d time.Duration, f func()) {
+	for began := time.Now(); time.Since(began) < d; time.Sleep(100 * time.Millisecond) {
+		f()
+	}
+}
+
+type member struct {
+	ID, Team       int64
+	Name, TeamName string
+}
+
+func TestAudit_ReportsEachWrongDeclarationWithinAMinute(t *testing.T) {
+	byID := tables.Key("users", "id").Arg(1)
+	for name, test := range map[string]struct {
+		options []tables.Option
+		field   string
+	}{
+		"forgotten join":   {[]tables.Option{byID}, ".TeamName"},
+		"shared":           {[]tables.Option{byID, tables.Shared()}, ".TeamName"},
+		"wrong Arg":        {[]tables.Option{tables.Key("users", "id").Arg(2), tables.Table("teams")}, ".Name"},
+		"wrong column":     {[]tables.Option{tables.Key("users", "team_id").Arg(1), tables.Table("teams")}, ".Name"},
+		"outdated Columns": {[]tables.Option{byID.Columns("team_id"), tables.Table("teams")}, ".Name"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				var log redistest.Log
+				var teamName atomic.Pointer[string]
+				teamName.Store(new("red"))
+				set := w.newSet(cache.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+				get := tables.Wrap(set, "member", func(ctx context.Context, id, _ int64) (member, error) {
+					u, err := w.byID(ctx, id)
+					return member{u.ID, u.Team, u.Name, *teamName.Load()}, err
+				}, test.options...)
+				w.start(set)
+				read := func() { _, _ = get(t.Context(), 1, 99) }
+				w.counting(read)
+
+				if test.field == ".Name" {
+					w.rename("secret")
+				} else {
+					teamName.Store(new("secret"))
+					w.log.Commit("teams", nil, fakelog.Row{"id": "7"})
+				}
+				steadily(time.Minute, read)
+				want := `has returned a cached result that differs from the database in ` + test.field + ":"
+				for _, text := range []string{findings(set), log.String()} {
+					if strings.Count(text, want) != 1 || !strings.Contains(text, "member") || strings.Contains(text, "secret") {
+						t.Errorf("got %s", text)
+					}
+				}
+				if got, _ := get(t.Context(), 1, 99); !strings.Contains(fmt.Sprint(got), "secret") {
+					t.Errorf("the result is still %v", got)
+				}
+			})
+		})
+	}
+}
+
+var errNoSuchUser = errors.New("no such user")
+
+func TestAudit_ReportsARowThatIsGoneWhateverItsError(t *testing.T) {
+	for name, test := range map[string]struct {
+		missing error
+		ids     int64
+		want    string
+	}{
+		"nil":                      {nil, 1, "no longer has one"},
+		"own error among others":   {errNoSuchUser, 2, "no longer has one"},
+		"own error for every read": {errNoSuchUser, 1, "has failed in its last"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				set := w.newSet(cache.Config{})
+				get := tables.Wrap(set, "get", func(id int64) (*user, error) {
+					if u, err := w.byID(t.Context(), id); err == nil {
+						return u, nil
+					}
+					return nil, test.missing
+				}, tables.Table("none"), tables.AuditRate(0.3))
+				w.start(set)
+				read := func() {
+					for id := range test.ids {
+						_, _ = get(id + 1)
+					}
+				}
+				w.counting(read)
+				w.write(1, nil)
+				steadily(time.Minute, read)
+				if got := findings(set); !strings.Contains(got, test.want) {
+					t.Errorf("got %s", got)
+				}
+			})
+		})
+	}
+}
+
+func TestAudit_RaisesNoAlarmForCorrectDeclarations(t *testing.T) {
+	redistest.Slow(t)
+	type row struct {
+		Name      string
+		SeenAt    int
+		LastVisit int `db:"seen_at"`
+		Visited   int `gorm:"not null;column:seen_at"`
+		Columns   map[string]any
+		Parent    *[]row
+	}
+	var outage atomic.Bool
+	for name, everySecond := range map[string]func(w *world, second int){
+		"writes":          func(w *world, second int) { w.rename(fmt.Sprint(second / 15)) },
+		"ignored columns": func(w *world, second int) { w.write(1, &user{ID: 1, Team: 7, Name: "ada", SeenAt: second}) },
+		"a lagging feed": func(w *world, second int) {
+			w.log.Freeze(second > 20 && second < 70)
+			w.rename(fmt.Sprint(min(second, 21)))
+		},
+		"a database outage": func(_ *world, second int) { outage.Store(second > 20 && second < 33) },
+	} {
+		for kind, option := range map[string]tables.Option{"default": tables.TTL(time.Hour), "AllowStale": tables.AllowStale()} {
+			t.Run(name+"/"+kind, func(t *testing.T) {
+				inWorld(t, func(t *testing.T, w *world) {
+					set := w.newSet(cache.Config{})
+					list := tables.Wrap(set, "unordered", func() (rows []row, _ error) {
+						if outage.Load() {
+							return nil, errors.New("no connection")
+						}
+						for _, u := range w.where(func(*user) bool { return true }) {
+							rows = append(rows, row{Name: u.Name, SeenAt: u.SeenAt, LastVisit: u.SeenAt, Visited: u.SeenAt, Columns: map[string]any{"seen_at": u.SeenAt}})
+						}
+						if w.queries.Load() > 1 {
+							slices.Reverse(rows)
+						}
+						return rows, nil
+					}, anyUser.Ignore("seen_at"), option)
+					w.start(set)
+					for second := range 90 {
+						everySecond(w, second)
+						steadily(time.Second, func() { _, _ = list() })
+					}
+					if audits := set.Client().Caches()[0].Stats().AuditLoads; audits < 3 || findings(set) != "[]" {
+						t.Errorf("%d audits, with the findings %s", audits, findings(set))
+					}
+				})
+			})
+		}
+	}
+}
+
+// The feed reports no lag until it notices that it hangs.
+func TestAudit_WaitsForTheFeedBeforeItReports(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.log.HidesLag = true
+		in := w.outdated()
+		steadily(time.Minute, func() { in.name() })
+		if stats := in.Client().Caches()[0].Stats(); stats.AuditLoads == 0 || strings.Contains(findings(in.Set), "differs") {
+			t.Errorf("%d audits, with the findings %s", stats.AuditLoads, findings(in.Set))
+		}
+	})
+}
+
+func TestAudit_IsRareAndBeginsLate(t *testing.T) {
+	for name, test := range map[string]struct {
+		option      tables.Option
+		query       time.Duration
+		burst       int // calls in each tenth of a second
+		lasting     time.Duration
+		least, most int64
+	}{
+		"a short test":  {tables.TTL(time.Hour), 0, 100, 9 * time.Second, 0, 0},
+		"few hits":      {tables.AuditRate(1), 0, 1, 9900 * time.Millisecond, 0, 0},
+		"one in fifty":  {tables.TTL(time.Hour), 0, 1, 2 * time.Minute, 18, 22},
+		"one a second":  {tables.TTL(time.Hour), 0, 100, 30 * time.Second, 18, 20},
+		"a higher rate": {tables.AuditRate(1), 0, 1, 40 * time.Second, 18, 20},
+		"a slow query":  {tables.TTL(time.Hour), time.Second, 100, 45 * time.Second, 2, 2},
+		"off":           {tables.AuditRate(cache.Off), 0, 100, 20 * time.Second, 0, 0},
+		"zero":          {tables.AuditRate(0), 0, 100, 20 * time.Second, 0, 0},
+		"a short TTL":   {tables.TTL(5 * time.Second), 0, 100, 20 * time.Second, 0, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				set := w.newSet(cache.Config{})
+				get := tables.Wrap(set, "get", func() (int, error) {
+					time.Sleep(test.query)
+					return 1, nil
+				}, anyUser, test.option)
+				w.start(set)
+				steadily(test.lasting, func() {
+					for range test.burst {
+						_, _ = get()
+					}
+				})
+				if n := int64(set.Client().Caches()[0].Stats().AuditLoads); n < test.least || n > test.most {
+					t.Errorf("%d audits", n)
+				}
+			})
+		})
+	}
+}

@@ -1,0 +1,181 @@
+package tables
+
+import (
+	"hash/maphash"
+	"math"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+	"unsafe"
+
+	"github.com/go-nearside/nearside/cache/internal/deepcopy"
+	"github.com/go-nearside/nearside/internal/codec"
+)
+
+// ignoredFields holds the folded names of the fields of a result that may be stale, because they hold an ignored column.
+type ignoredFields map[string]bool
+
+// taggedColumn finds the names in tags such as db:"seen_at" and gorm:"not null;column:seen_at".
+var taggedColumn = regexp.MustCompile(`(?::"|column:)(\w+)["',;]`)
+
+// addColumns adds the fields that are named like one of the columns, or whose tags name one.
+func (ignored ignoredFields) addColumns(result reflect.Type, columns []string) {
+	for _, column := range columns {
+		ignored.add(column)
+	}
+	namesColumn := func(match []string) bool {
+		return slices.ContainsFunc(columns, func(column string) bool { return strings.EqualFold(column, match[1]) })
+	}
+	seen := map[reflect.Type]bool{}
+	var visit func(reflect.Type)
+	visit = func(t reflect.Type) {
+		if seen[t] {
+			return
+		}
+		seen[t] = true
+		switch t.Kind() {
+		case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
+			visit(t.Elem())
+		case reflect.Struct:
+			for field := range t.Fields() {
+				if slices.ContainsFunc(taggedColumn.FindAllStringSubmatch(string(field.Tag), -1), namesColumn) {
+					ignored.add(field.Name)
+				}
+				visit(field.Type)
+			}
+		}
+	}
+	visit(result)
+}
+
+func (ignored ignoredFields) add(name string) {
+	if folded, _ := fold(name); folded != "" {
+		ignored[folded] = true
+	}
+}
+
+func (ignored ignoredFields) has(name string) bool {
+	folded, _ := fold(name)
+	return ignored[folded]
+}
+
+// differences returns the paths at which two entries differ, except in the ignored fields.
+func (ignored ignoredFields) differences(a, b deepcopy.Source) []string {
+	isIgnored := func(path string) bool {
+		return slices.ContainsFunc(strings.Split(strings.TrimPrefix(path, ".Value"), "."), ignored.has)
+	}
+	return slices.DeleteFunc(codec.Diff(reflect.ValueOf(a), reflect.ValueOf(b)), isIgnored)
+}
+
+func (ignored ignoredFields) equal(a, b deepcopy.Source) bool {
+	return len(ignored.differences(a, b)) == 0
+}
+
+// equalButForOrder reports whether two entries differ only in the order of their slices, in ignored fields, and in the keys of
+// maps that are named like those.
+func (ignored ignoredFields) equalButForOrder(a, b deepcopy.Source) bool {
+	seed := maphash.MakeSeed()
+	hash := func(entry deepcopy.Source) uint64 {
+		h := unorderedHash{ignored: ignored, seed: seed, known: map[reference]uint64{}}
+		return h.of(reflect.ValueOf(entry.Value))
+	}
+	return hash(a) == hash(b)
+}
+
+// unorderedHash hashes a value. It adds up the hashes of elements, so their order has no effect.
+type unorderedHash struct {
+	ignored ignoredFields
+	seed    maphash.Seed
+	known   map[reference]uint64 // 0 while it is being hashed, which ends a cycle
+}
+
+type reference struct {
+	to     unsafe.Pointer
+	of     reflect.Type
+	length int
+}
+
+func (h *unorderedHash) pair(a, b uint64) uint64 { return maphash.Comparable(h.seed, [2]uint64{a, b}) }
+
+func (h *unorderedHash) of(v reflect.Value) uint64 {
+	switch kind := v.Kind(); {
+	case !v.IsValid():
+		return 0
+	case v.CanInt():
+		return uint64(v.Int())
+	case v.CanUint():
+		return v.Uint()
+	case v.CanFloat():
+		return math.Float64bits(v.Float())
+	case v.CanComplex():
+		return maphash.Comparable(h.seed, v.Complex())
+	case kind == reflect.Bool:
+		return maphash.Comparable(h.seed, v.Bool())
+	case kind == reflect.String:
+		return maphash.String(h.seed, v.String())
+	case kind == reflect.Interface:
+		return h.of(v.Elem())
+	case kind == reflect.Struct:
+		return h.ofStruct(v)
+	case kind == reflect.Array, isBytes(v.Type()):
+		return h.ofSequence(v)
+	}
+	return h.ofReference(v)
+}
+
+func (h *unorderedHash) ofStruct(v reflect.Value) (sum uint64) {
+	if v.Type() == timeType && v.CanInterface() {
+		t, _ := reflect.TypeAssert[time.Time](v)
+		return maphash.String(h.seed, t.Format(time.RFC3339Nano))
+	}
+	for field, value := range v.Fields() {
+		skipped := h.ignored.has(field.Name) || field.Tag.Get("nearside") == "transient" || field.Type == locationType
+		if !skipped {
+			sum = h.pair(sum, h.of(value))
+		}
+	}
+	return sum
+}
+
+var locationType = reflect.TypeFor[*time.Location]()
+
+func (h *unorderedHash) ofSequence(v reflect.Value) (sum uint64) {
+	if isBytes(v.Type()) {
+		return maphash.Bytes(h.seed, v.Bytes())
+	}
+	for i := range v.Len() {
+		sum = h.pair(sum, h.of(v.Index(i)))
+	}
+	return sum
+}
+
+// ofReference hashes a pointer, slice or map.
+func (h *unorderedHash) ofReference(v reflect.Value) (sum uint64) {
+	r := reference{to: v.UnsafePointer(), of: v.Type()}
+	if v.Kind() == reflect.Slice {
+		r.length = v.Len()
+	}
+	if sum, ok := h.known[r]; ok || v.IsNil() {
+		return sum
+	}
+	h.known[r] = 0
+
+	switch v.Kind() {
+	case reflect.Pointer:
+		sum = h.pair(0, h.of(v.Elem()))
+	case reflect.Slice:
+		for i := range v.Len() {
+			sum += h.pair(0, h.of(v.Index(i)))
+		}
+	case reflect.Map:
+		for key, value := range v.Seq2() {
+			if key.Kind() != reflect.String || !h.ignored.has(key.String()) {
+				sum += h.pair(h.of(key), h.of(value))
+			}
+		}
+	}
+	h.known[r] = sum
+	return sum
+}

@@ -1,0 +1,190 @@
+package tables_test
+
+import (
+	"context"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/go-nearside/nearside/cache"
+)
+
+// inGoroutine calls f in a new goroutine, and waits for it.
+func inGoroutine(f func()) {
+	var done sync.WaitGroup
+	done.Go(f)
+	done.Wait()
+}
+
+// waysToCall return the name of user 1 to code that has a context.
+var waysToCall = map[string]func(context.Context, instance) string{
+	"with the context": nameOf,
+	"without it":       func(_ context.Context, in instance) string { return nameOf(context.Background(), in) },
+	"with an unrelated one": func(_ context.Context, in instance) string {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+		defer cancel()
+		return nameOf(ctx, in)
+	},
+	"in a goroutine with it": func(ctx context.Context, in instance) (name string) {
+		inGoroutine(func() { name = nameOf(ctx, in) })
+		return name
+	},
+	"in a goroutine without it": func(_ context.Context, in instance) (name string) {
+		inGoroutine(func() { name = nameOf(context.Background(), in) })
+		return name
+	},
+}
+
+func nameOf(ctx context.Context, in instance) string {
+	u, err := in.byID(ctx, 1)
+	if err != nil {
+		return err.Error()
+	}
+	return u.Name
+}
+
+// outdated returns an instance that has cached a name, and whose feed has yet to see that it is now "eve".
+func (w *world) outdated() instance {
+	in := w.instance()
+	w.caches(in)
+	w.log.Freeze(true)
+	w.rename("eve")
+	return in
+}
+
+// The writer's Invalidate overtook the feed, so the loader stored the old result for its whole TTL.
+func TestWrap_LoadersAndUpdatesCallTheOriginal(t *testing.T) {
+	type load = func(context.Context) (string, error)
+	reads := map[string]func(context.Context, *cache.Cache[int, string], load) (string, error){
+		"Get": func(ctx context.Context, c *cache.Cache[int, string], _ load) (string, error) { return c.Get(ctx, 1) },
+		"Fetch": func(ctx context.Context, c *cache.Cache[int, string], f load) (string, error) {
+			return c.Fetch(ctx, 1, f)
+		},
+		"Update": func(ctx context.Context, c *cache.Cache[int, string], f load) (string, error) {
+			return c.Update(ctx, 1, f)
+		},
+		"GetMany": func(ctx context.Context, c *cache.Cache[int, string], _ load) (string, error) {
+			names, err := c.GetMany(ctx, []int{1, 2})
+			return names[1], err
+		},
+	}
+	for operation, read := range reads {
+		for way, call := range waysToCall {
+			t.Run(operation+" "+way, func(t *testing.T) {
+				inWorld(t, func(t *testing.T, w *world) {
+					in := w.outdated()
+					load := func(ctx context.Context) (string, error) { return call(ctx, in), nil }
+					loader := cache.Single(func(ctx context.Context, _ int) (string, error) { return load(ctx) })
+					above, err := cache.New(w.redis.Open(cache.Config{Namespace: "other"}), "above", loader, cache.Policy{TTL: time.Hour})
+					must(t, err)
+					in.serve("GET", func(_ http.ResponseWriter, r *http.Request) {
+						if got, err := read(r.Context(), above, load); got != "eve" {
+							t.Errorf("got %q, %v", got, err)
+						}
+					})
+				})
+			})
+		}
+	}
+}
+
+func TestWrap_ALoaderThatTracksDependenciesIsInvalidatedByTheFeed(t *testing.T) {
+	for name, read := range map[string]func(*world, instance, func(context.Context)){
+		"in a GET":  func(_ *world, in instance, get func(context.Context)) { get(context.Background()) },
+		"in a POST": func(_ *world, in instance, get func(context.Context)) { in.serve("POST", handle(get)) },
+		"during an outage": func(w *world, _ instance, get func(context.Context)) {
+			outages["the feed is down"].begin(w)
+			time.Sleep(time.Second)
+			get(context.Background())
+			outages["the feed is down"].end(w)
+			time.Sleep(5 * time.Second)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				in := w.instance()
+				loader := cache.Single(func(ctx context.Context, _ int) (string, error) { return nameOf(ctx, in), nil })
+				above, err := cache.New(in.Client(), "above", loader, cache.Policy{TTL: time.Hour, TrackDependencies: true})
+				must(t, err)
+				w.counting(func() { read(w, in, func(ctx context.Context) { _, _ = above.Get(ctx, 1) }) })
+				in.post(func() { w.rename("eve") })
+				synctest.Wait()
+				for range 2 {
+					if got, err := above.Get(t.Context(), 1); got != "eve" {
+						t.Errorf("got %q, %v", got, err)
+					}
+					synctest.Wait()
+				}
+				if above.Stats().LocalHits == 0 {
+					t.Error("the outer cache has no hit")
+				}
+			})
+		})
+	}
+}
+
+func handle(f func(context.Context)) http.HandlerFunc {
+	return func(_ http.ResponseWriter, r *http.Request) { f(r.Context()) }
+}
+
+// http.TimeoutHandler starts a goroutine, in which a PUT read a cached row and saved it.
+func TestMiddleware_WritersReadTheDatabaseBehindAnotherGoroutine(t *testing.T) {
+	for way, call := range waysToCall {
+		t.Run(way, func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				in := w.outdated()
+				var got string
+				handler := http.TimeoutHandler(handle(func(ctx context.Context) { got = call(ctx, in) }), time.Minute, "")
+				in.serve("PUT", handler.ServeHTTP)
+				if got != "eve" {
+					t.Errorf("got %q", got)
+				}
+			})
+		})
+	}
+}
+
+// whileWriting calls f while the handler of a POST is running.
+func (in instance) whileWriting(f func()) {
+	finish := make(chan struct{})
+	var writer sync.WaitGroup
+	defer writer.Wait()
+	defer close(finish)
+	writer.Go(func() { in.post(func() { <-finish }) })
+	synctest.Wait()
+	f()
+}
+
+func TestMiddleware_ReadersStayCachedWhileOthersWrite(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		in := w.instance()
+		w.caches(in)
+		get := func(handler http.Handler) {
+			ctx := context.WithValue(t.Context(), http.ServerContextKey, new(http.Server))
+			in.Middleware(handler).ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, "GET", "/", nil))
+		}
+		withContext := handle(func(ctx context.Context) { nameOf(ctx, in) })
+		without := handle(func(context.Context) { nameOf(context.Background(), in) })
+		in.whileWriting(func() {
+			if n := w.counting(func() { get(without); get(http.TimeoutHandler(withContext, time.Minute, "")) }); n != 0 {
+				t.Errorf("%d queries", n)
+			}
+		})
+		if n := w.counting(func() { get(http.TimeoutHandler(without, time.Minute, "")) }); n != 0 || findings(in.Set) != "[]" {
+			t.Errorf("%d queries without a writer, and the findings %s", n, findings(in.Set))
+		}
+
+		in.whileWriting(func() {
+			for range 1000 {
+				nameOf(context.Background(), in)
+			}
+		})
+		if got := findings(in.Set); !strings.Contains(got, `"by id" is mostly not cached`) {
+			t.Errorf("got %s", got)
+		}
+	})
+}

@@ -1,0 +1,97 @@
+package feed
+
+import (
+	"fmt"
+
+	"github.com/go-nearside/nearside/internal/feedhook"
+)
+
+// This file has what package tables needs beyond the public API.
+
+func init() {
+	feedhook.Of = func(f feedhook.Public) feedhook.Feed { return hook{f.(*Feed)} }
+}
+
+type hook struct{ feed *Feed }
+
+func (h hook) Declare(table string, d feedhook.Declaration) {
+	h.feed.mu.Lock()
+	defer h.feed.mu.Unlock()
+	if h.feed.running { // the rule was refused
+		return
+	}
+	rules := h.feed.rules[table]
+	rules[len(rules)-1].declaration = d
+}
+
+func (h hook) Origin() feedhook.Origin {
+	if origin := h.feed.origin.Load(); origin != nil {
+		return *origin
+	}
+	return ""
+}
+
+// initOrigin sets the origin, unless Sync does.
+func (f *Feed) initOrigin() {
+	switch source := f.source.(type) {
+	case Log:
+	case feedhook.Identified:
+		f.setOrigin(string(source.Origin()))
+	default:
+		f.setOrigin("")
+	}
+}
+
+func (f *Feed) setOrigin(ofSource string) {
+	f.origin.Store(new(feedhook.Origin(fmt.Sprintf("%q %q", f.config.Name, ofSource))))
+}
+
+// maxDeclaredTags is the number of tags after which a batch invalidates all entries of a declaration instead. Far more
+// would displace the tags of other tables from Redis, which invalidates those too.
+const maxDeclaredTags = 20_000
+
+// addTags adds the tags that a rule has returned for a row.
+func (b *Batch) addTags(r *rule, tags []string) {
+	b.of(r).(*dropSet[string]).add(tags...)
+	if r.declaration == nil {
+		return
+	}
+	r.declaration.NoteTags(tags)
+	b.setDeclared(r, b.declared[r]+len(tags))
+	if b.declared[r] >= maxDeclaredTags {
+		b.of(r).(*dropSet[string]).add(r.declaration.AllTags()...)
+		b.feed.wholeInvalidated(flushCause{target: r.scope(), why: "too many rows changed in one transaction"}, nil, "table", r.table)
+	}
+}
+
+func (b *Batch) setDeclared(r *rule, tags int) {
+	if b.declared == nil {
+		b.declared = map[*rule]int{}
+	}
+	b.declared[r] = tags
+}
+
+// addAll invalidates every entry that a rule covers. It reports whether the batch did not do so already.
+func (b *Batch) addAll(r *rule) (first bool) {
+	if r.declaration == nil {
+		return b.of(r).addAll()
+	}
+	first = !b.hasAll(r)
+	b.setDeclared(r, maxDeclaredTags)
+	b.of(r).(*dropSet[string]).add(r.declaration.AllTags()...)
+	return first
+}
+
+// hasAll reports whether the batch invalidates every entry that a rule covers.
+func (b *Batch) hasAll(r *rule) bool {
+	d, known := b.drops[r.to]
+	return known && d.isAll() || b.declared[r] >= maxDeclaredTags
+}
+
+// scope names the entries that addAll invalidates.
+func (r *rule) scope() string {
+	if r.declaration != nil {
+		return "the results that depend on " + r.table
+	}
+	return r.name
+}
