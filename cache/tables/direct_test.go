@@ -2,6 +2,7 @@ package tables_test
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/cache/tables"
 )
 
 // inGoroutine calls f in a new goroutine, and waits for it.
@@ -125,6 +127,28 @@ func TestWrap_ALoaderThatTracksDependenciesIsInvalidatedByTheFeed(t *testing.T) 
 			})
 		})
 	}
+}
+
+// The entry in Redis had only the tags of the old declaration, which the feed no longer invalidated.
+func TestWrap_ATrackedEntryDoesNotOutliveTheDeclarations(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		for i, d := range []tables.Dependency{tables.Key("users", "id"), tables.Key("users", "id").Ignore("seen_at")} {
+			set := w.newSet(cache.Config{})
+			in := instance{Set: set, byID: tables.Wrap(set, "by id", w.byID, d)}
+			loader := cache.Single(func(ctx context.Context, _ int) (string, error) { return nameOf(ctx, in), nil })
+			above, err := cache.New(in.Client(), "above", loader, cache.Policy{TTL: time.Hour, TrackDependencies: true})
+			must(t, err)
+			w.start(set)
+			want := fmt.Sprint("name ", i)
+			in.post(func() { w.rename(want) })
+			w.counting(func() {
+				if got, err := above.Get(t.Context(), 1); got != want {
+					t.Errorf("release %d: got %q, %v", i, got, err)
+				}
+			})
+			must(t, set.Close())
+		}
+	})
 }
 
 func handle(f func(context.Context)) http.HandlerFunc {

@@ -10,7 +10,6 @@ import (
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/internal/callstack"
 	"github.com/go-nearside/nearside/cache/internal/deepcopy"
-	"github.com/go-nearside/nearside/cache/internal/engine/loading"
 )
 
 // invoke is the wrapped function. A call takes the first of these ways that is open to it:
@@ -60,6 +59,7 @@ func (f *function) invoke(in []reflect.Value) []reflect.Value {
 // read returns the results of a call from the cache or from its own load, or nil. Only the caller that has started a load gets
 // results that are not cached, because they may predate the calls of others.
 func (f *function) read(ctx context.Context, t *trust, key call, arguments []reflect.Value) ([]reflect.Value, error) {
+	f.set.trackDeclarations(ctx)
 	var own atomic.Pointer[[]reflect.Value] // the load can outlive this call
 	entry, err := f.cache.FetchUntil(ctx, key, func(ctx context.Context) (_ deepcopy.Source, expires time.Time, _ error) {
 		if entry, expires, found := f.formerEntry(ctx, t, key); found {
@@ -99,13 +99,6 @@ func (f *function) callDirectly(ctx context.Context, in, arguments []reflect.Val
 		outer.record(f, f.keyOf(arguments), out)
 	}
 	return out
-}
-
-// keepUncached stops a loader that tracks dependencies from storing its result, which the feed would not invalidate.
-func keepUncached(ctx context.Context) {
-	if recorder := loading.RecorderOf(ctx); recorder != nil {
-		recorder.RecordUncached()
-	}
 }
 
 func (f *function) callOriginal(ctx context.Context, arguments []reflect.Value) []reflect.Value {

@@ -28,6 +28,8 @@ type Set struct {
 	off    bool
 	budget *local.Budget // nil if Config.LocalBytes applies
 
+	declarations *cache.Cache[string, struct{}] // set before trust; see tracked.go
+
 	problems problems
 	census   tagCensus
 	writers  atomic.Int64 // handlers of requests that write
@@ -163,6 +165,9 @@ func (s *Set) launch(f *feed.Feed) (t *trust, err error) {
 	t, err = newTrust(s.client, f)
 	if err != nil {
 		return nil, err
+	}
+	if err := s.openDeclarationsLocked(); err != nil {
+		return nil, errors.Join(err, t.close())
 	}
 	s.started = true
 	s.closers = append(s.closers, t.close)

@@ -4,9 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/cache/tables"
 	"github.com/go-nearside/nearside/internal/dev/feedtest"
 	"github.com/go-nearside/nearside/internal/dev/mysqltest"
 	"github.com/go-nearside/nearside/internal/dev/tablestest"
@@ -123,5 +125,53 @@ func TestFeed_WritesNothingToTheLog(t *testing.T) {
 	}
 	if after := end(); after != before || before == "" {
 		t.Errorf("the log has gone from %q to %q", before, after)
+	}
+}
+
+type label int
+
+func (label) String() string { return "sent" }
+
+// The cascade is not logged before MySQL 9.6, and invalidated the results of every table.
+func TestWrap_ConfinesACascadeAndKnowsTheTypesOfKeys(t *testing.T) {
+	w := newWorld(t)
+	w.SQL(t, strings.Join(tablestest.Schema, ";")+"; INSERT INTO users (id, email) VALUES (1, 'a'); INSERT INTO orders VALUES (1, 1, 1, 1, NULL)")
+	p := w.process(t)
+	set, err := tables.New(p.client)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer set.Close()
+	var queries atomic.Int64
+	counting := func(table string) func(label) (int, error) {
+		return func(label) (n int, err error) {
+			queries.Add(1)
+			err = w.DB.QueryRow("SELECT COUNT(*) FROM " + table).Scan(&n)
+			return n, err
+		}
+	}
+	orders := tables.Wrap(set, "orders", counting("orders"), tables.Key("orders", "user_id"))
+	items := tables.Wrap(set, "items", counting("items"), tables.Key("items", "title"))
+	if err := set.Start(t.Context(), p.newFeed(t, mysqlfeed.Config{})); err != nil {
+		t.Fatal(err)
+	}
+	if found := fmt.Sprint(p.client.Check(t.Context())); strings.Count(found, "spelled differently") != 1 || !strings.Contains(found, "items.title") {
+		t.Errorf("got %s", found)
+	}
+	var before int64
+	feedtest.Eventually(t, "both results are cached", func() bool {
+		before = queries.Load()
+		_, _ = orders(1)
+		_, _ = items(1)
+		return queries.Load() == before
+	})
+
+	w.SQL(t, "DELETE FROM users")
+	if err := set.Sync(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	left, _ := orders(1)
+	if _, _ = items(1); left != 0 || queries.Load() != before+1 {
+		t.Errorf("got %d orders with %d queries", left, queries.Load()-before)
 	}
 }

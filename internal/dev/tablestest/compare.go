@@ -18,6 +18,7 @@ import (
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/cachetest"
 	"github.com/go-nearside/nearside/cache/tables"
+	"github.com/go-nearside/nearside/internal/dev/fakelog"
 	"github.com/go-nearside/nearside/internal/dev/feedtest"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/invalidation/feed"
@@ -37,6 +38,7 @@ type fleet struct {
 	random    *rand.Rand
 	instances [3]*instance
 	history   []string
+	settled   bool // no fault is in progress, so the caches above the functions are current too
 }
 
 type instance struct {
@@ -45,11 +47,14 @@ type instance struct {
 	wrapped  *store
 	original *store
 	stop     func()
+
+	// These caches load from wrapped functions. Writers invalidate only the first.
+	above, tracking *cache.Cache[int64, string]
 }
 
 // Compare makes random writes through random instances. After each, the wrapped functions of every instance must return what
-// the originals do. Meanwhile other goroutines read, Redis restarts, the feed's reader exits and the declarations change. db
-// must have the Schema, and log the old rows.
+// the originals do. Meanwhile other goroutines read, Redis restarts, the feed's reader exits, an instance loses its feed and
+// the declarations change. db must have the Schema, and log the old rows.
 func Compare(t *testing.T, db *sql.DB, newFeed func() *feed.Feed) {
 	seed := *seedFlag
 	if seed == 0 {
@@ -58,11 +63,11 @@ func Compare(t *testing.T, db *sql.DB, newFeed func() *feed.Feed) {
 	t.Logf("-tables.seed %d", seed)
 	f := &fleet{t: t, db: db, redis: redistest.Start(t, "--appendonly", "yes"), newFeed: newFeed, random: rand.New(rand.NewPCG(seed, 0))}
 	for i := range f.instances {
-		f.instances[i] = f.start(1)
+		f.instances[i] = f.start(1, newFeed())
 	}
 	f.settle()
 
-	events := []func(){f.restartRedis, f.emptyRedis, f.replaceReader, func() { f.rollOut(2) }, f.replaceReader, func() { f.rollOut(1) }}
+	events := []func(){f.restartRedis, f.emptyRedis, f.replaceReader, func() { f.rollOut(2) }, f.replaceReader, func() { f.rollOut(1) }, f.breakInstance}
 	f.random.Shuffle(len(events), func(i, j int) { events[i], events[j] = events[j], events[i] })
 	for _, event := range events {
 		event()
@@ -75,14 +80,16 @@ func (f *fleet) note(format string, args ...any) {
 	f.history = append(f.history, time.Now().Format("04:05.000 ")+fmt.Sprintf(format, args...))
 }
 
-func (f *fleet) start(release int) *instance {
+func (f *fleet) start(release int, changes *feed.Feed) *instance {
 	config := cache.Config{ReadBudget: time.Second, WriteBudget: time.Second, Logger: slog.New(slog.DiscardHandler)}
 	set, err := tables.Open("redis://"+f.redis.Addr(), config)
 	if err != nil {
 		f.t.Fatal(err)
 	}
-	in := &instance{set: set, feed: f.newFeed(), wrapped: newStore(f.db, release), original: newStore(f.db, release)}
+	in := &instance{set: set, feed: changes, wrapped: newStore(f.db, release), original: newStore(f.db, release)}
 	in.wrapped.wrap(set)
+	in.above = f.newCache(set, "above", in.wrapped.describeUser, cache.Policy{TTL: time.Hour})
+	in.tracking = f.newCache(set, "tracking", in.wrapped.countOrders, cache.Policy{TTL: time.Hour, TrackDependencies: true})
 
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
@@ -99,11 +106,23 @@ func (f *fleet) start(release int) *instance {
 	}
 	running.Go(func() { // these loads race with the writes
 		for ctx.Err() == nil {
-			in.wrapped.readAll(ctx)
+			in.serve(http.MethodGet, func(context.Context) { in.wrapped.readAll(ctx) })
+			_, _ = in.above.GetMany(ctx, allUsers)
+			_, _ = in.tracking.GetMany(ctx, allUsers)
 			time.Sleep(5 * time.Millisecond)
 		}
 	})
 	return in
+}
+
+var allUsers = []int64{0, 1, 2, users - 1}
+
+func (f *fleet) newCache(set *tables.Set, name string, load func(context.Context, int64) (string, error), policy cache.Policy) *cache.Cache[int64, string] {
+	c, err := cache.New(set.Client(), name, cache.Single(load), policy)
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	return c
 }
 
 func (in *instance) serve(method string, handle func(context.Context)) {
@@ -113,7 +132,9 @@ func (in *instance) serve(method string, handle func(context.Context)) {
 
 func (in *instance) hits() (n uint64) {
 	for _, c := range in.set.Client().Caches() {
-		n += c.Stats().LocalHits
+		if c.Name() != in.above.Name() && c.Name() != in.tracking.Name() {
+			n += c.Stats().LocalHits
+		}
 	}
 	return n
 }
@@ -123,13 +144,33 @@ func (f *fleet) settle() {
 	f.note("settle")
 	f.exercise(3 * users)
 	for _, in := range f.instances {
-		before := in.hits()
-		feedtest.Eventually(f.t, "the instance serves cached results", func() bool { return in.hits() > before+100 })
+		f.awaitHits(in)
 	}
+	f.settled = true
 	f.exercise(*writesFlag)
+	f.settled = false
 	for _, in := range f.instances {
 		cachetest.Verify(f.t, in.set.Client())
 	}
+}
+
+func (f *fleet) awaitHits(in *instance) {
+	before := in.hits()
+	feedtest.Eventually(f.t, "the instance serves cached results", func() bool { return in.hits() > before+100 })
+}
+
+// breakInstance makes writes while one instance cannot reach the feed.
+func (f *fleet) breakInstance() {
+	i := f.random.IntN(len(f.instances))
+	f.note("instance %d restarts without its feed", i)
+	unreachable := new(fakelog.Log)
+	unreachable.Fail(errors.New("no route to the database"))
+	release := f.instances[i].wrapped.release
+	f.instances[i].stop()
+	f.instances[i] = f.start(release, unreachable.Feed(f.t))
+	f.awaitHits(f.instances[(i+1)%len(f.instances)])
+	f.exercise(*writesFlag)
+	f.replace(i, release)
 }
 
 func (f *fleet) restartRedis() {
@@ -164,7 +205,7 @@ func (f *fleet) rollOut(release int) {
 func (f *fleet) replace(i, release int) {
 	f.note("instance %d restarts with release %d", i, release)
 	f.instances[i].stop()
-	f.instances[i] = f.start(release)
+	f.instances[i] = f.start(release, f.newFeed())
 }
 
 // exercise makes writes, and compares all results after each.
@@ -176,6 +217,7 @@ func (f *fleet) exercise(writes int) {
 		writer.serve(http.MethodPost, func(ctx context.Context) {
 			_, err := f.db.ExecContext(ctx, statement) // many violate a constraint
 			f.note("instance %d: %s (failed: %t)", at, statement, err != nil)
+			_ = writer.above.Invalidate(ctx, allUsers...) // before the feed does; it fails only during a fault
 		})
 		for _, i := range f.random.Perm(len(f.instances)) {
 			f.compare(i, writer)
@@ -191,6 +233,11 @@ func (f *fleet) compare(i int, writer *instance) {
 	var got []string
 	in.serve(http.MethodGet, func(ctx context.Context) { got = in.wrapped.readAll(ctx) })
 	want := in.original.readAll(f.t.Context())
+	if f.settled {
+		consistent := cache.Consistent(f.t.Context())
+		got = slices.Concat(got, describeAll(consistent, "above", in.above.Get), describeAll(consistent, "tracking", in.tracking.Get))
+		want = slices.Concat(want, describeAll(consistent, "above", in.original.describeUser), describeAll(consistent, "tracking", in.original.countOrders))
+	}
 	if slices.Equal(got, want) {
 		return
 	}
@@ -203,6 +250,14 @@ func (f *fleet) compare(i int, writer *instance) {
 		f.t.Log(line)
 	}
 	f.t.FailNow()
+}
+
+func describeAll(ctx context.Context, name string, get func(context.Context, int64) (string, error)) (results []string) {
+	for _, id := range allUsers {
+		value, err := get(ctx, id)
+		results = append(results, fmt.Sprintf("%s %d = %s, %v", name, id, value, err))
+	}
+	return results
 }
 
 func (f *fleet) randomWrite() string {
@@ -221,10 +276,13 @@ func (f *fleet) randomWrite() string {
 		fmt.Sprintf("UPDATE orders SET note = 'n%d' WHERE item_id = %d", n(100), n(items)),
 		fmt.Sprintf("UPDATE orders SET user_id = NULLIF(%d, %d) WHERE id = %d", n(users+1), users, n(orders)),
 		fmt.Sprintf("UPDATE orders SET id = %d, item_id = %d WHERE id = %d", n(orders), n(items), n(orders)),
+		fmt.Sprintf("INSERT INTO bans VALUES (%d, %d, 'r%d')", n(users), n(users), n(100)),
+		fmt.Sprintf("UPDATE bans SET user_id = %d WHERE id = %d", n(users), n(users)),
 	}
 	rare := []string{
 		fmt.Sprintf("DELETE FROM users WHERE id = %d", n(users)),
 		fmt.Sprintf("DELETE FROM items WHERE id = %d", n(items)),
+		fmt.Sprintf("DELETE FROM bans WHERE user_id = %d", n(users)),
 		fmt.Sprintf("DELETE FROM orders WHERE id = %d", n(orders)),
 	}
 	if n(10) == 0 {

@@ -17,12 +17,14 @@ var Schema = []string{
 	`CREATE TABLE items (id BIGINT PRIMARY KEY, title VARCHAR(100) NOT NULL)`,
 	`CREATE TABLE orders (id BIGINT PRIMARY KEY, user_id BIGINT, item_id BIGINT NOT NULL, total BIGINT NOT NULL, note VARCHAR(100),
 		FOREIGN KEY (user_id) REFERENCES users (id) ON DELETE CASCADE)`,
+	`CREATE TABLE bans (id BIGINT PRIMARY KEY, user_id BIGINT NOT NULL UNIQUE, reason VARCHAR(100) NOT NULL)`,
 }
 
 type user struct {
 	ID    int64
 	Email string
 	Name  sql.NullString
+	Ban   sql.NullString // only by email
 }
 
 type order struct {
@@ -39,6 +41,7 @@ type store struct {
 	userByID    func(int64) (user, error)
 	orders      func(context.Context, int64, int64) ([]order, error)
 	revenue     func() (int64, error)
+	profile     func(context.Context, int64) (string, error)
 }
 
 func newStore(db *sql.DB, release int) *store {
@@ -47,6 +50,7 @@ func newStore(db *sql.DB, release int) *store {
 	s.userByID = s.queryUserByID
 	s.orders = s.queryOrders
 	s.revenue = s.queryRevenue
+	s.profile = s.buildProfile
 	return s
 }
 
@@ -55,15 +59,48 @@ func (s *store) wrap(set *tables.Set) {
 	if s.release > 1 {
 		orders = orders.Columns("note")
 	}
-	s.userByEmail = tables.Wrap(set, "by email", s.userByEmail, tables.Result("users", "id", func(u *user) int64 { return u.ID }).Ignore("seen"))
+	id := func(u *user) int64 { return u.ID }
+	s.userByEmail = tables.Wrap(set, "by email", s.userByEmail, tables.Result("users", "id", id).Ignore("seen"), tables.Result("bans", "user_id", id))
 	s.userByID = tables.Wrap(set, "by id", s.userByID, tables.Key("users", "id").Ignore("seen"), tables.Shared())
 	s.orders = tables.Wrap(set, "orders", s.orders, orders, tables.Each("items", "id", func(o order) int64 { return o.Item }), tables.Shared())
 	s.revenue = tables.Wrap(set, "revenue", s.revenue, tables.Table("orders").Columns("total"))
+	s.profile = tables.Wrap(set, "profile", s.profile, tables.Key("bans", "user_id"))
+}
+
+// buildProfile calls other functions, with and without the context, whose tables it does not declare.
+func (s *store) buildProfile(ctx context.Context, id int64) (string, error) {
+	var bans int
+	if err := s.db.QueryRowContext(ctx, fmt.Sprint("SELECT COUNT(*) FROM bans WHERE user_id = ", id)).Scan(&bans); err != nil {
+		return "", err
+	}
+	friend, err := s.userByEmail(context.Background(), fmt.Sprintf("u%d@example.com", (id+1)%users))
+	if err != nil {
+		return "", err
+	}
+	list, err := s.orders(ctx, 0, id)
+	return fmt.Sprintf("%d bans, the friend %+v and the orders %+v", bans, friend, list), err
+}
+
+// describeUser is the loader of a cache above the functions.
+func (s *store) describeUser(ctx context.Context, id int64) (string, error) {
+	u, err := s.userByID(id)
+	if err != nil && err != sql.ErrNoRows {
+		return "", err
+	}
+	list, err := s.orders(ctx, 0, id)
+	return fmt.Sprint(u, len(list)), err
+}
+
+// countOrders is the loader of a cache that tracks its dependencies.
+func (s *store) countOrders(ctx context.Context, id int64) (string, error) {
+	list, err := s.orders(ctx, 2, id)
+	return fmt.Sprint(len(list)), err
 }
 
 func (s *store) queryUserByEmail(ctx context.Context, email string) (*user, error) {
 	u := new(user)
-	err := s.db.QueryRowContext(ctx, fmt.Sprintf("SELECT id, email, name FROM users WHERE email = '%s'", email)).Scan(&u.ID, &u.Email, &u.Name)
+	query := fmt.Sprintf("SELECT u.id, u.email, u.name, b.reason FROM users u LEFT JOIN bans b ON b.user_id = u.id WHERE u.email = '%s'", email)
+	err := s.db.QueryRowContext(ctx, query).Scan(&u.ID, &u.Email, &u.Name, &u.Ban)
 	if err == sql.ErrNoRows {
 		return nil, nil
 	}
@@ -120,6 +157,8 @@ func (s *store) readAll(ctx context.Context) (results []string) {
 		record(fmt.Sprint("user ", id), byID, err)
 		list, err := s.orders(ctx, 2, id)
 		record(fmt.Sprint("orders of ", id), list, err)
+		profile, err := s.profile(ctx, id)
+		record(fmt.Sprint("profile ", id), profile, err)
 	}
 	sum, err := s.revenue()
 	record("revenue", sum, err)
