@@ -87,13 +87,13 @@ const (
 )
 
 func (a *audits) Report(m auditing.Mismatch) {
-	what := "a cached result although the database no longer has one"
+	what := "has returned a cached result although the database no longer has one"
 	do := declareAll + needsContext
 	if m.Kind == auditing.MismatchChanged {
-		what = "a cached result that differs from the database in " + describeFields(m.Fields)
+		what = "has returned a cached result that differs from the database in " + describeFields(m.Fields)
 		do = declareAll + "; if such a field holds an ignored column, tag it as in db:\"column\"; if the result depends on the clock, use tables.AuditRate(cache.Off)"
 	}
-	a.f.report("audit", "has returned "+what, "results stay stale until their TTL expires", do)
+	a.f.report("audit", what, "results stay stale until their TTL expires", do)
 }
 
 // describeFields names paths of an entry as its user knows them.

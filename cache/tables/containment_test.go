@@ -3,6 +3,7 @@ package tables_test
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -97,6 +98,16 @@ func TestFeed_InvalidatesOnlyTheDeclarationsOfATable(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestFeed_ALargeTransactionWithFewKeysInvalidatesOnlyThose(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		in, one, _ := w.withEvents()
+		w.start(in.Set)
+		if w.reloads(in.Set, one, func() { w.log.Insert("events", slices.Repeat(events(10, 20), 1500)...) }) {
+			t.Error("another row was invalidated")
+		}
+	})
 }
 
 func TestFeed_OwnRulesStillInvalidateAllTags(t *testing.T) {

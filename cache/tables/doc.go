@@ -16,8 +16,9 @@
 //   - With [Set.Middleware], a client sees the writes of its earlier requests on every instance.
 //   - While Redis or the feed is down or behind, wrapped functions call the originals.
 //
-// The result of a function must depend only on its arguments and its declared tables, and not on the clock or on values in
-// its context. cachetest.Verify checks that in your tests.
+// The result of a function must depend only on its arguments, its declared tables and the wrapped functions that it calls, and
+// not on the clock or on values in its context. Audits report a function that breaks this rule in production, and
+// cachetest.Verify does so in your tests.
 //
 // See https://github.com/go-nearside/nearside/blob/main/docs/existing-service.md.
 package tables

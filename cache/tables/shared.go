@@ -35,7 +35,8 @@ func (f *function) sharedFormat() (_ cache.Codec[deepcopy.Source], shape string,
 // formerEntry returns the entry that v0.6.0 has stored for a call, whose keys have no origin. The last of those expires one
 // TTL after that release has been replaced.
 func (f *function) formerEntry(ctx context.Context, t *trust, key call) (entry deepcopy.Source, expires time.Time, found bool) {
-	if !f.shared || time.Since(t.began) > f.ttl {
+	mayExist := f.shared && time.Since(t.began) <= f.ttl
+	if !mayExist || f.cache.Mode() != cache.ModeOn {
 		return entry, expires, false
 	}
 	key.origin = ""

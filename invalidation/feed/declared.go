@@ -46,20 +46,22 @@ func (f *Feed) setOrigin(ofSource string) {
 	f.origin.Store(new(feedhook.Origin(fmt.Sprintf("%q %q", f.config.Name, ofSource))))
 }
 
-// maxDeclaredTags is the number of tags after which a batch invalidates all entries of a declaration instead. Far more
+// maxDeclaredTags is the number of distinct tags after which a batch invalidates all entries of a declaration instead. Far more
 // would displace the tags of other tables from Redis, which invalidates those too.
-const maxDeclaredTags = 20_000
+const maxDeclaredTags = 10_000
 
 // addTags adds the tags that a rule has returned for a row.
 func (b *Batch) addTags(r *rule, tags []string) {
-	b.of(r).(*dropSet[string]).add(tags...)
+	set := b.of(r).(*dropSet[string])
+	before := set.size()
+	set.add(tags...)
 	if r.declaration == nil {
 		return
 	}
 	r.declaration.NoteTags(tags)
-	b.setDeclared(r, b.declared[r]+len(tags))
+	b.setDeclared(r, b.declared[r]+set.size()-before)
 	if b.declared[r] >= maxDeclaredTags {
-		b.of(r).(*dropSet[string]).add(r.declaration.AllTags()...)
+		set.add(r.declaration.AllTags()...)
 		b.feed.wholeInvalidated(flushCause{target: r.scope(), why: "too many rows changed in one transaction"}, nil, "table", r.table)
 	}
 }

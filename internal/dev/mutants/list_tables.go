@@ -29,13 +29,53 @@ var tablesMutants = []mutant{
 	},
 	{
 		name:  "tables: callers share a value",
-		edits: []edit{{"cache/tables/wrap.go", "entry.Copy()", "entry.Value"}},
+		edits: []edit{{"cache/tables/invoke.go", "entry.Copy()", "entry.Value"}},
 		test:  "TestWrap_EachCallerGetsAnExactPrivateCopy", in: "./cache/tables",
 	},
 	{
 		name:  "tables: a result without a key is cached",
 		edits: []edit{{"cache/tables/entry.go", "d.coversInserts() || read.nonZero", "true"}},
 		test:  "TestWrap_PassesOnWhatIsNotCached", in: "./cache/tables",
+	},
+	{
+		name:  "tables: a goroutine of a writer gets cached results",
+		edits: []edit{{"cache/tables/direct.go", "f.set.writers.Load() > 0", "false"}},
+		test:  "TestMiddleware_WritersReadTheDatabaseBehindAnotherGoroutine", in: "./cache/tables",
+	},
+	{
+		name:  "tables: a goroutine of a loader gets cached results",
+		edits: []edit{{"cache/tables/direct.go", "callstack.Loading() && isEmpty(ctx)", "false"}},
+		test:  "TestWrap_LoadersAndUpdatesCallTheOriginal", in: "./cache/tables",
+	},
+	{
+		name:  "tables: a tracked entry is stored without its dependency",
+		edits: []edit{{"cache/tables/tracked.go", "recorder.RecordUncached()", ""}},
+		test:  "TestWrap_ALoaderThatTracksDependenciesIsInvalidatedByTheFeed", in: "./cache/tables",
+	},
+	{
+		name:  "tables: a result lacks the tags of its inner calls",
+		edits: []edit{{"cache/tables/entry.go", "entry.Tags = tags", "_ = tags"}},
+		test:  "TestWrap_AResultDependsOnTheRowsOfItsInnerCalls", in: "./cache/tables",
+	},
+	{
+		name:  "tables: an audit does not wait for the feed",
+		edits: []edit{{"cache/tables/audit.go", "!t.waits || t.awaitFeed(ctx) == nil", "true"}},
+		test:  "TestAudit_WaitsForTheFeedBeforeItReports", in: "./cache/tables",
+	},
+	{
+		name:  "tables: a doubt waits for the next poll",
+		edits: []edit{{"cache/tables/trust.go", "case <-t.doubted:\n", ""}},
+		test:  "TestOutage_OfOneInstanceLeavesTheOthersCaching", in: "./cache/tables",
+	},
+	{
+		name:  "tables: all databases have one origin",
+		edits: []edit{{"invalidation/feed/sync.go", "f.setOrigin(w.end.Log)", `f.setOrigin("")`}},
+		test:  "TestShared_SetsWithDifferentFeedsShareNoEntry", in: "./cache/tables",
+	},
+	{
+		name:  "tables: a whole table keeps the results for its rows",
+		edits: []edit{{"cache/tables/rule.go", "r.tagsOfChange(keys{unknown: true})", "r.tagsOfChange(keys{})"}},
+		test:  "TestFeed_InvalidatesOnlyTheDeclarationsOfATable", in: "./cache/tables",
 	},
 	{
 		name:  "tables: a rule is skipped although its key has changed",
