@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/cache/cachetest"
 	"github.com/go-nearside/nearside/cache/tables"
 	"github.com/go-nearside/nearside/internal/dev/fakelog"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
@@ -212,5 +213,33 @@ func TestAudit_IsRareAndBeginsLate(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// differs reports whether cachetest.Verify, which compares like an audit, finds the change of a value that ignores a column.
+func differs[V any](t *testing.T, column string, before, after V) (found bool) {
+	inWorld(t, func(t *testing.T, w *world) {
+		set := w.newSet(cache.Config{})
+		value := before
+		get := tables.Wrap(set, "get", func() (V, error) { return value, nil }, anyUser.Ignore(column))
+		w.start(set)
+		w.counting(func() { _, _ = get() })
+		value = after
+		f := &failures{TB: t}
+		cachetest.Verify(f, set.Client())
+		found = f.text != ""
+	})
+	return found
+}
+
+func TestIgnore_CoversAFieldThatResemblesTheColumnUnlessOneMatchesIt(t *testing.T) {
+	type renamed struct{ LastSeen, AuthorSeenAt, Unseen int }
+	type both struct{ SeenAt, LastSeen int }
+	type valued struct{ Name, Value string }
+	if differs(t, "seen_at", renamed{}, renamed{LastSeen: 1, AuthorSeenAt: 1}) {
+		t.Error("a renamed column differs")
+	}
+	if !differs(t, "seen_at", renamed{}, renamed{Unseen: 1}) || !differs(t, "seen_at", both{}, both{LastSeen: 1}) || !differs(t, "value", valued{}, valued{Name: "x"}) {
+		t.Error("another field is ignored")
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"hash/maphash"
 	"math"
 	"reflect"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -13,53 +12,6 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/deepcopy"
 	"github.com/go-nearside/nearside/internal/codec"
 )
-
-// ignoredFields holds the folded names of the fields of a result that may be stale, because they hold an ignored column.
-type ignoredFields map[string]bool
-
-// taggedColumn finds the names in tags such as db:"seen_at" and gorm:"not null;column:seen_at".
-var taggedColumn = regexp.MustCompile(`(?::"|column:)(\w+)["',;]`)
-
-// addColumns adds the fields that are named like one of the columns, or whose tags name one.
-func (ignored ignoredFields) addColumns(result reflect.Type, columns []string) {
-	for _, column := range columns {
-		ignored.add(column)
-	}
-	namesColumn := func(match []string) bool {
-		return slices.ContainsFunc(columns, func(column string) bool { return strings.EqualFold(column, match[1]) })
-	}
-	seen := map[reflect.Type]bool{}
-	var visit func(reflect.Type)
-	visit = func(t reflect.Type) {
-		if seen[t] {
-			return
-		}
-		seen[t] = true
-		switch t.Kind() {
-		case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
-			visit(t.Elem())
-		case reflect.Struct:
-			for field := range t.Fields() {
-				if slices.ContainsFunc(taggedColumn.FindAllStringSubmatch(string(field.Tag), -1), namesColumn) {
-					ignored.add(field.Name)
-				}
-				visit(field.Type)
-			}
-		}
-	}
-	visit(result)
-}
-
-func (ignored ignoredFields) add(name string) {
-	if folded, _ := fold(name); folded != "" {
-		ignored[folded] = true
-	}
-}
-
-func (ignored ignoredFields) has(name string) bool {
-	folded, _ := fold(name)
-	return ignored[folded]
-}
 
 // differences returns the paths at which two entries differ, except in the ignored fields.
 func (ignored ignoredFields) differences(a, b deepcopy.Source) []string {

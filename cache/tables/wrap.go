@@ -101,7 +101,9 @@ func (s *Set) addLocked(name string, original reflect.Value, options []Option) (
 	}
 	for _, d := range f.dependencies {
 		f.rules = append(f.rules, newRule(s, d))
-		f.ignored.addColumns(f.result, d.ignore)
+		for _, column := range d.ignore {
+			f.ignored.addColumn(f.result, column)
+		}
 	}
 	if err := f.openCache(); err != nil {
 		return nil, err
