@@ -32,6 +32,11 @@ const (
 	// An audit is followed by a pause of auditInterval, or of restFactor times its query if that is longer.
 	auditInterval = time.Second
 	restFactor    = 20
+	// maxRestAfterFailure keeps one query that hangs from suspending the audits.
+	maxRestAfterFailure = 20 * time.Second
+
+	// auditAttempts is how often an audit calls a function that fails.
+	auditAttempts = 3
 
 	// minFailures is the number of consecutive failed audits from which they are reported.
 	minFailures = 5
@@ -75,23 +80,30 @@ func (a *audits) AwaitInvalidations(ctx context.Context) bool {
 // Differences ignores the order of lists, which a query without a complete ORDER BY may change at any time.
 func (a *audits) Differences(cached, loaded *base.Row) []string {
 	before, after := entryOf(cached), entryOf(loaded)
-	if a.f.ignored.equalButForOrder(before, after) {
+	ignored := a.f.ignored.Load()
+	if ignored.equalButForOrder(before, after) {
 		return nil
 	}
-	return a.f.ignored.differences(before, after)
+	return ignored.differences(before, after)
 }
 
-const (
-	declareAll   = "declare each table of its query with the right key, and each column in Columns"
-	needsContext = "; if it needs values from its context, stop its audits with tables.AuditRate(cache.Off)"
-)
+const needsContext = "; if it needs values from its context, stop its audits with tables.AuditRate(cache.Off)"
+
+// remedy lists the declarations of the function, and the usual mistakes in them.
+func (a *audits) remedy() string {
+	var declared []string
+	for _, d := range a.f.dependencies {
+		declared = append(declared, d.describe())
+	}
+	return "it declares " + strings.Join(declared, " and ") + ": add each table that its query joins or that a view reads, and check each column, Arg and Columns"
+}
 
 func (a *audits) Report(m auditing.Mismatch) {
-	what := "has returned a cached result although the database no longer has one"
-	do := declareAll + needsContext
+	what := "has returned a cached result although it now finds no row or fails"
+	do := a.remedy() + needsContext
 	if m.Kind == auditing.MismatchChanged {
 		what = "has returned a cached result that differs from the database in " + describeFields(m.Fields)
-		do = declareAll + "; if such a field holds an ignored column, tag it as in db:\"column\"; if the result depends on the clock, use tables.AuditRate(cache.Off)"
+		do = a.remedy() + "; if such a field holds an ignored column, tag it as in db:\"column\"; if the result depends on the clock, use tables.AuditRate(cache.Off)"
 	}
 	a.f.report("audit", what, "results stay stale until their TTL expires", do)
 }
@@ -101,10 +113,13 @@ func describeFields(paths []string) string {
 	var names []string
 	for _, path := range paths {
 		name := strings.TrimPrefix(path, ".Value")
-		if name == "" {
-			name = "its value or length"
+		switch name {
+		case "":
+			name = "its value or its number of elements"
+		case "[]":
+			name = "its elements"
 		}
-		names = append(names, name)
+		names = append(names, fmt.Sprintf("%.200s", name))
 	}
 	return strings.Join(names, ", ")
 }
@@ -126,43 +141,52 @@ func (f *function) loadAgain(ctx context.Context, key call) (deepcopy.Source, er
 	return entry, err
 }
 
-// load makes the query of an audit. Each data layer has its own error for a missing row, so an error counts as one if the
-// previous query has worked. A mismatch takes two such queries, which an outage of the database does not yield.
+// load makes the query of an audit. Each data layer has its own error for a missing row, so a lasting error counts as one if
+// the previous audit has worked. A mismatch takes two such queries, which an outage of the database does not yield.
 func (a *audits) load(ctx context.Context, key call) (entry deepcopy.Source, err error) {
 	a.mu.Lock()
 	a.running++
 	a.mu.Unlock()
 	began := time.Now()
 	guard.Run(func() (err error) {
-		entry, err = a.f.loadAgain(ctx, key)
+		for range auditAttempts {
+			entry, err = a.f.loadAgain(ctx, key)
+			if !isFailure(err) || ctx.Err() != nil {
+				break
+			}
+		}
 		return err
 	}, func(outcome error) {
-		failed := outcome != nil && outcome != cache.ErrNotFound
-		failures := a.finish(time.Since(began), failed)
+		failures := a.finish(time.Since(began), isFailure(outcome))
 		if failures >= minFailures {
 			a.f.report("failing audits", fmt.Sprintf("has failed in its last %d audits, with %v", failures, reflect.TypeOf(outcome)),
 				"either its rows are gone although their results are cached, or wrong declarations go unnoticed",
-				"if that error means a missing row, "+declareAll+needsContext)
+				"if that error means a missing row, "+a.remedy()+needsContext)
 		}
 		err = outcome
-		if failures == 1 {
+		if failures == 1 && ctx.Err() == nil {
 			err = cache.ErrNotFound
 		}
 	})
 	return entry, err
 }
 
+func isFailure(err error) bool { return err != nil && err != cache.ErrNotFound }
+
 // finish records the end of a query, and returns the number of consecutive failures.
 func (a *audits) finish(took time.Duration, failed bool) (failures int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.running--
-	if rested := time.Now().Add(restFactor * took); rested.After(a.next) {
-		a.next = rested
-	}
-	a.failures++
-	if !failed {
+	rest := restFactor * took
+	if failed {
+		a.failures++
+		rest = min(rest, maxRestAfterFailure)
+	} else {
 		a.failures = 0
+	}
+	if rested := time.Now().Add(rest); rested.After(a.next) {
+		a.next = rested
 	}
 	return a.failures
 }

@@ -85,8 +85,8 @@ func TestAudit_ReportsARowThatIsGoneWhateverItsError(t *testing.T) {
 		ids     int64
 		want    string
 	}{
-		"nil":                      {nil, 1, "no longer has one"},
-		"own error among others":   {errNoSuchUser, 2, "no longer has one"},
+		"nil":                      {nil, 1, "finds no row or fails"},
+		"own error among others":   {errNoSuchUser, 2, "finds no row or fails"},
 		"own error for every read": {errNoSuchUser, 1, "has failed in its last"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -187,7 +187,7 @@ func TestAudit_IsRareAndBeginsLate(t *testing.T) {
 	}{
 		"a short test":  {tables.TTL(time.Hour), 0, 100, 9 * time.Second, 0, 0},
 		"few hits":      {tables.AuditRate(1), 0, 1, 9900 * time.Millisecond, 0, 0},
-		"one in fifty":  {tables.TTL(time.Hour), 0, 1, 2 * time.Minute, 18, 22},
+		"one in fifty":  {tables.TTL(time.Hour), 0, 1, 2 * time.Minute, 10, 30}, // each of the hit counters samples for itself
 		"one a second":  {tables.TTL(time.Hour), 0, 100, 30 * time.Second, 18, 20},
 		"a higher rate": {tables.AuditRate(1), 0, 1, 40 * time.Second, 18, 20},
 		"a slow query":  {tables.TTL(time.Hour), time.Second, 100, 45 * time.Second, 2, 2},
@@ -241,5 +241,66 @@ func TestIgnore_CoversAFieldThatResemblesTheColumnUnlessOneMatchesIt(t *testing.
 	}
 	if !differs(t, "seen_at", renamed{}, renamed{Unseen: 1}) || !differs(t, "seen_at", both{}, both{LastSeen: 1}) || !differs(t, "value", valued{}, valued{Name: "x"}) {
 		t.Error("another field is ignored")
+	}
+}
+
+func TestAudit_DoesNotTakeAnIntermittentErrorForAMissingRow(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		set := w.newSet(cache.Config{})
+		get := tables.Wrap(set, "get", func(id int) (int, error) {
+			if w.queries.Add(1)%2 == 0 {
+				return 0, errors.New("too many connections")
+			}
+			return id, nil
+		}, anyUser, tables.AuditRate(0.3))
+		w.start(set)
+		steadily(2*time.Minute, func() {
+			for id := range 3 {
+				_, _ = get(id)
+			}
+		})
+		if got := findings(set); got != "[]" {
+			t.Error(got)
+		}
+	})
+}
+
+func TestAudit_ReportsNullThatHasBecomeZeroWithinAMinute(t *testing.T) {
+	for name, test := range map[string]struct {
+		hangs bool
+		mode  cache.Mode
+		pause time.Duration
+	}{
+		"after a query that hangs": {true, cache.ModeOn, 0},
+		"in shadow mode":           {false, cache.ModeShadow, 2 * time.Second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				set := w.newSet(cache.Config{})
+				var changed atomic.Bool
+				get := tables.Wrap(set, "get", func(ctx context.Context) (map[string]any, error) {
+					if w.queries.Add(1) == 2 && test.hangs {
+						<-ctx.Done()
+						return nil, ctx.Err()
+					}
+					if changed.Load() {
+						return map[string]any{"quota": 0}, nil
+					}
+					return map[string]any{"quota": nil}, nil
+				}, anyUser)
+				w.start(set)
+				must(t, set.Client().Caches()[0].SetMode(test.mode))
+				read := func() {
+					_, _ = get(t.Context())
+					time.Sleep(test.pause)
+				}
+				steadily(80*time.Second, read)
+				changed.Store(true)
+				steadily(time.Minute, read)
+				if got := findings(set); !strings.Contains(got, "differs from the database in its elements") {
+					t.Errorf("got %s", got)
+				}
+			})
+		})
 	}
 }

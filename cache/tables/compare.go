@@ -21,8 +21,8 @@ func (ignored ignoredFields) differences(a, b deepcopy.Source) []string {
 	return slices.DeleteFunc(codec.Diff(reflect.ValueOf(a), reflect.ValueOf(b)), isIgnored)
 }
 
-func (ignored ignoredFields) equal(a, b deepcopy.Source) bool {
-	return len(ignored.differences(a, b)) == 0
+func (f *function) equalEntries(a, b deepcopy.Source) bool {
+	return len(f.ignored.Load().differences(a, b)) == 0
 }
 
 // equalButForOrder reports whether two entries differ only in the order of their slices, in ignored fields, and in the keys of
@@ -41,6 +41,7 @@ type unorderedHash struct {
 	ignored ignoredFields
 	seed    maphash.Seed
 	known   map[reference]uint64 // 0 while it is being hashed, which ends a cycle
+	depth   int
 }
 
 type reference struct {
@@ -67,8 +68,10 @@ func (h *unorderedHash) of(v reflect.Value) uint64 {
 		return maphash.Comparable(h.seed, v.Bool())
 	case kind == reflect.String:
 		return maphash.String(h.seed, v.String())
+	case kind == reflect.Interface && !v.IsNil():
+		return h.pair(maphash.Comparable(h.seed, v.Elem().Type()), h.of(v.Elem()))
 	case kind == reflect.Interface:
-		return h.of(v.Elem())
+		return 0
 	case kind == reflect.Struct:
 		return h.ofStruct(v)
 	case kind == reflect.Array, isBytes(v.Type()):
@@ -109,10 +112,12 @@ func (h *unorderedHash) ofReference(v reflect.Value) (sum uint64) {
 	if v.Kind() == reflect.Slice {
 		r.length = v.Len()
 	}
-	if sum, ok := h.known[r]; ok || v.IsNil() {
+	if sum, ok := h.known[r]; ok || v.IsNil() || h.depth > deepcopy.MaxDepth { // a skipped field can hide a shorter way
 		return sum
 	}
 	h.known[r] = 0
+	h.depth++
+	defer func() { h.depth-- }()
 
 	switch v.Kind() {
 	case reflect.Pointer:

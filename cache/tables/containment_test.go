@@ -157,3 +157,21 @@ func TestCheck_NamesATableWhoseTagsDisplaceTheOthers_Long(t *testing.T) {
 		redistest.Eventually(t, "each instance names the table", func() bool { return strings.Contains(findings(set), want) })
 	}
 }
+
+func TestFeed_ManyDeclarationsOfOneTableCountAsOne_Long(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		in := w.declare(cache.Config{})
+		for i := range 11 {
+			tables.Wrap(in.Set, fmt.Sprint("event ", i), w.byID, tables.Key("events", "id").Columns(fmt.Sprint("c", i)))
+		}
+		f := w.start(in.Set)
+		w.caches(in)
+		w.log.Truncate("events")
+		must(t, in.Sync(t.Context()))
+		w.log.Insert("events", events(10, 12_000)...)
+		must(t, in.Sync(t.Context()))
+		if n := w.counting(func() { in.name() }); n != 0 || f.Stats().Whole != 2 || findings(in.Set) != "[]" {
+			t.Errorf("%d queries after %d whole invalidations, with the findings %s", n, f.Stats().Whole, findings(in.Set))
+		}
+	})
+}

@@ -120,7 +120,7 @@ func (d Dependency) Arg(position int) Dependency {
 }
 
 // Columns lists all columns of the table that the query uses, including those in its conditions and its order. Updates of
-// the others then invalidate nothing. With PostgreSQL, it needs REPLICA IDENTITY FULL.
+// the others then invalidate nothing. With PostgreSQL, they must be part of the replica identity.
 func (d Dependency) Columns(columns ...string) Dependency {
 	d.columns = slices.Concat(d.columns, columns)
 	return d

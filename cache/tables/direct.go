@@ -2,7 +2,10 @@ package tables
 
 import (
 	"context"
+	"fmt"
 	"net/http"
+	"sync/atomic"
+	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/callstack"
 	"github.com/go-nearside/nearside/cache/internal/engine/loading"
@@ -21,33 +24,79 @@ import (
 // writerKey is the context key that marks a request that writes.
 type writerKey struct{}
 
-// needsOriginal reports whether a call must skip the cache and MaxLoads.
-func (f *function) needsOriginal(ctx context.Context) bool {
+// caller is what a call's context and stack show about the code that has made it.
+type caller int
+
+const (
+	reader       caller = iota // it may get a cached result
+	direct                     // it needs the original, without waiting for one of the MaxLoads
+	unattributed               // it may belong to such code, but also to a job or another server
+)
+
+func (f *function) callerOf(ctx context.Context) caller {
 	m := mode.Of(ctx)
-	switch {
-	case m.Bypasses(), m.InUpdate, ctx.Value(writerKey{}) != nil:
-		return true
-	case loading.Enclosing(ctx) != nil:
-		tracked := loading.RecorderOf(ctx) != nil // the feed then invalidates the loader's entry too
-		return !tracked
-	case callstack.Idle():
-		return false
+	if m.Bypasses() || m.InUpdate || ctx.Value(writerKey{}) != nil {
+		return direct
+	}
+	if load := loading.Enclosing(ctx); load != nil {
+		return f.callerIn(ctx, load)
+	}
+	mayBeWriter := f.set.writers.mayBeRunning()
+	if callstack.Idle() && !mayBeWriter {
+		return reader
 	}
 
 	inside := callstack.Find()
 	switch {
 	case inside.Direct, inside.Load:
-		return true
+		return direct
 	case inside.Read, ctx.Value(http.ServerContextKey) != nil: // the context of a request, without the mark of a writer
-		return false
-	}
-
-	mayBeWriter := f.set.writers.Load() > 0
-	mayBeLoader := callstack.Loading() && isEmpty(ctx)
-	if mayBeWriter || mayBeLoader {
+		return reader
+	case mayBeWriter, callstack.Loading() && isEmpty(ctx):
 		f.countUnattributed()
+		return unattributed
 	}
-	return mayBeWriter || mayBeLoader
+	return reader
+}
+
+// callerIn is callerOf for the context of a loader. If that tracks its dependencies, the feed invalidates its entry too, but
+// not one that is built from it without tracking.
+func (f *function) callerIn(ctx context.Context, load *loading.Scope) caller {
+	if loading.RecorderOf(ctx) == nil {
+		return direct
+	}
+	if outer := load.UntrackedCache(); outer != "" {
+		f.report("untracked", fmt.Sprintf("is read through a cache that tracks dependencies by %q, which does not", outer), "the latter can keep a stale result until its TTL expires",
+			"call the function from there directly, or set Policy.TrackDependencies there too")
+		return direct
+	}
+	return reader
+}
+
+// writers knows whether the handler of a request that writes may be running.
+type writers struct {
+	running   atomic.Int64
+	abandoned atomic.Pointer[time.Time] // when a request last ended early, or nil
+}
+
+// abandonedFor is how long a handler is assumed to continue after middleware such as http.TimeoutHandler has given up on it.
+const abandonedFor = 10 * time.Second
+
+func (w *writers) begin() { w.running.Add(1) }
+
+func (w *writers) end(early bool) {
+	if early {
+		w.abandoned.Store(new(time.Now()))
+	}
+	w.running.Add(-1)
+}
+
+func (w *writers) mayBeRunning() bool {
+	if w.running.Load() > 0 {
+		return true
+	}
+	at := w.abandoned.Load()
+	return at != nil && time.Since(*at) < abandonedFor
 }
 
 // isEmpty reports whether a context says nothing about its caller.

@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -210,5 +211,73 @@ func TestMiddleware_ReadersStayCachedWhileOthersWrite(t *testing.T) {
 		if got := findings(in.Set); !strings.Contains(got, `"by id" is mostly not cached`) {
 			t.Errorf("got %s", got)
 		}
+	})
+}
+
+func TestWrap_ReportsAnUntrackedLoaderAboveATrackedOne(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		in := w.outdated()
+		loader := cache.Single(func(ctx context.Context, _ int) (string, error) { return nameOf(ctx, in), nil })
+		middle, err := cache.New(in.Client(), "middle", loader, cache.Policy{TTL: time.Hour, TrackDependencies: true})
+		must(t, err)
+		top, err := cache.New(in.Client(), "top", cache.Single(middle.Get), cache.Policy{TTL: time.Hour})
+		must(t, err)
+		if got, err := top.Get(t.Context(), 1); got != "eve" || !strings.Contains(findings(in.Set), `by "top", which does not`) {
+			t.Errorf("got %q, %v, with the findings %s", got, err, findings(in.Set))
+		}
+	})
+}
+
+// http.TimeoutHandler returns while its handler is still running.
+func TestMiddleware_AnAbandonedWriterStillReadsTheDatabase(t *testing.T) {
+	for name, test := range map[string]struct{ handler, client time.Duration }{"timeout": {time.Second, time.Hour}, "disconnect": {time.Hour, time.Second}} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				in := w.instance()
+				w.caches(in)
+				seen := make(chan int)
+				handler := http.TimeoutHandler(handle(func(context.Context) {
+					time.Sleep(5 * time.Second)
+					u, _ := in.byID(context.Background(), 1)
+					seen <- u.SeenAt
+				}), test.handler, "")
+				w.write(1, &user{ID: 1, Team: 7, Name: "ada", SeenAt: 1})
+				ctx, cancel := context.WithTimeout(t.Context(), test.client)
+				defer cancel()
+				in.Middleware(handler).ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, "PUT", "/", nil))
+				if <-seen != 1 {
+					t.Error("the handler got the cached row")
+				}
+				time.Sleep(6 * time.Second)
+				if n := w.counting(func() { nameOf(context.Background(), in) }); n != 0 {
+					t.Errorf("%d queries after ten seconds", n)
+				}
+			})
+		})
+	}
+}
+
+func TestMiddleware_JobsStayWithinMaxLoadsWhileARequestWrites(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		in := w.declare(cache.Config{MaxLoads: 4})
+		var running atomic.Int64
+		get := tables.Wrap(in.Set, "get", func() (int64, error) {
+			defer running.Add(-1)
+			n := running.Add(1)
+			time.Sleep(time.Millisecond)
+			return n, nil
+		}, anyUser)
+		w.start(in.Set)
+		in.whileWriting(func() {
+			var jobs sync.WaitGroup
+			for range 100 {
+				jobs.Go(func() {
+					if n, err := get(); n > 4 || err != nil {
+						t.Errorf("%d concurrent queries, %v", n, err)
+					}
+				})
+			}
+			jobs.Wait()
+		})
 	})
 }

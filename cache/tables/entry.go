@@ -136,19 +136,21 @@ func (f *function) ttlOfEntry(_ call, entry deepcopy.Source) time.Duration {
 }
 
 const (
-	// entryOverhead estimates the size of an entry's arguments and its place in the local tier.
+	// entryOverhead estimates the size of an entry's place in the local tier.
 	entryOverhead = 512
-	// maxArgumentBytes keeps that estimate reasonable, because Hooks.Cost does not get the key.
+	// maxArgumentBytes keeps searches for long texts, which are rarely repeated, from displacing other entries.
 	maxArgumentBytes = 1024
 	tagBytes         = 8
 )
 
-func (f *function) costOfEntry(entry deepcopy.Source) int64 {
+func (f *function) costOfRow(row *base.Row) int64 {
+	entry := entryOf(row)
+	arguments := local.RetainedByAll(reflect.ValueOf(local.KeyOf[call](row).arguments))
 	tags := len(entry.Tags)
 	for _, d := range f.dependencies {
 		if !d.coversInserts() {
 			tags += len(d.keysOf(call{}, entry.Value).texts)
 		}
 	}
-	return entryOverhead + tagBytes*int64(min(tags, cache.MaxTags)) + local.RetainedByAll(reflect.ValueOf(entry))
+	return entryOverhead + arguments + tagBytes*int64(min(tags, cache.MaxTags)) + local.RetainedByAll(reflect.ValueOf(entry))
 }

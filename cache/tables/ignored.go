@@ -1,6 +1,7 @@
 package tables
 
 import (
+	"maps"
 	"reflect"
 	"regexp"
 	"slices"
@@ -19,6 +20,19 @@ func (ignored ignoredFields) add(name string) {
 func (ignored ignoredFields) has(name string) bool {
 	folded, _ := fold(name)
 	return ignored[folded]
+}
+
+// ignore adds columns that the function, or one that it calls, has declared with Ignore.
+func (f *function) ignore(columns []string) {
+	for _, column := range columns {
+		for known := f.ignored.Load(); !known.has(column); known = f.ignored.Load() {
+			more := maps.Clone(*known)
+			more.addColumn(f.result, column)
+			if f.ignored.CompareAndSwap(known, &more) {
+				break
+			}
+		}
+	}
 }
 
 // addColumn adds the fields that are named like a column, or whose tags name it. If there are none, it adds those that resemble it.

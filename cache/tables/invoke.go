@@ -15,7 +15,7 @@ import (
 // invoke is the wrapped function. A call takes the first of these ways that is open to it:
 //
 //	callDirectly  the set is not running, or the caller needs the original; see direct.go
-//	read          the cache is trusted; see trust.go
+//	read          the caller is a reader, and the cache is trusted; see trust.go
 //	callThrough   otherwise, or if another caller's result could not be shared
 func (f *function) invoke(in []reflect.Value) []reflect.Value {
 	ctx := context.Background()
@@ -28,7 +28,11 @@ func (f *function) invoke(in []reflect.Value) []reflect.Value {
 		return f.callDirectly(context.Background(), in, arguments)
 	}
 	t := f.set.trust.Load()
-	if t == nil || f.needsOriginal(ctx) {
+	if t == nil {
+		return f.callDirectly(ctx, in, arguments)
+	}
+	from := f.callerOf(ctx)
+	if from == direct {
 		return f.callDirectly(ctx, in, arguments)
 	}
 
@@ -39,7 +43,7 @@ func (f *function) invoke(in []reflect.Value) []reflect.Value {
 	var out []reflect.Value
 	var err error
 	hasKey := !f.shared || key.origin != ""
-	if hasKey && (f.allowStale || t.holds()) {
+	if from == reader && hasKey && (f.allowStale || t.holds()) {
 		out, err = f.read(ctx, t, key, arguments)
 	}
 	if out == nil && err == nil {
@@ -93,11 +97,10 @@ func (f *function) callThrough(ctx context.Context, key call, arguments []reflec
 // callDirectly calls the original without a limit. in has the caller's context, if any, and then the arguments.
 func (f *function) callDirectly(ctx context.Context, in, arguments []reflect.Value) (out []reflect.Value) {
 	keepUncached(ctx)
-	outer := enclosingLoad(ctx)
-	callstack.Direct(func() { out = f.original.Call(in) })
-	if outer != nil {
-		outer.record(f, f.keyOf(arguments), out)
+	if outer := enclosingLoad(ctx); outer != nil {
+		defer func() { outer.record(f, f.keyOf(arguments), out) }() // the outer function may recover from a panic
 	}
+	callstack.Direct(func() { out = f.original.Call(in) })
 	return out
 }
 

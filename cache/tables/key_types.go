@@ -20,9 +20,7 @@ const (
 	textColumn // also an enum
 )
 
-func (k columnKind) String() string {
-	return [...]string{"of an unknown type", "an integer", "a UUID", "text or an enum"}[k]
-}
+var kindNames = [...]string{integerColumn: "an integer", uuidColumn: "a UUID", textColumn: "text or an enum"}
 
 var (
 	integerType = regexp.MustCompile(`^((tiny|small|medium|big)?int(eger)?|numeric|decimal)\b`)
@@ -53,6 +51,8 @@ func (k keys) suit(column columnKind) bool {
 		return false
 	case column == integerColumn:
 		return allMatch(integerText)
+	case slices.ContainsFunc(k.labels, hasNoTag):
+		return false
 	case column == uuidColumn:
 		return allMatch(uuidText)
 	case column == textColumn:
@@ -61,11 +61,19 @@ func (k keys) suit(column columnKind) bool {
 	return true
 }
 
+func hasNoTag(text string) bool {
+	_, ok := fold(text)
+	return !ok
+}
+
 // reportKey reports that a key of the dependency at an index does not suit its column.
 func (f *function) reportKey(index int) {
 	d, r := f.dependencies[index], f.rules[index]
-	f.report("key "+r.prefix, fmt.Sprintf("has a key of the type %v that may be spelled differently in %s.%s, which is %v", d.keyType, d.table, d.column, r.kind()),
-		"its results depend on the whole table", "declare the key with Field, Result or Each, and a function that returns it as the column stores it")
+	what := fmt.Sprintf("has a key of the type %v that may be spelled differently in %s.%s", d.keyType, d.table, d.column)
+	if kind := r.kind(); kind != unknownColumn {
+		what += ", which is " + kindNames[kind]
+	}
+	f.report("key "+r.prefix, what, "its results depend on the whole table", "declare the key with Field, Result or Each, and a function that returns it as the column stores it")
 }
 
 // reportKeyTypes reports the keys that cannot suit their column, whatever their value.

@@ -101,3 +101,29 @@ func TestChanged_MatchesTheLabelOfAKey(t *testing.T) {
 		}
 	})
 }
+
+type secret string
+
+func (secret) String() string { return "[redacted]" }
+
+type masked int
+
+func (masked) String() string { return "••••" }
+
+type level int
+
+func (l level) String() string { return [...]string{"low"}[l] }
+
+func TestKey_ToleratesStringMethodsThatAreNotLabels(t *testing.T) {
+	follows(t, level(7), "", "7", false)
+	follows(t, masked(7), "", "7", true)
+	follows(t, masked(7), "int", "7", false)
+	inWorld(t, func(t *testing.T, w *world) {
+		set := w.newSet(cache.Config{})
+		get := tables.Wrap(set, "get", func(secret) (int64, error) { return w.queries.Add(1), nil }, tables.Key("t", "c"))
+		must(t, set.Start(t.Context(), nil))
+		if w.reloads(set, func() { _, _ = get("a") }, func() { set.Changed(t.Context(), "t", "c", secret("b")) }) {
+			t.Error("another row has invalidated the result")
+		}
+	})
+}

@@ -70,16 +70,18 @@ func (k *keys) add(v reflect.Value) {
 	}
 }
 
-// addLabels adds the texts that pgx may send for a key. It prefers TextValue to Value, and that to String.
+// addLabels adds the texts that pgx may send for a key. It uses String only for a type that has no other text.
 func (k *keys) addLabels(v reflect.Value) {
 	if reflect.PointerTo(v.Type()).NumMethod() == 0 {
 		return
 	}
+	defer func() { _ = recover() }() // a driver cannot send the result of a method that panics
 	pointer := pointerTo(v)
 	if text, ok := textValue(pointer); ok {
 		k.labels = append(k.labels, text)
 	}
-	if stringer, ok := pointer.Interface().(fmt.Stringer); ok && !pointer.Type().Implements(valuerType) {
+	hasText := v.Kind() == reflect.String || pointer.Type().Implements(valuerType)
+	if stringer, ok := pointer.Interface().(fmt.Stringer); ok && !hasText {
 		k.labels = append(k.labels, stringer.String())
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"database/sql"
 	"fmt"
 	"runtime"
+	"runtime/debug"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -160,4 +161,35 @@ func TestNew_LimitsTheMemoryOfAllFunctionsTogether(t *testing.T) {
 			t.Errorf("%d MiB", total>>20)
 		}
 	})
+}
+
+func TestWrap_CountsTheArguments(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		set := w.newSet(cache.Config{})
+		get := tables.Wrap(set, "get", func(string) (int, error) { return 1, nil }, anyUser)
+		w.start(set)
+		w.counting(func() { _, _ = get(strings.Repeat("x", 1000)) })
+		if got := set.Client().Caches()[0].Stats().LocalBytes; got < 1500 {
+			t.Errorf("the entry counts as %d bytes", got)
+		}
+	})
+}
+
+// The copy reaches each link through All. A comparison skips that field if its length differs, and overflowed the stack in Last.
+func TestWrap_ComparesALongChainThatIsAlsoAList_Long(t *testing.T) {
+	type chain struct {
+		All  []*link
+		Last *link
+	}
+	build := func(length int) (c chain) {
+		for range length {
+			c.Last = &link{Next: c.Last}
+			c.All = append(c.All, c.Last)
+		}
+		return c
+	}
+	defer debug.SetMaxStack(debug.SetMaxStack(128 << 20))
+	if !differs(t, "none", build(300_000), build(300_001)) {
+		t.Error("the chains are equal")
+	}
 }

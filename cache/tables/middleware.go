@@ -35,8 +35,8 @@ func (s *Set) Middleware(next http.Handler) http.Handler {
 		held := &heldResponse{trust: t}
 		held.Writer = respond.Writer{ResponseWriter: w, Owner: held}
 		defer held.finish() // also after a panic, which may follow a write
-		s.writers.Add(1)
-		defer s.writers.Add(-1)
+		s.writers.begin()
+		defer func() { s.writers.end(r.Context().Err() != nil || isTimeout(held.status)) }()
 		ctx := context.WithValue(r.Context(), writerKey{}, true)
 		callstack.Direct(func() { respond.ServeWith(ctx, next, held, r) })
 	})
@@ -46,21 +46,25 @@ func isSafe(method string) bool {
 	return method == http.MethodGet || method == http.MethodHead || method == http.MethodOptions
 }
 
+func isTimeout(status int) bool {
+	return status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout || status == http.StatusRequestTimeout
+}
+
 const maxHeld = 64 << 10
 
 // heldResponse keeps the body until the request's writes are visible. A server sends the header only with the body.
 type heldResponse struct {
 	respond.Writer
-	trust     *trust
-	body      []byte
-	room      int // the length of the body that can be held, once there is a status
-	hasStatus bool
-	released  bool
+	trust    *trust
+	body     []byte
+	room     int // the length of the body that can be held, once there is a status
+	status   int // 0 until a final one is written
+	released bool
 }
 
 func (w *heldResponse) WriteHeader(status int) {
-	if !w.hasStatus && status >= http.StatusOK {
-		w.hasStatus = true
+	if w.status == 0 && status >= http.StatusOK {
+		w.status = status
 		w.room = roomFor(status, w.Header())
 	}
 	w.ResponseWriter.WriteHeader(status)
@@ -80,7 +84,7 @@ func roomFor(status int, header http.Header) int {
 }
 
 func (w *heldResponse) Write(data []byte) (int, error) {
-	if !w.hasStatus && !w.released {
+	if w.status == 0 && !w.released {
 		w.WriteHeader(http.StatusOK) // as Write would, so that later changes have no effect
 	}
 	if w.released || len(w.body)+len(data) > w.room {

@@ -2,9 +2,9 @@ package tables
 
 import (
 	"context"
-	"fmt"
 	"reflect"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 
@@ -73,7 +73,7 @@ func enclosingLoad(ctx context.Context) *innerCalls {
 	return calls
 }
 
-// record adds a call of an inner function, before its caller can modify the results.
+// record adds a call of an inner function, before its caller can modify the results. They are nil after a panic.
 func (c *innerCalls) record(inner *function, key call, out []reflect.Value) {
 	var read reads
 	guard.Run(func() error {
@@ -94,6 +94,9 @@ func (c *innerCalls) record(inner *function, key call, out []reflect.Value) {
 
 // readsOfInnerCall returns nil if no tag covers the rows. Unlike an entry, it also covers the absence of a result.
 func (f *function) readsOfInnerCall(key call, out []reflect.Value) reads {
+	if out == nil {
+		return nil
+	}
 	result := out[0].Interface()
 	found := out[1].IsNil() && !isNil(result) && f.identifiesRows(key, result)
 	all := reads{}
@@ -114,16 +117,22 @@ func (f *function) readsOfInnerCall(key call, out []reflect.Value) reads {
 // from its value, and those of another set do not reach it. The function must then declare such tables itself.
 func (f *function) inherit(key call, result any, inner reads) (tags []string, cacheable bool) {
 	all := reads{}
+	var undeclared []string
 	for r, read := range inner {
+		f.ignore(r.ignore)
 		declaresTable := func(own *rule) bool { return maybeSameTable(own.table, r.table) }
 		switch {
 		case !f.shared && r.set == f.set:
 			all.add(r, read)
 		case !slices.ContainsFunc(f.rules, declaresTable):
-			f.refuse(fmt.Sprintf("it calls a wrapped function that reads %s, whose declarations apply neither with tables.Shared nor in another set", r.table),
-				"declare that table for the outer function too")
-			return nil, false
+			undeclared = append(undeclared, r.table)
 		}
+	}
+	if len(undeclared) > 0 {
+		slices.Sort(undeclared)
+		f.refuse("it calls a wrapped function that reads "+strings.Join(slices.Compact(undeclared), " and ")+", whose declarations apply neither with tables.Shared nor in another set",
+			"repeat those declarations for the outer function")
+		return nil, false
 	}
 	if len(all) == 0 {
 		return nil, true

@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/tables"
@@ -101,4 +102,35 @@ func TestWrap_ReportsInnerDeclarationsThatCannotApply(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestWrap_DoesNotCacheAResultAfterAnInnerPanic(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		set := w.newSet(cache.Config{})
+		inner := tables.Wrap(set, "inner", func() (int, error) { panic(w.queries.Add(1)) }, anyUser)
+		outer := tables.Wrap(set, "outer", func() (int, error) {
+			defer func() { _ = recover() }()
+			return inner()
+		}, tables.Table("pages"))
+		w.start(set)
+		for range 2 {
+			if n := w.counting(func() { _, _ = outer() }); n != 1 {
+				t.Errorf("%d queries", n)
+			}
+		}
+	})
+}
+
+func TestAudit_SkipsTheColumnsThatAnInnerFunctionIgnores(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		in := w.declare(cache.Config{})
+		page := tables.Wrap(in.Set, "page", func() (*user, error) { return in.byName("ada") }, tables.Table("pages"))
+		w.start(in.Set)
+		w.counting(func() { _, _ = page() })
+		w.write(1, &user{ID: 1, Team: 7, Name: "ada", SeenAt: 5})
+		steadily(time.Minute, func() { _, _ = page() })
+		if got := findings(in.Set); got != "[]" || w.queries.Load() < 5 {
+			t.Errorf("%d queries, with the findings %s", w.queries.Load(), got)
+		}
+	})
 }

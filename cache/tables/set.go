@@ -32,7 +32,7 @@ type Set struct {
 
 	problems problems
 	census   tagCensus
-	writers  atomic.Int64 // handlers of requests that write
+	writers  writers
 
 	trust atomic.Pointer[trust] // nil unless the set is caching
 	work  sync.WaitGroup

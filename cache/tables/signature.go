@@ -137,5 +137,20 @@ func (s signature) bindAll(declared []Dependency) (bound []Dependency, err error
 	return bound, nil
 }
 
+// describe returns a bound dependency for a message.
+func (d Dependency) describe() string {
+	text := d.table
+	switch d.from {
+	case fromArgument:
+		text += fmt.Sprintf(" by %s = argument %d", d.column, d.argument+1)
+	case fromResult, fromElements:
+		text += fmt.Sprintf(" by %s from its result", d.column)
+	}
+	if len(d.columns) > 0 {
+		text += fmt.Sprintf(" with the columns %v", d.columns)
+	}
+	return text
+}
+
 // coversInserts reports whether the rows of a dependency are known without the result.
 func (d Dependency) coversInserts() bool { return d.from == fromArgument || d.from == wholeTable }

@@ -153,7 +153,7 @@ func (t *trust) serveRefreshes(ctx context.Context) {
 func (t *trust) monitor(ctx context.Context) {
 	for {
 		err := t.examine(ctx)
-		for attempts := 1; err == errNoToken && attempts < maxAttempts; attempts++ {
+		for attempts := 1; err == errNoToken && attempts < maxAttempts && t.lastingProblem() == nil; attempts++ {
 			err = t.examine(ctx)
 		}
 		if err != nil {

@@ -51,8 +51,8 @@ type function struct {
 	set      *Set
 	name     string
 	original reflect.Value
-	rules    []*rule // one for each dependency
-	ignored  ignoredFields
+	rules    []*rule                       // one for each dependency
+	ignored  atomic.Pointer[ignoredFields] // each is immutable
 	cache    *cache.Cache[call, deepcopy.Source]
 	engine   *engine.Engine
 	audits   audits
@@ -83,7 +83,8 @@ func (s *Set) addLocked(name string, original reflect.Value, options []Option) (
 	if s.started || s.closed {
 		return nil, option.Refuse("the call", "too late", "call Wrap before Set.Start")
 	}
-	f := &function{set: s, name: name, original: original, settings: settings{ttl: defaultTTL}, ignored: ignoredFields{}}
+	f := &function{set: s, name: name, original: original, settings: settings{ttl: defaultTTL}}
+	f.ignored.Store(&ignoredFields{})
 	f.audits.f = f
 	if slices.Contains(options, nil) {
 		return nil, option.Refuse("an option", "nil", "must be a Dependency, or the result of TTL, Shared, AllowStale or AuditRate")
@@ -101,9 +102,7 @@ func (s *Set) addLocked(name string, original reflect.Value, options []Option) (
 	}
 	for _, d := range f.dependencies {
 		f.rules = append(f.rules, newRule(s, d))
-		for _, column := range d.ignore {
-			f.ignored.addColumn(f.result, column)
-		}
+		f.ignore(d.ignore)
 	}
 	if err := f.openCache(); err != nil {
 		return nil, err
@@ -124,7 +123,7 @@ func (s *Set) addLocked(name string, original reflect.Value, options []Option) (
 }
 
 func (f *function) openCache() (err error) {
-	hooks := cache.Hooks[call, deepcopy.Source]{Tags: f.tagsOfEntry, TTLFor: f.ttlOfEntry, Cost: f.costOfEntry, Equal: f.ignored.equal}
+	hooks := cache.Hooks[call, deepcopy.Source]{Tags: f.tagsOfEntry, TTLFor: f.ttlOfEntry, Equal: f.equalEntries}
 	var shape string
 	if f.shared {
 		hooks.Codec, shape, err = f.sharedFormat()
@@ -149,6 +148,7 @@ func (f *function) openCache() (err error) {
 	cachehook.NoteSource(f.cache)
 	f.engine = wrapped.EngineOf(f.cache)
 	f.engine.HideLoads()
+	f.engine.Values.Cost = f.costOfRow // unlike Hooks.Cost, it gets the key
 	f.engine.Auditor.SetDelegate(&f.audits)
 	if f.set.budget != nil {
 		f.engine.Tiers.Local.Share(f.set.budget)

@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
+	"net/http/httptest"
 	"reflect"
 	"strings"
 	"sync"
@@ -394,4 +396,17 @@ func BenchmarkWrap_Hit(b *testing.B) {
 			}
 		})
 	}
+
+	serve := func(method string, f func()) {
+		handler := set.Middleware(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { f() }))
+		handler.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(method, "/", nil))
+	}
+	b.Run("1 row during a write", func(b *testing.B) {
+		read := func() {
+			for b.Loop() {
+				_, _ = list(1)
+			}
+		}
+		serve("POST", func() { inGoroutine(func() { serve("GET", read) }) })
+	})
 }

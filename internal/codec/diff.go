@@ -4,7 +4,7 @@ import "reflect"
 
 // Diff returns the paths, such as ".Rows[].Name", at which two decoded values of one type differ. The paths contain no
 // data, not even map keys. Nil and empty collections are equal, and times need the same instant and offset.
-// It panics if an Equal or Cmp method does.
+// Parts beyond maxDiffDepth are not compared. It panics if an Equal or Cmp method does.
 func Diff(a, b reflect.Value) []string {
 	d := differ{visited: map[visit]bool{}}
 	d.diff(a, b, nil)
@@ -16,6 +16,9 @@ type differ struct {
 	visited map[visit]bool // a decoder can create cycles, such as pointers to parents
 	depth   int            // of the map keys that are being compared
 }
+
+// maxDiffDepth is the length of the longest path, far below that at which the stack would overflow.
+const maxDiffDepth = 50_000
 
 // maxKeyDepth ends the comparison of a key that points to its own map.
 const maxKeyDepth = 2
@@ -35,6 +38,9 @@ func (d *differ) enter(a, b reflect.Value, length int) bool {
 }
 
 func (d *differ) diff(a, b reflect.Value, path []string) {
+	if len(path) > maxDiffDepth {
+		return
+	}
 	same := true
 	switch a.Kind() {
 	case reflect.Func, reflect.Chan, reflect.UnsafePointer:

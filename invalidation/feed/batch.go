@@ -23,6 +23,7 @@ type Batch struct {
 	rows  uint64
 
 	declared map[*rule]int // the tags that each declaration has added, except in merged batches; see maxDeclaredTags
+	causes   []flushCause  // that were recorded for declarations
 }
 
 // Row adds an inserted or deleted row, or one side of an update. Rows of unregistered tables are
@@ -82,6 +83,9 @@ func (b *Batch) ruleFailed(r *rule, err error) {
 	if old, ok := errors.AsType[*oldValueError](err); ok {
 		cause.why = fmt.Sprintf("%v of %s", old, r.table)
 		cause.remedy = old.remedy(r.table)
+		if r.declaration != nil {
+			cause.remedy = "make the source send it; for PostgreSQL, see the old values in docs/postgresql.md"
+		}
 		err = nil
 	} else if _, ok := errors.AsType[*absentColumnError](err); ok {
 		cause.why = "a rule reads a column that the rows of " + r.table + " lack"
@@ -89,7 +93,7 @@ func (b *Batch) ruleFailed(r *rule, err error) {
 	} else if errors.Is(err, errUndecodable) {
 		cause.remedy = "fix the cause named in the error"
 	}
-	b.feed.wholeInvalidated(cause, err, "table", r.table)
+	b.recordWhole(r, cause, err)
 }
 
 // All invalidates every row of the given tables, or of all tables if none is given. Use it when the
@@ -105,7 +109,7 @@ func (b *Batch) Warn(why, remedy string, tables ...string) {
 		}
 		for _, r := range rules {
 			if b.addAll(r) {
-				b.feed.wholeInvalidated(flushCause{r.scope(), why, remedy}, nil, "table", table)
+				b.recordWhole(r, flushCause{r.scope(), why, remedy}, nil)
 			}
 		}
 	}
@@ -158,7 +162,8 @@ func (b *Batch) Invalidate(ctx context.Context) error {
 // nothing is left. With keep, it removes nothing, so that changes that are not yet visible can be
 // invalidated again. It returns an error if a cache was closed.
 func (b *Batch) Try(ctx context.Context, keep bool) (done bool, err error) {
-	clear(b.declared) // the batch may be used again
+	b.declared = nil // the batch may be used again
+	b.causes = nil
 	clients := map[*cache.Client]struct{}{}
 	mostTags := 0
 	for to, d := range b.drops {

@@ -2,6 +2,7 @@ package feed
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/go-nearside/nearside/internal/feedhook"
 )
@@ -50,6 +51,9 @@ func (f *Feed) setOrigin(ofSource string) {
 // would displace the tags of other tables from Redis, which invalidates those too.
 const maxDeclaredTags = 10_000
 
+// maxTagsInAll has the same effect for the tags of all rules together.
+const maxTagsInAll = maxKeys / 2
+
 // addTags adds the tags that a rule has returned for a row.
 func (b *Batch) addTags(r *rule, tags []string) {
 	set := b.of(r).(*dropSet[string])
@@ -60,9 +64,9 @@ func (b *Batch) addTags(r *rule, tags []string) {
 	}
 	r.declaration.NoteTags(tags)
 	b.setDeclared(r, b.declared[r]+set.size()-before)
-	if b.declared[r] >= maxDeclaredTags {
-		set.add(r.declaration.AllTags()...)
-		b.feed.wholeInvalidated(flushCause{target: r.scope(), why: "too many rows changed in one transaction"}, nil, "table", r.table)
+	if b.declared[r] >= maxDeclaredTags || set.size() >= maxTagsInAll {
+		b.addAll(r)
+		b.recordWhole(r, flushCause{target: r.scope(), why: "too many rows changed in one transaction"}, nil)
 	}
 }
 
@@ -82,6 +86,17 @@ func (b *Batch) addAll(r *rule) (first bool) {
 	b.setDeclared(r, maxDeclaredTags)
 	b.of(r).(*dropSet[string]).add(r.declaration.AllTags()...)
 	return first
+}
+
+// recordWhole records the cause of a call of addAll. Several declarations of one table count as one.
+func (b *Batch) recordWhole(r *rule, cause flushCause, err error) {
+	if r.declaration != nil {
+		if slices.Contains(b.causes, cause) {
+			return
+		}
+		b.causes = append(b.causes, cause)
+	}
+	b.feed.wholeInvalidated(cause, err, "table", r.table)
 }
 
 // hasAll reports whether the batch invalidates every entry that a rule covers.

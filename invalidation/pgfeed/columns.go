@@ -62,7 +62,7 @@ func (t *table) partWithLargeValues() *catalogRow {
 
 func (t *table) remedyForLargeValues() string {
 	return fmt.Sprintf("create a unique index of %s on its primary key and the small NOT NULL columns that are declared as keys or in Columns, "+
-		"and set REPLICA IDENTITY USING INDEX; or move the large columns to a table of their own", t.asked)
+		"set REPLICA IDENTITY USING INDEX, and replace Ignore with Columns; or move the large columns to a table of their own", t.asked)
 }
 
 func (t *table) identityRemedy() string {

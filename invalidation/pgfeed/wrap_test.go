@@ -68,6 +68,10 @@ func (textValued) TextValue() (pgtype.Text, error) {
 	return pgtype.Text{String: "sent", Valid: true}, nil
 }
 
+type printedText string
+
+func (printedText) String() string { return "sent" }
+
 func followsRows[K any](t *testing.T, w *world, key K, columnType, stored string, reported bool) {
 	t.Run(columnType, func(t *testing.T) {
 		w.postgres.SQL(t, "DROP TABLE IF EXISTS t; CREATE TABLE t (c "+columnType+" PRIMARY KEY)")
@@ -93,6 +97,7 @@ func TestWrap_ComparesEachKeyWithTheTypeOfItsColumn(t *testing.T) {
 	w.postgres.SQL(t, "CREATE TYPE state AS ENUM ('sent'); CREATE DOMAIN ref AS BIGINT")
 	followsRows(t, w, printed(1), "text", "sent", true)
 	followsRows(t, w, textValued(1), "state", "sent", true)
+	followsRows(t, w, printedText("s"), "varchar", "s", false)
 	followsRows(t, w, printed(1), "int", "1", false)
 	followsRows(t, w, 1, "ref", "1", false)
 }

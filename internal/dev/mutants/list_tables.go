@@ -39,7 +39,7 @@ var tablesMutants = []mutant{
 	},
 	{
 		name:  "tables: a goroutine of a writer gets cached results",
-		edits: []edit{{"cache/tables/direct.go", "f.set.writers.Load() > 0", "false"}},
+		edits: []edit{{"cache/tables/direct.go", "f.set.writers.mayBeRunning()", "false"}},
 		test:  "TestMiddleware_WritersReadTheDatabaseBehindAnotherGoroutine", in: "./cache/tables",
 	},
 	{

@@ -111,6 +111,9 @@ func (au *Auditor) AuditResults(ctx context.Context, ops []*reading.Op) {
 func (au *Auditor) Audit(ctx context.Context, rows ...*base.Row) {
 	var audits []*audit
 	for _, row := range rows {
+		if d := au.Delegate(); d != nil && !d.Admits() {
+			continue
+		}
 		if a := au.admit(ctx, row); a != nil {
 			audits = append(audits, a)
 		}
@@ -143,9 +146,6 @@ func (au *Auditor) AuditLoaded(ctx context.Context, cached *base.Row, answer *re
 
 // admit registers the audit of a hit, or counts it as skipped and returns nil.
 func (au *Auditor) admit(ctx context.Context, row *base.Row) *audit {
-	if d := au.Delegate(); d != nil && !d.Admits() {
-		return nil
-	}
 	if !au.mayDiffer(row) && !loading.Enclosing(ctx).InAudit() {
 		if address, ok := au.reserve(row); ok {
 			return &audit{Address: address, cached: row, outcome: &au.Counters.Audits.Inconclusive}
