@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -187,7 +188,6 @@ func TestAudit_IsRareAndBeginsLate(t *testing.T) {
 	}{
 		"a short test":  {tables.TTL(time.Hour), 0, 100, 9 * time.Second, 0, 0},
 		"few hits":      {tables.AuditRate(1), 0, 1, 9900 * time.Millisecond, 0, 0},
-		"one in fifty":  {tables.TTL(time.Hour), 0, 1, 2 * time.Minute, 10, 30}, // each of the hit counters samples for itself
 		"one a second":  {tables.TTL(time.Hour), 0, 100, 30 * time.Second, 18, 20},
 		"a higher rate": {tables.AuditRate(1), 0, 1, 40 * time.Second, 18, 20},
 		"a slow query":  {tables.TTL(time.Hour), time.Second, 100, 45 * time.Second, 2, 2},
@@ -303,4 +303,24 @@ func TestAudit_ReportsNullThatHasBecomeZeroWithinAMinute(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The warm-up ends at a sampled hit, and so at a varying time. The rate is therefore counted after it.
+// Each counter of hits has its own sequence of samples, and the address of the stack selects one, so the stack must not move.
+func TestAudit_ComparesOneHitInFifty(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // a collection shrinks it
+	inWorld(t, func(t *testing.T, w *world) {
+		below(5000, func() {})
+		set := w.newSet(cache.Config{})
+		get := tables.Wrap(set, "get", func() (int64, error) { return min(w.queries.Add(1), 1), nil }, anyUser)
+		w.start(set)
+		read := func() { _, _ = get() }
+		steadily(time.Minute, read)
+		before := w.queries.Load()
+		steadily(100*time.Second, read)
+		audits := w.queries.Load() - before
+		if audits < 18 || audits > 22 {
+			t.Errorf("%d audits for 1000 hits", audits)
+		}
+	})
 }

@@ -54,7 +54,8 @@ func TestOutage_OfOneInstanceLeavesTheOthersCaching(t *testing.T) {
 				if got := findings(healthy.Set); !strings.Contains(got, "another instance takes writes but cannot wait for the feed") {
 					t.Errorf("got %s", got)
 				}
-				if time.Sleep(6 * time.Second); findings(healthy.Set) != "[]" {
+				time.Sleep(6 * time.Second)
+				if findings(healthy.Set) != "[]" {
 					t.Errorf("after the writes: %s", findings(healthy.Set))
 				}
 			})

@@ -171,7 +171,8 @@ func TestWrap_ConfinesACascadeAndKnowsTheTypesOfKeys(t *testing.T) {
 		t.Fatal(err)
 	}
 	left, _ := orders(1)
-	if _, _ = items(1); left != 0 || queries.Load() != before+1 {
+	_, _ = items(1)
+	if left != 0 || queries.Load() != before+1 {
 		t.Errorf("got %d orders with %d queries", left, queries.Load()-before)
 	}
 }

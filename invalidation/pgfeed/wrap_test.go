@@ -117,7 +117,8 @@ func TestWrap_TruncateKeepsTheResultsOfOtherTables(t *testing.T) {
 	before := queries.Load()
 	w.write(t, set, "TRUNCATE logs")
 	got, _ := count(1)
-	if _, _ = name(1); got != "0" || queries.Load() != before {
+	_, _ = name(1)
+	if got != "0" || queries.Load() != before {
 		t.Errorf("got %s rows, and %d queries of another table", got, queries.Load()-before)
 	}
 }
