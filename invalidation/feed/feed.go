@@ -198,9 +198,7 @@ func (f *Feed) report(p Progress) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	// A source can reconnect while Redis is still down, so only progress ends that kind of outage.
-	redisFailed := errors.Is(f.lastProblem, ErrStalled) || errors.Is(f.lastProblem, cache.ErrUnavailable)
-	if !redisFailed || p.CaughtUp || p.Lag == 0 {
+	if endsOutage(p, f.lastProblem) {
 		if _, report := f.outage.Recover(); report {
 			f.config.Logger.Info("nearside: the feed recovered")
 		}
@@ -220,6 +218,15 @@ func (f *Feed) report(p Progress) {
 			f.config.Logger.Warn("nearside: " + finding.String())
 		}
 	}
+}
+
+// endsOutage reports whether a source works again after a problem. It can reconnect while Redis is still down, or while a
+// reader that hangs still holds the log.
+func endsOutage(p Progress, problem error) bool {
+	if redisFailed := errors.Is(problem, ErrStalled) || errors.Is(problem, cache.ErrUnavailable); redisFailed {
+		return p.CaughtUp || p.Lag == 0
+	}
+	return p.CaughtUp || p.Active
 }
 
 // observe exports the feed's metrics.

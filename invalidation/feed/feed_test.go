@@ -352,3 +352,30 @@ func TestRun_LogsRecoveryOnlyOnceRedisIsBack(t *testing.T) {
 		})
 	}
 }
+
+// The server keeps the slot of a reader that hangs, so the source reconnects as a standby.
+func TestRun_LogsRecoveryOnlyOnceTheLogIsRead(t *testing.T) {
+	for name, progress := range map[string]feed.Progress{"by this instance": {Active: true, Lag: time.Minute}, "by another": {CaughtUp: true}} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t, redistest.Shared(t))
+			calls, early := 0, make(chan int, 1)
+			f := w.feed(t, func(ctx context.Context, to *feed.Sink) error {
+				calls++
+				if calls == 1 {
+					return errors.New("the server is silent")
+				}
+				to.Report(feed.Progress{})
+				recoveries := w.log.Count("recovered")
+				to.Report(progress)
+				early <- recoveries
+				<-ctx.Done()
+				return ctx.Err()
+			})
+			feed.Keys(f, "t", w.rows, byID)
+			feedtest.Run(t, f)
+			if <-early != 0 || w.log.Count("recovered") != 1 {
+				t.Errorf("log: %s", w.log)
+			}
+		})
+	}
+}
