@@ -8,6 +8,7 @@ import (
 	"reflect"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
@@ -44,7 +45,12 @@ const (
 
 // audits is the auditing.Delegate of a function.
 type audits struct {
-	f *function
+	f    *function
+	rate float64
+	hits atomic.Uint64 // unlike the cache, it has one counter, so that samples are evenly spaced
+
+	begun     atomic.Bool // an audit has been admitted
+	reordered atomic.Bool // a different order has been logged
 
 	mu       sync.Mutex // guards the remaining fields
 	next     time.Time  // when an audit may begin; zero before warmUpHits
@@ -53,17 +59,23 @@ type audits struct {
 }
 
 func (a *audits) Admits() bool {
-	if t := a.f.set.trust.Load(); t == nil || !t.holds() { // AllowStale
+	hits := a.hits.Add(1)
+	sampled := auditing.InSample(hits, a.rate) || !a.begun.Load() // the first audit does not wait for a sample
+	if hits < warmUpHits || !sampled {
 		return false
 	}
+	t := a.f.set.trust.Load()
+	trusted := t != nil && t.holds() // AllowStale has hits without that
+
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	now := time.Now()
-	if a.next.IsZero() && a.f.hits() >= warmUpHits {
+	if a.next.IsZero() {
 		a.next = now.Add(warmUpTime)
 	}
-	due := !a.next.IsZero() && !now.Before(a.next) && a.running == 0
+	due := trusted && !now.Before(a.next) && a.running == 0
 	if due {
+		a.begun.Store(true)
 		a.next = now.Add(auditInterval)
 	}
 	return due
@@ -77,14 +89,18 @@ func (a *audits) AwaitInvalidations(ctx context.Context) bool {
 	return !t.waits || t.awaitFeed(ctx) == nil
 }
 
-// Differences ignores the order of lists, which a query without a complete ORDER BY may change at any time.
-func (a *audits) Differences(cached, loaded *base.Row) []string {
+// Compare tells a different order from other differences, because a query without a complete ORDER BY may change it at any time.
+func (a *audits) Compare(cached, loaded *base.Row) (auditing.MismatchKind, []string) {
 	before, after := entryOf(cached), entryOf(loaded)
 	ignored := a.f.ignored.Load()
-	if ignored.equalButForOrder(before, after) {
-		return nil
+	fields := ignored.differences(before, after)
+	switch {
+	case len(fields) == 0, ignored.hashEqually(before, after, inOrder):
+		return "", nil
+	case ignored.hashEqually(before, after, inAnyOrder):
+		return auditing.MismatchOrder, nil
 	}
-	return ignored.differences(before, after)
+	return auditing.MismatchChanged, fields
 }
 
 const needsContext = "; if it needs values from its context, stop its audits with tables.AuditRate(cache.Off)"
@@ -98,7 +114,12 @@ func (a *audits) remedy() string {
 	return "it declares " + strings.Join(declared, " and ") + ": add each table that its query joins or that a view reads, and check each column, Arg and Columns"
 }
 
-func (a *audits) Report(m auditing.Mismatch) {
+func (a *audits) Report(key base.Key, m auditing.Mismatch) {
+	a.f.invalidateFormerEntry(*key.(*call))
+	if m.Kind == auditing.MismatchOrder {
+		a.logOrder()
+		return
+	}
 	what := "has returned a cached result although it now finds no row or fails"
 	do := a.remedy() + needsContext
 	if m.Kind == auditing.MismatchChanged {
@@ -106,6 +127,14 @@ func (a *audits) Report(m auditing.Mismatch) {
 		do = a.remedy() + "; if such a field holds an ignored column, tag it as in db:\"column\"; if the result depends on the clock, use tables.AuditRate(cache.Off)"
 	}
 	a.f.report("audit", what, "results stay stale until their TTL expires", do)
+}
+
+// logOrder logs the first different order. It is not a finding, because the declarations may be correct.
+func (a *audits) logOrder() {
+	if logged := a.reordered.Swap(true); !logged {
+		a.f.set.log.Info(fmt.Sprintf("nearside: the function %q has returned a cached list in another order than the database; "+
+			"if its query has a complete ORDER BY, declare the tables and columns that it sorts by", a.f.name))
+	}
 }
 
 // describeFields names paths of an entry as its user knows them.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"runtime/debug"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -305,12 +304,8 @@ func TestAudit_ReportsNullThatHasBecomeZeroWithinAMinute(t *testing.T) {
 	}
 }
 
-// The warm-up ends at a sampled hit, and so at a varying time. The rate is therefore counted after it.
-// Each counter of hits has its own sequence of samples, and the address of the stack selects one, so the stack must not move.
 func TestAudit_ComparesOneHitInFifty(t *testing.T) {
-	defer debug.SetGCPercent(debug.SetGCPercent(-1)) // a collection shrinks it
 	inWorld(t, func(t *testing.T, w *world) {
-		below(5000, func() {})
 		set := w.newSet(cache.Config{})
 		get := tables.Wrap(set, "get", func() (int64, error) { return min(w.queries.Add(1), 1), nil }, anyUser)
 		w.start(set)
@@ -323,4 +318,94 @@ func TestAudit_ComparesOneHitInFifty(t *testing.T) {
 			t.Errorf("%d audits for 1000 hits", audits)
 		}
 	})
+}
+
+// Each request has its own goroutine, and with it another of the cache's counters of hits.
+func TestAudit_ReportsWithinAMinuteAtFewReads(t *testing.T) {
+	for _, perSecond := range []time.Duration{3, 4, 5, 7} {
+		t.Run(fmt.Sprint(int(perSecond), " a second"), func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				set := w.newSet(cache.Config{})
+				get := tables.Wrap(set, "get", w.byID, tables.Table("none"))
+				w.start(set)
+				w.counting(func() { _, _ = get(t.Context(), 1) })
+				w.rename("eve")
+				for i := range int(60 * perSecond) {
+					inGoroutine(func() { below(i%64*50, func() { _, _ = get(t.Context(), 1) }) })
+					time.Sleep(time.Second / perSecond)
+				}
+				if got := findings(set); !strings.Contains(got, "differs from the database in .Name") {
+					t.Errorf("got %s", got)
+				}
+			})
+		})
+	}
+}
+
+type peer struct {
+	Name  string
+	Other *peer
+	Seen  map[string]int
+}
+
+func peers(first, second string, seen int) ([]*peer, error) {
+	a, b := &peer{Name: first}, &peer{Name: second, Seen: map[string]int{"seen_at": seen}}
+	a.Other, b.Other = b, a
+	a.Seen = b.Seen
+	return []*peer{a, b}, nil
+}
+
+func chain(length int, last string) ([]*peer, error) {
+	p := &peer{Name: last}
+	for range length {
+		p = &peer{Other: p}
+	}
+	return []*peer{p}, nil
+}
+
+// A table that only sorts the result may have been forgotten, or the query may have no fixed order.
+func TestAudit_ReloadsAndLogsAListInAnotherOrder(t *testing.T) {
+	type list = func() ([]*peer, error)
+	ab := func() ([]*peer, error) { return peers("a", "b", 0) }
+	for name, test := range map[string]struct {
+		before, after  list
+		logs, findings int
+	}{
+		"another order": {
+			func() ([]*peer, error) { return []*peer{{Name: "a"}, {Name: "b"}}, nil },
+			func() ([]*peer, error) { return []*peer{{Name: "b"}, {Name: "a"}}, nil }, 1, 0,
+		},
+		"elements that point to each other": {ab, func() ([]*peer, error) { return peers("b", "a", 0) }, 1, 0},
+		"one of which has changed":          {ab, func() ([]*peer, error) { return peers("c", "a", 0) }, 0, 1},
+		"an ignored key of a map":           {ab, func() ([]*peer, error) { return peers("a", "b", 1) }, 0, 0},
+		"the end of a long chain": {
+			func() ([]*peer, error) { return chain(100, "a") },
+			func() ([]*peer, error) { return chain(100, "b") }, 0, 1,
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				var log redistest.Log
+				set := w.newSet(cache.Config{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+				get := tables.Wrap(set, "get", func() ([]*peer, error) {
+					if w.queries.Add(1) == 1 {
+						return test.before()
+					}
+					return test.after()
+				}, anyUser.Ignore("seen_at"))
+				w.start(set)
+				steadily(time.Minute, func() { _, _ = get() })
+
+				found := len(set.Client().Check(t.Context()))
+				mismatches := int(set.Client().Caches()[0].Stats().AuditMismatches)
+				if log.Count("in another order") != test.logs || log.Count("level=WARN") != test.findings || found != test.findings || mismatches != test.findings {
+					t.Errorf("%d mismatches, the findings %s, and the log %s", mismatches, findings(set), &log)
+				}
+				got, _ := get()
+				if want, _ := test.after(); got[0].Name != want[0].Name {
+					t.Errorf("the list still begins with %q", got[0].Name)
+				}
+			})
+		})
+	}
 }

@@ -25,34 +25,47 @@ func (f *function) equalEntries(a, b deepcopy.Source) bool {
 	return len(f.ignored.Load().differences(a, b)) == 0
 }
 
-// equalButForOrder reports whether two entries differ only in the order of their slices, in ignored fields, and in the keys of
-// maps that are named like those.
-func (ignored ignoredFields) equalButForOrder(a, b deepcopy.Source) bool {
+// order says whether the order of a slice is part of its hash.
+type order bool
+
+const inOrder, inAnyOrder order = true, false
+
+// hashEqually compares two entries, except in the ignored fields and in the keys of maps that are named like those.
+func (ignored ignoredFields) hashEqually(a, b deepcopy.Source, order order) bool {
 	seed := maphash.MakeSeed()
+	maxDepth := deepcopy.MaxDepth
+	if a.Aliased() || b.Aliased() {
+		maxDepth = maxAliasedDepth
+	}
 	hash := func(entry deepcopy.Source) uint64 {
-		h := unorderedHash{ignored: ignored, seed: seed, known: map[reference]uint64{}}
+		h := valueHash{ignored: ignored, order: order, seed: seed, known: map[reference]uint64{}, maxDepth: maxDepth}
 		return h.of(reflect.ValueOf(entry.Value))
 	}
 	return hash(a) == hash(b)
 }
 
-// unorderedHash hashes a value. It adds up the hashes of elements, so their order has no effect.
-type unorderedHash struct {
+// valueHash hashes a value. It adds up the hashes of the elements whose order has no effect.
+type valueHash struct {
 	ignored ignoredFields
+	order   order
 	seed    maphash.Seed
-	known   map[reference]uint64 // 0 while it is being hashed, which ends a cycle
-	depth   int
+	known   map[reference]uint64
+
+	depth, maxDepth int
 }
+
+// maxAliasedDepth ends a cycle. Ending it where it closes would make a hash depend on the element that is visited first.
+const maxAliasedDepth = 64
 
 type reference struct {
-	to     unsafe.Pointer
-	of     reflect.Type
-	length int
+	to            unsafe.Pointer
+	of            reflect.Type
+	length, depth int
 }
 
-func (h *unorderedHash) pair(a, b uint64) uint64 { return maphash.Comparable(h.seed, [2]uint64{a, b}) }
+func (h *valueHash) pair(a, b uint64) uint64 { return maphash.Comparable(h.seed, [2]uint64{a, b}) }
 
-func (h *unorderedHash) of(v reflect.Value) uint64 {
+func (h *valueHash) of(v reflect.Value) uint64 {
 	switch kind := v.Kind(); {
 	case !v.IsValid():
 		return 0
@@ -80,7 +93,7 @@ func (h *unorderedHash) of(v reflect.Value) uint64 {
 	return h.ofReference(v)
 }
 
-func (h *unorderedHash) ofStruct(v reflect.Value) (sum uint64) {
+func (h *valueHash) ofStruct(v reflect.Value) (sum uint64) {
 	if v.Type() == timeType && v.CanInterface() {
 		t, _ := reflect.TypeAssert[time.Time](v)
 		return maphash.String(h.seed, t.Format(time.RFC3339Nano))
@@ -96,7 +109,7 @@ func (h *unorderedHash) ofStruct(v reflect.Value) (sum uint64) {
 
 var locationType = reflect.TypeFor[*time.Location]()
 
-func (h *unorderedHash) ofSequence(v reflect.Value) (sum uint64) {
+func (h *valueHash) ofSequence(v reflect.Value) (sum uint64) {
 	if isBytes(v.Type()) {
 		return maphash.Bytes(h.seed, v.Bytes())
 	}
@@ -107,26 +120,27 @@ func (h *unorderedHash) ofSequence(v reflect.Value) (sum uint64) {
 }
 
 // ofReference hashes a pointer, slice or map.
-func (h *unorderedHash) ofReference(v reflect.Value) (sum uint64) {
-	r := reference{to: v.UnsafePointer(), of: v.Type()}
+func (h *valueHash) ofReference(v reflect.Value) (sum uint64) {
+	r := reference{to: v.UnsafePointer(), of: v.Type(), depth: h.depth}
 	if v.Kind() == reflect.Slice {
 		r.length = v.Len()
 	}
-	if sum, ok := h.known[r]; ok || v.IsNil() || h.depth > deepcopy.MaxDepth { // a skipped field can hide a shorter way
+	if sum, ok := h.known[r]; ok || v.IsNil() || h.depth > h.maxDepth {
 		return sum
 	}
-	h.known[r] = 0
 	h.depth++
 	defer func() { h.depth-- }()
 
-	switch v.Kind() {
-	case reflect.Pointer:
+	switch kind := v.Kind(); {
+	case kind == reflect.Pointer:
 		sum = h.pair(0, h.of(v.Elem()))
-	case reflect.Slice:
+	case kind == reflect.Slice && h.order == inOrder:
+		sum = h.ofSequence(v)
+	case kind == reflect.Slice:
 		for i := range v.Len() {
 			sum += h.pair(0, h.of(v.Index(i)))
 		}
-	case reflect.Map:
+	case kind == reflect.Map:
 		for key, value := range v.Seq2() {
 			if key.Kind() != reflect.String || !h.ignored.has(key.String()) {
 				sum += h.pair(h.of(key), h.of(value))

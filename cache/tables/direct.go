@@ -2,10 +2,8 @@ package tables
 
 import (
 	"context"
-	"fmt"
 	"net/http"
-	"sync/atomic"
-	"time"
+	"reflect"
 
 	"github.com/go-nearside/nearside/cache/internal/callstack"
 	"github.com/go-nearside/nearside/cache/internal/engine/loading"
@@ -19,7 +17,7 @@ import (
 //   - A wrapped function holds one of the MaxLoads, so waiting for another could deadlock.
 //
 // They are recognized by their context, and otherwise by their stack. A goroutine that they start without the context has
-// neither. So while they run, a call is cached only if it is known to come from elsewhere.
+// neither. So while they run, a call is cached only if it seems to come from elsewhere.
 
 // writerKey is the context key that marks a request that writes.
 type writerKey struct{}
@@ -34,73 +32,70 @@ const (
 )
 
 func (f *function) callerOf(ctx context.Context) caller {
-	m := mode.Of(ctx)
-	if m.Bypasses() || m.InUpdate || ctx.Value(writerKey{}) != nil {
+	if mode.Of(ctx).Bypasses() || ctx.Value(writerKey{}) != nil {
 		return direct
 	}
-	if load := loading.Enclosing(ctx); load != nil {
-		return f.callerIn(ctx, load)
+	tracks := loading.RecorderOf(ctx) != nil
+	untracked := loading.UntrackedCache(ctx)
+	switch {
+	case tracks && untracked == nil: // the feed invalidates the loader's entry too
+		return reader
+	case tracks:
+		f.reportUntracked(untracked)
+		return direct
+	case untracked != nil, loading.Enclosing(ctx) != nil:
+		return direct
 	}
-	mayBeWriter := f.set.writers.mayBeRunning()
-	if callstack.Idle() && !mayBeWriter {
+	return f.callerByStack(ctx)
+}
+
+// callerByStack is callerOf for a context that is not that of a writer, a loader or an Update.
+func (f *function) callerByStack(ctx context.Context) caller {
+	writers := &f.set.writers
+	if callstack.Idle() && writers.idle() {
 		return reader
 	}
-
 	inside := callstack.Find()
 	switch {
 	case inside.Direct, inside.Load:
 		return direct
 	case inside.Read, ctx.Value(http.ServerContextKey) != nil: // the context of a request, without the mark of a writer
 		return reader
-	case mayBeWriter, callstack.Loading() && isEmpty(ctx):
+	}
+
+	anonymous := hasNoValues(ctx)
+	mayBeLoader := anonymous && callstack.Loading()
+	mayBeWriter := writers.mayBeRunning() || anonymous && writers.abandonedCaller()
+	if mayBeLoader || mayBeWriter {
 		f.countUnattributed()
 		return unattributed
 	}
 	return reader
 }
 
-// callerIn is callerOf for the context of a loader. If that tracks its dependencies, the feed invalidates its entry too, but
-// not one that is built from it without tracking.
-func (f *function) callerIn(ctx context.Context, load *loading.Scope) caller {
-	if loading.RecorderOf(ctx) == nil {
-		return direct
-	}
-	if outer := load.UntrackedCache(); outer != "" {
-		f.report("untracked", fmt.Sprintf("is read through a cache that tracks dependencies by %q, which does not", outer), "the latter can keep a stale result until its TTL expires",
-			"call the function from there directly, or set Policy.TrackDependencies there too")
-		return direct
-	}
-	return reader
+var contextType = reflect.TypeFor[context.Context]()
+
+// hasNoValues reports whether a context has at most a deadline and a way to cancel it, and so says nothing about its caller.
+// Package context has no way to ask that.
+func hasNoValues(ctx context.Context) bool {
+	return ctx == context.Background() || leadsToNoValues(reflect.ValueOf(ctx))
 }
 
-// writers knows whether the handler of a request that writes may be running.
-type writers struct {
-	running   atomic.Int64
-	abandoned atomic.Pointer[time.Time] // when a request last ended early, or nil
-}
-
-// abandonedFor is how long a handler is assumed to continue after middleware such as http.TimeoutHandler has given up on it.
-const abandonedFor = 10 * time.Second
-
-func (w *writers) begin() { w.running.Add(1) }
-
-func (w *writers) end(early bool) {
-	if early {
-		w.abandoned.Store(new(time.Now()))
+func leadsToNoValues(ctx reflect.Value) bool {
+	ctx = reflect.Indirect(ctx)
+	standard := ctx.IsValid() && ctx.Type().PkgPath() == "context"
+	if !standard || ctx.Type().Name() == "valueCtx" {
+		return false
 	}
-	w.running.Add(-1)
-}
-
-func (w *writers) mayBeRunning() bool {
-	if w.running.Load() > 0 {
+	if ctx.NumField() == 0 {
 		return true
 	}
-	at := w.abandoned.Load()
-	return at != nil && time.Since(*at) < abandonedFor
+	parent := ctx.Field(0) // a context, or the embedded type that has it
+	if parent.Type() == contextType {
+		parent = parent.Elem()
+	}
+	return leadsToNoValues(parent)
 }
-
-// isEmpty reports whether a context says nothing about its caller.
-func isEmpty(ctx context.Context) bool { return ctx == context.Background() || ctx == context.TODO() }
 
 // unattributedWindow is the number of such calls that are compared with the hits in the same time.
 const unattributedWindow = 1000

@@ -36,6 +36,14 @@ var waysToCall = map[string]func(context.Context, instance) string{
 		inGoroutine(func() { name = nameOf(ctx, in) })
 		return name
 	},
+	"in a goroutine with an unrelated one": func(_ context.Context, in instance) (name string) {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(context.TODO()), time.Minute)
+		defer cancel()
+		ctx, cancel = context.WithCancel(ctx)
+		defer cancel()
+		inGoroutine(func() { name = nameOf(ctx, in) })
+		return name
+	},
 	"in a goroutine without it": func(_ context.Context, in instance) (name string) {
 		inGoroutine(func() { name = nameOf(context.Background(), in) })
 		return name
@@ -214,32 +222,99 @@ func TestMiddleware_ReadersStayCachedWhileOthersWrite(t *testing.T) {
 	})
 }
 
-func TestWrap_ReportsAnUntrackedLoaderAboveATrackedOne(t *testing.T) {
+// The feed invalidates the entry of the middle cache, but not what the top one has built from it.
+func TestWrap_ReportsAnUntrackedCacheAboveATrackedOne(t *testing.T) {
+	type names = *cache.Cache[int, string]
+	reads := map[string]func(ctx context.Context, top, middle names) (string, error){
+		"Get": func(ctx context.Context, top, _ names) (string, error) { return top.Get(ctx, 1) },
+		"Update": func(ctx context.Context, top, middle names) (string, error) {
+			return top.Update(ctx, 1, func(ctx context.Context) (string, error) { return middle.Get(ctx, 1) })
+		},
+		"GetMany in Fetch": func(ctx context.Context, top, middle names) (string, error) {
+			return top.Fetch(ctx, 1, func(ctx context.Context) (string, error) {
+				all, err := middle.GetMany(ctx, []int{1})
+				return all[1], err
+			})
+		},
+	}
+	for operation, read := range reads {
+		for _, hit := range []bool{false, true} {
+			t.Run(fmt.Sprint(operation, " hit=", hit), func(t *testing.T) {
+				inWorld(t, func(t *testing.T, w *world) {
+					in := w.outdated()
+					loader := cache.Single(func(ctx context.Context, _ int) (string, error) { return nameOf(ctx, in), nil })
+					middle, err := cache.New(in.Client(), "middle", loader, cache.Policy{TTL: time.Hour, TrackDependencies: true})
+					must(t, err)
+					tracking, err := cache.New(in.Client(), "tracking", cache.Single(middle.Get), cache.Policy{TTL: time.Hour, TrackDependencies: true})
+					must(t, err)
+					top, err := cache.New(in.Client(), "top", cache.Single(middle.Get), cache.Policy{TTL: time.Hour})
+					must(t, err)
+					if hit {
+						w.counting(func() { _, _ = tracking.Get(t.Context(), 1) })
+						w.counting(func() { _, _ = middle.Get(cache.Consistent(t.Context()), 1) })
+					}
+					if got := findings(in.Set); got != "[]" {
+						t.Errorf("before the untracked read: %s", got)
+					}
+
+					got, err := read(t.Context(), top, middle)
+					must(t, err)
+					if !hit && got != "eve" {
+						t.Errorf("got %q", got)
+					}
+					if got := findings(in.Set); !strings.Contains(got, `"by id" is read through a cache that tracks dependencies by "top", which does not`) {
+						t.Errorf("got %s", got)
+					}
+				})
+			})
+		}
+	}
+}
+
+// A context with values is that of a server such as gRPC, whose hits must not depend on the misses of other caches.
+func TestWrap_CallsWithTheirOwnValuesStayCachedDuringALoad(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		in := w.outdated()
-		loader := cache.Single(func(ctx context.Context, _ int) (string, error) { return nameOf(ctx, in), nil })
-		middle, err := cache.New(in.Client(), "middle", loader, cache.Policy{TTL: time.Hour, TrackDependencies: true})
+		in := w.instance()
+		w.caches(in)
+		type peerKey struct{}
+		call, cancel := context.WithCancel(context.WithValue(context.Background(), peerKey{}, 1))
+		defer cancel()
+		loader := cache.Single(func(context.Context, int) (queries int64, _ error) {
+			before := w.queries.Load()
+			inGoroutine(func() { nameOf(call, in) })
+			return w.queries.Load() - before, nil
+		})
+		other, err := cache.New(in.Client(), "other", loader, cache.Policy{TTL: time.Hour})
 		must(t, err)
-		top, err := cache.New(in.Client(), "top", cache.Single(middle.Get), cache.Policy{TTL: time.Hour})
-		must(t, err)
-		if got, err := top.Get(t.Context(), 1); got != "eve" || !strings.Contains(findings(in.Set), `by "top", which does not`) {
-			t.Errorf("got %q, %v, with the findings %s", got, err, findings(in.Set))
+		if n, err := other.Get(t.Context(), 1); n != 0 || err != nil {
+			t.Errorf("%d queries, %v", n, err)
 		}
 	})
 }
 
 // http.TimeoutHandler returns while its handler is still running.
 func TestMiddleware_AnAbandonedWriterStillReadsTheDatabase(t *testing.T) {
-	for name, test := range map[string]struct{ handler, client time.Duration }{"timeout": {time.Second, time.Hour}, "disconnect": {time.Hour, time.Second}} {
+	direct := func(f func()) { f() }
+	for name, test := range map[string]struct {
+		handler, client, work time.Duration
+		run                   func(func())
+	}{
+		"timeout":              {time.Second, time.Hour, 5 * time.Second, direct},
+		"disconnect":           {time.Hour, time.Second, 5 * time.Second, direct},
+		"in another goroutine": {time.Second, time.Hour, 5 * time.Second, inGoroutine},
+		"a minute later":       {time.Second, time.Hour, time.Minute, direct},
+	} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) {
 				in := w.instance()
 				w.caches(in)
 				seen := make(chan int)
 				handler := http.TimeoutHandler(handle(func(context.Context) {
-					time.Sleep(5 * time.Second)
-					u, _ := in.byID(context.Background(), 1)
-					seen <- u.SeenAt
+					time.Sleep(test.work)
+					test.run(func() {
+						u, _ := in.byID(context.Background(), 1)
+						seen <- u.SeenAt
+					})
 				}), test.handler, "")
 				w.write(1, &user{ID: 1, Team: 7, Name: "ada", SeenAt: 1})
 				ctx, cancel := context.WithTimeout(t.Context(), test.client)
@@ -255,6 +330,18 @@ func TestMiddleware_AnAbandonedWriterStillReadsTheDatabase(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestMiddleware_JobsStayCachedAfterAClientHasLeft(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		in := w.instance()
+		w.caches(in)
+		ctx, leave := context.WithCancel(t.Context())
+		in.Middleware(handle(func(context.Context) { leave() })).ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, "POST", "/", nil))
+		if n := w.counting(func() { inGoroutine(func() { nameOf(context.Background(), in) }) }); n != 0 {
+			t.Errorf("%d queries", n)
+		}
+	})
 }
 
 func TestMiddleware_JobsStayWithinMaxLoadsWhileARequestWrites(t *testing.T) {

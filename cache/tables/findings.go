@@ -95,7 +95,8 @@ func (s *Set) check(context.Context) (found []cache.Finding) {
 	}
 	if t := s.trust.Load(); t != nil {
 		if err := t.lastingProblem(); err != nil {
-			warn(fmt.Sprint("wrapped functions are not cached, because ", err), nothingCached, "resolve the findings about Redis and the feed, also those of the other instances")
+			warn(fmt.Sprint("wrapped functions are not cached, because ", err),
+				nothingCached+", and each request that writes here interrupts the caching of the other instances", "resolve the findings about Redis and the feed, also those of the other instances")
 		}
 		if t.interruptions.lasting() {
 			found = append(found, interruptedFinding)

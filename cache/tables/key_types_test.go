@@ -1,8 +1,10 @@
 package tables_test
 
 import (
+	"errors"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/tables"
@@ -87,6 +89,25 @@ func TestStart_ReportsAnIntegerKeyInAColumnOfText(t *testing.T) {
 		w.start(set)
 		if got := findings(set); !strings.Contains(got, `"get" has a key of the type tables_test.stringer`) {
 			t.Errorf("got %s", got)
+		}
+	})
+}
+
+// The result was cached before the feed had read the catalog, with the tag of a text that no row has.
+func TestAllowStale_DependsOnTheWholeTableUntilTheColumnIsKnown(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.log.Columns = map[string][]feed.Column{"t": {{Name: "c", Type: "bigint", Key: true}}}
+		w.log.Fail(errors.New("no database"))
+		set := w.newSet(cache.Config{})
+		get := tables.Wrap(set, "get", func(string) (int64, error) { return w.queries.Add(1), nil }, tables.Key("t", "c"), tables.AllowStale())
+		w.start(set)
+		change := func() {
+			w.log.Fail(nil)
+			time.Sleep(time.Minute)
+			w.log.Commit("t", nil, fakelog.Row{"c": "7"})
+		}
+		if !w.reloads(set, func() { _, _ = get("usr_7") }, change) {
+			t.Error("the result was kept")
 		}
 	})
 }

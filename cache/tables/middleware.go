@@ -37,7 +37,7 @@ func (s *Set) Middleware(next http.Handler) http.Handler {
 		held.Writer = respond.Writer{ResponseWriter: w, Owner: held}
 		defer held.finish() // also after a panic, which may follow a write
 		s.writers.begin()
-		defer func() { s.writers.end(r.Context().Err() != nil || isTimeout(held.status)) }()
+		defer func() { s.writers.end(isTimeout(held.status)) }()
 		ctx := context.WithValue(r.Context(), writerKey{}, true)
 		callstack.Direct(func() { respond.ServeWith(ctx, next, held, r) })
 	})
@@ -47,6 +47,7 @@ func isSafe(method string) bool {
 	return method == http.MethodGet || method == http.MethodHead || method == http.MethodOptions
 }
 
+// isTimeout reports whether timeout middleware may have sent a status. http.TimeoutHandler also does if the client has left.
 func isTimeout(status int) bool {
 	return status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout || status == http.StatusRequestTimeout
 }

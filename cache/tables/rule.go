@@ -56,11 +56,17 @@ func (r *rule) NoteKeyType(columnType string) { r.columnKind.Store(int32(kindOfC
 
 func (r *rule) kind() columnKind { return columnKind(r.columnKind.Load()) }
 
+// awaitsCatalog reports whether the feed may still tell the type of the column. Until then, only AllowStale stores entries.
+func (r *rule) awaitsCatalog() bool {
+	t := r.set.trust.Load()
+	return r.kind() == unknownColumn && t != nil && t.waits && !t.hasHeld()
+}
+
 // tagsOfEntry returns at most limit tags for an entry that has read the rows with some keys.
 func (r *rule) tagsOfEntry(read keys, limit int) []string {
 	everyRow := []string{r.anyTag()}
 	kind := r.kind()
-	if r.column == "" || !read.suit(kind) {
+	if r.column == "" || !read.suit(kind) || r.awaitsCatalog() {
 		return everyRow
 	}
 	texts := read.texts

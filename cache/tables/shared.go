@@ -35,8 +35,7 @@ func (f *function) sharedFormat() (_ cache.Codec[deepcopy.Source], shape string,
 // formerEntry returns the entry that v0.6.0 has stored for a call, whose keys have no origin. The last of those expires one
 // TTL after that release has been replaced.
 func (f *function) formerEntry(ctx context.Context, t *trust, key call) (entry deepcopy.Source, expires time.Time, found bool) {
-	mayExist := f.shared && time.Since(t.began) <= f.ttl
-	if !mayExist || f.cache.Mode() != cache.ModeOn {
+	if !f.mayHaveFormerEntries(t) || f.cache.Mode() != cache.ModeOn {
 		return entry, expires, false
 	}
 	key.origin = ""
@@ -45,6 +44,18 @@ func (f *function) formerEntry(ctx context.Context, t *trust, key call) (entry d
 		return entry, expires, false
 	}
 	return entryOf(row), time.Now().Add(f.ttl - age), true
+}
+
+func (f *function) mayHaveFormerEntries(t *trust) bool {
+	return f.shared && time.Since(t.began) <= f.ttl
+}
+
+// invalidateFormerEntry keeps an entry that an audit has found stale from being copied again.
+func (f *function) invalidateFormerEntry(key call) {
+	if t := f.set.trust.Load(); t != nil && f.mayHaveFormerEntries(t) {
+		key.origin = ""
+		_ = f.cache.Invalidate(context.Background(), key) // a failure is retried
+	}
 }
 
 // describe writes the structure of a type. It omits the internals of time.Time, which may change with Go.

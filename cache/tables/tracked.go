@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/loading"
 	"github.com/go-nearside/nearside/cache/internal/wrapped"
 	"github.com/go-nearside/nearside/internal/cachehook"
@@ -42,6 +43,14 @@ func (s *Set) trackDeclarations(ctx context.Context) {
 	if loading.RecorderOf(ctx) != nil {
 		_, _ = s.declarations.Get(ctx, tokenName) // after a failure, the loader's result is not stored
 	}
+}
+
+// reportUntracked reports a cache that stores what it has read from an entry that depends on f. The feed invalidates that entry,
+// but not what is built from it.
+func (f *function) reportUntracked(reader *base.Cache) {
+	f.report("untracked", fmt.Sprintf("is read through a cache that tracks dependencies by %q, which does not", reader.Name),
+		"the latter can keep a stale result until its TTL expires",
+		"call the function from there directly; in an Update, read the other cache with cache.Bypass; for a loader, you can also set Policy.TrackDependencies")
 }
 
 // keepUncached stops a loader that tracks dependencies from storing its result, which the feed would not invalidate.

@@ -126,6 +126,9 @@ func (t *trust) end(err error) {
 // holds reports whether cached results may be served.
 func (t *trust) holds() bool { return t.cleared.Load() == t.doubts.Load() && t.hearsRedis() }
 
+// hasHeld reports whether they ever could.
+func (t *trust) hasHeld() bool { return t.cleared.Load() != 0 }
+
 func (t *trust) hearsRedis() bool { return t.client.Local() || t.client.Bus().Live() }
 
 // refresh applies the invalidations that Redis has confirmed so far. Concurrent calls share a round trip.

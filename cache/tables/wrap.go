@@ -137,6 +137,7 @@ func (f *function) openCache() (err error) {
 		policy.AuditRate = defaultAuditRate
 	}
 	policy.AuditRate = cmp.Or(f.auditRate, policy.AuditRate)
+	f.audits.rate = policy.AuditRate
 	if f.set.budget != nil {
 		policy.LocalBytes = defaultLocalBytes
 	}
@@ -149,6 +150,7 @@ func (f *function) openCache() (err error) {
 	f.engine = wrapped.EngineOf(f.cache)
 	f.engine.HideLoads()
 	f.engine.Values.Cost = f.costOfRow // unlike Hooks.Cost, it gets the key
+	f.engine.Values.OnUntracked = f.reportUntracked
 	f.engine.Auditor.SetDelegate(&f.audits)
 	if f.set.budget != nil {
 		f.engine.Tiers.Local.Share(f.set.budget)

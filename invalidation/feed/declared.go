@@ -64,7 +64,8 @@ func (b *Batch) addTags(r *rule, tags []string) {
 	}
 	r.declaration.NoteTags(tags)
 	b.setDeclared(r, b.declared[r]+set.size()-before)
-	if b.declared[r] >= maxDeclaredTags || set.size() >= maxTagsInAll {
+	tooMany := b.declared[r] >= maxDeclaredTags || set.size() >= maxTagsInAll
+	if tooMany {
 		b.addAll(r)
 		b.recordWhole(r, flushCause{target: r.scope(), why: "too many rows changed in one transaction"}, nil)
 	}
@@ -102,7 +103,9 @@ func (b *Batch) recordWhole(r *rule, cause flushCause, err error) {
 // hasAll reports whether the batch invalidates every entry that a rule covers.
 func (b *Batch) hasAll(r *rule) bool {
 	d, known := b.drops[r.to]
-	return known && d.isAll() || b.declared[r] >= maxDeclaredTags
+	wholeTarget := known && d.isAll()
+	wholeDeclaration := b.declared[r] >= maxDeclaredTags
+	return wholeTarget || wholeDeclaration
 }
 
 // scope names the entries that addAll invalidates.

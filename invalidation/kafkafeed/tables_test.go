@@ -3,6 +3,7 @@ package kafkafeed_test
 import (
 	"errors"
 	"log/slog"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -13,6 +14,7 @@ import (
 	"github.com/go-nearside/nearside/cache/tables"
 	"github.com/go-nearside/nearside/internal/dev/feedtest"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
+	"github.com/go-nearside/nearside/internal/feedhook"
 	"github.com/go-nearside/nearside/invalidation/kafkafeed"
 )
 
@@ -57,5 +59,26 @@ func TestWrap_FollowsDebeziumEvents(t *testing.T) {
 	}
 	if err := set.Sync(t.Context()); !errors.Is(err, errors.ErrUnsupported) {
 		t.Errorf("Sync: %v", err)
+	}
+}
+
+// Results of tables.Shared are shared between the feeds with one origin.
+func TestNew_OriginFollowsFromBrokersTopicsAndGroup(t *testing.T) {
+	origin := func(brokers, topics, group string) feedhook.Origin {
+		f, err := kafkafeed.New(kafkafeed.Config{Brokers: strings.Fields(brokers), Topics: strings.Fields(topics), Group: group})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return feedhook.Of(f).Origin()
+	}
+	const brokers = "127.0.0.1:1 127.0.0.1:2"
+	first := origin(brokers, "users orders", "shop")
+	if reordered := origin("127.0.0.1:2 127.0.0.1:1", "orders users", "shop"); first == "" || reordered != first {
+		t.Errorf("got %s and %s", first, reordered)
+	}
+	for _, other := range []feedhook.Origin{origin("127.0.0.1:3", "users orders", "shop"), origin(brokers, "users", "shop"), origin(brokers, "users orders", "blog")} {
+		if other == first {
+			t.Errorf("two feeds have the origin %s", first)
+		}
 	}
 }

@@ -5,7 +5,7 @@ package callstack
 import (
 	"bytes"
 	"runtime"
-	"strconv"
+	"runtime/debug"
 	"sync/atomic"
 )
 
@@ -82,8 +82,23 @@ func Find() (found Markers) {
 func Goroutine() uint64 {
 	var trace [32]byte
 	n := runtime.Stack(trace[:], false)
-	rest := bytes.TrimPrefix(trace[:n], []byte("goroutine "))
-	digits, _, _ := bytes.Cut(rest, []byte(" "))
-	number, _ := strconv.ParseUint(string(digits), 10, 64)
+	return numberAfter(trace[:n], "goroutine ")
+}
+
+// Parent returns the number of the goroutine that has started the calling one, or 0. It is slower than Goroutine.
+func Parent() uint64 {
+	_, creator, _ := bytes.Cut(debug.Stack(), []byte("\ncreated by "))
+	return numberAfter(creator, " in goroutine ")
+}
+
+// numberAfter returns the number that follows the first occurrence of a text in a trace, or 0.
+func numberAfter(trace []byte, text string) (number uint64) {
+	_, rest, _ := bytes.Cut(trace, []byte(text))
+	for _, c := range rest {
+		if c < '0' || c > '9' {
+			break
+		}
+		number = 10*number + uint64(c-'0')
+	}
 	return number
 }

@@ -44,4 +44,8 @@ func TestGoroutine_DiffersBetweenGoroutines(t *testing.T) {
 	if mine == 0 || other == 0 || mine == other || mine != Goroutine() {
 		t.Errorf("got %d and %d", mine, other)
 	}
+	go below(300, func() { elsewhere <- Parent() })
+	if parent := <-elsewhere; parent != mine {
+		t.Errorf("the parent is %d, want %d", parent, mine)
+	}
 }

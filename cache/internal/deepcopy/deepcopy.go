@@ -64,6 +64,9 @@ func Adopt(v any) (Source, error) {
 	return Source{Value: v, aliased: w.aliased}, nil
 }
 
+// Aliased reports whether some memory of the value is reachable twice. Only then can it have a cycle.
+func (s Source) Aliased() bool { return s.aliased }
+
 // Copy returns a copy that the caller owns.
 func (s Source) Copy() any {
 	if s.aliased {
@@ -171,7 +174,8 @@ func (w *walker) walk(v reflect.Value) (err error) {
 	if !mayRefer(v.Type()) {
 		return nil
 	}
-	if kind := v.Kind(); kind != reflect.Struct && kind != reflect.Array && !v.IsNil() {
+	inline := v.Kind() == reflect.Struct || v.Kind() == reflect.Array
+	if !inline && !v.IsNil() {
 		w.depth++
 		defer func() { w.depth-- }()
 	}

@@ -13,7 +13,6 @@ type Mode struct {
 	Bypass     bool
 	Consistent bool
 	Tracked    bool     // the reads become dependencies of the enclosing load
-	InUpdate   bool     // the context is that of the function of an Update
 	OutsideTx  bool     // reads ignore Tx
 	Tx         *Tx      // the innermost scope, or nil
 	Session    *Session // may be nil

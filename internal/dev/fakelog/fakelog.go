@@ -104,12 +104,19 @@ const pollInterval = 100 * time.Millisecond
 
 func (s source) End(context.Context) (feed.Position, error) {
 	s.Ends.Add(1)
+	return s.position()
+}
+
+func (s source) position() (feed.Position, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return feed.Position{Log: s.History, Offset: uint64(len(s.changes))}, s.failure
 }
 
 func (s source) Stream(ctx context.Context, to *feed.Sink) error {
+	if _, err := s.position(); err != nil {
+		return err
+	}
 	for table, columns := range s.Columns {
 		if _, err := to.CheckColumns(table, columns, false); err != nil {
 			return err

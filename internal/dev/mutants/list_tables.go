@@ -39,13 +39,28 @@ var tablesMutants = []mutant{
 	},
 	{
 		name:  "tables: a goroutine of a writer gets cached results",
-		edits: []edit{{"cache/tables/direct.go", "f.set.writers.mayBeRunning()", "false"}},
+		edits: []edit{{"cache/tables/direct.go", "writers.mayBeRunning()", "false"}},
 		test:  "TestMiddleware_WritersReadTheDatabaseBehindAnotherGoroutine", in: "./cache/tables",
 	},
 	{
 		name:  "tables: a goroutine of a loader gets cached results",
-		edits: []edit{{"cache/tables/direct.go", "callstack.Loading() && isEmpty(ctx)", "false"}},
+		edits: []edit{{"cache/tables/direct.go", "anonymous && callstack.Loading()", "false"}},
 		test:  "TestWrap_LoadersAndUpdatesCallTheOriginal", in: "./cache/tables",
+	},
+	{
+		name:  "tables: a handler gets cached results long after its timeout",
+		edits: []edit{{"cache/tables/direct.go", "writers.abandonedCaller()", "false"}},
+		test:  "TestMiddleware_AnAbandonedWriterStillReadsTheDatabase", in: "./cache/tables",
+	},
+	{
+		name:  "tables: an untracked read of a tracked entry is not reported",
+		edits: []edit{{"cache/tables/wrap.go", "f.engine.Values.OnUntracked = f.reportUntracked", ""}},
+		test:  "TestWrap_ReportsAnUntrackedCacheAboveATrackedOne", in: "./cache/tables",
+	},
+	{
+		name:  "tables: a key is trusted before its column is known",
+		edits: []edit{{"cache/tables/rule.go", " || r.awaitsCatalog()", ""}},
+		test:  "TestAllowStale_DependsOnTheWholeTableUntilTheColumnIsKnown", in: "./cache/tables",
 	},
 	{
 		name:  "tables: a tracked entry is stored without its dependency",

@@ -14,6 +14,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/tables"
+	"github.com/go-nearside/nearside/internal/dev/fakelog"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/invalidation/feed"
 )
@@ -114,7 +115,7 @@ func TestGolden_SharedResultIsReadAndInvalidated(t *testing.T) {
 		table, column string
 		value         any
 	}{{"users", "id", ada.ID}, {"names", "name", ada.Name}} {
-		err := withSharedFunction(t.Context(), restore(t, golden(t)["a416335"]), failing, func(set *tables.Set, wrapped func(int64) (row, error)) error {
+		err := withSharedFunction(t.Context(), restore(t, golden(t)["a416335"]), nil, failing, func(set *tables.Set, wrapped func(int64) (row, error)) error {
 			set.Changed(t.Context(), change.table, change.column, 7)
 			if got, err := wrapped(ada.ID); got != ada || err != nil {
 				t.Errorf("got %v, %v", got, err)
@@ -126,6 +127,51 @@ func TestGolden_SharedResultIsReadAndInvalidated(t *testing.T) {
 		if !errors.Is(err, errLoaded) {
 			t.Errorf("after a change of %s: %v", change.table, err)
 		}
+	}
+}
+
+// The keys of the release do not name the feed.
+func TestGolden_SharedResultIsReadAndInvalidatedWithAFeed(t *testing.T) {
+	redistest.Slow(t)
+	failing := func(int64) (row, error) { return row{}, errLoaded }
+	var log fakelog.Log
+	err := withSharedFunction(t.Context(), restore(t, golden(t)["a416335"]), log.Feed(t), failing, func(set *tables.Set, wrapped func(int64) (row, error)) error {
+		if got, err := wrapped(ada.ID); got != ada || err != nil {
+			t.Errorf("got %v, %v", got, err)
+		}
+		log.Commit("users", nil, fakelog.Row{"id": fmt.Sprint(ada.ID)})
+		if err := set.Sync(t.Context()); err != nil {
+			return err
+		}
+		_, err := wrapped(ada.ID)
+		return err
+	})
+	if !errors.Is(err, errLoaded) {
+		t.Errorf("after a change: %v", err)
+	}
+}
+
+// The audit invalidated only the copy, and the next call made another.
+func TestGolden_SharedResultEndsWithAnAudit(t *testing.T) {
+	redistest.Slow(t)
+	current := row{ID: ada.ID, Name: "eve"}
+	original := func(int64) (row, error) { return current, nil }
+	err := withSharedFunction(t.Context(), restore(t, golden(t)["a416335"]), nil, original, func(_ *tables.Set, wrapped func(int64) (row, error)) error {
+		got, err := wrapped(ada.ID)
+		if got != ada {
+			t.Errorf("got %v, %v", got, err)
+		}
+		reads := time.Tick(5 * time.Millisecond)
+		for began := time.Now(); got == ada && time.Since(began) < time.Minute; <-reads {
+			got, err = wrapped(ada.ID)
+		}
+		if got != current {
+			t.Errorf("a minute later, got %v", got)
+		}
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 }
 

@@ -53,7 +53,7 @@ func writeAccessValues(ctx context.Context, rdb *redis.Client) error {
 }
 
 // withSharedFunction wraps a function whose results are in Redis, and calls use with it.
-func withSharedFunction(ctx context.Context, rdb *redis.Client, original func(int64) (row, error), use func(*tables.Set, func(int64) (row, error)) error) error {
+func withSharedFunction(ctx context.Context, rdb *redis.Client, f *feed.Feed, original func(int64) (row, error), use func(*tables.Set, func(int64) (row, error)) error) error {
 	client, err := openWithBus(rdb)
 	if err != nil {
 		return err
@@ -67,7 +67,7 @@ func withSharedFunction(ctx context.Context, rdb *redis.Client, original func(in
 	name := func(r row) string { return r.Name }
 	wrapped := tables.Wrap(set, "shared", original,
 		tables.Key("users", "id").Ignore("seen"), tables.Result("names", "name", name), tables.Shared(), tables.TTL(long))
-	if err := set.Start(ctx, nil); err != nil {
+	if err := set.Start(ctx, f); err != nil {
 		return err
 	}
 	return use(set, wrapped)
@@ -76,7 +76,7 @@ func withSharedFunction(ctx context.Context, rdb *redis.Client, original func(in
 // writeSharedResult stores a result of a wrapped function, and the mark of its client.
 func writeSharedResult(ctx context.Context, rdb *redis.Client) error {
 	original := func(int64) (row, error) { return ada, nil }
-	return withSharedFunction(ctx, rdb, original, func(_ *tables.Set, wrapped func(int64) (row, error)) error {
+	return withSharedFunction(ctx, rdb, nil, original, func(_ *tables.Set, wrapped func(int64) (row, error)) error {
 		_, err := wrapped(ada.ID)
 		for err == nil && rdb.Exists(ctx, marksKey).Val() == 0 {
 			err = rdb.Ping(ctx).Err()

@@ -69,6 +69,7 @@ type audit struct {
 	base.Address
 	cached  *base.Row
 	loaded  *sample        // the latest result of the loader
+	kind    MismatchKind   // of the first difference, or empty
 	outcome *atomic.Uint64 // one of the base.AuditCounters; nil once the audit has ended
 }
 
@@ -80,9 +81,16 @@ func thresholdOf(rate float64) uint64 {
 	return uint64(math.Ldexp(max(0, rate), 64))
 }
 
-// Sampled reports whether the caller must pass the hit with a serial number to Audit. Multiples of the golden ratio
-// are spread evenly even if keys are read in a cycle, and are cheaper than random numbers.
-func (au *Auditor) Sampled(serial uint64) bool { return serial*0x9e3779b97f4a7c15 < au.threshold }
+// goldenRatio is a fraction of 2^64. Its multiples are spread evenly even if keys are read in a cycle, and are cheaper than
+// random numbers.
+const goldenRatio = 0x9e3779b97f4a7c15
+
+// Sampled reports whether the caller must pass the hit with a serial number to Audit.
+func (au *Auditor) Sampled(serial uint64) bool { return serial*goldenRatio < au.threshold }
+
+// InSample reports whether a serial number belongs to a sample with a rate. Consecutive numbers leave no gap of over three times
+// the average.
+func InSample(serial uint64, rate float64) bool { return serial*goldenRatio < thresholdOf(rate) }
 
 // FirstSerial returns the serial number for the first hit of a batch.
 func (au *Auditor) FirstSerial() uint64 {

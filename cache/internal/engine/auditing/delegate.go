@@ -2,6 +2,7 @@ package auditing
 
 import (
 	"context"
+	"math"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 )
@@ -9,19 +10,29 @@ import (
 // Delegate adapts the audits to the cache of a wrapped function, whose entries a feed invalidates, and whose user needs other
 // advice. It also reports the failures of the loader.
 type Delegate interface {
-	// Admits reports whether a sampled hit may be audited now.
+	// Admits is called for each hit, and reports whether to audit it.
 	Admits() bool
 	// AwaitInvalidations reports whether Redis has confirmed the invalidations of all writes so far. Only then can an entry
 	// that differs be a mismatch.
 	AwaitInvalidations(ctx context.Context) bool
-	// Differences is asked about two values that are not equal. It returns the fields that matter, if any.
-	Differences(cached, loaded *base.Row) []string
+	// Compare is asked about two values that are not equal. It returns MismatchChanged and the fields that matter,
+	// MismatchOrder, or no kind.
+	Compare(cached, loaded *base.Row) (MismatchKind, []string)
 	// Report replaces the log message and the finding for a mismatch.
-	Report(Mismatch)
+	Report(base.Key, Mismatch)
 }
 
-// SetDelegate must be called before the first read of the cache.
-func (au *Auditor) SetDelegate(d Delegate) { au.delegate.Store(&d) }
+// MismatchOrder means that two values differ only in the order of a list. Either may be right, so the entry is invalidated, but
+// its audit is inconclusive.
+const MismatchOrder MismatchKind = "order"
+
+// SetDelegate must be called before the first read of the cache. The Delegate then applies Policy.AuditRate.
+func (au *Auditor) SetDelegate(d Delegate) {
+	au.delegate.Store(&d)
+	if au.threshold != 0 {
+		au.threshold = math.MaxUint64
+	}
+}
 
 // Delegate returns the Delegate, or nil.
 func (au *Auditor) Delegate() Delegate {
@@ -31,14 +42,17 @@ func (au *Auditor) Delegate() Delegate {
 	return nil
 }
 
-// refine lets a Delegate decide about the result of compare.
+// refine lets a Delegate decide about the result of compare. A difference confirms only one of its own kind, because a single
+// failure of the database counts as a missing row.
 func refine(delegate Delegate, a *audit, d difference) difference {
 	switch d.kind {
 	case MismatchCodec: // such results are not cached
 		return noDifference
 	case MismatchChanged:
-		fields := delegate.Differences(a.cached, a.loaded.row)
-		return changedIf(len(fields) > 0, fields)
+		d.kind, d.fields = delegate.Compare(a.cached, a.loaded.row)
+	}
+	if confirms := a.kind == "" || a.kind == d.kind; !confirms {
+		return difference{}
 	}
 	return d
 }

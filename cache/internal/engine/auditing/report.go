@@ -74,9 +74,12 @@ func (au *Auditor) report(a *audit, d difference) {
 	reloadHelps := d.kind != MismatchCodec // a new entry would lose the same fields
 	mayBeOnlyCopy := store.IsWrittenOrigin(a.cached.Origin) && !au.runner.LoadsRows()
 	m.Invalidated = reloadHelps && !mayBeOnlyCopy && !au.Policy.AuditReportOnly
-	au.recent.add(m)
+	if d.kind != MismatchOrder {
+		a.outcome = &au.Counters.Audits.Mismatches
+		au.recent.add(m)
+	}
 	if d := au.Delegate(); d != nil {
-		d.Report(m)
+		d.Report(a.Key, m)
 	} else {
 		au.Log.Warn("nearside: a cached entry differs from its source; "+m.Kind.Remedy(),
 			"key", m.Key, "kind", string(m.Kind), "fields", m.Fields, "invalidated", m.Invalidated)

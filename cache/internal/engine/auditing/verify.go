@@ -44,7 +44,6 @@ func (au *Auditor) run(trigger trace.SpanContext, audits []*audit) {
 	for _, a := range au.keepStored(audits) {
 		d := au.judge(a, loadedByCaller)
 		if d.differs() {
-			a.outcome = &au.Counters.Audits.Mismatches
 			au.report(a, d)
 		}
 	}
@@ -56,6 +55,7 @@ func (au *Auditor) keepDiffering(audits []*audit, loadedByCaller bool) (kept []*
 		d := au.judge(a, loadedByCaller)
 		a.loaded = nil
 		if d.differs() {
+			a.kind = d.kind
 			kept = append(kept, a)
 			continue
 		}

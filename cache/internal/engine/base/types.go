@@ -68,6 +68,10 @@ type Values struct {
 	NotFound          func(error) bool
 	BackgroundContext func(context.Context, Key) context.Context
 	Transient         []string
+
+	// OnUntracked is called when an entry that depends on this cache is read for another cache, which does not track that.
+	// Only package tables sets it.
+	OnUntracked func(reader *Cache)
 }
 
 // Tier has the values of cache.Tier, which documents them.

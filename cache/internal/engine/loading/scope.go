@@ -150,16 +150,6 @@ func (s *Scope) isShared() bool {
 	return s.group != nil
 }
 
-// UntrackedCache returns the name of a cache that s or a load around it belongs to, and that does not track dependencies, or "".
-func (s *Scope) UntrackedCache() string {
-	for ; s != nil; s = s.outer {
-		if s.runner != nil && !s.runner.Kind.Tracked {
-			return s.runner.Name
-		}
-	}
-	return ""
-}
-
 // InAudit reports whether s or a load around it belongs to an audit. The reads of such a load take no further slots,
 // and are not audited, which could continue forever.
 func (s *Scope) InAudit() bool {

@@ -11,13 +11,13 @@ import (
 )
 
 // A loader that reads this cache inherits the lag limits of its answers, and may record them as dependencies. The
-// functions in this file do nothing unless ctx belongs to a loader.
+// functions in this file do nothing unless ctx belongs to a loader or an Update.
 
 // ObserveAll is Observe for the results of a read.
 func (r *Reader) ObserveAll(ctx context.Context, ops []*Op) {
 	tracked := mode.Of(ctx).Tracked
 	for _, op := range ops {
-		if tracked || op.Result.LagLimit != 0 {
+		if tracked || op.Result.LagLimit != 0 || r.Kind.Tracked {
 			r.Observe(ctx, op.Key, op.Result)
 		}
 	}
@@ -42,6 +42,9 @@ func (r *Reader) observe(ctx context.Context, key base.Key, a *Answer, byOrigin 
 		loading.Enclosing(ctx).InheritLagLimit(a.LagLimit)
 	}
 	recorder := loading.RecorderOf(ctx)
+	if r.Kind.Tracked && a.Row != nil {
+		noteUntracked(ctx, tracking.ListOf(a.Row.Tags))
+	}
 	if recorder == nil {
 		return
 	}
@@ -61,6 +64,20 @@ func (r *Reader) observe(ctx context.Context, key base.Key, a *Answer, byOrigin 
 		Bypassed:    mode.Of(ctx).Bypasses(),
 		Cyclic:      a.metCycle(),
 	})
+}
+
+// noteUntracked tells the caches in a list, which may be nil, if the reader of its entry does not track them.
+func noteUntracked(ctx context.Context, list *tracking.List) {
+	for _, inner := range list.Caches() {
+		if inner == nil || inner.Values.OnUntracked == nil {
+			continue
+		}
+		reader := loading.UntrackedCache(ctx)
+		if reader == nil {
+			return
+		}
+		inner.Values.OnUntracked(reader)
+	}
 }
 
 // ObserveLookupFailure is Observe for an index lookup that has returned no row.

@@ -115,6 +115,14 @@ func Untrackable(tags local.Tags) bool {
 // Encoded returns the list in its stored form.
 func (l *List) Encoded() string { return l.encoded }
 
+// Caches returns the inner caches of an attached list, which may be nil. One that this process has not opened is nil.
+func (l *List) Caches() []*tiers.Tiers {
+	if l == nil {
+		return nil
+	}
+	return l.caches
+}
+
 // Until returns when the first inner entry expires locally.
 func (l *List) Until() int64 { return l.until }
 

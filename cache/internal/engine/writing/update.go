@@ -6,6 +6,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/callstack"
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/cache/internal/engine/loading"
 	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/internal/option"
 )
@@ -44,7 +45,7 @@ func (wr *Writer) Update(ctx context.Context, row *base.Row, commit func(context
 		defer wr.end(renewal, w)
 	}
 
-	updating := mode.With(ctx, func(m *mode.Mode) { m.Consistent, m.InUpdate = true, true })
+	updating := mode.With(loading.ForUpdate(ctx, wr.Cache), func(m *mode.Mode) { m.Consistent = true })
 	callstack.Load(func() { err = commit(updating) })
 	if err != nil {
 		return nil, err

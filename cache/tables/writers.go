@@ -1,0 +1,69 @@
+package tables
+
+import (
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/go-nearside/nearside/cache/internal/callstack"
+)
+
+// writers knows whether the handler of a request that writes may be running. Middleware such as http.TimeoutHandler runs it in
+// another goroutine, which continues after the request has timed out. Nothing shows when that goroutine ends.
+type writers struct {
+	running  atomic.Int64
+	timedOut atomic.Pointer[time.Time] // when a request last did, or nil
+
+	mu         sync.RWMutex
+	goroutines []uint64 // guarded by mu; the numbers of those that have served such requests, oldest first
+}
+
+const (
+	// anyCallerFor is how long after a timeout any goroutine may belong to the handler.
+	anyCallerFor = 10 * time.Second
+	// childrenFor is how long one may that the request has started. Finding its parent makes a hit several times slower.
+	childrenFor = 10 * time.Minute
+	// maxTimedOut is the number of requests whose goroutines are remembered.
+	maxTimedOut = 1024
+)
+
+func (w *writers) begin() { w.running.Add(1) }
+
+// end must be called in the goroutine of the request.
+func (w *writers) end(timedOut bool) {
+	defer w.running.Add(-1)
+	if !timedOut {
+		return
+	}
+	goroutine := callstack.Goroutine()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if len(w.goroutines) == maxTimedOut {
+		w.goroutines = w.goroutines[1:]
+	}
+	w.goroutines = append(w.goroutines, goroutine)
+	w.timedOut.Store(new(time.Now()))
+}
+
+func (w *writers) timedOutWithin(d time.Duration) bool {
+	at := w.timedOut.Load()
+	return at != nil && time.Since(*at) < d
+}
+
+// idle reports whether no goroutine can belong to a writer.
+func (w *writers) idle() bool { return w.running.Load() == 0 && !w.timedOutWithin(childrenFor) }
+
+// mayBeRunning reports whether any goroutine can.
+func (w *writers) mayBeRunning() bool { return w.running.Load() > 0 || w.timedOutWithin(anyCallerFor) }
+
+// abandonedCaller reports whether a request that has timed out may have started the calling goroutine.
+func (w *writers) abandonedCaller() bool {
+	if !w.timedOutWithin(childrenFor) {
+		return false
+	}
+	parent := callstack.Parent()
+	w.mu.RLock()
+	defer w.mu.RUnlock()
+	return slices.Contains(w.goroutines, parent)
+}
