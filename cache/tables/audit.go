@@ -3,9 +3,14 @@ package tables
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
 	"reflect"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -54,6 +59,8 @@ type audits struct {
 
 	mu       sync.Mutex // guards the remaining fields
 	next     time.Time  // when an audit may begin; zero before warmUpHits
+	missed   int        // the sampled hits since the last audit that came too early
+	opened   time.Time  // of the first one that did not, or zero
 	running  int        // calls of the original
 	failures int        // consecutive
 }
@@ -73,12 +80,27 @@ func (a *audits) Admits() bool {
 	if a.next.IsZero() {
 		a.next = now.Add(warmUpTime)
 	}
-	due := trusted && !now.Before(a.next) && a.running == 0
-	if due {
-		a.begun.Store(true)
-		a.next = now.Add(auditInterval)
+	if paused := now.Before(a.next) || a.running > 0; paused || !trusted {
+		a.missed++
+		return false
 	}
-	return due
+	if !a.drawLocked(now) {
+		return false
+	}
+	a.begun.Store(true)
+	a.next = now.Add(auditInterval)
+	a.missed = 0
+	a.opened = time.Time{}
+	return true
+}
+
+// drawLocked passes over about as many hits as the pause has, for at most auditInterval. Otherwise a job that reads its keys in
+// bursts would only have the first ones audited.
+func (a *audits) drawLocked(now time.Time) (chosen bool) {
+	if a.opened.IsZero() {
+		a.opened = now
+	}
+	return rand.N(a.missed+1) == 0 || now.Sub(a.opened) >= auditInterval
 }
 
 func (a *audits) AwaitInvalidations(ctx context.Context) bool {
@@ -95,6 +117,8 @@ func (a *audits) Compare(cached, loaded *base.Row) (auditing.MismatchKind, []str
 	ignored := a.f.ignored.Load()
 	fields := ignored.differences(before, after)
 	switch {
+	case after.Value == nil: // as a caller loads an error in shadow mode
+		return auditing.MismatchDeleted, nil
 	case len(fields) == 0, ignored.hashEqually(before, after, inOrder):
 		return "", nil
 	case ignored.hashEqually(before, after, inAnyOrder):
@@ -170,8 +194,8 @@ func (f *function) loadAgain(ctx context.Context, key call) (deepcopy.Source, er
 	return entry, err
 }
 
-// load makes the query of an audit. Each data layer has its own error for a missing row, so a lasting error counts as one if
-// the previous audit has worked. A mismatch takes two such queries, which an outage of the database does not yield.
+// load makes the query of an audit. Each data layer has its own error for a missing row, so a lasting error of an unknown
+// kind counts as one if the previous audit has worked. A mismatch takes two such queries, which a complete outage does not yield.
 func (a *audits) load(ctx context.Context, key call) (entry deepcopy.Source, err error) {
 	a.mu.Lock()
 	a.running++
@@ -193,7 +217,7 @@ func (a *audits) load(ctx context.Context, key call) (entry deepcopy.Source, err
 				"if that error means a missing row, "+a.remedy()+needsContext)
 		}
 		err = outcome
-		if failures == 1 && ctx.Err() == nil {
+		if failures == 1 && ctx.Err() == nil && !isOutage(outcome) {
 			err = cache.ErrNotFound
 		}
 	})
@@ -201,6 +225,16 @@ func (a *audits) load(ctx context.Context, key call) (entry deepcopy.Source, err
 }
 
 func isFailure(err error) bool { return err != nil && err != cache.ErrNotFound }
+
+// isOutage reports whether an error shows that the database has not answered a query, or has refused it.
+func isOutage(err error) bool {
+	var network net.Error // includes context.DeadlineExceeded
+	var server interface{ SQLState() string }
+	isIn := func(target error) bool { return errors.Is(err, target) }
+	return errors.As(err, &network) || errors.As(err, &server) || slices.ContainsFunc(connectionErrors, isIn)
+}
+
+var connectionErrors = []error{driver.ErrBadConn, sql.ErrConnDone, io.ErrUnexpectedEOF}
 
 // finish records the end of a query, and returns the number of consecutive failures.
 func (a *audits) finish(took time.Duration, failed bool) (failures int) {

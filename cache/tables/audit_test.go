@@ -2,9 +2,12 @@ package tables_test
 
 import (
 	"context"
+	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -185,14 +188,14 @@ func TestAudit_IsRareAndBeginsLate(t *testing.T) {
 		lasting     time.Duration
 		least, most int64
 	}{
-		"a short test":  {tables.TTL(time.Hour), 0, 100, 9 * time.Second, 0, 0},
-		"few hits":      {tables.AuditRate(1), 0, 1, 9900 * time.Millisecond, 0, 0},
-		"one a second":  {tables.TTL(time.Hour), 0, 100, 30 * time.Second, 18, 20},
-		"a higher rate": {tables.AuditRate(1), 0, 1, 40 * time.Second, 18, 20},
-		"a slow query":  {tables.TTL(time.Hour), time.Second, 100, 45 * time.Second, 2, 2},
-		"off":           {tables.AuditRate(cache.Off), 0, 100, 20 * time.Second, 0, 0},
-		"zero":          {tables.AuditRate(0), 0, 100, 20 * time.Second, 0, 0},
-		"a short TTL":   {tables.TTL(5 * time.Second), 0, 100, 20 * time.Second, 0, 0},
+		"a short test":    {tables.TTL(time.Hour), 0, 100, 9 * time.Second, 0, 0},
+		"few hits":        {tables.AuditRate(1), 0, 1, 9900 * time.Millisecond, 0, 0},
+		"one in 1 to 2 s": {tables.TTL(time.Hour), 0, 100, 30 * time.Second, 9, 20},
+		"a higher rate":   {tables.AuditRate(1), 0, 1, 40 * time.Second, 9, 20},
+		"a slow query":    {tables.TTL(time.Hour), time.Second, 100, 45 * time.Second, 2, 2},
+		"off":             {tables.AuditRate(cache.Off), 0, 100, 20 * time.Second, 0, 0},
+		"zero":            {tables.AuditRate(0), 0, 100, 20 * time.Second, 0, 0},
+		"a short TTL":     {tables.TTL(5 * time.Second), 0, 100, 20 * time.Second, 0, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) {
@@ -404,6 +407,88 @@ func TestAudit_ReloadsAndLogsAListInAnotherOrder(t *testing.T) {
 				got, _ := get()
 				if want, _ := test.after(); got[0].Name != want[0].Name {
 					t.Errorf("the list still begins with %q", got[0].Name)
+				}
+			})
+		})
+	}
+}
+
+// The first sampled hit after each pause was audited, which was always among the first keys.
+func TestAudit_ReachesTheLaterKeysOfABurst(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		set := w.newSet(cache.Config{})
+		var version atomic.Int64
+		get := tables.Wrap(set, "get", func(id int64) (int64, error) { return min(id/20, version.Load()), nil }, anyUser, tables.AuditRate(1))
+		w.start(set)
+		for range 100 {
+			for id := range int64(100) {
+				_, _ = get(id)
+			}
+			time.Sleep(2 * time.Second)
+			version.Store(1)
+		}
+		if got := findings(set); !strings.Contains(got, "differs from the database") {
+			t.Errorf("got %s", got)
+		}
+	})
+}
+
+func TestAudit_DoesNotTakeAPartialOutageForMissingRows(t *testing.T) {
+	for _, failure := range []error{&net.OpError{Op: "dial", Err: errors.New("refused")}, driver.ErrBadConn, context.DeadlineExceeded, serverError{}} {
+		inWorld(t, func(t *testing.T, w *world) {
+			set := w.newSet(cache.Config{})
+			var down atomic.Bool
+			get := tables.Wrap(set, "get", func(shard int) (int, error) {
+				if shard == 0 && down.Load() {
+					return 0, fmt.Errorf("query: %w", failure)
+				}
+				return shard, nil
+			}, anyUser, tables.AuditRate(1))
+			w.start(set)
+			read := func() {
+				for shard := range 4 {
+					_, _ = get(shard)
+				}
+			}
+			w.counting(read)
+			down.Store(true)
+			steadily(2*time.Minute, read)
+			if stats := set.Client().Caches()[0].Stats(); stats.AuditLoads == 0 || stats.AuditMismatches != 0 {
+				t.Errorf("%v: %d audits, with the findings %s", failure, stats.AuditLoads, findings(set))
+			}
+		})
+	}
+}
+
+// serverError is like the errors of pgx and lib/pq.
+type serverError struct{}
+
+func (serverError) Error() string    { return "too many connections" }
+func (serverError) SQLState() string { return "53300" }
+
+func TestAudit_InShadowMode(t *testing.T) {
+	for name, test := range map[string]struct {
+		later   func() ([]int, error)
+		finding string
+	}{
+		"reports a deleted row":          {func() ([]int, error) { return nil, sql.ErrNoRows }, "finds no row"},
+		"makes no query for a new order": {func() ([]int, error) { return []int{2, 1}, nil }, ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				set := w.newSet(cache.Config{})
+				get := tables.Wrap(set, "get", func() ([]int, error) {
+					if w.queries.Add(1) > 1 {
+						return test.later()
+					}
+					return []int{1, 2}, nil
+				}, anyUser)
+				w.start(set)
+				must(t, set.Client().Caches()[0].SetMode(cache.ModeShadow))
+				steadily(time.Minute, func() { _, _ = get() })
+				audited := w.queries.Load() > 600 // one for each call
+				if got := findings(set); !strings.Contains(got, test.finding) || audited != (test.finding != "") {
+					t.Errorf("audited = %t, with the findings %s", audited, got)
 				}
 			})
 		})

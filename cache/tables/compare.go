@@ -2,6 +2,7 @@ package tables
 
 import (
 	"hash/maphash"
+	"maps"
 	"math"
 	"reflect"
 	"slices"
@@ -33,15 +34,11 @@ const inOrder, inAnyOrder order = true, false
 // hashEqually compares two entries, except in the ignored fields and in the keys of maps that are named like those.
 func (ignored ignoredFields) hashEqually(a, b deepcopy.Source, order order) bool {
 	seed := maphash.MakeSeed()
-	maxDepth := deepcopy.MaxDepth
-	if a.Aliased() || b.Aliased() {
-		maxDepth = maxAliasedDepth
+	parts := func(entry deepcopy.Source) map[uint64]bool {
+		h := valueHash{ignored: ignored, order: order, seed: seed, known: map[reference]uint64{}}
+		return h.ofParts(reflect.ValueOf(entry.Value))
 	}
-	hash := func(entry deepcopy.Source) uint64 {
-		h := valueHash{ignored: ignored, order: order, seed: seed, known: map[reference]uint64{}, maxDepth: maxDepth}
-		return h.of(reflect.ValueOf(entry.Value))
-	}
-	return hash(a) == hash(b)
+	return maps.Equal(parts(a), parts(b))
 }
 
 // valueHash hashes a value. It adds up the hashes of the elements whose order has no effect.
@@ -50,12 +47,24 @@ type valueHash struct {
 	order   order
 	seed    maphash.Seed
 	known   map[reference]uint64
-
-	depth, maxDepth int
+	depth   int
+	parts   []reflect.Value // that have yet to be hashed
 }
 
-// maxAliasedDepth ends a cycle. Ending it where it closes would make a hash depend on the element that is visited first.
-const maxAliasedDepth = 64
+// partDepth is the number of pointers, slices and maps after which a new part begins. That also ends a cycle. Ending it where it
+// closes would make a hash depend on the element that is visited first.
+const partDepth = 8
+
+// ofParts returns the hashes of all parts of a value.
+func (h *valueHash) ofParts(root reflect.Value) map[uint64]bool {
+	hashes := map[uint64]bool{h.of(root): true}
+	for len(h.parts) > 0 {
+		part := h.parts[0]
+		h.parts = h.parts[1:]
+		hashes[h.of(part)] = true
+	}
+	return hashes
+}
 
 type reference struct {
 	to            unsafe.Pointer
@@ -125,8 +134,13 @@ func (h *valueHash) ofReference(v reflect.Value) (sum uint64) {
 	if v.Kind() == reflect.Slice {
 		r.length = v.Len()
 	}
-	if sum, ok := h.known[r]; ok || v.IsNil() || h.depth > h.maxDepth {
+	if sum, ok := h.known[r]; ok || v.IsNil() {
 		return sum
+	}
+	if h.depth == partDepth {
+		h.known[r] = 0
+		h.parts = append(h.parts, v)
+		return 0
 	}
 	h.depth++
 	defer func() { h.depth-- }()

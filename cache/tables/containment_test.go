@@ -54,6 +54,9 @@ func TestOutage_OfOneInstanceLeavesTheOthersCaching(t *testing.T) {
 				if got := findings(healthy.Set); !strings.Contains(got, "another instance takes writes but cannot wait for the feed") {
 					t.Errorf("got %s", got)
 				}
+				if got := findings(broken.Set); !strings.Contains(got, "interrupts the caching of the instances whose feed works") {
+					t.Errorf("the broken instance has %s", got)
+				}
 				time.Sleep(6 * time.Second)
 				if findings(healthy.Set) != "[]" {
 					t.Errorf("after the writes: %s", findings(healthy.Set))

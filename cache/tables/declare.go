@@ -42,7 +42,7 @@ func AllowStale() Option { return optionFunc(func(s *settings) { s.allowStale = 
 // none are. The default is 0.02, unless the TTL is below 15 seconds.
 //
 // An audit calls the function in the background, with a context that has no values. Audits begin ten seconds after the
-// function's first 100 hits. There is at most one a second, and fewer if the query takes over 50 ms. A result that still differs
+// function's first 100 hits. At most one a second begins, and fewer if the query takes over 50 ms. A result that still differs
 // ten seconds later, although the feed has caught up, is invalidated, logged and reported by Check.
 func AuditRate(rate float64) Option {
 	return optionFunc(func(s *settings) { s.auditRate = cmp.Or(rate, cache.Off) })

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"reflect"
+	"slices"
 
 	"github.com/go-nearside/nearside/cache/internal/callstack"
 	"github.com/go-nearside/nearside/cache/internal/engine/loading"
@@ -29,22 +30,15 @@ const (
 	reader       caller = iota // it may get a cached result
 	direct                     // it needs the original, without waiting for one of the MaxLoads
 	unattributed               // it may belong to such code, but also to a job or another server
+	mayHoldSlot                // it is unattributed while loaders run, which may be waiting for it with all of the MaxLoads
 )
 
 func (f *function) callerOf(ctx context.Context) caller {
-	if mode.Of(ctx).Bypasses() || ctx.Value(writerKey{}) != nil {
-		return direct
-	}
-	tracks := loading.RecorderOf(ctx) != nil
-	untracked := loading.UntrackedCache(ctx)
 	switch {
-	case tracks && untracked == nil: // the feed invalidates the loader's entry too
+	case mode.Of(ctx).Bypasses(), ctx.Value(writerKey{}) != nil, loading.UntrackedCache(ctx) != nil:
+		return direct
+	case loading.RecorderOf(ctx) != nil: // the feed invalidates the loader's entry too
 		return reader
-	case tracks:
-		f.reportUntracked(untracked)
-		return direct
-	case untracked != nil, loading.Enclosing(ctx) != nil:
-		return direct
 	}
 	return f.callerByStack(ctx)
 }
@@ -64,16 +58,23 @@ func (f *function) callerByStack(ctx context.Context) caller {
 	}
 
 	anonymous := hasNoValues(ctx)
-	mayBeLoader := anonymous && callstack.Loading()
+	loadersRun := callstack.Loading()
+	mayBeLoader := anonymous && loadersRun
 	mayBeWriter := writers.mayBeRunning() || anonymous && writers.abandonedCaller()
-	if mayBeLoader || mayBeWriter {
-		f.countUnattributed()
-		return unattributed
+	if !mayBeLoader && !mayBeWriter {
+		return reader
 	}
-	return reader
+	f.countUnattributed()
+	if loadersRun {
+		return mayHoldSlot
+	}
+	return unattributed
 }
 
-var contextType = reflect.TypeFor[context.Context]()
+var (
+	contextType     = reflect.TypeFor[context.Context]()
+	contextPackages = []string{"context", "os/signal"}
+)
 
 // hasNoValues reports whether a context has at most a deadline and a way to cancel it, and so says nothing about its caller.
 // Package context has no way to ask that.
@@ -83,7 +84,7 @@ func hasNoValues(ctx context.Context) bool {
 
 func leadsToNoValues(ctx reflect.Value) bool {
 	ctx = reflect.Indirect(ctx)
-	standard := ctx.IsValid() && ctx.Type().PkgPath() == "context"
+	standard := ctx.IsValid() && slices.Contains(contextPackages, ctx.Type().PkgPath())
 	if !standard || ctx.Type().Name() == "valueCtx" {
 		return false
 	}

@@ -222,7 +222,7 @@ func TestMiddleware_ReadersStayCachedWhileOthersWrite(t *testing.T) {
 	})
 }
 
-// The feed invalidates the entry of the middle cache, but not what the top one has built from it.
+// The feed invalidates the entry of the middle cache, but not what the top one has built from it. A miss calls the original.
 func TestWrap_ReportsAnUntrackedCacheAboveATrackedOne(t *testing.T) {
 	type names = *cache.Cache[int, string]
 	reads := map[string]func(ctx context.Context, top, middle names) (string, error){
@@ -259,15 +259,58 @@ func TestWrap_ReportsAnUntrackedCacheAboveATrackedOne(t *testing.T) {
 
 					got, err := read(t.Context(), top, middle)
 					must(t, err)
-					if !hit && got != "eve" {
-						t.Errorf("got %q", got)
-					}
-					if got := findings(in.Set); !strings.Contains(got, `"by id" is read through a cache that tracks dependencies by "top", which does not`) {
-						t.Errorf("got %s", got)
+					reported := strings.Contains(findings(in.Set), `"by id" is read through the cache "middle" by an untracked loader or Update of "top"`)
+					if current := got == "eve"; current == hit || reported != hit {
+						t.Errorf("got %q, with the findings %s", got, findings(in.Set))
 					}
 				})
 			})
 		}
+	}
+}
+
+func TestWrap_ReportsOnlyTheReadsThatAnUntrackedCacheStores(t *testing.T) {
+	type names = *cache.Cache[int, string]
+	later := func(ctx context.Context, middle names) {
+		time.AfterFunc(time.Second, func() { _, _ = middle.Get(context.WithoutCancel(ctx), 1) })
+	}
+	for name, test := range map[string]struct {
+		tracks, reported bool
+		load             func(ctx context.Context, in instance, middle, other names)
+	}{
+		"under Untracked": {true, true, func(ctx context.Context, _ instance, middle, _ names) { _, _ = middle.Get(cache.Untracked(ctx), 1) }},
+		"under Bypass":    {false, false, func(ctx context.Context, _ instance, middle, _ names) { _, _ = middle.Get(cache.Bypass(ctx), 1) }},
+		"after the load":  {false, false, func(ctx context.Context, _ instance, middle, _ names) { later(ctx, middle) }},
+		"an Update that calls the function": {true, false, func(ctx context.Context, in instance, middle, other names) {
+			_, _ = other.Update(ctx, 1, func(ctx context.Context) (string, error) {
+				later(ctx, middle)
+				return nameOf(ctx, in), nil
+			})
+		}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				in := w.instance()
+				open := func(name string, tracks bool, load func(context.Context) string) names {
+					loader := cache.Single(func(ctx context.Context, _ int) (string, error) { return load(ctx), nil })
+					c, err := cache.New(in.Client(), name, loader, cache.Policy{TTL: time.Hour, TrackDependencies: tracks})
+					must(t, err)
+					return c
+				}
+				name := func(ctx context.Context) string { return nameOf(ctx, in) }
+				middle, other := open("middle", true, name), open("other", false, name)
+				top := open("top", test.tracks, func(ctx context.Context) string {
+					test.load(ctx, in, middle, other)
+					return "top"
+				})
+				w.counting(func() { _, _ = middle.Get(t.Context(), 1) })
+				w.counting(func() { _, _ = top.Get(t.Context(), 1) })
+				time.Sleep(2 * time.Second)
+				if got := findings(in.Set); (got != "[]") != test.reported {
+					t.Errorf("got %s", got)
+				}
+			})
+		})
 	}
 }
 
@@ -366,5 +409,44 @@ func TestMiddleware_JobsStayWithinMaxLoadsWhileARequestWrites(t *testing.T) {
 			}
 			jobs.Wait()
 		})
+	})
+}
+
+// The loaders held all of the MaxLoads, and their goroutines waited for one.
+func TestWrap_GoroutinesOfLoadersHaveTheirOwnSlots(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		set := w.newSet(cache.Config{MaxLoads: 4})
+		var running atomic.Int64
+		get := tables.Wrap(set, "get", func() (int64, error) {
+			defer running.Add(-1)
+			n := running.Add(1)
+			time.Sleep(time.Millisecond)
+			return n, nil
+		}, anyUser)
+		w.start(set)
+		loader := cache.Single(func(context.Context, int) (string, error) {
+			time.Sleep(time.Millisecond)
+			var parts sync.WaitGroup
+			for range 3 {
+				parts.Go(func() {
+					if n, err := get(); n > 4 || err != nil {
+						t.Errorf("%d concurrent queries, %v", n, err)
+					}
+				})
+			}
+			parts.Wait()
+			return "page", nil
+		})
+		above, err := cache.New(set.Client(), "above", loader, cache.Policy{TTL: time.Hour})
+		must(t, err)
+		var readers sync.WaitGroup
+		for key := range 12 {
+			readers.Go(func() {
+				if _, err := above.Get(t.Context(), key); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		readers.Wait()
 	})
 }

@@ -57,7 +57,8 @@ func (f *function) copyIfCacheable(key call, result any, inner reads) deepcopy.S
 		return deepcopy.Source{}
 	}
 	for i, d := range f.dependencies {
-		if !d.keysOf(key, result).suit(f.rules[i].kind()) {
+		r := f.rules[i]
+		if !r.awaitsCatalog() && !d.keysOf(key, result).suit(r.kind()) {
 			f.reportKey(i)
 		}
 	}

@@ -95,8 +95,11 @@ func (s *Set) check(context.Context) (found []cache.Finding) {
 	}
 	if t := s.trust.Load(); t != nil {
 		if err := t.lastingProblem(); err != nil {
-			warn(fmt.Sprint("wrapped functions are not cached, because ", err),
-				nothingCached+", and each request that writes here interrupts the caching of the other instances", "resolve the findings about Redis and the feed, also those of the other instances")
+			why := nothingCached
+			if t.hearsRedis() && t.cannotWait() {
+				why += ", and each request that writes here interrupts the caching of the instances whose feed works"
+			}
+			warn(fmt.Sprint("wrapped functions are not cached, because ", err), why, "resolve the findings about Redis and the feed, also those of the other instances")
 		}
 		if t.interruptions.lasting() {
 			found = append(found, interruptedFinding)

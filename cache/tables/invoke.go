@@ -1,6 +1,7 @@
 package tables
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"reflect"
@@ -10,13 +11,15 @@ import (
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/internal/callstack"
 	"github.com/go-nearside/nearside/cache/internal/deepcopy"
+	"github.com/go-nearside/nearside/cache/internal/loadlimit"
 )
 
 // invoke is the wrapped function. A call takes the first of these ways that is open to it:
 //
-//	callDirectly  the set is not running, or the caller needs the original; see direct.go
-//	read          the caller is a reader, and the cache is trusted; see trust.go
-//	callThrough   otherwise, or if another caller's result could not be shared
+//	callDirectly     the set is not running, or the caller needs the original; see direct.go
+//	callInSpareSlot  a loader may be waiting for the caller
+//	read             the caller is a reader, and the cache is trusted; see trust.go
+//	callThrough      otherwise, or if another caller's result could not be shared
 func (f *function) invoke(in []reflect.Value) []reflect.Value {
 	ctx := context.Background()
 	arguments := in
@@ -32,8 +35,11 @@ func (f *function) invoke(in []reflect.Value) []reflect.Value {
 		return f.callDirectly(ctx, in, arguments)
 	}
 	from := f.callerOf(ctx)
-	if from == direct {
+	switch from {
+	case direct:
 		return f.callDirectly(ctx, in, arguments)
+	case mayHoldSlot:
+		return f.callInSpareSlot(ctx, in, arguments)
 	}
 
 	key := f.keyOf(arguments)
@@ -92,6 +98,18 @@ func (f *function) callThrough(ctx context.Context, key call, arguments []reflec
 		callstack.Direct(func() { out = f.callOriginal(ctx, arguments) })
 	})
 	return out, err
+}
+
+// callInSpareSlot calls the original within a second limit as large as MaxLoads.
+func (f *function) callInSpareSlot(ctx context.Context, in, arguments []reflect.Value) []reflect.Value {
+	waiting, cancel := context.WithTimeout(ctx, loadTimeout)
+	_, err := f.set.spareSlots.Acquire(waiting, new(loadlimit.Priority))
+	cancel()
+	if err != nil {
+		return f.results(nil, cmp.Or(ctx.Err(), err))
+	}
+	defer f.set.spareSlots.Release()
+	return f.callDirectly(ctx, in, arguments)
 }
 
 // callDirectly calls the original without a limit. in has the caller's context, if any, and then the arguments.

@@ -100,7 +100,9 @@ func TestAllowStale_DependsOnTheWholeTableUntilTheColumnIsKnown(t *testing.T) {
 		w.log.Fail(errors.New("no database"))
 		set := w.newSet(cache.Config{})
 		get := tables.Wrap(set, "get", func(string) (int64, error) { return w.queries.Add(1), nil }, tables.Key("t", "c"), tables.AllowStale())
+		suitable := tables.Wrap(set, "masked", func(masked) (int, error) { return 1, nil }, tables.Key("t", "c"), tables.AllowStale())
 		w.start(set)
+		_, _ = suitable(7)
 		change := func() {
 			w.log.Fail(nil)
 			time.Sleep(time.Minute)
@@ -108,6 +110,9 @@ func TestAllowStale_DependsOnTheWholeTableUntilTheColumnIsKnown(t *testing.T) {
 		}
 		if !w.reloads(set, func() { _, _ = get("usr_7") }, change) {
 			t.Error("the result was kept")
+		}
+		if got := findings(set); strings.Contains(got, `"masked"`) {
+			t.Errorf("got %s", got)
 		}
 	})
 }

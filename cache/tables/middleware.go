@@ -10,7 +10,7 @@ import (
 )
 
 // Middleware lets each client read its own writes on every instance, without cookies. Put it outside all handlers and
-// middleware that call wrapped functions or write.
+// middleware that call wrapped functions or write, but inside http.TimeoutHandler.
 //
 // Each request begins with one round trip to Redis, which concurrent requests share.
 //

@@ -59,14 +59,17 @@ func (r *rule) kind() columnKind { return columnKind(r.columnKind.Load()) }
 // awaitsCatalog reports whether the feed may still tell the type of the column. Until then, only AllowStale stores entries.
 func (r *rule) awaitsCatalog() bool {
 	t := r.set.trust.Load()
-	return r.kind() == unknownColumn && t != nil && t.waits && !t.hasHeld()
+	return t != nil && t.waits && !t.hasHeld() && r.kind() == unknownColumn
 }
 
 // tagsOfEntry returns at most limit tags for an entry that has read the rows with some keys.
 func (r *rule) tagsOfEntry(read keys, limit int) []string {
 	everyRow := []string{r.anyTag()}
+	if r.column == "" || r.awaitsCatalog() {
+		return everyRow
+	}
 	kind := r.kind()
-	if r.column == "" || !read.suit(kind) || r.awaitsCatalog() {
+	if !read.suit(kind) {
 		return everyRow
 	}
 	texts := read.texts

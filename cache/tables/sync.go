@@ -26,6 +26,9 @@ func (s *Set) Sync(ctx context.Context) error {
 	return nil
 }
 
+// cannotWait reports whether a wait for the feed is supported, but known to fail.
+func (t *trust) cannotWait() bool { return t.waits && (t.knownOutage() != nil || t.stalled.Load()) }
+
 // publishWrites ensures that a later refresh in any process hides the results that committed writes have changed.
 func (t *trust) publishWrites(ctx context.Context) error {
 	switch {
@@ -34,8 +37,7 @@ func (t *trust) publishWrites(ctx context.Context) error {
 	case !t.waits:
 		return fmt.Errorf("%w: only pgfeed and mysqlfeed can be waited for", errors.ErrUnsupported)
 	}
-	outage := t.knownOutage() != nil || t.stalled.Load()
-	if !outage && t.awaitFeed(ctx) == nil {
+	if !t.cannotWait() && t.awaitFeed(ctx) == nil {
 		return nil
 	}
 

@@ -47,10 +47,10 @@ func (s *Set) trackDeclarations(ctx context.Context) {
 
 // reportUntracked reports a cache that stores what it has read from an entry that depends on f. The feed invalidates that entry,
 // but not what is built from it.
-func (f *function) reportUntracked(reader *base.Cache) {
-	f.report("untracked", fmt.Sprintf("is read through a cache that tracks dependencies by %q, which does not", reader.Name),
+func (f *function) reportUntracked(reader, through *base.Cache) {
+	f.report("untracked", fmt.Sprintf("is read through the cache %q by an untracked loader or Update of %q", through.Name, reader.Name),
 		"the latter can keep a stale result until its TTL expires",
-		"call the function from there directly; in an Update, read the other cache with cache.Bypass; for a loader, you can also set Policy.TrackDependencies")
+		"call the function from there directly, or read the cache in between with cache.Bypass; for a loader, you can instead set Policy.TrackDependencies")
 }
 
 // keepUncached stops a loader that tracks dependencies from storing its result, which the feed would not invalidate.

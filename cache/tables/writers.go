@@ -1,7 +1,7 @@
 package tables
 
 import (
-	"slices"
+	"maps"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,16 +16,16 @@ type writers struct {
 	timedOut atomic.Pointer[time.Time] // when a request last did, or nil
 
 	mu         sync.RWMutex
-	goroutines []uint64 // guarded by mu; the numbers of those that have served such requests, oldest first
+	goroutines map[uint64]time.Time // guarded by mu; the same for each one that has served such a request, by its number
 }
 
 const (
 	// anyCallerFor is how long after a timeout any goroutine may belong to the handler.
 	anyCallerFor = 10 * time.Second
-	// childrenFor is how long one may that the request has started. Finding its parent makes a hit several times slower.
+	// childrenFor is how long one may that the request has started. Finding its parent makes a hit about ten times slower.
 	childrenFor = 10 * time.Minute
-	// maxTimedOut is the number of requests whose goroutines are remembered.
-	maxTimedOut = 1024
+	// maxTimedOut is the number of goroutines that are remembered.
+	maxTimedOut = 10_000
 )
 
 func (w *writers) begin() { w.running.Add(1) }
@@ -37,13 +37,16 @@ func (w *writers) end(timedOut bool) {
 		return
 	}
 	goroutine := callstack.Goroutine()
+	now := time.Now()
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	w.timedOut.Store(&now)
 	if len(w.goroutines) == maxTimedOut {
-		w.goroutines = w.goroutines[1:]
+		maps.DeleteFunc(w.goroutines, func(_ uint64, at time.Time) bool { return now.Sub(at) >= childrenFor })
 	}
-	w.goroutines = append(w.goroutines, goroutine)
-	w.timedOut.Store(new(time.Now()))
+	if len(w.goroutines) < maxTimedOut {
+		w.goroutines[goroutine] = now
+	}
 }
 
 func (w *writers) timedOutWithin(d time.Duration) bool {
@@ -57,7 +60,8 @@ func (w *writers) idle() bool { return w.running.Load() == 0 && !w.timedOutWithi
 // mayBeRunning reports whether any goroutine can.
 func (w *writers) mayBeRunning() bool { return w.running.Load() > 0 || w.timedOutWithin(anyCallerFor) }
 
-// abandonedCaller reports whether a request that has timed out may have started the calling goroutine.
+// abandonedCaller reports whether a request that has timed out may have started the calling goroutine. With HTTP/1, the
+// later requests of its connection have the same goroutine.
 func (w *writers) abandonedCaller() bool {
 	if !w.timedOutWithin(childrenFor) {
 		return false
@@ -65,5 +69,6 @@ func (w *writers) abandonedCaller() bool {
 	parent := callstack.Parent()
 	w.mu.RLock()
 	defer w.mu.RUnlock()
-	return slices.Contains(w.goroutines, parent)
+	at, known := w.goroutines[parent]
+	return known && time.Since(at) < childrenFor
 }

@@ -200,7 +200,7 @@ func (f *Feed) report(p Progress) {
 	defer f.mu.Unlock()
 	if endsOutage(p, f.lastProblem) {
 		if _, report := f.outage.Recover(); report {
-			f.config.Logger.Info("nearside: the feed recovered")
+			f.config.Logger.Info("nearside: the feed recovered", "caught_up", p.CaughtUp, "lag", p.Lag)
 		}
 	}
 	if p.CaughtUp {

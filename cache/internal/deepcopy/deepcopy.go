@@ -64,9 +64,6 @@ func Adopt(v any) (Source, error) {
 	return Source{Value: v, aliased: w.aliased}, nil
 }
 
-// Aliased reports whether some memory of the value is reachable twice. Only then can it have a cycle.
-func (s Source) Aliased() bool { return s.aliased }
-
 // Copy returns a copy that the caller owns.
 func (s Source) Copy() any {
 	if s.aliased {

@@ -44,8 +44,18 @@ var tablesMutants = []mutant{
 	},
 	{
 		name:  "tables: a goroutine of a loader gets cached results",
-		edits: []edit{{"cache/tables/direct.go", "anonymous && callstack.Loading()", "false"}},
+		edits: []edit{{"cache/tables/direct.go", "anonymous && loadersRun", "false"}},
 		test:  "TestWrap_LoadersAndUpdatesCallTheOriginal", in: "./cache/tables",
+	},
+	{
+		name:  "tables: a goroutine of a loader waits for the slot of that loader",
+		edits: []edit{{"cache/tables/direct.go", "return mayHoldSlot", "return unattributed"}},
+		test:  "TestWrap_GoroutinesOfLoadersHaveTheirOwnSlots", in: "./cache/tables",
+	},
+	{
+		name:  "tables: audits take the first key of a burst",
+		edits: []edit{{"cache/tables/audit.go", "rand.N(a.missed+1) == 0", "rand.N(1) == 0"}},
+		test:  "TestAudit_ReachesTheLaterKeysOfABurst", in: "./cache/tables",
 	},
 	{
 		name:  "tables: a handler gets cached results long after its timeout",

@@ -15,8 +15,8 @@ type Delegate interface {
 	// AwaitInvalidations reports whether Redis has confirmed the invalidations of all writes so far. Only then can an entry
 	// that differs be a mismatch.
 	AwaitInvalidations(ctx context.Context) bool
-	// Compare is asked about two values that are not equal. It returns MismatchChanged and the fields that matter,
-	// MismatchOrder, or no kind.
+	// Compare is asked about two values that are not equal. It returns the kind of their difference, if it matters, and
+	// its fields.
 	Compare(cached, loaded *base.Row) (MismatchKind, []string)
 	// Report replaces the log message and the finding for a mismatch.
 	Report(base.Key, Mismatch)
@@ -50,6 +50,9 @@ func refine(delegate Delegate, a *audit, d difference) difference {
 		return noDifference
 	case MismatchChanged:
 		d.kind, d.fields = delegate.Compare(a.cached, a.loaded.row)
+	}
+	if d.kind == MismatchOrder && !a.loaded.background { // in shadow mode, each read of a shuffled list would need a confirmation
+		return noDifference
 	}
 	if confirms := a.kind == "" || a.kind == d.kind; !confirms {
 		return difference{}

@@ -69,9 +69,9 @@ type Values struct {
 	BackgroundContext func(context.Context, Key) context.Context
 	Transient         []string
 
-	// OnUntracked is called when an entry that depends on this cache is read for another cache, which does not track that.
+	// OnUntracked is called when an entry of the cache through depends on this one, and is read for a cache that does not track that.
 	// Only package tables sets it.
-	OnUntracked func(reader *Cache)
+	OnUntracked func(reader, through *Cache)
 }
 
 // Tier has the values of cache.Tier, which documents them.

@@ -2,26 +2,39 @@ package loading
 
 import (
 	"context"
+	"sync/atomic"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 )
 
-// updateKey is the context key of the *base.Cache whose Update has called a function.
+// updateKey is the context key of an *Update.
 type updateKey struct{}
 
-// ForUpdate returns the context for the function of an Update of c. Unlike a mode, its mark reaches the loaders below it.
-func ForUpdate(ctx context.Context, c *base.Cache) context.Context {
-	return context.WithValue(ctx, updateKey{}, c)
+// Update marks the function of an Update. Unlike a mode, it reaches the loaders below that function.
+type Update struct {
+	cache *base.Cache
+	ended atomic.Bool
 }
 
+// BeginUpdate returns the context for the function of an Update of c.
+func BeginUpdate(ctx context.Context, c *base.Cache) (context.Context, *Update) {
+	u := &Update{cache: c}
+	return context.WithValue(ctx, updateKey{}, u), u
+}
+
+// End records that the function has returned.
+func (u *Update) End() { u.ended.Store(true) }
+
 // UntrackedCache returns a cache that may store what is read with ctx without tracking it as a dependency, or nil. That is the
-// cache of an enclosing Update or of an enclosing load.
+// cache of an enclosing Update or load that is still running.
 func UntrackedCache(ctx context.Context) *base.Cache {
-	if updated, ok := ctx.Value(updateKey{}).(*base.Cache); ok {
-		return updated
+	if u, ok := ctx.Value(updateKey{}).(*Update); ok && !u.ended.Load() {
+		return u.cache
 	}
+	excluded := RecorderOf(ctx) == nil // as by cache.Untracked
 	for s := Enclosing(ctx); s != nil; s = s.outer {
-		if s.runner != nil && !s.runner.Kind.Tracked {
+		running := s.runner != nil && !s.ended.Load()
+		if running && (excluded || !s.runner.Kind.Tracked) {
 			return s.runner.Cache
 		}
 	}

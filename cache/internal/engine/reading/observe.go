@@ -43,7 +43,7 @@ func (r *Reader) observe(ctx context.Context, key base.Key, a *Answer, byOrigin 
 	}
 	recorder := loading.RecorderOf(ctx)
 	if r.Kind.Tracked && a.Row != nil {
-		noteUntracked(ctx, tracking.ListOf(a.Row.Tags))
+		r.noteUntracked(ctx, tracking.ListOf(a.Row.Tags))
 	}
 	if recorder == nil {
 		return
@@ -67,7 +67,7 @@ func (r *Reader) observe(ctx context.Context, key base.Key, a *Answer, byOrigin 
 }
 
 // noteUntracked tells the caches in a list, which may be nil, if the reader of its entry does not track them.
-func noteUntracked(ctx context.Context, list *tracking.List) {
+func (r *Reader) noteUntracked(ctx context.Context, list *tracking.List) {
 	for _, inner := range list.Caches() {
 		if inner == nil || inner.Values.OnUntracked == nil {
 			continue
@@ -76,7 +76,7 @@ func noteUntracked(ctx context.Context, list *tracking.List) {
 		if reader == nil {
 			return
 		}
-		inner.Values.OnUntracked(reader)
+		inner.Values.OnUntracked(reader, r.Cache)
 	}
 }
 

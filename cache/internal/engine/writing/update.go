@@ -45,7 +45,9 @@ func (wr *Writer) Update(ctx context.Context, row *base.Row, commit func(context
 		defer wr.end(renewal, w)
 	}
 
-	updating := mode.With(loading.ForUpdate(ctx, wr.Cache), func(m *mode.Mode) { m.Consistent = true })
+	updating, update := loading.BeginUpdate(ctx, wr.Cache)
+	defer update.End()
+	updating = mode.With(updating, func(m *mode.Mode) { m.Consistent = true })
 	callstack.Load(func() { err = commit(updating) })
 	if err != nil {
 		return nil, err
