@@ -43,7 +43,11 @@ func Untracked(ctx context.Context) context.Context {
 	if !mode.Of(ctx).Tracked {
 		return ctx
 	}
-	return mode.With(ctx, func(m *mode.Mode) { m.Tracked, m.Consistent = false, true })
+	return mode.With(ctx, func(m *mode.Mode) {
+		m.Tracked = false
+		m.Excluded = true
+		m.Consistent = true
+	})
 }
 
 // RecentlyInvalidated reports whether the loader that received ctx should read from the primary,

@@ -281,6 +281,15 @@ func TestWrap_ReportsOnlyTheReadsThatAnUntrackedCacheStores(t *testing.T) {
 		"under Untracked": {true, true, func(ctx context.Context, _ instance, middle, _ names) { _, _ = middle.Get(cache.Untracked(ctx), 1) }},
 		"under Bypass":    {false, false, func(ctx context.Context, _ instance, middle, _ names) { _, _ = middle.Get(cache.Bypass(ctx), 1) }},
 		"after the load":  {false, false, func(ctx context.Context, _ instance, middle, _ names) { later(ctx, middle) }},
+		"through an index": {true, false, func(ctx context.Context, _ instance, middle, _ names) {
+			byName, err := cache.NewIndex(middle, "by name", func(context.Context, string) (int, error) { return 1, nil }, func(name string) string { return name })
+			if err == nil {
+				_, err = byName.Get(ctx, "ada")
+			}
+			if err != nil {
+				t.Error(err)
+			}
+		}},
 		"an Update that calls the function": {true, false, func(ctx context.Context, in instance, middle, other names) {
 			_, _ = other.Update(ctx, 1, func(ctx context.Context) (string, error) {
 				later(ctx, middle)

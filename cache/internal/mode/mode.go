@@ -13,6 +13,7 @@ type Mode struct {
 	Bypass     bool
 	Consistent bool
 	Tracked    bool     // the reads become dependencies of the enclosing load
+	Excluded   bool     // the application has cleared Tracked
 	OutsideTx  bool     // reads ignore Tx
 	Tx         *Tx      // the innermost scope, or nil
 	Session    *Session // may be nil

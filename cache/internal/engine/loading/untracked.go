@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/cache/internal/mode"
 )
 
 // updateKey is the context key of an *Update.
@@ -31,7 +32,7 @@ func UntrackedCache(ctx context.Context) *base.Cache {
 	if u, ok := ctx.Value(updateKey{}).(*Update); ok && !u.ended.Load() {
 		return u.cache
 	}
-	excluded := RecorderOf(ctx) == nil // as by cache.Untracked
+	excluded := mode.Of(ctx).Excluded
 	for s := Enclosing(ctx); s != nil; s = s.outer {
 		running := s.runner != nil && !s.ended.Load()
 		if running && (excluded || !s.runner.Kind.Tracked) {
