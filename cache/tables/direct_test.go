@@ -278,9 +278,14 @@ func TestWrap_ReportsOnlyTheReadsThatAnUntrackedCacheStores(t *testing.T) {
 		tracks, reported bool
 		load             func(ctx context.Context, in instance, middle, other names)
 	}{
-		"under Untracked": {true, true, func(ctx context.Context, _ instance, middle, _ names) { _, _ = middle.Get(cache.Untracked(ctx), 1) }},
-		"under Bypass":    {false, false, func(ctx context.Context, _ instance, middle, _ names) { _, _ = middle.Get(cache.Bypass(ctx), 1) }},
-		"after the load":  {false, false, func(ctx context.Context, _ instance, middle, _ names) { later(ctx, middle) }},
+		"under Untracked":     {true, true, func(ctx context.Context, _ instance, middle, _ names) { _, _ = middle.Get(cache.Untracked(ctx), 1) }},
+		"without the context": {false, true, func(_ context.Context, _ instance, middle, _ names) { _, _ = middle.Get(context.Background(), 1) }},
+		"a miss without it":   {true, true, func(_ context.Context, _ instance, middle, _ names) { _, _ = middle.Get(context.Background(), 2) }},
+		"by another caller meanwhile": {false, false, func(_ context.Context, _ instance, middle, _ names) {
+			inGoroutine(func() { _, _ = middle.Get(context.Background(), 1) })
+		}},
+		"under Bypass":   {false, false, func(ctx context.Context, _ instance, middle, _ names) { _, _ = middle.Get(cache.Bypass(ctx), 1) }},
+		"after the load": {false, false, func(ctx context.Context, _ instance, middle, _ names) { later(ctx, middle) }},
 		"through an index": {true, false, func(ctx context.Context, _ instance, middle, _ names) {
 			byName, err := cache.NewIndex(middle, "by name", func(context.Context, string) (int, error) { return 1, nil }, func(name string) string { return name })
 			if err == nil {

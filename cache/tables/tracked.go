@@ -48,9 +48,13 @@ func (s *Set) trackDeclarations(ctx context.Context) {
 // reportUntracked reports a cache that stores what it has read from an entry that depends on f. The feed invalidates that entry,
 // but not what is built from it.
 func (f *function) reportUntracked(reader, through *base.Cache) {
-	f.report("untracked", fmt.Sprintf("is read through the cache %q by an untracked loader or Update of %q", through.Name, reader.Name),
+	by := "a loader or Update that does not pass its context"
+	if reader != nil {
+		by = fmt.Sprintf("an untracked loader or Update of %q", reader.Name)
+	}
+	f.report("untracked", fmt.Sprintf("is read through the cache %q by %s", through.Name, by),
 		"the latter can keep a stale result until its TTL expires",
-		"call the function from there directly, or read the cache in between with cache.Bypass; for a loader, you can instead set Policy.TrackDependencies")
+		"call the function from there directly, or read the cache in between with cache.Bypass; for a loader, you can instead set Policy.TrackDependencies and pass its context")
 }
 
 // keepUncached stops a loader that tracks dependencies from storing its result, which the feed would not invalidate.

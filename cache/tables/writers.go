@@ -22,7 +22,7 @@ type writers struct {
 const (
 	// anyCallerFor is how long after a timeout any goroutine may belong to the handler.
 	anyCallerFor = 10 * time.Second
-	// childrenFor is how long one may that the request has started. Finding its parent makes a hit about ten times slower.
+	// childrenFor is how long one may that the request has started. Finding its parent makes a hit over ten times slower.
 	childrenFor = 10 * time.Minute
 	// maxTimedOut is the number of goroutines that are remembered.
 	maxTimedOut = 10_000

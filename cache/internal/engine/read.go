@@ -3,6 +3,7 @@ package engine
 import (
 	"context"
 
+	"github.com/go-nearside/nearside/cache/internal/callstack"
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/reading"
 	"github.com/go-nearside/nearside/cache/internal/local"
@@ -15,13 +16,14 @@ import (
 // to Reader.ObserveHit.
 func (e *Engine) LocalFor(ctx context.Context) (tier *local.Tier, observed bool) {
 	m := mode.Of(ctx)
+	mayBeLoader := e.Kind.Tracked && callstack.Loading() // one that has not passed its context
 	if m == mode.Default && !barrier.Used() {
-		return e.Modes.served.Load(), false
+		return e.Modes.served.Load(), mayBeLoader
 	}
 	if m.Bypasses() || e.Client.LevelOf(ctx, m) != base.LevelOrdinary {
 		return nil, false
 	}
-	return e.Modes.served.Load(), m.Tracked || m.Consistent // the latter is a loader under OpenLocal, which needs the lag limits
+	return e.Modes.served.Load(), mayBeLoader || m.Tracked || m.Consistent // the last is a loader under OpenLocal, which needs the lag limits
 }
 
 // Read sets the Result of each op. Their keys are distinct and were not served by the local tier. The cache's mode

@@ -70,7 +70,7 @@ type Values struct {
 	Transient         []string
 
 	// OnUntracked is called when an entry of the cache through depends on this one, and is read for a cache that does not track that.
-	// Only package tables sets it.
+	// reader is nil if that cache is unknown. Only package tables sets it.
 	OnUntracked func(reader, through *Cache)
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 
+	"github.com/go-nearside/nearside/cache/internal/callstack"
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/mode"
 )
@@ -40,4 +41,14 @@ func UntrackedCache(ctx context.Context) *base.Cache {
 		}
 	}
 	return nil
+}
+
+// UntrackedReader is like UntrackedCache, but also recognizes a loader or an Update that has not passed its context, by its
+// stack. Its cache is then unknown.
+func UntrackedReader(ctx context.Context) (reader *base.Cache, found bool) {
+	if reader := UntrackedCache(ctx); reader != nil {
+		return reader, true
+	}
+	mayLackContext := Enclosing(ctx) == nil && callstack.Loading()
+	return nil, mayLackContext && callstack.Find().Load
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // A loader that reads this cache inherits the lag limits of its answers, and may record them as dependencies. The
-// functions in this file do nothing unless ctx belongs to a loader or an Update.
+// functions in this file do nothing unless their caller is a loader or an Update.
 
 // ObserveAll is Observe for the results of a read.
 func (r *Reader) ObserveAll(ctx context.Context, ops []*Op) {
@@ -72,8 +72,8 @@ func (r *Reader) noteUntracked(ctx context.Context, list *tracking.List) {
 		if inner == nil || inner.Values.OnUntracked == nil {
 			continue
 		}
-		reader := loading.UntrackedCache(ctx)
-		if reader == nil {
+		reader, untracked := loading.UntrackedReader(ctx)
+		if !untracked {
 			return
 		}
 		inner.Values.OnUntracked(reader, r.Cache)
