@@ -389,6 +389,32 @@ func TestMiddleware_AnAbandonedWriterStillReadsTheDatabase(t *testing.T) {
 	}
 }
 
+func TestMiddleware_InsideTimeoutHandlerCoversAWriterUntilItReturns(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		in := w.instance()
+		w.caches(in)
+		serve := func(method string, f func()) {
+			handler := http.TimeoutHandler(in.Middleware(handle(func(context.Context) { f() })), time.Second, "")
+			handler.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(method, "/", nil))
+		}
+		w.write(1, &user{ID: 1, Team: 7, Name: "ada", SeenAt: 1})
+		seen := make(chan int)
+		serve("PUT", func() {
+			time.Sleep(time.Minute)
+			inGoroutine(func() {
+				u, _ := in.byID(context.Background(), 1)
+				seen <- u.SeenAt
+			})
+		})
+		if n := w.counting(func() { serve("GET", func() { nameOf(context.Background(), in) }) }); n != 0 {
+			t.Errorf("a later GET has made %d queries", n)
+		}
+		if <-seen != 1 {
+			t.Error("the handler got the cached row")
+		}
+	})
+}
+
 func TestMiddleware_JobsStayCachedAfterAClientHasLeft(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		in := w.instance()

@@ -13,16 +13,16 @@ import (
 // another goroutine, which continues after the request has timed out. Nothing shows when that goroutine ends.
 type writers struct {
 	running  atomic.Int64
-	timedOut atomic.Pointer[time.Time] // when a request last did, or nil
+	timedOut atomic.Pointer[time.Time] // when a request last timed out, or nil
 
 	mu         sync.RWMutex
-	goroutines map[uint64]time.Time // guarded by mu; the same for each one that has served such a request, by its number
+	goroutines map[uint64]time.Time // guarded by mu; when a request timed out, by the number of its goroutine
 }
 
 const (
 	// anyCallerFor is how long after a timeout any goroutine may belong to the handler.
 	anyCallerFor = 10 * time.Second
-	// childrenFor is how long one may that the request has started. Finding its parent makes a hit over ten times slower.
+	// childrenFor is that time for the goroutines that the request has started. Recognizing them makes a hit over ten times slower.
 	childrenFor = 10 * time.Minute
 	// maxTimedOut is the number of goroutines that are remembered.
 	maxTimedOut = 10_000
@@ -57,7 +57,7 @@ func (w *writers) timedOutWithin(d time.Duration) bool {
 // idle reports whether no goroutine can belong to a writer.
 func (w *writers) idle() bool { return w.running.Load() == 0 && !w.timedOutWithin(childrenFor) }
 
-// mayBeRunning reports whether any goroutine can.
+// mayBeRunning reports whether any goroutine may belong to a writer.
 func (w *writers) mayBeRunning() bool { return w.running.Load() > 0 || w.timedOutWithin(anyCallerFor) }
 
 // abandonedCaller reports whether a request that has timed out may have started the calling goroutine. With HTTP/1, the
