@@ -35,9 +35,11 @@ const (
 	warmUpHits = 100
 	warmUpTime = 10 * time.Second
 
-	// An audit is followed by a pause of auditInterval, or of restFactor times its query if that is longer.
+	// Each auditInterval has at most one audit, which is followed by a pause of at least restFactor times its query.
 	auditInterval = time.Second
 	restFactor    = 20
+	// maxDraw is the part of an interval in which its audit is chosen.
+	maxDraw = auditInterval / 2
 	// maxRestAfterFailure keeps one query that hangs from suspending the audits.
 	maxRestAfterFailure = 20 * time.Second
 
@@ -88,19 +90,20 @@ func (a *audits) Admits() bool {
 		return false
 	}
 	a.begun.Store(true)
-	a.next = now.Add(auditInterval)
+	drawn := min(now.Sub(a.opened), maxDraw)
+	a.next = now.Add(auditInterval - drawn)
 	a.missed = 0
 	a.opened = time.Time{}
 	return true
 }
 
-// drawLocked passes over about as many hits as the pause has, for at most auditInterval. Otherwise a job that reads its keys in
+// drawLocked passes over about as many hits as the pause has, for at most maxDraw. Otherwise a job that reads its keys in
 // bursts would only have the first ones audited.
 func (a *audits) drawLocked(now time.Time) (chosen bool) {
 	if a.opened.IsZero() {
 		a.opened = now
 	}
-	return rand.N(a.missed+1) == 0 || now.Sub(a.opened) >= auditInterval
+	return rand.N(a.missed+1) == 0 || now.Sub(a.opened) >= maxDraw
 }
 
 func (a *audits) AwaitInvalidations(ctx context.Context) bool {

@@ -188,14 +188,14 @@ func TestAudit_IsRareAndBeginsLate(t *testing.T) {
 		lasting     time.Duration
 		least, most int64
 	}{
-		"a short test":    {tables.TTL(time.Hour), 0, 100, 9 * time.Second, 0, 0},
-		"few hits":        {tables.AuditRate(1), 0, 1, 9900 * time.Millisecond, 0, 0},
-		"one in 1 to 2 s": {tables.TTL(time.Hour), 0, 100, 30 * time.Second, 9, 20},
-		"a higher rate":   {tables.AuditRate(1), 0, 1, 40 * time.Second, 9, 20},
-		"a slow query":    {tables.TTL(time.Hour), time.Second, 100, 45 * time.Second, 2, 2},
-		"off":             {tables.AuditRate(cache.Off), 0, 100, 20 * time.Second, 0, 0},
-		"zero":            {tables.AuditRate(0), 0, 100, 20 * time.Second, 0, 0},
-		"a short TTL":     {tables.TTL(5 * time.Second), 0, 100, 20 * time.Second, 0, 0},
+		"a short test":  {tables.TTL(time.Hour), 0, 100, 9 * time.Second, 0, 0},
+		"few hits":      {tables.AuditRate(1), 0, 1, 9900 * time.Millisecond, 0, 0},
+		"one a second":  {tables.TTL(time.Hour), 0, 100, 30 * time.Second, 18, 20},
+		"a higher rate": {tables.AuditRate(1), 0, 1, 40 * time.Second, 18, 20},
+		"a slow query":  {tables.TTL(time.Hour), time.Second, 100, 45 * time.Second, 2, 2},
+		"off":           {tables.AuditRate(cache.Off), 0, 100, 20 * time.Second, 0, 0},
+		"zero":          {tables.AuditRate(0), 0, 100, 20 * time.Second, 0, 0},
+		"a short TTL":   {tables.TTL(5 * time.Second), 0, 100, 20 * time.Second, 0, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) {

@@ -34,10 +34,16 @@ const (
 )
 
 func (f *function) callerOf(ctx context.Context) caller {
-	switch {
-	case mode.Of(ctx).Bypasses(), ctx.Value(writerKey{}) != nil, loading.UntrackedCache(ctx) != nil:
+	if mode.Of(ctx).Bypasses() || ctx.Value(writerKey{}) != nil {
 		return direct
-	case loading.RecorderOf(ctx) != nil: // the feed invalidates the loader's entry too
+	}
+	if untracked := loading.UntrackedCache(ctx); untracked != nil {
+		if through := loading.TrackingCache(ctx); through != nil { // a later hit of that cache can be stale
+			f.reportUntracked(untracked, through)
+		}
+		return direct
+	}
+	if loading.RecorderOf(ctx) != nil { // the feed invalidates the loader's entry too
 		return reader
 	}
 	return f.callerByStack(ctx)

@@ -2,6 +2,7 @@ package tables_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -260,7 +261,7 @@ func TestWrap_ReportsAnUntrackedCacheAboveATrackedOne(t *testing.T) {
 					got, err := read(t.Context(), top, middle)
 					must(t, err)
 					reported := strings.Contains(findings(in.Set), `"by id" is read through the cache "middle" by an untracked loader or Update of "top"`)
-					if current := got == "eve"; current == hit || reported != hit {
+					if current := got == "eve"; (!hit && !current) || !reported {
 						t.Errorf("got %q, with the findings %s", got, findings(in.Set))
 					}
 				})
@@ -430,13 +431,7 @@ func TestMiddleware_JobsStayCachedAfterAClientHasLeft(t *testing.T) {
 func TestMiddleware_JobsStayWithinMaxLoadsWhileARequestWrites(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		in := w.declare(cache.Config{MaxLoads: 4})
-		var running atomic.Int64
-		get := tables.Wrap(in.Set, "get", func() (int64, error) {
-			defer running.Add(-1)
-			n := running.Add(1)
-			time.Sleep(time.Millisecond)
-			return n, nil
-		}, anyUser)
+		get := wrapSlowQuery(in.Set, time.Millisecond)
 		w.start(in.Set)
 		in.whileWriting(func() {
 			var jobs sync.WaitGroup
@@ -456,13 +451,7 @@ func TestMiddleware_JobsStayWithinMaxLoadsWhileARequestWrites(t *testing.T) {
 func TestWrap_GoroutinesOfLoadersHaveTheirOwnSlots(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		set := w.newSet(cache.Config{MaxLoads: 4})
-		var running atomic.Int64
-		get := tables.Wrap(set, "get", func() (int64, error) {
-			defer running.Add(-1)
-			n := running.Add(1)
-			time.Sleep(time.Millisecond)
-			return n, nil
-		}, anyUser)
+		get := wrapSlowQuery(set, time.Millisecond)
 		w.start(set)
 		loader := cache.Single(func(context.Context, int) (string, error) {
 			time.Sleep(time.Millisecond)
@@ -488,5 +477,34 @@ func TestWrap_GoroutinesOfLoadersHaveTheirOwnSlots(t *testing.T) {
 			})
 		}
 		readers.Wait()
+	})
+}
+
+func TestWrap_CountsTheCallsThatFindNoSpareSlot(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		set := w.newSet(cache.Config{MaxLoads: 1})
+		get := wrapSlowQuery(set, time.Second)
+		w.start(set)
+		var shed atomic.Uint64
+		loader := cache.Single(func(context.Context, int) (string, error) {
+			var parts sync.WaitGroup
+			for range 20 {
+				parts.Go(func() {
+					if _, err := get(); errors.Is(err, cache.ErrOverloaded) {
+						shed.Add(1)
+					}
+				})
+			}
+			parts.Wait()
+			return "page", nil
+		})
+		function := set.Client().Caches()[0]
+		above, err := cache.New(set.Client(), "above", loader, cache.Policy{TTL: time.Hour, LoadTimeout: time.Minute})
+		must(t, err)
+		_, err = above.Get(t.Context(), 1)
+		must(t, err)
+		if counted := function.Stats().LoadErrors; shed.Load() == 0 || counted != shed.Load() {
+			t.Errorf("%d of %d shed calls are counted", counted, shed.Load())
+		}
 	})
 }

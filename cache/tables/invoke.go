@@ -106,6 +106,7 @@ func (f *function) callInSpareSlot(ctx context.Context, in, arguments []reflect.
 	_, err := f.set.spareSlots.Acquire(waiting, new(loadlimit.Priority))
 	cancel()
 	if err != nil {
+		f.engine.Counters.LoadErrors.Add(1)
 		return f.results(nil, cmp.Or(ctx.Err(), err))
 	}
 	defer f.set.spareSlots.Release()

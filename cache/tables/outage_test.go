@@ -78,13 +78,8 @@ func TestOutage_AllowStaleKeepsServing(t *testing.T) {
 func TestOutage_CallsStayWithinMaxLoads(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		set := w.newSet(cache.Config{MaxLoads: 2})
-		var running, shed atomic.Int64
-		get := tables.Wrap(set, "get", func() (int64, error) {
-			defer running.Add(-1)
-			n := running.Add(1)
-			time.Sleep(time.Second)
-			return n, nil
-		}, anyUser)
+		var shed atomic.Int64
+		get := wrapSlowQuery(set, time.Second)
 		w.start(set)
 		w.redis.Down()
 		synctest.Wait()

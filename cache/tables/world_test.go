@@ -182,4 +182,15 @@ func (w *world) caches(in instance) bool {
 	return w.counting(func() { in.name() }) == 0
 }
 
+// wrapSlowQuery returns a function whose result is the number of its queries that were running when it began.
+func wrapSlowQuery(set *tables.Set, takes time.Duration) func() (int64, error) {
+	var running atomic.Int64
+	return tables.Wrap(set, "get", func() (int64, error) {
+		defer running.Add(-1)
+		n := running.Add(1)
+		time.Sleep(takes)
+		return n, nil
+	}, anyUser)
+}
+
 func findings(set *tables.Set) string { return fmt.Sprint(set.Client().Check(context.Background())) }

@@ -15,12 +15,13 @@ type updateKey struct{}
 // Update marks the function of an Update. Unlike a mode, it reaches the loaders below that function.
 type Update struct {
 	cache *base.Cache
+	outer *Scope // the load that has called it, or nil
 	ended atomic.Bool
 }
 
 // BeginUpdate returns the context for the function of an Update of c.
 func BeginUpdate(ctx context.Context, c *base.Cache) (context.Context, *Update) {
-	u := &Update{cache: c}
+	u := &Update{cache: c, outer: Enclosing(ctx)}
 	return context.WithValue(ctx, updateKey{}, u), u
 }
 
@@ -41,6 +42,19 @@ func UntrackedCache(ctx context.Context) *base.Cache {
 		}
 	}
 	return nil
+}
+
+// TrackingCache returns the cache whose loader is reading with ctx and tracks that, or nil. It is nil within an Update that
+// this loader has called.
+func TrackingCache(ctx context.Context) *base.Cache {
+	if RecorderOf(ctx) == nil {
+		return nil
+	}
+	s := Enclosing(ctx)
+	if u, ok := ctx.Value(updateKey{}).(*Update); ok && u.outer == s {
+		return nil
+	}
+	return s.outer.runner.Cache
 }
 
 // UntrackedReader is like UntrackedCache, but also recognizes a loader or an Update that has not passed its context, by its
