@@ -326,8 +326,8 @@ func (c *clientState) tooFar(trip time.Duration) Finding {
 
 // checkLoads reports loads that are waiting for a slot.
 func (c *clientState) checkLoads() []Finding {
-	running := c.rt.Limiter.Running()
-	waiting := c.rt.Limiter.Waiting()
+	running := c.rt.Limiter.Running() + c.rt.Limiter.Spare().Running()
+	waiting := c.rt.Limiter.Waiting() + c.rt.Limiter.Spare().Waiting()
 	if waiting == 0 {
 		return nil
 	}

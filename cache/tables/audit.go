@@ -214,13 +214,13 @@ func (a *audits) load(ctx context.Context, key call) (entry deepcopy.Source, err
 		return err
 	}, func(outcome error) {
 		failures := a.finish(time.Since(began), isFailure(outcome))
-		if failures >= minFailures {
+		if failures >= minFailures && !isUnavailable(outcome) {
 			a.f.report("failing audits", fmt.Sprintf("has failed in its last %d audits, with %v", failures, reflect.TypeOf(outcome)),
 				"either its rows are gone although their results are cached, or wrong declarations go unnoticed",
 				"if that error means a missing row, "+a.remedy()+needsContext)
 		}
 		err = outcome
-		if failures == 1 && ctx.Err() == nil && !isOutage(outcome) {
+		if failures == 1 && ctx.Err() == nil && !isDatabaseError(outcome) {
 			err = cache.ErrNotFound
 		}
 	})
@@ -229,15 +229,32 @@ func (a *audits) load(ctx context.Context, key call) (entry deepcopy.Source, err
 
 func isFailure(err error) bool { return err != nil && err != cache.ErrNotFound }
 
-// isOutage reports whether an error shows that the database has not answered a query, or has refused it.
-func isOutage(err error) bool {
-	var network net.Error // includes context.DeadlineExceeded
-	var server interface{ SQLState() string }
-	isIn := func(target error) bool { return errors.Is(err, target) }
-	return errors.As(err, &network) || errors.As(err, &server) || slices.ContainsFunc(connectionErrors, isIn)
+// sqlError is implemented by the errors of pgx and lib/pq.
+type sqlError interface{ SQLState() string }
+
+// isDatabaseError reports whether an error shows that the database has not answered a query, or has refused it.
+func isDatabaseError(err error) bool {
+	var refusal sqlError
+	return isUnavailable(err) || errors.As(err, &refusal)
 }
 
-var connectionErrors = []error{driver.ErrBadConn, sql.ErrConnDone, io.ErrUnexpectedEOF}
+// isUnavailable reports whether an error shows an outage, and so says nothing about the function.
+func isUnavailable(err error) bool {
+	var refusal sqlError
+	if errors.As(err, &refusal) {
+		inClass := func(class string) bool { return strings.HasPrefix(refusal.SQLState(), class) }
+		return slices.ContainsFunc(outageClasses, inClass)
+	}
+	var network net.Error // includes context.DeadlineExceeded
+	is := func(target error) bool { return errors.Is(err, target) }
+	return errors.As(err, &network) || slices.ContainsFunc(connectionErrors, is)
+}
+
+var (
+	connectionErrors = []error{driver.ErrBadConn, sql.ErrConnDone, io.ErrUnexpectedEOF}
+	// outageClasses are connection exceptions, insufficient resources and operator interventions.
+	outageClasses = []string{"08", "53", "57"}
+)
 
 // finish records the end of a query, and returns the number of consecutive failures.
 func (a *audits) finish(took time.Duration, failed bool) (failures int) {

@@ -246,6 +246,17 @@ func TestIgnore_CoversAFieldThatResemblesTheColumnUnlessOneMatchesIt(t *testing.
 	}
 }
 
+func TestIgnore_NeedsATagOnAFieldWithAnUnrelatedName(t *testing.T) {
+	type untagged struct{ Visited int }
+	type tagged struct {
+		Visited int `db:"seen_at"`
+		Idle    int `nearside:"transient"`
+	}
+	if !differs(t, "seen_at", untagged{}, untagged{1}) || differs(t, "seen_at", tagged{}, tagged{1, 1}) {
+		t.Error("the tags have no effect")
+	}
+}
+
 func TestAudit_DoesNotTakeAnIntermittentErrorForAMissingRow(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		set := w.newSet(cache.Config{})
@@ -366,6 +377,13 @@ func chain(length int, last string) ([]*peer, error) {
 	return []*peer{p}, nil
 }
 
+func twoChains(firstEnd, secondEnd string) ([]*peer, error) {
+	first, _ := chain(100, firstEnd)
+	second, _ := chain(100, secondEnd)
+	first[0].Name = "first"
+	return append(first, second...), nil
+}
+
 // A table that only sorts the result may have been forgotten, or the query may have no fixed order.
 func TestAudit_ReloadsAndLogsAListInAnotherOrder(t *testing.T) {
 	type list = func() ([]*peer, error)
@@ -384,6 +402,10 @@ func TestAudit_ReloadsAndLogsAListInAnotherOrder(t *testing.T) {
 		"the end of a long chain": {
 			func() ([]*peer, error) { return chain(100, "a") },
 			func() ([]*peer, error) { return chain(100, "b") }, 0, 1,
+		},
+		"the ends of two chains, swapped": {
+			func() ([]*peer, error) { return twoChains("a", "b") },
+			func() ([]*peer, error) { return twoChains("b", "a") }, 0, 1,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -434,7 +456,7 @@ func TestAudit_ReachesTheLaterKeysOfABurst(t *testing.T) {
 }
 
 func TestAudit_DoesNotTakeAPartialOutageForMissingRows(t *testing.T) {
-	for _, failure := range []error{&net.OpError{Op: "dial", Err: errors.New("refused")}, driver.ErrBadConn, context.DeadlineExceeded, serverError{}} {
+	for _, failure := range []error{&net.OpError{Op: "dial", Err: errors.New("refused")}, driver.ErrBadConn, context.DeadlineExceeded, tooManyConnections, permissionDenied} {
 		inWorld(t, func(t *testing.T, w *world) {
 			set := w.newSet(cache.Config{})
 			var down atomic.Bool
@@ -460,11 +482,43 @@ func TestAudit_DoesNotTakeAPartialOutageForMissingRows(t *testing.T) {
 	}
 }
 
-// serverError is like the errors of pgx and lib/pq.
-type serverError struct{}
+func TestAudit_ReportsFailuresUnlessTheDatabaseIsUnavailable(t *testing.T) {
+	for failure, reported := range map[error]bool{
+		&net.OpError{Op: "dial", Err: errors.New("refused")}: false,
+		driver.ErrBadConn:  false,
+		tooManyConnections: false,
+		shuttingDown:       false,
+		permissionDenied:   true,
+	} {
+		inWorld(t, func(t *testing.T, w *world) {
+			set := w.newSet(cache.Config{})
+			get := tables.Wrap(set, "get", func() (int, error) {
+				if w.queries.Add(1) > 1 {
+					return 0, failure
+				}
+				return 1, nil
+			}, anyUser)
+			w.start(set)
+			steadily(2*time.Minute, func() { _, _ = get() })
+			audits := set.Client().Caches()[0].Stats().AuditLoads
+			if got := findings(set); audits < 10 || (got != "[]") != reported {
+				t.Errorf("%v: %d audits, with the findings %s", failure, audits, got)
+			}
+		})
+	}
+}
 
-func (serverError) Error() string    { return "too many connections" }
-func (serverError) SQLState() string { return "53300" }
+// serverError is like the errors of pgx and lib/pq.
+type serverError string
+
+const (
+	tooManyConnections serverError = "53300"
+	shuttingDown       serverError = "57P03"
+	permissionDenied   serverError = "42501"
+)
+
+func (e serverError) Error() string    { return "SQLSTATE " + string(e) }
+func (e serverError) SQLState() string { return string(e) }
 
 func TestAudit_InShadowMode(t *testing.T) {
 	for name, test := range map[string]struct {

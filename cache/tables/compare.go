@@ -35,8 +35,14 @@ const inOrder, inAnyOrder order = true, false
 func (ignored ignoredFields) hashEqually(a, b deepcopy.Source, order order) bool {
 	seed := maphash.MakeSeed()
 	parts := func(entry deepcopy.Source) map[uint64]bool {
-		h := valueHash{ignored: ignored, order: order, seed: seed, known: map[reference]uint64{}}
-		return h.ofParts(reflect.ValueOf(entry.Value))
+		root := reflect.ValueOf(entry.Value)
+		whole := valueHash{ignored: ignored, order: order, seed: seed, known: map[reference]uint64{}, open: map[reference]bool{}}
+		sum := whole.of(root)
+		if !whole.cyclic {
+			return map[uint64]bool{sum: true}
+		}
+		divided := valueHash{ignored: ignored, order: order, seed: seed, known: map[reference]uint64{}, open: map[reference]bool{}, step: 1}
+		return divided.ofParts(root)
 	}
 	return maps.Equal(parts(a), parts(b))
 }
@@ -47,12 +53,16 @@ type valueHash struct {
 	order   order
 	seed    maphash.Seed
 	known   map[reference]uint64
-	depth   int
-	parts   []reflect.Value // that have yet to be hashed
+	open    map[reference]bool // those that are being hashed
+	cyclic  bool               // one of those has been reached again
+
+	step  int // what each pointer, slice or map adds to the depth; 0 unless the value is divided into parts
+	depth int
+	parts []reflect.Value // that have yet to be hashed
 }
 
-// partDepth is the number of pointers, slices and maps after which a new part begins. That also ends a cycle. Ending it where it
-// closes would make a hash depend on the element that is visited first.
+// partDepth is the depth at which a new part of a value with a cycle begins. Ending the cycle where it closes would make a hash
+// depend on the element that is visited first.
 const partDepth = 8
 
 // ofParts returns the hashes of all parts of a value.
@@ -142,8 +152,14 @@ func (h *valueHash) ofReference(v reflect.Value) (sum uint64) {
 		h.parts = append(h.parts, v)
 		return 0
 	}
-	h.depth++
-	defer func() { h.depth-- }()
+	if h.open[r] {
+		h.cyclic = true
+		return 0
+	}
+	h.open[r] = true
+	defer delete(h.open, r)
+	h.depth += h.step
+	defer func() { h.depth -= h.step }()
 
 	switch kind := v.Kind(); {
 	case kind == reflect.Pointer:

@@ -63,11 +63,11 @@ func (f *function) callerByStack(ctx context.Context) caller {
 		return reader
 	}
 
-	anonymous := hasNoValues(ctx)
 	loadersRun := callstack.Loading()
-	mayBeLoader := anonymous && loadersRun
-	mayBeWriter := writers.mayBeRunning() || anonymous && writers.abandonedCaller()
+	mayBeLoader := loadersRun && hasNoValues(ctx)
+	mayBeWriter := writers.mayBeRunning() || writers.abandonedCaller()
 	if !mayBeLoader && !mayBeWriter {
+		f.set.reportTimeout()
 		return reader
 	}
 	f.countUnattributed()

@@ -329,6 +329,42 @@ func TestWrap_ReportsOnlyTheReadsThatAnUntrackedCacheStores(t *testing.T) {
 	}
 }
 
+// An index trusts find for a row that still has the key, such as one that is only marked as deleted.
+func TestWrap_ReportsAnIndexThatFindsItsKeysInATrackedCache(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		set := w.newSet(cache.Config{})
+		active := tables.Wrap(set, "active", func(_ context.Context, name string) (int64, error) {
+			return w.where(func(u *user) bool { return u.Name == name && u.Team != 0 })[0].ID, nil
+		}, anyUser)
+		w.start(set)
+		ids, err := cache.New(set.Client(), "ids", cache.Single(active), cache.Policy{TTL: time.Hour, TrackDependencies: true})
+		must(t, err)
+		users, err := cache.New(set.Client(), "users", cache.Single(w.byID), cache.Policy{TTL: time.Hour})
+		must(t, err)
+		nameOf := func(u *user) string { return u.Name }
+		throughCache, err := cache.NewIndex(users, "through a cache", ids.Get, nameOf)
+		must(t, err)
+		direct, err := cache.NewIndex(users, "direct", active, nameOf)
+		must(t, err)
+		w.counting(func() { _, _ = ids.Get(t.Context(), "ada") })
+
+		w.log.Freeze(true)
+		w.write(1, &user{ID: 1, Name: "ada"})
+		w.write(2, &user{ID: 2, Team: 8, Name: "ada"})
+		if u, err := direct.Get(t.Context(), "ada"); err != nil || u.ID != 2 || findings(set) != "[]" {
+			t.Errorf("the direct index has returned %v, %v, with the findings %s", u, err, findings(set))
+		}
+		w.counting(func() { _, _ = throughCache.Get(t.Context(), "ada") })
+		w.log.Freeze(false)
+		must(t, set.Sync(t.Context()))
+		u, err := throughCache.Get(t.Context(), "ada")
+		must(t, err)
+		if stale := u.ID == 1; !stale || !strings.Contains(findings(set), `by an untracked loader or Update of "users/through a cache"`) {
+			t.Errorf("got %v, with the findings %s", u, findings(set))
+		}
+	})
+}
+
 // A context with values is that of a server such as gRPC, whose hits must not depend on the misses of other caches.
 func TestWrap_CallsWithTheirOwnValuesStayCachedDuringALoad(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
@@ -346,84 +382,6 @@ func TestWrap_CallsWithTheirOwnValuesStayCachedDuringALoad(t *testing.T) {
 		must(t, err)
 		if n, err := other.Get(t.Context(), 1); n != 0 || err != nil {
 			t.Errorf("%d queries, %v", n, err)
-		}
-	})
-}
-
-// http.TimeoutHandler returns while its handler is still running.
-func TestMiddleware_AnAbandonedWriterStillReadsTheDatabase(t *testing.T) {
-	direct := func(f func()) { f() }
-	for name, test := range map[string]struct {
-		handler, client, work time.Duration
-		run                   func(func())
-	}{
-		"timeout":              {time.Second, time.Hour, 5 * time.Second, direct},
-		"disconnect":           {time.Hour, time.Second, 5 * time.Second, direct},
-		"in another goroutine": {time.Second, time.Hour, 5 * time.Second, inGoroutine},
-		"a minute later":       {time.Second, time.Hour, time.Minute, direct},
-	} {
-		t.Run(name, func(t *testing.T) {
-			inWorld(t, func(t *testing.T, w *world) {
-				in := w.instance()
-				w.caches(in)
-				seen := make(chan int)
-				handler := http.TimeoutHandler(handle(func(context.Context) {
-					time.Sleep(test.work)
-					test.run(func() {
-						u, _ := in.byID(context.Background(), 1)
-						seen <- u.SeenAt
-					})
-				}), test.handler, "")
-				w.write(1, &user{ID: 1, Team: 7, Name: "ada", SeenAt: 1})
-				ctx, cancel := context.WithTimeout(t.Context(), test.client)
-				defer cancel()
-				in.Middleware(handler).ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, "PUT", "/", nil))
-				if <-seen != 1 {
-					t.Error("the handler got the cached row")
-				}
-				time.Sleep(6 * time.Second)
-				if n := w.counting(func() { nameOf(context.Background(), in) }); n != 0 {
-					t.Errorf("%d queries after ten seconds", n)
-				}
-			})
-		})
-	}
-}
-
-func TestMiddleware_InsideTimeoutHandlerCoversAWriterUntilItReturns(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
-		in := w.instance()
-		w.caches(in)
-		serve := func(method string, f func()) {
-			handler := http.TimeoutHandler(in.Middleware(handle(func(context.Context) { f() })), time.Second, "")
-			handler.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(method, "/", nil))
-		}
-		w.write(1, &user{ID: 1, Team: 7, Name: "ada", SeenAt: 1})
-		seen := make(chan int)
-		serve("PUT", func() {
-			time.Sleep(time.Minute)
-			inGoroutine(func() {
-				u, _ := in.byID(context.Background(), 1)
-				seen <- u.SeenAt
-			})
-		})
-		if n := w.counting(func() { serve("GET", func() { nameOf(context.Background(), in) }) }); n != 0 {
-			t.Errorf("a later GET has made %d queries", n)
-		}
-		if <-seen != 1 {
-			t.Error("the handler got the cached row")
-		}
-	})
-}
-
-func TestMiddleware_JobsStayCachedAfterAClientHasLeft(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
-		in := w.instance()
-		w.caches(in)
-		ctx, leave := context.WithCancel(t.Context())
-		in.Middleware(handle(func(context.Context) { leave() })).ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, "POST", "/", nil))
-		if n := w.counting(func() { inGoroutine(func() { nameOf(context.Background(), in) }) }); n != 0 {
-			t.Errorf("%d queries", n)
 		}
 	})
 }
@@ -495,6 +453,10 @@ func TestWrap_CountsTheCallsThatFindNoSpareSlot(t *testing.T) {
 					}
 				})
 			}
+			synctest.Wait()
+			if got := findings(set); !strings.Contains(got, "MaxLoads is reached: 2 loads are running and 19 are waiting") {
+				t.Errorf("got %s", got)
+			}
 			parts.Wait()
 			return "page", nil
 		})
@@ -505,6 +467,9 @@ func TestWrap_CountsTheCallsThatFindNoSpareSlot(t *testing.T) {
 		must(t, err)
 		if counted := function.Stats().LoadErrors; shed.Load() == 0 || counted != shed.Load() {
 			t.Errorf("%d of %d shed calls are counted", counted, shed.Load())
+		}
+		if counted := set.Client().Stats().Overloaded; counted != shed.Load() {
+			t.Errorf("the client has counted %d of %d shed calls", counted, shed.Load())
 		}
 	})
 }

@@ -102,14 +102,15 @@ func (f *function) callThrough(ctx context.Context, key call, arguments []reflec
 
 // callInSpareSlot calls the original within a second limit as large as MaxLoads.
 func (f *function) callInSpareSlot(ctx context.Context, in, arguments []reflect.Value) []reflect.Value {
+	slots := f.engine.Client.Limiter.Spare()
 	waiting, cancel := context.WithTimeout(ctx, loadTimeout)
-	_, err := f.set.spareSlots.Acquire(waiting, new(loadlimit.Priority))
+	_, err := slots.Acquire(waiting, new(loadlimit.Priority))
 	cancel()
 	if err != nil {
 		f.engine.Counters.LoadErrors.Add(1)
 		return f.results(nil, cmp.Or(ctx.Err(), err))
 	}
-	defer f.set.spareSlots.Release()
+	defer slots.Release()
 	return f.callDirectly(ctx, in, arguments)
 }
 

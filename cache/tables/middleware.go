@@ -33,11 +33,11 @@ func (s *Set) Middleware(next http.Handler) http.Handler {
 			return
 		}
 
-		held := &heldResponse{trust: t}
+		held := &heldResponse{trust: t, isHTTP1: r.ProtoMajor == 1}
 		held.Writer = respond.Writer{ResponseWriter: w, Owner: held}
 		defer held.finish() // also after a panic, which may follow a write
 		s.writers.begin()
-		defer func() { s.writers.end(isTimeout(held.status)) }()
+		defer func() { s.writers.end(held.timedOut) }()
 		ctx := context.WithValue(r.Context(), writerKey{}, true)
 		callstack.Direct(func() { respond.ServeWith(ctx, next, held, r) })
 	})
@@ -47,20 +47,17 @@ func isSafe(method string) bool {
 	return method == http.MethodGet || method == http.MethodHead || method == http.MethodOptions
 }
 
-// isTimeout reports whether timeout middleware may have sent a status. http.TimeoutHandler also does if the client has left.
-func isTimeout(status int) bool {
-	return status == http.StatusServiceUnavailable || status == http.StatusGatewayTimeout || status == http.StatusRequestTimeout
-}
-
 const maxHeld = 64 << 10
 
 // heldResponse keeps the body until the request's writes are visible. A server sends the header only with the body.
 type heldResponse struct {
 	respond.Writer
 	trust    *trust
+	isHTTP1  bool
 	body     []byte
 	room     int // the length of the body that can be held, once there is a status
 	status   int // 0 until a final one is written
+	timedOut bool
 	released bool
 }
 
@@ -68,6 +65,10 @@ func (w *heldResponse) WriteHeader(status int) {
 	if w.status == 0 && status >= http.StatusOK {
 		w.status = status
 		w.room = roomFor(status, w.Header())
+		w.timedOut = isTimeout(status)
+		if w.timedOut && w.isHTTP1 {
+			w.Header().Set("Connection", "close") // its later requests would have the same goroutine; see writers.abandonedCaller
+		}
 	}
 	w.ResponseWriter.WriteHeader(status)
 }

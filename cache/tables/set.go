@@ -14,7 +14,6 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/cache"
-	"github.com/go-nearside/nearside/cache/internal/loadlimit"
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/internal/errlist"
 	"github.com/go-nearside/nearside/internal/feedhook"
@@ -35,8 +34,6 @@ type Set struct {
 	problems problems
 	census   tagCensus
 	writers  writers
-
-	spareSlots *loadlimit.Limiter // see callInSpareSlot
 
 	trust atomic.Pointer[trust] // nil unless the set is caching
 	work  sync.WaitGroup
@@ -116,7 +113,6 @@ func newSet(client *cache.Client, closers []func() error) (*Set, error) {
 	s := &Set{client: client, log: client.Config().Logger, warned: map[string]bool{}, stop: func() {}}
 	s.problems = problems{log: s.log, latest: map[topic]problem{}}
 	s.writers.goroutines = map[uint64]time.Time{}
-	s.spareSlots = loadlimit.New(client.Config().MaxLoads)
 	s.census = tagCensus{found: make(chan string, 1), seen: map[uint64]tagSighting{}}
 	removeCheck := client.AddCheck(s.check)
 	s.closers = append(closers, func() error {

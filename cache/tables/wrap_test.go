@@ -410,8 +410,7 @@ func BenchmarkWrap_Hit(b *testing.B) {
 		serve("POST", func() { inGoroutine(func() { serve("GET", read) }) })
 	})
 	b.Run("1 row in a job after a timeout", func(b *testing.B) {
-		timeOut := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) }
-		set.Middleware(http.HandlerFunc(timeOut)).ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("POST", "/", nil))
+		set.Middleware(withDeadline(http.StatusServiceUnavailable, http.NotFoundHandler())).ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("POST", "/", nil))
 		time.Sleep(10 * time.Second) // until then, jobs are not cached
 		for b.Loop() {
 			_, _ = list(1)

@@ -2,6 +2,9 @@ package tables
 
 import (
 	"maps"
+	"net/http"
+	"regexp"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -14,6 +17,7 @@ import (
 type writers struct {
 	running  atomic.Int64
 	timedOut atomic.Pointer[time.Time] // when a request last timed out, or nil
+	reported atomic.Bool               // since then
 
 	mu         sync.RWMutex
 	goroutines map[uint64]time.Time // guarded by mu; when a request timed out, by the number of its goroutine
@@ -41,6 +45,7 @@ func (w *writers) end(timedOut bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.timedOut.Store(&now)
+	w.reported.Store(false)
 	if len(w.goroutines) == maxTimedOut {
 		maps.DeleteFunc(w.goroutines, func(_ uint64, at time.Time) bool { return now.Sub(at) >= childrenFor })
 	}
@@ -60,8 +65,7 @@ func (w *writers) idle() bool { return w.running.Load() == 0 && !w.timedOutWithi
 // mayBeRunning reports whether any goroutine may belong to a writer.
 func (w *writers) mayBeRunning() bool { return w.running.Load() > 0 || w.timedOutWithin(anyCallerFor) }
 
-// abandonedCaller reports whether a request that has timed out may have started the calling goroutine. With HTTP/1, the
-// later requests of its connection have the same goroutine.
+// abandonedCaller reports whether a request that has timed out has started the calling goroutine.
 func (w *writers) abandonedCaller() bool {
 	if !w.timedOutWithin(childrenFor) {
 		return false
@@ -71,4 +75,39 @@ func (w *writers) abandonedCaller() bool {
 	defer w.mu.RUnlock()
 	at, known := w.goroutines[parent]
 	return known && time.Since(at) < childrenFor
+}
+
+// reportTimeout is called for a call that may get a cached result. Only the parent of its goroutine is known, so it may still
+// descend from an abandoned handler.
+func (s *Set) reportTimeout() {
+	if !s.writers.timedOutWithin(childrenFor) || s.writers.reported.Swap(true) {
+		return
+	}
+	s.problems.report(topic{kind: "timeout"}, "a request that writes has timed out in middleware inside Set.Middleware, and wrapped functions are called without the context of a request",
+		"if its handler is still running, a goroutine of it can get a cached row and save old values",
+		"put the timeout middleware outside Set.Middleware; nothing if it waits for the handler")
+}
+
+// statusClientClosed is what some middleware sends once the client has left.
+const statusClientClosed = 499
+
+var timeoutName = regexp.MustCompile(`(?i)timeout|deadline`)
+
+// isTimeout reports whether timeout middleware is sending a status. A handler can send the same ones, so the sender is recognized
+// by its name or that of its package. It must be called from WriteHeader.
+func isTimeout(status int) bool {
+	switch status {
+	case http.StatusRequestTimeout, statusClientClosed, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
+	default:
+		return false
+	}
+	for name := range callstack.Functions(2) { // skips isTimeout and WriteHeader
+		if timeoutName.MatchString(name) {
+			return true
+		}
+		if strings.HasSuffix(name, ".ServeHTTP") { // any further function has only passed the request on
+			return false
+		}
+	}
+	return false
 }

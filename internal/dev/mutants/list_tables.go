@@ -44,7 +44,7 @@ var tablesMutants = []mutant{
 	},
 	{
 		name:  "tables: a goroutine of a loader gets cached results",
-		edits: []edit{{"cache/tables/direct.go", "anonymous && loadersRun", "false"}},
+		edits: []edit{{"cache/tables/direct.go", "loadersRun && hasNoValues(ctx)", "false"}},
 		test:  "TestWrap_LoadersAndUpdatesCallTheOriginal", in: "./cache/tables",
 	},
 	{
@@ -61,6 +61,16 @@ var tablesMutants = []mutant{
 		name:  "tables: a handler gets cached results long after its timeout",
 		edits: []edit{{"cache/tables/direct.go", "writers.abandonedCaller()", "false"}},
 		test:  "TestMiddleware_AnAbandonedWriterStillReadsTheDatabase", in: "./cache/tables",
+	},
+	{
+		name:  "tables: the status of a handler counts as a timeout",
+		edits: []edit{{"cache/tables/writers.go", `strings.HasSuffix(name, ".ServeHTTP")`, "false"}},
+		test:  "TestMiddleware_JobsStayCachedAfterAHandlerIsUnavailable", in: "./cache/tables",
+	},
+	{
+		name:  "tables: a connection is reused after a timeout",
+		edits: []edit{{"cache/tables/middleware.go", "w.timedOut && w.isHTTP1", "false"}},
+		test:  "TestMiddleware_LaterRequestsOfAClientAreCachedAfterItsWriteWasAbandoned", in: "./cache/tables",
 	},
 	{
 		name:  "tables: an untracked read of a tracked entry is not reported",
