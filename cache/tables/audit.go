@@ -214,47 +214,44 @@ func (a *audits) load(ctx context.Context, key call) (entry deepcopy.Source, err
 		return err
 	}, func(outcome error) {
 		failures := a.finish(time.Since(began), isFailure(outcome))
-		if failures >= minFailures && !isUnavailable(outcome) {
-			a.f.report("failing audits", fmt.Sprintf("has failed in its last %d audits, with %v", failures, reflect.TypeOf(outcome)),
-				"either its rows are gone although their results are cached, or wrong declarations go unnoticed",
-				"if that error means a missing row, "+a.remedy()+needsContext)
+		if failures >= minFailures {
+			a.reportFailures(failures, outcome)
+		}
+		if failures == 0 {
+			a.f.set.problems.withdraw(topic{a.f.name, failingAudits})
 		}
 		err = outcome
-		if failures == 1 && ctx.Err() == nil && !isDatabaseError(outcome) {
+		if failures == 1 && ctx.Err() == nil && !isOutage(outcome) {
 			err = cache.ErrNotFound
 		}
 	})
 	return entry, err
 }
 
+const failingAudits = "failing audits"
+
+// reportFailures also reports an outage, because a function that lacks a value of its context can have the same errors.
+func (a *audits) reportFailures(failures int, last error) {
+	what := fmt.Sprintf("has failed in its last %d audits, with %v", failures, reflect.TypeOf(last))
+	if isOutage(last) {
+		a.f.report(failingAudits, what, "wrong declarations go unnoticed meanwhile", "nothing if the database is unavailable"+needsContext)
+		return
+	}
+	a.f.report(failingAudits, what, "either its rows are gone although their results are cached, or wrong declarations go unnoticed",
+		"nothing if the database is unavailable; if that error means a missing row, "+a.remedy()+needsContext)
+}
+
 func isFailure(err error) bool { return err != nil && err != cache.ErrNotFound }
 
-// sqlError is implemented by the errors of pgx and lib/pq.
-type sqlError interface{ SQLState() string }
-
-// isDatabaseError reports whether an error shows that the database has not answered a query, or has refused it.
-func isDatabaseError(err error) bool {
-	var refusal sqlError
-	return isUnavailable(err) || errors.As(err, &refusal)
-}
-
-// isUnavailable reports whether an error shows an outage, and so says nothing about the function.
-func isUnavailable(err error) bool {
-	var refusal sqlError
-	if errors.As(err, &refusal) {
-		inClass := func(class string) bool { return strings.HasPrefix(refusal.SQLState(), class) }
-		return slices.ContainsFunc(outageClasses, inClass)
-	}
+// isOutage reports whether an error shows that the database has not answered a query, or has refused it.
+func isOutage(err error) bool {
 	var network net.Error // includes context.DeadlineExceeded
-	is := func(target error) bool { return errors.Is(err, target) }
-	return errors.As(err, &network) || slices.ContainsFunc(connectionErrors, is)
+	var server interface{ SQLState() string }
+	isIn := func(target error) bool { return errors.Is(err, target) }
+	return errors.As(err, &network) || errors.As(err, &server) || slices.ContainsFunc(connectionErrors, isIn)
 }
 
-var (
-	connectionErrors = []error{driver.ErrBadConn, sql.ErrConnDone, io.ErrUnexpectedEOF}
-	// outageClasses are connection exceptions, insufficient resources and operator interventions.
-	outageClasses = []string{"08", "53", "57"}
-)
+var connectionErrors = []error{driver.ErrBadConn, sql.ErrConnDone, io.ErrUnexpectedEOF}
 
 // finish records the end of a query, and returns the number of consecutive failures.
 func (a *audits) finish(took time.Duration, failed bool) (failures int) {

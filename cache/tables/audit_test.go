@@ -456,7 +456,7 @@ func TestAudit_ReachesTheLaterKeysOfABurst(t *testing.T) {
 }
 
 func TestAudit_DoesNotTakeAPartialOutageForMissingRows(t *testing.T) {
-	for _, failure := range []error{&net.OpError{Op: "dial", Err: errors.New("refused")}, driver.ErrBadConn, context.DeadlineExceeded, tooManyConnections, permissionDenied} {
+	for _, failure := range []error{&net.OpError{Op: "dial", Err: errors.New("refused")}, driver.ErrBadConn, context.DeadlineExceeded, serverError{}} {
 		inWorld(t, func(t *testing.T, w *world) {
 			set := w.newSet(cache.Config{})
 			var down atomic.Bool
@@ -482,43 +482,37 @@ func TestAudit_DoesNotTakeAPartialOutageForMissingRows(t *testing.T) {
 	}
 }
 
-func TestAudit_ReportsFailuresUnlessTheDatabaseIsUnavailable(t *testing.T) {
-	for failure, reported := range map[error]bool{
-		&net.OpError{Op: "dial", Err: errors.New("refused")}: false,
-		driver.ErrBadConn:  false,
-		tooManyConnections: false,
-		shuttingDown:       false,
-		permissionDenied:   true,
-	} {
-		inWorld(t, func(t *testing.T, w *world) {
-			set := w.newSet(cache.Config{})
-			get := tables.Wrap(set, "get", func() (int, error) {
-				if w.queries.Add(1) > 1 {
-					return 0, failure
-				}
-				return 1, nil
-			}, anyUser)
-			w.start(set)
-			steadily(2*time.Minute, func() { _, _ = get() })
-			audits := set.Client().Caches()[0].Stats().AuditLoads
-			if got := findings(set); audits < 10 || (got != "[]") != reported {
-				t.Errorf("%v: %d audits, with the findings %s", failure, audits, got)
+func TestAudit_ReportsAnOutageWhileItLastsWithoutBlamingTheDeclarations(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		set := w.newSet(cache.Config{})
+		var down atomic.Bool
+		get := tables.Wrap(set, "get", func() (int, error) {
+			if down.Load() {
+				return 0, &net.OpError{Op: "dial", Err: errors.New("refused")}
 			}
-		})
-	}
+			return 1, nil
+		}, anyUser)
+		w.start(set)
+		read := func() { _, _ = get() }
+		w.counting(read)
+		down.Store(true)
+		steadily(2*time.Minute, read)
+		if got := findings(set); !strings.Contains(got, "nothing if the database is unavailable") || strings.Contains(got, "it declares") {
+			t.Errorf("got %s", got)
+		}
+		down.Store(false)
+		steadily(15*time.Second, read)
+		if got := findings(set); got != "[]" {
+			t.Errorf("after the outage: %s", got)
+		}
+	})
 }
 
 // serverError is like the errors of pgx and lib/pq.
-type serverError string
+type serverError struct{}
 
-const (
-	tooManyConnections serverError = "53300"
-	shuttingDown       serverError = "57P03"
-	permissionDenied   serverError = "42501"
-)
-
-func (e serverError) Error() string    { return "SQLSTATE " + string(e) }
-func (e serverError) SQLState() string { return string(e) }
+func (serverError) Error() string    { return "too many connections" }
+func (serverError) SQLState() string { return "53300" }
 
 func TestAudit_InShadowMode(t *testing.T) {
 	for name, test := range map[string]struct {

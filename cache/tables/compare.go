@@ -34,12 +34,12 @@ const inOrder, inAnyOrder order = true, false
 // hashEqually compares two entries, except in the ignored fields and in the keys of maps that are named like those.
 func (ignored ignoredFields) hashEqually(a, b deepcopy.Source, order order) bool {
 	seed := maphash.MakeSeed()
-	parts := func(entry deepcopy.Source) map[uint64]bool {
+	parts := func(entry deepcopy.Source) map[uint64]int {
 		root := reflect.ValueOf(entry.Value)
 		whole := valueHash{ignored: ignored, order: order, seed: seed, known: map[reference]uint64{}, open: map[reference]bool{}}
 		sum := whole.of(root)
 		if !whole.cyclic {
-			return map[uint64]bool{sum: true}
+			return map[uint64]int{sum: 1}
 		}
 		divided := valueHash{ignored: ignored, order: order, seed: seed, known: map[reference]uint64{}, open: map[reference]bool{}, step: 1}
 		return divided.ofParts(root)
@@ -54,7 +54,7 @@ type valueHash struct {
 	seed    maphash.Seed
 	known   map[reference]uint64
 	open    map[reference]bool // those that are being hashed
-	cyclic  bool               // one of those has been reached again
+	cyclic  bool               // one of those has been reached again, or they would overflow the stack
 
 	step  int // what each pointer, slice or map adds to the depth; 0 unless the value is divided into parts
 	depth int
@@ -65,13 +65,13 @@ type valueHash struct {
 // depend on the element that is visited first.
 const partDepth = 8
 
-// ofParts returns the hashes of all parts of a value.
-func (h *valueHash) ofParts(root reflect.Value) map[uint64]bool {
-	hashes := map[uint64]bool{h.of(root): true}
+// ofParts counts the parts of a value that have each hash.
+func (h *valueHash) ofParts(root reflect.Value) map[uint64]int {
+	hashes := map[uint64]int{h.of(root): 1}
 	for len(h.parts) > 0 {
 		part := h.parts[0]
 		h.parts = h.parts[1:]
-		hashes[h.of(part)] = true
+		hashes[h.of(part)]++
 	}
 	return hashes
 }
@@ -152,7 +152,7 @@ func (h *valueHash) ofReference(v reflect.Value) (sum uint64) {
 		h.parts = append(h.parts, v)
 		return 0
 	}
-	if h.open[r] {
+	if h.open[r] || len(h.open) > deepcopy.MaxDepth {
 		h.cyclic = true
 		return 0
 	}

@@ -52,6 +52,15 @@ func (p *problems) report(about topic, what, why, do string) {
 	}
 }
 
+// withdraw ends the finding of a topic, but keeps the limit of its log messages.
+func (p *problems) withdraw(about topic) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if latest, known := p.latest[about]; known {
+		p.latest[about] = problem{logged: latest.logged}
+	}
+}
+
 func (p *problems) recent() (found []cache.Finding) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net/http"
 	"strconv"
+	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/callstack"
 	"github.com/go-nearside/nearside/internal/respond"
@@ -33,7 +34,7 @@ func (s *Set) Middleware(next http.Handler) http.Handler {
 			return
 		}
 
-		held := &heldResponse{trust: t, isHTTP1: r.ProtoMajor == 1}
+		held := &heldResponse{trust: t, request: r, began: time.Now()}
 		held.Writer = respond.Writer{ResponseWriter: w, Owner: held}
 		defer held.finish() // also after a panic, which may follow a write
 		s.writers.begin()
@@ -53,7 +54,8 @@ const maxHeld = 64 << 10
 type heldResponse struct {
 	respond.Writer
 	trust    *trust
-	isHTTP1  bool
+	request  *http.Request
+	began    time.Time
 	body     []byte
 	room     int // the length of the body that can be held, once there is a status
 	status   int // 0 until a final one is written
@@ -65,8 +67,8 @@ func (w *heldResponse) WriteHeader(status int) {
 	if w.status == 0 && status >= http.StatusOK {
 		w.status = status
 		w.room = roomFor(status, w.Header())
-		w.timedOut = isTimeout(status)
-		if w.timedOut && w.isHTTP1 {
+		w.timedOut = isTimeout(w.request, status, time.Since(w.began))
+		if w.timedOut && w.request.ProtoMajor == 1 {
 			w.Header().Set("Connection", "close") // its later requests would have the same goroutine; see writers.abandonedCaller
 		}
 	}

@@ -3,8 +3,6 @@ package tables
 import (
 	"maps"
 	"net/http"
-	"regexp"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -80,34 +78,29 @@ func (w *writers) abandonedCaller() bool {
 // reportTimeout is called for a call that may get a cached result. Only the parent of its goroutine is known, so it may still
 // descend from an abandoned handler.
 func (s *Set) reportTimeout() {
-	if !s.writers.timedOutWithin(childrenFor) || s.writers.reported.Swap(true) {
+	if !s.writers.timedOutWithin(childrenFor) {
 		return
 	}
-	s.problems.report(topic{kind: "timeout"}, "a request that writes has timed out in middleware inside Set.Middleware, and wrapped functions are called without the context of a request",
-		"if its handler is still running, a goroutine of it can get a cached row and save old values",
-		"put the timeout middleware outside Set.Middleware; nothing if it waits for the handler")
+	if reported := s.writers.reported.Swap(true); !reported {
+		s.problems.report(topic{kind: "timeout"},
+			"a request that writes may have timed out, and wrapped functions are called without the context of a request",
+			"if middleware has left the handler running, a goroutine of that handler can get a cached row and save old values",
+			"if http.TimeoutHandler or similar middleware is inside Set.Middleware, move it outside; otherwise nothing")
+	}
 }
 
-// statusClientClosed is what some middleware sends once the client has left.
-const statusClientClosed = 499
+const (
+	// statusClientClosed is what some middleware sends once the client has left.
+	statusClientClosed = 499
+	// minTimeout tells a timeout from a handler that refuses a request with the same status, as during maintenance.
+	minTimeout = 50 * time.Millisecond
+)
 
-var timeoutName = regexp.MustCompile(`(?i)timeout|deadline`)
-
-// isTimeout reports whether timeout middleware is sending a status. A handler can send the same ones, so the sender is recognized
-// by its name or that of its package. It must be called from WriteHeader.
-func isTimeout(status int) bool {
+// isTimeout reports whether timeout middleware may have sent a status, some time after a request began.
+func isTimeout(r *http.Request, status int, after time.Duration) bool {
 	switch status {
 	case http.StatusRequestTimeout, statusClientClosed, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
-	default:
-		return false
-	}
-	for name := range callstack.Functions(2) { // skips isTimeout and WriteHeader
-		if timeoutName.MatchString(name) {
-			return true
-		}
-		if strings.HasSuffix(name, ".ServeHTTP") { // any further function has only passed the request on
-			return false
-		}
+		return after >= minTimeout || r.Context().Err() != nil
 	}
 	return false
 }

@@ -21,6 +21,7 @@ func TestMiddleware_AnAbandonedWriterStillReadsTheDatabase(t *testing.T) {
 	}{
 		"timeout":              {time.Second, time.Hour, 5 * time.Second, direct},
 		"disconnect":           {time.Hour, time.Second, 5 * time.Second, direct},
+		"an early disconnect":  {time.Hour, time.Millisecond, 5 * time.Second, direct},
 		"in another goroutine": {time.Second, time.Hour, 5 * time.Second, inGoroutine},
 		"a minute later":       {time.Second, time.Hour, time.Minute, direct},
 	} {
@@ -90,13 +91,17 @@ func TestMiddleware_JobsStayCachedAfterAClientHasLeft(t *testing.T) {
 	})
 }
 
-// withDeadline is like http.TimeoutHandler with another status.
+// withDeadline is like http.TimeoutHandler with another status and an error page.
 func withDeadline(status int, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		go next.ServeHTTP(httptest.NewRecorder(), r)
 		time.Sleep(time.Second)
-		http.Error(w, "too slow", status)
+		errorPage(status).ServeHTTP(w, r)
 	})
+}
+
+func errorPage(status int) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "try later", status) })
 }
 
 func TestMiddleware_RecognizesOtherMiddlewareThatAbandonsAWriter(t *testing.T) {
@@ -140,20 +145,11 @@ func TestMiddleware_ReportsThatAGoroutineOfAnAbandonedWriterMayGetCachedResults(
 				t.Errorf("before a call without a request: %s", got)
 			}
 			<-done
-			if got := findings(in.Set); !strings.Contains(got, "has timed out in middleware inside Set.Middleware") {
+			if got := findings(in.Set); !strings.Contains(got, "a request that writes may have timed out") {
 				t.Errorf("got %s", got)
 			}
 			time.Sleep(10 * time.Minute)
 		}
-	})
-}
-
-// withContextDeadline waits for its handler.
-func withContextDeadline(next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel := context.WithTimeout(r.Context(), time.Minute)
-		defer cancel()
-		next.ServeHTTP(w, r.WithContext(ctx))
 	})
 }
 
@@ -162,8 +158,7 @@ func TestMiddleware_JobsStayCachedAfterAHandlerIsUnavailable(t *testing.T) {
 		in := w.instance()
 		w.caches(in)
 		for _, status := range []int{408, 503, 504} {
-			handler := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { http.Error(w, "try later", status) })
-			response := in.serve("POST", withContextDeadline(handler).ServeHTTP)
+			response := in.serve("POST", http.TimeoutHandler(errorPage(status), time.Minute, "").ServeHTTP)
 			n := w.counting(func() { inGoroutine(func() { nameOf(context.Background(), in) }) })
 			if n != 0 || findings(in.Set) != "[]" || response.Header().Get("Connection") != "" {
 				t.Errorf("after %d: %d queries, the findings %s, and the header %v", status, n, findings(in.Set), response.Header())

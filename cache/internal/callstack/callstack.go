@@ -4,7 +4,6 @@ package callstack
 
 import (
 	"bytes"
-	"iter"
 	"runtime"
 	"runtime/debug"
 	"sync/atomic"
@@ -75,21 +74,6 @@ func Find() (found Markers) {
 		}
 		if n < len(frames) {
 			return found
-		}
-	}
-}
-
-// Functions returns the names of the innermost functions on the stack, beginning with its caller unless that is skipped.
-func Functions(skip int) iter.Seq[string] {
-	addresses := make([]uintptr, 32)
-	n := runtime.Callers(skip+2, addresses) // also skips Callers and this function
-	return func(yield func(string) bool) {
-		frames := runtime.CallersFrames(addresses[:n])
-		for {
-			frame, more := frames.Next()
-			if !yield(frame.Function) || !more {
-				return
-			}
 		}
 	}
 }

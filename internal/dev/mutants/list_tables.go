@@ -64,12 +64,12 @@ var tablesMutants = []mutant{
 	},
 	{
 		name:  "tables: the status of a handler counts as a timeout",
-		edits: []edit{{"cache/tables/writers.go", `strings.HasSuffix(name, ".ServeHTTP")`, "false"}},
+		edits: []edit{{"cache/tables/writers.go", "after >= minTimeout", "true"}},
 		test:  "TestMiddleware_JobsStayCachedAfterAHandlerIsUnavailable", in: "./cache/tables",
 	},
 	{
 		name:  "tables: a connection is reused after a timeout",
-		edits: []edit{{"cache/tables/middleware.go", "w.timedOut && w.isHTTP1", "false"}},
+		edits: []edit{{"cache/tables/middleware.go", "w.timedOut && w.request.ProtoMajor == 1", "false"}},
 		test:  "TestMiddleware_LaterRequestsOfAClientAreCachedAfterItsWriteWasAbandoned", in: "./cache/tables",
 	},
 	{

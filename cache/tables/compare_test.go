@@ -1,0 +1,45 @@
+package tables
+
+import (
+	"runtime/debug"
+	"testing"
+
+	"github.com/go-nearside/nearside/cache/internal/deepcopy"
+)
+
+type node struct {
+	Value      int
+	Next, Root *node
+	Leaves     [3]*int
+}
+
+func TestHashEqually_CountsEqualPartsOfAValueWithACycle(t *testing.T) {
+	build := func(depth, last int) deepcopy.Source {
+		n := &node{Leaves: [3]*int{new(1), new(2), new(last)}}
+		for range depth {
+			n = &node{Next: n}
+		}
+		n.Root = n
+		return deepcopy.Source{Value: n}
+	}
+	for depth := range 2 * partDepth {
+		if (ignoredFields{}).hashEqually(build(depth, 1), build(depth, 2), inOrder) {
+			t.Errorf("a change at the depth %d has no effect", depth)
+		}
+	}
+}
+
+// A chain can exceed deepcopy.MaxDepth if a field that is not hashed lists its nodes.
+func TestHashEqually_BoundsItsStack(t *testing.T) {
+	build := func(last int) deepcopy.Source {
+		n := &node{Value: last}
+		for range 5 * deepcopy.MaxDepth {
+			n = &node{Next: n}
+		}
+		return deepcopy.Source{Value: n}
+	}
+	defer debug.SetMaxStack(debug.SetMaxStack(32 << 20))
+	if (ignoredFields{}).hashEqually(build(1), build(2), inOrder) {
+		t.Error("the chains are equal")
+	}
+}
