@@ -17,7 +17,7 @@ import (
 //
 // If its method is not GET, HEAD or OPTIONS, the wrapped functions that are called in its goroutine or with its context read
 // the database. While its handler runs, so do the calls in any goroutine that has neither the stack nor the context of a request,
-// because the handler may have started it.
+// because the handler may have started it. That continues for a while after a timeout, which also closes an HTTP/1 connection.
 //
 // The response of such a request is held back until the handler has returned and [Set.Sync] has finished. One that is flushed or
 // exceeds 64 KiB waits at that point too, but the client may then receive all of it before the handler's later writes are visible.
