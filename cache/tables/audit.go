@@ -21,6 +21,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/auditing"
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/mode"
+	"github.com/go-nearside/nearside/internal/codec"
 	"github.com/go-nearside/nearside/internal/guard"
 )
 
@@ -122,9 +123,9 @@ func (a *audits) Compare(cached, loaded *base.Row) (auditing.MismatchKind, []str
 	switch {
 	case after.Value == nil: // as a caller loads an error in shadow mode
 		return auditing.MismatchDeleted, nil
-	case len(fields) == 0, ignored.hashEqually(before, after, inOrder):
+	case len(fields) == 0:
 		return "", nil
-	case ignored.hashEqually(before, after, inAnyOrder):
+	case ignored.equalInAnyOrder(before, after):
 		return auditing.MismatchOrder, nil
 	}
 	return auditing.MismatchChanged, fields
@@ -168,9 +169,9 @@ func (a *audits) logOrder() {
 func describeFields(paths []string) string {
 	var names []string
 	for _, path := range paths {
-		name := strings.TrimPrefix(path, ".Value")
-		switch name {
-		case "":
+		name := path
+		switch path {
+		case codec.WholeValue:
 			name = "its value or its number of elements"
 		case "[]":
 			name = "its elements"
@@ -248,7 +249,20 @@ func isOutage(err error) bool {
 	var network net.Error // includes context.DeadlineExceeded
 	var server interface{ SQLState() string }
 	isIn := func(target error) bool { return errors.Is(err, target) }
-	return errors.As(err, &network) || errors.As(err, &server) || slices.ContainsFunc(connectionErrors, isIn)
+	return errors.As(err, &network) || errors.As(err, &server) || isMySQLError(err) || slices.ContainsFunc(connectionErrors, isIn)
+}
+
+// isMySQLError recognizes a MySQLError of go-sql-driver, which this module does not import, by its field SQLState.
+func isMySQLError(err error) bool {
+	if joined, ok := err.(interface{ Unwrap() []error }); ok {
+		return slices.ContainsFunc(joined.Unwrap(), isMySQLError)
+	}
+	if v := reflect.Indirect(reflect.ValueOf(err)); v.Kind() == reflect.Struct {
+		if _, found := v.Type().FieldByName("SQLState"); found {
+			return true
+		}
+	}
+	return err != nil && isMySQLError(errors.Unwrap(err))
 }
 
 var connectionErrors = []error{driver.ErrBadConn, sql.ErrConnDone, io.ErrUnexpectedEOF}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"reflect"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -246,6 +247,35 @@ func TestIgnore_CoversAFieldThatResemblesTheColumnUnlessOneMatchesIt(t *testing.
 	}
 }
 
+// The comparison returns a limited number of paths, which the ignored ones used up.
+func TestIgnore_DoesNotHideAChangeBehindManyIgnoredFields(t *testing.T) {
+	type person struct{ SeenAt int }
+	type group struct{ A, B, C, D, E, F person }
+	type page struct {
+		A, B, C, D, E, F group
+		Title            string
+	}
+	p := person{1}
+	g := group{p, p, p, p, p, p}
+	if differs(t, "seen_at", page{}, page{g, g, g, g, g, g, ""}) {
+		t.Error("the ignored fields differ")
+	}
+	if !differs(t, "seen_at", page{}, page{g, g, g, g, g, g, "new"}) {
+		t.Error("the title is ignored")
+	}
+}
+
+func TestIgnore_CoversUnexportedFieldsAndTheKeysOfMaps(t *testing.T) {
+	type private struct{ id, seenAt int }
+	type row = map[string]int
+	if differs(t, "seen_at", private{}, private{seenAt: 1}) || differs(t, "seen_at", row{"id": 1}, row{"id": 1, "seen_at": 1}) {
+		t.Error("an ignored column differs")
+	}
+	if !differs(t, "seen_at", private{}, private{id: 1}) || !differs(t, "seen_at", row{"seen_at": 1}, row{"id": 1}) {
+		t.Error("another column is ignored")
+	}
+}
+
 func TestIgnore_NeedsATagOnAFieldWithAnUnrelatedName(t *testing.T) {
 	type untagged struct{ Visited int }
 	type tagged struct {
@@ -384,6 +414,11 @@ func twoChains(firstEnd, secondEnd string) ([]*peer, error) {
 	return append(first, second...), nil
 }
 
+func withCycle(list []*peer, err error) ([]*peer, error) {
+	cycle, _ := peers("a", "b", 0)
+	return append(list, cycle...), err
+}
+
 // A table that only sorts the result may have been forgotten, or the query may have no fixed order.
 func TestAudit_ReloadsAndLogsAListInAnotherOrder(t *testing.T) {
 	type list = func() ([]*peer, error)
@@ -407,6 +442,10 @@ func TestAudit_ReloadsAndLogsAListInAnotherOrder(t *testing.T) {
 			func() ([]*peer, error) { return twoChains("a", "b") },
 			func() ([]*peer, error) { return twoChains("b", "a") }, 0, 1,
 		},
+		"the same in a value with a cycle": {
+			func() ([]*peer, error) { return withCycle(twoChains("a", "b")) },
+			func() ([]*peer, error) { return withCycle(twoChains("b", "a")) }, 1, 0,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) {
@@ -427,8 +466,12 @@ func TestAudit_ReloadsAndLogsAListInAnotherOrder(t *testing.T) {
 					t.Errorf("%d mismatches, the findings %s, and the log %s", mismatches, findings(set), &log)
 				}
 				got, _ := get()
-				if want, _ := test.after(); got[0].Name != want[0].Name {
+				want, _ := test.after()
+				if got[0].Name != want[0].Name {
 					t.Errorf("the list still begins with %q", got[0].Name)
+				}
+				if reported := test.logs+test.findings > 0; reported && !reflect.DeepEqual(got, want) {
+					t.Error("the result was not reloaded")
 				}
 			})
 		})
@@ -456,7 +499,7 @@ func TestAudit_ReachesTheLaterKeysOfABurst(t *testing.T) {
 }
 
 func TestAudit_DoesNotTakeAPartialOutageForMissingRows(t *testing.T) {
-	for _, failure := range []error{&net.OpError{Op: "dial", Err: errors.New("refused")}, driver.ErrBadConn, context.DeadlineExceeded, serverError{}} {
+	for _, failure := range []error{&net.OpError{Op: "dial", Err: errors.New("refused")}, driver.ErrBadConn, context.DeadlineExceeded, serverError{}, &mysqlError{}, errors.Join(&mysqlError{})} {
 		inWorld(t, func(t *testing.T, w *world) {
 			set := w.newSet(cache.Config{})
 			var down atomic.Bool
@@ -513,6 +556,11 @@ type serverError struct{}
 
 func (serverError) Error() string    { return "too many connections" }
 func (serverError) SQLState() string { return "53300" }
+
+// mysqlError is like the error of go-sql-driver.
+type mysqlError struct{ SQLState [5]byte }
+
+func (e *mysqlError) Error() string { return fmt.Sprint("too many connections: ", e.SQLState) }
 
 func TestAudit_InShadowMode(t *testing.T) {
 	for name, test := range map[string]struct {

@@ -5,8 +5,6 @@ import (
 	"maps"
 	"math"
 	"reflect"
-	"slices"
-	"strings"
 	"time"
 	"unsafe"
 
@@ -14,34 +12,27 @@ import (
 	"github.com/go-nearside/nearside/internal/codec"
 )
 
-// differences returns the paths at which two entries differ, except in the ignored fields.
+// differences returns the paths at which two entries differ, except in the ignored fields and in the keys of maps
+// that are named like those.
 func (ignored ignoredFields) differences(a, b deepcopy.Source) []string {
-	isIgnored := func(path string) bool {
-		return slices.ContainsFunc(strings.Split(strings.TrimPrefix(path, ".Value"), "."), ignored.has)
-	}
-	return slices.DeleteFunc(codec.Diff(reflect.ValueOf(a), reflect.ValueOf(b)), isIgnored)
+	return codec.DiffExcept(reflect.ValueOf(&a.Value).Elem(), reflect.ValueOf(&b.Value).Elem(), ignored.has)
 }
 
 func (f *function) equalEntries(a, b deepcopy.Source) bool {
 	return len(f.ignored.Load().differences(a, b)) == 0
 }
 
-// order says whether the order of a slice is part of its hash.
-type order bool
-
-const inOrder, inAnyOrder order = true, false
-
-// hashEqually compares two entries, except in the ignored fields and in the keys of maps that are named like those.
-func (ignored ignoredFields) hashEqually(a, b deepcopy.Source, order order) bool {
+// equalInAnyOrder compares two entries, except in the order of their slices and in what differences skips.
+func (ignored ignoredFields) equalInAnyOrder(a, b deepcopy.Source) bool {
 	seed := maphash.MakeSeed()
 	parts := func(entry deepcopy.Source) map[uint64]int {
 		root := reflect.ValueOf(entry.Value)
-		whole := valueHash{ignored: ignored, order: order, seed: seed, known: map[reference]uint64{}, open: map[reference]bool{}}
+		whole := valueHash{ignored: ignored, seed: seed, known: map[reference]uint64{}, open: map[reference]bool{}}
 		sum := whole.of(root)
 		if !whole.cyclic {
 			return map[uint64]int{sum: 1}
 		}
-		divided := valueHash{ignored: ignored, order: order, seed: seed, known: map[reference]uint64{}, open: map[reference]bool{}, step: 1}
+		divided := valueHash{ignored: ignored, seed: seed, known: map[reference]uint64{}, open: map[reference]bool{}, step: 1}
 		return divided.ofParts(root)
 	}
 	return maps.Equal(parts(a), parts(b))
@@ -50,7 +41,6 @@ func (ignored ignoredFields) hashEqually(a, b deepcopy.Source, order order) bool
 // valueHash hashes a value. It adds up the hashes of the elements whose order has no effect.
 type valueHash struct {
 	ignored ignoredFields
-	order   order
 	seed    maphash.Seed
 	known   map[reference]uint64
 	open    map[reference]bool // those that are being hashed
@@ -164,8 +154,6 @@ func (h *valueHash) ofReference(v reflect.Value) (sum uint64) {
 	switch kind := v.Kind(); {
 	case kind == reflect.Pointer:
 		sum = h.pair(0, h.of(v.Elem()))
-	case kind == reflect.Slice && h.order == inOrder:
-		sum = h.ofSequence(v)
 	case kind == reflect.Slice:
 		for i := range v.Len() {
 			sum += h.pair(0, h.of(v.Index(i)))

@@ -13,7 +13,7 @@ type node struct {
 	Leaves     [3]*int
 }
 
-func TestHashEqually_CountsEqualPartsOfAValueWithACycle(t *testing.T) {
+func TestEqualInAnyOrder_CountsEqualPartsOfAValueWithACycle(t *testing.T) {
 	build := func(depth, last int) deepcopy.Source {
 		n := &node{Leaves: [3]*int{new(1), new(2), new(last)}}
 		for range depth {
@@ -23,14 +23,14 @@ func TestHashEqually_CountsEqualPartsOfAValueWithACycle(t *testing.T) {
 		return deepcopy.Source{Value: n}
 	}
 	for depth := range 2 * partDepth {
-		if (ignoredFields{}).hashEqually(build(depth, 1), build(depth, 2), inOrder) {
+		if (ignoredFields{}).equalInAnyOrder(build(depth, 1), build(depth, 2)) {
 			t.Errorf("a change at the depth %d has no effect", depth)
 		}
 	}
 }
 
 // A chain can exceed deepcopy.MaxDepth if a field that is not hashed lists its nodes.
-func TestHashEqually_BoundsItsStack(t *testing.T) {
+func TestEqualInAnyOrder_BoundsItsStack(t *testing.T) {
 	build := func(last int) deepcopy.Source {
 		n := &node{Value: last}
 		for range 5 * deepcopy.MaxDepth {
@@ -39,7 +39,7 @@ func TestHashEqually_BoundsItsStack(t *testing.T) {
 		return deepcopy.Source{Value: n}
 	}
 	defer debug.SetMaxStack(debug.SetMaxStack(32 << 20))
-	if (ignoredFields{}).hashEqually(build(1), build(2), inOrder) {
+	if (ignoredFields{}).equalInAnyOrder(build(1), build(2)) {
 		t.Error("the chains are equal")
 	}
 }

@@ -1,20 +1,27 @@
 package codec
 
-import "reflect"
+import (
+	"reflect"
+	"strings"
+)
 
 // Diff returns the paths, such as ".Rows[].Name", at which two decoded values of one type differ. The paths contain no
 // data, not even map keys. Nil and empty collections are equal, and times need the same instant and offset.
 // Parts beyond maxDiffDepth are not compared. It panics if an Equal or Cmp method does.
-func Diff(a, b reflect.Value) []string {
-	d := differ{visited: map[visit]bool{}}
+func Diff(a, b reflect.Value) []string { return DiffExcept(a, b, nil) }
+
+// DiffExcept is like Diff, but skips the fields and the string keys of maps whose names a function accepts. It may be nil.
+func DiffExcept(a, b reflect.Value, skips func(name string) bool) []string {
+	d := differ{visited: map[visit]bool{}, skips: skips}
 	d.diff(a, b, nil)
 	return d.found.lost
 }
 
 type differ struct {
 	found   comparison
-	visited map[visit]bool // a decoder can create cycles, such as pointers to parents
-	depth   int            // of the map keys that are being compared
+	skips   func(name string) bool // or nil
+	visited map[visit]bool         // a decoder can create cycles, such as pointers to parents
+	depth   int                    // of the map keys that are being compared
 }
 
 // maxDiffDepth is the length of the longest path, far below that at which the stack would overflow.
@@ -51,16 +58,7 @@ func (d *differ) diff(a, b reflect.Value, path []string) {
 	case reflect.Slice, reflect.Array:
 		same = d.diffList(a, b, path)
 	case reflect.Map:
-		same = a.Len() == b.Len()
-		if same && d.enter(a, b, 0) {
-			for entry := a.MapRange(); same && entry.Next(); {
-				if other := d.lookUp(b, entry.Key()); other.IsValid() {
-					d.diff(entry.Value(), other, append(path, "[]"))
-				} else {
-					same = false
-				}
-			}
-		}
+		same = d.diffMap(a, b, path)
 	default:
 		same = a.Equal(b) || !a.Equal(a) && !b.Equal(b) // NaN equals nothing
 	}
@@ -99,6 +97,45 @@ func (d *differ) diffList(a, b reflect.Value, path []string) (same bool) {
 	return true
 }
 
+// diffMap is diffElem for two maps.
+func (d *differ) diffMap(a, b reflect.Value, path []string) (same bool) {
+	first := d.enter(a, b, 0)
+	if !first {
+		return true
+	}
+	if d.countKeys(a) != d.countKeys(b) {
+		return false
+	}
+	for key, value := range a.Seq2() {
+		if d.skipsKey(key) {
+			continue
+		}
+		other := d.lookUp(b, key)
+		if !other.IsValid() {
+			return false
+		}
+		d.diff(value, other, append(path, "[]"))
+	}
+	return true
+}
+
+func (d *differ) skipsKey(key reflect.Value) bool {
+	return d.skips != nil && key.Kind() == reflect.String && d.skips(key.String())
+}
+
+// countKeys returns the number of a map's keys that are compared.
+func (d *differ) countKeys(m reflect.Value) (n int) {
+	if d.skips == nil {
+		return m.Len()
+	}
+	for key := range m.Seq() {
+		if !d.skipsKey(key) {
+			n++
+		}
+	}
+	return n
+}
+
 // lookUp is MapIndex for keys that can be equal without being identical, as pointers, NaNs and times with a zone are.
 func (d *differ) lookUp(m, key reflect.Value) reflect.Value {
 	found := m.MapIndex(key)
@@ -126,10 +163,11 @@ func (d *differ) diffStruct(a, b reflect.Value, path []string) {
 	asked := s.equal != nil && a.CanInterface()
 	fields := d
 	if s.opaque {
-		fields = &differ{visited: d.visited, depth: d.depth}
+		fields = &differ{visited: d.visited, depth: d.depth, skips: d.skips}
 	}
 	for _, f := range s.fields {
-		if f.exported || !asked {
+		skipped := d.skips != nil && d.skips(strings.TrimPrefix(f.Path, "."))
+		if !skipped && (f.exported || !asked) {
 			fields.diff(a.Field(f.Index), b.Field(f.Index), append(path, f.Path))
 		}
 	}

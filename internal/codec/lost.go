@@ -11,10 +11,12 @@ import (
 	"github.com/go-nearside/nearside/internal/guard"
 )
 
+// WholeValue stands for the empty path.
+const WholeValue = "the whole value"
+
 const (
-	wholeValue = "the whole value"
-	maxPaths   = 32 // reported per type
-	maxDepth   = 64
+	maxPaths = 32 // reported per type
+	maxDepth = 64
 )
 
 // Losses is a LossDetector for values of one type.
@@ -75,7 +77,7 @@ type comparison struct {
 
 func (c *comparison) report(path []string) {
 	c.reports++
-	text := cmp.Or(strings.Join(path, ""), wholeValue)
+	text := cmp.Or(strings.Join(path, ""), WholeValue)
 	ignored := slices.ContainsFunc(c.ignored, func(prefix string) bool {
 		rest, ok := strings.CutPrefix(text, prefix)
 		endsAtField := rest == "" || rest[0] == '.' || rest[0] == '['

@@ -50,8 +50,8 @@ func TestLosses_ReportsFieldPaths(t *testing.T) {
 	}
 	check("a time with a zone offset in seconds", ".At", after(t, mixed{At: now.In(time.FixedZone("", 61))}))
 	check("a value that is normalized", "", after(t, quantity{amount: 1000, scale: -3, Unit: "m"}))
-	check("a value that is rounded", wholeValue, after(t, quantity{amount: 1500, scale: -3, Unit: "m"}))
-	check("a redacted value", wholeValue, after(t, secret("hunter2")))
+	check("a value that is rounded", WholeValue, after(t, quantity{amount: 1500, scale: -3, Unit: "m"}))
+	check("a redacted value", WholeValue, after(t, secret("hunter2")))
 	check("raw JSON", "", after(t, json.RawMessage(`{ "a": 1 }`)))
 	check("a big number", "", after(t, []*big.Int{big.NewInt(0), big.NewInt(7)}))
 	check("a transient field", "", after(t, struct {

@@ -74,7 +74,7 @@ func TestLosses_ChangedOffset(t *testing.T) {
 	if got, want := lostPaths(rowAt(tokyo), rowAt(tokyo.UTC())), ".At .Pointer .Null.Time .Deleted.Time .Date .Any"; got != want {
 		t.Errorf("reported %q, want %q", got, want)
 	}
-	if got := lostPaths[any]([]time.Time{tokyo}, []any{tokyo.UTC()}); got != wholeValue {
+	if got := lostPaths[any]([]time.Time{tokyo}, []any{tokyo.UTC()}); got != WholeValue {
 		t.Errorf("a list in an interface: reported %q", got)
 	}
 	unnamed := tokyo.In(time.FixedZone("", 9*60*60))

@@ -21,10 +21,10 @@ func unsupported(t reflect.Type, path string, seen map[reflect.Type]bool) string
 	switch t.Kind() {
 	case reflect.Interface:
 		if t.NumMethod() > 0 {
-			return cmp.Or(path, wholeValue)
+			return cmp.Or(path, WholeValue)
 		}
 	case reflect.Chan, reflect.Func, reflect.Complex64, reflect.Complex128, reflect.UnsafePointer:
-		return cmp.Or(path, wholeValue)
+		return cmp.Or(path, WholeValue)
 	case reflect.Pointer:
 		return unsupported(t.Elem(), path, seen)
 	case reflect.Slice, reflect.Array, reflect.Map:
