@@ -1,119 +1,120 @@
 package tables
 
 import (
+	"encoding/json"
 	"fmt"
 	"reflect"
-	"strconv"
+	"runtime"
 	"strings"
-	"time"
+	"sync"
+	"weak"
 
+	"github.com/go-nearside/nearside/cache/internal/byvalue"
+	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/internal/feedhook"
 )
 
-// call is the cache key of a wrapped function. It has the arguments themselves, so that an audit can repeat it.
+// call is the cache key of a wrapped function. The cache compares keys with ==, so equal calls share one *arguments.
 type call struct {
-	arguments [maxArguments]any
-	origin    feedhook.Origin // only with Shared, because another database may have the same function
+	*arguments
+	origin feedhook.Origin // only with Shared, because another database may have the same function
 }
 
-func (s signature) keyOf(arguments []reflect.Value) (key call) {
-	for i, argument := range arguments {
-		if s.hasTime[i] {
-			key.arguments[i] = withCanonicalTimes(argument)
-		} else {
-			key.arguments[i] = argument.Interface()
-		}
-	}
-	return key
+// arguments is what the cache keeps of a call. It is immutable, and shares no memory with a caller.
+type arguments struct {
+	callText
+	values     []reflect.Value // each argument, or its CacheKey
+	selections []selection     // one for each dependency
 }
 
-func (c call) values(count int) (values []reflect.Value) {
-	for _, argument := range c.arguments[:count] {
-		values = append(values, reflect.ValueOf(argument))
+// callText identifies a call.
+type callText struct {
+	ofArguments string
+	ofContext   string // empty without a CacheKey for the context
+}
+
+func (c call) append(dst []byte) []byte {
+	dst = append(dst, c.origin...)
+	if c.arguments == nil { // they are too long, so the call is not cached
+		return dst
 	}
-	return values
+	dst = append(dst, '0') // as in v0.6.0
+	dst = byvalue.AppendStored(dst, c.ofArguments)
+	return byvalue.AppendStored(dst, c.ofContext)
 }
 
 // String is for the messages of cachetest.Verify. Logs and Redis have only a digest, because an argument may be a token.
 func (c call) String() string {
+	if c.arguments == nil {
+		return "()"
+	}
 	var texts []string
-	for _, argument := range c.arguments {
-		if argument != nil {
-			texts = append(texts, fmt.Sprintf("%+v", argument))
-		}
+	for _, v := range c.values {
+		texts = append(texts, display(v))
 	}
 	return "(" + strings.Join(texts, ", ") + ")"
 }
 
-func (c call) append(dst []byte) []byte { return c.appendArguments(append(dst, c.origin...)) }
-
-func (c call) appendArguments(dst []byte) []byte {
-	dst = append(dst, '0') // as in v0.6.0
-	for _, argument := range c.arguments {
-		if argument != nil {
-			dst = appendValue(dst, reflect.ValueOf(argument))
+// display uses JSON where package fmt would print addresses, and omits what is not set.
+func display(v reflect.Value) string {
+	if byvalue.Plain(v.Type()) {
+		return fmt.Sprintf("%+v", v)
+	}
+	v = byvalue.Copy(v) // its methods may modify it
+	var set []string
+	if filter := reflect.Indirect(v); filter.Kind() == reflect.Struct {
+		for field, value := range filter.Fields() {
+			if field.IsExported() && !value.IsZero() {
+				set = append(set, field.Name+":"+display(value))
+			}
 		}
 	}
-	return dst
+	if len(set) > 0 {
+		return "{" + strings.Join(set, " ") + "}"
+	}
+	text, _ := json.Marshal(v.Interface()) // an argument that it refuses is not shown
+	return string(text)
 }
 
-var timeType = reflect.TypeFor[time.Time]()
-
-// appendValue appends a text that differs for any two values of a type that notByValue accepts.
-func appendValue(dst []byte, v reflect.Value) []byte {
-	dst = append(dst, ' ')
-	switch {
-	case v.Type() == timeType:
-		t, _ := reflect.TypeAssert[time.Time](v)
-		dst = t.AppendFormat(dst, time.RFC3339Nano)
-		return strconv.AppendQuote(dst, t.Location().String())
-	case v.CanInt():
-		return strconv.AppendInt(dst, v.Int(), 10)
-	case v.CanUint():
-		return strconv.AppendUint(dst, v.Uint(), 10)
-	case v.CanFloat():
-		return strconv.AppendFloat(dst, v.Float(), 'g', -1, 64)
+func copyAll(values []reflect.Value) (copied []reflect.Value) {
+	for _, v := range values {
+		copied = append(copied, byvalue.Copy(v))
 	}
-	switch v.Kind() {
-	case reflect.Bool:
-		return strconv.AppendBool(dst, v.Bool())
-	case reflect.String:
-		return strconv.AppendQuote(dst, v.String())
-	case reflect.Array:
-		for i := range v.Len() {
-			dst = appendValue(dst, v.Index(i))
-		}
-	case reflect.Struct:
-		for i := range v.NumField() {
-			dst = appendValue(dst, v.Field(i))
-		}
-	}
-	return dst
+	return copied
 }
 
-// notByValue returns a part of an argument's type that appendValue cannot encode, or nil.
-func notByValue(t reflect.Type) reflect.Type {
-	return partNotByValue(t, true)
+// size estimates the bytes that the arguments retain.
+func (a *arguments) size() int64 {
+	size := int64(len(a.ofArguments)+len(a.ofContext)) + local.RetainedByAll(reflect.ValueOf(a.selections), nil)
+	for _, v := range a.values {
+		size += local.RetainedByAll(v.Addr(), nil)
+	}
+	return size
 }
 
-func partNotByValue(t reflect.Type, exported bool) reflect.Type {
-	zero := reflect.Zero(t)
-	switch kind := t.Kind(); {
-	case t == timeType && exported: // reflection cannot read it otherwise
-		return nil
-	case t == timeType:
-		return t
-	case zero.CanInt(), zero.CanUint(), zero.CanFloat(), kind == reflect.Bool, kind == reflect.String:
-		return nil
-	case kind == reflect.Array:
-		return partNotByValue(t.Elem(), exported)
-	case kind != reflect.Struct:
-		return t
-	}
-	for f := range t.Fields() {
-		if part := partNotByValue(f.Type, exported && f.IsExported()); part != nil {
-			return part
+// knownArguments has the arguments of a function that an entry, a load or a caller still refers to.
+type knownArguments struct {
+	byText sync.Map // callText to weak.Pointer[arguments]
+}
+
+func (k *knownArguments) find(text callText) *arguments {
+	known, _ := k.byText.Load(text)
+	pointer, _ := known.(weak.Pointer[arguments])
+	return pointer.Value()
+}
+
+// add returns a, unless another goroutine has added equal arguments first.
+func (k *knownArguments) add(a *arguments) *arguments {
+	pointer := weak.Make(a)
+	for {
+		known, taken := k.byText.LoadOrStore(a.callText, pointer)
+		if !taken {
+			runtime.AddCleanup(a, func(text callText) { k.byText.CompareAndDelete(text, pointer) }, a.callText)
+			return a
 		}
+		if first := known.(weak.Pointer[arguments]).Value(); first != nil {
+			return first
+		}
+		k.byText.CompareAndDelete(a.callText, known) // its cleanup has yet to run
 	}
-	return nil
 }

@@ -68,6 +68,8 @@ type audits struct {
 	failures int        // consecutive
 }
 
+func (a *audits) CanReload() bool { return a.f.canRepeat() }
+
 func (a *audits) Admits() bool {
 	hits := a.hits.Add(1)
 	sampled := auditing.InSample(hits, a.rate) || !a.begun.Load() // the first audit does not wait for a sample
@@ -125,13 +127,13 @@ func (a *audits) Compare(cached, loaded *base.Row) (auditing.MismatchKind, []str
 		return auditing.MismatchDeleted, nil
 	case len(fields) == 0:
 		return "", nil
-	case ignored.equalInAnyOrder(before, after):
+	case ignored.equalInAnyOrder(a.f.copier, before, after):
 		return auditing.MismatchOrder, nil
 	}
 	return auditing.MismatchChanged, fields
 }
 
-const needsContext = "; if it needs values from its context, stop its audits with tables.AuditRate(cache.Off)"
+const needsContext = "; if it needs values from its context, add a tables.CacheKey for them, or stop its audits with tables.AuditRate(cache.Off)"
 
 // remedy lists the declarations of the function, and the usual mistakes in them.
 func (a *audits) remedy() string {
@@ -190,9 +192,9 @@ func (f *function) reload(ctx context.Context, key call) (deepcopy.Source, error
 }
 
 func (f *function) loadAgain(ctx context.Context, key call) (deepcopy.Source, error) {
-	entry, out := f.load(ctx, key, key.values(len(f.arguments)))
+	entry, out, _ := f.load(ctx, key, copyAll(key.values))
 	err := errorOf(out)
-	if missing := err == nil && isNil(out[0].Interface()); missing || errors.Is(err, sql.ErrNoRows) {
+	if missing := err == nil && f.findsNothing(out); missing || errors.Is(err, sql.ErrNoRows) {
 		return entry, cache.ErrNotFound
 	}
 	return entry, err

@@ -23,16 +23,16 @@ func (f *function) equalEntries(a, b deepcopy.Source) bool {
 }
 
 // equalInAnyOrder compares two entries, except in the order of their slices and in what differences skips.
-func (ignored ignoredFields) equalInAnyOrder(a, b deepcopy.Source) bool {
+func (ignored ignoredFields) equalInAnyOrder(copier *deepcopy.Copier, a, b deepcopy.Source) bool {
 	seed := maphash.MakeSeed()
 	parts := func(entry deepcopy.Source) map[uint64]int {
 		root := reflect.ValueOf(entry.Value)
-		whole := valueHash{ignored: ignored, seed: seed, known: map[reference]uint64{}, open: map[reference]bool{}}
+		whole := valueHash{ignored: ignored, copier: copier, seed: seed, known: map[reference]uint64{}, open: map[reference]bool{}}
 		sum := whole.of(root)
 		if !whole.cyclic {
 			return map[uint64]int{sum: 1}
 		}
-		divided := valueHash{ignored: ignored, seed: seed, known: map[reference]uint64{}, open: map[reference]bool{}, step: 1}
+		divided := valueHash{ignored: ignored, copier: copier, seed: seed, known: map[reference]uint64{}, open: map[reference]bool{}, step: 1}
 		return divided.ofParts(root)
 	}
 	return maps.Equal(parts(a), parts(b))
@@ -41,6 +41,7 @@ func (ignored ignoredFields) equalInAnyOrder(a, b deepcopy.Source) bool {
 // valueHash hashes a value. It adds up the hashes of the elements whose order has no effect.
 type valueHash struct {
 	ignored ignoredFields
+	copier  *deepcopy.Copier
 	seed    maphash.Seed
 	known   map[reference]uint64
 	open    map[reference]bool // those that are being hashed
@@ -76,7 +77,7 @@ func (h *valueHash) pair(a, b uint64) uint64 { return maphash.Comparable(h.seed,
 
 func (h *valueHash) of(v reflect.Value) uint64 {
 	switch kind := v.Kind(); {
-	case !v.IsValid():
+	case !v.IsValid(), h.copier.Guarded(v.Type()), kind == reflect.Func, kind == reflect.Chan, kind == reflect.UnsafePointer:
 		return 0
 	case v.CanInt():
 		return uint64(v.Int())
@@ -102,13 +103,15 @@ func (h *valueHash) of(v reflect.Value) uint64 {
 	return h.ofReference(v)
 }
 
+var timeType = reflect.TypeFor[time.Time]()
+
 func (h *valueHash) ofStruct(v reflect.Value) (sum uint64) {
 	if v.Type() == timeType && v.CanInterface() {
 		t, _ := reflect.TypeAssert[time.Time](v)
 		return maphash.String(h.seed, t.Format(time.RFC3339Nano))
 	}
 	for field, value := range v.Fields() {
-		skipped := h.ignored.has(field.Name) || field.Tag.Get("nearside") == "transient" || field.Type == locationType
+		skipped := h.ignored.has(field.Name) || field.Tag.Get("nearside") == "transient" || field.Type == locationType || codec.IsMessageState(v.Type(), field)
 		if !skipped {
 			sum = h.pair(sum, h.of(value))
 		}

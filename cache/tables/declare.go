@@ -1,58 +1,18 @@
 package tables
 
 import (
-	"cmp"
 	"reflect"
 	"slices"
-	"time"
-
-	"github.com/go-nearside/nearside/cache"
 )
-
-// Option is an argument of [Wrap]: a [Dependency], or the result of [TTL], [Shared], [AllowStale] or [AuditRate].
-type Option interface{ apply(*settings) }
-
-type settings struct {
-	dependencies []Dependency
-	ttl          time.Duration
-	shared       bool
-	allowStale   bool
-	auditRate    float64 // 0 for the default
-}
-
-type optionFunc func(*settings)
-
-func (f optionFunc) apply(s *settings) { f(s) }
-
-const defaultTTL = 10 * time.Minute
-
-// TTL sets how long a result is cached unless its rows change. The default is 10 minutes.
-func TTL(ttl time.Duration) Option { return optionFunc(func(s *settings) { s.ttl = ttl }) }
-
-// Shared also stores results in Redis, as JSON, so that one instance's query serves all, and a restart finds them there. A
-// result that JSON would change in any way is not cached, and Check reports it. Give the function a new name when a release
-// changes its query. Sets whose feeds follow different databases share no results.
-func Shared() Option { return optionFunc(func(s *settings) { s.shared = true }) }
-
-// AllowStale keeps using the cache during an outage. Results can then be stale for the TTL while the feed is down, and
-// for cache.Config.DegradedTTL while Redis is.
-func AllowStale() Option { return optionFunc(func(s *settings) { s.allowStale = true }) }
-
-// AuditRate sets the fraction of hits that are compared with the database, to find wrong declarations. With 0 or cache.Off,
-// none are. The default is 0.02, unless the TTL is below 15 seconds.
-//
-// An audit calls the function in the background, with a context that has no values. Audits begin ten seconds after the
-// function's first 100 hits. At most one a second begins, and fewer if the query takes over 50 ms. A result that still differs
-// ten seconds later, although the feed has caught up, is invalidated, logged and reported by Check.
-func AuditRate(rate float64) Option {
-	return optionFunc(func(s *settings) { s.auditRate = cmp.Or(rate, cache.Off) })
-}
 
 // Dependency declares rows that a function reads. Declare one for each table of its query. It is immutable, and can be
 // passed to several calls of [Wrap].
 //
 // A table is named as in the rules of its feed. A key is an integer, a string or a UUID, a pointer to one, or a
 // driver.Valuer that returns one. A function that returns a key may return a slice of them instead.
+//
+// A key is optional if it comes from an argument that has pointers, slices or maps. It is not set if it is nil, NULL, empty or zero.
+// A call depends on the rows of each key that is set, and on the whole table if that has none.
 type Dependency struct {
 	table, column   string
 	columns, ignore []string
@@ -63,6 +23,10 @@ type Dependency struct {
 	input    reflect.Type // of key; nil if the argument is the key
 	keyType  reflect.Type
 	key      func(input any) any
+
+	// These are set by signature.bind.
+	index    int // of the argument or the returned value that has the keys
+	optional bool
 }
 
 // origin is where the keys of a dependency come from.
@@ -77,20 +41,21 @@ const (
 
 func (d Dependency) apply(s *settings) { s.dependencies = append(s.dependencies, d) }
 
-// Key declares the rows whose column equals the function's argument, including rows that are inserted later. If the function
-// has several arguments, choose one with [Dependency.Arg].
+// Key declares the rows whose column equals the function's argument or one of its elements, including rows that are inserted later.
+// If the function has several arguments, choose one with [Dependency.Arg].
 func Key(table, column string) Dependency {
 	return Dependency{table: table, column: column, from: fromArgument}
 }
 
-// Field is [Key] for a part of the argument of type A, such as a field of the parameters that sqlc generates.
+// Field is [Key] for a part of the argument of type A, such as a field of the parameters that sqlc generates. For a filter,
+// declare each optional field that selects rows. The function is not called for a nil pointer.
 func Field[A, K any](table, column string, key func(A) K) Dependency {
 	return withAccessor(table, column, fromArgument, key)
 }
 
 // Result declares the rows whose column equals a key in the function's result. For a lookup by any unique column, or a row
 // that the result refers to, name the primary key. For child rows, name their foreign key and return the ID of the parent,
-// which also covers those that do not exist yet.
+// which also covers those that do not exist yet. Among several returned values, it applies to the one of the type V.
 func Result[V, K any](table, column string, key func(V) K) Dependency {
 	return withAccessor(table, column, fromResult, key)
 }

@@ -20,8 +20,11 @@ import (
 // They are recognized by their context, and otherwise by their stack. A goroutine that they start without the context has
 // neither. So while they run, a call is cached only if it seems to come from elsewhere.
 
-// writerKey is the context key that marks a request that writes.
+// writerKey is the context key that marks a request that writes, and the context of Set.Write.
 type writerKey struct{}
+
+// readerKey marks the context of Set.Read.
+type readerKey struct{}
 
 // caller is what a call's context and stack show about the code that has made it.
 type caller int
@@ -59,7 +62,7 @@ func (f *function) callerByStack(ctx context.Context) caller {
 	switch {
 	case inside.Direct, inside.Load:
 		return direct
-	case inside.Read, ctx.Value(http.ServerContextKey) != nil: // the context of a request, without the mark of a writer
+	case inside.Read, ctx.Value(readerKey{}) != nil, ctx.Value(http.ServerContextKey) != nil: // none has the mark of a writer
 		return reader
 	}
 
@@ -117,6 +120,6 @@ func (f *function) countUnattributed() {
 	before := f.hitsAtWindow.Swap(hits)
 	if hits-before < unattributedWindow {
 		f.report("callers", "is mostly not cached, because its callers cannot be told from the writing requests and loaders that run at the same time", queriesDatabase,
-			"pass the context of the request, or put Set.Middleware inside any middleware that starts a goroutine, such as http.TimeoutHandler")
+			"pass the context of the request, run other callers in Set.Read, or put Set.Middleware inside any middleware that starts a goroutine, such as http.TimeoutHandler")
 	}
 }

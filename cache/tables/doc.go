@@ -13,12 +13,12 @@
 // # Guarantees
 //
 //   - A caller gets what the function would return, as a private copy. Errors and nil pointers are never cached.
-//   - With [Set.Middleware], a client sees the writes of its earlier requests on every instance.
+//   - With [Set.Middleware], or [Set.Read] and [Set.Write], a client sees the writes of its earlier requests on every instance.
 //   - While Redis or the feed is down or behind, wrapped functions call the originals.
 //
 // The result of a function must depend only on its arguments, its declared tables and the wrapped functions that it calls, and
-// not on the clock or on values in its context. Audits report a function that breaks this rule in production, and
-// cachetest.Verify does so in your tests.
+// not on the clock, or on values in its context without a [CacheKey]. Audits report a function that breaks this rule in production,
+// and cachetest.Verify does so in your tests.
 //
 // See https://github.com/go-nearside/nearside/blob/main/docs/existing-service.md.
 package tables

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/cache/internal/byvalue"
 	"github.com/go-nearside/nearside/cache/internal/callstack"
 	"github.com/go-nearside/nearside/cache/internal/deepcopy"
 	"github.com/go-nearside/nearside/cache/internal/loadlimit"
@@ -16,66 +17,85 @@ import (
 
 // invoke is the wrapped function. A call takes the first of these ways that is open to it:
 //
-//	callDirectly     the set is not running, or the caller needs the original; see direct.go
+//	callDirectly     the set is not running, or the caller needs the original; see direct.go and CacheKey
 //	callInSpareSlot  a loader may be waiting for the caller
-//	read             the caller is a reader, and the cache is trusted; see trust.go
+//	read             the caller is a reader, the call has a key, and the cache is trusted; see trust.go
 //	callThrough      otherwise, or if another caller's result could not be shared
 func (f *function) invoke(in []reflect.Value) []reflect.Value {
 	ctx := context.Background()
-	arguments := in
+	passed := in
 	if f.hasContext {
 		ctx, _ = in[0].Interface().(context.Context)
-		arguments = in[1:]
+		passed = in[1:]
 	}
 	if ctx == nil {
-		return f.callDirectly(context.Background(), in, arguments)
+		return f.callDirectly(context.Background(), in, passed)
 	}
 	t := f.set.trust.Load()
 	if t == nil {
-		return f.callDirectly(ctx, in, arguments)
+		return f.callDirectly(ctx, in, passed)
 	}
 	from := f.callerOf(ctx)
-	switch from {
-	case direct:
-		return f.callDirectly(ctx, in, arguments)
-	case mayHoldSlot:
-		return f.callInSpareSlot(ctx, in, arguments)
+	if from == direct {
+		return f.callDirectly(ctx, in, passed)
+	}
+	arguments, err := f.argumentsOf(ctx, passed)
+	if mayHoldConnection := err != nil && err != byvalue.ErrTooLong; mayHoldConnection {
+		return f.callDirectly(ctx, in, passed)
+	}
+	if from == mayHoldSlot {
+		return f.callInSpareSlot(ctx, in, passed)
 	}
 
-	key := f.keyOf(arguments)
-	if f.shared {
-		key.origin = t.origin()
-	}
-	var out []reflect.Value
-	var err error
-	hasKey := !f.shared || key.origin != ""
-	if from == reader && hasKey && (f.allowStale || t.holds()) {
-		out, err = f.read(ctx, t, key, arguments)
-	}
-	if out == nil && err == nil {
-		out, err = f.callThrough(ctx, key, arguments)
-	}
+	out, err := f.readOrCallThrough(ctx, t, from, call{arguments: arguments}, passed)
 	switch {
 	case out != nil:
 		return out
 	case ctx.Err() != nil:
-		return f.results(nil, ctx.Err())
+		return f.returning(nil, ctx.Err())
 	case errors.Is(err, cache.ErrOverloaded):
-		return f.results(nil, err)
+		return f.returning(nil, err)
 	}
-	return f.callDirectly(ctx, in, arguments) // after a timeout or Close; after a panic, it repeats that with the caller's stack
+	return f.callDirectly(ctx, in, passed) // after a timeout or Close; after a panic, it repeats that with the caller's stack
+}
+
+func (f *function) readOrCallThrough(ctx context.Context, t *trust, from caller, key call, passed []reflect.Value) (out []reflect.Value, err error) {
+	if f.shared {
+		key.origin = t.origin()
+	}
+	hasKey := key.arguments != nil && (!f.shared || key.origin != "")
+	if from == reader && hasKey && (f.allowStale || t.holds()) {
+		out, err = f.read(ctx, t, key, passed)
+	}
+	if out != nil || err != nil {
+		return out, err
+	}
+	return f.callThrough(ctx, key, passed)
 }
 
 // read returns the results of a call from the cache or from its own load, or nil. Only the caller that has started a load gets
 // results that are not cached, because they may predate the calls of others.
-func (f *function) read(ctx context.Context, t *trust, key call, arguments []reflect.Value) ([]reflect.Value, error) {
+func (f *function) read(ctx context.Context, t *trust, key call, passed []reflect.Value) ([]reflect.Value, error) {
 	f.set.trackDeclarations(ctx)
+	var lent *loan
+	if f.lends.Load() {
+		lent = newLoan()
+		defer lent.end()
+	}
 	var own atomic.Pointer[[]reflect.Value] // the load can outlive this call
-	entry, err := f.cache.FetchUntil(ctx, key, func(ctx context.Context) (_ deepcopy.Source, expires time.Time, _ error) {
+	entry, err := f.cache.FetchUntil(ctx, key, func(ctx context.Context) (entry deepcopy.Source, expires time.Time, _ error) {
 		if entry, expires, found := f.formerEntry(ctx, t, key); found {
 			return entry, expires, nil
 		}
-		entry, out := f.load(ctx, key, arguments)
+		var out []reflect.Value
+		if lent != nil {
+			entry, out = f.loadWithLoan(ctx, key, lent, passed)
+		} else {
+			entry, out = f.loadWithCopy(ctx, key)
+		}
+		if out == nil {
+			return entry, expires, nil
+		}
 		if err := errorOf(out); err != nil && ctx.Err() != nil { // that context is the load's, so the error would mislead a caller
 			return entry, expires, err
 		}
@@ -88,58 +108,69 @@ func (f *function) read(ctx context.Context, t *trust, key call, arguments []ref
 	if err != nil || entry.Value == nil {
 		return nil, err
 	}
-	return f.results(entry.Copy(), nil), nil
+	return f.returning(f.copier.Copy(entry), nil), nil
+}
+
+// loadWithCopy returns no results if the original has modified the copy, because the caller expects that of its own arguments.
+func (f *function) loadWithCopy(ctx context.Context, key call) (deepcopy.Source, []reflect.Value) {
+	entry, out, modified := f.load(ctx, key, copyAll(key.values))
+	if modified {
+		f.lends.Store(true)
+		return entry, nil
+	}
+	return entry, out
+}
+
+// loadWithLoan returns no results if the caller has left before the load began.
+func (f *function) loadWithLoan(ctx context.Context, key call, lent *loan, passed []reflect.Value) (entry deepcopy.Source, out []reflect.Value) {
+	lent.use(ctx, func(ctx context.Context) { entry, out, _ = f.load(ctx, key, passed) })
+	return entry, out
 }
 
 // callThrough calls the original within MaxLoads.
-func (f *function) callThrough(ctx context.Context, key call, arguments []reflect.Value) (out []reflect.Value, err error) {
+func (f *function) callThrough(ctx context.Context, key call, passed []reflect.Value) (out []reflect.Value, err error) {
 	keepUncached(ctx)
 	err = f.engine.CallUncached(ctx, &key, func(ctx context.Context) {
-		callstack.Direct(func() { out = f.callOriginal(ctx, arguments) })
+		callstack.Direct(func() { out = f.callOriginal(ctx, passed) })
 	})
 	return out, err
 }
 
 // callInSpareSlot calls the original within a second limit as large as MaxLoads.
-func (f *function) callInSpareSlot(ctx context.Context, in, arguments []reflect.Value) []reflect.Value {
+func (f *function) callInSpareSlot(ctx context.Context, in, passed []reflect.Value) []reflect.Value {
 	slots := f.engine.Client.Limiter.Spare()
 	waiting, cancel := context.WithTimeout(ctx, loadTimeout)
 	_, err := slots.Acquire(waiting, new(loadlimit.Priority))
 	cancel()
 	if err != nil {
 		f.engine.Counters.LoadErrors.Add(1)
-		return f.results(nil, cmp.Or(ctx.Err(), err))
+		return f.returning(nil, cmp.Or(ctx.Err(), err))
 	}
 	defer slots.Release()
-	return f.callDirectly(ctx, in, arguments)
+	return f.callDirectly(ctx, in, passed)
 }
 
 // callDirectly calls the original without a limit. in has the caller's context, if any, and then the arguments.
-func (f *function) callDirectly(ctx context.Context, in, arguments []reflect.Value) (out []reflect.Value) {
+func (f *function) callDirectly(ctx context.Context, in, passed []reflect.Value) (out []reflect.Value) {
 	keepUncached(ctx)
 	if outer := enclosingLoad(ctx); outer != nil {
-		defer func() { outer.record(f, f.keyOf(arguments), out) }() // the outer function may recover from a panic
+		inner := f.innerCallOf(ctx, passed)
+		defer func() { outer.record(inner, out) }() // the outer function may recover from a panic
 	}
-	callstack.Direct(func() { out = f.original.Call(in) })
+	callstack.Direct(func() { out = f.callWith(in) })
 	return out
 }
 
-func (f *function) callOriginal(ctx context.Context, arguments []reflect.Value) []reflect.Value {
+func (f *function) callOriginal(ctx context.Context, passed []reflect.Value) []reflect.Value {
 	if f.hasContext {
-		return f.original.Call(append([]reflect.Value{reflect.ValueOf(ctx)}, arguments...))
+		return f.callWith(append([]reflect.Value{reflect.ValueOf(ctx)}, passed...))
 	}
-	return f.original.Call(arguments)
+	return f.callWith(passed)
 }
 
-func errorOf(out []reflect.Value) error {
-	err, _ := out[1].Interface().(error)
-	return err
-}
-
-func (f *function) results(value any, err error) []reflect.Value {
-	result := reflect.New(f.result).Elem()
-	if value != nil {
-		result.Set(reflect.ValueOf(value))
+func (f *function) callWith(in []reflect.Value) []reflect.Value {
+	if f.original.Type().IsVariadic() {
+		return f.original.CallSlice(in)
 	}
-	return []reflect.Value{result, reflect.ValueOf(&err).Elem()}
+	return f.original.Call(in)
 }

@@ -21,7 +21,14 @@ import (
 //
 // The response of such a request is held back until the handler has returned and [Set.Sync] has finished. One that is flushed or
 // exceeds 64 KiB waits at that point too, but the client may then receive all of it before the handler's later writes are visible.
-func (s *Set) Middleware(next http.Handler) http.Handler {
+func (s *Set) Middleware(next http.Handler) http.Handler { return s.MiddlewareWith(next, nil) }
+
+// MiddlewareWith is [Set.Middleware] for a service whose methods do not show which requests only read, as with Connect, GraphQL or
+// JSON-RPC. onlyReads decides that for every request, including a GET, and must leave its body readable. If it is nil, the method decides.
+func (s *Set) MiddlewareWith(next http.Handler, onlyReads func(*http.Request) bool) http.Handler {
+	if onlyReads == nil {
+		onlyReads = hasSafeMethod
+	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		t := s.trust.Load()
 		if t == nil {
@@ -29,7 +36,7 @@ func (s *Set) Middleware(next http.Handler) http.Handler {
 			return
 		}
 		t.refresh()
-		if isSafe(r.Method) {
+		if onlyReads(r) {
 			callstack.Read(func() { next.ServeHTTP(w, r) })
 			return
 		}
@@ -44,8 +51,8 @@ func (s *Set) Middleware(next http.Handler) http.Handler {
 	})
 }
 
-func isSafe(method string) bool {
-	return method == http.MethodGet || method == http.MethodHead || method == http.MethodOptions
+func hasSafeMethod(r *http.Request) bool {
+	return r.Method == http.MethodGet || r.Method == http.MethodHead || r.Method == http.MethodOptions
 }
 
 const maxHeld = 64 << 10

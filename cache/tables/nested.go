@@ -2,6 +2,7 @@ package tables
 
 import (
 	"context"
+	"fmt"
 	"reflect"
 	"slices"
 	"strings"
@@ -23,11 +24,23 @@ func (r reads) add(to *rule, more keys) {
 	r[to] = all
 }
 
+// innerReads is what the wrapped functions below a load have read.
+type innerReads struct {
+	reads       reads
+	contexts    []innerContext // distinct
+	uncacheable bool           // no tag covers the rows of some call, or its CacheKey has declined it
+}
+
+// innerContext is the CacheKey of an inner call's context.
+type innerContext struct {
+	function *function
+	text     string
+}
+
 // innerCalls collects the calls that an original function makes during one load.
 type innerCalls struct {
-	mu          sync.Mutex
-	reads       reads // guarded by mu; nil once the load has returned
-	unknownRows bool  // guarded by mu; no tag covers the rows of some call
+	mu         sync.Mutex
+	innerReads // guarded by mu; zero once the load has returned
 }
 
 // innerCallsKey is the context key of an *innerCalls.
@@ -40,8 +53,8 @@ var (
 )
 
 // collectInnerCalls calls an original function through call. It returns what the wrapped functions below it have read.
-func collectInnerCalls(ctx context.Context, call func(context.Context)) (inner reads, complete bool) {
-	calls := &innerCalls{reads: reads{}}
+func collectInnerCalls(ctx context.Context, call func(context.Context)) (inner innerReads) {
+	calls := &innerCalls{innerReads: innerReads{reads: reads{}}}
 	runningLoads.Add(1)
 	defer runningLoads.Add(-1)
 	goroutine := callstack.Goroutine()
@@ -55,9 +68,9 @@ func collectInnerCalls(ctx context.Context, call func(context.Context)) (inner r
 
 	calls.mu.Lock()
 	defer calls.mu.Unlock()
-	inner = calls.reads
-	calls.reads = nil
-	return inner, !calls.unknownRows
+	inner = calls.innerReads
+	calls.innerReads = innerReads{}
+	return inner
 }
 
 // enclosingLoad returns the innerCalls of the load that the caller is part of, or nil.
@@ -73,52 +86,88 @@ func enclosingLoad(ctx context.Context) *innerCalls {
 	return calls
 }
 
-// record adds a call of an inner function, before its caller can modify the results. They are nil after a panic.
-func (c *innerCalls) record(inner *function, key call, out []reflect.Value) {
-	var read reads
-	guard.Run(func() error {
-		read = inner.readsOfInnerCall(key, out)
+// innerCall is a call of an inner function before it has begun.
+type innerCall struct {
+	innerContext
+	selections []selection // nil if it must not be cached
+}
+
+func (f *function) innerCallOf(ctx context.Context, passed []reflect.Value) (inner innerCall) {
+	inner.function = f
+	guard.Run(func() (err error) {
+		inner.text, err = f.textOfContext(ctx)
+		if err == nil {
+			_, err = f.valuesOf(passed)
+		}
+		if err == nil {
+			inner.selections = f.selectionsOf(passed)
+		}
 		return nil
 	}, func(error) {}) // the inner function reports a panic when it is called for itself
+	return inner
+}
+
+// record adds a call, before its caller can modify the results. They are nil after a panic.
+func (c *innerCalls) record(inner innerCall, out []reflect.Value) {
+	var read reads
+	guard.Run(func() error {
+		read = inner.function.readsOfInnerCall(inner.selections, out)
+		return nil
+	}, func(error) {})
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.reads == nil {
 		return
 	}
-	c.unknownRows = c.unknownRows || read == nil
+	c.uncacheable = c.uncacheable || read == nil
 	for r, more := range read {
 		c.reads.add(r, more)
+	}
+	if inner.text != "" && !slices.Contains(c.contexts, inner.innerContext) {
+		c.contexts = append(c.contexts, inner.innerContext)
 	}
 }
 
 // readsOfInnerCall returns nil if no tag covers the rows. Unlike an entry, it also covers the absence of a result.
-func (f *function) readsOfInnerCall(key call, out []reflect.Value) reads {
-	if out == nil {
+func (f *function) readsOfInnerCall(selections []selection, out []reflect.Value) reads {
+	if out == nil || selections == nil {
 		return nil
 	}
-	result := out[0].Interface()
-	found := out[1].IsNil() && !isNil(result) && f.identifiesRows(key, result)
+	result := f.resultOf(out)
+	found := errorOf(out) == nil && !f.findsNothing(out) && f.identifiesRows(selections, result)
 	all := reads{}
 	for i, d := range f.dependencies {
-		read := keys{unknown: true}
+		r, read := f.rules[i], keys{unknown: true}
 		if found || d.from == fromArgument {
-			read = d.keysOf(key, result)
+			r, read = f.rowsOf(i, selections, result)
 		}
 		if d.from == fromArgument && read.null {
 			return nil
 		}
-		all.add(f.rules[i], read)
+		all.add(r, read)
 	}
 	return all
 }
 
+// isCoveredBy reports whether the key of an outer call tells apart the contexts that an inner function does.
+func (c innerContext) isCoveredBy(outer call) bool {
+	onlyDeclines := c.function.contextKey.output.Size() == 0
+	return c.text == outer.ofContext || onlyDeclines && outer.ofContext != ""
+}
+
 // inherit returns the tags of a result with inner calls, or nil if its own suffice. The tags of an entry in Redis must follow
 // from its value, and those of another set do not reach it. The function must then declare such tables itself.
-func (f *function) inherit(key call, result any, inner reads) (tags []string, cacheable bool) {
+func (f *function) inherit(key call, result any, inner innerReads) (tags []string, cacheable bool) {
+	for _, c := range inner.contexts {
+		if !c.isCoveredBy(key) {
+			f.refuse(fmt.Sprintf("it calls the function %q, whose CacheKey for the context it lacks", c.function.name), "pass the same CacheKey for the outer function")
+			return nil, false
+		}
+	}
 	all := reads{}
 	var undeclared []string
-	for r, read := range inner {
+	for r, read := range inner.reads {
 		f.ignore(r.ignore)
 		declaresTable := func(own *rule) bool { return maybeSameTable(own.table, r.table) }
 		switch {
@@ -137,8 +186,8 @@ func (f *function) inherit(key call, result any, inner reads) (tags []string, ca
 	if len(all) == 0 {
 		return nil, true
 	}
-	for i, d := range f.dependencies {
-		all.add(f.rules[i], d.keysOf(key, result))
+	for i := range f.dependencies {
+		all.add(f.rowsOf(i, key.selections, result))
 	}
 	for r, read := range all {
 		tags = append(tags, r.tagsOfEntry(read, maxTagsEach(len(all)))...)

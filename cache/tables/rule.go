@@ -36,6 +36,19 @@ func newRule(s *Set, d Dependency) *rule {
 	return r
 }
 
+// newTableRule returns the rule for the calls that leave an optional key unset, or nil. The rule of the key would miss the rows in
+// which it is NULL.
+func newTableRule(s *Set, d Dependency) *rule {
+	if !d.optional {
+		return nil
+	}
+	whole := Table(d.table).Ignore(d.ignore...)
+	if len(d.columns) > 0 {
+		whole = whole.Columns(d.columns...).Columns(d.column)
+	}
+	return newRule(s, whole)
+}
+
 func (r *rule) options() feed.Options {
 	o := feed.Options{Columns: r.columns, Ignore: r.ignore, Version: ruleVersion}
 	if r.column != "" {

@@ -6,11 +6,11 @@ import (
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
-	"io"
 	"reflect"
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/cache/internal/byvalue"
 	"github.com/go-nearside/nearside/cache/internal/deepcopy"
 	"github.com/go-nearside/nearside/internal/codec"
 	"github.com/go-nearside/nearside/internal/option"
@@ -23,13 +23,21 @@ func (f *function) sharedFormat() (_ cache.Codec[deepcopy.Source], shape string,
 		return nil, "", option.Refuse("the result", f.result, fmt.Sprintf("JSON cannot store %s; remove tables.Shared", path))
 	}
 	hash := sha256.New()
-	for _, t := range append([]reflect.Type{f.result}, f.arguments...) {
-		describe(hash, t, map[reflect.Type]bool{})
+	byvalue.Describe(hash, f.result)
+	for i, t := range f.arguments {
+		if k := f.argumentKeys[i]; k != nil {
+			t = k.output
+		}
+		byvalue.Describe(hash, t)
+	}
+	if f.contextKey != nil {
+		fmt.Fprint(hash, "context ")
+		byvalue.Describe(hash, f.contextKey.output)
 	}
 	for _, r := range f.rules {
 		fmt.Fprint(hash, r.prefix)
 	}
-	return jsonCodec{f.result}, fmt.Sprintf("%.8x ", hash.Sum(nil)), nil
+	return f.jsonCodec(), fmt.Sprintf("%.8x ", hash.Sum(nil)), nil
 }
 
 // formerEntry returns the entry that v0.6.0 has stored for a call, whose keys have no origin. The last of those expires one
@@ -58,26 +66,13 @@ func (f *function) invalidateFormerEntry(key call) {
 	}
 }
 
-// describe writes the structure of a type. It omits the internals of time.Time, which may change with Go.
-func describe(w io.Writer, t reflect.Type, seen map[reflect.Type]bool) {
-	fmt.Fprintln(w, t, t.Kind())
-	if seen[t] || t == timeType {
-		return
-	}
-	seen[t] = true
-	switch t.Kind() {
-	case reflect.Pointer, reflect.Slice, reflect.Array, reflect.Map:
-		describe(w, t.Elem(), seen)
-	case reflect.Struct:
-		for f := range t.Fields() {
-			fmt.Fprintln(w, f.Name, f.Tag)
-			describe(w, f.Type, seen)
-		}
-	}
+// jsonCodec stores the entries of a function. The zero entry, which is never stored, has no bytes.
+type jsonCodec struct {
+	result reflect.Type
+	copier *deepcopy.Copier
 }
 
-// jsonCodec stores the entries of a function. The zero entry, which is never stored, has no bytes.
-type jsonCodec struct{ result reflect.Type }
+func (f *function) jsonCodec() jsonCodec { return jsonCodec{f.result, f.copier} }
 
 func (c jsonCodec) Append(dst []byte, entry deepcopy.Source) ([]byte, error) {
 	if entry.Value == nil {
@@ -95,7 +90,7 @@ func (c jsonCodec) Decode(data []byte) (deepcopy.Source, error) {
 	if err := json.Unmarshal(data, result.Interface()); err != nil {
 		return deepcopy.Source{}, err
 	}
-	return deepcopy.Adopt(result.Elem().Interface())
+	return c.copier.Adopt(result.Elem().Interface())
 }
 
 // damage describes how a round trip changes an entry, or returns "".
@@ -140,6 +135,9 @@ func firstDifference(a, b reflect.Value, depth int) (path string, differs bool) 
 		return firstDifference(a.Elem(), b.Elem(), depth+1)
 	case reflect.Struct:
 		for i := range a.NumField() {
+			if codec.IsMessageState(a.Type(), a.Type().Field(i)) {
+				continue
+			}
 			if rest, differs := firstDifference(a.Field(i), b.Field(i), depth+1); differs {
 				return "." + a.Type().Field(i).Name + rest, true
 			}

@@ -1,13 +1,12 @@
 package tables
 
 import (
-	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"reflect"
 	"slices"
 
+	"github.com/go-nearside/nearside/cache/internal/byvalue"
 	"github.com/go-nearside/nearside/cache/internal/deepcopy"
 	"github.com/go-nearside/nearside/internal/errlist"
 	"github.com/go-nearside/nearside/internal/option"
@@ -16,141 +15,119 @@ import (
 // signature describes a function that can be wrapped.
 type signature struct {
 	hasContext bool
-	arguments  []reflect.Type // without the context
-	hasTime    [maxArguments]bool
-	result     reflect.Type
+	contextKey *keyFunc // or nil
+
+	arguments    []reflect.Type // without the context
+	argumentKeys []*keyFunc     // one for each argument; nil if it is compared by value
+	maxBytes     int            // of their text
+
+	values []reflect.Type // that are returned before the error
+	result reflect.Type   // see results.go
+	copier *deepcopy.Copier
 }
 
-const maxArguments = 3
-
-func signatureOf(fn reflect.Value) (s signature, err error) {
+func signatureOf(fn reflect.Value, with settings) (s signature, err error) {
 	if fn.Kind() != reflect.Func || fn.IsNil() {
 		return s, option.Refuse("the function", "nil or not a function", "pass the original function, such as store.userByID")
 	}
 	t := fn.Type()
 	s.arguments = slices.Collect(t.Ins())
-	s.hasContext = t.NumIn() > 0 && t.In(0) == reflect.TypeFor[context.Context]()
+	s.hasContext = t.NumIn() > 0 && t.In(0) == contextType
 	if s.hasContext {
 		s.arguments = s.arguments[1:]
 	}
-	if t.NumOut() != 2 || t.Out(1) != reflect.TypeFor[error]() {
-		return s, option.Refuse("the function", t, "must return a value and an error, so that a failed query is not cached")
+	last := t.NumOut() - 1
+	if last < 1 || t.Out(last) != reflect.TypeFor[error]() {
+		return s, option.Refuse("the function", t, "must return at least a value and an error, so that a failed query is not cached")
 	}
-	if len(s.arguments) > maxArguments || t.IsVariadic() {
-		return s, option.Refuse("the function", t, "must have at most three arguments after the context, and must not be variadic; put more into a struct")
+	s.values = slices.Collect(t.Outs())[:last]
+	s.result = resultType(s.values)
+
+	if err := s.setKeyFuncs(with.keyFuncs); err != nil {
+		return s, err
 	}
-	for i, argument := range s.arguments {
-		if part := notByValue(argument); part != nil {
-			return s, option.Refuse(fmt.Sprint("argument ", i+1), argument, fmt.Sprintf("%v cannot be part of a cache key; "+
-				"use numbers, strings, booleans, times, and structs or arrays of those", part))
+	return s, errlist.Join(s.checkArguments(), s.setCopier(with.copyFuncs))
+}
+
+func (s *signature) setKeyFuncs(funcs []*keyFunc) error {
+	s.argumentKeys = make([]*keyFunc, len(s.arguments))
+	for i, k := range funcs {
+		isContext := s.hasContext && k.input == contextType
+		var problem error
+		switch {
+		case k.of == nil:
+			problem = errors.New("its function is nil")
+		case slices.ContainsFunc(funcs[:i], func(other *keyFunc) bool { return other.input == k.input }):
+			problem = errors.New("that type already has one; combine them")
+		case !isContext && !slices.Contains(s.arguments, k.input):
+			problem = fmt.Errorf("its function must take the context or the type of one of the arguments %v", s.arguments)
+		case checkComparable(k.output) != nil:
+			problem = fmt.Errorf("its key cannot be compared, because %w; return plain data", checkComparable(k.output))
 		}
-		s.hasTime[i] = hasTime(argument)
-	}
-	s.result = t.Out(0)
-	if err := deepcopy.Check(s.result); err != nil {
-		return s, option.Refuse("the result", s.result, fmt.Sprintf("cannot be copied for each caller, because %v; return plain data, or use cache.New", err))
-	}
-	return s, nil
-}
+		if problem != nil {
+			return option.Refuse(fmt.Sprint("the CacheKey for ", k.input), "invalid", problem.Error())
+		}
 
-// bind checks a dependency against the function. In the result, argument is an index, and keyType is set unless it is for a whole table.
-func (s signature) bind(d Dependency) (_ Dependency, err error) {
-	switch {
-	case d.table == "", d.column == "" && d.from != wholeTable, slices.Contains(slices.Concat(d.columns, d.ignore), ""):
-		err = errors.New("a table or column has an empty name")
-	case len(d.columns) > 0 && len(d.ignore) > 0:
-		err = errors.New("it has both Columns and Ignore; use one")
-	case d.input != nil && d.key == nil:
-		err = errors.New("its function is nil")
-	case d.hasArg && d.from != fromArgument:
-		err = errors.New("Arg applies only to Key and Field")
-	case d.from == fromArgument:
-		d.argument, err = s.argumentOf(d)
-	case d.from == fromResult && d.input != s.result:
-		err = fmt.Errorf("its function takes %v, but the result is %v; for the elements of a list, use Each", d.input, s.result)
-	case d.from == fromElements && !isList(s.result):
-		err = fmt.Errorf("Each needs a slice or a map, but the result is %v; use Result, whose function may return a slice of keys", s.result)
-	case d.from == fromElements && d.input != s.result.Elem():
-		err = fmt.Errorf("its function takes %v, but the elements are %v", d.input, s.result.Elem())
-	}
-	if err == nil && d.from != wholeTable {
-		d.keyType, err = s.keyTypeOf(d)
-	}
-	if err != nil {
-		return d, option.Refuse("the dependency on "+cmp.Or(d.table, `""`), "invalid", err.Error())
-	}
-	return d, nil
-}
-
-func (s signature) argumentOf(d Dependency) (index int, err error) {
-	var candidates []int
-	for i, argument := range s.arguments {
-		hasType := d.input == nil || d.input == argument
-		selected := !d.hasArg || d.argument == i+1
-		if hasType && selected {
-			candidates = append(candidates, i)
+		if isContext {
+			s.contextKey = k
+		}
+		for n, argument := range s.arguments {
+			if argument == k.input {
+				s.argumentKeys[n] = k
+			}
 		}
 	}
-	switch len(candidates) {
-	case 0:
-		return 0, fmt.Errorf("it matches none of the arguments %v, whose positions start at 1", s.arguments)
-	case 1:
-		return candidates[0], nil
-	}
-	return 0, fmt.Errorf("it could mean several of the arguments %v; choose one, as in Arg(1)", s.arguments)
+	return nil
 }
 
-func (s signature) keyTypeOf(d Dependency) (reflect.Type, error) {
-	t := d.keyType
-	if t == nil {
-		t = s.arguments[d.argument]
+func (s *signature) checkArguments() error {
+	s.maxBytes = maxPlainBytes
+	for i, argument := range s.arguments {
+		if !byvalue.Plain(argument) {
+			s.maxBytes = maxArgumentBytes
+		}
+		if err := checkComparable(argument); err != nil && s.argumentKeys[i] == nil {
+			return option.Refuse(fmt.Sprint("argument ", i+1), argument, fmt.Sprintf("cannot be compared by value, because %v; "+
+				"compute its key with tables.CacheKey, and return false for a transaction", err))
+		}
 	}
-	if !isKeyType(t) {
-		return nil, fmt.Errorf("its key has the type %v, but must be an integer, a string or a UUID; for a part of a struct use Field, and otherwise Table", t)
-	}
-	return t, nil
+	return nil
 }
 
-func isList(t reflect.Type) bool {
-	return t.Kind() == reflect.Map || t.Kind() == reflect.Slice && !isBytes(t)
+// checkComparable returns why the values of a type cannot be part of a cache key.
+func checkComparable(t reflect.Type) error {
+	if t.Kind() == reflect.Interface && t.NumMethod() > 0 {
+		return errors.New("an interface with methods may hold a database handle")
+	}
+	return byvalue.Check(t)
 }
 
-func isBytes(t reflect.Type) bool {
-	return t.Kind() == reflect.Slice && t.Elem().Kind() == reflect.Uint8
+func (s *signature) setCopier(funcs []deepcopy.Func) error {
+	for _, f := range funcs {
+		kind := f.Type.Kind()
+		supported := kind == reflect.Pointer || kind == reflect.Struct || kind == reflect.Interface && f.Type.NumMethod() > 0
+		if f.Copy == nil || !supported {
+			return option.Refuse(fmt.Sprint("the Copy for ", f.Type), "invalid", "needs a function that takes a pointer, a struct or an interface with methods")
+		}
+	}
+	s.copier = deepcopy.NewCopier(funcs...)
+	for _, value := range s.values {
+		if err := s.copier.Check(value); err != nil {
+			return option.Refuse("the result", value, fmt.Sprintf("cannot be copied for each caller, because %v; %s", err, copyRemedy))
+		}
+	}
+	return nil
 }
 
-// bindAll checks the dependencies of the function.
-func (s signature) bindAll(declared []Dependency) (bound []Dependency, err error) {
-	for _, d := range declared {
-		d, problem := s.bind(d)
-		err = errlist.Join(err, problem)
-		bound = append(bound, d)
-	}
-	switch {
-	case err != nil:
-		return nil, err
-	case len(bound) == 0:
-		return nil, option.Refuse("the function", "without a dependency", "declare each table that it reads with Key, Field, Result, Each or Table")
-	case isList(s.result) && !slices.ContainsFunc(bound, Dependency.coversInserts):
-		return nil, option.Refuse("the result", s.result, "a list also needs a Key, Field or Table, or it would miss the rows that are added to it")
-	}
-	return bound, nil
+const copyRemedy = "pass a function that copies the type with that field, as in tables.Copy(proto.Clone) for protobuf messages"
+
+func (s *signature) hasArgumentKeys() bool {
+	return slices.ContainsFunc(s.argumentKeys, func(k *keyFunc) bool { return k != nil })
 }
 
-// describe returns a bound dependency for a message.
-func (d Dependency) describe() string {
-	text := d.table
-	switch d.from {
-	case fromArgument:
-		text += fmt.Sprintf(" by %s = argument %d", d.column, d.argument+1)
-	case fromResult, fromElements:
-		text += fmt.Sprintf(" by %s from its result", d.column)
-	}
-	if len(d.columns) > 0 {
-		text += fmt.Sprintf(" with the columns %v", d.columns)
-	}
-	return text
+// canRepeat reports whether the values in the key of a call, and a context without any, are enough to make it again.
+func (s *signature) canRepeat() bool {
+	needsContext := s.contextKey != nil && s.contextKey.output.Size() > 0
+	hidesArgument := func(k *keyFunc) bool { return k != nil && k.output != k.input }
+	return !needsContext && !slices.ContainsFunc(s.argumentKeys, hidesArgument)
 }
-
-// coversInserts reports whether the rows of a dependency are known without the result.
-func (d Dependency) coversInserts() bool { return d.from == fromArgument || d.from == wholeTable }

@@ -7,8 +7,8 @@ import (
 )
 
 // Sync makes the writes that have committed so far visible: to later calls in this process, and to later requests that pass
-// through [Set.Middleware] on any instance. The middleware calls it after requests with an unsafe method. Call it yourself
-// in a GET handler that writes, or in a job that reads what it or another process has just written.
+// through [Set.Middleware] or [Set.Read] on any instance. The middleware and [Set.Write] call it when a writer has returned.
+// Call it yourself between a commit and its announcement by an event or a queue, whose receiver could otherwise read the old rows.
 //
 // It waits for the feed for up to a second, and not at all during a known outage. If the feed has not caught up by then, all
 // instances call the originals until it has. An error means that Redis could not pass that on, and is retried. With a feed

@@ -75,6 +75,12 @@ func (w *world) write(id int64, u *user) {
 	w.users[id] = u
 }
 
+// commit is write, and waits until a set sees it.
+func (w *world) commit(set *tables.Set, id int64, u *user) {
+	w.write(id, u)
+	must(w.t, set.Sync(w.t.Context()))
+}
+
 func (w *world) rename(name string) { w.write(1, &user{ID: 1, Team: 7, Name: name}) }
 
 func (w *world) where(matches func(*user) bool) (found []*user) {

@@ -19,18 +19,19 @@ import (
 // Wrap returns a function of the same type as fn that caches its results. The name identifies it in metrics and in Redis.
 // The options include a [Dependency] for each table that it reads.
 //
-// fn takes an optional context.Context and up to three arguments, which must not contain pointers, slices or maps. It
-// returns a value and an error. The value may have any fields, except functions, channels, locks and errors.
+// fn takes an optional context.Context and any arguments, and returns one or more values and an error. Arguments are compared by
+// value, also behind pointers, and fn must not modify them. A database handle, or a value in the context that affects the result,
+// needs a [CacheKey]. A result with functions, channels, locks or errors, such as a protobuf message, needs a [Copy].
 //
 // The wrapped function adds one error, cache.ErrOverloaded, when more calls reach the database than cache.Config.MaxLoads
 // allows. It calls fn directly:
 //
-//   - under cache.Bypass and cache.InTx;
-//   - within a request that has an unsafe method; see [Set.Middleware];
+//   - under cache.Bypass and cache.InTx, or if a [CacheKey] returns false;
+//   - within a request that writes; see [Set.Middleware] and [Set.Write];
 //   - within the loader or the Update of a cache, unless it gets the context of a loader that tracks dependencies;
 //   - within another wrapped function, whose result then depends on the rows of both.
 //
-// Other code that reads a row in order to save it again should call fn itself.
+// Other code that reads a row in order to save it again should run in [Set.Write].
 //
 // A few hits are compared with the database, and Check reports a result that its dependencies do not cover; see [AuditRate].
 //
@@ -47,15 +48,18 @@ func Wrap[F any](s *Set, name string, fn F, options ...Option) F {
 // function is a wrapped function.
 type function struct {
 	signature
-	settings // with bound dependencies
-	set      *Set
-	name     string
-	original reflect.Value
-	rules    []*rule                       // one for each dependency
-	ignored  atomic.Pointer[ignoredFields] // each is immutable
-	cache    *cache.Cache[call, deepcopy.Source]
-	engine   *engine.Engine
-	audits   audits
+	settings   // with bound dependencies
+	set        *Set
+	name       string
+	original   reflect.Value
+	rules      []*rule                       // one for each dependency
+	tableRules []*rule                       // the same for the whole table; nil unless the dependency is optional
+	known      *knownArguments               // apart, so that its cleanups do not keep the function alive
+	lends      atomic.Bool                   // a load gets the arguments of its caller instead of a copy
+	ignored    atomic.Pointer[ignoredFields] // each is immutable
+	cache      *cache.Cache[call, deepcopy.Source]
+	engine     *engine.Engine
+	audits     audits
 
 	unattributed, hitsAtWindow atomic.Uint64 // see countUnattributed
 }
@@ -83,43 +87,57 @@ func (s *Set) addLocked(name string, original reflect.Value, options []Option) (
 	if s.started || s.closed {
 		return nil, option.Refuse("the call", "too late", "call Wrap before Set.Start")
 	}
-	f := &function{set: s, name: name, original: original, settings: settings{ttl: defaultTTL}}
+	f := &function{set: s, name: name, original: original, known: new(knownArguments), settings: settings{ttl: defaultTTL}}
 	f.ignored.Store(&ignoredFields{})
 	f.audits.f = f
 	if slices.Contains(options, nil) {
-		return nil, option.Refuse("an option", "nil", "must be a Dependency, or the result of TTL, Shared, AllowStale or AuditRate")
+		return nil, option.Refuse("an option", "nil", "must be a Dependency, or the result of TTL, Shared, AllowStale, AuditRate, CacheKey or Copy")
 	}
 	for _, o := range options {
 		o.apply(&f.settings)
 	}
-	f.signature, err = signatureOf(original)
+	f.signature, err = signatureOf(original, f.settings)
 	if err != nil {
 		return nil, err
 	}
+	if f.auditRate > 0 && !f.canRepeat() {
+		return nil, option.Refuse("AuditRate", f.auditRate, "an audit cannot repeat a call whose CacheKey replaces its tenant or an argument; remove the option")
+	}
+	f.lends.Store(f.hasArgumentKeys())
 	f.dependencies, err = f.bindAll(f.dependencies)
 	if err != nil {
 		return nil, err
 	}
 	for _, d := range f.dependencies {
 		f.rules = append(f.rules, newRule(s, d))
+		f.tableRules = append(f.tableRules, newTableRule(s, d))
 		f.ignore(d.ignore)
 	}
 	if err := f.openCache(); err != nil {
 		return nil, err
 	}
 
-	for i, r := range f.rules {
-		known := slices.IndexFunc(s.rules, func(other *rule) bool { return other.prefix == r.prefix })
-		if known >= 0 {
-			f.rules[i] = s.rules[known]
-		} else {
-			s.rules = append(s.rules, r)
-		}
-	}
+	s.shareRulesLocked(f.rules)
+	s.shareRulesLocked(f.tableRules)
 	s.census.cover(f.ttl)
 	s.functions = append(s.functions, f)
 	s.closers = append(s.closers, f.cache.Close)
 	return f, nil
+}
+
+// shareRulesLocked replaces each rule that the set already has, and adds the others.
+func (s *Set) shareRulesLocked(rules []*rule) {
+	for i, r := range rules {
+		if r == nil {
+			continue
+		}
+		known := slices.IndexFunc(s.rules, func(other *rule) bool { return other.prefix == r.prefix })
+		if known >= 0 {
+			rules[i] = s.rules[known]
+		} else {
+			s.rules = append(s.rules, r)
+		}
+	}
 }
 
 func (f *function) openCache() (err error) {
@@ -133,7 +151,7 @@ func (f *function) openCache() (err error) {
 	}
 	hooks.Key = func(dst []byte, c call) ([]byte, error) { return c.append(append(dst, shape...)), nil }
 	policy := cache.Policy{TTL: f.ttl, LocalOnly: !f.shared, HashKeys: true, NegativeTTL: cache.Off, LoadTimeout: loadTimeout}
-	if f.ttl >= minAuditedTTL {
+	if f.ttl >= minAuditedTTL && f.canRepeat() {
 		policy.AuditRate = defaultAuditRate
 	}
 	policy.AuditRate = cmp.Or(f.auditRate, policy.AuditRate)

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"reflect"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -292,15 +293,31 @@ func TestStart_ReturnsTheErrorsOfWrap(t *testing.T) {
 	w := new(world)
 	id := tables.Key("users", "id")
 	for want, wrap := range map[string]func(*tables.Set){
-		"nil or not a function": func(s *tables.Set) { tables.Wrap(s, "f", 1, id) },
-		"is nil or not":         func(s *tables.Set) { tables.Wrap[func() (int, error)](s, "f", nil, id) },
-		"a value and an error":  func(s *tables.Set) { tables.Wrap(s, "f", func(int) bool { return true }, id) },
-		"at most three":         func(s *tables.Set) { tables.Wrap(s, "f", func(_, _, _, _ int) (n int, err error) { return }, anyUser) },
-		"must not be variadic":  func(s *tables.Set) { tables.Wrap(s, "f", func(...int) (n int, err error) { return }, anyUser) },
-		"*int cannot be part": func(s *tables.Set) {
-			tables.Wrap(s, "f", func(struct{ N *int }) (n int, err error) { return }, anyUser)
+		"nil or not a function":        func(s *tables.Set) { tables.Wrap(s, "f", 1, id) },
+		"is nil or not":                func(s *tables.Set) { tables.Wrap[func() (int, error)](s, "f", nil, id) },
+		"a value and an error":         func(s *tables.Set) { tables.Wrap(s, "f", func(int) bool { return true }, id) },
+		"at least a value":             func(s *tables.Set) { tables.Wrap(s, "f", func(*user) error { return nil }, anyUser) },
+		"its key with tables.CacheKey": func(s *tables.Set) { tables.Wrap(s, "f", func(*sql.DB) (n int, err error) { return }, anyUser) },
+		"may hold a database handle":   func(s *tables.Set) { tables.Wrap(s, "f", func(io.Reader) (n int, err error) { return }, anyUser) },
+		"[] is a function":             func(s *tables.Set) { tables.Wrap(s, "f", func(...func()) (n int, err error) { return }, anyUser) },
+		"its key cannot be compared": func(s *tables.Set) {
+			tables.Wrap(s, "f", w.byID, id, tables.CacheKey(func(context.Context) (*sql.Tx, bool) { return nil, true }))
 		},
-		"[]int cannot be part":    func(s *tables.Set) { tables.Wrap(s, "f", func([]int) (n int, err error) { return }, anyUser) },
+		"one of the arguments [int64]": func(s *tables.Set) {
+			tables.Wrap(s, "f", w.byID, id, tables.CacheKey(func(*user) (int64, bool) { return 0, true }))
+		},
+		"combine them":                          func(s *tables.Set) { tables.Wrap(s, "f", w.byID, id, byTenant, byTenant) },
+		"int64 is invalid: its function is nil": func(s *tables.Set) { tables.Wrap(s, "f", w.byID, id, tables.CacheKey[int64, int](nil)) },
+		"cannot repeat a call":                  func(s *tables.Set) { tables.Wrap(s, "f", w.byID, id, byTenant, tables.AuditRate(1)) },
+		"the Copy for *":                        func(s *tables.Set) { tables.Wrap(s, "f", w.byID, id, tables.Copy[*user](nil)) },
+		"the Copy for []":                       func(s *tables.Set) { tables.Wrap(s, "f", w.byID, id, tables.Copy(slices.Clone[[]int])) },
+		"tables.Copy(proto.Clone)":              func(s *tables.Set) { tables.Wrap(s, "f", func() (n int, c *cart, err error) { return }, anyUser) },
+		"several of the results": func(s *tables.Set) {
+			tables.Wrap(s, "f", func() (a, b *user, err error) { return }, tables.Result("users", "id", idOf))
+		},
+		"not an element": func(s *tables.Set) {
+			tables.Wrap(s, "f", func() (ids []int, n int, err error) { return }, anyUser, tables.Each("users", "id", idOf))
+		},
 		"cannot be copied":        func(s *tables.Set) { tables.Wrap(s, "f", func() (r *sql.Rows, err error) { return }, anyUser) },
 		"without a dependency":    func(s *tables.Set) { tables.Wrap(s, "f", w.byID) },
 		"an option is nil":        func(s *tables.Set) { tables.Wrap(s, "f", w.byID, id, nil) },

@@ -238,14 +238,11 @@ func describe(t reflect.Type) *structInfo {
 	if s.custom {
 		s.equal = equalMethod(t)
 	}
-	_, protobuf := reflect.PointerTo(t).MethodByName("ProtoMessage")
-	storesAll := protobuf || s.isTime // their decoders set no defaults
+	storesAll := isMessage(t) || s.isTime // their decoders set no defaults
 	exportsData := hasExportedField(t)
 	for f := range t.Fields() {
 		s.opaque = s.opaque && !f.IsExported() && !f.Anonymous
-		isMessageState := f.Name == "state" && f.Type.Name() == "MessageState" // a struct that embeds a message can have its own
-		bookkeeping := isMessageState || f.Name == "sizeCache" || f.Name == "XXX_sizecache"
-		ignored := f.Name == "_" || f.Tag.Get("nearside") == "transient" || protobuf && bookkeeping
+		ignored := f.Name == "_" || f.Tag.Get("nearside") == "transient" || IsMessageState(t, f)
 		if ignored {
 			continue
 		}
@@ -265,6 +262,18 @@ func describe(t reflect.Type) *structInfo {
 	}
 	structInfos.Store(t, s)
 	return s
+}
+
+func isMessage(t reflect.Type) bool {
+	_, found := reflect.PointerTo(t).MethodByName("ProtoMessage")
+	return found
+}
+
+// IsMessageState reports whether a field of the struct t is the bookkeeping of a protobuf message.
+func IsMessageState(t reflect.Type, f reflect.StructField) bool {
+	isState := f.Name == "state" && f.Type.Name() == "MessageState" // a struct that embeds a message can have its own
+	bookkeeping := isState || f.Name == "sizeCache" || f.Name == "XXX_sizecache"
+	return bookkeeping && isMessage(t)
 }
 
 func embedsStruct(f reflect.StructField) bool {

@@ -13,11 +13,20 @@ import (
 	clone "github.com/huandu/go-clone"
 )
 
-var (
-	allocator = clone.NewAllocator(nil, &clone.AllocatorMethods{MakeSlice: makeSlice})
-	cloner    = clone.MakeCloner(allocator)
-	checked   sync.Map // reflect.Type to the result of Check
-)
+// Copier copies values. It is safe for concurrent use.
+type Copier struct {
+	allocator  *clone.Allocator
+	cloner     clone.Cloner
+	funcs      []Func
+	funcByType sync.Map // reflect.Type to the result of funcFor
+	checked    sync.Map // reflect.Type to the result of Check
+}
+
+// NewCopier returns a Copier that passes some types to functions.
+func NewCopier(funcs ...Func) *Copier {
+	allocator := clone.NewAllocator(nil, &clone.AllocatorMethods{MakeSlice: makeSlice})
+	return &Copier{allocator: allocator, cloner: clone.MakeCloner(allocator), funcs: funcs}
+}
 
 // makeSlice drops the spare capacity, which is most of the array if many slices are parts of one. For scalar elements,
 // go-clone addresses all of it.
@@ -43,76 +52,86 @@ type Source struct {
 	Tags  []string `nearside:"transient"` // for the cache that holds it
 
 	aliased bool `nearside:"transient"` // some memory is reachable twice, possibly in a cycle
+	custom  bool `nearside:"transient"` // some part has a Func
 }
 
 // New copies v. It fails if v holds a type that does not pass Check, or exceeds MaxDepth.
-func New(v any) (Source, error) {
-	copied, err := Adopt(v)
-	copied.Value = copied.Copy()
+func (c *Copier) New(v any) (Source, error) {
+	copied, err := c.Adopt(v)
+	copied.Value = c.Copy(copied)
 	return copied, err
 }
 
 // Adopt is New for a value that nothing else refers to, and does not copy it.
-func Adopt(v any) (Source, error) {
-	w := walker{seen: map[reference]bool{}}
+func (c *Copier) Adopt(v any) (Source, error) {
+	w := walker{copier: c, seen: map[reference]bool{}}
 	if err := w.walkDynamic(reflect.ValueOf(v)); err != nil {
 		return Source{}, err
 	}
 	if w.spare > maxSpareBytes+w.used {
 		return Source{}, fmt.Errorf("its slices have %d bytes of spare capacity, which slices.Clip would remove", w.spare)
 	}
-	return Source{Value: v, aliased: w.aliased}, nil
+	return Source{Value: v, aliased: w.aliased, custom: w.custom}, nil
 }
 
-// Copy returns a copy that the caller owns.
-func (s Source) Copy() any {
+// Copy returns a copy that the caller owns. s must be from this Copier.
+func (c *Copier) Copy(s Source) (copied any) {
 	if s.aliased {
-		return cloner.CloneSlowly(s.Value)
+		copied = c.cloner.CloneSlowly(s.Value)
+	} else {
+		copied = c.cloner.Clone(s.Value)
 	}
-	return cloner.Clone(s.Value)
+	if !s.custom {
+		return copied
+	}
+	r := replacer{copier: c}
+	if s.aliased {
+		r.done = map[reference]reflect.Value{}
+	}
+	return r.replaced(reflect.ValueOf(copied)).Interface()
 }
 
 // Check returns an error that names a part of t that cannot be copied. The contents of interfaces are left to New.
-func Check(t reflect.Type) error {
-	known, ok := checked.Load(t)
+func (c *Copier) Check(t reflect.Type) error {
+	known, ok := c.checked.Load(t)
 	if !ok {
-		known = check(t, "", map[reflect.Type]bool{})
-		checked.Store(t, known)
+		known = c.check(t, "", map[reflect.Type]bool{})
+		c.checked.Store(t, known)
 	}
 	err, _ := known.(error)
 	return err
 }
 
-func check(t reflect.Type, path string, seen map[reflect.Type]bool) error {
+func (c *Copier) check(t reflect.Type, path string, seen map[reflect.Type]bool) error {
 	if seen[t] {
 		return nil
 	}
 	seen[t] = true
-	if immutable(t) {
+	if Immutable(t) || c.funcFor(t) != nil {
 		if t.Kind() == reflect.Pointer {
-			allocator.MarkAsOpaquePointer(t)
+			c.allocator.MarkAsOpaquePointer(t)
 		} else {
-			allocator.MarkAsScalar(t)
+			c.allocator.MarkAsScalar(t)
 		}
 		return nil
 	}
-	if what := obstacle(t); what != "" {
+	if what := Obstacle(t); what != "" {
 		return fmt.Errorf("%s is %s (%v)", cmp.Or(path, "the value"), what, t)
 	}
 
 	switch t.Kind() {
 	case reflect.Pointer:
-		return check(t.Elem(), path, seen)
+		return c.check(t.Elem(), path, seen)
 	case reflect.Slice, reflect.Array:
-		return check(t.Elem(), path+"[]", seen)
+		return c.check(t.Elem(), path+"[]", seen)
 	case reflect.Map:
-		return cmp.Or(check(t.Key(), path+"[]", seen), check(t.Elem(), path+"[]", seen))
+		return cmp.Or(c.check(t.Key(), path+"[]", seen), c.check(t.Elem(), path+"[]", seen))
 	case reflect.Struct:
 		for f := range t.Fields() {
 			if f.Tag.Get("clone") != "" {
 				return fmt.Errorf("%s.%s has a clone tag, which would drop or share it", path, f.Name)
 			}
-			if err := check(f.Type, path+"."+f.Name, seen); err != nil {
+			if err := c.check(f.Type, path+"."+f.Name, seen); err != nil {
 				return err
 			}
 		}
@@ -120,13 +139,13 @@ func check(t reflect.Type, path string, seen map[reflect.Type]bool) error {
 	return nil
 }
 
-// immutable reports whether copies must share the memory that a type points to. netip.Addr contains a unique.Handle.
-func immutable(t reflect.Type) bool {
+// Immutable reports whether copies must share the memory that a type points to. netip.Addr contains a unique.Handle.
+func Immutable(t reflect.Type) bool {
 	return t == reflect.TypeFor[time.Time]() || t == reflect.TypeFor[*time.Location]() || t.PkgPath() == "unique"
 }
 
-// obstacle describes a type whose copy would not behave like the original, or returns "".
-func obstacle(t reflect.Type) string {
+// Obstacle describes a type whose copy would not behave like the original, or returns "".
+func Obstacle(t reflect.Type) string {
 	switch kind := t.Kind(); {
 	case kind == reflect.Func:
 		return "a function"
@@ -134,7 +153,7 @@ func obstacle(t reflect.Type) string {
 		return "a channel"
 	case kind == reflect.UnsafePointer:
 		return "an unsafe pointer"
-	case t.PkgPath() == "sync", t.PkgPath() == "sync/atomic":
+	case synchronizes(t):
 		return "for synchronization"
 	case (kind == reflect.Interface || kind == reflect.Pointer) && t.Implements(reflect.TypeFor[error]()):
 		return "an error, whose copy errors.Is would not recognize"
@@ -142,10 +161,14 @@ func obstacle(t reflect.Type) string {
 	return ""
 }
 
+func synchronizes(t reflect.Type) bool { return t.PkgPath() == "sync" || t.PkgPath() == "sync/atomic" }
+
 // walker checks the dynamic types in a value, and looks for memory that is reachable twice.
 type walker struct {
+	copier  *Copier
 	seen    map[reference]bool
 	aliased bool
+	custom  bool
 	depth   int
 
 	used, spare int // bytes in the slices of scalars
@@ -157,11 +180,20 @@ type reference struct {
 	length int
 }
 
+// referenceTo identifies a pointer, slice or map.
+func referenceTo(v reflect.Value) reference {
+	r := reference{to: v.UnsafePointer(), of: v.Type()}
+	if v.Kind() == reflect.Slice {
+		r.length = v.Len()
+	}
+	return r
+}
+
 func (w *walker) walkDynamic(v reflect.Value) error {
 	if !v.IsValid() {
 		return nil
 	}
-	if err := Check(v.Type()); err != nil {
+	if err := w.copier.Check(v.Type()); err != nil {
 		return fmt.Errorf("in %v, %w", v.Type(), err)
 	}
 	return w.walk(v)
@@ -169,6 +201,13 @@ func (w *walker) walkDynamic(v reflect.Value) error {
 
 func (w *walker) walk(v reflect.Value) (err error) {
 	if !mayRefer(v.Type()) {
+		return nil
+	}
+	if w.copier.funcFor(v.Type()) != nil {
+		w.custom = true
+		if v.Kind() == reflect.Pointer {
+			w.enter(v)
+		}
 		return nil
 	}
 	inline := v.Kind() == reflect.Struct || v.Kind() == reflect.Array
@@ -218,7 +257,7 @@ func (w *walker) countCapacity(list reflect.Value) {
 func mayRefer(t reflect.Type) bool {
 	switch t.Kind() {
 	case reflect.Interface, reflect.Pointer, reflect.Struct, reflect.Slice, reflect.Array, reflect.Map:
-		return !immutable(t)
+		return !Immutable(t)
 	}
 	return false
 }
@@ -228,10 +267,7 @@ func (w *walker) enter(v reflect.Value) bool {
 	if v.IsNil() {
 		return false
 	}
-	r := reference{to: v.UnsafePointer(), of: v.Type()}
-	if v.Kind() == reflect.Slice {
-		r.length = v.Len()
-	}
+	r := referenceTo(v)
 	again := w.seen[r]
 	w.seen[r] = true
 	empty := v.Kind() == reflect.Slice && r.length == 0 // all of them may have one address

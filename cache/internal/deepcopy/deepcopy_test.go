@@ -33,13 +33,15 @@ func newRecord() *record {
 	}
 }
 
+var copier = deepcopy.NewCopier()
+
 func copyOf[T any](t *testing.T, v T) T {
 	t.Helper()
-	source, err := deepcopy.New(v)
+	source, err := copier.New(v)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return source.Copy().(T)
+	return copier.Copy(source).(T)
 }
 
 func TestCopy_IsEqualAndIndependent(t *testing.T) {
@@ -94,7 +96,7 @@ func TestNew_RefusesWhatWouldChange(t *testing.T) {
 		"in *errors.errorString":   []any{io.EOF},
 		"in func(), the value is ": &record{extra: map[string]any{"f": func() {}}},
 	} {
-		if _, err := deepcopy.New(value); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := copier.New(value); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%T: got %v, want %q", value, err, want)
 		}
 	}
@@ -111,7 +113,7 @@ func TestCopy_DoesNotMultiplySpareCapacity(t *testing.T) {
 	for i := range numbers {
 		parts = append(parts, numbers[i:i+1])
 	}
-	if _, err := deepcopy.New(parts); err == nil {
+	if _, err := copier.New(parts); err == nil {
 		t.Error("the parts were copied with their capacity")
 	}
 	copyOf(t, make([]byte, 2<<20, 4<<20)) // as append leaves it

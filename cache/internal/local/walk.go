@@ -26,7 +26,8 @@ func nested(sample int) int {
 // walker adds up the memory that a value owns.
 type walker struct {
 	ownerships *ownerships
-	final      bool // references of unknown ownership count as owned
+	final      bool                    // references of unknown ownership count as owned
+	isShared   func(reflect.Type) bool // or nil
 	seen       map[unsafe.Pointer]struct{}
 	left       int
 

@@ -33,7 +33,7 @@ const verifyPoll = 5 * time.Millisecond
 // VerifyAll compares the local entries, and those of some keys in the store, with the loader's results. An entry that
 // differs is wrong unless it is invalidated within grace. It is then invalidated here, so that it is reported once.
 func (au *Auditor) VerifyAll(ctx context.Context, stored []base.Address, grace time.Duration) (compared int, wrong []Wrong) {
-	if !au.Kind.LoadsInBackground {
+	if !au.Kind.LoadsInBackground || !au.canReload() {
 		return 0, nil
 	}
 	var suspects []cached

@@ -10,6 +10,8 @@ import (
 // Delegate adapts the audits to the cache of a wrapped function, whose entries a feed invalidates, and whose user needs other
 // advice. It also reports the failures of the loader.
 type Delegate interface {
+	// CanReload reports whether the loader may be called without a caller. If not, no entry is audited or verified.
+	CanReload() bool
 	// Admits is called for each hit, and reports whether to audit it.
 	Admits() bool
 	// AwaitInvalidations reports whether Redis has confirmed the invalidations of all writes so far. Only then can an entry
@@ -32,6 +34,11 @@ func (au *Auditor) SetDelegate(d Delegate) {
 	if au.threshold != 0 {
 		au.threshold = math.MaxUint64
 	}
+}
+
+func (au *Auditor) canReload() bool {
+	d := au.Delegate()
+	return d == nil || d.CanReload()
 }
 
 // Delegate returns the Delegate, or nil.

@@ -1,0 +1,129 @@
+package tables
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+
+	"github.com/go-nearside/nearside/cache/internal/byvalue"
+	"github.com/go-nearside/nearside/internal/guard"
+)
+
+// This file turns the context and the arguments of a call into its cache key.
+
+const (
+	// maxPlainBytes keeps searches for long texts, which are rarely repeated, from displacing other entries.
+	maxPlainBytes = 1 << 10
+	// maxArgumentBytes applies instead if there are pointers, slices or maps. It has room for 500 UUIDs.
+	maxArgumentBytes = 32 << 10
+)
+
+// errDeclined means that a CacheKey has asked for the original.
+var errDeclined = errors.New("the call must not be cached")
+
+// argumentsOf returns the arguments of all calls that are equal to one. It reports why there are none, unless that is errDeclined.
+func (f *function) argumentsOf(ctx context.Context, passed []reflect.Value) (a *arguments, err error) {
+	guard.Run(func() (err error) {
+		a, err = f.findOrAdd(ctx, passed)
+		return err
+	}, func(outcome error) { err = outcome })
+
+	switch _, panicked := err.(*guard.PanicError); {
+	case panicked: // without its text, which may quote an argument
+		f.refuse("the function of a CacheKey or Field, or a method of a key, has panicked", "handle nil pointers and missing context values in those functions")
+	case err == byvalue.ErrTooLong:
+		f.refuse(fmt.Sprintf("its arguments exceed %d bytes", f.maxBytes), "nothing if that is rare; otherwise pass an ID or a digest instead of the long text, or compute one with tables.CacheKey")
+	case err != nil && err != errDeclined:
+		f.refuse(fmt.Sprint("its arguments cannot be compared: ", err), "compute the key of that argument with tables.CacheKey")
+	}
+	return a, err
+}
+
+func (f *function) findOrAdd(ctx context.Context, passed []reflect.Value) (_ *arguments, err error) {
+	var text callText
+	text.ofContext, err = f.textOfContext(ctx)
+	if err != nil {
+		return nil, err
+	}
+	values, err := f.valuesOf(passed)
+	if err != nil {
+		return nil, err
+	}
+	text.ofArguments, err = f.textOfArguments(passed, values)
+	if err != nil {
+		return nil, err
+	}
+	if known := f.known.find(text); known != nil {
+		return known, nil
+	}
+	return f.known.add(&arguments{callText: text, values: copyAll(values), selections: f.selectionsOf(passed)}), nil
+}
+
+func (f *function) textOfContext(ctx context.Context) (string, error) {
+	if f.contextKey == nil {
+		return "", nil
+	}
+	key, cacheable := f.contextKey.of(reflect.ValueOf(ctx))
+	if !cacheable {
+		return "", errDeclined
+	}
+	text, err := byvalue.Append(nil, key, maxArgumentBytes)
+	return string(text), err
+}
+
+// valuesOf replaces each argument that has a CacheKey with that key.
+func (f *function) valuesOf(passed []reflect.Value) ([]reflect.Value, error) {
+	if !f.hasArgumentKeys() {
+		return passed, nil
+	}
+	values := slices.Clone(passed)
+	for i, k := range f.argumentKeys {
+		if k == nil {
+			continue
+		}
+		key, cacheable := k.of(passed[i])
+		if !cacheable {
+			return nil, errDeclined
+		}
+		values[i] = key
+	}
+	return values, nil
+}
+
+// textOfArguments includes the declared keys of a model, which its CacheKey may omit although they select other rows.
+func (f *function) textOfArguments(passed, values []reflect.Value) (_ string, err error) {
+	const usual = 64
+	text := make([]byte, 0, usual)
+	for _, v := range values {
+		text, err = byvalue.Append(text, v, f.maxBytes-1)
+		if err != nil {
+			return "", err
+		}
+	}
+	for _, d := range f.dependencies {
+		if d.from != fromArgument || f.argumentKeys[d.index] == nil {
+			continue
+		}
+		text, err = byvalue.Append(text, reflect.ValueOf(d.keysIn(passed[d.index].Interface())), f.maxBytes-1)
+		if err != nil {
+			return "", err
+		}
+	}
+	return string(text), nil
+}
+
+// areUnchanged reports whether the arguments that the original has received still equal those of a call.
+func (f *function) areUnchanged(received []reflect.Value, key call) (unchanged bool) {
+	guard.Run(func() error {
+		values, err := f.valuesOf(received)
+		if err != nil {
+			return err
+		}
+		text, err := f.textOfArguments(received, values)
+		unchanged = text == key.ofArguments
+		return err
+	}, func(err error) { unchanged = unchanged && err == nil })
+	return unchanged
+}

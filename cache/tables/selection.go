@@ -1,0 +1,87 @@
+package tables
+
+import (
+	"reflect"
+	"slices"
+	"strings"
+)
+
+// This file finds the rows that the dependencies of a function declare for one call.
+
+// selection is what the arguments of a call say about a dependency. It is zero unless that is a Key or Field.
+type selection struct {
+	keys     keys
+	everyRow bool // the key is optional, and no key selects the rows of its table
+}
+
+func (f *function) selectionsOf(passed []reflect.Value) []selection {
+	all := make([]selection, len(f.dependencies))
+	var selectedTables []string
+	for i, d := range f.dependencies {
+		if d.from != fromArgument {
+			continue
+		}
+		all[i].keys = d.keysIn(passed[d.index].Interface())
+		for n, text := range all[i].keys.texts {
+			all[i].keys.texts[n] = strings.Clone(text)
+		}
+		if all[i].keys.nonZero {
+			selectedTables = append(selectedTables, d.table)
+		}
+	}
+
+	for i, d := range f.dependencies {
+		if !d.optional {
+			continue
+		}
+		listsNull := all[i].keys.null && all[i].keys.nonZero
+		all[i].keys.null = false
+		if listsNull || !slices.Contains(selectedTables, d.table) {
+			all[i] = selection{everyRow: true}
+		}
+	}
+	return all
+}
+
+// rowsOf returns the rule and the keys of the dependency at an index. result may be nil for a Key, Field or Table.
+func (f *function) rowsOf(index int, selections []selection, result any) (*rule, keys) {
+	d := f.dependencies[index]
+	switch {
+	case selections[index].everyRow:
+		return f.tableRules[index], keys{}
+	case d.coversInserts(), result == nil:
+		return f.rules[index], selections[index].keys
+	case d.from == fromResult:
+		return f.rules[index], d.keysIn(f.valueAt(result, d.index))
+	}
+	var read keys
+	for _, element := range reflect.ValueOf(f.valueAt(result, d.index)).Seq2() {
+		read.merge(d.keysIn(element.Interface()))
+	}
+	return f.rules[index], read
+}
+
+// keysIn returns the keys of a bound dependency in an argument, a result or an element.
+func (d Dependency) keysIn(input any) (read keys) {
+	if isNil(input) {
+		return read
+	}
+	if d.key != nil {
+		input = d.key(input)
+	}
+	read.add(reflect.ValueOf(input))
+	return read
+}
+
+// identifiesRows reports whether the keys of a result cover the rows that could change it. No rule reports the rows in which a
+// key is NULL. A result without any key means that nothing was found, which an insert would change.
+func (f *function) identifiesRows(selections []selection, result any) (identified bool) {
+	for i, d := range f.dependencies {
+		_, read := f.rowsOf(i, selections, result)
+		if d.from == fromArgument && read.null {
+			return false
+		}
+		identified = identified || d.coversInserts() || read.nonZero
+	}
+	return identified
+}
