@@ -83,7 +83,8 @@ type keyFunc struct {
 // Copy copies the parts of a result that have the type T with a function, as types with locks or internal state need. T is a
 // pointer, a struct or an interface that those implement. Copy(proto.Clone) thus covers every protobuf message, at any depth.
 //
-// The function gets no nil pointers. It must not modify its input, which it can get in several goroutines at once.
+// For a handle that all results share, return the same pointer. The function gets no nil pointers. It must not modify its
+// input, which it can get in several goroutines at once.
 func Copy[T any](clone func(T) T) Option {
 	f := deepcopy.Func{Type: reflect.TypeFor[T]()}
 	if clone != nil {

@@ -108,14 +108,28 @@ func (c *cart) clone() *cart {
 
 // The race detector finds a read of the pool, which another goroutine is using.
 func TestCopy_CopiesResultsWithLocksAndLeavesTheirHandlesAlone(t *testing.T) {
-	type row struct{ Cart *cart }
+	t.Run("in a copy", func(t *testing.T) { testCopy(t, tables.Copy((*cart).clone)) })
+	t.Run("with their own function", func(t *testing.T) {
+		testCopy(t, tables.Copy((*cart).clone), tables.Copy(func(p *pool) *pool { return p }))
+	})
+}
+
+func testCopy(t *testing.T, options ...tables.Option) {
+	type row struct {
+		Cart   *cart
+		Handle any
+	}
 	inWorld(t, func(t *testing.T, w *world) {
 		shared := &pool{conns: map[int][]byte{0: make([]byte, 1<<20)}}
 		set := w.newSet(cache.Config{})
 		get := tables.Wrap(set, "get", func() ([]row, error) {
 			u, err := w.byID(t.Context(), 1)
-			return []row{{&cart{items: []string{u.Name}, pool: shared}}, {}}, err
-		}, tables.Table("carts"), tables.Copy((*cart).clone))
+			rows := []row{{Cart: &cart{items: []string{u.Name}, pool: shared}}, {}}
+			if len(options) > 1 {
+				rows[1].Handle = shared
+			}
+			return rows, err
+		}, append(options, tables.Table("carts"))...)
 		w.start(set)
 		var busy sync.WaitGroup
 		defer busy.Wait()

@@ -56,11 +56,15 @@ func (c *Copier) funcFor(t reflect.Type) *Func {
 	return found
 }
 
-// Guarded reports whether a type is a lock, or points to a struct that has one and no Func. Only the result of a Func can have
-// such a part. It may be shared with other goroutines, as a database handle or the descriptor of a message is, and must not be read.
+// Guarded reports whether other goroutines may be using a part of a copy, so that it must not be read. Only a Func leaves such
+// parts: locks, the pointers that it returns as they are, and pointers to other structs with a lock. Examples are a database
+// handle and the descriptor of a message.
 func (c *Copier) Guarded(t reflect.Type) bool {
 	if len(c.funcs) == 0 {
 		return false
+	}
+	if _, kept := c.keptPointers.Load(t); kept {
+		return true
 	}
 	pointsToStruct := t.Kind() == reflect.Pointer && t.Elem().Kind() == reflect.Struct
 	if !pointsToStruct || c.funcFor(t) != nil || c.funcFor(t.Elem()) != nil {
@@ -102,7 +106,11 @@ func (r *replacer) replace(v reflect.Value) {
 		r.done[at] = v
 	}
 	if f := r.copier.funcFor(v.Type()); f != nil {
-		v.Set(f.checkedCopy(v))
+		copied := f.checkedCopy(v)
+		if v.Kind() == reflect.Pointer && copied.UnsafePointer() == v.UnsafePointer() {
+			r.copier.keptPointers.LoadOrStore(v.Type(), true)
+		}
+		v.Set(copied)
 		return
 	}
 	r.replaceParts(v)

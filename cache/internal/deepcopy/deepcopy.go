@@ -15,11 +15,12 @@ import (
 
 // Copier copies values. It is safe for concurrent use.
 type Copier struct {
-	allocator  *clone.Allocator
-	cloner     clone.Cloner
-	funcs      []Func
-	funcByType sync.Map // reflect.Type to the result of funcFor
-	checked    sync.Map // reflect.Type to the result of Check
+	allocator    *clone.Allocator
+	cloner       clone.Cloner
+	funcs        []Func
+	funcByType   sync.Map // reflect.Type to the result of funcFor
+	keptPointers sync.Map // the types for which a Func has returned its input
+	checked      sync.Map // reflect.Type to the result of Check
 }
 
 // NewCopier returns a Copier that passes some types to functions.

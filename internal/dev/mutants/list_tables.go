@@ -29,13 +29,58 @@ var tablesMutants = []mutant{
 	},
 	{
 		name:  "tables: callers share a value",
-		edits: []edit{{"cache/tables/invoke.go", "entry.Copy()", "entry.Value"}},
+		edits: []edit{{"cache/tables/invoke.go", "f.copier.Copy(entry)", "entry.Value"}},
 		test:  "TestWrap_EachCallerGetsAnExactPrivateCopy", in: "./cache/tables",
 	},
 	{
 		name:  "tables: a result without a key is cached",
-		edits: []edit{{"cache/tables/entry.go", "d.coversInserts() || read.nonZero", "true"}},
+		edits: []edit{{"cache/tables/selection.go", "d.coversInserts() || read.nonZero", "true"}},
 		test:  "TestWrap_PassesOnWhatIsNotCached", in: "./cache/tables",
+	},
+	{
+		name:  "tables: the cache keeps the arguments of its caller",
+		edits: []edit{{"cache/tables/identify.go", "copyAll(values)", "append(copyAll(nil), values...)"}},
+		test:  "TestWrap_ALoadIgnoresWhatItsCallerChangesAfterLeaving", in: "./cache/tables",
+	},
+	{
+		name:  "tables: a filter without a key depends on no row",
+		edits: []edit{{"cache/tables/selection.go", "selection{everyRow: true}", "selection{}"}},
+		test:  "TestField_DependsOnTheFieldsThatAreSetOrOnTheWholeTable", in: "./cache/tables",
+	},
+	{
+		name:  "tables: a filter without a key misses the rows with NULL",
+		edits: []edit{{"cache/tables/selection.go", "f.tableRules[index], keys{}", "f.rules[index], keys{unknown: true}"}},
+		test:  "TestKey_ThatIsNotSetCoversRowsWithNull", in: "./cache/tables",
+	},
+	{
+		name:  "tables: a call that modifies its arguments is cached",
+		edits: []edit{{"cache/tables/entry.go", "!f.areUnchanged(passed, key)", "false"}},
+		test:  "TestWrap_DoesNotCacheACallThatModifiesItsArguments", in: "./cache/tables",
+	},
+	{
+		name:  "tables: a load uses a handle after its caller has left",
+		edits: []edit{{"cache/tables/invoke.go", "defer lent.end()", ""}},
+		test:  "TestCacheKey_ALoadNeverUsesTheHandleOfACallerThatHasLeft", in: "./cache/tables",
+	},
+	{
+		name:  "tables: a function is repeated without its tenant",
+		edits: []edit{{"cache/tables/audit.go", "return a.f.canRepeat()", "return true"}},
+		test:  "TestCacheKey_KeepsTenantsApartAndIsNotAudited", in: "./cache/tables",
+	},
+	{
+		name:  "tables: an outer function ignores the tenant of an inner one",
+		edits: []edit{{"cache/tables/nested.go", "!c.isCoveredBy(key)", "false"}},
+		test:  "TestCacheKey_OfAnInnerFunctionAppliesToTheOuterOne", in: "./cache/tables",
+	},
+	{
+		name:  "tables: a row that was not found is cached",
+		edits: []edit{{"cache/tables/results.go", "(notFound || ", "(notFound && false || "}},
+		test:  "TestWrap_DoesNotCacheARowThatWasNotFoundUnlessAKeyCoversIt", in: "./cache/tables",
+	},
+	{
+		name:  "tables: Write does not wait for the feed",
+		edits: []edit{{"cache/tables/requests.go", "defer s.Sync(context.Background())", ""}},
+		test:  "TestWrite_IsVisibleWhateverItsOutcome", in: "./cache/tables",
 	},
 	{
 		name:  "tables: a goroutine of a writer gets cached results",

@@ -130,6 +130,22 @@ func (in *instance) serve(method string, handle func(context.Context)) {
 	in.set.Middleware(handler).ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(method, "/", nil))
 }
 
+// run is serve, or at random its counterpart without HTTP.
+func (f *fleet) run(in *instance, method string, handle func(context.Context)) {
+	plain := in.set.Write
+	if method == http.MethodGet {
+		plain = in.set.Read
+	}
+	if f.random.IntN(2) == 0 {
+		in.serve(method, handle)
+		return
+	}
+	_ = plain(f.t.Context(), func(ctx context.Context) error {
+		handle(ctx)
+		return nil
+	})
+}
+
 func (in *instance) hits() (n uint64) {
 	for _, c := range in.set.Client().Caches() {
 		if c.Name() != in.above.Name() && c.Name() != in.tracking.Name() {
@@ -214,7 +230,7 @@ func (f *fleet) exercise(writes int) {
 		at := f.random.IntN(len(f.instances))
 		writer := f.instances[at]
 		statement := f.randomWrite()
-		writer.serve(http.MethodPost, func(ctx context.Context) {
+		f.run(writer, http.MethodPost, func(ctx context.Context) {
 			_, err := f.db.ExecContext(ctx, statement) // many violate a constraint
 			f.note("instance %d: %s (failed: %t)", at, statement, err != nil)
 			_ = writer.above.Invalidate(ctx, allUsers...) // before the feed does; it fails only during a fault
@@ -231,7 +247,7 @@ func (f *fleet) compare(i int, writer *instance) {
 		_ = in.set.Sync(f.t.Context())
 	}
 	var got []string
-	in.serve(http.MethodGet, func(ctx context.Context) { got = in.wrapped.readAll(ctx) })
+	f.run(in, http.MethodGet, func(ctx context.Context) { got = in.wrapped.readAll(ctx) })
 	want := in.original.readAll(f.t.Context())
 	if f.settled {
 		consistent := cache.Consistent(f.t.Context())

@@ -32,6 +32,17 @@ type order struct {
 	Title, Note     sql.NullString
 }
 
+// orderFilter selects the orders that match all fields that are set.
+type orderFilter struct {
+	UserID *int64
+	IDs    []int64
+}
+
+// querier is a pool or a transaction.
+type querier interface {
+	QueryRowContext(ctx context.Context, query string, args ...any) *sql.Row
+}
+
 // store is a data layer. Its second release also reads the notes of orders, and so needs a wider rule.
 type store struct {
 	db      *sql.DB
@@ -42,6 +53,7 @@ type store struct {
 	orders      func(context.Context, int64, int64) ([]order, error)
 	revenue     func() (int64, error)
 	profile     func(context.Context, int64) (string, error)
+	sumOrders   func(context.Context, querier, *orderFilter) (count, sum int64, err error)
 }
 
 func newStore(db *sql.DB, release int) *store {
@@ -51,6 +63,7 @@ func newStore(db *sql.DB, release int) *store {
 	s.orders = s.queryOrders
 	s.revenue = s.queryRevenue
 	s.profile = s.buildProfile
+	s.sumOrders = querySum
 	return s
 }
 
@@ -65,6 +78,10 @@ func (s *store) wrap(set *tables.Set) {
 	s.orders = tables.Wrap(set, "orders", s.orders, orders, tables.Each("items", "id", func(o order) int64 { return o.Item }), tables.Shared())
 	s.revenue = tables.Wrap(set, "revenue", s.revenue, tables.Table("orders").Columns("total"))
 	s.profile = tables.Wrap(set, "profile", s.profile, tables.Key("bans", "user_id"))
+	s.sumOrders = tables.Wrap(set, "sum", s.sumOrders,
+		tables.Field("orders", "user_id", func(f *orderFilter) *int64 { return f.UserID }),
+		tables.Field("orders", "id", func(f *orderFilter) []int64 { return f.IDs }),
+		tables.CacheKey(func(db querier) (struct{}, bool) { return struct{}{}, db == s.db }))
 }
 
 // buildProfile calls other functions, with and without the context, whose tables it does not declare.
@@ -138,6 +155,20 @@ func (s *store) queryRevenue() (sum int64, err error) {
 	return sum, err
 }
 
+func querySum(ctx context.Context, db querier, f *orderFilter) (count, sum int64, err error) {
+	query := "SELECT COUNT(*), COALESCE(SUM(total), 0) FROM orders WHERE 1 = 1"
+	if f.UserID != nil {
+		query += fmt.Sprint(" AND user_id = ", *f.UserID)
+	}
+	if len(f.IDs) > 0 {
+		query += " AND id IN (" + strings.ReplaceAll(strings.Trim(fmt.Sprint(f.IDs), "[]"), " ", ", ") + ")"
+	}
+	err = db.QueryRowContext(ctx, query).Scan(&count, &sum)
+	return count, sum, err
+}
+
+var orderFilters = []orderFilter{{}, {UserID: new(int64(0))}, {UserID: new(int64(1))}, {IDs: []int64{0, 1, 2}}, {UserID: new(int64(2)), IDs: []int64{3, 4}}}
+
 // The rows have few distinct keys, so that most writes concern cached results.
 const (
 	users  = 4
@@ -159,6 +190,10 @@ func (s *store) readAll(ctx context.Context) (results []string) {
 		record(fmt.Sprint("orders of ", id), list, err)
 		profile, err := s.profile(ctx, id)
 		record(fmt.Sprint("profile ", id), profile, err)
+	}
+	for i, filter := range orderFilters {
+		count, sum, err := s.sumOrders(ctx, s.db, &filter)
+		record(fmt.Sprint("filter ", i), []int64{count, sum}, err)
 	}
 	sum, err := s.revenue()
 	record("revenue", sum, err)
