@@ -68,7 +68,11 @@ type audits struct {
 	failures int        // consecutive
 }
 
-func (a *audits) CanReload() bool { return a.f.canRepeat() }
+// CanReload also requires that each CacheKey is its own key, as a digest is not.
+func (a *audits) CanReload(key base.Key) bool {
+	c := *key.(*call)
+	return a.f.canRepeat() && (!a.f.hasArgumentKeys() || a.f.areUnchanged(copyAll(c.values), c))
+}
 
 func (a *audits) Admits() bool {
 	hits := a.hits.Add(1)
@@ -127,10 +131,14 @@ func (a *audits) Compare(cached, loaded *base.Row) (auditing.MismatchKind, []str
 		return auditing.MismatchDeleted, nil
 	case len(fields) == 0:
 		return "", nil
-	case ignored.equalInAnyOrder(a.f.copier, before, after):
+	case ignored.equalInAnyOrder(before, after):
 		return auditing.MismatchOrder, nil
 	}
 	return auditing.MismatchChanged, fields
+}
+
+func (a *audits) Unreadable(cached, loaded *base.Row) func(reflect.Value) bool {
+	return skippedInEither(entryOf(cached), entryOf(loaded))
 }
 
 const needsContext = "; if it needs values from its context, add a tables.CacheKey for them, or stop its audits with tables.AuditRate(cache.Off)"

@@ -48,13 +48,15 @@ func (s *signature) argumentOf(d Dependency) (index int, err error) {
 			candidates = append(candidates, i)
 		}
 	}
-	switch len(candidates) {
-	case 0:
+	switch {
+	case len(candidates) == 0 && d.input != nil && !slices.Contains(s.arguments, d.input):
+		return 0, fmt.Errorf("its function takes %v, but must take one of the arguments %v; for a slice, it can return a slice of keys", d.input, s.arguments)
+	case len(candidates) == 0:
 		return 0, fmt.Errorf("it matches none of the arguments %v, whose positions start at 1", s.arguments)
-	case 1:
+	case len(candidates) == 1:
 		return candidates[0], nil
 	}
-	return 0, fmt.Errorf("it could mean several of the arguments %v; choose one, as in Arg(1)", s.arguments)
+	return 0, fmt.Errorf("it could mean several of the arguments %v; choose one, as in Arg(1) for the first, or use Field for a part of a struct", s.arguments)
 }
 
 // valueOf returns the index of the returned value that a Result or Each applies to.
@@ -110,10 +112,16 @@ func (s *signature) bindAll(declared []Dependency) (bound []Dependency, err erro
 		return nil, err
 	case len(bound) == 0:
 		return nil, option.Refuse("the function", "without a dependency", "declare each table that it reads with Key, Field, Result, Each or Table")
-	case isList(s.values[0]) && !slices.ContainsFunc(bound, Dependency.coversInserts):
-		return nil, option.Refuse("the result", s.values[0], "a list also needs a Key, Field or Table, or it would miss the rows that are added to it")
+	case s.returnsList(bound) && !slices.ContainsFunc(bound, Dependency.coversInserts):
+		return nil, option.Refuse("the result", s.result, "a list also needs a Key, Field or Table, or it would miss the rows that are added to it")
 	}
 	return bound, nil
+}
+
+// returnsList reports whether a function returns a list, other than the children of a row that it returns too.
+func (s *signature) returnsList(bound []Dependency) bool {
+	declaresParent := func(d Dependency) bool { return d.from == fromResult && !isList(s.values[d.index]) }
+	return isList(s.values[0]) || slices.ContainsFunc(s.values, isList) && !slices.ContainsFunc(bound, declaresParent)
 }
 
 // describe returns a bound dependency for a message.

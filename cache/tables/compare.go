@@ -15,7 +15,11 @@ import (
 // differences returns the paths at which two entries differ, except in the ignored fields and in the keys of maps
 // that are named like those.
 func (ignored ignoredFields) differences(a, b deepcopy.Source) []string {
-	return codec.DiffExcept(reflect.ValueOf(&a.Value).Elem(), reflect.ValueOf(&b.Value).Elem(), ignored.has)
+	return codec.DiffExcept(reflect.ValueOf(&a.Value).Elem(), reflect.ValueOf(&b.Value).Elem(), ignored.has, skippedInEither(a, b))
+}
+
+func skippedInEither(a, b deepcopy.Source) func(reflect.Value) bool {
+	return func(part reflect.Value) bool { return a.Skips(part) || b.Skips(part) }
 }
 
 func (f *function) equalEntries(a, b deepcopy.Source) bool {
@@ -23,16 +27,17 @@ func (f *function) equalEntries(a, b deepcopy.Source) bool {
 }
 
 // equalInAnyOrder compares two entries, except in the order of their slices and in what differences skips.
-func (ignored ignoredFields) equalInAnyOrder(copier *deepcopy.Copier, a, b deepcopy.Source) bool {
+func (ignored ignoredFields) equalInAnyOrder(a, b deepcopy.Source) bool {
 	seed := maphash.MakeSeed()
+	skips := skippedInEither(a, b)
 	parts := func(entry deepcopy.Source) map[uint64]int {
 		root := reflect.ValueOf(entry.Value)
-		whole := valueHash{ignored: ignored, copier: copier, seed: seed, known: map[reference]uint64{}, open: map[reference]bool{}}
+		whole := valueHash{ignored: ignored, skips: skips, seed: seed, known: map[reference]uint64{}, open: map[reference]bool{}}
 		sum := whole.of(root)
 		if !whole.cyclic {
 			return map[uint64]int{sum: 1}
 		}
-		divided := valueHash{ignored: ignored, copier: copier, seed: seed, known: map[reference]uint64{}, open: map[reference]bool{}, step: 1}
+		divided := valueHash{ignored: ignored, skips: skips, seed: seed, known: map[reference]uint64{}, open: map[reference]bool{}, step: 1}
 		return divided.ofParts(root)
 	}
 	return maps.Equal(parts(a), parts(b))
@@ -41,7 +46,7 @@ func (ignored ignoredFields) equalInAnyOrder(copier *deepcopy.Copier, a, b deepc
 // valueHash hashes a value. It adds up the hashes of the elements whose order has no effect.
 type valueHash struct {
 	ignored ignoredFields
-	copier  *deepcopy.Copier
+	skips   func(reflect.Value) bool
 	seed    maphash.Seed
 	known   map[reference]uint64
 	open    map[reference]bool // those that are being hashed
@@ -77,7 +82,7 @@ func (h *valueHash) pair(a, b uint64) uint64 { return maphash.Comparable(h.seed,
 
 func (h *valueHash) of(v reflect.Value) uint64 {
 	switch kind := v.Kind(); {
-	case !v.IsValid(), h.copier.Guarded(v.Type()), kind == reflect.Func, kind == reflect.Chan, kind == reflect.UnsafePointer:
+	case !v.IsValid(), h.skips(v), kind == reflect.Func, kind == reflect.Chan, kind == reflect.UnsafePointer:
 		return 0
 	case v.CanInt():
 		return uint64(v.Int())

@@ -24,7 +24,8 @@ func (f *function) load(ctx context.Context, key call, passed []reflect.Value) (
 		f.refuse("it modifies its arguments", "let it work on a copy, and return what its caller needs")
 		return entry, out, true
 	}
-	if found := errorOf(out) == nil && !f.findsNothing(out); found && !inner.uncacheable {
+	found := errorOf(out) == nil && !f.findsNothing(out)
+	if found && !inner.uncacheable {
 		entry = f.newEntry(key, f.resultOf(out), inner)
 	}
 	return entry, out, false
@@ -36,11 +37,28 @@ func (f *function) newEntry(key call, result any, inner innerReads) (entry deepc
 		return nil
 	}, func(err error) {
 		if err != nil { // without its text, which may quote the result
-			f.refuse("the function of a dependency or Copy, or a method of the result, has panicked",
-				"handle nil pointers in the functions of Result and Each, and let that of Copy return the type that it gets")
+			f.refusePanic()
 		}
 	})
 	return entry
+}
+
+func (f *function) refusePanic() {
+	f.refuse("the function of a dependency or Copy, or a method of the result, has panicked",
+		"handle nil pointers in the functions of Result and Each, and let that of Copy return the type that it gets")
+}
+
+// resultsOf returns a copy of an entry as the function would, or nil if a Copy panics.
+func (f *function) resultsOf(entry deepcopy.Source) (out []reflect.Value) {
+	guard.Run(func() error {
+		out = f.returning(f.copier.Copy(entry), nil)
+		return nil
+	}, func(err error) {
+		if err != nil {
+			f.refusePanic()
+		}
+	})
+	return out
 }
 
 func (f *function) copyIfCacheable(key call, result any, inner innerReads) deepcopy.Source {
@@ -60,7 +78,7 @@ func (f *function) copyIfCacheable(key call, result any, inner innerReads) deepc
 
 	entry, err := f.copier.New(result)
 	if err != nil {
-		f.refuse(fmt.Sprint("it cannot be copied: ", err), "return plain data, or "+copyRemedy)
+		f.refuse(fmt.Sprint("it cannot be copied: ", err), copyRemedy)
 		return deepcopy.Source{}
 	}
 	if !f.shared {
@@ -108,5 +126,5 @@ func (f *function) costOfRow(row *base.Row) int64 {
 		_, read := f.rowsOf(i, key.selections, entry.Value)
 		tags += len(read.texts)
 	}
-	return entryOverhead + key.size() + tagBytes*int64(min(tags, cache.MaxTags)) + local.RetainedByAll(reflect.ValueOf(entry), f.copier.Guarded)
+	return entryOverhead + key.size() + tagBytes*int64(min(tags, cache.MaxTags)) + local.RetainedByAll(reflect.ValueOf(entry), entry.Skips)
 }

@@ -34,24 +34,18 @@ func (f *function) argumentsOf(ctx context.Context, passed []reflect.Value) (a *
 	case panicked: // without its text, which may quote an argument
 		f.refuse("the function of a CacheKey or Field, or a method of a key, has panicked", "handle nil pointers and missing context values in those functions")
 	case err == byvalue.ErrTooLong:
-		f.refuse(fmt.Sprintf("its arguments exceed %d bytes", f.maxBytes), "nothing if that is rare; otherwise pass an ID or a digest instead of the long text, or compute one with tables.CacheKey")
+		f.refuse(fmt.Sprintf("its arguments exceed %d bytes", f.maxBytes), "nothing if that is rare; otherwise reduce them to IDs or a digest with tables.CacheKey")
 	case err != nil && err != errDeclined:
 		f.refuse(fmt.Sprint("its arguments cannot be compared: ", err), "compute the key of that argument with tables.CacheKey")
 	}
 	return a, err
 }
 
-func (f *function) findOrAdd(ctx context.Context, passed []reflect.Value) (_ *arguments, err error) {
-	var text callText
-	text.ofContext, err = f.textOfContext(ctx)
-	if err != nil {
-		return nil, err
-	}
-	values, err := f.valuesOf(passed)
-	if err != nil {
-		return nil, err
-	}
-	text.ofArguments, err = f.textOfArguments(passed, values)
+// mayBeTransaction reports whether an error of identify leaves open that a call holds a connection, or sees uncommitted rows.
+func mayBeTransaction(err error) bool { return err != nil && err != byvalue.ErrTooLong }
+
+func (f *function) findOrAdd(ctx context.Context, passed []reflect.Value) (*arguments, error) {
+	text, values, err := f.identify(ctx, passed)
 	if err != nil {
 		return nil, err
 	}
@@ -61,16 +55,26 @@ func (f *function) findOrAdd(ctx context.Context, passed []reflect.Value) (_ *ar
 	return f.known.add(&arguments{callText: text, values: copyAll(values), selections: f.selectionsOf(passed)}), nil
 }
 
-func (f *function) textOfContext(ctx context.Context) (string, error) {
-	if f.contextKey == nil {
-		return "", nil
+// identify returns the text of a call and the result of valuesOf. It calls every CacheKey before it can fail with a long text.
+func (f *function) identify(ctx context.Context, passed []reflect.Value) (text callText, values []reflect.Value, err error) {
+	var contextKeys []reflect.Value
+	for _, k := range f.contextKeys {
+		key, cacheable := k.of(reflect.ValueOf(ctx))
+		if !cacheable {
+			return text, nil, errDeclined
+		}
+		contextKeys = append(contextKeys, key)
 	}
-	key, cacheable := f.contextKey.of(reflect.ValueOf(ctx))
-	if !cacheable {
-		return "", errDeclined
+	values, err = f.valuesOf(passed)
+	if err != nil {
+		return text, nil, err
 	}
-	text, err := byvalue.Append(nil, key, maxArgumentBytes)
-	return string(text), err
+	text.ofContext, err = textOf(contextKeys, maxArgumentBytes)
+	if err != nil {
+		return text, nil, err
+	}
+	text.ofArguments, err = f.textOfArguments(passed, values)
+	return text, values, err
 }
 
 // valuesOf replaces each argument that has a CacheKey with that key.
@@ -93,20 +97,25 @@ func (f *function) valuesOf(passed []reflect.Value) ([]reflect.Value, error) {
 }
 
 // textOfArguments includes the declared keys of a model, which its CacheKey may omit although they select other rows.
-func (f *function) textOfArguments(passed, values []reflect.Value) (_ string, err error) {
+func (f *function) textOfArguments(passed, values []reflect.Value) (string, error) {
+	values = slices.Clip(values)
+	for _, d := range f.dependencies {
+		if d.from == fromArgument && f.argumentKeys[d.index] != nil {
+			values = append(values, reflect.ValueOf(d.keysIn(passed[d.index].Interface())))
+		}
+	}
+	return textOf(values, f.maxBytes)
+}
+
+// textOf returns a text that is shorter than limit.
+func textOf(values []reflect.Value, limit int) (_ string, err error) {
+	if len(values) == 0 {
+		return "", nil
+	}
 	const usual = 64
 	text := make([]byte, 0, usual)
 	for _, v := range values {
-		text, err = byvalue.Append(text, v, f.maxBytes-1)
-		if err != nil {
-			return "", err
-		}
-	}
-	for _, d := range f.dependencies {
-		if d.from != fromArgument || f.argumentKeys[d.index] == nil {
-			continue
-		}
-		text, err = byvalue.Append(text, reflect.ValueOf(d.keysIn(passed[d.index].Interface())), f.maxBytes-1)
+		text, err = byvalue.Append(text, v, limit-1)
 		if err != nil {
 			return "", err
 		}

@@ -261,3 +261,102 @@ func TestCacheKey_OfAnInnerFunctionAppliesToTheOuterOne(t *testing.T) {
 		}
 	})
 }
+
+// The keys have the same value, but tell other contexts apart.
+func TestCacheKey_OfAnInnerFunctionIsNotReplacedByAnother(t *testing.T) {
+	type userKey struct{}
+	from := func(key any) tables.Option {
+		return tables.CacheKey(func(ctx context.Context) (any, bool) { return ctx.Value(key), true })
+	}
+	tenant, account := from(tenantKey{}), from(userKey{})
+	inWorld(t, func(t *testing.T, w *world) {
+		set := w.newSet(cache.Config{})
+		inner := tables.Wrap(set, "inner", func(ctx context.Context) (any, error) {
+			w.queries.Add(1)
+			return ctx.Value(tenantKey{}), nil
+		}, anyUser, tenant)
+		other := tables.Wrap(set, "other", inner, anyUser, account)
+		both := tables.Wrap(set, "both", inner, anyUser, account, tenant)
+		fixed := tables.Wrap(set, "fixed", func() (any, error) { return inner(asTenant("0")) }, anyUser)
+		w.start(set)
+		for i, name := range []string{"1", "2", "1"} {
+			ctx := context.WithValue(asTenant(name), userKey{}, "1")
+			var a, b, c any
+			n := w.counting(func() {
+				a, _ = other(ctx)
+				b, _ = both(ctx)
+				c, _ = fixed()
+			})
+			if a != name || b != name || c != "0" || n != int64(3-i) {
+				t.Errorf("the tenant %s got %v, %v and %v with %d queries", name, a, b, c, n)
+			}
+		}
+	})
+}
+
+func TestWrap_DoesNotCacheAResultWhoseInnerCallHasAHandleInAnInterface(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		set := w.newSet(cache.Config{})
+		inner := tables.Wrap(set, "inner", func(db any) (*user, error) { return w.byIDWith(t.Context(), db.(*dbHandle), 1) }, anyUser)
+		h := &dbHandle{uncommitted: &user{ID: 1, Name: "rolled back"}}
+		outer := tables.Wrap(set, "outer", func() (*user, error) { return inner(h) }, anyUser)
+		w.start(set)
+		w.counting(func() { _, _ = outer() })
+		h.uncommitted = nil
+		if u, _ := outer(); u.Name != "ada" {
+			t.Errorf("got %+v after the rollback", u)
+		}
+	})
+}
+
+// The original uses a connection from its context, and does not check why its rows have ended.
+func TestCacheKey_OfAContextEndsTheQueryOfACallerThatLeavesAndDropsItsRows(t *testing.T) {
+	type connectionKey struct{}
+	inWorld(t, func(t *testing.T, w *world) {
+		set := w.newSet(cache.Config{})
+		list := tables.Wrap(set, "list", func(ctx context.Context) (rows []*user, _ error) {
+			for len(rows) < 10 && ctx.Err() == nil {
+				time.Sleep(7 * time.Millisecond)
+				u, _ := w.byIDWith(ctx, ctx.Value(connectionKey{}).(*dbHandle), 1)
+				rows = append(rows, u)
+			}
+			return rows, nil
+		}, anyUser, byTenant)
+		w.start(set)
+		request := func(timeout time.Duration) (rows []*user) {
+			h := new(dbHandle)
+			defer h.closed.Store(true)
+			ctx, cancel := context.WithTimeout(context.WithValue(asTenant("a"), connectionKey{}, h), timeout)
+			defer cancel()
+			rows, _ = list(ctx)
+			return rows
+		}
+		var callers sync.WaitGroup
+		defer callers.Wait()
+		callers.Go(func() { request(10 * time.Millisecond) })
+		synctest.Wait()
+		for range 2 {
+			if rows := request(time.Hour); len(rows) != 10 {
+				t.Errorf("%d rows", len(rows))
+			}
+		}
+	})
+}
+
+func TestCacheKey_ThatCannotStandForItsArgumentIsNotAudited(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		set := w.newSet(cache.Config{})
+		colleagues := tables.Wrap(set, "colleagues", func(u *user) ([]*user, error) { return w.ofTeam(u.Team) },
+			tables.Field("users", "team_id", func(u *user) int64 { return u.Team }),
+			tables.CacheKey(func(u *user) (*user, bool) { return &user{ID: u.ID}, true }))
+		byName := tables.Wrap(set, "by name", w.byName, anyUser, tables.CacheKey(func(name string) (string, bool) { return "digest of " + name, true }))
+		w.start(set)
+		readSteadily(func() {
+			_, _ = colleagues(&user{ID: 1, Team: 7})
+			_, _ = byName("ada")
+		})
+		if compared := cachetest.Verify(t, set.Client()); compared != 0 || w.queries.Load() != 2 || findings(set) != "[]" {
+			t.Errorf("%d compared, %d queries, findings %s", compared, w.queries.Load(), findings(set))
+		}
+	})
+}

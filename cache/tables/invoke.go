@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
-	"github.com/go-nearside/nearside/cache/internal/byvalue"
 	"github.com/go-nearside/nearside/cache/internal/callstack"
 	"github.com/go-nearside/nearside/cache/internal/deepcopy"
 	"github.com/go-nearside/nearside/cache/internal/loadlimit"
@@ -40,7 +39,7 @@ func (f *function) invoke(in []reflect.Value) []reflect.Value {
 		return f.callDirectly(ctx, in, passed)
 	}
 	arguments, err := f.argumentsOf(ctx, passed)
-	if mayHoldConnection := err != nil && err != byvalue.ErrTooLong; mayHoldConnection {
+	if mayBeTransaction(err) {
 		return f.callDirectly(ctx, in, passed)
 	}
 	if from == mayHoldSlot {
@@ -108,7 +107,7 @@ func (f *function) read(ctx context.Context, t *trust, key call, passed []reflec
 	if err != nil || entry.Value == nil {
 		return nil, err
 	}
-	return f.returning(f.copier.Copy(entry), nil), nil
+	return f.resultsOf(entry), nil
 }
 
 // loadWithCopy returns no results if the original has modified the copy, because the caller expects that of its own arguments.
@@ -121,9 +120,12 @@ func (f *function) loadWithCopy(ctx context.Context, key call) (deepcopy.Source,
 	return entry, out
 }
 
-// loadWithLoan returns no results if the caller has left before the load began.
+// loadWithLoan returns no results if the caller has left. The original may have returned some of the rows without an error then.
 func (f *function) loadWithLoan(ctx context.Context, key call, lent *loan, passed []reflect.Value) (entry deepcopy.Source, out []reflect.Value) {
 	lent.use(ctx, func(ctx context.Context) { entry, out, _ = f.load(ctx, key, passed) })
+	if lent.recalled.Err() != nil {
+		return deepcopy.Source{}, nil
+	}
 	return entry, out
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"reflect"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
@@ -16,7 +17,10 @@ import (
 
 var valuerType = reflect.TypeFor[driver.Valuer]()
 
-func isKeyType(t reflect.Type) bool {
+func isKeyType(t reflect.Type) bool { return holdsKeys(t, nil) }
+
+// holdsKeys is isKeyType for the elements of some types.
+func holdsKeys(t reflect.Type, outer []reflect.Type) bool {
 	zero := reflect.Zero(t)
 	switch kind := t.Kind(); {
 	case t.Implements(valuerType), reflect.PointerTo(t).Implements(valuerType):
@@ -24,7 +28,7 @@ func isKeyType(t reflect.Type) bool {
 	case zero.CanInt(), zero.CanUint(), kind == reflect.String, isUUID(t):
 		return true
 	case kind == reflect.Pointer, kind == reflect.Slice && !isBytes(t):
-		return isKeyType(t.Elem())
+		return !slices.Contains(outer, t) && holdsKeys(t.Elem(), append(outer, t))
 	}
 	return false
 }
@@ -35,12 +39,13 @@ func isUUID(t reflect.Type) bool {
 
 // keys holds the values that a column is compared with.
 type keys struct {
-	texts   []string
-	labels  []string // from String and TextValue methods, which a driver may send instead
-	notText bool     // one was an integer or an array, which has no fixed form in a column of text
-	null    bool     // one was NULL
-	nonZero bool     // one was neither NULL nor a zero value
-	unknown bool     // one has no reliable text
+	texts     []string
+	labels    []string // from String and TextValue methods, which a driver may send instead
+	notText   bool     // one was an integer or an array, which has no fixed form in a column of text
+	null      bool     // one was NULL
+	listsNull bool     // one was NULL in a slice
+	nonZero   bool     // one was neither NULL nor a zero value
+	unknown   bool     // one has no reliable text
 }
 
 func (k *keys) merge(other keys) {
@@ -48,6 +53,7 @@ func (k *keys) merge(other keys) {
 	k.labels = append(k.labels, other.labels...)
 	k.notText = k.notText || other.notText
 	k.null = k.null || other.null
+	k.listsNull = k.listsNull || other.listsNull
 	k.nonZero = k.nonZero || other.nonZero
 	k.unknown = k.unknown || other.unknown
 }
@@ -113,6 +119,7 @@ func (k *keys) addElements(v reflect.Value) {
 	for i := range v.Len() {
 		k.add(v.Index(i))
 	}
+	k.listsNull = k.null
 }
 
 func (k *keys) addValuer(v reflect.Value) {

@@ -2,8 +2,8 @@ package tables
 
 import "context"
 
-// loan lets a load, which runs in another goroutine, use a caller's own arguments. The caller may close or change them once
-// its call has returned, so it ends the loan first.
+// loan lets a load, which runs in another goroutine, use a caller's own arguments, and the handles in its context. The caller may
+// close or change them once its call has returned, so it ends the loan first.
 type loan struct {
 	idle     chan struct{} // holds a token while no load uses the arguments, until the loan has ended
 	recalled context.Context

@@ -27,14 +27,8 @@ func (r reads) add(to *rule, more keys) {
 // innerReads is what the wrapped functions below a load have read.
 type innerReads struct {
 	reads       reads
-	contexts    []innerContext // distinct
-	uncacheable bool           // no tag covers the rows of some call, or its CacheKey has declined it
-}
-
-// innerContext is the CacheKey of an inner call's context.
-type innerContext struct {
-	function *function
-	text     string
+	keyed       []*function // those with a CacheKey for the context; distinct
+	uncacheable bool        // no tag covers the rows of some call, or its CacheKey has declined it
 }
 
 // innerCalls collects the calls that an original function makes during one load.
@@ -88,18 +82,15 @@ func enclosingLoad(ctx context.Context) *innerCalls {
 
 // innerCall is a call of an inner function before it has begun.
 type innerCall struct {
-	innerContext
+	function   *function
 	selections []selection // nil if it must not be cached
 }
 
 func (f *function) innerCallOf(ctx context.Context, passed []reflect.Value) (inner innerCall) {
 	inner.function = f
-	guard.Run(func() (err error) {
-		inner.text, err = f.textOfContext(ctx)
-		if err == nil {
-			_, err = f.valuesOf(passed)
-		}
-		if err == nil {
+	guard.Run(func() error {
+		_, _, err := f.identify(ctx, passed)
+		if !mayBeTransaction(err) {
 			inner.selections = f.selectionsOf(passed)
 		}
 		return nil
@@ -124,8 +115,8 @@ func (c *innerCalls) record(inner innerCall, out []reflect.Value) {
 	for r, more := range read {
 		c.reads.add(r, more)
 	}
-	if inner.text != "" && !slices.Contains(c.contexts, inner.innerContext) {
-		c.contexts = append(c.contexts, inner.innerContext)
+	if len(inner.function.contextKeys) > 0 && !slices.Contains(c.keyed, inner.function) {
+		c.keyed = append(c.keyed, inner.function)
 	}
 }
 
@@ -150,18 +141,16 @@ func (f *function) readsOfInnerCall(selections []selection, out []reflect.Value)
 	return all
 }
 
-// isCoveredBy reports whether the key of an outer call tells apart the contexts that an inner function does.
-func (c innerContext) isCoveredBy(outer call) bool {
-	onlyDeclines := c.function.contextKey.output.Size() == 0
-	return c.text == outer.ofContext || onlyDeclines && outer.ofContext != ""
+func (f *function) lacksContextKey(k *keyFunc) bool {
+	return !slices.ContainsFunc(f.contextKeys, func(own *keyFunc) bool { return own.identity == k.identity })
 }
 
 // inherit returns the tags of a result with inner calls, or nil if its own suffice. The tags of an entry in Redis must follow
 // from its value, and those of another set do not reach it. The function must then declare such tables itself.
 func (f *function) inherit(key call, result any, inner innerReads) (tags []string, cacheable bool) {
-	for _, c := range inner.contexts {
-		if !c.isCoveredBy(key) {
-			f.refuse(fmt.Sprintf("it calls the function %q, whose CacheKey for the context it lacks", c.function.name), "pass the same CacheKey for the outer function")
+	for _, called := range inner.keyed {
+		if f.hasContext && slices.ContainsFunc(called.contextKeys, f.lacksContextKey) {
+			f.refuse(fmt.Sprintf("it calls the function %q, whose CacheKey for the context it lacks", called.name), "also pass that option for the outer function")
 			return nil, false
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"reflect"
 	"time"
+	"unsafe"
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/internal/deepcopy"
@@ -55,15 +56,16 @@ func AuditRate(rate float64) Option {
 //
 //	tables.CacheKey(func(ctx context.Context) (string, bool) { return tenantOf(ctx), !inTransaction(ctx) })
 //	tables.CacheKey(func(db DBTX) (struct{}, bool) { _, isPool := db.(*sql.DB); return struct{}{}, isPool })
-//	tables.CacheKey(func(u *User) (int64, bool) { return u.ID, true })
+//	tables.CacheKey(func(u *User) (*User, bool) { return &User{ID: u.ID}, true })
 //
 // Calls with equal keys must have equal results. The original still gets the caller's own argument, and has returned when the
-// wrapped function does. The option can be passed to several calls of [Wrap].
+// wrapped function does. The option can be passed to several calls of [Wrap], and a context can have several.
 //
 // A call cannot be repeated without its caller, so audits and cachetest.Verify skip such a function. There are two exceptions.
-// If the key of a context is struct{}, they pass a context without values. If a key has the type of its argument, they pass the key.
+// If the key of a context is struct{}, they pass a context without values. If a key has the type of its argument, and is its own
+// key as in the last example, they pass it instead.
 func CacheKey[A, K any](key func(A) (_ K, cacheable bool)) Option {
-	k := &keyFunc{input: reflect.TypeFor[A](), output: reflect.TypeFor[K]()}
+	k := &keyFunc{input: reflect.TypeFor[A](), output: reflect.TypeFor[K](), identity: *(*unsafe.Pointer)(unsafe.Pointer(&key))}
 	if key != nil {
 		k.of = func(v reflect.Value) (reflect.Value, bool) {
 			input, _ := reflect.TypeAssert[A](v) // it fails only for a nil interface
@@ -77,6 +79,7 @@ func CacheKey[A, K any](key func(A) (_ K, cacheable bool)) Option {
 // keyFunc is the function of a CacheKey.
 type keyFunc struct {
 	input, output reflect.Type
+	identity      unsafe.Pointer // unlike the address of its code, it tells closures apart
 	of            func(reflect.Value) (key reflect.Value, cacheable bool)
 }
 

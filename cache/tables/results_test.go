@@ -96,8 +96,16 @@ type cart struct {
 }
 
 type pool struct {
-	mu    sync.Mutex
-	conns map[int][]byte
+	state struct {
+		mu    sync.Mutex
+		conns map[int][]byte
+	}
+}
+
+func (p *pool) use() {
+	p.state.mu.Lock()
+	defer p.state.mu.Unlock()
+	p.state.conns = map[int][]byte{0: make([]byte, 10_000)}
 }
 
 func (c *cart) clone() *cart {
@@ -106,60 +114,81 @@ func (c *cart) clone() *cart {
 	return &cart{items: slices.Clone(c.items), pool: c.pool}
 }
 
-// The race detector finds a read of the pool, which another goroutine is using.
+// The race detector finds a read of a pool, which another goroutine is using. Each query gets another pool.
 func TestCopy_CopiesResultsWithLocksAndLeavesTheirHandlesAlone(t *testing.T) {
-	t.Run("in a copy", func(t *testing.T) { testCopy(t, tables.Copy((*cart).clone)) })
-	t.Run("with their own function", func(t *testing.T) {
-		testCopy(t, tables.Copy((*cart).clone), tables.Copy(func(p *pool) *pool { return p }))
-	})
-}
-
-func testCopy(t *testing.T, options ...tables.Option) {
 	type row struct {
-		Cart   *cart
-		Handle any
+		Cart *cart
+		Pool *pool
 	}
 	inWorld(t, func(t *testing.T, w *world) {
-		shared := &pool{conns: map[int][]byte{0: make([]byte, 1<<20)}}
+		pools := [2]pool{}
+		pools[1].use()
 		set := w.newSet(cache.Config{})
 		get := tables.Wrap(set, "get", func() ([]row, error) {
 			u, err := w.byID(t.Context(), 1)
-			rows := []row{{Cart: &cart{items: []string{u.Name}, pool: shared}}, {}}
-			if len(options) > 1 {
-				rows[1].Handle = shared
-			}
-			return rows, err
-		}, append(options, tables.Table("carts"))...)
+			p := &pools[w.queries.Load()%2]
+			return []row{{Cart: &cart{items: []string{u.Name}, pool: p}}, {Pool: p}}, err
+		}, tables.Table("carts"), tables.Copy((*cart).clone), tables.Copy(func(p *pool) *pool { return p }))
 		w.start(set)
 		var busy sync.WaitGroup
 		defer busy.Wait()
-		busy.Go(func() {
-			shared.mu.Lock()
-			defer shared.mu.Unlock()
-			shared.conns[1] = nil
-		})
+		for i := range pools {
+			busy.Go(func() { readSteadily(pools[i].use) })
+		}
 
 		for _, queries := range []int64{1, 0, 0} {
 			var rows []row
-			if n := w.counting(func() { rows, _ = get() }); n != queries || rows[0].Cart.items[0] != "ada" || rows[0].Cart.pool != shared || rows[1].Cart != nil {
-				t.Fatalf("got %+v with %d queries", rows[0].Cart, n)
+			n := w.counting(func() { rows, _ = get() })
+			if c := rows[0].Cart; n != queries || c.items[0] != "ada" || c.pool != &pools[1] || rows[1] != (row{Pool: &pools[1]}) {
+				t.Fatalf("got %+v with %d queries", rows, n)
 			}
 			rows[0].Cart.items[0] = "changed"
 		}
 		if size := set.Client().Caches()[0].Stats().LocalBytes; size > 2000 {
 			t.Errorf("the entry counts as %d bytes", size)
 		}
+		cachetest.Verify(t, set.Client())
 		w.rename("eve")
 		readSteadily(func() { _, _ = get() })
-		if got := findings(set); !strings.Contains(got, "differs from the database in [].Cart.items") {
+		if got := findings(set); !strings.Contains(got, "differs from the database in [].Cart.items:") {
 			t.Error(got)
 		}
-		cachetest.Verify(t, set.Client())
+	})
+}
+
+// The function returns one value as it is, which does not make the others of its type handles.
+func TestCopy_CountsWhatItHasCopied(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		const items = 10_000
+		empty := new(cart)
+		set := w.newSet(cache.Config{})
+		get := tables.Wrap(set, "get", func() ([]*cart, error) { return []*cart{empty, {items: make([]string, items)}}, nil }, anyUser,
+			tables.Copy(func(c *cart) *cart {
+				if c == empty {
+					return c
+				}
+				return c.clone()
+			}))
+		w.start(set)
+		w.counting(func() { _, _ = get() })
+		if size := set.Client().Caches()[0].Stats().LocalBytes; size < 16*items {
+			t.Errorf("the entry counts as %d bytes", size)
+		}
 	})
 }
 
 func TestCopy_ThatFailsIsReportedAndNotCached(t *testing.T) {
-	for name, clone := range map[string]func(*cart) *cart{"nil": func(*cart) *cart { return nil }, "panic": func(*cart) *cart { panic("secret") }} {
+	var cached bool
+	for name, clone := range map[string]func(*cart) *cart{
+		"nil":   func(*cart) *cart { return nil },
+		"panic": func(*cart) *cart { panic("secret") },
+		"on a hit": func(c *cart) *cart {
+			if cached {
+				return nil
+			}
+			return c.clone()
+		},
+	} {
 		inWorld(t, func(t *testing.T, w *world) {
 			set := w.newSet(cache.Config{})
 			get := tables.Wrap(set, "get", func() (*cart, error) {
@@ -167,7 +196,7 @@ func TestCopy_ThatFailsIsReportedAndNotCached(t *testing.T) {
 				return &cart{}, nil
 			}, anyUser, tables.Copy(clone))
 			w.start(set)
-			for range 2 {
+			for _, cached = range []bool{false, true} {
 				var c *cart
 				if n := w.counting(func() { c, _ = get() }); n != 1 || c == nil {
 					t.Errorf("%s: got %v with %d queries", name, c, n)

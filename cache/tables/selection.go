@@ -34,9 +34,8 @@ func (f *function) selectionsOf(passed []reflect.Value) []selection {
 		if !d.optional {
 			continue
 		}
-		listsNull := all[i].keys.null && all[i].keys.nonZero
 		all[i].keys.null = false
-		if listsNull || !slices.Contains(selectedTables, d.table) {
+		if all[i].keys.listsNull || !slices.Contains(selectedTables, d.table) {
 			all[i] = selection{everyRow: true}
 		}
 	}

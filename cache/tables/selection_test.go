@@ -93,6 +93,22 @@ func TestKey_ThatIsNotSetCoversRowsWithNull(t *testing.T) {
 	}
 }
 
+func TestKey_WithNullInAListDependsOnTheWholeTableBesideAnotherKey(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		set := w.newSet(cache.Config{})
+		either := tables.Wrap(set, "either", func(int64, []*int64) ([]*user, error) { return w.ofTeam(0) },
+			tables.Key("users", "id").Arg(1), tables.Key("users", "team_id").Arg(2))
+		w.start(set)
+		read := func() { _, _ = either(1, []*int64{nil}) }
+		w.counting(read)
+		w.log.Commit("users", nil, fakelog.Row{"id": "5"})
+		must(t, set.Sync(t.Context()))
+		if n := w.counting(read); n != 1 {
+			t.Errorf("%d queries after the insert", n)
+		}
+	})
+}
+
 func TestKey_CachesAPageOfIDs(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		var page []string

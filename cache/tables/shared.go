@@ -30,9 +30,9 @@ func (f *function) sharedFormat() (_ cache.Codec[deepcopy.Source], shape string,
 		}
 		byvalue.Describe(hash, t)
 	}
-	if f.contextKey != nil {
+	for _, k := range f.contextKeys {
 		fmt.Fprint(hash, "context ")
-		byvalue.Describe(hash, f.contextKey.output)
+		byvalue.Describe(hash, k.output)
 	}
 	for _, r := range f.rules {
 		fmt.Fprint(hash, r.prefix)

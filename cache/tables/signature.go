@@ -14,8 +14,8 @@ import (
 
 // signature describes a function that can be wrapped.
 type signature struct {
-	hasContext bool
-	contextKey *keyFunc // or nil
+	hasContext  bool
+	contextKeys []*keyFunc
 
 	arguments    []reflect.Type // without the context
 	argumentKeys []*keyFunc     // one for each argument; nil if it is compared by value
@@ -57,7 +57,7 @@ func (s *signature) setKeyFuncs(funcs []*keyFunc) error {
 		switch {
 		case k.of == nil:
 			problem = errors.New("its function is nil")
-		case slices.ContainsFunc(funcs[:i], func(other *keyFunc) bool { return other.input == k.input }):
+		case !isContext && slices.ContainsFunc(funcs[:i], func(other *keyFunc) bool { return other.input == k.input }):
 			problem = errors.New("that type already has one; combine them")
 		case !isContext && !slices.Contains(s.arguments, k.input):
 			problem = fmt.Errorf("its function must take the context or the type of one of the arguments %v", s.arguments)
@@ -69,7 +69,7 @@ func (s *signature) setKeyFuncs(funcs []*keyFunc) error {
 		}
 
 		if isContext {
-			s.contextKey = k
+			s.contextKeys = append(s.contextKeys, k)
 		}
 		for n, argument := range s.arguments {
 			if argument == k.input {
@@ -119,7 +119,7 @@ func (s *signature) setCopier(funcs []deepcopy.Func) error {
 	return nil
 }
 
-const copyRemedy = "pass a function that copies the type with that field, as in tables.Copy(proto.Clone) for protobuf messages"
+const copyRemedy = "return plain data, or pass a function that copies the struct with that field, as in tables.Copy(proto.Clone) for protobuf messages"
 
 func (s *signature) hasArgumentKeys() bool {
 	return slices.ContainsFunc(s.argumentKeys, func(k *keyFunc) bool { return k != nil })
@@ -127,7 +127,7 @@ func (s *signature) hasArgumentKeys() bool {
 
 // canRepeat reports whether the values in the key of a call, and a context without any, are enough to make it again.
 func (s *signature) canRepeat() bool {
-	needsContext := s.contextKey != nil && s.contextKey.output.Size() > 0
+	needsContext := slices.ContainsFunc(s.contextKeys, func(k *keyFunc) bool { return k.output.Size() > 0 })
 	hidesArgument := func(k *keyFunc) bool { return k != nil && k.output != k.input }
 	return !needsContext && !slices.ContainsFunc(s.argumentKeys, hidesArgument)
 }

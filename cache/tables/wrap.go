@@ -55,7 +55,7 @@ type function struct {
 	rules      []*rule                       // one for each dependency
 	tableRules []*rule                       // the same for the whole table; nil unless the dependency is optional
 	known      *knownArguments               // apart, so that its cleanups do not keep the function alive
-	lends      atomic.Bool                   // a load gets the arguments of its caller instead of a copy
+	lends      atomic.Bool                   // a load uses the arguments and the context values of its caller, who waits for it
 	ignored    atomic.Pointer[ignoredFields] // each is immutable
 	cache      *cache.Cache[call, deepcopy.Source]
 	engine     *engine.Engine
@@ -103,7 +103,7 @@ func (s *Set) addLocked(name string, original reflect.Value, options []Option) (
 	if f.auditRate > 0 && !f.canRepeat() {
 		return nil, option.Refuse("AuditRate", f.auditRate, "an audit cannot repeat a call whose CacheKey replaces its tenant or an argument; remove the option")
 	}
-	f.lends.Store(f.hasArgumentKeys())
+	f.lends.Store(len(f.keyFuncs) > 0)
 	f.dependencies, err = f.bindAll(f.dependencies)
 	if err != nil {
 		return nil, err

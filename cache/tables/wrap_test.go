@@ -290,6 +290,7 @@ func TestWrap_ReportsAResultThatCannotBeCached(t *testing.T) {
 }
 
 func TestStart_ReturnsTheErrorsOfWrap(t *testing.T) {
+	type nest []nest
 	w := new(world)
 	id := tables.Key("users", "id")
 	for want, wrap := range map[string]func(*tables.Set){
@@ -306,12 +307,22 @@ func TestStart_ReturnsTheErrorsOfWrap(t *testing.T) {
 		"one of the arguments [int64]": func(s *tables.Set) {
 			tables.Wrap(s, "f", w.byID, id, tables.CacheKey(func(*user) (int64, bool) { return 0, true }))
 		},
-		"combine them":                          func(s *tables.Set) { tables.Wrap(s, "f", w.byID, id, byTenant, byTenant) },
+		"combine them":                          func(s *tables.Set) { tables.Wrap(s, "f", w.byIDWith, id, outsideTransactions, outsideTransactions) },
 		"int64 is invalid: its function is nil": func(s *tables.Set) { tables.Wrap(s, "f", w.byID, id, tables.CacheKey[int64, int](nil)) },
 		"cannot repeat a call":                  func(s *tables.Set) { tables.Wrap(s, "f", w.byID, id, byTenant, tables.AuditRate(1)) },
 		"the Copy for *":                        func(s *tables.Set) { tables.Wrap(s, "f", w.byID, id, tables.Copy[*user](nil)) },
 		"the Copy for []":                       func(s *tables.Set) { tables.Wrap(s, "f", w.byID, id, tables.Copy(slices.Clone[[]int])) },
 		"tables.Copy(proto.Clone)":              func(s *tables.Set) { tables.Wrap(s, "f", func() (n int, c *cart, err error) { return }, anyUser) },
+		".Ctx is a context": func(s *tables.Set) {
+			tables.Wrap(s, "f", func(struct{ Ctx context.Context }) (n int, err error) { return }, anyUser)
+		},
+		"its key has the type tables_test.nest": func(s *tables.Set) { tables.Wrap(s, "f", func(nest) (n int, err error) { return }, id) },
+		"a slice of keys": func(s *tables.Set) {
+			tables.Wrap(s, "f", func([]*user) (n int, err error) { return }, tables.Field("users", "id", idOf))
+		},
+		"a list also needs": func(s *tables.Set) {
+			tables.Wrap(s, "f", func() (n int, users []*user, err error) { return }, tables.Each("users", "id", idOf))
+		},
 		"several of the results": func(s *tables.Set) {
 			tables.Wrap(s, "f", func() (a, b *user, err error) { return }, tables.Result("users", "id", idOf))
 		},

@@ -193,7 +193,16 @@ func verifyInShadowMode(t testing.TB, set *tables.Set) {
 			t.Fatal(err)
 		}
 	}
-	t.Cleanup(func() { cachetest.Verify(t, set.Client()) })
+	t.Cleanup(func() {
+		cachetest.Verify(t, set.Client())
+		set.Close()
+	})
+}
+
+func writeAndVerify(t testing.TB, set *tables.Set, write func(context.Context) error) error {
+	err := set.Write(t.Context(), write)
+	cachetest.Verify(t, set.Client())
+	return err
 }
 
 // recordingTest keeps the cleanup and the errors of a test.
@@ -220,18 +229,26 @@ func TestExistingService_TestsBelowHTTPReadNoStaleRowAndFindAWrongDeclaration(t 
 		f, err := pgfeed.New(pgfeed.Config{ConnString: db.Config().ConnString(), Slot: "shop"})
 		must(t, err)
 		must(t, set.Start(t.Context(), f))
-		test := &recordingTest{TB: t}
-		verifyInShadowMode(test, set)
+		each, shadow := &recordingTest{TB: t}, &recordingTest{TB: t}
 
-		for cents := int64(101); cents <= 120; cents++ {
+		_, err = s.price(t.Context(), wrapperspb.Int64(1))
+		must(t, err)
+		must(t, writeAndVerify(each, set, func(ctx context.Context) error {
+			_, err := s.raise(ctx, wrapperspb.Int64(1))
+			return err
+		}))
+
+		verifyInShadowMode(shadow, set)
+		for cents := int64(102); cents <= 120; cents++ {
 			if got, err := s.raise(t.Context(), wrapperspb.Int64(1)); got.GetValue() != cents {
-				t.Fatalf("got %v, %v; want %d", got, err, cents)
+				t.Errorf("got %v, %v; want %d", got, err, cents)
 			}
 		}
-		test.cleanup()
-		if !strings.Contains(test.errors, want) || want == "" && test.errors != "" {
-			t.Errorf("with %s declared: %q", table, test.errors)
+		shadow.cleanup()
+		for _, got := range []string{each.errors, shadow.errors} {
+			if !strings.Contains(got, want) || want == "" && got != "" {
+				t.Errorf("with %s declared: %q", table, got)
+			}
 		}
-		must(t, set.Close())
 	}
 }

@@ -8,20 +8,22 @@ import (
 // Diff returns the paths, such as ".Rows[].Name", at which two decoded values of one type differ. The paths contain no
 // data, not even map keys. Nil and empty collections are equal, and times need the same instant and offset.
 // Parts beyond maxDiffDepth are not compared. It panics if an Equal or Cmp method does.
-func Diff(a, b reflect.Value) []string { return DiffExcept(a, b, nil) }
+func Diff(a, b reflect.Value) []string { return DiffExcept(a, b, nil, nil) }
 
-// DiffExcept is like Diff, but skips the fields and the string keys of maps whose names a function accepts. It may be nil.
-func DiffExcept(a, b reflect.Value, skips func(name string) bool) []string {
-	d := differ{visited: map[visit]bool{}, skips: skips}
+// DiffExcept is like Diff, but skips the fields and the string keys of maps whose names skips accepts, and the parts of
+// either value that skipsPart accepts. Both may be nil.
+func DiffExcept(a, b reflect.Value, skips func(name string) bool, skipsPart func(reflect.Value) bool) []string {
+	d := differ{visited: map[visit]bool{}, skips: skips, skipsPart: skipsPart}
 	d.diff(a, b, nil)
 	return d.found.lost
 }
 
 type differ struct {
-	found   comparison
-	skips   func(name string) bool // or nil
-	visited map[visit]bool         // a decoder can create cycles, such as pointers to parents
-	depth   int                    // of the map keys that are being compared
+	found     comparison
+	skips     func(name string) bool   // or nil
+	skipsPart func(reflect.Value) bool // or nil
+	visited   map[visit]bool           // a decoder can create cycles, such as pointers to parents
+	depth     int                      // of the map keys that are being compared
 }
 
 // maxDiffDepth is the length of the longest path, far below that at which the stack would overflow.
@@ -45,7 +47,8 @@ func (d *differ) enter(a, b reflect.Value, length int) bool {
 }
 
 func (d *differ) diff(a, b reflect.Value, path []string) {
-	if len(path) > maxDiffDepth {
+	skipped := d.skipsPart != nil && (d.skipsPart(a) || d.skipsPart(b))
+	if skipped || len(path) > maxDiffDepth {
 		return
 	}
 	same := true
@@ -141,7 +144,7 @@ func (d *differ) lookUp(m, key reflect.Value) reflect.Value {
 	found := m.MapIndex(key)
 	if !found.IsValid() && d.depth < maxKeyDepth {
 		for other, value := range m.Seq2() {
-			keys := differ{visited: map[visit]bool{}, depth: d.depth + 1}
+			keys := differ{visited: map[visit]bool{}, depth: d.depth + 1, skipsPart: d.skipsPart}
 			keys.diff(key, other, nil)
 			if keys.found.reports == 0 {
 				return value
@@ -163,7 +166,7 @@ func (d *differ) diffStruct(a, b reflect.Value, path []string) {
 	asked := s.equal != nil && a.CanInterface()
 	fields := d
 	if s.opaque {
-		fields = &differ{visited: d.visited, depth: d.depth, skips: d.skips}
+		fields = &differ{visited: d.visited, depth: d.depth, skips: d.skips, skipsPart: d.skipsPart}
 	}
 	for _, f := range s.fields {
 		skipped := d.skips != nil && d.skips(strings.TrimPrefix(f.Path, "."))

@@ -276,6 +276,11 @@ func IsMessageState(t reflect.Type, f reflect.StructField) bool {
 	return bookkeeping && isMessage(t)
 }
 
+// IsMessageStateType reports whether a type is the part of a protobuf message that points to its descriptor.
+func IsMessageStateType(t reflect.Type) bool {
+	return t.Name() == "MessageState" && strings.HasPrefix(t.PkgPath(), "google.golang.org/protobuf/")
+}
+
 func embedsStruct(f reflect.StructField) bool {
 	t := f.Type
 	if t.Kind() == reflect.Pointer {

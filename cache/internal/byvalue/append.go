@@ -112,7 +112,8 @@ func (e *encoder) time(v reflect.Value) {
 	e.quote(t.Location().String())
 
 	start, end := t.ZoneBounds()
-	if fixed := start.IsZero() && end.IsZero(); !fixed {
+	fixed := start.IsZero() && end.IsZero()
+	if !fixed || t.Location() == time.UTC || t.Location() == time.Local {
 		return
 	}
 	e.text = append(e.text, fixedZone...)

@@ -4,6 +4,7 @@ package byvalue
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"reflect"
 	"time"
@@ -12,6 +13,7 @@ import (
 )
 
 var (
+	contextType  = reflect.TypeFor[context.Context]()
 	timeType     = reflect.TypeFor[time.Time]()
 	locationType = reflect.TypeFor[*time.Location]()
 )
@@ -57,7 +59,11 @@ func check(t reflect.Type, path string, seen map[reflect.Type]bool) error {
 		return nil
 	}
 	seen[t] = true
-	if what := deepcopy.Obstacle(t); what != "" {
+	what := deepcopy.Obstacle(t)
+	if t.Implements(contextType) {
+		what = "a context, whose copy would lose its values"
+	}
+	if what != "" {
 		return fmt.Errorf("%s is %s (%v)", cmp.Or(path, "it"), what, t)
 	}
 

@@ -56,28 +56,6 @@ func (c *Copier) funcFor(t reflect.Type) *Func {
 	return found
 }
 
-// Guarded reports whether other goroutines may be using a part of a copy, so that it must not be read. Only a Func leaves such
-// parts: locks, the pointers that it returns as they are, and pointers to other structs with a lock. Examples are a database
-// handle and the descriptor of a message.
-func (c *Copier) Guarded(t reflect.Type) bool {
-	if len(c.funcs) == 0 {
-		return false
-	}
-	if _, kept := c.keptPointers.Load(t); kept {
-		return true
-	}
-	pointsToStruct := t.Kind() == reflect.Pointer && t.Elem().Kind() == reflect.Struct
-	if !pointsToStruct || c.funcFor(t) != nil || c.funcFor(t.Elem()) != nil {
-		return synchronizes(t)
-	}
-	for i := range t.Elem().NumField() {
-		if synchronizes(t.Elem().Field(i).Type) {
-			return true
-		}
-	}
-	return false
-}
-
 // replacer makes the second pass over a copy.
 type replacer struct {
 	copier *Copier
@@ -106,11 +84,7 @@ func (r *replacer) replace(v reflect.Value) {
 		r.done[at] = v
 	}
 	if f := r.copier.funcFor(v.Type()); f != nil {
-		copied := f.checkedCopy(v)
-		if v.Kind() == reflect.Pointer && copied.UnsafePointer() == v.UnsafePointer() {
-			r.copier.keptPointers.LoadOrStore(v.Type(), true)
-		}
-		v.Set(copied)
+		v.Set(f.checkedCopy(v))
 		return
 	}
 	r.replaceParts(v)

@@ -15,12 +15,11 @@ import (
 
 // Copier copies values. It is safe for concurrent use.
 type Copier struct {
-	allocator    *clone.Allocator
-	cloner       clone.Cloner
-	funcs        []Func
-	funcByType   sync.Map // reflect.Type to the result of funcFor
-	keptPointers sync.Map // the types for which a Func has returned its input
-	checked      sync.Map // reflect.Type to the result of Check
+	allocator  *clone.Allocator
+	cloner     clone.Cloner
+	funcs      []Func
+	funcByType sync.Map // reflect.Type to the result of funcFor
+	checked    sync.Map // reflect.Type to the result of Check
 }
 
 // NewCopier returns a Copier that passes some types to functions.
@@ -52,14 +51,18 @@ type Source struct {
 	Value any      // must not be modified
 	Tags  []string `nearside:"transient"` // for the cache that holds it
 
-	aliased bool `nearside:"transient"` // some memory is reachable twice, possibly in a cycle
-	custom  bool `nearside:"transient"` // some part has a Func
+	aliased bool                    `nearside:"transient"` // some memory is reachable twice, possibly in a cycle
+	custom  bool                    `nearside:"transient"` // some part has a Func
+	handles map[unsafe.Pointer]bool `nearside:"transient"` // see Skips
 }
 
 // New copies v. It fails if v holds a type that does not pass Check, or exceeds MaxDepth.
 func (c *Copier) New(v any) (Source, error) {
 	copied, err := c.Adopt(v)
 	copied.Value = c.Copy(copied)
+	if copied.custom {
+		copied.handles, err = findHandles(copied.Value, c.Copy(copied))
+	}
 	return copied, err
 }
 

@@ -43,9 +43,6 @@ func (w *walker) owns(v, twin reflect.Value) bool {
 	if v.UnsafePointer() == unsafe.Pointer(time.Local) { // common, and not worth a second copy
 		return false
 	}
-	if w.isShared != nil && w.isShared(v.Type()) {
-		return false
-	}
 	w.references = true
 	switch known := w.ownerships.of(v.Type()); {
 	case twin.IsValid() && v.UnsafePointer() == twin.UnsafePointer():

@@ -70,11 +70,11 @@ func Retained(value reflect.Value) int64 {
 	return newWalker(new(ownerships), true).beyond(value, reflect.Value{}, sampleMost)
 }
 
-// RetainedByAll is Retained for a value whose size is not bounded by an encoding. It visits every part, except the
-// pointers, slices and maps whose type isShared accepts. That may be nil.
-func RetainedByAll(value reflect.Value, isShared func(reflect.Type) bool) int64 {
+// RetainedByAll is Retained for a value whose size is not bounded by an encoding. It visits every part, except those
+// that skips accepts. That may be nil.
+func RetainedByAll(value reflect.Value, skips func(reflect.Value) bool) int64 {
 	w := newWalker(new(ownerships), true)
-	w.isShared = isShared
+	w.skips = skips
 	w.left = math.MaxInt
 	return w.beyond(value, reflect.Value{}, sampleAll)
 }

@@ -26,8 +26,8 @@ func nested(sample int) int {
 // walker adds up the memory that a value owns.
 type walker struct {
 	ownerships *ownerships
-	final      bool                    // references of unknown ownership count as owned
-	isShared   func(reflect.Type) bool // or nil
+	final      bool                     // references of unknown ownership count as owned
+	skips      func(reflect.Value) bool // or nil
 	seen       map[unsafe.Pointer]struct{}
 	left       int
 
@@ -44,7 +44,7 @@ func newWalker(o *ownerships, final bool) *walker {
 // the zero Value.
 func (w *walker) beyond(v, twin reflect.Value, sample int) int64 {
 	w.left--
-	if w.left < 0 || !v.IsValid() {
+	if w.left < 0 || !v.IsValid() || w.skips != nil && w.skips(v) {
 		return 0
 	}
 	switch v.Kind() {

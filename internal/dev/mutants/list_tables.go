@@ -29,7 +29,7 @@ var tablesMutants = []mutant{
 	},
 	{
 		name:  "tables: callers share a value",
-		edits: []edit{{"cache/tables/invoke.go", "f.copier.Copy(entry)", "entry.Value"}},
+		edits: []edit{{"cache/tables/entry.go", "f.copier.Copy(entry)", "entry.Value"}},
 		test:  "TestWrap_EachCallerGetsAnExactPrivateCopy", in: "./cache/tables",
 	},
 	{
@@ -64,12 +64,12 @@ var tablesMutants = []mutant{
 	},
 	{
 		name:  "tables: a function is repeated without its tenant",
-		edits: []edit{{"cache/tables/audit.go", "return a.f.canRepeat()", "return true"}},
+		edits: []edit{{"cache/tables/audit.go", "return a.f.canRepeat() && ", "return "}},
 		test:  "TestCacheKey_KeepsTenantsApartAndIsNotAudited", in: "./cache/tables",
 	},
 	{
 		name:  "tables: an outer function ignores the tenant of an inner one",
-		edits: []edit{{"cache/tables/nested.go", "!c.isCoveredBy(key)", "false"}},
+		edits: []edit{{"cache/tables/nested.go", "slices.ContainsFunc(called.contextKeys, f.lacksContextKey)", "false"}},
 		test:  "TestCacheKey_OfAnInnerFunctionAppliesToTheOuterOne", in: "./cache/tables",
 	},
 	{

@@ -33,7 +33,7 @@ const verifyPoll = 5 * time.Millisecond
 // VerifyAll compares the local entries, and those of some keys in the store, with the loader's results. An entry that
 // differs is wrong unless it is invalidated within grace. It is then invalidated here, so that it is reported once.
 func (au *Auditor) VerifyAll(ctx context.Context, stored []base.Address, grace time.Duration) (compared int, wrong []Wrong) {
-	if !au.Kind.LoadsInBackground || !au.canReload() {
+	if !au.Kind.LoadsInBackground {
 		return 0, nil
 	}
 	var suspects []cached
@@ -63,7 +63,7 @@ func (au *Auditor) VerifyAll(ctx context.Context, stored []base.Address, grace t
 func (au *Auditor) allEntries(ctx context.Context, stored []base.Address) map[string][]cached {
 	all := map[string][]cached{}
 	add := func(e cached) {
-		if !au.mayDiffer(e.row) {
+		if au.canReload(e.row) && !au.mayDiffer(e.row) {
 			all[e.Physical] = append(all[e.Physical], e)
 		}
 	}
@@ -128,7 +128,7 @@ func (au *Auditor) differenceOf(e cached, loaded *sample) (w Wrong, differs bool
 	// Unlike an audit, a test can read the fields of live objects.
 	w.Kind = MismatchChanged
 	w.Err = codec.Call(func() error {
-		w.Fields = codec.Diff(au.Values.Of(e.row), au.Values.Of(loaded.row))
+		w.Fields = codec.DiffExcept(au.Values.Of(e.row), au.Values.Of(loaded.row), nil, au.unreadable(e.row, loaded.row))
 		differs = len(w.Fields) > 0
 		if au.Values.Equal != nil {
 			differs = !au.Values.Equal(e.row, loaded.row)

@@ -154,7 +154,7 @@ func (au *Auditor) AuditLoaded(ctx context.Context, cached *base.Row, answer *re
 
 // admit registers the audit of a hit, or counts it as skipped and returns nil.
 func (au *Auditor) admit(ctx context.Context, row *base.Row) *audit {
-	if au.canReload() && !au.mayDiffer(row) && !loading.Enclosing(ctx).InAudit() {
+	if au.canReload(row) && !au.mayDiffer(row) && !loading.Enclosing(ctx).InAudit() {
 		if address, ok := au.reserve(row); ok {
 			return &audit{Address: address, cached: row, outcome: &au.Counters.Audits.Inconclusive}
 		}

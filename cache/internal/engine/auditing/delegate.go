@@ -3,6 +3,7 @@ package auditing
 import (
 	"context"
 	"math"
+	"reflect"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 )
@@ -10,8 +11,8 @@ import (
 // Delegate adapts the audits to the cache of a wrapped function, whose entries a feed invalidates, and whose user needs other
 // advice. It also reports the failures of the loader.
 type Delegate interface {
-	// CanReload reports whether the loader may be called without a caller. If not, no entry is audited or verified.
-	CanReload() bool
+	// CanReload reports whether the loader can load a key without its caller. If not, its entry is neither audited nor verified.
+	CanReload(base.Key) bool
 	// Admits is called for each hit, and reports whether to audit it.
 	Admits() bool
 	// AwaitInvalidations reports whether Redis has confirmed the invalidations of all writes so far. Only then can an entry
@@ -20,6 +21,8 @@ type Delegate interface {
 	// Compare is asked about two values that are not equal. It returns the kind of their difference, if it matters, and
 	// its fields.
 	Compare(cached, loaded *base.Row) (MismatchKind, []string)
+	// Unreadable returns a function that accepts the parts of two values which other goroutines may be using.
+	Unreadable(cached, loaded *base.Row) func(reflect.Value) bool
 	// Report replaces the log message and the finding for a mismatch.
 	Report(base.Key, Mismatch)
 }
@@ -36,9 +39,16 @@ func (au *Auditor) SetDelegate(d Delegate) {
 	}
 }
 
-func (au *Auditor) canReload() bool {
+func (au *Auditor) canReload(row *base.Row) bool {
 	d := au.Delegate()
-	return d == nil || d.CanReload()
+	return d == nil || d.CanReload(au.Keys.Of(row))
+}
+
+func (au *Auditor) unreadable(cached, loaded *base.Row) func(reflect.Value) bool {
+	if d := au.Delegate(); d != nil {
+		return d.Unreadable(cached, loaded)
+	}
+	return nil
 }
 
 // Delegate returns the Delegate, or nil.
