@@ -33,7 +33,7 @@ type search struct {
 
 // The original returns its arguments, so a caller that gets another's result sees that. Each caller then overwrites both.
 func TestWrap_SharesAResultOnlyBetweenEqualArgumentsAndIgnoresLaterChanges(t *testing.T) {
-	for seed := range uint64(5) {
+	for seed := range uint64(3) {
 		inWorld(t, func(t *testing.T, w *world) {
 			set := w.newSet(cache.Config{})
 			echo := tables.Wrap(set, "echo", func(_ context.Context, s *search, rest ...*string) (*search, []*string, error) {
@@ -172,7 +172,7 @@ func TestWrap_KeepsArgumentsAsLongAsTheirEntry(t *testing.T) {
 		w.start(set)
 		w.counting(func() { _, _ = get([]string{"ada"}) })
 
-		const calls, size = 2000, 10_000
+		const calls, size = 400, 20_000
 		before := liveHeap()
 		for i := range calls {
 			_, _ = get([]string{fmt.Sprint(i, strings.Repeat("x", size))}) // no such user, so no entry

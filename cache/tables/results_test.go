@@ -150,7 +150,7 @@ func TestCopy_CopiesResultsWithLocksAndLeavesTheirHandlesAlone(t *testing.T) {
 		cachetest.Verify(t, set.Client())
 		w.rename("eve")
 		readSteadily(func() { _, _ = get() })
-		if got := findings(set); !strings.Contains(got, "differs from the database in [].Cart.items:") {
+		if got := findings(set); !strings.Contains(got, "differs from the database in [].Cart.items[]:") {
 			t.Error(got)
 		}
 	})

@@ -84,7 +84,7 @@ func TestKey_ThatIsNotSetCoversRowsWithNull(t *testing.T) {
 			if first, second := w.counting(read), w.counting(read); first != 2 || second != 0 {
 				t.Errorf("%s: %d and %d queries", name, first, second)
 			}
-			w.log.Commit("users", nil, fakelog.Row{"id": "5", "name": "no team"})
+			w.log.Commit("users", nil, fakelog.Row{"id": "5", "name": "no team", "team_id": fakelog.Null})
 			must(t, set.Sync(t.Context()))
 			if n := w.counting(read); n != 2 {
 				t.Errorf("%s: %d queries after the insert", name, n)
@@ -101,7 +101,7 @@ func TestKey_WithNullInAListDependsOnTheWholeTableBesideAnotherKey(t *testing.T)
 		w.start(set)
 		read := func() { _, _ = either(1, []*int64{nil}) }
 		w.counting(read)
-		w.log.Commit("users", nil, fakelog.Row{"id": "5"})
+		w.log.Commit("users", nil, fakelog.Row{"id": "5", "team_id": fakelog.Null})
 		must(t, set.Sync(t.Context()))
 		if n := w.counting(read); n != 1 {
 			t.Errorf("%d queries after the insert", n)

@@ -19,8 +19,11 @@ import (
 	"github.com/go-nearside/nearside/invalidation/feed"
 )
 
-// Row has the columns of a row that are not NULL.
+// Row has the columns of a row. One that only the other side of an update has is NULL.
 type Row map[string]string
+
+// Null is the value of a column that is NULL.
+const Null = "\x00"
 
 // Log has one reader at a time, which continues where the previous one was confirmed. The zero value is empty.
 type Log struct {
@@ -226,7 +229,7 @@ func (c change) batch(to *feed.Sink) *feed.Batch {
 func (r Row) convert(columns []string) feed.Row {
 	values := make([][]byte, len(columns))
 	for i, column := range columns {
-		if text, ok := r[column]; ok {
+		if text, ok := r[column]; ok && text != Null {
 			values[i] = []byte(text)
 		}
 	}

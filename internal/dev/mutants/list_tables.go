@@ -39,8 +39,8 @@ var tablesMutants = []mutant{
 	},
 	{
 		name:  "tables: the cache keeps the arguments of its caller",
-		edits: []edit{{"cache/tables/identify.go", "copyAll(values)", "append(copyAll(nil), values...)"}},
-		test:  "TestWrap_ALoadIgnoresWhatItsCallerChangesAfterLeaving", in: "./cache/tables",
+		edits: []edit{{"cache/tables/identify.go", "copyAll(values)", "values"}},
+		test:  "TestWrap_SharesAResultOnlyBetweenEqualArgumentsAndIgnoresLaterChanges", in: "./cache/tables",
 	},
 	{
 		name:  "tables: a filter without a key depends on no row",
