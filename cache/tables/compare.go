@@ -116,8 +116,9 @@ func (h *valueHash) ofStruct(v reflect.Value) (sum uint64) {
 		return maphash.String(h.seed, t.Format(time.RFC3339Nano))
 	}
 	for field, value := range v.Fields() {
-		skipped := h.ignored.has(field.Name) || field.Tag.Get("nearside") == "transient" || field.Type == locationType || codec.IsMessageState(v.Type(), field)
-		if !skipped {
+		mayBeStale := h.ignored.has(field.Name) || field.Tag.Get("nearside") == "transient"
+		isState := field.Type == locationType || codec.IsMessageState(v.Type(), field)
+		if !mayBeStale && !isState {
 			sum = h.pair(sum, h.of(value))
 		}
 	}

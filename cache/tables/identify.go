@@ -30,7 +30,8 @@ func (f *function) argumentsOf(ctx context.Context, passed []reflect.Value) (a *
 		return err
 	}, func(outcome error) { err = outcome })
 
-	switch _, panicked := err.(*guard.PanicError); {
+	_, panicked := err.(*guard.PanicError)
+	switch {
 	case panicked: // without its text, which may quote an argument
 		f.refuse("the function of a CacheKey or Field, or a method of a key, has panicked", "handle nil pointers and missing context values in those functions")
 	case err == byvalue.ErrTooLong:
