@@ -28,7 +28,7 @@ type search struct {
 	Labels map[string]*bool
 	Extra  any
 	Next   *search
-	raw    []byte
+	raw    []byte //lint:ignore U1000 package anyvalue sets it
 }
 
 // The original returns its arguments, so a caller that gets another's result sees that. Each caller then overwrites both.

@@ -33,9 +33,9 @@ func copyOf[T any](value T) T {
 }
 
 type tree struct {
-	name     *string
+	Name     *string
 	Children []tree
-	byID     map[int8]any
+	ByID     map[int8]any
 }
 
 func TestAppend_IsTheSameExactlyForEqualValues(t *testing.T) {

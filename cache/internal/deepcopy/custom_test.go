@@ -36,13 +36,13 @@ type named struct {
 }
 
 type callback struct {
-	run   func()
+	Run   func()
 	calls []int
 }
 
 func TestCopy_PassesEachPartWithAFuncToIt(t *testing.T) {
 	type whole struct {
-		first, same, none *counter
+		first, same, None *counter
 		list              [1][]*named
 		byName            map[string]any
 		callback          *callback
