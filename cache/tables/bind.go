@@ -7,7 +7,6 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/go-nearside/nearside/cache/internal/byvalue"
 	"github.com/go-nearside/nearside/internal/errlist"
 	"github.com/go-nearside/nearside/internal/option"
 )
@@ -25,7 +24,7 @@ func (s *signature) bind(d Dependency) (_ Dependency, err error) {
 		err = errors.New("Arg applies only to Key and Field")
 	case d.from == fromArgument:
 		d.index, err = s.argumentOf(d)
-		d.optional = err == nil && !byvalue.Plain(s.arguments[d.index])
+		d.optional = !s.zeroIsKey
 	case d.from != wholeTable:
 		d.index, err = s.valueOf(d)
 	}

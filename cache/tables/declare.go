@@ -11,8 +11,9 @@ import (
 // A table is named as in the rules of its feed. A key is an integer, a string or a UUID, a pointer to one, or a
 // driver.Valuer that returns one. A function that returns a key may return a slice of them instead.
 //
-// A key is optional if it comes from an argument that has pointers, slices or maps. It is not set if it is nil, NULL, empty or zero.
-// A call depends on the rows of each key that is set, and on the whole table if that has none.
+// The key of a [Key] or [Field] is not set if it is nil, NULL, empty or zero. A call depends on the rows of each key that is set, and
+// on the whole table if that has none. The exception is a function with one value, at most three arguments without pointers, slices
+// or maps, and no [CacheKey] or [Copy]. There, zero is a key like any other, and a call with NULL is not cached.
 type Dependency struct {
 	table, column   string
 	columns, ignore []string

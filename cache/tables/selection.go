@@ -22,9 +22,8 @@ func (f *function) selectionsOf(passed []reflect.Value) []selection {
 			continue
 		}
 		all[i].keys = d.keysIn(passed[d.index].Interface())
-		for n, text := range all[i].keys.texts {
-			all[i].keys.texts[n] = strings.Clone(text)
-		}
+		cloneEach(all[i].keys.texts)
+		cloneEach(all[i].keys.labels)
 		if all[i].keys.nonZero {
 			selectedTables = append(selectedTables, d.table)
 		}
@@ -40,6 +39,13 @@ func (f *function) selectionsOf(passed []reflect.Value) []selection {
 		}
 	}
 	return all
+}
+
+// cloneEach gives strings their own memory, because frameworks built on fasthttp reuse that of a request.
+func cloneEach(texts []string) {
+	for i, text := range texts {
+		texts[i] = strings.Clone(text)
+	}
 }
 
 // rowsOf returns the rule and the keys of the dependency at an index. result may be nil for a Key, Field or Table.

@@ -1,6 +1,7 @@
 package tables_test
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"testing"
@@ -67,6 +68,42 @@ func TestField_DependsOnTheFieldsThatAreSetOrOnTheWholeTable(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Only the first signature was accepted by v0.6.0, where zero is a key.
+func TestField_ThatIsZeroInAPlainFilterDependsOnTheWholeTable(t *testing.T) {
+	type plain struct{ Team int64 }
+	inWorld(t, func(t *testing.T, w *world) {
+		team := tables.Field("users", "team_id", func(p plain) int64 { return p.Team })
+		list := func(p plain) ([]*user, error) { return w.ofTeam(p.Team) }
+		set := w.newSet(cache.Config{})
+		former := tables.Wrap(set, "former", list, team)
+		total := tables.Wrap(set, "total", func(p plain) ([]*user, int, error) {
+			users, err := list(p)
+			return users, len(users), err
+		}, team)
+		many := tables.Wrap(set, "many", func(p plain, _, _, _ int) ([]*user, error) { return list(p) }, team)
+		pointer := tables.Wrap(set, "pointer", func(p plain, _ *int) ([]*user, error) { return list(p) }, team)
+		tenant := tables.Wrap(set, "tenant", func(_ context.Context, p plain) ([]*user, error) { return list(p) }, team, byTenant)
+		copied := tables.Wrap(set, "copied", list, team, tables.Copy((*cart).clone))
+		w.start(set)
+		for name, read := range map[string]func(plain){
+			"former":  func(p plain) { _, _ = former(p) },
+			"total":   func(p plain) { _, _, _ = total(p) },
+			"many":    func(p plain) { _, _ = many(p, 1, 2, 3) },
+			"pointer": func(p plain) { _, _ = pointer(p, nil) },
+			"tenant":  func(p plain) { _, _ = tenant(asTenant("a"), p) },
+			"copied":  func(p plain) { _, _ = copied(p) },
+		} {
+			unset, seven := func() { read(plain{}) }, func() { read(plain{Team: 7}) }
+			w.counting(unset)
+			w.counting(seven)
+			w.commit(set, 3, &user{ID: 3, Team: 9, Name: name})
+			if reloaded := w.counting(unset) == 1; reloaded != (name != "former") || w.counting(seven) != 0 {
+				t.Errorf("%s: the call without a key was reloaded: %t", name, reloaded)
+			}
+		}
+	})
 }
 
 // The rule of a column skips the rows in which it is NULL.
