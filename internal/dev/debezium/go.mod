@@ -9,7 +9,7 @@ replace (
 )
 
 require (
-	github.com/go-nearside/nearside v0.0.0-20270104195815-3dc08f31b156
+	github.com/go-nearside/nearside v0.0.0-20270104212054-090c012f3239
 	github.com/go-nearside/nearside/invalidation/kafkafeed v0.0.0-00010101000000-000000000000
 	github.com/go-nearside/nearside/invalidation/pgfeed v0.0.0-00010101000000-000000000000
 	github.com/go-sql-driver/mysql v1.9.0
