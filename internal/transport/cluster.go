@@ -21,7 +21,11 @@ func (c *Client) queueFor(ctx context.Context, key string) *queue {
 	if !c.server.discovered.Load() {
 		return c.root
 	}
-	node := c.server.master(ctx, key)
+	return c.queueOf(c.server.master(ctx, key))
+}
+
+// queueOf returns the queue of a cluster node, or for nil the root.
+func (c *Client) queueOf(node *redis.Client) *queue {
 	c.mu.RLock()
 	q := c.queues[node]
 	c.mu.RUnlock()
@@ -34,7 +38,7 @@ func (c *Client) queueFor(ctx context.Context, key string) *queue {
 		if c.closed || len(c.queues) > maxNodes {
 			return c.root
 		}
-		c.queues[node] = newQueue(c, c.server.breakerFor(node))
+		c.queues[node] = newQueue(c, node)
 	}
 	return c.queues[node]
 }

@@ -323,8 +323,8 @@ func TestPool_ConnectsForPipelinesInAdvance(t *testing.T) {
 	rdb := redistest.Shared(t).Client(t)
 	c := transport.New(rdb, ample)
 	defer c.Close(ample)
-	eventually(t, "the pool for pipelines has a connection", func() bool {
+	eventually(t, "the pool for pipelines has a connection for each worker and a spare", func() bool {
 		pipelines := rdb.PoolStats().PipelineStats
-		return pipelines != nil && pipelines.IdleConns == 1
+		return pipelines != nil && pipelines.IdleConns == 3
 	})
 }

@@ -23,8 +23,8 @@ const (
 
 	// A server is distant if fewer than distantTrips round trips fit into the budget.
 	distantTrips = 10
-	// connsPerUser is the number of connections of each kind that a warm-up opens to a distant server for each user: one
-	// for each worker of a queue, and a spare.
+	// connsPerUser is the number of connections of each kind that a warm-up opens: one for each worker of a queue, and a
+	// spare. A distant server gets them for each user.
 	connsPerUser = minWorkers + 1
 	// maxWarmConns limits the connections of each kind.
 	maxWarmConns = 10
@@ -57,7 +57,7 @@ func (p *connPool) warmUp() {
 
 	// wanted returns the number of connections to establish in a pool. After timeouts, it needs more than it has.
 	wanted := func(idle uint32) int {
-		n := 1
+		n := connsPerUser
 		if p.distant() {
 			n = connsPerUser * int(p.users.Load())
 		}

@@ -40,6 +40,7 @@ func (q *queue) roundTrip(calls []*call, timeout time.Duration) (result, err err
 	took := time.Since(began)
 	// A pipeline that is answered in part reports the timeout only in its remaining commands.
 	late := isTimeout(err) || err == nil && slices.ContainsFunc(cmds, func(c *Command) bool { return isTimeout(c.Err()) })
+	q.observePrompt(took, outcome(err, cmds))
 	if late && timeout < q.budget {
 		return errInconclusive, cmp.Or(err, ErrBudget) // the call is sent again with its full budget
 	}
