@@ -182,7 +182,6 @@ func (s *Set) launch(f *feed.Feed) (t *trust, err error) {
 	if f != nil {
 		s.runFeedLocked(ctx, t)
 	}
-	s.work.Go(func() { t.serveRefreshes(ctx) })
 	s.work.Go(func() { t.monitor(ctx) })
 	if bus := s.client.Bus(); bus != nil {
 		s.work.Go(func() { s.shareBusyTables(ctx, bus) })

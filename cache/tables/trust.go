@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/cache/internal/engine"
 	"github.com/go-nearside/nearside/cache/internal/wrapped"
 	"github.com/go-nearside/nearside/internal/cachehook"
 	"github.com/go-nearside/nearside/internal/feedhook"
@@ -22,11 +23,8 @@ import (
 // reach the database until the monitor has waited for the feed. The entries are kept, because the feed invalidates those
 // that have changed.
 //
-// The token is an entry that each process keeps, with a tag that all share. It has two uses:
-//
-//   - A consistent read of it fetches all tag invalidations that Redis has confirmed, also those whose message is still on
-//     its way. Every wrapped result is then as current as Redis.
-//   - Losing it is a doubt, so invalidating its tag makes all processes wait for the feed.
+// The token is an entry that each process keeps, with a tag that all share. Losing it is a doubt, so invalidating its tag
+// makes all processes wait for the feed.
 type trust struct {
 	client *cache.Client
 	feed   *feed.Feed // or nil
@@ -34,7 +32,8 @@ type trust struct {
 	began  time.Time
 
 	token       *cache.Cache[string, struct{}]
-	refreshes   *share.Calls[struct{}]
+	engine      *engine.Engine // of the token
+	refreshes   share.Turns
 	unsubscribe func()
 
 	doubts  atomic.Uint64
@@ -67,7 +66,7 @@ const (
 )
 
 func newTrust(client *cache.Client, f *feed.Feed) (t *trust, err error) {
-	t = &trust{client: client, feed: f, began: time.Now(), doubted: make(chan struct{}, 1), refreshes: share.New[struct{}](), unsubscribe: func() {}}
+	t = &trust{client: client, feed: f, began: time.Now(), doubted: make(chan struct{}, 1), unsubscribe: func() {}}
 	t.waits = f != nil && !errors.Is(f.Sync(context.Background()), errors.ErrUnsupported) // it is not running yet
 	t.outage.Grace = reportAfter
 	t.doubt()
@@ -89,7 +88,8 @@ func newTrust(client *cache.Client, f *feed.Feed) (t *trust, err error) {
 	}
 	cachehook.Hide(t.token)
 	cachehook.NoteSource(t.token)
-	wrapped.EngineOf(t.token).HideLoads()
+	t.engine = wrapped.EngineOf(t.token)
+	t.engine.HideLoads()
 	if bus := client.Bus(); bus != nil {
 		t.unsubscribe = bus.Subscribe(tokenTag, invalidation.Handler{Inline: true, Gap: func(string) { t.doubt() }})
 	}
@@ -131,7 +131,8 @@ func (t *trust) hasHeld() bool { return t.cleared.Load() != 0 }
 
 func (t *trust) hearsRedis() bool { return t.client.Local() || t.client.Bus().Live() }
 
-// refresh applies the invalidations that Redis has confirmed so far. Concurrent calls share a round trip.
+// refresh applies the invalidations that Redis has confirmed so far, also those whose message is still on its way. Every
+// wrapped result is then as current as Redis. Concurrent calls share a round trip.
 func (t *trust) refresh() {
 	if t.client.Local() {
 		return
@@ -140,16 +141,24 @@ func (t *trust) refresh() {
 		t.doubt()
 		return
 	}
-	_, _ = t.refreshes.Do(context.Background()) // it fails only after Close
-}
-
-func (t *trust) serveRefreshes(ctx context.Context) {
-	t.refreshes.Serve(ctx, func(ctx context.Context) (struct{}, error) {
-		if _, err := t.token.GetCached(cache.Consistent(ctx), tokenName); err != nil {
+	t.refreshes.Do(func() {
+		if err := t.checkToken(context.Background()); err != nil {
 			t.doubt()
 		}
-		return struct{}{}, nil
 	})
+}
+
+// checkToken fetches the tag invalidations, and returns an error if that fails or the token is missing.
+func (t *trust) checkToken(ctx context.Context) error {
+	settled, err := t.engine.PeekTags(ctx)
+	if err != nil {
+		return err
+	}
+	if !settled {
+		ctx = cache.Consistent(ctx)
+	}
+	_, err = t.token.GetCached(ctx, tokenName)
+	return err
 }
 
 // monitor raises doubts about Redis and the feed, and clears all doubts, until ctx is done.

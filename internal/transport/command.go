@@ -13,6 +13,7 @@ type Command struct {
 	Cmd
 	// Shortfall is set by Client.DoDurably if the command has run, but is not known to be durable.
 	Shortfall error
+	harmless  bool // see Repeatable
 	// These are set only for a script call.
 	script *Script
 	keys   int
@@ -85,7 +86,9 @@ func (c *Command) Copy(ctx context.Context) *Command {
 	if c.script != nil {
 		return c.script.command(ctx, "evalsha", &c.script.sha, c.keys, nil, c.texts)
 	}
-	return NewCommand(ctx, c.Args()...)
+	copied := NewCommand(ctx, c.Args()...)
+	copied.harmless = c.harmless
+	return copied
 }
 
 // withSource returns a copy of a script call that also loads the script.
@@ -113,6 +116,12 @@ func (c *Command) dereferenceArgs() {
 	}
 }
 
+// Repeatable declares that the command may run twice with its arguments, and returns it.
+func (c *Command) Repeatable() *Command {
+	c.harmless = true
+	return c
+}
+
 // repeatable reports whether the command may run twice.
 func (c *Command) repeatable() bool {
 	if c.script != nil {
@@ -122,7 +131,7 @@ func (c *Command) repeatable() bool {
 	case "get", "mget", "strlen", "getrange", "del", "unlink", "publish", "time", "info", "ping", "cluster", "client":
 		return true
 	}
-	return false
+	return c.harmless
 }
 
 func (c *Command) failed() bool { return c.Err() != nil && c.Err() != redis.Nil }

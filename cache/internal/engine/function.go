@@ -12,6 +12,11 @@ import (
 // HideLoads keeps the loads of a new cache from counting for callstack.Loading.
 func (e *Engine) HideLoads() { e.runner.Unmarked.Store(true) }
 
+// PeekTags applies the tag invalidations that Redis has confirmed. If that is not settled, it takes a consistent read.
+func (e *Engine) PeekTags(ctx context.Context) (settled bool, err error) {
+	return e.Client.Tags.Peek(ctx)
+}
+
 // CallUncached calls f in the caller's goroutine, as a load of key that counts toward Config.MaxLoads. The load is neither
 // shared nor stored. An error means that f was not called.
 func (e *Engine) CallUncached(ctx context.Context, key base.Key, f func(context.Context)) error {

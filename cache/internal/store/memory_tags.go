@@ -61,6 +61,11 @@ func (m *memoryTags) Since(_ context.Context, from, _ uint64, _ int, _ []*transp
 	return m.changes(slices.Collect(maps.Keys(m.tags)), from), 0, nil
 }
 
+func (m *memoryTags) Peek(ctx context.Context, synced, seen uint64, limit int) (TagChanges, bool, error) {
+	changes, _, err := m.Since(ctx, synced+1, seen, limit, nil)
+	return changes, true, err
+}
+
 func (m *memoryTags) Lookup(_ context.Context, _ uint64, hashes []uint64) (TagChanges, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

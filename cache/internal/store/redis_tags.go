@@ -43,6 +43,9 @@ func TagMembers(hashes []uint64) []string {
 	return members
 }
 
+// isTagMember reports whether a member of the set is a tag, and not "floor" or "seen".
+func isTagMember(member string) bool { return len(member) == 8 }
+
 // TagHash is the inverse of TagMember.
 func TagHash(member string) uint64 { return binary.BigEndian.Uint64([]byte(member)) }
 
@@ -124,7 +127,7 @@ func (g *redisTags) read(ctx context.Context, along []*transport.Command, mode s
 		n++
 		member, _ := pairs[0].(string)
 		number, _ := pairs[1].(int64)
-		if len(member) == 8 { // not "floor" or "seen"
+		if isTagMember(member) {
 			out.Tags[TagHash(member)] = uint64(number)
 		}
 	}

@@ -107,6 +107,9 @@ type TagSet interface {
 	// Since returns the invalidations from a number on. It may stop after limit of them, and then returns the
 	// number to continue from; otherwise next is 0. The commands in along share its round trip.
 	Since(ctx context.Context, from, seen uint64, limit int, along []*transport.Command) (changes TagChanges, next uint64, err error)
+	// Peek is a cheaper Since for the invalidations after synced, of which it reads at most limit. Its result is not
+	// settled if there may be more, or if the set needs the repairs of Since. An error means that Redis did not answer.
+	Peek(ctx context.Context, synced, seen uint64, limit int) (changes TagChanges, settled bool, err error)
 	// Lookup returns the latest invalidations of the given tags.
 	Lookup(ctx context.Context, seen uint64, hashes []uint64) (TagChanges, error)
 	// MarkedUntil is like Store.MarkedUntil, for a load that began at a time on the client's clock. It also returns

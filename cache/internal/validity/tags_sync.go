@@ -104,6 +104,27 @@ func (t *Tags) CatchUp(ctx context.Context, along ...*transport.Command) error {
 	}
 }
 
+// Peek is a cheaper CatchUp for a process that follows the bus. Unless the result is settled, it has no effect.
+func (t *Tags) Peek(ctx context.Context) (settled bool, err error) {
+	if !t.following() {
+		return false, nil
+	}
+	t.mu.RLock()
+	synced, seen := t.synced, t.number
+	t.mu.RUnlock()
+	limit := syncPage
+	if seen == synced { // no message has announced a change, and many tags can share the newest number
+		limit = 1
+	}
+
+	changes, settled, err := t.Set.Peek(ctx, synced, seen, limit)
+	if settled {
+		t.apply(&changes)
+		t.markSynced(changes.Number, false)
+	}
+	return settled, err
+}
+
 func (t *Tags) markSynced(number uint64, skipped bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
