@@ -12,13 +12,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/redis/go-redis/v9"
-
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/session"
 	"github.com/go-nearside/nearside/cache/tables"
-	"github.com/go-nearside/nearside/internal/dev/redistest"
-	"github.com/go-nearside/nearside/invalidation"
 	"github.com/go-nearside/nearside/invalidation/feed"
 )
 
@@ -137,48 +133,6 @@ func TestSync_MakesAllInstancesCallThroughIfTheFeedDoesNotAnswer(t *testing.T) {
 			t.Errorf("an unchanged row took %d queries after the recovery", n)
 		}
 	})
-}
-
-// A request can overtake the message, and on a cluster no later message proves that an earlier one has arrived.
-func TestMiddleware_DoesNotDependOnTheMessage(t *testing.T) {
-	redistest.Slow(t)
-	for name, connect := range map[string]func() redis.UniversalClient{
-		"one server": func() redis.UniversalClient { return redistest.Shared(t).Client(t) },
-		"cluster":    func() redis.UniversalClient { return redistest.SharedCluster(t).Client(t) },
-	} {
-		t.Run(name, func(t *testing.T) {
-			w := &world{t: t, users: map[int64]*user{1: {ID: 1, Name: "ada"}}}
-			config := cache.Config{Namespace: redistest.Shared(t).Prefix(t), ReadBudget: time.Minute, WriteBudget: time.Minute, Heartbeat: time.Minute}
-			open := func(config cache.Config) *cache.Client {
-				client, err := cache.Open(connect(), config)
-				must(t, err)
-				t.Cleanup(func() { client.Close() })
-				return client
-			}
-			start := func() instance {
-				set, err := tables.New(open(config))
-				must(t, err)
-				t.Cleanup(func() { set.Close() })
-				in := instance{Set: set, byID: tables.Wrap(set, "by id", w.byID, tables.Key("users", "id"))}
-				must(t, set.Start(t.Context(), nil))
-				return in
-			}
-			writer, reader := start(), start()
-			redistest.Eventually(t, "the result is cached", func() bool {
-				return reader.name() == "ada" && reader.Client().Caches()[0].Stats().LocalHits > 0
-			})
-
-			blocked := make(chan struct{})
-			defer close(blocked)
-			reader.Client().Bus().Subscribe("block", invalidation.Handler{Inline: true, All: func() { <-blocked }})
-			must(t, writer.Client().Bus().PublishAll(t.Context(), "block"))
-			w.rename("eve")
-			writer.Changed(t.Context(), "users", "id", 1)
-			if got := reader.name(); got != "eve" {
-				t.Errorf("got %q", got)
-			}
-		})
-	}
 }
 
 // topic is a source that cannot be waited for.

@@ -148,9 +148,13 @@ func (t *trust) refresh() {
 	})
 }
 
-// checkToken fetches the tag invalidations, and returns an error if that fails or the token is missing.
-func (t *trust) checkToken(ctx context.Context) error {
-	settled, err := t.engine.PeekTags(ctx)
+// checkToken fetches the tag invalidations, and returns an error if that fails or the token is missing. Plain commands are
+// usually enough. They are not tried during a doubt, when Redis may be a replica that refuses them.
+func (t *trust) checkToken(ctx context.Context) (err error) {
+	settled := false
+	if t.holds() {
+		settled, err = t.engine.PeekTags(ctx)
+	}
 	if err != nil {
 		return err
 	}

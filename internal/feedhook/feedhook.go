@@ -1,7 +1,10 @@
 // Package feedhook lets package tables use the parts of package feed that are not in its API.
 package feedhook
 
-import "context"
+import (
+	"context"
+	"time"
+)
 
 // Public is a *feed.Feed, whose package imports this one.
 type Public interface{ Run(context.Context) error }
@@ -23,6 +26,12 @@ type Origin string
 
 // Identified is a source that is not a feed.Log, and that the name of its feed does not identify.
 type Identified interface{ Origin() Origin }
+
+// CheckInterval is the average time between the visibility checks of a feed.Queue under steady writes.
+type CheckInterval time.Duration
+
+// Paced is a source whose visibility checks are cheap enough for a shorter interval than the default.
+type Paced interface{ CheckInterval() CheckInterval }
 
 // Declaration is the rule of a wrapped function. Its methods must not block.
 type Declaration interface {

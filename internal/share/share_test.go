@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
@@ -46,4 +47,58 @@ func TestCalls_LateCallersShareTheNextCall(t *testing.T) {
 			t.Errorf("stopped: %v", err)
 		}
 	})
+}
+
+func TestTurns_LateCallersShareTheNextCall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var turns share.Turns
+		var began, ended atomic.Int64
+		finish := make(chan struct{})
+		call := func() (waitedFor *atomic.Int64) {
+			waitedFor = new(atomic.Int64)
+			go func() {
+				turns.Do(func() {
+					began.Add(1)
+					<-finish
+					ended.Add(1)
+				})
+				waitedFor.Store(ended.Load())
+			}()
+			synctest.Wait()
+			return waitedFor
+		}
+		endCall := func() {
+			if running := began.Load() - ended.Load(); running != 1 {
+				t.Errorf("%d calls are running", running)
+			}
+			finish <- struct{}{}
+			synctest.Wait()
+		}
+
+		callers := []*atomic.Int64{call(), call(), call()}
+		endCall()
+		callers = append(callers, call())
+		endCall()
+		endCall()
+		callers = append(callers, call())
+		endCall()
+		for i, want := range []int64{1, 2, 2, 3, 4} {
+			if got := callers[i].Load(); got != want {
+				t.Errorf("caller %d returned after call %d, want %d", i, got, want)
+			}
+		}
+	})
+}
+
+func TestTurns_ContinueAfterAPanic(t *testing.T) {
+	var turns share.Turns
+	func() {
+		defer func() { _ = recover() }()
+		turns.Do(func() { panic("test") })
+	}()
+	called := false
+	turns.Do(func() { called = true })
+	if !called {
+		t.Error("the next function was not called")
+	}
 }

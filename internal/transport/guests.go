@@ -17,7 +17,7 @@ const (
 	maxSharedBytes = minBatchBytes
 	maxGuestBytes  = maxSharedBytes / 4
 	// maxSharedLatency is the latency from which waiting for a worker of the host costs more than a round trip saves.
-	maxSharedLatency = time.Millisecond
+	maxSharedLatency = 500 * time.Microsecond
 )
 
 // visit offers a call to the host. If it reports true, the host has taken it, and the caller must leave q.work.

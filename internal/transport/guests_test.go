@@ -206,7 +206,7 @@ func TestGuests_ShareOnlySmallRoundTripsOnShortLinks(t *testing.T) {
 		"small":        {100, 100, tripTime, true},
 		"large fill":   {20_000, 100, tripTime, false},
 		"large read":   {100, 40_000, tripTime, false},
-		"distant node": {100, 100, time.Millisecond, false},
+		"distant node": {100, 100, 5 * tripTime, false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withPair(t, func(t *testing.T, p *pair) {

@@ -5,22 +5,32 @@ import (
 	"sync"
 	"time"
 
+	"github.com/go-nearside/nearside/internal/feedhook"
 	"github.com/go-nearside/nearside/internal/retry"
 )
 
 // The visibility checks of a Queue are queries, so their rate must not follow that of the writes. The burst keeps the
 // delay of occasional writes short.
 const (
-	checkInterval = 50 * time.Millisecond
-	checkBurst    = 5
+	defaultCheckInterval = 50 * time.Millisecond
+	checkBurst           = 5
 )
 
 // pacer is a token bucket for visibility checks.
 type pacer struct {
-	granted chan struct{} // signals a call of grant
+	interval time.Duration
+	granted  chan struct{} // signals a call of grant
 
 	mu   sync.Mutex
 	full time.Time // when the bucket is full again; guarded by mu
+}
+
+func newPacer(source Source) *pacer {
+	p := &pacer{interval: defaultCheckInterval, granted: make(chan struct{}, 1)}
+	if paced, ok := source.(feedhook.Paced); ok {
+		p.interval = time.Duration(paced.CheckInterval())
+	}
+	return p
 }
 
 // delay returns how long a check would have to wait.
@@ -31,13 +41,13 @@ func (p *pacer) delay() time.Duration {
 }
 
 func (p *pacer) delayLocked() time.Duration {
-	return max(0, time.Until(p.full.Add(-(checkBurst-1)*checkInterval)))
+	return max(0, time.Until(p.full.Add(-(checkBurst-1)*p.interval)))
 }
 
 // grant adds a token.
 func (p *pacer) grant() {
 	p.mu.Lock()
-	p.full = p.full.Add(-checkInterval)
+	p.full = p.full.Add(-p.interval)
 	p.mu.Unlock()
 	signal(p.granted)
 }
@@ -61,7 +71,7 @@ func (p *pacer) take(ctx context.Context) error {
 	if now := time.Now(); p.full.Before(now) {
 		p.full = now
 	}
-	p.full = p.full.Add(checkInterval)
+	p.full = p.full.Add(p.interval)
 	p.mu.Unlock()
 	return sleep(ctx, delay)
 }

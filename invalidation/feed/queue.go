@@ -33,7 +33,7 @@ const (
 type Queue[ID any] struct {
 	to        *Sink
 	invisible func(context.Context, []ID) ([]ID, error)
-	checks    pacer
+	checks    *pacer
 
 	pending    chan *changeSet[ID] // holds the received changes while neither goroutine does
 	ready      chan struct{}       // signals changes to invalidate
@@ -71,7 +71,7 @@ func (c *changeSet[ID]) mergeVisible(waiting []*changeSet[ID]) []*changeSet[ID] 
 // For authors of sources.
 func NewQueue[ID any](to *Sink, position uint64, invisible func(context.Context, []ID) ([]ID, error)) *Queue[ID] {
 	q := &Queue[ID]{to: to, pending: make(chan *changeSet[ID], 1), ready: make(chan struct{}, 1), progressed: make(chan struct{}, 1)}
-	q.checks.granted = make(chan struct{}, 1)
+	q.checks = newPacer(to.feed.source)
 	q.invisible = func(ctx context.Context, ids []ID) ([]ID, error) {
 		if len(ids) == 0 {
 			return nil, nil

@@ -2,6 +2,7 @@ package feed_test
 
 import (
 	"context"
+	"log/slog"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -9,7 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/go-nearside/nearside/internal/dev/feedtest"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
+	"github.com/go-nearside/nearside/internal/feedhook"
 	"github.com/go-nearside/nearside/invalidation/feed"
 )
 
@@ -75,6 +78,49 @@ func TestQueue_BoundsVisibilityChecksByTime(t *testing.T) {
 			})
 		})
 	}
+}
+
+// pacedStream is a source with visibility checks every 10 ms.
+type pacedStream struct{ stream }
+
+func (pacedStream) CheckInterval() feedhook.CheckInterval {
+	return feedhook.CheckInterval(10 * time.Millisecond)
+}
+
+func TestQueue_ChecksAtThePaceOfItsSource(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var checks atomic.Int64
+		queues := make(chan *feed.Queue[int])
+		var batch func() *feed.Batch
+		f, err := feed.New(pacedStream{func(ctx context.Context, sink *feed.Sink) error {
+			q := feed.NewQueue(sink, 0, func(context.Context, []int) ([]int, error) {
+				checks.Add(1)
+				return nil, nil
+			})
+			batch = sink.Batch
+			queues <- q
+			return q.Run(ctx)
+		}}, feed.Config{Name: "test", Logger: slog.New(slog.DiscardHandler)})
+		must(t, err)
+		feed.Tags(f, "rows", openLocal(t), func(feed.Row) ([]string, error) { return []string{"tag"}, nil })
+		feedtest.Run(t, f)
+		q := <-queues
+
+		for position := uint64(1); position <= 1000; position++ {
+			changes := batch()
+			changes.Row("rows", row(1))
+			must(t, q.Add(t.Context(), changes, position, 1))
+			synctest.Wait()
+			if behind := position - q.Confirmed(); behind > 10 {
+				t.Fatalf("the write at %d ms is still waiting after %d ms", q.Confirmed(), behind)
+			}
+			time.Sleep(time.Millisecond)
+		}
+		const burst, perSecond = 5, 100
+		if n := checks.Load(); n > burst+perSecond {
+			t.Errorf("%d checks in one second", n)
+		}
+	})
 }
 
 func TestBacklog_DatesTheOldestUnprocessedChange(t *testing.T) {

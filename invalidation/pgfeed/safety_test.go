@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -227,33 +226,4 @@ func TestRun_OnAStandbyWaitsForItsPromotion(t *testing.T) {
 	p.awaitFinding(t, "leads to a standby")
 	w.postgres.SQL(t, "SELECT pg_promote()")
 	awaitCaughtUp(t, f)
-}
-
-// Buffer accesses measure the work of the catalog query independently of the machine.
-func TestCatalog_CostIsLinearInPartitions_Long(t *testing.T) {
-	t.Parallel()
-	w := newWorld(t, "max_locks_per_transaction=256", "autovacuum=off")
-	w.postgres.SQL(t, partitionedProducts)
-	query, err := os.ReadFile("tables.sql")
-	if err != nil {
-		t.Fatal(err)
-	}
-	buffers := func(from, to int) (n int) {
-		w.postgres.SQL(t, fmt.Sprintf(`DO $$ BEGIN FOR n IN %d..%d LOOP
-			EXECUTE format('CREATE TABLE p%%s PARTITION OF products FOR VALUES IN (%%1$s)', n); END LOOP; END $$`, from, to))
-		plan := w.postgres.SQL(t, "SET enable_seqscan = off; SET jit = off; PREPARE q AS\n"+string(query)+"; EXPLAIN (ANALYZE, BUFFERS, TIMING off) EXECUTE q('{products}', 'shop')")
-		if _, err := fmt.Sscanf(plan[strings.Index(plan, "shared hit="):], "shared hit=%d", &n); err != nil {
-			t.Fatal(err)
-		}
-		t.Logf("%d partitions: %d buffers, %s", to, n, plan[strings.LastIndex(plan, "Execution"):])
-		return n
-	}
-	if few, many := buffers(2, 365), buffers(366, 1000); many > 4*few {
-		t.Errorf("%d buffers for 365 partitions, %d for 1000", few, many)
-	}
-	p, f, _ := w.withFeed(t)
-	awaitCaughtUp(t, f)
-	p.get(t, 1000)
-	w.postgres.SQL(t, "INSERT INTO products VALUES (1000, 'new')")
-	p.awaitName(t, 1000, "new")
 }

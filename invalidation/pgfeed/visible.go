@@ -6,9 +6,17 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/go-nearside/nearside/internal/feedhook"
 )
+
+// CheckInterval implements feedhook.Paced. A check is one short query that reads no table.
+func (*source) CheckInterval() feedhook.CheckInterval {
+	return feedhook.CheckInterval(10 * time.Millisecond)
+}
 
 // invisible returns the transactions that are not yet visible to other sessions.
 func (s *session) invisible(ctx context.Context, ids []uint32) ([]uint32, error) {

@@ -304,13 +304,12 @@ func (s *redisStore) classifyExpired(l *Lookup) {
 	}
 }
 
-// missPredictor estimates whether the next read will miss. Concurrent updates may be lost.
+// missPredictor estimates whether the next read is more likely to miss than to hit. Concurrent updates may be lost.
 type missPredictor struct{ score atomic.Int32 }
 
 const (
 	maxMissScore    = 16
 	likelyMissScore = 8
-	hitPenalty      = 4 // a miss adds 1
 )
 
 func (m *missPredictor) likely() bool { return m.score.Load() >= likelyMissScore }
@@ -318,7 +317,7 @@ func (m *missPredictor) reset()       { m.score.Store(0) }
 
 func (m *missPredictor) observe(state State) {
 	score := m.score.Load()
-	next := max(0, score-hitPenalty)
+	next := max(0, score-1)
 	switch state {
 	case StateMiss, StateGranted:
 		next = min(maxMissScore, score+1)

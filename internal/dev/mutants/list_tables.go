@@ -8,6 +8,16 @@ var tablesMutants = []mutant{
 		test:  "TestMiddleware_DoesNotDependOnTheMessage", in: "./cache/tables",
 	},
 	{
+		name:  "tables: a request does not notice that writes are paused",
+		edits: []edit{{"cache/internal/store/redis_tags_peek.go", `"zadd", g.key, "xx", "incr", 0, floorMember`, `"zscore", g.key, floorMember`}},
+		test:  "TestMiddleware_CallsTheOriginalsWhileRedisPausesWrites", in: "./cache/tables",
+	},
+	{
+		name:  "tables: a request accepts a truncated list of invalidations",
+		edits: []edit{{"cache/internal/store/redis_tags_peek.go", "if !complete ||", "if !complete && false ||"}},
+		test:  "TestPeek_AgreesWithSinceOrIsNotSettled", in: "./cache/internal/store",
+	},
+	{
 		name:  "tables: a large response does not wait",
 		edits: []edit{{"cache/tables/middleware.go", "w.BeforeSend()\n", "w.released = true\n_, _ = w.ResponseWriter.Write(w.body)\nw.body = nil\n"}},
 		test:  "TestMiddleware_SendsNothingBeforeTheWritesAreVisible", in: "./cache/tables",

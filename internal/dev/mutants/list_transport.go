@@ -18,6 +18,21 @@ var transportMutants = []mutant{
 		test:  "TestCluster_SlotMapIsReloadedWhileBreakerIsOpen$", in: "./internal/transport",
 	},
 	{
+		name:  "reads wait behind paused writes",
+		edits: []edit{{"internal/transport/worker.go", "q.giveUpLocked(w)", ""}},
+		test:  "TestGuests_ReadsSucceedWhileRedisPausesWrites$", in: "./internal/transport",
+	},
+	{
+		name:  "writes keep joining reads while they are paused",
+		edits: []edit{{"internal/transport/guests.go", "w.guestsHome.prompt.Store(false)", ""}},
+		test:  "TestGuests_PausedWritesDoNotHoldUpReads$", in: "./internal/transport",
+	},
+	{
+		name:  "a write that joins reads gets their budget",
+		edits: []edit{{"internal/transport/guests.go", "w.timeout = max(w.timeout, w.guestsHome.budget)", ""}},
+		test:  "TestGuests_KeepTheirOwnBudget$", in: "./internal/transport",
+	},
+	{
 		name:  "a backlog waits although the node has stopped",
 		edits: []edit{{"internal/transport/worker.go", "		if result == nil {\n", "		if true {\n"}},
 		test:  "TestBacklog_", in: "./internal/transport",
