@@ -49,6 +49,9 @@ func TestOutage_OfOneInstanceLeavesTheOthersCaching(t *testing.T) {
 					if n := w.counting(bob); n != 0 {
 						t.Fatalf("step %d: %d queries after the feed has passed the write", step, n)
 					}
+					for range 4 { // without hits, Check would report that the function's reloads do not pay
+						w.counting(func() { healthy.name() })
+					}
 					time.Sleep(20 * time.Millisecond)
 				}
 				if got := findings(healthy.Set); !strings.Contains(got, "another instance takes writes but cannot wait for the feed") {

@@ -319,12 +319,27 @@ func TestConnection_PauseDoesNotDelayCalls(t *testing.T) {
 }
 
 // go-redis has a separate pool for pipelines, whose handshake would delay the first concurrent calls.
-func TestPool_ConnectsForPipelinesInAdvance(t *testing.T) {
-	rdb := redistest.Shared(t).Client(t)
-	c := transport.New(rdb, ample)
-	defer c.Close(ample)
-	eventually(t, "the pool for pipelines has a connection for each worker and a spare", func() bool {
-		pipelines := rdb.PoolStats().PipelineStats
-		return pipelines != nil && pipelines.IdleConns == 3
+// delayedConn takes a millisecond for each write.
+type delayedConn struct{ net.Conn }
+
+func (c delayedConn) Write(data []byte) (int, error) {
+	time.Sleep(time.Millisecond)
+	return c.Conn.Write(data)
+}
+
+func TestPool_ConnectsForEachWorkerInAdvance(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		server := newMemoryServer(t)
+		rdb := redis.NewClient(&redis.Options{Addr: "127.0.0.1:1", Dialer: func(ctx context.Context, network, addr string) (net.Conn, error) {
+			conn, err := server.dial(ctx, network, addr)
+			return delayedConn{conn}, err
+		}})
+		defer rdb.Close()
+		c := transport.New(rdb, ample)
+		defer c.Close(ample)
+		time.Sleep(time.Second)
+		if stats := rdb.PoolStats(); stats.IdleConns != 3 || stats.PipelineStats.IdleConns != 3 {
+			t.Errorf("%d connections for commands and %d for pipelines, want 3 of each", stats.IdleConns, stats.PipelineStats.IdleConns)
+		}
 	})
 }

@@ -308,7 +308,7 @@ func (s *redisStore) classifyExpired(l *Lookup) {
 type missPredictor struct{ score atomic.Int32 }
 
 const (
-	maxMissScore    = 16
+	maxMissScore    = 10
 	likelyMissScore = 8
 )
 

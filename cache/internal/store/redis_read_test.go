@@ -161,7 +161,7 @@ func TestReadOrLease_LeasesWhileMostReadsMiss(t *testing.T) {
 
 	expect("the first misses", "absent", likelyMissScore, StateMiss, "get")
 	expect("later ones", "absent", 2*maxMissScore, StateGranted, "set")
-	expect("the first hits", "hit", maxMissScore-likelyMissScore+1, StateFound, "set")
+	expect("the first hits", "hit", 3, StateFound, "set")
 	expect("later ones", "hit", 1, StateFound, "get")
 
 	s.misses.score.Store(maxMissScore)

@@ -300,7 +300,11 @@ func TestRule3_DelayedAcquireAdmitsNoStaleValue(t *testing.T) {
 	w.WarmUp(t, teacher) // loads the scripts without using the proxy
 	AwaitIdle(t, a.Client)
 	w.Put("k", V1)
-	Eventually(t, "the warm-up ends with a connection for pipelines", func() bool { return a.RDB.PoolStats().PipelineStats.IdleConns == 1 })
+	Eventually(t, "the warm-up ends with three pipelines", func() bool {
+		commands := a.RDB.PoolStats()
+		pipelines := commands.PipelineStats
+		return pipelines.Hits+pipelines.Misses >= 3 && pipelines.IdleConns == pipelines.TotalConns && commands.IdleConns == commands.TotalConns
+	})
 	for a.RDB.PoolStats().IdleConns > 1 { // a second one would freeze the second acquire too
 		surplus := a.RDB.EphemeralConn()
 		MustDo(t, surplus.Ping(t.Context()).Err())

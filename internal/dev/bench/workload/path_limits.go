@@ -81,17 +81,20 @@ func limitByUlule(j job) (worker, error) {
 
 func limitRows() (rows []row) {
 	for _, callers := range []int{1, 64, 256} {
-		r := row{
-			name: fmt.Sprint("limit-", callers), about: fmt.Sprintf("a decision of a rate limiter, callers: %d", callers), unit: callsPerSecond,
-			reference: subject{name: "INCR in a script", measure: driven(callers, limitByHand)},
-			subjects: []subject{
-				{name: "nearside, bucket", measure: driven(callers, limitByNearside(ratelimit.PerHour(perHour)))},
-				{name: "nearside, window", measure: driven(callers, limitByNearside(ratelimit.PerHour(perHour).Fixed()))},
-				optional("redis_rate", driven(callers, limitByRedisRate)),
-				optional("ulule/limiter", driven(callers, limitByUlule)),
-			},
-		}
-		rows = append(rows, r)
+		rows = append(rows, limitRow(fmt.Sprint("limit-", callers), "on loopback", callers, standalone))
 	}
-	return rows
+	return append(rows, limitRow("limit-distant", "behind the proxy", 1, distant))
+}
+
+func limitRow(name, where string, callers int, on topology) row {
+	return row{
+		name: name, about: fmt.Sprintf("a decision of a rate limiter %s, callers: %d", where, callers), unit: callsPerSecond,
+		reference: subject{name: "INCR in a script", measure: on(callers, limitByHand)},
+		subjects: []subject{
+			{name: "nearside, bucket", measure: on(callers, limitByNearside(ratelimit.PerHour(perHour)))},
+			{name: "nearside, window", measure: on(callers, limitByNearside(ratelimit.PerHour(perHour).Fixed()))},
+			optional("redis_rate", on(callers, limitByRedisRate)),
+			optional("ulule/limiter", on(callers, limitByUlule)),
+		},
+	}
 }

@@ -210,18 +210,22 @@ func lockByRueidis(addr string) (lockUser, error) {
 	}}, nil
 }
 
-func lockRows() []row {
-	rows := []row{{
-		name: "lock", about: "acquire and release an uncontended lock; callers: 1",
+func freeLockRow(name, where string, on topology) row {
+	return row{
+		name: name, about: "acquire and release an uncontended lock " + where + "; callers: 1",
 		unit:      callsPerSecond,
-		reference: subject{name: "SET NX, EVALSHA", measure: driven(1, uncontended(lockByHand))},
+		reference: subject{name: "SET NX, EVALSHA", measure: on(1, uncontended(lockByHand))},
 		subjects: []subject{
-			{name: "nearside", measure: driven(1, uncontended(lockByNearside))},
-			optional("redsync", driven(1, uncontended(lockByRedsync))),
-			optional("redislock", driven(1, uncontended(lockByRedislock))),
-			optional("rueidislock", driven(1, uncontended(lockByRueidis))),
+			{name: "nearside", measure: on(1, uncontended(lockByNearside))},
+			optional("redsync", on(1, uncontended(lockByRedsync))),
+			optional("redislock", on(1, uncontended(lockByRedislock))),
+			optional("rueidislock", on(1, uncontended(lockByRueidis))),
 		},
-	}, {
+	}
+}
+
+func lockRows() []row {
+	rows := []row{freeLockRow("lock", "on loopback", standalone), freeLockRow("lock-distant", "behind the proxy", distant), {
 		name: "lock-handover", about: "one process releases a lock that another is waiting for",
 		unit:      scaled("µs/handover", 1e6),
 		reference: subject{name: "poll every millisecond", measure: handOver(lockByHand)},

@@ -17,6 +17,14 @@ type topology func(callers int, open func(job) (worker, error)) func(job) (resul
 
 var standalone topology = driven
 
+// distant runs the worker through the delaying proxy, whose CPU time then counts as the worker's.
+func distant(callers int, open func(job) (worker, error)) func(job) (result, error) {
+	return driven(callers, func(j job) (worker, error) {
+		j.addr = delayed(j.addr)
+		return open(j)
+	})
+}
+
 // cluster runs the worker against a new cluster of three masters.
 func cluster(callers int, open func(job) (worker, error)) func(job) (result, error) {
 	return func(j job) (result, error) {

@@ -97,6 +97,16 @@ func cacheRows() []row {
 			subjects:  []subject{{name: "pgfeed", measure: changed(true, 100*time.Millisecond)}},
 		},
 		{
+			name: "changed-often", about: "median time from an UPDATE to its invalidation, with 300 updates a second", unit: scaled("ms", 1e3),
+			reference: subject{name: "Invalidate", measure: changedSteadily(false, 300)},
+			subjects:  []subject{{name: "pgfeed", measure: changedSteadily(true, 300)}},
+		},
+		{
+			name: "middleware", about: "an empty GET through the middleware of package tables, callers: 1", unit: scaled("µs/call", 1e6), extra: trips,
+			reference: subject{name: "PING", measure: driven(1, ping)},
+			subjects:  []subject{{name: "nearside", measure: driven(1, emptyRequest)}},
+		},
+		{
 			name: "stampede", about: "8 clients x 64 callers read one cold key, loader of 50 ms",
 			unit: scaled("p99 wait / load time", 1), extra: "loads/key",
 			subjects: []subject{{name: "nearside", measure: stampede}},

@@ -5,11 +5,10 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/redis/go-redis/v9"
 )
 
 // A service is a fleet that receives requests at a fixed rate, whether or not it keeps up.
@@ -31,40 +30,70 @@ const (
 	serviceTime = 4 * time.Second
 	// staleAfter is how long after an invalidation has returned a read may still miss its write.
 	staleAfter = 100 * time.Millisecond
+	// A read is slow at the start if it arrives within startTime and takes longer than slowRead.
+	startTime = 200 * time.Millisecond
+	slowRead  = 20 * time.Millisecond
 )
 
 // serviceResult is the output of one child process. Latencies are in milliseconds.
 type serviceResult struct {
-	Mean, P99, P999, WriteP99 float64
-	Queries                   float64 // per second
-	Stale                     float64 // reads
-	CPU                       float64 // microseconds per request, including the proxy
+	Mean, P99, P999, P9995, WriteP99 float64
+	SlowAtStart                      float64 // reads
+	Queries                          float64 // per second
+	Stale                            float64 // reads
+	CPU                              float64 // microseconds per request
+	Packets                          float64 // per request
+	Dials                            float64
 }
 
-const serviceHeader = "| row | peer | mean ms | mean ratio [min max] | p99 ms | p99.9 ms | write p99 ms | queries/s | stale reads [min max] | client CPU µs/request |\n" +
-	"|---|---|---|---|---|---|---|---|---|---|"
+const serviceHeader = "| row | peer | mean ms | mean ratio [min max] | p99 ms [min max] | p99.9 ms | p99.95 ms | write p99 ms | slow reads at the start | " +
+	"queries/s | stale reads [min max] | client CPU µs/request [min max] | packets to Redis/request | dials |\n" +
+	"|---|---|---|---|---|---|---|---|---|---|---|---|---|---|"
 
-// compareService prints the medians of each peer in one service.
-func compareService(addr, row string, names []string, reps int) {
+// compareService prints the medians of each peer in one service. The peers reach the Redis at addr through the proxy.
+func compareService(addr, proxy, row string, names []string, reps int) {
 	runs := make([][]serviceResult, len(names))
 	for range reps {
 		for i, name := range names {
 			var r serviceResult
-			must(0, json.Unmarshal(must(childCommand(addr, row, name).Output()), &r))
+			must(0, json.Unmarshal(must(childCommand(addr, row, name, "-proxy", proxy).Output()), &r))
 			runs[i] = append(runs[i], r)
 		}
 	}
 	for i, name := range names {
-		var columns [8][]float64
+		var figures [][]figure
 		for rep, r := range runs[i] {
-			for c, x := range [...]float64{r.Mean, r.Mean / runs[0][rep].Mean, r.P99, r.P999, r.WriteP99, r.Queries, r.Stale, r.CPU} {
-				columns[c] = append(columns[c], x)
-			}
+			figures = append(figures, []figure{
+				{r.Mean, 2, false}, {r.Mean / runs[0][rep].Mean, 2, true}, {r.P99, 1, true}, {r.P999, 0, false}, {r.P9995, 0, false},
+				{r.WriteP99, 1, false}, {r.SlowAtStart, 0, false}, {r.Queries, 0, false}, {r.Stale, 0, true}, {r.CPU, 0, true},
+				{r.Packets, 2, false}, {r.Dials, 0, false},
+			})
 		}
-		mid := func(c int) float64 { return percentile(columns[c], 50) }
-		fmt.Printf("| %s | %s | %.2f | %.2f [%.2f %.2f] | %.1f | %.1f | %.1f | %.0f | %.0f [%.0f %.0f] | %.0f |\n", row, name, mid(0),
-			mid(1), slices.Min(columns[1]), slices.Max(columns[1]), mid(2), mid(3), mid(4), mid(5), mid(6), slices.Min(columns[6]), slices.Max(columns[6]), mid(7))
+		fmt.Printf("| %s | %s | %s |\n", row, name, strings.Join(medians(figures), " | "))
 	}
+}
+
+// A figure is one cell of a table, from one run.
+type figure struct {
+	value     float64
+	decimals  int
+	withRange bool
+}
+
+// medians formats each column of the given runs.
+func medians(runs [][]figure) (cells []string) {
+	for column, f := range runs[0] {
+		var values []float64
+		for _, run := range runs {
+			values = append(values, run[column].value)
+		}
+		cell := fmt.Sprintf("%.*f", f.decimals, percentile(values, 50))
+		if f.withRange {
+			cell += fmt.Sprintf(" [%.*f %.*f]", f.decimals, slices.Min(values), f.decimals, slices.Max(values))
+		}
+		cells = append(cells, cell)
+	}
+	return cells
 }
 
 // database holds a version of each row, which it returns as the stock.
@@ -93,12 +122,14 @@ func (db *database) write(p peer, id int64) {
 }
 
 // measure runs the service for a duration. It replaces load.
-func (s service) measure(addr string, open func(addr string, capacity int) peer, duration time.Duration) serviceResult {
-	must(redis.NewClient(&redis.Options{Addr: addr}).FlushAll(ctx).Result())
-	db, distant, fleet := new(database), delayed(addr), make([]peer, s.instances)
+func (s service) measure(addr, proxy string, open func(addr string, capacity int) peer, duration time.Duration) serviceResult {
+	admin := dial(addr)
+	defer admin.Close()
+	must(admin.FlushAll(ctx).Result())
+	db, fleet := new(database), make([]peer, s.instances)
 	load = db.load
 	for i := range fleet {
-		fleet[i] = open(distant, capacity)
+		fleet[i] = open(proxy, capacity)
 	}
 	if !s.cold {
 		warmUp(fleet)
@@ -107,12 +138,12 @@ func (s service) measure(addr string, open func(addr string, capacity int) peer,
 	db.queries.Store(0)
 
 	var requests sync.WaitGroup
-	var stale atomic.Int64
+	var stale, slowAtStart atomic.Int64
 	var mu sync.Mutex
 	var reads, writes []float64 // guarded by mu
 	r, total := rand.New(rand.NewPCG(1, 1)), int(float64(s.rate)*duration.Seconds())
 	defer startProfile()()
-	cpu, began := ownCPU(), time.Now()
+	before, began := usageOf(admin), time.Now()
 	for i := range total {
 		time.Sleep(time.Until(began.Add(time.Duration(i) * time.Second / time.Duration(s.rate))))
 		p, id, write, arrived := fleet[r.IntN(len(fleet))], scenario{}.pick(r), r.Float64() < s.writes, time.Now()
@@ -125,19 +156,24 @@ func (s service) measure(addr string, open func(addr string, capacity int) peer,
 				stale.Add(1)
 			}
 			took := time.Since(arrived)
+			if !write && took > slowRead && arrived.Sub(began) < startTime {
+				slowAtStart.Add(1)
+			}
 			mu.Lock()
 			defer mu.Unlock()
 			*latencies = append(*latencies, took.Seconds()*1e3)
 		})
 	}
 	requests.Wait()
+	used := usageOf(admin).since(before)
 	var sum float64
 	for _, ms := range reads {
 		sum += ms
 	}
 	return serviceResult{
-		Mean: sum / float64(len(reads)), P99: percentile(reads, 99), P999: percentile(reads, 99.9), WriteP99: percentile(writes, 99),
-		Queries: float64(db.queries.Load()) / duration.Seconds(), Stale: float64(stale.Load()), CPU: (ownCPU() - cpu) / float64(total) * 1e6,
+		Mean: sum / float64(len(reads)), P99: percentile(reads, 99), P999: percentile(reads, 99.9), P9995: percentile(reads, 99.95),
+		WriteP99: percentile(writes, 99), SlowAtStart: float64(slowAtStart.Load()), Queries: float64(db.queries.Load()) / duration.Seconds(), Stale: float64(stale.Load()),
+		CPU: used.cpu / float64(total) * 1e6, Packets: used.packets / float64(total), Dials: used.dials,
 	}
 }
 

@@ -21,10 +21,10 @@ func TestService_CountsStaleReads(t *testing.T) {
 		return peer{get: get, invalidate: func(int64) {}}
 	}
 	addr := redistest.Start(t).Addr()
-	if r := s.measure(addr, uncached, time.Second); r.Stale != 0 || r.Queries < 1_500 || r.Queries > 1_700 {
+	if r := s.measure(addr, addr, uncached, time.Second); r.Stale != 0 || r.Queries < 1_500 || r.Queries > 1_700 {
 		t.Errorf("without a cache: %+v, want no stale reads and a query for each of about 1,600 reads", r)
 	}
-	if r := s.measure(addr, neverInvalidated, time.Second); r.Stale == 0 {
+	if r := s.measure(addr, addr, neverInvalidated, time.Second); r.Stale == 0 {
 		t.Errorf("with a cache that ignores invalidations: %+v, want stale reads", r)
 	}
 }
