@@ -66,7 +66,7 @@ func (c *changeSet[ID]) mergeVisible(waiting []*changeSet[ID]) []*changeSet[ID] 
 
 // NewQueue returns a queue for a log that is read from position. invisible returns those of the given
 // transactions that other sessions cannot see yet. It may modify its argument, and is called concurrently, on
-// average at most 20 times a second, plus once for each call of [Feed.Sync].
+// average at most 20 times a second (100 for pgfeed), plus once for each call of [Feed.Sync].
 //
 // For authors of sources.
 func NewQueue[ID any](to *Sink, position uint64, invisible func(context.Context, []ID) ([]ID, error)) *Queue[ID] {
