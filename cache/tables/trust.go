@@ -32,7 +32,7 @@ type trust struct {
 	began  time.Time
 
 	token       *cache.Cache[string, struct{}]
-	engine      *engine.Engine // of the token
+	tokenEngine *engine.Engine
 	refreshes   share.Turns
 	unsubscribe func()
 
@@ -88,8 +88,8 @@ func newTrust(client *cache.Client, f *feed.Feed) (t *trust, err error) {
 	}
 	cachehook.Hide(t.token)
 	cachehook.NoteSource(t.token)
-	t.engine = wrapped.EngineOf(t.token)
-	t.engine.HideLoads()
+	t.tokenEngine = wrapped.EngineOf(t.token)
+	t.tokenEngine.HideLoads()
 	if bus := client.Bus(); bus != nil {
 		t.unsubscribe = bus.Subscribe(tokenTag, invalidation.Handler{Inline: true, Gap: func(string) { t.doubt() }})
 	}
@@ -148,13 +148,9 @@ func (t *trust) refresh() {
 	})
 }
 
-// checkToken fetches the tag invalidations, and returns an error if that fails or the token is missing. Plain commands are
-// usually enough. They are not tried during a doubt, when Redis may be a replica that refuses them.
-func (t *trust) checkToken(ctx context.Context) (err error) {
-	settled := false
-	if t.holds() {
-		settled, err = t.engine.PeekTags(ctx)
-	}
+// checkToken fetches the tag invalidations, and returns an error if that fails or the token is missing.
+func (t *trust) checkToken(ctx context.Context) error {
+	settled, err := t.tokenEngine.PeekTags(ctx)
 	if err != nil {
 		return err
 	}

@@ -73,7 +73,7 @@ func (q *queue) shortOfCPULocked() bool {
 // deadlineLocked returns when a call fails, unless the node replies to another one first.
 func (q *queue) deadlineLocked(c *call) time.Duration {
 	began := c.began()
-	if c.home != q || !q.inBacklogLocked(began) {
+	if !q.inBacklogLocked(began) {
 		return c.deadline
 	}
 	return min(max(began, q.backlog.replied)+q.allowanceLocked(), began+maxBudgets*q.budget)

@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"context"
 	"slices"
 	"time"
 )
@@ -11,6 +12,9 @@ import (
 //
 // Redis pauses writes during a planned failover, and with them the rest of their pipeline. If a round trip with guests
 // stalls, its reads are therefore sent again. Further calls stay at home until one is answered promptly there.
+//
+// A round trip also stalls if a value is much larger than expected. Reading that again would halve the bandwidth of both
+// transfers, so the lengths are probed first. The host then takes no guests for as long as large values recur.
 
 const (
 	// maxSharedBytes limits a round trip with guests, so that no call waits for a long transfer of the other client.
@@ -26,7 +30,7 @@ func (q *queue) visit(c *call, deadline time.Duration) bool {
 		return false
 	}
 	host := q.host
-	if !host.runner.interruptible() || host.runner.roundTripTime() >= maxSharedLatency {
+	if !host.runner.interruptible() || host.runner.roundTripTime() >= maxSharedLatency || host.readsLargeValues() {
 		return false
 	}
 
@@ -50,6 +54,17 @@ func (q *queue) observePrompt(took time.Duration, outcome error) {
 	if q.host != nil {
 		q.prompt.Store(outcome == nil && took < q.host.maxQueueDelay())
 	}
+}
+
+// observeTransfer records the duration and the actual size of a round trip with reads.
+func (q *queue) observeTransfer(took time.Duration, bytes int64) {
+	if bytes > maxSharedBytes && took >= q.maxQueueDelay() {
+		q.largeUntil.Store(int64(q.now() + largeTTL))
+	}
+}
+
+func (q *queue) readsLargeValues() bool {
+	return q.large.active.Load() || q.now() < time.Duration(q.largeUntil.Load())
 }
 
 // addGuestsLocked adds the guests that fit to a round trip of the given size, and sends the others home.
@@ -88,11 +103,12 @@ func (c *call) goHome() {
 
 // beginSharing prepares a round trip if it has guests. One call, which is sent last, reads the keys of all the others,
 // because those may be sent again and return while this round trip still uses its arguments and results.
-func (w *worker) beginSharing() {
+func (w *worker) beginSharing(epoch time.Time) {
 	if w.guestsHome == nil {
 		return
 	}
-	w.timeout = max(w.timeout, w.guestsHome.budget)
+	lastGuest := w.calls[len(w.calls)-1]
+	w.timeout = max(w.timeout, lastGuest.deadline-w.began.Sub(epoch))
 
 	all := &call{keys: make([]string, 0, len(w.keysRead))}
 	for _, c := range w.calls {
@@ -103,6 +119,8 @@ func (w *worker) beginSharing() {
 	w.sent = append(w.sent, all)
 }
 
+func (w *worker) allReads() *call { return w.sent[len(w.sent)-1] }
+
 // endSharing gives the reads of a round trip with guests their results, unless they have been sent again.
 func (w *worker) endSharing() {
 	if w.guestsHome == nil {
@@ -110,20 +128,49 @@ func (w *worker) endSharing() {
 	}
 	w.guestsHome = nil
 
-	reads := w.sent[len(w.sent)-1].reads
+	reads := w.allReads().reads
 	for _, c := range w.calls {
 		n := copy(c.reads, reads)
 		reads = reads[n:]
 	}
 }
 
-// giveUpLocked leaves a stalled round trip to its commands. Another worker takes the place of w, and sends the reads again.
+// giveUpLocked lets another worker take the place of one whose round trip has stalled, and rescues its reads.
 func (q *queue) giveUpLocked(w *worker) {
 	w.guestsHome.prompt.Store(false)
 	w.stalled = true
 	q.stalled++
-	q.requeueLocked(w, (*call).readsKeys)
 	if len(q.waiting) > 0 {
 		q.serveLocked()
 	}
+	if all := w.allReads(); len(all.keys) > 0 {
+		q.work.Go(func() { q.rescue(w, all) })
+	}
+}
+
+// rescue sends the reads of a stalled round trip again, unless their size explains the stall. all identifies that round trip.
+func (q *queue) rescue(w *worker, all *call) {
+	if q.totalLength(all.keys) > maxSharedBytes {
+		return
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if stillStalled := w.guestsHome != nil && w.allReads() == all; stillStalled {
+		q.requeueLocked(w, (*call).readsKeys)
+		q.serveLocked()
+	}
+}
+
+// totalLength returns the size of the values of keys, or 0 if Redis does not tell it.
+func (q *queue) totalLength(keys []string) (total int64) {
+	ctx := context.Background()
+	cmds := commandPerKey(ctx, "strlen", keys)
+	if err := q.breaker.runner.do(ctx, q.budget, cmds); err != nil {
+		return 0
+	}
+	for _, cmd := range cmds {
+		length, _ := cmd.Int64()
+		total += length
+	}
+	return total
 }

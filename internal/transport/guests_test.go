@@ -48,7 +48,23 @@ func (p *pausable) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Pro
 		if err := p.hold(ctx, cmds...); err != nil {
 			return err
 		}
-		return next(ctx, cmds)
+		if err := next(ctx, cmds); err != nil {
+			return err
+		}
+		return transfer(ctx, cmds[len(cmds)-1].(transport.Cmd))
+	}
+}
+
+// transfer takes a millisecond for each 4 KB of the last reply of a pipeline.
+func transfer(ctx context.Context, last transport.Cmd) error {
+	value, _ := last.Val().(string)
+	select {
+	case <-time.After(time.Duration(len(value)/4000) * time.Millisecond):
+		return nil
+	case <-ctx.Done():
+		last.SetVal(nil)
+		last.SetErr(ctx.Err())
+		return ctx.Err()
 	}
 }
 
@@ -103,6 +119,7 @@ func (p *pausable) takeTrips() []string {
 type pair struct {
 	*pausable
 	t           *testing.T
+	rdb         *redis.Client
 	read, write *transport.Client
 	calls       sync.WaitGroup
 }
@@ -111,7 +128,7 @@ func withPair(t *testing.T, f func(t *testing.T, p *pair)) {
 	synctest.Test(t, func(t *testing.T) {
 		rdb := newMemoryServer(t).client()
 		fill(t, rdb, "k", 10)
-		p := &pair{pausable: new(pausable), t: t}
+		p := &pair{pausable: new(pausable), t: t, rdb: rdb}
 		rdb.AddHook(p.pausable)
 		p.read = open(t, rdb, readBudget)
 		p.write = p.read.With(writeBudget)
@@ -286,6 +303,42 @@ func TestGuests_PausedWritesDoNotHoldUpReads(t *testing.T) {
 		p.calls.Wait()
 		p.checkTrips("set get")
 	})
+}
+
+func TestGuests_LargeValueIsReadOnceAndFailsNoWrite(t *testing.T) {
+	for name, tt := range map[string]struct {
+		bytes int
+		want  transport.Class
+	}{
+		"within the budget of a read": {200_000, transport.OK},
+		"beyond that of a write":      {2_000_000, transport.Timeout},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withPair(t, func(t *testing.T, p *pair) {
+				if err := p.rdb.Append(t.Context(), "large", strings.Repeat("x", tt.bytes)).Err(); err != nil {
+					t.Fatal(err)
+				}
+				p.occupy()
+				read := p.start(func() error {
+					_, err := p.read.Get(t.Context(), "large")
+					return err
+				})
+				write := p.set("v")
+				p.calls.Wait()
+				p.checkTrips("set get")
+				checkClass(t, read.err, tt.want)
+				p.checkSuccess(writeBudget+time.Millisecond, write)
+
+				p.set("v") // is answered promptly
+				p.calls.Wait()
+				p.occupy()
+				p.get(0, "k1")
+				p.set("v")
+				p.calls.Wait()
+				p.checkTrips("get", "set")
+			})
+		})
+	}
 }
 
 func TestGuests_GoHomeIfTheHostHangs(t *testing.T) {

@@ -22,8 +22,9 @@ type queue struct {
 	budget  time.Duration
 	epoch   time.Time // the origin of now, which the queues of a client and of its host share
 
-	host   *queue      // or nil; see guests.go
-	prompt atomic.Bool // the last round trip ended before the host would have considered it stalled
+	host       *queue       // or nil; see guests.go
+	prompt     atomic.Bool  // the last round trip ended before the host would have considered it stalled
+	largeUntil atomic.Int64 // until when it takes no guests, on its clock
 
 	large      largeKeys
 	sizer      Sizer // for calls without a size estimate

@@ -60,6 +60,7 @@ func (q *queue) roundTrip(calls []*call, timeout time.Duration) (result, err err
 		for _, c := range calls {
 			bytes += c.bytesSent()
 		}
+		q.observeTransfer(took, received)
 		if !late {
 			q.sizer.observe(received, int64(keys))
 		}

@@ -102,7 +102,7 @@ func (q *queue) nextBatch(w *worker) bool {
 			if q.inBacklogLocked(w.calls[0].began()) {
 				w.timeout = q.allowanceLocked()
 			}
-			w.beginSharing()
+			w.beginSharing(q.epoch)
 			q.batching.Store(len(w.calls) > 1)
 			return true
 		}
@@ -237,6 +237,9 @@ func (q *queue) expireSentLocked(w *worker, due func(deadline time.Duration) boo
 		deadline := q.deadlineLocked(c)
 		if !q.runner.interruptible() { // replies on other connections must not keep a call on a dead one waiting
 			deadline = max(c.deadline, min(deadline, began+w.timeout+q.allowanceLocked()))
+		}
+		if c.home != q { // the timeout of the round trip comes first, because a guest's reply may precede a long one
+			deadline = began + w.timeout + q.maxQueueDelay()
 		}
 		if !c.finished.Load() && due(deadline) {
 			if !probed { // before the callers can read the keys again

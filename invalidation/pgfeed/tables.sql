@@ -5,8 +5,8 @@
 -- Only catalogs are read, because pg_publication_tables and the size functions wait for table locks.
 -- Every read of one is an index lookup, which OFFSET 0 keeps from becoming a join, so the cost is
 -- linear. Each instance runs this query every second, so it reads a relation's columns only once, and
--- each type and schema once for all relations. Columns that older servers lack are read through
--- to_jsonb.
+-- each type and schema once for all relations. Those are kept in JSON objects, because a join would
+-- scan all of them for each relation. Columns that older servers lack are read through to_jsonb.
 WITH RECURSIVE family AS (
 	SELECT name, to_regclass(name)::oid AS oid, true AS root, '' AS attached FROM unnest($1::text[]) name
 	UNION
@@ -44,9 +44,9 @@ WITH RECURSIVE family AS (
 				SELECT (indkey::int2[])[0:indnkeyatts - 1] FROM pg_index WHERE indrelid = c.oid AND indisvalid AND indimmediate
 					AND CASE c.relreplident WHEN 'd' THEN indisprimary WHEN 'i' THEN indisreplident END LIMIT 1)::int2[])) AS identifies
 			FROM pg_attribute WHERE attrelid = c.oid AND attnum > 0 OFFSET 0) u) a
-), type AS MATERIALIZED (
-	SELECT y.* FROM (SELECT DISTINCT unnest(types) AS oid FROM relation) used, LATERAL (
-		SELECT oid, typcategory, typoutput::text AS output,
+), type_details AS MATERIALIZED (
+	SELECT jsonb_object_agg(y.oid, to_jsonb(y)) AS by_oid FROM (SELECT DISTINCT unnest(types) AS oid FROM relation) used, LATERAL (
+		SELECT oid, typcategory AS category, typoutput::text AS output,
 			-- These change values without rewriting the table.
 			(SELECT string_agg(enumlabel, ',' ORDER BY oid) FROM pg_enum
 				WHERE (y.typtype <> 'b' OR y.typelem <> 0) AND enumtypid IN (y.oid, y.typelem, y.typbasetype)) AS labels,
@@ -82,11 +82,11 @@ CROSS JOIN LATERAL (
 	SELECT json_agg(json_build_object('Name', u.attname, 'Omitted', u.attgenerated <> '',
 			'Type', CASE y.output WHEN 'int2out' THEN 'smallint' WHEN 'int4out' THEN 'integer' WHEN 'int8out' THEN 'bigint'
 				WHEN 'uuid_out' THEN 'uuid' ELSE format_type(u.atttypid, u.atttypmod) END,
-			'Key', y.typcategory IN ('S', 'E') OR y.output IN ('int2out', 'int4out', 'int8out', 'uuid_out')
+			'Key', y.category IN ('S', 'E') OR y.output IN ('int2out', 'int4out', 'int8out', 'uuid_out')
 				OR format_type(u.atttypid, u.atttypmod) LIKE 'numeric(%,0)') ORDER BY u.attnum) FILTER (WHERE NOT u.attisdropped) AS columns,
 		string_agg(concat_ws(' ', u.attname, u.atttypid, u.attisdropped, y.labels, y.fields,
 			(SELECT oid FROM pg_attrdef WHERE u.attgenerated = 'v' AND adrelid = c.oid AND adnum = u.attnum)), ',' ORDER BY u.attnum) AS definition
 	FROM unnest(c.attributes) u(attnum int2, attname name, atttypid oid, atttypmod int4, attisdropped bool, attgenerated "char")
-	LEFT JOIN type y ON y.oid = u.atttypid
+	CROSS JOIN jsonb_to_record((SELECT by_oid FROM type_details)->u.atttypid::text) y(category text, output text, labels text, fields text)
 	WHERE c.root) d
 ORDER BY c.asked, c.root DESC, c.oid, c.attached

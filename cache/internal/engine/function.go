@@ -12,7 +12,8 @@ import (
 // HideLoads keeps the loads of a new cache from counting for callstack.Loading.
 func (e *Engine) HideLoads() { e.runner.Unmarked.Store(true) }
 
-// PeekTags applies the tag invalidations that Redis has confirmed. If that is not settled, it takes a consistent read.
+// PeekTags applies the tag invalidations that Redis has confirmed. Unless the result is settled, the caller must make a
+// consistent read instead.
 func (e *Engine) PeekTags(ctx context.Context) (settled bool, err error) {
 	return e.Client.Tags.Peek(ctx)
 }

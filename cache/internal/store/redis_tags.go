@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 
 	"github.com/go-nearside/nearside/internal/transport"
 )
@@ -15,9 +16,13 @@ type redisTags struct {
 	redis *Redis
 	key   string
 	keep  int
+
+	peekResumes atomic.Int64 // on the client's clock; see Peek
 }
 
-func (r *Redis) NewTagSet(key string, keep int) TagSet { return &redisTags{r, key, keep} }
+func (r *Redis) NewTagSet(key string, keep int) TagSet {
+	return &redisTags{redis: r, key: key, keep: keep}
+}
 
 // TagsName is the bus name for tag messages. No cache has this name.
 const TagsName = "\x00tags"

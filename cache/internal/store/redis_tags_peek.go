@@ -3,14 +3,22 @@ package store
 import (
 	"context"
 	"strconv"
+	"time"
 
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// floorMember is the member of the tag set whose score is the floor.
-const floorMember = "floor"
+const (
+	// floorMember is the member of the tag set whose score is the floor.
+	floorMember = "floor"
+	// peekPause is how long Peek is not tried after Redis has refused it, as a replica or a full server does.
+	peekPause = time.Second
+)
 
 func (g *redisTags) Peek(ctx context.Context, synced, seen uint64, limit int) (out TagChanges, settled bool, err error) {
+	if g.redis.Clock.Now() < g.peekResumes.Load() {
+		return out, false, nil
+	}
 	// The range includes synced, because a failover may have lost that number.
 	newestFirst := transport.NewCommand(ctx, "zrange", g.key, "+inf", synced, "byscore", "rev", "limit", 0, limit, "withscores").Repeatable()
 	// This changes nothing. Unlike ZSCORE, it waits while Redis pauses writes, which may be holding back an invalidation.
@@ -19,9 +27,14 @@ func (g *redisTags) Peek(ctx context.Context, synced, seen uint64, limit int) (o
 		g.redis.CountError(err, "zrange")
 		return out, false, err
 	}
-	if err := floor.Err(); transport.Classify(err) == transport.Timeout { // only the first command was answered
+	switch err := floor.Err(); transport.Classify(err) {
+	case transport.OK, transport.Nil:
+	case transport.Timeout: // only the first command was answered
 		g.redis.CountError(err, "zadd")
 		return out, false, err
+	default:
+		g.peekResumes.Store(g.redis.Clock.Now() + int64(peekPause))
+		return out, false, nil
 	}
 
 	members := scoredMembers(newestFirst.Val())

@@ -3,6 +3,7 @@ package store
 import (
 	"maps"
 	"testing"
+	"time"
 
 	"github.com/redis/go-redis/v9"
 
@@ -23,21 +24,21 @@ func TestPeek_AgreesWithSinceOrIsNotSettled(t *testing.T) {
 		unheard bool // the caller has not seen the newest number
 		settled bool
 	}{
-		"no change":                  {func(testTags) {}, 1, false, true},
-		"other tags":                 {func(g testTags) { g.invalidate(0, 3, 4); g.invalidate(0, 5) }, 9, false, true},
-		"as many as the limit allow": {func(g testTags) { g.invalidate(0, 3, 4) }, 3, true, true},
-		"more than the limit":        {func(g testTags) { g.invalidate(0, 3, 4) }, 2, true, false},
-		"one more":                   {func(g testTags) { g.invalidate(0, 3) }, 1, true, false},
-		"the same tags again":        {func(g testTags) { g.invalidate(0, 1, 2) }, 9, true, true},
-		"all tags":                   {func(g testTags) { g.invalidate(0) }, 9, true, true},
-		"a trimmed set":              {manyTags, 99, true, true},
-		"a raised number":            {func(g testTags) { g.lookup(future) }, 9, true, true},
-		"a lost number":              {func(g testTags) { admin.ZRem(t.Context(), g.key, TagMember(1), TagMember(2)) }, 9, true, false},
-		"a lost floor":               {func(g testTags) { admin.ZRem(t.Context(), g.key, floorMember) }, 9, true, false},
-		"a lost set":                 {func(g testTags) { admin.Del(t.Context(), g.key) }, 9, true, false},
-		"a new set":                  {func(g testTags) { admin.Del(t.Context(), g.key); g.invalidate(0, 3) }, 9, true, true},
-		"a list":                     {func(g testTags) { g.s.putList(g.key) }, 9, true, false},
-		"a foreign score":            {func(g testTags) { admin.ZAdd(t.Context(), g.key, redis.Z{Score: 1e300, Member: "x"}) }, 9, true, false},
+		"no change":             {func(testTags) {}, 1, false, true},
+		"other tags":            {func(g testTags) { g.invalidate(0, 3, 4); g.invalidate(0, 5) }, 9, false, true},
+		"just within the limit": {func(g testTags) { g.invalidate(0, 3, 4) }, 3, true, true},
+		"more than the limit":   {func(g testTags) { g.invalidate(0, 3, 4) }, 2, true, false},
+		"one more":              {func(g testTags) { g.invalidate(0, 3) }, 1, true, false},
+		"the same tags again":   {func(g testTags) { g.invalidate(0, 1, 2) }, 9, true, true},
+		"all tags":              {func(g testTags) { g.invalidate(0) }, 9, true, true},
+		"a trimmed set":         {manyTags, 99, true, true},
+		"a raised number":       {func(g testTags) { g.lookup(future) }, 9, true, true},
+		"a lost number":         {func(g testTags) { admin.ZRem(t.Context(), g.key, TagMember(1), TagMember(2)) }, 9, true, false},
+		"a lost floor":          {func(g testTags) { admin.ZRem(t.Context(), g.key, floorMember) }, 9, true, false},
+		"a lost set":            {func(g testTags) { admin.Del(t.Context(), g.key) }, 9, true, false},
+		"a new set":             {func(g testTags) { admin.Del(t.Context(), g.key); g.invalidate(0, 3) }, 9, true, true},
+		"a list":                {func(g testTags) { g.s.putList(g.key) }, 9, true, false},
+		"a foreign score":       {func(g testTags) { admin.ZAdd(t.Context(), g.key, redis.Z{Score: 1e300, Member: "x"}) }, 9, true, false},
 	} {
 		for _, protocol := range []int{2, 3} {
 			t.Run(name, func(t *testing.T) {
@@ -77,10 +78,9 @@ func TestPeek_LeavesALostNumberToSince(t *testing.T) {
 
 func TestPeek_FailsOnlyWithoutAnAnswer(t *testing.T) {
 	s := newTestStore(t, nil)
-	g := s.tags(16)
-	synced := g.invalidate(0, 1).Number
+	synced := s.tags(16).invalidate(0, 1).Number
 	peek := func(what string, want error) {
-		_, settled, err := g.Peek(t.Context(), synced, synced, 1)
+		_, settled, err := s.tags(16).Peek(t.Context(), synced, synced, 1)
 		equal(t, what+": settled", settled, false)
 		equal(t, what+": the error", err, want)
 	}
@@ -93,4 +93,27 @@ func TestPeek_FailsOnlyWithoutAnAnswer(t *testing.T) {
 	s.disconnect()
 	peek("closed", redis.ErrClosed)
 	equal(t, "errors", s.errors(), "zadd, zrange")
+}
+
+func TestPeek_PausesAfterARefusal(t *testing.T) {
+	s := newTestStore(t, nil)
+	g := s.tags(16)
+	synced := g.invalidate(0, 1).Number
+	settled := func() bool {
+		_, settled, err := g.Peek(t.Context(), synced, synced, 1)
+		equal(t, "the error", err, nil)
+		return settled
+	}
+	s.fail("zadd", transport.ScriptError("OOM injected"))
+	before := s.redis.Clock.Now()
+	equal(t, "settled by a full server", settled(), false)
+	s.tolerate()
+
+	resumes := &g.TagSet.(*redisTags).peekResumes
+	refused := resumes.Load() - int64(peekPause)
+	equal(t, "the pause begins with the refusal", before <= refused && refused <= s.redis.Clock.Now(), true)
+	resumes.Add(int64(time.Hour))
+	equal(t, "settled during the pause", settled(), false)
+	resumes.Store(s.redis.Clock.Now())
+	equal(t, "settled after it", settled(), true)
 }

@@ -29,8 +29,13 @@ var transportMutants = []mutant{
 	},
 	{
 		name:  "a write that joins reads gets their budget",
-		edits: []edit{{"internal/transport/guests.go", "w.timeout = max(w.timeout, w.guestsHome.budget)", ""}},
+		edits: []edit{{"internal/transport/guests.go", "max(w.timeout, lastGuest.deadline-w.began.Sub(epoch))", "min(w.timeout, lastGuest.deadline)"}},
 		test:  "TestGuests_KeepTheirOwnBudget$", in: "./internal/transport",
+	},
+	{
+		name:  "a large value is read twice because a write has joined it",
+		edits: []edit{{"internal/transport/guests.go", "q.totalLength(all.keys) > maxSharedBytes", "false"}},
+		test:  "TestGuests_LargeValue", in: "./internal/transport",
 	},
 	{
 		name:  "a backlog waits although the node has stopped",
