@@ -67,12 +67,12 @@ func (q *queue) allowanceLocked() time.Duration { return q.budget + 2*q.backlog.
 
 // shortOfCPULocked reports whether a backlog is due to this process, so that further connections would not help.
 func (q *queue) shortOfCPULocked() bool {
-	return q.backlog.lag > 0 && q.inBacklogLocked(q.waiting[0].began())
+	return q.backlog.lag > 0 && q.inBacklogLocked(q.waiting[0].deadline-q.budget)
 }
 
 // deadlineLocked returns when a call fails, unless the node replies to another one first.
 func (q *queue) deadlineLocked(c *call) time.Duration {
-	began := c.began()
+	began := c.deadline - q.budget
 	if !q.inBacklogLocked(began) {
 		return c.deadline
 	}
@@ -88,8 +88,16 @@ func (q *queue) excusedLocked(w *worker, now time.Duration) bool {
 
 // resendLocked returns the unanswered reads of a worker to the front of the queue. err is the error of its round trip.
 func (q *queue) resendLocked(w *worker, err error, now time.Duration) {
-	q.requeueLocked(w, func(c *call) bool {
-		timedOutRead := c.readsKeys() && !c.finished.Load() && timedOut(err, c.reads)
-		return timedOutRead && q.deadlineLocked(c) > now && !slices.ContainsFunc(c.keys, q.large.has)
+	var again []*call
+	w.calls = slices.DeleteFunc(w.calls, func(c *call) bool {
+		timedOutRead := len(c.cmds) == 0 && !c.finished.Load() && timedOut(err, c.reads)
+		if !timedOutRead || q.deadlineLocked(c) <= now || slices.ContainsFunc(c.keys, q.large.has) {
+			return false
+		}
+		clear(c.reads)
+		c.claimed.Store(false)
+		again = append(again, c)
+		return true
 	})
+	q.waiting = slices.Insert(q.waiting, 0, again...)
 }

@@ -26,7 +26,6 @@ type call struct {
 	// ctx gives the caller's values to the hooks of a wrapped or cluster client. Calls to a *redis.Client
 	// leave it nil, which saves allocations on the most common path.
 	ctx       context.Context
-	home      *queue // whose budget applies
 	cmds      []*Command
 	keys      []string
 	reads     []Read        // one per key
@@ -48,7 +47,7 @@ func (q *queue) newCall() *call {
 	if c, ok := q.calls.Get().(*call); ok {
 		return c
 	}
-	return &call{home: q, done: make(chan struct{}, 1)}
+	return &call{done: make(chan struct{}, 1)}
 }
 
 // recycle makes a successful call available to newCall.
@@ -75,12 +74,6 @@ func (c *call) finish(err error) {
 		c.done <- struct{}{}
 	}
 }
-
-// began returns when the call was made, on the queue's clock.
-func (c *call) began() time.Duration { return c.deadline - c.home.budget }
-
-// readsKeys reports whether the call only reads keys, so that it may be sent again.
-func (c *call) readsKeys() bool { return len(c.cmds) == 0 }
 
 // firstKey returns the key that the circuit breaker probes if the call fails.
 func (c *call) firstKey() string {

@@ -15,7 +15,6 @@ import (
 // Client sends commands to Redis within one budget. It is safe for concurrent use.
 type Client struct {
 	server   *server
-	host     *Client // whose round trips small calls may join, or nil; see guests.go
 	budget   time.Duration
 	pace     pace
 	root     *queue                    // for calls that are not sent to a specific cluster node
@@ -32,23 +31,17 @@ type Client struct {
 
 // New returns a client whose calls wait for at most budget. The caller remains responsible for closing rdb.
 func New(rdb redis.UniversalClient, budget time.Duration) *Client {
-	return newClient(newServer(rdb, budget), budget, time.Now(), nil)
+	return newClient(newServer(rdb, budget), budget)
 }
 
-// With returns a client with another budget that shares the connections, circuit breakers and topology of c. Unless
-// that budget is shorter, its small calls also share the round trips of c while c is busy.
-func (c *Client) With(budget time.Duration) *Client {
-	if budget < c.budget {
-		return newClient(c.server, budget, c.epoch, nil)
-	}
-	return newClient(c.server, budget, c.epoch, c)
-}
+// With returns a client with another budget that shares the connections, circuit breakers and topology of c.
+func (c *Client) With(budget time.Duration) *Client { return newClient(c.server, budget) }
 
-func newClient(s *server, budget time.Duration, epoch time.Time, host *Client) *Client {
+func newClient(s *server, budget time.Duration) *Client {
 	s.clients.Add(1)
-	c := &Client{server: s, host: host, budget: budget, epoch: epoch}
+	c := &Client{server: s, budget: budget, epoch: time.Now()}
 	c.pace.limit.Store(initialBatchBytes)
-	c.root = newQueue(c, nil)
+	c.root = newQueue(c, s.root)
 	c.queues = map[*redis.Client]*queue{nil: c.root}
 	return c
 }

@@ -21,11 +21,7 @@ func (c *Client) queueFor(ctx context.Context, key string) *queue {
 	if !c.server.discovered.Load() {
 		return c.root
 	}
-	return c.queueOf(c.server.master(ctx, key))
-}
-
-// queueOf returns the queue of a cluster node, or for nil the root.
-func (c *Client) queueOf(node *redis.Client) *queue {
+	node := c.server.master(ctx, key)
 	c.mu.RLock()
 	q := c.queues[node]
 	c.mu.RUnlock()
@@ -38,7 +34,7 @@ func (c *Client) queueOf(node *redis.Client) *queue {
 		if c.closed || len(c.queues) > maxNodes {
 			return c.root
 		}
-		c.queues[node] = newQueue(c, node)
+		c.queues[node] = newQueue(c, c.server.breakerFor(node))
 	}
 	return c.queues[node]
 }

@@ -39,7 +39,8 @@ func (q *queue) beginDirect(ctx context.Context, c *call, now time.Duration) boo
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.direct.running || q.busyLocked() || now < q.direct.resumeAt {
+	busy := q.direct.running || len(q.waiting) > 0 || q.idle < len(q.workers)
+	if busy || now < q.direct.resumeAt {
 		return false
 	}
 	if !q.work.Enter() {

@@ -16,8 +16,6 @@
 // maxWorkers, so that a dead connection does not block other calls. Batches are limited to the bytes
 // that fit into the budget (pace.go), and values that never fit are skipped (large.go).
 //
-// On a short link, the small writes of a client from [Client.With] join the round trips of the original (guests.go).
-//
 // A client can let a burst of calls wait for as long as the node keeps replying (backlog.go).
 //
 // A call to an idle node runs in its caller's goroutine. Canceling a context does not interrupt a

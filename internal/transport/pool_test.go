@@ -318,7 +318,6 @@ func TestConnection_PauseDoesNotDelayCalls(t *testing.T) {
 	})
 }
 
-// go-redis has a separate pool for pipelines, whose handshake would delay the first concurrent calls.
 // delayedConn takes a millisecond for each write.
 type delayedConn struct{ net.Conn }
 
@@ -327,6 +326,7 @@ func (c delayedConn) Write(data []byte) (int, error) {
 	return c.Conn.Write(data)
 }
 
+// go-redis has a separate pool for pipelines. A handshake in either pool would delay the first concurrent calls.
 func TestPool_ConnectsForEachWorkerInAdvance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := newMemoryServer(t)

@@ -20,11 +20,7 @@ type queue struct {
 	breaker *breaker
 	runner  *Runner
 	budget  time.Duration
-	epoch   time.Time // the origin of now, which the queues of a client and of its host share
-
-	host       *queue       // or nil; see guests.go
-	prompt     atomic.Bool  // the last round trip ended before the host would have considered it stalled
-	largeUntil atomic.Int64 // until when it takes no guests, on its clock
+	epoch   time.Time // the origin of now, which the queues of a client share
 
 	large      largeKeys
 	sizer      Sizer // for calls without a size estimate
@@ -37,9 +33,7 @@ type queue struct {
 
 	mu       sync.Mutex
 	waiting  []*call
-	guests   []*call // of other queues, for the next round trip
 	workers  []*worker
-	stalled  int // workers that only wait for their guests
 	idle     int // workers blocked on wake
 	direct   directState
 	backlog  backlog
@@ -49,17 +43,8 @@ type queue struct {
 	closed   bool
 }
 
-// newQueue returns the queue of a cluster node, or for nil the root.
-func newQueue(c *Client, node *redis.Client) *queue {
-	b := c.server.breakerFor(node)
-	q := &queue{client: c, breaker: b, runner: b.runner.with(c.budget), budget: c.budget, epoch: c.epoch, wake: make(chan struct{}, maxWorkers)}
-	if c.host == nil {
-		return q
-	}
-	if host := c.host.queueOf(node); host.breaker == b { // otherwise it has no queue for the node
-		q.host = host
-	}
-	return q
+func newQueue(c *Client, b *breaker) *queue {
+	return &queue{client: c, breaker: b, runner: b.runner.with(c.budget), budget: c.budget, epoch: c.epoch, wake: make(chan struct{}, maxWorkers)}
 }
 
 // now reads only the monotonic clock, which is cheaper than time.Now.
@@ -121,10 +106,6 @@ func (q *queue) read(ctx context.Context, c *call) error {
 func (q *queue) run(ctx context.Context, c *call, flags callFlags) error {
 	began := q.now()
 	deadline := began + q.budget
-	if q.visit(c, deadline) {
-		defer q.work.Leave()
-		return c.await(ctx)
-	}
 	if flags&repeatable == 0 {
 		if ctx.Done() == nil && q.beginDirect(ctx, c, began) {
 			return q.runDirect(c, began, q.budget)
@@ -163,11 +144,6 @@ func (q *queue) wait(ctx context.Context, c *call, deadline time.Duration) error
 	if err := q.enqueue(c, deadline); err != nil {
 		return err
 	}
-	return c.await(ctx)
-}
-
-// await waits for the result of a queued call.
-func (c *call) await(ctx context.Context) error {
 	if ctx.Done() == nil {
 		<-c.done
 		return c.err
@@ -181,6 +157,7 @@ func (c *call) await(ctx context.Context) error {
 	}
 }
 
+// enqueue adds a call to the queue, and wakes or starts a worker if one is available.
 func (q *queue) enqueue(c *call, deadline time.Duration) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -196,36 +173,25 @@ func (q *queue) enqueue(c *call, deadline time.Duration) error {
 	if q.unansweredLocked() > MaxBatch {
 		q.markBacklogLocked()
 	}
-	q.serveLocked()
-	return nil
-}
-
-// serveLocked wakes or starts a worker if one is available, and makes sure that the timer runs.
-func (q *queue) serveLocked() {
 	switch {
 	case q.idle > 0:
 		q.idle--
 		q.wake <- struct{}{}
-	case q.activeLocked() < minWorkers:
+	case len(q.workers) < minWorkers:
 		q.addWorkerLocked()
 	}
 	if !q.armed {
 		q.armLocked(q.maxQueueDelay())
 	}
+	return nil
 }
-
-// busyLocked reports whether calls are waiting or a worker is sending some.
-func (q *queue) busyLocked() bool { return len(q.waiting) > 0 || q.idle < q.activeLocked() }
-
-// activeLocked returns the number of workers that serve the queue.
-func (q *queue) activeLocked() int { return len(q.workers) - q.stalled }
 
 func (q *queue) stuck() int {
 	n := int(q.runner.abandoned.Load()) // see Client.route
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	for _, w := range q.workers {
-		if !w.began.IsZero() && time.Since(w.began) > w.timeout {
+		if !w.began.IsZero() && time.Since(w.began) > q.budget {
 			n++
 		}
 	}

@@ -40,7 +40,6 @@ func (q *queue) roundTrip(calls []*call, timeout time.Duration) (result, err err
 	took := time.Since(began)
 	// A pipeline that is answered in part reports the timeout only in its remaining commands.
 	late := isTimeout(err) || err == nil && slices.ContainsFunc(cmds, func(c *Command) bool { return isTimeout(c.Err()) })
-	q.observePrompt(took, outcome(err, cmds))
 	if late && timeout < q.budget {
 		return errInconclusive, cmp.Or(err, ErrBudget) // the call is sent again with its full budget
 	}
@@ -60,7 +59,6 @@ func (q *queue) roundTrip(calls []*call, timeout time.Duration) (result, err err
 		for _, c := range calls {
 			bytes += c.bytesSent()
 		}
-		q.observeTransfer(took, received)
 		if !late {
 			q.sizer.observe(received, int64(keys))
 		}

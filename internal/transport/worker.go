@@ -11,16 +11,12 @@ const minWorkers, maxWorkers = 2, 16
 
 // worker describes the current round trip of a worker goroutine. It is written under queue.mu.
 type worker struct {
-	began    time.Time // zero between round trips
+	began    time.Time // zero while idle
 	timeout  time.Duration
 	calls    []*call
-	sent     []*call  // calls, unless the round trip has guests
 	keysRead []string // a copy, because the commands must not be accessed during the round trip
 	firstKey string
 	recorded bool // the circuit breaker has the outcome
-
-	guestsHome *queue // nil if the round trip has no guests
-	stalled    bool   // see giveUpLocked
 }
 
 func (q *queue) addWorkerLocked() {
@@ -32,9 +28,8 @@ func (q *queue) addWorkerLocked() {
 
 func (q *queue) runWorker(w *worker) {
 	for q.nextBatch(w) {
-		result, err := q.roundTrip(w.sent, w.timeout)
+		result, err := q.roundTrip(w.calls, w.timeout)
 		q.mu.Lock()
-		w.endSharing()
 		now := q.now()
 		if result == nil {
 			q.backlog.replied = now
@@ -45,7 +40,6 @@ func (q *queue) runWorker(w *worker) {
 			q.resendLocked(w, err, now)
 		}
 		q.recordLocked(w, result)
-		w.began = time.Time{} // the timer must not see calls that have been reused, possibly by another queue
 		q.mu.Unlock()
 		for _, c := range w.calls {
 			c.finish(err)
@@ -67,9 +61,6 @@ func (q *queue) recordLocked(w *worker, outcome error) {
 func (q *queue) nextBatch(w *worker) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if w.stalled {
-		q.stalled--
-	}
 	for {
 		clear(w.calls)
 		clear(w.keysRead)
@@ -93,20 +84,17 @@ func (q *queue) nextBatch(w *worker) bool {
 			}
 		}
 		q.dequeueLocked(n)
-		q.addGuestsLocked(w, commands, bytes)
 		if len(w.calls) > 0 {
 			w.began = time.Now()
 			w.firstKey = w.calls[0].firstKey()
-			w.sent = w.calls
 			w.timeout = q.budget
-			if q.inBacklogLocked(w.calls[0].began()) {
+			if q.inBacklogLocked(w.calls[0].deadline - q.budget) {
 				w.timeout = q.allowanceLocked()
 			}
-			w.beginSharing(q.epoch)
 			q.batching.Store(len(w.calls) > 1)
 			return true
 		}
-		if q.closed || q.activeLocked() > minWorkers {
+		if q.closed || len(q.workers) > minWorkers {
 			q.workers = slices.DeleteFunc(q.workers, func(other *worker) bool { return other == w })
 			return false
 		}
@@ -125,23 +113,6 @@ func (q *queue) dequeueLocked(n int) {
 	}
 	clear(q.waiting[:n])
 	q.waiting = q.waiting[n:]
-}
-
-// requeueLocked returns the selected calls of a worker to the front of the queue.
-func (q *queue) requeueLocked(w *worker, selected func(*call) bool) {
-	var again []*call
-	w.calls = slices.DeleteFunc(w.calls, func(c *call) bool {
-		if !selected(c) {
-			return false
-		}
-		if !c.finished.Load() {
-			clear(c.reads)
-			c.claimed.Store(false)
-			again = append(again, c)
-		}
-		return true
-	})
-	q.waiting = slices.Insert(q.waiting, 0, again...)
 }
 
 // maxQueueDelay is how long a call waits before a worker is added, in case all the others hang. With a distant server,
@@ -182,13 +153,12 @@ func (q *queue) expire() {
 		}
 		return deadline <= now
 	}
-	q.dismissGuestsLocked()
+	q.expireWaitingLocked(due)
 	for _, w := range q.workers {
 		q.expireSentLocked(w, due)
 	}
-	q.expireWaitingLocked(due)
 	if len(q.waiting) > 0 {
-		if stalledAt := q.waiting[0].began() + q.maxQueueDelay(); stalledAt > now {
+		if stalledAt := q.waiting[0].deadline - q.budget + q.maxQueueDelay(); stalledAt > now {
 			next = min(next, stalledAt)
 		} else if q.idle == 0 && len(q.workers) < maxWorkers && !q.closed && !q.shortOfCPULocked() {
 			q.addWorkerLocked()
@@ -225,9 +195,6 @@ func (q *queue) expireSentLocked(w *worker, due func(deadline time.Duration) boo
 		return
 	}
 	began := w.began.Sub(q.epoch)
-	if w.guestsHome != nil && !w.stalled && due(began+q.maxQueueDelay()) {
-		q.giveUpLocked(w)
-	}
 	// A round trip can outlast the budgets of its calls, and go-redis may not return from it for a long time.
 	if !w.recorded && due(began+w.timeout) && !q.runner.interruptible() && !q.excusedLocked(w, q.now()) {
 		q.recordLocked(w, ErrBudget)
@@ -237,9 +204,6 @@ func (q *queue) expireSentLocked(w *worker, due func(deadline time.Duration) boo
 		deadline := q.deadlineLocked(c)
 		if !q.runner.interruptible() { // replies on other connections must not keep a call on a dead one waiting
 			deadline = max(c.deadline, min(deadline, began+w.timeout+q.allowanceLocked()))
-		}
-		if c.home != q { // the timeout of the round trip comes first, because a guest's reply may precede a long one
-			deadline = began + w.timeout + q.maxQueueDelay()
 		}
 		if !c.finished.Load() && due(deadline) {
 			if !probed { // before the callers can read the keys again

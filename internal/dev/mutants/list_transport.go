@@ -18,26 +18,6 @@ var transportMutants = []mutant{
 		test:  "TestCluster_SlotMapIsReloadedWhileBreakerIsOpen$", in: "./internal/transport",
 	},
 	{
-		name:  "reads wait behind paused writes",
-		edits: []edit{{"internal/transport/worker.go", "q.giveUpLocked(w)", ""}},
-		test:  "TestGuests_ReadsSucceedWhileRedisPausesWrites$", in: "./internal/transport",
-	},
-	{
-		name:  "writes keep joining reads while they are paused",
-		edits: []edit{{"internal/transport/guests.go", "w.guestsHome.prompt.Store(false)", ""}},
-		test:  "TestGuests_PausedWritesDoNotHoldUpReads$", in: "./internal/transport",
-	},
-	{
-		name:  "a write that joins reads gets their budget",
-		edits: []edit{{"internal/transport/guests.go", "max(w.timeout, lastGuest.deadline-w.began.Sub(epoch))", "min(w.timeout, lastGuest.deadline)"}},
-		test:  "TestGuests_KeepTheirOwnBudget$", in: "./internal/transport",
-	},
-	{
-		name:  "a large value is read twice because a write has joined it",
-		edits: []edit{{"internal/transport/guests.go", "q.totalLength(all.keys) > maxSharedBytes", "false"}},
-		test:  "TestGuests_LargeValue", in: "./internal/transport",
-	},
-	{
 		name:  "a backlog waits although the node has stopped",
 		edits: []edit{{"internal/transport/worker.go", "		if result == nil {\n", "		if true {\n"}},
 		test:  "TestBacklog_", in: "./internal/transport",
