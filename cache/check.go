@@ -255,7 +255,7 @@ func (c *clientState) checkServer(ctx context.Context) (found []Finding) {
 		}
 	}
 	if m := c.rt.Clock.Reading(); m.Known {
-		if off := time.Until(time.UnixMicro(m.Earliest)).Abs(); off > 10*time.Second {
+		if off := time.Until(m.Earliest.Wall()).Abs(); off > 10*time.Second {
 			found = append(found, Finding{
 				SeverityWarning, fmt.Sprintf("the Redis clock and the local clock differ by %v", off.Round(time.Second)),
 				"TTLs are unaffected, but timestamps in logs and rows are not comparable", "synchronize both clocks with NTP",

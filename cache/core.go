@@ -8,6 +8,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/engine"
 	"github.com/go-nearside/nearside/internal/option"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // core is the part of a Cache that depends on neither of its types.
@@ -20,24 +21,24 @@ type core struct {
 	parseKey    func(text string) (encoded string, err error)
 	unsupported string // the path of a field that the default codec can never handle
 
-	unsubscribe      func()                       // nil without a bus
-	subscribed       int64                        // when it did, on the client's clock
-	heardSince       int64                        // the same, or 0 if that was part of the startup
-	lastLoss         atomic.Pointer[reportedLoss] // of an authoritative cache, for Check
-	completedDiscard atomic.Int64                 // see completeDiscard
-	hasSource        atomic.Bool                  // see cachehook.NoteSource
-	hidden           atomic.Bool                  // see cachehook.Hide
+	unsubscribe      func()                               // nil without a bus
+	subscribed       servertime.Client                    // when it did, on the client's clock
+	heardSince       servertime.Client                    // the same, or 0 if that was part of the startup
+	lastLoss         atomic.Pointer[reportedLoss]         // of an authoritative cache, for Check
+	completedDiscard servertime.Atomic[servertime.Server] // see completeDiscard
+	hasSource        atomic.Bool                          // see cachehook.NoteSource
+	hidden           atomic.Bool                          // see cachehook.Hide
 	idle             idleness
 	closing          sync.Once
 	closeErr         error // written in closing
 }
 
 // age returns the time since a load began, or 0 if that is unknown.
-func (c *core) age(loaded int64) time.Duration {
+func (c *core) age(loaded servertime.Client) time.Duration {
 	if loaded == 0 {
 		return 0
 	}
-	return time.Duration(max(0, c.client.rt.Clock.Now()-loaded))
+	return max(0, c.client.rt.Clock.Now().Sub(loaded))
 }
 
 // checkFetch validates a call that brings its own loader.

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/rollback"
+	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // A cache that is not known to reload is repaired in two steps. Its loaded entries are discarded first. Its other values
@@ -20,15 +22,15 @@ func (c *core) discardLoaded(ctx context.Context, loss *rollback.Loss) (ok bool)
 }
 
 // recentDiscard returns the server's time at the latest discard, or 0 if there is none or its entries have expired.
-func (c *core) recentDiscard() int64 {
+func (c *core) recentDiscard() servertime.Server {
 	discard := c.Tiers.Store.DiscardedBefore()
 	if discard == 0 {
 		return 0
 	}
 	now := c.client.rt.Clock.Reading()
-	at := now.Now - int64(time.Since(time.UnixMicro(discard))) // the best guess just after a failover
+	at := now.Now.Add(-time.Since(discard.Wall())) // the best guess just after a failover
 	if now.Known {
-		at = now.Local(discard)
+		at = now.OnClient(discard)
 	}
 	if at < c.Tiers.Pending.Horizon() {
 		return 0
@@ -55,10 +57,10 @@ func (c *core) completeDiscard() {
 }
 
 // invalidateUnlessNewerThan invalidates the cache, unless some process has done so since a time on the server's clock.
-func (c *core) invalidateUnlessNewerThan(ctx context.Context, serverTime int64) {
+func (c *core) invalidateUnlessNewerThan(ctx context.Context, serverTime servertime.Server) {
 	epochs := &c.Tiers.Validity.Epochs
 	epochs.Fetch(ctx, nil)
-	if int64(epochs.Seen()) >= serverTime {
+	if store.TimeOf(epochs.Seen()) >= serverTime {
 		return
 	}
 	c.Log.Warn("nearside: Redis has gone back to older data, and the values that were set can be loaded again too, so this cache is invalidated")

@@ -6,6 +6,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/rollback"
 	"github.com/go-nearside/nearside/internal/retry"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // When Redis has lost changes, each process replays the removals that it knows of. One that knows them all tells the
@@ -13,7 +14,7 @@ import (
 
 // repair recovers from a primary that may lack confirmed changes and may have a different clock. It does not wait for Redis.
 func (c *clientState) repair(loss *rollback.Loss) {
-	c.rt.Clock.Doubt()
+	c.rt.Clock.Forget()
 	c.startRepairs(loss)
 	c.reportLoss(loss, c.sorted()) // last, so that a logger that blocks delays no repair in any process
 }
@@ -79,7 +80,7 @@ func (c *core) knowsLostRemovals(loss *rollback.Loss) bool {
 }
 
 // knownSince returns the time from which the cache has received and remembers every removal.
-func (c *core) knownSince(loss *rollback.Loss) int64 {
+func (c *core) knownSince(loss *rollback.Loss) servertime.Client {
 	since := max(c.heardSince, loss.HeardSince, c.Tiers.Pending.RemembersSince())
 	if c.Kind.Tagged {
 		since = max(since, c.client.rt.Tags.Pending.RemembersSince())
@@ -89,13 +90,13 @@ func (c *core) knownSince(loss *rollback.Loss) int64 {
 
 // certainlyKnownSince is knownSince without the allowance for the startup. A logout between the first mark and the
 // subscription would otherwise count as known for as long as the snapshot is from before the process.
-func (c *core) certainlyKnownSince(loss *rollback.Loss) int64 {
+func (c *core) certainlyKnownSince(loss *rollback.Loss) servertime.Client {
 	return max(c.knownSince(loss), c.subscribed, c.client.firstSubscribed())
 }
 
 // recordReplays tells the other processes when a cache is replayed completely, so that they do not invalidate it. Until
 // then it makes them wait, but only while the replay makes progress.
-func (c *clientState) recordReplays(loss *rollback.Loss, caches []*core, lastHeard int64) {
+func (c *clientState) recordReplays(loss *rollback.Loss, caches []*core, lastHeard servertime.Server) {
 	for fewestLeft := math.MaxInt; ; {
 		var finished, unfinished []*core
 		left := c.rt.Tags.Pending.Len()
@@ -124,7 +125,7 @@ func (c *clientState) recordReplays(loss *rollback.Loss, caches []*core, lastHea
 	}
 }
 
-func (c *clientState) recordReplayed(loss *rollback.Loss, caches []*core, lastHeard int64) {
+func (c *clientState) recordReplayed(loss *rollback.Loss, caches []*core, lastHeard servertime.Server) {
 	var all, authoritative, others []string
 	for _, cache := range caches {
 		all = append(all, cache.Name)
@@ -140,7 +141,7 @@ func (c *clientState) recordReplayed(loss *rollback.Loss, caches []*core, lastHe
 }
 
 // lastLostToken returns the latest lost change of an authoritative value that the process has heard of since its last mark, or 0.
-func lastLostToken(loss *rollback.Loss, caches []*core) (last int64) {
+func lastLostToken(loss *rollback.Loss, caches []*core) (last servertime.Server) {
 	for _, cache := range caches {
 		for _, token := range cache.lostSinceMark(loss) {
 			last = max(last, token)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/rollback"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 const lossRemedy = "enable the append-only file, and check the replication lag"
@@ -46,7 +47,7 @@ func (c *core) mayHaveLostChanges(loss *rollback.Loss) bool {
 }
 
 // lostSinceMark returns the tokens of the lost changes that the cache has heard of since the last mark.
-func (c *core) lostSinceMark(loss *rollback.Loss) []int64 {
+func (c *core) lostSinceMark(loss *rollback.Loss) []servertime.Server {
 	heard := c.Tiers.Pending.LatestTokens(loss.LastMark(), loss.Asked)
 	return slices.DeleteFunc(heard, loss.Has)
 }

@@ -2,10 +2,10 @@ package cache
 
 import (
 	"context"
-	"sync/atomic"
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/rollback"
+	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 	"github.com/go-nearside/nearside/invalidation"
 )
@@ -44,22 +44,22 @@ func (c *clientState) newMarks() *rollback.Watch {
 
 // gapHistory records when the bus may have lost messages, on the client's clock.
 type gapHistory struct {
-	first   atomic.Int64 // when the first subscription began, or 0
-	last    atomic.Int64 // 0 if the process has been subscribed since it started
-	trouble atomic.Int64 // the first gap since the bus last worked for a while, or 0
+	first   servertime.Atomic[servertime.Client] // when the first subscription began, or 0
+	last    servertime.Atomic[servertime.Client] // 0 if the process has been subscribed since it started
+	trouble servertime.Atomic[servertime.Client] // the first gap since the bus last worked for a while, or 0
 }
 
 // subscribedAt returns the time from which a subscription that begins now has every message. One that is part of the
 // startup counts from the beginning, like the first mark.
-func (c *clientState) subscribedAt() int64 {
-	if now := c.rt.Clock.Now(); now > int64(maxStartupWait) {
+func (c *clientState) subscribedAt() servertime.Client {
+	if now := c.rt.Clock.Now(); now.Sub(0) > maxStartupWait {
 		return now
 	}
 	return 0
 }
 
 // markSubscription stores new marks after a subscription that has begun at a time, unless that counts as the start.
-func (c *clientState) markSubscription(at int64) {
+func (c *clientState) markSubscription(at servertime.Client) {
 	if c.bus == nil {
 		return
 	}
@@ -70,7 +70,7 @@ func (c *clientState) markSubscription(at int64) {
 }
 
 // firstSubscribed returns when the first subscription began, even if that counts as the start.
-func (c *clientState) firstSubscribed() int64 {
+func (c *clientState) firstSubscribed() servertime.Client {
 	first := c.gaps.first.Load()
 	if first == 0 && c.bus != nil {
 		return rollback.Never
@@ -79,7 +79,7 @@ func (c *clientState) firstSubscribed() int64 {
 }
 
 // heardSince returns the time from which this process has received every message.
-func (c *clientState) heardSince() int64 {
+func (c *clientState) heardSince() servertime.Client {
 	last := c.gaps.last.Load()
 	subscribing := c.bus != nil && last == 0 && c.subscribedAt() == 0
 	if subscribing || c.bus.Live() {
@@ -115,15 +115,15 @@ const silentBeats = 4
 
 // endTrouble ends a series of gaps once the bus has stayed live.
 func (c *clientState) endTrouble() {
-	quiet := time.Duration(c.rt.Clock.Now() - c.gaps.last.Load())
+	quiet := c.rt.Clock.Now().Sub(c.gaps.last.Load())
 	if c.bus.Live() && quiet > silentBeats*c.config.Heartbeat {
 		c.gaps.trouble.Store(0)
 	}
 }
 
 // onNewServer handles a new server, whose predecessor the bus lost at a time. It repairs what the marks cannot reveal.
-func (c *clientState) onNewServer(lostAt int64) {
-	c.rt.Clock.Doubt()
+func (c *clientState) onNewServer(lostAt servertime.Client) {
+	c.rt.Clock.Forget()
 	status := c.marks.Status()
 	c.marks.MarkNow() // the last attempt may have failed while the server was starting
 	topology := c.redis.Topology
@@ -131,8 +131,8 @@ func (c *clientState) onNewServer(lostAt int64) {
 
 	switch {
 	case !allWatched:
-		c.repair(&rollback.Loss{From: lostAt - int64(rollback.AssumedLoss)})
+		c.repair(&rollback.Loss{From: lostAt.Add(-rollback.AssumedLoss)})
 	case !status.Identified: // the loss may be shorter than the time between two marks
-		c.repair(&rollback.Loss{From: lostAt - (silentBeats+1)*int64(c.config.Heartbeat)})
+		c.repair(&rollback.Loss{From: lostAt.Add(-(silentBeats + 1) * c.config.Heartbeat)})
 	}
 }

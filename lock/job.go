@@ -9,6 +9,7 @@ import (
 
 	"github.com/go-nearside/nearside/internal/option"
 	"github.com/go-nearside/nearside/internal/retry"
+	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -80,14 +81,14 @@ func (l *Locker) runJob(ctx context.Context, j job, acquire acquireFunc, work fu
 // checkJob runs lua/job.lua for a call made at the given time.
 func (l *Locker) checkJob(ctx context.Context, j job, owner string, called time.Time) response {
 	n := l.nodes[0]
-	serverTime := int64(0)
+	var serverTime servertime.Server
 	// Before the lock is held, no time has passed, and the estimate of the server's clock may be old.
 	if clock := n.clock(j.lockSpec); owner != "" {
 		now := clock.Reading()
-		serverTime = (now.Earliest+now.Latest)/2 - (now.Now-clock.At(called))/1000
+		serverTime = now.OnServer(clock.At(called))
 	}
 	return n.send(ctx, jobScript, j.lockSpec, j.result, j.lock+":period", owner,
-		strconv.FormatInt(j.length.Microseconds(), 10), strconv.FormatInt(serverTime, 10), transport.Millis(j.retention))
+		strconv.FormatInt(j.length.Microseconds(), 10), serverTime.Text(), transport.Millis(j.retention))
 }
 
 // warnOfEviction checks once whether Redis may evict completion records.

@@ -78,7 +78,7 @@ type response struct {
 	fence   uint64
 	left    time.Duration // the remaining TTL of a busy lock; the scripts define other uses
 	detail  string        // defined by each script
-	time    int64         // the server's clock
+	time    servertime.Server
 	sent    time.Time
 	second  bool  // the first call got no reply
 	err     error // set for outcomeRefused and outcomeUnknown
@@ -136,7 +136,7 @@ func (n *node) acquire(ctx context.Context, p lockSpec, owner string, waits bool
 			return response{outcome: outcomeEnded}
 		}
 		a = retryOnce(ctx, func() response {
-			return n.send(ctx, acquireScript, p, p.floor, owner, p.millis, flag(waits), p.minUptime, strconv.FormatInt(sent, 10))
+			return n.send(ctx, acquireScript, p, p.floor, owner, p.millis, flag(waits), p.minUptime, sent.Text())
 		})
 		if a.outcome == outcomeHeld && a.left == unknownUptime {
 			return n.checkUptime(ctx, p, a)
@@ -232,10 +232,10 @@ func (n *node) send(ctx context.Context, script *transport.Script, p lockSpec, a
 		a.outcome = outcomeByName[word]
 		a.fence = uint64(fence)
 		a.left = time.Duration(left) * time.Millisecond
-		a.time = server
+		a.time = servertime.Server(server)
 		if ok && server != 0 {
 			clock := n.clock(p)
-			clock.Observe(server, clock.At(a.sent), clock.Now())
+			clock.Observe(a.time, clock.At(a.sent), clock.Now())
 		}
 	}
 	if !ok || a.outcome == outcomeUnknown {

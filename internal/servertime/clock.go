@@ -1,4 +1,7 @@
 // Package servertime estimates the clock of a Redis server from the times in its replies.
+//
+// The client's clock and the server's have different origins and units, so each has its own type: Client and Server. Only
+// a Clock and its Reading convert between them.
 package servertime
 
 import (
@@ -11,14 +14,13 @@ import (
 // Tick is the interval at which a running clock checks for pauses.
 const Tick = 10 * time.Millisecond
 
-// Clock is one client's monotonic time, in nanoseconds since it opened, and its estimate of the
-// Redis server's time.
+// Clock is one client's monotonic time, and its estimate of the Redis server's time.
 type Clock struct {
 	start  time.Time
-	Coarse atomic.Int64 // the last tick; it lags after a pause, so it must not decide expiry
+	Coarse Atomic[Client] // the last tick; it lags after a pause, so it must not decide expiry
 	Server atomic.Pointer[estimate]
 
-	maxPause int64
+	maxPause time.Duration
 	resumed  func()
 	ticking  sync.Mutex
 }
@@ -32,7 +34,7 @@ func (c *Clock) Fork() *Clock { return &Clock{start: c.start, maxPause: math.Max
 // OnResume arranges for resumed to be called after the process was paused for longer than maxPause.
 // It must be called before Run and Checked.
 func (c *Clock) OnResume(maxPause time.Duration, resumed func()) {
-	c.maxPause = int64(max(maxPause, 2*Tick))
+	c.maxPause = max(maxPause, 2*Tick)
 	c.resumed = resumed
 	c.Coarse.Store(c.Now())
 }
@@ -55,7 +57,7 @@ func (c *Clock) tick() {
 	c.ticking.Lock()
 	defer c.ticking.Unlock()
 	now := c.Now()
-	if now-c.Coarse.Load() > c.maxPause {
+	if now.Sub(c.Coarse.Load()) > c.maxPause {
 		c.resumed()
 	}
 	c.Coarse.Store(now) // last, so that Checked waits for resumed
@@ -63,40 +65,48 @@ func (c *Clock) tick() {
 
 // Checked is like Now, but first handles a pause that the ticker has not noticed yet. A request can
 // run before the ticker when a stopped process continues.
-func (c *Clock) Checked() int64 {
+func (c *Clock) Checked() Client {
 	now := c.Now()
-	if now-c.Coarse.Load() > c.maxPause {
+	if now.Sub(c.Coarse.Load()) > c.maxPause {
 		c.tick()
 	}
 	return now
 }
 
 // Now returns the current time on this clock.
-func (c *Clock) Now() int64 { return int64(time.Since(c.start)) }
+func (c *Clock) Now() Client { return Client(time.Since(c.start)) }
 
 // At converts t to this clock.
-func (c *Clock) At(t time.Time) int64 { return int64(t.Sub(c.start)) }
+func (c *Clock) At(t time.Time) Client { return Client(t.Sub(c.start)) }
 
-// estimate bounds the offset of the server's clock from the local one, as of the local time at. All
-// fields are in nanoseconds.
+// estimate bounds the offset of the server's clock from the client's, as of a time.
 type estimate struct {
-	at, Lower, Upper int64
+	at           Client
+	Lower, Upper time.Duration
+}
+
+// offset returns how far a time on the server's clock is ahead of one on the client's.
+func offset(server Server, client Client) time.Duration { return server.Sub(0) - client.Sub(0) }
+
+// onServer is the inverse of offset.
+func onServer(client Client, offset time.Duration) Server {
+	return Server(0).Add(client.Sub(0) + offset)
 }
 
 // drift is the inverse of the fastest rate at which two clocks diverge: 200 ppm, twice that of a poor crystal.
 const drift = 5000
 
-func (e estimate) aged(now int64) estimate {
-	slack := max(0, now-e.at) / drift
+func (e estimate) aged(now Client) estimate {
+	slack := max(0, now.Sub(e.at)) / drift
 	return estimate{at: now, Lower: e.Lower - slack, Upper: e.Upper + slack}
 }
 
-// Observe records a server time, in microseconds, from a request that was sent and answered at the given
-// local times. The sample narrows the estimate. If the two conflict, a clock was set or the server was
+// Observe records the server's time from a request that was sent and answered at the given
+// times. The sample narrows the estimate. If the two conflict, a clock was set or the server was
 // replaced, so the sample replaces the estimate.
-func (c *Clock) Observe(server, sent, received int64) {
+func (c *Clock) Observe(server Server, sent, received Client) {
 	// The upper bound allows for an immediate reply and for drift during its transit.
-	sample := estimate{at: received, Lower: server*1000 - received, Upper: (server+1)*1000 - sent + (received-sent)/drift + 1}
+	sample := estimate{at: received, Lower: offset(server, received), Upper: offset(server+1, sent) + received.Sub(sent)/drift + 1}
 	known := c.Server.Load()
 	if known != nil {
 		old := known.aged(received)
@@ -108,30 +118,42 @@ func (c *Clock) Observe(server, sent, received int64) {
 	c.Server.CompareAndSwap(known, &sample) // a concurrent sample is just as useful
 }
 
-// Doubt discards the estimate of the server's clock.
-func (c *Clock) Doubt() { c.Server.Store(nil) }
+// Forget discards the estimate of the server's clock.
+func (c *Clock) Forget() { c.Server.Store(nil) }
 
-// Exact returns a lower bound of the server's time, in microseconds, that is accurate to 10 ms. It reports
+// Exact returns a lower bound of the server's time that is accurate to 10 ms. It reports
 // false if the estimate is less precise, or older than a second, because the clock may have been set since.
-func (c *Clock) Exact() (server int64, ok bool) {
+func (c *Clock) Exact() (server Server, ok bool) {
 	now := c.Now()
 	known := c.Server.Load()
-	if known == nil || now-known.at > int64(time.Second) || known.Upper-known.Lower > int64(Tick) {
+	if known == nil || now.Sub(known.at) > time.Second || known.Upper-known.Lower > Tick {
 		return 0, false
 	}
-	return (now + known.aged(now).Lower) / 1000, true
+	return onServer(now, known.aged(now).Lower), true
 }
 
-// Reading is one instant on the local clock and on the server's.
+// Reading is one instant on the client's clock and on the server's.
 type Reading struct {
-	Now              int64 // on the local clock
-	Known            bool  // whether Earliest and Latest are set
-	Earliest, Latest int64 // bounds of the server's time, in microseconds
+	Now              Client
+	Known            bool   // whether Earliest and Latest are set
+	Earliest, Latest Server // bounds of the server's time
 }
 
-// Local converts a past server time to an approximate local time.
-func (r *Reading) Local(server int64) int64 {
-	return r.Now - max(0, (r.Earliest+r.Latest)/2-server)*1000
+// OnClient converts a past time to the client's clock, approximately.
+func (r *Reading) OnClient(past Server) Client {
+	now := r.middle()
+	return r.Now.Add(min(past, now).Sub(now))
+}
+
+// OnServer converts a past time to the server's clock, approximately.
+func (r *Reading) OnServer(past Client) Server { return r.middle().Add(-r.Now.Sub(past)) }
+
+func (r *Reading) middle() Server { return (r.Earliest + r.Latest) / 2 }
+
+// ReadingOf returns the bounds of a server's clock when its reply to a request has just arrived.
+func (c *Clock) ReadingOf(replied Server, sent Client) Reading {
+	now := c.Now()
+	return Reading{Now: now, Known: true, Earliest: replied, Latest: replied.Add(now.Sub(sent)) + 1}
 }
 
 // Reading returns the current time on both clocks.
@@ -140,8 +162,8 @@ func (c *Clock) Reading() Reading {
 	if known := c.Server.Load(); known != nil {
 		e := known.aged(r.Now)
 		r.Known = true
-		r.Earliest = (r.Now + e.Lower) / 1000
-		r.Latest = (r.Now+e.Upper)/1000 + 1
+		r.Earliest = onServer(r.Now, e.Lower)
+		r.Latest = onServer(r.Now, e.Upper) + 1
 	}
 	return r
 }

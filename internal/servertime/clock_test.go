@@ -9,10 +9,10 @@ import (
 	"pgregory.net/rapid"
 )
 
-const clockMilli = int64(time.Millisecond)
+const clockMilli = 1_000_000
 
 // checkEstimate checks a clock's estimate. Each bound may be slightly wider, to allow for drift during a round trip.
-func checkEstimate(t *testing.T, c *Clock, at, lower, upper int64) {
+func checkEstimate(t *testing.T, c *Clock, at Client, lower, upper time.Duration) {
 	t.Helper()
 	const little = 20_000
 	e := c.Server.Load()
@@ -43,21 +43,21 @@ func TestClock_SamplesNarrowBounds(t *testing.T) {
 	c.Observe(server, -5*clockMilli, 30*clockMilli) // a wider lower bound
 	checkEstimate(t, c, 30*clockMilli, offset-30*clockMilli, offset+1000+5*clockMilli)
 	c.Observe(server+30_000, -5*clockMilli, 32*clockMilli) // a wider upper bound
-	lower, upper := offset-2*clockMilli, offset+1000+5*clockMilli+2*clockMilli/drift
+	const lower, upper = offset - 2*clockMilli, offset + 1000 + 5*clockMilli + 2*clockMilli/drift
 	checkEstimate(t, c, 32*clockMilli, lower, upper)
-	c.Observe(server, -time.Hour.Nanoseconds(), time.Hour.Nanoseconds())
-	aged := (time.Hour.Nanoseconds() - 32*clockMilli) / drift
-	checkEstimate(t, c, time.Hour.Nanoseconds(), lower-aged, upper+aged)
+	c.Observe(server, Client(-time.Hour), Client(time.Hour))
+	aged := (time.Hour - 32*clockMilli) / drift
+	checkEstimate(t, c, Client(time.Hour), lower-aged, upper+aged)
 }
 
 // TestClock_BoundsWidenWithDrift checks that the estimate widens on both sides by the possible drift as time
 // advances.
 func TestClock_BoundsWidenWithDrift(t *testing.T) {
 	e := estimate{at: 100 * clockMilli, Lower: -7, Upper: 9}
-	for later, slack := range map[int64]int64{0: 0, drift: 1, time.Second.Nanoseconds(): 200_000, time.Hour.Nanoseconds(): 720 * clockMilli} {
-		now := e.at + later
+	for later, slack := range map[time.Duration]time.Duration{0: 0, drift: 1, time.Second: 200_000, time.Hour: 720 * clockMilli} {
+		now := e.at.Add(later)
 		if got, want := e.aged(now), (estimate{now, -7 - slack, 9 + slack}); got != want {
-			t.Errorf("%v later: %+v, want %+v", time.Duration(later), got, want)
+			t.Errorf("%v later: %+v, want %+v", later, got, want)
 		}
 	}
 	if got, want := e.aged(0), (estimate{0, -7, 9}); got != want {
@@ -69,7 +69,7 @@ func TestClock_BoundsWidenWithDrift(t *testing.T) {
 		c.Observe(5_000_000, 0, 0)
 		for _, wait := range []time.Duration{0, time.Second, time.Hour} {
 			time.Sleep(wait)
-			now := c.Now()
+			now := int64(c.Now())
 			earliest, latest, ok := c.serverNow()
 			if slack := now / drift / 1000; !ok || earliest != 5_000_000+now/1000-slack || latest != 5_000_002+now/1000+slack {
 				t.Errorf("after %v: %d to %d, %v", time.Duration(now), earliest, latest, ok)
@@ -82,20 +82,20 @@ func TestClock_BoundsWidenWithDrift(t *testing.T) {
 // replaced.
 func TestClock_NewerSampleWinsConflict(t *testing.T) {
 	const sent, received = 40 * clockMilli, 41 * clockMilli
-	for name, server := range map[string]int64{"before": 998_998, "behind": 1_001_002, "long before": 1, "long behind": 1 << 50} {
+	for name, server := range map[string]Server{"before": 998_998, "behind": 1_001_002, "long before": 1, "long behind": 1 << 50} {
 		t.Run(name, func(t *testing.T) {
 			c := NewClock()
 			c.Observe(1_000_000, sent, received)
 			c.Observe(server, sent, received)
-			checkEstimate(t, c, received, server*1000-received, (server+1)*1000-sent)
+			checkEstimate(t, c, received, server.Sub(0)-received, (server+1).Sub(0)-sent)
 		})
 	}
-	for name, server := range map[string]int64{"just not before": 998_999, "just not behind": 1_001_001} {
+	for name, server := range map[string]Server{"just not before": 998_999, "just not behind": 1_001_001} {
 		t.Run(name, func(t *testing.T) {
 			c := NewClock()
 			c.Observe(1_000_000, sent, received)
 			c.Observe(server, sent, received)
-			lower, upper := max(server, 1_000_000)*1000-received, (min(server, 1_000_000)+1)*1000-sent
+			lower, upper := max(server, 1_000_000).Sub(0)-received, (min(server, 1_000_000)+1).Sub(0)-sent
 			checkEstimate(t, c, received, lower, upper)
 		})
 	}
@@ -105,13 +105,13 @@ func TestClock_NewerSampleWinsConflict(t *testing.T) {
 type fakeServer struct {
 	local    *Clock
 	base     int64 // the server's time at the local time since
-	since    int64
+	since    Client
 	driftPPM int64 // ppm
 }
 
 // now returns the server's time in microseconds.
 func (s *fakeServer) now() int64 {
-	passed := s.local.Now() - s.since
+	passed := int64(s.local.Now().Sub(s.since))
 	return (s.base + passed + passed*s.driftPPM/1_000_000) / 1000
 }
 
@@ -124,7 +124,7 @@ func (s *fakeServer) sample(trip roundTrip) {
 	time.Sleep(trip.there)
 	word := s.now()
 	time.Sleep(trip.back)
-	s.local.Observe(word, sent, s.local.Now())
+	s.local.Observe(Server(word), sent, s.local.Now())
 }
 
 // set steps the server's clock.
@@ -263,8 +263,8 @@ func TestCoarseClock_FollowsRealTime(t *testing.T) {
 		for range 50 {
 			time.Sleep(7 * time.Millisecond)
 			synctest.Wait()
-			if behind := c.Now() - c.Coarse.Load(); behind < 0 || behind >= int64(Tick) {
-				t.Fatalf("the coarse clock is %v behind", time.Duration(behind))
+			if behind := c.Now().Sub(c.Coarse.Load()); behind < 0 || behind >= Tick {
+				t.Fatalf("the coarse clock is %v behind", behind)
 			}
 		}
 		close(stop)
@@ -274,7 +274,7 @@ func TestCoarseClock_FollowsRealTime(t *testing.T) {
 
 func (c *Clock) serverNow() (earliest, latest int64, ok bool) {
 	m := c.Reading()
-	return m.Earliest, m.Latest, m.Known
+	return int64(m.Earliest), int64(m.Latest), m.Known
 }
 
 // TestCoarseClock_ReportsPauseOnce checks that the first tick after a process pause reports it, and no later
@@ -283,13 +283,13 @@ func TestCoarseClock_ReportsPauseOnce(t *testing.T) {
 	c, stop, noticed := NewClock(), make(chan struct{}), make(chan struct{}, 10)
 	ended := make(chan struct{})
 	c.OnResume(time.Hour, func() { noticed <- struct{}{} })
-	c.Coarse.Store(c.Now() - int64(2*time.Hour)) // simulates a pause of two hours
+	c.Coarse.Store(c.Now().Add(-2 * time.Hour)) // simulates a pause of two hours
 	go func() {
 		defer close(ended)
 		c.Run(stop)
 	}()
 	<-noticed
-	for began := c.Coarse.Load(); c.Coarse.Load() < began+3*int64(Tick); {
+	for began := c.Coarse.Load(); c.Coarse.Load() < began.Add(3*Tick); {
 		time.Sleep(time.Millisecond)
 	}
 	close(stop)

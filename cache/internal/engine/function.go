@@ -34,5 +34,5 @@ func (e *Engine) Stored(ctx context.Context, key base.Key) (row *base.Row, age t
 	if found.Why != base.WhyHit {
 		return nil, 0
 	}
-	return found.Row, time.Duration(e.Now() - found.Loaded)
+	return found.Row, e.Now().Sub(found.Loaded)
 }

@@ -154,9 +154,9 @@ func (in *Inspector) inspectLocal(target *tiers.Target) EntryState {
 	state := in.describe(row)
 	state.Dependencies = dependencies
 	state.Timed = true
-	state.Age = time.Duration(now - row.Loaded)
-	state.FreshFor = time.Duration(row.Expires - now)
-	state.StaleFor = time.Duration(row.End() - now)
+	state.Age = now.Sub(row.Loaded)
+	state.FreshFor = row.Expires.Sub(now)
+	state.StaleFor = row.End().Sub(now)
 	if row.StaleReason > 0 {
 		state.What = fmt.Sprintf("a stale entry (%s)", base.StaleReasons[row.StaleReason])
 	}

@@ -30,9 +30,9 @@ func TestInspect_DescribesAnEntryInBothTiers(t *testing.T) {
 			Equal(t, "the value", entry.Value, "v@7|red,round")
 			Equal(t, "the version", entry.Version, 7)
 			Equal(t, "tags", entry.Tags, 2)
-			f.Near("the age", f.Now()+int64(entry.Age), TTL/4)
-			f.Near("its freshness", f.Now()+int64(entry.FreshFor), TTL*3/4)
-			f.Near("its stale period", f.Now()+int64(entry.StaleFor), TTL*3/4+StaleTTL)
+			f.Near("the age", f.Now().Add(entry.Age), TTL/4)
+			f.Near("its freshness", f.Now().Add(entry.FreshFor), TTL*3/4)
+			f.Near("its stale period", f.Now().Add(entry.StaleFor), TTL*3/4+StaleTTL)
 		}
 	})
 }

@@ -180,6 +180,6 @@ func (c *Cache) LeavePending(key string) {
 
 // LeaveReplay leaves a pending delete that spares the values from Set, as a failover does.
 func (c *Cache) LeaveReplay(key string) {
-	c.Pending.Confirm(c.Address(key).Physical, c.Pending.Next(), store.Removal{At: store.OnlyLoaded.Server + 1})
+	c.Pending.Confirm(c.Address(key).Physical, c.Pending.Next(), store.Removal{Extent: store.UpToTime(1)})
 	c.Pending.Replay(c.Now())
 }

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // ErrInjected is a failure that a test has caused.
@@ -30,9 +32,9 @@ func Is(t testing.TB, got, want error) {
 const margin = 100 * time.Millisecond
 
 // Near checks a time on the client's clock against an offset from now.
-func (c *Cache) Near(what string, got int64, want time.Duration) {
+func (c *Cache) Near(what string, got servertime.Client, want time.Duration) {
 	c.t.Helper()
-	if d := time.Duration(got - c.Now()); (d - want).Abs() > margin {
+	if d := got.Sub(c.Now()); (d - want).Abs() > margin {
 		c.t.Errorf("%s: %v from now, want %v", what, d, want)
 	}
 }

@@ -3,6 +3,7 @@ package local
 import (
 	"math"
 	"sync/atomic"
+	"time"
 	"unsafe"
 
 	"github.com/go-nearside/nearside/internal/servertime"
@@ -12,19 +13,19 @@ import (
 // it is compiled once. An Entry must therefore only be allocated as part of a Row. Its exported fields are
 // immutable once it is stored.
 type Entry struct {
-	Expires     int64         // on the client's clock
-	Stamp       Stamp         // from before the store was read
-	StaleTicks  uint32        // how long it may be served stale after Expires
-	Negative    bool          // the row does not exist
-	StaleReason uint8         // not 0 if it is being served stale; an index into base.StaleReasons
-	refresh     uint16        // the fraction of its local life, in 65,536ths, after which to refresh it; 0 for never
-	marks       atomic.Uint32 // markInvalidated and markHidden
-	Lagging     bool          // it may come from a lagging replica, and expires early for that reason
-	Original    bool          // it was written, and can be neither loaded nor read from a store
-	Tags        Tags          // nil if it has neither tags nor dependencies
-	Loaded      int64         // when its load began, on the client's clock; 0 if unknown
-	Origin      uint64        // identifies the write or load with which the key's entry began; reloads may keep it
-	Digest      uint64        // see depend.Digest; 0 if no store would keep the value
+	Expires     servertime.Client
+	Stamp       Stamp             // from before the store was read
+	StaleTicks  uint32            // how long it may be served stale after Expires
+	Negative    bool              // the row does not exist
+	StaleReason uint8             // not 0 if it is being served stale; an index into base.StaleReasons
+	refresh     uint16            // the fraction of its local life, in 65,536ths, after which to refresh it; 0 for never
+	marks       atomic.Uint32     // markInvalidated and markHidden
+	Lagging     bool              // it may come from a lagging replica, and expires early for that reason
+	Original    bool              // it was written, and can be neither loaded nor read from a store
+	Tags        Tags              // nil if it has neither tags nor dependencies
+	Loaded      servertime.Client // when its load began; 0 if unknown
+	Origin      uint64            // identifies the write or load with which the key's entry began; reloads may keep it
+	Digest      uint64            // see depend.Digest; 0 if no store would keep the value
 }
 
 const (
@@ -71,17 +72,19 @@ type Rows struct {
 func (e *Entry) tagsValid() bool { return e.Tags == nil || e.Tags.Valid() }
 
 // SetLifetime sets when an entry expires, and until when it may be served stale.
-func (e *Entry) SetLifetime(expires, staleEnd int64) {
+func (e *Entry) SetLifetime(expires, staleEnd servertime.Client) {
 	e.Expires = expires
-	e.StaleTicks = uint32(min(math.MaxUint32, max(0, staleEnd-expires)/int64(servertime.Tick)))
+	e.StaleTicks = uint32(min(math.MaxUint32, max(0, staleEnd.Sub(expires))/servertime.Tick))
 }
 
 // End returns when an entry may no longer be served stale.
-func (e *Entry) End() int64 { return e.Expires + int64(e.StaleTicks)*int64(servertime.Tick) }
+func (e *Entry) End() servertime.Client {
+	return e.Expires.Add(time.Duration(e.StaleTicks) * servertime.Tick)
+}
 
 // ScheduleRefresh makes a value due after a fraction of its life in the store, which ends at storeExpires. It must
 // follow SetLifetime. An entry that expires locally before then is not scheduled, because its successor will be.
-func (e *Entry) ScheduleRefresh(after float64, storeExpires int64) {
+func (e *Entry) ScheduleRefresh(after float64, storeExpires servertime.Client) {
 	if after <= 0 || e.Loaded == 0 || e.Negative || e.StaleReason != 0 {
 		return
 	}
@@ -94,6 +97,6 @@ func (e *Entry) ScheduleRefresh(after float64, storeExpires int64) {
 func (e *Entry) Refreshable() bool { return e.refresh != 0 }
 
 // RefreshAt returns when a scheduled refresh is due, on the client's clock.
-func (e *Entry) RefreshAt() int64 {
-	return e.Loaded + int64(float64(e.Expires-e.Loaded)*float64(e.refresh)/(math.MaxUint16+1))
+func (e *Entry) RefreshAt() servertime.Client {
+	return e.Loaded.Add(time.Duration(float64(e.Expires.Sub(e.Loaded)) * float64(e.refresh) / (math.MaxUint16 + 1)))
 }

@@ -3,6 +3,8 @@ package local
 import (
 	"math"
 	"time"
+
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // A timer removes expired entries, so that a tier gives up its memory without further writes. It is set only while
@@ -19,16 +21,16 @@ const (
 	never = math.MaxInt64
 )
 
-// expiry schedules the passes. It is guarded by Tier.mu, and its times are on the client's clock.
+// expiry schedules the passes. It is guarded by Tier.mu.
 type expiry struct {
 	timer     *time.Timer
-	earliest  int64 // no entry ends sooner
-	notBefore int64 // the end of the pause after the last pass
+	earliest  servertime.Client // no entry ends sooner
+	notBefore servertime.Client // the end of the pause after the last pass
 	running   bool
 }
 
 // expireLocked ensures that a pass follows the given end of an entry.
-func (l *Tier) expireLocked(end int64) {
+func (l *Tier) expireLocked(end servertime.Client) {
 	x := &l.expiry
 	if end >= x.earliest {
 		return
@@ -37,7 +39,7 @@ func (l *Tier) expireLocked(end int64) {
 	if x.running {
 		return
 	}
-	wait := time.Duration(max(end, x.notBefore)-l.clock.Now()) + expiryDelay
+	wait := max(end, x.notBefore).Sub(l.clock.Now()) + expiryDelay
 	if x.timer == nil {
 		x.timer = time.AfterFunc(wait, l.removeExpired)
 	} else {
@@ -57,7 +59,7 @@ func (l *Tier) removeExpired() {
 	x.running = true
 	x.earliest = never
 	now := l.clock.Now()
-	earliest := int64(never)
+	earliest := servertime.Client(never)
 	pass := func(table *index, remove func(*node)) {
 		for i := uint64(0); i < table.buckets() && !l.closed.Load(); i++ { // growth moves nodes only to later buckets
 			for n := table.bucket(i).Load(); n != nil; n = n.chain.Load() {
@@ -80,7 +82,7 @@ func (l *Tier) removeExpired() {
 	earliest = min(earliest, x.earliest)
 	x.running = false
 	x.earliest = never
-	x.notBefore = now + int64(left)*int64(pausePerEntry)
+	x.notBefore = now.Add(time.Duration(left) * pausePerEntry)
 	if left == 0 {
 		l.freeLocked()
 	} else if !l.closed.Load() {

@@ -4,6 +4,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // putUntil stores the keys from first to last, which end at the given times.
@@ -11,7 +13,7 @@ func (l *testTier) putUntil(first, last int, expires, staleEnd time.Duration, ne
 	for key := first; key <= last; key++ {
 		row := l.testEntry(testHash(key), key, key)
 		row.Negative = negative
-		row.SetLifetime(int64(expires), int64(staleEnd))
+		row.SetLifetime(servertime.Client(expires), servertime.Client(staleEnd))
 		l.Put(testHash(key), row, MinEntryBytes)
 	}
 }

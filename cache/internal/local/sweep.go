@@ -1,6 +1,10 @@
 package local
 
-import "time"
+import (
+	"time"
+
+	"github.com/go-nearside/nearside/internal/servertime"
+)
 
 // The sweep walks through the index. It removes the dead entries of the main region, which ristretto
 // would retain for their past frequency, and samples the idle time of the live ones.
@@ -67,24 +71,24 @@ func (s *store) nextBucket() *node {
 
 // purgeSchedule limits the cost of complete passes over a store that stays full of live entries.
 type purgeSchedule struct {
-	next  int64 // on the client's clock
+	next  servertime.Client
 	added int64 // since the last pass
 }
 
 // due records an addition to a store with the given usage, and reports whether a pass must precede it.
-func (p *purgeSchedule) due(added, used, limit, now int64) bool {
+func (p *purgeSchedule) due(added, used, limit int64, now servertime.Client) bool {
 	p.added += added
 	if used+added <= limit || p.added < limit/32 && now < p.next {
 		return false
 	}
 	p.added = 0
-	p.next = now + int64(time.Second)
+	p.next = now.Add(time.Second)
 	return true
 }
 
 // purgeIfFull removes all dead entries if a new one would otherwise cause an eviction. The gradual sweep is
 // not enough for a tier that holds the only copies.
-func (s *store) purgeIfFull(negative bool, cost, now int64) {
+func (s *store) purgeIfFull(negative bool, cost int64, now servertime.Client) {
 	if negative && s.negativePurge.due(1, int64(s.negatives.index.count), int64(s.negatives.limit), now) {
 		s.purge(&s.negatives.index, s.negatives.delete)
 	}

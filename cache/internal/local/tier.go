@@ -64,10 +64,10 @@ func (l *Tier) reader() *reader {
 }
 
 // Now returns the time to pass to Find. It first handles a pause of the process, which changes the stamps.
-func (l *Tier) Now() int64 { return l.clock.Checked() }
+func (l *Tier) Now() servertime.Client { return l.clock.Checked() }
 
 // Find returns the entry with a hash if it may be served. The caller compares the key and counts the hit.
-func (l *Tier) Find(hash uint64, now int64) *Entry {
+func (l *Tier) Find(hash uint64, now servertime.Client) *Entry {
 	s := l.store.Load()
 	if s == nil {
 		return nil

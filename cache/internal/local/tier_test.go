@@ -34,7 +34,7 @@ func newTestTier(t testing.TB, entries, bytes int64) *testTier {
 func testHash(key int) uint64 { return uint64(key+1) * 0x9e3779b97f4a7c15 }
 
 func (l *testTier) testEntry(hash uint64, key, value int) *testRow {
-	return &testRow{Keyed[int]{Entry{Stamp: l.stamps.Now(hash), Expires: int64(time.Hour)}, key}, value}
+	return &testRow{Keyed[int]{Entry{Stamp: l.stamps.Now(hash), Expires: servertime.Client(time.Hour)}, key}, value}
 }
 
 func (l *testTier) Put(hash uint64, row *testRow, cost int64) bool {
@@ -164,7 +164,7 @@ func testExpires(t *testing.T) {
 	defer l.Close()
 	h := testHash(1)
 	e := l.testEntry(h, 1, 1)
-	e.Expires = int64(time.Second)
+	e.Expires = servertime.Client(time.Second)
 	l.Put(h, e, 1)
 	time.Sleep(time.Duration(e.Expires - l.clock.Now() - 1))
 	if l.Get(h, 1) == nil {

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // An entry on its way to ristretto is neither lost nor revived.
@@ -76,7 +78,7 @@ func read(l *testTier, key int) int {
 
 func TestStore_DeadEntriesMakeRoom(t *testing.T) {
 	for name, kill := range map[string]func(*testTier){
-		"expired":     func(l *testTier) { l.clock.Coarse.Store(int64(2 * time.Hour)) },
+		"expired":     func(l *testTier) { l.clock.Coarse.Store(servertime.Client(2 * time.Hour)) },
 		"invalidated": func(l *testTier) { l.stamps.All.Invalidate() },
 	} {
 		l := newTestTier(t, 4000, 0)

@@ -3,6 +3,8 @@ package pending
 import (
 	"cmp"
 	"slices"
+
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // The caches that can reload share one budget for their removals. A cache whose log is too short for a loss is invalidated,
@@ -28,7 +30,7 @@ func (rt *Runtime) noteGrowth(bytes int64) {
 
 // shortenLogs cuts the longest logs to equal sizes until all fit into a budget, so that a busy cache does not take the history
 // of a quiet one.
-func shortenLogs(queues []*Queue, budget, now int64) {
+func shortenLogs(queues []*Queue, budget int64, now servertime.Client) {
 	type sized struct {
 		log   *removalLog
 		bytes int64

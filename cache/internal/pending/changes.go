@@ -4,6 +4,7 @@ import (
 	"sync"
 
 	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // latestChanges has the tokens of the last changes of an authoritative cache. A loss must be reported if it has taken one
@@ -14,7 +15,10 @@ type latestChanges struct {
 	next    int       // guarded by mu
 }
 
-type change struct{ token, known int64 }
+type change struct {
+	token servertime.Server
+	known servertime.Client
+}
 
 // Changed records a change that has no removal to repeat. Heard and Confirm include it.
 func (q *Queue) Changed(removed store.Removal) {
@@ -28,8 +32,8 @@ func (q *Queue) Changed(removed store.Removal) {
 	l.next = (l.next + 1) % len(l.changes)
 }
 
-// LatestTokens returns the tokens of the last few changes, if they have become known between two times on the client's clock.
-func (q *Queue) LatestTokens(since, until int64) (tokens []int64) {
+// LatestTokens returns the tokens of the last few changes, if they have become known between two times.
+func (q *Queue) LatestTokens(since, until servertime.Client) (tokens []servertime.Server) {
 	l := &q.latest
 	l.mu.Lock()
 	defer l.mu.Unlock()

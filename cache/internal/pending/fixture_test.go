@@ -85,12 +85,12 @@ func describe(keys []string, cutoffs []store.Cutoff) string {
 		}
 		switch {
 		case cutoffs == nil, cutoffs[i].Covers(store.Unlimited):
-		case cutoffs[i].Server == store.OnlyLoaded.Server:
+		case cutoffs[i].Extent.Kind == store.OnlyLoaded:
 			texts[i] += "@loaded"
-		case cutoffs[i].Local != 0:
-			texts[i] += "@" + time.Duration(cutoffs[i].Local).Round(time.Millisecond).String()
+		case cutoffs[i].Called != 0:
+			texts[i] += "@" + time.Duration(cutoffs[i].Called).Round(time.Millisecond).String()
 		default:
-			texts[i] += fmt.Sprint("@", cutoffs[i].Server)
+			texts[i] += fmt.Sprint("@", cutoffs[i].Extent.Time())
 		}
 	}
 	if len(texts) > 9 {
@@ -134,19 +134,19 @@ func (f *fixture) AnnounceRepair(_ context.Context, _ store.Sender, repairs []st
 	var cutoffs []store.Cutoff
 	for _, r := range repairs {
 		keys = append(keys, r.Physical)
-		cutoffs = append(cutoffs, store.Cutoff{Server: r.Cutoff})
+		cutoffs = append(cutoffs, store.Cutoff{Extent: r.Extent})
 	}
 	f.record("announce %s", describe(keys, cutoffs))
 }
 
 // at returns a removal with a cutoff.
-func at(cutoff int64) store.Removal { return store.Removal{At: cutoff} }
+func at(cutoff servertime.Server) store.Removal { return store.Removal{Extent: store.UpToTime(cutoff)} }
 
 // wrote records a write of this process.
-func (f *fixture) wrote(key string, cutoff int64) { f.Confirm(key, f.Next(), at(cutoff)) }
+func (f *fixture) wrote(key string, cutoff servertime.Server) { f.Confirm(key, f.Next(), at(cutoff)) }
 
 // now returns a time after all removals so far, and before all later ones.
-func (f *fixture) now() int64 {
+func (f *fixture) now() servertime.Client {
 	time.Sleep(time.Millisecond)
 	defer time.Sleep(time.Millisecond)
 	return f.rt.Clock.Now()

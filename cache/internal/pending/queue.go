@@ -113,8 +113,8 @@ type Queue struct {
 	nonEmpty   atomic.Bool   // written under mu
 	recent     removalLog
 	latest     latestChanges
-	lostClaims atomic.Int32 // since the last replay or announcement
-	warnedAt   atomic.Int64 // of the last overflow that was logged
+	lostClaims atomic.Int32                         // since the last replay or announcement
+	warnedAt   servertime.Atomic[servertime.Client] // of the last overflow that was logged
 
 	groupMu   sync.Mutex
 	sending   int         // guarded by groupMu; the weight of the submissions in flight

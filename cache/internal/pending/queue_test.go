@@ -151,7 +151,7 @@ func TestSubmit_LimitedDeleteDoesNotConfirmAWiderOne(t *testing.T) {
 			q := New(&Runtime{
 				Redis: unusedRedis(), Clock: servertime.NewClock(), Sends: new(group.Group), Retries: new(group.Group), Closing: t.Context().Done(), RetryInterval: time.Hour,
 			}, target, "test", time.Hour)
-			invalidation, limited := q.Next(), store.Cutoff{Server: 10}
+			invalidation, limited := q.Next(), store.Cutoff{Extent: store.UpToTime(10)}
 			if retried {
 				q.remember(q.Next(), limited, "key")
 				go q.Flush(t.Context(), 0)
@@ -159,7 +159,7 @@ func TestSubmit_LimitedDeleteDoesNotConfirmAWiderOne(t *testing.T) {
 				go q.SubmitBefore(t.Context(), []string{"key"}, []store.Cutoff{limited})
 			}
 			<-target.batches
-			q.remember(invalidation, store.Cutoff{Server: 20}, "key")
+			q.remember(invalidation, store.Cutoff{Extent: store.UpToTime(20)}, "key")
 			target.results <- nil
 			if synctest.Wait(); !q.Has("key") {
 				t.Errorf("retried %v: the invalidation was dropped", retried)

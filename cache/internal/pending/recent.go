@@ -6,13 +6,14 @@ import (
 	"sync"
 
 	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // maxRecent is the default of Queue.MaxRecent.
 const maxRecent = 100_000
 
 // removalLog holds the latest removals of a target, which Redis undoes if it goes back in time. Each is kept until what
-// it removed has expired, or until the log is full. Its times are on the client's clock. The zero value is ready to use.
+// it removed has expired, or until the log is full. The zero value is ready to use.
 type removalLog struct {
 	mu             sync.Mutex
 	oldest, newest *logEntry            // guarded by mu
@@ -20,16 +21,16 @@ type removalLog struct {
 	peak           int                  // guarded by mu; the most keys that latest has had
 	length         int                  // guarded by mu
 	bytes          int64                // guarded by mu
-	dropped        int64                // guarded by mu; Redis had applied the removals for which there was no room by this time
+	dropped        servertime.Client    // guarded by mu; Redis had applied the removals for which there was no room by this time
 }
 
 // removal is a write or invalidation of one key.
 type removal struct {
 	store.Removal
 	key     string
-	known   int64 // when its reply or message arrived
-	applied int64 // by when Redis last applied it, or replaying
-	own     int64 // the same for the last time that this process has made it, or 0
+	known   servertime.Client // when its reply or message arrived
+	applied servertime.Client // by when Redis last applied it, or replaying
+	own     servertime.Client // the same for the last time that this process has made it, or 0
 }
 
 type logEntry struct {
@@ -48,7 +49,7 @@ func (r *removal) keeps() bool { return r.Removal == store.Removal{} && r.key !=
 // covers reports whether the replay of a removal includes that of the previous one of its key.
 func (r *removal) covers(previous *removal) bool {
 	onlyCutoffs := r.ID == 0 && previous.ID == 0 && !r.keeps() && !previous.keeps()
-	return onlyCutoffs && previous.At <= r.At
+	return onlyCutoffs && r.Extent.Includes(previous.Extent)
 }
 
 // replaying is the time at which a removal is applied while its replay is pending.
@@ -127,7 +128,7 @@ func (l *removalLog) removeOldestLocked() {
 }
 
 // dropOldestLocked removes a removal that may still be needed.
-func (l *removalLog) dropOldestLocked(now int64) {
+func (l *removalLog) dropOldestLocked(now servertime.Client) {
 	l.dropped = max(l.dropped, min(l.oldest.applied, now))
 	l.removeOldestLocked()
 }
@@ -144,7 +145,7 @@ func (l *removalLog) compactLocked() {
 }
 
 // expire drops the removals that were known before a time.
-func (l *removalLog) expire(before int64) {
+func (l *removalLog) expire(before servertime.Client) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for l.oldest != nil && l.oldest.known < before {
@@ -154,7 +155,7 @@ func (l *removalLog) expire(before int64) {
 }
 
 // shorten drops the oldest removals until the rest fit into a size.
-func (l *removalLog) shorten(bytes, now int64) {
+func (l *removalLog) shorten(bytes int64, now servertime.Client) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for l.bytes > bytes {
@@ -171,7 +172,7 @@ type lostRemoval struct {
 
 // beginReplay returns the removals that the data from a time may lack, and reports whether more were dropped. Those that
 // this process has not made since then are returned without own.
-func (l *removalLog) beginReplay(from int64) (lost []lostRemoval, overflowed bool) {
+func (l *removalLog) beginReplay(from servertime.Client) (lost []lostRemoval, overflowed bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	latest := map[string]store.Removal{}
@@ -194,7 +195,7 @@ func (l *removalLog) beginReplay(from int64) (lost []lostRemoval, overflowed boo
 }
 
 // endReplay records that the pending replays have been applied, so that only data from before now lacks them.
-func (l *removalLog) endReplay(now int64) {
+func (l *removalLog) endReplay(now servertime.Client) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for entry := l.oldest; entry != nil; entry = entry.newer {
@@ -204,7 +205,7 @@ func (l *removalLog) endReplay(now int64) {
 }
 
 // completeSince returns the time from which no removal has been dropped.
-func (l *removalLog) completeSince() int64 {
+func (l *removalLog) completeSince() servertime.Client {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.dropped == 0 {

@@ -6,12 +6,13 @@ import (
 	"testing"
 
 	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 func TestRemovalLog_KeepsTheLatestRemovals(t *testing.T) {
 	const limit = 4
 	var l removalLog
-	for now := range int64(10) {
+	for now := range servertime.Client(10) {
 		l.add(removal{known: now + 1, applied: now + 1}, limit, false)
 	}
 	if lost, overflowed := l.beginReplay(7); len(lost) != limit || overflowed {
@@ -32,19 +33,21 @@ func TestRemovalLog_ExpiryIsNoOverflow(t *testing.T) {
 }
 
 func TestCombinedCutoff_CoversBothRemovals(t *testing.T) {
+	at, number := store.UpToTime, store.UpToNumber
 	for name, test := range map[string]struct {
-		key        string
-		next, want int64
+		key              string
+		last, next, want store.Extent
 	}{
-		"a later write":                   {"a", 20, 20},
-		"a late confirmation":             {"a", 5, 10},
-		"a Set that ties with a delete":   {"a", 9, 9},
-		"a lower epoch":                   {everything, 9, 10},
-		"an epoch that Redis did not get": {everything, 0, 0},
+		"a later write":                   {"a", at(10), at(20), at(20)},
+		"a late confirmation":             {"a", at(10), at(5), at(10)},
+		"a Set that ties with a delete":   {"a", at(10), at(9), at(9)},
+		"the preceding number of a tag":   {"a", number(10), number(9), number(10)},
+		"a lower epoch":                   {everything, number(10), number(9), number(10)},
+		"an epoch that Redis did not get": {everything, number(10), number(0), store.Extent{}},
 	} {
-		got := combinedCutoff(test.key, store.Cutoff{Server: 10}, store.Cutoff{Server: test.next})
-		if got.Server != test.want {
-			t.Errorf("%s: cutoff %d, want %d", name, got.Server, test.want)
+		got := combinedCutoff(test.key, store.Cutoff{Extent: test.last}, store.Cutoff{Extent: test.next})
+		if got.Extent != test.want {
+			t.Errorf("%s: cutoff %v, want %v", name, got.Extent, test.want)
 		}
 	}
 }
@@ -55,11 +58,11 @@ func TestRemovalLog_MergesOnlyWhatALaterRemovalCovers(t *testing.T) {
 		first, second r
 		want          int
 	}{
-		"a later cutoff":    {r{At: 7}, r{At: 9}, 1},
-		"an earlier cutoff": {r{At: 9}, r{At: 7}, 2},
-		"an earlier id":     {r{At: 7, ID: 3}, r{At: 9}, 2},
-		"a later id":        {r{At: 7}, r{At: 9, ID: 8}, 2},
-		"a kept key":        {r{}, r{At: 9}, 2},
+		"a later cutoff":    {r{Extent: store.UpToTime(7)}, r{Extent: store.UpToTime(9)}, 1},
+		"an earlier cutoff": {r{Extent: store.UpToTime(9)}, r{Extent: store.UpToTime(7)}, 2},
+		"an earlier id":     {r{Extent: store.UpToTime(7), ID: 3}, r{Extent: store.UpToTime(9)}, 2},
+		"a later id":        {r{Extent: store.UpToTime(7)}, r{Extent: store.UpToTime(9), ID: 8}, 2},
+		"a kept key":        {r{}, r{Extent: store.UpToTime(9)}, 2},
 	} {
 		var l removalLog
 		l.add(removal{Removal: test.first, key: "k", known: 1, applied: 1}, maxRecent, true)
@@ -73,7 +76,7 @@ func TestRemovalLog_MergesOnlyWhatALaterRemovalCovers(t *testing.T) {
 }
 
 func TestRemovalLog_MergedRemovalIsOwnOnlyIfTheOwnOneIsLost(t *testing.T) {
-	for from, own := range map[int64]bool{1: true, 2: false} {
+	for from, own := range map[servertime.Client]bool{1: true, 2: false} {
 		var l removalLog
 		l.add(removal{Removal: at(7), key: "k", known: 1, applied: 1, own: 1}, maxRecent, true)
 		l.add(removal{Removal: at(8), key: "k", known: 3, applied: 3}, maxRecent, true)

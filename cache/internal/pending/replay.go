@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -32,7 +33,7 @@ type Peers interface {
 // Heard records a write or invalidation of a key by another process. "" means everything.
 func (q *Queue) Heard(key string, removed store.Removal) {
 	q.Changed(removed)
-	if removed.At != 0 {
+	if removed.Repeatable() {
 		q.logRemoval(key, removed, false)
 	}
 }
@@ -60,18 +61,18 @@ func (q *Queue) Replaying() bool {
 // Remembers reports whether a failover could cause a replay.
 func (q *Queue) Remembers() bool { return q.recent.size() > 0 }
 
-// RemembersSince returns the time on the client's clock from which no removal was dropped for lack of room.
-func (q *Queue) RemembersSince() int64 { return q.recent.completeSince() }
+// RemembersSince returns the time from which no removal was dropped for lack of room.
+func (q *Queue) RemembersSince() servertime.Client { return q.recent.completeSince() }
 
 // ExpireRecent drops the removals of entries that have expired since.
 func (q *Queue) ExpireRecent() { q.recent.expire(q.Horizon()) }
 
 // Horizon returns the time before which removals no longer matter, because their entries have expired.
-func (q *Queue) Horizon() int64 { return q.rt.Clock.Now() - int64(q.retention) }
+func (q *Queue) Horizon() servertime.Client { return q.rt.Clock.Now().Add(-q.retention) }
 
-// Replay repeats the removals that the data from a time on the client's clock may lack. It reports whether there were
+// Replay repeats the removals that the data from a time may lack. It reports whether there were
 // more of them than it remembers.
-func (q *Queue) Replay(from int64) (overflowed bool) {
+func (q *Queue) Replay(from servertime.Client) (overflowed bool) {
 	q.ExpireRecent()
 	overflowed, startLoop := q.addReplays(max(from, q.Horizon()))
 	if overflowed {
@@ -86,7 +87,7 @@ func (q *Queue) Replay(from int64) (overflowed bool) {
 }
 
 // addReplays records replays, which do not count toward MaxKeys. It reports whether the caller must start the retry loop.
-func (q *Queue) addReplays(from int64) (overflowed, startLoop bool) {
+func (q *Queue) addReplays(from servertime.Client) (overflowed, startLoop bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	lost, overflowed := q.recent.beginReplay(from)
@@ -132,8 +133,8 @@ func (q *Queue) replayRecords(lost []lostRemoval) map[string]record {
 		}
 		r := record{
 			sequence: sequence,
-			until:    removed.known + int64(q.retention),
-			cutoff:   store.Cutoff{Server: removed.Cutoff(), Replayed: removed.known},
+			until:    removed.known.Add(q.retention),
+			cutoff:   store.Cutoff{Extent: removed.ReplayExtent(), Replayed: removed.known},
 			shared:   removed.own == 0 && q.Peers != nil,
 		}
 		if earlier, again := records[removed.key]; again {
@@ -156,9 +157,9 @@ func (q *Queue) replayRecords(lost []lostRemoval) map[string]record {
 
 // removedID returns the id of the value that a removal was meant for, or 0. If it has found none, Redis may have lost the value
 // of the previous write, which can return with the time of another clock.
-func (q *Queue) removedID(r *lostRemoval) int64 {
+func (q *Queue) removedID(r *lostRemoval) servertime.Server {
 	foundNothing := q.Authoritative && r.ID == 0 && r.key != everything
-	followsPrevious := r.previous.At != 0 && r.previous.At < r.At // a message can overtake the reply to an earlier change
+	followsPrevious := r.previous.Repeatable() && !r.previous.Extent.Includes(r.Extent) // a message can overtake the reply to an earlier change
 	if foundNothing && followsPrevious {
 		return r.previous.WrittenID()
 	}
@@ -167,8 +168,8 @@ func (q *Queue) removedID(r *lostRemoval) int64 {
 
 // combinedCutoff returns the cutoff that covers two consecutive removals of a key.
 func combinedCutoff(key string, last, next store.Cutoff) store.Cutoff {
-	unrecorded := key == everything && next.Server == 0       // Redis was too full to hold an epoch, so the replay is unconditional
-	tied := key != everything && next.Server == last.Server-1 // the cutoff of a Set precedes its value by a microsecond
+	unrecorded := key == everything && next.Extent.Kind == store.NoExtent         // Redis was too full to hold an epoch, so the replay is unconditional
+	tied := next.Extent.Time() != 0 && next.Extent.Time() == last.Extent.Time()-1 // the cutoff of a Set precedes its value by a microsecond
 	if unrecorded || tied {
 		return next
 	}

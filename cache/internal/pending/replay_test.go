@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 func TestReplay_RepeatsOwnWritesWithTheirCutoffs(t *testing.T) {
@@ -41,12 +42,12 @@ func TestReplay_RepeatsOnlyWhatTheDataMayLack(t *testing.T) {
 func TestReplay_OfAnAbsentKeyListsTheValueThatWasLastWritten(t *testing.T) {
 	for name, test := range map[string]struct {
 		next store.Removal
-		id   int64
+		id   servertime.Server
 	}{
-		"it found nothing":        {store.Removal{At: 20}, 10},
-		"it found another value":  {store.Removal{At: 20, ID: 15}, 15},
-		"its reply was overtaken": {store.Removal{At: 5}, 0},
-		"it has the same time":    {store.Removal{At: 9}, 0},
+		"it found nothing":        {store.Removal{Extent: store.UpToTime(20)}, 10},
+		"it found another value":  {store.Removal{Extent: store.UpToTime(20), ID: 15}, 15},
+		"its reply was overtaken": {store.Removal{Extent: store.UpToTime(5)}, 0},
+		"it has the same time":    {store.Removal{Extent: store.UpToTime(9)}, 0},
 	} {
 		withFixture(t, func(f *fixture) {
 			f.Authoritative = true
@@ -122,8 +123,8 @@ func TestReplay_DoesNotProlongARemoval(t *testing.T) {
 
 func TestReplay_ListsEveryValueThatAKeyHasLost(t *testing.T) {
 	withFixture(t, func(f *fixture) {
-		f.Heard("a", store.Removal{At: 7, ID: 3})
-		f.Confirm("a", f.Next(), store.Removal{At: 9, ID: 8})
+		f.Heard("a", store.Removal{Extent: store.UpToTime(7), ID: 3})
+		f.Confirm("a", f.Next(), store.Removal{Extent: store.UpToTime(9), ID: 8})
 		f.Replay(0)
 		_, cutoff := f.Newest("a")
 		if want := store.AppendID(store.AppendID(nil, 3), 8); cutoff.IDs != string(want) {
@@ -141,7 +142,7 @@ func TestReplay_WaitsForItsTurnOnlyWhileOthersMakeProgress(t *testing.T) {
 		f.Replay(0)
 		f.wantSoon("claim")
 		f.wantRetry("claim")
-		f.Repaired([]store.Repair{{Physical: "a", Cutoff: 7}})
+		f.Repaired([]store.Repair{{Physical: "a", Extent: store.UpToTime(7)}})
 		f.wantRetry("claim")
 		f.wantRetry("claim")
 		f.wantRetry("claim", "send b@7", "announce b@7")
@@ -190,7 +191,7 @@ func TestRepaired_DropsOnlyTheReplaysThatItCovers(t *testing.T) {
 
 		var repairs []store.Repair
 		for _, key := range []string{"own", "heard", "removed again", "unconfirmed"} {
-			repairs = append(repairs, store.Repair{Physical: key, Cutoff: 7})
+			repairs = append(repairs, store.Repair{Physical: key, Extent: store.UpToTime(7)})
 		}
 		f.Repaired(repairs)
 		checkPending(f.t, f.Queue, true, "own", "removed again", "unconfirmed")
@@ -202,7 +203,7 @@ func TestRepaired_CanEmptyTheQueue(t *testing.T) {
 	withFixture(t, func(f *fixture) {
 		f.Heard("a", at(7))
 		f.Replay(0)
-		f.Repaired([]store.Repair{{Physical: "a", Cutoff: 7}})
+		f.Repaired([]store.Repair{{Physical: "a", Extent: store.UpToTime(7)}})
 		if f.Any() {
 			f.t.Error("reads still look for pending keys")
 		}
@@ -300,12 +301,12 @@ func TestRetry_OverflowOfAnAuthoritativeCacheAffectsNoOtherKey(t *testing.T) {
 // An announcement has one cutoff, so it says nothing about the other values of a key.
 func TestRepaired_DropsAReplayByIDOnlyForTheSameValue(t *testing.T) {
 	withFixture(t, func(f *fixture) {
-		f.Heard("same", store.Removal{At: 7, ID: 3})
-		f.Heard("earlier", store.Removal{At: 7, ID: 2})
-		f.Heard("two", store.Removal{At: 3, ID: 2})
-		f.Heard("two", store.Removal{At: 7, ID: 3})
+		f.Heard("same", store.Removal{Extent: store.UpToTime(7), ID: 3})
+		f.Heard("earlier", store.Removal{Extent: store.UpToTime(7), ID: 2})
+		f.Heard("two", store.Removal{Extent: store.UpToTime(3), ID: 2})
+		f.Heard("two", store.Removal{Extent: store.UpToTime(7), ID: 3})
 		f.Replay(0)
-		f.Repaired([]store.Repair{{Physical: "same", Cutoff: 3}, {Physical: "earlier", Cutoff: 3}, {Physical: "two", Cutoff: 3}})
+		f.Repaired([]store.Repair{{Physical: "same", Extent: store.UpToTime(3)}, {Physical: "earlier", Extent: store.UpToTime(3)}, {Physical: "two", Extent: store.UpToTime(3)}})
 		f.wantSoon("claim", "send earlier@2 two@3", "announce earlier@2 two@3")
 	})
 }

@@ -34,7 +34,7 @@ func (q *Queue) logOverflow() {
 		return
 	}
 	now, last := q.rt.Clock.Now(), q.warnedAt.Load()
-	due := last == 0 || now-last > int64(time.Minute)
+	due := last == 0 || now.Sub(last) > time.Minute
 	if due && q.warnedAt.CompareAndSwap(last, now) {
 		q.rt.Log.Error("nearside: too many unconfirmed invalidations; further ones are not retried, so their callers must repeat them",
 			"cache", q.name, "remembered", q.MaxKeys)
@@ -183,7 +183,7 @@ func (q *Queue) resendBatch(ctx context.Context, do store.Sender, keys []string,
 		}
 		q.confirmDelete(key, r.sequence, r.cutoff, outcome.Removal)
 		if r.shared {
-			repaired = append(repaired, store.Repair{Physical: key, Cutoff: r.cutoff.Server})
+			repaired = append(repaired, store.Repair{Physical: key, Extent: r.cutoff.Extent})
 		}
 	}
 

@@ -80,7 +80,7 @@ func TestNamesakes_CombineTheirCutoffs(t *testing.T) {
 		from := old.now()
 		old.wrote("a", 10)
 		old.Replay(from)
-		if _, cutoff := next.Newest("a"); cutoff.Server != 10 || cutoff.Replayed == 0 {
+		if _, cutoff := next.Newest("a"); cutoff.Extent.Time() != 10 || cutoff.Replayed == 0 {
 			t.Errorf("the cutoff of the replay is %+v", cutoff)
 		}
 		next.fail()

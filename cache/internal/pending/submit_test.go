@@ -117,7 +117,7 @@ func TestGroup_KeepsTheCutoffOfEachKey(t *testing.T) {
 			for _, key := range []string{"a", "b", "c"} {
 				var cutoffs []store.Cutoff
 				if key == limited {
-					cutoffs = []store.Cutoff{{Server: 7}}
+					cutoffs = []store.Cutoff{{Extent: store.UpToTime(7)}}
 				}
 				go f.SubmitBefore(f.t.Context(), []string{key}, cutoffs)
 				synctest.Wait()
@@ -289,7 +289,7 @@ func TestRetry_SparesLaterValuesOnlyIfTheyAreTheOnlyCopies(t *testing.T) {
 			f.OnlyCopy = onlyCopy
 			time.Sleep(5 * time.Second)
 			f.refuse("*", io.EOF)
-			f.SubmitBefore(f.t.Context(), []string{"limited", "plain"}, []store.Cutoff{{Server: 7}, {}})
+			f.SubmitBefore(f.t.Context(), []string{"limited", "plain"}, []store.Cutoff{{Extent: store.UpToTime(7)}, {}})
 			f.forget()
 			f.wantRetry(want)
 		})

@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // maxUnconfirmed is the default of Queue.MaxKeys.
@@ -13,7 +14,7 @@ const maxUnconfirmed = 100_000
 // record is an invalidation that Redis has not confirmed.
 type record struct {
 	sequence uint64 // of the last write that was not confirmed
-	until    int64
+	until    servertime.Client
 	cutoff   store.Cutoff
 	shared   bool // another process may send it instead; see replay.go
 }
@@ -62,7 +63,7 @@ func (q *Queue) add(sequence uint64, cutoff store.Cutoff, physical ...string) (s
 		if q.keys == nil {
 			q.keys = make(map[string]record)
 		}
-		q.keys[key] = record{sequence: sequence, until: now + int64(q.retention), cutoff: cutoff}.merge(q.keys[key])
+		q.keys[key] = record{sequence: sequence, until: now.Add(q.retention), cutoff: cutoff}.merge(q.keys[key])
 	}
 	return q.activateLocked(), false
 }
@@ -80,12 +81,12 @@ func (q *Queue) addAll(sequence uint64) (startLoop bool) {
 }
 
 // addAllLocked replaces the individual records with one for everything.
-func (q *Queue) addAllLocked(sequence uint64, now int64) (startLoop bool) {
+func (q *Queue) addAllLocked(sequence uint64, now servertime.Client) (startLoop bool) {
 	for _, r := range q.keys {
 		sequence = max(sequence, r.sequence)
 	}
 	q.keys = nil
-	q.all = record{sequence: max(sequence, q.all.sequence), until: now + int64(q.retention)}
+	q.all = record{sequence: max(sequence, q.all.sequence), until: now.Add(q.retention)}
 	return q.activateLocked()
 }
 
@@ -108,7 +109,7 @@ func (q *Queue) keepRetrying() bool {
 }
 
 // sweep removes expired records. q.mu must be held.
-func (q *Queue) sweep(now int64) {
+func (q *Queue) sweep(now servertime.Client) {
 	maps.DeleteFunc(q.keys, func(_ string, r record) bool { return r.until <= now })
 }
 
@@ -122,7 +123,7 @@ func (q *Queue) Confirm(physical string, sequence uint64, removed store.Removal)
 // the delete may have spared its value.
 func (q *Queue) confirmDelete(physical string, sequence uint64, limit store.Cutoff, removed store.Removal) {
 	q.Changed(removed)
-	if removed.At != 0 {
+	if removed.Repeatable() {
 		q.logRemoval(physical, removed, true)
 	}
 	q.dropKey(physical, sequence, limit)
@@ -173,7 +174,7 @@ func (q *Queue) dropAll(sequence uint64) {
 }
 
 // updateLocked recomputes nonEmpty.
-func (q *Queue) updateLocked(now int64) {
+func (q *Queue) updateLocked(now servertime.Client) {
 	if len(q.keys) == 0 {
 		q.keys = nil
 		q.replayed = 0

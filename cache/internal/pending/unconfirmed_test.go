@@ -249,7 +249,7 @@ func TestUnconfirmed_MatchesAModel(t *testing.T) {
 				switch {
 				case step.add:
 					q.add(step.sequence, store.Cutoff{}, step.key)
-					table[step.key] = record{sequence: max(d.sequence, step.sequence), until: now + int64(time.Minute)}
+					table[step.key] = record{sequence: max(d.sequence, step.sequence), until: now.Add(time.Minute)}
 				case pending && d.sequence <= step.sequence:
 					delete(table, step.key)
 					fallthrough

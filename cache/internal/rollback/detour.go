@@ -1,12 +1,18 @@
 package rollback
 
-import "time"
+import (
+	"time"
+
+	"github.com/go-nearside/nearside/internal/servertime"
+)
 
 // markRange has the marks that only the data which a process has left can have: its last one there, and any that it sent
 // until it noticed, whose replies were lost.
-type markRange struct{ first, end int64 }
+type markRange struct{ first, end mark }
 
-func (m markRange) contains(mark int64) bool { return m.first != 0 && m.first <= mark && mark < m.end }
+func (m markRange) contains(found mark) bool {
+	return m.first != 0 && m.first <= found && found < m.end
+}
 
 // detour is the latest loss of a primary, which may turn out to have been a visit to a former one.
 type detour struct {
@@ -33,7 +39,7 @@ func (d *detour) resumes(r *reply) bool { return d.away.contains(r.stored) }
 //   - its first tokens, if it was empty;
 //   - tokens that it shares with this data, which has had too many changes since to remember them.
 func (d *detour) narrowAtHome(loss *Loss, marks *sightings, r *reply) {
-	marks.narrow(loss, func(mark *sighting, token int64) bool {
+	marks.narrow(loss, func(mark *sighting, token servertime.Server) bool {
 		if token == 0 { // the other server has no history
 			return false
 		}
@@ -41,16 +47,16 @@ func (d *detour) narrowAtHome(loss *Loss, marks *sightings, r *reply) {
 		return loss.tokens[token] || first || d.forgottenAtHome(mark, token, r)
 	})
 
-	brief := loss.noticed-d.loss.noticed <= int64(maxVisit)
+	brief := loss.noticed.Sub(d.loss.noticed) <= maxVisit
 	if brief { // an invalidation that a process sent there is left to that process
 		loss.InvalidationsFrom = Never
 	}
 }
 
 // forgottenAtHome reports whether a token of the other server counts as one that the data of a reply has had.
-func (d *detour) forgottenAtHome(mark *sighting, token int64, r *reply) bool {
-	arrival := mark.serverTime - time.Duration(mark.sent-d.loss.noticed).Microseconds()
-	longBeforeVisit := token < arrival-AssumedLoss.Microseconds()
+func (d *detour) forgottenAtHome(mark *sighting, token servertime.Server, r *reply) bool {
+	arrival := mark.serverTime.Add(-mark.sent.Sub(d.loss.noticed))
+	longBeforeVisit := token < arrival.Add(-AssumedLoss)
 	homeIsAhead := r.history.count >= mark.count
 	return longBeforeVisit && homeIsAhead && r.hasForgottenTokens()
 }

@@ -4,30 +4,32 @@ import (
 	"encoding/binary"
 	"math"
 	"slices"
+
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // Never is the time from which data lacks changes if it lacks none.
-const Never = math.MaxInt64
+const Never servertime.Client = math.MaxInt64
 
 // history is the state of a primary's history at one mark; see redis_history.go in package store. It is zero if there is none.
 type history struct {
-	losses    int64 // grows with each loss that a process notices
-	olderSeen int64 // when a release without tokens was last seen, or 0
-	created   int64 // its first tokens have this time
-	count     int64 // of all tokens so far
+	losses    int64             // grows with each loss that a process notices
+	olderSeen servertime.Server // when a release without tokens was last seen, or 0
+	created   servertime.Server // its first tokens have this time
+	count     int64             // of all tokens so far
 
-	stored, removed, replayed int64 // the newest token of each kind
+	stored, removed, replayed servertime.Server // the newest token of each kind
 }
 
 // tokenSet has the tokens that some data remembers: the newest of each kind, and the latest that those have displaced.
-type tokenSet map[int64]bool
+type tokenSet map[servertime.Server]bool
 
 const tokenBytes = 8
 
 func parseTokens(text string) tokenSet {
 	set := make(tokenSet, len(text)/tokenBytes)
 	for ; len(text) >= tokenBytes; text = text[tokenBytes:] {
-		set[int64(binary.BigEndian.Uint64([]byte(text[:tokenBytes])))] = true
+		set[servertime.Server(binary.BigEndian.Uint64([]byte(text[:tokenBytes])))] = true
 	}
 	delete(set, 0)
 	return set
@@ -36,8 +38,8 @@ func parseTokens(text string) tokenSet {
 // sighting is what one stored mark has returned.
 type sighting struct {
 	history
-	sent       int64 // on the client's clock
-	serverTime int64
+	sent       servertime.Client
+	serverTime servertime.Server
 	runID      string
 }
 
@@ -52,7 +54,7 @@ type sightings struct {
 const maxSightings = 64
 
 // add records a mark. subscribed means that it is the first since a subscription.
-func (s *sightings) add(mark sighting, subscribed bool, heardSince int64) {
+func (s *sightings) add(mark sighting, subscribed bool, heardSince servertime.Client) {
 	s.last = mark
 	if mark.olderSeen != 0 { // its changes may have had no messages that can be replayed
 		s.subscriptions = slices.Delete(s.subscriptions, 0, len(s.subscriptions))
@@ -72,11 +74,11 @@ func (s *sightings) add(mark sighting, subscribed bool, heardSince int64) {
 }
 
 // tokenTest reports whether the current data has the change of a token that a mark has returned.
-type tokenTest func(mark *sighting, token int64) bool
+type tokenTest func(mark *sighting, token servertime.Server) bool
 
 // lackingFrom returns the time from which the current data may lack changes: Never if it has all those of the last mark, and
 // otherwise the time of the latest mark whose changes it has. hasAll decides that. from is the time of the data itself.
-func (s *sightings) lackingFrom(from int64, hasAll func(*sighting) bool) int64 {
+func (s *sightings) lackingFrom(from servertime.Client, hasAll func(*sighting) bool) servertime.Client {
 	if hasAll(&s.last) {
 		return Never
 	}
@@ -94,8 +96,8 @@ func (s *sightings) narrow(loss *Loss, has tokenTest) {
 	loss.ChangesFrom = s.lackingFrom(loss.From, func(mark *sighting) bool { return has(mark, mark.removed) && has(mark, mark.stored) })
 }
 
-// firstSince returns the first mark from a time on the client's clock on, among those on the server of the last one.
-func (s *sightings) firstSince(at int64) *sighting {
+// firstSince returns the first mark from a time on, among those on the server of the last one.
+func (s *sightings) firstSince(at servertime.Client) *sighting {
 	for i := range s.subscriptions {
 		mark := &s.subscriptions[i]
 		if mark.sent >= at && mark.runID == s.last.runID {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // rememberedTokens is the size of the ring, as the manual states it.
@@ -26,7 +27,7 @@ func (m marks) change(kind string, n int, ago time.Duration) {
 	}
 }
 
-func (m marks) stored() map[string]int64 {
+func (m marks) stored() map[string]mark {
 	return parseMarks(m.server.Admin().Get(m.t.Context(), m.key).Val())
 }
 
@@ -37,7 +38,7 @@ func (m marks) markAsOlderRelease() {
 }
 
 // subscribe makes the mark that follows a subscription, and returns the time before it.
-func (p *process) subscribe() int64 {
+func (p *process) subscribe() servertime.Client {
 	p.watch.NoteSubscription()
 	before, _ := p.markIntact()
 	return before
@@ -75,7 +76,7 @@ func TestWatch_TellsWhichKindsOfChangeAreLost(t *testing.T) {
 			m.change("stored", rememberedTokens-1, 0)
 
 			loss := p.find(WentBack)
-			describe := func(from int64) string {
+			describe := func(from servertime.Client) string {
 				switch {
 				case from == Never:
 					return none

@@ -3,6 +3,8 @@ package rollback
 import (
 	"sync/atomic"
 	"time"
+
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // Evidence is what shows that Redis has lost changes.
@@ -17,24 +19,24 @@ const (
 	WentBack
 )
 
-// Loss describes the changes that a primary may have lost. Its times are on the client's clock, unless stated otherwise.
+// Loss describes the changes that a primary may have lost.
 type Loss struct {
 	Evidence Evidence
 	// From is the time from which removals may have been undone. It is negative if that is before the client was opened.
-	From int64
+	From servertime.Client
 	// These narrow From down for the evidence WentBack, to the time from which the data may lack: the invalidations of caches
 	// that are not authoritative, any change of those that are, and a removal of a value that grants access. Each can be Never.
-	InvalidationsFrom, ChangesFrom, RemovalsFrom int64
+	InvalidationsFrom, ChangesFrom, RemovalsFrom servertime.Client
 	// HeardSince is the time from which the process had received every message when it last reached the old data.
-	HeardSince int64
+	HeardSince servertime.Client
 	// Asked is when the check that has found the loss was sent. Has may be wrong about a change that became known later.
-	Asked int64
+	Asked servertime.Client
 	// Start and End are the interval for an operator. Start is zero if it is unknown.
 	Start, End time.Time
 
 	watch   *Watch
 	key     string
-	noticed int64
+	noticed servertime.Client
 	missed  markRange
 	old     sightings // of the old data
 	history history   // of the new data
@@ -50,14 +52,14 @@ type Loss struct {
 // Dated reports whether the marks show which moment the data is from, so that a replay can be complete.
 func (l *Loss) Dated() bool { return l.Evidence == WentBack || l.afterLastMark }
 
-// LastAck returns the time on the server's clock at which the process last reached the old data, in microseconds.
-func (l *Loss) LastAck() int64 { return l.old.last.serverTime }
+// LastAck returns when the process last reached the old data.
+func (l *Loss) LastAck() servertime.Server { return l.old.last.serverTime }
 
 // LastMark returns the time of that mark. The tokens say nothing about later changes.
-func (l *Loss) LastMark() int64 { return l.old.last.sent }
+func (l *Loss) LastMark() servertime.Client { return l.old.last.sent }
 
 // Has reports whether the data has the change with a store.Removal.Token.
-func (l *Loss) Has(token int64) bool { return l.tokens[token] || l.tokens[token+1] }
+func (l *Loss) Has(token servertime.Server) bool { return l.tokens[token] || l.tokens[token+1] }
 
 // Withdrawn reports whether the process has since found the data that it had missed.
 func (l *Loss) Withdrawn() bool { return l.withdrawn.Load() }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -25,6 +26,13 @@ const (
 	recordBytes = 16
 )
 
+// mark is the time that a process stores, in microseconds since 1970 on its own wall clock. Unlike a time on the client's
+// clock, it can be compared with those of other processes.
+type mark int64
+
+func (m mark) wall() time.Time { return time.UnixMicro(int64(m)) }
+func (m mark) text() string    { return strconv.FormatInt(int64(m), 10) }
+
 // markID returns the id of the mark with a name.
 func markID(name string) string {
 	sum := sha256.Sum256([]byte(name))
@@ -32,10 +40,10 @@ func markID(name string) string {
 }
 
 // parseMarks returns the times in the key of the marks, by id.
-func parseMarks(text string) map[string]int64 {
-	marks := map[string]int64{}
+func parseMarks(text string) map[string]mark {
+	marks := map[string]mark{}
 	for at := recordBytes; at+recordBytes <= len(text); at += recordBytes {
-		marks[text[at:at+idBytes]] = int64(binary.BigEndian.Uint64([]byte(text[at+idBytes : at+recordBytes])))
+		marks[text[at:at+idBytes]] = mark(binary.BigEndian.Uint64([]byte(text[at+idBytes : at+recordBytes])))
 	}
 	return marks
 }
@@ -53,8 +61,8 @@ func copyKey(marks string) string { return marks + ":copy" }
 // request has the arguments of marks.lua.
 type request struct {
 	name       string
-	mark       int64
-	expected   int64  // an earlier mark is left as it is
+	mark       mark
+	expected   mark   // an earlier mark is left as it is
 	losses     int64  // see history.losses
 	olderHeard bool   // see Config.OlderChanges
 	runID      string // of the previous reply
@@ -62,11 +70,11 @@ type request struct {
 
 // reply is the result of marks.lua.
 type reply struct {
-	stored     int64
+	stored     mark
 	written    bool
-	serverTime int64
-	created    int64
-	earlier    int64
+	serverTime servertime.Server
+	created    servertime.Server
+	earlier    mark
 	history    history
 	tokens     string
 	runID      string
@@ -80,12 +88,11 @@ func (r *reply) hasForgottenTokens() bool {
 }
 
 // dropped is reply.earlier for a mark that may have made room for another.
-const dropped = -1
+const dropped mark = -1
 
 // exchange raises a mark.
 func (w *Watch) exchange(ctx context.Context, key string, q request) (*reply, error) {
-	text := func(n int64) string { return strconv.FormatInt(n, 10) }
-	reusable := w.markAt(w.Clock.Now()) - reuseAfter.Microseconds() // q.mark may be on the server's clock
+	reusable := w.markAt(w.Clock.Now().Add(-reuseAfter)) // q.mark may be on the server's clock
 	var overdue, olderHeard string
 	if w.Overdue != nil {
 		overdue = w.Overdue(key)
@@ -95,7 +102,7 @@ func (w *Watch) exchange(ctx context.Context, key string, q request) (*reply, er
 	}
 
 	command := marksScript.CommandOf(ctx, []string{key, key + ":none", keys.HistoryKey(key), copyKey(key)},
-		markID(q.name), text(q.mark), text(q.expected), text(w.opened), text(maxMarks), text(reusable), overdue, text(q.losses), olderHeard, q.runID)
+		markID(q.name), q.mark.text(), q.expected.text(), w.opened.text(), strconv.Itoa(maxMarks), reusable.text(), overdue, strconv.FormatInt(q.losses, 10), olderHeard, q.runID)
 	if err := w.Send(ctx, command); err != nil {
 		return nil, err
 	}
@@ -103,26 +110,39 @@ func (w *Watch) exchange(ctx context.Context, key string, q request) (*reply, er
 }
 
 func parseReply(value any) (*reply, error) {
-	const numbers, length = 5, 8
+	const length = 8
 	values, _ := value.([]any)
 	if len(values) != length {
 		return nil, fmt.Errorf("unexpected script reply of type %T", value)
 	}
 
-	var r reply
-	var written int64
-	h := &r.history
-	scanNumbers(values, &r.stored, &written, &r.serverTime, &r.created, &r.earlier)
-	ofHistory, _ := values[numbers].([]any)
-	scanNumbers(ofHistory, &h.losses, &h.olderSeen, &h.created, &h.count, &h.stored, &h.removed, &h.replayed)
-	r.written = written == 1
-	r.tokens, _ = values[numbers+1].(string)
-	r.runID, _ = values[numbers+2].(string)
-	return &r, nil
+	ofHistory, _ := values[5].([]any)
+	r := &reply{
+		stored:     numberAt[mark](values, 0),
+		written:    numberAt[int64](values, 1) == 1,
+		serverTime: numberAt[servertime.Server](values, 2),
+		created:    numberAt[servertime.Server](values, 3),
+		earlier:    numberAt[mark](values, 4),
+		history: history{
+			losses:    numberAt[int64](ofHistory, 0),
+			olderSeen: numberAt[servertime.Server](ofHistory, 1),
+			created:   numberAt[servertime.Server](ofHistory, 2),
+			count:     numberAt[int64](ofHistory, 3),
+			stored:    numberAt[servertime.Server](ofHistory, 4),
+			removed:   numberAt[servertime.Server](ofHistory, 5),
+			replayed:  numberAt[servertime.Server](ofHistory, 6),
+		},
+	}
+	r.tokens, _ = values[6].(string)
+	r.runID, _ = values[7].(string)
+	return r, nil
 }
 
-func scanNumbers(values []any, into ...*int64) {
-	for i := range min(len(values), len(into)) {
-		*into[i], _ = values[i].(int64)
+// numberAt returns an element of a reply, or 0 if that is no number.
+func numberAt[T ~int64](values []any, i int) T {
+	if i >= len(values) {
+		return 0
 	}
+	n, _ := values[i].(int64)
+	return T(n)
 }

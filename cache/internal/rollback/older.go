@@ -1,9 +1,13 @@
 package rollback
 
-import "context"
+import (
+	"context"
 
-// v0.6.0 records its repairs among the marks, with the time until which the process was connected. One of its processes
-// invalidates every cache for which it finds no such record.
+	"github.com/go-nearside/nearside/internal/servertime"
+)
+
+// v0.6.0 records its repairs among the marks, with the server's time until which the process was connected. One of its
+// processes invalidates every cache for which it finds no such record.
 
 const (
 	// A loss gets this many of those records in any case, because such a process may have started since the last mark.
@@ -31,14 +35,14 @@ func (l *Loss) RecordForOlderRelease(ctx context.Context, repair Repair, caches 
 		if count > limit {
 			return
 		}
-		_, _ = l.watch.exchange(ctx, l.key, request{name: l.olderRecordName(repair, cache), mark: l.connectedUntil(&l.old.last)})
+		_, _ = l.watch.exchange(ctx, l.key, request{name: l.olderRecordName(repair, cache), mark: mark(l.connectedUntil(&l.old.last))})
 	}
 }
 
 // recordedByOlderRelease reports whether the marks have the record of a process that stayed connected as long as this one.
-func (l *Loss) recordedByOlderRelease(marks map[string]int64, cache string) bool {
+func (l *Loss) recordedByOlderRelease(marks map[string]mark, cache string) bool {
 	until := max(marks[markID(l.olderRecordName(Replayed, cache))], marks[markID(l.olderRecordName(Invalidated, cache))])
-	return l.mayHaveOlderRelease() && until != 0 && until >= l.LastAck()
+	return l.mayHaveOlderRelease() && until != 0 && servertime.Server(until) >= l.LastAck()
 }
 
 // olderRecordName includes the run ID, so that a snapshot cannot pass the record of one loss on to the next.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/internal/retry"
+	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -25,15 +26,15 @@ type primary struct {
 	stop  context.CancelFunc
 	now   chan struct{} // capacity 1; see Watch.MarkNow
 
-	markedAt   atomic.Int64 // on the client's clock; 0 unless the last mark that reached Redis was stored
+	markedAt   servertime.Atomic[servertime.Client] // 0 unless the last mark that reached Redis was stored
 	identified atomic.Bool
 
-	mark       int64 // the last that Redis is known to have, or 0
-	heardSince int64 // see Loss.HeardSince
-	created    int64 // of the key, or 0 if it is unknown
+	mark       mark              // the last that Redis is known to have, or 0
+	heardSince servertime.Client // see Loss.HeardSince
+	created    servertime.Server // of the key, or 0 if it is unknown
 	runID      string
-	contact    int64 // when the last command that was answered was sent, on the client's clock
-	failed     bool  // one has failed since
+	contact    servertime.Client // when the last command that was answered was sent
+	failed     bool              // one has failed since
 
 	losses        int64 // see history.losses
 	sightings     sightings
@@ -42,7 +43,7 @@ type primary struct {
 	detour        detour
 }
 
-func newPrimary(ctx context.Context, w *Watch, key string, began int64) *primary {
+func newPrimary(ctx context.Context, w *Watch, key string, began servertime.Client) *primary {
 	p := &primary{watch: w, key: key, now: make(chan struct{}, 1), contact: began}
 	p.ctx, p.stop = context.WithCancel(ctx)
 	return p
@@ -81,7 +82,7 @@ func (p *primary) check() (pause time.Duration) {
 		w.OnLoss(loss)
 	}
 	p.mark = min(p.mark, r.stored)
-	markedAt := int64(0)
+	var markedAt servertime.Client
 	if r.written {
 		markedAt = sent
 		p.mark = w.markAt(sent)
@@ -119,7 +120,7 @@ func (p *primary) fail(err error) (pause time.Duration) {
 	})
 	worked := p.markedAt.Swap(0) != 0
 	if worked { // this may be a new server, with other permissions
-		w.OnLoss(p.newLoss(Suspected, p.contact-int64(AssumedLoss)))
+		w.OnLoss(p.newLoss(Suspected, p.contact.Add(-AssumedLoss)))
 	}
 	return max(w.Interval, deniedPause)
 }
@@ -151,7 +152,7 @@ func (p *primary) examine(r *reply) *Loss {
 		p.sightings.subscriptions = nil // they would vouch for the data that was left unrepaired
 		return loss
 	case loss.tokens[p.sightings.last.replayed]: // the messages of a replay cannot be replayed in turn
-		p.sightings.narrow(loss, func(_ *sighting, token int64) bool { return loss.tokens[token] })
+		p.sightings.narrow(loss, func(_ *sighting, token servertime.Server) bool { return loss.tokens[token] })
 	}
 	p.detour = detour{loss: loss}
 	return loss
@@ -188,21 +189,21 @@ func (p *primary) lossIn(r *reply) (loss *Loss, found bool) {
 	replaced := p.mayBeReplaced(r)
 	switch {
 	case p.mark == 0:
-		return p.newLoss(Suspected, p.contact-int64(AssumedLoss)), replaced
+		return p.newLoss(Suspected, p.contact.Add(-AssumedLoss)), replaced
 	case r.stored >= p.mark:
 		return p.newLoss(Suspected, w.timeOf(p.mark)), replaced
 	case r.earlier == dropped:
-		return p.newLoss(Suspected, p.contact-int64(AssumedLoss)), true
+		return p.newLoss(Suspected, p.contact.Add(-AssumedLoss)), true
 	case r.stored != 0:
 		loss = p.newLoss(WentBack, w.timeOf(r.stored))
-		loss.Start = time.UnixMicro(r.stored)
+		loss.Start = r.stored.wall()
 	case p.predatesProcess(r):
 		loss = p.newLoss(WentBack, min(-1, w.timeOf(r.earlier)))
 		if r.earlier != 0 {
-			loss.Start = time.UnixMicro(r.earlier)
+			loss.Start = r.earlier.wall()
 		}
 	case replaced: // its snapshot may be older than the marks
-		loss = p.newLoss(Emptied, p.contact-int64(AssumedLoss))
+		loss = p.newLoss(Emptied, p.contact.Add(-AssumedLoss))
 	default: // it was flushed, or has evicted the marks, so nothing has returned
 		loss = p.newLoss(Emptied, w.Clock.Now())
 	}
@@ -223,11 +224,11 @@ func (p *primary) mayBeReplaced(r *reply) bool {
 		return r.runID != p.runID
 	}
 	const missedChecks = 3
-	overdue := p.watch.Clock.Now()-p.contact > missedChecks*int64(p.watch.Interval)
+	overdue := p.watch.Clock.Now().Sub(p.contact) > missedChecks*p.watch.Interval
 	return p.failed || overdue
 }
 
-func (p *primary) newLoss(evidence Evidence, from int64) *Loss {
+func (p *primary) newLoss(evidence Evidence, from servertime.Client) *Loss {
 	w := p.watch
 	return &Loss{Evidence: evidence, From: from, HeardSince: p.heardSince, End: time.Now(), watch: w, key: p.key, noticed: w.Clock.Now()}
 }

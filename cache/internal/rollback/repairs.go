@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/internal/option"
+	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -70,8 +71,8 @@ func (l *Loss) LatestClaim(ctx context.Context) (claim string, ok bool) {
 }
 
 // connectedUntil returns the time on the old server's clock by which the process would have stored another mark.
-func (l *Loss) connectedUntil(mark *sighting) int64 {
-	return mark.serverTime + 2*l.watch.Interval.Microseconds()
+func (l *Loss) connectedUntil(mark *sighting) servertime.Server {
+	return mark.serverTime.Add(2 * l.watch.Interval)
 }
 
 // Record tells the other processes that some caches are repaired. For the replay of an authoritative one, use RecordExactReplay.
@@ -81,31 +82,31 @@ func (l *Loss) Record(ctx context.Context, repair Repair, caches ...string) {
 
 // RecordExactReplay vouches only for what the process is known to have heard: the changes up to its last mark, and up to a later
 // store.Removal.Token unless that is 0.
-func (l *Loss) RecordExactReplay(ctx context.Context, lastHeard int64, caches ...string) {
+func (l *Loss) RecordExactReplay(ctx context.Context, lastHeard servertime.Server, caches ...string) {
 	until := max(l.LastAck(), lastHeard+1)
 	l.record(ctx, Replayed, min(until, l.connectedUntil(&l.old.last)), caches)
 }
 
-func (l *Loss) record(ctx context.Context, repair Repair, until int64, caches []string) {
+func (l *Loss) record(ctx context.Context, repair Repair, until servertime.Server, caches []string) {
 	keys := make([]string, len(caches))
 	for i, cache := range caches {
 		keys[i] = l.recordKey(repair, cache)
 	}
 	transport.InBatches(len(keys), func(from, to int) error {
-		l.raise(ctx, keys[from:to], strconv.FormatInt(until, 10))
+		l.raise(ctx, keys[from:to], until.Text())
 		return nil
 	})
 }
 
-// Need is a cache of which a process knows the removals only from a time on the client's clock.
+// Need is a cache of which a process knows the removals only from a time.
 type Need struct {
 	Cache         string
-	KnownSince    int64
+	KnownSince    servertime.Client
 	Authoritative bool
 }
 
 // neededUntil returns the time on the old server's clock up to which another process must have replayed a cache.
-func (l *Loss) neededUntil(need Need) int64 {
+func (l *Loss) neededUntil(need Need) servertime.Server {
 	first := l.old.firstSince(need.KnownSince)
 	if need.Authoritative {
 		lastMissed := max(first.stored, first.removed, first.replayed)
@@ -132,7 +133,7 @@ func (l *Loss) Repaired(ctx context.Context, needs []Need) (repaired []bool, err
 	for i, need := range needs {
 		invalidated := texts[1+2*i] != ""
 		replayedUntil, _ := strconv.ParseInt(texts[2+2*i], 10, 64)
-		replayed := replayedUntil != 0 && replayedUntil >= l.neededUntil(need)
+		replayed := replayedUntil != 0 && servertime.Server(replayedUntil) >= l.neededUntil(need)
 		repaired[i] = withdrawn || invalidated || replayed || l.recordedByOlderRelease(marks, need.Cache)
 	}
 	return repaired, nil

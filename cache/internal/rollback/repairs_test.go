@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/internal/dev/redistest"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // loseMarksOf returns the loss that each process finds after Redis has gone back to before their marks.
@@ -63,7 +64,7 @@ func TestLoss_ReplayMustReachTheKnowledgeOfItsReader(t *testing.T) {
 	day := (24 * time.Hour).Microseconds()
 
 	reader.old.subscriptions[0].serverTime = writer.LastAck()
-	reader.old.last.serverTime += day
+	reader.old.last.serverTime += servertime.Server(day)
 	if !repaired(t, reader, "users") {
 		t.Error("the reader has known the removals since the writer left, but does not accept its replay")
 	}
@@ -127,7 +128,7 @@ func TestLoss_RecordDropsNoMarkIfTheServersClockIsAhead(t *testing.T) {
 	m := startedMarks(t)
 	p := m.process()
 	loss := m.loseMarksOf(p)[0]
-	loss.old.last.serverTime += 2 * reuseAfter.Microseconds()
+	loss.old.last.serverTime += servertime.Server(2 * reuseAfter.Microseconds())
 	loss.RecordForOlderRelease(t.Context(), Replayed, "users")
 	p.markIntact()
 }

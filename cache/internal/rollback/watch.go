@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"log/slog"
-	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -29,7 +28,7 @@ type Config struct {
 	// Send sends a command to the primary of its key, and returns its error.
 	Send func(context.Context, *transport.Command) error
 	// HeardSince returns the time on Clock from which the process has received every message, or Never.
-	HeardSince func() int64
+	HeardSince func() servertime.Client
 	// OlderChanges counts the changes of authoritative values that the process has heard of from releases before v0.6.0,
 	// which store neither tokens nor marks.
 	OlderChanges *atomic.Uint64
@@ -41,7 +40,7 @@ type Config struct {
 type Watch struct {
 	Config
 	name   string // of its mark
-	opened int64  // the mark for the time 0 on Clock, in microseconds since 1970
+	opened mark   // that for the time 0 on Clock
 	warn   sync.Once
 
 	subscriptions atomic.Uint64 // the calls of NoteSubscription
@@ -52,7 +51,7 @@ type Watch struct {
 
 // NewWatch returns a watch that does nothing until it is run.
 func NewWatch(config Config) *Watch {
-	opened := time.Now().Add(-time.Duration(config.Clock.Now())).UnixMicro()
+	opened := mark(time.Now().Add(-config.Clock.Now().Sub(0)).UnixMicro())
 	return &Watch{Config: config, name: rand.Text(), opened: opened, primaries: map[string]*primary{}}
 }
 
@@ -63,14 +62,14 @@ const keysInterval = 8 * time.Second
 func (w *Watch) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
-	for began := int64(0); ; {
+	for began := servertime.Client(0); ; {
 		pause := w.Interval
 		if keys := w.Keys(ctx); keys != nil {
 			for _, p := range w.setKeys(ctx, keys, began) {
 				running.Go(p.run)
 			}
 			pause = keysInterval
-			began = w.Clock.Now() + int64(pause)
+			began = w.Clock.Now().Add(pause)
 		}
 		if !retry.Sleep(ctx.Done(), pause) {
 			return
@@ -79,7 +78,7 @@ func (w *Watch) Run(ctx context.Context) {
 }
 
 // setKeys stops watching the primaries that are gone, and returns the new ones, which have been in use since began.
-func (w *Watch) setKeys(ctx context.Context, keys []string, began int64) (added []*primary) {
+func (w *Watch) setKeys(ctx context.Context, keys []string, began servertime.Client) (added []*primary) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for key, p := range w.primaries {
@@ -115,17 +114,17 @@ func (w *Watch) MarkNow() {
 
 // Status describes how much the marks reveal.
 type Status struct {
-	Marked     int   // the number of primaries that have a mark of this process
-	Complete   bool  // all of them have one, and accepted the last that reached them
-	Oldest     int64 // the earliest of their latest marks, on the client's clock
-	Identified bool  // all of them tell their run IDs, so even a loss between two marks is suspected
+	Marked     int               // the number of primaries that have a mark of this process
+	Complete   bool              // all of them have one, and accepted the last that reached them
+	Oldest     servertime.Client // the earliest of their latest marks
+	Identified bool              // all of them tell their run IDs, so even a loss between two marks is suspected
 }
 
 // Status returns the state as of the last replies.
 func (w *Watch) Status() Status {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	s := Status{Oldest: math.MaxInt64, Identified: true}
+	s := Status{Oldest: Never, Identified: true}
 	for _, p := range w.primaries {
 		at := p.markedAt.Load()
 		if at != 0 {
@@ -140,5 +139,8 @@ func (w *Watch) Status() Status {
 
 // markAt returns the mark for a time on the client's clock. timeOf returns the latest time with a mark, so that what
 // preceded the mark never seems to follow it.
-func (w *Watch) markAt(at int64) int64   { return w.opened + at/1000 }
-func (w *Watch) timeOf(mark int64) int64 { return (mark-w.opened)*1000 + 999 }
+func (w *Watch) markAt(at servertime.Client) mark { return w.opened + mark(at.Sub(0).Microseconds()) }
+
+func (w *Watch) timeOf(m mark) servertime.Client {
+	return servertime.Client(0).Add(time.Duration(m+1-w.opened)*time.Microsecond - 1)
+}

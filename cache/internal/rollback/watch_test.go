@@ -80,16 +80,16 @@ func (m marks) process() *process {
 		Clock: servertime.NewClock(), Log: slog.New(slog.NewTextHandler(&p.log, nil)), Interval: time.Hour,
 		Keys:         func(context.Context) []string { return []string{m.key} },
 		OlderChanges: new(atomic.Uint64),
-		Send:         send, HeardSince: func() int64 { return 7 }, OnLoss: func(l *Loss) { p.losses = append(p.losses, l) },
+		Send:         send, HeardSince: func() servertime.Client { return 7 }, OnLoss: func(l *Loss) { p.losses = append(p.losses, l) },
 	})
 	p.primary = w.setKeys(m.t.Context(), []string{m.key}, 0)[0]
 	return p
 }
 
 // markIntact makes a check that must find nothing, and returns times just before and after its mark.
-func (p *process) markIntact() (before, after int64) {
+func (p *process) markIntact() (before, after servertime.Client) {
 	p.t.Helper()
-	before = p.watch.Clock.Now() - int64(time.Microsecond)
+	before = p.watch.Clock.Now().Add(-time.Microsecond)
 	p.check()
 	if len(p.losses) > 0 || !p.watch.Status().Complete {
 		p.t.Fatalf("losses %+v, status %+v", p.losses, p.watch.Status())
@@ -229,7 +229,7 @@ func TestWatch_AssumesAMinuteOnceItIsDenied(t *testing.T) {
 	}
 	p.check()
 	p.check()
-	if len(p.losses) != 1 || p.losses[0].From > -int64(AssumedLoss/2) || p.watch.Status().Complete || p.log.Count("assume one minute") != 1 {
+	if len(p.losses) != 1 || p.losses[0].From > -servertime.Client(AssumedLoss/2) || p.watch.Status().Complete || p.log.Count("assume one minute") != 1 {
 		t.Errorf("losses %+v, status %+v, log:\n%s", p.losses, p.watch.Status(), &p.log)
 	}
 }
@@ -238,7 +238,7 @@ func TestWatch_ReusesTheRoomOfOldMarks(t *testing.T) {
 	m := newMarks(t, redistest.Shared(t))
 	size := func() int64 { return m.server.Admin().StrLen(t.Context(), m.key).Val() / 16 }
 	away := m.process()
-	away.watch.opened -= 2 * reuseAfter.Microseconds()
+	away.watch.opened -= mark(2 * reuseAfter.Microseconds())
 	away.markIntact()
 	m.process().markIntact()
 	if size() != 2 {

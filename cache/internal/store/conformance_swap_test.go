@@ -72,13 +72,12 @@ func TestStore_SwapKeepsOrSetsTheExpiry(t *testing.T) {
 	conform(t, func(t *testing.T, s *subject) {
 		s.set("k", "v")
 		before := s.read("k")
-		began, expires := before.Times()
 		s.swap(before, "kept", nil, func(w *Swap) { w.KeepExpiry, w.TTL = true, time.Millisecond })
 		after := s.read("k")
-		if b, e := after.Times(); s.valueOf(&after.Request) != "kept" || b != began || e != expires {
-			t.Errorf("the times changed from %d and %d to %d and %d", began, expires, b, e)
+		if s.valueOf(&after.Request) != "kept" || !after.SameStart(&before.Lookup) || !after.SameExpiry(&before.Lookup) {
+			t.Errorf("the value or its times changed from %+v to %+v", before.Lookup, after.Lookup)
 		}
-		s.swap(after, "brief", nil, func(w *Swap) { w.Expires = s.clock.Now() + int64(time.Millisecond) })
+		s.swap(after, "brief", nil, func(w *Swap) { w.Expires = s.clock.Now().Add(time.Millisecond) })
 		redistest.Eventually(t, "the deadline passes", func() bool { return s.read("k").State != StateFound })
 	})
 }

@@ -353,10 +353,10 @@ func TestStore_DeleteOfAFailedWriteSparesALaterOne(t *testing.T) {
 	conform(t, func(t *testing.T, s *subject) {
 		failed := s.lease(LeaseToWrite, "k", StateGranted)
 		s.set("k", "later")
-		s.delete("k", Cutoff{Server: failed.Granted.At})
+		s.delete("k", Cutoff{Extent: UpToTime(failed.Granted.At)})
 		s.holds("k", "later")
 		failed = s.lease(LeaseToWrite, "k", StateGranted)
-		s.delete("k", Cutoff{Server: failed.Granted.At})
+		s.delete("k", Cutoff{Extent: UpToTime(failed.Granted.At)})
 		s.holds("k", absent)
 		s.lease(LeaseToRead, "k", StateGranted)
 	})
@@ -365,7 +365,7 @@ func TestStore_DeleteOfAFailedWriteSparesALaterOne(t *testing.T) {
 func TestStore_EntriesExpire(t *testing.T) {
 	conform(t, func(t *testing.T, s *subject) {
 		s.set("ttl", "v", func(f *Fill) { f.TTL = time.Millisecond })
-		s.set("capped", "v", func(f *Fill) { f.Expires = s.clock.Now() + int64(time.Millisecond) })
+		s.set("capped", "v", func(f *Fill) { f.Expires = s.clock.Now().Add(time.Millisecond) })
 		time.Sleep(3 * time.Millisecond) // the passage of time is the subject
 		s.holds("ttl", absent)
 		s.holds("capped", absent)

@@ -3,10 +3,14 @@ package store
 import (
 	"strings"
 	"testing"
+
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
+var onlyLoadedCutoff = Cutoff{Extent: Extent{Kind: OnlyLoaded}}
+
 func TestCutoff_CoversWhatItDeletes(t *testing.T) {
-	early, late, aged := Cutoff{Server: 5}, Cutoff{Server: 9}, Cutoff{Server: 5, Local: 3}
+	early, late, aged := Cutoff{Extent: UpToTime(5)}, Cutoff{Extent: UpToTime(9)}, Cutoff{Extent: UpToTime(5), Called: 3}
 	equal(t, "a later one", late.Covers(early), true)
 	equal(t, "an earlier one", early.Covers(late), false)
 	equal(t, "one that lacks the age", late.Covers(aged), false)
@@ -15,12 +19,12 @@ func TestCutoff_CoversWhatItDeletes(t *testing.T) {
 }
 
 func TestCutoff_LaterKeepsTheTimesOfOneReplayTogether(t *testing.T) {
-	first := Cutoff{Server: 50, Replayed: 1000}
+	first := Cutoff{Extent: UpToTime(50), Replayed: 1000}
 	for name, test := range map[string]struct{ next, want Cutoff }{
-		"a later removal":        {Cutoff{Server: 60, Replayed: 2000}, Cutoff{Server: 60, Replayed: 2000}},
-		"the same removal":       {Cutoff{Server: 50, Replayed: 2000}, Cutoff{Server: 50, Replayed: 2000}},
-		"a clock that is behind": {Cutoff{Server: 40, Replayed: 2000, IDs: "12345678"}, Cutoff{Server: 50, Replayed: 1000, IDs: "12345678"}},
-		"a retry":                {Cutoff{Server: 40, Local: 2000}, Cutoff{Server: 50, Local: 2000}},
+		"a later removal":        {Cutoff{Extent: UpToTime(60), Replayed: 2000}, Cutoff{Extent: UpToTime(60), Replayed: 2000}},
+		"the same removal":       {Cutoff{Extent: UpToTime(50), Replayed: 2000}, Cutoff{Extent: UpToTime(50), Replayed: 2000}},
+		"a clock that is behind": {Cutoff{Extent: UpToTime(40), Replayed: 2000, IDs: "12345678"}, Cutoff{Extent: UpToTime(50), Replayed: 1000, IDs: "12345678"}},
+		"a retry":                {Cutoff{Extent: UpToTime(40), Called: 2000}, Cutoff{Extent: UpToTime(50), Called: 2000}},
 	} {
 		equal(t, name, first.Later(test.next), test.want)
 		equal(t, name+", reversed", test.next.Later(first), test.want)
@@ -29,14 +33,14 @@ func TestCutoff_LaterKeepsTheTimesOfOneReplayTogether(t *testing.T) {
 
 func TestCutoff_DatedUsesTheClockOfTheNode(t *testing.T) {
 	const now, server = 8000, 100
-	for cutoff, want := range map[Cutoff]int64{
-		{Server: 5, Local: 3000}:     95, // a retry takes the later time
-		{Server: 99, Local: 3000}:    99,
-		{Server: 5, Replayed: 3000}:  5, // a replay takes the earlier one
-		{Server: 99, Replayed: 3000}: 95,
+	for cutoff, want := range map[Cutoff]servertime.Server{
+		{Extent: UpToTime(5), Called: 3000}:    95, // a retry takes the later time
+		{Extent: UpToTime(99), Called: 3000}:   99,
+		{Extent: UpToTime(5), Replayed: 3000}:  5, // a replay takes the earlier one
+		{Extent: UpToTime(99), Replayed: 3000}: 95,
 	} {
 		dated := cutoff.dated(now, server)
-		equal(t, "the time", dated.Server, want)
+		equal(t, "the time", dated.Extent.Time(), want)
 		equal(t, "it is exact", dated.Exact(), true)
 	}
 }
@@ -56,7 +60,7 @@ func TestDelete_SparesOnlyWhatItsCutoffAllows(t *testing.T) {
 	cutoffs := []struct {
 		name string
 		Cutoff
-	}{{"none", Cutoff{}}, {"OnlyLoaded", OnlyLoaded}, {"earlier", Cutoff{Server: now - 2*hour}}, {"later", Cutoff{Server: now}}}
+	}{{"none", Cutoff{}}, {"OnlyLoaded", onlyLoadedCutoff}, {"earlier", Cutoff{Extent: UpToTime(now - 2*hour)}}, {"later", Cutoff{Extent: UpToTime(now)}}}
 
 	for name, test := range map[string]struct{ raw, script, inGo string }{
 		"a loaded value":          {text(), none, none},
@@ -91,21 +95,21 @@ func TestDelete_SparesOnlyWhatItsCutoffAllows(t *testing.T) {
 	}
 
 	s.putList(s.Prefix + "k")
-	s.mustDelete([]Cutoff{OnlyLoaded}, "k")
+	s.mustDelete([]Cutoff{onlyLoadedCutoff}, "k")
 	equal(t, "a list is left", s.exists("k"), false)
 }
 
 func TestDelete_AsksForTheTimeOfACutoffThatHasOnlyAnAge(t *testing.T) {
 	s := newTestStore(t, nil)
 	before := s.now()
-	cutoffs := []Cutoff{{Local: s.redis.Clock.Now()}, {Local: s.redis.Clock.Now()}}
+	cutoffs := []Cutoff{{Called: s.redis.Clock.Now()}, {Called: s.redis.Clock.Now()}}
 	s.put("earlier", asWritten)
 	s.put("later", asWritten, asFuture)
 	outcomes := s.mustDelete(cutoffs, "earlier", "later")
 
 	equal(t, "the values that are left", [2]bool{s.exists("earlier"), s.exists("later")}, [2]bool{false, true})
 	equal(t, "the caller's cutoff is unchanged", cutoffs[0].Exact(), false)
-	near(t, "the time for a replay", micros(outcomes[0].Removal.At-before), 0)
+	near(t, "the time for a replay", micros(outcomes[0].Removal.Extent.Time()-before), 0)
 
 	s.put("written", asWritten)
 	s.put("loaded")

@@ -55,7 +55,7 @@ func inEachFormat(t *testing.T, test func(t *testing.T, in format)) {
 // write makes the store behave as if it had just seen an entry of a release that has no later format.
 func (t *testStore) write(in format) *testStore {
 	if in != formatCompact {
-		t.redis.observeWriter(&Frame{LoadedAt: time.Now().UnixMicro(), original: in == formatShort}, servertime.Reading{})
+		t.redis.observeWriter(&Frame{LoadedAt: servertime.FromWall(time.Now()), original: in == formatShort}, servertime.Reading{})
 	}
 	return t
 }
@@ -170,7 +170,7 @@ func fillOf(under *Request) *Fill {
 }
 
 // now returns the server's time, and lets the store learn it.
-func (t *testStore) now() int64 {
+func (t *testStore) now() servertime.Server {
 	t.t.Helper()
 	if err := t.redis.ReadTime(t.t.Context()); err != nil {
 		t.t.Fatal(err)
@@ -179,7 +179,7 @@ func (t *testStore) now() int64 {
 }
 
 // hour is in the unit of the server's clock.
-const hour = int64(time.Hour / time.Microsecond)
+const hour = servertime.Server(time.Hour / time.Microsecond)
 
 // frame returns a loaded value of this release that is an hour old, is fresh for another, and stale for a third.
 func (t *testStore) frame(key string, changes ...func(*Frame)) Frame {
@@ -256,8 +256,8 @@ func asGone(f *Frame)     { f.FreshUntil, f.Expires = f.LoadedAt, f.LoadedAt }
 func asFuture(f *Frame)   { f.LoadedAt += hour + hour/2 }
 
 // leasedUntil adds a lease that ends at an offset from now.
-func leasedUntil(mode LeaseMode, end int64) func(*Frame) {
-	return func(f *Frame) { f.Lease, f.leaseExpiry = newToken(mode), time.Now().UnixMicro()+end }
+func leasedUntil(mode LeaseMode, end servertime.Server) func(*Frame) {
+	return func(f *Frame) { f.Lease, f.leaseExpiry = newToken(mode), servertime.FromWall(time.Now())+end }
 }
 
 // asLease makes it a lease frame whose TTL covers that of put.
@@ -284,4 +284,4 @@ func near(t testing.TB, what string, got, want time.Duration) {
 	}
 }
 
-func micros(n int64) time.Duration { return time.Duration(n) * time.Microsecond }
+func micros(n servertime.Server) time.Duration { return time.Duration(n) * time.Microsecond }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"math/rand/v2"
 	"unsafe"
+
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // A frame is the content of a Redis key. Numbers are big-endian, and times are microseconds on the server's clock. Most
@@ -120,12 +122,12 @@ type Frame struct {
 	Kind, Flags byte
 	schema      uint16
 
-	LoadedAt, FreshUntil, Expires int64
+	LoadedAt, FreshUntil, Expires servertime.Server
 
 	shape                             shape
 	Fill, CompanionOf, Epoch, Version uint64
 	Lease                             Token
-	leaseExpiry                       int64
+	leaseExpiry                       servertime.Server
 	Key, Payload                      string
 
 	short    bool   // the header is the short one
@@ -160,17 +162,18 @@ func (f *Frame) parse(raw string) error {
 		return errNotAFrame
 	}
 	u64 := func(at int) uint64 { return binary.BigEndian.Uint64([]byte(raw[at : at+8])) }
+	timeAt := func(at int) servertime.Server { return servertime.Server(u64(at)) }
 	*f = Frame{
 		Kind:        raw[offKind],
 		Flags:       raw[offFlags],
 		schema:      uint16(raw[offSchema])<<8 | uint16(raw[offSchema+1]),
-		LoadedAt:    int64(u64(offLoaded)),
-		FreshUntil:  int64(u64(offFresh)),
-		Expires:     int64(u64(offExpires)),
+		LoadedAt:    timeAt(offLoaded),
+		FreshUntil:  timeAt(offFresh),
+		Expires:     timeAt(offExpires),
 		Fill:        u64(offFill),
 		CompanionOf: u64(offCompanion),
 		Epoch:       u64(offEpoch),
-		leaseExpiry: int64(u64(offLeaseExpiry)),
+		leaseExpiry: timeAt(offLeaseExpiry),
 	}
 	copy(f.shape[:], raw[offShape:])
 	copy(f.Lease[:], raw[offLease:])
@@ -237,7 +240,7 @@ func (f *Frame) appendTo(dst []byte) []byte {
 	}
 	dst = append(dst, f.Kind, f.Flags)
 	dst = binary.BigEndian.AppendUint16(dst, f.schema)
-	for _, t := range [...]int64{f.LoadedAt, f.FreshUntil, f.Expires} {
+	for _, t := range [...]servertime.Server{f.LoadedAt, f.FreshUntil, f.Expires} {
 		dst = binary.BigEndian.AppendUint64(dst, uint64(t))
 	}
 	dst = append(dst, f.shape[:]...)

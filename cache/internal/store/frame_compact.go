@@ -6,6 +6,8 @@ import (
 	"math/bits"
 
 	"github.com/cespare/xxhash/v2"
+
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // Format 4, the compact format, stores a value or "not found" with a 32-byte header and without its key.
@@ -162,7 +164,7 @@ func (f *Frame) parseCompact(raw string) (err error) {
 		Kind:         KindValue,
 		Flags:        flags & flagNil,
 		schema:       uint16(sections[sectionSchema]),
-		LoadedAt:     int64(number(raw[offCompactLoaded:offCompactFresh])),
+		LoadedAt:     servertime.Server(number(raw[offCompactLoaded:offCompactFresh])),
 		Fill:         sections[sectionFill]<<compactFillBits | number(raw[offCompactFill:compactBytes]),
 		CompanionOf:  sections[sectionCompanion],
 		Epoch:        number(raw[offCompactEpoch:offCompactFill]),
@@ -173,8 +175,8 @@ func (f *Frame) parseCompact(raw string) (err error) {
 		compact:      true,
 		checksum:     sum&^checksumMask | (sum-uint32(len(raw)))&checksumMask,
 	}
-	f.FreshUntil = f.LoadedAt + int64(number(raw[offCompactFresh:offCompactEpoch])+sections[sectionFresh])*1000
-	f.Expires = f.FreshUntil + int64(sections[sectionStale])*1000
+	f.FreshUntil = f.LoadedAt + servertime.Server(number(raw[offCompactFresh:offCompactEpoch])+sections[sectionFresh])*1000
+	f.Expires = f.FreshUntil + servertime.Server(sections[sectionStale])*1000
 	if flags&compactNegative != 0 {
 		f.Kind = KindNegative
 	}
@@ -216,7 +218,7 @@ func (f *Frame) parseLeased(raw string) error {
 	}
 	err := f.parseCompact(raw[headerBytes:])
 	f.Flags |= raw[offFlags] & flagAwaited
-	f.leaseExpiry = int64(number(raw[offLeaseExpiry:offKeyLen]))
+	f.leaseExpiry = servertime.Server(number(raw[offLeaseExpiry:offKeyLen]))
 	copy(f.Lease[:], raw[offLease:])
 	return err
 }

@@ -80,7 +80,7 @@ func TestCompact_LeaseHeaderMatchesTheEntry(t *testing.T) {
 	s := newTestStore(t, nil)
 	ctx, admin := t.Context(), s.server.Admin()
 	for name, variant := range compactVariants {
-		want, now := compactSample(), admin.Time(ctx).Val().UnixMicro()
+		want, now := compactSample(), servertime.FromWall(admin.Time(ctx).Val())
 		want.Key, want.shape, want.LoadedAt, want.FreshUntil, want.Expires = s.Prefix+name, s.shape, now, now+600e6, now+600e6
 		variant.change(&want)
 		s.Schema = want.schema
@@ -127,7 +127,7 @@ func TestCompact_IsNotWrittenWhileOlderReleasesAre(t *testing.T) {
 	process := func(s *testStore, key string, after time.Duration) *testStore {
 		other := newTestStore(t, func(c *Settings) { c.Layout = s.Layout })
 		now := other.redis.Clock.Now()
-		other.redis.Clock.Observe(time.Now().Add(after).UnixMicro(), now, now)
+		other.redis.Clock.Observe(servertime.FromWall(time.Now().Add(after)), now, now)
 		other.Read(t.Context(), []*Request{{Physical: s.Prefix + key, Epoch: 1}}, ReadOptions{})
 		return other
 	}
@@ -139,8 +139,8 @@ func TestCompact_IsNotWrittenWhileOlderReleasesAre(t *testing.T) {
 		"a recent value":      {Frame{Kind: KindValue}, 6 * day, false},
 		"the first release":   {Frame{Kind: KindValue, short: true}, time.Minute, false},
 		"an old value":        {Frame{Kind: KindValue}, 8 * day, false},
-		"a recent stamp":      {Frame{Kind: KindValue, leaseExpiry: time.Now().Add(-6 * day).Unix()}, 0, false},
-		"an old stamp":        {Frame{Kind: KindValue, leaseExpiry: time.Now().Add(-8 * day).Unix()}, 0, true},
+		"a recent stamp":      {Frame{Kind: KindValue, leaseExpiry: servertime.Server(time.Now().Add(-6 * day).Unix())}, 0, false},
+		"an old stamp":        {Frame{Kind: KindValue, leaseExpiry: servertime.Server(time.Now().Add(-8 * day).Unix())}, 0, true},
 		"a lease":             {Frame{Kind: KindLease, Lease: newToken(LeaseToRead)}, 0, false},
 		"our own value":       {Frame{Kind: KindValue, leaseExpiry: noOlderRelease}, 0, true},
 		"our own lease":       {Frame{Kind: KindLease, Lease: newToken(LeaseToRead), Expires: noOlderRelease}, 0, true},
@@ -149,7 +149,7 @@ func TestCompact_IsNotWrittenWhileOlderReleasesAre(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newTestStore(t, nil)
 			f := c.stored
-			f.Key, f.shape, f.schema, f.Epoch, f.LoadedAt = s.Prefix+"seen", s.shape, s.Schema, 1, time.Now().Add(-c.age).UnixMicro()
+			f.Key, f.shape, f.schema, f.Epoch, f.LoadedAt = s.Prefix+"seen", s.shape, s.Schema, 1, servertime.FromWall(time.Now().Add(-c.age))
 			if f.short {
 				f.Epoch = 0
 			}
@@ -175,7 +175,7 @@ func TestCompact_IsNotWrittenWhileOlderReleasesAre(t *testing.T) {
 func TestCompact_StampFromTheFutureIsLimitedToThePresent(t *testing.T) {
 	const second = 1_800_000_000
 	now := servertime.Reading{Known: true, Latest: second*1e6 + 999_999}
-	for stamp, want := range map[int64]int64{second - 1: second - 1, second: second, second + 1: second, second + 3600: second} {
+	for stamp, want := range map[servertime.Server]servertime.Server{second - 1: second - 1, second: second, second + 1: second, second + 3600: second} {
 		var r Redis
 		f := Frame{Kind: KindValue, leaseExpiry: stamp}
 		r.observeWriter(&f, now)

@@ -34,10 +34,10 @@ func (f *Frame) parseShort(raw string) {
 // offFirstFill is the offset of the fill id in format 1.
 const offFirstFill = 40
 
-// maxClockSkew returns how far the clock that timed an epoch may be from that of an entry, in microseconds.
-func (s *redisStore) maxClockSkew() int64 {
+// maxClockSkew returns how far the clock that timed an epoch may be from that of an entry.
+func (s *redisStore) maxClockSkew() time.Duration {
 	if s.redis.Topology.Clustered {
-		return time.Minute.Microseconds()
+		return time.Minute
 	}
 	return 0
 }

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -21,7 +22,7 @@ func TestPredates_AllowsForClockSkewOnlyInACluster(t *testing.T) {
 		{true, time.Minute, false},
 	} {
 		s := &redisStore{redis: &Redis{Topology: &transport.Topology{Clustered: test.clustered}}}
-		f := &Frame{Kind: KindValue, LoadedAt: epoch + test.loadedAfter.Microseconds(), original: true}
+		f := &Frame{Kind: KindValue, LoadedAt: epoch + servertime.Server(test.loadedAfter.Microseconds()), original: true}
 		if got := s.predates(f, epoch); got != test.invalid {
 			t.Errorf("%+v: got %t", test, got)
 		}

@@ -1,7 +1,6 @@
 package store
 
 import (
-	"sync/atomic"
 	"time"
 
 	"github.com/go-nearside/nearside/internal/servertime"
@@ -25,9 +24,11 @@ const (
 )
 
 // lastWrite records the latest evidence that some kind of release writes entries, on the server's clock, or 0.
-type lastWrite struct{ atomic.Int64 }
+type lastWrite struct {
+	servertime.Atomic[servertime.Server]
+}
 
-func (w *lastWrite) raise(at int64) {
+func (w *lastWrite) raise(at servertime.Server) {
 	for {
 		known := w.Load()
 		if known >= at || w.CompareAndSwap(known, at) {
@@ -43,7 +44,7 @@ func (w *lastWrite) within(d time.Duration, clock *servertime.Clock) bool {
 		return false
 	}
 	now := clock.Reading()
-	return !now.Known || now.Earliest-wrote < d.Microseconds()
+	return !now.Known || now.Earliest < wrote.Add(d)
 }
 
 // observeWriter records what a frame in formats 1 to 3 reveals about older releases.
@@ -74,12 +75,12 @@ func (r *Redis) observeWriter(f *Frame, now servertime.Reading) {
 	case now.Known: // the age of the entry does not show that its release has stopped
 		r.olderRelease.raise(now.Latest / 1e6 * 1e6)
 	default:
-		r.olderRelease.raise(time.Now().UnixMicro())
+		r.olderRelease.raise(servertime.FromWall(time.Now()))
 	}
 }
 
 // stamp returns the stamp for a frame. That of a short header refers to the first release.
-func (r *Redis) stamp(f *Frame) int64 {
+func (r *Redis) stamp(f *Frame) servertime.Server {
 	wrote := &r.olderRelease
 	if f.short {
 		wrote = &r.firstRelease
@@ -106,6 +107,6 @@ func (s *redisStore) writesCompact(written bool) bool {
 	case r.olderRelease.Load() != 0:
 		return !r.olderRelease.within(keepOlderFormats, r.Clock)
 	default:
-		return s.compactInUse.Load() || r.Clock.Now() > int64(awaitEvidence)
+		return s.compactInUse.Load() || r.Clock.Now().Sub(0) > awaitEvidence
 	}
 }

@@ -12,7 +12,7 @@ func TestObserveWriter_RecordsWhenAnOlderReleaseWasLastSeen(t *testing.T) {
 	const second = 1_000_000
 	now := servertime.Reading{Known: true, Earliest: 2_000_000_000 * second, Latest: 2_000_000_000 * second}
 	const stamp = 1_900_000_000
-	type evidence struct{ older, first int64 }
+	type evidence struct{ older, first servertime.Server }
 
 	for name, test := range map[string]struct {
 		frame Frame
@@ -38,7 +38,7 @@ func TestStamp_PassesOnTheLatestEvidence(t *testing.T) {
 	r.firstRelease.raise(5e6)
 	r.olderRelease.raise(9e6)
 	r.olderRelease.raise(7e6)
-	equal(t, "the stamps of a short and a long header", [2]int64{r.stamp(&Frame{short: true}), r.stamp(new(Frame))}, [2]int64{5, 9})
+	equal(t, "the stamps of a short and a long header", [2]servertime.Server{r.stamp(&Frame{short: true}), r.stamp(new(Frame))}, [2]servertime.Server{5, 9})
 }
 
 func TestWritesCompact_WaitsAnHourForEvidence(t *testing.T) {

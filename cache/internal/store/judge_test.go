@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -24,14 +25,14 @@ type storedCase struct {
 
 // storedCases returns fresh entries and live leases with every combination of the fields that judge
 // examines, followed by damaged and foreign ones. now is the server's time.
-func storedCases(s *testStore, now int64) (cases []storedCase) {
-	loaded, ends := now-time.Second.Microseconds(), now+s.LeaseTTL.Microseconds()
+func storedCases(s *testStore, now servertime.Server) (cases []storedCase) {
+	loaded, ends := now-servertime.Server(time.Second.Microseconds()), now+servertime.Server(s.LeaseTTL.Microseconds())
 	epoch := uint64(loaded)/initialEpochStep*initialEpochStep - 1 // of an InvalidateAll just before the load
 	kinds := map[string]Frame{
 		"value":          {Kind: KindValue, FreshUntil: ends, Expires: ends, Payload: "payload"},
 		"negative":       {Kind: KindNegative, FreshUntil: ends, Expires: ends},
-		"lease":          {Kind: KindLease, FreshUntil: s.LeaseTTL.Microseconds(), Lease: newToken(LeaseToRead), leaseExpiry: ends},
-		"writer's lease": {Kind: KindLease, FreshUntil: s.LeaseTTL.Microseconds(), Lease: newToken(LeaseToWrite), leaseExpiry: ends},
+		"lease":          {Kind: KindLease, FreshUntil: servertime.Server(s.LeaseTTL.Microseconds()), Lease: newToken(LeaseToRead), leaseExpiry: ends},
+		"writer's lease": {Kind: KindLease, FreshUntil: servertime.Server(s.LeaseTTL.Microseconds()), Lease: newToken(LeaseToWrite), leaseExpiry: ends},
 	}
 	add := func(name string, f Frame, epoch, companionOf uint64, edit func(raw string) string) {
 		key := fmt.Sprint(s.Prefix, len(cases))
@@ -46,10 +47,10 @@ func storedCases(s *testStore, now int64) (cases []storedCase) {
 		f.LoadedAt = loaded
 		for f.schema = s.Schema - 1; f.schema <= s.Schema+1; f.schema++ {
 			// The original format has no epoch, so its load time is compared with the reader's epoch.
-			first, limit := f, uint64(loaded-s.maxClockSkew())
+			first, limit := f, uint64(loaded.Add(-s.maxClockSkew()))
 			first.short = true
 			for _, epoch := range []uint64{epoch, limit - 1, limit, limit + 1, limit + 2, epoch + 1 + initialEpochStep} {
-				add(fmt.Sprintf("%s, original format, schema %d, epoch %+d", kind, f.schema, int64(epoch)-loaded), first, epoch, 0, nil)
+				add(fmt.Sprintf("%s, original format, schema %d, epoch %+d", kind, f.schema, TimeOf(epoch)-loaded), first, epoch, 0, nil)
 			}
 			for _, header := range []string{"plain", "tagged", "short", "compact"} {
 				f.Fill, f.tagged, f.short, f.compact = 1, header == "tagged", header == "short", header == "compact" && f.Kind != KindLease
@@ -141,7 +142,7 @@ func compareWithLeaseScript(t *testing.T, s *testStore) {
 		t.Fatal(err)
 	}
 	seen := map[verdict]bool{}
-	for _, c := range storedCases(s, now.UnixMicro()) {
+	for _, c := range storedCases(s, servertime.FromWall(now)) {
 		var f Frame
 		err := s.parse(&f, c.key, c.raw)
 		v := s.judge(&f, err, c.key, c.epoch, c.companionOf)

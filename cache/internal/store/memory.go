@@ -32,7 +32,7 @@ func (Memory) ReadBatches(ctx context.Context, batches []Batch) {
 
 func (m Memory) NewStore(s Settings) Store {
 	s.Local.HoldOnlyCopies()
-	return &memoryStore{Settings: s, clock: m.Clock, leases: map[string]Grant{}, markers: map[string]int64{}}
+	return &memoryStore{Settings: s, clock: m.Clock, leases: map[string]Grant{}, markers: map[string]servertime.Client{}}
 }
 
 type memoryStore struct {
@@ -40,11 +40,11 @@ type memoryStore struct {
 	clock    *servertime.Clock
 	advances atomic.Uint64 // of the epoch
 
-	mu      sync.Mutex       // may be taken under the lock of the local tier
-	leases  map[string]Grant // guarded by mu; of writes and refreshes
-	granted int64            // guarded by mu; counts leases, and serves as the server's time
-	markers map[string]int64 // guarded by mu; when each lag marker expires
-	sweepAt int              // guarded by mu; the number of markers at which expired ones are removed
+	mu      sync.Mutex                   // may be taken under the lock of the local tier
+	leases  map[string]Grant             // guarded by mu; of writes and refreshes
+	granted servertime.Server            // guarded by mu; counts leases, and serves as the server's time
+	markers map[string]servertime.Client // guarded by mu; when each lag marker expires
+	sweepAt int                          // guarded by mu; the number of markers at which expired ones are removed
 }
 
 func (m *memoryStore) Read(ctx context.Context, requests []*Request, options ReadOptions) {
@@ -155,12 +155,12 @@ func (m *memoryStore) Fill(_ context.Context, fills []*Fill, done func(from, to 
 func (m *memoryStore) fill(f *Fill) error {
 	r := f.Request
 	now := m.clock.Now()
-	refreshBy := now + int64(f.TTL) // before the limit, because a refresh could not extend an entry beyond Fill.Expires
+	refreshBy := now.Add(f.TTL) // before the limit, because a refresh could not extend an entry beyond Fill.Expires
 	f.limitTTL(now)
 	if f.Entry.Lagging { // as with a copy from Redis
-		refreshBy = now + int64(f.TTL)
+		refreshBy = now.Add(f.TTL)
 	}
-	f.Entry.SetLifetime(now+int64(f.TTL), f.StaleEnd(now))
+	f.Entry.SetLifetime(now.Add(f.TTL), f.StaleEnd(now))
 	f.Entry.ScheduleRefresh(m.RefreshAfter, refreshBy)
 
 	release := func() bool {
@@ -205,7 +205,7 @@ func (m *memoryStore) swap(w *Swap) error {
 	if w.KeepExpiry {
 		w.Entry.SetLifetime(r.Entry.Expires, r.Entry.End())
 	} else {
-		w.Entry.SetLifetime(now+int64(w.TTL), w.StaleEnd(now))
+		w.Entry.SetLifetime(now.Add(w.TTL), w.StaleEnd(now))
 	}
 	switch {
 	case w.continues():
@@ -224,12 +224,12 @@ func (m *memoryStore) swap(w *Swap) error {
 }
 
 // changedSince reports whether a key has another entry than a read has found.
-func (m *memoryStore) changedSince(r *Request, now int64) bool {
+func (m *memoryStore) changedSince(r *Request, now servertime.Client) bool {
 	return fresh(m.Local.Find(r.Hash, now)) != r.Entry
 }
 
 // claimSwap compares the entry of a swap and revokes its lease. It runs under the lock of the local tier.
-func (m *memoryStore) claimSwap(w *Swap, now int64) (refusal error) {
+func (m *memoryStore) claimSwap(w *Swap, now servertime.Client) (refusal error) {
 	r := w.Request
 	if m.changedSince(r, now) {
 		return ErrChanged
@@ -259,7 +259,7 @@ func (m *memoryStore) Delete(_ context.Context, _ Sender, physical []string, cut
 	for i, key := range physical {
 		conditional := cutoffs != nil && cutoffs[i].Exact()
 		m.Local.InvalidateIf(m.Hash(key[len(m.Prefix):]), func() bool {
-			removed := m.removeLease(key, func(g Grant) bool { return !conditional || g.At <= cutoffs[i].Server })
+			removed := m.removeLease(key, func(g Grant) bool { return !conditional || g.At <= cutoffs[i].Extent.Time() })
 			return removed || !conditional
 		})
 	}
@@ -275,7 +275,7 @@ func (m *memoryStore) AwaitDurability(_ context.Context, physical []string) []er
 // These have nothing to do, because this store never goes back to older data.
 func (m *memoryStore) DiscardLoaded(context.Context) bool { return true }
 func (m *memoryStore) ReceiveDiscard(string) bool         { return false }
-func (m *memoryStore) DiscardedBefore() int64             { return 0 }
+func (m *memoryStore) DiscardedBefore() servertime.Server { return 0 }
 func (m *memoryStore) RepeatUpkeep(bool)                  {}
 
 // ClaimRepair and AnnounceRepair do nothing, because there are no other processes.
@@ -291,18 +291,18 @@ func (m *memoryStore) mark(keys ...string) {
 	defer m.mu.Unlock()
 	now := m.clock.Now()
 	for _, key := range keys {
-		m.markers[key] = now + int64(m.ReplicaLag)
+		m.markers[key] = now.Add(m.ReplicaLag)
 	}
 	if len(m.markers) >= m.sweepAt {
-		maps.DeleteFunc(m.markers, func(_ string, until int64) bool { return until <= now })
+		maps.DeleteFunc(m.markers, func(_ string, until servertime.Client) bool { return until <= now })
 		m.sweepAt = max(1024, 2*len(m.markers))
 	}
 }
 
-func (m *memoryStore) MarkedUntil(_ context.Context, physical []string) []int64 {
+func (m *memoryStore) MarkedUntil(_ context.Context, physical []string) []servertime.Client {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	until := make([]int64, len(physical))
+	until := make([]servertime.Client, len(physical))
 	now := m.clock.Now()
 	for i, key := range physical {
 		if end := max(m.markers[key], m.markers[m.EpochKey]); end > now {

@@ -28,7 +28,7 @@ type memoryTags struct {
 
 type memoryTag struct {
 	number uint64
-	at     int64 // on the client's clock
+	at     servertime.Client
 }
 
 // Invalidate follows lua/tags.lua: beyond the limit, the oldest tags are replaced by a higher floor.
@@ -83,16 +83,16 @@ func (m *memoryTags) changes(hashes []uint64, from uint64) TagChanges {
 	return out
 }
 
-func (m *memoryTags) MarkedUntil(_ context.Context, _ uint64, hashes []uint64, lag time.Duration, began int64) (byTag map[uint64]int64, all int64) {
+func (m *memoryTags) MarkedUntil(_ context.Context, _ uint64, hashes []uint64, lag time.Duration, began servertime.Client) (byTag map[uint64]servertime.Client, all servertime.Client) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	until := func(tag memoryTag) int64 {
-		if tag.at != 0 && tag.at+int64(lag) > began {
-			return tag.at + int64(lag)
+	until := func(tag memoryTag) servertime.Client {
+		if tag.at != 0 && tag.at.Add(lag) > began {
+			return tag.at.Add(lag)
 		}
 		return 0
 	}
-	byTag = make(map[uint64]int64, len(hashes))
+	byTag = make(map[uint64]servertime.Client, len(hashes))
 	for _, hash := range hashes {
 		byTag[hash] = until(m.tags[hash])
 	}

@@ -43,7 +43,7 @@ func TestMemory_SchedulesARefreshThatCanExtendTheEntry(t *testing.T) {
 			}
 			return 0
 		}
-		limited := func(f *Fill) { f.Expires = s.clock.Now() + int64(20*time.Minute) }
+		limited := func(f *Fill) { f.Expires = s.clock.Now().Add(20 * time.Minute) }
 		near(t, "a plain value", due(), 30*time.Minute)
 		equal(t, "one with an earlier deadline", due(limited), 0)
 		near(t, "one from a lagging replica", due(limited, func(f *Fill) { f.Entry.Lagging = true }), 10*time.Minute)

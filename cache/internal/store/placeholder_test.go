@@ -40,7 +40,7 @@ func TestPlaceholders_LeaseDependsOnWhatHappensAfterTheRead(t *testing.T) {
 func TestPlaceholders_RefreshKeepsTheStoredOne(t *testing.T) {
 	s := newTestStore(t, nil)
 	s.put("k", func(f *Frame) { f.FreshUntil += 10 * hour })
-	s.redis.Clock.Doubt()
+	s.redis.Clock.Forget()
 	r := &Request{Physical: s.Prefix + "k", Epoch: 1, Lookup: Lookup{State: StateMiss}}
 	placeholdersOf(s).Lease(t.Context(), LeaseToRefresh, []*Request{r})
 	equal(t, "the origin", s.is(r, StateGranted, "a refresh").Granted.Origin, 7)

@@ -82,13 +82,13 @@ func (r *Redis) ReadTime(ctx context.Context) error {
 	}
 	parts, err := now.Int64Slice()
 	if len(parts) == 2 {
-		r.Clock.Observe(parts[0]*1e6+parts[1], sent, r.Clock.Now())
+		r.Clock.Observe(servertime.Server(parts[0]*1e6+parts[1]), sent, r.Clock.Now())
 	}
 	return err
 }
 
 // reply returns the reply of a script, which starts with at least n numbers. The second is the server's time, or 0.
-func (r *Redis) reply(c *transport.Command, sent int64, n int) ([]any, error) {
+func (r *Redis) reply(c *transport.Command, sent servertime.Client, n int) ([]any, error) {
 	if err := c.Err(); err != nil {
 		r.CountError(err, c.Label())
 		return nil, err
@@ -99,11 +99,14 @@ func (r *Redis) reply(c *transport.Command, sent int64, n int) ([]any, error) {
 		r.CountError(err, c.Label())
 		return nil, err
 	}
-	if t := reply[1].(int64); t != 0 {
+	if t := timeIn(reply); t != 0 {
 		r.Clock.Observe(t, sent, r.Clock.Now())
 	}
 	return reply, nil
 }
+
+// timeIn returns the server's time in a result of Redis.reply.
+func timeIn(reply []any) servertime.Server { return servertime.Server(reply[1].(int64)) }
 
 func startsWithNumbers(reply []any, n int) bool {
 	if len(reply) < n {
@@ -135,9 +138,9 @@ type redisStore struct {
 	notedEpoch   atomic.Uint64 // see redis_upkeep.go
 	storedEpoch  atomic.Uint64 // of an authoritative cache, as last read; see redis_floor.go
 
-	discardedBefore  atomic.Int64  // on the server's clock, or 0; see redis_discard.go
-	announcedDiscard atomic.Uint64 // the time in the last message about one
-	discardReadIn    atomic.Uint64 // the busPeriod in which its record was last read, or 0
+	discardedBefore  servertime.Atomic[servertime.Server] // or 0; see redis_discard.go
+	announcedDiscard servertime.Atomic[servertime.Server] // the time in the last message about one
+	discardReadIn    atomic.Uint64                        // the busPeriod in which its record was last read, or 0
 
 	warnedShape, warnedLarge atomic.Bool
 }

@@ -56,7 +56,7 @@ func WithWake(handler invalidation.Handler, wake func(keys []string)) invalidati
 // WithClock returns a configuration whose heartbeats also update the estimate of the server's clock.
 func WithClock(config invalidation.Config, clock *servertime.Clock) invalidation.Config {
 	config.ServerTime = func(server, sent, answered time.Time) {
-		clock.Observe(server.UnixMicro(), clock.At(sent), clock.At(answered))
+		clock.Observe(servertime.FromWall(server), clock.At(sent), clock.At(answered))
 	}
 	return config
 }

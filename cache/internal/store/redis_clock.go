@@ -28,10 +28,10 @@ func (r *Redis) ClockOf(ctx context.Context, key string) *servertime.Clock {
 }
 
 // nodeReply is Redis.reply for a script whose time also updates the clock of its node.
-func (r *Redis) nodeReply(ctx context.Context, c *transport.Command, sent int64) ([]any, error) {
+func (r *Redis) nodeReply(ctx context.Context, c *transport.Command, sent servertime.Client) ([]any, error) {
 	reply, err := r.reply(c, sent, 2)
 	if err == nil && r.Topology.Clustered {
-		r.ClockOf(ctx, c.Key()).Observe(reply[1].(int64), sent, r.Clock.Now())
+		r.ClockOf(ctx, c.Key()).Observe(timeIn(reply), sent, r.Clock.Now())
 	}
 	return reply, err
 }
@@ -43,7 +43,7 @@ type nodeTime struct {
 }
 
 // deadline returns the time on the node's clock after which a call that begins now has certainly timed out.
-func (t *nodeTime) deadline(budget time.Duration) int64 { return t.Latest + budget.Microseconds() }
+func (t *nodeTime) deadline(budget time.Duration) servertime.Server { return t.Latest.Add(budget) }
 
 // nodeTimes returns the current time on the node of each key. It asks the nodes whose clocks are not known to within the
 // timeout of a write.
@@ -54,7 +54,7 @@ func (s *redisStore) nodeTimes(ctx context.Context, send Sender, physical []stri
 	for i, key := range physical {
 		clocks[i] = s.redis.ClockOf(ctx, key)
 		at := clocks[i].Reading()
-		precise := at.Known && at.Latest-at.Earliest <= s.redis.Write.Budget().Microseconds()
+		precise := at.Known && at.Latest.Sub(at.Earliest) <= s.redis.Write.Budget()
 		if _, listed := asked[clocks[i]]; !precise && !listed {
 			asked[clocks[i]] = len(unknown)
 			unknown = append(unknown, key)
@@ -98,15 +98,8 @@ func (s *redisStore) askTimes(ctx context.Context, send Sender, physical []strin
 		reply, err := s.redis.nodeReply(ctx, c, sent)
 		times[i].err = err
 		if err == nil {
-			times[i].Reading = s.redis.readingOf(reply[1].(int64), sent)
+			times[i].Reading = s.redis.Clock.ReadingOf(timeIn(reply), sent)
 		}
 	}
 	return times
-}
-
-// readingOf returns the bounds of a node's clock when its reply to a command that was sent at a time has just arrived.
-func (r *Redis) readingOf(serverTime, sent int64) servertime.Reading {
-	received := r.Clock.Now()
-	latest := serverTime + (received-sent)/1000 + 1
-	return servertime.Reading{Now: received, Known: true, Earliest: serverTime, Latest: latest}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/local"
+	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -20,7 +21,7 @@ func TestInterpret_CountsEachUnusableFrameOnce(t *testing.T) {
 	states := map[verdict]State{isEntry: StateFound, isLease: StateLeased, isWriting: StateWriting, isNewer: StateNewer}
 
 	s := newTestStore(t, nil)
-	for _, c := range storedCases(s, time.Now().UnixMicro()) {
+	for _, c := range storedCases(s, servertime.FromWall(time.Now())) {
 		var f Frame
 		v := s.judge(&f, s.parse(&f, c.key, c.raw), c.key, c.epoch, c.companionOf)
 		r := &Request{Physical: c.key, Epoch: c.epoch, companionOf: c.companionOf}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -14,8 +15,8 @@ import (
 type deletion struct {
 	key      string
 	cutoff   Cutoff
-	token    int64 // the Cutoff.Server from before its dating, by which a replay looks for its change in the history
-	deadline int64 // 0 if it may run late
+	undated  Extent            // that of the cutoff before its dating, by which a replay looks for its change in the history
+	deadline servertime.Server // 0 if it may run late
 	outcome  *Outcome
 }
 
@@ -28,7 +29,7 @@ func (s *redisStore) Delete(ctx context.Context, send Sender, physical []string,
 		all[i] = deletion{key: key, outcome: &perKey[i]}
 		if cutoffs != nil {
 			all[i].cutoff = cutoffs[i]
-			all[i].token = cutoffs[i].Server
+			all[i].undated = cutoffs[i].Extent
 		}
 	}
 	if s.ReplicaLag > 0 {
@@ -141,7 +142,7 @@ func (s *redisStore) date(ctx context.Context, send Sender, all []deletion) (rea
 }
 
 func (s *redisStore) isUndated(d deletion) bool {
-	return !d.cutoff.unlimited() && (d.cutoff.Local != 0 || s.Authoritative && d.cutoff.Replayed != 0)
+	return !d.cutoff.unlimited() && (d.cutoff.Called != 0 || s.Authoritative && d.cutoff.Replayed != 0)
 }
 
 // sendDeletes deletes keys in one round trip. With grouped, consecutive ones share a command and a message.
@@ -197,7 +198,7 @@ func (s *redisStore) deleteCommand(ctx context.Context, keys []string, group []d
 	first := &group[0]
 	m := s.removalMessage(keys...)
 	if first.cutoff.Replayed != 0 { // other processes must not remember the removal for longer
-		m = withDetail(m, nothingRemoved)
+		m = withDetail(m, codeNothingRemoved)
 	}
 
 	route := s.redis.route(ctx, &m, keys[0])
@@ -230,13 +231,13 @@ func (s *redisStore) removeCommand(ctx context.Context, d *deletion, route, payl
 	kind := s.history.deleteKind()
 	switch {
 	case d.deadline != 0:
-		attempt, limit = firstAttempt, strconv.FormatInt(d.deadline, 10)
+		attempt, limit = firstAttempt, d.deadline.Text()
 	case d.cutoff.unlimited():
 		attempt, limit = firstAttempt, noDeadline
 	case d.cutoff.Replayed != 0:
 		attempt, limit = replayAttempt, d.cutoff.text()
 		kind = kindReplayed
-		token = strconv.FormatInt(d.token, 10)
+		token = strconv.FormatInt(d.undated.code(), 10)
 	default:
 		attempt, limit = retryAttempt, d.cutoff.text()
 	}
@@ -250,7 +251,7 @@ func (s *redisStore) removeCommand(ctx context.Context, d *deletion, route, payl
 }
 
 // deleteOutcome interprets the reply to a delete whose first key has the given cutoff.
-func (s *redisStore) deleteOutcome(ctx context.Context, c *transport.Command, cutoff Cutoff, sent int64) Outcome {
+func (s *redisStore) deleteOutcome(ctx context.Context, c *transport.Command, cutoff Cutoff, sent servertime.Client) Outcome {
 	reply, err := s.redis.nodeReply(ctx, c, sent)
 	switch {
 	case err != nil:
@@ -263,9 +264,9 @@ func (s *redisStore) deleteOutcome(ctx context.Context, c *transport.Command, cu
 	switch {
 	case cutoff.Replayed != 0:
 	case cutoff.unlimited():
-		outcome.Removal = Removal{At: reply[1].(int64), ID: removedID(reply)}
+		outcome.Removal = Removal{Extent: UpToTime(timeIn(reply)), ID: removedID(reply)}
 	default:
-		outcome.Removal = Removal{At: cutoff.Server, ID: removedID(reply)}
+		outcome.Removal = Removal{Extent: cutoff.Extent, ID: removedID(reply)}
 	}
 	return outcome
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/internal/dev/redistest"
+	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -20,7 +21,7 @@ func TestDelete_PublishesTheKeysOfEachScriptTogether(t *testing.T) {
 	messages := s.listen()
 	before := s.now()
 	s.commands()
-	near(t, "the time for a replay", micros(s.mustDelete(nil, "k")[0].Removal.At-before), 0)
+	near(t, "the time for a replay", micros(s.mustDelete(nil, "k")[0].Removal.Extent.Time()-before), 0)
 	equal(t, "the commands for one key", s.commands(), "script")
 	s.mustDelete(nil, "a", "b")
 	equal(t, "the messages", messages(), "keys k, keys a b")
@@ -82,7 +83,7 @@ func TestMarkers_UnknownCountsAsJustNow(t *testing.T) {
 
 	s.disconnect()
 	_, all := s.redis.NewTagSet(s.Prefix+"tags", 16).MarkedUntil(t.Context(), 0, []uint64{1}, time.Hour, 5)
-	equal(t, "that of all tags", all, 5+int64(time.Hour))
+	equal(t, "that of all tags", all, servertime.Client(5).Add(time.Hour))
 }
 
 func TestScripts_ReportAMessageThatMayNotBePublished(t *testing.T) {
@@ -126,7 +127,7 @@ func TestScripts_FailIfTheyMayNotReadTheirKey(t *testing.T) {
 	s.is(s.ask(LeaseToWrite, "k"), StateUnknown, "a lease")
 	withEachFillScript(s, func(fill func(*Request, func(*Fill)) *Fill) { fails("a fill", fill(lease, func(*Fill) {}).Err) })
 	fails("a swap", s.swapTo(absent, func(*Swap) {}).Err)
-	outcomes, _ := s.Delete(t.Context(), s.redis.Write.Do, s.physical("k"), []Cutoff{OnlyLoaded})
+	outcomes, _ := s.Delete(t.Context(), s.redis.Write.Do, s.physical("k"), []Cutoff{onlyLoadedCutoff})
 	fails("a delete with a cutoff", outcomes[0].Err)
 	_, err := s.AdvanceEpoch(t.Context(), s.redis.Write.Do, false)
 	fails("a new epoch", err)

@@ -2,10 +2,10 @@ package store
 
 import (
 	"context"
-	"strconv"
 	"time"
 
 	"github.com/go-nearside/nearside/internal/retry"
+	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -40,7 +40,7 @@ const discardTTL = 365 * 24 * time.Hour
 // queueDiscard queues the record and the announcement of the latest discard.
 func (s *redisStore) queueDiscard() {
 	command := func(ctx context.Context) *transport.Command {
-		before := strconv.FormatInt(s.discardedBefore.Load(), 10)
+		before := s.discardedBefore.Load().Text()
 		var m message
 		if s.redis.Bus != nil {
 			m = s.redis.wakeMessage(DiscardName(s.Name), before)
@@ -52,14 +52,20 @@ func (s *redisStore) queueDiscard() {
 
 // ReceiveDiscard counts a discard as news even if its record was read first, because a concurrent read may have missed that.
 func (s *redisStore) ReceiveDiscard(text string) (changed bool) {
-	before, _ := parseEpoch(text, nil)
-	s.raiseDiscard(int64(before))
+	before, _ := parseTime(text, nil)
+	s.raiseDiscard(before)
 	previous := s.announcedDiscard.Swap(before)
 	return previous != before
 }
 
+// parseTime is parseEpoch for the time of a discard.
+func parseTime(text string, err error) (_ servertime.Server, answered bool) {
+	number, answered := parseEpoch(text, err)
+	return servertime.Server(number), answered
+}
+
 // raiseDiscard ignores a discard that precedes the known one. A process that was cut off may repeat one.
-func (s *redisStore) raiseDiscard(before int64) {
+func (s *redisStore) raiseDiscard(before servertime.Server) {
 	for {
 		known := s.discardedBefore.Load()
 		if before == known || before <= s.DiscardedBefore() {
@@ -79,16 +85,16 @@ func (r *Redis) busPeriod() uint64 { return r.gaps.Load() + 1 }
 
 // learnDiscard handles the reply to a GET of the record, which was sent in a busPeriod.
 func (s *redisStore) learnDiscard(reply *transport.Read, period uint64) {
-	before, answered := parseEpoch(reply.Value, reply.Err)
+	before, answered := parseTime(reply.Value, reply.Err)
 	if answered {
-		s.raiseDiscard(int64(before))
+		s.raiseDiscard(before)
 		s.discardReadIn.Store(period)
 	}
 }
 
 // DiscardedBefore ignores a discard from the future. That was made before the server's clock was set back, and would also
 // cover every new entry.
-func (s *redisStore) DiscardedBefore() int64 {
+func (s *redisStore) DiscardedBefore() servertime.Server {
 	before := s.discardedBefore.Load()
 	if before == 0 {
 		return 0
@@ -104,7 +110,7 @@ func (s *redisStore) applyDiscard(f *Frame, is verdict) verdict {
 	if is != isEntry || f.LoadedAt >= s.DiscardedBefore() {
 		return is
 	}
-	mayBeOnlyCopy := OnlyLoaded.spares(f) || f.Fill>>48 == addedMark
+	mayBeOnlyCopy := Cutoff{Extent: Extent{Kind: OnlyLoaded}}.spares(f) || f.Fill>>48 == addedMark
 	if mayBeOnlyCopy {
 		return is
 	}

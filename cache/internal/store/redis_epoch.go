@@ -113,7 +113,7 @@ func (s *redisStore) repairEpoch(ctx context.Context, epoch, seen uint64) uint64
 	case epoch < seen:
 		// A failover has lost the newest epoch. Processes that never saw it would keep storing entries that this
 		// one rejects. A failure is left to the next poll.
-		restored, err := s.runEpochScript(ctx, s.redis.Read.Do, epochRestore, s.allMessage(nothingRemoved))
+		restored, err := s.runEpochScript(ctx, s.redis.Read.Do, epochRestore, s.allMessage(codeNothingRemoved))
 		if Applied(err) {
 			epoch = max(epoch, restored)
 		}
@@ -148,7 +148,7 @@ func (s *redisStore) AdvanceEpoch(ctx context.Context, send Sender, restore bool
 	}
 	mode, detail := epochAll, int64(0)
 	if restore {
-		mode, detail = epochRestore, nothingRemoved
+		mode, detail = epochRestore, codeNothingRemoved
 	}
 	if s.redis.Topology.Clustered {
 		epoch, err = s.advanceWithCopies(ctx, send, mode, detail)

@@ -75,7 +75,7 @@ func TestEpoch_OnlyThatOfANewCacheIsInitial(t *testing.T) {
 		epoch, ok := s.Epoch(t.Context(), nil)
 
 		equal(t, name+": it was read", ok, true)
-		near(t, name+": its time", micros(int64(epoch)-s.now()), 0)
+		near(t, name+": its time", micros(TimeOf(epoch)-s.now()), 0)
 		equal(t, name+": it is initial", isInitialEpoch(epoch), test.initial)
 		equal(t, name+": no older release uses the cache", s.compactInUse.Load(), test.initial)
 	}

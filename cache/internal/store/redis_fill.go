@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"unsafe"
 
+	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -180,8 +181,8 @@ func (s *redisStore) fillCommands(ctx context.Context, fills []*Fill, frames []F
 		}
 
 		if publish == publishAlways {
-			fill.Removal = Removal{At: f.LoadedAt - 1}
-			*m = withDetail(*m, fill.Removal.At)
+			fill.Removal = Removal{Extent: UpToTime(f.LoadedAt - 1)}
+			*m = withDetail(*m, fill.Removal.Extent.code())
 		}
 
 		if timed {
@@ -211,7 +212,7 @@ func (s *redisStore) countFill(outcome int64) (refusal error) {
 }
 
 // fillReply parses the reply to a fill, which is either a bare outcome or a full script reply.
-func (s *redisStore) fillReply(c *transport.Command, sent int64) (outcome int64, reply []any, err error) {
+func (s *redisStore) fillReply(c *transport.Command, sent servertime.Client) (outcome int64, reply []any, err error) {
 	if outcome, ok := c.Val().(int64); ok && c.Err() == nil {
 		return outcome, nil, nil
 	}
@@ -222,11 +223,11 @@ func (s *redisStore) fillReply(c *transport.Command, sent int64) (outcome int64,
 	return reply[0].(int64), reply, nil
 }
 
-// setExpiry sets the times of a frame that is stored at now, on the server's clock.
-func (f *Frame) setExpiry(fill *Fill, now int64) {
+// setExpiry sets the times of a frame that is stored at now.
+func (f *Frame) setExpiry(fill *Fill, now servertime.Server) {
 	f.LoadedAt = min(f.LoadedAt, now)
-	f.FreshUntil = now + fill.TTL.Microseconds()
-	f.Expires = f.FreshUntil + fill.Stale.Microseconds()
+	f.FreshUntil = now.Add(fill.TTL)
+	f.Expires = f.FreshUntil.Add(fill.Stale)
 }
 
 // fillCommand stores a frame as it is.

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -17,7 +18,7 @@ func withEachFillScript(s *testStore, test func(fill func(*Request, func(*Fill))
 		return s.fillWith(under, change)
 	})
 	test(func(under *Request, change func(*Fill)) *Fill {
-		s.redis.Clock.Doubt()
+		s.redis.Clock.Forget()
 		return s.fillWith(under, change)
 	})
 }
@@ -25,8 +26,8 @@ func withEachFillScript(s *testStore, test func(fill func(*Request, func(*Fill))
 // knowExactTime pretends that the server's time was read without any delay.
 func (t *testStore) knowExactTime() {
 	server := t.now()
-	t.redis.Clock.Doubt()
-	now := t.redis.Clock.Now() + int64(time.Hour) // so that a stall of the machine does not age it
+	t.redis.Clock.Forget()
+	now := t.redis.Clock.Now().Add(time.Hour) // so that a stall of the machine does not age it
 	t.redis.Clock.Observe(server+hour, now, now)
 }
 
@@ -40,7 +41,7 @@ func TestFill_StoresEveryFieldInEachFormat(t *testing.T) {
 			lease.Granted.At += 5 * hour // an estimate may be ahead
 			sent := fill(lease, func(f *Fill) {
 				f.Version, f.TagNumber, f.Nil = 5, 6, true
-				f.TTL, f.Stale, f.Expires = 3*time.Hour, time.Hour, int64(2*time.Hour)
+				f.TTL, f.Stale, f.Expires = 3*time.Hour, time.Hour, servertime.Client(2*time.Hour)
 			})
 			equal(t, "the error", sent.Err, nil)
 			s.counted("the fill", counts{"Fills": 1})
@@ -156,7 +157,7 @@ func TestFill_BatchWakesItsWaitersWithOneMessage(t *testing.T) {
 	}
 
 	equal(t, "loads", fillAll(LeaseToRead, s.knowExactTime), "wake a b")
-	equal(t, "loads without the time", fillAll(LeaseToRead, s.redis.Clock.Doubt), "wake a, wake b")
+	equal(t, "loads without the time", fillAll(LeaseToRead, s.redis.Clock.Forget), "wake a, wake b")
 	equal(t, "writes", fillAll(LeaseToWrite, s.knowExactTime), "keys a, keys b, keys alone")
 
 	s.fail("publish", errReply)

@@ -47,7 +47,7 @@ func (s *redisStore) HandOff(ctx context.Context, fills []*Fill) {
 		f.CompanionOf = 0
 		f.compact = true // older releases read no handoffs
 		f.LoadedAt = min(f.LoadedAt, at.Earliest)
-		f.FreshUntil = at.Earliest + min(fill.TTL, handoffTTL).Microseconds()
+		f.FreshUntil = at.Earliest.Add(min(fill.TTL, handoffTTL))
 		f.Expires = f.FreshUntil
 		frames[i] = f
 	}

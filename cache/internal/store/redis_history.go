@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"github.com/go-nearside/nearside/cache/internal/keys"
+	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -80,7 +81,7 @@ func (h *historyWriter) keyFor(ctx context.Context, physical string) string {
 }
 
 // send is Redis.send for scripts that may change authoritative values.
-func (h *historyWriter) send(ctx context.Context, send Sender, commands []*transport.Command, messages []message) (sent int64, err error) {
+func (h *historyWriter) send(ctx context.Context, send Sender, commands []*transport.Command, messages []message) (sent servertime.Client, err error) {
 	sent, err = h.redis.send(ctx, send, commands, messages)
 	if err == nil && h.enabled() {
 		h.recordSeparately(ctx, h.missingTokens(ctx, commands))

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -40,13 +41,15 @@ func (t *testStore) newestTokens() (tokens [3]uint64) {
 }
 
 // putWrittenAt stores a value whose id is a time.
-func (t *testStore) putWrittenAt(key string, at int64) {
+func (t *testStore) putWrittenAt(key string, at servertime.Server) {
 	t.put(key, asWritten, func(f *Frame) { f.LoadedAt = at })
 }
 
 func TestHistory_HasATokenOfEachChange(t *testing.T) {
 	const stored, removed, replayed, none = 0, 1, 2, -1
-	replay := func(s *testStore) { s.mustDelete([]Cutoff{{Server: s.now(), Replayed: s.redis.Clock.Now()}}, "k") }
+	replay := func(s *testStore) {
+		s.mustDelete([]Cutoff{{Extent: UpToTime(s.now()), Replayed: s.redis.Clock.Now()}}, "k")
+	}
 	for name, test := range map[string]struct {
 		present bool
 		change  func(*testStore)
@@ -138,7 +141,7 @@ func TestHistory_StoresATokenAfterItsCallHasReturned(t *testing.T) {
 		close(returned)
 		equal(t, name+": the error", cmp.Or(err, outcomes[0].Err), nil)
 		s.redis.Deletes.Close(time.Minute)
-		equal(t, name+": the token", int64(s.newestTokens()[1]), outcomes[0].Removal.At)
+		equal(t, name+": the token", servertime.Server(s.newestTokens()[1]), outcomes[0].Removal.Extent.Time())
 		equal(t, name+": the queued commands", len(s.redis.UpkeepLeft()), 0)
 	}
 }
@@ -168,7 +171,7 @@ func TestHistory_RetriesATokenThatHasFailed(t *testing.T) {
 		s.redis.SendUpkeep(t.Context())
 		for kind, token := range s.newestTokens() {
 			equal(t, name+": a new token", token != before[kind], test.want[kind])
-			equal(t, name+": it follows the changes", int64(token) > outcomes[1].Removal.At, test.want[kind])
+			equal(t, name+": it follows the changes", servertime.Server(token) > outcomes[1].Removal.Extent.Time(), test.want[kind])
 		}
 	}
 }
@@ -181,7 +184,7 @@ func TestRetry_DeletesAValueOfAnEarlierServerOnlyIfItGrantsAccess(t *testing.T) 
 		"on the same one there": {spared: true},
 	} {
 		s := newAuthoritativeStore(t, test.grants)
-		retry := []Cutoff{{Server: s.now()}, {Server: s.now()}}
+		retry := []Cutoff{{Extent: UpToTime(s.now())}, {Extent: UpToTime(s.now())}}
 		s.swapTo(s.read("inherited"), func(*Swap) {})
 		if test.newServer {
 			s.server.Admin().SetRange(t.Context(), s.history.singleKey, offHistoryServer, "previous")
@@ -198,18 +201,18 @@ func TestRetry_DeletesAValueOfAnEarlierServerOnlyIfItGrantsAccess(t *testing.T) 
 func TestReplay_DeletesByIDAndSparesWhatFollowsAChangeThatWasKept(t *testing.T) {
 	s := newAuthoritativeStore(t, true)
 	now := s.now()
-	kept := s.mustDelete(nil, "k")[0].Removal.At
-	id := func(at int64) string { return string(AppendID(AppendID(nil, 1), at)) }
+	kept := s.mustDelete(nil, "k")[0].Removal.Extent.Time()
+	id := func(at servertime.Server) string { return string(AppendID(AppendID(nil, 1), at)) }
 	for name, test := range map[string]struct {
-		written int64
+		written servertime.Server
 		cutoff  Cutoff
 		spared  bool
 	}{
-		"the listed value, from a clock that was ahead": {now + hour, Cutoff{Server: now - hour, IDs: id(now + hour)}, false},
-		"one that it had replaced":                      {now - 2*hour, Cutoff{Server: now - hour, IDs: id(now - hour)}, false},
-		"a later one":                                   {now - hour/2, Cutoff{Server: now - hour, IDs: id(now - hour)}, true},
-		"a later one, from a clock that was behind":     {now - hour, Cutoff{Server: kept}, true},
-		"the same if the change was lost":               {now - hour, Cutoff{Server: now - 2}, false},
+		"the listed value, from a clock that was ahead": {now + hour, Cutoff{Extent: UpToTime(now - hour), IDs: id(now + hour)}, false},
+		"one that it had replaced":                      {now - 2*hour, Cutoff{Extent: UpToTime(now - hour), IDs: id(now - hour)}, false},
+		"a later one":                                   {now - hour/2, Cutoff{Extent: UpToTime(now - hour), IDs: id(now - hour)}, true},
+		"a later one, from a clock that was behind":     {now - hour, Cutoff{Extent: UpToTime(kept)}, true},
+		"the same if the change was lost":               {now - hour, Cutoff{Extent: UpToTime(now - 2)}, false},
 	} {
 		s.putWrittenAt("k", test.written)
 		test.cutoff.Replayed = s.redis.Clock.Now()

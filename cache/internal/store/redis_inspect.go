@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -47,7 +48,7 @@ func (s *redisStore) Inspect(ctx context.Context, r *Request) (out Description, 
 	if !out.Timed {
 		return out, nil
 	}
-	until := func(at int64) time.Duration { return time.Duration(at-now.Earliest) * time.Microsecond }
+	until := func(at servertime.Server) time.Duration { return at.Sub(now.Earliest) }
 	if is == isEntry {
 		out.Age = max(0, -until(f.LoadedAt))
 		out.FreshFor = until(f.FreshUntil)

@@ -67,7 +67,7 @@ func (s *redisStore) judge(f *Frame, parseErr error, key string, epoch, companio
 // predates reports whether the whole cache was, or may have been, invalidated since a frame's load.
 func (s *redisStore) predates(f *Frame, epoch uint64) bool {
 	if f.original {
-		return f.Kind != KindLease && !isInitialEpoch(epoch) && f.LoadedAt < int64(epoch)+s.maxClockSkew()
+		return f.Kind != KindLease && !isInitialEpoch(epoch) && f.LoadedAt < TimeOf(epoch).Add(s.maxClockSkew())
 	}
 	return f.Epoch < epoch
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -22,7 +23,7 @@ type leaseAttempt struct {
 	earlier  Token  // of the previous command, if its outcome is unknown
 }
 
-func (a *leaseAttempt) grant(serverTime, sent int64) {
+func (a *leaseAttempt) grant(serverTime servertime.Server, sent servertime.Client) {
 	a.Lookup = Lookup{State: StateGranted, Granted: Grant{Token: a.token, At: serverTime, key: a.key, asked: sent}}
 }
 
@@ -113,7 +114,7 @@ func (s *redisStore) sendLeases(ctx context.Context, mode LeaseMode, attempts []
 func (s *redisStore) leaseFrame(a *leaseAttempt) Frame {
 	f := s.newFrame(a.Request, a.key)
 	f.Kind = KindLease
-	f.FreshUntil = s.LeaseTTL.Microseconds()
+	f.FreshUntil = servertime.Server(0).Add(s.LeaseTTL)
 	f.Expires = s.redis.stamp(&f)
 	f.Fill = a.token.fillID()
 	f.Lease = a.token
@@ -136,7 +137,7 @@ func (s *redisStore) leaseCommand(ctx context.Context, mode LeaseMode, a *leaseA
 		flags = string(rune(flagAwaited))
 	}
 	return leaseScript.Command(ctx, a.key, text[offLease:offLeaseExpiry], a.earlier.text(), s.leaseMillis, s.schemaText, string(mode),
-		a.unusable, text[:offLease], text[offKeyLen:], flags, s.refreshAfter, strconv.FormatInt(s.maxClockSkew(), 10),
+		a.unusable, text[:offLease], text[offKeyLen:], flags, s.refreshAfter, strconv.FormatInt(s.maxClockSkew().Microseconds(), 10),
 		strconv.FormatUint(uint64(checksum(a.key, &s.shape, 0)), 10))
 }
 
@@ -149,13 +150,13 @@ const (
 	outcomeWriting
 )
 
-func (s *redisStore) leaseReply(a *leaseAttempt, c *transport.Command, sent int64) {
+func (s *redisStore) leaseReply(a *leaseAttempt, c *transport.Command, sent servertime.Client) {
 	reply, err := s.redis.reply(c, sent, 3)
 	if err != nil {
 		return
 	}
 	s.Counters.WrongTypes.Add(uint64(reply[2].(int64)))
-	serverTime := reply[1].(int64)
+	serverTime := timeIn(reply)
 	extra, _ := reply[min(3, len(reply)-1)].(string)
 
 	switch reply[0].(int64) {
@@ -177,7 +178,7 @@ func (s *redisStore) leaseReply(a *leaseAttempt, c *transport.Command, sent int6
 	case outcomeFound:
 		s.interpret(a.Request, a.key, extra)
 		// The script checked the expiry at the time that it returned, so no estimate of the clock is needed.
-		a.ServerTime = s.redis.readingOf(serverTime, sent)
+		a.ServerTime = s.redis.Clock.ReadingOf(serverTime, sent)
 	}
 }
 
@@ -199,7 +200,7 @@ func (s *redisStore) ShareLeases(ctx context.Context, requests []*Request, ttl t
 			switch err := commands[i].Err(); err {
 			case nil:
 				// The first holder may be dead, so the lease is due for renewal immediately.
-				grant := Grant{Token: r.Holder(), At: at.Earliest, key: s.keyOf(r), asked: at.Now - int64(s.LeaseTTL), shared: true}
+				grant := Grant{Token: r.Holder(), At: at.Earliest, key: s.keyOf(r), asked: at.Now.Add(-s.LeaseTTL), shared: true}
 				r.Lookup = Lookup{State: StateGranted, Granted: grant}
 				granted++
 			case redis.Nil:

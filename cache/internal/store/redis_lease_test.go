@@ -176,7 +176,7 @@ func TestLease_UsesSetOnlyForAReadOfAnAbsentKey(t *testing.T) {
 	}
 	equal(t, "a read", commands(LeaseToRead, func() {}, StateGranted), "set")
 	equal(t, "a write", commands(LeaseToWrite, func() {}, StateGranted), "script")
-	equal(t, "without the time", commands(LeaseToRead, s.redis.Clock.Doubt, StateGranted), "script")
+	equal(t, "without the time", commands(LeaseToRead, s.redis.Clock.Forget, StateGranted), "script")
 	equal(t, "a key that was filled since", commands(LeaseToRead, func() { s.put("k") }, StateFound), "set, script")
 	s.put("k", asStale)
 	equal(t, "a stale value", commands(LeaseToRead, func() {}, StateGranted), "script")

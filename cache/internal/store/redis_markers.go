@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -55,9 +56,9 @@ func (s *redisStore) markWrites(ctx context.Context, fills []*Fill) error {
 	return nil
 }
 
-func (s *redisStore) MarkedUntil(ctx context.Context, physical []string) []int64 {
+func (s *redisStore) MarkedUntil(ctx context.Context, physical []string) []servertime.Client {
 	physical = append([]string{s.EpochKey}, physical...)
-	until := slices.Repeat([]int64{s.redis.Clock.Now() + int64(s.ReplicaLag)}, len(physical))
+	until := slices.Repeat([]servertime.Client{s.redis.Clock.Now().Add(s.ReplicaLag)}, len(physical))
 	transport.InBatches(len(physical), func(from, to int) error {
 		commands := make([]*transport.Command, 0, to-from)
 		for _, key := range physical[from:to] {
@@ -74,7 +75,7 @@ func (s *redisStore) MarkedUntil(ctx context.Context, physical []string) []int64
 			case left < 0:
 				until[from+i] = 0
 			default:
-				until[from+i] = sent + left*int64(time.Millisecond)
+				until[from+i] = sent.Add(time.Duration(left) * time.Millisecond)
 			}
 		}
 		return nil
@@ -85,22 +86,22 @@ func (s *redisStore) MarkedUntil(ctx context.Context, physical []string) []int64
 	return until[1:]
 }
 
-func (g *redisTags) MarkedUntil(ctx context.Context, seen uint64, hashes []uint64, lag time.Duration, began int64) (byTag map[uint64]int64, all int64) {
-	byTag = map[uint64]int64{}
+func (g *redisTags) MarkedUntil(ctx context.Context, seen uint64, hashes []uint64, lag time.Duration, began servertime.Client) (byTag map[uint64]servertime.Client, all servertime.Client) {
+	byTag = map[uint64]servertime.Client{}
 	transport.InBatches(max(1, len(hashes)), func(from, to int) error {
 		sent := g.redis.Clock.Now()
 		found, err := g.Lookup(ctx, seen, hashes[from:min(to, len(hashes))])
 		if err != nil {
-			all = began + int64(lag)
+			all = began.Add(lag)
 			return err
 		}
 		received := g.redis.Clock.Now()
-		until := func(number uint64) int64 {
-			left := int64(lag) - max(0, found.serverTime-int64(number))*int64(time.Microsecond)
-			if received+left <= began {
+		until := func(number uint64) servertime.Client {
+			left := lag - max(0, found.serverTime.Sub(TimeOf(number)))
+			if received.Add(left) <= began {
 				return 0
 			}
-			return max(1, sent+left)
+			return max(1, sent.Add(left))
 		}
 		all = max(all, until(found.Floor))
 		for hash, number := range found.Tags {

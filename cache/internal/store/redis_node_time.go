@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 
+	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -53,7 +54,7 @@ func (s *redisStore) rereadWithNodeTime(ctx context.Context, requests []*Request
 }
 
 // setTimedReply sets a request's Lookup from the reply of lua/read.lua.
-func (s *redisStore) setTimedReply(ctx context.Context, r *Request, c *transport.Command, sent int64) {
+func (s *redisStore) setTimedReply(ctx context.Context, r *Request, c *transport.Command, sent servertime.Client) {
 	reply, err := s.redis.nodeReply(ctx, c, sent)
 	if err != nil {
 		return
@@ -69,7 +70,7 @@ func (s *redisStore) setTimedReply(ctx context.Context, r *Request, c *transport
 	if r.State != StateFound {
 		return
 	}
-	r.ServerTime = s.redis.readingOf(reply[1].(int64), sent)
+	r.ServerTime = s.redis.Clock.ReadingOf(timeIn(reply), sent)
 	expired := r.frame.FreshUntil <= r.ServerTime.Earliest
 	outlivesTTL := r.fromFuture() && !s.OnlyCopies // the clock was set back, which is no reason to lose an only copy
 	if expired || outlivesTTL {

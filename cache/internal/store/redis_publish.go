@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -107,7 +108,7 @@ func (r *Redis) published(reply []any) error {
 
 // send makes one round trip. It withdraws the messages that were certainly not published, so that subscribers do not
 // mistake their sequence numbers for a gap.
-func (r *Redis) send(ctx context.Context, send Sender, commands []*transport.Command, messages []message) (sent int64, err error) {
+func (r *Redis) send(ctx context.Context, send Sender, commands []*transport.Command, messages []message) (sent servertime.Client, err error) {
 	sent = r.Clock.Now()
 	err = send(ctx, commands...)
 	if err != nil {

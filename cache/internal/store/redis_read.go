@@ -282,7 +282,7 @@ func (l *Lookup) unexpired() bool {
 func (s *redisStore) classifyExpired(l *Lookup) {
 	f, now := &l.frame, &l.ServerTime
 	if l.fromFuture() {
-		s.redis.Clock.Doubt()
+		s.redis.Clock.Forget()
 		now.Known = false
 	}
 	pastStale := now.Known && now.Latest >= f.Expires

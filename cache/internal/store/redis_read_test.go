@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -42,7 +43,7 @@ func TestRead_ClassifiesAnEntryByItsTimes(t *testing.T) {
 			equal(t, name+": it has one without a limit", r.StaleEnd(0), 0)
 		}
 
-		s.redis.Clock.Doubt()
+		s.redis.Clock.Forget()
 		s.Read(t.Context(), []*Request{r}, ReadOptions{})
 		equal(t, name+", untimed", result{r.State, r.Stale}, test.untimed)
 	}
@@ -53,7 +54,7 @@ func TestRead_FindsOnlyWhatAPendingDeleteSpares(t *testing.T) {
 	s.put("loaded")
 	s.put("written", asWritten)
 	for key, want := range map[string]State{"loaded": StateUnknown, "written": StateFound} {
-		r := &Request{Physical: s.Prefix + key, Epoch: 1, Cutoff: OnlyLoaded}
+		r := &Request{Physical: s.Prefix + key, Epoch: 1, Cutoff: onlyLoadedCutoff}
 		s.Read(t.Context(), []*Request{r}, ReadOptions{})
 		s.is(r, want, key)
 	}
@@ -64,9 +65,9 @@ func TestRead_AgreesWithAReplayFromAServerWhoseClockWasAhead(t *testing.T) {
 	s := newTestStore(t, func(c *Settings) { c.Authoritative = true })
 	now := s.now()
 	listedAt := now - 1
-	cutoff := Cutoff{Server: now + hour, Replayed: s.redis.Clock.Now() - int64(time.Minute), IDs: string(AppendID(nil, listedAt))}
+	cutoff := Cutoff{Extent: UpToTime(now + hour), Replayed: s.redis.Clock.Now().Add(-time.Minute), IDs: string(AppendID(nil, listedAt))}
 	for key, test := range map[string]struct {
-		written int64
+		written servertime.Server
 		want    State
 	}{
 		"after the removal":  {now, StateFound},
@@ -99,7 +100,7 @@ func TestRead_FailureLeavesNoEarlierAnswer(t *testing.T) {
 	s.is(unsent, StateUnknown, "an unsent read")
 	equal(t, "errors", s.errors(), "get or mget, get or mget")
 
-	s.redis.Clock.Doubt()
+	s.redis.Clock.Forget()
 	s.read("k")
 	equal(t, "errors of a read that needs the time", strings.HasPrefix(s.errors(), "time"), true)
 }
@@ -165,7 +166,7 @@ func TestReadOrLease_LeasesWhileMostReadsMiss(t *testing.T) {
 	expect("later ones", "hit", 1, StateFound, "get")
 
 	s.misses.score.Store(maxMissScore)
-	s.redis.Clock.Doubt()
+	s.redis.Clock.Forget()
 	expect("without the time", "absent", 1, StateMiss, "get")
 	s.now()
 	expect("the read after that", "absent", 1, StateMiss, "get")
@@ -249,7 +250,7 @@ func TestReadBatches_AppliesTheOptionsOfAnyBatch(t *testing.T) {
 	s.put("k")
 	read := func(first ReadOptions) State {
 		r := &Request{Physical: s.Prefix + "k", Epoch: 1}
-		s.redis.Clock.Doubt()
+		s.redis.Clock.Forget()
 		placeholders := WithPlaceholders(s.redisStore, time.Hour, nil)
 		s.redis.ReadBatches(t.Context(), []Batch{{Store: s.redisStore, Options: first}, {Store: placeholders, Requests: []*Request{r}}})
 		return r.State
@@ -277,7 +278,7 @@ func TestRead_FinalAsksTheNodeIfTheEstimateOfItsClockIsUseless(t *testing.T) {
 			if strings.HasPrefix(command, "evalsha") {
 				return test.script
 			}
-			s.redis.Clock.Doubt() // as a failover does
+			s.redis.Clock.Forget() // as a failover does
 			return nil
 		})
 		equal(t, name, s.read("k").State, test.want)
@@ -303,7 +304,7 @@ func TestInspect_ReportsTimesAndLiveLeases(t *testing.T) {
 	equal(t, "an expired lease", leases(inspect(leasedUntil(LeaseToRead, -hour))), [2]bool{})
 	equal(t, "no token", leases(inspect(func(f *Frame) { f.leaseExpiry = farFuture })), [2]bool{})
 	equal(t, "a damaged entry is timed", inspect(func(f *Frame) { f.Kind = '?' }).Timed, false)
-	equal(t, "an entry is timed without the time", inspect(func(*Frame) { s.redis.Clock.Doubt() }).Timed, false)
+	equal(t, "an entry is timed without the time", inspect(func(*Frame) { s.redis.Clock.Forget() }).Timed, false)
 }
 
 func TestPayload_TellsNilFromEmptyAndFromCompressed(t *testing.T) {

@@ -32,7 +32,7 @@ func (s *redisStore) KeepRenewed(ctx context.Context, held []HeldLease) *Renewal
 	n := &Renewal{store: s, ctx: detach.Trace(ctx), held: held}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	age := time.Duration(s.redis.Clock.Now() - held[0].asked)
+	age := s.redis.Clock.Now().Sub(held[0].asked)
 	n.timer = time.AfterFunc(max(0, s.LeaseTTL/3-age), func() { s.redis.Deletes.Go(n.renew) })
 	return n
 }

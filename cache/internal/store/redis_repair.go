@@ -55,27 +55,32 @@ func RepairName(cache string) string { return "\x00replayed:" + cache }
 // Repair is a delete that a process has replayed.
 type Repair struct {
 	Physical string // "" for everything
-	Cutoff   int64  // a Cutoff.Server
+	Extent   Extent
 }
 
 // Covers reports whether a repair makes a replay of its key unnecessary. Its message does not list the ids, so it must be
 // for the very value of a replay that has one.
 func (r Repair) Covers(replay Cutoff) bool {
 	if replay.IDs == "" {
-		return replay.Server <= r.Cutoff
+		return r.Extent.Includes(replay.Extent)
 	}
-	return replay.Server == r.Cutoff && replay.IDs == string(AppendID(nil, r.Cutoff))
+	return replay.Extent == r.Extent && replay.IDs == string(AppendID(nil, r.Extent.Time()))
 }
 
-// cutoffBytes precede the key of each repair in a message.
-const cutoffBytes = 8
+// extentBytes precede the key of each repair in a message.
+const extentBytes = 8
 
 // ParseRepairs decodes the keys of a message under RepairName.
 func ParseRepairs(texts []string) (repairs []Repair) {
 	for _, text := range texts {
-		if len(text) >= cutoffBytes {
-			repairs = append(repairs, Repair{Physical: text[cutoffBytes:], Cutoff: int64(number(text[:cutoffBytes]))})
+		if len(text) < extentBytes {
+			continue
 		}
+		physical, kind := text[extentBytes:], ToTime
+		if physical == "" {
+			kind = ToNumber
+		}
+		repairs = append(repairs, Repair{Physical: physical, Extent: parseExtent(int64(number(text[:extentBytes])), kind)})
 	}
 	return repairs
 }
@@ -90,7 +95,7 @@ func (s *redisStore) ClaimRepair(ctx context.Context, send Sender, ttl time.Dura
 func (s *redisStore) AnnounceRepair(ctx context.Context, send Sender, repairs []Repair, ttl time.Duration) {
 	texts := make([]string, len(repairs))
 	for i, r := range repairs {
-		texts[i] = string(appendNumber(nil, uint64(r.Cutoff), cutoffBytes)) + r.Physical
+		texts[i] = string(appendNumber(nil, uint64(r.Extent.code()), extentBytes)) + r.Physical
 	}
 
 	commands := []*transport.Command{transport.NewCommand(ctx, "set", s.RepairKey(), "", "px", transport.Millis(ttl))}

@@ -26,11 +26,11 @@ func TestOnlyLoaded_SparesTheValuesOfEveryRelease(t *testing.T) {
 			}
 			admin, physical := s.server.Admin(), s.Prefix+release
 			admin.Set(t.Context(), physical, golden[key], time.Minute)
-			if _, err := s.Delete(t.Context(), s.redis.Write.Do, []string{physical}, []Cutoff{OnlyLoaded}); err != nil {
+			if _, err := s.Delete(t.Context(), s.redis.Write.Do, []string{physical}, []Cutoff{onlyLoadedCutoff}); err != nil {
 				t.Fatal(err)
 			}
-			if left := admin.Exists(t.Context(), physical).Val() == 1; left != want || OnlyLoaded.spares(&f) != want {
-				t.Errorf("%s %s: spared by the script: %v, and in Go: %v; want %v", release, key, left, OnlyLoaded.spares(&f), want)
+			if left := admin.Exists(t.Context(), physical).Val() == 1; left != want || onlyLoadedCutoff.spares(&f) != want {
+				t.Errorf("%s %s: spared by the script: %v, and in Go: %v; want %v", release, key, left, onlyLoadedCutoff.spares(&f), want)
 			}
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -162,7 +163,7 @@ func (s *redisStore) prepareSwaps(ctx context.Context, client transport.Calls, s
 		m := s.swapMessage(w)
 		deadline := at.deadline(budget)
 		command := s.swapCommand(ctx, w, &frames[i], at, deadline, &m)
-		inDoubt := time.Duration(max(1, deadline-at.Earliest)) * time.Microsecond
+		inDoubt := max(time.Microsecond, deadline.Sub(at.Earliest))
 		sending = append(sending, sentSwap{Swap: w, command: command, message: m, epoch: frames[i].Epoch, inDoubt: inDoubt})
 	}
 	return sending, err
@@ -179,12 +180,12 @@ func (s *redisStore) swapMessage(w *Swap) message {
 	case w.Loaded:
 		return message{}
 	case !s.isReplayed(w) && !s.Authoritative:
-		return withDetail(s.newMessage(publishAlways, w.Request.Physical), nothingRemoved)
+		return withDetail(s.newMessage(publishAlways, w.Request.Physical), codeNothingRemoved)
 	}
 	return s.removalMessage(w.Request.Physical)
 }
 
-func (s *redisStore) swapCommand(ctx context.Context, w *Swap, f *Frame, at *nodeTime, deadline int64, m *message) *transport.Command {
+func (s *redisStore) swapCommand(ctx context.Context, w *Swap, f *Frame, at *nodeTime, deadline servertime.Server, m *message) *transport.Command {
 	var expected, yield, frame, timed, ttl, stale, replayed string
 	r := w.Request
 	switch {
@@ -221,14 +222,14 @@ func (s *redisStore) swapCommand(ctx context.Context, w *Swap, f *Frame, at *nod
 		frame = f.text()
 	}
 	route := s.redis.route(ctx, m, r.Physical)
-	return swapScript.Command(ctx, r.Physical, expected, strconv.FormatInt(deadline, 10), yield, frame, timed, ttl, stale, route, m.Payload,
+	return swapScript.Command(ctx, r.Physical, expected, deadline.Text(), yield, frame, timed, ttl, stale, route, m.Payload,
 		s.history.keyFor(ctx, r.Physical), s.schemaText, strconv.FormatUint(f.Epoch, 10), string(s.swapKind(w, f)), replayed)
 }
 
 // swapKind returns the kind of a swap that finds a value. Concurrent calls of Extend can arrive out of order, so one that takes
 // less than a second from the value does not count as a removal.
 func (s *redisStore) swapKind(w *Swap, f *Frame) changeKind {
-	prolongs := w.KeepValue && f.FreshUntil+time.Second.Microseconds() > w.Request.frame.FreshUntil
+	prolongs := w.KeepValue && f.FreshUntil.Add(time.Second) > w.Request.frame.FreshUntil
 	switch {
 	case prolongs:
 		return kindStored
@@ -249,7 +250,7 @@ const (
 var swapRefusals = map[int64]error{swapChanged: ErrChanged, swapWriting: ErrWriting, swapNewer: ErrNewer}
 
 // swapReply sets the result of a swap that was sent at a time.
-func (s *redisStore) swapReply(ctx context.Context, w sentSwap, sent int64) {
+func (s *redisStore) swapReply(ctx context.Context, w sentSwap, sent servertime.Client) {
 	reply, err := s.redis.nodeReply(ctx, w.command, sent)
 	if err != nil {
 		s.failSwap(w.Swap, err, w.inDoubt)
@@ -261,15 +262,15 @@ func (s *redisStore) swapReply(ctx context.Context, w sentSwap, sent int64) {
 	}
 
 	w.Err = s.confirmed(w.command, reply)
-	removal := Removal{At: reply[1].(int64), ID: removedID(reply)}
+	removedUpTo := timeIn(reply)
 	if w.Entry != nil {
 		s.Counters.Fills.Add(1)
-		removal.At-- // spares the value itself
+		removedUpTo-- // spares the value itself
 	}
-	if !s.isReplayed(w.Swap) {
-		removal.At = 0
+	w.Removal = Removal{ID: removedID(reply)}
+	if s.isReplayed(w.Swap) {
+		w.Removal.Extent = UpToTime(removedUpTo)
 	}
-	w.Removal = removal
 }
 
 // checkBlindSwaps examines the epoch that was read along with swaps. A value with an earlier one is invalid, so it must

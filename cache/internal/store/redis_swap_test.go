@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/local"
+	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -35,7 +36,7 @@ func TestSwap_SetsTheTimesOfItsValue(t *testing.T) {
 		"an Add":                 {change: func(*Swap) {}, fresh: 5 * time.Hour, replayed: true, message: "keys k"},
 		"an offer":               {change: func(w *Swap) { w.Loaded, w.Entry.Origin = true, NewOrigin() }, fresh: 5 * time.Hour},
 		"a Replace":              {present: true, change: func(*Swap) {}, loaded: -time.Hour, fresh: 5 * time.Hour, message: "keys k"},
-		"one with a deadline":    {present: true, change: func(w *Swap) { w.Expires = int64(3 * time.Hour) }, loaded: -time.Hour, fresh: 3 * time.Hour, message: "keys k"},
+		"one with a deadline":    {present: true, change: func(w *Swap) { w.Expires = servertime.Client(3 * time.Hour) }, loaded: -time.Hour, fresh: 3 * time.Hour, message: "keys k"},
 		"one that keeps the TTL": {present: true, change: func(w *Swap) { w.KeepExpiry = true }, loaded: -time.Hour, fresh: time.Hour, message: "keys k"},
 	} {
 		s.lose("k")
@@ -52,23 +53,23 @@ func TestSwap_SetsTheTimesOfItsValue(t *testing.T) {
 		near(t, name+": its write", micros(f.LoadedAt-now), test.loaded)
 		near(t, name+": its freshness", micros(f.FreshUntil-now), test.fresh)
 		near(t, name+": the TTL of its key", s.ttl("k"), test.fresh+time.Hour)
-		equal(t, name+": it is replayed", w.Removal.At != 0, test.replayed)
+		equal(t, name+": it is replayed", w.Removal.Extent.Time() != 0, test.replayed)
 		if test.replayed {
-			equal(t, name+": the cutoff that spares it", w.Removal.At, f.LoadedAt-1)
+			equal(t, name+": the cutoff that spares it", w.Removal.Extent.Time(), f.LoadedAt-1)
 		}
 	}
 
 	taken := s.swapTo(s.read("k"), func(w *Swap) { w.Entry = nil })
-	near(t, "the cutoff of a Take", micros(taken.Removal.At-s.now()), 0)
+	near(t, "the cutoff of a Take", micros(taken.Removal.Extent.Time()-s.now()), 0)
 	equal(t, "its message", messages(), "keys k")
 }
 
 func TestSwap_UsesTheServersClock(t *testing.T) {
 	s := newTestStore(t, nil)
 	// shift makes the estimate of that clock wrong.
-	shift := func(by int64) {
+	shift := func(by servertime.Server) {
 		server := s.now()
-		s.redis.Clock.Doubt()
+		s.redis.Clock.Forget()
 		s.redis.Clock.Observe(server+by, s.redis.Clock.Now(), s.redis.Clock.Now())
 	}
 	read := s.read("k")
@@ -121,7 +122,7 @@ func TestSwap_IsInDoubtOnlyIfItMayHaveRun(t *testing.T) {
 	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
 	swap(canceled, context.Canceled, false)
-	s.redis.Clock.Doubt()
+	s.redis.Clock.Forget()
 	s.fail(s.ProbeKey(w.Request.Physical), io.ErrUnexpectedEOF)
 	swap(t.Context(), io.ErrUnexpectedEOF, false) // the question for the time has failed
 }

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync/atomic"
 
+	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -17,7 +17,7 @@ type redisTags struct {
 	key   string
 	keep  int
 
-	peekResumes atomic.Int64 // on the client's clock; see Peek
+	peekResumes servertime.Atomic[servertime.Client] // see Peek
 }
 
 func (r *Redis) NewTagSet(key string, keep int) TagSet {
@@ -33,7 +33,7 @@ type TagChanges struct {
 	Floor  uint64 // entries with a lower number are invalid regardless of their tags
 	Tags   map[uint64]uint64
 
-	serverTime int64 // of the reply
+	serverTime servertime.Server // of the reply
 }
 
 // TagMember returns the set member for a tag's hash.
@@ -140,7 +140,7 @@ func (g *redisTags) read(ctx context.Context, along []*transport.Command, mode s
 }
 
 // reply returns the numbers at the start of the script's reply, and the whole reply.
-func (g *redisTags) reply(c *transport.Command, sent int64) (out TagChanges, reply []any, err error) {
+func (g *redisTags) reply(c *transport.Command, sent servertime.Client) (out TagChanges, reply []any, err error) {
 	reply, err = g.redis.reply(c, sent, 2)
 	if err != nil {
 		return out, nil, err
@@ -152,5 +152,5 @@ func (g *redisTags) reply(c *transport.Command, sent int64) (out TagChanges, rep
 		return out, nil, err
 	}
 	floor, _ := reply[3].(int64)
-	return TagChanges{Number: uint64(number), Floor: uint64(floor), serverTime: reply[1].(int64)}, reply, nil
+	return TagChanges{Number: uint64(number), Floor: uint64(floor), serverTime: timeIn(reply)}, reply, nil
 }

@@ -33,7 +33,7 @@ func (g *redisTags) Peek(ctx context.Context, synced, seen uint64, limit int) (o
 		g.redis.CountError(err, "zadd")
 		return out, false, err
 	default:
-		g.peekResumes.Store(g.redis.Clock.Now() + int64(peekPause))
+		g.peekResumes.Store(g.redis.Clock.Now().Add(peekPause))
 		return out, false, nil
 	}
 

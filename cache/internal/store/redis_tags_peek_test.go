@@ -110,9 +110,9 @@ func TestPeek_PausesAfterARefusal(t *testing.T) {
 	s.tolerate()
 
 	resumes := &g.TagSet.(*redisTags).peekResumes
-	refused := resumes.Load() - int64(peekPause)
+	refused := resumes.Load().Add(-peekPause)
 	equal(t, "the pause begins with the refusal", before <= refused && refused <= s.redis.Clock.Now(), true)
-	resumes.Add(int64(time.Hour))
+	resumes.Store(resumes.Load().Add(time.Hour))
 	equal(t, "settled during the pause", settled(), false)
 	resumes.Store(s.redis.Clock.Now())
 	equal(t, "settled after it", settled(), true)

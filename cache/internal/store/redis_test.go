@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/local"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // Go reads each field at the offset at which the scripts write it.
@@ -16,7 +17,7 @@ func testMissToValue(t *testing.T, in format) {
 	s := newTestStore(t, nil).write(in)
 	lease := s.is(s.ask(LeaseToRead, "k"), StateGranted, "an absent key")
 	if f := s.stored("k"); f.Kind != KindLease || f.Lease != lease.Granted.Token || f.schema != 2 || f.Epoch != 1 || f.Fill != lease.Granted.Token.fillID() ||
-		f.FreshUntil != (10*time.Second).Microseconds() || f.leaseExpiry < lease.Granted.At {
+		f.FreshUntil != servertime.Server((10*time.Second).Microseconds()) || f.leaseExpiry < lease.Granted.At {
 		t.Errorf("the lease is %+v", f)
 	}
 	s.is(s.ask(LeaseToRead, "k"), StateLeased, "a key that is being loaded")
@@ -71,7 +72,7 @@ func testExpiredValue(t *testing.T, in format) {
 	}
 	lease := s.is(s.ask(LeaseToRefresh, "k"), StateGranted, "a value that is due")
 	f := s.stored("k")
-	if f.Kind != KindValue || f.Payload != "value" || f.Lease != lease.Granted.Token || f.Expires-f.FreshUntil != time.Hour.Microseconds() {
+	if f.Kind != KindValue || f.Payload != "value" || f.Lease != lease.Granted.Token || f.Expires-f.FreshUntil != servertime.Server(time.Hour.Microseconds()) {
 		t.Errorf("%+v", f)
 	}
 	s.Abandon(t.Context(), []HeldLease{lease.Granted.Held()})
@@ -100,7 +101,7 @@ func testFillScripts(t *testing.T, in format) {
 		f := &Fill{Request: lease, Entry: &local.Entry{Origin: 7}, Payload: []byte("value"), Version: 1 << 62, TTL: time.Minute, Stale: time.Hour}
 		change(s, s.Prefix+"k", f)
 		if timed {
-			s.redis.Clock.Doubt()
+			s.redis.Clock.Forget()
 		} else {
 			for i := 0; ; i++ { // a slow round trip leaves the estimate of the clock too wide
 				if _, exact := s.redis.Clock.Exact(); exact {
@@ -120,7 +121,7 @@ func testFillScripts(t *testing.T, in format) {
 		}
 		if stored.Kind == KindValue && stored.Payload == "value" {
 			fresh, stale := stored.FreshUntil-stored.LoadedAt, stored.Expires-stored.FreshUntil
-			if fresh < 59e6 || fresh > 120e6 || stale != time.Hour.Microseconds() {
+			if fresh < 59e6 || fresh > 120e6 || stale != servertime.Server(time.Hour.Microseconds()) {
 				t.Errorf("timed %v: fresh for %d us, and %d more", timed, fresh, stale)
 			}
 		}

@@ -74,8 +74,8 @@ type Lookup struct {
 // Grant is a granted lease.
 type Grant struct {
 	Token Token
-	// At is the earliest time at which it can have been granted, as a Cutoff.Server.
-	At int64
+	// At is the earliest time at which it can have been granted.
+	At servertime.Server
 	// Origin is that of the valid entry under the lease, or 0 if there is none.
 	Origin uint64
 	// NewerEpoch means that the previous entry or lease had a later epoch than the request.
@@ -84,7 +84,7 @@ type Grant struct {
 	TagNumber uint64
 
 	key    string
-	asked  int64
+	asked  servertime.Client
 	shared bool
 }
 
@@ -128,12 +128,20 @@ func (l *Lookup) Reject() {
 	}
 }
 
-// Times returns when the load or write of a found entry began and when its TTL ends, on the clock of its store.
-func (l *Lookup) Times() (began, expires int64) {
+// SameStart reports whether the loads or writes of two found entries began at the same time.
+func (l *Lookup) SameStart(other *Lookup) bool {
 	if l.Entry != nil {
-		return l.Entry.Loaded, l.Entry.Expires
+		return l.Entry.Loaded == other.Entry.Loaded
 	}
-	return l.frame.LoadedAt, l.frame.FreshUntil
+	return l.frame.LoadedAt == other.frame.LoadedAt
+}
+
+// SameExpiry reports whether the TTLs of two found entries end at the same time.
+func (l *Lookup) SameExpiry(other *Lookup) bool {
+	if l.Entry != nil {
+		return l.Entry.Expires == other.Entry.Expires
+	}
+	return l.frame.FreshUntil == other.frame.FreshUntil
 }
 
 // The remaining methods describe an encoded entry that is found or stale.
@@ -178,20 +186,20 @@ func (l *Lookup) Version() uint64 { return l.frame.Version }
 // TagNumber returns Fill.TagNumber, which the caller may raise after it has verified the tags.
 func (l *Lookup) TagNumber() *uint64 { return &l.frame.Tags }
 
-// Loaded returns when the load began, on the client's clock.
-func (l *Lookup) Loaded() int64 { return l.ServerTime.Local(l.frame.LoadedAt) }
+// Loaded returns when the load began.
+func (l *Lookup) Loaded() servertime.Client { return l.ServerTime.OnClient(l.frame.LoadedAt) }
 
 // TTL returns how long after ServerTime.Now the entry is certainly fresh.
 func (l *Lookup) TTL() time.Duration {
-	return time.Duration(l.frame.FreshUntil-l.ServerTime.Latest) * time.Microsecond
+	return l.frame.FreshUntil.Sub(l.ServerTime.Latest)
 }
 
-// StaleEnd returns until when the entry may be served stale, on the client's clock, or 0 if that is unknown. The
+// StaleEnd returns until when the entry may be served stale, or 0 if that is unknown. The
 // process that stored it may allow more than limit.
-func (l *Lookup) StaleEnd(limit time.Duration) int64 {
+func (l *Lookup) StaleEnd(limit time.Duration) servertime.Client {
 	if limit <= 0 || !l.ServerTime.Known {
 		return 0
 	}
-	expires := min(l.frame.Expires, l.frame.FreshUntil+limit.Microseconds())
-	return l.ServerTime.Now + (expires-l.ServerTime.Latest)*int64(time.Microsecond)
+	expires := min(l.frame.Expires, l.frame.FreshUntil.Add(limit))
+	return l.ServerTime.Now.Add(expires.Sub(l.ServerTime.Latest))
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/local"
+	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -84,13 +85,13 @@ type Store interface {
 	// ReceiveDiscard applies the text of a message under DiscardName, and reports whether it was news.
 	ReceiveDiscard(text string) (changed bool)
 	// DiscardedBefore returns the server's time at the latest DiscardLoaded that this process knows of, or 0.
-	DiscardedBefore() int64
+	DiscardedBefore() servertime.Server
 	// RepeatUpkeep queues the writes for Redis.SendUpkeep again, because Redis may have lost them. That includes the
 	// record of the latest discard only if discard is set.
 	RepeatUpkeep(discard bool)
-	// MarkedUntil returns when Settings.ReplicaLag ends after the last write or invalidation of each key, on the
-	// client's clock, or 0 if it has ended. An unknown time counts as just now.
-	MarkedUntil(ctx context.Context, physical []string) []int64
+	// MarkedUntil returns when Settings.ReplicaLag ends after the last write or invalidation of each key, or 0
+	// if it has ended. An unknown time counts as just now.
+	MarkedUntil(ctx context.Context, physical []string) []servertime.Client
 
 	// Epoch reads the cache's epoch, and repairs it if it was lost. Unless tags is nil, it must succeed too.
 	Epoch(ctx context.Context, tags CatchUp) (epoch uint64, ok bool)
@@ -112,9 +113,9 @@ type TagSet interface {
 	Peek(ctx context.Context, synced, seen uint64, limit int) (changes TagChanges, settled bool, err error)
 	// Lookup returns the latest invalidations of the given tags.
 	Lookup(ctx context.Context, seen uint64, hashes []uint64) (TagChanges, error)
-	// MarkedUntil is like Store.MarkedUntil, for a load that began at a time on the client's clock. It also returns
+	// MarkedUntil is like Store.MarkedUntil, for a load that began at a time. It also returns
 	// the result that applies to all tags.
-	MarkedUntil(ctx context.Context, seen uint64, hashes []uint64, lag time.Duration, began int64) (byTag map[uint64]int64, all int64)
+	MarkedUntil(ctx context.Context, seen uint64, hashes []uint64, lag time.Duration, began servertime.Client) (byTag map[uint64]servertime.Client, all servertime.Client)
 }
 
 // Sender sends commands to Redis, either respecting or ignoring the circuit breaker.
@@ -209,8 +210,8 @@ type HeldLease struct {
 
 	key    string
 	token  Token
-	asked  int64 // when it was requested, on the client's clock
-	shared bool  // it came from ShareLeases
+	asked  servertime.Client // when it was requested
+	shared bool              // it came from ShareLeases
 	// inTransit means that the caller stopped waiting for the request, which may still arrive after the release.
 	inTransit bool
 }
@@ -234,8 +235,8 @@ type Fill struct {
 	TagNumber uint64 // the latest tag invalidation that was known before the load
 
 	TTL     time.Duration
-	Stale   time.Duration // how long after its TTL it may be served stale
-	Expires int64         // limits the TTL to a time on the client's clock, unless it is 0
+	Stale   time.Duration     // how long after its TTL it may be served stale
+	Expires servertime.Client // limits the TTL, unless it is 0
 	// Overlap lets concurrent writes succeed. For this long after its own lease, the value is also stored under the
 	// lease of a later writer, which keeps that lease and replaces the value. A value that arrives late therefore
 	// never replaces a later one.
@@ -252,19 +253,19 @@ func (f *Fill) Digest(negative bool) uint64 {
 	return digest(negative, f.Nil, f.Payload, f.Dependencies)
 }
 
-// limitTTL applies Expires at a time on the client's clock.
-func (f *Fill) limitTTL(now int64) {
+// limitTTL applies Expires at a time.
+func (f *Fill) limitTTL(now servertime.Client) {
 	if f.Expires != 0 {
-		f.TTL = max(time.Microsecond, min(f.TTL, time.Duration(f.Expires-now)))
+		f.TTL = max(time.Microsecond, min(f.TTL, f.Expires.Sub(now)))
 	}
 }
 
 // StaleEnd returns until when a value that is stored at now may be served stale, or 0 if it may not.
-func (f *Fill) StaleEnd(now int64) int64 {
+func (f *Fill) StaleEnd(now servertime.Client) servertime.Client {
 	if f.Stale == 0 {
 		return 0
 	}
-	return now + int64(f.TTL+f.Stale)
+	return now.Add(f.TTL + f.Stale)
 }
 
 // The reasons for which a fill is refused.

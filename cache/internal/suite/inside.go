@@ -13,6 +13,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/testhook"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // The functions in this file observe and change the state that the public API hides.
@@ -82,8 +83,17 @@ func DiscardKey(namespace, name string) string { return keys.NewLayout(namespace
 // DeleteDigest returns the SHA-1 with which the delete script is called.
 func DeleteDigest() string { return store.Digest(store.PreludeLua + store.DeleteLua) }
 
+// Frame is a frame whose times are plain microseconds, like those of the command TIME.
+type Frame struct {
+	store.Frame
+	LoadedAt, FreshUntil, Expires int64
+}
+
 // ParseFrame parses the content of a Redis key.
-var ParseFrame = store.ParseFrame
+func ParseFrame(raw string) (Frame, error) {
+	f, err := store.ParseFrame(raw)
+	return Frame{f, int64(f.LoadedAt), int64(f.FreshUntil), int64(f.Expires)}, err
+}
 
 // PhysicalKey returns the key under which Redis holds an entry.
 func PhysicalKey[K comparable, V any](t testing.TB, c *cache.Cache[K, V], key K) string {
@@ -98,8 +108,8 @@ func PhysicalKey[K comparable, V any](t testing.TB, c *cache.Cache[K, V], key K)
 // ShiftServerClock makes the client's estimate of the server's clock wrong by d, as if that clock had been set since
 // the client last read it.
 func ShiftServerClock(c *cache.Client, d time.Duration) {
-	then := runtimeOf(c).Clock.Now() - int64(2*time.Second)
-	runtimeOf(c).Clock.Observe((then+runtimeOf(c).Clock.Server.Load().Lower+int64(d))/1000, then, then)
+	then := runtimeOf(c).Clock.Now().Add(-2 * time.Second)
+	runtimeOf(c).Clock.Observe(servertime.Server(0).Add(then.Sub(0)+runtimeOf(c).Clock.Server.Load().Lower+d), then, then)
 }
 
 // RetryEvery sets the interval between retries of unconfirmed invalidations, which then also applies after a circuit breaker
@@ -114,7 +124,7 @@ func Remember[K comparable, V any](c *cache.Cache[K, V], n int) {
 }
 
 // ForgetServerClock discards the estimate of the server's clock.
-func ForgetServerClock(c *cache.Client) { runtimeOf(c).Clock.Doubt() }
+func ForgetServerClock(c *cache.Client) { runtimeOf(c).Clock.Forget() }
 
 // ReadServerClock gives a client an estimate of the server's clock, as its next heartbeat would.
 func ReadServerClock(t testing.TB, c *cache.Client) {
@@ -242,7 +252,7 @@ func ReplayAll[K comparable, V any](c *cache.Cache[K, V]) { inside(c).Engine.Tie
 
 // HearRemoval makes a cache remember that another process removed a key at a time on the server's clock.
 func HearRemoval[K comparable, V any](c *cache.Cache[K, V], physical string, at time.Time) {
-	inside(c).Engine.Tiers.Pending.Heard(physical, store.Removal{At: at.UnixMicro()})
+	inside(c).Engine.Tiers.Pending.Heard(physical, store.Removal{Extent: store.UpToTime(servertime.FromWall(at))})
 }
 
 // KnownMasters returns the number of primaries on which the client has a mark.

@@ -30,8 +30,8 @@ type Epochs struct {
 	noBus   bool
 	trust   time.Duration // how long the epoch is cached without a bus
 
-	known  atomic.Uint64 // the cached epoch, or 0
-	readAt atomic.Int64  // when it was read, on the client's clock
+	known  atomic.Uint64                        // the cached epoch, or 0
+	readAt servertime.Atomic[servertime.Client] // when it was read, on the client's clock
 
 	watched atomic.Bool // see Watched; written under mu
 	used    atomic.Bool // see TakeUse
@@ -50,7 +50,7 @@ func (e *Epochs) Current() (generation uint32, epoch uint64) {
 	now := e.clock.Checked()
 	generation = e.Local.Now() // first, so that a new generation is never paired with an older epoch
 	epoch = e.known.Load()
-	if e.noBus && now-e.readAt.Load() >= int64(e.trust) {
+	if e.noBus && now.Sub(e.readAt.Load()) >= e.trust {
 		epoch = 0
 	}
 	return generation, epoch
@@ -145,7 +145,7 @@ func (e *Epochs) raiseLocked(epoch uint64) {
 // EpochRead records when a read of the epoch began.
 type EpochRead struct {
 	Generation uint32
-	at         int64
+	at         servertime.Client
 }
 
 // BeginRead must be called before the epoch is requested from the store.
@@ -238,4 +238,4 @@ func (e *Epochs) Seen() uint64 {
 }
 
 // ReadAt returns when the cached epoch was read, on the client's clock.
-func (e *Epochs) ReadAt() int64 { return e.readAt.Load() }
+func (e *Epochs) ReadAt() servertime.Client { return e.readAt.Load() }

@@ -50,7 +50,7 @@ type Tags struct {
 	syncs      singleflight.Group
 	gaps       atomic.Uint64 // counts the occasions on which messages may have been lost
 	syncedGaps atomic.Uint64 // gaps+1 at the start of the last successful sync
-	syncedAt   atomic.Int64
+	syncedAt   servertime.Atomic[servertime.Client]
 
 	mu       sync.RWMutex      // guards the remaining fields
 	number   uint64            // the highest known
@@ -113,7 +113,7 @@ func (t *Tags) Send(ctx context.Context, send store.Sender, members []string, cu
 		return nil, store.Outcome{Err: err}
 	}
 	if len(members) == 0 {
-		if stored.Floor < uint64(cutoffs[0].Server) {
+		if stored.Floor < cutoffs[0].Extent.Number() {
 			return nil, t.invalidate(ctx, send, nil)
 		}
 		return nil, store.Outcome{}
@@ -122,7 +122,7 @@ func (t *Tags) Send(ctx context.Context, send store.Sender, members []string, cu
 	var lost []string
 	var positions []int
 	for i, cutoff := range cutoffs {
-		intact := cutoff.Exact() && max(stored.Floor, stored.Tags[hashes[i]]) >= uint64(cutoff.Server)
+		intact := cutoff.Exact() && max(stored.Floor, stored.Tags[hashes[i]]) >= cutoff.Extent.Number()
 		if !intact {
 			lost = append(lost, members[i])
 			positions = append(positions, i)
@@ -142,7 +142,7 @@ func (t *Tags) invalidate(ctx context.Context, send store.Sender, members []stri
 	if store.Applied(err) {
 		t.apply(&changes)
 	}
-	return store.Outcome{Err: err, Removal: store.Removal{At: int64(changes.Number)}}
+	return store.Outcome{Err: err, Removal: store.Removal{Extent: store.UpToNumber(changes.Number)}}
 }
 
 // Receive handles a message from the bus.
@@ -158,7 +158,7 @@ func (t *Tags) Receive(message []string) {
 
 	t.Received.Add(uint64(len(changes.Tags)))
 	t.apply(&changes)
-	removed := store.Removal{At: int64(changes.Number)}
+	removed := store.Removal{Extent: store.UpToNumber(changes.Number)}
 	for hash := range changes.Tags {
 		t.Pending.Heard(store.TagMember(hash), removed)
 	}

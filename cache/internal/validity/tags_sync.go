@@ -45,7 +45,7 @@ func (t *Tags) upToDate() bool {
 		return t.following()
 	}
 	at := t.syncedAt.Load()
-	return at != 0 && t.clock.Now()-at < int64(syncTrust)
+	return at != 0 && t.clock.Now().Sub(at) < syncTrust
 }
 
 // Poll reads new invalidations from Redis and reports whether it succeeded. It also runs
@@ -86,7 +86,7 @@ func (t *Tags) CatchUp(ctx context.Context, along ...*transport.Command) error {
 	if synced == 0 { // a new process has no entries that the earlier invalidations concern
 		limit = 0
 	}
-	polling := t.backend.BusState() == store.BusDisabled && t.clock.Now()-t.syncedAt.Load() < int64(routineSync)
+	polling := t.backend.BusState() == store.BusDisabled && t.clock.Now().Sub(t.syncedAt.Load()) < routineSync
 	readsAll := limit > 0 && (t.following() || polling)
 
 	for {

@@ -345,7 +345,7 @@ func TestResolve_DistrustsAReplyFromBeforeTheHorizonMoved(t *testing.T) {
 func TestReplay_SkipsTheInvalidationsThatRedisStillHas(t *testing.T) {
 	withTags(t, store.BusLive, func(g tagTest) {
 		g.invalidate()
-		floor := int64(g.stamp().Number)
+		floor := uint64(g.stamp().Number)
 		g.invalidate(tagA)
 		kept := floor + 1
 		g.set.calls = nil
@@ -353,27 +353,27 @@ func TestReplay_SkipsTheInvalidationsThatRedisStillHas(t *testing.T) {
 			return g.Send(g.t.Context(), nil, store.TagMembers(hashes), cutoffs)
 		}
 
-		perKey, _ := send([]store.Cutoff{{Server: kept}, {Server: floor}}, tagA, tagB)
+		perKey, _ := send([]store.Cutoff{{Extent: store.UpToNumber(kept)}, {Extent: store.UpToNumber(floor)}}, tagA, tagB)
 		g.wantCalls("look up 2")
 		if want := []store.Outcome{{}, {}}; !slices.Equal(perKey, want) {
 			g.t.Errorf("got %v, want %v", perKey, want)
 		}
 
-		perKey, _ = send([]store.Cutoff{{Server: kept}, {Server: kept}, {}}, tagA, tagB, tagC)
+		perKey, _ = send([]store.Cutoff{{Extent: store.UpToNumber(kept)}, {Extent: store.UpToNumber(kept)}, {}}, tagA, tagB, tagC)
 		g.wantCalls("look up 3", "invalidate 2")
-		again := store.Outcome{Removal: store.Removal{At: kept + 1}}
+		again := store.Outcome{Removal: store.Removal{Extent: store.UpToNumber(kept + 1)}}
 		if want := []store.Outcome{{}, again, again}; !slices.Equal(perKey, want) {
 			g.t.Errorf("got %v, want %v", perKey, want)
 		}
 
-		if _, all := send([]store.Cutoff{{Server: floor}}); all != (store.Outcome{}) {
+		if _, all := send([]store.Cutoff{{Extent: store.UpToNumber(floor)}}); all != (store.Outcome{}) {
 			g.t.Errorf("got %v for all tags", all)
 		}
-		send([]store.Cutoff{{Server: floor + 1}})
+		send([]store.Cutoff{{Extent: store.UpToNumber(floor + 1)}})
 		g.wantCalls("look up 0", "look up 0", "invalidate 0")
 
 		g.set.err = io.EOF
-		if _, all := send([]store.Cutoff{{Server: 1}}, tagA); !errors.Is(all.Err, io.EOF) {
+		if _, all := send([]store.Cutoff{{Extent: store.UpToNumber(1)}}, tagA); !errors.Is(all.Err, io.EOF) {
 			g.t.Errorf("got %v without Redis", all)
 		}
 	})

@@ -140,11 +140,11 @@ func (au *Auditor) differenceOf(e cached, loaded *sample) (w Wrong, differs bool
 
 // outlasting returns the entries that are still served after grace, or shortly before they expire.
 func (au *Auditor) outlasting(ctx context.Context, entries []cached, grace time.Duration) (kept []cached) {
-	deadline := au.Now() + int64(grace)
+	deadline := au.Now().Add(grace)
 	for len(entries) > 0 {
 		var undecided []cached
 		for _, e := range entries {
-			last := base.Earlier(deadline, e.row.Expires) - int64(10*verifyPoll)
+			last := base.Earlier(deadline, e.row.Expires).Add(-10 * verifyPoll)
 			switch {
 			case !e.served():
 			case au.Now() >= last:

@@ -23,6 +23,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/reading"
 	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
 	"github.com/go-nearside/nearside/internal/guard"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // Auditor audits the hits of one cache.
@@ -43,10 +44,10 @@ type Auditor struct {
 
 	delegate atomic.Pointer[Delegate] // nil unless the cache is that of a wrapped function
 
-	loaderWorks func() bool  // see loading.Runner.LoaderWorks
-	proven      atomic.Bool  // the loader has found a row for an audit, so it works without a caller's context
-	failures    atomic.Int64 // consecutive audits whose load or comparison had no usable result
-	failedAt    atomic.Int64 // the last of them
+	loaderWorks func() bool                          // see loading.Runner.LoaderWorks
+	proven      atomic.Bool                          // the loader has found a row for an audit, so it works without a caller's context
+	failures    atomic.Int64                         // consecutive audits whose load or comparison had no usable result
+	failedAt    servertime.Atomic[servertime.Client] // the last of them
 }
 
 // NewAuditor returns the Auditor of a cache. The caches of a client share their slots.
@@ -166,7 +167,7 @@ func (au *Auditor) admit(ctx context.Context, row *base.Row) *audit {
 // mayDiffer reports whether an entry may differ from the source although every write was invalidated. A replica may be
 // behind a recent entry, or the entry behind the replica.
 func (au *Auditor) mayDiffer(row *base.Row) bool {
-	recent := au.Kind.LimitsLag && au.Now()-row.Loaded < int64(au.Policy.ReplicaLag)
+	recent := au.Kind.LimitsLag && au.Now().Sub(row.Loaded) < au.Policy.ReplicaLag
 	return row.StaleReason != 0 || row.Lagging || recent
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/loadlimit"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // maxAudits limits the keys of a cache that are being audited. Each holds a value, and at most one goroutine.
@@ -47,26 +48,24 @@ func (k *activeKeys) remove(hash uint64) {
 
 // rateLimiter enforces Policy.AuditLimit, with a burst of one second.
 type rateLimiter struct {
-	full atomic.Int64 // when the whole burst will be available again
+	full servertime.Atomic[servertime.Client] // when the whole burst will be available again
 
-	windowEnd atomic.Int64
+	windowEnd servertime.Atomic[servertime.Client]
 	offered   atomic.Int64 // the sampled hits in this second
 	previous  atomic.Int64 // those in the last second that had any
 }
 
-const second = int64(time.Second)
-
 // allow reports whether a hit may be audited. Excess hits are dropped at random, because the first keys of a repeated
 // batch would otherwise use up the limit every time.
-func (l *rateLimiter) allow(now, perSecond int64) bool {
+func (l *rateLimiter) allow(now servertime.Client, perSecond int64) bool {
 	demand := l.countOffer(now)
 	if demand > perSecond && rand.Int64N(demand) >= perSecond {
 		return false
 	}
 	for {
 		full := l.full.Load()
-		next := max(now, full) + second/perSecond
-		if next > now+second {
+		next := max(now, full).Add(time.Second / time.Duration(perSecond))
+		if next > now.Add(time.Second) {
 			return false
 		}
 		if l.full.CompareAndSwap(full, next) {
@@ -76,9 +75,9 @@ func (l *rateLimiter) allow(now, perSecond int64) bool {
 }
 
 // countOffer counts a sampled hit, and returns the number in the previous window.
-func (l *rateLimiter) countOffer(now int64) (demand int64) {
+func (l *rateLimiter) countOffer(now servertime.Client) (demand int64) {
 	end := l.windowEnd.Load()
-	if now >= end && l.windowEnd.CompareAndSwap(end, now+second) {
+	if now >= end && l.windowEnd.CompareAndSwap(end, now.Add(time.Second)) {
 		l.previous.Store(l.offered.Swap(0))
 	}
 	l.offered.Add(1)

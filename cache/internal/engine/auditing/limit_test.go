@@ -2,8 +2,10 @@ package auditing
 
 import (
 	"testing"
+	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // Without a delay, the wait for a slot is over at once, as it is for a goroutine that was descheduled.
@@ -35,6 +37,7 @@ func TestRateLimiter_SpreadsTheLimitOverARepeatedBatch(t *testing.T) {
 	const perSecond, batch, seconds = 10, 100, 100
 	var limiter rateLimiter
 	var inHalf [2]int
+	const second = servertime.Client(time.Second)
 	for now := second; now <= seconds*second; now += second {
 		for position := range batch {
 			if limiter.allow(now, perSecond) {

@@ -137,7 +137,7 @@ func (au *Auditor) trustsLoader(loadedByCaller bool) bool {
 
 // Failures returns the number of consecutive audits that could not compare their entry, and the age of the last.
 func (au *Auditor) Failures() (n int64, age time.Duration) {
-	return au.failures.Load(), time.Duration(au.Now() - au.failedAt.Load())
+	return au.failures.Load(), au.Now().Sub(au.failedAt.Load())
 }
 
 // load loads the keys of audits like a refresh, but stores nothing. It reports false if it gets no slot. The load that

@@ -10,6 +10,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // Config describes a new cache.
@@ -41,8 +42,8 @@ type Cache struct {
 
 	rollout  atomic.Uint32
 	closed   atomic.Bool
-	stopping chan struct{} // closed after closed is set
-	warnedAt atomic.Int64  // see Warn
+	stopping chan struct{}                        // closed after closed is set
+	warnedAt servertime.Atomic[servertime.Client] // see Warn
 
 	Counters Counters
 }
@@ -63,8 +64,8 @@ func NewCache(client *Client, config Config) *Cache {
 	}
 }
 
-// Now returns the time on the client's clock. All times of type int64 in the engine are on that clock.
-func (c *Cache) Now() int64 { return c.Client.Clock.Now() }
+// Now returns the time on the client's clock.
+func (c *Cache) Now() servertime.Client { return c.Client.Clock.Now() }
 
 // BusState reports whether this process receives the invalidations of others.
 func (c *Cache) BusState() store.BusState { return c.Client.Backend.BusState() }

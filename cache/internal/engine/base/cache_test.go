@@ -10,6 +10,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/barrier"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 func TestImmediate_RemovesOnlyTheTransactionOfAnAuthoritativeCache(t *testing.T) {
@@ -61,7 +62,7 @@ func TestDeadline_IsZeroOnlyForTheZeroTime(t *testing.T) {
 		Equal(t, "a distant time has passed", c.HasPassed(c.Deadline(time.Now().AddDate(5000, 0, 0))), false)
 		Equal(t, "now has passed", c.HasPassed(c.Now()), true)
 		Equal(t, "no deadline has passed", c.HasPassed(0), false)
-		Equal(t, "the earlier deadlines", [3]int64{base.Earlier(0, 5), base.Earlier(5, 0), base.Earlier(7, 5)}, [3]int64{5, 5, 5})
+		Equal(t, "the earlier deadlines", [3]servertime.Client{base.Earlier(0, 5), base.Earlier(5, 0), base.Earlier(7, 5)}, [3]servertime.Client{5, 5, 5})
 	})
 }
 

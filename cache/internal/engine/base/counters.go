@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // Counters are the counters behind cache.Stats and the metrics. Those without a comment are documented in Stats. The
@@ -25,7 +26,7 @@ type Counters struct {
 	// Entries that were not stored or not served.
 	DecodeErrors, EncodeErrors, TooLarge atomic.Uint64
 	Outdated, Untrackable                atomic.Uint64
-	UnreadableAt                         atomic.Int64 // when an authoritative cache last found a value of ErrUnreadable, or 0
+	UnreadableAt                         servertime.Atomic[servertime.Client] // when an authoritative cache last found a value of ErrUnreadable, or 0
 
 	// Invalidations.
 	Invalidated, InvalidatedAll, Received atomic.Uint64

@@ -1,6 +1,10 @@
 package base
 
-import "time"
+import (
+	"time"
+
+	"github.com/go-nearside/nearside/internal/servertime"
+)
 
 // A deadline is a time on the client's clock, or 0 for none.
 
@@ -8,11 +12,11 @@ import "time"
 const maxDeadline = 100 * 365 * 24 * time.Hour
 
 // Deadline converts a time to the client's clock. It returns 0 only for the zero time.
-func (c *Cache) Deadline(t time.Time) int64 {
+func (c *Cache) Deadline(t time.Time) servertime.Client {
 	if t.IsZero() {
 		return 0
 	}
-	deadline := c.Now() + int64(max(-maxDeadline, min(time.Until(t), maxDeadline)))
+	deadline := c.Now().Add(max(-maxDeadline, min(time.Until(t), maxDeadline)))
 	if deadline == 0 {
 		return -1
 	}
@@ -20,10 +24,12 @@ func (c *Cache) Deadline(t time.Time) int64 {
 }
 
 // HasPassed reports whether there is a deadline and it has passed.
-func (c *Cache) HasPassed(deadline int64) bool { return deadline != 0 && deadline <= c.Now() }
+func (c *Cache) HasPassed(deadline servertime.Client) bool {
+	return deadline != 0 && deadline <= c.Now()
+}
 
 // Earlier returns the earlier of two deadlines.
-func Earlier(a, b int64) int64 {
+func Earlier(a, b servertime.Client) servertime.Client {
 	switch {
 	case a == 0:
 		return b

@@ -28,7 +28,7 @@ func (c *Cache) CallHook(message string, hook func() error) (ok bool) {
 func (c *Cache) Warn(message string, err error) {
 	now := c.Now()
 	last := c.warnedAt.Load()
-	due := last == 0 || now-last > int64(time.Minute)
+	due := last == 0 || now.Sub(last) > time.Minute
 	if due && c.warnedAt.CompareAndSwap(last, now) {
 		c.Log.Warn("nearside: "+message, "error", err)
 	}

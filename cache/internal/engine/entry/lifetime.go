@@ -8,6 +8,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/option"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // A value lives until its deadline, if the call or Hooks.ExpiresAt gives it one. Otherwise it lives for the result of
@@ -25,7 +26,7 @@ func (c *Converter) SetDeadline(row *base.Row) error {
 		return nil
 	}
 
-	left := time.Duration(row.Expires - c.Now())
+	left := row.Expires.Sub(c.Now())
 	binding := explicit || c.Kind.OnlyCopies
 	if binding && left > c.Policy.TTL {
 		return option.Refuse("the deadline", fmt.Sprintf("%v away", left.Round(time.Millisecond)),
@@ -55,7 +56,7 @@ func (c *Converter) setLifetime(fill *store.Fill) bool {
 	}
 
 	if fill.Expires != 0 {
-		left := time.Duration(fill.Expires - c.Now())
+		left := fill.Expires.Sub(c.Now())
 		if left <= p.TTL {
 			fill.TTL = left
 		}
@@ -65,7 +66,7 @@ func (c *Converter) setLifetime(fill *store.Fill) bool {
 }
 
 // deadlineFromHook calls Hooks.ExpiresAt, if it is set. It reports false if the hook fails.
-func (c *Converter) deadlineFromHook(row *base.Row) (deadline int64, ok bool) {
+func (c *Converter) deadlineFromHook(row *base.Row) (deadline servertime.Client, ok bool) {
 	if c.Values.ExpiresAt == nil {
 		return 0, true
 	}

@@ -44,7 +44,7 @@ func TestAdmit_SetsTheLifetime(t *testing.T) {
 			c := w.Cache(append(test.options, Stale)...)
 			row := NewRow("k", "v")
 			if test.deadline != 0 {
-				row.Expires = c.Now() + int64(test.deadline)
+				row.Expires = c.Now().Add(test.deadline)
 			}
 			fill, _, _ := c.Entries.Encode(row)
 
@@ -62,7 +62,7 @@ func TestSetDeadline_RefusesADistantOneThatTheCallerReliesOn(t *testing.T) {
 		refused := func(c *Cache, deadline, want time.Duration) bool {
 			row := NewRow("k", "v")
 			if deadline != 0 {
-				row.Expires = c.Now() + int64(deadline)
+				row.Expires = c.Now().Add(deadline)
 			}
 			err := c.Entries.SetDeadline(row)
 			c.Near("the deadline", row.Expires, want)

@@ -15,18 +15,20 @@ import (
 // LagCheck finds the lag limits for the keys of one load. It does nothing unless the cache has Kind.LimitsLag.
 type LagCheck struct {
 	entries *Converter
-	began   int64
+	began   servertime.Client
 	keys    []lagKey
 }
 
 type lagKey struct {
 	target   *tiers.Target
 	degraded bool
-	limit    int64
+	limit    servertime.Client
 }
 
 // NewLagCheck returns the check of a load that begins at a time.
-func (c *Converter) NewLagCheck(began int64) LagCheck { return LagCheck{entries: c, began: began} }
+func (c *Converter) NewLagCheck(began servertime.Client) LagCheck {
+	return LagCheck{entries: c, began: began}
+}
 
 // Add adds the next key of the load. degraded means that it is loaded without the store.
 func (l *LagCheck) Add(target *tiers.Target, degraded bool) {
@@ -36,7 +38,7 @@ func (l *LagCheck) Add(target *tiers.Target, degraded bool) {
 }
 
 // Limit returns the lag limit of the key that was added at position i, or 0.
-func (l *LagCheck) Limit(i int) int64 {
+func (l *LagCheck) Limit(i int) servertime.Client {
 	if len(l.keys) == 0 {
 		return 0
 	}
@@ -52,7 +54,7 @@ func (l *LagCheck) CheckKeys(ctx context.Context) (recent bool) {
 		key := &l.keys[i]
 		tagsPending := c.Kind.Tagged && c.Client.Tags.Pending.Any()
 		if key.degraded || key.target.DeletePending || tagsPending { // a marker cannot be read, or has yet to be written
-			key.expireWith(c.Now() + int64(c.Policy.ReplicaLag))
+			key.expireWith(c.Now().Add(c.Policy.ReplicaLag))
 			recent = true
 			continue
 		}
@@ -116,6 +118,6 @@ func (l *LagCheck) CheckTags(ctx context.Context, result func(i int) (*base.Row,
 
 // expireWith extends the limit to the end of a marker. The entry expires a tick early, so that it is gone before the
 // marker of a cache built from it.
-func (k *lagKey) expireWith(marker int64) {
-	k.limit = max(k.limit, 1, marker-int64(servertime.Tick))
+func (k *lagKey) expireWith(marker servertime.Client) {
+	k.limit = max(k.limit, 1, marker.Add(-servertime.Tick))
 }

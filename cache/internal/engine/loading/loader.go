@@ -10,6 +10,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/tracking"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // Loader calls the application's loader.
@@ -28,7 +29,7 @@ type Loaded struct {
 	AskedRecent bool
 
 	reads    *tracking.Recorder // with Err, for a single key
-	lagLimit int64              // of the entries that the loader has read for any key
+	lagLimit servertime.Client  // of the entries that the loader has read for any key
 }
 
 // Result is a loader's row or error for one key.
@@ -38,7 +39,7 @@ type Result struct {
 
 	// The Runner sets these fields.
 	Reads    *tracking.Recorder // nil unless dependencies are tracked
-	LagLimit int64              // the earliest among the entries that the loader has read, or 0
+	LagLimit servertime.Client  // the earliest among the entries that the loader has read, or 0
 
 	mayProveLoader bool // see Runner.NoteEncoded
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/loadlimit"
 	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/internal/option"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // ScopeKey is the context key of the innermost load.
@@ -39,7 +40,7 @@ type Scope struct {
 	release   func()             // frees its slot, or its share of an outer one; nil if it skipped the queue
 	slotUsers atomic.Int32       // its loader, and the nested ones that are still running
 
-	lagLimit       atomic.Int64 // the earliest among the entries that the loader has read, or 0
+	lagLimit       servertime.Atomic[servertime.Client] // the earliest among the entries that the loader has read, or 0
 	askedRecent    atomic.Bool
 	ended          atomic.Bool
 	nestedNotFound atomic.Bool // a read by the loader returned ErrNotFound
@@ -123,7 +124,7 @@ func SetNestedNotFound(ctx context.Context, nested bool) {
 
 // InheritLagLimit passes the lag limit of an inner entry to the load that has read it. A load that is not shared is
 // part of the one around it, which therefore gets the limit too.
-func (s *Scope) InheritLagLimit(limit int64) {
+func (s *Scope) InheritLagLimit(limit servertime.Client) {
 	for ; s != nil; s = s.outer {
 		s.lowerLagLimit(limit)
 		if s.isShared() {
@@ -132,7 +133,7 @@ func (s *Scope) InheritLagLimit(limit int64) {
 	}
 }
 
-func (s *Scope) lowerLagLimit(limit int64) {
+func (s *Scope) lowerLagLimit(limit servertime.Client) {
 	for {
 		old := s.lagLimit.Load()
 		lowest := base.Earlier(old, limit)

@@ -7,10 +7,11 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/loading"
 	. "github.com/go-nearside/nearside/cache/internal/enginetest"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 func TestInheritLagLimit_ReachesTheNearestSharedLoad(t *testing.T) {
-	inherits := func(limits ...int64) loading.Loader {
+	inherits := func(limits ...servertime.Client) loading.Loader {
 		return doing(func(ctx context.Context) {
 			for _, limit := range limits {
 				loading.Enclosing(ctx).InheritLagLimit(limit)
@@ -20,7 +21,7 @@ func TestInheritLagLimit_ReachesTheNearestSharedLoad(t *testing.T) {
 	for name, option := range map[string]Option{"untracked": Stale, "tracked": Tracked} {
 		Case(t, name, func(t *testing.T, w *World) {
 			c := w.Cache(option)
-			limitOf := func(loader loading.Loader) int64 {
+			limitOf := func(loader loading.Loader) servertime.Client {
 				out := load(t, t.Context(), c, loader, "outer")
 				return out.At(0).LagLimit
 			}
@@ -44,7 +45,7 @@ func TestLoad_TrackedKeysHaveTheirOwnReads(t *testing.T) {
 			}
 			return "v", nil
 		}), "lagging", "other")
-		Equal(t, "the lag limits", [2]int64{out.At(0).LagLimit, out.At(1).LagLimit}, [2]int64{5, 0})
+		Equal(t, "the lag limits", [2]servertime.Client{out.At(0).LagLimit, out.At(1).LagLimit}, [2]servertime.Client{5, 0})
 		Equal(t, "the recorders differ", out.At(0).Reads != out.At(1).Reads, true)
 
 		records := func(ctx context.Context, c *Cache) (recorded bool) {

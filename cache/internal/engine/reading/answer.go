@@ -7,6 +7,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/loading"
 	"github.com/go-nearside/nearside/cache/internal/engine/tracking"
 	"github.com/go-nearside/nearside/cache/internal/local"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // Answer is the result of reading one key.
@@ -16,11 +17,11 @@ type Answer struct {
 	Tier   base.Tier
 	Why    base.Why
 	Stale  bool
-	Loaded int64      // when the load of the value began; 0 if unknown
-	Origin uint64     // see local.Entry.Origin; 0 if the answer is not stored
-	Tags   local.Tags // including the dependencies; may be nil
+	Loaded servertime.Client // when the load of the value began; 0 if unknown
+	Origin uint64            // see local.Entry.Origin; 0 if the answer is not stored
+	Tags   local.Tags        // including the dependencies; may be nil
 	// LagLimit, unless it is 0, is when the answer expires because it may come from a lagging replica.
-	LagLimit int64
+	LagLimit servertime.Client
 
 	// These fields describe a load.
 	Source    *base.Row          // the row from before the codec; nil unless the load has found one
@@ -30,15 +31,15 @@ type Answer struct {
 	unencoded bool               // see Purpose.skipsCodec
 
 	// These fields decide which other callers may use it; see sharing.go.
-	shareUntil  int64  // for callers that arrive after it; of a stale value, when that may no longer be served
-	tagSequence uint64 // it reflects the tag invalidations up to this one
-	ticket      uint64 // see tracking.Verifier.NextTicket
-	handedOff   bool   // see store.Lookup.HandedOff
-	doubtful    bool   // it may be due to the missing context of an enclosing refresh; see doubts.go
+	shareUntil  servertime.Client // for callers that arrive after it; of a stale value, when that may no longer be served
+	tagSequence uint64            // it reflects the tag invalidations up to this one
+	ticket      uint64            // see tracking.Verifier.NextTicket
+	handedOff   bool              // see store.Lookup.HandedOff
+	doubtful    bool              // it may be due to the missing context of an enclosing refresh; see doubts.go
 
 	// These fields are for a load that depends on it; see tracking.Read.
 	stamp       local.Stamp
-	localExpiry int64
+	localExpiry servertime.Client
 	noEntry     bool
 }
 
@@ -63,7 +64,7 @@ func LocalAnswer(row *base.Row) Answer {
 }
 
 // loadedAnswer returns the answer for the result of a load.
-func loadedAnswer(result loading.Result, why base.Why, began int64) Answer {
+func loadedAnswer(result loading.Result, why base.Why, began servertime.Client) Answer {
 	return Answer{
 		Row:    result.Row,
 		Err:    result.Err,

@@ -1,6 +1,10 @@
 package reading
 
-import "sync/atomic"
+import (
+	"sync/atomic"
+
+	"github.com/go-nearside/nearside/internal/servertime"
+)
 
 // churnTable remembers the keys whose loads were recently discarded because of their own tags, or because their
 // dependencies could not be recorded.
@@ -14,18 +18,18 @@ type churnTable struct {
 
 type churnRecord struct {
 	hash  uint64
-	until int64
+	until servertime.Client
 }
 
 func (t *churnTable) slot(hash uint64) *atomic.Pointer[churnRecord] {
 	return &t.slots[hash%uint64(len(t.slots))]
 }
 
-func (t *churnTable) record(hash uint64, until int64) {
+func (t *churnTable) record(hash uint64, until servertime.Client) {
 	t.slot(hash).Store(&churnRecord{hash: hash, until: until})
 }
 
-func (t *churnTable) active(hash uint64, now int64) bool {
+func (t *churnTable) active(hash uint64, now servertime.Client) bool {
 	r := t.slot(hash).Load()
 	return r != nil && r.hash == hash && now < r.until
 }

@@ -143,7 +143,7 @@ func (fl *filler) limitFill(f *flight, a *Answer, fill *store.Fill) bool {
 		return true
 	}
 	if !fl.Kind.Shared && a.Reads.List().EndsWithInner() { // no store confirms a stale value
-		fill.Stale = min(fill.Stale, max(0, time.Duration(limit-fl.Now())-fill.TTL))
+		fill.Stale = min(fill.Stale, max(0, limit.Sub(fl.Now())-fill.TTL))
 	}
 	fill.Expires = min(limit, cmp.Or(fill.Expires, limit))
 	return fill.Expires > fl.Now()

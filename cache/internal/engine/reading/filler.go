@@ -11,6 +11,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
 	"github.com/go-nearside/nearside/cache/internal/engine/tracking"
 	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // filler turns the results of a load into answers for its callers and into entries for both tiers.
@@ -39,7 +40,7 @@ type loadResults struct {
 type answering struct {
 	loadResults
 	run       *loadRun
-	now       int64
+	now       servertime.Client
 	bus       store.BusState
 	readAgain bool // some callers will reject their answer, and need the lease immediately
 }
@@ -115,7 +116,7 @@ func (fl *filler) discard(s *answering, f *flight, a *Answer) {
 	own := tracking.OwnTags(a.Tags)
 	tagInvalidated := own != nil && !own.Valid()
 	if tagInvalidated || tracking.Untrackable(a.Tags) {
-		fl.churn.record(f.Hash, s.now+max(int64(time.Second), s.now-s.run.began))
+		fl.churn.record(f.Hash, s.now.Add(max(time.Second, s.now.Sub(s.run.began))))
 		s.readAgain = true
 	}
 	if f.lagLimit != 0 {
@@ -155,7 +156,7 @@ func (fl *filler) limitAnswer(s *answering, f *flight, a *Answer, fill *store.Fi
 		return
 	}
 
-	a.shareUntil = s.now + int64(fl.tiers.LocalTTL(ttl, s.bus, f.degraded()))
+	a.shareUntil = s.now.Add(fl.tiers.LocalTTL(ttl, s.bus, f.degraded()))
 	if f.lagLimit != 0 && a.DescribesRow() {
 		a.shareUntil = min(a.shareUntil, f.lagLimit)
 		a.LagLimit = f.lagLimit
@@ -164,7 +165,7 @@ func (fl *filler) limitAnswer(s *answering, f *flight, a *Answer, fill *store.Fi
 
 // localExpiry returns when the local copy of a value that is about to be stored will expire. An invalidation may yet
 // refuse its fill, so its time counts from the start of the load.
-func (fl *filler) localExpiry(f *flight, a *Answer, fill *store.Fill, now int64) int64 {
+func (fl *filler) localExpiry(f *flight, a *Answer, fill *store.Fill, now servertime.Client) servertime.Client {
 	life := tiers.Lifetime{From: a.Loaded, TTL: fill.TTL}
 	if f.degraded() {
 		life = tiers.Lifetime{From: now, TTL: min(fill.TTL, fl.Client.DegradedTTL), Degraded: true}

@@ -8,15 +8,16 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
 	"github.com/go-nearside/nearside/cache/internal/engine/tracking"
 	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // flight is one read of one key through the store and the loader. Callers that request the key meanwhile share it.
 type flight struct {
 	// These fields do not change once it is in the table, except for the store's answer and the epoch.
 	tiers.Target
-	group *group    // nil for a probe
-	need  freshness // of the call that started it
-	began int64     // set only for strict reads, and while the bus is not live
+	group *group            // nil for a probe
+	need  freshness         // of the call that started it
+	began servertime.Client // set only for strict reads, and while the bus is not live
 
 	// These fields belong to the goroutine that runs the flight.
 	verified tracking.Verified // the dependencies of the entry that it has found
@@ -25,7 +26,7 @@ type flight struct {
 	overdue  bool              // it has waited for longer than a lease lives, so the holder may be dead
 	hedge    bool              // the holder of the lease is slow, so try to share the lease
 	waiter   waiter
-	lagLimit int64 // of its load, or 0; see entry.LagCheck
+	lagLimit servertime.Client // of its load, or 0; see entry.LagCheck
 
 	start      loadStart // written before loading is set
 	loading    atomic.Bool

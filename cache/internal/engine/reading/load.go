@@ -1,19 +1,18 @@
 package reading
 
 import (
-	"time"
-
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/loading"
 	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/cache/internal/validity"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // This file has the parts of resolver.load, which is in read.go.
 
 // loadRun is the state of one shared load.
 type loadRun struct {
-	began  int64
+	began  servertime.Client
 	tags   validity.TagStamp // from before the load
 	ticket uint64            // see tracking.Verifier.NextTicket
 	nested *mode.Mode        // of the loader's own reads
@@ -110,5 +109,5 @@ func (r *resolver) callLoader(g *group, flights []*flight, run *loadRun) {
 		f.lagLimit = base.Earlier(lag.Limit(i), run.At(i).LagLimit)
 	}
 	span.End(base.ErrorType(run.Err))
-	run.abandoned = r.runner.History.AbandonedEarly(g.Context, time.Duration(r.Now()-run.began), run.Err)
+	run.abandoned = r.runner.History.AbandonedEarly(g.Context, r.Now().Sub(run.began), run.Err)
 }

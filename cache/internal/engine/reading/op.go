@@ -6,6 +6,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/loading"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // Plan describes a read. The context adds the modes Consistent and Bypass.
@@ -18,7 +19,7 @@ type Plan struct {
 	// Origin, unless it is 0, accepts only an entry with this origin, and gives it to a loaded entry.
 	Origin uint64
 	// LoadedAfter is set for the uncached purposes. They accept only a load that began at this time or later.
-	LoadedAfter int64
+	LoadedAfter servertime.Client
 
 	filling []<-chan struct{} // the fills of the previous part
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
 	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // A probe reads the store without sharing flights or taking leases. A consistent read begins with one, because a
@@ -79,7 +80,7 @@ func (r *Reader) completeFromFill(f *flight) bool {
 }
 
 // needAfterProbe returns the freshness for a consistent op whose probe began at since and has found no entry.
-func (r *Reader) needAfterProbe(op *Op, since int64) freshness {
+func (r *Reader) needAfterProbe(op *Op, since servertime.Client) freshness {
 	probe := &op.own
 	need := freshness{purpose: op.need.purpose, since: since}
 	if probe.State == store.StateUnknown {
@@ -114,7 +115,7 @@ func (r *Reader) readCached(ctx context.Context, ops []*Op, consistent bool) {
 }
 
 // notCachedAnswer returns the answer for a probe without a loader that began at since and has found no entry.
-func (r *Reader) notCachedAnswer(ctx context.Context, f *flight, since int64) *Answer {
+func (r *Reader) notCachedAnswer(ctx context.Context, f *flight, since servertime.Client) *Answer {
 	failed := f.State == store.StateUnknown
 	ofNewerRelease := f.State == store.StateNewer || f.IsCompanion()
 	switch {

@@ -29,7 +29,7 @@ type Refresher struct {
 	loader   loading.Loader // nil unless the cache has Kind.LoadsInBackground
 	resolver *resolver
 
-	claims  *[claimSlots]atomic.Int64 // when the next attempt may begin; nil unless the cache has Kind.Refreshes
+	claims  *[claimSlots]servertime.Atomic[servertime.Client] // when the next attempt may begin; nil unless the cache has Kind.Refreshes
 	running atomic.Int64
 }
 
@@ -43,7 +43,7 @@ const (
 func newRefresher(t *tiers.Tiers, runner *loading.Runner, resolver *resolver) *Refresher {
 	r := &Refresher{Cache: t.Cache, tiers: t, loader: runner.Background, resolver: resolver}
 	if t.Kind.Refreshes {
-		r.claims = new([claimSlots]atomic.Int64)
+		r.claims = new([claimSlots]servertime.Atomic[servertime.Client])
 	}
 	return r
 }
@@ -65,9 +65,9 @@ func (r *Refresher) Claim(row *base.Row, hash uint64) bool {
 	}
 
 	after := r.Policy.RefreshAfter
-	left := time.Duration(float64(due-row.Loaded) * (1 - after) / after) // from when it became due until its TTL ends
-	pause := min(r.Policy.RetryAfter, max(servertime.Tick, left/4))      // leaves time for several attempts
-	return claim.CompareAndSwap(next, now+int64(pause))
+	left := time.Duration(float64(due.Sub(row.Loaded)) * (1 - after) / after) // from when it became due until its TTL ends
+	pause := min(r.Policy.RetryAfter, max(servertime.Tick, left/4))           // leaves time for several attempts
+	return claim.CompareAndSwap(next, now.Add(pause))
 }
 
 // Running returns the number of refreshes in progress.

@@ -10,6 +10,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/tracking"
 	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // A caller joins a flight before its answer is known (worthJoining), and afterwards checks whether it may use that
@@ -18,8 +19,8 @@ import (
 // freshness is a read's condition for sharing a flight. The zero value is that of an ordinary read, and accepts any.
 type freshness struct {
 	purpose Purpose
-	origin  uint64 // see Plan.Origin
-	since   int64  // when the probe of a consistent read began, or Plan.LoadedAfter
+	origin  uint64            // see Plan.Origin
+	since   servertime.Client // when the probe of a consistent read began, or Plan.LoadedAfter
 
 	// These fields describe the probe of a consistent read.
 	lease      store.Token // that it has found
@@ -60,8 +61,8 @@ func (need *freshness) acceptsOrigin(origin uint64) bool {
 
 // loadStart records the conditions under which a flight called the loader.
 type loadStart struct {
-	at    int64       // 0 if nested reads may use the local tier
-	lease store.Token // a lease that was in the store before the call
+	at    servertime.Client // 0 if nested reads may use the local tier
+	lease store.Token       // a lease that was in the store before the call
 }
 
 // acceptsLoad reports whether a load has missed no invalidation of its key: it began after the read, or the probe
@@ -73,7 +74,7 @@ func (need *freshness) acceptsLoad(start *loadStart) bool {
 
 // markLoading records the start of a load, and returns the mode for the loader's own reads. Those may use the local
 // tier only if no strict read gets the result, and if that is either not stored or verified by its readers.
-func (r *resolver) markLoading(flights []*flight, now int64) *mode.Mode {
+func (r *resolver) markLoading(flights []*flight, now servertime.Client) *mode.Mode {
 	nested := mode.Default
 	for _, f := range flights {
 		storedUnverified := !r.Kind.Tracked && !f.degraded()
@@ -123,7 +124,7 @@ func (f *flight) satisfies(need *freshness, a *Answer) bool {
 
 // arrival is the state when a call began.
 type arrival struct {
-	at          int64
+	at          servertime.Client
 	tagSequence uint64
 	ticket      uint64
 	// maxAge is how long before at a shared load may have begun, because an invalidation since then may have been
@@ -136,7 +137,7 @@ const anyAge = -1
 func (a arrival) limitsAge() bool { return a.maxAge != anyAge }
 
 // exceedsAge reports whether a time is more than maxAge before the arrival.
-func (a arrival) exceedsAge(since int64) bool { return a.at-since > int64(a.maxAge) }
+func (a arrival) exceedsAge(since servertime.Client) bool { return a.at.Sub(since) > a.maxAge }
 
 func (r *Reader) arrive() arrival {
 	arrived := arrival{

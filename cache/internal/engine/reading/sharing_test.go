@@ -10,6 +10,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/tracking"
 	. "github.com/go-nearside/nearside/cache/internal/enginetest"
 	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 func TestJoin_NeedsTheSameKeyAndKindOfRead(t *testing.T) {
@@ -235,12 +236,12 @@ func TestMarkLoading_TrackedLeaseProvesNothing(t *testing.T) {
 		tracked := newFixture(t, w, Tracked)
 		Equal(t, "an untracked cache", start(newFixture(t, w), "a", freshness{}), loadStart{at: 5, lease: store.Token{1}})
 		Equal(t, "a tracked cache", start(tracked, "b", freshness{}), loadStart{})
-		Equal(t, "a strict read of it", start(tracked, "c", freshness{since: int64(time.Second)}), loadStart{at: 5})
+		Equal(t, "a strict read of it", start(tracked, "c", freshness{since: servertime.Client(time.Second)}), loadStart{at: 5})
 	})
 }
 
 func TestWorthJoining_StrictReadSkipsAFlightThatCannotSatisfyIt(t *testing.T) {
-	loading := func(at int64, need freshness) *flight {
+	loading := func(at servertime.Client, need freshness) *flight {
 		f := &flight{start: loadStart{at: at}, need: need}
 		f.loading.Store(true)
 		return f

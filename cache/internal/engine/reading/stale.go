@@ -14,6 +14,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/loadlimit"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/validity"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // staleValues implements stale-if-error, which serves an expired value for at most StaleTTL when the loader fails. The
@@ -80,7 +81,7 @@ func (s *staleValues) serve(f *flight, why base.Why) (a Answer, ok bool) {
 }
 
 // newest returns the later of the expired values in the two tiers.
-func (s *staleValues) newest(f *flight, now int64) (value staleValue, ok bool) {
+func (s *staleValues) newest(f *flight, now servertime.Client) (value staleValue, ok bool) {
 	stored, isStored := s.fromStore(f, now)
 	local, isLocal := s.fromLocal(f)
 	if isLocal && (!isStored || local.Loaded > stored.Loaded) {
@@ -90,7 +91,7 @@ func (s *staleValues) newest(f *flight, now int64) (value staleValue, ok bool) {
 }
 
 // fromStore returns a value that the store holds past its TTL.
-func (s *staleValues) fromStore(f *flight, now int64) (value staleValue, ok bool) {
+func (s *staleValues) fromStore(f *flight, now servertime.Client) (value staleValue, ok bool) {
 	if f.stale == nil || !f.need.acceptsOrigin(f.stale.Origin()) || !s.tiers.Validity.Fresh(f.Stamp, f.Hash) {
 		return staleValue{}, false
 	}
@@ -150,14 +151,14 @@ func servesUnverified(c *base.Cache, bus store.BusState) bool {
 }
 
 // keepLocally makes a stale value a local hit for a short time, so that not every read retries the loader.
-func (s *staleValues) keepLocally(f *flight, value *staleValue, reason uint8, now int64) {
+func (s *staleValues) keepLocally(f *flight, value *staleValue, reason uint8, now servertime.Client) {
 	row := s.Values.NewRow(f.Key, value.Row)
 	row.Loaded = value.Loaded
 	row.StaleReason = reason
 	row.Tags = value.Tags
 	row.Origin = value.Origin
 
-	left := time.Duration(value.shareUntil - now)
+	left := value.shareUntil.Sub(now)
 	life := tiers.Lifetime{From: now, TTL: min(s.Policy.StaleLocalTTL, left), StaleEnd: value.shareUntil}
 	var cost int64
 	if value.Tier == base.TierRedis {

@@ -10,6 +10,7 @@ import (
 	. "github.com/go-nearside/nearside/cache/internal/enginetest"
 	"github.com/go-nearside/nearside/cache/internal/loadlimit"
 	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 func (f *fixture) staleAnswers(why base.Why) uint64 {
@@ -57,7 +58,7 @@ func TestStale_ServesTheLaterOfBothTiers(t *testing.T) {
 			f.Put("k", "stored")
 		}, "stored from redis"},
 		"a later copy": {nil, func(f *fixture) {
-			f.Copy("k", "copy").Loaded += int64(time.Second)
+			f.Copy("k", "copy").Loaded += servertime.Client(time.Second)
 			f.Put("k", "stored")
 		}, "copy from local"},
 	} {
@@ -118,7 +119,7 @@ func TestStale_UsesTheTimeFromTheLeaseIfTheReadHadNone(t *testing.T) {
 	Run(t, func(t *testing.T, w *World) {
 		f := newFixture(t, w, Stale, WithoutLocal)
 		f.expire("k", "old")
-		f.Client.Clock.Doubt()
+		f.Client.Clock.Forget()
 		w.FailLoads(ErrInjected)
 		f.is(f.get("k"), "stale old from redis, failed")
 	})

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"strconv"
-	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/store"
@@ -34,7 +33,7 @@ func (r ageRecorder) record(a *Answer) {
 	if a.Loaded == 0 {
 		return
 	}
-	age := time.Duration(max(0, r.cache.Now()-a.Loaded))
+	age := max(0, r.cache.Now().Sub(a.Loaded))
 	r.timer.Record(context.Background(), age.Seconds(), telemetry.CacheName, r.cache.Name, telemetry.Stale, strconv.FormatBool(a.Stale))
 }
 

@@ -73,7 +73,7 @@ func TestWait_EndsWithALoadWithoutTheLease(t *testing.T) {
 			w.Write("k", "v")
 			began := time.Now()
 			f.get("k")
-			f.Near("the wait", f.Now()+int64(time.Since(began))-int64(maxPoll/2), test.after)
+			f.Near("the wait", f.Now().Add(time.Since(began)-maxPoll/2), test.after)
 			Equal(t, "waits", f.Counters.LeaseWaits.Load(), test.timeouts)
 			Equal(t, "timeouts", f.Counters.LeaseTimeouts.Load(), test.timeouts)
 			Equal(t, "the entry", f.Stored("k"), test.stored)
@@ -249,7 +249,7 @@ func TestMayHedge_NeedsALeaseAndTheServersTime(t *testing.T) {
 		}
 		Equal(t, "a lease", may(store.StateLeased), true)
 		Equal(t, "a miss", may(store.StateMiss), false)
-		f.Client.Clock.Doubt()
+		f.Client.Clock.Forget()
 		Equal(t, "a lease without the time", may(store.StateLeased), false)
 	})
 }

@@ -10,29 +10,29 @@ import (
 
 // Lifetime is the remaining life of a value.
 type Lifetime struct {
-	From     int64
+	From     servertime.Client
 	TTL      time.Duration
-	StaleEnd int64 // 0 if it may not be served stale
-	Degraded bool  // it was loaded without the store, or the store did not accept it
+	StaleEnd servertime.Client // 0 if it may not be served stale
+	Degraded bool              // it was loaded without the store, or the store did not accept it
 }
 
 // End returns when the value stops being fresh.
-func (l Lifetime) End() int64 { return l.From + int64(l.TTL) }
+func (l Lifetime) End() servertime.Client { return l.From.Add(l.TTL) }
 
 // FillLifetime returns the lifetime of a value that was sent to the store at now.
-func FillLifetime(fill *store.Fill, now int64) Lifetime {
+func FillLifetime(fill *store.Fill, now servertime.Client) Lifetime {
 	life := Lifetime{From: now, TTL: fill.TTL, StaleEnd: fill.StaleEnd(now)}
 	if fill.Expires != 0 {
-		life.TTL = min(life.TTL, time.Duration(fill.Expires-now))
+		life.TTL = min(life.TTL, fill.Expires.Sub(now))
 	}
 	return life
 }
 
 // UnverifiedSince returns the lifetime of a value that the store last confirmed at an earlier time. Without a live bus,
 // it may have been invalidated since, so the limits of LocalTTL count from then.
-func (t *Tiers) UnverifiedSince(at int64, life Lifetime) Lifetime {
+func (t *Tiers) UnverifiedSince(at servertime.Client, life Lifetime) Lifetime {
 	if t.BusState() != store.BusLive {
-		life.TTL += time.Duration(life.From - at)
+		life.TTL += life.From.Sub(at)
 		life.From = at
 	}
 	return life
@@ -58,7 +58,7 @@ func (t *Tiers) evict(hash uint64, except *Target) uint32 {
 }
 
 // StoreCopy keeps a copy of a value in the local tier, if that holds copies. It returns when that expires, or 0.
-func (t *Tiers) StoreCopy(target *Target, row *base.Row, cost int64, life Lifetime) (expires int64) {
+func (t *Tiers) StoreCopy(target *Target, row *base.Row, cost int64, life Lifetime) (expires servertime.Client) {
 	if !t.Kind.KeepsCopies {
 		return 0
 	}
@@ -68,14 +68,14 @@ func (t *Tiers) StoreCopy(target *Target, row *base.Row, cost int64, life Lifeti
 // derived is implemented by the tags of a row that was built from the entries of other caches.
 type derived interface {
 	// Until returns when the first of those expires locally.
-	Until() int64
+	Until() servertime.Client
 	// EndsWithInner reports whether the value must not be served stale after that.
 	EndsWithInner() bool
 }
 
 // StoreLocal stores an entry in the local tier, unless its key was invalidated since the work began. It returns
 // the entry's expiry, or 0 if its life is too short.
-func (t *Tiers) StoreLocal(target *Target, row *base.Row, cost int64, life Lifetime) (expires int64) {
+func (t *Tiers) StoreLocal(target *Target, row *base.Row, cost int64, life Lifetime) (expires servertime.Client) {
 	if t.Ended() {
 		return 0
 	}
@@ -90,15 +90,15 @@ func (t *Tiers) StoreLocal(target *Target, row *base.Row, cost int64, life Lifet
 		staleEnd = min(staleEnd, inner.Until())
 	case isDerived && fresh: // the value has expired when an inner one does
 		expires = max(life.From, min(expires, inner.Until()))
-		if staleEnd-int64(t.Policy.StaleTTL) > inner.Until() {
-			staleEnd = inner.Until() + int64(t.Policy.StaleTTL)
+		if staleEnd.Add(-t.Policy.StaleTTL) > inner.Until() {
+			staleEnd = inner.Until().Add(t.Policy.StaleTTL)
 		}
 	}
 	if t.BusState() != store.BusLive && !t.Policy.FallbackStale {
 		staleEnd = 0 // its invalidation could be missed
 	}
 
-	neverServed := expires == life.From && staleEnd <= life.From+int64(t.copyMargin())
+	neverServed := expires == life.From && staleEnd <= life.From.Add(t.copyMargin())
 	if neverServed {
 		if fresh {
 			t.Local.Drop(target.Hash, target.Stamp) // the previous entry must not be served stale
@@ -118,14 +118,14 @@ func (t *Tiers) StoreLocal(target *Target, row *base.Row, cost int64, life Lifet
 }
 
 // LocalExpiry returns until when a value may be served without reading the store again.
-func (t *Tiers) LocalExpiry(target *Target, life Lifetime) int64 {
+func (t *Tiers) LocalExpiry(target *Target, life Lifetime) servertime.Client {
 	bus := t.BusState()
 	ttl := t.LocalTTL(life.TTL, bus, life.Degraded)
 	if bus == store.BusDisabled && target.Epoch != 0 { // another process may have called InvalidateAll since the epoch was read
-		epochAge := time.Duration(life.From - t.Validity.Epochs.ReadAt())
+		epochAge := life.From.Sub(t.Validity.Epochs.ReadAt())
 		ttl = min(ttl, t.Policy.LocalTTL-epochAge)
 	}
-	return life.From + int64(max(0, ttl-t.copyMargin()))
+	return life.From.Add(max(0, ttl-t.copyMargin()))
 }
 
 // copyMargin keeps a copy from outliving the original (design rule 9).
@@ -151,13 +151,13 @@ func (t *Tiers) LocalTTL(ttl time.Duration, bus store.BusState, degraded bool) t
 
 // LagLimit returns the expiry of an encoded entry if Policy.ReplicaLag may have limited it, and otherwise 0. Frames
 // do not record that, but only such an entry or one with a short TTL has so brief a life.
-func (t *Tiers) LagLimit(loaded, expires int64) int64 {
+func (t *Tiers) LagLimit(loaded, expires servertime.Client) servertime.Client {
 	if !t.Kind.LimitsLag {
 		return 0
 	}
-	lag := int64(t.Policy.ReplicaLag)
-	brief := expires-loaded <= lag+int64(t.Policy.LoadTimeout)
-	if brief && expires-t.Now() <= lag {
+	lag := t.Policy.ReplicaLag
+	brief := expires.Sub(loaded) <= lag+t.Policy.LoadTimeout
+	if brief && expires.Sub(t.Now()) <= lag {
 		return max(1, expires)
 	}
 	return 0

@@ -56,16 +56,16 @@ func TestLocalExpiry_CountsFromTheEpochOnlyWithoutABus(t *testing.T) {
 }
 
 // builtFrom stands for the dependencies of a row.
-type builtFrom struct{ until int64 }
+type builtFrom struct{ until servertime.Client }
 
-func (builtFrom) Valid() bool         { return true }
-func (builtFrom) EndsWithInner() bool { return false }
-func (builtFrom) Len() int            { return 0 }
-func (b builtFrom) Until() int64      { return b.until }
+func (builtFrom) Valid() bool                { return true }
+func (builtFrom) EndsWithInner() bool        { return false }
+func (builtFrom) Len() int                   { return 0 }
+func (b builtFrom) Until() servertime.Client { return b.until }
 
 func TestStoreLocal_SetsTheLifetime(t *testing.T) {
 	const inner = 20 * time.Second
-	derived := func(c *Cache, row *base.Row) { row.Tags = builtFrom{c.Now() + int64(inner)} }
+	derived := func(c *Cache, row *base.Row) { row.Tags = builtFrom{c.Now().Add(inner)} }
 	for name, test := range map[string]struct {
 		prepare           func(*Cache, *base.Row)
 		expires, staleEnd time.Duration
@@ -87,7 +87,7 @@ func TestStoreLocal_SetsTheLifetime(t *testing.T) {
 			c := w.Cache(Stale)
 			row, target := NewRow("k", "v"), c.Target("k")
 			test.prepare(c, row)
-			expires := c.StoreLocal(target, row, 1, tiers.Lifetime{From: c.Now(), TTL: TTL, StaleEnd: c.Now() + int64(TTL+StaleTTL)})
+			expires := c.StoreLocal(target, row, 1, tiers.Lifetime{From: c.Now(), TTL: TTL, StaleEnd: c.Now().Add(TTL + StaleTTL)})
 
 			Equal(t, "the stored entry", c.Local.Last(target.Hash), row)
 			c.Near("the expiry", expires, test.expires)
@@ -124,7 +124,7 @@ func TestLagLimit_RecognizesABriefEntry(t *testing.T) {
 	Run(t, func(t *testing.T, w *World) {
 		c, without := w.Cache(Lagging), w.Cache()
 		w.Sleep(time.Hour)
-		at := func(d time.Duration) int64 { return c.Now() + int64(d) }
+		at := func(d time.Duration) servertime.Client { return c.Now().Add(d) }
 
 		Equal(t, "a brief entry", c.LagLimit(at(0), at(Lag)), at(Lag))
 		Equal(t, "an ordinary entry near its end", c.LagLimit(at(-TTL), at(Lag)), 0)

@@ -108,7 +108,7 @@ func (d delivery) Send(ctx context.Context, send store.Sender, physical []string
 		if store.Applied(err) {
 			d.tiers.evictSuccessor()
 		}
-		return nil, store.Outcome{Err: err, Removal: store.Removal{At: int64(epoch)}}
+		return nil, store.Outcome{Err: err, Removal: store.Removal{Extent: store.UpToNumber(epoch)}}
 	}
 
 	perKey, err := d.tiers.Store.Delete(ctx, send, physical, cutoffs)
@@ -175,10 +175,10 @@ func (v *Invalidator) receiveKeys(encoded []string, removed store.Removal, wake 
 
 	for _, key := range encoded {
 		switch {
-		case removed.At == 0 && t.Kind.Denies: // usually a write
+		case !removed.Repeatable() && t.Kind.Denies: // usually a write
 			t.Pending.Changed(removed)
 			t.Pending.Keep(t.Keys.Prefix + key)
-		case removed.At == store.OnlyLoaded.Server && t.Kind.Authoritative: // the message of an older release covers only loaded entries
+		case removed.Extent.Kind == store.OnlyLoaded && t.Kind.Authoritative: // the message of an older release covers only loaded entries
 			t.Client.OlderChanges.Add(1)
 		default:
 			t.Pending.Heard(t.Keys.Prefix+key, removed)
@@ -193,9 +193,9 @@ func (v *Invalidator) receiveAll(removed store.Removal) {
 	t := v.tiers
 	t.Validity.Epochs.Invalidate()
 	switch {
-	case removed.At > store.OnlyLoaded.Server:
-		t.Validity.Epochs.Observe(uint64(removed.At))
-	case removed.At == store.OnlyLoaded.Server && t.Kind.Authoritative:
+	case removed.Extent.Kind == store.ToNumber:
+		t.Validity.Epochs.Observe(removed.Extent.Number())
+	case removed.Extent.Kind == store.OnlyLoaded && t.Kind.Authoritative:
 		t.Client.OlderChanges.Add(1)
 	}
 	t.Pending.Heard("", removed)

@@ -99,7 +99,7 @@ func TestSubscribe_RemembersWhatTheWriterHasRemoved(t *testing.T) {
 			writer.Invalidate("k")
 			cutoff := s.replayed("k")
 			Equal(t, "the cutoff is exact", cutoff.Exact(), true)
-			Equal(t, "the cutoff", cutoff.Server, writer.replayed("k").Server)
+			Equal(t, "the cutoff", cutoff.Extent, writer.replayed("k").Extent)
 		})
 	}
 }
@@ -112,7 +112,7 @@ func TestSubscribe_DropsTheKeysThatAnotherProcessHasRepaired(t *testing.T) {
 		physical := s.Address("k").Physical
 		Equal(t, "the delete is pending", s.Pending.Has(physical), true)
 
-		other.Pending.Peers.AnnounceRepair(t.Context(), other.Client.Delivery.Redis.Do, []store.Repair{{Physical: physical, Cutoff: cutoff.Server}}, TTL)
+		other.Pending.Peers.AnnounceRepair(t.Context(), other.Client.Delivery.Redis.Do, []store.Repair{{Physical: physical, Extent: cutoff.Extent}}, TTL)
 		synctest.Wait()
 		Equal(t, "it is pending after the announcement", s.Pending.Has(physical), false)
 	})

@@ -20,6 +20,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/cache/internal/validity"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // MaxDependencies limits the dependencies of an entry, including the indirect ones.
@@ -38,7 +39,7 @@ type dependency struct {
 func packStamp(s local.Stamp) uint64 { return uint64(s.Cache)<<32 | uint64(s.Key) }
 
 // unchanged reports whether the inner entry is not known to have changed.
-func (d *dependency) unchanged(until int64) bool {
+func (d *dependency) unchanged(until servertime.Client) bool {
 	if d.tags != nil && !d.tags.Valid() {
 		return false
 	}
@@ -57,7 +58,7 @@ func (d *dependency) unchanged(until int64) bool {
 
 // hasEqualCopy reports whether the local tier has the entry that was read, until the given time. One from a lagging
 // replica does not count, because it may predate the write.
-func (d *dependency) hasEqualCopy(until int64) bool {
+func (d *dependency) hasEqualCopy(until servertime.Client) bool {
 	if !d.inner.Kind.HasLocal {
 		return false
 	}
@@ -82,7 +83,7 @@ type List struct {
 	own     local.Tags // of the row itself; may be nil
 	items   []dependency
 	encoded string // empty if the reads could not all be recorded
-	until   int64
+	until   servertime.Client
 
 	caches  []*tiers.Tiers // those of the items
 	tagged  bool           // one of the items has tags
@@ -124,7 +125,7 @@ func (l *List) Caches() []*tiers.Tiers {
 }
 
 // Until returns when the first inner entry expires locally.
-func (l *List) Until() int64 { return l.until }
+func (l *List) Until() servertime.Client { return l.until }
 
 // EndsWithInner reports whether an inner entry is authoritative. It has really ended when it expires, like a session, so
 // the outer one may be served stale only while the store confirms it.

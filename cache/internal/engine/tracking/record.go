@@ -12,6 +12,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
 	"github.com/go-nearside/nearside/cache/internal/local"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // Recorder collects the reads that a loader makes for one key.
@@ -24,8 +25,8 @@ type Recorder struct {
 	positions map[readID]int    // in list.items
 	fills     []<-chan struct{} // of the inner entries
 
-	readLiveObject  bool  // an inner cache has placeholders, so the store does not know when its values expire
-	liveObjectUntil int64 // when the first of those does
+	readLiveObject  bool              // an inner cache has placeholders, so the store does not know when its values expire
+	liveObjectUntil servertime.Client // when the first of those does
 
 	problem error // why the result must not be stored
 	cyclic  bool  // a read, or one by an inner loader, has failed with ErrNested
@@ -63,9 +64,9 @@ type Read struct {
 	ByOrigin bool
 	Origin   uint64
 
-	Stamp       local.Stamp     // from before the key was read
-	LocalExpiry int64           // of a local copy; 0 if there can be none
-	Filled      <-chan struct{} // for a load, closed once its fills have ended
+	Stamp       local.Stamp       // from before the key was read
+	LocalExpiry servertime.Client // of a local copy; 0 if there can be none
+	Filled      <-chan struct{}   // for a load, closed once its fills have ended
 
 	Unreliable bool // it has failed, was stale or has skipped its cache
 	Bypassed   bool // it was made under Bypass or InTx
@@ -276,7 +277,7 @@ func (r *Recorder) InnerFills() []<-chan struct{} {
 
 // UnverifiableUntil returns when the first of the inner entries expires whose expiry no reader can verify in the
 // store. r may be nil.
-func (r *Recorder) UnverifiableUntil() (until int64, limited bool) {
+func (r *Recorder) UnverifiableUntil() (until servertime.Client, limited bool) {
 	switch {
 	case r == nil:
 		return 0, false

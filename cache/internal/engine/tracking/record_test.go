@@ -7,6 +7,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/engine/tracking"
 	. "github.com/go-nearside/nearside/cache/internal/enginetest"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 func TestRecorder_ExplainsWhyAResultIsNotStored(t *testing.T) {
@@ -121,7 +122,7 @@ func TestRecorder_KeepsEachInnerFillOnce(t *testing.T) {
 
 func TestUnverifiableUntil_CoversWhatTheStoreCannotCheck(t *testing.T) {
 	type limit struct {
-		until   int64
+		until   servertime.Client
 		limited bool
 	}
 	// limitOf records reads whose local copies expire after 2, 1 and 3 seconds.
@@ -129,7 +130,7 @@ func TestUnverifiableUntil_CoversWhatTheStoreCannotCheck(t *testing.T) {
 		var reads []tracking.Read
 		for _, seconds := range []time.Duration{2, 1, 3} {
 			read := f.hit(seconds.String(), "v")
-			read.LocalExpiry = int64(seconds * time.Second)
+			read.LocalExpiry = servertime.Client(seconds * time.Second)
 			reads = append(reads, read)
 		}
 		l.until, l.limited = f.record(reads...).UnverifiableUntil()
@@ -138,11 +139,11 @@ func TestUnverifiableUntil_CoversWhatTheStoreCannotCheck(t *testing.T) {
 
 	Run(t, func(t *testing.T, w *World) {
 		Equal(t, "entries in Redis", limitOf(newFixture(t, w)), limit{})
-		Equal(t, "live objects", limitOf(newFixture(t, w, LocalOnly)), limit{int64(time.Second), true})
+		Equal(t, "live objects", limitOf(newFixture(t, w, LocalOnly)), limit{servertime.Client(time.Second), true})
 
 		p := w.Process(WithoutRedis)
 		local := &fixture{World: w, t: t, outer: p.Cache("outer", Tracked), inner: p.Cache("inner")}
-		Equal(t, "without Redis", limitOf(local), limit{int64(time.Second), true})
+		Equal(t, "without Redis", limitOf(local), limit{servertime.Client(time.Second), true})
 		_, limited := local.record().UnverifiableUntil()
 		Equal(t, "without any reads", limited, false)
 	})

@@ -9,6 +9,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/validity"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // verification is the state of one call of Verifier.Verify.
@@ -16,7 +17,7 @@ type verification struct {
 	Options
 	client *base.Client
 	find   func(name string) *tiers.Tiers
-	now    int64
+	now    servertime.Client
 
 	checks []check // those that no local copy has answered
 	reads  map[readID]*tiers.Target

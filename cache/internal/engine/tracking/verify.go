@@ -9,6 +9,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/validity"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // Verifier checks the dependencies of one cache's entries.
@@ -36,7 +37,7 @@ type Verified struct {
 	Verdict validity.Verdict
 	Ticket  uint64
 	// LagLimit is the earliest lag limit of the inner entries, or 0. They may equal the recorded ones only until then.
-	LagLimit int64
+	LagLimit servertime.Client
 }
 
 // Options modify a verification.

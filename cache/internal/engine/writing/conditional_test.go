@@ -8,6 +8,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	. "github.com/go-nearside/nearside/cache/internal/enginetest"
 	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // scripted is a store whose swaps have a fixed result.
@@ -230,9 +231,9 @@ func TestReplace_KeepsTheExpiryUnlessTheValueHasItsOwn(t *testing.T) {
 	Run(t, func(t *testing.T, w *World) {
 		f := newFixture(t, w, WithoutLoader)
 		hooked := newFixture(t, w, WithoutLoader, func(s *Setup) { s.Values.TTLFor = func(*base.Row) time.Duration { return TTL } })
-		left := func(c *Change) int64 {
+		left := func(c *Change) servertime.Client {
 			f.has(c, true, nil)
-			return f.Now() + int64(f.Lookup("k").TTL())
+			return f.Now().Add(f.Lookup("k").TTL())
 		}
 		f.Put("k", "v")
 		w.Sleep(TTL / 2)

@@ -163,11 +163,11 @@ func (w *write) cutoff() store.Cutoff {
 	case !w.lastWins:
 		return store.Cutoff{}
 	case w.State == store.StateGranted:
-		return store.Cutoff{Server: w.Granted.At}
+		return store.Cutoff{Extent: store.UpToTime(w.Granted.At)}
 	case w.began.Known:
-		return store.Cutoff{Server: w.began.Latest}
+		return store.Cutoff{Extent: store.UpToTime(w.began.Latest)}
 	}
-	return store.Cutoff{Local: w.began.Now}
+	return store.Cutoff{Called: w.began.Now}
 }
 
 // notKept returns ErrNotKept, with its cause unless that is nil.

@@ -10,6 +10,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/validity"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // attempt reads the keys of changes, and swaps those whose conditions hold. A change that it does not finish must be
@@ -182,14 +183,13 @@ func (s *Swapper) decideReplace(c *Change) (applies bool) {
 // decideExtend is decide for an Extend that has found a value. If another call has set the expiry since the previous attempt,
 // this one counts as applied just before it, which lets many of them finish in two attempts.
 func (s *Swapper) decideExtend(c *Change) (applies bool) {
-	_, expires := c.read.Times()
-	_, lastExpires := cmp.Or(c.previous, c.read).Times()
+	sameExpiry := c.read.SameExpiry(&cmp.Or(c.previous, c.read).Lookup)
 	c.previous = c.read
 	c.swap = store.Swap{}
 	switch {
 	case s.HasPassed(c.Row.Expires): // the swap deletes the value
 		return true
-	case expires != lastExpires:
+	case !sameExpiry:
 		c.succeed(nil)
 		return false
 	}
@@ -212,11 +212,8 @@ func (s *Swapper) overwritten(c *Change) bool {
 		return false
 	}
 	last := cmp.Or(c.previous, c.read)
-	began, expires := c.read.Times()
-	lastBegan, lastExpires := last.Times()
-
-	replacedSince := c.read.Answer.Origin != last.Answer.Origin && began == lastBegan // only a Replace keeps that time
-	deadlineReplaced := c.swap.KeepExpiry || expires != lastExpires
+	replacedSince := c.read.Answer.Origin != last.Answer.Origin && c.read.SameStart(&last.Lookup) // only a Replace keeps that time
+	deadlineReplaced := c.swap.KeepExpiry || !c.read.SameExpiry(&last.Lookup)
 	return replacedSince && deadlineReplaced
 }
 
@@ -282,7 +279,7 @@ func (s *Swapper) declineLagging(ctx context.Context, changes []*Change) (rest [
 }
 
 // finishOffer handles the result of a swap that was sent at a time, for a row of the source. It is not repeated.
-func (s *Swapper) finishOffer(c *Change, sent int64) {
+func (s *Swapper) finishOffer(c *Change, sent servertime.Client) {
 	swap := &c.swap
 	switch {
 	case lostRace(swap), swap.Err == store.ErrOlder:

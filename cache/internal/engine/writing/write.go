@@ -219,7 +219,7 @@ func (wr *Writer) replaceInvalidVersion(ctx context.Context, w *write) {
 }
 
 // finish records the outcome of a fill that was sent at a time, and keeps a local copy.
-func (wr *Writer) finish(ctx context.Context, w *write, sent int64) {
+func (wr *Writer) finish(ctx context.Context, w *write, sent servertime.Client) {
 	generation := wr.evictPrevious(w) // a concurrent read may have fetched the previous value
 	err := w.fill.Err
 

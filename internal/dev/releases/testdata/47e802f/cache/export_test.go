@@ -10,6 +10,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/servertime"
 )
 
 // This file gives the tests of v0.5.0 their access to the inside of the current code, as suite/inside.go does for today's.
@@ -57,8 +58,17 @@ func EpochKey(namespace, name string) string { return keys.NewLayout(namespace, 
 // DeleteDigest returns the SHA-1 with which the delete script is called.
 func DeleteDigest() string { return store.Digest(store.PreludeLua + store.DeleteLua) }
 
+// Frame is a frame whose times are plain microseconds, like those of the command TIME.
+type Frame struct {
+	store.Frame
+	LoadedAt, FreshUntil, Expires int64
+}
+
 // ParseFrame parses the content of a Redis key.
-var ParseFrame = store.ParseFrame
+func ParseFrame(raw string) (Frame, error) {
+	f, err := store.ParseFrame(raw)
+	return Frame{f, int64(f.LoadedAt), int64(f.FreshUntil), int64(f.Expires)}, err
+}
 
 // PhysicalKey returns the key under which Redis holds an entry.
 func (c *Cache[K, V]) PhysicalKey(t testing.TB, key K) string {
@@ -73,8 +83,8 @@ func (c *Cache[K, V]) PhysicalKey(t testing.TB, key K) string {
 // ShiftServerClock makes the client's estimate of the server's clock wrong by d, as if that clock had been set since
 // the client last read it.
 func (c *Client) ShiftServerClock(d time.Duration) {
-	then := stateOf(c).rt.Clock.Now() - int64(2*time.Second)
-	stateOf(c).rt.Clock.Observe((then+stateOf(c).rt.Clock.Server.Load().Lower+int64(d))/1000, then, then)
+	then := stateOf(c).rt.Clock.Now().Add(-2 * time.Second)
+	stateOf(c).rt.Clock.Observe(servertime.Server(0).Add(then.Sub(0)+stateOf(c).rt.Clock.Server.Load().Lower+d), then, then)
 }
 
 // RetryEvery sets the interval between retries of unconfirmed invalidations, which then also applies after a circuit breaker
@@ -90,7 +100,7 @@ func (c *Cache[K, V]) Remember(n int) { coreOf(c).Tiers.Pending.MaxKeys = n }
 func (c *Client) DisableSwap() {}
 
 // ForgetServerClock discards the estimate of the server's clock.
-func (c *Client) ForgetServerClock() { stateOf(c).rt.Clock.Doubt() }
+func (c *Client) ForgetServerClock() { stateOf(c).rt.Clock.Forget() }
 
 // RefreshesRunning returns the number of refreshes in progress.
 func (c *Cache[K, V]) RefreshesRunning() int { return coreOf(c).Reader.Refresher.Running() }
