@@ -13,9 +13,9 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/loading"
 	"github.com/go-nearside/nearside/cache/internal/engine/reading"
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/local"
-	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/codec"
 	"github.com/go-nearside/nearside/internal/option"
 )
@@ -274,7 +274,7 @@ func (s *settings) storedValues(p Policy) (base.Values, error) {
 		values.Transient = append(values.Transient, strings.Clone(path))
 	}
 
-	values.ShapeName = store.ShapeNameOf(values.Type)
+	values.ShapeName = frame.ShapeNameOf(values.Type)
 	switch {
 	case p.LocalOnly: // placeholders do not depend on the type of the values
 		values.ShapeName = "placeholder"

@@ -5,6 +5,7 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/internal/option"
 )
 
@@ -66,12 +67,12 @@ func (c *compressor) compress(payload []byte) (_ []byte, flags byte) {
 	if len(compressed) >= len(payload) {
 		return payload, 0
 	}
-	return compressed, flagCompressed
+	return compressed, frame.FlagCompressed
 }
 
 // decompress returns the payload as the codec wrote it.
 func (c *compressor) decompress(payload []byte, flags byte) ([]byte, error) {
-	if flags&flagCompressed == 0 || len(payload) == 0 { // on an empty payload, the bit is flagNil
+	if flags&frame.FlagCompressed == 0 || len(payload) == 0 { // on an empty payload, the bit is flagNil
 		return payload, nil
 	}
 	r := c.decoder()

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
@@ -22,8 +23,8 @@ func (s *subject) swap(w *work, value string, want error, options ...func(*Swap)
 	}
 	if value != "" {
 		row := &textRow{Value: versioned{text: value}}
-		if row.Key, row.Stamp, row.Origin = *w.Key.(*string), w.stamp, NewWrittenOrigin(); swap.Loaded {
-			row.Origin = NewOrigin()
+		if row.Key, row.Stamp, row.Origin = *w.Key.(*string), w.stamp, frame.NewWrittenOrigin(); swap.Loaded {
+			row.Origin = frame.NewOrigin()
 		}
 		swap.Entry = &row.Entry
 	}

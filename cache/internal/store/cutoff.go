@@ -4,6 +4,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/internal/servertime"
 )
 
@@ -71,19 +72,19 @@ func (c Cutoff) Covers(other Cutoff) bool {
 }
 
 // spares reports whether a delete with this cutoff certainly leaves a frame in place, as in lua/delete.lua.
-func (c Cutoff) spares(f *Frame) bool {
-	if !c.Exact() || f.Kind != KindValue {
+func (c Cutoff) spares(f *frame.Frame) bool {
+	if !c.Exact() || f.Kind != frame.KindValue {
 		return false
 	}
-	writtenLater := f.Fill>>48 == writtenMark && f.LoadedAt > c.Extent.Time()
+	writtenLater := f.Written() && f.LoadedAt > c.Extent.Time()
 	listed := strings.Contains(c.IDs, string(AppendID(nil, f.LoadedAt)))
-	unmarked := !f.compact && f.Lease == Token{} && f.leaseExpiry == 0 // it has no stamp; see frame_older.go
-	mayBeWritten := c.Extent.Kind == OnlyLoaded && unmarked
+	ofOlderRelease := !f.Compact && f.Lease == frame.Token{} && f.Signature() == frame.Unsigned
+	mayBeWritten := c.Extent.Kind == OnlyLoaded && ofOlderRelease
 	return writtenLater && !listed || mayBeWritten
 }
 
 // mayRemove reports whether a read must discard a frame, because it has this cutoff from a pending delete.
-func (c Cutoff) mayRemove(f *Frame) bool { return c.Exact() && !c.spares(f) }
+func (c Cutoff) mayRemove(f *frame.Frame) bool { return c.Exact() && !c.spares(f) }
 
 // text returns the argument of a script. The cutoff must be exact or unlimited.
 func (c Cutoff) text() string {

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/internal/servertime"
 )
 
@@ -47,15 +48,15 @@ func TestCutoff_DatedUsesTheClockOfTheNode(t *testing.T) {
 
 // Go decides whether a key may be read while its delete is pending, so it must never spare more than the script.
 func TestDelete_SparesOnlyWhatItsCutoffAllows(t *testing.T) {
-	unstamped := func(f *Frame) { f.leaseExpiry = 0 }
+	unstamped := func(f *frame.Frame) { f.LeaseExpiry = 0 }
 	const none, onlyLoaded, both = "", "OnlyLoaded", "OnlyLoaded, earlier"
 
 	s := newTestStore(t, nil)
 	now := s.now()
-	text := func(changes ...func(*Frame)) string {
+	text := func(changes ...func(*frame.Frame)) string {
 		f := s.frame("k", changes...)
 		f.LoadedAt = now - hour
-		return f.text()
+		return f.Text()
 	}
 	cutoffs := []struct {
 		name string
@@ -79,7 +80,7 @@ func TestDelete_SparesOnlyWhatItsCutoffAllows(t *testing.T) {
 		"another magic":           {"x" + text(asWritten)[1:], none, none},
 	} {
 		var script, inGo []string
-		f, err := ParseFrame(test.raw)
+		f, err := parseFrame(test.raw)
 		for _, cutoff := range cutoffs {
 			s.putText("k", test.raw)
 			s.mustDelete([]Cutoff{cutoff.Cutoff}, "k")

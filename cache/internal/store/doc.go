@@ -37,6 +37,5 @@
 // whether a value that may be the only copy has expired; see redis_node_time.go. The times of two servers are not
 // comparable, so the retries and replays of an authoritative cache also consult the history; see redis_history.go.
 //
-// frame.go and frame_compact.go define the layout of an entry. The scripts in lua/ use the same offsets, which
-// the tests verify.
+// Package frame defines the layout of an entry.
 package store

@@ -11,6 +11,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
@@ -55,7 +56,7 @@ func inEachFormat(t *testing.T, test func(t *testing.T, in format)) {
 // write makes the store behave as if it had just seen an entry of a release that has no later format.
 func (t *testStore) write(in format) *testStore {
 	if in != formatCompact {
-		t.redis.observeWriter(&Frame{LoadedAt: servertime.FromWall(time.Now()), original: in == formatShort}, servertime.Reading{})
+		t.redis.observeWriter(&frame.Frame{LoadedAt: servertime.FromWall(time.Now()), Original: in == formatShort}, servertime.Reading{})
 	}
 	return t
 }
@@ -112,7 +113,7 @@ func (t *testStore) fill(value string, under *Request) error {
 }
 
 // stored returns the entry of a key, as the scripts wrote it.
-func (t *testStore) stored(key string) (f Frame) {
+func (t *testStore) stored(key string) (f frame.Frame) {
 	t.t.Helper()
 	raw, err := t.server.Admin().Get(context.Background(), t.Prefix+key).Result()
 	if err == nil {
@@ -178,14 +179,31 @@ func (t *testStore) now() servertime.Server {
 	return t.redis.Clock.Reading().Earliest
 }
 
+// The tests damage stored entries at these positions. They repeat the stored formats, which never change.
+const (
+	offLayout, offKind, offFlags, offCompanion, offEpoch, offVersion = 3, 4, 5, 56, 64, 104
+	offCompactFlags, offCompactEpoch, sectionCount                   = 4, 20, 9
+	compactBytes, shortHeaderBytes, headerBytes                      = 32, 104, 112
+	layoutTagged, layoutLeased                                       = '2', '4'
+
+	writtenPrefix = 0xff57 << 48
+	// unnoticed is the signature frame.NoOlderRelease in the field that holds it.
+	unnoticed = servertime.Server(frame.NoOlderRelease)
+)
+
+func parseFrame(raw string) (f frame.Frame, err error) {
+	err = f.Parse(raw)
+	return f, err
+}
+
 // hour is in the unit of the server's clock.
 const hour = servertime.Server(time.Hour / time.Microsecond)
 
 // frame returns a loaded value of this release that is an hour old, is fresh for another, and stale for a third.
-func (t *testStore) frame(key string, changes ...func(*Frame)) Frame {
+func (t *testStore) frame(key string, changes ...func(*frame.Frame)) frame.Frame {
 	now := t.now()
 	f := t.newFrame(&Request{Epoch: 1}, t.Prefix+key)
-	f.Kind, f.Payload, f.Fill, f.leaseExpiry = KindValue, "value", 7, noOlderRelease
+	f.Kind, f.Payload, f.Fill, f.LeaseExpiry = frame.KindValue, "value", 7, unnoticed
 	f.LoadedAt, f.FreshUntil, f.Expires = now-hour, now+hour, now+2*hour
 	for _, change := range changes {
 		change(&f)
@@ -194,9 +212,9 @@ func (t *testStore) frame(key string, changes ...func(*Frame)) Frame {
 }
 
 // put stores the result of frame for a day.
-func (t *testStore) put(key string, changes ...func(*Frame)) Frame {
+func (t *testStore) put(key string, changes ...func(*frame.Frame)) frame.Frame {
 	f := t.frame(key, changes...)
-	t.putText(key, f.text())
+	t.putText(key, f.Text())
 	return f
 }
 
@@ -242,27 +260,27 @@ func (t *testStore) lose(key string) {
 	equal(t.t, "the error of DEL", err, nil)
 }
 
-func changes(all ...func(*Frame)) []func(*Frame) { return all }
+func changes(all ...func(*frame.Frame)) []func(*frame.Frame) { return all }
 
 // These functions change the result of frame.
 
-func asCompact(f *Frame)  { f.compact = true }
-func asWritten(f *Frame)  { f.Fill |= writtenMark << 48 }
-func asNegative(f *Frame) { f.Kind, f.Payload = KindNegative, "" }
-func asAwaited(f *Frame)  { f.Flags |= flagAwaited }
-func asNewer(f *Frame)    { f.schema++ }
-func asStale(f *Frame)    { f.FreshUntil -= hour + hour/2 }
-func asGone(f *Frame)     { f.FreshUntil, f.Expires = f.LoadedAt, f.LoadedAt }
-func asFuture(f *Frame)   { f.LoadedAt += hour + hour/2 }
+func asCompact(f *frame.Frame)  { f.Compact = true }
+func asWritten(f *frame.Frame)  { f.Fill |= writtenPrefix }
+func asNegative(f *frame.Frame) { f.Kind, f.Payload = frame.KindNegative, "" }
+func asAwaited(f *frame.Frame)  { f.Flags |= frame.FlagAwaited }
+func asNewer(f *frame.Frame)    { f.Schema++ }
+func asStale(f *frame.Frame)    { f.FreshUntil -= hour + hour/2 }
+func asGone(f *frame.Frame)     { f.FreshUntil, f.Expires = f.LoadedAt, f.LoadedAt }
+func asFuture(f *frame.Frame)   { f.LoadedAt += hour + hour/2 }
 
 // leasedUntil adds a lease that ends at an offset from now.
-func leasedUntil(mode LeaseMode, end servertime.Server) func(*Frame) {
-	return func(f *Frame) { f.Lease, f.leaseExpiry = newToken(mode), servertime.FromWall(time.Now())+end }
+func leasedUntil(mode LeaseMode, end servertime.Server) func(*frame.Frame) {
+	return func(f *frame.Frame) { f.Lease, f.LeaseExpiry = mode.newToken(), servertime.FromWall(time.Now())+end }
 }
 
 // asLease makes it a lease frame whose TTL covers that of put.
-func asLease(f *Frame) {
-	f.Kind, f.Payload, f.FreshUntil, f.Expires = KindLease, "", 24*hour, noOlderRelease
+func asLease(f *frame.Frame) {
+	f.Kind, f.Payload, f.FreshUntil, f.Expires = frame.KindLease, "", 24*hour, unnoticed
 }
 
 func longLeases(s *Settings) { s.LeaseTTL = 10 * time.Hour }

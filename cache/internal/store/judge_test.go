@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
@@ -28,16 +29,16 @@ type storedCase struct {
 func storedCases(s *testStore, now servertime.Server) (cases []storedCase) {
 	loaded, ends := now-servertime.Server(time.Second.Microseconds()), now+servertime.Server(s.LeaseTTL.Microseconds())
 	epoch := uint64(loaded)/initialEpochStep*initialEpochStep - 1 // of an InvalidateAll just before the load
-	kinds := map[string]Frame{
-		"value":          {Kind: KindValue, FreshUntil: ends, Expires: ends, Payload: "payload"},
-		"negative":       {Kind: KindNegative, FreshUntil: ends, Expires: ends},
-		"lease":          {Kind: KindLease, FreshUntil: servertime.Server(s.LeaseTTL.Microseconds()), Lease: newToken(LeaseToRead), leaseExpiry: ends},
-		"writer's lease": {Kind: KindLease, FreshUntil: servertime.Server(s.LeaseTTL.Microseconds()), Lease: newToken(LeaseToWrite), leaseExpiry: ends},
+	kinds := map[string]frame.Frame{
+		"value":          {Kind: frame.KindValue, FreshUntil: ends, Expires: ends, Payload: "payload"},
+		"negative":       {Kind: frame.KindNegative, FreshUntil: ends, Expires: ends},
+		"lease":          {Kind: frame.KindLease, FreshUntil: servertime.Server(s.LeaseTTL.Microseconds()), Lease: LeaseToRead.newToken(), LeaseExpiry: ends},
+		"writer's lease": {Kind: frame.KindLease, FreshUntil: servertime.Server(s.LeaseTTL.Microseconds()), Lease: LeaseToWrite.newToken(), LeaseExpiry: ends},
 	}
-	add := func(name string, f Frame, epoch, companionOf uint64, edit func(raw string) string) {
+	add := func(name string, f frame.Frame, epoch, companionOf uint64, edit func(raw string) string) {
 		key := fmt.Sprint(s.Prefix, len(cases))
 		f.Key += key
-		raw := f.text()
+		raw := f.Text()
 		if edit != nil {
 			raw = edit(raw)
 		}
@@ -45,29 +46,29 @@ func storedCases(s *testStore, now servertime.Server) (cases []storedCase) {
 	}
 	for kind, f := range kinds {
 		f.LoadedAt = loaded
-		for f.schema = s.Schema - 1; f.schema <= s.Schema+1; f.schema++ {
+		for f.Schema = s.Schema - 1; f.Schema <= s.Schema+1; f.Schema++ {
 			// The original format has no epoch, so its load time is compared with the reader's epoch.
 			first, limit := f, uint64(loaded.Add(-s.maxClockSkew()))
-			first.short = true
+			first.Short = true
 			for _, epoch := range []uint64{epoch, limit - 1, limit, limit + 1, limit + 2, epoch + 1 + initialEpochStep} {
-				add(fmt.Sprintf("%s, original format, schema %d, epoch %+d", kind, f.schema, TimeOf(epoch)-loaded), first, epoch, 0, nil)
+				add(fmt.Sprintf("%s, original format, schema %d, epoch %+d", kind, f.Schema, TimeOf(epoch)-loaded), first, epoch, 0, nil)
 			}
 			for _, header := range []string{"plain", "tagged", "short", "compact"} {
-				f.Fill, f.tagged, f.short, f.compact = 1, header == "tagged", header == "short", header == "compact" && f.Kind != KindLease
-				for _, f.shape = range []shape{s.shape, newShape("other")} {
+				f.Fill, f.Tagged, f.Short, f.Compact = 1, header == "tagged", header == "short", header == "compact" && f.Kind != frame.KindLease
+				for _, f.Shape = range []frame.Shape{s.shape, frame.NewShape("other")} {
 					for _, f.Epoch = range []uint64{epoch - 1, epoch, epoch + 1} {
 						for _, ids := range [][2]uint64{{0, 0}, {0, 7}, {7, 0}, {7, 7}, {7, 8}} {
 							f.CompanionOf, f.Version = ids[0], ids[0] // a short header has the version in place of the companion id
-							name := fmt.Sprintf("%s, %s header, schema %d, shape %v, epoch %+d, companion ids %v", kind, header, f.schema, f.shape, int64(f.Epoch-epoch), ids)
+							name := fmt.Sprintf("%s, %s header, schema %d, shape %v, epoch %+d, companion ids %v", kind, header, f.Schema, f.Shape, int64(f.Epoch-epoch), ids)
 							add(name, f, epoch, ids[1], nil)
 						}
 					}
 				}
 			}
-			f.Fill, f.Epoch, f.CompanionOf, f.Version, f.shape, f.tagged, f.short, f.compact = 0, 0, 0, 0, shape{}, false, false, false
+			f.Fill, f.Epoch, f.CompanionOf, f.Version, f.Shape, f.Tagged, f.Short, f.Compact = 0, 0, 0, 0, frame.Shape{}, false, false, false
 		}
 
-		f.schema, f.shape, f.Fill, f.Epoch = s.Schema, s.shape, 1, epoch
+		f.Schema, f.Shape, f.Fill, f.Epoch = s.Schema, s.shape, 1, epoch
 		set := func(at int, b byte) func(string) string {
 			return func(raw string) string { return raw[:at] + string([]byte{b}) + raw[at+1:] }
 		}
@@ -80,16 +81,16 @@ func storedCases(s *testStore, now servertime.Server) (cases []storedCase) {
 			"text":                     func(raw string) string { return strings.Repeat("x", len(raw)) },
 			"wrong magic":              set(0, 'x'),
 			"older format":             set(3, '0'),
-			"format of another header": set(3, taggedMarker),
-			"newer format":             set(3, leasedMarker+1),
-			"newer format and no more": func(raw string) string { return set(3, leasedMarker+1)(raw)[:4] },
+			"format of another header": set(3, layoutTagged),
+			"newer format":             set(3, layoutLeased+1),
+			"newer format and no more": func(raw string) string { return set(3, layoutLeased+1)(raw)[:4] },
 			"unknown kind":             set(offKind, '?'),
 			"unknown flag":             set(offFlags, 0x80),
 			"epoch out of range":       set(offEpoch, 0xff),
 		} {
 			add(kind+", "+name, f, epoch, 0, edit)
 		}
-		if f.compact = f.Kind != KindLease; f.compact {
+		if f.Compact = f.Kind != frame.KindLease; f.Compact {
 			for name, edit := range map[string]func(string) string{
 				"truncated header":  func(raw string) string { return raw[:compactBytes-1] },
 				"no sections":       func(raw string) string { return raw[:compactBytes] },
@@ -103,18 +104,18 @@ func storedCases(s *testStore, now servertime.Server) (cases []storedCase) {
 					return raw[:compactBytes] + "\x07\x08" + strings.Repeat("\xff", 8) + raw[compactBytes:]
 				},
 				"epoch out of range":  set(offCompactEpoch, 0xff),
-				"marker of its lease": set(offMarker, leasedMarker),
+				"marker of its lease": set(offLayout, layoutLeased),
 				"only a lease's header": func(raw string) string {
-					return set(offMarker, leasedMarker)(raw + strings.Repeat("x", headerBytes))[:headerBytes]
+					return set(offLayout, layoutLeased)(raw + strings.Repeat("x", headerBytes))[:headerBytes]
 				},
 			} {
 				add(kind+", compact, "+name, f, epoch, 0, edit)
 			}
 		}
 		f.Key = "other:"
-		for f.schema = s.Schema - 1; f.schema <= s.Schema+1; f.schema++ {
-			for _, f.compact = range []bool{false, f.Kind != KindLease} {
-				add(fmt.Sprintf("%s of another key, schema %d, compact %v", kind, f.schema, f.compact), f, epoch, 0, nil)
+		for f.Schema = s.Schema - 1; f.Schema <= s.Schema+1; f.Schema++ {
+			for _, f.Compact = range []bool{false, f.Kind != frame.KindLease} {
+				add(fmt.Sprintf("%s of another key, schema %d, compact %v", kind, f.Schema, f.Compact), f, epoch, 0, nil)
 			}
 		}
 	}
@@ -143,14 +144,14 @@ func compareWithLeaseScript(t *testing.T, s *testStore) {
 	}
 	seen := map[verdict]bool{}
 	for _, c := range storedCases(s, servertime.FromWall(now)) {
-		var f Frame
+		var f frame.Frame
 		err := s.parse(&f, c.key, c.raw)
 		v := s.judge(&f, err, c.key, c.epoch, c.companionOf)
 		seen[v] = true
-		want, wanted := leaseOutcomes[v], leaseAttempt{Request: &Request{Epoch: c.epoch, companionOf: c.companionOf}, key: c.key, token: newToken(LeaseToRead)}
+		want, wanted := leaseOutcomes[v], leaseAttempt{Request: &Request{Epoch: c.epoch, companionOf: c.companionOf}, key: c.key, token: LeaseToRead.newToken()}
 		if v == isBroken || v == isForeign {
 			wanted.unusable = Digest(c.raw) // the script relies on the reader for these verdicts
-			if f.Lease.isWriter() && intactLayout(c.raw) {
+			if f.Lease.IsWriter() && intactLayout(c.raw) {
 				want = outcomeWriting // the writer is about to replace the entry, and keeps its lease
 			}
 		}
@@ -180,6 +181,6 @@ func intactLayout(raw string) bool {
 		return false
 	}
 	repaired := []byte(raw)
-	repaired[offKind], repaired[offFlags], repaired[offEpoch] = KindValue, 0, 0
-	return new(Frame).parse(string(repaired)) == nil
+	repaired[offKind], repaired[offFlags], repaired[offEpoch] = frame.KindValue, 0, 0
+	return new(frame.Frame).Parse(string(repaired)) == nil
 }

@@ -100,13 +100,13 @@ func (m *memoryStore) lease(mode LeaseMode, key string) Lookup {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch held, ok := m.leases[key]; {
-	case mode != LeaseToWrite && held.Token.isWriter():
+	case mode != LeaseToWrite && held.Token.IsWriter():
 		return Lookup{State: StateWriting}
 	case mode == LeaseToRefresh && ok:
 		return Lookup{State: StateLeased}
 	}
 	m.granted++
-	grant := Grant{Token: newToken(mode), At: m.granted, key: key}
+	grant := Grant{Token: mode.newToken(), At: m.granted, key: key}
 	if mode != LeaseToRead {
 		m.leases[key] = grant
 	}
@@ -166,7 +166,7 @@ func (m *memoryStore) fill(f *Fill) error {
 	release := func() bool {
 		return m.removeLease(r.Physical, func(g Grant) bool { return g.Token == r.Granted.Token })
 	}
-	if !r.Granted.Token.isWriter() {
+	if !r.Granted.Token.IsWriter() {
 		defer release()
 		return putErrors[m.Local.Put(r.Hash, f.Entry, f.Cost)]
 	}
@@ -247,7 +247,7 @@ func (m *memoryStore) claimSwap(w *Swap, now servertime.Client) (refusal error) 
 func (m *memoryStore) revokeLease(key string, yield bool) (revoked bool) {
 	revoked = true
 	m.removeLease(key, func(g Grant) bool {
-		revoked = !yield || !g.Token.isWriter()
+		revoked = !yield || !g.Token.IsWriter()
 		return revoked
 	})
 	return revoked

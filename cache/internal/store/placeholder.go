@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/cache/internal/local"
 )
 
@@ -38,7 +39,7 @@ func (l *Lookup) RejectPlaceholder() {
 }
 
 // placeholderToken returns a reader's token without a fill id.
-func placeholderToken(origin uint64) (t Token) {
+func placeholderToken(origin uint64) (t frame.Token) {
 	binary.BigEndian.PutUint64(t[:], origin)
 	return t
 }
@@ -77,7 +78,7 @@ func (p *placeholders) Lease(ctx context.Context, mode LeaseMode, requests []*Re
 			case r.State == StateFound || r.placeholder:
 				swaps = append(swaps, p.swapTo(r, r.Origin(), r.frame.Tags))
 			case r.State == StateMiss:
-				swaps = append(swaps, p.swapTo(r, NewOrigin(), p.tagNumber()))
+				swaps = append(swaps, p.swapTo(r, frame.NewOrigin(), p.tagNumber()))
 			}
 		}
 		requests = p.apply(ctx, swaps)
@@ -167,7 +168,7 @@ func (p *placeholders) Abandon(ctx context.Context, held []HeldLease) {
 }
 
 func ofWriters(held []HeldLease) []HeldLease {
-	return slices.DeleteFunc(slices.Clone(held), func(h HeldLease) bool { return !h.token.isWriter() })
+	return slices.DeleteFunc(slices.Clone(held), func(h HeldLease) bool { return !h.token.IsWriter() })
 }
 
 // redisStoreOf returns the store that holds the entries or placeholders of a cache in Redis.

@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/go-nearside/nearside/cache/internal/frame"
 )
 
 func placeholdersOf(s *testStore) Store {
@@ -39,7 +41,7 @@ func TestPlaceholders_LeaseDependsOnWhatHappensAfterTheRead(t *testing.T) {
 
 func TestPlaceholders_RefreshKeepsTheStoredOne(t *testing.T) {
 	s := newTestStore(t, nil)
-	s.put("k", func(f *Frame) { f.FreshUntil += 10 * hour })
+	s.put("k", func(f *frame.Frame) { f.FreshUntil += 10 * hour })
 	s.redis.Clock.Forget()
 	r := &Request{Physical: s.Prefix + "k", Epoch: 1, Lookup: Lookup{State: StateMiss}}
 	placeholdersOf(s).Lease(t.Context(), LeaseToRefresh, []*Request{r})
@@ -50,7 +52,7 @@ func TestPlaceholders_RefreshKeepsTheStoredOne(t *testing.T) {
 	rejected := s.read("k")
 	rejected.RejectPlaceholder()
 	equal(t, "the token", rejected.Holder(), r.Granted.Token)
-	equal(t, "it is not zero", rejected.Holder() != Token{}, true)
+	equal(t, "it is not zero", rejected.Holder() != frame.Token{}, true)
 }
 
 func TestPlaceholders_FillReplacesOnlyTheOneOfItsLoad(t *testing.T) {
@@ -67,7 +69,7 @@ func TestPlaceholders_FillReplacesOnlyTheOneOfItsLoad(t *testing.T) {
 		return s.read("k").Origin()
 	}
 	equal(t, "its own", after(func() {}), 8)
-	equal(t, "another one", after(func() { s.put("k", func(f *Frame) { f.Fill = 6 }) }), 6)
+	equal(t, "another one", after(func() { s.put("k", func(f *frame.Frame) { f.Fill = 6 }) }), 6)
 	equal(t, "an expired one", after(func() { s.put("k", asStale) }), 7)
 	equal(t, "none", after(func() { s.lose("k") }), 0)
 }

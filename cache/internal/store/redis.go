@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/internal/group"
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
@@ -29,8 +30,8 @@ type Redis struct {
 	CountError       func(err error, command string)
 	Format           Format
 
-	firstRelease    lastWrite       // see frame_first.go
-	olderRelease    lastWrite       // see frame_older.go
+	firstRelease    lastWrite       // see redis_first_release.go
+	olderRelease    lastWrite       // see redis_formats.go
 	mixedSize       transport.Sizer // of the values of ReadBatches
 	zstd            zstdPools
 	nodeClocks      sync.Map      // of *servertime.Clock, by address; see redis_clock.go
@@ -60,7 +61,7 @@ func (r *Redis) NewStore(settings Settings) Store {
 	s := &redisStore{
 		Settings:     settings,
 		redis:        r,
-		shape:        newShape(settings.ShapeName),
+		shape:        frame.NewShape(settings.ShapeName),
 		compressor:   r.zstd.compressor(settings.CompressAbove, settings.MaxValueBytes),
 		history:      newHistoryWriter(r, &settings),
 		schemaText:   strconv.Itoa(int(settings.Schema)),
@@ -124,7 +125,7 @@ func startsWithNumbers(reply []any, n int) bool {
 type redisStore struct {
 	Settings
 	redis      *Redis
-	shape      shape
+	shape      frame.Shape
 	compressor compressor
 	history    historyWriter
 
@@ -133,7 +134,7 @@ type redisStore struct {
 
 	size         transport.Sizer
 	misses       missPredictor
-	compactInUse atomic.Bool   // or the cache is new; see frame_older.go
+	compactInUse atomic.Bool   // or the cache is new; see redis_formats.go
 	copiedEpoch  atomic.Uint64 // the epoch that this process has copied or is copying
 	notedEpoch   atomic.Uint64 // see redis_upkeep.go
 	storedEpoch  atomic.Uint64 // of an authoritative cache, as last read; see redis_floor.go

@@ -6,6 +6,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -60,11 +61,11 @@ func (s *redisStore) encoded(key string) string {
 }
 
 // newerID identifies a newer release's entry: by its fill id, or by all its bytes if it cannot be parsed.
-func newerID(raw string, f *Frame, parseErr error) uint64 {
+func newerID(raw string, f *frame.Frame, parseErr error) uint64 {
 	switch {
 	case parseErr != nil:
 		return max(1, xxhash.Sum64String(raw))
-	case f.Lease.isWriter(): // the value that is about to be committed will have the id of its lease
+	case f.Lease.IsWriter(): // the value that is about to be committed will have the id of its lease
 		return 0
 	}
 	return max(1, f.Fill)

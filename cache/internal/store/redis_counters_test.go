@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
@@ -22,7 +23,7 @@ func TestInterpret_CountsEachUnusableFrameOnce(t *testing.T) {
 
 	s := newTestStore(t, nil)
 	for _, c := range storedCases(s, servertime.FromWall(time.Now())) {
-		var f Frame
+		var f frame.Frame
 		v := s.judge(&f, s.parse(&f, c.key, c.raw), c.key, c.epoch, c.companionOf)
 		r := &Request{Physical: c.key, Epoch: c.epoch, companionOf: c.companionOf}
 		s.interpret(r, c.key, c.raw)
@@ -51,9 +52,9 @@ func TestSwap_CountsOnlyStoredValuesAsFills(t *testing.T) {
 	}
 
 	absent := s.read("k")
-	swap(absent, &local.Entry{Origin: NewWrittenOrigin()}, nil)
+	swap(absent, &local.Entry{Origin: frame.NewWrittenOrigin()}, nil)
 	s.counted("an Add", counts{"Fills": 1})
-	swap(absent, &local.Entry{Origin: NewWrittenOrigin()}, ErrChanged)
+	swap(absent, &local.Entry{Origin: frame.NewWrittenOrigin()}, ErrChanged)
 	s.counted("a lost race", nil)
 	swap(s.read("k"), nil, nil)
 	s.counted("a Take", nil)
@@ -67,8 +68,8 @@ func TestRunScripts_CountsEachFailedScript(t *testing.T) {
 
 	ctx := t.Context()
 	held := lease.Granted.Held()
-	withoutTTL := renewScript.Command(ctx, held.key, held.token.text())
-	valid := renewScript.Command(ctx, held.key, held.token.text(), s.leaseMillis)
+	withoutTTL := renewScript.Command(ctx, held.key, held.token.Text())
+	valid := renewScript.Command(ctx, held.key, held.token.Text(), s.leaseMillis)
 	if err := s.runScripts(ctx, []*transport.Command{withoutTTL, valid}); err != nil {
 		t.Fatal(err)
 	}

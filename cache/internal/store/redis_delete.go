@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
@@ -223,7 +224,7 @@ const (
 )
 
 // noDeadline is the deadline of a first attempt that may run late.
-var noDeadline = strconv.FormatInt(farFuture, 10)
+var noDeadline = strconv.FormatInt(frame.FarFuture, 10)
 
 // removeCommand returns the delete of an authoritative cache.
 func (s *redisStore) removeCommand(ctx context.Context, d *deletion, route, payload string) *transport.Command {

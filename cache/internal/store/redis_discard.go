@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/internal/retry"
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
@@ -106,11 +107,11 @@ func (s *redisStore) DiscardedBefore() servertime.Server {
 }
 
 // applyDiscard changes the verdict of an entry that a discard covers. The lease script must be told to replace that.
-func (s *redisStore) applyDiscard(f *Frame, is verdict) verdict {
+func (s *redisStore) applyDiscard(f *frame.Frame, is verdict) verdict {
 	if is != isEntry || f.LoadedAt >= s.DiscardedBefore() {
 		return is
 	}
-	mayBeOnlyCopy := Cutoff{Extent: Extent{Kind: OnlyLoaded}}.spares(f) || f.Fill>>48 == addedMark
+	mayBeOnlyCopy := Cutoff{Extent: Extent{Kind: OnlyLoaded}}.spares(f) || f.Added()
 	if mayBeOnlyCopy {
 		return is
 	}

@@ -5,17 +5,15 @@ import (
 	"context"
 	"strconv"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/internal/transport"
 )
-
-// maxEpoch is the largest number that Lua represents exactly: a time in the year 2255.
-const maxEpoch = 1 << 53
 
 // parseEpoch returns the epoch in the reply to a GET, or 0 if the key holds none. It reports false if Redis failed.
 func parseEpoch(text string, err error) (epoch uint64, answered bool) {
 	switch transport.Classify(err) {
 	case transport.OK:
-		if epoch, err := strconv.ParseUint(text, 10, 64); err == nil && epoch <= maxEpoch {
+		if epoch, err := strconv.ParseUint(text, 10, 64); err == nil && epoch <= frame.MaxEpoch {
 			return epoch, true
 		}
 		return 0, true

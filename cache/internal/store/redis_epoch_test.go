@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/internal/slot"
 	"github.com/go-nearside/nearside/internal/transport"
@@ -65,7 +66,7 @@ func TestEpoch_OnlyThatOfANewCacheIsInitial(t *testing.T) {
 		"a lost epoch":   {prepare: func(*testStore) {}, seen: 1},
 		"text":           {prepare: func(s *testStore) { s.putEpoch("12 monkeys") }},
 		"zero":           {prepare: func(s *testStore) { s.putEpoch("0") }},
-		"a large number": {prepare: func(s *testStore) { s.putEpoch(uint64(maxEpoch + 2)) }},
+		"a large number": {prepare: func(s *testStore) { s.putEpoch(uint64(frame.MaxEpoch + 2)) }},
 		"a long number":  {prepare: func(s *testStore) { s.putEpoch(strings.Repeat("9", 30)) }},
 		"a list":         {prepare: func(s *testStore) { s.putList(s.EpochKey) }},
 	} {
@@ -189,7 +190,7 @@ func TestEpochCopies_OnlyRise(t *testing.T) {
 func TestEpochCopies_HalfOfThemReplaceTheEpoch(t *testing.T) {
 	s := newClusteredStore(t)
 	keys, admin := EpochCopyKeys(s.Layout), s.server.Admin()
-	for i, text := range []any{5, 9, 5, 5, 5, 5, 5, "text", uint64(maxEpoch + 1)} {
+	for i, text := range []any{5, 9, 5, 5, 5, 5, 5, "text", uint64(frame.MaxEpoch + 1)} {
 		admin.Set(t.Context(), keys[i], text, 0)
 	}
 	read := func() (uint64, bool) { return s.checkEpoch(t.Context(), "", errReply, 0) }

@@ -6,59 +6,60 @@ import (
 	"strconv"
 	"unsafe"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // newFrame returns a frame with the fields that leases and values have in common.
-func (s *redisStore) newFrame(r *Request, key string) Frame {
+func (s *redisStore) newFrame(r *Request, key string) frame.Frame {
 	fitsShortHeader := !r.IsCompanion() && !s.Tagged
-	return Frame{
+	return frame.Frame{
 		Key:         key,
 		Epoch:       max(r.Epoch, s.storedEpoch.Load()),
 		CompanionOf: r.companionOf,
-		schema:      s.Schema,
-		shape:       s.shape,
-		tagged:      s.Tagged,
-		short:       fitsShortHeader && s.redis.firstRelease.within(keepShort, s.redis.Clock),
+		Schema:      s.Schema,
+		Shape:       s.shape,
+		Tagged:      s.Tagged,
+		Short:       fitsShortHeader && s.redis.firstRelease.within(keepShort, s.redis.Clock),
 	}
 }
 
 // valueFrame returns the frame of a fill, without its expiry times.
-func (s *redisStore) valueFrame(fill *Fill) Frame {
+func (s *redisStore) valueFrame(fill *Fill) frame.Frame {
 	lease := &fill.Request.Granted
-	written := lease.Token.isWriter()
+	written := lease.Token.IsWriter()
 	f := s.newFrame(fill.Request, lease.key)
-	f.Kind = KindValue
+	f.Kind = frame.KindValue
 	f.LoadedAt = lease.At
 	f.Version = fill.Version
 	f.Tags = fill.TagNumber
 	f.Dependencies = fill.Dependencies
-	f.leaseExpiry = s.redis.stamp(&f)
+	s.redis.sign(&f)
 	f.Fill = fill.Entry.Origin
 	if written {
-		f.Fill |= writtenBit
+		f.Fill |= frame.WrittenBit
 	}
 
 	switch {
 	case fill.Entry.Negative:
-		f.Kind = KindNegative
+		f.Kind = frame.KindNegative
 	case fill.Nil:
-		f.Flags = flagNil
+		f.Flags = frame.FlagNil
 	default:
 		var payload []byte
 		payload, f.Flags = s.compressor.compress(fill.Payload)
 		f.Payload = unsafe.String(unsafe.SliceData(payload), len(payload))
 	}
 
-	prefersCompact := len(f.Payload) <= maxCompactPayload && s.writesCompact(written)
-	f.compact = prefersCompact || f.Dependencies != "" // no other format has room for them
+	prefersCompact := len(f.Payload) <= frame.MaxCompactPayload && s.writesCompact(written)
+	f.Compact = prefersCompact || f.Dependencies != "" // no other format has room for them
 	return f
 }
 
 // areWrites reports whether fills, whose leases have the same mode, come from Set or Update.
 func areWrites(fills []*Fill) bool {
-	return len(fills) > 0 && fills[0].Request.Granted.Token.isWriter()
+	return len(fills) > 0 && fills[0].Request.Granted.Token.IsWriter()
 }
 
 // Fill sends the frames in batches. After a failed round trip, the remaining ones fail without being sent.
@@ -75,7 +76,7 @@ func (s *redisStore) Fill(ctx context.Context, fills []*Fill, done func(from, to
 			return
 		}
 	}
-	frames := make([]Frame, len(fills))
+	frames := make([]frame.Frame, len(fills))
 	for i, f := range fills {
 		frames[i] = s.valueFrame(f)
 	}
@@ -122,7 +123,7 @@ const (
 )
 
 // sendFills makes one round trip, and sets the result of each fill unless that fails.
-func (s *redisStore) sendFills(ctx context.Context, fills []*Fill, frames []Frame, publish publishMode) error {
+func (s *redisStore) sendFills(ctx context.Context, fills []*Fill, frames []frame.Frame, publish publishMode) error {
 	if err := ctx.Err(); err != nil {
 		return err // before a message takes a sequence number
 	}
@@ -156,7 +157,7 @@ func (s *redisStore) sendFills(ctx context.Context, fills []*Fill, frames []Fram
 
 // fillCommands sets the times of frames, and returns the commands that store them. The cheaper script needs the
 // server's exact time.
-func (s *redisStore) fillCommands(ctx context.Context, fills []*Fill, frames []Frame, publish publishMode) ([]*transport.Command, []message) {
+func (s *redisStore) fillCommands(ctx context.Context, fills []*Fill, frames []frame.Frame, publish publishMode) ([]*transport.Command, []message) {
 	commands := make([]*transport.Command, len(fills))
 	messages := make([]message, len(fills))
 	now, exact := s.redis.Clock.Exact()
@@ -175,9 +176,9 @@ func (s *redisStore) fillCommands(ctx context.Context, fills []*Fill, frames []F
 
 		fill.limitTTL(s.redis.Clock.Now())
 		if timed {
-			f.setExpiry(fill, f.LoadedAt)
+			setExpiry(f, fill, f.LoadedAt)
 		} else {
-			f.setExpiry(fill, now)
+			setExpiry(f, fill, now)
 		}
 
 		if publish == publishAlways {
@@ -224,30 +225,26 @@ func (s *redisStore) fillReply(c *transport.Command, sent servertime.Client) (ou
 }
 
 // setExpiry sets the times of a frame that is stored at now.
-func (f *Frame) setExpiry(fill *Fill, now servertime.Server) {
+func setExpiry(f *frame.Frame, fill *Fill, now servertime.Server) {
 	f.LoadedAt = min(f.LoadedAt, now)
 	f.FreshUntil = now.Add(fill.TTL)
 	f.Expires = f.FreshUntil.Add(fill.Stale)
 }
 
 // fillCommand stores a frame as it is.
-func fillCommand(ctx context.Context, fill *Fill, f *Frame, m message, publish publishMode) *transport.Command {
-	return fillScript.Command(ctx, f.Key, fill.Request.Granted.Token.text(), f.text(), transport.Millis(fill.TTL+fill.Stale), m.Channel, m.Payload,
+func fillCommand(ctx context.Context, fill *Fill, f *frame.Frame, m message, publish publishMode) *transport.Command {
+	return fillScript.Command(ctx, f.Key, fill.Request.Granted.Token.Text(), f.Text(), transport.Millis(fill.TTL+fill.Stale), m.Channel, m.Payload,
 		fill.replacedVersion(), string(publish))
 }
 
 // fillTimedCommand stores a frame whose times the script computes.
-func fillTimedCommand(ctx context.Context, fill *Fill, f *Frame, route, payload string, publish publishMode) *transport.Command {
+func fillTimedCommand(ctx context.Context, fill *Fill, f *frame.Frame, route, payload string, publish publishMode) *transport.Command {
 	overlap := ""
 	if fill.Overlap > 0 {
 		overlap = strconv.FormatInt(fill.Overlap.Microseconds(), 10)
 	}
-	header := offKeyLen
-	if f.compact {
-		header = compactBytes
-	}
-	text := f.text()
-	return fillTimedScript.Command(ctx, f.Key, fill.Request.Granted.Token.text(), text[:header], transport.Millis(fill.TTL), text[header:],
+	head, rest := f.Split()
+	return fillTimedScript.Command(ctx, f.Key, fill.Request.Granted.Token.Text(), head, transport.Millis(fill.TTL), rest,
 		route, payload, string(publish), transport.Millis(fill.Stale), fill.replacedVersion(), overlap)
 }
 

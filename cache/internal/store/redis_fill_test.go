@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
@@ -51,7 +52,7 @@ func TestFill_StoresEveryFieldInEachFormat(t *testing.T) {
 			equal(t, "it is nil", !hasValue, true)
 			equal(t, "its digest", found.Digest(nil), sent.Digest(false))
 			equal(t, "its version and tag number", [2]uint64{found.Version(), *found.TagNumber()}, [2]uint64{5, 6})
-			equal(t, "it is marked as written", found.frame.Fill>>48, writtenMark)
+			equal(t, "it counts as written", found.frame.Written(), true)
 			near(t, "its write", micros(found.frame.LoadedAt-now), 0)
 			near(t, "its TTL", found.TTL(), 2*time.Hour)
 			near(t, "the end of its stale period", micros(found.frame.Expires-now), 3*time.Hour)
@@ -83,7 +84,7 @@ func TestFill_DependenciesNeedTheCompactFormat(t *testing.T) {
 func TestFill_ShortHeaderIsOnlyForWhatTheFirstReleaseReads(t *testing.T) {
 	plain, tagged := newTestStore(t, nil), newTestStore(t, func(c *Settings) { c.Tagged = true })
 	short := func(s *testStore, companionOf uint64) bool {
-		return s.newFrame(&Request{companionOf: companionOf}, "k").short
+		return s.newFrame(&Request{companionOf: companionOf}, "k").Short
 	}
 	equal(t, "without that release", short(plain, 0), false)
 	equal(t, "with it", short(plain.write(formatShort), 0), true)
@@ -204,7 +205,7 @@ func TestFill_OverlappingWriteNeverReplacesALaterOne(t *testing.T) {
 		equal(t, "under a reader's lease", overlapping(first, "first"), ErrLeaseLost)
 
 		first = begin()
-		s.put("k", leasedUntil(LeaseToWrite, hour), func(f *Frame) { f.LoadedAt -= 5 * hour })
+		s.put("k", leasedUntil(LeaseToWrite, hour), func(f *frame.Frame) { f.LoadedAt -= 5 * hour })
 		first.Granted.At -= 2 * hour
 		equal(t, "after its time", overlapping(first, "first"), ErrLeaseLost)
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -23,13 +24,13 @@ const (
 )
 
 // await records a lease of another reader.
-func (r *Request) await(lease Token) {
+func (r *Request) await(lease frame.Token) {
 	if len(r.awaited) < maxAwaited && !slices.Contains(r.awaited, lease) {
 		r.awaited = append(r.awaited, lease)
 	}
 }
 
-func (s *redisStore) handoffKey(r *Request, lease Token) string {
+func (s *redisStore) handoffKey(r *Request, lease frame.Token) string {
 	return s.HandoffKey(r.Physical, lease, s.redis.Topology.Clustered)
 }
 
@@ -39,13 +40,13 @@ func (s *redisStore) HandOff(ctx context.Context, fills []*Fill) {
 	if !at.Known {
 		return
 	}
-	frames := make([]Frame, len(fills))
+	frames := make([]frame.Frame, len(fills))
 	for i, fill := range fills {
 		fill.limitTTL(at.Now)
 		f := s.valueFrame(fill)
 		f.Key = s.handoffKey(fill.Request, fill.Request.Granted.Token)
 		f.CompanionOf = 0
-		f.compact = true // older releases read no handoffs
+		f.Compact = true // older releases read no handoffs
 		f.LoadedAt = min(f.LoadedAt, at.Earliest)
 		f.FreshUntil = at.Earliest.Add(min(fill.TTL, handoffTTL))
 		f.Expires = f.FreshUntil
@@ -57,7 +58,7 @@ func (s *redisStore) HandOff(ctx context.Context, fills []*Fill) {
 	transport.WriteAll(ctx, s.redis.Write, len(frames), size, func(from, to int) error {
 		commands := make([]*transport.Command, 0, to-from)
 		for _, f := range frames[from:to] {
-			commands = append(commands, transport.NewCommand(ctx, "set", f.Key, f.text(), "px", transport.Millis(handoffTTL)))
+			commands = append(commands, transport.NewCommand(ctx, "set", f.Key, f.Text(), "px", transport.Millis(handoffTTL)))
 		}
 		tripErr := s.redis.Write.Do(ctx, commands...)
 		err := resultOf(commands[0], tripErr)
@@ -71,7 +72,7 @@ func (s *redisStore) HandOff(ctx context.Context, fills []*Fill) {
 // handoff is a key at which a request may find a result.
 type handoff struct {
 	request *Request
-	lease   Token
+	lease   frame.Token
 }
 
 // appendHandoffs appends the keys to read for the leases that requests have found, and describes each.
@@ -98,5 +99,5 @@ func (s *redisStore) setHandoff(h handoff, key string, reply *transport.Read) {
 	}
 	r.Lookup = found.Lookup
 	r.HandedOff = true
-	r.awaited = slices.DeleteFunc(r.awaited, func(lease Token) bool { return lease == h.lease }) // the caller may reject it
+	r.awaited = slices.DeleteFunc(r.awaited, func(lease frame.Token) bool { return lease == h.lease }) // the caller may reject it
 }

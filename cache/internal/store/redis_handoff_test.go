@@ -56,13 +56,13 @@ func TestHandOff_GoesOnceToAWaiterThatHasNoEntry(t *testing.T) {
 	equal(t, "errors", s.errors(), "set")
 	s.tolerate()
 
-	f, err := ParseFrame(raw)
-	if err != nil || !f.compact || f.CompanionOf != 0 || f.FreshUntil > s.now()+hour/2 || f.Expires != f.FreshUntil {
+	f, err := parseFrame(raw)
+	if err != nil || !f.Compact || f.CompanionOf != 0 || f.FreshUntil > s.now()+hour/2 || f.Expires != f.FreshUntil {
 		t.Errorf("the handoff is %+v, %v", f, err)
 	}
 	// It gets a long life, so that a stall of the machine does not expire it.
-	f.Key, f.shape, f.FreshUntil = key, s.shape, f.FreshUntil+hour
-	s.server.Admin().Set(t.Context(), key, f.text(), time.Hour)
+	f.Key, f.Shape, f.FreshUntil = key, s.shape, f.FreshUntil+hour
+	s.server.Admin().Set(t.Context(), key, f.Text(), time.Hour)
 
 	equal(t, "it is handed off", s.is(read(waiter), StateFound, "the waiter").HandedOff, true)
 	s.is(read(waiter), StateMiss, "its next read")

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
@@ -42,7 +43,7 @@ func (t *testStore) newestTokens() (tokens [3]uint64) {
 
 // putWrittenAt stores a value whose id is a time.
 func (t *testStore) putWrittenAt(key string, at servertime.Server) {
-	t.put(key, asWritten, func(f *Frame) { f.LoadedAt = at })
+	t.put(key, asWritten, func(f *frame.Frame) { f.LoadedAt = at })
 }
 
 func TestHistory_HasATokenOfEachChange(t *testing.T) {

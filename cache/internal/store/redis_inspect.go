@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
@@ -54,8 +55,8 @@ func (s *redisStore) Inspect(ctx context.Context, r *Request) (out Description, 
 		out.FreshFor = until(f.FreshUntil)
 		out.StaleFor = until(f.Expires)
 	}
-	if f.Lease != (Token{}) && f.leaseExpiry > now.Earliest {
-		out.Writing = f.Lease.isWriter()
+	if f.Lease != (frame.Token{}) && f.LeaseExpiry > now.Earliest {
+		out.Writing = f.Lease.IsWriter()
 		out.Loading = !out.Writing
 	}
 	return out, nil

@@ -4,6 +4,7 @@ import (
 	"crypto/sha1"
 	"encoding/hex"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/internal/servertime"
 )
 
@@ -25,49 +26,49 @@ const (
 )
 
 // parse parses the frame at a key. Original frames have no shape, so they are assumed to have the cache's.
-func (s *redisStore) parse(f *Frame, key, raw string) error {
-	err := f.parse(raw)
+func (s *redisStore) parse(f *frame.Frame, key, raw string) error {
+	err := f.Parse(raw)
 	switch {
 	case err != nil:
-	case f.compact:
-		f.identify(key, &s.shape, s.Schema)
-	case f.original:
-		f.shape = s.shape
+	case f.Compact:
+		f.Identify(key, &s.shape, s.Schema)
+	case f.Original:
+		f.Shape = s.shape
 	}
 	return err
 }
 
 // judge classifies a frame, given the result of parse. lua/lease.lua applies the same rules before it grants a lease.
-func (s *redisStore) judge(f *Frame, parseErr error, key string, epoch, companionOf uint64) verdict {
+func (s *redisStore) judge(f *frame.Frame, parseErr error, key string, epoch, companionOf uint64) verdict {
 	switch {
-	case parseErr == errNewerFormat:
+	case parseErr == frame.ErrNewerFormat:
 		return isNewer
 	case parseErr != nil:
 		return isBroken
 	case f.Key != key:
 		return isForeign
-	case f.schema > s.Schema:
+	case f.Schema > s.Schema:
 		return isNewer
-	case f.schema < s.Schema:
+	case f.Schema < s.Schema:
 		return isOlder
-	case f.shape != s.shape:
+	case f.Shape != s.shape:
 		return isOtherType
 	case f.CompanionOf != companionOf:
 		return isOrphan
 	case s.predates(f, epoch):
 		return isInvalidated
-	case f.Kind == KindLease && f.Lease.isWriter():
+	case f.Kind == frame.KindLease && f.Lease.IsWriter():
 		return isWriting
-	case f.Kind == KindLease:
+	case f.Kind == frame.KindLease:
 		return isLease
 	}
 	return isEntry
 }
 
 // predates reports whether the whole cache was, or may have been, invalidated since a frame's load.
-func (s *redisStore) predates(f *Frame, epoch uint64) bool {
-	if f.original {
-		return f.Kind != KindLease && !isInitialEpoch(epoch) && f.LoadedAt < TimeOf(epoch).Add(s.maxClockSkew())
+func (s *redisStore) predates(f *frame.Frame, epoch uint64) bool {
+	if f.Original {
+		return f.Kind != frame.KindLease && !isInitialEpoch(epoch) && f.LoadedAt < TimeOf(epoch).Add(s.maxClockSkew())
 	}
 	return f.Epoch < epoch
 }
@@ -92,7 +93,7 @@ func (s *redisStore) interpret(r *Request, key, raw string) {
 		r.raw = raw
 		r.compressor = &s.compressor
 	case isLease:
-		if !now.Known || now.Earliest <= f.leaseExpiry {
+		if !now.Known || now.Earliest <= f.LeaseExpiry {
 			r.State = StateLeased
 		}
 	case isWriting:
@@ -117,18 +118,18 @@ func (s *redisStore) interpret(r *Request, key, raw string) {
 		if !s.Authoritative && s.warnedShape.CompareAndSwap(false, true) { // the engine reports those with another remedy
 			s.redis.Log.Warn("nearside: ignoring an entry that holds another type or codec; if two services share this cache's name, use separate "+
 				"values of Config.Namespace, and if a release changed the type or codec, raise Policy.Schema",
-				"cache", s.Name, "ours", s.ShapeName, "theirs", f.shape.String())
+				"cache", s.Name, "ours", s.ShapeName, "theirs", f.Shape.String())
 		}
 	}
 }
 
 // isUnreadable reports whether a frame with a verdict may hold a valid value that this cache cannot read.
-func (s *redisStore) isUnreadable(is verdict, f *Frame, epoch uint64) bool {
+func (s *redisStore) isUnreadable(is verdict, f *frame.Frame, epoch uint64) bool {
 	switch is {
 	case isBroken, isForeign:
 		return true
 	case isOlder, isOtherType:
-		return f.Kind == KindValue && !s.predates(f, epoch)
+		return f.Kind == frame.KindValue && !s.predates(f, epoch)
 	}
 	return false
 }
@@ -137,13 +138,13 @@ func (s *redisStore) isUnreadable(is verdict, f *Frame, epoch uint64) bool {
 func (s *redisStore) learnFrom(r *Request, key string, now servertime.Reading) {
 	f := &r.frame
 	switch {
-	case !f.compact:
+	case !f.Compact:
 		s.redis.observeWriter(f, now)
 	case key == r.Physical && !s.compactInUse.Load(): // handoffs are always compact
 		s.compactInUse.Store(true)
 	}
 
-	ofThisCache := f.Key == key && f.shape == s.shape
+	ofThisCache := f.Key == key && f.Shape == s.shape
 	if ofThisCache && f.Epoch > r.Epoch {
 		s.Epochs.Observe(f.Epoch)
 	}

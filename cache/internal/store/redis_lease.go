@@ -9,6 +9,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
@@ -17,10 +18,10 @@ import (
 type leaseAttempt struct {
 	*Request
 	key      string
-	unusable string // see Lookup.reject
-	plain    bool   // use SET NX, because the key is probably absent
-	token    Token  // of the latest command
-	earlier  Token  // of the previous command, if its outcome is unknown
+	unusable string      // see Lookup.reject
+	plain    bool        // use SET NX, because the key is probably absent
+	token    frame.Token // of the latest command
+	earlier  frame.Token // of the previous command, if its outcome is unknown
 }
 
 func (a *leaseAttempt) grant(serverTime servertime.Server, sent servertime.Client) {
@@ -74,7 +75,7 @@ func (s *redisStore) sendLeases(ctx context.Context, mode LeaseMode, attempts []
 	at := s.redis.Clock.Reading()
 	commands := make([]*transport.Command, len(attempts))
 	for i, a := range attempts {
-		a.token = newToken(mode)
+		a.token = mode.newToken()
 		a.plain = a.plain && at.Known
 		if a.plain {
 			commands[i] = s.plainLease(ctx, a)
@@ -111,34 +112,31 @@ func (s *redisStore) sendLeases(ctx context.Context, mode LeaseMode, attempts []
 	return unknown, occupied
 }
 
-func (s *redisStore) leaseFrame(a *leaseAttempt) Frame {
+func (s *redisStore) leaseFrame(a *leaseAttempt) frame.Frame {
 	f := s.newFrame(a.Request, a.key)
-	f.Kind = KindLease
-	f.FreshUntil = servertime.Server(0).Add(s.LeaseTTL)
-	f.Expires = s.redis.stamp(&f)
-	f.Fill = a.token.fillID()
-	f.Lease = a.token
+	f.MakeLease(a.token, s.LeaseTTL)
+	s.redis.sign(&f)
 	return f
 }
 
 // plainLease takes the lease of an absent key. Without the server's time, only the key's TTL can end that lease.
 func (s *redisStore) plainLease(ctx context.Context, a *leaseAttempt, option ...any) *transport.Command {
 	f := s.leaseFrame(a)
-	f.leaseExpiry = farFuture
-	args := append(make([]any, 0, 7), "set", a.key, f.text(), "nx", "px", s.leaseMillis)
+	f.LeaseExpiry = frame.FarFuture
+	args := append(make([]any, 0, 7), "set", a.key, f.Text(), "nx", "px", s.leaseMillis)
 	return transport.NewCommand(ctx, append(args, option...)...)
 }
 
 func (s *redisStore) leaseCommand(ctx context.Context, mode LeaseMode, a *leaseAttempt) *transport.Command {
 	f := s.leaseFrame(a)
-	text := f.text()
+	head, token, rest := f.SplitAtLease()
 	flags := "\x00"
 	if s.Waits && mode == LeaseToRead {
-		flags = string(rune(flagAwaited))
+		flags = string(rune(frame.FlagAwaited))
 	}
-	return leaseScript.Command(ctx, a.key, text[offLease:offLeaseExpiry], a.earlier.text(), s.leaseMillis, s.schemaText, string(mode),
-		a.unusable, text[:offLease], text[offKeyLen:], flags, s.refreshAfter, strconv.FormatInt(s.maxClockSkew().Microseconds(), 10),
-		strconv.FormatUint(uint64(checksum(a.key, &s.shape, 0)), 10))
+	return leaseScript.Command(ctx, a.key, token, a.earlier.Text(), s.leaseMillis, s.schemaText, string(mode),
+		a.unusable, head, rest, flags, s.refreshAfter, strconv.FormatInt(s.maxClockSkew().Microseconds(), 10),
+		strconv.FormatUint(uint64(frame.KeyChecksum(a.key, &s.shape)), 10))
 }
 
 // The outcomes of lua/lease.lua.
@@ -164,7 +162,7 @@ func (s *redisStore) leaseReply(a *leaseAttempt, c *transport.Command, sent serv
 		a.grant(serverTime, sent)
 		a.Granted.NewerEpoch = reply[len(reply)-1] == int64(1)
 		if len(extra) == 8 { // the fill id of the entry under the lease
-			a.Granted.Origin = binary.BigEndian.Uint64([]byte(extra)) &^ writtenBit
+			a.Granted.Origin = binary.BigEndian.Uint64([]byte(extra)) &^ frame.WrittenBit
 		}
 	case outcomeNewer:
 		a.State = StateNewer
@@ -172,8 +170,8 @@ func (s *redisStore) leaseReply(a *leaseAttempt, c *transport.Command, sent serv
 		a.State = StateWriting
 	case outcomeLeased:
 		a.State = StateLeased
-		if len(extra) == len(Token{}) {
-			a.await(Token([]byte(extra)))
+		if len(extra) == len(frame.Token{}) {
+			a.await(frame.Token([]byte(extra)))
 		}
 	case outcomeFound:
 		s.interpret(a.Request, a.key, extra)

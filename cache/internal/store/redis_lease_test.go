@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
@@ -20,17 +21,17 @@ func TestLease_DecidesByWhatIsStored(t *testing.T) {
 
 	s := newTestStore(t, func(c *Settings) { c.LeaseTTL, c.RefreshAfter = 10*time.Hour, 0.25 })
 	for name, test := range map[string]struct {
-		changes              []func(*Frame)
+		changes              []func(*frame.Frame)
 		read, refresh, write result
 	}{
 		"an old value":          {nil, result{StateFound, true}, keeping, keeping},
 		"an old compact value":  {changes(asCompact), result{StateFound, true}, keeping, keeping},
-		"a young value":         {changes(func(f *Frame) { f.FreshUntil += 10 * hour }), result{StateFound, true}, result{StateFound, true}, keeping},
+		"a young value":         {changes(func(f *frame.Frame) { f.FreshUntil += 10 * hour }), result{StateFound, true}, result{StateFound, true}, keeping},
 		"a stale value":         {changes(asStale), keeping, keeping, granted},
 		"a stale absence":       {changes(asStale, asNegative), granted, granted, granted},
 		"an expired value":      {changes(asGone), granted, granted, granted},
 		"one from the future":   {changes(asFuture), granted, granted, granted},
-		"an older schema":       {changes(reader, func(f *Frame) { f.schema-- }), granted, granted, granted},
+		"an older schema":       {changes(reader, func(f *frame.Frame) { f.Schema-- }), granted, granted, granted},
 		"a newer schema":        {changes(asNewer), result{StateNewer, true}, result{StateNewer, true}, result{StateNewer, true}},
 		"a refresh":             {changes(reader), result{StateFound, true}, result{StateLeased, true}, keeping},
 		"a reload":              {changes(asStale, reader), result{StateLeased, true}, result{StateLeased, true}, granted},
@@ -39,14 +40,14 @@ func TestLease_DecidesByWhatIsStored(t *testing.T) {
 		"a reload beyond a TTL": {changes(asStale, leasedUntil(LeaseToRead, 11*hour)), keeping, keeping, granted},
 		"a load":                {changes(asLease, reader), result{StateLeased, false}, result{StateLeased, false}, granted},
 		"an expired load":       {changes(asLease, leasedUntil(LeaseToRead, -hour)), granted, granted, granted},
-		"a load beyond its TTL": {changes(asLease, reader, func(f *Frame) { f.FreshUntil = hour }), granted, granted, granted},
+		"a load beyond its TTL": {changes(asLease, reader, func(f *frame.Frame) { f.FreshUntil = hour }), granted, granted, granted},
 	} {
 		for mode, want := range map[LeaseMode]result{LeaseToRead: test.read, LeaseToRefresh: test.refresh, LeaseToWrite: test.write} {
 			s.put("k", test.changes...)
 			r := s.ask(mode, "k")
 			f := s.stored("k")
-			equal(t, name+", to "+string(mode), result{r.State, f.Kind != KindLease}, want)
-			equal(t, "the token is stored", f.Lease == r.Granted.Token && f.Lease != Token{}, want.state == StateGranted)
+			equal(t, name+", to "+string(mode), result{r.State, f.Kind != frame.KindLease}, want)
+			equal(t, "the token is stored", f.Lease == r.Granted.Token && f.Lease != frame.Token{}, want.state == StateGranted)
 			equal(t, "the origin is inherited", r.Granted.Origin == 7, want == keeping)
 		}
 	}
@@ -55,10 +56,10 @@ func TestLease_DecidesByWhatIsStored(t *testing.T) {
 func TestLease_ReplacesWhatTheReaderHasRejected(t *testing.T) {
 	s := newTestStore(t, longLeases)
 	for name, test := range map[string]struct {
-		change func(*Frame)
+		change func(*frame.Frame)
 		want   State
 	}{
-		"a value":                  {func(*Frame) {}, StateGranted},
+		"a value":                  {func(*frame.Frame) {}, StateGranted},
 		"under a reader's lease":   {leasedUntil(LeaseToRead, hour), StateGranted},
 		"under a writer's lease":   {leasedUntil(LeaseToWrite, hour), StateWriting},
 		"under an expired one":     {leasedUntil(LeaseToWrite, -hour), StateGranted},
@@ -74,7 +75,7 @@ func TestLease_ReplacesWhatTheReaderHasRejected(t *testing.T) {
 	s.put("k")
 	r := s.read("k")
 	r.Reject()
-	s.put("k", func(f *Frame) { f.Payload = "newer" })
+	s.put("k", func(f *frame.Frame) { f.Payload = "newer" })
 	s.Lease(t.Context(), LeaseToRead, []*Request{r})
 	equal(t, "a value that has replaced it", s.is(r, StateFound, "the next value").frame.Payload, "newer")
 	near(t, "its TTL", r.TTL(), time.Hour)
@@ -88,7 +89,7 @@ func TestLease_WaiterAnnouncesItselfToEachHolder(t *testing.T) {
 	s := newTestStore(t, longLeases)
 	awaited := func(mode LeaseMode) bool {
 		s.ask(mode, "k")
-		return s.stored("k").Flags == flagAwaited
+		return s.stored("k").Flags == frame.FlagAwaited
 	}
 	s.put("k", asStale, asCompact)
 	s.ask(LeaseToRead, "k")
@@ -119,13 +120,13 @@ func TestLease_KeyLivesAtLeastAsLongAsItsLease(t *testing.T) {
 
 	s.leaseMillis = "72000000"
 	s.put("lost", asStale)
-	held = append(held, HeldLease{key: s.Prefix + "lost", token: Token{1}})
+	held = append(held, HeldLease{key: s.Prefix + "lost", token: frame.Token{1}})
 	renewal := s.KeepRenewed(t.Context(), held)
 	renewal.renew()
 	near(t, "the longer TTL after a renewal", s.ttl("long"), 24*time.Hour)
 	near(t, "the shorter one", s.ttl("brief"), 20*time.Hour)
-	near(t, "the lease", micros(s.stored("long").leaseExpiry-s.now()), 20*time.Hour)
-	equal(t, "a lost lease", s.stored("lost").leaseExpiry, noOlderRelease)
+	near(t, "the lease", micros(s.stored("long").LeaseExpiry-s.now()), 20*time.Hour)
+	equal(t, "a lost lease", s.stored("lost").LeaseExpiry, unnoticed)
 
 	renewal.Stop()
 	renewal.Stop()
@@ -137,7 +138,7 @@ func TestLease_KeyLivesAtLeastAsLongAsItsLease(t *testing.T) {
 func TestLease_OnlyAWriterContinuesTheTimeOfAWriter(t *testing.T) {
 	s := newTestStore(t, longLeases)
 	for name, test := range map[string]struct {
-		changes []func(*Frame)
+		changes []func(*frame.Frame)
 		age     time.Duration
 	}{
 		"a writer's lease":            {changes(asLease, leasedUntil(LeaseToWrite, hour)), time.Hour},
@@ -148,15 +149,15 @@ func TestLease_OnlyAWriterContinuesTheTimeOfAWriter(t *testing.T) {
 		s.ask(LeaseToWrite, "k")
 		f := s.stored("k")
 		near(t, name, micros(s.now()-f.LoadedAt), test.age)
-		equal(t, "the stamp", f.Expires, noOlderRelease)
+		equal(t, "the stamp", f.Expires, unnoticed)
 	}
 }
 
 func TestLease_ReportsANewerEpoch(t *testing.T) {
 	s := newTestStore(t, nil)
-	for _, value := range []func(*Frame){asGone, asWritten} {
+	for _, value := range []func(*frame.Frame){asGone, asWritten} {
 		for epoch, want := range map[uint64]bool{1: false, 2: true} {
-			s.put("k", value, func(f *Frame) { f.Epoch = epoch })
+			s.put("k", value, func(f *frame.Frame) { f.Epoch = epoch })
 			equal(t, "newer", s.ask(LeaseToWrite, "k").Granted.NewerEpoch, want)
 		}
 	}
@@ -237,15 +238,15 @@ func TestRelease_LeavesOnlyAValueThatMayBeServed(t *testing.T) {
 	s := newTestStore(t, nil)
 	messages := s.listen()
 	for name, test := range map[string]struct {
-		change      func(*Frame)
+		change      func(*frame.Frame)
 		clear, kept bool
 		message     string
 	}{
-		"a value":         {change: func(*Frame) {}, kept: true},
+		"a value":         {change: func(*frame.Frame) {}, kept: true},
 		"with waiters":    {change: asAwaited, kept: true, message: "wake k"},
 		"an outdated one": {change: asAwaited, clear: true, message: "wake k"},
 		"an expired one":  {change: asGone},
-		"only a lease":    {change: func(f *Frame) { f.Kind, f.Payload = KindLease, "" }},
+		"only a lease":    {change: func(f *frame.Frame) { f.Kind, f.Payload = frame.KindLease, "" }},
 	} {
 		f := s.put("k", leasedUntil(LeaseToRead, hour), test.change)
 		cleared := false
@@ -255,7 +256,7 @@ func TestRelease_LeavesOnlyAValueThatMayBeServed(t *testing.T) {
 		equal(t, name+": the message", messages(), test.message)
 		equal(t, name+": kept", s.exists("k"), test.kept)
 		if test.kept {
-			f.Lease, f.leaseExpiry, f.Flags = Token{}, noOlderRelease, 0
+			f.Lease, f.LeaseExpiry, f.Flags = frame.Token{}, unnoticed, 0
 			equal(t, name+": the entry", s.stored("k"), f)
 		}
 	}
@@ -292,9 +293,9 @@ func TestReleaseUntil_StopsOnceNoRequestCanStillArrive(t *testing.T) {
 		s.releaseUntil(t.Context(), time.Now().Add(end), []HeldLease{held})
 		return strings.Count(s.commands(), "script")
 	}
-	equal(t, "a lease that is gone", releases(time.Hour, HeldLease{token: Token{1}}), 1)
-	equal(t, "one that never arrives", releases(time.Hour, HeldLease{token: Token{1}, inTransit: true}), len(transitPauses))
-	equal(t, "that after its TTL", releases(-time.Hour, HeldLease{token: Token{1}, inTransit: true}), 1)
+	equal(t, "a lease that is gone", releases(time.Hour, HeldLease{token: frame.Token{1}}), 1)
+	equal(t, "one that never arrives", releases(time.Hour, HeldLease{token: frame.Token{1}, inTransit: true}), len(transitPauses))
+	equal(t, "that after its TTL", releases(-time.Hour, HeldLease{token: frame.Token{1}, inTransit: true}), 1)
 	equal(t, "one that has arrived", releases(time.Hour, HeldLease{token: s.put("k", leasedUntil(LeaseToRead, hour)).Lease, inTransit: true}), 1)
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -198,7 +199,7 @@ func (s *redisStore) setNXGet(ctx context.Context, r *Request) (done bool) {
 	if !at.Known || s.redis.noSetNXGet.Load() || s.redis.Read.Large(ctx, r.Physical) {
 		return false
 	}
-	attempt := leaseAttempt{Request: r, key: r.Physical, token: newToken(LeaseToRead)}
+	attempt := leaseAttempt{Request: r, key: r.Physical, token: LeaseToRead.newToken()}
 	command := s.plainLease(ctx, &attempt, "get")
 	sent := s.redis.Clock.Now()
 	err := s.redis.Read.Do(ctx, command) // never repeated, because a late copy would restore an invalidated lease
@@ -251,7 +252,7 @@ func (s *redisStore) setReply(r *Request, key, raw string, err error) {
 			r.Lookup = Lookup{}
 		}
 		if r.State == StateLeased {
-			r.Unannounced = s.Waits && r.frame.Flags&flagAwaited == 0
+			r.Unannounced = s.Waits && r.frame.Flags&frame.FlagAwaited == 0
 			r.await(r.Holder())
 		}
 	case transport.Nil: // MGET also returns this for a key of another type
@@ -286,14 +287,14 @@ func (s *redisStore) classifyExpired(l *Lookup) {
 		now.Known = false
 	}
 	pastStale := now.Known && now.Latest >= f.Expires
-	if f.Kind != KindValue || pastStale {
+	if f.Kind != frame.KindValue || pastStale {
 		*l = Lookup{State: StateMiss}
 		return
 	}
 
-	leased := now.Known && f.Lease != (Token{}) && now.Earliest <= f.leaseExpiry
+	leased := now.Known && f.Lease != (frame.Token{}) && now.Earliest <= f.LeaseExpiry
 	switch {
-	case leased && f.Lease.isWriter():
+	case leased && f.Lease.IsWriter():
 		*l = Lookup{State: StateWriting}
 	case leased:
 		l.State = StateLeased

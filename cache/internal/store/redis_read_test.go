@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
@@ -18,7 +19,7 @@ func TestRead_ClassifiesAnEntryByItsTimes(t *testing.T) {
 	}
 	s := newTestStore(t, nil)
 	for name, test := range map[string]struct {
-		changes        []func(*Frame)
+		changes        []func(*frame.Frame)
 		timed, untimed result // with and without the server's time
 	}{
 		"a fresh value":       {nil, result{StateFound, false}, result{StateMiss, true}},
@@ -29,7 +30,7 @@ func TestRead_ClassifiesAnEntryByItsTimes(t *testing.T) {
 		"a reload":            {changes(asStale, leasedUntil(LeaseToRead, hour)), result{StateLeased, true}, result{StateMiss, true}},
 		"a write":             {changes(asStale, leasedUntil(LeaseToWrite, hour)), result{StateWriting, false}, result{StateMiss, true}},
 		"an expired write":    {changes(asStale, leasedUntil(LeaseToWrite, -hour)), result{StateMiss, true}, result{StateMiss, true}},
-		"no token":            {changes(asStale, func(f *Frame) { f.leaseExpiry = farFuture }), result{StateMiss, true}, result{StateMiss, true}},
+		"no token":            {changes(asStale, func(f *frame.Frame) { f.LeaseExpiry = frame.FarFuture }), result{StateMiss, true}, result{StateMiss, true}},
 		"a load":              {changes(asLease, leasedUntil(LeaseToRead, hour)), result{StateLeased, false}, result{StateLeased, false}},
 		"an expired load":     {changes(asLease, leasedUntil(LeaseToRead, -hour)), result{StateMiss, false}, result{StateLeased, false}},
 	} {
@@ -74,7 +75,7 @@ func TestRead_AgreesWithAReplayFromAServerWhoseClockWasAhead(t *testing.T) {
 		"before the removal": {now - hour/2, StateUnknown},
 		"the removed value":  {listedAt, StateUnknown},
 	} {
-		s.put(key, asWritten, func(f *Frame) { f.LoadedAt = test.written })
+		s.put(key, asWritten, func(f *frame.Frame) { f.LoadedAt = test.written })
 		single := &Request{Physical: s.Prefix + key, Epoch: 1, Cutoff: cutoff}
 		s.Read(t.Context(), []*Request{single}, ReadOptions{})
 		s.is(single, test.want, key)
@@ -112,15 +113,15 @@ func (h *highestEpoch) Observe(epoch uint64) { h.seen = epoch }
 func (h *highestEpoch) Seen() uint64         { return h.seen }
 
 func TestRead_LearnsAHigherEpochOnlyFromItsOwnEntries(t *testing.T) {
-	higher := func(f *Frame) { f.Epoch = 2 }
+	higher := func(f *frame.Frame) { f.Epoch = 2 }
 	for name, test := range map[string]struct {
-		changes []func(*Frame)
+		changes []func(*frame.Frame)
 		want    uint64
 	}{
 		"the same epoch": {nil, 0},
 		"a higher one":   {changes(higher), 2},
-		"another type":   {changes(higher, func(f *Frame) { f.shape = newShape("other") }), 0},
-		"another key":    {changes(higher, func(f *Frame) { f.Key = "other" }), 0},
+		"another type":   {changes(higher, func(f *frame.Frame) { f.Shape = frame.NewShape("other") }), 0},
+		"another key":    {changes(higher, func(f *frame.Frame) { f.Key = "other" }), 0},
 	} {
 		epochs := new(highestEpoch)
 		s := newTestStore(t, func(c *Settings) { c.Epochs = epochs })
@@ -134,7 +135,7 @@ func TestRead_CompactEntryShowsThatTheFormatIsInUse(t *testing.T) {
 	s := newTestStore(t, nil)
 	s.compactInUse.Store(false)
 	handoff := s.frame("handoff", asCompact)
-	s.interpret(&Request{Physical: s.Prefix + "k"}, handoff.Key, handoff.text())
+	s.interpret(&Request{Physical: s.Prefix + "k"}, handoff.Key, handoff.Text())
 	equal(t, "after a handoff", s.writesCompact(false), false)
 	s.put("k", asCompact)
 	s.read("k")
@@ -207,7 +208,7 @@ func TestReadOrLease_FallsBackToGet(t *testing.T) {
 
 func TestCompanion_IsValidWhileTheNewerEntryIsStored(t *testing.T) {
 	for name, newer := range map[string]func(s *testStore, id uint64){
-		"a newer schema": func(s *testStore, id uint64) { s.put("k", asNewer, func(f *Frame) { f.Fill = id }) },
+		"a newer schema": func(s *testStore, id uint64) { s.put("k", asNewer, func(f *frame.Frame) { f.Fill = id }) },
 		"a newer format": func(s *testStore, id uint64) { s.putText("k", "\x9fNS9"+strings.Repeat("x", int(id))) },
 	} {
 		s := newTestStore(t, nil)
@@ -262,15 +263,15 @@ func TestReadBatches_AppliesTheOptionsOfAnyBatch(t *testing.T) {
 
 func TestRead_FinalAsksTheNodeIfTheEstimateOfItsClockIsUseless(t *testing.T) {
 	for name, test := range map[string]struct {
-		change func(*Frame)
+		change func(*frame.Frame)
 		script error
 		want   State
 	}{
-		"a fresh entry":       {change: func(*Frame) {}, want: StateFound},
-		"an absence":          {change: func(f *Frame) { f.Kind, f.Payload = KindNegative, "" }, want: StateFound},
+		"a fresh entry":       {change: func(*frame.Frame) {}, want: StateFound},
+		"an absence":          {change: func(f *frame.Frame) { f.Kind, f.Payload = frame.KindNegative, "" }, want: StateFound},
 		"an expired entry":    {change: asStale, want: StateMiss},
 		"one from the future": {change: asFuture, want: StateMiss},
-		"one of unknown age":  {change: func(*Frame) {}, script: errReply, want: StateUnknown},
+		"one of unknown age":  {change: func(*frame.Frame) {}, script: errReply, want: StateUnknown},
 	} {
 		s := newTestStore(t, nil)
 		s.put("k", test.change)
@@ -287,7 +288,7 @@ func TestRead_FinalAsksTheNodeIfTheEstimateOfItsClockIsUseless(t *testing.T) {
 
 func TestInspect_ReportsTimesAndLiveLeases(t *testing.T) {
 	s := newTestStore(t, nil)
-	inspect := func(changes ...func(*Frame)) Description {
+	inspect := func(changes ...func(*frame.Frame)) Description {
 		s.put("k", changes...)
 		found, err := s.Inspect(t.Context(), &Request{Physical: s.Prefix + "k", Epoch: 1})
 		equal(t, "the error", err, nil)
@@ -302,9 +303,9 @@ func TestInspect_ReportsTimesAndLiveLeases(t *testing.T) {
 	equal(t, "a load", leases(inspect(leasedUntil(LeaseToRead, hour))), [2]bool{true, false})
 	equal(t, "a write", leases(inspect(leasedUntil(LeaseToWrite, hour))), [2]bool{false, true})
 	equal(t, "an expired lease", leases(inspect(leasedUntil(LeaseToRead, -hour))), [2]bool{})
-	equal(t, "no token", leases(inspect(func(f *Frame) { f.leaseExpiry = farFuture })), [2]bool{})
-	equal(t, "a damaged entry is timed", inspect(func(f *Frame) { f.Kind = '?' }).Timed, false)
-	equal(t, "an entry is timed without the time", inspect(func(*Frame) { s.redis.Clock.Forget() }).Timed, false)
+	equal(t, "no token", leases(inspect(func(f *frame.Frame) { f.LeaseExpiry = frame.FarFuture })), [2]bool{})
+	equal(t, "a damaged entry is timed", inspect(func(f *frame.Frame) { f.Kind = '?' }).Timed, false)
+	equal(t, "an entry is timed without the time", inspect(func(*frame.Frame) { s.redis.Clock.Forget() }).Timed, false)
 }
 
 func TestPayload_TellsNilFromEmptyAndFromCompressed(t *testing.T) {

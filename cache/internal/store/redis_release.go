@@ -76,7 +76,7 @@ func (s *redisStore) releaseCommand(ctx context.Context, h *HeldLease) *transpor
 		return deleteScript.Command(ctx, s.HedgeKey(h.token), "", "")
 	}
 	m := s.newMessage(publishIfAwaited, h.key)
-	return releaseScript.Command(ctx, h.key, h.token.text(), m.Channel, m.Payload, mode)
+	return releaseScript.Command(ctx, h.key, h.token.Text(), m.Channel, m.Payload, mode)
 }
 
 // released handles the reply to a release, and reports false if that must be retried.

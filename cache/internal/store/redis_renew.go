@@ -76,7 +76,7 @@ func (s *redisStore) renewLeases(ctx context.Context, held []HeldLease) (next ti
 	transport.InBatches(len(held), func(from, to int) error {
 		commands := make([]*transport.Command, 0, to-from)
 		for _, h := range held[from:to] {
-			commands = append(commands, renewScript.Command(ctx, h.key, h.token.text(), s.leaseMillis))
+			commands = append(commands, renewScript.Command(ctx, h.key, h.token.Text(), s.leaseMillis))
 		}
 		return s.runScripts(ctx, commands)
 	})

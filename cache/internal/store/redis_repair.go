@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"encoding/binary"
 	"strings"
 	"time"
 
@@ -95,7 +96,7 @@ func (s *redisStore) ClaimRepair(ctx context.Context, send Sender, ttl time.Dura
 func (s *redisStore) AnnounceRepair(ctx context.Context, send Sender, repairs []Repair, ttl time.Duration) {
 	texts := make([]string, len(repairs))
 	for i, r := range repairs {
-		texts[i] = string(appendNumber(nil, uint64(r.Extent.code()), extentBytes)) + r.Physical
+		texts[i] = string(binary.BigEndian.AppendUint64(nil, uint64(r.Extent.code()))) + r.Physical
 	}
 
 	commands := []*transport.Command{transport.NewCommand(ctx, "set", s.RepairKey(), "", "px", transport.Millis(ttl))}

@@ -20,7 +20,7 @@ func TestOnlyLoaded_SparesTheValuesOfEveryRelease(t *testing.T) {
 		}
 		s := newTestStore(t, nil)
 		for key, want := range map[string]bool{"golden:c:text:k": spared, "golden:c:text:missing": false} {
-			f, err := ParseFrame(string(golden[key]))
+			f, err := parseFrame(string(golden[key]))
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
@@ -15,7 +16,7 @@ var errEpochUnread = errors.New("the value was written, but the cache's epoch co
 // Swap sends the swaps in batches. After a failed round trip, the remaining ones fail without being sent.
 func (s *redisStore) Swap(ctx context.Context, swaps []*Swap) {
 	var ready []*Swap
-	var frames []Frame
+	var frames []frame.Frame
 	var written []*Fill
 	for _, w := range swaps {
 		w.Err = nil
@@ -51,24 +52,24 @@ func (s *redisStore) Swap(ctx context.Context, swaps []*Swap) {
 }
 
 // swapFrame returns the frame of a swap without its times, or only the epoch for a delete.
-func (s *redisStore) swapFrame(w *Swap) Frame {
+func (s *redisStore) swapFrame(w *Swap) frame.Frame {
 	if w.Entry == nil {
-		return Frame{Epoch: w.Request.Epoch}
+		return frame.Frame{Epoch: w.Request.Epoch}
 	}
 	w.Request.Granted.key = w.Request.Physical
 	f := s.valueFrame(&w.Fill)
 	if !w.forRead {
-		f.Fill |= writtenBit
+		f.Fill |= frame.WrittenBit
 	}
 	if w.KeepValue {
 		found := &w.Request.frame
 		f.Payload = found.Payload
-		f.Flags = found.Flags &^ flagAwaited
+		f.Flags = found.Flags &^ frame.FlagAwaited
 		f.Fill = found.Fill
 		f.Version = found.Version
 	}
 	if !w.Loaded {
-		f.compact = f.compact && w.Overwrites // a Replace needs the exact times of a full header
+		f.Compact = f.Compact && w.Overwrites // a Replace needs the exact times of a full header
 	}
 	s.size.Observe(len(f.Payload))
 	return f
@@ -98,7 +99,7 @@ type sentSwap struct {
 }
 
 // sendSwaps makes one round trip, and sets the result of each swap.
-func (s *redisStore) sendSwaps(ctx context.Context, swaps []*Swap, frames []Frame) error {
+func (s *redisStore) sendSwaps(ctx context.Context, swaps []*Swap, frames []frame.Frame) error {
 	client := s.redis.Write
 	if swaps[0].forRead {
 		client = s.redis.Read
@@ -138,7 +139,7 @@ func (s *redisStore) sendSwaps(ctx context.Context, swaps []*Swap, frames []Fram
 
 // prepareSwaps returns the commands of swaps. It fails those whose deadlines it cannot compute, and returns one of
 // their errors.
-func (s *redisStore) prepareSwaps(ctx context.Context, client transport.Calls, swaps []*Swap, frames []Frame) (sending []sentSwap, err error) {
+func (s *redisStore) prepareSwaps(ctx context.Context, client transport.Calls, swaps []*Swap, frames []frame.Frame) (sending []sentSwap, err error) {
 	keys := make([]string, len(swaps))
 	for i, w := range swaps {
 		keys[i] = w.Request.Physical
@@ -185,8 +186,8 @@ func (s *redisStore) swapMessage(w *Swap) message {
 	return s.removalMessage(w.Request.Physical)
 }
 
-func (s *redisStore) swapCommand(ctx context.Context, w *Swap, f *Frame, at *nodeTime, deadline servertime.Server, m *message) *transport.Command {
-	var expected, yield, frame, timed, ttl, stale, replayed string
+func (s *redisStore) swapCommand(ctx context.Context, w *Swap, f *frame.Frame, at *nodeTime, deadline servertime.Server, m *message) *transport.Command {
+	var expected, yield, entry, timed, ttl, stale, replayed string
 	r := w.Request
 	switch {
 	case w.Blind:
@@ -208,7 +209,7 @@ func (s *redisStore) swapCommand(ctx context.Context, w *Swap, f *Frame, at *nod
 			f.Expires = r.frame.Expires
 		} else {
 			w.limitTTL(at.Now)
-			f.setExpiry(&w.Fill, at.Earliest)
+			setExpiry(f, &w.Fill, at.Earliest)
 			ttl = strconv.FormatInt(w.TTL.Microseconds(), 10)
 			stale = strconv.FormatInt(w.Stale.Microseconds(), 10)
 		}
@@ -216,19 +217,19 @@ func (s *redisStore) swapCommand(ctx context.Context, w *Swap, f *Frame, at *nod
 		case w.continues():
 			f.LoadedAt = r.frame.LoadedAt
 			timed = "continued"
-		case !f.compact, !w.Loaded:
+		case !f.Compact, !w.Loaded:
 			timed = "new"
 		}
-		frame = f.text()
+		entry = f.Text()
 	}
 	route := s.redis.route(ctx, m, r.Physical)
-	return swapScript.Command(ctx, r.Physical, expected, deadline.Text(), yield, frame, timed, ttl, stale, route, m.Payload,
+	return swapScript.Command(ctx, r.Physical, expected, deadline.Text(), yield, entry, timed, ttl, stale, route, m.Payload,
 		s.history.keyFor(ctx, r.Physical), s.schemaText, strconv.FormatUint(f.Epoch, 10), string(s.swapKind(w, f)), replayed)
 }
 
 // swapKind returns the kind of a swap that finds a value. Concurrent calls of Extend can arrive out of order, so one that takes
 // less than a second from the value does not count as a removal.
-func (s *redisStore) swapKind(w *Swap, f *Frame) changeKind {
+func (s *redisStore) swapKind(w *Swap, f *frame.Frame) changeKind {
 	prolongs := w.KeepValue && f.FreshUntil.Add(time.Second) > w.Request.frame.FreshUntil
 	switch {
 	case prolongs:

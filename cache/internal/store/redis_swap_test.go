@@ -6,13 +6,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
 func swapOf(read *Request) *Swap {
-	return &Swap{Fill: Fill{Request: read, Entry: &local.Entry{Origin: NewWrittenOrigin()}, Payload: []byte("swapped"), TTL: 5 * time.Hour, Stale: time.Hour}}
+	return &Swap{Fill: Fill{Request: read, Entry: &local.Entry{Origin: frame.NewWrittenOrigin()}, Payload: []byte("swapped"), TTL: 5 * time.Hour, Stale: time.Hour}}
 }
 
 // swapTo changes the result of swapOf, and applies it.
@@ -34,7 +35,7 @@ func TestSwap_SetsTheTimesOfItsValue(t *testing.T) {
 		message       string
 	}{
 		"an Add":                 {change: func(*Swap) {}, fresh: 5 * time.Hour, replayed: true, message: "keys k"},
-		"an offer":               {change: func(w *Swap) { w.Loaded, w.Entry.Origin = true, NewOrigin() }, fresh: 5 * time.Hour},
+		"an offer":               {change: func(w *Swap) { w.Loaded, w.Entry.Origin = true, frame.NewOrigin() }, fresh: 5 * time.Hour},
 		"a Replace":              {present: true, change: func(*Swap) {}, loaded: -time.Hour, fresh: 5 * time.Hour, message: "keys k"},
 		"one with a deadline":    {present: true, change: func(w *Swap) { w.Expires = servertime.Client(3 * time.Hour) }, loaded: -time.Hour, fresh: 3 * time.Hour, message: "keys k"},
 		"one that keeps the TTL": {present: true, change: func(w *Swap) { w.KeepExpiry = true }, loaded: -time.Hour, fresh: time.Hour, message: "keys k"},
@@ -49,7 +50,7 @@ func TestSwap_SetsTheTimesOfItsValue(t *testing.T) {
 
 		equal(t, name+": the error", w.Err, nil)
 		equal(t, name+": the message", messages(), test.message)
-		equal(t, name+": it is marked as written", f.Fill>>48 == writtenMark, !w.Loaded)
+		equal(t, name+": it counts as written", f.Written(), !w.Loaded)
 		near(t, name+": its write", micros(f.LoadedAt-now), test.loaded)
 		near(t, name+": its freshness", micros(f.FreshUntil-now), test.fresh)
 		near(t, name+": the TTL of its key", s.ttl("k"), test.fresh+time.Hour)
@@ -89,7 +90,7 @@ func TestSwap_UsesTheServersClock(t *testing.T) {
 func TestSwap_YieldsOnlyToALiveWriter(t *testing.T) {
 	s := newTestStore(t, nil)
 	for name, test := range map[string]struct {
-		lease func(*Frame)
+		lease func(*frame.Frame)
 		want  error
 	}{
 		"a writer":          {leasedUntil(LeaseToWrite, hour), ErrWriting},

@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -88,7 +89,7 @@ func parseScore(reply any) uint64 {
 	if text, ok := reply.(string); ok {
 		score, _ = strconv.ParseFloat(text, 64)
 	}
-	if inRange := 0 < score && score <= maxEpoch; !inRange {
+	if inRange := 0 < score && score <= frame.MaxEpoch; !inRange {
 		return 0
 	}
 	return uint64(score)

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/internal/servertime"
 )
@@ -16,8 +17,8 @@ func TestScripts_LeaseAndFillMatchTheFrameLayout(t *testing.T) { inEachFormat(t,
 func testMissToValue(t *testing.T, in format) {
 	s := newTestStore(t, nil).write(in)
 	lease := s.is(s.ask(LeaseToRead, "k"), StateGranted, "an absent key")
-	if f := s.stored("k"); f.Kind != KindLease || f.Lease != lease.Granted.Token || f.schema != 2 || f.Epoch != 1 || f.Fill != lease.Granted.Token.fillID() ||
-		f.FreshUntil != servertime.Server((10*time.Second).Microseconds()) || f.leaseExpiry < lease.Granted.At {
+	if f := s.stored("k"); f.Kind != frame.KindLease || f.Lease != lease.Granted.Token || f.Schema != 2 || f.Epoch != 1 || f.Fill != lease.Granted.Token.FillID() ||
+		f.FreshUntil != servertime.Server((10*time.Second).Microseconds()) || f.LeaseExpiry < lease.Granted.At {
 		t.Errorf("the lease is %+v", f)
 	}
 	s.is(s.ask(LeaseToRead, "k"), StateLeased, "a key that is being loaded")
@@ -25,8 +26,8 @@ func testMissToValue(t *testing.T, in format) {
 		t.Fatal(err)
 	}
 	f := s.stored("k")
-	if f.Kind != KindValue || f.Payload != "value" || f.short != (in == formatShort) || f.compact != (in == formatCompact) ||
-		f.Key != s.Prefix+"k" || f.Lease != (Token{}) || f.leaseExpiry >= maxStamp || f.shape != s.shape {
+	if f.Kind != frame.KindValue || f.Payload != "value" || f.Short != (in == formatShort) || f.Compact != (in == formatCompact) ||
+		f.Key != s.Prefix+"k" || f.Lease != (frame.Token{}) || f.LeaseExpiry >= f.LoadedAt || f.Shape != s.shape {
 		t.Errorf("the value is %+v", f)
 	}
 	if fresh := time.Duration(f.FreshUntil-f.LoadedAt) * time.Microsecond; fresh < time.Minute || fresh > 2*time.Minute || f.Expires != f.FreshUntil {
@@ -72,12 +73,12 @@ func testExpiredValue(t *testing.T, in format) {
 	}
 	lease := s.is(s.ask(LeaseToRefresh, "k"), StateGranted, "a value that is due")
 	f := s.stored("k")
-	if f.Kind != KindValue || f.Payload != "value" || f.Lease != lease.Granted.Token || f.Expires-f.FreshUntil != servertime.Server(time.Hour.Microseconds()) {
+	if f.Kind != frame.KindValue || f.Payload != "value" || f.Lease != lease.Granted.Token || f.Expires-f.FreshUntil != servertime.Server(time.Hour.Microseconds()) {
 		t.Errorf("%+v", f)
 	}
 	s.Abandon(t.Context(), []HeldLease{lease.Granted.Held()})
 	s.redis.Deletes.Wait(5 * time.Second)
-	if f := s.stored("k"); f.Payload != "value" || f.Lease != (Token{}) {
+	if f := s.stored("k"); f.Payload != "value" || f.Lease != (frame.Token{}) {
 		t.Errorf("after the release: %+v", f)
 	}
 }
@@ -91,7 +92,7 @@ func testFillScripts(t *testing.T, in format) {
 		version = offCompanion
 	}
 	type outcome struct {
-		frame Frame // without its times and key
+		frame frame.Frame // without its times and key
 		err   error
 	}
 	fill := func(timed bool, change func(*testStore, string, *Fill)) outcome {
@@ -115,17 +116,18 @@ func testFillScripts(t *testing.T, in format) {
 		if err != nil {
 			return outcome{err: f.Err}
 		}
-		var stored Frame
-		if err := stored.parse(raw); err != nil {
+		var stored frame.Frame
+		if err := stored.Parse(raw); err != nil {
 			t.Fatal(err)
 		}
-		if stored.Kind == KindValue && stored.Payload == "value" {
+		if stored.Kind == frame.KindValue && stored.Payload == "value" {
 			fresh, stale := stored.FreshUntil-stored.LoadedAt, stored.Expires-stored.FreshUntil
 			if fresh < 59e6 || fresh > 120e6 || stale != servertime.Server(time.Hour.Microseconds()) {
 				t.Errorf("timed %v: fresh for %d us, and %d more", timed, fresh, stale)
 			}
 		}
-		stored.LoadedAt, stored.FreshUntil, stored.Expires, stored.leaseExpiry, stored.Key, stored.Lease, stored.checksum = 0, 0, 0, 0, "", Token{}, 0
+		stored.LoadedAt, stored.FreshUntil, stored.Expires, stored.LeaseExpiry, stored.Key, stored.Lease = 0, 0, 0, 0, "", frame.Token{}
+		stored, _ = parseFrame(stored.Text()) // the checksum no longer depends on the key
 		return outcome{stored, f.Err}
 	}
 	for name, change := range map[string]func(*testStore, string, *Fill){

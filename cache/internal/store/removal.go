@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"strings"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/internal/servertime"
 )
 
@@ -79,13 +80,16 @@ func parseRemoval(keys []string, detail uint64) ([]string, Removal) {
 	switch {
 	case detail == codeNothingRemoved:
 		return keys, Removal{ID: id}
-	case detail <= codeOnlyLoaded, detail > maxEpoch:
+	case detail <= codeOnlyLoaded, detail > frame.MaxEpoch:
 		return keys, Removal{Extent: Extent{Kind: OnlyLoaded}}
 	case len(keys) == 0:
 		return keys, Removal{Extent: UpToNumber(detail)}
 	}
 	return keys, Removal{Extent: UpToTime(servertime.Server(detail)), ID: id}
 }
+
+// number decodes 8 big-endian bytes.
+func number(text string) uint64 { return binary.BigEndian.Uint64([]byte(text)) }
 
 func isID(key string) bool { return len(key) == len(blankID) && strings.HasPrefix(key, idPrefix) }
 

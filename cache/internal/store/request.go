@@ -1,11 +1,11 @@
 package store
 
 import (
-	"math/rand/v2"
 	"time"
 	"unsafe"
 
 	"github.com/go-nearside/nearside/cache/internal/depend"
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/internal/servertime"
 )
@@ -20,11 +20,11 @@ type Request struct {
 	Cutoff Cutoff
 	Lookup
 
-	stored      string  // the bytes at Physical as of the last read, for Swap
-	exists      bool    // they are known; otherwise the key was absent or is not a string
-	nodeDecides bool    // about the expiry of an entry; see redis_node_time.go
-	companionOf uint64  // see redis_companion.go
-	awaited     []Token // see redis_handoff.go
+	stored      string        // the bytes at Physical as of the last read, for Swap
+	exists      bool          // they are known; otherwise the key was absent or is not a string
+	nodeDecides bool          // about the expiry of an entry; see redis_node_time.go
+	companionOf uint64        // see redis_companion.go
+	awaited     []frame.Token // see redis_handoff.go
 }
 
 // State is what a store knows about a key.
@@ -64,7 +64,7 @@ type Lookup struct {
 
 	needsNodeTime bool // StateUnknown comes with an entry; see redis_node_time.go
 	placeholder   bool // StateMiss comes with one in frame; see placeholder.go
-	frame         Frame
+	frame         frame.Frame
 	raw           string
 	compressor    *compressor
 	reject        string // for StateMiss, the digest of stored bytes that the lease script would take for usable
@@ -73,7 +73,7 @@ type Lookup struct {
 
 // Grant is a granted lease.
 type Grant struct {
-	Token Token
+	Token frame.Token
 	// At is the earliest time at which it can have been granted.
 	At servertime.Server
 	// Origin is that of the valid entry under the lease, or 0 if there is none.
@@ -95,29 +95,14 @@ func (g *Grant) Held() HeldLease {
 
 // NewOrigin returns the origin for an entry that begins with this lease. Without a lease of its own, it is random.
 func (g *Grant) NewOrigin() uint64 {
-	if g.Token.fillID() == 0 {
-		return NewOrigin()
+	if g.Token.FillID() == 0 {
+		return frame.NewOrigin()
 	}
-	return g.Token.fillID() &^ writtenBit
-}
-
-// NewOrigin returns a random origin that fits into a compact header.
-func NewOrigin() uint64 { return 1 + rand.Uint64N(1<<compactFillBits-1) }
-
-// NewAddedOrigin returns the origin for a Swap that is Loaded, and stores a value.
-func NewAddedOrigin() uint64 { return addedMark<<48&^writtenBit | NewOrigin() }
-
-// NewWrittenOrigin returns the origin for a Swap that is not Loaded.
-func NewWrittenOrigin() uint64 { return writtenMark<<48&^writtenBit | NewOrigin() }
-
-// IsWrittenOrigin reports whether an entry began with Set, Update or Add, rather than with a load.
-func IsWrittenOrigin(origin uint64) bool {
-	mark := (origin | writtenBit) >> 48
-	return mark == writtenMark || mark == addedMark
+	return g.Token.FillID() &^ frame.WrittenBit
 }
 
 // Holder returns the lease of StateLeased, or zero if it is unknown.
-func (l *Lookup) Holder() Token { return l.frame.Lease }
+func (l *Lookup) Holder() frame.Token { return l.frame.Lease }
 
 // Reject turns a found entry into a miss, whose lease request replaces that entry.
 func (l *Lookup) Reject() {
@@ -149,7 +134,7 @@ func (l *Lookup) SameExpiry(other *Lookup) bool {
 // Payload returns the encoded value, which must not be modified. ok is false if the entry holds the zero value.
 func (l *Lookup) Payload() (payload []byte, ok bool, err error) {
 	f := &l.frame
-	if f.Kind == KindNegative || f.Flags&flagNil != 0 && f.Payload == "" {
+	if f.Kind == frame.KindNegative || f.Flags&frame.FlagNil != 0 && f.Payload == "" {
 		return nil, false, nil
 	}
 	payload, err = l.compressor.decompress(unsafe.Slice(unsafe.StringData(f.Payload), len(f.Payload)), f.Flags)
@@ -161,7 +146,7 @@ func (l *Lookup) Dependencies() string { return l.frame.Dependencies }
 
 // Digest returns local.Entry.Digest, given the result of Payload.
 func (l *Lookup) Digest(payload []byte) uint64 {
-	return digest(l.Negative(), l.frame.Flags&flagNil != 0 && l.frame.Payload == "", payload, l.frame.Dependencies)
+	return digest(l.Negative(), l.frame.Flags&frame.FlagNil != 0 && l.frame.Payload == "", payload, l.frame.Dependencies)
 }
 
 func digest(negative, isNil bool, payload []byte, dependencies string) uint64 {
@@ -175,10 +160,10 @@ func digest(negative, isNil bool, payload []byte, dependencies string) uint64 {
 }
 
 // Negative reports whether the row does not exist.
-func (l *Lookup) Negative() bool { return l.frame.Kind == KindNegative }
+func (l *Lookup) Negative() bool { return l.frame.Kind == frame.KindNegative }
 
 // Origin returns local.Entry.Origin.
-func (l *Lookup) Origin() uint64 { return l.frame.Fill &^ writtenBit }
+func (l *Lookup) Origin() uint64 { return l.frame.Fill &^ frame.WrittenBit }
 
 // Version returns Fill.Version.
 func (l *Lookup) Version() uint64 { return l.frame.Version }

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/internal/servertime"
@@ -201,6 +202,8 @@ const (
 	LeaseToWrite   LeaseMode = "write"   // before the source is changed; revokes every other lease
 )
 
+func (m LeaseMode) newToken() frame.Token { return frame.NewToken(m == LeaseToWrite) }
+
 // HeldLease is a lease that this process holds or may hold.
 type HeldLease struct {
 	// Clear makes the release also remove the value under the lease, because a load has shown it to be outdated.
@@ -209,7 +212,7 @@ type HeldLease struct {
 	Cleared func()
 
 	key    string
-	token  Token
+	token  frame.Token
 	asked  servertime.Client // when it was requested
 	shared bool              // it came from ShareLeases
 	// inTransit means that the caller stopped waiting for the request, which may still arrive after the release.

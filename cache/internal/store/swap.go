@@ -15,7 +15,7 @@ import (
 type Swap struct {
 	Fill
 	// Loaded stores the value like the result of a load: no process is notified, and a replay may delete it.
-	// Its origin must then come from NewAddedOrigin, and otherwise from NewWrittenOrigin.
+	// Its origin must then come from frame.NewAddedOrigin, and otherwise from frame.NewWrittenOrigin.
 	Loaded bool
 	// KeepExpiry gives the value the lifetime of the entry that was found, in place of Fill.TTL and Fill.Stale.
 	KeepExpiry bool

@@ -6,6 +6,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/depend"
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/tracking"
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/validity"
 )
@@ -41,5 +42,5 @@ func (c *Converter) PlaceholderFor(row *base.Row, lease *store.Grant) (origin ui
 	if sincePlaceholder.Valid() {
 		return lease.Origin, false
 	}
-	return store.NewOrigin(), true
+	return frame.NewOrigin(), true
 }

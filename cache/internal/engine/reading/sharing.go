@@ -8,6 +8,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/loading"
 	"github.com/go-nearside/nearside/cache/internal/engine/tracking"
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/servertime"
@@ -23,7 +24,7 @@ type freshness struct {
 	since   servertime.Client // when the probe of a consistent read began, or Plan.LoadedAfter
 
 	// These fields describe the probe of a consistent read.
-	lease      store.Token // that it has found
+	lease      frame.Token // that it has found
 	unverified bool        // it has failed; such reads have separate flights, which skip the store
 	bypassed   bool        // it was not sent because of a pending delete, which does not indicate a failure of the store
 
@@ -62,13 +63,13 @@ func (need *freshness) acceptsOrigin(origin uint64) bool {
 // loadStart records the conditions under which a flight called the loader.
 type loadStart struct {
 	at    servertime.Client // 0 if nested reads may use the local tier
-	lease store.Token       // a lease that was in the store before the call
+	lease frame.Token       // a lease that was in the store before the call
 }
 
 // acceptsLoad reports whether a load has missed no invalidation of its key: it began after the read, or the probe
 // still found its lease, which an invalidation would have removed.
 func (need *freshness) acceptsLoad(start *loadStart) bool {
-	sameLease := need.lease != store.Token{} && start.lease == need.lease
+	sameLease := need.lease != frame.Token{} && start.lease == need.lease
 	return start.at >= need.since || sameLease
 }
 

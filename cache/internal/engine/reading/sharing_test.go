@@ -9,6 +9,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/tracking"
 	. "github.com/go-nearside/nearside/cache/internal/enginetest"
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/servertime"
 )
@@ -57,7 +58,7 @@ func TestJoin_RecordsTheStartOnlyIfAReadMayAskForIt(t *testing.T) {
 }
 
 func TestSatisfies_StrictReadNeedsWorkThatBeganAfterIt(t *testing.T) {
-	lease, otherLease := store.Token{1}, store.Token{2}
+	lease, otherLease := frame.Token{1}, frame.Token{2}
 	strict := freshness{since: 10, lease: lease}
 	loaded, stored := Answer{Tier: base.TierLoader}, Answer{Tier: base.TierRedis}
 	dependent := Answer{Tier: base.TierRedis, Tags: tracking.NewRecorder(nil).List()}
@@ -229,12 +230,12 @@ func TestMarkLoading_TrackedLeaseProvesNothing(t *testing.T) {
 			f.reader.resolver.markLoading([]*flight{leased}, 5)
 			Equal(t, "the flight is loading", leased.loading.Load(), true)
 			if leased.start.lease == leased.Granted.Token {
-				leased.start.lease = store.Token{1}
+				leased.start.lease = frame.Token{1}
 			}
 			return leased.start
 		}
 		tracked := newFixture(t, w, Tracked)
-		Equal(t, "an untracked cache", start(newFixture(t, w), "a", freshness{}), loadStart{at: 5, lease: store.Token{1}})
+		Equal(t, "an untracked cache", start(newFixture(t, w), "a", freshness{}), loadStart{at: 5, lease: frame.Token{1}})
 		Equal(t, "a tracked cache", start(tracked, "b", freshness{}), loadStart{})
 		Equal(t, "a strict read of it", start(tracked, "c", freshness{since: servertime.Client(time.Second)}), loadStart{at: 5})
 	})

@@ -9,6 +9,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
 	. "github.com/go-nearside/nearside/cache/internal/enginetest"
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/cache/internal/store"
 )
 
@@ -193,13 +194,13 @@ func TestWait_EndsIfTheHoldersEntryIsOutdated(t *testing.T) {
 }
 
 func TestHedgeDue_StartsAgainWithEachLeaseAndEachHedge(t *testing.T) {
-	first, second := store.Token{1}, store.Token{2}
+	first, second := frame.Token{1}, frame.Token{2}
 	var w waiter
 	for _, step := range []struct {
-		holder store.Token
+		holder frame.Token
 		waited time.Duration
 		want   bool
-	}{{store.Token{}, 11, false}, {first, 11, true}, {first, 21, false}, {first, 22, true}, {second, 40, false}, {second, 50, false}, {second, 51, true}} {
+	}{{frame.Token{}, 11, false}, {first, 11, true}, {first, 21, false}, {first, 22, true}, {second, 40, false}, {second, 50, false}, {second, 51, true}} {
 		if got := w.hedgeDue(step.holder, step.waited, 10); got != step.want {
 			t.Errorf("after %d: got %t", step.waited, got)
 		}

@@ -6,21 +6,21 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/cache/internal/frame"
 )
 
 // waiter is the wait of one flight for the load of another process.
 type waiter struct {
 	woken  atomic.Bool
 	notify chan<- struct{} // shared by the waiters of one goroutine; has a buffer of one
-	holder store.Token     // the lease that was seen last, or zero
+	holder frame.Token     // the lease that was seen last, or zero
 	since  time.Duration   // how far into the wait the hedge delay began
 }
 
 // hedgeDue reports whether a lease has been awaited for the hedge delay, which then starts again. It also starts again
 // with a new lease, whose load has only just begun.
-func (w *waiter) hedgeDue(holder store.Token, waited, delay time.Duration) bool {
-	var unknown store.Token
+func (w *waiter) hedgeDue(holder frame.Token, waited, delay time.Duration) bool {
+	var unknown frame.Token
 	if holder == unknown {
 		return false
 	}

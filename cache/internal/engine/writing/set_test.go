@@ -10,6 +10,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/entry"
 	. "github.com/go-nearside/nearside/cache/internal/enginetest"
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/cache/internal/pending"
@@ -183,7 +184,7 @@ func TestSet_LowerVersionReplacesOnlyAnInvalidatedOne(t *testing.T) {
 		Is(t, f.update(t.Context(), "k", "v@1|red", nil), nil)
 		synctest.Wait()
 		Equal(t, "the entry", f.Stored("k"), "v@2|red")
-		Equal(t, "a lease is left", f.Lookup("k").Holder() != store.Token{}, false)
+		Equal(t, "a lease is left", f.Lookup("k").Holder() != frame.Token{}, false)
 
 		Is(t, w.Cache(Tagged).Process.InvalidateTag("red"), nil)
 		f.Process.SkipTagChanges()

@@ -8,6 +8,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/validity"
 	"github.com/go-nearside/nearside/internal/servertime"
@@ -239,11 +240,11 @@ func (s *Swapper) completeSwap(c *Change, tags validity.TagStamp) bool {
 
 	switch {
 	case swap.Loaded:
-		row.Origin = store.NewAddedOrigin()
+		row.Origin = frame.NewAddedOrigin()
 	case swap.KeepValue: // a concurrent Replace would take a new origin for a newer value, and count as overwritten
 		row.Origin = c.read.Answer.Origin
 	default:
-		row.Origin = store.NewWrittenOrigin()
+		row.Origin = frame.NewWrittenOrigin()
 	}
 	row.Loaded = s.Now()
 	row.Stamp = c.read.Stamp

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/cache/internal/store"
@@ -60,13 +61,14 @@ func DeleteDigest() string { return store.Digest(store.PreludeLua + store.Delete
 
 // Frame is a frame whose times are plain microseconds, like those of the command TIME.
 type Frame struct {
-	store.Frame
+	frame.Frame
 	LoadedAt, FreshUntil, Expires int64
 }
 
 // ParseFrame parses the content of a Redis key.
 func ParseFrame(raw string) (Frame, error) {
-	f, err := store.ParseFrame(raw)
+	var f frame.Frame
+	err := f.Parse(raw)
 	return Frame{f, int64(f.LoadedAt), int64(f.FreshUntil), int64(f.Expires)}, err
 }
 

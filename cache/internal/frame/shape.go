@@ -1,4 +1,4 @@
-package store
+package frame
 
 import (
 	"cmp"
@@ -7,22 +7,23 @@ import (
 	"strings"
 )
 
-// shape identifies the type of a frame's value, so that two services which share a namespace and a name notice it
+// Shape identifies the type of a frame's value, so that two services which share a namespace and a name notice it
 // instead of reading each other's values. It depends only on the type's name, because its fields, its package and
 // its indirection can change while values stay readable. It holds a readable prefix of the name, and a hash.
-type shape [16]byte
+type Shape [16]byte
 
 const shapeName = 12 // bytes of the name in a shape
 
-func newShape(name string) (s shape) {
+// NewShape returns the shape for a result of ShapeNameOf.
+func NewShape(name string) (s Shape) {
 	hash := fnv.New32a()
 	_, _ = hash.Write([]byte(name)) // never fails
 	copy(s[:shapeName], name)
-	return shape(hash.Sum(s[:shapeName]))
+	return Shape(hash.Sum(s[:shapeName]))
 }
 
 // String returns the name, which a compact entry does not store.
-func (s shape) String() string {
+func (s Shape) String() string {
 	return cmp.Or(strings.TrimRight(string(s[:shapeName]), "\x00"), "unknown")
 }
 

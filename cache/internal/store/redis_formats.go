@@ -3,24 +3,20 @@ package store
 import (
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/internal/servertime"
 )
 
-// Releases up to da6c672 cannot read the compact format. They serve no stale values, but they load each such entry
+// Releases up to v0.4.0 cannot read the compact format. They serve no stale values, but they load each such entry
 // again, and their first Set of its key fails. A process therefore writes their formats for a week after one of their
 // entries was last seen, which covers a rollout and a rollback. Without any such evidence, it does the same until it
 // has created the cache's epoch, read a compact entry of the cache or run for an hour.
 //
-// Its frames in those formats carry a stamp, which tells them from those of the older releases and passes on the time
-// of the evidence. It is in a field that the older releases leave zero, and it looks like a time in 1970 to them: the
-// lease expiry of an entry without a lease, or "stale until" of a lease frame.
+// Its frames in those formats carry a frame.Signature, which passes on the time of the evidence.
 
 const (
 	keepOlderFormats = 7 * 24 * time.Hour
 	awaitEvidence    = time.Hour
-	// A stamp is a time in seconds, or noOlderRelease. lua/release.lua writes the latter.
-	noOlderRelease = 1
-	maxStamp       = 1 << 40
 )
 
 // lastWrite records the latest evidence that some kind of release writes entries, on the server's clock, or 0.
@@ -48,29 +44,28 @@ func (w *lastWrite) within(d time.Duration, clock *servertime.Clock) bool {
 }
 
 // observeWriter records what a frame in formats 1 to 3 reveals about older releases.
-func (r *Redis) observeWriter(f *Frame, now servertime.Reading) {
-	at, stamp := f.LoadedAt, f.leaseExpiry
-	if f.Kind == KindLease { // it has no timestamp, but is short-lived
+func (r *Redis) observeWriter(f *frame.Frame, now servertime.Reading) {
+	at, signature := f.LoadedAt, f.Signature()
+	passedOn := signature.Seen() != 0
+	switch {
+	case passedOn:
+		at = signature.Seen()
+	case f.Kind == frame.KindLease: // it has no time, but is short-lived
 		at = max(1, now.Latest)
-		stamp = f.Expires
-	}
-	stamped := stamp > noOlderRelease && stamp < maxStamp
-	if stamped {
-		at = stamp * 1e6
 	}
 	if now.Known {
 		at = min(at, now.Latest)
 	}
 
-	namesFirstRelease := f.short && stamped
-	if f.original || namesFirstRelease {
+	namesFirstRelease := f.Short && passedOn
+	if f.Original || namesFirstRelease {
 		r.firstRelease.raise(at)
 	}
 
-	leasedEntry := f.Kind != KindLease && f.Lease != (Token{}) // its lease takes the place of the stamp
+	leasedEntry := f.Kind != frame.KindLease && f.Lease != (frame.Token{}) // its lease takes the place of the signature
 	switch {
-	case leasedEntry, stamp == noOlderRelease:
-	case stamped:
+	case leasedEntry, signature == frame.NoOlderRelease:
+	case passedOn:
 		r.olderRelease.raise(at)
 	case now.Known: // the age of the entry does not show that its release has stopped
 		r.olderRelease.raise(now.Latest / 1e6 * 1e6)
@@ -79,13 +74,13 @@ func (r *Redis) observeWriter(f *Frame, now servertime.Reading) {
 	}
 }
 
-// stamp returns the stamp for a frame. That of a short header refers to the first release.
-func (r *Redis) stamp(f *Frame) servertime.Server {
+// sign sets the signature of a frame. That of a short header refers to the first release.
+func (r *Redis) sign(f *frame.Frame) {
 	wrote := &r.olderRelease
-	if f.short {
+	if f.Short {
 		wrote = &r.firstRelease
 	}
-	return max(noOlderRelease, wrote.Load()/1e6)
+	f.Sign(frame.SignatureOf(wrote.Load()))
 }
 
 // Format is a cache.EntryFormat. Any other value is automatic.

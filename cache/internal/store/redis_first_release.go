@@ -13,27 +13,6 @@ import (
 // keepShort is how long short headers are written after a format 1 entry was seen.
 const keepShort = time.Hour
 
-// parseShort parses the fields that have other offsets in a short header.
-func (f *Frame) parseShort(raw string) {
-	f.short = true
-	f.Version = f.CompanionOf
-	f.CompanionOf = 0
-	f.original = f.Fill == 0 && f.Version == 0 && f.Epoch == 0
-	if !f.original {
-		return
-	}
-
-	f.shape = shape{}
-	if f.Kind == KindLease {
-		f.Fill = f.Lease.fillID()
-	} else {
-		f.Fill = number(raw[offFirstFill : offFirstFill+8])
-	}
-}
-
-// offFirstFill is the offset of the fill id in format 1.
-const offFirstFill = 40
-
 // maxClockSkew returns how far the clock that timed an epoch may be from that of an entry.
 func (s *redisStore) maxClockSkew() time.Duration {
 	if s.redis.Topology.Clustered {

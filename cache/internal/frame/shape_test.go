@@ -1,4 +1,4 @@
-package store
+package frame
 
 import (
 	"reflect"
@@ -36,10 +36,10 @@ func TestShape_NamesTypes(t *testing.T) {
 	if got, want := ShapeNameOf(reflect.TypeFor[pair[invalidation.Health, *[]time.Time]]()), "pair[Health,*[]Time]"; got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
-	if a, b := newShape("OrderConfirmationA"), newShape("OrderConfirmationB"); a == b {
+	if a, b := NewShape("OrderConfirmationA"), NewShape("OrderConfirmationB"); a == b {
 		t.Error("two names with a common prefix have the same shape")
 	}
-	if got := newShape("User").String(); got != "User" {
+	if got := NewShape("User").String(); got != "User" {
 		t.Errorf("%q", got)
 	}
 }

@@ -1,0 +1,74 @@
+package frame
+
+import (
+	"encoding/binary"
+	"math/rand/v2"
+)
+
+// Token identifies one attempt to fill a key, and is random. Its second half is the fill id of the entry.
+type Token [16]byte
+
+// writerBit is set in the first byte of a writer's token. Readers do not wait for such a lease, because a write can take as
+// long as a transaction.
+const writerBit = 0x80
+
+// NewToken returns the token for a writer's or a reader's lease.
+func NewToken(writer bool) (t Token) {
+	binary.LittleEndian.PutUint64(t[:8], rand.Uint64())
+	binary.LittleEndian.PutUint64(t[8:], rand.Uint64())
+	t[0] &^= writerBit
+	clear(t[8 : len(t)-compactFillBits/8]) // the fill id must fit into a compact header
+	if writer {
+		t[0] |= writerBit
+		binary.BigEndian.PutUint16(t[8:], writtenPrefix)
+	}
+	return t
+}
+
+// Text returns the bytes of a token. The zero token needs no allocation.
+func (t Token) Text() string {
+	if t == (Token{}) {
+		return noToken
+	}
+	return string(t[:])
+}
+
+const noToken = "\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00"
+
+// IsWriter reports whether the lease is a writer's.
+func (t Token) IsWriter() bool { return t[0]&writerBit != 0 }
+
+// FillID identifies the entry that is stored under a token.
+func (t Token) FillID() uint64 { return binary.BigEndian.Uint64(t[8:]) }
+
+// The first two bytes of a fill id tell how its value was stored. Releases up to v0.4.0 use random ids, which later releases
+// treat as loaded. An origin is a fill id without WrittenBit.
+const (
+	writtenPrefix = 0xff<<8 | 'W' // by Set or Update
+	addedPrefix   = 0xff<<8 | 'A' // by Add, like a load; that is its only copy if the loader is a stub
+	prefixShift   = 48
+
+	// WrittenBit is the first bit of either prefix. A reload that inherits the id clears it.
+	WrittenBit = 1 << 63
+)
+
+// Written reports whether Set or Update has stored the frame.
+func (f *Frame) Written() bool { return f.Fill>>prefixShift == writtenPrefix }
+
+// Added reports whether Add has stored the frame like a load.
+func (f *Frame) Added() bool { return f.Fill>>prefixShift == addedPrefix }
+
+// NewOrigin returns a random origin that fits into a compact header.
+func NewOrigin() uint64 { return 1 + rand.Uint64N(1<<compactFillBits-1) }
+
+// NewAddedOrigin is NewOrigin for a frame that is Added.
+func NewAddedOrigin() uint64 { return addedPrefix<<prefixShift&^WrittenBit | NewOrigin() }
+
+// NewWrittenOrigin is NewOrigin for a frame that is Written.
+func NewWrittenOrigin() uint64 { return writtenPrefix<<prefixShift&^WrittenBit | NewOrigin() }
+
+// IsWrittenOrigin reports whether an entry began with Set, Update or Add, rather than with a load.
+func IsWrittenOrigin(origin uint64) bool {
+	prefix := (origin | WrittenBit) >> prefixShift
+	return prefix == writtenPrefix || prefix == addedPrefix
+}
