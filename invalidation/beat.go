@@ -17,7 +17,7 @@ import (
 //go:embed beat.lua
 var beatLua string
 
-var beatScript = transport.NewScript("beat", merge.Lua+beatLua).Repeatable()
+var beatScript = transport.NewScript("beat", merge.Library.Link(beatLua)).Repeatable()
 
 // countName is the name of the message that counts the subscribers. No handler has it, so every release ignores it.
 const countName = "\x00count"

@@ -1,10 +1,14 @@
 -- Publishes a message and identifies the server. A replica returns READONLY, which makes the client replace its
--- connections and so reach the current primary. It follows the functions of package merge.
--- KEYS[1]  the channel
--- ARGV     1 the message  2 for a heartbeat, the route of overdue messages, or else ''
---          3 the channel of the buses that read merged messages  4 a message without effect to count the subscribers, or ''  5 the time between counts, ms
+-- connections and so reach the current primary. It uses the functions of package merge.
 -- Returns  {server, seconds, microseconds, the error of INFO or '', the number of receivers, 'denied' if the ACL does not allow merging}.
 --          The server is its run ID, with the cluster's epoch if there is one, or '' if unknown.
+local target = KEYS[1] -- the channel of the message
+local message = ARGV[1]
+local overdueRoute = ARGV[2] -- for a heartbeat, the route of overdue messages, or else ''
+local mergeChannel = ARGV[3] -- that of the buses that read merged messages
+local countMessage = ARGV[4] -- one without effect to count the subscribers, or ''
+local countMillis = ARGV[5] -- the time between counts
+
 local info = redis.pcall('INFO', 'server', 'replication', 'cluster')
 if type(info) == 'table' and string.find(info.err or '', 'syntax') then info = redis.pcall('INFO') end -- before 7.0
 if type(info) == 'string' and string.find(info, 'role:slave', 1, true) then
@@ -21,29 +25,29 @@ end
 -- Tells all buses how many subscribers there are, and how many of them read merged messages. PUBSUB NUMSUB would need another
 -- permission, and Valkey 9.1 returns wrong numbers for it.
 local function count(channel, lock)
-  local locked = redis.pcall('SET', lock, '', 'NX', 'PX', ARGV[5])
+  local locked = redis.pcall('SET', lock, '', 'NX', 'PX', countMillis)
   if not locked or failed(locked) then return end
-  local all, merging = redis.call('PUBLISH', channel, ARGV[4]), redis.call('PUBLISH', ARGV[3], '')
-  redis.call('PUBLISH', ARGV[3], all .. ' ' .. merging)
+  local all, merging = redis.call('PUBLISH', channel, countMessage), redis.call('PUBLISH', mergeChannel, '')
+  redis.call('PUBLISH', mergeChannel, all .. ' ' .. merging)
 end
 
 local denied = ''
-if ARGV[2] ~= '' then
-  local channel, buffer, window = parseRoute(ARGV[2])
+if overdueRoute ~= '' then
+  local channel, buffer, window = parseRoute(overdueRoute)
   local flushes = permitted('GETRANGE', buffer, '0', '-1') and permitted('UNLINK', buffer)
   if flushes then
     local _, stuck = flush(channel, buffer, window, time[1] * 1000000 + time[2])
-    if stuck then redis.call('PUBLISH', KEYS[1], stuck) end -- Redis refuses writes, so each bus gets a copy with its heartbeats
+    if stuck then redis.call('PUBLISH', target, stuck) end -- Redis refuses writes, so each bus gets a copy with its heartbeats
   end
   local merges = flushes and permitted('SETRANGE', buffer, '0', '') and permitted('SET', buffer, '')
   if not merges then
     denied = 'denied'
-  elseif ARGV[4] ~= '' then
+  elseif countMessage ~= '' then
     count(channel, buffer .. ':counted')
   end
 end
 
-local receivers = tostring(redis.call('PUBLISH', KEYS[1], ARGV[1]))
+local receivers = tostring(redis.call('PUBLISH', target, message))
 if type(info) ~= 'string' then return {'', time[1], time[2], info.err or '', receivers, denied} end
 local server = string.match(info, 'run_id:(%w+)') or ''
 if string.find(info, 'cluster_enabled:1', 1, true) then

@@ -17,7 +17,7 @@ import (
 //go:embed publish.lua
 var publishLua string
 
-var publishScript = transport.NewScript("publish", merge.Lua+publishLua).Repeatable()
+var publishScript = transport.NewScript("publish", merge.Library.Link(publishLua)).Repeatable()
 
 // route is the way of a message through a buffer. The zero value means that it is published directly.
 type route struct {

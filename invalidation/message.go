@@ -5,6 +5,8 @@ import (
 	"encoding/hex"
 	"errors"
 	"math/rand/v2"
+
+	"github.com/go-nearside/nearside/internal/merge"
 )
 
 // publisher identifies a bus for its lifetime.
@@ -31,20 +33,20 @@ func (p publisher) String() string { return hex.EncodeToString(p[:]) }
 //	29    keysMessage, allMessage and wakeMessage: the name and the keys, each prefixed with a four-byte length
 //	29    mergedMessage: other messages, each prefixed with a four-byte length; package merge defines its bytes 5 to 28
 const (
-	messageMagic  = "\x9fNB"
-	messageFormat = '1'
-	headerBytes   = 29
+	messageMagic  = merge.Magic
+	messageFormat = merge.Format
+	headerBytes   = merge.HeaderBytes
 )
 
 // Message kinds.
 const (
-	keysMessage   byte = 'k' // invalidates keys
-	allMessage    byte = 'a' // invalidates all keys under a name
-	wakeMessage   byte = 'w' // wakes waiters for keys; unnumbered, so it may be lost
-	skipMessage   byte = 'v' // sequence numbers that were never published
-	lastMessage   byte = 'l' // announces the publisher's latest sequence number
-	beatMessage   byte = 'b' // a heartbeat, on the sender's own channel
-	mergedMessage byte = 'm' // messages of any publishers, which Redis has collected
+	keysMessage   byte = 'k'              // invalidates keys
+	allMessage    byte = 'a'              // invalidates all keys under a name
+	wakeMessage   byte = 'w'              // wakes waiters for keys; unnumbered, so it may be lost
+	skipMessage   byte = 'v'              // sequence numbers that were never published
+	lastMessage   byte = 'l'              // announces the publisher's latest sequence number
+	beatMessage   byte = 'b'              // a heartbeat, on the sender's own channel
+	mergedMessage byte = merge.MergedKind // messages of any publishers, which Redis has collected
 )
 
 // maxMessageBytes bounds a message. Publish splits larger ones.
@@ -108,8 +110,8 @@ func parseMessage(payload string) (message, error) {
 	}
 	m := message{kind: payload[4]}
 	copy(m.from[:], payload[5:])
-	m.number = binary.BigEndian.Uint64([]byte(payload[13:21]))
-	m.first = binary.BigEndian.Uint64([]byte(payload[21:29]))
+	m.number = binary.BigEndian.Uint64([]byte(payload[13:merge.DetailOffset]))
+	m.first = binary.BigEndian.Uint64([]byte(payload[merge.DetailOffset:headerBytes]))
 	rest := payload[headerBytes:]
 	switch m.kind {
 	case lastMessage, beatMessage:

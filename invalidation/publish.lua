@@ -1,11 +1,13 @@
--- Sends a message through a buffer, or only publishes the buffer if it is due. It follows the functions of package merge.
--- KEYS[1] the buffer  ARGV 1 the route  2 the message, or ''
+-- Sends a message through a buffer, or only publishes the buffer if it is due. It uses the functions of package merge.
+-- The key is the buffer.
+local route, message = ARGV[1], ARGV[2] -- the message may be ''
+
 local time = redis.call('TIME')
 local t = time[1] * 1000000 + time[2]
-if ARGV[2] == '' then
-  local channel, buffer, window = parseRoute(ARGV[1])
+if message == '' then
+  local channel, buffer, window = parseRoute(route)
   flush(channel, buffer, window, t)
   return 0
 end
-local why = publish(ARGV[1], ARGV[2], t)
+local why = publish(route, message, t)
 return why == '' and 0 or {err = why}

@@ -110,7 +110,7 @@ func (n *node) clock(p lockSpec) *servertime.Clock { return n.clocks[p.slot*len(
 type lockSpec struct {
 	name                string // as passed by the caller
 	lock, fence, result string
-	floor               string // see lua/prelude.lua
+	floor               string // see lua/acquire.lua
 	slot                int
 	flight              bool // the lock belongs to a Flight
 

@@ -164,12 +164,12 @@ func (l *Limiter) decide(ctx context.Context, calls []*call) error {
 func (c *call) script(ctx context.Context) *transport.Command {
 	mode, receipt := "", ""
 	if c.peek {
-		mode = "peek"
+		mode = modePeek
 	}
 	if c.settles != nil {
 		receipt = c.settles.receipt()
 		if c.cost > 0 {
-			mode = "force"
+			mode = modeForce
 		}
 	}
 	request := strconv.AppendInt(make([]byte, 0, 128), c.cost, 10)
@@ -201,7 +201,7 @@ func (c *call) replyLen() (n int) {
 	return n
 }
 
-// parseReply returns the reply in the form that lua/allow.lua describes.
+// parseReply returns the reply in the form that lua/decide.lua describes.
 func (c *call) parseReply() ([]int64, error) {
 	values, err := c.command.Slice()
 	if err != nil {

@@ -93,7 +93,7 @@ const maxPeriod = 10 * 365 * 24 * time.Hour
 const maxExact = 1 << 53
 
 // bucket is a limit in the script's integer form. For a token bucket, each request adds u to the debt, each
-// unit of time removes n, and the debt is at most capacity. See lua/allow.lua for the other kinds.
+// unit of time removes n, and the debt is at most capacity. The files in lua/ describe the other kinds.
 type bucket struct {
 	slot, kind     string
 	unit           int64 // microseconds

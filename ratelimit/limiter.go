@@ -3,7 +3,6 @@ package ratelimit
 import (
 	"context"
 	"crypto/sha256"
-	_ "embed"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -20,14 +19,6 @@ import (
 	"github.com/go-nearside/nearside/internal/telemetry"
 	"github.com/go-nearside/nearside/internal/transport"
 )
-
-//go:embed lua/allow.lua
-var allowLua string
-
-//go:embed lua/batch.lua
-var batchLua string
-
-var allowScript = transport.NewScript("allow", allowLua+batchLua).Mergeable()
 
 // Limiter is a distributed rate limiter. Create one per process for each kind of operation. It is safe
 // for concurrent use.

@@ -13,7 +13,7 @@ const (
 	// maxLimits is the maximum number of enforced limits in one call, and that of shadow limits.
 	maxLimits = 8
 	// maxUnnamed is the number of distinct unnamed limits above which they are assumed to be one limit
-	// with changing numbers. lua/allow.lua has the same constant.
+	// with changing numbers.
 	maxUnnamed = 32
 )
 

@@ -7,15 +7,49 @@ package merge
 
 import (
 	_ "embed"
+	"fmt"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/go-nearside/nearside/internal/lua"
 )
 
-// Lua defines the functions that take a route.
-//
+// The parts of a message that scripts read or write. Package invalidation has the whole format.
+const (
+	Magic        = "\x9fNB"
+	Format       = '1'
+	MergedKind   = 'm'
+	DetailOffset = 21
+	HeaderBytes  = 29
+)
+
+// maxBufferBytes is the size at which a buffer is published early. More messages could overflow the queue of a handler.
+const maxBufferBytes = 32 << 10
+
+const mergedPrefix = Magic + string(Format) + string(MergedKind)
+
+var constants = lua.Constants{
+	Fields: map[string]lua.Field{
+		"DETAIL":        {From: DetailOffset, To: HeaderBytes},
+		"BUFFER_HEADER": {From: 0, To: HeaderBytes},
+		"BUFFER_TIME":   {From: len(mergedPrefix), To: HeaderBytes},
+	},
+	Strings: map[string]string{
+		"MERGED_PREFIX":      mergedPrefix,
+		"BUFFER_TIME_FORMAT": fmt.Sprintf("%%0%d.0f", HeaderBytes-len(mergedPrefix)),
+	},
+	Numbers: map[string]int64{"MAX_BUFFER_BYTES": maxBufferBytes, "CLOSING_BRACE": '}'},
+}
+
 //go:embed merge.lua
-var Lua string
+var mergeLua string
+
+// Library has the functions that take a route.
+var Library = lua.Library{}.With(constants, mergeLua)
+
+// Lua defines all of them, for tests that add their own code.
+var Lua = lua.Library{}.With(constants).Link(mergeLua)
 
 // MaxWindow is the longest window. A buffer of that age is overdue for every process.
 const MaxWindow = 50 * time.Millisecond

@@ -1,10 +1,10 @@
--- A buffer is a message of the kind mergedMessage; see invalidation/message.go. Bytes 6 to 29 are the server's time at which it was
+-- A buffer is a message of the kind mergedMessage; see invalidation/message.go. BUFFER_TIME is the server's time at which it was
 -- created, in microseconds. No function here fails: if Redis refuses a command on the buffer, the message is published directly.
 local function failed(reply) return type(reply) == 'table' and reply.err end
 
 -- Returns the channel, buffer and window of a route. A plain channel ends with a brace, and has neither.
 local function parseRoute(route)
-  if string.byte(route, -1) == 125 then return route end
+  if string.byte(route, -1) == CLOSING_BRACE then return route end
   local names, length, window = string.match(route, '^(.*) (%d+) (%d+)$')
   if not names then return route end
   return string.sub(names, 1, length + 0), string.sub(names, length + 1), window + 0
@@ -19,10 +19,10 @@ end
 -- Publishes and removes a buffer that has reached an age, followed by an optional suffix. Returns 'absent', 'young', 'published', 'unreadable', or else 'stuck' and the
 -- contents. t is the server's time.
 local function flush(channel, buffer, minAge, t, suffix)
-  local header = redis.pcall('GETRANGE', buffer, 0, 28)
+  local header = redis.pcall('GETRANGE', buffer, BUFFER_HEADER.offset, BUFFER_HEADER.lastOffset)
   if failed(header) then return 'unreadable' end
   if header == '' then return 'absent' end
-  local age = t - (tonumber(string.sub(header, 6)) or 0) -- negative if the clock was set back
+  local age = t - (tonumber(string.sub(header, BUFFER_TIME.first)) or 0) -- negative if the clock was set back
   if age >= 0 and age < minAge then return 'young' end
 
   local contents = redis.call('GETRANGE', buffer, 0, -1)
@@ -45,9 +45,9 @@ local function publish(route, message, t)
     local state = flush(channel, buffer, window, t, framed)
     if state == 'published' then return '' end
     if state == 'absent' or state == 'young' then
-      local header = state == 'absent' and '\159NB1m' .. string.format('%024.0f', t) or ''
+      local header = state == 'absent' and MERGED_PREFIX .. string.format(BUFFER_TIME_FORMAT, t) or ''
       local size = append(buffer, header .. framed)
-      if failed(size) or size >= 32768 then flush(channel, buffer, 0, t) end -- more messages could overflow the queue of a handler
+      if failed(size) or size >= MAX_BUFFER_BYTES then flush(channel, buffer, 0, t) end
       if not failed(size) then return '' end
     end
   end

@@ -1,12 +1,13 @@
 -- Removes a lock if it has one of the given owners or is not a valid lock, and notifies its waiters.
--- KEYS     see prelude.lua
--- ARGV     1 a channel  2 a message  3 the owners, separated by spaces
 -- Returns  {'missing', 0, 1 if a key was removed, the time}
+local channel, message = ARGV[1], ARGV[2]
+local owners = ARGV[3] -- separated by spaces
+
 local t = now()
-local owner, held = read(redis.pcall('GET', KEYS[1]) or '')
-if owner and not string.find(ARGV[3], owner, 1, true) then return {'missing', 0, 0, t} end
-local removed = redis.call('DEL', KEYS[1])
+local owner, held = read(redis.pcall('GET', lockKey) or '')
+if owner and not string.find(owners, owner, 1, true) then return {'missing', 0, 0, t} end
+local removed = redis.call('DEL', lockKey)
 local fence, previous = last(t)
-redis.pcall('SET', KEYS[2], digits(math.max(fence, held)) .. ' ' .. (owner or previous or '0') .. ' ' .. digits(t), 'PX', digits(late / 1000))
-redis.pcall('PUBLISH', ARGV[1], ARGV[2])
+redis.pcall('SET', fenceKey, digits(math.max(fence, held)) .. ' ' .. (owner or previous or '0') .. ' ' .. digits(t), 'PX', digits(late / 1000))
+redis.pcall('PUBLISH', channel, message)
 return {'missing', 0, removed, t}

@@ -1,15 +1,17 @@
 -- Checks whether a job is done for its period. If not, and the caller holds the lock, it records the start of a run.
--- KEYS     see prelude.lua; KEYS[3] is the completion record, "<id> open" or "<id> done"
---          KEYS[4], for Once, is "<id> <start of the period> <polls>". Its id is the time at which 90% of the period have passed.
--- ARGV     1 the owner, or '' to only check  2 the length of Once's period, or 0 for a named period  3 the time of the call, or 0 for now
---          4 how long the record is retained after the period, ms
 -- Returns  {'ended' if done, 'held' if the job is to run, otherwise 'missing'; id; the TTL of the record, ms; the time}
+local recordKey = KEYS[3] -- the completion record, "<id> open" or "<id> done"
+local periodKey = KEYS[4] -- for Once, "<id> <start of the period> <polls>". Its id is the time at which 90% of the period have passed.
+local caller = ARGV[1] -- the owner, or '' to only check
+local period = tonumber(ARGV[2]) -- the length of Once's period, or 0 for a named period
+local called = tonumber(ARGV[3]) -- the time of the call, or 0 for now
+local keep = tonumber(ARGV[4]) -- the milliseconds for which the record is retained after the period
+
 local t = now()
-local period, called, keep = tonumber(ARGV[2]), tonumber(ARGV[3]), tonumber(ARGV[4])
 if called == 0 then called = t end
-local id, state = string.match(redis.call('GET', KEYS[3]) or '', '^(%d+) (%l+)$')
-local owner, fence = read(redis.pcall('GET', KEYS[1]) or '')
-local holds = owner == ARGV[1]
+local id, state = string.match(redis.call('GET', recordKey) or '', '^(%d+) (%l+)$')
+local owner, fence = read(redis.pcall('GET', lockKey) or '')
+local holds = owner == caller
 
 if period == 0 then
   id = fence
@@ -17,7 +19,7 @@ else
   local start, polls, changed = called, 0, false
   local tolerance = math.floor(period / 10)
   if id then
-    start, polls = string.match(redis.call('GET', KEYS[4]) or '', '^' .. id .. ' (%d+) (%d)$')
+    start, polls = string.match(redis.call('GET', periodKey) or '', '^' .. id .. ' (%d+) (%d)$')
     -- Older releases store only the id. One that lies too far ahead belongs to a longer period.
     local shortened = not start and id - t > period
     start, polls = tonumber(start or id - period + tolerance), tonumber(polls or 0)
@@ -34,12 +36,12 @@ else
   id = tonumber(id or start + period - tolerance)
   keep = keep + math.ceil(math.max(0, start + 1.3 * period - t) / 1000)
   if changed or holds then
-    redis.pcall('SET', KEYS[4], digits(id) .. ' ' .. digits(start) .. ' ' .. digits(polls), 'PX', digits(keep))
-    redis.call('PEXPIRE', KEYS[3], digits(keep))
+    redis.pcall('SET', periodKey, digits(id) .. ' ' .. digits(start) .. ' ' .. digits(polls), 'PX', digits(keep))
+    redis.call('PEXPIRE', recordKey, digits(keep))
   end
 end
 
 if state == 'done' then return {'ended', id, 0, t} end
 if not holds then return {'missing', id, 0, t} end
-redis.call('SET', KEYS[3], digits(id) .. ' open', 'PX', digits(keep))
+redis.call('SET', recordKey, digits(id) .. ' open', 'PX', digits(keep))
 return {'held', id, keep, t}

@@ -1,6 +1,7 @@
--- KEYS[1]  the lock: owner, fence, TTL and state ('held', or 'awaited' if it has waiters)
--- KEYS[2]  the fence record: the last fence, the last owner, and a time. An acquire sent before that time is rejected as late.
--- KEYS[3]  unless a script says otherwise, the floor: an upper bound for the last hour's fences, in case the clock is set back
+-- Precedes each script. A script names its further keys itself.
+local lockKey = KEYS[1] -- owner, fence, TTL and state ('held', or 'awaited' if it has waiters)
+local fenceKey = KEYS[2] -- the fence record: the last fence, the last owner, and a time. An acquire sent before that time is rejected as late.
+
 -- Times are microseconds of the server's clock.
 local late, hour = 10000000, 3600000
 
@@ -22,7 +23,7 @@ local function format(owner, fence, ttl, state)
   return owner .. ' ' .. digits(fence) .. ' ' .. digits(ttl) .. ' ' .. state
 end
 
--- Parses the result of redis.pcall('GET', KEYS[1]). A value that is not a lock has no owner.
+-- Parses the result of redis.pcall('GET', lockKey). A value that is not a lock has no owner.
 local function read(stored)
   if type(stored) == 'table' then
     if not string.find(stored.err, 'WRONGTYPE', 1, true) then error(stored) end
@@ -35,7 +36,7 @@ end
 -- Returns the last fence, its owner and the time of the record, or 0 if unknown. Records of release 9a65b65
 -- have no time, but their fence is a timestamp.
 local function last(t)
-  local fence, owner, at = string.match(redis.call('GET', KEYS[2]) or '', '^(%d+) (%x+) ?(%d*)$')
+  local fence, owner, at = string.match(redis.call('GET', fenceKey) or '', '^(%d+) (%x+) ?(%d*)$')
   fence = tonumber(fence or 0)
   at = tonumber(at or '') or fence
   if at > t then at = 0 end -- the clock was set back
@@ -44,13 +45,13 @@ end
 
 -- Writes the fence record. ttl is the lock's TTL in ms.
 local function remember(fence, owner, at, ttl)
-  redis.call('SET', KEYS[2], digits(fence) .. ' ' .. owner .. ' ' .. digits(at), 'PX', digits(late / 1000 + ttl))
+  redis.call('SET', fenceKey, digits(fence) .. ' ' .. owner .. ' ' .. digits(at), 'PX', digits(late / 1000 + ttl))
 end
 
 -- Rejects every acquire that is still in transit, and any later one of the given owner. Returns the last fence.
 local function rejectInTransit(t, owner)
   local fence, previous = last(t)
-  local ttl = math.max(late / 1000, redis.call('PTTL', KEYS[2]))
-  redis.pcall('SET', KEYS[2], digits(fence) .. ' ' .. (owner or previous or '0') .. ' ' .. digits(t), 'PX', digits(ttl))
+  local ttl = math.max(late / 1000, redis.call('PTTL', fenceKey))
+  redis.pcall('SET', fenceKey, digits(fence) .. ' ' .. (owner or previous or '0') .. ' ' .. digits(t), 'PX', digits(ttl))
   return fence
 end

@@ -1,12 +1,13 @@
--- Decides one request per key, in order. allow.lua precedes this file.
+-- Decides one request per key, in order. script.go defines newDecide before this file.
 --
--- KEYS     the identities
--- ARGV     for each key, "cost;mode;receipt;limits"
+-- Requests are "cost;mode;receipt;limits":
 --          cost     negative for a refund
---          mode     'peek' to charge nothing, 'force' to charge regardless of the limits, or ''
---          receipt  for a refund or 'force', these numbers from the reply to the charge: time, total of refunds, and each limit's debt
+--          mode     MODE_PEEK to charge nothing, MODE_FORCE to charge regardless of the limits, or ''
+--          receipt  for a refund or MODE_FORCE, these numbers from the reply to the charge: time, total of refunds, and each limit's debt
 --          limits   "slot,kind,unit,n,u,capacity," for each limit
 -- Returns  for each key, the length of the result of decide or simple, and then its elements, or else an error; see transport.Script.Mergeable
+local keys, texts = KEYS, ARGV -- the identities, and the request for each
+
 local call, find, format, match, floor = redis.call, string.find, string.format, string.match, math.floor
 local time = call('TIME')
 local now = time[1] * 1000000 + time[2]
@@ -31,7 +32,7 @@ local function simple(key, stored, r)
     if at > t then return false end -- the clock was set back
   end
   local owed = r.cost
-  if r.kind == 'b' then
+  if r.kind == KIND_BUCKET then
     debt = debt - (t - at) * r.n
     if debt < 0 then debt = 0 end
     at, owed = t, owed * r.u
@@ -42,7 +43,7 @@ local function simple(key, stored, r)
   local passes = debt + owed <= r.capacity
   if passes and r.mode == '' then
     debt = debt + owed
-    local life = r.kind == 'w' and left or debt / r.n * r.unit
+    local life = r.kind == KIND_WINDOW and left or debt / r.n * r.unit
     call('SET', key, format('%s%d,%d;', r.limits, at, debt), 'PX', format('%d', floor(life / 1000) + 2))
   end
   reply[length + 1], reply[length + 2], reply[length + 3], reply[length + 4] = 3, passes and debt or -1 - debt, left, now
@@ -51,23 +52,25 @@ local function simple(key, stored, r)
 end
 
 local requests = {} -- most requests of a batch are alike
+local decide
 local function run(key, text)
   local request, stored = requests[text] or parse(text), call('GET', key)
   requests[text] = request
   if request.kind and simple(key, stored, request) then return end
-  local answer = decide(key, stored, request, now)
+  decide = decide or newDecide(now)
+  local answer = decide(key, stored, request)
   reply[length + 1] = #answer
   for i = 1, #answer do reply[length + 1 + i] = answer[i] end
   length = length + 1 + #answer
 end
 
-if #KEYS == 1 then
-  run(KEYS[1], ARGV[1])
+if #keys == 1 then
+  run(keys[1], texts[1])
   return reply
 end
 reply = {}
-for i = 1, #KEYS do
-  local ok, failure = pcall(run, KEYS[i], ARGV[i])
+for i = 1, #keys do
+  local ok, failure = pcall(run, keys[i], texts[i])
   if not ok then
     length = length + 1
     reply[length] = {err = type(failure) == 'table' and failure.err or failure}

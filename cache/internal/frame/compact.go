@@ -29,6 +29,9 @@ const (
 
 	compactFillBits = 8 * (compactBytes - offCompactFill)
 
+	// maxCompactFresh is half of what its field holds, because the timed fill script may add as much again.
+	maxCompactFresh = math.MaxInt32
+
 	// MaxCompactPayload limits the entries without dependencies that are written in this format. A larger one would save little, and a
 	// lease would rewrite all of it.
 	MaxCompactPayload = 4 << 10
@@ -93,7 +96,7 @@ func (f *Frame) appendCompact(dst []byte) []byte {
 		sectionDependencies: uint64(len(f.Dependencies)),
 	}
 	fresh := uint64(max(0, f.FreshUntil-f.LoadedAt) / 1000)
-	if fresh > math.MaxInt32 { // the timed fill script may add as much again
+	if fresh > maxCompactFresh {
 		sections[sectionFresh] = fresh
 		fresh = 0
 	}

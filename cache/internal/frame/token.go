@@ -46,7 +46,8 @@ func (t Token) FillID() uint64 { return binary.BigEndian.Uint64(t[8:]) }
 const (
 	writtenPrefix = 0xff<<8 | 'W' // by Set or Update
 	addedPrefix   = 0xff<<8 | 'A' // by Add, like a load; that is its only copy if the loader is a stub
-	prefixShift   = 48
+	prefixBytes   = 2
+	prefixShift   = 64 - 8*prefixBytes
 
 	// WrittenBit is the first bit of either prefix. A reload that inherits the id clears it.
 	WrittenBit = 1 << 63

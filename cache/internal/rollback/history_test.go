@@ -16,10 +16,10 @@ const rememberedTokens = 1024
 
 // change records n changes of a kind, as the scripts of an authoritative cache do, but some time ago.
 func (m marks) change(kind string, n int, ago time.Duration) {
-	script := store.PreludeLua + store.HistoryLua + `
+	script := store.Library.Link(`
 		local t = now()
 		for i = 1, tonumber(ARGV[2]) do record(KEYS[1], openHistory(KEYS[1], t), ARGV[1], ARGV[3] - i) end
-		return 1`
+		return 1`)
 	*m.token -= int64(n)
 	first := *m.token + int64(n) - ago.Microseconds()
 	if err := m.server.Admin().Eval(m.t.Context(), script, []string{keys.HistoryKey(m.key)}, kind, n, first).Err(); err != nil {

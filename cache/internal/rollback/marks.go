@@ -11,6 +11,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/lua"
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
@@ -51,7 +52,12 @@ func parseMarks(text string) map[string]mark {
 //go:embed marks.lua
 var marksLua string
 
-var marksScript = transport.NewScript("marks", store.PreludeLua+store.HistoryLua+marksLua).Repeatable()
+var marksLibrary = store.Library.With(lua.Constants{
+	Fields:  map[string]lua.Field{"KEY_CREATED": {From: 0, To: idBytes}, "LAST_DROPPED": {From: idBytes, To: recordBytes}},
+	Numbers: map[string]int64{"MARK_ID_BYTES": idBytes, "RECORD_BYTES": recordBytes, "DROPPED": int64(dropped)},
+})
+
+var marksScript = transport.NewScript("marks", marksLibrary.Link(marksLua)).Repeatable()
 
 // Keys returns the keys without a TTL that belong to the marks at a key.
 func Keys(marks string) []string { return []string{marks, keys.HistoryKey(marks), copyKey(marks)} }

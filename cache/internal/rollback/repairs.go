@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/option"
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
@@ -33,7 +34,7 @@ const (
 //go:embed repairs.lua
 var repairsLua string
 
-var repairsScript = transport.NewScript("repairs", repairsLua).Repeatable()
+var repairsScript = store.NewScript("repairs", repairsLua).Repeatable()
 
 func (l *Loss) keyPrefix() string {
 	return l.key + ":loss:" + strconv.FormatInt(l.history.losses, 10)

@@ -37,5 +37,8 @@
 // whether a value that may be the only copy has expired; see redis_node_time.go. The times of two servers are not
 // comparable, so the retries and replays of an authoritative cache also consult the history; see redis_history.go.
 //
-// Package frame defines the layout of an entry.
+// # Scripts
+//
+// The scripts are in lua/, and each begins with the cases in which it refuses. redis_scripts.go links them with the functions that
+// they share, and gives them their constants. Package frame defines the layout of an entry for both Go and Lua.
 package store

@@ -13,9 +13,9 @@ import (
 
 // leaseOutcomes maps each verdict on a fresh entry or a live lease to the lease script's outcome.
 var leaseOutcomes = map[verdict]int64{
-	isEntry: outcomeFound, isLease: outcomeLeased, isWriting: outcomeWriting, isNewer: outcomeNewer,
-	isInvalidated: outcomeGranted, isOrphan: outcomeGranted, isOtherType: outcomeGranted, isOlder: outcomeGranted,
-	isForeign: outcomeGranted, isBroken: outcomeGranted,
+	isEntry: leaseFound, isLease: leaseHeld, isWriting: leaseWriting, isNewer: leaseNewer,
+	isInvalidated: leaseGranted, isOrphan: leaseGranted, isOtherType: leaseGranted, isOlder: leaseGranted,
+	isForeign: leaseGranted, isBroken: leaseGranted,
 }
 
 // storedCase is the content of a key, as seen by a reader with an epoch and a companion id.
@@ -152,7 +152,7 @@ func compareWithLeaseScript(t *testing.T, s *testStore) {
 		if v == isBroken || v == isForeign {
 			wanted.unusable = Digest(c.raw) // the script relies on the reader for these verdicts
 			if f.Lease.IsWriter() && intactLayout(c.raw) {
-				want = outcomeWriting // the writer is about to replace the entry, and keeps its lease
+				want = leaseWriting // the writer is about to replace the entry, and keeps its lease
 			}
 		}
 		if err := admin.Set(ctx, c.key, c.raw, s.LeaseTTL).Err(); err != nil {

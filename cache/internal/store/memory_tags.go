@@ -49,7 +49,7 @@ func (m *memoryTags) Invalidate(_ context.Context, _ Sender, _ uint64, members [
 		clear(m.tags)
 	} else if over := len(m.tags) - m.keep; over > 0 {
 		oldest := slices.SortedFunc(maps.Values(m.tags), func(a, b memoryTag) int { return cmp.Compare(a.number, b.number) })
-		m.floor = oldest[over-1+m.keep/16]
+		m.floor = oldest[over-1+m.keep/trimShare]
 		maps.DeleteFunc(m.tags, func(_ uint64, tag memoryTag) bool { return tag.number <= m.floor.number })
 	}
 	return TagChanges{Number: m.last, Floor: m.floor.number, Tags: changed}, nil

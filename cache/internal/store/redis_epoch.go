@@ -103,7 +103,7 @@ func (s *redisStore) repairEpoch(ctx context.Context, epoch, seen uint64) uint64
 		return 0
 	case highest != 0 && epoch > highest && s.mayReviveEntries(epoch):
 		// The epoch was lost, and recreated by a process that was unaware of the old one.
-		advanced, err := s.runEpochScript(ctx, s.redis.Read.Do, epochAll, s.allMessage(0))
+		advanced, err := s.runEpochScript(ctx, s.redis.Read.Do, epochAdvance, s.allMessage(0))
 		if !Applied(err) || advanced == 0 {
 			return 0
 		}
@@ -144,7 +144,7 @@ func (s *redisStore) AdvanceEpoch(ctx context.Context, send Sender, restore bool
 	if err != nil {
 		return 0, err
 	}
-	mode, detail := epochAll, int64(0)
+	mode, detail := epochAdvance, int64(0)
 	if restore {
 		mode, detail = epochRestore, codeNothingRemoved
 	}
@@ -159,7 +159,7 @@ func (s *redisStore) AdvanceEpoch(ctx context.Context, send Sender, restore bool
 // The modes of lua/epoch.lua.
 const (
 	epochRead    = "read"    // returns the epoch, and creates it if there is none
-	epochAll     = "all"     // starts a new epoch
+	epochAdvance = "all"     // starts a new epoch
 	epochRestore = "restore" // raises the epoch to the highest one seen
 )
 
@@ -170,7 +170,7 @@ func (s *redisStore) runEpochScript(ctx context.Context, send Sender, mode strin
 		passive = "1"
 	}
 	kind := kindReplayed
-	if mode == epochAll {
+	if mode == epochAdvance {
 		send = s.durably(send)
 		kind = s.history.deleteKind()
 	}
@@ -192,7 +192,7 @@ func (s *redisStore) runEpochScript(ctx context.Context, send Sender, mode strin
 		s.compactInUse.Store(true)
 	}
 	epoch = uint64(reply[0].(int64))
-	if created || mode == epochAll { // the script has written it without a TTL
+	if created || mode == epochAdvance { // the script has written it without a TTL
 		s.notedEpoch.Store(epoch)
 	}
 	if epoch == 0 {

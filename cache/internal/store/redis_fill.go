@@ -115,7 +115,7 @@ func (s *redisStore) failFills(fills []*Fill, err error) {
 
 // The outcomes of the fill scripts.
 const (
-	fillRefused = iota
+	fillLeaseLost = iota
 	fillStored
 	fillAwaited // stored, and its waiters were not notified
 	fillOlder
@@ -198,7 +198,7 @@ func (s *redisStore) fillCommands(ctx context.Context, fills []*Fill, frames []f
 // countFill counts the outcome of a fill script, and returns the reason if that is a refusal.
 func (s *redisStore) countFill(outcome int64) (refusal error) {
 	switch outcome {
-	case fillRefused:
+	case fillLeaseLost:
 		s.Counters.FillsRefused.Add(1)
 		return ErrLeaseLost
 	case fillSuperseded:

@@ -119,7 +119,7 @@ func (h *historyWriter) missingTokens(ctx context.Context, commands []*transport
 	return missing
 }
 
-// unrecordedChange returns the change that a script could not record; see withUnrecorded in lua/history.lua.
+// unrecordedChange returns the change that a script could not record; see withUnrecorded in lua/report.lua.
 func unrecordedChange(c *transport.Command) (kind changeKind, token int64) {
 	const kindIndex, tokenIndex = 5, 6
 	reply, _ := c.Val().([]any)

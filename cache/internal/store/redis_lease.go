@@ -141,11 +141,11 @@ func (s *redisStore) leaseCommand(ctx context.Context, mode LeaseMode, a *leaseA
 
 // The outcomes of lua/lease.lua.
 const (
-	outcomeGranted = iota + 1
-	outcomeFound
-	outcomeLeased
-	outcomeNewer
-	outcomeWriting
+	leaseGranted = iota + 1
+	leaseFound
+	leaseHeld
+	leaseNewer
+	leaseWriting
 )
 
 func (s *redisStore) leaseReply(a *leaseAttempt, c *transport.Command, sent servertime.Client) {
@@ -158,22 +158,22 @@ func (s *redisStore) leaseReply(a *leaseAttempt, c *transport.Command, sent serv
 	extra, _ := reply[min(3, len(reply)-1)].(string)
 
 	switch reply[0].(int64) {
-	case outcomeGranted:
+	case leaseGranted:
 		a.grant(serverTime, sent)
 		a.Granted.NewerEpoch = reply[len(reply)-1] == int64(1)
 		if len(extra) == 8 { // the fill id of the entry under the lease
 			a.Granted.Origin = binary.BigEndian.Uint64([]byte(extra)) &^ frame.WrittenBit
 		}
-	case outcomeNewer:
+	case leaseNewer:
 		a.State = StateNewer
-	case outcomeWriting:
+	case leaseWriting:
 		a.State = StateWriting
-	case outcomeLeased:
+	case leaseHeld:
 		a.State = StateLeased
 		if len(extra) == len(frame.Token{}) {
 			a.await(frame.Token([]byte(extra)))
 		}
-	case outcomeFound:
+	case leaseFound:
 		s.interpret(a.Request, a.key, extra)
 		// The script checked the expiry at the time that it returned, so no estimate of the clock is needed.
 		a.ServerTime = s.redis.Clock.ReadingOf(serverTime, sent)

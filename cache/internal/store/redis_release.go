@@ -68,10 +68,16 @@ func (s *redisStore) Release(ctx context.Context, held []HeldLease) (left []Held
 	return append(left, held[answered:]...)
 }
 
+// The modes of lua/release.lua.
+const (
+	releaseKeep  = "keep"
+	releaseClear = "clear"
+)
+
 func (s *redisStore) releaseCommand(ctx context.Context, h *HeldLease) *transport.Command {
-	mode := "keep"
+	mode := releaseKeep
 	if h.Clear {
-		mode = "clear"
+		mode = releaseClear
 	} else if h.shared { // the first holder keeps the lease, and another waiter can be elected
 		return deleteScript.Command(ctx, s.HedgeKey(h.token), "", "")
 	}

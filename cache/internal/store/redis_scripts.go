@@ -2,24 +2,97 @@ package store
 
 import (
 	_ "embed"
+	"fmt"
 
+	"github.com/go-nearside/nearside/cache/internal/frame"
+	"github.com/go-nearside/nearside/internal/lua"
 	"github.com/go-nearside/nearside/internal/merge"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
+// Library has what the scripts of a cache share: the functions in these files and in package merge, the layout of frames, and
+// the constants below.
+var Library = merge.Library.With(frame.LuaConstants).With(luaConstants, preludeLua, headerLua, compactLua, reportLua, historyLua)
+
 //go:embed lua/prelude.lua
 var preludeLua string
 
-// PreludeLua has the functions that the scripts share.
-var PreludeLua = merge.Lua + preludeLua
+//go:embed lua/header.lua
+var headerLua string
 
 //go:embed lua/compact.lua
-var CompactLua string
+var compactLua string
 
-// HistoryLua follows the prelude in the scripts that use the history of a primary.
-//
+//go:embed lua/report.lua
+var reportLua string
+
 //go:embed lua/history.lua
-var HistoryLua string
+var historyLua string
+
+// luaConstants are the arguments and the outcomes of the scripts.
+var luaConstants = lua.Constants{
+	Strings: map[string]string{
+		"TO_READ":    string(LeaseToRead),
+		"TO_REFRESH": string(LeaseToRefresh),
+		"TO_WRITE":   string(LeaseToWrite),
+
+		"PUBLISH_ALWAYS":     string(publishAlways),
+		"PUBLISH_IF_AWAITED": string(publishIfAwaited),
+		"RELEASE_CLEAR":      releaseClear,
+
+		"UNREAD":         swapUnread,
+		"TIME_NEW":       timeNew,
+		"TIME_CONTINUED": timeContinued,
+
+		"FIRST_ATTEMPT": firstAttempt,
+		"RETRY":         retryAttempt,
+		"REPLAY":        replayAttempt,
+
+		"EPOCH_READ":    epochRead,
+		"EPOCH_ADVANCE": epochAdvance,
+		"EPOCH_RESTORE": epochRestore,
+
+		"TAGS_SINCE":      tagsSince,
+		"TAGS_LOOKUP":     tagsLookup,
+		"TAGS_INVALIDATE": tagsInvalidate,
+		"FLOOR_MEMBER":    floorMember,
+		"SEEN_MEMBER":     seenMember,
+		"NUMBER_FORMAT":   fmt.Sprintf("%%0%d.0f", digits),
+
+		"CHANGE_STORED":   string(kindStored),
+		"CHANGE_REMOVED":  string(kindRemoved),
+		"CHANGE_REPLAYED": string(kindReplayed),
+		"CHANGE_UNHEARD":  string(kindUnheard),
+		"UNKNOWN_HISTORY": unknownHistory,
+
+		"NOTHING_REMOVED_DETAIL": detailText(codeNothingRemoved),
+	},
+	Numbers: map[string]int64{
+		"LEASE_GRANTED": leaseGranted,
+		"LEASE_FOUND":   leaseFound,
+		"LEASE_HELD":    leaseHeld,
+		"LEASE_NEWER":   leaseNewer,
+		"LEASE_WRITING": leaseWriting,
+
+		"FILL_LEASE_LOST": fillLeaseLost,
+		"FILL_STORED":     fillStored,
+		"FILL_AWAITED":    fillAwaited,
+		"FILL_OLDER":      fillOlder,
+		"FILL_SUPERSEDED": fillSuperseded,
+
+		"SWAP_CHANGED": swapChanged,
+		"SWAP_APPLIED": swapApplied,
+		"SWAP_WRITING": swapWriting,
+		"SWAP_NEWER":   swapNewer,
+
+		"ONLY_LOADED":        codeOnlyLoaded,
+		"NOTHING_REMOVED":    codeNothingRemoved,
+		"ID_BYTES":           int64(len(blankID) - len(idPrefix)),
+		"INITIAL_EPOCH_STEP": initialEpochStep,
+		"MAX_DIGITS":         digits,
+		"TRIM_SHARE":         trimShare,
+	},
+}
 
 //go:embed lua/record.lua
 var recordLua string
@@ -68,19 +141,24 @@ var releaseLua string
 
 // The lease, fill and swap scripts are not repeatable, because a second run would mistake the first for another process.
 var (
-	leaseScript     = transport.NewScript("lease", PreludeLua+CompactLua+leaseLua)
-	fillScript      = transport.NewScript("fill", FillLua)
-	fillTimedScript = transport.NewScript("fill, timed", PreludeLua+CompactLua+FillTimedLua)
-	swapScript      = transport.NewScript("swap", PreludeLua+CompactLua+HistoryLua+swapLua)
-	readScript      = transport.NewScript("read", readLua).Repeatable()
-	deleteScript    = transport.NewScript("delete", PreludeLua+DeleteLua).Repeatable()
-	removeScript    = transport.NewScript("delete", PreludeLua+HistoryLua+removeLua).Repeatable()
-	recordScript    = transport.NewScript("record", PreludeLua+HistoryLua+recordLua).Repeatable()
-	renewScript     = transport.NewScript("renew", PreludeLua+renewLua).Repeatable()
-	epochScript     = transport.NewScript("epoch", PreludeLua+HistoryLua+epochLua).Repeatable()
-	epochCopyScript = transport.NewScript("epoch copy", PreludeLua+epochCopyLua).Repeatable()
-	discardScript   = transport.NewScript("discard", PreludeLua+discardLua).Repeatable()
-	persistScript   = transport.NewScript("persist", persistLua).Repeatable()
-	tagsScript      = transport.NewScript("tags", PreludeLua+tagsLua).Repeatable()
-	releaseScript   = transport.NewScript("release", PreludeLua+releaseLua).Repeatable()
+	leaseScript     = NewScript("lease", leaseLua)
+	fillScript      = NewScript("fill", FillLua)
+	fillTimedScript = NewScript("fill, timed", FillTimedLua)
+	swapScript      = NewScript("swap", swapLua)
+	readScript      = NewScript("read", readLua).Repeatable()
+	deleteScript    = NewScript("delete", DeleteLua).Repeatable()
+	removeScript    = NewScript("delete", removeLua).Repeatable()
+	recordScript    = NewScript("record", recordLua).Repeatable()
+	renewScript     = NewScript("renew", renewLua).Repeatable()
+	epochScript     = NewScript("epoch", epochLua).Repeatable()
+	epochCopyScript = NewScript("epoch copy", epochCopyLua).Repeatable()
+	discardScript   = NewScript("discard", discardLua).Repeatable()
+	persistScript   = NewScript("persist", persistLua).Repeatable()
+	tagsScript      = NewScript("tags", tagsLua).Repeatable()
+	releaseScript   = NewScript("release", releaseLua).Repeatable()
 )
+
+// NewScript links a script with Library.
+func NewScript(name, source string) *transport.Script {
+	return transport.NewScript(name, Library.Link(source))
+}

@@ -186,12 +186,19 @@ func (s *redisStore) swapMessage(w *Swap) message {
 	return s.removalMessage(w.Request.Physical)
 }
 
+// Arguments of lua/swap.lua.
+const (
+	swapUnread    = "*"
+	timeNew       = "new"
+	timeContinued = "continued"
+)
+
 func (s *redisStore) swapCommand(ctx context.Context, w *Swap, f *frame.Frame, at *nodeTime, deadline servertime.Server, m *message) *transport.Command {
 	var expected, yield, entry, timed, ttl, stale, replayed string
 	r := w.Request
 	switch {
 	case w.Blind:
-		expected = "*"
+		expected = swapUnread
 	case r.exists:
 		expected = Digest(r.stored)
 	}
@@ -216,9 +223,9 @@ func (s *redisStore) swapCommand(ctx context.Context, w *Swap, f *frame.Frame, a
 		switch {
 		case w.continues():
 			f.LoadedAt = r.frame.LoadedAt
-			timed = "continued"
+			timed = timeContinued
 		case !f.Compact, !w.Loaded:
-			timed = "new"
+			timed = timeNew
 		}
 		entry = f.Text()
 	}

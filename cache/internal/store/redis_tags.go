@@ -24,6 +24,22 @@ func (r *Redis) NewTagSet(key string, keep int) TagSet {
 	return &redisTags{redis: r, key: key, keep: keep}
 }
 
+// The modes of lua/tags.lua.
+const (
+	tagsSince      = "read"
+	tagsLookup     = "lookup"
+	tagsInvalidate = "void"
+)
+
+// The members of the set that are not tags.
+const (
+	floorMember = "floor"
+	seenMember  = "seen"
+)
+
+// A full set loses 1/trimShare more than its excess, so that most invalidations need not trim it.
+const trimShare = 16
+
 // TagsName is the bus name for tag messages. No cache has this name.
 const TagsName = "\x00tags"
 
@@ -48,7 +64,7 @@ func TagMembers(hashes []uint64) []string {
 	return members
 }
 
-// isTagMember reports whether a member of the set is a tag, and not "floor" or "seen".
+// isTagMember reports whether a member of the set is a tag, and not floorMember or seenMember.
 func isTagMember(member string) bool { return len(member) == 8 }
 
 // TagHash is the inverse of TagMember.
@@ -61,7 +77,7 @@ func (g *redisTags) Invalidate(ctx context.Context, send Sender, seen uint64, me
 		m = g.redis.keysMessage(TagsName, append(slices.Clip(members), numbers)...)
 	}
 	route := g.redis.route(ctx, &m, g.key)
-	args := append([]string{"void", strconv.FormatUint(seen, 10), strconv.Itoa(g.keep), route, m.Payload}, members...)
+	args := append([]string{tagsInvalidate, strconv.FormatUint(seen, 10), strconv.Itoa(g.keep), route, m.Payload}, members...)
 	command := tagsScript.Command(ctx, g.key, args...)
 	sent, err := g.redis.send(ctx, send, []*transport.Command{command}, []message{m})
 	if err != nil {
@@ -78,7 +94,7 @@ func (g *redisTags) Invalidate(ctx context.Context, send Sender, seen uint64, me
 	return out, g.redis.published(reply)
 }
 
-const digits = 16 // of a number in a message
+const digits = 16 // of a tag number in a message, and at most of an epoch
 
 // ParseTagChanges decodes a bus message.
 func ParseTagChanges(keys []string) (out TagChanges, ok bool) {
@@ -100,7 +116,7 @@ func ParseTagChanges(keys []string) (out TagChanges, ok bool) {
 }
 
 func (g *redisTags) Since(ctx context.Context, from, seen uint64, limit int, along []*transport.Command) (out TagChanges, next uint64, err error) {
-	out, n, err := g.read(ctx, along, "read", seen, strconv.FormatUint(from, 10), strconv.Itoa(limit))
+	out, n, err := g.read(ctx, along, tagsSince, seen, strconv.FormatUint(from, 10), strconv.Itoa(limit))
 	if err != nil || n < limit {
 		return out, 0, err
 	}
@@ -111,7 +127,7 @@ func (g *redisTags) Since(ctx context.Context, from, seen uint64, limit int, alo
 }
 
 func (g *redisTags) Lookup(ctx context.Context, seen uint64, hashes []uint64) (TagChanges, error) {
-	out, _, err := g.read(ctx, nil, "lookup", seen, TagMembers(hashes)...)
+	out, _, err := g.read(ctx, nil, tagsLookup, seen, TagMembers(hashes)...)
 	return out, err
 }
 

@@ -9,12 +9,8 @@ import (
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-const (
-	// floorMember is the member of the tag set whose score is the floor.
-	floorMember = "floor"
-	// peekPause is how long Peek is not tried after Redis has refused it, as a replica or a full server does.
-	peekPause = time.Second
-)
+// peekPause is how long Peek is not tried after Redis has refused it, as a replica or a full server does.
+const peekPause = time.Second
 
 func (g *redisTags) Peek(ctx context.Context, synced, seen uint64, limit int) (out TagChanges, settled bool, err error) {
 	if g.redis.Clock.Now() < g.peekResumes.Load() {

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/go-nearside/nearside/cache/internal/frame"
+	"github.com/go-nearside/nearside/internal/merge"
 	"github.com/go-nearside/nearside/internal/servertime"
 )
 
@@ -54,19 +55,22 @@ const unrecordedToken servertime.Server = 1
 // The code of Extent is the detail of a message, which older releases neither set nor read. ID is in an additional last
 // key, which they evict like any other.
 const (
-	offDetail = 21
-	idPrefix  = "\x00\x9fNS"
-	blankID   = idPrefix + "\x00\x00\x00\x00\x00\x00\x00\x00"
+	idPrefix = "\x00\x9fNS"
+	blankID  = idPrefix + "\x00\x00\x00\x00\x00\x00\x00\x00"
 )
 
 // withDetail returns a message with a detail. A script sets that of a message that has none.
 func withDetail(m message, detail int64) message {
 	if m.Payload != "" {
-		var bytes [8]byte
-		binary.BigEndian.PutUint64(bytes[:], uint64(detail))
-		m.Payload = m.Payload[:offDetail] + string(bytes[:]) + m.Payload[offDetail+len(bytes):]
+		m.Payload = m.Payload[:merge.DetailOffset] + detailText(detail) + m.Payload[merge.HeaderBytes:]
 	}
 	return m
+}
+
+func detailText(detail int64) string {
+	var bytes [8]byte
+	binary.BigEndian.PutUint64(bytes[:], uint64(detail))
+	return string(bytes[:])
 }
 
 // parseRemoval returns the keys of a received message, and what it has removed. For an older release, which does not

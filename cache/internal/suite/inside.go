@@ -82,7 +82,7 @@ func EpochKey(namespace, name string) string { return keys.NewLayout(namespace, 
 func DiscardKey(namespace, name string) string { return keys.NewLayout(namespace, name).DiscardKey() }
 
 // DeleteDigest returns the SHA-1 with which the delete script is called.
-func DeleteDigest() string { return store.Digest(store.PreludeLua + store.DeleteLua) }
+func DeleteDigest() string { return store.Digest(store.Library.Link(store.DeleteLua)) }
 
 // Frame is a frame whose times are plain microseconds, like those of the command TIME.
 type Frame struct {
@@ -152,7 +152,7 @@ func StartRefresh[K comparable, V any](ctx context.Context, c *cache.Cache[K, V]
 }
 
 // FillScripts are the sources of the two fill scripts.
-var FillScripts = []string{store.FillLua, store.PreludeLua + store.CompactLua + store.FillTimedLua}
+var FillScripts = []string{store.Library.Link(store.FillLua), store.Library.Link(store.FillTimedLua)}
 
 // TagCalls counts the tag invalidations that this process has seen.
 func TagCalls(c *cache.Client) uint64 { return runtimeOf(c).Tags.Pending.Sequence() }

@@ -1,34 +1,77 @@
--- Translates a compact entry, as defined in frame_compact.go, to the header that prelude.lua describes.
-local function readBytes(s, from, to)
-  local n = 0
-  for i = from, to do n = n * 256 + string.byte(s, i) end
-  return n
+-- Functions that derive a full header from a compact entry.
+
+local function hasFlag(flags, flag) return flags % (2 * flag) >= flag end
+
+-- Returns the header of the frame at a key up to its lease, or nil if there is none. That of a compact entry without a lease
+-- has only the fields that writtenAt needs.
+local function readHeader(key)
+  local stored = readRange(key, MAGIC.offset, LEASE.lastOffset)
+  if #stored < COMPACT_HEADER_BYTES or string.sub(stored, MAGIC.first, MAGIC.last) ~= MAGIC_BYTES then return nil end
+  if string.byte(stored, LAYOUT.first) ~= LAYOUT_COMPACT then return #stored == LEASE.last and stored or nil end
+
+  local flags = string.byte(stored, COMPACT_FLAGS.first)
+  local kind = hasFlag(flags, COMPACT_NEGATIVE) and KIND_NEGATIVE or KIND_VALUE
+  local loadedAt = '\0' .. string.sub(stored, COMPACT_LOADED_AT.first, COMPACT_LOADED_AT.last)
+  local fillID = hasFlag(flags, COMPACT_WRITTEN) and overwrite(FILL_ID.zeros, 1, WRITTEN_PREFIX) or FILL_ID.zeros
+  return MAGIC_BYTES .. string.char(LAYOUT_LEASED, kind) .. FLAGS.zeros .. SCHEMA.zeros .. loadedAt .. FRESH_UNTIL.zeros ..
+    EXPIRES.zeros .. SHAPE.zeros .. fillID .. COMPANION_OF.zeros .. EPOCH.zeros .. LEASE.zeros
 end
 
--- stored is a compact entry, which may be behind the header of its lease. If its checksum is the given one plus its length, the
--- header gets the given shape. Returns the header, or nil and whether the entry has a newer format.
-local function expand(stored, checksum, shape)
-  local leased = string.byte(stored, 4) == 52
-  local at, zeros = leased and 112 or 0, '\0\0\0\0\0\0\0\0'
-  if #stored < at + 32 or string.sub(stored, at + 1, at + 4) ~= '\159NS3' then return nil, false end
-  local flags = string.byte(stored, at + 5)
-  local sections = {zeros, zeros, zeros, zeros, zeros, zeros, zeros, zeros} -- schema, stale, version, tags, companion, fill, fresh, dependencies
-  local i = at + 33
-  while flags % 16 >= 8 and string.byte(stored, i) ~= 0 do
-    local id, length = string.byte(stored, i, i + 1)
-    if id and id > #sections then return nil, true end
-    if not length or length > 8 or i + 1 + length > #stored then return nil, false end
-    sections[id] = string.sub(zeros, length + 1) .. string.sub(stored, i + 2, i + 1 + length)
-    i = i + 2 + length
+-- Returns the sections of a compact entry that follows a number of other bytes. Each is padded to 8 bytes, and nil if it is absent.
+-- If they cannot be parsed, returns nil and whether they have a newer format.
+local function parseSections(stored, before)
+  local sections = {}
+  if not hasFlag(string.byte(stored, before + COMPACT_FLAGS.first), COMPACT_SECTIONS) then return sections end
+  local at = before + COMPACT_HEADER_BYTES + 1
+  while string.byte(stored, at) ~= SECTION_END do
+    local id, length = string.byte(stored, at, at + 1)
+    if id and id >= SECTION_COUNT then return nil, true end
+    if not length or length > 8 or at + 1 + length > #stored then return nil, false end
+    sections[id] = string.rep('\0', 8 - length) .. string.sub(stored, at + 2, at + 1 + length)
+    at = at + 2 + length
   end
-  local sum = readBytes(stored, at + 6, at + 9)
-  if math.floor(sum / 2^24) ~= math.floor(checksum / 2^24) or (sum - checksum - (#stored - at)) % 2^24 ~= 0 then shape = zeros .. zeros end
-  local fresh = math.min(2^53, readBytes(stored, at + 10, at + 16) + (readBytes(stored, at + 17, at + 20) + read64(sections[7], 1)) * 1000)
-  local expires = math.min(2^53, fresh + read64(sections[2], 1) * 1000)
-  local fill = write64(readBytes(sections[6], 6, 8) + (flags % 8 >= 4 and 16733952 or 0)) -- '\255W\0'
-  return '\159NS4' .. (flags % 4 >= 2 and 'n' or 'v') .. (leased and string.sub(stored, 6, 6) or '\0') .. string.sub(sections[1], 7) ..
-    '\0' .. string.sub(stored, at + 10, at + 16) .. write64(fresh) .. write64(expires) .. shape ..
-    string.sub(fill, 6) .. string.sub(stored, at + 28, at + 32) .. sections[5] .. '\0' .. string.sub(stored, at + 21, at + 27) ..
-    (leased and string.sub(stored, 73, 96) or string.rep(zeros, 3)) .. write64(#stored - at) .. sections[3]
+  return sections
 end
 
+-- Whether the checksum of a compact entry, which follows a number of other bytes, is the given one plus its length.
+local function matchesChecksum(stored, before, checksum)
+  local sum = readNumber(stored, before + COMPACT_CHECKSUM.first, before + COMPACT_CHECKSUM.last)
+  local sameType = math.floor(sum / CHECKSUM_MODULUS) == math.floor(checksum / CHECKSUM_MODULUS)
+  return sameType and (sum - checksum - (#stored - before)) % CHECKSUM_MODULUS == 0
+end
+
+-- Returns the header that a compact entry has or would have under a lease. It gets the given shape if the entry matches the
+-- checksum. If the entry cannot be parsed, returns nil and whether it has a newer format.
+local function expand(stored, checksum, shape)
+  local leased = string.byte(stored, LAYOUT.first) == LAYOUT_LEASED
+  local before = leased and HEADER_BYTES or 0
+  local compact = string.sub(stored, before + 1, before + COMPACT_HEADER_BYTES)
+  if #compact < COMPACT_HEADER_BYTES or layoutOf(compact) ~= LAYOUT_COMPACT then return nil, false end
+  local sections, newer = parseSections(stored, before)
+  if not sections then return nil, newer end
+  local function section(id) return sections[id] and read64(sections[id], 1) or 0 end
+
+  local flags = string.byte(compact, COMPACT_FLAGS.first)
+  local kind = hasFlag(flags, COMPACT_NEGATIVE) and KIND_NEGATIVE or KIND_VALUE
+  local leaseFlags = leased and string.byte(stored, FLAGS.first) or 0
+  local schema = sections[SECTION_SCHEMA] and string.sub(sections[SECTION_SCHEMA], -SCHEMA.size) or SCHEMA.zeros
+
+  local loadedAt = '\0' .. string.sub(compact, COMPACT_LOADED_AT.first, COMPACT_LOADED_AT.last)
+  local freshMillis = readNumber(compact, COMPACT_FRESH_FOR.first, COMPACT_FRESH_FOR.last) + section(SECTION_FRESH)
+  local freshUntil = math.min(2^53, read64(loadedAt, 1) + freshMillis * 1000)
+  local expires = math.min(2^53, freshUntil + section(SECTION_STALE) * 1000)
+
+  local startBytes = FILL_ID.size - COMPACT_FILL_ID.size -- those of the fill id that the compact header lacks
+  local fillStart = sections[SECTION_FILL] and readNumber(sections[SECTION_FILL], 9 - startBytes, 8) or 0
+  if hasFlag(flags, COMPACT_WRITTEN) then fillStart = fillStart + WRITTEN_SECTION end
+  local fillID = string.sub(write64(fillStart), -startBytes) .. string.sub(compact, COMPACT_FILL_ID.first, COMPACT_FILL_ID.last)
+
+  if not matchesChecksum(stored, before, checksum) then shape = SHAPE.zeros end
+  local companionOf = sections[SECTION_COMPANION] or COMPANION_OF.zeros
+  local epoch = '\0' .. string.sub(compact, COMPACT_EPOCH.first, COMPACT_EPOCH.last)
+  local lease = leased and string.sub(stored, LEASE.first, LEASE.last) or LEASE.zeros
+  local lengths = write64(#stored - before) -- it has no key, and the compact entry is its payload
+  local version = sections[SECTION_VERSION] or VERSION.zeros
+  return MAGIC_BYTES .. string.char(LAYOUT_LEASED, kind, leaseFlags) .. schema .. loadedAt .. write64(freshUntil) ..
+    write64(expires) .. shape .. fillID .. companionOf .. epoch .. lease .. lengths .. version
+end

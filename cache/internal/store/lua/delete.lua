@@ -1,27 +1,31 @@
 -- Deletes keys, including their leases, and publishes the invalidation. An authoritative cache uses remove.lua instead.
--- KEYS     the keys
--- ARGV     1 the bus channel  2 the message
---          3... optionally a cutoff for each key: a time, or '' to spare nothing. See cutoff.go.
 -- Returns  see report; the outcome is 1
-local t = now()
+local keys = KEYS
+local route, message = ARGV[1], ARGV[2]
+local cutoffs = {unpack(ARGV, 3)} -- none, or for each key a time, ONLY_LOADED, or '' to spare nothing; see cutoff.go
 
--- Whether a delete with a cutoff leaves a header, which may be nil. The cutoff 1 is OnlyLoaded.
-local function spares(head, cutoff)
-  if cutoff == 1 and head then
-    local marker = string.byte(head, 4)
-    local unmarked = marker < 51 and string.sub(head, 5, 5) == 'v' and string.sub(head, 73, 96) == string.rep('\0', 24)
-    if unmarked or marker > 52 or string.byte(head, 73) >= 128 then return true end
-  end
-  return writtenAt(head) > cutoff
+-- Whether a frame may hold a written value or be about to, although its fill id does not say so.
+local function mayBeWritten(header)
+  local layout = string.byte(header, LAYOUT.first)
+  local unsigned = layout < LAYOUT_COMPACT and string.sub(header, LEASE.first, LEASE.last) == LEASE.zeros
+  local ofOlderRelease = unsigned and kindOf(header) == KIND_VALUE
+  return ofOlderRelease or layout > LAYOUT_LEASED or heldByWriter(header)
 end
 
-if #ARGV == 2 then
-  redis.call('UNLINK', unpack(KEYS))
+-- Whether a delete with a cutoff leaves a header, which may be nil.
+local function spares(header, cutoff)
+  if cutoff == ONLY_LOADED and header and mayBeWritten(header) then return true end
+  return writtenAt(header) > cutoff
+end
+
+local t = now()
+if #cutoffs == 0 then
+  redis.call('UNLINK', unpack(keys))
 else
-  for i, key in ipairs(KEYS) do
-    local cutoff = tonumber(ARGV[i + 2])
-    local spared = cutoff and spares(header(key), cutoff)
+  for i, key in ipairs(keys) do
+    local cutoff = tonumber(cutoffs[i])
+    local spared = cutoff and spares(readHeader(key), cutoff)
     if not spared then redis.call('UNLINK', key) end
   end
 end
-return report(1, t, ARGV[1], ARGV[2], tonumber(ARGV[3] or '') or t)
+return report(1, t, route, message, tonumber(cutoffs[1] or '') or t)

@@ -1,116 +1,160 @@
--- Takes the lease of a key. For an absent key, redis_lease.go does the same with SET NX; keep the two equivalent.
--- KEYS[1]  the key
--- ARGV     1 token  2 token of an earlier attempt whose outcome is unknown, or zeros  3 lease TTL, ms  4 schema
---          5 'read' (after a miss), 'write' (revokes every other lease) or 'refresh' (of a fresh value that is due)
---          6 sha1 of the bytes that the caller could not use, or ''  7 a lease frame's header up to its token
---          8 the rest of that frame  9 a non-zero byte if the caller will wait for another holder and wants to be notified
---          10 the fraction of its TTL after which a value is refreshed  11 the maximum clock skew, microseconds
---          12 the checksum of a compact entry, less its length
--- Returns  {outcome, time, 1 if something that is not a string was removed, and then
---          the frame if FOUND, the holder's token if LEASED, or if GRANTED the fill id of a value that stays or '', and then
---          1 if the previous frame had a newer epoch than the caller's, or 0}
-local GRANTED, FOUND, LEASED, NEWER, WRITING = 1, 2, 3, 4, 5
-local token, earlier, mode, ours = ARGV[1], ARGV[2], ARGV[5], ARGV[7]
-local ttl, schema = tonumber(ARGV[3]), tonumber(ARGV[4])
+-- Takes the lease of a key, which is the right to fill it. For an absent key, redis_lease.go does the same with SET NX; keep the
+-- two equivalent. It refuses in these cases, which it tests in this order:
+--
+--   LEASE_NEWER    The key holds a frame of a newer format or a higher schema, which must be left alone.
+--   LEASE_FOUND    The entry is valid and fresh, and not due for a refresh.
+--   LEASE_WRITING  A writer has a live lease on a valid frame.
+--   LEASE_HELD     A reader has one.
+--
+-- A writer is refused only in the first case, and otherwise takes the lease from any holder. The exception is a frame that the
+-- caller has found unusable: anyone replaces that, whatever its schema, unless a writer has a live lease on it (LEASE_WRITING).
+--
+-- Returns  {LEASE_GRANTED or a refusal, time, 1 if a key of another type was removed or else 0, details}. The details are
+--          for LEASE_FOUND    the stored frame
+--          for LEASE_HELD     the holder's token
+--          for LEASE_GRANTED  the fill id of the entry that stays or '', and 1 if the frame had a later epoch than the caller's or else 0
+local key = KEYS[1]
+local token = ARGV[1] -- of the new lease
+local earlierToken = ARGV[2] -- of an attempt by the same caller whose reply was lost, or zeros
+local ttlMillis = ARGV[3] -- of the lease
+local schema = tonumber(ARGV[4]) -- the caller's
+local mode = ARGV[5] -- TO_READ after a miss, TO_REFRESH for a fresh value that may be due, or TO_WRITE
+local unusable = ARGV[6] -- the SHA-1 of stored bytes that the caller could not use, or ''
+local ours, ourRest = ARGV[7], ARGV[8] -- the caller's lease frame before and after its lease; ours has its epoch, shape and companion
+local callerWaits = ARGV[9] ~= '\0' -- for another holder, and wants to be notified
+local refreshAfter = ARGV[10] -- the fraction of its TTL after which a value is due
+local maxClockSkew = ARGV[11] -- between the clocks of an epoch and of an entry, microseconds
+local checksum = ARGV[12] -- of the caller's compact entries, less their length
+
 local t = now()
+local ttl = tonumber(ttlMillis)
+local leaseEnd = t + ttl * 1000
+local ourEpoch = read64(ours, EPOCH.first)
 
-local current, repaired = redis.pcall('GET', KEYS[1]), 0
-if type(current) == 'table' then
-  if not string.find(current.err, 'WRONGTYPE', 1, true) then return current end
-  redis.call('UNLINK', KEYS[1])
-  current = false
-  repaired = 1
+-- Parsing
+
+-- Returns the header of a frame in formats 1 to 3 as format 2 would have it, or nil if its lengths do not add up.
+local function parseOlder(stored, layout)
+  if #stored < SHORT_HEADER_BYTES then return nil end
+  local keyBytes = readNumber(stored, KEY_LENGTH.first, KEY_LENGTH.last)
+  local headerBytes = #stored - keyBytes - readNumber(stored, PAYLOAD_LENGTH.first, PAYLOAD_LENGTH.last)
+  if headerBytes == (layout == LAYOUT_TAGGED and TAGGED_HEADER_BYTES or HEADER_BYTES) then return stored end
+  if headerBytes ~= SHORT_HEADER_BYTES or layout == LAYOUT_TAGGED then return nil end
+
+  local header = string.sub(stored, 1, LEASE.last)
+  local ofFirstRelease = string.sub(header, FILL_ID.first, EPOCH.last) == FILL_ID.zeros .. SHORT_VERSION.zeros .. EPOCH.zeros
+  if not ofFirstRelease then return overwrite(header, COMPANION_OF.first, COMPANION_OF.zeros) end
+
+  -- That release stores no shape, companion or epoch, and no TTL in a lease frame. Its entries are compared by time with an epoch
+  -- from InvalidateAll, as in redisStore.predates.
+  local isLease = kindOf(header) == KIND_LEASE
+  local predates = not isLease and ourEpoch % INITIAL_EPOCH_STEP ~= 0 and read64(header, LOADED_AT.first) < ourEpoch + maxClockSkew
+  if isLease then header = overwrite(header, FRESH_UNTIL.first, write64(2^53)) end
+  header = overwrite(header, SHAPE.first, string.sub(ours, SHAPE.first, SHAPE.last))
+  header = overwrite(header, COMPANION_OF.first, string.sub(ours, COMPANION_OF.first, COMPANION_OF.last))
+  return overwrite(header, EPOCH.first, write64(predates and 0 or ourEpoch))
 end
 
--- The marker after the magic is '1', '2' in tagged caches, or '3' or '4' for a compact entry.
-local stored = current
-local magic = current and #current > 3 and string.sub(current, 1, 3) == string.sub(ours, 1, 3)
-local marker = magic and string.byte(current, 4) or 0
-local framed = marker >= 49 and marker <= 50 and #current >= 104
-local short, first = false, false -- a short header; original format 1, which has neither shape nor epoch
-if framed then
-  local lengths = read64(current, 97)
-  local header = #current - math.floor(lengths / 2^32) - lengths % 2^32
-  if marker == 50 then
-    framed = header == 120
-  else
-    short = header == 104
-    framed = short or header == 112
+-- Returns the header of the stored bytes. If they cannot be parsed, returns nil and whether they have a newer format.
+local function parse(stored)
+  local layout = layoutOf(stored)
+  if layout > LAYOUT_LEASED then return nil, true end
+  if layout >= LAYOUT_COMPACT then return expand(stored, tonumber(checksum), string.sub(ours, SHAPE.first, SHAPE.last)) end
+  return layout >= LAYOUT_PLAIN and parseOlder(stored, layout) or nil, false
+end
+
+-- Judging. redisStore.judge has the same rules.
+
+-- A frame and its lease are invalid if they predate the caller's epoch, have another type or accompany another entry.
+local function isValid(header)
+  return read64(header, EPOCH.first) >= ourEpoch
+    and string.sub(header, SHAPE.first, SHAPE.last) == string.sub(ours, SHAPE.first, SHAPE.last)
+    and string.sub(header, COMPANION_OF.first, COMPANION_OF.last) == string.sub(ours, COMPANION_OF.first, COMPANION_OF.last)
+end
+
+-- A lease that has longer to live than its TTL is not live. It was taken before this server's clock was set back, so its holder
+-- may be dead. SET NX stores no real expiry, so with byKeyTTL that of the key is compared instead.
+local function hasLiveLease(header, byKeyTTL)
+  local ends = read64(header, LEASE_EXPIRY.first)
+  if ends <= t then return false end
+  if not byKeyTTL then return ends <= leaseEnd end
+  local leaseTTL = read64(header, FRESH_UNTIL.first) -- a lease frame has it in that place
+  return redis.call('PTTL', key) * 1000 <= leaseTTL
+end
+
+-- Returns the refusal for a valid frame of the caller's schema, or else nil and whether its entry stays readable under the lease.
+local function judge(header)
+  local kind, loadedAt, freshUntil = kindOf(header), read64(header, LOADED_AT.first), read64(header, FRESH_UNTIL.first)
+  local isEntry = kind ~= KIND_LEASE and loadedAt <= t -- one from the future was written before the clock was set back
+  local fresh = isEntry and freshUntil > t
+  if mode == TO_WRITE then return nil, fresh end
+
+  local due = mode == TO_REFRESH and t - loadedAt >= refreshAfter * (freshUntil - loadedAt)
+  if fresh and not due then return LEASE_FOUND end
+
+  local leasedByAnother = hasLiveLease(header, kind == KIND_LEASE) and string.sub(header, TOKEN.first, TOKEN.last) ~= earlierToken
+  if leasedByAnother then return heldByWriter(header) and LEASE_WRITING or LEASE_HELD end
+
+  local mayBeServedStale = isEntry and kind == KIND_VALUE and read64(header, EXPIRES.first) > t
+  return nil, fresh or mayBeServedStale
+end
+
+-- Granting
+
+-- Puts the lease into the header of an entry that stays readable.
+local function leaseEntry(stored, header)
+  if string.byte(stored, LAYOUT.first) == LAYOUT_COMPACT then redis.call('SET', key, header .. stored, 'KEEPTTL') end -- makes room
+  redis.call('SETRANGE', key, LEASE.offset, token .. write64(leaseEnd))
+  local flags = string.byte(header, FLAGS.first)
+  if flags >= FLAG_AWAITED then redis.call('SETRANGE', key, FLAGS.offset, string.char(flags - FLAG_AWAITED)) end
+  if redis.call('PTTL', key) < ttl then redis.call('PEXPIRE', key, ttlMillis) end
+end
+
+-- Replaces the key with a lease frame. previous is the header of a valid frame, or nil.
+local function leaseKey(previous)
+  local head = ours
+  if mode == TO_WRITE then -- in place of a load time: since when writers have held the lease without a delete in between
+    local continued = previous and kindOf(previous) == KIND_LEASE and heldByWriter(previous)
+    head = overwrite(head, LOADED_AT.first, continued and string.sub(previous, LOADED_AT.first, LOADED_AT.last) or write64(t))
   end
-  first = short and string.sub(current, 49, 72) == string.rep('\0', 24)
-elseif marker > 50 then
-  local newer = marker > 52
-  if not newer then current, newer = expand(stored, tonumber(ARGV[12]), string.sub(ours, 33, 48)) end
-  if newer then return {NEWER, t, repaired} end
-  framed = current ~= nil
-end
-if framed and ARGV[6] ~= '' and redis.sha1hex(stored) == ARGV[6] then
-  -- A writer is about to replace the unusable value, and must keep its lease.
-  local ends = read64(current, 89)
-  local live = ends > t and ends <= t + ttl * 1000
-  if live and string.byte(current, 73) >= 128 then return {WRITING, t, repaired} end
-  framed = false
+  redis.call('SET', key, head .. token .. write64(leaseEnd) .. ourRest, 'PX', ttlMillis)
 end
 
-local keep, flags = false, 0 -- readers keep an expired value that may be served stale
-if framed then
-  local theirs = string.byte(current, 7) * 256 + string.byte(current, 8)
-  if theirs > schema then return {NEWER, t, repaired} end
-  -- The value and its lease are invalid if they predate the caller's epoch, have another type or accompany another entry.
-  local epoch = read64(ours, 65)
-  if first then -- as in redisStore.predates
-    framed = string.sub(current, 5, 5) == 'l' or epoch % 256 == 0 or read64(current, 9) >= epoch + ARGV[11]
-  else
-    local companionOf = short and string.rep('\0', 8) or string.sub(current, 57, 64)
-    local sameType = string.sub(current, 33, 48) == string.sub(ours, 33, 48)
-    framed = read64(current, 65) >= epoch and sameType and companionOf == string.sub(ours, 57, 64)
-  end
-end
-if framed then
-  local theirs = string.byte(current, 7) * 256 + string.byte(current, 8)
-  local held = string.sub(current, 73, 88)
-  local kind = string.sub(current, 5, 5)
-  local loadedAt, freshUntil = read64(current, 9), read64(current, 17)
-  flags = string.byte(current, 6)
+-- The script itself
 
-  -- A frame from the future was written before this server's clock was set back.
-  local usable = theirs == schema and loadedAt <= t
-  local fresh = usable and kind ~= 'l' and freshUntil > t
-  local stale = usable and kind == 'v' and read64(current, 25) > t
-  keep = fresh or stale and mode ~= 'write'
-  if mode ~= 'write' then
-    local due = mode == 'refresh' and t - loadedAt >= tonumber(ARGV[10]) * (freshUntil - loadedAt)
-    if fresh and not due then return {FOUND, t, repaired, stored} end
-    -- A lease that has longer to live than its TTL was taken before this server's clock was set back: its holder may be dead.
-    local ends = read64(current, 89)
-    local live = ends > t
-    if kind == 'l' then
-      live = live and (first or redis.call('PTTL', KEYS[1]) * 1000 <= freshUntil)
-    else
-      live = live and ends <= t + ttl * 1000
-    end
-    if theirs == schema and live and held ~= earlier then
-      if string.byte(held, 1) >= 128 then return {WRITING, t, repaired} end
-      local announce = ARGV[9] ~= '\0' and flags < 2
-      if announce and kind ~= 'n' then redis.call('SETRANGE', KEYS[1], 5, string.char(flags + 2)) end
-      return {LEASED, t, repaired, held}
-    end
-  end
+local stored, removedOtherType = redis.pcall('GET', key), 0
+if type(stored) == 'table' then
+  if not hasCode(stored, 'WRONGTYPE') then return stored end
+  redis.call('UNLINK', key)
+  stored, removedOtherType = false, 1
 end
 
-local newer = framed and read64(current, 65) > read64(ours, 65) and 1 or 0
-local lease = token .. write64(t + ttl * 1000)
-if keep then
-  if marker == 51 then redis.call('SET', KEYS[1], current .. stored, 'KEEPTTL') end -- makes room for the lease
-  redis.call('SETRANGE', KEYS[1], 72, lease)
-  if flags >= 2 then redis.call('SETRANGE', KEYS[1], 5, string.char(flags - 2)) end
-  if redis.call('PTTL', KEYS[1]) < ttl then redis.call('PEXPIRE', KEYS[1], ARGV[3]) end
-  return {GRANTED, t, repaired, string.sub(current, 49, 56), newer}
+local header, newerFormat
+if stored then header, newerFormat = parse(stored) end
+if newerFormat then return {LEASE_NEWER, t, removedOtherType} end
+
+if header and unusable ~= '' and redis.sha1hex(stored) == unusable then
+  if heldByWriter(header) and hasLiveLease(header, false) then return {LEASE_WRITING, t, removedOtherType} end
+  header = nil
 end
-local head = ours
-if mode == 'write' then -- in place of a load time: since when writers have held the lease without a delete in between
-  local continued = framed and string.sub(current, 5, 5) == 'l' and string.byte(current, 73) >= 128
-  head = string.sub(head, 1, 8) .. (continued and string.sub(current, 9, 16) or write64(t)) .. string.sub(head, 17)
+if header and schemaOf(header) > schema then return {LEASE_NEWER, t, removedOtherType} end
+if header and not isValid(header) then header = nil end
+
+local refusal, entryStays
+if header and schemaOf(header) == schema then refusal, entryStays = judge(header) end
+if refusal == LEASE_FOUND then return {LEASE_FOUND, t, removedOtherType, stored} end
+if refusal == LEASE_WRITING then return {LEASE_WRITING, t, removedOtherType} end
+if refusal == LEASE_HELD then
+  local flags = string.byte(header, FLAGS.first)
+  local tellsHolder = callerWaits and flags < FLAG_AWAITED and kindOf(header) ~= KIND_NEGATIVE -- that kind allows no flags
+  if tellsHolder then redis.call('SETRANGE', key, FLAGS.offset, string.char(flags + FLAG_AWAITED)) end
+  return {LEASE_HELD, t, removedOtherType, string.sub(header, TOKEN.first, TOKEN.last)}
 end
-redis.call('SET', KEYS[1], head .. lease .. ARGV[8], 'PX', ARGV[3])
-return {GRANTED, t, repaired, '', newer}
+
+local laterEpoch = header and read64(header, EPOCH.first) > ourEpoch and 1 or 0
+if entryStays then
+  leaseEntry(stored, header)
+  return {LEASE_GRANTED, t, removedOtherType, string.sub(header, FILL_ID.first, FILL_ID.last), laterEpoch}
+end
+leaseKey(header)
+return {LEASE_GRANTED, t, removedOtherType, '', laterEpoch}

@@ -1,17 +1,22 @@
 -- Releases a lease without storing a value, so that waiters need not wait for its expiry.
--- KEYS[1]  the key
--- ARGV     1 token  2 channel of the bus, or ''  3 a message for the lease's waiters
---          4 'keep' (a value that may still be served stays) or 'clear' (nothing stays)
 -- Returns  {1 released or 0 lost, time}
+local key = KEYS[1]
+local token = ARGV[1]
+local channel, message = ARGV[2], ARGV[3] -- for the waiters of the lease; '' without a bus
+local clears = ARGV[4] == RELEASE_CLEAR -- otherwise a value that may still be served stays
+
 local t = now()
-if not holds(ARGV[1]) then return {0, t} end
-local wake = awaited()
--- A value past its stale time was kept only to hold the lease.
-if ARGV[4] == 'clear' or redis.call('GETRANGE', KEYS[1], 4, 4) == 'l' or read64(redis.call('GETRANGE', KEYS[1], 24, 31), 1) <= t then
-  redis.call('UNLINK', KEYS[1])
+if not holdsLease(key, token) then return {0, t} end
+local header = readRange(key, MAGIC.offset, EXPIRES.lastOffset)
+local flags = string.byte(header, FLAGS.first)
+local awaited = flags >= FLAG_AWAITED
+
+local mayBeServed = kindOf(header) ~= KIND_LEASE and read64(header, EXPIRES.first) > t
+if clears or not mayBeServed then
+  redis.call('UNLINK', key)
 else
-  redis.call('SETRANGE', KEYS[1], 72, string.rep('\0', 23) .. '\1') -- no token, and the stamp of frame_older.go
-  if wake then redis.call('SETRANGE', KEYS[1], 5, string.char(string.byte(redis.call('GETRANGE', KEYS[1], 5, 5)) - 2)) end
+  redis.call('SETRANGE', key, LEASE.offset, TOKEN.zeros .. write64(NO_OLDER_RELEASE)) -- a frame.Signature replaces the expiry
+  if awaited then redis.call('SETRANGE', key, FLAGS.offset, string.char(flags - FLAG_AWAITED)) end
 end
-if wake then publish(ARGV[2], ARGV[3], t) end
+if awaited then publish(channel, message, t) end
 return {1, t}

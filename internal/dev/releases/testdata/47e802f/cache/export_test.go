@@ -57,7 +57,7 @@ func (c *Client) MissAnything() {
 func EpochKey(namespace, name string) string { return keys.NewLayout(namespace, name).EpochKey }
 
 // DeleteDigest returns the SHA-1 with which the delete script is called.
-func DeleteDigest() string { return store.Digest(store.PreludeLua + store.DeleteLua) }
+func DeleteDigest() string { return store.Digest(store.Library.Link(store.DeleteLua)) }
 
 // Frame is a frame whose times are plain microseconds, like those of the command TIME.
 type Frame struct {
@@ -115,7 +115,7 @@ func (c *Cache[K, V]) StartRefresh(ctx context.Context, key K) {
 }
 
 // FillScripts are the sources of the two fill scripts.
-var FillScripts = []string{store.FillLua, store.PreludeLua + store.CompactLua + store.FillTimedLua}
+var FillScripts = []string{store.Library.Link(store.FillLua), store.Library.Link(store.FillTimedLua)}
 
 // TagCalls counts the tag invalidations that this process has seen.
 func (c *Client) TagCalls() uint64 { return stateOf(c).rt.Tags.Pending.Sequence() }

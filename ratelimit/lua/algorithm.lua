@@ -1,0 +1,49 @@
+-- An entry is the state of one limit. Its debt is the capacity in use, and its times are in units of e.unit microseconds on the
+-- server's clock. All numbers are integers below 2^53.
+--
+--   e.now   the current time          e.at    when the debt was last updated, or the start of a fixed window
+--   e.each  the debt of one request   e.seen  when a call last named the limit
+--
+-- bucket.lua, window.lua, strict.lua and calendar.lua each return an algorithm, which is a table of these functions:
+--
+--   configure(e, n, u)                  names the two numbers of a limit, given as text
+--   advance(e, passed, debt)            brings a stored entry up to date, given the units since e.at and the text of its debt
+--   charge(e, owed, age, force)         adds to the debt for requests of an age, up to the capacity
+--   refund(e, owed, chargedAt, level)   removes the part of a charge that still counts
+--   memory(e)                           returns the microseconds after which the entry has forgotten the call that last named it
+--   requests(e)                         returns {time in microseconds, count} for the requests that count, oldest first
+--   carryOver(e, old)                   charges a new entry with the recent requests of another version; returns the age of the oldest
+--   describe(e, cost, answer)           appends its times to the result of decide
+--   lifetime(e, idle)                   returns the microseconds for which it must be stored
+--
+-- This file has what several of them share. now is the server's time in microseconds; see script.go.
+local floor, ceil, max, min = math.floor, math.ceil, math.max, math.min
+
+local SKEW = 60 -- seconds by which the callers' clocks may differ from the server's
+
+local function ageOf(e, time) return max(0, e.now - floor(time / e.unit)) end
+
+-- Returns the microseconds until a request of the given age leaves a window.
+local function timeLeft(e, age) return (e.now - age + e.length) * e.unit - now end
+
+local function addDebt(e, owed) e.debt = min(e.debt + owed, max(e.debt, e.capacity)) end
+
+-- The function carryOver of a window. If a request would have left the old window about when the new period ends, both periods
+-- were computed from one deadline, and the request keeps that end.
+local function carryIntoWindow(e, old)
+  local period, oldest = e.length * e.unit, 0
+  for _, request in ipairs(old.algorithm.requests(old)) do
+    local time, count = request[1], request[2]
+    local date = floor(time / e.unit)
+    local ends = old.length and time + old.length * old.unit
+    local sameEnd = ends and math.abs(now + period - ends) <= min(period, SKEW * 1e6) + old.unit
+    if sameEnd then date = max(date, ceil((ends - period) / e.unit)) end
+
+    local age = max(0, e.now - date)
+    if age < e.length then
+      e.algorithm.charge(e, ceil(count), age)
+      oldest = max(oldest, age)
+    end
+  end
+  return oldest
+end
