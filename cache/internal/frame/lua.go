@@ -17,6 +17,7 @@ var LuaConstants = lua.Constants{
 		"SHAPE":          {From: offShape, To: offFill},
 		"FILL_ID":        {From: offFill, To: offCompanion},
 		"FILL_PREFIX":    {From: offFill, To: offFill + prefixBytes},
+		"FILL_SUFFIX":    {From: offFill + prefixBytes, To: offCompanion},
 		"COMPANION_OF":   {From: offCompanion, To: offEpoch},
 		"EPOCH":          {From: offEpoch, To: offLease},
 		"TOKEN":          {From: offLease, To: offLeaseExpiry},

@@ -12,7 +12,7 @@ local function readHeader(key)
   local flags = string.byte(stored, COMPACT_FLAGS.first)
   local kind = hasFlag(flags, COMPACT_NEGATIVE) and KIND_NEGATIVE or KIND_VALUE
   local loadedAt = '\0' .. string.sub(stored, COMPACT_LOADED_AT.first, COMPACT_LOADED_AT.last)
-  local fillID = hasFlag(flags, COMPACT_WRITTEN) and overwrite(FILL_ID.zeros, 1, WRITTEN_PREFIX) or FILL_ID.zeros
+  local fillID = hasFlag(flags, COMPACT_WRITTEN) and WRITTEN_PREFIX .. FILL_SUFFIX.zeros or FILL_ID.zeros
   return MAGIC_BYTES .. string.char(LAYOUT_LEASED, kind) .. FLAGS.zeros .. SCHEMA.zeros .. loadedAt .. FRESH_UNTIL.zeros ..
     EXPIRES.zeros .. SHAPE.zeros .. fillID .. COMPANION_OF.zeros .. EPOCH.zeros .. LEASE.zeros
 end
@@ -35,7 +35,7 @@ end
 
 -- Whether the checksum of a compact entry, which follows a number of other bytes, is the given one plus its length.
 local function matchesChecksum(stored, before, checksum)
-  local sum = readNumber(stored, before + COMPACT_CHECKSUM.first, before + COMPACT_CHECKSUM.last)
+  local sum = read32(stored, before + COMPACT_CHECKSUM.first)
   local sameType = math.floor(sum / CHECKSUM_MODULUS) == math.floor(checksum / CHECKSUM_MODULUS)
   return sameType and (sum - checksum - (#stored - before)) % CHECKSUM_MODULUS == 0
 end
@@ -57,12 +57,12 @@ local function expand(stored, checksum, shape)
   local schema = sections[SECTION_SCHEMA] and string.sub(sections[SECTION_SCHEMA], -SCHEMA.size) or SCHEMA.zeros
 
   local loadedAt = '\0' .. string.sub(compact, COMPACT_LOADED_AT.first, COMPACT_LOADED_AT.last)
-  local freshMillis = readNumber(compact, COMPACT_FRESH_FOR.first, COMPACT_FRESH_FOR.last) + section(SECTION_FRESH)
+  local freshMillis = read32(compact, COMPACT_FRESH_FOR.first) + section(SECTION_FRESH)
   local freshUntil = math.min(2^53, read64(loadedAt, 1) + freshMillis * 1000)
   local expires = math.min(2^53, freshUntil + section(SECTION_STALE) * 1000)
 
   local startBytes = FILL_ID.size - COMPACT_FILL_ID.size -- those of the fill id that the compact header lacks
-  local fillStart = sections[SECTION_FILL] and readNumber(sections[SECTION_FILL], 9 - startBytes, 8) or 0
+  local fillStart = sections[SECTION_FILL] and read32('\0' .. string.sub(sections[SECTION_FILL], -startBytes), 1) or 0
   if hasFlag(flags, COMPACT_WRITTEN) then fillStart = fillStart + WRITTEN_SECTION end
   local fillID = string.sub(write64(fillStart), -startBytes) .. string.sub(compact, COMPACT_FILL_ID.first, COMPACT_FILL_ID.last)
 

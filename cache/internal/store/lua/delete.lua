@@ -2,7 +2,13 @@
 -- Returns  see report; the outcome is 1
 local keys = KEYS
 local route, message = ARGV[1], ARGV[2]
-local cutoffs = {unpack(ARGV, 3)} -- none, or for each key a time, ONLY_LOADED, or '' to spare nothing; see cutoff.go
+local cutoffs = ARGV[3] and {unpack(ARGV, 3)} -- optionally, for each key a time, ONLY_LOADED, or '' to spare nothing; see cutoff.go
+
+local t = now()
+if not cutoffs then
+  redis.call('UNLINK', unpack(keys))
+  return report(1, t, route, message, t)
+end
 
 -- Whether a frame may hold a written value or be about to, although its fill id does not say so.
 local function mayBeWritten(header)
@@ -18,14 +24,9 @@ local function spares(header, cutoff)
   return writtenAt(header) > cutoff
 end
 
-local t = now()
-if #cutoffs == 0 then
-  redis.call('UNLINK', unpack(keys))
-else
-  for i, key in ipairs(keys) do
-    local cutoff = tonumber(cutoffs[i])
-    local spared = cutoff and spares(readHeader(key), cutoff)
-    if not spared then redis.call('UNLINK', key) end
-  end
+for i, key in ipairs(keys) do
+  local cutoff = tonumber(cutoffs[i])
+  local spared = cutoff and spares(readHeader(key), cutoff)
+  if not spared then redis.call('UNLINK', key) end
 end
-return report(1, t, route, message, tonumber(cutoffs[1] or '') or t)
+return report(1, t, route, message, tonumber(cutoffs[1]) or t)

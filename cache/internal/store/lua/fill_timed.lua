@@ -16,7 +16,8 @@ local overlap = tonumber(ARGV[10]) -- microseconds from the caller's own lease, 
 
 local t = now()
 local compact = #head == COMPACT_HEADER_BYTES
-local began = compact and readNumber(head, COMPACT_LOADED_AT.first, COMPACT_LOADED_AT.last) or read64(head, LOADED_AT.first)
+local began = compact and read64('\0' .. string.sub(head, COMPACT_LOADED_AT.first, COMPACT_LOADED_AT.last), 1)
+  or read64(head, LOADED_AT.first)
 
 -- Returns the refusal, or else nil and the lease of a later writer if there is one. That writer keeps it, and so replaces this value.
 local function judge()
@@ -46,7 +47,7 @@ local loadedAt = math.min(began, t) -- the caller's estimate of this clock may b
 local entry
 if compact then -- its freshness counts from the start of the load
   local loadMillis = math.min(MAX_COMPACT_FRESH + 1, math.floor((t - loadedAt) / 1000))
-  local freshMillis = readNumber(head, COMPACT_FRESH_FOR.first, COMPACT_FRESH_FOR.last) + loadMillis
+  local freshMillis = read32(head, COMPACT_FRESH_FOR.first) + loadMillis
   local times = string.sub(write64(loadedAt), -COMPACT_LOADED_AT.size) .. string.sub(write64(freshMillis), -COMPACT_FRESH_FOR.size)
   entry = overwrite(head, COMPACT_LOADED_AT.first, times) .. rest
   if laterLease then entry = overwrite(expand(entry, 0, SHAPE.zeros), LEASE.first, laterLease) .. entry end

@@ -29,15 +29,36 @@ local checksum = ARGV[12] -- of the caller's compact entries, less their length
 local t = now()
 local ttl = tonumber(ttlMillis)
 local leaseEnd = t + ttl * 1000
+
+-- Replaces the key with a lease frame. previous is the header of a valid frame, or nil.
+local function leaseKey(previous)
+  local head = ours
+  if mode == TO_WRITE then -- in place of a load time: since when writers have held the lease without a delete in between
+    local continued = previous and kindOf(previous) == KIND_LEASE and heldByWriter(previous)
+    head = overwrite(head, LOADED_AT.first, continued and string.sub(previous, LOADED_AT.first, LOADED_AT.last) or write64(t))
+  end
+  redis.call('SET', key, head .. token .. write64(leaseEnd) .. ourRest, 'PX', ttlMillis)
+end
+
+local stored, removedOtherType = redis.pcall('GET', key), 0
+if type(stored) == 'table' then
+  if not hasCode(stored, 'WRONGTYPE') then return stored end
+  redis.call('UNLINK', key)
+  stored, removedOtherType = false, 1
+end
+if not stored then -- this comes first, so that the common case does not pay for creating the functions below
+  leaseKey(nil)
+  return {LEASE_GRANTED, t, removedOtherType, '', 0}
+end
+
 local ourEpoch = read64(ours, EPOCH.first)
 
 -- Parsing
 
 -- Returns the header of a frame in formats 1 to 3 as format 2 would have it, or nil if its lengths do not add up.
-local function parseOlder(stored, layout)
+local function parseOlder(layout)
   if #stored < SHORT_HEADER_BYTES then return nil end
-  local keyBytes = readNumber(stored, KEY_LENGTH.first, KEY_LENGTH.last)
-  local headerBytes = #stored - keyBytes - readNumber(stored, PAYLOAD_LENGTH.first, PAYLOAD_LENGTH.last)
+  local headerBytes = #stored - read32(stored, KEY_LENGTH.first) - read32(stored, PAYLOAD_LENGTH.first)
   if headerBytes == (layout == LAYOUT_TAGGED and TAGGED_HEADER_BYTES or HEADER_BYTES) then return stored end
   if headerBytes ~= SHORT_HEADER_BYTES or layout == LAYOUT_TAGGED then return nil end
 
@@ -56,18 +77,18 @@ local function parseOlder(stored, layout)
 end
 
 -- Returns the header of the stored bytes. If they cannot be parsed, returns nil and whether they have a newer format.
-local function parse(stored)
+local function parse()
   local layout = layoutOf(stored)
   if layout > LAYOUT_LEASED then return nil, true end
   if layout >= LAYOUT_COMPACT then return expand(stored, tonumber(checksum), string.sub(ours, SHAPE.first, SHAPE.last)) end
-  return layout >= LAYOUT_PLAIN and parseOlder(stored, layout) or nil, false
+  return layout >= LAYOUT_PLAIN and parseOlder(layout) or nil, false
 end
 
 -- Judging. redisStore.judge has the same rules.
 
 -- A frame and its lease are invalid if they predate the caller's epoch, have another type or accompany another entry.
-local function isValid(header)
-  return read64(header, EPOCH.first) >= ourEpoch
+local function isValid(header, epoch)
+  return epoch >= ourEpoch
     and string.sub(header, SHAPE.first, SHAPE.last) == string.sub(ours, SHAPE.first, SHAPE.last)
     and string.sub(header, COMPANION_OF.first, COMPANION_OF.last) == string.sub(ours, COMPANION_OF.first, COMPANION_OF.last)
 end
@@ -99,10 +120,10 @@ local function judge(header)
   return nil, fresh or mayBeServedStale
 end
 
--- Granting
+-- Granting, besides leaseKey
 
 -- Puts the lease into the header of an entry that stays readable.
-local function leaseEntry(stored, header)
+local function leaseEntry(header)
   if string.byte(stored, LAYOUT.first) == LAYOUT_COMPACT then redis.call('SET', key, header .. stored, 'KEEPTTL') end -- makes room
   redis.call('SETRANGE', key, LEASE.offset, token .. write64(leaseEnd))
   local flags = string.byte(header, FLAGS.first)
@@ -110,38 +131,22 @@ local function leaseEntry(stored, header)
   if redis.call('PTTL', key) < ttl then redis.call('PEXPIRE', key, ttlMillis) end
 end
 
--- Replaces the key with a lease frame. previous is the header of a valid frame, or nil.
-local function leaseKey(previous)
-  local head = ours
-  if mode == TO_WRITE then -- in place of a load time: since when writers have held the lease without a delete in between
-    local continued = previous and kindOf(previous) == KIND_LEASE and heldByWriter(previous)
-    head = overwrite(head, LOADED_AT.first, continued and string.sub(previous, LOADED_AT.first, LOADED_AT.last) or write64(t))
-  end
-  redis.call('SET', key, head .. token .. write64(leaseEnd) .. ourRest, 'PX', ttlMillis)
-end
+-- The decision
 
--- The script itself
-
-local stored, removedOtherType = redis.pcall('GET', key), 0
-if type(stored) == 'table' then
-  if not hasCode(stored, 'WRONGTYPE') then return stored end
-  redis.call('UNLINK', key)
-  stored, removedOtherType = false, 1
-end
-
-local header, newerFormat
-if stored then header, newerFormat = parse(stored) end
+local header, newerFormat = parse()
 if newerFormat then return {LEASE_NEWER, t, removedOtherType} end
 
 if header and unusable ~= '' and redis.sha1hex(stored) == unusable then
   if heldByWriter(header) and hasLiveLease(header, false) then return {LEASE_WRITING, t, removedOtherType} end
   header = nil
 end
-if header and schemaOf(header) > schema then return {LEASE_NEWER, t, removedOtherType} end
-if header and not isValid(header) then header = nil end
+local storedSchema = header and schemaOf(header)
+if header and storedSchema > schema then return {LEASE_NEWER, t, removedOtherType} end
+local storedEpoch = header and read64(header, EPOCH.first)
+if header and not isValid(header, storedEpoch) then header = nil end
 
 local refusal, entryStays
-if header and schemaOf(header) == schema then refusal, entryStays = judge(header) end
+if header and storedSchema == schema then refusal, entryStays = judge(header) end
 if refusal == LEASE_FOUND then return {LEASE_FOUND, t, removedOtherType, stored} end
 if refusal == LEASE_WRITING then return {LEASE_WRITING, t, removedOtherType} end
 if refusal == LEASE_HELD then
@@ -151,9 +156,9 @@ if refusal == LEASE_HELD then
   return {LEASE_HELD, t, removedOtherType, string.sub(header, TOKEN.first, TOKEN.last)}
 end
 
-local laterEpoch = header and read64(header, EPOCH.first) > ourEpoch and 1 or 0
+local laterEpoch = header and storedEpoch > ourEpoch and 1 or 0
 if entryStays then
-  leaseEntry(stored, header)
+  leaseEntry(header)
   return {LEASE_GRANTED, t, removedOtherType, string.sub(header, FILL_ID.first, FILL_ID.last), laterEpoch}
 end
 leaseKey(header)

@@ -9,11 +9,9 @@ local function read64(s, first)
   return ((((((a * 256 + b) * 256 + c) * 256 + d) * 256 + e) * 256 + f) * 256 + g) * 256 + h
 end
 
--- Like read64, but slower, and for any number of bytes.
-local function readNumber(s, first, last)
-  local n = 0
-  for i = first, last do n = n * 256 + string.byte(s, i) end
-  return n
+local function read32(s, first)
+  local a, b, c, d = string.byte(s, first, first + 3)
+  return ((a * 256 + b) * 256 + c) * 256 + d
 end
 
 local function write64(n)

@@ -12,7 +12,7 @@ end
 local function report(outcome, time, channel, message, extent, id)
   if string.sub(message, DETAIL.first, DETAIL.last) == DETAIL.zeros then
     if id then message = string.sub(message, 1, -ID_BYTES - 1) .. write64(id) end
-    message = overwrite(message, DETAIL.first, write64(extent))
+    message = string.sub(message, 1, DETAIL.first - 1) .. write64(extent) .. string.sub(message, DETAIL.last + 1)
   end
   local why = publish(channel, message, time)
   return {outcome, time, why, id or 0, why ~= '' and message or nil}
