@@ -70,6 +70,22 @@ func (r *Redis) NewStore(settings Settings) Store {
 	}
 	s.Waits = s.Waits && r.Bus != nil // without a bus, waiters only poll
 	s.companionPrefix, s.companionFallback = s.CompanionPrefixes(s.Schema)
+
+	layout := &s.Layout
+	s.publisher = &publisher{
+		redis: r, name: s.Name, prefixes: [...]string{s.companionPrefix, s.companionFallback, s.Prefix},
+		authoritative: s.Authoritative, durability: s.Durability, unpublished: &s.Counters.Unpublished,
+	}
+	s.lagMarkers = &lagMarkers{redis: r, layout: layout, lag: s.ReplicaLag}
+	s.discards = &discards{redis: r, name: s.Name, layout: layout}
+	s.deleter = &deleter{
+		redis: r, layout: layout, publisher: s.publisher, markers: s.lagMarkers, history: &s.history,
+		authoritative: s.Authoritative, grants: s.Grants,
+	}
+	s.epochKeeper = &epochKeeper{
+		redis: r, layout: layout, highest: s.Epochs, publisher: s.publisher, markers: s.lagMarkers, history: &s.history, discards: s.discards,
+		authoritative: s.Authoritative, onlyCopies: s.OnlyCopies,
+	}
 	return s
 }
 
@@ -121,27 +137,27 @@ func startsWithNumbers(reply []any, n int) bool {
 	return true
 }
 
-// redisStore reads and writes the frames of one cache.
+// redisStore reads, leases and writes the frames of one cache. The parts that it embeds implement the rest of Store, and do not
+// refer to it.
 type redisStore struct {
 	Settings
+	*epochKeeper
+	*discards
+	*deleter
+	*lagMarkers
+
 	redis      *Redis
+	publisher  *publisher
+	history    historyWriter
 	shape      frame.Shape
 	compressor compressor
-	history    historyWriter
 
 	companionPrefix, companionFallback    string
 	schemaText, leaseMillis, refreshAfter string // script arguments
 
 	size         transport.Sizer
 	misses       missPredictor
-	compactInUse atomic.Bool   // or the cache is new; see redis_formats.go
-	copiedEpoch  atomic.Uint64 // the epoch that this process has copied or is copying
-	notedEpoch   atomic.Uint64 // see redis_upkeep.go
-	storedEpoch  atomic.Uint64 // of an authoritative cache, as last read; see redis_floor.go
-
-	discardedBefore  servertime.Atomic[servertime.Server] // or 0; see redis_discard.go
-	announcedDiscard servertime.Atomic[servertime.Server] // the time in the last message about one
-	discardReadIn    atomic.Uint64                        // the busPeriod in which its record was last read, or 0
+	compactInUse atomic.Bool // see redis_formats.go
 
 	warnedShape, warnedLarge atomic.Bool
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
@@ -47,20 +48,20 @@ func (t *nodeTime) deadline(budget time.Duration) servertime.Server { return t.L
 
 // nodeTimes returns the current time on the node of each key. It asks the nodes whose clocks are not known to within the
 // timeout of a write.
-func (s *redisStore) nodeTimes(ctx context.Context, send Sender, physical []string) []nodeTime {
+func (r *Redis) nodeTimes(ctx context.Context, send Sender, layout *keys.Layout, physical []string) []nodeTime {
 	clocks := make([]*servertime.Clock, len(physical))
 	var unknown []string
 	asked := map[*servertime.Clock]int{} // the index in unknown
 	for i, key := range physical {
-		clocks[i] = s.redis.ClockOf(ctx, key)
+		clocks[i] = r.ClockOf(ctx, key)
 		at := clocks[i].Reading()
-		precise := at.Known && at.Latest.Sub(at.Earliest) <= s.redis.Write.Budget()
+		precise := at.Known && at.Latest.Sub(at.Earliest) <= r.Write.Budget()
 		if _, listed := asked[clocks[i]]; !precise && !listed {
 			asked[clocks[i]] = len(unknown)
 			unknown = append(unknown, key)
 		}
 	}
-	answers := s.askTimes(ctx, send, unknown)
+	answers := r.askTimes(ctx, send, layout, unknown)
 
 	times := make([]nodeTime, len(physical))
 	for i, clock := range clocks {
@@ -79,15 +80,15 @@ func (s *redisStore) nodeTimes(ctx context.Context, send Sender, physical []stri
 }
 
 // askTimes asks the node of each key for its time. Earliest is its answer.
-func (s *redisStore) askTimes(ctx context.Context, send Sender, physical []string) []nodeTime {
+func (r *Redis) askTimes(ctx context.Context, send Sender, layout *keys.Layout, physical []string) []nodeTime {
 	if len(physical) == 0 {
 		return nil
 	}
 	commands := make([]*transport.Command, len(physical))
 	for i, key := range physical {
-		commands[i] = readScript.Command(ctx, s.ProbeKey(key))
+		commands[i] = readScript.Command(ctx, layout.ProbeKey(key))
 	}
-	sent, tripErr := s.redis.send(ctx, send, commands, nil)
+	sent, tripErr := r.send(ctx, send, commands, nil)
 
 	times := make([]nodeTime, len(physical))
 	for i, c := range commands {
@@ -95,10 +96,10 @@ func (s *redisStore) askTimes(ctx context.Context, send Sender, physical []strin
 			times[i].err = tripErr
 			continue
 		}
-		reply, err := s.redis.nodeReply(ctx, c, sent)
+		reply, err := r.nodeReply(ctx, c, sent)
 		times[i].err = err
 		if err == nil {
-			times[i].Reading = s.redis.Clock.ReadingOf(timeIn(reply), sent)
+			times[i].Reading = r.Clock.ReadingOf(timeIn(reply), sent)
 		}
 	}
 	return times

@@ -2,7 +2,6 @@ package store
 
 import (
 	"context"
-	"strings"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -48,16 +47,6 @@ func (s *redisStore) keyOf(r *Request) string {
 		return s.companionFallback + r.Physical[len(s.Prefix):]
 	}
 	return s.companionPrefix + r.Physical[len(s.Prefix):]
-}
-
-// encoded returns the part of a primary or companion key that messages carry.
-func (s *redisStore) encoded(key string) string {
-	for _, prefix := range [...]string{s.companionPrefix, s.companionFallback} {
-		if rest, ok := strings.CutPrefix(key, prefix); ok {
-			return rest
-		}
-	}
-	return key[len(s.Prefix):]
 }
 
 // newerID identifies a newer release's entry: by its fill id, or by all its bytes if it cannot be parsed.

@@ -70,7 +70,7 @@ func TestRunScripts_CountsEachFailedScript(t *testing.T) {
 	held := lease.Granted.Held()
 	withoutTTL := renewScript.Command(ctx, held.key, held.token.Text())
 	valid := renewScript.Command(ctx, held.key, held.token.Text(), s.leaseMillis)
-	if err := s.runScripts(ctx, []*transport.Command{withoutTTL, valid}); err != nil {
+	if err := s.redis.runScripts(ctx, []*transport.Command{withoutTTL, valid}); err != nil {
 		t.Fatal(err)
 	}
 	if !slices.Equal(failed, []string{withoutTTL.Label()}) {

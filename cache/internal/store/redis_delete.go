@@ -8,9 +8,21 @@ import (
 	"strconv"
 
 	"github.com/go-nearside/nearside/cache/internal/frame"
+	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
+
+// deleter removes the keys of one cache, and coordinates the replay of such removals with other processes.
+type deleter struct {
+	redis     *Redis
+	layout    *keys.Layout
+	publisher *publisher
+	markers   *lagMarkers
+	history   *historyWriter
+
+	authoritative, grants bool
+}
 
 // deletion is the state of one key during Delete.
 type deletion struct {
@@ -23,7 +35,7 @@ type deletion struct {
 
 var errLate = errors.New("the command reached Redis after its timeout")
 
-func (s *redisStore) Delete(ctx context.Context, send Sender, physical []string, cutoffs []Cutoff) (perKey []Outcome, err error) {
+func (d *deleter) Delete(ctx context.Context, send Sender, physical []string, cutoffs []Cutoff) (perKey []Outcome, err error) {
 	perKey = make([]Outcome, len(physical))
 	all := make([]deletion, len(physical))
 	for i, key := range physical {
@@ -33,24 +45,24 @@ func (s *redisStore) Delete(ctx context.Context, send Sender, physical []string,
 			all[i].undated = cutoffs[i].Extent
 		}
 	}
-	if s.ReplicaLag > 0 {
-		marked, err := s.mark(ctx, send, physical)
+	if d.markers.lag > 0 {
+		written, err := d.markers.write(ctx, send, physical)
 		if err != nil {
 			return nil, err
 		}
 		for i := range perKey {
-			perKey[i].Err = marked[i]
+			perKey[i].Err = written[i]
 		}
 	}
 
-	if s.Authoritative && cutoffs == nil {
-		s.deleteInTime(ctx, send, all)
+	if d.authoritative && cutoffs == nil {
+		d.deleteInTime(ctx, send, all)
 		return perKey, nil
 	}
-	all = s.date(ctx, send, all)
-	grouped, err := s.mayGroup(ctx, send, len(all))
+	all = d.date(ctx, send, all)
+	grouped, err := d.mayGroup(ctx, send, len(all))
 	if err == nil {
-		err = s.sendDeletes(ctx, send, all, grouped)
+		err = d.sendDeletes(ctx, send, all, grouped)
 	}
 	if err != nil {
 		return nil, err
@@ -59,13 +71,13 @@ func (s *redisStore) Delete(ctx context.Context, send Sender, physical []string,
 }
 
 // mayGroup reports whether several of n keys may share a command.
-func (s *redisStore) mayGroup(ctx context.Context, send Sender, n int) (bool, error) {
-	if n <= 1 || !s.redis.Topology.SingleAddress || s.Authoritative {
+func (d *deleter) mayGroup(ctx context.Context, send Sender, n int) (bool, error) {
+	if n <= 1 || !d.redis.Topology.SingleAddress || d.authoritative {
 		return false, nil
 	}
-	safe, err := s.redis.Topology.MultiKey.Safe(ctx, send, s.Prefix)
+	safe, err := d.redis.Topology.MultiKey.Safe(ctx, send, d.layout.Prefix)
 	if err != nil {
-		s.redis.CountError(err, "evalsha")
+		d.redis.CountError(err, "evalsha")
 	}
 	return safe, err
 }
@@ -73,41 +85,41 @@ func (s *redisStore) mayGroup(ctx context.Context, send Sender, n int) (bool, er
 // deleteInTime makes the first attempt to delete keys of an authoritative cache. Redis refuses a command that arrives after
 // its timeout, because that could remove a later value. If the refusal itself arrives in time, the estimate of the clock was
 // wrong, so the command is repeated.
-func (s *redisStore) deleteInTime(ctx context.Context, send Sender, all []deletion) {
+func (d *deleter) deleteInTime(ctx context.Context, send Sender, all []deletion) {
 	for range 2 {
-		all = s.setDeadlines(ctx, send, all)
-		if err := s.sendDeletes(ctx, s.durably(send), all, false); err != nil {
+		all = d.setDeadlines(ctx, send, all)
+		if err := d.sendDeletes(ctx, d.publisher.durably(send), all, false); err != nil {
 			failDeletions(all, err)
 			return
 		}
-		all = slices.DeleteFunc(all, func(d deletion) bool { return d.outcome.Err != errLate })
+		all = slices.DeleteFunc(all, func(k deletion) bool { return k.outcome.Err != errLate })
 		failDeletions(all, nil)
 	}
 	failDeletions(all, errLate)
 }
 
 func failDeletions(all []deletion, err error) {
-	for _, d := range all {
-		d.outcome.Err = err
+	for _, k := range all {
+		k.outcome.Err = err
 	}
 }
 
 func keysOf(all []deletion) []string {
-	keys := make([]string, len(all))
+	physical := make([]string, len(all))
 	for i := range all {
-		keys[i] = all[i].key
+		physical[i] = all[i].key
 	}
-	return keys
+	return physical
 }
 
 // setDeadlines returns the deletions with their deadlines, and fails those whose nodes do not answer.
-func (s *redisStore) setDeadlines(ctx context.Context, send Sender, all []deletion) (ready []deletion) {
-	for i, at := range s.nodeTimes(ctx, send, keysOf(all)) {
+func (d *deleter) setDeadlines(ctx context.Context, send Sender, all []deletion) (ready []deletion) {
+	for i, at := range d.redis.nodeTimes(ctx, send, d.layout, keysOf(all)) {
 		if at.err != nil {
 			all[i].outcome.Err = at.err
 			continue
 		}
-		all[i].deadline = at.deadline(s.redis.Write.Budget())
+		all[i].deadline = at.deadline(d.redis.Write.Budget())
 		ready = append(ready, all[i])
 	}
 	return ready
@@ -116,71 +128,71 @@ func (s *redisStore) setDeadlines(ctx context.Context, send Sender, all []deleti
 // date returns the deletions with exact cutoffs, by asking the node of each key for its time, and fails those whose nodes
 // do not answer. A delete that carried only an age would remove later values if the network delayed it, whereas a delayed
 // question just times out.
-func (s *redisStore) date(ctx context.Context, send Sender, all []deletion) (ready []deletion) {
-	if !slices.ContainsFunc(all, s.isUndated) {
+func (d *deleter) date(ctx context.Context, send Sender, all []deletion) (ready []deletion) {
+	if !slices.ContainsFunc(all, d.isUndated) {
 		return all
 	}
 	var undated []deletion
-	for _, d := range all {
-		if s.isUndated(d) {
-			undated = append(undated, d)
+	for _, k := range all {
+		if d.isUndated(k) {
+			undated = append(undated, k)
 		} else {
-			ready = append(ready, d)
+			ready = append(ready, k)
 		}
 	}
 
-	asked := s.redis.Clock.Now()
-	for i, at := range s.askTimes(ctx, send, keysOf(undated)) {
-		d := undated[i]
+	asked := d.redis.Clock.Now()
+	for i, at := range d.redis.askTimes(ctx, send, d.layout, keysOf(undated)) {
+		k := undated[i]
 		if at.err != nil {
-			d.outcome.Err = at.err
+			k.outcome.Err = at.err
 			continue
 		}
-		d.cutoff = d.cutoff.dated(asked, at.Earliest)
-		ready = append(ready, d)
+		k.cutoff = k.cutoff.dated(asked, at.Earliest)
+		ready = append(ready, k)
 	}
 	return ready
 }
 
-func (s *redisStore) isUndated(d deletion) bool {
-	return !d.cutoff.unlimited() && (d.cutoff.Called != 0 || s.Authoritative && d.cutoff.Replayed != 0)
+func (d *deleter) isUndated(k deletion) bool {
+	return !k.cutoff.unlimited() && (k.cutoff.Called != 0 || d.authoritative && k.cutoff.Replayed != 0)
 }
 
 // sendDeletes deletes keys in one round trip. With grouped, consecutive ones share a command and a message.
-func (s *redisStore) sendDeletes(ctx context.Context, send Sender, all []deletion, grouped bool) error {
+func (d *deleter) sendDeletes(ctx context.Context, send Sender, all []deletion, grouped bool) error {
 	if len(all) == 0 {
 		return nil
 	}
 	var commands []*transport.Command
 	var messages []message
 	var groups [][]deletion
-	keys := keysOf(all)
+	physical := keysOf(all)
 	for from := 0; from < len(all); {
 		to := from + 1
 		if grouped {
-			to = groupEnd(all[:inOneMessage(keys, from)], from)
+			to = groupEnd(all[:inOneMessage(physical, from)], from)
 		}
-		command, m := s.deleteCommand(ctx, keys[from:to], all[from:to])
+		command, m := d.deleteCommand(ctx, physical[from:to], all[from:to])
 		commands = append(commands, command)
 		messages = append(messages, m)
 		groups = append(groups, all[from:to])
 		from = to
 	}
 
-	sent, err := s.history.send(ctx, send, commands, messages)
+	sent, err := d.history.send(ctx, send, commands, messages)
 	if err != nil {
 		return err
 	}
 	if len(commands) < len(all) && slices.ContainsFunc(commands, refusesKeys) {
 		for _, c := range commands {
-			s.redis.Topology.MultiKey.Observe(c.Err())
+			d.redis.Topology.MultiKey.Observe(c.Err())
 		}
-		return s.sendDeletes(ctx, send, all, false)
+		return d.sendDeletes(ctx, send, all, false)
 	}
 	for i, c := range commands {
-		outcome := s.deleteOutcome(ctx, c, groups[i][0].cutoff, sent)
-		for _, d := range groups[i] {
-			*d.outcome = Outcome{Err: cmp.Or(d.outcome.Err, outcome.Err), Removal: outcome.Removal}
+		outcome := d.deleteOutcome(ctx, c, groups[i][0].cutoff, sent)
+		for _, k := range groups[i] {
+			*k.outcome = Outcome{Err: cmp.Or(k.outcome.Err, outcome.Err), Removal: outcome.Removal}
 		}
 	}
 	return nil
@@ -195,25 +207,25 @@ func groupEnd(all []deletion, from int) (to int) {
 	return to
 }
 
-func (s *redisStore) deleteCommand(ctx context.Context, keys []string, group []deletion) (*transport.Command, message) {
+func (d *deleter) deleteCommand(ctx context.Context, physical []string, group []deletion) (*transport.Command, message) {
 	first := &group[0]
-	m := s.removalMessage(keys...)
+	m := d.publisher.removalMessage(physical...)
 	if first.cutoff.Replayed != 0 { // other processes must not remember the removal for longer
 		m = withDetail(m, codeNothingRemoved)
 	}
 
-	route := s.redis.route(ctx, &m, keys[0])
-	if s.Authoritative {
-		return s.removeCommand(ctx, first, route, m.Payload), m
+	route := d.redis.route(ctx, &m, physical[0])
+	if d.authoritative {
+		return d.removeCommand(ctx, first, route, m.Payload), m
 	}
 
 	args := []string{route, m.Payload}
-	if slices.ContainsFunc(group, func(d deletion) bool { return !d.cutoff.unlimited() }) {
-		for _, d := range group {
-			args = append(args, d.cutoff.text())
+	if slices.ContainsFunc(group, func(k deletion) bool { return !k.cutoff.unlimited() }) {
+		for _, k := range group {
+			args = append(args, k.cutoff.text())
 		}
 	}
-	return deleteScript.CommandOf(ctx, keys, args...), m
+	return deleteScript.CommandOf(ctx, physical, args...), m
 }
 
 // The attempts of lua/remove.lua.
@@ -227,33 +239,33 @@ const (
 var noDeadline = strconv.FormatInt(frame.FarFuture, 10)
 
 // removeCommand returns the delete of an authoritative cache.
-func (s *redisStore) removeCommand(ctx context.Context, d *deletion, route, payload string) *transport.Command {
+func (d *deleter) removeCommand(ctx context.Context, k *deletion, route, payload string) *transport.Command {
 	var attempt, limit, grants, mustWrite, token string
-	kind := s.history.deleteKind()
+	kind := d.history.deleteKind()
 	switch {
-	case d.deadline != 0:
-		attempt, limit = firstAttempt, d.deadline.Text()
-	case d.cutoff.unlimited():
+	case k.deadline != 0:
+		attempt, limit = firstAttempt, k.deadline.Text()
+	case k.cutoff.unlimited():
 		attempt, limit = firstAttempt, noDeadline
-	case d.cutoff.Replayed != 0:
-		attempt, limit = replayAttempt, d.cutoff.text()
+	case k.cutoff.Replayed != 0:
+		attempt, limit = replayAttempt, k.cutoff.text()
 		kind = kindReplayed
-		token = strconv.FormatInt(d.undated.code(), 10)
+		token = strconv.FormatInt(k.undated.code(), 10)
 	default:
-		attempt, limit = retryAttempt, d.cutoff.text()
+		attempt, limit = retryAttempt, k.cutoff.text()
 	}
-	if s.Grants {
+	if d.grants {
 		grants = "1"
 	}
-	if d.deadline != 0 && s.Durability != (Durability{}) {
+	if k.deadline != 0 && d.publisher.durability != (Durability{}) {
 		mustWrite = "1"
 	}
-	return removeScript.Command(ctx, d.key, route, payload, s.history.keyFor(ctx, d.key), grants, attempt, limit, d.cutoff.IDs, mustWrite, string(kind), token)
+	return removeScript.Command(ctx, k.key, route, payload, d.history.keyFor(ctx, k.key), grants, attempt, limit, k.cutoff.IDs, mustWrite, string(kind), token)
 }
 
 // deleteOutcome interprets the reply to a delete whose first key has the given cutoff.
-func (s *redisStore) deleteOutcome(ctx context.Context, c *transport.Command, cutoff Cutoff, sent servertime.Client) Outcome {
-	reply, err := s.redis.nodeReply(ctx, c, sent)
+func (d *deleter) deleteOutcome(ctx context.Context, c *transport.Command, cutoff Cutoff, sent servertime.Client) Outcome {
+	reply, err := d.redis.nodeReply(ctx, c, sent)
 	switch {
 	case err != nil:
 		return Outcome{Err: err}
@@ -261,7 +273,7 @@ func (s *redisStore) deleteOutcome(ctx context.Context, c *transport.Command, cu
 		return Outcome{Err: errLate}
 	}
 
-	outcome := Outcome{Err: s.confirmed(c, reply)}
+	outcome := Outcome{Err: d.publisher.confirmed(c, reply)}
 	switch {
 	case cutoff.Replayed != 0:
 	case cutoff.unlimited():
@@ -274,18 +286,42 @@ func (s *redisStore) deleteOutcome(ctx context.Context, c *transport.Command, cu
 
 // AcceptsDeletes deletes a key that never exists in the slot of each. A server can answer reads but refuse or delay writes, as
 // when it lacks replicas or is paused for a failover.
-func (s *redisStore) AcceptsDeletes(ctx context.Context, physical []string) bool {
+func (d *deleter) AcceptsDeletes(ctx context.Context, physical []string) bool {
 	if len(physical) == 0 {
 		return true
 	}
 	commands := make([]*transport.Command, len(physical))
 	for i, key := range physical {
-		commands[i] = deleteScript.Command(ctx, s.ProbeKey(key), "", "")
+		commands[i] = deleteScript.Command(ctx, d.layout.ProbeKey(key), "", "")
 	}
-	if err := s.runScripts(ctx, commands); err != nil {
+	if err := d.redis.runScripts(ctx, commands); err != nil {
 		return false
 	}
 	return !slices.ContainsFunc(commands, func(c *transport.Command) bool { return c.Err() != nil })
+}
+
+// AwaitDurability writes and deletes an unused key in the slot of each, because a wait covers only what precedes the last
+// write of its connection.
+func (d *deleter) AwaitDurability(ctx context.Context, physical []string) []error {
+	errs := make([]error, len(physical))
+	if d.publisher.durability == (Durability{}) {
+		return errs
+	}
+
+	transport.InBatches(len(physical), func(from, to int) error {
+		commands := make([]*transport.Command, to-from)
+		for i, key := range physical[from:to] {
+			commands[i] = removeScript.Command(ctx, d.layout.ProbeKey(key), "", "", "", "", firstAttempt, noDeadline, "", "1", "", "")
+		}
+		_, err := d.redis.send(ctx, d.publisher.durably(nil), commands, nil)
+		for i, c := range commands {
+			if cause := cmp.Or(err, c.Err(), c.Shortfall); cause != nil {
+				errs[from+i] = shortfallError{cause}
+			}
+		}
+		return nil
+	})
+	return errs
 }
 
 // refusesKeys reports whether Redis rejected a multi-key command because a proxy has its keys in several slots, or

@@ -152,7 +152,7 @@ func TestPublishSeparately_SendsWhatAScriptCouldNot(t *testing.T) {
 			return nil
 		}
 		s.redis.send(t.Context(), send, []*transport.Command{command}, []message{s.redis.wakeMessage(s.Name, key)})
-		return s.published(reply)
+		return s.publisher.published(reply)
 	}
 	const refusal = "ERR This Redis command is not allowed from script"
 

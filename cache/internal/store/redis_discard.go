@@ -2,9 +2,11 @@ package store
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/frame"
+	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/internal/retry"
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
@@ -18,18 +20,29 @@ import (
 // releases ignore it.
 func DiscardName(cache string) string { return "\x00discarded:" + cache }
 
+// discards records and follows the discards of one cache.
+type discards struct {
+	redis  *Redis
+	name   string
+	layout *keys.Layout
+
+	before    servertime.Atomic[servertime.Server] // the latest that is known, or 0
+	announced servertime.Atomic[servertime.Server] // that in the last message
+	readIn    atomic.Uint64                        // the busPeriod in which the record was last read, or 0
+}
+
 // timeRetryInterval is the pause between attempts to read the server's time, without which no entry is served either.
 const timeRetryInterval = 50 * time.Millisecond
 
-func (s *redisStore) DiscardLoaded(ctx context.Context) (ok bool) {
+func (d *discards) DiscardLoaded(ctx context.Context) (ok bool) {
 	for {
-		s.redis.learnTime(ctx)
-		if now := s.redis.Clock.Reading(); now.Known {
-			s.raiseDiscard(now.Earliest)
-			s.queueDiscard()
+		d.redis.learnTime(ctx)
+		if now := d.redis.Clock.Reading(); now.Known {
+			d.raise(now.Earliest)
+			d.queue()
 			return true
 		}
-		if !retry.Sleep(s.redis.Closing, timeRetryInterval) {
+		if !retry.Sleep(d.redis.Closing, timeRetryInterval) {
 			return false
 		}
 	}
@@ -38,24 +51,24 @@ func (s *redisStore) DiscardLoaded(ctx context.Context) (ok bool) {
 // discardTTL does not depend on Policy.TTL, because the entries may be from a deployment with a longer one.
 const discardTTL = 365 * 24 * time.Hour
 
-// queueDiscard queues the record and the announcement of the latest discard.
-func (s *redisStore) queueDiscard() {
+// queue queues the record and the announcement of the latest discard.
+func (d *discards) queue() {
 	command := func(ctx context.Context) *transport.Command {
-		before := s.discardedBefore.Load().Text()
+		before := d.before.Load().Text()
 		var m message
-		if s.redis.Bus != nil {
-			m = s.redis.wakeMessage(DiscardName(s.Name), before)
+		if d.redis.Bus != nil {
+			m = d.redis.wakeMessage(DiscardName(d.name), before)
 		}
-		return discardScript.Command(ctx, s.DiscardKey(), before, transport.Millis(discardTTL), m.Channel, m.Payload)
+		return discardScript.Command(ctx, d.layout.DiscardKey(), before, transport.Millis(discardTTL), m.Channel, m.Payload)
 	}
-	s.redis.upkeep.Store(s.DiscardKey(), upkeep{UpkeepDiscard, command})
+	d.redis.upkeep.Store(d.layout.DiscardKey(), upkeep{UpkeepDiscard, command})
 }
 
 // ReceiveDiscard counts a discard as news even if its record was read first, because a concurrent read may have missed that.
-func (s *redisStore) ReceiveDiscard(text string) (changed bool) {
+func (d *discards) ReceiveDiscard(text string) (changed bool) {
 	before, _ := parseTime(text, nil)
-	s.raiseDiscard(before)
-	previous := s.announcedDiscard.Swap(before)
+	d.raise(before)
+	previous := d.announced.Swap(before)
 	return previous != before
 }
 
@@ -65,14 +78,14 @@ func parseTime(text string, err error) (_ servertime.Server, answered bool) {
 	return servertime.Server(number), answered
 }
 
-// raiseDiscard ignores a discard that precedes the known one. A process that was cut off may repeat one.
-func (s *redisStore) raiseDiscard(before servertime.Server) {
+// raise ignores a discard that precedes the known one. A process that was cut off may repeat one.
+func (d *discards) raise(before servertime.Server) {
 	for {
-		known := s.discardedBefore.Load()
-		if before == known || before <= s.DiscardedBefore() {
+		known := d.before.Load()
+		if before == known || before <= d.DiscardedBefore() {
 			return
 		}
-		if s.discardedBefore.CompareAndSwap(known, before) {
+		if d.before.CompareAndSwap(known, before) {
 			return
 		}
 	}
@@ -84,31 +97,31 @@ func (r *Redis) NoteGap() { r.gaps.Add(1) }
 // busPeriod numbers the periods between gaps, from 1.
 func (r *Redis) busPeriod() uint64 { return r.gaps.Load() + 1 }
 
-// learnDiscard handles the reply to a GET of the record, which was sent in a busPeriod.
-func (s *redisStore) learnDiscard(reply *transport.Read, period uint64) {
+// learn handles the reply to a GET of the record, which was sent in a busPeriod.
+func (d *discards) learn(reply *transport.Read, period uint64) {
 	before, answered := parseTime(reply.Value, reply.Err)
 	if answered {
-		s.raiseDiscard(before)
-		s.discardReadIn.Store(period)
+		d.raise(before)
+		d.readIn.Store(period)
 	}
 }
 
 // DiscardedBefore ignores a discard from the future. That was made before the server's clock was set back, and would also
 // cover every new entry.
-func (s *redisStore) DiscardedBefore() servertime.Server {
-	before := s.discardedBefore.Load()
+func (d *discards) DiscardedBefore() servertime.Server {
+	before := d.before.Load()
 	if before == 0 {
 		return 0
 	}
-	if now := s.redis.Clock.Reading(); now.Known && before > now.Latest {
+	if now := d.redis.Clock.Reading(); now.Known && before > now.Latest {
 		return 0
 	}
 	return before
 }
 
-// applyDiscard changes the verdict of an entry that a discard covers. The lease script must be told to replace that.
-func (s *redisStore) applyDiscard(f *frame.Frame, is verdict) verdict {
-	if is != isEntry || f.LoadedAt >= s.DiscardedBefore() {
+// apply changes the verdict of an entry that a discard covers. The lease script must be told to replace that.
+func (d *discards) apply(f *frame.Frame, is verdict) verdict {
+	if is != isEntry || f.LoadedAt >= d.DiscardedBefore() {
 		return is
 	}
 	mayBeOnlyCopy := Cutoff{Extent: Extent{Kind: OnlyLoaded}}.spares(f) || f.Added()

@@ -4,10 +4,31 @@ import (
 	"cmp"
 	"context"
 	"strconv"
+	"sync/atomic"
 
 	"github.com/go-nearside/nearside/cache/internal/frame"
+	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/internal/transport"
 )
+
+// epochKeeper reads, repairs and advances the epoch of one cache. It also reads the record of a discard, which entries must
+// be checked against too.
+type epochKeeper struct {
+	redis     *Redis
+	layout    *keys.Layout
+	highest   Epochs
+	publisher *publisher
+	markers   *lagMarkers
+	history   *historyWriter
+	discards  *discards
+
+	authoritative, onlyCopies bool
+
+	copied     atomic.Uint64 // the epoch that this process has copied or is copying
+	noted      atomic.Uint64 // the last one that was read or written; see note
+	stored     atomic.Uint64 // of an authoritative cache, as last read; see redis_epoch_floor.go
+	cacheIsNew atomic.Bool   // this process has created the first epoch, so no older release uses the cache
+}
 
 // parseEpoch returns the epoch in the reply to a GET, or 0 if the key holds none. It reports false if Redis failed.
 func parseEpoch(text string, err error) (epoch uint64, answered bool) {
@@ -32,19 +53,19 @@ func (r *Redis) StoredEpochs(ctx context.Context, keys []string, got func(i int,
 	}, func() {})
 }
 
-// appendEpochKeys appends the key of the epoch. The record of a discard precedes it unless that was read in this
+// appendKeys appends the key of the epoch. The record of a discard precedes it unless that was read in this
 // busPeriod, because entries are accepted once the epoch is known.
-func (s *redisStore) appendEpochKeys(keys []string, period uint64) []string {
-	if !s.Authoritative && s.discardReadIn.Load() != period {
-		keys = append(keys, s.DiscardKey())
+func (e *epochKeeper) appendKeys(keys []string, period uint64) []string {
+	if !e.authoritative && e.discards.readIn.Load() != period {
+		keys = append(keys, e.layout.DiscardKey())
 	}
-	return append(keys, s.EpochKey)
+	return append(keys, e.layout.EpochKey)
 }
 
-func (s *redisStore) Epoch(ctx context.Context, tags CatchUp) (epoch uint64, ok bool) {
-	seen := s.Epochs.Seen()
-	period := s.redis.busPeriod()
-	keys := s.appendEpochKeys(nil, period)
+func (e *epochKeeper) Epoch(ctx context.Context, tags CatchUp) (epoch uint64, ok bool) {
+	seen := e.highest.Seen()
+	period := e.redis.busPeriod()
+	keys := e.appendKeys(nil, period)
 	reads := make([]transport.Read, len(keys))
 	if tags != nil {
 		gets := getCommands(ctx, keys)
@@ -52,14 +73,14 @@ func (s *redisStore) Epoch(ctx context.Context, tags CatchUp) (epoch uint64, ok 
 			for i, get := range gets {
 				reads[i].Value, reads[i].Err = get.Text()
 			}
-			return s.checkEpochKeys(ctx, reads, seen, period)
+			return e.checkKeys(ctx, reads, seen, period)
 		}
 	}
 
-	if err := s.redis.Read.GetMany(ctx, keys, 0, reads); err != nil {
+	if err := e.redis.Read.GetMany(ctx, keys, 0, reads); err != nil {
 		reads = []transport.Read{{Err: err}}
 	}
-	epoch, ok = s.checkEpochKeys(ctx, reads, seen, period)
+	epoch, ok = e.checkKeys(ctx, reads, seen, period)
 	if !ok {
 		return epoch, false
 	}
@@ -67,43 +88,43 @@ func (s *redisStore) Epoch(ctx context.Context, tags CatchUp) (epoch uint64, ok 
 	return epoch, err == nil
 }
 
-// checkEpochKeys is checkEpoch for the replies to the keys of appendEpochKeys.
-func (s *redisStore) checkEpochKeys(ctx context.Context, reads []transport.Read, seen, period uint64) (epoch uint64, ok bool) {
+// checkKeys is check for the replies to the keys of appendKeys.
+func (e *epochKeeper) checkKeys(ctx context.Context, reads []transport.Read, seen, period uint64) (epoch uint64, ok bool) {
 	if len(reads) > 1 {
-		s.learnDiscard(&reads[0], period)
+		e.discards.learn(&reads[0], period)
 	}
 	last := &reads[len(reads)-1]
-	return s.checkEpoch(ctx, last.Value, last.Err, seen)
+	return e.check(ctx, last.Value, last.Err, seen)
 }
 
-// checkEpoch returns the epoch to use after a GET of its key, before which seen was the highest one known.
-func (s *redisStore) checkEpoch(ctx context.Context, text string, err error, seen uint64) (epoch uint64, ok bool) {
+// check returns the epoch to use after a GET of its key, before which seen was the highest one known.
+func (e *epochKeeper) check(ctx context.Context, text string, err error, seen uint64) (epoch uint64, ok bool) {
 	epoch, answered := parseEpoch(text, err)
 	if answered {
-		epoch = s.repairEpoch(ctx, epoch, seen)
+		epoch = e.repair(ctx, epoch, seen)
 	} else {
-		s.redis.CountError(err, "get")
-		epoch = s.epochFromCopies(ctx)
+		e.redis.CountError(err, "get")
+		epoch = e.fromCopies(ctx)
 	}
-	if s.Authoritative && epoch != 0 {
-		s.storedEpoch.Store(epoch)
+	if e.authoritative && epoch != 0 {
+		e.stored.Store(epoch)
 	}
 	return epoch, epoch != 0
 }
 
-// repairEpoch replaces a stored epoch that is missing or has gone back. It returns the one to use, or 0 if that fails.
-func (s *redisStore) repairEpoch(ctx context.Context, epoch, seen uint64) uint64 {
+// repair replaces a stored epoch that is missing or has gone back. It returns the one to use, or 0 if that fails.
+func (e *epochKeeper) repair(ctx context.Context, epoch, seen uint64) uint64 {
 	if epoch == 0 {
-		epoch = s.recreateEpoch(ctx)
+		epoch = e.recreate(ctx)
 	}
 
-	highest := s.Epochs.Seen()
+	highest := e.highest.Seen()
 	switch {
 	case epoch == 0:
 		return 0
-	case highest != 0 && epoch > highest && s.mayReviveEntries(epoch):
+	case highest != 0 && epoch > highest && e.mayReviveEntries(epoch):
 		// The epoch was lost, and recreated by a process that was unaware of the old one.
-		advanced, err := s.runEpochScript(ctx, s.redis.Read.Do, epochAdvance, s.allMessage(0))
+		advanced, err := e.runScript(ctx, e.redis.Read.Do, epochAdvance, e.publisher.allMessage(0))
 		if !Applied(err) || advanced == 0 {
 			return 0
 		}
@@ -111,36 +132,27 @@ func (s *redisStore) repairEpoch(ctx context.Context, epoch, seen uint64) uint64
 	case epoch < seen:
 		// A failover has lost the newest epoch. Processes that never saw it would keep storing entries that this
 		// one rejects. A failure is left to the next poll.
-		restored, err := s.runEpochScript(ctx, s.redis.Read.Do, epochRestore, s.allMessage(codeNothingRemoved))
+		restored, err := e.runScript(ctx, e.redis.Read.Do, epochRestore, e.publisher.allMessage(codeNothingRemoved))
 		if Applied(err) {
 			epoch = max(epoch, restored)
 		}
 	}
-	s.noteEpoch(epoch)
-	s.keepEpochCopies(epoch)
+	e.note(epoch)
+	e.keepCopies(epoch)
 	return epoch
 }
 
-// recreateEpoch returns 0 if it fails.
-func (s *redisStore) recreateEpoch(ctx context.Context) uint64 {
-	if s.Authoritative {
-		return s.recreateFloor(ctx)
+// recreate returns 0 if it fails.
+func (e *epochKeeper) recreate(ctx context.Context) uint64 {
+	if e.authoritative {
+		return e.recreateFloor(ctx)
 	}
-	epoch, _ := s.runEpochScript(ctx, s.redis.Read.Do, epochRead, message{})
+	epoch, _ := e.runScript(ctx, e.redis.Read.Do, epochRead, message{})
 	return epoch
 }
 
-// allMessage returns the message that invalidates everything, which is empty without a bus. With a detail of 0, the script
-// sets the epoch in its place.
-func (s *redisStore) allMessage(detail int64) message {
-	if s.redis.Bus == nil {
-		return message{}
-	}
-	return withDetail(s.redis.allMessage(s.Name), detail)
-}
-
-func (s *redisStore) AdvanceEpoch(ctx context.Context, send Sender, restore bool) (epoch uint64, err error) {
-	marked, err := s.mark(ctx, send, []string{s.EpochKey})
+func (e *epochKeeper) AdvanceEpoch(ctx context.Context, send Sender, restore bool) (epoch uint64, err error) {
+	written, err := e.markers.write(ctx, send, []string{e.layout.EpochKey})
 	if err != nil {
 		return 0, err
 	}
@@ -148,12 +160,12 @@ func (s *redisStore) AdvanceEpoch(ctx context.Context, send Sender, restore bool
 	if restore {
 		mode, detail = epochRestore, codeNothingRemoved
 	}
-	if s.redis.Topology.Clustered {
-		epoch, err = s.advanceWithCopies(ctx, send, mode, detail)
+	if e.redis.Topology.Clustered {
+		epoch, err = e.advanceWithCopies(ctx, send, mode, detail)
 	} else {
-		epoch, err = s.runEpochScript(ctx, send, mode, s.allMessage(detail))
+		epoch, err = e.runScript(ctx, send, mode, e.publisher.allMessage(detail))
 	}
-	return epoch, cmp.Or(marked[0], err)
+	return epoch, cmp.Or(written[0], err)
 }
 
 // The modes of lua/epoch.lua.
@@ -163,40 +175,66 @@ const (
 	epochRestore = "restore" // raises the epoch to the highest one seen
 )
 
-// runEpochScript returns the resulting epoch, or 0 if Redis is too full to store it. It publishes m unless that is empty.
-func (s *redisStore) runEpochScript(ctx context.Context, send Sender, mode string, m message) (epoch uint64, err error) {
-	passive := ""
-	if s.Authoritative {
-		passive = "1"
+// runScript returns the resulting epoch, or 0 if Redis is too full to store it. It publishes m unless that is empty.
+func (e *epochKeeper) runScript(ctx context.Context, send Sender, mode string, m message) (epoch uint64, err error) {
+	isFloor := ""
+	if e.authoritative {
+		isFloor = "1"
 	}
 	kind := kindReplayed
 	if mode == epochAdvance {
-		send = s.durably(send)
-		kind = s.history.deleteKind()
+		send = e.publisher.durably(send)
+		kind = e.history.deleteKind()
 	}
-	seen := s.Epochs.Seen()
-	route := s.redis.route(ctx, &m, s.EpochKey)
-	history := s.history.keyFor(ctx, s.EpochKey)
-	command := epochScript.Command(ctx, s.EpochKey, mode, strconv.FormatUint(seen, 10), route, m.Payload, passive, history, string(kind))
-	sent, err := s.history.send(ctx, send, []*transport.Command{command}, []message{m})
+	seen := e.highest.Seen()
+	route := e.redis.route(ctx, &m, e.layout.EpochKey)
+	history := e.history.keyFor(ctx, e.layout.EpochKey)
+	command := epochScript.Command(ctx, e.layout.EpochKey, mode, strconv.FormatUint(seen, 10), route, m.Payload, isFloor, history, string(kind))
+	sent, err := e.history.send(ctx, send, []*transport.Command{command}, []message{m})
 	if err != nil {
 		return 0, err
 	}
-	reply, err := s.redis.reply(command, sent, 2)
+	reply, err := e.redis.reply(command, sent, 2)
 	if err != nil {
 		return 0, err
 	}
 
 	created := len(reply) > 3 && reply[3] == int64(1)
-	if created && seen == 0 { // the cache is new, so no older release uses it
-		s.compactInUse.Store(true)
+	if created && seen == 0 {
+		e.cacheIsNew.Store(true)
 	}
 	epoch = uint64(reply[0].(int64))
 	if created || mode == epochAdvance { // the script has written it without a TTL
-		s.notedEpoch.Store(epoch)
+		e.noted.Store(epoch)
 	}
 	if epoch == 0 {
-		s.redis.CountError(transport.ScriptError("OOM no room for the epoch"), command.Label())
+		e.redis.CountError(transport.ScriptError("OOM no room for the epoch"), command.Label())
 	}
-	return epoch, s.confirmed(command, reply)
+	return epoch, e.publisher.confirmed(command, reply)
+}
+
+// note calls persist for an epoch that was just read, unless that is the previous one.
+func (e *epochKeeper) note(epoch uint64) {
+	previous := e.noted.Swap(epoch)
+	if previous != epoch {
+		e.persist()
+	}
+}
+
+// persist queues the removal of the epoch's TTL, whose expiry would invalidate values that may be the only copies.
+// v0.6.0 creates epochs with one, also during a rolling deployment, but never adds it to a key that has none.
+// lua/epoch_copy.lua does the same for the copies.
+func (e *epochKeeper) persist() {
+	key := e.layout.EpochKey
+	command := func(ctx context.Context) *transport.Command { return persistScript.Command(ctx, key) }
+	e.redis.upkeep.Store(key, upkeep{UpkeepPersist, command})
+}
+
+func (e *epochKeeper) RepeatUpkeep(discard bool) {
+	if e.noted.Load() != 0 {
+		e.persist()
+	}
+	if discard {
+		e.discards.queue()
+	}
 }

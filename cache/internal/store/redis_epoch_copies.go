@@ -42,14 +42,14 @@ func EpochCopyKeys(layout keys.Layout) (all []string) {
 
 // advanceWithCopies runs the epoch script, writes the copies and then notifies the other processes. If they were
 // notified first, one that cannot reach the epoch's node could read the old copies and keep using them.
-func (s *redisStore) advanceWithCopies(ctx context.Context, send Sender, mode string, detail int64) (epoch uint64, err error) {
-	epoch, shortfall := s.runEpochScript(ctx, send, mode, message{})
+func (e *epochKeeper) advanceWithCopies(ctx context.Context, send Sender, mode string, detail int64) (epoch uint64, err error) {
+	epoch, shortfall := e.runScript(ctx, send, mode, message{})
 	if !Applied(shortfall) {
 		return 0, shortfall
 	}
-	copied := s.copyEpoch(ctx, send, epoch)
-	if s.redis.Bus != nil {
-		_, err = s.runEpochScript(ctx, send, epochRestore, s.allMessage(detail)) // leaves the new epoch unchanged
+	copied := e.writeCopies(ctx, send, epoch)
+	if e.redis.Bus != nil {
+		_, err = e.runScript(ctx, send, epochRestore, e.publisher.allMessage(detail)) // leaves the new epoch unchanged
 	}
 
 	switch {
@@ -61,15 +61,15 @@ func (s *redisStore) advanceWithCopies(ctx context.Context, send Sender, mode st
 	return epoch, cmp.Or(shortfall, err)
 }
 
-// copyEpoch writes the copies of an epoch, and reports whether a majority is confirmed.
-func (s *redisStore) copyEpoch(ctx context.Context, send Sender, epoch uint64) bool {
+// writeCopies writes the copies of an epoch, and reports whether a majority is confirmed.
+func (e *epochKeeper) writeCopies(ctx context.Context, send Sender, epoch uint64) bool {
 	commands := make([]*transport.Command, epochCopies)
-	for i, key := range EpochCopyKeys(s.Layout) {
+	for i, key := range EpochCopyKeys(*e.layout) {
 		commands[i] = epochCopyScript.Command(ctx, key, strconv.FormatUint(epoch, 10))
 	}
-	sent := s.redis.Clock.Now()
+	sent := e.redis.Clock.Now()
 	if err := send(ctx, commands...); err != nil {
-		s.redis.CountError(err, commands[0].Label())
+		e.redis.CountError(err, commands[0].Label())
 		return false
 	}
 	confirmed := 0
@@ -77,53 +77,53 @@ func (s *redisStore) copyEpoch(ctx context.Context, send Sender, epoch uint64) b
 		if transport.Classify(c.Err()) == transport.Denied {
 			return true // the ACL documented for 778e61a allows no copies, so no reader depends on them
 		}
-		if _, err := s.redis.reply(c, sent, 2); err == nil {
+		if _, err := e.redis.reply(c, sent, 2); err == nil {
 			confirmed++
 		}
 	}
 	return confirmed > epochCopies/2
 }
 
-// keepEpochCopies copies an epoch that was read, once and in the background.
-func (s *redisStore) keepEpochCopies(epoch uint64) {
-	if !s.redis.Topology.Clustered {
+// keepCopies copies an epoch that was read, once and in the background.
+func (e *epochKeeper) keepCopies(epoch uint64) {
+	if !e.redis.Topology.Clustered {
 		return
 	}
-	previous := s.copiedEpoch.Swap(epoch)
+	previous := e.copied.Swap(epoch)
 	if previous == epoch {
 		return
 	}
-	s.redis.Retries.Go(func() {
+	e.redis.Retries.Go(func() {
 		backoff := retry.Backoff{Min: 100 * time.Millisecond, Max: 10 * time.Second}
 		for {
-			copied := s.copyEpoch(context.Background(), s.redis.Write.Do, epoch)
-			if copied || s.copiedEpoch.Load() != epoch {
+			copied := e.writeCopies(context.Background(), e.redis.Write.Do, epoch)
+			if copied || e.copied.Load() != epoch {
 				return
 			}
-			if !backoff.Sleep(s.redis.Closing) {
+			if !backoff.Sleep(e.redis.Closing) {
 				return
 			}
 		}
 	})
 }
 
-// epochFromCopies returns the highest epoch among the copies, or 0 unless enough of them can be read.
-func (s *redisStore) epochFromCopies(ctx context.Context) uint64 {
-	if !s.redis.Topology.Clustered {
+// fromCopies returns the highest epoch among the copies, or 0 unless enough of them can be read.
+func (e *epochKeeper) fromCopies(ctx context.Context) uint64 {
+	if !e.redis.Topology.Clustered {
 		return 0
 	}
-	highest, found, _ := s.readEpochCopies(ctx)
+	highest, found, _ := e.readCopies(ctx)
 	if found < epochCopies/2 {
 		return 0
 	}
 	return highest
 }
 
-// readEpochCopies returns the highest epoch among the copies, the number of those that exist, and the number of those for
+// readCopies returns the highest epoch among the copies, the number of those that exist, and the number of those for
 // which Redis has answered.
-func (s *redisStore) readEpochCopies(ctx context.Context) (highest uint64, found, answered int) {
+func (e *epochKeeper) readCopies(ctx context.Context) (highest uint64, found, answered int) {
 	reads := make([]transport.Read, epochCopies)
-	if err := s.redis.Read.GetMany(ctx, EpochCopyKeys(s.Layout), 0, reads); err != nil {
+	if err := e.redis.Read.GetMany(ctx, EpochCopyKeys(*e.layout), 0, reads); err != nil {
 		return 0, 0, 0
 	}
 	for _, read := range reads {

@@ -49,7 +49,7 @@ func TestEpochScript_NeverGoesBack(t *testing.T) {
 		if test.stored != 0 {
 			s.putEpoch(test.stored)
 		}
-		epoch, err := s.runEpochScript(t.Context(), s.redis.Write.Do, test.mode, s.allMessage(0))
+		epoch, err := s.epochKeeper.runScript(t.Context(), s.redis.Write.Do, test.mode, s.publisher.allMessage(0))
 		equal(t, "the error", err, nil)
 		equal(t, fmt.Sprintf("%+v", test), [2]uint64{epoch, s.epochAt(s.EpochKey)}, [2]uint64{test.want, test.want})
 		equal(t, "it is published", messages() == "all", test.mode != epochRead || test.stored == 0)
@@ -71,19 +71,18 @@ func TestEpoch_OnlyThatOfANewCacheIsInitial(t *testing.T) {
 		"a list":         {prepare: func(s *testStore) { s.putList(s.EpochKey) }},
 	} {
 		s := newTestStore(t, func(c *Settings) { c.Epochs = &highestEpoch{test.seen} })
-		s.compactInUse.Store(false)
 		test.prepare(s)
 		epoch, ok := s.Epoch(t.Context(), nil)
 
 		equal(t, name+": it was read", ok, true)
 		near(t, name+": its time", micros(TimeOf(epoch)-s.now()), 0)
 		equal(t, name+": it is initial", isInitialEpoch(epoch), test.initial)
-		equal(t, name+": no older release uses the cache", s.compactInUse.Load(), test.initial)
+		equal(t, name+": no older release uses the cache", s.cacheIsNew.Load(), test.initial)
 	}
 }
 
 func TestEpoch_RepairsWhatAnotherProcessCouldNotKnow(t *testing.T) {
-	onlyCopies := func(s *testStore) { s.OnlyCopies = true }
+	onlyCopies := func(s *testStore) { s.epochKeeper.onlyCopies = true }
 	for name, test := range map[string]struct {
 		stored, seen, want uint64
 		prepare            func(*testStore)
@@ -166,7 +165,7 @@ func TestEpochCopies_InvalidateAllNeedsAMajority(t *testing.T) {
 
 	s := newClusteredStore(t)
 	s.tolerate()
-	equal(t, "a failed round trip is confirmed", s.copyEpoch(t.Context(), failingSender, 1), false)
+	equal(t, "a failed round trip is confirmed", s.epochKeeper.writeCopies(t.Context(), failingSender, 1), false)
 	equal(t, "it is counted", s.errors() != "", true)
 	_, err := s.AdvanceEpoch(t.Context(), s.redis.Write.Do, false)
 	equal(t, "the error without a bus", err, nil)
@@ -181,7 +180,7 @@ func TestEpochCopies_OnlyRise(t *testing.T) {
 	admin.Set(t.Context(), keys[1], 1, 0)
 	admin.Set(t.Context(), keys[2], "text", 0)
 	s.putList(keys[3])
-	s.copyEpoch(t.Context(), s.redis.Write.Do, 5)
+	s.epochKeeper.writeCopies(t.Context(), s.redis.Write.Do, 5)
 	for i, want := range []uint64{9, 5, 5, 5, 5} {
 		equal(t, "copy "+strconv.Itoa(i), s.epochAt(keys[i]), want)
 	}
@@ -193,7 +192,7 @@ func TestEpochCopies_HalfOfThemReplaceTheEpoch(t *testing.T) {
 	for i, text := range []any{5, 9, 5, 5, 5, 5, 5, "text", uint64(frame.MaxEpoch + 1)} {
 		admin.Set(t.Context(), keys[i], text, 0)
 	}
-	read := func() (uint64, bool) { return s.checkEpoch(t.Context(), "", errReply, 0) }
+	read := func() (uint64, bool) { return s.epochKeeper.check(t.Context(), "", errReply, 0) }
 	s.tolerate()
 	_, ok := read()
 	equal(t, "fewer suffice", ok, false)

@@ -16,7 +16,7 @@ func (s *redisStore) newFrame(r *Request, key string) frame.Frame {
 	fitsShortHeader := !r.IsCompanion() && !s.Tagged
 	return frame.Frame{
 		Key:         key,
-		Epoch:       max(r.Epoch, s.storedEpoch.Load()),
+		Epoch:       max(r.Epoch, s.epochKeeper.stored.Load()),
 		CompanionOf: r.companionOf,
 		Schema:      s.Schema,
 		Shape:       s.shape,
@@ -71,7 +71,7 @@ func (s *redisStore) Fill(ctx context.Context, fills []*Fill, done func(from, to
 	publish := publishIfAwaited
 	if areWrites(fills) {
 		publish = publishAlways
-		if err := s.markWrites(ctx, fills); err != nil {
+		if err := s.lagMarkers.writeFor(ctx, fills); err != nil {
 			fail(0, len(fills), err)
 			return
 		}
@@ -144,14 +144,14 @@ func (s *redisStore) sendFills(ctx context.Context, fills []*Fill, frames []fram
 		switch {
 		case fill.Err != nil:
 		case publish == publishAlways:
-			fill.Err = s.published(reply)
+			fill.Err = s.publisher.published(reply)
 		case outcome == fillAwaited:
 			awaited = append(awaited, frames[i].Key)
 		default:
-			_ = s.published(reply) // only counted, because waiters also poll
+			_ = s.publisher.published(reply) // only counted, because waiters also poll
 		}
 	}
-	s.wake(ctx, awaited)
+	s.publisher.wake(ctx, awaited)
 	return nil
 }
 
@@ -169,7 +169,7 @@ func (s *redisStore) fillCommands(ctx context.Context, fills []*Fill, frames []f
 		m := &messages[i]
 		ownMessage := publish == publishAlways || timed || len(fills) == 1 // otherwise one message notifies all waiters afterwards
 		if ownMessage {
-			*m = s.newMessage(publish, f.Key)
+			*m = s.publisher.newMessage(publish, f.Key)
 		}
 		route := s.redis.route(ctx, m, f.Key)
 		timed = timed || route != m.Channel // only that script can merge a message

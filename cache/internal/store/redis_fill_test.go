@@ -170,7 +170,7 @@ func TestFill_BatchWakesItsWaitersWithOneMessage(t *testing.T) {
 
 	s.redis.Topology, s.redis.Bus = new(transport.Topology), nil
 	s.commands()
-	s.wake(t.Context(), s.physical("a"))
+	s.publisher.wake(t.Context(), s.physical("a"))
 	equal(t, "commands without a bus", s.commands(), "")
 }
 

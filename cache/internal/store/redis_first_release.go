@@ -24,9 +24,9 @@ func (s *redisStore) maxClockSkew() time.Duration {
 // mayReviveEntries reports whether an epoch that replaces a lost one may make invalidated format 1 entries valid
 // again. The remedy is an InvalidateAll, which would destroy the values set since the loss. A cache that holds only
 // copies therefore needs evidence that such entries exist, and an authoritative one never uses it.
-func (s *redisStore) mayReviveEntries(epoch uint64) bool {
-	suspected := !s.OnlyCopies || s.redis.firstRelease.Load() != 0
-	return isInitialEpoch(epoch) && suspected && !s.Authoritative
+func (e *epochKeeper) mayReviveEntries(epoch uint64) bool {
+	suspected := !e.onlyCopies || e.redis.firstRelease.Load() != 0
+	return isInitialEpoch(epoch) && suspected && !e.authoritative
 }
 
 // isInitialEpoch reports whether an epoch was created by a process that knew of no earlier one.

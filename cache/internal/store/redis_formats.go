@@ -102,6 +102,6 @@ func (s *redisStore) writesCompact(written bool) bool {
 	case r.olderRelease.Load() != 0:
 		return !r.olderRelease.within(keepOlderFormats, r.Clock)
 	default:
-		return s.compactInUse.Load() || r.Clock.Now().Sub(0) > awaitEvidence
+		return s.compactInUse.Load() || s.epochKeeper.cacheIsNew.Load() || r.Clock.Now().Sub(0) > awaitEvidence
 	}
 }

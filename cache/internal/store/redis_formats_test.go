@@ -49,7 +49,7 @@ func TestSign_PassesOnTheLatestEvidence(t *testing.T) {
 
 func TestWritesCompact_WaitsAnHourForEvidence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &redisStore{redis: &Redis{Clock: servertime.NewClock()}}
+		s := &redisStore{epochKeeper: new(epochKeeper), redis: &Redis{Clock: servertime.NewClock()}}
 		equal(t, "at the start", s.writesCompact(false), false)
 		time.Sleep(awaitEvidence)
 		equal(t, "an hour later", s.writesCompact(false), true)

@@ -87,7 +87,7 @@ func TestHistory_HasATokenOfEachChange(t *testing.T) {
 
 func TestHistory_IsDeletedIfAUserCannotAddToIt(t *testing.T) {
 	s := newPrivateStore(t)
-	s.Authoritative = true
+	s.Authoritative, s.deleter.authoritative = true, true
 	s.createHistory()
 	s.restrict("-setrange")
 	s.mustDelete(nil, "k")

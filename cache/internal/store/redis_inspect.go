@@ -37,7 +37,7 @@ func (s *redisStore) Inspect(ctx context.Context, r *Request) (out Description, 
 	}
 	f := &r.frame
 	err = s.parse(f, r.Physical, raw)
-	is := s.applyDiscard(f, s.judge(f, err, r.Physical, r.Epoch, 0))
+	is := s.discards.apply(f, s.judge(f, err, r.Physical, r.Epoch, 0))
 	now := s.redis.Clock.Reading()
 	out = Description{What: descriptions[is], Bytes: len(raw), Timed: err == nil && now.Known}
 	if is == isEntry {

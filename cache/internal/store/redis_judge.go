@@ -22,7 +22,7 @@ const (
 	isNewer                      // it has a higher Policy.Schema or a newer format
 	isForeign                    // it is the entry of another key
 	isBroken                     // it is not an entry
-	isDiscarded                  // see applyDiscard
+	isDiscarded                  // see discards.apply
 )
 
 // parse parses the frame at a key. Original frames have no shape, so they are assumed to have the cache's.
@@ -84,7 +84,7 @@ func (s *redisStore) interpret(r *Request, key, raw string) {
 		s.learnFrom(r, key, now)
 	}
 
-	is := s.applyDiscard(f, s.judge(f, err, key, r.Epoch, r.companionOf))
+	is := s.discards.apply(f, s.judge(f, err, key, r.Epoch, r.companionOf))
 	r.Unreadable = s.isUnreadable(is, f, r.Epoch)
 	switch is {
 	case isEntry:

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
@@ -15,40 +16,47 @@ import (
 // after the lease is taken, so a load either sees the marker or loses its lease. The marker of the
 // epoch key applies to the whole cache. Tags need none, because their numbers are server times.
 
-// mark writes the markers of one batch of keys, if the cache uses markers. It returns a result per
+// lagMarkers writes and reads the markers of one cache.
+type lagMarkers struct {
+	redis  *Redis
+	layout *keys.Layout
+	lag    time.Duration // 0 or less if the cache uses no markers
+}
+
+// write writes the markers of one batch of keys, if the cache uses markers. It returns a result per
 // key, or the error of the round trip.
-func (s *redisStore) mark(ctx context.Context, send Sender, physical []string) (perKey []error, err error) {
+func (m *lagMarkers) write(ctx context.Context, send Sender, physical []string) (perKey []error, err error) {
 	perKey = make([]error, len(physical))
-	if s.ReplicaLag <= 0 {
+	if m.lag <= 0 {
 		return perKey, nil
 	}
 	commands := make([]*transport.Command, len(physical))
 	for i, key := range physical {
-		commands[i] = transport.NewCommand(ctx, "set", s.MarkerKey(key), "", "px", transport.Millis(s.ReplicaLag))
+		commands[i] = transport.NewCommand(ctx, "set", m.layout.MarkerKey(key), "", "px", transport.Millis(m.lag))
 	}
-	if _, err := s.redis.send(ctx, send, commands, nil); err != nil {
+	if _, err := m.redis.send(ctx, send, commands, nil); err != nil {
 		return nil, err
 	}
 	for i, c := range commands {
 		if err := c.Err(); err != nil {
 			perKey[i] = err
-			s.redis.CountError(err, "set")
+			m.redis.CountError(err, "set")
 		}
 	}
 	return perKey, nil
 }
 
-// markWrites writes the markers of written values, which may be evicted before the replica has them.
-func (s *redisStore) markWrites(ctx context.Context, fills []*Fill) error {
-	if s.ReplicaLag <= 0 {
+// writeFor writes the markers of written values, which may be evicted before the replica has them.
+func (m *lagMarkers) writeFor(ctx context.Context, fills []*Fill) error {
+	if m.lag <= 0 {
 		return nil
 	}
 	for batch := range slices.Chunk(fills, transport.MaxBatch) {
-		keys := make([]string, len(batch))
+		physical := make([]string, len(batch))
 		for i, f := range batch {
-			keys[i] = f.Request.Physical
+			physical[i] = f.Request.Physical
 		}
-		perKey, err := s.mark(ctx, s.redis.Write.Do, keys)
+		perKey, err := m.write(ctx, m.redis.Write.Do, physical)
 		if err := cmp.Or(err, cmp.Or(perKey...)); err != nil {
 			return err
 		}
@@ -56,22 +64,22 @@ func (s *redisStore) markWrites(ctx context.Context, fills []*Fill) error {
 	return nil
 }
 
-func (s *redisStore) MarkedUntil(ctx context.Context, physical []string) []servertime.Client {
-	physical = append([]string{s.EpochKey}, physical...)
-	until := slices.Repeat([]servertime.Client{s.redis.Clock.Now().Add(s.ReplicaLag)}, len(physical))
+func (m *lagMarkers) MarkedUntil(ctx context.Context, physical []string) []servertime.Client {
+	physical = append([]string{m.layout.EpochKey}, physical...)
+	until := slices.Repeat([]servertime.Client{m.redis.Clock.Now().Add(m.lag)}, len(physical))
 	transport.InBatches(len(physical), func(from, to int) error {
 		commands := make([]*transport.Command, 0, to-from)
 		for _, key := range physical[from:to] {
-			commands = append(commands, transport.NewCommand(ctx, "pttl", s.MarkerKey(key)))
+			commands = append(commands, transport.NewCommand(ctx, "pttl", m.layout.MarkerKey(key)))
 		}
-		sent, err := s.redis.send(ctx, s.redis.Read.Do, commands, nil)
+		sent, err := m.redis.send(ctx, m.redis.Read.Do, commands, nil)
 		if err != nil {
 			return err
 		}
 		for i, c := range commands {
 			switch left, err := c.Int64(); {
 			case err != nil:
-				s.redis.CountError(err, "pttl")
+				m.redis.CountError(err, "pttl")
 			case left < 0:
 				until[from+i] = 0
 			default:

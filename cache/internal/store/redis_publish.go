@@ -1,36 +1,66 @@
 package store
 
 import (
-	"cmp"
 	"context"
 	"fmt"
+	"strings"
+	"sync/atomic"
 
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
+// publisher makes the messages for the changes of one cache, and tells whether a change is confirmed.
+type publisher struct {
+	redis         *Redis
+	name          string
+	prefixes      [3]string // of the keys of companions and of entries, in that order
+	authoritative bool
+	durability    Durability
+	unpublished   *atomic.Uint64
+}
+
+// encoded returns the part of a primary or companion key that messages carry.
+func (p *publisher) encoded(key string) string {
+	for _, prefix := range p.prefixes {
+		if rest, ok := strings.CutPrefix(key, prefix); ok {
+			return rest
+		}
+	}
+	return key
+}
+
 // newMessage returns the message for a command on some keys. Without a bus it is empty, and nothing is published.
-func (s *redisStore) newMessage(mode publishMode, physical ...string) message {
-	if s.redis.Bus == nil {
+func (p *publisher) newMessage(mode publishMode, physical ...string) message {
+	if p.redis.Bus == nil {
 		return message{}
 	}
 	encoded := make([]string, len(physical))
 	for i, key := range physical {
-		encoded[i] = s.encoded(key)
+		encoded[i] = p.encoded(key)
 	}
 	if mode == publishIfAwaited {
-		return s.redis.wakeMessage(s.Name, encoded...)
+		return p.redis.wakeMessage(p.name, encoded...)
 	}
-	return s.redis.keysMessage(s.Name, encoded...)
+	return p.redis.keysMessage(p.name, encoded...)
 }
 
 // removalMessage returns the message for a script that reports what it removes. An authoritative cache has only one key
 // in each.
-func (s *redisStore) removalMessage(physical ...string) message {
-	if !s.Authoritative || s.redis.Bus == nil {
-		return s.newMessage(publishAlways, physical...)
+func (p *publisher) removalMessage(physical ...string) message {
+	if !p.authoritative || p.redis.Bus == nil {
+		return p.newMessage(publishAlways, physical...)
 	}
-	return s.redis.keysMessage(s.Name, s.encoded(physical[0]), blankID)
+	return p.redis.keysMessage(p.name, p.encoded(physical[0]), blankID)
+}
+
+// allMessage returns the message that invalidates everything, which is empty without a bus. With a detail of 0, the script
+// sets the epoch in its place.
+func (p *publisher) allMessage(detail int64) message {
+	if p.redis.Bus == nil {
+		return message{}
+	}
+	return withDetail(p.redis.allMessage(p.name), detail)
 }
 
 // publishMode is the condition under which a script publishes its message.
@@ -42,17 +72,17 @@ const (
 )
 
 // published counts a message that a script could not publish, and returns the error.
-func (s *redisStore) published(reply []any) error {
-	err := s.redis.published(reply)
+func (p *publisher) published(reply []any) error {
+	err := p.redis.published(reply)
 	if err != nil {
-		s.Counters.Unpublished.Add(1)
+		p.unpublished.Add(1)
 	}
 	return err
 }
 
 // confirmed returns the error of a change that a script has applied.
-func (s *redisStore) confirmed(c *transport.Command, reply []any) error {
-	unpublished := s.published(reply)
+func (p *publisher) confirmed(c *transport.Command, reply []any) error {
+	unpublished := p.published(reply)
 	if c.Shortfall != nil {
 		return shortfallError{c.Shortfall}
 	}
@@ -60,37 +90,13 @@ func (s *redisStore) confirmed(c *transport.Command, reply []any) error {
 }
 
 // durably returns the sender for a change that a caller waits for.
-func (s *redisStore) durably(send Sender) Sender {
-	if s.Durability == (Durability{}) {
+func (p *publisher) durably(send Sender) Sender {
+	if p.durability == (Durability{}) {
 		return send
 	}
 	return func(ctx context.Context, commands ...*transport.Command) error {
-		return s.redis.Write.DoDurably(ctx, s.Durability, commands...)
+		return p.redis.Write.DoDurably(ctx, p.durability, commands...)
 	}
-}
-
-// AwaitDurability writes and deletes an unused key in the slot of each, because a wait covers only what precedes the last
-// write of its connection.
-func (s *redisStore) AwaitDurability(ctx context.Context, physical []string) []error {
-	errs := make([]error, len(physical))
-	if s.Durability == (Durability{}) {
-		return errs
-	}
-
-	transport.InBatches(len(physical), func(from, to int) error {
-		commands := make([]*transport.Command, to-from)
-		for i, key := range physical[from:to] {
-			commands[i] = removeScript.Command(ctx, s.ProbeKey(key), "", "", "", "", firstAttempt, noDeadline, "", "1", "", "")
-		}
-		_, err := s.redis.send(ctx, s.durably(nil), commands, nil)
-		for i, c := range commands {
-			if cause := cmp.Or(err, c.Err(), c.Shortfall); cause != nil {
-				errs[from+i] = shortfallError{cause}
-			}
-		}
-		return nil
-	})
-	return errs
 }
 
 // published returns an error if a script could not publish its message.
@@ -137,21 +143,21 @@ func resultOf(c *transport.Command, tripErr error) error {
 }
 
 // wake notifies the processes that wait for loads. They also poll, so a failure is only counted.
-func (s *redisStore) wake(ctx context.Context, physical []string) {
-	if len(physical) == 0 || s.redis.Bus == nil {
+func (p *publisher) wake(ctx context.Context, physical []string) {
+	if len(physical) == 0 || p.redis.Bus == nil {
 		return
 	}
 	var commands []*transport.Command
 	for from := 0; from < len(physical); {
 		to := inOneMessage(physical, from)
-		m := s.newMessage(publishIfAwaited, physical[from:to]...)
+		m := p.newMessage(publishIfAwaited, physical[from:to]...)
 		commands = append(commands, transport.NewCommand(ctx, "publish", m.Channel, m.Payload))
 		from = to
 	}
 
-	tripErr := s.redis.Write.Do(ctx, commands...)
+	tripErr := p.redis.Write.Do(ctx, commands...)
 	if err := resultOf(commands[0], tripErr); err != nil {
-		s.redis.CountError(err, "publish")
+		p.redis.CountError(err, "publish")
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// batchRead is a call of Read. Its keys are those of appendEpochKeys, if wanted, those of the requests, and their handoffs.
+// batchRead is a call of Read. Its keys are those of epochKeeper.appendKeys, if wanted, those of the requests, and their handoffs.
 type batchRead struct {
 	store      *redisStore
 	requests   []*Request
@@ -27,7 +27,7 @@ func (s *redisStore) newBatchRead(requests []*Request, options ReadOptions) batc
 	b := batchRead{store: s, requests: requests, onEpoch: onEpoch, seen: s.Epochs.Seen(), period: s.redis.busPeriod()}
 	b.keys = make([]string, 0, 2+len(requests))
 	if onEpoch != nil {
-		b.keys = s.appendEpochKeys(b.keys, b.period)
+		b.keys = s.epochKeeper.appendKeys(b.keys, b.period)
 	}
 
 	b.first = len(b.keys)
@@ -48,9 +48,9 @@ func (b *batchRead) receive(ctx context.Context, i int, reply *transport.Read) {
 	s := b.store
 	switch {
 	case i < b.first-1:
-		s.learnDiscard(reply, b.period)
+		s.discards.learn(reply, b.period)
 	case i < b.first:
-		if epoch, ok := s.checkEpoch(ctx, reply.Value, reply.Err, b.seen); ok {
+		if epoch, ok := s.epochKeeper.check(ctx, reply.Value, reply.Err, b.seen); ok {
 			b.onEpoch(epoch)
 		}
 	case i < b.end:

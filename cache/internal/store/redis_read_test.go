@@ -341,7 +341,7 @@ func TestPayload_TellsNilFromEmptyAndFromCompressed(t *testing.T) {
 func TestNewStore_WaitersNeedABus(t *testing.T) {
 	s := newTestStore(t, nil)
 	waits := func(wanted bool) bool {
-		return s.redis.NewStore(Settings{Layout: s.Layout, Waits: wanted}).(*redisStore).Waits
+		return s.redis.NewStore(Settings{Layout: s.Layout, Counters: s.Counters, Waits: wanted}).(*redisStore).Waits
 	}
 	equal(t, "the state without a bus", s.redis.BusState(), BusDisabled)
 	equal(t, "waiters announce themselves", waits(true), false)

@@ -54,7 +54,7 @@ func (s *redisStore) Release(ctx context.Context, held []HeldLease) (left []Held
 		for _, h := range held[from:to] {
 			commands = append(commands, s.releaseCommand(ctx, &h))
 		}
-		if err := s.runScripts(ctx, commands); err != nil {
+		if err := s.redis.runScripts(ctx, commands); err != nil {
 			return err
 		}
 		answered = to
@@ -81,7 +81,7 @@ func (s *redisStore) releaseCommand(ctx context.Context, h *HeldLease) *transpor
 	} else if h.shared { // the first holder keeps the lease, and another waiter can be elected
 		return deleteScript.Command(ctx, s.HedgeKey(h.token), "", "")
 	}
-	m := s.newMessage(publishIfAwaited, h.key)
+	m := s.publisher.newMessage(publishIfAwaited, h.key)
 	return releaseScript.Command(ctx, h.key, h.token.Text(), m.Channel, m.Payload, mode)
 }
 
@@ -110,11 +110,11 @@ func (s *redisStore) released(ctx context.Context, h *HeldLease, c *transport.Co
 }
 
 // runScripts sends scripts whose replies matter only for their errors and the server's time.
-func (s *redisStore) runScripts(ctx context.Context, commands []*transport.Command) error {
-	sent, err := s.redis.send(ctx, s.redis.Write.Do, commands, nil)
+func (r *Redis) runScripts(ctx context.Context, commands []*transport.Command) error {
+	sent, err := r.send(ctx, r.Write.Do, commands, nil)
 	if err == nil {
 		for _, c := range commands {
-			_, _ = s.redis.reply(c, sent, 2)
+			_, _ = r.reply(c, sent, 2)
 		}
 	}
 	return err

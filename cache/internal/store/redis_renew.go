@@ -78,7 +78,7 @@ func (s *redisStore) renewLeases(ctx context.Context, held []HeldLease) (next ti
 		for _, h := range held[from:to] {
 			commands = append(commands, renewScript.Command(ctx, h.key, h.token.Text(), s.leaseMillis))
 		}
-		return s.runScripts(ctx, commands)
+		return s.redis.runScripts(ctx, commands)
 	})
 	return next
 }

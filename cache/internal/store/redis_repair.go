@@ -86,23 +86,23 @@ func ParseRepairs(texts []string) (repairs []Repair) {
 	return repairs
 }
 
-func (s *redisStore) ClaimRepair(ctx context.Context, send Sender, ttl time.Duration) bool {
-	claim := transport.NewCommand(ctx, "set", s.RepairKey(), "", "nx", "px", transport.Millis(ttl))
+func (d *deleter) ClaimRepair(ctx context.Context, send Sender, ttl time.Duration) bool {
+	claim := transport.NewCommand(ctx, "set", d.layout.RepairKey(), "", "nx", "px", transport.Millis(ttl))
 	tripErr := send(ctx, claim)
 	return resultOf(claim, tripErr) != redis.Nil // an error must not prevent the repair
 }
 
 // AnnounceRepair ignores errors, because other processes then only repeat the deletes.
-func (s *redisStore) AnnounceRepair(ctx context.Context, send Sender, repairs []Repair, ttl time.Duration) {
+func (d *deleter) AnnounceRepair(ctx context.Context, send Sender, repairs []Repair, ttl time.Duration) {
 	texts := make([]string, len(repairs))
 	for i, r := range repairs {
 		texts[i] = string(binary.BigEndian.AppendUint64(nil, uint64(r.Extent.code()))) + r.Physical
 	}
 
-	commands := []*transport.Command{transport.NewCommand(ctx, "set", s.RepairKey(), "", "px", transport.Millis(ttl))}
-	for from := 0; from < len(texts) && s.redis.Bus != nil; {
+	commands := []*transport.Command{transport.NewCommand(ctx, "set", d.layout.RepairKey(), "", "px", transport.Millis(ttl))}
+	for from := 0; from < len(texts) && d.redis.Bus != nil; {
 		to := inOneMessage(texts, from)
-		m := s.redis.wakeMessage(RepairName(s.Name), texts[from:to]...)
+		m := d.redis.wakeMessage(RepairName(d.publisher.name), texts[from:to]...)
 		commands = append(commands, transport.NewCommand(ctx, "publish", m.Channel, m.Payload))
 		from = to
 	}

@@ -31,7 +31,7 @@ func (s *redisStore) Swap(ctx context.Context, swaps []*Swap) {
 			written = append(written, &w.Fill)
 		}
 	}
-	if err := s.markWrites(ctx, written); err != nil {
+	if err := s.lagMarkers.writeFor(ctx, written); err != nil {
 		s.failSwaps(ready, err, 0)
 		return
 	}
@@ -121,7 +121,7 @@ func (s *redisStore) sendSwaps(ctx context.Context, swaps []*Swap, frames []fram
 		messages = append(messages, w.message)
 	}
 
-	sent, err := s.history.send(ctx, s.durably(client.Do), commands, messages)
+	sent, err := s.history.send(ctx, s.publisher.durably(client.Do), commands, messages)
 	if err != nil {
 		for _, w := range sending {
 			s.failSwap(w.Swap, err, w.inDoubt)
@@ -144,7 +144,7 @@ func (s *redisStore) prepareSwaps(ctx context.Context, client transport.Calls, s
 	for i, w := range swaps {
 		keys[i] = w.Request.Physical
 	}
-	times := s.nodeTimes(ctx, client.Do, keys)
+	times := s.redis.nodeTimes(ctx, client.Do, &s.Layout, keys)
 	if err := ctx.Err(); err != nil { // before a message takes a sequence number
 		s.failSwaps(swaps, err, 0)
 		return nil, err
@@ -181,9 +181,9 @@ func (s *redisStore) swapMessage(w *Swap) message {
 	case w.Loaded:
 		return message{}
 	case !s.isReplayed(w) && !s.Authoritative:
-		return withDetail(s.newMessage(publishAlways, w.Request.Physical), codeNothingRemoved)
+		return withDetail(s.publisher.newMessage(publishAlways, w.Request.Physical), codeNothingRemoved)
 	}
-	return s.removalMessage(w.Request.Physical)
+	return s.publisher.removalMessage(w.Request.Physical)
 }
 
 // Arguments of lua/swap.lua.
@@ -269,7 +269,7 @@ func (s *redisStore) swapReply(ctx context.Context, w sentSwap, sent servertime.
 		return
 	}
 
-	w.Err = s.confirmed(w.command, reply)
+	w.Err = s.publisher.confirmed(w.command, reply)
 	removedUpTo := timeIn(reply)
 	if w.Entry != nil {
 		s.Counters.Fills.Add(1)
@@ -285,7 +285,7 @@ func (s *redisStore) swapReply(ctx context.Context, w sentSwap, sent servertime.
 // be written again.
 func (s *redisStore) checkBlindSwaps(ctx context.Context, swaps []sentSwap, get *transport.Command, seen uint64) {
 	text, err := get.Text()
-	epoch, ok := s.checkEpoch(ctx, text, err, seen)
+	epoch, ok := s.epochKeeper.check(ctx, text, err, seen)
 	if ok {
 		s.Epochs.Observe(epoch)
 	}

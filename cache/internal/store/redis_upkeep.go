@@ -26,32 +26,6 @@ type upkeep struct {
 	command func(ctx context.Context) *transport.Command
 }
 
-// noteEpoch calls persistEpoch for an epoch that was just read, unless that is the previous one.
-func (s *redisStore) noteEpoch(epoch uint64) {
-	previous := s.notedEpoch.Swap(epoch)
-	if previous != epoch {
-		s.persistEpoch()
-	}
-}
-
-// persistEpoch queues the removal of the epoch's TTL, whose expiry would invalidate values that may be the only copies.
-// v0.6.0 creates epochs with one, also during a rolling deployment, but never adds it to a key that has none.
-// lua/epoch_copy.lua does the same for the copies.
-func (s *redisStore) persistEpoch() {
-	key := s.EpochKey
-	command := func(ctx context.Context) *transport.Command { return persistScript.Command(ctx, key) }
-	s.redis.upkeep.Store(key, upkeep{UpkeepPersist, command})
-}
-
-func (s *redisStore) RepeatUpkeep(discard bool) {
-	if s.notedEpoch.Load() != 0 {
-		s.persistEpoch()
-	}
-	if discard {
-		s.queueDiscard()
-	}
-}
-
 // UpkeepLeft returns the number of queued commands of each kind that has any.
 func (r *Redis) UpkeepLeft() map[UpkeepKind]int {
 	left := map[UpkeepKind]int{}

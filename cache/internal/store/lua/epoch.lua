@@ -5,7 +5,7 @@ local key = KEYS[1]
 local mode = ARGV[1] -- EPOCH_READ, EPOCH_ADVANCE to invalidate everything, or EPOCH_RESTORE after a failover has lost the highest one
 local seen = tonumber(ARGV[2]) -- the highest epoch that the caller knows of
 local route, message = ARGV[3], ARGV[4]
-local isFloor = ARGV[5] == '1' -- a missing epoch must not invalidate anything; see redis_floor.go
+local isFloor = ARGV[5] == '1' -- a missing epoch must not invalidate anything; see redis_epoch_floor.go
 local historyKey = ARGV[6] -- see openHistory
 local changeKind = ARGV[7] -- if the new epoch invalidates values
 

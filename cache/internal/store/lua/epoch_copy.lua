@@ -1,4 +1,4 @@
--- Stores a copy of a cache's epoch, unless there is a higher one. Either way, it removes a TTL; see redis_upkeep.go.
+-- Stores a copy of a cache's epoch, unless there is a higher one. Either way, it removes a TTL; see epochKeeper.persist.
 -- Returns  {1, time}
 local key = KEYS[1] -- of the copy
 local epoch = ARGV[1]

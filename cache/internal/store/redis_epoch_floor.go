@@ -24,22 +24,22 @@ func Floor(epoch uint64) uint64 {
 
 // recreateFloor stores a missing epoch again, and returns it. It returns 0 if the earlier InvalidateAll calls are unknown
 // because Redis has failed.
-func (s *redisStore) recreateFloor(ctx context.Context) uint64 {
-	if s.redis.Topology.Clustered {
-		copied, _, answered := s.readEpochCopies(ctx)
+func (e *epochKeeper) recreateFloor(ctx context.Context) uint64 {
+	if e.redis.Topology.Clustered {
+		copied, _, answered := e.readCopies(ctx)
 		if answered < epochCopies/2 {
 			return 0
 		}
-		s.Epochs.Observe(copied)
-		s.copiedEpoch.Store(0) // the node of the epoch has probably lost its copies too
+		e.highest.Observe(copied)
+		e.copied.Store(0) // the node of the epoch has probably lost its copies too
 	}
 
-	epoch, err := s.runEpochScript(ctx, s.redis.Read.Do, epochRead, message{})
+	epoch, err := e.runScript(ctx, e.redis.Read.Do, epochRead, message{})
 	switch {
 	case err == nil:
 		return epoch
 	case transport.Unknown(err):
 		return 0
 	}
-	return max(LowestFloor, s.Epochs.Seen()) // Redis refuses writes, but still has the values
+	return max(LowestFloor, e.highest.Seen()) // Redis refuses writes, but still has the values
 }
