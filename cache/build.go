@@ -260,6 +260,7 @@ func newCore(s *settings, p Policy) (*core, error) {
 	}
 	c.Engine = engine.New(s.client.rt, config, s.loader, s.newOp)
 	c.Modes.Set(rollout)
+	c.repair = s.client.repairer.NewCache(c.Engine)
 	return c, nil
 }
 
@@ -332,4 +333,17 @@ func (c *clientState) enginePolicy(p Policy) base.Policy {
 		converted.Schema = 0 // placeholders do not depend on it
 	}
 	return converted
+}
+
+// newCanary returns the unregistered cache that Check writes to.
+func (c *clientState) newCanary() (*typedCache[string, string], error) {
+	absent := func(context.Context, string) (string, error) { return "", ErrNotFound }
+	canary, err := build(c, keys.CanaryName, Single(absent), Policy{
+		TTL: time.Minute, NegativeTTL: Off, LocalTTL: Off, LeaseWait: Off, LoadTimeout: time.Second, Fallback: FallbackError,
+	})
+	if err != nil {
+		return nil, err
+	}
+	canary.core.Tiers.Pending.Disposable = true // no key is used twice
+	return canary, nil
 }

@@ -8,44 +8,45 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strconv"
+	"sync"
+	"sync/atomic"
 	"time"
 
-	"github.com/go-nearside/nearside/cache/internal/engine/entry"
+	"github.com/go-nearside/nearside/cache/internal/engine"
 	"github.com/go-nearside/nearside/cache/internal/keys"
+	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/guard"
 	"github.com/go-nearside/nearside/internal/retry"
 	"github.com/go-nearside/nearside/internal/transport"
+	"github.com/go-nearside/nearside/invalidation"
 )
 
-// Severity ranks a Finding.
-type Severity string
+// checker implements Client.Check, and logs those of its findings that concern the settings of Redis.
+type checker struct {
+	config *Config
+	rt     *engine.Runtime
+	redis  *store.Redis      // nil under OpenLocal
+	bus    *invalidation.Bus // nil if it is off
+	caches func() []*core    // sorted by name
+	canary func() (*typedCache[string, string], error)
 
-// The severities.
-const (
-	SeverityError   Severity = "error"   // a guarantee is currently not met
-	SeverityWarning Severity = "warning" // a guarantee is at risk, for example when memory runs out
-)
+	hasAuthoritative atomic.Bool // see noteAuthoritative
+	retentionUnknown atomic.Bool // Redis did not reply to inspectRetention
 
-// Finding is a problem reported by [Client.Check].
-type Finding struct {
-	Severity Severity `json:"severity"`
-	What     string   `json:"what"`
-	Why      string   `json:"why"` // the consequence
-	Do       string   `json:"do"`  // the remedy
+	mu     sync.Mutex
+	checks []*check // guarded by mu
 }
 
-func (f Finding) String() string { return fmt.Sprintf("%s: %s: %s", f.What, f.Why, f.Do) }
-
-func (c *clientState) Check(ctx context.Context) []Finding {
+func (c *checker) check(ctx context.Context) []Finding {
 	if c.rt.Closed.Load() {
 		return []Finding{{SeverityError, "the client is closed", "every call returns ErrClosed", "open a new client"}}
 	}
 	var found []Finding
-	if !c.Local() {
+	if c.redis != nil {
 		found = c.checkRedis(ctx)
 	}
 	found = append(found, c.checkLoads()...)
-	for _, cache := range c.sorted() {
+	for _, cache := range c.caches() {
 		found = slices.Concat(found, cache.findings(), cache.lossFindings(), cache.modeFindings(), cache.auditFindings(), cache.reloadFindings())
 	}
 	found = append(found, c.checkOthers(ctx)...)
@@ -60,7 +61,7 @@ type check struct {
 	look func(context.Context) []Finding
 }
 
-func (c *clientState) AddCheck(look func(ctx context.Context) []Finding) (remove func()) {
+func (c *checker) add(look func(ctx context.Context) []Finding) (remove func()) {
 	added := &check{look}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -73,7 +74,7 @@ func (c *clientState) AddCheck(look func(ctx context.Context) []Finding) (remove
 }
 
 // checkOthers runs the checks registered with AddCheck.
-func (c *clientState) checkOthers(ctx context.Context) (found []Finding) {
+func (c *checker) checkOthers(ctx context.Context) (found []Finding) {
 	c.mu.Lock()
 	checks := c.checks
 	c.mu.Unlock()
@@ -90,7 +91,7 @@ func (c *clientState) checkOthers(ctx context.Context) (found []Finding) {
 	return found
 }
 
-func (c *clientState) checkRedis(ctx context.Context) []Finding {
+func (c *checker) checkRedis(ctx context.Context) []Finding {
 	channel := ""
 	if c.bus != nil {
 		channel = c.redis.Channel() + ":probe"
@@ -114,57 +115,8 @@ func (c *clientState) checkRedis(ctx context.Context) []Finding {
 	return slices.Concat(found, retention, c.checkClient(), c.checkDistance())
 }
 
-// reportFailureFor is how long Check reports a value that could not be encoded, or a mismatch.
-const reportFailureFor = 10 * time.Minute
-
-// findings returns the problems that a cache's codec has with its values.
-func (c *core) findings() (found []Finding) {
-	warn := func(what, why, do string) { found = append(found, c.warning(what, why, do)) }
-	for _, path := range c.Entries.LostPaths() {
-		warn(fmt.Sprintf("loses %s of %v in its codec", path, c.Values.Type), "callers receive changed or incomplete values, and saving one can erase data", entry.LossRemedy)
-	}
-	if c.policy.Authoritative && c.client.Local() && c.Tiers.Local.Lost.Load() > 0 {
-		warn(fmt.Sprintf("is authoritative, but has evicted %d values", c.Tiers.Local.Lost.Load()), "they are lost", "raise Policy.LocalEntries and LocalBytes")
-	}
-	if at := c.Counters.UnreadableAt.Load(); at != 0 && c.age(at) < reportFailureFor {
-		warn("is authoritative, but has values of another type, codec or Policy.Schema", "reads cannot return them",
-			"restore the previous settings, or give the new type a cache with another name")
-	}
-	const why, do = "every read of such a value calls the loader", "set Hooks.Codec to a codec that supports the type, such as proto.Marshal for protobuf, or set Policy.LocalOnly"
-	if c.unsupported != "" {
-		warn(fmt.Sprintf("cannot store %s of %v as JSON", c.unsupported, c.Values.Type), why, do)
-	} else if f := c.Entries.LastFailure(); f != nil && time.Since(f.At) < reportFailureFor {
-		warn(fmt.Sprintf("cannot store a value of type %v: %v", c.Values.Type, f.Err), why, do)
-	}
-	return found
-}
-
-func (c *core) warning(what, why, do string) Finding {
-	return Finding{SeverityWarning, fmt.Sprintf("cache %q %s", c.Name, what), why, do}
-}
-
-func findingOf(r transport.Restriction) Finding {
-	if r.Fatal {
-		return Finding{SeverityError, r.What, r.Effect, r.Remedy}
-	}
-	return Finding{SeverityWarning, r.What, r.Effect, r.Remedy}
-}
-
-// newCanary returns the unregistered cache that Check writes to.
-func (c *clientState) newCanary() (*typedCache[string, string], error) {
-	absent := func(context.Context, string) (string, error) { return "", ErrNotFound }
-	canary, err := build(c, keys.CanaryName, Single(absent), Policy{
-		TTL: time.Minute, NegativeTTL: Off, LocalTTL: Off, LeaseWait: Off, LoadTimeout: time.Second, Fallback: FallbackError,
-	})
-	if err != nil {
-		return nil, err
-	}
-	canary.core.Tiers.Pending.Disposable = true // no key is used twice
-	return canary, nil
-}
-
 // checkEntry sets, reads and deletes an entry through a cache.
-func (c *clientState) checkEntry(ctx context.Context) []Finding {
+func (c *checker) checkEntry(ctx context.Context) []Finding {
 	canary, err := c.canary()
 	if err != nil {
 		return []Finding{{SeverityError, err.Error(), "the check could not run", "report this"}}
@@ -186,13 +138,13 @@ func (c *clientState) checkEntry(ctx context.Context) []Finding {
 	do := cmp.Or(transport.Remedy(err, "cache"), "check that Redis is running and reachable, and that any proxy accepts HELLO")
 	if errors.Is(err, ErrNotKept) || transport.Classify(err) == transport.OOM {
 		what = "Redis is full or is not storing values"
-		do = fmt.Sprintf("if it is full, %s. Otherwise check that WriteBudget covers several round trips, and %s", c.memoryRemedy(), transport.Denied.Remedy("cache"))
+		do = fmt.Sprintf("if it is full, %s. Otherwise check that WriteBudget covers several round trips, and %s", memoryRemedy(c.caches()), transport.Denied.Remedy("cache"))
 	}
 	return []Finding{{SeverityError, fmt.Sprintf("%s: %v", what, err), "reads fall back to the loaders", do}}
 }
 
 // checkTags checks that tag invalidations can be read, if any cache has tags.
-func (c *clientState) checkTags(ctx context.Context) []Finding {
+func (c *checker) checkTags(ctx context.Context) []Finding {
 	if c.rt.Tags.Poll(ctx) {
 		return nil
 	}
@@ -200,10 +152,10 @@ func (c *clientState) checkTags(ctx context.Context) []Finding {
 }
 
 // checkBus waits for the bus to be live.
-func (c *clientState) checkBus(ctx context.Context) []Finding {
+func (c *checker) checkBus(ctx context.Context) []Finding {
 	if c.bus == nil {
 		var found []Finding
-		for _, cache := range c.sorted() {
+		for _, cache := range c.caches() {
 			if name, ttl := cache.Name, cache.policy.LocalTTL; ttl > 10*time.Second {
 				found = append(found, Finding{
 					SeverityWarning, fmt.Sprintf("cache %q has a LocalTTL of %v, but the invalidation bus is disabled", name, ttl),
@@ -234,7 +186,7 @@ func (c *clientState) checkBus(ctx context.Context) []Finding {
 }
 
 // checkServer checks the fields of INFO that the primaries provide.
-func (c *clientState) checkServer(ctx context.Context) (found []Finding) {
+func (c *checker) checkServer(ctx context.Context) (found []Finding) {
 	// For Redis, "default" is the same as no section. Without one, a miniredis that is being closed panics.
 	infos, _ := c.redis.Read.Info(ctx, "default") // checkEntry reports a failure
 	anyHas := func(field, value string) bool {
@@ -267,8 +219,8 @@ func (c *clientState) checkServer(ctx context.Context) (found []Finding) {
 
 // checkRetention warns if a primary may evict the values of authoritative caches, or go back to a snapshot of them. It
 // does not warn of noeviction, which locks or the caches of other processes may need. It fails if no primary replies.
-func (c *clientState) checkRetention(ctx context.Context) (found []Finding, err error) {
-	authoritative := c.authoritativeCaches()
+func (c *checker) checkRetention(ctx context.Context) (found []Finding, err error) {
+	authoritative := authoritativeNames(c.caches())
 	if authoritative == nil {
 		return nil, nil
 	}
@@ -292,40 +244,16 @@ func (c *clientState) checkRetention(ctx context.Context) (found []Finding, err 
 	return found, nil
 }
 
-// memoryRemedy returns the advice for a full Redis.
-func (c *clientState) memoryRemedy() string {
-	if authoritative := c.authoritativeCaches(); authoritative != nil {
-		return fmt.Sprintf("raise maxmemory or shorten the TTLs; keep maxmemory-policy noeviction, because the caches %q are authoritative", authoritative)
-	}
-	return transport.OOM.Remedy("cache")
-}
-
-func (c *clientState) authoritativeCaches() (names []string) {
-	for _, cache := range c.sorted() {
-		if cache.policy.Authoritative {
-			names = append(names, cache.Name)
-		}
-	}
-	return names
-}
-
 // checkDistance compares the round-trip time with the read timeout.
-func (c *clientState) checkDistance() []Finding {
+func (c *checker) checkDistance() []Finding {
 	if trip := c.redis.Read.Distance(); trip >= c.config.ReadBudget*4/5 {
-		return []Finding{c.tooFar(trip)}
+		return []Finding{tooFar(trip, c.config.ReadBudget)}
 	}
 	return nil
 }
 
-func (c *clientState) tooFar(trip time.Duration) Finding {
-	return Finding{
-		SeverityError, fmt.Sprintf("the round-trip time to Redis is %v, and Config.ReadBudget is %v", trip.Round(time.Millisecond), c.config.ReadBudget),
-		"reads time out and fall back to the loaders", fmt.Sprintf("set Config.ReadBudget to at least %v, or use a closer Redis", (3 * trip).Round(10*time.Millisecond)),
-	}
-}
-
 // checkLoads reports loads that are waiting for a slot.
-func (c *clientState) checkLoads() []Finding {
+func (c *checker) checkLoads() []Finding {
 	running := c.rt.Limiter.Running() + c.rt.Limiter.Spare().Running()
 	waiting := c.rt.Limiter.Waiting() + c.rt.Limiter.Spare().Waiting()
 	if waiting == 0 {
@@ -338,7 +266,7 @@ func (c *clientState) checkLoads() []Finding {
 }
 
 // checkClient checks the options of the Redis client.
-func (c *clientState) checkClient() (found []Finding) {
+func (c *checker) checkClient() (found []Finding) {
 	cluster := transport.ClusterOf(c.redis.Topology)
 	if cluster == nil {
 		return nil // the options of a *redis.Client that matter are set on our clone of it
@@ -360,7 +288,7 @@ func (c *clientState) checkClient() (found []Finding) {
 }
 
 // askText returns the reply to a command, or "" if it fails.
-func (c *clientState) askText(ctx context.Context, args ...any) string {
+func (c *checker) askText(ctx context.Context, args ...any) string {
 	command := transport.NewCommand(ctx, args...)
 	if c.redis.Read.Do(ctx, command) != nil {
 		return ""
@@ -370,22 +298,35 @@ func (c *clientState) askText(ctx context.Context, args ...any) string {
 }
 
 // inspect reads the server's time, and logs settings of Redis and its client that endanger the guarantees.
-func (c *clientState) inspect() {
+func (c *checker) inspect() {
 	c.logFindings(c.checkClient())
 	if c.redis.ReadTime(context.Background()) == nil {
 		c.logFindings(c.checkServer(context.Background()))
 	}
 }
 
-// inspectRetention logs the settings that endanger authoritative caches. It is not part of inspect, because the first
-// such cache can be created long after Open. If Redis does not reply, monitor calls it again.
-func (c *clientState) inspectRetention() {
+// noteAuthoritative starts inspectRetention for the first authoritative cache, which can be created long after Open.
+func (c *checker) noteAuthoritative() {
+	if c.hasAuthoritative.CompareAndSwap(false, true) {
+		c.rt.Work.Go(c.inspectRetention)
+	}
+}
+
+// retryRetention starts inspectRetention again if Redis did not reply.
+func (c *checker) retryRetention() {
+	if c.retentionUnknown.CompareAndSwap(true, false) {
+		c.rt.Work.Go(c.inspectRetention)
+	}
+}
+
+// inspectRetention logs the settings that endanger authoritative caches.
+func (c *checker) inspectRetention() {
 	found, err := c.checkRetention(context.Background())
 	c.retentionUnknown.Store(err != nil)
 	c.logFindings(found)
 }
 
-func (c *clientState) logFindings(found []Finding) {
+func (c *checker) logFindings(found []Finding) {
 	for _, f := range found {
 		c.rt.Log.Warn("nearside: " + f.String())
 	}

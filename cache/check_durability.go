@@ -10,9 +10,9 @@ import (
 )
 
 // checkDurability makes a write on each primary that waits like those of the caches with WaitReplicas or WaitAOF.
-func (c *clientState) checkDurability(ctx context.Context) (found []Finding) {
+func (c *checker) checkDurability(ctx context.Context) (found []Finding) {
 	results := map[store.Durability]error{}
-	for _, cache := range c.sorted() {
+	for _, cache := range c.caches() {
 		if !cache.policy.waits() {
 			continue
 		}

@@ -8,7 +8,6 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -42,31 +41,23 @@ type clientState struct {
 
 	budget *local.Budget // nil without Config.LocalBytes
 
-	marks *rollback.Watch // nil without a bus, unless Redis is a cluster
-	gaps  gapHistory
+	repairer *rollback.Repairer
+	checker  *checker
+	health   *redisHealth
 
 	lifetime    context.Context // canceled when Close begins
 	endLifetime context.CancelFunc
 
-	errors    [transport.NumClasses]atomic.Uint64
-	warned    sync.Map // the subjects of one-time warnings
-	dropped   droppedConnections
-	canary    func() (*typedCache[string, string], error)
-	unobserve func() error // unregisters the metrics
-
-	retentionUnknown atomic.Bool   // Redis did not reply to inspectRetention
-	failedRepairs    atomic.Int64  // the number of caches whose repair Close has cut short
-	upkeepTurn       chan struct{} // holds an element during sendUpkeep
+	unobserve  func() error  // unregisters the metrics
+	upkeepTurn chan struct{} // holds an element during sendUpkeep
 
 	deletes group.Group // outlives rt.Work, so that a write in flight can still delete
 	retries group.Group // of commands that Redis did not confirm
-	repairs group.Group // after Redis has lost changes
 	ticking group.Group // the clock and the monitors
 
 	mu          sync.Mutex
 	caches      map[string]*core // guarded by mu
 	memberList  []*core          // guarded by mu; the values of caches, or nil after a change
-	checks      []*check         // guarded by mu; from AddCheck
 	suspensions []*suspension    // guarded by mu
 	closeErr    error            // guarded by mu
 	ended       chan struct{}    // closed when Close has finished
@@ -82,7 +73,9 @@ func open(rdb redis.UniversalClient, config Config) (*Client, error) {
 	c.handle.impl = c
 	c.lifetime, c.endLifetime = context.WithCancel(context.Background())
 	c.rt = c.newRuntime()
-	c.canary = sync.OnceValues(c.newCanary)
+	c.health = &redisHealth{log: c.rt.Log, readBudget: config.ReadBudget}
+	c.repairer = &rollback.Repairer{Client: &c.rt.Client, Lifetime: c.lifetime, Caches: c.repairable, OnGap: c.markUnverified, SendUpkeep: c.sendUpkeep}
+	c.rt.Delivery.Reloadable = c.repairer.ReloadableQueues
 	if config.LocalBytes != Off {
 		c.budget = local.NewBudget(config.LocalBytes)
 	}
@@ -93,6 +86,7 @@ func open(rdb redis.UniversalClient, config Config) (*Client, error) {
 		return nil, err
 	}
 	c.rt.Tags = validity.NewTags(c.rt.Backend, c.rt.Delivery, keys.TagSetKey(config.Namespace))
+	c.checker = &checker{config: &c.config, rt: c.rt, redis: c.redis, bus: c.bus, caches: c.sorted, canary: sync.OnceValues(c.newCanary)}
 	if err := c.observe(); err != nil {
 		return nil, errors.Join(err, c.bus.Close())
 	}
@@ -127,7 +121,6 @@ func (c *clientState) newRuntime() *engine.Runtime {
 		Sends:         &c.deletes,
 		Retries:       &c.retries,
 		Closing:       rt.Closing,
-		Reloadable:    c.reloadableQueues,
 		RetryInterval: 500 * time.Millisecond,
 	}
 	return rt
@@ -136,14 +129,12 @@ func (c *clientState) newRuntime() *engine.Runtime {
 // start subscribes to the bus and starts the client's goroutines.
 func (c *clientState) start() {
 	rt := c.rt
-	if c.bus != nil || !c.Local() && c.redis.Topology.Clustered {
-		c.marks = c.newMarks()
-	}
+	c.repairer.WatchMarks(max(c.config.ReadBudget, c.config.WriteBudget))
 	if c.bus != nil {
-		c.bus.Subscribe(store.TagsName, invalidation.Handler{Inline: true, Keys: rt.Tags.Receive, Gap: c.onGap})
+		c.bus.Subscribe(store.TagsName, invalidation.Handler{Inline: true, Keys: rt.Tags.Receive, Gap: c.repairer.NoteGap})
 		subscribedAlready := c.bus.Health().Gaps[invalidation.CauseSubscribed] > 0
 		if subscribedAlready { // the handler has missed that gap
-			c.onGap(invalidation.CauseSubscribed)
+			c.repairer.NoteGap(invalidation.CauseSubscribed)
 		}
 		rt.Clock.OnResume(c.config.Heartbeat, c.markUnverified) // a paused process has unread messages
 		rt.Started = make(chan struct{})
@@ -155,11 +146,11 @@ func (c *clientState) start() {
 		return
 	}
 
-	if c.marks != nil {
-		c.ticking.Go(func() { c.marks.Run(c.lifetime) })
+	if marks := c.repairer.Marks; marks != nil {
+		c.ticking.Go(func() { marks.Run(c.lifetime) })
 	}
 	c.ticking.Go(c.monitor)
-	rt.Work.Go(c.inspect)
+	rt.Work.Go(c.checker.inspect)
 }
 
 // connect creates the transport, the bus and the Redis backend. As a method, it would slow down the build of each
@@ -168,6 +159,7 @@ func connect(c *clientState, rdb redis.UniversalClient) (err error) {
 	rt, config := c.rt, &c.config
 	read := transport.New(rdb, config.ReadBudget)
 	read.AbsorbBursts() // a read that fails here becomes a query
+	c.health.read = read
 	read.Watch(c.watchTrips())
 	if config.Heartbeat != Off {
 		busConfig := invalidation.Config{Namespace: config.Namespace, Heartbeat: config.Heartbeat, Budget: config.WriteBudget, Logger: config.Logger}
@@ -184,10 +176,11 @@ func connect(c *clientState, rdb redis.UniversalClient) (err error) {
 		Deletes:    &c.deletes,
 		Retries:    &c.retries,
 		Closing:    rt.Closing,
-		CountError: c.countError,
+		CountError: c.health.countError,
 		Format:     store.Format(config.EntryFormat),
 	}
 	rt.Backend = c.redis
+	c.repairer.Redis = c.redis
 	rt.Delivery.Redis = c.redis.Write
 	rt.Delivery.NodeClock = c.redis.ClockOf
 	return err
@@ -196,6 +189,12 @@ func connect(c *clientState, rdb redis.UniversalClient) (err error) {
 func (c *clientState) Config() Config { return c.config }
 
 func (c *clientState) Bus() *invalidation.Bus { return c.bus }
+
+func (c *clientState) Check(ctx context.Context) []Finding { return c.checker.check(ctx) }
+
+func (c *clientState) AddCheck(look func(ctx context.Context) []Finding) (remove func()) {
+	return c.checker.add(look)
+}
 
 // register adds a cache and subscribes it to the bus.
 func (c *clientState) register(cache *core) error {
@@ -210,16 +209,12 @@ func (c *clientState) register(cache *core) error {
 	if c.bus != nil {
 		cache.unsubscribe = cache.Subscribe(c.bus)
 	}
-	cache.subscribed = c.rt.Clock.Now()
-	cache.heardSince = c.subscribedAt()
-	c.markSubscription(cache.heardSince)
+	cache.repair.NoteSubscription()
 	c.applySuspensionsLocked(cache)
 	c.caches[cache.Name] = cache
 	c.memberList = nil
 	if cache.policy.Authoritative && !c.Local() {
-		if _, again := c.warned.LoadOrStore("retention", true); !again {
-			c.rt.Work.Go(c.inspectRetention)
-		}
+		c.checker.noteAuthoritative()
 	}
 	return nil
 }
@@ -252,6 +247,15 @@ func (c *clientState) listed() []*core {
 // sorted returns the caches, sorted by name.
 func (c *clientState) sorted() []*core {
 	return slices.SortedFunc(slices.Values(c.members()), func(a, b *core) int { return cmp.Compare(a.Name, b.Name) })
+}
+
+// repairable yields the caches for the repairer.
+func (c *clientState) repairable(yield func(*rollback.Cache) bool) {
+	for _, cache := range c.members() {
+		if !yield(cache.repair) {
+			return
+		}
+	}
 }
 
 // members returns the caches in no particular order. The caller must not modify the slice.

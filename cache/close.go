@@ -34,9 +34,7 @@ func (c *clientState) end() {
 	deadline := time.Now().Add(closeGrace + 2*(c.config.ReadBudget+c.config.WriteBudget))
 	early := deadline.Add(-c.config.WriteBudget) // leaves time for pending deletes, even if other work hangs
 	c.ticking.Close(time.Until(early))
-	c.completeDiscards() // the process may be too short-lived for the monitor
-	repairs := c.repairs.Close(time.Until(early))
-	repairs += int(c.failedRepairs.Load())
+	repairs := c.repairer.Close(early)
 	discards := make(chan int, 1)
 	go func() { discards <- c.finishUpkeep(deadline) }()
 	flights := c.rt.Work.Close(time.Until(early)) + c.deletes.Close(time.Until(early)) + c.retries.Close(time.Until(early))

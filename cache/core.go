@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/engine"
+	"github.com/go-nearside/nearside/cache/internal/rollback"
 	"github.com/go-nearside/nearside/internal/option"
 	"github.com/go-nearside/nearside/internal/servertime"
 )
@@ -21,16 +22,12 @@ type core struct {
 	parseKey    func(text string) (encoded string, err error)
 	unsupported string // the path of a field that the default codec can never handle
 
-	unsubscribe      func()                               // nil without a bus
-	subscribed       servertime.Client                    // when it did, on the client's clock
-	heardSince       servertime.Client                    // the same, or 0 if that was part of the startup
-	lastLoss         atomic.Pointer[reportedLoss]         // of an authoritative cache, for Check
-	completedDiscard servertime.Atomic[servertime.Server] // see completeDiscard
-	hasSource        atomic.Bool                          // see cachehook.NoteSource
-	hidden           atomic.Bool                          // see cachehook.Hide
-	idle             idleness
-	closing          sync.Once
-	closeErr         error // written in closing
+	unsubscribe func() // nil without a bus
+	repair      *rollback.Cache
+	hidden      atomic.Bool // see cachehook.Hide
+	idle        idleness
+	closing     sync.Once
+	closeErr    error // written in closing
 }
 
 // age returns the time since a load began, or 0 if that is unknown.
@@ -83,7 +80,7 @@ func (c *core) invalidateText(ctx context.Context, text string) error {
 func (c *core) close() error {
 	c.closing.Do(func() {
 		c.Stop()
-		c.completeDiscard() // the monitor no longer will
+		c.repair.CompleteDiscard() // the monitor no longer will
 		ctx, cancel := context.WithTimeout(context.Background(), closeGrace+c.client.config.WriteBudget)
 		defer cancel()
 		if left := c.Tiers.Pending.Flush(ctx, closeGrace); left > 0 {

@@ -15,7 +15,7 @@ import (
 
 func init() {
 	wrapped.EngineOf = func(cache cachehook.Cache) *engine.Engine { return coreOf(cache).Engine }
-	cachehook.NoteSource = func(cache cachehook.Cache) { coreOf(cache).hasSource.Store(true) }
+	cachehook.NoteSource = func(cache cachehook.Cache) { coreOf(cache).repair.HasSource.Store(true) }
 	cachehook.Hide = func(cache cachehook.Cache) { coreOf(cache).hidden.Store(true) }
 	cachehook.WatchReloads = func(client cachehook.Client) { stateOf(client.(*Client)).rt.WatchesReloads.Store(true) }
 	cachehook.Suspend = func(client cachehook.Client, caches []cachehook.Cache, tagged bool) func() {

@@ -70,7 +70,7 @@ func (x *typedIndex[S, K, V]) open(name string, find func(context.Context, S) (K
 		return nil, err
 	}
 	x.ids = typedOf(ids)
-	x.ids.core.hasSource.Store(true)
+	x.ids.core.repair.HasSource.Store(true)
 	rows.core.Modes.AddIndex(x.ids.core.Engine)
 	return &Index[S, K, V]{impl: x}, nil
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/pending"
+	"github.com/go-nearside/nearside/cache/internal/rollback"
 	"github.com/go-nearside/nearside/internal/retry"
 )
 
@@ -17,20 +18,17 @@ const (
 // invalidations that arrive without a message, until the client closes. Without a bus, reads refresh the epochs and tags
 // themselves.
 func (c *clientState) monitor() {
-	var health redisHealth
 	const twoTicks = monitorInterval / 2 // a problem must last for two consecutive ones
-	health.down.Grace = twoTicks
-	health.full.Grace = twoTicks
+	c.health.down.Grace = twoTicks
+	c.health.full.Grace = twoTicks
 	ticks := 0
 	ticksPerPoll := max(2, int(4*c.config.Heartbeat/monitorInterval))
 	for range retry.Every(c.rt.Closing, monitorInterval) {
-		c.logOutages(&health)
-		c.endTrouble()
-		if c.retentionUnknown.Swap(false) {
-			c.rt.Work.Go(c.inspectRetention)
-		}
+		c.health.logOutages(c.members())
+		c.repairer.EndTrouble()
+		c.checker.retryRetention()
 		c.startUpkeep()
-		c.completeDiscards()
+		c.repairer.CompleteDiscards()
 		ticks++
 		if ticks%ticksPerPoll == 0 && c.bus != nil {
 			c.poll(context.Background())
@@ -43,14 +41,11 @@ func (c *clientState) monitor() {
 	}
 }
 
-// maxStartupWait limits how long the first calls wait for the bus to subscribe.
-const maxStartupWait = time.Second
-
-// watchStartup ends that wait once the bus is live or has failed, or after two read timeouts.
+// watchStartup ends the wait of the first calls once the bus is live or has failed, or after two read timeouts.
 func (c *clientState) watchStartup() {
 	defer close(c.rt.Started)
 	defer c.rt.Starting.Store(false)
-	deadline := time.Now().Add(min(2*c.config.ReadBudget, maxStartupWait))
+	deadline := time.Now().Add(min(2*c.config.ReadBudget, rollback.MaxStartupWait))
 	for time.Now().Before(deadline) {
 		settled := c.bus.Live() || c.bus.Health().Problem != nil
 		if settled || !retry.Sleep(c.rt.Closing, time.Millisecond) {

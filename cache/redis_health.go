@@ -1,7 +1,9 @@
 package cache
 
 import (
+	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-nearside/nearside/internal/outage"
@@ -11,36 +13,45 @@ import (
 // Outages are logged when they begin and end. Errors that need an operator are logged once, with
 // advice. All other Redis errors are only counted.
 
-// redisHealth is the state of logOutages.
+// redisHealth counts and explains the Redis errors of a client.
 type redisHealth struct {
+	log        *slog.Logger
+	read       transport.Calls // nil under OpenLocal
+	readBudget time.Duration
+
+	errors  [transport.NumClasses]atomic.Uint64
+	warned  sync.Map // the subjects of one-time warnings
+	dropped droppedConnections
+
+	// Only the monitor uses these, through logOutages.
 	down, full                outage.Tracker
 	loads, fills, outOfMemory uint64 // earlier readings of the counters
 }
 
 // logOutages logs changes in the state of Redis since its last call.
-func (c *clientState) logOutages(h *redisHealth) {
+func (h *redisHealth) logOutages(caches []*core) {
 	var loads, fills uint64
-	for _, cache := range c.members() {
+	for _, cache := range caches {
 		loads += cache.Counters.Degraded.Load()
 		fills += cache.Counters.Fills.Load()
 	}
-	if c.redis.Read.OpenBreakers() == 0 {
+	if h.read.OpenBreakers() == 0 {
 		if s, report := h.down.Recover(); report {
 			// The total falls when a cache is closed.
-			c.rt.Log.Warn("nearside: reads use Redis again", "after", s.Duration.String(), "fallback_loads", loads-min(loads, h.loads))
+			h.log.Warn("nearside: reads use Redis again", "after", s.Duration.String(), "fallback_loads", loads-min(loads, h.loads))
 		}
 		h.loads = loads
 	} else if h.down.Fail() {
-		c.rt.Log.Warn("nearside: reads do not use Redis because the circuit breaker is open; Policy.Fallback applies", "error", c.redis.Read.Failure())
+		h.log.Warn("nearside: reads do not use Redis because the circuit breaker is open; Policy.Fallback applies", "error", h.read.Failure())
 	}
-	outOfMemory := c.errors[transport.OOM].Load()
+	outOfMemory := h.errors[transport.OOM].Load()
 	if outOfMemory > h.outOfMemory {
 		if h.full.Fail() {
-			c.rt.Log.Warn("nearside: Redis is out of memory, so values are not stored: " + c.memoryRemedy())
+			h.log.Warn("nearside: Redis is out of memory, so values are not stored: " + memoryRemedy(caches))
 		}
 	} else if fills > h.fills {
 		if s, report := h.full.Recover(); report {
-			c.rt.Log.Warn("nearside: Redis is storing values again", "after", s.Duration.String())
+			h.log.Warn("nearside: Redis is storing values again", "after", s.Duration.String())
 		}
 	}
 	h.outOfMemory = outOfMemory
@@ -49,38 +60,38 @@ func (c *clientState) logOutages(h *redisHealth) {
 
 // countError counts a Redis error by its class, and warns about one that needs an operator. The cancellation of a
 // caller's context is not a Redis error.
-func (c *clientState) countError(err error, command string) {
+func (h *redisHealth) countError(err error, command string) {
 	class := transport.Classify(err)
 	if class == transport.Caller {
 		return
 	}
-	c.errors[class].Add(1)
-	c.explain(err, command)
+	h.errors[class].Add(1)
+	h.explain(err, command)
 }
 
 // explain warns, once per subject, about an error that needs an operator.
-func (c *clientState) explain(err error, command string) {
+func (h *redisHealth) explain(err error, command string) {
 	if r, ok := transport.Diagnose(err); ok {
-		c.warnOnce(r.What, r.String(), command, err)
+		h.warnOnce(r.What, r.String(), command, err)
 		return
 	}
 	switch class := transport.Classify(err); {
 	case class == transport.Unauthenticated:
-		c.warnOnce(class.String(), "Redis authentication failed: "+class.Remedy("cache"), command, err)
+		h.warnOnce(class.String(), "Redis authentication failed: "+class.Remedy("cache"), command, err)
 	case class == transport.Denied || class == transport.Reply:
-		c.warnOnce(command, "Redis rejected a command that the cache needs: "+class.Remedy("cache"), command, err)
+		h.warnOnce(command, "Redis rejected a command that the cache needs: "+class.Remedy("cache"), command, err)
 	case class == transport.Timeout:
-		if trip, sure := c.redis.Read.TooFar(c.config.ReadBudget); sure {
-			if _, again := c.warned.LoadOrStore("distance", true); !again {
-				c.rt.Log.Warn("nearside: " + c.tooFar(trip).String())
+		if trip, sure := h.read.TooFar(h.readBudget); sure {
+			if _, again := h.warned.LoadOrStore("distance", true); !again {
+				h.log.Warn("nearside: " + tooFar(trip, h.readBudget).String())
 			}
 		}
 	case class == transport.BreakerOpen:
-		if cause := c.redis.Read.Failure(); transport.Classify(cause) != class {
-			c.explain(cause, "get") // the error that opened the breaker names the cause
+		if cause := h.read.Failure(); transport.Classify(cause) != class {
+			h.explain(cause, "get") // the error that opened the breaker names the cause
 		}
-	case class == transport.Transport && !transport.DialFailed(err) && c.dropped.persist(time.Now()):
-		c.warnOnce("dropped", "connections are repeatedly closed without a reply; check that Redis and any proxy allow HELLO, AUTH, "+
+	case class == transport.Transport && !transport.DialFailed(err) && h.dropped.persist(time.Now()):
+		h.warnOnce("dropped", "connections are repeatedly closed without a reply; check that Redis and any proxy allow HELLO, AUTH, "+
 			"CLIENT and this command", command, err)
 	}
 }
@@ -104,8 +115,8 @@ func (c *droppedConnections) persist(now time.Time) bool {
 }
 
 // warnOnce logs a warning, once for each subject.
-func (c *clientState) warnOnce(subject, message, command string, err error) {
-	if _, again := c.warned.LoadOrStore(subject, true); !again {
-		c.rt.Log.Warn("nearside: "+message, "command", command, "error", err)
+func (h *redisHealth) warnOnce(subject, message, command string, err error) {
+	if _, again := h.warned.LoadOrStore(subject, true); !again {
+		h.log.Warn("nearside: "+message, "command", command, "error", err)
 	}
 }

@@ -209,8 +209,8 @@ func (c *clientState) Stats() ClientStats {
 // redisErrors returns the non-zero error counters by kind.
 func (c *clientState) redisErrors() map[string]uint64 {
 	kinds := map[string]uint64{}
-	for class := range c.errors {
-		if n := c.errors[class].Load(); n > 0 {
+	for class := range c.health.errors {
+		if n := c.health.errors[class].Load(); n > 0 {
 			kinds[transport.Class(class).String()] = n
 		}
 	}

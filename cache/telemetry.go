@@ -26,9 +26,9 @@ func (c *clientState) observe() (err error) {
 		r.Int(telemetry.LoadsNow, int64(s.LoadsRunning))
 		r.Int(telemetry.LoadsWaiting, int64(s.LoadsWaiting))
 		r.Count(telemetry.LoadsShed, s.Overloaded)
-		for class := range c.errors { // includes zeros, because Prometheus cannot detect an increase from a missing series
+		for class := range c.health.errors { // includes zeros, because Prometheus cannot detect an increase from a missing series
 			if class := transport.Class(class); class.Fault() {
-				r.Count(telemetry.RedisErrors, c.errors[class].Load(), telemetry.ErrorType, class.String())
+				r.Count(telemetry.RedisErrors, c.health.errors[class].Load(), telemetry.ErrorType, class.String())
 			}
 		}
 		r.Int(telemetry.OpenBreakers, int64(s.OpenBreakers))

@@ -9,8 +9,8 @@ func init() {
 
 func (c *clientState) inside() testhook.Client {
 	return testhook.Client{
-		Runtime: c.rt, Redis: c.redis, Marks: c.marks, Repairs: &c.repairs, Deletes: &c.deletes, Members: &c.mu,
-		Poll: c.poll, MarkUnverified: c.markUnverified, CompleteDiscards: c.completeDiscards,
+		Runtime: c.rt, Redis: c.redis, Marks: c.repairer.Marks, Repairs: &c.repairer.Work, Deletes: &c.deletes, Members: &c.mu,
+		Poll: c.poll, MarkUnverified: c.markUnverified, CompleteDiscards: c.repairer.CompleteDiscards,
 	}
 }
 

@@ -1,4 +1,11 @@
-// Package rollback tells which moment the data of a Redis primary is from, and coordinates the repair of what it lacks.
+// Package rollback tells which moment the data of a Redis primary is from, and repairs what it lacks. A loss passes through
+// these files in order:
+//
+//	watch.go, primary.go   a Watch finds it in the marks; gaps.go suspects one from the bus
+//	replay.go              the Repairer repeats the removals that this process knows of
+//	records.go             the processes tell each other which caches are repaired
+//	give_up.go             a cache that none could replay is invalidated, or else loses its loaded entries (discard.go)
+//	report.go              the loss of an authoritative cache is logged
 //
 // # Marks
 //

@@ -9,5 +9,5 @@ import (
 
 func TestScripts_UseOnlyDefinedNames(t *testing.T) {
 	luatest.CheckNames(t, "marks.lua", marksLibrary.Link(marksLua))
-	luatest.CheckNames(t, "repairs.lua", store.Library.Link(repairsLua))
+	luatest.CheckNames(t, "records.lua", store.Library.Link(recordsLua))
 }

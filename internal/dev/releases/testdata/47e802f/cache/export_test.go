@@ -135,8 +135,8 @@ func (c *Client) RememberTags(n int) { stateOf(c).rt.Tags.Pending.MaxKeys = n }
 // as the bus saw a new server. The current code does so when the reply to the next mark shows a loss.
 func (c *Client) TagsPending() bool {
 	s := stateOf(c)
-	awaitsMark := s.gaps.last.Load() != 0 && s.marks.Status().Oldest < s.gaps.last.Load()
-	queuesPending := slices.ContainsFunc(s.members(), func(c *core) bool { return s.gaps.last.Load() != 0 && c.Tiers.Pending.Replaying() })
+	awaitsMark := s.repairer.LastGap() != 0 && s.repairer.Marks.Status().Oldest < s.repairer.LastGap()
+	queuesPending := slices.ContainsFunc(s.members(), func(c *core) bool { return s.repairer.LastGap() != 0 && c.Tiers.Pending.Replaying() })
 	return awaitsMark || queuesPending || s.rt.Tags.Pending.Any()
 }
 
@@ -173,4 +173,4 @@ func (c *Cache[K, V]) TrustsEpoch() bool {
 }
 
 // KnownMasters returns the number of cluster nodes whose restart the client would notice.
-func (c *Client) KnownMasters() int { return stateOf(c).marks.Status().Marked }
+func (c *Client) KnownMasters() int { return stateOf(c).repairer.Marks.Status().Marked }

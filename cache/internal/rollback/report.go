@@ -1,11 +1,10 @@
-package cache
+package rollback
 
 import (
 	"fmt"
 	"slices"
 	"time"
 
-	"github.com/go-nearside/nearside/cache/internal/rollback"
 	"github.com/go-nearside/nearside/internal/servertime"
 )
 
@@ -16,44 +15,45 @@ const maxLoggedCaches = 10
 
 // reportedLoss is the latest loss of an authoritative cache.
 type reportedLoss struct {
-	loss    *rollback.Loss
-	earlier *rollback.Loss // applies again if loss is withdrawn; may be nil
+	loss    *Loss
+	earlier *Loss // applies again if loss is withdrawn; may be nil
 }
 
 // reportLoss logs the authoritative caches that may have lost changes, and keeps that for Check.
-func (c *clientState) reportLoss(loss *rollback.Loss, caches []*core) {
+func (r *Repairer) reportLoss(loss *Loss, caches []*Cache) {
 	affected := 0
 	for _, cache := range caches {
-		if !cache.Kind.Authoritative || !cache.mayHaveLostChanges(loss) {
+		if !cache.engine.Kind.Authoritative || !cache.mayHaveLostChanges(loss) {
 			continue
 		}
 		cache.lastLoss.Store(&reportedLoss{loss: loss, earlier: cache.currentLoss()})
 		affected++
 		if affected <= maxLoggedCaches {
-			cache.Log.Error("nearside: " + cache.lossFinding(loss).String())
+			report := cache.describe(loss)
+			cache.engine.Log.Error(fmt.Sprintf("nearside: %s: %s: %s", report.What, report.Why, report.Do))
 		}
 	}
 	if affected > maxLoggedCaches {
-		c.rt.Log.Error("nearside: further authoritative caches may have lost changes; Client.Check lists them", "caches", affected-maxLoggedCaches)
+		r.Client.Log.Error("nearside: further authoritative caches may have lost changes; Client.Check lists them", "caches", affected-maxLoggedCaches)
 	}
 }
 
 // mayHaveLostChanges reports whether the data lacks a token of the last mark, or a change of this cache that came after it.
-func (c *core) mayHaveLostChanges(loss *rollback.Loss) bool {
-	if loss.Evidence != rollback.WentBack {
-		return loss.Evidence == rollback.Emptied
+func (c *Cache) mayHaveLostChanges(loss *Loss) bool {
+	if loss.Evidence != WentBack {
+		return loss.Evidence == Emptied
 	}
-	return loss.ChangesFrom != rollback.Never || len(c.lostSinceMark(loss)) > 0
+	return loss.ChangesFrom != Never || len(c.lostSinceMark(loss)) > 0
 }
 
 // lostSinceMark returns the tokens of the lost changes that the cache has heard of since the last mark.
-func (c *core) lostSinceMark(loss *rollback.Loss) []servertime.Server {
-	heard := c.Tiers.Pending.LatestTokens(loss.LastMark(), loss.Asked)
+func (c *Cache) lostSinceMark(loss *Loss) []servertime.Server {
+	heard := c.engine.Tiers.Pending.LatestTokens(loss.LastMark(), loss.Asked)
 	return slices.DeleteFunc(heard, loss.Has)
 }
 
 // currentLoss returns the last loss that was not withdrawn, or nil.
-func (c *core) currentLoss() *rollback.Loss {
+func (c *Cache) currentLoss() *Loss {
 	reported := c.lastLoss.Load()
 	switch {
 	case reported == nil:
@@ -64,16 +64,19 @@ func (c *core) currentLoss() *rollback.Loss {
 	return reported.loss
 }
 
-// lossFindings returns the last loss of an authoritative cache, until its values would have expired.
-func (c *core) lossFindings() []Finding {
+// Report describes the loss of an authoritative cache, in the terms of a cache.Finding.
+type Report struct{ What, Why, Do string }
+
+// LatestLoss returns the last loss of an authoritative cache, until its values would have expired.
+func (c *Cache) LatestLoss() (_ Report, ok bool) {
 	loss := c.currentLoss()
-	if loss == nil || time.Since(loss.End) > c.policy.TTL {
-		return nil
+	if loss == nil || time.Since(loss.End) > c.engine.Policy.TTL {
+		return Report{}, false
 	}
-	return []Finding{c.lossFinding(loss)}
+	return c.describe(loss), true
 }
 
-func (c *core) lossFinding(loss *rollback.Loss) Finding {
+func (c *Cache) describe(loss *Loss) Report {
 	format := func(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.000Z") }
 	interval := "before " + format(loss.End)
 	if !loss.Start.IsZero() {
@@ -81,15 +84,15 @@ func (c *core) lossFinding(loss *rollback.Loss) Finding {
 	}
 
 	what := "is authoritative, and a Redis primary has lost the changes that were made " + interval
-	if loss.Evidence == rollback.Emptied {
+	if loss.Evidence == Emptied {
 		what = "is authoritative, and a Redis primary has lost or evicted the keys that were stored " + interval
 	}
 	why := "values that were stored then may be missing"
 	switch {
-	case c.Kind.Denies:
+	case c.engine.Kind.Denies:
 		why += ", so what they denied is allowed"
-	case loss.Evidence == rollback.WentBack:
+	case loss.Evidence == WentBack:
 		why += ", and removed ones may have come back"
 	}
-	return c.warning(what, why, "store them again if they matter; "+lossRemedy)
+	return Report{fmt.Sprintf("cache %q %s", c.engine.Name, what), why, "store them again if they matter; " + lossRemedy}
 }

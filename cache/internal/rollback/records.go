@@ -31,10 +31,10 @@ const (
 	Invalidated Repair = "invalidated" // it has invalidated the whole cache
 )
 
-//go:embed repairs.lua
-var repairsLua string
+//go:embed records.lua
+var recordsLua string
 
-var repairsScript = store.NewScript("repairs", repairsLua).Repeatable()
+var recordsScript = store.NewScript("repairs", recordsLua).Repeatable()
 
 func (l *Loss) keyPrefix() string {
 	return l.key + ":loss:" + strconv.FormatInt(l.history.losses, 10)
@@ -55,7 +55,7 @@ func (l *Loss) recordKey(repair Repair, cache string) string {
 func (l *Loss) raise(ctx context.Context, keys []string, at string) {
 	numbered := l.history.losses != 0
 	if numbered {
-		_ = l.watch.Send(ctx, repairsScript.CommandOf(ctx, keys, at, transport.Millis(recordTTL)))
+		_ = l.watch.Send(ctx, recordsScript.CommandOf(ctx, keys, at, transport.Millis(recordTTL)))
 	}
 }
 

@@ -1,4 +1,4 @@
--- Raises the times of some records; see repairs.go.
+-- Raises the times of some records; see records.go.
 -- Returns  1
 local records = KEYS -- they are in one slot
 local time = tonumber(ARGV[1]) or now()
