@@ -16,7 +16,9 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/local"
+	"github.com/go-nearside/nearside/internal/cachehook"
 	"github.com/go-nearside/nearside/internal/codec"
+	"github.com/go-nearside/nearside/internal/hook"
 	"github.com/go-nearside/nearside/internal/option"
 )
 
@@ -34,23 +36,23 @@ func build[K comparable, V any](client *clientState, name string, loader Loader[
 	c := &typedCache[K, V]{clone: h.Clone}
 	c.handle.impl = c
 	c.keyed.normalize = h.Normalize
-	if loader != nil {
-		c.loader = batchLoader[K, V](normalizing(loader, h.Normalize))
-	}
 
 	s := settings{
 		client:       client,
 		name:         name,
 		policy:       policy,
 		hooks:        len(hooks),
-		loader:       c.loader,
 		values:       untypedValues(coder, h),
 		defaultCodec: h.Codec == nil,
 		typed:        &c.handle,
 	}
+	if loader != nil {
+		s.loader = batchLoader[K, V](normalizing(loader, h.Normalize))
+	}
 	s.codecName, s.codecErr = codec.NameOf(coder)
 	err := c.keyed.init(&s, h.Key, h.BackgroundContext)
 	c.core = c.keyed.core
+	c.handle.cacheHook = hook.New[cachehook.Cache](c.core)
 	return c, err
 }
 
@@ -242,7 +244,7 @@ func newCore(s *settings, p Policy) (*core, error) {
 		return nil, err
 	}
 
-	c := &core{client: s.client, typed: s.typed, policy: p, parseKey: s.parseKey}
+	c := &core{client: s.client, typed: s.typed, policy: p, loader: s.loader, parseKey: s.parseKey}
 	if s.defaultCodec && !p.LocalOnly {
 		c.unsupported = codec.UnsupportedByJSON(values.Type)
 	}

@@ -24,6 +24,7 @@ import (
 // LocalOnly and TrackDependencies apply with or without a loader. A cache with both has the limits of each.
 type Cache[K comparable, V any] struct {
 	impl cacheMethods[K, V]
+	cacheHook
 }
 
 // New creates a cache. The name is part of its Redis keys: it must be unique within the client, and

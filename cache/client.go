@@ -14,6 +14,7 @@ import (
 // load limit. It is safe for concurrent use.
 type Client struct {
 	impl clientMethods
+	clientHook
 }
 
 // Open returns a Client for a Redis client, which it neither changes nor closes. It does not wait

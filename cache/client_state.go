@@ -23,7 +23,9 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/rollback"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/validity"
+	"github.com/go-nearside/nearside/internal/cachehook"
 	"github.com/go-nearside/nearside/internal/group"
+	"github.com/go-nearside/nearside/internal/hook"
 	"github.com/go-nearside/nearside/internal/option"
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/telemetry"
@@ -70,7 +72,7 @@ const idleGoroutines = 32
 
 func open(rdb redis.UniversalClient, config Config) (*Client, error) {
 	c := &clientState{config: config, ended: make(chan struct{}), upkeepTurn: make(chan struct{}, 1), caches: map[string]*core{}}
-	c.handle.impl = c
+	c.handle = Client{impl: c, clientHook: hook.New[cachehook.Client](c)}
 	c.lifetime, c.endLifetime = context.WithCancel(context.Background())
 	c.rt = c.newRuntime()
 	c.health = &redisHealth{log: c.rt.Log, readBudget: config.ReadBudget}
@@ -163,7 +165,7 @@ func connect(c *clientState, rdb redis.UniversalClient) (err error) {
 	read.Watch(c.watchTrips())
 	if config.Heartbeat != Off {
 		busConfig := invalidation.Config{Namespace: config.Namespace, Heartbeat: config.Heartbeat, Budget: config.WriteBudget, Logger: config.Logger}
-		c.bus, err = invalidation.Open(rdb, store.WithClock(busConfig, rt.Clock))
+		c.bus, err = invalidation.Open(rdb, busConfig)
 	}
 	c.redis = &store.Redis{
 		Namespace:  config.Namespace,
@@ -171,13 +173,16 @@ func connect(c *clientState, rdb redis.UniversalClient) (err error) {
 		Write:      read.With(config.WriteBudget),
 		Topology:   read.Topology(),
 		Clock:      rt.Clock,
-		Bus:        c.bus,
 		Log:        rt.Log,
 		Deletes:    &c.deletes,
 		Retries:    &c.retries,
 		Closing:    rt.Closing,
 		CountError: c.health.countError,
 		Format:     store.Format(config.EntryFormat),
+	}
+	if c.bus != nil {
+		c.redis.Bus = hook.Of(c.bus)
+		c.redis.Bus.ObserveTime(rt.Clock)
 	}
 	rt.Backend = c.redis
 	c.repairer.Redis = c.redis
@@ -207,7 +212,7 @@ func (c *clientState) register(cache *core) error {
 		return wrap("new %q: %w", cache.Name, option.Refuse("the name", fmt.Sprintf("%q, which another cache of this client uses", cache.Name), "each cache needs a unique name"))
 	}
 	if c.bus != nil {
-		cache.unsubscribe = cache.Subscribe(c.bus)
+		cache.unsubscribe = cache.Subscribe(c.redis.Bus)
 	}
 	cache.repair.NoteSubscription()
 	c.applySuspensionsLocked(cache)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/engine"
+	"github.com/go-nearside/nearside/cache/internal/engine/loading"
 	"github.com/go-nearside/nearside/cache/internal/rollback"
 	"github.com/go-nearside/nearside/internal/option"
 	"github.com/go-nearside/nearside/internal/servertime"
@@ -18,13 +19,14 @@ type core struct {
 	client *clientState
 	typed  Untyped // the Cache
 	policy Policy
+	loader loading.Loader // nil if there is none
 
 	parseKey    func(text string) (encoded string, err error)
 	unsupported string // the path of a field that the default codec can never handle
 
 	unsubscribe func() // nil without a bus
 	repair      *rollback.Cache
-	hidden      atomic.Bool // see cachehook.Hide
+	hidden      atomic.Bool // see Hide
 	idle        idleness
 	closing     sync.Once
 	closeErr    error // written in closing

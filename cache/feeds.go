@@ -7,31 +7,16 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/engine"
 	"github.com/go-nearside/nearside/cache/internal/engine/reading"
-	"github.com/go-nearside/nearside/cache/internal/wrapped"
 	"github.com/go-nearside/nearside/internal/cachehook"
 )
 
-// This file has what packages feed and tables need beyond the public API.
+// This file has what packages feed and tables need beyond the public API; see package cachehook.
 
-func init() {
-	wrapped.EngineOf = func(cache cachehook.Cache) *engine.Engine { return coreOf(cache).Engine }
-	cachehook.NoteSource = func(cache cachehook.Cache) { coreOf(cache).repair.HasSource.Store(true) }
-	cachehook.Hide = func(cache cachehook.Cache) { coreOf(cache).hidden.Store(true) }
-	cachehook.WatchReloads = func(client cachehook.Client) { stateOf(client.(*Client)).rt.WatchesReloads.Store(true) }
-	cachehook.Suspend = func(client cachehook.Client, caches []cachehook.Cache, tagged bool) func() {
-		s := &suspension{tagged: tagged}
-		for _, cache := range caches {
-			s.caches = append(s.caches, coreOf(cache))
-		}
-		return stateOf(client.(*Client)).suspend(s)
-	}
-}
+func (c *core) NoteSource()                   { c.repair.HasSource.Store(true) }
+func (c *core) Hide()                         { c.hidden.Store(true) }
+func (c *core) WrappedEngine() *engine.Engine { return c.Engine }
 
-func coreOf(cache cachehook.Cache) *core {
-	return implementationOf(cache).(interface{ coreOf() *core }).coreOf()
-}
-
-func (c *typedCache[K, V]) coreOf() *core { return c.core }
+func (c *clientState) WatchReloads() { c.rt.WatchesReloads.Store(true) }
 
 // suspension is a set of caches that are off, because this process does not receive their invalidations.
 type suspension struct {
@@ -44,7 +29,11 @@ func (s *suspension) covers(cache *core) bool {
 	return coveredByTags || slices.Contains(s.caches, cache)
 }
 
-func (c *clientState) suspend(s *suspension) (resume func()) {
+func (c *clientState) Suspend(caches []cachehook.Cache, tagged bool) (resume func()) {
+	s := &suspension{tagged: tagged}
+	for _, cache := range caches {
+		s.caches = append(s.caches, cache.(*core))
+	}
 	c.changeSuspensions(func() { c.suspensions = append(c.suspensions, s) })
 	return func() {
 		c.changeSuspensions(func() {

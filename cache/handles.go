@@ -4,12 +4,20 @@ import (
 	"context"
 	"time"
 
+	"github.com/go-nearside/nearside/internal/cachehook"
+	"github.com/go-nearside/nearside/internal/hook"
 	"github.com/go-nearside/nearside/invalidation"
 )
 
 // Client, Cache and Index are handles, whose methods only forward to these interfaces. Go compiles the generic code that a type
 // leads to in every package that refers to it, so the implementations must not be reachable from their fields or methods. See
 // "Compile time" in docs/design.md.
+
+// The handles embed these; see package hook.
+type (
+	clientHook = hook.Field[cachehook.Client]
+	cacheHook  = hook.Field[cachehook.Cache]
+)
 
 // clientMethods is implemented by clientState.
 type clientMethods interface {
@@ -84,11 +92,4 @@ func typedOf[K comparable, V any](c *Cache[K, V]) *typedCache[K, V] {
 	}
 	typed, _ := c.impl.(*typedCache[K, V])
 	return typed
-}
-
-// implementation returns the typedCache, for callers that do not know K and V.
-func (c *Cache[K, V]) implementation() any { return c.impl }
-
-func implementationOf(cache any) any {
-	return cache.(interface{ implementation() any }).implementation()
 }

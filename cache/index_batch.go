@@ -36,14 +36,14 @@ const maxConfirmations = 16
 func (x *typedIndex[S, K, V]) lookupMany(ctx context.Context, keys []S) map[S]*lookupAnswer {
 	own := withoutTracking(ctx)
 	fresh := x.direct()
-	ids := x.ids.keyed.answers(own, keys, x.ids.loader)
+	ids := x.ids.keyed.answers(own, keys, x.ids.core.loader)
 	var primaries []K
 	for _, key := range keys {
 		if id := ids[key]; id != nil && id.Err == nil {
 			primaries = append(primaries, x.primaryOf(id.Row))
 		}
 	}
-	rows := x.rows.keyed.answers(own, primaries, x.rows.loader)
+	rows := x.rows.keyed.answers(own, primaries, x.rows.core.loader)
 	var confirming errgroup.Group
 	confirming.SetLimit(maxConfirmations)
 	if loading.LoadsInTurn(ctx) {

@@ -28,7 +28,7 @@ const (
 func (x *typedIndex[S, K, V]) Get(ctx context.Context, key S) (V, error) {
 	key = x.normalize(key)
 	own := withoutTracking(ctx)
-	id := x.ids.keyed.local(own, key, x.ids.loader)
+	id := x.ids.keyed.local(own, key, x.ids.core.loader)
 	if id.Row == nil || id.Err != nil && !x.cachesMisses() {
 		id = x.find(own, key, reading.Plan{})
 	}
@@ -142,10 +142,10 @@ func (x *typedIndex[S, K, V]) direct() reading.Plan {
 // row reads a row through its cache, or directly from the source.
 func (x *typedIndex[S, K, V]) row(ctx context.Context, id K, direct bool) reading.Answer {
 	if !direct {
-		return x.rows.keyed.answer(ctx, "get", id, x.rows.loader)
+		return x.rows.keyed.answer(ctx, "get", id, x.rows.core.loader)
 	}
 	plan := x.direct()
-	plan.Loader = x.rows.loader
+	plan.Loader = x.rows.core.loader
 	return x.rows.keyed.read(ctx, "get", id, plan)
 }
 
@@ -161,7 +161,7 @@ func (x *typedIndex[S, K, V]) confirm(ctx context.Context, key S, origin uint64)
 // find reads the primary key from Redis or the source.
 func (x *typedIndex[S, K, V]) find(ctx context.Context, key S, plan reading.Plan) reading.Answer {
 	fresh := x.direct()
-	plan.Loader = x.ids.loader
+	plan.Loader = x.ids.core.loader
 	a := x.ids.keyed.read(ctx, "get", key, plan)
 	if plan.Purpose == reading.Direct {
 		return a
@@ -179,6 +179,6 @@ func (x *typedIndex[S, K, V]) recheckAbsence(ctx context.Context, key S, a readi
 	if justLoaded || mode.Of(ctx).Bypasses() {
 		return a
 	}
-	fresh.Loader = x.ids.loader
+	fresh.Loader = x.ids.core.loader
 	return x.ids.keyed.read(ctx, "get", key, fresh)
 }

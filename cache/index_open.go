@@ -23,7 +23,7 @@ func (x *typedIndex[S, K, V]) open(name string, find func(context.Context, S) (K
 	var err error
 	rows := x.rows
 	switch {
-	case rows == nil || rows.loader == nil:
+	case rows == nil || rows.core.loader == nil:
 		err = option.Refuse("the cache or its loader", "nil", "an index must be able to load rows")
 	case name == "":
 		err = option.Refuse("the name", `""`, "must identify the index")

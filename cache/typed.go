@@ -19,8 +19,7 @@ type typedCache[K comparable, V any] struct {
 	handle Cache[K, V]
 	keyed  keyed[K]
 	core   *core
-	loader loading.Loader // nil if there is none
-	clone  func(V) V      // Hooks.Clone
+	clone  func(V) V // Hooks.Clone
 }
 
 func (c *typedCache[K, V]) Name() string { return c.core.Name }
@@ -32,11 +31,11 @@ func (c *typedCache[K, V]) Policy() Policy { return c.core.policy }
 func (c *typedCache[K, V]) Stats() Stats { return c.core.stats() }
 
 func (c *typedCache[K, V]) Get(ctx context.Context, key K) (V, error) {
-	return c.get(ctx, "get", key, c.loader)
+	return c.get(ctx, "get", key, c.core.loader)
 }
 
 func (c *typedCache[K, V]) GetResult(ctx context.Context, key K) (Result[V], error) {
-	a := c.keyed.answer(ctx, "get", c.keyed.normal(key), c.loader)
+	a := c.keyed.answer(ctx, "get", c.keyed.normal(key), c.core.loader)
 	v, err := c.deliver(ctx, a.Row, a.Err)
 	return Result[V]{Value: v, Tier: Tier(a.Tier), Age: c.core.age(a.Loaded), Why: Why(a.Why), Stale: a.Stale}, err
 }
@@ -91,7 +90,7 @@ func (c *typedCache[K, V]) deliver(ctx context.Context, row *base.Row, err error
 }
 
 func (c *typedCache[K, V]) GetMany(ctx context.Context, keys []K) (map[K]V, error) {
-	return c.getMany(ctx, keys, c.loader)
+	return c.getMany(ctx, keys, c.core.loader)
 }
 
 func (c *typedCache[K, V]) FetchMany(ctx context.Context, keys []K, load Loader[K, V]) (map[K]V, error) {

@@ -14,21 +14,18 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/auditing"
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/entry"
-	"github.com/go-nearside/nearside/internal/cachehook"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // This file implements cachetest.Verify.
 
-func init() {
-	cachehook.Verify = func(ctx context.Context, client cachehook.Client, grace time.Duration) (compared int, problems []string) {
-		for _, cache := range stateOf(client.(*Client)).listed() {
-			n, found := cache.verify(ctx, grace)
-			compared += n
-			problems = append(problems, found...)
-		}
-		return compared, problems
+func (c *clientState) Verify(ctx context.Context, grace time.Duration) (compared int, problems []string) {
+	for _, cache := range c.listed() {
+		n, found := cache.verify(ctx, grace)
+		compared += n
+		problems = append(problems, found...)
 	}
+	return compared, problems
 }
 
 func (c *core) verify(ctx context.Context, grace time.Duration) (compared int, problems []string) {

@@ -5,6 +5,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/go-nearside/nearside/internal/bushook"
 	"github.com/go-nearside/nearside/internal/merge"
 	"github.com/go-nearside/nearside/internal/retry"
 )
@@ -40,12 +41,12 @@ func (b *Bus) announceLast() {
 	if last.number != 0 && !b.oneServer {
 		time.Sleep(min(clusterTransit, b.config.Heartbeat))
 	}
-	b.sendAnnouncement(last, b.routeFor("", 1).atOnce()) // it is not repeated
+	b.sendAnnouncement(last, b.routeFor("", 1).AtOnce()) // it is not repeated
 }
 
 // sendAnnouncement publishes the skipped sequence numbers and then the latest one. After a failure, the next
 // interval repeats them.
-func (b *Bus) sendAnnouncement(l announcement, r route) {
+func (b *Bus) sendAnnouncement(l announcement, r bushook.Route) {
 	if len(l.skipped) > 0 {
 		if err := b.sendSequence(message{kind: skipMessage, from: b.id, numbers: l.skipped}, r); err != nil {
 			return
@@ -66,19 +67,19 @@ func (b *Bus) sendAnnouncement(l announcement, r route) {
 // announcementRoute returns the route of the next announcement. In a busy fleet they are merged too, because their
 // deliveries would grow with the square of its size. One that follows a lost one is not, so that a buffer which keeps
 // disappearing causes a gap.
-func (b *Bus) announcementRoute() route {
+func (b *Bus) announcementRoute() bushook.Route {
 	r := b.routeFor("", 1)
 	held := b.heldAnnouncement.Load()
 	lost := held != 0 && b.lastBeatSent.Load()-int64(merge.MaxWindow) > held // that heartbeat would have published it
 	if lost {
-		return r.atOnce()
+		return r.AtOnce()
 	}
 	return r
 }
 
 // sendSequence sends a message about sequence numbers. If it is merged, it can wait for a heartbeat to publish its buffer.
-func (b *Bus) sendSequence(m message, r route) error {
-	if r.buffer != "" {
+func (b *Bus) sendSequence(m message, r bushook.Route) error {
+	if r.Buffer != "" {
 		return b.run(context.Background(), b.commandVia(context.Background(), r, m.text()))
 	}
 

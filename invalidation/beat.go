@@ -11,6 +11,7 @@ import (
 
 	"github.com/go-nearside/nearside/internal/merge"
 	"github.com/go-nearside/nearside/internal/retry"
+	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -84,14 +85,14 @@ type beatReply struct {
 // send publishes a message with beat.lua.
 func (b *Bus) send(channel string, m message) (beatReply, error) {
 	ctx := context.Background()
-	var overdue, probe string
+	var overdue, count string
 	if m.kind == beatMessage {
 		overdue = b.overdueRoute
 	}
 	if m.kind == beatMessage && b.pacer.wantsCount() {
-		probe = b.PrepareWake(countName).Payload
+		count = inside{b}.PrepareWake(countName).Payload
 	}
-	c := beatScript.Command(ctx, channel, m.text(), overdue, b.mergeChannel, probe, transport.Millis(countInterval))
+	c := beatScript.Command(ctx, channel, m.text(), overdue, b.mergeChannel, count, transport.Millis(countInterval))
 	sent := time.Now()
 	if err := b.calls.Do(ctx, c); err != nil {
 		return beatReply{}, err
@@ -106,10 +107,20 @@ func (b *Bus) send(channel string, m message) (beatReply, error) {
 	}
 	seconds, err1 := strconv.ParseInt(reply[1], 10, 64)
 	micros, err2 := strconv.ParseInt(reply[2], 10, 64)
-	if err1 == nil && err2 == nil && b.config.ServerTime != nil {
-		b.config.ServerTime(time.Unix(seconds, micros*1000), sent, time.Now())
+	if err1 == nil && err2 == nil {
+		b.observeTime(time.Unix(seconds, micros*1000), sent, time.Now())
 	}
 	receivers, _ := strconv.ParseInt(reply[4], 10, 64)
 	// A server that stops identifying itself may be a new one.
 	return beatReply{server: cmp.Or(reply[0], "anonymous"), receivers: receivers, mergeDenied: reply[5] == "denied"}, nil
+}
+
+// observeTime passes on the server's time from a request that was sent and answered at the given times.
+func (b *Bus) observeTime(server, sent, answered time.Time) {
+	if clock := b.clock.Load(); clock != nil {
+		clock.Observe(servertime.FromWall(server), clock.At(sent), clock.At(answered))
+	}
+	if b.config.ServerTime != nil {
+		b.config.ServerTime(server, sent, answered)
+	}
 }

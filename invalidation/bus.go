@@ -12,9 +12,12 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/go-nearside/nearside/internal/bushook"
 	"github.com/go-nearside/nearside/internal/group"
+	"github.com/go-nearside/nearside/internal/hook"
 	"github.com/go-nearside/nearside/internal/merge"
 	"github.com/go-nearside/nearside/internal/outage"
+	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/subscribe"
 	"github.com/go-nearside/nearside/internal/transport"
 )
@@ -32,18 +35,21 @@ type Handler struct {
 	All func()
 	// Wake is a hint that waiters should check these keys again. It can be lost without a gap.
 	//
-	// Deprecated: only package cache needs it. Use a Redis channel of your own for hints.
+	// Deprecated: Use a Redis channel of your own for hints.
 	Wake func(keys []string)
 	// Gap is called with a cause when messages may have been missed. Discard or revalidate all
 	// local data.
 	Gap func(cause string)
-	// Detailed is reserved for package cache. It replaces Keys and All, and also receives a number that the
-	// publisher may have put into the message. There are no keys in place of a call of All.
+	// Detailed replaces Keys and All, and also receives a number that a cache may have put into the
+	// message. There are no keys in place of a call of All.
+	//
+	// Deprecated: Use Keys and All.
 	Detailed func(keys []string, detail uint64)
 }
 
 // Bus delivers invalidations between processes through Redis pub/sub.
 type Bus struct {
+	busHook
 	config       Config
 	id           publisher
 	channel      string // shared by all buses
@@ -65,6 +71,7 @@ type Bus struct {
 	beatNow      chan struct{} // capacity 1; requests an immediate heartbeat
 	closing      sync.Once
 
+	clock            atomic.Pointer[servertime.Clock] // see bushook.Bus.ObserveTime
 	live             atomic.Bool
 	untested         atomic.Bool  // no heartbeat has been published since the subscription was confirmed
 	replaced         atomic.Bool  // the server changed, and the gap has not been reported yet
@@ -112,6 +119,7 @@ func Open(rdb redis.UniversalClient, config Config) (*Bus, error) {
 		out:   newOutbox(), in: newInbox(config.Heartbeat), opened: time.Now(), stop: make(chan struct{}), beatNow: make(chan struct{}, 1),
 		health: Health{Gaps: map[string]uint64{}, Since: time.Now()},
 	}
+	b.busHook = hook.New[bushook.Bus](inside{b})
 	b.oneServer = topology.SingleAddress
 	calls.Warm()
 	b.loop = subscribe.Start(topology, subscribe.Config{

@@ -30,7 +30,7 @@ type Config struct {
 	// ServerTime, if set, receives the server's time from each heartbeat, with the local send and reply
 	// times. It must not block.
 	//
-	// Deprecated: only package cache needs it. Use the command TIME.
+	// Deprecated: Use the command TIME.
 	ServerTime func(server, sent, answered time.Time) `json:"-" yaml:"-"`
 }
 

@@ -23,7 +23,7 @@ func (b *Bus) MergeChannel() string { return b.mergeChannel }
 func (b *Bus) MakeBusy() { b.pacer.busyUntil.Store(math.MaxInt64 / 2) }
 
 // Window returns the window of a message that is sent now.
-func (b *Bus) Window() time.Duration { return b.routeFor("", 1).window }
+func (b *Bus) Window() time.Duration { return b.routeFor("", 1).Window }
 
 // Fleet returns the number of subscribers as of the last count, or 0 if messages may not be merged.
 func (b *Bus) Fleet() int { return int(b.pacer.fleet.Load()) }

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/go-nearside/nearside/internal/bushook"
 	"github.com/go-nearside/nearside/internal/merge"
 	"github.com/go-nearside/nearside/internal/retry"
 	"github.com/go-nearside/nearside/internal/transport"
@@ -19,31 +20,22 @@ var publishLua string
 
 var publishScript = transport.NewScript("publish", merge.Library.Link(publishLua)).Repeatable()
 
-// route is the way of a message through a buffer. The zero value means that it is published directly.
-type route struct {
-	buffer string
-	window time.Duration
-}
-
-// atOnce returns the route of a message that follows those in the buffer without delay.
-func (r route) atOnce() route { return route{buffer: r.buffer} }
-
-// routeFor returns the route for a message that is sent now, to one of a number of buffers. See merge.Buffer for the tag.
-func (b *Bus) routeFor(tag string, buffers int) route {
+// routeFor implements bushook.Outbox.
+func (b *Bus) routeFor(tag string, buffers int) bushook.Route {
 	window, buffered := b.pacer.window(buffers, time.Since(b.opened))
 	if !buffered {
-		return route{}
+		return bushook.Route{}
 	}
-	return route{buffer: merge.Buffer(b.channel, tag), window: window}
+	return bushook.Route{Buffer: merge.Buffer(b.channel, tag), Window: window}
 }
 
 // commandVia returns the command that sends a message along a route. Without a message, it publishes the buffer if that is
 // as old as the window.
-func (b *Bus) commandVia(ctx context.Context, r route, payload string) *transport.Command {
-	if r.buffer == "" {
+func (b *Bus) commandVia(ctx context.Context, r bushook.Route, payload string) *transport.Command {
+	if r.Buffer == "" {
 		return transport.NewCommand(ctx, "publish", b.channel, payload)
 	}
-	return publishScript.Command(ctx, r.buffer, merge.Route(b.channel, r.buffer, r.window), payload)
+	return publishScript.Command(ctx, r.Buffer, merge.Route(b.channel, r.Buffer, r.Window), payload)
 }
 
 // heldMessages are the messages of this bus that may still be in a buffer.
@@ -55,7 +47,7 @@ type heldMessages struct {
 }
 
 type heldMessage struct {
-	route
+	bushook.Route
 	due time.Time
 }
 
@@ -64,9 +56,9 @@ func newHeldMessages() *heldMessages {
 }
 
 // add records a message whose command has ended.
-func (h *heldMessages) add(number uint64, r route) {
+func (h *heldMessages) add(number uint64, r bushook.Route) {
 	h.mu.Lock()
-	h.byNumber[number] = heldMessage{route: r, due: time.Now().Add(r.window)}
+	h.byNumber[number] = heldMessage{Route: r, due: time.Now().Add(r.Window)}
 	h.mu.Unlock()
 	select {
 	case h.added <- struct{}{}:
@@ -95,8 +87,8 @@ func (h *heldMessages) takeDue(now time.Time) (windows map[string]time.Duration,
 			continue
 		}
 		delete(h.byNumber, number)
-		if shortest, found := windows[m.buffer]; !found || m.window < shortest {
-			windows[m.buffer] = m.window
+		if shortest, found := windows[m.Buffer]; !found || m.Window < shortest {
+			windows[m.Buffer] = m.Window
 		}
 	}
 	return windows, next
@@ -144,7 +136,7 @@ func (b *Bus) flushAll() {
 func (b *Bus) flush(ctx context.Context, windows map[string]time.Duration) {
 	var commands []*transport.Command
 	for buffer, window := range windows {
-		commands = append(commands, b.commandVia(ctx, route{buffer: buffer, window: window}, ""))
+		commands = append(commands, b.commandVia(ctx, bushook.Route{Buffer: buffer, Window: window}, ""))
 	}
 	_ = b.calls.Do(ctx, commands...)
 }

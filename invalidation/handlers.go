@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/go-nearside/nearside/internal/bushook"
 )
 
 // handlers holds the subscriptions of a bus, so that neither a message nor a new subscription depends on the number of
@@ -58,6 +60,33 @@ func (h *handlers) all() (all []*subscription) {
 // Subscribe delivers the messages for a name to a handler until stop is called. stop does not wait for
 // a running handler. A closed bus delivers nothing.
 func (b *Bus) Subscribe(name string, handler Handler) (stop func()) {
+	return b.subscribe(name, handler.internal())
+}
+
+// internal returns the form in which a subscription has a handler.
+func (h Handler) internal() bushook.Handler {
+	return bushook.Handler{Inline: h.Inline, Keys: h.receiveKeys, All: h.receiveAll, Wake: h.Wake, Gap: h.Gap}
+}
+
+func (h Handler) receiveKeys(keys []string, detail uint64) {
+	switch {
+	case h.Detailed != nil && len(keys) > 0:
+		h.Detailed(keys, detail)
+	case h.Keys != nil:
+		h.Keys(keys)
+	}
+}
+
+func (h Handler) receiveAll(detail uint64) {
+	switch {
+	case h.Detailed != nil:
+		h.Detailed(nil, detail)
+	case h.All != nil:
+		h.All()
+	}
+}
+
+func (b *Bus) subscribe(name string, handler bushook.Handler) (stop func()) {
 	name = strings.Clone(name)
 	s := &subscription{name: name, handler: handler, wake: make(chan struct{}, 1), ended: make(chan struct{})}
 	b.handlers.add(s)

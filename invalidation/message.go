@@ -28,7 +28,7 @@ func (p publisher) String() string { return hex.EncodeToString(p[:]) }
 //	13 8  number: the sequence number; for lastMessage, the publisher's latest
 //	21 8  first: for lastMessage, the first number since the publisher was last idle;
 //	      for beatMessage, the send time in ns since Open;
-//	      for keysMessage and allMessage, 0 or the detail of Handler.Detailed, which package cache writes in place
+//	      for keysMessage and allMessage, 0 or the detail of bushook.Handler, which package cache writes in place
 //	29    skipMessage: sequence numbers, eight bytes each
 //	29    keysMessage, allMessage and wakeMessage: the name and the keys, each prefixed with a four-byte length
 //	29    mergedMessage: other messages, each prefixed with a four-byte length; package merge defines its bytes 5 to 28

@@ -3,6 +3,8 @@ package invalidation
 import (
 	"runtime/debug"
 	"sync"
+
+	"github.com/go-nearside/nearside/internal/bushook"
 )
 
 // maxQueued bounds a handler's queue. On overflow, the queue is replaced by a gap.
@@ -23,7 +25,7 @@ const gapEvent byte = 'g'
 type subscription struct {
 	name    string
 	serial  uint64 // orders the subscriptions of a bus
-	handler Handler
+	handler bushook.Handler
 	wake    chan struct{} // capacity 1
 	ended   chan struct{} // closed by end
 
@@ -112,14 +114,11 @@ func (s *subscription) safeCall(e event, panicked func(value any, stack []byte))
 
 func (s *subscription) call(e event) {
 	h := &s.handler
-	invalidates := e.kind == allMessage || e.kind == keysMessage && len(e.keys) > 0
 	switch {
-	case invalidates && h.Detailed != nil:
-		h.Detailed(e.keys, e.detail)
 	case e.kind == keysMessage && h.Keys != nil:
-		h.Keys(e.keys)
+		h.Keys(e.keys, e.detail)
 	case e.kind == allMessage && h.All != nil:
-		h.All()
+		h.All(e.detail)
 	case e.kind == wakeMessage && h.Wake != nil:
 		h.Wake(e.keys)
 	case e.kind == gapEvent && h.Gap != nil:

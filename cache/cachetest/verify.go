@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
-	"github.com/go-nearside/nearside/internal/cachehook"
+	"github.com/go-nearside/nearside/internal/hook"
 )
 
 // grace is how long an entry that differs may wait for its invalidation, which a feed sends after the write.
@@ -35,7 +35,7 @@ func verify(client *cache.Client) (compared int, problems []string) {
 	if client == nil {
 		return 0, []string{"the client is nil"}
 	}
-	return cachehook.Verify(context.Background(), client, grace)
+	return hook.Of(client).Verify(context.Background(), grace)
 }
 
 // VerifyRequests returns a handler that runs [Verify] after each request, and passes each problem to fail along with the

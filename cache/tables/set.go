@@ -16,7 +16,7 @@ import (
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/internal/errlist"
-	"github.com/go-nearside/nearside/internal/feedhook"
+	"github.com/go-nearside/nearside/internal/hook"
 	"github.com/go-nearside/nearside/internal/option"
 	"github.com/go-nearside/nearside/invalidation/feed"
 )
@@ -193,7 +193,7 @@ func (s *Set) launch(f *feed.Feed) (t *trust, err error) {
 func (s *Set) runFeedLocked(ctx context.Context, t *trust) {
 	for _, r := range s.rules {
 		feed.TagsWith(t.feed, r.table, s.client, r.tagsOfRow, r.options())
-		feedhook.Of(t.feed).Declare(r.table, r)
+		hook.Of(t.feed).Declare(r.table, r)
 	}
 	s.work.Go(func() {
 		if err := t.feed.Run(ctx); err != nil {

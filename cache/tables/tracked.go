@@ -10,7 +10,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/loading"
 	"github.com/go-nearside/nearside/cache/internal/wrapped"
-	"github.com/go-nearside/nearside/internal/cachehook"
+	"github.com/go-nearside/nearside/internal/hook"
 )
 
 // The entry of a cache that tracks dependencies has the tags of the results that its loader has read. A deploy that changes a
@@ -32,7 +32,7 @@ func (s *Set) openDeclarationsLocked() (err error) {
 	if err != nil {
 		return err
 	}
-	cachehook.Hide(s.declarations)
+	hook.Of(s.declarations).Hide()
 	wrapped.EngineOf(s.declarations).HideLoads()
 	s.closers = append(s.closers, s.declarations.Close)
 	return nil

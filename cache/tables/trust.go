@@ -10,8 +10,8 @@ import (
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/internal/engine"
 	"github.com/go-nearside/nearside/cache/internal/wrapped"
-	"github.com/go-nearside/nearside/internal/cachehook"
 	"github.com/go-nearside/nearside/internal/feedhook"
+	"github.com/go-nearside/nearside/internal/hook"
 	"github.com/go-nearside/nearside/internal/outage"
 	"github.com/go-nearside/nearside/internal/retry"
 	"github.com/go-nearside/nearside/internal/share"
@@ -86,8 +86,8 @@ func newTrust(client *cache.Client, f *feed.Feed) (t *trust, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("a client can have only one set: %w", err)
 	}
-	cachehook.Hide(t.token)
-	cachehook.NoteSource(t.token)
+	hook.Of(t.token).Hide()
+	hook.Of(t.token).NoteSource()
 	t.tokenEngine = wrapped.EngineOf(t.token)
 	t.tokenEngine.HideLoads()
 	if bus := client.Bus(); bus != nil {
@@ -114,7 +114,7 @@ func (t *trust) origin() feedhook.Origin {
 	if t.feed == nil {
 		return "no feed"
 	}
-	return feedhook.Of(t.feed).Origin()
+	return hook.Of(t.feed).Origin()
 }
 
 // end records that the feed or the set has stopped.

@@ -12,7 +12,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/deepcopy"
 	"github.com/go-nearside/nearside/cache/internal/engine"
 	"github.com/go-nearside/nearside/cache/internal/wrapped"
-	"github.com/go-nearside/nearside/internal/cachehook"
+	"github.com/go-nearside/nearside/internal/hook"
 	"github.com/go-nearside/nearside/internal/option"
 )
 
@@ -164,7 +164,7 @@ func (f *function) openCache() (err error) {
 		return err
 	}
 
-	cachehook.NoteSource(f.cache)
+	hook.Of(f.cache).NoteSource()
 	f.engine = wrapped.EngineOf(f.cache)
 	f.engine.HideLoads()
 	f.engine.Values.Cost = f.costOfRow // unlike Hooks.Cost, it gets the key

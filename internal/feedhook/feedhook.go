@@ -2,17 +2,10 @@
 package feedhook
 
 import (
-	"context"
 	"time"
 )
 
-// Public is a *feed.Feed, whose package imports this one.
-type Public interface{ Run(context.Context) error }
-
-// Of is set by package feed.
-var Of func(Public) Feed
-
-// Feed is the internal side of a feed.
+// Feed is the internal side of a feed.Feed, which hook.Of returns.
 type Feed interface {
 	// Declare attaches a Declaration to the latest rule of a table, which must be one for tags.
 	Declare(table string, d Declaration)

@@ -7,7 +7,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/internal/cacheerr"
-	"github.com/go-nearside/nearside/internal/cachehook"
+	"github.com/go-nearside/nearside/internal/hook"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -35,7 +35,7 @@ func (f *Feed) openCheckpoints() error {
 		if err != nil {
 			return err
 		}
-		cachehook.Hide(c)
+		hook.Of(c).Hide()
 		f.checkpoints[client] = &checkpointStore{c}
 	}
 	return nil

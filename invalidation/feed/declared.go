@@ -5,17 +5,18 @@ import (
 	"slices"
 
 	"github.com/go-nearside/nearside/internal/feedhook"
+	"github.com/go-nearside/nearside/internal/hook"
 )
 
 // This file has what package tables needs beyond the public API.
 
-func init() {
-	feedhook.Of = func(f feedhook.Public) feedhook.Feed { return hook{f.(*Feed)} }
-}
+// feedHook is embedded in Feed; see package hook.
+type feedHook = hook.Field[feedhook.Feed]
 
-type hook struct{ feed *Feed }
+// inside implements feedhook.Feed.
+type inside struct{ feed *Feed }
 
-func (h hook) Declare(table string, d feedhook.Declaration) {
+func (h inside) Declare(table string, d feedhook.Declaration) {
 	h.feed.mu.Lock()
 	defer h.feed.mu.Unlock()
 	if h.feed.running { // the rule was refused
@@ -25,7 +26,7 @@ func (h hook) Declare(table string, d feedhook.Declaration) {
 	rules[len(rules)-1].declaration = d
 }
 
-func (h hook) Origin() feedhook.Origin {
+func (h inside) Origin() feedhook.Origin {
 	if origin := h.feed.origin.Load(); origin != nil {
 		return *origin
 	}

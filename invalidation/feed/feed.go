@@ -14,6 +14,7 @@ import (
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/internal/errlist"
 	"github.com/go-nearside/nearside/internal/feedhook"
+	"github.com/go-nearside/nearside/internal/hook"
 	"github.com/go-nearside/nearside/internal/option"
 	"github.com/go-nearside/nearside/internal/outage"
 	"github.com/go-nearside/nearside/internal/telemetry"
@@ -37,6 +38,7 @@ type Config struct {
 
 // Feed turns a source's changes into invalidations. It is safe for concurrent use.
 type Feed struct {
+	feedHook
 	source Source
 	config Config
 
@@ -85,6 +87,7 @@ func New(source Source, config Config) (*Feed, error) {
 	}
 	config.Logger = config.Logger.With("feed", config.Name)
 	f := &Feed{source: source, config: config, rules: make(map[string][]*rule), clients: make(map[*cache.Client]bool), checkpoints: make(map[*cache.Client]*checkpointStore), flushes: make(map[flushCause]*flushHistory), warned: make(map[string]bool)}
+	f.feedHook = hook.New[feedhook.Feed](inside{f})
 	f.initOrigin()
 	return f, nil
 }

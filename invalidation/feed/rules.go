@@ -7,6 +7,7 @@ import (
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/internal/cachehook"
 	"github.com/go-nearside/nearside/internal/feedhook"
+	"github.com/go-nearside/nearside/internal/hook"
 	"github.com/go-nearside/nearside/internal/option"
 )
 
@@ -22,6 +23,7 @@ type rule struct {
 	add     func(*Batch, Row) error // adds the invalidations for a row
 	call    func(Row)               // only calls the application's function
 
+	cache       cachehook.Cache      // the internal side of to.cache
 	declaration feedhook.Declaration // nil unless package tables has added the rule
 }
 
@@ -56,8 +58,8 @@ func KeysWith[K comparable, V any](f *Feed, table string, c *cache.Cache[K, V], 
 		f.refuse("Keys of "+table, "without a cache or a function", "both are required")
 		return
 	}
-	cachehook.NoteSource(c)
-	r := &rule{table: table, to: target{c.Client(), c}, name: fmt.Sprintf("cache %q", c.Name()), options: options}
+	hook.Of(c).NoteSource()
+	r := &rule{table: table, to: target{c.Client(), c}, cache: hook.Of(c), name: fmt.Sprintf("cache %q", c.Name()), options: options}
 	r.drops = func(full func()) drops { return &dropSet[K]{some: c.Invalidate, all: c.InvalidateAll, full: full} }
 	r.call = func(row Row) { _, _ = key(row) }
 	r.add = func(b *Batch, row Row) error {
@@ -143,7 +145,7 @@ func (f *Feed) add(r *rule) {
 		}
 		f.rules[r.table] = append(f.rules[r.table], r)
 		f.clients[r.client] = true
-		cachehook.WatchReloads(r.client)
+		hook.Of(r.client).WatchReloads()
 	}
 	f.mu.Unlock()
 	if running {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/internal/cachehook"
+	"github.com/go-nearside/nearside/internal/hook"
 )
 
 // suspension switches off the targets in clients without Redis, which the invalidations of other processes cannot reach.
@@ -33,7 +34,7 @@ func (s *Sink) Suspend() {
 	for client := range f.clients {
 		if client.Local() {
 			caches, tagged := f.targetsIn(client)
-			f.suspension.resume = append(f.suspension.resume, cachehook.Suspend(client, caches, tagged))
+			f.suspension.resume = append(f.suspension.resume, hook.Of(client).Suspend(caches, tagged))
 		}
 	}
 	f.invalidateLocal() // ends the entries that were built from the targets
@@ -63,7 +64,7 @@ func (f *Feed) targetsIn(client *cache.Client) (caches []cachehook.Cache, tagged
 			case r.to.cache == nil:
 				tagged = true
 			default:
-				caches = append(caches, r.to.cache)
+				caches = append(caches, r.cache)
 			}
 		}
 	}

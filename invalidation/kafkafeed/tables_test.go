@@ -15,6 +15,7 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/feedtest"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/internal/feedhook"
+	"github.com/go-nearside/nearside/internal/hook"
 	"github.com/go-nearside/nearside/invalidation/kafkafeed"
 )
 
@@ -69,7 +70,7 @@ func TestNew_OriginFollowsFromBrokersTopicsAndGroup(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return feedhook.Of(f).Origin()
+		return hook.Of(f).Origin()
 	}
 	const brokers = "127.0.0.1:1 127.0.0.1:2"
 	first := origin(brokers, "users orders", "shop")

@@ -7,6 +7,7 @@ import (
 
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/internal/feedhook"
+	"github.com/go-nearside/nearside/internal/hook"
 	"github.com/go-nearside/nearside/invalidation/streamfeed"
 )
 
@@ -19,7 +20,7 @@ func TestNew_OriginFollowsFromStreamAndGroup(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return feedhook.Of(f).Origin()
+		return hook.Of(f).Origin()
 	}
 	first := origin("changes", "shop")
 	if again := origin("changes", "shop"); first == "" || again != first {

@@ -13,6 +13,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
 	"github.com/go-nearside/nearside/cache/internal/engine/tracking"
 	"github.com/go-nearside/nearside/cache/internal/engine/writing"
+	"github.com/go-nearside/nearside/internal/bushook"
 )
 
 // Runtime is the state that the engines of one client share.
@@ -73,7 +74,7 @@ func New(rt *Runtime, config base.Config, loader loading.Loader, newOp func() *r
 func (e *Engine) LoadsRows() bool { return e.runner.LoadsRows() }
 
 // Subscribe applies the cache's bus messages until stop is called.
-func (e *Engine) Subscribe(bus tiers.Bus) (stop func()) {
+func (e *Engine) Subscribe(bus bushook.Bus) (stop func()) {
 	return e.Invalidator.Subscribe(bus, e.Reader.Wake)
 }
 

@@ -15,9 +15,11 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/pending"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/cache/internal/validity"
+	"github.com/go-nearside/nearside/internal/bushook"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/internal/dev/telemetrytest"
 	"github.com/go-nearside/nearside/internal/group"
+	"github.com/go-nearside/nearside/internal/hook"
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/telemetry"
 	"github.com/go-nearside/nearside/internal/transport"
@@ -102,17 +104,19 @@ func (p *Process) connect() {
 	calls := transport.New(rdb, WriteBudget)
 	t.Cleanup(func() { calls.Close(time.Minute) })
 
+	var inside bushook.Bus
 	if p.withBus {
 		bus, err := invalidation.Open(rdb, invalidation.Config{Namespace: namespace, Heartbeat: Heartbeat, Logger: p.Log})
 		Is(t, err, nil)
 		t.Cleanup(func() { _ = bus.Close() })
 		redistest.Eventually(t, "the bus is live", bus.Live)
 		p.Bus = bus
+		inside = hook.Of(bus)
 	}
 
 	p.Delivery.Redis = calls
 	p.backend.Backend = &store.Redis{
-		Read: calls, Write: calls, Topology: calls.Topology(), Clock: p.Clock, Bus: p.Bus, Log: p.Log,
+		Read: calls, Write: calls, Topology: calls.Topology(), Clock: p.Clock, Bus: inside, Log: p.Log,
 		Deletes: &p.deletes, Retries: &p.retries, Closing: p.Closing, CountError: func(error, string) {},
 	}
 }

@@ -40,7 +40,7 @@ func TestExtent_KeepsItsCodesInMessages(t *testing.T) {
 		"an epoch":           {nil, 9, Removal{Extent: UpToNumber(9)}},
 		"an impossible time": {[]string{"k"}, 1<<53 + 1, onlyLoaded},
 	} {
-		keys, got := parseRemoval(test.keys, test.detail)
+		keys, got := ParseRemoval(test.keys, test.detail)
 		equal(t, name, got, test.want)
 		equal(t, name+": the id is among the keys", slices.Contains(keys, id), false)
 	}

@@ -11,7 +11,9 @@ import (
 
 	"github.com/redis/go-redis/v9"
 
+	"github.com/go-nearside/nearside/internal/bushook"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
+	"github.com/go-nearside/nearside/internal/hook"
 	"github.com/go-nearside/nearside/internal/transport"
 	"github.com/go-nearside/nearside/invalidation"
 )
@@ -156,7 +158,7 @@ func (t *testStore) listen() (messages func() string) {
 		redistest.Eventually(t.t, "the bus is live", bus.Live)
 		return bus
 	}
-	t.redis.Bus = open()
+	t.redis.Bus = hook.Of(open())
 	t.Waits = true
 
 	received := make(chan string, 1000)
@@ -164,11 +166,12 @@ func (t *testStore) listen() (messages func() string) {
 		return func(keys []string) { received <- strings.Join(append([]string{kind}, keys...), " ") }
 	}
 	subscriber := open()
-	subscriber.Subscribe(t.Name, WithWake(invalidation.Handler{Inline: true, Keys: record("keys"), All: func() { received <- "all" }}, record("wake")))
+	subscriber.Subscribe(t.Name, invalidation.Handler{Inline: true, Keys: record("keys"), All: func() { received <- "all" }})
+	hook.Of(subscriber).Subscribe(t.Name, bushook.Handler{Inline: true, Wake: record("wake")})
 	subscriber.Subscribe(TagsName, invalidation.Handler{Inline: true, Keys: record("tags")})
 
 	return func() string {
-		end := t.redis.wakeMessage(t.Name, "(end)")
+		end := t.redis.Bus.PrepareWake(t.Name, "(end)")
 		t.server.Admin().Publish(t.t.Context(), end.Channel, end.Payload)
 		var all []string
 		for message := range received {

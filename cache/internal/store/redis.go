@@ -10,10 +10,10 @@ import (
 	"sync/atomic"
 
 	"github.com/go-nearside/nearside/cache/internal/frame"
+	"github.com/go-nearside/nearside/internal/bushook"
 	"github.com/go-nearside/nearside/internal/group"
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
-	"github.com/go-nearside/nearside/invalidation"
 )
 
 // Redis is the Backend for a Redis deployment.
@@ -22,7 +22,7 @@ type Redis struct {
 	Read, Write transport.Calls // with the timeouts for reads and for writes
 	Topology    *transport.Topology
 	Clock       *servertime.Clock
-	Bus         *invalidation.Bus // nil if it is disabled
+	Bus         bushook.Bus // nil if it is disabled
 	Log         *slog.Logger
 	// Deletes outlives the writes in flight when the client closes, and Retries does not.
 	Deletes, Retries *group.Group

@@ -151,14 +151,14 @@ func TestPublishSeparately_SendsWhatAScriptCouldNot(t *testing.T) {
 			command.SetVal(reply)
 			return nil
 		}
-		s.redis.send(t.Context(), send, []*transport.Command{command}, []message{s.redis.wakeMessage(s.Name, key)})
+		s.redis.send(t.Context(), send, []*transport.Command{command}, []message{s.redis.Bus.PrepareWake(s.Name, key)})
 		return s.publisher.published(reply)
 	}
 	const refusal = "ERR This Redis command is not allowed from script"
 
 	equal(t, "a published message", run("a", int64(1), int64(1), ""), nil)
 	equal(t, "a refused one", run("b", int64(1), int64(1), refusal), nil)
-	equal(t, "one that the script has completed", run("c", int64(1), int64(1), refusal, int64(1), s.redis.wakeMessage(s.Name, "completed").Payload), nil)
+	equal(t, "one that the script has completed", run("c", int64(1), int64(1), refusal, int64(1), s.redis.Bus.PrepareWake(s.Name, "completed").Payload), nil)
 	equal(t, "the messages", messages(), "wake b, wake completed")
 	equal(t, "warnings", logs.Count("nearside: "), 1)
 

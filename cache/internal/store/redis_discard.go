@@ -57,7 +57,7 @@ func (d *discards) queue() {
 		before := d.before.Load().Text()
 		var m message
 		if d.redis.Bus != nil {
-			m = d.redis.wakeMessage(DiscardName(d.name), before)
+			m = d.redis.Bus.PrepareWake(DiscardName(d.name), before)
 		}
 		return discardScript.Command(ctx, d.layout.DiscardKey(), before, transport.Millis(discardTTL), m.Channel, m.Payload)
 	}

@@ -6,9 +6,13 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"github.com/go-nearside/nearside/internal/bushook"
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
+
+// message is published by the script that makes its change. Redis.send ends it.
+type message = bushook.Message
 
 // publisher makes the messages for the changes of one cache, and tells whether a change is confirmed.
 type publisher struct {
@@ -40,9 +44,9 @@ func (p *publisher) newMessage(mode publishMode, physical ...string) message {
 		encoded[i] = p.encoded(key)
 	}
 	if mode == publishIfAwaited {
-		return p.redis.wakeMessage(p.name, encoded...)
+		return p.redis.Bus.PrepareWake(p.name, encoded...)
 	}
-	return p.redis.keysMessage(p.name, encoded...)
+	return p.redis.Bus.Prepare(p.name, encoded...)
 }
 
 // removalMessage returns the message for a script that reports what it removes. An authoritative cache has only one key
@@ -51,7 +55,7 @@ func (p *publisher) removalMessage(physical ...string) message {
 	if !p.authoritative || p.redis.Bus == nil {
 		return p.newMessage(publishAlways, physical...)
 	}
-	return p.redis.keysMessage(p.name, p.encoded(physical[0]), blankID)
+	return p.redis.Bus.Prepare(p.name, p.encoded(physical[0]), blankID)
 }
 
 // allMessage returns the message that invalidates everything, which is empty without a bus. With a detail of 0, the script
@@ -60,7 +64,7 @@ func (p *publisher) allMessage(detail int64) message {
 	if p.redis.Bus == nil {
 		return message{}
 	}
-	return withDetail(p.redis.allMessage(p.name), detail)
+	return withDetail(p.redis.Bus.PrepareAll(p.name), detail)
 }
 
 // publishMode is the condition under which a script publishes its message.
@@ -98,6 +102,21 @@ func (p *publisher) durably(send Sender) Sender {
 		return p.redis.Write.DoDurably(ctx, p.durability, commands...)
 	}
 }
+
+// route returns the argument with which a script on a key publishes m. It is m.Channel unless the message is merged.
+func (r *Redis) route(ctx context.Context, m *message, key string) string {
+	if !r.Topology.Clustered {
+		return m.Route("", 1)
+	}
+	tag, primaries := r.Read.PrimaryTagOf(ctx, key)
+	if tag == "" {
+		return m.Channel
+	}
+	return m.Route(tag, primaries)
+}
+
+// Channel returns the Redis channel of the messages. It requires a bus.
+func (r *Redis) Channel() string { return r.Bus.PrepareWake("").Channel }
 
 // published returns an error if a script could not publish its message.
 func (r *Redis) published(reply []any) error {

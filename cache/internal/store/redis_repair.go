@@ -102,7 +102,7 @@ func (d *deleter) AnnounceRepair(ctx context.Context, send Sender, repairs []Rep
 	commands := []*transport.Command{transport.NewCommand(ctx, "set", d.layout.RepairKey(), "", "px", transport.Millis(ttl))}
 	for from := 0; from < len(texts) && d.redis.Bus != nil; {
 		to := inOneMessage(texts, from)
-		m := d.redis.wakeMessage(RepairName(d.publisher.name), texts[from:to]...)
+		m := d.redis.Bus.PrepareWake(RepairName(d.publisher.name), texts[from:to]...)
 		commands = append(commands, transport.NewCommand(ctx, "publish", m.Channel, m.Payload))
 		from = to
 	}

@@ -74,7 +74,7 @@ func (g *redisTags) Invalidate(ctx context.Context, send Sender, seen uint64, me
 	var m message
 	if g.redis.Bus != nil {
 		numbers := strings.Repeat("0", 2*digits) // the script fills them in
-		m = g.redis.keysMessage(TagsName, append(slices.Clip(members), numbers)...)
+		m = g.redis.Bus.Prepare(TagsName, append(slices.Clip(members), numbers)...)
 	}
 	route := g.redis.route(ctx, &m, g.key)
 	args := append([]string{tagsInvalidate, strconv.FormatUint(seen, 10), strconv.Itoa(g.keep), route, m.Payload}, members...)

@@ -73,9 +73,9 @@ func detailText(detail int64) string {
 	return string(bytes[:])
 }
 
-// parseRemoval returns the keys of a received message, and what it has removed. For an older release, which does not
-// say so, only the loaded entries are certain.
-func parseRemoval(keys []string, detail uint64) ([]string, Removal) {
+// ParseRemoval returns the keys of a received message, and what it has removed. No keys means everything. For
+// an older release, which does not say so, only the loaded entries are certain.
+func ParseRemoval(keys []string, detail uint64) ([]string, Removal) {
 	var id servertime.Server
 	if len(keys) == 2 && detail != codeUnset && isID(keys[1]) {
 		id = servertime.Server(number(keys[1][len(idPrefix):]))

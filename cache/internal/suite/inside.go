@@ -21,9 +21,7 @@ import (
 
 func runtimeOf(c *cache.Client) *engine.Runtime { return testhook.OfClient(c).Runtime }
 
-func inside[K comparable, V any](c *cache.Cache[K, V]) testhook.Cache[K] {
-	return testhook.OfCache(c).(testhook.Cache[K])
-}
+var inside = testhook.OfCache
 
 // AwaitIdle waits until no flight, fill, delete or loader is in progress.
 func AwaitIdle(t testing.TB, c *cache.Client) {
@@ -100,7 +98,7 @@ func ParseFrame(raw string) (Frame, error) {
 // PhysicalKey returns the key under which Redis holds an entry.
 func PhysicalKey[K comparable, V any](t testing.TB, c *cache.Cache[K, V], key K) string {
 	t.Helper()
-	physical, _, err := inside(c).Keys.Physical(key)
+	physical, _, err := inside(c).Engine.Keys.Encode(&key)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -178,7 +176,7 @@ func Closed(c *cache.Client) bool { return runtimeOf(c).Closed.Load() }
 func ProbeShards[K comparable, V any](t testing.TB, c *cache.Cache[K, V]) {
 	t.Helper()
 	redis := testhook.OfClient(c.Client()).Redis
-	if safe, err := redis.Topology.MultiKey.Safe(t.Context(), redis.Read.Do, inside(c).Layout.Prefix); !safe || err != nil {
+	if safe, err := redis.Topology.MultiKey.Safe(t.Context(), redis.Read.Do, inside(c).Engine.Keys.Prefix); !safe || err != nil {
 		t.Fatalf("multi-key scripts are safe: %v, %v", safe, err)
 	}
 }

@@ -1,6 +1,4 @@
 // Package testhook gives the tests in cache/internal/suite access to the parts of a client and a cache.
-//
-// Package cache sets its variables. It imports this package, so their arguments cannot have precise types.
 package testhook
 
 import (
@@ -9,10 +7,11 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/engine"
 	"github.com/go-nearside/nearside/cache/internal/engine/loading"
-	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/rollback"
 	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/cachehook"
 	"github.com/go-nearside/nearside/internal/group"
+	"github.com/go-nearside/nearside/internal/hook"
 )
 
 // Client is the inside of a cache.Client.
@@ -29,17 +28,18 @@ type Client struct {
 	CompleteDiscards func()
 }
 
-// Cache is the inside of a cache.Cache with keys of type K.
-type Cache[K comparable] struct {
+// Cache is the inside of a cache.Cache.
+type Cache struct {
 	Engine *engine.Engine
-	Layout keys.Layout
-	Keys   *keys.Encoder[K]
 	Loader loading.Loader
 }
 
-var (
-	// OfClient returns the inside of a *cache.Client.
-	OfClient func(client any) Client
-	// OfCache returns the inside of a *cache.Cache[K, V], as a Cache[K].
-	OfCache func(cache any) any
-)
+// OfClient returns the inside of a *cache.Client.
+func OfClient(client hook.Public[cachehook.Client]) Client {
+	return hook.Of(client).(interface{ Parts() Client }).Parts()
+}
+
+// OfCache returns the inside of a *cache.Cache.
+func OfCache(cache hook.Public[cachehook.Cache]) Cache {
+	return hook.Of(cache).(interface{ Parts() Cache }).Parts()
+}

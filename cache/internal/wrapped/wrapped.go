@@ -5,7 +5,13 @@ package wrapped
 import (
 	"github.com/go-nearside/nearside/cache/internal/engine"
 	"github.com/go-nearside/nearside/internal/cachehook"
+	"github.com/go-nearside/nearside/internal/hook"
 )
 
-// EngineOf is set by package cache.
-var EngineOf func(cachehook.Cache) *engine.Engine
+// Cache is what the internal side of a cache adds to cachehook.Cache, whose package cannot import the engine.
+type Cache interface{ WrappedEngine() *engine.Engine }
+
+// EngineOf returns the engine of a *cache.Cache.
+func EngineOf(cache hook.Public[cachehook.Cache]) *engine.Engine {
+	return hook.Of(cache).(Cache).WrappedEngine()
+}

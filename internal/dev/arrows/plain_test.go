@@ -5,6 +5,7 @@ import (
 	"go/parser"
 	"go/token"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -41,8 +42,8 @@ func headersWithEffects(t *testing.T, path string, source any) (found []token.Po
 	return found
 }
 
-// A reader who skims conditions overlooks an effect in a header.
-func TestLibrary_HasNoEffectsInHeaders(t *testing.T) {
+// eachLibraryFile calls check for each Go file that applications compile.
+func eachLibraryFile(t *testing.T, check func(path, relative string)) {
 	notLibrary := []string{".git", "examples", "internal/dev", "cache/internal/suite"}
 	err := filepath.WalkDir(root, func(path string, _ fs.DirEntry, err error) error {
 		relative, _ := filepath.Rel(root, path)
@@ -50,15 +51,32 @@ func TestLibrary_HasNoEffectsInHeaders(t *testing.T) {
 			return fs.SkipDir
 		}
 		if strings.HasSuffix(path, ".go") && !strings.HasSuffix(path, "_test.go") {
-			for _, at := range headersWithEffects(t, path, nil) {
-				t.Errorf("%s:%d: move the effect to a statement of its own", relative, at.Line)
-			}
+			check(path, relative)
 		}
 		return err
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
+}
+
+// A reader who skims conditions overlooks an effect in a header.
+func TestLibrary_HasNoEffectsInHeaders(t *testing.T) {
+	eachLibraryFile(t, func(path, relative string) {
+		for _, at := range headersWithEffects(t, path, nil) {
+			t.Errorf("%s:%d: move the effect to a statement of its own", relative, at.Line)
+		}
+	})
+}
+
+// An init function can connect two packages without an import that shows it.
+func TestLibrary_HasNoInitFunctions(t *testing.T) {
+	eachLibraryFile(t, func(path, relative string) {
+		source, err := os.ReadFile(path)
+		if err != nil || strings.Contains(string(source), "\nfunc init() {") {
+			t.Errorf("%s: pass the dependency, or use internal/hook instead of init: %v", relative, err)
+		}
+	})
 }
 
 func TestHeaders_OnlyDeclarationsAreAllowed(t *testing.T) {

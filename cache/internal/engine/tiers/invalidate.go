@@ -7,7 +7,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/cache/internal/pending"
 	"github.com/go-nearside/nearside/cache/internal/store"
-	"github.com/go-nearside/nearside/invalidation"
+	"github.com/go-nearside/nearside/internal/bushook"
 )
 
 // An invalidation takes these steps, which this file has in order:
@@ -134,28 +134,23 @@ func (t *Tiers) evictInvalidated(encoded string) {
 	t.Evict(hash)
 }
 
-// Bus is the part of invalidation.Bus that a cache uses. The interface keeps the client types of go-redis out of the
-// engine; see "Compile time" in docs/design.md.
-type Bus interface {
-	Subscribe(name string, handler invalidation.Handler) (stop func())
-}
-
 // Subscribe applies the messages of other processes until stop is called. wake is called with the keys whose leases
 // have ended. The client handles gaps.
-func (v *Invalidator) Subscribe(bus Bus, wake func(encoded []string)) (stop func()) {
+func (v *Invalidator) Subscribe(bus bushook.Bus, wake func(encoded []string)) (stop func()) {
 	t := v.tiers
-	handler := store.OnRemoval(func(encoded []string, removed store.Removal) {
-		if len(encoded) == 0 {
-			v.receiveAll(removed)
-		} else {
-			v.receiveKeys(encoded, removed, wake)
-		}
-	})
-	stopRemovals := bus.Subscribe(t.Name, store.WithWake(handler, wake))
+	keys := func(keys []string, detail uint64) {
+		encoded, removed := store.ParseRemoval(keys, detail)
+		v.receiveKeys(encoded, removed, wake)
+	}
+	all := func(detail uint64) {
+		_, removed := store.ParseRemoval(nil, detail)
+		v.receiveAll(removed)
+	}
+	stopRemovals := bus.Subscribe(t.Name, bushook.Handler{Inline: true, Keys: keys, All: all, Wake: wake})
 
 	repaired := func(texts []string) { t.Pending.Repaired(store.ParseRepairs(texts)) }
-	stopRepairs := bus.Subscribe(store.RepairName(t.Name), store.WithWake(invalidation.Handler{Inline: true}, repaired))
-	stopDiscards := bus.Subscribe(store.DiscardName(t.Name), store.WithWake(invalidation.Handler{Inline: true}, v.receiveDiscards))
+	stopRepairs := bus.Subscribe(store.RepairName(t.Name), bushook.Handler{Inline: true, Wake: repaired})
+	stopDiscards := bus.Subscribe(store.DiscardName(t.Name), bushook.Handler{Inline: true, Wake: v.receiveDiscards})
 
 	return func() {
 		stopRemovals()

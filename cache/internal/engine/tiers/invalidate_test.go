@@ -9,6 +9,7 @@ import (
 	. "github.com/go-nearside/nearside/cache/internal/enginetest"
 	"github.com/go-nearside/nearside/cache/internal/pending"
 	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/internal/hook"
 )
 
 func TestInvalidator_CountsKeysAndCalls(t *testing.T) {
@@ -60,7 +61,7 @@ type subscriber struct {
 
 func subscribe(w *World, options ...Option) *subscriber {
 	s := &subscriber{Cache: w.Process(WithBus).Cache("c", options...)}
-	s.stop = s.Invalidator.Subscribe(s.Process.Bus, func(encoded []string) { s.woken.Store(new(slices.Clone(encoded))) })
+	s.stop = s.Invalidator.Subscribe(hook.Of(s.Process.Bus), func(encoded []string) { s.woken.Store(new(slices.Clone(encoded))) })
 	return s
 }
 

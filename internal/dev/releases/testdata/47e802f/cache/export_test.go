@@ -16,6 +16,8 @@ import (
 
 // This file gives the tests of v0.5.0 their access to the inside of the current code, as suite/inside.go does for today's.
 
+func coreOf[K comparable, V any](c *Cache[K, V]) *core { return typedOf(c).core }
+
 // Idle waits until no flight, fill, delete or loader is in progress.
 func (c *Client) Idle(t testing.TB) {
 	t.Helper()
@@ -111,7 +113,7 @@ func (c *Cache[K, V]) RefreshesRunning() int { return coreOf(c).Reader.Refresher
 func (c *Cache[K, V]) StartRefresh(ctx context.Context, key K) {
 	row := new(local.Row[K, V])
 	row.Key = key
-	coreOf(c).Reader.Refresher.Refresh(ctx, typedOf(c).loader, []*base.Row{&row.Entry})
+	coreOf(c).Reader.Refresher.Refresh(ctx, coreOf(c).loader, []*base.Row{&row.Entry})
 }
 
 // FillScripts are the sources of the two fill scripts.
