@@ -96,8 +96,8 @@ func (c *checker) checkRedis(ctx context.Context) []Finding {
 	if c.bus != nil {
 		channel = c.redis.Channel() + ":probe"
 	}
-	report, _ := transport.Probe(ctx, c.redis.Read.Do, keys.NewLayout(c.config.Namespace, keys.CanaryName).Prefix, channel) // checkEntry reports a failure
-	if slices.Contains(report.Restrictions, transport.NoScriptTime) {                                                       // it would make every other check fail
+	report, _ := transport.Survey(ctx, c.redis.Read.Do, keys.NewLayout(c.config.Namespace, keys.CanaryName).Prefix, channel) // checkEntry reports a failure
+	if slices.Contains(report.Restrictions, transport.NoScriptTime) {                                                        // it would make every other check fail
 		return []Finding{findingOf(transport.NoScriptTime)}
 	}
 	found := c.checkEntry(ctx)

@@ -59,7 +59,7 @@ func (c *Client) Config() Config { return c.impl.Config() }
 func (c *Client) Bus() *invalidation.Bus { return c.impl.Bus() }
 
 // Check diagnoses problems with Redis, the Redis client, the invalidation bus and the cache policies.
-// It writes, reads and deletes a probe entry and waits for a bus heartbeat, which takes at most a few
+// It writes, reads and deletes a test entry and waits for a bus heartbeat, which takes at most a few
 // Redis timeouts plus three heartbeats, or until ctx is done. An empty result means that no problem
 // was found. Warnings about the settings of Redis and its client are also logged once after Open, or when
 // the first authoritative cache is created if they concern such caches.

@@ -76,7 +76,7 @@ func open(rdb redis.UniversalClient, config Config) (*Client, error) {
 	c.lifetime, c.endLifetime = context.WithCancel(context.Background())
 	c.rt = c.newRuntime()
 	c.health = &redisHealth{log: c.rt.Log, readBudget: config.ReadBudget}
-	c.repairer = &rollback.Repairer{Client: &c.rt.Client, Lifetime: c.lifetime, Caches: c.repairable, OnGap: c.markUnverified, SendUpkeep: c.sendUpkeep}
+	c.repairer = &rollback.Repairer{Client: &c.rt.Client, Lifetime: c.lifetime, Caches: c.repairable, OnGap: c.setUnverified, SendUpkeep: c.sendUpkeep}
 	c.rt.Delivery.Reloadable = c.repairer.ReloadableQueues
 	if config.LocalBytes != Off {
 		c.budget = local.NewBudget(config.LocalBytes)
@@ -138,7 +138,7 @@ func (c *clientState) start() {
 		if subscribedAlready { // the handler has missed that gap
 			c.repairer.NoteGap(invalidation.CauseSubscribed)
 		}
-		rt.Clock.OnResume(c.config.Heartbeat, c.markUnverified) // a paused process has unread messages
+		rt.Clock.OnResume(c.config.Heartbeat, c.setUnverified) // a paused process has unread messages
 		rt.Started = make(chan struct{})
 		rt.Starting.Store(true)
 		c.ticking.Go(c.watchStartup)

@@ -12,7 +12,7 @@ func (c *clientState) Close() error {
 	c.mu.Lock()
 	first := c.rt.Closed.CompareAndSwap(false, true)
 	for _, cache := range c.caches {
-		cache.Tiers.Validity.Epochs.MarkUnverified() // stops local hits, because invalidations no longer arrive
+		cache.Tiers.Validity.Epochs.SetUnverified() // stops local hits, because invalidations no longer arrive
 	}
 	c.mu.Unlock()
 	if first {

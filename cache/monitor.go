@@ -54,14 +54,14 @@ func (c *clientState) watchStartup() {
 	}
 }
 
-// markUnverified makes all caches read their local entries from Redis again.
-func (c *clientState) markUnverified() {
+// setUnverified makes all caches read their local entries from Redis again.
+func (c *clientState) setUnverified() {
 	if !c.Local() {
 		c.redis.NoteGap()
 	}
-	c.rt.Tags.MarkGap()
+	c.rt.Tags.NoteGap()
 	for _, cache := range c.members() {
-		cache.Tiers.Validity.Epochs.MarkUnverified()
+		cache.Tiers.Validity.Epochs.SetUnverified()
 	}
 }
 

@@ -94,7 +94,7 @@ type ClientStats struct {
 	// RoundTrips is the number of round trips to Redis.
 	RoundTrips uint64
 	// OpenBreakers is the number of Redis nodes with an open circuit breaker. Reads skip such a node,
-	// counting as breaker_open, until a probe succeeds; one probe is allowed per second. A cluster node
+	// counting as breaker_open, until a health check succeeds; there is one per second. A cluster node
 	// that has been unused for a second is not counted.
 	OpenBreakers int
 	// SickNodes is OpenBreakers.

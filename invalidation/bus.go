@@ -153,7 +153,7 @@ func (b *Bus) checkDatabase(number int) (checked bool) {
 	text, _, _ := strings.Cut(rest, " ")
 	if uses, err := strconv.Atoi(text); found && err == nil && uses != number {
 		b.wrongDatabase.Store(true)
-		b.loop.Doubt(CauseDatabase, errHiddenDatabase)
+		b.loop.Drop(CauseDatabase, errHiddenDatabase)
 		b.config.Logger.Warn("nearside: the invalidation bus is down; local entries expire early", "error", errHiddenDatabase, "database", uses)
 	}
 	return true

@@ -31,7 +31,7 @@ func (b *Bus) watchServer(topology *transport.Topology) {
 func (b *Bus) leaveServer(reason error) {
 	b.calls.Renew()
 	b.replaced.Store(true)
-	b.loop.Doubt(CauseNewServer, reason)
+	b.loop.Drop(CauseNewServer, reason)
 }
 
 // followSubscription handles a first heartbeat that had no receiver. The subscription has a new connection, so the

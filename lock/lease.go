@@ -216,22 +216,22 @@ func (l *Lease) renew() (reason Reason, confirmed bool) {
 // renewOn renews the lock on one node. A Redlock node that has lost the lock acquires it again at the next
 // renewal. Otherwise the lock would not survive a rolling restart.
 func (l *Lease) renewOn(ctx context.Context, n *node) response {
-	if l.markMissing(n, false) {
+	if l.setMissing(n, false) {
 		a := n.acquire(ctx, l.spec, l.owner, false)
 		if a.outcome != outcomeHeld {
-			l.markMissing(n, true)
+			l.setMissing(n, true)
 		}
 		return a
 	}
 	a := n.renew(ctx, l.spec, l.owner, 0)
 	if a.outcome == outcomeMissing && len(l.locker.nodes) > 1 {
-		l.markMissing(n, true)
+		l.setMissing(n, true)
 	}
 	return a
 }
 
-// markMissing records whether a node has lost the lock, and returns the previous value.
-func (l *Lease) markMissing(n *node, now bool) (before bool) {
+// setMissing records whether a node has lost the lock, and returns the previous value.
+func (l *Lease) setMissing(n *node, now bool) (before bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	before = l.lost[n]

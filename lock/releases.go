@@ -12,8 +12,8 @@ import (
 )
 
 // Locks are released in the background if Redis did not confirm their release, or if an unanswered acquire
-// may have taken them. Each node has a queue. One release probes the node; if it is confirmed, the rest
-// follow concurrently, and otherwise the worker backs off and probes with the next.
+// may have taken them. Each node has a queue. One release tests the node; if it is confirmed, the rest
+// follow concurrently, and otherwise the worker backs off and tries the next.
 
 const (
 	// releaseEvery is the initial backoff, which doubles up to maxPause.
@@ -127,7 +127,7 @@ func (l *Locker) releaseAll(n *node) {
 	}
 }
 
-// releaseOn releases a batch on a node and returns the unconfirmed entries. A failed probe moves to the end,
+// releaseOn releases a batch on a node and returns the unconfirmed entries. A failed test moves to the end,
 // so that it cannot block the others.
 func (l *Locker) releaseOn(n *node, batch []*release) (left []*release) {
 	if !l.releaseOne(n, batch[0]) {

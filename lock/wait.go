@@ -87,12 +87,12 @@ func (w *waiters) listen(nodes []*node, channel string) {
 	}
 }
 
-// markSuspect makes the subscriptions reconnect, because an expected notification did not arrive.
-func (w *waiters) markSuspect() {
+// reconnect makes the subscriptions reconnect, because an expected notification did not arrive.
+func (w *waiters) reconnect() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, loop := range w.loops {
-		loop.Doubt(subscribe.CauseSilence, errors.New("lock: no release notification received"))
+		loop.Drop(subscribe.CauseSilence, errors.New("lock: no release notification received"))
 	}
 }
 
@@ -212,7 +212,7 @@ func (l *Locker) contend(ctx context.Context, p lockSpec, c *contender) (*Lease,
 		case again && woken:
 			races++
 		case again && before.left > pause:
-			l.waiters.markSuspect() // it was released without a notification
+			l.waiters.reconnect() // it was released without a notification
 		}
 	}
 }

@@ -12,7 +12,7 @@
 //	curl -d drop=everything localhost:6060/debug/nearside                   # or all but authoritative caches
 //
 // The handler has no authentication, so protect it as you would pprof. GET requests change nothing except
-// the probe entry of [cache.Client.Check]. Invalidation requires Options.Drop and rejects cross-origin
+// the test entry of [cache.Client.Check]. Invalidation requires Options.Drop and rejects cross-origin
 // requests.
 package inspect
 

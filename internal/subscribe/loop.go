@@ -7,7 +7,7 @@
 // # Concurrency
 //
 // A Loop calls its callbacks one at a time, and never after Close has returned 0. They must not block,
-// because nothing is received meanwhile. They may call Beat and Doubt.
+// because nothing is received meanwhile. They may call Beat and Drop.
 package subscribe
 
 import (
@@ -36,7 +36,7 @@ type Config struct {
 	Channels []string
 	// Silence is how long a connection may last without Beat. It also bounds the wait for the confirmation.
 	Silence time.Duration
-	// Quiet means that the owner sends no heartbeats and calls Doubt instead. Silence then bounds only
+	// Quiet means that the owner sends no heartbeats and calls Drop instead. Silence then bounds only
 	// the wait for the confirmation.
 	Quiet bool
 
@@ -115,8 +115,8 @@ func (l *Loop) Beat(sent time.Time) {
 	}
 }
 
-// Doubt drops the current connection because of a problem that the owner detected.
-func (l *Loop) Doubt(cause string, err error) {
+// Drop drops the current connection because of a problem that the owner detected.
+func (l *Loop) Drop(cause string, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.current != nil {

@@ -25,9 +25,9 @@ type backlog struct {
 	lag, lagAt time.Duration // the longest recent delay of the timer, and when it ended
 }
 
-// markBacklogLocked records that more calls are unanswered than fit into a round trip. That applies to all queues
+// noteBacklogLocked records that more calls are unanswered than fit into a round trip. That applies to all queues
 // of the client, because a burst delays the goroutines of each.
-func (q *queue) markBacklogLocked() {
+func (q *queue) noteBacklogLocked() {
 	if q.client.absorbsBursts {
 		q.client.backlogSeen.Store(int64(max(1, q.now())))
 	}

@@ -24,7 +24,7 @@ type slowServer struct {
 	lose  func(trip int64) bool
 	trips atomic.Int64
 	lag   time.Duration // of the client's first timer
-	probe time.Duration // added to the round trips of length probes
+	query time.Duration // added to the round trips of length queries
 	late  time.Duration // after which every tenth call is made
 }
 
@@ -39,8 +39,8 @@ func (s *slowServer) ProcessPipelineHook(redis.ProcessPipelineHook) redis.Proces
 }
 
 func (s *slowServer) answer(ctx context.Context, cmds ...redis.Cmder) (err error) {
-	if cmds[0].Name() == "strlen" && s.probe > 0 {
-		time.Sleep(s.probe)
+	if cmds[0].Name() == "strlen" && s.query > 0 {
+		time.Sleep(s.query)
 	} else if s.lose != nil && s.lose(s.trips.Add(1)) {
 		<-ctx.Done()
 		err = ctx.Err()
@@ -146,9 +146,9 @@ func TestBacklog_AllowsForABusyProcess(t *testing.T) {
 	}
 }
 
-// The first reads of a cache all include its epoch key, so after one timeout they all wait for a length probe.
-func TestBacklog_AlsoExtendsTheWaitForALengthProbe(t *testing.T) {
-	s := &slowServer{lose: func(trip int64) bool { return trip == 1 }, probe: 3 * burstBudget, late: burstBudget + burstTrip}
+// The first reads of a cache all include its epoch key, so after one timeout they all wait for a length query.
+func TestBacklog_AlsoExtendsTheWaitForALengthQuery(t *testing.T) {
+	s := &slowServer{lose: func(trip int64) bool { return trip == 1 }, query: 3 * burstBudget, late: burstBudget + burstTrip}
 	if r := burst(t, s, true, 1500, 100); len(r.failed) > 0 || r.openBreakers != 0 {
 		t.Errorf("%d calls failed with %d open breakers, want none", len(r.failed), r.openBreakers)
 	}

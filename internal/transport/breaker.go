@@ -14,12 +14,12 @@ import (
 )
 
 const (
-	maxFailures   = 5 // consecutive; more than one or two broken connections can cause
-	probeInterval = time.Second
+	maxFailures         = 5 // consecutive; more than one or two broken connections can cause
+	healthCheckInterval = time.Second
 )
 
 // breaker is the circuit breaker of one node. It opens after maxFailures consecutive round trips
-// have failed. While it is open, calls are rejected without waiting, and a goroutine probes the
+// have failed. While it is open, calls are rejected without waiting, and a goroutine checks the
 // node until it replies. Essential calls are rejected only once one of them has failed while it is open.
 type breaker struct {
 	server *server
@@ -33,7 +33,7 @@ type breaker struct {
 	mu       sync.Mutex
 	closedAt time.Time     // earlier round trips do not count
 	lastErr  error         // the latest failure
-	budget   time.Duration // the longest of the calls rejected since the last probe
+	budget   time.Duration // the longest of the calls rejected since the last health check
 }
 
 // errInconclusive is the outcome of a round trip that does not show whether the node is healthy.
@@ -53,7 +53,7 @@ func (b *breaker) rejects(budget time.Duration, flags callFlags) bool {
 	return true
 }
 
-// record counts the outcome of a round trip. If that opens the breaker, the probes read key.
+// record counts the outcome of a round trip. If that opens the breaker, the health checks read key.
 func (b *breaker) record(began time.Time, key string, outcome error) {
 	if outcome == errInconclusive || outcome == nil && b.failures.Load() == 0 {
 		return
@@ -68,7 +68,7 @@ func (b *breaker) record(began time.Time, key string, outcome error) {
 		b.lastErr = outcome
 		b.open.Store(true)
 		key := strings.Clone(key)
-		b.server.background.Go(func() { b.probe(began.Add(probeInterval), key) })
+		b.server.background.Go(func() { b.checkHealth(began.Add(healthCheckInterval), key) })
 	}
 }
 
@@ -86,12 +86,12 @@ func (b *breaker) recordCall(flags callFlags, err error, cmds []*Command) {
 	b.essentialFailed.Store(b.open.Load())
 }
 
-// probe closes the breaker once the node replies or no longer owns key. Intervals are measured from
+// checkHealth closes the breaker once the node replies or no longer owns key. Intervals are measured from
 // the start of an attempt, so that the time spent waiting for a lost reply does not delay recovery.
-func (b *breaker) probe(next time.Time, key string) {
+func (b *breaker) checkHealth(next time.Time, key string) {
 	ctx := b.server.ctx
 	for retry.Sleep(ctx.Done(), time.Until(next)) {
-		next = time.Now().Add(probeInterval)
+		next = time.Now().Add(healthCheckInterval)
 		b.mu.Lock()
 		budget := max(b.budget, b.runner.budget)
 		b.budget = 0

@@ -41,9 +41,9 @@ func TestBreaker_CountsHungRoundTrips(t *testing.T) {
 	}
 }
 
-// TestBreaker_ProbesAgainAfterHungProbe checks that probing continues after a probe hangs, including one that
+// TestBreaker_ChecksAgainAfterHungCheck checks that probing continues after a check hangs, including one that
 // go-redis never returns, while all regular workers hang too.
-func TestBreaker_ProbesAgainAfterHungProbe(t *testing.T) {
+func TestBreaker_ChecksAgainAfterHungCheck(t *testing.T) {
 	withFakeServer(t, func(t *testing.T, c *transport.Client, p *fakeServer) {
 		release := p.hang()
 		defer release()
@@ -58,12 +58,12 @@ func TestBreaker_ProbesAgainAfterHungProbe(t *testing.T) {
 		defer p.hang()()
 		time.Sleep(time.Second + 1)
 		before, _ := p.trips()
-		for range 29 { // ends before the budget of the next probe does
+		for range 29 { // ends before the budget of the next check does
 			_ = get(c)
 			time.Sleep(100 * time.Millisecond)
 		}
 		if after, _ := p.trips(); after != before+1 {
-			t.Errorf("%d probes", after-before)
+			t.Errorf("%d checks", after-before)
 		}
 		p.stopHanging()
 		p.replyWith(nil)
@@ -245,13 +245,13 @@ func TestDirect_UncancelableReadIsSentOnce(t *testing.T) {
 	}
 }
 
-func TestClose_DuringProbe(t *testing.T) {
+func TestClose_DuringCheck(t *testing.T) {
 	withFakeServer(t, func(t *testing.T, c *transport.Client, p *fakeServer) {
 		fail(t, c, p, get, 5)
 		release := p.hang()
 		time.Sleep(time.Second + 1)
 		if left := c.Close(time.Millisecond); left == 0 {
-			t.Error("Close returned 0 while a probe is running")
+			t.Error("Close returned 0 while a check is running")
 		}
 		release()
 		if left := c.Close(time.Second); left != 0 {
@@ -261,10 +261,10 @@ func TestClose_DuringProbe(t *testing.T) {
 		before, _ := p.trips()
 		_ = get(c)
 		if after, _ := p.trips(); after != before {
-			t.Error("a closed client sent a probe")
+			t.Error("a closed client sent a check")
 		}
 	})
-	for range 100 { // Close races with calls and a probe
+	for range 100 { // Close races with calls and a check
 		withFakeServer(t, func(t *testing.T, c *transport.Client, p *fakeServer) {
 			fail(t, c, p, get, 5)
 			time.Sleep(time.Second + 1)

@@ -85,7 +85,7 @@ func TestBreaker_DoesNotAffectDoIgnoringBreaker(t *testing.T) {
 				t.Errorf("call %d: %d round trips", n, after-before)
 			}
 			checkOpenBreakers(t, c, 1, "after a failed DoIgnoringBreaker")
-			time.Sleep(300 * time.Millisecond) // covers the times before and after a probe
+			time.Sleep(300 * time.Millisecond) // covers the times before and after a check
 		}
 		p.replyWith(nil)
 		if err := deleteKey(c); err != nil {
@@ -94,30 +94,30 @@ func TestBreaker_DoesNotAffectDoIgnoringBreaker(t *testing.T) {
 	})
 }
 
-// TestBreaker_ProbesOncePerSecond checks that an open breaker probes at the same rate with or without calls,
-// and that no call waits for a probe.
-func TestBreaker_ProbesOncePerSecond(t *testing.T) {
+// TestBreaker_ChecksOncePerSecond checks that an open breaker checks at the same rate with or without calls,
+// and that no call waits for a check.
+func TestBreaker_ChecksOncePerSecond(t *testing.T) {
 	withFakeServer(t, func(t *testing.T, c *transport.Client, p *fakeServer) {
 		fail(t, c, p, do, 5)
 		recovered := c.Recovered()
-		probes := func(within time.Duration, want int) {
+		checks := func(within time.Duration, want int) {
 			t.Helper()
 			before, _ := p.trips()
 			time.Sleep(within)
 			synctest.Wait()
 			if after, last := p.trips(); after != before+want || want > 0 && last != "1 [getrange k 0 0]" {
-				t.Errorf("%d probes in %v, want %d; the last was %s", after-before, within, want, last)
+				t.Errorf("%d checks in %v, want %d; the last was %s", after-before, within, want, last)
 			}
 			checkRejected(t, c, p)
 		}
-		probes(time.Second-1, 0)
-		probes(1, 1)
-		probes(time.Minute, 60)
+		checks(time.Second-1, 0)
+		checks(1, 1)
+		checks(time.Minute, 60)
 		release := p.hang()
-		probes(time.Second, 1)
+		checks(time.Second, 1)
 		p.stopHanging()
-		probes(2*time.Second-1, 0) // the budget of the probe that hangs
-		probes(1, 1)
+		checks(2*time.Second-1, 0) // the budget of the check that hangs
+		checks(1, 1)
 		release()
 		p.replyWith(nil)
 		began := time.Now()
@@ -132,7 +132,7 @@ func TestBreaker_ProbesOncePerSecond(t *testing.T) {
 		before, _ := p.trips()
 		time.Sleep(time.Hour)
 		if after, _ := p.trips(); after != before {
-			t.Errorf("a closed breaker sent %d probes", after-before)
+			t.Errorf("a closed breaker sent %d checks", after-before)
 		}
 	})
 }
@@ -231,7 +231,7 @@ func TestBreaker_IsSharedPerClient(t *testing.T) {
 		p.replyWith(nil)
 		<-c.Recovered()
 		if err := errors.Join(get(c), get(other)); err != nil {
-			t.Errorf("after a probe: %v", err)
+			t.Errorf("after a check: %v", err)
 		}
 	})
 }
@@ -249,7 +249,7 @@ func TestBreaker_IgnoresEarlierRoundTrip(t *testing.T) {
 		fail(t, c, p, get, 5)
 		p.replyWith(nil)
 		<-c.Recovered()
-		checkOpenBreakers(t, c, 0, "after a probe")
+		checkOpenBreakers(t, c, 0, "after a check")
 		fail(t, c, p, get, 4)
 		release()
 		late.Wait()

@@ -75,7 +75,7 @@ func (c *call) finish(err error) {
 	}
 }
 
-// firstKey returns the key that the circuit breaker probes if the call fails.
+// firstKey returns the key that the circuit breaker reads if the call fails.
 func (c *call) firstKey() string {
 	if len(c.keys) > 0 {
 		return c.keys[0]

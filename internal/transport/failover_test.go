@@ -12,7 +12,7 @@ import (
 	"github.com/go-nearside/nearside/internal/slot"
 )
 
-// A failover can complete long after the breaker opened, so every failed probe must reload the slot map.
+// A failover can complete long after the breaker opened, so every failed check must reload the slot map.
 func TestCluster_SlotMapIsReloadedWhileBreakerIsOpen(t *testing.T) {
 	redistest.Slow(t)
 	for name, fail := range map[string]func(*testing.T, *redistest.Server){

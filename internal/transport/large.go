@@ -14,67 +14,67 @@ const (
 	largeTTL      = 30 * time.Second // for this long
 	maxLargeKeys  = 1000
 	slowTripBytes = 256 << 10 // a transfer of this size can time out although the node is healthy
-	// maxProbes limits concurrent length probes. One is not enough, because a large value also delays
+	// maxQueries limits concurrent length queries. One is not enough, because a large value also delays
 	// other round trips, and any of them can time out first.
-	maxProbes = 4
-	// minProbeBudget allows for a server that is still sending the large value.
-	minProbeBudget = time.Second
+	maxQueries = 4
+	// minQueryBudget allows for a server that is still sending the large value.
+	minQueryBudget = time.Second
 )
 
 // largeKeys tracks the values of one queue that cannot be read within the budget. Such a read costs
 // a connection, fails the other calls of its round trip and looks like a failing node. After a
-// timeout, the queue therefore probes the lengths of the values, and skips the large ones for a while.
+// timeout, the queue therefore queries the lengths of the values, and skips the large ones for a while.
 type largeKeys struct {
-	active atomic.Bool // expiry or probes is not empty; written under mu
+	active atomic.Bool // expiry or queries is not empty; written under mu
 
-	mu     sync.Mutex
-	expiry map[string]time.Time
-	probes []*lengthProbe
+	mu      sync.Mutex
+	expiry  map[string]time.Time
+	queries []*lengthQuery
 }
 
-// lengthProbe is a running request for value lengths. Reads of its keys wait for it, because they
+// lengthQuery is a running request for value lengths. Reads of its keys wait for it, because they
 // might time out again.
-type lengthProbe struct {
+type lengthQuery struct {
 	keys map[string]bool
 	done chan struct{}
 }
 
-func (p *lengthProbe) has(key string) bool { return p.keys[key] }
+func (p *lengthQuery) has(key string) bool { return p.keys[key] }
 
-func (l *largeKeys) updateLocked() { l.active.Store(len(l.expiry) > 0 || len(l.probes) > 0) }
+func (l *largeKeys) updateLocked() { l.active.Store(len(l.expiry) > 0 || len(l.queries) > 0) }
 
-// startProbe registers a probe. It returns nil if running ones cover all the keys, or too many are running.
-func (l *largeKeys) startProbe(keys []string) *lengthProbe {
+// startQuery registers a query. It returns nil if running ones cover all the keys, or too many are running.
+func (l *largeKeys) startQuery(keys []string) *lengthQuery {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	uncovered := func(key string) bool {
-		return !slices.ContainsFunc(l.probes, func(p *lengthProbe) bool { return p.has(key) })
+		return !slices.ContainsFunc(l.queries, func(p *lengthQuery) bool { return p.has(key) })
 	}
-	if len(l.probes) == maxProbes || !slices.ContainsFunc(keys, uncovered) {
+	if len(l.queries) == maxQueries || !slices.ContainsFunc(keys, uncovered) {
 		return nil
 	}
-	p := &lengthProbe{keys: make(map[string]bool, len(keys)), done: make(chan struct{})}
+	p := &lengthQuery{keys: make(map[string]bool, len(keys)), done: make(chan struct{})}
 	for _, key := range keys {
 		p.keys[key] = true
 	}
-	l.probes = append(l.probes, p)
+	l.queries = append(l.queries, p)
 	l.updateLocked()
 	return p
 }
 
-func (l *largeKeys) endProbe(p *lengthProbe) {
+func (l *largeKeys) endQuery(p *lengthQuery) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	close(p.done)
-	l.probes = slices.DeleteFunc(l.probes, func(other *lengthProbe) bool { return other == p })
+	l.queries = slices.DeleteFunc(l.queries, func(other *lengthQuery) bool { return other == p })
 	l.updateLocked()
 }
 
-// probesFor returns the running probes that contain any of the keys.
-func (l *largeKeys) probesFor(keys []string) []*lengthProbe {
+// queriesFor returns the running queries that contain any of the keys.
+func (l *largeKeys) queriesFor(keys []string) []*lengthQuery {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return slices.DeleteFunc(slices.Clone(l.probes), func(p *lengthProbe) bool { return !slices.ContainsFunc(keys, p.has) })
+	return slices.DeleteFunc(slices.Clone(l.queries), func(p *lengthQuery) bool { return !slices.ContainsFunc(keys, p.has) })
 }
 
 func (l *largeKeys) has(key string) bool {
@@ -107,17 +107,17 @@ func (l *largeKeys) add(key string) {
 	l.updateLocked()
 }
 
-// probeLengths looks for large values among the keys of a round trip that timed out, in the background.
-func (q *queue) probeLengths(keys []string) {
-	probe := q.large.startProbe(keys)
-	if probe != nil && !q.work.Go(func() { defer q.large.endProbe(probe); q.findLarge(keys) }) {
-		q.large.endProbe(probe)
+// queryLengths looks for large values among the keys of a round trip that timed out, in the background.
+func (q *queue) queryLengths(keys []string) {
+	query := q.large.startQuery(keys)
+	if query != nil && !q.work.Go(func() { defer q.large.endQuery(query); q.findLarge(keys) }) {
+		q.large.endQuery(query)
 	}
 }
 
 func (q *queue) findLarge(keys []string) {
 	ctx := context.Background()
-	budget := max(q.budget, minProbeBudget)
+	budget := max(q.budget, minQueryBudget)
 	cmds := commandPerKey(ctx, "strlen", keys)
 	err := q.breaker.runner.do(ctx, budget, cmds)
 	if err == nil && Classify(cmds[0].Err()) == Denied { // STRLEN is an optional permission
@@ -143,18 +143,18 @@ func (q *queue) findLarge(keys []string) {
 	}
 }
 
-// awaitProbes waits for the length probes of a call's keys, for as long as the call could wait in the queue.
-func (q *queue) awaitProbes(ctx context.Context, c *call) error {
+// awaitQueries waits for the length queries of a call's keys, for as long as the call could wait in the queue.
+func (q *queue) awaitQueries(ctx context.Context, c *call) error {
 	began := q.now()
-	for probes := q.large.probesFor(c.keys); len(probes) > 0; {
+	for queries := q.large.queriesFor(c.keys); len(queries) > 0; {
 		left := q.timeLeft(c, began+q.budget)
 		if left <= 0 {
 			q.breaker.record(q.epoch.Add(began), c.keys[0], ErrBudget) // a healthy node reports lengths quickly
 			return ErrBudget
 		}
 		select {
-		case <-probes[0].done:
-			probes = probes[1:]
+		case <-queries[0].done:
+			queries = queries[1:]
 		case <-time.After(left):
 		case <-ctx.Done():
 			return ctx.Err()
@@ -165,7 +165,7 @@ func (q *queue) awaitProbes(ctx context.Context, c *call) error {
 
 // readSmall makes a read call while some keys may be large. Those fail with ErrTooLarge.
 func (q *queue) readSmall(ctx context.Context, c *call) error {
-	if err := q.awaitProbes(ctx, c); err != nil {
+	if err := q.awaitQueries(ctx, c); err != nil {
 		return err
 	}
 	if !slices.ContainsFunc(c.keys, q.large.has) {

@@ -20,15 +20,15 @@ func (s *Script) Mergeable() *Script {
 }
 
 const (
-	minMerged = 4   // fewer calls in a round trip are not worth a probe
+	minMerged = 4   // fewer calls in a round trip are not worth a survey
 	maxMerged = 128 // limits how long one script blocks the server
 )
 
 // merger is a queue's state for merging script calls.
 type merger struct {
-	enabled bool
-	prefix  string // of the keys
-	probing atomic.Bool
+	enabled   bool
+	prefix    string // of the keys
+	surveying atomic.Bool
 }
 
 // MergeScripts lets the calls of a mergeable script that share a round trip also share one script call,
@@ -39,7 +39,7 @@ func (c *Client) MergeScripts(prefix string) {
 	c.root.merger.prefix = prefix
 }
 
-// MergingKnown reports whether the probe that MergeScripts needs has a current result.
+// MergingKnown reports whether the survey that MergeScripts needs has a current result.
 func (c *Client) MergingKnown() bool {
 	_, known := c.Topology().MultiKey.Known()
 	return known
@@ -54,7 +54,7 @@ func mergeable(cmds []*Command) bool {
 	return !slices.ContainsFunc(cmds, func(c *Command) bool { return c.script != script })
 }
 
-// send makes a round trip, merging the commands if possible. It never waits for the probe that merging
+// send makes a round trip, merging the commands if possible. It never waits for the survey that merging
 // requires, because that would count against the callers' budget.
 func (q *queue) send(ctx context.Context, timeout time.Duration, cmds []*Command) error {
 	m := &q.merger
@@ -66,10 +66,10 @@ func (q *queue) send(ctx context.Context, timeout time.Duration, cmds []*Command
 	if safe {
 		return q.sendMerged(ctx, timeout, cmds)
 	}
-	if !known && m.probing.CompareAndSwap(false, true) {
+	if !known && m.surveying.CompareAndSwap(false, true) {
 		q.work.Go(func() {
-			defer m.probing.Store(false)
-			_, _ = multiKey.Safe(context.Background(), q.client.Do, m.prefix) // after an error, a later round trip probes again
+			defer m.surveying.Store(false)
+			_, _ = multiKey.Safe(context.Background(), q.client.Do, m.prefix) // after an error, a later round trip surveys again
 		})
 	}
 	return q.runner.send(ctx, timeout, cmds)

@@ -31,7 +31,7 @@ func TestDo_PartlyAnsweredPipelineIsATimeout(t *testing.T) {
 			t.Errorf("%s failed with %v (%v), want a timeout", cmd.Name(), cmd.Err(), class)
 		}
 	}
-	if _, err := c.Get(ctx, "large"); err != transport.ErrTooLarge { // waits for the length probe
+	if _, err := c.Get(ctx, "large"); err != transport.ErrTooLarge { // waits for the length query
 		t.Errorf("reading the large value gave %v", err)
 	}
 }

@@ -28,7 +28,7 @@ type queue struct {
 	mgetDenied atomic.Bool
 	batching   atomic.Bool // the last round trip had several calls
 	calls      sync.Pool   // of *call; not global, because a channel must stay in its testing/synctest bubble
-	work       group.Group // workers, probes and direct calls
+	work       group.Group // workers, length queries and direct calls
 	wake       chan struct{}
 
 	mu       sync.Mutex
@@ -171,7 +171,7 @@ func (q *queue) enqueue(c *call, deadline time.Duration) error {
 	c.finished.Store(false)
 	q.waiting = append(q.waiting, c)
 	if q.unansweredLocked() > MaxBatch {
-		q.markBacklogLocked()
+		q.noteBacklogLocked()
 	}
 	switch {
 	case q.idle > 0:

@@ -25,7 +25,7 @@ type server struct {
 
 	ctx        context.Context // canceled when the last client closes
 	cancel     context.CancelFunc
-	background group.Group // probes and cluster discovery
+	background group.Group // health checks and cluster discovery
 
 	// These are used only for a cluster.
 	owners         []atomic.Pointer[redis.Client]           // the last known master of each slot
@@ -120,7 +120,7 @@ func (s *server) notifyRecovered() {
 	s.recovered = make(chan struct{})
 }
 
-// close stops the probes and releases the connections. It returns the number of goroutines that are
+// close stops the health checks and releases the connections. It returns the number of goroutines that are
 // still running at the deadline, and may be called again.
 func (s *server) close(deadline time.Time) (left int) {
 	s.cancel()

@@ -94,20 +94,20 @@ type verdict struct {
 	at   time.Time
 }
 
-// Safe reports whether all keys are known to be on one server. It probes again after a minute, because
+// Safe reports whether all keys are known to be on one server. It surveys again after a minute, because
 // shards can be added. The error is that of the round trip.
 func (m *MultiKey) Safe(ctx context.Context, do Sender, prefix string) (bool, error) {
 	if safe, known := m.Known(); known {
 		return safe, nil
 	}
-	report, err := Probe(ctx, do, prefix, "")
+	report, err := Survey(ctx, do, prefix, "")
 	if err == nil {
 		m.last.Store(&verdict{report.Servers == 1, time.Now()})
 	}
 	return report.Servers == 1, err
 }
 
-// Known returns the result of Safe if that needs no probe.
+// Known returns the result of Safe if that needs no survey.
 func (m *MultiKey) Known() (safe, known bool) {
 	if m.rejected.Load() {
 		return false, true

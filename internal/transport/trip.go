@@ -51,7 +51,7 @@ func (q *queue) roundTrip(calls []*call, timeout time.Duration) (result, err err
 		for _, c := range calls {
 			read = c.appendKeysRead(read)
 		}
-		q.probeLengths(read)
+		q.queryLengths(read)
 	}
 	if err == nil && keys > 0 {
 		received := storeReads(calls, keys, cmds[n:])

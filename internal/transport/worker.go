@@ -73,7 +73,7 @@ func (q *queue) nextBatch(w *worker) bool {
 			withCommands := commands + len(c.cmds) + len(c.keys)
 			withBytes := bytes + q.bytes(c)
 			if commands > 0 && (withCommands > MaxBatch || withBytes > limit) {
-				q.markBacklogLocked()
+				q.noteBacklogLocked()
 				break
 			}
 			if c.claimed.CompareAndSwap(false, true) {
@@ -199,16 +199,16 @@ func (q *queue) expireSentLocked(w *worker, due func(deadline time.Duration) boo
 	if !w.recorded && due(began+w.timeout) && !q.runner.interruptible() && !q.excusedLocked(w, q.now()) {
 		q.recordLocked(w, ErrBudget)
 	}
-	probed := false
+	queried := false
 	for _, c := range w.calls {
 		deadline := q.deadlineLocked(c)
 		if !q.runner.interruptible() { // replies on other connections must not keep a call on a dead one waiting
 			deadline = max(c.deadline, min(deadline, began+w.timeout+q.allowanceLocked()))
 		}
 		if !c.finished.Load() && due(deadline) {
-			if !probed { // before the callers can read the keys again
-				q.probeLengths(slices.Clone(w.keysRead))
-				probed = true
+			if !queried { // before the callers can read the keys again
+				q.queryLengths(slices.Clone(w.keysRead))
+				queried = true
 			}
 			c.finish(ErrBudget)
 		}

@@ -65,8 +65,8 @@ func (s *Sink) Unfollowed(ctx context.Context, states map[string]string, positio
 				if r.client != client {
 					return false
 				}
-				mark, marked := known[r.target()]
-				return !marked || at < position || !leads(mark, state)
+				stored, found := known[r.target()]
+				return !found || at < position || !leads(stored, state)
 			}
 			if here && slices.ContainsFunc(rules, unfollowed) {
 				tables = append(tables, table)

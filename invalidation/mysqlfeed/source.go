@@ -70,8 +70,8 @@ type session struct {
 	catalog atomic.Pointer[catalog]
 	reader  atomic.Pointer[reader] // nil while another instance reads the log
 
-	failedProbes int   // in a row; owned by watch
-	probeErr     error // of the latest; owned by watch
+	failedChecks int   // in a row; owned by watch
+	checkErr     error // of the latest; owned by watch
 }
 
 func (s *source) session(ctx context.Context, to *feed.Sink) error {

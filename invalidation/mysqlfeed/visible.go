@@ -88,9 +88,9 @@ func (d *database) sampleCommits(ctx context.Context) (s commitSample, err error
 // to end a transaction, it therefore counts only after two more groups have committed, or after a second in which
 // no commit was seen waiting.
 type commitTracker struct {
-	mu       sync.Mutex
-	visible  position     // guarded by mu
-	doubtful commitSample // the oldest sample beyond visible; guarded by mu
+	mu      sync.Mutex
+	visible position     // guarded by mu
+	awaited commitSample // the oldest sample beyond visible; guarded by mu
 }
 
 func (t *commitTracker) observe(now commitSample, endsTransaction bool) (visible position) {
@@ -99,7 +99,7 @@ func (t *commitTracker) observe(now commitSample, endsTransaction bool) (visible
 	if endsTransaction {
 		t.visible = max(t.visible, now.at)
 	}
-	switch then := &t.doubtful; {
+	switch then := &t.awaited; {
 	case now.groups >= then.groups+2:
 		t.visible = max(t.visible, then.at)
 	case now.waiting || then.waiting:
@@ -108,8 +108,8 @@ func (t *commitTracker) observe(now commitSample, endsTransaction bool) (visible
 	case now.time.Sub(then.time) >= time.Second:
 		t.visible = max(t.visible, then.at)
 	}
-	if t.doubtful.at <= t.visible {
-		t.doubtful = now
+	if t.awaited.at <= t.visible {
+		t.awaited = now
 	}
 	return t.visible
 }

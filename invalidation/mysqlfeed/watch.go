@@ -54,7 +54,7 @@ func (s *session) watch(ctx context.Context) error {
 			rechecked = time.Now()
 		}
 		lag := s.lag(server, confirmed)
-		findings := slices.Concat(s.findings(server), s.probeFindings(), s.upstream.findings(s.name))
+		findings := slices.Concat(s.findings(server), s.connectionFindings(), s.upstream.findings(s.name))
 		if r == nil && redisErr == nil && confirmed == 0 && lag > timeout {
 			findings = append(findings, cache.Finding{
 				Severity: cache.SeverityError, What: fmt.Sprintf("another instance reads the log for the feed %s, but this Redis has no checkpoint of it", s.name),
@@ -103,12 +103,12 @@ func (s *session) lag(server *serverState, confirmed position) time.Duration {
 	return max(lag, server.clock.Sub(first.time))
 }
 
-// recheck samples the replication, probes the DSN, and detects tables whose problem has been fixed.
+// recheck samples the replication, checks the DSN, and detects tables whose problem has been fixed.
 func (s *session) recheck(ctx context.Context, server *serverState) error {
 	if err := s.upstream.sample(ctx, s.db); err != nil {
 		return err
 	}
-	if err := s.probe(ctx, server); err != nil {
+	if err := s.checkConnection(ctx, server); err != nil {
 		return err
 	}
 	if known := s.catalog.Load(); len(known.problems) > 0 {

@@ -78,9 +78,9 @@ func (s *source) readCatalog(ctx context.Context, conn *pgx.Conn, names []string
 	for _, row := range rows {
 		families[row.Asked] = append(families[row.Asked], row)
 		if row.unsafe() != nil {
-			c.markHarmful(&row) // a partition keeps the entry that it had before it was attached
+			c.flagHarmful(&row) // a partition keeps the entry that it had before it was attached
 			if row.Partition {
-				c.markHarmful(&families[row.Asked][0])
+				c.flagHarmful(&families[row.Asked][0])
 			}
 		}
 	}
@@ -92,7 +92,7 @@ func (s *source) readCatalog(ctx context.Context, conn *pgx.Conn, names []string
 	return c, nil
 }
 
-func (c *catalog) markHarmful(r *catalogRow) {
+func (c *catalog) flagHarmful(r *catalogRow) {
 	if r.Membership != 0 && !slices.Contains(c.harmful, r.quoted()) {
 		c.harmful = append(c.harmful, r.quoted())
 	}

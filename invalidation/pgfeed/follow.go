@@ -58,8 +58,8 @@ const checkpointEvery = time.Minute
 // invalidated in the meantime.
 func (r *reader) begin(ctx context.Context, position, walEnd uint64) (late []string, err error) {
 	continuous := func(stored, current string) bool {
-		state, mark, recorded := strings.Cut(stored, "@") // older releases do not record the server
-		return leads(state, current) && (!recorded || r.run.continues(mark, walEnd))
+		state, position, recorded := strings.Cut(stored, "@") // older releases do not record the server
+		return leads(state, current) && (!recorded || r.run.continues(position, walEnd))
 	}
 	for {
 		late, err = r.to.Unfollowed(ctx, r.tables.Load().states(), position, continuous)
@@ -80,7 +80,7 @@ func (r *reader) begin(ctx context.Context, position, walEnd uint64) (late []str
 func (r *reader) followed(lsn uint64) map[string]string {
 	states := r.tables.Load().states()
 	for name := range states {
-		states[name] += "@" + r.run.mark(lsn)
+		states[name] += "@" + r.run.position(lsn)
 	}
 	if late := r.unfollowed.Load(); late != nil {
 		for _, table := range *late {

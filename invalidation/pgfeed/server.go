@@ -17,17 +17,17 @@ type serverRun struct {
 	reset string // of the statistics, which recovery discards also if the postmaster survives the crash
 }
 
-// mark returns the part of a checkpoint entry that records the run and an LSN.
-func (r serverRun) mark(lsn uint64) string { return fmt.Sprintf("%s %d %s", r.start, lsn, r.reset) }
+// position returns the part of a checkpoint entry that records the run and an LSN.
+func (r serverRun) position(lsn uint64) string { return fmt.Sprintf("%s %d %s", r.start, lsn, r.reset) }
 
-// continues reports whether a mark is from this run, given the current end of the WAL.
-func (r serverRun) continues(mark string, walEnd uint64) bool {
-	start, rest, _ := strings.Cut(mark, " ")
+// continues reports whether a position is from this run, given the current end of the WAL.
+func (r serverRun) continues(position string, walEnd uint64) bool {
+	start, rest, _ := strings.Cut(position, " ")
 	text, reset, recorded := strings.Cut(rest, " ")
 	if lsn, _ := strconv.ParseUint(text, 10, 64); start != r.start || lsn > walEnd {
 		return false
 	}
-	if !recorded { // by release da6c672; a crash since the start may be later than the mark
+	if !recorded { // by release da6c672; a crash since the start may be later than the position
 		started, _ := strconv.ParseFloat(r.start, 64)
 		recovered, _ := strconv.ParseFloat(r.reset, 64)
 		return recovered <= started

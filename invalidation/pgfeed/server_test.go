@@ -9,10 +9,10 @@ func TestServerRun_ContinuesCheckpointsOfEveryRelease(t *testing.T) {
 		mark string
 		want bool
 	}{
-		{clean, clean.mark(7), true},
-		{crashed, crashed.mark(7), true},
-		{crashed, clean.mark(7), false},
-		{clean, clean.mark(9), false},
+		{clean, clean.position(7), true},
+		{crashed, crashed.position(7), true},
+		{crashed, clean.position(7), false},
+		{clean, clean.position(9), false},
 		{clean, "100.5 7", true},
 		{clean, "99.5 7", false},
 		{crashed, "100.5 7", false},

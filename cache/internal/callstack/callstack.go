@@ -1,5 +1,5 @@
 // Package callstack tells a wrapped function of package tables what its caller is doing. Many data layers pass no context,
-// so the code that matters runs below a marker, which is a frame on the goroutine's stack.
+// so the code that matters runs inside one of these functions, which then has a frame on the goroutine's stack.
 package callstack
 
 import (
@@ -43,22 +43,22 @@ func Idle() bool { return direct.Load() == 0 && !Loading() }
 // Loading reports whether any goroutine is inside Load.
 func Loading() bool { return loads.Load() > 0 }
 
-// Markers are the functions of this package that a goroutine is inside.
-type Markers struct{ Direct, Load, Read bool }
+// Enclosing tells which functions of this package a goroutine is inside.
+type Enclosing struct{ Direct, Load, Read bool }
 
 var directFrame, loadFrame, readFrame = frameOf(Direct), frameOf(Load), frameOf(Read)
 
-// frameOf returns the return address of a marker's call of its argument.
-func frameOf(marker func(func())) uintptr {
+// frameOf returns the return address of such a function's call of its argument.
+func frameOf(enclosing func(func())) uintptr {
 	var address [1]uintptr
-	marker(func() {
+	enclosing(func() {
 		runtime.Callers(2, address[:]) // skips Callers and this function
 	})
 	return address[0]
 }
 
-// Find returns the markers on the caller's stack. It takes a few microseconds.
-func Find() (found Markers) {
+// Find returns those on the caller's stack. It takes a few microseconds.
+func Find() (found Enclosing) {
 	var frames [128]uintptr
 	for skip := 0; ; skip += len(frames) {
 		n := runtime.Callers(skip, frames[:])

@@ -11,7 +11,7 @@ func below(frames int, f func()) {
 }
 
 func TestFind_ReturnsTheMarkersOfItsOwnGoroutine(t *testing.T) {
-	for want, marker := range map[Markers]func(func()){
+	for want, marker := range map[Enclosing]func(func()){
 		{}:                       func(f func()) { f() },
 		{Direct: true}:           Direct,
 		{Load: true}:             Load,
@@ -24,9 +24,9 @@ func TestFind_ReturnsTheMarkersOfItsOwnGoroutine(t *testing.T) {
 					t.Errorf("got %+v, want %+v", got, want)
 				}
 			})
-			elsewhere := make(chan Markers)
+			elsewhere := make(chan Enclosing)
 			go func() { elsewhere <- Find() }()
-			if got := <-elsewhere; got != (Markers{}) {
+			if got := <-elsewhere; got != (Enclosing{}) {
 				t.Errorf("another goroutine has %+v", got)
 			}
 			if Idle() == (want.Direct || want.Load) || Loading() != want.Load {

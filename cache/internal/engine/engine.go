@@ -100,6 +100,6 @@ func (e *Engine) InvalidateAll(ctx context.Context) error {
 
 // Stop makes further calls fail with ErrClosed. That includes local hits, because invalidations no longer arrive.
 func (e *Engine) Stop() {
-	e.MarkStopped()
-	e.Tiers.Validity.Epochs.MarkUnverified()
+	e.SetStopped()
+	e.Tiers.Validity.Epochs.SetUnverified()
 }

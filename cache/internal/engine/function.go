@@ -10,7 +10,7 @@ import (
 // This file has what package tables needs for the cache of a wrapped function.
 
 // HideLoads keeps the loads of a new cache from counting for callstack.Loading.
-func (e *Engine) HideLoads() { e.runner.Unmarked.Store(true) }
+func (e *Engine) HideLoads() { e.runner.HidesLoads.Store(true) }
 
 // PeekTags applies the tag invalidations that Redis has confirmed. Unless the result is settled, the caller must make a
 // consistent read instead.

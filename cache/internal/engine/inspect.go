@@ -50,65 +50,65 @@ type EntryState struct {
 // Inspect describes a key in both tiers without changing it. text is what the encoding was derived from; unlike a
 // digest, it may yield the key for Hooks.Tags.
 func (in *Inspector) Inspect(ctx context.Context, encoded, text string) (state KeyState) {
-	target := new(tiers.Target)
-	target.Physical = in.Keys.Prefix + encoded
-	target.Hash = in.Keys.Hash(encoded)
-	state.Local = in.inspectLocal(target)
-	state.InFlight = in.reader.IsReading(target.Hash)
+	item := new(tiers.Item)
+	item.Physical = in.Keys.Prefix + encoded
+	item.Hash = in.Keys.Hash(encoded)
+	state.Local = in.inspectLocal(item)
+	state.InFlight = in.reader.IsReading(item.Hash)
 
-	found, err := in.readStore(ctx, target)
+	found, err := in.readStore(ctx, item)
 	if err != nil {
 		state.Err = err
 		return state
 	}
-	state.Store = in.inspectStored(ctx, target, text, &found)
+	state.Store = in.inspectStored(ctx, item, text, &found)
 	state.Loading = found.Loading
 	state.Writing = found.Writing
 	return state
 }
 
-func (in *Inspector) readStore(ctx context.Context, target *tiers.Target) (found store.Description, err error) {
+func (in *Inspector) readStore(ctx context.Context, item *tiers.Item) (found store.Description, err error) {
 	if err := in.Usable(ctx); err != nil {
 		return found, err
 	}
-	target.Snapshot, target.Epoch = in.tiers.Validity.Fetch(ctx, false)
-	found, err = in.tiers.Store.Inspect(ctx, &target.Request)
-	if err == nil && target.Epoch == 0 {
+	item.Snapshot, item.Epoch = in.tiers.Validity.Fetch(ctx, false)
+	found, err = in.tiers.Store.Inspect(ctx, &item.Request)
+	if err == nil && item.Epoch == 0 {
 		err = cacheerr.ErrNoEpoch
 	}
 	return found, err
 }
 
 // inspectStored applies the same checks as a read.
-func (in *Inspector) inspectStored(ctx context.Context, target *tiers.Target, text string, found *store.Description) EntryState {
+func (in *Inspector) inspectStored(ctx context.Context, item *tiers.Item, text string, found *store.Description) EntryState {
 	var dependencies []tracking.Status
 	unusable := func(what string) EntryState {
 		return EntryState{What: what, Bytes: found.Bytes, Dependencies: dependencies}
 	}
 
 	key, parsed := in.Keys.Decode(text)
-	target.Key = key
+	item.Key = key
 	switch {
-	case target.State != store.StateFound:
+	case item.State != store.StateFound:
 		return unusable(found.What)
 	case in.Kind.Placeholders:
 		return unusable("a placeholder; each process keeps its own value")
-	case in.tiers.Pending.Has(target.Physical):
+	case in.tiers.Pending.Has(item.Physical):
 		return unusable("an entry whose invalidation is unconfirmed")
 	case in.Kind.Tagged && !parsed:
 		return unusable("an entry whose tags cannot be checked, because the key cannot be parsed from text")
 	}
 
-	in.entries.ResolveTags(ctx, target)
+	in.entries.ResolveTags(ctx, item)
 	options := tracking.Options{
 		Consistent: true,
 		Stale:      found.Timed && found.FreshFor <= 0,
 		Each:       func(s tracking.Status) { dependencies = append(dependencies, s) },
 	}
-	inner := in.verifier.Verify(ctx, options, &target.Lookup)[0]
-	decoded, err := in.entries.Decode(target, &target.Lookup, inner)
+	inner := in.verifier.Verify(ctx, options, &item.Lookup)[0]
+	decoded, err := in.entries.Decode(item, &item.Lookup, inner)
 	switch {
-	case inner.Verdict == validity.Invalid && target.Dependencies() == "":
+	case inner.Verdict == validity.Invalid && item.Dependencies() == "":
 		return unusable("an entry whose dependencies were not tracked")
 	case inner.Verdict == validity.Invalid:
 		return unusable("an entry with a dependency that has changed or is gone")
@@ -124,7 +124,7 @@ func (in *Inspector) inspectStored(ctx context.Context, target *tiers.Target, te
 
 	state := in.describe(decoded.Row)
 	state.Dependencies = dependencies
-	state.Version = target.Version()
+	state.Version = item.Version()
 	state.Bytes = found.Bytes
 	state.Timed = found.Timed
 	state.Age = found.Age
@@ -133,16 +133,16 @@ func (in *Inspector) inspectStored(ctx context.Context, target *tiers.Target, te
 	return state
 }
 
-func (in *Inspector) inspectLocal(target *tiers.Target) EntryState {
+func (in *Inspector) inspectLocal(item *tiers.Item) EntryState {
 	if !in.Kind.HasLocal {
 		return EntryState{}
 	}
-	row, invalidated := in.tiers.Local.Look(target.Hash)
+	row, invalidated := in.tiers.Local.Look(item.Hash)
 	if row == nil {
 		return EntryState{}
 	}
 	address, err := in.Keys.Locate(in.Keys.Of(row))
-	if err != nil || address.Physical != target.Physical {
+	if err != nil || address.Physical != item.Physical {
 		return EntryState{} // it belongs to another key with the same hash
 	}
 	dependencies := tracking.ListOf(row.Tags).Statuses()

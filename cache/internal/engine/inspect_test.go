@@ -130,7 +130,7 @@ func TestInspect_AppliesTheChecksOfARead(t *testing.T) {
 func TestInspect_NeedsTheEpoch(t *testing.T) {
 	Run(t, func(t *testing.T, w *World) {
 		f := newFixture(t, w)
-		f.Validity.Epochs.MarkUnverified()
+		f.Validity.Epochs.SetUnverified()
 		w.Down()
 		Equal(t, "the error of an outage", f.inspect("k").Err.Error(), "ERR down")
 		f.Spy().Before("Inspect", w.Up)

@@ -55,33 +55,33 @@ func (c *Cache) Address(key string) base.Address {
 	return address
 }
 
-// Target begins the read of a key.
-func (c *Cache) Target(key string) *tiers.Target {
-	target := new(tiers.Target)
-	c.Begin(target, c.Address(key))
-	return target
+// Item begins the read of a key.
+func (c *Cache) Item(key string) *tiers.Item {
+	item := new(tiers.Item)
+	c.Begin(item, c.Address(key))
+	return item
 }
 
 // Lookup returns what the store has for a key.
-func (c *Cache) Lookup(key string) *tiers.Target {
-	target := c.Target(key)
-	batch := c.NewBatch(c.t.Context(), []*tiers.Target{target}, tiers.ReadOptions{Probe: true})
+func (c *Cache) Lookup(key string) *tiers.Item {
+	item := c.Item(key)
+	batch := c.NewBatch(c.t.Context(), []*tiers.Item{item}, tiers.ReadOptions{Probe: true})
 	c.Store.Read(c.t.Context(), batch.Requests, batch.Options)
-	return target
+	return item
 }
 
 // Stored returns the text of the fresh value in the store, or None.
 func (c *Cache) Stored(key string) (text string) {
 	c.t.Helper()
-	target := c.Lookup(key)
+	item := c.Lookup(key)
 	switch {
-	case target.State != store.StateFound:
+	case item.State != store.StateFound:
 		return None
-	case target.Entry != nil:
-		return Text(target.Entry)
+	case item.Entry != nil:
+		return Text(item.Entry)
 	}
 
-	payload, hasValue, err := target.Payload()
+	payload, hasValue, err := item.Payload()
 	Is(c.t, err, nil)
 	if !hasValue {
 		return None
@@ -97,16 +97,16 @@ func (c *Cache) LocalRow(key string) *base.Row {
 }
 
 // Lease takes the lease of a key.
-func (c *Cache) Lease(mode store.LeaseMode, key string) *tiers.Target {
+func (c *Cache) Lease(mode store.LeaseMode, key string) *tiers.Item {
 	c.t.Helper()
-	target := c.Lookup(key)
-	c.Store.Lease(c.t.Context(), mode, []*store.Request{&target.Request})
-	Equal(c.t, "the state after a lease request", target.State, store.StateGranted)
-	return target
+	item := c.Lookup(key)
+	c.Store.Lease(c.t.Context(), mode, []*store.Request{&item.Request})
+	Equal(c.t, "the state after a lease request", item.State, store.StateGranted)
+	return item
 }
 
 // Fill stores a value in the store under a lease. An empty text stores "not found".
-func (c *Cache) Fill(leased *tiers.Target, text string, options ...func(*store.Fill)) *store.Fill {
+func (c *Cache) Fill(leased *tiers.Item, text string, options ...func(*store.Fill)) *store.Fill {
 	c.t.Helper()
 	fill, _, err := c.Entries.Encode(NewRow(*leased.Key.(*string), text))
 	Is(c.t, err, nil)
@@ -145,18 +145,18 @@ func (c *Cache) Put(key, text string, options ...func(*store.Fill)) *base.Row {
 // Copy is like Put, but also keeps a local copy.
 func (c *Cache) Copy(key, text string, options ...func(*store.Fill)) *base.Row {
 	c.t.Helper()
-	target, fill := c.put(key, text, options)
-	c.StoreCopy(target, fill.Entry, fill.Cost, tiers.FillLifetime(fill, c.Now()))
+	item, fill := c.put(key, text, options)
+	c.StoreCopy(item, fill.Entry, fill.Cost, tiers.FillLifetime(fill, c.Now()))
 	return fill.Entry
 }
 
-func (c *Cache) put(key, text string, options []func(*store.Fill)) (*tiers.Target, *store.Fill) {
+func (c *Cache) put(key, text string, options []func(*store.Fill)) (*tiers.Item, *store.Fill) {
 	c.t.Helper()
 	c.Lose(key)
-	target := c.Lease(store.LeaseToRead, key)
-	fill := c.Fill(target, text, options...)
+	item := c.Lease(store.LeaseToRead, key)
+	fill := c.Fill(item, text, options...)
 	Is(c.t, fill.Err, nil)
-	return target, fill
+	return item, fill
 }
 
 // Lose removes a key from Redis without any process noticing.

@@ -20,7 +20,7 @@ func (p *Process) InvalidateTag(tag string) error {
 func (p *Process) SkipTagChanges() {
 	set := p.Tags.Set
 	p.Tags.Set = truncatedTags{set}
-	p.Tags.MarkGap()
+	p.Tags.NoteGap()
 	Equal(p.world.t, "the tags were synced", p.Tags.Sync(p.world.t.Context()), true)
 	p.Tags.Set = set
 }
@@ -28,7 +28,7 @@ func (p *Process) SkipTagChanges() {
 // BreakTags simulates a gap after which the tag invalidations cannot be read, although entries can.
 func (p *Process) BreakTags() {
 	p.Tags.Set = unreadableTags{p.Tags.Set}
-	p.Tags.MarkGap()
+	p.Tags.NoteGap()
 }
 
 type unreadableTags struct{ store.TagSet }

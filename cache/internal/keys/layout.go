@@ -67,8 +67,8 @@ func (l Layout) HandoffKey(physical string, token [16]byte, sameSlot bool) strin
 	return key
 }
 
-// ProbeKey returns a key that is never written, in the cluster slot of an entry.
-func (l Layout) ProbeKey(physical string) string {
+// UnusedKey returns a key that is never written, in the cluster slot of an entry.
+func (l Layout) UnusedKey(physical string) string {
 	return l.namespace + ":c:::probe:{" + slot.Tag(slot.Of(physical)) + "}"
 }
 

@@ -19,7 +19,7 @@ type Entry struct {
 	Negative    bool              // the row does not exist
 	StaleReason uint8             // not 0 if it is being served stale; an index into base.StaleReasons
 	refresh     uint16            // the fraction of its local life, in 65,536ths, after which to refresh it; 0 for never
-	marks       atomic.Uint32     // markInvalidated and markHidden
+	flags       atomic.Uint32     // flagInvalidated and flagHidden
 	Lagging     bool              // it may come from a lagging replica, and expires early for that reason
 	Original    bool              // it was written, and can be neither loaded nor read from a store
 	Tags        Tags              // nil if it has neither tags nor dependencies
@@ -29,11 +29,11 @@ type Entry struct {
 }
 
 const (
-	markInvalidated = 1 << iota // by its key
-	markHidden                  // see Tier.HidePredecessor
+	flagInvalidated = 1 << iota // by its key
+	flagHidden                  // see Tier.HidePredecessor
 )
 
-func (e *Entry) marked(mark uint32) bool { return e.marks.Load()&mark != 0 }
+func (e *Entry) hasFlag(flag uint32) bool { return e.flags.Load()&flag != 0 }
 
 // Tags are the tags of an entry.
 type Tags interface {

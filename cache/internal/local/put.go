@@ -74,7 +74,7 @@ func (l *Tier) outranks(stored, e *Entry, version uint64) bool {
 func (l *Tier) HidePredecessor(hash uint64, e *Entry) {
 	// The stamp is checked second, because a later write advances the generation before it stores its entry.
 	if old := l.Peek(hash); old != nil && old.Expires > l.clock.Now() && !l.stamps.Invalidated(e.Stamp, hash) && !l.outranks(old, e, l.version(e)) {
-		old.marks.Or(markHidden)
+		old.flags.Or(flagHidden)
 	}
 }
 

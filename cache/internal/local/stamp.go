@@ -25,8 +25,8 @@ func (g *CacheGeneration) Now() uint32 { return g.now.Load() }
 // InvalidatedSince reports whether the whole cache was invalidated after a generation began.
 func (g *CacheGeneration) InvalidatedSince(since uint32) bool { return int32(since-g.floor.Load()) < 0 }
 
-// MarkUnverified records that an invalidation may have been missed.
-func (g *CacheGeneration) MarkUnverified() { g.now.Add(1) }
+// SetUnverified records that an invalidation may have been missed.
+func (g *CacheGeneration) SetUnverified() { g.now.Add(1) }
 
 // Invalidate invalidates all entries. Calls must not overlap.
 func (g *CacheGeneration) Invalidate() {

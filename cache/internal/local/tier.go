@@ -76,7 +76,7 @@ func (l *Tier) Find(hash uint64, now servertime.Client) *Entry {
 	if e == nil || e.Expires <= now {
 		return nil
 	}
-	if !l.Current(e) || !e.tagsValid() || e.marked(markHidden) {
+	if !l.Current(e) || !e.tagsValid() || e.hasFlag(flagHidden) {
 		return nil
 	}
 	if n != nil && n.touch(&s.recency) {
@@ -140,12 +140,12 @@ func (s *store) find(hash uint64) (*node, *Entry) {
 // Current reports whether neither an entry's key nor its cache has been invalidated, and no invalidation can
 // have been missed.
 func (l *Tier) Current(e *Entry) bool {
-	return !e.marked(markInvalidated) && e.Stamp.Cache == l.stamps.All.Now()
+	return !e.hasFlag(flagInvalidated) && e.Stamp.Cache == l.stamps.All.Now()
 }
 
 // invalid reports whether an entry's key or cache is known to have been invalidated.
 func (l *Tier) invalid(e *Entry) bool {
-	return e.marked(markInvalidated) || l.stamps.All.InvalidatedSince(e.Stamp.Cache)
+	return e.hasFlag(flagInvalidated) || l.stamps.All.InvalidatedSince(e.Stamp.Cache)
 }
 
 // Invalidate invalidates the entry with a hash, stops the work in flight for it, and returns its new
@@ -161,7 +161,7 @@ func (l *Tier) InvalidateUnlessOriginal(hash uint64) (generation uint32) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if e := l.peek(hash); e != nil && !e.Original {
-		e.marks.Or(markInvalidated)
+		e.flags.Or(flagInvalidated)
 	}
 	return l.stamps.Keys.Bump(hash)
 }
@@ -178,7 +178,7 @@ func (l *Tier) InvalidateIf(hash uint64, leased func() bool) {
 
 func (l *Tier) invalidateLocked(hash uint64) uint32 {
 	if e := l.peek(hash); e != nil {
-		e.marks.Or(markInvalidated)
+		e.flags.Or(flagInvalidated)
 	}
 	return l.stamps.Keys.Bump(hash)
 }
@@ -321,7 +321,7 @@ func (l *Tier) Look(hash uint64) (e *Entry, invalidated bool) {
 	if e == nil {
 		return nil, false
 	}
-	return e, !l.Current(e) || !e.tagsValid() || e.marked(markHidden)
+	return e, !l.Current(e) || !e.tagsValid() || e.hasFlag(flagHidden)
 }
 
 // Entries returns all entries, whether or not they may be served.

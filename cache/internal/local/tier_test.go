@@ -139,7 +139,7 @@ func TestTier_GlobalGenerationHidesAllEntries(t *testing.T) {
 	for key := range 1000 {
 		l.Put(testHash(key), l.testEntry(testHash(key), key, key), 1)
 	}
-	l.stamps.All.MarkUnverified()
+	l.stamps.All.SetUnverified()
 	for key := range 1000 {
 		if l.Get(testHash(key), key) != nil {
 			t.Fatalf("key %d is served after all became unverified", key)

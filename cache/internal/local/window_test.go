@@ -22,7 +22,7 @@ func TestWindow_ChangeDuringMove(t *testing.T) {
 		"a later one is refused":   {func(l *testTier) { l.Put(hash, l.testEntry(hash, key, 2), l.maxCost+1) }, 0},
 		"it is dropped":            {func(l *testTier) { l.Drop(hash, l.stamps.Now(hash)) }, 0},
 		"it is invalidated":        {func(l *testTier) { l.Invalidate(hash) }, 0},
-		"all is suspect":           {func(l *testTier) { l.stamps.All.MarkUnverified() }, 0},
+		"all is suspect":           {func(l *testTier) { l.stamps.All.SetUnverified() }, 0},
 		"it expires":               {func(l *testTier) { l.Last(hash).Expires = l.clock.Now() }, 0},
 		"another key has its hash": {func(l *testTier) {
 			l.Put(hash, l.testEntry(hash, key+1, 2), 1)

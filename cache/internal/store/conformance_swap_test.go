@@ -28,7 +28,7 @@ func (s *subject) swap(w *work, value string, want error, options ...func(*Swap)
 		}
 		swap.Entry = &row.Entry
 	}
-	if s.Swap(s.ctx, []*Swap{swap}); swap.Err != want || swap.InDoubt != 0 {
+	if s.Swap(s.ctx, []*Swap{swap}); swap.Err != want || swap.MayApplyFor != 0 {
 		s.t.Fatalf("swap to %q: error %v, want %v", value, swap.Err, want)
 	}
 	return swap

@@ -377,7 +377,7 @@ func TestStore_ChangesLeaveLagMarkers(t *testing.T) {
 		check := func(want map[string]bool) {
 			t.Helper()
 			for key, marked := range want {
-				left := time.Duration(s.MarkedUntil(s.ctx, []string{s.prefix + key})[0] - s.clock.Now())
+				left := time.Duration(s.LagEnds(s.ctx, []string{s.prefix + key})[0] - s.clock.Now())
 				if marked != (left > testLag/2) || left > testLag {
 					t.Errorf("the marker of %q lasts for %v; want a marker: %v", key, left, marked)
 				}
@@ -419,8 +419,8 @@ func TestTagSet_NumbersInvalidations(t *testing.T) {
 		if err != nil || next != 0 || since.Number != second.Number || !maps.Equal(since.Tags, second.Tags) {
 			t.Errorf("Since = %+v, %d, %v, want %v", since, next, err, second.Tags)
 		}
-		if byTag, _ := set.MarkedUntil(s.ctx, 0, []uint64{1, 4}, testLag, began); byTag[1] <= began || byTag[4] != 0 {
-			t.Errorf("MarkedUntil = %v, want a marker only for tag 1", byTag)
+		if byTag, _ := set.LagEnds(s.ctx, 0, []uint64{1, 4}, testLag, began); byTag[1] <= began || byTag[4] != 0 {
+			t.Errorf("LagEnds = %v, want a marker only for tag 1", byTag)
 		}
 
 		// A tag that no longer fits must be covered by the floor.

@@ -114,7 +114,7 @@ func TestDelete_AsksForTheTimeOfACutoffThatHasOnlyAnAge(t *testing.T) {
 
 	s.put("written", asWritten)
 	s.put("loaded")
-	s.fail(s.ProbeKey(s.Prefix+"written"), errReply)
+	s.fail(s.UnusedKey(s.Prefix+"written"), errReply)
 	outcomes, _ = s.Delete(t.Context(), s.redis.Write.Do, s.physical("written", "loaded"), cutoffs)
 	equal(t, "the result without the time", outcomes[0], Outcome{Err: errReply})
 	equal(t, "the values that are then left", [2]bool{s.exists("written"), s.exists("loaded")}, [2]bool{true, false})

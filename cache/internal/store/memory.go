@@ -171,7 +171,7 @@ func (m *memoryStore) fill(f *Fill) error {
 		return putErrors[m.Local.Put(r.Hash, f.Entry, f.Cost)]
 	}
 
-	m.mark(r.Physical)
+	m.writeMarkers(r.Physical)
 	claim := func() bool {
 		held := release()
 		return held || f.Overlap > 0 // writes of one process cannot arrive late, so overlapping ones need no lease
@@ -238,7 +238,7 @@ func (m *memoryStore) claimSwap(w *Swap, now servertime.Client) (refusal error) 
 		return ErrWriting
 	}
 	if !w.Loaded {
-		m.mark(r.Physical)
+		m.writeMarkers(r.Physical)
 	}
 	return nil
 }
@@ -255,7 +255,7 @@ func (m *memoryStore) revokeLease(key string, yield bool) (revoked bool) {
 
 // Delete supports the cutoff of a write that has failed: the key is deleted unless a later write has taken its lease.
 func (m *memoryStore) Delete(_ context.Context, _ Sender, physical []string, cutoffs []Cutoff) ([]Outcome, error) {
-	m.mark(physical...)
+	m.writeMarkers(physical...)
 	for i, key := range physical {
 		conditional := cutoffs != nil && cutoffs[i].Exact()
 		m.Local.InvalidateIf(m.Hash(key[len(m.Prefix):]), func() bool {
@@ -283,7 +283,7 @@ func (m *memoryStore) ClaimRepair(context.Context, Sender, time.Duration) bool {
 
 func (m *memoryStore) AnnounceRepair(context.Context, Sender, []Repair, time.Duration) {}
 
-func (m *memoryStore) mark(keys ...string) {
+func (m *memoryStore) writeMarkers(keys ...string) {
 	if m.ReplicaLag <= 0 {
 		return
 	}
@@ -299,7 +299,7 @@ func (m *memoryStore) mark(keys ...string) {
 	}
 }
 
-func (m *memoryStore) MarkedUntil(_ context.Context, physical []string) []servertime.Client {
+func (m *memoryStore) LagEnds(_ context.Context, physical []string) []servertime.Client {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	until := make([]servertime.Client, len(physical))
@@ -322,7 +322,7 @@ func (m *memoryStore) AdvanceEpoch(_ context.Context, _ Sender, restore bool) (u
 	if restore {
 		return m.epoch(), nil
 	}
-	m.mark(m.EpochKey)
+	m.writeMarkers(m.EpochKey)
 	epoch := 1 + m.advances.Add(1)
 	m.Epochs.Observe(epoch)
 	return epoch, nil

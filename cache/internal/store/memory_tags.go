@@ -83,7 +83,7 @@ func (m *memoryTags) changes(hashes []uint64, from uint64) TagChanges {
 	return out
 }
 
-func (m *memoryTags) MarkedUntil(_ context.Context, _ uint64, hashes []uint64, lag time.Duration, began servertime.Client) (byTag map[uint64]servertime.Client, all servertime.Client) {
+func (m *memoryTags) LagEnds(_ context.Context, _ uint64, hashes []uint64, lag time.Duration, began servertime.Client) (byTag map[uint64]servertime.Client, all servertime.Client) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	until := func(tag memoryTag) servertime.Client {

@@ -62,7 +62,7 @@ func TestMemory_FillOfARefreshReleasesItsLease(t *testing.T) {
 
 func TestMemory_SwapFollowsTheRulesOfRedis(t *testing.T) {
 	inMemory(t, func(t *testing.T, s *subject, m *memoryStore) {
-		marked := func(key string) bool { return s.MarkedUntil(s.ctx, []string{s.prefix + key})[0] != 0 }
+		marked := func(key string) bool { return s.LagEnds(s.ctx, []string{s.prefix + key})[0] != 0 }
 		s.lease(LeaseToRefresh, "added", StateGranted)
 		s.swap(s.read("added"), "v", nil)
 		s.swap(s.read("offered"), "v", nil, loaded)
@@ -100,7 +100,7 @@ func TestMemory_DeleteWithoutAnExactCutoffIsUnconditional(t *testing.T) {
 func TestMemory_RemovesExpiredMarkers(t *testing.T) {
 	inMemory(t, func(t *testing.T, _ *subject, m *memoryStore) {
 		for n := range 10_000 {
-			m.mark(fmt.Sprint(n))
+			m.writeMarkers(fmt.Sprint(n))
 			time.Sleep(testLag)
 		}
 		equal(t, "their number is bounded", len(m.markers) <= 1024, true)

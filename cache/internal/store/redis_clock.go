@@ -86,7 +86,7 @@ func (r *Redis) askTimes(ctx context.Context, send Sender, layout *keys.Layout, 
 	}
 	commands := make([]*transport.Command, len(physical))
 	for i, key := range physical {
-		commands[i] = readScript.Command(ctx, layout.ProbeKey(key))
+		commands[i] = readScript.Command(ctx, layout.UnusedKey(key))
 	}
 	sent, tripErr := r.send(ctx, send, commands, nil)
 

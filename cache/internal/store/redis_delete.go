@@ -292,7 +292,7 @@ func (d *deleter) AcceptsDeletes(ctx context.Context, physical []string) bool {
 	}
 	commands := make([]*transport.Command, len(physical))
 	for i, key := range physical {
-		commands[i] = deleteScript.Command(ctx, d.layout.ProbeKey(key), "", "")
+		commands[i] = deleteScript.Command(ctx, d.layout.UnusedKey(key), "", "")
 	}
 	if err := d.redis.runScripts(ctx, commands); err != nil {
 		return false
@@ -311,7 +311,7 @@ func (d *deleter) AwaitDurability(ctx context.Context, physical []string) []erro
 	transport.InBatches(len(physical), func(from, to int) error {
 		commands := make([]*transport.Command, to-from)
 		for i, key := range physical[from:to] {
-			commands[i] = removeScript.Command(ctx, d.layout.ProbeKey(key), "", "", "", "", firstAttempt, noDeadline, "", "1", "", "")
+			commands[i] = removeScript.Command(ctx, d.layout.UnusedKey(key), "", "", "", "", firstAttempt, noDeadline, "", "1", "", "")
 		}
 		_, err := d.redis.send(ctx, d.publisher.durably(nil), commands, nil)
 		for i, c := range commands {

@@ -76,13 +76,13 @@ func TestMarkers_WriteWithoutItsMarkerFails(t *testing.T) {
 func TestMarkers_UnknownCountsAsJustNow(t *testing.T) {
 	s := newTestStore(t, withLag)
 	s.fail(s.MarkerKey(s.Prefix+"k"), errReply)
-	until := s.MarkedUntil(t.Context(), s.physical("k", "other"))
+	until := s.LagEnds(t.Context(), s.physical("k", "other"))
 	near(t, "the marker of a key", time.Duration(until[0]), time.Hour)
 	equal(t, "that of another", until[1], 0)
 	equal(t, "errors", s.errors(), "pttl")
 
 	s.disconnect()
-	_, all := s.redis.NewTagSet(s.Prefix+"tags", 16).MarkedUntil(t.Context(), 0, []uint64{1}, time.Hour, 5)
+	_, all := s.redis.NewTagSet(s.Prefix+"tags", 16).LagEnds(t.Context(), 0, []uint64{1}, time.Hour, 5)
 	equal(t, "that of all tags", all, servertime.Client(5).Add(time.Hour))
 }
 

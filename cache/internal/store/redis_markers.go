@@ -64,7 +64,7 @@ func (m *lagMarkers) writeFor(ctx context.Context, fills []*Fill) error {
 	return nil
 }
 
-func (m *lagMarkers) MarkedUntil(ctx context.Context, physical []string) []servertime.Client {
+func (m *lagMarkers) LagEnds(ctx context.Context, physical []string) []servertime.Client {
 	physical = append([]string{m.layout.EpochKey}, physical...)
 	until := slices.Repeat([]servertime.Client{m.redis.Clock.Now().Add(m.lag)}, len(physical))
 	transport.InBatches(len(physical), func(from, to int) error {
@@ -94,7 +94,7 @@ func (m *lagMarkers) MarkedUntil(ctx context.Context, physical []string) []serve
 	return until[1:]
 }
 
-func (g *redisTags) MarkedUntil(ctx context.Context, seen uint64, hashes []uint64, lag time.Duration, began servertime.Client) (byTag map[uint64]servertime.Client, all servertime.Client) {
+func (g *redisTags) LagEnds(ctx context.Context, seen uint64, hashes []uint64, lag time.Duration, began servertime.Client) (byTag map[uint64]servertime.Client, all servertime.Client) {
 	byTag = map[uint64]servertime.Client{}
 	transport.InBatches(max(1, len(hashes)), func(from, to int) error {
 		sent := g.redis.Clock.Now()

@@ -11,7 +11,7 @@ import (
 // read again together with the clock of its node, unless a lease script follows that does the same:
 //
 //   - There is no estimate, or the entry contradicts it, as after a failover.
-//   - It may be the only copy, and the estimate leaves a doubt about its expiry. The existence of the key is not quite enough,
+//   - It may be the only copy, and the estimate leaves its expiry open. The existence of the key is not quite enough,
 //     because a lease or StaleTTL can make the key outlive the value.
 //   - It is authoritative, and seems older than a pending replay. If a server whose clock is behind has taken over, it may be
 //     newer all the same, and the replay will spare it; see Cutoff.Replayed.
@@ -30,23 +30,23 @@ func (s *redisStore) dependsOnNodeTime(r *Request) bool {
 
 // rereadWithNodeTime repeats the reads that depend on the clock of their node.
 func (s *redisStore) rereadWithNodeTime(ctx context.Context, requests []*Request) {
-	var doubted []*Request
+	var undecided []*Request
 	for _, r := range requests {
 		if r.needsNodeTime {
-			doubted = append(doubted, r)
+			undecided = append(undecided, r)
 		}
 	}
 
-	transport.InBatches(len(doubted), func(from, to int) error {
+	transport.InBatches(len(undecided), func(from, to int) error {
 		commands := make([]*transport.Command, to-from)
-		for i, r := range doubted[from:to] {
+		for i, r := range undecided[from:to] {
 			commands[i] = readScript.Command(ctx, s.keyOf(r))
 		}
 		sent, err := s.redis.send(ctx, s.redis.Read.Do, commands, nil)
 		if err != nil {
 			return err
 		}
-		for i, r := range doubted[from:to] {
+		for i, r := range undecided[from:to] {
 			s.setTimedReply(ctx, r, commands[i], sent)
 		}
 		return nil

@@ -20,7 +20,7 @@ func (s *redisStore) Swap(ctx context.Context, swaps []*Swap) {
 	var written []*Fill
 	for _, w := range swaps {
 		w.Err = nil
-		w.InDoubt = 0
+		w.MayApplyFor = 0
 		if w.Request.IsCompanion() {
 			w.Err = ErrNewer
 			continue
@@ -75,27 +75,27 @@ func (s *redisStore) swapFrame(w *Swap) frame.Frame {
 	return f
 }
 
-func (s *redisStore) failSwaps(swaps []*Swap, err error, inDoubt time.Duration) {
+func (s *redisStore) failSwaps(swaps []*Swap, err error, mayApplyFor time.Duration) {
 	for _, w := range swaps {
-		s.failSwap(w, err, inDoubt)
+		s.failSwap(w, err, mayApplyFor)
 	}
 }
 
-func (s *redisStore) failSwap(w *Swap, err error, inDoubt time.Duration) {
+func (s *redisStore) failSwap(w *Swap, err error, mayApplyFor time.Duration) {
 	s.Counters.FillErrors.Add(1)
 	w.Err = err
 	if transport.Unknown(err) && !transport.DialFailed(err) {
-		w.InDoubt = inDoubt
+		w.MayApplyFor = mayApplyFor
 	}
 }
 
 // sentSwap is a swap in a round trip.
 type sentSwap struct {
 	*Swap
-	command *transport.Command
-	message message
-	epoch   uint64        // of its frame
-	inDoubt time.Duration // how long Redis accepts the command
+	command     *transport.Command
+	message     message
+	epoch       uint64        // of its frame
+	mayApplyFor time.Duration // how long Redis accepts the command
 }
 
 // sendSwaps makes one round trip, and sets the result of each swap.
@@ -124,7 +124,7 @@ func (s *redisStore) sendSwaps(ctx context.Context, swaps []*Swap, frames []fram
 	sent, err := s.history.send(ctx, s.publisher.durably(client.Do), commands, messages)
 	if err != nil {
 		for _, w := range sending {
-			s.failSwap(w.Swap, err, w.inDoubt)
+			s.failSwap(w.Swap, err, w.mayApplyFor)
 		}
 		return err
 	}
@@ -164,8 +164,8 @@ func (s *redisStore) prepareSwaps(ctx context.Context, client transport.Calls, s
 		m := s.swapMessage(w)
 		deadline := at.deadline(budget)
 		command := s.swapCommand(ctx, w, &frames[i], at, deadline, &m)
-		inDoubt := max(time.Microsecond, deadline.Sub(at.Earliest))
-		sending = append(sending, sentSwap{Swap: w, command: command, message: m, epoch: frames[i].Epoch, inDoubt: inDoubt})
+		mayApplyFor := max(time.Microsecond, deadline.Sub(at.Earliest))
+		sending = append(sending, sentSwap{Swap: w, command: command, message: m, epoch: frames[i].Epoch, mayApplyFor: mayApplyFor})
 	}
 	return sending, err
 }
@@ -261,7 +261,7 @@ var swapRefusals = map[int64]error{swapChanged: ErrChanged, swapWriting: ErrWrit
 func (s *redisStore) swapReply(ctx context.Context, w sentSwap, sent servertime.Client) {
 	reply, err := s.redis.nodeReply(ctx, w.command, sent)
 	if err != nil {
-		s.failSwap(w.Swap, err, w.inDoubt)
+		s.failSwap(w.Swap, err, w.mayApplyFor)
 		return
 	}
 	if outcome := reply[0].(int64); outcome != swapApplied {
@@ -295,7 +295,7 @@ func (s *redisStore) checkBlindSwaps(ctx context.Context, swaps []sentSwap, get 
 			s.learnEpochOf(ctx, w.Swap)
 		case w.Entry == nil, !Applied(w.Err):
 		case !ok:
-			s.failSwap(w.Swap, errEpochUnread, w.inDoubt)
+			s.failSwap(w.Swap, errEpochUnread, w.mayApplyFor)
 		case epoch > w.epoch:
 			w.Err = ErrChanged
 		}

@@ -107,11 +107,11 @@ func TestSwap_YieldsOnlyToALiveWriter(t *testing.T) {
 func TestSwap_IsInDoubtOnlyIfItMayHaveRun(t *testing.T) {
 	s := newTestStore(t, nil)
 	w := swapOf(s.read("k"))
-	swap := func(ctx context.Context, want error, inDoubt bool) {
+	swap := func(ctx context.Context, want error, mayApplyFor bool) {
 		t.Helper()
 		s.Swap(ctx, []*Swap{w})
 		equal(t, "the error", w.Err, want)
-		equal(t, "in doubt", w.InDoubt > 0, inDoubt)
+		equal(t, "in doubt", w.MayApplyFor > 0, mayApplyFor)
 		s.counted("the failure", counts{"FillErrors": 1})
 	}
 
@@ -124,7 +124,7 @@ func TestSwap_IsInDoubtOnlyIfItMayHaveRun(t *testing.T) {
 	cancel()
 	swap(canceled, context.Canceled, false)
 	s.redis.Clock.Forget()
-	s.fail(s.ProbeKey(w.Request.Physical), io.ErrUnexpectedEOF)
+	s.fail(s.UnusedKey(w.Request.Physical), io.ErrUnexpectedEOF)
 	swap(t.Context(), io.ErrUnexpectedEOF, false) // the question for the time has failed
 }
 

@@ -67,7 +67,7 @@ func TestTags_InvalidatingAllEmptiesTheSet(t *testing.T) {
 		equal(t, "tags", len(found.Tags), 0)
 		equal(t, "the floor", found.Floor, all.Number)
 
-		_, until := set.MarkedUntil(s.ctx, 0, nil, 1, s.clock.Now().Add(testLag))
+		_, until := set.LagEnds(s.ctx, 0, nil, 1, s.clock.Now().Add(testLag))
 		equal(t, "the marker for a much later load", until, 0)
 	})
 }

@@ -90,9 +90,9 @@ type Store interface {
 	// RepeatUpkeep queues the writes for Redis.SendUpkeep again, because Redis may have lost them. That includes the
 	// record of the latest discard only if discard is set.
 	RepeatUpkeep(discard bool)
-	// MarkedUntil returns when Settings.ReplicaLag ends after the last write or invalidation of each key, or 0
+	// LagEnds returns when Settings.ReplicaLag ends after the last write or invalidation of each key, or 0
 	// if it has ended. An unknown time counts as just now.
-	MarkedUntil(ctx context.Context, physical []string) []servertime.Client
+	LagEnds(ctx context.Context, physical []string) []servertime.Client
 
 	// Epoch reads the cache's epoch, and repairs it if it was lost. Unless tags is nil, it must succeed too.
 	Epoch(ctx context.Context, tags CatchUp) (epoch uint64, ok bool)
@@ -114,9 +114,9 @@ type TagSet interface {
 	Peek(ctx context.Context, synced, seen uint64, limit int) (changes TagChanges, settled bool, err error)
 	// Lookup returns the latest invalidations of the given tags.
 	Lookup(ctx context.Context, seen uint64, hashes []uint64) (TagChanges, error)
-	// MarkedUntil is like Store.MarkedUntil, for a load that began at a time. It also returns
+	// LagEnds is like Store.LagEnds, for a load that began at a time. It also returns
 	// the result that applies to all tags.
-	MarkedUntil(ctx context.Context, seen uint64, hashes []uint64, lag time.Duration, began servertime.Client) (byTag map[uint64]servertime.Client, all servertime.Client)
+	LagEnds(ctx context.Context, seen uint64, hashes []uint64, lag time.Duration, began servertime.Client) (byTag map[uint64]servertime.Client, all servertime.Client)
 }
 
 // Sender sends commands to Redis, either respecting or ignoring the circuit breaker.

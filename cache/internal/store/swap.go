@@ -28,8 +28,8 @@ type Swap struct {
 	// epoch in the same round trip, and refuses the swap with ErrChanged if that was outdated. Memory does not support it.
 	Blind bool
 
-	// InDoubt is set if Err leaves the outcome unknown. The swap may then still be applied for this long.
-	InDoubt time.Duration
+	// MayApplyFor is set if Err leaves the outcome unknown. The swap may then still be applied for this long.
+	MayApplyFor time.Duration
 
 	forRead bool // it stores a placeholder for a read, so the timeout of reads applies
 }

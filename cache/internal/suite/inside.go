@@ -45,7 +45,7 @@ func AwaitSilent(t testing.TB, c *cache.Client) {
 // DropLocal makes all local entries of a client unusable, and changes nothing else.
 func DropLocal(c *cache.Client) {
 	for _, member := range c.Caches() {
-		runtimeOf(c).FindTiers(member.Name()).Validity.All.MarkUnverified()
+		runtimeOf(c).FindTiers(member.Name()).Validity.All.SetUnverified()
 	}
 }
 
@@ -70,7 +70,7 @@ func Poll(ctx context.Context, c *cache.Client) { testhook.OfClient(c).Poll(ctx)
 
 // MissAnything simulates a gap of the bus.
 func MissAnything(c *cache.Client) {
-	testhook.OfClient(c).MarkUnverified()
+	testhook.OfClient(c).SetUnverified()
 }
 
 // EpochKey returns the Redis key of a cache's epoch.

@@ -24,7 +24,7 @@ type Client struct {
 	Members sync.Locker // guards the list of caches
 
 	Poll             func(context.Context)
-	MarkUnverified   func()
+	SetUnverified    func()
 	CompleteDiscards func()
 }
 

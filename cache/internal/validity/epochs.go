@@ -71,17 +71,17 @@ func (e *Epochs) cacheLocked(read EpochRead) {
 	e.known.Store(e.highest)
 }
 
-// MarkUnverified stops local entries from being served as fresh, because an invalidation may have
+// SetUnverified stops local entries from being served as fresh, because an invalidation may have
 // been missed.
-func (e *Epochs) MarkUnverified() {
+func (e *Epochs) SetUnverified() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.markUnverifiedLocked()
+	e.setUnverifiedLocked()
 }
 
-func (e *Epochs) markUnverifiedLocked() {
+func (e *Epochs) setUnverifiedLocked() {
 	e.known.Store(0)
-	e.Local.MarkUnverified()
+	e.Local.SetUnverified()
 }
 
 // Watched reports whether the epoch must be polled, because the cache relies on one that it has read.
@@ -92,7 +92,7 @@ func (e *Epochs) Unwatch() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.watched.Store(false)
-	e.markUnverifiedLocked()
+	e.setUnverifiedLocked()
 }
 
 // TakeUse reports whether a read or write has needed the epoch since the previous call.

@@ -122,7 +122,7 @@ func TestEpoch_IsCachedOnlyWhileChangesWouldBeNoticed(t *testing.T) {
 
 func TestEpoch_EventsDiscardTheCachedOne(t *testing.T) {
 	withEpochs(t, store.BusLive, trust, func(e epochTest) {
-		for effect, event := range map[string]func(){"unverified": e.MarkUnverified, "invalidated": e.Invalidate} {
+		for effect, event := range map[string]func(){"unverified": e.SetUnverified, "invalidated": e.Invalidate} {
 			e.fetch()
 			e.wantEffect(effect, event)
 			e.wantCached(0)
@@ -160,9 +160,9 @@ func TestEpoch_ReadContinuesOnlyAfterDiscoveries(t *testing.T) {
 	}{
 		"nothing":                   {nil, func(*Epochs) {}, true},
 		"two discoveries":           {nil, func(e *Epochs) { e.Observe(11); e.Observe(12) }, true},
-		"a discovery after a gap":   {(*Epochs).MarkUnverified, func(e *Epochs) { e.Observe(11) }, true},
-		"a gap":                     {nil, (*Epochs).MarkUnverified, false},
-		"a gap and a discovery":     {nil, func(e *Epochs) { e.MarkUnverified(); e.Observe(11) }, false},
+		"a discovery after a gap":   {(*Epochs).SetUnverified, func(e *Epochs) { e.Observe(11) }, true},
+		"a gap":                     {nil, (*Epochs).SetUnverified, false},
+		"a gap and a discovery":     {nil, func(e *Epochs) { e.SetUnverified(); e.Observe(11) }, false},
 		"a discovery and a message": {nil, func(e *Epochs) { e.Observe(11); e.Invalidate() }, false},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -201,7 +201,7 @@ func TestEpoch_AdvanceInvalidatesWhateverItsResult(t *testing.T) {
 				e.fetch()
 				*e.store = test.result
 				if test.gap {
-					e.store.meanwhile = e.MarkUnverified
+					e.store.meanwhile = e.SetUnverified
 				}
 				e.wantEffect("invalidated", func() {
 					if epoch, err := e.Advance(e.t.Context(), nil, false); epoch != test.result.epoch || err != test.result.err {
@@ -244,7 +244,7 @@ func TestEpoch_PollReadsOnlyAfterAChange(t *testing.T) {
 
 func TestScope_ReadsTheEpochIfItIsUnknownOrMustBeTheLatest(t *testing.T) {
 	withEpochs(t, store.BusLive, trust, func(e epochTest) {
-		e.MarkUnverified()
+		e.SetUnverified()
 		for _, step := range []struct {
 			latest       bool
 			stored, want uint64

@@ -152,7 +152,7 @@ func (t *Tags) Receive(message []string) {
 	}
 	changes, ok := store.ParseTagChanges(message)
 	if !ok {
-		t.MarkGap()
+		t.NoteGap()
 		return
 	}
 

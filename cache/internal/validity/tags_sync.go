@@ -23,8 +23,8 @@ const (
 	lookupPage = 2000
 )
 
-// MarkGap records that messages may have been lost.
-func (t *Tags) MarkGap() { t.gaps.Add(1) }
+// NoteGap records that messages may have been lost.
+func (t *Tags) NoteGap() { t.gaps.Add(1) }
 
 func (t *Tags) following() bool {
 	return t.backend.BusState() == store.BusLive && t.syncedGaps.Load() == t.gaps.Load()+1
@@ -96,7 +96,7 @@ func (t *Tags) CatchUp(ctx context.Context, along ...*transport.Command) error {
 		}
 		t.apply(&changes)
 		if next == 0 || !readsAll {
-			t.markSynced(changes.Number, next != 0)
+			t.recordSynced(changes.Number, next != 0)
 			return nil
 		}
 		from = next
@@ -120,12 +120,12 @@ func (t *Tags) Peek(ctx context.Context) (settled bool, err error) {
 	changes, settled, err := t.Set.Peek(ctx, synced, seen, limit)
 	if settled {
 		t.apply(&changes)
-		t.markSynced(changes.Number, false)
+		t.recordSynced(changes.Number, false)
 	}
 	return settled, err
 }
 
-func (t *Tags) markSynced(number uint64, skipped bool) {
+func (t *Tags) recordSynced(number uint64, skipped bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.synced = max(t.synced, number)
@@ -171,7 +171,7 @@ func (t *Tags) Resolve(ctx context.Context, entries []OldEntry) {
 			return
 		}
 		t.apply(&found)
-		t.markLookedUp(horizon, page)
+		t.recordLookedUp(horizon, page)
 	}
 	t.mu.RLock()
 	defer t.mu.RUnlock()
@@ -182,7 +182,7 @@ func (t *Tags) Resolve(ctx context.Context, entries []OldEntry) {
 	}
 }
 
-func (t *Tags) markLookedUp(horizon uint64, hashes []uint64) {
+func (t *Tags) recordLookedUp(horizon uint64, hashes []uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.horizon != horizon { // the reply may predate invalidations that were skipped since

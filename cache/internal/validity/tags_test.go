@@ -216,12 +216,12 @@ func TestSync_WithALiveBusReadsOnlyAfterAGap(t *testing.T) {
 	withTags(t, store.BusLive, func(g tagTest) {
 		time.Sleep(time.Hour)
 		g.wantSync(true)
-		for _, gap := range []func(){g.MarkGap, func() { g.Receive([]string{"malformed"}) }} {
+		for _, gap := range []func(){g.NoteGap, func() { g.Receive([]string{"malformed"}) }} {
 			gap()
 			g.set.err = io.EOF
 			g.wantSync(false, "read")
 			g.set.err = nil
-			g.set.meanwhile = g.MarkGap // the reply may predate this one
+			g.set.meanwhile = g.NoteGap // the reply may predate this one
 			g.wantSync(true, "read")
 			g.wantSync(true, "read")
 			g.wantSync(true)
@@ -272,7 +272,7 @@ func TestCatchUp_ReadsABacklogOnlyIfNoReadWaits(t *testing.T) {
 				g.backlog()
 				time.Sleep(test.pause)
 				if test.gap {
-					g.MarkGap()
+					g.NoteGap()
 				}
 				if err := g.CatchUp(g.t.Context(), new(transport.Command)); err != nil {
 					g.t.Fatal(err)
@@ -298,7 +298,7 @@ func TestCatchUp_ReadsABacklogOnlyIfNoReadWaits(t *testing.T) {
 func (g tagTest) skipBacklog(hashes ...uint64) {
 	g.backlog()
 	g.elsewhere(hashes...)
-	g.MarkGap()
+	g.NoteGap()
 	g.Poll(g.t.Context())
 	g.set.calls = nil
 }
@@ -407,7 +407,7 @@ func TestScope_HasTheStateOfItsTags(t *testing.T) {
 			g.t.Errorf("fetched %+v, and then %+v", fetched, taken)
 		}
 
-		g.MarkGap()
+		g.NoteGap()
 		g.set.err = io.EOF
 		if fetched, epoch := scope.Fetch(g.t.Context(), false); fetched.TagsSynced || epoch != 10 {
 			g.t.Errorf("without the tag set, fetched %+v and %d", fetched, epoch)

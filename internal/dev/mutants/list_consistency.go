@@ -297,7 +297,7 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "read order: the older copy is removed instead of hidden",
-		edits: []edit{{"cache/internal/local/put.go", "old.marks.Or(markHidden)", "l.Drop(hash, e.Stamp)"}},
+		edits: []edit{{"cache/internal/local/put.go", "old.marks.Or(flagHidden)", "l.Drop(hash, e.Stamp)"}},
 		test:  "TestReadOrder_HiddenCopy",
 	},
 }

@@ -32,7 +32,7 @@ var fleetMutants = []mutant{
 	},
 	{
 		name:  "fleet: a cache that is not polled keeps its local entries",
-		edits: []edit{{"cache/internal/validity/epochs.go", "e.watched.Store(false)\n\te.markUnverifiedLocked()", "e.watched.Store(false)"}},
+		edits: []edit{{"cache/internal/validity/epochs.go", "e.watched.Store(false)\n\te.setUnverifiedLocked()", "e.watched.Store(false)"}},
 		test:  "TestTenants_IdleCacheNoticesAnUnpublishedInvalidateAll",
 	},
 }

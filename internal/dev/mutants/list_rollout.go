@@ -54,12 +54,12 @@ var rolloutMutants = []mutant{
 	},
 	{
 		name:  "rollout: a refresh stores an empty inner result",
-		edits: []edit{{"cache/internal/engine/reading/fill.go", " || a.doubtful", ""}},
+		edits: []edit{{"cache/internal/engine/reading/fill.go", " || a.suspect", ""}},
 		test:  "TestBackground_InnerLoadWithoutContextReachesNoCaller_Long",
 	},
 	{
 		name:  "rollout: a refresh shares an empty inner result",
-		edits: []edit{{"cache/internal/engine/reading/sharing.go", "if a.doubtful && ", "if false && "}},
+		edits: []edit{{"cache/internal/engine/reading/sharing.go", "if a.suspect && ", "if false && "}},
 		test:  "TestBackground_InnerLoadWithoutContextReachesNoCaller_Long",
 	},
 }

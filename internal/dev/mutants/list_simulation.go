@@ -27,7 +27,7 @@ var simulationMutants = []mutant{
 	},
 	{
 		name:  "no action on a gap",
-		edits: []edit{{"cache/monitor.go", "cache.Tiers.Validity.Epochs.MarkUnverified()", "_ = cache"}},
+		edits: []edit{{"cache/monitor.go", "cache.Tiers.Validity.Epochs.SetUnverified()", "_ = cache"}},
 	},
 	{
 		name:  "local first, then Redis",

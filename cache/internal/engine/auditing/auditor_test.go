@@ -123,7 +123,7 @@ func TestAudit_SkipsHitsThatMayDifferOrCannotRun(t *testing.T) {
 		"a recent one": func(f *fixture) *base.Row { return f.Copy("k", "v") },
 		"a bad key":    func(*fixture) *base.Row { return NewRow(BadKey, "v") },
 		"a closed cache": func(f *fixture) *base.Row {
-			f.MarkStopped()
+			f.SetStopped()
 			return NewRow("k", "v")
 		},
 		"a cache that is off": func(f *fixture) *base.Row {

@@ -88,8 +88,8 @@ func (c *Cache) Immediate(ctx context.Context) context.Context {
 	})
 }
 
-// MarkStopped makes further calls fail with ErrClosed.
-func (c *Cache) MarkStopped() {
+// SetStopped makes further calls fail with ErrClosed.
+func (c *Cache) SetStopped() {
 	if c.closed.CompareAndSwap(false, true) {
 		close(c.stopping)
 	}

@@ -26,7 +26,7 @@ func TestImmediate_RemovesOnlyTheTransactionOfAnAuthoritativeCache(t *testing.T)
 }
 
 func TestCache_RefusesWorkOnceEitherOwnerIsClosed(t *testing.T) {
-	for name, end := range map[string]func(*Cache){"cache": (*Cache).MarkStopped, "client": func(c *Cache) { c.Process.Close() }} {
+	for name, end := range map[string]func(*Cache){"cache": (*Cache).SetStopped, "client": func(c *Cache) { c.Process.Close() }} {
 		Case(t, name, func(t *testing.T, w *World) {
 			c := w.Cache()
 			Is(t, c.Enter(Canceled(t.Context())), context.Canceled)

@@ -76,9 +76,9 @@ func TestDecode_RestoresTheRowThatWasStored(t *testing.T) {
 		for _, text := range []string{"v", ""} {
 			stored := c.Put("k", text)
 			w.Sleep(time.Second)
-			target := c.Lookup("k")
+			item := c.Lookup("k")
 			reads := tracking.NewRecorder(c.Cache)
-			decoded, err := c.Entries.Decode(target, &target.Lookup, tracking.Verified{List: reads.List()})
+			decoded, err := c.Entries.Decode(item, &item.Lookup, tracking.Verified{List: reads.List()})
 			Is(t, err, nil)
 
 			row := decoded.Row
@@ -112,9 +112,9 @@ func TestDecode_CombinesTheVerdicts(t *testing.T) {
 			{"invalid", false, valid, invalid},
 			{"invalid", true, unknown, invalid},
 		} {
-			target := c.Lookup(test.key)
-			target.TagsSynced = test.synced
-			decoded, _ := c.Entries.Decode(target, &target.Lookup, tracking.Verified{Verdict: test.inner})
+			item := c.Lookup(test.key)
+			item.TagsSynced = test.synced
+			decoded, _ := c.Entries.Decode(item, &item.Lookup, tracking.Verified{Verdict: test.inner})
 			if decoded.Verdict != test.want {
 				t.Errorf("%+v: got %v", test, decoded.Verdict)
 			}
@@ -133,7 +133,7 @@ func TestCost_DependsOnTheKindOfCache(t *testing.T) {
 			if c.Kind.Tracked {
 				tracking.NewRecorder(c.Cache).List().Attach(row)
 			}
-			return c.Entries.Cost(c.Target(key), row, []byte(`"`+text+`"`))
+			return c.Entries.Cost(c.Item(key), row, []byte(`"`+text+`"`))
 		}
 		const liveObject = 4 << 10
 		long := strings.Repeat("k", 1000)
@@ -161,7 +161,7 @@ func TestCost_WarnsOnceOfALiveObjectThatNeverFits(t *testing.T) {
 	byLength := func(s *Setup) { s.Values.Cost = func(row *base.Row) int64 { return int64(len(Text(row))) << 10 } }
 	Run(t, func(t *testing.T, w *World) {
 		warnings := func(c *Cache, text string) int {
-			c.Entries.Cost(c.Target("k"), NewRow("k", text), nil)
+			c.Entries.Cost(c.Item("k"), NewRow("k", text), nil)
 			return c.Process.Logs.Count("live object exceeds LocalBytes")
 		}
 		live := w.Cache(LocalOnly, byLength)

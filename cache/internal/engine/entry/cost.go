@@ -19,24 +19,24 @@ const liveObjectCost = 4 << 10
 
 // Cost returns the size of an entry in the local tier. It must be called before any caller has the value, whose type
 // may initialize fields lazily.
-func (c *Converter) Cost(target *tiers.Target, row *base.Row, payload []byte) int64 {
+func (c *Converter) Cost(item *tiers.Item, row *base.Row, payload []byte) int64 {
 	switch {
 	case !c.Kind.HasLocal:
 		return 0
 	case c.Values.Cost != nil && !row.Negative:
 		return c.costFromHook(row)
 	case c.Kind.LiveObjects && !row.Negative:
-		return liveObjectCost + int64(c.overhead(target, row))
+		return liveObjectCost + int64(c.overhead(item, row))
 	}
 
 	decodeAgain := func() reflect.Value {
-		again, err := c.decodePayload(target.Key, payload)
+		again, err := c.decodePayload(item.Key, payload)
 		if err != nil {
 			return reflect.Value{}
 		}
 		return c.Values.Of(again)
 	}
-	return c.sizes.Of(c.Values.Of(row), c.overhead(target, row), len(payload), decodeAgain)
+	return c.sizes.Of(c.Values.Of(row), c.overhead(item, row), len(payload), decodeAgain)
 }
 
 // costFromHook returns the result of Hooks.Cost plus the dependencies. A panic makes the entry too large to keep.
@@ -56,10 +56,10 @@ func (c *Converter) costFromHook(row *base.Row) int64 {
 }
 
 // overhead returns the size of a row's key, tags and dependencies.
-func (c *Converter) overhead(target *tiers.Target, row *base.Row) int {
-	n := len(c.Keys.Encoded(target.Physical))
+func (c *Converter) overhead(item *tiers.Item, row *base.Row) int {
+	n := len(c.Keys.Encoded(item.Physical))
 	if c.Keys.Hooked { // the encoding may be a digest
-		n = int(local.Retained(reflect.ValueOf(target.Key).Elem()))
+		n = int(local.Retained(reflect.ValueOf(item.Key).Elem()))
 	}
 	if own := tracking.OwnTags(row.Tags); own != nil {
 		n += int(unsafe.Sizeof(validity.Tagged{})) + 8*own.Len()

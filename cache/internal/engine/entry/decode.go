@@ -15,17 +15,17 @@ type Decoded struct {
 	Verdict validity.Verdict // of its tags and dependencies
 }
 
-// Decode decodes an entry that the store has returned for a target, and checks its tags. inner is the result for its
+// Decode decodes an entry that the store has returned for an item, and checks its tags. inner is the result for its
 // dependencies. The store has checked the rest: key, schema, type and epoch. After an error of the codec, the verdict
 // is Invalid.
-func (c *Converter) Decode(target *tiers.Target, stored *store.Lookup, inner tracking.Verified) (Decoded, error) {
-	row, payload, err := c.decodeRow(target.Key, stored)
+func (c *Converter) Decode(item *tiers.Item, stored *store.Lookup, inner tracking.Verified) (Decoded, error) {
+	row, payload, err := c.decodeRow(item.Key, stored)
 	if err != nil {
 		return Decoded{Verdict: validity.Invalid}, err
 	}
 
 	verdict := c.CheckTags(row, validity.TagStamp{Number: *stored.TagNumber()})
-	if verdict == validity.Valid && !target.TagsSynced {
+	if verdict == validity.Valid && !item.TagsSynced {
 		verdict = validity.Unknown
 	}
 	if verdict != validity.Invalid && inner.Verdict != validity.Valid {

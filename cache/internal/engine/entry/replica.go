@@ -20,7 +20,7 @@ type LagCheck struct {
 }
 
 type lagKey struct {
-	target   *tiers.Target
+	item     *tiers.Item
 	degraded bool
 	limit    servertime.Client
 }
@@ -31,9 +31,9 @@ func (c *Converter) NewLagCheck(began servertime.Client) LagCheck {
 }
 
 // Add adds the next key of the load. degraded means that it is loaded without the store.
-func (l *LagCheck) Add(target *tiers.Target, degraded bool) {
+func (l *LagCheck) Add(item *tiers.Item, degraded bool) {
 	if l.entries.Kind.LimitsLag {
-		l.keys = append(l.keys, lagKey{target: target, degraded: degraded})
+		l.keys = append(l.keys, lagKey{item: item, degraded: degraded})
 	}
 }
 
@@ -53,19 +53,19 @@ func (l *LagCheck) CheckKeys(ctx context.Context) (recent bool) {
 	for i := range l.keys {
 		key := &l.keys[i]
 		tagsPending := c.Kind.Tagged && c.Client.Tags.Pending.Any()
-		if key.degraded || key.target.DeletePending || tagsPending { // a marker cannot be read, or has yet to be written
+		if key.degraded || key.item.DeletePending || tagsPending { // a marker cannot be read, or has yet to be written
 			key.expireWith(c.Now().Add(c.Policy.ReplicaLag))
 			recent = true
 			continue
 		}
 		asked = append(asked, key)
-		physical = append(physical, key.target.Physical)
+		physical = append(physical, key.item.Physical)
 	}
 	if len(asked) == 0 {
 		return recent
 	}
 
-	for i, until := range c.tiers.Store.MarkedUntil(ctx, physical) {
+	for i, until := range c.tiers.Store.LagEnds(ctx, physical) {
 		if until != 0 {
 			asked[i].expireWith(until)
 			recent = true
@@ -89,7 +89,7 @@ func (l *LagCheck) CheckTags(ctx context.Context, result func(i int) (*base.Row,
 		if key.degraded || failed {
 			continue
 		}
-		hashes, _ := c.tagsFromHook(c.Values.NewRow(key.target.Key, row))
+		hashes, _ := c.tagsFromHook(c.Values.NewRow(key.item.Key, row))
 		asked = append(asked, key)
 		tags = append(tags, hashes)
 	}
@@ -101,7 +101,7 @@ func (l *LagCheck) CheckTags(ctx context.Context, result func(i int) (*base.Row,
 	slices.Sort(distinct)
 	distinct = slices.Compact(distinct)
 	seen := c.tiers.Validity.TagStamp().Number
-	byTag, all := c.Client.Tags.Set.MarkedUntil(ctx, seen, distinct, c.Policy.ReplicaLag, l.began)
+	byTag, all := c.Client.Tags.Set.LagEnds(ctx, seen, distinct, c.Policy.ReplicaLag, l.began)
 
 	for i, key := range asked {
 		until := all

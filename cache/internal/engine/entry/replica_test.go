@@ -36,7 +36,7 @@ func TestLagCheck_LimitsKeysWithARecentOrUnknownInvalidation(t *testing.T) {
 			}
 			test.prepare(w, c)
 			lag := c.Entries.NewLagCheck(c.Now())
-			lag.Add(c.Target("k"), test.degraded)
+			lag.Add(c.Item("k"), test.degraded)
 
 			Equal(t, "recent", lag.CheckKeys(t.Context()), test.want != 0)
 			if test.want == 0 {
@@ -72,7 +72,7 @@ func TestLagCheck_LimitsRowsWithARecentlyInvalidatedTag(t *testing.T) {
 		}
 		lag := c.Entries.NewLagCheck(c.Now())
 		for _, result := range results {
-			lag.Add(c.Target("k"), result.degraded)
+			lag.Add(c.Item("k"), result.degraded)
 		}
 		Equal(t, "recent", lag.CheckTags(t.Context(), func(i int) (*base.Row, error) { return results[i].row, results[i].err }), true)
 		for i, result := range results {

@@ -66,21 +66,21 @@ func (c *Converter) CheckTags(row *base.Row, loaded validity.TagStamp) validity.
 
 // ResolveTags looks up, in one request, the tags of entries that predate the invalidations that this process has
 // followed. They are decoded here and again by Decode, which keeps the common path free of this case.
-func (c *Converter) ResolveTags(ctx context.Context, targets ...*tiers.Target) {
+func (c *Converter) ResolveTags(ctx context.Context, items ...*tiers.Item) {
 	if !c.Kind.Tagged {
 		return
 	}
 	var old []validity.OldEntry
-	for _, target := range targets {
-		if !c.hasOldEntry(target) {
+	for _, item := range items {
+		if !c.hasOldEntry(item) {
 			continue
 		}
-		row, _, err := c.decodeRow(target.Key, &target.Lookup)
+		row, _, err := c.decodeRow(item.Key, &item.Lookup)
 		if err != nil {
 			continue
 		}
 		if hashes, ok := c.tagsFromHook(row); ok {
-			old = append(old, validity.OldEntry{Hashes: hashes, Number: target.TagNumber()})
+			old = append(old, validity.OldEntry{Hashes: hashes, Number: item.TagNumber()})
 		}
 	}
 	if len(old) > 0 {
@@ -89,19 +89,19 @@ func (c *Converter) ResolveTags(ctx context.Context, targets ...*tiers.Target) {
 }
 
 // hasOldEntry reports whether the store has returned an encoded entry whose tags must be looked up.
-func (c *Converter) hasOldEntry(target *tiers.Target) bool {
-	returned := target.State == store.StateFound || target.Stale
-	encoded := returned && target.Entry == nil
-	return encoded && target.TagsSynced && c.Client.Tags.NeedsLookup(*target.TagNumber())
+func (c *Converter) hasOldEntry(item *tiers.Item) bool {
+	returned := item.State == store.StateFound || item.Stale
+	encoded := returned && item.Entry == nil
+	return encoded && item.TagsSynced && c.Client.Tags.NeedsLookup(*item.TagNumber())
 }
 
 // InvalidVersion returns the version of an entry that one of its tags has invalidated, or 0. The fill script cannot
 // check tags, so it would protect that version.
-func (c *Converter) InvalidVersion(target *tiers.Target, stored *store.Lookup) uint64 {
+func (c *Converter) InvalidVersion(item *tiers.Item, stored *store.Lookup) uint64 {
 	if !c.Kind.Tagged || stored.Version() == 0 {
 		return 0
 	}
-	decoded, _ := c.Decode(target, stored, tracking.Verified{})
+	decoded, _ := c.Decode(item, stored, tracking.Verified{})
 	if decoded.Verdict != validity.Invalid {
 		return 0
 	}

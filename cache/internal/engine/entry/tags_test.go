@@ -30,8 +30,8 @@ func TestResolveTags_LooksUpTheEntriesFromBeforeAGap(t *testing.T) {
 		c.Process.SkipTagChanges()
 		c.Put("recent", "v|red")
 
-		verdict := func(target *tiers.Target) validity.Verdict {
-			decoded, _ := c.Entries.Decode(target, &target.Lookup, tracking.Verified{})
+		verdict := func(item *tiers.Item) validity.Verdict {
+			decoded, _ := c.Entries.Decode(item, &item.Lookup, tracking.Verified{})
 			return decoded.Verdict
 		}
 		expired, valid, invalid, unsynced := c.Lookup("expired"), c.Lookup("valid"), c.Lookup("invalid"), c.Lookup("valid")
@@ -54,8 +54,8 @@ func TestInvalidVersion_NeedsAnInvalidatedTag(t *testing.T) {
 		c := w.Cache(Tagged, Versioned)
 		c.Put("k", "v@7|red")
 		versionIn := func(c *Cache) uint64 {
-			target := c.Lookup("k")
-			return c.Entries.InvalidVersion(target, &target.Lookup)
+			item := c.Lookup("k")
+			return c.Entries.InvalidVersion(item, &item.Lookup)
 		}
 		Equal(t, "a valid entry", versionIn(c), 0)
 		Equal(t, "an entry that an untagged cache cannot decode", versionIn(w.Cache(Versioned, FailingDecode)), 0)

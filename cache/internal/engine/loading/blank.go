@@ -19,7 +19,7 @@ func FoundData(c *base.Cache, out *Loaded) bool {
 }
 
 // keepsRow reports whether a loaded value has something that a stub would not return, and that the codec has stored. It
-// reports false in doubt, because the values that were set may exist nowhere else.
+// reports false if that is unclear, because the values that were set may exist nowhere else.
 //
 // The codec can drop the defaults that a stub has set, and its decoder can set defaults of its own, so the data must be in
 // both the loaded and the decoded value. A decoder that calls the constructor does both, so opaque fields count only if

@@ -26,7 +26,7 @@ func (c *classifier) load(scope *Scope, loader Loader, keys []base.Key) Loaded {
 		c.foundData.Store(true)
 	}
 	if out.Own && !c.foundRows.Load() {
-		c.markRows(out.Results)
+		c.flagRows(out.Results)
 	}
 
 	for i := range out.Results {
@@ -53,9 +53,9 @@ func (c *classifier) load(scope *Scope, loader Loader, keys []base.Key) Loaded {
 	return out
 }
 
-// markRows marks the results for Runner.NoteEncoded. Live objects do not pass through the codec, so they count at once. They
+// flagRows flags the results for Runner.NoteEncoded. Live objects do not pass through the codec, so they count at once. They
 // may be in use, so only the row's own copy is examined, such as the pointer.
-func (c *classifier) markRows(results []Result) {
+func (c *classifier) flagRows(results []Result) {
 	for i := range results {
 		result := &results[i]
 		switch {

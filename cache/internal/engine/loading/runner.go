@@ -23,8 +23,8 @@ type Runner struct {
 	// Background is the loader for refreshes and audits. It is nil unless the cache has Kind.LoadsInBackground.
 	Background Loader
 	History    History
-	// Unmarked omits callstack.Load around the loader. Package tables marks the loads of its own caches.
-	Unmarked atomic.Bool
+	// HidesLoads omits callstack.Load around the loader. Package tables does that for its own caches.
+	HidesLoads atomic.Bool
 
 	classifier classifier
 	timer      telemetry.Timer
@@ -196,7 +196,7 @@ func (r *Runner) run(ctx context.Context, scope *Scope, loader Loader, done func
 	var out Loaded
 	began := time.Now()
 	guard.Run(func() error {
-		if r.Unmarked.Load() {
+		if r.HidesLoads.Load() {
 			out = r.load(scope, loader)
 		} else {
 			callstack.Load(func() { out = r.load(scope, loader) })

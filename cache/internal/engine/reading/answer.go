@@ -35,7 +35,7 @@ type Answer struct {
 	tagSequence uint64            // it reflects the tag invalidations up to this one
 	ticket      uint64            // see tracking.Verifier.NextTicket
 	handedOff   bool              // see store.Lookup.HandedOff
-	doubtful    bool              // it may be due to the missing context of an enclosing refresh; see doubts.go
+	suspect     bool              // it may be due to the missing context of an enclosing refresh; see empty_refresh.go
 
 	// These fields are for a load that depends on it; see tracking.Read.
 	stamp       local.Stamp

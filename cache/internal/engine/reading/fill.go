@@ -36,7 +36,7 @@ func (fl *filler) prepareFill(f *flight, a *Answer, run *loadRun, result loading
 	if wasEncoded := fill.Entry != nil; wasEncoded {
 		fl.runner.NoteEncoded(result, fill)
 	}
-	if !storable || distrusted || a.doubtful || !f.mayStore() {
+	if !storable || distrusted || a.suspect || !f.mayStore() {
 		return nil
 	}
 	if !fl.limitFill(f, a, fill) {
@@ -62,9 +62,9 @@ func (fl *filler) prepareFill(f *flight, a *Answer, run *loadRun, result loading
 	fill.Entry = row
 	fill.TagNumber = run.tags.Number
 	if f.stale != nil {
-		fill.Replaces = fl.entries.InvalidVersion(&f.Target, f.stale)
+		fill.Replaces = fl.entries.InvalidVersion(&f.Item, f.stale)
 	}
-	fill.Cost = fl.entries.Cost(&f.Target, row, fill.Payload)
+	fill.Cost = fl.entries.Cost(&f.Item, row, fill.Payload)
 	fl.reloads.observe(f, fill)
 	return fill
 }
@@ -188,7 +188,7 @@ func (fl *filler) storeAll(ctx context.Context, flights []*flight, fills []*stor
 			case nil:
 				// Once tooOld rejects this load, a caller may load a newer value, so the copy must have expired by then.
 				life := fl.tiers.UnverifiedSince(fill.Entry.Loaded, tiers.FillLifetime(fill, sent))
-				fl.tiers.StoreCopy(&f.Target, fill.Entry, fill.Cost, life)
+				fl.tiers.StoreCopy(&f.Item, fill.Entry, fill.Cost, life)
 			case store.ErrLeaseLost: // the key was written or invalidated, so the value may be outdated
 				revoked = append(revoked, fill)
 			case store.ErrOlder:
@@ -211,5 +211,5 @@ func (fl *filler) storeDegraded(f *flight, fill *store.Fill) {
 	life := tiers.FillLifetime(fill, fl.Now())
 	life.TTL = min(life.TTL, fl.Client.DegradedTTL)
 	life.Degraded = true
-	fl.tiers.StoreCopy(&f.Target, fill.Entry, fill.Cost, life)
+	fl.tiers.StoreCopy(&f.Item, fill.Entry, fill.Cost, life)
 }

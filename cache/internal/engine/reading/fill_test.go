@@ -25,7 +25,7 @@ func TestFill_AnswerDescribesTheStoredEntry(t *testing.T) {
 		a, row := call.Result(), f.LocalRow("k")
 		Equal(t, "the caller has the decoded copy", a.Row == row && a.Source != row, true)
 		Equal(t, "the origin", [2]uint64{a.Origin, row.Origin}, [2]uint64{f.Lookup("k").Origin(), a.Origin})
-		Equal(t, "the stamp", a.stamp, f.Target("k").Stamp)
+		Equal(t, "the stamp", a.stamp, f.Item("k").Stamp)
 		Equal(t, "the tags", a.Tags, row.Tags)
 		Equal(t, "their sequence", a.tagSequence, f.Validity.TagStamp().Sequence)
 		Equal(t, "the ticket", a.ticket, f.Verifier.LastTicket())
@@ -132,7 +132,7 @@ func TestFill_ResultThatIsNotStoredDecidesOnTheOldEntry(t *testing.T) {
 			Equal(t, "a value can be served stale", f.Local.Stale(f.Address("k").Hash, f.Keys.Of(old), false) != nil, !test.cleared)
 			if test.cleared {
 				Equal(t, "its digest and origin", a.Row.Digest+a.Origin, 0)
-				Equal(t, "reads from before the release are superseded", f.Target("k").Stamp != a.stamp, true)
+				Equal(t, "reads from before the release are superseded", f.Item("k").Stamp != a.stamp, true)
 			}
 		})
 	}

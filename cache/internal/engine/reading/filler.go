@@ -26,7 +26,7 @@ type filler struct {
 	churn   *churnTable
 	reloads *ReloadWatch
 
-	doubts refreshDoubts
+	emptyRefreshes emptyRefreshes
 }
 
 // loadResults is what remains to be done for a load whose callers have their answers.
@@ -56,7 +56,7 @@ func (fl *filler) answer(g *group, flights []*flight, run *loadRun, filled <-cha
 		a.tagSequence = run.tags.Sequence
 		a.ticket = run.ticket
 		a.filled = filled
-		a.doubtful = g.Outer.LacksContext() && fl.foundNothing(a)
+		a.suspect = g.Outer.LacksContext() && fl.foundNothing(a)
 
 		fill := fl.prepareFill(f, a, run, result)
 		fill = fl.route(&s, f, a, fill)
@@ -87,7 +87,7 @@ func (fl *filler) route(s *answering, f *flight, a *Answer, fill *store.Fill) *s
 	case f.degraded():
 		fl.storeDegraded(f, fill)
 		return fill
-	case fl.tiers.Superseded(&f.Target): // the store would refuse it too, unless the delete was lost
+	case fl.tiers.Superseded(&f.Item): // the store would refuse it too, unless the delete was lost
 		fl.Counters.FillsRefused.Add(1)
 		s.revoked = append(s.revoked, fill)
 		a.Origin = 0
@@ -127,7 +127,7 @@ func (fl *filler) discard(s *answering, f *flight, a *Answer) {
 // outdatesEntries reports whether a loaded answer is better than the entry that is kept for errors.
 func (a *Answer) outdatesEntries() bool {
 	builtFromStale := a.Err == nil && a.Reads.Degraded()
-	return a.DescribesRow() && !a.Stale && !builtFromStale && !a.doubtful
+	return a.DescribesRow() && !a.Stale && !builtFromStale && !a.suspect
 }
 
 // unusedLease returns the lease of a flight for its release. With clear, that also removes the value under it.
@@ -138,7 +138,7 @@ func (fl *filler) unusedLease(f *flight, clear bool) store.HeldLease {
 	}
 	held.Clear = true
 	held.Cleared = func() {
-		if !fl.tiers.Superseded(&f.Target) { // a concurrent read may have fetched the old entry
+		if !fl.tiers.Superseded(&f.Item) { // a concurrent read may have fetched the old entry
 			fl.tiers.Evict(f.Hash)
 		}
 	}
@@ -170,7 +170,7 @@ func (fl *filler) localExpiry(f *flight, a *Answer, fill *store.Fill, now server
 	if f.degraded() {
 		life = tiers.Lifetime{From: now, TTL: min(fill.TTL, fl.Client.DegradedTTL), Degraded: true}
 	}
-	expiry := min(fl.tiers.LocalExpiry(&f.Target, life), cmp.Or(fill.Expires, math.MaxInt64))
+	expiry := min(fl.tiers.LocalExpiry(&f.Item, life), cmp.Or(fill.Expires, math.MaxInt64))
 	if a.Reads != nil {
 		expiry = min(expiry, a.Reads.List().Until())
 	}

@@ -14,7 +14,7 @@ import (
 // flight is one read of one key through the store and the loader. Callers that request the key meanwhile share it.
 type flight struct {
 	// These fields do not change once it is in the table, except for the store's answer and the epoch.
-	tiers.Target
+	tiers.Item
 	group *group            // nil for a probe
 	need  freshness         // of the call that started it
 	began servertime.Client // set only for strict reads, and while the bus is not live

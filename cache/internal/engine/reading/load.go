@@ -74,7 +74,7 @@ func (r *resolver) storeFailed(f *flight) bool {
 // beginLoad records the state from before a load.
 func (r *resolver) beginLoad(g *group, flights []*flight) loadRun {
 	run := loadRun{began: r.Now(), tags: r.tiers.Validity.TagStamp(), ticket: r.verifier.NextTicket()}
-	run.nested = r.markLoading(flights, run.began)
+	run.nested = r.recordStart(flights, run.began)
 	if g.Session != nil { // the loader may pass its token on
 		run.nested = &mode.Mode{Consistent: run.nested.Consistent, Session: g.Session}
 	}
@@ -87,7 +87,7 @@ func (r *resolver) callLoader(g *group, flights []*flight, run *loadRun) {
 	lag := r.entries.NewLagCheck(run.began)
 	for i, f := range flights {
 		keys[i] = f.Key
-		lag.Add(&f.Target, f.degraded())
+		lag.Add(&f.Item, f.degraded())
 	}
 	purpose := flights[0].need.purpose
 	ctx, span := r.runner.StartSpan(&g.Group, flights[0].why(), len(keys))

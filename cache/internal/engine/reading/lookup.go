@@ -31,7 +31,7 @@ type lookupOptions struct {
 // lookup reads flights from the store and completes the hits. It returns the others in a new slice.
 func (fi *Finder) lookup(ctx context.Context, flights []*flight, options lookupOptions) (missed []*flight) {
 	if options.mayLease && len(flights) == 1 && flights[0].mayReadOrLease() {
-		fi.tiers.ReadOrLease(ctx, &flights[0].Target) // allocates nothing
+		fi.tiers.ReadOrLease(ctx, &flights[0].Item) // allocates nothing
 	} else {
 		fi.readBatch(ctx, flights, options.ReadOptions)
 	}
@@ -47,15 +47,15 @@ func (f *flight) mayReadOrLease() bool {
 }
 
 func (fi *Finder) readBatch(ctx context.Context, flights []*flight, options tiers.ReadOptions) {
-	targets := make([]*tiers.Target, 0, 1) // on the stack for a single key
-	targets = slices.Grow(targets, len(flights))
+	items := make([]*tiers.Item, 0, 1) // on the stack for a single key
+	items = slices.Grow(items, len(flights))
 	for _, f := range flights {
 		if f.readsStore() {
-			targets = append(targets, &f.Target)
+			items = append(items, &f.Item)
 		}
 	}
 
-	batch := fi.tiers.NewBatch(ctx, targets, options)
+	batch := fi.tiers.NewBatch(ctx, items, options)
 	if len(batch.Requests) > 0 {
 		fi.tiers.Store.Read(ctx, batch.Requests, batch.Options)
 	}
@@ -92,11 +92,11 @@ func (fi *Finder) resolveTags(ctx context.Context, flights []*flight) {
 	if !fi.Kind.Tagged {
 		return
 	}
-	targets := make([]*tiers.Target, 0, 1) // on the stack for a single key
+	items := make([]*tiers.Item, 0, 1) // on the stack for a single key
 	for _, f := range flights {
-		targets = append(targets, &f.Target)
+		items = append(items, &f.Item)
 	}
-	fi.entries.ResolveTags(ctx, targets...)
+	fi.entries.ResolveTags(ctx, items...)
 }
 
 // verifyDependencies sets flight.verified for the flights that have found an encoded entry.
@@ -142,7 +142,7 @@ func (fi *Finder) accept(f *flight) {
 		return
 	}
 
-	decoded, err := fi.entries.Decode(&f.Target, &f.Lookup, f.verified)
+	decoded, err := fi.entries.Decode(&f.Item, &f.Lookup, f.verified)
 	switch {
 	case err != nil:
 		fi.rejectUndecodable(f, err)
@@ -171,7 +171,7 @@ const hitsPerAge = 16
 
 // completeHit completes a flight with a valid entry from the store, and keeps a local copy.
 func (fi *Finder) completeHit(f *flight, decoded entry.Decoded) {
-	a := storedAnswer(&f.Target, decoded.Row, f.verified)
+	a := storedAnswer(&f.Item, decoded.Row, f.verified)
 	if f.need.purpose.countsHits() {
 		hits := fi.Counters.RedisHits.Add(1)
 		if hits%hitsPerAge == 0 {
@@ -190,14 +190,14 @@ func (fi *Finder) completeHit(f *flight, decoded entry.Decoded) {
 		a.Origin = 0
 		a.handedOff = true
 	} else {
-		cost := fi.entries.Cost(&f.Target, a.Row, decoded.Payload)
-		a.localExpiry = fi.tiers.StoreCopy(&f.Target, a.Row, cost, life)
+		cost := fi.entries.Cost(&f.Item, a.Row, decoded.Payload)
+		a.localExpiry = fi.tiers.StoreCopy(&f.Item, a.Row, cost, life)
 	}
 	fi.flights.complete(f, a)
 }
 
 // storedAnswer returns the answer for a row that was decoded from the store. inner is the result for its dependencies.
-func storedAnswer(target *tiers.Target, row *base.Row, inner tracking.Verified) Answer {
+func storedAnswer(item *tiers.Item, row *base.Row, inner tracking.Verified) Answer {
 	return Answer{
 		Row:         row,
 		Err:         base.Absence(row),
@@ -207,7 +207,7 @@ func storedAnswer(target *tiers.Target, row *base.Row, inner tracking.Verified) 
 		Origin:      row.Origin,
 		Tags:        row.Tags,
 		LagLimit:    inner.LagLimit,
-		tagSequence: target.Tags.Sequence,
+		tagSequence: item.Tags.Sequence,
 		ticket:      inner.Ticket,
 	}
 }

@@ -216,7 +216,7 @@ func TestProbe_PendingDeleteRemainsTheReasonForTheLoad(t *testing.T) {
 		f := newFixture(t, w)
 		f.LeavePending("k")
 		op := opsOf("k")[0]
-		f.Begin(&op.own.Target, f.Address("k"))
+		f.Begin(&op.own.Item, f.Address("k"))
 		later := flight{need: f.reader.needAfterProbe(op, f.Now())}
 		Equal(t, "the reason", later.why(), base.WhyBypassed)
 	})

@@ -76,7 +76,7 @@ func TestLoadSeparately_ResultIsAsCompleteAsAnEntry(t *testing.T) {
 			f.read(t.Context(), &Plan{Loader: f.Loader, Batch: true}, "child", "parent")
 
 			Equal(t, "it has a digest and tags", parent.Row.Digest != 0 && tracking.OwnTags(parent.Tags) != nil, true)
-			Equal(t, "its stamp", parent.stamp, f.Target("parent").Stamp)
+			Equal(t, "its stamp", parent.stamp, f.Item("parent").Stamp)
 			Equal(t, "it has a lag limit", parent.LagLimit != 0, text != "")
 			Equal(t, "loads of the parent", w.Loads(), 2)
 		})

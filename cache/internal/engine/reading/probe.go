@@ -56,7 +56,7 @@ func (r *Reader) replayPending(ops []*Op) bool {
 func (r *Reader) beginProbes(ops []*Op, consistent bool, flights []*flight) []*flight {
 	for _, op := range ops {
 		f := &op.own
-		r.tiers.Begin(&f.Target, op.Address)
+		r.tiers.Begin(&f.Item, op.Address)
 		if !consistent && r.completeFromFill(f) {
 			continue
 		}
@@ -134,13 +134,13 @@ func (r *Reader) notCachedAnswer(ctx context.Context, f *flight, since servertim
 		return notCached
 	}
 	// The enclosing load depends on the absence of the entry.
-	expiry := r.tiers.LocalExpiry(&f.Target, tiers.Lifetime{From: since, TTL: r.Policy.TTL})
+	expiry := r.tiers.LocalExpiry(&f.Item, tiers.Lifetime{From: since, TTL: r.Policy.TTL})
 	return &Answer{Err: base.ErrNotCached, noEntry: true, stamp: f.Stamp, localExpiry: expiry}
 }
 
 // Probe is the result of reading one key for another part of the engine.
 type Probe struct {
-	*tiers.Target
+	*tiers.Item
 	Answer *Answer // zero unless an entry was found
 }
 
@@ -163,9 +163,9 @@ func (fi *Finder) newProbes(keys []base.Address, purpose Purpose) ([]*flight, []
 	probes := make([]Probe, len(keys))
 	for i, key := range keys {
 		f := &flight{need: freshness{purpose: purpose}}
-		fi.tiers.Begin(&f.Target, key)
+		fi.tiers.Begin(&f.Item, key)
 		flights[i] = f
-		probes[i] = Probe{Target: &f.Target, Answer: &f.answer}
+		probes[i] = Probe{Item: &f.Item, Answer: &f.answer}
 	}
 	return flights, probes
 }

@@ -22,7 +22,7 @@ import (
 //	hit, old enough -> claim, once per RetryAfter -> lease on the existing value, one for all processes -> load -> fill
 //
 // A refresh is a flight that cannot be joined, so a caller that misses starts its own. It runs only if a load slot
-// is free. For its context, see doubts.go.
+// is free. For its context, see empty_refresh.go.
 type Refresher struct {
 	*base.Cache
 	tiers    *tiers.Tiers
@@ -154,23 +154,23 @@ func (r *Refresher) run(g *group, rows []*base.Row) {
 // reload passes the keys of rows to the lease step as if they had missed.
 func (r *Refresher) reload(g *group, rows []*base.Row) {
 	var flights []*flight
-	var targets []*tiers.Target
+	var items []*tiers.Item
 	for _, row := range rows {
 		address, err := r.Keys.Locate(r.Keys.Of(row))
 		if err != nil {
 			continue
 		}
 		f := &flight{group: g, need: freshness{purpose: background}}
-		r.tiers.Begin(&f.Target, address)
+		r.tiers.Begin(&f.Item, address)
 		if f.MayRead(tiers.ReadOptions{}) {
 			flights = append(flights, f)
-			targets = append(targets, &f.Target)
+			items = append(items, &f.Item)
 		}
 	}
 
-	lacksEpoch := slices.ContainsFunc(targets, func(t *tiers.Target) bool { return t.Epoch == 0 })
+	lacksEpoch := slices.ContainsFunc(items, func(t *tiers.Item) bool { return t.Epoch == 0 })
 	if lacksEpoch {
-		if ok := r.tiers.ReadEpoch(g.Context, targets); !ok {
+		if ok := r.tiers.ReadEpoch(g.Context, items); !ok {
 			return
 		}
 	}

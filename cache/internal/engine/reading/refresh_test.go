@@ -54,7 +54,7 @@ func TestRefresh_ReadsAnEpochThatIsNotCached(t *testing.T) {
 		f := newFixture(t, w, Refreshing)
 		f.age("k", "old")
 		w.Write("k", "new")
-		f.Validity.Epochs.MarkUnverified()
+		f.Validity.Epochs.SetUnverified()
 		f.refresh("k")
 		Equal(t, "the entry", f.Stored("k"), "new")
 	})
@@ -159,7 +159,7 @@ func TestRefresh_WarnsIfACallerFindsTheRowThatItMissed(t *testing.T) {
 }
 
 func TestDoubts_ConcernOneHashUntilItIsInvalidated(t *testing.T) {
-	var d refreshDoubts
+	var d emptyRefreshes
 	d.record(1, 5)
 	Equal(t, "another hash in its slot", d.contradicted(1+uint64(len(d.slots)), 5), false)
 	Equal(t, "a later generation", d.contradicted(1, 6), false)

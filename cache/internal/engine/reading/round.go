@@ -56,7 +56,7 @@ func (r *Reader) join(ctx context.Context, g *group, ops []*Op, arrived arrival,
 			mine = new(flight)
 			op.pinned = true
 		}
-		r.tiers.Begin(&mine.Target, op.Address)
+		r.tiers.Begin(&mine.Item, op.Address)
 		mine.need = op.need
 		mine.group = g
 

@@ -73,9 +73,9 @@ func (need *freshness) acceptsLoad(start *loadStart) bool {
 	return start.at >= need.since || sameLease
 }
 
-// markLoading records the start of a load, and returns the mode for the loader's own reads. Those may use the local
+// recordStart records the start of a load, and returns the mode for the loader's own reads. Those may use the local
 // tier only if no strict read gets the result, and if that is either not stored or verified by its readers.
-func (r *resolver) markLoading(flights []*flight, now servertime.Client) *mode.Mode {
+func (r *resolver) recordStart(flights []*flight, now servertime.Client) *mode.Mode {
 	nested := mode.Default
 	for _, f := range flights {
 		storedUnverified := !r.Kind.Tracked && !f.degraded()
@@ -193,7 +193,7 @@ func (a *Answer) laggedBefore(arrived arrival) bool {
 // suitsOnlyItsLoader reports whether an answer is incomplete because of the load that has started the flight, in a way
 // that does not apply to the caller with ctx.
 func (f *flight) suitsOnlyItsLoader(ctx context.Context, a *Answer) bool {
-	if a.doubtful && !loading.Enclosing(ctx).LacksContext() {
+	if a.suspect && !loading.Enclosing(ctx).LacksContext() {
 		return true
 	}
 	return a.Reads.InCycle() && f.group.Outer != nil

@@ -20,7 +20,7 @@ func TestJoin_NeedsTheSameKeyAndKindOfRead(t *testing.T) {
 		join := func(key string, need freshness) (joined bool) {
 			mine := &flight{need: need, group: new(group)}
 			mine.group.Open()
-			f.Begin(&mine.Target, f.Address(key))
+			f.Begin(&mine.Item, f.Address(key))
 			found, _ := f.reader.flights.join(mine, f.reader.arrive())
 			Equal(t, "the flight is marked as shared", found.shared, found != mine)
 			Equal(t, "its stamp is guarded", found.Guard != nil, true)
@@ -46,7 +46,7 @@ func TestJoin_RecordsTheStartOnlyIfAReadMayAskForIt(t *testing.T) {
 		f := newFixture(t, w)
 		timed := func(key string, need freshness) bool {
 			mine := &flight{need: need}
-			f.Begin(&mine.Target, f.Address(key))
+			f.Begin(&mine.Item, f.Address(key))
 			f.reader.flights.join(mine, f.reader.arrive())
 			return mine.began != 0
 		}
@@ -226,8 +226,8 @@ func TestSuitsOnlyItsLoader_CycleMattersOnlyInsideAnotherLoad(t *testing.T) {
 func TestMarkLoading_TrackedLeaseProvesNothing(t *testing.T) {
 	Run(t, func(t *testing.T, w *World) {
 		start := func(f *fixture, key string, need freshness) loadStart {
-			leased := &flight{Target: *f.Lease(store.LeaseToRead, key), need: need}
-			f.reader.resolver.markLoading([]*flight{leased}, 5)
+			leased := &flight{Item: *f.Lease(store.LeaseToRead, key), need: need}
+			f.reader.resolver.recordStart([]*flight{leased}, 5)
 			Equal(t, "the flight is loading", leased.loading.Load(), true)
 			if leased.start.lease == leased.Granted.Token {
 				leased.start.lease = frame.Token{1}

@@ -53,7 +53,7 @@ func (s *staleValues) replaceFailure(f *flight, failure *Answer) {
 
 // serve returns the last value of a key in place of a fresh one, and serves it locally for Policy.RetryAfter.
 func (s *staleValues) serve(f *flight, why base.Why) (a Answer, ok bool) {
-	if !s.Kind.ServesStale || !f.need.purpose.acceptsStale() || s.tiers.Superseded(&f.Target) {
+	if !s.Kind.ServesStale || !f.need.purpose.acceptsStale() || s.tiers.Superseded(&f.Item) {
 		return Answer{}, false
 	}
 	now := s.Now()
@@ -106,7 +106,7 @@ func (s *staleValues) fromStore(f *flight, now servertime.Client) (value staleVa
 
 	options := tracking.Options{Consistent: f.need.strict(), Stale: true}
 	inner := s.verifier.Verify(f.group.Values, options, &stored)[0]
-	decoded, err := s.entries.Decode(&f.Target, &stored, inner)
+	decoded, err := s.entries.Decode(&f.Item, &stored, inner)
 	if err != nil {
 		s.Counters.DecodeErrors.Add(1)
 	}
@@ -114,7 +114,7 @@ func (s *staleValues) fromStore(f *flight, now servertime.Client) (value staleVa
 		return staleValue{}, false
 	}
 
-	value = staleValue{Answer: storedAnswer(&f.Target, decoded.Row, inner), payload: decoded.Payload}
+	value = staleValue{Answer: storedAnswer(&f.Item, decoded.Row, inner), payload: decoded.Payload}
 	value.shareUntil = end
 	return value, true
 }
@@ -162,7 +162,7 @@ func (s *staleValues) keepLocally(f *flight, value *staleValue, reason uint8, no
 	life := tiers.Lifetime{From: now, TTL: min(s.Policy.StaleLocalTTL, left), StaleEnd: value.shareUntil}
 	var cost int64
 	if value.Tier == base.TierRedis {
-		cost = s.entries.Cost(&f.Target, row, value.payload)
+		cost = s.entries.Cost(&f.Item, row, value.payload)
 		life = s.tiers.UnverifiedSince(f.stale.ServerTime.Now, life)
 	} else {
 		cost = s.tiers.Local.Cost(f.Hash) // callers have this value, so it cannot be measured again
@@ -170,7 +170,7 @@ func (s *staleValues) keepLocally(f *flight, value *staleValue, reason uint8, no
 			return
 		}
 	}
-	s.tiers.StoreLocal(&f.Target, row, cost, life)
+	s.tiers.StoreLocal(&f.Item, row, cost, life)
 }
 
 // completeSlow answers the callers of a slow load with stale values, where there are any.

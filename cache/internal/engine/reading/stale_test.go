@@ -80,7 +80,7 @@ func TestStale_IsNotServedIfItMayBeInvalid(t *testing.T) {
 		during func(*fixture)
 	}{
 		"an invalidation": {during: func(f *fixture) { f.Invalidate("k") }},
-		"a gap":           {during: func(f *fixture) { f.Validity.Epochs.MarkUnverified() }},
+		"a gap":           {during: func(f *fixture) { f.Validity.Epochs.SetUnverified() }},
 		"another origin":  {origin: 7, during: func(*fixture) {}},
 		"a later copy of a superseded read": {during: func(f *fixture) {
 			f.Invalidate("k")
@@ -132,7 +132,7 @@ func TestStale_UnverifiedCopyNeedsFallbackStaleAndIsNotKept(t *testing.T) {
 		with.expire("k", "old")
 		for _, f := range []*fixture{with, without} {
 			f.Process.SetBus(store.BusDown)
-			f.Validity.Epochs.MarkUnverified()
+			f.Validity.Epochs.SetUnverified()
 		}
 		w.Down()
 		w.FailLoads(ErrInjected)

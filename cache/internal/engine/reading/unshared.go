@@ -113,20 +113,20 @@ func (u *unsharedLoads) loadSeparately(ctx context.Context, loader loading.Loade
 
 // loadEntry loads a key whose result becomes part of another entry, and so needs a digest, tags and a lag limit.
 func (u *unsharedLoads) loadEntry(ctx context.Context, loader loading.Loader, op *Op) *Answer {
-	target := new(tiers.Target)
-	u.tiers.Begin(target, op.Address)
+	item := new(tiers.Item)
+	u.tiers.Begin(item, op.Address)
 	lag := u.entries.NewLagCheck(u.Now())
-	lag.Add(target, target.DeletePending)
+	lag.Add(item, item.DeletePending)
 	lag.CheckKeys(ctx)
 
 	u.load(ctx, loader, op)
 	a := op.Result
 	lag.CheckTags(ctx, func(int) (*base.Row, error) { return a.Row, a.Err })
 	a.LagLimit = base.Earlier(a.LagLimit, lag.Limit(0))
-	a.stamp = target.Stamp
+	a.stamp = item.Stamp
 
 	if a.Err == nil || a.Err == base.ErrNotFound {
-		prepareEntry(u.entries, op.Key, a, target.Tags, u.entries.NegativeTTL(false))
+		prepareEntry(u.entries, op.Key, a, item.Tags, u.entries.NegativeTTL(false))
 	}
 	return a
 }

@@ -16,11 +16,11 @@ import (
 // holder is another process that is loading keys.
 type holder struct {
 	*Cache
-	leases map[string]*tiers.Target
+	leases map[string]*tiers.Item
 }
 
 func holdLeases(w *World, keys ...string) *holder {
-	h := &holder{Cache: w.Cache(func(s *Setup) { s.Policy.LeaseTTL = time.Hour }), leases: map[string]*tiers.Target{}}
+	h := &holder{Cache: w.Cache(func(s *Setup) { s.Policy.LeaseTTL = time.Hour }), leases: map[string]*tiers.Item{}}
 	for _, key := range keys {
 		h.leases[key] = h.Lease(store.LeaseToRead, key)
 	}

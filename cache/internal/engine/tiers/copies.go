@@ -42,9 +42,9 @@ func (t *Tiers) UnverifiedSince(at servertime.Client, life Lifetime) Lifetime {
 func (t *Tiers) Evict(hash uint64) uint32 { return t.evict(hash, nil) }
 
 // EvictFor is Evict for a step of a write, which it does not stop.
-func (t *Tiers) EvictFor(write *Target) uint32 { return t.evict(write.Hash, write) }
+func (t *Tiers) EvictFor(write *Item) uint32 { return t.evict(write.Hash, write) }
 
-func (t *Tiers) evict(hash uint64, except *Target) uint32 {
+func (t *Tiers) evict(hash uint64, except *Item) uint32 {
 	if successor := t.successor(); successor != nil {
 		return successor.evict(hash, except)
 	}
@@ -58,11 +58,11 @@ func (t *Tiers) evict(hash uint64, except *Target) uint32 {
 }
 
 // StoreCopy keeps a copy of a value in the local tier, if that holds copies. It returns when that expires, or 0.
-func (t *Tiers) StoreCopy(target *Target, row *base.Row, cost int64, life Lifetime) (expires servertime.Client) {
+func (t *Tiers) StoreCopy(item *Item, row *base.Row, cost int64, life Lifetime) (expires servertime.Client) {
 	if !t.Kind.KeepsCopies {
 		return 0
 	}
-	return t.StoreLocal(target, row, cost, life)
+	return t.StoreLocal(item, row, cost, life)
 }
 
 // derived is implemented by the tags of a row that was built from the entries of other caches.
@@ -75,12 +75,12 @@ type derived interface {
 
 // StoreLocal stores an entry in the local tier, unless its key was invalidated since the work began. It returns
 // the entry's expiry, or 0 if its life is too short.
-func (t *Tiers) StoreLocal(target *Target, row *base.Row, cost int64, life Lifetime) (expires servertime.Client) {
+func (t *Tiers) StoreLocal(item *Item, row *base.Row, cost int64, life Lifetime) (expires servertime.Client) {
 	if t.Ended() {
 		return 0
 	}
 	fresh := row.StaleReason == 0
-	expires = t.LocalExpiry(target, life)
+	expires = t.LocalExpiry(item, life)
 	staleEnd := life.StaleEnd
 
 	inner, isDerived := row.Tags.(derived)
@@ -101,27 +101,27 @@ func (t *Tiers) StoreLocal(target *Target, row *base.Row, cost int64, life Lifet
 	neverServed := expires == life.From && staleEnd <= life.From.Add(t.copyMargin())
 	if neverServed {
 		if fresh {
-			t.Local.Drop(target.Hash, target.Stamp) // the previous entry must not be served stale
+			t.Local.Drop(item.Hash, item.Stamp) // the previous entry must not be served stale
 		}
 		return 0
 	}
 
-	row.Stamp = target.Stamp
+	row.Stamp = item.Stamp
 	row.SetLifetime(expires, staleEnd)
 	row.ScheduleRefresh(t.Policy.RefreshAfter, life.End())
 	if row.Original {
-		t.putOriginal(target, row, cost)
+		t.putOriginal(item, row, cost)
 	} else {
-		t.Local.Put(target.Hash, row, cost)
+		t.Local.Put(item.Hash, row, cost)
 	}
 	return expires
 }
 
 // LocalExpiry returns until when a value may be served without reading the store again.
-func (t *Tiers) LocalExpiry(target *Target, life Lifetime) servertime.Client {
+func (t *Tiers) LocalExpiry(item *Item, life Lifetime) servertime.Client {
 	bus := t.BusState()
 	ttl := t.LocalTTL(life.TTL, bus, life.Degraded)
-	if bus == store.BusDisabled && target.Epoch != 0 { // another process may have called InvalidateAll since the epoch was read
+	if bus == store.BusDisabled && item.Epoch != 0 { // another process may have called InvalidateAll since the epoch was read
 		epochAge := life.From.Sub(t.Validity.Epochs.ReadAt())
 		ttl = min(ttl, t.Policy.LocalTTL-epochAge)
 	}

@@ -44,14 +44,14 @@ func TestLocalExpiry_CountsFromTheEpochOnlyWithoutABus(t *testing.T) {
 		const age = 5 * time.Second
 		live, noBus, unshared := w.Cache(), w.Process(WithoutBus).Cache("c"), w.LocalCache()
 		w.Sleep(age)
-		left := func(c *Cache, target *tiers.Target) time.Duration {
-			return time.Duration(c.LocalExpiry(target, lifeOf(c)) - c.Now())
+		left := func(c *Cache, item *tiers.Item) time.Duration {
+			return time.Duration(c.LocalExpiry(item, lifeOf(c)) - c.Now())
 		}
 
-		Equal(t, "a copy", left(live, live.Target("k")), TTL-servertime.Tick)
-		Equal(t, "the only entry", left(unshared, unshared.Target("k")), TTL)
-		Equal(t, "a copy without a bus", left(noBus, noBus.Target("k")), TTL-age-servertime.Tick)
-		Equal(t, "one that was loaded without the epoch", left(noBus, new(tiers.Target)), TTL-servertime.Tick)
+		Equal(t, "a copy", left(live, live.Item("k")), TTL-servertime.Tick)
+		Equal(t, "the only entry", left(unshared, unshared.Item("k")), TTL)
+		Equal(t, "a copy without a bus", left(noBus, noBus.Item("k")), TTL-age-servertime.Tick)
+		Equal(t, "one that was loaded without the epoch", left(noBus, new(tiers.Item)), TTL-servertime.Tick)
 	})
 }
 
@@ -85,11 +85,11 @@ func TestStoreLocal_SetsTheLifetime(t *testing.T) {
 	} {
 		Case(t, name, func(t *testing.T, w *World) {
 			c := w.Cache(Stale)
-			row, target := NewRow("k", "v"), c.Target("k")
+			row, item := NewRow("k", "v"), c.Item("k")
 			test.prepare(c, row)
-			expires := c.StoreLocal(target, row, 1, tiers.Lifetime{From: c.Now(), TTL: TTL, StaleEnd: c.Now().Add(TTL + StaleTTL)})
+			expires := c.StoreLocal(item, row, 1, tiers.Lifetime{From: c.Now(), TTL: TTL, StaleEnd: c.Now().Add(TTL + StaleTTL)})
 
-			Equal(t, "the stored entry", c.Local.Last(target.Hash), row)
+			Equal(t, "the stored entry", c.Local.Last(item.Hash), row)
 			c.Near("the expiry", expires, test.expires)
 			c.Near("the end of the stale period", row.End(), test.staleEnd)
 		})
@@ -104,9 +104,9 @@ func TestStoreLocal_ValueThatIsNeverServedRemovesTheOldOne(t *testing.T) {
 
 		stale := NewRow("k", "old")
 		stale.StaleReason = 1
-		Equal(t, "the expiry of a stale value", c.StoreLocal(c.Target("k"), stale, 1, brief), 0)
+		Equal(t, "the expiry of a stale value", c.StoreLocal(c.Item("k"), stale, 1, brief), 0)
 		Equal(t, "the entry after that", c.LocalRow("k"), old)
-		Equal(t, "the expiry of a new value", c.StoreLocal(c.Target("k"), NewRow("k", "new"), 1, brief), 0)
+		Equal(t, "the expiry of a new value", c.StoreLocal(c.Item("k"), NewRow("k", "new"), 1, brief), 0)
 		Equal(t, "the entry after that", c.LocalRow("k"), nil)
 	})
 }
@@ -139,7 +139,7 @@ func TestNew_LimitsTheLocalTier(t *testing.T) {
 			c := w.Cache(option)
 			for key := range 200 {
 				text := string(rune('A' + key))
-				c.StoreLocal(c.Target(text), NewRow(text, "v"), 1, lifeOf(c))
+				c.StoreLocal(c.Item(text), NewRow(text, "v"), 1, lifeOf(c))
 			}
 			return int(c.Local.Bytes())
 		}

@@ -200,7 +200,7 @@ func (v *Invalidator) receiveAll(removed store.Removal) {
 func (v *Invalidator) receiveDiscards(texts []string) {
 	for _, text := range texts {
 		if changed := v.tiers.Store.ReceiveDiscard(text); changed {
-			v.tiers.Validity.Epochs.MarkUnverified()
+			v.tiers.Validity.Epochs.SetUnverified()
 		}
 	}
 }

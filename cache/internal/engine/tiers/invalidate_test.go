@@ -33,8 +33,8 @@ func TestInvalidate_EvictsBeforeAndAfterTheDelete(t *testing.T) {
 		c.Copy("k", "old")
 		c.Spy().Before("Delete", func() {
 			Equal(t, "the copy before the delete", c.LocalRow("k"), nil)
-			target := c.Target("k")
-			c.StoreCopy(target, NewRow("k", "old"), 1, lifeOf(c)) // as a read that has begun earlier would
+			item := c.Item("k")
+			c.StoreCopy(item, NewRow("k", "old"), 1, lifeOf(c)) // as a read that has begun earlier would
 			Equal(t, "the copy of a concurrent read", Text(c.LocalRow("k")), "old")
 		})
 		c.Invalidate("k")
@@ -147,7 +147,7 @@ func TestInvalidate_RetrySparesLaterValuesOnlyWithoutALoader(t *testing.T) {
 	Run(t, func(t *testing.T, w *World) {
 		unlimited := func(c *Cache) bool {
 			c.LeavePending("k")
-			return c.Target("k").Cutoff.Covers(store.Unlimited)
+			return c.Item("k").Cutoff.Covers(store.Unlimited)
 		}
 		Equal(t, "with a loader, it deletes any value", unlimited(w.Cache()), true)
 		Equal(t, "without one, it deletes any value", unlimited(w.Cache(WithoutLoader)), false)

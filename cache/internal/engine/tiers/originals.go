@@ -29,10 +29,10 @@ type originalWrites struct {
 type keyWrites struct {
 	inFlight   int
 	overlapped bool
-	latest     *Target // the only one that may store its object; nil once that is stopped
+	latest     *Item // the only one that may store its object; nil once that is stopped
 }
 
-func (o *originalWrites) add(write *Target) {
+func (o *originalWrites) add(write *Item) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	others := o.byHash[write.Hash].inFlight
@@ -40,7 +40,7 @@ func (o *originalWrites) add(write *Target) {
 }
 
 // stop keeps the writes of a key from storing their objects. except may be nil.
-func (o *originalWrites) stop(hash uint64, except *Target) {
+func (o *originalWrites) stop(hash uint64, except *Item) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if writes, found := o.byHash[hash]; found && writes.latest != except {
@@ -49,14 +49,14 @@ func (o *originalWrites) stop(hash uint64, except *Target) {
 	}
 }
 
-func (o *originalWrites) mayStore(write *Target) bool {
+func (o *originalWrites) mayStore(write *Item) bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	return o.byHash[write.Hash].latest == write
 }
 
 // BeginWrite is EvictFor at the start of a write. The caller must call EndWrite.
-func (t *Tiers) BeginWrite(write *Target) (generation uint32) {
+func (t *Tiers) BeginWrite(write *Item) (generation uint32) {
 	if t.HoldsOriginals() {
 		t.writes.add(write)
 	}
@@ -64,7 +64,7 @@ func (t *Tiers) BeginWrite(write *Target) (generation uint32) {
 }
 
 // putOriginal stores the object of a write, unless that was stopped.
-func (t *Tiers) putOriginal(write *Target, row *base.Row, cost int64) {
+func (t *Tiers) putOriginal(write *Item, row *base.Row, cost int64) {
 	t.Local.PutWritten(write.Hash, row, cost, func() bool { return t.writes.mayStore(write) })
 }
 

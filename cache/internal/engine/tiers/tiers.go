@@ -1,4 +1,4 @@
-// Package tiers keeps the two tiers of a cache in agreement. It decides when the store may be read (target.go), how
+// Package tiers keeps the two tiers of a cache in agreement. It decides when the store may be read (item.go), how
 // long a local copy lives (copies.go), how an invalidation reaches both tiers (invalidate.go), and which live objects it
 // keeps (originals.go).
 package tiers
@@ -60,7 +60,7 @@ func (t *Tiers) successor() *Tiers {
 // It fails only if the client closes while Redis is unreachable.
 func (t *Tiers) DiscardLoaded(ctx context.Context) (ok bool) {
 	ok = t.Store.DiscardLoaded(ctx)
-	t.Validity.Epochs.MarkUnverified()
+	t.Validity.Epochs.SetUnverified()
 	return ok
 }
 

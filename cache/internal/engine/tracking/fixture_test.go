@@ -38,7 +38,7 @@ func (f *fixture) hit(key, text string) tracking.Read {
 
 // noEntry describes a read that has found nothing.
 func (f *fixture) noEntry(key string) tracking.Read {
-	return tracking.Read{Inner: f.inner.Tiers, Key: &key, NoEntry: true, Stamp: f.inner.Target(key).Stamp, LocalExpiry: f.inner.Now().Add(TTL)}
+	return tracking.Read{Inner: f.inner.Tiers, Key: &key, NoEntry: true, Stamp: f.inner.Item(key).Stamp, LocalExpiry: f.inner.Now().Add(TTL)}
 }
 
 // record returns the finished recording of a load.

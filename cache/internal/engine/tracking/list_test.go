@@ -29,7 +29,7 @@ func TestList_NoticesWhatChangesAnInnerEntry(t *testing.T) {
 		"its key":          {func(f *fixture) { f.inner.Invalidate("k") }, unchanged{}},
 		"its tag":          {func(f *fixture) { f.inner.Process.InvalidateTag("red") }, unchanged{}},
 		"its cache":        {func(f *fixture) { f.inner.Invalidator.InvalidateAll(f.t.Context()) }, unchanged{}},
-		"a gap":            {func(f *fixture) { f.inner.Validity.Epochs.MarkUnverified() }, unchanged{}},
+		"a gap":            {func(f *fixture) { f.inner.Validity.Epochs.SetUnverified() }, unchanged{}},
 		"a refresh":        {func(f *fixture) { f.inner.Copy("k", "new|red") }, unchanged{}},
 		"another value":    {reload("new|red"), unchanged{}},
 		"an equal value":   {reload("v|red"), unchanged{byValue: true}},

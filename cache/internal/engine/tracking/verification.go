@@ -20,7 +20,7 @@ type verification struct {
 	now    servertime.Client
 
 	checks []check // those that no local copy has answered
-	reads  map[readID]*tiers.Target
+	reads  map[readID]*tiers.Item
 	caches []innerReads
 }
 
@@ -28,13 +28,13 @@ type verification struct {
 type check struct {
 	*dependency
 	result *Verified
-	read   *tiers.Target
+	read   *tiers.Item
 }
 
 // innerReads are the reads of one inner cache.
 type innerReads struct {
-	inner   *tiers.Tiers
-	targets []*tiers.Target
+	inner *tiers.Tiers
+	items []*tiers.Item
 }
 
 // add decodes a list, and checks what it can in the local tiers. An entry without a list is invalid.
@@ -113,26 +113,26 @@ func (v *verification) acceptCopy(result *Verified, d *dependency, row *base.Row
 }
 
 // readOf returns the read of a dependency's key, which all entries of the verification share.
-func (v *verification) readOf(d *dependency) *tiers.Target {
+func (v *verification) readOf(d *dependency) *tiers.Item {
 	id := readID{inner: d.inner, key: d.Key}
-	if target := v.reads[id]; target != nil {
-		return target
+	if item := v.reads[id]; item != nil {
+		return item
 	}
 
-	target := new(tiers.Target)
-	d.inner.Begin(target, base.Address{Physical: d.inner.Keys.Prefix + d.Key, Hash: d.hash})
+	item := new(tiers.Item)
+	d.inner.Begin(item, base.Address{Physical: d.inner.Keys.Prefix + d.Key, Hash: d.hash})
 	if v.reads == nil {
-		v.reads = map[readID]*tiers.Target{}
+		v.reads = map[readID]*tiers.Item{}
 	}
-	v.reads[id] = target
+	v.reads[id] = item
 
 	i := slices.IndexFunc(v.caches, func(c innerReads) bool { return c.inner == d.inner })
 	if i < 0 {
 		i = len(v.caches)
 		v.caches = append(v.caches, innerReads{inner: d.inner})
 	}
-	v.caches[i].targets = append(v.caches[i].targets, target)
-	return target
+	v.caches[i].items = append(v.caches[i].items, item)
+	return item
 }
 
 // finish judges the remaining dependencies by the entries in the store.
@@ -162,7 +162,7 @@ func (v *verification) finish(ctx context.Context) {
 func (v *verification) readStore(ctx context.Context) {
 	var batches []store.Batch
 	for _, c := range v.caches {
-		batch := c.inner.NewBatch(ctx, c.targets, tiers.ReadOptions{Probe: true, Latest: v.Consistent})
+		batch := c.inner.NewBatch(ctx, c.items, tiers.ReadOptions{Probe: true, Latest: v.Consistent})
 		if len(batch.Requests) > 0 {
 			batches = append(batches, batch)
 		}

@@ -35,7 +35,7 @@ func TestVerify_JudgesAnInnerEntryInTheStore(t *testing.T) {
 		"expired":           {func(f *fixture) { f.Sleep(TTL + time.Second) }, verdicts{invalid, valid}},
 		"an invalid tag":    {func(f *fixture) { f.inner.Process.InvalidateTag("red") }, verdicts{invalid, invalid}},
 		"a pending delete":  {func(f *fixture) { f.inner.LeavePending("k") }, verdicts{invalid, invalid}},
-		"a closed cache":    {func(f *fixture) { f.inner.MarkStopped() }, verdicts{invalid, invalid}},
+		"a closed cache":    {func(f *fixture) { f.inner.SetStopped() }, verdicts{invalid, invalid}},
 		"no longer tagged":  {func(f *fixture) { f.inner = f.inner.Process.Cache("inner") }, verdicts{invalid, invalid}},
 		"Redis is down":     {func(f *fixture) { f.Down() }, verdicts{unknown, unknown}},
 		"tags are not read": {func(f *fixture) { f.inner.Process.BreakTags() }, verdicts{unknown, unknown}},

@@ -14,9 +14,9 @@ import (
 // scripted is a store whose swaps have a fixed result.
 type scripted struct {
 	store.Store
-	err     error
-	inDoubt time.Duration
-	applies bool
+	err         error
+	mayApplyFor time.Duration
+	applies     bool
 }
 
 func (s scripted) Swap(ctx context.Context, swaps []*store.Swap) {
@@ -25,7 +25,7 @@ func (s scripted) Swap(ctx context.Context, swaps []*store.Swap) {
 	}
 	for _, swap := range swaps {
 		swap.Err = s.err
-		swap.InDoubt = s.inDoubt
+		swap.MayApplyFor = s.mayApplyFor
 	}
 }
 
@@ -161,7 +161,7 @@ func TestChange_FailsWithTheReason(t *testing.T) {
 		prepare func(*fixture)
 		want    error
 	}{
-		"a closed cache":      {WithoutLoader, "v", (*fixture).MarkStopped, base.ErrClosed},
+		"a closed cache":      {WithoutLoader, "v", (*fixture).SetStopped, base.ErrClosed},
 		"an outage":           {WithoutLoader, "v", func(f *fixture) { f.w.Down() }, base.ErrUnavailable},
 		"a failing codec":     {FailingEncode, "v", func(*fixture) {}, base.ErrCodec},
 		"a failing tag hook":  {Tagged, "v|", func(*fixture) {}, errNotAdmitted},
@@ -173,7 +173,7 @@ func TestChange_FailsWithTheReason(t *testing.T) {
 		"endless contention":  {WithoutLoader, "v", swapFails(store.ErrChanged), errContended},
 		"Close between attempts": {WithoutLoader, "v", func(f *fixture) {
 			swapFails(store.ErrWriting)(f)
-			f.Spy().After("Swap", f.MarkStopped)
+			f.Spy().After("Swap", f.SetStopped)
 		}, base.ErrClosed},
 	} {
 		Case(t, name, func(t *testing.T, w *World) {
@@ -216,7 +216,7 @@ func TestChange_SwapInDoubtEvictsAgainWhenItCanNoLongerApply(t *testing.T) {
 		f := newFixture(t, w, WithoutLoader)
 		f.Put("k", "old")
 		shared := f.Store
-		f.Store = scripted{Store: shared, err: ErrInjected, inDoubt: time.Second}
+		f.Store = scripted{Store: shared, err: ErrInjected, mayApplyFor: time.Second}
 		f.has(f.change(Replace, "k", "new"), false, base.ErrUnknown)
 		f.Copy("k", "old")
 		w.Sleep(time.Second)

@@ -121,8 +121,8 @@ func TestUpdate_OfAnOriginalLetsAnInvalidationStopReads(t *testing.T) {
 	Run(t, func(t *testing.T, w *World) {
 		f := newFixture(t, w, LocalOnly, WithoutLoader)
 		_, err := f.writer.Update(t.Context(), NewRow("k", "v"), func(context.Context) error {
-			var read *tiers.Target
-			f.Spy().Before("Delete", func() { read = f.Target("k") })
+			var read *tiers.Item
+			f.Spy().Before("Delete", func() { read = f.Item("k") })
 			f.Invalidate("k")
 			Equal(t, "a read during the delete is superseded", f.Superseded(read), true)
 			return nil

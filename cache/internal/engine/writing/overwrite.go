@@ -38,14 +38,14 @@ func (s *Swapper) skipRead(ctx context.Context, changes []*Change) {
 
 	for _, c := range changes {
 		c.sequence = s.tiers.Pending.Next()
-		target := new(tiers.Target)
-		s.tiers.Begin(target, c.address)
-		target.Epoch = epoch
-		target.TagsSynced = true // there are none
+		item := new(tiers.Item)
+		s.tiers.Begin(item, c.address)
+		item.Epoch = epoch
+		item.TagsSynced = true // there are none
 		if epoch != 0 {
-			target.State = store.StateMiss
+			item.State = store.StateMiss
 		}
-		c.read = &reading.Probe{Target: target, Answer: new(reading.Answer)}
+		c.read = &reading.Probe{Item: item, Answer: new(reading.Answer)}
 	}
 }
 

@@ -99,7 +99,7 @@ func TestSet_InvalidatesWhatItMustNotStore(t *testing.T) {
 		w.Down()
 		Is(t, tracked.set("other", "v"), pending.ErrUnconfirmed)
 		w.Up()
-		f.MarkStopped()
+		f.SetStopped()
 		Equal(t, "in a closed cache", set(f, Bypass(t.Context()), base.ErrClosed), "old")
 	})
 }

@@ -128,7 +128,7 @@ func (s *Swapper) hasHigherStaleVersion(c *Change) bool {
 	if !read.Stale || !c.isOlderThan(read.Version()) {
 		return false
 	}
-	return s.entries.InvalidVersion(read.Target, &read.Lookup) == 0
+	return s.entries.InvalidVersion(read.Item, &read.Lookup) == 0
 }
 
 // isOlderThan reports whether the value of a change has a version, and that is lower than another.
@@ -252,7 +252,7 @@ func (s *Swapper) completeSwap(c *Change, tags validity.TagStamp) bool {
 	swap.TagNumber = tags.Number
 	keptLocally := swap.Loaded || !s.Kind.Shared
 	if keptLocally {
-		swap.Cost = s.entries.Cost(c.read.Target, row, swap.Payload)
+		swap.Cost = s.entries.Cost(c.read.Item, row, swap.Payload)
 	}
 	return true
 }
@@ -264,7 +264,7 @@ func (s *Swapper) declineLagging(ctx context.Context, changes []*Change) (rest [
 	}
 	lag := s.entries.NewLagCheck(s.Now())
 	for _, c := range changes {
-		lag.Add(c.read.Target, c.read.DeletePending)
+		lag.Add(c.read.Item, c.read.DeletePending)
 	}
 	lag.CheckKeys(ctx)
 	lag.CheckTags(ctx, func(i int) (*base.Row, error) { return changes[i].swap.Entry, nil })
@@ -286,7 +286,7 @@ func (s *Swapper) finishOffer(c *Change, sent servertime.Client) {
 	case lostRace(swap), swap.Err == store.ErrOlder:
 		c.decline()
 	case swap.Err == nil:
-		s.tiers.StoreCopy(c.read.Target, swap.Entry, swap.Cost, tiers.FillLifetime(&swap.Fill, sent))
+		s.tiers.StoreCopy(c.read.Item, swap.Entry, swap.Cost, tiers.FillLifetime(&swap.Fill, sent))
 		c.succeed(nil)
 	default:
 		c.fail(s.swapError(swap))
@@ -302,8 +302,8 @@ func (s *Swapper) finishWrite(condition Condition, c *Change) {
 	s.tiers.Evict(hash)
 
 	if !store.Applied(swap.Err) {
-		if swap.InDoubt > 0 && s.Kind.KeepsCopies { // a process does not receive its own messages
-			time.AfterFunc(swap.InDoubt, func() { s.tiers.Evict(hash) })
+		if swap.MayApplyFor > 0 && s.Kind.KeepsCopies { // a process does not receive its own messages
+			time.AfterFunc(swap.MayApplyFor, func() { s.tiers.Evict(hash) })
 		}
 		c.fail(s.swapError(swap))
 		return
@@ -339,7 +339,7 @@ func lostRace(swap *store.Swap) bool {
 // swapError returns the caller's error for a swap that has failed.
 func (s *Swapper) swapError(swap *store.Swap) error {
 	switch {
-	case swap.InDoubt > 0:
+	case swap.MayApplyFor > 0:
 		return fmt.Errorf("%w: %w", base.ErrUnknown, swap.Err)
 	case s.Kind.Shared && swap.Err != store.ErrNewer:
 		return unavailableError{swap.Err}

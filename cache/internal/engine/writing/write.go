@@ -39,7 +39,7 @@ func NewWriter(t *tiers.Tiers, entries *entry.Converter, invalidator *tiers.Inva
 
 // write is one attempt to write a key.
 type write struct {
-	tiers.Target
+	tiers.Item
 	lastWins bool // it must leave a value even if it races with another write
 
 	// These fields are set by begin.
@@ -82,7 +82,7 @@ func (wr *Writer) begin(ctx context.Context, writes ...*write) *store.Renewal {
 	requests := make([]*store.Request, len(writes))
 	for i, w := range writes {
 		w.Snapshot = snapshot
-		w.Stamp.Key = wr.tiers.BeginWrite(&w.Target)
+		w.Stamp.Key = wr.tiers.BeginWrite(&w.Item)
 		w.Epoch = epoch
 		w.sequence = wr.tiers.Pending.Next()
 		w.began = began
@@ -184,7 +184,7 @@ func (wr *Writer) prepare(w *write) bool {
 
 	w.fill.Request = &w.Request
 	w.fill.TagNumber = w.Tags.Number
-	w.fill.Cost = wr.entries.Cost(&w.Target, row, w.fill.Payload)
+	w.fill.Cost = wr.entries.Cost(&w.Item, row, w.fill.Payload)
 	if w.lastWins {
 		w.fill.Overlap = wr.Client.WriteBudget // a fill that has timed out is refused
 	}
@@ -203,7 +203,7 @@ func (wr *Writer) mayHaveInvalidVersions() bool {
 
 // replaceInvalidVersion repeats a fill if the higher version that refused it was invalidated by a tag, or discarded.
 func (wr *Writer) replaceInvalidVersion(ctx context.Context, w *write) {
-	present := w.Target
+	present := w.Item
 	found, err := wr.tiers.Store.Inspect(ctx, &present.Request)
 	if err != nil {
 		return
@@ -250,7 +250,7 @@ func (wr *Writer) finish(ctx context.Context, w *write, sent servertime.Client) 
 		undisturbed := generation == w.Stamp.Key+ownEvictions
 		if undisturbed || w.fill.Entry.Original { // StoreCopy has an exact check for an original
 			w.Stamp.Key = generation
-			wr.tiers.StoreCopy(&w.Target, w.fill.Entry, w.fill.Cost, tiers.FillLifetime(&w.fill, sent))
+			wr.tiers.StoreCopy(&w.Item, w.fill.Entry, w.fill.Cost, tiers.FillLifetime(&w.fill, sent))
 		}
 	}
 }
@@ -260,5 +260,5 @@ func (wr *Writer) evictPrevious(w *write) uint32 {
 	if w.fill.Err == store.ErrSuperseded { // an original belongs to the later write
 		return wr.tiers.EvictUnlessOriginal(w.Hash)
 	}
-	return wr.tiers.EvictFor(&w.Target)
+	return wr.tiers.EvictFor(&w.Item)
 }

@@ -29,7 +29,7 @@ func (c *Client) Idle(t testing.TB) {
 // DropLocal makes all local entries of a client unusable, and changes nothing else.
 func (c *Client) DropLocal() {
 	for _, cache := range stateOf(c).members() {
-		cache.Tiers.Validity.All.MarkUnverified()
+		cache.Tiers.Validity.All.SetUnverified()
 	}
 }
 
@@ -52,7 +52,7 @@ func (c *Client) Poll(ctx context.Context) { stateOf(c).poll(ctx) }
 
 // MissAnything simulates a gap of the bus.
 func (c *Client) MissAnything() {
-	stateOf(c).markUnverified()
+	stateOf(c).setUnverified()
 }
 
 // EpochKey returns the Redis key of a cache's epoch.

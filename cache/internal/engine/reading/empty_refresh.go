@@ -8,7 +8,7 @@ import (
 // A refresh runs without a caller's context. A loader that takes the tenant from there finds no rows, so a
 // refresh that finds nothing only removes the entry, and the next caller's load decides. The loads that its loader
 // starts in other caches lack that context too, so their failures and empty results are neither stored nor given to
-// callers; see Answer.doubtful. Those of an audit are never stored; see forAudit.
+// callers; see Answer.suspect. Those of an audit are never stored; see forAudit.
 
 // distrustRefresh reports whether the result of a refresh must not be stored, because it may be due to a missing
 // context. It warns if a caller's load contradicts such a result.
@@ -17,7 +17,7 @@ func (fl *filler) distrustRefresh(f *flight, a *Answer) bool {
 		return false
 	}
 	if !f.isRefresh() {
-		if !fl.foundNothing(a) && fl.doubts.contradicted(f.Hash, f.Stamp.Key) {
+		if !fl.foundNothing(a) && fl.emptyRefreshes.contradicted(f.Hash, f.Stamp.Key) {
 			fl.Log.Warn("nearside: a background refresh found nothing, but a caller's load found the row; " +
 				"if the loader needs context values such as a tenant, set Hooks.BackgroundContext")
 		}
@@ -31,7 +31,7 @@ func (fl *filler) distrustRefresh(f *flight, a *Answer) bool {
 	if fl.Kind.KeepsCopies {
 		generation++ // the copy is evicted again once the entry has left the store
 	}
-	fl.doubts.record(f.Hash, generation)
+	fl.emptyRefreshes.record(f.Hash, generation)
 	return true
 }
 
@@ -61,32 +61,32 @@ func isEmpty(v reflect.Value) bool {
 	return false
 }
 
-// refreshDoubts remembers some keys for which a refresh found nothing.
-type refreshDoubts struct {
-	slots  [64]atomic.Pointer[refreshDoubt]
+// emptyRefreshes remembers some keys for which a refresh found nothing.
+type emptyRefreshes struct {
+	slots  [64]atomic.Pointer[emptyRefresh]
 	warned atomic.Bool
 }
 
-type refreshDoubt struct {
+type emptyRefresh struct {
 	hash       uint64
 	generation uint32 // a later one means that the row was invalidated, so it may really have changed
 }
 
-func (d *refreshDoubts) slot(hash uint64) *atomic.Pointer[refreshDoubt] {
+func (d *emptyRefreshes) slot(hash uint64) *atomic.Pointer[emptyRefresh] {
 	return &d.slots[hash%uint64(len(d.slots))]
 }
 
-func (d *refreshDoubts) record(hash uint64, generation uint32) {
-	d.slot(hash).Store(&refreshDoubt{hash: hash, generation: generation})
+func (d *emptyRefreshes) record(hash uint64, generation uint32) {
+	d.slot(hash).Store(&emptyRefresh{hash: hash, generation: generation})
 }
 
 // contradicted reports, at most once, whether a row that was loaded under a generation was missing in a refresh.
-func (d *refreshDoubts) contradicted(hash uint64, generation uint32) bool {
-	doubt := d.slot(hash).Load()
-	if doubt == nil || doubt.hash != hash {
+func (d *emptyRefreshes) contradicted(hash uint64, generation uint32) bool {
+	found := d.slot(hash).Load()
+	if found == nil || found.hash != hash {
 		return false
 	}
-	invalidatedSince := int32(generation-doubt.generation) > 0
+	invalidatedSince := int32(generation-found.generation) > 0
 	if invalidatedSince {
 		return false
 	}

@@ -11,29 +11,29 @@ import (
 // errMoved means that the DSN no longer leads to the server of a session.
 var errMoved = errors.New("Config.DSN now leads to another server, or the server has replicated changes without logging them")
 
-// reportedProbes is the number of consecutive failed probes that is reported.
-const reportedProbes = 3
+// reportedChecks is the number of consecutive failed checks that is reported.
+const reportedChecks = 3
 
-// probe opens a new connection to detect a failover that leaves the old primary running. Its other failures do not end
+// checkConnection opens a new connection to detect a failover that leaves the old primary running. Its other failures do not end
 // the session, because a full server or a changed password is no reason to stop reading.
 //
-// A standby normally does not probe, so that a changed password costs one failed login however many instances there are.
+// A standby normally does not check, so that a changed password costs one failed login however many instances there are.
 // It notices a failover when it gets the lock that the reader has left.
-func (s *session) probe(ctx context.Context, server *serverState) error {
+func (s *session) checkConnection(ctx context.Context, server *serverState) error {
 	awaitsGrant := s.upstream.hidden != ""
 	if s.reader.Load() == nil && !awaitsGrant {
 		return nil
 	}
 	brief, cancel := context.WithTimeout(ctx, timeout/4) // it must end before the idle connection of the session does
 	defer cancel()
-	s.probeErr = s.connectAnew(brief, server, awaitsGrant)
+	s.checkErr = s.connectAnew(brief, server, awaitsGrant)
 	switch {
-	case errors.Is(s.probeErr, errMoved), errors.Is(s.probeErr, errResolved):
-		return s.probeErr
-	case s.probeErr == nil:
-		s.failedProbes = 0
+	case errors.Is(s.checkErr, errMoved), errors.Is(s.checkErr, errResolved):
+		return s.checkErr
+	case s.checkErr == nil:
+		s.failedChecks = 0
 	default:
-		s.failedProbes++
+		s.failedChecks++
 	}
 	return nil
 }
@@ -59,13 +59,13 @@ func (s *session) connectAnew(ctx context.Context, server *serverState, awaitsGr
 	return nil
 }
 
-func (s *session) probeFindings() []cache.Finding {
-	if s.failedProbes < reportedProbes {
+func (s *session) connectionFindings() []cache.Finding {
+	if s.failedChecks < reportedChecks {
 		return nil
 	}
 	return []cache.Finding{{
 		Severity: cache.SeverityWarning,
-		What:     fmt.Sprintf("the feed %s cannot open a new connection: %v", s.name, s.probeErr),
+		What:     fmt.Sprintf("the feed %s cannot open a new connection: %v", s.name, s.checkErr),
 		Why:      "it may be following a former primary, and cannot reconnect",
 		Do:       "check that the server to which Config.DSN leads now accepts the feed's login",
 	}}

@@ -7,29 +7,29 @@ import (
 	"slices"
 )
 
-//go:embed probe.lua
-var probeLua string
+//go:embed survey.lua
+var surveyLua string
 
-var probeScript = NewScript("probe", probeLua).Repeatable()
+var surveyScript = NewScript("survey", surveyLua).Repeatable()
 
-// probeKeys makes the chance of missing a second shard one in 2^23.
-const probeKeys = 24
+// surveyKeys makes the chance of missing a second shard one in 2^23.
+const surveyKeys = 24
 
 // Sender sends commands in one round trip, like Client.Do.
 type Sender = func(context.Context, ...*Command) error
 
-// Report is the result of Probe.
+// Report is the result of Survey.
 type Report struct {
 	Servers      int // that scripts reached; 0 if unknown
 	Restrictions []Restriction
 }
 
-// Probe runs a script under many keys with the given prefix, and stores nothing. Unless channel is
+// Survey runs a script under many keys with the given prefix, and stores nothing. Unless channel is
 // empty, it also publishes there.
-func Probe(ctx context.Context, do Sender, prefix, channel string) (Report, error) {
-	commands := make([]*Command, probeKeys)
+func Survey(ctx context.Context, do Sender, prefix, channel string) (Report, error) {
+	commands := make([]*Command, surveyKeys)
 	for i := range commands {
-		commands[i] = probeScript.Command(ctx, prefix+rand.Text(), channel)
+		commands[i] = surveyScript.Command(ctx, prefix+rand.Text(), channel)
 	}
 	if err := do(ctx, commands...); err != nil {
 		return Report{}, err

@@ -9,9 +9,9 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/validity"
 )
 
-// Target is a key that is being read or written, with the invalidation state from before that began. It also carries
+// Item is a key that is being read or written, with the invalidation state from before that began. It also carries
 // the store's latest answer.
-type Target struct {
+type Item struct {
 	store.Request
 	validity.Snapshot
 
@@ -21,8 +21,8 @@ type Target struct {
 	Guard *sync.Mutex
 }
 
-// SetAddress sets the key of a target.
-func (t *Target) SetAddress(address base.Address) {
+// SetAddress sets the key of an item.
+func (t *Item) SetAddress(address base.Address) {
 	t.Key = address.Key
 	t.Physical = address.Physical
 	t.Hash = address.Hash
@@ -30,18 +30,18 @@ func (t *Target) SetAddress(address base.Address) {
 
 // Begin starts the read of a key. Taking the snapshot first ensures that a concurrent invalidation is either seen as
 // pending or supersedes the read (design rules 2 and 11).
-func (t *Tiers) Begin(target *Target, address base.Address) {
-	target.SetAddress(address)
-	target.Snapshot, target.Epoch = t.Validity.Snapshot(address.Hash)
+func (t *Tiers) Begin(item *Item, address base.Address) {
+	item.SetAddress(address)
+	item.Snapshot, item.Epoch = t.Validity.Snapshot(address.Hash)
 
 	sequence, cutoff := t.Pending.Newest(address.Physical)
-	target.DeletePending = sequence != 0
-	target.Cutoff = cutoff
+	item.DeletePending = sequence != 0
+	item.Cutoff = cutoff
 }
 
 // Superseded reports whether the key or the whole cache was invalidated since the work began.
-func (t *Tiers) Superseded(target *Target) bool {
-	return t.Validity.Invalidated(target.Stamp, target.Hash)
+func (t *Tiers) Superseded(item *Item) bool {
+	return t.Validity.Invalidated(item.Stamp, item.Hash)
 }
 
 // ReadOptions modify a read of the store.
@@ -50,9 +50,9 @@ type ReadOptions struct {
 	Latest bool // the epoch and the tags must be read too
 }
 
-// MayRead reports whether the store may be read for a target. A pending delete forbids that (design rule 7), except
+// MayRead reports whether the store may be read for an item. A pending delete forbids that (design rule 7), except
 // that a probe can ask for a value that a replayed delete spares.
-func (t *Target) MayRead(options ReadOptions) bool {
+func (t *Item) MayRead(options ReadOptions) bool {
 	switch {
 	case t.State == store.StateGranted:
 		return false
@@ -70,32 +70,32 @@ func (t *Tiers) ReplayPending(physical string) bool {
 }
 
 // ReadOrLease reads a key whose epoch is known. If the key is absent, the same command may take its lease.
-func (t *Tiers) ReadOrLease(ctx context.Context, target *Target) {
-	target.TagsSynced = t.Validity.SyncTags(ctx)
-	likelyAbsent := t.hints.take(target.Hash)
-	t.Store.ReadOrLease(ctx, &target.Request, likelyAbsent)
+func (t *Tiers) ReadOrLease(ctx context.Context, item *Item) {
+	item.TagsSynced = t.Validity.SyncTags(ctx)
+	likelyAbsent := t.hints.take(item.Hash)
+	t.Store.ReadOrLease(ctx, &item.Request, likelyAbsent)
 }
 
-// NewBatch prepares the read of the targets that may be read. The epoch is read along with them if one lacks it.
-func (t *Tiers) NewBatch(ctx context.Context, targets []*Target, options ReadOptions) store.Batch {
-	var lackEpoch []*Target
-	requests := make([]*store.Request, 0, len(targets))
+// NewBatch prepares the read of the items that may be read. The epoch is read along with them if one lacks it.
+func (t *Tiers) NewBatch(ctx context.Context, items []*Item, options ReadOptions) store.Batch {
+	var lackEpoch []*Item
+	requests := make([]*store.Request, 0, len(items))
 	tagsSynced := false
-	for _, target := range targets {
-		if !target.MayRead(options) {
+	for _, item := range items {
+		if !item.MayRead(options) {
 			continue
 		}
 		if len(requests) == 0 {
 			tagsSynced = t.Validity.SyncTags(ctx)
 		}
-		target.TagsSynced = tagsSynced
-		requests = append(requests, &target.Request)
+		item.TagsSynced = tagsSynced
+		requests = append(requests, &item.Request)
 
 		if options.Latest {
-			target.Epoch = 0
+			item.Epoch = 0
 		}
-		if target.Epoch == 0 {
-			lackEpoch = append(lackEpoch, target)
+		if item.Epoch == 0 {
+			lackEpoch = append(lackEpoch, item)
 		}
 	}
 
@@ -109,9 +109,9 @@ func (t *Tiers) NewBatch(ctx context.Context, targets []*Target, options ReadOpt
 	return store.Batch{Store: t.Store, Requests: requests, Options: read}
 }
 
-// ReadEpoch reads the epoch for targets that do not read the store. It reports false if that fails.
-func (t *Tiers) ReadEpoch(ctx context.Context, targets []*Target) bool {
-	receive := t.epochReceiver(targets)
+// ReadEpoch reads the epoch for items that do not read the store. It reports false if that fails.
+func (t *Tiers) ReadEpoch(ctx context.Context, items []*Item) bool {
+	receive := t.epochReceiver(items)
 	epoch, ok := t.Store.Epoch(ctx, nil)
 	if ok {
 		receive(epoch)
@@ -119,20 +119,20 @@ func (t *Tiers) ReadEpoch(ctx context.Context, targets []*Target) bool {
 	return ok
 }
 
-// epochReceiver must be called before the epoch is read. It returns a function that gives the result to targets.
-func (t *Tiers) epochReceiver(targets []*Target) func(epoch uint64) {
+// epochReceiver must be called before the epoch is read. It returns a function that gives the result to items.
+func (t *Tiers) epochReceiver(items []*Item) func(epoch uint64) {
 	read := t.Validity.Epochs.BeginRead()
 	return func(epoch uint64) {
 		generation, epoch := t.Validity.Epochs.Learn(read, epoch)
-		for _, target := range targets {
-			target.setEpoch(epoch, read.Generation, generation)
+		for _, item := range items {
+			item.setEpoch(epoch, read.Generation, generation)
 		}
 	}
 }
 
-// setEpoch gives a target the epoch that it lacked. Learning a new epoch advances the cache's generation from before
+// setEpoch gives an item the epoch that it lacked. Learning a new epoch advances the cache's generation from before
 // to now. That must not supersede the read, which has yet to validate or load anything.
-func (t *Target) setEpoch(epoch uint64, before, now uint32) {
+func (t *Item) setEpoch(epoch uint64, before, now uint32) {
 	if t.Guard != nil {
 		t.Guard.Lock()
 		defer t.Guard.Unlock()

@@ -15,24 +15,24 @@ func TestMayRead_RespectsPendingDeletes(t *testing.T) {
 		c.LeaveReplay("replayed")
 
 		type allowed struct{ read, probe bool }
-		mayRead := func(target *tiers.Target) allowed {
-			return allowed{target.MayRead(tiers.ReadOptions{}), target.MayRead(tiers.ReadOptions{Probe: true})}
+		mayRead := func(item *tiers.Item) allowed {
+			return allowed{item.MayRead(tiers.ReadOptions{}), item.MayRead(tiers.ReadOptions{Probe: true})}
 		}
-		Equal(t, "an ordinary key", mayRead(c.Target("k")), allowed{true, true})
-		Equal(t, "an unconfirmed delete", mayRead(c.Target("unconfirmed")), allowed{})
-		Equal(t, "a replayed delete", mayRead(c.Target("replayed")), allowed{probe: true})
+		Equal(t, "an ordinary key", mayRead(c.Item("k")), allowed{true, true})
+		Equal(t, "an unconfirmed delete", mayRead(c.Item("unconfirmed")), allowed{})
+		Equal(t, "a replayed delete", mayRead(c.Item("replayed")), allowed{probe: true})
 		Equal(t, "a lease that the read holds", mayRead(c.Lease(store.LeaseToRead, "k")), allowed{})
 	})
 }
 
-func TestBegin_LaterInvalidationsSupersedeTheTarget(t *testing.T) {
+func TestBegin_LaterInvalidationsSupersedeTheItem(t *testing.T) {
 	Run(t, func(t *testing.T, w *World) {
 		c := w.Cache()
-		before := c.Target("k")
+		before := c.Item("k")
 		c.Invalidate("k")
-		after := c.Target("k")
-		Equal(t, "an earlier target is superseded", c.Superseded(before), true)
-		Equal(t, "a later target is superseded", c.Superseded(after), false)
+		after := c.Item("k")
+		Equal(t, "an earlier item is superseded", c.Superseded(before), true)
+		Equal(t, "a later item is superseded", c.Superseded(after), false)
 		Equal(t, "its epoch", after.Epoch, c.Validity.Epochs.Seen())
 
 		Is(t, c.Invalidator.InvalidateAll(t.Context()), nil)
@@ -44,11 +44,11 @@ func TestNewBatch_LatestSeesWhatOtherProcessesInvalidated(t *testing.T) {
 	Run(t, func(t *testing.T, w *World) {
 		c, other := w.Cache(Tagged), w.Cache(Tagged)
 		row := c.Copy("k", "v|red")
-		read := func(options tiers.ReadOptions) *tiers.Target {
-			target := c.Target("k")
-			batch := c.NewBatch(t.Context(), []*tiers.Target{target}, options)
+		read := func(options tiers.ReadOptions) *tiers.Item {
+			item := c.Item("k")
+			batch := c.NewBatch(t.Context(), []*tiers.Item{item}, options)
 			c.Store.Read(t.Context(), batch.Requests, batch.Options)
-			return target
+			return item
 		}
 		Is(t, other.Process.InvalidateTag("red"), nil)
 		Is(t, other.Invalidator.InvalidateAll(t.Context()), nil)
@@ -66,17 +66,17 @@ func TestNewBatch_LatestSeesWhatOtherProcessesInvalidated(t *testing.T) {
 func TestReadEpoch_KeepsAnEarlierInvalidation(t *testing.T) {
 	Run(t, func(t *testing.T, w *World) {
 		c := w.Cache()
-		c.Validity.Epochs.MarkUnverified()
-		target := c.Target("k")
+		c.Validity.Epochs.SetUnverified()
+		item := c.Item("k")
 		c.Validity.Epochs.Invalidate()
 
 		w.Down()
-		Equal(t, "the result without Redis", c.ReadEpoch(t.Context(), []*tiers.Target{target}), false)
-		Equal(t, "the epoch without Redis", target.Epoch, 0)
+		Equal(t, "the result without Redis", c.ReadEpoch(t.Context(), []*tiers.Item{item}), false)
+		Equal(t, "the epoch without Redis", item.Epoch, 0)
 		w.Up()
-		Equal(t, "the result", c.ReadEpoch(t.Context(), []*tiers.Target{target}), true)
-		Equal(t, "the epoch", target.Epoch, c.Validity.Epochs.Seen())
-		Equal(t, "the target is superseded", c.Superseded(target), true)
+		Equal(t, "the result", c.ReadEpoch(t.Context(), []*tiers.Item{item}), true)
+		Equal(t, "the epoch", item.Epoch, c.Validity.Epochs.Seen())
+		Equal(t, "the item is superseded", c.Superseded(item), true)
 	})
 }
 
@@ -85,9 +85,9 @@ func TestReadOrLease_LeasesAnInvalidatedKeyOnce(t *testing.T) {
 		c := w.Cache()
 		read := func() store.State {
 			c.Lose("k")
-			target := c.Target("k")
-			c.ReadOrLease(t.Context(), target)
-			return target.State
+			item := c.Item("k")
+			c.ReadOrLease(t.Context(), item)
+			return item.State
 		}
 		Equal(t, "the first read", read(), store.StateMiss)
 		c.Invalidate("k")
