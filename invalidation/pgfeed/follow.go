@@ -58,8 +58,8 @@ const checkpointEvery = time.Minute
 // invalidated in the meantime.
 func (r *reader) begin(ctx context.Context, position, walEnd uint64) (late []string, err error) {
 	continuous := func(stored, current string) bool {
-		state, position, recorded := strings.Cut(stored, "@") // older releases do not record the server
-		return leads(state, current) && (!recorded || r.run.continues(position, walEnd))
+		state, inRun, recorded := strings.Cut(stored, "@") // older releases do not record the server
+		return leads(state, current) && (!recorded || r.run.continues(inRun, walEnd))
 	}
 	for {
 		late, err = r.to.Unfollowed(ctx, r.tables.Load().states(), position, continuous)
