@@ -27,7 +27,7 @@ func (r serverRun) continues(position string, walEnd uint64) bool {
 	if lsn, _ := strconv.ParseUint(text, 10, 64); start != r.start || lsn > walEnd {
 		return false
 	}
-	if !recorded { // by release da6c672; a crash since the start may be later than the position
+	if !recorded { // by v0.4.0; a crash since the start may be later than the position
 		started, _ := strconv.ParseFloat(r.start, 64)
 		recovered, _ := strconv.ParseFloat(r.reset, 64)
 		return recovered <= started

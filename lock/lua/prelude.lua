@@ -33,7 +33,7 @@ local function read(stored)
   return owner, tonumber(fence or 0), tonumber(ttl), state
 end
 
--- Returns the last fence, its owner and the time of the record, or 0 if unknown. Records of release 9a65b65
+-- Returns the last fence, its owner and the time of the record, or 0 if unknown. Records of v0.2.0
 -- have no time, but their fence is a timestamp.
 local function last(t)
   local fence, owner, at = string.match(redis.call('GET', fenceKey) or '', '^(%d+) (%x+) ?(%d*)$')

@@ -2,6 +2,14 @@
 // Redis, or about whether an entry may be served.
 //
 // Its constants are the only definition of the layouts. The scripts of package store get them from LuaConstants.
+//
+// Older releases read these layouts, so a field can neither move nor change its size. To store something new:
+//
+//  1. Add it to Frame, and give it a section in compact.go, before sectionCount. The full header has no room.
+//  2. Set it in valueFrame of package store, which must then choose the compact format, as it does for Dependencies.
+//  3. If a script needs it, add the section to LuaConstants, and read it from the result of parseSections.
+//
+// Releases that do not know the section treat such an entry as one of a newer format.
 package frame
 
 import (

@@ -75,7 +75,7 @@ func (e *epochKeeper) writeCopies(ctx context.Context, send Sender, epoch uint64
 	confirmed := 0
 	for _, c := range commands {
 		if transport.Classify(c.Err()) == transport.Denied {
-			return true // the ACL documented for 778e61a allows no copies, so no reader depends on them
+			return true // the ACL documented for v0.1.0 allows no copies, so no reader depends on them
 		}
 		if _, err := e.redis.reply(c, sent, 2); err == nil {
 			confirmed++

@@ -19,7 +19,7 @@ type subject struct {
 // core is the subject of -draw. Its tests are a part of those that every change must pass: they run without the race
 // detector, and without the recipes and the feeds.
 var core = subject{
-	dirs:     []string{"cache/internal/engine", "cache/internal/store", "cache/internal/pending", "cache/internal/validity"},
+	dirs:     []string{"cache/internal/engine", "cache/internal/frame", "cache/internal/store", "cache/internal/pending", "cache/internal/validity"},
 	packages: []string{"./cache/...", "./internal/dev/simulation"},
 }
 

@@ -29,7 +29,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "a gap does not invalidate reads in flight",
-		edits: []edit{{"cache/internal/engine/tiers/copies.go", "\trow.Stamp = target.Stamp\n", "\trow.Stamp = target.Stamp\n\trow.Stamp.Cache = t.Validity.All.Now()\n"}},
+		edits: []edit{{"cache/internal/engine/tiers/copies.go", "\trow.Stamp = item.Stamp\n", "\trow.Stamp = item.Stamp\n\trow.Stamp.Cache = t.Validity.All.Now()\n"}},
 		test:  "TestRule5_GapInvalidatesReadsInFlight$",
 	},
 	{
@@ -48,8 +48,8 @@ var cacheMutants = []mutant{
 	{
 		name: "one token per process",
 		edits: []edit{
-			{"cache/internal/store/frame.go", "\tbinary.LittleEndian.PutUint64(t[:8], rand.Uint64())\n\tbinary.LittleEndian.PutUint64(t[8:], rand.Uint64())\n", "\tbinary.LittleEndian.PutUint64(t[:8], processToken)\n"},
-			{"cache/internal/store/frame.go", "func (t Token) isWriter() bool", "var processToken = rand.Uint64()\n\nfunc (t Token) isWriter() bool"},
+			{"cache/internal/frame/token.go", "\tbinary.LittleEndian.PutUint64(t[:8], rand.Uint64())\n\tbinary.LittleEndian.PutUint64(t[8:], rand.Uint64())\n", "\tbinary.LittleEndian.PutUint64(t[:8], processToken)\n"},
+			{"cache/internal/frame/token.go", "func (t Token) IsWriter() bool", "var processToken = rand.Uint64()\n\nfunc (t Token) IsWriter() bool"},
 		},
 		test: "TestRule3_RedisIsFilledOnlyUnderALiveLease$",
 	},
@@ -85,7 +85,7 @@ var cacheMutants = []mutant{
 		name: "a load that ends during Close is stored",
 		edits: []edit{
 			{"cache/internal/engine/tiers/copies.go", "if t.Ended() {", "if false {"},
-			{"cache/internal/engine/tiers/copies.go", "\trow.Stamp = target.Stamp\n", "\trow.Stamp = target.Stamp\n\trow.Stamp.Cache = t.Validity.All.Now()\n"},
+			{"cache/internal/engine/tiers/copies.go", "\trow.Stamp = item.Stamp\n", "\trow.Stamp = item.Stamp\n\trow.Stamp.Cache = t.Validity.All.Now()\n"},
 		},
 		test: "TestClose_ConcurrentUpdateDoesNotFillTheLocalTier$",
 	},
@@ -96,7 +96,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "Redis takes an older version",
-		edits: []edit{{"cache/internal/store/lua/fill.lua", "if theirs > ours then outcome = 3 end", ""}},
+		edits: []edit{{"cache/internal/store/lua/fill.lua", "version ~= '' and hasHigherVersion(header, key, version)", "false"}},
 		test:  "TestVersion_NeverDecreases$",
 	},
 	{
@@ -106,7 +106,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "a canceled read keeps its lease",
-		edits: []edit{{"cache/internal/engine/tiers/target.go", "case t.State == store.StateGranted:", "case false:"}},
+		edits: []edit{{"cache/internal/engine/tiers/item.go", "case t.State == store.StateGranted:", "case false:"}},
 		test:  "TestMergedRead_AbandonedLeaseIsReleased$",
 	},
 	{
@@ -119,7 +119,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "a completed flight is shared beyond the local TTL",
-		edits: []edit{{"cache/internal/engine/reading/filler.go", "int64(fl.tiers.LocalTTL(ttl, s.bus, f.degraded()))", "int64(ttl)"}},
+		edits: []edit{{"cache/internal/engine/reading/filler.go", "Add(fl.tiers.LocalTTL(ttl, s.bus, f.degraded()))", "Add(ttl)"}},
 		test:  "TestGet_CompletedFlightExpiresWithLocalTTL$",
 	},
 	{
@@ -131,7 +131,7 @@ var cacheMutants = []mutant{
 		name: "an epoch is announced before it is copied",
 		edits: []edit{
 			{"cache/internal/store/redis_epoch_copies.go", "send, mode, message{})", "send, mode, s.allMessage(0))"},
-			{"cache/internal/store/redis_epoch_copies.go", "epochRestore, s.allMessage(detail))", "epochRestore, func(int64) message { return message{} }(detail))"},
+			{"cache/internal/store/redis_epoch_copies.go", "epochRestore, e.publisher.allMessage(detail))", "epochRestore, func(int64) message { return message{} }(detail))"},
 		},
 		test: "TestInvalidateAll_ReachesProcessThatReadsEpochCopies$",
 	},
@@ -142,7 +142,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "a load is discarded because of the epoch that it read",
-		edits: []edit{{"cache/internal/engine/tiers/target.go", "\t\tt.Stamp.Cache = now\n", ""}},
+		edits: []edit{{"cache/internal/engine/tiers/item.go", "\t\tt.Stamp.Cache = now\n", ""}},
 		test:  "TestInvalidateAll_KeysAreReloadedOnce$",
 	},
 	{
@@ -212,12 +212,12 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "consistency: the cached epoch is trusted",
-		edits: []edit{{"cache/internal/engine/tiers/target.go", "\t\t\ttarget.Epoch = 0\n", ""}},
+		edits: []edit{{"cache/internal/engine/tiers/item.go", "\t\t\titem.Epoch = 0\n", ""}},
 		test:  "TestConsistent_SeesInvalidationsWithoutAMessage",
 	},
 	{
 		name:  "consistency: tags are not read",
-		edits: []edit{{"cache/internal/engine/tiers/target.go", "read.Tags = t.Validity.CatchUp", ""}},
+		edits: []edit{{"cache/internal/engine/tiers/item.go", "read.Tags = t.Validity.CatchUp", ""}},
 		test:  "TestConsistent_SeesInvalidationsWithoutAMessage",
 	},
 	{
@@ -266,10 +266,10 @@ var cacheMutants = []mutant{
 	{
 		name: "only copy: a late Set is stored under the lease of any writer",
 		edits: []edit{
-			{"cache/internal/store/lua/fill_timed.lua", "if writtenAt(head) > began then return refuse(4) end", ""},
-			{"cache/internal/store/lua/fill_timed.lua", "if head and read64(head, 9) > began then return refuse(0) end", ""},
-			{"cache/internal/store/lua/fill_timed.lua", " or t - began >= tonumber(ARGV[10]) then return refuse(0) end", " then return refuse(head and 4 or 0) end"},
-			{"cache/internal/store/lua/fill_timed.lua", "lease = string.sub(head, 73, 96)", ""},
+			{"cache/internal/store/lua/fill_timed.lua", "if writtenAt(stored) > began then return FILL_SUPERSEDED end", ""},
+			{"cache/internal/store/lua/fill_timed.lua", "if stored and read64(stored, LOADED_AT.first) > began then return FILL_LEASE_LOST end", ""},
+			{"cache/internal/store/lua/fill_timed.lua", " and t - began < overlap\n    if not overlaps then return FILL_LEASE_LOST end", "\n    if not overlaps then return stored and FILL_SUPERSEDED or FILL_LEASE_LOST end"},
+			{"cache/internal/store/lua/fill_timed.lua", "laterLease = string.sub(stored, LEASE.first, LEASE.last)", ""},
 		},
 		test: "TestSet_LateFillDoesNotUndoAnInvalidation$",
 	},
@@ -280,12 +280,12 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "only copy: a replay spares earlier values",
-		edits: []edit{{"cache/internal/store/lua/delete.lua", "return writtenAt(head) > cutoff", "return writtenAt(head) > 0"}},
+		edits: []edit{{"cache/internal/store/lua/delete.lua", "return writtenAt(header) > cutoff", "return writtenAt(header) > 0"}},
 		test:  "TestReplay_RemovesValues",
 	},
 	{
 		name:  "only copy: a late fill undoes an invalidation",
-		edits: []edit{{"cache/internal/store/lua/fill_timed.lua", "if head and read64(head, 9) > began then return refuse(0) end", ""}},
+		edits: []edit{{"cache/internal/store/lua/fill_timed.lua", "if stored and read64(stored, LOADED_AT.first) > began then return FILL_LEASE_LOST end", ""}},
 		test:  "TestSet_LateFill",
 	},
 	{
@@ -310,7 +310,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "the lease script rejects entries with a newer epoch",
-		edits: []edit{{"cache/internal/store/lua/lease.lua", "read64(current, 65) >= epoch and", "read64(current, 65) == epoch and"}},
+		edits: []edit{{"cache/internal/store/lua/lease.lua", "return epoch >= ourEpoch", "return epoch == ourEpoch"}},
 		test:  "TestJudge_", in: "./cache/internal/store",
 	},
 	{
@@ -320,7 +320,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "stale values are served beyond StaleTTL",
-		edits: []edit{{"cache/internal/store/request.go", "(expires-l.ServerTime.Latest)*", "(expires-l.frame.FreshUntil)*"}},
+		edits: []edit{{"cache/internal/store/request.go", "expires.Sub(l.ServerTime.Latest)", "expires.Sub(l.frame.FreshUntil)"}},
 		test:  "TestStale_ValueFromRedisEndsWithStaleTTL$",
 	},
 	{
@@ -340,7 +340,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "a compact entry has no version",
-		edits: []edit{{"cache/internal/store/frame_compact.go", "\t\tsectionVersion:      f.Version,\n", ""}},
+		edits: []edit{{"cache/internal/frame/compact.go", "\t\tsectionVersion:      f.Version,\n", ""}},
 		test:  "TestStore_HigherVersionIsProtectedUntilInvalidated$", in: "./cache/internal/store",
 	},
 	{

@@ -110,7 +110,7 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: a value that was set is deleted",
-		edits: []edit{{"cache/internal/pending/replay.go", "Server: removed.Cutoff(), Replayed", "Server: store.Unlimited.Server, Replayed"}},
+		edits: []edit{{"cache/internal/pending/replay.go", "Extent: removed.ReplayExtent(), Replayed", "Extent: store.Unlimited.Extent, Replayed"}},
 		test:  "TestRollback_CompleteSnapshotKeepsTheValuesOfAStubLoader$",
 	},
 	{
@@ -120,47 +120,47 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: a subscriber does not restore the epoch",
-		edits: []edit{{"cache/internal/engine/tiers/invalidate.go", "t.Validity.Epochs.Observe(uint64(removed.At))", ""}, {"cache/internal/engine/tiers/invalidate.go", "t.Pending.Heard(\"\", removed)", ""}},
+		edits: []edit{{"cache/internal/engine/tiers/invalidate.go", "t.Validity.Epochs.Observe(removed.Extent.Number())", ""}, {"cache/internal/engine/tiers/invalidate.go", "t.Pending.Heard(\"\", removed)", ""}},
 		test:  "TestRepair_SubscriberRepeatsEveryKindOfInvalidation$",
 	},
 	{
 		name:  "repair: an overflow forgets keys",
-		edits: []edit{{"cache/failover.go", "loss.HeardSince, c.Tiers.Pending.RemembersSince())", "loss.HeardSince)"}},
+		edits: []edit{{"cache/internal/rollback/replay.go", "loss.HeardSince, c.engine.Tiers.Pending.RemembersSince())", "loss.HeardSince)"}},
 		test:  "TestRollback_MoreRemovalsThanAreRememberedInvalidate$",
 	},
 	{
 		name:  "repair: a new process invalidates what an older one has replayed",
-		edits: []edit{{"cache/failover.go", "c.recordReplayed(loss, finished, lastHeard)", ""}},
+		edits: []edit{{"cache/internal/rollback/replay.go", "r.recordReplayed(loss, finished, lastHeard)", ""}},
 		test:  "TestRollback_NewProcessLeavesTheRepairToAnOlderOne$",
 	},
 	{
 		name:  "repair: a stub counts as a loader",
-		edits: []edit{{"cache/give_up.go", "|| c.LoadsRows()", "|| !c.Kind.OnlyCopies"}},
+		edits: []edit{{"cache/internal/rollback/give_up.go", "|| c.engine.LoadsRows()", "|| !c.engine.Kind.OnlyCopies"}},
 		test:  "TestRollback_BeyondTheReplayKeepsValuesThatWereSetAndDiscardsFetchedOnes$",
 	},
 	{
 		name:  "repair: fetched entries are kept",
-		edits: []edit{{"cache/give_up.go", "c.discardLoaded(ctx, loss)", "true"}},
+		edits: []edit{{"cache/internal/rollback/give_up.go", "c.discardLoaded(ctx, loss)", "true"}},
 		test:  "TestRollback_BeyondTheReplayKeepsValuesThatWereSetAndDiscardsFetchedOnes$",
 	},
 	{
 		name:  "repair: an added value counts as loaded",
-		edits: []edit{{"cache/internal/store/redis_discard.go", " || f.Fill>>48 == addedMark", ""}},
+		edits: []edit{{"cache/internal/store/redis_discard.go", " || f.Added()", ""}},
 		test:  "TestRollback_BeyondTheReplayKeepsValuesThatWereSetAndDiscardsFetchedOnes$",
 	},
 	{
 		name:  "repair: a discard is not read",
-		edits: []edit{{"cache/internal/store/redis_discard.go", "\t\ts.raiseDiscard(int64(before))", "_ = before"}},
+		edits: []edit{{"cache/internal/store/redis_discard.go", "\t\td.raise(before)", "_ = before"}},
 		test:  "TestRollback_DiscardReachesEachFirstCallOfALaterProcess$",
 	},
 	{
 		name:  "repair: a discard is not announced",
-		edits: []edit{{"cache/internal/store/redis_discard.go", "m = s.redis.wakeMessage(DiscardName(s.Name), before)", ""}},
+		edits: []edit{{"cache/internal/store/redis_discard.go", "m = d.redis.Bus.PrepareWake(DiscardName(d.name), before)", ""}},
 		test:  "TestRollback_DiscardReachesAProcessThatStartedJustAfterTheLoss$",
 	},
 	{
 		name:  "repair: rows that were written through are kept",
-		edits: []edit{{"cache/monitor.go", "c.completeDiscards()", ""}},
+		edits: []edit{{"cache/monitor.go", "c.repairer.CompleteDiscards()", ""}},
 		test:  "TestRollback_BeyondTheReplayInvalidatesACacheOnceItsLoaderReturnsARow$",
 	},
 	{
@@ -184,7 +184,7 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: a closed cache keeps rows that were written through",
-		edits: []edit{{"cache/core.go", "c.completeDiscard()", ""}},
+		edits: []edit{{"cache/core.go", "c.repair.CompleteDiscard()", ""}},
 		test:  "TestRollback_CloseInvalidatesACacheWhoseLoaderHasJustReturnedARow$",
 	},
 	{
@@ -229,12 +229,12 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: one cache at a time",
-		edits: []edit{{"cache/give_up.go", "concurrentRepairs = 8", "concurrentRepairs = 1"}},
+		edits: []edit{{"cache/internal/rollback/give_up.go", "concurrentRepairs = 8", "concurrentRepairs = 1"}},
 		test:  "TestRollback_CloseRepairsManyCachesConcurrently$",
 	},
 	{
 		name:  "repair: Close hides a discard that it has cut short",
-		edits: []edit{{"cache/give_up.go", "c.client.failedRepairs.Add(1)", ""}},
+		edits: []edit{{"cache/internal/rollback/give_up.go", "c.repairer.failed.Add(1)", ""}},
 		test:  "TestRollback_CloseReportsADiscardThatItCannotRecord$",
 	},
 	{
@@ -249,22 +249,22 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "epoch: the TTL of an earlier release stays",
-		edits: []edit{{"cache/internal/store/redis_epoch.go", "s.noteEpoch(epoch)", ""}},
+		edits: []edit{{"cache/internal/store/redis_epoch.go", "e.note(epoch)", ""}},
 		test:  "TestEpoch_LosesTheTTLOfAnEarlierRelease$",
 	},
 	{
 		name:  "repair: a denying cache is emptied",
-		edits: []edit{{"cache/give_up.go", "case c.Kind.Grants:", "case c.Kind.Grants, c.Kind.Denies:"}},
+		edits: []edit{{"cache/internal/rollback/give_up.go", "case c.engine.Kind.Grants:", "case c.engine.Kind.Grants, c.engine.Kind.Denies:"}},
 		test:  "TestRollback_BeyondTheReplayEachCacheFailsInItsOwnWay$",
 	},
 	{
 		name:  "authoritative: an initial epoch counts as a floor",
-		edits: []edit{{"cache/internal/store/redis_floor.go", "if isInitialEpoch(epoch) {", "if false {"}},
+		edits: []edit{{"cache/internal/store/redis_epoch_floor.go", "if isInitialEpoch(epoch) {", "if false {"}},
 		test:  "TestAuthoritative_LostEpochInvalidatesNothing$",
 	},
 	{
 		name:  "authoritative: a late delete is applied",
-		edits: []edit{{"cache/internal/store/lua/remove.lua", "attempt == 'first' and t > limit", "false"}},
+		edits: []edit{{"cache/internal/store/lua/remove.lua", "attempt == FIRST_ATTEMPT and t > limit", "false"}},
 		test:  "TestAuthoritative_LateCommandsAreRefusedOnACluster$",
 	},
 	{
@@ -297,7 +297,7 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "read order: the older copy is removed instead of hidden",
-		edits: []edit{{"cache/internal/local/put.go", "old.marks.Or(flagHidden)", "l.Drop(hash, e.Stamp)"}},
+		edits: []edit{{"cache/internal/local/put.go", "old.flags.Or(flagHidden)", "l.Drop(hash, e.Stamp)"}},
 		test:  "TestReadOrder_HiddenCopy",
 	},
 }

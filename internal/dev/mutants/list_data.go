@@ -106,7 +106,7 @@ var dataMutants = []mutant{
 	},
 	{
 		name:  "a replay combines the times of two removals",
-		edits: []edit{{"cache/internal/store/cutoff.go", "laterReplay(c, other).Replayed", "max(c.Replayed, other.Replayed)"}},
+		edits: []edit{{"cache/internal/store/cutoff.go", "= laterReplay(c, other)", "= max(c.Replayed, other.Replayed)"}},
 		test:  "TestReplay_SparesAValueSetOnAServerWhoseClockIsBehind",
 	},
 }

@@ -4,7 +4,7 @@ package main
 var fleetMutants = []mutant{
 	{
 		name:  "fleet: a publisher does not flush",
-		edits: []edit{{"invalidation/publish.go", "o.bus.held.add(o.number, o.route)", ""}},
+		edits: []edit{{"invalidation/inside.go", "i.bus.held.add(number, via)", ""}},
 	},
 	{
 		name:  "fleet: merged messages are ignored",
@@ -17,7 +17,7 @@ var fleetMutants = []mutant{
 	},
 	{
 		name:  "fleet: a mark does not flush",
-		edits: []edit{{"cache/marks.go", "c.redis.OverdueRoute,", "nil,"}},
+		edits: []edit{{"cache/internal/rollback/repairer.go", "r.Redis.OverdueRoute,", "nil,"}},
 		test:  "TestMerge_SurvivesTheDeathOfThePublisher/cluster",
 	},
 	{

@@ -4,25 +4,25 @@ package main
 var historyMutants = []mutant{
 	{
 		name:  "history: a lost mark counts as a lost removal",
-		edits: []edit{{"cache/failover.go", "<= loss.RemovalsFrom", "<= loss.From"}},
+		edits: []edit{{"cache/internal/rollback/replay.go", "<= loss.RemovalsFrom", "<= loss.From"}},
 	},
 	{
 		name:  "history: a lost mark is reported as a lost change",
-		edits: []edit{{"cache/loss_report.go", "loss.ChangesFrom != rollback.Never", "loss.From != rollback.Never"}},
+		edits: []edit{{"cache/internal/rollback/report.go", "loss.ChangesFrom != Never", "loss.From != Never"}},
 	},
 	{
 		name:  "history: a change after the last mark is not reported",
-		edits: []edit{{"cache/loss_report.go", "LatestTokens(loss.LastMark(),", "LatestTokens(rollback.Never,"}},
+		edits: []edit{{"cache/internal/rollback/report.go", "LatestTokens(loss.LastMark(),", "LatestTokens(Never,"}},
 		test:  "TestFailover_ReportsAChangeAfterTheLastMark$",
 	},
 	{
 		name:  "history: a change on the new server is reported as lost",
-		edits: []edit{{"cache/loss_report.go", "loss.LastMark(), loss.Asked)", "loss.LastMark(), rollback.Never)"}},
+		edits: []edit{{"cache/internal/rollback/report.go", "loss.LastMark(), loss.Asked)", "loss.LastMark(), Never)"}},
 		test:  "TestFailover_DoesNotReportAChangeOnTheNewServer$",
 	},
 	{
 		name:  "history: a logout has the token of a login",
-		edits: []edit{{"cache/internal/store/redis_delete.go", "kind := s.history.deleteKind()", "kind := kindStored"}},
+		edits: []edit{{"cache/internal/store/redis_delete.go", "kind := d.history.deleteKind()", "kind := kindStored"}},
 		test:  "TestHistory_HasATokenOfEachChange$", in: "./cache/internal/store",
 	},
 	{
@@ -57,17 +57,17 @@ var historyMutants = []mutant{
 	},
 	{
 		name:  "history: a logout during the startup counts as known",
-		edits: []edit{{"cache/failover.go", "c.certainlyKnownSince(loss) <= loss.RemovalsFrom", "c.knownSince(loss) <= loss.RemovalsFrom"}},
+		edits: []edit{{"cache/internal/rollback/replay.go", "c.certainlyKnownSince(loss) <= loss.RemovalsFrom", "c.knownSince(loss) <= loss.RemovalsFrom"}},
 		test:  "TestRollback_EmptiesForALogoutDuringTheStartup$",
 	},
 	{
 		name:  "history: a subscription during Open goes unnoticed",
-		edits: []edit{{"cache/client_state.go", "c.onGap(invalidation.CauseSubscribed)", ""}},
+		edits: []edit{{"cache/client_state.go", "c.repairer.NoteGap(invalidation.CauseSubscribed)", ""}},
 		test:  "TestRollback_ReplaysALogoutAfterASlowOpen$",
 	},
 	{
 		name:  "history: a replay vouches for what its process has not heard",
-		edits: []edit{{"cache/internal/rollback/repairs.go", "min(until, l.connectedUntil(", "max(until, l.connectedUntil("}},
+		edits: []edit{{"cache/internal/rollback/records.go", "min(until, l.connectedUntil(", "max(until, l.connectedUntil("}},
 		test:  "TestRollback_ProcessThatWasCutOffDoesNotVouchForALaterLogout$",
 	},
 	{
@@ -82,7 +82,7 @@ var historyMutants = []mutant{
 	},
 	{
 		name:  "history: every loss has the same number",
-		edits: []edit{{"cache/internal/rollback/marks.lua", "tonumber(ARGV[8]) + 1", "0"}},
+		edits: []edit{{"cache/internal/rollback/marks.lua", "lossesSeen + 1", "0"}},
 		test:  "TestLoss_RepairCountsOnlyForTheSameLoss$", in: "./cache/internal/rollback",
 	},
 	{
@@ -97,22 +97,22 @@ var historyMutants = []mutant{
 	},
 	{
 		name:  "history: a long replay makes no claim",
-		edits: []edit{{"cache/failover.go", "unfinished != nil && progressed", "false && progressed"}},
+		edits: []edit{{"cache/internal/rollback/replay.go", "unfinished != nil && progressed", "false && progressed"}},
 		test:  "TestRollback_YoungProcessWaitsForALongReplay_Long$",
 	},
 	{
 		name:  "history: a slow preparation makes no claim",
-		edits: []edit{{"cache/failover.go", "c.claimUntil(prepared, loss)", ""}},
+		edits: []edit{{"cache/internal/rollback/replay.go", "r.claimUntil(prepared, loss)", ""}},
 		test:  "TestRollback_YoungProcessWaitsForASlowPreparation$",
 	},
 	{
 		name:  "history: the claim lasts while the loss is logged",
-		edits: []edit{{"cache/failover.go", "if replayed != nil {", "c.reportLoss(loss, caches)\n\tif replayed != nil {"}},
+		edits: []edit{{"cache/internal/rollback/replay.go", "if replayed != nil {", "r.reportLoss(loss, caches)\n\tif replayed != nil {"}},
 		test:  "TestRollback_BlockedLoggerDelaysNoOtherProcess$",
 	},
 	{
 		name:  "history: a stuck replay keeps its claim",
-		edits: []edit{{"cache/failover.go", "left < fewestLeft", "true"}},
+		edits: []edit{{"cache/internal/rollback/replay.go", "left < fewestLeft", "true"}},
 		test:  "TestRollback_UnfinishedReplayDoesNotCountAsARepair$",
 	},
 	{
@@ -142,7 +142,7 @@ var historyMutants = []mutant{
 	},
 	{
 		name:  "history: an id from a clock that was ahead is a cutoff",
-		edits: []edit{{"cache/internal/store/removal.go", "min(r.At, cmp.Or(r.ID, r.At))", "cmp.Or(r.ID, r.At)"}},
+		edits: []edit{{"cache/internal/store/removal.go", "r.ID != 0 && r.ID < r.Extent.Time()", "r.ID != 0"}},
 		test:  "TestReplay_SparesAValueThatOverwritesOneFromAClockThatWasAhead$",
 	},
 	{

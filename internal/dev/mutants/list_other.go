@@ -44,17 +44,17 @@ var otherMutants = []mutant{
 	},
 	{
 		name:  "plan: a bucket carries over requests of any age",
-		edits: []edit{{"ratelimit/lua/allow.lua", "e.capacity - refill", "e.capacity"}},
+		edits: []edit{{"ratelimit/lua/bucket.lua", "e.capacity - refill", "e.capacity"}},
 		test:  "TestChangingPeriod_UpgradeEndsTheLockout$", in: "./ratelimit",
 	},
 	{
 		name:  "plan: a drained version is carried over again",
-		edits: []edit{{"ratelimit/lua/allow.lua", "needed = needed or other.debt > 0", "needed = needed or false and other.debt > 0"}},
+		edits: []edit{{"ratelimit/lua/state.lua", "needed = needed or other.debt > 0", "needed = needed or false and other.debt > 0"}},
 		test:  "TestChangingPeriod_BothVersionsInUse$", in: "./ratelimit",
 	},
 	{
 		name:  "plan: a window forgets its deadline",
-		edits: []edit{{"ratelimit/lua/allow.lua", "if sameEnd then", "if false then"}},
+		edits: []edit{{"ratelimit/lua/algorithm.lua", "if sameEnd then", "if false then"}},
 		test:  "TestChangingPeriod_WindowKeepsItsEnd$", in: "./ratelimit",
 	},
 	{
@@ -154,12 +154,12 @@ var otherMutants = []mutant{
 	},
 	{
 		name:  "a resent limiter call is charged twice",
-		edits: []edit{{"ratelimit/limiter.go", "allowLua+batchLua)", "allowLua+batchLua).Repeatable()"}},
+		edits: []edit{{"ratelimit/script.go", "allowSource())", "allowSource()).Repeatable()"}},
 		test:  "TestOutage_LostReplyIsChargedOnce$", in: "./ratelimit",
 	},
 	{
 		name:  "lock history: a release that finds another holder does not reject its acquire",
-		edits: []edit{{"lock/lua/release.lua", "rejectInTransit(t, ARGV[1]) --", "--"}, {"lock/lua/acquire.lua", "rejectInTransit(t) --", "--"}},
+		edits: []edit{{"lock/lua/release.lua", "rejectInTransit(t, caller) --", "--"}, {"lock/lua/acquire.lua", "rejectInTransit(t) --", "--"}},
 		test:  "TestHistory_MeetsGuarantees_Long/single", in: "./lock", flags: longHistory,
 	},
 	{

@@ -5,13 +5,13 @@ var simulationMutants = []mutant{
 	{
 		name: "a fill does not check its lease",
 		edits: []edit{
-			{"cache/internal/store/lua/fill.lua", "if string.sub(held, 68, 83) == ARGV[1] then", "if #held > 83 then"},
-			{"cache/internal/store/lua/fill_timed.lua", "if not holds(ARGV[1]) then", "if redis.call('EXISTS', KEYS[1]) == 0 then"},
+			{"cache/internal/store/lua/fill.lua", "if string.sub(header, TOKEN.first, TOKEN.last) ~= token then", "if #header < TOKEN.last then"},
+			{"cache/internal/store/lua/fill_timed.lua", "if not holdsLease(key, token) then", "if redis.call('EXISTS', key) == 0 then"},
 		},
 	},
 	{
 		name:  "the local tier is filled without a generation check",
-		edits: []edit{{"cache/internal/engine/tiers/copies.go", "row.Stamp = target.Stamp", "row.Stamp = t.Validity.Now(target.Hash)"}},
+		edits: []edit{{"cache/internal/engine/tiers/copies.go", "row.Stamp = item.Stamp", "row.Stamp = t.Validity.Now(item.Hash)"}},
 	},
 	{
 		name:  "a superseded flight is joined",
@@ -39,13 +39,13 @@ var simulationMutants = []mutant{
 	},
 	{
 		name:  "no message",
-		edits: []edit{{"cache/internal/store/lua/delete.lua", "return report(1, t, ARGV[1], ", "return report(1, t, '', "}},
+		edits: []edit{{"cache/internal/store/lua/delete.lua", "local route, message = ARGV[1], ", "local route, message = '', "}},
 	},
 	{
 		name: "a write publishes no message",
 		edits: []edit{
-			{"cache/internal/store/lua/fill.lua", "if ARGV[4] ~= '' and (outcome == 2 or ARGV[7] == 'tell') then", "if false then"},
-			{"cache/internal/store/lua/fill_timed.lua", "return {1, t, tell and publish(ARGV[5], ARGV[6], t) or ''}", "return {1, t, ''}"},
+			{"cache/internal/store/lua/fill.lua", "if awaited or publishMode == PUBLISH_ALWAYS then", "if false then"},
+			{"cache/internal/store/lua/fill_timed.lua", "publishes and publish(route, message, t) or ''", "''"},
 		},
 	},
 	{
@@ -73,7 +73,7 @@ var simulationMutants = []mutant{
 	},
 	{
 		name:  "a load from the replica expires a full ReplicaLag after its start",
-		edits: []edit{{"cache/internal/store/redis_markers.go", "sent + left*int64(time.Millisecond)", "sent + int64(max(s.ReplicaLag, time.Millisecond))"}},
+		edits: []edit{{"cache/internal/store/redis_markers.go", "sent.Add(time.Duration(left) * time.Millisecond)", "sent.Add(max(m.lag, time.Millisecond))"}},
 	},
 	{
 		name:  "local entries outlive Redis by 200 ms",

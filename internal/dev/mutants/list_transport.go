@@ -107,7 +107,7 @@ var transportMutants = []mutant{
 	},
 	{
 		name:  "an unconfirmed delete is forgotten",
-		edits: []edit{{"cache/internal/engine/tiers/target.go", "DeletePending = sequence != 0", "DeletePending = sequence < 0"}},
+		edits: []edit{{"cache/internal/engine/tiers/item.go", "DeletePending = sequence != 0", "DeletePending = sequence < 0"}},
 	},
 	{
 		name:  "a Set is replayed as an unconditional delete",
