@@ -41,7 +41,7 @@ type Handler struct {
 	// local data.
 	Gap func(cause string)
 	// Detailed replaces Keys and All, and also receives a number that a cache may have put into the
-	// message. There are no keys in place of a call of All.
+	// message. It gets no keys if all are invalidated.
 	//
 	// Deprecated: Use Keys and All.
 	Detailed func(keys []string, detail uint64)

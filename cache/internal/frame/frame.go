@@ -5,9 +5,10 @@
 //
 // Older releases read these layouts, so a field can neither move nor change its size. To store something new:
 //
-//  1. Add it to Frame, and give it a section in compact.go, before sectionCount. The full header has no room.
+//  1. Add it to Frame, and give it a section in compact.go: an id before sectionCount, and a line each in appendCompact and
+//     parseCompact. The full header has no room.
 //  2. Set it in valueFrame of package store, which must then choose the compact format, as it does for Dependencies.
-//  3. If a script needs it, add the section to LuaConstants, and read it from the result of parseSections.
+//  3. If a script needs it, add the id to LuaConstants, and call parseSections in store/lua/compact.lua.
 //
 // Releases that do not know the section treat such an entry as one of a newer format.
 package frame
@@ -75,7 +76,7 @@ const (
 const (
 	FlagNil        byte = 1 // the empty payload is a nil []byte
 	FlagCompressed byte = 1 // the payload is compressed
-	FlagAwaited    byte = 2 // a process waits for the end of the lease
+	FlagAwaited    byte = 2 // a process waits for the end of the lease; scripts rely on this being the highest
 )
 
 // Lua represents these numbers exactly, but no larger ones. As a time, they are in the year 2255.

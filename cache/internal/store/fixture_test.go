@@ -182,7 +182,7 @@ func (t *testStore) now() servertime.Server {
 // The tests damage stored entries at these positions. They repeat the stored formats, which never change.
 const (
 	offLayout, offKind, offFlags, offCompanion, offEpoch, offVersion = 3, 4, 5, 56, 64, 104
-	offCompactFlags, offCompactEpoch, sectionCount                   = 4, 20, 9
+	offCompactFlags, offCompactEpoch                                 = 4, 20
 	compactBytes, shortHeaderBytes, headerBytes                      = 32, 104, 112
 	layoutTagged, layoutLeased                                       = '2', '4'
 
@@ -190,6 +190,8 @@ const (
 	// unnoticed is the signature frame.NoOlderRelease in the field that holds it.
 	unnoticed = servertime.Server(frame.NoOlderRelease)
 )
+
+var sectionCount = byte(frame.LuaConstants.Numbers["SECTION_COUNT"])
 
 func parseFrame(raw string) (f frame.Frame, err error) {
 	err = f.Parse(raw)

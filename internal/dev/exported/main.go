@@ -20,11 +20,10 @@ import (
 // listed is the relevant part of the output of go list.
 type listed struct {
 	ImportPath, Name, Export string
-	DepOnly                  bool
 }
 
 func (p listed) public() bool {
-	return !p.DepOnly && p.Name != "main" && !slices.Contains(strings.Split(p.ImportPath, "/"), "internal")
+	return p.Name != "main" && !slices.Contains(strings.Split(p.ImportPath, "/"), "internal")
 }
 
 func main() {
@@ -35,26 +34,41 @@ func main() {
 	fmt.Println(strings.Join(names, "\n"))
 }
 
+func list(args ...string) (packages []listed, err error) {
+	command := exec.Command("go", append([]string{"list", "-json=ImportPath,Name,Export"}, args...)...)
+	command.Stderr = os.Stderr
+	out, err := command.Output()
+	for decoder := json.NewDecoder(bytes.NewReader(out)); err == nil && decoder.More(); {
+		var p listed
+		err = decoder.Decode(&p)
+		packages = append(packages, p)
+	}
+	return packages, err
+}
+
 func moduleNames() (names []string, err error) {
-	list := exec.Command("go", "list", "-export", "-deps", "-json=ImportPath,Name,Export,DepOnly", "./...")
-	list.Stderr = os.Stderr
-	out, err := list.Output()
+	all, err := list("./...")
+	if err != nil {
+		return nil, err
+	}
+	var public []string
+	for _, p := range all {
+		if p.public() {
+			public = append(public, p.ImportPath)
+		}
+	}
+	compiled, err := list(append([]string{"-export", "-deps"}, public...)...)
 	if err != nil {
 		return nil, err
 	}
 
 	archives := map[string]string{}
 	packages := importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) { return os.Open(archives[path]) })
-	for decoder := json.NewDecoder(bytes.NewReader(out)); decoder.More(); {
-		var p listed
-		if err := decoder.Decode(&p); err != nil {
-			return nil, err
-		}
+	for _, p := range compiled {
 		archives[p.ImportPath] = p.Export
-		if !p.public() {
-			continue
-		}
-		imported, err := packages.Import(p.ImportPath)
+	}
+	for _, path := range public {
+		imported, err := packages.Import(path)
 		if err != nil {
 			return nil, err
 		}

@@ -18,8 +18,11 @@ var provided = []string{"KEYS", "ARGV", "redis", "string", "table", "math", "err
 func CheckNames(t testing.TB, name, source string) {
 	t.Helper()
 	names, err := Undefined(source)
-	if err != nil || names != nil {
-		t.Errorf("%s uses the undefined names %q: %v", name, names, err)
+	if err != nil {
+		t.Errorf("%s: %v", name, err)
+	}
+	if names != nil {
+		t.Errorf("%s uses %q, which are undefined, or followed by a suffix that lua.Field does not have", name, names)
 	}
 }
 

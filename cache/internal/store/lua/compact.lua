@@ -17,9 +17,10 @@ local function readHeader(key)
     EXPIRES.zeros .. SHAPE.zeros .. fillID .. COMPANION_OF.zeros .. EPOCH.zeros .. LEASE.zeros
 end
 
--- Returns the sections of a compact entry that follows a number of other bytes. Each is padded to 8 bytes, and nil if it is absent.
--- If they cannot be parsed, returns nil and whether they have a newer format.
-local function parseSections(stored, before)
+-- Returns the sections of a stored compact entry by id. Each is padded to 8 bytes, and nil if it is absent. If they cannot be
+-- parsed, returns nil and whether they have a newer format.
+local function parseSections(stored)
+  local before = string.byte(stored, LAYOUT.first) == LAYOUT_LEASED and HEADER_BYTES or 0
   local sections = {}
   if not hasFlag(string.byte(stored, before + COMPACT_FLAGS.first), COMPACT_SECTIONS) then return sections end
   local at = before + COMPACT_HEADER_BYTES + 1
@@ -47,7 +48,7 @@ local function expand(stored, checksum, shape)
   local before = leased and HEADER_BYTES or 0
   local compact = string.sub(stored, before + 1, before + COMPACT_HEADER_BYTES)
   if #compact < COMPACT_HEADER_BYTES or layoutOf(compact) ~= LAYOUT_COMPACT then return nil, false end
-  local sections, newer = parseSections(stored, before)
+  local sections, newer = parseSections(stored)
   if not sections then return nil, newer end
   local function section(id) return sections[id] and read64(sections[id], 1) or 0 end
 

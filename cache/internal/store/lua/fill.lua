@@ -9,8 +9,11 @@
 -- This is by far the most frequent script, so it does not ask for the time. The caller has set the times in the entry from its
 -- estimate of the server's clock. Without one, and for a message that is merged, it uses fill_timed.lua; keep the two equivalent.
 --
--- Returns  the outcome, or {the outcome, 0, why} if the message was not published. Besides the refusals, that is FILL_STORED, or
---          FILL_AWAITED if the lease had waiters whom the caller must notify.
+-- The message of a load is published only if it is stored and has waiters. That of a write is published even after a refusal, because
+-- subscribers would take its missing sequence number for a gap.
+--
+-- Returns  FILL_STORED or a refusal, or FILL_AWAITED if it is stored and has waiters, but there is no message for them.
+--          If publishing fails, returns {that outcome, 0 in place of the time, why}.
 local key = KEYS[1]
 local token = ARGV[1] -- of the caller's lease
 local entry = ARGV[2]
@@ -31,13 +34,13 @@ if string.sub(header, TOKEN.first, TOKEN.last) ~= token then
 elseif version ~= '' and hasHigherVersion(header, key, version) then
   outcome = FILL_OLDER
 else
-  awaited = string.byte(header, FLAGS.first) >= FLAG_AWAITED
+  awaited = isAwaited(header)
   redis.call('SET', key, entry, 'PX', ttlMillis)
 end
 
 if channel == '' then return awaited and FILL_AWAITED or outcome end
 if awaited or publishMode == PUBLISH_ALWAYS then
-  if outcome == FILL_OLDER then message = withNothingRemoved(message) end
+  if outcome == FILL_OLDER then message = withNothingRemoved(message) end -- a replay must not delete the value that stays
   local published = redis.pcall('PUBLISH', channel, message)
   if type(published) == 'table' then return {outcome, 0, published.err} end
 end

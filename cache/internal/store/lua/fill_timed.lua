@@ -41,7 +41,7 @@ if refusal then
   if refusal == FILL_OLDER then message = withNothingRemoved(message) end
   return {refusal, t, mustPublish and publish(route, message, t) or ''}
 end
-local publishes = mustPublish or readFlags(key) >= FLAG_AWAITED
+local publishes = mustPublish or isAwaited(redis.call('GETRANGE', key, MAGIC.offset, FLAGS.lastOffset))
 
 local loadedAt = math.min(began, t) -- the caller's estimate of this clock may be ahead
 local entry

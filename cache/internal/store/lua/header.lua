@@ -16,6 +16,9 @@ local function isInitialEpoch(epoch) return epoch % INITIAL_EPOCH_STEP == 0 end
 -- Whether the lease, which may have expired, is that of a Set or Update.
 local function heldByWriter(header) return string.byte(header, TOKEN.first) >= WRITER_BIT end
 
+-- Whether a process waits for the end of the lease. No flag is higher.
+local function isAwaited(header) return string.byte(header, FLAGS.first) >= FLAG_AWAITED end
+
 -- Returns when the Set or Update of a value began, or 0 if the header is nil or that of anything else.
 local function writtenAt(header)
   local isValue = header and kindOf(header) == KIND_VALUE
@@ -45,6 +48,3 @@ end
 
 -- Whether a key holds the lease with a token.
 local function holdsLease(key, token) return readRange(key, TOKEN.offset, TOKEN.lastOffset) == token end
-
--- Returns the flags of the leased frame at a key. FLAG_AWAITED is the highest.
-local function readFlags(key) return string.byte(redis.call('GETRANGE', key, FLAGS.offset, FLAGS.lastOffset)) end

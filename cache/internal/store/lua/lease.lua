@@ -1,13 +1,19 @@
 -- Takes the lease of a key, which is the right to fill it. For an absent key, redis_lease.go does the same with SET NX; keep the
 -- two equivalent. It refuses in these cases, which it tests in this order:
 --
---   LEASE_NEWER    The key holds a frame of a newer format or a higher schema, which must be left alone.
---   LEASE_FOUND    The entry is valid and fresh, and not due for a refresh.
---   LEASE_WRITING  A writer has a live lease on a valid frame.
---   LEASE_HELD     A reader has one.
+--   LEASE_NEWER    The key holds a frame of a newer format, which must be left alone.
+--   LEASE_WRITING  The caller has found the stored frame unusable, but a writer has a live lease on it. Without such a lease, the
+--                  frame is replaced, whatever its schema.
+--   LEASE_NEWER    The frame has a higher schema.
 --
--- A writer is refused only in the first case, and otherwise takes the lease from any holder. The exception is a frame that the
--- caller has found unusable: anyone replaces that, whatever its schema, unless a writer has a live lease on it (LEASE_WRITING).
+-- A writer takes the lease from any holder. A reader is also refused if the frame is valid and has its own schema, and
+--
+--   LEASE_FOUND    the entry is fresh, and not due for a refresh,
+--   LEASE_WRITING  a writer has a live lease, or
+--   LEASE_HELD     another reader has one.
+--
+-- When the lease is granted, such an entry stays readable under it if it is fresh, or for a reader if it may be served stale. Anything
+-- else is replaced by a lease frame, and so no longer protects its version.
 --
 -- Returns  {LEASE_GRANTED or a refusal, time, 1 if a key of another type was removed or else 0, details}. The details are
 --          for LEASE_FOUND    the stored frame
@@ -20,11 +26,12 @@ local ttlMillis = ARGV[3] -- of the lease
 local schema = tonumber(ARGV[4]) -- the caller's
 local mode = ARGV[5] -- TO_READ after a miss, TO_REFRESH for a fresh value that may be due, or TO_WRITE
 local unusable = ARGV[6] -- the SHA-1 of stored bytes that the caller could not use, or ''
-local ours, ourRest = ARGV[7], ARGV[8] -- the caller's lease frame before and after its lease; ours has its epoch, shape and companion
+local ourHead = ARGV[7] -- the bytes of the caller's lease frame that precede the field LEASE, with its epoch, shape and companion
+local ourTail = ARGV[8] -- those that follow it
 local callerWaits = ARGV[9] ~= '\0' -- for another holder, and wants to be notified
 local refreshAfter = ARGV[10] -- the fraction of its TTL after which a value is due
 local maxClockSkew = ARGV[11] -- between the clocks of an epoch and of an entry, microseconds
-local checksum = ARGV[12] -- of the caller's compact entries, less their length
+local checksum = ARGV[12] -- of the caller's compact entries, before the length of an entry is added
 
 local t = now()
 local ttl = tonumber(ttlMillis)
@@ -32,12 +39,14 @@ local leaseEnd = t + ttl * 1000
 
 -- Replaces the key with a lease frame. previous is the header of a valid frame, or nil.
 local function leaseKey(previous)
-  local head = ours
-  if mode == TO_WRITE then -- in place of a load time: since when writers have held the lease without a delete in between
+  local head = ourHead
+  -- In place of a load time, a writer stores since when writers have held the lease without a delete in between. fill_timed.lua
+  -- refuses a write that began before that.
+  if mode == TO_WRITE then
     local continued = previous and kindOf(previous) == KIND_LEASE and heldByWriter(previous)
     head = overwrite(head, LOADED_AT.first, continued and string.sub(previous, LOADED_AT.first, LOADED_AT.last) or write64(t))
   end
-  redis.call('SET', key, head .. token .. write64(leaseEnd) .. ourRest, 'PX', ttlMillis)
+  redis.call('SET', key, head .. token .. write64(leaseEnd) .. ourTail, 'PX', ttlMillis)
 end
 
 local stored, removedOtherType = redis.pcall('GET', key), 0
@@ -51,7 +60,7 @@ if not stored then -- this comes first, so that the common case does not pay for
   return {LEASE_GRANTED, t, removedOtherType, '', 0}
 end
 
-local ourEpoch = read64(ours, EPOCH.first)
+local ourEpoch = read64(ourHead, EPOCH.first)
 
 -- Parsing
 
@@ -69,10 +78,10 @@ local function parseOlder(layout)
   -- That release stores no shape, companion or epoch, and no TTL in a lease frame. Its entries are compared by time with an epoch
   -- from InvalidateAll, as in redisStore.predates.
   local isLease = kindOf(header) == KIND_LEASE
-  local predates = not isLease and ourEpoch % INITIAL_EPOCH_STEP ~= 0 and read64(header, LOADED_AT.first) < ourEpoch + maxClockSkew
+  local predates = not isLease and not isInitialEpoch(ourEpoch) and read64(header, LOADED_AT.first) < ourEpoch + maxClockSkew
   if isLease then header = overwrite(header, FRESH_UNTIL.first, write64(2^53)) end
-  header = overwrite(header, SHAPE.first, string.sub(ours, SHAPE.first, SHAPE.last))
-  header = overwrite(header, COMPANION_OF.first, string.sub(ours, COMPANION_OF.first, COMPANION_OF.last))
+  header = overwrite(header, SHAPE.first, string.sub(ourHead, SHAPE.first, SHAPE.last))
+  header = overwrite(header, COMPANION_OF.first, string.sub(ourHead, COMPANION_OF.first, COMPANION_OF.last))
   return overwrite(header, EPOCH.first, write64(predates and 0 or ourEpoch))
 end
 
@@ -80,7 +89,7 @@ end
 local function parse()
   local layout = layoutOf(stored)
   if layout > LAYOUT_LEASED then return nil, true end
-  if layout >= LAYOUT_COMPACT then return expand(stored, tonumber(checksum), string.sub(ours, SHAPE.first, SHAPE.last)) end
+  if layout >= LAYOUT_COMPACT then return expand(stored, tonumber(checksum), string.sub(ourHead, SHAPE.first, SHAPE.last)) end
   return layout >= LAYOUT_PLAIN and parseOlder(layout) or nil, false
 end
 
@@ -89,12 +98,12 @@ end
 -- A frame and its lease are invalid if they predate the caller's epoch, have another type or accompany another entry.
 local function isValid(header, epoch)
   return epoch >= ourEpoch
-    and string.sub(header, SHAPE.first, SHAPE.last) == string.sub(ours, SHAPE.first, SHAPE.last)
-    and string.sub(header, COMPANION_OF.first, COMPANION_OF.last) == string.sub(ours, COMPANION_OF.first, COMPANION_OF.last)
+    and string.sub(header, SHAPE.first, SHAPE.last) == string.sub(ourHead, SHAPE.first, SHAPE.last)
+    and string.sub(header, COMPANION_OF.first, COMPANION_OF.last) == string.sub(ourHead, COMPANION_OF.first, COMPANION_OF.last)
 end
 
 -- A lease that has longer to live than its TTL is not live. It was taken before this server's clock was set back, so its holder
--- may be dead. SET NX stores no real expiry, so with byKeyTTL that of the key is compared instead.
+-- may be dead. A reader's SET NX stores no real expiry, so with byKeyTTL that of the key is compared instead. A writer never uses it.
 local function hasLiveLease(header, byKeyTTL)
   local ends = read64(header, LEASE_EXPIRY.first)
   if ends <= t then return false end
@@ -126,8 +135,7 @@ end
 local function leaseEntry(header)
   if string.byte(stored, LAYOUT.first) == LAYOUT_COMPACT then redis.call('SET', key, header .. stored, 'KEEPTTL') end -- makes room
   redis.call('SETRANGE', key, LEASE.offset, token .. write64(leaseEnd))
-  local flags = string.byte(header, FLAGS.first)
-  if flags >= FLAG_AWAITED then redis.call('SETRANGE', key, FLAGS.offset, string.char(flags - FLAG_AWAITED)) end
+  if isAwaited(header) then redis.call('SETRANGE', key, FLAGS.offset, string.char(string.byte(header, FLAGS.first) - FLAG_AWAITED)) end
   if redis.call('PTTL', key) < ttl then redis.call('PEXPIRE', key, ttlMillis) end
 end
 
@@ -150,9 +158,8 @@ if header and storedSchema == schema then refusal, entryStays = judge(header) en
 if refusal == LEASE_FOUND then return {LEASE_FOUND, t, removedOtherType, stored} end
 if refusal == LEASE_WRITING then return {LEASE_WRITING, t, removedOtherType} end
 if refusal == LEASE_HELD then
-  local flags = string.byte(header, FLAGS.first)
-  local tellsHolder = callerWaits and flags < FLAG_AWAITED and kindOf(header) ~= KIND_NEGATIVE -- that kind allows no flags
-  if tellsHolder then redis.call('SETRANGE', key, FLAGS.offset, string.char(flags + FLAG_AWAITED)) end
+  local tellsHolder = callerWaits and not isAwaited(header) and kindOf(header) ~= KIND_NEGATIVE -- that kind allows no flags
+  if tellsHolder then redis.call('SETRANGE', key, FLAGS.offset, string.char(string.byte(header, FLAGS.first) + FLAG_AWAITED)) end
   return {LEASE_HELD, t, removedOtherType, string.sub(header, TOKEN.first, TOKEN.last)}
 end
 

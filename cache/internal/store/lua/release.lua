@@ -8,15 +8,14 @@ local clears = ARGV[4] == RELEASE_CLEAR -- otherwise a value that may still be s
 local t = now()
 if not holdsLease(key, token) then return {0, t} end
 local header = readRange(key, MAGIC.offset, EXPIRES.lastOffset)
-local flags = string.byte(header, FLAGS.first)
-local awaited = flags >= FLAG_AWAITED
+local awaited = isAwaited(header)
 
 local mayBeServed = kindOf(header) ~= KIND_LEASE and read64(header, EXPIRES.first) > t
 if clears or not mayBeServed then
   redis.call('UNLINK', key)
 else
   redis.call('SETRANGE', key, LEASE.offset, TOKEN.zeros .. write64(NO_OLDER_RELEASE)) -- a frame.Signature replaces the expiry
-  if awaited then redis.call('SETRANGE', key, FLAGS.offset, string.char(flags - FLAG_AWAITED)) end
+  if awaited then redis.call('SETRANGE', key, FLAGS.offset, string.char(string.byte(header, FLAGS.first) - FLAG_AWAITED)) end
 end
 if awaited then publish(channel, message, t) end
 return {1, t}
