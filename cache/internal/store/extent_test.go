@@ -33,6 +33,7 @@ func TestExtent_KeepsItsCodesInMessages(t *testing.T) {
 	}{
 		"an older release":   {[]string{"k"}, 0, onlyLoaded},
 		"loaded entries":     {[]string{"k"}, 1, onlyLoaded},
+		"those and an id":    {[]string{"k", id}, 1, Removal{Extent: onlyLoaded.Extent, ID: 7}},
 		"nothing":            {[]string{"k"}, 2, Removal{}},
 		"only a token":       {[]string{"k", id}, 2, Removal{ID: 7}},
 		"a time":             {[]string{"k"}, 9, Removal{Extent: UpToTime(9)}},

@@ -84,7 +84,9 @@ func ParseRemoval(keys []string, detail uint64) ([]string, Removal) {
 	switch {
 	case detail == codeNothingRemoved:
 		return keys, Removal{ID: id}
-	case detail <= codeOnlyLoaded, detail > frame.MaxEpoch:
+	case detail == codeOnlyLoaded:
+		return keys, Removal{Extent: Extent{Kind: OnlyLoaded}, ID: id}
+	case detail == codeUnset, detail > frame.MaxEpoch:
 		return keys, Removal{Extent: Extent{Kind: OnlyLoaded}}
 	case len(keys) == 0:
 		return keys, Removal{Extent: UpToNumber(detail)}
