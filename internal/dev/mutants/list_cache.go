@@ -130,7 +130,7 @@ var cacheMutants = []mutant{
 	{
 		name: "an epoch is announced before it is copied",
 		edits: []edit{
-			{"cache/internal/store/redis_epoch_copies.go", "send, mode, message{})", "send, mode, s.allMessage(0))"},
+			{"cache/internal/store/redis_epoch_copies.go", "send, mode, message{})", "send, mode, e.publisher.allMessage(0))"},
 			{"cache/internal/store/redis_epoch_copies.go", "epochRestore, e.publisher.allMessage(detail))", "epochRestore, func(int64) message { return message{} }(detail))"},
 		},
 		test: "TestInvalidateAll_ReachesProcessThatReadsEpochCopies$",
