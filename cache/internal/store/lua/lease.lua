@@ -133,8 +133,12 @@ end
 
 -- Puts the lease into the header of an entry that stays readable.
 local function leaseEntry(header)
-  if string.byte(stored, LAYOUT.first) == LAYOUT_COMPACT then redis.call('SET', key, header .. stored, 'KEEPTTL') end -- makes room
-  redis.call('SETRANGE', key, LEASE.offset, token .. write64(leaseEnd))
+  local lease = token .. write64(leaseEnd)
+  if string.byte(stored, LAYOUT.first) == LAYOUT_COMPACT then -- which has no header yet
+    redis.call('SET', key, overwrite(header, LEASE.first, lease) .. stored, 'KEEPTTL')
+  else
+    redis.call('SETRANGE', key, LEASE.offset, lease)
+  end
   if isAwaited(header) then redis.call('SETRANGE', key, FLAGS.offset, string.char(string.byte(header, FLAGS.first) - FLAG_AWAITED)) end
   if redis.call('PTTL', key) < ttl then redis.call('PEXPIRE', key, ttlMillis) end
 end
