@@ -9,7 +9,6 @@ import (
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/internal/engine"
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
-	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/cache/internal/store"
@@ -82,18 +81,8 @@ func DiscardKey(namespace, name string) string { return keys.NewLayout(namespace
 // DeleteDigest returns the SHA-1 with which the delete script is called.
 func DeleteDigest() string { return store.Digest(store.Library.Link(store.DeleteLua)) }
 
-// Frame is a frame whose times are plain microseconds, like those of the command TIME.
-type Frame struct {
-	frame.Frame
-	LoadedAt, FreshUntil, Expires int64
-}
-
 // ParseFrame parses the content of a Redis key.
-func ParseFrame(raw string) (Frame, error) {
-	var f frame.Frame
-	err := f.Parse(raw)
-	return Frame{f, int64(f.LoadedAt), int64(f.FreshUntil), int64(f.Expires)}, err
-}
+var ParseFrame = testhook.ParseFrame
 
 // PhysicalKey returns the key under which Redis holds an entry.
 func PhysicalKey[K comparable, V any](t testing.TB, c *cache.Cache[K, V], key K) string {
@@ -176,7 +165,8 @@ func Closed(c *cache.Client) bool { return runtimeOf(c).Closed.Load() }
 func ProbeShards[K comparable, V any](t testing.TB, c *cache.Cache[K, V]) {
 	t.Helper()
 	redis := testhook.OfClient(c.Client()).Redis
-	if safe, err := redis.Topology.MultiKey.Safe(t.Context(), redis.Read.Do, inside(c).Engine.Keys.Prefix); !safe || err != nil {
+	safe, err := redis.Topology.MultiKey.Safe(t.Context(), redis.Read.Do, inside(c).Engine.Keys.Prefix)
+	if !safe || err != nil {
 		t.Fatalf("multi-key scripts are safe: %v, %v", safe, err)
 	}
 }

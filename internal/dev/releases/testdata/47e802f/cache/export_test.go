@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
-	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/cache/internal/keys"
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/cache/internal/store"
+	"github.com/go-nearside/nearside/cache/internal/testhook"
 	"github.com/go-nearside/nearside/internal/servertime"
 )
 
@@ -61,18 +61,8 @@ func EpochKey(namespace, name string) string { return keys.NewLayout(namespace, 
 // DeleteDigest returns the SHA-1 with which the delete script is called.
 func DeleteDigest() string { return store.Digest(store.Library.Link(store.DeleteLua)) }
 
-// Frame is a frame whose times are plain microseconds, like those of the command TIME.
-type Frame struct {
-	frame.Frame
-	LoadedAt, FreshUntil, Expires int64
-}
-
 // ParseFrame parses the content of a Redis key.
-func ParseFrame(raw string) (Frame, error) {
-	var f frame.Frame
-	err := f.Parse(raw)
-	return Frame{f, int64(f.LoadedAt), int64(f.FreshUntil), int64(f.Expires)}, err
-}
+var ParseFrame = testhook.ParseFrame
 
 // PhysicalKey returns the key under which Redis holds an entry.
 func (c *Cache[K, V]) PhysicalKey(t testing.TB, key K) string {
@@ -148,7 +138,8 @@ func (c *Client) Closed() bool { return stateOf(c).rt.Closed.Load() }
 // ProbeShards runs the probe that precedes the first multi-key delete of each minute.
 func (c *Cache[K, V]) ProbeShards(t testing.TB) {
 	t.Helper()
-	if safe, err := stateOf(c.Client()).redis.Topology.MultiKey.Safe(t.Context(), stateOf(c.Client()).redis.Read.Do, coreOf(c).Keys.Prefix); !safe || err != nil {
+	safe, err := stateOf(c.Client()).redis.Topology.MultiKey.Safe(t.Context(), stateOf(c.Client()).redis.Read.Do, coreOf(c).Keys.Prefix)
+	if !safe || err != nil {
 		t.Fatalf("multi-key scripts are safe: %v, %v", safe, err)
 	}
 }
