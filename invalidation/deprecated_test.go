@@ -28,18 +28,22 @@ func TestOutgoing_ReachesTheDeprecatedHandlers(t *testing.T) {
 	const lastByteOfDetail = 28
 	detailed := publisher.Prepare("user", "a", "b")
 	detailed.Payload = detailed.Payload[:lastByteOfDetail] + "\x07" + detailed.Payload[lastByteOfDetail+1:]
-	for want, m := range map[string]invalidation.Outgoing{
-		"Detailed[a b] 7": detailed,
-		"Detailed[] 0":    publisher.PrepareAll("user"),
-		"Keys[]":          publisher.Prepare("user"),
-		"Wake[c]":         publisher.PrepareWake("user", "c"),
+	for _, test := range []struct { // in the order of their sequence numbers
+		message invalidation.Outgoing
+		want    string
+	}{
+		{detailed, "Detailed[a b] 7"},
+		{publisher.PrepareAll("user"), "Detailed[] 0"},
+		{publisher.Prepare("user"), "Keys[]"},
+		{publisher.PrepareWake("user", "c"), "Wake[c]"},
 	} {
+		m := test.message
 		if err := server.Admin().Publish(t.Context(), m.Route("", 1), m.Payload).Err(); err != nil {
 			t.Fatal(err)
 		}
 		m.Done()
-		if got := <-calls; got != want {
-			t.Errorf("got %s, want %s", got, want)
+		if got := <-calls; got != test.want {
+			t.Errorf("got %s, want %s", got, test.want)
 		}
 	}
 }

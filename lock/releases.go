@@ -127,8 +127,8 @@ func (l *Locker) releaseAll(n *node) {
 	}
 }
 
-// releaseOn releases a batch on a node and returns the unconfirmed entries. A failed test moves to the end,
-// so that it cannot block the others.
+// releaseOn releases a batch on a node and returns the unconfirmed entries. If the first one fails, it moves
+// to the end, so that it cannot block the others.
 func (l *Locker) releaseOn(n *node, batch []*release) (left []*release) {
 	if !l.releaseOne(n, batch[0]) {
 		return append(slices.Clone(batch[1:]), batch[0])

@@ -1,9 +1,7 @@
 // Package feedhook lets package tables use the parts of package feed that are not in its API.
 package feedhook
 
-import (
-	"time"
-)
+import "time"
 
 // Feed is the internal side of a feed.Feed, which hook.Of returns.
 type Feed interface {

@@ -41,7 +41,7 @@ func TestBreaker_CountsHungRoundTrips(t *testing.T) {
 	}
 }
 
-// TestBreaker_ChecksAgainAfterHungCheck checks that probing continues after a check hangs, including one that
+// TestBreaker_ChecksAgainAfterHungCheck tests that health checks continue after one hangs, including one that
 // go-redis never returns, while all regular workers hang too.
 func TestBreaker_ChecksAgainAfterHungCheck(t *testing.T) {
 	withFakeServer(t, func(t *testing.T, c *transport.Client, p *fakeServer) {

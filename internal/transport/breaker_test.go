@@ -94,8 +94,8 @@ func TestBreaker_DoesNotAffectDoIgnoringBreaker(t *testing.T) {
 	})
 }
 
-// TestBreaker_ChecksOncePerSecond checks that an open breaker checks at the same rate with or without calls,
-// and that no call waits for a check.
+// TestBreaker_ChecksOncePerSecond tests that an open breaker makes its health checks at the same rate with or
+// without calls, and that no call waits for one.
 func TestBreaker_ChecksOncePerSecond(t *testing.T) {
 	withFakeServer(t, func(t *testing.T, c *transport.Client, p *fakeServer) {
 		fail(t, c, p, do, 5)

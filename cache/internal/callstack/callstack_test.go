@@ -10,15 +10,15 @@ func below(frames int, f func()) {
 	below(frames-1, f)
 }
 
-func TestFind_ReturnsTheMarkersOfItsOwnGoroutine(t *testing.T) {
-	for want, marker := range map[Enclosing]func(func()){
+func TestFind_ReturnsTheEnclosingFunctionsOfItsOwnGoroutine(t *testing.T) {
+	for want, enclose := range map[Enclosing]func(func()){
 		{}:                       func(f func()) { f() },
 		{Direct: true}:           Direct,
 		{Load: true}:             Load,
 		{Read: true}:             Read,
 		{Read: true, Load: true}: func(f func()) { Read(func() { Load(f) }) },
 	} {
-		marker(func() {
+		enclose(func() {
 			below(300, func() {
 				if got := Find(); got != want {
 					t.Errorf("got %+v, want %+v", got, want)

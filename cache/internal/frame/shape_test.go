@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/invalidation"
 )
 
@@ -19,7 +18,7 @@ func TestShape_NamesTypes(t *testing.T) {
 	for want, v := range map[string]any{
 		"User":            User{},
 		"[]User":          []*User{},
-		"map[number]User": map[servertime.Server]User{},
+		"map[number]User": map[int64]User{},
 		"[]number":        [2]int{},
 		"bool":            true,
 		"number":          time.Second,

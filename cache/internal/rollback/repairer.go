@@ -93,7 +93,7 @@ type Cache struct {
 	repairer *Repairer
 	engine   *engine.Engine
 
-	subscribed       servertime.Client                    // when it did
+	subscribed       servertime.Client                    // when its subscription began
 	heardSince       servertime.Client                    // the same, or 0 if that was part of the startup
 	lastLoss         atomic.Pointer[reportedLoss]         // of an authoritative cache
 	completedDiscard servertime.Atomic[servertime.Server] // see CompleteDiscard

@@ -72,7 +72,7 @@ func (c *compressor) compress(payload []byte) (_ []byte, flags byte) {
 
 // decompress returns the payload as the codec wrote it.
 func (c *compressor) decompress(payload []byte, flags byte) ([]byte, error) {
-	if flags&frame.FlagCompressed == 0 || len(payload) == 0 { // on an empty payload, the bit is flagNil
+	if flags&frame.FlagCompressed == 0 || len(payload) == 0 { // on an empty payload, the bit is frame.FlagNil
 		return payload, nil
 	}
 	r := c.decoder()

@@ -48,7 +48,7 @@ func TestCutoff_DatedUsesTheClockOfTheNode(t *testing.T) {
 
 // Go decides whether a key may be read while its delete is pending, so it must never spare more than the script.
 func TestDelete_SparesOnlyWhatItsCutoffAllows(t *testing.T) {
-	unstamped := func(f *frame.Frame) { f.LeaseExpiry = 0 }
+	unsigned := func(f *frame.Frame) { f.LeaseExpiry = 0 }
 	const none, onlyLoaded, both = "", "OnlyLoaded", "OnlyLoaded, earlier"
 
 	s := newTestStore(t, nil)
@@ -70,9 +70,9 @@ func TestDelete_SparesOnlyWhatItsCutoffAllows(t *testing.T) {
 		"a compact loaded value":  {text(asCompact), none, none},
 		"a compact written value": {text(asCompact, asWritten), both, both},
 		"a compact absence":       {text(asCompact, asWritten, asNegative), none, none},
-		"an older release's":      {text(unstamped), onlyLoaded, onlyLoaded},
-		"its absence":             {text(unstamped, asNegative), none, none},
-		"a reader's token":        {text(leasedUntil(LeaseToRead, hour), unstamped), none, none},
+		"an older release's":      {text(unsigned), onlyLoaded, onlyLoaded},
+		"its absence":             {text(unsigned, asNegative), none, none},
+		"a reader's token":        {text(leasedUntil(LeaseToRead, hour), unsigned), none, none},
 		"a writer's lease":        {text(asLease, leasedUntil(LeaseToWrite, hour)), onlyLoaded, none},
 		"a newer format":          {"\x9fNS5" + strings.Repeat("\x00", 200), onlyLoaded, none},
 		"a short frame":           {text(asWritten)[:90], none, none},

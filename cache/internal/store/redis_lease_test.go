@@ -149,7 +149,7 @@ func TestLease_OnlyAWriterContinuesTheTimeOfAWriter(t *testing.T) {
 		s.ask(LeaseToWrite, "k")
 		f := s.stored("k")
 		near(t, name, micros(s.now()-f.LoadedAt), test.age)
-		equal(t, "the stamp", f.Expires, unnoticed)
+		equal(t, "the signature", f.Expires, unnoticed)
 	}
 }
 

@@ -107,11 +107,11 @@ func TestSwap_YieldsOnlyToALiveWriter(t *testing.T) {
 func TestSwap_IsInDoubtOnlyIfItMayHaveRun(t *testing.T) {
 	s := newTestStore(t, nil)
 	w := swapOf(s.read("k"))
-	swap := func(ctx context.Context, want error, mayApplyFor bool) {
+	swap := func(ctx context.Context, want error, mayApply bool) {
 		t.Helper()
 		s.Swap(ctx, []*Swap{w})
 		equal(t, "the error", w.Err, want)
-		equal(t, "in doubt", w.MayApplyFor > 0, mayApplyFor)
+		equal(t, "it may still be applied", w.MayApplyFor > 0, mayApply)
 		s.counted("the failure", counts{"FillErrors": 1})
 	}
 

@@ -161,7 +161,7 @@ func TagsPending(c *cache.Client) bool { return runtimeOf(c).Tags.Pending.Any() 
 // Closed reports whether Close has been called.
 func Closed(c *cache.Client) bool { return runtimeOf(c).Closed.Load() }
 
-// ProbeShards runs the probe that precedes the first multi-key delete of each minute.
+// ProbeShards runs the survey that precedes the first multi-key delete of each minute.
 func ProbeShards[K comparable, V any](t testing.TB, c *cache.Cache[K, V]) {
 	t.Helper()
 	redis := testhook.OfClient(c.Client()).Redis

@@ -31,7 +31,7 @@ type Epochs struct {
 	trust   time.Duration // how long the epoch is cached without a bus
 
 	known  atomic.Uint64                        // the cached epoch, or 0
-	readAt servertime.Atomic[servertime.Client] // when it was read, on the client's clock
+	readAt servertime.Atomic[servertime.Client] // when it was read
 
 	watched atomic.Bool // see Watched; written under mu
 	used    atomic.Bool // see TakeUse
@@ -237,5 +237,5 @@ func (e *Epochs) Seen() uint64 {
 	return e.highest
 }
 
-// ReadAt returns when the cached epoch was read, on the client's clock.
+// ReadAt returns when the cached epoch was read.
 func (e *Epochs) ReadAt() servertime.Client { return e.readAt.Load() }

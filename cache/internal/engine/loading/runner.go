@@ -23,7 +23,7 @@ type Runner struct {
 	// Background is the loader for refreshes and audits. It is nil unless the cache has Kind.LoadsInBackground.
 	Background Loader
 	History    History
-	// HidesLoads omits callstack.Load around the loader. Package tables does that for its own caches.
+	// HidesLoads omits callstack.Load around the loader. Package tables makes that call itself for its caches.
 	HidesLoads atomic.Bool
 
 	classifier classifier

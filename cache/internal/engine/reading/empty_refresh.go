@@ -72,17 +72,17 @@ type emptyRefresh struct {
 	generation uint32 // a later one means that the row was invalidated, so it may really have changed
 }
 
-func (d *emptyRefreshes) slot(hash uint64) *atomic.Pointer[emptyRefresh] {
-	return &d.slots[hash%uint64(len(d.slots))]
+func (e *emptyRefreshes) slot(hash uint64) *atomic.Pointer[emptyRefresh] {
+	return &e.slots[hash%uint64(len(e.slots))]
 }
 
-func (d *emptyRefreshes) record(hash uint64, generation uint32) {
-	d.slot(hash).Store(&emptyRefresh{hash: hash, generation: generation})
+func (e *emptyRefreshes) record(hash uint64, generation uint32) {
+	e.slot(hash).Store(&emptyRefresh{hash: hash, generation: generation})
 }
 
 // contradicted reports, at most once, whether a row that was loaded under a generation was missing in a refresh.
-func (d *emptyRefreshes) contradicted(hash uint64, generation uint32) bool {
-	found := d.slot(hash).Load()
+func (e *emptyRefreshes) contradicted(hash uint64, generation uint32) bool {
+	found := e.slot(hash).Load()
 	if found == nil || found.hash != hash {
 		return false
 	}
@@ -90,5 +90,5 @@ func (d *emptyRefreshes) contradicted(hash uint64, generation uint32) bool {
 	if invalidatedSince {
 		return false
 	}
-	return d.warned.CompareAndSwap(false, true)
+	return e.warned.CompareAndSwap(false, true)
 }

@@ -158,7 +158,7 @@ func TestRefresh_WarnsIfACallerFindsTheRowThatItMissed(t *testing.T) {
 	})
 }
 
-func TestDoubts_ConcernOneHashUntilItIsInvalidated(t *testing.T) {
+func TestEmptyRefreshes_ConcernOneHashUntilItIsInvalidated(t *testing.T) {
 	var d emptyRefreshes
 	d.record(1, 5)
 	Equal(t, "another hash in its slot", d.contradicted(1+uint64(len(d.slots)), 5), false)

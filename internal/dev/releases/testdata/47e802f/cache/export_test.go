@@ -135,7 +135,7 @@ func (c *Client) TagsPending() bool {
 // Closed reports whether Close has been called.
 func (c *Client) Closed() bool { return stateOf(c).rt.Closed.Load() }
 
-// ProbeShards runs the probe that precedes the first multi-key delete of each minute.
+// ProbeShards runs the survey that precedes the first multi-key delete of each minute.
 func (c *Cache[K, V]) ProbeShards(t testing.TB) {
 	t.Helper()
 	safe, err := stateOf(c.Client()).redis.Topology.MultiKey.Safe(t.Context(), stateOf(c.Client()).redis.Read.Do, coreOf(c).Keys.Prefix)
