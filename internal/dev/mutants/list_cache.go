@@ -315,7 +315,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "a local entry outlives its Redis expiry",
-		edits: []edit{{"cache/internal/engine/tiers/copies.go", "row.SetLifetime(expires,", "row.SetLifetime(expires+int64(200*time.Millisecond),"}},
+		edits: []edit{{"cache/internal/engine/tiers/copies.go", "row.SetLifetime(expires,", "row.SetLifetime(expires.Add(200*time.Millisecond),"}},
 		test:  "TestRule9",
 	},
 	{

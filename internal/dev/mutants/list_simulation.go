@@ -35,7 +35,7 @@ var simulationMutants = []mutant{
 	},
 	{
 		name:  "message before delete",
-		edits: []edit{{"cache/internal/store/redis_delete.go", "\targs := []string{route, m.Payload}\n", "\t_ = s.redis.Write.Do(ctx, transport.NewCommand(ctx, \"publish\", m.Channel, m.Payload))\n\targs := []string{\"\", m.Payload}\n"}},
+		edits: []edit{{"cache/internal/store/redis_delete.go", "\targs := []string{route, m.Payload}\n", "\t_ = d.redis.Write.Do(ctx, transport.NewCommand(ctx, \"publish\", m.Channel, m.Payload))\n\targs := []string{\"\", m.Payload}\n"}},
 	},
 	{
 		name:  "no message",
@@ -77,6 +77,6 @@ var simulationMutants = []mutant{
 	},
 	{
 		name:  "local entries outlive Redis by 200 ms",
-		edits: []edit{{"cache/internal/engine/tiers/copies.go", "row.SetLifetime(expires,", "row.SetLifetime(expires+int64(200*time.Millisecond),"}},
+		edits: []edit{{"cache/internal/engine/tiers/copies.go", "row.SetLifetime(expires,", "row.SetLifetime(expires.Add(200*time.Millisecond),"}},
 	},
 }

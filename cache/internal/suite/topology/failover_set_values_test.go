@@ -99,11 +99,11 @@ func TestReplay_OverflowOfTagsSparesSetValues(t *testing.T) {
 }
 
 // A Set that yields to a concurrent one has still replaced the previous value, even if the other writer is gone. Its
-// replay must remove that value, and spare the later one.
+// replay must remove that value, and spare the later one. That writer has no bus, because its message would be replayed too.
 func TestReplay_CoversASupersededSet(t *testing.T) {
 	for _, lost := range []bool{true, false} {
 		InFakeWorld(t, func(t *testing.T, w *World) {
-			a, b, ctx := w.LiveInstance(t, WithoutLoader, Valved), w.LiveInstance(t, WithoutLoader), t.Context()
+			a, b, ctx := w.LiveInstance(t, WithoutLoader, Valved), w.Instance(t, WithoutLoader), t.Context()
 			MustDo(t, b.Set(ctx, "k", V0))
 			key := a.PhysicalKey(t, "k")
 			previous := Must(a.RDB.Get(ctx, key).Result())
