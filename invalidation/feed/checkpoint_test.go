@@ -102,13 +102,11 @@ func (k checkpointKind) expect(t *testing.T, s *feed.Sink, states ...string) {
 	}
 }
 
-// checkNoDeletes checks that a client has not deleted a key, and will not do so later.
-func checkNoDeletes(t *testing.T, client *cache.Client) {
+// checkNoDeletes checks that a sink has not deleted a checkpoint, and will not do so later.
+func checkNoDeletes(t *testing.T, sink *feed.Sink, client *cache.Client) {
 	t.Helper()
-	for _, c := range client.Caches() {
-		if s := c.Stats(); s.Invalidated > 0 || s.UnconfirmedKeys > 0 {
-			t.Errorf("%s: %d keys were invalidated, and %d deletes are pending", c.Name(), s.Invalidated, s.UnconfirmedKeys)
-		}
+	if s := sink.CheckpointStats(client); s.Invalidated > 0 || s.UnconfirmedKeys > 0 {
+		t.Errorf("%d checkpoints were invalidated, and %d deletes are pending", s.Invalidated, s.UnconfirmedKeys)
 	}
 }
 
@@ -129,7 +127,7 @@ func TestCheckpoint_SurvivesFailedWrite(t *testing.T) {
 				if kind.write(t.Context(), writer, "second") == nil {
 					t.Error("the write succeeded")
 				}
-				checkNoDeletes(t, client)
+				checkNoDeletes(t, writer, client)
 				kind.expect(t, sinkOf(t, openAt(t, server.Addr())), "first", "second")
 			})
 		})
@@ -148,7 +146,8 @@ func TestCheckpoint_SurvivesCanceledWrite(t *testing.T) {
 				kind.expect(t, sink, "first", "second")
 			}
 		})
-		if checkNoDeletes(t, client); checks == 0 {
+		checkNoDeletes(t, sink, client)
+		if checks == 0 {
 			t.Error("no write was canceled")
 		}
 	})
@@ -215,7 +214,8 @@ func TestCheckpoint_SurvivesMissingCredentials(t *testing.T) {
 				failed++
 			}
 		}
-		if checkNoDeletes(t, client); failed == 0 {
+		checkNoDeletes(t, sink, client)
+		if failed == 0 {
 			t.Error("no write failed, so the test is ineffective")
 		}
 	})

@@ -153,6 +153,13 @@ func TestGap_InvalidatesAll(t *testing.T) {
 			p := w.process(t)
 			f, stop := w.run(t, p)
 			w.settled(t, f)
+			feedtest.Eventually(t, "the last acknowledgment", func() bool { // the removal of a pending entry is a gap of another kind
+				groups, err := w.rdb.XInfoGroups(t.Context(), w.stream).Result()
+				mustDo(t, err)
+				last, err := w.rdb.XRevRangeN(t.Context(), w.stream, "+", "-", 1).Result()
+				mustDo(t, err)
+				return groups[0].Pending == 0 && groups[0].LastDeliveredID == last[0].ID
+			})
 			stop()
 			p.get(t, 1)
 			w.number.Store(1)

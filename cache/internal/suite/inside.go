@@ -208,6 +208,9 @@ func AwaitMarks(t testing.TB, c *cache.Client) {
 	})
 }
 
+// MarkNow starts the next check of each primary without waiting for its interval.
+func MarkNow(c *cache.Client) { testhook.OfClient(c).Marks.MarkNow() }
+
 // AwaitRepairs waits until the client has decided what to do about each loss that it has noticed.
 func AwaitRepairs(t testing.TB, c *cache.Client) {
 	t.Helper()

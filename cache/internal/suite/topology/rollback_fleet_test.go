@@ -214,11 +214,12 @@ func TestRollback_NewProcessAcceptsTheReplayOfALossBetweenTwoMarks_Long(t *testi
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			d := standaloneDeployment(t)
-			var marksFail atomic.Bool
+			var marksFail, markFailed atomic.Bool
 			rdb := d.nodes()[0].Client(t)
 			rdb.AddHook(Interceptor(func(cmd redis.Cmder) error {
 				isMark := slices.ContainsFunc(StringArgs(cmd), func(arg string) bool { return strings.HasSuffix(arg, ":copy") })
 				if isMark && marksFail.Load() {
+					markFailed.Store(true)
 					return errUpstream
 				}
 				return nil
@@ -242,7 +243,11 @@ func TestRollback_NewProcessAcceptsTheReplayOfALossBetweenTwoMarks_Long(t *testi
 			d.recover()
 			// A change on the new server says nothing about what the process has heard on the old one.
 			Eventually(t, "a login", func() bool { return older.sessions.Set(t.Context(), "later", V1) == nil })
+			markFailed.Store(false)
+			MarkNow(older.client)
+			Eventually(t, "the end of any check that began before that login", markFailed.Load)
 			marksFail.Store(false)
+			MarkNow(older.client)
 
 			awaitReplay(t, older.client)
 			if heard {
