@@ -266,9 +266,9 @@ var cacheMutants = []mutant{
 	{
 		name: "only copy: a late Set is stored under the lease of any writer",
 		edits: []edit{
-			{"cache/internal/store/lua/fill_timed.lua", "if writtenAt(stored) > began then return FILL_SUPERSEDED end", ""},
-			{"cache/internal/store/lua/fill_timed.lua", "if stored and read64(stored, LOADED_AT.first) > began then return FILL_LEASE_LOST end", ""},
-			{"cache/internal/store/lua/fill_timed.lua", " and t - began < overlap\n    if not overlaps then return FILL_LEASE_LOST end", "\n    if not overlaps then return stored and FILL_SUPERSEDED or FILL_LEASE_LOST end"},
+			{"cache/internal/store/lua/fill_timed.lua", "if overlap and writtenAt(stored) > began then return FILL_SUPERSEDED end", ""},
+			{"cache/internal/store/lua/fill_timed.lua", "if overlap and read64(stored, LOADED_AT.first) > began then return FILL_LEASE_LOST end", ""},
+			{"cache/internal/store/lua/fill_timed.lua", " and t - began < overlap\n    if not overlaps then return FILL_LEASE_LOST end", "\n    if not overlaps then return overlap and FILL_SUPERSEDED or FILL_LEASE_LOST end"},
 			{"cache/internal/store/lua/fill_timed.lua", "laterLease = string.sub(stored, LEASE.first, LEASE.last)", ""},
 		},
 		test: "TestSet_LateFillDoesNotUndoAnInvalidation$",
@@ -285,7 +285,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "only copy: a late fill undoes an invalidation",
-		edits: []edit{{"cache/internal/store/lua/fill_timed.lua", "if stored and read64(stored, LOADED_AT.first) > began then return FILL_LEASE_LOST end", ""}},
+		edits: []edit{{"cache/internal/store/lua/fill_timed.lua", "if overlap and read64(stored, LOADED_AT.first) > began then return FILL_LEASE_LOST end", ""}},
 		test:  "TestSet_LateFill",
 	},
 	{

@@ -6,7 +6,7 @@ var simulationMutants = []mutant{
 		name: "a fill does not check its lease",
 		edits: []edit{
 			{"cache/internal/store/lua/fill.lua", "if string.sub(header, TOKEN.first, TOKEN.last) ~= token then", "if #header < VERSION.last then"},
-			{"cache/internal/store/lua/fill_timed.lua", "if not holdsLease(key, token) then", "if redis.call('EXISTS', key) == 0 then"},
+			{"cache/internal/store/lua/fill_timed.lua", "if string.sub(stored, TOKEN.first, TOKEN.last) ~= token then", "if false then"},
 		},
 	},
 	{

@@ -18,17 +18,18 @@ local t = now()
 local compact = #head == COMPACT_HEADER_BYTES
 local began = compact and read64('\0' .. string.sub(head, COMPACT_LOADED_AT.first, COMPACT_LOADED_AT.last), 1)
   or read64(head, LOADED_AT.first)
+local stored = readHeader(key)
 
 -- Returns the refusal, or else nil and the lease of a later writer if there is one. That writer keeps it, and so replaces this value.
 local function judge()
-  local stored = overlap and readHeader(key)
-  if writtenAt(stored) > began then return FILL_SUPERSEDED end
+  if not stored then return FILL_LEASE_LOST end
+  if overlap and writtenAt(stored) > began then return FILL_SUPERSEDED end
   -- The key was deleted or loaded since this writer's lease. A duplicate of the lease command may have restored the token.
-  if stored and read64(stored, LOADED_AT.first) > began then return FILL_LEASE_LOST end
+  if overlap and read64(stored, LOADED_AT.first) > began then return FILL_LEASE_LOST end
 
   local laterLease
-  if not holdsLease(key, token) then
-    local overlaps = stored and heldByWriter(stored) and t - began < overlap
+  if string.sub(stored, TOKEN.first, TOKEN.last) ~= token then
+    local overlaps = overlap and heldByWriter(stored) and t - began < overlap
     if not overlaps then return FILL_LEASE_LOST end
     laterLease = string.sub(stored, LEASE.first, LEASE.last)
   end
@@ -41,7 +42,7 @@ if refusal then
   if refusal == FILL_OLDER then message = withNothingRemoved(message) end
   return {refusal, t, mustPublish and publish(route, message, t) or ''}
 end
-local publishes = mustPublish or isAwaited(redis.call('GETRANGE', key, MAGIC.offset, FLAGS.lastOffset))
+local publishes = mustPublish or isAwaited(stored)
 
 local loadedAt = math.min(began, t) -- the caller's estimate of this clock may be ahead
 local entry
