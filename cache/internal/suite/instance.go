@@ -60,7 +60,8 @@ func OpenInstance(t testing.TB, rdb *redis.Client, s Setup) *Instance {
 		RetryEvery(i.Client, time.Hour)
 	}
 	s.Policy.LocalEntries = cmp.Or(s.Policy.LocalEntries, testEntries)
-	if i.Cache, err = cache.New(i.Client, "users", s.Loader, s.Policy, s.Hooks); err != nil {
+	i.Cache, err = cache.New(i.Client, "users", s.Loader, s.Policy, s.Hooks)
+	if err != nil {
 		i.Client.Close()
 		t.Fatal(err)
 	}

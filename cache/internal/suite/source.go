@@ -111,9 +111,11 @@ func NewRecords(keys ...string) *Records {
 func (s *Records) Write(key string, version int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.versions[key] = version; version == 0 {
+	if version == 0 {
 		delete(s.versions, key)
+		return
 	}
+	s.versions[key] = version
 }
 
 // Hold makes future loads wait after reading their rows, until open is called.

@@ -115,8 +115,9 @@ func Together(t *testing.T, calls ...func()) {
 	for _, call := range calls {
 		all.Go(call)
 	}
-	if all.Wait(); time.Since(began) > 100*time.Millisecond {
-		t.Errorf("the calls took %v", time.Since(began))
+	all.Wait()
+	if took := time.Since(began); took > 100*time.Millisecond {
+		t.Errorf("the calls took %v", took)
 	}
 }
 
