@@ -129,6 +129,11 @@ var consistencyMutants = []mutant{
 		test:  "TestRollback_MoreRemovalsThanAreRememberedInvalidate$",
 	},
 	{
+		name:  "repair: a mark without a subscription counts as subscribed",
+		edits: []edit{{"cache/internal/rollback/gaps.go", "\t\treturn last\n\t}\n\treturn Never", "\t\treturn last\n\t}\n\treturn 0"}},
+		test:  "TestRollback_EmptiesForALogoutWhileTheSubscriptionIsDown$",
+	},
+	{
 		name:  "repair: a new process invalidates what an older one has replayed",
 		edits: []edit{{"cache/internal/rollback/replay.go", "r.recordReplayed(loss, finished, lastHeard)", ""}},
 		test:  "TestRollback_NewProcessLeavesTheRepairToAnOlderOne$",

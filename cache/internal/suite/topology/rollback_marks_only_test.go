@@ -156,6 +156,27 @@ func TestRollback_EmptiesForALogoutWithoutAMessage_Long(t *testing.T) {
 	})
 }
 
+// A process can keep storing marks without its subscription, as when the cluster node of the bus fails first.
+func TestRollback_EmptiesForALogoutWhileTheSubscriptionIsDown(t *testing.T) {
+	redistest.Slow(t)
+	t.Parallel()
+	d, dials := standaloneDeployment(t), new(dialGate)
+	s := d.openOn(t, d.client(t, dials, 0))
+	writer := d.logInBeforeSnapshot(t)
+
+	dials.shut.Store(true)
+	d.killSubscriptions(t)
+	Eventually(t, "the loss of the subscription", func() bool { return !s.client.Bus().Live() })
+	MustDo(t, writer.sessions.Invalidate(t.Context(), logins[0]))
+	MustDo(t, writer.client.Close())
+	AwaitMarks(t, s.client)
+
+	d.crash()
+	dials.shut.Store(false)
+	d.recover()
+	mustEndLogins(t, s)
+}
+
 // The first mark of a process can precede the subscription of its cache.
 func TestRollback_EmptiesForALogoutDuringTheStartup(t *testing.T) {
 	redistest.Slow(t)

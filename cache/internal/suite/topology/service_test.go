@@ -64,7 +64,15 @@ func sentinelDeploymentOf(t *testing.T) (*deployment, *redistest.Sentinel) {
 func clusterDeployment(t *testing.T) (*deployment, *redistest.Cluster) {
 	c := redistest.StartCluster(t, "--cluster-require-full-coverage", "no")
 	d := newDeployment(t, clusterOf(c, time.Second))
-	restart := d.recover
+	kill, restart := d.crash, d.recover
+	// The nodes must stop before the first connection breaks. A process that reaches one of them without its subscription
+	// may have missed removals there, and gives up its caches.
+	d.crash = func() {
+		for _, node := range c.Nodes() {
+			node.Pause(t)
+		}
+		kill()
+	}
 	d.recover = func() {
 		restart()
 		c.AwaitOK(t)
