@@ -95,15 +95,18 @@ func awaitReceived(t *testing.T, s *service, before uint64) {
 // The writer is gone, so only what its messages have said can be repeated.
 func TestRollback_SubscriberRepeatsExactlyWhatWasRemoved(t *testing.T) {
 	onEachDeployment(t, func(t *testing.T, d *deployment) {
-		writer := d.open(t)
-		d.fill(t, writer)
-		subscriber := d.open(t)
+		// On a cluster, a subscriber reports a gap for the messages that a running process has sent just before it joined.
+		filler := d.open(t)
+		d.fill(t, filler)
+		MustDo(t, filler.client.Close())
+		writer, subscriber := d.open(t), d.open(t)
 		d.snapshot()
 		d.remove(t, writer)
 		MustDo(t, writer.client.Close())
 		awaitReceived(t, subscriber, 0)
 
 		d.goBack(t, subscriber)
+		AwaitRepairs(t, subscriber.client)
 		d.mustBeRepaired(t)
 		if found := findings(t.Context(), subscriber.client, "has lost the changes that were made between"); len(found) != 3 {
 			t.Errorf("the findings of the three authoritative caches are %q", found)
