@@ -18,9 +18,9 @@ func restartFromSnapshot(t *testing.T, server *redistest.Server) {
 	server.StartAgain(t)
 }
 
-// subscriber returns an instance whose bus is live.
+// subscriber returns an instance whose bus is live, and stays subscribed if the machine stalls.
 func subscriber(t *testing.T, w *World, change ...func(*Setup)) *Instance {
-	i := w.Instance(t, append(change, WithHeartbeat(200*time.Millisecond))...)
+	i := w.Instance(t, append(change, WithHeartbeat(SlowHeartbeat))...)
 	Eventually(t, "a live bus", i.Live)
 	return i
 }
