@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -27,40 +28,72 @@ type instance interface {
 	get(ctx context.Context, id int64) (answer, error)
 	invalidate(ctx context.Context, id int64) error // after a commit
 	busLive() bool                                  // whether it receives invalidations
+	serveStale(stale string) error
 	audit() (mismatches uint64, recent []cache.Mismatch)
 	close() error
 }
 
 const ttl = 30 * time.Second
 
+// The failures during which nearside serves stale rows.
+const (
+	staleNever    = "never" // the default
+	staleDatabase = "database"
+	staleRedis    = "redis" // and those of the database
+)
+
+// policyFor returns the default policy with audits, and with stale rows for the given failures.
+func policyFor(stale string) cache.Policy {
+	policy := cache.Policy{TTL: ttl}
+	if stale != staleNever {
+		policy = cache.Resilient(ttl)
+	}
+	if stale == staleRedis {
+		policy.Fallback = cache.FallbackStale
+	}
+	policy.AuditRate, policy.AuditDelay = 0.02, 4*time.Second
+	return policy
+}
+
 // near is an instance with nearside.
 type near struct {
 	rdb    *redis.Client
 	client *cache.Client
-	rows   *cache.Cache[int64, row]
+	db     *database
+
+	mu   sync.RWMutex // held for reading during each call of rows
+	rows *cache.Cache[int64, row]
 }
 
 func openNear(addr string, db *database) (instance, error) {
 	rdb := redis.NewClient(&redis.Options{Addr: addr})
-	client, err := cache.Open(rdb, cache.Config{
-		Logger: slog.New(slog.DiscardHandler), MaxLoads: maxQueries / instances,
-		Heartbeat:   100 * time.Millisecond, // a broken bus is detected after three
-		DegradedTTL: time.Second,            // matches the TTL of the hand-written cache's map
-	})
+	client, err := cache.Open(rdb, cache.Config{Logger: slog.New(slog.DiscardHandler), MaxLoads: maxQueries / instances})
 	if err != nil {
 		return nil, errors.Join(err, rdb.Close())
 	}
-	policy := cache.Resilient(ttl)
-	policy.Fallback = cache.FallbackStale
-	policy.AuditRate, policy.AuditDelay = 0.02, 4*time.Second
-	rows, err := cache.New(client, "row", cache.Single(db.load), policy)
+	rows, err := cache.New(client, "row", cache.Single(db.load), policyFor(staleNever))
 	if err != nil {
 		return nil, errors.Join(err, client.Close(), rdb.Close())
 	}
-	return &near{rdb, client, rows}, nil
+	return &near{rdb: rdb, client: client, db: db, rows: rows}, nil
+}
+
+// serveStale reopens the cache, because its policy is fixed. That empties the local tier, as a deploy would.
+func (n *near) serveStale(stale string) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	_ = n.rows.Close() // the client keeps retrying any unconfirmed deletes
+	rows, err := cache.New(n.client, "row", cache.Single(n.db.load), policyFor(stale))
+	if err != nil {
+		return err
+	}
+	n.rows = rows
+	return nil
 }
 
 func (n *near) get(ctx context.Context, id int64) (answer, error) {
+	n.mu.RLock()
+	defer n.mu.RUnlock()
 	r, err := n.rows.GetResult(ctx, id)
 	from := r.Tier.String()
 	if r.Stale {
@@ -69,11 +102,17 @@ func (n *near) get(ctx context.Context, id int64) (answer, error) {
 	return answer{r.Value, from}, err
 }
 
-func (n *near) invalidate(ctx context.Context, id int64) error { return n.rows.Invalidate(ctx, id) }
+func (n *near) invalidate(ctx context.Context, id int64) error {
+	n.mu.RLock()
+	defer n.mu.RUnlock()
+	return n.rows.Invalidate(ctx, id)
+}
 
 func (n *near) busLive() bool { return n.client.Bus().Live() }
 
 func (n *near) audit() (uint64, []cache.Mismatch) {
+	n.mu.RLock()
+	defer n.mu.RUnlock()
 	return n.rows.Stats().AuditMismatches, n.rows.Mismatches()
 }
 
@@ -123,6 +162,8 @@ func (h *byHand) invalidate(ctx context.Context, id int64) error {
 }
 
 func (h *byHand) busLive() bool { return false }
+
+func (h *byHand) serveStale(string) error { return nil } // it has no such option
 
 func (h *byHand) audit() (uint64, []cache.Mismatch) { return 0, nil }
 

@@ -156,6 +156,7 @@ type switches struct {
 	Database string `json:"database"`
 	Bus      string `json:"bus"`
 	Writes   string `json:"writes"`
+	Stale    string `json:"stale"`
 }
 
 type sideState struct {
@@ -199,7 +200,7 @@ func (s *side) cut() sideState {
 
 func (w *world) snapshot() snapshot {
 	w.mu.Lock()
-	s := snapshot{Redis: w.redis.name, Switches: switches{Redis: w.proxy.current(), Database: w.database, Bus: "ok", Writes: "ok"}}
+	s := snapshot{Redis: w.redis.name, Switches: switches{Redis: w.proxy.current(), Database: w.database, Bus: "ok", Writes: "ok", Stale: w.stale}}
 	if w.sides[0].forgetful.Load() {
 		s.Switches.Writes = "forgetful"
 	}

@@ -102,11 +102,15 @@ func TestPage_SwitchesAffectFigures(t *testing.T) {
 	if n := total(t, page, "nearside", "failed"); n > 0 {
 		t.Errorf("%v requests fail without Redis", n)
 	}
+	if share := total(t, page, "nearside", "marked"); share > 0 {
+		t.Errorf("%v%% of the outdated responses are stale rows, which the default fallback does not serve", share)
+	}
 	click("redis", "ok")
 	until(t, page, "Redis is used again", `(`+sum+`)('nearside', 2) > 0 && !document.querySelector('#side-nearside').textContent.includes('bus down')`)
 
 	click("redis", "black hole")
 	until(t, page, "by hand, requests fail", `Number(document.querySelector('#side-by-hand [data-total=failed]').textContent) > 0`)
+	until(t, page, "their chart has a scale for them", `Number([...document.querySelectorAll('[aria-label^=Failed] text.scale')].at(-1).textContent) > 10`)
 	click("redis", "slow")
 	until(t, page, "it is slow", `document.querySelector('input[value="slow"]').checked`)
 	click("redis", "ok")
@@ -120,7 +124,7 @@ func TestPage_SwitchesAffectFigures(t *testing.T) {
 	click("database", "slow")
 	until(t, page, "it is slow", `document.querySelector('input[name=database][value=slow]').checked`)
 	click("database", "dead")
-	until(t, page, "the hint says so", `document.querySelector('#hint').textContent.includes('serves expired rows')`)
+	until(t, page, "the hint says so", `document.querySelector('#hint').textContent.includes('fail as their rows expire')`)
 	click("database", "ok")
 
 	do(t, page, chromedp.Click("#failover"))
@@ -128,6 +132,19 @@ func TestPage_SwitchesAffectFigures(t *testing.T) {
 	until(t, page, "and is used", `(`+sum+`)('nearside', 2) > 0`)
 	until(t, page, "a leader is elected", `document.querySelector('#leader').textContent.startsWith('process')`)
 	until(t, page, "the limiter refuses", `/[1-9]\d* denied/.test(document.querySelector('#limiter').textContent)`)
+}
+
+func TestPage_SwitchSelectsFallbackStale(t *testing.T) {
+	page := open(t)
+	do(t, page, chromedp.Click(`input[name="stale"][value="redis"]`))
+	until(t, page, "the policy has changed", `document.querySelector('#hint').textContent.includes('With FallbackStale')`)
+	until(t, page, "the local tiers have filled", `(`+sum+`)('nearside', 1) > 75`)
+
+	do(t, page, chromedp.Click(`input[name="redis"][value="refuses"]`))
+	until(t, page, "local copies are served stale", `(`+sum+`)('nearside', 4) > 0`)
+	if n := total(t, page, "nearside", "failed"); n > 0 {
+		t.Errorf("%v requests fail without Redis", n)
+	}
 }
 
 // TestPage_IsAccessible checks that each control has a name and is reachable by keyboard, and that the page

@@ -73,6 +73,8 @@ func (w *world) flip(what, state string) error {
 		for _, s := range w.sides {
 			s.forgetful.Store(state != "ok")
 		}
+	case "stale " + staleNever, "stale " + staleDatabase, "stale " + staleRedis:
+		return w.serveStale(state)
 	case "failover now":
 		return w.failover()
 	default:

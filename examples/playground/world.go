@@ -37,6 +37,7 @@ type world struct {
 	mu       sync.Mutex
 	database string // guarded by mu; the state of both databases
 	busCut   bool   // guarded by mu
+	stale    string // guarded by mu; the failures during which nearside serves stale rows
 }
 
 // backend is the Redis behind the proxy.
@@ -108,7 +109,7 @@ func newWorld() (*world, error) {
 		return nil, err
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	w := &world{redis: redis, proxy: p, ctx: ctx, stop: stop, database: databaseOK}
+	w := &world{redis: redis, proxy: p, ctx: ctx, stop: stop, database: databaseOK, stale: staleNever}
 	for _, s := range []struct {
 		name string
 		open func(addr string, db *database) (instance, error)
@@ -147,6 +148,19 @@ func (w *world) close() error {
 	}
 	w.proxy.close()
 	w.redis.close()
+	return err
+}
+
+// serveStale changes the policy of every instance.
+func (w *world) serveStale(stale string) (err error) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.stale = stale
+	for _, s := range w.sides {
+		for _, i := range s.instances {
+			err = errors.Join(err, i.serveStale(stale))
+		}
+	}
 	return err
 }
 

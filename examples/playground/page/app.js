@@ -1,17 +1,20 @@
 // Explanations of each switch position.
 const hints = {
   'redis ok': 'Redis has recovered. nearside retries its pending deletes and resumes reading from Redis within two seconds.',
-  'redis refuses': 'Redis is down. With FallbackStale, nearside serves local copies marked as stale, even if the row has changed, and loads the rest. The hand-written cache sends every miss to the database.',
+  'redis refuses': 'Redis is down. By default, each nearside process loads a row and keeps it for 5 s. The hand-written cache retries Redis, and then sends every miss to the database.',
   'redis slow': 'Redis latency is 200 ms. nearside times out after 100 ms, while the hand-written cache waits.',
   'redis black hole': 'Redis accepts commands but never replies. The hand-written cache waits until requests fail. nearside opens its circuit breaker after five timeouts.',
   'bus ok': 'Pub/sub has recovered. Each process revalidates its local entries against Redis.',
-  'bus cut': 'Invalidation messages are lost. nearside detects this within 0.3 s and shortens its local TTL to 0.1 s.',
+  'bus cut': 'Invalidation messages are lost. nearside detects this within 1.5 s and shortens its local TTL to 0.5 s.',
   'database ok': 'The databases have recovered.',
-  'database slow': 'Queries take a second. nearside serves the stale row after 0.3 s and finishes the query in the background. The hand-written cache waits.',
-  'database dead': 'nearside serves expired rows marked as stale. Requests to the hand-written cache fail as its rows expire.',
+  'database slow': 'Queries take a second, and requests for expired rows wait. If stale rows are allowed, nearside serves them and finishes the query in the background.',
+  'database dead': 'Requests fail as their rows expire. If stale rows are allowed, nearside serves those instead.',
   'writes ok': 'Writes invalidate their rows again.',
   'writes forgetful': 'Writes skip their invalidation, so both services return outdated rows. nearside compares 2 % of its hits with the database, and reports and repairs those that still differ after 4 s.',
-  'failover now': 'The replica was promoted. nearside clears its local tiers and replays the invalidations of the last minute.',
+  'stale never': 'nearside has its default policy, and never serves an expired row.',
+  'stale database': 'With Resilient, nearside refreshes rows before they expire, and serves an expired one if its query fails or is slow. This applies to rows that are loaded from now on.',
+  'stale redis': 'With FallbackStale, nearside also serves its local copies while Redis is down, even if the row has changed. That trades queries for outdated responses.',
+  'failover now': 'The replica was promoted. nearside clears its local tiers and replays any invalidations that the replica lacks.',
 }
 
 // said is a switch and its state in the words of the page, such as "Redis hangs".
@@ -46,11 +49,14 @@ function draw(parent, tag, attributes, text) {
 // The curves: the last minute, twice a second, one line for each service.
 const length = 120
 const labelRows = 5, rowHeight = 12
-const wide = 400, high = 162, top = labelRows * rowHeight + 4
+const wide = 440, high = 170
+const left = 44, right = wide - 14, bottom = high - 18 // the rest has the labels of the axes
+const perSecond = (side, count) => 2 * side.instances.reduce((n, one) => n + one[count], 0)
 const charts = [
-  { title: 'Outdated responses per second', of: side => 2 * side.instances.reduce((n, one) => n + one.old, 0), least: 5 },
-  { title: 'Database queries per second', of: side => 2 * side.queries, least: 20 },
+  { title: 'Failed requests per second', of: side => perSecond(side, 'failed'), least: 10 },
   { title: 'p99 latency, ms', of: side => Math.max(...side.instances.map(one => one.p99)), least: 20 },
+  { title: 'Database queries per second', of: side => 2 * side.queries, least: 20 },
+  { title: 'Outdated responses per second', of: side => perSecond(side, 'old'), least: 10 },
 ].map(chart => {
   const figure = document.createElement('figure')
   const caption = document.createElement('figcaption')
@@ -64,24 +70,43 @@ let marks = [] // of switches, from old to new: { age, text, healed }
 
 function mark(text, healed) { marks.push({ age: 0, text, healed }) }
 
+// stepFor returns a round distance between grid lines, of which at most four cover a value.
+function stepFor(value) {
+  const unit = 10 ** Math.floor(Math.log10(value / 4))
+  return [1, 2, 5, 10].map(n => n * unit).find(step => 4 * step >= value)
+}
+
+function drawAxes(svg, x, y, step, most) {
+  for (let value = 0; value <= most; value += step) {
+    draw(svg, 'line', { x1: left, x2: right, y1: y(value), y2: y(value), class: 'grid' })
+    draw(svg, 'text', { x: left - 5, y: y(value) + 4, 'text-anchor': 'end', class: 'scale' }, value.toLocaleString('en'))
+  }
+  for (let seconds = 0; seconds <= length / 2; seconds += 10) {
+    draw(svg, 'line', { x1: x(2 * seconds), x2: x(2 * seconds), y1: bottom, y2: bottom + 4, class: 'grid' })
+    draw(svg, 'text', { x: x(2 * seconds), y: high - 2, 'text-anchor': 'middle' }, seconds ? `−${seconds} s` : 'now')
+  }
+}
+
 function plot(sides) {
   marks = marks.map(m => ({ ...m, age: m.age + 1 })).filter(m => m.age < length)
+  const top = 6 + rowHeight * Math.min(labelRows, Math.max(2, marks.length))
   for (const chart of charts) {
     for (const side of sides) {
       const values = chart.values[side.name] ??= []
       values.push(chart.of(side))
       if (values.length > length) values.shift()
     }
-    const most = Math.max(chart.least, ...Object.values(chart.values).flat())
-    const x = age => wide - (age * wide) / (length - 1)
-    const y = value => high - 2 - (value / most) * (high - top - 2)
+    const highest = Math.max(chart.least, ...Object.values(chart.values).flat())
+    const step = stepFor(highest), most = step * Math.ceil(highest / step)
+    const x = age => right - (age * (right - left)) / length
+    const y = value => bottom - (value / most) * (bottom - top)
     chart.svg.replaceChildren()
-    draw(chart.svg, 'text', { x: 2, y: top + 9, class: 'scale' }, Math.round(most))
+    drawAxes(chart.svg, x, y, step, most)
     // Each label is left of its line and above all older lines, so no line crosses a label.
     for (const [i, m] of marks.entries()) {
       const style = m.healed ? 'mark healed' : 'mark', at = x(m.age), row = rowHeight * (marks.length - 1 - i)
       const labeled = i >= marks.length - labelRows
-      draw(chart.svg, 'line', { x1: at, x2: at, y1: labeled ? row : top, y2: high, class: style })
+      draw(chart.svg, 'line', { x1: at, x2: at, y1: labeled ? row : top, y2: bottom, class: style })
       if (labeled) draw(chart.svg, 'text', { x: at - 3, y: row + 10, 'text-anchor': 'end', class: style }, m.text)
     }
     for (const [name, values] of Object.entries(chart.values)) {
@@ -171,7 +196,7 @@ new EventSource('/events').addEventListener('message', e => {
   $('failover').disabled = !all.redis.startsWith('a redis-server')
   for (const [name, state] of Object.entries(all.switches)) {
     document.querySelector(`input[name="${name}"][value="${state}"]`).checked = true
-    if (known && known[name] !== state) mark(said(name, state), state === 'ok')
+    if (known && known[name] !== state) mark(said(name, state), state === 'ok' || state === 'never')
   }
   known = all.switches
   plot(all.sides)
