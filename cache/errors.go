@@ -107,18 +107,28 @@ func Committed(err error) bool {
 
 // updateError records for Committed how far an Update has come.
 type updateError struct {
-	error
+	err       error
 	committed bool
 }
 
-// Unwrap skips the wrapped error, which only adds the operation to the text.
-func (e *updateError) Unwrap() error { return errors.Unwrap(e.error) }
+func (e *updateError) Error() string { return e.err.Error() }
 
-// ConfigError describes an invalid field or argument and how to correct it.
+// Unwrap skips the wrapped error, which only adds the operation to the text.
+func (e *updateError) Unwrap() error { return errors.Unwrap(e.err) }
+
+// ConfigError describes an invalid field or argument and how to correct it. Find it with errors.As, as a *ConfigError.
+// Its fields are:
+//
+//	Field  string // the name of the field or argument
+//	Value  any    // its invalid value
+//	Remedy string // what would be valid
 type ConfigError = option.Error
 
 // PanicError reports that a loader or codec panicked or called runtime.Goexit. Every waiting caller
-// receives it.
+// receives it. It unwraps to the panic's value if that is an error. Its fields are:
+//
+//	Value any    // the argument of panic
+//	Stack []byte // the stack of the goroutine that panicked
 type PanicError = guard.PanicError
 
 // KeyErrors holds the errors for the failed keys of a batch; errors.Is and errors.As examine each. A
@@ -164,12 +174,12 @@ func (e *KeyErrors[K]) Unwrap() []error {
 
 // rewordedError replaces the text of an error.
 type rewordedError struct {
-	error
+	err  error
 	text string
 }
 
 func (e rewordedError) Error() string { return e.text }
-func (e rewordedError) Unwrap() error { return e.error }
+func (e rewordedError) Unwrap() error { return e.err }
 
 // keyText formats a key for an error message, and truncates it.
 func keyText(key any) string {
@@ -204,7 +214,7 @@ func wrap(format string, args ...any) error {
 }
 
 // unprefixed prints an error without a leading package prefix.
-type unprefixed struct{ error }
+type unprefixed struct{ err error }
 
-func (e unprefixed) Unwrap() error { return e.error }
-func (e unprefixed) Error() string { return strings.TrimPrefix(fmt.Sprint(e.error), prefix) }
+func (e unprefixed) Unwrap() error { return e.err }
+func (e unprefixed) Error() string { return strings.TrimPrefix(fmt.Sprint(e.err), prefix) }

@@ -38,7 +38,7 @@ func (k *keyed[K]) updateError(key K, err error, committed bool) error {
 	if err == nil {
 		return nil
 	}
-	return &updateError{error: k.opError("update", key, err), committed: committed}
+	return &updateError{err: k.opError("update", key, err), committed: committed}
 }
 
 // hideKeys rewrites the text of a *KeyErrors that a loader has returned for a whole call, if the keys are secret.

@@ -34,7 +34,12 @@ type Config struct {
 	ServerTime func(server, sent, answered time.Time) `json:"-" yaml:"-"`
 }
 
-// ConfigError describes an invalid field or argument and how to correct it.
+// ConfigError describes an invalid field or argument and how to correct it. Find it with errors.As, as a *ConfigError.
+// Its fields are:
+//
+//	Field  string // the name of the field or argument
+//	Value  any    // its invalid value
+//	Remedy string // what would be valid
 type ConfigError = option.Error
 
 // withDefaults fills in the defaults and reports invalid fields.

@@ -36,7 +36,12 @@ var (
 // errFenceSource marks the errors of Options.FenceSource.
 var errFenceSource = errors.New("Options.FenceSource failed")
 
-// ConfigError describes an invalid option or argument and how to correct it.
+// ConfigError describes an invalid option or argument and how to correct it. Find it with errors.As, as a *ConfigError.
+// Its fields are:
+//
+//	Field  string // the name of the option or argument
+//	Value  any    // its invalid value
+//	Remedy string // what would be valid
 type ConfigError = option.Error
 
 // Reason is the cause of a lost lock.

@@ -39,7 +39,10 @@ func NewFlight[T any](locker *Locker) (*Flight[T], error) {
 }
 
 // PanicError reports that a function panicked or called runtime.Goexit. Waiting callers in the same
-// process receive it.
+// process receive it. It unwraps to the panic's value if that is an error. Its fields are:
+//
+//	Value any    // the argument of panic
+//	Stack []byte // the stack of the goroutine that panicked
 type PanicError = guard.PanicError
 
 // flightCall is the execution that the local callers of one name share.

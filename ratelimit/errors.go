@@ -15,7 +15,12 @@ var (
 	ErrClosed = errors.New("the limiter is closed")
 )
 
-// ConfigError describes an invalid option or argument and how to correct it.
+// ConfigError describes an invalid option or argument and how to correct it. Find it with errors.As, as a *ConfigError.
+// Its fields are:
+//
+//	Field  string // the name of the option or argument
+//	Value  any    // its invalid value
+//	Remedy string // what would be valid
 type ConfigError = option.Error
 
 func opError(op string, err error) error { return fmt.Errorf("ratelimit: %s: %w", op, err) }
