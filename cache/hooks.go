@@ -44,11 +44,11 @@ type Hooks[K comparable, V any] struct {
 	// must have distinct encodings, so quote variable-length parts: fmt.Appendf(dst, "%q:%q",
 	// k.Tenant, k.ID).
 	//
-	// By default, strings, integers and encoding.TextMarshalers are encoded as text, and structs and
+	// Default: built in. Strings, integers and encoding.TextMarshalers are encoded as text, and structs and
 	// arrays field by field. A MarshalText promoted from one of several fields is ignored.
 	Key func(dst []byte, key K) ([]byte, error)
 
-	// Codec encodes the values. Default: see Codec.
+	// Codec encodes the values. Default: JSON; see [Codec].
 	Codec Codec[V]
 
 	// Version returns a row version that increases with every write. A value never replaces one with a
@@ -79,8 +79,8 @@ type Hooks[K comparable, V any] struct {
 	// NotFound reports whether a loader's error, such as gorm.ErrRecordNotFound, means that the row
 	// does not exist. The error is then handled like ErrNotFound.
 	//
-	// Without it, an error that wraps sql.ErrNoRows (as pgx.ErrNoRows does) is returned to the caller
-	// and removes any stale value, but is not cached.
+	// Default: none. An error that wraps sql.ErrNoRows (as pgx.ErrNoRows does) is then returned to the
+	// caller and removes any stale value, but is not cached.
 	NotFound func(error) bool
 
 	// BackgroundContext adds the values that the loader needs, such as a tenant, to the context of a load that

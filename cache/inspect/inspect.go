@@ -37,8 +37,11 @@ import (
 
 // Options enables sensitive features. The zero value is read-only and hides cached values.
 type Options struct {
-	Values bool // show cached values as JSON
-	Drop   bool // allow invalidation
+	// Values shows cached values as JSON. Default: false.
+	Values bool
+
+	// Drop allows invalidations through the page. Default: false.
+	Drop bool
 }
 
 // checkTimeout bounds the health checks of one request.

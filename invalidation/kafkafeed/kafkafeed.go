@@ -27,7 +27,7 @@ type Config struct {
 	// Group is the consumer group, shared by all instances of one service. Required.
 	Group string
 
-	// Options configures the Kafka client, for example with TLS and SASL.
+	// Options configures the Kafka client, for example with TLS and SASL. Default: none.
 	Options []kgo.Opt
 
 	// Decode converts the key or value of a record from another format, such as Avro, to the JSON
@@ -47,7 +47,7 @@ type Config struct {
 	// Telemetry receives metrics. Default: the global OpenTelemetry providers.
 	Telemetry metrics.Providers
 
-	// Logger is passed to [feed.Config]. Default: slog.Default().
+	// Logger receives outages and findings; see [feed.Config]. Default: slog.Default().
 	Logger *slog.Logger
 }
 

@@ -32,7 +32,7 @@ type Config struct {
 	// Telemetry receives metrics. Default: the global OpenTelemetry providers.
 	Telemetry metrics.Providers
 
-	// Logger is passed to [feed.Config]. Default: slog.Default().
+	// Logger receives outages and findings; see [feed.Config]. Default: slog.Default().
 	Logger *slog.Logger
 }
 

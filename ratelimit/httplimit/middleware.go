@@ -16,7 +16,7 @@ import (
 
 // Options configures the middleware.
 type Options struct {
-	// Limits all apply to each client.
+	// Limits lists the limits, which all apply to each client. Required.
 	Limits []ratelimit.Limit
 
 	// LimitsFor returns the limits for a request, such as those of the client's plan. An empty result
@@ -33,13 +33,17 @@ type Options struct {
 
 	// TrustedProxies lists the networks of your proxies. The client is the rightmost address in
 	// ProxyHeader outside these networks. Unix socket peers are trusted.
+	//
+	// Default: none.
 	TrustedProxies []netip.Prefix
 
 	// TrustedHops is the number of proxies in front of the service. Use it instead of TrustedProxies if
 	// their addresses are unknown.
+	//
+	// Default: 0.
 	TrustedHops int
 
-	// ProxyHeader is the header in which your proxies report the client: X-Forwarded-For, Forwarded
+	// ProxyHeader is the header in which your proxies report the client. It is X-Forwarded-For, Forwarded
 	// (RFC 7239), or one with a single address that the proxy overwrites: X-Real-IP, X-Client-IP,
 	// CF-Connecting-IP, True-Client-IP, Fastly-Client-IP, Fly-Client-IP or X-Envoy-External-Address.
 	// Only this header is read, because a client can forge the others.
