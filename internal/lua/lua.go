@@ -2,9 +2,10 @@
 //
 // Redis runs a script from its first line on every call, and so creates each of its functions and tables again. A script is
 // therefore written with named constants and shared functions, but sent with the values of those constants and with only the
-// functions that it uses.
+// functions that it uses. For the same reason, a script handles its common case before it defines the functions for the others.
+// Names in capitals are Go constants; see [Field] for those like TOKEN.first.
 //
-// The sources may not have long brackets or double quotes.
+// The sources may not have long brackets or double quotes. Lua converts numbers to strings with only 14 significant digits.
 package lua
 
 import (

@@ -3,6 +3,17 @@
 // A message costs Redis one write per subscriber. In a large and busy fleet, a script therefore appends its message to a
 // buffer instead of publishing it. The first script that finds the buffer older than a window publishes all of it as one
 // message. Package invalidation chooses the window, and makes sure that such a script runs.
+//
+// The buffer is written by the script that deletes the key, so the two stay atomic. Each message keeps its sequence number, so a
+// lost buffer is an ordinary gap. No process is elected to flush: a publisher does so if its message has not come back in time, and
+// each heartbeat publishes an overdue buffer before itself. On a cluster, each primary has a buffer, because a second command would
+// be lost with a dying writer, and the marks take the place of the heartbeats.
+//
+// Buses that understand merged messages also subscribe to a second channel. Equal numbers of receivers on both show that no older
+// release is listening.
+//
+// Sharded pub/sub is not used. A script can SPUBLISH only on its own node, so each process would need a subscription to every
+// primary, and would have a gap on each slot migration.
 package merge
 
 import (

@@ -16,6 +16,9 @@
 // maxWorkers, so that a dead connection does not block other calls. Batches are limited to the bytes
 // that fit into the budget (pace.go), and values that never fit are skipped (large.go).
 //
+// Reads and writes have separate queues. Their budgets differ, and during a planned failover Redis pauses writes together with
+// the rest of their pipeline. One queue would save round trips, but every read would then wait for that pause.
+//
 // A client can let a burst of calls wait for as long as the node keeps replying (backlog.go).
 //
 // A call to an idle node runs in its caller's goroutine. Canceling a context does not interrupt a
@@ -28,4 +31,19 @@
 // delays only its own keys. In a merged MGET or script call, an error caused by one key does not
 // affect the others. A call that is abandoned while it is queued is not sent. After any other error,
 // [Unknown] reports whether the command may have run.
+//
+// The circuit breaker ignores closed idle connections and oversized replies, because they do not indicate a failing server.
+//
+// # go-redis
+//
+// The package depends on this behavior of go-redis 9.24:
+//
+//   - It retries after a timeout, which can run a command twice, so these commands disable retries.
+//   - It dials with the first command's context, and closes the connection if that expires during the handshake.
+//   - It applies new credentials and ConnMaxLifetime only when a connection passes through its pool.
+//   - It discards only the one connection that received READONLY, and has no call that closes its idle connections.
+//   - It detects a closed idle connection on plain TCP, but not under TLS.
+//   - In an interrupted pipeline, a truncated reply looks like a successful empty one.
+//   - It holds a mutex during the handshakes of subscriptions and maintenance notifications, which stops the clock of
+//     testing/synctest.
 package transport

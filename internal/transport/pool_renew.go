@@ -12,6 +12,9 @@ import (
 // After a failover, an address can lead to the new primary while existing connections stay with the old one. A renewal
 // closes them, including those that the application opened. It can close only idle connections, so round trips wait
 // until it has finished.
+//
+// A READONLY reply starts one. So does a bus that finds a new server, or whose first heartbeat after subscribing has no receiver:
+// that shows, without INFO, that the subscription and the pool lead to different servers.
 
 const (
 	// minRenewInterval limits the renewals that READONLY causes, because the address may still lead to a replica.

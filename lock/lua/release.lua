@@ -1,4 +1,5 @@
 -- Releases a lock and notifies its waiters. If it overtakes the owner's acquire, that acquire is rejected.
+-- A conditional DEL would cost Redis less, but a contended lock would then change hands one round trip later.
 -- Returns  {outcome, fence, 0, the time or 0, any error of PUBLISH}
 local resultKey = KEYS[3]
 local caller = ARGV[1] -- the owner

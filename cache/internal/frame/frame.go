@@ -1,6 +1,10 @@
 // Package frame parses and encodes frames, which are the contents of the Redis keys of a cache. It knows nothing about
 // Redis, or about whether an entry may be served.
 //
+// A header has the entry's kind, times, schema and epoch, and a checksum of its key, type and length, so a reader can validate
+// it without further commands. Rare fields are optional sections. A lease on a compact entry adds a full header in front, so the
+// usual fill parses no sections.
+//
 // Its constants are the only definition of the layouts. The scripts of package store get them from LuaConstants.
 //
 // Older releases read these layouts, so a field can neither move nor change its size. To store something new:

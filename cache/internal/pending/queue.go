@@ -1,6 +1,8 @@
 // Package pending delivers invalidations of keys, whole caches and tags to Redis. It retries those
 // that Redis did not confirm, and replays those that Redis has lost.
 //
+// Concurrent calls are combined (group commit). On a cluster, keys are not, because one node would delay the others.
+//
 // Throughout the package, an empty list of keys means everything in the target.
 package pending
 

@@ -28,8 +28,23 @@
 // returns the newest ones. Data that has the tokens of a mark lacks no such change from before it, however old it is
 // otherwise; see history.go. v0.6.0 stores no tokens. It reveals itself by changing the marks without their copy.
 //
+// The history also keeps the 1,024 tokens that were last displaced, because the new primary may be written to before a process
+// reaches it. Removals of granting values have their own newest token, so that lost logins empty nothing.
+//
+// # Replays
+//
+// A message says what its writer has removed: the values up to a server time and, in an authoritative cache, the id of the value.
+// A subscriber repeats exactly that, so it need not know whether the cache can reload. One subscriber's announcement cancels the
+// same deletes of the others. Turns only spread them out: after losing two without hearing of progress, a process goes ahead. A
+// replayed InvalidateAll restores its epoch, and a replayed tag is skipped if Redis still has it.
+//
+// A process records each cache that it has replayed completely or invalidated, so that no other gives it up. It does so even if
+// a new server has its last mark, because a later mark of another process may be missing. A replay that is being prepared or makes
+// progress renews a claim, which only postpones the others.
+//
 // # Detours
 //
 // An address can briefly lead to a former primary. If a process then finds the very mark that it had missed, the data that
-// it left has lost nothing, and the loss is withdrawn; see detour.go.
+// it left has lost nothing, and the loss is withdrawn; see detour.go. The server's identity would not show that, because
+// damaged data can move on to another server.
 package rollback

@@ -1,5 +1,6 @@
 // Package store holds the authoritative copy of a cache's entries. The Store interface is implemented by Redis
 // (redis*.go) and by the in-process Memory of cache.OpenLocal (memory*.go). conformance_test.go checks both.
+// Memory keeps its decoded entries in the cache's local tier, so that a value takes memory only once.
 //
 // # The lease protocol
 //
@@ -30,6 +31,14 @@
 // repeated once, with a new token that names the earlier one. A fill with an unknown outcome counts as not stored,
 // and its lease is released.
 //
+// # Epochs
+//
+// A lost epoch restarts from the server's time, so it never repeats. A process that finds the epoch or the highest tag number
+// lower than it has seen raises it again, so that all agree after a failover. No epoch has a TTL, because its expiry would remove
+// values that may be the only copies. The copies on a cluster are written before the message is published, because a subscriber
+// may read them in response. If the epoch's node is out of memory, InvalidateAll deletes the epoch but leaves the copies, so a
+// process that cannot reach that node misses it until it can.
+//
 // # Time
 //
 // All times in a Redis entry are the server's. Package servertime derives bounds for the server's clock from the
@@ -41,4 +50,6 @@
 //
 // The scripts are in lua/, and each begins with the cases in which it refuses. redis_scripts.go links them with the functions that
 // they share, and gives them their constants. Package frame defines the layout of an entry for both Go and Lua.
+// lease.lua and fill.lua decide whether a loaded value is stored. A fill uses a script even where the server has SET IFEQ,
+// because the cost of a miss is in the client.
 package store

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// Releases up to da6c672 do not mark the values of Set, so any of theirs may be an only copy.
+// Releases up to v0.4.0 do not mark the values of Set, so any of theirs may be an only copy.
 func TestOnlyLoaded_SparesTheValuesOfEveryRelease(t *testing.T) {
 	for release, spared := range map[string]bool{"778e61a": true, "9a65b65": true, "c8a2be9": true, "da6c672": true, "47e802f": false} {
 		text, err := os.ReadFile("../../../internal/dev/releases/testdata/" + release + ".json")

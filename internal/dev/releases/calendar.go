@@ -12,7 +12,7 @@ import (
 	"github.com/go-nearside/nearside/ratelimit"
 )
 
-// This file needs release da6c672 or later.
+// This file needs v0.4.0 or later.
 
 func init() { schedule = runPeriodAndQuota }
 

@@ -14,7 +14,7 @@ import (
 	"github.com/go-nearside/nearside/ratelimit"
 )
 
-// This file needs release c8a2be9 or later.
+// This file needs v0.3.0 or later.
 
 func init() { coordinate, exhaust = runJobAndLimits, exhaustLimits }
 

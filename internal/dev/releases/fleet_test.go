@@ -255,10 +255,10 @@ func releaseList(t *testing.T) []string {
 
 // The positions in releaseList of the first release with each feature.
 const (
-	firstWithJobs           = 2 // c8a2be9
-	firstWithCalendarQuotas = 3 // da6c672
-	firstWithCompactEntries = 4 // 47e802f
-	firstWithMarks          = 5 // a416335
+	firstWithJobs           = 2 // v0.3.0
+	firstWithCalendarQuotas = 3 // v0.4.0
+	firstWithCompactEntries = 4 // v0.5.0
+	firstWithMarks          = 5 // v0.6.0
 )
 
 func TestRollingDeploy_FromLastRelease_Long(t *testing.T) {

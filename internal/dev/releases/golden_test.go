@@ -165,7 +165,7 @@ func readLeased(t *testing.T, client *cache.Client, rdb *redis.Client) {
 	}
 }
 
-// readNewer reads the formats added after 778e61a.
+// readNewer reads the formats added after v0.1.0.
 func readNewer(t *testing.T, client *cache.Client, rdb *redis.Client) {
 	t.Helper()
 	packed := lasting
@@ -217,7 +217,7 @@ func readNewer(t *testing.T, client *cache.Client, rdb *redis.Client) {
 	}
 }
 
-// TestGolden_FirstReleaseEntriesObeyInvalidateAll checks that InvalidateAll invalidates the entries of 778e61a
+// TestGolden_FirstReleaseEntriesObeyInvalidateAll checks that InvalidateAll invalidates the entries of v0.1.0
 // although they have no epoch.
 func TestGolden_FirstReleaseEntriesObeyInvalidateAll(t *testing.T) {
 	rdb := restore(t, golden(t)["778e61a"])
@@ -303,7 +303,7 @@ func formOf(raw string) string {
 }
 
 // TestGolden_FirstReleaseEntriesStayInvalidAfterEpochLoss checks that a running process notices a lost epoch
-// and starts a new one before a new process can accept the entries of 778e61a.
+// and starts a new one before a new process can accept the entries of v0.1.0.
 func TestGolden_FirstReleaseEntriesStayInvalidAfterEpochLoss(t *testing.T) {
 	redistest.Slow(t)
 	rdb := restore(t, golden(t)["778e61a"])

@@ -13,7 +13,7 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// This file needs release a416335 or later.
+// This file needs v0.6.0 or later.
 
 func init() { logins = serveSessions }
 

@@ -13,7 +13,7 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// This file needs release 47e802f or later.
+// This file needs v0.5.0 or later.
 
 func init() { tokens = serveTokens }
 

@@ -32,7 +32,7 @@ func (upper) Append(dst []byte, v string) ([]byte, error) {
 
 func (upper) Decode(data []byte) (string, error) { return strings.ToLower(string(data)), nil }
 
-// writeMore stores the formats added after 778e61a.
+// writeMore stores the formats added after v0.1.0.
 var writeMore = func(context.Context, *redis.Client) error { return nil }
 
 // write stores one entry of each kind, and returns the contents of Redis by key.

@@ -13,7 +13,7 @@ import (
 	"github.com/go-nearside/nearside/ratelimit"
 )
 
-// This file stores the data that release 9a65b65 introduced.
+// This file stores the data that v0.2.0 introduced.
 
 func init() {
 	writeMore = func(ctx context.Context, rdb *redis.Client) error {

@@ -14,7 +14,7 @@ import (
 	"github.com/go-nearside/nearside/ratelimit"
 )
 
-// This file stores the data that release c8a2be9 introduced.
+// This file stores the data that v0.3.0 introduced.
 
 func init() {
 	before := writeMore

@@ -14,7 +14,7 @@ import (
 	"github.com/go-nearside/nearside/ratelimit"
 )
 
-// This file stores the data that release da6c672 introduced.
+// This file stores the data that v0.4.0 introduced.
 
 func init() {
 	before := writeMore

@@ -13,7 +13,7 @@ import (
 	"github.com/go-nearside/nearside/ratelimit"
 )
 
-// This file stores the data that release 47e802f introduced. With that release, the other files store compact entries.
+// This file stores the data that v0.5.0 introduced. With that release, the other files store compact entries.
 
 func init() {
 	before := writeMore

@@ -14,7 +14,7 @@ import (
 	"github.com/go-nearside/nearside/invalidation/feed"
 )
 
-// This file stores the data that release a416335 introduced.
+// This file stores the data that v0.6.0 introduced.
 
 func init() {
 	before := writeMore

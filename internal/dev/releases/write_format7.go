@@ -10,7 +10,7 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// This file stores the data that was introduced after release a416335.
+// This file stores the data that was introduced after v0.6.0.
 
 func init() {
 	before := writeMore

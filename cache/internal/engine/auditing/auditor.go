@@ -7,6 +7,10 @@
 //
 // auditor.go selects the hits, limit.go bounds the work, verify.go judges them, and report.go handles the mismatches.
 // An audit begins after its read has returned, and takes no part in it.
+//
+// The entry is polled during AuditDelay, because an outage can delay an invalidation and a failover can undo it. Each poll also
+// deletes a key that never exists, because Redis can serve reads while it refuses writes. A loss in the codec is found earlier:
+// the loader's original is compared with its decoded copy before callers can share it.
 package auditing
 
 import (

@@ -19,4 +19,10 @@
 // Each key of a call is an Op, and its result is an Answer. The callers of one key share a flight, if their reads have
 // the same purpose and its answer is fresh enough for them (sharing.go). A round is one pass of a call through the
 // steps. The flights that it starts form a group, and share one call of the loader.
+//
+// Callers return before the fill. Until it ends, later callers get the answer from the flight, so an older local copy is hidden
+// first. A consistent read joins a load only if that started later or its lease is still present. The tags of a value are unknown
+// during its load, so callers join the flight and check its result afterwards.
+//
+// One SET NX GET does both the lookup and the lease for the first read of a key after its invalidation, and while most reads miss.
 package reading

@@ -6,6 +6,9 @@
 //	List       checks a local copy against the generations of the inner keys
 //
 // An entry is therefore safe to store whatever its loader read, even a local copy that was about to be invalidated.
+//
+// A digest is compared without decoding the inner entry, so epochs, replays and lag markers apply without special cases. Recording
+// dependencies as tags would instead make every invalidation write to the tag set.
 package tracking
 
 import (

@@ -11,6 +11,13 @@
 // A key whose value was not stored is invalidated instead. A Swapper makes the writes that need no lease: the
 // conditional ones (conditional.go), and the Set of an authoritative cache (overwrite.go).
 // Invalidations are in package tiers.
+//
+// Where a value may be the only copy, a Set that has lost its lease to a later one still stores its value, but leaves that lease
+// in place and never replaces a value with a later lease. If the lease is gone for another reason, the Set starts again.
+//
+// A swap has a deadline on the clock of its node, after which Redis refuses it. A Replace keeps the time of the write that it
+// replaces, so that a delayed logout still removes it; for the same reason it cannot be replayed. Extend writes back the stored
+// bytes with the same origin, so it neither drops fields that its process does not know nor overwrites a Replace.
 package writing
 
 import (

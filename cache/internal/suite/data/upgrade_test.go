@@ -18,7 +18,7 @@ import (
 
 // Setups from earlier releases must keep working. internal/dev/releases covers stored data and mixed fleets.
 
-// firstACL is the ACL that release 778e61a documented.
+// firstACL is the ACL that v0.1.0 documented.
 const firstACL = "on >secret resetchannels ~nearside:c:* ~nearside:b:* &nearside:b:* -@all " +
 	"+get +mget +set +unlink +getrange +setrange +pexpire +pttl +eval +evalsha +publish +subscribe +time +info +cluster|info +client|info"
 
