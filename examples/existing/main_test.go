@@ -35,7 +35,8 @@ func TestExisting_FollowsWritesOfInstancesAndTheConsole(t *testing.T) {
 	}
 	withInstance(func(writer http.Handler, _ *tables.Set) {
 		withInstance(func(handler http.Handler, set *tables.Set) {
-			handler = cachetest.VerifyRequests(set.Client(), t.Errorf, handler)
+			client := set.Client()
+			handler = cachetest.VerifyRequests(client, t.Errorf, handler)
 			expect := func(path, want string) {
 				t.Helper()
 				if got := send(handler, "GET", path); got != want {
