@@ -31,7 +31,7 @@
 //
 // With 20 or more subscribers and a high rate of messages, Redis collects those of all publishers for up to
 // 50 ms and delivers them together. Handlers are still called once per message, in the order of each publisher.
-// See https://github.com/go-nearside/nearside/blob/main/docs/fleets.md.
+// See https://github.com/go-nearside/nearside/blob/main/docs/deploy.md#large-fleets.
 //
 // # Cost
 //

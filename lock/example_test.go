@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log"
 	"time"
 
 	"github.com/alicebob/miniredis/v2"
@@ -17,7 +18,7 @@ import (
 func connect() (rdb *redis.Client, end func()) {
 	server, err := miniredis.Run()
 	if err != nil {
-		panic(err)
+		log.Fatal(err)
 	}
 	server.ClockTTL(true)
 	server.Server().SetPreHook(func(peer *miniserver.Peer, command string, _ ...string) bool {
@@ -35,7 +36,7 @@ func Example() {
 	defer end()
 	locker, err := lock.New(rdb, lock.Options{})
 	if err != nil {
-		panic(err)
+		log.Fatal(err)
 	}
 	defer locker.Close()
 
@@ -43,8 +44,7 @@ func Example() {
 	defer cancel()
 	err = locker.Do(ctx, "stock", func(ctx context.Context, lease *lock.Lease) error {
 		// ctx is canceled if the lock is lost. Send lease.Fence() with each write.
-		fmt.Println("this process counts the stock:", lease.Fence() > 0)
-		return nil
+		return countStock(ctx, lease.Fence())
 	})
 	fmt.Println(err)
 	// Output:
@@ -52,12 +52,17 @@ func Example() {
 	// <nil>
 }
 
+func countStock(_ context.Context, fence uint64) error {
+	fmt.Println("this process counts the stock:", fence > 0)
+	return nil
+}
+
 func ExampleLocker_Once() {
 	rdb, end := connect()
 	defer end()
 	locker, err := lock.New(rdb, lock.Options{})
 	if err != nil {
-		panic(err)
+		log.Fatal(err)
 	}
 	defer locker.Close()
 
@@ -86,13 +91,13 @@ func ExampleLocker_Free() {
 	defer end()
 	locker, err := lock.New(rdb, lock.Options{})
 	if err != nil {
-		panic(err)
+		log.Fatal(err)
 	}
 	defer locker.Close()
 	ctx := context.Background()
 	lease, err := locker.TryAcquireTTL(ctx, "stock", time.Hour)
 	if err != nil {
-		panic(err)
+		log.Fatal(err)
 	}
 	defer lease.Release(ctx)
 
@@ -112,14 +117,14 @@ func ExampleLocker_TryAcquire() {
 	defer end()
 	locker, err := lock.New(rdb, lock.Options{TTL: 30 * time.Second})
 	if err != nil {
-		panic(err)
+		log.Fatal(err)
 	}
 	defer locker.Close()
 
 	ctx := context.Background()
 	lease, err := locker.TryAcquire(ctx, "nightly")
 	if err != nil {
-		panic(err)
+		log.Fatal(err)
 	}
 	defer lease.Release(ctx)
 
@@ -133,12 +138,12 @@ func ExampleFlight() {
 	defer end()
 	locker, err := lock.New(rdb, lock.Options{})
 	if err != nil {
-		panic(err)
+		log.Fatal(err)
 	}
 	defer locker.Close()
 	reports, err := lock.NewFlight[string](locker)
 	if err != nil {
-		panic(err)
+		log.Fatal(err)
 	}
 
 	// Concurrent callers in all processes share one execution.
@@ -159,7 +164,7 @@ func ExampleNewRedlock() {
 	}
 	locker, err := lock.NewRedlock(rdbs, lock.Options{})
 	if err != nil {
-		panic(err)
+		log.Fatal(err)
 	}
 	defer locker.Close()
 
@@ -183,7 +188,7 @@ func ExampleFenceFromContext() {
 	defer end()
 	locker, err := lock.New(rdb, lock.Options{})
 	if err != nil {
-		panic(err)
+		log.Fatal(err)
 	}
 	defer locker.Close()
 
@@ -200,7 +205,7 @@ func ExampleLocker_Acquire() {
 	defer end()
 	locker, err := lock.New(rdb, lock.Options{})
 	if err != nil {
-		panic(err)
+		log.Fatal(err)
 	}
 	defer locker.Close()
 
@@ -208,7 +213,7 @@ func ExampleLocker_Acquire() {
 	defer cancel()
 	lease, err := locker.Acquire(ctx, "nightly")
 	if err != nil {
-		panic(err)
+		log.Fatal(err)
 	}
 	defer lease.Release(context.WithoutCancel(ctx))
 	fmt.Println("held:", lease.Err() == nil)
@@ -221,12 +226,12 @@ func ExampleLostError() {
 	defer end()
 	locker, err := lock.New(rdb, lock.Options{TTL: 200 * time.Millisecond})
 	if err != nil {
-		panic(err)
+		log.Fatal(err)
 	}
 	defer locker.Close()
 	lease, err := locker.TryAcquire(context.Background(), "nightly")
 	if err != nil {
-		panic(err)
+		log.Fatal(err)
 	}
 
 	rdb.FlushAll(context.Background()) // simulate data loss
@@ -243,7 +248,7 @@ func ExampleLocker_OncePer() {
 	defer end()
 	locker, err := lock.New(rdb, lock.Options{})
 	if err != nil {
-		panic(err)
+		log.Fatal(err)
 	}
 	defer locker.Close()
 

@@ -42,7 +42,8 @@ func Example() {
 	}), cache.Policy{TTL: time.Hour})
 	check(err)
 
-	f, err := kafkafeed.New(kafkafeed.Config{Brokers: kafka.ListenAddrs(), Topics: []string{topic}, Group: "shop"})
+	brokers := kafka.ListenAddrs()
+	f, err := kafkafeed.New(kafkafeed.Config{Brokers: brokers, Topics: []string{"shop.public.products"}, Group: "shop"})
 	check(err)
 	kafkafeed.Keys(f, "products", products, func(r kafkafeed.Row) (int64, error) { return r.Int64("id") })
 	var running sync.WaitGroup
@@ -56,7 +57,7 @@ func Example() {
 
 	// Another program changes the row, and Debezium reports it.
 	table[1] = "red kite"
-	debezium, err := kgo.NewClient(kgo.SeedBrokers(kafka.ListenAddrs()...), kgo.DefaultProduceTopic(topic))
+	debezium, err := kgo.NewClient(kgo.SeedBrokers(brokers...), kgo.DefaultProduceTopic(topic))
 	check(err)
 	defer debezium.Close()
 	check(debezium.ProduceSync(ctx, kgo.KeyStringRecord(`{"id":1}`, `{"op":"u","after":{"id":1},"source":{"table":"products"}}`)).FirstErr())

@@ -65,9 +65,11 @@ func TestLinks_Resolve(t *testing.T) {
 		}
 	}
 	mention := regexp.MustCompile(`(docs/[\w-]+\.md)(#[\w-]+)?`)
-	for name, text := range files(t, ".go") {
-		for _, link := range mention.FindAllStringSubmatch(text, -1) {
-			check(name, link[1], link[2])
+	for _, extension := range []string{".go", ".lua", ".yml", ".json"} { // logs, errors, alerts and the dashboard
+		for name, text := range files(t, extension) {
+			for _, link := range mention.FindAllStringSubmatch(text, -1) {
+				check(name, link[1], link[2])
+			}
 		}
 	}
 }

@@ -11,7 +11,7 @@ import (
 // lookupPages are the pages of docs that are not guides.
 var lookupPages = []string{
 	"benchmarks.md", "comparison.md", "compatibility.md", "configuration.md", "design.md", "errors.md", "keys.md",
-	"limits.md", "metrics.md", "migrating.md", "options.md", "reference.md", "verification.md",
+	"limits.md", "metrics.md", "options.md", "reference.md", "verification.md",
 }
 
 // guides returns the text of each guide, by path.
