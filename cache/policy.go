@@ -116,8 +116,8 @@ type Policy struct {
 	// Default: Off.
 	SoftTimeout time.Duration
 
-	// RetryAfter is how long a stale value is served before the loader is retried. Values above LocalTTL
-	// act as LocalTTL, and without a local tier every Get retries.
+	// RetryAfter is how long a stale value is served before the loader is retried, at most LocalTTL.
+	// Without a local tier every Get retries.
 	//
 	// Default: 1 second.
 	RetryAfter time.Duration

@@ -26,9 +26,9 @@ func TestReadme_WrappedFunctionFollowsWrites(t *testing.T) {
 	ctx := t.Context()
 	redisURL := "redis://" + redistest.Start(t).Addr()
 	postgres := pgtest.Start(t, "wal_level=logical", "max_slot_wal_keep_size=1GB")
-	databaseURL := postgres.URL
+	feedURL := postgres.URL
 	postgres.SQL(t, "CREATE TABLE users (id bigint PRIMARY KEY, name text); INSERT INTO users VALUES (42, 'Ada')")
-	db, err := sql.Open("pgx", databaseURL)
+	db, err := sql.Open("pgx", postgres.URL)
 	must(err)
 	defer db.Close()
 
@@ -52,7 +52,7 @@ func TestReadme_WrappedFunctionFollowsWrites(t *testing.T) {
 	must(err)
 	defer set.Close()
 	getUser = tables.Wrap(set, "user", getUser, tables.Key("users", "id"))
-	feed, err := pgfeed.New(pgfeed.Config{ConnString: databaseURL, Slot: "shop"})
+	feed, err := pgfeed.New(pgfeed.Config{ConnString: feedURL, Slot: "shop"})
 	must(err)
 	err = set.Start(ctx, feed)
 	must(err)

@@ -6,7 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"sync"
+	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/redis/go-redis/v9"
@@ -28,7 +29,7 @@ type instance interface {
 	get(ctx context.Context, id int64) (answer, error)
 	invalidate(ctx context.Context, id int64) error // after a commit
 	busLive() bool                                  // whether it receives invalidations
-	serveStale(stale string) error
+	serveStale(stale string)
 	audit() (mismatches uint64, recent []cache.Mismatch)
 	close() error
 }
@@ -55,14 +56,12 @@ func policyFor(stale string) cache.Policy {
 	return policy
 }
 
-// near is an instance with nearside.
+// near is an instance with nearside. The policy of a cache is fixed, so it has one for each, and uses one at a time.
 type near struct {
 	rdb    *redis.Client
 	client *cache.Client
-	db     *database
-
-	mu   sync.RWMutex // held for reading during each call of rows
-	rows *cache.Cache[int64, row]
+	caches map[string]*cache.Cache[int64, row] // by the argument of policyFor
+	rows   atomic.Pointer[cache.Cache[int64, row]]
 }
 
 func openNear(addr string, db *database) (instance, error) {
@@ -71,30 +70,26 @@ func openNear(addr string, db *database) (instance, error) {
 	if err != nil {
 		return nil, errors.Join(err, rdb.Close())
 	}
-	rows, err := cache.New(client, "row", cache.Single(db.load), policyFor(staleNever))
-	if err != nil {
-		return nil, errors.Join(err, client.Close(), rdb.Close())
+	n := &near{rdb: rdb, client: client, caches: map[string]*cache.Cache[int64, row]{}}
+	for _, stale := range []string{staleNever, staleDatabase, staleRedis} {
+		n.caches[stale], err = cache.New(client, "row-"+stale, cache.Single(db.load), policyFor(stale))
+		if err != nil {
+			return nil, errors.Join(err, n.close())
+		}
 	}
-	return &near{rdb: rdb, client: client, db: db, rows: rows}, nil
+	n.rows.Store(n.caches[staleNever])
+	return n, nil
 }
 
-// serveStale reopens the cache, because its policy is fixed. That empties the local tier, as a deploy would.
-func (n *near) serveStale(stale string) error {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	_ = n.rows.Close() // the client keeps retrying any unconfirmed deletes
-	rows, err := cache.New(n.client, "row", cache.Single(n.db.load), policyFor(stale))
-	if err != nil {
-		return err
-	}
-	n.rows = rows
-	return nil
+// serveStale switches to another cache, which starts empty because it has missed the writes while it was unused.
+func (n *near) serveStale(stale string) {
+	rows := n.caches[stale]
+	_ = rows.InvalidateAll(context.Background()) // it is retried if Redis is down
+	n.rows.Store(rows)
 }
 
 func (n *near) get(ctx context.Context, id int64) (answer, error) {
-	n.mu.RLock()
-	defer n.mu.RUnlock()
-	r, err := n.rows.GetResult(ctx, id)
+	r, err := n.rows.Load().GetResult(ctx, id)
 	from := r.Tier.String()
 	if r.Stale {
 		from = "stale"
@@ -103,17 +98,18 @@ func (n *near) get(ctx context.Context, id int64) (answer, error) {
 }
 
 func (n *near) invalidate(ctx context.Context, id int64) error {
-	n.mu.RLock()
-	defer n.mu.RUnlock()
-	return n.rows.Invalidate(ctx, id)
+	return n.rows.Load().Invalidate(ctx, id)
 }
 
 func (n *near) busLive() bool { return n.client.Bus().Live() }
 
-func (n *near) audit() (uint64, []cache.Mismatch) {
-	n.mu.RLock()
-	defer n.mu.RUnlock()
-	return n.rows.Stats().AuditMismatches, n.rows.Mismatches()
+func (n *near) audit() (mismatches uint64, recent []cache.Mismatch) {
+	for _, rows := range n.caches {
+		mismatches += rows.Stats().AuditMismatches
+		recent = append(recent, rows.Mismatches()...)
+	}
+	slices.SortFunc(recent, func(a, b cache.Mismatch) int { return b.At.Compare(a.At) })
+	return mismatches, recent
 }
 
 func (n *near) close() error {
@@ -163,7 +159,7 @@ func (h *byHand) invalidate(ctx context.Context, id int64) error {
 
 func (h *byHand) busLive() bool { return false }
 
-func (h *byHand) serveStale(string) error { return nil } // it has no such option
+func (h *byHand) serveStale(string) {} // it has no such option
 
 func (h *byHand) audit() (uint64, []cache.Mismatch) { return 0, nil }
 

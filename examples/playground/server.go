@@ -74,7 +74,7 @@ func (w *world) flip(what, state string) error {
 			s.forgetful.Store(state != "ok")
 		}
 	case "stale " + staleNever, "stale " + staleDatabase, "stale " + staleRedis:
-		return w.serveStale(state)
+		w.serveStale(state)
 	case "failover now":
 		return w.failover()
 	default:

@@ -34,6 +34,8 @@ type world struct {
 	stop   context.CancelFunc
 	work   sync.WaitGroup
 
+	switching sync.Mutex // held by serveStale, which can wait for Redis and must not delay snapshots
+
 	mu       sync.Mutex
 	database string // guarded by mu; the state of both databases
 	busCut   bool   // guarded by mu
@@ -152,16 +154,18 @@ func (w *world) close() error {
 }
 
 // serveStale changes the policy of every instance.
-func (w *world) serveStale(stale string) (err error) {
+func (w *world) serveStale(stale string) {
+	w.switching.Lock()
+	defer w.switching.Unlock()
+	for _, s := range w.sides {
+		for _, i := range s.instances {
+			i.serveStale(stale)
+		}
+	}
+
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.stale = stale
-	for _, s := range w.sides {
-		for _, i := range s.instances {
-			err = errors.Join(err, i.serveStale(stale))
-		}
-	}
-	return err
 }
 
 // failover makes the replica the master, and the master its replica.

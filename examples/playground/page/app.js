@@ -12,8 +12,8 @@ const hints = {
   'writes ok': 'Writes invalidate their rows again.',
   'writes forgetful': 'Writes skip their invalidation, so both services return outdated rows. nearside compares 2 % of its hits with the database, and reports and repairs those that still differ after 4 s.',
   'stale never': 'nearside has its default policy, and never serves an expired row.',
-  'stale database': 'With Resilient, nearside refreshes rows before they expire, and serves an expired one if its query fails or is slow. This applies to rows that are loaded from now on.',
-  'stale redis': 'With FallbackStale, nearside also serves its local copies while Redis is down, even if the row has changed. That trades queries for outdated responses.',
+  'stale database': 'With Resilient, nearside refreshes rows before they expire, and serves an expired one if its query fails or is slow. The switch empties the cache, so set it before a fault.',
+  'stale redis': 'With FallbackStale, nearside also serves its local copies while Redis is down, even if the row has changed. That trades queries for outdated responses. The switch empties the cache, so set it before a fault.',
   'failover now': 'The replica was promoted. nearside clears its local tiers and replays any invalidations that the replica lacks.',
 }
 
