@@ -281,8 +281,8 @@ func (s *redisStore) swapReply(ctx context.Context, w sentSwap, sent servertime.
 	}
 }
 
-// checkBlindSwaps examines the epoch that was read along with swaps. A value with an earlier one is invalid, so it must
-// be written again.
+// checkBlindSwaps examines the epoch that was read along with swaps. A value with an earlier one may be invalid, so it
+// must be written again.
 func (s *redisStore) checkBlindSwaps(ctx context.Context, swaps []sentSwap, get *transport.Command, seen uint64) {
 	text, err := get.Text()
 	epoch, ok := s.epochKeeper.check(ctx, text, err, seen)
@@ -297,6 +297,7 @@ func (s *redisStore) checkBlindSwaps(ctx context.Context, swaps []sentSwap, get 
 		case !ok:
 			s.failSwap(w.Swap, errEpochUnread, w.mayApplyFor)
 		case epoch > w.epoch:
+			w.Stored = true
 			w.Err = ErrChanged
 		}
 	}

@@ -30,6 +30,9 @@ type Swap struct {
 
 	// MayApplyFor is set if Err leaves the outcome unknown. The swap may then still be applied for this long.
 	MayApplyFor time.Duration
+	// Stored is set, and stays set, once a blind swap has stored its value with an outdated epoch. It then returns
+	// ErrChanged so that it is repeated, but other processes may accept the value.
+	Stored bool
 
 	forRead bool // it stores a placeholder for a read, so the timeout of reads applies
 }

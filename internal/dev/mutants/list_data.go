@@ -48,6 +48,11 @@ var dataMutants = []mutant{
 		edits: []edit{{"cache/internal/engine/writing/swap.go", "\ts.tiers.Evict(hash)\n\n", ""}},
 	},
 	{
+		name:  "data: a Set whose rewrite fails reports that nothing has changed",
+		edits: []edit{{"cache/internal/store/redis_swap.go", "w.Stored = true", ""}},
+		test:  "TestOverwrite_FailedRewriteHasAnUnknownOutcome",
+	},
+	{
 		name:  "data: a Take is not replayed",
 		edits: []edit{{"cache/internal/engine/writing/swap.go", "s.tiers.Pending.Confirm(c.address.Physical, c.sequence, swap.Removal)", ""}},
 		test:  "TestTake_IsReplayed",
