@@ -85,6 +85,19 @@ func TestHistory_HasATokenOfEachChange(t *testing.T) {
 	}
 }
 
+// A process looks for an InvalidateAll in the history by its epoch. That differed from the token whenever the server's time
+// looked like an initial epoch, so a failover reported the call as lost.
+func TestHistory_TokenOfAnInvalidateAllIsItsEpoch(t *testing.T) {
+	const removed = 1
+	s := newAuthoritativeStore(t, true)
+	for range 8 * initialEpochStep { // one time in each step is such a number
+		epoch, err := s.epochKeeper.runScript(t.Context(), s.redis.Write.Do, epochAdvance, message{})
+		if token := s.newestTokens()[removed]; err != nil || token != epoch {
+			t.Fatalf("got the token %d for the epoch %d, and %v", token, epoch, err)
+		}
+	}
+}
+
 func TestHistory_IsDeletedIfAUserCannotAddToIt(t *testing.T) {
 	s := newPrivateStore(t)
 	s.Authoritative, s.deleter.authoritative = true, true

@@ -43,7 +43,8 @@ if failed(set) then
   end
 end
 local invalidates = epoch ~= current and not isInitialEpoch(epoch)
-local unrecorded = invalidates and record(historyKey, openHistory(historyKey, t), changeKind, t)
+local token = epoch == t + 1 and epoch or t -- processes know this change by its epoch, which may have skipped an initial one
+local unrecorded = invalidates and record(historyKey, openHistory(historyKey, t), changeKind, token)
 local reply = report(epoch, t, route, message, epoch)
 reply[4] = absent and 1 or 0
-return withUnrecorded(reply, unrecorded, t)
+return withUnrecorded(reply, unrecorded, token)
