@@ -51,6 +51,7 @@ var dataMutants = []mutant{
 		name:  "data: a Set whose rewrite fails reports that nothing has changed",
 		edits: []edit{{"cache/internal/store/redis_swap.go", "w.Stored = true", ""}},
 		test:  "TestOverwrite_FailedRewriteHasAnUnknownOutcome",
+		in:    "./cache/internal/engine/writing",
 	},
 	{
 		name:  "data: a Take is not replayed",
