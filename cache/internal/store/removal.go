@@ -23,6 +23,10 @@ type Removal struct {
 // Repeatable reports whether there is something to repeat.
 func (r Removal) Repeatable() bool { return r.Extent.Kind != NoExtent }
 
+// IsUnrepeatableWrite reports whether the change of an authoritative cache has stored a value, and has nothing to repeat. A
+// replay or a refused command has nothing to repeat either, but has no token.
+func (r Removal) IsUnrepeatableWrite() bool { return !r.Repeatable() && r.ID != 0 }
+
 // ReplayExtent returns the extent of a replay. With an id, it covers only that value and any that it has replaced, for a
 // process that has missed their messages. An id beyond Extent is from a clock that was ahead, and would cover later values too.
 func (r Removal) ReplayExtent() Extent {
@@ -77,11 +81,14 @@ func detailText(detail int64) string {
 // an older release, which does not say so, only the loaded entries are certain.
 func ParseRemoval(keys []string, detail uint64) ([]string, Removal) {
 	var id servertime.Server
-	if len(keys) == 2 && detail != codeUnset && isID(keys[1]) {
+	hasID := len(keys) == 2 && detail != codeUnset && isID(keys[1])
+	if hasID {
 		id = servertime.Server(number(keys[1][len(idPrefix):]))
 		keys = keys[:1]
 	}
 	switch {
+	case detail == codeNothingRemoved && len(keys) == 1 && !hasID: // in an authoritative cache, a write of v0.6.0
+		return keys, Removal{ID: unrecordedToken}
 	case detail == codeNothingRemoved:
 		return keys, Removal{ID: id}
 	case detail == codeOnlyLoaded:

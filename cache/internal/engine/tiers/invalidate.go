@@ -170,7 +170,7 @@ func (v *Invalidator) receiveKeys(encoded []string, removed store.Removal, wake 
 
 	for _, key := range encoded {
 		switch {
-		case !removed.Repeatable() && t.Kind.Denies: // usually a write
+		case t.Kind.Denies && removed.IsUnrepeatableWrite():
 			t.Pending.Changed(removed)
 			t.Pending.Keep(t.Keys.Prefix + key)
 		case removed.Extent.Kind == store.OnlyLoaded && t.Kind.Authoritative: // the message of an older release covers only loaded entries

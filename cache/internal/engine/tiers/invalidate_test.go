@@ -1,15 +1,19 @@
 package tiers_test
 
 import (
+	"cmp"
 	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
+	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
 	. "github.com/go-nearside/nearside/cache/internal/enginetest"
 	"github.com/go-nearside/nearside/cache/internal/pending"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/hook"
+	"github.com/go-nearside/nearside/internal/merge"
+	"github.com/go-nearside/nearside/internal/transport"
 )
 
 func TestInvalidator_CountsKeysAndCalls(t *testing.T) {
@@ -101,6 +105,49 @@ func TestSubscribe_RemembersWhatTheWriterHasRemoved(t *testing.T) {
 			cutoff := s.replayed("k")
 			Equal(t, "the cutoff is exact", cutoff.Exact(), true)
 			Equal(t, "the cutoff", cutoff.Extent, writer.replayed("k").Extent)
+		})
+	}
+}
+
+func TestSubscribe_OnlyAWriteCancelsTheReplayOfADeniedKey(t *testing.T) {
+	denying := func(s *Setup) { s.DeniesAccess = true }
+	swap := func(t *testing.T, c *subscriber, item *tiers.Item) error {
+		w := &store.Swap{Fill: store.Fill{Request: &item.Request, Entry: NewRow("k", "new"), Payload: []byte("new"), TTL: TTL}}
+		c.Store.Swap(t.Context(), []*store.Swap{w})
+		return w.Err
+	}
+	for name, test := range map[string]struct {
+		change   func(t *testing.T, c *subscriber, outdated *tiers.Item)
+		replayed bool
+	}{
+		"a write": {change: func(t *testing.T, c *subscriber, _ *tiers.Item) { Is(t, swap(t, c, c.Lookup("k")), nil) }},
+		"a write of v0.6.0": {change: func(t *testing.T, c *subscriber, _ *tiers.Item) {
+			m := hook.Of(c.Process.Bus).Prepare(c.Name, "k")
+			const nothingRemoved = "\x00\x00\x00\x00\x00\x00\x00\x02"
+			payload := m.Payload[:merge.DetailOffset] + nothingRemoved + m.Payload[merge.HeaderBytes:]
+			Is(t, c.Client.Delivery.Redis.Do(t.Context(), transport.NewCommand(t.Context(), "publish", m.Channel, payload)), nil)
+			m.Done()
+		}},
+		"a refused write": {replayed: true, change: func(t *testing.T, c *subscriber, outdated *tiers.Item) {
+			Is(t, swap(t, c, outdated), store.ErrChanged)
+		}},
+		"a replay": {replayed: true, change: func(t *testing.T, c *subscriber, _ *tiers.Item) {
+			outcomes, err := c.Store.Delete(t.Context(), c.Client.Delivery.Redis.Do, []string{c.Address("k").Physical}, []store.Cutoff{c.replayed("k")})
+			Is(t, cmp.Or(err, outcomes[0].Err), nil)
+		}},
+	} {
+		Case(t, name, func(t *testing.T, w *World) {
+			s, other := subscribe(w, Authoritative, denying), subscribe(w, Authoritative, denying)
+			other.Put("k", "old")
+			outdated := other.Lookup("k")
+			other.Invalidate("k")
+			synctest.Wait()
+			received := s.Counters.Received.Load()
+
+			test.change(t, other, outdated)
+			synctest.Wait()
+			Equal(t, "its message has arrived", s.Counters.Received.Load() > received, true)
+			Equal(t, "the removal is replayed", s.replayed("k").Replayed != 0, test.replayed)
 		})
 	}
 }
