@@ -98,6 +98,17 @@ func TestHistory_TokenOfAnInvalidateAllIsItsEpoch(t *testing.T) {
 	}
 }
 
+// An epoch that is ahead of the clock only counts up, so it repeats if Redis loses it. A token must not.
+func TestHistory_TokenOfAnEpochAheadOfTheClockIsTheTime(t *testing.T) {
+	const removed = 1
+	s := newAuthoritativeStore(t, true)
+	s.putEpoch(future)
+	epoch, err := s.epochKeeper.runScript(t.Context(), s.redis.Write.Do, epochAdvance, message{})
+	equal(t, "the error", err, nil)
+	equal(t, "the epoch", epoch, future+1)
+	near(t, "the token", micros(TimeOf(s.newestTokens()[removed])-s.now()), 0)
+}
+
 func TestHistory_IsDeletedIfAUserCannotAddToIt(t *testing.T) {
 	s := newPrivateStore(t)
 	s.Authoritative, s.deleter.authoritative = true, true
