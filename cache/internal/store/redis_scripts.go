@@ -84,6 +84,7 @@ var luaConstants = lua.Constants{
 		"SWAP_APPLIED": swapApplied,
 		"SWAP_WRITING": swapWriting,
 		"SWAP_NEWER":   swapNewer,
+		"SWAP_LATE":    swapLate,
 
 		"ONLY_LOADED":        codeOnlyLoaded,
 		"NOTHING_REMOVED":    codeNothingRemoved,

@@ -2,7 +2,6 @@ package store
 
 import (
 	"context"
-	"errors"
 	"strconv"
 	"time"
 
@@ -10,8 +9,6 @@ import (
 	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
-
-var errEpochUnread = errors.New("the value was written, but the cache's epoch could not be read")
 
 // Swap sends the swaps in batches. After a failed round trip, the remaining ones fail without being sent.
 func (s *redisStore) Swap(ctx context.Context, swaps []*Swap) {
@@ -94,7 +91,7 @@ type sentSwap struct {
 	*Swap
 	command     *transport.Command
 	message     message
-	epoch       uint64        // of its frame
+	frame       *frame.Frame
 	mayApplyFor time.Duration // how long Redis accepts the command
 }
 
@@ -111,8 +108,9 @@ func (s *redisStore) sendSwaps(ctx context.Context, swaps []*Swap, frames []fram
 
 	var commands []*transport.Command
 	var messages []message
-	blind, seen := swaps[0].Blind, s.Epochs.Seen()
-	if blind { // first, so that a value that it shows to be invalid has never been valid
+	readsEpoch := swaps[0].Blind && !swaps[0].isRewrite
+	seen := s.Epochs.Seen()
+	if readsEpoch { // first; see mayHaveBeenValid
 		commands = append(commands, transport.NewCommand(ctx, "get", s.EpochKey))
 		messages = append(messages, message{})
 	}
@@ -131,8 +129,8 @@ func (s *redisStore) sendSwaps(ctx context.Context, swaps []*Swap, frames []fram
 	for _, w := range sending {
 		s.swapReply(ctx, w, sent)
 	}
-	if blind {
-		s.checkBlindSwaps(ctx, sending, commands[0], seen)
+	if readsEpoch {
+		return s.checkBlindSwaps(ctx, sending, commands[0], seen)
 	}
 	return nil
 }
@@ -165,7 +163,7 @@ func (s *redisStore) prepareSwaps(ctx context.Context, client transport.Calls, s
 		deadline := at.deadline(budget)
 		command := s.swapCommand(ctx, w, &frames[i], at, deadline, &m)
 		mayApplyFor := max(time.Microsecond, deadline.Sub(at.Earliest))
-		sending = append(sending, sentSwap{Swap: w, command: command, message: m, epoch: frames[i].Epoch, mayApplyFor: mayApplyFor})
+		sending = append(sending, sentSwap{Swap: w, command: command, message: m, frame: &frames[i], mayApplyFor: mayApplyFor})
 	}
 	return sending, err
 }
@@ -231,7 +229,7 @@ func (s *redisStore) swapCommand(ctx context.Context, w *Swap, f *frame.Frame, a
 	}
 	route := s.redis.route(ctx, m, r.Physical)
 	return swapScript.Command(ctx, r.Physical, expected, deadline.Text(), yield, entry, timed, ttl, stale, route, m.Payload,
-		s.history.keyFor(ctx, r.Physical), s.schemaText, strconv.FormatUint(f.Epoch, 10), string(s.swapKind(w, f)), replayed)
+		s.history.keyFor(ctx, r.Physical), s.schemaText, strconv.FormatUint(f.Epoch, 10), string(s.swapKind(w, f)), replayed, w.firstWrite)
 }
 
 // swapKind returns the kind of a swap that finds a value. Concurrent calls of Extend can arrive out of order, so one that takes
@@ -253,9 +251,10 @@ const (
 	swapApplied
 	swapWriting
 	swapNewer
+	swapLate
 )
 
-var swapRefusals = map[int64]error{swapChanged: ErrChanged, swapWriting: ErrWriting, swapNewer: ErrNewer}
+var swapRefusals = map[int64]error{swapChanged: ErrChanged, swapWriting: ErrWriting, swapNewer: ErrNewer, swapLate: ErrChanged}
 
 // swapReply sets the result of a swap that was sent at a time.
 func (s *redisStore) swapReply(ctx context.Context, w sentSwap, sent servertime.Client) {
@@ -264,13 +263,18 @@ func (s *redisStore) swapReply(ctx context.Context, w sentSwap, sent servertime.
 		s.failSwap(w.Swap, err, w.mayApplyFor)
 		return
 	}
-	if outcome := reply[0].(int64); outcome != swapApplied {
+	switch outcome := reply[0].(int64); {
+	case outcome == swapLate && w.isRewrite: // its caller would take ErrChanged for a later change
+		s.failSwap(w.Swap, errLate, 0)
+		return
+	case outcome != swapApplied:
 		w.Err = swapRefusals[outcome]
 		return
 	}
 
 	w.Err = s.publisher.confirmed(w.command, reply)
-	removedUpTo := timeIn(reply)
+	w.appliedAt = timeIn(reply)
+	removedUpTo := w.appliedAt
 	if w.Entry != nil {
 		s.Counters.Fills.Add(1)
 		removedUpTo-- // spares the value itself
@@ -278,35 +282,5 @@ func (s *redisStore) swapReply(ctx context.Context, w sentSwap, sent servertime.
 	w.Removal = Removal{ID: removedID(reply)}
 	if s.isReplayed(w.Swap) {
 		w.Removal.Extent = UpToTime(removedUpTo)
-	}
-}
-
-// checkBlindSwaps examines the epoch that was read along with swaps. A value with an earlier one may be invalid, so it
-// must be written again.
-func (s *redisStore) checkBlindSwaps(ctx context.Context, swaps []sentSwap, get *transport.Command, seen uint64) {
-	text, err := get.Text()
-	epoch, ok := s.epochKeeper.check(ctx, text, err, seen)
-	if ok {
-		s.Epochs.Observe(epoch)
-	}
-	for _, w := range swaps {
-		switch {
-		case w.Err == ErrChanged:
-			s.learnEpochOf(ctx, w.Swap)
-		case w.Entry == nil, !Applied(w.Err):
-		case !ok:
-			s.failSwap(w.Swap, errEpochUnread, w.mayApplyFor)
-		case epoch > w.epoch:
-			w.Stored = true
-			w.Err = ErrChanged
-		}
-	}
-}
-
-// learnEpochOf reads the key of a refused swap, whose entry may have an epoch that Redis has otherwise lost.
-func (s *redisStore) learnEpochOf(ctx context.Context, w *Swap) {
-	raw, err := s.redis.Read.Get(ctx, w.Request.Physical)
-	if err == nil {
-		s.interpret(w.Request, w.Request.Physical, raw)
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -24,17 +25,18 @@ type Swap struct {
 	KeepValue bool
 	// Overwrites marks a Set, which begins a new value whatever the key holds.
 	Overwrites bool
-	// Blind means that the request of a Set has not been read, and only has the highest epoch known. Redis reads the
-	// epoch in the same round trip, and refuses the swap with ErrChanged if that was outdated. Memory does not support it.
+	// Blind means that the request of a Set has not been read, and only has the highest epoch known. Memory does not support
+	// it; see redis_swap_blind.go.
 	Blind bool
 
 	// MayApplyFor is set if Err leaves the outcome unknown. The swap may then still be applied for this long.
 	MayApplyFor time.Duration
-	// Stored is set, and stays set, once a blind swap has stored its value with an outdated epoch. It then returns
-	// ErrChanged so that it is repeated, but other processes may accept the value.
-	Stored bool
 
 	forRead bool // it stores a placeholder for a read, so the timeout of reads applies
+
+	appliedAt  servertime.Server
+	isRewrite  bool   // it repeats a blind swap with a higher epoch
+	firstWrite string // if set, the key must still hold the value of that swap; see identify
 }
 
 // The reasons for which a swap is refused.

@@ -25,7 +25,7 @@ var dataMutants = []mutant{
 	},
 	{
 		name:  "data: a swap does not compare",
-		edits: []edit{{"cache/internal/store/lua/swap.lua", "if changed or late then", "if late then"}},
+		edits: []edit{{"cache/internal/store/lua/swap.lua", "if changed then return SWAP_CHANGED end", ""}},
 	},
 	{
 		name:  "data: an Add does not yield to a writer",
@@ -49,9 +49,27 @@ var dataMutants = []mutant{
 	},
 	{
 		name:  "data: a Set whose rewrite fails reports that nothing has changed",
-		edits: []edit{{"cache/internal/store/redis_swap.go", "w.Stored = true", ""}},
-		test:  "TestOverwrite_FailedRewriteHasAnUnknownOutcome",
-		in:    "./cache/internal/engine/writing",
+		edits: []edit{{"cache/internal/store/redis_swap_blind.go", "w.MayApplyFor = max(again.MayApplyFor, w.mayApplyFor)", ""}},
+		test:  "TestBlindSwap_FailedRewriteHasAnUnknownOutcome",
+		in:    "./cache/internal/store",
+	},
+	{
+		name:  "data: the rewrite of a Set undoes a Take",
+		edits: []edit{{"cache/internal/store/redis_swap_blind.go", "rewrites[i].firstWrite = identify(w.frame)", ""}},
+		test:  "TestBlindSwap_RewriteKeepsLaterChangesOfAValidValue",
+		in:    "./cache/internal/store",
+	},
+	{
+		name:  "data: an Add over an invalid value cancels the rewrite of a Set",
+		edits: []edit{{"cache/internal/store/redis_swap_blind.go", "return !invalid || TimeOf(found) > w.appliedAt", "return invalid || !invalid"}},
+		test:  "TestBlindSwap_RewriteOfAnInvalidValueReplacesAnyOther",
+		in:    "./cache/internal/store",
+	},
+	{
+		name:  "data: a denying cache takes a replay for a write",
+		edits: []edit{{"cache/internal/engine/tiers/invalidate.go", "t.Kind.Denies && removed.IsUnrepeatableWrite()", "t.Kind.Denies && !removed.Repeatable()"}},
+		test:  "TestSubscribe_OnlyAWriteCancelsTheReplayOfADeniedKey",
+		in:    "./cache/internal/engine/tiers",
 	},
 	{
 		name:  "data: a Take is not replayed",

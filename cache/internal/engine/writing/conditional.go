@@ -74,9 +74,6 @@ func (c *Change) decline() { c.done = true }
 
 // fail finishes a change with an error.
 func (c *Change) fail(err error) {
-	if c.swap.Stored {
-		err = unknownOutcome(err)
-	}
 	c.Err = err
 	c.done = true
 }

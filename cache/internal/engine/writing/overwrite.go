@@ -3,7 +3,6 @@ package writing
 import (
 	"context"
 	"errors"
-	"fmt"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/reading"
@@ -58,17 +57,6 @@ func (s *Swapper) decideOverwrite(c *Change) (applies bool) {
 		return false
 	}
 	return true
-}
-
-// unknownOutcome returns the error of a Set that has failed after an earlier attempt had stored its value.
-func unknownOutcome(err error) error {
-	if errors.Is(err, base.ErrUnknown) {
-		return err
-	}
-	if unavailable, ok := err.(unavailableError); ok { // it would claim that nothing was changed
-		err = unavailable.cause
-	}
-	return fmt.Errorf("%w: %w", base.ErrUnknown, err)
 }
 
 // setError is the error of a Set that also matches the sentinel with which a Set under a lease reports the same failure.

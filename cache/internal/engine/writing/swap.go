@@ -296,9 +296,6 @@ func (s *Swapper) finishOffer(c *Change, sent servertime.Client) {
 // finishWrite handles the result of any other swap. The change stays unfinished if it has lost a race.
 func (s *Swapper) finishWrite(condition Condition, c *Change) {
 	swap, hash := &c.swap, c.address.Hash
-	if swap.Stored {
-		s.tiers.Evict(hash) // there may be no further attempt
-	}
 	if lostRace(swap) {
 		return
 	}

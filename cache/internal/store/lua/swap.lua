@@ -1,8 +1,9 @@
 -- Replaces or deletes a key if it still holds the bytes that the caller has read; see swap.go. It refuses in these cases:
 --
---   SWAP_CHANGED  The key holds other bytes, the command is late, or a caller that has not read the key has missed an InvalidateAll.
+--   SWAP_CHANGED  The key holds other bytes or another value, or a caller that has not read the key has missed an InvalidateAll.
 --   SWAP_WRITING  A writer has a live lease, and the caller yields to it.
 --   SWAP_NEWER    A caller that has not read the key would replace a frame of a newer format or a higher schema.
+--   SWAP_LATE     The caller has given up.
 --
 -- Returns  see report and withUnrecorded; the outcome is SWAP_APPLIED or a refusal
 local key = KEYS[1]
@@ -17,6 +18,7 @@ local historyKey = ARGV[10] -- see openHistory; unless it is '', the id of the r
 local schema, epoch = ARGV[11], ARGV[12] -- the caller's
 local changeKind = ARGV[13] -- if the key holds a value
 local isReplayed = ARGV[14] == '1' -- a replay repeats the removal; otherwise the token of the change takes the place of the id
+local firstWrite = ARGV[15] -- for a caller that has not read the key, the fill id and epoch of the value that it must hold, or ''
 
 local t = now()
 local stored = redis.pcall('GET', key)
@@ -30,6 +32,8 @@ local function judgeUnread(header)
   local layout = string.byte(stored, LAYOUT.first)
   local newer = layout > LAYOUT_LEASED
   if layout == LAYOUT_COMPACT then header, newer = expand(stored, 0, SHAPE.zeros) end
+  local identity = header and string.sub(header, FILL_ID.first, FILL_ID.last) .. string.sub(header, EPOCH.first, EPOCH.last)
+  if firstWrite ~= '' and identity ~= firstWrite then return SWAP_CHANGED end
   if newer or header and schemaOf(header) > tonumber(schema) then return SWAP_NEWER end
   local storedEpoch = header and read64(header, EPOCH.first) or 0
   local missedInvalidateAll = storedEpoch > tonumber(epoch) and storedEpoch <= 2^53 and not isInitialEpoch(storedEpoch)
@@ -39,10 +43,10 @@ end
 -- Returns the refusal, or else nil and the id of the stored value.
 local function judge()
   local changed = expected ~= UNREAD and (stored and redis.sha1hex(stored) or '') ~= expected
-  local late = t > deadline
-  if changed or late then return SWAP_CHANGED end
+  if t > deadline then return SWAP_LATE end
+  if changed then return SWAP_CHANGED end
   local header = stored and readHeader(key)
-  if not header then return nil, 0 end
+  if not header then return firstWrite ~= '' and SWAP_CHANGED or nil, 0 end
   if yieldsToWriter and heldByWriter(header) and read64(header, LEASE_EXPIRY.first) > t then return SWAP_WRITING end
   return expected == UNREAD and judgeUnread(header) or nil, writtenAt(header)
 end

@@ -1,0 +1,95 @@
+package store
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+
+	"github.com/go-nearside/nearside/cache/internal/frame"
+	"github.com/go-nearside/nearside/internal/transport"
+)
+
+// A blind swap stores its value with the highest epoch that the process knows, and reads the epoch in the same round trip.
+// If that is higher, some or all readers reject the value, so it is rewritten with the new one. One rewrite is enough: a
+// still higher epoch has begun during the call, which then counts as applied before it.
+
+var errEpochUnread = errors.New("the value was written, but the cache's epoch could not be read")
+
+// checkBlindSwaps examines the epoch that was read along with swaps, before which seen was the highest one known. It
+// rewrites the values that have an earlier one, and returns the error of that round trip.
+func (s *redisStore) checkBlindSwaps(ctx context.Context, swaps []sentSwap, get *transport.Command, seen uint64) error {
+	text, err := get.Text()
+	epoch, ok := s.epochKeeper.check(ctx, text, err, seen)
+	if ok {
+		s.Epochs.Observe(epoch)
+	}
+
+	var outdated []sentSwap
+	for _, w := range swaps {
+		switch {
+		case w.Err == ErrChanged:
+			s.learnEpochOf(ctx, w.Swap)
+		case w.Entry == nil, !Applied(w.Err):
+		case !ok:
+			s.failSwap(w.Swap, errEpochUnread, w.mayApplyFor)
+		case epoch > w.frame.Epoch:
+			outdated = append(outdated, w)
+		}
+	}
+	if len(outdated) == 0 {
+		return nil
+	}
+	unrepaired, _ := parseEpoch(text, err)
+	return s.rewrite(ctx, outdated, unrepaired, epoch)
+}
+
+// rewrite stores the values of applied swaps again with an epoch, and updates their results. found is the epoch that Redis
+// held when they were sent, or 0.
+func (s *redisStore) rewrite(ctx context.Context, swaps []sentSwap, found, epoch uint64) error {
+	rewrites := make([]*Swap, len(swaps))
+	frames := make([]frame.Frame, len(swaps))
+	for i, w := range swaps {
+		rewrites[i] = &Swap{Fill: w.Fill, Overwrites: true, Blind: true, isRewrite: true}
+		if w.mayHaveBeenValid(found) { // a Take may have delivered it, which must not be undone
+			rewrites[i].firstWrite = identify(w.frame)
+		}
+		frames[i] = *w.frame
+		frames[i].Epoch = epoch
+	}
+	err := s.sendSwaps(ctx, rewrites, frames)
+
+	for i, w := range swaps {
+		switch again := rewrites[i]; {
+		case again.Err == ErrChanged: // the first write stands, and another call has followed it
+		case Applied(again.Err):
+			w.Err = again.Err
+			w.Removal = again.Removal
+		default: // other processes may accept the first write, so the outcome is unknown even if the rewrite was refused
+			w.Err = again.Err
+			w.MayApplyFor = max(again.MayApplyFor, w.mayApplyFor)
+		}
+	}
+	return err
+}
+
+// mayHaveBeenValid reports false if the epoch that was read along with a swap is from an InvalidateAll that preceded it. The
+// order of the commands does not show that, because they may go to different nodes.
+func (w sentSwap) mayHaveBeenValid(found uint64) bool {
+	invalid := Floor(found) > w.frame.Epoch
+	return !invalid || TimeOf(found) > w.appliedAt
+}
+
+// identify returns the fill id and epoch of a frame, as lua/swap.lua compares them. A Replace changes the first, and an Extend
+// stores the current epoch.
+func identify(f *frame.Frame) string {
+	id := binary.BigEndian.AppendUint64(nil, f.Fill)
+	return string(binary.BigEndian.AppendUint64(id, f.Epoch))
+}
+
+// learnEpochOf reads the key of a refused swap, whose entry may have an epoch that Redis has otherwise lost.
+func (s *redisStore) learnEpochOf(ctx context.Context, w *Swap) {
+	raw, err := s.redis.Read.Get(ctx, w.Request.Physical)
+	if err == nil {
+		s.interpret(w.Request, w.Request.Physical, raw)
+	}
+}
