@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"testing"
 )
 
@@ -23,5 +24,16 @@ func TestRead_CountsMarkedAnswersAsOld(t *testing.T) {
 		if got := s.seen[0]; got.old != 1 || got.marked != marked {
 			t.Errorf("%s: %d old and %d marked answers, want 1 and %d", from, got.old, got.marked, marked)
 		}
+	}
+}
+
+// Switches wait for each other, and a slow Redis made their queue outlast the shutdown.
+func TestServeStale_SkipsTheSwitchOfARequestThatHasEnded(t *testing.T) {
+	w := &world{stale: staleNever}
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	err := w.serveStale(ended, staleRedis)
+	if !errors.Is(err, context.Canceled) || w.stale != staleNever {
+		t.Errorf("got the setting %q and %v", w.stale, err)
 	}
 }

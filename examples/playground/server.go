@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"embed"
 	"encoding/json"
 	"fmt"
@@ -30,7 +31,7 @@ func newServer(w *world) http.Handler {
 	mux.Handle("GET /", http.FileServerFS(files))
 	mux.HandleFunc("GET /events", func(rw http.ResponseWriter, r *http.Request) { h.stream(rw, r) })
 	mux.HandleFunc("POST /switch/{what}/{state}", func(rw http.ResponseWriter, r *http.Request) {
-		if err := w.flip(r.PathValue("what"), r.PathValue("state")); err != nil {
+		if err := w.flip(r.Context(), r.PathValue("what"), r.PathValue("state")); err != nil {
 			http.Error(rw, err.Error(), http.StatusBadRequest)
 			return
 		}
@@ -53,7 +54,7 @@ func localOnly(next http.Handler) http.Handler {
 }
 
 // flip applies a switch of the page.
-func (w *world) flip(what, state string) error {
+func (w *world) flip(ctx context.Context, what, state string) error {
 	switch what + " " + state {
 	case "redis " + redisOK, "redis " + redisRefuses, "redis " + redisSlow, "redis " + redisHangs:
 		w.proxy.set(state)
@@ -74,7 +75,7 @@ func (w *world) flip(what, state string) error {
 			s.forgetful.Store(state != "ok")
 		}
 	case "stale " + staleNever, "stale " + staleDatabase, "stale " + staleRedis:
-		w.serveStale(state)
+		return w.serveStale(ctx, state)
 	case "failover now":
 		return w.failover()
 	default:

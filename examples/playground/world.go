@@ -39,7 +39,7 @@ type world struct {
 	mu       sync.Mutex
 	database string // guarded by mu; the state of both databases
 	busCut   bool   // guarded by mu
-	stale    string // guarded by mu; the failures during which nearside serves stale rows
+	stale    string // written under mu and switching; the failures during which nearside serves stale rows
 }
 
 // backend is the Redis behind the proxy.
@@ -153,10 +153,13 @@ func (w *world) close() error {
 	return err
 }
 
-// serveStale changes the policy of every instance.
-func (w *world) serveStale(stale string) {
+// serveStale changes the policy of every instance, unless ctx ends while it waits for earlier switches.
+func (w *world) serveStale(ctx context.Context, stale string) error {
 	w.switching.Lock()
 	defer w.switching.Unlock()
+	if ctx.Err() != nil || stale == w.stale {
+		return ctx.Err()
+	}
 	for _, s := range w.sides {
 		for _, i := range s.instances {
 			i.serveStale(stale)
@@ -166,6 +169,7 @@ func (w *world) serveStale(stale string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.stale = stale
+	return nil
 }
 
 // failover makes the replica the master, and the master its replica.
