@@ -369,7 +369,10 @@ func (s *suspect) repeatedAfterWrite(c *call) bool {
 	}
 	retried := !c.confirmed() && applied > s.origin.start
 	return retried || slices.ContainsFunc(s.faults, func(f *step) bool {
-		lost := f.wentBack() && s.changed[f][record] && f.at-f.loss <= max(applied, s.replayedBefore(c, f))
+		undone := f.wentBack() && f.at-f.loss <= max(applied, s.replayedBefore(c, f))
+		// An authoritative cache recreates a missing epoch from the last InvalidateAll that the process knows.
+		missing := s.config.Authoritative && c.action == invalidateAll && f.losesData() && !f.wentBack() && c.start < f.at
+		lost := s.changed[f][record] && (undone || missing)
 		return lost && s.writtenBeforeRepair(f) && (c.action == invalidateTags || s.writtenWhileBehind())
 	})
 }

@@ -91,7 +91,7 @@ func (w *world) observeValues(by *process, sent time.Duration, args []string) {
 }
 
 // observeValidity records whether the epoch or the highest tag number is lower than it has been. A missing one is not,
-// because its successor starts from the clock. It requires w.mu.
+// but its successor can be. It requires w.mu.
 func (w *world) observeValidity() {
 	epoch := w.counter(valuesEpochKey)
 	var tagNumber float64
