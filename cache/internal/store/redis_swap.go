@@ -108,9 +108,9 @@ func (s *redisStore) sendSwaps(ctx context.Context, swaps []*Swap, frames []fram
 
 	var commands []*transport.Command
 	var messages []message
-	readsEpoch := swaps[0].Blind && !swaps[0].isRewrite
+	readsEpoch := swaps[0].checksEpoch()
 	seen := s.Epochs.Seen()
-	if readsEpoch { // first; see mayHaveBeenValid
+	if readsEpoch {
 		commands = append(commands, transport.NewCommand(ctx, "get", s.EpochKey))
 		messages = append(messages, message{})
 	}
@@ -229,7 +229,7 @@ func (s *redisStore) swapCommand(ctx context.Context, w *Swap, f *frame.Frame, a
 	}
 	route := s.redis.route(ctx, m, r.Physical)
 	return swapScript.Command(ctx, r.Physical, expected, deadline.Text(), yield, entry, timed, ttl, stale, route, m.Payload,
-		s.history.keyFor(ctx, r.Physical), s.schemaText, strconv.FormatUint(f.Epoch, 10), string(s.swapKind(w, f)), replayed, w.firstWrite)
+		s.history.keyFor(ctx, r.Physical), s.schemaText, strconv.FormatUint(f.Epoch, 10), string(s.swapKind(w, f)), replayed, w.firstWrite, s.epochKeyFor(w))
 }
 
 // swapKind returns the kind of a swap that finds a value. Concurrent calls of Extend can arrive out of order, so one that takes
@@ -264,7 +264,7 @@ func (s *redisStore) swapReply(ctx context.Context, w sentSwap, sent servertime.
 		return
 	}
 	switch outcome := reply[0].(int64); {
-	case outcome == swapLate && w.isRewrite: // its caller would take ErrChanged for a later change
+	case outcome == swapLate && w.firstWrite != "": // for a rewrite, ErrChanged means that another call has followed
 		s.failSwap(w.Swap, errLate, 0)
 		return
 	case outcome != swapApplied:
@@ -273,8 +273,7 @@ func (s *redisStore) swapReply(ctx context.Context, w sentSwap, sent servertime.
 	}
 
 	w.Err = s.publisher.confirmed(w.command, reply)
-	w.appliedAt = timeIn(reply)
-	removedUpTo := w.appliedAt
+	removedUpTo := timeIn(reply)
 	if w.Entry != nil {
 		s.Counters.Fills.Add(1)
 		removedUpTo-- // spares the value itself

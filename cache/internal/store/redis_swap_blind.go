@@ -9,9 +9,13 @@ import (
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// A blind swap stores its value with the highest epoch that the process knows, and reads the epoch in the same round trip.
-// If that is higher, some or all readers reject the value, so it is rewritten with the new one. One rewrite is enough: a
-// still higher epoch has begun during the call, which then counts as applied before it.
+// A blind swap has the highest epoch that the process knows, and reads the epoch in the same round trip. If its script
+// finds a higher one, it refuses the swap.
+//
+// The script cannot tell if the epoch is missing or on another node. It then stores a value that some readers reject, so
+// that is rewritten with the new epoch. Other readers may have accepted it, even after an InvalidateAll, because they too
+// read the epoch and the key separately. The rewrite therefore requires that the key still holds the first write, or it
+// could undo a Take. One is enough: a still higher epoch has begun during the call, which then counts as applied before it.
 
 var errEpochUnread = errors.New("the value was written, but the cache's epoch could not be read")
 
@@ -26,33 +30,29 @@ func (s *redisStore) checkBlindSwaps(ctx context.Context, swaps []sentSwap, get 
 
 	var outdated []sentSwap
 	for _, w := range swaps {
+		isOutdated := epoch > w.frame.Epoch
 		switch {
-		case w.Err == ErrChanged:
+		case w.Err == ErrChanged && !isOutdated:
 			s.learnEpochOf(ctx, w.Swap)
 		case w.Entry == nil, !Applied(w.Err):
 		case !ok:
 			s.failSwap(w.Swap, errEpochUnread, w.mayApplyFor)
-		case epoch > w.frame.Epoch:
+		case isOutdated:
 			outdated = append(outdated, w)
 		}
 	}
 	if len(outdated) == 0 {
 		return nil
 	}
-	unrepaired, _ := parseEpoch(text, err)
-	return s.rewrite(ctx, outdated, unrepaired, epoch)
+	return s.rewrite(ctx, outdated, epoch)
 }
 
-// rewrite stores the values of applied swaps again with an epoch, and updates their results. found is the epoch that Redis
-// held when they were sent, or 0.
-func (s *redisStore) rewrite(ctx context.Context, swaps []sentSwap, found, epoch uint64) error {
+// rewrite stores the values of applied swaps again with an epoch, and updates their results.
+func (s *redisStore) rewrite(ctx context.Context, swaps []sentSwap, epoch uint64) error {
 	rewrites := make([]*Swap, len(swaps))
 	frames := make([]frame.Frame, len(swaps))
 	for i, w := range swaps {
-		rewrites[i] = &Swap{Fill: w.Fill, Overwrites: true, Blind: true, isRewrite: true}
-		if w.mayHaveBeenValid(found) { // a Take may have delivered it, which must not be undone
-			rewrites[i].firstWrite = identify(w.frame)
-		}
+		rewrites[i] = &Swap{Fill: w.Fill, Overwrites: true, Blind: true, firstWrite: identify(w.frame)}
 		frames[i] = *w.frame
 		frames[i].Epoch = epoch
 	}
@@ -72,11 +72,15 @@ func (s *redisStore) rewrite(ctx context.Context, swaps []sentSwap, found, epoch
 	return err
 }
 
-// mayHaveBeenValid reports false if the epoch that was read along with a swap is from an InvalidateAll that preceded it. The
-// order of the commands does not show that, because they may go to different nodes.
-func (w sentSwap) mayHaveBeenValid(found uint64) bool {
-	invalid := Floor(found) > w.frame.Epoch
-	return !invalid || TimeOf(found) > w.appliedAt
+// checksEpoch reports whether a swap is a blind one, but not its rewrite.
+func (s *Swap) checksEpoch() bool { return s.Blind && s.firstWrite == "" }
+
+// epochKeyFor returns the key of the epoch if the script of a swap should try to read it, and otherwise "".
+func (s *redisStore) epochKeyFor(w *Swap) string {
+	if !w.checksEpoch() || w.Entry == nil || s.redis.Topology.Clustered {
+		return ""
+	}
+	return s.EpochKey
 }
 
 // identify returns the fill id and epoch of a frame, as lua/swap.lua compares them. A Replace changes the first, and an Extend

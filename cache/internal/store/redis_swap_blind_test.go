@@ -14,14 +14,23 @@ const (
 	pastFloor     = 2*LowestFloor + 1
 )
 
-// blindSwap stores the key k while Redis has an epoch. between runs before the rewrite, which fails with its error.
-func (t *testStore) blindSwap(epoch uint64, between func() error) *Swap {
-	t.putEpoch(epoch)
-	t.epochKeeper.stored.Store(0)
+func (t *testStore) swapBlindly(change func(*Swap)) *Swap {
+	return t.swapTo(&Request{Physical: t.Prefix + "k", Epoch: outdatedEpoch}, func(w *Swap) {
+		w.Overwrites, w.Blind = true, true
+		change(w)
+	})
+}
+
+// swapTwice stores the key k while the epoch is missing, and creates one before the store can. between runs before the
+// rewrite, which fails with its error.
+func (t *testStore) swapTwice(epoch uint64, between func() error) *Swap {
 	t.now()
 	swaps := 0
 	t.failWhen(func(command string) error {
 		if !strings.Contains(command, "swapped") {
+			if swaps > 0 {
+				t.putEpoch(epoch)
+			}
 			return nil
 		}
 		swaps++
@@ -30,7 +39,7 @@ func (t *testStore) blindSwap(epoch uint64, between func() error) *Swap {
 		}
 		return nil
 	})
-	w := t.swapTo(&Request{Physical: t.Prefix + "k", Epoch: outdatedEpoch}, func(w *Swap) { w.Overwrites, w.Blind = true, true })
+	w := t.swapBlindly(func(*Swap) {})
 	equal(t.t, "the number of swaps", swaps, 2)
 	return w
 }
@@ -44,12 +53,28 @@ func (t *testStore) change(edit func(*frame.Frame)) {
 
 func asOtherValue(f *frame.Frame) { f.Fill, f.Payload = f.Fill+1, "other" }
 
+func TestBlindSwap_IsRefusedIfItsScriptFindsAHigherEpoch(t *testing.T) {
+	for _, epoch := range []uint64{futureInitial, pastFloor} {
+		s := newAuthoritativeStore(t, true)
+		s.putEpoch(epoch)
+		equal(t, "the error of a delete", s.swapBlindly(func(w *Swap) { w.Entry = nil }).Err, nil)
+		s.epochKeeper.stored.Store(0)
+		s.commands()
+
+		equal(t, "the error", s.swapBlindly(func(*Swap) {}).Err, ErrChanged)
+		equal(t, "the commands", s.commands(), "get, script")
+		equal(t, "the value is stored", s.exists("k"), false)
+		equal(t, "the error of the next attempt", s.swapBlindly(func(*Swap) {}).Err, nil)
+		equal(t, "its epoch", s.stored("k").Epoch, epoch)
+	}
+}
+
 func TestBlindSwap_IsRewrittenWithAHigherEpoch(t *testing.T) {
 	inEachFormat(t, func(t *testing.T, in format) {
-		for _, epoch := range []uint64{futureInitial, pastFloor, future + 1} {
+		for _, epoch := range []uint64{futureInitial, pastFloor} {
 			s := newAuthoritativeStore(t, true).write(in)
 			var first frame.Frame
-			w := s.blindSwap(epoch, func() error { first = s.stored("k"); return nil })
+			w := s.swapTwice(epoch, func() error { first = s.stored("k"); return nil })
 			equal(t, "the error", w.Err, nil)
 			equal(t, "the epoch of the first write", first.Epoch, outdatedEpoch)
 			equal(t, "that of the second", s.stored("k").Epoch, epoch)
@@ -58,10 +83,9 @@ func TestBlindSwap_IsRewrittenWithAHigherEpoch(t *testing.T) {
 	})
 }
 
-// The first write is valid if the higher epoch is an initial one, or if its InvalidateAll has followed that write.
-func TestBlindSwap_RewriteKeepsLaterChangesOfAValidValue(t *testing.T) {
+func TestBlindSwap_RewriteKeepsLaterChanges(t *testing.T) {
 	inEachFormat(t, func(t *testing.T, in format) {
-		for _, epoch := range []uint64{futureInitial, future + 1} {
+		for _, epoch := range []uint64{futureInitial, pastFloor} {
 			for name, change := range map[string]func(*testStore){
 				"a Take":    func(s *testStore) { s.lose("k") },
 				"a Replace": func(s *testStore) { s.change(asOtherValue) },
@@ -71,7 +95,7 @@ func TestBlindSwap_RewriteKeepsLaterChangesOfAValidValue(t *testing.T) {
 				stored := func() string { return s.server.Admin().Get(t.Context(), s.Prefix+"k").Val() }
 				var first frame.Frame
 				var changed string
-				w := s.blindSwap(epoch, func() error {
+				w := s.swapTwice(epoch, func() error {
 					first = s.stored("k")
 					change(s)
 					changed = stored()
@@ -85,29 +109,10 @@ func TestBlindSwap_RewriteKeepsLaterChangesOfAValidValue(t *testing.T) {
 	})
 }
 
-// An Add succeeds over an invalid value, so the Set must count as the later call.
-func TestBlindSwap_RewriteOfAnInvalidValueReplacesAnyOther(t *testing.T) {
-	s := newAuthoritativeStore(t, true)
-	w := s.blindSwap(pastFloor, func() error {
-		s.change(func(f *frame.Frame) { asOtherValue(f); f.Epoch = pastFloor })
-		return nil
-	})
-	equal(t, "the error", w.Err, nil)
-	equal(t, "the value", s.stored("k").Payload, "swapped")
-
-	s.lose("k")
-	w = s.blindSwap(pastFloor, func() error {
-		s.change(func(f *frame.Frame) { asOtherValue(f); f.Epoch = pastFloor + 1 })
-		return nil
-	})
-	equal(t, "the error after another InvalidateAll and write", w.Err, nil)
-	equal(t, "the value", s.stored("k").Payload, "other")
-}
-
 func TestBlindSwap_FailedRewriteHasAnUnknownOutcome(t *testing.T) {
 	for _, failure := range []error{errReply, io.ErrUnexpectedEOF} {
 		s := newAuthoritativeStore(t, true)
-		w := s.blindSwap(futureInitial, func() error { return failure })
+		w := s.swapTwice(futureInitial, func() error { return failure })
 		equal(t, "the error", w.Err, failure)
 		equal(t, "the outcome is unknown", w.MayApplyFor > 0, true)
 		equal(t, "the value", s.stored("k").Payload, "swapped")
@@ -120,6 +125,6 @@ func TestBlindSwap_LateRewriteFails(t *testing.T) {
 	s.redis.Clock.Forget()
 	s.redis.Clock.Observe(server-hour, s.redis.Clock.Now(), s.redis.Clock.Now())
 	s.tolerate()
-	w := s.swapTo(&Request{Physical: s.Prefix + "k", Epoch: pastFloor}, func(w *Swap) { w.Overwrites, w.Blind, w.isRewrite = true, true, true })
+	w := s.swapBlindly(func(w *Swap) { w.firstWrite = identify(new(frame.Frame)) })
 	equal(t, "the error", w.Err, errLate)
 }

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"time"
 
-	"github.com/go-nearside/nearside/internal/servertime"
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
@@ -32,11 +31,8 @@ type Swap struct {
 	// MayApplyFor is set if Err leaves the outcome unknown. The swap may then still be applied for this long.
 	MayApplyFor time.Duration
 
-	forRead bool // it stores a placeholder for a read, so the timeout of reads applies
-
-	appliedAt  servertime.Server
-	isRewrite  bool   // it repeats a blind swap with a higher epoch
-	firstWrite string // if set, the key must still hold the value of that swap; see identify
+	forRead    bool   // it stores a placeholder for a read, so the timeout of reads applies
+	firstWrite string // for the rewrite of a blind swap, the value that the key must still hold; see identify
 }
 
 // The reasons for which a swap is refused.

@@ -55,14 +55,14 @@ var dataMutants = []mutant{
 	},
 	{
 		name:  "data: the rewrite of a Set undoes a Take",
-		edits: []edit{{"cache/internal/store/redis_swap_blind.go", "rewrites[i].firstWrite = identify(w.frame)", ""}},
-		test:  "TestBlindSwap_RewriteKeepsLaterChangesOfAValidValue",
+		edits: []edit{{"cache/internal/store/redis_swap_blind.go", "firstWrite: identify(w.frame)", "firstWrite: \"\""}},
+		test:  "TestBlindSwap_RewriteKeepsLaterChanges",
 		in:    "./cache/internal/store",
 	},
 	{
-		name:  "data: an Add over an invalid value cancels the rewrite of a Set",
-		edits: []edit{{"cache/internal/store/redis_swap_blind.go", "return !invalid || TimeOf(found) > w.appliedAt", "return invalid || !invalid"}},
-		test:  "TestBlindSwap_RewriteOfAnInvalidValueReplacesAnyOther",
+		name:  "data: a Set on a single server stores a value that needs a rewrite",
+		edits: []edit{{"cache/internal/store/redis_swap_blind.go", "return s.EpochKey", `return ""`}},
+		test:  "TestBlindSwap_IsRefusedIfItsScriptFindsAHigherEpoch",
 		in:    "./cache/internal/store",
 	},
 	{

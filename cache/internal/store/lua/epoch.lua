@@ -9,16 +9,11 @@ local isFloor = ARGV[5] == '1' -- a missing epoch must not invalidate anything; 
 local historyKey = ARGV[6] -- see openHistory
 local changeKind = ARGV[7] -- if the new epoch invalidates values
 
-local function parseEpoch(text)
-  local epoch = #text <= MAX_DIGITS and string.find(text, '^[1-9]%d*$') and tonumber(text)
-  return epoch and epoch <= 2^53 and epoch or nil
-end
-
 local t = now()
 local stored = redis.pcall('GET', key)
 if failed(stored) and not hasCode(stored, 'WRONGTYPE') then return stored end
 local absent = not stored
-local current = type(stored) == 'string' and parseEpoch(stored) or nil
+local current = parseEpoch(stored)
 if mode == EPOCH_READ and current then return {current, t, ''} end
 
 local epoch = math.max((current or 0) + 1, seen + 1, t)

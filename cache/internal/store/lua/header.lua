@@ -10,6 +10,12 @@ local function kindOf(header) return string.byte(header, KIND.first) end
 
 local function schemaOf(header) return string.byte(header, SCHEMA.first) * 256 + string.byte(header, SCHEMA.last) end
 
+-- Returns the epoch in the reply to a GET, or nil.
+local function parseEpoch(text)
+  local epoch = type(text) == 'string' and #text <= MAX_DIGITS and string.find(text, '^[1-9]%d*$') and tonumber(text)
+  return epoch and epoch <= 2^53 and epoch or nil
+end
+
 -- Whether an epoch was created by a process that knew of no earlier one, and not by InvalidateAll.
 local function isInitialEpoch(epoch) return epoch % INITIAL_EPOCH_STEP == 0 end
 

@@ -1,6 +1,6 @@
 -- Replaces or deletes a key if it still holds the bytes that the caller has read; see swap.go. It refuses in these cases:
 --
---   SWAP_CHANGED  The key holds other bytes or another value, or a caller that has not read the key has missed an InvalidateAll.
+--   SWAP_CHANGED  The key holds other bytes or another value, or a caller that has not read the key has an outdated epoch.
 --   SWAP_WRITING  A writer has a live lease, and the caller yields to it.
 --   SWAP_NEWER    A caller that has not read the key would replace a frame of a newer format or a higher schema.
 --   SWAP_LATE     The caller has given up.
@@ -19,6 +19,7 @@ local schema, epoch = ARGV[11], ARGV[12] -- the caller's
 local changeKind = ARGV[13] -- if the key holds a value
 local isReplayed = ARGV[14] == '1' -- a replay repeats the removal; otherwise the token of the change takes the place of the id
 local firstWrite = ARGV[15] -- for a caller that has not read the key, the fill id and epoch of the value that it must hold, or ''
+local epochKey = ARGV[16] -- for such a caller, or ''; it is not declared, because a proxy may have it on another shard
 
 local t = now()
 local stored = redis.pcall('GET', key)
@@ -45,6 +46,8 @@ local function judge()
   local changed = expected ~= UNREAD and (stored and redis.sha1hex(stored) or '') ~= expected
   if t > deadline then return SWAP_LATE end
   if changed then return SWAP_CHANGED end
+  local currentEpoch = epochKey ~= '' and parseEpoch(redis.pcall('GET', epochKey))
+  if currentEpoch and currentEpoch > tonumber(epoch) then return SWAP_CHANGED end
   local header = stored and readHeader(key)
   if not header then return firstWrite ~= '' and SWAP_CHANGED or nil, 0 end
   if yieldsToWriter and heldByWriter(header) and read64(header, LEASE_EXPIRY.first) > t then return SWAP_WRITING end

@@ -62,10 +62,12 @@ func TestAuthoritative_RewriteOfASetDoesNotUndoATake(t *testing.T) {
 			}
 			if cause == "a lost epoch" {
 				const laterInitialEpoch = 1 << 52
-				MustDo(t, w.Server.Admin().Set(ctx, EpochKey(w.Namespace, "users"), laterInitialEpoch, 0).Err())
+				admin, epochKey := w.Server.Admin(), EpochKey(w.Namespace, "users")
+				MustDo(t, admin.Del(ctx, epochKey).Err())
 				replace = func(readEpoch, write func()) {
 					readEpoch()
 					write()
+					admin.Set(ctx, epochKey, laterInitialEpoch, 0)
 					take()
 				}
 			}
