@@ -355,6 +355,7 @@ func (p *process) transact(ctx context.Context, s *step) []*invalidation {
 // runJob reads the row of a transaction from the outermost cache, as a job would that the commit has made visible.
 func (p *process) runJob(token string, committed row) {
 	name := p.w.config.Caches[min(1, len(p.w.config.Caches)-1)]
+	p.yield() // a paused process does not call Resume, whose protection would expire meanwhile
 	c := p.read(session.Resume(context.Background(), token), readOf(name, committed.id, inJob))
 	p.w.locked(func() { c.mustSee = committed })
 }
