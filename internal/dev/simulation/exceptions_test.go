@@ -105,7 +105,8 @@ var ordinaryExceptions = []exception{
 	}},
 	{"lagging replica", func(s *suspect) bool {
 		return s.config.Replica == alwaysReplica && s.anyLoadOfPart(func(s *suspect) bool {
-			return s.readLaggingReplica() && s.call.start <= max(s.lagEnd(s.part.readBy), s.origin.start)
+			end := min(everything, s.lagEnd(s.part.readBy)+s.skewAfter(s.part.readBy.start))
+			return s.readLaggingReplica() && s.call.start <= max(end, s.origin.start)
 		})
 	}},
 	{"lost lag marker", func(s *suspect) bool {
@@ -213,6 +214,14 @@ func (k *checker) degradedUntil(o *origin) time.Duration {
 	}
 	if end == everything || !k.connected(o.process, span{began, end + writeBudget}) && o.process.sawErrors(span{began - recovery, end + writeBudget}) {
 		return end + writeBudget + degradedTTL
+	}
+	return 0
+}
+
+// skewAfter returns by how much the clocks of new servers can postpone an expiry that was stored from a time on.
+func (k *checker) skewAfter(at time.Duration) time.Duration {
+	if slices.ContainsFunc(k.faults, func(f *step) bool { return f.is(restart, failover) && f.end() > at }) {
+		return k.config.MaxSkew
 	}
 	return 0
 }
