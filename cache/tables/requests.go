@@ -23,7 +23,7 @@ func (s *Set) Read(ctx context.Context, f func(context.Context) error) (err erro
 // Commit inside f, and announce the change after Write has returned.
 func (s *Set) Write(ctx context.Context, f func(context.Context) error) (err error) {
 	s.refresh()
-	defer s.Sync(context.Background()) // the monitor reports an outage, which does not undo the write
+	defer func() { _ = s.Sync(context.Background()) }() // the monitor reports an outage, which does not undo the write
 	s.writers.begin()
 	defer s.writers.end(false)
 	callstack.Direct(func() { err = f(context.WithValue(ctx, writerKey{}, true)) })

@@ -345,7 +345,7 @@ func TestResolve_DistrustsAReplyFromBeforeTheHorizonMoved(t *testing.T) {
 func TestReplay_SkipsTheInvalidationsThatRedisStillHas(t *testing.T) {
 	withTags(t, store.BusLive, func(g tagTest) {
 		g.invalidate()
-		floor := uint64(g.stamp().Number)
+		floor := g.stamp().Number
 		g.invalidate(tagA)
 		kept := floor + 1
 		g.set.calls = nil

@@ -89,7 +89,7 @@ var tablesMutants = []mutant{
 	},
 	{
 		name:  "tables: Write does not wait for the feed",
-		edits: []edit{{"cache/tables/requests.go", "defer s.Sync(context.Background())", ""}},
+		edits: []edit{{"cache/tables/requests.go", "defer func() { _ = s.Sync(context.Background()) }()", ""}},
 		test:  "TestWrite_IsVisibleWhateverItsOutcome", in: "./cache/tables",
 	},
 	{
