@@ -200,12 +200,20 @@ func TrustsEpoch[K comparable, V any](c *cache.Cache[K, V]) bool {
 // AwaitMarks waits until the client has stored another mark on each primary, and so has handled any loss until now.
 func AwaitMarks(t testing.TB, c *cache.Client) {
 	t.Helper()
+	ExpectMarks(t, c)()
+}
+
+// ExpectMarks is AwaitMarks for the marks that follow its call, but may precede the wait.
+func ExpectMarks(t testing.TB, c *cache.Client) (wait func()) {
 	client := testhook.OfClient(c)
 	since := client.Runtime.Clock.Now()
-	Eventually(t, "a new mark on each primary", func() bool {
-		status := client.Marks.Status()
-		return status.Complete && status.Oldest > since
-	})
+	return func() {
+		t.Helper()
+		Eventually(t, "a new mark on each primary", func() bool {
+			status := client.Marks.Status()
+			return status.Complete && status.Oldest > since
+		})
+	}
 }
 
 // MarkNow starts the next check of each primary without waiting for its interval.

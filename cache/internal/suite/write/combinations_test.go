@@ -100,8 +100,9 @@ func (c *combination) loseInFailover(writer *Instance) {
 	MustDo(c.t, c.Server.Admin().Save(c.t.Context()).Err())
 	MustDo(c.t, c.invalidate(c.t.Context(), writer))
 	c.Server.Kill(c.t)
+	awaitMarks := ExpectMarks(c.t, writer.Client) // the client may reconnect before StartAgain returns, and then marks only once a minute
 	c.Server.StartAgain(c.t)
-	AwaitMarks(c.t, writer.Client) // they reveal the loss
+	awaitMarks() // they reveal the loss
 	Eventually(c.t, "recovery", func() bool {
 		bus, stats := writer.Client.Bus().Health(), writer.Stats()
 		return bus.Gaps[invalidation.CauseNewServer] > 0 && bus.Live && stats.UnconfirmedKeys == 0 && !stats.Bypassed && !TagsPending(writer.Client)
