@@ -87,7 +87,8 @@ var ordinaryExceptions = []exception{
 	}},
 	{"invalidation lost in a failover", func(s *suspect) bool {
 		at, lost := s.replayed(s.invalidation.call, s.call.end)
-		return lost && !s.overdue(min(at, s.repairedBySubscriber(), s.repairedByGiveUp()))
+		notYetRepaired := !s.overdue(min(at, s.repairedBySubscriber(), s.repairedByGiveUp()))
+		return lost && (notYetRepaired || s.deniedOnAnotherClock())
 	}},
 	{"value loaded during an outage", func(s *suspect) bool {
 		return s.usesLocalTier() && s.call.process != s.invalidation.call.process && slices.ContainsFunc(s.verifiedOrigins(s.origin), func(o *origin) bool {
@@ -172,6 +173,18 @@ func (k *checker) isReplayed(c *call, before time.Duration) bool {
 		return k.writesDuring(values, key, span{c.start, before}, func(other *call) bool { return other.is(set, setMany, add, replace, extend) })
 	})
 	return !c.is(set, setMany, add, replace) && !deniedAgain
+}
+
+// deniedOnAnotherClock reports whether a replay can take the suspect's value for a later one. The message of a Set in a denying
+// cache does not name the value that it replaces, so only the time of that value orders it against the invalidation.
+func (s *suspect) deniedOnAnotherClock() bool {
+	c, o := s.invalidation.call, s.origin
+	if o.cache != values || s.config.Access != cache.DeniesAccess {
+		return false
+	}
+	overwritten := s.writesDuring(values, s.key, span{o.start, c.end}, func(w *call) bool { return w != o.call && w.is(set, setMany) })
+	skew := s.skewAfter(c.start)
+	return overwritten && skew > 0 && c.start < o.end+skew
 }
 
 // repairTurns is how long a process may leave a repair to others.
