@@ -37,7 +37,7 @@ func (k *keyed[K]) hit(ctx context.Context, key K, loader loading.Loader) *base.
 	if row == nil || *local.KeyOf[K](row) != key || !reading.Serves(ctx, row) {
 		return nil
 	}
-	if observed {
+	if observed || row.Lagging {
 		e.Reader.ObserveHit(ctx, row)
 	}
 	if e.Auditor.Sampled(tier.CountHits(1)) && loader != nil {
@@ -183,7 +183,7 @@ func (k *keyed[K]) hitMany(ctx context.Context, keys []K, loader loading.Loader,
 			missing = append(missing, at)
 			continue
 		}
-		if observed {
+		if observed || row.Lagging {
 			e.Reader.ObserveHit(ctx, row)
 		}
 		if row.Refreshable() && loader != nil && e.Reader.Refresher.Claim(row, hashes[i]) {

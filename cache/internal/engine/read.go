@@ -12,8 +12,8 @@ import (
 )
 
 // LocalFor returns the local tier, or nil if a read with ctx must not use it. The caller finds an entry there and
-// compares its key, which needs the key's type, and then calls reading.Serves. If observed is set, it passes its hits
-// to Reader.ObserveHit.
+// compares its key, which needs the key's type, and then calls reading.Serves. It passes lagging entries to
+// Reader.ObserveHit, and all of its hits if observed is set.
 func (e *Engine) LocalFor(ctx context.Context) (tier *local.Tier, observed bool) {
 	m := mode.Of(ctx)
 	mayBeLoader := e.Kind.Tracked && callstack.Loading() // one that has not passed its context
@@ -23,7 +23,7 @@ func (e *Engine) LocalFor(ctx context.Context) (tier *local.Tier, observed bool)
 	if m.Bypasses() || e.Client.LevelOf(ctx, m) != base.LevelOrdinary {
 		return nil, false
 	}
-	return e.Modes.served.Load(), mayBeLoader || m.Tracked || m.Consistent // the last is a loader under OpenLocal, which needs the lag limits
+	return e.Modes.served.Load(), mayBeLoader || m.Tracked || m.Consistent // the last is a loader under OpenLocal
 }
 
 // Read sets the Result of each op. Their keys are distinct and were not served by the local tier. The cache's mode

@@ -85,6 +85,16 @@ var consistencyMutants = []mutant{
 		test:  "TestNested_OuterEntryExpiresWithTheLagMarkerOfAnInnerOne$",
 	},
 	{
+		name:  "nested: the lag limit of a local hit is not passed on",
+		edits: []edit{{"cache/keyed.go", "\t\tif observed || row.Lagging {", "\t\tif observed {"}},
+		test:  "TestNested_OuterEntryExpiresWithALaggingLocalHitDuringAnOutage$",
+	},
+	{
+		name:  "a tag that is invalidated during a load extends its lag limit",
+		edits: []edit{{"cache/internal/engine/entry/replica.go", "min(until, latest)", "max(until, min(until, latest))"}},
+		test:  "TestReplicaLag_LaterTagInvalidationDoesNotProlongASlowLoad$",
+	},
+	{
 		name:  "nested: a separate load has no lag limit",
 		edits: []edit{{"cache/internal/engine/reading/unshared.go", "a.LagLimit = base.Earlier(a.LagLimit, lag.Limit(0))", ""}},
 		test:  "TestNested_LagMarkerAppliesToAKeyOfTheSameBatch$",

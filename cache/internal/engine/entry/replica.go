@@ -103,13 +103,15 @@ func (l *LagCheck) CheckTags(ctx context.Context, result func(i int) (*base.Row,
 	seen := c.tiers.Validity.TagStamp().Number
 	byTag, all := c.Client.Tags.Set.LagEnds(ctx, seen, distinct, c.Policy.ReplicaLag, l.began)
 
+	// An invalidation during the load renews a marker, but does not excuse the writes that the load may lack.
+	latest := l.began.Add(c.Policy.ReplicaLag)
 	for i, key := range asked {
 		until := all
 		for _, hash := range tags[i] {
 			until = max(until, byTag[hash])
 		}
 		if until != 0 {
-			key.expireWith(until)
+			key.expireWith(min(until, latest))
 			recent = true
 		}
 	}

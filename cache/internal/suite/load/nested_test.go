@@ -37,6 +37,45 @@ func TestNested_OuterEntryExpiresWithTheLagMarkerOfAnInnerOne(t *testing.T) {
 	}
 }
 
+// Without Redis, a loader reads the local tier of the inner cache.
+func TestNested_OuterEntryExpiresWithALaggingLocalHitDuringAnOutage(t *testing.T) {
+	for name, c := range map[string]struct{ batch, absent, tracked bool }{
+		"value": {}, "batch": {batch: true}, "missing row": {batch: true, absent: true}, "tracked": {tracked: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			InFakeWorld(t, func(t *testing.T, w *World) {
+				old := ""
+				if !c.absent {
+					old = V0
+					w.Put("k", old) // the replica lags
+				}
+				rows := w.LiveInstance(t, ReplicaLag(time.Second))
+				load := func(ctx context.Context, key string) (string, error) {
+					if !c.batch {
+						value, err := rows.Get(ctx, key)
+						return "page " + value, err
+					}
+					values, err := rows.GetMany(ctx, []string{key})
+					return "page " + values[key], err
+				}
+				pages := Track(t, rows, "pages", load, func(s *Setup) { s.Policy.TrackDependencies = c.tracked })
+
+				MustDo(t, rows.Invalidate(t.Context(), "k"))
+				w.Fake.Down()
+				rows.AwaitBusDown(t)
+				Must(rows.GetMany(t.Context(), []string{"k"}))
+				pages.MustGet(t, "k", "page "+old)
+				w.MustHaveLoaded(t, 1)
+
+				w.Put("k", V1)
+				time.Sleep(time.Second)
+				pages.MustGet(t, "k", "page "+V1)
+				w.Fake.Up()
+			})
+		})
+	}
+}
+
 // A lagging replica returns the row as it was before the write, so the reloaded row confirms the old page. That must
 // count only until the lag has passed, also for stale-if-error and for the entries that are built from the page.
 func TestNested_LaggingRowConfirmsAnOlderPageOnlyDuringTheLag(t *testing.T) {

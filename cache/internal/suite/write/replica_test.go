@@ -63,6 +63,36 @@ func TestReplicaLag_EntryExpiresWithTheMarker(t *testing.T) {
 	}
 }
 
+// The tags of a row are checked after its load, when a later invalidation may have renewed their markers.
+func TestReplicaLag_LaterTagInvalidationDoesNotProlongASlowLoad(t *testing.T) {
+	const lag = 300 * time.Millisecond
+	for first, invalidate := range InvalidationScopes {
+		for _, later := range []string{"tag", "all tags"} {
+			t.Run(first+", then "+later, func(t *testing.T) {
+				InFakeModes(t, func(t *testing.T, w *World, open Opener) {
+					const old, current = "old|red", "current|red"
+					i := open(Tagged, ReplicaLag(lag))
+					Must(i.GetMany(t.Context(), []string{"creates the tag set"}))
+					time.Sleep(2 * lag)
+
+					w.Put("k", old) // the replica lags
+					MustDo(t, invalidate(t.Context(), i))
+					synctest.Wait()
+					load, _ := w.StartHeld(t, i, "k")
+					w.Put("k", current)
+					time.Sleep(2 * lag)
+
+					afterTheLag := i.StartGet(t.Context(), "k")
+					synctest.Wait()
+					MustDo(t, InvalidationScopes[later](t.Context(), i))
+					load.Open()
+					(<-afterTheLag).Must(t, current)
+				})
+			})
+		}
+	}
+}
+
 func TestReplicaLag_LoaderChoosesThePrimary(t *testing.T) {
 	scopes := maps.Clone(InvalidationScopes)
 	scopes["Set, then evicted"] = func(ctx context.Context, i *Instance) error {
