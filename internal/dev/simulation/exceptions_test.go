@@ -571,6 +571,9 @@ var loadExceptions = []exception{
 		const minHedgeDelay = 500 * time.Millisecond
 		first := s.earlier
 		third := slices.ContainsFunc(s.runningAt(first), func(o *origin) bool {
+			if o.call != nil && o.call.mayBeUncached() { // it may have no lease, so first is not known to repeat it
+				return false
+			}
 			// If o repeats a load that has ended since, first has a new lease.
 			return o.end > s.origin.start && !slices.ContainsFunc(s.runningAt(o), func(holder *origin) bool { return holder.end < first.start })
 		})
