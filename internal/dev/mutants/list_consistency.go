@@ -90,6 +90,11 @@ var consistencyMutants = []mutant{
 		test:  "TestNested_OuterEntryExpiresWithALaggingLocalHitDuringAnOutage$",
 	},
 	{
+		name:  "nested: the lag limit of a stale local row is not passed on",
+		edits: []edit{{"cache/internal/engine/reading/stale.go", "a.LagLimit = s.tiers.LagLimit(row.Loaded, row.End())", ""}},
+		test:  "TestNested_OuterEntryExpiresWithALaggingRowThatIsServedStale$",
+	},
+	{
 		name:  "a tag that is invalidated during a load extends its lag limit",
 		edits: []edit{{"cache/internal/engine/entry/replica.go", "min(until, latest)", "max(until, min(until, latest))"}},
 		test:  "TestReplicaLag_LaterTagInvalidationDoesNotProlongASlowLoad$",

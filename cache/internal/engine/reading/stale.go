@@ -142,6 +142,9 @@ func (s *staleValues) fromLocal(f *flight) (value staleValue, ok bool) {
 		shareUntil:  row.End(),
 		tagSequence: f.Tags.Sequence,
 	}
+	if row.Lagging { // LocalTTL may have ended before the lag
+		a.LagLimit = s.tiers.LagLimit(row.Loaded, row.End())
+	}
 	return staleValue{Answer: a, unverified: !s.tiers.Local.Current(row)}, true
 }
 

@@ -76,6 +76,38 @@ func TestNested_OuterEntryExpiresWithALaggingLocalHitDuringAnOutage(t *testing.T
 	}
 }
 
+// A copy whose LocalTTL is shorter than the lag can be served stale for the rest of the lag.
+func TestNested_OuterEntryExpiresWithALaggingRowThatIsServedStale(t *testing.T) {
+	InFakeWorld(t, func(t *testing.T, w *World) {
+		const lag = 4 * time.Second
+		stale := func(s *Setup) {
+			s.Policy.StaleTTL = time.Hour
+			s.Policy.Fallback = cache.FallbackStale
+		}
+		w.Put("k", V0) // the replica lags
+		writer := w.LiveInstance(t, ReplicaLag(lag), stale)
+		rows := w.LiveInstance(t, ReplicaLag(lag), stale, LocalTTL(time.Second))
+		pages := Track(t, rows, "pages", rows.Get, func(s *Setup) { s.Policy.TrackDependencies = false })
+
+		MustDo(t, writer.Invalidate(t.Context(), "k"))
+		caughtUp := time.Now().Add(lag)
+		writer.MustGet(t, "k", V0)
+		synctest.Wait()
+		rows.MustGetFrom(t, "k", V0, cache.TierRedis)
+
+		time.Sleep(time.Second + 100*time.Millisecond)
+		w.Fake.Down()
+		rows.AwaitBusDown(t)
+		pages.MustGet(t, "k", V0)
+		w.MustHaveLoaded(t, 1)
+
+		w.Put("k", V1)
+		time.Sleep(time.Until(caughtUp))
+		pages.MustGet(t, "k", V1)
+		w.Fake.Up()
+	})
+}
+
 // A lagging replica returns the row as it was before the write, so the reloaded row confirms the old page. That must
 // count only until the lag has passed, also for stale-if-error and for the entries that are built from the page.
 func TestNested_LaggingRowConfirmsAnOlderPageOnlyDuringTheLag(t *testing.T) {
