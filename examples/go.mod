@@ -11,7 +11,7 @@ require (
 	github.com/chromedp/chromedp v0.14.2
 	github.com/gin-gonic/gin v1.12.0
 	github.com/glebarez/sqlite v1.11.0
-	github.com/go-nearside/nearside v0.0.0-20270106055648-9509f9e26628
+	github.com/go-nearside/nearside v0.0.0-20270106065419-a4d13a7b301d
 	github.com/go-nearside/nearside/invalidation/pgfeed v0.0.0-00010101000000-000000000000
 	github.com/jackc/pgx/v5 v5.12.0
 	github.com/prometheus/client_golang v1.25.0

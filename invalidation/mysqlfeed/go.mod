@@ -6,7 +6,7 @@ replace github.com/go-nearside/nearside => ../..
 
 require (
 	github.com/go-mysql-org/go-mysql v1.17.1
-	github.com/go-nearside/nearside v0.0.0-20270106055648-9509f9e26628
+	github.com/go-nearside/nearside v0.0.0-20270106065419-a4d13a7b301d
 	github.com/go-sql-driver/mysql v1.9.0
 	github.com/klauspost/compress v1.20.3
 	github.com/redis/go-redis/v9 v9.24.0

@@ -6,7 +6,7 @@ replace github.com/go-nearside/nearside => ../../..
 
 require (
 	github.com/gin-gonic/gin v1.12.0
-	github.com/go-nearside/nearside v0.0.0-20270106055648-9509f9e26628
+	github.com/go-nearside/nearside v0.0.0-20270106065419-a4d13a7b301d
 	github.com/go-redis/cache/v9 v9.0.0
 	github.com/gofiber/fiber/v2 v2.52.16
 	github.com/google/uuid v1.6.0
