@@ -105,8 +105,8 @@ func (k *checker) suffices(first, second *origin) bool {
 		}
 		began = min(began, o.call.start)
 	}
-	if (k.config.OpenLocal || k.config.LocalOnly == fetched) && first.cache == fetched && k.policy.RefreshAfter != cache.Off && second.start < first.end {
-		return false // it may be a refresh, which cannot be joined and has no lease to wait for
+	if k.cannotAwaitRefresh(first, second) {
+		return false
 	}
 	life := k.shortestLife(k.policy.TTL)
 	if first.absent {
@@ -164,6 +164,19 @@ func (k *checker) mayHaveLostPlaceholder(o *origin) bool {
 	return afterTag && slices.ContainsFunc(k.origins, func(other *origin) bool {
 		return other.loaded && other.process != o.process && other.cache == o.cache && other.key == o.key && other.start < k.stored(o) && k.stored(other) > o.call.start
 	})
+}
+
+// cannotAwaitRefresh reports whether the call of a second load began during a load that may be the refresh of a Fetch. Such
+// a refresh cannot be joined, and without a lease there is nothing to wait for. The second load can start after the first has
+// ended, if it needs that one's slot.
+func (k *checker) cannotAwaitRefresh(first, second *origin) bool {
+	leased := !k.config.OpenLocal && k.config.LocalOnly != fetched
+	mayBeRefresh := first.cache == fetched && k.policy.RefreshAfter != cache.Off
+	began := second.start
+	if second.call != nil {
+		began = second.call.start
+	}
+	return !leased && mayBeRefresh && began < first.end
 }
 
 // cannotAwaitSlowLoad reports whether the callers of a load without a lease had been given a stale value when a second

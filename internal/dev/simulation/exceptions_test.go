@@ -425,7 +425,8 @@ func (s *suspect) removedLate(c *call) bool {
 
 	// A retry spares later values, but knows the time of its call only to within a round trip and the clocks' difference.
 	precision := s.clockError()
-	if s.faultDuring(span{c.start, s.call.start}, func(f *step) bool { return f.affects(c.process.slot) && f.is(slow, flaky, stall) }) {
+	slowNetwork := s.faultDuring(span{c.start, s.call.start}, func(f *step) bool { return f.affects(c.process.slot) && f.is(slow, flaky, stall) })
+	if slowNetwork || s.knowsClockFromReconnect(c) {
 		precision += writeBudget
 	}
 	for _, f := range s.faults {
@@ -440,6 +441,14 @@ func (s *suspect) removedLate(c *call) bool {
 		}
 		mayPrecedeCall := s.origin.start < c.end+precision
 		return h.by == c.process && (firstAttempt || mayPrecedeCall || s.retriesLogoutOnNewServer(c, h))
+	})
+}
+
+// knowsClockFromReconnect reports whether a call began so soon after a change of server that its process may have only one
+// sample of the new clock. The round trip of that sample includes the time that go-redis took to reconnect.
+func (k *checker) knowsClockFromReconnect(c *call) bool {
+	return slices.ContainsFunc(k.faults, func(f *step) bool {
+		return f.is(restart, failover) && f.end() <= c.start && c.start < f.end()+recovery
 	})
 }
 
