@@ -123,7 +123,7 @@ func (k *checker) suffices(first, second *origin) bool {
 			return false
 		}
 	}
-	if k.cannotAwaitSlowLoad(first, second) || k.beganBeforeRefreshRemoved(first) {
+	if k.cannotAwaitSlowLoad(first, second) || k.beganBeforeRemoval(first) {
 		return false
 	}
 	if k.policy.RefreshAfter != cache.Off && (!first.absent || second.call == nil || second.cache == fetched) { // an outdated local copy can refresh an absence
@@ -138,12 +138,13 @@ func (k *checker) suffices(first, second *origin) bool {
 	})
 }
 
-// beganBeforeRefreshRemoved reports whether the call of a load overlaps a refresh of its process that has found no row. That
-// removes the entry, which discards the reads in flight like an invalidation.
-func (k *checker) beganBeforeRefreshRemoved(load *origin) bool {
-	return k.policy.RefreshAfter != cache.Off && slices.ContainsFunc(k.origins, func(o *origin) bool {
+// beganBeforeRemoval reports whether the call of a load overlaps another load of its process that has found no row and does not
+// store that. It removes the entry instead, which discards the reads in flight like an invalidation.
+func (k *checker) beganBeforeRemoval(load *origin) bool {
+	return slices.ContainsFunc(k.origins, func(o *origin) bool {
 		sameEntry := o.process == load.process && o.cache == load.cache && o.key == load.key
-		removes := o.loaded && o.absent && o.inBackground()
+		mayBeRefresh := k.policy.RefreshAfter != cache.Off && o.inBackground()
+		removes := o.loaded && o.absent && (mayBeRefresh || k.policy.NegativeTTL == cache.Off)
 		return sameEntry && removes && o.start < load.start && load.call.start < k.stored(o)
 	})
 }
