@@ -17,7 +17,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 90
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --init --shm-size=1g # the tests kill servers, whose children need reaping
     steps:
       - uses: actions/checkout@v5
@@ -30,7 +30,7 @@ jobs:
   govulncheck:
     runs-on: ubuntu-latest
     timeout-minutes: 20
-    container: golang:1.26-bookworm
+    container: golang:1.27-bookworm
     env:
       GOFLAGS: -buildvcs=false
     steps:

@@ -14,7 +14,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 180
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.27-bookworm
       options: --init --shm-size=1g
     strategy:
       fail-fast: false
@@ -32,7 +32,7 @@ jobs:
             command: make mutants
           - name: govulncheck
             command: make vuln
-          # The published modules require the oldest versions that work, but most users have newer ones.
+          # Users can have versions that appeared after the last update.
           - name: newest dependencies
             command: |
               export GOTOOLCHAIN=auto

@@ -49,26 +49,34 @@ func open(t *testing.T) (page context.Context) {
 	t.Cleanup(end)
 	page, end = context.WithTimeout(page, 2*time.Minute)
 	t.Cleanup(end)
-	if err := chromedp.Run(page, chromedp.EmulateViewport(1280, 900), chromedp.Navigate(url), chromedp.WaitVisible("#side-nearside")); err != nil {
+	if err := chromedp.Do(page, chromedp.EmulateViewport(1280, 900), chromedp.Navigate(url), chromedp.WaitVisible("#side-nearside")); err != nil {
 		t.Fatalf("%v: make test-all installs the test dependencies", err)
 	}
 	return page
 }
 
-func do(t *testing.T, page context.Context, actions ...chromedp.Action) {
+func do(t *testing.T, page context.Context, actions ...chromedp.Action[chromedp.Void]) {
 	t.Helper()
-	if err := chromedp.Run(page, actions...); err != nil {
+	if err := chromedp.Do(page, actions...); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// get returns the result of an action.
+func get[T any](t *testing.T, page context.Context, action chromedp.Action[T]) T {
+	t.Helper()
+	result, err := chromedp.Run(page, action)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return result
 }
 
 // until waits until a JavaScript expression is true.
 func until(t *testing.T, page context.Context, what, expression string) {
 	t.Helper()
-	var ok bool
-	if err := chromedp.Run(page, chromedp.Poll(expression, &ok, chromedp.WithPollingTimeout(20*time.Second))); err != nil {
-		var text string
-		_ = chromedp.Run(page, chromedp.Text("body", &text))
+	if _, err := chromedp.Run(page, chromedp.Poll[bool](expression, chromedp.WithPollingTimeout(20*time.Second))); err != nil {
+		text, _ := chromedp.Run(page, chromedp.Text("body"))
 		t.Fatalf("%s: %v\n%s", what, err, text)
 	}
 }
@@ -76,8 +84,7 @@ func until(t *testing.T, page context.Context, what, expression string) {
 // total reads a figure above a side's table.
 func total(t *testing.T, page context.Context, side, name string) float64 {
 	t.Helper()
-	var text string
-	do(t, page, chromedp.Text("#side-"+side+" [data-total="+name+"]", &text))
+	text := get(t, page, chromedp.Text("#side-"+side+" [data-total="+name+"]"))
 	n, err := strconv.ParseFloat(strings.Fields(text)[0], 64)
 	if err != nil {
 		t.Fatal(err)
@@ -151,13 +158,12 @@ func TestPage_SwitchSelectsFallbackStale(t *testing.T) {
 // supports dark mode.
 func TestPage_IsAccessible(t *testing.T) {
 	page := open(t)
-	var unnamed int
-	do(t, page, chromedp.Evaluate(`[...document.querySelectorAll('input, button')].filter(e => !(e.labels?.length && e.labels[0].textContent.trim() || e.textContent.trim())).length`, &unnamed))
+	unnamed := get(t, page, chromedp.Evaluate[int](`[...document.querySelectorAll('input, button')].filter(e => !(e.labels?.length && e.labels[0].textContent.trim() || e.textContent.trim())).length`))
 	if unnamed > 0 {
 		t.Errorf("%d controls have no name", unnamed)
 	}
-	var chosen string
-	do(t, page, chromedp.Focus(`input[name=redis]:checked`), chromedp.KeyEvent(kb.ArrowRight), chromedp.Evaluate(`document.querySelector('input[name=redis]:checked').value`, &chosen))
+	do(t, page, chromedp.Focus(`input[name=redis]:checked`), chromedp.KeyEvent(kb.ArrowRight))
+	chosen := get(t, page, chromedp.Evaluate[string](`document.querySelector('input[name=redis]:checked').value`))
 	if chosen != redisRefuses {
 		t.Errorf("the arrow key chose %q", chosen)
 	}
@@ -165,10 +171,11 @@ func TestPage_IsAccessible(t *testing.T) {
 
 	backgrounds := map[string]string{}
 	for _, scheme := range []string{"light", "dark"} {
-		var background string
-		do(t, page, emulation.SetEmulatedMedia().WithFeatures([]*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}}),
-			chromedp.Evaluate(`getComputedStyle(document.body).backgroundColor`, &background))
-		backgrounds[scheme] = background
+		media := emulation.SetEmulatedMediaParams{Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}}}
+		if _, err := chromedp.Call(page, emulation.SetEmulatedMedia, media); err != nil {
+			t.Fatal(err)
+		}
+		backgrounds[scheme] = get(t, page, chromedp.Evaluate[string](`getComputedStyle(document.body).backgroundColor`))
 		savePicture(t, page, scheme)
 	}
 	if backgrounds["light"] == backgrounds["dark"] {
@@ -201,8 +208,7 @@ func TestPage_ShowsMissingInvalidations(t *testing.T) {
 func savePicture(t *testing.T, page context.Context, name string) {
 	t.Helper()
 	if dir := os.Getenv("PLAYGROUND_PICTURES"); dir != "" {
-		var picture []byte
-		do(t, page, chromedp.FullScreenshot(&picture, 100))
+		picture := get(t, page, chromedp.FullScreenshot(100))
 		if err := os.WriteFile(filepath.Join(dir, name+".png"), picture, 0o600); err != nil {
 			t.Error(err)
 		}

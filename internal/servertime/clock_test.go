@@ -261,8 +261,7 @@ func TestCoarseClock_FollowsRealTime(t *testing.T) {
 			c.Run(stop)
 		}()
 		for range 50 {
-			time.Sleep(7 * time.Millisecond)
-			synctest.Wait()
+			synctest.Sleep(7 * time.Millisecond)
 			if behind := c.Now().Sub(c.Coarse.Load()); behind < 0 || behind >= Tick {
 				t.Fatalf("the coarse clock is %v behind", behind)
 			}

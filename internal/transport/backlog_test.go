@@ -96,8 +96,7 @@ func burst(t *testing.T, s *slowServer, absorb bool, calls, keys int) (r burstRe
 		synctest.Wait()
 		c.DelayTimer(s.lag)
 		wg.Wait()
-		time.Sleep(burstBudget) // the round trips that outlast their calls
-		synctest.Wait()
+		synctest.Sleep(burstBudget) // the round trips that outlast their calls
 		r.openBreakers = c.OpenBreakers()
 	})
 	return r

@@ -32,8 +32,7 @@ func TestBreaker_CountsHungRoundTrips(t *testing.T) {
 					if err := method(c); transport.Classify(err) != transport.Timeout {
 						t.Errorf("call %d: %v after %v", n, err, time.Since(began))
 					}
-					time.Sleep(time.Second) // a round trip starts late if the workers hang
-					synctest.Wait()
+					synctest.Sleep(time.Second) // a round trip starts late if the workers hang
 				}
 				checkOpenBreakers(t, c, 1, "after five hung round trips")
 			})

@@ -103,8 +103,7 @@ func TestBreaker_ChecksOncePerSecond(t *testing.T) {
 		checks := func(within time.Duration, want int) {
 			t.Helper()
 			before, _ := p.trips()
-			time.Sleep(within)
-			synctest.Wait()
+			synctest.Sleep(within)
 			if after, last := p.trips(); after != before+want || want > 0 && last != "1 [getrange k 0 0]" {
 				t.Errorf("%d checks in %v, want %d; the last was %s", after-before, within, want, last)
 			}

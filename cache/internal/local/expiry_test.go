@@ -29,8 +29,7 @@ func TestExpiry_RemovesEntriesWithoutFurtherWrites(t *testing.T) {
 			wait time.Duration
 			left int64
 		}{{time.Second, 5000}, {2 * time.Second, 200}, {time.Minute, 100}, {time.Hour, 0}} {
-			time.Sleep(step.wait)
-			synctest.Wait()
+			synctest.Sleep(step.wait)
 			if got := l.Bytes() / MinEntryBytes; got != step.left {
 				t.Errorf("%d values after %v, want %d", got, time.Duration(l.clock.Now()), step.left)
 			}
@@ -43,8 +42,7 @@ func TestExpiry_RemovesEntriesWithoutFurtherWrites(t *testing.T) {
 		if l.Get(testHash(1), 1) == nil {
 			t.Error("the tier does not work after it was empty")
 		}
-		time.Sleep(time.Hour)
-		synctest.Wait()
+		synctest.Sleep(time.Hour)
 		if l.Bytes() != 0 {
 			t.Error("the timer was not set again")
 		}

@@ -5,7 +5,7 @@
 # Shop: localhost:8081 and localhost:8082. Grafana, with the dashboard: localhost:3000.
 services:
   shop-1: &shop
-    image: golang:1.26
+    image: golang:1.27
     working_dir: /src
     command: go run -C examples ./shop -addr :8080
     environment:

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/gin-gonic/gin"
-	"github.com/gofiber/fiber/v2"
+	"github.com/gofiber/fiber/v3"
 
 	"github.com/go-nearside/nearside/cache"
 )
@@ -22,9 +22,9 @@ func TestFiber_ParamAsKey(t *testing.T) {
 		time.Sleep(time.Millisecond) // query latency
 		return "user " + id, nil
 	}, cache.Resilient(time.Second))
-	app := fiber.New(fiber.Config{DisableStartupMessage: true})
-	app.Get("/users/:id", func(c *fiber.Ctx) error {
-		user, err := users.Get(c.UserContext(), c.Params("id"))
+	app := fiber.New()
+	app.Get("/users/:id", func(c fiber.Ctx) error {
+		user, err := users.Get(c.Context(), c.Params("id"))
 		if err != nil {
 			return err
 		}
@@ -32,7 +32,7 @@ func TestFiber_ParamAsKey(t *testing.T) {
 	})
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
-	go app.Listener(listener)
+	go app.Listener(listener, fiber.ListenConfig{DisableStartupMessage: true})
 	defer app.Shutdown()
 	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 8}}
 	defer client.CloseIdleConnections()

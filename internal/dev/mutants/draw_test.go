@@ -14,7 +14,7 @@ import (
 func TestDraw_ReportsEachMutantOfASmallPackage(t *testing.T) {
 	t.Chdir(t.TempDir())
 	for name, text := range map[string]string{
-		"go.mod":      "module example.com/m\ngo 1.26\n",
+		"go.mod":      "module example.com/m\ngo 1.27\n",
 		"p/lua/s.lua": "if a then\n  x = 1\nend\n",
 		"p/p.go": `package p
 import _ "embed"

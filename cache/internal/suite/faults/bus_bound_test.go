@@ -55,8 +55,7 @@ func TestBus_LostMessageIsDetectedWithinThreeHeartbeats(t *testing.T) {
 					MustDo(t, writer.Invalidate(t.Context(), key))
 					synctest.Wait()
 					reader.MustGetFrom(t, key, V1, cache.TierLocal) // the message was lost
-					time.Sleep(3 * heartbeat)
-					synctest.Wait()
+					synctest.Sleep(3 * heartbeat)
 					reader.MustGet(t, key, V2)
 				})
 			})

@@ -39,8 +39,7 @@ func startRevokedLoad(t *testing.T, w *World, byHolder bool, options ...func(*Se
 	for _, i := range r.waiters {
 		r.results = append(r.results, i.StartGet(t.Context(), "k"))
 	}
-	time.Sleep(time.Millisecond) // orders the reads before the change
-	synctest.Wait()
+	synctest.Sleep(time.Millisecond) // orders the reads before the change
 	w.Change(t, writer, "k", V2)
 	r.second, _ = w.StartHeld(t, writer, "k")
 	return r
@@ -130,8 +129,7 @@ func TestHotKey_WaitIsBoundedWithoutAStampede(t *testing.T) {
 					t.Errorf("round %d: Get = %q, %v after %v", round, got, err, took)
 				}
 			})
-			time.Sleep(loadTime / 5)
-			synctest.Wait()
+			synctest.Sleep(loadTime / 5)
 		}
 		if reads.Wait(); w.Loads() != rounds {
 			t.Errorf("%d loads for %d invalidations", w.Loads(), rounds)

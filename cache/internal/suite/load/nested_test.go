@@ -193,8 +193,7 @@ func TestNested_InstancesShareTheLoadOfAnInnerKey(t *testing.T) {
 				func(s *Setup) { s.Policy.TrackDependencies = false })
 			reads = append(reads, pages.StartGet(t.Context(), page), pages.StartGet(t.Context(), page+" too"))
 		}
-		time.Sleep(100 * time.Millisecond)
-		synctest.Wait()
+		synctest.Sleep(100 * time.Millisecond)
 		load.Open()
 		for _, read := range reads {
 			(<-read).Must(t, V0)

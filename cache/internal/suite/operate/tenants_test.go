@@ -54,8 +54,7 @@ func (all *tenants) pollCost(meanwhile func()) int64 {
 	for range 4 {
 		meanwhile()
 		all.epochReads.Store(0)
-		time.Sleep(pollInterval)
-		synctest.Wait()
+		synctest.Sleep(pollInterval)
 	}
 	return all.epochReads.Load()
 }
@@ -115,8 +114,7 @@ func TestTenants_IdleCacheNoticesAnUnpublishedInvalidateAll(t *testing.T) {
 		for _, c := range all.caches {
 			MustDo(t, MustNew(t, withoutBus, c.Name(), w.Load, longLived).InvalidateAll(t.Context()))
 		}
-		time.Sleep(pollInterval)
-		synctest.Wait()
+		synctest.Sleep(pollInterval)
 		for _, c := range all.caches {
 			if got, err := c.Get(t.Context(), "k"); got != V2 || err != nil {
 				t.Fatalf("%s returned %q, %v", c.Name(), got, err)
