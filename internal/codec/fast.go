@@ -131,7 +131,7 @@ func (c *compiler) decoder(t reflect.Type) decodeFunc {
 
 func (c *compiler) build(t reflect.Type) decodeFunc {
 	switch pointer := reflect.PointerTo(t); {
-	case t == reflect.TypeFor[json.Number]():
+	case t == reflect.TypeFor[json.Number](), readsTokens(pointer):
 		return c.reject()
 	case t.Name() == "" && t.Kind() == reflect.Struct && hasCustomEncoding(t), t.Name() != "" && t.Kind() == reflect.Pointer:
 		return c.reject() // whether encoding/json finds the methods depends on where the type is used

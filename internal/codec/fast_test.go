@@ -3,6 +3,8 @@ package codec
 import (
 	"database/sql"
 	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
 	"fmt"
 	"math/big"
 	"net/netip"
@@ -11,6 +13,7 @@ import (
 	"strings"
 	"testing"
 	"time"
+	"uuid"
 
 	"pgregory.net/rapid"
 )
@@ -26,6 +29,10 @@ type (
 	// verbatim records the input of UnmarshalJSON.
 	verbatim struct{ Text string }
 
+	// streamed has two unmarshal methods with different results, and cents only the newer one.
+	streamed struct{ verbatim }
+	cents    int64
+
 	shadowing struct {
 		*Base
 		A string
@@ -36,10 +43,22 @@ type (
 func (v *verbatim) UnmarshalJSON(data []byte) error { v.Text = string(data); return nil }
 func (k *textKey) UnmarshalText(data []byte) error  { *k = textKey("<" + string(data)); return nil }
 
+func (s *streamed) UnmarshalJSONFrom(dec *jsontext.Decoder) error {
+	s.Text = "streamed"
+	return dec.SkipValue()
+}
+
+func (c *cents) UnmarshalJSONFrom(dec *jsontext.Decoder) error {
+	var units int64
+	err := jsonv2.UnmarshalDecode(dec, &units)
+	*c = cents(100 * units)
+	return err
+}
+
 var leafTypes = []any{
 	false, int8(0), int64(0), uint8(0), uint64(0), float32(0), 0.0, "", []byte(nil), [2]byte{}, []string(nil), time.Time{}, time.Second, netip.Addr{},
 	json.RawMessage(nil), json.Number(""), big.Int{}, sql.NullString{}, shadowing{}, Stamp{}, struct{ time.Time }{}, named(nil), verbatim{}, textKey(""), list{},
-	struct{ *private }{}, struct {
+	streamed{}, cents(0), uuid.UUID{}, struct{ *private }{}, struct {
 		Base `json:"A"`
 	}{},
 }
@@ -47,7 +66,7 @@ var leafTypes = []any{
 var literals = []string{
 	`null`, `true`, `false`, `0`, `-0`, `1`, `01`, `-129`, `1.0`, `1.`, `1e3`, `0.1`, `1e39`, `9007199254740993`, `-9223372036854775808`, `9223372036854775808`,
 	`-9223372036854775809`, `18446744073709551615`, `18446744073709551616`, `""`, `"1"`, `"AQI="`, `"\ud800<\u00e9"`, `"\ud83d\ude00"`, `"é\n\/\u003c and more"`, `"\x"`,
-	"\"\xff\"", "\"a long line\n\"", `"2026-01-02T03:04:05.6Z"`, `"2026-01-02T3:04:05,1+05:30"`, `"::1"`, `[]`, `[1,2]`, `[1, 2, 3]`, `[1,]`, `["a",""]`, `["a",null]`, `{}`,
+	"\"\xff\"", "\"a long line\n\"", `"2026-01-02T03:04:05.6Z"`, `"2026-01-02T3:04:05,1+05:30"`, `"::1"`, `"f81d4fae-7dec-11d0-a765-00a0c91e6bf6"`, `[]`, `[1,2]`, `[1, 2, 3]`, `[1,]`, `["a",""]`, `["a",null]`, `{}`,
 	`{"a": "x", "B": 1}`, `{"B":1,"A":"x","C":"y"}`, `{"A":1,"B":2}`, `{"A":{"A":1}}`, `{"C":"y"}`, `{"String":"x","Valid":true}`, `{"Next":{"Next":null}}`, `{`, `1 1`,
 }
 
@@ -73,7 +92,7 @@ func typeAndJSON(t *rapid.T, depth int) (reflect.Type, string) {
 		return reflect.MapOf(key, elem), fmt.Sprintf("{%q:%s}", pick("1", "::1", "", "+1"), text)
 	}
 	field := func(name string) reflect.StructField {
-		return reflect.StructField{Name: name, Type: elem, Tag: reflect.StructTag(`json:"` + pick("", "ab", "a_b,omitempty", ",omitzero", "-", "1", ",string", ",inline") + `"`)}
+		return reflect.StructField{Name: name, Type: elem, Tag: reflect.StructTag(`json:"` + pick("", "ab", "a_b,omitempty", ",omitzero", "-", "1", ",string", ",inline", ",embed", ",case:strict") + `"`)}
 	}
 	names := []string{"Ab", "AB", "ab", "a_b", "1", "other"}
 	return reflect.StructOf([]reflect.StructField{field("Ab"), field("AB")}), fmt.Sprintf("{%q:%s,%q:%s}", pick("Ab", pick(names...)), text, pick("AB", pick(names...)), pick(text, "null"))

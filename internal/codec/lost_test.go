@@ -107,33 +107,6 @@ func TestLosses_IgnoredPaths(t *testing.T) {
 	}
 }
 
-// hiddenText encodes its unexported text as a JSON string.
-type hiddenText struct{ text []byte }
-
-func (q hiddenText) MarshalJSON() ([]byte, error) { return json.Marshal(string(q.text)) }
-
-func TestJSON_RejectsOnlyInvalidUTF8(t *testing.T) {
-	type embedded struct{ Text string }
-	type row struct {
-		*embedded
-		Raw     json.RawMessage
-		Bytes   []byte
-		Skipped string `json:"-"`
-		At      time.Time
-		Any     any
-	}
-	valid := row{Raw: json.RawMessage(`"\ufffd"`), Bytes: []byte{0xff}, Skipped: "\xff", At: time.Now()}
-	if _, err := Default[row]().Append(nil, valid); err != nil {
-		t.Errorf("valid JSON was rejected: %v", err)
-	}
-	for _, invalid := range []any{"\xff", []string{"\xff"}, map[string]int{"\xff": 1}, hiddenText{[]byte{0xff}}, row{embedded: &embedded{"\xff"}}} {
-		valid.Any = invalid
-		if _, err := Default[row]().Append(nil, valid); err != errInvalidUTF8 {
-			t.Errorf("%#v: %v", invalid, err)
-		}
-	}
-}
-
 type secret string
 
 func (secret) MarshalText() ([]byte, error) { return []byte("***"), nil }

@@ -2,8 +2,6 @@ package codec
 
 import (
 	"cmp"
-	"encoding"
-	"encoding/json"
 	"reflect"
 )
 
@@ -42,10 +40,4 @@ func unsupported(t reflect.Type, path string, seen map[reflect.Type]bool) string
 		}
 	}
 	return ""
-}
-
-// hasCustomEncoding reports whether a type controls how it is decoded.
-func hasCustomEncoding(t reflect.Type) bool {
-	p := reflect.PointerTo(t)
-	return p.Implements(reflect.TypeFor[json.Unmarshaler]()) || p.Implements(reflect.TypeFor[encoding.TextUnmarshaler]())
 }

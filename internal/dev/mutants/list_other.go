@@ -63,6 +63,16 @@ var otherMutants = []mutant{
 		test:  "TestDecode_ValuesShareNoMemory", in: "./internal/codec",
 	},
 	{
+		name:  "codec: the fast path ignores UnmarshalJSONFrom",
+		edits: []edit{{"internal/codec/fast.go", ", readsTokens(pointer):", ":"}},
+		test:  "TestFastDecoder_AllLeaves$", in: "./internal/codec",
+	},
+	{
+		name:  "codec: a marshal method may replace invalid UTF-8",
+		edits: []edit{{"internal/codec/utf8.go", "return wasReplaced(v, decoded.Elem(), depth)", "return false"}},
+		test:  "TestJSON_TellsReplacedTextFromTheReplacementCharacter$", in: "./internal/codec",
+	},
+	{
 		name:  "a feed advances before Redis confirms",
 		edits: []edit{{"invalidation/feed/drops.go", "errors.Is(err, cache.ErrUnconfirmed) || ", ""}},
 		test:  "TestBatch_WaitsForRedis$", in: "./invalidation/feed",

@@ -1,0 +1,107 @@
+package codec
+
+import (
+	"encoding/json"
+	"encoding/json/jsontext"
+	jsonv2 "encoding/json/v2"
+	"reflect"
+	"testing"
+	"time"
+)
+
+// hiddenText encodes its unexported text as a JSON string.
+type hiddenText struct{ text []byte }
+
+func (q hiddenText) MarshalJSON() ([]byte, error) { return json.Marshal(string(q.text)) }
+
+func TestJSON_RejectsOnlyInvalidUTF8(t *testing.T) {
+	type embedded struct{ Text string }
+	type row struct {
+		*embedded
+		Raw     json.RawMessage
+		Bytes   []byte
+		Skipped string `json:"-"`
+		At      time.Time
+		Any     any
+	}
+	valid := row{Raw: json.RawMessage(`"\ufffd"`), Bytes: []byte{0xff}, Skipped: "\xff", At: time.Now()}
+	if _, err := Default[row]().Append(nil, valid); err != nil {
+		t.Errorf("valid JSON was rejected: %v", err)
+	}
+	for _, invalid := range []any{"\xff", []string{"\xff"}, map[string]int{"\xff": 1}, hiddenText{[]byte{0xff}}, row{embedded: &embedded{"\xff"}}} {
+		valid.Any = invalid
+		if _, err := Default[row]().Append(nil, valid); err != errInvalidUTF8 {
+			t.Errorf("%#v: %v", invalid, err)
+		}
+	}
+}
+
+// optional stores the value behind an unexported pointer.
+type optional[T any] struct{ value *T }
+
+func (o optional[T]) MarshalJSON() ([]byte, error)     { return json.Marshal(o.value) }
+func (o *optional[T]) UnmarshalJSON(data []byte) error { return json.Unmarshal(data, &o.value) }
+
+// account stores only its name. Its other fields are binary, or lead to shared memory.
+type account struct {
+	name    string
+	hash    []byte
+	created time.Time
+	self    *account
+}
+
+func (a account) MarshalJSON() ([]byte, error)     { return json.Marshal(a.name) }
+func (a *account) UnmarshalJSON(data []byte) error { return json.Unmarshal(data, &a.name) }
+
+// tokens has only the methods of encoding/json/v2.
+type tokens struct{ text string }
+
+func (s tokens) MarshalJSONTo(enc *jsontext.Encoder) error { return jsonv2.MarshalEncode(enc, s.text) }
+func (s *tokens) UnmarshalJSONFrom(dec *jsontext.Decoder) error {
+	return jsonv2.UnmarshalDecode(dec, &s.text)
+}
+
+// appended has AppendText, but not MarshalText.
+type appended struct{ text string }
+
+func (a appended) AppendText(dst []byte) ([]byte, error) { return append(dst, a.text...), nil }
+
+// The output of a marshal method is the same for invalid UTF-8 and for a replacement character in valid text.
+func TestJSON_TellsReplacedTextFromTheReplacementCharacter(t *testing.T) {
+	type note struct{ Text string }
+	for _, text := range []string{"a\ufffd", "a\xff", "\ufffd\xff"} {
+		var want error
+		if text != "a\ufffd" {
+			want = errInvalidUTF8
+		}
+		owner := account{name: text, hash: []byte{0xff}, created: time.Now()}
+		owner.self = &owner
+		for _, v := range []any{
+			owner,
+			hiddenText{[]byte(text)},
+			tokens{text},
+			appended{text},
+			map[appended]int{{text}: 1},
+			optional[string]{&text},
+			optional[[]note]{&[]note{{"b"}, {text}}},
+			optional[map[string]int]{&map[string]int{text: 0}},
+			optional[map[int]string]{&map[int]string{1: text}},
+			optional[any]{new(any(note{text}))},
+			optional[any]{new(any(map[string]any{"a": text}))},
+		} {
+			if _, err := Default[any]().Append(nil, v); err != want {
+				t.Errorf("%T with %q: %v, want %v", v, text, err, want)
+			}
+		}
+	}
+}
+
+func TestJSON_SupportsTypesWithTokenMethods(t *testing.T) {
+	type shape struct {
+		tokens
+		Area func() float64
+	}
+	if path := UnsupportedByJSON(reflect.TypeFor[shape]()); path != "" {
+		t.Errorf("%s is reported, although the type encodes itself", path)
+	}
+}
