@@ -60,7 +60,7 @@ func (JSON[V]) Append(dst []byte, v V) ([]byte, error) {
 	if err != nil {
 		return dst, err
 	}
-	if hasReplacement(out) && hasInvalidUTF8(reflect.ValueOf(v), false, 0) {
+	if replacesText(v, out) {
 		return dst, errInvalidUTF8
 	}
 	if dst == nil {

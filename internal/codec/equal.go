@@ -157,3 +157,10 @@ func equalMethod(t reflect.Type) func(a, b reflect.Value) bool {
 		return got.IsZero() == (result == reflect.Int)
 	}
 }
+
+// addressOfCopy returns a pointer to a copy of v, which has all methods of its type.
+func addressOfCopy(v reflect.Value) reflect.Value {
+	p := reflect.New(v.Type())
+	p.Elem().Set(v)
+	return p
+}

@@ -79,7 +79,8 @@ func (c *compiler) mapDecoder(t reflect.Type) decodeFunc {
 func (c *compiler) keyDecoder(t reflect.Type) decodeFunc {
 	switch kind := t.Kind(); {
 	case reflect.PointerTo(t).Implements(reflect.TypeFor[encoding.TextUnmarshaler]()):
-		return c.decoder(t)
+		c.callsMethods = true
+		return decodeTextUnmarshaler // the other methods do not apply to a key
 	case kind == reflect.String:
 		return decodeString
 	case kind >= reflect.Int && kind <= reflect.Uintptr:

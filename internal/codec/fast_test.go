@@ -29,6 +29,9 @@ type (
 	// verbatim records the input of UnmarshalJSON.
 	verbatim struct{ Text string }
 
+	// twoWayKey has UnmarshalText for when it is a map key, and UnmarshalJSON for when it is a value.
+	twoWayKey string
+
 	// streamed has two unmarshal methods with different results, and cents only the newer one.
 	streamed struct{ verbatim }
 	cents    int64
@@ -42,6 +45,9 @@ type (
 
 func (v *verbatim) UnmarshalJSON(data []byte) error { v.Text = string(data); return nil }
 func (k *textKey) UnmarshalText(data []byte) error  { *k = textKey("<" + string(data)); return nil }
+
+func (k *twoWayKey) UnmarshalText([]byte) error { *k = "text"; return nil }
+func (k *twoWayKey) UnmarshalJSON([]byte) error { *k = "JSON"; return nil }
 
 func (s *streamed) UnmarshalJSONFrom(dec *jsontext.Decoder) error {
 	s.Text = "streamed"
@@ -58,7 +64,7 @@ func (c *cents) UnmarshalJSONFrom(dec *jsontext.Decoder) error {
 var leafTypes = []any{
 	false, int8(0), int64(0), uint8(0), uint64(0), float32(0), 0.0, "", []byte(nil), [2]byte{}, []string(nil), time.Time{}, time.Second, netip.Addr{},
 	json.RawMessage(nil), json.Number(""), big.Int{}, sql.NullString{}, shadowing{}, Stamp{}, struct{ time.Time }{}, named(nil), verbatim{}, textKey(""), list{},
-	streamed{}, cents(0), uuid.UUID{}, struct{ *private }{}, struct {
+	streamed{}, cents(0), uuid.UUID{}, map[twoWayKey]int(nil), struct{ *private }{}, struct {
 		Base `json:"A"`
 	}{},
 }
@@ -88,7 +94,7 @@ func typeAndJSON(t *rapid.T, depth int) (reflect.Type, string) {
 	case 4:
 		return reflect.ArrayOf(2, elem), "[" + text + pick("", ","+text, ","+text) + "]"
 	case 5:
-		key := reflect.TypeOf(rapid.SampledFrom([]any{"", 0, uint8(0), netip.Addr{}, textKey("")}).Draw(t, "key"))
+		key := reflect.TypeOf(rapid.SampledFrom([]any{"", 0, uint8(0), netip.Addr{}, textKey(""), twoWayKey("")}).Draw(t, "key"))
 		return reflect.MapOf(key, elem), fmt.Sprintf("{%q:%s}", pick("1", "::1", "", "+1"), text)
 	}
 	field := func(name string) reflect.StructField {

@@ -21,21 +21,10 @@ func readsTokens(t reflect.Type) bool {
 	return found
 }
 
-// marshalsJSON reports whether a type writes its own JSON.
-func marshalsJSON(t reflect.Type) bool {
-	_, writesTokens := t.MethodByName("MarshalJSONTo")
-	return writesTokens || t.Implements(reflect.TypeFor[json.Marshaler]())
-}
-
-// marshalText returns the text of a value. It reports false if the value has no method for that, or if the method fails.
-func marshalText(v reflect.Value) (text []byte, ok bool) {
-	switch m := v.Interface().(type) {
-	case encoding.TextAppender:
-		text, err := m.AppendText(nil)
-		return text, err == nil
-	case encoding.TextMarshaler:
-		text, err := m.MarshalText()
-		return text, err == nil
-	}
-	return nil, false
+// marshalsItself reports whether a type controls how it is encoded.
+func marshalsItself(t reflect.Type) bool {
+	p := reflect.PointerTo(t)
+	_, writesTokens := p.MethodByName("MarshalJSONTo")
+	writesText := p.Implements(reflect.TypeFor[encoding.TextMarshaler]()) || p.Implements(reflect.TypeFor[encoding.TextAppender]())
+	return writesTokens || writesText || p.Implements(reflect.TypeFor[json.Marshaler]())
 }

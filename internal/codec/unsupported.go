@@ -26,6 +26,9 @@ func unsupported(t reflect.Type, path string, seen map[reflect.Type]bool) string
 	case reflect.Pointer:
 		return unsupported(t.Elem(), path, seen)
 	case reflect.Slice, reflect.Array, reflect.Map:
+		if t.Kind() == reflect.Map && t.Key().Kind() == reflect.Interface { // such keys come back as strings
+			return cmp.Or(path, WholeValue)
+		}
 		return unsupported(t.Elem(), path+"[]", seen)
 	case reflect.Struct:
 		for f := range t.Fields() {

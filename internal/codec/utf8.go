@@ -2,138 +2,145 @@ package codec
 
 import (
 	"bytes"
-	"encoding/json"
 	"reflect"
-	"strings"
+	"time"
 	"unicode/utf8"
 )
 
-// replacement is what encoding/json writes in place of invalid UTF-8. Valid text can contain it too.
-const replacement = string(utf8.RuneError)
-
-// hasReplacement reports whether JSON may contain the replacement character. Other encoders, which a marshal method may
-// use, write it as an escape.
-func hasReplacement(out []byte) bool {
-	return bytes.Contains(out, []byte(replacement)) || bytes.Contains(out, []byte(`\ufffd`))
+// replacesText reports whether encoding v as out has replaced invalid UTF-8 with U+FFFD.
+//
+// encoding/json cannot report that for a marshal method that calls it again, and valid text can contain U+FFFD too. Text
+// therefore counts as replaced if v has invalid UTF-8 and its valid text has fewer of those characters than out.
+func replacesText[V any](v V, out []byte) bool {
+	written := countReplacements(out)
+	if written == 0 {
+		return false
+	}
+	s := textSurvey{counts: map[reference]int{}}
+	s.add(reflect.ValueOf(v), false, 0)
+	return s.mayBeInvalid && s.replacements < written
 }
 
-// maxJSONDepth is the nesting that encoding/json can decode. Deeper values count as invalid.
+// countReplacements also counts the escape of U+FFFD, which other encoders write and a json.RawMessage can contain.
+func countReplacements(text []byte) int {
+	return bytes.Count(text, []byte("\ufffd")) + bytes.Count(text, []byte(`\ufffd`))
+}
+
+// maxJSONDepth is the nesting that encoding/json can decode.
 const maxJSONDepth = 10_000
 
-// hasInvalidUTF8 reports whether a value contains text that JSON would change. custom is true within a
-// type that has a marshal method and cannot be decoded. That method may also encode unexported fields and byte slices as text.
-func hasInvalidUTF8(v reflect.Value, custom bool, depth int) bool {
+// textSurvey describes the text that the JSON of a value can contain.
+type textSurvey struct {
+	replacements int               // in valid text
+	mayBeInvalid bool              // some text is invalid, or could not be read
+	counts       map[reference]int // the replacements behind each reference so far
+}
+
+// reference identifies what a pointer, map or slice refers to.
+type reference struct {
+	t       reflect.Type
+	address uintptr
+	length  int
+}
+
+// add surveys a value. custom is true within a type with a marshal method, which may also write unexported fields and
+// byte slices as text.
+func (s *textSurvey) add(v reflect.Value, custom bool, depth int) {
+	if !v.IsValid() || v.Type() == reflect.TypeFor[*time.Location]() {
+		return
+	}
 	if depth > maxJSONDepth {
-		return true
+		s.mayBeInvalid = true
+		return
 	}
-	switch kind := v.Kind(); {
-	case kind == reflect.Invalid:
-		return false
-	case kind == reflect.Pointer, kind == reflect.Interface:
-		if !v.CanInterface() { // an unexported pointer may lead to cycles or shared memory, so assume the worst
-			return !v.IsNil()
-		}
-		return hasInvalidUTF8(v.Elem(), custom, depth+1)
-	case v.CanInterface() && reflect.PointerTo(v.Type()).NumMethod() > 0:
-		pointer := addressOfCopy(v)
-		if marshalsJSON(pointer.Type()) {
-			out, err := json.Marshal(pointer.Interface())
-			if err == nil && !hasReplacement(out) {
-				return false
-			}
-			decoded := reflect.New(v.Type())
-			if err == nil && json.Unmarshal(out, decoded.Interface()) == nil {
-				return wasReplaced(v, decoded.Elem(), depth)
-			}
-			custom = true
-		} else if text, ok := marshalText(pointer); ok {
-			return !utf8.Valid(text)
-		}
+	r, isReference := referenceOf(v)
+	if !isReference {
+		s.addContents(v, custom, depth)
+		return
 	}
+	if n, seen := s.counts[r]; seen { // JSON repeats a shared value
+		s.replacements += n
+		return
+	}
+	s.counts[r] = 0 // ends a cycle
+	before := s.replacements
+	s.addContents(v, custom, depth)
+	s.counts[r] = s.replacements - before
+}
+
+func (s *textSurvey) addContents(v reflect.Value, custom bool, depth int) {
+	custom = custom || marshalsItself(v.Type())
 	switch v.Kind() {
 	case reflect.String:
-		return !utf8.ValidString(v.String())
+		s.addText([]byte(v.String()))
+	case reflect.Pointer, reflect.Interface:
+		isHidden := custom && !v.CanInterface() && !v.IsNil()
+		if isHidden && isSynchronized(v.Elem().Type()) { // another goroutine may be changing it
+			s.mayBeInvalid = true
+			return
+		}
+		s.add(v.Elem(), custom, depth+1)
 	case reflect.Struct:
-		for i := range v.NumField() {
-			f := v.Type().Field(i)
-			inJSON := (f.IsExported() || f.Anonymous) && f.Tag.Get("json") != "-"
-			encoded := custom || inJSON
-			field := v.Field(i)
-			if f.Anonymous && field.Kind() == reflect.Pointer { // its exported fields are encoded even if its type is unexported
-				field = field.Elem()
-			}
-			if encoded && hasInvalidUTF8(field, custom, depth+1) {
-				return true
+		for f, field := range v.Fields() {
+			inJSON := (f.IsExported() || embedsStruct(f)) && f.Tag.Get("json") != "-"
+			if inJSON || custom {
+				s.add(field, custom, depth+1)
 			}
 		}
 	case reflect.Slice, reflect.Array, reflect.Map:
-		if v.Kind() == reflect.Slice && v.Type().Elem().Kind() == reflect.Uint8 {
-			return custom && !utf8.Valid(v.Bytes())
-		}
+		s.addElements(v, custom, depth)
+	}
+}
+
+func (s *textSurvey) addElements(v reflect.Value, custom bool, depth int) {
+	elem := v.Type().Elem()
+	if v.Kind() == reflect.Map || elem.Kind() != reflect.Uint8 {
 		for key, element := range v.Seq2() {
-			if hasInvalidUTF8(key, custom, depth+1) || hasInvalidUTF8(element, custom, depth+1) {
-				return true
-			}
+			s.add(key, custom, depth+1)
+			s.add(element, custom, depth+1)
 		}
+		return
 	}
-	return false
+	if custom || marshalsItself(elem) {
+		text := make([]byte, v.Len()) // Value.Bytes cannot read every array
+		for i := range text {
+			text[i] = byte(v.Index(i).Uint())
+		}
+		s.addText(text)
+	}
 }
 
-// wasReplaced reports whether invalid UTF-8 in before has become the replacement character in after, its decoded copy.
-// It visits only the parts that after has, because the others are not stored and may be shared with other goroutines.
-func wasReplaced(before, after reflect.Value, depth int) bool {
-	switch {
-	case !before.IsValid(), !after.IsValid(), after.IsZero():
+func (s *textSurvey) addText(text []byte) {
+	if !utf8.Valid(text) {
+		s.mayBeInvalid = true
+		return
+	}
+	s.replacements += countReplacements(text)
+}
+
+func referenceOf(v reflect.Value) (r reference, ok bool) {
+	switch v.Kind() {
+	case reflect.Pointer, reflect.Map:
+		return reference{t: v.Type(), address: v.Pointer()}, true
+	case reflect.Slice:
+		return reference{t: v.Type(), address: v.Pointer(), length: v.Len()}, true
+	}
+	return reference{}, false
+}
+
+// isSynchronized reports whether a type is a struct with a lock or an atomic value.
+func isSynchronized(t reflect.Type) bool {
+	if t.Kind() != reflect.Struct {
 		return false
-	case depth > maxJSONDepth:
-		return true
-	case before.Type() != after.Type(): // in an interface
-		return hasInvalidUTF8(before, false, depth+1)
 	}
-	switch before.Kind() {
-	case reflect.String:
-		return isReplacedText(before.String(), after.String())
-	case reflect.Pointer:
-		return before.Pointer() != after.Pointer() && wasReplaced(before.Elem(), after.Elem(), depth+1)
-	case reflect.Interface:
-		return wasReplaced(before.Elem(), after.Elem(), depth+1)
-	case reflect.Struct:
-		for i := range before.NumField() {
-			if wasReplaced(before.Field(i), after.Field(i), depth+1) {
-				return true
-			}
+	for f := range t.Fields() {
+		field := f.Type
+		if field.Kind() == reflect.Pointer {
+			field = field.Elem()
 		}
-	case reflect.Slice, reflect.Array:
-		if before.Kind() == reflect.Slice && before.Type().Elem().Kind() == reflect.Uint8 {
-			return isReplacedText(string(before.Bytes()), string(after.Bytes()))
-		}
-		for i := range min(before.Len(), after.Len()) {
-			if wasReplaced(before.Index(i), after.Index(i), depth+1) {
-				return true
-			}
-		}
-	case reflect.Map:
-		if before.Pointer() == after.Pointer() {
-			return false
-		}
-		for key, element := range before.Seq2() {
-			decoded := after.MapIndex(key)
-			keyChanged := !decoded.IsValid() && hasInvalidUTF8(key, false, depth+1)
-			if keyChanged || wasReplaced(element, decoded, depth+1) {
-				return true
-			}
+		if pkg := field.PkgPath(); pkg == "sync" || pkg == "sync/atomic" {
+			return true
 		}
 	}
 	return false
-}
-
-func isReplacedText(before, after string) bool {
-	return !utf8.ValidString(before) && utf8.ValidString(after) && strings.Contains(after, replacement)
-}
-
-// addressOfCopy returns a pointer to a copy of v, which has all methods of its type.
-func addressOfCopy(v reflect.Value) reflect.Value {
-	p := reflect.New(v.Type())
-	p.Elem().Set(v)
-	return p
 }

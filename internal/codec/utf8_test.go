@@ -5,8 +5,10 @@ import (
 	"encoding/json/jsontext"
 	jsonv2 "encoding/json/v2"
 	"reflect"
+	"sync"
 	"testing"
 	"time"
+	"uuid"
 )
 
 // hiddenText encodes its unexported text as a JSON string.
@@ -66,6 +68,22 @@ type appended struct{ text string }
 
 func (a appended) AppendText(dst []byte) ([]byte, error) { return append(dst, a.text...), nil }
 
+// renamed cannot be decoded, writes its name twice, and has a link that it omits.
+type renamed struct {
+	Name   string
+	Parent *renamed
+}
+
+func (r *renamed) MarshalJSON() ([]byte, error) {
+	return json.Marshal(map[string]string{"name": r.Name, "title": r.Name})
+}
+
+// guarded is shared with other goroutines.
+type guarded struct {
+	mu    sync.Mutex
+	names map[int]string
+}
+
 // The output of a marshal method is the same for invalid UTF-8 and for a replacement character in valid text.
 func TestJSON_TellsReplacedTextFromTheReplacementCharacter(t *testing.T) {
 	type note struct{ Text string }
@@ -76,8 +94,19 @@ func TestJSON_TellsReplacedTextFromTheReplacementCharacter(t *testing.T) {
 		}
 		owner := account{name: text, hash: []byte{0xff}, created: time.Now()}
 		owner.self = &owner
+		child := &renamed{Name: text}
+		child.Parent = child
+		shared := &note{text}
 		for _, v := range []any{
 			owner,
+			child,
+			*child,
+			[]*note{shared, shared},
+			[]any{uuid.Max(), time.Now(), text},
+			[]any{uuid.Max(), shared, shared},
+			optional[map[time.Time]string]{&map[time.Time]string{time.Now(): text}},
+			optional[any]{new(any(shared))},
+			optional[any]{new(any(hiddenText{[]byte(text)}))},
 			hiddenText{[]byte(text)},
 			tokens{text},
 			appended{text},
@@ -93,6 +122,42 @@ func TestJSON_TellsReplacedTextFromTheReplacementCharacter(t *testing.T) {
 				t.Errorf("%T with %q: %v, want %v", v, text, err, want)
 			}
 		}
+	}
+}
+
+// service writes only its name.
+type service struct {
+	name  string
+	state *guarded
+}
+
+func (s service) MarshalJSON() ([]byte, error) { return json.Marshal(s.name) }
+
+// Iterating over a map while another goroutine writes it would end the process.
+func TestJSON_DoesNotReadSynchronizedState(t *testing.T) {
+	state := &guarded{names: map[int]string{}}
+	var writer sync.WaitGroup
+	defer writer.Wait()
+	writer.Go(func() {
+		for i := range 100_000 {
+			state.mu.Lock()
+			state.names[i%100] = "\ufffd"
+			state.mu.Unlock()
+		}
+	})
+	for range 1000 {
+		if _, err := Default[service]().Append(nil, service{"\ufffd", state}); err != nil {
+			t.Fatalf("valid text: %v", err)
+		}
+		if _, err := Default[service]().Append(nil, service{"\xff", state}); err != errInvalidUTF8 {
+			t.Fatalf("invalid text: %v", err)
+		}
+	}
+}
+
+func TestUnsupportedByJSON_ReportsInterfaceKeys(t *testing.T) {
+	if path := UnsupportedByJSON(reflect.TypeFor[struct{ Counts map[any]int }]()); path != ".Counts" {
+		t.Errorf("got %q, want .Counts", path)
 	}
 }
 

@@ -69,7 +69,7 @@ var otherMutants = []mutant{
 	},
 	{
 		name:  "codec: a marshal method may replace invalid UTF-8",
-		edits: []edit{{"internal/codec/utf8.go", "return wasReplaced(v, decoded.Elem(), depth)", "return false"}},
+		edits: []edit{{"internal/codec/utf8.go", "if inJSON || custom {", "if inJSON {"}},
 		test:  "TestJSON_TellsReplacedTextFromTheReplacementCharacter$", in: "./internal/codec",
 	},
 	{

@@ -82,7 +82,7 @@ func take[P any](points map[string]float64, name string, from []P, read func(P) 
 		set, value := read(p)
 		var texts []string
 		for _, a := range set.ToSlice() {
-			texts = append(texts, fmt.Sprintf("%s=%s", a.Key, a.Value.Emit()))
+			texts = append(texts, fmt.Sprintf("%s=%s", a.Key, a.Value.String()))
 		}
 		points[name+"{"+strings.Join(texts, ",")+"}"] = value
 	}

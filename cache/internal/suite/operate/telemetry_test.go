@@ -22,7 +22,7 @@ import (
 func attributesOf(s tracetest.SpanStub) string {
 	var texts []string
 	for _, a := range s.Attributes {
-		texts = append(texts, fmt.Sprintf("%s=%s", a.Key, a.Value.Emit()))
+		texts = append(texts, fmt.Sprintf("%s=%s", a.Key, a.Value.String()))
 	}
 	return strings.Join(texts, " ")
 }
