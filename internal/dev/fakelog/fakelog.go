@@ -94,12 +94,15 @@ func (l *Log) update(change func()) {
 // Feed returns a feed of the log, without rules.
 func (l *Log) Feed(t testing.TB) *feed.Feed {
 	t.Helper()
-	f, err := feed.New(source{l}, feed.Config{Name: "fake", Logger: slog.New(slog.DiscardHandler)})
+	f, err := feed.New(l.Source(), feed.Config{Name: "fake", Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	return f
 }
+
+// Source returns the log as the source of a feed.
+func (l *Log) Source() feed.Source { return source{l} }
 
 type source struct{ *Log }
 

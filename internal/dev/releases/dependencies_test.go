@@ -14,7 +14,7 @@ import (
 // A digest does not depend on the format of the inner entry, so the same list holds for those of each release.
 func TestGolden_Dependencies(t *testing.T) {
 	sets := golden(t)
-	for _, release := range []string{"c8a2be9", "da6c672", "47e802f", "a416335"} {
+	for _, release := range []string{"c8a2be9", "da6c672", "47e802f", "a416335", "335eb5c6"} {
 		t.Run(release, func(t *testing.T) {
 			for _, key := range []string{"golden:c:page", "golden:c:page:k"} {
 				sets[release][key] = sets["47e802f"][key]

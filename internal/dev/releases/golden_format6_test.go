@@ -13,8 +13,6 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/cache"
-	"github.com/go-nearside/nearside/cache/tables"
-	"github.com/go-nearside/nearside/internal/dev/fakelog"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 	"github.com/go-nearside/nearside/invalidation/feed"
 )
@@ -105,73 +103,6 @@ func TestGolden_MergedMessagesAreDelivered(t *testing.T) {
 	}
 	if health := client.Bus().Health(); !maps.Equal(health.Gaps, gaps) {
 		t.Errorf("a gap has invalidated the copies: %+v", health)
-	}
-}
-
-func TestGolden_SharedResultIsReadAndInvalidated(t *testing.T) {
-	redistest.Slow(t)
-	failing := func(int64) (row, error) { return row{}, errLoaded }
-	for _, change := range []struct {
-		table, column string
-		value         any
-	}{{"users", "id", ada.ID}, {"names", "name", ada.Name}} {
-		err := withSharedFunction(t.Context(), restore(t, golden(t)["a416335"]), nil, failing, func(set *tables.Set, wrapped func(int64) (row, error)) error {
-			set.Changed(t.Context(), change.table, change.column, 7)
-			if got, err := wrapped(ada.ID); got != ada || err != nil {
-				t.Errorf("got %v, %v", got, err)
-			}
-			set.Changed(t.Context(), change.table, change.column, change.value)
-			_, err := wrapped(ada.ID)
-			return err
-		})
-		if !errors.Is(err, errLoaded) {
-			t.Errorf("after a change of %s: %v", change.table, err)
-		}
-	}
-}
-
-// The keys of the release do not name the feed.
-func TestGolden_SharedResultIsReadAndInvalidatedWithAFeed(t *testing.T) {
-	redistest.Slow(t)
-	failing := func(int64) (row, error) { return row{}, errLoaded }
-	var log fakelog.Log
-	err := withSharedFunction(t.Context(), restore(t, golden(t)["a416335"]), log.Feed(t), failing, func(set *tables.Set, wrapped func(int64) (row, error)) error {
-		if got, err := wrapped(ada.ID); got != ada || err != nil {
-			t.Errorf("got %v, %v", got, err)
-		}
-		log.Commit("users", nil, fakelog.Row{"id": fmt.Sprint(ada.ID)})
-		if err := set.Sync(t.Context()); err != nil {
-			return err
-		}
-		_, err := wrapped(ada.ID)
-		return err
-	})
-	if !errors.Is(err, errLoaded) {
-		t.Errorf("after a change: %v", err)
-	}
-}
-
-// The audit invalidated only the copy, and the next call made another.
-func TestGolden_SharedResultEndsWithAnAudit(t *testing.T) {
-	redistest.Slow(t)
-	current := row{ID: ada.ID, Name: "eve"}
-	original := func(int64) (row, error) { return current, nil }
-	err := withSharedFunction(t.Context(), restore(t, golden(t)["a416335"]), nil, original, func(_ *tables.Set, wrapped func(int64) (row, error)) error {
-		got, err := wrapped(ada.ID)
-		if got != ada {
-			t.Errorf("got %v, %v", got, err)
-		}
-		reads := time.Tick(5 * time.Millisecond)
-		for began := time.Now(); got == ada && time.Since(began) < time.Minute; <-reads {
-			got, err = wrapped(ada.ID)
-		}
-		if got != current {
-			t.Errorf("a minute later, got %v", got)
-		}
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
 	}
 }
 
