@@ -28,9 +28,9 @@ help:
 	@echo 'make test         runs the short tests of the root module on real Redis; SERVER=/path/to/valkey-server selects the server'
 	@echo 'make test-race    runs all of its tests but the _Long ones with the race detector, which needs a C compiler'
 	@echo 'make test-merge   runs the feeds on PostgreSQL and MariaDB, 400 more simulation seeds, allocation tests, recipes and a fleet with the last release'
-	@echo 'make test-long    runs fault matrices, histories, older releases and their tests, frameworks, examples, newer servers, and Kafka with Debezium'
+	@echo 'make test-long    runs fault matrices, histories, the release scripts, frameworks, examples, newer servers, and Kafka with Debezium'
 	@echo 'make test-all     runs those four; each installs missing servers if that needs no password'
-	@echo 'make lint         runs gofmt, go vet, staticcheck, golangci-lint and go mod tidy, and checks compatibility with the releases'
+	@echo 'make lint         runs gofmt, go vet, staticcheck, golangci-lint and go mod tidy, and checks the versions that the nested modules require'
 	@echo 'make vuln         runs govulncheck, which downloads the Go vulnerability database'
 	@echo 'make pin          makes the nested modules require the current commit of the root module'
 	@echo 'make release      checks and tags the unreleased version of CHANGELOG.md, for all modules; it pushes nothing'
@@ -59,7 +59,6 @@ test-all:
 lint: fmt vet staticcheck
 	@.ci/each $(GOLANGCI_LINT) run
 	@.ci/each go mod tidy -diff
-	@.ci/api --all
 	@.ci/published
 
 vuln:

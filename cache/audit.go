@@ -21,8 +21,7 @@ type Mismatch struct {
 	// ignores. It is empty unless Kind is MismatchChanged or MismatchCodec, and with Policy.LocalOnly.
 	Fields []string  `json:"fields,omitempty"`
 	At     time.Time `json:"at"` // when it was confirmed
-	// Invalidated is false with Policy.AuditReportOnly, for MismatchCodec, and for a value that was set or added while the
-	// loader may be a stub.
+	// Invalidated is false with Policy.AuditReportOnly and for MismatchCodec.
 	Invalidated bool `json:"invalidated"`
 }
 

@@ -46,8 +46,8 @@ var (
 
 	// ErrNotKept means that Set did not store its value, because Redis rejected it (usually when full or
 	// read-only) or the key was written or invalidated concurrently. The previous entry is deleted unless
-	// its higher version was the reason or the cache is authoritative. Add and Replace also return it, and
-	// then leave the previous entry.
+	// its higher version was the reason. Add, Replace and the Set of an authoritative cache leave the
+	// previous entry, and return ErrUnavailable if Redis rejects them.
 	ErrNotKept = base.ErrNotKept
 
 	// ErrOverloaded reports that a load was shed because the queue for [Config].MaxLoads is not

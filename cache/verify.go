@@ -98,5 +98,5 @@ func (c *core) storedKeys(ctx context.Context) (all []base.Address, err error) {
 	} else {
 		err = scan(ctx, transport.ClientOf(c.client.redis.Topology))
 	}
-	return all, c.client.redis.Topology.Hide(err)
+	return all, err
 }

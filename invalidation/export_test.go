@@ -16,8 +16,11 @@ func (b *Bus) Channel() string { return b.channel }
 
 const ClusterTransit = clusterTransit
 
-// MergeChannel returns the channel that marks the subscribers which read merged messages.
-func (b *Bus) MergeChannel() string { return b.mergeChannel }
+// Shrink makes the bus take its fleet for one that is too small to merge.
+func (b *Bus) Shrink() { b.pacer.counted(1, true) }
+
+// CountChannel returns the channel on which the subscribers are counted.
+func (b *Bus) CountChannel() string { return b.countChannel }
 
 // MakeBusy makes the bus behave as if its channel were busy, at least until it receives a message.
 func (b *Bus) MakeBusy() { b.pacer.busyUntil.Store(math.MaxInt64 / 2) }

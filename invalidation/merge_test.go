@@ -53,7 +53,7 @@ func newFleet(t *testing.T) *fleet {
 	f.publisher = openQuietBus(t, f.server.Client(t), new(redistest.Log))
 	f.subscriber = openQuietBus(t, f.server.Client(t), new(redistest.Log))
 	f.heard = listen(t, f.subscriber, "user")
-	subscribeIdle(t, f.server, fleetSize-2, f.publisher.Channel(), f.publisher.MergeChannel())
+	subscribeIdle(t, f.server, fleetSize-2, f.publisher.Channel(), f.publisher.CountChannel())
 	awaitCount(t, f.publisher, fleetSize)
 	return f
 }
@@ -87,7 +87,7 @@ func (f *fleet) awaitKeys(t *testing.T, want ...string) {
 func (f *fleet) hold(t *testing.T, payload string) {
 	t.Helper()
 	route := merge.Route(f.publisher.Channel(), f.buffer(), merge.MaxWindow)
-	script := merge.Lua + "return publish(ARGV[1], ARGV[2], 1)"
+	script := merge.Library.Link("return publish(ARGV[1], ARGV[2], 1)")
 	if err := f.server.Admin().Eval(t.Context(), script, nil, route, payload).Err(); err != nil {
 		t.Fatal(err)
 	}
@@ -114,6 +114,26 @@ func TestMerge_PublisherFlushesTheEndOfABurst(t *testing.T) {
 	}
 }
 
+// The last release merges nothing unless a count has two equal numbers.
+func TestMerge_CountKeepsItsFormat(t *testing.T) {
+	f := newFleet(t)
+	f.publisher.MakeBusy()
+	if f.publisher.Window() != 6*time.Millisecond {
+		t.Errorf("a window of %v for %d subscribers", f.publisher.Window(), fleetSize)
+	}
+	counts := f.server.Client(t).Subscribe(t.Context(), f.publisher.CountChannel())
+	defer counts.Close()
+	if _, err := counts.Receive(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	awaitCount(t, f.publisher, fleetSize+1)
+	for _, want := range []string{"", fmt.Sprint(fleetSize+1, fleetSize+1)} {
+		if got, err := counts.ReceiveMessage(t.Context()); err != nil || got.Payload != want {
+			t.Fatalf("got %v, %v, want %q", got, err, want)
+		}
+	}
+}
+
 func TestMerge_KeepsTheOrderOfAPublisher(t *testing.T) {
 	f := newFleet(t)
 	var want []string
@@ -124,8 +144,7 @@ func TestMerge_KeepsTheOrderOfAPublisher(t *testing.T) {
 			f.publish(t, want[len(want)-1])
 		}
 		if round == 3 {
-			subscribeIdle(t, f.server, 1, f.publisher.Channel())
-			awaitCount(t, f.publisher, 0)
+			f.publisher.Shrink()
 		}
 	}
 	f.awaitKeys(t, want...)
@@ -201,7 +220,7 @@ func TestMerge_AnnouncementAfterALostOneIsNotHeld(t *testing.T) {
 func TestMerge_SmallFleetIsNeverCounted(t *testing.T) {
 	server := redistest.Start(t)
 	bus := openQuietBus(t, server.Client(t), new(redistest.Log))
-	subscribeIdle(t, server, 18, bus.Channel(), bus.MergeChannel())
+	subscribeIdle(t, server, 18, bus.Channel(), bus.CountChannel())
 	for range 3 {
 		if err := bus.Publish(t.Context(), "user", "1"); err != nil {
 			t.Fatal(err)
@@ -221,20 +240,6 @@ func TestMerge_UnreadablePartIsAGap(t *testing.T) {
 		f.hold(t, invalidation.MessageOfAnother("user", "1"))
 		f.subscriber.BeatNow()
 		f.heard.await(t, "the gap and the other part", func(keys, gaps []string) bool { return slices.Contains(gaps, cause) && len(keys) == 1 })
-	}
-}
-
-func TestMerge_StopsForAnOlderRelease(t *testing.T) {
-	f := newFleet(t)
-	f.publisher.MakeBusy()
-	if got := f.publisher.Window(); got != 6*time.Millisecond {
-		t.Errorf("a window of %v for %d subscribers", got, fleetSize)
-	}
-
-	subscribeIdle(t, f.server, 1, f.publisher.Channel())
-	awaitCount(t, f.publisher, 0)
-	if got := f.publisher.Window(); got != 0 {
-		t.Errorf("a window of %v with an older subscriber", got)
 	}
 }
 
@@ -277,7 +282,7 @@ func TestMerge_BusyFleetSharesMessages(t *testing.T) {
 	for range buses {
 		all = append(all, openQuietBus(t, server.Client(t), new(redistest.Log)))
 	}
-	subscribeIdle(t, server, 250, all[0].Channel(), all[0].MergeChannel())
+	subscribeIdle(t, server, 250, all[0].Channel(), all[0].CountChannel())
 	server.Config(t, "client-output-buffer-limit", "pubsub 0 0 0")
 
 	var publishing sync.WaitGroup

@@ -47,7 +47,7 @@ func (b *Bus) subscribed() {
 }
 
 func (b *Bus) received(channel, payload string) {
-	if channel == b.mergeChannel {
+	if channel == b.countChannel {
 		b.receivedCount(payload)
 		return
 	}
@@ -71,14 +71,10 @@ func (b *Bus) received(channel, payload string) {
 
 // receivedCount records the result of a count; see beat.lua. Each is preceded by an empty message.
 func (b *Bus) receivedCount(payload string) {
-	var all, merging int64
-	if _, err := fmt.Sscan(payload, &all, &merging); err != nil {
-		return
+	var subscribers int64
+	if _, err := fmt.Sscan(payload, &subscribers); err == nil {
+		b.pacer.counted(subscribers, !b.mergeDenied.Load())
 	}
-	if b.mergeDenied.Load() {
-		merging = 0
-	}
-	b.pacer.counted(all, merging)
 }
 
 // parse decodes a message, or records that it is unreadable.

@@ -30,7 +30,7 @@ type pacer struct {
 
 	large      atomic.Bool  // there were minFleet subscribers at the last count or announcement
 	heard      atomic.Bool  // a message has arrived since the last heartbeat
-	fleet      atomic.Int64 // the subscribers, or 0 unless all can read merged messages
+	fleet      atomic.Int64 // the subscribers, or 0 if the ACL does not allow merging
 	busyUntil  atomic.Int64 // a leaky bucket, which each message advances
 	drainUntil atomic.Int64
 }
@@ -46,13 +46,13 @@ func (p *pacer) wantsCount() bool {
 	return heard && p.large.Load()
 }
 
-// counted records the number of subscribers, and of those that read merged messages.
-func (p *pacer) counted(all, merging int64) {
-	p.large.Store(all >= minFleet)
-	if merging != all {
-		all = 0
+// counted records the number of subscribers.
+func (p *pacer) counted(subscribers int64, mayMerge bool) {
+	p.large.Store(subscribers >= minFleet)
+	if !mayMerge {
+		subscribers = 0
 	}
-	p.fleet.Store(all)
+	p.fleet.Store(subscribers)
 }
 
 // windowFor returns the window for a busy channel with a number of buffers, or 0 if the fleet cannot or need not merge.

@@ -63,8 +63,8 @@ func TestPacer_KeepsTheOrderAfterMerging(t *testing.T) {
 		t.Error("a quiet channel still uses the buffer")
 	}
 
-	p.fleet.Store(0) // an older release has subscribed
+	p.fleet.Store(0) // the ACL no longer allows merging
 	if window, buffered := p.window(1, end); window != 0 || !buffered {
-		t.Errorf("with an older release: a window of %v, buffered: %v", window, buffered)
+		t.Errorf("without the permission: a window of %v, buffered: %v", window, buffered)
 	}
 }

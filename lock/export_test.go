@@ -1,6 +1,9 @@
 package lock
 
-import "time"
+import (
+	"time"
+	"unsafe"
+)
 
 // Keys returns the keys and the channel of a lock.
 func (l *Locker) Keys(name string) (lock, fence, channel string) {
@@ -17,8 +20,17 @@ func (l *Locker) FloorKey() string {
 	return p.floor
 }
 
-// Suspend makes leases behave as if the machine had been suspended for d.
-func (l *Locker) Suspend(d time.Duration) { l.suspended.Add(int64(d)) }
+// Suspend makes a lease behave as if the machine had been suspended for d since its last renewal: only the wall clock has advanced.
+func (l *Lease) Suspend(d time.Duration) {
+	type instant struct { // the start of a time.Time
+		wall      uint64
+		monotonic int64
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	earlier := l.renewed.Add(-d)
+	(*instant)(unsafe.Pointer(&l.renewed)).wall = (*instant)(unsafe.Pointer(&earlier)).wall
+}
 
 // Releasing returns the number of pending background releases.
 func (l *Locker) Releasing() int { return int(l.stats.releasing.Load()) }

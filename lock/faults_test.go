@@ -251,6 +251,19 @@ func TestAcquire_AbandonedCallLeavesNoLock(t *testing.T) {
 	}
 }
 
+// The monotonic clock stops while a machine is suspended, but the lock expires in Redis.
+func TestLease_EndsWhileTheMachineIsSuspended(t *testing.T) {
+	server := redistest.Shared(t)
+	lease := mustAcquire(t, newLocker(t, server.Client(t), lock.Options{Namespace: server.Prefix(t), TTL: time.Hour}), "job")
+	lease.Suspend(time.Minute)
+	if err := lease.Err(); err != nil {
+		t.Fatal(err)
+	}
+	lease.Suspend(time.Hour)
+	lostBy(t, lease.Err(), lock.ReasonExpired)
+	lostBy(t, lease.Release(t.Context()), lock.ReasonExpired)
+}
+
 // TestLease_EndsBeforeNextOwnerAcquires checks that the context of a holder that is cut off from Redis, even
 // silently, ends before another process can acquire the lock. TestLease_EndsExactlyAtItsExpiry checks when.
 func TestLease_EndsBeforeNextOwnerAcquires(t *testing.T) {
@@ -261,12 +274,11 @@ func TestLease_EndsBeforeNextOwnerAcquires(t *testing.T) {
 		begin  func(*testing.T, *redistest.Proxy, *lock.Locker)
 		reason lock.Reason
 	}{
-		"black hole":       {func(_ *testing.T, p *redistest.Proxy, _ *lock.Locker) { p.BlackHole() }, lock.ReasonExpired},
-		"replies frozen":   {func(_ *testing.T, p *redistest.Proxy, _ *lock.Locker) { p.Freeze(redistest.ToClient) }, lock.ReasonExpired},
-		"requests frozen":  {func(_ *testing.T, p *redistest.Proxy, _ *lock.Locker) { p.Freeze(redistest.ToServer) }, lock.ReasonExpired},
-		"refused":          {func(_ *testing.T, p *redistest.Proxy, _ *lock.Locker) { p.Refuse(true); p.Cut() }, lock.ReasonExpired},
-		"deleted by hand":  {deleteKey(server), lock.ReasonMissing},
-		"machine sleeping": {func(_ *testing.T, _ *redistest.Proxy, l *lock.Locker) { l.Suspend(ttl) }, lock.ReasonExpired},
+		"black hole":      {func(_ *testing.T, p *redistest.Proxy, _ *lock.Locker) { p.BlackHole() }, lock.ReasonExpired},
+		"replies frozen":  {func(_ *testing.T, p *redistest.Proxy, _ *lock.Locker) { p.Freeze(redistest.ToClient) }, lock.ReasonExpired},
+		"requests frozen": {func(_ *testing.T, p *redistest.Proxy, _ *lock.Locker) { p.Freeze(redistest.ToServer) }, lock.ReasonExpired},
+		"refused":         {func(_ *testing.T, p *redistest.Proxy, _ *lock.Locker) { p.Refuse(true); p.Cut() }, lock.ReasonExpired},
+		"deleted by hand": {deleteKey(server), lock.ReasonMissing},
 	} {
 		t.Run(name, func(t *testing.T) {
 			proxy := redistest.NewProxy(t, server.Addr())

@@ -92,8 +92,7 @@ func (l *Lease) remaining() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
-	wall := now.Round(0).Add(time.Duration(l.locker.suspended.Load()))
-	return l.spec.validity() - max(now.Sub(l.renewed), wall.Sub(l.renewed.Round(0)))
+	return l.spec.validity() - max(now.Sub(l.renewed), now.Round(0).Sub(l.renewed.Round(0)))
 }
 
 // finish ends the lease with a cause. It reports false if the lease had already ended with another.

@@ -32,8 +32,6 @@ type Locker struct {
 
 	evictionChecked atomic.Bool
 
-	suspended atomic.Int64 // simulated suspension time, for tests
-
 	open       context.Context // canceled when Close begins
 	cancelOpen context.CancelFunc
 	attempts   group.Group // acquisitions in progress

@@ -13,21 +13,13 @@ import (
 	"github.com/go-nearside/nearside/internal/option"
 )
 
-// holdsFields reports whether a node lists the fields of a struct. Earlier releases wrote an opaque one as {}.
-func holdsFields(node reflect.Value, t reflect.Type) bool {
-	if node.Kind() != reflect.Map {
-		return false
-	}
-	return node.Len() == 0 || !isOpaque(t)
-}
-
 // decode sets v from a tree of maps, slices and scalars.
 func decode(path string, tree any, v reflect.Value) (err error) {
 	switch node := reflect.ValueOf(tree); {
 	case tree == nil:
 	case isWrapper(v.Type()):
 		return decode(path, tree, v.Field(0))
-	case v.Kind() == reflect.Struct && holdsFields(node, v.Type()):
+	case v.Kind() == reflect.Struct && node.Kind() == reflect.Map && !isOpaque(v.Type()):
 		return decodeStruct(path, node, v)
 	case isStringMap(v.Type()) && node.Kind() == reflect.Map:
 		return decodeMap(path, node, v)

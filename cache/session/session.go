@@ -27,7 +27,7 @@ const (
 )
 
 // A job that is enqueued in a transaction can start after the commit but before the invalidations are sent. A token
-// from inside cache.InTx therefore has a leading zero, which older releases ignore.
+// from inside cache.InTx therefore has a leading zero.
 const (
 	txPrefix = "0"
 	// A token from the first seconds of such a job has two. Its time is afterFinish past the end of those seconds, so

@@ -38,7 +38,7 @@ func (c call) append(dst []byte) []byte {
 	if c.arguments == nil { // they are too long, so the call is not cached
 		return dst
 	}
-	dst = append(dst, '0') // as in v0.6.0
+	dst = append(dst, '0') // stored keys have this separator
 	dst = byvalue.AppendStored(dst, c.ofArguments)
 	return byvalue.AppendStored(dst, c.ofContext)
 }

@@ -24,7 +24,6 @@ func (s *signature) bind(d Dependency) (_ Dependency, err error) {
 		err = errors.New("Arg applies only to Key and Field")
 	case d.from == fromArgument:
 		d.index, err = s.argumentOf(d)
-		d.optional = !s.zeroIsKey
 	case d.from != wholeTable:
 		d.index, err = s.valueOf(d)
 	}

@@ -12,8 +12,7 @@ import (
 // driver.Valuer that returns one. A function that returns a key may return a slice of them instead.
 //
 // The key of a [Key] or [Field] is not set if it is nil, NULL, empty or zero. A call depends on the rows of each key that is set, and
-// on the whole table if that has none. The exception is a function with one value, at most three arguments without pointers, slices
-// or maps, and no [CacheKey] or [Copy]. There, zero is a key like any other, and a call with NULL is not cached.
+// on the whole table if that has none.
 type Dependency struct {
 	table, column   string
 	columns, ignore []string
@@ -25,9 +24,7 @@ type Dependency struct {
 	keyType  reflect.Type
 	key      func(input any) any
 
-	// These are set by signature.bind.
-	index    int // of the argument or the returned value that has the keys
-	optional bool
+	index int // of the argument or the returned value that has the keys; set by signature.bind
 }
 
 // origin is where the keys of a dependency come from.

@@ -133,14 +133,31 @@ func TestKey_MatchesEverySpellingThatADatabaseMay(t *testing.T) {
 	matches(t, opaque{1, 2}, "anything", true)
 }
 
-func TestKey_NullIsNotCached(t *testing.T) {
+// "0 means all" is a common convention, and a filter that is not set reads the rows of every key.
+func TestKey_ThatIsNotSetDependsOnTheWholeTable(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		set := w.newSet(cache.Config{})
-		get := tables.Wrap(set, "get", func(sql.NullInt64) (int64, error) { return w.queries.Add(1), nil }, tables.Key("t", "c"))
+		set, key := w.newSet(cache.Config{}), tables.Key("users", "team_id")
+		count := func() (int64, error) { return w.queries.Add(1), nil }
+		number := tables.Wrap(set, "number", func(int64) (int64, error) { return count() }, key)
+		shared := tables.Wrap(set, "shared", func(int64) (int64, error) { return count() }, key, tables.Shared())
+		text := tables.Wrap(set, "text", func(string) (int64, error) { return count() }, key)
+		uuid := tables.Wrap(set, "uuid", func([16]byte) (int64, error) { return count() }, key)
+		null := tables.Wrap(set, "null", func(sql.NullInt64) (int64, error) { return count() }, key)
+		outer := tables.Wrap(set, "outer", func(int64) (int64, error) { return number(0) }, tables.Key("teams", "id"))
 		w.start(set)
-		for range 2 {
-			if n := w.counting(func() { _, _ = get(sql.NullInt64{}) }); n != 1 {
-				t.Errorf("%d queries", n)
+		for name, read := range map[string]func(){
+			"zero":   func() { _, _ = number(0) },
+			"shared": func() { _, _ = shared(0) },
+			"empty":  func() { _, _ = text("") },
+			"UUID":   func() { _, _ = uuid([16]byte{}) },
+			"NULL":   func() { _, _ = null(sql.NullInt64{}) },
+			"nested": func() { _, _ = outer(1) },
+		} {
+			w.counting(read)
+			cached := w.counting(read) == 0
+			w.commit(set, 3, &user{ID: 3, Team: 9, Name: name})
+			if reloaded := w.counting(read) == 1; !cached || !reloaded {
+				t.Errorf("%s: cached %t, and reloaded after a change %t", name, cached, reloaded)
 			}
 		}
 	})

@@ -99,6 +99,9 @@ func (f *function) tagsOfEntry(key call, entry deepcopy.Source) (tags []string) 
 	for i := range f.dependencies {
 		r, read := f.rowsOf(i, key.selections, entry.Value)
 		tags = append(tags, r.tagsOfEntry(read, maxTagsEach(len(f.dependencies)))...)
+		if key.selections[i].everyRow { // see addRows
+			tags = append(tags, f.rules[i].anyTag())
+		}
 	}
 	return tags
 }

@@ -129,14 +129,11 @@ func (f *function) readsOfInnerCall(selections []selection, out []reflect.Value)
 	found := errorOf(out) == nil && !f.findsNothing(out) && f.identifiesRows(selections, result)
 	all := reads{}
 	for i, d := range f.dependencies {
-		r, read := f.rules[i], keys{unknown: true}
 		if found || d.from == fromArgument {
-			r, read = f.rowsOf(i, selections, result)
+			f.addRows(all, i, selections, result)
+		} else {
+			all.add(f.rules[i], keys{unknown: true})
 		}
-		if d.from == fromArgument && read.null {
-			return nil
-		}
-		all.add(r, read)
 	}
 	return all
 }
@@ -176,7 +173,7 @@ func (f *function) inherit(key call, result any, inner innerReads) (tags []strin
 		return nil, true
 	}
 	for i := range f.dependencies {
-		all.add(f.rowsOf(i, key.selections, result))
+		f.addRows(all, i, key.selections, result)
 	}
 	for r, read := range all {
 		tags = append(tags, r.tagsOfEntry(read, maxTagsEach(len(all)))...)

@@ -36,10 +36,10 @@ func newRule(s *Set, d Dependency) *rule {
 	return r
 }
 
-// newTableRule returns the rule for the calls that leave an optional key unset, or nil. The rule of the key would miss the rows in
+// newTableRule returns the rule for the calls that leave the key of a Key or Field unset, or nil. The rule of the key would miss the rows in
 // which it is NULL.
 func newTableRule(s *Set, d Dependency) *rule {
-	if !d.optional {
+	if d.from != fromArgument {
 		return nil
 	}
 	whole := Table(d.table).Ignore(d.ignore...)

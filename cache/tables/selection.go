@@ -11,7 +11,7 @@ import (
 // selection is what the arguments of a call say about a dependency. It is zero unless that is a Key or Field.
 type selection struct {
 	keys     keys
-	everyRow bool // the key is optional, and no key selects the rows of its table
+	everyRow bool // no key selects the rows of its table
 }
 
 func (f *function) selectionsOf(passed []reflect.Value) []selection {
@@ -30,10 +30,9 @@ func (f *function) selectionsOf(passed []reflect.Value) []selection {
 	}
 
 	for i, d := range f.dependencies {
-		if !d.optional {
+		if d.from != fromArgument {
 			continue
 		}
-		all[i].keys.null = false
 		if all[i].keys.listsNull || !slices.Contains(selectedTables, d.table) {
 			all[i] = selection{everyRow: true}
 		}
@@ -66,6 +65,15 @@ func (f *function) rowsOf(index int, selections []selection, result any) (*rule,
 	return f.rules[index], read
 }
 
+// addRows adds the rows of the dependency at an index to all. A call without a key depends on the rule of that key too, because
+// v0.7.0 has stored and invalidated the results for zero under it.
+func (f *function) addRows(all reads, index int, selections []selection, result any) {
+	all.add(f.rowsOf(index, selections, result))
+	if selections[index].everyRow {
+		all.add(f.rules[index], keys{unknown: true})
+	}
+}
+
 // keysIn returns the keys of a bound dependency in an argument, a result or an element.
 func (d Dependency) keysIn(input any) (read keys) {
 	if isNil(input) {
@@ -78,15 +86,14 @@ func (d Dependency) keysIn(input any) (read keys) {
 	return read
 }
 
-// identifiesRows reports whether the keys of a result cover the rows that could change it. No rule reports the rows in which a
-// key is NULL. A result without any key means that nothing was found, which an insert would change.
-func (f *function) identifiesRows(selections []selection, result any) (identified bool) {
+// identifiesRows reports whether the keys of a result cover the rows that could change it. A result without any key means that
+// nothing was found, which an insert would change.
+func (f *function) identifiesRows(selections []selection, result any) bool {
 	for i, d := range f.dependencies {
 		_, read := f.rowsOf(i, selections, result)
-		if d.from == fromArgument && read.null {
-			return false
+		if d.coversInserts() || read.nonZero {
+			return true
 		}
-		identified = identified || d.coversInserts() || read.nonZero
 	}
-	return identified
+	return false
 }

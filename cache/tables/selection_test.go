@@ -70,14 +70,13 @@ func TestField_DependsOnTheFieldsThatAreSetOrOnTheWholeTable(t *testing.T) {
 	}
 }
 
-// Only the first signature was accepted by v0.6.0, where zero is a key.
 func TestField_ThatIsZeroInAPlainFilterDependsOnTheWholeTable(t *testing.T) {
 	type plain struct{ Team int64 }
 	inWorld(t, func(t *testing.T, w *world) {
 		team := tables.Field("users", "team_id", func(p plain) int64 { return p.Team })
 		list := func(p plain) ([]*user, error) { return w.ofTeam(p.Team) }
 		set := w.newSet(cache.Config{})
-		former := tables.Wrap(set, "former", list, team)
+		single := tables.Wrap(set, "single", list, team)
 		total := tables.Wrap(set, "total", func(p plain) ([]*user, int, error) {
 			users, err := list(p)
 			return users, len(users), err
@@ -88,7 +87,7 @@ func TestField_ThatIsZeroInAPlainFilterDependsOnTheWholeTable(t *testing.T) {
 		copied := tables.Wrap(set, "copied", list, team, tables.Copy((*cart).clone))
 		w.start(set)
 		for name, read := range map[string]func(plain){
-			"former":  func(p plain) { _, _ = former(p) },
+			"single":  func(p plain) { _, _ = single(p) },
 			"total":   func(p plain) { _, _, _ = total(p) },
 			"many":    func(p plain) { _, _ = many(p, 1, 2, 3) },
 			"pointer": func(p plain) { _, _ = pointer(p, nil) },
@@ -99,7 +98,7 @@ func TestField_ThatIsZeroInAPlainFilterDependsOnTheWholeTable(t *testing.T) {
 			w.counting(unset)
 			w.counting(seven)
 			w.commit(set, 3, &user{ID: 3, Team: 9, Name: name})
-			if reloaded := w.counting(unset) == 1; reloaded != (name != "former") || w.counting(seven) != 0 {
+			if reloaded := w.counting(unset) == 1; !reloaded || w.counting(seven) != 0 {
 				t.Errorf("%s: the call without a key was reloaded: %t", name, reloaded)
 			}
 		}

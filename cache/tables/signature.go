@@ -20,7 +20,6 @@ type signature struct {
 	arguments    []reflect.Type // without the context
 	argumentKeys []*keyFunc     // one for each argument; nil if it is compared by value
 	maxBytes     int            // of their text
-	zeroIsKey    bool           // otherwise the keys of Key and Field are optional
 
 	values []reflect.Type // that are returned before the error
 	result reflect.Type   // see results.go
@@ -44,20 +43,10 @@ func signatureOf(fn reflect.Value, with settings) (s signature, err error) {
 	s.values = slices.Collect(t.Outs())[:last]
 	s.result = resultType(s.values)
 
-	s.zeroIsKey = s.isFormer(with)
-
 	if err := s.setKeyFuncs(with.keyFuncs); err != nil {
 		return s, err
 	}
 	return s, errlist.Join(s.checkArguments(), s.setCopier(with.copyFuncs))
-}
-
-// isFormer reports whether v0.6.0 accepted a function, whose keys must keep their meaning.
-func (s *signature) isFormer(with settings) bool {
-	const formerArguments = 3
-	hasReferences := slices.ContainsFunc(s.arguments, func(t reflect.Type) bool { return !byvalue.Plain(t) })
-	hasFuncs := len(with.keyFuncs)+len(with.copyFuncs) > 0
-	return len(s.arguments) <= formerArguments && len(s.values) == 1 && !hasReferences && !hasFuncs
 }
 
 func (s *signature) setKeyFuncs(funcs []*keyFunc) error {

@@ -53,7 +53,7 @@ type function struct {
 	name       string
 	original   reflect.Value
 	rules      []*rule                       // one for each dependency
-	tableRules []*rule                       // the same for the whole table; nil unless the dependency is optional
+	tableRules []*rule                       // the same for the whole table; nil unless the dependency is a Key or Field
 	known      *knownArguments               // apart, so that its cleanups do not keep the function alive
 	lends      atomic.Bool                   // a load uses the arguments and the context values of its caller, who waits for it
 	ignored    atomic.Pointer[ignoredFields] // each is immutable

@@ -30,7 +30,7 @@ func sameContent(before, after reflect.Value, depth int) bool {
 	case !before.IsValid() || depth >= maxDepth:
 		return true
 	case !after.IsValid():
-		return empty(before)
+		return Empty(before)
 	case isNumber(before) || isNumber(after):
 		return isNumber(before) && isNumber(after) && sameNumber(before, after)
 	case before.Type() == timeType && after.Type() == timeType:

@@ -9,9 +9,6 @@
 // each heartbeat publishes an overdue buffer before itself. On a cluster, each primary has a buffer, because a second command would
 // be lost with a dying writer, and the marks take the place of the heartbeats.
 //
-// Buses that understand merged messages also subscribe to a second channel. Equal numbers of receivers on both show that no older
-// release is listening.
-//
 // Sharded pub/sub is not used. A script can SPUBLISH only on its own node, so each process would need a subscription to every
 // primary, and would have a gap on each slot migration.
 package merge
@@ -58,9 +55,6 @@ var mergeLua string
 
 // Library has the functions that take a route.
 var Library = lua.Library{}.With(constants, mergeLua)
-
-// Lua defines all of them, for tests that add their own code.
-var Lua = lua.Library{}.With(constants).Link(mergeLua)
 
 // MaxWindow is the longest window. A buffer of that age is overdue for every process.
 const MaxWindow = 50 * time.Millisecond

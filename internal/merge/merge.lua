@@ -10,7 +10,7 @@ local function parseRoute(route)
   return string.sub(names, 1, length + 0), string.sub(names, length + 1), window + 0
 end
 
--- Appends to a buffer with a command that the ACL of every release allows. Returns the new size, or an error.
+-- Appends to a buffer with a command that the documented ACL allows. Returns the new size, or an error.
 local function append(buffer, text)
   local size = redis.pcall('SETRANGE', buffer, 0, '')
   return failed(size) and size or redis.pcall('SETRANGE', buffer, size, text)

@@ -49,7 +49,7 @@ func sharedBus(t *testing.T) *bus {
 // publish calls the Lua function at a time, and returns its error text.
 func (b *bus) publish(message string, window, at time.Duration) string {
 	b.t.Helper()
-	script := merge.Lua + "return publish(ARGV[1], ARGV[2], ARGV[3] + 0)"
+	script := merge.Library.Link("return publish(ARGV[1], ARGV[2], ARGV[3] + 0)")
 	why, err := b.rdb.Eval(b.t.Context(), script, nil, merge.Route(b.channel, b.buffer, window), message, at.Microseconds()).Text()
 	if err != nil {
 		b.t.Fatal(err)

@@ -17,16 +17,3 @@ var (
 func HasPassword(address string) bool {
 	return password.MatchString(strings.TrimPrefix(address, sshScheme.FindString(address)))
 }
-
-// IsSSH reports whether an address is the URL of an SSH tunnel.
-func IsSSH(address string) bool { return sshScheme.MatchString(address) }
-
-// Hide replaces the text of an error that may quote a password.
-func Hide(err error) error { return &hiddenError{err} }
-
-type hiddenError struct{ cause error }
-
-func (e *hiddenError) Unwrap() error { return e.cause }
-func (e *hiddenError) Error() string {
-	return "the connection failed; the error is not shown, because the address contains a password"
-}

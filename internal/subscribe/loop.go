@@ -234,7 +234,7 @@ func (l *Loop) receive(ctx context.Context, c *connection) {
 	for {
 		received, err := pubsub.ReceiveTimeout(ctx, noTimeout)
 		if err != nil {
-			c.end(CauseError, l.topology.Hide(err))
+			c.end(CauseError, err)
 			return
 		}
 		if !l.handle(c, received) {

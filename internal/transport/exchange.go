@@ -36,13 +36,7 @@ func (r *Runner) send(ctx context.Context, timeout time.Duration, cmds []*Comman
 // commands that must not run twice always get.
 func (r *Runner) attempt(ctx context.Context, timeout time.Duration, cmds []*Command, verified bool) error {
 	r.trips.Add(1)
-	err := r.exchange(ctx, cmds, timeout, verified)
-	if r.topology.secretAddress {
-		for _, c := range cmds {
-			c.SetErr(r.topology.Hide(c.Err()))
-		}
-	}
-	return r.topology.Hide(err)
+	return r.exchange(ctx, cmds, timeout, verified)
 }
 
 func (r *Runner) exchange(ctx context.Context, cmds []*Command, timeout time.Duration, verified bool) error {

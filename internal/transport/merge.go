@@ -39,12 +39,6 @@ func (c *Client) MergeScripts(prefix string) {
 	c.root.merger.prefix = prefix
 }
 
-// MergingKnown reports whether the survey that MergeScripts needs has a current result.
-func (c *Client) MergingKnown() bool {
-	_, known := c.Topology().MultiKey.Known()
-	return known
-}
-
 // mergeable reports whether there are enough commands to merge, and all call the same script, which allows that.
 func mergeable(cmds []*Command) bool {
 	script := cmds[0].script

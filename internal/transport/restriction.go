@@ -54,6 +54,8 @@ func Diagnose(err error) (Restriction, bool) {
 	switch message := strings.ToLower(err.Error()); {
 	case strings.Contains(message, "misconf "):
 		return cannotPersist, true
+	case message == "err syntax error": // of SET with NX and GET
+		return TooOld, true
 	case strings.Contains(message, "subscribe") && (strings.Contains(message, "unknown command") || strings.Contains(message, "unsupported command")):
 		return NoPubSub, true
 	}

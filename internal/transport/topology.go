@@ -6,8 +6,6 @@ import (
 	"time"
 
 	"github.com/redis/go-redis/v9"
-
-	"github.com/go-nearside/nearside/internal/option"
 )
 
 // Topology describes the server behind a go-redis client. If the client is a wrapper that hides its
@@ -27,25 +25,12 @@ type Topology struct {
 	MultiKey MultiKey
 
 	// client is a redis.UniversalClient. Neither a field nor a method may have that type; see [Calls].
-	client        any
-	secretAddress bool // see Hide
-}
-
-// Hide replaces the text of an error of go-redis that may come from the dialer, if the client's address has a password.
-func (t *Topology) Hide(err error) error {
-	if !t.secretAddress || isReply(err) {
-		return err
-	}
-	switch err {
-	case context.Canceled, context.DeadlineExceeded, redis.ErrClosed, redis.ErrPoolTimeout, redis.ErrPoolExhausted:
-		return err
-	}
-	return option.Hide(err)
+	client any
 }
 
 // TopologyOf returns a new description of a client's server, without contacting it.
 func TopologyOf(rdb redis.UniversalClient) *Topology {
-	t := &Topology{client: rdb, secretAddress: hasSecretAddress(rdb)}
+	t := &Topology{client: rdb}
 	_, t.SingleAddress = rdb.(*redis.Client)
 	_, t.Clustered = rdb.(*redis.ClusterClient)
 	switch c := rdb.(type) {

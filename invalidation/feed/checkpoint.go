@@ -14,7 +14,7 @@ import (
 )
 
 // A source with one consumer at a time, such as a PostgreSQL slot, must know which targets the previous
-// consumer covered: an older release may have consumed a table's changes without a rule for them, or the
+// consumer covered: the previous deployment may have consumed a table's changes without a rule for them, or the
 // table may have been unpublished. Redis therefore stores a checkpoint with the table state of each target
 // that was followed continuously. A target with a missing or mismatched entry is invalidated completely, so
 // losing the checkpoint only costs an InvalidateAll.

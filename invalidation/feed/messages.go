@@ -12,7 +12,7 @@ import (
 )
 
 // The keys of a message are its kind, Position.Log and Position.Offset. An announcement continues with a digest of each
-// of the reader's targets. Older releases do not subscribe to the name.
+// of the reader's targets.
 const (
 	requestKind      = "request"
 	announcementKind = "reached"

@@ -54,7 +54,7 @@ func (o Options) normalized() Options {
 	return Options{Columns: sorted(o.Columns), Ignore: sorted(o.Ignore), Keys: sorted(o.Keys), Version: o.Version}
 }
 
-// fingerprint identifies normalized options. It is empty for the defaults, which is how older releases name all rules.
+// fingerprint identifies normalized options. It is empty for the defaults, so that the stored checkpoints of such rules stay valid.
 func (o Options) fingerprint() string {
 	if !o.filters() && len(o.Keys) == 0 && o.Version == "" {
 		return ""

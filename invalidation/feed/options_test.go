@@ -62,7 +62,7 @@ func TestOptions_IdentifyTheRuleInCheckpoints(t *testing.T) {
 		return sink.Targets()[0]
 	}
 	if got := targetOf(feed.Options{}); got != "rows > nearside, tags (local)" {
-		t.Errorf("the name without options is %q, which older releases would not recognize", got)
+		t.Errorf("the name without options is %q, which stored checkpoints do not have", got)
 	}
 	if targetOf(feed.Options{Columns: []string{"a", "b"}}) != targetOf(feed.Options{Columns: []string{"b", "a", "a"}}) {
 		t.Error("the order of the columns matters")

@@ -28,7 +28,7 @@ func parseConnString(text string, hooked bool) (*pgx.ConnConfig, error) {
 	if hasStrayPassword(text, parsed, hooked) {
 		return nil, refuseConnString("a part of the password seems to be in another setting")
 	}
-	return parsed, nil
+	return parsed, checkHosts(parsed)
 }
 
 func refuseConnString(cause string) *cache.ConfigError {
@@ -72,11 +72,24 @@ func hasStrayPassword(text string, config *pgx.ConnConfig, hooked bool) bool {
 	names := slices.Collect(maps.Keys(config.RuntimeParams))
 	values := slices.Collect(maps.Values(config.RuntimeParams))
 	values = append(values, config.User, config.Database, config.Host)
-	isSocket := strings.HasPrefix(config.Host, "/") || strings.HasPrefix(config.Host, "@")
-	isTunnel := hooked && !twoAtSigns.MatchString(text) // such as user@bastion; see hideHost
-	inHost := !isSocket && !isTunnel && strings.Contains(config.Host, "@")
+	isTunnel := hooked && !twoAtSigns.MatchString(text) // such as user@bastion
+	inHost := !isSocket(config.Host) && !isTunnel && strings.Contains(config.Host, "@")
 	inSetting := slices.ContainsFunc(names, malformedName.MatchString) || slices.ContainsFunc(values, strayPassword.MatchString)
 	return unescapedURL.MatchString(text) || inHost || inSetting
+}
+
+func isSocket(host string) bool { return strings.HasPrefix(host, "/") || strings.HasPrefix(host, "@") }
+
+// checkHosts refuses a host with a password, such as that of a tunnel, because the errors of a connection would quote it.
+func checkHosts(config *pgx.ConnConfig) error {
+	hosts := []string{config.Host}
+	for _, fallback := range config.Fallbacks {
+		hosts = append(hosts, fallback.Host)
+	}
+	if slices.ContainsFunc(hosts, func(host string) bool { return !isSocket(host) && option.HasPassword(host) }) {
+		return &cache.ConfigError{Field: "the host of PostgreSQL", Value: "an address with a password", Remedy: "give the password of a tunnel to its dialer"}
+	}
+	return nil
 }
 
 // connStringError wraps the error of pgx without showing it.
@@ -86,14 +99,3 @@ type connStringError struct {
 }
 
 func (e connStringError) Unwrap() []error { return []error{e.ConfigError, e.cause} }
-
-// hideHost removes the host from the error of a connection, if that is the address of a tunnel with a password.
-func hideHost(config *pgx.ConnConfig, err error) error {
-	if err == nil || !option.HasPassword(config.Host) {
-		return err
-	}
-	if refusal, ok := errors.AsType[*pgconn.PgError](err); ok {
-		return refusal
-	}
-	return option.Hide(err)
-}

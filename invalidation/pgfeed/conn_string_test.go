@@ -3,19 +3,14 @@ package pgfeed_test
 import (
 	"context"
 	"errors"
-	"fmt"
-	"log/slog"
-	"net"
 	"strings"
-	"sync/atomic"
 	"testing"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/go-nearside/nearside/cache"
-	"github.com/go-nearside/nearside/internal/dev/feedtest"
-	"github.com/go-nearside/nearside/internal/dev/redistest"
+	"github.com/go-nearside/nearside/invalidation/feed"
 	"github.com/go-nearside/nearside/invalidation/pgfeed"
 )
 
@@ -70,7 +65,9 @@ func TestNew_AcceptsTheHostOfATunnel(t *testing.T) {
 	for text, accepted := range map[string]bool{
 		"host=deploy@bastion":               true,
 		"host=ssh://deploy@bastion/db":      true,
-		"host=deploy:secret@bastion":        true,
+		"host=deploy:secret@bastion":        false,
+		"host=db,deploy:secret@bastion":     false,
+		"host=wss://proxy/db?auth=secret":   false,
 		"postgres://app:x@y/secret@db/shop": false,
 	} {
 		_, err := pgfeed.New(pgfeed.Config{Slot: "shop", ConnString: text, BeforeConnect: hook})
@@ -80,39 +77,18 @@ func TestNew_AcceptsTheHostOfATunnel(t *testing.T) {
 	}
 }
 
-func TestFeed_HidesThePasswordOfATunnel(t *testing.T) {
+func TestRun_RefusesAHostWithAPasswordFromTheHook(t *testing.T) {
 	w := newWorld(t)
-	direct, err := pgx.ParseConfig(w.postgres.URL)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var up atomic.Bool
 	tunnel := pgfeed.ConnectFunc(func(_ context.Context, config *pgx.ConnConfig) error {
-		config.LookupFunc = func(_ context.Context, host string) ([]string, error) {
-			if !up.Load() {
-				return nil, fmt.Errorf("no tunnel to %s", host)
-			}
-			return []string{net.JoinHostPort(direct.Host, fmt.Sprint(direct.Port))}, nil
-		}
+		config.Host = "deploy:secret@127.0.0.1"
 		return nil
 	})
-	log := new(redistest.Log)
-	f, err := pgfeed.New(pgfeed.Config{
-		ConnString: "host=deploy:secret@bastion user=postgres dbname=postgres sslmode=disable", BeforeConnect: tunnel,
-		Slot: "shop", Logger: slog.New(slog.NewTextHandler(log, nil)),
-	})
+	f, err := pgfeed.New(pgfeed.Config{ConnString: w.postgres.URL, BeforeConnect: tunnel, Slot: "shop"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := w.process(t)
-	pgfeed.Keys(f, "products", p.products, byID)
-	feedtest.Run(t, f)
-
-	feedtest.Eventually(t, "the failure is logged", func() bool { return log.Count("the connection failed") > 0 })
-	up.Store(true)
-	synced(t, f)
-	p.writeAndSync(t, f, 1, func() {})
-	if log.Count("secret") > 0 {
-		t.Errorf("the password is in the log:\n%s", log)
+	pgfeed.Keys(f, "products", w.process(t).products, byID)
+	if err := f.Run(t.Context()); !errors.Is(err, feed.ErrSetup) || strings.Contains(err.Error(), "secret") {
+		t.Errorf("Run returned %v", err)
 	}
 }

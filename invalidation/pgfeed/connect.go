@@ -37,6 +37,9 @@ func (s *source) configure(ctx context.Context) (*pgx.ConnConfig, error) {
 		if err := s.hook.BeforeConnect(ctx, config); err != nil {
 			return nil, fmt.Errorf("Config.BeforeConnect: %w", err)
 		}
+		if err := checkHosts(config); err != nil {
+			return nil, setupError("Config.BeforeConnect: %w", err)
+		}
 	}
 	params := map[string]string{"client_encoding": "UTF8"}
 	maps.Copy(params, config.RuntimeParams)
@@ -54,7 +57,6 @@ func credentialsOf(config *pgx.ConnConfig) login.Credentials {
 
 // loggedIn records the result of a login, and returns its error.
 func (s *source) loggedIn(config *pgx.ConnConfig, err error) error {
-	err = hideHost(config, err)
 	switch {
 	case err == nil:
 		s.logins.Accepted()

@@ -58,7 +58,7 @@ const checkpointEvery = time.Minute
 // invalidated in the meantime.
 func (r *reader) begin(ctx context.Context, position, walEnd uint64) (late []string, err error) {
 	continuous := func(stored, current string) bool {
-		state, inRun, recorded := strings.Cut(stored, "@") // older releases do not record the server
+		state, inRun, recorded := strings.Cut(stored, "@") // checkpoints up to v0.4.0 lack the server
 		return leads(state, current) && (!recorded || r.run.continues(inRun, walEnd))
 	}
 	for {

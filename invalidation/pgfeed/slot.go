@@ -79,7 +79,7 @@ func (s *session) create(ctx context.Context, state slot) error {
 // started is the start time of this process, in ms.
 var started = time.Now().UnixMilli()
 
-// replace terminates a reader that lacks one of this process's targets, such as an older release, which would
+// replace terminates a reader that lacks one of this process's targets, such as the previous deployment, which would
 // consume changes without invalidating them. Readers advertise their targets with shared advisory locks. The
 // process with more targets wins, or else the newer one, so takeovers cannot cycle. The checkpoint then
 // determines which targets to invalidate completely; see follow.
@@ -112,7 +112,7 @@ func (s *session) replace(ctx context.Context, by slot) (done bool, err error) {
 	} else if time.Since(s.lacking) > 4*pollInterval { // until then, it may be creating the slot or exiting
 		finding = &cache.Finding{
 			Severity: cache.SeverityError, What: fmt.Sprintf("another program reads the slot %s and does not invalidate %s", s.slot, strings.Join(lacks, "; ")),
-			Why: "external writes to these tables stay stale until the TTL expires", Do: "stop it if it is an older release; if it is another service, use a separate slot for each",
+			Why: "external writes to these tables stay stale until the TTL expires", Do: "stop it if it is an earlier deployment of this service; if it is another service, use a separate slot for each",
 		}
 		if err != nil {
 			finding.What += ": " + err.Error()

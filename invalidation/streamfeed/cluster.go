@@ -15,10 +15,9 @@ const clusterTimeout = 3 * time.Second
 
 // call runs some of the feed's Redis commands. On a cluster it limits their time and follows failovers.
 func (s *source) call(ctx context.Context, commands func(context.Context) error) error {
-	topology := transport.TopologyOf(s.rdb)
-	cluster := transport.ClusterOf(topology)
+	cluster := transport.ClusterOf(transport.TopologyOf(s.rdb))
 	if cluster == nil {
-		return topology.Hide(commands(ctx))
+		return commands(ctx)
 	}
 	limited, cancel := context.WithTimeout(ctx, clusterTimeout)
 	defer cancel()
@@ -29,14 +28,13 @@ func (s *source) call(ctx context.Context, commands func(context.Context) error)
 	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
 		return transport.ErrBudget
 	}
-	return topology.Hide(err)
+	return err
 }
 
 // execute runs a pipeline. On a cluster it reloads the slot map after a failure, so that the caller's
 // next attempt finds a new master.
 func execute(ctx context.Context, rdb redis.UniversalClient, pipe redis.Pipeliner) error {
-	topology := transport.TopologyOf(rdb)
-	cluster := transport.ClusterOf(topology)
+	cluster := transport.ClusterOf(transport.TopologyOf(rdb))
 	if deadline, limited := ctx.Deadline(); cluster != nil && limited {
 		// A dead master can use up the whole deadline, so the reload must start before the failure.
 		reloadCtx, cancel := context.WithCancel(ctx)
@@ -56,5 +54,5 @@ func execute(ctx context.Context, rdb redis.UniversalClient, pipe redis.Pipeline
 	if cluster != nil && transport.SuggestsFailover(err) {
 		transport.ReloadSlots(ctx, cluster)
 	}
-	return topology.Hide(err)
+	return err
 }

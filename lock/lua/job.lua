@@ -20,7 +20,7 @@ else
   local tolerance = math.floor(period / 10)
   if id then
     start, polls = string.match(redis.call('GET', periodKey) or '', '^' .. id .. ' (%d+) (%d)$')
-    -- Older releases store only the id. One that lies too far ahead belongs to a longer period.
+    -- The records of earlier releases have only the id. One that lies too far ahead belongs to a longer period.
     local shortened = not start and id - t > period
     start, polls = tonumber(start or id - period + tolerance), tonumber(polls or 0)
     local progress = (called - start) / period

@@ -1,7 +1,7 @@
 -- The state of an identity is one string, which has these parts:
 --
 --   slot,kind,unit,n,u,capacity,at,debt[,seen];  for each limit in use; the first six are its id. seen is omitted if it equals at.
---   ~id=from=withheld;                           after a bucket with refunds, with slashes for the commas. Older releases drop it.
+--   ~id=from=withheld;                           after a bucket with refunds, with slashes for the commas.
 --   !total;                                      the total of refunds, if a bucket has had any
 --
 -- Entries in one group are versions of one limit, such as for different plans, and are charged together. A named limit's group is its

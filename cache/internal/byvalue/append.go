@@ -125,7 +125,7 @@ func (e *encoder) time(v reflect.Value) {
 // fixedZone tells a fixed zone from a loaded one with the same name. It occurs nowhere else, because strings are quoted.
 const fixedZone = "\x00"
 
-// AppendStored appends a text as it is part of a Redis key. For Plain types, that is as in v0.6.0.
+// AppendStored appends a text as it is part of a Redis key.
 func AppendStored(dst []byte, text string) []byte {
 	for part := range strings.SplitSeq(text, fixedZone) {
 		dst = append(dst, part...)

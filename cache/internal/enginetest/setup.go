@@ -137,7 +137,7 @@ func (b Batch) Load(ctx context.Context, keys []base.Key) loading.Loaded { retur
 // Func returns a cache's own loader, which calls load for each key in turn.
 func Func[V any](load func(ctx context.Context, key string) (V, error)) loading.Loader {
 	return Batch(func(ctx context.Context, keys []base.Key) loading.Loaded {
-		out := loading.Loaded{Results: make([]loading.Result, len(keys)), Own: true}
+		out := loading.Loaded{Results: make([]loading.Result, len(keys))}
 		for i, key := range keys {
 			value, err := load(ctx, *key.(*string))
 			if err != nil {

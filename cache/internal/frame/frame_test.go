@@ -35,16 +35,11 @@ func TestFrame_RoundTrip(t *testing.T) {
 		func(f *Frame) { f.Kind, f.Payload = KindNegative, "" },
 		func(f *Frame) { f.Kind, f.Payload, f.Key = KindLease, "", "" },
 		func(f *Frame) { f.Payload = strings.Repeat("\x00", 1<<16) },
-		func(f *Frame) { f.Short, f.CompanionOf = true, 0 },
 	} {
 		want := sampleFrame()
 		change(&want)
 		raw := string(want.appendTo(nil))
-		header := headerBytes
-		if want.Short {
-			header = shortHeaderBytes
-		}
-		if len(raw) != header+len(want.Key)+len(want.Payload) {
+		if len(raw) != headerBytes+len(want.Key)+len(want.Payload) {
 			t.Fatalf("a frame of %d bytes", len(raw))
 		}
 		var got Frame
@@ -88,15 +83,15 @@ func FuzzParseFrame(f *testing.F) {
 	f.Add(good)
 	f.Add(good[:len(good)-3])
 	f.Add(good[:headerBytes])
-	sample.Short = true
-	f.Add(string(sample.appendTo(nil)))
+	f.Add(withShortHeader(good))
 	f.Add("")
 	compact := compactSample()
 	f.Add(compact.Text())
 	f.Fuzz(func(t *testing.T, raw string) {
 		var parsed Frame
 		err := parsed.Parse(raw)
-		if err != nil || parsed.Original { // the latter is never written
+		isShort := !parsed.Compact && len(raw) == shortHeaderBytes+len(parsed.Key)+len(parsed.Payload) // which is never written
+		if err != nil || isShort {
 			return
 		}
 		again := string(parsed.appendTo(nil))
@@ -131,7 +126,7 @@ func TestFrame_RejectsFieldsThatContradictEachOther(t *testing.T) {
 
 	for name, raw := range map[string]string{
 		"a tagged layout on a long header": set(text(long), offLayout, layoutTagged),
-		"one on a short header":            set(text(long, func(f *Frame) { f.Short = true }), offLayout, layoutTagged),
+		"one on a short header":            set(withShortHeader(text(long)), offLayout, layoutTagged),
 		"a tagged header without it":       set(tagged, offLayout, '1'),
 		"a longer tagged frame":            tagged + "x",
 		"a large epoch":                    text(long, func(f *Frame) { f.Epoch = MaxEpoch + 1 }),

@@ -85,8 +85,6 @@ func describe(keys []string, cutoffs []store.Cutoff) string {
 		}
 		switch {
 		case cutoffs == nil, cutoffs[i].Covers(store.Unlimited):
-		case cutoffs[i].Extent.Kind == store.OnlyLoaded:
-			texts[i] += "@loaded"
 		case cutoffs[i].Called != 0:
 			texts[i] += "@" + time.Duration(cutoffs[i].Called).Round(time.Millisecond).String()
 		default:

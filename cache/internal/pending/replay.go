@@ -58,9 +58,6 @@ func (q *Queue) Replaying() bool {
 	return q.replaying
 }
 
-// Remembers reports whether a failover could cause a replay.
-func (q *Queue) Remembers() bool { return q.recent.size() > 0 }
-
 // RemembersSince returns the time from which no removal was dropped for lack of room.
 func (q *Queue) RemembersSince() servertime.Client { return q.recent.completeSince() }
 

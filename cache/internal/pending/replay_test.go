@@ -115,7 +115,7 @@ func TestReplay_DoesNotProlongARemoval(t *testing.T) {
 		time.Sleep(time.Minute)
 		f.Replay(0)
 		f.wantIdle()
-		if f.Remembers() {
+		if f.recent.size() > 0 {
 			f.t.Error("the removals are still remembered")
 		}
 	})

@@ -1,7 +1,6 @@
 package rollback
 
 import (
-	"encoding/binary"
 	"io"
 	"testing"
 	"time"
@@ -29,12 +28,6 @@ func (m marks) change(kind string, n int, ago time.Duration) {
 
 func (m marks) stored() map[string]mark {
 	return parseMarks(m.server.Admin().Get(m.t.Context(), m.key).Val())
-}
-
-// markAsOlderRelease adds a mark without touching any other key.
-func (m marks) markAsOlderRelease() {
-	record := binary.BigEndian.AppendUint64([]byte("v0.6.0  "), uint64(time.Now().UnixMicro()))
-	m.put(m.server.Admin().Get(m.t.Context(), m.key).Val() + string(record))
 }
 
 // subscribe makes the mark that follows a subscription, and returns the time before it.
@@ -92,42 +85,16 @@ func TestWatch_TellsWhichKindsOfChangeAreLost(t *testing.T) {
 	}
 }
 
-func TestWatch_TokensProveNothingOnceTheyAreInDoubt(t *testing.T) {
-	for name, doubt := range map[string]func(marks, *process){
-		"v0.6.0 has stored a mark":  func(m marks, _ *process) { m.markAsOlderRelease() },
-		"v0.5.0 has sent a message": func(_ marks, p *process) { p.watch.OlderChanges.Add(1) },
-		"the history was evicted":   func(m marks, _ *process) { m.server.Admin().Del(m.t.Context(), keys.HistoryKey(m.key)) },
-	} {
-		t.Run(name, func(t *testing.T) {
-			m := startedMarks(t)
-			restore := m.save()
-			p := m.process()
-			p.subscribe()
-			doubt(m, p)
-			p.markIntact()
-			restore()
-			if loss := p.find(WentBack); loss.RemovalsFrom != loss.From {
-				t.Errorf("removals are lost from %d, and the data is from %d", loss.RemovalsFrom, loss.From)
-			}
-		})
-	}
-}
-
-// v0.6.0 may have removed a value after the snapshot, and have stopped before its next mark.
-func TestWatch_RemembersAnOlderReleaseForAMinute(t *testing.T) {
+func TestWatch_TokensProveNothingOnceTheHistoryIsEvicted(t *testing.T) {
 	m := startedMarks(t)
-	m.markAsOlderRelease()
-	m.process().markIntact()
-	if loss := m.loseMarksOf(m.process())[0]; loss.RemovalsFrom == Never {
-		t.Error("the older release is forgotten at once")
-	}
-
-	const olderOffset = 40
-	longAgo := binary.BigEndian.AppendUint64(nil, uint64(time.Now().Add(-2*time.Minute).UnixMicro()))
-	m.server.Admin().SetRange(t.Context(), keys.HistoryKey(m.key), olderOffset, string(longAgo))
-	m.process().markIntact()
-	if loss := m.loseMarksOf(m.process())[0]; loss.RemovalsFrom != Never {
-		t.Error("the older release is never forgotten")
+	restore := m.save()
+	p := m.process()
+	p.subscribe()
+	m.server.Admin().Del(t.Context(), keys.HistoryKey(m.key))
+	p.markIntact()
+	restore()
+	if loss := p.find(WentBack); loss.RemovalsFrom != loss.From {
+		t.Errorf("removals are lost from %d, and the data is from %d", loss.RemovalsFrom, loss.From)
 	}
 }
 

@@ -1,7 +1,6 @@
 package rollback
 
 import (
-	"fmt"
 	"testing"
 	"time"
 
@@ -92,43 +91,4 @@ func TestLoss_EachClaimIsVisible(t *testing.T) {
 		seen[claim] = true
 		losses[0].Claim(t.Context())
 	}
-}
-
-func TestLoss_RecordsForAnOlderReleaseLeaveRoomForTheMarks(t *testing.T) {
-	redistest.Slow(t)
-	var caches []string
-	for i := range maxMarks {
-		caches = append(caches, fmt.Sprint(i))
-	}
-	for older, want := range map[bool]int{false: minOlderRecords, true: maxOlderRecords} {
-		t.Run(fmt.Sprint("older release ", older), func(t *testing.T) {
-			m := startedMarks(t)
-			if older {
-				m.markAsOlderRelease()
-			}
-			p := m.process()
-			loss := m.loseMarksOf(p)[0]
-			before := len(m.stored())
-			loss.RecordForOlderRelease(t.Context(), Replayed, caches...)
-			if added := len(m.stored()) - before; added != want {
-				t.Errorf("%d records, want %d", added, want)
-			}
-			if repaired(t, loss, caches[0]) != older {
-				t.Error("such a record must count only beside an older release")
-			}
-			p.markIntact()
-			if (p.sightings.last.olderSeen != 0) != older {
-				t.Error("the records are taken for the marks of an older release")
-			}
-		})
-	}
-}
-
-func TestLoss_RecordDropsNoMarkIfTheServersClockIsAhead(t *testing.T) {
-	m := startedMarks(t)
-	p := m.process()
-	loss := m.loseMarksOf(p)[0]
-	loss.old.last.serverTime += servertime.Server(2 * reuseAfter.Microseconds())
-	loss.RecordForOlderRelease(t.Context(), Replayed, "users")
-	p.markIntact()
 }

@@ -8,7 +8,6 @@ import (
 	"log/slog"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -78,9 +77,8 @@ func (m marks) process() *process {
 	}
 	w := NewWatch(Config{
 		Clock: servertime.NewClock(), Log: slog.New(slog.NewTextHandler(&p.log, nil)), Interval: time.Hour,
-		Keys:         func(context.Context) []string { return []string{m.key} },
-		OlderChanges: new(atomic.Uint64),
-		Send:         send, HeardSince: func() servertime.Client { return 7 }, OnLoss: func(l *Loss) { p.losses = append(p.losses, l) },
+		Keys: func(context.Context) []string { return []string{m.key} },
+		Send: send, HeardSince: func() servertime.Client { return 7 }, OnLoss: func(l *Loss) { p.losses = append(p.losses, l) },
 	})
 	p.primary = w.setKeys(m.t.Context(), []string{m.key}, 0)[0]
 	return p

@@ -41,15 +41,6 @@ type versioned struct {
 
 const testLag = time.Hour
 
-func redisSubject(format Format) func(*testing.T) *subject {
-	return func(t *testing.T) *subject {
-		server := redistest.Shared(t)
-		r := newTestRedis(t, server.Client(t))
-		r.Format = format
-		return &subject{backend: r, send: r.Write.Do, clock: r.Clock, prefix: server.Prefix(t), settle: func() { r.Deletes.Wait(time.Minute) }}
-	}
-}
-
 // conform runs a test on every store.
 func conform(t *testing.T, test func(t *testing.T, s *subject)) {
 	t.Run("Memory", func(t *testing.T) {
@@ -59,15 +50,14 @@ func conform(t *testing.T, test func(t *testing.T, s *subject)) {
 	conformShared(t, test)
 }
 
-// conformShared runs a test on Redis, with each entry format.
+// conformShared runs a test on Redis.
 func conformShared(t *testing.T, test func(t *testing.T, s *subject)) {
-	for name, newSubject := range map[string]func(*testing.T) *subject{
-		"Redis":             redisSubject(""),
-		"Redis, compact":    redisSubject(FormatCompact),
-		"Redis, compatible": redisSubject(FormatCompatible),
-	} {
-		t.Run(name, func(t *testing.T) { test(t, newSubject(t).open(t)) })
-	}
+	t.Run("Redis", func(t *testing.T) {
+		server := redistest.Shared(t)
+		r := newTestRedis(t, server.Client(t))
+		s := &subject{backend: r, send: r.Write.Do, clock: r.Clock, prefix: server.Prefix(t), settle: func() { r.Deletes.Wait(time.Minute) }}
+		test(t, s.open(t))
+	})
 }
 
 // open creates the store.

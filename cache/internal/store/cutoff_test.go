@@ -8,8 +8,6 @@ import (
 	"github.com/go-nearside/nearside/internal/servertime"
 )
 
-var onlyLoadedCutoff = Cutoff{Extent: Extent{Kind: OnlyLoaded}}
-
 func TestCutoff_CoversWhatItDeletes(t *testing.T) {
 	early, late, aged := Cutoff{Extent: UpToTime(5)}, Cutoff{Extent: UpToTime(9)}, Cutoff{Extent: UpToTime(5), Called: 3}
 	equal(t, "a later one", late.Covers(early), true)
@@ -48,8 +46,7 @@ func TestCutoff_DatedUsesTheClockOfTheNode(t *testing.T) {
 
 // Go decides whether a key may be read while its delete is pending, so it must never spare more than the script.
 func TestDelete_SparesOnlyWhatItsCutoffAllows(t *testing.T) {
-	unsigned := func(f *frame.Frame) { f.LeaseExpiry = 0 }
-	const none, onlyLoaded, both = "", "OnlyLoaded", "OnlyLoaded, earlier"
+	const none, earlier = "", "earlier"
 
 	s := newTestStore(t, nil)
 	now := s.now()
@@ -61,23 +58,20 @@ func TestDelete_SparesOnlyWhatItsCutoffAllows(t *testing.T) {
 	cutoffs := []struct {
 		name string
 		Cutoff
-	}{{"none", Cutoff{}}, {"OnlyLoaded", onlyLoadedCutoff}, {"earlier", Cutoff{Extent: UpToTime(now - 2*hour)}}, {"later", Cutoff{Extent: UpToTime(now)}}}
+	}{{"none", Cutoff{}}, {"earlier", Cutoff{Extent: UpToTime(now - 2*hour)}}, {"later", Cutoff{Extent: UpToTime(now)}}}
 
-	for name, test := range map[string]struct{ raw, script, inGo string }{
-		"a loaded value":          {text(), none, none},
-		"a written value":         {text(asWritten), both, both},
-		"a written absence":       {text(asWritten, asNegative), none, none},
-		"a compact loaded value":  {text(asCompact), none, none},
-		"a compact written value": {text(asCompact, asWritten), both, both},
-		"a compact absence":       {text(asCompact, asWritten, asNegative), none, none},
-		"an older release's":      {text(unsigned), onlyLoaded, onlyLoaded},
-		"its absence":             {text(unsigned, asNegative), none, none},
-		"a reader's token":        {text(leasedUntil(LeaseToRead, hour), unsigned), none, none},
-		"a writer's lease":        {text(asLease, leasedUntil(LeaseToWrite, hour)), onlyLoaded, none},
-		"a newer format":          {"\x9fNS5" + strings.Repeat("\x00", 200), onlyLoaded, none},
-		"a short frame":           {text(asWritten)[:90], none, none},
-		"a short compact frame":   {text(asCompact, asWritten)[:compactBytes-1], none, none},
-		"another magic":           {"x" + text(asWritten)[1:], none, none},
+	for name, test := range map[string]struct{ raw, sparedBy string }{
+		"a loaded value":          {text(), none},
+		"a written value":         {text(asWritten), earlier},
+		"a written absence":       {text(asWritten, asNegative), none},
+		"a compact loaded value":  {text(asCompact), none},
+		"a compact written value": {text(asCompact, asWritten), earlier},
+		"a compact absence":       {text(asCompact, asWritten, asNegative), none},
+		"a writer's lease":        {text(asLease, leasedUntil(LeaseToWrite, hour)), none},
+		"a newer format":          {"\x9fNS5" + strings.Repeat("\x00", 200), none},
+		"a short frame":           {text(asWritten)[:90], none},
+		"a short compact frame":   {text(asCompact, asWritten)[:compactBytes-1], none},
+		"another magic":           {"x" + text(asWritten)[1:], none},
 	} {
 		var script, inGo []string
 		f, err := parseFrame(test.raw)
@@ -91,12 +85,12 @@ func TestDelete_SparesOnlyWhatItsCutoffAllows(t *testing.T) {
 				inGo = append(inGo, cutoff.name)
 			}
 		}
-		equal(t, name+", in the script", strings.Join(script, ", "), test.script)
-		equal(t, name+", in Go", strings.Join(inGo, ", "), test.inGo)
+		equal(t, name+", in the script", strings.Join(script, ", "), test.sparedBy)
+		equal(t, name+", in Go", strings.Join(inGo, ", "), test.sparedBy)
 	}
 
 	s.putList(s.Prefix + "k")
-	s.mustDelete([]Cutoff{onlyLoadedCutoff}, "k")
+	s.mustDelete([]Cutoff{{Extent: UpToTime(now)}}, "k")
 	equal(t, "a list is left", s.exists("k"), false)
 }
 

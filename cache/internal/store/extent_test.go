@@ -7,8 +7,8 @@ import (
 
 func TestExtent_IncludesTheNarrowerOnes(t *testing.T) {
 	for _, ascending := range [][]Extent{
-		{{}, {Kind: OnlyLoaded}, UpToTime(1), UpToTime(5), {Kind: Everything}},
-		{{}, {Kind: OnlyLoaded}, UpToNumber(1), UpToNumber(5), {Kind: Everything}},
+		{{}, UpToTime(1), UpToTime(5), {Kind: Everything}},
+		{{}, UpToNumber(1), UpToNumber(5), {Kind: Everything}},
 	} {
 		for i, a := range ascending {
 			for j, b := range ascending {
@@ -25,23 +25,19 @@ func TestExtent_IncludesTheNarrowerOnes(t *testing.T) {
 // Other releases send and read these numbers.
 func TestExtent_KeepsItsCodesInMessages(t *testing.T) {
 	id := idPrefix + string(AppendID(nil, 7))
-	onlyLoaded := Removal{Extent: Extent{Kind: OnlyLoaded}}
 	for name, test := range map[string]struct {
 		keys   []string
 		detail uint64
 		want   Removal
 	}{
-		"an older release":   {[]string{"k"}, 0, onlyLoaded},
-		"loaded entries":     {[]string{"k"}, 1, onlyLoaded},
-		"those and an id":    {[]string{"k", id}, 1, Removal{Extent: onlyLoaded.Extent, ID: 7}},
+		"Bus.Publish":        {[]string{"k"}, 0, Removal{}},
 		"nothing":            {[]string{"k", blankID}, 2, Removal{}},
 		"nothing in any key": {nil, 2, Removal{}},
-		"a write of v0.6.0":  {[]string{"k"}, 2, Removal{ID: unrecordedToken}},
 		"only a token":       {[]string{"k", id}, 2, Removal{ID: 7}},
 		"a time":             {[]string{"k"}, 9, Removal{Extent: UpToTime(9)}},
 		"a time and an id":   {[]string{"k", id}, 9, Removal{Extent: UpToTime(9), ID: 7}},
 		"an epoch":           {nil, 9, Removal{Extent: UpToNumber(9)}},
-		"an impossible time": {[]string{"k"}, 1<<53 + 1, onlyLoaded},
+		"an impossible time": {[]string{"k"}, 1<<53 + 1, Removal{}},
 	} {
 		keys, got := ParseRemoval(test.keys, test.detail)
 		equal(t, name, got, test.want)
@@ -49,8 +45,8 @@ func TestExtent_KeepsItsCodesInMessages(t *testing.T) {
 	}
 
 	const zeros = "\x00\x00\x00\x00\x00\x00\x00"
-	repairs := ParseRepairs([]string{zeros + "\x01k", zeros + "\x09k", zeros + "\x09", zeros})
-	if want := []Repair{{"k", onlyLoaded.Extent}, {"k", UpToTime(9)}, {"", UpToNumber(9)}}; !slices.Equal(repairs, want) {
+	repairs := ParseRepairs([]string{zeros + "\x09k", zeros + "\x09", zeros})
+	if want := []Repair{{"k", UpToTime(9)}, {"", UpToNumber(9)}}; !slices.Equal(repairs, want) {
 		t.Errorf("the repairs are %v, want %v", repairs, want)
 	}
 }

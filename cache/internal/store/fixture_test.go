@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"maps"
 	"reflect"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -36,6 +37,8 @@ type testStore struct {
 	server *redistest.Server
 	stale  time.Duration // of its fills
 	faults *faults
+
+	padding string // follows each value that it stores
 }
 
 // format is the format in which a testStore writes entries.
@@ -44,21 +47,34 @@ type format string
 const (
 	formatCompact format = "Compact"
 	formatLong    format = "Long"
-	formatShort   format = "Short"
 )
 
 func inEachFormat(t *testing.T, test func(t *testing.T, in format)) {
-	for _, in := range []format{formatCompact, formatLong, formatShort} {
+	for _, in := range []format{formatCompact, formatLong} {
 		t.Run(string(in), func(t *testing.T) { test(t, in) })
 	}
 }
 
-// write makes the store behave as if it had just seen an entry of a release that has no later format.
+// write selects the format of the store's values, which depends on their size.
 func (t *testStore) write(in format) *testStore {
-	if in != formatCompact {
-		t.redis.observeWriter(&frame.Frame{LoadedAt: servertime.FromWall(time.Now()), Original: in == formatShort}, servertime.Reading{})
+	if in == formatLong {
+		t.padding = strings.Repeat(" ", frame.MaxCompactPayload)
 	}
 	return t
+}
+
+func (t *testStore) Fill(ctx context.Context, fills []*Fill, done func(from, to int)) {
+	for _, f := range fills {
+		f.Payload = append(f.Payload, t.padding...)
+	}
+	t.redisStore.Fill(ctx, fills, done)
+}
+
+func (t *testStore) Swap(ctx context.Context, swaps []*Swap) {
+	for _, w := range swaps {
+		w.Payload = append(w.Payload, t.padding...)
+	}
+	t.redisStore.Swap(ctx, swaps)
 }
 
 // newTestRedis returns a backend that fails the test on any Redis error.
@@ -94,7 +110,6 @@ func newTestStoreOn(t testing.TB, server *redistest.Server, change func(*Setting
 	hook, rdb := new(faults), server.Client(t)
 	rdb.AddHook(hook)
 	s := newTestRedis(t, rdb).NewStore(settings).(*redisStore)
-	s.compactInUse.Store(true)
 	return &testStore{redisStore: s, t: t, server: server, faults: hook}
 }
 
@@ -122,6 +137,7 @@ func (t *testStore) stored(key string) (f frame.Frame) {
 	if err != nil {
 		t.t.Fatal(err)
 	}
+	f.Payload = strings.TrimSuffix(f.Payload, t.padding)
 	return f
 }
 
@@ -187,8 +203,6 @@ const (
 	layoutTagged, layoutLeased                                       = '2', '4'
 
 	writtenPrefix = 0xff57 << 48
-	// unnoticed is the signature frame.NoOlderRelease in the field that holds it.
-	unnoticed = servertime.Server(frame.NoOlderRelease)
 )
 
 var sectionCount = byte(frame.LuaConstants.Numbers["SECTION_COUNT"])
@@ -201,11 +215,11 @@ func parseFrame(raw string) (f frame.Frame, err error) {
 // hour is in the unit of the server's clock.
 const hour = servertime.Server(time.Hour / time.Microsecond)
 
-// frame returns a loaded value of this release that is an hour old, is fresh for another, and stale for a third.
+// frame returns a loaded value that is an hour old, is fresh for another, and stale for a third.
 func (t *testStore) frame(key string, changes ...func(*frame.Frame)) frame.Frame {
 	now := t.now()
 	f := t.newFrame(&Request{Epoch: 1}, t.Prefix+key)
-	f.Kind, f.Payload, f.Fill, f.LeaseExpiry = frame.KindValue, "value", 7, unnoticed
+	f.Kind, f.Payload, f.Fill, f.LeaseExpiry = frame.KindValue, "value", 7, frame.Unused
 	f.LoadedAt, f.FreshUntil, f.Expires = now-hour, now+hour, now+2*hour
 	for _, change := range changes {
 		change(&f)
@@ -282,7 +296,7 @@ func leasedUntil(mode LeaseMode, end servertime.Server) func(*frame.Frame) {
 
 // asLease makes it a lease frame whose TTL covers that of put.
 func asLease(f *frame.Frame) {
-	f.Kind, f.Payload, f.FreshUntil, f.Expires = frame.KindLease, "", 24*hour, unnoticed
+	f.Kind, f.Payload, f.FreshUntil, f.Expires = frame.KindLease, "", 24*hour, frame.Unused
 }
 
 func longLeases(s *Settings) { s.LeaseTTL = 10 * time.Hour }

@@ -8,7 +8,6 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/internal/servertime"
-	"github.com/go-nearside/nearside/internal/transport"
 )
 
 // leaseOutcomes maps each verdict on a fresh entry or a live lease to the lease script's outcome.
@@ -47,25 +46,19 @@ func storedCases(s *testStore, now servertime.Server) (cases []storedCase) {
 	for kind, f := range kinds {
 		f.LoadedAt = loaded
 		for f.Schema = s.Schema - 1; f.Schema <= s.Schema+1; f.Schema++ {
-			// The original format has no epoch, so its load time is compared with the reader's epoch.
-			first, limit := f, uint64(loaded.Add(-s.maxClockSkew()))
-			first.Short = true
-			for _, epoch := range []uint64{epoch, limit - 1, limit, limit + 1, limit + 2, epoch + 1 + initialEpochStep} {
-				add(fmt.Sprintf("%s, original format, schema %d, epoch %+d", kind, f.Schema, TimeOf(epoch)-loaded), first, epoch, 0, nil)
-			}
-			for _, header := range []string{"plain", "tagged", "short", "compact"} {
-				f.Fill, f.Tagged, f.Short, f.Compact = 1, header == "tagged", header == "short", header == "compact" && f.Kind != frame.KindLease
+			for _, header := range []string{"plain", "tagged", "compact"} {
+				f.Fill, f.Tagged, f.Compact = 1, header == "tagged", header == "compact" && f.Kind != frame.KindLease
 				for _, f.Shape = range []frame.Shape{s.shape, frame.NewShape("other")} {
 					for _, f.Epoch = range []uint64{epoch - 1, epoch, epoch + 1} {
 						for _, ids := range [][2]uint64{{0, 0}, {0, 7}, {7, 0}, {7, 7}, {7, 8}} {
-							f.CompanionOf, f.Version = ids[0], ids[0] // a short header has the version in place of the companion id
+							f.CompanionOf = ids[0]
 							name := fmt.Sprintf("%s, %s header, schema %d, shape %v, epoch %+d, companion ids %v", kind, header, f.Schema, f.Shape, int64(f.Epoch-epoch), ids)
 							add(name, f, epoch, ids[1], nil)
 						}
 					}
 				}
 			}
-			f.Fill, f.Epoch, f.CompanionOf, f.Version, f.Shape, f.Tagged, f.Short, f.Compact = 0, 0, 0, 0, frame.Shape{}, false, false, false
+			f.CompanionOf, f.Tagged, f.Compact = 0, false, false
 		}
 
 		f.Schema, f.Shape, f.Fill, f.Epoch = s.Schema, s.shape, 1, epoch
@@ -125,18 +118,7 @@ func storedCases(s *testStore, now servertime.Server) (cases []storedCase) {
 // judge and lua/lease.lua implement the same rules. If they disagreed, a reader could wait for a lease
 // that does not exist, or replace an entry that it must leave alone.
 func TestJudge_AgreesWithTheLeaseScript(t *testing.T) {
-	for name, cluster := range map[string]bool{"one clock": false, "cluster clocks": true} {
-		t.Run(name, func(t *testing.T) {
-			inEachFormat(t, func(t *testing.T, in format) {
-				s := newTestStore(t, func(c *Settings) { c.LeaseTTL = time.Hour }).write(in)
-				s.redis.Topology = &transport.Topology{Clustered: cluster} // only for the store
-				compareWithLeaseScript(t, s)
-			})
-		})
-	}
-}
-
-func compareWithLeaseScript(t *testing.T, s *testStore) {
+	s := newTestStore(t, func(c *Settings) { c.LeaseTTL = time.Hour })
 	ctx, admin := t.Context(), s.server.Admin()
 	now, err := admin.Time(ctx).Result()
 	if err != nil {

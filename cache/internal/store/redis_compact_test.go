@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/frame"
-	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/internal/servertime"
 )
 
@@ -89,100 +88,6 @@ func TestCompact_LeaseHeaderMatchesTheEntry(t *testing.T) {
 			if ttl := admin.TTL(ctx, want.Key).Val(); ttl < 50*time.Minute {
 				t.Errorf("%s: the key expires in %v", name, ttl)
 			}
-		}
-	}
-}
-
-func TestCompact_IsNotWrittenWhileOlderReleasesAre(t *testing.T) {
-	const day = 24 * time.Hour
-	writes := func(s *testStore, key string) frame.Frame {
-		t.Helper()
-		r := s.is(s.ask(LeaseToRead, key), StateGranted, key)
-		f := &Fill{Request: r, Entry: &local.Entry{Origin: 1}, Payload: []byte("v"), TTL: time.Hour}
-		if s.Fill(t.Context(), []*Fill{f}, func(int, int) {}); f.Err != nil {
-			t.Fatal(f.Err)
-		}
-		return s.stored(key)
-	}
-	// process returns another process of the same fleet, which has read a key at some time from now.
-	process := func(s *testStore, key string, after time.Duration) *testStore {
-		other := newTestStore(t, func(c *Settings) { c.Layout = s.Layout })
-		now := other.redis.Clock.Now()
-		other.redis.Clock.Observe(servertime.FromWall(time.Now().Add(after)), now, now)
-		other.Read(t.Context(), []*Request{{Physical: s.Prefix + key, Epoch: 1}}, ReadOptions{})
-		return other
-	}
-	for name, c := range map[string]struct {
-		stored  frame.Frame
-		age     time.Duration
-		compact bool
-	}{
-		"a recent value":      {frame.Frame{Kind: frame.KindValue}, 6 * day, false},
-		"the first release":   {frame.Frame{Kind: frame.KindValue, Short: true}, time.Minute, false},
-		"an old value":        {frame.Frame{Kind: frame.KindValue}, 8 * day, false},
-		"a recent signature":  {frame.Frame{Kind: frame.KindValue, LeaseExpiry: servertime.Server(time.Now().Add(-6 * day).Unix())}, 0, false},
-		"an old signature":    {frame.Frame{Kind: frame.KindValue, LeaseExpiry: servertime.Server(time.Now().Add(-8 * day).Unix())}, 0, true},
-		"a lease":             {frame.Frame{Kind: frame.KindLease, Lease: LeaseToRead.newToken()}, 0, false},
-		"our own value":       {frame.Frame{Kind: frame.KindValue, LeaseExpiry: unnoticed}, 0, true},
-		"our own lease":       {frame.Frame{Kind: frame.KindLease, Lease: LeaseToRead.newToken(), Expires: unnoticed}, 0, true},
-		"a value under lease": {frame.Frame{Kind: frame.KindValue, Lease: LeaseToRead.newToken(), LeaseExpiry: frame.FarFuture}, 0, true},
-	} {
-		t.Run(name, func(t *testing.T) {
-			s := newTestStore(t, nil)
-			f := c.stored
-			f.Key, f.Shape, f.Schema, f.Epoch, f.LoadedAt = s.Prefix+"seen", s.shape, s.Schema, 1, servertime.FromWall(time.Now().Add(-c.age))
-			if f.Short {
-				f.Epoch = 0
-			}
-			s.server.Admin().Set(t.Context(), f.Key, f.Text(), time.Minute)
-			witness := process(s, "seen", 0)
-			if got := writes(witness, "first").Compact; got != c.compact {
-				t.Errorf("the process that saw it writes compact entries: %v", got)
-			}
-
-			// A process that sees only the entries of the first one learns the same time, not a later one.
-			next := process(s, "first", time.Hour)
-			if got := writes(next, "second"); got.Compact != c.compact || got.Short != f.Short {
-				t.Errorf("the next process writes %+v", got)
-			}
-			if passed, learned := signatureFor(witness.redis, f), signatureFor(next.redis, f); !c.compact && learned != passed {
-				t.Errorf("the next process has the signature %d after %d", learned, passed)
-			}
-		})
-	}
-}
-
-// A clock that was ahead must not prolong the older formats.
-func TestCompact_SignatureFromTheFutureIsLimitedToThePresent(t *testing.T) {
-	const second = 1_800_000_000
-	now := servertime.Reading{Known: true, Latest: second*1e6 + 999_999}
-	for signature, want := range map[servertime.Server]servertime.Server{second - 1: second - 1, second: second, second + 1: second, second + 3600: second} {
-		var r Redis
-		f := frame.Frame{Kind: frame.KindValue, LeaseExpiry: signature}
-		r.observeWriter(&f, now)
-		if got := signatureFor(&r, f); got != frame.Signature(want) {
-			t.Errorf("the signature %d is passed on as %d, want %d", signature, got, want)
-		}
-	}
-}
-
-func TestCompact_FollowsTheConfiguredFormat(t *testing.T) {
-	for format, want := range map[Format][3]bool{"auto": {true, false, false}, FormatCompact: {true, true, true}, FormatCompatible: {}} {
-		s := newTestStore(t, nil)
-		s.redis.Format = format
-		compact := func(mode LeaseMode, key string) bool {
-			if err := s.fill("value", s.ask(mode, key)); err != nil {
-				t.Fatal(err)
-			}
-			return s.stored(key).Compact
-		}
-		loaded, written := compact(LeaseToRead, "loaded"), compact(LeaseToWrite, "written")
-		if s.Read(t.Context(), []*Request{{Physical: s.Prefix + "written", Epoch: 1}}, ReadOptions{}); s.redis.olderRelease.Load() != 0 {
-			t.Errorf("%s: the store mistook its own entry for that of an older release", format)
-		}
-		s.write(formatLong)
-		if got := [3]bool{loaded, written, compact(LeaseToRead, "during a rollout")}; got != want {
-			t.Errorf("%s: compact if loaded, if written and during a rollout: %v, want %v", format, got, want)
 		}
 	}
 }

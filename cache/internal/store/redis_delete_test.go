@@ -127,7 +127,7 @@ func TestScripts_FailIfTheyMayNotReadTheirKey(t *testing.T) {
 	s.is(s.ask(LeaseToWrite, "k"), StateUnknown, "a lease")
 	withEachFillScript(s, func(fill func(*Request, func(*Fill)) *Fill) { fails("a fill", fill(lease, func(*Fill) {}).Err) })
 	fails("a swap", s.swapTo(absent, func(*Swap) {}).Err)
-	outcomes, _ := s.Delete(t.Context(), s.redis.Write.Do, s.physical("k"), []Cutoff{onlyLoadedCutoff})
+	outcomes, _ := s.Delete(t.Context(), s.redis.Write.Do, s.physical("k"), []Cutoff{{Extent: UpToTime(1)}})
 	fails("a delete with a cutoff", outcomes[0].Err)
 	_, err := s.AdvanceEpoch(t.Context(), s.redis.Write.Do, false)
 	fails("a new epoch", err)

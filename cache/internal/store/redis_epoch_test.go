@@ -77,7 +77,6 @@ func TestEpoch_OnlyThatOfANewCacheIsInitial(t *testing.T) {
 		equal(t, name+": it was read", ok, true)
 		near(t, name+": its time", micros(TimeOf(epoch)-s.now()), 0)
 		equal(t, name+": it is initial", isInitialEpoch(epoch), test.initial)
-		equal(t, name+": no older release uses the cache", s.cacheIsNew.Load(), test.initial)
 	}
 }
 
@@ -94,7 +93,6 @@ func TestEpoch_RepairsWhatAnotherProcessCouldNotKnow(t *testing.T) {
 		"a recreated one":               {futureInitial, future + 5, futureInitial + 1, func(*testStore) {}},
 		"that, if the repair fails too": {futureInitial, future + 5, 0, func(s *testStore) { s.fail("evalsha", errReply) }},
 		"that, for only copies":         {futureInitial, future + 5, futureInitial, onlyCopies},
-		"those, with the first release": {futureInitial, future + 5, futureInitial + 1, func(s *testStore) { onlyCopies(s.write(formatShort)) }},
 		"an unreadable one":             {future + 5, 0, 0, func(s *testStore) { s.fail("get", errReply) }},
 	} {
 		s := newTestStore(t, func(c *Settings) { c.Epochs = &highestEpoch{test.seen} })
@@ -152,7 +150,7 @@ func TestEpochCopies_InvalidateAllNeedsAMajority(t *testing.T) {
 	}{
 		"a majority":     {epochCopies/2 - 1, errReply, true},
 		"half":           {epochCopies / 2, errReply, false},
-		"a limiting ACL": {epochCopies, errDenied, true},
+		"a limiting ACL": {epochCopies, errDenied, false},
 	} {
 		s := newClusteredStore(t)
 		messages := s.listen()

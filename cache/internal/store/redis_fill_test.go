@@ -33,24 +33,23 @@ func (t *testStore) knowExactTime() {
 }
 
 func TestFill_StoresEveryFieldInEachFormat(t *testing.T) {
-	for _, format := range []Format{FormatCompact, FormatCompatible} {
-		s := newTestStore(t, func(c *Settings) { c.Tagged = true })
-		s.redis.Format = format
+	inEachFormat(t, func(t *testing.T, in format) {
+		s := newTestStore(t, func(c *Settings) { c.Tagged = true }).write(in)
 		withEachFillScript(s, func(fill func(*Request, func(*Fill)) *Fill) {
 			s.lose("k")
 			lease := s.ask(LeaseToWrite, "k")
 			lease.Granted.At += 5 * hour // an estimate may be ahead
 			sent := fill(lease, func(f *Fill) {
-				f.Version, f.TagNumber, f.Nil = 5, 6, true
+				f.Version, f.TagNumber, f.Nil = 5, 6, in == formatCompact
 				f.TTL, f.Stale, f.Expires = 3*time.Hour, time.Hour, servertime.Client(2*time.Hour)
 			})
 			equal(t, "the error", sent.Err, nil)
 			s.counted("the fill", counts{"Fills": 1})
 
 			found, now := s.is(s.read("k"), StateFound, "the value"), s.now()
-			_, hasValue, _ := found.Payload()
-			equal(t, "it is nil", !hasValue, true)
-			equal(t, "its digest", found.Digest(nil), sent.Digest(false))
+			payload, hasValue, _ := found.Payload()
+			equal(t, "it is nil", !hasValue, sent.Nil)
+			equal(t, "its digest", found.Digest(payload), sent.Digest(false))
 			equal(t, "its version and tag number", [2]uint64{found.Version(), *found.TagNumber()}, [2]uint64{5, 6})
 			equal(t, "it counts as written", found.frame.Written(), true)
 			near(t, "its write", micros(found.frame.LoadedAt-now), 0)
@@ -58,7 +57,7 @@ func TestFill_StoresEveryFieldInEachFormat(t *testing.T) {
 			near(t, "the end of its stale period", micros(found.frame.Expires-now), 3*time.Hour)
 			near(t, "the TTL of its key", s.ttl("k"), 3*time.Hour)
 		})
-	}
+	})
 }
 
 // A compact entry stores its freshness relative to the start of its load.
@@ -75,21 +74,9 @@ func TestFill_SlowLoadDoesNotShortenTheTTL(t *testing.T) {
 }
 
 func TestFill_DependenciesNeedTheCompactFormat(t *testing.T) {
-	s := newTestStore(t, nil)
-	s.redis.Format = FormatCompatible
+	s := newTestStore(t, nil).write(formatLong)
 	s.fillWith(s.ask(LeaseToRead, "k"), func(f *Fill) { f.Dependencies = "list" })
 	equal(t, "the list", s.read("k").Dependencies(), "list")
-}
-
-func TestFill_ShortHeaderIsOnlyForWhatTheFirstReleaseReads(t *testing.T) {
-	plain, tagged := newTestStore(t, nil), newTestStore(t, func(c *Settings) { c.Tagged = true })
-	short := func(s *testStore, companionOf uint64) bool {
-		return s.newFrame(&Request{companionOf: companionOf}, "k").Short
-	}
-	equal(t, "without that release", short(plain, 0), false)
-	equal(t, "with it", short(plain.write(formatShort), 0), true)
-	equal(t, "a companion", short(plain, 7), false)
-	equal(t, "a tagged entry", short(tagged.write(formatShort), 0), false)
 }
 
 func TestFill_ComparesVersionsByteByByte(t *testing.T) {
@@ -175,9 +162,8 @@ func TestFill_BatchWakesItsWaitersWithOneMessage(t *testing.T) {
 }
 
 func TestFill_OverlappingWriteNeverReplacesALaterOne(t *testing.T) {
-	for _, format := range []Format{FormatCompact, FormatCompatible} {
-		s := newTestStore(t, longLeases)
-		s.redis.Format = format
+	for _, in := range []format{formatCompact, formatLong} {
+		s := newTestStore(t, longLeases).write(in)
 		overlapping := func(under *Request, text string) error {
 			return s.fillWith(under, func(f *Fill) { f.Payload, f.Overlap = []byte(text), time.Hour }).Err
 		}
@@ -190,7 +176,7 @@ func TestFill_OverlappingWriteNeverReplacesALaterOne(t *testing.T) {
 		first, second := begin(), s.ask(LeaseToWrite, "k")
 		equal(t, "under a later lease", overlapping(first, "first"), nil)
 		equal(t, "that lease stays", s.stored("k").Lease, second.Granted.Token)
-		equal(t, "the value", s.read("k").frame.Payload, "first")
+		equal(t, "the value", s.read("k").frame.Payload, "first"+s.padding)
 		equal(t, "the later write", overlapping(second, "second"), nil)
 		s.counted("both", counts{"Fills": 2})
 		equal(t, "a late duplicate", overlapping(first, "first"), ErrSuperseded)

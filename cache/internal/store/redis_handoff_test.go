@@ -31,7 +31,6 @@ func TestHandOff_WaiterReadsOneKeyPerLease(t *testing.T) {
 
 func TestHandOff_GoesOnceToAWaiterThatHasNoEntry(t *testing.T) {
 	s := newTestStore(t, longLeases)
-	s.redis.Format = FormatCompatible
 	holder := s.ask(LeaseToRead, "k")
 	waiter, withoutEpoch, satisfied := s.ask(LeaseToRead, "k"), s.read("k"), s.read("k")
 	read := func(r *Request) *Request {

@@ -126,7 +126,7 @@ func TestLease_KeyLivesAtLeastAsLongAsItsLease(t *testing.T) {
 	near(t, "the longer TTL after a renewal", s.ttl("long"), 24*time.Hour)
 	near(t, "the shorter one", s.ttl("brief"), 20*time.Hour)
 	near(t, "the lease", micros(s.stored("long").LeaseExpiry-s.now()), 20*time.Hour)
-	equal(t, "a lost lease", s.stored("lost").LeaseExpiry, unnoticed)
+	equal(t, "a lost lease", s.stored("lost").LeaseExpiry, frame.Unused)
 
 	renewal.Stop()
 	renewal.Stop()
@@ -149,7 +149,7 @@ func TestLease_OnlyAWriterContinuesTheTimeOfAWriter(t *testing.T) {
 		s.ask(LeaseToWrite, "k")
 		f := s.stored("k")
 		near(t, name, micros(s.now()-f.LoadedAt), test.age)
-		equal(t, "the signature", f.Expires, unnoticed)
+		equal(t, "its unused expiry", f.Expires, frame.Unused)
 	}
 }
 
@@ -256,7 +256,7 @@ func TestRelease_LeavesOnlyAValueThatMayBeServed(t *testing.T) {
 		equal(t, name+": the message", messages(), test.message)
 		equal(t, name+": kept", s.exists("k"), test.kept)
 		if test.kept {
-			f.Lease, f.LeaseExpiry, f.Flags = frame.Token{}, unnoticed, 0
+			f.Lease, f.LeaseExpiry, f.Flags = frame.Token{}, frame.Unused, 0
 			equal(t, name+": the entry", s.stored("k"), f)
 		}
 	}

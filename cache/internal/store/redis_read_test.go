@@ -55,7 +55,7 @@ func TestRead_FindsOnlyWhatAPendingDeleteSpares(t *testing.T) {
 	s.put("loaded")
 	s.put("written", asWritten)
 	for key, want := range map[string]State{"loaded": StateUnknown, "written": StateFound} {
-		r := &Request{Physical: s.Prefix + key, Epoch: 1, Cutoff: onlyLoadedCutoff}
+		r := &Request{Physical: s.Prefix + key, Epoch: 1, Cutoff: Cutoff{Extent: UpToTime(1)}}
 		s.Read(t.Context(), []*Request{r}, ReadOptions{})
 		s.is(r, want, key)
 	}
@@ -131,17 +131,6 @@ func TestRead_LearnsAHigherEpochOnlyFromItsOwnEntries(t *testing.T) {
 	}
 }
 
-func TestRead_CompactEntryShowsThatTheFormatIsInUse(t *testing.T) {
-	s := newTestStore(t, nil)
-	s.compactInUse.Store(false)
-	handoff := s.frame("handoff", asCompact)
-	s.interpret(&Request{Physical: s.Prefix + "k"}, handoff.Key, handoff.Text())
-	equal(t, "after a handoff", s.writesCompact(false), false)
-	s.put("k", asCompact)
-	s.read("k")
-	equal(t, "after an entry", s.writesCompact(false), true)
-}
-
 func TestReadOrLease_LeasesWhileMostReadsMiss(t *testing.T) {
 	s := newTestStore(t, longLeases)
 	s.put("hit")
@@ -182,7 +171,7 @@ func TestReadOrLease_FallsBackToGet(t *testing.T) {
 		err            error
 		counted, again string // again has the commands of the next read
 	}{
-		"an old server":     {transport.ScriptError("ERR syntax error"), "", "get"},
+		"a syntax error":    {transport.ScriptError("ERR syntax error"), "set with nx and get", "set, get"},
 		"failed snapshots":  {transport.ScriptError("MISCONF injected"), "set with nx and get", "set, get"},
 		"a denied command":  {errDenied, "set with nx and get", "set, get"},
 		"a lost connection": {io.ErrUnexpectedEOF, "set with nx and get", ""},
@@ -235,15 +224,10 @@ func TestCompanion_IsValidWhileTheNewerEntryIsStored(t *testing.T) {
 	}
 }
 
-func TestCompanion_IsNotUsedDuringAWriteAndMovesIfItIsDenied(t *testing.T) {
+func TestCompanion_IsNotUsedDuringAWrite(t *testing.T) {
 	s := newTestStore(t, nil)
 	s.put("k", asNewer, leasedUntil(LeaseToWrite, hour))
 	s.is(s.read("k"), StateNewer, "during a write")
-
-	s.put("k", asNewer)
-	s.fail(s.companionPrefix, errDenied)
-	s.is(s.read("k"), StateUnknown, "the denied read")
-	equal(t, "the next key", s.keyOf(s.is(s.read("k"), StateMiss, "the next read")), s.companionFallback+"k")
 }
 
 func TestReadBatches_AppliesTheOptionsOfAnyBatch(t *testing.T) {

@@ -26,14 +26,14 @@ func testMissToValue(t *testing.T, in format) {
 		t.Fatal(err)
 	}
 	f := s.stored("k")
-	if f.Kind != frame.KindValue || f.Payload != "value" || f.Short != (in == formatShort) || f.Compact != (in == formatCompact) ||
+	if f.Kind != frame.KindValue || f.Payload != "value" || f.Compact != (in == formatCompact) ||
 		f.Key != s.Prefix+"k" || f.Lease != (frame.Token{}) || f.LeaseExpiry >= f.LoadedAt || f.Shape != s.shape {
 		t.Errorf("the value is %+v", f)
 	}
 	if fresh := time.Duration(f.FreshUntil-f.LoadedAt) * time.Microsecond; fresh < time.Minute || fresh > 2*time.Minute || f.Expires != f.FreshUntil {
 		t.Errorf("fresh for %v, and readable for %v more", fresh, time.Duration(f.Expires-f.FreshUntil)*time.Microsecond)
 	}
-	if found := s.is(s.ask(LeaseToRead, "k"), StateFound, "a fresh value"); found.frame.Payload != "value" || !found.fresh() {
+	if found := s.is(s.ask(LeaseToRead, "k"), StateFound, "a fresh value"); found.frame.Payload != "value"+s.padding || !found.fresh() {
 		t.Errorf("%+v", found.frame)
 	}
 }
@@ -87,10 +87,6 @@ func testExpiredValue(t *testing.T, in format) {
 func TestScripts_BothFillsAreEquivalent(t *testing.T) { inEachFormat(t, testFillScripts) }
 
 func testFillScripts(t *testing.T, in format) {
-	version := int64(offVersion)
-	if in == formatShort {
-		version = offCompanion
-	}
 	type outcome struct {
 		frame frame.Frame // without its times and key
 		err   error
@@ -120,7 +116,7 @@ func testFillScripts(t *testing.T, in format) {
 		if err := stored.Parse(raw); err != nil {
 			t.Fatal(err)
 		}
-		if stored.Kind == frame.KindValue && stored.Payload == "value" {
+		if stored.Kind == frame.KindValue && stored.Payload == "value"+s.padding {
 			fresh, stale := stored.FreshUntil-stored.LoadedAt, stored.Expires-stored.FreshUntil
 			if fresh < 59e6 || fresh > 120e6 || stale != servertime.Server(time.Hour.Microseconds()) {
 				t.Errorf("timed %v: fresh for %d us, and %d more", timed, fresh, stale)
@@ -142,10 +138,10 @@ func testFillScripts(t *testing.T, in format) {
 			s.server.Admin().RPush(t.Context(), key, "x")
 		},
 		"a higher version": func(s *testStore, key string, _ *Fill) {
-			s.server.Admin().SetRange(t.Context(), key, version, "\x40\x00\x00\x00\x00\x00\x00\x01")
+			s.server.Admin().SetRange(t.Context(), key, offVersion, "\x40\x00\x00\x00\x00\x00\x00\x01")
 		},
 		"a lower version": func(s *testStore, key string, _ *Fill) {
-			s.server.Admin().SetRange(t.Context(), key, version, "\x3f\xff\xff\xff\xff\xff\xff\xff")
+			s.server.Admin().SetRange(t.Context(), key, offVersion, "\x3f\xff\xff\xff\xff\xff\xff\xff")
 		},
 	} {
 		given, found := fill(false, change), fill(true, change)

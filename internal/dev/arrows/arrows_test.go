@@ -49,7 +49,7 @@ func engineLayer(dir string) int {
 }
 
 // testOnly are the packages that only tests, and each other, may import.
-var testOnly = []string{"internal/dev/redistest", "internal/dev/telemetrytest", "internal/dev/pgtest", "internal/dev/mysqltest", "internal/dev/debeziumcases", "internal/dev/feedtest", "internal/dev/fakelog", "internal/dev/anyvalue", "internal/dev/tablestest", "internal/dev/pgproc", "internal/dev/faketime", "internal/dev/luatest", "cache/cachetest", "cache/internal/suite", "cache/internal/enginetest"}
+var testOnly = []string{"internal/dev/redistest", "internal/dev/telemetrytest", "internal/dev/pgtest", "internal/dev/mysqltest", "internal/dev/debeziumcases", "internal/dev/feedtest", "internal/dev/fakelog", "internal/dev/releases", "internal/dev/anyvalue", "internal/dev/tablestest", "internal/dev/pgproc", "internal/dev/faketime", "internal/dev/luatest", "cache/cachetest", "cache/internal/suite", "cache/internal/enginetest"}
 
 // coreModules are the allowed dependencies of the library.
 var coreModules = []string{

@@ -17,25 +17,13 @@ import (
 // topic, the connector stops delivering rows and still reports RUNNING.
 func TestPgfeed_SendsNothingToAConnectorOfTheSameDatabase(t *testing.T) {
 	k := startKafka(t)
-	w := startWorker(t, k)
-	t.Run("default settings", func(t *testing.T) { syncBesideConnector(t, onPostgres(t, k, w)) })
-	t.Run("advice for an older release", func(t *testing.T) { excludeMessages(t, onPostgres(t, k, w)) })
+	syncBesideConnector(t, onPostgres(t, k, startWorker(t, k)))
 }
 
 func (k *kafka) topics(t *testing.T) []string {
 	listed, err := k.admin.ListTopics(t.Context())
 	must(t, err)
 	return listed.Names()
-}
-
-// excludeMessages checks the setting that docs/upgrading.md gives for the messages of v0.6.0.
-func excludeMessages(t *testing.T, p *pipeline) {
-	p.start(t, map[string]string{"message.prefix.exclude.list": "nearside"})
-	p.sql(t, "SELECT pg_logical_emit_message(true, 'nearside', '')")
-	p.awaitConnector(t)
-	if slices.Contains(p.kafka.topics(t), p.name+".message") {
-		t.Error("the connector has sent the message")
-	}
 }
 
 func syncBesideConnector(t *testing.T, p *pipeline) {

@@ -212,8 +212,8 @@ func TestConfig_ExistingFilesKeepLoading(t *testing.T) {
 		Name         string
 		Login        ratelimit.Options
 	}
-	must(t, json.Unmarshal([]byte(`{"LocalTTL": -1, "Name": "users", "Login": {"OnFailure": {}}}`), &fromJSON))
-	must(t, yaml.Unmarshal([]byte(`{localttl: -1ns, name: users, login: {onfailure: {}}}`), &fromYAML))
+	must(t, json.Unmarshal([]byte(`{"LocalTTL": -1, "Name": "users", "Login": {"OnFailure": "FailOpen"}}`), &fromJSON))
+	must(t, yaml.Unmarshal([]byte(`{localttl: -1ns, name: users, login: {onfailure: FailOpen}}`), &fromYAML))
 	if fromJSON != fromYAML || fromJSON.Name != "users" || fromJSON.LocalTTL != cache.Off {
 		t.Errorf("%+v and %+v", fromJSON, fromYAML)
 	}

@@ -1,6 +1,6 @@
 // Package history tests package cache on real Redis servers, in real time and in several processes, while it
 // injects faults. It covers what package simulation cannot: Sentinel, Cluster, real signals, parallel goroutines
-// and older releases. It checks only that values are right and fresh.
+// and the last release. It checks only that values are right and fresh.
 //
 //	workers (history_test.go) -> instances (play_test.go) -> cache -> proxies and faults (faults_test.go) -> Redis
 //

@@ -14,6 +14,7 @@ import (
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/internal/hook"
 	"github.com/go-nearside/nearside/invalidation"
 )
 
@@ -143,8 +144,7 @@ func (c *caches) mark(ctx context.Context, rdb redis.UniversalClient, key string
 	case isTagged(key):
 		node = c.namespace + ":s:tags"
 	}
-	//lint:ignore SA1019 the test needs the message itself
-	m := c.client.Bus().Prepare(marksName, fmt.Sprintf("%s/%d", key, version))
+	m := hook.Of(c.client.Bus()).Prepare(marksName, fmt.Sprintf("%s/%d", key, version))
 	defer m.Done()
 	err := rdb.Eval(ctx, "return redis.call('PUBLISH', ARGV[1], ARGV[2])", []string{node}, m.Channel, m.Payload).Err()
 	if redis.HasErrorPrefix(err, "Script attempted") { // redistest.ShardedPublish

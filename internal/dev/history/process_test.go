@@ -142,9 +142,7 @@ func (w *world) startMember(t testing.TB, label string) *member {
 func (w *world) start(label, program string) (*member, error) {
 	cmd := exec.Command(cmp.Or(program, os.Args[0]))
 	cmd.Env = append(os.Environ(), memberVariable+"="+w.namespace, redisVariable+"="+w.topology.where, sourceVariable+"="+w.source.rdb.Options().Addr)
-	if program == "" { // older releases log every failed dial
-		cmd.Stderr = os.Stderr
-	}
+	cmd.Stderr = os.Stderr
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
 		return nil, err

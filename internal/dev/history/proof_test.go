@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// A long run (make proof) adds many more reads, processes that are killed while working, a process of an
-// older release, and pauses of several seconds.
+// A long run (make proof) adds many more reads, processes that are killed while working, a process of the
+// last release, and pauses of several seconds.
 
 var (
 	lasting = flag.Duration("history.for", 0, "minimum duration per topology; above 0, it enables the extras in proof_test.go")
@@ -104,7 +104,7 @@ func (w *world) invalidateBy(ctx context.Context, m *member, key string, log *ch
 	return err
 }
 
-// useOlder runs a process of an older release. Its reads are not checked, because it has known bugs, but
+// useOlder runs a process of the last release. Its reads are not checked, because it has known bugs, but
 // other processes must read its writes correctly.
 func (w *world) useOlder(ctx context.Context, random *rand.Rand) {
 	m, err := w.start("older", *older)

@@ -72,9 +72,6 @@ func summarize(name, comment string) (purpose, byDefault string) {
 		purpose = strings.ToUpper(purpose[:1]) + purpose[1:]
 	}
 
-	if strings.Contains(text, "Deprecated: ") {
-		return "Deprecated", "none"
-	}
 	if strings.Contains(text, "Required.") {
 		return purpose, "**required**"
 	}

@@ -42,7 +42,7 @@ func TestGuides_BeginWithASummary(t *testing.T) {
 func TestGuides_LeaveOlderReleasesToUpgrading(t *testing.T) {
 	t.Chdir(root)
 	pages := guides(t)
-	pages["docs/limits.md"] = strings.Replace(read(t, "docs/limits.md"), "the effects of older releases", "", 1)
+	pages["docs/limits.md"] = read(t, "docs/limits.md")
 	delete(pages, "docs/upgrading.md")
 	olderRelease := regexp.MustCompile(`(?i)\bv0\.\d+\.\d+|older\s+releases?`)
 	for path, text := range pages {

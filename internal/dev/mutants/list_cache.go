@@ -96,7 +96,7 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "Redis takes an older version",
-		edits: []edit{{"cache/internal/store/lua/fill.lua", "version ~= '' and hasHigherVersion(header, key, version)", "false"}},
+		edits: []edit{{"cache/internal/store/lua/fill.lua", "version ~= '' and hasHigherVersion(header, version)", "false"}},
 		test:  "TestVersion_NeverDecreases$",
 	},
 	{
@@ -275,12 +275,12 @@ var cacheMutants = []mutant{
 	},
 	{
 		name:  "only copy: a delayed delete removes later values",
-		edits: []edit{{"cache/internal/store/lua/delete.lua", "spared = cutoff and spares(", "spared = false and spares("}},
+		edits: []edit{{"cache/internal/store/lua/delete.lua", "spared = cutoff and", "spared = false and"}},
 		test:  "TestReplay_SparesValues",
 	},
 	{
 		name:  "only copy: a replay spares earlier values",
-		edits: []edit{{"cache/internal/store/lua/delete.lua", "return writtenAt(header) > cutoff", "return writtenAt(header) > 0"}},
+		edits: []edit{{"cache/internal/store/lua/delete.lua", "(key)) > cutoff", "(key)) > 0"}},
 		test:  "TestReplay_RemovesValues",
 	},
 	{

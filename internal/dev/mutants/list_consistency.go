@@ -126,12 +126,7 @@ var consistencyMutants = []mutant{
 	{
 		name:  "repair: a value that was set is deleted",
 		edits: []edit{{"cache/internal/pending/replay.go", "Extent: removed.ReplayExtent(), Replayed", "Extent: store.Unlimited.Extent, Replayed"}},
-		test:  "TestRollback_CompleteSnapshotKeepsTheValuesOfAStubLoader$",
-	},
-	{
-		name:  "audit: a stub counts as a loader",
-		edits: []edit{{"cache/internal/engine/loading/blank.go", "hasData(c.Values.Of(result.Row))", "true"}},
-		test:  "TestAudit_KeepsValuesThatAStubLoaderCannotReplace$",
+		test:  "TestRollback_CompleteSnapshotKeepsTheValuesThatWereSet$",
 	},
 	{
 		name:  "repair: a subscriber does not restore the epoch",
@@ -154,9 +149,14 @@ var consistencyMutants = []mutant{
 		test:  "TestRollback_NewProcessLeavesTheRepairToAnOlderOne$",
 	},
 	{
-		name:  "repair: a stub counts as a loader",
-		edits: []edit{{"cache/internal/rollback/give_up.go", "|| c.engine.LoadsRows()", "|| !c.engine.Kind.OnlyCopies"}},
+		name:  "repair: a cache without a loader is invalidated",
+		edits: []edit{{"cache/internal/rollback/give_up.go", "hasSource := !kind.OnlyCopies ||", "hasSource := true ||"}},
 		test:  "TestRollback_BeyondTheReplayKeepsValuesThatWereSetAndDiscardsFetchedOnes$",
+	},
+	{
+		name:  "repair: a stored discard spares the values of a cache with a loader",
+		edits: []edit{{"cache/internal/store/redis_discard.go", "d.onlyCopies && ", ""}},
+		test:  "TestGolden_DiscardCoversEveryValueOfACacheWithALoader$", in: "./internal/dev/releases",
 	},
 	{
 		name:  "repair: fetched entries are kept",
@@ -165,8 +165,13 @@ var consistencyMutants = []mutant{
 	},
 	{
 		name:  "repair: an added value counts as loaded",
-		edits: []edit{{"cache/internal/store/redis_discard.go", " || f.Added()", ""}},
-		test:  "TestRollback_BeyondTheReplayKeepsValuesThatWereSetAndDiscardsFetchedOnes$",
+		edits: []edit{{"cache/internal/frame/token.go", "added := f.Fill>>prefixShift == addedPrefix", "added := false"}},
+		test:  "TestGolden_DiscardSparesValuesThatWereSetOrAdded$", in: "./internal/dev/releases",
+	},
+	{
+		name:  "tables: a stored result for zero misses its invalidation",
+		edits: []edit{{"cache/tables/entry.go", "if key.selections[i].everyRow {", "if false {"}},
+		test:  "TestGolden_InvalidatedSharedResultForZeroStaysInvalid$", in: "./internal/dev/releases",
 	},
 	{
 		name:  "repair: a discard is not read",
@@ -179,33 +184,9 @@ var consistencyMutants = []mutant{
 		test:  "TestRollback_DiscardReachesAProcessThatStartedJustAfterTheLoss$",
 	},
 	{
-		name:  "repair: rows that were written through are kept",
-		edits: []edit{{"cache/monitor.go", "c.repairer.CompleteDiscards()", ""}},
-		test:  "TestRollback_BeyondTheReplayInvalidatesACacheOnceItsLoaderReturnsARow$",
-	},
-	{
-		name:  "repair: any result counts as a row",
-		edits: []edit{{"cache/internal/engine/loading/runner.go", "keepsRow(r.Cache, result.Row, fill)", "true"}},
-	},
-	{
-		name:  "repair: a field that the codec drops counts as data",
-		edits: []edit{{"cache/internal/engine/loading/blank.go", "isRow(after, key, counted, c.Values.Transient)", "after.IsValid()"}},
-		test:  "TestLoad_OnlyWhatTheCodecStoresIsARow$", in: "./cache/internal/engine/loading",
-	},
-	{
-		name:  "repair: a default that the decoder restores counts as data",
-		edits: []edit{{"cache/internal/engine/loading/blank.go", " && jsonHasData(fill.Payload, key)", ""}},
-		test:  "TestLoad_OnlyWhatTheCodecStoresIsARow$", in: "./cache/internal/engine/loading",
-	},
-	{
 		name:  "repair: Close hides a shared replay",
 		edits: []edit{{"cache/internal/pending/retry.go", "\tq.warnOfSharedReplays()", ""}},
 		test:  "TestRollback_CloseLogsAnUnfinishedReplayOfWhatItHasHeard$",
-	},
-	{
-		name:  "repair: a closed cache keeps rows that were written through",
-		edits: []edit{{"cache/core.go", "c.repair.CompleteDiscard()", ""}},
-		test:  "TestRollback_CloseInvalidatesACacheWhoseLoaderHasJustReturnedARow$",
 	},
 	{
 		name:  "repair: a reopened cache misses the invalidation",

@@ -21,11 +21,6 @@ var fleetMutants = []mutant{
 		test:  "TestMerge_SurvivesTheDeathOfThePublisher/cluster",
 	},
 	{
-		name:  "fleet: older releases are not counted",
-		edits: []edit{{"invalidation/window.go", "if merging != all {", "if false {"}},
-		test:  "TestMerge_StopsForAnOlderRelease", in: "./invalidation",
-	},
-	{
 		name:  "fleet: a direct message overtakes the buffer",
 		edits: []edit{{"internal/merge/merge.lua", "  if window == 0 then\n    flush(channel, buffer, 0, t)\n", "  if window == 0 then\n"}},
 		test:  "TestPublish_WithoutAWindowFollowsTheBuffer", in: "./internal/merge",

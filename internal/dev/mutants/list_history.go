@@ -76,9 +76,9 @@ var historyMutants = []mutant{
 		test:  "TestRollback_SecondRestartEmptiesForALostReplay$",
 	},
 	{
-		name:  "history: the marks of v0.6.0 go unnoticed",
-		edits: []edit{{"cache/internal/rollback/marks.lua", "not copied and #marks > RECORD", "false"}},
-		test:  "TestWatch_TokensProveNothingOnceTheyAreInDoubt$", in: "./cache/internal/rollback",
+		name:  "history: the marks lack the copy that the last release expects",
+		edits: []edit{{"cache/internal/rollback/marks.lua", "  redis.pcall('SETRANGE', copyKey, at - 1, bytes)\n", ""}},
+		test:  "TestRollingDeploy_FromLastRelease_Long$/sessions/lost_login", in: "./internal/dev/releases",
 	},
 	{
 		name:  "history: every loss has the same number",

@@ -12,10 +12,6 @@ import (
 	"github.com/go-nearside/nearside/ratelimit"
 )
 
-// This file needs v0.4.0 or later.
-
-func init() { schedule = runPeriodAndQuota }
-
 // runPeriodAndQuota prints whether the job of a period ran, and the remaining calendar quota after one
 // request.
 func runPeriodAndQuota(ctx context.Context, rdb *redis.Client) error {

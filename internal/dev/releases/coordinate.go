@@ -14,10 +14,6 @@ import (
 	"github.com/go-nearside/nearside/ratelimit"
 )
 
-// This file needs v0.3.0 or later.
-
-func init() { coordinate, exhaust = runJobAndLimits, exhaustLimits }
-
 // runJobAndLimits prints whether a job ran, and the remaining quota of three limits after one request
 // and one refunded request.
 func runJobAndLimits(ctx context.Context, rdb *redis.Client) error {

@@ -50,15 +50,16 @@ func extract(t *testing.T, release, dir string) {
 // withoutInlining halves the build time.
 const withoutInlining = "-gcflags=github.com/go-nearside/nearside/...=-l"
 
-// build compiles this program in dir against a released commit.
-func build(t *testing.T, release, dir string, files ...string) string {
+// build compiles this program against a released commit.
+func build(t *testing.T, release string) string {
 	t.Helper()
+	dir := t.TempDir()
 	extract(t, release, dir)
 	at := filepath.Join(dir, "internal", "dev", "releases")
 	if err := errors.Join(os.RemoveAll(at), os.MkdirAll(at, 0o755)); err != nil {
 		t.Fatal(err)
 	}
-	for _, file := range files {
+	for _, file := range []string{"main.go", "write.go", "member.go", "coordinate.go", "calendar.go", "tokens.go", "sessions.go"} {
 		text, err := os.ReadFile(file)
 		if err == nil {
 			err = os.WriteFile(filepath.Join(at, file), text, 0o644)
@@ -243,79 +244,35 @@ func (f *fleet) deploy(from, to string) (loads float64) {
 	return loads * (memberTTL.Seconds() + untilRead) / memberKeys
 }
 
-// releaseList returns the releases, oldest first.
-func releaseList(t *testing.T) []string {
+// lastRelease returns the commit or tag of the last release.
+func lastRelease(t *testing.T) string {
 	t.Helper()
 	list, err := os.ReadFile("../../../.ci/releases")
 	if err != nil {
 		t.Fatal(err)
 	}
-	return strings.Fields(string(list))
+	releases := strings.Fields(string(list))
+	return releases[len(releases)-1]
 }
-
-// The positions in releaseList of the first release with each feature.
-const (
-	firstWithJobs           = 2 // v0.3.0
-	firstWithCalendarQuotas = 3 // v0.4.0
-	firstWithCompactEntries = 4 // v0.5.0
-	firstWithMarks          = 5 // v0.6.0
-)
 
 func TestRollingDeploy_FromLastRelease_Long(t *testing.T) {
 	redistest.Slow(t)
-	testRollingDeploy(t, len(releaseList(t))-1)
-}
-
-func TestRollingDeploy_FromOlderReleases_Long(t *testing.T) {
-	redistest.Slow(t)
-	releases := releaseList(t)
-	for position, release := range releases[:len(releases)-1] {
-		t.Run(release, func(t *testing.T) { testRollingDeploy(t, position) })
-	}
-}
-
-// testRollingDeploy runs the current code together with the release at a position of releaseList.
-func testRollingDeploy(t *testing.T, position int) {
-	release := releaseList(t)[position]
-	files := []string{"main.go", "write.go", "member.go"}
-	if position >= firstWithJobs {
-		files = append(files, "coordinate.go")
-	}
-	if position >= firstWithCalendarQuotas {
-		files = append(files, "calendar.go")
-	}
-	if position >= firstWithCompactEntries {
-		files = append(files, "tokens.go")
-	}
-	if position >= firstWithMarks {
-		files = append(files, "sessions.go")
-	}
-	bin := build(t, release, t.TempDir(), files...)
+	release := lastRelease(t)
+	bin := build(t, release)
 
 	t.Run("loads", func(t *testing.T) { compareLoads(t, release, bin) })
 	t.Run("dependencies", func(t *testing.T) { newFleet(t, bin).followWriter(release) })
-	if position < firstWithCompactEntries {
-		t.Run("rollback from compact entries", func(t *testing.T) { newFleet(t, bin).rollBack(release) })
-	}
-	if position >= firstWithCompactEntries {
-		t.Run("authoritative values", func(t *testing.T) {
-			newFleet(t, bin).shareTokens(release, "today")
-			newFleet(t, bin).shareTokens("today", release)
-		})
-	}
-	if position >= firstWithMarks {
-		t.Run("sessions after a loss", func(t *testing.T) { repairTogether(t, release, bin) })
-	}
-	if position >= firstWithJobs {
-		t.Run("jobs and limits", func(t *testing.T) { shareJobsAndLimits(t, bin) })
-	}
-	if position >= firstWithCalendarQuotas {
-		t.Run("conditional writes and live objects", func(t *testing.T) { newFleet(t, bin).shareOtherKindsOfData(release) })
-		t.Run("periods and calendar quotas", func(t *testing.T) {
-			takeTurns(t, bin, "schedule", func(turn int) string { return fmt.Sprint(turn == 0, 9-turn) })
-			keepBillingQuota(t, bin)
-		})
-	}
+	t.Run("authoritative values", func(t *testing.T) {
+		newFleet(t, bin).shareTokens(release, "today")
+		newFleet(t, bin).shareTokens("today", release)
+	})
+	t.Run("sessions after a loss", func(t *testing.T) { repairTogether(t, release, bin) })
+	t.Run("jobs and limits", func(t *testing.T) { shareJobsAndLimits(t, bin) })
+	t.Run("conditional writes and live objects", func(t *testing.T) { newFleet(t, bin).shareOtherKindsOfData(release) })
+	t.Run("periods and calendar quotas", func(t *testing.T) {
+		takeTurns(t, bin, "schedule", func(turn int) string { return fmt.Sprint(turn == 0, 9-turn) })
+		keepBillingQuota(t, bin)
+	})
 }
 
 // newFleet returns an empty fleet, in which any release other than "today" runs the program bin.
@@ -345,34 +302,6 @@ func compareLoads(t *testing.T, release, bin string) {
 	})
 	if most := alone * 1.2; mixed > most || mixed == 0 {
 		t.Errorf("%.2f loads per necessary load, want at most %.2f", mixed, most)
-	}
-}
-
-// rollBack replaces processes that have written compact entries with those of a release that cannot read them.
-func (f *fleet) rollBack(to string) {
-	f.t.Helper()
-	for key := range memberKeys {
-		f.source.Admin().Set(f.t.Context(), fmt.Sprint("row:", key), "v", 0)
-	}
-	f.processes = []*process{f.start("today"), f.start("today")}
-	compact := func() (n int) {
-		for _, key := range f.redis.Admin().Keys(f.t.Context(), "fleet:c:row:*").Val() {
-			if strings.HasPrefix(f.redis.Admin().Get(f.t.Context(), key).Val(), compactMagic) {
-				n++
-			}
-		}
-		return n
-	}
-	redistest.Eventually(f.t, "entries are compact", func() bool { return compact() >= 20 })
-	f.processes = append(f.processes, f.start(to))
-	redistest.Eventually(f.t, "the release is noticed, and the compact entries have expired", func() bool {
-		f.write()
-		f.written++
-		return compact() == 0
-	})
-	f.use(time.Now().Add(memberTTL))
-	for _, p := range f.processes {
-		f.stop(p)
 	}
 }
 

@@ -15,7 +15,7 @@ import (
 )
 
 func TestGolden_DiscardSparesValuesThatWereSetOrAdded(t *testing.T) {
-	err := withStub(restore(t, golden(t)["335eb5c6"]), func(c *cache.Cache[string, string]) error {
+	err := withoutLoader(restore(t, golden(t)["335eb5c6"]), func(c *cache.Cache[string, string]) error {
 		for key, want := range map[string]string{"set": "blue", "added": "blue", "fetched": "again"} {
 			got, err := c.Fetch(t.Context(), key, func(context.Context) (string, error) { return "again", nil })
 			if got != want || err != nil {
@@ -26,6 +26,21 @@ func TestGolden_DiscardSparesValuesThatWereSetOrAdded(t *testing.T) {
 	})
 	if err != nil {
 		t.Fatal(err)
+	}
+}
+
+// The release has kept these values although their cache had a loader, so a removed one could come back.
+func TestGolden_DiscardCoversEveryValueOfACacheWithALoader(t *testing.T) {
+	client, err := open(restore(t, golden(t)["335eb5c6"]))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	c := reader[string](t, client, "stub", lasting)
+	for _, key := range []string{"set", "added", "fetched"} {
+		if got, err := c.Get(t.Context(), key); !errors.Is(err, errLoaded) {
+			t.Errorf("%s: got %q, %v, want a load", key, got, err)
+		}
 	}
 }
 

@@ -135,7 +135,9 @@ func TestGolden_ReleasedEntriesAreReadable(t *testing.T) {
 					t.Errorf("stale %s: %+v, %v", key, r, err)
 				}
 			}
-			readLeased(t, client, rdb)
+			if release != "778e61a" { // no script reads format 1, so its lease is replaced
+				readLeased(t, client, rdb)
+			}
 			if _, ok := set["golden:c:packed:k"]; ok {
 				readNewer(t, client, rdb)
 			}
@@ -260,7 +262,7 @@ func TestGolden_CoversEveryFormat(t *testing.T) {
 	}
 	for key, raw := range stored {
 		if form := formAt(key, string(raw)); known[form] == "" {
-			t.Errorf("%s is stored in a format that is not in testdata: %q. Check that older releases can read it, and add a set; see main.go", key, form)
+			t.Errorf("%s is stored in a format that is not in testdata: %q. Check that the last release can read it, and add a set; see main.go", key, form)
 		}
 	}
 }

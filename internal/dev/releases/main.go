@@ -1,5 +1,5 @@
-// Command releases uses nearside like a service. The tests build it against each released commit, and run it
-// on one Redis with the current code. Its files may therefore use only the API of that commit.
+// Command releases uses nearside like a service. The tests build it against the last release, and run it on one Redis with the
+// current code. Except for write_format*.go, its files may therefore use only the API that both have.
 //
 //	releases write  -redis ADDR                stores one entry of each kind, and prints all of them as JSON
 //	releases member -redis ADDR -source ADDR   reads keys continuously, and runs commands from its input
@@ -9,8 +9,8 @@
 //	releases tokens -redis ADDR                runs commands from its input on an authoritative cache
 //	releases sessions -redis ADDR              does the same on one that grants access
 //
-// testdata has the output of "write" for each released commit. The set named unreleased includes the formats
-// added since. A release's directory there belongs to .ci/released-tests, and pgmember is a second program.
+// testdata has the output of "write" for each released commit. The set named unreleased is that of the current
+// code, and pgmember is a second program.
 package main
 
 import (
@@ -30,11 +30,6 @@ func main() {
 		os.Exit(1)
 	}
 }
-
-// These commands are replaced by coordinate.go, calendar.go, tokens.go and sessions.go, which older releases cannot compile.
-var coordinate, exhaust, schedule, tokens, logins = unsupported, unsupported, unsupported, unsupported, unsupported
-
-func unsupported(context.Context, *redis.Client) error { return errors.ErrUnsupported }
 
 func run() error {
 	if len(os.Args) < 2 {
@@ -58,15 +53,15 @@ func run() error {
 		out.SetIndent("", "\t")
 		return out.Encode(stored)
 	case "coordinate":
-		return coordinate(context.Background(), rdb)
+		return runJobAndLimits(context.Background(), rdb)
 	case "schedule":
-		return schedule(context.Background(), rdb)
+		return runPeriodAndQuota(context.Background(), rdb)
 	case "exhaust":
-		return exhaust(context.Background(), rdb)
+		return exhaustLimits(context.Background(), rdb)
 	case "tokens":
-		return tokens(context.Background(), rdb)
+		return serveTokens(context.Background(), rdb)
 	case "sessions":
-		return logins(context.Background(), rdb)
+		return serveSessions(context.Background(), rdb)
 	case "member":
 		db := redis.NewClient(&redis.Options{Addr: *source})
 		defer db.Close()

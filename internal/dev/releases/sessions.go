@@ -13,10 +13,6 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// This file needs v0.6.0 or later.
-
-func init() { logins = serveSessions }
-
 // serveSessions runs the commands from its input on a cache that grants access.
 //
 //	login KEY..., logout KEY...  store or remove sessions

@@ -7,13 +7,16 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// repairTogether checks that a release and the current code agree on the repair after Redis has lost a logout.
+// repairTogether checks that a release and the current code agree on the repair after Redis has lost data.
 func repairTogether(t *testing.T, release, bin string) {
 	const today = "today"
 	for name, test := range map[string]func(*fleet){
 		"it accepts a replay of the current code": func(f *fleet) { f.replayFor(today, release) },
 		"the current code accepts its replay":     func(f *fleet) { f.replayFor(release, today) },
-		"its logout has no token":                 func(f *fleet) { f.emptyForLogoutOf(release) },
+		"its lost logout is noticed":              func(f *fleet) { f.emptyForLogoutOf(release, today) },
+		"it notices a lost logout":                func(f *fleet) { f.emptyForLogoutOf(today, release) },
+		"its lost login ends no session":          func(f *fleet) { f.keepAfterLoginOf(release, today) },
+		"it ends no session for a lost login":     func(f *fleet) { f.keepAfterLoginOf(today, release) },
 		"it empties once, and first":              func(f *fleet) { f.emptyOnce(release, today) },
 		"it empties once, and second":             func(f *fleet) { f.emptyOnce(today, release) },
 	} {
@@ -95,17 +98,32 @@ func (f *fleet) replayFor(oldRelease, youngRelease string) {
 	}
 }
 
-// emptyForLogoutOf has a process of the current code before the snapshot, so that the data has tokens.
-func (f *fleet) emptyForLogoutOf(release string) {
-	f.end(f.startSessions("today", 1))
-	old := f.startSessions(release, 1)
-	f.end(f.startSessions("today", 2))
+func (f *fleet) emptyForLogoutOf(oldRelease, youngRelease string) {
+	old := f.startSessions(oldRelease, 1)
 	f.loseLogout(old)
 	f.end(old)
 
-	young := f.startSessions("today", 1)
+	young := f.startSessions(youngRelease, 1)
 	f.restartRedis(young)
 	f.await(young, "count removed intact", "0")
+}
+
+// keepAfterLoginOf fails unless each release keeps the marks and the history as the other expects.
+func (f *fleet) keepAfterLoginOf(oldRelease, youngRelease string) {
+	old := f.startSessions(oldRelease, 1)
+	f.await(old, "login intact", "")
+	if err := f.redis.Admin().Save(f.t.Context()).Err(); err != nil {
+		f.t.Fatal(err)
+	}
+	f.await(old, "login lost", "")
+	f.end(old)
+
+	young := f.startSessions(youngRelease, 1)
+	f.restartRedis(young)
+	f.end(young)
+	if got, _ := f.startSessions(oldRelease, 1).call("count intact lost"); got != "1" {
+		f.t.Errorf("%s sessions are left, and the witness has logged %s", got, young.log)
+	}
 }
 
 func (f *fleet) emptyOnce(firstRelease, secondRelease string) {

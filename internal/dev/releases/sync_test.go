@@ -10,10 +10,10 @@ import (
 	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
-// The two releases find the end of the WAL in different ways, and the reader of each must reach that of the other.
-func TestSync_WorksInAFleetWithItsFirstRelease_Long(t *testing.T) {
+// The reader of each release must reach the end of the WAL that the other has found.
+func TestSync_WorksInAFleetWithTheLastRelease_Long(t *testing.T) {
 	redistest.Slow(t)
-	const release = "a416335"
+	release := lastRelease(t)
 	source, err := filepath.Abs("testdata/pgmember/main.go")
 	if err != nil {
 		t.Fatal(err)

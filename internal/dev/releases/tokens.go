@@ -13,10 +13,6 @@ import (
 	"github.com/go-nearside/nearside/cache"
 )
 
-// This file needs v0.5.0 or later.
-
-func init() { tokens = serveTokens }
-
 // serveTokens runs the commands from its input on an authoritative cache with a local tier.
 func serveTokens(ctx context.Context, rdb *redis.Client) error {
 	client, err := cache.Open(rdb, fleetConfig())

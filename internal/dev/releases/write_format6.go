@@ -114,7 +114,7 @@ func writeMergedMessages(ctx context.Context, rdb *redis.Client) error {
 	messages, err := captureMessages(ctx, rdb)
 	route := merge.Route(channel, merge.Buffer(channel, ""), time.Hour)
 	for _, message := range messages {
-		err = errors.Join(err, rdb.Eval(ctx, merge.Lua+"return publish(ARGV[1], ARGV[2], 1)", nil, route, message).Err())
+		err = errors.Join(err, rdb.Eval(ctx, merge.Library.Link("return publish(ARGV[1], ARGV[2], 1)"), nil, route, message).Err())
 	}
 	return err
 }

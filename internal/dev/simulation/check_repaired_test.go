@@ -13,7 +13,7 @@ import (
 )
 
 // Repaired: when Redis goes back in time, a cache is invalidated only if no process can replay the difference. Fresh
-// checks that one of the two happens. A cache that is not known to reload loses only its loaded entries. One that grants
+// checks that one of the two happens. A cache without a loader loses only its loaded entries. One that grants
 // access is emptied only if a removal was lost, and a loss is reported only if a change was.
 
 // repairGrace is how long a process waits before it invalidates a cache that it cannot replay.
@@ -88,7 +88,9 @@ func (k *checker) checkGiveUps() (calls []*call) {
 		case g.cache == values && k.config.Access != cache.GrantsAccess:
 			k.failCall("Repaired: emptied", c, "was made by the library, although the values do not grant access")
 		case g.cache == fetched && !g.onlyLoaded:
-			k.failCall("Repaired: emptied", c, "was made by the library, although a cache without a loader, or with a stub, may hold only copies")
+			k.failCall("Repaired: emptied", c, "was made by the library, although a cache without a loader may hold only copies")
+		case g.cache.hasLoader() && g.onlyLoaded:
+			k.failCall("Repaired: kept", c, "has spared the values that were set, although the cache has a loader")
 		case !slices.ContainsFunc(k.faults, func(f *step) bool { return k.mayNeedGiveUp(f, g) }):
 			k.failCall("Repaired: needless invalidation", c, "was made by the library, although every loss could be replayed")
 		case g.cache == values && !k.mayHaveLost(g.at, k.removesDuring):
@@ -116,9 +118,6 @@ func (k *checker) tookMarks(f *step) bool {
 	return f.losesData() && slices.ContainsFunc(slices.Collect(maps.Keys(k.changed[f])), func(key string) bool { return strings.Contains(key, ":marks:") })
 }
 
-// distrustPeriod is how long marks that have changed without their copy are taken for those of an older release.
-const distrustPeriod = time.Minute + recovery
-
 // mayHaveLost reports whether a fault before a time has restored data from before some changes, or has restored it after
 // another one had destroyed the evidence of those.
 func (k *checker) mayHaveLost(before time.Duration, changedDuring func(span) bool) bool {
@@ -128,7 +127,7 @@ func (k *checker) mayHaveLost(before time.Duration, changedDuring func(span) boo
 		}
 		lost := f.lossSpan()
 		noEvidence := lost.start < startup || slices.ContainsFunc(k.faults, func(other *step) bool {
-			return !other.wentBack() && k.tookMarks(other) && other.at < before && other.end()+distrustPeriod > lost.start
+			return !other.wentBack() && k.tookMarks(other) && other.at < before && other.end()+recovery > lost.start
 		})
 		return noEvidence || changedDuring(lost)
 	})

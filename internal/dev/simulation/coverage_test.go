@@ -78,7 +78,7 @@ func (s *scenario) pairs() (all []pair) {
 }
 
 // candidateSeeds is the number of seeds from which the default ones are chosen.
-const candidateSeeds = 2500
+const candidateSeeds = 4000
 
 // defaultSeeds returns a few seeds that cover every pair of the candidates. It chooses greedily, so it follows any change
 // of the generator.

@@ -80,8 +80,7 @@ func generate(seed uint64) scenario {
 	g.addRollout()
 	g.config.Spellings = g.chance(0.3)
 	g.config.Crowded = g.config.hasBus() && g.chance(0.3)
-	refreshes := g.config.Policy.RefreshAfter > 0 // with the cache's own loader
-	g.config.Stub = slices.Contains(g.config.Caches, fetched) && !refreshes && g.chance(0.5)
+	g.config.Large = g.chance(0.3)
 	g.addExtends()
 	g.addQuietLoss()
 	return scenario{seed: seed, config: g.config, steps: g.steps}
@@ -120,7 +119,6 @@ func (g *generator) chooseConfig() {
 		Heartbeat: pick(g, 500*ms, 500*ms, 500*ms, 100*ms, cache.Off), MaxLoads: pick(g, 1, 2, 4, 256, 256),
 		Loader: pick(g, batchLoader, singleLoader, strictLoader), Tags: g.chance(0.4), Versions: g.chance(0.3), TwoSchemas: g.chance(0.15),
 		MaxDelay: pick(g, ms/4, 2*ms, 2*ms, 8*ms), MaxQuery: pick(g, 2*ms, 20*ms, 20*ms), TLS: g.chance(0.2), Anonymous: g.chance(0.2),
-		Formats: [2]cache.EntryFormat{pick(g, cache.FormatAuto, cache.FormatCompact), pick(g, cache.FormatAuto, cache.FormatCompact, cache.FormatCompatible)},
 	}
 	c.Tracked = (slices.Contains(c.Caches, pages) || slices.Contains(c.Caches, tree)) && g.chance(0.6)
 	c.Index = slices.Contains(c.Caches, rows) && g.chance(0.5)

@@ -6,7 +6,10 @@ import (
 	"regexp"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
+
+	"github.com/go-nearside/nearside/internal/retry"
 )
 
 // The functions in this file require world.mu.
@@ -36,6 +39,11 @@ func (w *world) random(parts ...int) float64 {
 func (w *world) draw(p *process, salt, detail int) float64 {
 	return w.random(p.slot, salt, detail, int(w.now()/time.Millisecond))
 }
+
+// currentJitter is the jitterSource of the scenario that is running. Goroutines of an earlier one may still read it.
+var currentJitter atomic.Pointer[func() float64]
+
+func init() { retry.Random = func() float64 { return (*currentJitter.Load())() } }
 
 // jitterSource returns the library's random numbers. It does not require world.mu.
 func (w *world) jitterSource() func() float64 {

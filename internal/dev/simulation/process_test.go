@@ -3,6 +3,7 @@ package simulation
 import (
 	"context"
 	"crypto/tls"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -55,7 +56,7 @@ func (w *world) startProcess(slot, restarts int) *process {
 	if c.TwoSchemas {
 		p.schema = uint16(slot % 2)
 	}
-	config := cache.Config{Heartbeat: c.Heartbeat, MaxLoads: c.MaxLoads, LocalBytes: c.LocalBytes, EntryFormat: c.Formats[slot%2], Logger: slog.New(giveUpLog{Handler: mismatchLog{p: p}, p: p})}
+	config := cache.Config{Heartbeat: c.Heartbeat, MaxLoads: c.MaxLoads, LocalBytes: c.LocalBytes, Logger: slog.New(giveUpLog{Handler: mismatchLog{p: p}, p: p})}
 	if c.hasBus() {
 		config.Heartbeat -= 38 // keeps heartbeats from coinciding with the library's other timers
 	}
@@ -76,9 +77,6 @@ func (w *world) startProcess(slot, restarts int) *process {
 	}
 	for _, name := range append(slices.Clone(c.Caches), other) {
 		p.caches[name] = p.openCache(name)
-	}
-	if stubbed := p.caches[fetched]; stubbed != nil && c.Stub { // its result must not count as a row
-		_, _ = stubbed.Get(context.Background(), firstUnknownKey) // Redis may be down
 	}
 	if hooks := (cache.IndexHooks[int]{NegativeTTL: c.IndexNegativeTTL}); c.Aliases {
 		p.index = must1(cache.NewMultiIndex(p.caches[rows], "email", p.findByEmail, func(v value) []int { return []int{v.Email + firstAlias, v.Email} }, hooks))
@@ -112,6 +110,9 @@ func (p *process) openCache(name cacheName) *cache.Cache[int, value] {
 	if c.Versions && (name == rows || name == fetched) {
 		hooks.Version = func(v value) uint64 { return v.Version }
 	}
+	if c.Large && !policy.LocalOnly {
+		hooks.Codec = paddingCodec(p.slot % 2 * maxCompactPayload)
+	}
 	if c.Spellings {
 		hooks.Normalize = func(key int) int { return key % spellingStep }
 	}
@@ -123,9 +124,6 @@ func (p *process) openCache(name cacheName) *cache.Cache[int, value] {
 	}
 	var loader cache.Loader[int, value]
 	switch {
-	case name == fetched && c.Stub:
-		policy.AuditRate = 0
-		loader = cache.Single(func(context.Context, int) (value, error) { return value{}, nil })
 	case !name.hasLoader():
 		policy.AuditRate = 0
 	case c.Loader == singleLoader:
@@ -134,6 +132,18 @@ func (p *process) openCache(name cacheName) *cache.Cache[int, value] {
 		loader = func(ctx context.Context, keys []int) (map[int]value, error) { return p.load(ctx, name, keys) }
 	}
 	return must1(cache.New(p.client, string(name), loader, policy, hooks))
+}
+
+// maxCompactPayload is the size above which a value is stored with a full header.
+const maxCompactPayload = 4 << 10
+
+// paddingCodec is JSON, followed by a number of spaces.
+func paddingCodec(spaces int) cache.Codec[value] {
+	marshal := func(v any) ([]byte, error) {
+		text, err := json.Marshal(v)
+		return append(text, strings.Repeat(" ", spaces)...), err
+	}
+	return cache.NewCodec[value]("padded", marshal, json.Unmarshal)
 }
 
 // spellingStep is the difference between the spellings of a key. It exceeds every key.

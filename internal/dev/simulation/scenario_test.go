@@ -25,7 +25,7 @@ type cacheName string
 
 const (
 	rows    cacheName = "rows"    // database rows, with a loader and possibly an index
-	fetched cacheName = "fetched" // database rows, read with Fetch; it has no loader, or a stub
+	fetched cacheName = "fetched" // database rows, read with Fetch; it has no loader
 	pages   cacheName = "pages"   // lists built from the cache rows
 	tree    cacheName = "tree"    // rows built from their parents in the same cache
 	values  cacheName = "values"  // values that exist only in the cache
@@ -63,9 +63,9 @@ type config struct {
 	Policy    cache.Policy
 
 	Loader     loaderStyle
-	Stub       bool // the cache fetched has a loader that returns zero values
 	Tags       bool
 	Index      bool
+	Large      bool // the processes in odd slots store values that are too large for the compact format
 	Versions   bool
 	TwoSchemas bool
 	Tracked    bool // the caches pages and tree track their dependencies
@@ -85,13 +85,12 @@ type config struct {
 	Spellings        bool         // each process has its own spelling of a key, which Hooks.Normalize removes
 	IndexNegativeTTL time.Duration
 
-	MaxDelay  time.Duration        // of a message in one direction, without faults
-	MaxQuery  time.Duration        // of the database, without faults
-	MaxSkew   time.Duration        // between the clocks of two servers
-	TLS       bool                 // the client cannot detect that an idle connection was closed
-	Formats   [2]cache.EntryFormat // of the processes in even and odd slots
-	Crowded   bool                 // the fleet is large and often busy, so messages are merged
-	Anonymous bool                 // scripts cannot call INFO, so any reconnect looks like a failover
+	MaxDelay  time.Duration // of a message in one direction, without faults
+	MaxQuery  time.Duration // of the database, without faults
+	MaxSkew   time.Duration // between the clocks of two servers
+	TLS       bool          // the client cannot detect that an idle connection was closed
+	Crowded   bool          // the fleet is large and often busy, so messages are merged
+	Anonymous bool          // scripts cannot call INFO, so any reconnect looks like a failover
 }
 
 const noParent = -1

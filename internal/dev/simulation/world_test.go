@@ -10,8 +10,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/go-nearside/nearside/internal/retry"
 )
 
 // world is one run of a scenario.
@@ -87,7 +85,7 @@ func run(t *testing.T, s scenario) (w *world) {
 			w.faults = append(w.faults, &s.steps[i])
 		}
 	}
-	defer retry.SetJitter(w.jitterSource())()
+	currentJitter.Store(new(w.jitterSource()))
 	defer func() {
 		if failure := recover(); failure != nil {
 			if !strings.Contains(fmt.Sprint(failure), "deadlock") { // from synctest

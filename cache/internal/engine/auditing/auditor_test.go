@@ -14,7 +14,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/store"
 )
 
-// fixture is a cache whose loader is known not to be a stub, with its Auditor.
+// fixture is a cache with its Auditor.
 type fixture struct {
 	*Cache
 	t       *testing.T
@@ -26,7 +26,6 @@ func newFixture(t *testing.T, w *World, options ...Option) *fixture {
 	c := w.Cache(options...)
 	finder := reading.NewReader(c.Tiers, c.Entries, c.Verifier, c.Runner, nil).Finder
 	auditor := NewAuditor(c.Tiers, c.Entries, c.Runner, finder, c.Invalidator, NewSlots(c.Client.Limiter, MaxLoads))
-	auditor.loaderWorks = func() bool { return true }
 	return &fixture{Cache: c, t: t, w: w, auditor: auditor}
 }
 

@@ -51,44 +51,6 @@ func TestFill_ReportsWhatTheCodecLoses(t *testing.T) {
 	})
 }
 
-// nickname is stored through its methods.
-type nickname struct{ text string }
-
-func (n nickname) MarshalText() ([]byte, error) { return []byte(n.text), nil }
-
-func (n *nickname) UnmarshalText(text []byte) error {
-	n.text = string(text)
-	return nil
-}
-
-func TestFill_OnlyADecodedRowShowsThatTheLoaderIsNotAStub(t *testing.T) {
-	type session struct {
-		User    string
-		Nick    nickname
-		Timeout time.Duration `json:"-"`
-	}
-	broken := func(s *Setup) { s.Values.Encode = func(*base.Row) ([]byte, error) { return nil, ErrInjected } }
-	for name, test := range map[string]struct {
-		value   session
-		options []Option
-		purpose Purpose
-		want    bool
-	}{
-		"a row":                              {value: session{User: "Ada"}, want: true},
-		"an unexported field that is stored": {value: session{Nick: nickname{"Ada"}}, want: true},
-		"a default that the codec drops":     {value: session{Timeout: time.Hour}},
-		"a codec that fails":                 {value: session{User: "Ada"}, options: []Option{broken}},
-		"a cache that is off":                {value: session{User: "Ada"}, purpose: Off},
-	} {
-		Case(t, name, func(t *testing.T, w *World) {
-			loads := Loading(func(context.Context, string) (session, error) { return test.value, nil })
-			f := newFixture(t, w, append([]Option{loads}, test.options...)...)
-			Is(t, f.getWith(t.Context(), f.planFor(test.purpose), "k").Err, nil)
-			Equal(t, "the loader has returned a row", f.Runner.LoadsRows(), test.want)
-		})
-	}
-}
-
 func TestFill_OriginSurvivesOnlyAReloadWithoutInvalidation(t *testing.T) {
 	Run(t, func(t *testing.T, w *World) {
 		keeps := func(key string, options ...Option) bool {

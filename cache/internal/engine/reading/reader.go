@@ -104,6 +104,3 @@ func (r *Reader) IsReading(hash uint64) bool {
 
 // Wake tells the reads that wait for other processes to look at these keys again.
 func (r *Reader) Wake(encoded []string) { r.resolver.waiters.wake(encoded) }
-
-// AwaitedKeys returns the number of keys for which reads wait for other processes.
-func (r *Reader) AwaitedKeys() int { return r.resolver.waiters.keys() }

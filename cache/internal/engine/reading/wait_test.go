@@ -40,7 +40,7 @@ func TestWait_MessageEndsTheWaitOfItsKeyOnly(t *testing.T) {
 		f.reader.Wake([]string{"b"})
 		f.is(batch.Result()[0].Result, "first from redis, hit")
 		f.is(batch.Result()[1].Result, "second from redis, hit")
-		Equal(t, "awaited keys", f.reader.AwaitedKeys(), 0)
+		Equal(t, "awaited keys", len(f.reader.resolver.waiters.byKey), 0)
 	})
 }
 

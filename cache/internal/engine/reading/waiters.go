@@ -76,10 +76,3 @@ func (s *waiters) wake(encoded []string) {
 		}
 	}
 }
-
-// keys returns the number of keys that have waiters.
-func (s *waiters) keys() int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return len(s.byKey)
-}

@@ -12,8 +12,6 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/pending"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/hook"
-	"github.com/go-nearside/nearside/internal/merge"
-	"github.com/go-nearside/nearside/internal/transport"
 )
 
 func TestInvalidator_CountsKeysAndCalls(t *testing.T) {
@@ -121,13 +119,6 @@ func TestSubscribe_OnlyAWriteCancelsTheReplayOfADeniedKey(t *testing.T) {
 		replayed bool
 	}{
 		"a write": {change: func(t *testing.T, c *subscriber, _ *tiers.Item) { Is(t, swap(t, c, c.Lookup("k")), nil) }},
-		"a write of v0.6.0": {change: func(t *testing.T, c *subscriber, _ *tiers.Item) {
-			m := hook.Of(c.Process.Bus).Prepare(c.Name, "k")
-			const nothingRemoved = "\x00\x00\x00\x00\x00\x00\x00\x02"
-			payload := m.Payload[:merge.DetailOffset] + nothingRemoved + m.Payload[merge.HeaderBytes:]
-			Is(t, c.Client.Delivery.Redis.Do(t.Context(), transport.NewCommand(t.Context(), "publish", m.Channel, payload)), nil)
-			m.Done()
-		}},
 		"a refused write": {replayed: true, change: func(t *testing.T, c *subscriber, outdated *tiers.Item) {
 			Is(t, swap(t, c, outdated), store.ErrChanged)
 		}},
@@ -174,7 +165,8 @@ func TestSubscribe_LearnsTheEpochOfAnInvalidateAll(t *testing.T) {
 		synctest.Wait()
 		Equal(t, "the copy", s.LocalRow("k"), nil)
 		Equal(t, "the epoch", s.Validity.Epochs.Seen(), sender.Validity.Epochs.Seen())
-		Equal(t, "it is remembered", s.Pending.Remembers(), true)
+		s.Pending.Replay(0)
+		Equal(t, "the replays after a failover", s.Pending.Replayed.Load(), 1)
 	})
 }
 

@@ -206,7 +206,8 @@ func TestSet_ConfirmsThePendingDeleteOnlyIfItReplacesTheEntry(t *testing.T) {
 
 		local := fixtureOf(t, w, w.LocalCache())
 		Is(t, local.set("k", "v"), nil)
-		Equal(t, "a write without Redis is remembered for a failover", local.Pending.Remembers(), false)
+		local.Pending.Replay(0)
+		Equal(t, "the replays of a write without Redis", local.Pending.Replayed.Load(), 0)
 	})
 }
 

@@ -43,6 +43,7 @@ func TestHashKeys_SecretAppearsNowhere(t *testing.T) {
 		mustShowDigest("message", Must(messages.ReceiveMessage(ctx)).Payload)
 		MustDo(t, messages.Close())
 		mustShowDigest("keys", fmt.Sprint(i.RDB.Keys(ctx, "*").Val()))
+		MustDo(t, i.Set(ctx, secret, strings.Repeat("x", 5000))) // only a large entry has its key
 		mustShowDigest("entry", w.Raw(t, i, secret))
 
 		handler := inspect.Handler(i.Client, inspect.Options{Drop: true})

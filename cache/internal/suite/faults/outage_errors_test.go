@@ -273,3 +273,22 @@ func answerErrors(conn io.ReadWriter, reply string) {
 		}
 	}
 }
+
+// A message contains "cache: " once, whichever errors it wraps.
+func TestErrors_PrefixAppearsOnce(t *testing.T) {
+	w := NewWorld(t)
+	i := w.Instance(t)
+	MustDo(t, i.Client.Close())
+	_, get := i.Get(t.Context(), "k")
+	_, many := i.GetMany(t.Context(), []string{"k", "l"})
+	_, update := i.Update(t.Context(), "k", func(context.Context) (string, error) { return V1, nil })
+	_, again := cache.New(i.Client, "more", LoadText[int], cache.Policy{TTL: time.Hour})
+	for name, err := range map[string]error{
+		"get": get, "many": many, "update": update, "new": again, "set": i.Set(t.Context(), "k", V1),
+		"invalidate": i.Invalidate(t.Context(), "k"), "all": i.InvalidateAll(t.Context()),
+	} {
+		if !errors.Is(err, cache.ErrClosed) || !strings.HasPrefix(err.Error(), "cache: ") || strings.Count(err.Error(), "cache: ") != 1 {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}

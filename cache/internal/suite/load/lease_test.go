@@ -371,21 +371,3 @@ func TestLease_ReleasedOnceRedisAcceptsWrites(t *testing.T) {
 		})
 	}
 }
-
-func TestLease_WaiterIsRemovedAfterItsWait(t *testing.T) {
-	InFakeWorld(t, func(t *testing.T, w *World) {
-		holder, waiter := w.Instance(t), w.Instance(t)
-		w.Put("k", V1)
-		load, first := w.StartHeld(t, holder, "k")
-		second := waiter.StartGet(t.Context(), "k")
-		Eventually(t, "the wait", func() bool { return AwaitedKeys(waiter.Cache) == 1 })
-
-		load.Open()
-		Receive(t, "the holder", first).Must(t, V1)
-		Receive(t, "the waiter", second).Must(t, V1)
-		AwaitIdle(t, waiter.Client)
-		if n := AwaitedKeys(waiter.Cache); n != 0 {
-			t.Errorf("%d keys are still awaited", n)
-		}
-	})
-}

@@ -29,7 +29,7 @@ func TestEpoch_NeverExpires(t *testing.T) {
 	}
 }
 
-// v0.6.0 stores epochs with a TTL, and relies on their readers to renew it.
+// v0.6.0 has stored epochs with a TTL, and relied on their readers to renew it.
 func TestEpoch_LosesTheTTLOfAnEarlierRelease(t *testing.T) {
 	redistest.Slow(t)
 	for name, use := range map[string]func(*testing.T, *Instance){
@@ -57,8 +57,7 @@ func TestEpoch_LosesTheTTLOfAnEarlierRelease(t *testing.T) {
 	}
 }
 
-// During a rolling deployment, v0.6.0 can create an epoch again that a running process has already checked. Redis is full,
-// and does not allow PERSIST.
+// A restore can bring back such an epoch after a running process has checked another. Redis is full, and does not allow PERSIST.
 func TestEpoch_LosesItsTTLAgainAfterItWasRecreated(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()

@@ -1,7 +1,6 @@
 package topology
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -398,18 +397,14 @@ func TestRollback_LostOverwriteRemovesTheEarlierValueUnlessItDenies(t *testing.T
 	mustHave(t, s.revoked, removedKeys, len(removedKeys))
 }
 
-// The first release required a loader, so some programs have one that only returns a default.
-func TestRollback_CompleteSnapshotKeepsTheValuesOfAStubLoader(t *testing.T) {
-	type row struct{ ID, Name string }
-	stub := cache.Single(func(_ context.Context, key string) (row, error) { return row{ID: key}, nil })
+func TestRollback_CompleteSnapshotKeepsTheValuesThatWereSet(t *testing.T) {
 	onEachDeployment(t, func(t *testing.T, d *deployment) {
 		writer, subscriber, keys := d.open(t), d.open(t), Bulk("k", 20)
-		written := MustNew(t, writer.client, "stub", stub, cache.Policy{TTL: time.Hour})
-		heard := MustNew(t, subscriber.client, "stub", stub, cache.Policy{TTL: time.Hour})
-		Must(heard.Get(t.Context(), "default"))
+		written := MustNew[string, string](t, writer.client, "values", nil, cache.Policy{TTL: time.Hour})
+		heard := MustNew[string, string](t, subscriber.client, "values", nil, cache.Policy{TTL: time.Hour})
 		AwaitMarks(t, subscriber.client)
 		for _, key := range keys {
-			MustDo(t, written.Set(t.Context(), key, row{key, "set"}))
+			MustDo(t, written.Set(t.Context(), key, V1))
 		}
 		MustDo(t, writer.client.Close())
 		Eventually(t, "the messages", func() bool { return heard.Stats().Received == uint64(len(keys)) })
@@ -418,11 +413,6 @@ func TestRollback_CompleteSnapshotKeepsTheValuesOfAStubLoader(t *testing.T) {
 		ReplayAll(heard) // as if the last mark had preceded the writes
 		d.goBack(t, subscriber)
 		AwaitRepairs(t, subscriber.client)
-		late := MustNew(t, d.open(t).client, "stub", stub, cache.Policy{TTL: time.Hour})
-		for key, got := range Must(late.GetMany(t.Context(), keys)) {
-			if got.Name != "set" {
-				t.Errorf("%s is lost", key)
-			}
-		}
+		mustHave(t, MustNew[string, string](t, d.open(t).client, "values", nil, cache.Policy{TTL: time.Hour}), keys, len(keys))
 	})
 }

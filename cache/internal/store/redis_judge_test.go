@@ -9,7 +9,7 @@ import (
 	"github.com/go-nearside/nearside/internal/transport"
 )
 
-// An entry of the first release has only its load time. In a cluster, that is from another clock than the epoch.
+// An entry of v0.1.0 has only its load time. In a cluster, that is from another clock than the epoch.
 func TestPredates_AllowsForClockSkewOnlyInACluster(t *testing.T) {
 	const epoch = 1_000_000*initialEpochStep + 1 // of an InvalidateAll
 	for _, test := range []struct {
@@ -30,8 +30,7 @@ func TestPredates_AllowsForClockSkewOnlyInACluster(t *testing.T) {
 	}
 }
 
-func TestPredates_SparesFirstReleaseLeasesAndTheEntriesOfANewCache(t *testing.T) {
+func TestPredates_SparesTheOriginalEntriesOfANewCache(t *testing.T) {
 	s := &redisStore{redis: &Redis{Topology: new(transport.Topology)}}
-	equal(t, "a lease", s.predates(&frame.Frame{Kind: frame.KindLease, Original: true}, initialEpochStep+1), false)
 	equal(t, "a value before the first epoch", s.predates(&frame.Frame{Kind: frame.KindValue, Original: true}, initialEpochStep), false)
 }

@@ -13,26 +13,7 @@ import (
 // itself, and fails if it cannot.
 func TestRelease_TagsEveryModuleOrNone_Long(t *testing.T) {
 	redistest.Slow(t)
-	root, err := exec.Command("git", "rev-parse", "--show-toplevel").Output()
-	if err != nil {
-		t.Fatal(err)
-	}
-	clone := t.TempDir()
-	run := func(script string) (string, error) {
-		cmd := exec.Command("bash", "-euc", script)
-		cmd.Dir = clone
-		cmd.Env = append(os.Environ(), "SOURCE="+strings.TrimSpace(string(root)), "GOSUMDB=off", "GIT_CONFIG_GLOBAL="+os.DevNull)
-		out, err := cmd.CombinedOutput()
-		return strings.TrimSpace(string(out)), err
-	}
-	must := func(script string) string {
-		t.Helper()
-		out, err := run(script)
-		if err != nil {
-			t.Fatalf("%s: %v\n%s", script, err, out)
-		}
-		return out
-	}
+	run, must := scratchShell(t)
 	base := must(`git clone --quiet "$SOURCE" . && git checkout --quiet -B main
 		git config user.name Test && git config user.email test@example.com
 		cp "$SOURCE"/.ci/{release,published} .ci && .ci/published --pin
@@ -75,4 +56,63 @@ func TestRelease_TagsEveryModuleOrNone_Long(t *testing.T) {
 			t.Errorf("%s printed %q, want %q", script, got, want)
 		}
 	}
+}
+
+func TestExamples_NeedAnUpgradeStepIfTheyNoLongerCompile_Long(t *testing.T) {
+	redistest.Slow(t)
+	run, must := scratchShell(t)
+	// The scratch repository has one release, whose examples use a name that is then removed.
+	must(`git init --quiet && git config user.name Test && git config user.email test@example.com
+		mkdir -p .ci examples/recipes examples/app invalidation/feed && cp "$SOURCE"/.ci/{examples,skip} .ci
+		echo 'module example.com/lib' >go.mod && echo 'module example.com/lib/feed' >invalidation/feed/go.mod
+		echo 'package lib; const Old, Kept = 1, 2' >lib.go
+		printf 'module example.com/lib/examples\nrequire example.com/lib v0.0.0\n' >examples/go.mod && touch examples/go.sum
+		echo 'package recipes; import "example.com/lib"; const _ = lib.Old' | tee examples/app/app.go >examples/recipes/testing_test.go
+		echo 'package recipes; import "example.com/lib"; const _ = lib.Kept' >examples/recipes/kept.go
+		git add --all && git commit --quiet --message Release && git rev-parse HEAD >.ci/releases
+		touch CHANGELOG.md && .ci/examples
+		echo 'package lib; const Kept = 2' >lib.go`)
+
+	const app, recipe = "- `examples/app/app.go`\n", "- `examples/recipes/testing_test.go`\n"
+	const unreleased = "## v2 - Unreleased\n### Upgrading\n"
+	for changelog, missing := range map[string]int{
+		"":                               2,
+		unreleased + app:                 1,
+		unreleased + app + recipe:        0,
+		unreleased + "### Fixed\n" + app: 2,
+		"## v1 - 2027-01-01\n### Upgrading\n" + app: 2,
+	} {
+		out, err := run("echo '" + changelog + "' >CHANGELOG.md && .ci/examples")
+		if strings.Count(out, "no longer compiles") != missing || (err != nil) != (missing > 0) {
+			t.Errorf("with the changelog %q: %v\n%s", changelog, err, out)
+		}
+	}
+	if out, err := run("echo 'not Go' >lib.go && .ci/examples"); err == nil {
+		t.Errorf("a library that does not compile has passed: %s", out)
+	}
+}
+
+// scratchShell returns functions that run a script in an empty directory. SOURCE is the root of this repository.
+func scratchShell(t *testing.T) (run func(script string) (string, error), must func(script string) string) {
+	root, err := exec.Command("git", "rev-parse", "--show-toplevel").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	dir := t.TempDir()
+	run = func(script string) (string, error) {
+		cmd := exec.Command("bash", "-euc", script)
+		cmd.Dir = dir
+		cmd.Env = append(os.Environ(), "SOURCE="+strings.TrimSpace(string(root)), "GOSUMDB=off", "GIT_CONFIG_GLOBAL="+os.DevNull)
+		out, err := cmd.CombinedOutput()
+		return strings.TrimSpace(string(out)), err
+	}
+	must = func(script string) string {
+		t.Helper()
+		out, err := run(script)
+		if err != nil {
+			t.Fatalf("%s: %v\n%s", script, err, out)
+		}
+		return out
+	}
+	return run, must
 }
