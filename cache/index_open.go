@@ -70,7 +70,6 @@ func (x *typedIndex[S, K, V]) open(name string, find func(context.Context, S) (K
 		return nil, err
 	}
 	x.ids = typedOf(ids)
-	x.ids.core.repair.HasSource.Store(true)
 	rows.core.Modes.AddIndex(x.ids.core.Engine)
 	return &Index[S, K, V]{impl: x}, nil
 }

@@ -2,11 +2,13 @@ package configfile_test
 
 import (
 	"encoding/json"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/configfile"
+	"github.com/go-nearside/nearside/ratelimit"
 )
 
 type policies = configfile.Options[map[string]struct{ LocalTTL time.Duration }]
@@ -59,5 +61,13 @@ func TestOptions_EmptyModeKeepsThePreset(t *testing.T) {
 	o := configfile.Options[cache.Policy]{Value: cache.Policy{Mode: cache.ModeShadow}}
 	if err := json.Unmarshal([]byte(`{"mode":""}`), &o); err != nil || o.Value.Mode != cache.ModeShadow {
 		t.Errorf("got %q, %v", o.Value.Mode, err)
+	}
+}
+
+// An empty object does not say whether a limiter fails open or closed.
+func TestOptions_FailurePolicyMustBeNamed(t *testing.T) {
+	err := json.Unmarshal([]byte(`{"on_failure":{}}`), new(configfile.Options[ratelimit.Options]))
+	if err == nil || !strings.Contains(err.Error(), "on_failure") || !strings.Contains(err.Error(), "FailOpen") {
+		t.Errorf("got %v", err)
 	}
 }

@@ -8,7 +8,7 @@ import (
 
 // Cache is the internal side of a cache.Cache.
 type Cache interface {
-	// NoteSource records that the values come from a database, even if no loader has returned one in this process.
+	// NoteSource records that the values come from a database, even if the cache has no loader.
 	// The cache is then invalidated when Redis has lost more changes than can be replayed.
 	NoteSource()
 	// Hide omits a cache that the library uses itself from Client.Caches and the metrics.

@@ -169,9 +169,9 @@ func (d *differ) diffStruct(a, b reflect.Value, path []string) {
 		fields = &differ{visited: d.visited, depth: d.depth, skips: d.skips, skipsPart: d.skipsPart}
 	}
 	for _, f := range s.fields {
-		skipped := d.skips != nil && d.skips(strings.TrimPrefix(f.Path, "."))
+		skipped := d.skips != nil && d.skips(strings.TrimPrefix(f.path, "."))
 		if !skipped && (f.exported || !asked) {
-			fields.diff(a.Field(f.Index), b.Field(f.Index), append(path, f.Path))
+			fields.diff(a.Field(f.index), b.Field(f.index), append(path, f.path))
 		}
 	}
 
