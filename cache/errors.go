@@ -46,8 +46,8 @@ var (
 
 	// ErrNotKept means that Set did not store its value, because Redis rejected it (usually when full or
 	// read-only) or the key was written or invalidated concurrently. The previous entry is deleted unless
-	// its higher version was the reason. Add, Replace and the Set of an authoritative cache leave the
-	// previous entry, and return ErrUnavailable if Redis rejects them.
+	// its higher version was the reason. Add, Replace, Extend and the Set of an authoritative cache leave
+	// the previous entry, and return ErrUnavailable if Redis rejects them.
 	ErrNotKept = base.ErrNotKept
 
 	// ErrOverloaded reports that a load was shed because the queue for [Config].MaxLoads is not
@@ -60,12 +60,12 @@ var (
 	ErrNested = base.ErrNested
 
 	// ErrUnavailable means that Redis is unavailable and Policy.Fallback forbids calling the loader. From
-	// Add, Replace, Take and the Set of an authoritative cache, it means that Redis is unavailable or refuses
-	// writes, and nothing has changed.
+	// Add, Replace, Extend, Take and the Set of an authoritative cache, it means that Redis is unavailable or
+	// refuses writes, and nothing has changed.
 	ErrUnavailable = base.ErrUnavailable
 
-	// ErrUnknown means that Add, Replace, Take or the Set of an authoritative cache got no reply, so its
-	// change may or may not have been applied. It is not retried, and Redis rejects a command that arrives
+	// ErrUnknown means that Add, Replace, Extend, Take or the Set of an authoritative cache got no reply, so
+	// its change may or may not have been applied. It is not retried, and Redis rejects a command that arrives
 	// after Config.WriteBudget. It also means that Policy.WaitReplicas or WaitAOF was not met in time, so
 	// Redis may lose a change that it has applied.
 	ErrUnknown = base.ErrUnknown

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"reflect"
 	"runtime"
+	"slices"
 	"strings"
 	"sync"
 	"weak"
@@ -38,7 +39,11 @@ func (c call) append(dst []byte) []byte {
 	if c.arguments == nil { // they are too long, so the call is not cached
 		return dst
 	}
-	dst = append(dst, '0') // stored keys have this separator
+	separator := byte('0')
+	if slices.ContainsFunc(c.selections, func(s selection) bool { return s.keys.null }) {
+		separator = '1' // v0.7.0 must not read this result, because it would miss its invalidation
+	}
+	dst = append(dst, separator)
 	dst = byvalue.AppendStored(dst, c.ofArguments)
 	return byvalue.AppendStored(dst, c.ofContext)
 }

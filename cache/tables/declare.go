@@ -11,8 +11,8 @@ import (
 // A table is named as in the rules of its feed. A key is an integer, a string or a UUID, a pointer to one, or a
 // driver.Valuer that returns one. A function that returns a key may return a slice of them instead.
 //
-// The key of a [Key] or [Field] is not set if it is nil, NULL, empty or zero. A call depends on the rows of each key that is set, and
-// on the whole table if that has none.
+// The key of a [Key] or [Field] is not set if it is nil, empty or zero. A call depends on the rows of each key that is set. It depends
+// on the whole table if that has none, or if a key is NULL.
 type Dependency struct {
 	table, column   string
 	columns, ignore []string

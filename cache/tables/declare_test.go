@@ -144,14 +144,16 @@ func TestKey_ThatIsNotSetDependsOnTheWholeTable(t *testing.T) {
 		uuid := tables.Wrap(set, "uuid", func([16]byte) (int64, error) { return count() }, key)
 		null := tables.Wrap(set, "null", func(sql.NullInt64) (int64, error) { return count() }, key)
 		outer := tables.Wrap(set, "outer", func(int64) (int64, error) { return number(0) }, tables.Key("teams", "id"))
+		either := tables.Wrap(set, "either", func(sql.NullInt64, int64) (int64, error) { return count() }, key.Arg(1), tables.Key("users", "id").Arg(2))
 		w.start(set)
 		for name, read := range map[string]func(){
-			"zero":   func() { _, _ = number(0) },
-			"shared": func() { _, _ = shared(0) },
-			"empty":  func() { _, _ = text("") },
-			"UUID":   func() { _, _ = uuid([16]byte{}) },
-			"NULL":   func() { _, _ = null(sql.NullInt64{}) },
-			"nested": func() { _, _ = outer(1) },
+			"NULL beside a key": func() { _, _ = either(sql.NullInt64{}, 7) },
+			"zero":              func() { _, _ = number(0) },
+			"shared":            func() { _, _ = shared(0) },
+			"empty":             func() { _, _ = text("") },
+			"UUID":              func() { _, _ = uuid([16]byte{}) },
+			"NULL":              func() { _, _ = null(sql.NullInt64{}) },
+			"nested":            func() { _, _ = outer(1) },
 		} {
 			w.counting(read)
 			cached := w.counting(read) == 0

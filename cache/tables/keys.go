@@ -39,13 +39,12 @@ func isUUID(t reflect.Type) bool {
 
 // keys holds the values that a column is compared with.
 type keys struct {
-	texts     []string
-	labels    []string // from String and TextValue methods, which a driver may send instead
-	notText   bool     // one was an integer or an array, which has no fixed form in a column of text
-	null      bool     // one was NULL
-	listsNull bool     // one was NULL in a slice
-	nonZero   bool     // one was neither NULL nor a zero value
-	unknown   bool     // one has no reliable text
+	texts   []string
+	labels  []string // from String and TextValue methods, which a driver may send instead
+	notText bool     // one was an integer or an array, which has no fixed form in a column of text
+	null    bool     // one was the NULL of a driver.Valuer, or nil in a slice
+	nonZero bool     // one was neither NULL nor a zero value
+	unknown bool     // one has no reliable text
 }
 
 func (k *keys) merge(other keys) {
@@ -53,7 +52,6 @@ func (k *keys) merge(other keys) {
 	k.labels = append(k.labels, other.labels...)
 	k.notText = k.notText || other.notText
 	k.null = k.null || other.null
-	k.listsNull = k.listsNull || other.listsNull
 	k.nonZero = k.nonZero || other.nonZero
 	k.unknown = k.unknown || other.unknown
 }
@@ -62,7 +60,6 @@ func (k *keys) merge(other keys) {
 func (k *keys) add(v reflect.Value) {
 	switch {
 	case !v.IsValid(), v.Kind() == reflect.Pointer && v.IsNil():
-		k.null = true
 	case reflect.PointerTo(v.Type()).Implements(valuerType):
 		k.addValuer(v)
 		k.addLabels(v)
@@ -117,9 +114,10 @@ func pointerTo(v reflect.Value) reflect.Value {
 
 func (k *keys) addElements(v reflect.Value) {
 	for i := range v.Len() {
-		k.add(v.Index(i))
+		element := v.Index(i)
+		k.null = k.null || element.Kind() == reflect.Pointer && element.IsNil()
+		k.add(element)
 	}
-	k.listsNull = k.null
 }
 
 func (k *keys) addValuer(v reflect.Value) {

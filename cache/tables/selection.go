@@ -33,8 +33,9 @@ func (f *function) selectionsOf(passed []reflect.Value) []selection {
 		if d.from != fromArgument {
 			continue
 		}
-		if all[i].keys.listsNull || !slices.Contains(selectedTables, d.table) {
-			all[i] = selection{everyRow: true}
+		null := all[i].keys.null // a query can select the rows in which a key is NULL, and no key rule reports those
+		if null || !slices.Contains(selectedTables, d.table) {
+			all[i] = selection{keys: keys{null: null}, everyRow: true}
 		}
 	}
 	return all

@@ -63,12 +63,13 @@ func TestExamples_NeedAnUpgradeStepIfTheyNoLongerCompile_Long(t *testing.T) {
 	run, must := scratchShell(t)
 	// The scratch repository has one release, whose examples use a name that is then removed.
 	must(`git init --quiet && git config user.name Test && git config user.email test@example.com
-		mkdir -p .ci examples/recipes examples/app invalidation/feed && cp "$SOURCE"/.ci/{examples,skip} .ci
+		mkdir -p .ci examples/recipes examples/app examples/other dep invalidation/feed && cp "$SOURCE"/.ci/{examples,skip} .ci
 		echo 'module example.com/lib' >go.mod && echo 'module example.com/lib/feed' >invalidation/feed/go.mod
 		echo 'package lib; const Old, Kept = 1, 2' >lib.go
 		printf 'module example.com/lib/examples\nrequire example.com/lib v0.0.0\n' >examples/go.mod && touch examples/go.sum
 		echo 'package recipes; import "example.com/lib"; const _ = lib.Old' | tee examples/app/app.go >examples/recipes/testing_test.go
 		echo 'package recipes; import "example.com/lib"; const _ = lib.Kept' >examples/recipes/kept.go
+		echo 'package dep' >dep/dep.go && echo 'package other; import _ "example.com/lib/dep"' >examples/other/other.go
 		git add --all && git commit --quiet --message Release && git rev-parse HEAD >.ci/releases
 		touch CHANGELOG.md && .ci/examples
 		echo 'package lib; const Kept = 2' >lib.go`)
@@ -87,7 +88,7 @@ func TestExamples_NeedAnUpgradeStepIfTheyNoLongerCompile_Long(t *testing.T) {
 			t.Errorf("with the changelog %q: %v\n%s", changelog, err, out)
 		}
 	}
-	if out, err := run("echo 'not Go' >lib.go && .ci/examples"); err == nil {
+	if out, err := run("echo '" + unreleased + app + recipe + "' >CHANGELOG.md && echo 'package dep; const _ = none' >dep/dep.go && .ci/examples"); err == nil {
 		t.Errorf("a library that does not compile has passed: %s", out)
 	}
 }
