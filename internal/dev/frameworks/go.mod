@@ -6,7 +6,7 @@ replace github.com/go-nearside/nearside => ../../..
 
 require (
 	github.com/gin-gonic/gin v1.13.0
-	github.com/go-nearside/nearside v0.0.0-20270107220317-f84f3c852d85
+	github.com/go-nearside/nearside v0.0.0-20270108130726-4c8d2d847bad
 	github.com/go-redis/cache/v9 v9.0.0
 	github.com/gofiber/fiber/v3 v3.7.0
 	github.com/google/uuid v1.6.0
