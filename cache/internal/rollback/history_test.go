@@ -26,10 +26,6 @@ func (m marks) change(kind string, n int, ago time.Duration) {
 	}
 }
 
-func (m marks) stored() map[string]mark {
-	return parseMarks(m.server.Admin().Get(m.t.Context(), m.key).Val())
-}
-
 // subscribe makes the mark that follows a subscription, and returns the time before it.
 func (p *process) subscribe() servertime.Client {
 	p.watch.NoteSubscription()
