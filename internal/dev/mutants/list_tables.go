@@ -54,7 +54,7 @@ var tablesMutants = []mutant{
 	},
 	{
 		name:  "tables: a filter without a key depends on no row",
-		edits: []edit{{"cache/tables/selection.go", "selection{everyRow: true}", "selection{}"}},
+		edits: []edit{{"cache/tables/selection.go", "everyRow: true}", "}"}},
 		test:  "TestField_DependsOnTheFieldsThatAreSetOrOnTheWholeTable", in: "./cache/tables",
 	},
 	{

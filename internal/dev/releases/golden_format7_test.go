@@ -83,7 +83,12 @@ func TestGolden_ExtendedValuesAreReadAndChanged(t *testing.T) {
 		t.Fatal(err)
 	}
 	for key, want := range extended {
-		if state := c.Look(t.Context(), key); state.Redis.FreshFor < time.Hour {
+		var state cache.EntryState
+		redistest.Eventually(t, "the client knows the server's time", func() bool {
+			state = c.Look(t.Context(), key).Redis
+			return state.Timed
+		})
+		if state.FreshFor < time.Hour {
 			t.Errorf("%s has lost its extension: %+v", key, state)
 		}
 		if err := applied(c.Extend(t.Context(), key, time.Now().Add(time.Minute))); err != nil {

@@ -263,31 +263,31 @@ func TestRollback_CloseFinishesARepairThatNobodyElseKnowsOf(t *testing.T) {
 func TestRollback_RepairReachesACacheThatWasReopened(t *testing.T) {
 	redistest.Slow(t)
 	t.Parallel()
-	for name, loadsRow := range map[string]bool{"an invalidation": true, "a discard": false} {
+	for name, hasLoader := range map[string]bool{"an invalidation": true, "a discard": false} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			d := standaloneDeployment(t)
-			witness := d.openAfterWriter(t)
-			if loadsRow {
-				d.Put("new", V0)
-				mustRead(t, witness.rows, "new", V0, cache.TierLoader)
+			var loader cache.Loader[string, string]
+			if hasLoader {
+				loader = d.Load
 			}
+			d.invalidateAfterSnapshot(t)
+			witness := d.open(t)
+			first := MustNew(t, witness.client, "fetched", loader, anHour)
 			d.goBack(t, witness)
-			MustDo(t, witness.rows.Close())
-			reopened := MustNew(t, witness.client, "rows", d.Load, cache.Policy{TTL: time.Hour})
-			Must(reopened.GetMany(t.Context(), removedKeys))
+			MustDo(t, first.Close())
+			reopened := MustNew(t, witness.client, "fetched", loader, anHour)
+			fetch(t, reopened, "k", V1)
 
 			AwaitRepairs(t, witness.client)
-			if !loadsRow { // an invalidation must apply at once, without the help of the next poll
+			if !hasLoader { // an invalidation must apply at once, without the help of the next poll
 				repaired := time.Now()
 				Eventually(t, "the message of the discard, which precedes a later heartbeat", func() bool {
 					health := witness.client.Bus().Health()
 					return health.LastBeat.Add(-health.Lag).After(repaired)
 				})
 			}
-			if got := Must(reopened.Get(t.Context(), removedKeys[0])); got != V1 {
-				t.Errorf("the new cache returns %q after the repair", got)
-			}
+			mustFetchAgain(t, reopened)
 		})
 	}
 }
