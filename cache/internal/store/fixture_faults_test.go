@@ -2,7 +2,9 @@ package store
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -56,11 +58,15 @@ func (f *faults) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Proce
 }
 
 // record omits what depends on earlier tests or on the connection pool: the calls of scripts that Redis had yet to
-// load, handshakes, and TIME, with which the transport tests its connections.
+// load, handshakes, and TIME, with which the transport tests its connections. It also omits an attempt that has timed out,
+// because the transport repeats a direct read after a stall of 10 ms.
 func (f *faults) record(cmds ...redis.Cmder) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, cmd := range cmds {
+		if errors.Is(cmd.Err(), context.DeadlineExceeded) || errors.Is(cmd.Err(), os.ErrDeadlineExceeded) {
+			continue
+		}
 		switch cmd.Name() {
 		case "get", "mget", "set", "pttl", "publish", "unlink":
 			f.sent = append(f.sent, cmd.Name())
