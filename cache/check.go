@@ -47,7 +47,7 @@ func (c *checker) check(ctx context.Context) []Finding {
 	}
 	found = append(found, c.checkLoads()...)
 	for _, cache := range c.caches() {
-		found = slices.Concat(found, cache.findings(), cache.lossFindings(), cache.modeFindings(), cache.auditFindings(), cache.reloadFindings())
+		found = slices.Concat(found, cache.findings(), cache.contextFindings(), cache.lossFindings(), cache.modeFindings(), cache.auditFindings(), cache.reloadFindings())
 	}
 	found = append(found, c.checkOthers(ctx)...)
 	if ctx.Err() != nil {
@@ -254,8 +254,8 @@ func (c *checker) checkDistance() []Finding {
 
 // checkLoads reports loads that are waiting for a slot.
 func (c *checker) checkLoads() []Finding {
-	running := c.rt.Limiter.Running() + c.rt.Limiter.Spare().Running()
-	waiting := c.rt.Limiter.Waiting() + c.rt.Limiter.Spare().Waiting()
+	running := c.rt.Limiter.Running()
+	waiting := c.rt.Limiter.Waiting()
 	if waiting == 0 {
 		return nil
 	}

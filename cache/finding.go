@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/entry"
 	"github.com/go-nearside/nearside/internal/transport"
 )
@@ -56,6 +57,17 @@ func (c *core) findings() (found []Finding) {
 		warn(fmt.Sprintf("cannot store %s of %v as JSON", c.unsupported, c.Values.Type), why, do)
 	} else if f := c.Entries.LastFailure(); f != nil && time.Since(f.At) < reportFailureFor {
 		warn(fmt.Sprintf("cannot store a value of type %v: %v", c.Values.Type, f.Err), why, do)
+	}
+	return found
+}
+
+// contextFindings returns the values in the contexts of callers that have recently kept their calls from being cached.
+func (c *core) contextFindings() (found []Finding) {
+	for _, use := range c.Lookups.Uses() {
+		if time.Since(use.At) < reportFailureFor {
+			what, do := base.DescribeUse(use)
+			found = append(found, c.warning(what, "such calls query the source", do))
+		}
 	}
 	return found
 }

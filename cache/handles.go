@@ -26,6 +26,7 @@ type clientMethods interface {
 	Bus() *invalidation.Bus
 	Check(ctx context.Context) []Finding
 	AddCheck(look func(ctx context.Context) []Finding) (remove func())
+	AllowContextKey(key any)
 	Close() error
 	Caches() []Untyped
 	Stats() ClientStats

@@ -34,7 +34,7 @@ func (k *keyed[K]) hit(ctx context.Context, key K, loader loading.Loader) *base.
 		return nil
 	}
 	row := tier.Find(hash, tier.Now())
-	if row == nil || *local.KeyOf[K](row) != key || !reading.Serves(ctx, row) {
+	if row == nil || *local.KeyOf[K](row) != key || !e.Reader.Serves(ctx, row) {
 		return nil
 	}
 	if observed || row.Lagging {
@@ -179,7 +179,7 @@ func (k *keyed[K]) hitMany(ctx context.Context, keys []K, loader loading.Loader,
 	tier.Prefetch(hashes)
 	for i, at := range positions {
 		row := tier.Find(hashes[i], now)
-		if row == nil || *local.KeyOf[K](row) != keys[at] || !reading.Serves(ctx, row) {
+		if row == nil || *local.KeyOf[K](row) != keys[at] || !e.Reader.Serves(ctx, row) {
 			missing = append(missing, at)
 			continue
 		}

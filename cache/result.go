@@ -31,6 +31,7 @@ const (
 	WhyWriting  Why = "writing"  // an Update of the key is in progress: the loader ran without a lease, and nothing is stored
 	WhySchema   Why = "schema"   // a newer release owns the entry in Redis: as WhyWriting
 	WhyDirect   Why = "direct"   // the read had to come from the source, as in the first seconds of a transaction's job: as WhyWriting
+	WhyPrivate  Why = "private"  // the loader reads a value of the caller's context: see Client.AllowContextKey; nothing is stored
 	WhyShadow   Why = "shadow"   // the cache is in ModeShadow
 	WhyOff      Why = "off"      // the cache is in ModeOff
 

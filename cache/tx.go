@@ -6,6 +6,7 @@ import (
 
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/go-nearside/nearside/cache/internal/caller"
 	"github.com/go-nearside/nearside/cache/internal/engine/loading"
 	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/internal/barrier"
@@ -66,7 +67,7 @@ type beforeTx struct {
 }
 
 func (c *beforeTx) Value(key any) any {
-	if key == (mode.Key{}) || key == (loading.ScopeKey{}) || key == (barrier.Key{}) {
+	if key == (mode.Key{}) || key == (loading.ScopeKey{}) || key == (barrier.Key{}) || key == (caller.Key{}) {
 		return c.Context.Value(key)
 	}
 	return c.values.Value(key)

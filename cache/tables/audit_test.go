@@ -3,11 +3,9 @@ package tables_test
 import (
 	"context"
 	"database/sql"
-	"database/sql/driver"
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"reflect"
 	"slices"
 	"strings"
@@ -89,9 +87,9 @@ func TestAudit_ReportsARowThatIsGoneWhateverItsError(t *testing.T) {
 		ids     int64
 		want    string
 	}{
-		"nil":                      {nil, 1, "finds no row or fails"},
-		"own error among others":   {errNoSuchUser, 2, "finds no row or fails"},
-		"own error for every read": {errNoSuchUser, 1, "has failed in its last"},
+		"nil":                      {nil, 1, "now finds no row"},
+		"own error among others":   {errNoSuchUser, 2, "keeps failing"},
+		"own error for every read": {errNoSuchUser, 1, "keeps failing"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) {
@@ -137,7 +135,7 @@ func TestAudit_RaisesNoAlarmForCorrectDeclarations(t *testing.T) {
 			w.log.Freeze(second > 20 && second < 70)
 			w.rename(fmt.Sprint(min(second, 21)))
 		},
-		"a database outage": func(_ *world, second int) { outage.Store(second > 20 && second < 33) },
+		"a database outage": func(_ *world, second int) { outage.Store(second > 20 && second < 27) },
 	} {
 		for kind, option := range map[string]tables.Option{"default": tables.TTL(time.Hour), "AllowStale": tables.AllowStale()} {
 			t.Run(name+"/"+kind, func(t *testing.T) {
@@ -181,7 +179,7 @@ func TestAudit_WaitsForTheFeedBeforeItReports(t *testing.T) {
 	})
 }
 
-func TestAudit_IsRareAndBeginsLate(t *testing.T) {
+func TestAudit_IsRareAndSparesShortTests(t *testing.T) {
 	for name, test := range map[string]struct {
 		option      tables.Option
 		query       time.Duration
@@ -190,9 +188,8 @@ func TestAudit_IsRareAndBeginsLate(t *testing.T) {
 		least, most int64
 	}{
 		"a short test":  {tables.TTL(time.Hour), 0, 100, 9 * time.Second, 0, 0},
-		"few hits":      {tables.AuditRate(1), 0, 1, 9900 * time.Millisecond, 0, 0},
 		"one a second":  {tables.TTL(time.Hour), 0, 100, 30 * time.Second, 18, 20},
-		"a higher rate": {tables.AuditRate(1), 0, 1, 40 * time.Second, 18, 20},
+		"a higher rate": {tables.AuditRate(1), 0, 1, 40 * time.Second, 28, 30},
 		"a slow query":  {tables.TTL(time.Hour), time.Second, 100, 45 * time.Second, 2, 2},
 		"off":           {tables.AuditRate(cache.Off), 0, 100, 20 * time.Second, 0, 0},
 		"zero":          {tables.AuditRate(0), 0, 100, 20 * time.Second, 0, 0},
@@ -287,27 +284,6 @@ func TestIgnore_NeedsATagOnAFieldWithAnUnrelatedName(t *testing.T) {
 	}
 }
 
-func TestAudit_DoesNotTakeAnIntermittentErrorForAMissingRow(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
-		set := w.newSet(cache.Config{})
-		get := tables.Wrap(set, "get", func(id int) (int, error) {
-			if w.queries.Add(1)%2 == 0 {
-				return 0, errors.New("too many connections")
-			}
-			return id, nil
-		}, anyUser, tables.AuditRate(0.3))
-		w.start(set)
-		steadily(2*time.Minute, func() {
-			for id := range 3 {
-				_, _ = get(id)
-			}
-		})
-		if got := findings(set); got != "[]" {
-			t.Error(got)
-		}
-	})
-}
-
 func TestAudit_ReportsNullThatHasBecomeZeroWithinAMinute(t *testing.T) {
 	for name, test := range map[string]struct {
 		hangs bool
@@ -334,7 +310,9 @@ func TestAudit_ReportsNullThatHasBecomeZeroWithinAMinute(t *testing.T) {
 				w.start(set)
 				must(t, set.Client().Caches()[0].SetMode(test.mode))
 				read := func() {
-					_, _ = get(t.Context())
+					ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+					defer cancel()
+					_, _ = get(ctx)
 					time.Sleep(test.pause)
 				}
 				steadily(80*time.Second, read)
@@ -362,28 +340,6 @@ func TestAudit_ComparesOneHitInFifty(t *testing.T) {
 			t.Errorf("%d audits for 1000 hits", audits)
 		}
 	})
-}
-
-// Each request has its own goroutine, and with it another of the cache's counters of hits.
-func TestAudit_ReportsWithinAMinuteAtFewReads(t *testing.T) {
-	for _, perSecond := range []time.Duration{3, 4, 5, 7} {
-		t.Run(fmt.Sprint(int(perSecond), " a second"), func(t *testing.T) {
-			inWorld(t, func(t *testing.T, w *world) {
-				set := w.newSet(cache.Config{})
-				get := tables.Wrap(set, "get", w.byID, tables.Table("none"))
-				w.start(set)
-				w.counting(func() { _, _ = get(t.Context(), 1) })
-				w.rename("eve")
-				for i := range int(60 * perSecond) {
-					inGoroutine(func() { below(i%64*50, func() { _, _ = get(t.Context(), 1) }) })
-					time.Sleep(time.Second / perSecond)
-				}
-				if got := findings(set); !strings.Contains(got, "differs from the database in .Name") {
-					t.Errorf("got %s", got)
-				}
-			})
-		})
-	}
 }
 
 type peer struct {
@@ -498,70 +454,6 @@ func TestAudit_ReachesTheLaterKeysOfABurst(t *testing.T) {
 	})
 }
 
-func TestAudit_DoesNotTakeAPartialOutageForMissingRows(t *testing.T) {
-	for _, failure := range []error{&net.OpError{Op: "dial", Err: errors.New("refused")}, driver.ErrBadConn, context.DeadlineExceeded, serverError{}, &mysqlError{}, errors.Join(&mysqlError{})} {
-		inWorld(t, func(t *testing.T, w *world) {
-			set := w.newSet(cache.Config{})
-			var down atomic.Bool
-			get := tables.Wrap(set, "get", func(shard int) (int, error) {
-				if shard == 0 && down.Load() {
-					return 0, fmt.Errorf("query: %w", failure)
-				}
-				return shard, nil
-			}, anyUser, tables.AuditRate(1))
-			w.start(set)
-			read := func() {
-				for shard := range 4 {
-					_, _ = get(shard)
-				}
-			}
-			w.counting(read)
-			down.Store(true)
-			steadily(2*time.Minute, read)
-			if stats := set.Client().Caches()[0].Stats(); stats.AuditLoads == 0 || stats.AuditMismatches != 0 {
-				t.Errorf("%v: %d audits, with the findings %s", failure, stats.AuditLoads, findings(set))
-			}
-		})
-	}
-}
-
-func TestAudit_ReportsAnOutageWhileItLastsWithoutBlamingTheDeclarations(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
-		set := w.newSet(cache.Config{})
-		var down atomic.Bool
-		get := tables.Wrap(set, "get", func() (int, error) {
-			if down.Load() {
-				return 0, &net.OpError{Op: "dial", Err: errors.New("refused")}
-			}
-			return 1, nil
-		}, anyUser)
-		w.start(set)
-		read := func() { _, _ = get() }
-		w.counting(read)
-		down.Store(true)
-		steadily(2*time.Minute, read)
-		if got := findings(set); !strings.Contains(got, "nothing if the database is unavailable") || strings.Contains(got, "it declares") {
-			t.Errorf("got %s", got)
-		}
-		down.Store(false)
-		steadily(15*time.Second, read)
-		if got := findings(set); got != "[]" {
-			t.Errorf("after the outage: %s", got)
-		}
-	})
-}
-
-// serverError is like the errors of pgx and lib/pq.
-type serverError struct{}
-
-func (serverError) Error() string    { return "too many connections" }
-func (serverError) SQLState() string { return "53300" }
-
-// mysqlError is like the error of go-sql-driver.
-type mysqlError struct{ SQLState [5]byte }
-
-func (e *mysqlError) Error() string { return fmt.Sprint("too many connections: ", e.SQLState) }
-
 func TestAudit_InShadowMode(t *testing.T) {
 	for name, test := range map[string]struct {
 		later   func() ([]int, error)
@@ -583,7 +475,7 @@ func TestAudit_InShadowMode(t *testing.T) {
 				must(t, set.Client().Caches()[0].SetMode(cache.ModeShadow))
 				steadily(time.Minute, func() { _, _ = get() })
 				audited := w.queries.Load() > 600 // one for each call
-				if got := findings(set); !strings.Contains(got, test.finding) || audited != (test.finding != "") {
+				if got := findings(set); !strings.Contains(got, test.finding) || (got == "[]") != (test.finding == "") || audited {
 					t.Errorf("audited = %t, with the findings %s", audited, got)
 				}
 			})

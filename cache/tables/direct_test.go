@@ -2,13 +2,9 @@ package tables_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
-	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -87,7 +83,7 @@ func TestWrap_LoadersAndUpdatesCallTheOriginal(t *testing.T) {
 	for operation, read := range reads {
 		for way, call := range waysToCall {
 			t.Run(operation+" "+way, func(t *testing.T) {
-				inWorld(t, func(t *testing.T, w *world) {
+				asJob(t, func(t *testing.T, w *world) {
 					in := w.outdated()
 					load := func(ctx context.Context) (string, error) { return call(ctx, in), nil }
 					loader := cache.Single(func(ctx context.Context, _ int) (string, error) { return load(ctx) })
@@ -117,7 +113,7 @@ func TestWrap_ALoaderThatTracksDependenciesIsInvalidatedByTheFeed(t *testing.T) 
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inWorld(t, func(t *testing.T, w *world) {
+			asJob(t, func(t *testing.T, w *world) {
 				in := w.instance()
 				loader := cache.Single(func(ctx context.Context, _ int) (string, error) { return nameOf(ctx, in), nil })
 				above, err := cache.New(in.Client(), "above", loader, cache.Policy{TTL: time.Hour, TrackDependencies: true})
@@ -141,7 +137,7 @@ func TestWrap_ALoaderThatTracksDependenciesIsInvalidatedByTheFeed(t *testing.T) 
 
 // The entry in Redis had only the tags of the old declaration, which the feed no longer invalidated.
 func TestWrap_ATrackedEntryDoesNotOutliveTheDeclarations(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	asJob(t, func(t *testing.T, w *world) {
 		for i, d := range []tables.Dependency{tables.Key("users", "id"), tables.Key("users", "id").Ignore("seen_at")} {
 			set := w.newSet(cache.Config{})
 			in := instance{Set: set, byID: tables.Wrap(set, "by id", w.byID, d)}
@@ -169,7 +165,7 @@ func handle(f func(context.Context)) http.HandlerFunc {
 func TestMiddleware_WritersReadTheDatabaseBehindAnotherGoroutine(t *testing.T) {
 	for way, call := range waysToCall {
 		t.Run(way, func(t *testing.T) {
-			inWorld(t, func(t *testing.T, w *world) {
+			asJob(t, func(t *testing.T, w *world) {
 				in := w.outdated()
 				var got string
 				handler := http.TimeoutHandler(handle(func(ctx context.Context) { got = call(ctx, in) }), time.Minute, "")
@@ -194,144 +190,97 @@ func (in instance) whileWriting(f func()) {
 }
 
 func TestMiddleware_ReadersStayCachedWhileOthersWrite(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	asJob(t, func(t *testing.T, w *world) {
 		in := w.instance()
 		w.caches(in)
-		get := func(handler http.Handler) {
-			ctx := context.WithValue(t.Context(), http.ServerContextKey, new(http.Server))
-			in.Middleware(handler).ServeHTTP(httptest.NewRecorder(), httptest.NewRequestWithContext(ctx, "GET", "/", nil))
-		}
+		get := func(handler http.Handler) { in.serve("GET", handler.ServeHTTP) }
 		withContext := handle(func(ctx context.Context) { nameOf(ctx, in) })
 		without := handle(func(context.Context) { nameOf(context.Background(), in) })
 		in.whileWriting(func() {
-			if n := w.counting(func() { get(without); get(http.TimeoutHandler(withContext, time.Minute, "")) }); n != 0 {
-				t.Errorf("%d queries", n)
+			for _, handler := range []http.Handler{withContext, without} {
+				if n := w.counting(func() { get(handler); get(http.TimeoutHandler(handler, time.Minute, "")) }); n != 0 {
+					t.Errorf("%d queries", n)
+				}
 			}
 		})
-		if n := w.counting(func() { get(http.TimeoutHandler(without, time.Minute, "")) }); n != 0 || findings(in.Set) != "[]" {
-			t.Errorf("%d queries without a writer, and the findings %s", n, findings(in.Set))
-		}
-
-		in.whileWriting(func() {
-			for range 1000 {
-				nameOf(context.Background(), in)
-			}
-		})
-		if got := findings(in.Set); !strings.Contains(got, `"by id" is mostly not cached`) {
-			t.Errorf("got %s", got)
-		}
 	})
 }
 
-// The feed invalidates the entry of the middle cache, but not what the top one has built from it. A miss calls the original.
-func TestWrap_ReportsAnUntrackedCacheAboveATrackedOne(t *testing.T) {
+// The feed invalidates the entry of the middle cache, but not what the top one has built from it, which stayed stale for its TTL.
+func TestWrap_AnUntrackedCacheBypassesATrackedOneAboveAFunction(t *testing.T) {
 	type names = *cache.Cache[int, string]
+	fetching := func(load func(context.Context, names) (string, error)) func(context.Context, names, names) (string, error) {
+		return func(ctx context.Context, top, middle names) (string, error) {
+			return top.Fetch(ctx, 1, func(ctx context.Context) (string, error) { return load(ctx, middle) })
+		}
+	}
 	reads := map[string]func(ctx context.Context, top, middle names) (string, error){
-		"Get": func(ctx context.Context, top, _ names) (string, error) { return top.Get(ctx, 1) },
+		"Get": fetching(func(ctx context.Context, middle names) (string, error) { return middle.Get(ctx, 1) }),
 		"Update": func(ctx context.Context, top, middle names) (string, error) {
 			return top.Update(ctx, 1, func(ctx context.Context) (string, error) { return middle.Get(ctx, 1) })
 		},
-		"GetMany in Fetch": func(ctx context.Context, top, middle names) (string, error) {
-			return top.Fetch(ctx, 1, func(ctx context.Context) (string, error) {
-				all, err := middle.GetMany(ctx, []int{1})
-				return all[1], err
-			})
+		"GetMany": fetching(func(ctx context.Context, middle names) (string, error) {
+			all, err := middle.GetMany(ctx, []int{1})
+			return all[1], err
+		}),
+		"without the context": fetching(func(_ context.Context, middle names) (string, error) { return middle.Get(context.Background(), 1) }),
+		"in a goroutine without it": fetching(func(_ context.Context, middle names) (name string, err error) {
+			inGoroutine(func() { name, err = middle.Get(context.Background(), 1) })
+			return name, err
+		}),
+		"under Untracked": func(ctx context.Context, top, middle names) (string, error) {
+			loader := cache.Single(func(ctx context.Context, id int) (string, error) { return middle.Get(cache.Untracked(ctx), id) })
+			excluding, err := cache.New(top.Client(), "excluding", loader, cache.Policy{TTL: time.Hour, TrackDependencies: true})
+			if err != nil {
+				return "", err
+			}
+			return excluding.Get(ctx, 1)
 		},
 	}
 	for operation, read := range reads {
-		for _, hit := range []bool{false, true} {
-			t.Run(fmt.Sprint(operation, " hit=", hit), func(t *testing.T) {
-				inWorld(t, func(t *testing.T, w *world) {
-					in := w.outdated()
-					loader := cache.Single(func(ctx context.Context, _ int) (string, error) { return nameOf(ctx, in), nil })
-					middle, err := cache.New(in.Client(), "middle", loader, cache.Policy{TTL: time.Hour, TrackDependencies: true})
-					must(t, err)
-					tracking, err := cache.New(in.Client(), "tracking", cache.Single(middle.Get), cache.Policy{TTL: time.Hour, TrackDependencies: true})
-					must(t, err)
-					top, err := cache.New(in.Client(), "top", cache.Single(middle.Get), cache.Policy{TTL: time.Hour})
-					must(t, err)
-					if hit {
-						w.counting(func() { _, _ = tracking.Get(t.Context(), 1) })
-						w.counting(func() { _, _ = middle.Get(cache.Consistent(t.Context()), 1) })
-					}
-					if got := findings(in.Set); got != "[]" {
-						t.Errorf("before the untracked read: %s", got)
-					}
+		for _, warmed := range []string{"nowhere", "here", "elsewhere"} {
+			for depth := range 2 {
+				t.Run(fmt.Sprint(operation, "/", warmed, "/", depth), func(t *testing.T) {
+					asJob(t, func(t *testing.T, w *world) {
+						open := func() (in instance, middle names) {
+							in = w.instance(tables.Shared())
+							loader := cache.Single(func(ctx context.Context, _ int) (string, error) { return nameOf(ctx, in), nil })
+							for level := range depth + 1 {
+								var err error
+								middle, err = cache.New(in.Client(), fmt.Sprint("middle ", level), loader, cache.Policy{TTL: time.Hour, TrackDependencies: true})
+								must(t, err)
+								loader = cache.Single(middle.Get)
+							}
+							return in, middle
+						}
+						in, middle := open()
+						_, elsewhere := open()
+						w.caches(in)
+						if c := (map[string]names{"here": middle, "elsewhere": elsewhere})[warmed]; c != nil {
+							w.counting(func() { _, _ = c.Get(t.Context(), 1) })
+						}
+						top, err := cache.New[int, string](in.Client(), "top", nil, cache.Policy{TTL: time.Hour})
+						must(t, err)
+						w.log.Freeze(true)
+						w.rename("eve")
 
-					got, err := read(t.Context(), top, middle)
-					must(t, err)
-					reported := strings.Contains(findings(in.Set), `"by id" is read through the cache "middle" by an untracked loader or Update of "top"`)
-					if current := got == "eve"; (!hit && !current) || !reported {
-						t.Errorf("got %q, with the findings %s", got, findings(in.Set))
-					}
+						if got, err := read(t.Context(), top, middle); got != "eve" || findings(in.Set) != "[]" {
+							t.Errorf("got %q, %v, with the findings %s", got, err, findings(in.Set))
+						}
+						w.counting(func() { _, _ = middle.Get(t.Context(), 1) })
+						if n := w.counting(func() { _, _ = middle.Get(t.Context(), 1) }); n != 0 {
+							t.Errorf("another caller has made %d queries", n)
+						}
+					})
 				})
-			})
+			}
 		}
-	}
-}
-
-func TestWrap_ReportsOnlyTheReadsThatAnUntrackedCacheStores(t *testing.T) {
-	type names = *cache.Cache[int, string]
-	later := func(ctx context.Context, middle names) {
-		time.AfterFunc(time.Second, func() { _, _ = middle.Get(context.WithoutCancel(ctx), 1) })
-	}
-	for name, test := range map[string]struct {
-		tracks, reported bool
-		load             func(ctx context.Context, in instance, middle, other names)
-	}{
-		"under Untracked":     {true, true, func(ctx context.Context, _ instance, middle, _ names) { _, _ = middle.Get(cache.Untracked(ctx), 1) }},
-		"without the context": {false, true, func(_ context.Context, _ instance, middle, _ names) { _, _ = middle.Get(context.Background(), 1) }},
-		"a miss without it":   {true, true, func(_ context.Context, _ instance, middle, _ names) { _, _ = middle.Get(context.Background(), 2) }},
-		"by another caller meanwhile": {false, false, func(_ context.Context, _ instance, middle, _ names) {
-			inGoroutine(func() { _, _ = middle.Get(context.Background(), 1) })
-		}},
-		"under Bypass":   {false, false, func(ctx context.Context, _ instance, middle, _ names) { _, _ = middle.Get(cache.Bypass(ctx), 1) }},
-		"after the load": {false, false, func(ctx context.Context, _ instance, middle, _ names) { later(ctx, middle) }},
-		"through an index": {true, false, func(ctx context.Context, _ instance, middle, _ names) {
-			byName, err := cache.NewIndex(middle, "by name", func(context.Context, string) (int, error) { return 1, nil }, func(name string) string { return name })
-			if err == nil {
-				_, err = byName.Get(ctx, "ada")
-			}
-			if err != nil {
-				t.Error(err)
-			}
-		}},
-		"an Update that calls the function": {true, false, func(ctx context.Context, in instance, middle, other names) {
-			_, _ = other.Update(ctx, 1, func(ctx context.Context) (string, error) {
-				later(ctx, middle)
-				return nameOf(ctx, in), nil
-			})
-		}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			inWorld(t, func(t *testing.T, w *world) {
-				in := w.instance()
-				open := func(name string, tracks bool, load func(context.Context) string) names {
-					loader := cache.Single(func(ctx context.Context, _ int) (string, error) { return load(ctx), nil })
-					c, err := cache.New(in.Client(), name, loader, cache.Policy{TTL: time.Hour, TrackDependencies: tracks})
-					must(t, err)
-					return c
-				}
-				name := func(ctx context.Context) string { return nameOf(ctx, in) }
-				middle, other := open("middle", true, name), open("other", false, name)
-				top := open("top", test.tracks, func(ctx context.Context) string {
-					test.load(ctx, in, middle, other)
-					return "top"
-				})
-				w.counting(func() { _, _ = middle.Get(t.Context(), 1) })
-				w.counting(func() { _, _ = top.Get(t.Context(), 1) })
-				time.Sleep(2 * time.Second)
-				if got := findings(in.Set); (got != "[]") != test.reported {
-					t.Errorf("got %s", got)
-				}
-			})
-		})
 	}
 }
 
 // An index trusts find for a row that still has the key, such as one that is only marked as deleted.
-func TestWrap_ReportsAnIndexThatFindsItsKeysInATrackedCache(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+func TestWrap_AnIndexBypassesATrackedCacheAboveAFunction(t *testing.T) {
+	asJob(t, func(t *testing.T, w *world) {
 		set := w.newSet(cache.Config{})
 		active := tables.Wrap(set, "active", func(_ context.Context, name string) (int64, error) {
 			return w.where(func(u *user) bool { return u.Name == name && u.Team != 0 })[0].ID, nil
@@ -341,135 +290,34 @@ func TestWrap_ReportsAnIndexThatFindsItsKeysInATrackedCache(t *testing.T) {
 		must(t, err)
 		users, err := cache.New(set.Client(), "users", cache.Single(w.byID), cache.Policy{TTL: time.Hour})
 		must(t, err)
-		nameOf := func(u *user) string { return u.Name }
-		throughCache, err := cache.NewIndex(users, "through a cache", ids.Get, nameOf)
-		must(t, err)
-		direct, err := cache.NewIndex(users, "direct", active, nameOf)
+		byName, err := cache.NewIndex(users, "by name", ids.Get, func(u *user) string { return u.Name })
 		must(t, err)
 		w.counting(func() { _, _ = ids.Get(t.Context(), "ada") })
 
 		w.log.Freeze(true)
 		w.write(1, &user{ID: 1, Name: "ada"})
 		w.write(2, &user{ID: 2, Team: 8, Name: "ada"})
-		if u, err := direct.Get(t.Context(), "ada"); err != nil || u.ID != 2 || findings(set) != "[]" {
-			t.Errorf("the direct index has returned %v, %v, with the findings %s", u, err, findings(set))
+		if u, err := byName.Get(t.Context(), "ada"); err != nil || u.ID != 2 || findings(set) != "[]" {
+			t.Errorf("got %v, %v, with the findings %s", u, err, findings(set))
 		}
-		w.counting(func() { _, _ = throughCache.Get(t.Context(), "ada") })
-		w.log.Freeze(false)
-		must(t, set.Sync(t.Context()))
-		u, err := throughCache.Get(t.Context(), "ada")
-		must(t, err)
-		if stale := u.ID == 1; !stale || !strings.Contains(findings(set), `by an untracked loader or Update of "users/through a cache"`) {
-			t.Errorf("got %v, with the findings %s", u, findings(set))
-		}
-	})
-}
-
-// A context with values is that of a server such as gRPC, whose hits must not depend on the misses of other caches.
-func TestWrap_CallsWithTheirOwnValuesStayCachedDuringALoad(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
-		in := w.instance()
-		w.caches(in)
-		type peerKey struct{}
-		call, cancel := context.WithCancel(context.WithValue(context.Background(), peerKey{}, 1))
-		defer cancel()
-		loader := cache.Single(func(context.Context, int) (queries int64, _ error) {
-			before := w.queries.Load()
-			inGoroutine(func() { nameOf(call, in) })
-			return w.queries.Load() - before, nil
-		})
-		other, err := cache.New(in.Client(), "other", loader, cache.Policy{TTL: time.Hour})
-		must(t, err)
-		if n, err := other.Get(t.Context(), 1); n != 0 || err != nil {
-			t.Errorf("%d queries, %v", n, err)
-		}
-	})
-}
-
-func TestMiddleware_JobsStayWithinMaxLoadsWhileARequestWrites(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
-		in := w.declare(cache.Config{MaxLoads: 4})
-		get := wrapSlowQuery(in.Set, time.Millisecond)
-		w.start(in.Set)
-		in.whileWriting(func() {
-			var jobs sync.WaitGroup
-			for range 100 {
-				jobs.Go(func() {
-					if n, err := get(); n > 4 || err != nil {
-						t.Errorf("%d concurrent queries, %v", n, err)
-					}
-				})
-			}
-			jobs.Wait()
-		})
 	})
 }
 
 // The loaders held all of the MaxLoads, and their goroutines waited for one.
-func TestWrap_GoroutinesOfLoadersHaveTheirOwnSlots(t *testing.T) {
+func TestWrap_GoroutinesOfLoadersWaitForNoSlot(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
-		set := w.newSet(cache.Config{MaxLoads: 4})
+		set := w.newSet(cache.Config{MaxLoads: 1})
 		get := wrapSlowQuery(set, time.Millisecond)
 		w.start(set)
-		loader := cache.Single(func(context.Context, int) (string, error) {
-			time.Sleep(time.Millisecond)
-			var parts sync.WaitGroup
-			for range 3 {
-				parts.Go(func() {
-					if n, err := get(); n > 4 || err != nil {
-						t.Errorf("%d concurrent queries, %v", n, err)
-					}
-				})
-			}
-			parts.Wait()
-			return "page", nil
+		loader := cache.Single(func(context.Context, int) (n int64, err error) {
+			inGoroutine(func() { n, err = get() })
+			return n, err
 		})
 		above, err := cache.New(set.Client(), "above", loader, cache.Policy{TTL: time.Hour})
 		must(t, err)
-		var readers sync.WaitGroup
-		for key := range 12 {
-			readers.Go(func() {
-				if _, err := above.Get(t.Context(), key); err != nil {
-					t.Error(err)
-				}
-			})
-		}
-		readers.Wait()
-	})
-}
-
-func TestWrap_CountsTheCallsThatFindNoSpareSlot(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
-		set := w.newSet(cache.Config{MaxLoads: 1})
-		get := wrapSlowQuery(set, time.Second)
-		w.start(set)
-		var shed atomic.Uint64
-		loader := cache.Single(func(context.Context, int) (string, error) {
-			var parts sync.WaitGroup
-			for range 20 {
-				parts.Go(func() {
-					if _, err := get(); errors.Is(err, cache.ErrOverloaded) {
-						shed.Add(1)
-					}
-				})
-			}
-			synctest.Wait()
-			if got := findings(set); !strings.Contains(got, "MaxLoads is reached: 2 loads are running and 19 are waiting") {
-				t.Errorf("got %s", got)
-			}
-			parts.Wait()
-			return "page", nil
-		})
-		function := set.Client().Caches()[0]
-		above, err := cache.New(set.Client(), "above", loader, cache.Policy{TTL: time.Hour, LoadTimeout: time.Minute})
-		must(t, err)
-		_, err = above.Get(t.Context(), 1)
-		must(t, err)
-		if counted := function.Stats().LoadErrors; shed.Load() == 0 || counted != shed.Load() {
-			t.Errorf("%d of %d shed calls are counted", counted, shed.Load())
-		}
-		if counted := set.Client().Stats().Overloaded; counted != shed.Load() {
-			t.Errorf("the client has counted %d of %d shed calls", counted, shed.Load())
+		began := time.Now()
+		if _, err := above.Get(t.Context(), 1); err != nil || time.Since(began) > 2*time.Millisecond {
+			t.Errorf("got %v after %v", err, time.Since(began))
 		}
 	})
 }

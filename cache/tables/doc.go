@@ -16,9 +16,11 @@
 //   - With [Set.Middleware], or [Set.Read] and [Set.Write], a client sees the writes of its earlier requests on every instance.
 //   - While Redis or the feed is down or behind, wrapped functions call the originals.
 //
-// The result of a function must depend only on its arguments, its declared tables and the wrapped functions that it calls, and
-// not on the clock, or on values in its context without a [CacheKey]. Audits report a function that breaks this rule in production,
-// and cachetest.Verify does so in your tests.
+// Only those requests and jobs that are known to read get cached results; see [Wrap].
+//
+// The result of a function must depend only on its arguments, its context, its declared tables and the wrapped functions that it
+// calls, and not on the clock. Audits report a function that breaks this rule in production and stop caching it, and
+// cachetest.Verify finds it in your tests.
 //
 // See https://github.com/go-nearside/nearside/blob/main/docs/existing-service.md.
 package tables

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"reflect"
-	"time"
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/internal/deepcopy"
@@ -19,6 +18,7 @@ func entryOf(row *base.Row) deepcopy.Source { return *local.ValueOf[call, deepco
 
 // load calls the original, and returns its results and their entry. A hit would not modify the arguments, so a call that does has no entry.
 func (f *function) load(ctx context.Context, key call, passed []reflect.Value) (entry deepcopy.Source, out []reflect.Value, modified bool) {
+	f.declareContextKeys(ctx)
 	inner := collectInnerCalls(ctx, func(ctx context.Context) { out = f.callOriginal(ctx, passed) })
 	if !f.areUnchanged(passed, key) {
 		f.refuse("it modifies its arguments", "let it work on a copy, and return what its caller needs")
@@ -108,13 +108,6 @@ func (f *function) tagsOfEntry(key call, entry deepcopy.Source) (tags []string) 
 
 // maxTagsEach divides the tags of an entry among its rules.
 func maxTagsEach(rules int) int { return cache.MaxTags / rules }
-
-func (f *function) ttlOfEntry(_ call, entry deepcopy.Source) time.Duration {
-	if entry.Value == nil {
-		return 0
-	}
-	return f.ttl
-}
 
 const (
 	// entryOverhead estimates the size of an entry's place in the local tier.

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/go-nearside/nearside/cache/internal/byvalue"
+	"github.com/go-nearside/nearside/cache/internal/lookups"
 	"github.com/go-nearside/nearside/internal/guard"
 )
 
@@ -136,4 +137,29 @@ func (f *function) areUnchanged(received []reflect.Value, key call) (unchanged b
 		return err
 	}, func(err error) { unchanged = unchanged && err == nil })
 	return unchanged
+}
+
+// declareContextKeys tells the cache which values of the context its keys cover: those that a CacheKey looks up.
+func (f *function) declareContextKeys(ctx context.Context) {
+	for _, k := range f.contextKeys {
+		guard.Run(func() error {
+			k.of(reflect.ValueOf(lookups.Watch(ctx, f.engine.Lookups.Declare)))
+			return nil
+		}, func(error) {}) // it may expect the type of its caller's context, whose values then stay undeclared
+	}
+}
+
+// canRepeat reports whether the values in the key of a call, with an empty context, make the same call again.
+func (f *function) canRepeat(key call) (same bool) {
+	guard.Run(func() error {
+		for i, v := range key.values {
+			if v.Type() != f.arguments[i] {
+				return nil
+			}
+		}
+		text, _, err := f.identify(context.Background(), copyAll(key.values))
+		same = err == nil && text == key.callText
+		return nil
+	}, func(error) {})
+	return same
 }

@@ -59,7 +59,7 @@ func (w *world) wrapGreeting(set *tables.Set, options ...tables.Option) func(con
 	}, append(options, anyUser, byTenant)...)
 }
 
-func TestCacheKey_KeepsTenantsApartAndIsNotAudited(t *testing.T) {
+func TestCacheKey_KeepsTenantsApartAlsoInAudits(t *testing.T) {
 	for name, options := range map[string][]tables.Option{"local": nil, "shared": {tables.Shared()}} {
 		t.Run(name, func(t *testing.T) {
 			inWorld(t, func(t *testing.T, w *world) {
@@ -73,7 +73,7 @@ func TestCacheKey_KeepsTenantsApartAndIsNotAudited(t *testing.T) {
 						}
 					}
 				})
-				if compared := cachetest.Verify(t, set.Client()); compared != 0 || w.queries.Load() != 3 || findings(set) != "[]" {
+				if compared := cachetest.Verify(t, set.Client()); compared != 0 || w.misses(set) != 3 || findings(set) != "[]" {
 					t.Errorf("%d compared, %d queries, findings %s", compared, w.queries.Load(), findings(set))
 				}
 			})
@@ -81,7 +81,7 @@ func TestCacheKey_KeepsTenantsApartAndIsNotAudited(t *testing.T) {
 	}
 }
 
-// In shadow mode, a second load confirms a difference that a caller has seen.
+// The handle of a call is closed once that has returned.
 func TestCacheKey_IsNotRepeatedInShadowMode(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		set := w.newSet(cache.Config{})
@@ -118,7 +118,7 @@ func TestCacheKey_KeepsATransactionOutOfTheCache(t *testing.T) {
 				t.Fatalf("got %q inside the transaction, and %q outside", inside, outside)
 			}
 		})
-		if compared := cachetest.Verify(t, set.Client()); compared != 0 || w.queries.Load() != 1 {
+		if compared := cachetest.Verify(t, set.Client()); compared != 0 || w.misses(set) != 1 {
 			t.Errorf("%d compared, %d queries", compared, w.queries.Load())
 		}
 		w.commit(set, 1, &user{ID: 1, Name: "eve"})
@@ -343,7 +343,7 @@ func TestCacheKey_OfAContextEndsTheQueryOfACallerThatLeavesAndDropsItsRows(t *te
 	})
 }
 
-func TestCacheKey_ThatCannotStandForItsArgumentIsNotAudited(t *testing.T) {
+func TestCacheKey_ThatCannotStandForItsArgumentIsNotVerified(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		set := w.newSet(cache.Config{})
 		colleagues := tables.Wrap(set, "colleagues", func(u *user) ([]*user, error) { return w.ofTeam(u.Team) },
@@ -355,7 +355,7 @@ func TestCacheKey_ThatCannotStandForItsArgumentIsNotAudited(t *testing.T) {
 			_, _ = colleagues(&user{ID: 1, Team: 7})
 			_, _ = byName("ada")
 		})
-		if compared := cachetest.Verify(t, set.Client()); compared != 0 || w.queries.Load() != 2 || findings(set) != "[]" {
+		if compared := cachetest.Verify(t, set.Client()); compared != 0 || w.misses(set) != 2 || findings(set) != "[]" {
 			t.Errorf("%d compared, %d queries, findings %s", compared, w.queries.Load(), findings(set))
 		}
 	})

@@ -27,7 +27,9 @@ func (f *function) ignore(columns []string) {
 	for _, column := range columns {
 		for known := f.ignored.Load(); !known.has(column); known = f.ignored.Load() {
 			more := maps.Clone(*known)
-			more.addColumn(f.result, column)
+			if hasField := more.addColumn(f.result, column); !hasField {
+				f.audits.mayMisjudge.Store(true)
+			}
 			if f.ignored.CompareAndSwap(known, &more) {
 				break
 			}
@@ -36,7 +38,8 @@ func (f *function) ignore(columns []string) {
 }
 
 // addColumn adds the fields that are named like a column, or whose tags name it. If there are none, it adds those that resemble it.
-func (ignored ignoredFields) addColumn(result reflect.Type, column string) {
+// It reports whether it has found any.
+func (ignored ignoredFields) addColumn(result reflect.Type, column string) (hasField bool) {
 	ignored.add(column)
 	var exact, similar []string
 	for _, field := range fieldsIn(result, map[reflect.Type]bool{}) {
@@ -53,6 +56,7 @@ func (ignored ignoredFields) addColumn(result reflect.Type, column string) {
 	for _, name := range exact {
 		ignored.add(name)
 	}
+	return len(exact) > 0
 }
 
 // fieldsIn returns the fields of all structs in a type.

@@ -4,22 +4,21 @@ import (
 	"context"
 	"net/http"
 	"strconv"
-	"time"
+	"strings"
 
-	"github.com/go-nearside/nearside/cache/internal/callstack"
+	"github.com/go-nearside/nearside/cache/internal/caller"
 	"github.com/go-nearside/nearside/internal/respond"
 )
 
 // Middleware lets each client read its own writes on every instance, without cookies. Put it outside all handlers and
-// middleware that call wrapped functions or write, but inside http.TimeoutHandler.
+// middleware that call wrapped functions or write.
 //
 // Each request begins with one round trip to Redis, which concurrent requests share.
 //
-// If its method is not GET, HEAD or OPTIONS, the wrapped functions that are called in its goroutine or with its context read
-// the database. While its handler runs, so do the calls in any goroutine that has neither the stack nor the context of a request,
-// because the handler may have started it. That continues for a while after a timeout, which also closes an HTTP/1 connection.
+// Only a request that reads gets cached results: with its context, in its goroutine and in those that it starts, until its handler
+// returns. That is one whose method is GET, HEAD or OPTIONS, unless it opens a WebSocket.
 //
-// The response of such a request is held back until the handler has returned and [Set.Sync] has finished. One that is flushed or
+// The response of any other request is held back until the handler has returned and [Set.Sync] has finished. One that is flushed or
 // exceeds 64 KiB waits at that point too, but the client may then receive all of it before the handler's later writes are visible.
 func (s *Set) Middleware(next http.Handler) http.Handler { return s.MiddlewareWith(next, nil) }
 
@@ -37,21 +36,21 @@ func (s *Set) MiddlewareWith(next http.Handler, onlyReads func(*http.Request) bo
 		}
 		t.refresh()
 		if onlyReads(r) {
-			callstack.Read(func() { next.ServeHTTP(w, r) })
+			caller.Run(r.Context(), caller.Reader, func(ctx context.Context) { respond.ServeWith(ctx, next, w, r) })
 			return
 		}
 
-		held := &heldResponse{trust: t, request: r, began: time.Now()}
+		held := &heldResponse{trust: t}
 		held.Writer = respond.Writer{ResponseWriter: w, Owner: held}
 		defer held.finish() // also after a panic, which may follow a write
-		s.writers.begin()
-		defer func() { s.writers.end(held.timedOut) }()
-		ctx := context.WithValue(r.Context(), writerKey{}, true)
-		callstack.Direct(func() { respond.ServeWith(ctx, next, held, r) })
+		caller.Run(r.Context(), caller.Writer, func(ctx context.Context) { respond.ServeWith(ctx, next, held, r) })
 	})
 }
 
 func hasSafeMethod(r *http.Request) bool {
+	if strings.EqualFold(r.Header.Get("Upgrade"), "websocket") { // its messages may write
+		return false
+	}
 	return r.Method == http.MethodGet || r.Method == http.MethodHead || r.Method == http.MethodOptions
 }
 
@@ -61,12 +60,9 @@ const maxHeld = 64 << 10
 type heldResponse struct {
 	respond.Writer
 	trust    *trust
-	request  *http.Request
-	began    time.Time
 	body     []byte
 	room     int // the length of the body that can be held, once there is a status
 	status   int // 0 until a final one is written
-	timedOut bool
 	released bool
 }
 
@@ -74,10 +70,6 @@ func (w *heldResponse) WriteHeader(status int) {
 	if w.status == 0 && status >= http.StatusOK {
 		w.status = status
 		w.room = roomFor(status, w.Header())
-		w.timedOut = isTimeout(w.request, status, time.Since(w.began))
-		if w.timedOut && w.request.ProtoMajor == 1 {
-			w.Header().Set("Connection", "close") // its later requests would have the same goroutine; see writers.abandonedCaller
-		}
 	}
 	w.ResponseWriter.WriteHeader(status)
 }

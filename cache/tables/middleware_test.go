@@ -26,8 +26,7 @@ func TestMiddleware_UnsafeMethodsReadTheDatabaseAndWaitForTheFeed(t *testing.T) 
 			for how, call := range map[string]func(context.Context){
 				"with the context":     func(ctx context.Context) { _, _ = in.byID(ctx, 1) },
 				"without it":           func(context.Context) { _, _ = in.byID(context.Background(), 1) },
-				"far below":            func(context.Context) { below(1000, func() { _, _ = in.byID(context.Background(), 1) }) },
-				"in another goroutine": func(ctx context.Context) { go in.byID(ctx, 1) },
+				"in another goroutine": func(ctx context.Context) { inGoroutine(func() { _, _ = in.byID(ctx, 1) }) },
 			} {
 				ends := w.log.Ends.Load()
 				queries := w.counting(func() { in.serve(method, func(_ http.ResponseWriter, r *http.Request) { call(r.Context()) }) })
@@ -37,14 +36,6 @@ func TestMiddleware_UnsafeMethodsReadTheDatabaseAndWaitForTheFeed(t *testing.T) 
 			}
 		}
 	})
-}
-
-func below(frames int, f func()) {
-	if frames == 0 {
-		f()
-		return
-	}
-	below(frames-1, f)
 }
 
 func TestMiddleware_LetsTheServerRemoveUploadedFiles(t *testing.T) {

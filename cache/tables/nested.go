@@ -7,9 +7,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 
-	"github.com/go-nearside/nearside/cache/internal/callstack"
+	"github.com/go-nearside/nearside/cache/internal/caller"
 	"github.com/go-nearside/nearside/internal/guard"
 )
 
@@ -37,28 +36,10 @@ type innerCalls struct {
 	innerReads // guarded by mu; zero once the load has returned
 }
 
-// innerCallsKey is the context key of an *innerCalls.
-type innerCallsKey struct{}
-
-var (
-	// loadingGoroutines maps the number of a goroutine to its *innerCalls, for the calls that lack the context.
-	loadingGoroutines sync.Map
-	runningLoads      atomic.Int64
-)
-
 // collectInnerCalls calls an original function through call. It returns what the wrapped functions below it have read.
 func collectInnerCalls(ctx context.Context, call func(context.Context)) (inner innerReads) {
 	calls := &innerCalls{innerReads: innerReads{reads: reads{}}}
-	runningLoads.Add(1)
-	defer runningLoads.Add(-1)
-	goroutine := callstack.Goroutine()
-	outer, nested := loadingGoroutines.Swap(goroutine, calls)
-	if nested {
-		defer loadingGoroutines.Store(goroutine, outer)
-	} else {
-		defer loadingGoroutines.Delete(goroutine)
-	}
-	callstack.Direct(func() { call(context.WithValue(ctx, innerCallsKey{}, calls)) })
+	caller.RunFor(ctx, caller.Loader, calls, call)
 
 	calls.mu.Lock()
 	defer calls.mu.Unlock()
@@ -69,14 +50,7 @@ func collectInnerCalls(ctx context.Context, call func(context.Context)) (inner i
 
 // enclosingLoad returns the innerCalls of the load that the caller is part of, or nil.
 func enclosingLoad(ctx context.Context) *innerCalls {
-	if runningLoads.Load() == 0 {
-		return nil
-	}
-	if calls, ok := ctx.Value(innerCallsKey{}).(*innerCalls); ok {
-		return calls
-	}
-	found, _ := loadingGoroutines.Load(callstack.Goroutine())
-	calls, _ := found.(*innerCalls)
+	calls, _ := caller.Of(ctx).Calls().(*innerCalls)
 	return calls
 }
 

@@ -23,12 +23,13 @@ func TestWrap_AResultDependsOnTheRowsOfItsInnerCalls(t *testing.T) {
 		inner func(context.Context, instance)
 		want  string
 	}{
-		"with the context":       {func(ctx context.Context, in instance) { _, _ = in.byID(ctx, 1) }, "page rename"},
-		"in a goroutine with it": {func(ctx context.Context, in instance) { inGoroutine(func() { _, _ = in.byID(ctx, 1) }) }, "page rename"},
-		"without it":             {func(_ context.Context, in instance) { _, _ = in.byName("ada") }, "page rename"},
-		"several":                {func(ctx context.Context, in instance) { _, _ = in.ofTeam(9); _, _ = in.byID(ctx, 2) }, "page insert stranger"},
-		"a missing key":          {func(ctx context.Context, in instance) { _, _ = in.byID(ctx, 3) }, "page insert"},
-		"a missing name":         {func(_ context.Context, in instance) { _, _ = in.byName("cy") }, "page rename insert stranger"},
+		"with the context":          {func(ctx context.Context, in instance) { _, _ = in.byID(ctx, 1) }, "page rename"},
+		"in a goroutine with it":    {func(ctx context.Context, in instance) { inGoroutine(func() { _, _ = in.byID(ctx, 1) }) }, "page rename"},
+		"without it":                {func(_ context.Context, in instance) { _, _ = in.byName("ada") }, "page rename"},
+		"in a goroutine without it": {func(_ context.Context, in instance) { inGoroutine(func() { _, _ = in.byName("ada") }) }, "page rename"},
+		"several":                   {func(ctx context.Context, in instance) { _, _ = in.ofTeam(9); _, _ = in.byID(ctx, 2) }, "page insert stranger"},
+		"a missing key":             {func(ctx context.Context, in instance) { _, _ = in.byID(ctx, 3) }, "page insert"},
+		"a missing name":            {func(_ context.Context, in instance) { _, _ = in.byName("cy") }, "page rename insert stranger"},
 		"a modified result": {func(_ context.Context, in instance) {
 			u, _ := in.byName("ada")
 			if u != nil {

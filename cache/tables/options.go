@@ -44,9 +44,10 @@ func AllowStale() Option { return optionFunc(func(s *settings) { s.allowStale = 
 // AuditRate sets the fraction of hits that are compared with the database, to find wrong declarations. With 0 or cache.Off,
 // none are. The default is 0.02, unless the TTL is below 15 seconds.
 //
-// An audit calls the function in the background, with a context that has no values. Audits begin ten seconds after the
-// function's first 100 hits. At most one a second begins, and fewer if the query takes over 50 ms. A result that still differs
-// ten seconds later, although the feed has caught up, is invalidated, logged and reported by Check.
+// A sampled caller runs the original, and gets that result. Audits begin ten seconds after the function's first hit, with gaps that
+// double up to that rate. At most one a second begins, and fewer if the query takes over 50 ms. A result that differs, and is still
+// cached eight seconds later although the feed has caught up, is invalidated, logged and reported by Check. After two of those with
+// pgfeed or mysqlfeed, the process stops caching the function for ten minutes, and for twice as long each further time.
 func AuditRate(rate float64) Option {
 	return optionFunc(func(s *settings) { s.auditRate = cmp.Or(rate, cache.Off) })
 }
@@ -61,9 +62,10 @@ func AuditRate(rate float64) Option {
 // Calls with equal keys must have equal results. The original still gets the caller's own argument, and has returned when the
 // wrapped function does. The option can be passed to several calls of [Wrap], and a context can have several.
 //
-// A call cannot be repeated without its caller, so audits and cachetest.Verify skip such a function. There are two exceptions.
-// If the key of a context is struct{}, they pass a context without values. If a key has the type of its argument, and is its own
-// key as in the last example, they pass it instead.
+// A function for the context declares the values that it looks up. A call whose original reads any other value of its context, or
+// a transaction, is not cached; see cache.Client.AllowContextKey.
+//
+// cachetest.Verify skips a call unless its keys, in place of the arguments and with an empty context, make the same call.
 func CacheKey[A, K any](key func(A) (_ K, cacheable bool)) Option {
 	k := &keyFunc{input: reflect.TypeFor[A](), output: reflect.TypeFor[K](), identity: *(*unsafe.Pointer)(unsafe.Pointer(&key))}
 	if key != nil {

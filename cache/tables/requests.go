@@ -3,16 +3,18 @@ package tables
 import (
 	"context"
 
-	"github.com/go-nearside/nearside/cache/internal/callstack"
+	"github.com/go-nearside/nearside/cache/internal/caller"
 )
 
 // Read runs f as [Set.Middleware] runs a request that only reads, and returns its error. f sees the writes of every request and
 // every [Set.Write] that has ended on any instance. That takes one round trip to Redis, which concurrent calls share.
 //
-// Use it in an interceptor, a job or a test. Inside a request that writes or a Write, f still reads the database.
+// Until f returns, wrapped functions serve cached results to its context, its goroutine and those that it starts. Use it in an
+// interceptor, a job or a test that saves nothing of what it reads. Inside a request that writes, a Write or a loader, f still reads
+// the database.
 func (s *Set) Read(ctx context.Context, f func(context.Context) error) (err error) {
 	s.refresh()
-	callstack.Read(func() { err = f(context.WithValue(ctx, readerKey{}, true)) })
+	caller.Run(ctx, caller.Reader, func(ctx context.Context) { err = f(ctx) })
 	return err
 }
 
@@ -24,9 +26,7 @@ func (s *Set) Read(ctx context.Context, f func(context.Context) error) (err erro
 func (s *Set) Write(ctx context.Context, f func(context.Context) error) (err error) {
 	s.refresh()
 	defer func() { _ = s.Sync(context.Background()) }() // the monitor reports an outage, which does not undo the write
-	s.writers.begin()
-	defer s.writers.end(false)
-	callstack.Direct(func() { err = f(context.WithValue(ctx, writerKey{}, true)) })
+	caller.Run(ctx, caller.Writer, func(ctx context.Context) { err = f(ctx) })
 	return err
 }
 

@@ -15,7 +15,7 @@ import (
 )
 
 func TestMiddlewareWith_LetsTheServiceSayWhichRequestsOnlyRead(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	asJob(t, func(t *testing.T, w *world) {
 		in := w.instance()
 		read := http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = in.byID(r.Context(), 1) })
 		handler := in.MiddlewareWith(read, func(r *http.Request) bool { return strings.HasPrefix(r.URL.Path, "/Get") })
@@ -30,7 +30,7 @@ func TestMiddlewareWith_LetsTheServiceSayWhichRequestsOnlyRead(t *testing.T) {
 }
 
 func TestWrite_ReadsTheDatabaseWithItsGoroutineOrItsContext(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	asJob(t, func(t *testing.T, w *world) {
 		in := w.instance()
 		reads := func(ctx context.Context) error {
 			_, _ = in.byName("ada")
@@ -41,12 +41,13 @@ func TestWrite_ReadsTheDatabaseWithItsGoroutineOrItsContext(t *testing.T) {
 		inside := func(run func(context.Context, func(context.Context) error) error, f func(context.Context) error) func(context.Context) error {
 			return func(ctx context.Context) error { return run(ctx, f) }
 		}
-		w.counting(func() { _ = reads(t.Context()) })
+		w.counting(func() { _ = in.Read(t.Context(), reads) })
 		for _, c := range []struct {
 			name    string
 			run     func(context.Context) error
 			queries int64
 		}{
+			{"neither", reads, 3},
 			{"Read", inside(in.Read, reads), 0},
 			{"Write", inside(in.Write, reads), 3},
 			{"Read in Write", inside(in.Write, inside(in.Read, reads)), 3},
@@ -61,7 +62,7 @@ func TestWrite_ReadsTheDatabaseWithItsGoroutineOrItsContext(t *testing.T) {
 }
 
 func TestRead_StaysCachedWhileAnotherGoroutineWrites(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	asJob(t, func(t *testing.T, w *world) {
 		in := w.instance()
 		read := func(ctx context.Context) error {
 			_, _ = in.byName("ada")
@@ -85,7 +86,7 @@ func TestRead_StaysCachedWhileAnotherGoroutineWrites(t *testing.T) {
 }
 
 func TestWrite_IsVisibleWhateverItsOutcome(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	asJob(t, func(t *testing.T, w *world) {
 		writer, reader := w.instance(), w.instance()
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -124,7 +125,7 @@ func TestWrite_IsVisibleWhateverItsOutcome(t *testing.T) {
 }
 
 func TestReadAndWrite_RunTheirFunctionWhileTheSetDoesNot(t *testing.T) {
-	inWorld(t, func(t *testing.T, w *world) {
+	asJob(t, func(t *testing.T, w *world) {
 		in := w.declare(cache.Config{})
 		fail := func(context.Context) error { return io.EOF }
 		for range 2 {

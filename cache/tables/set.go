@@ -9,11 +9,11 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/redis/go-redis/v9"
 
 	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/cache/internal/caller"
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/internal/errlist"
 	"github.com/go-nearside/nearside/internal/hook"
@@ -33,7 +33,6 @@ type Set struct {
 
 	problems problems
 	census   tagCensus
-	writers  writers
 
 	trust atomic.Pointer[trust] // nil unless the set is caching
 	work  sync.WaitGroup
@@ -112,7 +111,7 @@ func newSet(client *cache.Client, closers []func() error) (*Set, error) {
 	}
 	s := &Set{client: client, log: client.Config().Logger, warned: map[string]bool{}, stop: func() {}}
 	s.problems = problems{log: s.log, latest: map[topic]problem{}}
-	s.writers.goroutines = map[uint64]time.Time{}
+	caller.Enable()
 	s.census = tagCensus{found: make(chan string, 1), seen: map[uint64]tagSighting{}}
 	removeCheck := client.AddCheck(s.check)
 	s.closers = append(closers, func() error {

@@ -1,6 +1,7 @@
 package tables
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"reflect"
@@ -11,6 +12,8 @@ import (
 	"github.com/go-nearside/nearside/internal/errlist"
 	"github.com/go-nearside/nearside/internal/option"
 )
+
+var contextType = reflect.TypeFor[context.Context]()
 
 // signature describes a function that can be wrapped.
 type signature struct {
@@ -123,11 +126,4 @@ const copyRemedy = "return plain data, or pass a function that copies the struct
 
 func (s *signature) hasArgumentKeys() bool {
 	return slices.ContainsFunc(s.argumentKeys, func(k *keyFunc) bool { return k != nil })
-}
-
-// canRepeat reports whether the values in the key of a call, and a context without any, are enough to make it again.
-func (s *signature) canRepeat() bool {
-	needsContext := slices.ContainsFunc(s.contextKeys, func(k *keyFunc) bool { return k.output.Size() > 0 })
-	hidesArgument := func(k *keyFunc) bool { return k != nil && k.output != k.input }
-	return !needsContext && !slices.ContainsFunc(s.argumentKeys, hidesArgument)
 }

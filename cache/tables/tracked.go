@@ -7,9 +7,7 @@ import (
 	"slices"
 
 	"github.com/go-nearside/nearside/cache"
-	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/loading"
-	"github.com/go-nearside/nearside/cache/internal/wrapped"
 	"github.com/go-nearside/nearside/internal/hook"
 )
 
@@ -33,7 +31,6 @@ func (s *Set) openDeclarationsLocked() (err error) {
 		return err
 	}
 	hook.Of(s.declarations).Hide()
-	wrapped.EngineOf(s.declarations).HideLoads()
 	s.closers = append(s.closers, s.declarations.Close)
 	return nil
 }
@@ -45,21 +42,5 @@ func (s *Set) trackDeclarations(ctx context.Context) {
 	}
 }
 
-// reportUntracked reports a cache that stores what it has read from an entry that depends on f. The feed invalidates that entry,
-// but not what is built from it.
-func (f *function) reportUntracked(reader, through *base.Cache) {
-	by := "a loader or Update that does not pass its context"
-	if reader != nil {
-		by = fmt.Sprintf("an untracked loader or Update of %q", reader.Name)
-	}
-	f.report("untracked", fmt.Sprintf("is read through the cache %q by %s", through.Name, by),
-		"the latter can keep a stale result until its TTL expires",
-		"call the function from there directly, or read the cache in between with cache.Bypass; for a loader, you can instead set Policy.TrackDependencies and pass its context")
-}
-
 // keepUncached stops a loader that tracks dependencies from storing its result, which the feed would not invalidate.
-func keepUncached(ctx context.Context) {
-	if recorder := loading.RecorderOf(ctx); recorder != nil {
-		recorder.RecordUncached()
-	}
-}
+func keepUncached(ctx context.Context) { loading.RecorderOf(ctx).RecordUncached() }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/cache/cachetest"
+	"github.com/go-nearside/nearside/cache/internal/caller"
 	"github.com/go-nearside/nearside/cache/tables"
 	"github.com/go-nearside/nearside/internal/dev/fakelog"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
@@ -58,7 +59,16 @@ type world struct {
 	users map[int64]*user // guarded by mu
 }
 
+// inWorld runs a test as a job that only reads, so that its own calls are cached.
 func inWorld(t *testing.T, test func(*testing.T, *world)) {
+	caller.Enable()
+	asJob(t, func(t *testing.T, w *world) {
+		caller.Run(t.Context(), caller.Reader, func(context.Context) { test(t, w) })
+	})
+}
+
+// asJob runs a test without a scope.
+func asJob(t *testing.T, test func(*testing.T, *world)) {
 	synctest.Test(t, func(t *testing.T) {
 		test(t, &world{t: t, redis: cachetest.NewRedis(t), users: map[int64]*user{1: {ID: 1, Team: 7, Name: "ada"}, 2: {ID: 2, Team: 8, Name: "bob"}}})
 	})
@@ -116,6 +126,15 @@ func (w *world) counting(f func()) int64 {
 	f()
 	synctest.Wait()
 	return w.queries.Load() - before
+}
+
+// misses returns the number of all queries, except for those of a set's audits.
+func (w *world) misses(set *tables.Set) int64 {
+	n := w.queries.Load()
+	for _, c := range set.Client().Caches() {
+		n -= int64(c.Stats().AuditLoads)
+	}
+	return n
 }
 
 func (w *world) newSet(config cache.Config) *tables.Set {

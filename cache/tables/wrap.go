@@ -20,20 +20,19 @@ import (
 // The options include a [Dependency] for each table that it reads.
 //
 // fn takes an optional context.Context and any arguments, and returns one or more values and an error. Arguments are compared by
-// value, also behind pointers, and fn must not modify them. A database handle, or a value in the context that affects the result,
-// needs a [CacheKey]. A result with functions, channels, locks or errors, such as a protobuf message, needs a [Copy].
+// value, also behind pointers, and fn must not modify them. A database handle needs a [CacheKey], and so does a value in the context
+// that affects the result, or else such calls are not cached. A result with functions, channels, locks or errors, such as a protobuf
+// message, needs a [Copy].
 //
-// The wrapped function adds one error, cache.ErrOverloaded, when more calls reach the database than cache.Config.MaxLoads
-// allows. It calls fn directly:
+// Only readers get cached results: the requests that [Set.Middleware] passes as such, [Set.Read], and a loader that tracks
+// dependencies and passes its context. For them, the wrapped function adds one error, cache.ErrOverloaded, when more calls reach
+// the database than cache.Config.MaxLoads allows. It calls fn directly for any other caller, and also:
 //
 //   - under cache.Bypass and cache.InTx, or if a [CacheKey] returns false;
-//   - within a request that writes; see [Set.Middleware] and [Set.Write];
-//   - within the loader or the Update of a cache, unless it gets the context of a loader that tracks dependencies;
 //   - within another wrapped function, whose result then depends on the rows of both.
 //
-// Other code that reads a row in order to save it again should run in [Set.Write].
-//
-// A few hits are compared with the database, and Check reports a result that its dependencies do not cover; see [AuditRate].
+// A few hits are compared with the database. A function whose dependencies do not cover its results is reported by Check, and no
+// longer cached; see [AuditRate].
 //
 // If the arguments are invalid, Wrap returns fn, and [Set.Start] returns the error.
 func Wrap[F any](s *Set, name string, fn F, options ...Option) F {
@@ -60,8 +59,7 @@ type function struct {
 	cache      *cache.Cache[call, deepcopy.Source]
 	engine     *engine.Engine
 	audits     audits
-
-	unattributed, hitsAtWindow atomic.Uint64 // see countUnattributed
+	demand     demand
 }
 
 // loadTimeout frees the callers that share a query that hangs. Each then makes its own.
@@ -99,9 +97,6 @@ func (s *Set) addLocked(name string, original reflect.Value, options []Option) (
 	f.signature, err = signatureOf(original, f.settings)
 	if err != nil {
 		return nil, err
-	}
-	if f.auditRate > 0 && !f.canRepeat() {
-		return nil, option.Refuse("AuditRate", f.auditRate, "an audit cannot repeat a call whose CacheKey replaces its tenant or an argument; remove the option")
 	}
 	f.lends.Store(len(f.keyFuncs) > 0)
 	f.dependencies, err = f.bindAll(f.dependencies)
@@ -141,7 +136,7 @@ func (s *Set) shareRulesLocked(rules []*rule) {
 }
 
 func (f *function) openCache() (err error) {
-	hooks := cache.Hooks[call, deepcopy.Source]{Tags: f.tagsOfEntry, TTLFor: f.ttlOfEntry, Equal: f.equalEntries}
+	hooks := cache.Hooks[call, deepcopy.Source]{Tags: f.tagsOfEntry, Equal: f.equalEntries}
 	var shape string
 	if f.shared {
 		hooks.Codec, shape, err = f.sharedFormat()
@@ -150,12 +145,12 @@ func (f *function) openCache() (err error) {
 		return err
 	}
 	hooks.Key = func(dst []byte, c call) ([]byte, error) { return c.append(append(dst, shape...)), nil }
-	policy := cache.Policy{TTL: f.ttl, LocalOnly: !f.shared, HashKeys: true, NegativeTTL: cache.Off, LoadTimeout: loadTimeout}
-	if f.ttl >= minAuditedTTL && f.canRepeat() {
+	policy := cache.Policy{TTL: f.ttl, LocalOnly: !f.shared, HashKeys: true, NegativeTTL: cache.Off, LoadTimeout: loadTimeout, AuditDelay: auditDelay}
+	if f.ttl >= minAuditedTTL {
 		policy.AuditRate = defaultAuditRate
 	}
 	policy.AuditRate = cmp.Or(f.auditRate, policy.AuditRate)
-	f.audits.rate = policy.AuditRate
+	f.audits.schedule.start(policy.AuditRate)
 	if f.set.budget != nil {
 		policy.LocalBytes = defaultLocalBytes
 	}
@@ -166,17 +161,11 @@ func (f *function) openCache() (err error) {
 
 	hook.Of(f.cache).NoteSource()
 	f.engine = wrapped.EngineOf(f.cache)
-	f.engine.HideLoads()
 	f.engine.Values.Cost = f.costOfRow // unlike Hooks.Cost, it gets the key
-	f.engine.Values.OnUntracked = f.reportUntracked
+	f.engine.FollowsFeed.Store(true)
 	f.engine.Auditor.SetDelegate(&f.audits)
 	if f.set.budget != nil {
 		f.engine.Tiers.Local.Share(f.set.budget)
 	}
 	return nil
-}
-
-func (f *function) hits() uint64 {
-	stats := f.cache.Stats()
-	return stats.LocalHits + stats.RedisHits
 }

@@ -7,8 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
-	"net/http/httptest"
 	"reflect"
 	"slices"
 	"strings"
@@ -309,7 +307,6 @@ func TestStart_ReturnsTheErrorsOfWrap(t *testing.T) {
 		},
 		"combine them":                          func(s *tables.Set) { tables.Wrap(s, "f", w.byIDWith, id, outsideTransactions, outsideTransactions) },
 		"int64 is invalid: its function is nil": func(s *tables.Set) { tables.Wrap(s, "f", w.byID, id, tables.CacheKey[int64, int](nil)) },
-		"cannot repeat a call":                  func(s *tables.Set) { tables.Wrap(s, "f", w.byID, id, byTenant, tables.AuditRate(1)) },
 		"the Copy for *":                        func(s *tables.Set) { tables.Wrap(s, "f", w.byID, id, tables.Copy[*user](nil)) },
 		"the Copy for []":                       func(s *tables.Set) { tables.Wrap(s, "f", w.byID, id, tables.Copy(slices.Clone[[]int])) },
 		"tables.Copy(proto.Clone)":              func(s *tables.Set) { tables.Wrap(s, "f", func() (n int, c *cart, err error) { return }, anyUser) },
@@ -419,29 +416,11 @@ func BenchmarkWrap_Hit(b *testing.B) {
 	}
 	for _, n := range []int{1, 100} {
 		b.Run(fmt.Sprint(n, " rows"), func(b *testing.B) {
-			for b.Loop() {
-				_, _ = list(n)
-			}
+			_ = set.Read(b.Context(), succeeding(func(context.Context) {
+				for b.Loop() {
+					_, _ = list(n)
+				}
+			}))
 		})
 	}
-
-	serve := func(method string, f func()) {
-		handler := set.Middleware(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { f() }))
-		handler.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(method, "/", nil))
-	}
-	b.Run("1 row during a write", func(b *testing.B) {
-		read := func() {
-			for b.Loop() {
-				_, _ = list(1)
-			}
-		}
-		serve("POST", func() { inGoroutine(func() { serve("GET", read) }) })
-	})
-	b.Run("1 row in a job after a timeout", func(b *testing.B) {
-		set.Middleware(withDeadline(http.StatusServiceUnavailable, http.NotFoundHandler())).ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("POST", "/", nil))
-		time.Sleep(10 * time.Second) // until then, jobs are not cached
-		for b.Loop() {
-			_, _ = list(1)
-		}
-	})
 }

@@ -3,8 +3,8 @@ package engine
 import (
 	"context"
 
-	"github.com/go-nearside/nearside/cache/internal/callstack"
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/cache/internal/engine/loading"
 	"github.com/go-nearside/nearside/cache/internal/engine/reading"
 	"github.com/go-nearside/nearside/cache/internal/local"
 	"github.com/go-nearside/nearside/cache/internal/mode"
@@ -12,18 +12,17 @@ import (
 )
 
 // LocalFor returns the local tier, or nil if a read with ctx must not use it. The caller finds an entry there and
-// compares its key, which needs the key's type, and then calls reading.Serves. It passes lagging entries to
+// compares its key, which needs the key's type, and then calls Reader.Serves. It passes lagging entries to
 // Reader.ObserveHit, and all of its hits if observed is set.
 func (e *Engine) LocalFor(ctx context.Context) (tier *local.Tier, observed bool) {
 	m := mode.Of(ctx)
-	mayBeLoader := e.Kind.Tracked && callstack.Loading() // one that has not passed its context
 	if m == mode.Default && !barrier.Used() {
-		return e.Modes.served.Load(), mayBeLoader
+		return e.Modes.served.Load(), false
 	}
 	if m.Bypasses() || e.Client.LevelOf(ctx, m) != base.LevelOrdinary {
 		return nil, false
 	}
-	return e.Modes.served.Load(), mayBeLoader || m.Tracked || m.Consistent // the last is a loader under OpenLocal
+	return e.Modes.served.Load(), m.Tracked || m.Consistent // the last is a loader under OpenLocal
 }
 
 // Read sets the Result of each op. Their keys are distinct and were not served by the local tier. The cache's mode
@@ -34,6 +33,16 @@ func (e *Engine) LocalFor(ctx context.Context) (tier *local.Tier, observed bool)
 //	off      an uncached read
 func (e *Engine) Read(ctx context.Context, p *reading.Plan, ops ...*reading.Op) {
 	ctx = e.Immediate(ctx)
+	if !e.Reader.MustBypass(ctx) {
+		e.readInMode(ctx, p, ops)
+	}
+	if e.Reader.MustBypass(ctx) { // that read may have been the first to show it
+		loading.RecorderOf(ctx).RecordUncached()
+		e.Reader.Read(mode.With(ctx, func(m *mode.Mode) { m.Bypass = true }), p, ops)
+	}
+}
+
+func (e *Engine) readInMode(ctx context.Context, p *reading.Plan, ops []*reading.Op) {
 	switch rollout := e.Rollout(); {
 	case rollout == base.RolloutOn, e.readsSourceAnyway(ctx, p):
 		e.Reader.Read(ctx, p, ops)
@@ -44,6 +53,8 @@ func (e *Engine) Read(ctx context.Context, p *reading.Plan, ops ...*reading.Op) 
 		e.Reader.Refuse(ops, suspendedError{})
 	case p.Loader == nil:
 		e.Reader.ReadNothing(ctx, ops)
+	case rollout == base.RolloutShadow && e.Auditor.Delegate() != nil: // the caller of a wrapped function audits the hit
+		e.readTrial(ctx, p, ops)
 	case rollout == base.RolloutShadow:
 		e.readShadow(ctx, p, ops) // calls Observe itself
 		return
@@ -105,7 +116,7 @@ func (e *Engine) readShadow(ctx context.Context, p *reading.Plan, ops []*reading
 		op.Result = shadowAnswer(loaded)
 
 		observed := loaded
-		if cached.Why == base.WhyHit {
+		if cached.Why == base.WhyHit && loaded.Why != base.WhyPrivate {
 			if current := e.Auditor.AuditLoaded(ctx, cached.Row, loaded); current {
 				observed = cached // an enclosing load can depend on the equal entry
 			}

@@ -37,7 +37,6 @@ type Limiter struct {
 	running  atomic.Int64
 	released atomic.Uint64
 	shed     atomic.Uint64
-	spare    *Limiter // nil in a spare one
 
 	mu       sync.Mutex
 	arrivals list.List // guarded by mu; the time.Time of each waiter, oldest first
@@ -45,17 +44,8 @@ type Limiter struct {
 
 // New returns a limiter with the given number of slots.
 func New(slots int) *Limiter {
-	l := newLimiter(slots)
-	l.spare = newLimiter(slots)
-	return l
-}
-
-func newLimiter(slots int) *Limiter {
 	return &Limiter{slots: semaphore.NewWeighted(int64(slots)), reserved: reservedPerSlot * slots}
 }
-
-// Spare returns a second limiter of the same size, for the loads that the holders of all slots may be waiting for.
-func (l *Limiter) Spare() *Limiter { return l.spare }
 
 // Acquire waits for a slot. It returns false and no error if the priority is raised first; the load
 // then runs without a slot.

@@ -7,6 +7,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/depend"
 	"github.com/go-nearside/nearside/cache/internal/frame"
 	"github.com/go-nearside/nearside/cache/internal/local"
+	"github.com/go-nearside/nearside/cache/internal/lookups"
 	"github.com/go-nearside/nearside/internal/servertime"
 )
 
@@ -143,6 +144,9 @@ func (l *Lookup) Payload() (payload []byte, ok bool, err error) {
 
 // Dependencies returns Fill.Dependencies.
 func (l *Lookup) Dependencies() string { return l.frame.Dependencies }
+
+// Lookups returns local.Entry.Lookups.
+func (l *Lookup) Lookups() lookups.Mask { return lookups.Mask(l.frame.Lookups) }
 
 // Digest returns local.Entry.Digest, given the result of Payload.
 func (l *Lookup) Digest(payload []byte) uint64 {

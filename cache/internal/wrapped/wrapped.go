@@ -1,5 +1,5 @@
 // Package wrapped gives package tables the engine of a cache. That package calls the methods in engine/function.go. Before the
-// first read, it also sets Values.Cost, Values.OnUntracked, the delegate of the auditor and the budget of the local tier.
+// first read, it also sets Values.Cost, FollowsFeed, the delegate of the auditor and the budget of the local tier.
 package wrapped
 
 import (

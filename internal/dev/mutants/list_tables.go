@@ -74,8 +74,8 @@ var tablesMutants = []mutant{
 	},
 	{
 		name:  "tables: a function is repeated without its tenant",
-		edits: []edit{{"cache/tables/audit.go", "return a.f.canRepeat() && ", "return "}},
-		test:  "TestCacheKey_KeepsTenantsApartAndIsNotAudited", in: "./cache/tables",
+		edits: []edit{{"cache/tables/identify.go", "err == nil && text == key.callText", "err == nil || text == key.callText"}},
+		test:  "TestCacheKey_KeepsTenantsApartAlsoInAudits", in: "./cache/tables",
 	},
 	{
 		name:  "tables: an outer function ignores the tenant of an inner one",
@@ -93,44 +93,64 @@ var tablesMutants = []mutant{
 		test:  "TestWrite_IsVisibleWhateverItsOutcome", in: "./cache/tables",
 	},
 	{
-		name:  "tables: a goroutine of a writer gets cached results",
-		edits: []edit{{"cache/tables/direct.go", "writers.mayBeRunning()", "false"}},
-		test:  "TestMiddleware_WritersReadTheDatabaseBehindAnotherGoroutine", in: "./cache/tables",
-	},
-	{
 		name:  "tables: a goroutine of a loader gets cached results",
-		edits: []edit{{"cache/tables/direct.go", "loadersRun && hasNoValues(ctx)", "false"}},
+		edits: []edit{{"cache/tables/direct.go", "caller.Writer|caller.Loader", "caller.Writer"}},
 		test:  "TestWrap_LoadersAndUpdatesCallTheOriginal", in: "./cache/tables",
 	},
 	{
-		name:  "tables: a goroutine of a loader waits for the slot of that loader",
-		edits: []edit{{"cache/tables/direct.go", "return mayHoldSlot", "return unattributed"}},
-		test:  "TestWrap_GoroutinesOfLoadersHaveTheirOwnSlots", in: "./cache/tables",
+		name:  "tables: a caller without a scope gets cached results",
+		edits: []edit{{"cache/tables/direct.go", "return roles.Has(caller.Reader)", "return true"}},
+		test:  "TestWrap_ACallerThatIsNotAReaderLosesNoUpdate", in: "./cache/tables",
+	},
+	{
+		name:  "tables: a reader outlives its request",
+		edits: []edit{{"cache/internal/caller/caller.go", "s.ended.Load() || ", ""}},
+		test:  "TestWrap_ACallerThatIsNotAReaderLosesNoUpdate", in: "./cache/tables",
+	},
+	{
+		name:  "tables: a Write reads with the context of the reader around it",
+		edits: []edit{{"cache/internal/caller/caller.go", " || s.writers.Load() > 0", ""}},
+		test:  "TestWrap_ACallerThatIsNotAReaderLosesNoUpdate", in: "./cache/tables",
+	},
+	{
+		name:  "tables: a wrong function stays cached",
+		edits: []edit{{"cache/tables/invoke.go", " && !f.audits.suspendsCaching()", ""}},
+		test:  "TestAudit_StopsCachingOnlyIfTheDeclarationsMustBeWrong", in: "./cache/tables",
+	},
+	{
+		name:  "tables: a late feed stops the caching",
+		edits: []edit{{"cache/tables/audit.go", "t != nil && t.waits && ", "t != nil && "}},
+		test:  "TestAudit_StopsCachingOnlyIfTheDeclarationsMustBeWrong", in: "./cache/tables",
+	},
+	{
+		name:  "context: a private result is stored",
+		edits: []edit{{"cache/internal/engine/reading/fill.go", "if private || ", "if private && false || "}},
+		test:  "TestPrivate_EachCallerGetsWhatItWouldLoad", in: "./cache/internal/suite/read",
+	},
+	{
+		name:  "context: a private result is shared",
+		edits: []edit{{"cache/internal/engine/reading/round.go", "if fromOther && a.Why == base.WhyPrivate {", "if false {"}},
+		test:  "TestPrivate_EachCallerGetsWhatItWouldLoad", in: "./cache/internal/suite/read",
+	},
+	{
+		name:  "context: a caller joins a load without its value",
+		edits: []edit{{"cache/internal/engine/reading/read.go", "\tr.replaceUnsuitable(ctx, p, ops)\n", ""}},
+		test:  "TestPrivate_EachCallerGetsWhatItWouldLoad", in: "./cache/internal/suite/read",
+	},
+	{
+		name:  "context: an entry does not store its lookups",
+		edits: []edit{{"cache/internal/store/redis_fill.go", "uint16(fill.Entry.Lookups)", "0"}},
+		test:  "TestPrivate_EachCallerGetsWhatItWouldLoad", in: "./cache/internal/suite/read",
 	},
 	{
 		name:  "tables: audits take the first key of a burst",
-		edits: []edit{{"cache/tables/audit.go", "rand.N(a.missed+1) == 0", "rand.N(1) == 0"}},
+		edits: []edit{{"cache/tables/schedule.go", "s.random.IntN(s.missed+1) == 0", "true"}},
 		test:  "TestAudit_ReachesTheLaterKeysOfABurst", in: "./cache/tables",
 	},
 	{
-		name:  "tables: a handler gets cached results long after its timeout",
-		edits: []edit{{"cache/tables/direct.go", "writers.abandonedCaller()", "false"}},
-		test:  "TestMiddleware_AnAbandonedWriterStillReadsTheDatabase", in: "./cache/tables",
-	},
-	{
-		name:  "tables: the status of a handler counts as a timeout",
-		edits: []edit{{"cache/tables/writers.go", "after >= minTimeout", "true"}},
-		test:  "TestMiddleware_JobsStayCachedAfterAHandlerIsUnavailable", in: "./cache/tables",
-	},
-	{
-		name:  "tables: a connection is reused after a timeout",
-		edits: []edit{{"cache/tables/middleware.go", "w.timedOut && w.request.ProtoMajor == 1", "false"}},
-		test:  "TestMiddleware_LaterRequestsOfAClientAreCachedAfterItsWriteWasAbandoned", in: "./cache/tables",
-	},
-	{
-		name:  "tables: an untracked read of a tracked entry is not reported",
-		edits: []edit{{"cache/tables/wrap.go", "f.engine.Values.OnUntracked = f.reportUntracked", ""}},
-		test:  "TestWrap_ReportsAnUntrackedCacheAboveATrackedOne", in: "./cache/tables",
+		name:  "tables: an untracked cache reads a tracked entry",
+		edits: []edit{{"cache/tables/wrap.go", "f.engine.FollowsFeed.Store(true)", ""}},
+		test:  "TestWrap_AnUntrackedCacheBypassesATrackedOneAboveAFunction", in: "./cache/tables",
 	},
 	{
 		name:  "tables: a key is trusted before its column is known",
@@ -139,7 +159,7 @@ var tablesMutants = []mutant{
 	},
 	{
 		name:  "tables: a tracked entry is stored without its dependency",
-		edits: []edit{{"cache/tables/tracked.go", "recorder.RecordUncached()", ""}},
+		edits: []edit{{"cache/tables/tracked.go", "loading.RecorderOf(ctx).RecordUncached()", ""}},
 		test:  "TestWrap_ALoaderThatTracksDependenciesIsInvalidatedByTheFeed", in: "./cache/tables",
 	},
 	{

@@ -267,6 +267,7 @@ func TestRollingDeploy_FromLastRelease_Long(t *testing.T) {
 		newFleet(t, bin).shareTokens("today", release)
 	})
 	t.Run("sessions after a loss", func(t *testing.T) { repairTogether(t, release, bin) })
+	t.Run("entries with lookups", func(t *testing.T) { newFleet(t, bin).shareLookups(release) })
 	t.Run("jobs and limits", func(t *testing.T) { shareJobsAndLimits(t, bin) })
 	t.Run("conditional writes and live objects", func(t *testing.T) { newFleet(t, bin).shareOtherKindsOfData(release) })
 	t.Run("periods and calendar quotas", func(t *testing.T) {

@@ -28,6 +28,9 @@ const (
 	loadTime    = 5 * time.Millisecond
 )
 
+// tenantKey is a context key. It is a string, because the path of package main differs between a program and its tests.
+const tenantKey = "tenant"
+
 // report is a member's status.
 type report struct {
 	Reads, Failed int64
@@ -41,6 +44,7 @@ type report struct {
 //	get KEY          a Get
 //	write KEY VALUE  a commit and an Invalidate
 //	slow KEY         a Get whose load takes 300 ms
+//	scoped KEY       a Get whose loader looks up a context key; write-scoped is its write
 //	report           a report, as JSON
 func member(rdb, db *redis.Client, in io.Reader, out io.Writer) (err error) {
 	config := fleetConfig()
@@ -69,6 +73,14 @@ func member(rdb, db *redis.Client, in io.Reader, out io.Writer) (err error) {
 	if err != nil {
 		return err
 	}
+	scoped, err := cache.New(client, "scoped", func(ctx context.Context, keys []string) (map[string]string, error) {
+		_ = ctx.Value(tenantKey)
+		return load(loadTime, "scoped")(ctx, keys)
+	}, cache.Policy{TTL: time.Minute, LocalTTL: cache.Off})
+	if err != nil {
+		return err
+	}
+	invalidators := map[string]*cache.Cache[string, string]{"write": rows, "write-scoped": scoped}
 
 	ctx, stop := context.WithCancel(context.Background())
 	var reader sync.WaitGroup
@@ -93,9 +105,11 @@ func member(rdb, db *redis.Client, in io.Reader, out io.Writer) (err error) {
 			value, err = rows.Get(ctx, word[1])
 		case "slow":
 			value, err = slow.Get(ctx, word[1])
-		case "write":
+		case "scoped":
+			value, err = scoped.Get(ctx, word[1])
+		case "write", "write-scoped":
 			if err = db.Set(ctx, "row:"+word[1], word[2], 0).Err(); err == nil {
-				err = rows.Invalidate(ctx, word[1])
+				err = invalidators[word[0]].Invalidate(ctx, word[1])
 			}
 		case "report":
 			var text []byte

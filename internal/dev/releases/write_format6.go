@@ -70,7 +70,13 @@ func withSharedFunction(ctx context.Context, rdb *redis.Client, f *feed.Feed, or
 	if err := set.Start(ctx, f); err != nil {
 		return err
 	}
-	return use(set, wrapped)
+	return use(set, func(id int64) (r row, err error) {
+		_ = set.Read(ctx, func(context.Context) error {
+			r, err = wrapped(id)
+			return nil
+		})
+		return r, err
+	})
 }
 
 // writeSharedResult stores a result of a wrapped function, and the mark of its client.

@@ -83,6 +83,7 @@ func generate(seed uint64) scenario {
 	g.config.Large = g.chance(0.3)
 	g.addExtends()
 	g.addQuietLoss()
+	g.addTenants()
 	return scenario{seed: seed, config: g.config, steps: g.steps}
 }
 

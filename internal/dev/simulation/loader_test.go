@@ -43,6 +43,11 @@ func (o *origin) setRow(r row) {
 // load is the batch loader of a cache.
 func (p *process) load(ctx context.Context, name cacheName, keys []int) (found map[int]value, err error) {
 	w := p.w
+	if w.config.Tenants && name == rows {
+		if tenant, ok := ctx.Value(tenantKey{}).(int); ok {
+			return rowsOfTenant(tenant, keys), nil
+		}
+	}
 	lc, end := p.beginLoaderCall(ctx)
 	defer end()
 	origins := make([]*origin, len(keys))

@@ -46,6 +46,8 @@ func (p *process) perform(s *step) {
 	case s.action == scan:
 		p.yield()
 		_, _ = p.caches[rows].GetMany(ctx, w.config.allKeys())
+	case s.action == tenantRead:
+		p.readAsTenant(ctx, s)
 	case s.action == forgetfulWrite:
 		p.commit(s)
 	case s.action == sweep:

@@ -71,6 +71,7 @@ type config struct {
 	Tracked    bool // the caches pages and tree track their dependencies
 	PageOwners bool // a tracked page also contains a row that it finds with the index
 	Replica    replicaUse
+	Tenants    bool // the loader of rows looks for a tenant in its context, which some reads have
 
 	Conditional      bool         // Add, Replace and Take are used
 	Extends          bool         // so is Extend
@@ -192,6 +193,7 @@ const (
 	sweep       action = "sweep"       // invalidates many keys of an unrelated cache
 
 	scan           action = "scan"            // reads all rows, without a record in the history
+	tenantRead     action = "tenant read"     // reads rows with a tenant in the context, without a record in the history
 	forgetfulWrite action = "forgetful write" // changes a row without an invalidation
 )
 

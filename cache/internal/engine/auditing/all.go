@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/cache/internal/lookups"
 	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/internal/codec"
 	"github.com/go-nearside/nearside/internal/retry"
@@ -100,7 +101,7 @@ func (au *Auditor) localRows() []*base.Row {
 // loadNow loads a key. The loader's reads of other caches reach the source too.
 func (au *Auditor) loadNow(ctx context.Context, key base.Key) sample {
 	ctx = mode.With(ctx, func(m *mode.Mode) { m.Bypass = true })
-	out, err := au.runner.LoadInCaller(ctx, au.runner.Background, []base.Key{key})
+	out, err := au.runner.LoadInCaller(ctx, au.runner.Background, []base.Key{key}, lookups.Shared)
 	au.Counters.AuditLoads.Add(1)
 	if err != nil {
 		return sample{err: err}

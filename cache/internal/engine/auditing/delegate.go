@@ -2,40 +2,74 @@ package auditing
 
 import (
 	"context"
-	"math"
 	"reflect"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 )
 
-// Delegate adapts the audits to the cache of a wrapped function, whose entries a feed invalidates, and whose user needs other
-// advice. It also reports the failures of the loader.
+// Delegate adapts the audits to the cache of a wrapped function. Its callers make the comparisons, because a call may need
+// their context and arguments. The Auditor only confirms the differences that they find.
 type Delegate interface {
-	// CanReload reports whether the loader can load a key without its caller. If not, its entry is neither audited nor verified.
+	// CanReload reports whether the loader can load a key without its caller. If not, VerifyAll skips its entry.
 	CanReload(base.Key) bool
-	// Admits is called for each hit, and reports whether to audit it.
-	Admits() bool
+	// Unreadable returns a function that accepts the parts of two values which other goroutines may be using.
+	Unreadable(cached, loaded *base.Row) func(reflect.Value) bool
 	// AwaitInvalidations reports whether Redis has confirmed the invalidations of all writes so far. Only then can an entry
 	// that differs be a mismatch.
 	AwaitInvalidations(ctx context.Context) bool
-	// Compare is asked about two values that are not equal. It returns the kind of their difference, if it matters, and
-	// its fields.
-	Compare(cached, loaded *base.Row) (MismatchKind, []string)
-	// Unreadable returns a function that accepts the parts of two values which other goroutines may be using.
-	Unreadable(cached, loaded *base.Row) func(reflect.Value) bool
 	// Report replaces the log message and the finding for a mismatch.
 	Report(base.Key, Mismatch)
 }
 
-// MismatchOrder means that two values differ only in the order of a list. Either may be right, so the entry is invalidated, but
-// its audit is inconclusive.
-const MismatchOrder MismatchKind = "order"
+// The entry may be right after these differences, so it is invalidated, but its audit is inconclusive.
+const (
+	MismatchOrder  MismatchKind = "order"  // two values differ only in the order of a list
+	MismatchFailed MismatchKind = "failed" // the function has returned an error, which may mean that the row is gone
+)
 
-// SetDelegate must be called before the first read of the cache. The Delegate then applies Policy.AuditRate.
+// SetDelegate must be called before the first read of the cache. The Auditor then samples no hits.
 func (au *Auditor) SetDelegate(d Delegate) {
 	au.delegate.Store(&d)
-	if au.threshold != 0 {
-		au.threshold = math.MaxUint64
+	au.threshold = 0
+}
+
+// Delegate returns the Delegate, or nil.
+func (au *Auditor) Delegate() Delegate {
+	if d := au.delegate.Load(); d != nil {
+		return *d
+	}
+	return nil
+}
+
+// Stored returns the entry that a consistent read of a key would return, or nil.
+func (au *Auditor) Stored(ctx context.Context, key base.Key) *base.Row {
+	address, err := au.Keys.Locate(key)
+	if err != nil {
+		return nil
+	}
+	found := au.finder.ProbeUncounted(ctx, []base.Address{address})[0].Answer
+	if found.Why != base.WhyHit {
+		return nil
+	}
+	return found.Row
+}
+
+// Confirm reports a difference between a result of Stored and a later query, unless the entry is invalidated within AuditDelay.
+func (au *Auditor) Confirm(ctx context.Context, cached *base.Row, kind MismatchKind, fields []string) {
+	if a := au.admit(ctx, cached); a != nil {
+		a.found = difference{known: true, kind: kind, fields: fields}
+		au.start(ctx, []*audit{a})
+	}
+}
+
+// confirm is run for the audit of Confirm.
+func (au *Auditor) confirm(d Delegate, audits []*audit) {
+	audits = au.outlastDelay(audits)
+	if len(audits) == 0 || !d.AwaitInvalidations(context.Background()) {
+		return
+	}
+	for _, a := range au.keepStored(audits) {
+		au.report(a, a.found)
 	}
 }
 
@@ -49,30 +83,4 @@ func (au *Auditor) unreadable(cached, loaded *base.Row) func(reflect.Value) bool
 		return d.Unreadable(cached, loaded)
 	}
 	return nil
-}
-
-// Delegate returns the Delegate, or nil.
-func (au *Auditor) Delegate() Delegate {
-	if d := au.delegate.Load(); d != nil {
-		return *d
-	}
-	return nil
-}
-
-// refine lets a Delegate decide about the result of compare. A difference confirms only one of its own kind, because a single
-// failure of the database counts as a missing row.
-func refine(delegate Delegate, a *audit, d difference) difference {
-	switch d.kind {
-	case MismatchCodec: // such results are not cached
-		return noDifference
-	case MismatchChanged:
-		d.kind, d.fields = delegate.Compare(a.cached, a.loaded.row)
-	}
-	if d.kind == MismatchOrder && !a.loaded.background { // in shadow mode, each read of a shuffled list would need a confirmation
-		return noDifference
-	}
-	if confirms := a.kind == "" || a.kind == d.kind; !confirms {
-		return difference{}
-	}
-	return d
 }

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/go-nearside/nearside/cache/internal/lookups"
 	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/cache/internal/store"
 	"github.com/go-nearside/nearside/internal/servertime"
@@ -30,7 +31,7 @@ type Config struct {
 }
 
 // Cache describes one cache, and knows whether it is closed. Each part of the engine embeds it. Its exported fields do
-// not change, except for the counters.
+// not change, except for those from Lookups on.
 type Cache struct {
 	Name   string
 	Kind   Kind
@@ -45,14 +46,17 @@ type Cache struct {
 	stopping chan struct{}                        // closed after closed is set
 	warnedAt servertime.Atomic[servertime.Client] // see Warn
 
-	Counters Counters
+	Lookups lookups.Keys
+	// FollowsFeed is set for the cache of a wrapped function, and once an entry of any other has depended on one.
+	FollowsFeed atomic.Bool
+	Counters    Counters
 }
 
 // NewCache returns the description of a cache.
 func NewCache(client *Client, config Config) *Cache {
 	client.observeLocalTTL(config.Policy.LocalTTL)
 
-	return &Cache{
+	c := &Cache{
 		Name:     config.Name,
 		Kind:     kindOf(&config, client.Backend.Shared()),
 		Policy:   config.Policy,
@@ -62,6 +66,9 @@ func NewCache(client *Client, config Config) *Cache {
 		Log:      client.Log.With("cache", config.Name),
 		stopping: make(chan struct{}),
 	}
+	c.Lookups.Allowed = &client.ContextKeys
+	c.Lookups.Warn = c.warnOfUse
+	return c
 }
 
 // Now returns the time on the client's clock.

@@ -68,10 +68,6 @@ type Values struct {
 	NotFound          func(error) bool
 	BackgroundContext func(context.Context, Key) context.Context
 	Transient         []string
-
-	// OnUntracked is called when an entry of the cache through depends on this one, and is read for a cache that does not track that.
-	// reader is nil if that cache is unknown. Only package tables sets it.
-	OnUntracked func(reader, through *Cache)
 }
 
 // Tier has the values of cache.Tier, which documents them.
@@ -107,6 +103,7 @@ const (
 	WhyWriting    Why = "writing"
 	WhySchema     Why = "schema"
 	WhyDirect     Why = "direct"
+	WhyPrivate    Why = "private"
 	WhyShadow     Why = "shadow"
 	WhyOff        Why = "off"
 	WhyFailed     Why = "failed"

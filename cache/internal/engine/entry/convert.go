@@ -53,6 +53,14 @@ func (c *Converter) LastFailure() *CodecFailure { return c.failure.Load() }
 // the first read returns the same value as later ones. lost has the paths at which it differs from the source.
 // The error wraps ErrCodec, and after a panic also a *guard.PanicError.
 func (c *Converter) Encode(source *base.Row) (fill store.Fill, lost []string, err error) {
+	fill, lost, err = c.encode(source)
+	if err == nil && !c.Kind.OnlyCopies { // a load replaces this with its own
+		fill.Entry.Lookups = c.Lookups.Undeclared()
+	}
+	return fill, lost, err
+}
+
+func (c *Converter) encode(source *base.Row) (fill store.Fill, lost []string, err error) {
 	key := c.Keys.Of(source)
 	fill.Expires = source.Expires
 	switch {

@@ -32,6 +32,11 @@ func (c *Converter) Decode(item *tiers.Item, stored *store.Lookup, inner trackin
 		verdict = inner.Verdict
 	}
 	inner.List.Attach(row)
+	for _, dependency := range inner.List.Caches() {
+		if dependency != nil {
+			c.NoteDependency(dependency.Cache)
+		}
+	}
 	return Decoded{Row: row, Payload: payload, Verdict: verdict}, nil
 }
 
@@ -51,6 +56,7 @@ func (c *Converter) decodeRow(key base.Key, stored *store.Lookup) (row *base.Row
 	}
 
 	row.Negative = stored.Negative()
+	row.Lookups = stored.Lookups()
 	row.Loaded = stored.Loaded()
 	row.Origin = stored.Origin()
 	row.Digest = stored.Digest(payload)

@@ -5,7 +5,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/go-nearside/nearside/cache/internal/callstack"
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/tracking"
 	"github.com/go-nearside/nearside/cache/internal/loadlimit"
@@ -30,10 +29,7 @@ func Each(ctx context.Context, n int, load func(i int) error) []error {
 		slots.take()
 		calls.Go(func() {
 			defer slots.put()
-			guard.Run(func() (err error) {
-				callstack.Load(func() { err = load(i) })
-				return err
-			}, func(err error) {
+			guard.Run(func() error { return load(i) }, func(err error) {
 				if base.IsAbsent(err) {
 					err = base.ErrNotFound
 				}
@@ -62,7 +58,8 @@ func newEachSlots(ctx context.Context) *eachSlots {
 	if scope != nil {
 		s.limiter = scope.limiter
 	}
-	if mode.Of(ctx).Bypasses() || scope.InAudit() {
+	inTransaction := scope != nil && scope.sequential
+	if mode.Of(ctx).Bypasses() || scope.InAudit() || inTransaction {
 		s.most = 1
 	}
 	return s

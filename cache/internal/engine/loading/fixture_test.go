@@ -9,6 +9,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/loading"
 	. "github.com/go-nearside/nearside/cache/internal/enginetest"
+	"github.com/go-nearside/nearside/cache/internal/lookups"
 	"github.com/go-nearside/nearside/cache/internal/mode"
 )
 
@@ -41,7 +42,7 @@ func load(t *testing.T, ctx context.Context, c *Cache, loader loading.Loader, ke
 
 // inCaller makes a load that is not shared.
 func inCaller(t *testing.T, ctx context.Context, c *Cache, loader loading.Loader, keys ...string) loading.Loaded {
-	out, err := c.Runner.LoadInCaller(ctx, loader, Keys(keys...))
+	out, err := c.Runner.LoadInCaller(ctx, loader, Keys(keys...), lookups.Shared)
 	Is(t, err, nil)
 	return out
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/tracking"
 	"github.com/go-nearside/nearside/cache/internal/loadlimit"
+	"github.com/go-nearside/nearside/cache/internal/lookups"
 	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/internal/option"
 	"github.com/go-nearside/nearside/internal/servertime"
@@ -22,21 +23,23 @@ type ScopeKey struct{}
 // methods that are not those of a context accept a nil Scope, which stands for a caller that is not a loader.
 type Scope struct {
 	context.Context
-	runner  *Runner
-	keys    []base.Key
-	group   *Group // that other callers may wait for; nil if the load is not shared
-	outer   *Scope
-	depth   int        // the number of loader calls around it
-	mode    *mode.Mode // nil if the load is not shared, which keeps the mode of the caller
-	recent  bool       // the result of RecentlyInvalidated
-	repeats bool       // its keys have already been counted as requests
-	inTx    bool       // the load was started inside InTx
+	runner     *Runner
+	keys       []base.Key
+	group      *Group // that other callers may wait for; nil if the load is not shared
+	outer      *Scope
+	depth      int         // the number of loader calls around it
+	mode       *mode.Mode  // nil if the load is not shared, which keeps the mode of the caller
+	recent     bool        // the result of RecentlyInvalidated
+	repeats    bool        // its keys have already been counted as requests
+	inTx       bool        // the load was started inside InTx
+	sequential bool        // its context has a transaction, which runs one query at a time
+	lookups    lookups.Log // unused without a runner
 
 	// reads is set in the scope of one key of a load with tracked dependencies, which has no runner, keys or group.
 	reads *tracking.Recorder
 
 	// These fields are for slots.go.
-	limiter   *loadlimit.Limiter // whose slot the load holds; nil if it is not shared
+	limiter   *loadlimit.Limiter // whose slot the load holds; nil if it has none
 	release   func()             // frees its slot, or its share of an outer one; nil if it skipped the queue
 	slotUsers atomic.Int32       // its loader, and the nested ones that are still running
 
@@ -56,15 +59,25 @@ var errTooDeep = option.Refuse("the nesting of loads", fmt.Sprintf("deeper than 
 // shallowDepth is the nesting up to which searching the enclosing contexts is cheaper than remembering their values.
 const shallowDepth = 8
 
-// Value answers the library's own keys without consulting the caller's context. A deeply nested load remembers the
-// other answers, because each would otherwise pass through the contexts of all enclosing loads.
+// Value answers the library's own keys without consulting the caller's context, and logs the other lookups.
 func (s *Scope) Value(key any) any {
 	switch {
 	case key == ScopeKey{}:
 		return s
 	case key == mode.Key{} && s.mode != nil:
 		return s.mode
-	case s.depth <= shallowDepth, !reflect.ValueOf(key).Comparable():
+	}
+	value := s.valueOfCaller(key)
+	if s.runner != nil {
+		s.lookups.Note(key, value)
+	}
+	return value
+}
+
+// valueOfCaller remembers the answers in a deeply nested load, because each would otherwise pass through the contexts of all
+// enclosing loads.
+func (s *Scope) valueOfCaller(key any) any {
+	if s.depth <= shallowDepth || !reflect.ValueOf(key).Comparable() {
 		return s.Context.Value(key)
 	}
 	value, known := s.values.Load(key)

@@ -7,6 +7,7 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/loading"
 	"github.com/go-nearside/nearside/cache/internal/engine/tracking"
 	"github.com/go-nearside/nearside/cache/internal/local"
+	"github.com/go-nearside/nearside/cache/internal/lookups"
 	"github.com/go-nearside/nearside/internal/servertime"
 )
 
@@ -31,6 +32,7 @@ type Answer struct {
 	unencoded bool               // see Purpose.skipsCodec
 
 	// These fields decide which other callers may use it; see sharing.go.
+	lookups     lookups.Mask      // see local.Entry.Lookups
 	shareUntil  servertime.Client // for callers that arrive after it; of a stale value, when that may no longer be served
 	tagSequence uint64            // it reflects the tag invalidations up to this one
 	ticket      uint64            // see tracking.Verifier.NextTicket
@@ -54,6 +56,7 @@ func LocalAnswer(row *base.Row) Answer {
 		Loaded:      row.Loaded,
 		Origin:      row.Origin,
 		Tags:        row.Tags,
+		lookups:     row.Lookups,
 		stamp:       row.Stamp,
 		localExpiry: row.Expires,
 	}
@@ -87,8 +90,10 @@ func (a *Answer) Missing() bool {
 	return a.Err == base.ErrNotFound || base.WrapsPossiblyAbsent(a.Err)
 }
 
-// Uncached reports whether an answer comes from the loader because its cache is not on.
-func (a *Answer) Uncached() bool { return a.Why == base.WhyShadow || a.Why == base.WhyOff }
+// Uncached reports whether an answer comes from the loader because its cache is not on, or not for its caller.
+func (a *Answer) Uncached() bool {
+	return a.Why == base.WhyShadow || a.Why == base.WhyOff || a.Why == base.WhyPrivate
+}
 
 // AwaitFill waits until the load that produced an answer has stored it.
 func (a *Answer) AwaitFill(ctx context.Context) { awaitFill(ctx, a.filled) }

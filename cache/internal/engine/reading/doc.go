@@ -14,7 +14,8 @@
 // in the caller's goroutine, and the other steps in the background.
 //
 // The call itself can change the steps. A consistent read begins with a probe (probe.go), which is also the only step
-// of a read without a loader. A read under Bypass only calls the loader (unshared.go).
+// of a read without a loader. A read under Bypass only calls the loader (unshared.go), and so does one whose context would
+// change the result (private.go).
 //
 // Each key of a call is an Op, and its result is an Answer. The callers of one key share a flight, if their reads have
 // the same purpose and its answer is fresh enough for them (sharing.go). A round is one pass of a call through the

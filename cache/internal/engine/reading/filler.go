@@ -56,6 +56,10 @@ func (fl *filler) answer(g *group, flights []*flight, run *loadRun, filled <-cha
 		a.tagSequence = run.tags.Sequence
 		a.ticket = run.ticket
 		a.filled = filled
+		a.lookups = run.Verdict.Absent
+		if run.Verdict.Private {
+			a.Why = base.WhyPrivate
+		}
 		a.suspect = g.Outer.LacksContext() && fl.foundNothing(a)
 
 		fill := fl.prepareFill(f, a, run, result)
@@ -127,7 +131,7 @@ func (fl *filler) discard(s *answering, f *flight, a *Answer) {
 // outdatesEntries reports whether a loaded answer is better than the entry that is kept for errors.
 func (a *Answer) outdatesEntries() bool {
 	builtFromStale := a.Err == nil && a.Reads.Degraded()
-	return a.DescribesRow() && !a.Stale && !builtFromStale && !a.suspect
+	return a.DescribesRow() && !a.Stale && !builtFromStale && !a.suspect && a.Why != base.WhyPrivate
 }
 
 // unusedLease returns the lease of a flight for its release. With clear, that also removes the value under it.

@@ -18,6 +18,8 @@ type flight struct {
 	group *group            // nil for a probe
 	need  freshness         // of the call that started it
 	began servertime.Client // set only for strict reads, and while the bus is not live
+	// anyContext accepts an entry with unknown context keys, because no caller gets it, or no loader could do better.
+	anyContext bool
 
 	// These fields belong to the goroutine that runs the flight.
 	verified tracking.Verified // the dependencies of the entry that it has found

@@ -9,10 +9,13 @@ import (
 
 // Package cache serves local hits itself, because it can compare keys without an indirect call.
 
-// Serves reports whether a local entry is a hit. A consistent read retries the loader instead of accepting a stale
-// value; it gets here only if the store is not shared.
-func Serves(ctx context.Context, row *base.Row) bool {
-	return row.StaleReason == 0 || !mode.Of(ctx).Consistent
+// Serves reports whether a local entry is a hit for a caller.
+func (r *Reader) Serves(ctx context.Context, row *base.Row) bool {
+	if row.StaleReason != 0 && mode.Of(ctx).Consistent { // it retries the loader, and gets here only if the store is not shared
+		return false
+	}
+	anyContext := row.Lookups|r.Lookups.Latest() == 0
+	return (anyContext || r.Lookups.Suit(ctx, row.Lookups)) && !(r.Kind.Tracked && r.MustBypass(ctx))
 }
 
 // ReadLocal answers the located ops that are local hits, and returns the others. It is for callers that have skipped
@@ -25,7 +28,7 @@ func (r *Reader) ReadLocal(ctx context.Context, p *Plan, ops []*Op) (missed []*O
 	var due []*base.Row
 	for _, op := range ops {
 		row := tier.Find(op.Hash, tier.Now())
-		if row == nil || !r.Keys.Equal(r.Keys.Of(row), op.Key) || !Serves(ctx, row) {
+		if row == nil || !r.Keys.Equal(r.Keys.Of(row), op.Key) || !r.Serves(ctx, row) {
 			missed = append(missed, op)
 			continue
 		}

@@ -131,7 +131,8 @@ func (fi *Finder) accept(f *flight) {
 		}
 		return
 	}
-	if !f.need.acceptsOrigin(f.Origin()) {
+	unknownKeys := !f.anyContext && !fi.Lookups.Knows(f.Lookups()) // a load of this process reveals them
+	if unknownKeys || !f.need.acceptsOrigin(f.Origin()) {
 		f.Reject()
 		return
 	}
@@ -207,6 +208,7 @@ func storedAnswer(item *tiers.Item, row *base.Row, inner tracking.Verified) Answ
 		Origin:      row.Origin,
 		Tags:        row.Tags,
 		LagLimit:    inner.LagLimit,
+		lookups:     row.Lookups,
 		tagSequence: item.Tags.Sequence,
 		ticket:      inner.Ticket,
 	}

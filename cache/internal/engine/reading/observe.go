@@ -17,7 +17,7 @@ import (
 func (r *Reader) ObserveAll(ctx context.Context, ops []*Op) {
 	tracked := mode.Of(ctx).Tracked
 	for _, op := range ops {
-		if tracked || op.Result.LagLimit != 0 || r.Kind.Tracked {
+		if tracked || op.Result.LagLimit != 0 {
 			r.Observe(ctx, op.Key, op.Result)
 		}
 	}
@@ -42,9 +42,6 @@ func (r *Reader) observe(ctx context.Context, key base.Key, a *Answer, byOrigin 
 		loading.Enclosing(ctx).InheritLagLimit(a.LagLimit)
 	}
 	recorder := loading.RecorderOf(ctx)
-	if r.Kind.Tracked && a.Row != nil {
-		r.noteUntracked(ctx, tracking.ListOf(a.Row.Tags))
-	}
 	if recorder == nil {
 		return
 	}
@@ -64,20 +61,6 @@ func (r *Reader) observe(ctx context.Context, key base.Key, a *Answer, byOrigin 
 		Bypassed:    mode.Of(ctx).Bypasses(),
 		Cyclic:      a.metCycle(),
 	})
-}
-
-// noteUntracked tells the caches in a list, which may be nil, if the reader of its entry does not track them.
-func (r *Reader) noteUntracked(ctx context.Context, list *tracking.List) {
-	for _, inner := range list.Caches() {
-		if inner == nil || inner.Values.OnUntracked == nil {
-			continue
-		}
-		reader, untracked := loading.UntrackedReader(ctx)
-		if !untracked {
-			return
-		}
-		inner.Values.OnUntracked(reader, r.Cache)
-	}
 }
 
 // ObserveLookupFailure is Observe for an index lookup that has returned no row.

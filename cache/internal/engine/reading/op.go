@@ -49,6 +49,7 @@ type Op struct {
 	need    freshness
 	awaited *flight // own, a later flight of this op, or another caller's
 	joined  *group  // the other caller's group in which it counts as a waiter
+	loaded  bool    // Result is that of a load with the context of its caller
 	pinned  bool    // Key is referenced from elsewhere than own
 
 	// These save allocations in the first round.

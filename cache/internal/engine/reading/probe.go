@@ -103,6 +103,9 @@ func (r *Reader) readCached(ctx context.Context, ops []*Op, consistent bool) {
 
 	since := r.Now()
 	flights := r.beginProbes(ops, consistent, make([]*flight, 0, len(ops)))
+	for _, f := range flights {
+		f.anyContext = r.Kind.OnlyCopies
+	}
 	r.Finder.lookup(ctx, flights, probeOptions(consistent || r.Kind.Authoritative)) // the epoch shares the round trip
 
 	for _, op := range ops {
@@ -162,7 +165,7 @@ func (fi *Finder) newProbes(keys []base.Address, purpose Purpose) ([]*flight, []
 	flights := make([]*flight, len(keys))
 	probes := make([]Probe, len(keys))
 	for i, key := range keys {
-		f := &flight{need: freshness{purpose: purpose}}
+		f := &flight{need: freshness{purpose: purpose}, anyContext: true}
 		fi.tiers.Begin(&f.Item, key)
 		flights[i] = f
 		probes[i] = Probe{Item: &f.Item, Answer: &f.answer}

@@ -6,6 +6,7 @@ import (
 	"runtime/debug"
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
+	"github.com/go-nearside/nearside/cache/internal/lookups"
 	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/internal/guard"
 )
@@ -21,13 +22,22 @@ const MaxBatch = 5_000
 func (r *Reader) Read(ctx context.Context, p *Plan, ops []*Op) {
 	m := mode.Of(ctx)
 	if m.Bypasses() {
-		r.unshared.bypass(ctx, p, ops)
+		r.unshared.read(ctx, p, ops, lookups.Shared)
 		return
 	}
 	if !r.Locate(ops) {
 		return
 	}
+	if privacy := r.Lookups.Carried(ctx, r.Lookups.Latest()); privacy != lookups.Shared {
+		r.unshared.read(ctx, p, ops, privacy)
+		return
+	}
+	r.readShared(ctx, m, p, ops)
+	r.replaceUnsuitable(ctx, p, ops)
+}
 
+// readShared answers ops from the store, or with loads that other callers can join.
+func (r *Reader) readShared(ctx context.Context, m *mode.Mode, p *Plan, ops []*Op) {
 	// The context and the plan decide which answers are fresh enough.
 	level := r.Client.LevelOf(ctx, m)
 	need := r.needOf(ctx, p, level)

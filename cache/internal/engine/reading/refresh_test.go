@@ -96,6 +96,7 @@ func TestRefresh_FetchRunsWithItsCallerExceptInAnAudit(t *testing.T) {
 			time.Sleep(time.Second)
 			return "of " + ctx.Value(tenant{}).(string), nil
 		})
+		f.Client.ContextKeys.Add(tenant{})
 		rows := []*base.Row{f.age("k", "old")}
 		ctx := context.WithValue(t.Context(), tenant{}, "a caller")
 

@@ -100,6 +100,10 @@ func (r *Reader) await(ctx context.Context, p *Plan, own *group, ops []*Op, arri
 			op.Result = r.unshared.loadSeparately(ctx, p.Loader, op)
 			continue
 		}
+		if fromOther && a.Why == base.WhyPrivate {
+			op.Result = ofAnotherCaller
+			continue
+		}
 		if refused || foreign && r.mustRepeat(ctx, op, a, joinedAt, arrived) {
 			op.need.repeated = true
 			repeat = append(repeat, op)
@@ -108,6 +112,7 @@ func (r *Reader) await(ctx context.Context, p *Plan, own *group, ops []*Op, arri
 
 		op.Result = a
 		if !foreign {
+			op.loaded = a.Tier == base.TierLoader
 			p.noteFill(a.filled)
 			continue
 		}

@@ -95,6 +95,9 @@ func (s *staleValues) fromStore(f *flight, now servertime.Client) (value staleVa
 	if f.stale == nil || !f.need.acceptsOrigin(f.stale.Origin()) || !s.tiers.Validity.Fresh(f.Stamp, f.Hash) {
 		return staleValue{}, false
 	}
+	if !s.Lookups.Knows(f.stale.Lookups()) {
+		return staleValue{}, false
+	}
 	stored := *f.stale
 	if !stored.ServerTime.Known { // the lease script has returned the server's time since
 		stored.ServerTime = s.Client.Clock.Reading()
@@ -139,6 +142,7 @@ func (s *staleValues) fromLocal(f *flight) (value staleValue, ok bool) {
 		Loaded:      row.Loaded,
 		Origin:      row.Origin,
 		Tags:        row.Tags,
+		lookups:     row.Lookups,
 		shareUntil:  row.End(),
 		tagSequence: f.Tags.Sequence,
 	}
@@ -160,6 +164,7 @@ func (s *staleValues) keepLocally(f *flight, value *staleValue, reason uint8, no
 	row.StaleReason = reason
 	row.Tags = value.Tags
 	row.Origin = value.Origin
+	row.Lookups = value.lookups
 
 	left := value.shareUntil.Sub(now)
 	life := tiers.Lifetime{From: now, TTL: min(s.Policy.StaleLocalTTL, left), StaleEnd: value.shareUntil}

@@ -9,11 +9,12 @@ import (
 	"github.com/go-nearside/nearside/cache/internal/engine/entry"
 	"github.com/go-nearside/nearside/cache/internal/engine/loading"
 	"github.com/go-nearside/nearside/cache/internal/engine/tiers"
+	"github.com/go-nearside/nearside/cache/internal/lookups"
 	"github.com/go-nearside/nearside/cache/internal/mode"
 )
 
 // unsharedLoads calls loaders in the caller's goroutine, without a flight, and stores nothing. That is for reads under
-// Bypass, and for a loader that would deadlock if it waited for a flight.
+// Bypass, for private ones, and for a loader that would deadlock if it waited for a flight.
 type unsharedLoads struct {
 	*base.Cache
 	tiers   *tiers.Tiers
@@ -22,13 +23,15 @@ type unsharedLoads struct {
 }
 
 // ReadNothing answers ops with ErrNotCached, without reading either tier.
-func (r *Reader) ReadNothing(ctx context.Context, ops []*Op) { r.unshared.bypass(ctx, &Plan{}, ops) }
+func (r *Reader) ReadNothing(ctx context.Context, ops []*Op) {
+	r.unshared.read(ctx, &Plan{}, ops, lookups.Shared)
+}
 
 // Refuse answers ops with an error.
 func (r *Reader) Refuse(ops []*Op, err error) { failOps(ops, err) }
 
-// bypass answers the ops of a read under Bypass.
-func (u *unsharedLoads) bypass(ctx context.Context, p *Plan, ops []*Op) {
+// read answers the ops of a private read, or with lookups.Shared those of a read under Bypass.
+func (u *unsharedLoads) read(ctx context.Context, p *Plan, ops []*Op, privacy lookups.Privacy) {
 	if err := u.Usable(ctx); err != nil {
 		failOps(ops, err)
 		return
@@ -51,12 +54,12 @@ func (u *unsharedLoads) bypass(ctx context.Context, p *Plan, ops []*Op) {
 		}
 	}
 	if len(together) > 0 {
-		u.load(ctx, p.Loader, together...)
+		u.load(ctx, p.Loader, privacy, together...)
 	}
 }
 
 // load answers ops with one call of the loader.
-func (u *unsharedLoads) load(ctx context.Context, loader loading.Loader, ops ...*Op) {
+func (u *unsharedLoads) load(ctx context.Context, loader loading.Loader, privacy lookups.Privacy, ops ...*Op) {
 	keys := make([]base.Key, len(ops))
 	for i, op := range ops {
 		keys[i] = op.Key
@@ -64,14 +67,18 @@ func (u *unsharedLoads) load(ctx context.Context, loader loading.Loader, ops ...
 	}
 
 	began := u.Now()
-	out, err := u.runner.LoadInCaller(ctx, loader, keys)
+	out, err := u.runner.LoadInCaller(ctx, loader, keys, privacy)
 	if err != nil {
 		failOps(ops, err)
 		return
 	}
+	why := base.WhyMiss
+	if privacy != lookups.Shared || out.Verdict.Private {
+		why = base.WhyPrivate
+	}
 	for i, op := range ops {
 		result := u.runner.Settle(&out, i)
-		op.Result = new(loadedAnswer(result, base.WhyMiss, began))
+		op.Result = new(loadedAnswer(result, why, began))
 		op.Result.LagLimit = result.LagLimit
 	}
 }
@@ -95,13 +102,14 @@ func (u *unsharedLoads) loadSeparately(ctx context.Context, loader loading.Loade
 
 	var a *Answer
 	if id.bypassed {
-		u.load(ctx, loader, op)
+		u.load(ctx, loader, lookups.Shared, op)
 		a = op.Result
 	} else {
 		a = u.loadEntry(ctx, loader, op)
 	}
 
 	switch {
+	case a.Why == base.WhyPrivate: // the loader may use another context next
 	case a.DescribesRow():
 		scope.Remember(id, a)
 	case errors.Is(a.Err, base.ErrNested):
@@ -119,7 +127,7 @@ func (u *unsharedLoads) loadEntry(ctx context.Context, loader loading.Loader, op
 	lag.Add(item, item.DeletePending)
 	lag.CheckKeys(ctx)
 
-	u.load(ctx, loader, op)
+	u.load(ctx, loader, lookups.Shared, op)
 	a := op.Result
 	lag.CheckTags(ctx, func(int) (*base.Row, error) { return a.Row, a.Err })
 	a.LagLimit = base.Earlier(a.LagLimit, lag.Limit(0))

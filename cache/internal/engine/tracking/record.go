@@ -75,6 +75,7 @@ type Read struct {
 
 // Record adds a read, and the dependencies of the entry that it has returned.
 func (r *Recorder) Record(read Read) {
+	r.owner.NoteDependency(read.Inner.Cache)
 	d, problem := r.dependencyOn(&read)
 	if problem != nil && problem != errTransient {
 		problem = fmt.Errorf("the cache %q %w", read.Inner.Name, problem)
@@ -95,8 +96,13 @@ func (r *Recorder) Record(read Read) {
 	}
 }
 
-// RecordUncached records a read that has skipped its cache, so that the result is not stored.
+// RecordUncached records a read that has skipped its cache, so that the result is not stored. Such a read concerns a wrapped
+// function. r may be nil.
 func (r *Recorder) RecordUncached() {
+	if r == nil {
+		return
+	}
+	r.owner.FollowsFeed.Store(true)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.continuesLocked(errTransient, false)

@@ -8,7 +8,6 @@ import (
 
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
 	"github.com/go-nearside/nearside/cache/internal/engine/reading"
-	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/cache/internal/store"
 )
 
@@ -52,7 +51,7 @@ func (wr *Writer) attemptSet(ctx context.Context, ops []setOp, mayRepeat bool) (
 		return nil
 	}
 
-	uncommitted := mode.Of(ctx).Uncommitted() // a transaction may still roll back
+	uncommitted := !wr.WritesShared(ctx)
 	onlyInvalidates := uncommitted || !wr.Kind.StoresWrites
 	if onlyInvalidates && !wr.Ended() {
 		wr.invalidateInstead(ctx, ops, uncommitted)

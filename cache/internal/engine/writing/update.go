@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 
-	"github.com/go-nearside/nearside/cache/internal/callstack"
+	"github.com/go-nearside/nearside/cache/internal/caller"
 	"github.com/go-nearside/nearside/cache/internal/engine/base"
-	"github.com/go-nearside/nearside/cache/internal/engine/loading"
+	"github.com/go-nearside/nearside/cache/internal/lookups"
 	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/internal/option"
 )
@@ -30,7 +30,7 @@ func (wr *Writer) Update(ctx context.Context, row *base.Row, commit func(context
 	}
 	defer wr.Client.ExtendSession(ctx)
 
-	storesValue := wr.Kind.StoresWrites && !mode.Of(ctx).Uncommitted() // a transaction may still roll back
+	storesValue := wr.Kind.StoresWrites && wr.WritesShared(ctx)
 	defer func() {
 		if w.outcome == stored || w.outcome == older {
 			return
@@ -45,14 +45,17 @@ func (wr *Writer) Update(ctx context.Context, row *base.Row, commit func(context
 		defer wr.end(renewal, w)
 	}
 
-	updating, update := loading.BeginUpdate(ctx, wr.Cache)
-	defer update.End()
-	updating = mode.With(updating, func(m *mode.Mode) { m.Consistent = true })
-	callstack.Load(func() { err = commit(updating) })
+	logged := &loggedContext{Context: ctx}
+	updating := mode.With(logged, func(m *mode.Mode) { m.Consistent = true })
+	caller.Run(updating, caller.Loader, func(ctx context.Context) { err = commit(ctx) })
 	if err != nil {
 		return nil, err
 	}
 	if !storesValue {
+		return row, nil
+	}
+	verdict := wr.JudgeLookups(&logged.log, w.Key, lookups.Described)
+	if verdict.Private {
 		return row, nil
 	}
 
@@ -60,6 +63,19 @@ func (wr *Writer) Update(ctx context.Context, row *base.Row, commit func(context
 	if err != nil {
 		return row, err
 	}
+	w.fill.Entry.Lookups |= verdict.Absent
 	wr.send(ctx, w)
 	return w.fill.Entry, w.err
+}
+
+// loggedContext records the lookups of an Update's function, as the scope of a load does.
+type loggedContext struct {
+	context.Context
+	log lookups.Log
+}
+
+func (c *loggedContext) Value(key any) any {
+	value := c.Context.Value(key)
+	c.log.Note(key, value)
+	return value
 }

@@ -20,6 +20,7 @@ const innerQuery = 100 * time.Millisecond
 // the given result. Callers with a tenant must get the row during that load and after it.
 func checkInnerLoadWithoutTenant(t *testing.T, outerPolicy cache.Policy, innerMode cache.Mode, result []int, err error) {
 	WithLog(t, func(t *testing.T, client *cache.Client, _ *redistest.Log) {
+		client.AllowContextKey(tenantKey{})
 		ctx, began := context.WithValue(t.Context(), tenantKey{}, "acme"), make(chan struct{}, 1)
 		inner := MustNew(t, client, "inner", cache.Single(func(ctx context.Context, _ int) ([]int, error) {
 			if ctx.Value(tenantKey{}) != nil {
@@ -91,6 +92,7 @@ func TestRefresh_FillsInnerCaches(t *testing.T) {
 // A cache without a loader is refreshed by the function of a Fetch, with the context of that call.
 func TestAudit_DoesNotRefreshAnInnerFetch(t *testing.T) {
 	WithLog(t, func(t *testing.T, client *cache.Client, _ *redistest.Log) {
+		client.AllowContextKey(tenantKey{})
 		ctx := context.WithValue(t.Context(), tenantKey{}, "acme")
 		inner := MustNew[int, string](t, client, "inner", nil, cache.Policy{TTL: time.Minute, RefreshAfter: 0.25})
 		outer := MustNew(t, client, "outer", cache.Single(func(ctx context.Context, key int) (string, error) {

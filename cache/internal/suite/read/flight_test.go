@@ -46,6 +46,7 @@ func TestGet_FirstCallerCancellationDoesNotFailOthers(t *testing.T) {
 	t.Run("Get", func(t *testing.T) {
 		namespace := NewNamespace(t)
 		in, rows, source, loads := open(t, namespace)
+		in.Client.AllowContextKey(traceKey{})
 		letGo := source.Hold(t)
 		ctx1, cancel1 := context.WithCancel(context.WithValue(t.Context(), traceKey{}, "trace"))
 		defer cancel1()

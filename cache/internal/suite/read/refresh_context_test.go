@@ -28,6 +28,7 @@ func TestRefresh_NeverHidesAnExistingRow(t *testing.T) {
 	for name, missing := range map[string]error{"not found": cache.ErrNotFound, "empty list": nil} {
 		t.Run(name, func(t *testing.T) {
 			WithLog(t, func(t *testing.T, client *cache.Client, log *redistest.Log) {
+				client.AllowContextKey(tenantKey{})
 				c, ctx := MustNew(t, client, "rows", loadForTenant(missing), cache.Resilient(10*time.Second)), context.WithValue(t.Context(), tenantKey{}, "acme")
 				for range 200 {
 					if rows, err := c.Get(ctx, "acme/1"); len(rows) != 1 || err != nil {

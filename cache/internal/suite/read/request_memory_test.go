@@ -71,6 +71,7 @@ func TestRequest_LoadThatOutlivesItsCallerKeepsKeyAndValues(t *testing.T) {
 			return fmt.Sprint(ctx.Value(tenantKey{}), " ", key), err
 		})
 	})
+	i.Client.AllowContextKey(tenantKey{})
 	request := redistest.NewRequest(t, t.Context())
 	ctx, cancel := context.WithCancel(context.WithValue(t.Context(), tenantKey{}, "acme"))
 	first := i.StartGet(ctx, request.Param("ada"))

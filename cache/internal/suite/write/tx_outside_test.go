@@ -54,6 +54,7 @@ func TestOutsideTx_HidesTheTransactionAndDefersWrites(t *testing.T) {
 				return w.Load(ctx, keys)
 			}
 		})
+		i.Client.AllowContextKey(tenantKey{})
 		w.Put("k", V0)
 		request := context.WithValue(t.Context(), tenantKey{}, "acme")
 		if cache.OutsideTx(request) != request {

@@ -1,0 +1,48 @@
+package reading
+
+import (
+	"context"
+
+	"github.com/go-nearside/nearside/cache/internal/caller"
+	"github.com/go-nearside/nearside/cache/internal/lookups"
+	"github.com/go-nearside/nearside/cache/internal/mode"
+)
+
+// This file keeps results from the callers that may not have them; see also package lookups.
+
+// ofAnotherCaller is the result of an op that has joined a private load. It never reaches the application.
+var ofAnotherCaller = new(Answer)
+
+// replaceUnsuitable loads the ops whose results do not suit the caller's context. That is known only now, because a load
+// may have shown meanwhile which keys matter.
+func (r *Reader) replaceUnsuitable(ctx context.Context, p *Plan, ops []*Op) {
+	var unsuitable []*Op
+	var suitable, concerned lookups.Mask
+	for _, op := range ops {
+		looked := op.Result.lookups
+		switch {
+		case op.Result == ofAnotherCaller:
+			unsuitable = append(unsuitable, op)
+		case op.loaded, looked == suitable:
+		case r.Lookups.Carried(ctx, looked) == lookups.Shared:
+			suitable = looked
+		default:
+			unsuitable = append(unsuitable, op)
+			concerned |= looked
+		}
+	}
+	if len(unsuitable) > 0 {
+		privacy := r.Lookups.Carried(ctx, concerned|r.Lookups.Latest())
+		r.unshared.read(ctx, p, unsuitable, max(privacy, lookups.Private))
+	}
+}
+
+// MustBypass reports whether the cache has entries that a feed invalidates, and the caller would keep what it builds from them.
+// The feed would not invalidate that.
+func (r *Reader) MustBypass(ctx context.Context) bool {
+	if !r.Kind.Tracked || !r.FollowsFeed.Load() {
+		return false
+	}
+	m := mode.Of(ctx)
+	return !m.Bypasses() && (m.Excluded || caller.Of(ctx).Roles().Has(caller.Loader))
+}

@@ -1,0 +1,165 @@
+package lookups
+
+import (
+	"context"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+
+	"go.opentelemetry.io/otel/trace"
+)
+
+// kind is what a value can do to a result, from least to most.
+type kind uint8
+
+const (
+	absent kind = iota
+	harmless
+	other
+	transaction
+)
+
+// value describes the result of a lookup.
+type value struct {
+	kind kind
+	of   reflect.Type
+}
+
+// observers are the paths of the packages that only log or trace, with those below them. Their keys and values are harmless.
+var observers = []string{
+	"log", "go.uber.org/zap", "github.com/rs/zerolog", "github.com/sirupsen/logrus", "github.com/go-logr/logr", "go.opentelemetry.io",
+}
+
+const module = "github.com/go-nearside/nearside/"
+
+// plumbing has the paths of the other packages whose keys are harmless: those of the standard library and of this one.
+var plumbing = []string{
+	"internal/nettrace", "net/http", "net/http/httptrace", "runtime/pprof", "runtime/trace",
+	module + "cache/internal/caller", module + "cache/internal/engine/loading", module + "cache/internal/mode", module + "internal/barrier", module + "lock",
+}
+
+func isObserver(t reflect.Type) bool {
+	path := packageOf(t) + "/"
+	return slices.ContainsFunc(observers, func(root string) bool { return strings.HasPrefix(path, root+"/") })
+}
+
+// packageOf returns the path of the package that defines a type, or that of its elements.
+func packageOf(t reflect.Type) string {
+	for t.Name() == "" && (t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice) {
+		t = t.Elem()
+	}
+	return t.PkgPath()
+}
+
+var harmlessKeys sync.Map // reflect.Type to bool
+
+func isHarmlessKey(key any) bool {
+	if key == nil || key == cancellationKey {
+		return true
+	}
+	t := reflect.TypeOf(key)
+	is, known := harmlessKeys.Load(t)
+	if !known {
+		is = isObserver(t) || slices.Contains(plumbing, packageOf(t))
+		harmlessKeys.Store(t, is)
+	}
+	return is.(bool)
+}
+
+// cancellationKey is the one key of package context, which its type does not identify.
+var cancellationKey = func() (key any) {
+	canceled, cancel := context.WithCancel(context.Background())
+	cancel()
+	_ = context.Cause(Watch(canceled, func(asked any) { key = asked }))
+	return key
+}()
+
+// Watch returns a context that passes the key of each lookup to a function.
+func Watch(ctx context.Context, asked func(key any)) context.Context { return &watched{ctx, asked} }
+
+type watched struct {
+	context.Context
+	asked func(key any)
+}
+
+func (c *watched) Value(key any) any {
+	c.asked(key)
+	return c.Context.Value(key)
+}
+
+var kinds sync.Map // reflect.Type to kind
+
+func classify(v any) value {
+	if v == nil {
+		return value{}
+	}
+	t := reflect.TypeOf(v)
+	k, known := kinds.Load(t)
+	if !known {
+		k = kindOf(t)
+		kinds.Store(t, k)
+	}
+	if k == transaction && packageOf(t) == "gorm.io/gorm" && isGORMPool(reflect.ValueOf(v)) {
+		return value{other, t}
+	}
+	return value{k.(kind), t}
+}
+
+func kindOf(t reflect.Type) kind {
+	_, commits := t.MethodByName("Commit")
+	_, rollsBack := t.MethodByName("Rollback")
+	switch {
+	case commits && rollsBack:
+		return transaction
+	case isObserver(t), t.Implements(reflect.TypeFor[trace.Span]()):
+		return harmless
+	}
+	return other
+}
+
+// isGORMPool reports whether a *gorm.DB, which always has Commit and Rollback, is outside a transaction.
+func isGORMPool(db reflect.Value) bool {
+	for _, field := range [...]string{"Statement", "ConnPool"} {
+		db = reflect.Indirect(db)
+		if db.Kind() != reflect.Struct {
+			return false
+		}
+		db = db.FieldByName(field)
+	}
+	return db.Kind() == reflect.Interface && !db.IsNil() && classify(db.Interface()).kind != transaction
+}
+
+// nameOf returns a name that a key has in every process, such as example.com/auth.contextKey(2). A string is its own name.
+func nameOf(key any) string {
+	if name, isString := key.(string); isString {
+		return name
+	}
+	v := reflect.ValueOf(key)
+	if v.Kind() == reflect.Pointer && !v.IsNil() {
+		v = v.Elem()
+	}
+	if !v.IsValid() {
+		return "nil"
+	}
+	name := v.Type().String()
+	if path := v.Type().PkgPath(); path != "" {
+		name = path + "." + v.Type().Name()
+	}
+
+	if v.Kind() == reflect.Struct && v.NumField() == 1 { // a larger one may be a handle with secrets
+		v = v.Field(0)
+	}
+	switch {
+	case v.Kind() == reflect.String:
+		return fmt.Sprintf("%s(%s)", name, v.String())
+	case v.CanInt():
+		return fmt.Sprintf("%s(%d)", name, v.Int())
+	case v.CanUint():
+		return fmt.Sprintf("%s(%d)", name, v.Uint())
+	case v.Kind() == reflect.Bool:
+		return fmt.Sprintf("%s(%t)", name, v.Bool())
+	}
+	return name
+}

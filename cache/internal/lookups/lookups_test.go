@@ -1,0 +1,100 @@
+package lookups
+
+import (
+	"context"
+	"log/slog"
+	"net/http"
+	"testing"
+
+	"go.opentelemetry.io/otel/trace"
+)
+
+type (
+	emptyKey  struct{}
+	numberKey int
+	namedKey  struct{ name string }
+	handle    struct{ user, password string }
+	fakeTx    struct{}
+)
+
+func (fakeTx) Commit(context.Context) error   { return nil }
+func (fakeTx) Rollback(context.Context) error { return nil }
+
+func newKeys() *Keys { return &Keys{Allowed: new(Allowed), Warn: func(Use) {}} }
+
+func judge(ks *Keys, outcome Outcome, key, value any) Verdict {
+	var log Log
+	log.Note(key, value)
+	return ks.Judge(&log, outcome, func(any) bool { return false })
+}
+
+// Programs have these names in their code, and entries have their bits.
+func TestNameOf_IsStable(t *testing.T) {
+	const path = module + "cache/internal/lookups."
+	for want, key := range map[string]any{
+		"tenant":                   "tenant",
+		"int(3)":                   3,
+		path + "emptyKey":          emptyKey{},
+		path + "numberKey(2)":      numberKey(2),
+		path + "namedKey(request)": &namedKey{"request"},
+		path + "handle":            &handle{"ada", "secret"},
+		"*lookups.namedKey":        (*namedKey)(nil),
+	} {
+		if got := nameOf(key); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+	if got := bitsOf("tenant"); got != 0x120 {
+		t.Errorf("got %#x", got)
+	}
+}
+
+func TestJudge_KnowsWhichValuesAreHarmless(t *testing.T) {
+	canceled, cancel := context.WithCancel(t.Context())
+	cancel()
+	for name, test := range map[string]struct {
+		key, value any
+		private    bool
+	}{
+		"a string":             {emptyKey{}, "acme", true},
+		"a request":            {emptyKey{}, new(http.Request), true},
+		"a context":            {emptyKey{}, canceled, true},
+		"a key that is a list": {[]int{1}, "acme", true},
+		"a logger":             {emptyKey{}, slog.Default(), false},
+		"its attributes":       {emptyKey{}, []slog.Attr{slog.Int("id", 1)}, false},
+		"a span":               {"span", trace.SpanFromContext(canceled), false},
+		"the server":           {http.ServerContextKey, new(http.Server), false},
+		"cancellation":         {cancellationKey, canceled, false},
+	} {
+		if got := judge(newKeys(), FoundRow, test.key, test.value); got.Private != test.private || got.Absent != 0 {
+			t.Errorf("%s: got %+v", name, got)
+		}
+	}
+	if cancellationKey == nil || canceled.Value(cancellationKey) == nil {
+		t.Error("the key of package context was not found")
+	}
+}
+
+func TestJudge_NoDeclarationCoversATransaction(t *testing.T) {
+	ks := newKeys()
+	ks.Allowed.Add(emptyKey{})
+	ks.Declare(emptyKey{})
+	if judge(ks, FoundRow, emptyKey{}, "pool").Private || !judge(ks, FoundRow, emptyKey{}, fakeTx{}).Private {
+		t.Error("only the transaction is private")
+	}
+	if got := ks.Carried(context.WithValue(t.Context(), emptyKey{}, fakeTx{}), ks.Latest()); got != InTransaction {
+		t.Errorf("got %d", got)
+	}
+}
+
+func TestJudge_RefusesKeysThatItCannotRemember(t *testing.T) {
+	ks := newKeys()
+	for i := range 2 * maxKeys {
+		if got := judge(ks, FoundRow, numberKey(i), nil); got.Private != (i >= maxKeys) {
+			t.Fatalf("key %d: got %+v", i, got)
+		}
+	}
+	if len(ks.all()) != maxKeys || len(ks.Uses()) != 1 {
+		t.Errorf("%d keys, and the uses %v", len(ks.all()), ks.Uses())
+	}
+}

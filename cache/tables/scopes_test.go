@@ -1,0 +1,165 @@
+package tables_test
+
+import (
+	"context"
+	"net/http"
+	"net/http/httptest"
+	"runtime/pprof"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/go-nearside/nearside/cache"
+	"github.com/go-nearside/nearside/cache/cachetest"
+)
+
+// A caller that the library did not know got cached rows, so most of 100 sequential increments were lost.
+func TestWrap_ACallerThatIsNotAReaderLosesNoUpdate(t *testing.T) {
+	type work = func(context.Context)
+	afterwards := func(method string) func(instance, work) {
+		return func(in instance, f work) {
+			in.serve(method, handle(func(ctx context.Context) {
+				go func() {
+					time.Sleep(time.Second)
+					f(ctx)
+				}()
+			}))
+		}
+	}
+	abandoned := func(status int) func(instance, work) {
+		return func(in instance, f work) {
+			in.serve("PUT", func(w http.ResponseWriter, r *http.Request) {
+				go func() {
+					time.Sleep(2 * time.Second)
+					f(r.Context())
+				}()
+				time.Sleep(time.Second)
+				w.WriteHeader(status)
+			})
+		}
+	}
+	inGet := func(f func(context.Context, instance, work)) func(instance, work) {
+		return func(in instance, save work) { in.serve("GET", handle(func(ctx context.Context) { f(ctx, in, save) })) }
+	}
+	callers := map[string]func(instance, work){
+		"a job":                     func(_ instance, f work) { f(context.Background()) },
+		"a goroutine after a POST":  afterwards("POST"),
+		"a goroutine after a GET":   afterwards("GET"),
+		"abandoned with status 500": abandoned(500),
+		"abandoned with status 503": abandoned(503),
+		"a Read after its POST": func(in instance, f work) {
+			afterwards("POST")(in, func(ctx context.Context) { _ = in.Read(ctx, succeeding(f)) })
+		},
+		"a WebSocket": func(in instance, f work) {
+			r := httptest.NewRequest("GET", "/", nil)
+			r.Header.Set("Upgrade", "WebSocket")
+			in.Middleware(handle(f)).ServeHTTP(httptest.NewRecorder(), r)
+		},
+		"a Write with the context of a GET": inGet(func(ctx context.Context, in instance, f work) {
+			_ = in.Write(ctx, succeeding(func(context.Context) { f(ctx) }))
+		}),
+		"the same with other labels": inGet(func(ctx context.Context, in instance, f work) {
+			_ = in.Write(ctx, succeeding(func(context.Context) { pprof.Do(ctx, pprof.Labels("step", "save"), f) }))
+		}),
+	}
+	for name, run := range callers {
+		for way, call := range waysToCall {
+			t.Run(name+" "+way, func(t *testing.T) {
+				asJob(t, func(t *testing.T, w *world) {
+					in := w.instance()
+					w.caches(in)
+					w.log.Freeze(true)
+					saved := make(chan string, 1)
+					run(in, func(ctx context.Context) {
+						for range 3 {
+							w.rename(call(ctx, in) + "+")
+						}
+						saved <- call(ctx, in)
+					})
+					if got := <-saved; got != "ada+++" {
+						t.Errorf("got %q", got)
+					}
+				})
+			})
+		}
+	}
+}
+
+func succeeding(f func(context.Context)) func(context.Context) error {
+	return func(ctx context.Context) error {
+		f(ctx)
+		return nil
+	}
+}
+
+func TestRead_ServesEveryWayToCall(t *testing.T) {
+	for way, call := range waysToCall {
+		t.Run(way, func(t *testing.T) {
+			asJob(t, func(t *testing.T, w *world) {
+				in := w.instance()
+				w.caches(in)
+				if n := w.counting(func() { _ = in.Read(t.Context(), succeeding(func(ctx context.Context) { call(ctx, in) })) }); n != 0 {
+					t.Errorf("%d queries", n)
+				}
+			})
+		})
+	}
+}
+
+func TestRead_CostsOnlyAQueryOnceOtherLabelsAreSet(t *testing.T) {
+	asJob(t, func(t *testing.T, w *world) {
+		in := w.instance()
+		w.caches(in)
+		in.serve("GET", handle(func(ctx context.Context) {
+			pprof.Do(ctx, pprof.Labels("step", "read"), func(ctx context.Context) {
+				with := w.counting(func() { nameOf(ctx, in) })
+				without := w.counting(func() { nameOf(context.Background(), in) })
+				if with != 0 || without != 1 {
+					t.Errorf("%d queries with the context, and %d without", with, without)
+				}
+			})
+		}))
+	})
+}
+
+func TestCheck_ReportsAFunctionThatNoReaderCalls(t *testing.T) {
+	for name, run := range map[string]func(instance, func()){"jobs": func(_ instance, f func()) { f() }, "POST": func(in instance, f func()) { in.post(f) }} {
+		t.Run(name, func(t *testing.T) {
+			asJob(t, func(t *testing.T, w *world) {
+				in := w.instance()
+				often := func() {
+					for range 1000 {
+						nameOf(context.Background(), in)
+					}
+				}
+				run(in, often)
+				if got := findings(in.Set); !strings.Contains(got, `"by id" is called often, but never by a request or job that only reads`) {
+					t.Errorf("got %s", got)
+				}
+				in.name()
+				run(in, often)
+				if got := findings(in.Set); got != "[]" {
+					t.Errorf("after a GET: %s", got)
+				}
+			})
+		})
+	}
+}
+
+func TestShadow_FillsTheCacheForACallerWithoutAScope(t *testing.T) {
+	asJob(t, func(t *testing.T, w *world) {
+		in := w.instance()
+		for _, c := range in.Client().Caches() {
+			must(t, c.SetMode(cache.ModeShadow))
+		}
+		w.counting(func() { nameOf(t.Context(), in) })
+		if compared := cachetest.Verify(t, in.Client()); compared != 1 {
+			t.Errorf("%d results are cached", compared)
+		}
+		w.log.Freeze(true)
+		w.rename("eve")
+		if got := nameOf(t.Context(), in); got != "eve" {
+			t.Errorf("got %q", got)
+		}
+	})
+}
