@@ -20,7 +20,7 @@ func (g *generator) addTenants() {
 	}
 	for _, s := range g.steps {
 		if s.cache == rows && s.is(get, getResult, getMany) && g.chance(0.15) {
-			at := max(0, s.at+pick(g, -1, 1)*g.between(time.Microsecond, g.config.MaxQuery))
+			at := max(0, s.at+pick[time.Duration](g, -1, 1)*g.between(time.Microsecond, g.config.MaxQuery))
 			g.steps = append(g.steps, step{at: at, action: tenantRead, process: g.process(), cache: rows, keys: s.keys, mode: pick(g, ordinary, consistent)})
 		}
 	}
@@ -50,7 +50,7 @@ func (p *process) readAsTenant(ctx context.Context, s *step) {
 			if failed := !ok && err != nil; failed || written || v.Origin == tenant {
 				continue
 			}
-			w.leftovers = append(w.leftovers, violation{"right", span{began, w.now()}, fmt.Sprintf("%s: tenant %d got %+v for key %d", p.name, tenant, v, key)})
+			w.leftovers = append(w.leftovers, violation{"Right", span{began, w.now()}, fmt.Sprintf("%s: tenant %d got %+v for key %d", p.name, tenant, v, key)})
 		}
 	})
 }
