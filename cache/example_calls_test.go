@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"slices"
 	"time"
 
@@ -211,4 +212,27 @@ func ExampleConsistent() {
 	role, err := roles.Get(cache.Consistent(ctx), userID)
 	fmt.Println(role, err)
 	// Output: viewer <nil>
+}
+
+func ExampleClient_AllowContextKey() {
+	type requestIDKey struct{}
+	client, _ := cache.OpenLocal(cache.Config{Logger: slog.New(slog.DiscardHandler)})
+	defer client.Close()
+	names, _ := cache.New(client, "name", cache.Single(func(ctx context.Context, id int) (string, error) {
+		fmt.Println("query for", ctx.Value(requestIDKey{}))
+		return "Ada", nil
+	}), cache.Policy{TTL: time.Hour})
+	serve := func(request string) {
+		_, _ = names.Get(context.WithValue(context.Background(), requestIDKey{}, request), 1)
+	}
+
+	serve("request 1")
+	serve("request 2")
+	client.AllowContextKey(requestIDKey{}) // or its name from the warning, if the key is not exported
+	serve("request 3")
+	serve("request 4")
+	// Output:
+	// query for request 1
+	// query for request 2
+	// query for request 3
 }

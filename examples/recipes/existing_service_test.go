@@ -2,6 +2,7 @@ package recipes
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
@@ -172,7 +173,12 @@ func TestExistingService_KeepsTenantsAndTransactionsApart(t *testing.T) {
 	s := startPriceService(t, db, redistest.Start(t))
 	expect := func(tenant string, db DBTX, want string) {
 		t.Helper()
-		if got, err := s.name(context.WithValue(t.Context(), tenantKey{}, tenant), db, 1); got != want {
+		var got string
+		err := s.set.Read(context.WithValue(t.Context(), tenantKey{}, tenant), func(ctx context.Context) (err error) {
+			got, err = s.name(ctx, db, 1)
+			return err
+		})
+		if got != want {
 			t.Errorf("got %q, %v; want %q", got, err, want)
 		}
 	}
@@ -194,14 +200,18 @@ func verifyInShadowMode(t testing.TB, set *tables.Set) {
 		}
 	}
 	t.Cleanup(func() {
-		cachetest.Verify(t, set.Client())
+		if cachetest.Verify(t, set.Client()) == 0 {
+			t.Error("no result was cached")
+		}
 		set.Close()
 	})
 }
 
-func writeAndVerify(t testing.TB, set *tables.Set, write func(context.Context) error) error {
-	err := set.Write(t.Context(), write)
-	cachetest.Verify(t, set.Client())
+func writeAndVerify(t testing.TB, set *tables.Set, read, write func(context.Context) error) error {
+	err := errors.Join(set.Read(t.Context(), read), set.Write(t.Context(), write), set.Read(t.Context(), read))
+	if cachetest.Verify(t, set.Client()) == 0 {
+		t.Error("no result was cached")
+	}
 	return err
 }
 
@@ -213,6 +223,8 @@ type recordingTest struct {
 }
 
 func (r *recordingTest) Cleanup(f func()) { r.cleanup = f }
+
+func (r *recordingTest) Error(args ...any) { r.errors += fmt.Sprint(args...) }
 
 func (r *recordingTest) Errorf(format string, args ...any) { r.errors += fmt.Sprintf(format, args...) }
 
@@ -231,9 +243,11 @@ func TestExistingService_TestsBelowHTTPReadNoStaleRowAndFindAWrongDeclaration(t 
 		must(t, set.Start(t.Context(), f))
 		each, shadow := &recordingTest{TB: t}, &recordingTest{TB: t}
 
-		_, err = s.price(t.Context(), wrapperspb.Int64(1))
-		must(t, err)
-		must(t, writeAndVerify(each, set, func(ctx context.Context) error {
+		read := func(ctx context.Context) error {
+			_, err := s.price(ctx, wrapperspb.Int64(1))
+			return err
+		}
+		must(t, writeAndVerify(each, set, read, func(ctx context.Context) error {
 			_, err := s.raise(ctx, wrapperspb.Int64(1))
 			return err
 		}))
@@ -244,11 +258,30 @@ func TestExistingService_TestsBelowHTTPReadNoStaleRowAndFindAWrongDeclaration(t 
 				t.Errorf("got %v, %v; want %d", got, err, cents)
 			}
 		}
+		must(t, set.Sync(t.Context()))
+		must(t, read(t.Context()))
 		shadow.cleanup()
 		for _, got := range []string{each.errors, shadow.errors} {
 			if !strings.Contains(got, want) || want == "" && got != "" {
 				t.Errorf("with %s declared: %q", table, got)
 			}
 		}
+	}
+}
+
+func TestExistingService_TestsThatHaveCachedNothingFail(t *testing.T) {
+	set, err := tables.New(openClient(t, redistest.Start(t)))
+	must(t, err)
+	price := tables.Wrap(set, "price", func(int64) (int64, error) { return 100, nil }, tables.Key("products", "id"))
+	must(t, set.Start(t.Context(), nil))
+	each, shadow := &recordingTest{TB: t}, &recordingTest{TB: t}
+	_, err = price(1) // outside a reader
+	must(t, err)
+	nothing := func(context.Context) error { return nil }
+	must(t, writeAndVerify(each, set, nothing, nothing))
+	verifyInShadowMode(shadow, set)
+	shadow.cleanup()
+	if each.errors == "" || shadow.errors == "" {
+		t.Errorf("got %q and %q", each.errors, shadow.errors)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/go-nearside/nearside/cache/tables"
 	"github.com/go-nearside/nearside/internal/dev/feedtest"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
+	"github.com/go-nearside/nearside/internal/dev/tablestest"
 	"github.com/go-nearside/nearside/internal/feedhook"
 	"github.com/go-nearside/nearside/internal/hook"
 	"github.com/go-nearside/nearside/invalidation/kafkafeed"
@@ -39,7 +40,7 @@ func TestWrap_FollowsDebeziumEvents(t *testing.T) {
 	check(err)
 	defer set.Close()
 	var queries atomic.Int64
-	version := tables.Wrap(set, "orders", func(int64) (int64, error) { return queries.Add(1), nil }, tables.Key("orders", "user_id"))
+	version := tablestest.Reading(set, tables.Wrap(set, "orders", func(int64) (int64, error) { return queries.Add(1), nil }, tables.Key("orders", "user_id")))
 	f, err := kafkafeed.New(kafkafeed.Config{Brokers: kafka.ListenAddrs(), Topics: []string{topic}, Group: "shop", Logger: quiet})
 	check(err)
 	check(set.Start(t.Context(), f))

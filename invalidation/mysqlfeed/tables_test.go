@@ -150,8 +150,8 @@ func TestWrap_ConfinesACascadeAndKnowsTheTypesOfKeys(t *testing.T) {
 			return n, err
 		}
 	}
-	orders := tables.Wrap(set, "orders", counting("orders"), tables.Key("orders", "user_id"))
-	items := tables.Wrap(set, "items", counting("items"), tables.Key("items", "title"))
+	orders := tablestest.Reading(set, tables.Wrap(set, "orders", counting("orders"), tables.Key("orders", "user_id")))
+	items := tablestest.Reading(set, tables.Wrap(set, "items", counting("items"), tables.Key("items", "title")))
 	if err := set.Start(t.Context(), p.newFeed(t, mysqlfeed.Config{})); err != nil {
 		t.Fatal(err)
 	}

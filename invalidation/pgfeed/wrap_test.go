@@ -13,6 +13,7 @@ import (
 	"github.com/go-nearside/nearside/cache/tables"
 	"github.com/go-nearside/nearside/internal/dev/feedtest"
 	"github.com/go-nearside/nearside/internal/dev/redistest"
+	"github.com/go-nearside/nearside/internal/dev/tablestest"
 	"github.com/go-nearside/nearside/invalidation/feed"
 )
 
@@ -78,7 +79,7 @@ func followsRows[K any](t *testing.T, w *world, key K, columnType, stored string
 		p := w.process(t)
 		set := p.newSet(t)
 		var queries atomic.Int64
-		count := tables.Wrap(set, "count", selecting[K](p.pool, &queries, "SELECT count(*)::text FROM t WHERE c = $1"), tables.Key("t", "c"))
+		count := tablestest.Reading(set, tables.Wrap(set, "count", selecting[K](p.pool, &queries, "SELECT count(*)::text FROM t WHERE c = $1"), tables.Key("t", "c")))
 		w.startSet(t, set)
 		awaitHit(t, &queries, func() { _, _ = count(key) })
 		w.write(t, set, "INSERT INTO t VALUES ('"+stored+"')")
@@ -108,8 +109,8 @@ func TestWrap_TruncateKeepsTheResultsOfOtherTables(t *testing.T) {
 	p := w.process(t)
 	set := p.newSet(t)
 	var queries, counts atomic.Int64
-	name := tables.Wrap(set, "name", selecting[int64](p.pool, &queries, "SELECT name FROM products WHERE id = $1"), tables.Key("products", "id"), tables.AllowStale())
-	count := tables.Wrap(set, "count", selecting[int64](p.pool, &counts, "SELECT count(*)::text FROM logs WHERE id = $1"), tables.Key("logs", "id"))
+	name := tablestest.Reading(set, tables.Wrap(set, "name", selecting[int64](p.pool, &queries, "SELECT name FROM products WHERE id = $1"), tables.Key("products", "id"), tables.AllowStale()))
+	count := tablestest.Reading(set, tables.Wrap(set, "count", selecting[int64](p.pool, &counts, "SELECT count(*)::text FROM logs WHERE id = $1"), tables.Key("logs", "id")))
 	w.startSet(t, set)
 	awaitHit(t, &counts, func() { _, _ = count(1) })
 	awaitHit(t, &queries, func() { _, _ = name(1) })
@@ -132,7 +133,7 @@ func TestWrap_SharesResultsOnlyWithinADatabase(t *testing.T) {
 	for _, w := range []*world{first, first, second} {
 		p := w.process(t)
 		set := p.newSet(t)
-		name := tables.Wrap(set, "name", selecting[int64](p.pool, &queries, "SELECT name FROM products WHERE id = $1"), tables.Key("products", "id"), tables.Shared())
+		name := tablestest.Reading(set, tables.Wrap(set, "name", selecting[int64](p.pool, &queries, "SELECT name FROM products WHERE id = $1"), tables.Key("products", "id"), tables.Shared()))
 		w.startSet(t, set)
 		awaitHit(t, &queries, func() { _, _ = name(100) })
 		instances = append(instances, name)

@@ -1,6 +1,7 @@
 package frameworks
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"sync"
@@ -48,8 +49,13 @@ func TestWrap_ProtobufArgumentsAndResults(t *testing.T) {
 			if marshaled {
 				proto.Size(request)
 			}
-			rows, _ := list(request)
-			at, _ := shared()
+			var rows []*row
+			var at *timestamppb.Timestamp
+			_ = set.Read(t.Context(), func(context.Context) error {
+				rows, _ = list(request)
+				at, _ = shared()
+				return nil
+			})
 			fields := rows[0].Payload.GetStructValue().Fields
 			got := fmt.Sprint(fields["name"].GetStringValue(), rows[0].Seconds, at.Seconds)
 			proto.Size(rows[0].Payload)

@@ -565,6 +565,13 @@ var limitExceptions = []exception{
 
 // loadExceptions allow a second load of a key.
 var loadExceptions = []exception{
+	{"context keys not known yet", func(s *suspect) bool { // no load of its process had shown which ones the entry depends on
+		o := s.origin
+		return s.config.Tenants && o.call != nil && !slices.ContainsFunc(s.origins, func(first *origin) bool {
+			cached := first.loaded && (first.call == nil || !first.call.bypasses())
+			return cached && first.process == o.process && first.cache == o.cache && first.end < o.call.start
+		})
+	}},
 	{"read that does not wait for a lease", func(s *suspect) bool {
 		impatient := s.config.Policy.LeaseWait != 0
 		return slices.ContainsFunc([]*origin{s.earlier, s.origin}, func(o *origin) bool {

@@ -75,6 +75,7 @@ func (w *world) startProcess(slot, restarts int) *process {
 		p.rdb = redis.NewClient(options)
 		p.client = must1(cache.Open(p.rdb, config))
 	}
+	p.client.AllowContextKey(callKey{})
 	for _, name := range append(slices.Clone(c.Caches), other) {
 		p.caches[name] = p.openCache(name)
 	}

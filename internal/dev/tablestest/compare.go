@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -167,6 +168,9 @@ func (f *fleet) settle() {
 	f.settled = false
 	for _, in := range f.instances {
 		cachetest.Verify(f.t, in.set.Client())
+		if found := fmt.Sprint(in.set.Client().Check(f.t.Context())); strings.Contains(found, "has returned a cached result") {
+			f.t.Errorf("an audit has blamed a correct declaration: %s", found)
+		}
 	}
 }
 
@@ -238,6 +242,8 @@ func (f *fleet) exercise(writes int) {
 		for _, i := range f.random.Perm(len(f.instances)) {
 			f.compare(i, writer)
 		}
+		f.compareContexts(writer)
+		f.countVisit(f.instances[f.random.IntN(len(f.instances))])
 	}
 }
 

@@ -54,6 +54,8 @@ type store struct {
 	revenue     func() (int64, error)
 	profile     func(context.Context, int64) (string, error)
 	sumOrders   func(context.Context, querier, *orderFilter) (count, sum int64, err error)
+	visits      func() (visits, error)
+	greeting    func(context.Context) (string, error)
 }
 
 func newStore(db *sql.DB, release int) *store {
@@ -64,6 +66,8 @@ func newStore(db *sql.DB, release int) *store {
 	s.revenue = s.queryRevenue
 	s.profile = s.buildProfile
 	s.sumOrders = querySum
+	s.visits = s.queryVisits
+	s.greeting = s.queryGreeting
 	return s
 }
 
@@ -82,6 +86,8 @@ func (s *store) wrap(set *tables.Set) {
 		tables.Field("orders", "user_id", func(f *orderFilter) *int64 { return f.UserID }),
 		tables.Field("orders", "id", func(f *orderFilter) []int64 { return f.IDs }),
 		tables.CacheKey(func(db querier) (struct{}, bool) { return struct{}{}, db == s.db }))
+	s.visits = tables.Wrap(set, "visits", s.visits, tables.Table("users").Ignore("seen"))
+	s.greeting = tables.Wrap(set, "greeting", s.greeting, tables.Table("items"), tables.Shared())
 }
 
 // buildProfile calls other functions, with and without the context, whose tables it does not declare.
@@ -197,5 +203,8 @@ func (s *store) readAll(ctx context.Context) (results []string) {
 	}
 	sum, err := s.revenue()
 	record("revenue", sum, err)
+	greeting, err := s.greeting(ctx)
+	record("greeting", greeting, err)
+	_, _ = s.visits() // only cached, because it may be stale
 	return results
 }
