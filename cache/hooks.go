@@ -85,8 +85,8 @@ type Hooks[K comparable, V any] struct {
 
 	// BackgroundContext adds the values that the loader needs, such as a tenant, to the context of a load that
 	// has no caller, as in refreshes and audits. It derives them from the key, so each key is loaded by a
-	// separate call. Only the values of the result are used. That also declares that the key covers those values: a
-	// load that reads any other value of its caller's context is not cached. Default: the context has no values.
+	// separate call. Only the values of the result are used. That also declares that the key covers those values. A
+	// load that finds other ones in its caller's context, or none, is not cached. Default: the context has no values.
 	BackgroundContext func(ctx context.Context, key K) context.Context
 
 	// Transient lists the paths whose loss in the codec is intended, as they are logged: ".Spec.Limit" or

@@ -201,7 +201,7 @@ func verifyInShadowMode(t testing.TB, set *tables.Set) {
 	}
 	t.Cleanup(func() {
 		if cachetest.Verify(t, set.Client()) == 0 {
-			t.Error("no result was cached")
+			t.Error("no result was compared")
 		}
 		set.Close()
 	})
@@ -210,7 +210,7 @@ func verifyInShadowMode(t testing.TB, set *tables.Set) {
 func writeAndVerify(t testing.TB, set *tables.Set, read, write func(context.Context) error) error {
 	err := errors.Join(set.Read(t.Context(), read), set.Write(t.Context(), write), set.Read(t.Context(), read))
 	if cachetest.Verify(t, set.Client()) == 0 {
-		t.Error("no result was cached")
+		t.Error("no result was compared")
 	}
 	return err
 }

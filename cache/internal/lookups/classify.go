@@ -24,7 +24,15 @@ const (
 // value describes the result of a lookup.
 type value struct {
 	kind kind
-	of   reflect.Type
+	is   any
+}
+
+// cause returns the cause for a value that is private.
+func (v value) cause() Cause {
+	if v.kind == transaction {
+		return Transaction
+	}
+	return Undeclared
 }
 
 // observers are the paths of the packages that only log or trace, with those below them. Their keys and values are harmless.
@@ -102,9 +110,9 @@ func classify(v any) value {
 		kinds.Store(t, k)
 	}
 	if k == transaction && packageOf(t) == "gorm.io/gorm" && isGORMPool(reflect.ValueOf(v)) {
-		return value{other, t}
+		return value{other, v}
 	}
-	return value{k.(kind), t}
+	return value{k.(kind), v}
 }
 
 func kindOf(t reflect.Type) kind {

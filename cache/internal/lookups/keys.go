@@ -32,23 +32,39 @@ func bitsOf(name string) Mask {
 }
 
 // Allowed holds the keys that a client has declared. The zero value is ready to use.
-type Allowed struct{ names sync.Map }
+type Allowed struct{ keys sync.Map }
 
-// Add declares a key, or the key with a name.
-func (a *Allowed) Add(key any) { a.names.Store(nameOf(key), true) }
+// Add declares a key, or with a string every key of that name.
+func (a *Allowed) Add(key any) { a.keys.Store(comparableKey(key), true) }
 
-// Use describes a value that has made a call private.
+func (a *Allowed) has(k *knownKey) bool {
+	_, itself := a.keys.Load(k.key)
+	_, byName := a.keys.Load(k.name)
+	return itself || byName
+}
+
+// Cause tells why a lookup has made a call private.
+type Cause uint8
+
+const (
+	Undeclared   Cause = iota // it has found a value that is not declared
+	Transaction               // it has found a transaction
+	Contradicted              // the cache key stands for another value
+	TooManyKeys               // there was no room to remember its key
+)
+
+// Use describes such a lookup.
 type Use struct {
-	Key         string // a name for Allowed.Add
-	Type        reflect.Type
-	Transaction bool
-	At          time.Time
+	Key   string       // a name for Allowed.Add
+	Type  reflect.Type // of the value; nil if there was none
+	Cause Cause
+	At    time.Time
 }
 
 // Keys holds the context keys that the loads of a cache have looked up.
 type Keys struct {
 	Allowed *Allowed
-	// Warn is called for the first Use of each key.
+	// Warn is called for the first Use of each key with each cause.
 	Warn func(Use)
 
 	latest     atomic.Uint32 // the Mask of the latest load that has found a row, including the declared keys
@@ -66,7 +82,7 @@ type knownKey struct {
 	name     string
 	bits     Mask
 	declared atomic.Bool
-	use      atomic.Pointer[Use] // the latest
+	uses     [TooManyKeys + 1]atomic.Pointer[Use] // the latest with each cause
 }
 
 func (k *knownKey) isIn(m Mask) bool { return m&k.bits == k.bits }
@@ -110,7 +126,7 @@ func (ks *Keys) isDeclared(k *knownKey) bool {
 	if k.declared.Load() {
 		return true
 	}
-	_, allowed := ks.Allowed.names.Load(k.name)
+	allowed := ks.Allowed.has(k)
 	if allowed {
 		k.declared.Store(true)
 	}
@@ -122,22 +138,29 @@ func (ks *Keys) isPrivate(k *knownKey, v value) bool {
 	return v.kind == transaction || v.kind == other && !ks.isDeclared(k)
 }
 
-func (ks *Keys) report(k *knownKey, name string, v value) {
-	use := Use{Key: name, Type: v.of, Transaction: v.kind == transaction, At: time.Now()}
-	previous := k.use.Swap(&use)
+func (ks *Keys) report(k *knownKey, name string, v value, cause Cause) {
+	use := Use{Key: name, Type: reflect.TypeOf(v.is), Cause: cause, At: time.Now()}
+	previous := k.uses[cause].Swap(&use)
 	if previous == nil {
 		ks.Warn(use)
 	}
 }
 
-// Uses returns the latest Use of each key that is still undeclared, or has held a transaction.
+// Uses returns the latest Use of each key with each cause, unless a declaration has removed that since.
 func (ks *Keys) Uses() (uses []Use) {
 	for _, k := range append(slices.Clip(ks.all()), &ks.overflow) {
-		if use := k.use.Load(); use != nil && (use.Transaction || !ks.isDeclared(k)) {
-			uses = append(uses, *use)
+		for cause := range k.uses {
+			use := k.uses[cause].Load()
+			if use != nil && !ks.isResolved(k, use.Cause) {
+				uses = append(uses, *use)
+			}
 		}
 	}
 	return uses
+}
+
+func (ks *Keys) isResolved(k *knownKey, cause Cause) bool {
+	return cause == Undeclared && ks.isDeclared(k) || cause == Contradicted && ks.Allowed.has(k)
 }
 
 // Latest returns the keys that the next load is expected to look up.
@@ -179,7 +202,7 @@ func (ks *Keys) Carried(ctx context.Context, m Mask) (p Privacy) {
 		if !ks.isPrivate(k, v) {
 			continue
 		}
-		ks.report(k, k.name, v)
+		ks.report(k, k.name, v, v.cause())
 		if v.kind == transaction {
 			return InTransaction
 		}

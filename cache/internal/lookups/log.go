@@ -64,35 +64,52 @@ type Verdict struct {
 	Absent  Mask // the undeclared keys that it has looked up in vain
 }
 
-// Judge ends the log of a load. covers reports whether the keys of the cache cover a context key.
-func (ks *Keys) Judge(l *Log, outcome Outcome, covers func(key any) bool) (verdict Verdict) {
+// Coverage is how the cache keys of a load relate to the result of one lookup.
+type Coverage uint8
+
+const (
+	NotCovered Coverage = iota // they say nothing about its key
+	Covered                    // they stand for that result
+	Differs                    // they stand for another
+)
+
+// Judge ends the log of a load.
+func (ks *Keys) Judge(l *Log, outcome Outcome, coverageOf func(key, result any) Coverage) (verdict Verdict) {
 	var all, undeclared Mask
+	refuse := func(k *knownKey, key any, v value, cause Cause) {
+		verdict.Private = true
+		if outcome != Failed {
+			ks.report(k, nameOf(key), v, cause)
+		}
+	}
 	for key, v := range l.end() {
 		k := ks.find(key)
 		if k == nil {
-			verdict.Private = true
-			ks.report(&ks.overflow, nameOf(key), v)
+			refuse(&ks.overflow, key, v, TooManyKeys)
 			continue
 		}
 		if v.kind == harmless {
 			continue
 		}
-		if !ks.isDeclared(k) && covers(key) {
+		coverage := NotCovered
+		if !ks.Allowed.has(k) {
+			coverage = coverageOf(key, v.is)
+		}
+		if coverage != NotCovered {
 			k.declared.Store(true)
 		}
 
-		all |= k.bits
-		private := ks.isPrivate(k, v)
-		if private && outcome != Failed {
-			ks.report(k, k.name, v)
-		}
-		verdict.Private = verdict.Private || private
-		if ks.isDeclared(k) {
-			continue
-		}
-		undeclared |= k.bits
-		if !private {
+		switch {
+		case ks.isPrivate(k, v):
+			refuse(k, key, v, v.cause())
+		case coverage == Differs:
+			refuse(k, key, v, Contradicted)
+		case !ks.isDeclared(k):
 			verdict.Absent |= k.bits
+		}
+		all |= k.bits
+		if !ks.isDeclared(k) {
+			undeclared |= k.bits
 		}
 	}
 	changed := all != ks.Latest() || undeclared != ks.Undeclared() // every hit reads these, so they are rarely written

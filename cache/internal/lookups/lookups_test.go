@@ -25,7 +25,7 @@ func newKeys() *Keys { return &Keys{Allowed: new(Allowed), Warn: func(Use) {}} }
 func judge(ks *Keys, outcome Outcome, key, value any) Verdict {
 	var log Log
 	log.Note(key, value)
-	return ks.Judge(&log, outcome, func(any) bool { return false })
+	return ks.Judge(&log, outcome, func(_, _ any) Coverage { return NotCovered })
 }
 
 // Programs have these names in their code, and entries have their bits.
@@ -96,5 +96,16 @@ func TestJudge_RefusesKeysThatItCannotRemember(t *testing.T) {
 	}
 	if len(ks.all()) != maxKeys || len(ks.Uses()) != 1 {
 		t.Errorf("%d keys, and the uses %v", len(ks.all()), ks.Uses())
+	}
+}
+
+func TestAllowed_AKeyCoversOnlyItselfAndANameEveryKeyThatHasIt(t *testing.T) {
+	request, tenant := new(int), new(int)
+	for declared, want := range map[any]bool{request: true, "int(0)": false} {
+		ks := newKeys()
+		ks.Allowed.Add(declared)
+		if judge(ks, FoundRow, request, "r1").Private || judge(ks, FoundRow, tenant, "acme").Private != want {
+			t.Errorf("%T has declared the wrong keys", declared)
+		}
 	}
 }

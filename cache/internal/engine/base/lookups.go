@@ -3,26 +3,45 @@ package base
 import (
 	"context"
 	"fmt"
+	"reflect"
 	"strconv"
 
+	"github.com/go-nearside/nearside/cache/internal/byvalue"
 	"github.com/go-nearside/nearside/cache/internal/lookups"
 	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/internal/guard"
 )
 
-// JudgeLookups ends the log of a load or an Update of a key. The keys of the cache cover the values that Hooks.BackgroundContext
-// derives from them.
-func (c *Cache) JudgeLookups(log *lookups.Log, key Key, outcome lookups.Outcome) lookups.Verdict {
-	return c.Lookups.Judge(log, outcome, func(contextKey any) (covered bool) {
+// JudgeLookups ends the log of a load or an Update of some keys. They cover the values that Hooks.BackgroundContext derives from
+// them. hooked means that the loader has had those values in place of a caller's.
+func (c *Cache) JudgeLookups(log *lookups.Log, keys []Key, hooked bool, outcome lookups.Outcome) lookups.Verdict {
+	return c.Lookups.Judge(log, outcome, func(contextKey, found any) (worst lookups.Coverage) {
 		if c.Values.BackgroundContext == nil {
-			return false
+			return lookups.NotCovered
 		}
 		guard.Run(func() error {
-			covered = c.Values.BackgroundContext(context.Background(), key).Value(contextKey) != nil
+			for _, key := range keys {
+				derived := c.Values.BackgroundContext(context.Background(), key).Value(contextKey)
+				switch {
+				case derived == nil:
+				case hooked || mayBeEqual(derived, found):
+					worst = max(worst, lookups.Covered)
+				default:
+					worst = lookups.Differs
+				}
+			}
 			return nil
 		}, func(error) {}) // a refresh reports a hook that fails
-		return covered
+		return worst
 	})
+}
+
+// mayBeEqual compares only plain data, because what a pointer leads to may be in use.
+func mayBeEqual(derived, found any) bool {
+	if found == nil {
+		return false
+	}
+	return !byvalue.Plain(reflect.TypeOf(derived)) || derived == found
 }
 
 // WritesShared reports whether a value that is written with ctx may be stored for other callers. A transaction may still roll
@@ -40,15 +59,19 @@ func DescribeUse(use lookups.Use) (what, do string) {
 	if strconv.CanBackquote(use.Key) { // log handlers escape double quotes
 		name = "`" + use.Key + "`"
 	}
-	what = fmt.Sprintf("does not cache the calls whose context has a %v under the key %s, which its loader reads", use.Type, name)
-	switch {
-	case use.Transaction:
-		return what, "nothing, because that is a transaction; cache.InTx, or a tables.CacheKey that returns false, ends this warning"
-	case use.Type == nil:
-		return "does not cache the loads that look up the context key " + name + ", because its loader has too many such keys", "use the same keys in every load"
+	line := "client.AllowContextKey(" + name + ")"
+	skips := fmt.Sprintf("is skipped by calls whose context has a %v under the key %s, which its loader reads", use.Type, name)
+	switch use.Cause {
+	case lookups.Transaction:
+		return skips, "that is right for a transaction; to end this warning, use cache.InTx, or a tables.CacheKey that returns false"
+	case lookups.Contradicted:
+		return "does not store loads whose context lacks the value that Hooks.BackgroundContext sets under the key " + name + ", or has another",
+			"read each row with its own value; only if that changes no result, add " + line
+	case lookups.TooManyKeys:
+		return "does not store loads that look up the context key " + name + ", because its loader has too many", "use the same keys in every load"
 	}
-	return what, "if the value can change a result, as a tenant can, put it in the cache key and declare it with Hooks.BackgroundContext or tables.CacheKey; " +
-		"if it cannot, or every cache key of the client includes it, add the line client.AllowContextKey(" + name + ")"
+	return skips, "if the value can change a result, as a tenant can, put it in the cache key and declare it with Hooks.BackgroundContext or tables.CacheKey; " +
+		"only if it cannot, or all cache keys include it, add " + line
 }
 
 func (c *Cache) warnOfUse(use lookups.Use) {

@@ -63,7 +63,7 @@ func (r *Runner) CallInSlot(ctx context.Context, key base.Key, repeats bool, f f
 	caller.Run(scope, caller.Loader, f)
 	r.recordDuration(ctx, time.Since(began), nil)
 	r.Counters.Loaded.Add(1)
-	return r.JudgeLookups(&scope.lookups, key, lookups.Failed), nil // only f knows the outcome
+	return r.JudgeLookups(&scope.lookups, scope.keys, false, lookups.Failed), nil // only f knows the outcome
 }
 
 // awaitSlot gives a slot to the scope of a load that is not shared.

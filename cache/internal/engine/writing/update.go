@@ -54,7 +54,7 @@ func (wr *Writer) Update(ctx context.Context, row *base.Row, commit func(context
 	if !storesValue {
 		return row, nil
 	}
-	verdict := wr.JudgeLookups(&logged.log, w.Key, lookups.Described)
+	verdict := wr.JudgeLookups(&logged.log, []base.Key{w.Key}, false, lookups.Described)
 	if verdict.Private {
 		return row, nil
 	}

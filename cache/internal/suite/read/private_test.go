@@ -305,3 +305,36 @@ func TestPrivate_AWriteStoresNothingForOtherCallers(t *testing.T) {
 		}
 	}
 }
+
+// A job without a tenant, or a request of another one, stored what it could see under the key of this tenant.
+func TestPrivate_ALoadIsStoredOnlyWithTheValueThatItsKeyStandsFor(t *testing.T) {
+	for _, first := range viewers {
+		t.Run(first, func(t *testing.T) {
+			WithLog(t, func(t *testing.T, client *cache.Client, log *redistest.Log) {
+				c := MustNew(t, client, "rows", func(ctx context.Context, tenants []string) (map[string]string, error) {
+					rows := map[string]string{}
+					for _, tenant := range tenants {
+						rows[tenant] = visible(ctx)
+					}
+					return rows, nil
+				}, hour, cache.Hooks[string, string]{
+					BackgroundContext: func(ctx context.Context, tenant string) context.Context {
+						return context.WithValue(ctx, tenantKey{}, tenant)
+					},
+				})
+				Must(c.GetMany(seeing(first), []string{"acme", "globex"}))
+				for _, want := range []cache.Why{cache.WhyMiss, cache.WhyHit} {
+					for _, tenant := range []string{"acme", "globex"} {
+						synctest.Wait()
+						if got := Must(c.GetResult(seeing(tenant), tenant)); got.Value != tenant || got.Why != want {
+							t.Errorf("%s got %+v", tenant, got)
+						}
+					}
+				}
+				if log.Count("level=WARN") != 1 {
+					t.Errorf("got %s", log)
+				}
+			})
+		})
+	}
+}
