@@ -72,8 +72,7 @@ func (c *Client) AddCheck(look func(ctx context.Context) []Finding) (remove func
 }
 
 // AllowContextKey declares that the value of a context key changes no result of the client, as with a request ID, or is part of
-// every cache key that it could change. Pass the key itself, or its name from the warning if it is not exported; that
-// covers every key of the same type and value.
+// every cache key that it could change. Pass the key itself, or its name from the warning if it is not exported.
 //
 // Without a declaration, a load that finds a value in its caller's context is neither stored nor shared. Spans, baggage,
 // loggers and the values of the standard library need none, and none covers a transaction. For a tenant, prefer

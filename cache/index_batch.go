@@ -46,7 +46,7 @@ func (x *typedIndex[S, K, V]) lookupMany(ctx context.Context, keys []S) map[S]*l
 	rows := x.rows.keyed.answers(own, primaries, x.rows.core.loader)
 	var confirming errgroup.Group
 	confirming.SetLimit(maxConfirmations)
-	if loading.LoadsInTurn(ctx) || x.ids.core.InTransaction(ctx) || x.rows.core.InTransaction(ctx) {
+	if loading.LoadsInTurn(ctx) || x.ids.core.Lookups.HasTransaction(ctx) || x.rows.core.Lookups.HasTransaction(ctx) {
 		confirming.SetLimit(1)
 	}
 	answers := make(map[S]*lookupAnswer, len(keys))

@@ -40,16 +40,16 @@ const (
 	noReaders = "no readers"
 )
 
-func (f *function) noteReader() {
-	if !f.demand.read.Load() {
+// noteCaller does not count the calls of loads, which may need the function only for its declarations.
+func (f *function) noteCaller(reader bool, roles caller.Role) {
+	switch {
+	case f.demand.read.Load():
+		return
+	case reader:
 		f.demand.read.Store(true)
 		f.set.problems.withdraw(topic{f.name, noReaders})
-	}
-}
-
-// noteOtherCaller does not count loads, which may have wrapped the function only for its declarations.
-func (f *function) noteOtherCaller(roles caller.Role) {
-	if f.demand.read.Load() || roles.Has(caller.Loader|caller.Tracker) {
+		return
+	case roles.Has(caller.Loader | caller.Tracker):
 		return
 	}
 	calls := f.demand.direct.Add(1)

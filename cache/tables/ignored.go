@@ -6,6 +6,9 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/go-nearside/nearside/cache/internal/deepcopy"
+	"github.com/go-nearside/nearside/internal/codec"
 )
 
 // ignoredFields holds the folded names of the fields of a result that may be stale, because they hold an ignored column.
@@ -28,7 +31,7 @@ func (f *function) ignore(columns []string) {
 		for known := f.ignored.Load(); !known.has(column); known = f.ignored.Load() {
 			more := maps.Clone(*known)
 			if hasField := more.addColumn(f.result, column); !hasField {
-				f.audits.mayMisjudge.Store(true)
+				f.unnamed.Store(true)
 			}
 			if f.ignored.CompareAndSwap(known, &more) {
 				break
@@ -57,6 +60,35 @@ func (ignored ignoredFields) addColumn(result reflect.Type, column string) (hasF
 		ignored.add(name)
 	}
 	return len(exact) > 0
+}
+
+// ignoredMayExplain reports whether an ignored column can have changed the other fields of a result. Any may hold it if none has its
+// name. It can also select or sort the rows, and a field can be computed from it.
+func (f *function) ignoredMayExplain(cached, loaded deepcopy.Source, fields []string) (may bool) {
+	ignored := *f.ignored.Load()
+	if len(ignored) == 0 {
+		return false
+	}
+	otherRows := loaded.Value == nil || slices.Contains(fields, codec.WholeValue)
+	if f.unnamed.Load() || otherRows || slices.ContainsFunc(fields, ignored.endsPath) {
+		return true
+	}
+	err := codec.Call(func() error {
+		may = len(ignoredFields{}.differences(cached, loaded)) != len(fields) // it has changed too
+		return nil
+	})
+	return may || err != nil
+}
+
+// endsPath reports whether a path ends like an ignored field, as .AuthorSeenAt does.
+func (ignored ignoredFields) endsPath(path string) bool {
+	folded, _ := fold(path)
+	for name := range ignored {
+		if strings.HasSuffix(folded, name) {
+			return true
+		}
+	}
+	return false
 }
 
 // fieldsIn returns the fields of all structs in a type.

@@ -48,7 +48,7 @@ func (s *Set) MiddlewareWith(next http.Handler, onlyReads func(*http.Request) bo
 }
 
 func hasSafeMethod(r *http.Request) bool {
-	if strings.EqualFold(r.Header.Get("Upgrade"), "websocket") { // its messages may write
+	if strings.Contains(strings.ToLower(r.Header.Get("Upgrade")), "websocket") { // its messages may write
 		return false
 	}
 	return r.Method == http.MethodGet || r.Method == http.MethodHead || r.Method == http.MethodOptions

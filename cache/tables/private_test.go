@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
@@ -113,6 +115,27 @@ func TestWrap_StaysCachedAfterAFailureHasReadTheContext(t *testing.T) {
 		w.counting(func() { _, _ = get(ctx, 404) })
 		if n := w.counting(func() { _, _ = get(ctx, 1) }); n != 0 {
 			t.Errorf("%d queries", n)
+		}
+	})
+}
+
+// The holder of the only slot waited for the connection of the transaction.
+func TestWrap_ATransactionInTheContextWaitsForNoSlotDuringAnOutage(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		set := w.newSet(cache.Config{MaxLoads: 1})
+		get := tables.Wrap(set, "describe", w.describeCaller, anyUser)
+		slow := wrapSlowQuery(set, time.Second)
+		w.start(set)
+		w.counting(func() { _, _ = get(t.Context()) })
+		outages["the feed is down"].begin(w)
+		time.Sleep(time.Second)
+		var holder sync.WaitGroup
+		defer holder.Wait()
+		holder.Go(func() { _, _ = slow() })
+		synctest.Wait()
+		began := time.Now()
+		if got, err := get(context.WithValue(t.Context(), pendingKey{}, &pending{"own"})); got != "own" || time.Since(began) > 0 {
+			t.Errorf("got %q, %v after %v", got, err, time.Since(began))
 		}
 	})
 }

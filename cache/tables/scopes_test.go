@@ -6,6 +6,7 @@ import (
 	"net/http/httptest"
 	"runtime/pprof"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -52,7 +53,7 @@ func TestWrap_ACallerThatIsNotAReaderLosesNoUpdate(t *testing.T) {
 		},
 		"a WebSocket": func(in instance, f work) {
 			r := httptest.NewRequest("GET", "/", nil)
-			r.Header.Set("Upgrade", "WebSocket")
+			r.Header.Set("Upgrade", "h2c, WebSocket")
 			in.Middleware(handle(f)).ServeHTTP(httptest.NewRecorder(), r)
 		},
 		"a Write with the context of a GET": inGet(func(ctx context.Context, in instance, f work) {
@@ -160,6 +161,28 @@ func TestShadow_FillsTheCacheForACallerWithoutAScope(t *testing.T) {
 		w.rename("eve")
 		if got := nameOf(t.Context(), in); got != "eve" {
 			t.Errorf("got %q", got)
+		}
+	})
+}
+
+func TestShadow_NeitherFailsJobsNorTakesThemForReaders(t *testing.T) {
+	asJob(t, func(t *testing.T, w *world) {
+		set := w.newSet(cache.Config{MaxLoads: 2})
+		get := wrapSlowQuery(set, time.Second)
+		w.start(set)
+		must(t, set.Client().Caches()[0].SetMode(cache.ModeShadow))
+		_, _ = get()
+		var jobs sync.WaitGroup
+		for range 1000 {
+			jobs.Go(func() {
+				if _, err := get(); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		jobs.Wait()
+		if got := findings(set); !strings.Contains(got, "never by a request or job that only reads") {
+			t.Errorf("got %s", got)
 		}
 	})
 }

@@ -45,7 +45,7 @@ func (j *joined) readFor(d time.Duration, writes bool) (stale int) {
 }
 
 // Audits began after 100 hits, and never for a function with a CacheKey.
-func TestAudit_ReportsWithinAMinuteAtOneReadASecond(t *testing.T) {
+func TestAudit_ReportsWithinAMinuteAtOneReadASecond_Long(t *testing.T) {
 	byRegion := tables.CacheKey(func(ctx context.Context) (any, bool) { return ctx.Value(regionKey{}), true })
 	for name, option := range map[string]tables.Option{"plain": tables.TTL(time.Hour), "CacheKey": byRegion} {
 		for _, after := range []time.Duration{1, 17, 35, 66, 115, 116, 117, 165} {
@@ -182,6 +182,32 @@ func TestAudit_FailuresNeverStopTheCaching(t *testing.T) {
 				got := findings(set)
 				if strings.Contains(got, "is not cached") || (got != "[]") != test.reported || set.Client().Caches()[0].Stats().AuditMismatches != 0 {
 					t.Errorf("got %s", got)
+				}
+			})
+		})
+	}
+}
+
+func TestAudit_AnIgnoredColumnNeverStopsTheCaching(t *testing.T) {
+	type row struct{ ID, SeenAt, AuthorSeenAt, Joined int64 }
+	for name, test := range map[string]struct {
+		rows     func(query int64) []row
+		suspends bool
+	}{
+		"it sorts the rows":   {func(n int64) []row { return []row{{ID: n, SeenAt: n}} }, false},
+		"it selects the rows": {func(n int64) []row { return make([]row, n) }, false},
+		"a self-join":         {func(n int64) []row { return []row{{AuthorSeenAt: n}} }, false},
+		"a forgotten join":    {func(n int64) []row { return []row{{Joined: n}} }, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inWorld(t, func(t *testing.T, w *world) {
+				set := w.newSet(cache.Config{})
+				get := tables.Wrap(set, "get", func() ([]row, error) { return test.rows(w.queries.Add(1)), nil }, anyUser.Ignore("seen_at"))
+				w.start(set)
+				steadily(45*time.Second, func() { _, _ = get() })
+				mismatches := set.Client().Caches()[0].Stats().AuditMismatches
+				if got := findings(set); strings.Contains(got, "is not cached until") != test.suspends || mismatches < 2 {
+					t.Errorf("%d mismatches, with the findings %s", mismatches, got)
 				}
 			})
 		})

@@ -56,6 +56,7 @@ type function struct {
 	known      *knownArguments               // apart, so that its cleanups do not keep the function alive
 	lends      atomic.Bool                   // a load uses the arguments and the context values of its caller, who waits for it
 	ignored    atomic.Pointer[ignoredFields] // each is immutable
+	unnamed    atomic.Bool                   // no field is named like one of the ignored columns
 	cache      *cache.Cache[call, deepcopy.Source]
 	engine     *engine.Engine
 	audits     audits

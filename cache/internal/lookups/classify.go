@@ -2,13 +2,10 @@ package lookups
 
 import (
 	"context"
-	"fmt"
 	"reflect"
 	"slices"
 	"strings"
 	"sync"
-
-	"go.opentelemetry.io/otel/trace"
 )
 
 // kind is what a value can do to a result, from least to most.
@@ -25,14 +22,6 @@ const (
 type value struct {
 	kind kind
 	is   any
-}
-
-// cause returns the cause for a value that is private.
-func (v value) cause() Cause {
-	if v.kind == transaction {
-		return Transaction
-	}
-	return Undeclared
 }
 
 // observers are the paths of the packages that only log or trace, with those below them. Their keys and values are harmless.
@@ -121,7 +110,7 @@ func kindOf(t reflect.Type) kind {
 	switch {
 	case commits && rollsBack:
 		return transaction
-	case isObserver(t), t.Implements(reflect.TypeFor[trace.Span]()):
+	case isObserver(t):
 		return harmless
 	}
 	return other
@@ -137,37 +126,4 @@ func isGORMPool(db reflect.Value) bool {
 		db = db.FieldByName(field)
 	}
 	return db.Kind() == reflect.Interface && !db.IsNil() && classify(db.Interface()).kind != transaction
-}
-
-// nameOf returns a name that a key has in every process, such as example.com/auth.contextKey(2). A string is its own name.
-func nameOf(key any) string {
-	if name, isString := key.(string); isString {
-		return name
-	}
-	v := reflect.ValueOf(key)
-	if v.Kind() == reflect.Pointer && !v.IsNil() {
-		v = v.Elem()
-	}
-	if !v.IsValid() {
-		return "nil"
-	}
-	name := v.Type().String()
-	if path := v.Type().PkgPath(); path != "" {
-		name = path + "." + v.Type().Name()
-	}
-
-	if v.Kind() == reflect.Struct && v.NumField() == 1 { // a larger one may be a handle with secrets
-		v = v.Field(0)
-	}
-	switch {
-	case v.Kind() == reflect.String:
-		return fmt.Sprintf("%s(%s)", name, v.String())
-	case v.CanInt():
-		return fmt.Sprintf("%s(%d)", name, v.Int())
-	case v.CanUint():
-		return fmt.Sprintf("%s(%d)", name, v.Uint())
-	case v.Kind() == reflect.Bool:
-		return fmt.Sprintf("%s(%t)", name, v.Bool())
-	}
-	return name
 }

@@ -31,18 +31,6 @@ func bitsOf(name string) Mask {
 	return 1<<first | 1<<second
 }
 
-// Allowed holds the keys that a client has declared. The zero value is ready to use.
-type Allowed struct{ keys sync.Map }
-
-// Add declares a key, or with a string every key of that name.
-func (a *Allowed) Add(key any) { a.keys.Store(comparableKey(key), true) }
-
-func (a *Allowed) has(k *knownKey) bool {
-	_, itself := a.keys.Load(k.key)
-	_, byName := a.keys.Load(k.name)
-	return itself || byName
-}
-
 // Cause tells why a lookup has made a call private.
 type Cause uint8
 
@@ -50,7 +38,8 @@ const (
 	Undeclared   Cause = iota // it has found a value that is not declared
 	Transaction               // it has found a transaction
 	Contradicted              // the cache key stands for another value
-	TooManyKeys               // there was no room to remember its key
+	Ambiguous                 // it has found an undeclared value, and another key has the same name
+	UnknownKey                // its key cannot be compared, or there was no room to remember it
 )
 
 // Use describes such a lookup.
@@ -67,11 +56,12 @@ type Keys struct {
 	// Warn is called for the first Use of each key with each cause.
 	Warn func(Use)
 
-	latest     atomic.Uint32 // the Mask of the latest load that has found a row, including the declared keys
-	undeclared atomic.Uint32 // the same without those
-	mu         sync.Mutex    // serializes the changes of known
-	known      atomic.Pointer[[]*knownKey]
-	overflow   knownKey // stands for the keys beyond maxKeys
+	latest   atomic.Uint32 // the Mask of the latest load that has found a row, including the declared keys
+	seen     atomic.Uint32 // that of all loads that have not failed
+	learned  atomic.Bool   // there has been one
+	mu       sync.Mutex    // serializes the changes of known
+	known    atomic.Pointer[[]*knownKey]
+	overflow knownKey // stands for the keys beyond maxKeys
 }
 
 // maxKeys bounds the cost of a hit if a loader makes up keys. A load that looks up any further one is private.
@@ -79,13 +69,24 @@ const maxKeys = 256
 
 type knownKey struct {
 	key      any
-	name     string
+	name     *keyName // nil in Keys.overflow
 	bits     Mask
 	declared atomic.Bool
-	uses     [TooManyKeys + 1]atomic.Pointer[Use] // the latest with each cause
+	uses     [UnknownKey + 1]atomic.Pointer[Use] // the latest with each cause
 }
 
 func (k *knownKey) isIn(m Mask) bool { return m&k.bits == k.bits }
+
+// causeOf returns the cause for a value that is private.
+func (k *knownKey) causeOf(v value) Cause {
+	switch {
+	case v.kind == transaction:
+		return Transaction
+	case k.name.ambiguous.Load():
+		return Ambiguous
+	}
+	return Undeclared
+}
 
 func (ks *Keys) all() []*knownKey {
 	if known := ks.known.Load(); known != nil {
@@ -94,8 +95,11 @@ func (ks *Keys) all() []*knownKey {
 	return nil
 }
 
-// find returns the record of a comparable key, or nil if there is no room for it.
+// find returns the record of a comparable key, or nil if it can have none.
 func (ks *Keys) find(key any) *knownKey {
+	if key == (uncomparableKey{}) {
+		return nil
+	}
 	ks.mu.Lock()
 	defer ks.mu.Unlock()
 	all := ks.all()
@@ -106,40 +110,34 @@ func (ks *Keys) find(key any) *knownKey {
 	if len(all) == maxKeys {
 		return nil
 	}
-	name := nameOf(key)
-	added := &knownKey{key: key, name: name, bits: bitsOf(name)}
+	name := ks.Allowed.nameFor(key)
+	added := &knownKey{key: key, name: name, bits: bitsOf(name.text)}
 	ks.known.Store(new(append(slices.Clip(all), added)))
 	return added
 }
 
 // Declare records that the keys of the cache cover a context key.
 func (ks *Keys) Declare(key any) {
-	if isHarmlessKey(key) {
+	if isHarmlessKey(key) || !isComparable(key) {
 		return
 	}
-	if k := ks.find(comparableKey(key)); k != nil {
+	if k := ks.find(key); k != nil {
 		k.declared.Store(true)
 	}
 }
 
-func (ks *Keys) isDeclared(k *knownKey) bool {
-	if k.declared.Load() {
-		return true
-	}
-	allowed := ks.Allowed.has(k)
-	if allowed {
-		k.declared.Store(true)
-	}
-	return allowed
-}
+func (ks *Keys) isDeclared(k *knownKey) bool { return k.declared.Load() || ks.Allowed.has(k) }
 
 // isPrivate reports whether a value under a key may change a result. No declaration covers a transaction.
 func (ks *Keys) isPrivate(k *knownKey, v value) bool {
 	return v.kind == transaction || v.kind == other && !ks.isDeclared(k)
 }
 
-func (ks *Keys) report(k *knownKey, name string, v value, cause Cause) {
-	use := Use{Key: name, Type: reflect.TypeOf(v.is), Cause: cause, At: time.Now()}
+func (ks *Keys) report(k *knownKey, v value, cause Cause) {
+	use := Use{Type: reflect.TypeOf(v.is), Cause: cause, At: time.Now()}
+	if k.name != nil {
+		use.Key = k.name.text
+	}
 	previous := k.uses[cause].Swap(&use)
 	if previous == nil {
 		ks.Warn(use)
@@ -160,14 +158,38 @@ func (ks *Keys) Uses() (uses []Use) {
 }
 
 func (ks *Keys) isResolved(k *knownKey, cause Cause) bool {
-	return cause == Undeclared && ks.isDeclared(k) || cause == Contradicted && ks.Allowed.has(k)
+	switch cause {
+	case Undeclared, Ambiguous:
+		return ks.isDeclared(k)
+	case Contradicted:
+		return ks.Allowed.has(k)
+	}
+	return false
 }
 
 // Latest returns the keys that the next load is expected to look up.
 func (ks *Keys) Latest() Mask { return Mask(ks.latest.Load()) }
 
-// Undeclared returns the keys of Latest that are not declared. A value that is written stands for a load that has looked them up.
-func (ks *Keys) Undeclared() Mask { return Mask(ks.undeclared.Load()) }
+// Seen returns the keys that any load has looked up, unless it has failed.
+func (ks *Keys) Seen() Mask { return Mask(ks.seen.Load()) }
+
+// Learned reports whether there has been such a load.
+func (ks *Keys) Learned() bool { return ks.learned.Load() }
+
+// Undeclared returns the keys of Seen that are not declared. A value that is written stands for a load that has looked them up.
+func (ks *Keys) Undeclared() (m Mask) {
+	for _, k := range ks.all() {
+		if k.isIn(ks.Seen()) && !ks.isDeclared(k) {
+			m |= k.bits
+		}
+	}
+	return m
+}
+
+// HasTransaction reports whether a context has a transaction under any known key.
+func (ks *Keys) HasTransaction(ctx context.Context) bool {
+	return slices.ContainsFunc(ks.all(), func(k *knownKey) bool { return classify(ctx.Value(k.key)).kind == transaction })
+}
 
 // Knows reports whether loads in this process have looked up all keys of a mask. Only then can Carried check it.
 func (ks *Keys) Knows(m Mask) bool {
@@ -202,7 +224,7 @@ func (ks *Keys) Carried(ctx context.Context, m Mask) (p Privacy) {
 		if !ks.isPrivate(k, v) {
 			continue
 		}
-		ks.report(k, k.name, v, v.cause())
+		ks.report(k, v, k.causeOf(v))
 		if v.kind == transaction {
 			return InTransaction
 		}

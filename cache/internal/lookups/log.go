@@ -1,7 +1,6 @@
 package lookups
 
 import (
-	"reflect"
 	"sync"
 )
 
@@ -12,12 +11,17 @@ type Log struct {
 	found map[any]value // guarded by mu; by key
 }
 
+// uncomparableKey stands for each key that only a custom context can have.
+type uncomparableKey struct{}
+
 // Note records a lookup and its result.
 func (l *Log) Note(key, result any) {
 	if isHarmlessKey(key) {
 		return
 	}
-	key = comparableKey(key)
+	if !isComparable(key) {
+		key = uncomparableKey{}
+	}
 	v := classify(result)
 
 	l.mu.Lock()
@@ -31,14 +35,6 @@ func (l *Log) Note(key, result any) {
 	if v.kind >= l.found[key].kind {
 		l.found[key] = v
 	}
-}
-
-// comparableKey replaces a key that only a custom context can have with its type.
-func comparableKey(key any) any {
-	if reflect.ValueOf(key).Comparable() {
-		return key
-	}
-	return reflect.TypeOf(key)
 }
 
 func (l *Log) end() map[any]value {
@@ -75,17 +71,21 @@ const (
 
 // Judge ends the log of a load.
 func (ks *Keys) Judge(l *Log, outcome Outcome, coverageOf func(key, result any) Coverage) (verdict Verdict) {
-	var all, undeclared Mask
-	refuse := func(k *knownKey, key any, v value, cause Cause) {
+	var all Mask
+	refuse := func(k *knownKey, v value, cause Cause) {
 		verdict.Private = true
 		if outcome != Failed {
-			ks.report(k, nameOf(key), v, cause)
+			ks.report(k, v, cause)
 		}
 	}
-	for key, v := range l.end() {
+	found := l.end()
+	for key := range found { // first, because that may make the name of another ambiguous
+		ks.find(key)
+	}
+	for key, v := range found {
 		k := ks.find(key)
 		if k == nil {
-			refuse(&ks.overflow, key, v, TooManyKeys)
+			refuse(&ks.overflow, v, UnknownKey)
 			continue
 		}
 		if v.kind == harmless {
@@ -101,21 +101,22 @@ func (ks *Keys) Judge(l *Log, outcome Outcome, coverageOf func(key, result any) 
 
 		switch {
 		case ks.isPrivate(k, v):
-			refuse(k, key, v, v.cause())
+			refuse(k, v, k.causeOf(v))
 		case coverage == Differs:
-			refuse(k, key, v, Contradicted)
+			refuse(k, v, Contradicted)
 		case !ks.isDeclared(k):
 			verdict.Absent |= k.bits
 		}
 		all |= k.bits
-		if !ks.isDeclared(k) {
-			undeclared |= k.bits
-		}
 	}
-	changed := all != ks.Latest() || undeclared != ks.Undeclared() // every hit reads these, so they are rarely written
-	if outcome == FoundRow && changed {
+	if outcome != Failed && all&^ks.Seen() != 0 {
+		ks.seen.Or(uint32(all))
+	}
+	if outcome != Failed && !ks.Learned() {
+		ks.learned.Store(true)
+	}
+	if outcome == FoundRow && all != ks.Latest() { // every hit reads it, so it is written only if it changes
 		ks.latest.Store(uint32(all))
-		ks.undeclared.Store(uint32(undeclared))
 	}
 	return verdict
 }

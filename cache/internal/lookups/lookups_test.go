@@ -3,7 +3,9 @@ package lookups
 import (
 	"context"
 	"log/slog"
+	"math"
 	"net/http"
+	"reflect"
 	"testing"
 
 	"go.opentelemetry.io/otel/trace"
@@ -38,6 +40,8 @@ func TestNameOf_IsStable(t *testing.T) {
 		path + "numberKey(2)":      numberKey(2),
 		path + "namedKey(request)": &namedKey{"request"},
 		path + "handle":            &handle{"ada", "secret"},
+		path + "handle(app, user)": handle{"app", "user"},
+		"type " + path + "handle":  reflect.TypeFor[handle](),
 		"*lookups.namedKey":        (*namedKey)(nil),
 	} {
 		if got := nameOf(key); got != want {
@@ -60,6 +64,7 @@ func TestJudge_KnowsWhichValuesAreHarmless(t *testing.T) {
 		"a request":            {emptyKey{}, new(http.Request), true},
 		"a context":            {emptyKey{}, canceled, true},
 		"a key that is a list": {[]int{1}, "acme", true},
+		"a key that is NaN":    {math.NaN(), nil, true},
 		"a logger":             {emptyKey{}, slog.Default(), false},
 		"its attributes":       {emptyKey{}, []slog.Attr{slog.Int("id", 1)}, false},
 		"a span":               {"span", trace.SpanFromContext(canceled), false},
@@ -99,13 +104,16 @@ func TestJudge_RefusesKeysThatItCannotRemember(t *testing.T) {
 	}
 }
 
-func TestAllowed_AKeyCoversOnlyItselfAndANameEveryKeyThatHasIt(t *testing.T) {
+func TestAllowed_DeclaresOnlyOneOfTwoKeysWithTheSameName(t *testing.T) {
 	request, tenant := new(int), new(int)
-	for declared, want := range map[any]bool{request: true, "int(0)": false} {
+	for declared, want := range map[any]bool{request: false, "int(0)": true} {
 		ks := newKeys()
 		ks.Allowed.Add(declared)
-		if judge(ks, FoundRow, request, "r1").Private || judge(ks, FoundRow, tenant, "acme").Private != want {
+		if judge(ks, FoundRow, request, "r1").Private || !judge(ks, FoundRow, tenant, "acme").Private {
 			t.Errorf("%T has declared the wrong keys", declared)
+		}
+		if got := judge(ks, FoundRow, request, "r1").Private; got != want {
+			t.Errorf("%T: private = %t once the name is ambiguous", declared, got)
 		}
 	}
 }

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"strconv"
 	"time"
 	"unsafe"
 
@@ -150,10 +151,13 @@ func (l *Lookup) Lookups() lookups.Mask { return lookups.Mask(l.frame.Lookups) }
 
 // Digest returns local.Entry.Digest, given the result of Payload.
 func (l *Lookup) Digest(payload []byte) uint64 {
-	return digest(l.Negative(), l.frame.Flags&frame.FlagNil != 0 && l.frame.Payload == "", payload, l.frame.Dependencies)
+	return digest(l.Negative(), l.frame.Flags&frame.FlagNil != 0 && l.frame.Payload == "", payload, l.frame.Dependencies, l.Lookups())
 }
 
-func digest(negative, isNil bool, payload []byte, dependencies string) uint64 {
+func digest(negative, isNil bool, payload []byte, dependencies string, keys lookups.Mask) uint64 {
+	if keys != 0 { // an entry that is built from this one suits the same callers
+		dependencies += strconv.Itoa(int(keys))
+	}
 	switch {
 	case negative:
 		return depend.Digest(depend.NotFound, nil, dependencies)

@@ -253,7 +253,7 @@ type Fill struct {
 
 // Digest returns local.Entry.Digest for a value or its absence.
 func (f *Fill) Digest(negative bool) uint64 {
-	return digest(negative, f.Nil, f.Payload, f.Dependencies)
+	return digest(negative, f.Nil, f.Payload, f.Dependencies, f.Entry.Lookups)
 }
 
 // limitTTL applies Expires at a time.

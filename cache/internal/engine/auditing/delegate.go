@@ -17,8 +17,6 @@ type Delegate interface {
 	// AwaitInvalidations reports whether Redis has confirmed the invalidations of all writes so far. Only then can an entry
 	// that differs be a mismatch.
 	AwaitInvalidations(ctx context.Context) bool
-	// Report replaces the log message and the finding for a mismatch.
-	Report(base.Key, Mismatch)
 }
 
 // The entry may be right after these differences, so it is invalidated, but its audit is inconclusive.
@@ -54,10 +52,12 @@ func (au *Auditor) Stored(ctx context.Context, key base.Key) *base.Row {
 	return found.Row
 }
 
-// Confirm reports a difference between a result of Stored and a later query, unless the entry is invalidated within AuditDelay.
-func (au *Auditor) Confirm(ctx context.Context, cached *base.Row, kind MismatchKind, fields []string) {
+// Confirm watches a result of Stored that differs from a later query. Unless it is invalidated within AuditDelay, Confirm does that,
+// and calls report in place of logging the mismatch.
+func (au *Auditor) Confirm(ctx context.Context, cached *base.Row, kind MismatchKind, fields []string, report func()) {
 	if a := au.admit(ctx, cached); a != nil {
 		a.found = difference{known: true, kind: kind, fields: fields}
+		a.report = report
 		au.start(ctx, []*audit{a})
 	}
 }

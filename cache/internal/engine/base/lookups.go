@@ -50,7 +50,10 @@ func (c *Cache) WritesShared(ctx context.Context) bool {
 	if mode.Of(ctx).Uncommitted() {
 		return false
 	}
-	return c.Kind.OnlyCopies || c.Lookups.Carried(ctx, c.Lookups.Latest()) == lookups.Shared
+	if c.Kind.OnlyCopies { // the key of a value that is set need not be one that is fetched
+		return !c.Lookups.HasTransaction(ctx)
+	}
+	return c.Lookups.Carried(ctx, c.Lookups.Seen()) == lookups.Shared
 }
 
 // DescribeUse returns what has kept calls from being cached, and the remedy.
@@ -67,8 +70,10 @@ func DescribeUse(use lookups.Use) (what, do string) {
 	case lookups.Contradicted:
 		return "does not store loads whose context lacks the value that Hooks.BackgroundContext sets under the key " + name + ", or has another",
 			"read each row with its own value; only if that changes no result, add " + line
-	case lookups.TooManyKeys:
-		return "does not store loads that look up the context key " + name + ", because its loader has too many", "use the same keys in every load"
+	case lookups.Ambiguous:
+		return skips, "another context key has that name too; give each its own type, or pass the key itself to Client.AllowContextKey if it changes no result"
+	case lookups.UnknownKey:
+		return "does not store loads that look up too many context keys, or one that cannot be compared", "use the same keys in every load"
 	}
 	return skips, "if the value can change a result, as a tenant can, put it in the cache key and declare it with Hooks.BackgroundContext or tables.CacheKey; " +
 		"only if it cannot, or all cache keys include it, add " + line
@@ -77,11 +82,6 @@ func DescribeUse(use lookups.Use) (what, do string) {
 func (c *Cache) warnOfUse(use lookups.Use) {
 	what, do := DescribeUse(use)
 	c.Log.Warn("nearside: the cache " + what + "; " + do)
-}
-
-// InTransaction reports whether the loader is expected to find a transaction in ctx, which runs one query at a time.
-func (c *Cache) InTransaction(ctx context.Context) bool {
-	return c.Lookups.Carried(ctx, c.Lookups.Latest()) == lookups.InTransaction
 }
 
 // NoteDependency records that an entry depends on one of another cache.

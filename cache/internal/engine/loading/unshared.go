@@ -42,20 +42,19 @@ func (r *Runner) LoadInCaller(ctx context.Context, loader Loader, keys []base.Ke
 	return scope.annotate(out), nil
 }
 
-// CallInSlot calls f in the current goroutine, as a load of key that holds a slot. It does not recover a panic. An error
-// means that f was not called. repeats means that the key has already been counted as a request.
+// CallInSlot calls f in the current goroutine, as a load of key that holds a slot unless it has a transaction. It does not
+// recover a panic. An error means that f was not called. repeats means that the key has already been counted as a request.
 func (r *Runner) CallInSlot(ctx context.Context, key base.Key, repeats bool, f func(context.Context)) (lookups.Verdict, error) {
 	if err := r.Usable(ctx); err != nil {
 		return lookups.Verdict{}, err
 	}
 	scope := &Scope{Context: ctx, runner: r, keys: []base.Key{key}, outer: Enclosing(ctx), recent: true, repeats: repeats}
-	waiting, cancel := context.WithTimeout(ctx, r.Policy.LoadTimeout)
-	err := r.awaitSlot(waiting, scope)
-	cancel()
-	if err != nil {
-		return lookups.Verdict{}, err
+	if !r.Lookups.HasTransaction(ctx) {
+		if err := r.awaitSlot(ctx, scope); err != nil {
+			return lookups.Verdict{}, err
+		}
+		defer scope.leaveSlot()
 	}
-	defer scope.leaveSlot()
 	defer scope.ended.Store(true)
 
 	r.countCall(scope)
@@ -63,11 +62,13 @@ func (r *Runner) CallInSlot(ctx context.Context, key base.Key, repeats bool, f f
 	caller.Run(scope, caller.Loader, f)
 	r.recordDuration(ctx, time.Since(began), nil)
 	r.Counters.Loaded.Add(1)
-	return r.JudgeLookups(&scope.lookups, scope.keys, false, lookups.Failed), nil // only f knows the outcome
+	return r.judge(scope, lookups.Failed), nil // only f knows the outcome
 }
 
 // awaitSlot gives a slot to the scope of a load that is not shared.
 func (r *Runner) awaitSlot(ctx context.Context, scope *Scope) error {
+	ctx, cancel := context.WithTimeout(ctx, r.Policy.LoadTimeout)
+	defer cancel()
 	release, err := r.acquireSlot(ctx, &Group{Outer: scope.outer})
 	if err != nil {
 		r.Counters.LoadErrors.Add(uint64(len(scope.keys)))

@@ -27,6 +27,7 @@ type flight struct {
 	stale    *store.Lookup     // a value in the store that may be served stale
 	overdue  bool              // it has waited for longer than a lease lives, so the holder may be dead
 	hedge    bool              // the holder of the lease is slow, so try to share the lease
+	learning bool              // it loads without a lease, to learn the context keys of the entry that it has found
 	waiter   waiter
 	lagLimit servertime.Client // of its load, or 0; see entry.LagCheck
 
@@ -49,6 +50,9 @@ func (f *flight) why() base.Why {
 	}
 	if f.DeletePending || f.need.bypassed {
 		return base.WhyBypassed
+	}
+	if f.learning {
+		return base.WhyDirect
 	}
 	switch f.State {
 	case store.StateGranted:

@@ -132,6 +132,12 @@ func (fi *Finder) accept(f *flight) {
 		return
 	}
 	unknownKeys := !f.anyContext && !fi.Lookups.Knows(f.Lookups()) // a load of this process reveals them
+	if unknownKeys && !fi.Lookups.Learned() {                      // that load may fail, so the entry stays
+		f.stale = new(f.Lookup)
+		f.Lookup = store.Lookup{State: store.StateWriting}
+		f.learning = true
+		return
+	}
 	if unknownKeys || !f.need.acceptsOrigin(f.Origin()) {
 		f.Reject()
 		return

@@ -80,6 +80,7 @@ func (u *unsharedLoads) load(ctx context.Context, loader loading.Loader, privacy
 		result := u.runner.Settle(&out, i)
 		op.Result = new(loadedAnswer(result, why, began))
 		op.Result.LagLimit = result.LagLimit
+		op.Result.lookups = out.Verdict.Absent
 	}
 }
 

@@ -108,7 +108,7 @@ func (s *Swapper) Change(ctx context.Context, condition Condition, changes []*Ch
 		return
 	}
 	defer s.Leave()
-	if !s.WritesShared(ctx) { // leaving the rows out is harmless
+	if s.Kind.AddsLikeLoad && !s.WritesShared(ctx) { // leaving the rows out is harmless
 		return
 	}
 	if !s.Kind.AddsLikeLoad {

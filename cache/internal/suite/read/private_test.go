@@ -285,6 +285,10 @@ func TestPrivate_AWriteStoresNothingForOtherCallers(t *testing.T) {
 			return err
 		},
 		"Set after a read": func(ctx context.Context, c rows) error { return c.Set(ctx, 1, Must(c.Get(ctx, 1))) },
+		"Set after a read of a missing row": func(ctx context.Context, c rows) error {
+			_, _ = c.Fetch(ctx, 2, func(ctx context.Context) (string, error) { return visible(ctx), cache.ErrNotFound })
+			return c.Set(ctx, 1, visible(ctx))
+		},
 		"Add after a read": func(ctx context.Context, c rows) error {
 			_, err := c.Add(ctx, 1, Must(c.Get(ctx, 1)))
 			return err
@@ -337,4 +341,80 @@ func TestPrivate_ALoadIsStoredOnlyWithTheValueThatItsKeyStandsFor(t *testing.T) 
 			})
 		})
 	}
+}
+
+// The new process took the lease of each entry that it could not check, and its failed loads left Redis empty.
+func TestPrivate_ANewProcessKeepsTheEntriesWhileTheSourceIsDown(t *testing.T) {
+	for _, looksUpFirst := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			redis := cachetest.NewRedis(t)
+			var down atomic.Bool
+			open := func() *cache.Cache[int, string] {
+				return MustNew(t, redis.Open(cache.Config{}), "rows", cache.Single(func(ctx context.Context, _ int) (string, error) {
+					if !down.Load() {
+						return visible(ctx), nil
+					}
+					if looksUpFirst {
+						visible(ctx)
+					}
+					return "", io.EOF
+				}), cache.Policy{TTL: time.Hour, StaleTTL: time.Hour, LocalTTL: cache.Off})
+			}
+			old := open()
+			Must(old.GetMany(t.Context(), Numbers(0, 3)))
+			synctest.Wait()
+			down.Store(true)
+			started := open()
+			for key := range 3 {
+				if _, err := started.Get(t.Context(), key); (err == nil) != looksUpFirst {
+					t.Errorf("looksUpFirst = %t: the new process got %v", looksUpFirst, err)
+				}
+				synctest.Wait()
+				if got, err := old.GetResult(t.Context(), key); got.Why != cache.WhyHit {
+					t.Errorf("the old process got %+v, %v", got, err)
+				}
+			}
+		})
+	}
+}
+
+func TestPrivate_TheTimeoutOfOneTenantDoesNotFailAnother(t *testing.T) {
+	WithLog(t, func(t *testing.T, client *cache.Client, _ *redistest.Log) {
+		c := MustNew(t, client, "rows", cache.Single(func(ctx context.Context, _ int) (string, error) {
+			if visible(ctx) == "acme" {
+				time.Sleep(11 * time.Second)
+			}
+			return visible(ctx), nil
+		}), hour)
+		var hanging sync.WaitGroup
+		hanging.Go(func() { _, _ = c.Get(seeing("acme"), 1) })
+		synctest.Wait()
+		if got, err := c.Get(seeing("globex"), 1); got != "globex" {
+			t.Errorf("got %q, %v", got, err)
+		}
+		hanging.Wait()
+		time.Sleep(2 * time.Second)
+	})
+}
+
+func TestPrivate_ATrackedEntryFollowsARowThatBeginsToDependOnTheContext(t *testing.T) {
+	WithLog(t, func(t *testing.T, client *cache.Client, _ *redistest.Log) {
+		var restricted atomic.Bool
+		inner := MustNew(t, client, "rows", cache.Single(func(ctx context.Context, _ int) (string, error) {
+			if restricted.Load() {
+				return visible(ctx), nil
+			}
+			return "all", nil
+		}), hour)
+		outer := MustNew(t, client, "pages", cache.Single(inner.Get), cache.Policy{TTL: time.Hour, TrackDependencies: true})
+		Must(outer.Get(t.Context(), 1))
+		synctest.Wait()
+		restricted.Store(true)
+		MustDo(t, inner.Invalidate(t.Context(), 1))
+		Must(inner.Get(t.Context(), 1))
+		synctest.Wait()
+		if got, err := outer.Get(seeing("acme"), 1); got != "acme" {
+			t.Errorf("got %q, %v", got, err)
+		}
+	})
 }
