@@ -15,6 +15,7 @@ const (
 	absent kind = iota
 	harmless
 	other
+	pool // it can begin a transaction, which other callers may have under its key
 	transaction
 )
 
@@ -99,17 +100,20 @@ func classify(v any) value {
 		kinds.Store(t, k)
 	}
 	if k == transaction && packageOf(t) == "gorm.io/gorm" && isGORMPool(reflect.ValueOf(v)) {
-		return value{other, v}
+		return value{pool, v}
 	}
 	return value{k.(kind), v}
 }
 
 func kindOf(t reflect.Type) kind {
-	_, commits := t.MethodByName("Commit")
+	_, commits := t.MethodByName("Commit") // with any but a constant name, the linker would keep every method
 	_, rollsBack := t.MethodByName("Rollback")
+	_, begins := t.MethodByName("Begin")
 	switch {
 	case commits && rollsBack:
 		return transaction
+	case begins:
+		return pool
 	case isObserver(t):
 		return harmless
 	}

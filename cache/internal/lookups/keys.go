@@ -130,7 +130,7 @@ func (ks *Keys) isDeclared(k *knownKey) bool { return k.declared.Load() || ks.Al
 
 // isPrivate reports whether a value under a key may change a result. No declaration covers a transaction.
 func (ks *Keys) isPrivate(k *knownKey, v value) bool {
-	return v.kind == transaction || v.kind == other && !ks.isDeclared(k)
+	return v.kind == transaction || v.kind >= other && !ks.isDeclared(k)
 }
 
 func (ks *Keys) report(k *knownKey, v value, cause Cause) {

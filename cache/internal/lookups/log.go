@@ -57,7 +57,7 @@ const (
 // Verdict says who may get the result of a load.
 type Verdict struct {
 	Private bool
-	Absent  Mask // the undeclared keys that it has looked up in vain
+	Absent  Mask // the undeclared keys that it has looked up in vain, and those of pools
 }
 
 // Coverage is how the cache keys of a load relate to the result of one lookup.
@@ -104,7 +104,7 @@ func (ks *Keys) Judge(l *Log, outcome Outcome, coverageOf func(key, result any) 
 			refuse(k, v, k.causeOf(v))
 		case coverage == Differs:
 			refuse(k, v, Contradicted)
-		case !ks.isDeclared(k):
+		case !ks.isDeclared(k), v.kind == pool:
 			verdict.Absent |= k.bits
 		}
 		all |= k.bits

@@ -418,3 +418,22 @@ func TestPrivate_ATrackedEntryFollowsARowThatBeginsToDependOnTheContext(t *testi
 		}
 	})
 }
+
+type fakePool struct{}
+
+func (fakePool) Begin() *fakeTx { return new(fakeTx) }
+
+func TestPrivate_ANewProcessNoticesATransactionInPlaceOfADeclaredPool(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		redis := cachetest.NewRedis(t)
+		for i, db := range []any{fakePool{}, fakePool{}.Begin()} {
+			client := redis.Open(cache.Config{Logger: slog.New(slog.DiscardHandler)})
+			client.AllowContextKey(pendingKey{})
+			got, err := MustNew(t, client, "rows", cache.Single(loadVisible), hour).Get(context.WithValue(t.Context(), pendingKey{}, db), 1)
+			if want := []string{"all", "uncommitted"}[i]; got != want {
+				t.Errorf("got %q, %v, want %q", got, err, want)
+			}
+			synctest.Wait()
+		}
+	})
+}
