@@ -27,7 +27,8 @@ type value struct {
 
 // observers are the paths of the packages that only log or trace, with those below them. Their keys and values are harmless.
 var observers = []string{
-	"log", "go.uber.org/zap", "github.com/rs/zerolog", "github.com/sirupsen/logrus", "github.com/go-logr/logr", "go.opentelemetry.io",
+	"log", "go.uber.org/zap", "github.com/rs/zerolog", "github.com/sirupsen/logrus", "github.com/go-logr/logr",
+	"go.opentelemetry.io", "github.com/exaring/otelpgx", "github.com/XSAM/otelsql", "github.com/uptrace/opentelemetry-go-extra", "gorm.io/plugin/opentelemetry",
 }
 
 const module = "github.com/go-nearside/nearside/"
@@ -38,10 +39,14 @@ var plumbing = []string{
 	module + "cache/internal/caller", module + "cache/internal/engine/loading", module + "cache/internal/mode", module + "internal/barrier", module + "lock",
 }
 
+// goRedis is the root of further such packages.
+const goRedis = "github.com/redis/go-redis"
+
 func isObserver(t reflect.Type) bool {
-	path := packageOf(t) + "/"
-	return slices.ContainsFunc(observers, func(root string) bool { return strings.HasPrefix(path, root+"/") })
+	return slices.ContainsFunc(observers, func(root string) bool { return isBelow(t, root) })
 }
+
+func isBelow(t reflect.Type, root string) bool { return strings.HasPrefix(packageOf(t)+"/", root+"/") }
 
 // packageOf returns the path of the package that defines a type, or that of its elements.
 func packageOf(t reflect.Type) string {
@@ -60,7 +65,7 @@ func isHarmlessKey(key any) bool {
 	t := reflect.TypeOf(key)
 	is, known := harmlessKeys.Load(t)
 	if !known {
-		is = isObserver(t) || slices.Contains(plumbing, packageOf(t))
+		is = isObserver(t) || isBelow(t, goRedis) || slices.Contains(plumbing, packageOf(t))
 		harmlessKeys.Store(t, is)
 	}
 	return is.(bool)

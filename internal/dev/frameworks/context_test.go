@@ -35,6 +35,7 @@ import (
 
 	"github.com/go-nearside/nearside/cache"
 	"github.com/go-nearside/nearside/internal/dev/pgtest"
+	"github.com/go-nearside/nearside/internal/dev/redistest"
 )
 
 type (
@@ -149,7 +150,7 @@ func TestContext_TracesAndLoggersNeedNoDeclaration(t *testing.T) {
 		for server, serve := range tracedServers {
 			t.Run(driver+" behind "+server, func(t *testing.T) {
 				s := newService(t)
-				users := newInstance(t, s, func(ctx context.Context, _ int) (name string, err error) {
+				load := func(ctx context.Context, _ int) (name string, err error) {
 					logQuery(ctx)
 					before := len(spans.Started())
 					err = query(ctx, &name)
@@ -157,7 +158,8 @@ func TestContext_TracesAndLoggersNeedNoDeclaration(t *testing.T) {
 						t.Error("the query has no span")
 					}
 					return name, err
-				}, hour)
+				}
+				users, other := newInstance(t, s, load, hour), newInstance(t, s, load, hour)
 				var got []string
 				for range 3 {
 					serve(t, func(ctx context.Context) {
@@ -169,6 +171,10 @@ func TestContext_TracesAndLoggersNeedNoDeclaration(t *testing.T) {
 				if loads := users.Stats().Loads; loads != 1 || len(found) != 0 || fmt.Sprint(got) != "[Ada <nil> Ada <nil> Ada <nil>]" {
 					t.Errorf("got %v after %d loads, with the findings %v", got, loads, found)
 				}
+				redistest.Eventually(t, "an instance that has loaded nothing finds the row", func() bool {
+					_, err := other.GetCached(t.Context(), 1)
+					return err == nil
+				})
 			})
 		}
 	}
