@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/go-nearside/nearside/cache"
@@ -185,4 +186,24 @@ func TestShadow_NeitherFailsJobsNorTakesThemForReaders(t *testing.T) {
 			t.Errorf("got %s", got)
 		}
 	})
+}
+
+func TestShadow_ATrackedEntryIsStoredOnlyIfTheAuditedResultIsCurrent(t *testing.T) {
+	for name, want := range map[string]error{"ada": nil, "eve": cache.ErrNotCached} {
+		asJob(t, func(t *testing.T, w *world) {
+			in := w.instance()
+			w.caches(in)
+			must(t, in.Client().Caches()[0].SetMode(cache.ModeShadow))
+			w.log.Freeze(true)
+			w.rename(name)
+			loader := cache.Single(func(ctx context.Context, _ int) (string, error) { return nameOf(ctx, in), nil })
+			above, err := cache.New(in.Client(), "tracking", loader, cache.Policy{TTL: time.Hour, TrackDependencies: true})
+			must(t, err)
+			got, _ := above.Get(t.Context(), 1)
+			synctest.Wait()
+			if _, err := above.GetCached(t.Context(), 1); got != name || err != want {
+				t.Errorf("got %q, and then %v", got, err)
+			}
+		})
+	}
 }
