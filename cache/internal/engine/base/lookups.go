@@ -6,7 +6,6 @@ import (
 	"reflect"
 	"strconv"
 
-	"github.com/go-nearside/nearside/cache/internal/byvalue"
 	"github.com/go-nearside/nearside/cache/internal/lookups"
 	"github.com/go-nearside/nearside/cache/internal/mode"
 	"github.com/go-nearside/nearside/internal/guard"
@@ -41,7 +40,24 @@ func mayBeEqual(derived, found any) bool {
 	if found == nil {
 		return false
 	}
-	return !byvalue.Plain(reflect.TypeOf(derived)) || derived == found
+	return !isPlain(reflect.TypeOf(derived)) || derived == found
+}
+
+// isPlain reports whether a type consists only of strings, integers and booleans.
+func isPlain(t reflect.Type) bool {
+	switch t.Kind() {
+	case reflect.Array:
+		return isPlain(t.Elem())
+	case reflect.Struct:
+		for field := range t.Fields() {
+			if !isPlain(field.Type) {
+				return false
+			}
+		}
+		return true
+	}
+	zero := reflect.Zero(t)
+	return t.Kind() == reflect.String || t.Kind() == reflect.Bool || zero.CanInt() || zero.CanUint()
 }
 
 // WritesShared reports whether a value that is written with ctx may be stored for other callers. A transaction may still roll
